@@ -1,9 +1,10 @@
 //! Ownership of node directories, for machines that share a home directory.
 //!
-//! Each directory names its machine in a claim file, which is created atomically. The first machine gets a network's
-//! default directory, such as `lab`, and each further one gets `lab@HOST`. A stopped node on a local disk may pass to
-//! another machine, because that is how a moved home or a recreated container looks. On a network file system it never
-//! does: its machine may only be rebooting, and file locks may not reach it.
+//! Each directory names its machine in a claim file, which is created atomically. The first machine
+//! gets a network's default directory, such as `lab`, and each further one gets `lab@HOST`. A
+//! stopped node on a local disk may pass to another machine, because that is how a moved home or a
+//! recreated container looks. On a network file system it never does: its machine may only be
+//! rebooting, and file locks may not reach it.
 
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -31,7 +32,8 @@ const NAMESAKES_MAX: usize = 1_000;
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claim {
     pub(crate) machine: Machine,
-    /// Whether that machine sees the directory on a network file system. The file server itself does not.
+    /// Whether that machine sees the directory on a network file system. The file server itself
+    /// does not.
     is_shared: bool,
     /// The invitation with which the node joined.
     invitation: Option<PublicKey>,
@@ -39,7 +41,11 @@ pub(crate) struct Claim {
 
 impl Claim {
     fn new(folder: &NodeDir, invitation: Option<PublicKey>) -> Self {
-        Self { machine: Machine::this().clone(), is_shared: is_shared(folder), invitation }
+        Self {
+            machine: Machine::this().clone(),
+            is_shared: is_shared(folder),
+            invitation,
+        }
     }
 
     /// Reads the claim to a directory, if it has one.
@@ -49,9 +55,15 @@ impl Claim {
         if !folder.path().is_dir() {
             return Ok(None);
         }
-        let claim = read_if_present(&path)?.map(|bytes| serde_json::from_slice(&bytes)).transpose();
+        let claim = read_if_present(&path)?
+            .map(|bytes| serde_json::from_slice(&bytes))
+            .transpose();
         claim.with_context(|| {
-            format!("{} is damaged; delete it, and run `{}` on its machine", path.display(), folder.start_command())
+            format!(
+                "{} is damaged; delete it, and run `{}` on its machine",
+                path.display(),
+                folder.start_command()
+            )
         })
     }
 
@@ -81,7 +93,9 @@ fn network_of(dir: &Path) -> Option<&str> {
 
 /// Returns the claimed directories of all machines for the network that has the directory `any`.
 fn claimed(any: &NodeDir) -> Result<Vec<(NodeDir, Claim)>> {
-    let Some(parent) = any.path().parent().filter(|parent| parent.is_dir()) else { return Ok(Vec::new()) };
+    let Some(parent) = any.path().parent().filter(|parent| parent.is_dir()) else {
+        return Ok(Vec::new());
+    };
     let mut found = Vec::new();
     for entry in fs::read_dir(parent).with_context(|| format!("listing {}", parent.display()))? {
         let path = entry?.path();
@@ -95,24 +109,36 @@ fn claimed(any: &NodeDir) -> Result<Vec<(NodeDir, Claim)>> {
     Ok(found)
 }
 
-/// Returns this machine's directory of the network whose default directory is `usual`, or else `usual`.
+/// Returns this machine's directory of the network whose default directory is `usual`, or else
+/// `usual`.
 pub(crate) fn own_or(usual: NodeDir) -> Result<NodeDir> {
-    Ok(claimed(&usual)?.into_iter().find(|(_, claim)| claim.machine.is_this()).map_or(usual, |(own, _)| own))
+    Ok(claimed(&usual)?
+        .into_iter()
+        .find(|(_, claim)| claim.machine.is_this())
+        .map_or(usual, |(own, _)| own))
 }
 
-/// Returns the directory in which this machine joins, and claims a new one if it has none. The finding says why that is
-/// not `usual`.
-pub(crate) fn choose(usual: &NodeDir, invitation: Option<PublicKey>) -> Result<(NodeDir, Option<Finding>)> {
+/// Returns the directory in which this machine joins, and claims a new one if it has none. The
+/// finding says why that is not `usual`.
+pub(crate) fn choose(
+    usual: &NodeDir,
+    invitation: Option<PublicKey>,
+) -> Result<(NodeDir, Option<Finding>)> {
     let all = claimed(usual)?;
     let own = all.iter().find(|(_, claim)| claim.machine.is_this());
-    if let Some((folder, _)) = own.or_else(|| all.iter().find(|(it, claim)| claim.is_inherited(it, invitation))) {
+    if let Some((folder, _)) = own.or_else(|| {
+        all.iter()
+            .find(|(it, claim)| claim.is_inherited(it, invitation))
+    }) {
         return Ok((folder.clone(), None));
     }
     if create(usual, invitation)?.machine.is_this() {
         return Ok((usual.clone(), None));
     }
     let host = &Machine::this().name;
-    for name in once(host.to_string()).chain((2..=NAMESAKES_MAX).map(|number| format!("{host}-{number}"))) {
+    for name in
+        once(host.to_string()).chain((2..=NAMESAKES_MAX).map(|number| format!("{host}-{number}")))
+    {
         let mut path = usual.path().as_os_str().to_owned();
         path.push(format!("@{name}"));
         let folder = NodeDir::at(path.as_ref())?;
@@ -121,13 +147,22 @@ pub(crate) fn choose(usual: &NodeDir, invitation: Option<PublicKey>) -> Result<(
             return Ok((folder, Some(finding)));
         }
     }
-    bail!("{NAMESAKES_MAX} machines named {host} have joined from this home directory; choose a directory with --dir")
+    bail!(
+        "{NAMESAKES_MAX} machines named {host} have joined from this home directory; choose a \
+         directory with --dir"
+    )
 }
 
-/// Warns if one of the `others` is stopped, because it may be this machine's from before a change of hardware.
+/// Warns if one of the `others` is stopped, because it may be this machine's from before a change
+/// of hardware.
 fn explain_new(folder: &NodeDir, others: &[(NodeDir, Claim)]) -> Finding {
-    let cause = format!("the home directory is shared, so this machine's new node is in {}", folder.path().display());
-    let stopped = others.iter().filter(|(other, _)| other.config_file().exists() && other.holder().is_none());
+    let cause = format!(
+        "the home directory is shared, so this machine's new node is in {}",
+        folder.path().display()
+    );
+    let stopped = others
+        .iter()
+        .filter(|(other, _)| other.config_file().exists() && other.holder().is_none());
     match stopped.max_by_key(|(_, claim)| claim.machine.name == Machine::this().name) {
         None => Severity::Ok.of(Kind::Node, cause),
         Some((other, claim)) => Severity::Warn.of(Kind::Node, cause).with_remedy(format!(
@@ -150,45 +185,57 @@ fn create(folder: &NodeDir, invitation: Option<PublicKey>) -> Result<Claim> {
     let path = dir.join(FILE);
     match mesh30k_files::create(&path, &serde_json::to_vec_pretty(&claim)?, Access::Shared) {
         Ok(()) => Ok(claim),
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            Claim::of(folder)?.with_context(|| format!("another machine is creating {}; try again", path.display()))
-        }
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Claim::of(folder)?
+            .with_context(|| format!("another machine is creating {}; try again", path.display())),
         Err(error) => Err(error).with_context(|| format!("writing {}", path.display())),
     }
 }
 
 /// Fails if the directory belongs to another machine and cannot pass to this one.
 pub(crate) fn check(folder: &NodeDir) -> Result<()> {
-    let foreign = Claim::of(folder)?.filter(|claim| !claim.machine.is_this() && !claim.is_transferable(folder));
+    let foreign = Claim::of(folder)?
+        .filter(|claim| !claim.machine.is_this() && !claim.is_transferable(folder));
     let Some(claim) = foreign else { return Ok(()) };
     bail!(UsageError(format!(
-        "the node in {} belongs to another machine ({}); to add this machine, run `mesh30k join TOKEN`. To move that \
-         node here, stop it and delete {}",
+        "the node in {} belongs to another machine ({}); to add this machine, run \
+         `mesh30k join TOKEN`. To move that node here, stop it and delete {}",
         folder.path().display(),
         claim.machine.name,
         folder.path().join(FILE).display()
     )))
 }
 
-/// Returns whether a service should start the node in `folder`. Every machine that shares a home directory starts all
-/// services in it, so a service takes over a node only if no second machine has joined its network from there.
+/// Returns whether a service should start the node in `folder`. Every machine that shares a home
+/// directory starts all services in it, so a service takes over a node only if no second machine
+/// has joined its network from there.
 pub(crate) fn is_served_here(folder: &NodeDir) -> Result<bool> {
     let foreign = Claim::of(folder)?.filter(|claim| !claim.machine.is_this());
-    let Some(claim) = foreign else { return Ok(folder.config_file().exists()) };
+    let Some(claim) = foreign else {
+        return Ok(folder.config_file().exists());
+    };
     Ok(claim.is_transferable(folder) && claimed(folder)?.len() <= 1)
 }
 
-/// Makes a directory this machine's, or fails like [`check`]. The finding reports a change of machine.
+/// Makes a directory this machine's, or fails like [`check`]. The finding reports a change of
+/// machine.
 pub(crate) fn take(folder: &NodeDir, invitation: Option<PublicKey>) -> Result<Option<Finding>> {
     let before = create(folder, invitation)?;
     check(folder)?;
     // The identifiers change over time, so keep them current.
     let claim = Claim::new(folder, invitation.or(before.invitation));
     if claim != before {
-        replace(&folder.path().join(FILE), &serde_json::to_string_pretty(&claim)?)?;
+        replace(
+            &folder.path().join(FILE),
+            &serde_json::to_string_pretty(&claim)?,
+        )?;
     }
-    let cause = format!("this node last ran on another machine ({}), and now belongs to this one", before.machine.name);
-    let moved = Severity::Warn.of(Kind::Node, cause).with_remedy("never start another copy of it");
+    let cause = format!(
+        "this node last ran on another machine ({}), and now belongs to this one",
+        before.machine.name
+    );
+    let moved = Severity::Warn
+        .of(Kind::Node, cause)
+        .with_remedy("never start another copy of it");
     Ok((!before.machine.is_this()).then_some(moved))
 }
 

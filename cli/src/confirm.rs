@@ -13,7 +13,11 @@ pub(crate) fn is_confirmed(question: &str) -> Result<bool> {
     }
     mesh30k_terminal::prompt(&format!("{last_line} [y/N] "));
     let mut answer = String::new();
-    if std::io::stdin().read_line(&mut answer).context("reading the answer")? == 0 {
+    if std::io::stdin()
+        .read_line(&mut answer)
+        .context("reading the answer")?
+        == 0
+    {
         note("");
     }
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))

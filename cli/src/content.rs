@@ -6,7 +6,8 @@ use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
 
-/// Hashes a file of any size by streaming it. The result is the same as calling [`Hash::of`] on the file's contents.
+/// Hashes a file of any size by streaming it. The result is the same as calling [`Hash::of`] on the
+/// file's contents.
 pub(crate) fn hash_file(path: &Path) -> io::Result<Hash> {
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader(File::open(path)?)?;

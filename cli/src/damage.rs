@@ -1,6 +1,7 @@
 //! Finds, repairs and reports damaged files before a node starts.
 //!
-//! Small files have spare copies. The store and the ledger's database check themselves when they are opened.
+//! Small files have spare copies. The store and the ledger's database check themselves when they
+//! are opened.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -21,7 +22,8 @@ use crate::output::note;
 
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Repairs and migrates a stopped node of this machine, so that it can start. Leaves any other directory alone.
+/// Repairs and migrates a stopped node of this machine, so that it can start. Leaves any other
+/// directory alone.
 pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
     let is_foreign = Claim::of(folder).is_ok() && claim::check(folder).is_err();
     let dir = folder.path();
@@ -34,7 +36,8 @@ pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
         lock => lock?,
     };
     let state = data_format::inspect(dir)?;
-    // A migration needs intact files. Once it has begun, they must not be compared with their old copies.
+    // A migration needs intact files. Once it has begun, they must not be compared with their old
+    // copies.
     if state != State::Interrupted && folder.has_spare_copies() {
         repair_files(dir)?;
     }
@@ -53,13 +56,16 @@ fn repair_files(dir: &Path) -> Result<()> {
         note(format_args!("Warning: {repair}."));
     }
     if let Err(error) = remove_leftovers(&dir.join(spare::DIR)) {
-        note(format_args!("Warning: cannot delete the temporary files in {}: {error}", dir.display()));
+        note(format_args!(
+            "Warning: cannot delete the temporary files in {}: {error}",
+            dir.display()
+        ));
     }
     Ok(())
 }
 
-/// Restores the lock file of the running node whenever it is deleted or emptied. Without it, other commands take the
-/// node for stopped, and would repair its files or restore it a second time.
+/// Restores the lock file of the running node whenever it is deleted or emptied. Without it, other
+/// commands take the node for stopped, and would repair its files or restore it a second time.
 pub(crate) async fn keep_locked(dir: &Path) -> Infallible {
     let mut held = None;
     let mut has_failed = false;
@@ -67,7 +73,9 @@ pub(crate) async fn keep_locked(dir: &Path) -> Infallible {
         shared_tick::sleep(LOCK_CHECK_INTERVAL).await;
         let outcome = restore_lock(dir, &mut held);
         if !has_failed && let Err(error) = &outcome {
-            note(format_args!("Warning: other commands may take this node for stopped: {error:#}"));
+            note(format_args!(
+                "Warning: other commands may take this node for stopped: {error:#}"
+            ));
         }
         has_failed = outcome.is_err();
     }
@@ -79,7 +87,9 @@ fn restore_lock(dir: &Path, held: &mut Option<File>) -> Result<()> {
     }
     match datadir::lock(dir) {
         // This process still has the lock, but the file has lost the PID.
-        Err(DataDirError::InUse { pid: None, .. }) => fs::write(dir.join("lock"), format!("{}\n", std::process::id()))?,
+        Err(DataDirError::InUse { pid: None, .. }) => {
+            fs::write(dir.join("lock"), format!("{}\n", std::process::id()))?
+        }
         lock => *held = Some(lock?),
     }
     Ok(())
@@ -92,7 +102,11 @@ fn remove_leftovers(folder: &Path) -> io::Result<()> {
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.ends_with(TEMPORARY_SUFFIX) {
             let path = entry.path();
-            if_present(if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) })?;
+            if_present(if path.is_dir() {
+                fs::remove_dir_all(path)
+            } else {
+                fs::remove_file(path)
+            })?;
         }
     }
     Ok(())
@@ -109,7 +123,11 @@ mod tests {
         let _original = datadir::lock(dir.path()).unwrap();
         let mut held = None;
         for is_deleted in [false, true] {
-            let damaged = if is_deleted { fs::remove_file(&path) } else { fs::write(&path, "") };
+            let damaged = if is_deleted {
+                fs::remove_file(&path)
+            } else {
+                fs::write(&path, "")
+            };
             damaged.unwrap();
             restore_lock(dir.path(), &mut held).unwrap();
             assert_eq!(datadir::holder(dir.path()), Some(std::process::id()));

@@ -23,7 +23,8 @@ pub(crate) enum ExitCode {
     Refused = 4,
     /// A plan's run is paused.
     Paused = 6,
-    /// A command that exits with a program's code failed itself. `docker run` and `timeout` use the same code.
+    /// A command that exits with a program's code failed itself. `docker run` and `timeout` use the
+    /// same code.
     MeshFailed = 125,
     /// 128 plus SIGINT.
     Interrupted = 130,
@@ -37,18 +38,31 @@ pub(crate) const EXIT_CODES: [(i32, &str); 10] = [
     (ExitCode::Failed as i32, "the command failed"),
     (ExitCode::Usage as i32, "the arguments are invalid"),
     (ExitCode::Unreachable as i32, "no node is reachable"),
-    (ExitCode::Refused as i32, "the node or the ledger refused the request"),
-    (mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE, "the node crashed and can be restarted"),
-    (ExitCode::Paused as i32, "`plan run` or `plan wait` ended because the run is paused"),
+    (
+        ExitCode::Refused as i32,
+        "the node or the ledger refused the request",
+    ),
+    (
+        mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE,
+        "the node crashed and can be restarted",
+    ),
+    (
+        ExitCode::Paused as i32,
+        "`plan run` or `plan wait` ended because the run is paused",
+    ),
     (
         ExitCode::MeshFailed as i32,
-        "`mesh30k run`, `wait`, `result` or `retry` failed; these commands otherwise exit with the program's code",
+        "`mesh30k run`, `wait`, `result` or `retry` failed; these commands otherwise exit with the \
+         program's code",
     ),
     (
         ExitCode::Interrupted as i32,
         "`mesh30k run` was interrupted and cancelled its task, or `plan run` stopped watching",
     ),
-    (ExitCode::ClosedStdout as i32, "stdout was closed before a task's output ended"),
+    (
+        ExitCode::ClosedStdout as i32,
+        "stdout was closed before a task's output ended",
+    ),
 ];
 
 /// Ends the process with this code. The command has already printed everything that it has to say.
@@ -62,13 +76,19 @@ pub(crate) struct ProgramExit(pub(crate) u8);
 pub(crate) struct UsageError(pub(crate) String);
 
 impl UsageError {
-    /// Parses an argument whose type depends on another argument, so that clap cannot parse it. `what` names it.
-    pub(crate) fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(what: &str, text: &str) -> Result<T, Self> {
-        text.parse().map_err(|error| Self(format!("invalid {what} `{text}`: {error}")))
+    /// Parses an argument whose type depends on another argument, so that clap cannot parse it.
+    /// `what` names it.
+    pub(crate) fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(
+        what: &str,
+        text: &str,
+    ) -> Result<T, Self> {
+        text.parse()
+            .map_err(|error| Self(format!("invalid {what} `{text}`: {error}")))
     }
 }
 
-/// An error for a request that the CLI refuses to send. Such a request would be rejected or would harm the user.
+/// An error for a request that the CLI refuses to send. Such a request would be rejected or would
+/// harm the user.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct RefusedError(pub(crate) String);
@@ -81,22 +101,28 @@ pub(crate) struct StoppedError(pub(crate) std::path::PathBuf, pub(crate) String)
 impl ExitCode {
     /// Returns the exit code for the first recognised error in the chain of causes.
     pub(crate) fn of(error: &anyhow::Error) -> Self {
-        error.chain().find_map(Self::of_cause).unwrap_or(Self::Failed)
+        error
+            .chain()
+            .find_map(Self::of_cause)
+            .unwrap_or(Self::Failed)
     }
 
-    /// Returns the exit code for work that has no result: a task, a model call, a turn of a chat or a plan's run.
+    /// Returns the exit code for work that has no result: a task, a model call, a turn of a chat or
+    /// a plan's run.
     ///
-    /// A command that exits with a program's code uses [`Self::MeshFailed`] instead, because programs use these codes too.
+    /// A command that exits with a program's code uses [`Self::MeshFailed`] instead, because
+    /// programs use these codes too.
     pub(crate) const fn of_failure(code: FailureCode) -> Self {
         use FailureCode::{
-            Absent, Blocked, Budget, Busy, Declined, Draining, Exited, Failed, Forbidden, Frozen, Incomplete, Internal,
-            Invalid, LimitReached, NotFound, Preempted, TimedOut, Unavailable,
+            Absent, Blocked, Budget, Busy, Declined, Draining, Exited, Failed, Forbidden, Frozen,
+            Incomplete, Internal, Invalid, LimitReached, NotFound, Preempted, TimedOut,
+            Unavailable,
         };
         match code {
-            Busy | Absent | Draining | Declined | Frozen | Forbidden | NotFound | Budget | LimitReached | Invalid => {
-                Self::Refused
-            }
-            Unavailable | Preempted | Failed | Internal | TimedOut | Incomplete | Exited | Blocked => Self::Failed,
+            Busy | Absent | Draining | Declined | Frozen | Forbidden | NotFound | Budget
+            | LimitReached | Invalid => Self::Refused,
+            Unavailable | Preempted | Failed | Internal | TimedOut | Incomplete | Exited
+            | Blocked => Self::Failed,
         }
     }
 
@@ -110,16 +136,25 @@ impl ExitCode {
         if cause.is::<StoppedError>() || cause.is::<crate::failover::UnresponsiveError>() {
             return Some(Self::Unreachable);
         }
-        if cause.is::<RefusedError>() || matches!(cause.downcast_ref(), Some(mesh30k_node::NodeError::Removed(_))) {
+        if cause.is::<RefusedError>()
+            || matches!(
+                cause.downcast_ref(),
+                Some(mesh30k_node::NodeError::Removed(_))
+            )
+        {
             return Some(Self::Refused);
         }
-        if cause.downcast_ref::<FormatError>().is_some_and(FormatError::is_permanent) {
+        if cause
+            .downcast_ref::<FormatError>()
+            .is_some_and(FormatError::is_permanent)
+        {
             return Some(Self::Refused);
         }
         if let Some(error) = cause.downcast_ref::<ClientError>() {
             return Self::of_client(error);
         }
-        // Match `#[error(transparent)]` variants explicitly. Their wrapped errors do not appear in the chain of causes.
+        // Match `#[error(transparent)]` variants explicitly. Their wrapped errors do not appear in
+        // the chain of causes.
         if let Some(error) = cause.downcast_ref::<WalletError>() {
             return Self::of_wallet(error);
         }
@@ -136,16 +171,23 @@ impl ExitCode {
 
     const fn of_event(error: &EventsError) -> Option<Self> {
         match error {
-            EventsError::Client(error) | EventsError::Lost { source: error, .. } => Self::of_client(error),
+            EventsError::Client(error) | EventsError::Lost { source: error, .. } => {
+                Self::of_client(error)
+            }
             EventsError::TooSoon { .. } => Some(Self::Refused),
-            EventsError::NoSummary { .. } | EventsError::NoRandomness(_) | EventsError::SshAgent(_) => None,
+            EventsError::NoSummary { .. }
+            | EventsError::NoRandomness(_)
+            | EventsError::SshAgent(_) => None,
         }
     }
 
     const fn of_client(error: &ClientError) -> Option<Self> {
         match error {
             ClientError::Unreachable { .. } => Some(Self::Unreachable),
-            ClientError::Refused(Problem { failure_code: Some(code), .. }) => Some(Self::of_failure(*code)),
+            ClientError::Refused(Problem {
+                failure_code: Some(code),
+                ..
+            }) => Some(Self::of_failure(*code)),
             ClientError::Refused(_) => Some(Self::Refused),
             ClientError::Unexpected { .. } | ClientError::File { .. } => None,
         }
@@ -175,11 +217,14 @@ mod tests {
 
     #[test]
     fn exit_code_depends_only_on_the_failure_code() {
-        for (code, expected) in [(FailureCode::Frozen, ExitCode::Refused), (FailureCode::Exited, ExitCode::Failed)] {
-            let failure = anyhow::Error::new(Failure::new(code, "frozen")).context("asking a model");
+        for (code, expected) in [
+            (FailureCode::Frozen, ExitCode::Refused),
+            (FailureCode::Exited, ExitCode::Failed),
+        ] {
+            let failure =
+                anyhow::Error::new(Failure::new(code, "frozen")).context("asking a model");
             assert_eq!(ExitCode::of(&failure), expected);
-            let problem =
-                serde_json::json!({ "type": "", "title": "", "status": 422, "detail": "frozen", "failure_code": code });
+            let problem = serde_json::json!({ "type": "", "title": "", "status": 422, "detail": "frozen", "failure_code": code });
             let refused = ClientError::Refused(serde_json::from_value(problem).unwrap());
             assert_eq!(ExitCode::of(&refused.into()), expected);
         }

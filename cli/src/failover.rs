@@ -1,5 +1,5 @@
-//! Liveness checks and failover when choosing a node. They avoid waiting for the 30 s request timeout on a suspended or
-//! hung node.
+//! Liveness checks and failover when choosing a node. They avoid waiting for the 30 s request
+//! timeout on a suspended or hung node.
 
 use std::time::Duration;
 
@@ -16,13 +16,14 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(3);
 /// The node did not answer a liveness probe in time.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the node at {0} did not answer within {seconds} s; it may be suspended or overloaded. Resume or restart it, or choose another node with --api",
+    "the node at {0} did not answer within {seconds} s; it may be suspended or overloaded. Resume \
+     or restart it, or choose another node with --api",
     seconds = GIVE_UP_AFTER.as_secs()
 )]
 pub(crate) struct UnresponsiveError(String);
 
-/// Returns a client for `base`, or an error if the node hangs. A closed port is not an error here, because the first
-/// request will report it immediately.
+/// Returns a client for `base`, or an error if the node hangs. A closed port is not an error here,
+/// because the first request will report it immediately.
 pub(crate) fn responsive(base: &str) -> Result<ApiClient, UnresponsiveError> {
     let client = ApiClient::new(base);
     match client.probe(GIVE_UP_AFTER) {
@@ -38,7 +39,10 @@ pub(crate) fn first_responsive(testnet: &RunningTestnet) -> Result<ApiClient, Un
         match client.probe(FAILOVER_AFTER) {
             Liveness::Up => return Ok(client),
             Liveness::Down => {}
-            Liveness::Unresponsive => note(format_args!("{} does not answer; trying the next node.", node.name)),
+            Liveness::Unresponsive => note(format_args!(
+                "{} does not answer; trying the next node.",
+                node.name
+            )),
         }
     }
     responsive(&testnet.api)
@@ -57,21 +61,35 @@ mod tests {
     #[test]
     fn fails_over_past_closed_and_suspended_nodes() {
         let [suspended, healthy] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [suspended_api, healthy_api] =
-            [&suspended, &healthy].map(|listener| format!("http://{}", listener.local_addr().unwrap()));
+        let [suspended_api, healthy_api] = [&suspended, &healthy]
+            .map(|listener| format!("http://{}", listener.local_addr().unwrap()));
         std::thread::spawn(move || {
             for mut stream in healthy.incoming().flatten() {
                 let _ = stream.read(&mut [0; 1_024]);
-                let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+                let _ = stream.write_all(
+                    b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
+                );
             }
         });
         let closed = "http://127.0.0.1:1";
         let chosen = |apis: &[&str]| {
-            let node = |api: &&str| RunningNode { name: String::new(), pid: 0, api: (*api).to_owned() };
+            let node = |api: &&str| RunningNode {
+                name: String::new(),
+                pid: 0,
+                api: (*api).to_owned(),
+            };
             let [dir, keys, passphrase_file, genesis] = [(); 4].map(|()| PathBuf::new());
             let api = closed.to_owned();
             let nodes = apis.iter().map(node).collect();
-            let testnet = RunningTestnet { pid: 0, dir, api, keys, passphrase_file, genesis, nodes };
+            let testnet = RunningTestnet {
+                pid: 0,
+                dir,
+                api,
+                keys,
+                passphrase_file,
+                genesis,
+                nodes,
+            };
             first_responsive(&testnet).unwrap().base().to_owned()
         };
         assert_eq!(chosen(&[closed, &suspended_api, &healthy_api]), healthy_api);

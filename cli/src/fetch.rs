@@ -18,30 +18,51 @@ pub(crate) fn fetch_text(url: &str, bytes_max: u64) -> Result<String> {
 /// Downloads a file. An HTTPS URL is never redirected to plain HTTP.
 pub(crate) fn fetch(url: &str, bytes_max: u64, timeout: Duration) -> Result<Vec<u8>> {
     let config = bypass_proxy_if_local(url, ureq::Agent::config_builder());
-    let config = config.https_only(url.starts_with("https://")).timeout_global(Some(timeout)).build();
-    let is_proxied = config.proxy().is_some_and(|proxy| url.parse().is_ok_and(|uri| !proxy.is_no_proxy(&uri)));
+    let config = config
+        .https_only(url.starts_with("https://"))
+        .timeout_global(Some(timeout))
+        .build();
+    let is_proxied = config
+        .proxy()
+        .is_some_and(|proxy| url.parse().is_ok_and(|uri| !proxy.is_no_proxy(&uri)));
     let answer = ureq::Agent::from(config).get(url).call();
-    let bytes = answer.and_then(|mut answer| answer.body_mut().with_config().limit(bytes_max).read_to_vec());
+    let bytes = answer.and_then(|mut answer| {
+        answer
+            .body_mut()
+            .with_config()
+            .limit(bytes_max)
+            .read_to_vec()
+    });
     let proxy = if is_proxied { proxy_variable() } else { None };
     bytes.map_err(|error| anyhow!("{url} {}", failure(&error, proxy)))
 }
 
-/// Describes a failure and its fix. If a proxy was used, `proxy` names the environment variable that configured it.
+/// Describes a failure and its fix. If a proxy was used, `proxy` names the environment variable
+/// that configured it.
 pub(crate) fn failure(error: &ureq::Error, proxy: Option<&str>) -> String {
     use ureq::Error;
     // A failed TLS handshake surfaces as an `InvalidData` I/O error.
-    let is_tls = matches!(error, Error::Tls(_) | Error::Rustls(_) | Error::RequireHttpsOnly(_))
-        || matches!(error, Error::Io(io) if io.kind() == ErrorKind::InvalidData);
+    let is_tls = matches!(
+        error,
+        Error::Tls(_) | Error::Rustls(_) | Error::RequireHttpsOnly(_)
+    ) || matches!(error, Error::Io(io) if io.kind() == ErrorKind::InvalidData);
     match (error, proxy) {
-        (Error::StatusCode(511), _) => "is behind a captive portal; sign in to this network in a browser".to_owned(),
-        (Error::StatusCode(code), _) => format!("returned HTTP status {code}; check the URL, or try later"),
+        (Error::StatusCode(511), _) => {
+            "is behind a captive portal; sign in to this network in a browser".to_owned()
+        }
+        (Error::StatusCode(code), _) => {
+            format!("returned HTTP status {code}; check the URL, or try later")
+        }
         (Error::BodyExceedsLimit(limit), _) => {
             format!("is larger than the limit of {limit} bytes; check the URL")
         }
         _ if is_tls => format!(
-            "cannot be reached over TLS ({error}); sign in if you are behind a captive portal, and check your clock"
+            "cannot be reached over TLS ({error}); sign in if you are behind a captive portal, and \
+             check your clock"
         ),
-        (_, Some(variable)) => format!("can't be reached through the proxy ({error}); correct or unset {variable}"),
+        (_, Some(variable)) => {
+            format!("can't be reached through the proxy ({error}); correct or unset {variable}")
+        }
         (_, None) => format!("can't be reached ({error}); check the URL, your connection and DNS"),
     }
 }

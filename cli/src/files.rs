@@ -16,10 +16,14 @@ use crate::render::reserve_stdout;
 
 /// Creates the directory `name` in the user's cache, and returns its path.
 pub(crate) fn cache_folder(name: &str) -> Result<PathBuf> {
-    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let cache = env::var_os("XDG_CACHE_HOME")
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute());
     let cache = cache.or_else(|| Some(env::home_dir()?.join(".cache")));
-    let folder =
-        cache.with_context(|| format!("there is no directory for {name}; set HOME"))?.join("mesh30k").join(name);
+    let folder = cache
+        .with_context(|| format!("there is no directory for {name}; set HOME"))?
+        .join("mesh30k")
+        .join(name);
     fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     Ok(folder)
 }
@@ -29,7 +33,10 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
     let shown = path.display();
     let mut text = String::new();
     let file = File::open(path).with_context(|| format!("cannot read {shown}"))?;
-    match file.take(bytes_max.saturating_add(1)).read_to_string(&mut text) {
+    match file
+        .take(bytes_max.saturating_add(1))
+        .read_to_string(&mut text)
+    {
         Err(error) if error.kind() == ErrorKind::InvalidData => {
             return Err(UsageError(format!("{shown} is not valid UTF-8; save it as UTF-8")).into());
         }
@@ -44,55 +51,77 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
     }
 }
 
-/// The field with which a later release marks an incompatible JSON file. A file without it has format 1.
+/// The field with which a later release marks an incompatible JSON file. A file without it has
+/// format 1.
 #[derive(Deserialize)]
 struct AnyFormat {
     format: u64,
 }
 
-/// Parses a JSON file of at most `bytes_max` bytes, and refuses a newer format. `what` describes the expected content
-/// for error messages.
+/// Parses a JSON file of at most `bytes_max` bytes, and refuses a newer format. `what` describes
+/// the expected content for error messages.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, bytes_max: u64, what: &str) -> Result<T> {
     let text = read_text(path, bytes_max)?;
     let shown = path.display();
-    if let Ok(AnyFormat { format: found @ 2.. }) = serde_json::from_str::<AnyFormat>(&text) {
-        bail!("{shown} has format {found}, but this program supports only format 1; install a newer mesh30k");
+    if let Ok(AnyFormat {
+        format: found @ 2..,
+    }) = serde_json::from_str::<AnyFormat>(&text)
+    {
+        bail!(
+            "{shown} has format {found}, but this program supports only format 1; install a newer \
+             mesh30k"
+        );
     }
     serde_json::from_str(&text).with_context(|| format!("{shown} is not {what}"))
 }
 
 /// Returns whether an output path stands for stdout.
 pub(crate) fn is_stdout(path: &Path) -> bool {
-    ["-", "/dev/stdout", "/dev/fd/1"].iter().any(|name| path == Path::new(name))
+    ["-", "/dev/stdout", "/dev/fd/1"]
+        .iter()
+        .any(|name| path == Path::new(name))
 }
 
 /// Returns whether an output path is a pipe or a device, which cannot be replaced by a new file.
 fn is_stream(path: &Path) -> bool {
     is_stdout(path)
         || path.starts_with("/dev/fd")
-        || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
+        || path
+            .metadata()
+            .is_ok_and(|found| !found.is_file() && !found.is_dir())
 }
 
 /// Parses the name of an output directory.
 pub(crate) fn directory(text: &str) -> Result<PathBuf, &'static str> {
-    Some(PathBuf::from(text)).filter(|path| !is_stdout(path)).ok_or("a directory cannot be written to stdout")
+    Some(PathBuf::from(text))
+        .filter(|path| !is_stdout(path))
+        .ok_or("a directory cannot be written to stdout")
 }
 
-/// Fails if an output file already exists. Call this before any work that cannot be repeated, and before printing.
+/// Fails if an output file already exists. Call this before any work that cannot be repeated, and
+/// before printing.
 pub(crate) fn check_new(path: &Path) -> Result<()> {
     if is_stdout(path) {
         reserve_stdout();
     }
     ensure!(
         is_stream(path) || path.symlink_metadata().is_err(),
-        UsageError(format!("{} already exists; remove it, or choose another output file", path.display()))
+        UsageError(format!(
+            "{} already exists; remove it, or choose another output file",
+            path.display()
+        ))
     );
     Ok(())
 }
 
-/// Writes a new output file with `fill`. A failure leaves no file. `-` is stdout, and pipes and devices are written in
-/// place. [`Access::Owner`] marks a secret, which is never written to a terminal.
-pub(crate) fn create_with<T>(path: &Path, access: Access, fill: impl FnOnce(&mut dyn Write) -> Result<T>) -> Result<T> {
+/// Writes a new output file with `fill`. A failure leaves no file. `-` is stdout, and pipes and
+/// devices are written in place. [`Access::Owner`] marks a secret, which is never written to a
+/// terminal.
+pub(crate) fn create_with<T>(
+    path: &Path,
+    access: Access,
+    fill: impl FnOnce(&mut dyn Write) -> Result<T>,
+) -> Result<T> {
     check_new(path)?;
     let writing = || format!("writing {}", path.display());
     let write = |file: &mut dyn Write| -> Result<T> {
@@ -105,11 +134,18 @@ pub(crate) fn create_with<T>(path: &Path, access: Access, fill: impl FnOnce(&mut
         let stream = if is_stdout(path) {
             ByteStream::stdout(Escapes::Shown)
         } else {
-            File::options().append(true).open(path).map(|file| ByteStream::new(file, Escapes::Shown))
+            File::options()
+                .append(true)
+                .open(path)
+                .map(|file| ByteStream::new(file, Escapes::Shown))
         };
         let mut stream = stream.with_context(writing)?;
-        let refusal = "this output contains secret keys and is not shown on a terminal; redirect it, or name a file";
-        ensure!(access == Access::Shared || !stream.is_terminal(), UsageError(refusal.into()));
+        let refusal = "this output contains secret keys and is not shown on a terminal; redirect \
+            it, or name a file";
+        ensure!(
+            access == Access::Shared || !stream.is_terminal(),
+            UsageError(refusal.into())
+        );
         return write(&mut stream);
     }
     let atomic = AtomicFile::begin(path, access).with_context(writing)?;
@@ -120,7 +156,10 @@ pub(crate) fn create_with<T>(path: &Path, access: Access, fill: impl FnOnce(&mut
 
 /// Writes `bytes` to a new output file; see [`create_with`].
 pub(crate) fn create_bytes(path: &Path, bytes: &[u8], access: Access) -> Result<()> {
-    create_with(path, access, |out| out.write_all(bytes).with_context(|| format!("writing {}", path.display())))
+    create_with(path, access, |out| {
+        out.write_all(bytes)
+            .with_context(|| format!("writing {}", path.display()))
+    })
 }
 
 /// Writes `text` to a new output file; see [`create_with`].
@@ -133,15 +172,18 @@ pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
     if is_stream(path) {
         return create(path, text);
     }
-    mesh30k_files::replace(path, text.as_bytes(), Access::Shared).with_context(|| format!("writing {}", path.display()))
+    mesh30k_files::replace(path, text.as_bytes(), Access::Shared)
+        .with_context(|| format!("writing {}", path.display()))
 }
 
-/// Reads a file, or returns `None` if it does not exist. Any other error is returned, so that no caller mistakes an
-/// unreadable file for a missing one and replaces it.
+/// Reads a file, or returns `None` if it does not exist. Any other error is returned, so that no
+/// caller mistakes an unreadable file for a missing one and replaces it.
 pub(crate) fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
+        read => read
+            .map(Some)
+            .with_context(|| format!("cannot read {}", path.display())),
     }
 }
 
@@ -170,7 +212,9 @@ mod tests {
         use std::os::fd::AsRawFd as _;
         let (reader, writer) = io::pipe().unwrap();
         let path = PathBuf::from(format!("/dev/fd/{}", writer.as_raw_fd()));
-        create(&path, "a").and_then(|()| replace(&path, "b")).unwrap();
+        create(&path, "a")
+            .and_then(|()| replace(&path, "b"))
+            .unwrap();
         drop(writer);
         assert_eq!(io::read_to_string(reader).unwrap(), "ab");
     }
@@ -180,7 +224,12 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("file");
         fs::write(&path, r#"{"format": 2}"#).unwrap();
-        assert!(read_json::<serde_json::Value>(&path, 20, "it").unwrap_err().to_string().contains("has format 2"));
+        assert!(
+            read_json::<serde_json::Value>(&path, 20, "it")
+                .unwrap_err()
+                .to_string()
+                .contains("has format 2")
+        );
     }
 
     #[test]
@@ -188,10 +237,23 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("file");
         fs::write(&path, "\u{feff}{\"a\":\r\n1}\r\n").unwrap();
-        assert_eq!(read_json::<serde_json::Value>(&path, 20, "it").unwrap()["a"], 1);
-        assert!(read_text(&path, 13).unwrap_err().to_string().contains("more than 13 bytes"));
+        assert_eq!(
+            read_json::<serde_json::Value>(&path, 20, "it").unwrap()["a"],
+            1
+        );
+        assert!(
+            read_text(&path, 13)
+                .unwrap_err()
+                .to_string()
+                .contains("more than 13 bytes")
+        );
         // UTF-16, as written by PowerShell's `>`.
         fs::write(&path, b"\xff\xfe{\0}\0").unwrap();
-        assert!(read_text(&path, 20).unwrap_err().to_string().contains("save it as UTF-8"));
+        assert!(
+            read_text(&path, 20)
+                .unwrap_err()
+                .to_string()
+                .contains("save it as UTF-8")
+        );
     }
 }

@@ -18,34 +18,72 @@ use clap::{Command, CommandFactory as _, FromArgMatches as _};
 use crate::Cli;
 
 const GROUPS: [(&str, &[&str]); 3] = [
-    ("Run work", &["run", "task", "plan", "ask", "model", "chat", "agent", "event"]),
-    ("Set up and operate", &["init", "invite", "join", "status", "dashboard", "doctor", "node", "mesh"]),
-    ("Accounts, governance and networks", &["wallet", "market", "gov", "freeze", "thaw", "network", "testnet"]),
+    (
+        "Run work",
+        &[
+            "run", "task", "plan", "ask", "model", "chat", "agent", "event",
+        ],
+    ),
+    (
+        "Set up and operate",
+        &[
+            "init",
+            "invite",
+            "join",
+            "status",
+            "dashboard",
+            "doctor",
+            "node",
+            "mesh",
+        ],
+    ),
+    (
+        "Accounts, governance and networks",
+        &[
+            "wallet", "market", "gov", "freeze", "thaw", "network", "testnet",
+        ],
+    ),
 ];
 
-/// Parses the program's arguments, including its name. As in clap, a request for help is returned as an error.
+/// Parses the program's arguments, including its name. As in clap, a request for help is returned
+/// as an error.
 pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
     let error = match grouped(Cli::command()).try_get_matches_from(arguments) {
         Ok(matches) => return Cli::from_arg_matches(&matches),
         Err(error) => error,
     };
-    let words: Vec<&str> = arguments.iter().skip(1).map_while(|word| word.to_str()).collect();
+    let words: Vec<&str> = arguments
+        .iter()
+        .skip(1)
+        .map_while(|word| word.to_str())
+        .collect();
     match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand if private::applies(&words) => {
-            let shorter = grouped(private::without_money(Cli::command())).try_get_matches_from(arguments);
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+            if private::applies(&words) =>
+        {
+            let shorter =
+                grouped(private::without_money(Cli::command())).try_get_matches_from(arguments);
             Err(shorter.err().unwrap_or(error))
         }
         _ => Err(hint::added(error, &Cli::command(), &words)),
     }
 }
 
-/// Returns the commands below `parent` that the help shows, each with its name relative to `parent`.
+/// Returns the commands below `parent` that the help shows, each with its name relative to
+/// `parent`.
 fn visible_commands(parent: &Command) -> Vec<(String, &Command)> {
     let mut found = Vec::new();
-    for child in parent.get_subcommands().filter(|child| !child.is_hide_set()) {
+    for child in parent
+        .get_subcommands()
+        .filter(|child| !child.is_hide_set())
+    {
         let name = child.get_name();
         found.push((name.to_owned(), child));
-        found.extend(visible_commands(child).into_iter().map(|(below, command)| (format!("{name} {below}"), command)));
+        found.extend(
+            visible_commands(child)
+                .into_iter()
+                .map(|(below, command)| (format!("{name} {below}"), command)),
+        );
     }
     found
 }
@@ -53,19 +91,28 @@ fn visible_commands(parent: &Command) -> Vec<(String, &Command)> {
 /// Finds the option of `command` that a word such as `--key` or `--key=alice` names.
 fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a clap::Arg> {
     let long = word.strip_prefix("--")?.split('=').next()?;
-    command.get_arguments().find(|arg| arg.get_long() == Some(long))
+    command
+        .get_arguments()
+        .find(|arg| arg.get_long() == Some(long))
 }
 
-/// Lists the subcommands in groups. This needs a custom template, because clap supports only one heading for them.
+/// Lists the subcommands in groups. This needs a custom template, because clap supports only one
+/// heading for them.
 fn grouped(command: Command) -> Command {
     let header = command.get_styles().get_header();
     let literal = command.get_styles().get_literal();
     let mut list = String::new();
     for (title, names) in GROUPS {
         list.push_str(&format!("{header}{title}:{header:#}\n"));
-        for one in names.iter().filter_map(|name| command.find_subcommand(name)) {
+        for one in names
+            .iter()
+            .filter_map(|name| command.find_subcommand(name))
+        {
             let about = one.get_about().map(ToString::to_string).unwrap_or_default();
-            list.push_str(&format!("  {literal}{:<9}{literal:#}  {about}\n", one.get_name()));
+            list.push_str(&format!(
+                "  {literal}{:<9}{literal:#}  {about}\n",
+                one.get_name()
+            ));
         }
         list.push('\n');
     }

@@ -1,7 +1,8 @@
 //! Records the nodes that this user has started, so that other commands can find them.
 //!
-//! The most recently started node is the default, and `--api` selects an earlier one. Each record is a small file in
-//! the user's data directory, and names its machine. It remains after the node stops, unless the node was temporary.
+//! The most recently started node is the default, and `--api` selects an earlier one. Each record
+//! is a small file in the user's data directory, and names its machine. It remains after the node
+//! stops, unless the node was temporary.
 
 use std::cmp::Reverse;
 use std::fs::{self, DirEntry};
@@ -28,10 +29,12 @@ use crate::output::note;
 const RECORDS: &str = "joined.d";
 /// Maximum number of recorded permanent nodes of one machine besides the newest.
 const EARLIER_MAX: usize = 96;
-/// The same for the temporary nodes of all machines. The machine of a killed one may never return to delete its record.
+/// The same for the temporary nodes of all machines. The machine of a killed one may never return
+/// to delete its record.
 const TEMPORARY_MAX: usize = 256;
 
-/// The record of one node. Each has its own file, so that machines that share a home directory need no lock.
+/// The record of one node. Each has its own file, so that machines that share a home directory need
+/// no lock.
 #[derive(Serialize, Deserialize)]
 struct Record {
     #[serde(flatten)]
@@ -60,19 +63,32 @@ impl Record {
     }
 
     fn files() -> Result<Vec<PathBuf>> {
-        let Some(dir) = data_home().ok().map(|home| home.join(RECORDS)).filter(|dir| dir.exists()) else {
+        let Some(dir) = data_home()
+            .ok()
+            .map(|home| home.join(RECORDS))
+            .filter(|dir| dir.exists())
+        else {
             return Ok(Vec::new());
         };
         let entries = fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let entries = entries.with_context(|| format!("listing {}", dir.display()))?;
-        Ok(entries.iter().map(DirEntry::path).filter(|file| file.extension().is_some_and(|it| it == "json")).collect())
+        Ok(entries
+            .iter()
+            .map(DirEntry::path)
+            .filter(|file| file.extension().is_some_and(|it| it == "json"))
+            .collect())
     }
 
     /// Returns `None` if another process has just deleted the file.
     fn read(file: PathBuf) -> Result<Option<Self>> {
-        let Some(bytes) = read_if_present(&file)? else { return Ok(None) };
+        let Some(bytes) = read_if_present(&file)? else {
+            return Ok(None);
+        };
         let record: Self = serde_json::from_slice(&bytes).with_context(|| {
-            format!("{} is not a record of a node; delete it, and run `mesh30k join --dir DIR`", file.display())
+            format!(
+                "{} is not a record of a node; delete it, and run `mesh30k join --dir DIR`",
+                file.display()
+            )
         })?;
         Ok(Some(Self { file, ..record }))
     }
@@ -81,7 +97,8 @@ impl Record {
         self.machine.as_ref().is_none_or(Machine::is_this)
     }
 
-    /// Returns whether the node's directory is this machine's or may become so. An error shows when the node starts.
+    /// Returns whether the node's directory is this machine's or may become so. An error shows when
+    /// the node starts.
     fn is_within_reach(&self) -> bool {
         let folder = &self.node.folder;
         match Claim::of(folder) {
@@ -95,7 +112,8 @@ impl Record {
         let has_same_dir = self.node.folder.path() == node.folder.path();
         if self.is_own() {
             // A missing directory proves nothing, because each batch job may have a private /tmp.
-            has_same_dir || (self.node.api == node.api && (self.node.is_temporary || !node.is_temporary))
+            has_same_dir
+                || (self.node.api == node.api && (self.node.is_temporary || !node.is_temporary))
         } else {
             // Elsewhere, the same path may be a local directory of each machine.
             has_same_dir && data_home().is_ok_and(|home| node.folder.path().starts_with(home))
@@ -105,9 +123,12 @@ impl Record {
 
 /// Returns the records that exceed a limit. `records` begins with the newest.
 fn surplus(records: Vec<Record>) -> impl Iterator<Item = Record> {
-    let (temporary, permanent): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.node.is_temporary);
+    let (temporary, permanent): (Vec<_>, Vec<_>) = records
+        .into_iter()
+        .partition(|record| record.node.is_temporary);
     let own = permanent.into_iter().filter(Record::is_own);
-    own.skip(EARLIER_MAX).chain(temporary.into_iter().skip(TEMPORARY_MAX))
+    own.skip(EARLIER_MAX)
+        .chain(temporary.into_iter().skip(TEMPORARY_MAX))
 }
 
 fn remove_record(file: &Path) -> Result<()> {
@@ -121,7 +142,9 @@ fn remove_record(file: &Path) -> Result<()> {
 fn record_file(folder: &NodeDir) -> Result<PathBuf> {
     let machine = Machine::this();
     let id = Hash::of(&serde_json::to_vec(&(machine, folder))?).to_string();
-    Ok(data_home()?.join(RECORDS).join(format!("{}-{id:.16}.json", machine.name)))
+    Ok(data_home()?
+        .join(RECORDS)
+        .join(format!("{}-{id:.16}.json", machine.name)))
 }
 
 /// The data directory and API address of the joined node.
@@ -156,9 +179,9 @@ impl JoinedNode {
             return None;
         }
         Some(UsageError(format!(
-            "the node's directory {} no longer exists; if you moved it, run `mesh30k join --dir NEW`. If it is \
-             lost, run `mesh30k node restore BACKUP`, or start a new node with \
-             `mesh30k init NAME` or `mesh30k join TOKEN|NETWORK`",
+            "the node's directory {} no longer exists; if you moved it, run \
+             `mesh30k join --dir NEW`. If it is lost, run `mesh30k node restore BACKUP`, or start \
+             a new node with `mesh30k init NAME` or `mesh30k join TOKEN|NETWORK`",
             folder.path().display()
         )))
     }
@@ -172,26 +195,42 @@ impl JoinedNode {
         Self::all().next()
     }
 
-    /// Like [`Self::load`], but only warns of an error, for commands that also work without a joined node.
+    /// Like [`Self::load`], but only warns of an error, for commands that also work without a
+    /// joined node.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         static WARNING: Once = Once::new();
-        let nodes = Self::load().inspect_err(|error| WARNING.call_once(|| note(format_args!("Warning: {error:#}"))));
+        let nodes = Self::load()
+            .inspect_err(|error| WARNING.call_once(|| note(format_args!("Warning: {error:#}"))));
         nodes.into_iter().flatten()
     }
 
     /// Returns this machine's nodes, the default one first.
     fn load() -> Result<Vec<Self>> {
         let mut records = Record::list()?;
-        records.retain(|it| !it.node.is_temporary || (it.is_own() && it.node.folder.holder().is_some()));
-        // A machine without records may have replaced another one, so it also sees the nodes that it could take over.
+        records.retain(|it| {
+            !it.node.is_temporary || (it.is_own() && it.node.folder.holder().is_some())
+        });
+        // A machine without records may have replaced another one, so it also sees the nodes that
+        // it could take over.
         if records.iter().any(Record::is_own) {
             records.retain(Record::is_own);
         }
-        let nodes = records.into_iter().filter(Record::is_within_reach).map(|record| record.node);
+        let nodes = records
+            .into_iter()
+            .filter(Record::is_within_reach)
+            .map(|record| record.node);
         let (temporary, permanent): (Vec<_>, Vec<_>) = nodes.partition(|node| node.is_temporary);
-        // Tasks end with the node that holds them, so a temporary node does not displace a running one.
-        let is_running = permanent.first().is_some_and(|node| node.folder.holder().is_some());
-        Ok(if is_running { [permanent, temporary] } else { [temporary, permanent] }.concat())
+        // Tasks end with the node that holds them, so a temporary node does not displace a running
+        // one.
+        let is_running = permanent
+            .first()
+            .is_some_and(|node| node.folder.holder().is_some());
+        Ok(if is_running {
+            [permanent, temporary]
+        } else {
+            [temporary, permanent]
+        }
+        .concat())
     }
 
     /// Returns `dir` if given, or else the joined node's data directory.
@@ -207,12 +246,23 @@ impl JoinedNode {
         let dir = data_home()?.join(RECORDS);
         fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
         let file = record_file(&self.folder)?;
-        // The old record may be damaged. It stays until it is replaced, so that a crash here does not lose the node.
-        let earlier = Record::read_all(Record::files()?.into_iter().filter(|other| *other != file))?;
-        let sequence = earlier.first().map_or(0, |newest| newest.sequence.saturating_add(1));
-        let record = Record { node: self.clone(), machine: Some(Machine::this().clone()), sequence, file };
+        // The old record may be damaged. It stays until it is replaced, so that a crash here does
+        // not lose the node.
+        let earlier =
+            Record::read_all(Record::files()?.into_iter().filter(|other| *other != file))?;
+        let sequence = earlier
+            .first()
+            .map_or(0, |newest| newest.sequence.saturating_add(1));
+        let record = Record {
+            node: self.clone(),
+            machine: Some(Machine::this().clone()),
+            sequence,
+            file,
+        };
         replace(&record.file, &serde_json::to_string_pretty(&record)?)?;
-        let (replaced, kept): (Vec<_>, Vec<_>) = earlier.into_iter().partition(|other| other.is_replaced_by(self));
+        let (replaced, kept): (Vec<_>, Vec<_>) = earlier
+            .into_iter()
+            .partition(|other| other.is_replaced_by(self));
         for other in replaced.into_iter().chain(surplus(kept)) {
             remove_record(&other.file)?;
         }
@@ -224,11 +274,14 @@ impl JoinedNode {
         remove_record(&record_file(folder)?)
     }
 
-    /// Returns the API address, or an error if the node is stopped. Another network's node may have taken a stopped
-    /// node's port.
+    /// Returns the API address, or an error if the node is stopped. Another network's node may have
+    /// taken a stopped node's port.
     pub(crate) fn reachable_api(self) -> Result<String, StoppedError> {
         let stopped = || StoppedError(self.folder.path().to_owned(), self.folder.start_command());
-        self.folder.holder().map(|_| self.api.to_string()).ok_or_else(stopped)
+        self.folder
+            .holder()
+            .map(|_| self.api.to_string())
+            .ok_or_else(stopped)
     }
 }
 
@@ -249,14 +302,15 @@ impl NodePlace {
         self.dir.is_some() || self.config.is_some()
     }
 
-    /// Returns the path of the node's configuration file. Fails if the directory around it has another data format.
+    /// Returns the path of the node's configuration file. Fails if the directory around it has
+    /// another data format.
     pub(crate) fn config_file(&self) -> Result<PathBuf> {
         if let Some(config) = &self.config {
             data_format::check(&config.with_file_name("."))?;
             return Ok(config.clone());
         }
-        let advice = "no node has joined from this machine; start one with `mesh30k init` or `mesh30k join`, or select \
-                      one with --dir";
+        let advice = "no node has joined from this machine; start one with `mesh30k init` or \
+            `mesh30k join`, or select one with --dir";
         let missing = || JoinedNode::moved().unwrap_or_else(|| UsageError(advice.into()));
         let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(missing)?;
         data_format::check(folder.path())?;
@@ -269,15 +323,24 @@ impl NodePlace {
         );
         ensure!(
             config.exists(),
-            UsageError(format!("{} does not exist; select the directory of a node with --dir", config.display()))
+            UsageError(format!(
+                "{} does not exist; select the directory of a node with --dir",
+                config.display()
+            ))
         );
         Ok(config)
     }
 
-    /// Like [`Self::config_file`], but first repairs and migrates the directory that contains the file.
+    /// Like [`Self::config_file`], but first repairs and migrates the directory that contains the
+    /// file.
     pub(crate) fn repaired_config_file(&self) -> Result<PathBuf> {
-        let beside_config = self.config.as_ref().map(|config| config.with_file_name("."));
-        if let Some(folder) = JoinedNode::folder_or(beside_config.as_deref().or(self.dir.as_deref()))? {
+        let beside_config = self
+            .config
+            .as_ref()
+            .map(|config| config.with_file_name("."));
+        if let Some(folder) =
+            JoinedNode::folder_or(beside_config.as_deref().or(self.dir.as_deref()))?
+        {
             crate::damage::repair(&folder)?;
         }
         self.config_file()
@@ -295,14 +358,27 @@ mod tests {
 
     fn record(port: u16, is_temporary: bool) -> Record {
         let folder = NodeDir::at(Path::new(&format!("/invisible/{port}"))).unwrap();
-        let node = JoinedNode { folder, api: SocketAddr::from(([127, 0, 0, 1], port)), is_temporary };
-        Record { node, machine: None, sequence: 0, file: PathBuf::new() }
+        let node = JoinedNode {
+            folder,
+            api: SocketAddr::from(([127, 0, 0, 1], port)),
+            is_temporary,
+        };
+        Record {
+            node,
+            machine: None,
+            sequence: 0,
+            file: PathBuf::new(),
+        }
     }
 
     #[test]
     fn killed_temporary_nodes_are_bounded_and_displace_no_permanent_one() {
-        let records = (1..=300).map(|port| record(port, true)).chain([record(0, false)]);
-        let ports: Vec<u16> = surplus(records.collect()).map(|old| old.node.api.port()).collect();
+        let records = (1..=300)
+            .map(|port| record(port, true))
+            .chain([record(0, false)]);
+        let ports: Vec<u16> = surplus(records.collect())
+            .map(|old| old.node.api.port())
+            .collect();
         assert_eq!(ports, Vec::from_iter(257..=300_u16));
     }
 

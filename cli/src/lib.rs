@@ -1,10 +1,12 @@
 //! The `mesh30k` command-line interface: runs a node, operates the mesh and manages keys.
 //!
-//! One binary is both the node (`join`, `node run`) and its client. Most commands call a node's HTTP API. Private keys
-//! stay on the client: transactions and operator commands are signed locally.
+//! One binary is both the node (`join`, `node run`) and its client. Most commands call a node's
+//! HTTP API. Private keys stay on the client: transactions and operator commands are signed
+//! locally.
 //!
 //! - `cmd` has one module per top-level command.
-//! - `session` holds the global flags, finds the node to query, unlocks keys and submits transactions.
+//! - `session` holds the global flags, finds the node to query, unlocks keys and submits
+//!   transactions.
 //! - `render` prints each command's result as text or JSON.
 //! - `output` and `screen` format values, and `exit` maps errors to exit codes.
 //! - `diagnosis` implements the checks of `doctor` and `join`.
@@ -58,9 +60,11 @@ use session::{Session, SessionArgs, WithMode};
 #[command(
     name = "mesh30k",
     version,
-    after_help = "Exit codes: 0 success, 1 failure, 2 usage error, 3 no node reachable,\n4 refused by the node or \
-         the ledger, 5 the node crashed and can be restarted.\n`mesh30k run` exits with the program's code, or 125 if the \
-         mesh failed.\nTo get started, run `mesh30k init NAME` for your own mesh, or `mesh30k testnet up` for a demo."
+    after_help = "Exit codes: 0 success, 1 failure, 2 usage error, 3 no node reachable,\n\
+        4 refused by the node or the ledger, 5 the node crashed and can be restarted.\n\
+        `mesh30k run` exits with the program's code, or 125 if the mesh failed.\n\
+        To get started, run `mesh30k init NAME` for your own mesh, or `mesh30k testnet up` for a \
+        demo."
 )]
 struct Cli {
     #[command(flatten)]
@@ -73,22 +77,26 @@ struct Cli {
 enum Command {
     /// Run a command, a WebAssembly program or an agent on the mesh.
     ///
-    /// The program's stdout goes to stdout, with the parts in order. Its stderr and the progress go to stderr. Ctrl-C
-    /// cancels the task. A host sees the input of the parts that it runs.
+    /// The program's stdout goes to stdout, with the parts in order. Its stderr and the progress go
+    /// to stderr. Ctrl-C cancels the task. A host sees the input of the parts that it runs.
     ///
-    /// A native command runs confined, in a fresh directory. Files below the current directory that its arguments name
-    /// are sent along; add others with --project or --mount. The files that it writes come back.
+    /// A native command runs confined, in a fresh directory. Files below the current directory that
+    /// its arguments name are sent along; add others with --project or --mount. The files that it
+    /// writes come back.
     Run(Box<cmd::run::Run>),
     /// List, inspect, cancel and retry tasks; fetch their output.
-    #[command(subcommand, after_help = "For the carbon emissions of tasks, run `mesh30k market carbon report`.")]
+    #[command(
+        subcommand,
+        after_help = "For the carbon emissions of tasks, run `mesh30k market carbon report`."
+    )]
     Task(cmd::task::Task),
     /// Write, approve, run and schedule workflows of several steps.
     #[command(subcommand)]
     Plan(cmd::plan::Plan),
     /// Ask several models, and get one answer with its sources.
     ///
-    /// The cheaper models answer in parallel. If they disagree, the strongest model is asked. If the question is open,
-    /// it merges their drafts. The hosts of the models see the question.
+    /// The cheaper models answer in parallel. If they disagree, the strongest model is asked. If
+    /// the question is open, it merges their drafts. The hosts of the models see the question.
     Ask(cmd::ask::Ask),
     /// List, add, check and serve language models.
     #[command(subcommand)]
@@ -130,7 +138,8 @@ enum Command {
     Gov(cmd::gov::Gov),
     /// Pause the work in a scope immediately (emergency stop).
     ///
-    /// Jobs are paused, and continue after the thaw. Calls to attached agents are ended, and sent again after the thaw.
+    /// Jobs are paused, and continue after the thaw. Calls to attached agents are ended, and sent
+    /// again after the thaw.
     ///
     /// No event's action starts, but one that has started runs on. To end it, stop its agent.
     ///
@@ -155,16 +164,25 @@ enum Command {
     Openapi(cmd::describe::Openapi),
 }
 
-/// The command line as it was given. [`main`] copies it before it overwrites the secrets in [`std::env::args_os`].
+/// The command line as it was given. [`main`] copies it before it overwrites the secrets in
+/// [`std::env::args_os`].
 static ARGUMENTS: LazyLock<Vec<OsString>> = LazyLock::new(|| std::env::args_os().collect());
 
-/// Runs the command in this process's arguments, and returns its exit code. Call it before starting any thread.
+/// Runs the command in this process's arguments, and returns its exit code. Call it before starting
+/// any thread.
 pub fn main() -> std::process::ExitCode {
-    // The node starts this binary as its sandbox. The worker confines itself, so it must start before any thread.
-    if std::env::args_os().nth(1).is_some_and(|word| word == "sandbox-worker") {
+    // The node starts this binary as its sandbox. The worker confines itself, so it must start
+    // before any thread.
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|word| word == "sandbox-worker")
+    {
         mesh30k_sandbox::worker::main();
     }
-    if std::env::args_os().nth(1).is_some_and(|word| word == mesh30k_native::HELPER_ARGUMENT) {
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|word| word == mesh30k_native::HELPER_ARGUMENT)
+    {
         mesh30k_native::helper_main();
     }
     let cli = match help::parse(&ARGUMENTS) {
@@ -173,7 +191,9 @@ pub fn main() -> std::process::ExitCode {
             return match error.print() {
                 _ if error.use_stderr() => ExitCode::Usage,
                 Err(failure) if failure.kind() != ErrorKind::BrokenPipe => {
-                    output::note(format_args!("mesh30k: the help could not be written: {failure}"));
+                    output::note(format_args!(
+                        "mesh30k: the help could not be written: {failure}"
+                    ));
                     ExitCode::Failed
                 }
                 _ => ExitCode::Done,
@@ -183,9 +203,14 @@ pub fn main() -> std::process::ExitCode {
     };
     cli.session.format.select();
     if let Err(error) = mesh30k_native::hide_arguments(secret_filter()) {
-        output::note(format_args!("mesh30k: cannot hide this command's secrets from other processes: {error}"));
+        output::note(format_args!(
+            "mesh30k: cannot hide this command's secrets from other processes: {error}"
+        ));
     }
-    match run(cli.command, cli.session.open()).and_then(render::emit).and_then(|()| output::complete()) {
+    match run(cli.command, cli.session.open())
+        .and_then(render::emit)
+        .and_then(|()| output::complete())
+    {
         Ok(()) => ExitCode::Done.into(),
         Err(error) => match error.downcast_ref::<exit::ProgramExit>() {
             Some(exit::ProgramExit(code)) => std::process::ExitCode::from(*code),
@@ -197,14 +222,20 @@ pub fn main() -> std::process::ExitCode {
     }
 }
 
-/// Returns a filter that takes the arguments in order, and selects invitations and the values of `--env` and
-/// `--validator`.
+/// Returns a filter that takes the arguments in order, and selects invitations and the values of
+/// `--env` and `--validator`.
 fn secret_filter() -> impl FnMut(&OsStr) -> bool {
     let mut follows_option = false;
     move |argument: &OsStr| {
         let text = argument.to_string_lossy();
-        let is_value = std::mem::replace(&mut follows_option, text == "--env" || text == "--validator");
-        is_value || text.starts_with("--env=") || text.starts_with("--validator=") || InvitationToken::is_meant(&text)
+        let is_value = std::mem::replace(
+            &mut follows_option,
+            text == "--env" || text == "--validator",
+        );
+        is_value
+            || text.starts_with("--env=")
+            || text.starts_with("--validator=")
+            || InvitationToken::is_meant(&text)
     }
 }
 
@@ -250,7 +281,10 @@ mod tests {
     /// Collects the full name and `after_help` text of every leaf command.
     fn commands(command: &clap::Command, path: &str, found: &mut Vec<(String, String)>) {
         let own = format!("{path} {}", command.get_name()).trim().to_owned();
-        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let help = command
+            .get_after_help()
+            .map(ToString::to_string)
+            .unwrap_or_default();
         if command.get_subcommands().next().is_none() {
             found.push((own.clone(), help));
         }
@@ -281,11 +315,19 @@ mod tests {
         commands(&Cli::command(), "", &mut found);
         assert!(found.len() > 20, "{found:?}");
         for (name, help) in found {
-            let examples: Vec<&str> =
-                help.lines().filter_map(|line| line.find("mesh30k ").map(|at| &line[at..])).collect();
-            assert!(help.starts_with("Example") && !examples.is_empty(), "{name} has no example");
+            let examples: Vec<&str> = help
+                .lines()
+                .filter_map(|line| line.find("mesh30k ").map(|at| &line[at..]))
+                .collect();
+            assert!(
+                help.starts_with("Example") && !examples.is_empty(),
+                "{name} has no example"
+            );
             for example in examples {
-                assert!(example.starts_with(&format!("{name} ")) || example == name, "{example} is no {name}");
+                assert!(
+                    example.starts_with(&format!("{name} ")) || example == name,
+                    "{example} is no {name}"
+                );
                 if let Err(error) = Cli::try_parse_from(words(example)) {
                     panic!("the example of `{name}` does not parse: {example}\n{error}");
                 }
@@ -295,10 +337,23 @@ mod tests {
 
     #[test]
     fn invitations_and_variables_are_secret() {
-        let arguments = ["join", "mesh30k_abc", "--env", "A=1", "--env=B=2", "--environment", "file"];
-        assert_eq!(arguments.map(OsStr::new).map(secret_filter()), [false, true, false, true, true, false, false]);
+        let arguments = [
+            "join",
+            "mesh30k_abc",
+            "--env",
+            "A=1",
+            "--env=B=2",
+            "--environment",
+            "file",
+        ];
         assert_eq!(
-            ["--validator", "1-ab", "--validator=1-ab"].map(OsStr::new).map(secret_filter()),
+            arguments.map(OsStr::new).map(secret_filter()),
+            [false, true, false, true, true, false, false]
+        );
+        assert_eq!(
+            ["--validator", "1-ab", "--validator=1-ab"]
+                .map(OsStr::new)
+                .map(secret_filter()),
             [false, true, true]
         );
     }
@@ -322,11 +377,17 @@ mod tests {
             failure_code: None,
         };
         let refused = || ClientError::Refused(problem());
-        let unreachable = || ClientError::Unreachable { url: "http://127.0.0.1:1".into(), reason: "refused".into() };
+        let unreachable = || ClientError::Unreachable {
+            url: "http://127.0.0.1:1".into(),
+            reason: "refused".into(),
+        };
         let code = |error: anyhow::Error| ExitCode::of(&error);
         assert_eq!(code(refused().into()), ExitCode::Refused);
         assert_eq!(code(unreachable().into()), ExitCode::Unreachable);
-        assert_eq!(code(WalletError::from(unreachable()).into()), ExitCode::Unreachable);
+        assert_eq!(
+            code(WalletError::from(unreachable()).into()),
+            ExitCode::Unreachable
+        );
         assert_eq!(code(EventsError::from(refused()).into()), ExitCode::Refused);
         assert_eq!(code(exit::UsageError("x".into()).into()), ExitCode::Usage);
         assert_eq!(code(anyhow::anyhow!("other")), ExitCode::Failed);

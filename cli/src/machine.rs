@@ -1,7 +1,8 @@
 //! Machine fingerprints, which tell apart the machines that share a home directory.
 //!
-//! No single identifier is enough: machines are renamed, images are cloned with their machine id, and diskless machines
-//! get a new one at each boot. Within one boot the kernel decides. Across boots, two of three identifiers must agree.
+//! No single identifier is enough: machines are renamed, images are cloned with their machine id,
+//! and diskless machines get a new one at each boot. Within one boot the kernel decides. Across
+//! boots, two of three identifiers must agree.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -27,7 +28,9 @@ impl Machine {
         static THIS: LazyLock<Machine> = LazyLock::new(|| Machine {
             name: MemberName::from_hostname(&rustix::system::uname().nodename().to_string_lossy()),
             id: identity::machine_id().ok(),
-            mac_addresses: identity::mac_addresses().ok().filter(|addresses| !addresses.is_empty()),
+            mac_addresses: identity::mac_addresses()
+                .ok()
+                .filter(|addresses| !addresses.is_empty()),
             boot_id: identity::boot_id().ok(),
             network_namespace: identity::network_namespace().ok(),
             init_started_ticks: identity::init_started_ticks().ok(),
@@ -40,7 +43,8 @@ impl Machine {
         self.matches(Self::this())
     }
 
-    /// Returns whether both are part of one running system, so that neither can be a restart of the other.
+    /// Returns whether both are part of one running system, so that neither can be a restart of the
+    /// other.
     pub(crate) fn coexists_with(&self, other: &Self) -> bool {
         self.shares_boot(other) && self.init_started_ticks == other.init_started_ticks
     }
@@ -62,9 +66,14 @@ impl Machine {
         let has_same_id = self.id == other.id;
         if self.shares_boot(other) {
             // A node's API listens on loopback, so each network namespace is a machine.
-            return self.network_namespace == other.network_namespace && (has_same_name || has_same_id);
+            return self.network_namespace == other.network_namespace
+                && (has_same_name || has_same_id);
         }
-        match self.mac_addresses.as_ref().zip(other.mac_addresses.as_ref()) {
+        match self
+            .mac_addresses
+            .as_ref()
+            .zip(other.mac_addresses.as_ref())
+        {
             Some((own, theirs)) if own == theirs => has_same_name || has_same_id,
             Some((own, theirs)) if own.is_disjoint(theirs) => false,
             _ => has_same_name && has_same_id,
@@ -76,9 +85,15 @@ impl Machine {
 mod tests {
     use super::*;
 
-    /// Parses `name id cards boot namespace`. Each letter of `cards` is an address, and `-` is a missing identifier.
+    /// Parses `name id cards boot namespace`. Each letter of `cards` is an address, and `-` is a
+    /// missing identifier.
     fn machine(text: &str) -> Machine {
-        let field = |index| text.split(' ').nth(index).filter(|word| *word != "-").map(str::to_owned);
+        let field = |index| {
+            text.split(' ')
+                .nth(index)
+                .filter(|word| *word != "-")
+                .map(str::to_owned)
+        };
         Machine {
             name: field(0).unwrap().parse().unwrap(),
             id: field(1),
@@ -98,11 +113,31 @@ mod tests {
             ("card added", "ana i x 1 n", "ana i xy 2 n", true),
             ("only a name", "ana - - - -", "ana - - - -", true),
             ("only a name, from DHCP", "ana - - - -", "ben - - - -", true),
-            ("container in the host's network", "ana i x 1 n", "ana - x 1 n", true),
-            ("container with a reused namespace", "ana i - 1 n", "ben j - 1 n", false),
-            ("clone with the same name", "ana i x 1 n", "ana i y 2 n", false),
+            (
+                "container in the host's network",
+                "ana i x 1 n",
+                "ana - x 1 n",
+                true,
+            ),
+            (
+                "container with a reused namespace",
+                "ana i - 1 n",
+                "ben j - 1 n",
+                false,
+            ),
+            (
+                "clone with the same name",
+                "ana i x 1 n",
+                "ana i y 2 n",
+                false,
+            ),
             ("clone without an id", "ana - - 1 n", "ben - - 2 n", false),
-            ("clone with one equal card", "ana i xz 1 n", "ben i yz 2 n", false),
+            (
+                "clone with one equal card",
+                "ana i xz 1 n",
+                "ben i yz 2 n",
+                false,
+            ),
             ("network namespace", "ana i x 1 n", "ana i x 1 m", false),
         ] {
             assert_eq!(machine(first).matches(&machine(second)), is_same, "{case}");

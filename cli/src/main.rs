@@ -1,4 +1,5 @@
-//! The `mesh30k` binary. Its code is in the library, which cargo compiles in parallel with the other crates.
+//! The `mesh30k` binary. Its code is in the library, which cargo compiles in parallel with the
+//! other crates.
 
 fn main() -> std::process::ExitCode {
     mesh30k::main()

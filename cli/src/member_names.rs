@@ -10,7 +10,11 @@ pub(crate) struct MemberNames(Vec<(NodeId, AccountId, String)>);
 
 impl MemberNames {
     pub(crate) fn of(session: &Session) -> Self {
-        session.members().iter().map(|member| (member.node, member.account, member.name.to_string())).collect()
+        session
+            .members()
+            .iter()
+            .map(|member| (member.node, member.account, member.name.to_string()))
+            .collect()
     }
 
     /// Returns the name of the member that runs `node`, or else the node's ID.
@@ -65,6 +69,9 @@ mod tests {
 
     #[test]
     fn replaces_only_whole_node_ids() {
-        assert_eq!(replace_node("node 1: not node 12, but node 1", NodeId(1), "desk"), "desk: not node 12, but desk");
+        assert_eq!(
+            replace_node("node 1: not node 12, but node 1", NodeId(1), "desk"),
+            "desk: not node 12, but desk"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The files that `join` and `node init` write to a node's data directory: configuration, genesis and network file.
+//! The files that `join` and `node init` write to a node's data directory: configuration, genesis
+//! and network file.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -32,7 +33,10 @@ pub(crate) struct NodeDir {
 impl NodeDir {
     pub(crate) fn at(dir: &Path) -> Result<Self> {
         let dir = std::path::absolute(dir)?;
-        Ok(Self { config: dir.join(CONFIG_FILE), dir })
+        Ok(Self {
+            config: dir.join(CONFIG_FILE),
+            dir,
+        })
     }
 
     /// Returns the data directory that the configuration file `config` selects.
@@ -41,7 +45,10 @@ impl NodeDir {
     }
 
     pub(crate) fn with_config(dir: &Path, config: &Path) -> Result<Self> {
-        Ok(Self { dir: std::path::absolute(dir)?, config: std::path::absolute(config)? })
+        Ok(Self {
+            dir: std::path::absolute(dir)?,
+            config: std::path::absolute(config)?,
+        })
     }
 
     /// Returns the command that starts this node.
@@ -53,15 +60,19 @@ impl NodeDir {
         }
     }
 
-    /// Returns `dir` if given, or else the network's default directory under the user's data directory. Another machine
-    /// may have claimed that one.
+    /// Returns `dir` if given, or else the network's default directory under the user's data
+    /// directory. Another machine may have claimed that one.
     pub(crate) fn of(dir: Option<&Path>, chain: ChainId) -> Result<Self> {
         if let Some(dir) = dir {
             return Self::at(dir);
         }
         let xdg = std::env::var("XDG_DATA_HOME").ok();
         let home = std::env::var("HOME").ok();
-        Self::at(&datadir::default_path(chain.as_str(), xdg.as_deref(), home.as_deref())?)
+        Self::at(&datadir::default_path(
+            chain.as_str(),
+            xdg.as_deref(),
+            home.as_deref(),
+        )?)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -100,21 +111,31 @@ impl NodeDir {
         if !self.config.exists() {
             return Ok(None);
         }
-        read_json(&self.dir.join(GENESIS_FILE), NetworkFile::BYTES_MAX, "a genesis file").map(Some)
+        read_json(
+            &self.dir.join(GENESIS_FILE),
+            NetworkFile::BYTES_MAX,
+            "a genesis file",
+        )
+        .map(Some)
     }
 
-    /// Returns the error for an attempt to use this directory, which has the genesis `own`, for another network.
+    /// Returns the error for an attempt to use this directory, which has the genesis `own`, for
+    /// another network.
     pub(crate) fn other_network(&self, own: &Genesis) -> UsageError {
         let shown = self.dir.display();
         let chain = own.chain;
         UsageError(format!(
-            "the node in {shown} belongs to another network named {chain}; choose a different directory with --dir"
+            "the node in {shown} belongs to another network named {chain}; choose a different \
+             directory with --dir"
         ))
     }
 
-    /// Checks that `network` has this node's genesis and is a valid successor of the node's saved network file.
+    /// Checks that `network` has this node's genesis and is a valid successor of the node's saved
+    /// network file.
     pub(crate) fn check_network(&self, network: &NetworkFile) -> Result<()> {
-        let Some(own) = self.genesis()? else { return Ok(()) };
+        let Some(own) = self.genesis()? else {
+            return Ok(());
+        };
         if own.hash() != network.genesis().hash() {
             return Err(self.other_network(&own).into());
         }
@@ -124,8 +145,8 @@ impl NodeDir {
         Ok(())
     }
 
-    /// Returns the saved configuration. Also merges in the settings from `network`, unless the node has already saved
-    /// that file.
+    /// Returns the saved configuration. Also merges in the settings from `network`, unless the node
+    /// has already saved that file.
     pub(crate) fn settings(&self, network: &NetworkFile) -> Result<Layers> {
         let config = self.config_file();
         let mut brought = network.settings();
@@ -135,10 +156,12 @@ impl NodeDir {
         Ok(self.written()?.text(&config, &compose(&brought)?)?)
     }
 
-    /// Moves the node to free ports if the ones that were chosen for it are in use, e.g. by another node.
+    /// Moves the node to free ports if the ones that were chosen for it are in use, e.g. by another
+    /// node.
     ///
-    /// This happens when the node is created. In a private mesh it also happens later, because a second member on this
-    /// machine may have taken the ports of a stopped one. Ports that a flag or a variable sets never move.
+    /// This happens when the node is created. In a private mesh it also happens later, because a
+    /// second member on this machine may have taken the ports of a stopped one. Ports that a flag
+    /// or a variable sets never move.
     pub(crate) fn with_free_ports(&self, layers: Layers, network: &NetworkFile) -> Result<Layers> {
         let file = self.config_file();
         let usual = Layers::new().finish()?;
@@ -149,45 +172,67 @@ impl NodeDir {
             _ => false,
         };
         let first_socket = |listen: &[String]| socket_of(listen.first()?);
-        let wildcards = |port: u16| [format!("/ip4/0.0.0.0/tcp/{port}"), format!("/ip6/::/tcp/{port}")];
+        let wildcards = |port: u16| {
+            [
+                format!("/ip4/0.0.0.0/tcp/{port}"),
+                format!("/ip6/::/tcp/{port}"),
+            ]
+        };
         let mut moved = Vec::new();
-        // An announced address leads to the saved port, for example through a router's port forwarding.
+        // An announced address leads to the saved port, for example through a router's port
+        // forwarding.
         if may_move("p2p.listen")
             && (own.p2p.announce.is_empty() || !file.exists())
-            && let (Some(usual), Some(first)) = (first_socket(&usual.p2p.listen), first_socket(&own.p2p.listen))
+            && let (Some(usual), Some(first)) = (
+                first_socket(&usual.p2p.listen),
+                first_socket(&own.p2p.listen),
+            )
             && wildcards(first.port()).starts_with(&own.p2p.listen)
             && let Some(free) = other_port(usual, first)
         {
-            let listen = wildcards(free.port()).into_iter().take(own.p2p.listen.len()).collect();
+            let listen = wildcards(free.port())
+                .into_iter()
+                .take(own.p2p.listen.len())
+                .collect();
             moved.push(("p2p.listen", Value::List(listen)));
         }
         if may_move("api.listen")
             && let Some(free) = other_port(usual.api.listen, own.api.listen)
         {
-            note(format_args!("Port {} is in use; this node's API will listen on {free}.", own.api.listen.port()));
+            note(format_args!(
+                "Port {} is in use; this node's API will listen on {free}.",
+                own.api.listen.port()
+            ));
             moved.push(("api.listen", Value::Text(free.to_string())));
         }
         Ok(layers.text(&file, &compose(&moved)?)?)
     }
 
-    /// Creates missing files and writes changed ones. This is idempotent, so an interrupted run can be repeated.
+    /// Creates missing files and writes changed ones. This is idempotent, so an interrupted run can
+    /// be repeated.
     pub(crate) fn write(&self, network: &NetworkFile, settings: &Layers) -> Result<NodeIdentity> {
         let data = data_format::open(&self.dir)?;
         // Check under the lock, because a concurrent `init` may have created another mesh here.
-        if let Some(own) = self.genesis()?.filter(|own| own.hash() != network.genesis().hash()) {
+        if let Some(own) = self
+            .genesis()?
+            .filter(|own| own.hash() != network.genesis().hash())
+        {
             return Err(self.other_network(&own).into());
         }
         let identity = NodeIdentity::open(&data.keys(), data.has_run())?;
         if !self.config_file().exists() {
-            replace(&self.dir.join(GENESIS_FILE), &serde_json::to_string_pretty(network.genesis())?)?;
+            replace(
+                &self.dir.join(GENESIS_FILE),
+                &serde_json::to_string_pretty(network.genesis())?,
+            )?;
         }
         // Rewrite the file only if a value changed, to preserve the user's comments.
         let text = settings.to_text()?;
         if !self.config.exists() || text != self.written()?.to_text()? {
             replace(&self.config_file(), &text)?;
         }
-        // Write the network file last. Once it is saved, later runs no longer merge its settings, so a crash before the
-        // configuration was written would lose them.
+        // Write the network file last. Once it is saved, later runs no longer merge its settings,
+        // so a crash before the configuration was written would lose them.
         if self.network()?.as_ref() != Some(network) {
             replace(&self.dir.join(NETWORK_FILE), &network.to_json())?;
         }
@@ -196,22 +241,30 @@ impl NodeDir {
 
     fn written(&self) -> Result<Layers> {
         let config = self.config_file();
-        Ok(if config.exists() { Layers::new().file(&config)? } else { Layers::new() })
+        Ok(if config.exists() {
+            Layers::new().file(&config)?
+        } else {
+            Layers::new()
+        })
     }
 }
 
-/// Returns a free port in the default range, which starts at `usual`. Returns `None` if `own` is free or is outside
-/// that range, or if no port is free.
+/// Returns a free port in the default range, which starts at `usual`. Returns `None` if `own` is
+/// free or is outside that range, or if no port is free.
 fn other_port(usual: SocketAddr, own: SocketAddr) -> Option<SocketAddr> {
-    let range = || (usual.port()..usual.port().saturating_add(PORTS)).map(|port| SocketAddr::new(usual.ip(), port));
+    let range = || {
+        (usual.port()..usual.port().saturating_add(PORTS))
+            .map(|port| SocketAddr::new(usual.ip(), port))
+    };
     if !range().any(|socket| socket == own) || claim(own) {
         return None;
     }
     range().find(|socket| claim(*socket))
 }
 
-/// Returns whether a TCP port is free, and if so, keeps other nodes from choosing it before this one listens. The lock
-/// is a UDP socket with the same number, which stays open until the process ends.
+/// Returns whether a TCP port is free, and if so, keeps other nodes from choosing it before this
+/// one listens. The lock is a UDP socket with the same number, which stays open until the process
+/// ends.
 fn claim(socket: SocketAddr) -> bool {
     TcpListener::bind(socket).is_ok() && UdpSocket::bind(socket).map(std::mem::forget).is_ok()
 }

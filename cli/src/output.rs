@@ -35,7 +35,11 @@ pub(crate) fn from_now(now: TimeMs, then: TimeMs) -> String {
         ..1_000 => "0 s".to_owned(),
         ms => SpanMs(ms).to_string(),
     };
-    if then > now { format!("in {span}") } else { format!("{span} ago") }
+    if then > now {
+        format!("in {span}")
+    } else {
+        format!("{span} ago")
+    }
 }
 
 /// Parses `text` as 64 hexadecimal digits, or else hashes the file at that path.
@@ -45,9 +49,10 @@ pub(crate) fn hash_of(text: &str) -> Result<Hash> {
     }
     match hash_file(Path::new(text)) {
         Ok(hash) => Ok(hash),
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            Err(UsageError(format!("`{text}` is neither a hash of 64 hexadecimal digits nor a file")).into())
-        }
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(UsageError(format!(
+            "`{text}` is neither a hash of 64 hexadecimal digits nor a file"
+        ))
+        .into()),
         Err(error) => Err(error).with_context(|| format!("reading {text}")),
     }
 }
@@ -83,8 +88,14 @@ mod tests {
     fn formats_relative_times() {
         let at = |seconds: u64| TimeMs(1_000_000_000 + seconds * 1_000);
         let told = |now, then| from_now(at(now), at(then));
-        assert_eq!([told(0, 9), told(0, 250), told(0, 7_500)], ["in 9 s", "in 4 min 10 s", "in 2 h 5 min"]);
-        assert_eq!([told(7_500, 0), told(200_000, 0), told(5, 5)], ["2 h 5 min ago", "2 d 7 h ago", "0 s ago"]);
+        assert_eq!(
+            [told(0, 9), told(0, 250), told(0, 7_500)],
+            ["in 9 s", "in 4 min 10 s", "in 2 h 5 min"]
+        );
+        assert_eq!(
+            [told(7_500, 0), told(200_000, 0), told(5, 5)],
+            ["2 h 5 min ago", "2 d 7 h ago", "0 s ago"]
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Parses ledger parameter values as people write them: `3d`, `100FTNS` or `33.4%`.
 //!
-//! A parameter's name ends with its unit, which selects the syntax. A number without a unit is always accepted, and
-//! counts in the unit of the name.
+//! A parameter's name ends with its unit, which selects the syntax. A number without a unit is
+//! always accepted, and counts in the unit of the name.
 
 use mesh30k_ledger::features::governance::{Constitution, ParameterChange};
 use mesh30k_ledger::parameters::{Parameter, ParameterError};
@@ -34,7 +34,9 @@ impl Unit {
 
     fn parse(self, text: &str) -> Option<u64> {
         text.parse().ok().or_else(|| match self {
-            Self::Milliseconds => u64::try_from(duration_us(text).filter(|us| us % 1_000 == 0)? / 1_000).ok(),
+            Self::Milliseconds => {
+                u64::try_from(duration_us(text).filter(|us| us % 1_000 == 0)? / 1_000).ok()
+            }
             Self::Uftns => Some(text.strip_suffix("FTNS")?.parse::<Uftns>().ok()?.0),
             Self::Ppm => decimal(text.strip_suffix('%')?.trim_end(), PERCENT_PLACES).ok(),
             Self::Count => None,
@@ -55,9 +57,18 @@ impl Unit {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ValueError {
     #[error("`{text}` is not a value for {name}; use {syntax}")]
-    Syntax { text: String, name: String, syntax: &'static str },
+    Syntax {
+        text: String,
+        name: String,
+        syntax: &'static str,
+    },
     #[error("{parameter} must be from {min} to {max}, not {value}")]
-    OutOfRange { parameter: Parameter, value: String, min: String, max: String },
+    OutOfRange {
+        parameter: Parameter,
+        value: String,
+        min: String,
+        max: String,
+    },
     #[error("`{text}` is not of the form NAME=VALUE")]
     NotAssignment { text: String },
     #[error(transparent)]
@@ -88,27 +99,49 @@ pub(crate) fn value(parameter: Parameter, text: &str) -> Result<u64, ValueError>
         return Ok(value);
     }
     let [value, min, max] = [value, min, max].map(|value| parameter.format_value(value));
-    Err(ValueError::OutOfRange { parameter, value, min, max })
+    Err(ValueError::OutOfRange {
+        parameter,
+        value,
+        min,
+        max,
+    })
 }
 
 /// Parses `NAME=VALUE`.
 pub(crate) fn change(text: &str) -> Result<ParameterChange, ValueError> {
-    let (name, given) = text.split_once('=').ok_or_else(|| ValueError::NotAssignment { text: text.to_owned() })?;
+    let (name, given) = text
+        .split_once('=')
+        .ok_or_else(|| ValueError::NotAssignment {
+            text: text.to_owned(),
+        })?;
     let parameter = name.trim().parse::<Parameter>()?;
-    Ok(ParameterChange { parameter, value: value(parameter, given)? })
+    Ok(ParameterChange {
+        parameter,
+        value: value(parameter, given)?,
+    })
 }
 
 /// Returns a parser for an option whose duration must be within the parameter's bounds.
-pub(crate) fn duration(parameter: Parameter) -> impl Fn(&str) -> Result<Span, WhenError> + Clone + Send + Sync {
+pub(crate) fn duration(
+    parameter: Parameter,
+) -> impl Fn(&str) -> Result<Span, WhenError> + Clone + Send + Sync {
     let (min_ms, max_ms) = parameter.bounds();
     Span::within(min_ms, max_ms)
 }
 
 /// Returns the name and the value of each limit in a constitution, as table rows.
 pub(crate) fn limits(constitution: &Constitution) -> Vec<Vec<String>> {
-    let floor = |parameter: Parameter, value| vec![format!("minimum {parameter}"), parameter.format_value(value)];
+    let floor = |parameter: Parameter, value| {
+        vec![
+            format!("minimum {parameter}"),
+            parameter.format_value(value),
+        ]
+    };
     vec![
-        vec!["ordinary treasury payments per 90 days".to_owned(), constitution.treasury_limit.to_string()],
+        vec![
+            "ordinary treasury payments per 90 days".to_owned(),
+            constitution.treasury_limit.to_string(),
+        ],
         floor(Parameter::QuorumPpm, constitution.min_quorum_ppm),
         floor(Parameter::VotingMs, constitution.min_voting_ms),
         floor(Parameter::TimelockMs, constitution.min_timelock_ms),

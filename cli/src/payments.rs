@@ -19,7 +19,8 @@ pub(crate) struct Payment {
     pub(crate) amount: Uftns,
 }
 
-/// Parse errors for a file: one message per invalid line, up to a limit, and a count of the remaining errors.
+/// Parse errors for a file: one message per invalid line, up to a limit, and a count of the
+/// remaining errors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BadLines {
     messages: Vec<String>,
@@ -68,12 +69,15 @@ impl std::fmt::Display for BadLines {
 
 /// Parses a payment file.
 ///
-/// Lines that start with `{` are JSON. Other lines are `to,amount`, with an optional header. Empty lines and lines that
-/// start with `#` are ignored.
+/// Lines that start with `{` are JSON. Other lines are `to,amount`, with an optional header. Empty
+/// lines and lines that start with `#` are ignored.
 pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
     let mut payments = Vec::new();
     let mut bad_lines = BadLines::default();
-    let mut form = Form { separator: b',', amount_first: false };
+    let mut form = Form {
+        separator: b',',
+        amount_first: false,
+    };
     for (place, (number, line)) in lines(text).enumerate() {
         if place == 0 {
             form.separator = separator(line);
@@ -84,9 +88,19 @@ pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
             }
         }
         match payment(line, form) {
-            Ok((to, amount)) if payments.len() < MAX_TRANSFERS => payments.push(Payment { line: number, to, amount }),
+            Ok((to, amount)) if payments.len() < MAX_TRANSFERS => payments.push(Payment {
+                line: number,
+                to,
+                amount,
+            }),
             Ok(_) => {
-                bad_lines.add(number, format!("payment {} exceeds the limit of {MAX_TRANSFERS} per file", place + 1));
+                bad_lines.add(
+                    number,
+                    format!(
+                        "payment {} exceeds the limit of {MAX_TRANSFERS} per file",
+                        place + 1
+                    ),
+                );
                 break;
             }
             Err(why) => bad_lines.add(number, why.to_string()),
@@ -95,10 +109,15 @@ pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
     if payments.is_empty() && bad_lines.is_empty() {
         bad_lines.add(
             1,
-            "the file contains no payments; each line must be `ACCOUNT,AMOUNT` or {\"to\":ACCOUNT,\"amount\":AMOUNT}",
+            "the file contains no payments; each line must be `ACCOUNT,AMOUNT` or \
+             {\"to\":ACCOUNT,\"amount\":AMOUNT}",
         );
     }
-    if bad_lines.is_empty() { Ok(payments) } else { Err(bad_lines) }
+    if bad_lines.is_empty() {
+        Ok(payments)
+    } else {
+        Err(bad_lines)
+    }
 }
 
 /// Truncates a line for an error message.
@@ -133,7 +152,10 @@ fn payment(line: &str, form: Form) -> Result<(String, Uftns), LineError> {
             (Some(amount), Some(to), 2) if form.amount_first => (to.to_owned(), amount.to_owned()),
             (Some(to), Some(amount), 2) => (to.to_owned(), amount.to_owned()),
             _ => {
-                return Err(LineError::FieldCount { start: short(line), fields: found.len() });
+                return Err(LineError::FieldCount {
+                    start: short(line),
+                    fields: found.len(),
+                });
             }
         }
     };
@@ -152,19 +174,42 @@ mod tests {
     use super::*;
 
     fn rows(text: &str) -> Vec<(usize, String, u64)> {
-        read(text).unwrap().into_iter().map(|payment| (payment.line, payment.to, payment.amount.0)).collect()
+        read(text)
+            .unwrap()
+            .into_iter()
+            .map(|payment| (payment.line, payment.to, payment.amount.0))
+            .collect()
     }
 
     #[test]
     fn csv_and_json_parse_identically() {
-        let expected = vec![(2, "bob".to_owned(), 12_500_000), (4, "carol".to_owned(), 1)];
-        assert_eq!(rows("to,amount\nbob,12.5\n\ncarol, 0.000001FTNS\n"), expected);
-        assert_eq!(rows("To,Amount\nbob,\"12,5\"\n\ncarol,0.000001\n"), expected);
-        assert_eq!(rows("AMOUNT;TO\r\n12,50;bob\r\n\r\n0,000001;carol\r\n"), expected);
-        assert_eq!(rows("\"to\",\"amount\"\r\n\"bob\",\"12.5\"\r\n# half\r\n carol ,0.000001\r\n"), expected);
+        let expected = vec![
+            (2, "bob".to_owned(), 12_500_000),
+            (4, "carol".to_owned(), 1),
+        ];
+        assert_eq!(
+            rows("to,amount\nbob,12.5\n\ncarol, 0.000001FTNS\n"),
+            expected
+        );
+        assert_eq!(
+            rows("To,Amount\nbob,\"12,5\"\n\ncarol,0.000001\n"),
+            expected
+        );
+        assert_eq!(
+            rows("AMOUNT;TO\r\n12,50;bob\r\n\r\n0,000001;carol\r\n"),
+            expected
+        );
+        assert_eq!(
+            rows("\"to\",\"amount\"\r\n\"bob\",\"12.5\"\r\n# half\r\n carol ,0.000001\r\n"),
+            expected
+        );
         let json = "# may\n{\"to\":\"bob\",\"amount\":\"12.5\"}\n\n{\"amount\":\"0.000001\",\"to\":\"carol\"}";
         assert_eq!(rows(json), expected);
-        assert_eq!(rows("bob,12.5"), [(1, "bob".to_owned(), 12_500_000)], "a heading is not needed");
+        assert_eq!(
+            rows("bob,12.5"),
+            [(1, "bob".to_owned(), 12_500_000)],
+            "a heading is not needed"
+        );
     }
 
     #[test]
@@ -184,24 +229,46 @@ mod tests {
             assert!(messages.contains(part), "`{part}` is not in: {messages}");
         }
         assert!(read("").unwrap_err().to_string().contains("no payment"));
-        assert!(read("to,amount\n").unwrap_err().to_string().contains("no payment"));
+        assert!(
+            read("to,amount\n")
+                .unwrap_err()
+                .to_string()
+                .contains("no payment")
+        );
         let many = read(&"bob\n".repeat(25)).unwrap_err().to_string();
-        assert!(many.contains("line 10") && !many.contains("line 11") && many.ends_with("and 15 more lines"), "{many}");
+        assert!(
+            many.contains("line 10")
+                && !many.contains("line 11")
+                && many.ends_with("and 15 more lines"),
+            "{many}"
+        );
     }
 
     #[test]
     fn file_must_fit_one_transaction() {
         assert_eq!(rows(&"bob,1\n".repeat(MAX_TRANSFERS)).len(), MAX_TRANSFERS);
-        let messages = read(&"bob,1\n".repeat(MAX_TRANSFERS + 9)).unwrap_err().to_string();
-        assert_eq!(messages, "line 1001: payment 1001 exceeds the limit of 1000 per file");
+        let messages = read(&"bob,1\n".repeat(MAX_TRANSFERS + 9))
+            .unwrap_err()
+            .to_string();
+        assert_eq!(
+            messages,
+            "line 1001: payment 1001 exceeds the limit of 1000 per file"
+        );
     }
 
     #[test]
     fn rejects_ambiguous_thousands_separators() {
         for line in ["bob;1.500", "bob\t12.500FTNS", "bob;1,500FTNS"] {
-            assert!(read(line).unwrap_err().to_string().contains("is ambiguous"), "{line}");
+            assert!(
+                read(line).unwrap_err().to_string().contains("is ambiguous"),
+                "{line}"
+            );
         }
-        for (line, uftns) in [("bob,1.500", 1_500_000), ("bob;1.5000", 1_500_000), ("bob;0.500", 500_000)] {
+        for (line, uftns) in [
+            ("bob,1.500", 1_500_000),
+            ("bob;1.5000", 1_500_000),
+            ("bob;0.500", 500_000),
+        ] {
             assert_eq!(rows(line), [(1, "bob".to_owned(), uftns)]);
         }
     }

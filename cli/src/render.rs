@@ -1,10 +1,11 @@
 //! The result type of every command, and the renderer that prints it as text or JSON.
 //!
-//! A command returns an [`Output`], which describes its result in both formats, and `main` passes it to [`emit`]. A
-//! command that streams calls [`emit`] for each item. Only this module knows whether `--json` was given, so a command
-//! cannot mix text into JSON.
+//! A command returns an [`Output`], which describes its result in both formats, and `main` passes
+//! it to [`emit`]. A command that streams calls [`emit`] for each item. Only this module knows
+//! whether `--json` was given, so a command cannot mix text into JSON.
 //!
-//! [`Output`] is a plain value and not a trait, so the renderer is compiled once and not for each command.
+//! [`Output`] is a plain value and not a trait, so the renderer is compiled once and not for each
+//! command.
 
 #[cfg(test)]
 mod tests;
@@ -53,11 +54,18 @@ pub(crate) struct FormatArgs {
 impl FormatArgs {
     /// Selects the format of all later output. Only the first call has an effect.
     pub(crate) fn select(&self) {
-        FORMAT.get_or_init(|| if self.json { Format::Json } else { Format::Text });
+        FORMAT.get_or_init(|| {
+            if self.json {
+                Format::Json
+            } else {
+                Format::Text
+            }
+        });
     }
 }
 
-/// A command's result, or one item of a stream: a JSON value, and the text that says the same to a person.
+/// A command's result, or one item of a stream: a JSON value, and the text that says the same to a
+/// person.
 #[must_use = "return the output, or pass it to `emit`"]
 pub(crate) struct Output {
     json: Json,
@@ -90,8 +98,8 @@ enum Piece {
 }
 
 impl Output {
-    /// Returns an output without a JSON value: for text that only introduces a later result, or for a command that has
-    /// already emitted everything.
+    /// Returns an output without a JSON value: for text that only introduces a later result, or for
+    /// a command that has already emitted everything.
     pub(crate) const fn empty() -> Self {
         Self::of(Json::Absent)
     }
@@ -103,7 +111,9 @@ impl Output {
 
     /// Like [`Self::new`], for a value that is slow to fetch. `fetch` runs only if JSON is printed.
     pub(crate) fn lazy<T: Serialize>(fetch: impl FnOnce() -> Result<T> + 'static) -> Self {
-        Self::of(Json::Lazy(Box::new(|| Ok(serde_json::to_string(&fetch()?)?))))
+        Self::of(Json::Lazy(Box::new(|| {
+            Ok(serde_json::to_string(&fetch()?)?)
+        })))
     }
 
     /// Like [`Self::new`], for a value that is already serialised, possibly on several lines.
@@ -126,7 +136,12 @@ impl Output {
     }
 
     const fn of(json: Json) -> Self {
-        Self { json, text: Vec::new(), notes: Vec::new(), failure: None }
+        Self {
+            json,
+            text: Vec::new(),
+            notes: Vec::new(),
+            failure: None,
+        }
     }
 
     /// Adds a line to the text. Control characters are escaped, including line breaks.
@@ -149,10 +164,12 @@ impl Output {
 
     /// Adds lines that are coloured on a terminal.
     pub(crate) fn styled(&mut self, lines: Vec<Line>) {
-        self.text.extend(lines.into_iter().map(Piece::Styled).map(Text::Ready));
+        self.text
+            .extend(lines.into_iter().map(Piece::Styled).map(Text::Ready));
     }
 
-    /// Adds a borderless table. The columns listed in `right` are right-aligned. Unused money columns are omitted.
+    /// Adds a borderless table. The columns listed in `right` are right-aligned. Unused money
+    /// columns are omitted.
     pub(crate) fn table(&mut self, headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
         self.lines(crate::money_columns::table(headings, right, rows));
     }
@@ -167,8 +184,8 @@ impl Output {
         self.push(Piece::Stderr(text.to_string()));
     }
 
-    /// Adds text that is slow to fetch, or too large to hold. `write` runs only if text is printed, and after the
-    /// earlier text, so it may also copy bytes to stdout.
+    /// Adds text that is slow to fetch, or too large to hold. `write` runs only if text is printed,
+    /// and after the earlier text, so it may also copy bytes to stdout.
     pub(crate) fn lazy_text(&mut self, write: impl FnOnce(&mut Self) -> Result<()> + 'static) {
         self.text.push(Text::Lazy(Box::new(write)));
     }
@@ -243,7 +260,9 @@ impl Text {
 impl Piece {
     fn print(self) {
         match self {
-            Self::Line(text) if !IS_STDOUT_RESERVED.load(Ordering::Relaxed) => mesh30k_terminal::print(&text),
+            Self::Line(text) if !IS_STDOUT_RESERVED.load(Ordering::Relaxed) => {
+                mesh30k_terminal::print(&text)
+            }
             Self::Line(text) | Self::Stderr(text) => mesh30k_terminal::note(&text),
             Self::Styled(line) => line.print(),
             Self::Fragment(text) => mesh30k_terminal::print_part(&text),
@@ -251,7 +270,8 @@ impl Piece {
     }
 }
 
-/// Prints an output in the selected format. Returns the error of a lazy part, or the one given to [`Output::fail`].
+/// Prints an output in the selected format. Returns the error of a lazy part, or the one given to
+/// [`Output::fail`].
 pub(crate) fn emit(out: Output) -> Result<()> {
     out.render(Format::selected(), &mut Piece::print)
 }
@@ -263,7 +283,8 @@ pub(crate) fn emit_line(text: impl Display) {
     }
 }
 
-/// Like [`emit_line`], for a line that the result does not repeat. The JSON format moves it to stderr.
+/// Like [`emit_line`], for a line that the result does not repeat. The JSON format moves it to
+/// stderr.
 pub(crate) fn announce(text: String) {
     match Format::selected() {
         Format::Text => Piece::Line(text).print(),
@@ -273,7 +294,10 @@ pub(crate) fn announce(text: String) {
 
 /// Fails with the usage error `reason` if `--json` was given. For output that has no JSON form.
 pub(crate) fn require_text(reason: &str) -> Result<()> {
-    ensure!(Format::selected() == Format::Text, UsageError(reason.to_owned()));
+    ensure!(
+        Format::selected() == Format::Text,
+        UsageError(reason.to_owned())
+    );
     Ok(())
 }
 
@@ -286,7 +310,10 @@ pub(crate) fn is_text_merged() -> bool {
 pub(crate) fn program_stdout() -> io::Result<ByteStream> {
     match Format::selected() {
         Format::Text => ByteStream::stdout(Escapes::Colours),
-        Format::Json => Ok(ByteStream::new(File::options().write(true).open("/dev/null")?, Escapes::Colours)),
+        Format::Json => Ok(ByteStream::new(
+            File::options().write(true).open("/dev/null")?,
+            Escapes::Colours,
+        )),
     }
 }
 
@@ -300,8 +327,8 @@ pub(crate) fn reserve_stdout() {
     IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
 }
 
-/// The stream of a process that runs a node, which must keep running even if stdout is blocked or closed. Clones share
-/// one queue.
+/// The stream of a process that runs a node, which must keep running even if stdout is blocked or
+/// closed. Clones share one queue.
 #[derive(Clone)]
 pub(crate) struct Feed(Lines);
 

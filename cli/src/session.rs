@@ -20,7 +20,9 @@ use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_config::running;
 use mesh30k_keys::identity::read_account_key;
-use mesh30k_keys::keystore::{KeyKind, KeyName, Keystore, KeystoreError, PASSPHRASE_VARIABLE, Passphrase};
+use mesh30k_keys::keystore::{
+    KeyKind, KeyName, Keystore, KeystoreError, PASSPHRASE_VARIABLE, Passphrase,
+};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::types::{AccountId, NodeId, SpanMs, TimeMs};
@@ -43,7 +45,8 @@ pub(crate) struct SessionArgs {
     api: Option<String>,
     #[command(flatten)]
     pub(crate) format: FormatArgs,
-    /// Directory of the encrypted keys [default: that of the running local testnet, or else your own]
+    /// Directory of the encrypted keys
+    /// [default: that of the running local testnet, or else your own]
     #[arg(long, global = true, help_heading = GLOBAL_OPTIONS, env = "MESH30K_KEYS", value_name = "DIR")]
     keys: Option<PathBuf>,
     /// Read the key passphrase from this file.
@@ -56,8 +59,8 @@ pub(crate) struct SessionArgs {
 pub(crate) struct Session {
     args: SessionArgs,
     testnet: Option<running::RunningTestnet>,
-    /// Cached API client, set after the node passes the liveness check. It ensures that a command sends all requests to
-    /// one node.
+    /// Cached API client, set after the node passes the liveness check. It ensures that a command
+    /// sends all requests to one node.
     client: OnceLock<ApiClient>,
     /// The members of a private mesh, fetched on first use.
     members: OnceLock<Result<Vec<MemberRow>, ClientError>>,
@@ -75,12 +78,20 @@ impl SessionArgs {
             None
         });
         let (client, members, written) = Default::default();
-        Session { args: self, testnet, client, members, mode: WriteMode::Send, written }
+        Session {
+            args: self,
+            testnet,
+            client,
+            members,
+            mode: WriteMode::Send,
+            written,
+        }
     }
 }
 
 impl Session {
-    /// Returns an API client for `--api`, or else the local testnet, the joined node or the saved token's node.
+    /// Returns an API client for `--api`, or else the local testnet, the joined node or the saved
+    /// token's node.
     pub(crate) fn client(&self) -> Result<ApiClient> {
         if let Some(client) = self.client.get() {
             return Ok(client.clone());
@@ -93,8 +104,8 @@ impl Session {
         Ok(self.client.get_or_init(|| client).clone())
     }
 
-    /// Returns a session that looks for the node again. A long-lived command needs this, because the node may start
-    /// later or move to another port.
+    /// Returns a session that looks for the node again. A long-lived command needs this, because
+    /// the node may start later or move to another port.
     pub(crate) fn reopened(&self) -> Self {
         self.args.clone().open()
     }
@@ -104,8 +115,9 @@ impl Session {
         Ok(self.home_client()?.as_owner()?)
     }
 
-    /// Returns a client for the node that holds the user's tasks and tokens. Unlike [`Self::client`], it never fails
-    /// over to another testnet node, because no other node knows them.
+    /// Returns a client for the node that holds the user's tasks and tokens. Unlike
+    /// [`Self::client`], it never fails over to another testnet node, because no other node knows
+    /// them.
     pub(crate) fn home_client(&self) -> Result<ApiClient> {
         if let (None, Some(testnet), None) = (&self.args.api, &self.testnet, self.client.get()) {
             let first = failover::responsive(&testnet.api)?;
@@ -116,10 +128,17 @@ impl Session {
 
     /// Returns the known files and directories that hold keys, passphrases or a node's state.
     pub(crate) fn secret_paths(&self) -> Vec<PathBuf> {
-        let testnet = self.testnet.iter().flat_map(|testnet| [&testnet.dir, &testnet.keys, &testnet.passphrase_file]);
-        let given = testnet.chain(&self.args.keys).chain(&self.args.passphrase_file).cloned();
+        let testnet = self
+            .testnet
+            .iter()
+            .flat_map(|testnet| [&testnet.dir, &testnet.keys, &testnet.passphrase_file]);
+        let given = testnet
+            .chain(&self.args.keys)
+            .chain(&self.args.passphrase_file)
+            .cloned();
         let joined = JoinedNode::find().into_iter().chain(JoinedNode::running());
-        let joined = joined.flat_map(|joined| [joined.folder.path().to_owned(), joined.folder.config_file()]);
+        let joined = joined
+            .flat_map(|joined| [joined.folder.path().to_owned(), joined.folder.config_file()]);
         given.chain(joined).chain(running::data_home()).collect()
     }
 
@@ -138,7 +157,8 @@ impl Session {
         self.args.api.as_deref()
     }
 
-    /// Returns the directory of the node that commands query, or `None` if it is not a node of this user.
+    /// Returns the directory of the node that commands query, or `None` if it is not a node of this
+    /// user.
     pub(crate) fn local_node(&self) -> Option<NodeDir> {
         if self.api().is_none() {
             return self.queried_among(JoinedNode::find().into_iter());
@@ -146,16 +166,26 @@ impl Session {
         self.queried_among(JoinedNode::running().chain(JoinedNode::find()))
     }
 
-    /// Returns the directory of the first node that commands query, among the testnet's nodes and then `joined`.
+    /// Returns the directory of the first node that commands query, among the testnet's nodes and
+    /// then `joined`.
     fn queried_among(&self, mut joined: impl Iterator<Item = JoinedNode>) -> Option<NodeDir> {
-        let is_queried = |api: &str| self.api().is_none_or(|given| authority(given) == authority(api));
+        let is_queried = |api: &str| {
+            self.api()
+                .is_none_or(|given| authority(given) == authority(api))
+        };
         if let Some(testnet) = &self.testnet
             && let Some(node) = testnet.nodes.iter().find(|node| is_queried(&node.api))
         {
             let folder = NodeDir::configured(&testnet.config_of(node));
-            return folder.inspect_err(|error| note(format_args!("Warning: {error:#}"))).ok();
+            return folder
+                .inspect_err(|error| note(format_args!("Warning: {error:#}")))
+                .ok();
         }
-        Some(joined.find(|node| is_queried(&node.api.to_string()))?.folder)
+        Some(
+            joined
+                .find(|node| is_queried(&node.api.to_string()))?
+                .folder,
+        )
     }
 
     /// Like [`Self::try_members`], but empty after an error. Use it only to display names.
@@ -163,7 +193,8 @@ impl Session {
         self.try_members().unwrap_or_default()
     }
 
-    /// Returns the members of a private mesh. The list is empty on a public network, and if no node is running.
+    /// Returns the members of a private mesh. The list is empty on a public network, and if no node
+    /// is running.
     fn try_members(&self) -> Result<&[MemberRow], ClientError> {
         let members = self.members.get_or_init(|| match self.client() {
             Ok(client) => Ok(client.get::<MemberList>("/v1/members")?.members),
@@ -198,16 +229,26 @@ impl Session {
     }
 
     fn member(&self, name: &str) -> Result<Option<&MemberRow>> {
-        Ok(self.try_members()?.iter().find(|member| member.name.as_str() == name))
+        Ok(self
+            .try_members()?
+            .iter()
+            .find(|member| member.name.as_str() == name))
     }
 
-    /// Returns a client for each node of the running local testnet. Returns an empty list if `--api` was given.
+    /// Returns a client for each node of the running local testnet. Returns an empty list if
+    /// `--api` was given.
     pub(crate) fn testnet_nodes(&self) -> Vec<ApiClient> {
         if self.args.api.is_some() {
             return Vec::new();
         }
-        let Some(testnet) = &self.testnet else { return Vec::new() };
-        testnet.nodes.iter().map(|node| ApiClient::with_timeout(&node.api, TESTNET_NODE_TIMEOUT)).collect()
+        let Some(testnet) = &self.testnet else {
+            return Vec::new();
+        };
+        testnet
+            .nodes
+            .iter()
+            .map(|node| ApiClient::with_timeout(&node.api, TESTNET_NODE_TIMEOUT))
+            .collect()
     }
 
     /// Returns the keystore.
@@ -220,7 +261,8 @@ impl Session {
         Ok(Keystore::new(dir))
     }
 
-    /// Reads the passphrase from a file, the environment or the running testnet, or else prompts for it.
+    /// Reads the passphrase from a file, the environment or the running testnet, or else prompts
+    /// for it.
     pub(crate) fn passphrase(&self, prompt: &str) -> Result<Passphrase> {
         match self.given_passphrase()? {
             Some(passphrase) => Ok(passphrase),
@@ -228,14 +270,18 @@ impl Session {
         }
     }
 
-    /// Like [`Self::passphrase`], but prompts twice, because a typing error would make a new key unusable.
+    /// Like [`Self::passphrase`], but prompts twice, because a typing error would make a new key
+    /// unusable.
     pub(crate) fn new_passphrase(&self, prompt: &str) -> Result<Passphrase> {
         if let Some(given) = self.given_passphrase()? {
             return Ok(given);
         }
         let first = read_hidden(prompt)?;
         let second = read_hidden("Repeat the passphrase: ")?;
-        ensure!(first == second, UsageError("the passphrases differ, so no key was created; try again".into()));
+        ensure!(
+            first == second,
+            UsageError("the passphrases differ, so no key was created; try again".into())
+        );
         Ok(Passphrase::new(first)?)
     }
 
@@ -246,19 +292,24 @@ impl Session {
             (None, Some(testnet)) if is_testnet_store => Some(testnet.passphrase_file.clone()),
             (None, _) => None,
         };
-        Ok(Passphrase::find(file.as_deref(), std::env::var(PASSPHRASE_VARIABLE).ok())?)
+        Ok(Passphrase::find(
+            file.as_deref(),
+            std::env::var(PASSPHRASE_VARIABLE).ok(),
+        )?)
     }
 
-    /// Unlocks the key called `name`, or finds it in ssh-agent. `name` can also be the path of a node's unencrypted
-    /// `account.key`.
+    /// Unlocks the key called `name`, or finds it in ssh-agent. `name` can also be the path of a
+    /// node's unencrypted `account.key`.
     pub(crate) fn unlock(&self, name: &str) -> Result<SigningKey> {
         Ok(self.unlock_with_account(name)?.0)
     }
 
     /// Like [`Self::unlock`], but also returns the key's account.
     fn unlock_with_account(&self, name: &str) -> Result<(SigningKey, AccountId)> {
-        // Every signature needs a key from here, so a command that bypasses `submit` cannot ignore these options.
-        let refusal = "this command must sign at once, so it cannot be used with --dry-run or --offline";
+        // Every signature needs a key from here, so a command that bypasses `submit` cannot ignore
+        // these options.
+        let refusal =
+            "this command must sign at once, so it cannot be used with --dry-run or --offline";
         ensure!(self.mode == WriteMode::Send, UsageError(refusal.into()));
         if let Some(path) = self.key_file(name)? {
             let key = read_account_key(&path)?;
@@ -270,20 +321,30 @@ impl Session {
         let entry = keystore.show(&name)?;
         match entry.kind {
             KeyKind::Encrypted => {}
-            KeyKind::SshAgent => return Ok((SigningKey::SshAgent(SshAgentKey::find(entry.public()?)?), entry.account)),
+            KeyKind::SshAgent => {
+                return Ok((
+                    SigningKey::SshAgent(SshAgentKey::find(entry.public()?)?),
+                    entry.account,
+                ));
+            }
             KeyKind::WatchOnly | KeyKind::Multisig => return Err(entry.no_secret().into()),
         }
         if keystore.waiting(&name)?.is_some() {
             note(format_args!(
-                "The rotation of key {name} is unfinished; run `mesh30k wallet key rotate {name}` to resume it."
+                "The rotation of key {name} is unfinished; run `mesh30k wallet key rotate {name}` \
+                 to resume it."
             ));
         }
         let passphrase = self.passphrase(&format!("Passphrase for key {name}: "))?;
         let opened = keystore.unlock(&name, &passphrase)?;
-        Ok((SecretKey::from_seed(*opened.seed()).into(), opened.account()))
+        Ok((
+            SecretKey::from_seed(*opened.seed()).into(),
+            opened.account(),
+        ))
     }
 
-    /// Returns the account and the public keys of a key as accepted by [`Self::unlock`], without unlocking it.
+    /// Returns the account and the public keys of a key as accepted by [`Self::unlock`], without
+    /// unlocking it.
     pub(crate) fn sender(&self, name: &str) -> Result<(AccountId, KeyPolicy)> {
         if let Some(path) = self.key_file(name)? {
             let policy = KeyPolicy::single(read_account_key(&path)?.public());
@@ -302,22 +363,30 @@ impl Session {
         }
         if let Some(api) = self.api() {
             // Ignore stopped nodes, because another node or an SSH tunnel may now use their port.
-            let folder = self.queried_among(JoinedNode::running()).ok_or_else(|| no_default_key(api))?;
+            let folder = self
+                .queried_among(JoinedNode::running())
+                .ok_or_else(|| no_default_key(api))?;
             return Ok(Some(folder.account_key()));
         }
-        let advice = "there is no default key, because no node has run on this machine; name a key or an account (see \
-                      --help), or start a node with `mesh30k init` or `mesh30k join`";
-        Ok(Some(self.local_node().ok_or_else(|| UsageError(advice.into()))?.account_key()))
+        let advice = "there is no default key, because no node has run on this machine; name a key \
+            or an account (see --help), or start a node with `mesh30k init` or `mesh30k join`";
+        Ok(Some(
+            self.local_node()
+                .ok_or_else(|| UsageError(advice.into()))?
+                .account_key(),
+        ))
     }
 
     /// Returns whether the keystore has a file for this key, even a damaged one.
     pub(crate) fn is_stored(&self, name: &str) -> bool {
-        let (Ok(keystore), Ok(name)) = (self.keystore(), name.parse::<KeyName>()) else { return false };
+        let (Ok(keystore), Ok(name)) = (self.keystore(), name.parse::<KeyName>()) else {
+            return false;
+        };
         !matches!(keystore.show(&name), Err(KeystoreError::NotFound { .. }))
     }
 
-    /// Resolves an account argument: an `ftns1...` address, `node:N`, a key as accepted by [`Self::unlock`], or a
-    /// member's name.
+    /// Resolves an account argument: an `ftns1...` address, `node:N`, a key as accepted by
+    /// [`Self::unlock`], or a member's name.
     pub(crate) fn account(&self, text: &str) -> Result<AccountId> {
         if text.starts_with("ftns1") {
             return Ok(text.parse()?);
@@ -329,7 +398,10 @@ impl Session {
             return Ok(KeyPolicy::single(read_account_key(&path)?.public()).account());
         }
         if !self.is_stored(text) && !self.try_members()?.is_empty() {
-            return Ok(self.member(text)?.ok_or_else(|| unknown(text, "an account address, a key"))?.account);
+            return Ok(self
+                .member(text)?
+                .ok_or_else(|| unknown(text, "an account address, a key"))?
+                .account);
         }
         Ok(self.keystore()?.show(&text.parse()?)?.account)
     }
@@ -337,7 +409,12 @@ impl Session {
     /// Resolves a node argument: an ID, with or without `node:`, or a member's name.
     pub(crate) fn node(&self, text: &str) -> Result<NodeId> {
         let name = text.strip_prefix(NODE_PREFIX).unwrap_or(text);
-        name.parse().or_else(|_| Ok(self.member(name)?.ok_or_else(|| unknown(text, "a node ID"))?.node))
+        name.parse().or_else(|_| {
+            Ok(self
+                .member(name)?
+                .ok_or_else(|| unknown(text, "a node ID"))?
+                .node)
+        })
     }
 
     /// Returns the public key for a key name or path as accepted by [`Self::unlock`].
@@ -350,27 +427,40 @@ impl Session {
 
     /// Like [`Self::public`], but also accepts a member's name.
     pub(crate) fn public_or_member(&self, name: &str) -> Result<PublicKey> {
-        let member = if self.is_stored(name) { None } else { self.member(name)? };
-        let Some(member) = member else { return self.public(name) };
+        let member = if self.is_stored(name) {
+            None
+        } else {
+            self.member(name)?
+        };
+        let Some(member) = member else {
+            return self.public(name);
+        };
         let policy = self.client()?.account_keys(&member.account)?.policy;
         policy
             .and_then(|policy| policy.keys.first().copied())
             .with_context(|| format!("the key of {name} is not known yet"))
     }
 
-    /// Opens a wallet for a command that only operators may give. The default [`OPERATOR_KEY`] stands for the node's key
-    /// in a private mesh, and wherever no such key is stored and the node's key is an operator's.
+    /// Opens a wallet for a command that only operators may give. The default [`OPERATOR_KEY`]
+    /// stands for the node's key in a private mesh, and wherever no such key is stored and the
+    /// node's key is an operator's.
     pub(crate) fn operator_wallet(&self, name: &str) -> Result<Wallet> {
         self.wallet(self.operator_key(name, "")?)
     }
 
-    /// Like [`Self::operator_wallet`], for starting an event. With a session file, the default is the node's key.
+    /// Like [`Self::operator_wallet`], for starting an event. With a session file, the default is
+    /// the node's key.
     pub(crate) fn event_wallet(&self, name: &str, has_session: bool) -> Result<Wallet> {
         let alternative = ", or to authorise you with `mesh30k event session`";
-        self.wallet(if has_session && name == OPERATOR_KEY { NODE_KEY } else { self.operator_key(name, alternative)? })
+        self.wallet(if has_session && name == OPERATOR_KEY {
+            NODE_KEY
+        } else {
+            self.operator_key(name, alternative)?
+        })
     }
 
-    /// Resolves the default operator key. Any other key is returned unchanged, and the node checks it.
+    /// Resolves the default operator key. Any other key is returned unchanged, and the node checks
+    /// it.
     pub(crate) fn operator_key<'a>(&self, name: &'a str, alternative: &str) -> Result<&'a str> {
         if name != OPERATOR_KEY {
             return Ok(name);
@@ -386,8 +476,8 @@ impl Session {
                 return Ok(NODE_KEY);
             }
             let reason = format!(
-                "only an operator may do this, and there is no key named {name}; select your operator key with --key, \
-                 or ask an operator to do it{alternative}"
+                "only an operator may do this, and there is no key named {name}; select your \
+                 operator key with --key, or ask an operator to do it{alternative}"
             );
             return Err(RefusedError(reason).into());
         }
@@ -397,26 +487,48 @@ impl Session {
             operators().any(|member| member.account == own),
             RefusedError(format!(
                 "this member is not an operator; ask an operator ({}) to do it{alternative}",
-                self.names().of_all(operators().map(|member| &member.account))
+                self.names()
+                    .of_all(operators().map(|member| &member.account))
             ))
         );
         Ok(NODE_KEY)
     }
 
-    /// Returns display names for the accounts of members and of stored keys. Other accounts are shown by address.
+    /// Returns display names for the accounts of members and of stored keys. Other accounts are
+    /// shown by address.
     pub(crate) fn names(&self) -> Names {
-        // Names are optional, so ignore an unreadable keystore, and do not contact a node only for them.
-        let keys = self.keystore().and_then(|store| Ok(store.list()?)).unwrap_or_default();
-        let members = self.client.get().map(|_| self.members()).unwrap_or_default();
-        let members = members.iter().map(|member| (member.account, member.name.to_string()));
-        Names(members.chain(keys.into_iter().map(|key| (key.account, key.name.to_string()))).collect())
+        // Names are optional, so ignore an unreadable keystore, and do not contact a node only for
+        // them.
+        let keys = self
+            .keystore()
+            .and_then(|store| Ok(store.list()?))
+            .unwrap_or_default();
+        let members = self
+            .client
+            .get()
+            .map(|_| self.members())
+            .unwrap_or_default();
+        let members = members
+            .iter()
+            .map(|member| (member.account, member.name.to_string()));
+        Names(
+            members
+                .chain(
+                    keys.into_iter()
+                        .map(|key| (key.account, key.name.to_string())),
+                )
+                .collect(),
+        )
     }
 
     /// Opens a wallet with the key called `name`.
     pub(crate) fn wallet(&self, name: &str) -> Result<Wallet> {
         let client = self.client()?;
         let (key, account) = self.unlock_with_account(name).map_err(|error| {
-            let is_missing = matches!(error.downcast_ref(), Some(KeystoreError::NotFound { nearest: None, .. }));
+            let is_missing = matches!(
+                error.downcast_ref(),
+                Some(KeystoreError::NotFound { nearest: None, .. })
+            );
             if is_missing && !self.members().is_empty() {
                 anyhow::anyhow!("{error}; leave out the option to use the node's key")
             } else {
@@ -426,12 +538,15 @@ impl Session {
         let wallet = Wallet::of_account(client, key, account)?;
         if wallet.behind_ms() >= CLOCK_LAG_WARN_MS {
             let behind = SpanMs(wallet.behind_ms());
-            note(format_args!("The clock of this machine is {behind} behind the node's; please synchronise it."));
+            note(format_args!(
+                "The clock of this machine is {behind} behind the node's; please synchronise it."
+            ));
         }
         Ok(wallet)
     }
 
-    /// Returns the mesh time. The next block has this time, even if the last block or the node's clock has a wrong one.
+    /// Returns the mesh time. The next block has this time, even if the last block or the node's
+    /// clock has a wrong one.
     pub(crate) fn now(&self) -> Result<TimeMs> {
         Ok(self.client()?.status()?.mesh_time())
     }
@@ -443,7 +558,10 @@ pub(crate) struct Names(BTreeMap<AccountId, String>);
 impl Names {
     /// Returns the account's name, or else its address.
     pub(crate) fn of(&self, account: &AccountId) -> String {
-        self.0.get(account).cloned().unwrap_or_else(|| account.to_string())
+        self.0
+            .get(account)
+            .cloned()
+            .unwrap_or_else(|| account.to_string())
     }
 
     pub(crate) fn into_map(self) -> BTreeMap<AccountId, String> {
@@ -452,11 +570,16 @@ impl Names {
 
     /// Returns the display names of several accounts, separated by commas.
     pub(crate) fn of_all<'a>(&self, accounts: impl IntoIterator<Item = &'a AccountId>) -> String {
-        accounts.into_iter().map(|account| self.of(account)).collect::<Vec<_>>().join(", ")
+        accounts
+            .into_iter()
+            .map(|account| self.of(account))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 }
 
-/// The default key and account: those of the node that commands query, unless the keystore has a key with this name.
+/// The default key and account: those of the node that commands query, unless the keystore has a
+/// key with this name.
 pub(crate) const NODE_KEY: &str = "node";
 /// The default key of operator commands; see [`Session::operator_wallet`].
 pub(crate) const OPERATOR_KEY: &str = "operator";
@@ -471,11 +594,14 @@ const CLOCK_LAG_WARN_MS: u64 = 10_000;
 /// Timeout for a transaction to become final.
 pub(crate) const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Normalises an API address for comparison. A node that listens on all interfaces gets the loopback address.
+/// Normalises an API address for comparison. A node that listens on all interfaces gets the
+/// loopback address.
 fn authority(api: &str) -> String {
     let url = with_scheme(api.trim_end_matches('/'));
     match node_host_and_port(&url) {
-        Some((host, port)) if host == "localhost" || host == "0.0.0.0" => format!("127.0.0.1:{port}"),
+        Some((host, port)) if host == "localhost" || host == "0.0.0.0" => {
+            format!("127.0.0.1:{port}")
+        }
         Some((host, port)) => format!("{host}:{port}"),
         None => url,
     }
@@ -483,13 +609,16 @@ fn authority(api: &str) -> String {
 
 fn no_default_key(api: &str) -> UsageError {
     UsageError(format!(
-        "there is no default key, because none of your nodes on this machine is running at {api}; name a key, an \
-         account (node:N) or a key file (DIR/keys/account.key) instead of `{NODE_KEY}`, for example with --key"
+        "there is no default key, because none of your nodes on this machine is running at {api}; \
+         name a key, an account (node:N) or a key file (DIR/keys/account.key) instead of \
+         `{NODE_KEY}`, for example with --key"
     ))
 }
 
 fn unknown(text: &str, expected: &str) -> UsageError {
-    UsageError(format!("`{text}` is not {expected} or the name of a member; see `mesh30k mesh member list`"))
+    UsageError(format!(
+        "`{text}` is not {expected} or the name of a member; see `mesh30k mesh member list`"
+    ))
 }
 
 /// Reads a line from the terminal with echo disabled.
@@ -498,7 +627,8 @@ fn read_hidden(prompt: &str) -> Result<String> {
     let terminal = std::io::stdin();
     if !isatty(&terminal) {
         return Err(UsageError(format!(
-            "a passphrase is needed: set {PASSPHRASE_VARIABLE}, use --passphrase-file, or run in a terminal"
+            "a passphrase is needed: set {PASSPHRASE_VARIABLE}, use --passphrase-file, or run in a \
+             terminal"
         ))
         .into());
     }
@@ -521,7 +651,13 @@ mod tests {
 
     #[test]
     fn only_the_whole_name_localhost_is_an_alias() {
-        assert_eq!(authority("http://localhost:7400/"), authority("0.0.0.0:7400"));
-        assert_ne!(authority("localhost.example:7400"), authority("127.0.0.1.example:7400"));
+        assert_eq!(
+            authority("http://localhost:7400/"),
+            authority("0.0.0.0:7400")
+        );
+        assert_ne!(
+            authority("localhost.example:7400"),
+            authority("127.0.0.1.example:7400")
+        );
     }
 }

@@ -6,7 +6,10 @@ use csv::{ReaderBuilder, StringRecord, Trim};
 
 /// Detects the field separator from the first line. Locales with a decimal comma use semicolons.
 pub(crate) fn separator(first: &str) -> u8 {
-    [b';', b'\t'].into_iter().find(|byte| first.as_bytes().contains(byte)).unwrap_or(b',')
+    [b';', b'\t']
+        .into_iter()
+        .find(|byte| first.as_bytes().contains(byte))
+        .unwrap_or(b',')
 }
 
 /// Returns the lines with their 1-based numbers, skipping empty lines and `#` comments.
@@ -18,23 +21,39 @@ pub(crate) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 /// Splits a line into fields and removes their quotes.
 pub(crate) fn fields(line: &str, separator: u8) -> StringRecord {
     let mut table = ReaderBuilder::new();
-    table.delimiter(separator).has_headers(false).flexible(true).trim(Trim::All).buffer_capacity(line.len().max(1));
+    table
+        .delimiter(separator)
+        .has_headers(false)
+        .flexible(true)
+        .trim(Trim::All)
+        .buffer_capacity(line.len().max(1));
     // Reading from memory cannot fail. An empty line has no fields.
-    table.from_reader(line.as_bytes()).into_records().next().and_then(Result::ok).unwrap_or_default()
+    table
+        .from_reader(line.as_bytes())
+        .into_records()
+        .next()
+        .and_then(Result::ok)
+        .unwrap_or_default()
 }
 
 /// A number whose point or comma could be a thousands separator.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AmbiguousNumber {
-    #[error("`{number}` is ambiguous; remove the point if it groups thousands, or add a fourth decimal place")]
+    #[error(
+        "`{number}` is ambiguous; remove the point if it groups thousands, or add a fourth decimal \
+         place"
+    )]
     Point { number: String },
     #[error("`{number}` is ambiguous; use a decimal point and no comma")]
     Comma { number: String },
 }
 
-/// Converts a decimal comma to a point. Rejects ambiguous numbers such as `1,500`, in which the comma or point could be
-/// a thousands separator.
-pub(crate) fn normalise_decimal(number: &str, separator: u8) -> Result<Cow<'_, str>, AmbiguousNumber> {
+/// Converts a decimal comma to a point. Rejects ambiguous numbers such as `1,500`, in which the
+/// comma or point could be a thousands separator.
+pub(crate) fn normalise_decimal(
+    number: &str,
+    separator: u8,
+) -> Result<Cow<'_, str>, AmbiguousNumber> {
     // A unit may follow the digits.
     let is_group = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count() == 3;
     // In locales with a decimal comma, points group thousands.
@@ -44,14 +63,20 @@ pub(crate) fn normalise_decimal(number: &str, separator: u8) -> Result<Cow<'_, s
         && !whole.starts_with('0')
         && is_group(rest)
     {
-        return Err(AmbiguousNumber::Point { number: number.to_owned() });
+        return Err(AmbiguousNumber::Point {
+            number: number.to_owned(),
+        });
     }
     match number.split_once(',') {
         None => Ok(Cow::Borrowed(number)),
-        Some((whole, decimals)) if !decimals.contains([',', '.']) && !whole.contains('.') && !is_group(decimals) => {
+        Some((whole, decimals))
+            if !decimals.contains([',', '.']) && !whole.contains('.') && !is_group(decimals) =>
+        {
             Ok(Cow::Owned(format!("{whole}.{decimals}")))
         }
-        Some(_) => Err(AmbiguousNumber::Comma { number: number.to_owned() }),
+        Some(_) => Err(AmbiguousNumber::Comma {
+            number: number.to_owned(),
+        }),
     }
 }
 
@@ -64,7 +89,8 @@ mod tests {
         let read = |text: &str| {
             let separator = separator(lines(text).next().unwrap().1);
             let rows = lines(text).map(|(number, line)| (number, fields(line, separator)));
-            rows.map(|(number, row)| (number, row.iter().collect::<Vec<_>>().join("|"))).collect::<Vec<_>>()
+            rows.map(|(number, row)| (number, row.iter().collect::<Vec<_>>().join("|")))
+                .collect::<Vec<_>>()
         };
         let expected = [(1, "a|b".to_owned()), (4, "x \"y\"|1,5".to_owned())];
         assert_eq!(read("a,b\n\n# half\n\"x \"\"y\"\"\",\"1,5\"\n"), expected);
@@ -75,11 +101,23 @@ mod tests {
 
     #[test]
     fn converts_only_unambiguous_decimal_commas() {
-        for (number, read) in [("1.5", "1.5"), ("1,5", "1.5"), ("400,25", "400.25"), ("0,0005", "0.0005"), ("7", "7")] {
+        for (number, read) in [
+            ("1.5", "1.5"),
+            ("1,5", "1.5"),
+            ("400,25", "400.25"),
+            ("0,0005", "0.0005"),
+            ("7", "7"),
+        ] {
             assert_eq!(normalise_decimal(number, b',').unwrap(), read);
         }
         for number in ["1,500", "1,500.25", "1.500,25", "1,500,000"] {
-            assert!(normalise_decimal(number, b',').unwrap_err().to_string().contains("is ambiguous"), "{number}");
+            assert!(
+                normalise_decimal(number, b',')
+                    .unwrap_err()
+                    .to_string()
+                    .contains("is ambiguous"),
+                "{number}"
+            );
         }
     }
 }

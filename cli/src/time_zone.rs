@@ -6,5 +6,8 @@ use std::fs;
 pub(crate) fn time_zone() -> Option<String> {
     let linked = || Some(fs::read_link("/etc/localtime").ok()?.to_str()?.to_owned());
     let text = std::env::var("TZ").ok().or_else(linked)?;
-    text.trim_start_matches(':').rsplit("zoneinfo/").next().map(str::to_owned)
+    text.trim_start_matches(':')
+        .rsplit("zoneinfo/")
+        .next()
+        .map(str::to_owned)
 }

@@ -9,10 +9,14 @@ use crate::session::{NODE_KEY, OPERATOR_KEY, Session};
 pub(crate) struct Voters(pub(crate) Vec<(String, AccountId)>);
 
 impl Voters {
-    /// Returns the accounts of the node's key and of the operator key, as far as this machine has them.
+    /// Returns the accounts of the node's key and of the operator key, as far as this machine has
+    /// them.
     pub(crate) fn own(session: &Session) -> Self {
         let found = |name: &str| Some((name.to_owned(), session.account(name).ok()?));
-        let mut voters: Vec<_> = [NODE_KEY, OPERATOR_KEY].into_iter().filter_map(found).collect();
+        let mut voters: Vec<_> = [NODE_KEY, OPERATOR_KEY]
+            .into_iter()
+            .filter_map(found)
+            .collect();
         voters.dedup_by_key(|(_, account)| *account);
         Self(voters)
     }
@@ -22,7 +26,11 @@ impl Voters {
         if names.is_empty() {
             return Ok(Self::own(session));
         }
-        names.iter().map(|name| Ok((name.clone(), session.account(name)?))).collect::<Result<_>>().map(Self)
+        names
+            .iter()
+            .map(|name| Ok((name.clone(), session.account(name)?)))
+            .collect::<Result<_>>()
+            .map(Self)
     }
 
     pub(crate) fn accounts(&self) -> Vec<AccountId> {
@@ -31,11 +39,15 @@ impl Voters {
 
     /// Returns what a sentence calls an account, if it is one of the voters.
     pub(crate) fn display_name(&self, account: &AccountId) -> Option<&str> {
-        self.name(account).map(|name| if name == NODE_KEY { "your node" } else { name })
+        self.name(account)
+            .map(|name| if name == NODE_KEY { "your node" } else { name })
     }
 
     /// Returns the name that `--key` takes for an account, if it is one of the voters.
     pub(crate) fn name(&self, account: &AccountId) -> Option<&str> {
-        self.0.iter().find(|(_, voter)| voter == account).map(|(name, _)| name.as_str())
+        self.0
+            .iter()
+            .find(|(_, voter)| voter == account)
+            .map(|(name, _)| name.as_str())
     }
 }

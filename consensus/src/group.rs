@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 /// A Raft member id, equal to the node's id on the ledger. Ids are never reused.
 pub type MemberId = u64;
 
-/// The random id of a data directory, registered on the ledger. It is the only way to detect that a node has lost its
-/// data and rejoined under its old node id.
+/// The random id of a data directory, registered on the ledger. It is the only way to detect that a
+/// node has lost its data and rejoined under its old node id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StoreId(pub [u8; 32]);
 
@@ -37,7 +37,8 @@ pub enum GroupKind {
     Sector,
 }
 
-/// The identity of a Raft group. A new epoch or generation starts a separate group with its own log.
+/// The identity of a Raft group. A new epoch or generation starts a separate group with its own
+/// log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId {
     pub kind: GroupKind,
@@ -45,8 +46,8 @@ pub struct GroupId {
     pub sector: u32,
     /// The epoch of the validator set or voter set.
     pub epoch: u32,
-    /// Number of times that the group has been replaced within the epoch. For the global group, this is the ledger's
-    /// `Round`.
+    /// Number of times that the group has been replaced within the epoch. For the global group,
+    /// this is the ledger's `Round`.
     pub generation: u32,
 }
 
@@ -56,15 +57,26 @@ impl GroupId {
 
     /// Returns the id of the global group.
     pub const fn global(epoch: u32, generation: u32) -> Self {
-        Self { kind: GroupKind::Global, sector: 0, epoch, generation }
+        Self {
+            kind: GroupKind::Global,
+            sector: 0,
+            epoch,
+            generation,
+        }
     }
 
     /// Returns the id of a sector's group.
     pub const fn sector(sector: u32, epoch: u32, generation: u32) -> Self {
-        Self { kind: GroupKind::Sector, sector, epoch, generation }
+        Self {
+            kind: GroupKind::Sector,
+            sector,
+            epoch,
+            generation,
+        }
     }
 
-    /// Returns the fixed-width big-endian encoding, used as the group's storage key prefix and as its id on the wire.
+    /// Returns the fixed-width big-endian encoding, used as the group's storage key prefix and as
+    /// its id on the wire.
     pub fn key(&self) -> [u8; Self::KEY_BYTES] {
         let mut key = [0; Self::KEY_BYTES];
         key[0] = match self.kind {
@@ -80,13 +92,22 @@ impl GroupId {
     /// Decodes the output of [`Self::key`]. Returns `None` for any other input.
     pub fn from_key(key: &[u8]) -> Option<Self> {
         let key: &[u8; Self::KEY_BYTES] = key.try_into().ok()?;
-        let number = |at: usize| key[at..at + 4].iter().fold(0_u32, |n, byte| (n << 8) | u32::from(*byte));
+        let number = |at: usize| {
+            key[at..at + 4]
+                .iter()
+                .fold(0_u32, |n, byte| (n << 8) | u32::from(*byte))
+        };
         let kind = match key[0] {
             0 => GroupKind::Global,
             1 => GroupKind::Sector,
             _ => return None,
         };
-        let id = Self { kind, sector: number(1), epoch: number(5), generation: number(9) };
+        let id = Self {
+            kind,
+            sector: number(1),
+            epoch: number(5),
+            generation: number(9),
+        };
         (id.key() == *key && (kind == GroupKind::Sector || id.sector == 0)).then_some(id)
     }
 }
@@ -103,7 +124,9 @@ impl fmt::Display for GroupId {
 
 /// Error returned when a group id cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid group id \"{text}\"; expected an id such as \"global.e0.g0\" or \"sector-3.e0.g0\"")]
+#[error(
+    "invalid group id \"{text}\"; expected an id such as \"global.e0.g0\" or \"sector-3.e0.g0\""
+)]
 pub struct GroupIdError {
     pub text: String,
 }
@@ -125,7 +148,9 @@ impl FromStr for GroupId {
             // Accept only the canonical form: no "+3", no leading zeros and no trailing text.
             (id.to_string() == text).then_some(id)
         };
-        read().ok_or_else(|| GroupIdError { text: text.to_owned() })
+        read().ok_or_else(|| GroupIdError {
+            text: text.to_owned(),
+        })
     }
 }
 
@@ -139,8 +164,18 @@ mod tests {
     fn names_are_stable() {
         assert_eq!(GroupId::global(0, 0).to_string(), "global.e0.g0");
         assert_eq!(GroupId::sector(3, 1, 2).to_string(), "sector-3.e1.g2");
-        assert_eq!(GroupId::sector(1, 2, 3).key(), [1, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 3]);
-        for wrong in ["", "global", "sector-.e0.g0", "sector-+3.e0.g0", "global.e0.g0.x", "global.e00.g0"] {
+        assert_eq!(
+            GroupId::sector(1, 2, 3).key(),
+            [1, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 3]
+        );
+        for wrong in [
+            "",
+            "global",
+            "sector-.e0.g0",
+            "sector-+3.e0.g0",
+            "global.e0.g0.x",
+            "global.e00.g0",
+        ] {
             assert!(wrong.parse::<GroupId>().is_err(), "{wrong}");
         }
         let mut forged = GroupId::global(0, 0).key();

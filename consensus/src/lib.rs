@@ -1,16 +1,18 @@
 //! Multi-group Raft replication with a Byzantine-safe finality layer.
 //!
-//! Raft orders entries efficiently, but it tolerates only crash faults. This crate uses Raft for ordering, and adds
-//! signed votes on execution results so that any node can verify a block without trusting the leader. Many Raft groups
-//! can run in one process and share one database.
+//! Raft orders entries efficiently, but it tolerates only crash faults. This crate uses Raft for
+//! ordering, and adds signed votes on execution results so that any node can verify a block without
+//! trusting the leader. Many Raft groups can run in one process and share one database.
 //!
 //! # Modules
 //!
-//! - [`raft`] runs Raft groups on openraft. A [`raft::GroupSet`] holds all groups of a process, and a [`raft::Group`]
-//!   accepts proposals.
-//! - [`app`] defines [`app::Application`], the replicated state machine that receives committed entries.
+//! - [`raft`] runs Raft groups on openraft. A [`raft::GroupSet`] holds all groups of a process, and
+//!   a [`raft::Group`] accepts proposals.
+//! - [`app`] defines [`app::Application`], the replicated state machine that receives committed
+//!   entries.
 //! - [`finality`] turns ordered blocks into blocks certified by a validator quorum.
-//! - [`storage`] defines [`storage::KvStore`], with an in-memory implementation and one on RocksDB (feature `rocksdb`).
+//! - [`storage`] defines [`storage::KvStore`], with an in-memory implementation and one on RocksDB
+//!   (feature `rocksdb`).
 //! - [`transport`] defines [`transport::Transport`], which carries requests between members.
 //! - [`group`] defines the ids of groups and members.
 //!
@@ -18,22 +20,23 @@
 //!
 //! 1. The leader calls [`raft::Group::propose`] with an opaque entry.
 //! 2. Once a majority has stored the entry, each member passes it to [`app::Application::apply`].
-//! 3. If the entry is a ledger block, each validator executes it and passes the result to a [`finality::ChainTracker`],
-//!    which requests a signed vote.
+//! 3. If the entry is a ledger block, each validator executes it and passes the result to a
+//!    [`finality::ChainTracker`], which requests a signed vote.
 //! 4. A quorum of matching votes forms a certificate, and the block is final.
 //!
 //! # Guarantees
 //!
-//! All members of a group apply the same entries in the same order. Finality is safe while fewer than a third of the
-//! validators are Byzantine, but such validators can halt the chain.
+//! All members of a group apply the same entries in the same order. Finality is safe while fewer
+//! than a third of the validators are Byzantine, but such validators can halt the chain.
 //!
-//! Storage, transport and the async runtime are injected through traits. The same code therefore runs on RocksDB and
-//! libp2p in production and in deterministic, seeded simulations in tests.
+//! Storage, transport and the async runtime are injected through traits. The same code therefore
+//! runs on RocksDB and libp2p in production and in deterministic, seeded simulations in tests.
 //!
 //! # Example
 //!
-//! A validator records each vote in its [`SignLog`](finality::SignLog) before it signs. The log prevents equivocation, even across a
-//! restart. Here the file is in memory, as it is in simulations.
+//! A validator records each vote in its [`SignLog`](finality::SignLog) before it signs. The log
+//! prevents equivocation, even across a restart. Here the file is in memory, as it is in
+//! simulations.
 //!
 //! ```
 //! use mesh30k_consensus::finality::sign_file::MemorySignFile;

@@ -1,4 +1,5 @@
-//! The request-response transport that Raft groups use to reach their peers. The node provides the implementation.
+//! The request-response transport that Raft groups use to reach their peers. The node provides the
+//! implementation.
 
 use std::time::Duration;
 
@@ -9,15 +10,16 @@ use crate::group::{GroupId, MemberId};
 
 /// Maximum size of a log entry, in bytes.
 pub const MAX_ENTRY_BYTES: usize = 4 << 20;
-/// Batch size limit for an append request, in bytes. Entries are added until the request reaches this size.
+/// Batch size limit for an append request, in bytes. Entries are added until the request reaches
+/// this size.
 pub const MAX_BATCH_BYTES: usize = 2 << 20;
 /// Maximum size of a snapshot, in bytes.
 pub const MAX_SNAPSHOT_BYTES: usize = 32 << 20;
 /// Maximum frame overhead in addition to entries and snapshot data, in bytes.
 const OVERHEAD_BYTES: usize = 256 << 10;
 
-/// Raft traffic classes. The transport keeps one stream per peer and class, so that heartbeats are never blocked behind
-/// bulk data.
+/// Raft traffic classes. The transport keeps one stream per peer and class, so that heartbeats are
+/// never blocked behind bulk data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RaftLane {
     /// Small, latency-sensitive messages: votes, heartbeats and leadership transfers.
@@ -53,8 +55,8 @@ pub enum TransportError {
 
 /// Delivers a request to a peer's [`crate::raft::GroupSet::handle`] and returns the response.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends `request` and waits at most `ttl` for the response. Dropping the future discards the response but does not
-    /// cancel the request.
+    /// Sends `request` and waits at most `ttl` for the response. Dropping the future discards the
+    /// response but does not cancel the request.
     fn call(
         &self,
         target: MemberId,

@@ -1,8 +1,8 @@
 //! Runs the randomised ledger test of `ledger/tests/it/sequence` for any number of steps.
 //!
-//! `cargo run --release -p mesh30k-ledger --example sequence [STEPS [SEED [FULL_CHECK_EVERY]]] [--journal FILE]`. The
-//! default is a million steps. `--journal` writes an hledger journal. The journal is buffered in memory, so use it only
-//! with few steps.
+//! `cargo run --release -p mesh30k-ledger --example sequence [STEPS [SEED [FULL_CHECK_EVERY]]] [--journal FILE]`.
+//! The default is a million steps. `--journal` writes an hledger journal. The journal is buffered
+//! in memory, so use it only with few steps.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -23,16 +23,21 @@ use std::time::Instant;
 
 fn main() {
     let mut words: Vec<String> = std::env::args().skip(1).collect();
-    let journal = words
+    let journal = words.iter().position(|word| word == "--journal").map(|at| {
+        words
+            .drain(at..at + 2)
+            .nth(1)
+            .expect("--journal needs a file name")
+    });
+    let mut arguments = words
         .iter()
-        .position(|word| word == "--journal")
-        .map(|at| words.drain(at..at + 2).nth(1).expect("--journal needs a file name"));
-    let mut arguments = words.iter().map(|text| text.parse::<u64>().expect("arguments must be integers"));
+        .map(|text| text.parse::<u64>().expect("arguments must be integers"));
     let steps = arguments.next().unwrap_or(1_000_000);
     let seed = arguments.next().unwrap_or(1);
     let full_every = arguments.next().unwrap_or(50_000).max(1);
     println!(
-        "{steps} steps, seed {seed}; checking conservation after every step and all records every {full_every} steps"
+        "{steps} steps, seed {seed}; checking conservation after every step and all records every \
+         {full_every} steps"
     );
     let start = Instant::now();
     let mut driver = driver::Driver::new(seed);

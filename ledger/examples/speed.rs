@@ -1,7 +1,7 @@
 //! Benchmark of block execution, on one core with in-memory state.
 //!
-//! It measures CPU time, because wall-clock time on a shared machine would include other processes. Signature
-//! verification is skipped, as it is in a node that has cached the results.
+//! It measures CPU time, because wall-clock time on a shared machine would include other processes.
+//! Signature verification is skipped, as it is in a node that has cached the results.
 //!
 //! `cargo run --release -p mesh30k-ledger --example speed [ACCOUNTS [BLOCKS]]`
 #![allow(
@@ -66,12 +66,27 @@ fn genesis(accounts: u64) -> Genesis {
     Genesis {
         chain: ChainId::new("speed").unwrap(),
         time: TimeMs(1),
-        validators: ValidatorSet(vec![Validator { node: NodeId(1), key, account }]),
-        nodes: vec![GenesisNode { account, registration, renewable_ppm: 0 }],
+        validators: ValidatorSet(vec![Validator {
+            node: NodeId(1),
+            key,
+            account,
+        }]),
+        nodes: vec![GenesisNode {
+            account,
+            registration,
+            renewable_ppm: 0,
+        }],
         accounts: (0..accounts)
-            .map(|n| GenesisAccount { policy: policy(n), balance: Uftns::ftns(1_000), region: None })
+            .map(|n| GenesisAccount {
+                policy: policy(n),
+                balance: Uftns::ftns(1_000),
+                region: None,
+            })
             .collect(),
-        operators: Operators { threshold: 1, keys: vec![key] },
+        operators: Operators {
+            threshold: 1,
+            keys: vec![key],
+        },
         parameters: Parameters::default(),
         regions: Regions::default(),
         pools: GenesisPools::default(),
@@ -94,7 +109,13 @@ impl Bench {
         let genesis = genesis(accounts);
         let mut state = MemoryState::new();
         state.apply(genesis.initial_changes().unwrap());
-        Self { state, context: genesis.context(), validators: genesis.validators.hash(), accounts, draws: 0 }
+        Self {
+            state,
+            context: genesis.context(),
+            validators: genesis.validators.hash(),
+            accounts,
+            draws: 0,
+        }
     }
 
     /// Returns the next account index of a deterministic pseudo-random sequence.
@@ -108,9 +129,24 @@ impl Bench {
         let key = public(from);
         let account = KeyPolicy::single(key).account();
         let nonce = query::next_nonce(&self.state, &account).unwrap();
-        let tx = Transaction::new(&self.context, account, nonce, TimeMs(u64::MAX), Uftns::ftns(1), op);
-        let signatures = vec![KeyedSignature { key, signature: Signature([7; 64]) }];
-        SignedTransaction { tx, signatures, sponsor_signatures: Vec::new(), policy: None }
+        let tx = Transaction::new(
+            &self.context,
+            account,
+            nonce,
+            TimeMs(u64::MAX),
+            Uftns::ftns(1),
+            op,
+        );
+        let signatures = vec![KeyedSignature {
+            key,
+            signature: Signature([7; 64]),
+        }];
+        SignedTransaction {
+            tx,
+            signatures,
+            sponsor_signatures: Vec::new(),
+            policy: None,
+        }
     }
 
     fn block(&self, transactions: Vec<SignedTransaction>) -> Block {
@@ -129,7 +165,12 @@ impl Bench {
             proposer: NodeId(1),
             reset: None,
         };
-        Block::sign(header, transactions, &self.context, &SecretKey::from_seed([9; 32]))
+        Block::sign(
+            header,
+            transactions,
+            &self.context,
+            &SecretKey::from_seed([9; 32]),
+        )
     }
 
     fn payments(&mut self) -> Block {
@@ -140,7 +181,11 @@ impl Bench {
         let mut transactions = Vec::with_capacity(BATCH);
         for from in senders {
             let to = KeyPolicy::single(public(self.draw())).account();
-            let op = Operation::Transfer(Transfer { to, amount: Uftns(5), memo: String::new() });
+            let op = Operation::Transfer(Transfer {
+                to,
+                amount: Uftns(5),
+                memo: String::new(),
+            });
             transactions.push(self.transaction(from, op));
         }
         self.block(transactions)
@@ -155,9 +200,14 @@ impl Bench {
         }
         for from in senders {
             let transfers = (0..100)
-                .map(|_| TransferItem { to: KeyPolicy::single(public(self.draw())).account(), amount: Uftns(5) })
+                .map(|_| TransferItem {
+                    to: KeyPolicy::single(public(self.draw())).account(),
+                    amount: Uftns(5),
+                })
                 .collect();
-            transactions.push(self.transaction(from, Operation::BatchTransfer(BatchTransfer { transfers })));
+            transactions.push(
+                self.transaction(from, Operation::BatchTransfer(BatchTransfer { transfers })),
+            );
         }
         self.block(transactions)
     }
@@ -176,17 +226,27 @@ struct Parts {
 /// Returns the CPU time that this thread has used.
 fn used() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec.try_into().unwrap(), time.tv_nsec.try_into().unwrap())
+    Duration::new(
+        time.tv_sec.try_into().unwrap(),
+        time.tv_nsec.try_into().unwrap(),
+    )
 }
 
 fn run(bench: &mut Bench, block: &Block) -> Parts {
     let start = used();
-    assert_eq!(Block::transactions_root(&block.transactions), block.header.tx_root);
+    assert_eq!(
+        Block::transactions_root(&block.transactions),
+        block.header.tx_root
+    );
     let hashes = used() - start;
     let start = used();
     let applied = apply(&bench.state, block, &Verified).unwrap();
     let apply_time = used() - start;
-    let payments = applied.outcomes.iter().filter(|outcome| outcome.is_executed()).count() as u64;
+    let payments = applied
+        .outcomes
+        .iter()
+        .filter(|outcome| outcome.is_executed())
+        .count() as u64;
     assert_eq!(payments, block.transactions.len() as u64);
     let mut changes: ChangeSet = applied.changes;
     let start = used();
@@ -203,7 +263,14 @@ fn run(bench: &mut Bench, block: &Block) -> Parts {
         Operation::BatchTransfer(batch) => batch.transfers.len() as u64,
         _ => 1,
     });
-    Parts { hashes, apply: apply_time, tree, whole, check, payments: payments.sum() }
+    Parts {
+        hashes,
+        apply: apply_time,
+        tree,
+        whole,
+        check,
+        payments: payments.sum(),
+    }
 }
 
 fn median(mut times: Vec<Duration>) -> Duration {
@@ -220,24 +287,48 @@ fn report(name: &str, parts: &[Parts]) {
     let whole = of(|p| p.whole);
     let carried_out = of(|p| p.apply.saturating_sub(p.hashes));
     let rate = |time: Duration| payments as f64 / time.as_secs_f64();
-    println!("{name}: {payments} payments per block, median CPU time of {} blocks", parts.len());
-    println!("  apply      {:>8.3} ms   {:>10.0} payments/s", apply.as_secs_f64() * 1e3, rate(apply));
-    println!("    transaction ids and signing hashes  {:>8.3} ms", hashes.as_secs_f64() * 1e3);
-    println!("    execution  {:>8.3} ms   {:>10.0} payments/s", carried_out.as_secs_f64() * 1e3, rate(carried_out));
+    println!(
+        "{name}: {payments} payments per block, median CPU time of {} blocks",
+        parts.len()
+    );
+    println!(
+        "  apply      {:>8.3} ms   {:>10.0} payments/s",
+        apply.as_secs_f64() * 1e3,
+        rate(apply)
+    );
+    println!(
+        "    transaction ids and signing hashes  {:>8.3} ms",
+        hashes.as_secs_f64() * 1e3
+    );
+    println!(
+        "    execution  {:>8.3} ms   {:>10.0} payments/s",
+        carried_out.as_secs_f64() * 1e3,
+        rate(carried_out)
+    );
     println!("  state tree {:>8.3} ms", tree.as_secs_f64() * 1e3);
     println!("  total      {:>8.3} ms", whole.as_secs_f64() * 1e3);
-    println!("  check      {:>8.3} ms", of(|p| p.check).as_secs_f64() * 1e3);
+    println!(
+        "  check      {:>8.3} ms",
+        of(|p| p.check).as_secs_f64() * 1e3
+    );
 }
 
 fn main() {
-    let mut arguments = std::env::args().skip(1).map(|text| text.parse::<u64>().expect("arguments must be integers"));
+    let mut arguments = std::env::args()
+        .skip(1)
+        .map(|text| text.parse::<u64>().expect("arguments must be integers"));
     let accounts = arguments.next().unwrap_or(100_000);
     let blocks = arguments.next().unwrap_or(51);
     let start = Instant::now();
     let mut bench = Bench::new(accounts);
-    println!("{accounts} accounts, state built in {:.1} s", start.elapsed().as_secs_f64());
-    for (name, make) in [("transfers", Bench::payments as fn(&mut Bench) -> Block), ("batches of 100", Bench::batches)]
-    {
+    println!(
+        "{accounts} accounts, state built in {:.1} s",
+        start.elapsed().as_secs_f64()
+    );
+    for (name, make) in [
+        ("transfers", Bench::payments as fn(&mut Bench) -> Block),
+        ("batches of 100", Bench::batches),
+    ] {
         let mut parts = Vec::new();
         for _ in 0..blocks {
             let block = make(&mut bench);

@@ -1,4 +1,5 @@
-//! Validator-set tracking for light clients: starts at the genesis and follows each validator-set change.
+//! Validator-set tracking for light clients: starts at the genesis and follows each validator-set
+//! change.
 
 use crate::codec::encode;
 use crate::finality::{Certificate, CertificateError, ValidatorSet};
@@ -8,8 +9,8 @@ use crate::member_recovery::MemberRecovery;
 use crate::signing::ChainContext;
 use crate::types::{Epoch, Height, NetworkKind, Round};
 use crate::validator_set_change::{
-    BlockResult, MAX_SET_CHANGE_BYTES, RestartTerms, SignedRestartTerms, ValidatorSetChange, ValidatorSetChangeError,
-    VotedSetChange,
+    BlockResult, MAX_SET_CHANGE_BYTES, RestartTerms, SignedRestartTerms, ValidatorSetChange,
+    ValidatorSetChangeError, VotedSetChange,
 };
 
 /// The current validator set, derived from the genesis and the validator-set changes since then.
@@ -29,7 +30,8 @@ pub struct Authority {
 struct Last {
     /// The last block before the change.
     block: BlockResult,
-    /// The previous validator set. It signed `block` and, after a restart, any other retained blocks.
+    /// The previous validator set. It signed `block` and, after a restart, any other retained
+    /// blocks.
     before: ValidatorSet,
     /// The restart command's terms, if a restart or a recovery made the change.
     order: Option<RestartTerms>,
@@ -37,7 +39,10 @@ struct Last {
 
 /// The reason a certificate is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant's error message describes its fields")]
+#[allow(
+    missing_docs,
+    reason = "each variant's error message describes its fields"
+)]
 pub enum AuthorityError {
     #[error("validator-set change {number} is invalid")]
     ValidatorSetChange {
@@ -46,11 +51,19 @@ pub enum AuthorityError {
         source: ValidatorSetChangeError,
     },
     #[error(
-        "the certificate is for epoch {epoch}, round {round}, but the known validator-set changes lead to \
-         epoch {known_epoch}, round {known_round}"
+        "the certificate is for epoch {epoch}, round {round}, but the known validator-set changes \
+         lead to epoch {known_epoch}, round {known_round}"
     )]
-    OtherEpoch { epoch: Epoch, round: Round, known_epoch: Epoch, known_round: Round },
-    #[error("the certificate is for block {height}, but its validator set became active only after block {last}")]
+    OtherEpoch {
+        epoch: Epoch,
+        round: Round,
+        known_epoch: Epoch,
+        known_round: Round,
+    },
+    #[error(
+        "the certificate is for block {height}, but its validator set became active only after \
+         block {last}"
+    )]
     BeforeSetChange { height: Height, last: Height },
     #[error("the certificate is not valid")]
     Certificate(#[from] CertificateError),
@@ -69,8 +82,8 @@ impl Authority {
         }
     }
 
-    /// Resumes from the last two validator-set changes without verifying them. The caller must have verified them
-    /// earlier.
+    /// Resumes from the last two validator-set changes without verifying them. The caller must have
+    /// verified them earlier.
     pub fn resume(genesis: &Genesis, last: &[ValidatorSetChange]) -> Self {
         let mut authority = Self::of(genesis);
         for handover in last {
@@ -79,12 +92,17 @@ impl Authority {
         authority
     }
 
-    /// Verifies and applies the given validator-set changes in order. To process a stream of changes without buffering
-    /// it, call [`Self::pass`] for each one.
-    pub fn led_by(genesis: &Genesis, validator_set_changes: &[ValidatorSetChange]) -> Result<Self, AuthorityError> {
+    /// Verifies and applies the given validator-set changes in order. To process a stream of
+    /// changes without buffering it, call [`Self::pass`] for each one.
+    pub fn led_by(
+        genesis: &Genesis,
+        validator_set_changes: &[ValidatorSetChange],
+    ) -> Result<Self, AuthorityError> {
         let mut authority = Self::of(genesis);
         for (number, handover) in (1..).zip(validator_set_changes) {
-            authority.pass(handover).map_err(|source| AuthorityError::ValidatorSetChange { number, source })?;
+            authority
+                .pass(handover)
+                .map_err(|source| AuthorityError::ValidatorSetChange { number, source })?;
         }
         Ok(authority)
     }
@@ -131,16 +149,25 @@ impl Authority {
         let before = std::mem::replace(&mut self.validators, handover.validators().clone());
         self.epoch = epoch;
         self.round = round;
-        self.last = Some(Last { block: handover.last(), before, order });
+        self.last = Some(Last {
+            block: handover.last(),
+            before,
+            order,
+        });
     }
 
     /// Verifies a certificate.
     ///
-    /// Normally the current validators must have signed it, and its block must come after the last validator-set
-    /// change. The base block and the retained blocks of the last restart command are exceptions. For these blocks,
-    /// votes from the previous validators are accepted even without a quorum.
+    /// Normally the current validators must have signed it, and its block must come after the last
+    /// validator-set change. The base block and the retained blocks of the last restart command are
+    /// exceptions. For these blocks, votes from the previous validators are accepted even without a
+    /// quorum.
     pub fn check(&self, certificate: &Certificate) -> Result<(), AuthorityError> {
-        if let Some(Last { order: Some(terms), before, .. }) = &self.last
+        if let Some(Last {
+            order: Some(terms),
+            before,
+            ..
+        }) = &self.last
             && terms.lists_result(&BlockResult::of(certificate))
             && (certificate.epoch, certificate.round) != self.place()
         {
@@ -150,11 +177,22 @@ impl Authority {
         let round = certificate.round;
         if (epoch, round) != self.place() {
             let (known_epoch, known_round) = self.place();
-            return Err(AuthorityError::OtherEpoch { epoch, round, known_epoch, known_round });
+            return Err(AuthorityError::OtherEpoch {
+                epoch,
+                round,
+                known_epoch,
+                known_round,
+            });
         }
-        let last = self.last.as_ref().map_or(Height(0), |last| last.block.height);
+        let last = self
+            .last
+            .as_ref()
+            .map_or(Height(0), |last| last.block.height);
         if certificate.height <= last {
-            return Err(AuthorityError::BeforeSetChange { height: certificate.height, last });
+            return Err(AuthorityError::BeforeSetChange {
+                height: certificate.height,
+                last,
+            });
         }
         Ok(certificate.verify(&self.validators, &self.context)?)
     }
@@ -177,17 +215,31 @@ impl Authority {
         if terms.validators.is_empty() || !terms.validators.is_well_formed() {
             return Err(ValidatorSetChangeError::Validators);
         }
-        let expected_epoch = if terms.validators == self.validators { self.epoch } else { self.epoch.next() };
+        let expected_epoch = if terms.validators == self.validators {
+            self.epoch
+        } else {
+            self.epoch.next()
+        };
         let expected_round = self.round.next();
         if (terms.epoch, terms.round) != (expected_epoch, expected_round) {
             let epoch = terms.epoch;
             let round = terms.round;
-            return Err(ValidatorSetChangeError::Sequence { epoch, round, expected_epoch, expected_round });
+            return Err(ValidatorSetChangeError::Sequence {
+                epoch,
+                round,
+                expected_epoch,
+                expected_round,
+            });
         }
         let base = terms.base.height;
-        self.check_base(&terms.base).map_err(|_| ValidatorSetChangeError::Base(base))?;
+        self.check_base(&terms.base)
+            .map_err(|_| ValidatorSetChangeError::Base(base))?;
         // A restart must not revert blocks retained by an earlier restart.
-        if self.last.as_ref().is_some_and(|last| base < last.block.height) {
+        if self
+            .last
+            .as_ref()
+            .is_some_and(|last| base < last.block.height)
+        {
             return Err(ValidatorSetChangeError::Base(base));
         }
         check_signers()?;
@@ -201,37 +253,63 @@ impl Authority {
         Ok((terms.epoch, terms.round))
     }
 
-    /// Like [`Self::check`], but also accepts the last block of the previous epoch, which may still be the tip.
+    /// Like [`Self::check`], but also accepts the last block of the previous epoch, which may still
+    /// be the tip.
     fn check_base(&self, base: &Certificate) -> Result<(), AuthorityError> {
         match &self.last {
-            Some(Last { block, before, order: None }) if *block == BlockResult::of(base) => {
-                Ok(base.verify(before, &self.context)?)
-            }
+            Some(Last {
+                block,
+                before,
+                order: None,
+            }) if *block == BlockResult::of(base) => Ok(base.verify(before, &self.context)?),
             _ => self.check(base),
         }
     }
 
     /// Validates the last block of an epoch and returns the epoch and round that follow it.
-    fn check_voted(&self, voted: &VotedSetChange) -> Result<(Epoch, Round), ValidatorSetChangeError> {
-        let VotedSetChange { header, certificate, validators } = voted;
+    fn check_voted(
+        &self,
+        voted: &VotedSetChange,
+    ) -> Result<(Epoch, Round), ValidatorSetChangeError> {
+        let VotedSetChange {
+            header,
+            certificate,
+            validators,
+        } = voted;
         let height = header.height;
         if header.chain != self.context.chain {
-            return Err(ValidatorSetChangeError::OtherChain { found: header.chain, expected: self.context.chain });
+            return Err(ValidatorSetChangeError::OtherChain {
+                found: header.chain,
+                expected: self.context.chain,
+            });
         }
         if validators.is_empty() || !validators.is_well_formed() || *validators == self.validators {
             return Err(ValidatorSetChangeError::Validators);
         }
-        let claimed = (header.id(), header.epoch, header.round, height, header.parent);
-        let certified =
-            (certificate.block, certificate.epoch, certificate.round, certificate.height, certificate.parent);
+        let claimed = (
+            header.id(),
+            header.epoch,
+            header.round,
+            height,
+            header.parent,
+        );
+        let certified = (
+            certificate.block,
+            certificate.epoch,
+            certificate.round,
+            certificate.height,
+            certificate.parent,
+        );
         if claimed != certified || header.next_validators_hash != validators.hash() {
             return Err(ValidatorSetChangeError::NotNamed(height));
         }
-        // `check` also accepts the last restart's base and retained blocks, whose headers name the replaced validators.
+        // `check` also accepts the last restart's base and retained blocks, whose headers name the
+        // replaced validators.
         if (certificate.epoch, certificate.round) != self.place() {
             return Err(ValidatorSetChangeError::Base(height));
         }
-        self.check(certificate).map_err(|_| ValidatorSetChangeError::Base(height))?;
+        self.check(certificate)
+            .map_err(|_| ValidatorSetChangeError::Base(height))?;
         Ok((self.epoch.next(), self.round))
     }
 
@@ -245,22 +323,29 @@ impl Authority {
         Ok(())
     }
 
-    /// Verifies that the operators at the base block signed. Every signature must be valid, even beyond the threshold.
-    /// Otherwise anyone could alter a proof by appending invalid signatures (malleability).
+    /// Verifies that the operators at the base block signed. Every signature must be valid, even
+    /// beyond the threshold. Otherwise anyone could alter a proof by appending invalid signatures
+    /// (malleability).
     ///
-    /// Operators can remove validators, but cannot seat any. Replaced operators, who can still prove their office at an
-    /// old block, therefore cannot certify a branch of their own. A sole authority may replace its own validator key,
-    /// which gives it no new power.
+    /// Operators can remove validators, but cannot seat any. Replaced operators, who can still
+    /// prove their office at an old block, therefore cannot certify a branch of their own. A sole
+    /// authority may replace its own validator key, which gives it no new power.
     fn check_operators(&self, signed: &SignedRestartTerms) -> Result<(), ValidatorSetChangeError> {
         if self.kind.is_membership_closed() {
             return Err(ValidatorSetChangeError::NetworkKind);
         }
         let base = &signed.terms.base;
-        let operators = signed.operators.verify(base).ok_or(ValidatorSetChangeError::UnprovenOperators(base.height))?;
+        let operators = signed
+            .operators
+            .verify(base)
+            .ok_or(ValidatorSetChangeError::UnprovenOperators(base.height))?;
         let next = &signed.terms.validators;
         let keeps_sole_authority = operators.sole_authority(&self.validators).is_some()
             && operators.sole_authority(next).is_some()
-            && next.0.iter().all(|seat| self.validators.get(seat.node).is_some());
+            && next
+                .0
+                .iter()
+                .all(|seat| self.validators.get(seat.node).is_some());
         if let Some(node) = next.added_since(&self.validators)
             && !keeps_sole_authority
         {

@@ -16,14 +16,18 @@ pub const MAX_TRANSACTIONS: usize = 1_000;
 pub const MAX_BLOCK_BYTES: usize = 4 * 1_024 * 1_024;
 /// Maximum total weight of a block's transactions. Weight measures execution cost.
 ///
-/// The limit is eight times the default target weight and is enough for 1,000 operations of most kinds. A full block
-/// executes in about 10 ms. With only a size limit, a block could take minutes to execute.
+/// The limit is eight times the default target weight and is enough for 1,000 operations of most
+/// kinds. A full block executes in about 10 ms. With only a size limit, a block could take minutes
+/// to execute.
 pub const MAX_BLOCK_WEIGHT: u64 = 60_000;
 
 impl SignedHeader {
     /// Returns the signed header of a block.
     pub const fn of(block: &Block) -> Self {
-        Self { header: block.header, signature: block.proposer_signature }
+        Self {
+            header: block.header,
+            signature: block.proposer_signature,
+        }
     }
 }
 
@@ -48,7 +52,11 @@ impl Block {
     ) -> Self {
         header.tx_root = Self::transactions_root(&transactions);
         let proposer_signature = key.sign(header.signing_hash(context).as_bytes());
-        Self { header, transactions, proposer_signature }
+        Self {
+            header,
+            transactions,
+            proposer_signature,
+        }
     }
 
     /// Returns the block id.
@@ -58,13 +66,19 @@ impl Block {
 
     /// Returns the total weight of the transactions. A fee is the weight times the base fee.
     pub fn weight(&self) -> u64 {
-        self.transactions.iter().map(|signed| signed.tx.weight()).fold(0, u64::saturating_add)
+        self.transactions
+            .iter()
+            .map(|signed| signed.tx.weight())
+            .fold(0, u64::saturating_add)
     }
 
     /// Computes the Merkle root over the hashes of the encoded transactions.
     pub fn transactions_root(transactions: &[SignedTransaction]) -> Hash {
         let mut digester = Digester::new();
-        let leaves: Vec<Hash> = transactions.iter().map(|signed| digester.digests(signed).leaf).collect();
+        let leaves: Vec<Hash> = transactions
+            .iter()
+            .map(|signed| digester.digests(signed).leaf)
+            .collect();
         merkle::root(&leaves)
     }
 

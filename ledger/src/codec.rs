@@ -1,5 +1,5 @@
-//! Canonical binary encoding (borsh). Each value has exactly one encoding. Decoding rejects trailing bytes and
-//! oversized input.
+//! Canonical binary encoding (borsh). Each value has exactly one encoding. Decoding rejects
+//! trailing bytes and oversized input.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
@@ -33,8 +33,8 @@ pub enum CodecError {
 }
 
 impl CodecError {
-    /// Returns whether decoding stopped at an enum variant that this build does not have. A later version may have
-    /// appended it, so the sender may be honest.
+    /// Returns whether decoding stopped at an enum variant that this build does not have. A later
+    /// version may have appended it, so the sender may be honest.
     pub fn is_unknown_variant(&self) -> bool {
         // Borsh has no error kind for this. A test pins its text.
         matches!(self, Self::Malformed { reason: text, .. } if text.starts_with("Unexpected variant tag"))
@@ -50,7 +50,8 @@ pub fn encode<T: BorshSerialize + ?Sized>(value: &T) -> Vec<u8> {
 
 /// Like [`encode`], but appends to `bytes`.
 pub(crate) fn encode_into<T: BorshSerialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) {
-    // Writing to memory fails only for a collection of 2^32 or more items, which the size limits rule out.
+    // Writing to memory fails only for a collection of 2^32 or more items, which the size limits
+    // rule out.
     let written = value.serialize(bytes);
     debug_assert!(written.is_ok(), "encoding in memory cannot fail");
 }
@@ -59,7 +60,10 @@ pub(crate) fn encode_into<T: BorshSerialize + ?Sized>(value: &T, bytes: &mut Vec
 ///
 /// # Errors
 /// Fails if the input is too long, truncated, has trailing bytes or is not canonical.
-pub fn decode<T: BorshDeserialize + BorshSerialize>(bytes: &[u8], max: usize) -> Result<T, CodecError> {
+pub fn decode<T: BorshDeserialize + BorshSerialize>(
+    bytes: &[u8],
+    max: usize,
+) -> Result<T, CodecError> {
     let value = decode_trusted(bytes, max)?;
     if encode(&value) != bytes {
         return Err(CodecError::NonCanonical);
@@ -68,9 +72,15 @@ pub fn decode<T: BorshDeserialize + BorshSerialize>(bytes: &[u8], max: usize) ->
 }
 
 /// Like [`decode`], but skips the canonical-form check. Use it only for bytes that this node wrote.
-pub(crate) fn decode_trusted<T: BorshDeserialize>(bytes: &[u8], max: usize) -> Result<T, CodecError> {
+pub(crate) fn decode_trusted<T: BorshDeserialize>(
+    bytes: &[u8],
+    max: usize,
+) -> Result<T, CodecError> {
     if bytes.len() > max {
-        return Err(CodecError::TooLong { bytes: bytes.len(), max });
+        return Err(CodecError::TooLong {
+            bytes: bytes.len(),
+            max,
+        });
     }
     let mut rest = bytes;
     let value = T::deserialize(&mut rest).map_err(|error| CodecError::Malformed {

@@ -1,5 +1,6 @@
-//! The ledger's defences against economic attacks. Unit tests can switch each of them off, to show that the searching
-//! adversary finds the attack that it prevents. In every other build, all of them are on.
+//! The ledger's defences against economic attacks. Unit tests can switch each of them off, to show
+//! that the searching adversary finds the attack that it prevents. In every other build, all of
+//! them are on.
 
 /// A rule that exists to prevent one kind of attack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,7 +14,10 @@ use crate::types::{AccountId, EscrowId, Hash, ProposalId, Scope, Uftns};
 #[serde(rename_all = "snake_case")]
 pub enum DueEvent {
     /// A proposal's status changed.
-    Proposal { proposal: ProposalId, status: ProposalStatus },
+    Proposal {
+        proposal: ProposalId,
+        status: ProposalStatus,
+    },
     /// The remaining funds of an escrow were refunded.
     EscrowRefunded {
         escrow: EscrowId,
@@ -41,7 +44,8 @@ pub enum DueEvent {
     },
     /// The uncollected remainder of a dividend expired and went to the treasury.
     DividendLapsed { quarter: u32, amount: Uftns },
-    /// An account received its dividends for past quarters. Dividends are paid when a block modifies the account.
+    /// An account received its dividends for past quarters. Dividends are paid when a block
+    /// modifies the account.
     DividendPaid {
         account: AccountId,
         /// Total over all those quarters.
@@ -50,14 +54,27 @@ pub enum DueEvent {
     /// Stake finished unbonding and returned to the balance.
     Unbonded { account: AccountId, amount: Uftns },
     /// An award's timelock ended, and its recipient was paid.
-    AwardPaid { award: Hash, to: AccountId, amount: Uftns },
+    AwardPaid {
+        award: Hash,
+        to: AccountId,
+        amount: Uftns,
+    },
     /// A scheduled action was rejected, which indicates a bug. It had no effect and is not retried.
     Failed { due: Due, rejection: Rejection },
-    /// A host received a locked payment, because it revealed the key and nobody proved the receipt false.
-    LockedPaymentPaid { payment: Hash, to: AccountId, amount: Uftns },
-    /// A locked payment from this escrow was refunded with its charges, because the host did not reveal the key or the
-    /// payout failed.
-    LockedPaymentRefunded { payment: Hash, escrow: EscrowId, amount: Uftns },
+    /// A host received a locked payment, because it revealed the key and nobody proved the receipt
+    /// false.
+    LockedPaymentPaid {
+        payment: Hash,
+        to: AccountId,
+        amount: Uftns,
+    },
+    /// A locked payment from this escrow was refunded with its charges, because the host did not
+    /// reveal the key or the payout failed.
+    LockedPaymentRefunded {
+        payment: Hash,
+        escrow: EscrowId,
+        amount: Uftns,
+    },
 }
 
 impl DueEvent {

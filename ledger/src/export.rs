@@ -1,8 +1,9 @@
 //! State export and import as JSON Lines. An imported state has exactly the same state root.
 //!
-//! The first line gives the format and the tip. Each further line is one entry: its key in hexadecimal and its record
-//! as JSON. A record whose JSON form does not round-trip exactly is written in hexadecimal instead. The state tree is
-//! not exported; the import rebuilds it from the records.
+//! The first line gives the format and the tip. Each further line is one entry: its key in
+//! hexadecimal and its record as JSON. A record whose JSON form does not round-trip exactly is
+//! written in hexadecimal instead. The state tree is not exported; the import rebuilds it from the
+//! records.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::de::DeserializeOwned;
@@ -31,8 +32,8 @@ use crate::features::members::{InvitationRecord, MemberRecord, Usage};
 use crate::features::policy::Denial;
 use crate::features::staking::{BondRecord, JailRecord};
 use crate::features::topology::{
-    AgentRecord, ClusterRecord, LostSectorRecord, NodeRecord, RetiredHostKeys, SectorAttestationRecord, SectorRecord,
-    Sponsorship, index,
+    AgentRecord, ClusterRecord, LostSectorRecord, NodeRecord, RetiredHostKeys,
+    SectorAttestationRecord, SectorRecord, Sponsorship, index,
 };
 use crate::features::upgrades::ProtocolRecord;
 use crate::features::validators::{EpochRecord, PendingSeats};
@@ -81,7 +82,10 @@ struct Line {
 
 /// Error importing a state export.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant's error message describes its fields")]
+#[allow(
+    missing_docs,
+    reason = "each variant's error message describes its fields"
+)]
 pub enum ImportError {
     #[error("line {line} is not a valid `{FORMAT}` header: {reason}")]
     Head { line: u64, reason: String },
@@ -97,7 +101,10 @@ pub enum ImportError {
 
 /// The reason why a record line of an export is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant's error message describes its fields")]
+#[allow(
+    missing_docs,
+    reason = "each variant's error message describes its fields"
+)]
 pub enum LineError {
     #[error("the line is {bytes} bytes, the limit is {MAX_LINE_BYTES}")]
     TooLong { bytes: usize },
@@ -121,8 +128,8 @@ pub enum LineError {
     NotCanonical,
 }
 
-/// The exported key prefixes, in order. They cover the records under the state root and the peaks of the block
-/// MMR.
+/// The exported key prefixes, in order. They cover the records under the state root and the peaks
+/// of the block MMR.
 const DOMAINS: [&[u8]; 6] = [
     &[keyspace::ACCOUNTS],
     &[keyspace::CHAIN],
@@ -134,7 +141,10 @@ const DOMAINS: [&[u8]; 6] = [
 
 /// Exports the state by calling `each` for every line, without a line terminator.
 pub fn export(state: &dyn StateRead, mut each: impl FnMut(String)) -> Result<(), StateError> {
-    each(text(&Head { format: FORMAT.into(), tip: query::tip(state)? })?);
+    each(text(&Head {
+        format: FORMAT.into(),
+        tip: query::tip(state)?,
+    })?);
     for domain in DOMAINS {
         let mut from = Vec::new();
         loop {
@@ -154,8 +164,8 @@ pub fn export(state: &dyn StateRead, mut each: impl FnMut(String)) -> Result<(),
     Ok(())
 }
 
-/// Rebuilds a state from an export and returns all entries to write. The state root must match the header line. The
-/// caller must check that root against a certificate.
+/// Rebuilds a state from an export and returns all entries to write. The state root must match the
+/// header line. The caller must check that root against a certificate.
 ///
 /// # Errors
 /// Fails if the export is malformed or its records have a different root.
@@ -181,11 +191,25 @@ pub fn record(key: &[u8], value: &[u8]) -> Option<(&'static str, Value)> {
 
 fn line(key: &[u8], value: &[u8]) -> Line {
     let name = hex::encode(key);
-    let bytes = || Line { key: name.clone(), kind: None, record: None, bytes: Some(hex::encode(value)) };
-    let Some(form) = form_of(key) else { return bytes() };
+    let bytes = || Line {
+        key: name.clone(),
+        kind: None,
+        record: None,
+        bytes: Some(hex::encode(value)),
+    };
+    let Some(form) = form_of(key) else {
+        return bytes();
+    };
     // Use JSON only if it round-trips to exactly these bytes.
-    match (form.to_json)(key, value).filter(|record| (form.to_bytes)(record.clone()).as_deref() == Ok(value)) {
-        Some(record) => Line { key: name, kind: Some(form.kind.into()), record: Some(record), bytes: None },
+    match (form.to_json)(key, value)
+        .filter(|record| (form.to_bytes)(record.clone()).as_deref() == Ok(value))
+    {
+        Some(record) => Line {
+            key: name,
+            kind: Some(form.kind.into()),
+            record: Some(record),
+            bytes: None,
+        },
         None => bytes(),
     }
 }
@@ -194,18 +218,26 @@ fn entry(line: &str) -> Result<Entry, LineError> {
     if line.len() > MAX_LINE_BYTES {
         return Err(LineError::TooLong { bytes: line.len() });
     }
-    let read: Line = serde_json::from_str(line).map_err(|error| LineError::Json { reason: error.to_string() })?;
-    let key = hex::decode(&read.key).map_err(|error| LineError::Key { reason: error.to_string() })?;
+    let read: Line = serde_json::from_str(line).map_err(|error| LineError::Json {
+        reason: error.to_string(),
+    })?;
+    let key = hex::decode(&read.key).map_err(|error| LineError::Key {
+        reason: error.to_string(),
+    })?;
     let is_beside = key.starts_with(keyspace::BLOCK_PEAKS) && key != keyspace::BLOCK_PEAKS;
     if is_beside || !DOMAINS.iter().any(|domain| key.starts_with(domain)) {
         return Err(LineError::KeyOutOfRange);
     }
     let value = match (read.record, read.bytes) {
-        (None, Some(bytes)) => hex::decode(bytes).map_err(|error| LineError::Bytes { reason: error.to_string() })?,
+        (None, Some(bytes)) => hex::decode(bytes).map_err(|error| LineError::Bytes {
+            reason: error.to_string(),
+        })?,
         (record, None) => {
             let form = form_of(&key).ok_or(LineError::NoJsonForm)?;
             if read.kind.as_deref() != Some(form.kind) {
-                return Err(LineError::WrongKind { expected: form.kind });
+                return Err(LineError::WrongKind {
+                    expected: form.kind,
+                });
             }
             (form.to_bytes)(record.unwrap_or(Value::Null))?
         }
@@ -231,7 +263,9 @@ fn to_json<T: BorshDeserialize + Serialize>(key: &[u8], value: &[u8]) -> Option<
 }
 
 fn to_bytes<T: BorshSerialize + DeserializeOwned>(record: Value) -> Result<Vec<u8>, LineError> {
-    let record: T = serde_json::from_value(record).map_err(|error| LineError::Record { reason: error.to_string() })?;
+    let record: T = serde_json::from_value(record).map_err(|error| LineError::Record {
+        reason: error.to_string(),
+    })?;
     Ok(encode(&record))
 }
 
@@ -319,7 +353,8 @@ forms! {
     ClusterRecord::PREFIX => "cluster": ClusterRecord,
 }
 
-/// Looks up the conversion by key prefix: one byte for accounts and escrows, two for all other records.
+/// Looks up the conversion by key prefix: one byte for accounts and escrows, two for all other
+/// records.
 fn form_of(key: &[u8]) -> Option<&'static Form> {
     FORMS.iter().find(|form| key.starts_with(form.prefix))
 }

@@ -1,4 +1,5 @@
-//! The genesis: a human-readable definition of the initial state, identified by the hash of its canonical encoding.
+//! The genesis: a human-readable definition of the initial state, identified by the hash of its
+//! canonical encoding.
 
 mod private;
 
@@ -25,12 +26,22 @@ use crate::signing::ChainContext;
 use crate::smt;
 use crate::state::{ChangeSet, MemoryState, StateError, keyspace};
 use crate::types::{
-    AccountId, AgentId, ChainId, Epoch, Hash, Height, MemberName, NodeId, ProposalId, Region, Round, SectorId, TimeMs,
-    Uftns, period_of,
+    AccountId, AgentId, ChainId, Epoch, Hash, Height, MemberName, NodeId, ProposalId, Region,
+    Round, SectorId, TimeMs, Uftns, period_of,
 };
 
 /// The initial state of a chain. It is complete: no release supplies a value that it omits.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Genesis {
     pub chain: ChainId,
     /// Block time at which the chain starts.
@@ -59,14 +70,35 @@ pub struct Genesis {
 }
 
 /// An initial role assignment. Its term starts at the genesis time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct GenesisRole {
     pub role: ElectedRole,
     pub account: AccountId,
 }
 
 /// A node registered in the genesis.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct GenesisNode {
     pub account: AccountId,
     /// The node's registration data.
@@ -77,7 +109,17 @@ pub struct GenesisNode {
 }
 
 /// An account created in the genesis.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct GenesisAccount {
     /// The key policy, from which the account id is derived.
     pub policy: KeyPolicy,
@@ -89,7 +131,17 @@ pub struct GenesisAccount {
 
 /// Initial balances of the pools. They count as minted.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct GenesisPools {
     /// The pool that collects carbon charges and pays climate awards.
@@ -100,13 +152,18 @@ pub struct GenesisPools {
 
 /// The reason a genesis is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant's error message describes its fields")]
+#[allow(
+    missing_docs,
+    reason = "each variant's error message describes its fields"
+)]
 pub enum GenesisError {
     #[error("the validator set must be non-empty, ordered by node id, and have distinct keys")]
     Validators,
     #[error("validator node {0} is not among the {1} nodes")]
     UnknownValidator(NodeId, usize),
-    #[error("the operator threshold must be between 1 and the number of distinct keys (at most 16)")]
+    #[error(
+        "the operator threshold must be between 1 and the number of distinct keys (at most 16)"
+    )]
     Operators,
     #[error("the key policy of account {0} has an invalid threshold or unsorted keys")]
     Policy(AccountId),
@@ -122,7 +179,9 @@ pub enum GenesisError {
     RoleHolders(ElectedRole),
     #[error("balances and pools add up to more than {}", Uftns(u64::MAX))]
     Supply,
-    #[error("a private mesh must start with one node, which is its only validator and its only operator")]
+    #[error(
+        "a private mesh must start with one node, which is its only validator and its only operator"
+    )]
     Founder,
     #[error("cannot build the genesis state")]
     State(#[from] StateError),
@@ -136,7 +195,10 @@ impl Genesis {
 
     /// Returns the context that binds signatures to this chain.
     pub fn context(&self) -> ChainContext {
-        ChainContext { chain: self.chain, genesis: self.hash() }
+        ChainContext {
+            chain: self.chain,
+            genesis: self.hash(),
+        }
     }
 
     /// Returns all entries of the state before block 1.
@@ -144,39 +206,80 @@ impl Genesis {
         self.check()?;
         let mut changes = ChangeSet::new();
         let mut put = |key: Vec<u8>, value: Vec<u8>| drop(changes.insert(key, Some(value)));
-        let GenesisPools { carbon_pool, treasury } = self.pools;
-        let mut totals = Totals { carbon_pool, treasury, ..Totals::default() };
+        let GenesisPools {
+            carbon_pool,
+            treasury,
+        } = self.pools;
+        let mut totals = Totals {
+            carbon_pool,
+            treasury,
+            ..Totals::default()
+        };
         for entry in &self.accounts {
-            totals.balances = totals.balances.checked_add(entry.balance).ok_or(GenesisError::Supply)?;
+            totals.balances = totals
+                .balances
+                .checked_add(entry.balance)
+                .ok_or(GenesisError::Supply)?;
             let account = Account {
                 policy: Some(entry.policy.clone()),
                 balance: entry.balance,
                 region: entry.region,
                 region_attested: entry.region.is_some(),
-                holding: Holding { low: entry.balance, ..Holding::default() },
+                holding: Holding {
+                    low: entry.balance,
+                    ..Holding::default()
+                },
                 ..Account::default()
             };
-            put(keyspace::account(&entry.policy.account()).to_vec(), encode(&account));
+            put(
+                keyspace::account(&entry.policy.account()).to_vec(),
+                encode(&account),
+            );
         }
-        totals.minted = u64::try_from(totals.held()).map(Uftns).map_err(|_| GenesisError::Supply)?;
+        totals.minted = u64::try_from(totals.held())
+            .map(Uftns)
+            .map_err(|_| GenesisError::Supply)?;
         let next_node = self.put_nodes(&mut put);
-        let counters =
-            Counters { next_node, next_agent: AgentId(1), next_proposal: ProposalId(1), next_sector: SectorId(0) };
-        let ends = self.time.plus_ms(self.parameters.get(Parameter::DividendQuarterMs));
-        let quarter = Quarter { ends, low: totals.balances, ..Quarter::default() };
-        let globals = Globals { totals, counters, snapshots: None, frozen_since: None, frozen_ms: 0, quarter };
+        let counters = Counters {
+            next_node,
+            next_agent: AgentId(1),
+            next_proposal: ProposalId(1),
+            next_sector: SectorId(0),
+        };
+        let ends = self
+            .time
+            .plus_ms(self.parameters.get(Parameter::DividendQuarterMs));
+        let quarter = Quarter {
+            ends,
+            low: totals.balances,
+            ..Quarter::default()
+        };
+        let globals = Globals {
+            totals,
+            counters,
+            snapshots: None,
+            frozen_since: None,
+            frozen_ms: 0,
+            quarter,
+        };
         put(keyspace::due(ends, &Due::QuarterEnds), encode(&()));
         put(keyspace::GLOBALS.to_vec(), encode(&globals));
         put(keyspace::CONTEXT.to_vec(), encode(&self.context()));
         put(keyspace::EPOCH.to_vec(), encode(&Epoch(0)));
         put(keyspace::VALIDATORS.to_vec(), encode(&self.validators));
-        let first = EpochRecord { validators: self.validators.clone(), ended: None };
+        let first = EpochRecord {
+            validators: self.validators.clone(),
+            ended: None,
+        };
         put(EpochRecord::key(Epoch(0)), encode(&first));
         put(keyspace::OPERATORS.to_vec(), encode(&self.operators));
         put(keyspace::PARAMETERS.to_vec(), encode(&self.parameters));
         put(keyspace::REGIONS.to_vec(), encode(&self.regions));
         let version = self.parameters.get(Parameter::ProtocolVersion);
-        put(ProtocolRecord::KEY.to_vec(), encode(&ProtocolRecord::initial(version)));
+        put(
+            ProtocolRecord::KEY.to_vec(),
+            encode(&ProtocolRecord::initial(version)),
+        );
         put(Constitution::KEY.to_vec(), encode(&self.constitution));
         for (office, term) in self.first_terms() {
             put(TermRecord::key(office), encode(&term));
@@ -189,7 +292,13 @@ impl Genesis {
             put(MemberRecord::key(founder.node), encode(&founder));
         }
         let state_root = smt::update(&MemoryState::new(), &mut changes)?;
-        let tip = Tip { height: Height(0), block: self.hash(), time: self.time, state_root, round: Round(0) };
+        let tip = Tip {
+            height: Height(0),
+            block: self.hash(),
+            time: self.time,
+            state_root,
+            round: Round(0),
+        };
         changes.insert(keyspace::TIP.to_vec(), Some(encode(&tip)));
         Ok(changes)
     }
@@ -201,7 +310,10 @@ impl Genesis {
         for node in &self.nodes {
             let record = node.record(next_node, self.time);
             put(index::node_of_account(&node.account), encode(&record.id));
-            put(index::node_of_transport(&record.transport_key), encode(&record.id));
+            put(
+                index::node_of_transport(&record.transport_key),
+                encode(&record.id),
+            );
             put(NodeRecord::key(record.id), encode(&record));
             let volunteer = record.volunteer_key(attested.contains(&node.account), false);
             if !self.kind().is_membership_closed()
@@ -215,20 +327,34 @@ impl Genesis {
     }
 
     fn attested_accounts(&self) -> BTreeSet<AccountId> {
-        self.accounts.iter().filter(|entry| entry.region.is_some()).map(|entry| entry.policy.account()).collect()
+        self.accounts
+            .iter()
+            .filter(|entry| entry.region.is_some())
+            .map(|entry| entry.policy.account())
+            .collect()
     }
 
     /// Returns the staggered first terms of the role holders and the validators.
     fn first_terms(&self) -> Vec<(Office, TermRecord)> {
         let holders = |role: &ElectedRole| -> Vec<Office> {
             let entries = self.roles.iter().filter(|entry| entry.role == *role);
-            entries.map(|entry| Office::Role(entry.role, entry.account)).collect()
+            entries
+                .map(|entry| Office::Role(entry.role, entry.account))
+                .collect()
         };
         let roles = ElectedRole::ALL.iter().map(holders);
         if self.kind().is_membership_closed() {
-            return roles.flatten().map(|office| (office, TermRecord::unlimited(self.time))).collect();
+            return roles
+                .flatten()
+                .map(|office| (office, TermRecord::unlimited(self.time)))
+                .collect();
         }
-        let validators: Vec<_> = self.validators.0.iter().map(|seat| Office::Validator(seat.node)).collect();
+        let validators: Vec<_> = self
+            .validators
+            .0
+            .iter()
+            .map(|seat| Office::Validator(seat.node))
+            .collect();
         let mut terms = Vec::new();
         for offices in roles.chain([validators]) {
             let mut ends = Vec::new();
@@ -265,11 +391,21 @@ impl Genesis {
             }
         }
         self.check_nodes()?;
-        let holders = |role: &ElectedRole| self.roles.iter().filter(|entry| entry.role == *role).count();
-        if let Some(role) = ElectedRole::ALL.iter().find(|role| holders(role) > MAX_HOLDERS) {
+        let holders = |role: &ElectedRole| {
+            self.roles
+                .iter()
+                .filter(|entry| entry.role == *role)
+                .count()
+        };
+        if let Some(role) = ElectedRole::ALL
+            .iter()
+            .find(|role| holders(role) > MAX_HOLDERS)
+        {
             return Err(GenesisError::RoleHolders(*role));
         }
-        self.parameters.check(&self.constitution).map_err(GenesisError::Parameter)
+        self.parameters
+            .check(&self.constitution)
+            .map_err(GenesisError::Parameter)
     }
 
     fn check_nodes(&self) -> Result<(), GenesisError> {
@@ -279,7 +415,10 @@ impl Genesis {
         let mut id = NodeId(1);
         for node in &self.nodes {
             let registration = &node.registration;
-            registration.check().map_err(|error| GenesisError::Node { node: id, reason: error.to_string() })?;
+            registration.check().map_err(|error| GenesisError::Node {
+                node: id,
+                reason: error.to_string(),
+            })?;
             let fresh = owners.insert(node.account)
                 && stores.insert(registration.store_id)
                 && transports.insert(&registration.transport_key);

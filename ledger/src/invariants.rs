@@ -1,4 +1,5 @@
-//! Ledger invariants, checked after every block. A violation is a bug, so the node halts and reports it.
+//! Ledger invariants, checked after every block. A violation is a bug, so the node halts and
+//! reports it.
 
 use crate::features::awards::Award;
 use crate::features::carbon::{CreditRecord, CreditTotals};
@@ -14,14 +15,25 @@ use crate::state::{ChangeSet, StateError, StateRead, decode_record, keyspace, vi
 
 /// A violated ledger invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant's error message describes its fields")]
+#[allow(
+    missing_docs,
+    reason = "each variant's error message describes its fields"
+)]
 pub enum InvariantViolation {
     #[error("token supply is not conserved: {0:?}")]
     Conservation(Box<Totals>),
     #[error("{what} sum to {found}, but the running total is {expected}")]
-    Sum { what: &'static str, found: u128, expected: u128 },
+    Sum {
+        what: &'static str,
+        found: u128,
+        expected: u128,
+    },
     #[error("{what} changed by {found}, but their running total changed by {expected}")]
-    Step { what: &'static str, found: i128, expected: i128 },
+    Step {
+        what: &'static str,
+        found: i128,
+        expected: i128,
+    },
     #[error("carbon credits are not conserved: {0:?}")]
     Credits(CreditTotals),
     #[error("cannot read the ledger state")]
@@ -39,7 +51,8 @@ pub fn check_totals(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     conserved(&query::totals(state)?)
 }
 
-/// Checks the running totals against a full scan of the records. Intended for tests, simulation, snapshots and exports.
+/// Checks the running totals against a full scan of the records. Intended for tests, simulation,
+/// snapshots and exports.
 pub fn check(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     check_totals(state)?;
     let mut sums = Amounts::default();
@@ -51,9 +64,17 @@ pub fn check(state: &dyn StateRead) -> Result<(), InvariantViolation> {
             Ok(())
         })?;
     }
-    for ((what, found), expected) in PLACES.into_iter().zip(sums).zip(places(&query::totals(state)?)) {
+    for ((what, found), expected) in PLACES
+        .into_iter()
+        .zip(sums)
+        .zip(places(&query::totals(state)?))
+    {
         if found != expected {
-            return Err(InvariantViolation::Sum { what, found, expected });
+            return Err(InvariantViolation::Sum {
+                what,
+                found,
+                expected,
+            });
         }
     }
     check_bonds(state)?;
@@ -65,12 +86,23 @@ fn check_bonds(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     let mut sum = 0_u128;
     visit(state, BondRecord::PREFIX, |key, value| {
         let record: BondRecord = decode_record(key, value)?;
-        let parts = record.bonded.values().chain(record.unbonding.iter().map(|part| &part.amount));
+        let parts = record
+            .bonded
+            .values()
+            .chain(record.unbonding.iter().map(|part| &part.amount));
         sum = parts.fold(sum, |sum, part| sum.saturating_add(u128::from(part.0)));
         Ok(())
     })?;
     let expected = u128::from(query::totals(state)?.stakes.0);
-    if sum == expected { Ok(()) } else { Err(InvariantViolation::Sum { what: "bonds", found: sum, expected }) }
+    if sum == expected {
+        Ok(())
+    } else {
+        Err(InvariantViolation::Sum {
+            what: "bonds",
+            found: sum,
+            expected,
+        })
+    }
 }
 
 /// Checks that every issued credit is held or retired.
@@ -84,34 +116,46 @@ fn check_credits(state: &dyn StateRead) -> Result<(), InvariantViolation> {
         retired = retired.saturating_add(u128::from(record.retired_ug));
         Ok(())
     })?;
-    for (what, found, expected) in
-        [("held credits", held, totals.held_ug), ("retired credits", retired, totals.retired_ug)]
-    {
+    for (what, found, expected) in [
+        ("held credits", held, totals.held_ug),
+        ("retired credits", retired, totals.retired_ug),
+    ] {
         if found != u128::from(expected) {
-            return Err(InvariantViolation::Sum { what, found, expected: u128::from(expected) });
+            return Err(InvariantViolation::Sum {
+                what,
+                found,
+                expected: u128::from(expected),
+            });
         }
     }
-    if totals.is_conserved() { Ok(()) } else { Err(InvariantViolation::Credits(totals)) }
+    if totals.is_conserved() {
+        Ok(())
+    } else {
+        Err(InvariantViolation::Credits(totals))
+    }
 }
 
-/// Checks the invariants incrementally for one block. The records must change by the same amounts as the running
-/// totals, and the supply must be conserved.
+/// Checks the invariants incrementally for one block. The records must change by the same amounts
+/// as the running totals, and the supply must be conserved.
 ///
-/// If [`check`] passed on `before` and this check passes, the new state is valid too. The cost is proportional to the
-/// number of changes. This function rereads the old records. [`crate::execute`] runs the same check on every block
-/// during execution.
+/// If [`check`] passed on `before` and this check passes, the new state is valid too. The cost is
+/// proportional to the number of changes. This function rereads the old records. [`crate::execute`]
+/// runs the same check on every block during execution.
 pub fn check_step(before: &dyn StateRead, changes: &ChangeSet) -> Result<(), InvariantViolation> {
     let old = query::totals(before)?;
     let new = match changes.get(keyspace::GLOBALS) {
-        Some(Some(bytes)) => decode_record::<crate::records::Globals>(keyspace::GLOBALS, bytes)?.totals,
+        Some(Some(bytes)) => {
+            decode_record::<crate::records::Globals>(keyspace::GLOBALS, bytes)?.totals
+        }
         _ => old,
     };
     conserved(&new)?;
     compare([&old, &new], moved(before, changes)?)
 }
 
-/// Like [`check_step`], for use during execution. `[free, bonded]` is the net change of all balances and stakes, which
-/// the caller has already summed to avoid decoding the accounts again. `others` holds the changes to all other records.
+/// Like [`check_step`], for use during execution. `[free, bonded]` is the net change of all
+/// balances and stakes, which the caller has already summed to avoid decoding the accounts again.
+/// `others` holds the changes to all other records.
 pub(crate) fn check_block(
     before: &dyn StateRead,
     [opening, closing]: [&Totals; 2],
@@ -122,7 +166,10 @@ pub(crate) fn check_block(
     let [own_free, own_bonded, locked, deposits, dividends] = moved(before, others)?;
     let free = free.saturating_add(own_free);
     let bonded = bonded.saturating_add(own_bonded);
-    compare([opening, closing], [free, bonded, locked, deposits, dividends])
+    compare(
+        [opening, closing],
+        [free, bonded, locked, deposits, dividends],
+    )
 }
 
 /// Returns the net change of funds in the changed records, per category.
@@ -149,22 +196,42 @@ fn moved(before: &dyn StateRead, changes: &ChangeSet) -> Result<[i128; 5], State
 
 /// Compares the records' net change with that of the running totals.
 fn compare([old, new]: [&Totals; 2], moved: [i128; 5]) -> Result<(), InvariantViolation> {
-    for (((what, found), was), is) in PLACES.into_iter().zip(moved).zip(places(old)).zip(places(new)) {
+    for (((what, found), was), is) in PLACES
+        .into_iter()
+        .zip(moved)
+        .zip(places(old))
+        .zip(places(new))
+    {
         let expected = difference(was, is);
         if found != expected {
-            return Err(InvariantViolation::Step { what, found, expected });
+            return Err(InvariantViolation::Step {
+                what,
+                found,
+                expected,
+            });
         }
     }
     Ok(())
 }
 
 fn conserved(totals: &Totals) -> Result<(), InvariantViolation> {
-    if totals.is_conserved() { Ok(()) } else { Err(InvariantViolation::Conservation(Box::new(*totals))) }
+    if totals.is_conserved() {
+        Ok(())
+    } else {
+        Err(InvariantViolation::Conservation(Box::new(*totals)))
+    }
 }
 
 /// Returns the running total of each category.
 fn places(totals: &Totals) -> Amounts {
-    [totals.balances, totals.stakes, totals.escrows, totals.deposits, totals.dividends].map(|total| u128::from(total.0))
+    [
+        totals.balances,
+        totals.stakes,
+        totals.escrows,
+        totals.deposits,
+        totals.dividends,
+    ]
+    .map(|total| u128::from(total.0))
 }
 
 fn difference(was: u128, is: u128) -> i128 {
@@ -189,22 +256,46 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
     let locked = |amount: u64| [0, 0, u128::from(amount), 0, 0];
     if key.starts_with(&[keyspace::ACCOUNTS]) {
         let account: Account = decode_record(key, value)?;
-        return Ok([u128::from(account.balance.0), u128::from(account.stake.0), 0, 0, 0]);
+        return Ok([
+            u128::from(account.balance.0),
+            u128::from(account.stake.0),
+            0,
+            0,
+            0,
+        ]);
     }
     if key.starts_with(Proposal::PREFIX) {
         let proposal: Proposal = decode_record(key, value)?;
         let open = proposal.status == ProposalStatus::Active;
-        return Ok([0, 0, 0, if open { u128::from(proposal.deposit.0) } else { 0 }, 0]);
+        return Ok([
+            0,
+            0,
+            0,
+            if open {
+                u128::from(proposal.deposit.0)
+            } else {
+                0
+            },
+            0,
+        ]);
     }
     if key.starts_with(LockedPayment::PREFIX) {
-        return Ok(locked(decode_record::<LockedPayment>(key, value)?.locked().0));
+        return Ok(locked(
+            decode_record::<LockedPayment>(key, value)?.locked().0,
+        ));
     }
     if key.starts_with(StreamRecord::PREFIX) {
         let stream: StreamRecord = decode_record(key, value)?;
         return Ok(locked(stream.locked().0));
     }
     if key.starts_with(DividendRecord::PREFIX) {
-        return Ok([0, 0, 0, 0, u128::from(decode_record::<DividendRecord>(key, value)?.left.0)]);
+        return Ok([
+            0,
+            0,
+            0,
+            0,
+            u128::from(decode_record::<DividendRecord>(key, value)?.left.0),
+        ]);
     }
     if key.starts_with(Award::PREFIX) {
         return Ok(locked(decode_record::<Award>(key, value)?.locked().0));
@@ -214,7 +305,11 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
     }
     let escrow: Escrow = decode_record(key, value)?;
     // A closed escrow must be empty. Count any remainder twice, so that the sum check fails.
-    let times = if escrow.status == EscrowStatus::Open { 1 } else { 2 };
+    let times = if escrow.status == EscrowStatus::Open {
+        1
+    } else {
+        2
+    };
     Ok(locked(escrow.locked.0.saturating_mul(times)))
 }
 
@@ -229,13 +324,23 @@ mod tests {
         let balances = Uftns(balances);
         let escrows = Uftns(escrows);
         let minted = Uftns(balances.0.saturating_add(escrows.0));
-        Totals { minted, balances, escrows, ..Totals::default() }
+        Totals {
+            minted,
+            balances,
+            escrows,
+            ..Totals::default()
+        }
     }
 
     /// Returns a stream record that locks `amount`.
     fn set_aside(amount: u64) -> (Vec<u8>, Option<Vec<u8>>) {
-        let record =
-            StreamRecord { to: AccountId([2; 20]), amount: Uftns(amount), left: 1, next_at: TimeMs(0), every_ms: 1 };
+        let record = StreamRecord {
+            to: AccountId([2; 20]),
+            amount: Uftns(amount),
+            left: 1,
+            next_at: TimeMs(0),
+            every_ms: 1,
+        };
         (StreamRecord::key(ProposalId(1)), Some(encode(&record)))
     }
 
@@ -246,15 +351,40 @@ mod tests {
         let opening = totals(100, 30);
         let closing = totals(80, 50);
         let check = |closing: &Totals, free, changes: [(Vec<u8>, Option<Vec<u8>>); 1]| {
-            check_block(&before, [&opening, closing], [free, 0], &ChangeSet::from(changes))
+            check_block(
+                &before,
+                [&opening, closing],
+                [free, 0],
+                &ChangeSet::from(changes),
+            )
         };
         assert_eq!(check(&closing, -20, [set_aside(50)]), Ok(()));
         let lost = check(&closing, -20, [set_aside(49)]);
-        assert_eq!(lost, Err(InvariantViolation::Step { what: "escrows", found: 19, expected: 20 }));
+        assert_eq!(
+            lost,
+            Err(InvariantViolation::Step {
+                what: "escrows",
+                found: 19,
+                expected: 20
+            })
+        );
         let found = check(&closing, -19, [set_aside(50)]);
-        assert_eq!(found, Err(InvariantViolation::Step { what: "balances", found: -19, expected: -20 }));
+        assert_eq!(
+            found,
+            Err(InvariantViolation::Step {
+                what: "balances",
+                found: -19,
+                expected: -20
+            })
+        );
         // Unauthorised minting is detected even if records and totals agree.
-        let made = Totals { balances: Uftns(81), ..closing };
-        assert_eq!(check(&made, -19, [set_aside(50)]), Err(InvariantViolation::Conservation(Box::new(made))));
+        let made = Totals {
+            balances: Uftns(81),
+            ..closing
+        };
+        assert_eq!(
+            check(&made, -19, [set_aside(50)]),
+            Err(InvariantViolation::Conservation(Box::new(made)))
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Export of token movements as a double-entry hledger journal: an opening entry, then one entry per block that moved
-//! tokens.
+//! Export of token movements as a double-entry hledger journal: an opening entry, then one entry
+//! per block that moved tokens.
 
 use std::fmt::Write as _;
 
@@ -14,7 +14,8 @@ const PAGE: usize = 1_024;
 /// A journal posting: the account name and the signed change in uFTNS.
 type Posting = (String, i128);
 
-/// Returns the opening entry of a journal: all holdings in a state, balanced against minted and burned tokens.
+/// Returns the opening entry of a journal: all holdings in a state, balanced against minted and
+/// burned tokens.
 pub fn opening(state: &dyn StateRead) -> Result<String, StateError> {
     let mut postings = Vec::new();
     let mut from = Vec::new();
@@ -36,10 +37,14 @@ pub fn opening(state: &dyn StateRead) -> Result<String, StateError> {
     Ok(entry(&query::tip(state)?, "opening", postings))
 }
 
-/// Returns the journal entry of one block, or `None` if it moved no tokens. `before` is the state before the block.
+/// Returns the journal entry of one block, or `None` if it moved no tokens. `before` is the state
+/// before the block.
 pub fn block(before: &dyn StateRead, changes: &ChangeSet) -> Result<Option<String>, StateError> {
     let mut postings = Vec::new();
-    for (key, value) in changes.iter().filter(|(key, _)| key.starts_with(&[keyspace::ACCOUNTS])) {
+    for (key, value) in changes
+        .iter()
+        .filter(|(key, _)| key.starts_with(&[keyspace::ACCOUNTS]))
+    {
         let old: Account = match before.get(key)? {
             Some(bytes) => decode_record(key, &bytes)?,
             None => Account::default(),
@@ -62,12 +67,30 @@ pub fn block(before: &dyn StateRead, changes: &ChangeSet) -> Result<Option<Strin
     Ok((!postings.is_empty()).then(|| entry(&tip, &what, postings)))
 }
 
-fn post_account(postings: &mut Vec<Posting>, key: &[u8], old: &Account, new: &Account) -> Result<(), StateError> {
-    let corrupt = || StateError::Corrupt { key: hex::encode(key), reason: "the key contains no valid account".into() };
+fn post_account(
+    postings: &mut Vec<Posting>,
+    key: &[u8],
+    old: &Account,
+    new: &Account,
+) -> Result<(), StateError> {
+    let corrupt = || StateError::Corrupt {
+        key: hex::encode(key),
+        reason: "the key contains no valid account".into(),
+    };
     let (_, id) = key.split_first().ok_or_else(corrupt)?;
     let id = AccountId(id.try_into().map_err(|_| corrupt())?);
-    post(postings, || format!("assets:free:{id}"), old.balance, new.balance);
-    post(postings, || format!("assets:staked:{id}"), old.stake, new.stake);
+    post(
+        postings,
+        || format!("assets:free:{id}"),
+        old.balance,
+        new.balance,
+    );
+    post(
+        postings,
+        || format!("assets:staked:{id}"),
+        old.stake,
+        new.stake,
+    );
     Ok(())
 }
 

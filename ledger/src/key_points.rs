@@ -1,7 +1,8 @@
 //! Batch signature verification with a cache of decompressed public keys.
 //!
-//! Decompressing a curve point needs an expensive square root. Half of the points in a batch are public keys, and the
-//! same accounts sign repeatedly, so caching the keys saves up to half of that work.
+//! Decompressing a curve point needs an expensive square root. Half of the points in a batch are
+//! public keys, and the same accounts sign repeatedly, so caching the keys saves up to half of that
+//! work.
 
 use curve25519_dalek::constants::ED25519_BASEPOINT_POINT;
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
@@ -17,12 +18,13 @@ use crate::keys::{PublicKey, Signature};
 /// Maximum number of cached keys, at about 250 bytes each.
 const MAX_CACHED_KEYS: usize = 4_096;
 
-/// A cache of the curve points of recently used keys. It affects only the speed of verification, never the result.
+/// A cache of the curve points of recently used keys. It affects only the speed of verification,
+/// never the result.
 #[derive(Debug, Default)]
 pub struct KeyPointCache(Mutex<Generations>);
 
-/// An approximate LRU cache made of two maps. A key moves to `young` when it is used. When `young` reaches half the
-/// capacity, `old` is discarded and `young` takes its place.
+/// An approximate LRU cache made of two maps. A key moves to `young` when it is used. When `young`
+/// reaches half the capacity, `old` is discarded and `young` takes its place.
 #[derive(Debug, Default)]
 struct Generations {
     young: BTreeMap<PublicKey, EdwardsPoint>,
@@ -45,7 +47,8 @@ impl Generations {
     }
 }
 
-/// One public key's term in the batch verification equation. It combines all signatures by that key.
+/// One public key's term in the batch verification equation. It combines all signatures by that
+/// key.
 struct KeyTerm {
     point: EdwardsPoint,
     /// Sum over the key's signatures of the random factor z times the challenge hash k.
@@ -55,23 +58,38 @@ struct KeyTerm {
 impl KeyPointCache {
     /// Returns whether *all* signatures are valid. Agrees with [`crate::keys::verify`] on each one.
     ///
-    /// Uses the ZIP-215 batch equation 8 x (sum of z R + sum of z k A - (sum of z s) B) = 0. Here (R, s) is a
-    /// signature, A its public key, k its challenge hash, z a 128-bit random factor, and B the base point. The factors
-    /// are derived from a hash of the whole batch. This needs no external randomness, and an attacker cannot choose a
-    /// signature after learning the factors.
-    #[allow(clippy::arithmetic_side_effects, reason = "finite-field arithmetic cannot overflow")]
+    /// Uses the ZIP-215 batch equation 8 x (sum of z R + sum of z k A - (sum of z s) B) = 0. Here
+    /// (R, s) is a signature, A its public key, k its challenge hash, z a 128-bit random factor,
+    /// and B the base point. The factors are derived from a hash of the whole batch. This needs no
+    /// external randomness, and an attacker cannot choose a signature after learning the factors.
+    #[allow(
+        clippy::arithmetic_side_effects,
+        reason = "finite-field arithmetic cannot overflow"
+    )]
     pub fn verify_batch(&self, items: &[(PublicKey, &[u8], Signature)]) -> bool {
-        let Some(mut keys) = self.points(items) else { return false };
+        let Some(mut keys) = self.points(items) else {
+            return false;
+        };
         let mut factors = factors(items);
         let mut base = Scalar::ZERO;
         let mut scalars = Vec::with_capacity(items.len());
         let mut points = Vec::with_capacity(items.len());
         for (key, message, signature) in items {
             let (r, s) = halves(signature);
-            let Some(point) = CompressedEdwardsY(r).decompress() else { return false };
-            let Some(s) = Option::<Scalar>::from(Scalar::from_canonical_bytes(s)) else { return false };
-            let Some(own) = keys.get_mut(key) else { return false };
-            let challenge = Sha512::new().chain_update(r).chain_update(key.0).chain_update(message).finalize();
+            let Some(point) = CompressedEdwardsY(r).decompress() else {
+                return false;
+            };
+            let Some(s) = Option::<Scalar>::from(Scalar::from_canonical_bytes(s)) else {
+                return false;
+            };
+            let Some(own) = keys.get_mut(key) else {
+                return false;
+            };
+            let challenge = Sha512::new()
+                .chain_update(r)
+                .chain_update(key.0)
+                .chain_update(message)
+                .finalize();
             let factor = next(&mut factors);
             own.coefficient += factor * Scalar::from_bytes_mod_order_wide(&challenge.into());
             base -= factor * s;
@@ -84,18 +102,29 @@ impl KeyPointCache {
         }
         scalars.push(base);
         points.push(ED25519_BASEPOINT_POINT);
-        EdwardsPoint::vartime_multiscalar_mul(&scalars, &points).mul_by_cofactor().is_identity()
+        EdwardsPoint::vartime_multiscalar_mul(&scalars, &points)
+            .mul_by_cofactor()
+            .is_identity()
     }
 
     /// Returns the curve point of each key, or `None` if any key is not a valid point.
-    fn points(&self, items: &[(PublicKey, &[u8], Signature)]) -> Option<BTreeMap<PublicKey, KeyTerm>> {
+    fn points(
+        &self,
+        items: &[(PublicKey, &[u8], Signature)],
+    ) -> Option<BTreeMap<PublicKey, KeyTerm>> {
         let mut keys = BTreeMap::new();
         let mut unknown = Vec::new();
         {
             let mut known = self.0.lock();
             for (key, ..) in items {
                 match known.get(key) {
-                    Some(point) => drop(keys.insert(*key, KeyTerm { point, coefficient: Scalar::ZERO })),
+                    Some(point) => drop(keys.insert(
+                        *key,
+                        KeyTerm {
+                            point,
+                            coefficient: Scalar::ZERO,
+                        },
+                    )),
                     None => unknown.push(*key),
                 }
             }
@@ -109,7 +138,13 @@ impl KeyPointCache {
         let mut known = self.0.lock();
         for (key, point) in found {
             known.keep(key, point);
-            keys.insert(key, KeyTerm { point, coefficient: Scalar::ZERO });
+            keys.insert(
+                key,
+                KeyTerm {
+                    point,
+                    coefficient: Scalar::ZERO,
+                },
+            );
         }
         Some(keys)
     }
@@ -133,7 +168,9 @@ fn factors(items: &[(PublicKey, &[u8], Signature)]) -> blake3::OutputReader {
         batch.extend_from_slice(message);
         batch.extend_from_slice(&signature.0);
     }
-    blake3::Hasher::new_derive_key("mesh30k batch verification v2").update(&batch).finalize_xof()
+    blake3::Hasher::new_derive_key("mesh30k batch verification v2")
+        .update(&batch)
+        .finalize_xof()
 }
 
 fn next(factors: &mut blake3::OutputReader) -> Scalar {
@@ -156,8 +193,8 @@ mod tests {
         SecretKey::from_seed(seed)
     }
 
-    /// Returns unusual point encodings: three small-order points, and a non-canonical encoding of y = 1. Only ZIP-215
-    /// accepts these as public keys and as the R half of a signature.
+    /// Returns unusual point encodings: three small-order points, and a non-canonical encoding of
+    /// y = 1. Only ZIP-215 accepts these as public keys and as the R half of a signature.
     fn odd_points() -> [[u8; 32]; 4] {
         let mut one = [0; 32];
         let mut minus_one = [0xff; 32];
@@ -220,7 +257,10 @@ mod tests {
             self.try_next_u64().map(|number| number as u32)
         }
         fn try_next_u64(&mut self) -> Result<u64, Self::Error> {
-            self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            self.0 = self
+                .0
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             Ok(self.0 ^ (self.0 >> 29))
         }
         fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Self::Error> {

@@ -12,12 +12,22 @@ use crate::types::{AccountId, Hash};
 /// Maximum number of keys in a policy.
 pub const MAX_KEYS: usize = 16;
 
-/// The keys of a policy. A single key, the common case, is stored without a heap allocation, because a block reads and
-/// writes thousands of policies.
+/// The keys of a policy. A single key, the common case, is stored without a heap allocation,
+/// because a block reads and writes thousands of policies.
 pub type Keys = SmallVec<[PublicKey; 1]>;
 
 /// A threshold multisig policy: at least `threshold` of the keys must sign.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct KeyPolicy {
     /// Number of signatures required. At least 1.
     pub threshold: u8,
@@ -30,19 +40,29 @@ pub struct KeyPolicy {
 impl KeyPolicy {
     /// Creates a single-key policy.
     pub fn single(key: PublicKey) -> Self {
-        Self { threshold: 1, keys: smallvec![key] }
+        Self {
+            threshold: 1,
+            keys: smallvec![key],
+        }
     }
 
     /// Creates a `threshold`-of-`keys` policy. Sorts and deduplicates the keys.
     pub fn new(threshold: u8, mut keys: Vec<PublicKey>) -> Self {
         keys.sort();
         keys.dedup();
-        Self { threshold, keys: keys.into() }
+        Self {
+            threshold,
+            keys: keys.into(),
+        }
     }
 
     /// Returns whether the policy is satisfiable and in canonical form.
     pub fn is_well_formed(&self) -> bool {
-        let ascending = self.keys.iter().zip(self.keys.iter().skip(1)).all(|(a, b)| a < b);
+        let ascending = self
+            .keys
+            .iter()
+            .zip(self.keys.iter().skip(1))
+            .all(|(a, b)| a < b);
         let threshold = usize::from(self.threshold);
         ascending && threshold >= 1 && threshold <= self.keys.len() && self.keys.len() <= MAX_KEYS
     }

@@ -1,7 +1,7 @@
 //! Ed25519 keys and signatures.
 //!
-//! Signing uses ed25519-dalek. Verification follows ZIP-215, using ed25519-zebra for single signatures and
-//! [`KeyPointCache`] for batches.
+//! Signing uses ed25519-dalek. Verification follows ZIP-215, using ed25519-zebra for single
+//! signatures and [`KeyPointCache`] for batches.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use ed25519_dalek::Signer;
@@ -12,11 +12,15 @@ use crate::key_points::KeyPointCache;
 use crate::types::{HexError, parse_hex, serde_as_text};
 
 /// An Ed25519 public key. Its text form is hexadecimal.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize,
+)]
 pub struct PublicKey(pub [u8; 32]);
 
 /// An Ed25519 signature. Its text form is hexadecimal.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize,
+)]
 pub struct Signature(pub [u8; 64]);
 
 /// A signing key, wiped from memory when dropped.
@@ -86,12 +90,14 @@ hex_text!(Signature, 128);
 
 /// Returns whether the signature is valid under the ZIP-215 rules.
 pub fn verify(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
-    ed25519_zebra::VerificationKey::try_from(key.0)
-        .is_ok_and(|key| key.verify(&ed25519_zebra::Signature::from(signature.0), message).is_ok())
+    ed25519_zebra::VerificationKey::try_from(key.0).is_ok_and(|key| {
+        key.verify(&ed25519_zebra::Signature::from(signature.0), message)
+            .is_ok()
+    })
 }
 
-/// Returns whether *all* signatures are valid. Agrees with [`verify`] on each one. To verify many batches, reuse a
-/// [`KeyPointCache`] instead.
+/// Returns whether *all* signatures are valid. Agrees with [`verify`] on each one. To verify many
+/// batches, reuse a [`KeyPointCache`] instead.
 pub fn verify_batch(items: &[(PublicKey, &[u8], Signature)]) -> bool {
     KeyPointCache::default().verify_batch(items)
 }

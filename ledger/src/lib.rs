@@ -1,26 +1,28 @@
-//! The mesh30k ledger: a deterministic, sans-IO state machine for accounts, paid work, membership and governance.
+//! The mesh30k ledger: a deterministic, sans-IO state machine for accounts, paid work, membership
+//! and governance.
 //!
-//! Nodes that do not trust each other must agree on balances and on who belongs to the mesh. This crate defines the
-//! rules and the proofs. Networking, consensus and storage live in the node.
+//! Nodes that do not trust each other must agree on balances and on who belongs to the mesh. This
+//! crate defines the rules and the proofs. Networking, consensus and storage live in the node.
 //!
 //! # Data flow
 //!
 //! 1. A [`genesis::Genesis`] produces the initial state.
-//! 2. A client signs a [`transaction::Transaction`] that contains one [`operation::Operation`]. The operations are
-//!    implemented in [`features`].
+//! 2. A client signs a [`transaction::Transaction`] that contains one [`operation::Operation`]. The
+//!    operations are implemented in [`features`].
 //! 3. A proposer picks transactions with [`execute::select`] and signs a [`block::Block`].
-//! 4. [`execute::execute`] reads the parent state through [`state::StateRead`]. It returns a [`state::ChangeSet`] for
-//!    the caller to store, and an [`outcome::Outcome`] per transaction.
-//! 5. Validators vote on the resulting [`finality::Commitment`]. Votes from two thirds of them form a
-//!    [`finality::Certificate`], which makes the block final.
-//! 6. Applications read the state with [`query`]. A light client verifies a [`receipt`] or a [`state_receipt`] using
-//!    only the genesis.
+//! 4. [`execute::execute`] reads the parent state through [`state::StateRead`]. It returns a
+//!    [`state::ChangeSet`] for the caller to store, and an [`outcome::Outcome`] per transaction.
+//! 5. Validators vote on the resulting [`finality::Commitment`]. Votes from two thirds of them form
+//!    a [`finality::Certificate`], which makes the block final.
+//! 6. Applications read the state with [`query`]. A light client verifies a [`receipt`] or a
+//!    [`state_receipt`] using only the genesis.
 //!
 //! # Invariants
 //!
 //! - Execution is deterministic: it uses only integers, and no clock, randomness or I/O.
 //! - Every value has exactly one binary encoding ([`codec`]). Enum variants are only ever appended.
-//! - Tokens are conserved. [`invariants`] checks this after every block, and a violation halts the node.
+//! - Tokens are conserved. [`invariants`] checks this after every block, and a violation halts the
+//!   node.
 //! - A rejected operation has no effect beyond the nonce and the fee.
 //!
 //! # Example

@@ -1,11 +1,13 @@
 //! Recovery of a private mesh by one surviving member, who becomes the only validator.
 //!
-//! The members and operators of a private mesh change, so the genesis cannot name who may recover it. Instead, a
-//! recovery carries a Merkle proof that its signer was a member after the base block, which the old validators
-//! certified. A light client can therefore verify it without the state, and an outsider cannot forge one.
+//! The members and operators of a private mesh change, so the genesis cannot name who may recover
+//! it. Instead, a recovery carries a Merkle proof that its signer was a member after the base
+//! block, which the old validators certified. A light client can therefore verify it without the
+//! state, and an outsider cannot forge one.
 //!
-//! A valid recovery only starts a branch of the chain. Each node decides whether to follow it: automatically if an
-//! operator signed it, and otherwise only with its owner's consent. `mesh30k-chain-core` has this fork choice rule.
+//! A valid recovery only starts a branch of the chain. Each node decides whether to follow it:
+//! automatically if an operator signed it, and otherwise only with its owner's consent.
+//! `mesh30k-chain-core` has this fork choice rule.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -23,7 +25,17 @@ use crate::types::{Hash, NodeId, TimeMs};
 use crate::validator_set_change::{BlockResult, RestartTerms};
 
 /// A chain restart that one member of a private mesh signed.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct MemberRecovery {
     /// Where the chain continues. The new validator set contains only `survivor`.
     pub terms: RestartTerms,
@@ -40,9 +52,9 @@ pub struct MemberRecovery {
 }
 
 impl MemberRecovery {
-    /// Builds and signs the recovery of `survivor`. `state` is the state after the base block, which `base` and
-    /// `commitment` certify. `retained` lists the later blocks to keep. The survivor's seat gets `validator_key`, which
-    /// is new if the member was restored from a backup.
+    /// Builds and signs the recovery of `survivor`. `state` is the state after the base block,
+    /// which `base` and `commitment` certify. `retained` lists the later blocks to keep. The
+    /// survivor's seat gets `validator_key`, which is new if the member was restored from a backup.
     pub fn sign(
         state: &dyn StateRead,
         (base, commitment): (Certificate, Commitment),
@@ -52,14 +64,21 @@ impl MemberRecovery {
         account_key: &SecretKey,
     ) -> Result<Self, StateError> {
         let old = query::validator_set(state)?;
-        let validators =
-            ValidatorSet(vec![Validator { node: survivor.node, key: validator_key, account: survivor.account }]);
+        let validators = ValidatorSet(vec![Validator {
+            node: survivor.node,
+            key: validator_key,
+            account: survivor.account,
+        }]);
         let epoch = query::epoch(state)?;
         let terms = RestartTerms {
             context: query::context(state)?,
             base,
             retained,
-            epoch: if validators == old { epoch } else { epoch.next() },
+            epoch: if validators == old {
+                epoch
+            } else {
+                epoch.next()
+            },
             round: query::tip(state)?.round.next(),
             new_chain: None,
             validators,
@@ -71,43 +90,79 @@ impl MemberRecovery {
         let operators = OperatorsProof::build(state, commitment)?;
         let replaced = others(&old, survivor.node);
         let signature = account_key.sign(terms.signing_hash().as_bytes());
-        Ok(Self { terms, survivor, operators, proof, replaced, signature })
+        Ok(Self {
+            terms,
+            survivor,
+            operators,
+            proof,
+            replaced,
+            signature,
+        })
     }
 
-    /// Returns whether the survivor was an operator after the base block. The recovery must have been verified.
+    /// Returns whether the survivor was an operator after the base block. The recovery must have
+    /// been verified.
     pub fn is_by_operator(&self) -> bool {
-        self.operators.operators.keys.contains(&self.survivor.account_key)
+        self.operators
+            .operators
+            .keys
+            .contains(&self.survivor.account_key)
     }
 
-    /// Returns whether a member signed this recovery, and it replaces exactly the validators `old` with that member.
-    /// The caller must verify the base block's certificate.
+    /// Returns whether a member signed this recovery, and it replaces exactly the validators `old`
+    /// with that member. The caller must verify the base block's certificate.
     pub(crate) fn is_authorised(&self, old: &ValidatorSet) -> bool {
-        let Self { terms, survivor, operators, proof, replaced, signature } = self;
+        let Self {
+            terms,
+            survivor,
+            operators,
+            proof,
+            replaced,
+            signature,
+        } = self;
         let key = MemberRecord::key(survivor.node);
         let record = encode(survivor);
-        let is_own_seat = |seat: &Validator| seat.node == survivor.node && seat.account == survivor.account;
+        let is_own_seat =
+            |seat: &Validator| seat.node == survivor.node && seat.account == survivor.account;
         operators.verify(&terms.base).is_some()
-            && proof.verify(&operators.commitment.state_root, &key, Some(record.as_slice())).is_ok()
+            && proof
+                .verify(
+                    &operators.commitment.state_root,
+                    &key,
+                    Some(record.as_slice()),
+                )
+                .is_ok()
             && !survivor.is_leaving
             && !survivor.is_temporary
             && matches!(&terms.validators.0[..], [seat] if is_own_seat(seat))
             && *replaced == others(old, survivor.node)
-            && verify(&survivor.account_key, terms.signing_hash().as_bytes(), signature)
+            && verify(
+                &survivor.account_key,
+                terms.signing_hash().as_bytes(),
+                signature,
+            )
     }
 
-    /// Returns whether a node with this final state may follow the recovery. It may not if the recovery drops one of
-    /// its final blocks, or if it knows that the survivor was removed.
+    /// Returns whether a node with this final state may follow the recovery. It may not if the
+    /// recovery drops one of its final blocks, or if it knows that the survivor was removed.
     pub fn applies_to(&self, state: &dyn StateRead) -> Result<bool, StateError> {
         let tip = query::tip(state)?;
         if tip.height < self.terms.base.height {
             return Ok(true);
         }
         let is_tip = |kept: &BlockResult| (kept.height, kept.block) == (tip.height, tip.block);
-        let keeps_tip = is_tip(&BlockResult::of(&self.terms.base)) || self.terms.retained.iter().any(is_tip);
-        Ok(keeps_tip && query::member(state, self.survivor.node)?.is_some_and(|member| !member.is_leaving))
+        let keeps_tip =
+            is_tip(&BlockResult::of(&self.terms.base)) || self.terms.retained.iter().any(is_tip);
+        Ok(keeps_tip
+            && query::member(state, self.survivor.node)?.is_some_and(|member| !member.is_leaving))
     }
 }
 
 fn others(validators: &ValidatorSet, survivor: NodeId) -> Vec<NodeId> {
-    validators.0.iter().map(|seat| seat.node).filter(|node| *node != survivor).collect()
+    validators
+        .0
+        .iter()
+        .map(|seat| seat.node)
+        .filter(|node| *node != survivor)
+        .collect()
 }

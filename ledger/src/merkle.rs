@@ -7,7 +7,17 @@ use serde::{Deserialize, Serialize};
 use crate::types::Hash;
 
 /// An inclusion proof for one leaf of a list.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ListProof {
     /// Index of the leaf.
     pub index: u64,
@@ -29,13 +39,17 @@ fn node_hash(left: &Hash, right: &Hash) -> Hash {
     Hash(*blake3::keyed_hash(b"mesh30k list tree: node hash v1.", &bytes).as_bytes())
 }
 
-/// Returns the root of the list. The root also commits to the number of leaves. An empty list gives [`Hash::ZERO`].
+/// Returns the root of the list. The root also commits to the number of leaves. An empty list gives
+/// [`Hash::ZERO`].
 pub fn root(leaves: &[Hash]) -> Hash {
     let mut level: Vec<Hash> = leaves.iter().map(leaf_hash).collect();
     while level.len() > 1 {
         level = parents(&level);
     }
-    finish(leaves.len() as u64, level.first().copied().unwrap_or(Hash::ZERO))
+    finish(
+        leaves.len() as u64,
+        level.first().copied().unwrap_or(Hash::ZERO),
+    )
 }
 
 /// All hashes of a list's tree, from which any number of proofs can be read.
@@ -49,20 +63,32 @@ impl ListTree {
     /// Builds the tree over `leaves`.
     pub fn new(leaves: &[Hash]) -> Self {
         let bottom: Vec<Hash> = leaves.iter().map(leaf_hash).collect();
-        let levels = std::iter::successors(Some(bottom), |level| (level.len() > 1).then(|| parents(level)));
-        Self { levels: levels.collect() }
+        let levels = std::iter::successors(Some(bottom), |level| {
+            (level.len() > 1).then(|| parents(level))
+        });
+        Self {
+            levels: levels.collect(),
+        }
     }
 
     /// Returns the inclusion proof for the leaf at `index`, or `None` if it is out of range.
     pub fn prove(&self, index: usize) -> Option<ListProof> {
-        let size = self.levels.first().map(Vec::len).filter(|size| index < *size)?;
+        let size = self
+            .levels
+            .first()
+            .map(Vec::len)
+            .filter(|size| index < *size)?;
         let mut siblings = Vec::new();
         let mut at = index;
         for level in &self.levels {
             siblings.extend(level.get(at ^ 1));
             at >>= 1;
         }
-        Some(ListProof { index: index as u64, size: size as u64, siblings })
+        Some(ListProof {
+            index: index as u64,
+            size: size as u64,
+            siblings,
+        })
     }
 }
 
@@ -102,5 +128,9 @@ fn parents(level: &[Hash]) -> Vec<Hash> {
 }
 
 fn finish(size: u64, top: Hash) -> Hash {
-    if size == 0 { Hash::ZERO } else { Hash::derive("mesh30k list root v1", &[&size.to_le_bytes(), &top.0]) }
+    if size == 0 {
+        Hash::ZERO
+    } else {
+        Hash::derive("mesh30k list root v1", &[&size.to_le_bytes(), &top.0])
+    }
 }

@@ -1,5 +1,5 @@
-//! The table of all operations and their effects. To add an operation, create a file in its feature's folder and append
-//! a line to the table.
+//! The table of all operations and their effects. To add an operation, create a file in its
+//! feature's folder and append a line to the table.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -16,7 +16,8 @@ macro_rules! operations {
         $feature:ident::$file:ident::$operation:ident($op:pat), $name:literal, $weight:expr
         $(=> $($effect:ident $({ $made:ident })?),+)?;
     )*) => {
-        $(#[allow(unused_imports, unreachable_pub, reason = "a file may define several operations, so it may be imported more than once")]
+        $(#[allow(unused_imports, unreachable_pub, reason = "a file may define several operations, \
+            so it may be imported more than once")]
         pub use $feature::$file::*;)*
 
         /// The action that a transaction requests. See each variant's type for details.
@@ -27,8 +28,8 @@ macro_rules! operations {
             $($operation($operation),)*
         }
 
-        /// The result of a successful operation. `Display` gives a one-line summary. See each variant's type for
-        /// details.
+        /// The result of a successful operation. `Display` gives a one-line summary. See each
+        /// variant's type for details.
         #[derive(
             Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
             JsonSchema,
@@ -48,8 +49,8 @@ macro_rules! operations {
                 match self { $(Self::$operation(_) => $name,)* }
             }
 
-            /// Returns the operation's weight, a measure of its execution cost. Excludes the fixed weight that every
-            /// transaction has. A fee is the weight times the base fee.
+            /// Returns the operation's weight, a measure of its execution cost. Excludes the fixed
+            /// weight that every transaction has. A fee is the weight times the base fee.
             pub fn weight(&self) -> u64 {
                 match self { $(Self::$operation($op) => $weight,)* }
             }
@@ -61,7 +62,8 @@ macro_rules! operations {
         }
 
         impl Effect {
-            /// Returns the ids of any objects created by the operation, for use in later transactions.
+            /// Returns the ids of any objects created by the operation, for use in later
+            /// transactions.
             pub fn created(&self) -> Vec<String> {
                 match self { $($($(Self::$effect(_effect) => vec![$(_effect.$made.to_string())?],)+)?)* }
             }
@@ -69,10 +71,11 @@ macro_rules! operations {
     };
 }
 
-// Each line has the form `path, name, weight => effects`. It lists the effect types that were added with the operation.
-// A field in braces holds the id of the object that the operation creates.
+// Each line has the form `path, name, weight => effects`. It lists the effect types that were added
+// with the operation. A field in braces holds the id of the object that the operation creates.
 //
-// The order determines the encoding of operations and effects, so append to the table after a release.
+// The order determines the encoding of operations and effects, so append to the table after a
+// release.
 operations! {
     payments::transfer::Transfer(_), "transfer", 5 => Transferred;
     payments::transfer::BatchTransfer(batch), "batch transfer", (batch.transfers.len() as u64).saturating_mul(3);
@@ -145,24 +148,41 @@ impl Operation {
         one.into_iter().chain(many.iter().map(|item| item.to))
     }
 
-    /// Returns whether the operation is allowed during a global freeze. Only governance operations, version signals,
-    /// evidence of equivocation, reports of lost sectors, address changes, validator changes, freezes, thaws and the
-    /// membership operations of a private mesh are allowed.
+    /// Returns whether the operation is allowed during a global freeze. Only governance operations,
+    /// version signals, evidence of equivocation, reports of lost sectors, address changes,
+    /// validator changes, freezes, thaws and the membership operations of a private mesh are
+    /// allowed.
     pub const fn passes_global_freeze(&self) -> bool {
-        matches!(self, Self::Propose(_) | Self::Vote(_) | Self::SignalVersion(_) | Self::Freeze(_) | Self::Thaw(_))
-            || matches!(self, Self::ReportCanary(_) | Self::ProveEquivocation(_))
-            || matches!(self, Self::WithdrawProposal(_) | Self::DelegateVotes(_) | Self::AttachFinding(_))
+        matches!(
+            self,
+            Self::Propose(_)
+                | Self::Vote(_)
+                | Self::SignalVersion(_)
+                | Self::Freeze(_)
+                | Self::Thaw(_)
+        ) || matches!(self, Self::ReportCanary(_) | Self::ProveEquivocation(_))
+            || matches!(
+                self,
+                Self::WithdrawProposal(_) | Self::DelegateVotes(_) | Self::AttachFinding(_)
+            )
             || matches!(self, Self::ReportLostSector(_) | Self::ChangeAddresses(_))
             || matches!(self, Self::CancelProposal(_) | Self::EnactProposal(_))
             || matches!(self, Self::SignalReady(_) | Self::GiveUpSeat(_))
             || matches!(self, Self::CreateInvitation(_) | Self::RevokeInvitation(_))
-            || matches!(self, Self::AdmitMember(_) | Self::RemoveMember(_) | Self::SeatValidators(_))
+            || matches!(
+                self,
+                Self::AdmitMember(_) | Self::RemoveMember(_) | Self::SeatValidators(_)
+            )
             || matches!(self, Self::RotateKey(RotateKey::Validator(_)))
     }
 
-    /// Returns whether a sponsor may pay this operation's fee. Sponsorship is for new nodes without funds.
+    /// Returns whether a sponsor may pay this operation's fee. Sponsorship is for new nodes without
+    /// funds.
     pub const fn is_sponsorable(&self) -> bool {
-        matches!(self, Self::RegisterHost(_) | Self::ChangeAddresses(_) | Self::UpdateAgents(_))
+        matches!(
+            self,
+            Self::RegisterHost(_) | Self::ChangeAddresses(_) | Self::UpdateAgents(_)
+        )
     }
 
     /// Returns whether the operation also needs operator signatures.

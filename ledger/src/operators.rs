@@ -1,4 +1,5 @@
-//! The operator keys, which authorise freezes and thaws. They can change, so read them from the state.
+//! The operator keys, which authorise freezes and thaws. They can change, so read them from the
+//! state.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -16,7 +17,17 @@ use crate::types::Hash;
 pub const MAX_OPERATORS: usize = 16;
 
 /// The operator multisig: `threshold` of these keys must sign a freeze or thaw.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Operators {
     /// Number of signatures required. At least 1.
     pub threshold: u8,
@@ -34,7 +45,8 @@ impl Operators {
             && distinct.len() <= MAX_OPERATORS
     }
 
-    /// Returns the only operator key, if there is just one, and its account has the only seat among `validators`.
+    /// Returns the only operator key, if there is just one, and its account has the only seat among
+    /// `validators`.
     pub fn sole_authority(&self, validators: &ValidatorSet) -> Option<PublicKey> {
         match (self.keys.as_slice(), validators.0.as_slice()) {
             ([key], [seat]) if KeyPolicy::single(*key).account() == seat.account => Some(*key),

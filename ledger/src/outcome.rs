@@ -13,7 +13,17 @@ use crate::rejection::Rejection;
 use crate::types::{Hash, TxId, Uftns};
 
 /// The result of a transaction in a block.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// The operation succeeded.
@@ -68,8 +78,13 @@ impl Outcome {
     }
 }
 
-/// Returns the leaves of the outcomes tree: the transaction outcomes in order, then the automatic events.
-pub(crate) fn outcome_leaves(outcomes: &[Outcome], transactions: &[TxId], due: &[DueEvent]) -> Vec<Hash> {
+/// Returns the leaves of the outcomes tree: the transaction outcomes in order, then the automatic
+/// events.
+pub(crate) fn outcome_leaves(
+    outcomes: &[Outcome],
+    transactions: &[TxId],
+    due: &[DueEvent],
+) -> Vec<Hash> {
     outcomes
         .iter()
         .zip(transactions)

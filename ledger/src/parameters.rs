@@ -31,7 +31,8 @@ macro_rules! parameters {
                 match self { $(Self::$variant => concat!($($doc),+).trim_ascii_start(),)* }
             }
 
-            /// Returns the value that a new genesis gets unless its founders choose another. Execution never reads it.
+            /// Returns the value that a new genesis gets unless its founders choose another.
+            /// Execution never reads it.
             pub const fn default_value(self) -> u64 {
                 match self { $(Self::$variant => $default,)* }
             }
@@ -45,10 +46,11 @@ macro_rules! parameters {
 }
 
 parameters! {
-    /// Minimum fee per unit of transaction weight, in uFTNS. The actual fee rises when blocks exceed
-    /// `target_block_weight`.
+    /// Minimum fee per unit of transaction weight, in uFTNS. The actual fee rises when blocks
+    /// exceed `target_block_weight`.
     BaseFee, "base_fee_uftns", 1, 0..=1_000;
-    /// Reference price of one unit of work (one million fuel), in uFTNS. Hosts derive their default rate from it.
+    /// Reference price of one unit of work (one million fuel), in uFTNS. Hosts derive their default
+    /// rate from it.
     TaskUnitPrice, "task_unit_price_uftns", 1, 0..=1_000_000_000;
     /// Price of one gram of CO2e, in uFTNS.
     CarbonPrice, "carbon_price_uftns_per_g", 100_000, 0..=1_000_000_000_000;
@@ -60,13 +62,14 @@ parameters! {
     VotingMs, "voting_ms", 5_000, 1_000..=2_592_000_000;
     /// Delay before a passed proposal or an approved award takes effect, in ms of block time.
     TimelockMs, "timelock_ms", 2_000, 0..=2_592_000_000;
-    /// Share of all voting power that must vote for a proposal to pass, in ppm. The maximum lets two thirds of the power
-    /// decide alone.
+    /// Share of all voting power that must vote for a proposal to pass, in ppm. The maximum lets
+    /// two thirds of the power decide alone.
     QuorumPpm, "quorum_ppm", 200_000, 10_000..=600_000;
-    /// Deposit for opening a proposal, in uFTNS. It is forfeited if the vote misses the quorum or less than a tenth
-    /// votes yes. A deposit never exceeds 0.1 % of all voting power.
+    /// Deposit for opening a proposal, in uFTNS. It is forfeited if the vote misses the quorum or
+    /// less than a tenth votes yes. A deposit never exceeds 0.1 % of all voting power.
     ProposalDeposit, "proposal_deposit_uftns", 1_000_000, 0..=1_000_000_000_000;
-    /// Safety margin added to the time for which agents hold their results before an event's target time, in ms.
+    /// Safety margin added to the time for which agents hold their results before an event's target
+    /// time, in ms.
     HoldMarginMs, "hold_margin_ms", 0, 0..=60_000;
     /// Target probability that an agent receives an event before the event is due, in ppm.
     ArrivalPpm, "arrival_p_ppm", 990_000, 500_000..=999_999;
@@ -82,12 +85,13 @@ parameters! {
     PremiumPpm, "premium_ppm", 200_000, 0..=1_000_000;
     /// Block weight at which the base fee is stable. The default equals 500 transfers.
     TargetBlockWeight, "target_block_weight", 7_500, 100..=100_000_000;
-    /// Maximum fee per unit of transaction weight, in uFTNS. Its upper bound keeps the fee of any proposal, vote or thaw
-    /// below 1 FTNS.
+    /// Maximum fee per unit of transaction weight, in uFTNS. Its upper bound keeps the fee of any
+    /// proposal, vote or thaw below 1 FTNS.
     BaseFeeMax, "base_fee_max_uftns", 100, 0..=1_000;
     /// Unbonding period, during which withdrawn stake can still be slashed, in ms of block time.
     UnbondingMs, "unbonding_ms", 604_800_000, 1_000..=2_592_000_000;
-    /// Share of a validator's stake that is slashed for equivocation, in ppm. A false receipt costs the whole host bond.
+    /// Share of a validator's stake that is slashed for equivocation, in ppm. A false receipt costs
+    /// the whole host bond.
     SlashPpm, "slash_ppm", 100_000, 1..=1_000_000;
     /// Share of a slashed amount paid to the reporter of the offence, in ppm. The rest is burned.
     SlashRewardPpm, "slash_reward_ppm", 50_000, 0..=500_000;
@@ -99,22 +103,23 @@ parameters! {
     DividendTreasuryPpm, "dividend_treasury_ppm", 500_000, 0..=1_000_000;
     /// Market fee that a buyer pays on top of the price, in ppm. It goes to the treasury.
     MarketFeePpm, "market_fee_ppm", 10_000, 0..=200_000;
-    /// Validator stake that a node must have bonded before a vote can make it a validator, in uFTNS.
+    /// Validator stake that a node must have bonded before a vote can make it a validator, in
+    /// uFTNS.
     ValidatorBond, "validator_bond_uftns", 100_000_000, 0..=1_000_000_000_000;
-    /// Jail term of an account for a proven offence, in ms of block time. Each further offence adds another
-    /// term.
+    /// Jail term of an account for a proven offence, in ms of block time. Each further offence adds
+    /// another term.
     JailMs, "jail_ms", 2_592_000_000, 1_000..=31_622_400_000;
-    /// Proof-of-work difficulty for a sponsored registration, as the expected number of Argon2 hashes. It rises during
-    /// a flood of registrations. 0 disables the puzzle.
+    /// Proof-of-work difficulty for a sponsored registration, as the expected number of Argon2
+    /// hashes. It rises during a flood of registrations. 0 disables the puzzle.
     RegistrationTries, "registration_tries", 32, 0..=4_096;
-    /// Maximum number of registrations that all validators together sponsor per hour for one address prefix (IPv4 /24,
-    /// IPv6 /48). 0 means unlimited.
+    /// Maximum number of registrations that all validators together sponsor per hour for one
+    /// address prefix (IPv4 /24, IPv6 /48). 0 means unlimited.
     RegistrationsPerPrefix, "registrations_per_prefix_hour", 100, 0..=1_000_000;
-    /// Price of a new market listing, or of registering a node without a validator as sponsor, in uFTNS. It goes to the
-    /// treasury.
+    /// Price of a new market listing, or of registering a node without a validator as sponsor, in
+    /// uFTNS. It goes to the treasury.
     RegistrationPrice, "registration_price_uftns", 1_000_000, 0..=1_000_000_000_000;
-    /// Maximum number of agents on a host until a majority of its sector's voters have seen it online on three days. 0
-    /// disables the limit and the probation.
+    /// Maximum number of agents on a host until a majority of its sector's voters have seen it
+    /// online on three days. 0 disables the limit and the probation.
     NewHostAgents, "new_host_agents", 8, 0..=3_000;
     /// Time that a host must be offline before it is deregistered, in ms of block time.
     DeregisterAfterMs, "deregister_after_ms", 2_592_000_000, 86_400_000..=31_622_400_000;
@@ -124,26 +129,29 @@ parameters! {
     ServiceGrant, "service_grant_uftns", 100_000, 0..=1_000_000_000;
     /// Maximum total of fee grants paid by the treasury per day of block time, in uFTNS.
     GrantsPerPeriod, "grants_per_period_uftns", 100_000_000, 0..=1_000_000_000_000;
-    /// Protocol version to activate once enough validators support it. In a genesis, the initial version.
+    /// Protocol version to activate once enough validators support it. In a genesis, the initial
+    /// version.
     ProtocolVersion, "protocol_version", 1, 1..=65_535;
-    /// Amount that an account with a node may claim from the faucet once a day, in uFTNS. 0 disables the faucet.
+    /// Amount that an account with a node may claim from the faucet once a day, in uFTNS. 0
+    /// disables the faucet.
     FaucetAmount, "faucet_amount_uftns", 0, 0..=1_000_000_000_000;
     /// Maximum total that the faucet pays from the treasury per day of block time, in uFTNS.
     FaucetPerPeriod, "faucet_per_period_uftns", 0, 0..=1_000_000_000_000_000;
-    /// Term of office of oracles, reviewers, guardians and validators, in ms of block time. A first term is shortened by
-    /// up to half, to stagger the terms.
+    /// Term of office of oracles, reviewers, guardians and validators, in ms of block time. A first
+    /// term is shortened by up to half, to stagger the terms.
     TermMs, "term_ms", 7_776_000_000, 10_000..=63_244_800_000;
     /// Maximum number of consecutive terms in one office. A break of one term resets the count.
     MaxConsecutiveTerms, "max_consecutive_terms", 3, 1..=100;
-    /// Minimum time between two blocks, in ms. Every node stores and verifies every block, so fewer blocks save disk and
-    /// traffic. It does not apply while transactions are backlogged. 0 disables pacing.
+    /// Minimum time between two blocks, in ms. Every node stores and verifies every block, so fewer
+    /// blocks save disk and traffic. It does not apply while transactions are backlogged. 0
+    /// disables pacing.
     MinBlockIntervalMs, "min_block_interval_ms", 0, 0..=2_000;
-    /// Time for which a validator must fail to reach a quorum of a sector's voters before it reports the sector as lost,
-    /// in ms.
+    /// Time for which a validator must fail to reach a quorum of a sector's voters before it
+    /// reports the sector as lost, in ms.
     SectorLostAfterMs, "sector_lost_after_ms", 120_000, 2_000..=86_400_000;
-    /// Growth of the ledger state per day up to which a permanent byte costs 1 uFTNS, in bytes. Faster growth pays a
-    /// surcharge. Sponsored registrations may add half as much again. 0 makes state free, as it always is in a private
-    /// mesh.
+    /// Growth of the ledger state per day up to which a permanent byte costs 1 uFTNS, in bytes.
+    /// Faster growth pays a surcharge. Sponsored registrations may add half as much again. 0 makes
+    /// state free, as it always is in a private mesh.
     StateGrowthPerDay, "state_growth_per_day_bytes", 0, 0..=1_000_000_000_000;
 }
 
@@ -182,15 +190,22 @@ impl Parameter {
     }
 }
 
-/// The parameter values of a chain. Decoding supplies no default, so a release that changes one cannot change an
-/// existing chain.
+/// The parameter values of a chain. Decoding supplies no default, so a release that changes one
+/// cannot change an existing chain.
 ///
-/// A chain lacks the parameters that were added after its genesis. They read as 0, which must mean the earlier rule. They
-/// are not encoded until a vote sets them, so the genesis hash and the state root stay the same.
+/// A chain lacks the parameters that were added after its genesis. They read as 0, which must mean
+/// the earlier rule. They are not encoded until a vote sets them, so the genesis hash and the state
+/// root stay the same.
 ///
-/// The binary encoding lists the values in declaration order. The JSON encoding maps names to values.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, serde::Serialize, serde::Deserialize, JsonSchema)]
-#[serde(try_from = "BTreeMap<Parameter, u64>", into = "BTreeMap<Parameter, u64>")]
+/// The binary encoding lists the values in declaration order. The JSON encoding maps names to
+/// values.
+#[derive(
+    Debug, Clone, PartialEq, Eq, BorshSerialize, serde::Serialize, serde::Deserialize, JsonSchema,
+)]
+#[serde(
+    try_from = "BTreeMap<Parameter, u64>",
+    into = "BTreeMap<Parameter, u64>"
+)]
 pub struct Parameters(Vec<u64>);
 
 /// A list of parameter values is incomplete.
@@ -201,7 +216,12 @@ pub struct MissingParameter(pub Parameter);
 impl Default for Parameters {
     /// Returns the values from which a new genesis starts.
     fn default() -> Self {
-        Self(Parameter::ALL.iter().map(|parameter| parameter.default_value()).collect())
+        Self(
+            Parameter::ALL
+                .iter()
+                .map(|parameter| parameter.default_value())
+                .collect(),
+        )
     }
 }
 
@@ -217,8 +237,14 @@ impl TryFrom<BTreeMap<Parameter, u64>> for Parameters {
     type Error = MissingParameter;
 
     fn try_from(values: BTreeMap<Parameter, u64>) -> Result<Self, MissingParameter> {
-        let listed = Parameter::ALL.iter().map_while(|parameter| values.get(parameter).copied()).collect();
-        let last = values.keys().copied().fold(Parameter::LAST_REQUIRED, Ord::max);
+        let listed = Parameter::ALL
+            .iter()
+            .map_while(|parameter| values.get(parameter).copied())
+            .collect();
+        let last = values
+            .keys()
+            .copied()
+            .fold(Parameter::LAST_REQUIRED, Ord::max);
         Self::complete_up_to(last, listed)
     }
 }
@@ -234,7 +260,10 @@ impl BorshDeserialize for Parameters {
         let values = Vec::<u64>::deserialize_reader(reader)?;
         let known = Parameter::ALL.len();
         if values.len() > known {
-            let reason = format!("found {} parameters, but this release knows {known}; update it", values.len());
+            let reason = format!(
+                "found {} parameters, but this release knows {known}; update it",
+                values.len()
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         Self::complete_up_to(Parameter::LAST_REQUIRED, values)
@@ -251,7 +280,8 @@ impl Parameters {
         }
     }
 
-    /// Returns the default values with these changes. A later change of a parameter replaces an earlier one.
+    /// Returns the default values with these changes. A later change of a parameter replaces an
+    /// earlier one.
     pub fn defaults_with(changes: impl IntoIterator<Item = (Parameter, u64)>) -> Self {
         let mut parameters = Self::default();
         parameters.extend(changes);
@@ -274,15 +304,20 @@ impl Parameters {
         }
     }
 
-    /// Returns the amount of one faucet claim, or `None` if the faucet is off or its daily cap is below that amount.
+    /// Returns the amount of one faucet claim, or `None` if the faucet is off or its daily cap is
+    /// below that amount.
     pub fn faucet_amount(&self) -> Option<Uftns> {
         let amount = self.get(Parameter::FaucetAmount);
-        (1..=self.get(Parameter::FaucetPerPeriod)).contains(&amount).then_some(Uftns(amount))
+        (1..=self.get(Parameter::FaucetPerPeriod))
+            .contains(&amount)
+            .then_some(Uftns(amount))
     }
 
     /// Iterates over all parameters and their current values.
     pub fn all(&self) -> impl Iterator<Item = (Parameter, u64)> + '_ {
-        Parameter::ALL.iter().map(|parameter| (*parameter, self.get(*parameter)))
+        Parameter::ALL
+            .iter()
+            .map(|parameter| (*parameter, self.get(*parameter)))
     }
 }
 
@@ -301,7 +336,10 @@ mod tests {
         let mut old = Parameters::complete_up_to(Parameter::TaskUnitPrice, stored.clone()).unwrap();
         assert_eq!(old.get(Parameter::CarbonPrice), 0);
         assert_eq!(encode(&old), encode(&stored));
-        assert_eq!(serde_json::to_string(&old).unwrap(), r#"{"base_fee_uftns":7,"task_unit_price_uftns":8}"#);
+        assert_eq!(
+            serde_json::to_string(&old).unwrap(),
+            r#"{"base_fee_uftns":7,"task_unit_price_uftns":8}"#
+        );
         old.set(Parameter::SectorCapacity, 10);
         assert_eq!(encode(&old), encode(&vec![7_u64, 8, 0, 10]));
     }
@@ -309,7 +347,10 @@ mod tests {
     #[test]
     fn later_parameters_allow_zero() {
         for &parameter in Parameter::ALL {
-            assert!(parameter <= Parameter::LAST_REQUIRED || parameter.allows(0), "{parameter} is 0 on older chains");
+            assert!(
+                parameter <= Parameter::LAST_REQUIRED || parameter.allows(0),
+                "{parameter} is 0 on older chains"
+            );
         }
     }
 }

@@ -19,19 +19,23 @@ pub use carbon_report::{CarbonReport, ClimateAwards, FundCheck, Use, UseKey, Use
 pub use creators::{CreatedRecord, temporary_accounts, visit_created_records};
 pub use earnings::{Dividends, dividends, grant};
 pub use governance::{
-    constitution, delegations, delegators, effective_vote, findings, holders, proposal_deposit, proposals, tally,
-    terms, treasury_allowance, unsettled_proposals, validator_term, votes, voting_power,
+    constitution, delegations, delegators, effective_vote, findings, holders, proposal_deposit,
+    proposals, tally, terms, treasury_allowance, unsettled_proposals, validator_term, votes,
+    voting_power,
 };
-pub use intensity::{baseline_region, credit_accounts, emergencies, emergency, intensity, location, reported_zones};
+pub use intensity::{
+    baseline_region, credit_accounts, emergencies, emergency, intensity, location, reported_zones,
+};
 pub use market::{awards, bought_program, listings, models, purchases};
 pub use members::{
-    invitations, member, members, membership_digest, network_kind, one_party_runs_validators, removed_members, usage,
+    invitations, member, members, membership_digest, network_kind, one_party_runs_validators,
+    removed_members, usage,
 };
 pub use safety::{freeze, freeze_bars, freezes, policy};
 pub use simulation::{Simulation, simulate_proposal};
 pub use tasks::{
-    host_bond, is_jailed, is_slashable_receipt, locked_earnings, locked_for_work, locked_payment, needed_reserve,
-    purpose_counts, scheduling_priority, unrevealed_payments, waived_premium,
+    host_bond, is_jailed, is_slashable_receipt, locked_earnings, locked_for_work, locked_payment,
+    needed_reserve, purpose_counts, scheduling_priority, unrevealed_payments, waived_premium,
 };
 pub use upgrades::{pending_upgrade, protocol};
 pub use validators::{awaits_readiness, pending_seats};
@@ -47,7 +51,9 @@ use crate::features::governance::{ElectedRole, Office, Proposal, TermRecord, Vot
 use crate::features::market::{Listing, Purchase};
 use crate::features::staking::slash::offence_key;
 use crate::features::staking::{BondRecord, JailRecord};
-use crate::features::topology::{AgentRecord, ClusterRecord, NodeRecord, SectorAttestationRecord, SectorRecord, index};
+use crate::features::topology::{
+    AgentRecord, ClusterRecord, NodeRecord, SectorAttestationRecord, SectorRecord, index,
+};
 use crate::features::validators::EpochRecord;
 use crate::fees::BaseFee;
 use crate::finality::{SigningSlot, ValidatorSet};
@@ -57,8 +63,8 @@ use crate::records::{Account, Globals, Lane, LeapTotal, Regions, Tip, Totals};
 use crate::signing::ChainContext;
 use crate::state::{StateError, StateRead, decode_record, keyspace, read, read_or_corrupt};
 use crate::types::{
-    AccountId, AgentId, ClusterId, Epoch, EscrowId, Hardware, Hash, NodeId, ProposalId, Purpose, SectorId, TimeMs,
-    TxId, Zone,
+    AccountId, AgentId, ClusterId, Epoch, EscrowId, Hardware, Hash, NodeId, ProposalId, Purpose,
+    SectorId, TimeMs, TxId, Zone,
 };
 
 type Answer<T> = Result<T, StateError>;
@@ -73,7 +79,11 @@ fn list<T: BorshDeserialize + BorshSerialize>(
     from: &[u8],
     limit: usize,
 ) -> Answer<Vec<T>> {
-    state.scan(prefix, from, limit)?.iter().map(|(key, value)| decode_record(key, value)).collect()
+    state
+        .scan(prefix, from, limit)?
+        .iter()
+        .map(|(key, value)| decode_record(key, value))
+        .collect()
 }
 
 /// Lists records keyed by a hash, as `(hash, record)` pairs.
@@ -83,7 +93,10 @@ fn named<T: BorshDeserialize + BorshSerialize>(
     from: &[u8],
     limit: usize,
 ) -> Answer<Vec<(Hash, T)>> {
-    Ok(keyed(state, prefix, from, limit)?.into_iter().map(|(name, record)| (Hash(name), record)).collect())
+    Ok(keyed(state, prefix, from, limit)?
+        .into_iter()
+        .map(|(name, record)| (Hash(name), record))
+        .collect())
 }
 
 /// Lists records keyed by account, as `(account id, record)` pairs.
@@ -93,7 +106,10 @@ fn owned<T: BorshDeserialize + BorshSerialize>(
     from: &[u8],
     limit: usize,
 ) -> Answer<Vec<(AccountId, T)>> {
-    Ok(keyed(state, prefix, from, limit)?.into_iter().map(|(id, record)| (AccountId(id), record)).collect())
+    Ok(keyed(state, prefix, from, limit)?
+        .into_iter()
+        .map(|(id, record)| (AccountId(id), record))
+        .collect())
 }
 
 /// Lists the records under a prefix, as `(key suffix, record)` pairs.
@@ -108,7 +124,10 @@ fn keyed<const LENGTH: usize, T: BorshDeserialize + BorshSerialize>(
         reason: "the key does not end with a valid id".into(),
     };
     let entry = |(key, value): &(Vec<u8>, Vec<u8>)| {
-        let name = key.strip_prefix(prefix).and_then(|name| name.try_into().ok()).ok_or_else(|| corrupt(key))?;
+        let name = key
+            .strip_prefix(prefix)
+            .and_then(|name| name.try_into().ok())
+            .ok_or_else(|| corrupt(key))?;
         Ok((name, decode_record(key, value)?))
     };
     state.scan(prefix, from, limit)?.iter().map(entry).collect()
@@ -119,7 +138,8 @@ pub fn tip(state: State<'_>) -> Answer<Tip> {
     read_or_corrupt(state, keyspace::TIP)
 }
 
-/// Returns whether the genesis state ([`crate::genesis::Genesis::initial_changes`]) has been written.
+/// Returns whether the genesis state ([`crate::genesis::Genesis::initial_changes`]) has been
+/// written.
 #[allow(missing_docs)]
 pub fn is_initialized(state: State<'_>) -> Answer<bool> {
     Ok(state.get(keyspace::TIP)?.is_some())
@@ -152,8 +172,8 @@ singles! {
     globals: Globals = keyspace::GLOBALS;
 }
 
-/// Returns the validator set for the next header's `next_validators_hash`. This set certifies the block at the tip's
-/// height + 2.
+/// Returns the validator set for the next header's `next_validators_hash`. This set certifies the
+/// block at the tip's height + 2.
 pub fn next_validator_set(state: State<'_>) -> Answer<ValidatorSet> {
     match read(state, keyspace::NEXT_VALIDATORS)? {
         Some(next) => Ok(next),
@@ -202,7 +222,8 @@ lookups! {
     bond(id: &AccountId) -> BondRecord = BondRecord::key(id);
     /// Looks up an account's current or past jail term.
     jail(id: &AccountId) -> JailRecord = JailRecord::key(id);
-    /// Looks up an epoch's validators. They are kept until the deadline for evidence from that epoch.
+    /// Looks up an epoch's validators. They are kept until the deadline for evidence from that
+    /// epoch.
     epoch_validators(epoch: Epoch) -> EpochRecord = EpochRecord::key(epoch);
     /// Looks up the id of the transaction that proved an equivocation in this signing slot.
     punished(place: &SigningSlot) -> TxId = offence_key(place);
@@ -250,7 +271,9 @@ pub fn credit_totals(state: State<'_>) -> Answer<CreditTotals> {
 
 /// Returns the next block's price per unit of weight.
 pub fn base_fee(state: State<'_>) -> Answer<BaseFee> {
-    Ok(read(state, keyspace::BASE_FEE)?.unwrap_or(BaseFee(0)).within(&parameters(state)?))
+    Ok(read(state, keyspace::BASE_FEE)?
+        .unwrap_or(BaseFee(0))
+        .within(&parameters(state)?))
 }
 
 /// Returns the token totals by category.
@@ -264,7 +287,11 @@ pub fn next_nonce(state: State<'_>, id: &AccountId) -> Answer<u64> {
 }
 
 /// Returns up to `limit` stake records ordered by account id, starting at `from`.
-pub fn bonds(state: State<'_>, from: &AccountId, limit: usize) -> Answer<Vec<(AccountId, BondRecord)>> {
+pub fn bonds(
+    state: State<'_>,
+    from: &AccountId,
+    limit: usize,
+) -> Answer<Vec<(AccountId, BondRecord)>> {
     owned(state, BondRecord::PREFIX, &BondRecord::key(from), limit)
 }
 
@@ -291,8 +318,13 @@ pub fn agents_of_node(state: State<'_>, id: NodeId) -> Answer<Vec<AgentRecord>> 
 
 /// Returns a cluster's agents, in order of placement.
 pub fn agents_of_cluster(state: State<'_>, id: ClusterId) -> Answer<Vec<AgentRecord>> {
-    let members = cluster(state, id)?.map(|cluster| cluster.agents).unwrap_or_default();
-    members.into_iter().map(|agent| read_or_corrupt(state, &AgentRecord::key(agent))).collect()
+    let members = cluster(state, id)?
+        .map(|cluster| cluster.agents)
+        .unwrap_or_default();
+    members
+        .into_iter()
+        .map(|agent| read_or_corrupt(state, &AgentRecord::key(agent)))
+        .collect()
 }
 
 /// Returns a sector's agents, grouped by cluster.
@@ -316,17 +348,24 @@ pub fn clusters(state: State<'_>, sector: SectorId) -> Answer<Vec<ClusterRecord>
 
 /// Returns a sector's voters, or an empty list if the sector does not exist.
 pub fn sector_voters(state: State<'_>, id: SectorId) -> Answer<Vec<NodeId>> {
-    Ok(sector(state, id)?.map(|sector| sector.voters).unwrap_or_default())
+    Ok(sector(state, id)?
+        .map(|sector| sector.voters)
+        .unwrap_or_default())
 }
 
-/// Returns the time of the next scheduled action. The proposer creates a block then, even without transactions.
+/// Returns the time of the next scheduled action. The proposer creates a block then, even without
+/// transactions.
 pub fn next_due(state: State<'_>) -> Answer<Option<TimeMs>> {
     let leaps: LeapTotal = read(state, keyspace::LEAP_TOTAL)?.unwrap_or_default();
     let mut firsts = Vec::new();
     for lane in Lane::running(globals(state)?.frozen_since.is_some()) {
         for (key, _) in state.scan(&keyspace::due_lane(*lane), &[], 1)? {
             let (at, _) = keyspace::parse_due(&key)?;
-            firsts.push(if *lane == Lane::Cleanup { leaps.block_time(at) } else { at });
+            firsts.push(if *lane == Lane::Cleanup {
+                leaps.block_time(at)
+            } else {
+                at
+            });
         }
     }
     Ok(firsts.into_iter().min())

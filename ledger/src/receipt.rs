@@ -14,7 +14,17 @@ use crate::transaction::SignedTransaction;
 use crate::types::TxId;
 
 /// Proof that a transaction was included in a final block with a given outcome.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Receipt {
     /// The signed transaction.
     pub transaction: SignedTransaction,
@@ -31,7 +41,10 @@ pub struct Receipt {
 
 /// The reason a receipt is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant's error message describes its fields")]
+#[allow(
+    missing_docs,
+    reason = "each variant's error message describes its fields"
+)]
 pub enum ReceiptError {
     #[error("the block is not proven to be final")]
     NotFinal(#[from] FinalityProofError),
@@ -44,10 +57,17 @@ pub enum ReceiptError {
 }
 
 impl Receipt {
-    /// Builds the receipt for the transaction at `index`, or returns `None` if it is out of range. `finality` must be
-    /// the proof for `block`.
-    pub fn build(block: &Block, execution: &Execution, finality: FinalityProof, index: usize) -> Option<Self> {
-        let leaves = |list: &[SignedTransaction]| list.iter().map(SignedTransaction::leaf).collect::<Vec<_>>();
+    /// Builds the receipt for the transaction at `index`, or returns `None` if it is out of range.
+    /// `finality` must be the proof for `block`.
+    pub fn build(
+        block: &Block,
+        execution: &Execution,
+        finality: FinalityProof,
+        index: usize,
+    ) -> Option<Self> {
+        let leaves = |list: &[SignedTransaction]| {
+            list.iter().map(SignedTransaction::leaf).collect::<Vec<_>>()
+        };
         let outcomes = outcome_leaves(&execution.outcomes, &execution.transactions, &execution.due);
         Some(Self {
             transaction: block.transactions.get(index)?.clone(),
@@ -66,17 +86,21 @@ impl Receipt {
     /// Verifies the receipt against the genesis.
     pub fn verify(&self, genesis: &Genesis) -> Result<(), ReceiptError> {
         self.finality.verify(genesis)?;
-        let FinalityProof { header, commitment, .. } = &self.finality;
+        let FinalityProof {
+            header, commitment, ..
+        } = &self.finality;
         if self.transaction.tx.context() != genesis.context() {
             return Err(ReceiptError::WrongChain);
         }
         if self.transaction_proof.root_from(&self.transaction.leaf()) != Some(header.tx_root) {
             return Err(ReceiptError::NotInBlock);
         }
-        // The outcomes tree starts with the transaction outcomes, in transaction order. An outcome therefore belongs to
-        // the transaction with the same index.
+        // The outcomes tree starts with the transaction outcomes, in transaction order. An outcome
+        // therefore belongs to the transaction with the same index.
         let root = self.outcome_proof.root_from(&self.outcome.leaf(&self.id()));
-        if root != Some(commitment.outcomes_root) || self.outcome_proof.index != self.transaction_proof.index {
+        if root != Some(commitment.outcomes_root)
+            || self.outcome_proof.index != self.transaction_proof.index
+        {
             return Err(ReceiptError::WrongOutcome);
         }
         Ok(())

@@ -1,6 +1,7 @@
-//! State changes between two blocks. A restart command from the operators changes the validator set, the epoch and the
-//! round, and restarts the sectors that have one voter. The recovery of a private mesh also makes the survivor an
-//! operator and the voter of all sectors, and revokes the open invitations.
+//! State changes between two blocks. A restart command from the operators changes the validator
+//! set, the epoch and the round, and restarts the sectors that have one voter. The recovery of a
+//! private mesh also makes the survivor an operator and the voter of all sectors, and revokes the
+//! open invitations.
 
 use crate::codec::encode;
 use crate::features::members::{self, MemberRecord};
@@ -16,21 +17,32 @@ use crate::types::{Epoch, Round};
 use crate::validator_set_change::ValidatorSetChange;
 use crate::working::{ExecError, WorkingState};
 
-/// Returns the state changes for a verified restart or recovery. `state` is the state after the last block before it.
-pub fn changes_of(state: &dyn StateRead, change: &ValidatorSetChange) -> Result<ChangeSet, StateError> {
+/// Returns the state changes for a verified restart or recovery. `state` is the state after the
+/// last block before it.
+pub fn changes_of(
+    state: &dyn StateRead,
+    change: &ValidatorSetChange,
+) -> Result<ChangeSet, StateError> {
     let (epoch, round) = change.leads_to();
     let ValidatorSetChange::Recovery(recovery) = change else {
         return restart(state, epoch, round, change.validators());
     };
     let tip = query::tip(state)?;
     let mut working = WorkingState::open(state, tip.height, tip.time)?;
-    hand_over(&mut working, recovery).map_err(|stop| stop.into_state_error(MemberRecord::PREFIX))?;
+    hand_over(&mut working, recovery)
+        .map_err(|stop| stop.into_state_error(MemberRecord::PREFIX))?;
     working.commit();
-    begin_round(state, working.into_changes(), (epoch, round), change.validators())
+    begin_round(
+        state,
+        working.into_changes(),
+        (epoch, round),
+        change.validators(),
+    )
 }
 
-/// Revokes the open invitations, hands the sectors to the survivor, records its validator key and makes it an operator.
-/// Nobody is removed, so a validator that was only cut off can still meet the others and follow them.
+/// Revokes the open invitations, hands the sectors to the survivor, records its validator key and
+/// makes it an operator. Nobody is removed, so a validator that was only cut off can still meet the
+/// others and follow them.
 fn hand_over(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Result<(), ExecError> {
     members::invite::on_recovery(working)?;
     let validators = &recovery.terms.validators;
@@ -43,16 +55,25 @@ fn hand_over(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Resul
         working.write(MemberRecord::key(seat.node), &survivor);
         if !recovery.is_by_operator() {
             // The other operators are lost, so one of them makes room if the list is full.
-            working.chain.operators.keys.retain(|key| *key != survivor.account_key);
-            working.chain.operators.keys.truncate(MAX_OPERATORS.saturating_sub(1));
+            working
+                .chain
+                .operators
+                .keys
+                .retain(|key| *key != survivor.account_key);
+            working
+                .chain
+                .operators
+                .keys
+                .truncate(MAX_OPERATORS.saturating_sub(1));
             members::add_operator(working, survivor.account_key)?;
         }
     }
     Ok(())
 }
 
-/// Returns the state changes for a restart with the given validators, epoch and round. The tip stays at the same block,
-/// but its state root is updated. The next block uses that root as its parent state root.
+/// Returns the state changes for a restart with the given validators, epoch and round. The tip
+/// stays at the same block, but its state root is updated. The next block uses that root as its
+/// parent state root.
 pub fn restart(
     state: &dyn StateRead,
     epoch: Epoch,
@@ -60,8 +81,12 @@ pub fn restart(
     validators: &ValidatorSet,
 ) -> Result<ChangeSet, StateError> {
     let mut changes = ChangeSet::new();
-    // A voter that was restored from a backup has lost its Raft log. If it is the only one, nobody can resend that log.
-    for mut sector in query::sectors(state)?.into_iter().filter(|sector| sector.voters.len() == 1) {
+    // A voter that was restored from a backup has lost its Raft log. If it is the only one, nobody
+    // can resend that log.
+    for mut sector in query::sectors(state)?
+        .into_iter()
+        .filter(|sector| sector.voters.len() == 1)
+    {
         sector.generation = sector.generation.saturating_add(1);
         sector.replaced = 0;
         changes.insert(SectorRecord::key(sector.id), Some(encode(&sector)));
@@ -82,7 +107,11 @@ fn begin_round(
     changes.insert(keyspace::EPOCH.to_vec(), Some(encode(&epoch)));
     changes.insert(keyspace::VALIDATORS.to_vec(), Some(encode(validators)));
     let state_root = smt::update(state, &mut changes)?;
-    let tip = Tip { state_root, round, ..query::tip(state)? };
+    let tip = Tip {
+        state_root,
+        round,
+        ..query::tip(state)?
+    };
     changes.insert(keyspace::TIP.to_vec(), Some(encode(&tip)));
     Ok(changes)
 }

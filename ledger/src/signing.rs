@@ -61,7 +61,8 @@ pub enum Domain {
 }
 
 impl Domain {
-    /// Returns the BLAKE3 key derivation context. Never edit these strings; a change of meaning needs a new version.
+    /// Returns the BLAKE3 key derivation context. Never edit these strings; a change of meaning
+    /// needs a new version.
     pub const fn context(self) -> &'static str {
         match self {
             Self::Transaction => "mesh30k transaction v2",
@@ -98,9 +99,21 @@ pub fn signing_hash(domain: Domain, context: &ChainContext, canonical: &[u8]) ->
 }
 
 /// A signature and the public key that verifies it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct KeyedSignature {
     pub key: PublicKey,
-    /// Signature over [`Transaction::signing_hash`](crate::transaction::Transaction::signing_hash), or over a mandate's id.
+    /// Signature over [`Transaction::signing_hash`](crate::transaction::Transaction::signing_hash),
+    /// or over a mandate's id.
     pub signature: Signature,
 }

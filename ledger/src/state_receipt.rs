@@ -1,5 +1,5 @@
-//! State receipts. They let a light client verify offline that a key has a given value, or is absent, in a certified
-//! state.
+//! State receipts. They let a light client verify offline that a key has a given value, or is
+//! absent, in a certified state.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -22,7 +22,17 @@ pub const MAX_KEY_BYTES: usize = 512;
 pub const OPERATORS_KEY: &[u8] = keyspace::OPERATORS;
 
 /// Proof of a key's value, or of its absence, after a final block.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct StateReceipt {
     /// The storage key of an account or of any other record under the state root.
     #[serde(with = "crate::types::hex_bytes")]
@@ -61,12 +71,15 @@ pub enum StateReceiptError {
 pub enum ProveError {
     /// The state root does not cover this key.
     #[error(
-        "key {0} is not in the committed state: its first byte must be one of a, c, e, g, t, and it must be \
-         at most {MAX_KEY_BYTES} bytes"
+        "key {0} is not in the committed state: its first byte must be one of a, c, e, g, t, and \
+         it must be at most {MAX_KEY_BYTES} bytes"
     )]
     NoDomain(String),
     /// A restart command changed the state after the last block.
-    #[error("an operator restart changed the state after the last block; retry once the next block has certified it")]
+    #[error(
+        "an operator restart changed the state after the last block; retry once the next block has \
+         certified it"
+    )]
     NotCertified,
     /// The state cannot be read.
     #[error(transparent)]
@@ -77,23 +90,38 @@ impl StateReceipt {
     /// Builds a receipt for a key. `finality` must certify this state.
     ///
     /// # Errors
-    /// Returns a [`ProveError`] if the state root does not cover the key, or if the state is uncertified or unreadable.
-    pub fn build(state: &dyn StateRead, key: &[u8], finality: FinalityProof) -> Result<Self, ProveError> {
-        let is_committed = key.first().is_some_and(|domain| keyspace::COMMITTED.contains(domain));
+    /// Returns a [`ProveError`] if the state root does not cover the key, or if the state is
+    /// uncertified or unreadable.
+    pub fn build(
+        state: &dyn StateRead,
+        key: &[u8],
+        finality: FinalityProof,
+    ) -> Result<Self, ProveError> {
+        let is_committed = key
+            .first()
+            .is_some_and(|domain| keyspace::COMMITTED.contains(domain));
         if !is_committed || key.len() > MAX_KEY_BYTES {
             let shown: String = hex::encode(key).chars().take(80).collect();
             return Err(ProveError::NoDomain(shown));
         }
         let tip = query::tip(state)?;
-        if (tip.block, tip.state_root) != (finality.certificate.block, finality.commitment.state_root) {
+        if (tip.block, tip.state_root)
+            != (finality.certificate.block, finality.commitment.state_root)
+        {
             return Err(ProveError::NotCertified);
         }
         let value = state.get(key)?;
         let state_proof = smt::prove(state, key)?;
-        Ok(Self { key: key.to_vec(), value, state_proof, finality })
+        Ok(Self {
+            key: key.to_vec(),
+            value,
+            state_proof,
+            finality,
+        })
     }
 
-    /// Verifies the receipt against the genesis. Returns the proven value, or `None` if the key is proven absent.
+    /// Verifies the receipt against the genesis. Returns the proven value, or `None` if the key is
+    /// proven absent.
     pub fn verify(&self, genesis: &Genesis) -> Result<Option<&[u8]>, StateReceiptError> {
         self.finality.verify(genesis)?;
         let root = &self.finality.commitment.state_root;
@@ -111,20 +139,27 @@ impl StateReceipt {
         id.try_into().ok().map(AccountId)
     }
 
-    /// Like [`Self::verify`], but decodes the value as an account. Returns `None` if the account is proven not to
-    /// exist.
+    /// Like [`Self::verify`], but decodes the value as an account. Returns `None` if the account is
+    /// proven not to exist.
     pub fn verify_account(&self, genesis: &Genesis) -> Result<Option<Account>, StateReceiptError> {
-        let Some(bytes) = self.verify(genesis)? else { return Ok(None) };
-        decode_record(&self.key, bytes).map(Some).map_err(StateReceiptError::NoAccount)
+        let Some(bytes) = self.verify(genesis)? else {
+            return Ok(None);
+        };
+        decode_record(&self.key, bytes)
+            .map(Some)
+            .map_err(StateReceiptError::NoAccount)
     }
 
-    /// Like [`Self::verify`], for a receipt of [`OPERATORS_KEY`]. Returns the operators after the receipt's block.
+    /// Like [`Self::verify`], for a receipt of [`OPERATORS_KEY`]. Returns the operators after the
+    /// receipt's block.
     pub fn verify_operators(&self, genesis: &Genesis) -> Result<Operators, StateReceiptError> {
         let value = self.verify(genesis)?;
         if self.key != OPERATORS_KEY {
             return Err(StateReceiptError::NoOperators);
         }
-        value.and_then(|bytes| decode_record(&self.key, bytes).ok()).ok_or(StateReceiptError::NoOperators)
+        value
+            .and_then(|bytes| decode_record(&self.key, bytes).ok())
+            .ok_or(StateReceiptError::NoOperators)
     }
 }
 
@@ -132,15 +167,22 @@ impl StateReceipt {
 mod value_hex {
     use serde::{Deserialize, Deserializer, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(value: &Option<Vec<u8>>, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: Serializer>(
+        value: &Option<Vec<u8>>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         match value {
             Some(bytes) => serializer.serialize_some(&hex::encode(bytes)),
             None => serializer.serialize_none(),
         }
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<u8>>, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Vec<u8>>, D::Error> {
         let text = Option::<String>::deserialize(deserializer)?;
-        text.map(hex::decode).transpose().map_err(serde::de::Error::custom)
+        text.map(hex::decode)
+            .transpose()
+            .map_err(serde::de::Error::custom)
     }
 }

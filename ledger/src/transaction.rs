@@ -13,9 +13,11 @@ use crate::signing::{ChainContext, Domain, KeyedSignature};
 use crate::types::{AccountId, ChainId, Hash, HashContext, PurposeHasher, TimeMs, TxId, Uftns};
 
 static ID: HashContext = HashContext::new(|| hash_derive_key_context("mesh30k transaction id v1"));
-static LEAF: HashContext = HashContext::new(|| hash_derive_key_context("mesh30k transaction leaf v2"));
+static LEAF: HashContext =
+    HashContext::new(|| hash_derive_key_context("mesh30k transaction leaf v2"));
 /// Precomputed context for [`crate::signing::signing_hash`] in the transaction domain.
-static MESSAGE: HashContext = HashContext::new(|| hash_derive_key_context(Domain::Transaction.context()));
+static MESSAGE: HashContext =
+    HashContext::new(|| hash_derive_key_context(Domain::Transaction.context()));
 
 /// Maximum size of an encoded signed transaction, in bytes.
 pub const MAX_TRANSACTION_BYTES: usize = 128 * 1_024;
@@ -37,7 +39,17 @@ pub struct Digests {
 }
 
 /// An unsigned transaction: an account's request to execute one operation.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Transaction {
     /// The target chain.
     pub chain: ChainId,
@@ -45,30 +57,42 @@ pub struct Transaction {
     pub genesis: Hash,
     /// The sender.
     pub account: AccountId,
-    /// The sender's sequence number, starting at 0. Nonces are consumed in order, and each only once.
+    /// The sender's sequence number, starting at 0. Nonces are consumed in order, and each only
+    /// once.
     pub nonce: u64,
     /// Expiry time. A block with a later time cannot execute the transaction.
     pub valid_until: TimeMs,
     /// The maximum fee, including any state fee.
     pub fee_limit: Uftns,
-    /// An account that pays the fee and also signs. Allowed only for [`Operation::RegisterHost`] and
-    /// [`Operation::ChangeAddresses`].
+    /// An account that pays the fee and also signs. Allowed only for [`Operation::RegisterHost`]
+    /// and [`Operation::ChangeAddresses`].
     pub sponsor: Option<AccountId>,
     /// The operation to execute.
     pub op: Operation,
 }
 
 /// A transaction with its signatures.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SignedTransaction {
     /// The unsigned transaction.
     pub tx: Transaction,
-    /// Signatures by the account's keys, and by operators if the operation needs them, in strictly ascending key order.
+    /// Signatures by the account's keys, and by operators if the operation needs them, in strictly
+    /// ascending key order.
     pub signatures: Vec<KeyedSignature>,
     /// Signatures by the sponsor's keys, in strictly ascending key order.
     pub sponsor_signatures: Vec<KeyedSignature>,
-    /// The initial key policy, required in a multisig account's first transaction. A single-key account needs none,
-    /// because its id is derived from the signing key.
+    /// The initial key policy, required in a multisig account's first transaction. A single-key
+    /// account needs none, because its id is derived from the signing key.
     pub policy: Option<KeyPolicy>,
 }
 
@@ -96,12 +120,17 @@ impl Transaction {
 
     /// Returns the context of the target chain.
     pub const fn context(&self) -> ChainContext {
-        ChainContext { chain: self.chain, genesis: self.genesis }
+        ChainContext {
+            chain: self.chain,
+            genesis: self.genesis,
+        }
     }
 
     /// Returns the sender, the sponsor and the recipients. May contain duplicates.
     pub fn accounts(&self) -> impl Iterator<Item = AccountId> {
-        std::iter::once(self.account).chain(self.sponsor).chain(self.op.receivers())
+        std::iter::once(self.account)
+            .chain(self.sponsor)
+            .chain(self.op.receivers())
     }
 
     /// Returns the transaction id, which does not depend on the signatures.
@@ -109,16 +138,22 @@ impl Transaction {
         ID.hasher().hash(&[&encode(self)])
     }
 
-    /// Returns the hash to be signed by the account, any operators and the sponsor. It combines the transaction id with
-    /// the signature domain and the chain context.
+    /// Returns the hash to be signed by the account, any operators and the sponsor. It combines the
+    /// transaction id with the signature domain and the chain context.
     pub fn signing_hash(&self) -> Hash {
-        MESSAGE.hasher().hash(&[&encode(&self.context()), self.id().as_bytes()])
+        MESSAGE
+            .hasher()
+            .hash(&[&encode(&self.context()), self.id().as_bytes()])
     }
 
     /// Signs the transaction with these keys.
     pub fn sign(self, keys: &[&SecretKey]) -> SignedTransaction {
-        let mut signed =
-            SignedTransaction { tx: self, signatures: Vec::new(), sponsor_signatures: Vec::new(), policy: None };
+        let mut signed = SignedTransaction {
+            tx: self,
+            signatures: Vec::new(),
+            sponsor_signatures: Vec::new(),
+            policy: None,
+        };
         for key in keys {
             signed.add_signature(key);
         }
@@ -177,12 +212,14 @@ impl SignedTransaction {
     /// Decodes a canonical encoding.
     ///
     /// # Errors
-    /// Fails unless `bytes` is exactly one canonical signed transaction of at most [`MAX_TRANSACTION_BYTES`].
+    /// Fails unless `bytes` is exactly one canonical signed transaction of at most
+    /// [`MAX_TRANSACTION_BYTES`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         decode(bytes, MAX_TRANSACTION_BYTES)
     }
 
-    /// Returns the leaf hash in the block's transaction tree. Unlike the id, it covers the signatures.
+    /// Returns the leaf hash in the block's transaction tree. Unlike the id, it covers the
+    /// signatures.
     pub fn leaf(&self) -> Hash {
         self.digests().leaf
     }
@@ -203,16 +240,36 @@ pub(crate) struct Digester {
 
 impl Digester {
     pub(crate) fn new() -> Self {
-        Self { bytes: Vec::with_capacity(512), id: ID.hasher(), message: MESSAGE.hasher(), leaf: LEAF.hasher() }
+        Self {
+            bytes: Vec::with_capacity(512),
+            id: ID.hasher(),
+            message: MESSAGE.hasher(),
+            leaf: LEAF.hasher(),
+        }
     }
 
     pub(crate) fn digests(&mut self, signed: &SignedTransaction) -> Digests {
         let id = self.id.hash(&[written(&signed.tx, &mut self.bytes)]);
         let length = self.bytes.len();
-        let message = self.message.hash(&[written(&signed.tx.context(), &mut self.bytes), id.as_bytes()]);
-        let envelope = written(&(&signed.signatures, &signed.sponsor_signatures, &signed.policy), &mut self.bytes);
+        let message = self.message.hash(&[
+            written(&signed.tx.context(), &mut self.bytes),
+            id.as_bytes(),
+        ]);
+        let envelope = written(
+            &(
+                &signed.signatures,
+                &signed.sponsor_signatures,
+                &signed.policy,
+            ),
+            &mut self.bytes,
+        );
         let leaf = self.leaf.hash(&[id.as_bytes(), envelope]);
-        Digests { bytes: length.saturating_add(envelope.len()), id, message, leaf }
+        Digests {
+            bytes: length.saturating_add(envelope.len()),
+            id,
+            message,
+            leaf,
+        }
     }
 }
 
@@ -224,7 +281,10 @@ fn written<'a, T: BorshSerialize>(value: &T, bytes: &'a mut Vec<u8>) -> &'a [u8]
 }
 
 fn insert(list: &mut Vec<KeyedSignature>, key: &SecretKey, message: &Hash) {
-    let keyed = KeyedSignature { key: key.public(), signature: key.sign(message.as_bytes()) };
+    let keyed = KeyedSignature {
+        key: key.public(),
+        signature: key.sign(message.as_bytes()),
+    };
     list.retain(|existing| existing.key != keyed.key);
     list.push(keyed);
     list.sort_by_key(|existing| existing.key);

@@ -18,7 +18,17 @@ use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs}
 pub const MAX_SET_CHANGE_BYTES: usize = 64 * 1_024;
 
 /// Proof of a change of the validator set.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum ValidatorSetChange {
     /// A restart command from the operators, after a halt or the loss of too many validators.
@@ -29,8 +39,19 @@ pub enum ValidatorSetChange {
     Recovery(Box<MemberRecovery>),
 }
 
-/// The last block of an epoch. Its header names the next validator set, and the outgoing set certifies it.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// The last block of an epoch. Its header names the next validator set, and the outgoing set
+/// certifies it.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct VotedSetChange {
     /// The block's header, which contains the hash of the next set.
     pub header: Header,
@@ -40,7 +61,17 @@ pub struct VotedSetChange {
 }
 
 /// The operator-signed part of a restart command. A light client needs only this part.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct RestartTerms {
     /// The halted chain.
     pub context: ChainContext,
@@ -52,19 +83,32 @@ pub struct RestartTerms {
     pub epoch: Epoch,
     /// The new round.
     pub round: Round,
-    /// A new chain id, for a restart after a fork. Such a command does not change the old chain's validator set.
+    /// A new chain id, for a restart after a fork. Such a command does not change the old chain's
+    /// validator set.
     pub new_chain: Option<ChainId>,
-    /// The validator set after the restart. On a public network, it is a subset of the previous one.
+    /// The validator set after the restart. On a public network, it is a subset of the previous
+    /// one.
     pub validators: ValidatorSet,
-    /// Hash of the old validators' signed restart statements. The full restart command contains the statements
-    /// themselves.
+    /// Hash of the old validators' signed restart statements. The full restart command contains the
+    /// statements themselves.
     pub statements: Hash,
     /// Expiry time. Each node checks it against its local clock when applying the command.
     pub valid_until: TimeMs,
 }
 
 /// A block and the hash of its execution result.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct BlockResult {
     pub height: Height,
     pub block: BlockId,
@@ -73,7 +117,17 @@ pub struct BlockResult {
 }
 
 /// Restart terms with the operators' signatures, in strictly ascending key order.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SignedRestartTerms {
     /// The signed terms.
     pub terms: RestartTerms,
@@ -84,7 +138,10 @@ pub struct SignedRestartTerms {
 
 /// The reason a validator-set change is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant's error message describes its fields")]
+#[allow(
+    missing_docs,
+    reason = "each variant's error message describes its fields"
+)]
 pub enum ValidatorSetChangeError {
     #[error("the change is {bytes} bytes, the limit is {MAX_SET_CHANGE_BYTES}")]
     TooLarge { bytes: usize },
@@ -93,9 +150,15 @@ pub enum ValidatorSetChangeError {
     #[error("the restart creates a new chain, {0}, and does not apply to this one")]
     NewChain(ChainId),
     #[error(
-        "the change leads to epoch {epoch}, round {round}; expected epoch {expected_epoch}, round {expected_round}"
+        "the change leads to epoch {epoch}, round {round}; expected epoch {expected_epoch}, round \
+         {expected_round}"
     )]
-    Sequence { epoch: Epoch, round: Round, expected_epoch: Epoch, expected_round: Round },
+    Sequence {
+        epoch: Epoch,
+        round: Round,
+        expected_epoch: Epoch,
+        expected_round: Round,
+    },
     #[error("the new validator set is empty, unsorted, unchanged or has a duplicate key")]
     Validators,
     #[error("the restart seats node {0} or changes its key, which only a vote can do")]
@@ -104,9 +167,14 @@ pub enum ValidatorSetChangeError {
     UnprovenOperators(Height),
     #[error("{found} operators signed the restart, {threshold} are needed")]
     TooFewOperators { found: usize, threshold: u8 },
-    #[error("the signature of {0} is invalid, out of order, or not from an operator at the base block")]
+    #[error(
+        "the signature of {0} is invalid, out of order, or not from an operator at the base block"
+    )]
     Signature(PublicKey),
-    #[error("only a member can recover a private mesh, and only the operators can restart a public network")]
+    #[error(
+        "only a member can recover a private mesh, and only the operators can restart a public \
+         network"
+    )]
     NetworkKind,
     #[error("the recovery is not proven to come from a member (it names node {0})")]
     Survivor(NodeId),
@@ -121,7 +189,11 @@ pub enum ValidatorSetChangeError {
 impl BlockResult {
     /// Returns the block result certified by a certificate.
     pub const fn of(certificate: &Certificate) -> Self {
-        Self { height: certificate.height, block: certificate.block, commitment: certificate.commitment }
+        Self {
+            height: certificate.height,
+            block: certificate.block,
+            commitment: certificate.commitment,
+        }
     }
 }
 
@@ -133,7 +205,10 @@ impl RestartTerms {
 
     /// Returns the last block before the new validators take over.
     pub fn last(&self) -> BlockResult {
-        self.retained.last().copied().unwrap_or(BlockResult::of(&self.base))
+        self.retained
+            .last()
+            .copied()
+            .unwrap_or(BlockResult::of(&self.base))
     }
 
     /// Returns whether this exact result is the base block or one of the retained blocks.
@@ -143,14 +218,18 @@ impl RestartTerms {
 }
 
 impl SignedRestartTerms {
-    /// Returns whether a node with this final state may follow the restart. From the base block on, it may only if
-    /// enough of its current operators signed. Otherwise replaced operators could restart from a block of their time.
+    /// Returns whether a node with this final state may follow the restart. From the base block on,
+    /// it may only if enough of its current operators signed. Otherwise replaced operators could
+    /// restart from a block of their time.
     pub fn applies_to(&self, state: &dyn StateRead) -> Result<bool, StateError> {
         if query::tip(state)?.height < self.terms.base.height {
             return Ok(true);
         }
         let current = query::operators(state)?;
-        Ok(current.count_valid(&self.terms.signing_hash(), &self.signatures) >= usize::from(current.threshold))
+        Ok(
+            current.count_valid(&self.terms.signing_hash(), &self.signatures)
+                >= usize::from(current.threshold),
+        )
     }
 }
 
@@ -182,7 +261,8 @@ impl ValidatorSetChange {
         }
     }
 
-    /// Returns the certificate that the change builds on: that of the base block, or of the last block of the epoch.
+    /// Returns the certificate that the change builds on: that of the base block, or of the last
+    /// block of the epoch.
     pub const fn certificate(&self) -> &Certificate {
         match self {
             Self::Restart(signed) => &signed.terms.base,
@@ -203,12 +283,16 @@ impl ValidatorSetChange {
 
 /// Returns the validator-set changes that lead up to this epoch and round.
 pub fn up_to(all: &[ValidatorSetChange], epoch: Epoch, round: Round) -> &[ValidatorSetChange] {
-    let reached = all.iter().take_while(|handover| handover.leads_to() <= (epoch, round)).count();
+    let reached = all
+        .iter()
+        .take_while(|handover| handover.leads_to() <= (epoch, round))
+        .count();
     all.get(..reached).unwrap_or(all)
 }
 
-/// Returns the validator-set changes needed to verify a certificate: those up to its epoch and round. If the
-/// certificate lacks a quorum, also includes the restart that retained its block. `first` is the genesis validator set.
+/// Returns the validator-set changes needed to verify a certificate: those up to its epoch and
+/// round. If the certificate lacks a quorum, also includes the restart that retained its block.
+/// `first` is the genesis validator set.
 pub fn needed_for_certificate<'a>(
     first: &ValidatorSet,
     all: &'a [ValidatorSetChange],
@@ -222,5 +306,9 @@ pub fn needed_for_certificate<'a>(
 
 /// Returns the ids of the nodes that signed a certificate.
 pub fn signers(certificate: &Certificate) -> Vec<NodeId> {
-    certificate.signatures.iter().map(|signature| signature.node).collect()
+    certificate
+        .signatures
+        .iter()
+        .map(|signature| signature.node)
+        .collect()
 }

@@ -1,7 +1,8 @@
 //! Starts a node and wires its subsystems together.
 //!
-//! This crate contains no protocol logic. [`Node::start`] opens the data directory, starts the chain and the HTTP
-//! server, registers the node on the ledger, and then starts the remaining subsystems. Each has a folder under `node/`:
+//! This crate contains no protocol logic. [`Node::start`] opens the data directory, starts the
+//! chain and the HTTP server, registers the node on the ledger, and then starts the remaining
+//! subsystems. Each has a folder under `node/`:
 //!
 //! | folder | subsystem |
 //! |---|---|
@@ -13,9 +14,9 @@
 //! | `server/` | the HTTP API, the dashboard, and the MCP and OpenAI gateways |
 //! | `client/` | the Rust client of that API |
 //!
-//! A subsystem's `core/` folder is a sans-IO crate that holds its state machines. The crate around it adds sockets,
-//! timers and files. `types/`, `api/`, `runtime/`, `config/`, `keys/`, `store/` and `grid/` are shared by all.
-//! [`data_format`] versions and migrates what they store.
+//! A subsystem's `core/` folder is a sans-IO crate that holds its state machines. The crate around
+//! it adds sockets, timers and files. `types/`, `api/`, `runtime/`, `config/`, `keys/`, `store/`
+//! and `grid/` are shared by all. [`data_format`] versions and migrates what they store.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod data_format;

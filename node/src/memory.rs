@@ -1,6 +1,7 @@
 //! Returns freed memory to the operating system.
 //!
-//! Importing a snapshot briefly needs several times the memory of an idle node. The glibc allocator would keep it.
+//! Importing a snapshot briefly needs several times the memory of an idle node. The glibc allocator
+//! would keep it.
 
 use std::time::Duration;
 
@@ -14,7 +15,11 @@ const TRIM_EVERY: Duration = Duration::from_secs(30);
 pub(crate) fn trim_regularly(stop: &CancellationToken) {
     spawn_restarted("memory", stop.clone(), |stop| {
         Box::pin(async {
-            while stop.run_until_cancelled(shared_tick::sleep(TRIM_EVERY)).await.is_some() {
+            while stop
+                .run_until_cancelled(shared_tick::sleep(TRIM_EVERY))
+                .await
+                .is_some()
+            {
                 tokio::task::block_in_place(trim);
             }
         })
@@ -24,7 +29,8 @@ pub(crate) fn trim_regularly(stop: &CancellationToken) {
 #[cfg(target_env = "gnu")]
 #[allow(unsafe_code)]
 fn trim() {
-    // SAFETY: this is the signature in glibc's `malloc.h`. The function is thread-safe and accepts any value.
+    // SAFETY: this is the signature in glibc's `malloc.h`. The function is thread-safe and accepts
+    // any value.
     unsafe extern "C" {
         safe fn malloc_trim(keep_bytes: usize) -> std::ffi::c_int;
     }

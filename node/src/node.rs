@@ -20,7 +20,9 @@ use mesh30k_consensus::storage::KvStore;
 use mesh30k_keys::identity::{IdentityError, NodeIdentity};
 use mesh30k_ledger::features::topology::PROVEN_DAYS;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::types::{AgentClass, Capabilities, ChainId, Hash, NodeId, Region, RegionError, TimeMs};
+use mesh30k_ledger::types::{
+    AgentClass, Capabilities, ChainId, Hash, NodeId, Region, RegionError, TimeMs,
+};
 use mesh30k_membership::join::{HostProfile, Joined, Registrar};
 use mesh30k_membership::mesh::MeshService;
 use mesh30k_membership::private;
@@ -35,7 +37,8 @@ use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::telemetry::{MetricError, Metrics};
 use mesh30k_server::{
-    AllowedHosts, ApiAccess, ApiParts, ApiState, LiveHub, Member, Starting, TrendStore, compose_live, sample_trends,
+    AllowedHosts, ApiAccess, ApiParts, ApiState, LiveHub, Member, Starting, TrendStore,
+    compose_live, sample_trends,
 };
 use mesh30k_store::{Store, StoreError};
 use mesh30k_tasks::Machine;
@@ -71,10 +74,15 @@ pub enum NodeError {
     },
     /// The free-space threshold is larger than the disk.
     #[error(
-        "node.disk_resume_mib = {resume_mib} MiB exceeds the size of the disk that holds {path} ({total_mib} \
-         MiB), so this node would stay read-only; lower it and node.disk_read_only_mib, or use a larger disk"
+        "node.disk_resume_mib = {resume_mib} MiB exceeds the size of the disk that holds {path} \
+         ({total_mib} MiB), so this node would stay read-only; lower it and \
+         node.disk_read_only_mib, or use a larger disk"
     )]
-    SmallDisk { path: PathBuf, resume_mib: u64, total_mib: u64 },
+    SmallDisk {
+        path: PathBuf,
+        resume_mib: u64,
+        total_mib: u64,
+    },
     /// The node's keys cannot be loaded.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -107,12 +115,15 @@ pub enum NodeError {
     #[error(transparent)]
     BaseServices(#[from] BaseServicesError),
     /// This node was removed from its private mesh.
-    #[error("this machine was removed from the mesh {0}; to return, run `mesh30k join` with a new invitation token")]
+    #[error(
+        "this machine was removed from the mesh {0}; to return, run `mesh30k join` with a new \
+         invitation token"
+    )]
     Removed(ChainId),
     /// This node follows a branch that lacks some of its final blocks.
     #[error(
-        "this node has accepted another branch of {0}, and must download it; run `mesh30k join`. The old ledger is \
-         kept in the data directory, in abandoned-*"
+        "this node has accepted another branch of {0}, and must download it; run `mesh30k join`. \
+         The old ledger is kept in the data directory, in abandoned-*"
     )]
     LostFork(ChainId),
     #[error("cannot set the abandoned ledger aside")]
@@ -141,15 +152,24 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node. Completes once the node is registered on the ledger and all its services are running.
-    pub fn start(config: &Config, emulation: Emulation, progress: Progress) -> BoxFuture<'_, Result<Self, NodeError>> {
+    /// Starts a node. Completes once the node is registered on the ledger and all its services are
+    /// running.
+    pub fn start(
+        config: &Config,
+        emulation: Emulation,
+        progress: Progress,
+    ) -> BoxFuture<'_, Result<Self, NodeError>> {
         open_files::raise_limit();
-        // Box the future, so that the startup code is compiled once in this crate instead of in every binary that
-        // starts a node.
+        // Box the future, so that the startup code is compiled once in this crate instead of in
+        // every binary that starts a node.
         Box::pin(Self::start_all(config, emulation, progress))
     }
 
-    async fn start_all(config: &Config, emulation: Emulation, progress: Progress) -> Result<Self, NodeError> {
+    async fn start_all(
+        config: &Config,
+        emulation: Emulation,
+        progress: Progress,
+    ) -> Result<Self, NodeError> {
         let genesis = config.genesis()?;
         let region = config.node.region.parse::<Region>()?;
         let data = data_format::open(&config.node.data_dir)?;
@@ -166,7 +186,13 @@ impl Node {
         let access = api_access(config, &listener, hosts, &data, &store, &genesis, &identity)?;
         starting.step("reading the ledger and its log");
         let mut base = BaseServices::start(BaseServicesParts {
-            network: network_config(config, &genesis, identity.transport()?, &store_id, &contacts)?,
+            network: network_config(
+                config,
+                &genesis,
+                identity.transport()?,
+                &store_id,
+                &contacts,
+            )?,
             genesis,
             checkpoint: config.network.checkpoint(),
             kv,
@@ -185,7 +211,11 @@ impl Node {
         let member = Arc::new(OnceLock::new());
         memory::trim_regularly(&stop);
         gossip::serve(&mut base, &mesh);
-        let harness = if config.harness.enabled { Harness::enabled() } else { Harness::default() };
+        let harness = if config.harness.enabled {
+            Harness::enabled()
+        } else {
+            Harness::default()
+        };
         let grid = mesh30k_grid::start(&config.carbon, region, &metrics.feeds, &stop);
         let findings = reachability::start(&base.ledger, &base.control, &config.p2p, &stop)?;
         let removal = private::start(&base.ledger, &base.control, &stop)?;
@@ -199,7 +229,10 @@ impl Node {
             metrics: metrics.clone(),
             harness: harness.clone(),
             member: Arc::clone(&member),
-            replay: emulation.as_ref().map(|emulator| emulator.notice()).unwrap_or_default(),
+            replay: emulation
+                .as_ref()
+                .map(|emulator| emulator.notice())
+                .unwrap_or_default(),
             network_ends: config.network.ends(),
             grid: grid.clone(),
             registration_failure: Arc::default(),
@@ -213,9 +246,19 @@ impl Node {
         progress(&format!("API and dashboard at http://{}", access.address));
         let agents = hosted_agents(config, &emulation);
         let announced = config.p2p.announce.clone();
-        let profile = HostProfile { store_id, findings, announced, region, is_volunteer: config.p2p.hub, agents };
+        let profile = HostProfile {
+            store_id,
+            findings,
+            announced,
+            region,
+            is_volunteer: config.p2p.hub,
+            agents,
+        };
         let registration = register(profile.clone(), &base, &identity, &stop, &progress, &state);
-        let me = removed.run_until_cancelled(registration).await.ok_or_else(|| exclusion(&base.ledger))?;
+        let me = removed
+            .run_until_cancelled(registration)
+            .await
+            .ok_or_else(|| exclusion(&base.ledger))?;
         let groups = base.groups(me)?;
         let parts = MemberParts {
             config,
@@ -233,7 +276,16 @@ impl Node {
         // This is the only place that sets either cell.
         let _ = mesh.set(service);
         let _ = member.set(started.clone());
-        Ok(Self { base, groups, mesh, member: started, stop, removed, store, data })
+        Ok(Self {
+            base,
+            groups,
+            mesh,
+            member: started,
+            stop,
+            removed,
+            store,
+            data,
+        })
     }
 
     pub const fn ledger(&self) -> &LedgerHandle {
@@ -245,13 +297,15 @@ impl Node {
         self.member.tasks.machine()
     }
 
-    /// Completes if this node is removed from its private mesh or abandons its ledger, with the error to report.
+    /// Completes if this node is removed from its private mesh or abandons its ledger, with the
+    /// error to report.
     pub async fn removed(&self) -> NodeError {
         self.removed.cancelled().await;
         exclusion(&self.base.ledger)
     }
 
-    /// Shuts down gracefully: sends a final heartbeat, transfers leadership, publishes output keys and closes the network.
+    /// Shuts down gracefully: sends a final heartbeat, transfers leadership, publishes output keys
+    /// and closes the network.
     pub fn shutdown(self) -> BoxFuture<'static, ()> {
         Box::pin(self.leave())
     }
@@ -265,17 +319,25 @@ impl Node {
         if !self.removed.is_cancelled()
             && let Err(cause) = self.member.tasks.machine().reveal_last_keys().await
         {
-            tracing::warn!(%cause, "cannot publish the last output keys; restart within an hour to be paid for them");
+            tracing::warn!(%cause, "cannot publish the last output keys; restart within an hour to \
+                be paid for them");
         }
         if !self.removed.is_cancelled()
-            && let Err(error) = private::leave_if_temporary(&self.base.ledger, &self.base.control).await
+            && let Err(error) =
+                private::leave_if_temporary(&self.base.ledger, &self.base.control).await
         {
-            tracing::error!(%error, "cannot leave the mesh; it will remove this temporary member for its absence");
+            tracing::error!(%error, "cannot leave the mesh; it will remove this temporary member \
+                for its absence");
         }
         self.groups.stop_all().await;
         self.base.control.shutdown().await;
-        if let Err(error) = tokio::task::block_in_place(|| database::flush_copy(&self.base.ledger, self.data.path())) {
-            tracing::warn!(?error, "cannot write the last blocks to the spare copy of the ledger");
+        if let Err(error) = tokio::task::block_in_place(|| {
+            database::flush_copy(&self.base.ledger, self.data.path())
+        }) {
+            tracing::warn!(
+                ?error,
+                "cannot write the last blocks to the spare copy of the ledger"
+            );
         }
         if let Err(error) = tokio::task::block_in_place(|| self.store.sync()) {
             tracing::warn!(%error, "cannot sync the store's last writes");
@@ -289,21 +351,35 @@ fn exit_if_abandoned(ledger: LedgerHandle, removed: CancellationToken, stop: &Ca
         ledger.trust().branch().until_abandoned().await;
         removed.cancel();
     };
-    spawn("abandoned-ledger", stop.clone().run_until_cancelled_owned(watch));
+    spawn(
+        "abandoned-ledger",
+        stop.clone().run_until_cancelled_owned(watch),
+    );
 }
 
 /// Returns the reason why this node cannot continue.
 fn exclusion(ledger: &LedgerHandle) -> NodeError {
     let chain = ledger.reader().context().chain;
-    if ledger.trust().branch().is_ledger_abandoned() { NodeError::LostFork(chain) } else { NodeError::Removed(chain) }
+    if ledger.trust().branch().is_ledger_abandoned() {
+        NodeError::LostFork(chain)
+    } else {
+        NodeError::Removed(chain)
+    }
 }
 
 /// Binds the API's address, and reports the startup progress there.
 fn open_api(config: &Config) -> Result<(std::net::TcpListener, Starting, AllowedHosts), NodeError> {
     let listener = bind("api.listen", config.api.listen)?;
-    let hosts = AllowedHosts { hosts: config.api.allowed_hosts.clone(), origins: config.api.allowed_origins.clone() };
+    let hosts = AllowedHosts {
+        hosts: config.api.allowed_hosts.clone(),
+        origins: config.api.allowed_origins.clone(),
+    };
     let starting = Starting::serve(&listener, hosts.clone(), "opening the database");
-    Ok((listener, starting.map_err(|source| unusable_api(config, source))?, hosts))
+    Ok((
+        listener,
+        starting.map_err(|source| unusable_api(config, source))?,
+        hosts,
+    ))
 }
 
 /// Loads the API's tokens.
@@ -316,19 +392,37 @@ fn api_access(
     genesis: &Genesis,
     identity: &NodeIdentity,
 ) -> Result<ApiAccess, NodeError> {
-    let address = listener.local_addr().map_err(|source| unusable_api(config, source))?;
+    let address = listener
+        .local_addr()
+        .map_err(|source| unusable_api(config, source))?;
     let tokens = Tokens::open(&data.attached(), store.clone(), address)?;
-    let member_key = genesis.kind().is_membership_closed().then(|| Arc::new(identity.account()));
-    Ok(ApiAccess { address, hosts, tokens, member_key })
+    let member_key = genesis
+        .kind()
+        .is_membership_closed()
+        .then(|| Arc::new(identity.account()));
+    Ok(ApiAccess {
+        address,
+        hosts,
+        tokens,
+        member_key,
+    })
 }
 
 fn unusable_api(config: &Config, source: std::io::Error) -> ListenError {
-    ListenError::Refused { key: "api.listen", address: config.api.listen, source }
+    ListenError::Refused {
+        key: "api.listen",
+        address: config.api.listen,
+        source,
+    }
 }
 
 /// Loads the keys, and makes spare copies of them and of the other small files.
 fn load_identity(config: &Config, data: &DataDir) -> Result<Arc<NodeIdentity>, NodeError> {
-    let identity = NodeIdentity::load_private(&data.keys(), data.has_run(), config.node.group_readable_keys)?;
+    let identity = NodeIdentity::load_private(
+        &data.keys(),
+        data.has_run(),
+        config.node.group_readable_keys,
+    )?;
     for repair in data.protect()? {
         tracing::warn!("{repair}");
     }
@@ -341,7 +435,9 @@ fn open_database(
     genesis: &Genesis,
     identity: &NodeIdentity,
 ) -> Result<Arc<dyn KvStore>, NodeError> {
-    let kv = tokio::task::block_in_place(|| database::open(data, genesis, identity, config.ledger.memory()))?;
+    let kv = tokio::task::block_in_place(|| {
+        database::open(data, genesis, identity, config.ledger.memory())
+    })?;
     data.mark_database_created()?;
     Ok(kv)
 }
@@ -350,11 +446,18 @@ fn open_database(
 fn open_disk(data: &DataDir, settings: &NodeSettings) -> Result<DiskHandle, NodeError> {
     let path = data.path().to_owned();
     let limits = settings.disk_limits();
-    let reading = disk::read(&path).map_err(|source| NodeError::Disk { path: path.clone(), source })?;
+    let reading = disk::read(&path).map_err(|source| NodeError::Disk {
+        path: path.clone(),
+        source,
+    })?;
     if reading.total_bytes < limits.resume_bytes {
         let resume_mib = settings.disk_resume_mib;
         let total_mib = reading.total_bytes >> 20;
-        return Err(NodeError::SmallDisk { path, resume_mib, total_mib });
+        return Err(NodeError::SmallDisk {
+            path,
+            resume_mib,
+            total_mib,
+        });
     }
     let mut watch = DiskWatch::new(limits, DiskState::Writable);
     watch.observe(TimeMs(clock::wall_ms()), reading);
@@ -363,8 +466,8 @@ fn open_disk(data: &DataDir, settings: &NodeSettings) -> Result<DiskHandle, Node
     Ok(handle)
 }
 
-/// Returns the class and capabilities of each agent to register. The agents are wasm workers unless emulation is
-/// enabled.
+/// Returns the class and capabilities of each agent to register. The agents are wasm workers unless
+/// emulation is enabled.
 fn hosted_agents(config: &Config, emulation: &Emulation) -> Vec<(AgentClass, Capabilities)> {
     match emulation {
         Some(emulator) => emulator.agents(),
@@ -383,7 +486,9 @@ fn network_config(
     let mut network = mesh30k_p2p::Config::new(chain, keypair, network_seed(store_id));
     network.listen = addresses("p2p.listen", &config.p2p.listen)?;
     network.bootstrap = addresses("network.bootstrap", &config.network.bootstrap)?;
-    network.bootstrap.extend(addresses("branch.json", contacts)?);
+    network
+        .bootstrap
+        .extend(addresses("branch.json", contacts)?);
     network.is_relay = config.p2p.relay;
     if genesis.kind().is_membership_closed() {
         network.is_membership_closed = true;
@@ -391,7 +496,11 @@ fn network_config(
         network.timing = mesh30k_p2p::Timing::private();
     }
     network.limits.connections_max = config.p2p.max_peers;
-    network.limits.inbound_max = config.p2p.max_peers.saturating_sub(config.p2p.max_peers / 4).max(1);
+    network.limits.inbound_max = config
+        .p2p
+        .max_peers
+        .saturating_sub(config.p2p.max_peers / 4)
+        .max(1);
     network.limits.pending_outbound_max = config.p2p.max_pending_dials;
     // One IP address range may use at most one eighth of these pending connections.
     network.limits.pending_inbound_max = config.p2p.max_peers;
@@ -399,7 +508,12 @@ fn network_config(
 }
 
 fn addresses(field: &'static str, texts: &[String]) -> Result<Vec<Multiaddr>, NodeError> {
-    let parse = |text: &String| text.parse().map_err(|_| NodeError::Address { field, value: text.clone() });
+    let parse = |text: &String| {
+        text.parse().map_err(|_| NodeError::Address {
+            field,
+            value: text.clone(),
+        })
+    };
     texts.iter().map(parse).collect()
 }
 
@@ -408,7 +522,8 @@ fn network_seed(store_id: &Hash) -> u64 {
     u64::from_le_bytes(*store_id.as_bytes().first_chunk::<8>().unwrap_or(&[0; 8]))
 }
 
-/// Registers this node on the ledger, lets it catch up, and starts the loop that keeps its record up to date.
+/// Registers this node on the ledger, lets it catch up, and starts the loop that keeps its record
+/// up to date.
 async fn register(
     profile: HostProfile,
     base: &BaseServices,
@@ -421,26 +536,39 @@ async fn register(
     let ledger = base.ledger.clone();
     let control = base.control.clone();
     let mut registrar = Registrar::new(ledger, control, Arc::clone(identity), profile);
-    let Joined { node, agents } = registrar.join(|reason| api.registration_failed(reason)).await;
+    let Joined { node, agents } = registrar
+        .join(|reason| api.registration_failed(reason))
+        .await;
     private::catch_up(&base.ledger, &base.control).await;
     progress(&format!("registered as node {node} with {agents} agents"));
     if agents < wanted {
         progress(&format!(
-            "the other {} agents will be registered automatically once this node has served for {PROVEN_DAYS} days",
+            "the other {} agents will be registered automatically once this node has served for \
+             {PROVEN_DAYS} days",
             wanted - agents
         ));
     }
-    spawn_restarted("registration", (registrar, stop.clone()), |(registrar, stop)| Box::pin(registrar.keep(stop)));
+    spawn_restarted(
+        "registration",
+        (registrar, stop.clone()),
+        |(registrar, stop)| Box::pin(registrar.keep(stop)),
+    );
     node
 }
 
 /// Starts the API server and the tasks that feed its live stream and its trends.
 fn start_api(listener: std::net::TcpListener, state: ApiState, stop: &CancellationToken) {
-    spawn_restarted("live", (state.clone(), stop.clone()), |(state, stop)| Box::pin(compose_live(state, stop)));
-    spawn_restarted("trends", (state.clone(), stop.clone()), |(state, stop)| Box::pin(sample_trends(state, stop)));
-    spawn_restarted("api", (listener, state, stop.clone()), |(listener, state, stop)| {
-        Box::pin(serve_api(listener, state, stop))
+    spawn_restarted("live", (state.clone(), stop.clone()), |(state, stop)| {
+        Box::pin(compose_live(state, stop))
     });
+    spawn_restarted("trends", (state.clone(), stop.clone()), |(state, stop)| {
+        Box::pin(sample_trends(state, stop))
+    });
+    spawn_restarted(
+        "api",
+        (listener, state, stop.clone()),
+        |(listener, state, stop)| Box::pin(serve_api(listener, state, stop)),
+    );
 }
 
 async fn serve_api(listener: &std::net::TcpListener, state: &ApiState, stop: &CancellationToken) {

@@ -1,12 +1,15 @@
-//! Benchmark of lane throughput and latency between two nodes over loopback TCP. Each node has its own runtime, as it
-//! would in a separate process. Run with `cargo run -p mesh30k-p2p --example lanes [seconds]`.
+//! Benchmark of lane throughput and latency between two nodes over loopback TCP. Each node has its
+//! own runtime, as it would in a separate process. Run with
+//! `cargo run -p mesh30k-p2p --example lanes [seconds]`.
 #![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 use std::error::Error;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mesh30k_p2p::{Config, Control, Events, Lane, PeerClass, PeerClassifier, PeerId, keypair_from_seed, spawn};
+use mesh30k_p2p::{
+    Config, Control, Events, Lane, PeerClass, PeerClassifier, PeerId, keypair_from_seed, spawn,
+};
 use tokio::runtime::{Builder, Runtime};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -17,7 +20,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENT: usize = 64;
 
 fn node(seed: u8) -> Outcome<(Runtime, Control, Events)> {
-    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?;
     let mut config = Config::new("bench", keypair_from_seed([seed; 32])?, u64::from(seed));
     config.classifier = PeerClassifier::new(|_| PeerClass::Member);
     config.listen = vec!["/ip4/127.0.0.1/tcp/0".parse()?];
@@ -25,7 +31,10 @@ fn node(seed: u8) -> Outcome<(Runtime, Control, Events)> {
     Ok((runtime, control, events))
 }
 
-#[allow(clippy::disallowed_methods, reason = "the benchmark measures real time")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the benchmark measures real time"
+)]
 fn now() -> Instant {
     Instant::now()
 }
@@ -36,7 +45,9 @@ async fn ask_for(control: Control, peer: PeerId, time: Duration) -> Outcome<Vec<
     let mut taken = Vec::new();
     while start.elapsed() < time {
         let sent = now();
-        control.request(peer, Lane::EVENT, body.clone(), TIMEOUT).await?;
+        control
+            .request(peer, Lane::EVENT, body.clone(), TIMEOUT)
+            .await?;
         taken.push(sent.elapsed());
     }
     Ok(taken)
@@ -44,9 +55,17 @@ async fn ask_for(control: Control, peer: PeerId, time: Duration) -> Outcome<Vec<
 
 fn report(what: &str, mut taken: Vec<Duration>, time: Duration) {
     taken.sort();
-    let at = |share: f64| taken.get((taken.len() as f64 * share) as usize).map_or(0, Duration::as_micros);
+    let at = |share: f64| {
+        taken
+            .get((taken.len() as f64 * share) as usize)
+            .map_or(0, Duration::as_micros)
+    };
     let rate = taken.len() as f64 / time.as_secs_f64();
-    println!("{what:<24} {rate:>10.0} /s   p50 {:>6} us   p99 {:>6} us", at(0.5), at(0.99));
+    println!(
+        "{what:<24} {rate:>10.0} /s   p50 {:>6} us   p99 {:>6} us",
+        at(0.5),
+        at(0.99)
+    );
 }
 
 fn main() -> Outcome<()> {
@@ -85,8 +104,14 @@ fn main() -> Outcome<()> {
 
     println!("bodies of {BODY_BYTES} bytes, {seconds} s each");
     left.block_on(ask_for(a.clone(), peer, Duration::from_millis(200)))?;
-    report("requests, one by one", left.block_on(ask_for(a.clone(), peer, time))?, time);
-    let tasks: Vec<_> = (0..CONCURRENT).map(|_| left.spawn(ask_for(a.clone(), peer, time))).collect();
+    report(
+        "requests, one by one",
+        left.block_on(ask_for(a.clone(), peer, time))?,
+        time,
+    );
+    let tasks: Vec<_> = (0..CONCURRENT)
+        .map(|_| left.spawn(ask_for(a.clone(), peer, time)))
+        .collect();
     let mut taken = Vec::new();
     for task in tasks {
         taken.extend(left.block_on(task)??);
@@ -110,6 +135,9 @@ fn main() -> Outcome<()> {
     right.block_on(b.shutdown());
     let arrived = right.block_on(counted)?;
     let rate = arrived as f64 / time.as_secs_f64();
-    println!("notices                  {rate:>10.0} /s   sent {sent}, arrived {arrived}, queue full {full} times");
+    println!(
+        "notices                  {rate:>10.0} /s   sent {sent}, arrived {arrived}, queue full \
+         {full} times"
+    );
     Ok(())
 }

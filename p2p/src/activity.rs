@@ -1,4 +1,5 @@
-//! Tracks which peers have lane traffic, so that the swarm task can close the connections that have none.
+//! Tracks which peers have lane traffic, so that the swarm task can close the connections that have
+//! none.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -30,7 +31,10 @@ impl Activity {
 
     /// Returns whether a peer has a request in flight.
     pub(crate) fn is_busy(&self, peer: &PeerId) -> bool {
-        self.0.lock().get(peer).is_some_and(|requests| *requests > 0)
+        self.0
+            .lock()
+            .get(peer)
+            .is_some_and(|requests| *requests > 0)
     }
 
     /// Returns the peers that have been active since the previous call.

@@ -86,7 +86,13 @@ mod tests {
         for peer in &peers {
             book.add(*peer, address.clone());
         }
-        assert_eq!(peers.iter().filter(|peer| book.of(peer).is_empty()).collect::<Vec<_>>(), [&peers[0]]);
+        assert_eq!(
+            peers
+                .iter()
+                .filter(|peer| book.of(peer).is_empty())
+                .collect::<Vec<_>>(),
+            [&peers[0]]
+        );
     }
 
     #[test]

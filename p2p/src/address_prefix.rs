@@ -1,4 +1,5 @@
-//! IP address prefixes. Limits apply per prefix, because an attacker can easily obtain many addresses in one network.
+//! IP address prefixes. Limits apply per prefix, because an attacker can easily obtain many
+//! addresses in one network.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -39,7 +40,9 @@ impl fmt::Display for AddressPrefix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::V4([a, b, c]) => write!(f, "{a}.{b}.{c}.0/24"),
-            Self::V6([a, b, c, d, e, g]) => write!(f, "{a:02x}{b:02x}:{c:02x}{d:02x}:{e:02x}{g:02x}::/48"),
+            Self::V6([a, b, c, d, e, g]) => {
+                write!(f, "{a:02x}{b:02x}:{c:02x}{d:02x}:{e:02x}{g:02x}::/48")
+            }
             Self::Other => f.write_str("no IP address"),
         }
     }

@@ -9,8 +9,8 @@ use libp2p::identity::Keypair;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{
-    PeerId, StreamProtocol, Swarm, allow_block_list, connection_limits, identify, kad, mdns, memory_connection_limits,
-    ping, relay,
+    PeerId, StreamProtocol, Swarm, allow_block_list, connection_limits, identify, kad, mdns,
+    memory_connection_limits, ping, relay,
 };
 use prometheus_client::registry::Registry;
 
@@ -24,14 +24,16 @@ use crate::message_ids::MessageIds;
 use crate::spawner::{Spawner, TaskKind};
 use crate::{inbound_limits, relays, streams, transport};
 
-/// Maximum connections per peer: the active one, plus a duplicate and a relayed connection that are still being closed.
+/// Maximum connections per peer: the active one, plus a duplicate and a relayed connection that are
+/// still being closed.
 const MAX_CONNECTIONS_PER_PEER: u32 = 3;
 /// Maximum connections in total, including those that are exempt from the configured limits.
 const CONNECTIONS_HARD_MAX: u32 = 4_096;
-/// New connections are refused while the process uses more than this fraction of the machine's memory.
+/// New connections are refused while the process uses more than this fraction of the machine's
+/// memory.
 ///
-/// The limit is a fraction because memory use grows with the ledger. A fixed byte limit chosen for a small ledger would
-/// make a node with a million accounts refuse all connections.
+/// The limit is a fraction because memory use grows with the ledger. A fixed byte limit chosen for
+/// a small ledger would make a node with a million accounts refuse all connections.
 const MEMORY_SHARE_MAX: f64 = 0.5;
 /// Maximum number of inbound streams that may negotiate concurrently on one connection.
 const MAX_NEGOTIATING_STREAMS: usize = 64;
@@ -45,8 +47,8 @@ const NEVER: Duration = Duration::from_secs(365 * 86_400);
 const LAN_QUERY_EVERY: Duration = Duration::from_secs(15);
 const LAN_RECORD_LIFETIME: Duration = Duration::from_secs(60);
 
-/// All libp2p protocols of a node. Behaviours that can deny a connection are listed first, so later ones never see a
-/// denied connection.
+/// All libp2p protocols of a node. Behaviours that can deny a connection are listed first, so later
+/// ones never see a denied connection.
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
     pub(crate) refused: allow_block_list::Behaviour<allow_block_list::BlockedPeers>,
@@ -79,10 +81,18 @@ impl Behaviour {
     ) -> Result<Self, SpawnError> {
         let local = config.keypair.public().to_peer_id();
         let interval = config.timing.ping_interval;
-        let ping_timeout = if config.is_membership_closed { NEVER } else { interval };
+        let ping_timeout = if config.is_membership_closed {
+            NEVER
+        } else {
+            interval
+        };
         let services = Services {
             identify: identify(config, &config.keypair),
-            ping: ping::Behaviour::new(ping::Config::new().with_interval(interval).with_timeout(ping_timeout)),
+            ping: ping::Behaviour::new(
+                ping::Config::new()
+                    .with_interval(interval)
+                    .with_timeout(ping_timeout),
+            ),
             relay: relays::server(config),
             relayed,
             kad: kademlia(local, &config.chain),
@@ -93,7 +103,12 @@ impl Behaviour {
             inbound_slots: inbound_limits::Behaviour::new(config),
             limits: connection_limits::Behaviour::new(connection_limits(config)),
             memory: memory_connection_limits::Behaviour::with_max_percentage(MEMORY_SHARE_MAX),
-            services: MembersOnly::new(services, config.is_membership_closed.then(|| config.classifier.clone())),
+            services: MembersOnly::new(
+                services,
+                config
+                    .is_membership_closed
+                    .then(|| config.classifier.clone()),
+            ),
             lan_ipv4: lan_discovery(config, false).into(),
             lan_ipv6: lan_discovery(config, true).into(),
             streams: streams::Behaviour::default(),
@@ -103,13 +118,24 @@ impl Behaviour {
 
 /// Starts mDNS for one address family. IPv6 is used only by a node that listens on it.
 fn lan_discovery(config: &Config, enable_ipv6: bool) -> Option<mdns::tokio::Behaviour> {
-    let has_family = !enable_ipv6 || config.listen.iter().filter_map(ip_of).any(|ip| ip.is_ipv6());
+    let has_family = !enable_ipv6
+        || config
+            .listen
+            .iter()
+            .filter_map(ip_of)
+            .any(|ip| ip.is_ipv6());
     if !(config.is_membership_closed && config.discovers_lan && has_family) {
         return None;
     }
-    let settings = mdns::Config { ttl: LAN_RECORD_LIFETIME, query_interval: LAN_QUERY_EVERY, enable_ipv6 };
+    let settings = mdns::Config {
+        ttl: LAN_RECORD_LIFETIME,
+        query_interval: LAN_QUERY_EVERY,
+        enable_ipv6,
+    };
     let started = mdns::tokio::Behaviour::new(settings, config.keypair.public().to_peer_id());
-    started.inspect_err(|error| tracing::warn!(%error, "LAN discovery is unavailable")).ok()
+    started
+        .inspect_err(|error| tracing::warn!(%error, "LAN discovery is unavailable"))
+        .ok()
 }
 
 fn connection_limits(config: &Config) -> connection_limits::ConnectionLimits {
@@ -124,7 +150,8 @@ fn identify(config: &Config, keypair: &Keypair) -> identify::Behaviour {
     identify::Behaviour::new(
         identify::Config::new(config.protocol_version(), keypair.public())
             .with_agent_version(config.version.announcement())
-            // A member listens at every other member's relay. The list would exceed identify's message size.
+            // A member listens at every other member's relay. The list would exceed identify's
+            // message size.
             .with_hide_listen_addrs(config.is_membership_closed)
             .with_push_listen_addr_updates(!config.is_membership_closed)
             // Addresses are stored in the node's own bounded address book.
@@ -146,10 +173,12 @@ fn kademlia(local: PeerId, chain: &str) -> kad::Behaviour<kad::store::MemoryStor
         .set_replication_interval(None)
         .set_publication_interval(None)
         .set_provider_publication_interval(None)
-        // Insert peers into the routing table only after identify confirms that they are on this chain.
+        // Insert peers into the routing table only after identify confirms that they are on this
+        // chain.
         .set_kbucket_inserts(kad::BucketInserts::Manual)
-        // Lookups stop after a few close peers, and only the discovery loop starts them. With libp2p's defaults (20
-        // peers, and a lookup for each new peer), a 100-node network becomes fully connected.
+        // Lookups stop after a few close peers, and only the discovery loop starts them. With
+        // libp2p's defaults (20 peers, and a lookup for each new peer), a 100-node network becomes
+        // fully connected.
         .set_replication_factor(LOOKUP_CLOSEST_PEERS)
         .set_periodic_bootstrap_interval(None)
         .set_query_timeout(Duration::from_secs(10));
@@ -160,7 +189,10 @@ fn kademlia(local: PeerId, chain: &str) -> kad::Behaviour<kad::store::MemoryStor
 }
 
 /// Returns the Kademlia protocol name for a chain.
-#[allow(clippy::expect_used, reason = "a protocol name only needs a leading slash, which the literal has")]
+#[allow(
+    clippy::expect_used,
+    reason = "a protocol name only needs a leading slash, which the literal has"
+)]
 pub(crate) fn kad_protocol(chain: &str) -> StreamProtocol {
     StreamProtocol::try_from_owned(format!("/mesh30k/{chain}/kad/1")).expect("starts with a slash")
 }
@@ -179,11 +211,21 @@ pub(crate) fn swarm(
     let spawner = spawner.clone();
     let run = move |task| spawner.spawn("connection", TaskKind::Stream, task);
     let swarm_config = libp2p::swarm::Config::with_executor(run)
-        .with_idle_connection_timeout(if config.is_membership_closed { NEVER } else { config.timing.idle_connection })
+        .with_idle_connection_timeout(if config.is_membership_closed {
+            NEVER
+        } else {
+            config.timing.idle_connection
+        })
         .with_max_negotiating_inbound_streams(MAX_NEGOTIATING_STREAMS)
         .with_per_connection_event_buffer_size(CONNECTION_EVENTS);
-    let mut swarm = Swarm::new(transport, behaviour, config.keypair.public().to_peer_id(), swarm_config);
-    // Relay clients reject a reservation that contains no relay address. No node dials that address.
+    let mut swarm = Swarm::new(
+        transport,
+        behaviour,
+        config.keypair.public().to_peer_id(),
+        swarm_config,
+    );
+    // Relay clients reject a reservation that contains no relay address. No node dials that
+    // address.
     swarm.add_external_address(tcp_address(Ipv4Addr::UNSPECIFIED.into(), 0));
     Ok(swarm)
 }

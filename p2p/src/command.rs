@@ -57,7 +57,8 @@ pub(crate) enum Violation {
     Garbage,
     /// The peer sent a well-formed but unexpected frame.
     Unexpected,
-    /// The stream ended in the middle of a frame. This is a violation only if the connection stays open.
+    /// The stream ended in the middle of a frame. This is a violation only if the connection stays
+    /// open.
     Truncated,
     /// The peer stopped reading, or did not finish sending a frame in time.
     Stalled,

@@ -25,19 +25,21 @@ pub enum TransportKind {
     Memory,
 }
 
-/// Connection limits, which also bound the memory that connections use. Peers for which [`Topology::is_assigned`] holds
-/// count only towards `pending_inbound_max` and a fixed limit of 4,096 connections.
+/// Connection limits, which also bound the memory that connections use. Peers for which
+/// [`Topology::is_assigned`] holds count only towards `pending_inbound_max` and a fixed limit of
+/// 4,096 connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum established connections in both directions, excluding peers added with [`crate::Control::reserve`].
+    /// Maximum established connections in both directions, excluding peers added with
+    /// [`crate::Control::reserve`].
     pub connections_max: u32,
-    /// Maximum number of established inbound connections, excluding validators. A quarter of the limit is reserved for
-    /// registered nodes. Unregistered peers from one address prefix may use at most an eighth of the limit. A prefix is
-    /// an IPv4 /24 or IPv6 /48, and loopback is exempt.
+    /// Maximum number of established inbound connections, excluding validators. A quarter of the
+    /// limit is reserved for registered nodes. Unregistered peers from one address prefix may use
+    /// at most an eighth of the limit. A prefix is an IPv4 /24 or IPv6 /48, and loopback is exempt.
     pub inbound_max: u32,
-    /// Maximum number of concurrent inbound handshakes. One address prefix may use at most an eighth of the limit.
-    /// Registered nodes and validators each have an additional pool of the same size, for connections from their known
-    /// IP addresses.
+    /// Maximum number of concurrent inbound handshakes. One address prefix may use at most an
+    /// eighth of the limit. Registered nodes and validators each have an additional pool of the
+    /// same size, for connections from their known IP addresses.
     pub pending_inbound_max: u32,
     /// Maximum concurrent outbound dials.
     pub pending_outbound_max: u32,
@@ -45,7 +47,12 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { connections_max: 128, inbound_max: 96, pending_inbound_max: 32, pending_outbound_max: 32 }
+        Self {
+            connections_max: 128,
+            inbound_max: 96,
+            pending_inbound_max: 32,
+            pending_outbound_max: 32,
+        }
     }
 }
 
@@ -54,8 +61,9 @@ impl Default for Limits {
 pub struct Timing {
     /// Time after which an idle connection is closed.
     pub idle_connection: Duration,
-    /// Interval at which a node closes the unused connections that it dialled and that have an ordinary node at either
-    /// end. Such a connection closes after one to two intervals without lane traffic.
+    /// Interval at which a node closes the unused connections that it dialled and that have an
+    /// ordinary node at either end. Such a connection closes after one to two intervals without
+    /// lane traffic.
     pub idle_edge: Duration,
     /// Interval between pings on a connection. On a public network, also the ping timeout.
     pub ping_interval: Duration,
@@ -63,8 +71,8 @@ pub struct Timing {
     pub handshake: Duration,
     /// Timeout for a new peer to report its chain through the identify protocol.
     pub identify: Duration,
-    /// Read and write stall timeout. A peer is disconnected if it needs this long to read 64 KiB, or to send a
-    /// frame of up to 64 KiB.
+    /// Read and write stall timeout. A peer is disconnected if it needs this long to read 64 KiB,
+    /// or to send a frame of up to 64 KiB.
     pub stall_timeout: Duration,
     /// Initial backoff delay for redialling bootstrap and reserved peers.
     pub redial_first: Duration,
@@ -72,8 +80,8 @@ pub struct Timing {
     pub redial_max: Duration,
     /// Ban duration for peers that repeatedly violate the protocol or belong to another chain.
     pub refusal: Duration,
-    /// Time within which the application must validate a gossip message. Gossipsub drops a message from its cache after
-    /// 5 heartbeats.
+    /// Time within which the application must validate a gossip message. Gossipsub drops a message
+    /// from its cache after 5 heartbeats.
     pub validation: Duration,
     /// Gossipsub heartbeat interval.
     pub gossip_heartbeat: Duration,
@@ -81,7 +89,8 @@ pub struct Timing {
     pub discovery: Duration,
     /// In a private mesh, the time after which a guest's inbound connection is closed.
     pub guest_lifetime: Duration,
-    /// In a private mesh, the time without an answered ping after which a direct connection is closed.
+    /// In a private mesh, the time without an answered ping after which a direct connection is
+    /// closed.
     pub member_silence: Duration,
 }
 
@@ -107,7 +116,8 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// Returns the timing for a private mesh, whose few members notice a failure and reconnect within seconds.
+    /// Returns the timing for a private mesh, whose few members notice a failure and reconnect
+    /// within seconds.
     pub fn private() -> Self {
         Self {
             ping_interval: Duration::from_secs(2),
@@ -121,8 +131,8 @@ impl Timing {
 /// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The chain name, used in protocol names and in the identify handshake. It must be unique to the network, for
-    /// example by including part of the genesis hash.
+    /// The chain name, used in protocol names and in the identify handshake. It must be unique to
+    /// the network, for example by including part of the genesis hash.
     pub chain: String,
     /// The transport key pair.
     pub keypair: Keypair,
@@ -131,20 +141,22 @@ pub struct Config {
     /// The underlying transport.
     pub transport: TransportKind,
     pub listen: Vec<Multiaddr>,
-    /// Bootstrap addresses, with or without `/p2p/<peer>`. They are redialled until the plan leaves them.
+    /// Bootstrap addresses, with or without `/p2p/<peer>`. They are redialled until the plan leaves
+    /// them.
     pub bootstrap: Vec<Multiaddr>,
     /// Discovery runs while fewer than this many peers are connected. 0 disables discovery.
     pub wanted_peers: usize,
     /// Whether this node relays connections between registered nodes that cannot dial each other.
     pub is_relay: bool,
-    /// Whether a node needs an invitation, as in a private mesh. Unregistered peers are then guests, all members stay
-    /// connected, and each is a relay.
+    /// Whether a node needs an invitation, as in a private mesh. Unregistered peers are then
+    /// guests, all members stay connected, and each is a relay.
     pub is_membership_closed: bool,
     /// Whether members of a private mesh find each other with multicast DNS.
     pub discovers_lan: bool,
-    /// Whether to handle no connection or command before the first call of [`crate::Control::set_members`] or
-    /// [`crate::Control::set_plan`]. This keeps a starting node from mistaking members for guests, and an ordinary node
-    /// from dialling the bootstrap addresses.
+    /// Whether to handle no connection or command before the first call of
+    /// [`crate::Control::set_members`] or [`crate::Control::set_plan`]. This keeps a starting node
+    /// from mistaking members for guests, and an ordinary node from dialling the bootstrap
+    /// addresses.
     pub starts_paused: bool,
     pub limits: Limits,
     pub timing: Timing,
@@ -186,7 +198,10 @@ impl Config {
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         let length = self.chain.len();
         if length == 0 || length > MAX_CHAIN_NAME_BYTES || !self.chain.chars().all(allowed) {
-            return Err(SpawnError::ChainName { name: self.chain.clone(), max: MAX_CHAIN_NAME_BYTES });
+            return Err(SpawnError::ChainName {
+                name: self.chain.clone(),
+                max: MAX_CHAIN_NAME_BYTES,
+            });
         }
         Ok(())
     }

@@ -7,7 +7,8 @@ use libp2p::PeerId;
 /// This node's role, and the peers that it stays connected to. See [`crate::Control::set_plan`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionPlan {
-    /// The peers to redial indefinitely with jittered backoff, at the addresses from [`crate::Topology`].
+    /// The peers to redial indefinitely with jittered backoff, at the addresses from
+    /// [`crate::Topology`].
     pub kept: BTreeSet<PeerId>,
     /// The peers at which this node reserves if it cannot be dialled. This does not cause a dial.
     pub relays: BTreeSet<PeerId>,

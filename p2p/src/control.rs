@@ -39,15 +39,19 @@ impl Drop for Owner {
     }
 }
 
-/// A cheaply cloneable handle to a running node. The node shuts down when the last handle is dropped.
+/// A cheaply cloneable handle to a running node. The node shuts down when the last handle is
+/// dropped.
 ///
-/// The synchronous methods never block and may be called from any thread, inside or outside the runtime.
+/// The synchronous methods never block and may be called from any thread, inside or outside the
+/// runtime.
 #[derive(Clone)]
 pub struct Control(pub(crate) Arc<Owner>);
 
 impl std::fmt::Debug for Control {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Control").field(&self.local_peer_id()).finish()
+        f.debug_tuple("Control")
+            .field(&self.local_peer_id())
+            .finish()
     }
 }
 
@@ -76,8 +80,8 @@ impl Control {
         self.0.hub.request(peer, lane, body, timeout).await
     }
 
-    /// Queues a notice: a one-way message that gets no response. It is sent once a stream is open. Never blocks, and
-    /// does not guarantee delivery.
+    /// Queues a notice: a one-way message that gets no response. It is sent once a stream is open.
+    /// Never blocks, and does not guarantee delivery.
     ///
     /// # Errors
     /// See [`NotifyError`]. Dropped notices are counted.
@@ -93,8 +97,8 @@ impl Control {
         self.0.hub.accept(lane)
     }
 
-    /// Dials an address, with or without `/p2p/<peer>`, and waits for the connection. Succeeds if already connected.
-    /// [`crate::Event::PeerUp`] follows if the peer is on the same chain.
+    /// Dials an address, with or without `/p2p/<peer>`, and waits for the connection. Succeeds if
+    /// already connected. [`crate::Event::PeerUp`] follows if the peer is on the same chain.
     ///
     /// # Errors
     /// Returns [`CommandError::Dial`] with the transport's error message.
@@ -102,8 +106,8 @@ impl Control {
         self.ask(|outcome| Command::Dial { address, outcome }).await
     }
 
-    /// Dials a peer at its known addresses, unless a dial is in progress or a direct connection exists. This
-    /// counts as traffic, so repeated calls keep an idle connection open.
+    /// Dials a peer at its known addresses, unless a dial is in progress or a direct connection
+    /// exists. This counts as traffic, so repeated calls keep an idle connection open.
     ///
     /// # Errors
     /// Fails if the command queue is full or the node has shut down.
@@ -111,8 +115,9 @@ impl Control {
         self.tell(Command::Connect(peer))
     }
 
-    /// Sets whether this node requests relay reservations from its bootstrap nodes and the relays of its plan. Enable
-    /// this if the node cannot be dialled, for example because it is behind NAT.
+    /// Sets whether this node requests relay reservations from its bootstrap nodes and the relays
+    /// of its plan. Enable this if the node cannot be dialled, for example because it is behind
+    /// NAT.
     ///
     /// # Errors
     /// Fails if the command queue is full or the node has shut down.
@@ -133,7 +138,8 @@ impl Control {
         self.tell(Command::AddAddress { peer, address })
     }
 
-    /// Marks a peer as reserved: the node keeps it connected and redials it indefinitely with jittered backoff.
+    /// Marks a peer as reserved: the node keeps it connected and redials it indefinitely with
+    /// jittered backoff.
     ///
     /// # Errors
     /// Fails if the command queue is full or the node has shut down.
@@ -141,12 +147,14 @@ impl Control {
         self.tell(Command::Reserve { peer, addresses })
     }
 
-    /// Replaces the connection plan on a public network. Also call this after the topology's answers have changed.
+    /// Replaces the connection plan on a public network. Also call this after the topology's
+    /// answers have changed.
     pub fn set_plan(&self, plan: ConnectionPlan) {
         self.0.plan.send_replace(plan);
     }
 
-    /// Subscribes to changes of [`Self::peers`]: a peer has connected or disconnected, or the node has shut down.
+    /// Subscribes to changes of [`Self::peers`]: a peer has connected or disconnected, or the node
+    /// has shut down.
     pub fn peer_changes(&self) -> watch::Receiver<()> {
         self.0.hub.directory.changes.subscribe()
     }
@@ -161,8 +169,9 @@ impl Control {
         self.0.hub.is_membership_closed
     }
 
-    /// Replaces the members of a private mesh, and keeps a connection to each. Call this after the classifier's answers
-    /// have changed: removed members are then disconnected, and guests that have become members get full service.
+    /// Replaces the members of a private mesh, and keeps a connection to each. Call this after the
+    /// classifier's answers have changed: removed members are then disconnected, and guests that
+    /// have become members get full service.
     pub fn set_members(&self, members: MemberAddresses) {
         self.0.members.send_replace(members);
     }
@@ -170,9 +179,11 @@ impl Control {
     /// Starts listening on an additional address.
     ///
     /// # Errors
-    /// Returns [`CommandError::Listen`] if the address cannot be used, for example because the port is in use.
+    /// Returns [`CommandError::Listen`] if the address cannot be used, for example because the port
+    /// is in use.
     pub async fn listen(&self, address: Multiaddr) -> Result<(), CommandError> {
-        self.ask(|outcome| Command::Listen { address, outcome }).await
+        self.ask(|outcome| Command::Listen { address, outcome })
+            .await
     }
 
     /// Subscribes to a gossip topic. Pass the name without the chain prefix, such as `block`.
@@ -180,7 +191,11 @@ impl Control {
     /// # Errors
     /// Returns [`CommandError::Topic`] if the name is invalid or the topic limit is reached.
     pub async fn subscribe(&self, topic: &str) -> Result<(), CommandError> {
-        self.ask(|outcome| Command::Subscribe { topic: topic.to_owned(), outcome }).await
+        self.ask(|outcome| Command::Subscribe {
+            topic: topic.to_owned(),
+            outcome,
+        })
+        .await
     }
 
     /// Unsubscribes from a gossip topic.
@@ -188,31 +203,45 @@ impl Control {
     /// # Errors
     /// Fails if the command queue is full or the node has shut down.
     pub fn unsubscribe(&self, topic: &str) -> Result<(), CommandError> {
-        self.tell(Command::Unsubscribe { topic: topic.to_owned() })
+        self.tell(Command::Unsubscribe {
+            topic: topic.to_owned(),
+        })
     }
 
-    /// Queues a message for publication on a topic. Delivery is best-effort, and the publisher does not receive its own
-    /// message. Identical messages are deduplicated for one minute. Later failures are reported only in the
-    /// `publish_failures` counter.
+    /// Queues a message for publication on a topic. Delivery is best-effort, and the publisher does
+    /// not receive its own message. Identical messages are deduplicated for one minute. Later
+    /// failures are reported only in the `publish_failures` counter.
     ///
     /// # Errors
     /// Fails if the command queue is full or the node has shut down.
     pub fn publish(&self, topic: &str, data: Bytes) -> Result<(), CommandError> {
-        self.tell(Command::Publish { topic: topic.to_owned(), data, outcome: None })
+        self.tell(Command::Publish {
+            topic: topic.to_owned(),
+            data,
+            outcome: None,
+        })
     }
 
     /// Like [`Self::publish`], but waits until gossipsub has accepted the message.
     ///
     /// # Errors
-    /// Returns [`PublishError`] if the message is too large or a duplicate, no peer is subscribed, or the queues are
-    /// full.
+    /// Returns [`PublishError`] if the message is too large or a duplicate, no peer is subscribed,
+    /// or the queues are full.
     pub async fn publish_checked(&self, topic: &str, data: Bytes) -> Result<(), PublishError> {
         let (outcome, answered) = oneshot::channel();
-        self.enqueue(Command::Publish { topic: topic.to_owned(), data, outcome: Some(outcome) }).await?;
-        answered.await.unwrap_or(Err(PublishError::Command(CommandError::Closed)))
+        self.enqueue(Command::Publish {
+            topic: topic.to_owned(),
+            data,
+            outcome: Some(outcome),
+        })
+        .await?;
+        answered
+            .await
+            .unwrap_or(Err(PublishError::Command(CommandError::Closed)))
     }
 
-    /// Reports the validation result for a gossip message. Late results are counted and have no effect.
+    /// Reports the validation result for a gossip message. Late results are counted and have no
+    /// effect.
     ///
     /// # Errors
     /// Fails if the command queue is full or the node has shut down.
@@ -220,7 +249,8 @@ impl Control {
         self.tell(Command::Validate { token, validation })
     }
 
-    /// Returns a peer's address prefix, or [`AddressPrefix::Other`] if it is relayed or not connected.
+    /// Returns a peer's address prefix, or [`AddressPrefix::Other`] if it is relayed or not
+    /// connected.
     pub fn prefix_of(&self, peer: &PeerId) -> AddressPrefix {
         self.0.hub.directory.prefix(peer)
     }
@@ -230,38 +260,56 @@ impl Control {
         self.0.hub.classifier.of(peer) == PeerClass::Validator
     }
 
-    /// Applies a rate limit to a gossip message, as [`crate::Inbound::admit`] does for lane messages.
+    /// Applies a rate limit to a gossip message, as [`crate::Inbound::admit`] does for lane
+    /// messages.
     ///
     /// # Errors
     /// Returns [`RateLimitError`] if the peer may not send this message or has exceeded the limit.
     pub fn admit(&self, peer: PeerId, rate_limit: &RateLimit) -> Result<Permit, RateLimitError> {
         let hub = &self.0.hub;
-        let remote = Remote { peer, prefix: hub.directory.prefix(&peer), class: hub.classifier.of(&peer) };
+        let remote = Remote {
+            peer,
+            prefix: hub.directory.prefix(&peer),
+            class: hub.classifier.of(&peer),
+        };
         hub.rate_limits.admit(rate_limit, remote)
     }
 
-    /// Records a protocol violation by a peer. A peer with several violations is disconnected and banned temporarily.
+    /// Records a protocol violation by a peer. A peer with several violations is disconnected and
+    /// banned temporarily.
     pub fn blame(&self, peer: PeerId) {
         self.0.hub.report(peer, Violation::Misbehaviour);
     }
 
-    /// Returns the connected peers that are on the same chain, without guests and incompatible peers.
+    /// Returns the connected peers that are on the same chain, without guests and incompatible
+    /// peers.
     pub fn peers(&self) -> Vec<PeerInfo> {
         let hub = &self.0.hub;
         let infos = hub.directory.infos().into_iter();
-        infos.filter(|info| info.works_with(hub.version) && !hub.is_guest(&info.peer)).collect()
+        infos
+            .filter(|info| info.works_with(hub.version) && !hub.is_guest(&info.peer))
+            .collect()
     }
 
     /// Returns the peers that have a connection, but whose version is too far from this node's.
     pub fn incompatible(&self) -> Vec<(PeerId, Incompatible)> {
         let hub = &self.0.hub;
         let infos = hub.directory.infos().into_iter();
-        infos.filter_map(|info| Some((info.peer, hub.version.check(info.version?).err()?))).collect()
+        infos
+            .filter_map(|info| Some((info.peer, hub.version.check(info.version?).err()?)))
+            .collect()
     }
 
-    /// Returns the connected guests of a private mesh. Some may be members that this node does not know of yet.
+    /// Returns the connected guests of a private mesh. Some may be members that this node does not
+    /// know of yet.
     pub fn guests(&self) -> Vec<PeerInfo> {
-        self.0.hub.directory.infos().into_iter().filter(|info| self.0.hub.is_guest(&info.peer)).collect()
+        self.0
+            .hub
+            .directory
+            .infos()
+            .into_iter()
+            .filter(|info| self.0.hub.is_guest(&info.peer))
+            .collect()
     }
 
     /// Returns information about a peer, if it is connected and on the same chain.
@@ -276,7 +324,13 @@ impl Control {
 
     /// Returns this node's listen addresses, excluding relay addresses.
     pub fn listen_addresses(&self) -> Vec<Multiaddr> {
-        self.0.hub.directory.listening().into_iter().filter(|address| !is_relayed(address)).collect()
+        self.0
+            .hub
+            .directory
+            .listening()
+            .into_iter()
+            .filter(|address| !is_relayed(address))
+            .collect()
     }
 
     /// Returns a snapshot of all counters.
@@ -284,7 +338,8 @@ impl Control {
         self.0.hub.counters.snapshot()
     }
 
-    /// Returns the Prometheus registry with libp2p's metrics and this crate's counters, for use with any encoder.
+    /// Returns the Prometheus registry with libp2p's metrics and this crate's counters, for use
+    /// with any encoder.
     pub fn registry(&self) -> &Registry {
         &self.0.registry
     }
@@ -292,29 +347,43 @@ impl Control {
     /// Returns the metrics in the Prometheus text format, without the closing `# EOF`.
     pub fn metrics_text(&self) -> String {
         let mut text = String::new();
-        // Writing to a `String` cannot fail, so an error indicates a bug in a collector. The output is then incomplete.
-        if let Err(error) = prometheus_client::encoding::text::encode_registry(&mut text, &self.0.registry) {
+        // Writing to a `String` cannot fail, so an error indicates a bug in a collector. The output
+        // is then incomplete.
+        if let Err(error) =
+            prometheus_client::encoding::text::encode_registry(&mut text, &self.0.registry)
+        {
             tracing::warn!(%error, "metrics are incomplete");
         }
         text
     }
 
-    /// Shuts the node down and waits until its connections are closed. Pending requests fail, and the inboxes and the
-    /// event stream are closed.
+    /// Shuts the node down and waits until its connections are closed. Pending requests fail, and
+    /// the inboxes and the event stream are closed.
     pub async fn shutdown(&self) {
         self.0.hub.shutdown.cancel();
         self.0.ended.cancelled().await;
     }
 
     fn tell(&self, command: Command) -> Result<(), CommandError> {
-        self.0.hub.commands.try_send(command).map_err(|refused| match refused {
-            mpsc::error::TrySendError::Full(_) => CommandError::QueueFull { max: COMMAND_QUEUE },
-            mpsc::error::TrySendError::Closed(_) => CommandError::Closed,
-        })
+        self.0
+            .hub
+            .commands
+            .try_send(command)
+            .map_err(|refused| match refused {
+                mpsc::error::TrySendError::Full(_) => {
+                    CommandError::QueueFull { max: COMMAND_QUEUE }
+                }
+                mpsc::error::TrySendError::Closed(_) => CommandError::Closed,
+            })
     }
 
     async fn enqueue(&self, command: Command) -> Result<(), CommandError> {
-        self.0.hub.commands.send(command).await.map_err(|_| CommandError::Closed)
+        self.0
+            .hub
+            .commands
+            .send(command)
+            .await
+            .map_err(|_| CommandError::Closed)
     }
 
     async fn ask(

@@ -16,7 +16,11 @@ pub(crate) struct CountedSocket<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for CountedSocket<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         let bytes = ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
         self.counters.node.wire_bytes_in.add(bytes);
         Poll::Ready(Ok(bytes))
@@ -24,7 +28,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountedSocket<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for CountedSocket<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let bytes = ready!(Pin::new(&mut self.socket).poll_write(cx, buffer))?;
         self.counters.node.wire_bytes_out.add(bytes);
         Poll::Ready(Ok(bytes))

@@ -12,7 +12,8 @@ pub(crate) struct Count(AtomicU64);
 
 impl Count {
     pub(crate) fn add(&self, n: usize) {
-        self.0.fetch_add(u64::try_from(n).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.0
+            .fetch_add(u64::try_from(n).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     pub(crate) fn one(&self) {
@@ -62,8 +63,8 @@ counters! {
         bytes_in,
         /// Number of body bytes queued for sending.
         bytes_out,
-        /// Number of outgoing one-way messages dropped. The causes are a full queue, an unreachable peer or a failed
-        /// stream.
+        /// Number of outgoing one-way messages dropped. The causes are a full queue, an unreachable
+        /// peer or a failed stream.
         notices_dropped,
         /// Number of outgoing requests that failed without a response.
         requests_failed,
@@ -75,7 +76,8 @@ counters! {
         streams_opened,
         /// Number of failed outbound streams.
         streams_lost,
-        /// Number of inbound streams refused. The peer had too many open streams or was not identified in time.
+        /// Number of inbound streams refused. The peer had too many open streams or was not
+        /// identified in time.
         streams_refused,
         /// Number of responses dropped because the peer had not read the earlier ones.
         answers_dropped,
@@ -116,7 +118,8 @@ counters! {
         duplicates_closed,
         /// Number of connections closed after ping timeouts.
         ping_timeouts,
-        /// Number of connections closed because a guest's time was over, or the peer joined or left the private mesh.
+        /// Number of connections closed because a guest's time was over, or the peer joined or left
+        /// the private mesh.
         guests_closed,
         /// Number of failed dials.
         dial_failures,
@@ -124,7 +127,8 @@ counters! {
         hole_punches,
         /// Number of those dials that failed. They do not count as `dial_failures`.
         hole_punches_failed,
-        /// Number of hole punching attempts that exceeded a rate limit or involved an unregistered peer.
+        /// Number of hole punching attempts that exceeded a rate limit or involved an unregistered
+        /// peer.
         hole_punches_refused,
         /// Number of inbound connections that failed or were denied.
         inbound_failures,
@@ -167,7 +171,15 @@ impl Live {
     }
 
     pub(crate) fn snapshot(&self) -> Counters {
-        let lanes = self.lanes.lock().iter().map(|(name, live)| (*name, live.snapshot())).collect();
-        Counters { node: self.node.snapshot(), lanes }
+        let lanes = self
+            .lanes
+            .lock()
+            .iter()
+            .map(|(name, live)| (*name, live.snapshot()))
+            .collect();
+        Counters {
+            node: self.node.snapshot(),
+            lanes,
+        }
     }
 }

@@ -1,11 +1,13 @@
-//! Direct Connection Upgrade through Relay (<https://github.com/libp2p/specs/blob/master/relay/DCUtR.md>).
+//! Direct Connection Upgrade through Relay
+//! (<https://github.com/libp2p/specs/blob/master/relay/DCUtR.md>).
 //!
-//! Two nodes behind NAT exchange their public addresses over a circuit, and then dial each other at the same moment.
-//! Each NAT takes the other node's packets for replies, and TCP joins the two dials into one connection.
+//! Two nodes behind NAT exchange their public addresses over a circuit, and then dial each other at
+//! the same moment. Each NAT takes the other node's packets for replies, and TCP joins the two
+//! dials into one connection.
 //!
-//! This is the exchange of addresses. It replaces `libp2p-dcutr` 0.15, which gives up after three attempts on a
-//! circuit, dials any address that a peer names without a limit, and overflows a counter at a peer's 256th attempt.
-//! See docs/adr/0050-dial-back-reachability.md.
+//! This is the exchange of addresses. It replaces `libp2p-dcutr` 0.15, which gives up after three
+//! attempts on a circuit, dials any address that a peer names without a limit, and overflows a
+//! counter at a peer's 256th attempt. See docs/adr/0050-dial-back-reachability.md.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -52,7 +54,8 @@ pub(crate) enum ExchangeError {
     Timeout(#[from] tokio::time::error::Elapsed),
 }
 
-/// Returns the TCP endpoint of a multiaddress, unless it could only lead to this machine, its link or many hosts.
+/// Returns the TCP endpoint of a multiaddress, unless it could only lead to this machine, its link
+/// or many hosts.
 pub(crate) fn remote_socket(address: &Multiaddr) -> Option<SocketAddr> {
     if is_relayed(address) {
         return None;
@@ -74,14 +77,24 @@ pub(crate) fn is_private(ip: IpAddr) -> bool {
     }
 }
 
-/// Picks one of this node's addresses and one of the peer's, of the same family, and both private or both public. A
-/// node that is seen only on the internet therefore cannot be made to dial into its own LAN.
+/// Picks one of this node's addresses and one of the peer's, of the same family, and both private
+/// or both public. A node that is seen only on the internet therefore cannot be made to dial into
+/// its own LAN.
 ///
-/// There is only one pair per attempt. With two, each end could keep a different connection and drop the other.
-fn pick_pair(own: &[SocketAddr], theirs: &[SocketAddr], rng: &mut SplitMix) -> Option<(SocketAddr, SocketAddr)> {
+/// There is only one pair per attempt. With two, each end could keep a different connection and
+/// drop the other.
+fn pick_pair(
+    own: &[SocketAddr],
+    theirs: &[SocketAddr],
+    rng: &mut SplitMix,
+) -> Option<(SocketAddr, SocketAddr)> {
     let network = |socket: &SocketAddr| (socket.is_ipv4(), is_private(socket.ip()));
-    let all = own.iter().flat_map(|own| theirs.iter().map(move |theirs| (*own, *theirs)));
-    let pairs: Vec<_> = all.filter(|(own, theirs)| network(own) == network(theirs)).collect();
+    let all = own
+        .iter()
+        .flat_map(|own| theirs.iter().map(move |theirs| (*own, *theirs)));
+    let pairs: Vec<_> = all
+        .filter(|(own, theirs)| network(own) == network(theirs))
+        .collect();
     let pick = rng.below(u64::try_from(pairs.len()).ok()?);
     pairs.get(usize::try_from(pick).ok()?).copied()
 }
@@ -94,19 +107,35 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<S> {
     }
 
     async fn send(&mut self, kind: i32, sockets: &[SocketAddr]) -> Result<(), ExchangeError> {
-        let addresses = sockets.iter().map(|socket| tcp_address(socket.ip(), socket.port()).to_vec()).collect();
+        let addresses = sockets
+            .iter()
+            .map(|socket| tcp_address(socket.ip(), socket.port()).to_vec())
+            .collect();
         Ok(self.0.send(HolePunch { kind, addresses }).await?)
     }
 
     /// Returns the usable addresses of the next message, which must be of this kind.
     async fn receive(&mut self, kind: i32) -> Result<Vec<SocketAddr>, ExchangeError> {
-        let message = self.0.next().await.transpose()?.filter(|it| it.kind == kind).ok_or(ExchangeError::Declined)?;
-        let addresses = message.addresses.into_iter().filter_map(|bytes| Multiaddr::try_from(bytes).ok());
-        Ok(addresses.filter_map(|address| remote_socket(&address)).take(ADDRESSES_MAX).collect())
+        let message = self
+            .0
+            .next()
+            .await
+            .transpose()?
+            .filter(|it| it.kind == kind)
+            .ok_or(ExchangeError::Declined)?;
+        let addresses = message
+            .addresses
+            .into_iter()
+            .filter_map(|bytes| Multiaddr::try_from(bytes).ok());
+        Ok(addresses
+            .filter_map(|address| remote_socket(&address))
+            .take(ADDRESSES_MAX)
+            .collect())
     }
 }
 
-/// Offers this node's addresses. Returns the address to dial, and the time until the responder starts its own dial.
+/// Offers this node's addresses. Returns the address to dial, and the time until the responder
+/// starts its own dial.
 pub(crate) async fn initiate(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     own: &[SocketAddr],
@@ -147,7 +176,8 @@ mod tests {
 
     const HOME: &str = "198.51.100.7:7430";
 
-    /// Plays the initiator against [`respond`]. The bytes are written by hand from the specification's schema.
+    /// Plays the initiator against [`respond`]. The bytes are written by hand from the
+    /// specification's schema.
     async fn offer(addresses: &[&str]) -> (Result<SocketAddr, ExchangeError>, Vec<u8>) {
         let mut connect = vec![0x08, 100];
         for address in addresses {
@@ -157,8 +187,15 @@ mod tests {
         }
         let (mut peer, stream) = tokio::io::duplex(1_024);
         let sync = [3, 0x08, 0xac, 0x02];
-        peer.write_all(&[&[u8::try_from(connect.len()).unwrap()], &connect[..], &sync].concat()).await.unwrap();
-        let target = respond(stream.compat(), &[HOME.parse().unwrap()], &mut SplitMix::new(1)).await;
+        peer.write_all(&[&[u8::try_from(connect.len()).unwrap()], &connect[..], &sync].concat())
+            .await
+            .unwrap();
+        let target = respond(
+            stream.compat(),
+            &[HOME.parse().unwrap()],
+            &mut SplitMix::new(1),
+        )
+        .await;
         let mut answer = Vec::new();
         peer.read_to_end(&mut answer).await.unwrap();
         (target, answer)
@@ -166,9 +203,13 @@ mod tests {
 
     #[tokio::test]
     async fn responder_follows_the_specification() {
-        let (target, answer) = offer(&["/ip6/2001:db8::1/tcp/1", "/ip4/203.0.113.9/tcp/40000"]).await;
+        let (target, answer) =
+            offer(&["/ip6/2001:db8::1/tcp/1", "/ip4/203.0.113.9/tcp/40000"]).await;
         assert_eq!(target.unwrap(), "203.0.113.9:40000".parse().unwrap());
-        assert_eq!(answer, [12, 0x08, 100, 0x12, 8, 4, 198, 51, 100, 7, 6, 0x1d, 0x06]);
+        assert_eq!(
+            answer,
+            [12, 0x08, 100, 0x12, 8, 4, 198, 51, 100, 7, 6, 0x1d, 0x06]
+        );
     }
 
     #[tokio::test]
@@ -185,7 +226,10 @@ mod tests {
             "/ip4/203.0.113.9/tcp/1/p2p-circuit",
         ] {
             let (target, answer) = offer(&[address]).await;
-            assert!(matches!(target, Err(ExchangeError::NoCommonNetwork)) && answer.is_empty(), "{address}");
+            assert!(
+                matches!(target, Err(ExchangeError::NoCommonNetwork)) && answer.is_empty(),
+                "{address}"
+            );
         }
     }
 

@@ -1,7 +1,8 @@
 //! Sans-IO deadlines that close connections in a private mesh.
 //!
-//! A connection is closed when a guest has stayed too long, when its peer has joined or left the mesh, or when a member
-//! has stopped answering pings. None of these is a violation, so the peer may reconnect at once.
+//! A connection is closed when a guest has stayed too long, when its peer has joined or left the
+//! mesh, or when a member has stopped answering pings. None of these is a violation, so the peer
+//! may reconnect at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +14,11 @@ use crate::clock::Instant;
 use crate::logging::peer_span;
 use crate::table::OWN_STALL;
 
-/// Time for which a newly admitted peer keeps its guest connection, so that it receives the admission's response.
+/// Time for which a newly admitted peer keeps its guest connection, so that it receives the
+/// admission's response.
 const ADMISSION_GRACE: Duration = Duration::from_secs(5);
-/// Time for which a removed member keeps its connection, so that gossip can bring it the block that removes it. Lanes
-/// and relays refuse it immediately.
+/// Time for which a removed member keeps its connection, so that gossip can bring it the block that
+/// removes it. Lanes and relays refuse it immediately.
 const REMOVAL_GRACE: Duration = Duration::from_millis(500);
 
 /// The reason why a connection is closed.
@@ -44,9 +46,23 @@ pub(crate) struct Deadlines(BTreeMap<ConnectionId, Watched>);
 
 impl Deadlines {
     /// Records a connection. `guest_until` is `None` for a member's connection.
-    pub(crate) fn established(&mut self, id: ConnectionId, peer: PeerId, guest_until: Option<Instant>) {
+    pub(crate) fn established(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        guest_until: Option<Instant>,
+    ) {
         let is_guest = guest_until.is_some();
-        self.0.insert(id, Watched { peer, is_guest, has_applied: false, close_at: guest_until, silent_at: None });
+        self.0.insert(
+            id,
+            Watched {
+                peer,
+                is_guest,
+                has_applied: false,
+                close_at: guest_until,
+                silent_at: None,
+            },
+        );
     }
 
     pub(crate) fn closed(&mut self, id: ConnectionId) {
@@ -69,7 +85,11 @@ impl Deadlines {
 
     /// Schedules the end of each connection whose peer has changed between guest and member.
     pub(crate) fn reclassify(&mut self, now: Instant, is_guest: impl Fn(&PeerId) -> bool) {
-        for one in self.0.values_mut().filter(|one| one.is_guest != is_guest(&one.peer)) {
+        for one in self
+            .0
+            .values_mut()
+            .filter(|one| one.is_guest != is_guest(&one.peer))
+        {
             let at = match (one.is_guest, one.has_applied) {
                 (true, true) => now + ADMISSION_GRACE,
                 (true, false) => now,
@@ -79,17 +99,24 @@ impl Deadlines {
         }
     }
 
-    /// Removes and returns the connections to close. If this process was paused, silent peers get `silence` more time.
+    /// Removes and returns the connections to close. If this process was paused, silent peers get
+    /// `silence` more time.
     pub(crate) fn due(&mut self, now: Instant, silence: Duration) -> Vec<(ConnectionId, Expiry)> {
         let mut due = Vec::new();
         for (id, one) in &mut self.0 {
-            if one.silent_at.is_some_and(|at| now.saturating_duration_since(at) > OWN_STALL) {
+            if one
+                .silent_at
+                .is_some_and(|at| now.saturating_duration_since(at) > OWN_STALL)
+            {
                 one.silent_at = Some(now + silence);
             }
             if one.close_at.is_some_and(|at| at <= now) {
                 let _span = peer_span(&one.peer).entered();
                 if one.is_guest {
-                    tracing::debug!("closing guest connection: its time is over, or the peer has become a member");
+                    tracing::debug!(
+                        "closing guest connection: its time is over, or the peer has become a \
+                         member"
+                    );
                 } else {
                     tracing::debug!("closing connection: the peer is no longer a member");
                 }
@@ -107,7 +134,11 @@ impl Deadlines {
     }
 
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
-        self.0.values().flat_map(|one| [one.close_at, one.silent_at]).flatten().min()
+        self.0
+            .values()
+            .flat_map(|one| [one.close_at, one.silent_at])
+            .flatten()
+            .min()
     }
 }
 
@@ -140,7 +171,10 @@ mod tests {
             deadlines.reclassify(t, |_| is_guest);
             deadlines.reclassify(t + REMOVAL_GRACE / 2, |_| is_guest);
             assert_eq!(deadlines.next_wakeup(), after.map(|after| t + after));
-            assert_eq!(deadlines.due(t + LIFETIME, SILENCE).len(), usize::from(after.is_some()));
+            assert_eq!(
+                deadlines.due(t + LIFETIME, SILENCE).len(),
+                usize::from(after.is_some())
+            );
             assert_eq!(deadlines.next_wakeup(), None);
         }
     }
@@ -154,6 +188,9 @@ mod tests {
         deadlines.answered(id, t + SILENCE);
         let woke = t + 2 * SILENCE;
         assert_eq!(deadlines.due(woke, SILENCE), []);
-        assert_eq!(deadlines.due(woke + SILENCE, SILENCE), [(id, Expiry::Silence)]);
+        assert_eq!(
+            deadlines.due(woke + SILENCE, SILENCE),
+            [(id, Expiry::Silence)]
+        );
     }
 }

@@ -15,27 +15,37 @@ use crate::address::{ip_of, is_relayed, port_of, tcp_address};
 use crate::directory::PeerInfo;
 use crate::{resolver, transport};
 
-/// Timeout for a dial-back. It is needed because a NAT router may drop the connection attempt silently.
+/// Timeout for a dial-back. It is needed because a NAT router may drop the connection attempt
+/// silently.
 pub const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of addresses tried per dial-back.
 const ADDRESSES_MAX: usize = 4;
 
-/// Limits concurrent DNS lookups. Any peer can cause them, so they do not share a limit with this node's own dials.
+/// Limits concurrent DNS lookups. Any peer can cause them, so they do not share a limit with this
+/// node's own dials.
 static LOOKUPS: Semaphore = Semaphore::const_new(8);
 
-/// Returns whether the peer can be dialled at one of `addresses`. The handshake must yield the peer's own id.
+/// Returns whether the peer can be dialled at one of `addresses`. The handshake must yield the
+/// peer's own id.
 ///
-/// All addresses must resolve to the peer's observed IP address. This prevents a reflection attack, in which the peer
-/// makes nodes dial a third party. If the peer is connected over loopback, its loopback addresses are accepted without
-/// dialling.
+/// All addresses must resolve to the peer's observed IP address. This prevents a reflection attack,
+/// in which the peer makes nodes dial a third party. If the peer is connected over loopback, its
+/// loopback addresses are accepted without dialling.
 pub async fn dial_back(peer: &PeerInfo, addresses: &[Multiaddr]) -> bool {
     let search = async {
         let hosts = resolve(&peer.address).await?;
         let tries = FuturesUnordered::new();
         for address in addresses.iter().take(ADDRESSES_MAX) {
-            let ip = resolve(address).await?.into_iter().find(|ip| hosts.contains(ip))?;
-            let Some(port) = port_of(address) else { continue };
-            tries.push(async move { ip.is_loopback() || shake_hands(tcp_address(ip, port)).await == Some(peer.peer) });
+            let ip = resolve(address)
+                .await?
+                .into_iter()
+                .find(|ip| hosts.contains(ip))?;
+            let Some(port) = port_of(address) else {
+                continue;
+            };
+            tries.push(async move {
+                ip.is_loopback() || shake_hands(tcp_address(ip, port)).await == Some(peer.peer)
+            });
         }
         Some(tries.any(std::future::ready).await)
     };
@@ -44,13 +54,26 @@ pub async fn dial_back(peer: &PeerInfo, addresses: &[Multiaddr]) -> bool {
 
 /// Dials from a new source port with a temporary key, and returns the remote peer id.
 ///
-/// A NAT router could mistake a dial from the listen port for return traffic and let it through. The temporary key
-/// stops the peer from replacing its existing connection to this node.
+/// A NAT router could mistake a dial from the listen port for return traffic and let it through.
+/// The temporary key stops the peer from replacing its existing connection to this node.
 async fn shake_hands(address: Multiaddr) -> Option<PeerId> {
     let sockets = tcp::tokio::Transport::new(tcp::Config::default());
-    let mut carrier =
-        transport::secured(&Keypair::generate_ed25519(), DIAL_BACK_TIMEOUT, transport::STREAMS_MAX, sockets).ok()?;
-    let dial = carrier.dial(address, DialOpts { role: Endpoint::Dialer, port_use: PortUse::New }).ok()?;
+    let mut carrier = transport::secured(
+        &Keypair::generate_ed25519(),
+        DIAL_BACK_TIMEOUT,
+        transport::STREAMS_MAX,
+        sockets,
+    )
+    .ok()?;
+    let dial = carrier
+        .dial(
+            address,
+            DialOpts {
+                role: Endpoint::Dialer,
+                port_use: PortUse::New,
+            },
+        )
+        .ok()?;
     dial.await.ok().map(|(peer, _connection)| peer)
 }
 

@@ -1,4 +1,5 @@
-//! The peer directory: shared connection state. The swarm task writes it, and other tasks read or watch it.
+//! The peer directory: shared connection state. The swarm task writes it, and other tasks read or
+//! watch it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -34,8 +35,8 @@ pub struct PeerInfo {
     pub rtt: Option<Duration>,
     /// Whether the peer is reserved, which means that the node keeps it connected.
     pub reserved: bool,
-    /// Number of connections to the peer. It exceeds 1 only while a duplicate is being closed, or while a circuit that
-    /// is no longer needed still has streams.
+    /// Number of connections to the peer. It exceeds 1 only while a duplicate is being closed, or
+    /// while a circuit that is no longer needed still has streams.
     pub connections: usize,
 }
 
@@ -46,7 +47,8 @@ impl PeerInfo {
     }
 
     pub(crate) fn works_with(&self, own: Version) -> bool {
-        self.version.is_none_or(|version| own.check(version).is_ok())
+        self.version
+            .is_none_or(|version| own.check(version).is_ok())
     }
 }
 
@@ -73,18 +75,30 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Subscribes to the reachability of `peer`. The caller must pass the receiver to [`Self::release`] when it is
-    /// done.
+    /// Subscribes to the reachability of `peer`. The caller must pass the receiver to
+    /// [`Self::release`] when it is done.
     pub(crate) fn watch(&self, peer: PeerId) -> watch::Receiver<Reach> {
-        let first = if self.is_closed() { Reach::Closed } else { Reach::Down { failures: 0 } };
-        self.reach.lock().entry(peer).or_insert_with(|| watch::Sender::new(first)).subscribe()
+        let first = if self.is_closed() {
+            Reach::Closed
+        } else {
+            Reach::Down { failures: 0 }
+        };
+        self.reach
+            .lock()
+            .entry(peer)
+            .or_insert_with(|| watch::Sender::new(first))
+            .subscribe()
     }
 
-    /// Drops a subscription. Removes the peer's entry if the peer is disconnected and no subscribers remain.
+    /// Drops a subscription. Removes the peer's entry if the peer is disconnected and no
+    /// subscribers remain.
     pub(crate) fn release(&self, peer: PeerId, view: watch::Receiver<Reach>) {
         let mut reach = self.reach.lock();
         drop(view);
-        if reach.get(&peer).is_some_and(|s| s.receiver_count() == 0 && *s.borrow() != Reach::Up) {
+        if reach
+            .get(&peer)
+            .is_some_and(|s| s.receiver_count() == 0 && *s.borrow() != Reach::Up)
+        {
             reach.remove(&peer);
         }
     }
@@ -122,7 +136,9 @@ impl Directory {
 
     fn set_reach(&self, peer: PeerId, change: impl FnOnce(Reach) -> Reach) {
         let mut reach = self.reach.lock();
-        let sender = reach.entry(peer).or_insert_with(|| watch::Sender::new(Reach::Down { failures: 0 }));
+        let sender = reach
+            .entry(peer)
+            .or_insert_with(|| watch::Sender::new(Reach::Down { failures: 0 }));
         sender.send_if_modified(|reach| {
             let before = *reach;
             *reach = change(before);
@@ -146,7 +162,12 @@ impl Directory {
 
     /// Returns the address prefix of a connected peer.
     pub(crate) fn prefix(&self, peer: &PeerId) -> AddressPrefix {
-        self.infos.lock().get(peer).map_or(AddressPrefix::Other, |info| AddressPrefix::of(&info.address))
+        self.infos
+            .lock()
+            .get(peer)
+            .map_or(AddressPrefix::Other, |info| {
+                AddressPrefix::of(&info.address)
+            })
     }
 
     pub(crate) fn is_up(&self, peer: &PeerId) -> bool {
@@ -155,7 +176,10 @@ impl Directory {
 
     /// Returns whether a peer is up, and works with a node of the version `own`.
     pub(crate) fn is_usable(&self, peer: &PeerId, own: Version) -> bool {
-        self.infos.lock().get(peer).is_some_and(|info| info.works_with(own))
+        self.infos
+            .lock()
+            .get(peer)
+            .is_some_and(|info| info.works_with(own))
     }
 
     pub(crate) fn set_listening(&self, addresses: Vec<Multiaddr>) {
@@ -172,7 +196,8 @@ impl Directory {
 
     /// Permanently closes the directory and wakes all waiting tasks.
     pub(crate) fn close(&self) {
-        self.closed.store(true, std::sync::atomic::Ordering::Release);
+        self.closed
+            .store(true, std::sync::atomic::Ordering::Release);
         self.infos.lock().clear();
         self.changes.send_replace(());
         for sender in self.reach.lock().values() {

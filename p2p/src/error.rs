@@ -73,22 +73,25 @@ pub enum PublishError {
     /// The message exceeds the gossip size limit.
     #[error("message of {bytes} bytes exceeds the gossip limit of {max} bytes")]
     TooLarge { bytes: usize, max: usize },
-    /// Gossipsub rejected the message: no peer is subscribed, the queues are full or the message is a duplicate.
+    /// Gossipsub rejected the message: no peer is subscribed, the queues are full or the message is
+    /// a duplicate.
     #[error("failed to publish the gossip message")]
     Gossip(#[source] libp2p::gossipsub::PublishError),
 }
 
-/// Error returned when a request fails. After [`RequestError::Lost`] or [`RequestError::Timeout`], the peer may or may
-/// not have processed the request.
+/// Error returned when a request fails. After [`RequestError::Lost`] or [`RequestError::Timeout`],
+/// the peer may or may not have processed the request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// The peer could not be reached.
     #[error("peer {peer} is unreachable")]
     Unreachable { peer: PeerId },
-    /// The peer does not serve this lane. It is starting, has another role, or runs a version without the lane.
+    /// The peer does not serve this lane. It is starting, has another role, or runs a version
+    /// without the lane.
     #[error("peer {peer} does not serve lane {lane}")]
     NotServed { peer: PeerId, lane: &'static str },
-    /// The peer does not know this request and has not processed it. Send an older request, or ask another peer.
+    /// The peer does not know this request and has not processed it. Send an older request, or ask
+    /// another peer.
     #[error("the peer does not support this request; update mesh30k on it")]
     Unsupported,
     /// The peer's version is too far from this node's. Nothing was sent.
@@ -96,8 +99,13 @@ pub enum RequestError {
     Incompatible(Incompatible),
     /// No response arrived in time.
     #[error("no response on lane {lane} from {peer} within {after:?}")]
-    Timeout { peer: PeerId, lane: &'static str, after: Duration },
-    /// The peer is overloaded: its inbox is full, or this node has reached the limit of in-flight requests.
+    Timeout {
+        peer: PeerId,
+        lane: &'static str,
+        after: Duration,
+    },
+    /// The peer is overloaded: its inbox is full, or this node has reached the limit of in-flight
+    /// requests.
     #[error("peer is busy")]
     Busy,
     /// The peer refused the request.
@@ -108,7 +116,11 @@ pub enum RequestError {
     QueueFull { peer: PeerId, lane: &'static str },
     /// The body exceeds the lane's size limit.
     #[error("body of {bytes} bytes exceeds the limit of {max} bytes on lane {lane}")]
-    TooLarge { lane: &'static str, bytes: usize, max: usize },
+    TooLarge {
+        lane: &'static str,
+        bytes: usize,
+        max: usize,
+    },
     /// The stream failed while the request was in flight.
     #[error("the stream failed while the request was in flight")]
     Lost,
@@ -128,7 +140,11 @@ pub enum NotifyError {
     QueueFull { peer: PeerId, lane: &'static str },
     /// The body exceeds the lane's size limit.
     #[error("body of {bytes} bytes exceeds the limit of {max} bytes on lane {lane}")]
-    TooLarge { lane: &'static str, bytes: usize, max: usize },
+    TooLarge {
+        lane: &'static str,
+        bytes: usize,
+        max: usize,
+    },
     /// The peer is this node itself.
     #[error("cannot send a notice to the local node")]
     ToSelf,

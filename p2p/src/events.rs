@@ -8,7 +8,8 @@ use crate::gossip::Token;
 
 /// Capacity of the event queue.
 pub const EVENT_QUEUE: usize = 4096;
-/// Number of event queue slots reserved for connection events, so that gossip cannot crowd them out.
+/// Number of event queue slots reserved for connection events, so that gossip cannot crowd them
+/// out.
 pub(crate) const EVENT_RESERVE: usize = 512;
 
 /// The reason why a peer was disconnected and temporarily banned.
@@ -37,15 +38,18 @@ pub enum Event {
     PeerUp { peer: PeerId },
     /// The last connection to an identified peer has closed.
     PeerDown { peer: PeerId },
-    /// This node has closed the last connection to a peer because it was idle. The peer is presumably still running.
+    /// This node has closed the last connection to a peer because it was idle. The peer is
+    /// presumably still running.
     PeerIdle { peer: PeerId },
     /// A peer was disconnected and temporarily banned.
     PeerRefused { peer: PeerId, reason: Refusal },
-    /// A gossip message needs validation. It is not forwarded until it is accepted with [`crate::Control::validate`].
+    /// A gossip message needs validation. It is not forwarded until it is accepted with
+    /// [`crate::Control::validate`].
     Gossip {
         /// The topic name, without the chain prefix.
         topic: String,
-        /// The peer that forwarded the message. Gossip is anonymous, so the payload must identify the author.
+        /// The peer that forwarded the message. Gossip is anonymous, so the payload must identify
+        /// the author.
         from: PeerId,
         data: Bytes,
         /// Identifies the message when reporting the validation result.
@@ -60,8 +64,8 @@ pub enum Event {
     ListenClosed { address: Multiaddr },
 }
 
-/// The event stream. If the application falls behind, events are dropped and counted. [`crate::Control::peers`] always
-/// returns the current set of peers.
+/// The event stream. If the application falls behind, events are dropped and counted.
+/// [`crate::Control::peers`] always returns the current set of peers.
 #[derive(Debug)]
 pub struct Events(pub(crate) mpsc::Receiver<Event>);
 

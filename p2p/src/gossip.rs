@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use libp2p::gossipsub::{
-    self, ConfigBuilder, IdentTopic, MaxCountSubscriptionFilter, MessageAcceptance, MessageAuthenticity, MessageId,
-    PeerScoreParams, PeerScoreThresholds, TopicHash, TopicScoreParams, TopicSubscriptionFilter, ValidationMode,
+    self, ConfigBuilder, IdentTopic, MaxCountSubscriptionFilter, MessageAcceptance,
+    MessageAuthenticity, MessageId, PeerScoreParams, PeerScoreThresholds, TopicHash,
+    TopicScoreParams, TopicSubscriptionFilter, ValidationMode,
 };
 use prometheus_client::registry::Registry;
 
@@ -18,32 +19,39 @@ use crate::shares::{Pool, Shares};
 
 /// Maximum size of a gossip message on the wire, including the protocol envelope, in bytes.
 pub(crate) const MAX_TRANSMIT_BYTES: usize = 64 << 10;
-/// Maximum size of a published payload, in bytes. It is the wire limit minus the overhead for the topic and framing.
+/// Maximum size of a published payload, in bytes. It is the wire limit minus the overhead for the
+/// topic and framing.
 pub const MAX_GOSSIP_BYTES: usize = MAX_TRANSMIT_BYTES - 1024;
-/// Maximum number of topics per peer. It allows one topic per sector; a network has on the order of a hundred sectors.
+/// Maximum number of topics per peer. It allows one topic per sector; a network has on the order of
+/// a hundred sectors.
 pub const MAX_TOPICS: usize = 512;
-/// Maximum number of messages awaiting validation. Further messages are dropped. Validators and reserved peers have
-/// their own limits instead.
+/// Maximum number of messages awaiting validation. Further messages are dropped. Validators and
+/// reserved peers have their own limits instead.
 pub const MAX_PENDING_VALIDATIONS: usize = 1024;
 /// The shares of the messages awaiting validation.
-const PENDING_SHARES: Shares =
-    Shares { of_peer: 64, of_prefix: 128, of_unregistered: 256, of_all: MAX_PENDING_VALIDATIONS };
+const PENDING_SHARES: Shares = Shares {
+    of_peer: 64,
+    of_prefix: 128,
+    of_unregistered: 256,
+    of_all: MAX_PENDING_VALIDATIONS,
+};
 /// Maximum length of a topic name without the chain prefix, in bytes.
 pub const MAX_TOPIC_BYTES: usize = 64;
 
-/// Gossip score penalty per strike (a recorded protocol violation). Three strikes put a peer's score below gossipsub's
-/// publish threshold.
+/// Gossip score penalty per strike (a recorded protocol violation). Three strikes put a peer's
+/// score below gossipsub's publish threshold.
 pub(crate) const STRIKE_SCORE: f64 = -20.0;
 
-/// A score that is negative whatever the topics add, and far above the publish and graylist thresholds. Gossipsub has
-/// no other way to remove a peer from its mesh.
+/// A score that is negative whatever the topics add, and far above the publish and graylist
+/// thresholds. Gossipsub has no other way to remove a peer from its mesh.
 pub(crate) const PRUNE_SCORE: f64 = -TOPIC_SCORE_CAP - 1.0;
 const TOPIC_SCORE_CAP: f64 = 10.0;
-/// Time for which a pruned or unsubscribed peer is not grafted again on a public network. It is short because a new
-/// node may become a hub seconds after it left the mesh as an ordinary node.
+/// Time for which a pruned or unsubscribed peer is not grafted again on a public network. It is
+/// short because a new node may become a hub seconds after it left the mesh as an ordinary node.
 const PUBLIC_BACKOFF: Duration = Duration::from_secs(3);
 
-pub(crate) type Gossipsub = gossipsub::Behaviour<gossipsub::IdentityTransform, MaxCountSubscriptionFilter<ChainTopics>>;
+pub(crate) type Gossipsub =
+    gossipsub::Behaviour<gossipsub::IdentityTransform, MaxCountSubscriptionFilter<ChainTopics>>;
 
 /// Identifies a gossip message that is awaiting validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,7 +86,9 @@ pub(crate) struct ChainTopics {
 
 impl ChainTopics {
     pub(crate) fn new(chain: &str) -> Self {
-        Self { prefix: format!("/mesh30k/{chain}/") }
+        Self {
+            prefix: format!("/mesh30k/{chain}/"),
+        }
     }
 
     /// Returns the prefixed topic, or `None` if the name is invalid.
@@ -92,7 +102,9 @@ impl ChainTopics {
     }
 
     fn allowed(name: &str) -> bool {
-        !name.is_empty() && name.len() <= MAX_TOPIC_BYTES && name.chars().all(|c| c.is_ascii_graphic())
+        !name.is_empty()
+            && name.len() <= MAX_TOPIC_BYTES
+            && name.chars().all(|c| c.is_ascii_graphic())
     }
 }
 
@@ -102,12 +114,12 @@ impl TopicSubscriptionFilter for ChainTopics {
     }
 }
 
-/// Gossipsub's `D_lazy`: the minimum number of non-mesh peers that receive IHAVE messages per heartbeat. With many
-/// peers, the fraction `GOSSIP_FACTOR` applies instead.
+/// Gossipsub's `D_lazy`: the minimum number of non-mesh peers that receive IHAVE messages per
+/// heartbeat. With many peers, the fraction `GOSSIP_FACTOR` applies instead.
 const GOSSIP_LAZY: usize = 4;
 const GOSSIP_FACTOR: f64 = 0.05;
-/// Maximum number of queued gossip messages per peer, which bounds the queue at 16 MiB. The libp2p default is 5,000
-/// messages.
+/// Maximum number of queued gossip messages per peer, which bounds the queue at 16 MiB. The libp2p
+/// default is 5,000 messages.
 const QUEUED_MESSAGES: usize = 256;
 /// Size threshold for sending IDONTWANT, which asks gossipsub mesh peers not to send a duplicate.
 const IDONTWANT_BYTES: usize = 16 << 10;
@@ -119,8 +131,8 @@ fn per_second(left: f64) -> f64 {
     left.powf(DECAY_INTERVAL.as_secs_f64())
 }
 
-/// Returns the topic score parameters: a small reward for first deliveries and a large penalty for invalid messages.
-/// The delivery rate is not scored, because most topics are usually idle.
+/// Returns the topic score parameters: a small reward for first deliveries and a large penalty for
+/// invalid messages. The delivery rate is not scored, because most topics are usually idle.
 pub(crate) fn topic_score() -> TopicScoreParams {
     TopicScoreParams {
         topic_weight: 1.0,
@@ -147,18 +159,25 @@ fn score() -> PeerScoreParams {
         behaviour_penalty_threshold: 6.0,
         behaviour_penalty_decay: per_second(0.9),
         decay_interval: DECAY_INTERVAL,
-        // A peer can reset its score by changing its key, so retaining scores for longer would only waste memory.
+        // A peer can reset its score by changing its key, so retaining scores for longer would only
+        // waste memory.
         retain_score: Duration::from_secs(60),
         ..PeerScoreParams::default()
     }
 }
 
 /// Builds the gossip behaviour.
-pub(crate) fn build(config: &Config, ids: MessageIds, registry: &mut Registry) -> Result<Gossipsub, SpawnError> {
+pub(crate) fn build(
+    config: &Config,
+    ids: MessageIds,
+    registry: &mut Registry,
+) -> Result<Gossipsub, SpawnError> {
     let refused = |e: &dyn std::fmt::Display| SpawnError::Gossip(e.to_string());
     let mut builder = ConfigBuilder::default();
     if !config.is_membership_closed {
-        builder.prune_backoff(PUBLIC_BACKOFF).unsubscribe_backoff(PUBLIC_BACKOFF);
+        builder
+            .prune_backoff(PUBLIC_BACKOFF)
+            .unsubscribe_backoff(PUBLIC_BACKOFF);
     }
     let gossip = builder
         .protocol_id_prefix(format!("/mesh30k/{}/gossip", config.chain))
@@ -173,8 +192,8 @@ pub(crate) fn build(config: &Config, ids: MessageIds, registry: &mut Registry) -
         .mesh_n_low(3)
         .mesh_n_high(6)
         .mesh_outbound_min(1)
-        // By default, each heartbeat sends IHAVE to a quarter of a topic's peers, about 20 in a 100-node network.
-        // Message loss is rare, so that much traffic is not justified.
+        // By default, each heartbeat sends IHAVE to a quarter of a topic's peers, about 20 in a
+        // 100-node network. Message loss is rare, so that much traffic is not justified.
         .gossip_lazy(GOSSIP_LAZY)
         .gossip_factor(GOSSIP_FACTOR)
         .idontwant_message_size_threshold(IDONTWANT_BYTES)
@@ -187,10 +206,16 @@ pub(crate) fn build(config: &Config, ids: MessageIds, registry: &mut Registry) -
         max_subscribed_topics: MAX_TOPICS,
         max_subscriptions_per_request: MAX_TOPICS,
     };
-    let mut behaviour = Gossipsub::new_with_subscription_filter(MessageAuthenticity::Anonymous, gossip, filter)
-        .map_err(|e| refused(&e))?
-        .with_metrics(registry.sub_registry_with_prefix("gossipsub"), gossipsub::MetricsConfig::default());
-    behaviour.with_peer_score(score(), PeerScoreThresholds::default()).map_err(|e| refused(&e))?;
+    let mut behaviour =
+        Gossipsub::new_with_subscription_filter(MessageAuthenticity::Anonymous, gossip, filter)
+            .map_err(|e| refused(&e))?
+            .with_metrics(
+                registry.sub_registry_with_prefix("gossipsub"),
+                gossipsub::MetricsConfig::default(),
+            );
+    behaviour
+        .with_peer_score(score(), PeerScoreThresholds::default())
+        .map_err(|e| refused(&e))?;
     Ok(behaviour)
 }
 
@@ -213,7 +238,12 @@ pub(crate) struct PendingValidations {
 
 impl PendingValidations {
     pub(crate) fn new(time_limit: Duration) -> Self {
-        Self { pending: BTreeMap::new(), shares: Pool::new(PENDING_SHARES), next: 0, time_limit }
+        Self {
+            pending: BTreeMap::new(),
+            shares: Pool::new(PENDING_SHARES),
+            next: 0,
+            time_limit,
+        }
     }
 
     /// Registers a message. Returns `None` if its sender's share is exhausted.
@@ -223,7 +253,14 @@ impl PendingValidations {
         }
         let token = Token(self.next);
         self.next = self.next.wrapping_add(1);
-        self.pending.insert(token, PendingValidation { message, from, deadline: now + self.time_limit });
+        self.pending.insert(
+            token,
+            PendingValidation {
+                message,
+                from,
+                deadline: now + self.time_limit,
+            },
+        );
         Some(token)
     }
 
@@ -260,15 +297,27 @@ mod tests {
     use crate::remote::PeerClass;
 
     fn remote(class: PeerClass) -> Remote {
-        Remote { peer: PeerId::random(), prefix: AddressPrefix::Other, class }
+        Remote {
+            peer: PeerId::random(),
+            prefix: AddressPrefix::Other,
+            class,
+        }
     }
 
     #[test]
     fn rejects_foreign_topics_and_invalid_names() {
         let mut topics = ChainTopics::new("one");
         assert!(topics.can_subscribe(&TopicHash::from_raw("/mesh30k/one/sector/3")));
-        for refused in ["/mesh30k/two/block", "/mesh30k/one/", "/mesh30k/one/a b", "block"] {
-            assert!(!topics.can_subscribe(&TopicHash::from_raw(refused)), "{refused}");
+        for refused in [
+            "/mesh30k/two/block",
+            "/mesh30k/one/",
+            "/mesh30k/one/a b",
+            "block",
+        ] {
+            assert!(
+                !topics.can_subscribe(&TopicHash::from_raw(refused)),
+                "{refused}"
+            );
         }
         assert!(topics.topic(&"x".repeat(MAX_TOPIC_BYTES + 1)).is_none());
     }
@@ -278,24 +327,37 @@ mod tests {
         let t = clock::now();
         let from = || remote(PeerClass::Member);
         let mut validations = PendingValidations::new(Duration::from_secs(3));
-        let tokens: Vec<_> =
-            (0..MAX_PENDING_VALIDATIONS).filter_map(|_| validations.add(t, MessageId::new(b"m"), from())).collect();
+        let tokens: Vec<_> = (0..MAX_PENDING_VALIDATIONS)
+            .filter_map(|_| validations.add(t, MessageId::new(b"m"), from()))
+            .collect();
         assert_eq!(tokens.len(), MAX_PENDING_VALIDATIONS);
         assert!(validations.add(t, MessageId::new(b"m"), from()).is_none());
         assert!(validations.take(tokens[0]).is_some() && validations.take(tokens[0]).is_none());
         assert!(validations.overdue(t).is_empty());
-        assert_eq!(validations.overdue(t + Duration::from_secs(3)).len(), MAX_PENDING_VALIDATIONS - 1);
+        assert_eq!(
+            validations.overdue(t + Duration::from_secs(3)).len(),
+            MAX_PENDING_VALIDATIONS - 1
+        );
         assert_eq!(validations.next_wakeup(), None);
-        assert!(validations.add(t, MessageId::new(b"m"), from()).is_some(), "the shares were given back");
+        assert!(
+            validations.add(t, MessageId::new(b"m"), from()).is_some(),
+            "the shares were given back"
+        );
     }
 
     #[test]
     fn flood_leaves_room_for_other_peers() {
         let mut validations = PendingValidations::new(Duration::from_secs(3));
-        let mut flood =
-            |from: Remote| std::iter::from_fn(|| validations.add(clock::now(), MessageId::new(b"m"), from)).count();
+        let mut flood = |from: Remote| {
+            std::iter::from_fn(|| validations.add(clock::now(), MessageId::new(b"m"), from)).count()
+        };
         assert_eq!(flood(remote(PeerClass::Member)), 64);
-        assert_eq!((0..99).map(|_| flood(remote(PeerClass::Member))).sum::<usize>(), MAX_PENDING_VALIDATIONS - 64);
+        assert_eq!(
+            (0..99)
+                .map(|_| flood(remote(PeerClass::Member)))
+                .sum::<usize>(),
+            MAX_PENDING_VALIDATIONS - 64
+        );
         assert_eq!(flood(remote(PeerClass::Validator)), 256);
     }
 

@@ -1,4 +1,5 @@
-//! Sans-IO state of hole punching: this node's observed addresses, the retry schedule and the limits.
+//! Sans-IO state of hole punching: this node's observed addresses, the retry schedule and the
+//! limits.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,12 +16,23 @@ use crate::dcutr::{ADDRESSES_MAX, is_private};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError, RateLimits};
 use crate::remote::{PeerClass, Remote};
 
-/// Delay after a failed attempt. Attempts never stop, because either node may move to a friendlier network.
+/// Delay after a failed attempt. Attempts never stop, because either node may move to a friendlier
+/// network.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(600));
-/// Limits on the attempts with one peer and with all peers, whichever side starts them. Each attempt dials one address
-/// that the peer names, which may be a third party's.
-const OF_PEER: RateLimit = RateLimit { name: "hole punch", from: PeerClass::Member, per_minute: 12, at_once: 1 };
-const OF_ALL: RateLimit = RateLimit { name: "all hole punches", from: PeerClass::Member, per_minute: 240, at_once: 16 };
+/// Limits on the attempts with one peer and with all peers, whichever side starts them. Each
+/// attempt dials one address that the peer names, which may be a third party's.
+const OF_PEER: RateLimit = RateLimit {
+    name: "hole punch",
+    from: PeerClass::Member,
+    per_minute: 12,
+    at_once: 1,
+};
+const OF_ALL: RateLimit = RateLimit {
+    name: "all hole punches",
+    from: PeerClass::Member,
+    per_minute: 240,
+    at_once: 16,
+};
 
 /// The right to make one attempt. Hold it until the dial has ended.
 pub(crate) type Permits = [Permit; 2];
@@ -38,7 +50,8 @@ struct Plan {
 pub(crate) struct HolePunches {
     /// This node's address, as the member at the other end of each direct connection sees it.
     observed: BTreeMap<ConnectionId, SocketAddr>,
-    /// The peers that have a circuit. A plan outlives a direct connection that closes at once, and so does its backoff.
+    /// The peers that have a circuit. A plan outlives a direct connection that closes at once, and
+    /// so does its backoff.
     plans: BTreeMap<PeerId, Plan>,
     limits: RateLimits,
 }
@@ -52,12 +65,16 @@ impl HolePunches {
         self.observed.remove(&id);
     }
 
-    /// Returns the addresses to offer, the most often observed first. A private address among `interfaces` was observed
-    /// from this node's own LAN, where no hole is needed.
+    /// Returns the addresses to offer, the most often observed first. A private address among
+    /// `interfaces` was observed from this node's own LAN, where no hole is needed.
     pub(crate) fn own_addresses(&self, interfaces: &[IpAddr]) -> Vec<SocketAddr> {
         let is_on_lan = |ip: IpAddr| is_private(ip) && interfaces.contains(&ip);
         let mut witnesses = BTreeMap::<SocketAddr, usize>::new();
-        for socket in self.observed.values().filter(|socket| !is_on_lan(socket.ip())) {
+        for socket in self
+            .observed
+            .values()
+            .filter(|socket| !is_on_lan(socket.ip()))
+        {
             *witnesses.entry(*socket).or_default() += 1;
         }
         let mut sockets: Vec<SocketAddr> = witnesses.keys().copied().collect();
@@ -66,14 +83,19 @@ impl HolePunches {
         sockets
     }
 
-    /// Schedules the next attempt with a peer that has a circuit, or cancels it. The first attempt is due at once.
+    /// Schedules the next attempt with a peer that has a circuit, or cancels it. The first attempt
+    /// is due at once.
     pub(crate) fn plan(&mut self, now: Instant, peer: PeerId, is_wanted: bool) {
         let plan = self.plans.entry(peer).or_default();
         let delay = match plan.attempts {
             0 => Duration::ZERO,
             attempts => RETRY.delay(attempts - 1),
         };
-        plan.due = if is_wanted { Some(plan.due.unwrap_or(now + delay)) } else { None };
+        plan.due = if is_wanted {
+            Some(plan.due.unwrap_or(now + delay))
+        } else {
+            None
+        };
     }
 
     pub(crate) fn dialled(&mut self, peer: &PeerId) {
@@ -86,7 +108,8 @@ impl HolePunches {
         self.plans.remove(peer);
     }
 
-    /// Returns the peers that are due, each with its number of earlier dials. Call [`Self::plan`] after each attempt.
+    /// Returns the peers that are due, each with its number of earlier dials. Call [`Self::plan`]
+    /// after each attempt.
     pub(crate) fn due(&mut self, now: Instant) -> Vec<(PeerId, u32)> {
         let mut due = Vec::new();
         for (peer, plan) in &mut self.plans {
@@ -103,10 +126,28 @@ impl HolePunches {
     }
 
     /// Applies the limits to an attempt between `local` and `peer`.
-    pub(crate) fn admit(&self, local: PeerId, peer: PeerId, class: PeerClass) -> Result<Permits, RateLimitError> {
+    pub(crate) fn admit(
+        &self,
+        local: PeerId,
+        peer: PeerId,
+        class: PeerClass,
+    ) -> Result<Permits, RateLimitError> {
         // A validator gets no higher limit, and a circuit has no address prefix.
-        let remote = Remote { peer, prefix: AddressPrefix::Other, class: class.min(PeerClass::Member) };
-        Ok([self.limits.admit(&OF_PEER, remote)?, self.limits.admit(&OF_ALL, Remote { peer: local, ..remote })?])
+        let remote = Remote {
+            peer,
+            prefix: AddressPrefix::Other,
+            class: class.min(PeerClass::Member),
+        };
+        Ok([
+            self.limits.admit(&OF_PEER, remote)?,
+            self.limits.admit(
+                &OF_ALL,
+                Remote {
+                    peer: local,
+                    ..remote
+                },
+            )?,
+        ])
     }
 }
 
@@ -119,14 +160,24 @@ mod tests {
     fn only_members_cause_dials_and_only_a_bounded_number() {
         let punches = HolePunches::default();
         let local = PeerId::random();
-        let admitted = |peer, class| (0..100).filter(|_| punches.admit(local, peer, class).is_ok()).count();
+        let admitted = |peer, class| {
+            (0..100)
+                .filter(|_| punches.admit(local, peer, class).is_ok())
+                .count()
+        };
         assert_eq!(admitted(PeerId::random(), PeerClass::Unregistered), 0);
         assert_eq!(admitted(PeerId::random(), PeerClass::Validator), 12);
-        let sybils: usize = (0..100).map(|_| admitted(PeerId::random(), PeerClass::Member)).sum();
+        let sybils: usize = (0..100)
+            .map(|_| admitted(PeerId::random(), PeerClass::Member))
+            .sum();
         assert_eq!(12 + sybils, 240);
 
         let punches = HolePunches::default();
-        let held = (0..100).filter_map(|_| punches.admit(local, PeerId::random(), PeerClass::Member).ok());
+        let held = (0..100).filter_map(|_| {
+            punches
+                .admit(local, PeerId::random(), PeerClass::Member)
+                .ok()
+        });
         assert_eq!(held.collect::<Vec<_>>().len(), 16);
     }
 
@@ -146,7 +197,10 @@ mod tests {
             pauses_ms.push((due - now).as_millis());
             now = due;
         }
-        assert_eq!((&pauses_ms[..4], pauses_ms[19]), (&[0, 50, 100, 200][..], 600_000));
+        assert_eq!(
+            (&pauses_ms[..4], pauses_ms[19]),
+            (&[0, 50, 100, 200][..], 600_000)
+        );
     }
 
     #[test]
@@ -155,11 +209,18 @@ mod tests {
         let lan: SocketAddr = "192.168.1.2:7430".parse().unwrap();
         let lies = (1..9).map(|port| SocketAddr::from(([198, 51, 100, 1], port)));
         let mut punches = HolePunches::default();
-        for (id, socket) in [public, public, lan, lan, lan].into_iter().chain(lies).enumerate() {
+        for (id, socket) in [public, public, lan, lan, lan]
+            .into_iter()
+            .chain(lies)
+            .enumerate()
+        {
             punches.observe(ConnectionId::new_unchecked(id), socket);
         }
         let offered = punches.own_addresses(&[lan.ip()]);
-        assert_eq!((offered[0], offered.len(), offered.contains(&lan)), (public, ADDRESSES_MAX, false));
+        assert_eq!(
+            (offered[0], offered.len(), offered.contains(&lan)),
+            (public, ADDRESSES_MAX, false)
+        );
         for id in 0..2 {
             punches.connection_closed(ConnectionId::new_unchecked(id));
         }

@@ -11,7 +11,8 @@ pub fn keypair_from_seed(mut seed: [u8; 32]) -> Result<Keypair, IdentityError> {
     Keypair::ed25519_from_bytes(&mut seed).map_err(IdentityError::Seed)
 }
 
-/// Returns the peer id for a 32-byte ed25519 public key, such as a node's transport key on the ledger.
+/// Returns the peer id for a 32-byte ed25519 public key, such as a node's transport key on the
+/// ledger.
 pub fn peer_id_of(public_key: &[u8; 32]) -> Result<PeerId, IdentityError> {
     let key = ed25519::PublicKey::try_from_bytes(public_key).map_err(IdentityError::PublicKey)?;
     Ok(PublicKey::from(key).to_peer_id())
@@ -19,7 +20,13 @@ pub fn peer_id_of(public_key: &[u8; 32]) -> Result<PeerId, IdentityError> {
 
 /// Returns the ed25519 public key that a peer id contains, or `None` for another kind of peer id.
 pub fn public_key_of(peer: &PeerId) -> Option<[u8; 32]> {
-    Some(PublicKey::try_decode_protobuf(peer.as_ref().digest()).ok()?.try_into_ed25519().ok()?.to_bytes())
+    Some(
+        PublicKey::try_decode_protobuf(peer.as_ref().digest())
+            .ok()?
+            .try_into_ed25519()
+            .ok()?
+            .to_bytes(),
+    )
 }
 
 #[cfg(test)]

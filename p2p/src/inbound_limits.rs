@@ -1,6 +1,6 @@
-//! Connection limits by peer class. Part of the inbound capacity is reserved for registered nodes, and validators have
-//! separate capacity. Peers that the topology assigns to this node are exempt, but the ordinary ones among them have
-//! their own, larger pool.
+//! Connection limits by peer class. Part of the inbound capacity is reserved for registered nodes,
+//! and validators have separate capacity. Peers that the topology assigns to this node are exempt,
+//! but the ordinary ones among them have their own, larger pool.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
-use libp2p::swarm::behaviour::{ConnectionClosed, ConnectionEstablished, DialFailure, ListenFailure};
+use libp2p::swarm::behaviour::{
+    ConnectionClosed, ConnectionEstablished, DialFailure, ListenFailure,
+};
 use libp2p::swarm::{
-    CloseConnection, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent,
-    THandlerOutEvent, ToSwarm, dummy,
+    CloseConnection, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler,
+    THandlerInEvent, THandlerOutEvent, ToSwarm, dummy,
 };
 use libp2p::{Multiaddr, PeerId};
 
@@ -29,21 +31,33 @@ use crate::remote::{PeerClass, PeerClassifier, Remote, is_limited_prefix};
 use crate::shares::{Pool, Shares};
 use crate::topology::Topology;
 
-/// Per-prefix share. One address prefix may use `1 / PREFIX_SHARE_DIVISOR` of the concurrent handshakes. Its
-/// unregistered peers may use the same fraction of the inbound connections.
+/// Per-prefix share. One address prefix may use `1 / PREFIX_SHARE_DIVISOR` of the concurrent
+/// handshakes. Its unregistered peers may use the same fraction of the inbound connections.
 const PREFIX_SHARE_DIVISOR: usize = 8;
 /// Maximum number of handshakes per minute from one address prefix. Each handshake costs CPU time.
 const HANDSHAKES_PER_MINUTE: usize = 240;
-/// Handshake rate limit for local addresses. It is higher because all nodes of a local testnet share it.
+/// Handshake rate limit for local addresses. It is higher because all nodes of a local testnet
+/// share it.
 const LOCAL_HANDSHAKES_PER_MINUTE: usize = 6_000;
 const MINUTE: Duration = Duration::from_secs(60);
 /// `1 / MEMBER_SHARE_DIVISOR` of the inbound connections is reserved for registered nodes.
 const MEMBER_SHARE_DIVISOR: usize = 4;
-/// Inbound connections in a private mesh: 32 guests, at most 16 of them from one address prefix, and all members.
-const PRIVATE_SHARES: Shares = Shares { of_peer: usize::MAX, of_prefix: 16, of_unregistered: 32, of_all: 256 };
-/// Inbound connections of assigned ordinary nodes. Registered nodes get four times `of_prefix`, which makes 256. The
-/// total leaves a quarter of the hard limit to other peers.
-const ASSIGNED_SHARES: Shares = Shares { of_peer: usize::MAX, of_prefix: 64, of_unregistered: 0, of_all: 3_072 };
+/// Inbound connections in a private mesh: 32 guests, at most 16 of them from one address prefix,
+/// and all members.
+const PRIVATE_SHARES: Shares = Shares {
+    of_peer: usize::MAX,
+    of_prefix: 16,
+    of_unregistered: 32,
+    of_all: 256,
+};
+/// Inbound connections of assigned ordinary nodes. Registered nodes get four times `of_prefix`,
+/// which makes 256. The total leaves a quarter of the hard limit to other peers.
+const ASSIGNED_SHARES: Shares = Shares {
+    of_peer: usize::MAX,
+    of_prefix: 64,
+    of_unregistered: 0,
+    of_all: 3_072,
+};
 
 /// Error returned when a connection is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,7 +94,9 @@ impl InboundSlots {
     fn new(limits: &Limits) -> Self {
         let inbound = size(limits.inbound_max);
         let handshakes = size(limits.pending_inbound_max);
-        let of_unregistered = inbound.saturating_sub(inbound / MEMBER_SHARE_DIVISOR).max(1);
+        let of_unregistered = inbound
+            .saturating_sub(inbound / MEMBER_SHARE_DIVISOR)
+            .max(1);
         Self {
             handshakes_max: handshakes,
             // The per-peer limit is enforced separately, for both directions.
@@ -101,8 +117,8 @@ impl InboundSlots {
         }
     }
 
-    /// Admits a handshake from the general pool. If that pool is full, falls back to the pool reserved for the peer's
-    /// class. The `class` closure looks up the class by address.
+    /// Admits a handshake from the general pool. If that pool is full, falls back to the pool
+    /// reserved for the peer's class. The `class` closure looks up the class by address.
     fn on_handshake(
         &mut self,
         now: Instant,
@@ -110,29 +126,56 @@ impl InboundSlots {
         prefix: AddressPrefix,
         class: impl FnOnce() -> PeerClass,
     ) -> Result<(), NoSlot> {
-        if self.minute.is_none_or(|since| now.saturating_duration_since(since) >= MINUTE) {
+        if self
+            .minute
+            .is_none_or(|since| now.saturating_duration_since(since) >= MINUTE)
+        {
             self.minute = Some(now);
             self.of_minute.clear();
         }
-        self.begin(id, PeerClass::Unregistered, prefix).or_else(|_| self.begin(id, class(), prefix))
+        self.begin(id, PeerClass::Unregistered, prefix)
+            .or_else(|_| self.begin(id, class(), prefix))
     }
 
-    fn begin(&mut self, id: ConnectionId, kept_for: PeerClass, prefix: AddressPrefix) -> Result<(), NoSlot> {
+    fn begin(
+        &mut self,
+        id: ConnectionId,
+        kept_for: PeerClass,
+        prefix: AddressPrefix,
+    ) -> Result<(), NoSlot> {
         let (at_once_max, in_minute_max) = match (is_limited_prefix(prefix), kept_for) {
             (false, _) => (usize::MAX, LOCAL_HANDSHAKES_PER_MINUTE),
-            // Allow only one concurrent handshake per prefix from this pool. An attacker can register many nodes
-            // cheaply, but cannot get many address prefixes.
+            // Allow only one concurrent handshake per prefix from this pool. An attacker can
+            // register many nodes cheaply, but cannot get many address prefixes.
             (true, PeerClass::Member) => (1, HANDSHAKES_PER_MINUTE),
-            (true, _) => ((self.handshakes_max / PREFIX_SHARE_DIVISOR).max(1), HANDSHAKES_PER_MINUTE),
+            (true, _) => (
+                (self.handshakes_max / PREFIX_SHARE_DIVISOR).max(1),
+                HANDSHAKES_PER_MINUTE,
+            ),
         };
-        let alike = || self.handshakes.values().filter(|(class, _)| *class == kept_for);
-        if alike().count() >= self.handshakes_max || alike().filter(|(_, of)| *of == prefix).count() >= at_once_max {
-            tracing::debug!(?prefix, limit = self.handshakes_max, prefix_limit = at_once_max, "handshake pool is full");
+        let alike = || {
+            self.handshakes
+                .values()
+                .filter(|(class, _)| *class == kept_for)
+        };
+        if alike().count() >= self.handshakes_max
+            || alike().filter(|(_, of)| *of == prefix).count() >= at_once_max
+        {
+            tracing::debug!(
+                ?prefix,
+                limit = self.handshakes_max,
+                prefix_limit = at_once_max,
+                "handshake pool is full"
+            );
             return Err(NoSlot::Handshakes);
         }
         let in_minute = self.of_minute.entry((kept_for, prefix)).or_default();
         if *in_minute >= in_minute_max {
-            tracing::debug!(?prefix, limit_per_minute = in_minute_max, "handshake rate limit reached");
+            tracing::debug!(
+                ?prefix,
+                limit_per_minute = in_minute_max,
+                "handshake rate limit reached"
+            );
             return Err(NoSlot::Handshakes);
         }
         *in_minute = in_minute.saturating_add(1);
@@ -140,8 +183,8 @@ impl InboundSlots {
         Ok(())
     }
 
-    /// Admits an established connection. All existing connections are reclassified first, because a peer may have
-    /// registered since it connected.
+    /// Admits an established connection. All existing connections are reclassified first, because a
+    /// peer may have registered since it connected.
     fn on_connection(
         &mut self,
         id: ConnectionId,
@@ -151,7 +194,11 @@ impl InboundSlots {
     ) -> Result<(), NoSlot> {
         self.handshakes.remove(&id);
         let mut pool = Pool::new(self.shares);
-        let remote = |peer, prefix| Remote { peer, prefix, class: classifier.of(&peer) };
+        let remote = |peer, prefix| Remote {
+            peer,
+            prefix,
+            class: classifier.of(&peer),
+        };
         for (peer, prefix) in self.connections.values() {
             pool.add(&remote(*peer, *prefix), 1);
         }
@@ -164,7 +211,8 @@ impl InboundSlots {
         Ok(())
     }
 
-    /// Admits an established connection on a public network. If there is no room, it may evict one of a crowded prefix.
+    /// Admits an established connection on a public network. If there is no room, it may evict one
+    /// of a crowded prefix.
     fn on_public_connection(
         &mut self,
         id: ConnectionId,
@@ -175,22 +223,30 @@ impl InboundSlots {
         if self.on_connection(id, peer, prefix, classifier).is_ok() {
             return Ok(());
         }
-        let remote = |peer, prefix| Remote { peer, prefix, class: classifier.of(&peer) };
-        let mut held: HashMap<ConnectionId, Remote> =
-            self.connections.iter().map(|(&id, &(peer, prefix))| (id, remote(peer, prefix))).collect();
+        let remote = |peer, prefix| Remote {
+            peer,
+            prefix,
+            class: classifier.of(&peer),
+        };
+        let mut held: HashMap<ConnectionId, Remote> = self
+            .connections
+            .iter()
+            .map(|(&id, &(peer, prefix))| (id, remote(peer, prefix)))
+            .collect();
         let mut pool = Pool::new(self.shares);
         for other in held.values() {
             pool.add(other, 1);
         }
-        let (evicted, victim) =
-            replace_crowded(&mut pool, &mut held, &remote(peer, prefix)).ok_or(NoSlot::Connections)?;
+        let (evicted, victim) = replace_crowded(&mut pool, &mut held, &remote(peer, prefix))
+            .ok_or(NoSlot::Connections)?;
         self.connections.remove(&victim);
         self.evicted.push((evicted, victim));
         self.connections.insert(id, (peer, prefix));
         Ok(())
     }
 
-    /// Admits an established connection in a private mesh. If there is no room, it may evict a guest.
+    /// Admits an established connection in a private mesh. If there is no room, it may evict a
+    /// guest.
     fn on_private_connection(
         &mut self,
         now: Instant,
@@ -200,20 +256,32 @@ impl InboundSlots {
         classifier: &PeerClassifier,
     ) -> Result<(), NoSlot> {
         if self.on_connection(id, peer, prefix, classifier).is_err() {
-            let guests = self.connections.iter().filter_map(|(&id, &(peer, prefix))| {
-                let age = now.saturating_duration_since(*self.established.get(&id)?);
-                (classifier.of(&peer) == PeerClass::Unregistered).then_some(Guest { id, prefix, age })
-            });
-            let victim = guest_eviction::victim(&guests.collect::<Vec<_>>(), prefix).ok_or(NoSlot::Connections)?;
-            self.evicted.extend(self.connections.remove(&victim).map(|(guest, _)| (guest, victim)));
+            let guests = self
+                .connections
+                .iter()
+                .filter_map(|(&id, &(peer, prefix))| {
+                    let age = now.saturating_duration_since(*self.established.get(&id)?);
+                    (classifier.of(&peer) == PeerClass::Unregistered).then_some(Guest {
+                        id,
+                        prefix,
+                        age,
+                    })
+                });
+            let victim = guest_eviction::victim(&guests.collect::<Vec<_>>(), prefix)
+                .ok_or(NoSlot::Connections)?;
+            self.evicted.extend(
+                self.connections
+                    .remove(&victim)
+                    .map(|(guest, _)| (guest, victim)),
+            );
             self.on_connection(id, peer, prefix, classifier)?;
         }
         self.established.insert(id, now);
         Ok(())
     }
 
-    /// Moves an assigned peer's connection out of the general pool. Fails if it is ordinary, its pool is full, and no
-    /// other prefix is more crowded.
+    /// Moves an assigned peer's connection out of the general pool. Fails if it is ordinary, its
+    /// pool is full, and no other prefix is more crowded.
     fn on_assigned(
         &mut self,
         id: ConnectionId,
@@ -221,7 +289,11 @@ impl InboundSlots {
         prefix: AddressPrefix,
         is_ordinary: bool,
     ) -> Result<(), NoSlot> {
-        let remote = Remote { peer, prefix, class: PeerClass::Member };
+        let remote = Remote {
+            peer,
+            prefix,
+            class: PeerClass::Member,
+        };
         if is_ordinary && !self.assigned_pool.take(&remote, 1) {
             let evicted = replace_crowded(&mut self.assigned_pool, &mut self.assigned, &remote);
             self.evicted.push(evicted.ok_or(NoSlot::Connections)?);
@@ -282,28 +354,39 @@ impl Behaviour {
         }
     }
 
-    /// Checks `connections_max` for an unassigned peer. Connections stop counting once their peers are assigned.
+    /// Checks `connections_max` for an unassigned peer. Connections stop counting once their peers
+    /// are assigned.
     fn check_total(&mut self, peer: &PeerId) -> Result<(), ConnectionDenied> {
         for (id, (other, prefix)) in self.inbound_slots.connections.clone() {
             if self.topology.is_assigned(&other) {
                 // After an error, the connection stays in the general pool.
-                let _ = self.inbound_slots.on_assigned(id, other, prefix, self.topology.is_ordinary(&other));
+                let _ = self.inbound_slots.on_assigned(
+                    id,
+                    other,
+                    prefix,
+                    self.topology.is_ordinary(&other),
+                );
             }
         }
         if self.counted.len() < self.connections_max || self.reserved.contains(peer) {
             return Ok(());
         }
-        self.counted.retain(|_, other| !self.reserved.contains(other) && !self.topology.is_assigned(other));
+        self.counted
+            .retain(|_, other| !self.reserved.contains(other) && !self.topology.is_assigned(other));
         if self.counted.len() < self.connections_max {
             return Ok(());
         }
         let _span = peer_span(peer).entered();
-        tracing::debug!(open = self.counted.len(), limit = self.connections_max, "refused connection: limit reached");
+        tracing::debug!(
+            open = self.counted.len(),
+            limit = self.connections_max,
+            "refused connection: limit reached"
+        );
         Err(ConnectionDenied::new(NoSlot::Total))
     }
 
-    /// Records a peer's IP address. Handshakes from that address can then use the capacity reserved for the peer's
-    /// class.
+    /// Records a peer's IP address. Handshakes from that address can then use the capacity reserved
+    /// for the peer's class.
     pub(crate) fn expect_from(&mut self, peer: PeerId, address: &Multiaddr) {
         if let Some(host) = ip_of(address) {
             self.hosts.note(peer, host, &self.classifier);
@@ -339,16 +422,28 @@ impl NetworkBehaviour for Behaviour {
     ) -> Result<THandler<Self>, ConnectionDenied> {
         if self.topology.is_assigned(&peer) {
             self.inbound_slots
-                .on_assigned(id, peer, AddressPrefix::of(remote), self.topology.is_ordinary(&peer))
+                .on_assigned(
+                    id,
+                    peer,
+                    AddressPrefix::of(remote),
+                    self.topology.is_ordinary(&peer),
+                )
                 .map_err(ConnectionDenied::new)?;
             return Ok(dummy::ConnectionHandler);
         }
         self.check_total(&peer)?;
         let prefix = AddressPrefix::of(remote);
         let admitted = if self.is_membership_closed {
-            self.inbound_slots.on_private_connection(clock::now(), id, peer, prefix, &self.classifier)
+            self.inbound_slots.on_private_connection(
+                clock::now(),
+                id,
+                peer,
+                prefix,
+                &self.classifier,
+            )
         } else {
-            self.inbound_slots.on_public_connection(id, peer, prefix, &self.classifier)
+            self.inbound_slots
+                .on_public_connection(id, peer, prefix, &self.classifier)
         };
         admitted.map_err(ConnectionDenied::new)?;
         Ok(dummy::ConnectionHandler)
@@ -373,16 +468,25 @@ impl NetworkBehaviour for Behaviour {
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
-        // Also record the address on close, because the peer may have registered since it connected.
-        if let FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, endpoint, .. })
-        | FromSwarm::ConnectionClosed(ConnectionClosed { peer_id, endpoint, .. }) = event
+        // Also record the address on close, because the peer may have registered since it
+        // connected.
+        if let FromSwarm::ConnectionEstablished(ConnectionEstablished {
+            peer_id, endpoint, ..
+        })
+        | FromSwarm::ConnectionClosed(ConnectionClosed {
+            peer_id, endpoint, ..
+        }) = event
             && !endpoint.is_relayed()
             && self.classifier.of(&peer_id) > PeerClass::Unregistered
         {
             self.expect_from(peer_id, endpoint.get_remote_address());
         }
         match event {
-            FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, connection_id, .. }) => {
+            FromSwarm::ConnectionEstablished(ConnectionEstablished {
+                peer_id,
+                connection_id,
+                ..
+            }) => {
                 self.counted.insert(connection_id, peer_id);
             }
             FromSwarm::ConnectionClosed(ConnectionClosed { connection_id, .. })
@@ -395,16 +499,28 @@ impl NetworkBehaviour for Behaviour {
         }
     }
 
-    fn on_connection_handler_event(&mut self, _: PeerId, _: ConnectionId, event: THandlerOutEvent<Self>) {
+    fn on_connection_handler_event(
+        &mut self,
+        _: PeerId,
+        _: ConnectionId,
+        event: THandlerOutEvent<Self>,
+    ) {
         match event {}
     }
 
     fn poll(&mut self, _: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
         // The swarm polls its behaviours after each new connection, so no waker is needed.
-        let Some((peer_id, id)) = self.inbound_slots.evicted.pop() else { return Poll::Pending };
+        let Some((peer_id, id)) = self.inbound_slots.evicted.pop() else {
+            return Poll::Pending;
+        };
         let _span = peer_span(&peer_id).entered();
-        tracing::debug!("closing connection: evicted for another peer at the inbound connection limit");
-        Poll::Ready(ToSwarm::CloseConnection { peer_id, connection: CloseConnection::One(id) })
+        tracing::debug!(
+            "closing connection: evicted for another peer at the inbound connection limit"
+        );
+        Poll::Ready(ToSwarm::CloseConnection {
+            peer_id,
+            connection: CloseConnection::One(id),
+        })
     }
 }
 

@@ -1,54 +1,63 @@
 //! Peer-to-peer messaging on libp2p, with bounded resource use.
 //!
-//! This crate connects the nodes of a network that any peer may join. It provides peer discovery, circuit relays,
-//! gossip and request-response messaging. Payloads are opaque bytes; the crate knows nothing about ledgers or agents.
+//! This crate connects the nodes of a network that any peer may join. It provides peer discovery,
+//! circuit relays, gossip and request-response messaging. Payloads are opaque bytes; the crate
+//! knows nothing about ledgers or agents.
 //!
 //! # Main types
 //!
-//! - [`spawn()`] starts the swarm task from a [`Config`] and returns a [`Control`] and an [`Events`] stream.
-//! - [`Control`] is the cloneable handle for dialling peers, publishing gossip and sending messages.
+//! - [`spawn()`] starts the swarm task from a [`Config`] and returns a [`Control`] and an
+//!   [`Events`] stream.
+//! - [`Control`] is the cloneable handle for dialling peers, publishing gossip and sending
+//!   messages.
 //! - [`Events`] reports peer changes, listen addresses and incoming gossip.
-//! - [`Lane`] is a named protocol for requests and one-way notices. [`Control::accept`] returns its [`Inbox`].
+//! - [`Lane`] is a named protocol for requests and one-way notices. [`Control::accept`] returns its
+//!   [`Inbox`].
 //!
 //! # Gossip and lanes
 //!
-//! Gossip broadcasts small messages to all subscribers of a topic. A message is forwarded only after the application
-//! has accepted it with a [`ValidationResult`]. All other traffic is point-to-point and uses lanes, with one long-lived outbound
-//! stream per peer and lane. Order is preserved only within a stream, and messages are never resent automatically.
+//! Gossip broadcasts small messages to all subscribers of a topic. A message is forwarded only
+//! after the application has accepted it with a [`ValidationResult`]. All other traffic is
+//! point-to-point and uses lanes, with one long-lived outbound stream per peer and lane. Order is
+//! preserved only within a stream, and messages are never resent automatically.
 //!
 //! # Denial-of-service protection
 //!
-//! - All queues and buffers are bounded. The limits are in [`Limits`] and the exported constants, and [`Counters`]
-//!   records what is dropped.
-//! - The application assigns each peer a [`PeerClass`]: unregistered, member or validator. Capacity is shared out per
-//!   peer, [`AddressPrefix`] and class, so a Sybil attack cannot use up the validators' share.
+//! - All queues and buffers are bounded. The limits are in [`Limits`] and the exported constants,
+//!   and [`Counters`] records what is dropped.
+//! - The application assigns each peer a [`PeerClass`]: unregistered, member or validator. Capacity
+//!   is shared out per peer, [`AddressPrefix`] and class, so a Sybil attack cannot use up the
+//!   validators' share.
 //! - A [`RateLimit`] limits the rate and concurrency of one kind of message.
-//! - Peers that belong to another chain, stall or repeatedly violate the protocol are disconnected and temporarily
-//!   banned.
+//! - Peers that belong to another chain, stall or repeatedly violate the protocol are disconnected
+//!   and temporarily banned.
 //!
 //! # NAT traversal
 //!
-//! Two registered nodes that meet through a relay try TCP hole punching (DCUtR), and retry with backoff. If they get a
-//! direct connection, lanes move to it without loss, and the circuit closes after its last stream. Otherwise they keep
-//! using the relay. [`PeerInfo::is_relayed`] tells which path is in use.
+//! Two registered nodes that meet through a relay try TCP hole punching (DCUtR), and retry with
+//! backoff. If they get a direct connection, lanes move to it without loss, and the circuit closes
+//! after its last stream. Otherwise they keep using the relay. [`PeerInfo::is_relayed`] tells which
+//! path is in use.
 //!
 //! # Public networks
 //!
-//! A [`ConnectionPlan`] names the peers that a node keeps connected, and the application's [`Topology`] supplies
-//! addresses and roles on demand. An *ordinary* node keeps only a few connections. It takes no part in discovery or in
-//! the gossipsub mesh: its peers push gossip to it directly. Other connections to or from it close when they are idle.
+//! A [`ConnectionPlan`] names the peers that a node keeps connected, and the application's
+//! [`Topology`] supplies addresses and roles on demand. An *ordinary* node keeps only a few
+//! connections. It takes no part in discovery or in the gossipsub mesh: its peers push gossip to it
+//! directly. Other connections to or from it close when they are idle.
 //!
 //! # Private meshes
 //!
-//! With [`Config::is_membership_closed`], an unregistered peer is a *guest*. It may use only lanes that are
-//! [`Lane::open_to_guests`], and only for a short time. This node may still send requests to a guest, because its own
-//! list of members may be out of date. [`Control::set_members`] keeps a connection to every member, directly or through
-//! another member as a relay.
+//! With [`Config::is_membership_closed`], an unregistered peer is a *guest*. It may use only lanes
+//! that are [`Lane::open_to_guests`], and only for a short time. This node may still send requests
+//! to a guest, because its own list of members may be out of date. [`Control::set_members`] keeps a
+//! connection to every member, directly or through another member as a relay.
 //!
 //! # Versions
 //!
-//! A peer whose [`Version`] is too far from this node's does not count as connected, and gets no lane messages. It is
-//! not banned, and its connection stays open, so that both sides can report it through [`Control::incompatible`].
+//! A peer whose [`Version`] is too far from this node's does not count as connected, and gets no
+//! lane messages. It is not banned, and its connection stays open, so that both sides can report it
+//! through [`Control::incompatible`].
 //!
 //! # Example
 //!
@@ -157,13 +166,17 @@ pub use control::Control;
 pub use counters::{Counters, LaneCounters, NodeCounters};
 pub use dial_back::{DIAL_BACK_TIMEOUT, dial_back};
 pub use directory::{Direction, PeerInfo};
-pub use error::{AcceptError, CommandError, IdentityError, NotifyError, PublishError, RequestError, SpawnError};
+pub use error::{
+    AcceptError, CommandError, IdentityError, NotifyError, PublishError, RequestError, SpawnError,
+};
 pub use events::{EVENT_QUEUE, Event, Events, Refusal};
-pub use gossip::{MAX_GOSSIP_BYTES, MAX_PENDING_VALIDATIONS, MAX_TOPIC_BYTES, MAX_TOPICS, Token, ValidationResult};
+pub use gossip::{
+    MAX_GOSSIP_BYTES, MAX_PENDING_VALIDATIONS, MAX_TOPIC_BYTES, MAX_TOPICS, Token, ValidationResult,
+};
 pub use identity::{keypair_from_seed, peer_id_of, public_key_of};
 pub use lane::{
-    INBOX_FRAMES, Inbound, Inbox, Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER, OUTBOUND_QUEUE_FRAMES,
-    QUEUE_BYTES, Reply, Undecodable,
+    INBOX_FRAMES, Inbound, Inbox, Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER,
+    OUTBOUND_QUEUE_FRAMES, QUEUE_BYTES, Reply, Undecodable,
 };
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};

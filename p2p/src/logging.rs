@@ -18,7 +18,8 @@ pub(crate) fn bounded(text: &str) -> String {
     text.chars().take(LOGGED_CHARS_MAX).collect()
 }
 
-/// Formats an error with its causes. Without them, libp2p reports every ban and limit as "connection denied".
+/// Formats an error with its causes. Without them, libp2p reports every ban and limit as
+/// "connection denied".
 pub(crate) fn with_causes(mut error: &dyn Error) -> String {
     let mut text = error.to_string();
     while let Some(cause) = error.source() {
@@ -40,7 +41,9 @@ mod tests {
 
     #[test]
     fn denied_connection_names_its_cause() {
-        let error = ListenError::Denied { cause: ConnectionDenied::new(NoSlot::Total) };
+        let error = ListenError::Denied {
+            cause: ConnectionDenied::new(NoSlot::Total),
+        };
         assert!(with_causes(&error).ends_with("connection denied: connection limit reached"));
     }
 }

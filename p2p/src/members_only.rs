@@ -1,7 +1,8 @@
 //! A behaviour wrapper that offers its protocols only to the members of a private mesh.
 //!
-//! A guest's connection gets a handler without protocols, and the inner behaviour never hears of that connection. The
-//! choice is made once per connection, so the swarm task closes a connection whose peer changes sides.
+//! A guest's connection gets a handler without protocols, and the inner behaviour never hears of
+//! that connection. The choice is made once per connection, so the swarm task closes a connection
+//! whose peer changes sides.
 
 use std::collections::HashMap;
 use std::task::{Context, Poll, ready};
@@ -11,8 +12,8 @@ use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::behaviour::{ConnectionClosed, ConnectionEstablished};
 use libp2p::swarm::{
-    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler, THandlerInEvent,
-    THandlerOutEvent, ToSwarm, dummy,
+    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler,
+    THandlerInEvent, THandlerOutEvent, ToSwarm, dummy,
 };
 use libp2p::{Multiaddr, PeerId};
 
@@ -29,7 +30,11 @@ pub(crate) struct MembersOnly<B> {
 
 impl<B: NetworkBehaviour> MembersOnly<B> {
     pub(crate) fn new(inner: B, classifier: Option<PeerClassifier>) -> Self {
-        Self { inner, classifier, served: HashMap::new() }
+        Self {
+            inner,
+            classifier,
+            served: HashMap::new(),
+        }
     }
 
     /// Returns whether a connection has the inner behaviour's protocols.
@@ -43,7 +48,11 @@ impl<B: NetworkBehaviour> MembersOnly<B> {
         peer: PeerId,
         inner: impl FnOnce(&mut B) -> Result<THandler<B>, ConnectionDenied>,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        if self.classifier.as_ref().is_some_and(|classifier| classifier.of(&peer) == PeerClass::Unregistered) {
+        if self
+            .classifier
+            .as_ref()
+            .is_some_and(|classifier| classifier.of(&peer) == PeerClass::Unregistered)
+        {
             return Ok(Either::Right(dummy::ConnectionHandler));
         }
         let handler = inner(&mut self.inner)?;
@@ -53,7 +62,10 @@ impl<B: NetworkBehaviour> MembersOnly<B> {
 
     /// Counts the peer's served connections other than `id`.
     fn others(&self, peer: PeerId, id: ConnectionId) -> usize {
-        self.served.iter().filter(|(other, of)| **of == peer && **other != id).count()
+        self.served
+            .iter()
+            .filter(|(other, of)| **of == peer && **other != id)
+            .count()
     }
 }
 
@@ -67,7 +79,8 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<(), ConnectionDenied> {
-        self.inner.handle_pending_inbound_connection(id, local, remote)
+        self.inner
+            .handle_pending_inbound_connection(id, local, remote)
     }
 
     fn handle_pending_outbound_connection(
@@ -77,7 +90,8 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
         addresses: &[Multiaddr],
         role: Endpoint,
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
-        self.inner.handle_pending_outbound_connection(id, peer, addresses, role)
+        self.inner
+            .handle_pending_outbound_connection(id, peer, addresses, role)
     }
 
     fn handle_established_inbound_connection(
@@ -87,7 +101,9 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.handler(id, peer, |inner| inner.handle_established_inbound_connection(id, peer, local, remote))
+        self.handler(id, peer, |inner| {
+            inner.handle_established_inbound_connection(id, peer, local, remote)
+        })
     }
 
     fn handle_established_outbound_connection(
@@ -98,7 +114,9 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
         role: Endpoint,
         port: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.handler(id, peer, |inner| inner.handle_established_outbound_connection(id, peer, address, role, port))
+        self.handler(id, peer, |inner| {
+            inner.handle_established_outbound_connection(id, peer, address, role, port)
+        })
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
@@ -108,12 +126,20 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
                     return;
                 }
                 let other_established = self.others(opened.peer_id, opened.connection_id);
-                FromSwarm::ConnectionEstablished(ConnectionEstablished { other_established, ..opened })
+                FromSwarm::ConnectionEstablished(ConnectionEstablished {
+                    other_established,
+                    ..opened
+                })
             }
             FromSwarm::ConnectionClosed(closed) => {
-                let Some(peer) = self.served.remove(&closed.connection_id) else { return };
+                let Some(peer) = self.served.remove(&closed.connection_id) else {
+                    return;
+                };
                 let remaining_established = self.others(peer, closed.connection_id);
-                FromSwarm::ConnectionClosed(ConnectionClosed { remaining_established, ..closed })
+                FromSwarm::ConnectionClosed(ConnectionClosed {
+                    remaining_established,
+                    ..closed
+                })
             }
             FromSwarm::AddressChange(change) if !self.serves(change.connection_id) => return,
             _ => event,
@@ -121,20 +147,34 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
         self.inner.on_swarm_event(shown);
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+    fn on_connection_handler_event(
+        &mut self,
+        peer: PeerId,
+        id: ConnectionId,
+        event: THandlerOutEvent<Self>,
+    ) {
         match event {
             Either::Left(event) => self.inner.on_connection_handler_event(peer, id, event),
             Either::Right(never) => match never {},
         }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
         loop {
             match ready!(self.inner.poll(cx)) {
-                // A relay may use other relays. It would otherwise advertise its circuit addresses as relay addresses.
+                // A relay may use other relays. It would otherwise advertise its circuit addresses
+                // as relay addresses.
                 ToSwarm::ExternalAddrConfirmed(_) => {}
-                ToSwarm::NotifyHandler { peer_id, handler, event } => {
-                    // "Any connection" could be a guest connection, whose handler must not get the event.
+                ToSwarm::NotifyHandler {
+                    peer_id,
+                    handler,
+                    event,
+                } => {
+                    // "Any connection" could be a guest connection, whose handler must not get the
+                    // event.
                     let id = match handler {
                         NotifyHandler::One(id) => Some(id).filter(|id| self.serves(*id)),
                         NotifyHandler::Any if self.classifier.is_none() => {
@@ -144,12 +184,19 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
                                 event: Either::Left(event),
                             });
                         }
-                        NotifyHandler::Any => {
-                            self.served.iter().filter(|(_, of)| **of == peer_id).map(|(id, _)| *id).max()
-                        }
+                        NotifyHandler::Any => self
+                            .served
+                            .iter()
+                            .filter(|(_, of)| **of == peer_id)
+                            .map(|(id, _)| *id)
+                            .max(),
                     };
                     if let Some(handler) = id.map(NotifyHandler::One) {
-                        return Poll::Ready(ToSwarm::NotifyHandler { peer_id, handler, event: Either::Left(event) });
+                        return Poll::Ready(ToSwarm::NotifyHandler {
+                            peer_id,
+                            handler,
+                            event: Either::Left(event),
+                        });
                     }
                 }
                 action => return Poll::Ready(action.map_in(Either::Left)),

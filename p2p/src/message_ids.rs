@@ -1,10 +1,12 @@
 //! Gossip message ids.
 //!
-//! Gossipsub ignores every later copy of a message, even if this node had to drop the first one unread. A peer could
-//! thus suppress a message by exceeding its share of the queue and then forwarding the message first. Gossipsub cannot
-//! forget an id, so each drop on an urgent topic changes the ids of those topics, and the next copy counts as new.
+//! Gossipsub ignores every later copy of a message, even if this node had to drop the first one
+//! unread. A peer could thus suppress a message by exceeding its share of the queue and then
+//! forwarding the message first. Gossipsub cannot forget an id, so each drop on an urgent topic
+//! changes the ids of those topics, and the next copy counts as new.
 //!
-//! Once the dropped messages have left gossipsub's cache, the ids are again those that all other nodes compute.
+//! Once the dropped messages have left gossipsub's cache, the ids are again those that all other
+//! nodes compute.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,13 +39,17 @@ pub(crate) struct MessageIds {
 
 impl MessageIds {
     pub(crate) fn new(config: &Config) -> Self {
-        Self { topics: ChainTopics::new(&config.chain), topology: Arc::clone(&config.topology), drops: Arc::default() }
+        Self {
+            topics: ChainTopics::new(&config.chain),
+            topology: Arc::clone(&config.topology),
+            drops: Arc::default(),
+        }
     }
 
     /// Returns the BLAKE3 hash of the topic and payload, with a suffix after a recent drop.
     ///
-    /// Gossipsub's default id is built from the author and sequence number. Anonymous messages have neither, so all but
-    /// the first would be dropped as duplicates.
+    /// Gossipsub's default id is built from the author and sequence number. Anonymous messages have
+    /// neither, so all but the first would be dropped as duplicates.
     pub(crate) fn of(&self, now: Instant, message: &Message) -> MessageId {
         let topic = message.topic.as_str();
         let mut hasher = blake3::Hasher::new_derive_key("mesh30k 2026 gossip message id");
@@ -52,7 +58,9 @@ impl MessageIds {
         hasher.update(&message.data);
         let mut id = hasher.finalize().as_bytes().to_vec();
         let drops = self.drops.lock();
-        let is_recent = drops.last_at.is_some_and(|at| now.saturating_duration_since(at) <= DUPLICATE_CACHE_TIME);
+        let is_recent = drops
+            .last_at
+            .is_some_and(|at| now.saturating_duration_since(at) <= DUPLICATE_CACHE_TIME);
         if is_recent && self.is_urgent(message) {
             id.extend(drops.count.to_be_bytes());
         }
@@ -69,7 +77,9 @@ impl MessageIds {
     }
 
     fn is_urgent(&self, message: &Message) -> bool {
-        self.topics.name(&message.topic).is_some_and(|name| self.topology.is_urgent_topic(name))
+        self.topics
+            .name(&message.topic)
+            .is_some_and(|name| self.topology.is_urgent_topic(name))
     }
 }
 
@@ -92,18 +102,29 @@ mod tests {
     }
 
     fn ids() -> MessageIds {
-        MessageIds { topics: ChainTopics::new("one"), topology: Arc::new(UrgentFreezes), drops: Arc::default() }
+        MessageIds {
+            topics: ChainTopics::new("one"),
+            topology: Arc::new(UrgentFreezes),
+            drops: Arc::default(),
+        }
     }
 
     fn message(topic: &str, data: &[u8]) -> Message {
-        Message { source: None, data: data.to_vec(), sequence_number: None, topic: TopicHash::from_raw(topic) }
+        Message {
+            source: None,
+            data: data.to_vec(),
+            sequence_number: None,
+            topic: TopicHash::from_raw(topic),
+        }
     }
 
     #[test]
     fn message_id_separates_topic_and_data() {
         let pairs = [("a", "b"), ("a", "c"), ("b", "b"), ("ab", ""), ("", "ab")];
-        let distinct: BTreeSet<_> =
-            pairs.iter().map(|(topic, data)| ids().of(clock::now(), &message(topic, data.as_bytes())).0).collect();
+        let distinct: BTreeSet<_> = pairs
+            .iter()
+            .map(|(topic, data)| ids().of(clock::now(), &message(topic, data.as_bytes())).0)
+            .collect();
         assert_eq!(distinct.len(), 5);
     }
 
@@ -122,6 +143,9 @@ mod tests {
             flooded.on_dropped(now, &freeze);
         }
         assert_eq!(flooded.of(now, &block), usual.of(now, &block));
-        assert_eq!(flooded.of(now + 2 * DUPLICATE_CACHE_TIME, &freeze), usual.of(now, &freeze));
+        assert_eq!(
+            flooded.of(now + 2 * DUPLICATE_CACHE_TIME, &freeze),
+            usual.of(now, &freeze)
+        );
     }
 }

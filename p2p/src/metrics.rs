@@ -19,14 +19,19 @@ impl Collector for CounterCollector {
         let counters = self.0.snapshot();
         for (name, value) in counters.node.named() {
             let name = format!("mesh30k_p2p_{name}");
-            let metric = encoder.encode_descriptor(&name, "see NodeCounters", None, MetricType::Counter)?;
+            let metric =
+                encoder.encode_descriptor(&name, "see NodeCounters", None, MetricType::Counter)?;
             ConstCounter::new(value).encode(metric)?;
         }
         for (position, (name, _)) in LaneCounters::default().named().into_iter().enumerate() {
             let name = format!("mesh30k_p2p_lane_{name}");
-            let mut family = encoder.encode_descriptor(&name, "see LaneCounters", None, MetricType::Counter)?;
+            let mut family =
+                encoder.encode_descriptor(&name, "see LaneCounters", None, MetricType::Counter)?;
             for (lane, counters) in &counters.lanes {
-                let value = counters.named().get(position).map_or(0, |(_, value)| *value);
+                let value = counters
+                    .named()
+                    .get(position)
+                    .map_or(0, |(_, value)| *value);
                 ConstCounter::new(value).encode(family.encode_family(&[("lane", *lane)])?)?;
             }
         }

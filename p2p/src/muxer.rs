@@ -1,7 +1,8 @@
 //! A stream multiplexer wrapper that fails the streams of a closed connection.
 //!
-//! Yamux wakes its streams when a connection breaks, but not when this node closes it. A task that waits on such a
-//! stream would wait forever, and would keep what it holds, such as one of the peer's stream slots on a lane.
+//! Yamux wakes its streams when a connection breaks, but not when this node closes it. A task that
+//! waits on such a stream would wait forever, and would keep what it holds, such as one of the
+//! peer's stream slots on a lane.
 
 use std::io;
 use std::pin::Pin;
@@ -19,12 +20,19 @@ pub(crate) struct Muxer {
 
 impl Muxer {
     pub(crate) fn wrap(inner: StreamMuxerBox) -> StreamMuxerBox {
-        StreamMuxerBox::new(Self { inner, closed: CancellationToken::new() })
+        StreamMuxerBox::new(Self {
+            inner,
+            closed: CancellationToken::new(),
+        })
     }
 
     fn substream(&self, inner: SubstreamBox) -> Substream {
         let closed = || Box::pin(self.closed.clone().cancelled_owned());
-        Substream { inner, read_closed: closed(), write_closed: closed() }
+        Substream {
+            inner,
+            read_closed: closed(),
+            write_closed: closed(),
+        }
     }
 }
 
@@ -40,12 +48,16 @@ impl StreamMuxer for Muxer {
 
     fn poll_inbound(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<Substream>> {
         let this = self.get_mut();
-        Pin::new(&mut this.inner).poll_inbound(cx).map_ok(|stream| this.substream(stream))
+        Pin::new(&mut this.inner)
+            .poll_inbound(cx)
+            .map_ok(|stream| this.substream(stream))
     }
 
     fn poll_outbound(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<Substream>> {
         let this = self.get_mut();
-        Pin::new(&mut this.inner).poll_outbound(cx).map_ok(|stream| this.substream(stream))
+        Pin::new(&mut this.inner)
+            .poll_outbound(cx)
+            .map_ok(|stream| this.substream(stream))
     }
 
     fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -59,14 +71,16 @@ impl StreamMuxer for Muxer {
 
 type Closed = Pin<Box<WaitForCancellationFutureOwned>>;
 
-/// A stream of a [`Muxer`]. Each direction has its own waker, because two tasks may share the stream.
+/// A stream of a [`Muxer`]. Each direction has its own waker, because two tasks may share the
+/// stream.
 pub(crate) struct Substream {
     inner: SubstreamBox,
     read_closed: Closed,
     write_closed: Closed,
 }
 
-/// Polls `operation`, and fails it if it would wait on a closed connection. Buffered data can still be read.
+/// Polls `operation`, and fails it if it would wait on a closed connection. Buffered data can still
+/// be read.
 fn unless_closed<T>(
     closed: &mut Closed,
     cx: &mut Context<'_>,
@@ -81,25 +95,49 @@ fn unless_closed<T>(
 }
 
 impl AsyncRead for Substream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        let Self { inner, read_closed, .. } = self.get_mut();
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let Self {
+            inner, read_closed, ..
+        } = self.get_mut();
         unless_closed(read_closed, cx, |cx| Pin::new(inner).poll_read(cx, buffer))
     }
 }
 
 impl AsyncWrite for Substream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
-        let Self { inner, write_closed, .. } = self.get_mut();
-        unless_closed(write_closed, cx, |cx| Pin::new(inner).poll_write(cx, buffer))
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let Self {
+            inner,
+            write_closed,
+            ..
+        } = self.get_mut();
+        unless_closed(write_closed, cx, |cx| {
+            Pin::new(inner).poll_write(cx, buffer)
+        })
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { inner, write_closed, .. } = self.get_mut();
+        let Self {
+            inner,
+            write_closed,
+            ..
+        } = self.get_mut();
         unless_closed(write_closed, cx, |cx| Pin::new(inner).poll_flush(cx))
     }
 
     fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { inner, write_closed, .. } = self.get_mut();
+        let Self {
+            inner,
+            write_closed,
+            ..
+        } = self.get_mut();
         unless_closed(write_closed, cx, |cx| Pin::new(inner).poll_close(cx))
     }
 }

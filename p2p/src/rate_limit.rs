@@ -16,19 +16,26 @@ const PREFIX_MULTIPLIER: usize = 4;
 /// Maximum size of one peer's requests of one kind that are in progress.
 const IN_WORK_MIB_MAX: usize = 64;
 /// The unknown requests that are answered with "unsupported".
-const UNSUPPORTED_LIMIT: RateLimit =
-    RateLimit { name: "unsupported", from: PeerClass::Unregistered, per_minute: 600, at_once: usize::MAX };
+const UNSUPPORTED_LIMIT: RateLimit = RateLimit {
+    name: "unsupported",
+    from: PeerClass::Unregistered,
+    per_minute: 600,
+    at_once: usize::MAX,
+};
 /// The malformed messages that are tolerated.
-const MALFORMED_LIMIT: RateLimit = RateLimit { name: "malformed", ..UNSUPPORTED_LIMIT };
+const MALFORMED_LIMIT: RateLimit = RateLimit {
+    name: "malformed",
+    ..UNSUPPORTED_LIMIT
+};
 /// An undecodable message counts once more for each of this many bytes.
 const UNDECODABLE_UNIT_BYTES: usize = 64 << 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// The rate and concurrency limit for one kind of message.
 ///
-/// The values apply per peer, and a validator gets four times as much. Each address prefix (IPv4 /24 or IPv6 /48) also
-/// has combined limits. Its unregistered peers share four times the per-peer limit, and its registered nodes share
-/// sixteen times the per-peer limit.
+/// The values apply per peer, and a validator gets four times as much. Each address prefix (IPv4
+/// /24 or IPv6 /48) also has combined limits. Its unregistered peers share four times the per-peer
+/// limit, and its registered nodes share sixteen times the per-peer limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RateLimit {
     /// Unique name of the message kind.
@@ -49,18 +56,24 @@ pub enum RateLimitError {
     PeerClass { name: &'static str, from: PeerClass },
     /// The per-minute rate limit was exceeded.
     #[error(
-        "{name}: rate limit exceeded ({per_minute} per minute per peer, with a higher limit per address \
-         prefix); try again in a minute"
+        "{name}: rate limit exceeded ({per_minute} per minute per peer, with a higher limit per \
+         address prefix); try again in a minute"
     )]
-    Rate { name: &'static str, per_minute: usize },
+    Rate {
+        name: &'static str,
+        per_minute: usize,
+    },
     /// The concurrency limit was exceeded.
     #[error(
-        "{name}: too many concurrent requests ({at_once} per peer, with a higher limit per address prefix); \
-         wait for a response"
+        "{name}: too many concurrent requests ({at_once} per peer, with a higher limit per address \
+         prefix); wait for a response"
     )]
     Concurrency { name: &'static str, at_once: usize },
     /// The peer's requests in progress are too large together.
-    #[error("{name}: the requests in progress exceed {IN_WORK_MIB_MAX} MiB per peer; wait for a response")]
+    #[error(
+        "{name}: the requests in progress exceed {IN_WORK_MIB_MAX} MiB per peer; wait for a \
+         response"
+    )]
     Bytes { name: &'static str },
 }
 
@@ -83,7 +96,12 @@ impl Use {
 
 fn pool(of_peer: usize) -> Pool {
     let of_prefix = of_peer.saturating_mul(PREFIX_MULTIPLIER);
-    Pool::new(Shares { of_peer, of_prefix, of_unregistered: usize::MAX, of_all: usize::MAX })
+    Pool::new(Shares {
+        of_peer,
+        of_prefix,
+        of_unregistered: usize::MAX,
+        of_all: usize::MAX,
+    })
 }
 
 /// Usage in the current one-minute window, and requests in progress.
@@ -94,19 +112,35 @@ struct Uses {
 }
 
 impl Uses {
-    fn admit(&mut self, now: Instant, rate_limit: &RateLimit, remote: &Remote) -> Result<(), RateLimitError> {
-        let &RateLimit { name, from, per_minute, at_once } = rate_limit;
+    fn admit(
+        &mut self,
+        now: Instant,
+        rate_limit: &RateLimit,
+        remote: &Remote,
+    ) -> Result<(), RateLimitError> {
+        let &RateLimit {
+            name,
+            from,
+            per_minute,
+            at_once,
+        } = rate_limit;
         if remote.class < from {
             return Err(RateLimitError::PeerClass { name, from });
         }
-        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= MINUTE) {
+        if self
+            .since
+            .is_none_or(|since| now.saturating_duration_since(since) >= MINUTE)
+        {
             self.since = Some(now);
             // Clearing the window also drops the entries of disconnected peers.
             for one in self.by_name.values_mut() {
                 one.of_minute.clear();
             }
         }
-        let one = self.by_name.entry(name).or_insert_with(|| Use::new(rate_limit));
+        let one = self
+            .by_name
+            .entry(name)
+            .or_insert_with(|| Use::new(rate_limit));
         if !one.in_work.take(remote, 1) {
             return Err(RateLimitError::Concurrency { name, at_once });
         }
@@ -130,12 +164,22 @@ impl Uses {
 pub(crate) struct RateLimits(Arc<Mutex<Uses>>);
 
 impl RateLimits {
-    pub(crate) fn admit(&self, rate_limit: &RateLimit, remote: Remote) -> Result<Permit, RateLimitError> {
+    pub(crate) fn admit(
+        &self,
+        rate_limit: &RateLimit,
+        remote: Remote,
+    ) -> Result<Permit, RateLimitError> {
         self.0.lock().admit(clock::now(), rate_limit, &remote)?;
-        Ok(Permit { rate_limits: self.clone(), name: rate_limit.name, remote, bytes: 0 })
+        Ok(Permit {
+            rate_limits: self.clone(),
+            name: rate_limit.name,
+            remote,
+            bytes: 0,
+        })
     }
 
-    /// Counts an undecodable message of `bytes` bytes. Fails if the peer has exceeded the limit for this cause.
+    /// Counts an undecodable message of `bytes` bytes. Fails if the peer has exceeded the limit for
+    /// this cause.
     pub(crate) fn admit_undecodable(
         &self,
         cause: Undecodable,
@@ -167,7 +211,10 @@ impl Permit {
     /// Also counts the size of the request until the permit is dropped.
     pub(crate) fn with_bytes(mut self, bytes: usize) -> Result<Self, RateLimitError> {
         let mut uses = self.rate_limits.0.lock();
-        let fits = uses.by_name.get_mut(self.name).is_some_and(|one| one.bytes_in_work.take(&self.remote, bytes));
+        let fits = uses
+            .by_name
+            .get_mut(self.name)
+            .is_some_and(|one| one.bytes_in_work.take(&self.remote, bytes));
         drop(uses);
         if !fits {
             return Err(RateLimitError::Bytes { name: self.name });
@@ -179,7 +226,10 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.rate_limits.0.lock().done(self.name, &self.remote, self.bytes);
+        self.rate_limits
+            .0
+            .lock()
+            .done(self.name, &self.remote, self.bytes);
     }
 }
 
@@ -189,10 +239,19 @@ mod tests {
     use crate::address_prefix::AddressPrefix;
     use libp2p::PeerId;
 
-    const RATE_LIMIT: RateLimit = RateLimit { name: "test", from: PeerClass::Unregistered, per_minute: 5, at_once: 2 };
+    const RATE_LIMIT: RateLimit = RateLimit {
+        name: "test",
+        from: PeerClass::Unregistered,
+        per_minute: 5,
+        at_once: 2,
+    };
 
     fn unregistered(range: u8) -> Remote {
-        Remote { peer: PeerId::random(), prefix: AddressPrefix::V4([range; 3]), class: PeerClass::Unregistered }
+        Remote {
+            peer: PeerId::random(),
+            prefix: AddressPrefix::V4([range; 3]),
+            class: PeerClass::Unregistered,
+        }
     }
 
     #[test]
@@ -209,28 +268,60 @@ mod tests {
         };
         let soon = Duration::ZERO;
         let next = MINUTE;
-        assert_eq!([(); 3].map(|()| ask(soon, &peer, false).is_ok()), [true, true, false]);
-        assert!(matches!(ask(soon, &peer, false), Err(RateLimitError::Concurrency { at_once: 2, .. })));
-        let other = unregistered(2);
-        assert_eq!((0..9).filter(|_| ask(soon, &other, true).is_ok()).count(), 5);
-        assert!(matches!(ask(soon, &other, true), Err(RateLimitError::Rate { per_minute: 5, .. })));
         assert_eq!(
-            (0..99).filter(|_| ask(soon, &unregistered(2), true).is_ok()).count(),
+            [(); 3].map(|()| ask(soon, &peer, false).is_ok()),
+            [true, true, false]
+        );
+        assert!(matches!(
+            ask(soon, &peer, false),
+            Err(RateLimitError::Concurrency { at_once: 2, .. })
+        ));
+        let other = unregistered(2);
+        assert_eq!(
+            (0..9).filter(|_| ask(soon, &other, true).is_ok()).count(),
+            5
+        );
+        assert!(matches!(
+            ask(soon, &other, true),
+            Err(RateLimitError::Rate { per_minute: 5, .. })
+        ));
+        assert_eq!(
+            (0..99)
+                .filter(|_| ask(soon, &unregistered(2), true).is_ok())
+                .count(),
             15,
             "20 of one address range"
         );
         assert!(ask(next, &other, true).is_ok());
-        assert!(matches!(ask(next, &peer, true), Err(RateLimitError::Concurrency { .. })), "a minute ends no work");
+        assert!(
+            matches!(
+                ask(next, &peer, true),
+                Err(RateLimitError::Concurrency { .. })
+            ),
+            "a minute ends no work"
+        );
     }
 
     #[test]
     fn member_only_limit_rejects_unregistered_peers() {
-        let rate_limit = RateLimit { from: PeerClass::Member, ..RATE_LIMIT };
+        let rate_limit = RateLimit {
+            from: PeerClass::Member,
+            ..RATE_LIMIT
+        };
         let rate_limits = RateLimits::default();
         let refused = rate_limits.admit(&rate_limit, unregistered(1)).unwrap_err();
-        assert_eq!(refused.to_string(), "test: only registered nodes may send this request");
-        let member = Remote { class: PeerClass::Member, ..unregistered(1) };
-        let passes = [rate_limits.admit(&rate_limit, member), rate_limits.admit(&rate_limit, member)];
+        assert_eq!(
+            refused.to_string(),
+            "test: only registered nodes may send this request"
+        );
+        let member = Remote {
+            class: PeerClass::Member,
+            ..unregistered(1)
+        };
+        let passes = [
+            rate_limits.admit(&rate_limit, member),
+            rate_limits.admit(&rate_limit, member),
+        ];
         assert!(rate_limits.admit(&rate_limit, member).is_err());
         drop(passes);
         assert!(rate_limits.admit(&rate_limit, member).is_ok());
@@ -238,11 +329,22 @@ mod tests {
 
     #[test]
     fn requests_in_progress_are_limited_in_bytes() {
-        let limit = RateLimit { name: "large", from: PeerClass::Member, per_minute: usize::MAX, at_once: 256 };
+        let limit = RateLimit {
+            name: "large",
+            from: PeerClass::Member,
+            per_minute: usize::MAX,
+            at_once: 256,
+        };
         let limits = RateLimits::default();
         let admit = |peer| {
-            let remote = Remote { peer, prefix: crate::AddressPrefix::Other, class: PeerClass::Member };
-            limits.admit(&limit, remote).and_then(|permit| permit.with_bytes(1 << 20))
+            let remote = Remote {
+                peer,
+                prefix: crate::AddressPrefix::Other,
+                class: PeerClass::Member,
+            };
+            limits
+                .admit(&limit, remote)
+                .and_then(|permit| permit.with_bytes(1 << 20))
         };
         let flooder = crate::PeerId::random();
         let mut held: Vec<Permit> = (0..256).filter_map(|_| admit(flooder).ok()).collect();

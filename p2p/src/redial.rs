@@ -1,4 +1,5 @@
-//! Redial schedule for bootstrap addresses and reserved peers, which are retried indefinitely with jittered backoff.
+//! Redial schedule for bootstrap addresses and reserved peers, which are retried indefinitely with
+//! jittered backoff.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,13 +48,27 @@ pub(crate) struct Redial {
 }
 
 impl Redial {
-    /// Creates an empty schedule. `time_limit` is the time after which a dial without a result is retried.
+    /// Creates an empty schedule. `time_limit` is the time after which a dial without a result is
+    /// retried.
     pub(crate) fn new(first: Duration, max: Duration, time_limit: Duration, seed: u64) -> Self {
-        Self { plans: BTreeMap::new(), first, max, time_limit, seed }
+        Self {
+            plans: BTreeMap::new(),
+            first,
+            max,
+            time_limit,
+            seed,
+        }
     }
 
-    /// Adds a target, which is due immediately unless already connected. Returns `false` if there are too many targets.
-    pub(crate) fn add(&mut self, now: Instant, target: Target, connected: Option<PeerId>, reserved: bool) -> bool {
+    /// Adds a target, which is due immediately unless already connected. Returns `false` if there
+    /// are too many targets.
+    pub(crate) fn add(
+        &mut self,
+        now: Instant,
+        target: Target,
+        connected: Option<PeerId>,
+        reserved: bool,
+    ) -> bool {
         if self.plans.len() >= MAX_TARGETS && !self.plans.contains_key(&target) {
             return false;
         }
@@ -78,11 +93,15 @@ impl Redial {
 
     /// Returns whether a peer would be redialled if it disconnected.
     pub(crate) fn keeps(&self, peer: &PeerId) -> bool {
-        self.plans.iter().any(|(target, plan)| *target == Target::Peer(*peer) || plan.state == State::Connected(*peer))
+        self.plans.iter().any(|(target, plan)| {
+            *target == Target::Peer(*peer) || plan.state == State::Connected(*peer)
+        })
     }
 
     pub(crate) fn is_reserved(&self, peer: &PeerId) -> bool {
-        self.plans.get(&Target::Peer(*peer)).is_some_and(|plan| plan.reserved)
+        self.plans
+            .get(&Target::Peer(*peer))
+            .is_some_and(|plan| plan.reserved)
     }
 
     /// Returns the targets that are due and marks them as being dialled.
@@ -109,17 +128,25 @@ impl Redial {
         }
     }
 
-    /// Resets a connected peer's backoff once it has answered. A full peer completes the handshake and then closes the
-    /// connection, so the handshake alone must not reset the backoff.
+    /// Resets a connected peer's backoff once it has answered. A full peer completes the handshake
+    /// and then closes the connection, so the handshake alone must not reset the backoff.
     pub(crate) fn accepted(&mut self, peer: &PeerId) {
-        for plan in self.plans.values_mut().filter(|plan| plan.state == State::Connected(*peer)) {
+        for plan in self
+            .plans
+            .values_mut()
+            .filter(|plan| plan.state == State::Connected(*peer))
+        {
             plan.backoff.reset();
         }
     }
 
     /// Records that a peer disconnected. Its targets become due after the next backoff delay.
     pub(crate) fn disconnected(&mut self, now: Instant, peer: &PeerId) {
-        for plan in self.plans.values_mut().filter(|p| p.state == State::Connected(*peer)) {
+        for plan in self
+            .plans
+            .values_mut()
+            .filter(|p| p.state == State::Connected(*peer))
+        {
             plan.state = State::DueAt(now + plan.backoff.next_delay());
         }
     }
@@ -157,7 +184,12 @@ mod tests {
     use crate::clock;
 
     fn redial() -> Redial {
-        Redial::new(Duration::from_millis(100), Duration::from_secs(5), Duration::from_secs(10), 1)
+        Redial::new(
+            Duration::from_millis(100),
+            Duration::from_secs(5),
+            Duration::from_secs(10),
+            1,
+        )
     }
 
     #[test]
@@ -187,9 +219,16 @@ mod tests {
         redial.connected(peer, Some(&address));
         assert_eq!(redial.next_wakeup(), None);
         redial.failed(now, &Target::Address(address.clone()));
-        assert_eq!(redial.next_wakeup(), None, "a second dial's failure changes nothing");
+        assert_eq!(
+            redial.next_wakeup(),
+            None,
+            "a second dial's failure changes nothing"
+        );
         redial.disconnected(now, &peer);
-        assert_eq!(redial.due(redial.next_wakeup().unwrap()), vec![Target::Address(address)]);
+        assert_eq!(
+            redial.due(redial.next_wakeup().unwrap()),
+            vec![Target::Address(address)]
+        );
     }
 
     #[test]
@@ -217,6 +256,9 @@ mod tests {
         let mut redial = redial();
         redial.add(now, Target::Peer(peer), None, true);
         redial.due(now);
-        assert_eq!(redial.due(now + Duration::from_secs(10)), vec![Target::Peer(peer)]);
+        assert_eq!(
+            redial.due(now + Duration::from_secs(10)),
+            vec![Target::Peer(peer)]
+        );
     }
 }

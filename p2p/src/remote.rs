@@ -7,8 +7,8 @@ use libp2p::PeerId;
 
 use crate::address_prefix::AddressPrefix;
 
-/// The trust level that the application assigns to a peer. This crate assumes only that the classes are ordered by
-/// trust and that there are few validators.
+/// The trust level that the application assigns to a peer. This crate assumes only that the classes
+/// are ordered by trust and that there are few validators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerClass {
     /// An unregistered peer.
@@ -30,7 +30,8 @@ impl fmt::Display for PeerClass {
     }
 }
 
-/// A callback that returns a peer's current class. It is called for every frame, from any thread, and must not block.
+/// A callback that returns a peer's current class. It is called for every frame, from any thread,
+/// and must not block.
 #[derive(Clone)]
 pub struct PeerClassifier(Arc<dyn Fn(&PeerId) -> PeerClass + Send + Sync>);
 
@@ -67,8 +68,8 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// Returns whether per-prefix limits apply to this peer. Loopback is exempt, because all nodes of a local testnet
-    /// share it.
+    /// Returns whether per-prefix limits apply to this peer. Loopback is exempt, because all nodes
+    /// of a local testnet share it.
     pub(crate) fn has_prefix_limit(&self) -> bool {
         is_limited_prefix(self.prefix)
     }
@@ -76,7 +77,10 @@ impl Remote {
 
 /// Returns whether per-prefix limits apply to a prefix. Loopback and non-IP addresses are exempt.
 pub(crate) const fn is_limited_prefix(prefix: AddressPrefix) -> bool {
-    !matches!(prefix, AddressPrefix::Other | AddressPrefix::V4([127, ..]) | AddressPrefix::V6([0, 0, 0, 0, 0, 0]))
+    !matches!(
+        prefix,
+        AddressPrefix::Other | AddressPrefix::V4([127, ..]) | AddressPrefix::V6([0, 0, 0, 0, 0, 0])
+    )
 }
 
 #[cfg(test)]
@@ -85,9 +89,18 @@ mod tests {
 
     #[test]
     fn loopback_and_non_ip_addresses_are_exempt() {
-        let is_limited_prefix = |address: &str| is_limited_prefix(AddressPrefix::of(&address.parse().unwrap()));
-        assert!(is_limited_prefix("/ip4/198.51.100.7/tcp/1") && is_limited_prefix("/ip6/2001:db8::1/tcp/1"));
-        for local in ["/ip4/127.0.0.3/tcp/1", "/ip6/::1/tcp/1", "/memory/5", "/dns4/example.org/tcp/1"] {
+        let is_limited_prefix =
+            |address: &str| is_limited_prefix(AddressPrefix::of(&address.parse().unwrap()));
+        assert!(
+            is_limited_prefix("/ip4/198.51.100.7/tcp/1")
+                && is_limited_prefix("/ip6/2001:db8::1/tcp/1")
+        );
+        for local in [
+            "/ip4/127.0.0.3/tcp/1",
+            "/ip6/::1/tcp/1",
+            "/memory/5",
+            "/dns4/example.org/tcp/1",
+        ] {
             assert!(!is_limited_prefix(local), "{local}");
         }
     }

@@ -1,6 +1,7 @@
 //! Name resolution with the system resolver.
 //!
-//! A name therefore means the same as in any other program on the machine, including `/etc/hosts` and a VPN's own DNS.
+//! A name therefore means the same as in any other program on the machine, including `/etc/hosts`
+//! and a VPN's own DNS.
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _};
@@ -27,7 +28,8 @@ use crate::transport::Carrier;
 const ADDRESSES_MAX: usize = 16;
 /// Delay between the dials to the addresses of one name, as in Happy Eyeballs (RFC 8305).
 const DIAL_STAGGER: Duration = Duration::from_millis(250);
-/// Timeout for a lookup. By default, the system resolver waits 5 s before it asks the second name server.
+/// Timeout for a lookup. By default, the system resolver waits 5 s before it asks the second name
+/// server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Limits the concurrent lookups for dials.
@@ -35,13 +37,20 @@ static DIAL_LOOKUPS: Semaphore = Semaphore::const_new(64);
 
 /// Returns whether a multiaddress starts with a host name.
 pub(crate) fn is_named(address: &Multiaddr) -> bool {
-    matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)))
+    matches!(
+        address.iter().next(),
+        Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_))
+    )
 }
 
 /// Returns the IP addresses of the host name that starts `address`.
 ///
-/// A lookup blocks a thread, and whoever controls the name server can make it slow, so it holds a permit of `lookups`.
-pub(crate) async fn lookup(address: &Multiaddr, lookups: &'static Semaphore) -> io::Result<Vec<IpAddr>> {
+/// A lookup blocks a thread, and whoever controls the name server can make it slow, so it holds a
+/// permit of `lookups`.
+pub(crate) async fn lookup(
+    address: &Multiaddr,
+    lookups: &'static Semaphore,
+) -> io::Result<Vec<IpAddr>> {
     let (name, is_wanted): (String, fn(&IpAddr) -> bool) = match address.iter().next() {
         Some(Protocol::Dns(name)) => (name.into_owned(), |_| true),
         Some(Protocol::Dns4(name)) => (name.into_owned(), IpAddr::is_ipv4),
@@ -51,17 +60,24 @@ pub(crate) async fn lookup(address: &Multiaddr, lookups: &'static Semaphore) -> 
     let permit = lookups.acquire().await.map_err(io::Error::other)?;
     let (answer, found) = oneshot::channel();
     // The runtime would wait for one of its own blocking threads when the node stops.
-    thread::Builder::new().name("resolver".into()).spawn(move || {
-        let _ = answer.send((name, 0).to_socket_addrs());
-        drop(permit);
-    })?;
+    thread::Builder::new()
+        .name("resolver".into())
+        .spawn(move || {
+            let _ = answer.send((name, 0).to_socket_addrs());
+            drop(permit);
+        })?;
     let sockets = found.await.map_err(io::Error::other)??;
-    Ok(sockets.map(|socket| socket.ip().to_canonical()).filter(is_wanted).take(ADDRESSES_MAX).collect())
+    Ok(sockets
+        .map(|socket| socket.ip().to_canonical())
+        .filter(is_wanted)
+        .take(ADDRESSES_MAX)
+        .collect())
 }
 
 /// A transport that also dials host names.
 ///
-/// It wraps the handshake, because one name may lead to several nodes. The dial ends at the one with the wanted peer id.
+/// It wraps the handshake, because one name may lead to several nodes. The dial ends at the one
+/// with the wanted peer id.
 pub(crate) struct Resolver(Arc<Mutex<Carrier>>);
 
 impl Resolver {
@@ -76,7 +92,11 @@ impl Transport for Resolver {
     type ListenerUpgrade = <Carrier as Transport>::ListenerUpgrade;
     type Dial = <Carrier as Transport>::Dial;
 
-    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
+    fn listen_on(
+        &mut self,
+        id: ListenerId,
+        address: Multiaddr,
+    ) -> Result<(), TransportError<io::Error>> {
         self.0.lock().listen_on(id, address)
     }
 
@@ -84,7 +104,11 @@ impl Transport for Resolver {
         self.0.lock().remove_listener(id)
     }
 
-    fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
+    fn dial(
+        &mut self,
+        address: Multiaddr,
+        options: DialOpts,
+    ) -> Result<Self::Dial, TransportError<io::Error>> {
         if !is_named(&address) {
             return self.0.lock().dial(address, options);
         }
@@ -95,12 +119,16 @@ impl Transport for Resolver {
         }))
     }
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
+    fn poll(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
         Transport::poll(Pin::new(&mut *self.0.lock()), context)
     }
 }
 
-/// Dials `address` with each of `ips` in place of its name, and returns the first connection to the wanted peer.
+/// Dials `address` with each of `ips` in place of its name, and returns the first connection to the
+/// wanted peer.
 async fn dial_any(
     carrier: &Mutex<Carrier>,
     address: &Multiaddr,
@@ -110,20 +138,31 @@ async fn dial_any(
     let (_, wanted) = split_peer(address.clone());
     let mut dials = Vec::new();
     for (turn, ip) in (0..).zip(ips) {
-        let resolved: Multiaddr = [Protocol::from(ip)].into_iter().chain(address.iter().skip(1)).collect();
+        let resolved: Multiaddr = [Protocol::from(ip)]
+            .into_iter()
+            .chain(address.iter().skip(1))
+            .collect();
         let dial = async move {
             sleep(DIAL_STAGGER * turn).await;
-            let connecting = carrier.lock().dial(resolved, options).map_err(io::Error::other)?;
+            let connecting = carrier
+                .lock()
+                .dial(resolved, options)
+                .map_err(io::Error::other)?;
             let (peer, muxer) = connecting.await?;
             if wanted.is_some_and(|wanted| wanted != peer) {
-                return Err(io::Error::other(format!("{ip} belongs to another peer, {peer}")));
+                return Err(io::Error::other(format!(
+                    "{ip} belongs to another peer, {peer}"
+                )));
             }
             Ok((peer, muxer))
         };
         dials.push(dial.boxed());
     }
     if dials.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address of the wanted family"));
+        return Err(io::Error::new(
+            io::ErrorKind::NotFound,
+            "the name has no address of the wanted family",
+        ));
     }
     select_ok(dials).await.map(|(connection, _)| connection)
 }
@@ -140,7 +179,10 @@ mod tests {
     use crate::address::{port_of, tcp_address};
     use crate::transport::secured;
 
-    const OPTIONS: DialOpts = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
+    const OPTIONS: DialOpts = DialOpts {
+        role: Endpoint::Dialer,
+        port_use: PortUse::New,
+    };
 
     fn carrier(keypair: &Keypair) -> Carrier {
         secured(
@@ -156,11 +198,18 @@ mod tests {
     async fn listen(ip: IpAddr, port: u16) -> (PeerId, u16) {
         let keypair = Keypair::generate_ed25519();
         let mut carrier = carrier(&keypair);
-        carrier.listen_on(ListenerId::next(), tcp_address(ip, port)).unwrap();
-        let address = poll_fn(|context| Pin::new(&mut carrier).poll(context)).await.into_new_address().unwrap();
+        carrier
+            .listen_on(ListenerId::next(), tcp_address(ip, port))
+            .unwrap();
+        let address = poll_fn(|context| Pin::new(&mut carrier).poll(context))
+            .await
+            .into_new_address()
+            .unwrap();
         tokio::spawn(async move {
             let mut connections = Vec::new();
-            while let Some((upgrade, _)) = poll_fn(|context| Pin::new(&mut carrier).poll(context)).await.into_incoming()
+            while let Some((upgrade, _)) = poll_fn(|context| Pin::new(&mut carrier).poll(context))
+                .await
+                .into_incoming()
             {
                 connections.push(upgrade.await);
             }
@@ -172,8 +221,13 @@ mod tests {
     async fn name_in_the_hosts_file_is_dialled() {
         let (peer, port) = listen([127, 0, 0, 1].into(), 0).await;
         let mut resolver = Resolver::new(carrier(&Keypair::generate_ed25519()));
-        let address = format!("/dns/localhost/tcp/{port}/p2p/{peer}").parse().unwrap();
-        assert_eq!(resolver.dial(address, OPTIONS).unwrap().await.unwrap().0, peer);
+        let address = format!("/dns/localhost/tcp/{port}/p2p/{peer}")
+            .parse()
+            .unwrap();
+        assert_eq!(
+            resolver.dial(address, OPTIONS).unwrap().await.unwrap().0,
+            peer
+        );
     }
 
     #[tokio::test]
@@ -182,9 +236,25 @@ mod tests {
         let (_, port) = listen(other, 0).await;
         let (peer, _) = listen(own, port).await;
         let carrier = Mutex::new(carrier(&Keypair::generate_ed25519()));
-        let address = format!("/dns/example.org/tcp/{port}/p2p/{peer}").parse().unwrap();
-        assert_eq!(dial_any(&carrier, &address, vec![other, dead, own], OPTIONS).await.unwrap().0, peer);
-        assert!(dial_any(&carrier, &address, vec![other, dead], OPTIONS).await.is_err());
-        assert!(dial_any(&carrier, &address, Vec::new(), OPTIONS).await.is_err());
+        let address = format!("/dns/example.org/tcp/{port}/p2p/{peer}")
+            .parse()
+            .unwrap();
+        assert_eq!(
+            dial_any(&carrier, &address, vec![other, dead, own], OPTIONS)
+                .await
+                .unwrap()
+                .0,
+            peer
+        );
+        assert!(
+            dial_any(&carrier, &address, vec![other, dead], OPTIONS)
+                .await
+                .is_err()
+        );
+        assert!(
+            dial_any(&carrier, &address, Vec::new(), OPTIONS)
+                .await
+                .is_err()
+        );
     }
 }

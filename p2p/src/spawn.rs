@@ -31,8 +31,8 @@ use crate::transport;
 /// Capacity of the queue of violation reports to the swarm task.
 const REPORT_QUEUE: usize = 256;
 
-/// Starts a node on the current tokio runtime. The node is listening when this returns, and reports its listen
-/// addresses as events.
+/// Starts a node on the current tokio runtime. The node is listening when this returns, and reports
+/// its listen addresses as events.
 ///
 /// # Errors
 /// See [`SpawnError`]. A port that is in use causes [`SpawnError::Listen`].
@@ -42,13 +42,24 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
     let runtime = Handle::try_current().map_err(|_| SpawnError::NoRuntime)?;
     let mut registry = Registry::default();
     let metrics = Metrics::new(&mut registry);
-    let spawner = config.spawner.clone().unwrap_or_else(|| Spawner::on(runtime));
+    let spawner = config
+        .spawner
+        .clone()
+        .unwrap_or_else(|| Spawner::on(runtime));
     let counters = Arc::new(Live::default());
     let message_ids = MessageIds::new(&config);
-    let mut swarm = behaviour::swarm(&config, message_ids.clone(), &spawner, &mut registry, Arc::clone(&counters))?;
+    let mut swarm = behaviour::swarm(
+        &config,
+        message_ids.clone(),
+        &spawner,
+        &mut registry,
+        Arc::clone(&counters),
+    )?;
     for address in &config.listen {
-        transport::listen(&mut swarm, address.clone())
-            .map_err(|source| SpawnError::Listen { address: address.clone(), source })?;
+        transport::listen(&mut swarm, address.clone()).map_err(|source| SpawnError::Listen {
+            address: address.clone(),
+            source,
+        })?;
     }
 
     let (commands_in, commands) = mpsc::channel(COMMAND_QUEUE);
@@ -58,7 +69,9 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
     let (plan, plan_updates) = watch::channel(ConnectionPlan::default());
     let ended = CancellationToken::new();
     let streams = Streams::new(&swarm.behaviour().streams);
-    let punch_offers = streams.accept(dcutr::PROTOCOL).map_err(|taken| SpawnError::Transport(taken.into()))?;
+    let punch_offers = streams
+        .accept(dcutr::PROTOCOL)
+        .map_err(|taken| SpawnError::Transport(taken.into()))?;
     let hub = Arc::new(Hub {
         spawner: spawner.clone(),
         streams,
@@ -91,6 +104,19 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
         metrics,
         ended: ended.clone(),
     };
-    spawner.spawn("swarm", TaskKind::Vital, Task::new(&config, swarm, wiring).run(config.listen, config.starts_paused));
-    Ok((Control(Arc::new(Owner { hub, registry, members, plan, ended })), Events(events)))
+    spawner.spawn(
+        "swarm",
+        TaskKind::Vital,
+        Task::new(&config, swarm, wiring).run(config.listen, config.starts_paused),
+    );
+    Ok((
+        Control(Arc::new(Owner {
+            hub,
+            registry,
+            members,
+            plan,
+            ended,
+        })),
+        Events(events),
+    ))
 }

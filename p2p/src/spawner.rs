@@ -21,7 +21,9 @@ pub struct Spawner(Arc<dyn Fn(&'static str, TaskKind, BoxFuture<'static, ()>) + 
 
 impl Spawner {
     /// Creates a custom spawner, for example to supervise tasks and observe panics.
-    pub fn new(run: impl Fn(&'static str, TaskKind, BoxFuture<'static, ()>) + Send + Sync + 'static) -> Self {
+    pub fn new(
+        run: impl Fn(&'static str, TaskKind, BoxFuture<'static, ()>) + Send + Sync + 'static,
+    ) -> Self {
         Self(Arc::new(run))
     }
 
@@ -30,7 +32,12 @@ impl Spawner {
         Self::new(move |_, _, task| drop(runtime.spawn(task)))
     }
 
-    pub(crate) fn spawn(&self, name: &'static str, kind: TaskKind, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        kind: TaskKind,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
         (self.0)(name, kind, Box::pin(task));
     }
 }

@@ -1,8 +1,9 @@
 //! Stream routing between a peer's direct and relayed connections.
 //!
-//! `libp2p_stream` opens a stream on a random connection to the peer, and does not say on which one a stream arrived.
-//! This module runs one instance for direct connections and one for relayed ones. A new stream then takes the direct
-//! path if there is one, and a replaced circuit can be closed once its last stream has ended.
+//! `libp2p_stream` opens a stream on a random connection to the peer, and does not say on which one
+//! a stream arrived. This module runs one instance for direct connections and one for relayed ones.
+//! A new stream then takes the direct path if there is one, and a replaced circuit can be closed
+//! once its last stream has ended.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io;
@@ -13,7 +14,8 @@ use futures::{AsyncRead, AsyncWrite, StreamExt as _};
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::{
-    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent,
+    THandlerOutEvent, ToSwarm,
 };
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol};
 use libp2p_stream::{AlreadyRegistered, Control, IncomingStreams, OpenStreamError};
@@ -31,7 +33,11 @@ pub(crate) struct Behaviour {
 
 impl Behaviour {
     fn of(&mut self, is_relayed: bool) -> &mut libp2p_stream::Behaviour {
-        if is_relayed { &mut self.relayed } else { &mut self.direct }
+        if is_relayed {
+            &mut self.relayed
+        } else {
+            &mut self.direct
+        }
     }
 }
 
@@ -46,7 +52,8 @@ impl NetworkBehaviour for Behaviour {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.of(is_relayed(local)).handle_established_inbound_connection(id, peer, local, remote)
+        self.of(is_relayed(local))
+            .handle_established_inbound_connection(id, peer, local, remote)
     }
 
     fn handle_established_outbound_connection(
@@ -57,7 +64,8 @@ impl NetworkBehaviour for Behaviour {
         role: Endpoint,
         port: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.of(is_relayed(address)).handle_established_outbound_connection(id, peer, address, role, port)
+        self.of(is_relayed(address))
+            .handle_established_outbound_connection(id, peer, address, role, port)
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
@@ -68,7 +76,12 @@ impl NetworkBehaviour for Behaviour {
         self.relayed.on_swarm_event(event);
     }
 
-    fn on_connection_handler_event(&mut self, _: PeerId, _: ConnectionId, event: THandlerOutEvent<Self>) {
+    fn on_connection_handler_event(
+        &mut self,
+        _: PeerId,
+        _: ConnectionId,
+        event: THandlerOutEvent<Self>,
+    ) {
         match event {}
     }
 
@@ -102,13 +115,24 @@ impl Streams {
 
     /// Records whether a peer is connected only through a relay.
     pub(crate) fn set_relayed(&self, peer: PeerId, is_relayed: bool) {
-        self.relayed_peers.send_if_modified(|peers| if is_relayed { peers.insert(peer) } else { peers.remove(&peer) });
+        self.relayed_peers.send_if_modified(|peers| {
+            if is_relayed {
+                peers.insert(peer)
+            } else {
+                peers.remove(&peer)
+            }
+        });
     }
 
-    /// Waits until the peer's path no longer matches `was_relayed`. A disconnected peer counts as not relayed.
+    /// Waits until the peer's path no longer matches `was_relayed`. A disconnected peer counts as
+    /// not relayed.
     pub(crate) async fn path_changed(&self, peer: PeerId, was_relayed: bool) {
         // This cannot fail, because `self` holds the sender.
-        let _ = self.relayed_peers.subscribe().wait_for(|peers| peers.contains(&peer) != was_relayed).await;
+        let _ = self
+            .relayed_peers
+            .subscribe()
+            .wait_for(|peers| peers.contains(&peer) != was_relayed)
+            .await;
     }
 
     /// Returns whether a peer has a stream on a relayed connection.
@@ -121,11 +145,24 @@ impl Streams {
         self.on_circuits.take()
     }
 
-    /// Opens a stream on the best path. Fails if the path changes first, because the connection may be gone.
-    pub(crate) async fn open(&self, peer: PeerId, protocol: StreamProtocol) -> Result<PeerStream, OpenStreamError> {
+    /// Opens a stream on the best path. Fails if the path changes first, because the connection may
+    /// be gone.
+    pub(crate) async fn open(
+        &self,
+        peer: PeerId,
+        protocol: StreamProtocol,
+    ) -> Result<PeerStream, OpenStreamError> {
         let is_relayed = self.relayed_peers.borrow().contains(&peer);
-        let circuit_use = if is_relayed { Some(self.on_circuits.begin(peer)) } else { None };
-        let mut control = if is_relayed { self.relayed.clone() } else { self.direct.clone() };
+        let circuit_use = if is_relayed {
+            Some(self.on_circuits.begin(peer))
+        } else {
+            None
+        };
+        let mut control = if is_relayed {
+            self.relayed.clone()
+        } else {
+            self.direct.clone()
+        };
         tokio::select! {
             biased;
             opened = control.open_stream(peer, protocol) => Ok(PeerStream { stream: opened?, circuit_use }),
@@ -158,8 +195,18 @@ impl Incoming {
             next = self.relayed.next() => (next, true),
         };
         let (peer, stream) = next?;
-        let circuit_use = if is_relayed { Some(self.on_circuits.begin(peer)) } else { None };
-        Some((peer, PeerStream { stream, circuit_use }))
+        let circuit_use = if is_relayed {
+            Some(self.on_circuits.begin(peer))
+        } else {
+            None
+        };
+        Some((
+            peer,
+            PeerStream {
+                stream,
+                circuit_use,
+            },
+        ))
     }
 }
 
@@ -177,13 +224,21 @@ impl PeerStream {
 }
 
 impl AsyncRead for PeerStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for PeerStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buffer)
     }
 

@@ -1,5 +1,5 @@
-//! Temporary bans for misbehaving peers. Each protocol violation counts as one strike, and too many strikes cause a
-//! ban.
+//! Temporary bans for misbehaving peers. Each protocol violation counts as one strike, and too many
+//! strikes cause a ban.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,18 +34,31 @@ pub(crate) struct Strikes {
 
 impl Strikes {
     pub(crate) fn new(refusal: Duration) -> Self {
-        Self { refusal, records: BTreeMap::new(), refused_until: BTreeMap::new(), under_review: BTreeMap::new() }
+        Self {
+            refusal,
+            records: BTreeMap::new(),
+            refused_until: BTreeMap::new(),
+            under_review: BTreeMap::new(),
+        }
     }
 
     /// Records a strike. Returns the current count and whether it has reached the ban threshold.
     pub(crate) fn strike(&mut self, now: Instant, peer: PeerId) -> (u32, bool) {
-        self.records.retain(|_, r| now.saturating_duration_since(r.since) < STRIKE_WINDOW);
+        self.records
+            .retain(|_, r| now.saturating_duration_since(r.since) < STRIKE_WINDOW);
         if self.records.len() >= MAX_PEERS
-            && let Some(oldest) = self.records.iter().min_by_key(|(_, r)| r.since).map(|(p, _)| *p)
+            && let Some(oldest) = self
+                .records
+                .iter()
+                .min_by_key(|(_, r)| r.since)
+                .map(|(p, _)| *p)
         {
             self.records.remove(&oldest);
         }
-        let record = self.records.entry(peer).or_insert(Record { strikes: 0, since: now });
+        let record = self.records.entry(peer).or_insert(Record {
+            strikes: 0,
+            since: now,
+        });
         record.strikes = record.strikes.saturating_add(1);
         (record.strikes, record.strikes >= MAX_STRIKES)
     }
@@ -58,9 +71,9 @@ impl Strikes {
         self.refused_until.insert(peer, now + self.refusal);
     }
 
-    /// Records a strike for an unresponsive peer and bans it for `pause`. Once the peer reaches `MAX_STRIKES`, it is
-    /// banned for the full duration instead. The first bans are short because the usual cause is overload, not an
-    /// attack.
+    /// Records a strike for an unresponsive peer and bans it for `pause`. Once the peer reaches
+    /// `MAX_STRIKES`, it is banned for the full duration instead. The first bans are short because
+    /// the usual cause is overload, not an attack.
     pub(crate) fn refuse_silent(&mut self, now: Instant, peer: PeerId, pause: Duration) {
         let (_, enough) = self.strike(now, peer);
         if enough {
@@ -71,10 +84,13 @@ impl Strikes {
         self.refused_until.insert(peer, now + pause);
     }
 
-    /// Records a truncated frame. It becomes a strike if the peer is still connected after the grace period.
+    /// Records a truncated frame. It becomes a strike if the peer is still connected after the
+    /// grace period.
     pub(crate) fn review(&mut self, now: Instant, peer: PeerId) {
         if self.under_review.len() < MAX_PEERS {
-            self.under_review.entry(peer).or_insert(now + TRUNCATION_GRACE);
+            self.under_review
+                .entry(peer)
+                .or_insert(now + TRUNCATION_GRACE);
         }
     }
 
@@ -93,19 +109,27 @@ impl Strikes {
         take_due(&mut self.refused_until, now)
     }
 
-    /// Removes and returns the peers whose truncated frame now counts as a strike. They stayed connected for the whole
-    /// grace period.
+    /// Removes and returns the peers whose truncated frame now counts as a strike. They stayed
+    /// connected for the whole grace period.
     pub(crate) fn truncated(&mut self, now: Instant) -> Vec<PeerId> {
         take_due(&mut self.under_review, now)
     }
 
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
-        self.refused_until.values().chain(self.under_review.values()).min().copied()
+        self.refused_until
+            .values()
+            .chain(self.under_review.values())
+            .min()
+            .copied()
     }
 }
 
 fn take_due(deadlines: &mut BTreeMap<PeerId, Instant>, now: Instant) -> Vec<PeerId> {
-    let due: Vec<_> = deadlines.iter().filter(|(_, at)| **at <= now).map(|(peer, _)| *peer).collect();
+    let due: Vec<_> = deadlines
+        .iter()
+        .filter(|(_, at)| **at <= now)
+        .map(|(peer, _)| *peer)
+        .collect();
     for peer in &due {
         deadlines.remove(peer);
     }
@@ -143,7 +167,11 @@ mod tests {
             (until - at).as_secs()
         });
         assert_eq!(refused, [5, 5, 60]);
-        assert_eq!(strikes.strike(t + Duration::from_secs(21), peer), (1, false), "a refusal is served in full");
+        assert_eq!(
+            strikes.strike(t + Duration::from_secs(21), peer),
+            (1, false),
+            "a refusal is served in full"
+        );
     }
 
     #[test]
@@ -154,7 +182,10 @@ mod tests {
         strikes.refuse(t, peer);
         assert_eq!(strikes.next_wakeup(), Some(t + Duration::from_secs(60)));
         assert!(strikes.expired_bans(t + Duration::from_secs(59)).is_empty());
-        assert_eq!(strikes.expired_bans(t + Duration::from_secs(60)), vec![peer]);
+        assert_eq!(
+            strikes.expired_bans(t + Duration::from_secs(60)),
+            vec![peer]
+        );
         assert_eq!(strikes.next_wakeup(), None);
     }
 

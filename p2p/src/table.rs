@@ -1,4 +1,5 @@
-//! The connection table. It also breaks ties between duplicate connections, so that both ends close the same one.
+//! The connection table. It also breaks ties between duplicate connections, so that both ends close
+//! the same one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,8 +14,9 @@ use crate::version::Version;
 
 /// Number of consecutive ping failures after which a connection is closed.
 const MAX_PING_FAILURES: u32 = 2;
-/// Threshold for detecting a local process pause. If a deadline is checked more than this late, this process was
-/// paused. Peers are then not blamed, because their messages may be waiting unread.
+/// Threshold for detecting a local process pause. If a deadline is checked more than this late,
+/// this process was paused. Peers are then not blamed, because their messages may be waiting
+/// unread.
 pub(crate) const OWN_STALL: Duration = Duration::from_millis(250);
 
 /// One established connection.
@@ -53,27 +55,43 @@ pub(crate) struct Table {
     simultaneous: Duration,
     identify: Duration,
     peers: BTreeMap<PeerId, Entry>,
-    /// The peers that are not identified yet. The timers look only at these, because they run after every event.
+    /// The peers that are not identified yet. The timers look only at these, because they run after
+    /// every event.
     unverified: BTreeSet<PeerId>,
 }
 
 impl Table {
     pub(crate) fn new(local: PeerId, handshake: Duration, identify: Duration) -> Self {
-        Self { local, simultaneous: handshake, identify, peers: BTreeMap::new(), unverified: BTreeSet::new() }
+        Self {
+            local,
+            simultaneous: handshake,
+            identify,
+            peers: BTreeMap::new(),
+            unverified: BTreeSet::new(),
+        }
     }
 
-    /// Records a connection. If it duplicates one on the same path, direct or relayed, returns the connection to close.
-    /// The first matching rule applies:
+    /// Records a connection. If it duplicates one on the same path, direct or relayed, returns the
+    /// connection to close. The first matching rule applies:
     ///
-    /// - If the dials were not simultaneous, the newer connection is kept, because a peer redials only after losing the
-    ///   old one.
-    /// - If the same node dialled both connections, that node closes the newer one and the other node does nothing.
-    /// - Otherwise the connection dialled by the node with the smaller peer id is kept, which both ends can determine.
+    /// - If the dials were not simultaneous, the newer connection is kept, because a peer redials
+    ///   only after losing the old one.
+    /// - If the same node dialled both connections, that node closes the newer one and the other
+    ///   node does nothing.
+    /// - Otherwise the connection dialled by the node with the smaller peer id is kept, which both
+    ///   ends can determine.
     pub(crate) fn established(&mut self, peer: PeerId, new: Connection) -> Option<ConnectionId> {
-        let smaller = if self.local < peer { Direction::Outbound } else { Direction::Inbound };
+        let smaller = if self.local < peer {
+            Direction::Outbound
+        } else {
+            Direction::Inbound
+        };
         let simultaneous = self.simultaneous;
         let entry = self.peers.entry(peer).or_default();
-        let same_path = entry.connections.iter().find(|old| old.is_relayed() == new.is_relayed());
+        let same_path = entry
+            .connections
+            .iter()
+            .find(|old| old.is_relayed() == new.is_relayed());
         let closed = same_path.and_then(|old| {
             if new.since.saturating_duration_since(old.since) > simultaneous {
                 Some(old.id)
@@ -94,7 +112,9 @@ impl Table {
 
     /// Removes a connection and returns the peer's resulting state.
     pub(crate) fn closed(&mut self, peer: &PeerId, id: ConnectionId) -> Closed {
-        let Some(entry) = self.peers.get_mut(peer) else { return Closed::Unknown };
+        let Some(entry) = self.peers.get_mut(peer) else {
+            return Closed::Unknown;
+        };
         entry.connections.retain(|c| c.id != id);
         if !entry.connections.is_empty() {
             return Closed::OthersRemain;
@@ -102,18 +122,26 @@ impl Table {
         let verified = entry.verified;
         self.peers.remove(peer);
         self.unverified.remove(peer);
-        if verified { Closed::LastVerified } else { Closed::LastUnverified }
+        if verified {
+            Closed::LastVerified
+        } else {
+            Closed::LastUnverified
+        }
     }
 
     /// Records the version that a connected peer has announced. Returns whether it has changed.
     pub(crate) fn set_version(&mut self, peer: &PeerId, version: Option<Version>) -> bool {
-        self.peers.get_mut(peer).is_some_and(|entry| std::mem::replace(&mut entry.version, version) != version)
+        self.peers
+            .get_mut(peer)
+            .is_some_and(|entry| std::mem::replace(&mut entry.version, version) != version)
     }
 
     /// Marks a peer as identified on this chain. Returns `true` the first time.
     pub(crate) fn verify(&mut self, peer: &PeerId) -> bool {
         self.unverified.remove(peer);
-        self.peers.get_mut(peer).is_some_and(|entry| !std::mem::replace(&mut entry.verified, true))
+        self.peers
+            .get_mut(peer)
+            .is_some_and(|entry| !std::mem::replace(&mut entry.verified, true))
     }
 
     pub(crate) fn is_connected(&self, peer: &PeerId) -> bool {
@@ -126,46 +154,76 @@ impl Table {
 
     /// Returns whether this node dialled all its connections to the peer.
     pub(crate) fn is_outbound(&self, peer: &PeerId) -> bool {
-        self.peers.get(peer).is_some_and(|entry| entry.connections.iter().all(|c| c.direction == Direction::Outbound))
+        self.peers.get(peer).is_some_and(|entry| {
+            entry
+                .connections
+                .iter()
+                .all(|c| c.direction == Direction::Outbound)
+        })
     }
 
     /// Returns the remote address of a direct (not relayed) connection to the peer.
     pub(crate) fn direct_address(&self, peer: &PeerId) -> Option<&Multiaddr> {
-        let addresses = self.peers.get(peer)?.connections.iter().map(|connection| &connection.address);
+        let addresses = self
+            .peers
+            .get(peer)?
+            .connections
+            .iter()
+            .map(|connection| &connection.address);
         addresses.rev().find(|address| !is_relayed(address))
     }
 
     /// Returns whether a connection exists and does not go through a relay.
     pub(crate) fn is_direct(&self, peer: &PeerId, id: ConnectionId) -> bool {
-        let mut connections = self.peers.get(peer).into_iter().flat_map(|entry| &entry.connections);
+        let mut connections = self
+            .peers
+            .get(peer)
+            .into_iter()
+            .flat_map(|entry| &entry.connections);
         connections.any(|connection| connection.id == id && !is_relayed(&connection.address))
     }
 
     /// Returns whether the peer has a relayed connection.
     pub(crate) fn has_circuit(&self, peer: &PeerId) -> bool {
-        self.peers.get(peer).is_some_and(|entry| entry.connections.iter().any(Connection::is_relayed))
+        self.peers
+            .get(peer)
+            .is_some_and(|entry| entry.connections.iter().any(Connection::is_relayed))
     }
 
-    /// Returns whether the peer dialled this node. If both have dialled, the dial of the smaller peer id counts.
+    /// Returns whether the peer dialled this node. If both have dialled, the dial of the smaller
+    /// peer id counts.
     pub(crate) fn was_dialled_by(&self, peer: &PeerId) -> bool {
-        let mut connections = self.peers.get(peer).into_iter().flat_map(|entry| &entry.connections);
+        let mut connections = self
+            .peers
+            .get(peer)
+            .into_iter()
+            .flat_map(|entry| &entry.connections);
         let is_inbound = |connection: &Connection| connection.direction == Direction::Inbound;
         connections.clone().any(is_inbound) && (*peer < self.local || connections.all(is_inbound))
     }
 
-    /// Returns whether the peer's only connections are two circuits that the two nodes dialled simultaneously.
+    /// Returns whether the peer's only connections are two circuits that the two nodes dialled
+    /// simultaneously.
     pub(crate) fn has_crossed_circuits(&self, peer: &PeerId) -> bool {
-        let Some([old, new]) = self.peers.get(peer).map(|entry| &entry.connections[..]) else { return false };
+        let Some([old, new]) = self.peers.get(peer).map(|entry| &entry.connections[..]) else {
+            return false;
+        };
         let is_simultaneous = new.since.saturating_duration_since(old.since) <= self.simultaneous;
         old.is_relayed() && new.is_relayed() && old.direction != new.direction && is_simultaneous
     }
 
-    /// Returns each relayed connection whose peer also has a direct one, and the time at which that was established.
+    /// Returns each relayed connection whose peer also has a direct one, and the time at which that
+    /// was established.
     pub(crate) fn replaced_circuits(&self) -> Vec<(PeerId, ConnectionId, Instant)> {
         let mut replaced = Vec::new();
         for (peer, entry) in &self.peers {
-            let Some(direct) = entry.active().filter(|active| !active.is_relayed()) else { continue };
-            let circuits = entry.connections.iter().filter(|connection| connection.is_relayed());
+            let Some(direct) = entry.active().filter(|active| !active.is_relayed()) else {
+                continue;
+            };
+            let circuits = entry
+                .connections
+                .iter()
+                .filter(|connection| connection.is_relayed());
             replaced.extend(circuits.map(|circuit| (*peer, circuit.id, direct.since)));
         }
         replaced
@@ -176,13 +234,26 @@ impl Table {
     }
 
     /// Records a ping result. Returns `true` if the connection should be closed.
-    pub(crate) fn pinged(&mut self, peer: &PeerId, id: ConnectionId, rtt: Option<Duration>) -> bool {
-        let Some(entry) = self.peers.get_mut(peer) else { return false };
+    pub(crate) fn pinged(
+        &mut self,
+        peer: &PeerId,
+        id: ConnectionId,
+        rtt: Option<Duration>,
+    ) -> bool {
+        let Some(entry) = self.peers.get_mut(peer) else {
+            return false;
+        };
         if rtt.is_some() && entry.active().is_some_and(|active| active.id == id) {
             entry.rtt = rtt;
         }
-        let Some(connection) = entry.connections.iter_mut().find(|c| c.id == id) else { return false };
-        connection.ping_failures = if rtt.is_some() { 0 } else { connection.ping_failures.saturating_add(1) };
+        let Some(connection) = entry.connections.iter_mut().find(|c| c.id == id) else {
+            return false;
+        };
+        connection.ping_failures = if rtt.is_some() {
+            0
+        } else {
+            connection.ping_failures.saturating_add(1)
+        };
         connection.ping_failures >= MAX_PING_FAILURES
     }
 
@@ -203,13 +274,20 @@ impl Table {
 
     /// Returns the peers whose identify timeout has expired. Each peer is returned only once.
     ///
-    /// If the local process was paused, the timeout restarts instead. Otherwise a node starting on a busy machine would
-    /// drop all its peers.
+    /// If the local process was paused, the timeout restarts instead. Otherwise a node starting on
+    /// a busy machine would drop all its peers.
     pub(crate) fn unidentified(&mut self, now: Instant) -> Vec<PeerId> {
         let mut late = Vec::new();
         for peer in &self.unverified {
-            let Some(entry) = self.peers.get_mut(peer) else { continue };
-            let Some(deadline) = entry.identify_by(self.identify).filter(|deadline| *deadline <= now) else { continue };
+            let Some(entry) = self.peers.get_mut(peer) else {
+                continue;
+            };
+            let Some(deadline) = entry
+                .identify_by(self.identify)
+                .filter(|deadline| *deadline <= now)
+            else {
+                continue;
+            };
             if now.saturating_duration_since(deadline) > OWN_STALL {
                 entry.restarted_at = Some(now);
             } else {
@@ -221,14 +299,19 @@ impl Table {
     }
 
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
-        self.unverified.iter().filter_map(|peer| self.peers.get(peer)?.identify_by(self.identify)).min()
+        self.unverified
+            .iter()
+            .filter_map(|peer| self.peers.get(peer)?.identify_by(self.identify))
+            .min()
     }
 }
 
 impl Entry {
     /// Returns the first direct connection, or else the first relayed one.
     fn active(&self) -> Option<&Connection> {
-        self.connections.iter().min_by_key(|connection| connection.is_relayed())
+        self.connections
+            .iter()
+            .min_by_key(|connection| connection.is_relayed())
     }
 
     /// Returns the peer's identify deadline, if it is still pending.
@@ -237,7 +320,11 @@ impl Entry {
             return None;
         }
         let since = self.connections.first()?.since;
-        Some(self.restarted_at.map_or(since, |restarted_at| restarted_at.max(since)) + time_limit)
+        Some(
+            self.restarted_at
+                .map_or(since, |restarted_at| restarted_at.max(since))
+                + time_limit,
+        )
     }
 }
 
@@ -274,8 +361,8 @@ mod tests {
     }
 
     proptest! {
-        /// After a simultaneous dial, both ends must close the same connection. The order in which they see the
-        /// connections must not matter.
+        /// After a simultaneous dial, both ends must close the same connection. The order in which
+        /// they see the connections must not matter.
         #[test]
         fn both_ends_close_same_duplicate(order_a: bool, order_b: bool, gap_ms in 0_u64..4000) {
             let a = PeerId::random();
@@ -315,12 +402,18 @@ mod tests {
         let t = clock::now();
         for (direct_at, circuit_at) in [(t, t), (t, t + 2 * WINDOW), (t + 2 * WINDOW, t)] {
             let direct = connection(1, Direction::Outbound, direct_at);
-            let circuit = Connection { address: through_any_relay(), ..connection(2, Direction::Inbound, circuit_at) };
+            let circuit = Connection {
+                address: through_any_relay(),
+                ..connection(2, Direction::Inbound, circuit_at)
+            };
             let replaced = [(peer, circuit.id, direct_at)];
             let mut arrivals = [direct, circuit];
             arrivals.sort_by_key(|connection| connection.since);
             let mut table = Table::new(PeerId::random(), WINDOW, WINDOW);
-            assert_eq!(arrivals.map(|connection| table.established(peer, connection)), [None, None]);
+            assert_eq!(
+                arrivals.map(|connection| table.established(peer, connection)),
+                [None, None]
+            );
             table.verify(&peer);
             assert!(!table.info(&peer, false).unwrap().is_relayed());
             assert_eq!(table.replaced_circuits(), replaced);
@@ -335,7 +428,13 @@ mod tests {
             let mut table = Table::new(local, WINDOW, WINDOW);
             for (id, direction) in [(1, Direction::Outbound), (2, Direction::Inbound)] {
                 assert!(!table.has_crossed_circuits(&remote) && !table.was_dialled_by(&remote));
-                table.established(remote, Connection { address: through_any_relay(), ..connection(id, direction, t) });
+                table.established(
+                    remote,
+                    Connection {
+                        address: through_any_relay(),
+                        ..connection(id, direction, t)
+                    },
+                );
             }
             assert!(table.has_crossed_circuits(&remote));
             table.was_dialled_by(&remote)

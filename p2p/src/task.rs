@@ -1,5 +1,5 @@
-//! The swarm task: the event loop that owns the libp2p swarm and handles commands, violation reports, network events
-//! and timers.
+//! The swarm task: the event loop that owns the libp2p swarm and handles commands, violation
+//! reports, network events and timers.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -46,9 +46,11 @@ use crate::topology::Topology;
 const BUDGET_STEPS: u32 = 64;
 /// Time allowed for connections to close at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
-/// Ban duration for a peer's first few stalls. It is short because the peer's machine may only have been suspended.
+/// Ban duration for a peer's first few stalls. It is short because the peer's machine may only have
+/// been suspended.
 const STALLED_PAUSE: Duration = Duration::from_secs(1);
-/// Timeout for listeners to discover network interfaces. It is needed because a machine may have none.
+/// Timeout for listeners to discover network interfaces. It is needed because a machine may have
+/// none.
 const INTERFACES_MAX: Duration = Duration::from_millis(250);
 /// Maximum number of peers dialled per discovery round.
 const DISCOVERY_DIALS: usize = 3;
@@ -76,7 +78,8 @@ pub(crate) struct Task {
     pub(crate) redial: Redial,
     /// Addresses learned from connections.
     pub(crate) book: AddressBook,
-    /// Addresses from the configuration and from commands, which learned addresses must not displace.
+    /// Addresses from the configuration and from commands, which learned addresses must not
+    /// displace.
     pub(crate) configured: AddressBook,
     pub(crate) topology: Arc<dyn Topology>,
     pub(crate) planned: Planned,
@@ -127,10 +130,18 @@ impl Task {
     pub(crate) fn new(config: &Config, swarm: Swarm<Behaviour>, wiring: Wiring) -> Self {
         let timing = config.timing;
         let now = clock::now();
-        let time_limit = timing.handshake.saturating_mul(2).saturating_add(timing.identify);
+        let time_limit = timing
+            .handshake
+            .saturating_mul(2)
+            .saturating_add(timing.identify);
         let mut task = Self {
             table: Table::new(*swarm.local_peer_id(), timing.handshake, timing.identify),
-            redial: Redial::new(timing.redial_first, timing.redial_max, time_limit, config.seed),
+            redial: Redial::new(
+                timing.redial_first,
+                timing.redial_max,
+                time_limit,
+                config.seed,
+            ),
             book: AddressBook::default(),
             configured: AddressBook::default(),
             topology: Arc::clone(&config.topology),
@@ -150,7 +161,11 @@ impl Task {
             dials: HashMap::new(),
             rng: SplitMix::new(config.seed),
             // The members of a private mesh know each other from the ledger.
-            wanted_peers: if config.is_membership_closed { 0 } else { config.wanted_peers },
+            wanted_peers: if config.is_membership_closed {
+                0
+            } else {
+                config.wanted_peers
+            },
             next_discovery: now + timing.discovery,
             next_drain_check: None,
             shutdown: wiring.hub.shutdown.clone(),
@@ -170,7 +185,11 @@ impl Task {
 
     /// Returns the number of peers below which discovery runs.
     pub(crate) fn wanted_peers(&self) -> usize {
-        if self.planned.plan.is_ordinary { 0 } else { self.wanted_peers }
+        if self.planned.plan.is_ordinary {
+            0
+        } else {
+            self.wanted_peers
+        }
     }
 
     pub(crate) fn services(&mut self) -> &mut Services {
@@ -181,11 +200,20 @@ impl Task {
         &self.hub.counters.node
     }
 
-    /// Waits until the wildcard listeners have found a network interface, so that dials can reuse the listen port. An
-    /// earlier dial would use a random source port. Peers would then mistake any NAT for a symmetric NAT.
+    /// Waits until the wildcard listeners have found a network interface, so that dials can reuse
+    /// the listen port. An earlier dial would use a random source port. Peers would then mistake
+    /// any NAT for a symmetric NAT.
     async fn await_interfaces(&mut self, listen: &[Multiaddr]) {
-        for any in listen.iter().filter_map(ip_of).filter(IpAddr::is_unspecified) {
-            while !self.swarm.listeners().filter_map(ip_of).any(|ip| !ip.is_loopback() && ip.is_ipv4() == any.is_ipv4())
+        for any in listen
+            .iter()
+            .filter_map(ip_of)
+            .filter(IpAddr::is_unspecified)
+        {
+            while !self
+                .swarm
+                .listeners()
+                .filter_map(ip_of)
+                .any(|ip| !ip.is_loopback() && ip.is_ipv4() == any.is_ipv4())
             {
                 let event = self.swarm.select_next_some().await;
                 self.on_event(event);
@@ -202,7 +230,10 @@ impl Task {
                 () = self.shutdown.cancelled() => return self.hub.close(),
             }
         }
-        if tokio::time::timeout(INTERFACES_MAX, self.await_interfaces(&listen)).await.is_err() {
+        if tokio::time::timeout(INTERFACES_MAX, self.await_interfaces(&listen))
+            .await
+            .is_err()
+        {
             tracing::debug!("a listener has not found a network interface yet");
         }
         let sleep = tokio::time::sleep(Duration::ZERO);
@@ -256,7 +287,8 @@ impl Task {
     }
 
     fn next_wakeup(&self) -> Instant {
-        let discovery = (self.table.verified_count() < self.wanted_peers()).then_some(self.next_discovery);
+        let discovery =
+            (self.table.verified_count() < self.wanted_peers()).then_some(self.next_discovery);
         let due = [
             self.redial.next_wakeup(),
             self.relays.next_wakeup(),
@@ -268,7 +300,9 @@ impl Task {
             self.hole_punches.next_wakeup(),
             discovery,
         ];
-        due.into_iter().flatten().fold(self.planned.next_sweep, Ord::min)
+        due.into_iter()
+            .flatten()
+            .fold(self.planned.next_sweep, Ord::min)
     }
 
     fn on_time(&mut self, now: Instant) {
@@ -277,10 +311,15 @@ impl Task {
         }
         self.on_members_time(now);
         self.initiate_punches(now);
-        self.relays.reserve(now, |circuit| self.swarm.listen_on(circuit).ok());
+        self.relays
+            .reserve(now, |circuit| self.swarm.listen_on(circuit).ok());
         for pending in self.validations.overdue(now) {
             self.count().validations_missing.one();
-            self.report_validation(&pending.message, &pending.from.peer, gossip::ValidationResult::Ignore);
+            self.report_validation(
+                &pending.message,
+                &pending.from.peer,
+                gossip::ValidationResult::Ignore,
+            );
         }
         for peer in self.strikes.expired_bans(now) {
             let _span = peer_span(&peer).entered();
@@ -321,7 +360,8 @@ impl Task {
         known
     }
 
-    /// Dials random peers from the Kademlia routing table if fewer than `wanted_peers` are connected.
+    /// Dials random peers from the Kademlia routing table if fewer than `wanted_peers` are
+    /// connected.
     fn discover(&mut self, now: Instant) {
         let period = u64::try_from(self.timing.discovery.as_millis()).unwrap_or(u64::MAX);
         let pause_ms = (period / 2).saturating_add(self.rng.below(period));
@@ -329,7 +369,8 @@ impl Task {
         if self.table.verified_count() >= self.wanted_peers() {
             return;
         }
-        // This fails if no peers are known yet. The bootstrap addresses are redialled independently.
+        // This fails if no peers are known yet. The bootstrap addresses are redialled
+        // independently.
         let _ = self.services().kad.bootstrap();
         let mut known = self.discovered();
         known.retain(|peer| !self.table.is_connected(peer));
@@ -346,18 +387,26 @@ impl Task {
             Target::Peer(peer) => self.dial_peer(peer),
             Target::Address(address) => {
                 let options = DialOpts::unknown_peer_id().address(address.clone()).build();
-                let purpose = Purpose { target: Some(address), ..Purpose::default() };
+                let purpose = Purpose {
+                    target: Some(address),
+                    ..Purpose::default()
+                };
                 self.dial(options, purpose);
             }
         }
     }
 
-    /// Dials a peer at all known addresses, unless a dial is in progress or a direct connection exists.
+    /// Dials a peer at all known addresses, unless a dial is in progress or a direct connection
+    /// exists.
     pub(crate) fn dial_peer(&mut self, peer: PeerId) {
         if self.table.direct_address(&peer).is_some() {
             return;
         }
-        if self.hub.is_membership_closed { self.dial_direct(peer) } else { self.dial_public(peer) }
+        if self.hub.is_membership_closed {
+            self.dial_direct(peer)
+        } else {
+            self.dial_public(peer)
+        }
     }
 
     pub(crate) fn dial(&mut self, options: DialOpts, purpose: Purpose) {
@@ -377,7 +426,12 @@ impl Task {
         }
     }
 
-    pub(crate) fn dial_failed(&mut self, peer: Option<PeerId>, purpose: Purpose, error: &DialError) {
+    pub(crate) fn dial_failed(
+        &mut self,
+        peer: Option<PeerId>,
+        purpose: Purpose,
+        error: &DialError,
+    ) {
         let _span = peer.map(|peer| peer_span(&peer).entered());
         tracing::debug!(reason = with_causes(error), "dial failed");
         let now = clock::now();
@@ -401,7 +455,9 @@ impl Task {
             }
         }
         if let Some(outcome) = purpose.outcome {
-            let _ = outcome.send(Err(CommandError::Dial { reason: error.to_string() }));
+            let _ = outcome.send(Err(CommandError::Dial {
+                reason: error.to_string(),
+            }));
         }
     }
 
@@ -409,9 +465,11 @@ impl Task {
         let _span = peer_span(&report.peer).entered();
         let now = clock::now();
         match report.violation {
-            // Ignore duplicate reports. Each of the peer's streams reports the same stall, and some reports arrive
-            // after the ban.
-            Violation::Stalled if self.strikes.is_refused(&report.peer) || !self.table.is_connected(&report.peer) => {}
+            // Ignore duplicate reports. Each of the peer's streams reports the same stall, and some
+            // reports arrive after the ban.
+            Violation::Stalled
+                if self.strikes.is_refused(&report.peer)
+                    || !self.table.is_connected(&report.peer) => {}
             Violation::Stalled => {
                 self.count().stalled.one();
                 self.strikes.refuse_silent(now, report.peer, STALLED_PAUSE);
@@ -420,15 +478,24 @@ impl Task {
             Violation::Garbage | Violation::Unexpected | Violation::Misbehaviour => {
                 self.strike(now, report.peer, report.violation)
             }
-            Violation::Truncated if self.table.is_connected(&report.peer) => self.strikes.review(now, report.peer),
+            Violation::Truncated if self.table.is_connected(&report.peer) => {
+                self.strikes.review(now, report.peer)
+            }
             Violation::Truncated => {}
         }
     }
 
     fn strike(&mut self, now: Instant, peer: PeerId, violation: Violation) {
         let (count, enough) = self.strikes.strike(now, peer);
-        tracing::debug!(?violation, strikes = count, limit = MAX_STRIKES, "peer violated the protocol");
-        self.services().gossip.set_application_score(&peer, STRIKE_SCORE * f64::from(count));
+        tracing::debug!(
+            ?violation,
+            strikes = count,
+            limit = MAX_STRIKES,
+            "peer violated the protocol"
+        );
+        self.services()
+            .gossip
+            .set_application_score(&peer, STRIKE_SCORE * f64::from(count));
         if enough {
             self.count().peers_refused.one();
             self.refuse(now, peer, Refusal::Strikes { count });
@@ -468,9 +535,9 @@ impl Task {
                 }
                 self.on_service(event);
             }
-            SwarmEvent::Behaviour(BehaviourEvent::LanIpv4(event) | BehaviourEvent::LanIpv6(event)) => {
-                self.on_lan(event)
-            }
+            SwarmEvent::Behaviour(
+                BehaviourEvent::LanIpv4(event) | BehaviourEvent::LanIpv6(event),
+            ) => self.on_lan(event),
             other => self.on_connection(other),
         }
     }

@@ -24,14 +24,18 @@ impl Task {
             }
             Command::Dial { address, outcome } => self.dial_address(address, outcome),
             Command::AddAddress { peer, address } => {
-                self.swarm.behaviour_mut().inbound_slots.expect_from(peer, &address);
+                self.swarm
+                    .behaviour_mut()
+                    .inbound_slots
+                    .expect_from(peer, &address);
                 self.configured.add(peer, split_peer(address).0);
             }
             Command::Reserve { peer, addresses } => self.reserve(peer, addresses),
             Command::Applied(peer) => self.members.deadlines.applied(peer),
             Command::Listen { address, outcome } => {
                 let listening = transport::listen(&mut self.swarm, address.clone());
-                let _ = outcome.send(listening.map_err(|source| CommandError::Listen { address, source }));
+                let _ = outcome
+                    .send(listening.map_err(|source| CommandError::Listen { address, source }));
             }
             Command::ListenAtRelays(is_wanted) => {
                 self.relays.wants_reservations = is_wanted;
@@ -45,7 +49,11 @@ impl Task {
                     self.services().gossip.unsubscribe(&topic);
                 }
             }
-            Command::Publish { topic, data, outcome } => {
+            Command::Publish {
+                topic,
+                data,
+                outcome,
+            } => {
                 let published = self.publish(topic, &data);
                 if let Err(error) = &published {
                     self.count().publish_failures.one();
@@ -70,13 +78,23 @@ impl Task {
             }
             (address, None) => DialOpts::unknown_peer_id().address(address).build(),
         };
-        self.dial(options, Purpose { outcome: Some(outcome), ..Purpose::default() });
+        self.dial(
+            options,
+            Purpose {
+                outcome: Some(outcome),
+                ..Purpose::default()
+            },
+        );
     }
 
     pub(crate) fn unreserve(&mut self, peer: PeerId) {
         self.redial.remove(&peer);
         self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
-        self.swarm.behaviour_mut().inbound_slots.reserved.remove(&peer);
+        self.swarm
+            .behaviour_mut()
+            .inbound_slots
+            .reserved
+            .remove(&peer);
         self.refresh(&peer);
     }
 
@@ -85,22 +103,35 @@ impl Task {
             return;
         }
         for address in addresses {
-            self.swarm.behaviour_mut().inbound_slots.expect_from(peer, &address);
+            self.swarm
+                .behaviour_mut()
+                .inbound_slots
+                .expect_from(peer, &address);
             self.configured.add(peer, split_peer(address).0);
         }
         self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
-        self.swarm.behaviour_mut().inbound_slots.reserved.insert(peer);
+        self.swarm
+            .behaviour_mut()
+            .inbound_slots
+            .reserved
+            .insert(peer);
         let connected = self.table.direct_address(&peer).map(|_| peer);
-        if !self.redial.add(clock::now(), Target::Peer(peer), connected, true) {
+        if !self
+            .redial
+            .add(clock::now(), Target::Peer(peer), connected, true)
+        {
             tracing::warn!(%peer, "too many reserved peers; this one will not be redialled");
         }
         self.refresh(&peer);
     }
 
     fn subscribe(&mut self, name: String) -> Result<(), CommandError> {
-        let Some(topic) = self.topics.topic(&name) else { return Err(CommandError::Topic { topic: name }) };
+        let Some(topic) = self.topics.topic(&name) else {
+            return Err(CommandError::Topic { topic: name });
+        };
         let behaviour = &mut self.services().gossip;
-        if behaviour.topics().count() >= gossip::MAX_TOPICS || behaviour.subscribe(&topic).is_err() {
+        if behaviour.topics().count() >= gossip::MAX_TOPICS || behaviour.subscribe(&topic).is_err()
+        {
             return Err(CommandError::Topic { topic: name });
         }
         if let Err(error) = behaviour.set_topic_params(topic, gossip::topic_score()) {
@@ -111,9 +142,14 @@ impl Task {
 
     fn publish(&mut self, name: String, data: &Bytes) -> Result<(), PublishError> {
         if data.len() > MAX_GOSSIP_BYTES {
-            return Err(PublishError::TooLarge { bytes: data.len(), max: MAX_GOSSIP_BYTES });
+            return Err(PublishError::TooLarge {
+                bytes: data.len(),
+                max: MAX_GOSSIP_BYTES,
+            });
         }
-        let Some(topic) = self.topics.topic(&name) else { return Err(CommandError::Topic { topic: name }.into()) };
+        let Some(topic) = self.topics.topic(&name) else {
+            return Err(CommandError::Topic { topic: name }.into());
+        };
         let published = self.services().gossip.publish(topic, data.to_vec());
         published.map(|_| ()).map_err(PublishError::Gossip)
     }

@@ -1,8 +1,10 @@
-//! The swarm task's work on a public network: it follows the [`ConnectionPlan`], and manages *edge links*.
+//! The swarm task's work on a public network: it follows the [`ConnectionPlan`], and manages *edge
+//! links*.
 //!
-//! An edge link is a connection with an ordinary node at either end. Its ends are gossipsub explicit peers, so they
-//! push every message to each other and stay out of each other's gossipsub mesh. The end that dialled it closes it when
-//! it is idle, because only that end knows why it is needed.
+//! An edge link is a connection with an ordinary node at either end. Its ends are gossipsub
+//! explicit peers, so they push every message to each other and stay out of each other's gossipsub
+//! mesh. The end that dialled it closes it when it is idle, because only that end knows why it is
+//! needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU8;
@@ -33,7 +35,8 @@ pub(crate) struct Planned {
     is_always_relay: bool,
     /// The peers of the edge links, and whether each has been given [`PRUNE_SCORE`].
     edges: BTreeMap<PeerId, bool>,
-    /// The connected peers' subscriptions that are not for ordinary nodes. Gossipsub limits their number.
+    /// The connected peers' subscriptions that are not for ordinary nodes. Gossipsub limits their
+    /// number.
     backbone_topics: BTreeMap<PeerId, BTreeSet<TopicHash>>,
     /// The relay of each relayed connection.
     circuits: BTreeMap<ConnectionId, PeerId>,
@@ -57,8 +60,18 @@ impl Planned {
     }
 
     pub(crate) fn established(&mut self, id: ConnectionId, endpoint: &ConnectedPoint) {
-        let (ConnectedPoint::Dialer { address, .. } | ConnectedPoint::Listener { local_addr: address, .. }) = endpoint;
-        let first_peer = address.iter().find_map(|part| if let Protocol::P2p(peer) = part { Some(peer) } else { None });
+        let (ConnectedPoint::Dialer { address, .. }
+        | ConnectedPoint::Listener {
+            local_addr: address,
+            ..
+        }) = endpoint;
+        let first_peer = address.iter().find_map(|part| {
+            if let Protocol::P2p(peer) = part {
+                Some(peer)
+            } else {
+                None
+            }
+        });
         if let Some(relay) = first_peer
             && is_relayed(address)
         {
@@ -84,7 +97,10 @@ impl Task {
         }
         for peer in &plan.kept {
             for address in self.topology.addresses(peer) {
-                self.swarm.behaviour_mut().inbound_slots.expect_from(*peer, &address);
+                self.swarm
+                    .behaviour_mut()
+                    .inbound_slots
+                    .expect_from(*peer, &address);
             }
             self.reserve(*peer, Vec::new());
         }
@@ -102,7 +118,11 @@ impl Task {
             }
         }
         let is_relay = plan.is_relay || self.planned.is_always_relay;
-        self.services().relay.set_status(Some(if is_relay { relay::Status::Enable } else { relay::Status::Disable }));
+        self.services().relay.set_status(Some(if is_relay {
+            relay::Status::Enable
+        } else {
+            relay::Status::Disable
+        }));
         if before.is_ordinary != plan.is_ordinary {
             self.set_discovery_mode();
         }
@@ -123,7 +143,10 @@ impl Task {
                 (_, Some(peer)) if peer == *self.swarm.local_peer_id() => continue,
                 (address, Some(peer)) => {
                     self.configured.add(peer, address);
-                    (Target::Peer(peer), self.table.direct_address(&peer).map(|_| peer))
+                    (
+                        Target::Peer(peer),
+                        self.table.direct_address(&peer).map(|_| peer),
+                    )
                 }
                 (address, None) => (Target::Address(address), None),
             };
@@ -136,7 +159,11 @@ impl Task {
     /// Only a backbone node that can be dialled is useful as a Kademlia server.
     pub(crate) fn set_discovery_mode(&mut self) {
         let is_client = self.relays.wants_reservations || self.planned.plan.is_ordinary;
-        self.services().kad.set_mode(Some(if is_client { Mode::Client } else { Mode::Server }));
+        self.services().kad.set_mode(Some(if is_client {
+            Mode::Client
+        } else {
+            Mode::Server
+        }));
     }
 
     /// Returns whether a connection to this peer has an ordinary end.
@@ -146,7 +173,11 @@ impl Task {
 
     /// Records a change of a peer's subscriptions.
     pub(crate) fn on_subscription(&mut self, peer: PeerId, topic: TopicHash, is_subscribed: bool) {
-        if self.topics.name(&topic).is_none_or(|name| self.topology.is_edge_topic(name)) {
+        if self
+            .topics
+            .name(&topic)
+            .is_none_or(|name| self.topology.is_edge_topic(name))
+        {
             return;
         }
         let topics = self.planned.backbone_topics.entry(peer).or_default();
@@ -158,17 +189,24 @@ impl Task {
         self.classify_link(peer);
     }
 
-    /// Makes a peer an explicit peer exactly while an edge link to it exists. Gossipsub would redial it otherwise.
+    /// Makes a peer an explicit peer exactly while an edge link to it exists. Gossipsub would
+    /// redial it otherwise.
     ///
-    /// Gossipsub sends an explicit peer every message of its topics. The backbone therefore treats an ordinary node
-    /// that subscribes to the backbone's topics like an unregistered peer, which competes for a place in the mesh.
+    /// Gossipsub sends an explicit peer every message of its topics. The backbone therefore treats
+    /// an ordinary node that subscribes to the backbone's topics like an unregistered peer, which
+    /// competes for a place in the mesh.
     pub(crate) fn classify_link(&mut self, peer: PeerId) {
         let is_connected = self.table.is_connected(&peer);
         if !is_connected {
             self.planned.backbone_topics.remove(&peer);
         }
-        let wants_more = self.planned.backbone_topics.get(&peer).is_some_and(|topics| !topics.is_empty());
-        let is_edge = is_connected && self.is_edge(&peer) && (self.planned.plan.is_ordinary || !wants_more);
+        let wants_more = self
+            .planned
+            .backbone_topics
+            .get(&peer)
+            .is_some_and(|topics| !topics.is_empty());
+        let is_edge =
+            is_connected && self.is_edge(&peer) && (self.planned.plan.is_ordinary || !wants_more);
         let gossip = &mut self.swarm.behaviour_mut().services.inner.gossip;
         if is_edge && !self.planned.edges.contains_key(&peer) {
             gossip.add_explicit_peer(&peer);
@@ -190,9 +228,16 @@ impl Task {
         self.planned.next_sweep = now + self.timing.idle_edge;
         let mut needed = self.hub.activity.take();
         needed.extend(self.planned.circuits.values().copied());
-        for peer in self.planned.edges.keys().filter(|peer| self.table.is_outbound(peer) && !needed.contains(*peer)) {
+        for peer in self
+            .planned
+            .edges
+            .keys()
+            .filter(|peer| self.table.is_outbound(peer) && !needed.contains(*peer))
+        {
             // A peer that is not identified yet has its own deadline.
-            let is_kept = !self.hub.directory.is_up(peer) || self.redial.keeps(peer) || self.topology.is_served(peer);
+            let is_kept = !self.hub.directory.is_up(peer)
+                || self.redial.keeps(peer)
+                || self.topology.is_served(peer);
             if !is_kept && self.planned.closing.insert(*peer) {
                 let _span = peer_span(peer).entered();
                 tracing::debug!(limit = ?self.timing.idle_edge, "closing connection: it is idle");
@@ -205,43 +250,74 @@ impl Task {
 
     /// Returns a peer's published, configured and discovered addresses.
     pub(crate) fn addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
-        [self.topology.addresses(peer), self.configured.of(peer), self.book.of(peer)].concat()
+        [
+            self.topology.addresses(peer),
+            self.configured.of(peer),
+            self.book.of(peer),
+        ]
+        .concat()
     }
 
-    /// Dials a peer at its direct addresses, and through relays if it has none or says that it needs them.
+    /// Dials a peer at its direct addresses, and through relays if it has none or says that it
+    /// needs them.
     pub(crate) fn dial_public(&mut self, peer: PeerId) {
-        let (relayed, mut addresses): (Vec<_>, Vec<_>) = self.addresses_of(&peer).into_iter().partition(is_relayed);
+        let (relayed, mut addresses): (Vec<_>, Vec<_>) =
+            self.addresses_of(&peer).into_iter().partition(is_relayed);
         let mut options = DialOpts::peer_id(peer).condition(PeerCondition::NotDialing);
-        // A node that cannot be dialled connects to its hubs and to the backbone itself, so they need no relay for it.
+        // A node that cannot be dialled connects to its hubs and to the backbone itself, so they
+        // need no relay for it.
         let dials_this_node = self.redial.is_reserved(&peer) || self.topology.is_served(&peer);
         let may_relay = self.planned.plan.is_ordinary || !dials_this_node;
         if !relayed.is_empty() && !self.table.is_connected(&peer) && may_relay {
             if addresses.is_empty() {
-                // Try the relays sequentially. Each fails immediately if the peer has no reservation there.
+                // Try the relays sequentially. Each fails immediately if the peer has no
+                // reservation there.
                 options = options.override_dial_concurrency_factor(NonZeroU8::MIN);
             }
             addresses.extend(self.circuits_to(&peer));
         }
-        // The limit on pending dials is checked during the call, so the exemption can end right after it.
+        // The limit on pending dials is checked during the call, so the exemption can end right
+        // after it.
         let is_exempt = !self.redial.is_reserved(&peer) && self.topology.is_assigned(&peer);
         if is_exempt {
             self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
         }
-        self.dial(options.addresses(addresses).extend_addresses_through_behaviour().build(), Purpose::default());
+        self.dial(
+            options
+                .addresses(addresses)
+                .extend_addresses_through_behaviour()
+                .build(),
+            Purpose::default(),
+        );
         if is_exempt {
             self.swarm.behaviour_mut().limits.remove_peer_id(&peer);
         }
     }
 
-    /// Returns the circuits through a peer's own relays, the connected ones first, and then through this node's.
+    /// Returns the circuits through a peer's own relays, the connected ones first, and then through
+    /// this node's.
     fn circuits_to(&self, peer: &PeerId) -> Vec<Multiaddr> {
         let mut theirs = self.topology.relays_of(peer);
         theirs.retain(|relay| relay != self.swarm.local_peer_id());
         theirs.sort_by_key(|relay| !self.table.is_connected(relay));
         let through = |relay: PeerId| {
-            let published = || self.addresses_of(&relay).into_iter().find(|address| !is_relayed(address));
-            Some(circuit_through(relay, self.table.direct_address(&relay).cloned().or_else(published)?))
+            let published = || {
+                self.addresses_of(&relay)
+                    .into_iter()
+                    .find(|address| !is_relayed(address))
+            };
+            Some(circuit_through(
+                relay,
+                self.table
+                    .direct_address(&relay)
+                    .cloned()
+                    .or_else(published)?,
+            ))
         };
-        theirs.into_iter().filter_map(through).chain(self.relays.circuits()).collect()
+        theirs
+            .into_iter()
+            .filter_map(through)
+            .chain(self.relays.circuits())
+            .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! The transport stack: TCP or in-memory sockets, always with Noise encryption and Yamux multiplexing.
+//! The transport stack: TCP or in-memory sockets, always with Noise encryption and Yamux
+//! multiplexing.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,15 +26,16 @@ use crate::resolver::Resolver;
 pub(crate) const STREAMS_MAX: usize = 256;
 /// The same where membership is closed. Only there do connections carry tunnels.
 const STREAMS_WITH_TUNNELS_MAX: usize = 1_024;
-/// Idle time before the first TCP keepalive probe. With the probe settings below, a dead connection is detected after
-/// seven seconds.
+/// Idle time before the first TCP keepalive probe. With the probe settings below, a dead connection
+/// is detected after seven seconds.
 const PROBE_AFTER: Duration = Duration::from_secs(4);
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 const PROBES: u32 = 3;
 
 pub(crate) type Carrier = Boxed<(PeerId, StreamMuxerBox)>;
 
-/// Builds the transport. Relay circuits are not counted, because the connection to the relay already is.
+/// Builds the transport. Relay circuits are not counted, because the connection to the relay
+/// already is.
 pub(crate) fn build(
     config: &Config,
     circuits: relay::client::Transport,
@@ -41,10 +43,15 @@ pub(crate) fn build(
 ) -> Result<Carrier, SpawnError> {
     let keypair = &config.keypair;
     let timeout = config.timing.handshake;
-    let streams_max = if config.is_membership_closed { STREAMS_WITH_TUNNELS_MAX } else { STREAMS_MAX };
+    let streams_max = if config.is_membership_closed {
+        STREAMS_WITH_TUNNELS_MAX
+    } else {
+        STREAMS_MAX
+    };
     let direct = match config.transport {
         TransportKind::Memory => {
-            let sockets = MemoryTransport::default().map(move |socket, _| CountedSocket { socket, counters });
+            let sockets =
+                MemoryTransport::default().map(move |socket, _| CountedSocket { socket, counters });
             secured(keypair, timeout, streams_max, sockets)?
         }
         TransportKind::Net => net(keypair, timeout, streams_max, counters)?,
@@ -55,21 +62,27 @@ pub(crate) fn build(
         .boxed())
 }
 
-fn net(keypair: &Keypair, timeout: Duration, streams_max: usize, counters: Arc<Live>) -> Result<Carrier, SpawnError> {
+fn net(
+    keypair: &Keypair,
+    timeout: Duration,
+    streams_max: usize,
+    counters: Arc<Live>,
+) -> Result<Carrier, SpawnError> {
     let sockets = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)).map(move |socket, _| {
         if let Err(error) = enable_keepalive(&socket.0) {
-            tracing::debug!(%error, "failed to enable TCP keepalive; relying on pings to detect a dead connection");
+            tracing::debug!(%error, "failed to enable TCP keepalive; relying on pings to detect a \
+                dead connection");
         }
         CountedSocket { socket, counters }
     });
     Ok(Resolver::new(secured(keypair, timeout, streams_max, sockets)?).boxed())
 }
 
-/// Enables TCP keepalive, which detects a dead network path (after a suspend or an address change) and keeps NAT
-/// mappings alive.
+/// Enables TCP keepalive, which detects a dead network path (after a suspend or an address change)
+/// and keeps NAT mappings alive.
 ///
-/// Keepalive is used instead of frequent libp2p pings, which would time out when the peer's process is busy. Keepalive
-/// probes are answered by the peer's kernel as long as its buffers have space.
+/// Keepalive is used instead of frequent libp2p pings, which would time out when the peer's process
+/// is busy. Keepalive probes are answered by the peer's kernel as long as its buffers have space.
 fn enable_keepalive(socket: &tokio::net::TcpStream) -> io::Result<()> {
     if socket.peer_addr()?.ip().is_loopback() {
         return Ok(());
@@ -77,8 +90,12 @@ fn enable_keepalive(socket: &tokio::net::TcpStream) -> io::Result<()> {
     let socket = SockRef::from(socket);
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(PROBE_AFTER + PROBE_EVERY * PROBES))?;
-    socket
-        .set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY).with_retries(PROBES))
+    socket.set_tcp_keepalive(
+        &TcpKeepalive::new()
+            .with_time(PROBE_AFTER)
+            .with_interval(PROBE_EVERY)
+            .with_retries(PROBES),
+    )
 }
 
 pub(crate) fn secured<T>(
@@ -97,14 +114,21 @@ where
     let noise = noise::Config::new(keypair).map_err(|e| SpawnError::Transport(e.into()))?;
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(streams_max);
-    let upgraded = sockets.upgrade(Version::V1Lazy).authenticate(noise).multiplex(yamux).timeout(timeout).boxed();
-    Ok(upgraded.map(|(peer, muxer), _| (peer, Muxer::wrap(muxer))).boxed())
+    let upgraded = sockets
+        .upgrade(Version::V1Lazy)
+        .authenticate(noise)
+        .multiplex(yamux)
+        .timeout(timeout)
+        .boxed();
+    Ok(upgraded
+        .map(|(peer, muxer), _| (peer, Muxer::wrap(muxer)))
+        .boxed())
 }
 
 /// Checks that the port is free, then starts listening.
 ///
-/// The check is needed because libp2p binds with `SO_REUSEPORT`. Two processes of one user could otherwise share a
-/// port, and each would receive half of the connections.
+/// The check is needed because libp2p binds with `SO_REUSEPORT`. Two processes of one user could
+/// otherwise share a port, and each would receive half of the connections.
 pub(crate) fn listen<B: NetworkBehaviour>(
     swarm: &mut Swarm<B>,
     address: Multiaddr,
@@ -126,9 +150,11 @@ fn check_free(address: SocketAddr) -> io::Result<()> {
     socket.listen(1)
 }
 
-/// Removes `[::]` from several listen addresses if the kernel has no IPv6, so that one default suits all machines.
+/// Removes `[::]` from several listen addresses if the kernel has no IPv6, so that one default
+/// suits all machines.
 pub(crate) fn drop_unsupported(listen: &mut Vec<Multiaddr>) {
-    let is_ipv6_wildcard = |address: &Multiaddr| ip_of(address).is_some_and(|ip| ip.is_ipv6() && ip.is_unspecified());
+    let is_ipv6_wildcard =
+        |address: &Multiaddr| ip_of(address).is_some_and(|ip| ip.is_ipv6() && ip.is_unspecified());
     if !listen.iter().all(is_ipv6_wildcard)
         && listen.iter().any(is_ipv6_wildcard)
         && let Err(error) = Socket::new(Domain::IPV6, Type::STREAM, None)

@@ -1,10 +1,10 @@
 //! Tunnels: byte streams on a lane, for a foreign protocol. They have no frames and no queues.
 //!
-//! The accepting side first writes its version announcement, after one byte with its length. As on other lanes, that
-//! confirms the stream, and the opener checks the version.
+//! The accepting side first writes its version announcement, after one byte with its length. As on
+//! other lanes, that confirms the stream, and the opener checks the version.
 //!
-//! The application must check each sender with [`Control::admit`]. A healthy peer may lose a new stream, so the opener
-//! should try again after [`RequestError::Lost`].
+//! The application must check each sender with [`Control::admit`]. A healthy peer may lose a new
+//! stream, so the opener should try again after [`RequestError::Lost`].
 
 use std::io;
 
@@ -19,8 +19,8 @@ use crate::lane::Lane;
 use crate::streams::{Incoming, PeerStream};
 use crate::version::Version;
 
-/// An encrypted stream to an authenticated peer. It stays on the connection that it was opened on, and fails when that
-/// closes.
+/// An encrypted stream to an authenticated peer. It stays on the connection that it was opened on,
+/// and fails when that closes.
 pub type Tunnel = Compat<PeerStream>;
 
 /// The tunnels that peers open on one lane.
@@ -36,10 +36,17 @@ pub struct PendingTunnel {
 }
 
 impl TunnelListener {
-    /// Waits for a tunnel. Call it again at once, because streams that arrive in between may be dropped.
+    /// Waits for a tunnel. Call it again at once, because streams that arrive in between may be
+    /// dropped.
     pub async fn accept(&mut self) -> Option<(PeerId, PendingTunnel)> {
         let (peer, stream) = self.incoming.next().await?;
-        Some((peer, PendingTunnel { stream, version: self.version }))
+        Some((
+            peer,
+            PendingTunnel {
+                stream,
+                version: self.version,
+            },
+        ))
     }
 }
 
@@ -62,11 +69,16 @@ impl Control {
     /// Returns [`AcceptError::Taken`] if the lane is already being served.
     pub fn accept_tunnels(&self, lane: Lane) -> Result<TunnelListener, AcceptError> {
         let incoming = self.0.hub.streams.accept(lane.protocol());
-        let incoming = incoming.map_err(|_: AlreadyRegistered| AcceptError::Taken { lane: lane.name() })?;
-        Ok(TunnelListener { incoming, version: self.version() })
+        let incoming =
+            incoming.map_err(|_: AlreadyRegistered| AcceptError::Taken { lane: lane.name() })?;
+        Ok(TunnelListener {
+            incoming,
+            version: self.version(),
+        })
     }
 
-    /// Opens a tunnel to a connected peer, and waits for its confirmation. The caller must limit the wait.
+    /// Opens a tunnel to a connected peer, and waits for its confirmation. The caller must limit
+    /// the wait.
     ///
     /// # Errors
     /// Fails if the peer is not connected, is incompatible or does not serve the lane, and with
@@ -76,12 +88,23 @@ impl Control {
             return Err(RequestError::Unreachable { peer });
         }
         let streams = &self.0.hub.streams;
-        let mut stream = streams.open(peer, lane.protocol()).await.map_err(|error| match error {
-            OpenStreamError::UnsupportedProtocol(_) => RequestError::NotServed { peer, lane: lane.name() },
-            _ => RequestError::Lost,
-        })?;
-        let version = read_announcement(&mut stream).await.ok_or(RequestError::Lost)?;
-        self.version().check(version).map_err(RequestError::Incompatible)?;
+        let mut stream =
+            streams
+                .open(peer, lane.protocol())
+                .await
+                .map_err(|error| match error {
+                    OpenStreamError::UnsupportedProtocol(_) => RequestError::NotServed {
+                        peer,
+                        lane: lane.name(),
+                    },
+                    _ => RequestError::Lost,
+                })?;
+        let version = read_announcement(&mut stream)
+            .await
+            .ok_or(RequestError::Lost)?;
+        self.version()
+            .check(version)
+            .map_err(RequestError::Incompatible)?;
         Ok(stream.compat())
     }
 }

@@ -1,12 +1,13 @@
 //! Software versions, and which of them work together.
 //!
-//! A node announces its [`Version`] in the identify protocol, and again at the start of each lane stream and tunnel,
-//! because the guests of a private mesh get no identify. The text of that announcement must never change; a later
-//! release may append words to it, up to 255 bytes in all.
+//! A node announces its [`Version`] in the identify protocol, and again at the start of each lane
+//! stream and tunnel, because the guests of a private mesh get no identify. The text of that
+//! announcement must never change; a later release may append words to it, up to 255 bytes in all.
 
 use std::fmt;
 
-/// The oldest release with which this one works. It must not be later than the previous minor release.
+/// The oldest release with which this one works. It must not be later than the previous minor
+/// release.
 const OLDEST_PEER: Release = Release([0, 1, 0]);
 
 /// A release number: major, minor and patch.
@@ -20,7 +21,8 @@ pub struct Version {
     pub oldest_peer: Release,
 }
 
-/// Two nodes whose versions are too far apart. Its message has the form `problem; advice`, and lacks a subject.
+/// Two nodes whose versions are too far apart. Its message has the form `problem; advice`, and
+/// lacks a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incompatible {
     pub own: Version,
@@ -29,7 +31,10 @@ pub struct Incompatible {
 
 impl Release {
     fn parse(text: &str) -> Option<Self> {
-        let numbers: Vec<u16> = text.splitn(3, '.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let numbers: Vec<u16> = text
+            .splitn(3, '.')
+            .map(|number| number.parse().ok())
+            .collect::<Option<_>>()?;
         Some(Self(numbers.try_into().ok()?))
     }
 }
@@ -51,7 +56,11 @@ impl Version {
     /// Fails if one of them is older than the other allows.
     pub fn check(self, peer: Self) -> Result<(), Incompatible> {
         let works = peer.release >= self.oldest_peer && self.release >= peer.oldest_peer;
-        if works { Ok(()) } else { Err(Incompatible { own: self, peer }) }
+        if works {
+            Ok(())
+        } else {
+            Err(Incompatible { own: self, peer })
+        }
     }
 
     pub(crate) fn announcement(self) -> String {
@@ -63,7 +72,10 @@ impl Version {
         let mut words = announcement.split(' ');
         let release = Release::parse(words.next()?.strip_prefix("mesh30k/")?)?;
         let oldest_peer = Release::parse(words.next()?.strip_prefix("oldest/")?)?;
-        Some(Self { release, oldest_peer })
+        Some(Self {
+            release,
+            oldest_peer,
+        })
     }
 }
 
@@ -95,12 +107,17 @@ impl fmt::Display for Incompatible {
         let peer = self.peer.release;
         if self.is_peer_outdated() {
             let needed = self.own.oldest_peer;
-            write!(f, "runs mesh30k {peer}, but this machine's {own} needs {needed} or later; update that machine")
+            write!(
+                f,
+                "runs mesh30k {peer}, but this machine's {own} needs {needed} or later; update \
+                 that machine"
+            )
         } else {
             let needed = self.peer.oldest_peer;
             write!(
                 f,
-                "runs mesh30k {peer}, which needs {needed} or later, but this machine has {own}; update this machine"
+                "runs mesh30k {peer}, which needs {needed} or later, but this machine has {own}; \
+                 update this machine"
             )
         }
     }
@@ -112,12 +129,22 @@ mod tests {
 
     #[test]
     fn announcement_of_the_first_release_is_stable() {
-        let first = Version { release: Release([0, 1, 0]), oldest_peer: Release([0, 1, 0]) };
+        let first = Version {
+            release: Release([0, 1, 0]),
+            oldest_peer: Release([0, 1, 0]),
+        };
         assert_eq!(first.announcement(), "mesh30k/0.1.0 oldest/0.1.0");
-        assert_eq!(Version::parse("mesh30k/0.1.0 oldest/0.1.0 later/words"), Some(first));
-        for other in
-            ["", "rust-libp2p/0.48.0", "mesh30k/0.1.0", "mesh30k/0.1 oldest/0.1", "mesh30k/1.1.1.1 oldest/0.1.0"]
-        {
+        assert_eq!(
+            Version::parse("mesh30k/0.1.0 oldest/0.1.0 later/words"),
+            Some(first)
+        );
+        for other in [
+            "",
+            "rust-libp2p/0.48.0",
+            "mesh30k/0.1.0",
+            "mesh30k/0.1 oldest/0.1",
+            "mesh30k/1.1.1.1 oldest/0.1.0",
+        ] {
             assert_eq!(Version::parse(other), None, "{other}");
         }
     }
@@ -126,20 +153,34 @@ mod tests {
     fn this_release_works_with_the_previous_minor_release() {
         let Release([major, minor, _]) = Version::OWN.release;
         let previous = Release([major, minor.saturating_sub(1), 0]).max(Release([0, 1, 0]));
-        assert_eq!(Version::OWN.check(Version { release: previous, oldest_peer: previous }), Ok(()));
+        assert_eq!(
+            Version::OWN.check(Version {
+                release: previous,
+                oldest_peer: previous
+            }),
+            Ok(())
+        );
     }
 
     #[test]
     fn each_side_is_told_which_machine_to_update() {
-        let old = Version { release: Release([0, 1, 2]), oldest_peer: Release([0, 1, 0]) };
-        let new = Version { release: Release([0, 10, 0]), oldest_peer: Release([0, 9, 0]) };
+        let old = Version {
+            release: Release([0, 1, 2]),
+            oldest_peer: Release([0, 1, 0]),
+        };
+        let new = Version {
+            release: Release([0, 10, 0]),
+            oldest_peer: Release([0, 9, 0]),
+        };
         assert_eq!(
             new.check(old).unwrap_err().to_string(),
-            "runs mesh30k 0.1.2, but this machine's 0.10.0 needs 0.9.0 or later; update that machine"
+            "runs mesh30k 0.1.2, but this machine's 0.10.0 needs 0.9.0 or later; update that \
+             machine"
         );
         assert_eq!(
             old.check(new).unwrap_err().to_string(),
-            "runs mesh30k 0.10.0, which needs 0.9.0 or later, but this machine has 0.1.2; update this machine"
+            "runs mesh30k 0.10.0, which needs 0.9.0 or later, but this machine has 0.1.2; update \
+             this machine"
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Host bonds for the nodes of a local testnet.
 //!
-//! A requester verifies every result of a host that has no bond to lose. A genesis cannot contain bonds, so each node's
-//! account bonds its stake after the start.
+//! A requester verifies every result of a host that has no bond to lose. A genesis cannot contain
+//! bonds, so each node's account bonds its stake after the start.
 
 use std::time::Duration;
 
@@ -22,18 +22,29 @@ const FINAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Bonds [`HOST_BOND`] for every node that has no host bond yet. The nodes must be running.
 pub fn bond_hosts(layout: &Layout) -> Result<()> {
-    // A node signs its own transactions with the same account, so the first attempt can lose its nonce to one of them.
+    // A node signs its own transactions with the same account, so the first attempt can lose its
+    // nonce to one of them.
     let bond_node = |node: &NodeLayout| {
-        bond(node).or_else(|_| bond(node)).with_context(|| format!("cannot bond stake for {}", node.name))
+        bond(node)
+            .or_else(|_| bond(node))
+            .with_context(|| format!("cannot bond stake for {}", node.name))
     };
     in_parallel(&layout.nodes, bond_node).into_iter().collect()
 }
 
 fn bond(node: &NodeLayout) -> Result<()> {
     let wallet = Wallet::open(ApiClient::new(&node.api_url()), node.account_key()?)?;
-    let answer: StakeAnswer = wallet.client().get(&format!("/v1/stakes/{}", wallet.account()))?;
+    let answer: StakeAnswer = wallet
+        .client()
+        .get(&format!("/v1/stakes/{}", wallet.account()))?;
     if !answer.stake.record.bonded.contains_key(&StakeRole::Host) {
-        wallet.execute(Operation::Bond(Bond { role: StakeRole::Host, amount: HOST_BOND }), FINAL_TIMEOUT)?;
+        wallet.execute(
+            Operation::Bond(Bond {
+                role: StakeRole::Host,
+                amount: HOST_BOND,
+            }),
+            FINAL_TIMEOUT,
+        )?;
     }
     Ok(())
 }

@@ -19,26 +19,28 @@ use crate::size::Size;
 pub const CHAIN: &str = "mesh30k-local";
 /// Agents per sector. The default 600 agents on 8 nodes form two sectors of four nodes.
 const SECTOR_CAPACITY: u64 = 300;
-/// Initial voting period in milliseconds, short enough for the demo and for tests. The demo's vote lengthens it.
+/// Initial voting period in milliseconds, short enough for the demo and for tests. The demo's vote
+/// lengthens it.
 const VOTING_MS: u64 = 5_000;
 /// Initial delay before a passed proposal takes effect, in milliseconds.
 const TIMELOCK_MS: u64 = 2_000;
 /// The treasury limit: a tenth of the treasury, so that users can try payments on both tracks.
 const TREASURY_LIMIT: Uftns = Uftns::ftns(1_000);
-/// Maximum number of registrations that a validator sponsors per minute. It is high because all local nodes start at
-/// once.
+/// Maximum number of registrations that a validator sponsors per minute. It is high because all
+/// local nodes start at once.
 const SPONSORED_PER_MINUTE: u64 = 1_000;
-/// Extra lead time for `hold` events in large testnets, in milliseconds. Preparing all agents saturates a two-core
-/// machine for a second. The margin lets that finish before the target time.
+/// Extra lead time for `hold` events in large testnets, in milliseconds. Preparing all agents
+/// saturates a two-core machine for a second. The margin lets that finish before the target time.
 const LARGE_HOLD_MARGIN_MS: u64 = 1_000;
 /// Opening balance of each user. Users hold most of the voting power.
 const USER_BALANCE: Uftns = Uftns::ftns(1_000_000);
 /// Opening balance of the operator, for fees and a vote.
 const OPERATOR_BALANCE: Uftns = Uftns::ftns(100_000);
-/// Opening balance of each node, for its bond, tasks and fees. Validators also use it to sponsor new nodes.
+/// Opening balance of each node, for its bond, tasks and fees. Validators also use it to sponsor
+/// new nodes.
 const NODE_BALANCE: Uftns = Uftns::ftns(1_000);
-/// Opening balance of each pool. The carbon pool pays for climate awards, and the treasury for other awards,
-/// starter grants and the faucet.
+/// Opening balance of each pool. The carbon pool pays for climate awards, and the treasury for
+/// other awards, starter grants and the faucet.
 const POOL_BALANCE: Uftns = Uftns::ftns(10_000);
 
 /// A validator in the genesis.
@@ -69,9 +71,17 @@ pub fn compose(
     users: &[Person],
     size: Size,
 ) -> Result<Genesis> {
-    let account = |key, balance, region| GenesisAccount { policy: KeyPolicy::single(key), balance, region };
+    let account = |key, balance, region| GenesisAccount {
+        policy: KeyPolicy::single(key),
+        balance,
+        region,
+    };
     let mut accounts = vec![account(operator, OPERATOR_BALANCE, None)];
-    accounts.extend(users.iter().map(|user| account(user.key, USER_BALANCE, user.region)));
+    accounts.extend(
+        users
+            .iter()
+            .map(|user| account(user.key, USER_BALANCE, user.region)),
+    );
     accounts.extend(founders.iter().map(|founder| node_account(founder.account)));
     let numbered = || (1_u64..).map(NodeId).zip(founders);
     let validators = numbered().map(|(node, founder)| Validator {
@@ -89,46 +99,77 @@ pub fn compose(
         let account = KeyPolicy::single(founder.account).account();
         [ElectedRole::Oracle, ElectedRole::Reviewer].map(|role| GenesisRole { role, account })
     });
-    // The guardians' keys have names, because guardians must type their commands before the timelock ends.
-    let guardians = users.iter().map(|user| KeyPolicy::single(user.key).account());
-    let roles = roles.chain(guardians.map(|account| GenesisRole { role: ElectedRole::Guardian, account }));
+    // The guardians' keys have names, because guardians must type their commands before the
+    // timelock ends.
+    let guardians = users
+        .iter()
+        .map(|user| KeyPolicy::single(user.key).account());
+    let roles = roles.chain(guardians.map(|account| GenesisRole {
+        role: ElectedRole::Guardian,
+        account,
+    }));
     let genesis = Genesis {
         chain: ChainId::new(CHAIN).map_err(|error| anyhow!("{error}"))?,
         time,
         validators: ValidatorSet(validators.collect()),
         nodes: nodes.collect(),
         accounts,
-        operators: Operators { threshold: 1, keys: vec![operator] },
+        operators: Operators {
+            threshold: 1,
+            keys: vec![operator],
+        },
         parameters: parameters(size),
         regions: tables::regions()?,
-        pools: GenesisPools { carbon_pool: POOL_BALANCE, treasury: POOL_BALANCE },
+        pools: GenesisPools {
+            carbon_pool: POOL_BALANCE,
+            treasury: POOL_BALANCE,
+        },
         roles: roles.collect(),
         founder: None,
         // The default floors are the lowest, so that a vote can choose any pace.
-        constitution: Constitution { treasury_limit: TREASURY_LIMIT, ..Constitution::default() },
+        constitution: Constitution {
+            treasury_limit: TREASURY_LIMIT,
+            ..Constitution::default()
+        },
     };
-    genesis.initial_changes().context("the local testnet's genesis is invalid")?;
+    genesis
+        .initial_changes()
+        .context("the local testnet's genesis is invalid")?;
     Ok(genesis)
 }
 
 /// Returns the funded genesis account of a node whose account key is `key`.
 pub fn node_account(key: PublicKey) -> GenesisAccount {
-    GenesisAccount { policy: KeyPolicy::single(key), balance: NODE_BALANCE, region: None }
+    GenesisAccount {
+        policy: KeyPolicy::single(key),
+        balance: NODE_BALANCE,
+        region: None,
+    }
 }
 
-/// Returns the testnet's parameters. A node's agents cannot be split across sectors, so the sector capacity must fit
-/// the largest node (node 1).
+/// Returns the testnet's parameters. A node's agents cannot be split across sectors, so the sector
+/// capacity must fit the largest node (node 1).
 fn parameters(size: Size) -> Parameters {
     Parameters::defaults_with([
-        (Parameter::SectorCapacity, SECTOR_CAPACITY.max(u64::from(size.agents_of(1)))),
-        (Parameter::HoldMarginMs, if size.is_large() { LARGE_HOLD_MARGIN_MS } else { 0 }),
+        (
+            Parameter::SectorCapacity,
+            SECTOR_CAPACITY.max(u64::from(size.agents_of(1))),
+        ),
+        (
+            Parameter::HoldMarginMs,
+            if size.is_large() {
+                LARGE_HOLD_MARGIN_MS
+            } else {
+                0
+            },
+        ),
         (Parameter::VotingMs, VOTING_MS),
         (Parameter::TimelockMs, TIMELOCK_MS),
         (Parameter::SponsoredPerMinute, SPONSORED_PER_MINUTE),
         (Parameter::FaucetAmount, faucet::USUAL_AMOUNT.0),
         (Parameter::FaucetPerPeriod, faucet::USUAL_DAILY_CAP.0),
-        // Disable the Sybil defences, because all nodes share one address and owner. Registration is free and new hosts
-        // have no probation.
+        // Disable the Sybil defences, because all nodes share one address and owner. Registration
+        // is free and new hosts have no probation.
         (Parameter::RegistrationTries, 0),
         (Parameter::RegistrationsPerPrefix, 0),
         (Parameter::RegistrationPrice, 0),
@@ -163,13 +204,27 @@ mod tests {
             region: region("KE").unwrap(),
             is_volunteer: true,
         };
-        Founder { account: key(seed), validator: key(seed + 100), registration }
+        Founder {
+            account: key(seed),
+            validator: key(seed + 100),
+            registration,
+        }
     }
 
     fn example(agents: u32) -> Genesis {
-        let person = |(seed, (_, place))| Person { key: key(seed), region: Some(region(place).unwrap()) };
+        let person = |(seed, (_, place))| Person {
+            key: key(seed),
+            region: Some(region(place).unwrap()),
+        };
         let users: Vec<Person> = (51..).zip(crate::layout::USERS).map(person).collect();
-        compose(TimeMs(1), &[founder(1), founder(2)], key(50), &users, Size::new(1, 1, agents).unwrap()).unwrap()
+        compose(
+            TimeMs(1),
+            &[founder(1), founder(2)],
+            key(50),
+            &users,
+            Size::new(1, 1, agents).unwrap(),
+        )
+        .unwrap()
     }
 
     #[test]
@@ -177,15 +232,21 @@ mod tests {
         let genesis = example(75);
         assert!(!genesis.initial_changes().unwrap().is_empty());
         assert_eq!(genesis.validators.0.len(), 2);
-        let read: Genesis = serde_json::from_str(&serde_json::to_string(&genesis).unwrap()).unwrap();
+        let read: Genesis =
+            serde_json::from_str(&serde_json::to_string(&genesis).unwrap()).unwrap();
         assert_eq!(read.hash(), genesis.hash());
     }
 
     #[test]
     fn single_user_reaches_quorum() {
         let genesis = example(75);
-        let total: u64 = genesis.accounts.iter().map(|account| account.balance.0).sum();
-        let quorum = u128::from(total) * u128::from(genesis.parameters.get(Parameter::QuorumPpm)) / 1_000_000;
+        let total: u64 = genesis
+            .accounts
+            .iter()
+            .map(|account| account.balance.0)
+            .sum();
+        let quorum = u128::from(total) * u128::from(genesis.parameters.get(Parameter::QuorumPpm))
+            / 1_000_000;
         assert!(u128::from(USER_BALANCE.0) > quorum);
     }
 
@@ -197,21 +258,34 @@ mod tests {
 
     #[test]
     fn large_testnet_gets_extra_hold_margin() {
-        let margin = |nodes| parameters(Size::new(nodes, 1, 3_000).unwrap()).get(Parameter::HoldMarginMs);
-        assert_eq!((margin(8), margin(32), margin(33)), (0, 0, LARGE_HOLD_MARGIN_MS));
+        let margin =
+            |nodes| parameters(Size::new(nodes, 1, 3_000).unwrap()).get(Parameter::HoldMarginMs);
+        assert_eq!(
+            (margin(8), margin(32), margin(33)),
+            (0, 0, LARGE_HOLD_MARGIN_MS)
+        );
     }
 
     #[test]
     fn region_tables_include_data_and_sources() {
         let regions = example(75).regions;
-        assert_eq!(regions.intensities_mg_per_kwh.get(&region("US").unwrap()), Some(&410_390));
+        assert_eq!(
+            regions.intensities_mg_per_kwh.get(&region("US").unwrap()),
+            Some(&410_390)
+        );
         assert!(regions.access_list.contains(&region("BD").unwrap()));
         assert_eq!(regions.sources.len(), 3);
     }
 
     #[test]
     fn duplicate_validator_is_rejected() {
-        let result = compose(TimeMs(1), &[founder(1), founder(1)], key(50), &[], Size::new(2, 2, 2).unwrap());
+        let result = compose(
+            TimeMs(1),
+            &[founder(1), founder(1)],
+            key(50),
+            &[],
+            Size::new(2, 2, 2).unwrap(),
+        );
         assert!(result.is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! Process supervisor for a local testnet: starts the nodes in stages, monitors them and stops them together.
+//! Process supervisor for a local testnet: starts the nodes in stages, monitors them and stops them
+//! together.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,8 +17,8 @@ use crate::layout::{Layout, NodeLayout};
 use crate::process::NodeProcess;
 pub use crate::process::ResourceProfile;
 
-/// Maximum number of nodes that may be joining at the same time. If 100 nodes start at once on two cores, joining takes
-/// minutes.
+/// Maximum number of nodes that may be joining at the same time. If 100 nodes start at once on two
+/// cores, joining takes minutes.
 pub const STARTING_MAX: usize = 12;
 /// Number of log lines shown when a node exits.
 const TAIL_LINES: usize = 12;
@@ -35,10 +36,11 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Starts up to [`STARTING_MAX`] nodes of `layout` with `program node run --config FILE`. [`Self::start_waiting`]
-    /// starts the rest.
+    /// Starts up to [`STARTING_MAX`] nodes of `layout` with `program node run --config FILE`.
+    /// [`Self::start_waiting`] starts the rest.
     ///
-    /// Call both on the main thread, because a node is killed when the thread that started it exits.
+    /// Call both on the main thread, because a node is killed when the thread that started it
+    /// exits.
     ///
     /// # Errors
     /// Fails if a process cannot be started. Any processes already started are stopped.
@@ -53,13 +55,18 @@ impl Fleet {
     pub fn start_in(layout: &Layout, program: &Path, environment: ResourceProfile) -> Result<Self> {
         let processes = Vec::with_capacity(layout.nodes.len());
         let waiting = layout.nodes.iter().cloned().collect();
-        let mut fleet = Self { processes, program: program.to_owned(), waiting, environment };
+        let mut fleet = Self {
+            processes,
+            program: program.to_owned(),
+            waiting,
+            environment,
+        };
         fleet.start_waiting(0)?;
         Ok(fleet)
     }
 
-    /// Starts queued nodes, up to a limit of [`STARTING_MAX`] concurrent joins. `joined` is the number of nodes that
-    /// have already joined.
+    /// Starts queued nodes, up to a limit of [`STARTING_MAX`] concurrent joins. `joined` is the
+    /// number of nodes that have already joined.
     pub fn start_waiting(&mut self, joined: usize) -> Result<()> {
         while self.processes.len() < joined.saturating_add(STARTING_MAX)
             && let Some(node) = self.waiting.pop_front()
@@ -72,31 +79,52 @@ impl Fleet {
     /// Restarts a node that exited or was killed.
     pub fn restart(&mut self, node: &NodeLayout) -> Result<()> {
         let process = self.run(node)?;
-        let place = (node.number as usize).checked_sub(1).and_then(|at| self.processes.get_mut(at));
+        let place = (node.number as usize)
+            .checked_sub(1)
+            .and_then(|at| self.processes.get_mut(at));
         *place.with_context(|| format!("{} was never started", node.name))? = process;
         Ok(())
     }
 
-    /// Restarts crashed or killed nodes, like a service manager, and returns a message for each. Nodes that were asked
-    /// to stop, or that refuse to start, are not restarted.
+    /// Restarts crashed or killed nodes, like a service manager, and returns a message for each.
+    /// Nodes that were asked to stop, or that refuse to start, are not restarted.
     pub fn restart_crashed(&mut self, layout: &Layout) -> Result<Vec<String>> {
         let mut said = Vec::new();
         for node in &layout.nodes {
-            if let Some(status) = self.process_mut(node.number).and_then(NodeProcess::ended).filter(is_crash) {
+            if let Some(status) = self
+                .process_mut(node.number)
+                .and_then(NodeProcess::ended)
+                .filter(is_crash)
+            {
                 self.restart(node)?;
-                said.push(format!("{} exited ({status}) and was restarted.", node.name));
+                said.push(format!(
+                    "{} exited ({status}) and was restarted.",
+                    node.name
+                ));
             }
         }
         Ok(said)
     }
 
     fn run(&self, node: &NodeLayout) -> Result<NodeProcess> {
-        let config = node.config.to_str().ok_or_else(|| anyhow!("path {:?} is not valid UTF-8", node.config))?;
+        let config = node
+            .config
+            .to_str()
+            .ok_or_else(|| anyhow!("path {:?} is not valid UTF-8", node.config))?;
         let base = ["node", "run", "--config", config];
-        let arguments: Vec<String> =
-            base.iter().chain(self.environment.settings()).map(|argument| (*argument).to_owned()).collect();
-        NodeProcess::start_in(self.environment, &node.name, &self.program, &arguments, &node.log)
-            .with_context(|| format!("cannot start {}", self.program.display()))
+        let arguments: Vec<String> = base
+            .iter()
+            .chain(self.environment.settings())
+            .map(|argument| (*argument).to_owned())
+            .collect();
+        NodeProcess::start_in(
+            self.environment,
+            &node.name,
+            &self.program,
+            &arguments,
+            &node.log,
+        )
+        .with_context(|| format!("cannot start {}", self.program.display()))
     }
 
     pub fn processes(&self) -> &[NodeProcess] {
@@ -110,7 +138,10 @@ impl Fleet {
 
     /// Returns the names of the nodes that have exited.
     pub fn ended(&mut self) -> Vec<String> {
-        self.processes.iter_mut().filter_map(|node| node.ended().map(|_| node.name().to_owned())).collect()
+        self.processes
+            .iter_mut()
+            .filter_map(|node| node.ended().map(|_| node.name().to_owned()))
+            .collect()
     }
 
     /// Checks that every node is still running.
@@ -122,13 +153,17 @@ impl Fleet {
             if let Some(status) = node.ended() {
                 let tail = tail(node.log()).unwrap_or_default();
                 let log = node.log().display();
-                return Err(anyhow!("{} exited ({status}); last lines of {log}:\n{tail}", node.name()));
+                return Err(anyhow!(
+                    "{} exited ({status}); last lines of {log}:\n{tail}",
+                    node.name()
+                ));
             }
         }
         Ok(())
     }
 
-    /// Sends SIGTERM to all nodes and waits. Returns true if all shut down cleanly before the timeout.
+    /// Sends SIGTERM to all nodes and waits. Returns true if all shut down cleanly before the
+    /// timeout.
     pub fn stop(&mut self) -> bool {
         for node in &self.processes {
             node.signal(Signal::TERM);
@@ -142,16 +177,23 @@ impl Fleet {
 
     /// Returns each node's peak resident memory in KiB, or `None` for a process that has exited.
     pub fn peak_rss_kib(&self) -> Vec<Option<u64>> {
-        self.processes.iter().map(|node| peak_rss_kib(node.pid())).collect()
+        self.processes
+            .iter()
+            .map(|node| peak_rss_kib(node.pid()))
+            .collect()
     }
 }
 
 fn is_crash(status: &ExitStatus) -> bool {
     let asked = [Signal::TERM.as_raw(), Signal::INT.as_raw()];
-    status.code() == Some(EXIT_CRITICAL_FAILURE) || status.signal().is_some_and(|signal| !asked.contains(&signal))
+    status.code() == Some(EXIT_CRITICAL_FAILURE)
+        || status
+            .signal()
+            .is_some_and(|signal| !asked.contains(&signal))
 }
 
-/// Returns the peak resident memory of a process in KiB, or `None` if it has exited or the system does not report it.
+/// Returns the peak resident memory of a process in KiB, or `None` if it has exited or the system
+/// does not report it.
 pub fn peak_rss_kib(pid: u32) -> Option<u64> {
     memory_kib(pid, Memory::PeakResident).ok()
 }
@@ -165,8 +207,14 @@ fn tail(path: &Path) -> std::io::Result<String> {
     file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
     let lines: Vec<&str> = text.lines().collect();
-    let shown = lines.get(lines.len().saturating_sub(TAIL_LINES)..).unwrap_or_default();
-    Ok(shown.iter().map(|line| format!("    {line}")).collect::<Vec<_>>().join("\n"))
+    let shown = lines
+        .get(lines.len().saturating_sub(TAIL_LINES)..)
+        .unwrap_or_default();
+    Ok(shown
+        .iter()
+        .map(|line| format!("    {line}"))
+        .collect::<Vec<_>>()
+        .join("\n"))
 }
 
 #[cfg(test)]
@@ -179,7 +227,8 @@ mod tests {
     fn early_exit_reports_node_and_log() {
         let home = tempfile::tempdir().unwrap();
         let layout = Layout::create(home.path(), Size::new(2, 1, 2).unwrap()).unwrap();
-        // `sh node run --config FILE` prints an error and exits, because there is no script named `node`.
+        // `sh node run --config FILE` prints an error and exits, because there is no script named
+        // `node`.
         let mut fleet = Fleet::start(&layout, Path::new("/bin/sh")).unwrap();
         let mut refusal = None;
         for _ in 0..500 {
@@ -206,7 +255,10 @@ mod tests {
             fleet.start_waiting(joined).unwrap();
             started.push(fleet.processes().len());
         }
-        assert_eq!(started, [STARTING_MAX, STARTING_MAX, STARTING_MAX + 2, nodes, nodes]);
+        assert_eq!(
+            started,
+            [STARTING_MAX, STARTING_MAX, STARTING_MAX + 2, nodes, nodes]
+        );
     }
 
     #[test]

@@ -35,12 +35,13 @@ use crate::size::Size;
 
 /// Name of the operator key, which signs freezes, thaws and events.
 pub const OPERATOR: &str = "operator";
-/// Names and regions of the test users. They are also the guardians. Only Bob's region is on the access list.
+/// Names and regions of the test users. They are also the guardians. Only Bob's region is on the
+/// access list.
 pub const USERS: [(&str, &str); 3] = [("alice", "DE"), ("bob", "BD"), ("carol", "DE")];
 /// Grid regions assigned to the nodes in round-robin order: large countries from all continents.
 const REGIONS: [&str; 20] = [
-    "US", "DE", "KE", "IN", "BR", "JP", "ZA", "FR", "GB", "AU", "SE", "MX", "NG", "PL", "CA", "ID", "EG", "ES", "KR",
-    "CL",
+    "US", "DE", "KE", "IN", "BR", "JP", "ZA", "FR", "GB", "AU", "SE", "MX", "NG", "PL", "CA", "ID",
+    "EG", "ES", "KR", "CL",
 ];
 /// Number of bootstrap nodes.
 const BOOTSTRAP_NODES: usize = 4;
@@ -48,15 +49,16 @@ const BOOTSTRAP_NODES: usize = 4;
 const AGENT_SEED: u32 = 30_000;
 /// Number of random bytes in the passphrase.
 const PASSPHRASE_BYTES: usize = 24;
-/// Snapshot threshold for large testnets: a joining node that is this many blocks behind starts from a snapshot.
-/// Otherwise the last nodes to join would replay all earlier registrations. For 100 nodes on two cores, that takes 30
-/// s.
+/// Snapshot threshold for large testnets: a joining node that is this many blocks behind starts
+/// from a snapshot. Otherwise the last nodes to join would replay all earlier registrations. For
+/// 100 nodes on two cores, that takes 30 s.
 const SNAPSHOT_AFTER_BLOCKS: i64 = 8;
 
 /// The paths, addresses and settings of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeLayout {
-    /// Node number, starting at 1. Validators come first, and their number is also their ledger node id.
+    /// Node number, starting at 1. Validators come first, and their number is also their ledger
+    /// node id.
     pub number: u32,
     /// The node's name, which is also the name of its directory.
     pub name: String,
@@ -74,7 +76,8 @@ pub struct NodeLayout {
     pub region: Region,
     /// Number of agents that the node hosts.
     pub agents: u32,
-    /// Whether the node volunteers as a hub. All nodes do, unless [`Layout::set_hubs`] chooses some.
+    /// Whether the node volunteers as a hub. All nodes do, unless [`Layout::set_hubs`] chooses
+    /// some.
     pub is_volunteer: bool,
     /// The node's multiaddress, including its peer id.
     pub address: String,
@@ -88,7 +91,9 @@ impl NodeLayout {
 
     /// Reads the key of the node's account.
     pub fn account_key(&self) -> Result<SecretKey> {
-        Ok(read_account_key(&datadir::keys_of(&self.data_dir).join(ACCOUNT_KEY_FILE))?)
+        Ok(read_account_key(
+            &datadir::keys_of(&self.data_dir).join(ACCOUNT_KEY_FILE),
+        )?)
     }
 }
 
@@ -109,8 +114,8 @@ pub struct Layout {
 /// The contents of `layout.json`.
 #[derive(Serialize, Deserialize)]
 struct LayoutFile {
-    /// The directory in which the testnet was created. Node configurations contain absolute paths into it, so it cannot
-    /// be moved.
+    /// The directory in which the testnet was created. Node configurations contain absolute paths
+    /// into it, so it cannot be moved.
     dir: PathBuf,
     size: Size,
     nodes: Vec<NodeLayout>,
@@ -125,7 +130,8 @@ impl Layout {
         Self::create_with(dir, size, Ports::free)
     }
 
-    /// Like [`Self::create`], for interactive use: the first node gets the default API port if it is free.
+    /// Like [`Self::create`], for interactive use: the first node gets the default API port if it
+    /// is free.
     ///
     /// # Errors
     /// Same as [`Self::create`].
@@ -143,9 +149,11 @@ impl Layout {
             return Ok(None);
         }
         let lock = claim(dir)?;
-        let read = |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+        let read =
+            |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
         let damaged = |path: &Path| format!("{} is corrupt; choose another --dir", path.display());
-        let kept: LayoutFile = serde_json::from_slice(&read(&path)?).with_context(|| damaged(&path))?;
+        let kept: LayoutFile =
+            serde_json::from_slice(&read(&path)?).with_context(|| damaged(&path))?;
         if kept.dir != dir {
             bail!(
                 "the testnet in {} was created in {} and cannot be moved; move it back",
@@ -154,45 +162,87 @@ impl Layout {
             );
         }
         let beginning = genesis_file(dir);
-        let genesis = serde_json::from_slice(&read(&beginning)?).with_context(|| damaged(&beginning))?;
-        Ok(Some(Self { dir: kept.dir, size: kept.size, nodes: kept.nodes, genesis, _lock: lock }))
+        let genesis =
+            serde_json::from_slice(&read(&beginning)?).with_context(|| damaged(&beginning))?;
+        Ok(Some(Self {
+            dir: kept.dir,
+            size: kept.size,
+            nodes: kept.nodes,
+            genesis,
+            _lock: lock,
+        }))
     }
 
-    fn create_with(dir: &Path, size: Size, first_api: fn(&mut Ports) -> Result<u16>) -> Result<Self> {
+    fn create_with(
+        dir: &Path,
+        size: Size,
+        first_api: fn(&mut Ports) -> Result<u16>,
+    ) -> Result<Self> {
         let is_used = fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
         if is_used && datadir::holder(dir).is_none() {
             bail!(
-                "{} is not empty; a new testnet needs an empty directory, so delete it or choose another --dir",
+                "{} is not empty; a new testnet needs an empty directory, so delete it or choose \
+                 another --dir",
                 dir.display()
             );
         }
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        let made = fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(dir);
         made.with_context(|| format!("cannot create directory {}", dir.display()))?;
         let lock = claim(dir)?;
         let mut ports = Ports::default();
         let nodes = (1..=size.nodes).map(|number| {
-            let api = if number == 1 { first_api(&mut ports)? } else { ports.free()? };
+            let api = if number == 1 {
+                first_api(&mut ports)?
+            } else {
+                ports.free()?
+            };
             Draft::make(dir, number, size, api, ports.free()?)
         });
         let drafts = nodes.collect::<Result<Vec<_>>>()?;
         let people = UserKeys::make(dir)?;
-        let founders: Vec<Founder> = drafts.iter().take(size.validators as usize).map(|d| d.founder.clone()).collect();
-        let mut genesis = genesis::compose(TimeMs(wall_ms()), &founders, people.operator, &people.users, size)?;
+        let founders: Vec<Founder> = drafts
+            .iter()
+            .take(size.validators as usize)
+            .map(|d| d.founder.clone())
+            .collect();
+        let mut genesis = genesis::compose(
+            TimeMs(wall_ms()),
+            &founders,
+            people.operator,
+            &people.users,
+            size,
+        )?;
         let observers = drafts.iter().skip(founders.len());
-        genesis.accounts.extend(observers.map(|draft| genesis::node_account(draft.founder.account)));
+        genesis
+            .accounts
+            .extend(observers.map(|draft| genesis::node_account(draft.founder.account)));
         let nodes = drafts.into_iter().map(|draft| draft.node).collect();
-        let layout = Self { dir: dir.to_owned(), size, nodes, genesis, _lock: lock };
+        let layout = Self {
+            dir: dir.to_owned(),
+            size,
+            nodes,
+            genesis,
+            _lock: lock,
+        };
         layout.write()?;
         Ok(layout)
     }
 
     /// Resets these parameters to their public-network defaults. Call it before starting any node.
     pub fn use_defaults(&mut self, parameters: &[Parameter]) -> Result<()> {
-        self.genesis.parameters.extend(parameters.iter().map(|parameter| (*parameter, parameter.default_value())));
+        self.genesis.parameters.extend(
+            parameters
+                .iter()
+                .map(|parameter| (*parameter, parameter.default_value())),
+        );
         self.write()
     }
 
-    /// Makes the nodes with these numbers the only volunteers, and rewrites the files. Call it before starting any node.
+    /// Makes the nodes with these numbers the only volunteers, and rewrites the files. Call it
+    /// before starting any node.
     pub fn set_hubs(&mut self, numbers: &[u32]) -> Result<()> {
         for node in &mut self.nodes {
             node.is_volunteer = numbers.contains(&node.number);
@@ -229,28 +279,45 @@ impl Layout {
     pub fn unlock(&self, name: &str) -> Result<SecretKey> {
         let passphrase = Passphrase::from_file(&self.passphrase_file())?;
         let name: KeyName = name.parse()?;
-        Ok(SecretKey::from_seed(*Keystore::new(self.keys_dir()).unlock(&name, &passphrase)?.seed()))
+        Ok(SecretKey::from_seed(
+            *Keystore::new(self.keys_dir())
+                .unlock(&name, &passphrase)?
+                .seed(),
+        ))
     }
 
     /// Writes or rewrites the testnet's files. Call it only before any node has run.
     pub fn write(&self) -> Result<()> {
-        write(&self.genesis_file(), &serde_json::to_vec_pretty(&self.genesis)?)?;
-        let entry =
-            |node: &NodeLayout| BootstrapNode { name: node.name.clone(), addresses: vec![node.address.clone()] };
+        write(
+            &self.genesis_file(),
+            &serde_json::to_vec_pretty(&self.genesis)?,
+        )?;
+        let entry = |node: &NodeLayout| BootstrapNode {
+            name: node.name.clone(),
+            addresses: vec![node.address.clone()],
+        };
         let bootstrap = self.nodes.iter().take(BOOTSTRAP_NODES).map(entry).collect();
-        let mut network = NetworkFile::new(NetworkDescription::of(self.genesis.clone(), bootstrap))?;
+        let mut network =
+            NetworkFile::new(NetworkDescription::of(self.genesis.clone(), bootstrap))?;
         network.sign(&self.unlock(OPERATOR)?)?;
         write(&self.network_file(), network.to_json().as_bytes())?;
         for node in &self.nodes {
             write(&node.config, self.config_of(node)?.as_bytes())?;
         }
-        let kept = LayoutFile { dir: self.dir.clone(), size: self.size, nodes: self.nodes.clone() };
+        let kept = LayoutFile {
+            dir: self.dir.clone(),
+            size: self.size,
+            nodes: self.nodes.clone(),
+        };
         // Write this file last, because it marks the testnet as complete.
         write(&layout_file(&self.dir), &serde_json::to_vec_pretty(&kept)?)
     }
 
     fn bootstrap(&self) -> impl Iterator<Item = &str> {
-        self.nodes.iter().take(BOOTSTRAP_NODES).map(|node| node.address.as_str())
+        self.nodes
+            .iter()
+            .take(BOOTSTRAP_NODES)
+            .map(|node| node.address.as_str())
     }
 
     fn config_of(&self, node: &NodeLayout) -> Result<String> {
@@ -259,33 +326,52 @@ impl Layout {
                 .map(|text| Value::Text(text.to_owned()))
                 .ok_or_else(|| anyhow!("path {path:?} is not valid UTF-8"))
         };
-        let others = self.bootstrap().filter(|address| *address != node.address).map(str::to_owned).collect();
+        let others = self
+            .bootstrap()
+            .filter(|address| *address != node.address)
+            .map(str::to_owned)
+            .collect();
         let mut settings = vec![
             ("network.genesis", path(&self.genesis_file())?),
             ("network.bootstrap", Value::List(others)),
             ("node.data_dir", path(&node.data_dir)?),
             ("node.region", Value::Text(node.region.to_string())),
-            ("p2p.listen", Value::List(vec![listen_address(node.p2p_port)])),
+            (
+                "p2p.listen",
+                Value::List(vec![listen_address(node.p2p_port)]),
+            ),
             ("p2p.hub", Value::Bool(node.is_volunteer)),
             ("api.listen", Value::Text(node.api.to_string())),
             ("agents.count", Value::Integer(i64::from(node.agents))),
             ("agents.replay", Value::Bool(true)),
-            ("agents.seed", Value::Integer(i64::from(AGENT_SEED.saturating_add(node.number)))),
+            (
+                "agents.seed",
+                Value::Integer(i64::from(AGENT_SEED.saturating_add(node.number))),
+            ),
             ("blobs.replica_mib", Value::Integer(4_096)),
             ("blobs.repair_s", Value::Integer(5)),
-            // All nodes share this machine's cores, so run one task at a time to limit each node's resource use.
+            // All nodes share this machine's cores, so run one task at a time to limit each node's
+            // resource use.
             ("tasks.parallel", Value::Integer(1)),
             ("resources.cores", Value::Integer(1)),
             ("resources.memory_mib", Value::Integer(4_096)),
             ("harness.enabled", Value::Bool(true)),
             ("log.format", Value::Text("human".to_owned())),
         ];
-        let back_off = ["resources.back_off_when_busy", "resources.back_off_when_hot", "resources.back_off_on_battery"];
+        let back_off = [
+            "resources.back_off_when_busy",
+            "resources.back_off_when_hot",
+            "resources.back_off_on_battery",
+        ];
         settings.extend(back_off.map(|key| (key, Value::Bool(false))));
         if self.size.is_large() {
-            settings.push(("ledger.snapshot_after_blocks", Value::Integer(SNAPSHOT_AFTER_BLOCKS)));
+            settings.push((
+                "ledger.snapshot_after_blocks",
+                Value::Integer(SNAPSHOT_AFTER_BLOCKS),
+            ));
         }
-        compose(&settings).with_context(|| format!("cannot generate the configuration of {}", node.name))
+        compose(&settings)
+            .with_context(|| format!("cannot generate the configuration of {}", node.name))
     }
 }
 
@@ -303,9 +389,17 @@ impl Draft {
         let opened = DataDir::open(&data_dir)?;
         let identity = NodeIdentity::load_or_create(&opened.keys())?;
         let transport = identity.transport()?.public();
-        let place = REGIONS.iter().cycle().nth(number.saturating_sub(1) as usize).copied().unwrap_or("US");
+        let place = REGIONS
+            .iter()
+            .cycle()
+            .nth(number.saturating_sub(1) as usize)
+            .copied()
+            .unwrap_or("US");
         let region = genesis::region(place)?;
-        let transport_key = transport.clone().try_into_ed25519().context("a node's transport key is not Ed25519")?;
+        let transport_key = transport
+            .clone()
+            .try_into_ed25519()
+            .context("a node's transport key is not Ed25519")?;
         let registration = NodeRegistration {
             transport_key: transport_key.to_bytes().to_vec(),
             host_key: identity.account().public(),
@@ -316,7 +410,11 @@ impl Draft {
         };
         let account = identity.account().public();
         let validator = identity.validator().public();
-        let address = format!("{}/p2p/{}", listen_address(p2p_port), transport.to_peer_id());
+        let address = format!(
+            "{}/p2p/{}",
+            listen_address(p2p_port),
+            transport.to_peer_id()
+        );
         let node = NodeLayout {
             number,
             config: home.join(datadir::CONFIG_FILE),
@@ -330,7 +428,14 @@ impl Draft {
             region,
             address,
         };
-        Ok(Self { node, founder: Founder { account, validator, registration } })
+        Ok(Self {
+            node,
+            founder: Founder {
+                account,
+                validator,
+                registration,
+            },
+        })
     }
 }
 
@@ -343,7 +448,8 @@ struct UserKeys {
 impl UserKeys {
     fn make(dir: &Path) -> Result<Self> {
         let mut secret = [0_u8; PASSPHRASE_BYTES];
-        getrandom::fill(&mut secret).map_err(|error| anyhow!("cannot generate a random passphrase: {error}"))?;
+        getrandom::fill(&mut secret)
+            .map_err(|error| anyhow!("cannot generate a random passphrase: {error}"))?;
         let text = hex::encode(secret);
         let path = passphrase_file(dir);
         let written = mesh30k_files::create(&path, format!("{text}\n").as_bytes(), Access::Owner);
@@ -352,11 +458,22 @@ impl UserKeys {
         let passphrase = Passphrase::new(text)?;
         let create = |name: &str| -> Result<PublicKey> {
             let name: KeyName = name.parse()?;
-            Ok(PublicKey(keystore.create(&name, &passphrase, Kdf::local_testnet())?.public()))
+            Ok(PublicKey(
+                keystore
+                    .create(&name, &passphrase, Kdf::local_testnet())?
+                    .public(),
+            ))
         };
-        let users =
-            USERS.iter().map(|(name, place)| Ok(Person { key: create(name)?, region: Some(genesis::region(place)?) }));
-        Ok(Self { operator: create(OPERATOR)?, users: users.collect::<Result<_>>()? })
+        let users = USERS.iter().map(|(name, place)| {
+            Ok(Person {
+                key: create(name)?,
+                region: Some(genesis::region(place)?),
+            })
+        });
+        Ok(Self {
+            operator: create(OPERATOR)?,
+            users: users.collect::<Result<_>>()?,
+        })
     }
 }
 
@@ -364,7 +481,8 @@ impl UserKeys {
 fn claim(dir: &Path) -> Result<File> {
     datadir::lock(dir).map_err(|error| match error {
         DataDirError::InUse { pid, .. } => anyhow!(
-            "a testnet is already running in {}{}; stop it with `mesh30k testnet down`, or choose another --dir",
+            "a testnet is already running in {}{}; stop it with `mesh30k testnet down`, or choose \
+             another --dir",
             dir.display(),
             pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default()
         ),
@@ -393,7 +511,8 @@ fn listen_address(port: u16) -> String {
 }
 
 fn write(path: &Path, content: &[u8]) -> Result<()> {
-    mesh30k_files::replace(path, content, Access::Shared).with_context(|| format!("cannot write {}", path.display()))
+    mesh30k_files::replace(path, content, Access::Shared)
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]

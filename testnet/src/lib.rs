@@ -1,6 +1,7 @@
 //! Local testnets: a complete mesh of real node processes on one host.
 //!
-//! This crate implements `mesh30k testnet`. The end-to-end tests and the benchmarks also use it to start networks.
+//! This crate implements `mesh30k testnet`. The end-to-end tests and the benchmarks also use it to
+//! start networks.
 //!
 //! # Starting a testnet
 //!

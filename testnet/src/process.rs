@@ -15,8 +15,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval while waiting for a process to exit.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Environment variables that reduce a node's resource use when many nodes share a machine. The glibc allocator uses
-/// one arena and returns memory early. One worker thread per node is enough when there are more nodes than cores.
+/// Environment variables that reduce a node's resource use when many nodes share a machine. The
+/// glibc allocator uses one arena and returns memory early. One worker thread per node is enough
+/// when there are more nodes than cores.
 const LEAN: [(&str, &str); 5] = [
     ("MALLOC_ARENA_MAX", "1"),
     ("MALLOC_MMAP_THRESHOLD_", "65536"),
@@ -47,7 +48,12 @@ impl ResourceProfile {
     pub fn settings(self) -> &'static [&'static str] {
         match self {
             Self::Lean => &[],
-            Self::Dedicated => &["--set", "ledger.memtable_mib=64", "--set", "ledger.block_cache_mib=64"],
+            Self::Dedicated => &[
+                "--set",
+                "ledger.memtable_mib=64",
+                "--set",
+                "ledger.block_cache_mib=64",
+            ],
         }
     }
 }
@@ -77,7 +83,12 @@ impl NodeProcess {
     /// Starts `program` with `arguments` and appends its output to `log`.
     ///
     /// The child gets a parent-death signal, so it exits even if this process is killed.
-    pub fn start(name: &str, program: &Path, arguments: &[String], log: &Path) -> Result<Self, ProcessError> {
+    pub fn start(
+        name: &str,
+        program: &Path,
+        arguments: &[String],
+        log: &Path,
+    ) -> Result<Self, ProcessError> {
         Self::start_in(ResourceProfile::Lean, name, program, arguments, log)
     }
 
@@ -101,10 +112,18 @@ impl NodeProcess {
             action: "opening the log file",
             source,
         })?;
-        Self::start_writing(environment, name, program, arguments, log, output.map(Stdio::from))
+        Self::start_writing(
+            environment,
+            name,
+            program,
+            arguments,
+            log,
+            output.map(Stdio::from),
+        )
     }
 
-    /// Like [`Self::start_in`], but the caller supplies stdout and stderr. `log` is stored but not opened.
+    /// Like [`Self::start_in`], but the caller supplies stdout and stderr. `log` is stored but not
+    /// opened.
     pub fn start_writing(
         environment: ResourceProfile,
         name: &str,
@@ -114,11 +133,16 @@ impl NodeProcess {
         [output, errors]: [Stdio; 2],
     ) -> Result<Self, ProcessError> {
         let mut command = Command::new(program);
-        command.args(arguments).stdin(Stdio::null()).stdout(output).stderr(errors);
+        command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(output)
+            .stderr(errors);
         for (variable, value) in environment.variables() {
             command.env(variable, value);
         }
-        // Use a separate process group, so that Ctrl-C reaches only the supervisor, which then stops the nodes cleanly.
+        // Use a separate process group, so that Ctrl-C reaches only the supervisor, which then
+        // stops the nodes cleanly.
         command.process_group(0);
         die_with_parent(&mut command);
         let child = command.spawn().map_err(|source| ProcessError::Io {
@@ -126,7 +150,11 @@ impl NodeProcess {
             action: "starting the process",
             source,
         })?;
-        Ok(Self { name: name.to_owned(), log: log.to_owned(), child })
+        Ok(Self {
+            name: name.to_owned(),
+            log: log.to_owned(),
+            child,
+        })
     }
 
     /// Returns the name used in messages.

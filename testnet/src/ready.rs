@@ -16,8 +16,8 @@ use crate::launcher::Fleet;
 use crate::layout::Layout;
 use crate::stop::StopFlag;
 
-/// Minimum polling interval. The interval grows by `POLL_PER_NODE` for each node, because polling costs the nodes CPU
-/// time.
+/// Minimum polling interval. The interval grows by `POLL_PER_NODE` for each node, because polling
+/// costs the nodes CPU time.
 const POLL: Duration = Duration::from_millis(150);
 const POLL_PER_NODE: Duration = Duration::from_millis(10);
 /// Timeout for one status request.
@@ -39,15 +39,24 @@ pub struct Ready {
     pub statuses: Vec<Status>,
 }
 
-/// Waits until every node is ready, all agents are registered and all roles are filled. `started_us` is the
-/// [`monotonic_us`] time at which the first process started.
+/// Waits until every node is ready, all agents are registered and all roles are filled.
+/// `started_us` is the [`monotonic_us`] time at which the first process started.
 ///
 /// # Errors
-/// Fails if a node exits, the user interrupts the wait, or the timeout expires. A timeout error lists everything that
-/// is missing.
-pub fn wait(fleet: &mut Fleet, layout: &Layout, console: &Console, stop: &StopFlag, started_us: u64) -> Result<Ready> {
-    let clients: Vec<ApiClient> =
-        layout.nodes.iter().map(|node| ApiClient::with_timeout(&node.api_url(), ANSWER_TIMEOUT)).collect();
+/// Fails if a node exits, the user interrupts the wait, or the timeout expires. A timeout error
+/// lists everything that is missing.
+pub fn wait(
+    fleet: &mut Fleet,
+    layout: &Layout,
+    console: &Console,
+    stop: &StopFlag,
+    started_us: u64,
+) -> Result<Ready> {
+    let clients: Vec<ApiClient> = layout
+        .nodes
+        .iter()
+        .map(|node| ApiClient::with_timeout(&node.api_url(), ANSWER_TIMEOUT))
+        .collect();
     let deadline_us = DEADLINE_US + DEADLINE_PER_NODE_US * u64::from(layout.size.nodes);
     let mut statuses: Vec<Option<Status>> = vec![None; clients.len()];
     let mut progress = Progress::new(console, u64::from(layout.size.nodes));
@@ -58,10 +67,16 @@ pub fn wait(fleet: &mut Fleet, layout: &Layout, console: &Console, stop: &StopFl
         // Poll only the nodes that have been started.
         let started = fleet.processes().len();
         ask(clients.get(..started).unwrap_or(&clients), &mut statuses);
-        fleet.start_waiting(statuses.iter().flatten().filter(|status| has_joined(status)).count())?;
+        fleet.start_waiting(
+            statuses
+                .iter()
+                .flatten()
+                .filter(|status| has_joined(status))
+                .count(),
+        )?;
         let is_each_ready = statuses.iter().all(is_ready);
-        // It is enough to fetch the topology from the first node. If it does not replicate a sector, it queries that
-        // sector's voters.
+        // It is enough to fetch the topology from the first node. If it does not replicate a
+        // sector, it queries that sector's voters.
         let tree = match clients.first() {
             Some(first) if is_each_ready => first.mesh_tree().ok(),
             _ => None,
@@ -80,9 +95,17 @@ pub fn wait(fleet: &mut Fleet, layout: &Layout, console: &Console, stop: &StopFl
         }
         if elapsed_us > deadline_us {
             progress.finish();
-            return Err(anyhow!("the mesh was not ready within {} s: {}", deadline_us / 1_000_000, missing.join("; ")));
+            return Err(anyhow!(
+                "the mesh was not ready within {} s: {}",
+                deadline_us / 1_000_000,
+                missing.join("; ")
+            ));
         }
-        progress.show(elapsed_us, statuses.iter().filter(|status| is_ready(status)).count() as u64, &missing);
+        progress.show(
+            elapsed_us,
+            statuses.iter().filter(|status| is_ready(status)).count() as u64,
+            &missing,
+        );
         stop.pause(pace)?;
     }
 }
@@ -93,13 +116,19 @@ fn has_joined(status: &Status) -> bool {
 }
 
 fn is_ready(status: &Option<Status>) -> bool {
-    status.as_ref().is_some_and(|status| status.not_ready.is_empty())
+    status
+        .as_ref()
+        .is_some_and(|status| status.not_ready.is_empty())
 }
 
 /// Fetches the status of all nodes that are not yet ready, in parallel.
 fn ask(clients: &[ApiClient], statuses: &mut [Option<Status>]) {
     thread::scope(|scope| {
-        for (client, status) in clients.iter().zip(statuses).filter(|(_, status)| !is_ready(status)) {
+        for (client, status) in clients
+            .iter()
+            .zip(statuses)
+            .filter(|(_, status)| !is_ready(status))
+        {
             // If a node is too busy to respond, keep its previous status for the progress report.
             scope.spawn(|| *status = client.status().ok().or_else(|| status.take()));
         }
@@ -127,14 +156,23 @@ fn missing(statuses: &[Option<Status>], tree: Option<&MeshTree>, agents: u32) ->
     if placed < agents as usize {
         missing.push(format!("{placed} of {agents} agents registered"));
     }
-    for sector in tree.sectors.iter().filter(|sector| sector.coordinator.is_none()) {
+    for sector in tree
+        .sectors
+        .iter()
+        .filter(|sector| sector.coordinator.is_none())
+    {
         missing.push(format!("sector {}: no coordinator yet", sector.sector));
     }
     let clusters = tree.sectors.iter().flat_map(|sector| &sector.clusters);
-    let leaderless: BTreeSet<String> =
-        clusters.filter(|cluster| cluster.lead.is_none()).map(|cluster| cluster.cluster.to_string()).collect();
+    let leaderless: BTreeSet<String> = clusters
+        .filter(|cluster| cluster.lead.is_none())
+        .map(|cluster| cluster.cluster.to_string())
+        .collect();
     if let Some(first) = leaderless.first() {
-        missing.push(format!("{} clusters have no cluster lead yet (first: {first})", leaderless.len()));
+        missing.push(format!(
+            "{} clusters have no cluster lead yet (first: {first})",
+            leaderless.len()
+        ));
     }
     missing
 }
@@ -150,7 +188,13 @@ struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     fn new(console: &'a Console, nodes: u64) -> Self {
-        Self { console, bar: console.progress(nodes), nodes, last_line_us: 0, last_line: String::new() }
+        Self {
+            console,
+            bar: console.progress(nodes),
+            nodes,
+            last_line_us: 0,
+            last_line: String::new(),
+        }
     }
 
     fn show(&mut self, elapsed_us: u64, ready: u64, missing: &[String]) {
@@ -163,7 +207,8 @@ impl<'a> Progress<'a> {
             return;
         }
         let seconds = elapsed_us / 100_000;
-        self.console.text(&format!("{}.{} s  {line}", seconds / 10, seconds % 10));
+        self.console
+            .text(&format!("{}.{} s  {line}", seconds / 10, seconds % 10));
         self.last_line_us = elapsed_us;
         self.last_line = line;
     }
@@ -229,8 +274,15 @@ mod tests {
     }
 
     fn tree(coordinator: Option<NodeId>, lead: Option<NodeId>) -> MeshTree {
-        let cluster =
-            ClusterRow { cluster: ClusterId { sector: SectorId(0), index: 0 }, lead, deputy: None, agents: 30 };
+        let cluster = ClusterRow {
+            cluster: ClusterId {
+                sector: SectorId(0),
+                index: 0,
+            },
+            lead,
+            deputy: None,
+            agents: 30,
+        };
         let sector = SectorRow {
             sector: SectorId(0),
             voters: Vec::new(),
@@ -240,7 +292,10 @@ mod tests {
             active: 30,
             clusters: vec![cluster],
         };
-        MeshTree { sectors: vec![sector], freezes: Vec::new() }
+        MeshTree {
+            sectors: vec![sector],
+            freezes: Vec::new(),
+        }
     }
 
     #[test]
@@ -253,7 +308,13 @@ mod tests {
     fn reports_each_unmet_condition() {
         let statuses = [None, status(&["not registered", "no coordinator"])];
         let named = missing(&statuses, None, 30);
-        assert_eq!(named, ["node-1: not responding yet", "node-2: not registered, no coordinator"]);
+        assert_eq!(
+            named,
+            [
+                "node-1: not responding yet",
+                "node-2: not registered, no coordinator"
+            ]
+        );
         let named = missing(&[status(&[])], Some(&tree(None, None)), 31);
         let expected = [
             "30 of 31 agents registered",

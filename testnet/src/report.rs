@@ -9,7 +9,8 @@ use crate::demo::programs::ProgramRun;
 use crate::demo::task::TaskRun;
 use crate::demo::vote::VoteRun;
 
-/// The object that `--json` prints on the last line. A step that failed before producing a result is null.
+/// The object that `--json` prints on the last line. A step that failed before producing a result
+/// is null.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     /// Time from the start of the first process until the mesh was ready, in milliseconds.
@@ -46,7 +47,8 @@ impl Report {
 
     /// Records the failed checks of a step.
     pub fn fail(&mut self, step: &str, reasons: &[String]) {
-        self.failures.extend(reasons.iter().map(|reason| format!("{step}: {reason}")));
+        self.failures
+            .extend(reasons.iter().map(|reason| format!("{step}: {reason}")));
     }
 }
 
@@ -91,7 +93,10 @@ mod tests {
             "/peak_rss_kib_max",
         ];
         for pointer in promised {
-            assert!(object.pointer(pointer).is_some(), "{pointer} is missing in {object}");
+            assert!(
+                object.pointer(pointer).is_some(),
+                "{pointer} is missing in {object}"
+            );
         }
     }
 

@@ -18,7 +18,8 @@ const EXIT_AT_ONCE: i32 = 130;
 #[error("interrupted by Ctrl-C or SIGTERM")]
 pub struct Stopped;
 
-/// A flag set by the first Ctrl-C or SIGTERM. A second signal terminates the process and its nodes immediately.
+/// A flag set by the first Ctrl-C or SIGTERM. A second signal terminates the process and its nodes
+/// immediately.
 #[derive(Clone, Debug, Default)]
 pub struct StopFlag(Arc<AtomicBool>);
 
@@ -27,8 +28,8 @@ impl StopFlag {
     pub fn install() -> std::io::Result<Self> {
         let stop = Self::default();
         for signal in [SIGINT, SIGTERM] {
-            // Register the conditional shutdown first. Otherwise the first signal would set the flag and then terminate
-            // the process.
+            // Register the conditional shutdown first. Otherwise the first signal would set the
+            // flag and then terminate the process.
             flag::register_conditional_shutdown(signal, EXIT_AT_ONCE, Arc::clone(&stop.0))?;
             flag::register(signal, Arc::clone(&stop.0))?;
         }

@@ -1,4 +1,5 @@
-//! The `mesh30k testnet up` command: starts a local testnet, runs the demo, and keeps the nodes running.
+//! The `mesh30k testnet up` command: starts a local testnet, runs the demo, and keeps the nodes
+//! running.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,9 @@ use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_terminal::{Console, grouped};
 
 use crate::demo::vote::VotingTimes;
-use crate::demo::{DemoContext, cascades, closing, forming, freeze, grid_task, programs, stalls, task, vote};
+use crate::demo::{
+    DemoContext, cascades, closing, forming, freeze, grid_task, programs, stalls, task, vote,
+};
 use crate::launcher::Fleet;
 use crate::layout::Layout;
 use crate::ready::{self, Ready};
@@ -26,8 +29,12 @@ const KEPT_RUNS: usize = 2;
 const NODES: usize = 8;
 const VALIDATORS: usize = 4;
 const AGENTS: u32 = 600;
-/// The default voting period and timelock after the demo, long enough to type a vote or a cancellation.
-const VOTING_TIMES: VotingTimes = VotingTimes { voting_ms: 120_000, timelock_ms: 30_000 };
+/// The default voting period and timelock after the demo, long enough to type a vote or a
+/// cancellation.
+const VOTING_TIMES: VotingTimes = VotingTimes {
+    voting_ms: 120_000,
+    timelock_ms: 30_000,
+};
 /// Interval between checks of the node processes.
 const WATCH_PACE: Duration = Duration::from_secs(1);
 
@@ -40,18 +47,21 @@ pub struct UpOptions {
     pub agents: Option<u32>,
     /// Number of validators. Defaults to 4, or to the number in the existing testnet.
     pub validators: Option<usize>,
-    /// Voting period after the demo, in milliseconds. Defaults to 2 minutes. Only a new testnet accepts it.
+    /// Voting period after the demo, in milliseconds. Defaults to 2 minutes. Only a new testnet
+    /// accepts it.
     pub voting_ms: Option<u64>,
-    /// Timelock after the demo, in milliseconds. Defaults to 30 seconds. Only a new testnet accepts it.
+    /// Timelock after the demo, in milliseconds. Defaults to 30 seconds. Only a new testnet accepts
+    /// it.
     pub timelock_ms: Option<u64>,
     /// Whether to exit after the demo. The command then fails if any step failed.
     pub once: bool,
     /// Prints the progress and the report.
     pub console: Console,
-    /// The testnet's directory. It must be empty, absent, or contain a stopped testnet, which is then resumed. `None`
-    /// creates a new directory under the user's data directory.
+    /// The testnet's directory. It must be empty, absent, or contain a stopped testnet, which is
+    /// then resumed. `None` creates a new directory under the user's data directory.
     pub dir: Option<PathBuf>,
-    /// Whether to keep the directory after a successful `once` run. It is always kept after a failure.
+    /// Whether to keep the directory after a successful `once` run. It is always kept after a
+    /// failure.
     pub keep: bool,
     /// Starts a dashboard that uses the testnet's keys, and returns its URL.
     pub dashboard: fn(&Layout) -> Result<String>,
@@ -64,7 +74,8 @@ impl UpOptions {
         Ok(Size::new(nodes, validators, self.agents.unwrap_or(AGENTS))?)
     }
 
-    /// Returns the voting times that the demo's vote sets, or `None` if the testnet stops after the demo.
+    /// Returns the voting times that the demo's vote sets, or `None` if the testnet stops after the
+    /// demo.
     fn voting_times(&self) -> Option<VotingTimes> {
         if self.once {
             return None;
@@ -79,15 +90,20 @@ impl UpOptions {
     fn agrees(&self, size: Size) -> bool {
         let same = |asked: Option<u64>, is: u32| asked.is_none_or(|asked| asked == u64::from(is));
         same(self.nodes.map(|nodes| nodes as u64), size.nodes)
-            && same(self.validators.map(|validators| validators as u64), size.validators)
+            && same(
+                self.validators.map(|validators| validators as u64),
+                size.validators,
+            )
             && same(self.agents.map(u64::from), size.agents)
     }
 }
 
-/// Creates or resumes a testnet, starts it and runs the demo. Unless `once` is set, keeps it running until Ctrl-C.
+/// Creates or resumes a testnet, starts it and runs the demo. Unless `once` is set, keeps it
+/// running until Ctrl-C.
 ///
 /// # Errors
-/// Fails if the options are invalid or the mesh does not start. With `once`, also fails if a demo step fails.
+/// Fails if the options are invalid or the mesh does not start. With `once`, also fails if a demo
+/// step fails.
 pub fn run(options: &UpOptions) -> Result<()> {
     let size = options.size()?;
     let other = running::find()?;
@@ -98,8 +114,8 @@ pub fn run(options: &UpOptions) -> Result<()> {
         let pid = other.pid;
         let dir = other.dir.display();
         bail!(
-            "a testnet is already running (pid {pid}, {dir}); stop it with `mesh30k testnet down`, or pass \
-             --dir to start a second one"
+            "a testnet is already running (pid {pid}, {dir}); stop it with `mesh30k testnet down`, \
+             or pass --dir to start a second one"
         );
     }
     let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
@@ -108,8 +124,10 @@ pub fn run(options: &UpOptions) -> Result<()> {
         Some(dir) => dir.clone(),
         None => fresh_dir()?,
     };
-    // Use an absolute path. The nodes read it from their configuration and may have a different working directory.
-    let dir = std::path::absolute(&dir).with_context(|| format!("cannot resolve the path {}", dir.display()))?;
+    // Use an absolute path. The nodes read it from their configuration and may have a different
+    // working directory.
+    let dir = std::path::absolute(&dir)
+        .with_context(|| format!("cannot resolve the path {}", dir.display()))?;
     let resumed = Layout::resume(&dir)?;
     let is_resumed = resumed.is_some();
     let layout = match resumed {
@@ -117,17 +135,21 @@ pub fn run(options: &UpOptions) -> Result<()> {
         None => Layout::create_interactive(&dir, size)?,
     };
     if is_resumed && !options.agrees(layout.size) {
-        let Size { nodes, validators, agents } = layout.size;
+        let Size {
+            nodes,
+            validators,
+            agents,
+        } = layout.size;
         bail!(
-            "the testnet in {} has {nodes} nodes, {validators} validators and {agents} agents; omit --nodes, \
-             --validators and --agents to resume it, or choose another --dir",
+            "the testnet in {} has {nodes} nodes, {validators} validators and {agents} agents; \
+             omit --nodes, --validators and --agents to resume it, or choose another --dir",
             dir.display()
         );
     }
     if is_resumed && options.voting_ms.or(options.timelock_ms).is_some() {
         bail!(
-            "the testnet in {} already exists; omit --voting and --timelock to resume it, and change them with \
-             `mesh30k gov propose`",
+            "the testnet in {} already exists; omit --voting and --timelock to resume it, and \
+             change them with `mesh30k gov propose`",
             dir.display()
         );
     }
@@ -136,8 +158,17 @@ pub fn run(options: &UpOptions) -> Result<()> {
     let started_us = monotonic_us();
     let mut fleet = Fleet::start(&layout, &program)?;
     console.text(&format!("Follow the demo in a browser: {}", page(&layout)));
-    let announced = if other.is_none() { announce(&console, &about(&layout, &fleet)) } else { None };
-    let startup = Startup { options, is_resumed, started_us, announced: announced.as_ref() };
+    let announced = if other.is_none() {
+        announce(&console, &about(&layout, &fleet))
+    } else {
+        None
+    };
+    let startup = Startup {
+        options,
+        is_resumed,
+        started_us,
+        announced: announced.as_ref(),
+    };
     let result = drive(&startup, &layout, &mut fleet, &console, &stop);
     drop(announced);
     if !fleet.stop() {
@@ -146,27 +177,42 @@ pub fn run(options: &UpOptions) -> Result<()> {
     finish(options, &layout, &console, result)
 }
 
-/// Registers the testnet so that other commands can discover it. If that fails, prints a note and continues.
+/// Registers the testnet so that other commands can discover it. If that fails, prints a note and
+/// continues.
 fn announce(console: &Console, running: &RunningTestnet) -> Option<AnnouncementGuard> {
     match running::announce(running) {
         Ok(announced) => Some(announced),
         Err(error) => {
-            let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
-            console.note(&format!("Other commands cannot discover this testnet automatically ({error}{cause})."));
+            let cause = std::error::Error::source(&error)
+                .map(|cause| format!(": {cause}"))
+                .unwrap_or_default();
+            console.note(&format!(
+                "Other commands cannot discover this testnet automatically ({error}{cause})."
+            ));
             None
         }
     }
 }
 
 /// Cleans up and determines the command's result.
-fn finish(options: &UpOptions, layout: &Layout, console: &Console, result: Result<Vec<String>>) -> Result<()> {
+fn finish(
+    options: &UpOptions,
+    layout: &Layout,
+    console: &Console,
+    result: Result<Vec<String>>,
+) -> Result<()> {
     let failures = match result {
         Ok(failures) => failures,
         Err(error) if error.is::<Stopped>() && !options.once => {
             console.text("Stopped.");
             return Ok(());
         }
-        Err(error) => return Err(error.context(format!("testnet failed (logs are in {})", layout.dir.display()))),
+        Err(error) => {
+            return Err(error.context(format!(
+                "testnet failed (logs are in {})",
+                layout.dir.display()
+            )));
+        }
     };
     if !options.once {
         console.text("Stopped.");
@@ -178,16 +224,20 @@ fn finish(options: &UpOptions, layout: &Layout, console: &Console, result: Resul
         }
         return Ok(());
     }
-    Err(anyhow!("{}; logs are in {}", failures.join("; "), layout.dir.display()))
+    Err(anyhow!(
+        "{}; logs are in {}",
+        failures.join("; "),
+        layout.dir.display()
+    ))
 }
 
 fn print_intro(console: &Console, layout: &Layout) {
     let size = layout.size;
     console.heading("Starting a local testnet");
     console.text(&format!(
-        "{} nodes ({} of them validators) will host {} emulated agents on this machine. The processes, sockets, \
-         consensus and ledger are real. An emulated agent has no program: its node acts for it, with network \
-         delays that are replayed from real internet measurements.",
+        "{} nodes ({} of them validators) will host {} emulated agents on this machine. The \
+         processes, sockets, consensus and ledger are real. An emulated agent has no program: its \
+         node acts for it, with network delays that are replayed from real internet measurements.",
         size.nodes,
         size.validators,
         grouped(u64::from(size.agents))
@@ -197,19 +247,31 @@ fn print_intro(console: &Console, layout: &Layout) {
 
 /// Returns the URL of the first node's status page.
 fn page(layout: &Layout) -> String {
-    layout.nodes.first().map(|node| format!("{}/", node.api_url())).unwrap_or_default()
+    layout
+        .nodes
+        .first()
+        .map(|node| format!("{}/", node.api_url()))
+        .unwrap_or_default()
 }
 
 fn about(layout: &Layout, fleet: &Fleet) -> RunningTestnet {
-    let nodes = layout.nodes.iter().zip(fleet.processes()).map(|(node, process)| RunningNode {
-        name: node.name.clone(),
-        pid: process.pid(),
-        api: node.api_url(),
-    });
+    let nodes = layout
+        .nodes
+        .iter()
+        .zip(fleet.processes())
+        .map(|(node, process)| RunningNode {
+            name: node.name.clone(),
+            pid: process.pid(),
+            api: node.api_url(),
+        });
     RunningTestnet {
         pid: std::process::id(),
         dir: layout.dir.clone(),
-        api: layout.nodes.first().map(crate::layout::NodeLayout::api_url).unwrap_or_default(),
+        api: layout
+            .nodes
+            .first()
+            .map(crate::layout::NodeLayout::api_url)
+            .unwrap_or_default(),
         keys: layout.keys_dir(),
         passphrase_file: layout.passphrase_file(),
         genesis: layout.genesis_file(),
@@ -234,17 +296,30 @@ fn drive(
     console: &Console,
     stop: &StopFlag,
 ) -> Result<Vec<String>> {
-    let Startup { options, is_resumed, started_us, announced } = *startup;
+    let Startup {
+        options,
+        is_resumed,
+        started_us,
+        announced,
+    } = *startup;
     console.heading("1  Start nodes and elect leaders");
-    let ready = ready::wait(fleet, layout, console, stop, started_us).context("the mesh failed to start")?;
+    let ready = ready::wait(fleet, layout, console, stop, started_us)
+        .context("the mesh failed to start")?;
     if let Some(Err(error)) = announced.map(|announced| announced.update(&about(layout, fleet))) {
-        console.note(&format!("Cannot update the node list, so other commands see only the first nodes: {error}."));
+        console.note(&format!(
+            "Cannot update the node list, so other commands see only the first nodes: {error}."
+        ));
     }
     let report = if is_resumed && !options.once {
         console.text("Resumed the existing testnet; skipping the demo.");
         initial_report(layout.size, &ready)
     } else {
-        run_demo(&DemoContext::open(layout, console, stop)?, fleet, &ready, options.voting_times())?
+        run_demo(
+            &DemoContext::open(layout, console, stop)?,
+            fleet,
+            &ready,
+            options.voting_times(),
+        )?
     };
     console.report(&serde_json::to_string(&report)?);
     if !report.failures.is_empty() {
@@ -254,7 +329,12 @@ fn drive(
         }
     }
     if !options.once {
-        print_next_steps(console, layout, announced.is_some(), (options.dashboard)(layout));
+        print_next_steps(
+            console,
+            layout,
+            announced.is_some(),
+            (options.dashboard)(layout),
+        );
         watch(fleet, layout, announced, console, stop)?;
     }
     Ok(report.failures)
@@ -272,12 +352,29 @@ fn initial_report(size: Size, ready: &Ready) -> Report {
     }
 }
 
-/// Runs all demo steps. A failed step is recorded and the demo continues; only a node exit or Ctrl-C aborts it.
-fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready, times: Option<VotingTimes>) -> Result<Report> {
+/// Runs all demo steps. A failed step is recorded and the demo continues; only a node exit or
+/// Ctrl-C aborts it.
+fn run_demo(
+    stage: &DemoContext<'_>,
+    fleet: &mut Fleet,
+    ready: &Ready,
+    times: Option<VotingTimes>,
+) -> Result<Report> {
     let mut report = initial_report(stage.layout.size, ready);
     let console = stage.console;
-    console.text(&format!("The mesh was ready after {}.{} s.", report.ready_ms / 1_000, report.ready_ms % 1_000 / 100));
-    let formed = step(stage, fleet, &mut report, "forming", forming::Forming::failures, || forming::run(stage, ready))?;
+    console.text(&format!(
+        "The mesh was ready after {}.{} s.",
+        report.ready_ms / 1_000,
+        report.ready_ms % 1_000 / 100
+    ));
+    let formed = step(
+        stage,
+        fleet,
+        &mut report,
+        "forming",
+        forming::Forming::failures,
+        || forming::run(stage, ready),
+    )?;
     report.replay = formed.map(|formed| formed.replay).unwrap_or_default();
 
     console.heading("2  Make all emulated agents act at the same time");
@@ -298,21 +395,55 @@ fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready, times: Op
     console.heading("3  Run a program on other nodes, and catch a lying host");
     // Open the vote now, so that its voting period overlaps with the task.
     let open = vote::open(stage, times);
-    report.task = step(stage, fleet, &mut report, "task", task::TaskRun::failures, || task::run(stage))?;
+    report.task = step(
+        stage,
+        fleet,
+        &mut report,
+        "task",
+        task::TaskRun::failures,
+        || task::run(stage),
+    )?;
 
     console.heading("4  Change a network parameter by vote");
-    report.vote = step(stage, fleet, &mut report, "vote", vote::VoteRun::failures, || vote::close(stage, &open?))?;
+    report.vote = step(
+        stage,
+        fleet,
+        &mut report,
+        "vote",
+        vote::VoteRun::failures,
+        || vote::close(stage, &open?),
+    )?;
 
     console.heading("5  Pause and resume all emulated agents");
-    report.freeze = step(stage, fleet, &mut report, "freeze", freeze::FreezeDrill::failures, || freeze::run(stage))?;
+    report.freeze = step(
+        stage,
+        fleet,
+        &mut report,
+        "freeze",
+        freeze::FreezeDrill::failures,
+        || freeze::run(stage),
+    )?;
 
     console.heading("6  Make real programs act at the same time");
-    report.programs =
-        step(stage, fleet, &mut report, "programs", programs::ProgramRun::failures, || programs::run(stage))?;
+    report.programs = step(
+        stage,
+        fleet,
+        &mut report,
+        "programs",
+        programs::ProgramRun::failures,
+        || programs::run(stage),
+    )?;
 
     console.heading("7  Check node status");
     let closing = closing::run(stage, fleet);
-    let closed = step(stage, fleet, &mut report, "closing", closing::Closing::failures, || closing)?;
+    let closed = step(
+        stage,
+        fleet,
+        &mut report,
+        "closing",
+        closing::Closing::failures,
+        || closing,
+    )?;
     if let Some(closing) = closed {
         report.close(&closing);
     }
@@ -334,7 +465,8 @@ fn step<T>(
             let reasons = failures(&result);
             (Some(result), reasons)
         }
-        // Check for Ctrl-C first: nodes that are shutting down cause errors that are not real failures.
+        // Check for Ctrl-C first: nodes that are shutting down cause errors that are not real
+        // failures.
         Err(error) => {
             stage.stop.check()?;
             fleet.check()?;
@@ -348,11 +480,21 @@ fn step<T>(
 
 /// Prints the dashboard URL and commands to try next.
 fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboard: Result<String>) {
-    let program = std::env::args().next().unwrap_or_else(|| "mesh30k".to_owned());
-    let api = layout.nodes.first().map(crate::layout::NodeLayout::api_url).unwrap_or_default();
+    let program = std::env::args()
+        .next()
+        .unwrap_or_else(|| "mesh30k".to_owned());
+    let api = layout
+        .nodes
+        .first()
+        .map(crate::layout::NodeLayout::api_url)
+        .unwrap_or_default();
     let keys = layout.keys_dir();
     let passphrase = layout.passphrase_file();
-    let named = format!(" --api {api} --keys {} --passphrase-file {}", keys.display(), passphrase.display());
+    let named = format!(
+        " --api {api} --keys {} --passphrase-file {}",
+        keys.display(),
+        passphrase.display()
+    );
     let named = if is_found { "" } else { &named };
     console.heading("The testnet is running");
     match dashboard {
@@ -360,31 +502,43 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
             console.note("Open the dashboard to watch the mesh, start events, vote or freeze:");
             console.line(&format!("  {url}"));
         }
-        Err(error) => {
-            console.text(&format!("Cannot start the dashboard ({error:#}). The status page is at {}", page(layout)))
-        }
+        Err(error) => console.text(&format!(
+            "Cannot start the dashboard ({error:#}). The status page is at {}",
+            page(layout)
+        )),
     }
     console.note("In another terminal, try:");
-    for command in ["status --watch", "event cascade", "wallet send 12.5 bob --key alice --memo lunch"] {
+    for command in [
+        "status --watch",
+        "event cascade",
+        "wallet send 12.5 bob --key alice --memo lunch",
+    ] {
         console.line(&format!("  {program}{named} {command}"));
     }
     if layout.dir.join(grid_task::INPUT_FILE).is_file() {
-        let command = grid_task::command(&format!("{program}{named}"), &layout.dir, layout.size.nodes);
+        let command =
+            grid_task::command(&format!("{program}{named}"), &layout.dir, layout.size.nodes);
         console.note("To run the demo's task yourself:");
         for line in &command {
             console.line(&format!("  {line}"));
         }
     }
-    // Suggest a data directory inside this testnet. The default data directory may belong to an earlier network.
+    // Suggest a data directory inside this testnet. The default data directory may belong to an
+    // earlier network.
     let guest = layout.dir.join("guest");
-    let join = format!("{program} join {} --dir {}", layout.network_file().display(), guest.display());
+    let join = format!(
+        "{program} join {} --dir {}",
+        layout.network_file().display(),
+        guest.display()
+    );
     console.note("To add your own node:");
     // Do not wrap the line, so that it can be copied and pasted.
     console.line(&format!("  {join}"));
     console.note("Press Ctrl-C to stop the testnet.");
 }
 
-/// Supervises the nodes until shutdown is requested. Restarts nodes that crash and reports those that exit.
+/// Supervises the nodes until shutdown is requested. Restarts nodes that crash and reports those
+/// that exit.
 fn watch(
     fleet: &mut Fleet,
     layout: &Layout,
@@ -396,14 +550,21 @@ fn watch(
     while stop.pause(WATCH_PACE).is_ok() {
         for restart in fleet.restart_crashed(layout)? {
             console.text(&restart);
-            if let Some(Err(error)) = announced.map(|announced| announced.update(&about(layout, fleet))) {
-                console
-                    .note(&format!("Cannot update the node list, so other commands see the old process id: {error}."));
+            if let Some(Err(error)) =
+                announced.map(|announced| announced.update(&about(layout, fleet)))
+            {
+                console.note(&format!(
+                    "Cannot update the node list, so other commands see the old process id: \
+                     {error}."
+                ));
             }
         }
         let ended = fleet.ended();
         if ended.len() > known {
-            console.text(&format!("Exited and not restarted: {}. Any other nodes keep running.", ended.join(", ")));
+            console.text(&format!(
+                "Exited and not restarted: {}. Any other nodes keep running.",
+                ended.join(", ")
+            ));
             known = ended.len();
         }
         if ended.len() == fleet.processes().len() {
@@ -422,10 +583,12 @@ fn fresh_dir() -> Result<PathBuf> {
     Ok(runs.join(format!("{}-{}", wall_ms(), std::process::id())))
 }
 
-/// Deletes all finished runs except the newest `kept`. Directory names start with a timestamp, so they sort
-/// chronologically.
+/// Deletes all finished runs except the newest `kept`. Directory names start with a timestamp, so
+/// they sort chronologically.
 fn prune(runs: &Path, kept: usize) {
-    let Ok(entries) = fs::read_dir(runs) else { return };
+    let Ok(entries) = fs::read_dir(runs) else {
+        return;
+    };
     let mut ended: Vec<PathBuf> = entries
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|dir| dir.join("lock").is_file() && datadir::holder(dir).is_none())
@@ -462,8 +625,10 @@ mod tests {
         }
         fs::create_dir(home.path().join("5-no-run-of-ours")).unwrap();
         prune(home.path(), 2);
-        let mut left: Vec<String> =
-            fs::read_dir(home.path()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        let mut left: Vec<String> = fs::read_dir(home.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .collect();
         left.sort();
         assert_eq!(left, ["1", "3", "4", "5-no-run-of-ours"]);
         drop(running);
@@ -486,7 +651,10 @@ mod tests {
             dashboard: |_| Ok(String::new()),
         };
         let refusal = run(&options).unwrap_err().to_string();
-        assert_eq!(refusal, "--validators must be between 1 and the number of nodes (2), got 3");
+        assert_eq!(
+            refusal,
+            "--validators must be between 1 and the number of nodes (2), got 3"
+        );
         assert!(!dir.exists());
     }
 }

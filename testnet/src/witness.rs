@@ -1,9 +1,9 @@
 //! Stall detection with witness processes, which only sleep and then report how late they woke.
 //!
-//! A timing check can fail because the code is slow, or because the machine stalled (a busy hypervisor, a swapping
-//! laptop). A node that woke late cannot distinguish the two. A witness process shares no code path with the nodes, so
-//! if it also woke late at that instant, the machine stalled. Only then may a failed check be discarded as *void* and
-//! repeated.
+//! A timing check can fail because the code is slow, or because the machine stalled (a busy
+//! hypervisor, a swapping laptop). A node that woke late cannot distinguish the two. A witness
+//! process shares no code path with the nodes, so if it also woke late at that instant, the machine
+//! stalled. Only then may a failed check be discarded as *void* and repeated.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -27,8 +27,8 @@ pub const fn is_stall(late_us: i64) -> bool {
     late_us > STALL_US
 }
 
-/// Returns whether this process runs in CI. In CI, a timing check fails if the machine stalls too often. Elsewhere this
-/// only causes a warning.
+/// Returns whether this process runs in CI. In CI, a timing check fails if the machine stalls too
+/// often. Elsewhere this only causes a warning.
 pub fn is_ci() -> bool {
     std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()))
 }
@@ -47,8 +47,8 @@ impl Drop for Sleeper {
     }
 }
 
-/// A group of processes that detect machine stalls by measuring their own wake-up delay. They use no CPU time while
-/// they sleep, and are killed on drop.
+/// A group of processes that detect machine stalls by measuring their own wake-up delay. They use
+/// no CPU time while they sleep, and are killed on drop.
 pub struct Witness(Vec<Sleeper>);
 
 impl Witness {
@@ -62,17 +62,27 @@ impl Witness {
                 .spawn()
                 .context("cannot start a stall witness")?;
             let input = child.stdin.take().context("a stall witness has no stdin")?;
-            let output = BufReader::new(child.stdout.take().context("a stall witness has no stdout")?);
-            Ok(Sleeper { child, input, output })
+            let output = BufReader::new(
+                child
+                    .stdout
+                    .take()
+                    .context("a stall witness has no stdout")?,
+            );
+            Ok(Sleeper {
+                child,
+                input,
+                output,
+            })
         };
         let mut witness = Self((0..count).map(start).collect::<Result<_>>()?);
-        // Wait for one reply from each process, so that its startup time is never mistaken for a stall.
+        // Wait for one reply from each process, so that its startup time is never mistaken for a
+        // stall.
         witness.sleep_until(wall_us())?;
         Ok(witness)
     }
 
-    /// Starts one process for each CPU, up to eight. On Linux each process is pinned to its CPU, because a hypervisor
-    /// may stall a single CPU.
+    /// Starts one process for each CPU, up to eight. On Linux each process is pinned to its CPU,
+    /// because a hypervisor may stall a single CPU.
     ///
     /// # Errors
     /// Same as [`Self::start`].
@@ -85,20 +95,28 @@ impl Witness {
         Ok(witness)
     }
 
-    /// Makes every process sleep until `at_us` (Unix time in microseconds). Returns how late each one woke, in
-    /// microseconds.
+    /// Makes every process sleep until `at_us` (Unix time in microseconds). Returns how late each
+    /// one woke, in microseconds.
     ///
     /// # Errors
     /// Fails if a process has exited.
     pub fn sleep_until(&mut self, at_us: i64) -> Result<Vec<i64>> {
         let instant = format!("{at_us}\n");
         for sleeper in &mut self.0 {
-            sleeper.input.write_all(instant.as_bytes()).context("a stall witness exited")?;
+            sleeper
+                .input
+                .write_all(instant.as_bytes())
+                .context("a stall witness exited")?;
         }
         let read = |sleeper: &mut Sleeper| -> Result<i64> {
             let mut line = String::new();
-            sleeper.output.read_line(&mut line).context("a stall witness exited")?;
-            line.trim().parse().with_context(|| format!("a stall witness printed {line:?} instead of a number"))
+            sleeper
+                .output
+                .read_line(&mut line)
+                .context("a stall witness exited")?;
+            line.trim()
+                .parse()
+                .with_context(|| format!("a stall witness printed {line:?} instead of a number"))
         };
         self.0.iter_mut().map(read).collect()
     }
@@ -114,15 +132,18 @@ impl Witness {
 
 /// Runs the main loop of a witness process.
 ///
-/// Each line of stdin is a Unix time in microseconds. The process sleeps until that time and prints how late it woke.
-/// Its timer has the same precision as a node's release timer.
+/// Each line of stdin is a Unix time in microseconds. The process sleeps until that time and prints
+/// how late it woke. Its timer has the same precision as a node's release timer.
 ///
 /// # Errors
 /// Fails if a line is not a number or stdout is closed.
 pub fn serve() -> Result<()> {
     minimise_timer_slack();
     for line in std::io::stdin().lines() {
-        let at_us: i64 = line?.trim().parse().context("expected a Unix time in microseconds")?;
+        let at_us: i64 = line?
+            .trim()
+            .parse()
+            .context("expected a Unix time in microseconds")?;
         let ahead_us = at_us.saturating_sub(wall_us()).max(0).unsigned_abs();
         std::thread::sleep(Duration::from_micros(ahead_us));
         let late_us = wall_us().saturating_sub(at_us);

@@ -14,8 +14,8 @@ use mesh30k_ledger::types::{AccountId, EscrowId, Height, TxId, Uftns};
 use crate::mesh::TestMesh;
 use crate::wait::{OUTCOME_TIMEOUT, wait_until};
 
-/// Watches one payer. Between [`Audit::begin`] and [`Audit::finish`], the payer may spend only on tasks and fees, and
-/// nobody else may open an escrow.
+/// Watches one payer. Between [`Audit::begin`] and [`Audit::finish`], the payer may spend only on
+/// tasks and fees, and nobody else may open an escrow.
 #[derive(Debug)]
 pub struct Audit {
     api: ApiClient,
@@ -58,57 +58,95 @@ impl Audit {
     /// Panics if the node is unreachable.
     pub fn of(api: ApiClient, payer: AccountId) -> Self {
         let before = api.account(&payer).expect("the payer's account");
-        Self { locked_before: locked(&api), api, before }
+        Self {
+            locked_before: locked(&api),
+            api,
+            before,
+        }
     }
 
-    /// Waits until the node's tasks are settled and nothing new is locked but payments, and returns what happened.
+    /// Waits until the node's tasks are settled and nothing new is locked but payments, and returns
+    /// what happened.
     ///
     /// # Panics
-    /// Panics if money stays locked, a job was paid twice in one task, or the payer lost anything but prices and fees.
+    /// Panics if money stays locked, a job was paid twice in one task, or the payer lost anything
+    /// but prices and fees.
     #[track_caller]
     pub fn finish(self) -> Statement {
         let owner = self.api.as_owner().expect("the owner token");
         wait_until("all tasks are settled", OUTCOME_TIMEOUT, || {
-            let unsettled = owner.tasks().expect("the node's tasks").into_iter().find(|task| !task.is_settled);
+            let unsettled = owner
+                .tasks()
+                .expect("the node's tasks")
+                .into_iter()
+                .find(|task| !task.is_settled);
             unsettled.map_or(Ok(()), |task| Err(format!("{task:?}")))
         });
-        wait_until("all locked money is paid or refunded", OUTCOME_TIMEOUT, || {
-            let locked_payments_uftns = self.so_far().locked_payments_uftns();
-            match locked(&self.api) {
-                now if now.0 <= self.locked_before.0 + locked_payments_uftns => Ok(()),
-                now => Err(format!(
-                    "{now} is locked, {locked_payments_uftns} uFTNS of it in payments, and {} was before",
-                    self.locked_before
-                )),
-            }
-        });
-        let after = self.api.account(&self.before.account).expect("the payer's account");
+        wait_until(
+            "all locked money is paid or refunded",
+            OUTCOME_TIMEOUT,
+            || {
+                let locked_payments_uftns = self.so_far().locked_payments_uftns();
+                match locked(&self.api) {
+                    now if now.0 <= self.locked_before.0 + locked_payments_uftns => Ok(()),
+                    now => Err(format!(
+                        "{now} is locked, {locked_payments_uftns} uFTNS of it in payments, and {} \
+                         was before",
+                        self.locked_before
+                    )),
+                }
+            },
+        );
+        let after = self
+            .api
+            .account(&self.before.account)
+            .expect("the payer's account");
         let statement = self.read(after.height);
         for (id, _) in &statement.escrows {
             let escrow = self.api.escrow(id).expect("an escrow").escrow;
-            assert!(escrow.locked.is_zero(), "money is still locked in {id}: {escrow:?}");
+            assert!(
+                escrow.locked.is_zero(),
+                "money is still locked in {id}: {escrow:?}"
+            );
         }
         let mut jobs = BTreeSet::new();
-        for report in statement.payments.iter().map(|payment| payment.receipt.report) {
-            assert!(jobs.insert((report.task, report.input)), "paid twice: {report:?}");
+        for report in statement
+            .payments
+            .iter()
+            .map(|payment| payment.receipt.report)
+        {
+            assert!(
+                jobs.insert((report.task, report.input)),
+                "paid twice: {report:?}"
+            );
         }
         let spent = statement.cost_uftns() + statement.fees_uftns;
-        assert_eq!(after.balance_uftns.0, self.before.balance_uftns.0 - spent, "{statement:?}");
+        assert_eq!(
+            after.balance_uftns.0,
+            self.before.balance_uftns.0 - spent,
+            "{statement:?}"
+        );
         statement
     }
 
-    /// Returns what has happened so far, without waiting for refunds. A task whose node was killed while it opened an
-    /// escrow is settled only a minute later.
+    /// Returns what has happened so far, without waiting for refunds. A task whose node was killed
+    /// while it opened an escrow is settled only a minute later.
     ///
     /// # Panics
     /// Panics if the node is unreachable.
     pub fn so_far(&self) -> Statement {
-        self.read(self.api.account(&self.before.account).expect("the payer's account").height)
+        self.read(
+            self.api
+                .account(&self.before.account)
+                .expect("the payer's account")
+                .height,
+        )
     }
 
     fn read(&self, last: Height) -> Statement {
         let mut statement = Statement::default();
-        let blocks = (self.before.height.0 + 1..=last.0).map(|height| self.api.block(Height(height)).expect("a block"));
+        let blocks = (self.before.height.0 + 1..=last.0)
+            .map(|height| self.api.block(Height(height)).expect("a block"));
         for transaction in blocks.flat_map(|block| block.transactions) {
             let final_receipt = self.api.receipt(&transaction).expect("a receipt");
             let sent = &final_receipt.transaction.tx;
@@ -118,14 +156,31 @@ impl Audit {
                 statement.fees_uftns += fee.0;
             }
             match (&sent.op, outcome) {
-                (_, Outcome::Executed { effect: Effect::EscrowOpened(opened), .. }) => {
+                (
+                    _,
+                    Outcome::Executed {
+                        effect: Effect::EscrowOpened(opened),
+                        ..
+                    },
+                ) => {
                     statement.escrows.push((opened.escrow, opened.locked));
                 }
-                (Operation::EscrowRelease(release), Outcome::Executed { effect: Effect::PartReleased(part), .. }) => {
+                (
+                    Operation::EscrowRelease(release),
+                    Outcome::Executed {
+                        effect: Effect::PartReleased(part),
+                        ..
+                    },
+                ) => {
                     let receipt = release.receipt;
                     let worker = part.worker;
                     let price = part.price;
-                    statement.payments.push(Payment { transaction, receipt, worker, price });
+                    statement.payments.push(Payment {
+                        transaction,
+                        receipt,
+                        worker,
+                        price,
+                    });
                 }
                 _ => {}
             }
@@ -137,12 +192,18 @@ impl Audit {
 impl Statement {
     /// Returns the sum of all payments, including charges.
     pub fn cost_uftns(&self) -> u64 {
-        self.payments.iter().map(|payment| payment.price.total.0).sum()
+        self.payments
+            .iter()
+            .map(|payment| payment.price.total.0)
+            .sum()
     }
 
     /// Returns the sum of the locked payments. No test runs until a lock ends.
     fn locked_payments_uftns(&self) -> u64 {
-        let sealed = self.payments.iter().filter(|payment| payment.receipt.report.seal.is_some());
+        let sealed = self
+            .payments
+            .iter()
+            .filter(|payment| payment.receipt.report.seal.is_some());
         sealed.map(|payment| payment.price.total.0).sum()
     }
 
@@ -154,5 +215,8 @@ impl Statement {
 
 /// Returns the total that is locked on the whole ledger.
 fn locked(api: &ApiClient) -> Uftns {
-    CarbonTotals::fetch(api).expect("the ledger's totals").totals.escrows
+    CarbonTotals::fetch(api)
+        .expect("the ledger's totals")
+        .totals
+        .escrows
 }

@@ -6,7 +6,8 @@ use mesh30k_api::blocks::BlockRow;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{Hash, Height, TxId};
 
-/// The final blocks of one node. A block id commits to the parent state root, so equal ids imply equal states.
+/// The final blocks of one node. A block id commits to the parent state root, so equal ids imply
+/// equal states.
 #[derive(Clone, Debug, Default)]
 pub struct Chain {
     /// Maps each height to its block. A node that started from a snapshot lacks the earlier blocks.
@@ -41,11 +42,17 @@ impl Chain {
         places
     }
 
-    /// Returns the height of the first block whose parent hash does not match the preceding block. `None` means that
-    /// the hash chain is intact.
+    /// Returns the height of the first block whose parent hash does not match the preceding block.
+    /// `None` means that the hash chain is intact.
     pub fn gap(&self) -> Option<Height> {
-        let broken = |((_, below), (_, above)): &((&Height, &BlockRow), (&Height, &BlockRow))| above.parent != below.id;
-        self.blocks.iter().zip(self.blocks.iter().skip(1)).find(broken).map(|(_, (height, _))| *height)
+        let broken = |((_, below), (_, above)): &((&Height, &BlockRow), (&Height, &BlockRow))| {
+            above.parent != below.id
+        };
+        self.blocks
+            .iter()
+            .zip(self.blocks.iter().skip(1))
+            .find(broken)
+            .map(|(_, (height, _))| *height)
     }
 }
 

@@ -31,7 +31,8 @@ pub struct CommandOutput {
     pub stderr: String,
 }
 
-/// Runs commands in an isolated home directory, so that they cannot find this machine's testnet or keys.
+/// Runs commands in an isolated home directory, so that they cannot find this machine's testnet or
+/// keys.
 #[derive(Debug)]
 pub struct Shell {
     home: PathBuf,
@@ -45,7 +46,11 @@ impl Shell {
     /// # Panics
     /// Panics if the binary is missing.
     pub fn new(home: &Path) -> Self {
-        Self { home: home.to_owned(), program: program(), variables: Vec::new() }
+        Self {
+            home: home.to_owned(),
+            program: program(),
+            variables: Vec::new(),
+        }
     }
 
     /// Creates a shell whose commands use the first node of `mesh` and the mesh's keys.
@@ -54,10 +59,17 @@ impl Shell {
     /// Panics if the binary is missing or the mesh's passphrase cannot be read.
     pub fn of(home: &Path, mesh: &TestMesh) -> Self {
         let layout = mesh.layout();
-        let passphrase = fs::read_to_string(layout.passphrase_file()).expect("the mesh has a passphrase");
+        let passphrase =
+            fs::read_to_string(layout.passphrase_file()).expect("the mesh has a passphrase");
         Self::new(home)
-            .with("MESH30K_API", &layout.nodes.first().expect("a mesh has a node").api_url())
-            .with("MESH30K_KEYS", layout.keys_dir().to_str().expect("its folder is UTF-8"))
+            .with(
+                "MESH30K_API",
+                &layout.nodes.first().expect("a mesh has a node").api_url(),
+            )
+            .with(
+                "MESH30K_KEYS",
+                layout.keys_dir().to_str().expect("its folder is UTF-8"),
+            )
             .with("MESH30K_PASSPHRASE", passphrase.trim())
     }
 
@@ -114,10 +126,17 @@ impl Shell {
             let _ = kill_process(pid, Signal::KILL);
             let arguments = arguments.join(" ");
             let said = read(&err);
-            panic!("`mesh30k {arguments}` did not end within {} s; it said: {said}", COMMAND_MAX.as_secs());
+            panic!(
+                "`mesh30k {arguments}` did not end within {} s; it said: {said}",
+                COMMAND_MAX.as_secs()
+            );
         };
         let status = status.expect("own child");
-        CommandOutput { code: status.code(), stdout: read(&out), stderr: read(&err) }
+        CommandOutput {
+            code: status.code(),
+            stdout: read(&out),
+            stderr: read(&err),
+        }
     }
 
     /// Splits `command` at spaces, runs it, and returns its standard output.
@@ -142,10 +161,18 @@ impl Shell {
     /// Repeats `command` until it prints `words`, and returns that output. Each run must succeed.
     #[track_caller]
     pub fn wait_for_output(&self, command: &str, words: &str) -> String {
-        wait_until(&format!("`{words}` from `{command}`"), OUTCOME_TIMEOUT, || {
-            let said = self.run_ok(command);
-            if unwrapped(&said).contains(words) { Ok(said) } else { Err(said) }
-        })
+        wait_until(
+            &format!("`{words}` from `{command}`"),
+            OUTCOME_TIMEOUT,
+            || {
+                let said = self.run_ok(command);
+                if unwrapped(&said).contains(words) {
+                    Ok(said)
+                } else {
+                    Err(said)
+                }
+            },
+        )
     }
 
     /// Starts `mesh30k arguments..` in the background. Only one such command may run at a time.
@@ -153,17 +180,28 @@ impl Shell {
     pub fn start(&self, arguments: &[&str]) -> Background {
         let out = self.home.join("background.stdout");
         let err = self.home.join("background.stderr");
-        Background { child: self.spawn(arguments, &out, &err), out, err }
+        Background {
+            child: self.spawn(arguments, &out, &err),
+            out,
+            err,
+        }
     }
 
-    /// Starts a shell script in the background with `mesh30k` on the `PATH`. Its output files are named after `name`.
-    /// Use `exec` in the script for a command that must receive signals.
+    /// Starts a shell script in the background with `mesh30k` on the `PATH`. Its output files are
+    /// named after `name`. Use `exec` in the script for a command that must receive signals.
     #[must_use]
     pub fn paste(&self, name: &str, lines: &str) -> Background {
         let out = self.home.join(format!("{name}.stdout"));
         let err = self.home.join(format!("{name}.stderr"));
-        let script = format!("PATH='{}':$PATH\n{lines}", self.program.with_file_name("").display());
-        Background { child: self.spawn_as(Command::new("sh"), &["-ec", &script], &out, &err), out, err }
+        let script = format!(
+            "PATH='{}':$PATH\n{lines}",
+            self.program.with_file_name("").display()
+        );
+        Background {
+            child: self.spawn_as(Command::new("sh"), &["-ec", &script], &out, &err),
+            out,
+            err,
+        }
     }
 
     fn spawn(&self, arguments: &[&str], out: &Path, err: &Path) -> Child {
@@ -172,11 +210,21 @@ impl Shell {
 
     fn spawn_as(&self, mut command: Command, arguments: &[&str], out: &Path, err: &Path) -> Child {
         let file = |path: &Path| File::create(path).expect("a file for the command's output");
-        command.args(arguments).stdin(Stdio::null()).stdout(file(out)).stderr(file(err)).current_dir(&self.home);
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MESH30K_")) {
+        command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(file(out))
+            .stderr(file(err))
+            .current_dir(&self.home);
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MESH30K_"))
+        {
             command.env_remove(name);
         }
-        command.env("HOME", &self.home).env("XDG_DATA_HOME", self.home.join("data")).env_remove("RUST_LOG");
+        command
+            .env("HOME", &self.home)
+            .env("XDG_DATA_HOME", self.home.join("data"))
+            .env_remove("RUST_LOG");
         // The tests must also pass on a hot laptop that runs on battery.
         command
             .env("MESH30K_RESOURCES_BACK_OFF_WHEN_HOT", "false")
@@ -238,7 +286,11 @@ impl Background {
     #[track_caller]
     fn wait_until_written(&self, file: &Path, words: &str) {
         wait_until(&format!("it says `{words}`"), COMMAND_MAX, || {
-            if unwrapped(&read(file)).contains(words) { Ok(()) } else { Err(self.said()) }
+            if unwrapped(&read(file)).contains(words) {
+                Ok(())
+            } else {
+                Err(self.said())
+            }
         });
     }
 
@@ -267,9 +319,18 @@ impl Background {
     /// Panics on timeout.
     #[track_caller]
     pub fn ended_within(mut self, timeout: Duration) -> CommandOutput {
-        let ended = || self.child.try_wait().expect("own child").ok_or_else(|| self.said());
+        let ended = || {
+            self.child
+                .try_wait()
+                .expect("own child")
+                .ok_or_else(|| self.said())
+        };
         let code = wait_until("it ends", timeout, ended).code();
-        CommandOutput { code, stdout: read(&self.out), stderr: read(&self.err) }
+        CommandOutput {
+            code,
+            stdout: read(&self.out),
+            stderr: read(&self.err),
+        }
     }
 }
 

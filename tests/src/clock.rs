@@ -16,27 +16,39 @@ pub struct FakeClock {
 impl FakeClock {
     /// Creates a clock that is correct.
     pub fn new(offset_file: PathBuf) -> Self {
-        let preload = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
+        let preload = Command::new("faketime")
+            .args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"])
+            .output();
         let library = String::from_utf8(preload.expect("apt-get install faketime").stdout).unwrap();
-        let clock = Self { library: library.trim().to_owned(), offset_file };
+        let clock = Self {
+            library: library.trim().to_owned(),
+            offset_file,
+        };
         clock.set(0);
         clock
     }
 
     /// Returns the arguments with which `env` runs a program on this clock.
     pub fn variables(&self) -> String {
-        self.environment().map(|(name, value)| format!("{name}='{value}'")).join(" ")
+        self.environment()
+            .map(|(name, value)| format!("{name}='{value}'"))
+            .join(" ")
     }
 
     /// Makes all commands of `shell` run on this clock.
     pub fn apply_to(&self, shell: Shell) -> Shell {
-        self.environment().into_iter().fold(shell, |shell, (name, value)| shell.with(name, value))
+        self.environment()
+            .into_iter()
+            .fold(shell, |shell, (name, value)| shell.with(name, value))
     }
 
     fn environment(&self) -> [(&str, &str); 4] {
         [
             ("LD_PRELOAD", &self.library),
-            ("FAKETIME_TIMESTAMP_FILE", self.offset_file.to_str().unwrap()),
+            (
+                "FAKETIME_TIMESTAMP_FILE",
+                self.offset_file.to_str().unwrap(),
+            ),
             ("FAKETIME_CACHE_DURATION", "1"),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
         ]

@@ -1,11 +1,14 @@
-//! Runs the commands of a documentation page against a test mesh, as a reader would on a local testnet.
+//! Runs the commands of a documentation page against a test mesh, as a reader would on a local
+//! testnet.
 //!
-//! All blocks that are fenced as `sh` run in order in one `bash -e`, so variables carry over. A block that cannot run in a
-//! test is fenced as `bash` instead, and sample output as `text`. Background processes end with the page.
+//! All blocks that are fenced as `sh` run in order in one `bash -e`, so variables carry over. A
+//! block that cannot run in a test is fenced as `bash` instead, and sample output as `text`.
+//! Background processes end with the page.
 //!
-//! The mesh appears as the running local testnet. Commands use node 1, and know the keys `alice`, `bob`, `carol` and
-//! `operator`. `$NODE1`, `$NODE2` and so on are the nodes' API addresses. With `--api $NODE2`, the default key is that of
-//! node 2. `$NODE2_KEY` is the path of that key. The working directory has `toolbox.wasm` and `colstats.wasm`.
+//! The mesh appears as the running local testnet. Commands use node 1, and know the keys `alice`,
+//! `bob`, `carol` and `operator`. `$NODE1`, `$NODE2` and so on are the nodes' API addresses. With
+//! `--api $NODE2`, the default key is that of node 2. `$NODE2_KEY` is the path of that key. The
+//! working directory has `toolbox.wasm` and `colstats.wasm`.
 
 use std::fs;
 use std::path::Path;
@@ -28,18 +31,28 @@ trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
 
 /// Returns the language and the text of each fenced block of a page.
 pub fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
-    page.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'))
+    page.split("```")
+        .skip(1)
+        .step_by(2)
+        .filter_map(|block| block.split_once('\n'))
 }
 
-/// The command lines of a text's `sh` blocks, without comments. A test takes them one by one, or runs [`Self::script`].
+/// The command lines of a text's `sh` blocks, without comments. A test takes them one by one, or
+/// runs [`Self::script`].
 #[derive(Debug)]
 pub struct Commands<'a>(Vec<&'a str>);
 
 impl<'a> Commands<'a> {
     /// Reads the commands of a page or a [`section`].
     pub fn of(text: &'a str) -> Self {
-        let lines = blocks(text).filter(|(language, _)| *language == "sh").flat_map(|(_, block)| block.lines());
-        let bare = lines.map(|line| line.split_once(" #").map_or(line, |(command, _)| command).trim());
+        let lines = blocks(text)
+            .filter(|(language, _)| *language == "sh")
+            .flat_map(|(_, block)| block.lines());
+        let bare = lines.map(|line| {
+            line.split_once(" #")
+                .map_or(line, |(command, _)| command)
+                .trim()
+        });
         Self(bare.filter(|command| !command.is_empty()).collect())
     }
 
@@ -51,7 +64,8 @@ impl<'a> Commands<'a> {
     #[track_caller]
     pub fn take(&mut self, words: &str) -> &'a str {
         let found = self.0.iter().position(|command| command.contains(words));
-        self.0.remove(found.unwrap_or_else(|| panic!("the page has no command with `{words}`")))
+        self.0
+            .remove(found.unwrap_or_else(|| panic!("the page has no command with `{words}`")))
     }
 
     /// Returns the remaining commands, one on each line.
@@ -75,7 +89,9 @@ impl<'a> Commands<'a> {
 /// Panics if the page has no such heading.
 #[track_caller]
 pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
-    let found = page.split("\n## ").find_map(|section| section.strip_prefix(heading)?.strip_prefix('\n'));
+    let found = page
+        .split("\n## ")
+        .find_map(|section| section.strip_prefix(heading)?.strip_prefix('\n'));
     found.unwrap_or_else(|| panic!("the page has no section `{heading}`"))
 }
 
@@ -86,7 +102,10 @@ pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
 #[track_caller]
 pub fn block<'a>(page: &'a str, words: &str) -> &'a str {
     let found = blocks(page).find(|(_, text)| text.contains(words));
-    found.unwrap_or_else(|| panic!("the page has no block with `{words}`")).1.trim_end()
+    found
+        .unwrap_or_else(|| panic!("the page has no block with `{words}`"))
+        .1
+        .trim_end()
 }
 
 /// Returns the shell in which [`run`] runs a page.
@@ -95,7 +114,11 @@ pub fn block<'a>(page: &'a str, words: &str) -> &'a str {
 /// Panics if `home` is not writable.
 pub fn shell(home: &Path, mesh: &TestMesh) -> Shell {
     let layout = mesh.layout();
-    let node = |node: &NodeLayout| RunningNode { name: node.name.clone(), pid: 0, api: node.api_url() };
+    let node = |node: &NodeLayout| RunningNode {
+        name: node.name.clone(),
+        pid: 0,
+        api: node.api_url(),
+    };
     let testnet = RunningTestnet {
         pid: std::process::id(),
         dir: layout.dir.clone(),
@@ -107,16 +130,25 @@ pub fn shell(home: &Path, mesh: &TestMesh) -> Shell {
     };
     let data = home.join("data/mesh30k");
     fs::create_dir_all(&data).expect("a data directory");
-    fs::write(data.join("testnet.json"), serde_json::to_vec(&testnet).expect("JSON")).expect("a discovery file");
-    layout.nodes.iter().fold(Shell::of(home, mesh).with_wasi_programs(), |shell, node| {
-        let name = format!("NODE{}", node.number);
-        let key = keys_of(&node.data_dir).join(ACCOUNT_KEY_FILE);
-        shell.with(&name, &node.api_url()).with(&format!("{name}_KEY"), &key.to_string_lossy())
-    })
+    fs::write(
+        data.join("testnet.json"),
+        serde_json::to_vec(&testnet).expect("JSON"),
+    )
+    .expect("a discovery file");
+    layout
+        .nodes
+        .iter()
+        .fold(Shell::of(home, mesh).with_wasi_programs(), |shell, node| {
+            let name = format!("NODE{}", node.number);
+            let key = keys_of(&node.data_dir).join(ACCOUNT_KEY_FILE);
+            shell
+                .with(&name, &node.api_url())
+                .with(&format!("{name}_KEY"), &key.to_string_lossy())
+        })
 }
 
-/// Runs a page, given by its path in the repository, or one [`section`] of it, given as `PATH#HEADING`. Returns the
-/// standard output and standard error of its commands.
+/// Runs a page, given by its path in the repository, or one [`section`] of it, given as
+/// `PATH#HEADING`. Returns the standard output and standard error of its commands.
 ///
 /// # Panics
 /// Panics if a command fails, or the page takes more than three minutes.
@@ -132,13 +164,22 @@ pub fn run(mesh: &TestMesh, page: &str) -> String {
 /// Same as [`run`].
 #[track_caller]
 pub fn run_in(shell: &Shell, page: &str) -> String {
-    let (path, heading) = page.split_once('#').map_or((page, None), |(path, heading)| (path, Some(heading)));
-    let whole = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).expect("the page");
+    let (path, heading) = page
+        .split_once('#')
+        .map_or((page, None), |(path, heading)| (path, Some(heading)));
+    let whole = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path))
+        .expect("the page");
     let text = heading.map_or(whole.as_str(), |heading| section(&whole, heading));
-    let script: String = blocks(text).filter(|(language, _)| *language == "sh").map(|(_, lines)| lines).collect();
+    let script: String = blocks(text)
+        .filter(|(language, _)| *language == "sh")
+        .map(|(_, lines)| lines)
+        .collect();
     assert!(!script.is_empty(), "{page} has no `sh` block");
-    fs::write(shell.home().join("guide.sh"), [PRELUDE, &script].concat()).expect("the script is written");
-    let answer = shell.paste("guide", "exec bash -e guide.sh").ended_within(PAGE_MAX);
+    fs::write(shell.home().join("guide.sh"), [PRELUDE, &script].concat())
+        .expect("the script is written");
+    let answer = shell
+        .paste("guide", "exec bash -e guide.sh")
+        .ended_within(PAGE_MAX);
     assert_eq!(answer.code, Some(0), "{page} failed:\n{}", answer.stdout);
     answer.stdout
 }

@@ -6,8 +6,8 @@ use mesh30k_ledger::types::{AccountId, Height, TxId};
 
 use crate::chain::Chain;
 
-/// The highest acknowledged stage of a payment. A payment that is only [`Self::Accepted`] may be lost if its node
-/// stops. The later stages must survive node crashes.
+/// The highest acknowledged stage of a payment. A payment that is only [`Self::Accepted`] may be
+/// lost if its node stops. The later stages must survive node crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Acknowledged {
     /// Sent, but not acknowledged.
@@ -51,10 +51,14 @@ pub struct History {
 impl History {
     /// Returns the number of payments that reached at least the given stage.
     pub fn count(&self, at_least: Acknowledged) -> usize {
-        self.payments.iter().filter(|payment| payment.acknowledged >= at_least).count()
+        self.payments
+            .iter()
+            .filter(|payment| payment.acknowledged >= at_least)
+            .count()
     }
 
-    /// Checks `chain` and the final balances against the acknowledgements. Returns one message per violation.
+    /// Checks `chain` and the final balances against the acknowledgements. Returns one message per
+    /// violation.
     pub fn violations(&self, chain: &Chain, after: &BTreeMap<AccountId, u64>) -> Vec<String> {
         let places = chain.places();
         let mut violations = Vec::new();
@@ -64,14 +68,20 @@ impl History {
             violations.extend(payment.violation(found));
             if !found.is_empty() {
                 let paid = payment.amount.saturating_add(payment.fee);
-                model.entry(payment.from).and_modify(|balance| *balance = balance.saturating_sub(paid));
-                model.entry(payment.to).and_modify(|balance| *balance = balance.saturating_add(payment.amount));
+                model
+                    .entry(payment.from)
+                    .and_modify(|balance| *balance = balance.saturating_sub(paid));
+                model
+                    .entry(payment.to)
+                    .and_modify(|balance| *balance = balance.saturating_add(payment.amount));
             }
         }
         for (account, expected) in &model {
             let found = after.get(account);
             if found != Some(expected) {
-                violations.push(format!("{account} has {found:?} uFTNS, the payments in the chain leave {expected}"));
+                violations.push(format!(
+                    "{account} has {found:?} uFTNS, the payments in the chain leave {expected}"
+                ));
             }
         }
         violations
@@ -80,16 +90,22 @@ impl History {
 
 impl Payment {
     fn violation(&self, found: &[Height]) -> Option<String> {
-        let Self { id, acknowledged, refusal, .. } = self;
+        let Self {
+            id,
+            acknowledged,
+            refusal,
+            ..
+        } = self;
         match (found, self.final_at) {
-            ([], _) if *acknowledged > Acknowledged::Nothing => {
-                Some(format!("{id} was acknowledged as {acknowledged:?} and is in no block (refusal: {refusal:?})"))
-            }
+            ([], _) if *acknowledged > Acknowledged::Nothing => Some(format!(
+                "{id} was acknowledged as {acknowledged:?} and is in no block (refusal: \
+                 {refusal:?})"
+            )),
             ([], _) => None,
             ([_], _) if refusal.is_some() => Some(format!("{id} is in a block, but: {refusal:?}")),
-            ([height], Some(said)) if *height != said => {
-                Some(format!("{id} was final in block {said} and is in block {height}"))
-            }
+            ([height], Some(said)) if *height != said => Some(format!(
+                "{id} was final in block {said} and is in block {height}"
+            )),
             ([_], _) => None,
             (twice, _) => Some(format!("{id} is in {} blocks: {twice:?}", twice.len())),
         }

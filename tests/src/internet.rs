@@ -1,5 +1,5 @@
-//! A simulated internet built from network namespaces: a backbone, public servers, and hosts behind NAT routers. It is
-//! isolated from the real network. Requires root, iproute2 and nftables.
+//! A simulated internet built from network namespaces: a backbone, public servers, and hosts behind
+//! NAT routers. It is isolated from the real network. Requires root, iproute2 and nftables.
 //!
 //! ```text
 //! server N ------------------------------ 10.N.0.2 --- backbone
@@ -36,26 +36,43 @@ impl Namespace {
     fn new(name: &str) -> Option<Self> {
         // One process can have several internets.
         static COUNT: AtomicUsize = AtomicUsize::new(0);
-        let name = format!("mesh30k-{}-{}-{name}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let made =
-            Command::new("ip").args(["netns", "add", &name]).output().ok()?.status.success().then(|| Self(name))?;
+        let name = format!(
+            "mesh30k-{}-{}-{name}",
+            std::process::id(),
+            COUNT.fetch_add(1, Ordering::Relaxed)
+        );
+        let made = Command::new("ip")
+            .args(["netns", "add", &name])
+            .output()
+            .ok()?
+            .status
+            .success()
+            .then(|| Self(name))?;
         made.sh("ip link set lo up; echo 1 >/proc/sys/net/ipv4/ip_forward");
         Some(made)
     }
 
     #[track_caller]
     fn sh(&self, script: &str) -> String {
-        let run = Command::new("ip").args(["netns", "exec", &self.0, "sh", "-ec", script]).output().unwrap();
+        let run = Command::new("ip")
+            .args(["netns", "exec", &self.0, "sh", "-ec", script])
+            .output()
+            .unwrap();
         assert!(run.status.success(), "{script}: {run:?}");
         String::from_utf8_lossy(&run.stdout).into_owned()
     }
 
-    /// Creates a namespace with the address `net`.2 and links it to this one by a veth pair. This namespace becomes its
-    /// gateway, at `net`.1.
+    /// Creates a namespace with the address `net`.2 and links it to this one by a veth pair. This
+    /// namespace becomes its gateway, at `net`.1.
     fn attach(&self, name: &str, net: &str) -> Self {
         let far = Self::new(name).expect("one more namespace");
-        self.sh(&format!("ip link add {name} type veth peer name uplink netns {}", far.0));
-        self.sh(&format!("ip address add {net}.1/24 dev {name}; ip link set {name} up"));
+        self.sh(&format!(
+            "ip link add {name} type veth peer name uplink netns {}",
+            far.0
+        ));
+        self.sh(&format!(
+            "ip address add {net}.1/24 dev {name}; ip link set {name} up"
+        ));
         far.take_address(net, 2);
         far
     }
@@ -87,8 +104,12 @@ impl Internet {
     /// # Panics
     /// Panics if the tools or privileges are missing.
     pub fn create() -> Self {
-        let backbone = Namespace::new("backbone").expect("this test needs root and iproute2, for network namespaces");
-        Command::new("nft").arg("--version").output().expect("this test needs nftables");
+        let backbone = Namespace::new("backbone")
+            .expect("this test needs root and iproute2, for network namespaces");
+        Command::new("nft")
+            .arg("--version")
+            .output()
+            .expect("this test needs nftables");
         Self { backbone, sites: 0 }
     }
 
@@ -98,7 +119,8 @@ impl Internet {
         let net = format!("10.{}.0", self.sites);
         let switch = format!("lan{}", self.sites);
         self.backbone.sh(&format!(
-            "ip link add {switch} type bridge mcast_snooping 0; ip address add {net}.1/24 dev {switch}; ip link set {switch} up"
+            "ip link add {switch} type bridge mcast_snooping 0; ip address add {net}.1/24 dev \
+             {switch}; ip link set {switch} up"
         ));
         let mut host = 0;
         [(); N].map(|()| {
@@ -106,37 +128,60 @@ impl Internet {
             let port = format!("{switch}-{host}");
             let edge = Namespace::new(&format!("{switch}-{host}")).expect("a namespace");
             self.backbone.sh(&format!(
-                "ip link add {port} type veth peer name uplink netns {}; ip link set {port} master {switch} up",
+                "ip link add {port} type veth peer name uplink netns {}; ip link set {port} master \
+                 {switch} up",
                 edge.0
             ));
             edge.take_address(&net, host);
-            Machine { net: net.clone(), host, edge, behind: None }
+            Machine {
+                net: net.clone(),
+                host,
+                edge,
+                behind: None,
+            }
         })
     }
 
-    /// Gives the links of the machines these round-trip times, in the order in which they were added. Needs Python.
+    /// Gives the links of the machines these round-trip times, in the order in which they were
+    /// added. Needs Python.
     pub fn delay(&self, round_trips_ms: &[u32]) -> Daemon {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.backbone.0, "python3", "-c", include_str!("delay.py")]);
-        command.args(round_trips_ms.iter().map(u32::to_string)).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args([
+            "netns",
+            "exec",
+            &self.backbone.0,
+            "python3",
+            "-c",
+            include_str!("delay.py"),
+        ]);
+        command
+            .args(round_trips_ms.iter().map(u32::to_string))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut relay = Daemon(command.spawn().unwrap());
-        let ready = BufReader::new(relay.0.stdout.take().unwrap()).lines().next();
+        let ready = BufReader::new(relay.0.stdout.take().unwrap())
+            .lines()
+            .next();
         assert!(ready.is_some(), "the delay relay did not start");
         relay
     }
 
-    /// Silently drops all packets between two machines of different sites, until [`Self::restore_links`].
+    /// Silently drops all packets between two machines of different sites, until
+    /// [`Self::restore_links`].
     pub fn cut_link(&self, one: &Machine, other: &Machine) {
         let one = one.ip();
         let other = other.ip();
-        let rules = format!("ip saddr {one} ip daddr {other} drop; ip saddr {other} ip daddr {one} drop;");
+        let rules =
+            format!("ip saddr {one} ip daddr {other} drop; ip saddr {other} ip daddr {one} drop;");
         let chain = format!("chain cut {{ type filter hook forward priority 0; {rules} }}");
-        self.backbone.sh(&format!("nft 'table ip cuts {{ {chain}; }}'"));
+        self.backbone
+            .sh(&format!("nft 'table ip cuts {{ {chain}; }}'"));
     }
 
     /// Restores all links that were cut.
     pub fn restore_links(&self) {
-        self.backbone.sh("nft add table ip cuts; nft delete table ip cuts");
+        self.backbone
+            .sh("nft add table ip cuts; nft delete table ip cuts");
     }
 
     /// Adds a machine in its own address prefix, optionally behind a NAT router.
@@ -148,8 +193,8 @@ impl Internet {
             let ports = if router == Router::Symmetric { "random,fully-random" } else { "" };
             let changed = if router == Router::ChangedPort { "tcp sport 7430 masquerade to :17430;" } else { "" };
             let open = if router == Router::FullCone { "iifname uplink dnat to 192.168.1.2" } else { "" };
-            // Drop unsolicited packets silently, as consumer routers do. Rejecting them would make dials fail at once
-            // instead of timing out.
+            // Drop unsolicited packets silently, as consumer routers do. Rejecting them would make
+            // dials fail at once instead of timing out.
             edge.sh(&format!(
                 "nft 'table ip router {{
                     chain outward {{ {changed} masquerade {ports}; }}
@@ -160,7 +205,12 @@ impl Internet {
             ));
             edge.attach(&format!("home{}", self.sites), "192.168.1")
         });
-        Machine { net, host: 2, edge, behind }
+        Machine {
+            net,
+            host: 2,
+            edge,
+            behind,
+        }
     }
 }
 
@@ -179,19 +229,27 @@ impl Machine {
         format!("{}.{}", self.net, self.host)
     }
 
-    /// Moves the calling thread into this machine's network namespace. New sockets and child processes of the thread
-    /// inherit the namespace.
+    /// Moves the calling thread into this machine's network namespace. New sockets and child
+    /// processes of the thread inherit the namespace.
     pub fn enter(&self) {
-        let file = File::open(format!("/run/netns/{}", self.behind.as_ref().unwrap_or(&self.edge).0)).unwrap();
+        let file = File::open(format!(
+            "/run/netns/{}",
+            self.behind.as_ref().unwrap_or(&self.edge).0
+        ))
+        .unwrap();
         move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
     }
 
-    /// Starts miniupnpd on the router, with its files in `dir`. Only the external port `port` may be mapped.
+    /// Starts miniupnpd on the router, with its files in `dir`. Only the external port `port` may
+    /// be mapped.
     ///
     /// # Panics
     /// Panics if miniupnpd is not installed.
     pub fn grant_port(&self, port: u16, dir: &Path) -> Daemon {
-        Command::new("miniupnpd").arg("--version").output().expect("this test needs miniupnpd-nftables");
+        Command::new("miniupnpd")
+            .arg("--version")
+            .output()
+            .expect("this test needs miniupnpd-nftables");
         // miniupnpd requires a public external address, so configure a dummy one.
         self.edge.sh(&format!(
             "nft 'table inet filter {{
@@ -204,19 +262,41 @@ impl Machine {
                 'allow {port} 192.168.1.0/24 0-65535' 'deny 0-65535 0.0.0.0/0 0-65535' >{}/miniupnpd.conf",
             dir.display()
         ));
-        let words = ["netns", "exec", &self.edge.0, "miniupnpd", "-d", "-f", "miniupnpd.conf", "-P", "miniupnpd.pid"];
-        Daemon(Command::new("ip").args(words).current_dir(dir).stderr(Stdio::null()).spawn().unwrap())
+        let words = [
+            "netns",
+            "exec",
+            &self.edge.0,
+            "miniupnpd",
+            "-d",
+            "-f",
+            "miniupnpd.conf",
+            "-P",
+            "miniupnpd.pid",
+        ];
+        Daemon(
+            Command::new("ip")
+                .args(words)
+                .current_dir(dir)
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap(),
+        )
     }
 
     /// Returns the number of bytes that the machine's link has received, according to the kernel.
     pub fn received_bytes(&self) -> u64 {
-        self.edge.sh("cat /sys/class/net/uplink/statistics/rx_bytes").trim().parse().unwrap()
+        self.edge
+            .sh("cat /sys/class/net/uplink/statistics/rx_bytes")
+            .trim()
+            .parse()
+            .unwrap()
     }
 
     /// Replaces all addresses of a machine on a LAN by one in `2001:db8:network::/64`.
     pub fn use_only_ipv6(&self, network: u8) {
         self.edge.sh(&format!(
-            "ip address flush dev uplink scope global; ip address add 2001:db8:{network}::{}/64 dev uplink nodad",
+            "ip address flush dev uplink scope global; ip address add 2001:db8:{network}::{}/64 \
+             dev uplink nodad",
             self.host
         ));
     }
@@ -226,7 +306,8 @@ impl Machine {
         self.edge.sh("ip link set uplink down");
     }
 
-    /// Assigns a new public address, as an ISP does on reconnection. A host behind a router is not notified.
+    /// Assigns a new public address, as an ISP does on reconnection. A host behind a router is not
+    /// notified.
     pub fn reconnect(&mut self) {
         self.host += 1;
         self.edge.take_address(&self.net, self.host);

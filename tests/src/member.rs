@@ -17,7 +17,8 @@ pub const MESH: &str = "lab";
 
 static PORTS: LazyLock<Mutex<Ports>> = LazyLock::new(Mutex::default);
 
-/// One user's machine: a home directory with `toolbox.wasm`, two loopback ports, and the node while it runs.
+/// One user's machine: a home directory with `toolbox.wasm`, two loopback ports, and the node while
+/// it runs.
 pub struct Member {
     pub name: &'static str,
     /// The `init` or `join` process. Setting this to `None` kills it with SIGKILL.
@@ -33,7 +34,14 @@ impl Member {
     pub fn new(name: &'static str) -> Self {
         let home = tempfile::tempdir().unwrap();
         let [p2p_port, api_port] = [(); 2].map(|()| PORTS.lock().free().unwrap());
-        Self { name, node: None, shell: Shell::new(home.path()).with_wasi_programs(), p2p_port, api_port, _home: home }
+        Self {
+            name,
+            node: None,
+            shell: Shell::new(home.path()).with_wasi_programs(),
+            p2p_port,
+            api_port,
+            _home: home,
+        }
     }
 
     /// Creates the mesh and waits until it is ready.
@@ -54,17 +62,28 @@ impl Member {
 
     /// Returns the token that `mesh30k invite FLAGS` prints.
     pub fn invite(&self, flags: &str) -> String {
-        self.shell.run_ok(format!("invite {flags}").trim_end()).trim_end().to_owned()
+        self.shell
+            .run_ok(format!("invite {flags}").trim_end())
+            .trim_end()
+            .to_owned()
     }
 
     /// Starts `init` or `join` with this machine's name and ports.
     pub fn start(&mut self, command: &str, argument: &str) {
-        let Self { name, p2p_port, api_port, .. } = self;
+        let Self {
+            name,
+            p2p_port,
+            api_port,
+            ..
+        } = self;
         let line = format!(
             "{command} {argument} --name {name} --region KE --listen /ip4/127.0.0.1/tcp/{p2p_port} \
              --api-listen 127.0.0.1:{api_port}"
         );
-        self.node = Some(self.shell.start(&line.split_whitespace().collect::<Vec<_>>()));
+        self.node = Some(
+            self.shell
+                .start(&line.split_whitespace().collect::<Vec<_>>()),
+        );
     }
 
     /// Runs `init` or `join`, and waits until it exits.
@@ -80,7 +99,10 @@ impl Member {
 
     #[track_caller]
     pub fn wait_ready(&self) {
-        self.node.as_ref().unwrap().wait_for("Ctrl-C stops the node");
+        self.node
+            .as_ref()
+            .unwrap()
+            .wait_for("Ctrl-C stops the node");
     }
 
     pub fn api(&self) -> ApiClient {
@@ -94,16 +116,22 @@ impl Member {
 
     /// Returns the public key in the node's `validator.key`.
     pub fn validator_key(&self) -> String {
-        let identity: serde_json::Value = serde_json::from_str(&self.shell.run_ok("node identity --json")).unwrap();
+        let identity: serde_json::Value =
+            serde_json::from_str(&self.shell.run_ok("node identity --json")).unwrap();
         identity["validator_key"].as_str().unwrap().to_owned()
     }
 
     /// Waits until the member list on this node satisfies `holds`.
     #[track_caller]
     pub fn wait_members(&self, what: &str, holds: impl Fn(&[MemberRow]) -> bool) -> Vec<MemberRow> {
-        wait_until(what, OUTCOME_TIMEOUT, || match self.api().get::<MemberList>("/v1/members") {
-            Ok(list) if holds(&list.members) => Ok(list.members),
-            other => Err(format!("{other:?}\n{}", self.node.as_ref().map(Background::said).unwrap_or_default())),
+        wait_until(what, OUTCOME_TIMEOUT, || {
+            match self.api().get::<MemberList>("/v1/members") {
+                Ok(list) if holds(&list.members) => Ok(list.members),
+                other => Err(format!(
+                    "{other:?}\n{}",
+                    self.node.as_ref().map(Background::said).unwrap_or_default()
+                )),
+            }
         })
     }
 
@@ -111,12 +139,16 @@ impl Member {
     #[track_caller]
     pub fn wait_validators(&self, count: usize) {
         self.wait_members(&format!("{count} validators"), |members| {
-            let validators: Vec<_> = members.iter().filter(|member| member.is_validator).collect();
+            let validators: Vec<_> = members
+                .iter()
+                .filter(|member| member.is_validator)
+                .collect();
             validators.len() == count && validators.iter().all(|member| member.is_online)
         });
     }
 
-    /// Repeats `command` until it prints `words`. A node that has just started may not answer at first.
+    /// Repeats `command` until it prints `words`. A node that has just started may not answer at
+    /// first.
     #[track_caller]
     pub fn prints(&self, command: &str, words: &str) {
         wait_until(command, OUTCOME_TIMEOUT, || {
@@ -124,14 +156,22 @@ impl Member {
             if unwrapped(&output.stdout).contains(words) {
                 return Ok(());
             }
-            Err(format!("{output:?}\n{}", self.node.as_ref().map(Background::said).unwrap_or_default()))
+            Err(format!(
+                "{output:?}\n{}",
+                self.node.as_ref().map(Background::said).unwrap_or_default()
+            ))
         });
     }
 
-    /// Runs a task on another member's machine, and checks its output. `text` must be new, or the result is cached.
+    /// Runs a task on another member's machine, and checks its output. `text` must be new, or the
+    /// result is cached.
     #[track_caller]
     pub fn run_remote_task(&self, text: &str) {
-        assert_eq!(self.shell.run_ok(&format!("run toolbox.wasm --remote --text {text} -- cat")), text);
+        assert_eq!(
+            self.shell
+                .run_ok(&format!("run toolbox.wasm --remote --text {text} -- cat")),
+            text
+        );
     }
 }
 

@@ -1,4 +1,5 @@
-//! A small mesh of real node processes, with fault injection. It is set up in the same way as by `mesh30k testnet up`.
+//! A small mesh of real node processes, with fault injection. It is set up in the same way as by
+//! `mesh30k testnet up`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,7 +41,8 @@ const PAYMENT_MAX: Duration = Duration::from_secs(20);
 /// Number of log lines to print per node when a test fails.
 const LOG_LINES: usize = 25;
 
-/// A running mesh. Dropping it kills the processes and deletes its directory. A failed test keeps the directory.
+/// A running mesh. Dropping it kills the processes and deletes its directory. A failed test keeps
+/// the directory.
 pub struct TestMesh {
     /// Alice's next nonce after the last [payment](Self::pay).
     paid_nonce: AtomicU64,
@@ -51,7 +53,8 @@ pub struct TestMesh {
 }
 
 impl TestMesh {
-    /// Starts a mesh and waits until it has formed. Nodes 1 to `validators` are validators and the rest are observers.
+    /// Starts a mesh and waits until it has formed. Nodes 1 to `validators` are validators and the
+    /// rest are observers.
     ///
     /// # Panics
     /// Panics if the mesh does not form.
@@ -63,25 +66,41 @@ impl TestMesh {
     ///
     /// # Panics
     /// Panics if the mesh does not form.
-    pub fn start_with(nodes: usize, validators: usize, agents: u32, prepare: impl FnOnce(&mut Layout)) -> Self {
+    pub fn start_with(
+        nodes: usize,
+        validators: usize,
+        agents: u32,
+        prepare: impl FnOnce(&mut Layout),
+    ) -> Self {
         let program = program();
-        let home = tempfile::Builder::new().prefix("mesh30k-test-").tempdir().expect("a temporary folder");
+        let home = tempfile::Builder::new()
+            .prefix("mesh30k-test-")
+            .tempdir()
+            .expect("a temporary folder");
         let size = Size::new(nodes, validators, agents).expect("a possible size");
-        let mut layout = Layout::create(&home.path().join("net"), size).expect("a laid out network");
+        let mut layout =
+            Layout::create(&home.path().join("net"), size).expect("a laid out network");
         prepare(&mut layout);
         let started_us = monotonic_us();
         let fleet = Fleet::start(&layout, &program).expect("started nodes");
-        let mut mesh = Self { fleet, layout, program, home: Some(home), paid_nonce: AtomicU64::new(0) };
+        let mut mesh = Self {
+            fleet,
+            layout,
+            program,
+            home: Some(home),
+            paid_nonce: AtomicU64::new(0),
+        };
         let console = Console::new(true);
         let stop = StopFlag::default();
-        if let Err(error) = ready::wait(&mut mesh.fleet, &mesh.layout, &console, &stop, started_us) {
+        if let Err(error) = ready::wait(&mut mesh.fleet, &mesh.layout, &console, &stop, started_us)
+        {
             panic!("the mesh did not form: {error:#}");
         }
         mesh
     }
 
-    /// Like [`Self::start`], but with a longer voting period. Tests can then run several commands during a vote, even
-    /// on a busy machine.
+    /// Like [`Self::start`], but with a longer voting period. Tests can then run several commands
+    /// during a vote, even on a busy machine.
     ///
     /// # Panics
     /// Panics if the mesh does not form.
@@ -98,7 +117,10 @@ impl TestMesh {
     /// Panics if the mesh does not form.
     pub fn start_with_open_votes(nodes: usize, validators: usize, agents: u32) -> Self {
         Self::start_with(nodes, validators, agents, |layout| {
-            layout.genesis.parameters.set(Parameter::VotingMs, 3_600_000);
+            layout
+                .genesis
+                .parameters
+                .set(Parameter::VotingMs, 3_600_000);
             layout.write().expect("the genesis is written");
         })
     }
@@ -107,7 +129,10 @@ impl TestMesh {
     pub fn start_with_newcomer() -> Self {
         Self::start_with(2, 1, 20, |layout| {
             let newcomer = layout.nodes[1].account_key().unwrap().public();
-            layout.genesis.accounts.retain(|account| !account.policy.contains(&newcomer));
+            layout
+                .genesis
+                .accounts
+                .retain(|account| !account.policy.contains(&newcomer));
             layout.write().unwrap();
         })
     }
@@ -124,7 +149,10 @@ impl TestMesh {
 
     /// Returns the numbers of all nodes except `number`.
     pub fn others(&self, number: u32) -> Vec<u32> {
-        self.numbers().into_iter().filter(|other| *other != number).collect()
+        self.numbers()
+            .into_iter()
+            .filter(|other| *other != number)
+            .collect()
     }
 
     /// Returns the paths and addresses of a node.
@@ -132,7 +160,11 @@ impl TestMesh {
     /// # Panics
     /// Panics if the node does not exist.
     pub fn node(&self, number: u32) -> &NodeLayout {
-        self.layout.nodes.iter().find(|node| node.number == number).expect("a node of the mesh")
+        self.layout
+            .nodes
+            .iter()
+            .find(|node| node.number == number)
+            .expect("a node of the mesh")
     }
 
     /// Returns an API client for a node.
@@ -163,7 +195,10 @@ impl TestMesh {
     /// # Panics
     /// Panics if the node is unreachable or not registered.
     pub fn id(&self, number: u32) -> NodeId {
-        self.status(number).expect("a node's status").node.expect("a registered node")
+        self.status(number)
+            .expect("a node's status")
+            .node
+            .expect("a registered node")
     }
 
     /// Returns the number of the node whose ledger id is `id`.
@@ -171,8 +206,14 @@ impl TestMesh {
     /// # Panics
     /// Panics if no running node has that id.
     pub fn number_of(&self, id: NodeId) -> u32 {
-        let is_it = |number: &u32| self.status(*number).is_ok_and(|status| status.node == Some(id));
-        self.numbers().into_iter().find(is_it).unwrap_or_else(|| panic!("no living node is number {id} on the ledger"))
+        let is_it = |number: &u32| {
+            self.status(*number)
+                .is_ok_and(|status| status.node == Some(id))
+        };
+        self.numbers()
+            .into_iter()
+            .find(is_it)
+            .unwrap_or_else(|| panic!("no living node is number {id} on the ledger"))
     }
 
     /// Waits until all running validators agree on the ledger's leader, and returns its number.
@@ -182,8 +223,10 @@ impl TestMesh {
     pub fn leader(&self) -> u32 {
         let validators = self.layout.size.validators;
         let leader = wait_until("the validators agree on a leader", OUTCOME_TIMEOUT, || {
-            let said: Vec<Option<NodeId>> =
-                (1..=validators).filter_map(|number| self.status(number).ok()).map(|status| status.leader).collect();
+            let said: Vec<Option<NodeId>> = (1..=validators)
+                .filter_map(|number| self.status(number).ok())
+                .map(|status| status.leader)
+                .collect();
             match said.first() {
                 Some(Some(first)) if said.iter().all(|one| *one == Some(*first)) => Ok(*first),
                 _ => Err(format!("{said:?}")),
@@ -210,20 +253,37 @@ impl TestMesh {
         let node = self.node(number).clone();
         let config = node.config.to_str().expect("a UTF-8 path");
         let arguments = ["node", "run", "--config", config].map(str::to_owned);
-        let process = NodeProcess::start(&node.name, &self.program, &arguments, &node.log).expect("a started node");
+        let process = NodeProcess::start(&node.name, &self.program, &arguments, &node.log)
+            .expect("a started node");
         *self.process(number) = process;
     }
 
-    /// Like [`Self::restart`], but with trace logging and the given standard output and standard error.
+    /// Like [`Self::restart`], but with trace logging and the given standard output and standard
+    /// error.
     ///
     /// # Panics
     /// Panics if the node cannot be started.
     pub fn restart_writing(&mut self, number: u32, output: [Stdio; 2]) {
         let node = self.node(number).clone();
         let config = node.config.to_str().expect("a UTF-8 path");
-        let arguments = ["node", "run", "--config", config, "--set", "log.level=trace"].map(str::to_owned);
+        let arguments = [
+            "node",
+            "run",
+            "--config",
+            config,
+            "--set",
+            "log.level=trace",
+        ]
+        .map(str::to_owned);
         let environment = ResourceProfile::default();
-        let started = NodeProcess::start_writing(environment, &node.name, &self.program, &arguments, &node.log, output);
+        let started = NodeProcess::start_writing(
+            environment,
+            &node.name,
+            &self.program,
+            &arguments,
+            &node.log,
+            output,
+        );
         *self.process(number) = started.expect("a started node");
     }
 
@@ -232,7 +292,9 @@ impl TestMesh {
     /// # Panics
     /// Panics if a node cannot be started.
     pub fn supervise(&mut self) {
-        self.fleet.restart_crashed(&self.layout).expect("started nodes");
+        self.fleet
+            .restart_crashed(&self.layout)
+            .expect("started nodes");
     }
 
     /// Returns the process id of a node.
@@ -250,7 +312,8 @@ impl TestMesh {
         String::from_utf8_lossy(&fs::read(&self.node(number).log).unwrap_or_default()).into_owned()
     }
 
-    /// Reads the current final height of node `other`, and waits until node `number` has that block.
+    /// Reads the current final height of node `other`, and waits until node `number` has that
+    /// block.
     ///
     /// # Panics
     /// Panics if that takes longer than [`RETURN_MAX`].
@@ -258,35 +321,64 @@ impl TestMesh {
     pub fn wait_caught_up(&mut self, number: u32, other: u32) {
         let goal = self.height(other);
         let wanted = block_id(&self.api(other), goal).expect("the last final block");
-        wait_until(&format!("node {number} has block {goal} of node {other}"), RETURN_MAX, || {
-            if let Some(status) = self.ended(number) {
-                return Err(format!("it ended: {status}"));
-            }
-            match block_id(&self.api(number), goal) {
-                Ok(found) if found == wanted => Ok(()),
-                Ok(found) => Err(format!("its block {goal} is {found}, not {wanted}")),
-                Err(error) => Err(error.to_string()),
-            }
-        });
+        wait_until(
+            &format!("node {number} has block {goal} of node {other}"),
+            RETURN_MAX,
+            || {
+                if let Some(status) = self.ended(number) {
+                    return Err(format!("it ended: {status}"));
+                }
+                match block_id(&self.api(number), goal) {
+                    Ok(found) if found == wanted => Ok(()),
+                    Ok(found) => Err(format!("its block {goal} is {found}, not {wanted}")),
+                    Err(error) => Err(error.to_string()),
+                }
+            },
+        );
     }
 
-    /// Waits until all nodes reach the same height and compares their blocks at that height. Returns the chain of node
-    /// 1.
+    /// Waits until all nodes reach the same height and compares their blocks at that height.
+    /// Returns the chain of node 1.
     ///
     /// # Panics
     /// Panics if the nodes do not reach that height or their blocks differ.
     #[track_caller]
     pub fn wait_same_chain(&mut self) -> Chain {
-        let highest = self.numbers().into_iter().map(|number| self.height(number)).max().unwrap_or_default();
-        wait_until(&format!("every node is at block {highest}"), RETURN_MAX, || {
-            let heights: Vec<Height> = self.numbers().into_iter().map(|number| self.height(number)).collect();
-            if heights.iter().all(|height| *height >= highest) { Ok(()) } else { Err(format!("{heights:?}")) }
-        });
+        let highest = self
+            .numbers()
+            .into_iter()
+            .map(|number| self.height(number))
+            .max()
+            .unwrap_or_default();
+        wait_until(
+            &format!("every node is at block {highest}"),
+            RETURN_MAX,
+            || {
+                let heights: Vec<Height> = self
+                    .numbers()
+                    .into_iter()
+                    .map(|number| self.height(number))
+                    .collect();
+                if heights.iter().all(|height| *height >= highest) {
+                    Ok(())
+                } else {
+                    Err(format!("{heights:?}"))
+                }
+            },
+        );
         let first = Chain::fetch(&self.api(1)).expect("the blocks of node 1");
-        assert_eq!(first.gap(), None, "the blocks of node 1 do not follow each other");
+        assert_eq!(
+            first.gap(),
+            None,
+            "the blocks of node 1 do not follow each other"
+        );
         let last = first.blocks.get(&highest).map(|block| block.id);
         for number in self.others(1) {
-            assert_eq!(block_id(&self.api(number), highest).ok(), last, "block {highest} of node {number}");
+            assert_eq!(
+                block_id(&self.api(number), highest).ok(),
+                last,
+                "block {highest} of node {number}"
+            );
         }
         first
     }
@@ -297,7 +389,8 @@ impl TestMesh {
     /// Panics if the key cannot be unlocked or the node is unreachable.
     pub fn wallet(&self, name: &str, number: u32) -> Wallet {
         let key = self.layout.unlock(name).expect("a key of the testnet");
-        // Use the default timeout, because wallet requests may long-poll for finality or completion.
+        // Use the default timeout, because wallet requests may long-poll for finality or
+        // completion.
         Wallet::open(ApiClient::new(&self.node(number).api_url()), key).expect("a wallet")
     }
 
@@ -307,14 +400,24 @@ impl TestMesh {
     /// Panics if the payment is not final in time.
     #[track_caller]
     pub fn pay(&self, number: u32) {
-        let transfer = Transfer { to: self.account("bob"), amount: Uftns(1), memo: String::new() };
+        let transfer = Transfer {
+            to: self.account("bob"),
+            amount: Uftns(1),
+            memo: String::new(),
+        };
         let wallet = self.wallet("alice", number);
-        // This node may not have seen the previous payment yet. Wait until it has, to avoid reusing that payment's
-        // nonce.
-        let nonce = wait_until(&format!("node {number} has the payment before"), PAYMENT_MAX, || match wallet.row() {
-            Ok(row) if row.next_nonce >= self.paid_nonce.load(Ordering::Relaxed) => Ok(row.next_nonce),
-            behind => Err(format!("{behind:?}")),
-        });
+        // This node may not have seen the previous payment yet. Wait until it has, to avoid reusing
+        // that payment's nonce.
+        let nonce = wait_until(
+            &format!("node {number} has the payment before"),
+            PAYMENT_MAX,
+            || match wallet.row() {
+                Ok(row) if row.next_nonce >= self.paid_nonce.load(Ordering::Relaxed) => {
+                    Ok(row.next_nonce)
+                }
+                behind => Err(format!("{behind:?}")),
+            },
+        );
         self.paid_nonce.store(nonce + 1, Ordering::Relaxed);
         let paid = wallet.execute(Operation::Transfer(transfer), PAYMENT_MAX);
         assert!(paid.is_ok(), "a payment through node {number}: {paid:?}");
@@ -325,7 +428,13 @@ impl TestMesh {
     /// # Panics
     /// Panics if the key cannot be unlocked.
     pub fn account(&self, name: &str) -> AccountId {
-        KeyPolicy::single(self.layout.unlock(name).expect("a key of the testnet").public()).account()
+        KeyPolicy::single(
+            self.layout
+                .unlock(name)
+                .expect("a key of the testnet")
+                .public(),
+        )
+        .account()
     }
 
     /// Returns a load client that pays from `from` to `to`, using `nodes` in order.
@@ -369,7 +478,10 @@ impl Drop for TestMesh {
             let log = self.log(number);
             let ended = self.ended(number);
             let lines: Vec<&str> = log.lines().collect();
-            let shown = lines.get(lines.len().saturating_sub(LOG_LINES)..).unwrap_or_default().join("\n  ");
+            let shown = lines
+                .get(lines.len().saturating_sub(LOG_LINES)..)
+                .unwrap_or_default()
+                .join("\n  ");
             eprintln!(
                 "node {number} ({}), the end of its log:\n  {shown}",
                 match ended {
@@ -379,7 +491,10 @@ impl Drop for TestMesh {
             );
         }
         if let Some(home) = self.home.take() {
-            eprintln!("the nodes' folders and whole logs stay in {}", home.keep().display());
+            eprintln!(
+                "the nodes' folders and whole logs stay in {}",
+                home.keep().display()
+            );
         }
     }
 }

@@ -22,11 +22,17 @@ impl Lab {
         let flags = |name: &str, consent: &str| {
             let dir = tools.path().join(name);
             fs::create_dir(&dir).unwrap();
-            format!("--native-jobs {consent} --set native.paths={}", dir.display())
+            format!(
+                "--native-jobs {consent} --set native.paths={}",
+                dir.display()
+            )
         };
         let ana = started("ana", "init", &format!("lab {}", flags("ana", "none")));
         let [ben, cleo] = ["ben", "cleo"].map(|name| joined(&ana, name, &flags(name, "all")));
-        let lab = Self { members: [ana, ben, cleo], tools };
+        let lab = Self {
+            members: [ana, ben, cleo],
+            tools,
+        };
         for member in &lab.members {
             member.wait_validators(3);
         }
@@ -48,7 +54,9 @@ impl Lab {
 /// Returns a machine that offers its cores although the other members and tests keep them busy.
 pub fn machine(name: &'static str) -> Member {
     let mut member = Member::new(name);
-    member.shell = member.shell.with("MESH30K_RESOURCES_BACK_OFF_WHEN_BUSY", "false");
+    member.shell = member
+        .shell
+        .with("MESH30K_RESOURCES_BACK_OFF_WHEN_BUSY", "false");
     member
 }
 
@@ -65,7 +73,8 @@ pub fn joined(founder: &Member, name: &'static str, flags: &str) -> Member {
 
 /// Starts a shell script in the user's working directory. Its output files are named after `name`.
 pub fn start(user: &Member, name: &str, script: &str) -> Background {
-    user.shell.paste(name, &format!("mkdir -p project; cd project\n{script}"))
+    user.shell
+        .paste(name, &format!("mkdir -p project; cd project\n{script}"))
 }
 
 /// Runs a script, and asserts its exit code and that its stderr has all of `words`.
@@ -73,8 +82,14 @@ pub fn start(user: &Member, name: &str, script: &str) -> Background {
 pub fn exits(user: &Member, code: i32, script: &str, words: &[&str]) -> CommandOutput {
     let output = start(user, "script", script).ended();
     let stderr = unwrapped(&output.stderr);
-    let missing: Vec<_> = words.iter().filter(|words| !stderr.contains(**words)).collect();
-    assert!(output.code == Some(code) && missing.is_empty(), "{script}: no {code} with {missing:?} in {output:?}");
+    let missing: Vec<_> = words
+        .iter()
+        .filter(|words| !stderr.contains(**words))
+        .collect();
+    assert!(
+        output.code == Some(code) && missing.is_empty(),
+        "{script}: no {code} with {missing:?} in {output:?}"
+    );
     output
 }
 
@@ -100,5 +115,8 @@ pub fn read(user: &Member, name: &str) -> String {
 
 /// Returns the numbers from 1 to `last`, on one line.
 pub fn numbers(last: u32) -> String {
-    (1..=last).map(|number| number.to_string()).collect::<Vec<_>>().join(" ")
+    (1..=last)
+        .map(|number| number.to_string())
+        .collect::<Vec<_>>()
+        .join(" ")
 }

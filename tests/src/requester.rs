@@ -34,7 +34,13 @@ impl Requester {
     pub fn at(mesh: &TestMesh, number: u32) -> Self {
         let home = tempfile::tempdir().unwrap();
         let url = mesh.node(number).api_url();
-        Self { shell: Shell::of(home.path(), mesh).with("MESH30K_API", &url).with_wasi_programs(), url, home }
+        Self {
+            shell: Shell::of(home.path(), mesh)
+                .with("MESH30K_API", &url)
+                .with_wasi_programs(),
+            url,
+            home,
+        }
     }
 
     /// Returns an API client with the owner token.
@@ -79,7 +85,11 @@ impl Requester {
     pub fn exits(&self, code: i32, command: &str, words: &str) -> CommandOutput {
         let answer = self.run(command);
         let is_expected = answer.code == Some(code) && unwrapped(&answer.stderr).contains(words);
-        assert!(is_expected, "{command}: expected code {code} and `{words}`, got {:?}: {}", answer.code, answer.stderr);
+        assert!(
+            is_expected,
+            "{command}: expected code {code} and `{words}`, got {:?}: {}",
+            answer.code, answer.stderr
+        );
         answer
     }
 
@@ -87,11 +97,17 @@ impl Requester {
     #[track_caller]
     pub fn report(&self, code: i32, command: &str) -> Report {
         let stdout = self.exits(code, &format!("--json {command}"), "").stdout;
-        let json: Value = serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}"));
+        let json: Value =
+            serde_json::from_str(&stdout).unwrap_or_else(|error| panic!("{error}: {stdout}"));
         Report {
             task: serde_json::from_value(json["task"].clone()).unwrap(),
             parts: serde_json::from_value(json["parts"].clone()).unwrap(),
-            stdout: json["parts"].as_array().unwrap().iter().filter_map(|part| part["stdout"].as_str()).collect(),
+            stdout: json["parts"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .filter_map(|part| part["stdout"].as_str())
+                .collect(),
             timeline: serde_json::from_value(json["timeline"].clone()).unwrap(),
         }
     }
@@ -111,13 +127,18 @@ impl Requester {
     #[track_caller]
     pub fn wait_for_stage(&self, task: &Hash, stage: Stage) {
         let api = self.api();
-        wait_until(&format!("the task is {stage}"), OUTCOME_TIMEOUT, || match api.task_timeline(task).unwrap() {
-            timeline if timeline.iter().any(|entry| entry.stage == stage) => Ok(()),
-            timeline => Err(format!("{timeline:?}")),
-        });
+        wait_until(
+            &format!("the task is {stage}"),
+            OUTCOME_TIMEOUT,
+            || match api.task_timeline(task).unwrap() {
+                timeline if timeline.iter().any(|entry| entry.stage == stage) => Ok(()),
+                timeline => Err(format!("{timeline:?}")),
+            },
+        );
     }
 
-    /// Attaches an agent with `agent attach ARGUMENTS`. It stays attached until the result is dropped.
+    /// Attaches an agent with `agent attach ARGUMENTS`. It stays attached until the result is
+    /// dropped.
     #[track_caller]
     pub fn attach(&self, name: &str, arguments: &str) -> Background {
         let attached = self.start(name, &format!("agent attach {name} --no-trial {arguments}"));
@@ -128,9 +149,17 @@ impl Requester {
     /// Waits until this node knows `count` attached agents called `name`.
     #[track_caller]
     pub fn wait_for_agents(&self, name: &str, count: usize) {
-        wait_until(&format!("{count} agents are called {name}"), OUTCOME_TIMEOUT, || {
-            let found = self.ok("mesh find --capability attached --json");
-            if found.matches(&format!(r#""name":"{name}""#)).count() == count { Ok(()) } else { Err(found) }
-        });
+        wait_until(
+            &format!("{count} agents are called {name}"),
+            OUTCOME_TIMEOUT,
+            || {
+                let found = self.ok("mesh find --capability attached --json");
+                if found.matches(&format!(r#""name":"{name}""#)).count() == count {
+                    Ok(())
+                } else {
+                    Err(found)
+                }
+            },
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! Time limits that tolerate machine stalls. A [stall witness](mesh30k_testnet::witness) detects the stalls.
+//! Time limits that tolerate machine stalls. A [stall witness](mesh30k_testnet::witness) detects
+//! the stalls.
 //!
-//! An attempt passes if it meets its limit. An attempt that exceeds the limit fails the test, unless a witness process
-//! woke late during the attempt. In that case the attempt is *void* (not counted), and the test repeats it.
+//! An attempt passes if it meets its limit. An attempt that exceeds the limit fails the test,
+//! unless a witness process woke late during the attempt. In that case the attempt is *void* (not
+//! counted), and the test repeats it.
 //!
 //! Only soak tests have such limits.
 
@@ -31,8 +33,8 @@ pub enum Attempt {
 }
 
 impl Attempt {
-    /// Classifies an attempt that took `took`. `voids` is the number of earlier attempts that were discarded because of
-    /// a stall.
+    /// Classifies an attempt that took `took`. `voids` is the number of earlier attempts that were
+    /// discarded because of a stall.
     pub fn judge(took: Duration, bound: Duration, witness_late_us: i64, voids: usize) -> Self {
         if took <= bound {
             Self::Met
@@ -46,7 +48,8 @@ impl Attempt {
     }
 }
 
-/// Asserts that the duration that `action` returns is at most `bound`. Repeats `action` if the machine stalled.
+/// Asserts that the duration that `action` returns is at most `bound`. Repeats `action` if the
+/// machine stalled.
 ///
 /// # Panics
 /// Also panics if the machine stalled in every attempt.
@@ -55,18 +58,22 @@ pub fn assert_within(what: &str, bound: Duration, mut action: impl FnMut() -> Du
     let mut witness = Witness::per_cpu(&program()).expect("the stall witnesses start");
     for voids in 0.. {
         let (took, late_us) = watch(&mut witness, &mut action);
-        let facts = format!("{what} took {took:.0?}, the bound is {bound:?}; a stall witness woke {late_us} us late");
+        let facts = format!(
+            "{what} took {took:.0?}, the bound is {bound:?}; a stall witness woke {late_us} us late"
+        );
         match Attempt::judge(took, bound, late_us, voids) {
             Attempt::Met => return,
             Attempt::Missed => panic!("too slow: {facts}"),
             Attempt::Void => eprintln!("TIMING VOID, repeating: {facts}"),
-            Attempt::NotJudged => panic!("the machine stalled in every attempt; retry when it is idle: {facts}"),
+            Attempt::NotJudged => {
+                panic!("the machine stalled in every attempt; retry when it is idle: {facts}")
+            }
         }
     }
 }
 
-/// Runs `action` while watching for stalls. Returns its result and the largest wake-up delay of a witness process, in
-/// microseconds.
+/// Runs `action` while watching for stalls. Returns its result and the largest wake-up delay of a
+/// witness process, in microseconds.
 fn watch<T>(witness: &mut Witness, action: impl FnOnce() -> T) -> (T, i64) {
     let mut at_us = wall_us();
     thread::scope(|scope| {
@@ -76,7 +83,10 @@ fn watch<T>(witness: &mut Witness, action: impl FnOnce() -> T) -> (T, i64) {
             let mut worst_us = 0;
             loop {
                 at_us += TICK_US;
-                worst_us = witness.worst_delay_us(at_us).expect("the stall witnesses answer").max(worst_us);
+                worst_us = witness
+                    .worst_delay_us(at_us)
+                    .expect("the stall witnesses answer")
+                    .max(worst_us);
                 if stop.try_recv() == Err(TryRecvError::Disconnected) {
                     return worst_us;
                 }
@@ -84,6 +94,9 @@ fn watch<T>(witness: &mut Witness, action: impl FnOnce() -> T) -> (T, i64) {
         });
         let result = action();
         drop(running);
-        (result, watcher.join().expect("the watcher thread does not panic"))
+        (
+            result,
+            watcher.join().expect("the watcher thread does not panic"),
+        )
     })
 }

@@ -1,4 +1,5 @@
-//! Runs `stand_in.py`, a model server whose behaviour a test controls. The script's docstring lists its options.
+//! Runs `stand_in.py`, a model server whose behaviour a test controls. The script's docstring lists
+//! its options.
 
 use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,31 +33,58 @@ impl StandIn {
     /// Starts a stand-in with `options`, such as `--model tiny --rate 50`.
     pub fn start(shell: &Shell, options: &str) -> Self {
         let name = unique("stand-in");
-        fs::write(shell.home().join(format!("{name}.py")), include_str!("stand_in.py")).unwrap();
+        fs::write(
+            shell.home().join(format!("{name}.py")),
+            include_str!("stand_in.py"),
+        )
+        .unwrap();
         let process = shell.paste(&name, &format!("exec python3 {name}.py {options}"));
         process.wait_for("listens");
-        Self { url: process.said().split(' ').next().unwrap().to_owned(), _process: process }
+        Self {
+            url: process.said().split(' ').next().unwrap().to_owned(),
+            _process: process,
+        }
     }
 
-    /// Starts `agent attach` for this server on the shell's node, with `options` such as `--model tiny --price 1`.
-    /// Does not wait: use [`wait_for_servers`].
+    /// Starts `agent attach` for this server on the shell's node, with `options` such as
+    /// `--model tiny --price 1`. Does not wait: use [`wait_for_servers`].
     pub fn attach(&self, shell: &Shell, options: &str) -> Background {
-        shell.paste(&unique("attach"), &format!("exec mesh30k agent attach --server {} {options}", self.url))
+        shell.paste(
+            &unique("attach"),
+            &format!("exec mesh30k agent attach --server {} {options}", self.url),
+        )
     }
 
     pub fn stats(&self) -> Stats {
-        ApiClient::new(&self.url).without_token().get("/stats").unwrap()
+        ApiClient::new(&self.url)
+            .without_token()
+            .get("/stats")
+            .unwrap()
     }
 }
 
 /// Waits until `node` knows exactly `count` servers of the model `id`, and returns them.
 #[track_caller]
 pub fn wait_for_servers(node: &ApiClient, id: &str, count: usize) -> Vec<ModelRow> {
-    wait_until(&format!("{count} agents serve {id}"), OUTCOME_TIMEOUT, || {
-        let all: Vec<ModelRow> = node.get("/v1/model-servers").map_err(|error| error.to_string())?;
-        let rows: Vec<_> = all.iter().filter(|row| row.model.id == id).cloned().collect();
-        if rows.len() == count { Ok(rows) } else { Err(format!("{all:?}")) }
-    })
+    wait_until(
+        &format!("{count} agents serve {id}"),
+        OUTCOME_TIMEOUT,
+        || {
+            let all: Vec<ModelRow> = node
+                .get("/v1/model-servers")
+                .map_err(|error| error.to_string())?;
+            let rows: Vec<_> = all
+                .iter()
+                .filter(|row| row.model.id == id)
+                .cloned()
+                .collect();
+            if rows.len() == count {
+                Ok(rows)
+            } else {
+                Err(format!("{all:?}"))
+            }
+        },
+    )
 }
 
 /// Returns a new name, because a background command's output files are named after it.

@@ -12,7 +12,9 @@ use serde_json::Value;
 /// # Panics
 /// If the node has no intact store.
 pub fn snapshot(data_dir: &Path) -> Store {
-    Store::open_read_only(data_dir).expect("the store is intact").expect("the node has a store")
+    Store::open_read_only(data_dir)
+        .expect("the store is intact")
+        .expect("the node has a store")
 }
 
 /// Returns the records of a task's journal, as a JSON array.
@@ -21,7 +23,9 @@ pub fn snapshot(data_dir: &Path) -> Store {
 /// If they cannot be read.
 pub fn task_journal(store: &Store, task: &str) -> String {
     let id: Hash = task.parse().expect("a task's id");
-    let records = Log::new(store, Table::Tasks, &id.0).read().remaining_records::<Value>();
+    let records = Log::new(store, Table::Tasks, &id.0)
+        .read()
+        .remaining_records::<Value>();
     Value::from(records.expect("the journal is intact")).to_string()
 }
 
@@ -37,5 +41,8 @@ pub fn run_item_key(run: Hash, name: &str) -> Vec<u8> {
 pub fn write_ahead_log(data_dir: &Path) -> PathBuf {
     let entries = fs::read_dir(data_dir.join(DIR)).expect("the node has a store");
     let paths = entries.map(|entry| entry.expect("the store can be listed").path());
-    paths.filter(|path| path.extension().is_some_and(|it| it == "log")).max().expect("a write-ahead log")
+    paths
+        .filter(|path| path.extension().is_some_and(|it| it == "log"))
+        .max()
+        .expect("a write-ahead log")
 }

@@ -14,6 +14,9 @@ pub fn installed(name: &str) -> PathBuf {
         None => env::home_dir().expect("a home directory").join(".cache"),
     };
     let folder = cache.join("mesh30k").join(name);
-    assert!(folder.join("complete").is_file(), "this test needs tools that are not installed; run .tools/{name}.sh");
+    assert!(
+        folder.join("complete").is_file(),
+        "this test needs tools that are not installed; run .tools/{name}.sh"
+    );
     folder
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use mesh30k_runtime::clock::monotonic_us;
 
-/// Timeout for tests that check correctness rather than speed. To check speed, use [`crate::speed`].
+/// Timeout for tests that check correctness rather than speed. To check speed, use
+/// [`crate::speed`].
 pub const OUTCOME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The polling interval.
@@ -46,15 +47,23 @@ pub fn wait_until<T>(what: &str, within: Duration, look: impl FnMut() -> Result<
 /// # Panics
 /// Panics once `within` has passed since `begin`, with `what` and the last state in the message.
 #[track_caller]
-pub fn wait_since<T>(begin: Stopwatch, what: &str, within: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
+pub fn wait_since<T>(
+    begin: Stopwatch,
+    what: &str,
+    within: Duration,
+    mut look: impl FnMut() -> Result<T, String>,
+) -> T {
     loop {
-        // Check the deadline before polling, not after. A machine stall during a poll then cannot cause a timeout
-        // without one more poll.
+        // Check the deadline before polling, not after. A machine stall during a poll then cannot
+        // cause a timeout without one more poll.
         let is_last = begin.elapsed() >= within;
         match look() {
             Ok(found) => return found,
             Err(instead) if is_last => {
-                panic!("{what}: not within {} ms; instead: {instead}", within.as_millis())
+                panic!(
+                    "{what}: not within {} ms; instead: {instead}",
+                    within.as_millis()
+                )
             }
             Err(_) => thread::sleep(POLL),
         }

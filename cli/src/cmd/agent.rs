@@ -87,7 +87,9 @@ pub(crate) enum Agent {
         follow: bool,
     },
     /// Detach an agent and delete its saved definition; its running tasks move to other agents.
-    #[command(after_help = "Examples:\n  mesh30k agent detach poet\n  mesh30k agent detach poet --delete-state")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k agent detach poet\n  \
+        mesh30k agent detach poet --delete-state")]
     Detach {
         name: AgentName,
         /// Also delete the agent's state, permanently.
@@ -98,7 +100,10 @@ pub(crate) enum Agent {
     #[command(after_help = "Example: mesh30k agent sdk > mesh30k.py")]
     Sdk,
     /// Run a saved agent until stdin is closed (used by the node).
-    #[command(hide = true, after_help = "Example: mesh30k agent run agents/poet.toml")]
+    #[command(
+        hide = true,
+        after_help = "Example: mesh30k agent run agents/poet.toml"
+    )]
     Run {
         /// The agent's definition.
         file: PathBuf,
@@ -116,7 +121,8 @@ pub(crate) enum Agent {
     },
 }
 
-/// One agent in the JSON output of `agent list` and `agent show`. A saved agent that cannot start is not attached.
+/// One agent in the JSON output of `agent list` and `agent show`. A saved agent that cannot start
+/// is not attached.
 #[derive(Serialize)]
 struct Listed<'a> {
     #[serde(flatten)]
@@ -137,18 +143,31 @@ impl Agent {
             Self::List => list(session, &owner()?),
             Self::Checkpoints => checkpoints(&owner()?),
             Self::Show { name } => show(session, &owner()?, name),
-            Self::Logs { name, follow } => print_log(&owner()?, &format!("/v1/agents/{name}/log"), follow),
-            Self::Detach { name, delete_state: false } => {
+            Self::Logs { name, follow } => {
+                print_log(&owner()?, &format!("/v1/agents/{name}/log"), follow)
+            }
+            Self::Detach {
+                name,
+                delete_state: false,
+            } => {
                 let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/detach"), &())?;
                 Ok(Output::new(&answer).with_line(format!("{name} is detached")))
             }
-            Self::Detach { name, delete_state: true } => {
+            Self::Detach {
+                name,
+                delete_state: true,
+            } => {
                 let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/forget"), &())?;
-                Ok(Output::new(&answer).with_line(format!("{name} is detached and its state is deleted")))
+                Ok(Output::new(&answer)
+                    .with_line(format!("{name} is detached and its state is deleted")))
             }
             Self::Sdk => Ok(Output::text_document(&sdk::single_file())),
             Self::Run { file } => runner::run_saved(session, &file),
-            Self::Reaper { gated_input, path, arguments } => reaper::run(&path, &arguments, gated_input.as_deref()),
+            Self::Reaper {
+                gated_input,
+                path,
+                arguments,
+            } => reaper::run(&path, &arguments, gated_input.as_deref()),
         }
     }
 }
@@ -157,8 +176,16 @@ fn skill_and_price(row: &AttachedRow) -> String {
     if !row.takes_calls() {
         return "none; it only acts on events".to_owned();
     }
-    let AttachedRow { skill, price_uftns: price, .. } = *row;
-    if price.is_zero() { format!("{skill}, free") } else { format!("{skill}, {price} for {}", skill.unit()) }
+    let AttachedRow {
+        skill,
+        price_uftns: price,
+        ..
+    } = *row;
+    if price.is_zero() {
+        format!("{skill}, free")
+    } else {
+        format!("{skill}, {price} for {}", skill.unit())
+    }
 }
 
 fn skill_and_subscription(row: &AttachedRow) -> String {
@@ -182,18 +209,27 @@ const fn state(row: &AttachedRow) -> &'static str {
 fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
     let (saved, attached) = save::list(owner)?;
     let saved_as = |name: AgentName| saved.iter().find(|row| row.name == name);
-    let absent: Vec<&SavedRow> = saved.iter().filter(|it| attached.iter().all(|row| row.name != it.name)).collect();
+    let absent: Vec<&SavedRow> = saved
+        .iter()
+        .filter(|it| attached.iter().all(|row| row.name != it.name))
+        .collect();
     let listed_present = attached.iter().map(|row| Listed {
         attached: Some(row),
         name: None,
         saved: saved_as(row.name),
         earnings: None,
     });
-    let listed_absent =
-        absent.iter().map(|it| Listed { attached: None, name: Some(it.name), saved: Some(*it), earnings: None });
+    let listed_absent = absent.iter().map(|it| Listed {
+        attached: None,
+        name: Some(it.name),
+        saved: Some(*it),
+        earnings: None,
+    });
     let mut out = Output::new(&Vec::from_iter(listed_present.chain(listed_absent)));
     if attached.is_empty() && saved.is_empty() {
-        out.line("No agents are attached to this node. Try `mesh30k agent attach shout -- tr a-z A-Z`.");
+        out.line(
+            "No agents are attached to this node. Try `mesh30k agent attach shout -- tr a-z A-Z`.",
+        );
         return Ok(out);
     }
     let present = attached.iter().map(|row| {
@@ -201,12 +237,22 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
             session.agent_name(row.name, row.owner),
             row.agent.to_string(),
             skill_and_subscription(row),
-            (if saved_as(row.name).is_some_and(|it| it.failure.is_some()) { "failing" } else { state(row) }).to_owned(),
+            (if saved_as(row.name).is_some_and(|it| it.failure.is_some()) {
+                "failing"
+            } else {
+                state(row)
+            })
+            .to_owned(),
             row.done.to_string(),
             row.failed.to_string(),
             or_dash(row.work_us.map(|(median_us, _)| millis(median_us))),
             crate::units::price(row.price_uftns),
-            (if saved_as(row.name).is_some() { "yes" } else { "no" }).to_owned(),
+            (if saved_as(row.name).is_some() {
+                "yes"
+            } else {
+                "no"
+            })
+            .to_owned(),
             with_names(session, &row.allow.to_string()),
         ]
     });
@@ -215,19 +261,43 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
             Some(_) => "failing",
             None => "starting",
         };
-        [it.name.as_str(), "-", "-", state, "-", "-", "-", "-", "yes", "-"].map(str::to_owned).to_vec()
+        [
+            it.name.as_str(),
+            "-",
+            "-",
+            state,
+            "-",
+            "-",
+            "-",
+            "-",
+            "yes",
+            "-",
+        ]
+        .map(str::to_owned)
+        .to_vec()
     });
     out.table(
-        &["name", "agent", "skill", "state", "done", "failed", "median", "price", "saved", "allow"],
+        &[
+            "name", "agent", "skill", "state", "done", "failed", "median", "price", "saved",
+            "allow",
+        ],
         &[1, 4, 5, 6, 7],
         present.chain(absent).collect(),
     );
     for SavedRow { name, failure, .. } in &saved {
         if let Some(reason) = failure {
-            out.line(format!("{name} is failing and is being restarted: {reason}"));
+            out.line(format!(
+                "{name} is failing and is being restarted: {reason}"
+            ));
         }
     }
-    for AttachedRow { name, breaker, model_failure, .. } in &attached {
+    for AttachedRow {
+        name,
+        breaker,
+        model_failure,
+        ..
+    } in &attached
+    {
         if let Some(reason) = model_failure {
             out.line(format!("{name} is failing: {reason}"));
         }
@@ -246,8 +316,13 @@ fn context_line(AttachedRow { name, context, .. }: &AttachedRow) -> Option<Strin
         None => "no context".to_owned(),
     };
     let remark = match (context.missed, &context.failure) {
-        (Some(missed), Some(failure)) => format!(", and cannot catch up with {}: {failure}", missed.short()),
-        (Some(missed), None) => format!(", and gets no work until it has caught up with {}", missed.short()),
+        (Some(missed), Some(failure)) => {
+            format!(", and cannot catch up with {}: {failure}", missed.short())
+        }
+        (Some(missed), None) => format!(
+            ", and gets no work until it has caught up with {}",
+            missed.short()
+        ),
         (None, _) if context.differs => format!(", which differs from another agent named {name}"),
         (None, _) if context.current.is_some() => String::new(),
         (None, _) => return None,
@@ -259,79 +334,138 @@ fn checkpoints(owner: &ApiClient) -> Result<Output> {
     let rows: Vec<CheckpointRow> = owner.get("/v1/checkpoints")?;
     let mut out = Output::new(&rows);
     if rows.is_empty() {
-        return Ok(out.with_line("No checkpoints on this node. Only attached agents have checkpoints."));
+        return Ok(
+            out.with_line("No checkpoints on this node. Only attached agents have checkpoints.")
+        );
     }
     let cells = rows.into_iter().map(|row| {
-        let copies = Vec::from_iter(row.copies.iter().map(|node| format!("node {node}"))).join(", ");
+        let copies =
+            Vec::from_iter(row.copies.iter().map(|node| format!("node {node}"))).join(", ");
         vec![
             or_dash(row.name),
             row.agent.to_string(),
             grouped(row.state_bytes),
             row.state_hash.short(),
             from_now(TimeMs(wall_ms()), row.at),
-            if copies.is_empty() { "not replicated yet".to_owned() } else { copies },
+            if copies.is_empty() {
+                "not replicated yet".to_owned()
+            } else {
+                copies
+            },
         ]
     });
-    out.table(&["name", "agent", "bytes", "state", "saved", "replicas"], &[1, 2], cells.collect());
+    out.table(
+        &["name", "agent", "bytes", "state", "saved", "replicas"],
+        &[1, 2],
+        cells.collect(),
+    );
     Ok(out)
 }
 
 fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output> {
     let (saved, attached) = save::list(owner)?;
     let saved = saved.iter().find(|row| row.name == name);
-    if let Some(SavedRow { failure: Some(reason), file, .. }) = saved
+    if let Some(SavedRow {
+        failure: Some(reason),
+        file,
+        ..
+    }) = saved
         && attached.iter().all(|row| row.name != name)
     {
-        bail!("{name} is saved in {}, but cannot start: {reason}", file.display());
+        bail!(
+            "{name} is saved in {}, but cannot start: {reason}",
+            file.display()
+        );
     }
     let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
     let earnings: AgentEarnings = owner.get(&format!("/v1/agents/{name}/earnings"))?;
-    let mut out = Output::new(&Listed { attached: Some(&row), name: None, saved, earnings: Some(earnings) });
-    let takes = row.work_us.map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
-    out.line(format!("{} is agent {}, {}", session.agent_name(row.name, row.owner), row.agent, state(&row)));
+    let mut out = Output::new(&Listed {
+        attached: Some(&row),
+        name: None,
+        saved,
+        earnings: Some(earnings),
+    });
+    let takes = row
+        .work_us
+        .map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
+    out.line(format!(
+        "{} is agent {}, {}",
+        session.agent_name(row.name, row.owner),
+        row.agent,
+        state(&row)
+    ));
     if let Some(description) = &row.description {
         out.line(format!("  purpose   {description}"));
     }
     if let Some(schema) = &row.input_schema {
         out.line(format!("  input     {schema}"));
     }
-    out.line(format!("  allow     {}", with_names(session, &row.allow.to_string())));
+    out.line(format!(
+        "  allow     {}",
+        with_names(session, &row.allow.to_string())
+    ));
     out.line(format!("  skill     {}", skill_and_price(&row)));
     if !row.checks.is_empty() {
-        out.line(format!("  checks    {}", Vec::from_iter(row.checks.iter().map(ToString::to_string)).join(", ")));
+        out.line(format!(
+            "  checks    {}",
+            Vec::from_iter(row.checks.iter().map(ToString::to_string)).join(", ")
+        ));
     }
     if let Some(state) = &row.breaker {
         out.line(format!("  breaker   {state}"));
     }
     if let Some(limit) = row.events_per_hour {
-        out.line(format!("  events    subscribed, at most {} an hour", grouped(u64::from(limit))));
+        out.line(format!(
+            "  events    subscribed, at most {} an hour",
+            grouped(u64::from(limit))
+        ));
     }
     if let Some((median_us, p95_us)) = row.prepare_us {
-        out.line(format!("  prepares  median {}, p95 {}", millis(median_us), millis(p95_us)));
+        out.line(format!(
+            "  prepares  median {}, p95 {}",
+            millis(median_us),
+            millis(p95_us)
+        ));
     }
     if row.tools > 0 {
-        out.line(format!("  tools     {}; see `mesh30k plan actions`", row.tools));
+        out.line(format!(
+            "  tools     {}; see `mesh30k plan actions`",
+            row.tools
+        ));
     }
     if row.takes_calls() {
-        out.line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
+        out.line(format!(
+            "  slots     {} of {} in use",
+            row.queue_depth, row.slots
+        ));
         out.line(format!("  duration  {}", or_dash(takes)));
     }
-    out.line(format!("  work      {} done, {} failed", row.done, row.failed));
+    out.line(format!(
+        "  work      {} done, {} failed",
+        row.done, row.failed
+    ));
     out.line(match row.reliability_ppm.map(percent) {
         None => "  reliable  no data in the last hour".to_owned(),
-        Some(score) => format!("  reliable  {score} (a score for the last hour's work; it starts at 90 %)"),
+        Some(score) => {
+            format!("  reliable  {score} (a score for the last hour's work; it starts at 90 %)")
+        }
     });
     out.line(format!("  energy    {:?} (self-declared)", row.energy).to_lowercase());
     let income = Uftns(earnings.total.income_uftns);
     let parts = grouped(earnings.total.parts);
     if !income.is_zero() || session.members().is_empty() {
         let since = from_now(TimeMs(wall_ms()), earnings.since);
-        out.line(format!("  earned    {income} for {parts} paid tasks since {since}"));
+        out.line(format!(
+            "  earned    {income} for {parts} paid tasks since {since}"
+        ));
     }
     if let Some(it) = saved {
         out.line(format!("  saved     {}", it.file.display()));
     }
-    let failure = saved.and_then(|it| it.failure.as_ref()).or(row.failure.as_ref()).or(row.model_failure.as_ref());
+    let failure = saved
+        .and_then(|it| it.failure.as_ref())
+        .or(row.failure.as_ref())
+        .or(row.model_failure.as_ref());
     if let Some(reason) = failure {
         out.line(format!("  failure   {reason}"));
     }

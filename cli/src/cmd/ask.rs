@@ -44,13 +44,15 @@ pub(crate) struct Ask {
     /// Ask each line of this file, such as {"question": "..."}, and print one JSON line for each.
     #[arg(long, value_name = "FILE", conflicts_with = "question")]
     input: Option<PathBuf>,
-    /// A council of named models with the strongest last, such as council:small,medium,large, or a single model.
+    /// A council of named models with the strongest last, such as council:small,medium,large, or a
+    /// single model.
     #[arg(long, default_value = COUNCIL)]
     model: String,
     /// Choose the models by their scores on this set of `mesh30k model check`.
     #[arg(long, value_name = "NAME", conflicts_with = "model")]
     set: Option<AgentName>,
-    /// Let an architect, an implementer and a critic write drafts, and the strongest model merge them.
+    /// Let an architect, an implementer and a critic write drafts, and the strongest model merge
+    /// them.
     #[arg(long)]
     thorough: bool,
     #[command(flatten)]
@@ -61,18 +63,29 @@ pub(crate) struct Ask {
 
 impl Ask {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        let model = self.set.map_or(self.model, |set| format!("{COUNCIL}#{set}"));
+        let model = self
+            .set
+            .map_or(self.model, |set| format!("{COUNCIL}#{set}"));
         let is_council = virtual_model(&model) == Some(COUNCIL);
         ensure!(
             is_council || !self.thorough,
-            UsageError(format!("--thorough needs a council, and {model} is none; leave out --model"))
+            UsageError(format!(
+                "--thorough needs a council, and {model} is none; leave out --model"
+            ))
         );
         let thorough = self.thorough.then_some(true);
         if let Some(path) = &self.input {
             let pool = Pool::connect(session, &self.request)?;
             let model = pool.resolve(&model)?;
-            let complete = |request| self.request.apply(request, &model, json!({ "thorough": thorough }));
-            return Batch::open(session, path, complete)?.run(&pool, &model, pool.parallel(&self.parallel, &model));
+            let complete = |request| {
+                self.request
+                    .apply(request, &model, json!({ "thorough": thorough }))
+            };
+            return Batch::open(session, path, complete)?.run(
+                &pool,
+                &model,
+                pool.parallel(&self.parallel, &model),
+            );
         }
 
         let mut request = request_of(&whole_question(self.question)?);
@@ -81,8 +94,14 @@ impl Ask {
         if is_council {
             request.set("stream", &true);
         }
-        let request = self.request.apply(request, &model, json!({ "thorough": thorough, "progress": is_council }));
-        let answer = pool.client.chat(&request, |call| note(show::progress(session, &call)))?;
+        let request = self.request.apply(
+            request,
+            &model,
+            json!({ "thorough": thorough, "progress": is_council }),
+        );
+        let answer = pool
+            .client
+            .chat(&request, |call| note(show::progress(session, &call)))?;
         Ok(show::answer(session, &model, &answer))
     }
 }
@@ -95,25 +114,43 @@ fn whole_question(argument: Option<String>) -> Result<String> {
         let (done, is_done) = sync_channel::<()>(0);
         thread::spawn(move || {
             if is_done.recv_timeout(STDIN_PATIENCE) == Err(RecvTimeoutError::Timeout) {
-                note("Waiting for the end of stdin. If the question has no more text, add </dev/null.");
+                note(
+                    "Waiting for the end of stdin. If the question has no more text, add \
+                     </dev/null.",
+                );
             }
         });
-        io::stdin().take(STDIN_BYTES_MAX + 1).read_to_end(&mut piped).context("cannot read stdin")?;
+        io::stdin()
+            .take(STDIN_BYTES_MAX + 1)
+            .read_to_end(&mut piped)
+            .context("cannot read stdin")?;
         drop(done);
     }
     ensure!(
         piped.len() as u64 <= STDIN_BYTES_MAX,
-        UsageError(format!("stdin has more than {STDIN_BYTES_MAX} bytes; shorten it"))
+        UsageError(format!(
+            "stdin has more than {STDIN_BYTES_MAX} bytes; shorten it"
+        ))
     );
-    let piped = String::from_utf8(piped).map_err(|_| UsageError("stdin is not valid UTF-8".to_owned()))?;
-    let parts: Vec<&str> =
-        argument.iter().chain([&piped]).map(|part| part.trim_end()).filter(|part| !part.is_empty()).collect();
+    let piped =
+        String::from_utf8(piped).map_err(|_| UsageError("stdin is not valid UTF-8".to_owned()))?;
+    let parts: Vec<&str> = argument
+        .iter()
+        .chain([&piped])
+        .map(|part| part.trim_end())
+        .filter(|part| !part.is_empty())
+        .collect();
     if parts.is_empty() {
-        bail!(UsageError("there is no question; give it as an argument, on stdin, or with --input".to_owned()));
+        bail!(UsageError(
+            "there is no question; give it as an argument, on stdin, or with --input".to_owned()
+        ));
     }
     // In a shell's `while read` loop, this would be the rest of the loop's input.
     if parts.len() > 1 {
-        note(format_args!("The question includes {} from stdin.", count(piped.lines().count(), "line")));
+        note(format_args!(
+            "The question includes {} from stdin.",
+            count(piped.lines().count(), "line")
+        ));
     }
     Ok(parts.join("\n\n"))
 }

@@ -17,8 +17,11 @@ use crate::session::Session;
 
 /// Without a subcommand, this reads messages from the terminal, or one message from a pipe.
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k chat trip --model qwen3\n  mesh30k chat trip --text \"What did we \
-                        decide?\"\n  mesh30k chat panel --model qwen3 --model gemma3\n  mesh30k chat sums --agent tally")]
+#[command(after_help = "Examples:\n  \
+    mesh30k chat trip --model qwen3\n  \
+    mesh30k chat trip --text \"What did we decide?\"\n  \
+    mesh30k chat panel --model qwen3 --model gemma3\n  \
+    mesh30k chat sums --agent tally")]
 pub(crate) struct Chat {
     #[command(subcommand)]
     command: Option<Manage>,
@@ -53,10 +56,9 @@ enum Manage {
     #[command(after_help = "Example: mesh30k chat unpin trip 1")]
     Unpin { name: AgentName, fact: String },
     /// Hand a conversation over to other models or agents, or create it.
-    #[command(
-        after_help = "Examples:\n  mesh30k chat move trip --model gemma3\n  mesh30k chat move sums --agent tally \
-                            --host laptop"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k chat move trip --model gemma3\n  \
+        mesh30k chat move sums --agent tally --host laptop")]
     Move {
         name: AgentName,
         #[command(flatten)]
@@ -84,14 +86,24 @@ impl Chat {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let client = session.client()?.as_owner()?;
         match self.command {
-            Some(_) if self.text.is_some() || self.max_tokens.is_some() || self.partners.is_given() => {
-                Err(UsageError("the options of `chat` cannot be combined with a subcommand".into()).into())
+            Some(_)
+                if self.text.is_some() || self.max_tokens.is_some() || self.partners.is_given() =>
+            {
+                Err(
+                    UsageError("the options of `chat` cannot be combined with a subcommand".into())
+                        .into(),
+                )
             }
             Some(command) => command.run(session, &client),
             None => {
                 let row = self.partners.apply(session, &client, self.name)?;
-                talk::Talk { session, client: &client, name: self.name, max_tokens: self.max_tokens }
-                    .run(&row, self.text)
+                talk::Talk {
+                    session,
+                    client: &client,
+                    name: self.name,
+                    max_tokens: self.max_tokens,
+                }
+                .run(&row, self.text)
             }
         }
     }
@@ -102,17 +114,30 @@ impl Manage {
         let row = match self {
             Self::List => return show::list(session, &client.get::<Vec<_>>("/v1/conversations")?),
             Self::Transcript { name } => {
-                return Ok(show::transcript(session, &client.transcript(name.as_str())?));
+                return Ok(show::transcript(
+                    session,
+                    &client.transcript(name.as_str())?,
+                ));
             }
             Self::Show { name } => client.get(&path(name, ""))?,
             Self::Pin { name, fact } => client.post(&path(name, "/pin"), &FactRequest { fact })?,
             Self::Unpin { name, fact } => {
                 let ConversationRow { facts, .. } = client.get(&path(name, ""))?;
-                let numbered = fact.parse::<usize>().ok().and_then(|number| facts.get(number.checked_sub(1)?));
-                client.post(&path(name, "/unpin"), &FactRequest { fact: numbered.cloned().unwrap_or(fact) })?
+                let numbered = fact
+                    .parse::<usize>()
+                    .ok()
+                    .and_then(|number| facts.get(number.checked_sub(1)?));
+                client.post(
+                    &path(name, "/unpin"),
+                    &FactRequest {
+                        fact: numbered.cloned().unwrap_or(fact),
+                    },
+                )?
             }
             Self::Move { partners, .. } if !partners.is_given() => {
-                return Err(UsageError("name the new partners with --model or --agent".into()).into());
+                return Err(
+                    UsageError("name the new partners with --model or --agent".into()).into(),
+                );
             }
             Self::Move { name, partners } => partners.apply(session, client, name)?,
             Self::Remove { name } => {
@@ -130,19 +155,33 @@ impl Partners {
     }
 
     /// Sets the partners if any are given, and returns the conversation.
-    fn apply(self, session: &Session, client: &ApiClient, name: AgentName) -> Result<ConversationRow> {
+    fn apply(
+        self,
+        session: &Session,
+        client: &ApiClient,
+        name: AgentName,
+    ) -> Result<ConversationRow> {
         if !self.is_given() {
             return Ok(client.get(&path(name, ""))?);
         }
-        let mut partners: Vec<_> = self.model.into_iter().map(|name| Partner::Model { name }).collect();
+        let mut partners: Vec<_> = self
+            .model
+            .into_iter()
+            .map(|name| Partner::Model { name })
+            .collect();
         if let Some(text) = &self.agent {
             let (name, owner) = match text.split_once('@') {
                 Some((name, owner)) => (name, Some(owner)),
                 None => (text.as_str(), None),
             };
-            let name =
-                AgentAddress { name: name.parse()?, owner: owner.map(|text| session.account(text)).transpose()? };
-            partners.push(Partner::Agent { name, host: self.host.map(|text| session.node(&text)).transpose()? });
+            let name = AgentAddress {
+                name: name.parse()?,
+                owner: owner.map(|text| session.account(text)).transpose()?,
+            };
+            partners.push(Partner::Agent {
+                name,
+                host: self.host.map(|text| session.node(&text)).transpose()?,
+            });
         }
         Ok(client.post(&path(name, ""), &PartnersRequest { partners })?)
     }

@@ -1,5 +1,5 @@
-//! `mesh30k dashboard`: logs in to a node's dashboard, or serves it from a process that holds signing keys. See ADR
-//! 0057.
+//! `mesh30k dashboard`: logs in to a node's dashboard, or serves it from a process that holds
+//! signing keys. See ADR 0057.
 
 mod browser;
 mod relay;
@@ -22,8 +22,10 @@ use crate::render::{Output, emit};
 use crate::session::Session;
 
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k dashboard\n  mesh30k dashboard --url https://example.org/mesh/\n  \
-                        mesh30k dashboard --key operator --key alice --port 7500")]
+#[command(after_help = "Examples:\n  \
+    mesh30k dashboard\n  \
+    mesh30k dashboard --url https://example.org/mesh/\n  \
+    mesh30k dashboard --key operator --key alice --port 7500")]
 pub(crate) struct Dashboard {
     /// Address of the dashboard behind a reverse proxy [default: the node's API address]
     #[arg(long, value_parser = page_url, conflicts_with = "key")]
@@ -44,8 +46,11 @@ pub(crate) struct Dashboard {
 
 /// Adds the trailing slash that the page's relative URLs need.
 fn page_url(text: &str) -> Result<String, &'static str> {
-    let is_page =
-        |url: &Url| matches!(url.scheme(), "http" | "https") && url.query().is_none() && url.fragment().is_none();
+    let is_page = |url: &Url| {
+        matches!(url.scheme(), "http" | "https")
+            && url.query().is_none()
+            && url.fragment().is_none()
+    };
     match Url::parse(text) {
         Ok(url) if is_page(&url) => Ok(format!("{}/", url.as_str().trim_end_matches('/'))),
         _ => Err("must be a URL like https://example.org/mesh/, without a query or fragment"),
@@ -63,10 +68,15 @@ impl Dashboard {
             return Ok(Output::new(&answer).with_line("all dashboard logins are revoked"));
         }
         let LoginAnswer { token, expires } = node.post("/v1/logins", &())?;
-        let url = format!("{}#token={token}", self.url.clone().unwrap_or_else(|| format!("{}/", node.base())));
+        let url = format!(
+            "{}#token={token}",
+            self.url
+                .clone()
+                .unwrap_or_else(|| format!("{}/", node.base()))
+        );
         let warning = format!(
-            "Anyone with this URL can run tasks and plans as you until {expires}. To revoke it, run `mesh30k \
-             dashboard --logout`."
+            "Anyone with this URL can run tasks and plans as you until {expires}. To revoke it, \
+             run `mesh30k dashboard --logout`."
         );
         Ok(self.show(&url, &warning))
     }
@@ -74,17 +84,28 @@ impl Dashboard {
     fn serve(&self, session: &Session) -> Result<Output> {
         // This process may hold signing keys for days, and attached agents run as the same user.
         match protect_memory() {
-            Err(error) if error.kind() == ErrorKind::Unsupported => note(format_args!("warning: {error}")),
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                note(format_args!("warning: {error}"))
+            }
             outcome => outcome.context("protecting this process's memory from other processes")?,
         }
         let port = self.port.unwrap_or(0);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .with_context(|| format!("cannot listen on port {port}; choose another with --port"))?;
-        let wallets =
-            self.key.iter().map(|name| Ok((name.clone(), session.operator_wallet(name)?))).collect::<Result<_>>()?;
-        let server = Server::new(listener, &session.client()?, wallets, &session.open_files()?)?;
+        let wallets = self
+            .key
+            .iter()
+            .map(|name| Ok((name.clone(), session.operator_wallet(name)?)))
+            .collect::<Result<_>>()?;
+        let server = Server::new(
+            listener,
+            &session.client()?,
+            wallets,
+            &session.open_files()?,
+        )?;
         let warning = format!(
-            "Anyone with this URL can run tasks and plans as you, and sign as {}. Press Ctrl-C to stop.",
+            "Anyone with this URL can run tasks and plans as you, and sign as {}. Press Ctrl-C to \
+             stop.",
             self.key.join(", ")
         );
         emit(self.show(server.url(), &warning))?;
@@ -96,12 +117,15 @@ impl Dashboard {
         let mut out = Output::new(&json!({ "url": url }));
         out.line(url);
         out.hint(warning);
-        // The browser gets the URL in a file. Attached agents could read a signing token from it and use the keys.
+        // The browser gets the URL in a file. Attached agents could read a signing token from it
+        // and use the keys.
         if !self.no_open && self.key.is_empty() {
             let url = url.to_owned();
             out.lazy_text(move |out| {
                 if let Err(error) = browser::open(&url) {
-                    out.hint(format_args!("Cannot start a browser ({error}). Open the URL yourself."));
+                    out.hint(format_args!(
+                        "Cannot start a browser ({error}). Open the URL yourself."
+                    ));
                 }
                 Ok(())
             });

@@ -27,7 +27,12 @@ pub(crate) struct Completions {
 impl Completions {
     pub(crate) fn run(self) -> Result<Output> {
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut Cli::command().disable_help_subcommand(true), "mesh30k", &mut script);
+        clap_complete::generate(
+            self.shell,
+            &mut Cli::command().disable_help_subcommand(true),
+            "mesh30k",
+            &mut script,
+        );
         Ok(Output::text_document(&String::from_utf8(script)?))
     }
 }
@@ -38,7 +43,8 @@ pub(crate) struct Manual {
     /// Output directory, created if missing.
     #[arg(long, short, value_name = "DIR", value_parser = crate::files::directory)]
     out: PathBuf,
-    /// Write the reference of commands, configuration, ledger parameters and errors as Markdown instead.
+    /// Write the reference of commands, configuration, ledger parameters and errors as Markdown
+    /// instead.
     #[arg(long)]
     markdown: bool,
 }
@@ -70,7 +76,9 @@ fn write_pages(command: &Command, folder: &Path) -> std::io::Result<usize> {
     // The EXTRA section contains examples, so preserve its line breaks with `.nf`.
     let page = String::from_utf8_lossy(&page).replace(".SH EXTRA\n", ".SH NOTES\n.nf\n");
     fs::write(folder.join(man.get_filename()), page)?;
-    let mut below = command.get_subcommands().filter(|below| !below.is_hide_set());
+    let mut below = command
+        .get_subcommands()
+        .filter(|below| !below.is_hide_set());
     below.try_fold(1, |pages, below| Ok(pages + write_pages(below, folder)?))
 }
 
@@ -80,6 +88,8 @@ pub(crate) struct Openapi;
 
 impl Openapi {
     pub(crate) fn run(self) -> Result<Output> {
-        Ok(Output::json_document(&serde_json::to_string_pretty(&mesh30k_server::description())?))
+        Ok(Output::json_document(&serde_json::to_string_pretty(
+            &mesh30k_server::description(),
+        )?))
     }
 }

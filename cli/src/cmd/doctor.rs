@@ -1,5 +1,5 @@
-//! `mesh30k doctor`: checks a node, whether or not it is running. `explain` asks a running node about one topic,
-//! and `fix` runs its repairs.
+//! `mesh30k doctor`: checks a node, whether or not it is running. `explain` asks a running node
+//! about one topic, and `fix` runs its repairs.
 
 mod explain;
 mod fix;
@@ -44,10 +44,12 @@ pub(crate) struct Doctor {
     /// The agent, event, proposal or transaction that the topic is about.
     #[arg(value_name = "ID")]
     subject: Option<String>,
-    /// The voter, for the topic `vote`: an address, node:N, a key name or a member name [default: node]
+    /// The voter, for the topic `vote`: an address, node:N, a key name or a member name
+    /// [default: node]
     #[arg(long, requires = "topic", conflicts_with = "fix")]
     account: Option<String>,
-    /// Run automatic repairs on a scope (global, sector:N, cluster:N-M or agent:N), and list what needs an operator.
+    /// Run automatic repairs on a scope (global, sector:N, cluster:N-M or agent:N), and list what
+    /// needs an operator.
     #[arg(long, value_name = "SCOPE", num_args = 0..=1, default_missing_value = "global")]
     #[arg(conflicts_with_all = ["dir", "config"])]
     fix: Option<Scope>,
@@ -64,8 +66,15 @@ pub(crate) struct Doctor {
 impl Doctor {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match (self.topic, self.fix) {
-            (Some(topic), _) => topic.explain(session, self.subject.as_deref(), self.account.as_deref()),
-            (None, Some(target)) => fix::Repair { target, dry_run: self.dry_run, key: self.key }.run(session),
+            (Some(topic), _) => {
+                topic.explain(session, self.subject.as_deref(), self.account.as_deref())
+            }
+            (None, Some(target)) => fix::Repair {
+                target,
+                dry_run: self.dry_run,
+                key: self.key,
+            }
+            .run(session),
             (None, None) => self.check(session),
         }
     }
@@ -79,16 +88,31 @@ impl Doctor {
                 let unchecked = Severity::Warn
                     .of(Kind::Node, "keys, disk and ports are not checked")
                     .with_remedy("run `mesh30k doctor --dir DIR` on its machine");
-                let findings = [vec![unchecked], checks::running(&status, 0), native(&client)].concat();
-                Diagnosis { source: status.chain, findings }
+                let findings = [
+                    vec![unchecked],
+                    checks::running(&status, 0),
+                    native(&client),
+                ]
+                .concat();
+                Diagnosis {
+                    source: status.chain,
+                    findings,
+                }
             }
         };
         let mut out = Output::new(&diagnosis);
         out.line(&diagnosis.source);
         out.lines(diagnosis.findings.iter().flat_map(checklist::lines));
         let obstacles = [Severity::Wait, Severity::Fail];
-        if let Some(first) = diagnosis.findings.iter().find(|finding| obstacles.contains(&finding.severity)) {
-            out.fail(anyhow!("the node is not working yet; start with the `{}` check", checklist::name(first)));
+        if let Some(first) = diagnosis
+            .findings
+            .iter()
+            .find(|finding| obstacles.contains(&finding.severity))
+        {
+            out.fail(anyhow!(
+                "the node is not working yet; start with the `{}` check",
+                checklist::name(first)
+            ));
         }
         Ok(out)
     }
@@ -96,10 +120,18 @@ impl Doctor {
     /// Returns the directory of the node to examine, or `None` if only its API is known.
     fn folder(&self, session: &Session) -> Result<Option<NodeDir>> {
         if let Some(dir) = &self.place.dir {
-            // In a local testnet, also accept a node's data directory and the testnet's own directory.
-            let mut files = [".", if dir.ends_with("data") { ".." } else { "node-1" }]
-                .into_iter()
-                .map(|near| dir.join(near).join(CONFIG_FILE));
+            // In a local testnet, also accept a node's data directory and the testnet's own
+            // directory.
+            let mut files = [
+                ".",
+                if dir.ends_with("data") {
+                    ".."
+                } else {
+                    "node-1"
+                },
+            ]
+            .into_iter()
+            .map(|near| dir.join(near).join(CONFIG_FILE));
             if let Some(config) = files.find(|file| file.exists()) {
                 return NodeDir::configured(&config.canonicalize()?).map(Some);
             }
@@ -110,7 +142,9 @@ impl Doctor {
         if session.api().is_some() {
             return Ok(session.local_node());
         }
-        let running = JoinedNode::find().map(|joined| joined.folder).filter(|folder| folder.holder().is_some());
+        let running = JoinedNode::find()
+            .map(|joined| joined.folder)
+            .filter(|folder| folder.holder().is_some());
         match running.or_else(|| session.local_node()) {
             Some(folder) => Ok(Some(folder)),
             None => self.place.folder().map(Some),
@@ -122,14 +156,18 @@ impl Doctor {
 fn examine(folder: &NodeDir) -> Result<Diagnosis> {
     let mut config = layers(Some(&folder.config_file()), &[])?.finish()?;
     // The node may have been started with flags that override its configuration file.
-    if let Some(joined) = JoinedNode::find().filter(|it| it.folder.path() == folder.path() && folder.holder().is_some())
+    if let Some(joined) = JoinedNode::find()
+        .filter(|it| it.folder.path() == folder.path() && folder.holder().is_some())
     {
         config.node.data_dir = folder.path().to_owned();
         config.api.listen = joined.api;
     }
     let mut source = config.genesis()?.chain.to_string();
     let mut findings = Vec::new();
-    let facts = Facts { start_command: folder.start_command(), ..Facts::gather(&config)? };
+    let facts = Facts {
+        start_command: folder.start_command(),
+        ..Facts::gather(&config)?
+    };
     if let Some(network) = folder.network()? {
         source += &format!(", fingerprint {}", network.fingerprint());
         findings.push(checks::network(&network, true, TimeMs(wall_ms())));
@@ -144,9 +182,13 @@ fn examine(folder: &NodeDir) -> Result<Diagnosis> {
     Ok(Diagnosis { source, findings })
 }
 
-/// Asks the node about native jobs. This process cannot tell, because the node may run as a restricted service.
+/// Asks the node about native jobs. This process cannot tell, because the node may run as a
+/// restricted service.
 fn native(client: &ApiClient) -> Vec<Finding> {
-    match client.with_new_timeout(NATIVE_TIMEOUT).get::<Diagnosis>("/v1/why/native") {
+    match client
+        .with_new_timeout(NATIVE_TIMEOUT)
+        .get::<Diagnosis>("/v1/why/native")
+    {
         Ok(diagnosis) => diagnosis.findings,
         // The node has not registered yet, which an earlier check reports.
         Err(ClientError::Refused(problem)) if problem.status == 503 => Vec::new(),

@@ -21,8 +21,9 @@ const STALLED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause the work in a scope immediately (emergency stop).
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k freeze --scope sector:1 --reason \"drill\" --duration 10m\n  \
-                        mesh30k freeze --reason \"drill\" --key ana --offline freeze.json")]
+#[command(after_help = "Examples:\n  \
+    mesh30k freeze --scope sector:1 --reason \"drill\" --duration 10m\n  \
+    mesh30k freeze --reason \"drill\" --key ana --offline freeze.json")]
 pub(crate) struct Freeze {
     #[command(flatten)]
     order: FreezeArgs,
@@ -33,8 +34,9 @@ pub(crate) struct Freeze {
 
 /// End a freeze early.
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k thaw --scope sector:1 --reason \"drill over\"\n  \
-                        mesh30k thaw --reason \"drill over\" --key ana --offline thaw.json")]
+#[command(after_help = "Examples:\n  \
+    mesh30k thaw --scope sector:1 --reason \"drill over\"\n  \
+    mesh30k thaw --reason \"drill over\" --key ana --offline thaw.json")]
 pub(crate) struct Thaw {
     #[command(flatten)]
     order: FreezeArgs,
@@ -48,7 +50,8 @@ struct FreezeArgs {
     /// Reason, recorded permanently on the ledger.
     #[arg(long)]
     reason: String,
-    /// Operator key to sign with [default: operator if you have that key on a public network, else node]
+    /// Operator key to sign with
+    /// [default: operator if you have that key on a public network, else node]
     #[arg(long, default_value = OPERATOR_KEY, hide_default_value = true)]
     key: String,
 }
@@ -61,19 +64,31 @@ impl Freeze {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let FreezeArgs { scope, reason, key } = self.order;
         let until = session.now()?.plus_ms(self.duration.ms);
-        submit(session, &key, Operation::Freeze(FreezeOperation { scope, reason, until }))
+        submit(
+            session,
+            &key,
+            Operation::Freeze(FreezeOperation {
+                scope,
+                reason,
+                until,
+            }),
+        )
     }
 }
 
 impl Thaw {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let FreezeArgs { scope, reason, key } = self.order;
-        submit(session, &key, Operation::Thaw(ThawOperation { scope, reason }))
+        submit(
+            session,
+            &key,
+            Operation::Thaw(ThawOperation { scope, reason }),
+        )
     }
 }
 
-/// Sends the command, and waits for the ledger. Returns the row of a pending transaction if the command takes effect
-/// without a block.
+/// Sends the command, and waits for the ledger. Returns the row of a pending transaction if the
+/// command takes effect without a block.
 fn send(session: &Session, key: &str, op: Operation) -> Result<Option<TransactionRow>> {
     if session.is_dry_run() || session.is_offline() {
         return session.submit(key, op);
@@ -82,8 +97,13 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
     let wallet = session.wallet(key)?;
     let status = wallet.client().status()?;
     let now = status.mesh_time();
-    let is_stalled = status.halted.is_some() || now.0.abs_diff(status.final_time.0) >= HALTED_AFTER_MS;
-    let timeout = if is_stalled { STALLED_TIMEOUT } else { FINAL_TIMEOUT };
+    let is_stalled =
+        status.halted.is_some() || now.0.abs_diff(status.final_time.0) >= HALTED_AFTER_MS;
+    let timeout = if is_stalled {
+        STALLED_TIMEOUT
+    } else {
+        FINAL_TIMEOUT
+    };
     let is_freeze = matches!(op, Operation::Freeze(_));
     let mut accepted = None;
     let recorded = wallet.execute_emergency(op, timeout, now, |row| {
@@ -100,37 +120,54 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
 fn submit(session: &Session, key: &str, op: Operation) -> Result<Output> {
     let name = op.name();
     let key = session.operator_key(key, "")?;
-    // Submit immediately, because this is an emergency stop. Look up the operators only if submission fails.
+    // Submit immediately, because this is an emergency stop. Look up the operators only if
+    // submission fails.
     let submitted = send(session, key, op).map_err(|error| {
         if !matches!(error.downcast_ref(), Some(WalletError::Client(_))) {
             return error;
         }
-        match session.client().ok().and_then(|client| client.operators().ok()) {
+        match session
+            .client()
+            .ok()
+            .and_then(|client| client.operators().ok())
+        {
             Some(operators) if operators.threshold >= 2 => RefusedError(format!(
-                "{} operators must sign; add --offline {name}.json, and let each operator run `mesh30k wallet tx sign \
-                 {name}.json`",
+                "{} operators must sign; add --offline {name}.json, and let each operator run \
+                 `mesh30k wallet tx sign {name}.json`",
                 operators.threshold
             ))
             .into(),
-            Some(operators) if session.public(key).is_ok_and(|own| !operators.keys.contains(&own)) => {
+            Some(operators)
+                if session
+                    .public(key)
+                    .is_ok_and(|own| !operators.keys.contains(&own)) =>
+            {
                 let advice = "select one with --key; `mesh30k gov info operators` lists them";
                 RefusedError(format!("the key `{key}` is not an operator key; {advice}")).into()
             }
             _ => error,
         }
     });
-    let Some(row) = submitted? else { return Ok(Output::empty()) };
+    let Some(row) = submitted? else {
+        return Ok(Output::empty());
+    };
     let mut out = Output::new(&row);
     let id = row.id;
     match row.height {
         Some(height) => {
-            out.line(format!("{}; recorded in block {height} as {id}", row.outcome.unwrap_or_default()));
+            out.line(format!(
+                "{}; recorded in block {height} as {id}",
+                row.outcome.unwrap_or_default()
+            ));
         }
         None => {
-            out.line(format!("connected nodes apply the {name}, but the ledger has not recorded it yet as {id}"));
+            out.line(format!(
+                "connected nodes apply the {name}, but the ledger has not recorded it yet as {id}"
+            ));
             out.note(format_args!(
-                "A node that restarts forgets it. If the ledger makes no block within an hour, repeat the {name} when \
-                 it resumes. `mesh30k status` shows the freezes and the state of the ledger."
+                "A node that restarts forgets it. If the ledger makes no block within an hour, \
+                 repeat the {name} when it resumes. `mesh30k status` shows the freezes and the \
+                 state of the ledger."
             ));
         }
     }

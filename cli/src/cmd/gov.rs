@@ -1,7 +1,8 @@
 //! `mesh30k gov`: governance proposals, votes and delegation.
 //!
-//! Every proposing command builds a `ProposalKind` in `propose` or `seats` and passes it to `proposing`, which
-//! simulates it before anything is signed. `voting` has the other writes. `show`, `info` and `lists` only read.
+//! Every proposing command builds a `ProposalKind` in `propose` or `seats` and passes it to
+//! `proposing`, which simulates it before anything is signed. `voting` has the other writes.
+//! `show`, `info` and `lists` only read.
 
 mod award;
 mod canary;
@@ -18,7 +19,9 @@ mod voting;
 use anyhow::Result;
 use clap::Subcommand;
 use mesh30k_ledger::features::governance::{Assessment, Choice, Topic};
-use mesh30k_ledger::operation::{AttachFinding, CancelProposal, EnactProposal, Operation, Vote, WithdrawProposal};
+use mesh30k_ledger::operation::{
+    AttachFinding, CancelProposal, EnactProposal, Operation, Vote, WithdrawProposal,
+};
 use mesh30k_ledger::types::ProposalId;
 
 use self::voting::{GuardianAction, OnProposal, Signer};
@@ -43,8 +46,12 @@ pub(crate) enum Gov {
         #[arg(long, value_delimiter = ',')]
         choice: Vec<Choice>,
     },
-    /// Vote on a proposal; this overrides your delegate, and you can change your vote until voting ends.
-    #[command(after_help = "Example: mesh30k gov vote 1 no --reason \"the budget is too high\" --key alice")]
+    /// Vote on a proposal; this overrides your delegate, and you can change your vote until voting
+    /// ends.
+    #[command(
+        after_help = "Example: mesh30k gov vote 1 no --reason \"the budget is too high\" --key \
+            alice"
+    )]
     Vote {
         /// Proposal ID.
         proposal: ProposalId,
@@ -57,9 +64,14 @@ pub(crate) enum Gov {
         by: Signer,
     },
     /// Propose a change: parameters, a payment, a role, a validator, a freeze and more.
-    #[command(subcommand, subcommand_value_name = "KIND", subcommand_help_heading = "Kinds")]
+    #[command(
+        subcommand,
+        subcommand_value_name = "KIND",
+        subcommand_help_heading = "Kinds"
+    )]
     Propose(propose::Kind),
-    /// Show the parameters, constitution, roles, validators, operators, delegations, policy or emergencies.
+    /// Show the parameters, constitution, roles, validators, operators, delegations, policy or
+    /// emergencies.
     Info(info::Info),
     /// Let another account vote with your power whenever you do not vote.
     #[command(after_help = "Example: mesh30k gov delegate bob --topic economy --key carol")]
@@ -82,22 +94,27 @@ pub(crate) enum Gov {
         by: Signer,
     },
     /// Show what a proposal or new parameter values would change if executed now.
-    #[command(after_help = "Examples:\n  mesh30k gov simulate 3\n  mesh30k gov simulate voting_ms=3d timelock_ms=1d")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k gov simulate 3\n  \
+        mesh30k gov simulate voting_ms=3d timelock_ms=1d")]
     Simulate {
         /// A proposal ID, or parameters and their new values.
         #[arg(required = true, value_name = "PROPOSAL|NAME=VALUE")]
         subject: Vec<String>,
     },
     /// Show whether this node's metrics have worsened, and the parameter change that it suggests.
-    #[command(after_help = "Examples:\n  mesh30k gov suggest\n  mesh30k gov suggest --submit --key alice")]
+    #[command(
+        after_help = "Examples:\n  mesh30k gov suggest\n  mesh30k gov suggest --submit --key alice"
+    )]
     Suggest(suggest::SuggestArgs),
     /// Withdraw your own proposal; during the vote, this costs half of the deposit.
     #[command(after_help = "Example: mesh30k gov withdraw 3 --key alice")]
     Withdraw(OnProposal),
-    /// Signal, as a guardian, to cancel or enact a proposal; two thirds of the guardians must do so.
-    #[command(
-        after_help = "Examples:\n  mesh30k gov signal cancel 3 --key alice\n  mesh30k gov signal enact 3 --key alice"
-    )]
+    /// Signal, as a guardian, to cancel or enact a proposal; two thirds of the guardians must do
+    /// so.
+    #[command(after_help = "Examples:\n  \
+        mesh30k gov signal cancel 3 --key alice\n  \
+        mesh30k gov signal enact 3 --key alice")]
     Signal {
         /// What the guardians should do.
         action: GuardianAction,
@@ -119,7 +136,8 @@ pub(crate) enum Gov {
     /// Reward contributions, or cancel an award.
     #[command(subcommand)]
     Award(award::Award),
-    /// Attest carbon declarations, report grid intensity and signal climate emergencies, as a role holder.
+    /// Attest carbon declarations, report grid intensity and signal climate emergencies, as a role
+    /// holder.
     #[command(subcommand)]
     Carbon(carbon::Carbon),
 }
@@ -130,13 +148,28 @@ impl Gov {
             Self::List(args) => args.run(session),
             Self::Show(args) => args.run(session),
             Self::Votes { proposal, choice } => lists::votes(session, proposal, &choice),
-            Self::Vote { proposal, choice, reason, by } => {
-                let vote = Vote { proposal, choice, reason: reason.unwrap_or_default() };
-                session.done(&by.key, Operation::Vote(vote), &format!("voted {choice} on proposal {proposal}"))
+            Self::Vote {
+                proposal,
+                choice,
+                reason,
+                by,
+            } => {
+                let vote = Vote {
+                    proposal,
+                    choice,
+                    reason: reason.unwrap_or_default(),
+                };
+                session.done(
+                    &by.key,
+                    Operation::Vote(vote),
+                    &format!("voted {choice} on proposal {proposal}"),
+                )
             }
             Self::Propose(kind) => kind.run(session),
             Self::Info(info) => info.run(session),
-            Self::Delegate { account, topic, by } => voting::delegate(session, Some(&account), topic, &by),
+            Self::Delegate { account, topic, by } => {
+                voting::delegate(session, Some(&account), topic, &by)
+            }
             Self::Undelegate { topic, by } => voting::delegate(session, None, topic, &by),
             Self::Simulate { subject } => proposing::simulate(session, &subject),
             Self::Suggest(args) => args.run(session),
@@ -144,15 +177,40 @@ impl Gov {
                 let withdraw = Operation::WithdrawProposal(WithdrawProposal { proposal });
                 session.done(&by.key, withdraw, &format!("withdrew proposal {proposal}"))
             }
-            Self::Signal { action: GuardianAction::Cancel, target: OnProposal { proposal, by } } => {
-                voting::signal(session, proposal, &by, Operation::CancelProposal(CancelProposal { proposal }))
-            }
-            Self::Signal { action: GuardianAction::Enact, target: OnProposal { proposal, by } } => {
-                voting::signal(session, proposal, &by, Operation::EnactProposal(EnactProposal { proposal }))
-            }
-            Self::Review { proposal, assessment, text, by } => {
-                let finding = Operation::AttachFinding(AttachFinding { proposal, assessment, text });
-                session.done(&by.key, finding, &format!("attached a finding to proposal {proposal}"))
+            Self::Signal {
+                action: GuardianAction::Cancel,
+                target: OnProposal { proposal, by },
+            } => voting::signal(
+                session,
+                proposal,
+                &by,
+                Operation::CancelProposal(CancelProposal { proposal }),
+            ),
+            Self::Signal {
+                action: GuardianAction::Enact,
+                target: OnProposal { proposal, by },
+            } => voting::signal(
+                session,
+                proposal,
+                &by,
+                Operation::EnactProposal(EnactProposal { proposal }),
+            ),
+            Self::Review {
+                proposal,
+                assessment,
+                text,
+                by,
+            } => {
+                let finding = Operation::AttachFinding(AttachFinding {
+                    proposal,
+                    assessment,
+                    text,
+                });
+                session.done(
+                    &by.key,
+                    finding,
+                    &format!("attached a finding to proposal {proposal}"),
+                )
             }
             Self::Award(command) => command.run(session),
             Self::Carbon(command) => command.run(session),

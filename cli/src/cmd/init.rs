@@ -40,12 +40,22 @@ impl Init {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let launch = Launch::new(session, &self.node, self.name.clone(), false)?;
         let folder = NodeDir::of(self.node.dir.as_deref(), self.mesh)?;
-        let folder = if self.node.dir.is_some() { folder } else { claim::own_or(folder)? };
+        let folder = if self.node.dir.is_some() {
+            folder
+        } else {
+            claim::own_or(folder)?
+        };
         crate::damage::repair(&folder)?;
         launch.warn_of_second_node(&folder, self.mesh);
         let genesis = match folder.genesis()? {
-            Some(genesis) if genesis.chain == self.mesh && genesis.kind().is_membership_closed() => {
-                launch.screen.text(&format!("The mesh {} already exists in {}", self.mesh, folder.path().display()));
+            Some(genesis)
+                if genesis.chain == self.mesh && genesis.kind().is_membership_closed() =>
+            {
+                launch.screen.text(&format!(
+                    "The mesh {} already exists in {}",
+                    self.mesh,
+                    folder.path().display()
+                ));
                 genesis
             }
             Some(other) => bail!(folder.other_network(&other)),
@@ -60,13 +70,20 @@ impl Init {
 
     fn create(&self, launch: &Launch<'_>, folder: &NodeDir) -> Result<Genesis> {
         let newcomer = launch.newcomer(folder)?;
-        launch.screen.text(&format!("Creating the private mesh {}", self.mesh));
+        launch
+            .screen
+            .text(&format!("Creating the private mesh {}", self.mesh));
         let founder = Founder {
             name: launch.name.clone(),
             account_key: newcomer.identity.account().public(),
             validator_key: newcomer.identity.validator().public(),
             registration: newcomer.registration,
         };
-        Ok(Genesis::private(self.mesh, TimeMs(wall_ms()), founder, tables::regions()?))
+        Ok(Genesis::private(
+            self.mesh,
+            TimeMs(wall_ms()),
+            founder,
+            tables::regions()?,
+        ))
     }
 }

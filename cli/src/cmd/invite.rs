@@ -35,7 +35,8 @@ pub(crate) struct Invite {
     /// Make the new member an operator, who can invite, remove and freeze.
     #[arg(long)]
     admin: bool,
-    /// Admit temporary members, which never vote or become validators, and are removed after they leave.
+    /// Admit temporary members, which never vote or become validators, and are removed after they
+    /// leave.
     #[arg(long, conflicts_with = "admin")]
     temporary: bool,
     /// Number of machines that can join with the token [default: 1, or 100000 with --temporary]
@@ -52,42 +53,73 @@ pub(crate) struct Invite {
 impl Invite {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if self.expires.ms > MAX_INVITATION_MS {
-            bail!(UsageError(format!("--expires is {}, but must be at most 30 days", SpanMs(self.expires.ms))));
+            bail!(UsageError(format!(
+                "--expires is {}, but must be at most 30 days",
+                SpanMs(self.expires.ms)
+            )));
         }
         let (role, uses_default, as_role) = match (self.admin, self.temporary) {
             (true, _) => (InvitedRole::Operator, 1, " as an operator"),
-            (_, true) => (InvitedRole::Temporary, InvitedRole::Temporary.uses_max(), " temporarily,"),
+            (_, true) => (
+                InvitedRole::Temporary,
+                InvitedRole::Temporary.uses_max(),
+                " temporarily,",
+            ),
             _ => (InvitedRole::Member, 1, ""),
         };
         let uses = self.uses.unwrap_or(uses_default);
         if !(1..=role.uses_max()).contains(&uses) {
-            bail!(UsageError(format!("--uses is {uses}, but must be between 1 and {}", role.uses_max())));
+            bail!(UsageError(format!(
+                "--uses is {uses}, but must be between 1 and {}",
+                role.uses_max()
+            )));
         }
         let (status, list) = list_of(session)?;
         let operator = session.operator_key(OPERATOR_KEY, "")?;
         must_make_blocks(&list.members)?;
         if let Some(text) = &self.revoke {
             let key = invitation_key(text, &list)?;
-            return session.done(operator, Operation::RevokeInvitation(RevokeInvitation { key }), "invitation revoked");
+            return session.done(
+                operator,
+                Operation::RevokeInvitation(RevokeInvitation { key }),
+                "invitation revoked",
+            );
         }
         let mut secret = [0; 16];
-        getrandom::fill(&mut secret).map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
+        getrandom::fill(&mut secret)
+            .map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
         let contacts = contacts(&status, &list.members);
         if contacts.is_empty() {
-            bail!("no member has an address at which a new machine could reach it; run `mesh30k doctor`");
+            bail!(
+                "no member has an address at which a new machine could reach it; run \
+                 `mesh30k doctor`"
+            );
         }
         let key = InvitationToken::key_of(&secret).public();
         // The ledger measures the limit in block time, which may be behind this node's clock.
-        let expires = session.now()?.plus_ms(self.expires.ms).min(status.final_time.plus_ms(MAX_INVITATION_MS));
-        let create = CreateInvitation { key, expires, uses, role };
-        if session.submit(operator, Operation::CreateInvitation(create))?.is_none() {
+        let expires = session
+            .now()?
+            .plus_ms(self.expires.ms)
+            .min(status.final_time.plus_ms(MAX_INVITATION_MS));
+        let create = CreateInvitation {
+            key,
+            expires,
+            uses,
+            role,
+        };
+        if session
+            .submit(operator, Operation::CreateInvitation(create))?
+            .is_none()
+        {
             return Ok(Output::empty());
         }
         let genesis = session.client()?.genesis()?;
         let (checkpoint, branch) = checkpoint::newest(session, &genesis)?;
         // The digest covers the invitations, so read it after this one is on the ledger.
         let current: MemberList = session.client()?.get("/v1/members")?;
-        let admission_digest = current.admission_digest.context("the node runs an older version; restart it")?;
+        let admission_digest = current
+            .admission_digest
+            .context("the node runs an older version; restart it")?;
         let token = InvitationToken {
             context: genesis.context(),
             secret,
@@ -98,7 +130,9 @@ impl Invite {
             admission_digest,
             contacts,
         };
-        let mut out = Output::new(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));
+        let mut out = Output::new(
+            &serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }),
+        );
         out.line(&token);
         let machines = count(uses as usize, "machine");
         out.hint(format_args!(
@@ -108,14 +142,25 @@ impl Invite {
     }
 }
 
-/// Returns this node and other permanent members that are online, with the addresses that a new machine may reach.
+/// Returns this node and other permanent members that are online, with the addresses that a new
+/// machine may reach.
 fn contacts(status: &Status, members: &[MemberRow]) -> Vec<Contact> {
     let own = best_addresses(status.addresses.clone(), InvitationToken::ADDRESSES_MAX);
-    let mut online: Vec<&MemberRow> = members.iter().filter(|it| it.is_online && !it.is_temporary).collect();
+    let mut online: Vec<&MemberRow> = members
+        .iter()
+        .filter(|it| it.is_online && !it.is_temporary)
+        .collect();
     online.sort_by_key(|member| (!member.is_self, !member.is_validator));
     let contact = |member: &MemberRow| {
-        let texts = if member.is_self { &own } else { &member.addresses };
-        let addresses = texts.iter().filter_map(|text| text.parse().ok()).take(InvitationToken::ADDRESSES_MAX);
+        let texts = if member.is_self {
+            &own
+        } else {
+            &member.addresses
+        };
+        let addresses = texts
+            .iter()
+            .filter_map(|text| text.parse().ok())
+            .take(InvitationToken::ADDRESSES_MAX);
         Some(Contact {
             name: member.name.clone(),
             is_operator: member.is_operator,
@@ -123,20 +168,32 @@ fn contacts(status: &Status, members: &[MemberRow]) -> Vec<Contact> {
             addresses: addresses.collect(),
         })
     };
-    let contacts = online.into_iter().filter_map(contact).filter(|contact| !contact.addresses.is_empty());
+    let contacts = online
+        .into_iter()
+        .filter_map(contact)
+        .filter(|contact| !contact.addresses.is_empty());
     contacts.take(InvitationToken::CONTACTS_MAX).collect()
 }
 
 /// Resolves a token, or a prefix of an open invitation's public key.
 fn invitation_key(text: &str, list: &MemberList) -> Result<PublicKey, UsageError> {
     if InvitationToken::is_meant(text) {
-        let token = text.parse::<InvitationToken>().map_err(|error| UsageError(error.to_string()))?;
+        let token = text
+            .parse::<InvitationToken>()
+            .map_err(|error| UsageError(error.to_string()))?;
         return Ok(token.secret_key().public());
     }
     let keys = list.invitations.iter().map(|invitation| invitation.key);
-    match keys.filter(|key| !text.is_empty() && key.to_string().starts_with(text)).collect::<Vec<_>>()[..] {
+    match keys
+        .filter(|key| !text.is_empty() && key.to_string().starts_with(text))
+        .collect::<Vec<_>>()[..]
+    {
         [key] => Ok(key),
-        [] => Err(UsageError(format!("no open invitation has the id `{text}`; see `mesh30k mesh member list`"))),
-        _ => Err(UsageError(format!("several invitations start with `{text}`; give more of the id"))),
+        [] => Err(UsageError(format!(
+            "no open invitation has the id `{text}`; see `mesh30k mesh member list`"
+        ))),
+        _ => Err(UsageError(format!(
+            "several invitations start with `{text}`; give more of the id"
+        ))),
     }
 }

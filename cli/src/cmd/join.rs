@@ -53,8 +53,13 @@ hosts one agent per CPU core, up to 4.";
 #[derive(Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Join {
-    /// Invitation token, path or URL of a network file, or name of a built-in network [default: the most recently joined network]
-    #[arg(value_name = "TOKEN|NETWORK", env = "MESH30K_INVITATION", hide_env_values = true)]
+    /// Invitation token, path or URL of a network file, or name of a built-in network
+    /// [default: the most recently joined network]
+    #[arg(
+        value_name = "TOKEN|NETWORK",
+        env = "MESH30K_INVITATION",
+        hide_env_values = true
+    )]
     network: Option<String>,
     /// Name of this machine in a private mesh [default: its host name]
     #[arg(long)]
@@ -64,7 +69,8 @@ pub(crate) struct Join {
     /// Run as a bootstrap node, the first contact of new nodes, without hosting agents.
     #[arg(long, conflicts_with = "agents")]
     bootstrap_node: bool,
-    /// Apply to be a validator of a public test network, with a token that `network launch` printed.
+    /// Apply to be a validator of a public test network, with a token that `network launch`
+    /// printed.
     #[arg(long, value_name = "TOKEN", conflicts_with = "bootstrap_node")]
     validator: Option<String>,
     /// Do nothing unless the node in --dir is this machine's.
@@ -88,11 +94,18 @@ impl Join {
             && !claim::is_served_here(&NodeDir::at(dir)?)?
         {
             // After a failure, launchd would restart the service for ever.
-            note(format_args!("This machine has no node in {}, so nothing was started.", dir.display()));
+            note(format_args!(
+                "This machine has no node in {}, so nothing was started.",
+                dir.display()
+            ));
             return Ok(Output::empty());
         }
         let mut launch = Launch::new(session, &self.node, self.name.clone(), self.bootstrap_node)?;
-        launch.seat_token = self.validator.as_deref().map(str::parse::<SeatToken>).transpose()?;
+        launch.seat_token = self
+            .validator
+            .as_deref()
+            .map(str::parse::<SeatToken>)
+            .transpose()?;
         let (folder, network) = match self.network.as_deref() {
             // The name of a network file may start like a token.
             Some(token) if InvitationToken::is_meant(token) && !Path::new(token).exists() => {
@@ -103,8 +116,8 @@ impl Join {
         launch.run(folder, &network)
     }
 
-    /// Locates and validates the network file and the node's data directory. Fails if the directory holds a node from
-    /// another network.
+    /// Locates and validates the network file and the node's data directory. Fails if the directory
+    /// holds a node from another network.
     fn find(&self, launch: &Launch<'_>) -> Result<(NodeDir, NetworkFile)> {
         let dir = self.node.dir.as_deref();
         let screen = &launch.screen;
@@ -114,11 +127,24 @@ impl Join {
         {
             (folder, network, None)
         } else {
-            let moved = if self.network.is_none() && dir.is_none() { JoinedNode::moved() } else { None };
-            let source = Source::named(self.network.as_deref()).map_err(|error| moved.unwrap_or(error))?;
+            let moved = if self.network.is_none() && dir.is_none() {
+                JoinedNode::moved()
+            } else {
+                None
+            };
+            let source =
+                Source::named(self.network.as_deref()).map_err(|error| moved.unwrap_or(error))?;
             let network = source.read()?;
             let folder = NodeDir::of(dir, network.genesis().chain)?;
-            (if dir.is_some() { folder } else { claim::own_or(folder)? }, network, Some(source))
+            (
+                if dir.is_some() {
+                    folder
+                } else {
+                    claim::own_or(folder)?
+                },
+                network,
+                Some(source),
+            )
         };
         screen.text(&format!("Joining {}", network.genesis().chain));
         damage::repair(&folder)?;
@@ -126,18 +152,28 @@ impl Join {
         let known = folder.network()?;
         if known.is_none() && network.genesis().kind().is_membership_closed() {
             bail!(UsageError(
-                "a private mesh admits only by invitation; ask an operator to run `mesh30k invite`".into()
+                "a private mesh admits only by invitation; ask an operator to run `mesh30k invite`"
+                    .into()
             ));
         }
-        screen.pass(&checks::network(&network, known.as_ref() == Some(&network), TimeMs(wall_ms())))?;
+        screen.pass(&checks::network(
+            &network,
+            known.as_ref() == Some(&network),
+            TimeMs(wall_ms()),
+        ))?;
         let fingerprint = network.fingerprint();
-        screen.finding(&if known.is_none() && source.as_ref().is_some_and(Source::is_unprotected) {
-            Severity::Warn
-                .of(Kind::Fingerprint, format!("{fingerprint} was downloaded without TLS"))
-                .with_remedy("compare it with the fingerprint that the operators publish")
-        } else {
-            Severity::Ok.of(Kind::Fingerprint, fingerprint)
-        });
+        screen.finding(
+            &if known.is_none() && source.as_ref().is_some_and(Source::is_unprotected) {
+                Severity::Warn
+                    .of(
+                        Kind::Fingerprint,
+                        format!("{fingerprint} was downloaded without TLS"),
+                    )
+                    .with_remedy("compare it with the fingerprint that the operators publish")
+            } else {
+                Severity::Ok.of(Kind::Fingerprint, fingerprint)
+            },
+        );
         if source.is_none() || network.genesis().kind().is_membership_closed() {
             return Ok((folder, network));
         }

@@ -1,6 +1,7 @@
 //! `mesh30k network launch`: creates a public test network of this machine and runs its node.
 //!
-//! This module is beside `init`, because it needs `join`, and the node that `join` runs needs `network`.
+//! This module is beside `init`, because it needs `join`, and the node that `join` runs needs
+//! `network`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -51,7 +52,8 @@ Pass --address again if the address of this machine has changed.";
 #[derive(Args)]
 #[command(after_help = HELP)]
 pub(crate) struct LaunchTestNetwork {
-    /// Name of the network: up to 24 characters from a-z, 0-9 and -. The word `-testnet` is appended.
+    /// Name of the network: up to 24 characters from a-z, 0-9 and -. The word `-testnet` is
+    /// appended.
     name: ChainId,
     /// Public DNS name or IP address of this machine; required for a new network.
     #[arg(long, value_name = "HOST")]
@@ -75,23 +77,39 @@ impl Endpoints {
     /// Returns the endpoints of `host` with the ports that `config` sets.
     fn of(host: &Host, config: &Config) -> Result<Self> {
         let p2p_port = p2p_port(config);
-        let public_port = config.network.publish().map_or(PUBLIC_PORT, |socket| socket.port());
+        let public_port = config
+            .network
+            .publish()
+            .map_or(PUBLIC_PORT, |socket| socket.port());
         if p2p_port == 0 || public_port == 0 {
-            bail!(UsageError(format!("others cannot find port 0; set a fixed port in --listen and {PUBLISH_KEY}")));
+            bail!(UsageError(format!(
+                "others cannot find port 0; set a fixed port in --listen and {PUBLISH_KEY}"
+            )));
         }
-        Ok(Self { p2p: host.multiaddress(p2p_port), url: host.url(public_port) })
+        Ok(Self {
+            p2p: host.multiaddress(p2p_port),
+            url: host.url(public_port),
+        })
     }
 
     /// Makes these the founder's endpoints in a network file.
     fn write_into(&self, network: &mut NetworkDescription) {
-        let founder = network.bootstrap.iter_mut().filter(|node| node.name == SOLE_FOUNDER_NAME);
+        let founder = network
+            .bootstrap
+            .iter_mut()
+            .filter(|node| node.name == SOLE_FOUNDER_NAME);
         for address in founder.flat_map(|node| &mut node.addresses) {
             if let Some((_, peer)) = address.rsplit_once("/p2p/") {
                 *address = format!("{}/p2p/{peer}", self.p2p);
             }
         }
-        network.pages.insert(NetworkFile::JOIN_PAGE.to_owned(), format!("{}{NETWORK_FILE}", self.url));
-        network.pages.insert(STATUS_PAGE.to_owned(), self.url.clone());
+        network.pages.insert(
+            NetworkFile::JOIN_PAGE.to_owned(),
+            format!("{}{NETWORK_FILE}", self.url),
+        );
+        network
+            .pages
+            .insert(STATUS_PAGE.to_owned(), self.url.clone());
     }
 }
 
@@ -99,68 +117,107 @@ impl LaunchTestNetwork {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let chain = chain_of(self.name)?;
         let folder = NodeDir::of(self.node.dir.as_deref(), chain)?;
-        let folder = if self.node.dir.is_some() { folder } else { claim::own_or(folder)? };
+        let folder = if self.node.dir.is_some() {
+            folder
+        } else {
+            claim::own_or(folder)?
+        };
         damage::repair(&folder)?;
         let known = folder.genesis()?;
         if let Some(genesis) = &known {
             let own = read_account_key(&folder.account_key())?.public();
-            if genesis.chain != chain || genesis.kind().is_membership_closed() || genesis.operators.keys != [own] {
+            if genesis.chain != chain
+                || genesis.kind().is_membership_closed()
+                || genesis.operators.keys != [own]
+            {
                 bail!(folder.other_network(genesis));
             }
         }
         if let Some(network) = folder.network()? {
             return self.launch_again(session, folder, network);
         }
-        let advice = "a new network needs --address, the DNS name or IP address at which others reach this machine";
-        let host = self.address.as_ref().ok_or_else(|| UsageError(advice.into()))?;
+        let advice = "a new network needs --address, the DNS name or IP address at which others \
+            reach this machine";
+        let host = self
+            .address
+            .as_ref()
+            .ok_or_else(|| UsageError(advice.into()))?;
         let (node, endpoints) = self.server_settings(host, Layers::new())?;
         // Fail before the genesis exists.
-        if let Some(socket) = node.over(with_environment(Layers::new())?)?.finish()?.network.publish() {
+        if let Some(socket) = node
+            .over(with_environment(Layers::new())?)?
+            .finish()?
+            .network
+            .publish()
+        {
             drop(bind(PUBLISH_KEY, socket)?);
         }
         let launch = Launch::new(session, &node, None, false)?;
-        launch.screen.text(&format!("Creating the public test network {chain}"));
+        launch
+            .screen
+            .text(&format!("Creating the public test network {chain}"));
         let network = self.create(&launch, &folder, known, &endpoints)?;
         run_node(launch, folder, &network, &endpoints)
     }
 
     /// Runs the node of an existing network, and moves it if --address has changed.
-    fn launch_again(&self, session: &Session, folder: NodeDir, mut network: NetworkFile) -> Result<Output> {
+    fn launch_again(
+        &self,
+        session: &Session,
+        folder: NodeDir,
+        mut network: NetworkFile,
+    ) -> Result<Output> {
         let chain = network.genesis().chain;
         let dir = folder.path().display().to_string();
         let saved = folder.settings(&network)?;
         let announced = saved.clone().finish()?.p2p.announce;
-        let old = announced.first().and_then(|address| Host::of_multiaddress(address)).map(|(host, _)| host);
+        let old = announced
+            .first()
+            .and_then(|address| Host::of_multiaddress(address))
+            .map(|(host, _)| host);
         let advice = "p2p.announce names no address of this machine; pass --address";
-        let host = self.address.as_ref().or(old.as_ref()).ok_or_else(|| UsageError(advice.into()))?;
+        let host = self
+            .address
+            .as_ref()
+            .or(old.as_ref())
+            .ok_or_else(|| UsageError(advice.into()))?;
         if Some(host) == old.as_ref() {
-            let endpoints = Endpoints::of(host, &self.node.over(with_environment(saved)?)?.finish()?)?;
+            let endpoints =
+                Endpoints::of(host, &self.node.over(with_environment(saved)?)?.finish()?)?;
             let launch = Launch::new(session, &self.node, None, false)?;
-            launch.screen.text(&format!("{chain} already exists in {dir}, and keeps its address and parameters"));
+            launch.screen.text(&format!(
+                "{chain} already exists in {dir}, and keeps its address and parameters"
+            ));
             return run_node(launch, folder, &network, &endpoints);
         }
         claim::check(&folder)?;
         if let Some(pid) = folder.holder() {
             bail!(UsageError(format!(
-                "the node is running as pid {pid}, so its address cannot change; stop it, and run this command again"
+                "the node is running as pid {pid}, so its address cannot change; stop it, and run \
+                 this command again"
             )));
         }
         let (node, endpoints) = self.server_settings(host, saved)?;
         let mut description = network.description().clone();
         endpoints.write_into(&mut description);
-        // After a handover the edition stays. The file's contacts then lead new nodes to the new address.
+        // After a handover the edition stays. The file's contacts then lead new nodes to the new
+        // address.
         if let Some(next) = description.sign_alone(&read_account_key(&folder.account_key())?)? {
             replace(&folder.path().join(NETWORK_FILE), &next.to_json())?;
             network = next;
         }
-        let node = node.with_settings([("network.bootstrap", network.bootstrap().join(","))].into_iter());
+        let node =
+            node.with_settings([("network.bootstrap", network.bootstrap().join(","))].into_iter());
         let launch = Launch::new(session, &node, None, false)?;
-        launch.screen.text(&format!("{chain} already exists in {dir}, and moves to {}", endpoints.url));
+        launch.screen.text(&format!(
+            "{chain} already exists in {dir}, and moves to {}",
+            endpoints.url
+        ));
         run_node(launch, folder, &network, &endpoints)
     }
 
-    /// Returns the flags with the settings of a server at `host`. The ports are fixed, because the network file names
-    /// them. `saved` holds the settings of an existing node.
+    /// Returns the flags with the settings of a server at `host`. The ports are fixed, because the
+    /// network file names them. `saved` holds the settings of an existing node.
     fn server_settings(&self, host: &Host, saved: Layers) -> Result<(NodeArgs, Endpoints)> {
         let layers = self.node.over(with_environment(saved)?)?;
         let config = layers.clone().finish()?;
@@ -169,23 +226,42 @@ impl LaunchTestNetwork {
         if layers.origin("p2p.max_peers") == Origin::Default {
             settings.push(("p2p.max_peers", PEERS_MAX.to_string()));
         }
-        // A listener on all interfaces follows the address family of the host. One on a single interface stays.
+        // A listener on all interfaces follows the address family of the host. One on a single
+        // interface stays.
         let is_wildcard = |socket: SocketAddr| socket.ip().is_unspecified();
-        if config.p2p.listen.iter().all(|address| socket_of(address).is_some_and(is_wildcard)) {
+        if config
+            .p2p
+            .listen
+            .iter()
+            .all(|address| socket_of(address).is_some_and(is_wildcard))
+        {
             let port = p2p_port(&config);
             let ipv6 = format!("/ip6/::/tcp/{port}");
-            settings
-                .push(("p2p.listen", if host.is_ipv6() { ipv6 } else { format!("/ip4/0.0.0.0/tcp/{port},{ipv6}") }));
+            settings.push((
+                "p2p.listen",
+                if host.is_ipv6() {
+                    ipv6
+                } else {
+                    format!("/ip4/0.0.0.0/tcp/{port},{ipv6}")
+                },
+            ));
         }
         if config.network.publish().is_none_or(is_wildcard) {
-            let port = config.network.publish().map_or(PUBLIC_PORT, |socket| socket.port());
-            settings.push((PUBLISH_KEY, SocketAddr::new(wildcard(host), port).to_string()));
+            let port = config
+                .network
+                .publish()
+                .map_or(PUBLIC_PORT, |socket| socket.port());
+            settings.push((
+                PUBLISH_KEY,
+                SocketAddr::new(wildcard(host), port).to_string(),
+            ));
         }
         settings.retain(|(key, _)| matches!(layers.origin(key), Origin::Default | Origin::File(_)));
         Ok((self.node.with_settings(settings.into_iter()), endpoints))
     }
 
-    /// Creates the keys and the signed network file. `known` is the genesis that an interrupted attempt has saved.
+    /// Creates the keys and the signed network file. `known` is the genesis that an interrupted
+    /// attempt has saved.
     fn create(
         &self,
         launch: &Launch<'_>,
@@ -197,9 +273,17 @@ impl LaunchTestNetwork {
         let founder = FoundingValidator {
             account_key: newcomer.identity.account().public(),
             validator_key: newcomer.identity.validator().public(),
-            node: NodeRegistration { addresses: vec![endpoints.p2p.clone()], ..newcomer.registration },
+            node: NodeRegistration {
+                addresses: vec![endpoints.p2p.clone()],
+                ..newcomer.registration
+            },
         };
-        let mut description = found(chain_of(self.name)?, TimeMs(wall_ms()), &self.parameters, founder)?;
+        let mut description = found(
+            chain_of(self.name)?,
+            TimeMs(wall_ms()),
+            &self.parameters,
+            founder,
+        )?;
         if let Some(genesis) = known {
             description.genesis = genesis;
         }
@@ -211,22 +295,44 @@ impl LaunchTestNetwork {
 }
 
 /// Runs the node, and says how others join once it is ready.
-fn run_node(mut launch: Launch<'_>, folder: NodeDir, network: &NetworkFile, endpoints: &Endpoints) -> Result<Output> {
-    let url = format!("{}{NETWORK_FILE}#{}", endpoints.url, network.fingerprint_fragment());
+fn run_node(
+    mut launch: Launch<'_>,
+    folder: NodeDir,
+    network: &NetworkFile,
+    endpoints: &Endpoints,
+) -> Result<Output> {
+    let url = format!(
+        "{}{NETWORK_FILE}#{}",
+        endpoints.url,
+        network.fingerprint_fragment()
+    );
     let founder = read_account_key(&folder.account_key())?;
     let expires = TimeMs(wall_ms()).plus_ms(TOKEN_MS);
     claim::check(&folder)?;
     let tokens = SeatToken::issue(folder.path(), &founder, &network.genesis().hash(), expires)
-        .with_context(|| format!("cannot record the validator tokens in {}", folder.path().display()))?;
+        .with_context(|| {
+            format!(
+                "cannot record the validator tokens in {}",
+                folder.path().display()
+            )
+        })?;
     let mut lines = vec![
         "\nAnyone can join with:".to_owned(),
         format!("  mesh30k join {url}"),
-        "To add validators, run one of these secret commands on each of at least two servers.".to_owned(),
+        "To add validators, run one of these secret commands on each of at least two servers."
+            .to_owned(),
         format!("Each works once, until {expires} or the next launch:"),
     ];
-    lines.extend(tokens.iter().map(|token| format!("  mesh30k join {url} --validator {token}")));
+    lines.extend(
+        tokens
+            .iter()
+            .map(|token| format!("  mesh30k join {url} --validator {token}")),
+    );
     lines.push("To keep this node running after logout and reboot:".to_owned());
-    lines.push(format!("  mesh30k node service install --dir {}", folder.path().display()));
+    lines.push(format!(
+        "  mesh30k node service install --dir {}",
+        folder.path().display()
+    ));
     lines.push(format!("The status page is at {}", endpoints.url));
     launch.instructions = Some(lines.join("\n"));
     launch.run(folder, network)
@@ -234,10 +340,16 @@ fn run_node(mut launch: Launch<'_>, folder: NodeDir, network: &NetworkFile, endp
 
 /// Returns the port on which the node listens for peers, or 0 if it has no fixed one.
 fn p2p_port(config: &Config) -> u16 {
-    config.p2p.listen.first().and_then(|address| socket_of(address)).map_or(0, |socket| socket.port())
+    config
+        .p2p
+        .listen
+        .first()
+        .and_then(|address| socket_of(address))
+        .map_or(0, |socket| socket.port())
 }
 
-/// Returns the address at which a listener accepts the clients of `host`. A DNS name may lead to IPv4 and to IPv6.
+/// Returns the address at which a listener accepts the clients of `host`. A DNS name may lead to
+/// IPv4 and to IPv6.
 fn wildcard(host: &Host) -> IpAddr {
     match host {
         Host::Ip(IpAddr::V4(_)) => Ipv4Addr::UNSPECIFIED.into(),

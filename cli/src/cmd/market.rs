@@ -20,7 +20,9 @@ use crate::session::{NODE_KEY, Session};
 pub(crate) enum Market {
     /// List and search the listings, the best rated first.
     #[command(visible_alias = "search")]
-    #[command(after_help = "Examples:\n  mesh30k market list\n  mesh30k market list rain kenya --kind data")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k market list\n  \
+        mesh30k market list rain kenya --kind data")]
     List(show::ListArgs),
     /// Show a listing's terms, rating and impact.
     #[command(after_help = "Example: mesh30k market show 5f0c")]
@@ -31,8 +33,9 @@ pub(crate) enum Market {
     /// Sell something: create a listing and print its id, or change the terms of your listing.
     Offer(offer::Offer),
     /// Pay for a listing, and download it if it is a file or directory.
-    #[command(after_help = "Examples:\n  mesh30k market buy 5f0c --out rain.csv --key bob\n  mesh30k market buy 81c2 \
-                            2g --max-cost 0.5")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k market buy 5f0c --out rain.csv --key bob\n  \
+        mesh30k market buy 81c2 2g --max-cost 0.5")]
     Buy(buy::BuyArgs),
     /// Rate a listing that you have bought from or have paid a task for.
     #[command(after_help = "Example: mesh30k market rate 5f0c 4 --key bob")]
@@ -69,17 +72,29 @@ impl Market {
             Self::Show { listing } => show::show(session, &listing),
             Self::Offer(offer) => offer.run(session),
             Self::Buy(args) => args.run(session),
-            Self::Rate { listing, stars, key } => {
-                session.execute(&key, Operation::Rate(Rate { listing: id(&listing)?, stars }))
-            }
-            Self::Withdraw { listing, key } => {
-                session.execute(&key, Operation::Unlist(Unlist { listing: id(&listing)? }))
-            }
+            Self::Rate {
+                listing,
+                stars,
+                key,
+            } => session.execute(
+                &key,
+                Operation::Rate(Rate {
+                    listing: id(&listing)?,
+                    stars,
+                }),
+            ),
+            Self::Withdraw { listing, key } => session.execute(
+                &key,
+                Operation::Unlist(Unlist {
+                    listing: id(&listing)?,
+                }),
+            ),
         }
     }
 }
 
-/// Returns a transaction's result. Only the id of what it created goes to stdout, so that a script can capture it.
+/// Returns a transaction's result. Only the id of what it created goes to stdout, so that a script
+/// can capture it.
 pub(crate) fn created(row: &TransactionRow, id: Option<Hash>) -> Output {
     let mut out = Output::new(row);
     out.hint(outcome(row));
@@ -88,5 +103,9 @@ pub(crate) fn created(row: &TransactionRow, id: Option<Hash>) -> Output {
 }
 
 fn outcome(row: &TransactionRow) -> String {
-    format!("{}: final in block {}", or_dash(row.outcome.as_ref()), or_dash(row.height))
+    format!(
+        "{}: final in block {}",
+        or_dash(row.outcome.as_ref()),
+        or_dash(row.height)
+    )
 }

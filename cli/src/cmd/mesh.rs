@@ -88,23 +88,38 @@ impl Mesh {
 
 /// Formats a freeze with its scope, end time and reason.
 fn frozen_line(row: &FreezeRow) -> String {
-    let FreezeRow { scope, by, reason, until, recorded } = row;
+    let FreezeRow {
+        scope,
+        by,
+        reason,
+        until,
+        recorded,
+    } = row;
     let ends = from_now(TimeMs(wall_ms()), *until);
-    let noted = if *recorded { "" } else { " (not on the ledger yet)" };
+    let noted = if *recorded {
+        ""
+    } else {
+        " (not on the ledger yet)"
+    };
     format!("FROZEN: {scope} until {until}, {ends}, by {by}: {reason}{noted}")
 }
 
 /// Returns a "FROZEN" label if `scope` is frozen, and otherwise an empty string.
 fn mark(tree: &MeshTree, scope: Scope) -> String {
     let frozen = tree.freezes.iter().find(|freeze| freeze.scope == scope);
-    frozen.map(|freeze| format!(", FROZEN until {}", freeze.until)).unwrap_or_default()
+    frozen
+        .map(|freeze| format!(", FROZEN until {}", freeze.until))
+        .unwrap_or_default()
 }
 
 fn tree(session: &Session, only: Option<SectorId>) -> Result<Output> {
     let mut tree = session.client()?.mesh_tree()?;
     if let Some(sector) = only {
         tree.sectors.retain(|row| row.sector == sector);
-        anyhow::ensure!(!tree.sectors.is_empty(), "there is no sector {sector}; `mesh30k mesh tree` shows all");
+        anyhow::ensure!(
+            !tree.sectors.is_empty(),
+            "there is no sector {sector}; `mesh30k mesh tree` shows all"
+        );
     }
     let mut out = Output::new(&tree);
     let elsewhere = |freeze: &&FreezeRow| matches!(freeze.scope, Scope::Global | Scope::Agent(_));
@@ -124,7 +139,11 @@ fn tree(session: &Session, only: Option<SectorId>) -> Result<Output> {
             mark(&tree, Scope::Sector(sector.sector))
         ));
         for (index, cluster) in sector.clusters.iter().enumerate() {
-            let branch = if index + 1 == sector.clusters.len() { "└" } else { "├" };
+            let branch = if index + 1 == sector.clusters.len() {
+                "└"
+            } else {
+                "├"
+            };
             out.line(format!(
                 "  {branch} cluster {:<6} lead node {:<4} deputy {:<4} {:>3} agents{}",
                 cluster.cluster.to_string(),
@@ -147,11 +166,26 @@ mod tests {
         let scope = Scope::Sector(SectorId(1));
         let until = TimeMs(1_797_726_330_794);
         let by = mesh30k_ledger::features::freeze::Freezer::Operators;
-        let freeze = FreezeRow { scope, by, reason: "drill".into(), until, recorded: false };
+        let freeze = FreezeRow {
+            scope,
+            by,
+            reason: "drill".into(),
+            until,
+            recorded: false,
+        };
         let said = frozen_line(&freeze);
-        assert!(said.starts_with("FROZEN: sector:1 until 2026-12-20 00:25:30 UTC, "), "{said}");
-        assert!(said.ends_with("by operators: drill (not on the ledger yet)"), "{said}");
-        let tree = MeshTree { freezes: vec![freeze], ..MeshTree::default() };
+        assert!(
+            said.starts_with("FROZEN: sector:1 until 2026-12-20 00:25:30 UTC, "),
+            "{said}"
+        );
+        assert!(
+            said.ends_with("by operators: drill (not on the ledger yet)"),
+            "{said}"
+        );
+        let tree = MeshTree {
+            freezes: vec![freeze],
+            ..MeshTree::default()
+        };
         assert_eq!(mark(&tree, scope), ", FROZEN until 2026-12-20 00:25:30 UTC");
         assert_eq!(mark(&tree, Scope::Sector(SectorId(0))), "");
     }

@@ -1,15 +1,15 @@
 //! The subcommands. The modules mirror the command tree: `mesh30k wallet key` is in `wallet::key`.
 //!
-//! Each module defines a clap type with a `run` method. Doc comments on these types are the `--help` text, and
-//! `after_help` holds examples, which a test parses. `run` takes a `Session`, which locates the node and unlocks keys,
-//! calls the node's HTTP API, and returns an `Output`.
+//! Each module defines a clap type with a `run` method. Doc comments on these types are the
+//! `--help` text, and `after_help` holds examples, which a test parses. `run` takes a `Session`,
+//! which locates the node and unlocks keys, calls the node's HTTP API, and returns an `Output`.
 //!
 //! Conventions:
-//! - `render` prints the `Output` as text or JSON, and escapes control characters. A command that streams passes each
-//!   item to `render::emit`.
+//! - `render` prints the `Output` as text or JSON, and escapes control characters. A command that
+//!   streams passes each item to `render::emit`.
 //! - Progress goes to stderr, through `output::note`.
-//! - Ledger writes go through `Session::submit`. List the command in `session::write_mode`, which gives it `--dry-run`
-//!   and `--offline`.
+//! - Ledger writes go through `Session::submit`. List the command in `session::write_mode`, which
+//!   gives it `--dry-run` and `--offline`.
 //! - Commands return errors instead of exiting. The `exit` module maps each error to an exit code.
 
 pub(crate) mod agent;

@@ -128,7 +128,11 @@ impl Model {
             Self::List { words } => list::run(session, &words),
             Self::Serve(args) => args.run(session),
             Self::Set(args) => args.run(session),
-            Self::Logs { name, follow } => print_log(&session.home_node()?, &settings::route(&name, "log")?, follow),
+            Self::Logs { name, follow } => print_log(
+                &session.home_node()?,
+                &settings::route(&name, "log")?,
+                follow,
+            ),
             Self::Unload { name } => unload(session, &name),
             Self::Remove { name } => remove::run(session, &name),
             Self::Stop => serve::stop(session),
@@ -137,7 +141,13 @@ impl Model {
 }
 
 fn unload(session: &Session, name: &str) -> Result<Output> {
-    let answer: UnloadAnswer = session.home_node()?.post_without_timeout(&settings::route(name, "unload")?, &())?;
-    let state = if answer.is_unloaded { "is unloaded" } else { "unloads when its running requests have finished" };
+    let answer: UnloadAnswer = session
+        .home_node()?
+        .post_without_timeout(&settings::route(name, "unload")?, &())?;
+    let state = if answer.is_unloaded {
+        "is unloaded"
+    } else {
+        "unloads when its running requests have finished"
+    };
     Ok(Output::new(&answer).with_line(format!("{name} {state}. The next request loads it again.")))
 }

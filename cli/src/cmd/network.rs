@@ -1,7 +1,8 @@
 //! `mesh30k network`: creates and renews the signed network file of a public network.
 //!
-//! The founders do not need to meet or share secrets: they exchange only files with public keys and signatures.
-//! A test network needs only one founder; `test_network` builds its genesis, and `publisher` serves its file.
+//! The founders do not need to meet or share secrets: they exchange only files with public keys and
+//! signatures. A test network needs only one founder; `test_network` builds its genesis, and
+//! `publisher` serves its file.
 
 pub(crate) mod checkpoint;
 mod founding;
@@ -44,7 +45,8 @@ pub(crate) enum Network {
     Introduce(Introduce),
     /// Create the network file of a new network; add the founders afterwards with `network add`.
     #[command(
-        after_help = "Example: mesh30k network init harbour-1 --threshold 2 --set voting_ms=2d --treasury-limit 20000"
+        after_help = "Example: mesh30k network init harbour-1 --threshold 2 --set voting_ms=2d \
+            --treasury-limit 20000"
     )]
     Init(Init),
     /// Add founders and bootstrap nodes from their introduction files.
@@ -68,7 +70,8 @@ pub(crate) enum Network {
         #[arg(long)]
         no_node: bool,
     },
-    /// Check that a network file is valid and signed, and that no single founder controls the network.
+    /// Check that a network file is valid and signed, and that no single founder controls the
+    /// network.
     #[command(after_help = "Example: mesh30k network check network.json --has dan.json")]
     Check {
         /// The network file.
@@ -86,8 +89,8 @@ pub(crate) enum Network {
         /// The network file.
         file: PathBuf,
     },
-    /// Create the next edition (version) of a network file, with a new trusted checkpoint; the current operators
-    /// must sign it.
+    /// Create the next edition (version) of a network file, with a new trusted checkpoint; the
+    /// current operators must sign it.
     #[command(after_help = "Example: mesh30k network renew network.json --expires +30d")]
     Renew(Renew),
     /// Generate a static public status page for any web server.
@@ -102,7 +105,8 @@ pub(crate) struct Init {
     /// Number of operator signatures required for the network file, freezes and thaws.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(2..=15))]
     threshold: u8,
-    /// Set a ledger parameter; can be repeated. For example, `faucet_amount_uftns=0` disables the faucet.
+    /// Set a ledger parameter; can be repeated. For example, `faucet_amount_uftns=0` disables the
+    /// faucet.
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parameter_values::change)]
     parameters: Vec<ParameterChange>,
     /// Output file.
@@ -137,8 +141,8 @@ pub(crate) struct Renew {
 /// Options that can change with each edition (version) of a network file.
 #[derive(Args)]
 struct EditionArgs {
-    /// Expiry time of this edition, such as 2027-03-01T08:00Z or +30d, within 90 days. Nodes cannot join with an
-    /// expired file.
+    /// Expiry time of this edition, such as 2027-03-01T08:00Z or +30d, within 90 days. Nodes cannot
+    /// join with an expired file.
     #[arg(long, value_name = "TIME", default_value = "+30d")]
     expires: When,
     /// Time from which nodes can join [default: unchanged, or immediately for a new network]
@@ -160,7 +164,10 @@ impl Network {
             Self::Introduce(introduce) => introduce.run(session),
             Self::Page(page) => page.run(session),
             Self::Init(init) => init.run(now),
-            Self::Add { file, introductions } => edit(&file, |network| {
+            Self::Add {
+                file,
+                introductions,
+            } => edit(&file, |network| {
                 for path in &introductions {
                     let added = founding::add(network, &Introduction::read(path)?);
                     added.with_context(|| format!("cannot add {}", path.display()))?;
@@ -177,7 +184,13 @@ impl Network {
 
 impl Init {
     fn run(self, now: TimeMs) -> Result<Output> {
-        let mut network = founding::begin(self.chain, now, self.threshold, &self.parameters, &self.limits)?;
+        let mut network = founding::begin(
+            self.chain,
+            now,
+            self.threshold,
+            &self.parameters,
+            &self.limits,
+        )?;
         self.terms.apply(&mut network, now)?;
         let file = NetworkFile::new(network)?;
         create(&self.out, &file.to_json())?;
@@ -186,23 +199,34 @@ impl Init {
 }
 
 impl Renew {
-    fn apply(&self, session: &Session, network: &mut NetworkDescription, now: TimeMs) -> Result<()> {
+    fn apply(
+        &self,
+        session: &Session,
+        network: &mut NetworkDescription,
+        now: TimeMs,
+    ) -> Result<()> {
         for name in &self.remove {
             let is_there = network.bootstrap.iter().any(|node| node.name == *name);
             ensure!(
                 is_there,
-                UsageError(format!("{name} has no bootstrap node; `mesh30k network show` lists the bootstrap nodes"))
+                UsageError(format!(
+                    "{name} has no bootstrap node; `mesh30k network show` lists the bootstrap nodes"
+                ))
             );
             network.bootstrap.retain(|node| node.name != *name);
         }
         network.protocol = self.protocol.unwrap_or(network.protocol);
         network.successor = self.successor.clone().or(network.successor.take());
         if !self.no_node {
-            let newest = checkpoint::newest(session, &network.genesis).map(|(checkpoint, _)| checkpoint);
-            network.checkpoint =
-                Some(newest.context("cannot fetch a new trusted checkpoint (use --no-node to keep the old one)")?);
-            network.operators_proof =
-                Some(Box::new(checkpoint::operators_proof(&session.client()?, &network.genesis)?));
+            let newest =
+                checkpoint::newest(session, &network.genesis).map(|(checkpoint, _)| checkpoint);
+            network.checkpoint = Some(newest.context(
+                "cannot fetch a new trusted checkpoint (use --no-node to keep the old one)",
+            )?);
+            network.operators_proof = Some(Box::new(checkpoint::operators_proof(
+                &session.client()?,
+                &network.genesis,
+            )?));
         }
         self.terms.apply(network, now)
     }
@@ -215,10 +239,20 @@ impl EditionArgs {
             network.starts = starts.resolve_at(now);
         }
         let usable = network.starts.max(now);
-        ensure!(expires > usable, UsageError(format!("--expires is {expires}; it must be later than {usable}")));
+        ensure!(
+            expires > usable,
+            UsageError(format!(
+                "--expires is {expires}; it must be later than {usable}"
+            ))
+        );
         if let Some(latest) = network.latest_expiry() {
             let reason = "90 days after the genesis or the block that proves the operators";
-            ensure!(expires <= latest, UsageError(format!("--expires is {expires}; the limit is {latest}, {reason}")));
+            ensure!(
+                expires <= latest,
+                UsageError(format!(
+                    "--expires is {expires}; the limit is {latest}, {reason}"
+                ))
+            );
         }
         network.expires = Some(expires);
         network.ends = self.ends.map(|ends| ends.resolve_at(now)).or(network.ends);
@@ -228,8 +262,8 @@ impl EditionArgs {
     }
 }
 
-/// Edits a network file and discards its signatures. If the file was fully signed, increments its edition number,
-/// because it may already be published.
+/// Edits a network file and discards its signatures. If the file was fully signed, increments its
+/// edition number, because it may already be published.
 fn edit(path: &Path, change: impl FnOnce(&mut NetworkDescription) -> Result<()>) -> Result<Output> {
     let before = NetworkFile::read(path)?;
     let mut network = before.description().clone();
@@ -256,7 +290,9 @@ fn sign(session: &Session, path: &Path, key: &str, no_node: bool) -> Result<Outp
     check_genesis(&file)?;
     if !no_node && let Some(checkpoint) = file.description().checkpoint {
         let confirmed = checkpoint::confirm(session, file.genesis(), &checkpoint);
-        confirmed.context("your node cannot confirm the trusted checkpoint (use --no-node to skip this check)")?;
+        confirmed.context(
+            "your node cannot confirm the trusted checkpoint (use --no-node to skip this check)",
+        )?;
     }
     file.add_signature(session.unlock(key)?.sign(&file.signing_hash())?)?;
     replace(path, &file.to_json())?;
@@ -267,13 +303,22 @@ fn check(path: &Path, has: &[PathBuf], after: Option<&Path>, now: TimeMs) -> Res
     let file = NetworkFile::read(path)?;
     check_genesis(&file)?;
     for own in has {
-        let missing =
-            format!("{} is missing from {} or was modified; do not join this network", own.display(), path.display());
-        ensure!(founding::has(file.description(), &Introduction::read(own)?)?, RefusedError(missing));
+        let missing = format!(
+            "{} is missing from {} or was modified; do not join this network",
+            own.display(),
+            path.display()
+        );
+        ensure!(
+            founding::has(file.description(), &Introduction::read(own)?)?,
+            RefusedError(missing)
+        );
     }
     match file.verify(now) {
-        // Only warn about these errors. A network file may be published before the network starts or after it ends.
-        Err(closed @ (NetworkFileError::NotStarted { .. } | NetworkFileError::Ended { .. })) => note(closed),
+        // Only warn about these errors. A network file may be published before the network starts
+        // or after it ends.
+        Err(closed @ (NetworkFileError::NotStarted { .. } | NetworkFileError::Ended { .. })) => {
+            note(closed)
+        }
         verdict => verdict?,
     }
     if let Some(known) = after {
@@ -290,7 +335,9 @@ fn check(path: &Path, has: &[PathBuf], after: Option<&Path>, now: TimeMs) -> Res
 
 fn check_genesis(file: &NetworkFile) -> Result<()> {
     power::check(file.description()).map_err(|error| RefusedError(error.to_string()))?;
-    file.genesis().initial_changes().context("the genesis is invalid")?;
+    file.genesis()
+        .initial_changes()
+        .context("the genesis is invalid")?;
     Ok(())
 }
 

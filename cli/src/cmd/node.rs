@@ -56,11 +56,14 @@ To change a limit, use `node config set resources.cores 2` and restart the node.
 #[derive(Subcommand)]
 pub(crate) enum Node {
     /// Run a node until Ctrl-C.
-    #[command(after_help = "Examples:\n  mesh30k node run\n  mesh30k node run --config /etc/mesh30k/node.toml")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k node run\n  \
+        mesh30k node run --config /etc/mesh30k/node.toml")]
     Run {
         #[command(flatten)]
         place: NodePlace,
-        /// Override a configuration key, taking precedence over the file and the environment; can be repeated.
+        /// Override a configuration key, taking precedence over the file and the environment; can
+        /// be repeated.
         #[arg(long = "set", value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },
@@ -117,13 +120,15 @@ pub(crate) enum Node {
     Restore {
         /// File written by `node backup`.
         backup: PathBuf,
-        /// Directory to restore into, which must be new or empty [default: the network's usual directory]
+        /// Directory to restore into, which must be new or empty
+        /// [default: the network's usual directory]
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
         /// Confirm that the mesh has no other member, so that the node does not wait for one.
         #[arg(long)]
         only_member: bool,
-        /// Tokens and approvals that stay valid: all, none, or a list such as token:editor,agent:notes [default: ask]
+        /// Tokens and approvals that stay valid: all, none, or a list such as
+        /// token:editor,agent:notes [default: ask]
         #[arg(long, value_name = "NAMES", value_delimiter = ',')]
         keep: Vec<String>,
     },
@@ -140,7 +145,9 @@ pub(crate) enum Node {
         place: NodePlace,
     },
     /// Create a node's data directory with keys, genesis and configuration.
-    #[command(after_help = "Example: mesh30k node init --network network.json --agents 10 --region KE")]
+    #[command(
+        after_help = "Example: mesh30k node init --network network.json --agents 10 --region KE"
+    )]
     Init(InitArgs),
     /// Recover a mesh or a network that has halted or lost its validator majority.
     Recover(Recover),
@@ -169,10 +176,12 @@ pub(crate) struct NodeArgs {
     /// Number of agents to host.
     #[arg(long)]
     agents: Option<u32>,
-    /// Country of this machine, for carbon figures (ISO 3166 alpha-2) [default: the country of its time zone]
+    /// Country of this machine, for carbon figures (ISO 3166 alpha-2)
+    /// [default: the country of its time zone]
     #[arg(long)]
     region: Option<String>,
-    /// Who may run native programs on this machine: all, none, or member names or accounts, separated by commas.
+    /// Who may run native programs on this machine: all, none, or member names or accounts,
+    /// separated by commas.
     #[arg(long, value_name = "WHO")]
     native_jobs: Option<String>,
     /// Volunteer as a hub of a public network; needs a public address.
@@ -193,18 +202,29 @@ impl Node {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Init(args) => args.init(),
-            Self::Run { place, settings } => run_configured(&place.repaired_config_file()?, &settings),
-            Self::Identity { place } => identity(&layers(Some(&place.config_file()?), &[])?.finish()?),
+            Self::Run { place, settings } => {
+                run_configured(&place.repaired_config_file()?, &settings)
+            }
+            Self::Identity { place } => {
+                identity(&layers(Some(&place.config_file()?), &[])?.finish()?)
+            }
             Self::Rotate { place } => {
                 let config = layers(Some(&place.config_file()?), &[])?.finish()?;
                 rotate::rotate(&config, &keys_of(&config)?)
             }
             Self::Backup { place, out } => backup::backup(session, &place.config_file()?, &out),
-            Self::Restore { backup, dir, only_member, keep } => {
-                backup::restore(session, &backup, dir.as_deref(), only_member, &keep)
-            }
+            Self::Restore {
+                backup,
+                dir,
+                only_member,
+                keep,
+            } => backup::restore(session, &backup, dir.as_deref(), only_member, &keep),
             Self::Resources { place } => {
-                let config = if place.is_given() { Some(place.config_file()?) } else { None };
+                let config = if place.is_given() {
+                    Some(place.config_file()?)
+                } else {
+                    None
+                };
                 resources::show(session, config.as_deref())
             }
             Self::Service(command) => command.run(),
@@ -234,7 +254,8 @@ fn run_configured(file: &Path, settings: &[String]) -> Result<Output> {
         api: config.api.listen,
         is_temporary: false,
     };
-    // Refuse newer data before the claim is written. It may be in another directory than the configuration file.
+    // Refuse newer data before the claim is written. It may be in another directory than the
+    // configuration file.
     data_format::inspect(joined.folder.path())?;
     // A node that was set up by hand has no claim.
     if matches!(Claim::of(&joined.folder), Ok(Some(_)))
@@ -243,9 +264,13 @@ fn run_configured(file: &Path, settings: &[String]) -> Result<Output> {
         note(format_args!("Warning: {moved}"));
     }
     // A local testnet announces its nodes itself.
-    let is_new_default = !config.harness.enabled && joined.api.port() != 0 && joined.folder.holder().is_none();
+    let is_new_default =
+        !config.harness.enabled && joined.api.port() != 0 && joined.folder.holder().is_none();
     if is_new_default && let Err(error) = joined.announce() {
-        note(format_args!("Other commands cannot discover this node ({}); pass --api to them.", sentence(&error)));
+        note(format_args!(
+            "Other commands cannot discover this node ({}); pass --api to them.",
+            sentence(&error)
+        ));
     }
     let feed = Feed::open()?;
     let report = move |text: &str| {
@@ -266,12 +291,16 @@ struct IdentityRow {
     validator_key: PublicKey,
 }
 
-/// Returns the node's key directory. Fails if it does not exist, or if the node has another data format.
+/// Returns the node's key directory. Fails if it does not exist, or if the node has another data
+/// format.
 fn keys_of(config: &Config) -> Result<PathBuf> {
     data_format::check(&config.node.data_dir)?;
     let keys = datadir::keys_of(&config.node.data_dir);
     if !keys.is_dir() {
-        bail!("no keys found at {}; create the node with `mesh30k node init`", keys.display());
+        bail!(
+            "no keys found at {}; create the node with `mesh30k node init`",
+            keys.display()
+        );
     }
     Ok(keys)
 }
@@ -296,12 +325,16 @@ impl InitArgs {
     /// Creates the node's data directory. Never overwrites an existing configuration.
     fn init(&self) -> Result<Output> {
         let network = NetworkFile::read(&self.network)?;
-        // Skip the validity period check, because founders create their nodes before the network starts.
+        // Skip the validity period check, because founders create their nodes before the network
+        // starts.
         network.verify_signatures()?;
         let folder = NodeDir::of(self.node.dir.as_deref(), network.genesis().chain)?;
         let config = folder.config_file();
         if config.exists() {
-            bail!("{} already exists; run the node with `mesh30k node run --config {0}`", config.display());
+            bail!(
+                "{} already exists; run the node with `mesh30k node run --config {0}`",
+                config.display()
+            );
         }
         let identity = folder.write(&network, &self.node.settings(&folder, &network)?)?;
         let account = KeyPolicy::single(identity.account().public()).account();
@@ -327,17 +360,30 @@ impl NodeArgs {
     /// Returns these flags with a further `--set` for each key and value.
     pub(crate) fn with_settings(&self, more: impl Iterator<Item = (&'static str, String)>) -> Self {
         let mut args = self.clone();
-        args.settings.extend(more.map(|(key, value)| format!("{key}={value}")));
+        args.settings
+            .extend(more.map(|(key, value)| format!("{key}={value}")));
         args
     }
 
     /// Applies the flags on top of `layers`.
     pub(crate) fn over(&self, mut layers: Layers) -> Result<Layers> {
         for (flag, key, value) in [
-            ("--agents", "agents.count", self.agents.map(|agents| agents.to_string())),
+            (
+                "--agents",
+                "agents.count",
+                self.agents.map(|agents| agents.to_string()),
+            ),
             ("--region", "node.region", self.region.clone()),
-            ("--native-jobs", config::NATIVE_ALLOW, self.native_jobs.clone()),
-            ("--listen", "p2p.listen", (!self.listen.is_empty()).then(|| self.listen.join(","))),
+            (
+                "--native-jobs",
+                config::NATIVE_ALLOW,
+                self.native_jobs.clone(),
+            ),
+            (
+                "--listen",
+                "p2p.listen",
+                (!self.listen.is_empty()).then(|| self.listen.join(",")),
+            ),
             ("--hub", "p2p.hub", self.hub.then(|| "true".to_owned())),
             ("--api-listen", "api.listen", self.api_listen.clone()),
         ] {
@@ -360,15 +406,16 @@ pub(crate) fn layers(config: Option<&Path>, settings: &[String]) -> Result<Layer
 
 pub(crate) fn with_environment(layers: Layers) -> Result<Layers> {
     // Skip variables that are not UTF-8; they cannot be mesh30k settings.
-    let variables =
-        std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     Ok(layers.variables(variables)?)
 }
 
 fn with_flags(mut layers: Layers, settings: &[String]) -> Result<Layers> {
     for setting in settings {
         let pair = setting.split_once('=');
-        let (key, value) = pair.ok_or_else(|| UsageError(format!("--set takes KEY=VALUE, not `{setting}`")))?;
+        let (key, value) =
+            pair.ok_or_else(|| UsageError(format!("--set takes KEY=VALUE, not `{setting}`")))?;
         layers = layers.flag("--set", key, value)?;
     }
     Ok(layers)
@@ -381,7 +428,10 @@ fn emulation(agents: &AgentSettings) -> Result<Emulation> {
     }
     let replay = Replay::embedded().context("the delay measurements in this binary are damaged")?;
     let environment = ReplayedEnvironment::new(agents.seed, Arc::new(replay));
-    Ok(Some(Arc::new(ReplayEmulator::new(environment, agents.classes.counts(agents.count)))))
+    Ok(Some(Arc::new(ReplayEmulator::new(
+        environment,
+        agents.classes.counts(agents.count),
+    ))))
 }
 
 /// Runs a node until Ctrl-C or SIGTERM; a second signal ends the process at once.
@@ -400,7 +450,8 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     let ended = runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
-        // Handle shutdown signals during startup too. Startup can block until the validators register the node.
+        // Handle shutdown signals during startup too. Startup can block until the validators
+        // register the node.
         let started = tokio::select! {
             started = RunningNode::start(config, emulation, progress) => Some(started?),
             error = timekeeping::keep(&config.node.data_dir) => return Err(error),
@@ -417,7 +468,9 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         };
         let shutdown = async {
             if ended.is_ok() && node.machine().has_jobs_with_checkpoints() {
-                crate::output::note("Waiting for jobs to save their checkpoints. Press Ctrl-C to stop at once.");
+                crate::output::note(
+                    "Waiting for jobs to save their checkpoints. Press Ctrl-C to stop at once.",
+                );
                 node.machine().save_checkpoints().await;
             }
             jobs::warn_of_interruption(&node.machine().jobs());

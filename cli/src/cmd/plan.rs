@@ -1,11 +1,15 @@
 //! `mesh30k plan`: checks, simulates, approves and runs jobs of several steps.
 //!
-//! The node stores plans and owns their runs, so a run does not depend on the command that started it.
-//! - `plan_file` reads, checks and formats a plan, and `select` finds the stored plan or the run that an argument means.
-//! - `report` renders what the owner sees before an approval, and `approval` asks for it and starts the run
-//!   with its `arguments`.
-//! - `follower` shows a run's progress, `questions` asks its questions, and `runs` has the other commands on runs.
-//! - `draft` asks a model for a plan. `actions` and `examples` print the vocabulary and the shipped plans.
+//! The node stores plans and owns their runs, so a run does not depend on the command that started
+//! it.
+//! - `plan_file` reads, checks and formats a plan, and `select` finds the stored plan or the run
+//!   that an argument means.
+//! - `report` renders what the owner sees before an approval, and `approval` asks for it and starts
+//!   the run with its `arguments`.
+//! - `follower` shows a run's progress, `questions` asks its questions, and `runs` has the other
+//!   commands on runs.
+//! - `draft` asks a model for a plan. `actions` and `examples` print the vocabulary and the shipped
+//!   plans.
 
 mod actions;
 mod approval;
@@ -51,10 +55,12 @@ cancelled, 4 the plan is not approved or a step was refused or is invalid,
 /// Check, simulate, approve and run jobs of several steps.
 #[derive(Subcommand)]
 pub(crate) enum Plan {
-    /// Run a plan or start its schedule. Shows the simulation and asks first, unless the plan is approved.
+    /// Run a plan or start its schedule. Shows the simulation and asks first, unless the plan is
+    /// approved.
     ///
-    /// The last step's result goes to stdout, unless that step writes a file. Progress, questions and the summary go to
-    /// stderr. Ctrl-C only stops watching: the node continues the run until you cancel it.
+    /// The last step's result goes to stdout, unless that step writes a file. Progress, questions
+    /// and the summary go to stderr. Ctrl-C only stops watching: the node continues the run until
+    /// you cancel it.
     #[command(after_help = RUN_HELP)]
     Run(Start),
     /// List the plans that wait for approval, the schedules and the runs.
@@ -93,7 +99,9 @@ pub(crate) enum Plan {
     /// Retry the failed steps of a run, or resume a paused run.
     #[command(
         visible_alias = "resume",
-        after_help = "Examples:\n  mesh30k plan retry delays\n  mesh30k plan retry delays --max-cost 20"
+        after_help = "Examples:\n  \
+            mesh30k plan retry delays\n  \
+            mesh30k plan retry delays --max-cost 20"
     )]
     Retry {
         #[command(flatten)]
@@ -103,10 +111,9 @@ pub(crate) enum Plan {
         budget: Option<Uftns>,
     },
     /// Ask a model to draft a plan, and print it if it is valid. Never approves or runs it.
-    #[command(
-        after_help = "Examples:\n  mesh30k plan draft \"total delay by airport\" --with flights.csv > delays.plan\n  \
-                            mesh30k plan draft --from delays > corrected.plan"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k plan draft \"total delay by airport\" --with flights.csv > delays.plan\n  \
+        mesh30k plan draft --from delays > corrected.plan")]
     Draft(Draft),
     /// Check a plan for errors, and list its steps. Works without a node.
     #[command(after_help = "Example: mesh30k plan check delays.plan")]
@@ -117,16 +124,19 @@ pub(crate) enum Plan {
     /// Format a plan, or convert it between text and JSON.
     #[command(
         visible_alias = "convert",
-        after_help = "Examples:\n  mesh30k plan fmt delays.plan --write\n  mesh30k plan fmt delays.plan --to json > delays.json"
+        after_help = "Examples:\n  \
+            mesh30k plan fmt delays.plan --write\n  \
+            mesh30k plan fmt delays.plan --to json > delays.json"
     )]
     Fmt(Format),
     /// Show what a run would use, change and disclose, without any effect.
     #[command(after_help = "Example: mesh30k plan simulate delays.plan")]
     Simulate(Simulate),
-    /// Approve exactly this plan with these inputs, for a limited time. Shows the simulation and asks first.
-    #[command(
-        after_help = "Examples:\n  mesh30k plan approve 5f0c9a1e --expires 7d\n  mesh30k plan approve 5f0c9a1e --max-cost 2"
-    )]
+    /// Approve exactly this plan with these inputs, for a limited time. Shows the simulation and
+    /// asks first.
+    #[command(after_help = "Examples:\n  \
+        mesh30k plan approve 5f0c9a1e --expires 7d\n  \
+        mesh30k plan approve 5f0c9a1e --max-cost 2")]
     Approve(Approve),
     /// Withdraw a plan's approval, stop its schedule and cancel its runs, or reject a proposal.
     #[command(after_help = "Example: mesh30k plan revoke delays")]
@@ -135,7 +145,9 @@ pub(crate) enum Plan {
         plan: String,
     },
     /// Answer a run's question, or show its open questions.
-    #[command(after_help = "Examples:\n  mesh30k plan answer delays\n  mesh30k plan answer delays yes")]
+    #[command(
+        after_help = "Examples:\n  mesh30k plan answer delays\n  mesh30k plan answer delays yes"
+    )]
     Answer(Answer),
     /// Pause a run. Calls that have started can finish.
     #[command(after_help = "Example: mesh30k plan pause delays")]
@@ -151,7 +163,8 @@ pub(crate) enum Plan {
     Examples {
         /// The example to copy.
         name: Option<String>,
-        /// Write the files to this directory. Existing files are never replaced [default: the example's name]
+        /// Write the files to this directory. Existing files are never replaced
+        /// [default: the example's name]
         #[arg(long, short, value_name = "DIR", requires = "name", value_parser = crate::files::directory)]
         out: Option<PathBuf>,
     },
@@ -185,12 +198,21 @@ impl Plan {
             Self::List { all } => list::list(session, all),
             Self::Wait(LatestRun { run }) => runs::wait(session, run.as_deref()),
             Self::Logs(LatestRun { run }) => runs::logs(session, run.as_deref()),
-            Self::Result { run, step } => runs::result(session, run.run.as_deref(), step.as_deref()),
-            Self::Answer(answer) => answer.run(session),
-            Self::Pause(NamedRun { run }) => runs::change(session, &run, "pause", &serde_json::json!({})),
-            Self::Retry { run, budget } => {
-                runs::change(session, &run.run, "resume", &ResumeRequest { budget_uftns: budget })
+            Self::Result { run, step } => {
+                runs::result(session, run.run.as_deref(), step.as_deref())
             }
+            Self::Answer(answer) => answer.run(session),
+            Self::Pause(NamedRun { run }) => {
+                runs::change(session, &run, "pause", &serde_json::json!({}))
+            }
+            Self::Retry { run, budget } => runs::change(
+                session,
+                &run.run,
+                "resume",
+                &ResumeRequest {
+                    budget_uftns: budget,
+                },
+            ),
             Self::Cancel { run } => runs::cancel(session, &run),
             Self::Actions { name } => actions::run(session, name.as_deref()),
             Self::Examples { name, out } => examples::run(name.as_deref(), out),

@@ -28,20 +28,22 @@ use crate::screen::{self, AgentCounts, Summary, governance};
 use crate::session::Session;
 use crate::voters::Voters;
 
-/// Timeout for fetching agent counts. It is short so that the status still appears when the node is waiting for
-/// unreachable peers.
+/// Timeout for fetching agent counts. It is short so that the status still appears when the node is
+/// waiting for unreachable peers.
 const AGENT_COUNTS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of proposals that are listed as needing a vote. The rest are summarised as a count.
+/// Maximum number of proposals that are listed as needing a vote. The rest are summarised as a
+/// count.
 const NEEDED_VOTES_MAX: usize = 50;
 
 /// Show the node's status, the pool's usage, alerts and suggested fixes.
 #[derive(Args)]
-#[command(
-    after_help = "Examples:\n  mesh30k status\n  mesh30k status --watch\n\nExits with 0 whenever the node responds. With --json, `alerts` lists \
-         the alerts."
-)]
+#[command(after_help = "Examples:\n  \
+    mesh30k status\n  \
+    mesh30k status --watch\n\n\
+    Exits with 0 whenever the node responds. With --json, `alerts` lists the alerts.")]
 pub(crate) struct Status {
-    /// Monitor the mesh and this node live (keys: 1 to 5 or Tab switch views; Up, Down, PgUp and PgDn scroll; q quits).
+    /// Monitor the mesh and this node live (keys: 1 to 5 or Tab switch views; Up, Down, PgUp and
+    /// PgDn scroll; q quits).
     #[arg(long, short)]
     watch: bool,
 }
@@ -68,10 +70,18 @@ impl Status {
             let mut status = client.status()?;
             add_reset_alert(&json_session, &mut status);
             // A node that is still starting has no live state.
-            let hub = client.get::<LiveState>("/v1/live/state").ok().and_then(|state| state.hub);
+            let hub = client
+                .get::<LiveState>("/v1/live/state")
+                .ok()
+                .and_then(|state| state.hub);
             let pool = client.get("/v1/pool");
             let pool_error = pool.as_ref().err().map(ToString::to_string);
-            Ok(StatusJson { status, hub, pool: pool.ok(), pool_error })
+            Ok(StatusJson {
+                status,
+                hub,
+                pool: pool.ok(),
+                pool_error,
+            })
         });
         let session = session.clone();
         out.lazy_text(move |out| write_status(out, session));
@@ -79,37 +89,57 @@ impl Status {
     }
 }
 
-/// Puts an alert first if the node's test network was reset. The node cannot know this, because it only sees a stall.
+/// Puts an alert first if the node's test network was reset. The node cannot know this, because it
+/// only sees a stall.
 fn add_reset_alert(session: &Session, status: &mut mesh30k_api::status::Status) {
     if status.kind.is_membership_closed() || reset::is_live(status) {
         return;
     }
-    if let Some(alert) = network_file(session, status.genesis).as_ref().and_then(reset::check) {
+    if let Some(alert) = network_file(session, status.genesis)
+        .as_ref()
+        .and_then(reset::check)
+    {
         status.alerts.insert(0, alert);
     }
 }
 
-/// Returns the network file of the queried node, if it is on this machine. `doctor` reports an unreadable one.
+/// Returns the network file of the queried node, if it is on this machine. `doctor` reports an
+/// unreadable one.
 fn network_file(session: &Session, genesis: Hash) -> Option<NetworkFile> {
-    session.local_node()?.network().ok()?.filter(|file| file.genesis().hash() == genesis)
+    session
+        .local_node()?
+        .network()
+        .ok()?
+        .filter(|file| file.genesis().hash() == genesis)
 }
 
-/// Adds the URLs at which others can join a test network now. They come last, because a server may be slow to fail.
+/// Adds the URLs at which others can join a test network now. They come last, because a server may
+/// be slow to fail.
 fn write_join_urls(out: &mut Output, client: &ApiClient, network: &NetworkFile) -> Result<()> {
     let mirrors = mirrors::find(client, network)?;
     // A wrapped URL cannot be copied.
-    out.styled(mirrors.iter().map(|it| screen::label(Tone::Dim, "join").and(Tone::Plain, &it.join_url)).collect());
+    out.styled(
+        mirrors
+            .iter()
+            .map(|it| screen::label(Tone::Dim, "join").and(Tone::Plain, &it.join_url))
+            .collect(),
+    );
     Ok(())
 }
 
-/// Adds the headline and the alerts. They are printed before the slower requests of the summary start.
+/// Adds the headline and the alerts. They are printed before the slower requests of the summary
+/// start.
 fn write_status(out: &mut Output, session: Session) -> Result<()> {
     let mut state: LiveState = session.client()?.get("/v1/live/state")?;
     add_reset_alert(&session, &mut state.status);
     let columns = screen::columns();
     // Without alerts, the headline depends on the other machines.
     let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);
-    let pool: Option<PoolAnswer> = if state.status.alerts.is_empty() { Some(client.get("/v1/pool")) } else { None };
+    let pool: Option<PoolAnswer> = if state.status.alerts.is_empty() {
+        Some(client.get("/v1/pool"))
+    } else {
+        None
+    };
     out.styled(screen::headline(&state.status, pool.as_ref()).fold(columns));
     out.styled(screen::alerts(&state.status.alerts, columns));
     out.lazy_text(move |out| write_summary(out, &session, state, pool, columns));
@@ -123,42 +153,70 @@ fn write_summary(
     pool: Option<PoolAnswer>,
     columns: usize,
 ) -> Result<()> {
-    // A node that has not joined yet refuses these requests. Ignore the errors, because the alerts printed
-    // above explain the cause.
+    // A node that has not joined yet refuses these requests. Ignore the errors, because the alerts
+    // printed above explain the cause.
     let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);
     let has_members = state.status.kind.is_membership_closed();
-    let counts: Vec<StatisticsRow> =
-        if has_members { Vec::new() } else { client.get("/v1/mesh/statistics").unwrap_or_default() };
+    let counts: Vec<StatisticsRow> = if has_members {
+        Vec::new()
+    } else {
+        client.get("/v1/mesh/statistics").unwrap_or_default()
+    };
     let events: Vec<EventReport> = client.get("/v1/events?limit=10").unwrap_or_default();
     let pool = pool.unwrap_or_else(|| client.get("/v1/pool"));
     let members = if has_members { session.members() } else { &[] };
     let agent_counts = counts.first().map(AgentCounts::from);
     let attention = governance_lines(session, &client, &mut state, columns);
-    let summary = Summary { state: &state, agent_counts, events: &events, members, pool: Some(&pool) };
+    let summary = Summary {
+        state: &state,
+        agent_counts,
+        events: &events,
+        members,
+        pool: Some(&pool),
+    };
     out.line("");
     out.styled(summary.lines(columns));
     out.styled(attention);
     // Only the node's owner may list the reviews.
-    let reviews: Vec<ReviewRow> = if has_members { client.get("/v1/reviews").unwrap_or_default() } else { Vec::new() };
+    let reviews: Vec<ReviewRow> = if has_members {
+        client.get("/v1/reviews").unwrap_or_default()
+    } else {
+        Vec::new()
+    };
     if !reviews.is_empty() {
-        let text = format!("{} waiting for your answer; open `mesh30k dashboard`", count(reviews.len(), "request"));
+        let text = format!(
+            "{} waiting for your answer; open `mesh30k dashboard`",
+            count(reviews.len(), "request")
+        );
         out.styled(screen::label(Tone::Warn, "reviews").paragraph(Tone::Plain, &text, columns));
     }
-    if let Some(network) = network_file(session, state.status.genesis).filter(mirrors::is_mirrored) {
+    if let Some(network) = network_file(session, state.status.genesis).filter(mirrors::is_mirrored)
+    {
         out.lazy_text(move |out| write_join_urls(out, &client, &network));
     }
     Ok(())
 }
 
-/// Renders the votes, seats and suggestions that need attention. Removes those proposals from `state`, so that each appears once.
-fn governance_lines(session: &Session, client: &ApiClient, state: &mut LiveState, columns: usize) -> Vec<Line> {
+/// Renders the votes, seats and suggestions that need attention. Removes those proposals from
+/// `state`, so that each appears once.
+fn governance_lines(
+    session: &Session,
+    client: &ApiClient,
+    state: &mut LiveState,
+    columns: usize,
+) -> Vec<Line> {
     let now = state.status.clock.max(state.status.final_time);
     let voters = Voters::own(session);
     let mut lines = Vec::new();
     if !state.proposals.is_empty() {
         let accounts = Some(voter_list(&voters.accounts()));
         let limit = Some(NEEDED_VOTES_MAX);
-        match client.proposals(&ProposalsQuery { needs_vote: true, voters: accounts, limit, ..Default::default() }) {
+        match client.proposals(&ProposalsQuery {
+            needs_vote: true,
+            voters: accounts,
+            limit,
+            ..Default::default()
+        }) {
             Ok(needed) => {
                 let names = session.names();
                 let name = |account: &AccountId| match voters.display_name(account) {
@@ -176,15 +234,24 @@ fn governance_lines(session: &Session, client: &ApiClient, state: &mut LiveState
     }
     // A private mesh has no terms, and chooses its validators automatically.
     if !state.status.kind.is_membership_closed() {
-        let validators = client.validators().map(|answer| answer.validators).unwrap_or_default();
+        let validators = client
+            .validators()
+            .map(|answer| answer.validators)
+            .unwrap_or_default();
         let roles = client.roles().unwrap_or_default();
-        let operators = client.operators().map(|operators| operators.keys).unwrap_or_default();
+        let operators = client
+            .operators()
+            .map(|operators| operators.keys)
+            .unwrap_or_default();
         if governance::holds_office(&voters.accounts(), &operators, &validators, &roles) {
             lines.extend(governance::seats(&validators, &roles, now, columns));
         }
     }
     let suggestions: Suggestions = client.get("/v1/suggestions").unwrap_or_default();
-    if let Some(draft) = suggestions.draft.filter(|draft| draft.proposed_as.is_none()) {
+    if let Some(draft) = suggestions
+        .draft
+        .filter(|draft| draft.proposed_as.is_none())
+    {
         let text = format!("{} has worsened; run `mesh30k gov suggest`", draft.metric);
         lines.extend(screen::label(Tone::Warn, "tuning").paragraph(Tone::Plain, &text, columns));
     }
@@ -195,8 +262,15 @@ fn governance_lines(session: &Session, client: &ApiClient, state: &mut LiveState
 }
 
 fn remove_listed(state: &mut LiveState, listed: &ProposalPage) {
-    let unsettled = state.more_proposals.saturating_add(state.proposals.len() as u64);
-    state.proposals.retain(|row| listed.proposals.iter().all(|other| other.proposal != row.proposal));
+    let unsettled = state
+        .more_proposals
+        .saturating_add(state.proposals.len() as u64);
+    state.proposals.retain(|row| {
+        listed
+            .proposals
+            .iter()
+            .all(|other| other.proposal != row.proposal)
+    });
     let shown = (state.proposals.len() + listed.proposals.len()) as u64;
     state.more_proposals = unsettled.saturating_sub(shown).saturating_sub(listed.more);
 }

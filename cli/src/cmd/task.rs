@@ -1,12 +1,13 @@
 //! `mesh30k task`: runs programs on the mesh as if they were local.
 //!
-//! A node owns each task, and `via` finds that node. This module only prepares the input and delivers the output:
-//! 1. `request` builds the task. `source` stores the program as a blob, `input`, `each` and `tree` store the input,
-//!    and `payer` authorises the node to pay.
+//! A node owns each task, and `via` finds that node. This module only prepares the input and
+//! delivers the output:
+//! 1. `request` builds the task. `source` stores the program as a blob, `input`, `each` and `tree`
+//!    store the input, and `payer` authorises the node to pay.
 //! 2. `run` submits the task, and cancels it on Ctrl-C or a closed stdout.
-//! 3. `delivery` streams each part's `archive` to stdout, stderr and the `destination`, and `report` prints the bill.
-//!    `live` adds the output of running parts, also for `logs`, and `failures` lists what went wrong.
-//!    The `collector` saves the files of detached tasks.
+//! 3. `delivery` streams each part's `archive` to stdout, stderr and the `destination`, and
+//!    `report` prints the bill. `live` adds the output of running parts, also for `logs`, and
+//!    `failures` lists what went wrong. The `collector` saves the files of detached tasks.
 //!
 //! `forward` and `shell` connect to a running job.
 
@@ -81,13 +82,17 @@ use crate::session::Session;
 #[derive(Subcommand)]
 pub(crate) enum Task {
     /// List this node's tasks and model calls, and your tasks on other members, newest first.
-    #[command(after_help = "Examples:\n  mesh30k task list\n  mesh30k task list --state queued --name sweep")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k task list\n  \
+        mesh30k task list --state queued --name sweep")]
     List(list::List),
     /// Show a task's progress, its parts, and why it waits or has failed.
     #[command(after_help = "Example: mesh30k task show 5f0c9a1e")]
     Show(show::Show),
     /// Print the stdout and stderr of a task's finished, running and stopped parts.
-    #[command(after_help = "Examples:\n  mesh30k task logs 5f0c9a1e --part 3\n  mesh30k task logs --follow 5f0c9a1e")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k task logs 5f0c9a1e --part 3\n  \
+        mesh30k task logs --follow 5f0c9a1e")]
     Logs {
         #[command(flatten)]
         task: TaskId,
@@ -99,22 +104,25 @@ pub(crate) enum Task {
         part: Option<u32>,
     },
     /// List, print or save the files that a running job has written so far.
-    #[command(
-        after_help = "Examples:\n  mesh30k task files 5f0c9a1e\n  mesh30k task files 5f0c9a1e results/loss.csv\n  \
-                            mesh30k task files 5f0c9a1e ckpt --from-checkpoint --out so-far"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k task files 5f0c9a1e\n  \
+        mesh30k task files 5f0c9a1e results/loss.csv\n  \
+        mesh30k task files 5f0c9a1e ckpt --from-checkpoint --out so-far")]
     Files(files::Files),
     /// Open a shell in a running job's sandbox, or run one command there.
-    #[command(after_help = "Examples:\n  mesh30k task shell 5f0c9a1e\n  mesh30k task shell 5f0c9a1e -- nvidia-smi")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k task shell 5f0c9a1e\n  \
+        mesh30k task shell 5f0c9a1e -- nvidia-smi")]
     Shell(shell::ShellArgs),
     /// Forward local ports to a running job, until it ends or you press Ctrl-C.
-    #[command(
-        after_help = "Examples:\n  mesh30k task forward 5f0c9a1e 6006\n  mesh30k task forward 5f0c9a1e 9000:8888"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k task forward 5f0c9a1e 6006\n  \
+        mesh30k task forward 5f0c9a1e 9000:8888")]
     Forward(forward::Forward),
     /// Print the output of a task's finished parts, without waiting for the others.
-    #[command(after_help = "Examples:\n  mesh30k task result 5f0c9a1e > answer.txt\n  \
-                            mesh30k task result 5f0c9a1e --part 3 --out files")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k task result 5f0c9a1e > answer.txt\n  \
+        mesh30k task result 5f0c9a1e --part 3 --out files")]
     Result {
         #[command(flatten)]
         fetch: Fetch,
@@ -127,16 +135,20 @@ pub(crate) enum Task {
     Wait(Fetch),
     /// Cancel queued and running tasks. Finished parts keep their results.
     ///
-    /// A running native part gets SIGTERM. `task result` then saves its incomplete files below DIR/.stopped/.
+    /// A running native part gets SIGTERM. `task result` then saves its incomplete files below
+    /// DIR/.stopped/.
     ///
     /// --state, --name and --all select only your own tasks, unless you add --person.
-    #[command(after_help = "Examples:\n  mesh30k task cancel 5f0c9a1e\n  mesh30k task cancel --state queued")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k task cancel 5f0c9a1e\n  \
+        mesh30k task cancel --state queued")]
     Cancel(cancel::Cancel),
     /// Run the unfinished parts of a failed or cancelled task, and print the whole output.
     ///
     /// A native job may get new limits. Those that you omit stay as they are.
-    #[command(after_help = "Examples:\n  mesh30k task retry --failed 5f0c9a1e --memory 16GiB\n  \
-                            mesh30k task retry 5f0c9a1e --max-cost 25")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k task retry --failed 5f0c9a1e --memory 16GiB\n  \
+        mesh30k task retry 5f0c9a1e --max-cost 25")]
     Retry(Retry),
     /// Pull a container image into this node, and print its name with its digest.
     ///
@@ -151,7 +163,8 @@ pub(crate) enum Task {
     Escrow(escrow::Escrow),
     /// Prove that hosts returned false results, so that the ledger slashes and jails them.
     ///
-    /// This discloses the program and the input of the affected parts to the validators and the sector's coordinator.
+    /// This discloses the program and the input of the affected parts to the validators and the
+    /// sector's coordinator.
     #[command(after_help = "Example: mesh30k task prove 5f0c9a1e")]
     Prove(TaskId),
     /// Save the files of detached tasks. `run --detach` starts this in the background.
@@ -180,7 +193,8 @@ pub(crate) struct Fetch {
     output: Option<PathBuf>,
     #[command(flatten)]
     consent: Consent,
-    /// Do not add .untrusted to file names that your tools might run, such as conftest.py or .git; trust the hosts.
+    /// Do not add .untrusted to file names that your tools might run, such as conftest.py or .git;
+    /// trust the hosts.
     #[arg(long)]
     keep_names: bool,
 }
@@ -233,7 +247,8 @@ impl Task {
 
 /// Parses a full or abbreviated id.
 fn id_prefix(text: &str) -> Result<String, &'static str> {
-    let is_valid = (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_valid =
+        (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     if !is_valid {
         return Err("use up to 64 hexadecimal digits; see `mesh30k task list`");
     }
@@ -245,12 +260,15 @@ impl TaskId {
         via::find(session, &self.id)
     }
 
-    /// Like [`Self::find`], but refuses a model call and a damaged task, whose output cannot be read.
+    /// Like [`Self::find`], but refuses a model call and a damaged task, whose output cannot be
+    /// read.
     fn find_with_output(&self, session: &Session) -> Result<(ApiClient, TaskStatus)> {
         let (client, task) = self.find(session)?;
         if task.model_call.is_some() {
             let id = task.id.short();
-            bail!("{id} is a model call, so its answer is not stored; see `mesh30k task show {id}`");
+            bail!(
+                "{id} is a model call, so its answer is not stored; see `mesh30k task show {id}`"
+            );
         }
         if let (TaskState::Damaged, Some(failure)) = (task.state, &task.failure) {
             bail!(failure.clone());
@@ -274,7 +292,10 @@ impl RunningPart {
         let (client, task) = self.task.find_with_output(session)?;
         report::check_part(&task, Some(self.part))?;
         if task.state.has_ended() {
-            bail!("the task has ended; see `mesh30k task show {}`", task.id.short());
+            bail!(
+                "the task has ended; see `mesh30k task show {}`",
+                task.id.short()
+            );
         }
         Ok((client, task))
     }
@@ -282,12 +303,21 @@ impl RunningPart {
 
 impl Fetch {
     const fn consent(&self) -> Consent {
-        Consent { keeps_names: self.keep_names, ..self.consent }
+        Consent {
+            keeps_names: self.keep_names,
+            ..self.consent
+        }
     }
 
     fn delivery(&self, session: &Session) -> Result<Delivery> {
         let (client, task) = self.task.find_with_output(session)?;
-        Delivery::new(client, task, self.output.as_deref(), self.consent(), session)
+        Delivery::new(
+            client,
+            task,
+            self.output.as_deref(),
+            self.consent(),
+            session,
+        )
     }
 
     fn result(&self, session: &Session, part: Option<u32>) -> Result<u8> {
@@ -300,21 +330,46 @@ impl Retry {
         let (client, task) = self.fetch.task.find(session)?;
         let secrets = job_args::read_secrets(task.secret_names.clone())?;
         let limits = self.limits.native()?;
-        let mut request =
-            RetryRequest { max_cost_uftns: self.max_cost, mandate: None, failed: self.failed, limits, secrets };
+        let mut request = RetryRequest {
+            max_cost_uftns: self.max_cost,
+            mandate: None,
+            failed: self.failed,
+            limits,
+            secrets,
+        };
         if let Some(key) = &self.key {
             let default = Uftns(MAX_COST_DEFAULT.0.saturating_add(task.bill.cost_uftns.0));
-            request.mandate = payer::mandate(&session.wallet(key)?, task.id, self.max_cost.unwrap_or(default))?;
+            request.mandate = payer::mandate(
+                &session.wallet(key)?,
+                task.id,
+                self.max_cost.unwrap_or(default),
+            )?;
         }
         let recorded_dir = task.output_dir.as_deref().map(PathBuf::from);
-        let given_dir = self.fetch.output.as_deref().map(path::absolute).transpose()?;
-        let is_same_dir = collector::records_directory(&task) && (given_dir.is_none() || given_dir == recorded_dir);
-        let earlier = if is_same_dir { Some(client.task_parts(&task.id)?) } else { None };
+        let given_dir = self
+            .fetch
+            .output
+            .as_deref()
+            .map(path::absolute)
+            .transpose()?;
+        let is_same_dir = collector::records_directory(&task)
+            && (given_dir.is_none() || given_dir == recorded_dir);
+        let earlier = if is_same_dir {
+            Some(client.task_parts(&task.id)?)
+        } else {
+            None
+        };
         let task = client.retry_task(&task.id, &request)?;
         if self.detach {
             return run::detach(&client, &task);
         }
-        let mut delivery = Delivery::new(client, task, self.fetch.output.as_deref(), self.fetch.consent(), session)?;
+        let mut delivery = Delivery::new(
+            client,
+            task,
+            self.fetch.output.as_deref(),
+            self.fetch.consent(),
+            session,
+        )?;
         if let Some(earlier) = earlier {
             delivery.continue_after(&earlier);
         }
@@ -328,7 +383,14 @@ fn logs(session: &Session, task: &TaskId, only: Option<u32>, follows: bool) -> R
     }
     let (client, task) = task.find_with_output(session)?;
     report::check_part(&task, only)?;
-    Ok(Logs { session: session.clone(), client, task, only, follows }.output())
+    Ok(Logs {
+        session: session.clone(),
+        client,
+        task,
+        only,
+        follows,
+    }
+    .output())
 }
 
 fn prove(session: &Session, task: &TaskId) -> Result<Output> {
@@ -336,17 +398,34 @@ fn prove(session: &Session, task: &TaskId) -> Result<Output> {
     if !task.state.has_ended() {
         note("The task is still running; this proves only the false results found so far.");
     }
-    let proofs = client.prove_task(&task.id).context("the proof did not finish")?;
+    let proofs = client
+        .prove_task(&task.id)
+        .context("the proof did not finish")?;
     let mut out = Output::new(&proofs);
     if proofs.is_empty() {
-        out.line(format!("task {} has no false results to prove", task.id.short()));
+        out.line(format!(
+            "task {} has no false results to prove",
+            task.id.short()
+        ));
     } else {
         let rows = proofs.iter().map(|proof| {
-            vec![proof.host.to_string(), proof.part.to_string(), proof.outcome.clone(), or_dash(proof.transaction)]
+            vec![
+                proof.host.to_string(),
+                proof.part.to_string(),
+                proof.outcome.clone(),
+                or_dash(proof.transaction),
+            ]
         });
-        out.table(&["node", "part", "outcome", "transaction"], &[0, 1], rows.collect());
+        out.table(
+            &["node", "part", "outcome", "transaction"],
+            &[0, 1],
+            rows.collect(),
+        );
     }
-    let failed = proofs.iter().filter(|proof| proof.transaction.is_none()).count();
+    let failed = proofs
+        .iter()
+        .filter(|proof| proof.transaction.is_none())
+        .count();
     if failed > 0 {
         out.fail(anyhow!("{failed} of {} proofs failed", proofs.len()));
     }

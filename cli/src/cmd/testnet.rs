@@ -43,8 +43,8 @@ pub(crate) enum Testnet {
     /// List the nodes of the running testnet.
     #[command(after_help = "Example: mesh30k testnet status")]
     Status,
-    /// Run a helper process that detects machine stalls by measuring sleep overshoot. Timing checks start it
-    /// automatically.
+    /// Run a helper process that detects machine stalls by measuring sleep overshoot. Timing checks
+    /// start it automatically.
     #[command(hide = true, after_help = "Example: mesh30k testnet witness")]
     Witness,
 }
@@ -70,11 +70,12 @@ pub(crate) struct UpArgs {
     /// Run the demo once and exit; the exit code is 0 only if every step passed.
     #[arg(long)]
     once: bool,
-    /// Directory for the testnet's files. If it holds a stopped testnet, that testnet resumes [default: a new
-    /// directory, which a later run deletes once two newer runs have ended]
+    /// Directory for the testnet's files. If it holds a stopped testnet, that testnet resumes
+    /// [default: a new directory, which a later run deletes once two newer runs have ended]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Keep the default directory after a successful --once run. Other runs always leave their directory.
+    /// Keep the default directory after a successful --once run. Other runs always leave their
+    /// directory.
     #[arg(long)]
     keep: bool,
 }
@@ -115,12 +116,28 @@ impl Testnet {
 
 /// Starts a dashboard with all keys of a local testnet. It runs until this process exits.
 fn dashboard(layout: &Layout) -> Result<String> {
-    let client = ApiClient::new(&layout.nodes.first().context("the network has no nodes")?.api_url());
+    let client = ApiClient::new(
+        &layout
+            .nodes
+            .first()
+            .context("the network has no nodes")?
+            .api_url(),
+    );
     let names = [OPERATOR].into_iter().chain(USERS.map(|(name, _)| name));
-    let wallets = names.map(|name| Ok((name.to_owned(), Wallet::open(client.clone(), layout.unlock(name)?)?)));
+    let wallets = names.map(|name| {
+        Ok((
+            name.to_owned(),
+            Wallet::open(client.clone(), layout.unlock(name)?)?,
+        ))
+    });
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let open_files = OpenFiles::beside(&layout.keys_dir());
-    let server = Server::new(listener, &client, wallets.collect::<Result<_>>()?, &open_files)?;
+    let server = Server::new(
+        listener,
+        &client,
+        wallets.collect::<Result<_>>()?,
+        &open_files,
+    )?;
     let url = server.url().to_owned();
     thread::spawn(|| server.run().unwrap_or_else(|error| note(sentence(&error))));
     Ok(url)
@@ -128,13 +145,19 @@ fn dashboard(layout: &Layout) -> Result<String> {
 
 fn down() -> Result<Output> {
     let Some(running) = running::find()? else {
-        return Ok(Output::new(&json!({ "stopped": null })).with_line("no local testnet is running"));
+        return Ok(
+            Output::new(&json!({ "stopped": null })).with_line("no local testnet is running")
+        );
     };
     running.end()?;
     let mut waited = Duration::ZERO;
     while running.is_alive() {
         if waited >= DOWN_TIMEOUT {
-            bail!("the testnet's driver (pid {}) did not exit within {} s", running.pid, DOWN_TIMEOUT.as_secs());
+            bail!(
+                "the testnet's driver (pid {}) did not exit within {} s",
+                running.pid,
+                DOWN_TIMEOUT.as_secs()
+            );
         }
         thread::sleep(DOWN_POLL);
         waited += DOWN_POLL;
@@ -152,7 +175,11 @@ fn status() -> Result<Output> {
     };
     let rows = rows(&running);
     let mut out = Output::new(&rows);
-    out.line(format!("testnet in {}, driver pid {}", running.dir.display(), running.pid));
+    out.line(format!(
+        "testnet in {}, driver pid {}",
+        running.dir.display(),
+        running.pid
+    ));
     let rows = rows
         .into_iter()
         .map(|row| match row.status {
@@ -163,27 +190,55 @@ fn status() -> Result<Output> {
                 status.final_height.to_string(),
                 or_dash(status.leader),
                 status.hosted_agents.to_string(),
-                status.peak_rss_kib.map_or("unknown".to_owned(), |kib| kib.to_string()),
-                if status.not_ready.is_empty() { "ready".to_owned() } else { status.not_ready.join("; ") },
+                status
+                    .peak_rss_kib
+                    .map_or("unknown".to_owned(), |kib| kib.to_string()),
+                if status.not_ready.is_empty() {
+                    "ready".to_owned()
+                } else {
+                    status.not_ready.join("; ")
+                },
             ],
             None => {
                 let dash = || "-".to_owned();
-                vec![row.name, row.api, dash(), dash(), dash(), dash(), dash(), row.problem.unwrap_or_default()]
+                vec![
+                    row.name,
+                    row.api,
+                    dash(),
+                    dash(),
+                    dash(),
+                    dash(),
+                    dash(),
+                    row.problem.unwrap_or_default(),
+                ]
             }
         })
         .collect();
-    out.table(&["node", "api", "role", "block", "leader", "agents", "peak KiB", "state"], &[3, 4, 5, 6], rows);
+    out.table(
+        &[
+            "node", "api", "role", "block", "leader", "agents", "peak KiB", "state",
+        ],
+        &[3, 4, 5, 6],
+        rows,
+    );
     Ok(out)
 }
 
 fn rows(running: &RunningTestnet) -> Vec<NodeRow> {
     let row = |node: &running::RunningNode| {
-        let answer: Result<Status, ClientError> = ApiClient::with_timeout(&node.api, STATUS_TIMEOUT).status();
+        let answer: Result<Status, ClientError> =
+            ApiClient::with_timeout(&node.api, STATUS_TIMEOUT).status();
         let (status, problem) = match answer {
             Ok(status) => (Some(status), None),
             Err(error) => (None, Some(error.to_string())),
         };
-        NodeRow { name: node.name.clone(), api: node.api.clone(), pid: node.pid, status, problem }
+        NodeRow {
+            name: node.name.clone(),
+            api: node.api.clone(),
+            pid: node.pid,
+            status,
+            problem,
+        }
     };
     in_parallel(&running.nodes, row)
 }

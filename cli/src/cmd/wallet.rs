@@ -41,8 +41,9 @@ pub(crate) enum Wallet {
         account: String,
     },
     /// Pay one account or a batch of accounts, and wait until the transaction is final.
-    #[command(after_help = "Examples:\n  mesh30k wallet send 12.5 bob --memo lunch\n  \
-                            mesh30k wallet send --batch wages.csv --key alice --dry-run")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k wallet send 12.5 bob --memo lunch\n  \
+        mesh30k wallet send --batch wages.csv --key alice --dry-run")]
     Send(SendArgs),
     /// List an account's recent transactions.
     #[command(after_help = "Example: mesh30k wallet history alice --limit 5")]
@@ -63,7 +64,7 @@ pub(crate) enum Wallet {
     },
     /// Print the receipt of a final transaction, which can be verified offline.
     #[command(after_help = "Example: mesh30k wallet receipt \
-                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e > receipt.json")]
+        5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e > receipt.json")]
     Receipt {
         /// Transaction ID.
         id: TxId,
@@ -101,8 +102,8 @@ pub(crate) struct SendArgs {
     /// Recipient: an address (ftns1...), node:N, a key name or a member name.
     #[arg(required_unless_present = "batch")]
     to: Option<String>,
-    /// Send up to 1,000 payments from this file in one atomic transaction: a spreadsheet export of `ACCOUNT,AMOUNT`
-    /// rows, or JSON lines such as {"to":"ACCOUNT","amount":"12.5"}.
+    /// Send up to 1,000 payments from this file in one atomic transaction: a spreadsheet export of
+    /// `ACCOUNT,AMOUNT` rows, or JSON lines such as {"to":"ACCOUNT","amount":"12.5"}.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["amount", "to", "memo"])]
     batch: Option<PathBuf>,
     /// Key that signs and pays.
@@ -137,14 +138,30 @@ impl Wallet {
 
 impl SendArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { amount, to, batch, key, memo } = self;
+        let Self {
+            amount,
+            to,
+            batch,
+            key,
+            memo,
+        } = self;
         if let Some(file) = batch {
             return batch::pay(session, &file, &key);
         }
         let Some((amount, to)) = amount.zip(to) else {
-            bail!(UsageError("give an amount and a recipient, or --batch".into()));
+            bail!(UsageError(
+                "give an amount and a recipient, or --batch".into()
+            ));
         };
-        send(session, &key, Transfer { to: session.account(&to)?, amount, memo })
+        send(
+            session,
+            &key,
+            Transfer {
+                to: session.account(&to)?,
+                amount,
+                memo,
+            },
+        )
     }
 }
 
@@ -152,12 +169,18 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
     let account = session.account(account)?;
     let row = session.client()?.account(&account)?;
     let mut out = Output::new(&row);
-    out.line(format!("{}  {}  (final, block {})", row.account, row.balance_uftns, row.height));
+    out.line(format!(
+        "{}  {}  (final, block {})",
+        row.account, row.balance_uftns, row.height
+    ));
     if !row.staked_uftns.is_zero() {
         out.line(format!("and {} staked", row.staked_uftns));
     }
     if !row.grant_uftns.is_zero() {
-        out.line(format!("and a starter grant of {}, for fees only", row.grant_uftns));
+        out.line(format!(
+            "and a starter grant of {}, for fees only",
+            row.grant_uftns
+        ));
     }
     if !row.locked_earnings_uftns.is_zero() {
         out.line(format!(
@@ -175,7 +198,11 @@ fn send(session: &Session, key: &str, transfer: Transfer) -> Result<Output> {
     };
     let mut out = Output::new(&row);
     let to = session.names().of(&to);
-    out.line(format!("sent {amount} to {to}: final in block {}, id {}", or_dash(row.height), row.id));
+    out.line(format!(
+        "sent {amount} to {to}: final in block {}, id {}",
+        or_dash(row.height),
+        row.id
+    ));
     explain_fee(session, &row, &mut out);
     Ok(out)
 }
@@ -183,12 +210,20 @@ fn send(session: &Session, key: &str, transfer: Transfer) -> Result<Output> {
 /// Adds a hint with the price of a new account, if a payment's fee is high enough to include it.
 fn explain_fee(session: &Session, row: &TransactionRow, out: &mut Output) {
     let price = Uftns(ACCOUNT_BYTES);
-    let Some(fee) = row.fee_uftns.filter(|fee| *fee > price) else { return };
+    let Some(fee) = row.fee_uftns.filter(|fee| *fee > price) else {
+        return;
+    };
     // The payment is final, so a failure to explain it must not fail the command.
-    let Ok(parameters) = session.client().and_then(|client| Ok(client.parameters()?)) else { return };
-    if parameters.iter().any(|row| row.name == Parameter::StateGrowthPerDay.name() && row.value > 0) {
+    let Ok(parameters) = session.client().and_then(|client| Ok(client.parameters()?)) else {
+        return;
+    };
+    if parameters
+        .iter()
+        .any(|row| row.name == Parameter::StateGrowthPerDay.name() && row.value > 0)
+    {
         out.hint(format!(
-            "The fee was {fee}. Each recipient that had no account costs a state fee of at least {price}."
+            "The fee was {fee}. Each recipient that had no account costs a state fee of at least \
+             {price}."
         ));
     }
 }
@@ -196,14 +231,15 @@ fn explain_fee(session: &Session, row: &TransactionRow, out: &mut Output) {
 fn history(session: &Session, account: &str, limit: usize) -> Result<Output> {
     let account = session.account(account)?;
     let client = session.client()?;
-    let rows: Vec<HistoryRow> = client.get(&format!("/v1/accounts/{account}/history?limit={limit}"))?;
+    let rows: Vec<HistoryRow> =
+        client.get(&format!("/v1/accounts/{account}/history?limit={limit}"))?;
     let status = client.status()?;
     if let Some(retention_ms) = status.retention_ms
         && status.final_time.since_ms(client.genesis()?.time) > retention_ms
     {
         note(format_args!(
-            "This node has pruned blocks older than {}, so older transactions may be missing. To list them, use \
-             --api with an archive node, if the network has one.",
+            "This node has pruned blocks older than {}, so older transactions may be missing. To \
+             list them, use --api with an archive node, if the network has one.",
             SpanMs(retention_ms)
         ));
     }
@@ -211,7 +247,17 @@ fn history(session: &Session, account: &str, limit: usize) -> Result<Output> {
     let names = session.names();
     let cells = rows.into_iter().map(|row| {
         let what = describe_transaction(&row, &account, &names);
-        let HistoryRow { transaction: TransactionRow { id, height, fee_uftns, .. }, payment, .. } = row;
+        let HistoryRow {
+            transaction:
+                TransactionRow {
+                    id,
+                    height,
+                    fee_uftns,
+                    ..
+                },
+            payment,
+            ..
+        } = row;
         vec![
             or_dash(height),
             what,
@@ -220,14 +266,20 @@ fn history(session: &Session, account: &str, limit: usize) -> Result<Output> {
             id.to_string(),
         ]
     });
-    out.table(&["block", "what", "memo", "fee", "transaction"], &[0, 3], cells.collect());
+    out.table(
+        &["block", "what", "memo", "fee", "transaction"],
+        &[0, 3],
+        cells.collect(),
+    );
     Ok(out)
 }
 
 /// Describes a transaction from the point of view of `account`.
 fn describe_transaction(row: &HistoryRow, account: &AccountId, names: &Names) -> String {
     match &row.payment {
-        Some(PaymentRow { to, amount_uftns, .. }) if row.transaction.succeeded == Some(true) => {
+        Some(PaymentRow {
+            to, amount_uftns, ..
+        }) if row.transaction.succeeded == Some(true) => {
             if row.account == *account {
                 match to {
                     Some(to) => format!("paid {amount_uftns} to {}", names.of(to)),

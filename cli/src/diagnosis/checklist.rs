@@ -20,7 +20,11 @@ pub(crate) fn lines(finding: &Finding) -> Vec<String> {
         Severity::Fail => "FAIL",
     };
     let head = format!("  {label:<4}  {:<12}  ", name(finding));
-    let mut lines = wrap(&visible(&finding.to_string()), &" ".repeat(head.len()), COLUMNS);
+    let mut lines = wrap(
+        &visible(&finding.to_string()),
+        &" ".repeat(head.len()),
+        COLUMNS,
+    );
     if let Some(first) = lines.first_mut() {
         first.replace_range(..head.len(), &head);
     }

@@ -1,4 +1,5 @@
-//! Collects facts about the machine, the bootstrap nodes and the local node, without changing anything.
+//! Collects facts about the machine, the bootstrap nodes and the local node, without changing
+//! anything.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -19,7 +20,14 @@ use mesh30k_runtime::disk::DiskLimits;
 /// Timeout for requests to the local node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Proxy environment variables, in the order in which `ureq` reads them.
-const PROXY_VARIABLES: [&str; 6] = ["ALL_PROXY", "all_proxy", "HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
+const PROXY_VARIABLES: [&str; 6] = [
+    "ALL_PROXY",
+    "all_proxy",
+    "HTTPS_PROXY",
+    "https_proxy",
+    "HTTP_PROXY",
+    "http_proxy",
+];
 
 /// The inputs of all diagnostic checks.
 pub(crate) struct Facts {
@@ -27,7 +35,8 @@ pub(crate) struct Facts {
     pub(crate) disk: Disk,
     pub(crate) ports: Vec<Port>,
     pub(crate) proxy_variable: Option<&'static str>,
-    /// `None` in a private mesh. Its members find each other through the ledger, and do not answer probes.
+    /// `None` in a private mesh. Its members find each other through the ledger, and do not answer
+    /// probes.
     pub(crate) bootstrap: Option<Vec<Probe>>,
     /// The command that starts the node.
     pub(crate) start_command: String,
@@ -45,10 +54,15 @@ pub(crate) struct Launched {
 impl Launched {
     fn inspect(config: &Config, genesis: &Genesis) -> Option<Self> {
         // The check of the keys reports an unreadable one.
-        let own = read_account_key(&datadir::keys_of(&config.node.data_dir).join(ACCOUNT_KEY_FILE)).ok()?.public();
+        let own = read_account_key(&datadir::keys_of(&config.node.data_dir).join(ACCOUNT_KEY_FILE))
+            .ok()?
+            .public();
         let address = socket_of(config.p2p.announce.first()?)?;
         let is_founder = genesis.chain.is_test_network() && genesis.operators.keys == [own];
-        is_founder.then_some(Self { chain: genesis.chain, address })
+        is_founder.then_some(Self {
+            chain: genesis.chain,
+            address,
+        })
     }
 }
 
@@ -71,7 +85,10 @@ impl Facts {
         let bootstrap = if genesis.kind().is_membership_closed() {
             None
         } else {
-            Some(probe_all(&genesis.context(), &config.network.bootstrap).context("probing the bootstrap nodes")?)
+            Some(
+                probe_all(&genesis.context(), &config.network.bootstrap)
+                    .context("probing the bootstrap nodes")?,
+            )
         };
         let holder = datadir::holder(&config.node.data_dir);
         let process = match holder {
@@ -87,7 +104,16 @@ impl Facts {
         let ports = Port::inspect(config, holder.is_some());
         let start_command = "mesh30k join".to_owned();
         let launched = Launched::inspect(config, &genesis);
-        Ok(Self { keys, disk, ports, proxy_variable: proxy_variable(), bootstrap, start_command, process, launched })
+        Ok(Self {
+            keys,
+            disk,
+            ports,
+            proxy_variable: proxy_variable(),
+            bootstrap,
+            start_command,
+            process,
+            launched,
+        })
     }
 }
 
@@ -95,7 +121,8 @@ impl Facts {
 pub(crate) struct Keys {
     /// The node's account, or the reason why its key cannot be used.
     pub(crate) account: anyhow::Result<AccountId>,
-    /// Path of the key directory if any key file is accessible to other users, and otherwise `None`.
+    /// Path of the key directory if any key file is accessible to other users, and otherwise
+    /// `None`.
     pub(crate) exposed: Option<PathBuf>,
 }
 
@@ -104,10 +131,14 @@ impl Keys {
         let dir = datadir::keys_of(&config.node.data_dir);
         let key = read_account_key(&dir.join(ACCOUNT_KEY_FILE));
         match (key, are_exposed(&dir, config.node.group_readable_keys)) {
-            (Ok(key), Ok(is_exposed)) => {
-                Self { account: Ok(KeyPolicy::single(key.public()).account()), exposed: is_exposed.then_some(dir) }
-            }
-            (Err(error), _) | (_, Err(error)) => Self { account: Err(error.into()), exposed: None },
+            (Ok(key), Ok(is_exposed)) => Self {
+                account: Ok(KeyPolicy::single(key.public()).account()),
+                exposed: is_exposed.then_some(dir),
+            },
+            (Err(error), _) | (_, Err(error)) => Self {
+                account: Err(error.into()),
+                exposed: None,
+            },
         }
     }
 }
@@ -124,14 +155,26 @@ pub(crate) struct Disk {
 impl Disk {
     pub(crate) fn inspect(config: &Config) -> Result<Self> {
         let dir = config.node.data_dir.clone();
-        let nearest = dir.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."));
+        let nearest = dir
+            .ancestors()
+            .find(|dir| dir.exists())
+            .unwrap_or(Path::new("."));
         let reading = mesh30k_chain::disk::read(nearest)
             .with_context(|| format!("checking free space in {}", nearest.display()))?;
         let network_type = match mesh30k_platform::mounts::network_file_system(&dir.join("db")) {
-            Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::NotFound) => None,
-            found => found.with_context(|| format!("checking the file system of {}", dir.display()))?,
+            Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::NotFound) => {
+                None
+            }
+            found => {
+                found.with_context(|| format!("checking the file system of {}", dir.display()))?
+            }
         };
-        Ok(Self { dir, free_bytes: reading.free_bytes, limits: config.node.disk_limits(), network_type })
+        Ok(Self {
+            dir,
+            free_bytes: reading.free_bytes,
+            limits: config.node.disk_limits(),
+            network_type,
+        })
     }
 }
 
@@ -145,18 +188,34 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    /// Tests each configured port by binding it. Skips the test if the node is running, because the node then holds the
-    /// ports.
+    /// Tests each configured port by binding it. Skips the test if the node is running, because the
+    /// node then holds the ports.
     pub(crate) fn inspect(config: &Config, is_running: bool) -> Vec<Self> {
-        let mut sockets: Vec<SocketAddr> = config.p2p.listen.iter().filter_map(|address| socket_of(address)).collect();
+        let mut sockets: Vec<SocketAddr> = config
+            .p2p
+            .listen
+            .iter()
+            .filter_map(|address| socket_of(address))
+            .collect();
         // The IPv6 half of the default is optional, because a kernel may have no IPv6.
         sockets.dedup_by(|next, first| next.ip().is_unspecified() && next.port() == first.port());
         let for_peers = sockets.into_iter().map(|socket| ("--listen", socket));
         let inspect = |(flag, socket)| {
-            let refusal = if is_running { None } else { TcpListener::bind(socket).err().map(|error| error.kind()) };
-            Self { flag, socket, refusal }
+            let refusal = if is_running {
+                None
+            } else {
+                TcpListener::bind(socket).err().map(|error| error.kind())
+            };
+            Self {
+                flag,
+                socket,
+                refusal,
+            }
         };
-        for_peers.chain([("--api-listen", config.api.listen)]).map(inspect).collect()
+        for_peers
+            .chain([("--api-listen", config.api.listen)])
+            .map(inspect)
+            .collect()
     }
 }
 
@@ -165,8 +224,10 @@ pub(crate) fn client(config: &Config) -> ApiClient {
     ApiClient::with_timeout(&config.api.listen.to_string(), ANSWER_TIMEOUT)
 }
 
-/// Returns the name of the first proxy environment variable that is set. The value is not returned, because it may
-/// contain a password.
+/// Returns the name of the first proxy environment variable that is set. The value is not returned,
+/// because it may contain a password.
 pub(crate) fn proxy_variable() -> Option<&'static str> {
-    PROXY_VARIABLES.into_iter().find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
+    PROXY_VARIABLES
+        .into_iter()
+        .find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
 }

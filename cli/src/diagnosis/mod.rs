@@ -1,11 +1,14 @@
 //! Node diagnostics, used by `doctor` and `join`.
 //!
-//! A node that cannot join has many possible causes: keys, disk space, ports, DNS, a firewall, a proxy or the clock.
-//! This module finds the cause and suggests a fix, whether or not the node is running.
+//! A node that cannot join has many possible causes: keys, disk space, ports, DNS, a firewall, a
+//! proxy or the clock. This module finds the cause and suggests a fix, whether or not the node is
+//! running.
 //!
 //! It works in two stages:
-//! 1. `facts` inspects the machine, probes the bootstrap nodes and queries the local API. It changes nothing.
-//! 2. `checks` turns those facts into a list of `Finding`s. It performs no I/O, so tests can supply any fault.
+//! 1. `facts` inspects the machine, probes the bootstrap nodes and queries the local API. It
+//!    changes nothing.
+//! 2. `checks` turns those facts into a list of `Finding`s. It performs no I/O, so tests can supply
+//!    any fault.
 //!
 //! `reset` asks the server of a stalled test network whether that network still exists.
 //!

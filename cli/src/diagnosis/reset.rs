@@ -1,4 +1,5 @@
-//! Detects the reset of a public test network: the URL in the node's network file then serves another genesis.
+//! Detects the reset of a public test network: the URL in the node's network file then serves
+//! another genesis.
 
 use std::time::Duration;
 
@@ -11,29 +12,42 @@ use mesh30k_tasks_core::json::count_values;
 use super::checks::is_connected;
 use crate::fetch::fetch;
 
-/// Age of the last block from which the chain counts as stalled. An idle chain produces three blocks in this time.
+/// Age of the last block from which the chain counts as stalled. An idle chain produces three
+/// blocks in this time.
 const STALL_MS: u64 = 15_000;
 /// Timeout for the download. It is short, because `status` waits for it.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns whether the node has peers and new blocks. Its network then still exists, and needs no [`check`].
+/// Returns whether the node has peers and new blocks. Its network then still exists, and needs no
+/// [`check`].
 pub(crate) fn is_live(status: &Status) -> bool {
     is_connected(status) && status.clock.since_ms(status.final_time) < STALL_MS
 }
 
-/// Downloads the published file of a test network, and returns a failure if it has another genesis than `known`.
+/// Downloads the published file of a test network, and returns a failure if it has another genesis
+/// than `known`.
 pub(crate) fn check(known: &NetworkFile) -> Option<Finding> {
     if !known.genesis().chain.is_test_network() {
         return None;
     }
     let url = known.description().pages.get(NetworkFile::JOIN_PAGE)?;
     // A failed download is no evidence of a reset, and other checks report a server that is down.
-    let served = download(url).ok().filter(|served| served.fingerprint() != known.fingerprint())?;
-    let cause = format!("This network was reset: {url} now serves a new network, {}.", served.genesis().chain);
-    let remedy = "Stop this node with Ctrl-C or `mesh30k node service uninstall`. Then join the new network, and compare \
-                  its fingerprint with the one that the operators publish.";
+    let served = download(url)
+        .ok()
+        .filter(|served| served.fingerprint() != known.fingerprint())?;
+    let cause = format!(
+        "This network was reset: {url} now serves a new network, {}.",
+        served.genesis().chain
+    );
+    let remedy = "Stop this node with Ctrl-C or `mesh30k node service uninstall`. Then join the \
+        new network, and compare its fingerprint with the one that the operators publish.";
     // The download is not authenticated, so the command must not pin its fingerprint.
-    Some(Severity::Fail.of(Kind::Network, cause).with_remedy(remedy).with_command(format!("mesh30k join {url}")))
+    Some(
+        Severity::Fail
+            .of(Kind::Network, cause)
+            .with_remedy(remedy)
+            .with_command(format!("mesh30k join {url}")),
+    )
 }
 
 /// Downloads a network file with a short timeout, and without verifying it.

@@ -1,9 +1,17 @@
-//! Names that are not in the command tree, but that users type. They produce hints, and are never accepted.
+//! Names that are not in the command tree, but that users type. They produce hints, and are never
+//! accepted.
 
 /// Commands that this program does not have, and what to do instead.
 pub(super) const ADVICE: &[(&str, &str)] = &[
-    ("node stop", "press Ctrl-C where the node runs, or use `mesh30k node service uninstall`"),
-    ("node restart", "use `mesh30k node service restart`, or press Ctrl-C where the node runs and start it again"),
+    (
+        "node stop",
+        "press Ctrl-C where the node runs, or use `mesh30k node service uninstall`",
+    ),
+    (
+        "node restart",
+        "use `mesh30k node service restart`, or press Ctrl-C where the node runs and start it \
+         again",
+    ),
 ];
 
 /// Other words for the names of commands.
@@ -39,6 +47,12 @@ pub(super) const SYNONYMS: &[(&str, &str)] = &[
     ("machines", "nodes"),
 ];
 
-/// Options that other tools use, and their equivalents. An entry applies to the commands that have the equivalent.
-pub(super) const OPTIONS: &[(&str, &str)] =
-    &[("--output", "--out"), ("--data-dir", "--dir"), ("--force", "--yes"), ("--from", "--key"), ("--node", "--host")];
+/// Options that other tools use, and their equivalents. An entry applies to the commands that have
+/// the equivalent.
+pub(super) const OPTIONS: &[(&str, &str)] = &[
+    ("--output", "--out"),
+    ("--data-dir", "--dir"),
+    ("--force", "--yes"),
+    ("--from", "--key"),
+    ("--node", "--host"),
+];

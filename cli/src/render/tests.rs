@@ -37,8 +37,14 @@ fn formats_share_only_notes_and_the_first_failure() {
         out.fragment("two");
         out.with_verdict(Err(anyhow!("second")))
     };
-    assert_eq!(transcript(out(), Format::Text), ["one", "2> hint", "two", "2> note", "error: first"]);
-    assert_eq!(transcript(out(), Format::Json), ["[1,2]", "2> note", "error: first"]);
+    assert_eq!(
+        transcript(out(), Format::Text),
+        ["one", "2> hint", "two", "2> note", "error: first"]
+    );
+    assert_eq!(
+        transcript(out(), Format::Json),
+        ["[1,2]", "2> note", "error: first"]
+    );
 }
 
 #[test]
@@ -51,7 +57,10 @@ fn lazy_text_runs_in_order_and_only_for_text() {
         });
         out.with_line("after")
     };
-    assert_eq!(transcript(out(), Format::Text), ["before", "partial", "error: lookup failed"]);
+    assert_eq!(
+        transcript(out(), Format::Text),
+        ["before", "partial", "error: lookup failed"]
+    );
     assert_eq!(transcript(out(), Format::Json), ["7"]);
 }
 
@@ -67,10 +76,19 @@ fn json_errors_do_not_affect_text() {
 
 #[test]
 fn documents_are_valid_json() {
-    assert_eq!(transcript(Output::text_document("a\nb\n"), Format::Text), ["a", "b"]);
-    assert_eq!(transcript(Output::text_document("a\nb\n"), Format::Json), [r#""a\nb\n""#]);
+    assert_eq!(
+        transcript(Output::text_document("a\nb\n"), Format::Text),
+        ["a", "b"]
+    );
+    assert_eq!(
+        transcript(Output::text_document("a\nb\n"), Format::Json),
+        [r#""a\nb\n""#]
+    );
     for format in [Format::Text, Format::Json] {
-        assert_eq!(transcript(Output::json_document("[\n]"), format), ["[", "]"]);
+        assert_eq!(
+            transcript(Output::json_document("[\n]"), format),
+            ["[", "]"]
+        );
     }
     assert!(transcript(Output::empty().with_line("text"), Format::Json).is_empty());
 }

@@ -1,4 +1,5 @@
-//! Sentence patterns and their matcher. A pattern matches words either in any order or in a fixed order.
+//! Sentence patterns and their matcher. A pattern matches words either in any order or in a fixed
+//! order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ pub(super) type Slots = BTreeMap<&'static str, String>;
 pub(super) type Choice = Vec<&'static str>;
 
 pub(super) enum Form {
-    /// Requires one phrase from each of `needs`, in any order. All other words must be in `allows`. Plurals also match.
+    /// Requires one phrase from each of `needs`, in any order. All other words must be in `allows`.
+    /// Plurals also match.
     AnyOrder {
         needs: Vec<Choice>,
         allows: Choice,
@@ -42,9 +44,19 @@ impl Matcher {
         }
     }
 
-    /// Strips the longest matching phrase in `choice` from the start of `tokens`, and returns the rest.
-    pub(super) fn after<'a>(&self, choice: &[&'static str], tokens: &'a [Token]) -> Option<&'a [Token]> {
-        tokens.get(choice.iter().filter_map(|phrase| Some(self.phrase(phrase, tokens, false)?.0)).max()?..)
+    /// Strips the longest matching phrase in `choice` from the start of `tokens`, and returns the
+    /// rest.
+    pub(super) fn after<'a>(
+        &self,
+        choice: &[&'static str],
+        tokens: &'a [Token],
+    ) -> Option<&'a [Token]> {
+        tokens.get(
+            choice
+                .iter()
+                .filter_map(|phrase| Some(self.phrase(phrase, tokens, false)?.0))
+                .max()?..,
+        )
     }
 
     pub(super) fn knows(&self, word: &str) -> bool {
@@ -54,19 +66,26 @@ impl Matcher {
     fn any_order(&self, needs: &[Choice], allows: &Choice, tokens: &[Token]) -> Option<Slots> {
         let mut slots = Slots::new();
         let mut covered = BTreeSet::new();
-        for (choice, is_needed) in needs.iter().map(|choice| (choice, true)).chain([(allows, false)]) {
+        for (choice, is_needed) in needs
+            .iter()
+            .map(|choice| (choice, true))
+            .chain([(allows, false)])
+        {
             let mut is_met = false;
             let known = slots.len();
             for start in 0..tokens.len() {
                 let rest = tokens.get(start..)?;
-                for (length, values) in choice.iter().filter_map(|phrase| self.phrase(phrase, rest, true)) {
+                for (length, values) in choice
+                    .iter()
+                    .filter_map(|phrase| self.phrase(phrase, rest, true))
+                {
                     slots = joined(&slots, values)?;
                     covered.extend(start..start + length);
                     is_met = true;
                 }
             }
-            // Reject the sentence if one entry of `needs` captures two values. The command would silently ignore one of
-            // them.
+            // Reject the sentence if one entry of `needs` captures two values. The command would
+            // silently ignore one of them.
             if is_needed && (!is_met || slots.len() > known + 1) {
                 return None;
             }
@@ -75,7 +94,9 @@ impl Matcher {
     }
 
     fn in_order(&self, steps: &[Step], tokens: &[Token], slots: &Slots) -> Option<Slots> {
-        let Some((step, later)) = steps.split_first() else { return tokens.is_empty().then(|| slots.clone()) };
+        let Some((step, later)) = steps.split_first() else {
+            return tokens.is_empty().then(|| slots.clone());
+        };
         let (choice, next, may_skip) = match step {
             Step::Once(choice) => (choice, later, false),
             Step::Maybe(choice) => (choice, later, true),
@@ -92,11 +113,22 @@ impl Matcher {
     }
 
     /// Returns the length and captured values of `phrase` if it is a prefix of `tokens`.
-    fn phrase(&self, phrase: &'static str, tokens: &[Token], plurals: bool) -> Option<(usize, Slots)> {
+    fn phrase(
+        &self,
+        phrase: &'static str,
+        tokens: &[Token],
+        plurals: bool,
+    ) -> Option<(usize, Slots)> {
         let mut values = Slots::new();
         for (index, wanted) in phrase.split('_').enumerate() {
-            match (wanted.strip_prefix('{').and_then(|slot| slot.strip_suffix('}')), tokens.get(index)?) {
-                (None, Token::Word(word)) if word == wanted || plurals && singular(word) == wanted => {}
+            match (
+                wanted
+                    .strip_prefix('{')
+                    .and_then(|slot| slot.strip_suffix('}')),
+                tokens.get(index)?,
+            ) {
+                (None, Token::Word(word))
+                    if word == wanted || plurals && singular(word) == wanted => {}
                 (Some(slot), Token::Word(word)) if NAMES.contains(&slot) && self.is_name(word) => {
                     values.insert(slot, word.clone());
                 }
@@ -113,17 +145,23 @@ impl Matcher {
 
     fn is_name(&self, word: &str) -> bool {
         word.starts_with(char::is_alphabetic)
-            && word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
+            && word
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
             && !self.knows(word)
     }
 }
 
 /// Merges captured values. Returns `None` if a slot would get two different values.
 fn joined(slots: &Slots, more: Slots) -> Option<Slots> {
-    let agree = more.iter().all(|(slot, value)| slots.get(slot).is_none_or(|known| known == value));
+    let agree = more
+        .iter()
+        .all(|(slot, value)| slots.get(slot).is_none_or(|known| known == value));
     agree.then(|| slots.clone().into_iter().chain(more).collect())
 }
 
 pub(super) fn singular(word: &str) -> &str {
-    word.strip_suffix('s').filter(|stem| stem.len() > 2).unwrap_or(word)
+    word.strip_suffix('s')
+        .filter(|stem| stem.len() > 2)
+        .unwrap_or(word)
 }

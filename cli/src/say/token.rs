@@ -1,10 +1,24 @@
 //! Tokeniser that splits a sentence into words and typed values.
 
 /// Stop words, which are ignored wherever they appear.
-const STOP_WORDS: [&str; 12] =
-    ["the", "please", "pls", "now", "just", "kindly", "immediately", "currently", "asap", "thanks", "hey", "whole"];
-const NUMERALS: [&str; 13] =
-    ["zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"];
+const STOP_WORDS: [&str; 12] = [
+    "the",
+    "please",
+    "pls",
+    "now",
+    "just",
+    "kindly",
+    "immediately",
+    "currently",
+    "asap",
+    "thanks",
+    "hey",
+    "whole",
+];
+const NUMERALS: [&str; 13] = [
+    "zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten",
+    "eleven", "twelve",
+];
 /// Nouns that can be followed by a numeric ID.
 const NUMBERED: [&str; 4] = ["sector", "agent", "node", "proposal"];
 const CONTRACTIONS: [(&str, &str); 9] = [
@@ -18,8 +32,9 @@ const CONTRACTIONS: [(&str, &str); 9] = [
     ("'ve", " have"),
     ("'d", " would"),
 ];
-const COUNTRIES: &str = "australia:AU brazil:BR britain:GB canada:CA china:CN france:FR germany:DE india:IN ireland:IE italy:IT \
-    japan:JP kenya:KE netherlands:NL nigeria:NG norway:NO poland:PL singapore:SG spain:ES sweden:SE uk:GB usa:US";
+const COUNTRIES: &str = "australia:AU brazil:BR britain:GB canada:CA china:CN france:FR germany:DE \
+    india:IN ireland:IE italy:IT japan:JP kenya:KE netherlands:NL nigeria:NG norway:NO poland:PL \
+    singapore:SG spain:ES sweden:SE uk:GB usa:US";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Token {
@@ -33,8 +48,9 @@ impl Token {
     /// Tokenises a sentence. Returns `None` if a quotation is not closed.
     pub(super) fn all(sentence: &str) -> Option<Vec<Self>> {
         let mut sentence = sentence.replace(['“', '”'], "\"").replace(['‘', '’'], "'");
-        if let Some((before, (quoted, after))) =
-            sentence.split_once(" '").and_then(|(before, rest)| Some((before, rest.rsplit_once('\'')?)))
+        if let Some((before, (quoted, after))) = sentence
+            .split_once(" '")
+            .and_then(|(before, rest)| Some((before, rest.rsplit_once('\'')?)))
             && !sentence.contains('"')
         {
             sentence = format!("{before} \"{quoted}\"{after}");
@@ -53,7 +69,11 @@ impl Token {
                 rest = rest.get(length..)?;
             }
         }
-        sentence.matches('"').count().is_multiple_of(2).then_some(tokens)
+        sentence
+            .matches('"')
+            .count()
+            .is_multiple_of(2)
+            .then_some(tokens)
     }
 
     /// Returns the first token in `words` and the number of words that it consumes.
@@ -62,14 +82,22 @@ impl Token {
         if let Some((slot, value, length)) = named(words).or_else(|| span(words)) {
             return Some((Self::Value(slot, value), length));
         }
-        let follows =
-            |words: &[&str]| matches!(before.last(), Some(Self::Word(last)) if words.contains(&last.as_str()));
-        let is_decimal = word.split_once('.').is_some_and(|(whole, part)| is_digits(whole) && is_digits(part));
+        let follows = |words: &[&str]| matches!(before.last(), Some(Self::Word(last)) if words.contains(&last.as_str()));
+        let is_decimal = word
+            .split_once('.')
+            .is_some_and(|(whole, part)| is_digits(whole) && is_digits(part));
         let token = match number(word).map(|number| number.to_string()) {
-            // A number that follows another value is not a row limit, e.g. the 4 in "sectors 3 and 4".
-            Some(_) if before.iter().any(|token| matches!(token, Self::Value(..))) => Self::Word(word.to_owned()),
+            // A number that follows another value is not a row limit, e.g. the 4 in "sectors 3 and
+            // 4".
+            Some(_) if before.iter().any(|token| matches!(token, Self::Value(..))) => {
+                Self::Word(word.to_owned())
+            }
             Some(_) if follows(&["which"]) => Self::Word(word.to_owned()),
-            Some(id) if follows(&["in", "on", "of", "for", "against", "at", "to", "from", "with", "about", "is"]) => {
+            Some(id)
+                if follows(&[
+                    "in", "on", "of", "for", "against", "at", "to", "from", "with", "about", "is",
+                ]) =>
+            {
                 Self::Value("id", id)
             }
             Some(number) => Self::Value("number", number),
@@ -80,14 +108,14 @@ impl Token {
     }
 }
 
-/// Splits text into lower-case words without punctuation. Country codes keep their capitals, to distinguish "in IT"
-/// from "in it".
+/// Splits text into lower-case words without punctuation. Country codes keep their capitals, to
+/// distinguish "in IT" from "in it".
 fn words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
-    for word in text
-        .split_whitespace()
-        .map(|word| word.trim_end_matches([',', '.', '?', '!', ':', ';']).trim_start_matches('#'))
-    {
+    for word in text.split_whitespace().map(|word| {
+        word.trim_end_matches([',', '.', '?', '!', ':', ';'])
+            .trim_start_matches('#')
+    }) {
         let last = words.last().map_or("", String::as_str);
         if is_country(word) && ["in", "of", "for", "region"].contains(&last) && word != "UK" {
             words.push(word.to_owned());
@@ -96,7 +124,10 @@ fn words(text: &str) -> Vec<String> {
         let mut word = word.to_lowercase();
         if matches!(
             (last, word.as_str()),
-            ("right", "now" | "away") | ("for", "now") | ("at", "once" | "moment" | "present") | ("thank", "you")
+            ("right", "now" | "away")
+                | ("for", "now")
+                | ("at", "once" | "moment" | "present")
+                | ("thank", "you")
         ) {
             words.pop();
             continue;
@@ -107,7 +138,9 @@ fn words(text: &str) -> Vec<String> {
         if !word.starts_with(|first: char| first.is_ascii_digit() || first == '-') {
             word = word.replacen(':', " ", 1);
         }
-        let word = CONTRACTIONS.iter().fold(word, |word, (short, long)| word.replace(short, long));
+        let word = CONTRACTIONS
+            .iter()
+            .fold(word, |word, (short, long)| word.replace(short, long));
         words.extend(
             word.split_whitespace()
                 .filter(|word| !STOP_WORDS.contains(word) && !["-", "—", "–"].contains(word))
@@ -117,22 +150,32 @@ fn words(text: &str) -> Vec<String> {
     words
 }
 
-/// Parses a named entity such as `cluster 3-2`. Returns the placeholder name, the value and the number of words
-/// consumed.
+/// Parses a named entity such as `cluster 3-2`. Returns the placeholder name, the value and the
+/// number of words consumed.
 fn named(words: &[&str]) -> Option<(&'static str, String, usize)> {
-    let is_pair = |word: &str, between| word.split_once(between).is_some_and(|(a, b)| is_digits(a) && is_digits(b));
-    let is_hex = |word: &str, digits| word.len() == digits && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_pair = |word: &str, between| {
+        word.split_once(between)
+            .is_some_and(|(a, b)| is_digits(a) && is_digits(b))
+    };
+    let is_hex = |word: &str, digits| {
+        word.len() == digits && word.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
     let (slot, value, length) = match *words {
         ["cluster", id, ..] if is_pair(id, '-') => ("cluster", id, 2),
         ["conflict", id, ..] if is_pair(id, ':') => ("conflict", id, 2),
         ["class", letter @ ("a" | "b" | "c" | "d" | "e" | "f"), ..] => {
             return Some(("class", letter.to_uppercase(), 2));
         }
-        ["for", reason @ ("maintenance" | "drill" | "testing" | "repairs"), ..] => ("reason", reason, 2),
+        [
+            "for",
+            reason @ ("maintenance" | "drill" | "testing" | "repairs"),
+            ..,
+        ] => ("reason", reason, 2),
         ["for" | "as", "a", reason @ ("drill" | "precaution"), ..] => ("reason", reason, 3),
-        [skill @ ("sense" | "actuate" | "compute" | "infer" | "store" | "relay" | "review"), ..] => {
-            ("capability", skill, 1)
-        }
+        [
+            skill @ ("sense" | "actuate" | "compute" | "infer" | "store" | "relay" | "review"),
+            ..,
+        ] => ("capability", skill, 1),
         ["gpu" | "gpus", ..] => ("class", "D", 1),
         ["humans", ..] => ("class", "F", 1),
         ["inference", ..] => ("capability", "infer", 1),
@@ -142,15 +185,26 @@ fn named(words: &[&str]) -> Option<(&'static str, String, usize)> {
         [id, ..] if is_hex(id, 64) => ("hash", id, 1),
         [code, ..] if is_country(code) => ("region", code, 1),
         [noun, id, ..] if NUMBERED.contains(&noun) => {
-            return Some((NUMBERED.into_iter().find(|slot| *slot == noun)?, number(id)?.to_string(), 2));
+            return Some((
+                NUMBERED.into_iter().find(|slot| *slot == noun)?,
+                number(id)?.to_string(),
+                2,
+            ));
         }
-        [name, ..] => ("region", COUNTRIES.split(' ').find_map(|row| row.strip_prefix(name)?.strip_prefix(':'))?, 1),
+        [name, ..] => (
+            "region",
+            COUNTRIES
+                .split(' ')
+                .find_map(|row| row.strip_prefix(name)?.strip_prefix(':'))?,
+            1,
+        ),
         [] => return None,
     };
     Some((slot, value.to_owned(), length))
 }
 
-/// Parses a duration such as `an hour`, `90 minutes` or `2h` into minutes. Returns the same tuple as [`named`].
+/// Parses a duration such as `an hour`, `90 minutes` or `2h` into minutes. Returns the same tuple
+/// as [`named`].
 fn span(words: &[&str]) -> Option<(&'static str, String, usize)> {
     let minutes = |count: &str, unit: &str| {
         let unit = match unit {
@@ -160,7 +214,11 @@ fn span(words: &[&str]) -> Option<(&'static str, String, usize)> {
             "week" | "weeks" => 10_080,
             _ => return None,
         };
-        if ["a", "an", "next"].contains(&count) { Some(unit) } else { number(count)?.checked_mul(unit) }
+        if ["a", "an", "next"].contains(&count) {
+            Some(unit)
+        } else {
+            number(count)?.checked_mul(unit)
+        }
     };
     let (minutes, length) = match *words {
         ["half", "an", "hour", ..] | ["a", "half", "hour", ..] => (30, 3),
@@ -177,9 +235,23 @@ fn span(words: &[&str]) -> Option<(&'static str, String, usize)> {
 }
 
 fn number(word: &str) -> Option<u64> {
-    let round = [(15, "fifteen"), (20, "twenty"), (30, "thirty"), (50, "fifty"), (60, "sixty"), (90, "ninety")];
-    let spelled = (0..).zip(NUMERALS).chain(round).find(|(_, numeral)| *numeral == word);
-    if is_digits(word) { word.parse().ok() } else { spelled.map(|(number, _)| number) }
+    let round = [
+        (15, "fifteen"),
+        (20, "twenty"),
+        (30, "thirty"),
+        (50, "fifty"),
+        (60, "sixty"),
+        (90, "ninety"),
+    ];
+    let spelled = (0..)
+        .zip(NUMERALS)
+        .chain(round)
+        .find(|(_, numeral)| *numeral == word);
+    if is_digits(word) {
+        word.parse().ok()
+    } else {
+        spelled.map(|(number, _)| number)
+    }
 }
 
 fn is_digits(word: &str) -> bool {

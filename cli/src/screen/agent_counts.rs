@@ -15,7 +15,14 @@ pub(crate) enum AgentMark {
 }
 
 impl AgentMark {
-    const ALL: [Self; 6] = [Self::Active, Self::Slow, Self::Frozen, Self::Quarantined, Self::Offline, Self::Unknown];
+    const ALL: [Self; 6] = [
+        Self::Active,
+        Self::Slow,
+        Self::Frozen,
+        Self::Quarantined,
+        Self::Offline,
+        Self::Unknown,
+    ];
 
     /// Decodes an agent's [state character](mesh30k_api::live::Cell::letter) from the live stream.
     pub(crate) const fn of(cell: u8) -> Self {
@@ -54,13 +61,28 @@ pub(crate) struct AgentCounts([usize; AgentMark::ALL.len()]);
 
 impl From<&StatisticsRow> for AgentCounts {
     fn from(row: &StatisticsRow) -> Self {
-        Self([row.active, row.degraded, row.frozen, row.quarantined, row.offline, 0].map(|agents| agents as usize))
+        Self(
+            [
+                row.active,
+                row.degraded,
+                row.frozen,
+                row.quarantined,
+                row.offline,
+                0,
+            ]
+            .map(|agents| agents as usize),
+        )
     }
 }
 
 impl AgentCounts {
     pub(crate) fn of(cells: &[u8]) -> Self {
-        Self(AgentMark::ALL.map(|mark| cells.iter().filter(|cell| AgentMark::of(**cell) == mark).count()))
+        Self(AgentMark::ALL.map(|mark| {
+            cells
+                .iter()
+                .filter(|cell| AgentMark::of(**cell) == mark)
+                .count()
+        }))
     }
 
     pub(crate) fn all(&self) -> usize {
@@ -76,19 +98,33 @@ impl AgentCounts {
         if self.0[AgentMark::Unknown as usize] == self.all() {
             return "no data yet".to_owned();
         }
-        format!("{} of {} up", grouped(self.up() as u64), grouped(self.all() as u64))
+        format!(
+            "{} of {} up",
+            grouped(self.up() as u64),
+            grouped(self.all() as u64)
+        )
     }
 
     fn present(&self) -> impl Iterator<Item = (AgentMark, usize)> {
-        AgentMark::ALL.into_iter().zip(self.0).filter(|(_, agents)| *agents > 0)
+        AgentMark::ALL
+            .into_iter()
+            .zip(self.0)
+            .filter(|(_, agents)| *agents > 0)
     }
 
     /// Formats the counts as a sentence, e.g. `590 of 600 agents up, 10 offline`.
     pub(crate) fn sentence(&self) -> String {
-        let others = self.present().filter(|(mark, _)| !matches!(mark, AgentMark::Active | AgentMark::Slow));
-        let others: String =
-            others.map(|(mark, agents)| format!(", {} {}", grouped(agents as u64), mark.appearance().2)).collect();
-        format!("{} of {} agents up{others}", grouped(self.up() as u64), grouped(self.all() as u64))
+        let others = self
+            .present()
+            .filter(|(mark, _)| !matches!(mark, AgentMark::Active | AgentMark::Slow));
+        let others: String = others
+            .map(|(mark, agents)| format!(", {} {}", grouped(agents as u64), mark.appearance().2))
+            .collect();
+        format!(
+            "{} of {} agents up{others}",
+            grouped(self.up() as u64),
+            grouped(self.all() as u64)
+        )
     }
 
     /// Appends each count with its symbol, wrapping onto aligned lines if needed.
@@ -97,7 +133,10 @@ impl AgentCounts {
         let mut lines = Vec::new();
         for (mark, agents) in self.present() {
             let words = format!(" {} {}", grouped(agents as u64), mark.appearance().2);
-            let entry = |line: Line| mark.draw(line.and(Tone::Plain, "  "), 1).and(Tone::Plain, &words);
+            let entry = |line: Line| {
+                mark.draw(line.and(Tone::Plain, "  "), 1)
+                    .and(Tone::Plain, &words)
+            };
             if entry(line.clone()).width() > columns {
                 lines.push(std::mem::replace(&mut line, indent.clone()));
             }
@@ -107,7 +146,8 @@ impl AgentCounts {
         lines
     }
 
-    /// Appends a stacked bar of the counts. Each state with a non-zero count gets at least one symbol.
+    /// Appends a stacked bar of the counts. Each state with a non-zero count gets at least one
+    /// symbol.
     pub(crate) fn bar(&self, line: Line, columns: usize) -> Line {
         let spare = columns.saturating_sub(self.present().count());
         let mut before = 0;
@@ -125,7 +165,11 @@ mod tests {
 
     #[test]
     fn rare_states_get_exactly_one_symbol() {
-        let bar = |cells: &str| AgentCounts::of(cells.as_bytes()).bar(Line::default(), 10).to_string();
+        let bar = |cells: &str| {
+            AgentCounts::of(cells.as_bytes())
+                .bar(Line::default(), 10)
+                .to_string()
+        };
         assert_eq!(bar(&format!("!{}?", "B".repeat(30_000))), "■■■■■■■■Qx");
         assert_eq!([bar("A*"), bar("")], ["■■■■■*****", ""]);
     }

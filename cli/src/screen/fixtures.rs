@@ -15,7 +15,12 @@ pub(crate) fn name(account: &AccountId) -> String {
 
 /// Returns a proposal on which Bob has voted yes, also as Alice's delegate. It lacks a quorum.
 pub(crate) fn active_proposal() -> ProposalRow {
-    let alice = VoterRow { account: ALICE, power: Some(10_000_000), choice: Some(Choice::Yes), delegate: Some(BOB) };
+    let alice = VoterRow {
+        account: ALICE,
+        power: Some(10_000_000),
+        choice: Some(Choice::Yes),
+        delegate: Some(BOB),
+    };
     ProposalRow {
         proposal: 7,
         status: ProposalStatus::Active,
@@ -24,7 +29,11 @@ pub(crate) fn active_proposal() -> ProposalRow {
         track: Track::Ordinary,
         topic: Topic::Economy,
         changes: vec!["5 FTNS to bob".into()],
-        tally: Tally { voters: 1, yes: 15_000_000, ..Tally::default() },
+        tally: Tally {
+            voters: 1,
+            yes: 15_000_000,
+            ..Tally::default()
+        },
         is_tally_complete: true,
         total_power: 100_000_000,
         quorum: 20_000_000,
@@ -32,7 +41,10 @@ pub(crate) fn active_proposal() -> ProposalRow {
         voting_ends: NOW.plus_ms(60_000),
         is_extended: false,
         executes_at: Some(NOW.plus_ms(90_000)),
-        forecast: Some(Forecast { passes: false, reason: Some("turnout was below the quorum".into()) }),
+        forecast: Some(Forecast {
+            passes: false,
+            reason: Some("turnout was below the quorum".into()),
+        }),
         reason: None,
         voters: vec![alice],
     }

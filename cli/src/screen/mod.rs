@@ -1,7 +1,8 @@
 //! Rendering shared by `status`, `status --watch` and `doctor`.
 //!
-//! Everything renders to `Line`s that have a short label on the left and wrapped text on the right. `status` and `doctor`
-//! print the lines, and `status --watch` draws them in its terminal UI, so all three use the same wording.
+//! Everything renders to `Line`s that have a short label on the left and wrapped text on the right.
+//! `status` and `doctor` print the lines, and `status --watch` draws them in its terminal UI, so
+//! all three use the same wording.
 //!
 //! - This module renders the headline and the alerts with their suggested fixes.
 //! - `summary` renders the node's state by topic.
@@ -11,7 +12,8 @@
 //! - `versions` says who runs which version.
 //! - `agent_counts` counts agents by state.
 //!
-//! Printed text is wrapped at 80 columns. Suggested commands are never wrapped, so that they can be copied.
+//! Printed text is wrapped at 80 columns. Suggested commands are never wrapped, so that they can be
+//! copied.
 
 mod agent_counts;
 #[cfg(test)]
@@ -56,32 +58,57 @@ pub(crate) fn field(name: &str, text: &str, columns: usize) -> Vec<Line> {
 
 /// Renders a suggested command. It is never wrapped, so that it can be copied.
 pub(crate) fn command(words: &str) -> Line {
-    label(Tone::Dim, "").and(Tone::Dim, "$ ").and(Tone::Strong, words)
+    label(Tone::Dim, "")
+        .and(Tone::Dim, "$ ")
+        .and(Tone::Strong, words)
 }
 
 /// Renders the overall health in a few words, followed by the node and chain.
 pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line {
     let worst = status.alerts.first().map(|alert| alert.severity);
-    let alike = status.alerts.iter().filter(|alert| Some(alert.severity) == worst).count();
+    let alike = status
+        .alerts
+        .iter()
+        .filter(|alert| Some(alert.severity) == worst)
+        .count();
     // The members of a private mesh sleep and restart routinely, so only `report` shows its SLOs.
-    let missed_slos = if status.kind.is_membership_closed() { 0 } else { status.slis.missed().count() };
+    let missed_slos = if status.kind.is_membership_closed() {
+        0
+    } else {
+        status.slis.missed().count()
+    };
     let verdict = match worst {
         None | Some(Severity::Ok) => match missed_slos {
             0 => match pool::trouble(pool) {
                 None => Tone::Good.of("All is well"),
-                Some(trouble) => Tone::Good.of("Running").and(Tone::Warn, format!(", {trouble}")),
+                Some(trouble) => Tone::Good
+                    .of("Running")
+                    .and(Tone::Warn, format!(", {trouble}")),
             },
-            missed => Tone::Good.of("Running").and(Tone::Warn, format!(", {} missed", count(missed, "SLO"))),
+            missed => Tone::Good
+                .of("Running")
+                .and(Tone::Warn, format!(", {} missed", count(missed, "SLO"))),
         },
         Some(Severity::Fail) => Tone::Bad.of(count(alike, "failure")),
-        Some(Severity::Frozen) if status.freezes.iter().any(|freeze| freeze.scope == Scope::Global) => {
+        Some(Severity::Frozen)
+            if status
+                .freezes
+                .iter()
+                .any(|freeze| freeze.scope == Scope::Global) =>
+        {
             Tone::Neutral.of("Frozen")
         }
         Some(Severity::Frozen) => Tone::Neutral.of("Partly frozen"),
         Some(Severity::Wait) => Tone::Neutral.of("Getting ready"),
         Some(Severity::Warn) => Tone::Warn.of(count(alike, "warning")),
     };
-    let verdict = match status.alerts.iter().skip(alike).filter(|alert| alert.severity == Severity::Warn).count() {
+    let verdict = match status
+        .alerts
+        .iter()
+        .skip(alike)
+        .filter(|alert| alert.severity == Severity::Warn)
+        .count()
+    {
         0 => verdict,
         warnings => verdict.and(Tone::Plain, format!(", {}", count(warnings, "warning"))),
     };
@@ -115,11 +142,18 @@ pub(crate) fn alert_lines(alert: &Finding, columns: usize) -> Vec<Line> {
 
 /// Renders a blank line followed by each alert and its suggested fix.
 pub(crate) fn alerts(alerts: &[Finding], columns: usize) -> Vec<Line> {
-    let mut lines: Vec<Line> = alerts.first().map(|_| Line::default()).into_iter().collect();
+    let mut lines: Vec<Line> = alerts
+        .first()
+        .map(|_| Line::default())
+        .into_iter()
+        .collect();
     for (place, alert) in alerts.iter().enumerate() {
         lines.extend(alert_lines(alert, columns));
         // If consecutive alerts share a fix, print it once after the last of them.
-        if alerts.get(place + 1).is_none_or(|next| (&next.remedy, &next.command) != (&alert.remedy, &alert.command)) {
+        if alerts
+            .get(place + 1)
+            .is_none_or(|next| (&next.remedy, &next.command) != (&alert.remedy, &alert.command))
+        {
             lines.extend(remedy_lines(alert, columns));
         }
     }
@@ -129,6 +163,11 @@ pub(crate) fn alerts(alerts: &[Finding], columns: usize) -> Vec<Line> {
 /// Renders a finding's remedy and suggested command.
 pub(crate) fn remedy_lines(finding: &Finding, columns: usize) -> Vec<Line> {
     let arrow = || label(Tone::Dim, "").and(Tone::Dim, "→ ");
-    let remedy = finding.remedy.iter().flat_map(|remedy| arrow().paragraph(Tone::Plain, remedy, columns));
-    remedy.chain(finding.command.as_deref().map(command)).collect()
+    let remedy = finding
+        .remedy
+        .iter()
+        .flat_map(|remedy| arrow().paragraph(Tone::Plain, remedy, columns));
+    remedy
+        .chain(finding.command.as_deref().map(command))
+        .collect()
 }

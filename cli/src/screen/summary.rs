@@ -20,7 +20,8 @@ use crate::output::{from_now, or_dash};
 
 /// Maximum number of entries in each list of the summary (state changes and proposals).
 const NEWEST: usize = 3;
-/// Maximum age of the last block for the ledger to count as in sync. Equal to three block intervals of an idle chain.
+/// Maximum age of the last block for the ledger to count as in sync. Equal to three block intervals
+/// of an idle chain.
 const IN_SYNC_MS: u64 = 15_000;
 
 /// A section of the summary.
@@ -56,8 +57,23 @@ pub(crate) struct Summary<'a> {
 impl Summary<'_> {
     /// Renders the mesh-wide topics, then those about this node.
     pub(crate) fn lines(&self, columns: usize) -> Vec<Line> {
-        use Topic::{Changes, Duties, Earned, Event, Health, Ledger, Members, Mesh, Node, Note, Targets, Votes};
-        let topics = self.of(&[Members, Topic::Control, Health, Event, Targets, Ledger, Votes, Changes], columns);
+        use Topic::{
+            Changes, Duties, Earned, Event, Health, Ledger, Members, Mesh, Node, Note, Targets,
+            Votes,
+        };
+        let topics = self.of(
+            &[
+                Members,
+                Topic::Control,
+                Health,
+                Event,
+                Targets,
+                Ledger,
+                Votes,
+                Changes,
+            ],
+            columns,
+        );
         let whole = match self.private_pool(columns) {
             Some(pool) => [pool, topics].join(&Line::default()),
             None => [self.of(&[Mesh], columns), topics].concat(),
@@ -87,7 +103,9 @@ impl Summary<'_> {
                 _ => Tone::Plain,
             };
             for sentence in sentences {
-                lines.extend(label(Tone::Dim, std::mem::take(&mut name)).paragraph(tone, &sentence, columns));
+                lines.extend(
+                    label(Tone::Dim, std::mem::take(&mut name)).paragraph(tone, &sentence, columns),
+                );
             }
         }
         lines
@@ -98,7 +116,8 @@ impl Summary<'_> {
         self.events.iter().find(|event| event.is_ended_action())
     }
 
-    /// Formats `then` relative to the current mesh time. The local clock is not used, because it may be wrong.
+    /// Formats `then` relative to the current mesh time. The local clock is not used, because it
+    /// may be wrong.
     pub(crate) fn when(&self, then: TimeMs) -> String {
         from_now(instant(self.state.now_us), then)
     }
@@ -112,8 +131,10 @@ impl Summary<'_> {
         if event.state != "complete" {
             return format!("{when}: {} for {all}", event.state);
         }
-        let mut sentence =
-            format!("{when}: {} of {all} acted within 10 ms of T", percent(event.on_time, event.selected));
+        let mut sentence = format!(
+            "{when}: {} of {all} acted within 10 ms of T",
+            percent(event.on_time, event.selected)
+        );
         if event.failed > 0 {
             sentence.push_str(&format!("; {} failed", grouped(event.failed)));
         }
@@ -121,7 +142,14 @@ impl Summary<'_> {
     }
 
     pub(crate) fn change(&self, change: &Change) -> String {
-        let Change { at, kind, subject, state, reason, .. } = change;
+        let Change {
+            at,
+            kind,
+            subject,
+            state,
+            reason,
+            ..
+        } = change;
         let what = match kind {
             ChangeKind::Mode => format!("{state} service"),
             ChangeKind::Breaker => format!("breaker of {subject} {state}"),
@@ -138,13 +166,17 @@ impl Summary<'_> {
     }
 
     fn sentences(&self, topic: Topic) -> (&'static str, Vec<String>) {
-        let LiveState { status, event_log, .. } = self.state;
+        let LiveState {
+            status, event_log, ..
+        } = self.state;
         match topic {
             Topic::Node => ("node", self.node()),
             Topic::Earned => ("earned", self.earned()),
             Topic::Duties => ("duties", self.duties()),
             Topic::Ledger => ("ledger", self.ledger()),
-            Topic::Mesh if pause(status).is_some() => ("mesh", vec!["agent counts are unknown".to_owned()]),
+            Topic::Mesh if pause(status).is_some() => {
+                ("mesh", vec!["agent counts are unknown".to_owned()])
+            }
             Topic::Mesh => (
                 "mesh",
                 vec![match self.agent_counts {
@@ -156,11 +188,24 @@ impl Summary<'_> {
             Topic::Control => ("control", status.one_party_label().into_iter().collect()),
             Topic::Health if pause(status).is_some() => ("health", vec!["paused".to_owned()]),
             Topic::Health => ("health", vec![self.health()]),
-            Topic::Event => ("event", self.last_event().map(|event| self.event(event)).into_iter().collect()),
+            Topic::Event => (
+                "event",
+                self.last_event()
+                    .map(|event| self.event(event))
+                    .into_iter()
+                    .collect(),
+            ),
             Topic::Targets if status.kind.is_membership_closed() => ("SLOs", Vec::new()),
             Topic::Targets => ("SLOs", status.slis.sentences()),
             Topic::Votes => ("votes", self.proposals()),
-            Topic::Changes => ("changes", event_log.iter().take(NEWEST).map(|change| self.change(change)).collect()),
+            Topic::Changes => (
+                "changes",
+                event_log
+                    .iter()
+                    .take(NEWEST)
+                    .map(|change| self.change(change))
+                    .collect(),
+            ),
             Topic::Note => ("note", vec![status.replay.clone()]),
         }
     }
@@ -169,18 +214,32 @@ impl Summary<'_> {
         let status = &self.state.status;
         let names: Vec<&str> = status.must_stay.iter().map(|name| name.as_str()).collect();
         // A validator with a full disk is online, but does not vote.
-        let has_no_seat = |node: NodeId| self.members.iter().any(|member| member.node == node && !member.is_validator);
+        let has_no_seat = |node: NodeId| {
+            self.members
+                .iter()
+                .any(|member| member.node == node && !member.is_validator)
+        };
         let full = pool::machines_in(self.pool, HostCondition::DiskFull);
-        let full: Vec<&str> = full.iter().filter(|row| !has_no_seat(row.node)).map(|row| row.name.as_str()).collect();
+        let full: Vec<&str> = full
+            .iter()
+            .filter(|row| !has_no_seat(row.node))
+            .map(|row| row.name.as_str())
+            .collect();
         if !status.kind.is_membership_closed() || !status.not_ready.is_empty() {
             return None;
         }
         Some(match &names[..] {
             _ if !full.is_empty() => {
-                format!("the disk is full on {}, so the ledger may pause if a member goes offline", full.join(" and "))
+                format!(
+                    "the disk is full on {}, so the ledger may pause if a member goes offline",
+                    full.join(" and ")
+                )
             }
             [] => "any one member can go offline".to_owned(),
-            names => format!("{} must stay online, or the ledger pauses", names.join(" and ")),
+            names => format!(
+                "{} must stay online, or the ledger pauses",
+                names.join(" and ")
+            ),
         })
     }
 
@@ -198,7 +257,11 @@ impl Summary<'_> {
             Some(bound_us) => format!("mesh time ±{}", millis(bound_us)),
         };
         let free_gib = status.disk.free_bytes as f64 / f64::from(1 << 30);
-        let role = if status.role == "ordinary" { "ordinary node" } else { status.role.as_str() };
+        let role = if status.role == "ordinary" {
+            "ordinary node"
+        } else {
+            status.role.as_str()
+        };
         // Most agents of a private mesh are its nodes' built-in workers, which nobody has attached.
         let agents = if status.kind.is_membership_closed() {
             String::new()
@@ -206,20 +269,29 @@ impl Summary<'_> {
             count(status.hosted_agents, "agent") + ", "
         };
         let mut sentences = vec![
-            format!("{role} with {agents}{}, {reached}", count(status.peers, "peer")),
+            format!(
+                "{role} with {agents}{}, {reached}",
+                count(status.peers, "peer")
+            ),
             format!(
                 "version {} on protocol {}, {free_gib:.1} GiB free, {clock}",
                 status.version, status.protocol.version
             ),
         ];
-        sentences.extend(super::versions::sentence(&status.version, &status.peer_versions, self.members));
+        sentences.extend(super::versions::sentence(
+            &status.version,
+            &status.peer_versions,
+            self.members,
+        ));
         sentences.extend(paths(&status.paths).map(|finding| format!("paths: {}", finding.cause)));
         if !status.kind.is_membership_closed()
             && let Some(Ok(own)) = self.pool
         {
             sentences.push(format!("on this node: {}", pool::load(own)));
             sentences.extend(pool::people_sentences(own));
-            sentences.push("for everyone's work, run `mesh30k market carbon report --by account`".to_owned());
+            sentences.push(
+                "for everyone's work, run `mesh30k market carbon report --by account`".to_owned(),
+            );
         }
         let hubs: Vec<String> = status.hubs.iter().map(|hub| self.node_name(*hub)).collect();
         if !hubs.is_empty() {
@@ -235,9 +307,15 @@ impl Summary<'_> {
         if !self.state.status.kind.is_work_paid() {
             return Vec::new();
         }
-        let Some(earnings) = &self.state.earnings else { return Vec::new() };
+        let Some(earnings) = &self.state.earnings else {
+            return Vec::new();
+        };
         let work = earnings.total;
-        let span = if earnings.is_complete { "in the last day" } else { "so far (still counting)" };
+        let span = if earnings.is_complete {
+            "in the last day"
+        } else {
+            "so far (still counting)"
+        };
         let tasks = if work.parts == 0 {
             format!("no task income {span}; see `mesh30k doctor unpaid`")
         } else {
@@ -245,9 +323,17 @@ impl Summary<'_> {
             let parts = count(work.parts as usize, "task");
             format!("{income} for {parts} {span}")
         };
-        let (balance, grant) =
-            self.state.account.as_ref().map(|row| (row.balance_uftns, row.grant_uftns)).unwrap_or_default();
-        let locked = self.state.account.as_ref().map_or(Uftns::ZERO, |row| row.locked_earnings_uftns);
+        let (balance, grant) = self
+            .state
+            .account
+            .as_ref()
+            .map(|row| (row.balance_uftns, row.grant_uftns))
+            .unwrap_or_default();
+        let locked = self
+            .state
+            .account
+            .as_ref()
+            .map_or(Uftns::ZERO, |row| row.locked_earnings_uftns);
         let more = [(grant, "granted for fees"), (locked, "of locked earnings")];
         let more: String = more
             .iter()
@@ -261,9 +347,15 @@ impl Summary<'_> {
     fn duties(&self) -> Vec<String> {
         let status = &self.state.status;
         let is_shown = |row: &&DutyRow| {
-            !status.kind.is_membership_closed() || !matches!(row.state, DutyState::Idle | DutyState::Done)
+            !status.kind.is_membership_closed()
+                || !matches!(row.state, DutyState::Idle | DutyState::Done)
         };
-        status.duties.iter().filter(is_shown).map(|row| self.duty(row)).collect()
+        status
+            .duties
+            .iter()
+            .filter(is_shown)
+            .map(|row| self.duty(row))
+            .collect()
     }
 
     fn node_name(&self, node: NodeId) -> String {
@@ -279,10 +371,15 @@ impl Summary<'_> {
             DutyState::Idle => "idle".to_owned(),
             DutyState::Pending => format!("pending ({})", row.note),
             DutyState::Done => "done".to_owned(),
-            DutyState::Unpaid => "insufficient funds for the fee; try `mesh30k wallet faucet`".to_owned(),
+            DutyState::Unpaid => {
+                "insufficient funds for the fee; try `mesh30k wallet faucet`".to_owned()
+            }
             DutyState::Abandoned => format!("failed ({})", row.note),
         };
-        let last = row.last_done.map(|at| format!(", last {}", self.when(at))).unwrap_or_default();
+        let last = row
+            .last_done
+            .map(|at| format!(", last {}", self.when(at)))
+            .unwrap_or_default();
         format!("{} of {}: {state}{last}", row.duty.as_str(), row.subject)
     }
 
@@ -291,20 +388,44 @@ impl Summary<'_> {
         let tip = match status.final_height.0 {
             0 => "no final block yet".to_owned(),
             height => {
-                let is_recent = instant(self.state.now_us).since_ms(status.final_time) <= IN_SYNC_MS;
-                let step = if is_recent { "in sync" } else { "behind or stalled" };
-                format!("{step}: block {} final {}", grouped(height), self.when(status.final_time))
+                let is_recent =
+                    instant(self.state.now_us).since_ms(status.final_time) <= IN_SYNC_MS;
+                let step = if is_recent {
+                    "in sync"
+                } else {
+                    "behind or stalled"
+                };
+                format!(
+                    "{step}: block {} final {}",
+                    grouped(height),
+                    self.when(status.final_time)
+                )
             }
         };
-        let leader = status.leader.map(|node| format!(", leader {}", self.node_name(node))).unwrap_or_default();
-        let mut sentences = vec![format!("{tip}{leader}, {} waiting", count(status.mempool, "transaction"))];
-        if let Some(PendingUpgrade { version, ready, missing, needed }) = &status.protocol.pending {
-            let missing = missing.iter().map(|node| self.node_name(*node)).reduce(|all, next| format!("{all}, {next}"));
+        let leader = status
+            .leader
+            .map(|node| format!(", leader {}", self.node_name(node)))
+            .unwrap_or_default();
+        let mut sentences = vec![format!(
+            "{tip}{leader}, {} waiting",
+            count(status.mempool, "transaction")
+        )];
+        if let Some(PendingUpgrade {
+            version,
+            ready,
+            missing,
+            needed,
+        }) = &status.protocol.pending
+        {
+            let missing = missing
+                .iter()
+                .map(|node| self.node_name(*node))
+                .reduce(|all, next| format!("{all}, {next}"));
             let ready = ready.len();
             let missing = or_dash(missing);
             sentences.push(format!(
-                "upgrade: version {version} is approved; {ready} validators run it, {needed} required; not \
-                 upgraded: {missing}"
+                "upgrade: version {version} is approved; {ready} validators run it, {needed} \
+                 required; not upgraded: {missing}"
             ));
         }
         sentences
@@ -313,7 +434,9 @@ impl Summary<'_> {
     fn health(&self) -> String {
         let health = &self.state.status.health;
         let conflicts = &self.state.status.conflicts;
-        let Some(mode) = health.mode else { return "not assessed yet".to_owned() };
+        let Some(mode) = health.mode else {
+            return "not assessed yet".to_owned();
+        };
         let breakers = count(health.breakers.len(), "breaker");
         let open = count(conflicts.open as usize, "conflict");
         let service = match mode {
@@ -326,10 +449,19 @@ impl Summary<'_> {
 
     /// Lists the best supported unsettled proposals.
     fn proposals(&self) -> Vec<String> {
-        let LiveState { proposals, more_proposals, now_us, .. } = self.state;
-        let shown = proposals.iter().take(NEWEST).map(|row| proposal_sentence(row, instant(*now_us)));
+        let LiveState {
+            proposals,
+            more_proposals,
+            now_us,
+            ..
+        } = self.state;
+        let shown = proposals
+            .iter()
+            .take(NEWEST)
+            .map(|row| proposal_sentence(row, instant(*now_us)));
         let more = more_proposals.saturating_add(proposals.len().saturating_sub(NEWEST) as u64);
-        let more = (more > 0).then(|| format!("{} more; see `mesh30k gov list --unsettled`", grouped(more)));
+        let more = (more > 0)
+            .then(|| format!("{} more; see `mesh30k gov list --unsettled`", grouped(more)));
         shown.chain(more).collect()
     }
 }

@@ -4,15 +4,19 @@ use mesh30k_api::members::MemberRow;
 use mesh30k_api::status::VersionRow;
 use mesh30k_ledger::types::NodeId;
 
-/// Returns the peers' versions in a few words if they all run `own`, and otherwise with their names. Returns `None` if
-/// no version is known.
+/// Returns the peers' versions in a few words if they all run `own`, and otherwise with their
+/// names. Returns `None` if no version is known.
 pub(crate) fn sentence(own: &str, peers: &[VersionRow], members: &[MemberRow]) -> Option<String> {
     let name = |node: &NodeId| match members.iter().find(|member| member.node == *node) {
         Some(member) => member.name.to_string(),
         None => format!("node {node}"),
     };
     let describe = |row: &VersionRow| {
-        let mut text = format!("{} on {}", row.version, row.nodes.iter().map(name).collect::<Vec<_>>().join(", "));
+        let mut text = format!(
+            "{} on {}",
+            row.version,
+            row.nodes.iter().map(name).collect::<Vec<_>>().join(", ")
+        );
         let unnamed = row.count.saturating_sub(row.nodes.len());
         if unnamed > 0 {
             text.push_str(&format!(" and {unnamed} more"));
@@ -24,8 +28,13 @@ pub(crate) fn sentence(own: &str, peers: &[VersionRow], members: &[MemberRow]) -
     };
     match peers {
         [] => None,
-        [only] if only.version == own && only.is_compatible => Some(format!("all connected nodes run version {own}")),
-        _ => Some(format!("versions: {own} here; {}", peers.iter().map(describe).collect::<Vec<_>>().join("; "))),
+        [only] if only.version == own && only.is_compatible => {
+            Some(format!("all connected nodes run version {own}"))
+        }
+        _ => Some(format!(
+            "versions: {own} here; {}",
+            peers.iter().map(describe).collect::<Vec<_>>().join("; ")
+        )),
     }
 }
 
@@ -35,7 +44,12 @@ mod tests {
 
     fn row(version: &str, is_compatible: bool, count: usize, nodes: &[u64]) -> VersionRow {
         let nodes = nodes.iter().copied().map(NodeId).collect();
-        VersionRow { version: version.to_owned(), is_compatible, count, nodes }
+        VersionRow {
+            version: version.to_owned(),
+            is_compatible,
+            count,
+            nodes,
+        }
     }
 
     #[test]
@@ -43,10 +57,15 @@ mod tests {
         assert_eq!(sentence("0.2.0", &[], &[]), None);
         let same = sentence("0.2.0", &[row("0.2.0", true, 2, &[2, 3])], &[]);
         assert_eq!(same.unwrap(), "all connected nodes run version 0.2.0");
-        let mixed = sentence("0.3.0", &[row("0.2.0", true, 5, &[2, 3]), row("0.1.0", false, 1, &[4])], &[]);
+        let mixed = sentence(
+            "0.3.0",
+            &[row("0.2.0", true, 5, &[2, 3]), row("0.1.0", false, 1, &[4])],
+            &[],
+        );
         assert_eq!(
             mixed.unwrap(),
-            "versions: 0.3.0 here; 0.2.0 on node 2, node 3 and 3 more; 0.1.0 on node 4 (incompatible)"
+            "versions: 0.3.0 here; 0.2.0 on node 2, node 3 and 3 more; 0.1.0 on node 4 \
+             (incompatible)"
         );
     }
 }

@@ -9,10 +9,15 @@ impl Session {
     /// Returns the passphrase from `--passphrase-file` or the environment.
     pub(crate) fn explicit_passphrase(&self) -> Result<Option<Passphrase>> {
         let variable = match std::env::var(PASSPHRASE_VARIABLE) {
-            Err(std::env::VarError::NotUnicode(_)) => anyhow::bail!("{PASSPHRASE_VARIABLE} is not valid UTF-8"),
+            Err(std::env::VarError::NotUnicode(_)) => {
+                anyhow::bail!("{PASSPHRASE_VARIABLE} is not valid UTF-8")
+            }
             variable => variable.ok(),
         };
-        Ok(Passphrase::find(self.args.passphrase_file.as_deref(), variable)?)
+        Ok(Passphrase::find(
+            self.args.passphrase_file.as_deref(),
+            variable,
+        )?)
     }
 
     /// Like [`Self::explicit_passphrase`], but prompts if there is none.

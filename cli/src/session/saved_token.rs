@@ -1,4 +1,5 @@
-//! The token with which this user runs jobs on another user's node. The Python SDK reads the same file.
+//! The token with which this user runs jobs on another user's node. The Python SDK reads the same
+//! file.
 
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::PathBuf;
@@ -35,13 +36,23 @@ impl SavedToken {
         let text = if io::stdin().is_terminal() {
             read_hidden("Token: ")?
         } else {
-            io::read_to_string(io::stdin().take(BYTES_MAX)).context("cannot read the token from stdin")?
+            io::read_to_string(io::stdin().take(BYTES_MAX))
+                .context("cannot read the token from stdin")?
         };
         let token = text.trim();
         let is_token = contains_token(token) && !token.contains(char::is_whitespace);
-        ensure!(is_token, UsageError(format!("the input is not an API token; {HOW_TO_GET_ACCESS}")));
+        ensure!(
+            is_token,
+            UsageError(format!(
+                "the input is not an API token; {HOW_TO_GET_ACCESS}"
+            ))
+        );
         let client = ApiClient::new(api);
-        Ok(Self { api: client.base().to_owned(), token: token.to_owned(), uid: client.server_uid()? })
+        Ok(Self {
+            api: client.base().to_owned(),
+            token: token.to_owned(),
+            uid: client.server_uid()?,
+        })
     }
 
     /// Replaces the saved token, and returns the path of its file.
@@ -49,7 +60,8 @@ impl SavedToken {
         let dir = data_home()?;
         let path = dir.join(FILE);
         let json = serde_json::to_vec(self)?;
-        let written = std::fs::create_dir_all(&dir).and_then(|()| mesh30k_files::replace(&path, &json, Access::Owner));
+        let written = std::fs::create_dir_all(&dir)
+            .and_then(|()| mesh30k_files::replace(&path, &json, Access::Owner));
         written.with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)
     }
@@ -64,7 +76,9 @@ impl SavedToken {
 
     /// A user without a home directory has no saved token.
     fn load() -> Result<Option<Self>> {
-        let Ok(dir) = data_home() else { return Ok(None) };
+        let Ok(dir) = data_home() else {
+            return Ok(None);
+        };
         let path = dir.join(FILE);
         if !path.exists() {
             return Ok(None);
@@ -78,11 +92,18 @@ impl Session {
     /// Returns a client for the node that `--api` names.
     pub(super) fn named_client(&self, api: &str) -> Result<ApiClient> {
         // The variable is meant for the node that the user named, so no other node receives it.
-        if let Some(token) = std::env::var(API_TOKEN_VARIABLE).ok().filter(|token| !token.is_empty()) {
+        if let Some(token) = std::env::var(API_TOKEN_VARIABLE)
+            .ok()
+            .filter(|token| !token.is_empty())
+        {
             return Ok(failover::responsive(api)?.with_token(token.trim()));
         }
         match SavedToken::load()? {
-            Some(saved) if authority(&saved.api) == authority(api) && self.local_node().is_none() => saved.client(),
+            Some(saved)
+                if authority(&saved.api) == authority(api) && self.local_node().is_none() =>
+            {
+                saved.client()
+            }
             _ => Ok(failover::responsive(api)?),
         }
     }
@@ -97,8 +118,8 @@ pub(super) fn default_client() -> Result<ApiClient> {
         return saved.client();
     }
     let advice = format!(
-        "no node is running for this user; start one with `mesh30k init`, `mesh30k join` or `mesh30k testnet up`, or \
-         pass --api; {HOW_TO_GET_ACCESS}"
+        "no node is running for this user; start one with `mesh30k init`, `mesh30k join` or \
+         `mesh30k testnet up`, or pass --api; {HOW_TO_GET_ACCESS}"
     );
     Err(JoinedNode::moved().unwrap_or(UsageError(advice)).into())
 }

@@ -1,4 +1,5 @@
-//! The one path of every ledger write: it is sent, simulated or written to a file, according to the [`WriteMode`].
+//! The one path of every ledger write: it is sent, simulated or written to a file, according to the
+//! [`WriteMode`].
 
 use std::path::Path;
 
@@ -14,7 +15,8 @@ use crate::files::{check_new, create};
 use crate::output::{note, or_dash};
 use crate::render::{Output, emit};
 
-/// How often an operation is simulated while other transactions of its account keep using its nonce.
+/// How often an operation is simulated while other transactions of its account keep using its
+/// nonce.
 const MAX_SIMULATIONS: u32 = 10;
 
 impl Session {
@@ -23,26 +25,33 @@ impl Session {
         Self { mode, ..self }
     }
 
-    /// Returns whether `--dry-run` was given. The command must then change nothing, not even local files.
+    /// Returns whether `--dry-run` was given. The command must then change nothing, not even local
+    /// files.
     pub(crate) const fn is_dry_run(&self) -> bool {
         matches!(self.mode, WriteMode::DryRun)
     }
 
-    /// Returns whether `--offline` was given. A file holds one transaction, so the command can submit only once.
+    /// Returns whether `--offline` was given. A file holds one transaction, so the command can
+    /// submit only once.
     pub(crate) const fn is_offline(&self) -> bool {
         matches!(self.mode, WriteMode::Offline { .. })
     }
 
     /// Fails if `--offline` was given, but the command had no transaction to write.
     pub(crate) fn check_file_is_written(&self) -> Result<()> {
-        let reason = "--offline wrote no file, because this command makes no transaction with these arguments";
-        ensure!(!self.is_offline() || self.written.get().is_some(), UsageError(reason.into()));
+        let reason = "--offline wrote no file, because this command makes no transaction with \
+            these arguments";
+        ensure!(
+            !self.is_offline() || self.written.get().is_some(),
+            UsageError(reason.into())
+        );
         Ok(())
     }
 
     /// Executes an operation signed by `key`, and waits until it is final.
     ///
-    /// Returns `None` after a dry run or after writing the file of `--offline`. The result is then already emitted.
+    /// Returns `None` after a dry run or after writing the file of `--offline`. The result is then
+    /// already emitted.
     pub(crate) fn submit(&self, key: &str, op: Operation) -> Result<Option<TransactionRow>> {
         match &self.mode {
             WriteMode::Send => {
@@ -54,25 +63,43 @@ impl Session {
                 let (file, row) = self.simulate(key, &op)?;
                 emit(dry_run_report(&file, &row))?;
             }
-            WriteMode::Offline { path, options } => emit(self.write_file(key, op, path, *options)?)?,
+            WriteMode::Offline { path, options } => {
+                emit(self.write_file(key, op, path, *options)?)?
+            }
         }
         Ok(None)
     }
 
-    /// Like [`Self::submit`], but reports `what`, the IDs of any created records, and the block height.
+    /// Like [`Self::submit`], but reports `what`, the IDs of any created records, and the block
+    /// height.
     pub(crate) fn done(&self, key: &str, op: Operation, what: &str) -> Result<Output> {
-        let Some(row) = self.submit(key, op)? else { return Ok(Output::empty()) };
+        let Some(row) = self.submit(key, op)? else {
+            return Ok(Output::empty());
+        };
         let mut out = Output::new(&row);
-        let made = row.created.iter().map(|id| format!(" {id}")).collect::<String>();
-        out.line(format!("{what}{made}: final in block {}", or_dash(row.height)));
+        let made = row
+            .created
+            .iter()
+            .map(|id| format!(" {id}"))
+            .collect::<String>();
+        out.line(format!(
+            "{what}{made}: final in block {}",
+            or_dash(row.height)
+        ));
         Ok(out)
     }
 
     /// Like [`Self::submit`], but reports the ledger's description of the result.
     pub(crate) fn execute(&self, key: &str, op: Operation) -> Result<Output> {
-        let Some(row) = self.submit(key, op)? else { return Ok(Output::empty()) };
+        let Some(row) = self.submit(key, op)? else {
+            return Ok(Output::empty());
+        };
         let mut out = Output::new(&row);
-        out.line(format!("{}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
+        out.line(format!(
+            "{}: final in block {}",
+            row.outcome.unwrap_or_default(),
+            or_dash(row.height)
+        ));
         Ok(out)
     }
 
@@ -80,7 +107,10 @@ impl Session {
     pub(crate) fn refuse_if_rejected(&self, key: &str, op: &Operation) -> Result<()> {
         if self.mode == WriteMode::Send {
             let (_, row) = self.simulate(key, op)?;
-            ensure!(row.succeeded, RefusedError(format!("{}; nothing was sent", row.outcome)));
+            ensure!(
+                row.succeeded,
+                RefusedError(format!("{}; nothing was sent", row.outcome))
+            );
         }
         Ok(())
     }
@@ -89,10 +119,14 @@ impl Session {
     fn simulate(&self, key: &str, op: &Operation) -> Result<(TransactionFile, DryRunRow)> {
         let client = self.client()?;
         let (account, policy) = self.sender(key)?;
-        // The simulation sees only final transactions, so it must not skip the nonces of pending ones.
+        // The simulation sees only final transactions, so it must not skip the nonces of pending
+        // ones.
         let next_nonce = || anyhow::Ok(client.account(&account)?.next_nonce);
         retry_if_nonce_is_used(next_nonce, |nonce| {
-            let options = DraftOptions { valid_ms: None, nonce: Some(nonce) };
+            let options = DraftOptions {
+                valid_ms: None,
+                nonce: Some(nonce),
+            };
             let file = TransactionFile::draft(&client, account, &policy, op.clone(), options)?;
             let row = file.simulate(&client)?;
             Ok((file, row))
@@ -104,7 +138,13 @@ impl Session {
         Ok(dry_run_report(file, &file.simulate(&self.client()?)?))
     }
 
-    fn write_file(&self, key: &str, op: Operation, path: &Path, options: DraftOptions) -> Result<Output> {
+    fn write_file(
+        &self,
+        key: &str,
+        op: Operation,
+        path: &Path,
+        options: DraftOptions,
+    ) -> Result<Output> {
         check_new(path)?;
         let client = self.client()?;
         let (account, policy) = self.sender(key)?;
@@ -114,7 +154,10 @@ impl Session {
         // A rejection is only a warning, because the state may change before the file is submitted.
         let simulated = file.simulate(&client)?;
         if !simulated.succeeded && tx.nonce == client.account(&account)?.next_nonce {
-            note(format_args!("Warning: the ledger would reject this transaction now: {}.", simulated.outcome));
+            note(format_args!(
+                "Warning: the ledger would reject this transaction now: {}.",
+                simulated.outcome
+            ));
         }
         create(path, &file.text())?;
         self.written.get_or_init(|| ());
@@ -123,12 +166,17 @@ impl Session {
         let missing = file.missing();
         let nonce = tx.nonce;
         let until = tx.valid_until;
-        let mut out =
-            Output::new(&json!({"id": id, "missing_signatures": missing, "nonce": nonce, "valid_until": until}));
-        out.line(format!("unsigned transaction ({}) written to {shown}", tx.op.name()));
+        let mut out = Output::new(
+            &json!({"id": id, "missing_signatures": missing, "nonce": nonce, "valid_until": until}),
+        );
+        out.line(format!(
+            "unsigned transaction ({}) written to {shown}",
+            tx.op.name()
+        ));
         out.hint(file.progress());
         out.hint(format_args!(
-            "Run `mesh30k wallet tx sign {shown}` for each key, then `mesh30k wallet tx submit {shown}`."
+            "Run `mesh30k wallet tx sign {shown}` for each key, then \
+             `mesh30k wallet tx submit {shown}`."
         ));
         Ok(out)
     }
@@ -147,7 +195,8 @@ impl Session {
         }
     }
 
-    /// Warns if the next transaction of `key` takes the nonce of a file that is still collecting signatures.
+    /// Warns if the next transaction of `key` takes the nonce of a file that is still collecting
+    /// signatures.
     pub(crate) fn warn_of_open_files(&self, key: &str) -> Result<()> {
         let client = self.client()?;
         // If the key is unusable, the caller reports that with better advice.
@@ -160,8 +209,9 @@ impl Session {
     }
 }
 
-/// Calls `simulate` with the account's next nonce. A node sends transactions of its own. If one has used the nonce
-/// meanwhile, a rejection or an error says nothing about the operation, so the simulation is repeated.
+/// Calls `simulate` with the account's next nonce. A node sends transactions of its own. If one has
+/// used the nonce meanwhile, a rejection or an error says nothing about the operation, so the
+/// simulation is repeated.
 fn retry_if_nonce_is_used<T>(
     next_nonce: impl Fn() -> Result<u64>,
     simulate: impl Fn(u64) -> Result<(T, DryRunRow)>,
@@ -178,7 +228,8 @@ fn retry_if_nonce_is_used<T>(
     }
 }
 
-/// Reports the effect and the fee that the simulation of `file` found, or fails with the reason of its rejection.
+/// Reports the effect and the fee that the simulation of `file` found, or fails with the reason of
+/// its rejection.
 fn dry_run_report(file: &TransactionFile, row: &DryRunRow) -> Output {
     let mut out = Output::new(row);
     if !row.succeeded {
@@ -188,14 +239,19 @@ fn dry_run_report(file: &TransactionFile, row: &DryRunRow) -> Output {
         )));
         return out;
     }
-    out.line(format!("Dry run at block {}; nothing was changed.", row.height));
+    out.line(format!(
+        "Dry run at block {}; nothing was changed.",
+        row.height
+    ));
     out.line(format!("  effect  {}", row.outcome));
     if !row.fee_uftns.is_zero() {
         out.line(format!("  fee     {}", row.fee_uftns));
     }
 
     if let missing @ 2.. = file.missing() {
-        out.note(format_args!("The dry run assumed {missing} signatures. Collect them with --offline FILE."));
+        out.note(format_args!(
+            "The dry run assumed {missing} signatures. Collect them with --offline FILE."
+        ));
     }
     out
 }
@@ -208,8 +264,9 @@ mod tests {
 
     use super::*;
 
-    /// Returns the last nonce, and whether its simulation succeeded. Other transactions use the first `used` nonces
-    /// during the simulations. The draft notices that for nonce 0, and the ledger for the others.
+    /// Returns the last nonce, and whether its simulation succeeded. Other transactions use the
+    /// first `used` nonces during the simulations. The draft notices that for nonce 0, and the
+    /// ledger for the others.
     fn simulated(used: u64, is_valid: bool) -> (u64, bool) {
         let next = Cell::new(0);
         let simulate = |nonce: u64| {
@@ -233,6 +290,9 @@ mod tests {
         assert_eq!(simulated(0, true), (0, true));
         assert_eq!(simulated(3, true), (3, true));
         assert_eq!(simulated(3, false), (3, false));
-        assert_eq!(simulated(u64::MAX, true), (u64::from(MAX_SIMULATIONS) - 1, false));
+        assert_eq!(
+            simulated(u64::MAX, true),
+            (u64::from(MAX_SIMULATIONS) - 1, false)
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! The `--dry-run` and `--offline` options of commands that write to the ledger.
 //!
-//! Two rules ensure that neither option is ever ignored. Only the commands in the tables below have the options, so the
-//! parser refuses them elsewhere. And while one is given, `Session` unlocks no key, so nothing can be signed.
+//! Two rules ensure that neither option is ever ignored. Only the commands in the tables below have
+//! the options, so the parser refuses them elsewhere. And while one is given, `Session` unlocks no
+//! key, so nothing can be signed.
 
 use std::path::PathBuf;
 
@@ -19,17 +20,25 @@ const WRITES: [(&str, &str); 11] = [
     ("wallet stake", "add withdraw prove"),
     ("market", "offer buy rate withdraw"),
     ("market carbon", "retire send declare"),
-    ("gov", "vote delegate undelegate withdraw signal review suggest"),
+    (
+        "gov",
+        "vote delegate undelegate withdraw signal review suggest",
+    ),
     (
         "gov propose",
-        "parameters text pay stop-stream role remove-role validator remove-validator operators freeze thaw deny allow \
-         carbon-tables import-credits revert",
+        "parameters text pay stop-stream role remove-role validator remove-validator operators \
+         freeze thaw deny allow carbon-tables import-credits revert",
     ),
     ("gov award", "propose endorse cancel"),
     ("gov carbon", "attest signal report-intensity"),
 ];
-/// The commands that have only `--dry-run`. They create a secret, or their transaction is already in a file.
-const DRY_RUN_ONLY: [(&str, &str); 3] = [("", "invite"), ("wallet key", "rotate"), ("wallet tx", "submit")];
+/// The commands that have only `--dry-run`. They create a secret, or their transaction is already
+/// in a file.
+const DRY_RUN_ONLY: [(&str, &str); 3] = [
+    ("", "invite"),
+    ("wallet key", "rotate"),
+    ("wallet tx", "submit"),
+];
 const HEADING: &str = "Transaction options";
 
 /// What a command does with its transaction.
@@ -41,10 +50,14 @@ pub(crate) enum WriteMode {
     /// Simulate it.
     DryRun,
     /// Write it to a file, unsigned.
-    Offline { path: PathBuf, options: DraftOptions },
+    Offline {
+        path: PathBuf,
+        options: DraftOptions,
+    },
 }
 
-/// A parsed command with its write mode. As a clap subcommand, it adds the options to the commands of `C`.
+/// A parsed command with its write mode. As a clap subcommand, it adds the options to the commands
+/// of `C`.
 pub(crate) struct WithMode<C> {
     pub(crate) command: C,
     pub(crate) mode: WriteMode,
@@ -66,7 +79,10 @@ impl<C: Subcommand> Subcommand for WithMode<C> {
 
 impl<C: FromArgMatches> FromArgMatches for WithMode<C> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self { command: C::from_arg_matches(matches)?, mode: mode_of(matches, "") })
+        Ok(Self {
+            command: C::from_arg_matches(matches)?,
+            mode: mode_of(matches, ""),
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -76,7 +92,9 @@ impl<C: FromArgMatches> FromArgMatches for WithMode<C> {
 }
 
 fn is_listed(table: &[(&str, &str)], parent: &str, name: &str) -> bool {
-    table.iter().any(|(listed, names)| *listed == parent && names.split(' ').any(|one| one == name))
+    table
+        .iter()
+        .any(|(listed, names)| *listed == parent && names.split(' ').any(|one| one == name))
 }
 
 fn join(parent: &str, name: &str) -> String {
@@ -89,8 +107,12 @@ fn add_options(parent: Command, path: &str) -> Command {
         Arg::new(id).long(long).help(help).help_heading(HEADING)
     };
     let dry_run = || {
-        option("dry_run", "dry-run", "Show all effects, but change nothing; no secret key is needed")
-            .action(ArgAction::SetTrue)
+        option(
+            "dry_run",
+            "dry-run",
+            "Show all effects, but change nothing; no secret key is needed",
+        )
+        .action(ArgAction::SetTrue)
     };
     parent.mut_subcommands(|command| {
         let name = command.get_name().to_owned();
@@ -100,28 +122,39 @@ fn add_options(parent: Command, path: &str) -> Command {
         if !is_listed(&WRITES, path, &name) {
             return add_options(command, &join(path, &name));
         }
-        let validity = "Time limit to sign and submit the file [default: 12h, or 1h for a freeze or thaw]";
+        let validity =
+            "Time limit to sign and submit the file [default: 12h, or 1h for a freeze or thaw]";
         command.args([
             dry_run(),
-            option("offline", "offline", "Write the unsigned transaction to this file, for `mesh30k wallet tx sign`")
-                .value_name("FILE")
-                .value_parser(value_parser!(PathBuf))
-                .conflicts_with("dry_run"),
+            option(
+                "offline",
+                "offline",
+                "Write the unsigned transaction to this file, for `mesh30k wallet tx sign`",
+            )
+            .value_name("FILE")
+            .value_parser(value_parser!(PathBuf))
+            .conflicts_with("dry_run"),
             option("valid_for", "valid-for", validity)
                 .value_name("DURATION")
                 .value_parser(Span::within(MINUTE_MS, VALIDITY_MAX_MS))
                 .requires("offline"),
-            option("nonce", "nonce", "Nonce of the file's transaction [default: the account's next nonce]")
-                .value_name("N")
-                .value_parser(value_parser!(u64))
-                .requires("offline"),
+            option(
+                "nonce",
+                "nonce",
+                "Nonce of the file's transaction [default: the account's next nonce]",
+            )
+            .value_name("N")
+            .value_parser(value_parser!(u64))
+            .requires("offline"),
         ])
     })
 }
 
 /// Reads the options that [`add_options`] added.
 fn mode_of(parent: &ArgMatches, path: &str) -> WriteMode {
-    let Some((name, matches)) = parent.subcommand() else { return WriteMode::Send };
+    let Some((name, matches)) = parent.subcommand() else {
+        return WriteMode::Send;
+    };
     let is_write = is_listed(&WRITES, path, name);
     if !is_write && !is_listed(&DRY_RUN_ONLY, path, name) {
         return mode_of(matches, &join(path, name));
@@ -132,11 +165,16 @@ fn mode_of(parent: &ArgMatches, path: &str) -> WriteMode {
     if !is_write {
         return WriteMode::Send;
     }
-    let Some(path) = matches.get_one::<PathBuf>("offline") else { return WriteMode::Send };
+    let Some(path) = matches.get_one::<PathBuf>("offline") else {
+        return WriteMode::Send;
+    };
     let valid_ms = matches.get_one::<Span>("valid_for").map(|span| span.ms);
     WriteMode::Offline {
         path: path.clone(),
-        options: DraftOptions { valid_ms, nonce: matches.get_one("nonce").copied() },
+        options: DraftOptions {
+            valid_ms,
+            nonce: matches.get_one("nonce").copied(),
+        },
     }
 }
 
@@ -156,7 +194,14 @@ mod tests {
             let name = join(path, command.get_name());
             found.extend(leaves(command, &name));
             if !command.has_subcommands() {
-                found.insert(name, command.get_arguments().filter_map(Arg::get_long).map(str::to_owned).collect());
+                found.insert(
+                    name,
+                    command
+                        .get_arguments()
+                        .filter_map(Arg::get_long)
+                        .map(str::to_owned)
+                        .collect(),
+                );
             }
         }
         found
@@ -175,24 +220,50 @@ mod tests {
     #[test]
     fn every_command_with_a_key_has_a_dry_run_or_is_a_known_exception() {
         // These commands only read, or sign something other than a transaction.
-        let exceptions =
-            ["event", "mesh breaker", "mesh conflict", "network", "node", "run", "task", "dashboard", "wallet tx sign"];
+        let exceptions = [
+            "event",
+            "mesh breaker",
+            "mesh conflict",
+            "network",
+            "node",
+            "run",
+            "task",
+            "dashboard",
+            "wallet tx sign",
+        ];
         for (name, options) in leaves(&Cli::command(), "") {
             let has = |option: &str| options.iter().any(|long| long == option);
-            assert!(!has("key") || has("dry-run") || exceptions.iter().any(|start| name.starts_with(start)), "{name}");
+            assert!(
+                !has("key")
+                    || has("dry-run")
+                    || exceptions.iter().any(|start| name.starts_with(start)),
+                "{name}"
+            );
         }
     }
 
     #[test]
     fn options_select_the_mode_or_are_refused() {
-        let mode =
-            |words: &str| Cli::try_parse_from(join("mesh30k", words).split(' ')).ok().map(|cli| cli.command.mode);
+        let mode = |words: &str| {
+            Cli::try_parse_from(join("mesh30k", words).split(' '))
+                .ok()
+                .map(|cli| cli.command.mode)
+        };
         assert_eq!(mode("wallet send 1 bob"), Some(WriteMode::Send));
         assert_eq!(mode("wallet send 1 bob --dry-run"), Some(WriteMode::DryRun));
         assert_eq!(mode("invite --dry-run"), Some(WriteMode::DryRun));
-        let options = DraftOptions { valid_ms: Some(2 * MINUTE_MS), nonce: Some(7) };
-        let offline = WriteMode::Offline { path: "f".into(), options };
-        assert_eq!(mode("wallet faucet --offline f --valid-for 2m --nonce 7"), Some(offline));
+        let options = DraftOptions {
+            valid_ms: Some(2 * MINUTE_MS),
+            nonce: Some(7),
+        };
+        let offline = WriteMode::Offline {
+            path: "f".into(),
+            options,
+        };
+        assert_eq!(
+            mode("wallet faucet --offline f --valid-for 2m --nonce 7"),
+            Some(offline)
+        );
         for refused in [
             "run a.wasm --dry-run",
             "event broadcast --dry-run",

@@ -18,16 +18,28 @@ pub struct Console {
 }
 
 impl Console {
-    /// Creates a console. If `json` is set, text goes to stderr and stdout is reserved for the JSON report.
+    /// Creates a console. If `json` is set, text goes to stderr and stdout is reserved for the JSON
+    /// report.
     pub fn new(json: bool) -> Self {
-        let is_terminal = if json { io::stderr().is_terminal() } else { io::stdout().is_terminal() };
-        Self { to_stderr: json, is_terminal, on_broken_pipe: OnBrokenPipe::Exit }
+        let is_terminal = if json {
+            io::stderr().is_terminal()
+        } else {
+            io::stdout().is_terminal()
+        };
+        Self {
+            to_stderr: json,
+            is_terminal,
+            on_broken_pipe: OnBrokenPipe::Exit,
+        }
     }
 
-    /// Like [`Self::new`], but the process keeps running if stdout is closed. Use this in a process that runs a
-    /// testnet.
+    /// Like [`Self::new`], but the process keeps running if stdout is closed. Use this in a process
+    /// that runs a testnet.
     pub fn for_testnet(json: bool) -> Self {
-        Self { on_broken_pipe: OnBrokenPipe::Continue, ..Self::new(json) }
+        Self {
+            on_broken_pipe: OnBrokenPipe::Continue,
+            ..Self::new(json)
+        }
     }
 
     /// Prints one line.
@@ -78,7 +90,11 @@ impl Console {
     pub fn table(&self, headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
         for (index, line) in table(headings, right, rows).iter().enumerate() {
             let line = format!(" {line}");
-            self.put(&if index == 0 { self.paint(Tone::Dim, &line) } else { line });
+            self.put(&if index == 0 {
+                self.paint(Tone::Dim, &line)
+            } else {
+                line
+            });
         }
     }
 
@@ -87,7 +103,11 @@ impl Console {
         if !self.is_terminal {
             return ProgressBar::hidden();
         }
-        let target = if self.to_stderr { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::stdout() };
+        let target = if self.to_stderr {
+            ProgressDrawTarget::stderr()
+        } else {
+            ProgressDrawTarget::stdout()
+        };
         let bar = ProgressBar::with_draw_target(Some(length), target);
         match ProgressStyle::with_template("  {bar:24} {pos}/{len}  {wide_msg}") {
             Ok(style) => bar.with_style(style.progress_chars("━━╌")),
@@ -112,6 +132,10 @@ impl Console {
 
     fn paint(&self, tone: Tone, text: &str) -> String {
         let text = visible(text);
-        if self.is_terminal { tone.paint(&text) } else { text.into_owned() }
+        if self.is_terminal {
+            tone.paint(&text)
+        } else {
+            text.into_owned()
+        }
     }
 }

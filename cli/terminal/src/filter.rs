@@ -1,24 +1,28 @@
 //! An allow-list filter for terminal escape sequences (ECMA-48).
 //!
-//! The filter never copies an escape character. It parses each sequence, and writes a new one if that is allowed. So a
-//! terminal that would parse the input differently still gets only allowed sequences.
+//! The filter never copies an escape character. It parses each sequence, and writes a new one if
+//! that is allowed. So a terminal that would parse the input differently still gets only allowed
+//! sequences.
 
 use mesh30k_ledger::types::visible;
 
 pub(crate) const ERASE_TO_LINE_END: &str = "\x1b[K";
 const RESET_STYLE: &str = "\x1b[0m";
-/// Enough for three 24-bit colours and several attributes. The rest of a longer sequence is shown as text.
+/// Enough for three 24-bit colours and several attributes. The rest of a longer sequence is shown
+/// as text.
 const PARAMETER_BYTES_MAX: usize = 96;
 
-/// What happens to the escape sequences in untrusted bytes. Line breaks and tabs always pass, and other unprintable
-/// characters are escaped.
+/// What happens to the escape sequences in untrusted bytes. Line breaks and tabs always pass, and
+/// other unprintable characters are escaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Escapes {
-    /// For a program's output. It may colour and redraw its current line. Other sequences are removed.
+    /// For a program's output. It may colour and redraw its current line. Other sequences are
+    /// removed.
     Colours,
     /// For a quotation from a program's output. All sequences are removed.
     Removed,
-    /// For a file's content, of which nothing may stay hidden. Sequences and carriage returns are shown as text.
+    /// For a file's content, of which nothing may stay hidden. Sequences and carriage returns are
+    /// shown as text.
     Shown,
 }
 
@@ -51,7 +55,12 @@ impl Escapes {
 
 impl Filter {
     pub(crate) const fn new(escapes: Escapes) -> Self {
-        Self { escapes, state: State::Text, partial: Vec::new(), is_styled: false }
+        Self {
+            escapes,
+            state: State::Text,
+            partial: Vec::new(),
+            is_styled: false,
+        }
     }
 
     /// Takes the next bytes, and returns what to show.
@@ -59,7 +68,10 @@ impl Filter {
         let mut input = std::mem::take(&mut self.partial);
         input.extend_from_slice(bytes);
         // The next bytes may complete an invalid end, which has at most three bytes.
-        let invalid_bytes = input.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
+        let invalid_bytes = input
+            .utf8_chunks()
+            .last()
+            .map_or(0, |chunk| chunk.invalid().len());
         self.partial = input.split_off(input.len() - invalid_bytes);
         let mut shown = String::with_capacity(input.len());
         for letter in String::from_utf8_lossy(&input).chars() {
@@ -76,7 +88,8 @@ impl Filter {
         shown
     }
 
-    /// Returns the next state. A character that cannot continue a sequence ends it, so none outlasts its line.
+    /// Returns the next state. A character that cannot continue a sequence ends it, so none
+    /// outlasts its line.
     fn step(&mut self, letter: char, shown: &mut String) -> State {
         let is_parsed = self.escapes != Escapes::Shown;
         match (std::mem::replace(&mut self.state, State::Text), letter) {
@@ -86,11 +99,15 @@ impl Filter {
             (State::Escape, ']' | 'P' | 'X' | '^' | '_') => return State::ControlString,
             (State::Escape, ' '..='/') => return State::Escape,
             (State::Escape, '0'..='~') => {}
-            (State::Sequence(mut parameters), ' '..='?') if parameters.len() < PARAMETER_BYTES_MAX => {
+            (State::Sequence(mut parameters), ' '..='?')
+                if parameters.len() < PARAMETER_BYTES_MAX =>
+            {
                 parameters.push(letter);
                 return State::Sequence(parameters);
             }
-            (State::Sequence(parameters), '@'..='~') => self.end_sequence(&parameters, letter, shown),
+            (State::Sequence(parameters), '@'..='~') => {
+                self.end_sequence(&parameters, letter, shown)
+            }
             (State::ControlString, ' '..) => return State::ControlString,
             (_, '\n' | '\r') if is_parsed => {
                 // As in `less -R`. Otherwise black on black could hide the lines of other writers.
@@ -104,7 +121,9 @@ impl Filter {
     }
 
     fn end_sequence(&mut self, parameters: &str, command: char, shown: &mut String) {
-        let is_numeric = parameters.chars().all(|letter| matches!(letter, '0'..='9' | ':' | ';'));
+        let is_numeric = parameters
+            .chars()
+            .all(|letter| matches!(letter, '0'..='9' | ':' | ';'));
         if self.escapes != Escapes::Colours || !is_numeric {
             return;
         }
@@ -133,12 +152,24 @@ mod tests {
     #[test]
     fn program_can_only_colour_and_redraw_its_line() {
         for (output, expected) in [
-            ("\x1b[1;38;5;9mé\x1b[0m\t字\r\n", "\x1b[1;38;5;9mé\x1b[0m\t字\r\n"),
+            (
+                "\x1b[1;38;5;9mé\x1b[0m\t字\r\n",
+                "\x1b[1;38;5;9mé\x1b[0m\t字\r\n",
+            ),
             ("10%\r\x1b[2K20%", "10%\r\x1b[K20%"),
-            ("a\x1b]0;title\x07b\x1b]52;c;eA==\x1b\\c\x1bP$qm\x1b\\", "abc"),
-            ("\x1b[2J\x1b[9A\x1b[6n\x1b[?1049h\x1b[>4;2m\x1b[1K\x1bc\x1b(0a", "a"),
+            (
+                "a\x1b]0;title\x07b\x1b]52;c;eA==\x1b\\c\x1bP$qm\x1b\\",
+                "abc",
+            ),
+            (
+                "\x1b[2J\x1b[9A\x1b[6n\x1b[?1049h\x1b[>4;2m\x1b[1K\x1bc\x1b(0a",
+                "a",
+            ),
             ("\u{9b}2J\x08\x0e\u{202e}", r"\u009b2J\u0008\u000e\u202e"),
-            ("\x1b[8ma\nb\x1b[30;40m", "\x1b[8ma\x1b[0m\nb\x1b[30;40m\x1b[0m"),
+            (
+                "\x1b[8ma\nb\x1b[30;40m",
+                "\x1b[8ma\x1b[0m\nb\x1b[30;40m\x1b[0m",
+            ),
             ("\x1b]0;endless\nnext\x1b[1\nlast\x1b", "\nnext\nlast"),
         ] {
             assert_eq!(Escapes::Colours.apply(output.as_bytes()), expected);
@@ -147,7 +178,10 @@ mod tests {
 
     #[test]
     fn file_content_hides_nothing() {
-        assert_eq!(Escapes::Shown.apply(b"a\x1b]b\x07\r\t\n\xe5"), "a\\u001b]b\\u0007\\u000d\t\n\u{fffd}");
+        assert_eq!(
+            Escapes::Shown.apply(b"a\x1b]b\x07\r\t\n\xe5"),
+            "a\\u001b]b\\u0007\\u000d\t\n\u{fffd}"
+        );
     }
 
     #[test]
@@ -159,7 +193,10 @@ mod tests {
             let mut shown: String = output.chunks(1).map(|byte| filter.push(byte)).collect();
             shown.push_str(&filter.finish());
             assert_eq!(shown, Escapes::Colours.apply(&output));
-            let rest = shown.replace(['0', '2'], "").replace("\x1b[m", "").replace('\n', "");
+            let rest = shown
+                .replace(['0', '2'], "")
+                .replace("\x1b[m", "")
+                .replace('\n', "");
             assert!(!rest.contains(char::is_control), "{shown:?}");
         }
     }

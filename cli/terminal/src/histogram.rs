@@ -1,7 +1,9 @@
 //! Histogram of release times relative to the target time T, drawn with block characters.
 
 /// Bin edges in milliseconds from T. Bins are narrower near T.
-const EDGES_MS: [i64; 13] = [-250, -100, -50, -20, -10, -5, 5, 10, 20, 50, 100, 250, 1_000];
+const EDGES_MS: [i64; 13] = [
+    -250, -100, -50, -20, -10, -5, 5, 10, 20, 50, 100, 250, 1_000,
+];
 /// Maximum bar width, in characters.
 const BAR_COLUMNS: usize = 46;
 /// Partial block characters, in eighths of a cell. They keep small counts visible.
@@ -9,12 +11,16 @@ const EIGHTHS: [char; 8] = ['▏', '▎', '▍', '▌', '▋', '▊', '▉', '�
 
 /// Renders one line per bin, with its range, bar and count.
 ///
-/// `missing` is the number of enrolled agents that never acted. They count as having missed T and get their own line.
+/// `missing` is the number of enrolled agents that never acted. They count as having missed T and
+/// get their own line.
 pub fn histogram(errors_us: &[i64], missing: u64) -> Vec<String> {
     let counts = bin_counts(errors_us);
     let most = counts.iter().copied().max().unwrap_or(0).max(missing);
-    let mut lines: Vec<String> =
-        counts.iter().enumerate().map(|(bin, &count)| line(&label(bin), count, most, bin == CENTRE_BIN)).collect();
+    let mut lines: Vec<String> = counts
+        .iter()
+        .enumerate()
+        .map(|(bin, &count)| line(&label(bin), count, most, bin == CENTRE_BIN))
+        .collect();
     lines.push(line("never released", missing, most, false));
     lines
 }
@@ -32,7 +38,10 @@ fn bin_counts(errors_us: &[i64]) -> Vec<u64> {
 }
 
 fn label(bin: usize) -> String {
-    match (bin.checked_sub(1).map(|low| EDGES_MS[low]), EDGES_MS.get(bin)) {
+    match (
+        bin.checked_sub(1).map(|low| EDGES_MS[low]),
+        EDGES_MS.get(bin),
+    ) {
         (None, Some(high)) => format!("below {high:+} ms"),
         (Some(low), None) => format!("from {low:+} ms"),
         (Some(low), Some(high)) => format!("{low:+} to {high:+} ms"),
@@ -42,7 +51,10 @@ fn label(bin: usize) -> String {
 
 fn line(label: &str, count: u64, most: u64, is_centre: bool) -> String {
     let mark = if is_centre { "T" } else { " " };
-    format!("{label:>16} {mark}│{} {count}", bar(count, most, BAR_COLUMNS))
+    format!(
+        "{label:>16} {mark}│{} {count}",
+        bar(count, most, BAR_COLUMNS)
+    )
 }
 
 /// Renders a bar of at most `columns` characters. Any non-zero count is visible.
@@ -78,7 +90,11 @@ mod tests {
     #[test]
     fn rendering_matches_expected_output() {
         let drawn = histogram(&[-7_000, 0, 1_000, 2_000, 4_000, 30_000], 1);
-        let shown: Vec<&str> = drawn.iter().filter(|line| !line.ends_with("│ 0")).map(String::as_str).collect();
+        let shown: Vec<&str> = drawn
+            .iter()
+            .filter(|line| !line.ends_with("│ 0"))
+            .map(String::as_str)
+            .collect();
         let expected = [
             "    -10 to -5 ms  │███████████▌ 1",
             "     -5 to +5 ms T│██████████████████████████████████████████████ 4",
@@ -86,7 +102,11 @@ mod tests {
             "  never released  │███████████▌ 1",
         ];
         assert_eq!(shown, expected);
-        assert!(drawn.iter().all(|line| line.chars().count() <= crate::COLUMNS - 2));
+        assert!(
+            drawn
+                .iter()
+                .all(|line| line.chars().count() <= crate::COLUMNS - 2)
+        );
     }
 
     #[test]

@@ -27,7 +27,8 @@ impl Tone {
         Line::default().and(self, text)
     }
 
-    /// Applies ANSI colours. Uses the terminal's own palette, so that the text is readable on any background.
+    /// Applies ANSI colours. Uses the terminal's own palette, so that the text is readable on any
+    /// background.
     pub(crate) fn paint(self, text: &str) -> String {
         let code = match self {
             _ if !wants_colours() => return text.to_owned(),
@@ -47,7 +48,8 @@ fn wants_colours() -> bool {
     std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// A line of styled text. All text is escaped on insertion, so untrusted input cannot control the terminal.
+/// A line of styled text. All text is escaped on insertion, so untrusted input cannot control the
+/// terminal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Line(Vec<(Tone, String)>);
 
@@ -77,11 +79,14 @@ impl Line {
         let indent = Tone::Plain.of(" ".repeat(self.width()));
         let lines = wrap(&visible(text), "", columns.saturating_sub(self.width()));
         let heads = std::iter::once(self).chain(std::iter::repeat(indent));
-        heads.zip(lines).flat_map(|(head, line)| head.and(tone, line).fold(columns)).collect()
+        heads
+            .zip(lines)
+            .flat_map(|(head, line)| head.and(tone, line).fold(columns))
+            .collect()
     }
 
-    /// Hard-wraps the line at `columns`. Continuation lines are indented, so they cannot be mistaken for separate
-    /// lines.
+    /// Hard-wraps the line at `columns`. Continuation lines are indented, so they cannot be
+    /// mistaken for separate lines.
     pub fn fold(self, columns: usize) -> Vec<Self> {
         if self.width() <= columns {
             return vec![self];
@@ -103,7 +108,14 @@ impl Line {
     /// Prints the line to stdout, in colour if stdout is a terminal.
     pub fn print(&self) {
         let painted = || self.0.iter().map(|(tone, text)| tone.paint(text)).collect();
-        output::put(&if io::stdout().is_terminal() { painted() } else { self.to_string() }, OnBrokenPipe::Exit);
+        output::put(
+            &if io::stdout().is_terminal() {
+                painted()
+            } else {
+                self.to_string()
+            },
+            OnBrokenPipe::Exit,
+        );
     }
 }
 
@@ -126,7 +138,9 @@ mod tests {
         let lines = Tone::Warn.of("  warn  ").paragraph(Tone::Plain, &text, 30);
         let shown: Vec<String> = lines.iter().map(Line::to_string).collect();
         assert!(
-            shown.iter().all(|line| line.starts_with("  ") && width(line) <= 30 && !line.contains(char::is_control)),
+            shown.iter().all(|line| line.starts_with("  ")
+                && width(line) <= 30
+                && !line.contains(char::is_control)),
             "{shown:?}"
         );
         assert_eq!(shown.concat().matches(['x', '字']).count(), 129);

@@ -25,26 +25,35 @@ pub(crate) enum OnBrokenPipe {
     Continue,
 }
 
-/// Prints one line to stdout. Exits quietly on a closed pipe, and records any other error for [`failure`].
+/// Prints one line to stdout. Exits quietly on a closed pipe, and records any other error for
+/// [`failure`].
 pub fn print(line: &str) {
     put(&visible(line), OnBrokenPipe::Exit);
 }
 
-/// Prints a part of a text to stdout at once, keeping its line breaks and tabs. Errors are handled as in `print`.
+/// Prints a part of a text to stdout at once, keeping its line breaks and tabs. Errors are handled
+/// as in `print`.
 pub fn print_part(text: &str) {
     let text = Escapes::Shown.apply(text.as_bytes());
-    check(write!(io::stdout(), "{text}").and_then(|()| io::stdout().flush()), OnBrokenPipe::Exit);
+    check(
+        write!(io::stdout(), "{text}").and_then(|()| io::stdout().flush()),
+        OnBrokenPipe::Exit,
+    );
     if is_merged() {
         record(text.as_bytes());
     }
 }
 
-/// Prints a message to stderr, on a line of its own, and ignores errors. Continuation lines are indented, so they cannot
-/// be mistaken for separate messages.
+/// Prints a message to stderr, on a line of its own, and ignores errors. Continuation lines are
+/// indented, so they cannot be mistaken for separate messages.
 pub fn note(text: &str) {
     end_line();
     for (number, line) in text.split('\n').enumerate() {
-        let indent = if number == 0 || line.starts_with(' ') { "" } else { "    " };
+        let indent = if number == 0 || line.starts_with(' ') {
+            ""
+        } else {
+            "    "
+        };
         let _ = writeln!(io::stderr(), "{indent}{}", visible(line));
     }
 }
@@ -84,7 +93,8 @@ pub(crate) fn record(bytes: &[u8]) {
     }
 }
 
-/// Returns whether what is written to `stream` appears in the same place as stderr. A closed stream appears nowhere.
+/// Returns whether what is written to `stream` appears in the same place as stderr. A closed stream
+/// appears nowhere.
 pub(crate) fn leads_to_stderr(stream: BorrowedFd<'_>) -> bool {
     let stderr = io::stderr();
     // One terminal can have several device files.
@@ -108,7 +118,8 @@ pub fn failure() -> Option<&'static io::Error> {
     FAILURE.get()
 }
 
-/// Returns the width for wrapped text: [`COLUMNS`](crate::COLUMNS), or the terminal's width if that is smaller.
+/// Returns the width for wrapped text: [`COLUMNS`](crate::COLUMNS), or the terminal's width if that
+/// is smaller.
 pub fn columns() -> usize {
     terminal_columns().map_or(crate::COLUMNS, |columns| columns.min(crate::COLUMNS))
 }

@@ -7,7 +7,8 @@ use std::os::fd::AsFd as _;
 use crate::filter::{Escapes, Filter};
 use crate::output::{leads_to_stderr, record};
 
-/// An unbuffered writer for untrusted bytes. A terminal gets them filtered. A pipe or a file gets the exact bytes.
+/// An unbuffered writer for untrusted bytes. A terminal gets them filtered. A pipe or a file gets
+/// the exact bytes.
 pub struct ByteStream {
     file: File,
     /// Present on a terminal.
@@ -21,12 +22,19 @@ impl ByteStream {
     pub fn new(file: File, escapes: Escapes) -> Self {
         let filter = file.is_terminal().then(|| Filter::new(escapes));
         let is_beside_messages = leads_to_stderr(file.as_fd());
-        Self { file, filter, is_beside_messages }
+        Self {
+            file,
+            filter,
+            is_beside_messages,
+        }
     }
 
     /// Writes to stdout.
     pub fn stdout(escapes: Escapes) -> io::Result<Self> {
-        Ok(Self::new(io::stdout().as_fd().try_clone_to_owned()?.into(), escapes))
+        Ok(Self::new(
+            io::stdout().as_fd().try_clone_to_owned()?.into(),
+            escapes,
+        ))
     }
 
     /// Writes to stdout without a filter, for a remote terminal that the user has asked for.
@@ -38,15 +46,18 @@ impl ByteStream {
 
     /// Writes to stderr.
     pub fn stderr(escapes: Escapes) -> io::Result<Self> {
-        Ok(Self::new(io::stderr().as_fd().try_clone_to_owned()?.into(), escapes))
+        Ok(Self::new(
+            io::stderr().as_fd().try_clone_to_owned()?.into(),
+            escapes,
+        ))
     }
 
     pub const fn is_terminal(&self) -> bool {
         self.filter.is_some()
     }
 
-    /// Ends one program's output, so that its colours and unfinished sequences do not affect what follows. Dropping the
-    /// stream does the same.
+    /// Ends one program's output, so that its colours and unfinished sequences do not affect what
+    /// follows. Dropping the stream does the same.
     pub fn reset(&mut self) {
         if let Some(filter) = &mut self.filter {
             // A terminal that is gone needs no reset.
@@ -58,7 +69,10 @@ impl ByteStream {
 impl Write for ByteStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written_bytes = match &mut self.filter {
-            Some(filter) => self.file.write_all(filter.push(bytes).as_bytes()).map(|()| bytes.len())?,
+            Some(filter) => self
+                .file
+                .write_all(filter.push(bytes).as_bytes())
+                .map(|()| bytes.len())?,
             None => self.file.write(bytes)?,
         };
         if self.is_beside_messages {

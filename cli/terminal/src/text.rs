@@ -17,7 +17,8 @@ pub fn grouped(number: u64) -> String {
 
 /// Formats a percentage with one decimal place, or `-` if `whole` is 0.
 ///
-/// Only an empty share is `0.0 %`, and only a complete one is `100.0 %`: it rounds down, and a tiny share is `< 0.1 %`.
+/// Only an empty share is `0.0 %`, and only a complete one is `100.0 %`: it rounds down, and a tiny
+/// share is `< 0.1 %`.
 pub fn percent(part: u64, whole: u64) -> String {
     match (u128::from(part) * 1_000).checked_div(u128::from(whole)) {
         None => "-".to_owned(),
@@ -26,8 +27,8 @@ pub fn percent(part: u64, whole: u64) -> String {
     }
 }
 
-/// Formats microseconds as milliseconds. Uses two decimal places below 10 ms, one below 100 ms, and otherwise none.
-/// Values of 10 s or more use larger units.
+/// Formats microseconds as milliseconds. Uses two decimal places below 10 ms, one below 100 ms, and
+/// otherwise none. Values of 10 s or more use larger units.
 pub fn millis(us: u64) -> String {
     match us {
         0..10_000 => format!("{}.{:02} ms", us / 1_000, us % 1_000 / 10),
@@ -39,18 +40,25 @@ pub fn millis(us: u64) -> String {
 
 /// Formats a count with its noun: `1 agent`, `1,200 agents`.
 pub fn count(number: usize, noun: &str) -> String {
-    format!("{} {noun}{}", grouped(number as u64), if number == 1 { "" } else { "s" })
+    format!(
+        "{} {noun}{}",
+        grouped(number as u64),
+        if number == 1 { "" } else { "s" }
+    )
 }
 
-/// Returns an upper bound on the display width. To keep this simple, whole Unicode ranges (East Asian scripts and
-/// pictographs) count as double width.
+/// Returns an upper bound on the display width. To keep this simple, whole Unicode ranges (East
+/// Asian scripts and pictographs) count as double width.
 pub(crate) fn width(text: &str) -> usize {
-    let is_wide = |letter| matches!(letter, '\u{1100}'..='\u{115f}' | '\u{2300}'..='\u{23ff}' | '\u{25fd}'..);
-    text.chars().map(|letter| 1 + usize::from(is_wide(letter))).sum()
+    let is_wide =
+        |letter| matches!(letter, '\u{1100}'..='\u{115f}' | '\u{2300}'..='\u{23ff}' | '\u{25fd}'..);
+    text.chars()
+        .map(|letter| 1 + usize::from(is_wide(letter)))
+        .sum()
 }
 
-/// Wraps text into lines of at most `columns` columns, each starting with `indent`. A word that does not fit gets its
-/// own line.
+/// Wraps text into lines of at most `columns` columns, each starting with `indent`. A word that
+/// does not fit gets its own line.
 pub fn wrap(text: &str, indent: &str, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();
@@ -77,12 +85,23 @@ mod tests {
     #[test]
     fn formats_numbers_and_rounds_down() {
         assert_eq!(
-            [grouped(0), grouped(999), grouped(1_680), grouped(34_992_000)],
+            [
+                grouped(0),
+                grouped(999),
+                grouped(1_680),
+                grouped(34_992_000)
+            ],
             ["0", "999", "1,680", "34,992,000"]
         );
-        assert_eq!([percent(999, 1_000), percent(9_999, 10_000), percent(5, 5)], ["99.9 %", "99.9 %", "100.0 %"]);
+        assert_eq!(
+            [percent(999, 1_000), percent(9_999, 10_000), percent(5, 5)],
+            ["99.9 %", "99.9 %", "100.0 %"]
+        );
         assert_eq!(percent(0, 0), "-");
-        assert_eq!([millis(940), millis(12_345), millis(1_234_567)], ["0.94 ms", "12.3 ms", "1,234 ms"]);
+        assert_eq!(
+            [millis(940), millis(12_345), millis(1_234_567)],
+            ["0.94 ms", "12.3 ms", "1,234 ms"]
+        );
         assert_eq!(millis(90_000_000), "1 min 30 s");
     }
 
@@ -97,7 +116,10 @@ mod tests {
 
     #[test]
     fn wraps_at_word_boundaries() {
-        assert_eq!(wrap("a bb ccc dddd", "  ", 8), ["  a bb", "  ccc", "  dddd"]);
+        assert_eq!(
+            wrap("a bb ccc dddd", "  ", 8),
+            ["  a bb", "  ccc", "  dddd"]
+        );
         assert_eq!(wrap("unbreakable", "", 3), ["unbreakable"]);
         assert!(wrap("", "  ", 10).is_empty());
     }

@@ -17,9 +17,13 @@ pub(crate) struct FakeNode {
 }
 
 impl FakeNode {
-    /// Starts a server that matches request paths by prefix. Unmatched requests get an error response.
+    /// Starts a server that matches request paths by prefix. Unmatched requests get an error
+    /// response.
     pub(crate) fn start(mut answers: Vec<(&'static str, Value)>) -> Self {
-        answers.push(("/v1/members", json!({"members": [], "invitations": [], "unconfirmed": []})));
+        answers.push((
+            "/v1/members",
+            json!({"members": [], "invitations": [], "unconfirmed": []}),
+        ));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let api = format!("http://{}", listener.local_addr().unwrap());
         let (remember, asked) = sync_channel(RECORDED_MAX);
@@ -27,13 +31,21 @@ impl FakeNode {
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (path, body) = read(&stream);
-                let answer = answers.iter().find(|(begins, _)| path.starts_with(begins)).map(|(_, answer)| answer);
+                let answer = answers
+                    .iter()
+                    .find(|(begins, _)| path.starts_with(begins))
+                    .map(|(_, answer)| answer);
                 let refusal = json!({"type": "no", "title": "No", "status": 422, "detail": format!("no {path} here")});
-                // Record before responding, because the test may check as soon as the response arrives.
+                // Record before responding, because the test may check as soon as the response
+                // arrives.
                 if remember.try_send((path, body)).is_err() {
                     return;
                 }
-                write(stream, if answer.is_some() { "200 OK" } else { "422 No" }, answer.unwrap_or(&refusal));
+                write(
+                    stream,
+                    if answer.is_some() { "200 OK" } else { "422 No" },
+                    answer.unwrap_or(&refusal),
+                );
             }
         });
         Self { api, asked }
@@ -60,10 +72,16 @@ fn read(stream: &TcpStream) -> (String, String) {
         }
         lines.push(line.to_lowercase());
     }
-    let length = lines.iter().find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok()).unwrap_or(0);
+    let length = lines
+        .iter()
+        .find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok())
+        .unwrap_or(0);
     let mut body = vec![0; length];
     let _ = reader.read_exact(&mut body);
-    let path = lines.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
+    let path = lines
+        .first()
+        .and_then(|line| line.split(' ').nth(1))
+        .unwrap_or_default();
     (path.to_owned(), String::from_utf8(body).unwrap())
 }
 

@@ -13,12 +13,23 @@ mod update;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// Builds a command that runs the binary in isolation. It uses `home` as its home directory and inherits no mesh30k or
-/// proxy settings.
+/// Builds a command that runs the binary in isolation. It uses `home` as its home directory and
+/// inherits no mesh30k or proxy settings.
 fn mesh30k(home: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mesh30k"));
-    command.args(arguments).current_dir(home).env("HOME", home).env_remove("XDG_DATA_HOME");
-    for variable in ["MESH30K_API", "MESH30K_KEYS", "MESH30K_PASSPHRASE", "http_proxy", "HTTP_PROXY", "ALL_PROXY"] {
+    command
+        .args(arguments)
+        .current_dir(home)
+        .env("HOME", home)
+        .env_remove("XDG_DATA_HOME");
+    for variable in [
+        "MESH30K_API",
+        "MESH30K_KEYS",
+        "MESH30K_PASSPHRASE",
+        "http_proxy",
+        "HTTP_PROXY",
+        "ALL_PROXY",
+    ] {
         command.env_remove(variable);
     }
     command
@@ -27,5 +38,9 @@ fn mesh30k(home: &Path, arguments: &[&str]) -> Command {
 /// Returns the exit code, stdout and stderr.
 fn exit_and_output(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-    (output.status.code(), text(&output.stdout), text(&output.stderr))
+    (
+        output.status.code(),
+        text(&output.stdout),
+        text(&output.stderr),
+    )
 }

@@ -1,5 +1,5 @@
-//! Tests of `mesh30k node update`. Test releases are signed with the real minisign tool and served over HTTP. Their binary
-//! is a one-line shell script.
+//! Tests of `mesh30k node update`. Test releases are signed with the real minisign tool and served
+//! over HTTP. Their binary is a one-line shell script.
 #![cfg(target_os = "linux")]
 
 use std::env::consts::ARCH;
@@ -14,9 +14,11 @@ use tempfile::TempDir;
 use crate::exit_and_output;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const UPDATE: &str = "bin/mesh30k node update --from $MESH30K_RELEASE_URL --public-key $(tail -n 1 own.pub)";
+const UPDATE: &str =
+    "bin/mesh30k node update --from $MESH30K_RELEASE_URL --public-key $(tail -n 1 own.pub)";
 
-/// A test fixture: a directory with the installed binary (`bin`), two key pairs and the web root (`www`).
+/// A test fixture: a directory with the installed binary (`bin`), two key pairs and the web root
+/// (`www`).
 struct Site {
     home: TempDir,
     url: String,
@@ -24,20 +26,35 @@ struct Site {
 
 impl Site {
     fn new() -> Self {
-        // The binary is too large to copy, so it is hard-linked. That requires a directory on the same file system.
+        // The binary is too large to copy, so it is hard-linked. That requires a directory on the
+        // same file system.
         let binary = Path::new(env!("CARGO_BIN_EXE_mesh30k"));
         let home = tempfile::tempdir_in(binary.parent().unwrap()).unwrap();
-        let site = Self { url: serve(home.path().join("www")), home };
-        site.does("mkdir bin; for key in own other; do minisign -G -W -p $key.pub -s $key.key; done");
+        let site = Self {
+            url: serve(home.path().join("www")),
+            home,
+        };
+        site.does(
+            "mkdir bin; for key in own other; do minisign -G -W -p $key.pub -s $key.key; done",
+        );
         fs::hard_link(binary, site.home.path().join("bin/mesh30k")).unwrap();
         site
     }
 
     fn shell(&self, script: &str) -> (Option<i32>, String, String) {
         let mut shell = Command::new("sh");
-        shell.args(["-ec", script]).current_dir(&self.home).env_clear().env("PATH", std::env::var_os("PATH").unwrap());
-        shell.env("HOME", self.home.path()).env("TOOLS", concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/release"));
-        shell.env("MESH30K_RELEASE_URL", &self.url).env("MESH30K_RELEASE_SECRET_KEY", "own.key");
+        shell
+            .args(["-ec", script])
+            .current_dir(&self.home)
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap());
+        shell.env("HOME", self.home.path()).env(
+            "TOOLS",
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/release"),
+        );
+        shell
+            .env("MESH30K_RELEASE_URL", &self.url)
+            .env("MESH30K_RELEASE_SECRET_KEY", "own.key");
         exit_and_output(&shell.output().unwrap())
     }
 
@@ -56,15 +73,22 @@ impl Site {
         ));
     }
 
-    /// Asserts that the update fails with `reason` and that `bin` still contains only the old binary.
+    /// Asserts that the update fails with `reason` and that `bin` still contains only the old
+    /// binary.
     fn refuses(&self, reason: &str) {
         let (code, _, error) = self.shell(UPDATE);
-        assert!(code == Some(1) && error.contains(reason), "not `{reason}` but {code:?}: {error}");
+        assert!(
+            code == Some(1) && error.contains(reason),
+            "not `{reason}` but {code:?}: {error}"
+        );
         self.has(VERSION);
     }
 
     fn has(&self, version: &str) {
-        assert_eq!(self.does("ls -A bin; bin/mesh30k --version"), format!("mesh30k\nmesh30k {version}\n"));
+        assert_eq!(
+            self.does("ls -A bin; bin/mesh30k --version"),
+            format!("mesh30k\nmesh30k {version}\n")
+        );
     }
 }
 
@@ -73,11 +97,18 @@ fn serve(folder: PathBuf) -> String {
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let head: String =
-                BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let head: String = BufReader::new(&stream)
+                .lines()
+                .map_while(Result::ok)
+                .take_while(|line| !line.is_empty())
+                .collect();
             let file = fs::read(folder.join(head.split([' ', '/']).nth(2).unwrap_or_default()));
-            let (status, body) = file.map_or(("404 Not Found", Vec::new()), |body| ("200 OK", body));
-            let head = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
+            let (status, body) =
+                file.map_or(("404 Not Found", Vec::new()), |body| ("200 OK", body));
+            let head = format!(
+                "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+                body.len()
+            );
             stream.write_all(&[head.into_bytes(), body].concat()).ok();
         }
     });
@@ -89,10 +120,15 @@ fn installs_newer_release_after_interrupted_update() {
     let site = Site::new();
     site.publish("99.0.0", "echo mesh30k 99.0.0");
     let checked = site.does(&format!("{UPDATE} --check --json"));
-    assert!(checked.contains(r#""newest":"99.0.0""#) && checked.contains("available"), "{checked}");
+    assert!(
+        checked.contains(r#""newest":"99.0.0""#) && checked.contains("available"),
+        "{checked}"
+    );
     site.has(VERSION);
     // A signature by any one trusted key is enough.
-    site.does(r#"echo half >bin/mesh30k.part; MESH30K_RELEASE_SECRET_KEY=other.key "$TOOLS/seal.sh" www"#);
+    site.does(
+        r#"echo half >bin/mesh30k.part; MESH30K_RELEASE_SECRET_KEY=other.key "$TOOLS/seal.sh" www"#,
+    );
     site.does(&format!("{UPDATE} --public-key $(tail -n 1 other.pub)"));
     site.has("99.0.0");
 }
@@ -101,7 +137,10 @@ fn installs_newer_release_after_interrupted_update() {
 fn refuses_downgrades() {
     let site = Site::new();
     site.publish(VERSION, "false");
-    assert_eq!(site.does(UPDATE), format!("{VERSION} is the newest release.\n"));
+    assert_eq!(
+        site.does(UPDATE),
+        format!("{VERSION} is the newest release.\n")
+    );
     site.publish("0.0.9", "echo mesh30k 0.0.9");
     site.refuses("offers 0.0.9, older than");
     site.does("sed -i s/-0.0.9-/-99.0.0-/ www/SHA256SUMS");
@@ -114,16 +153,37 @@ fn refuses_downgrades() {
 fn forged_replayed_or_damaged_release_never_runs() {
     let site = Site::new();
     for (harm, reason) in [
-        (r#"MESH30K_RELEASE_SECRET_KEY=other.key "$TOOLS/seal.sh" www"#, "not signed by a trusted key"),
-        ("sed -i s/expires:/expires:9/ www/*.minisig", "not signed by a trusted key"),
-        (r#"MESH30K_RELEASE_DAYS=-1 "$TOOLS/seal.sh" www"#, "signature expired"),
-        ("minisign -S -s own.key -m www/SHA256SUMS", "not for a mesh30k release"),
+        (
+            r#"MESH30K_RELEASE_SECRET_KEY=other.key "$TOOLS/seal.sh" www"#,
+            "not signed by a trusted key",
+        ),
+        (
+            "sed -i s/expires:/expires:9/ www/*.minisig",
+            "not signed by a trusted key",
+        ),
+        (
+            r#"MESH30K_RELEASE_DAYS=-1 "$TOOLS/seal.sh" www"#,
+            "signature expired",
+        ),
+        (
+            "minisign -S -s own.key -m www/SHA256SUMS",
+            "not for a mesh30k release",
+        ),
         ("echo '<html>' >www/SHA256SUMS.minisig", "captive portal"),
         ("rm www/*.minisig", "HTTP status 404"),
         ("truncate -s 1M www/SHA256SUMS", "is larger than the limit"),
-        ("truncate -s +1 www/*.tar.xz", "does not match its signed checksum"),
-        (r#"mv www/*.xz www/mesh30k-99.0.0-vax-linux.tar.xz; "$TOOLS/seal.sh" www"#, "no binary for"),
-        (r#"tar -cJf www/*.xz own.pub; "$TOOLS/seal.sh" www"#, "contains no mesh30k binary"),
+        (
+            "truncate -s +1 www/*.tar.xz",
+            "does not match its signed checksum",
+        ),
+        (
+            r#"mv www/*.xz www/mesh30k-99.0.0-vax-linux.tar.xz; "$TOOLS/seal.sh" www"#,
+            "no binary for",
+        ),
+        (
+            r#"tar -cJf www/*.xz own.pub; "$TOOLS/seal.sh" www"#,
+            "contains no mesh30k binary",
+        ),
     ] {
         site.publish("99.0.0", "touch ran; echo mesh30k 99.0.0");
         site.does(harm);
@@ -141,16 +201,27 @@ fn files_that_changed_after_the_build_are_not_signed() {
     site.does(&seal);
     site.does("test -e www/SHA256SUMS.minisig; truncate -s +1 www/*.tar.xz");
     let (code, _, error) = site.shell(&seal);
-    assert!(code == Some(1) && error.contains("differ from those of the build"), "{code:?}: {error}");
+    assert!(
+        code == Some(1) && error.contains("differ from those of the build"),
+        "{code:?}: {error}"
+    );
     site.does("test ! -e www/SHA256SUMS.minisig");
 }
 
 #[test]
 fn release_needs_a_valid_public_key() {
     let site = Site::new();
-    let check = |keys: &str| site.shell(&format!(r#"MESH30K_RELEASE_KEYS="{keys}" "$TOOLS/check-keys.sh""#));
+    let check = |keys: &str| {
+        site.shell(&format!(
+            r#"MESH30K_RELEASE_KEYS="{keys}" "$TOOLS/check-keys.sh""#
+        ))
+    };
     assert_eq!(check("$(tail -qn 1 own.pub other.pub)").0, Some(0));
-    for (keys, reason) in [("", "is empty"), (" \n", "is empty"), ("$(cat own.pub)", "invalid public key")] {
+    for (keys, reason) in [
+        ("", "is empty"),
+        (" \n", "is empty"),
+        ("$(cat own.pub)", "invalid public key"),
+    ] {
         let (code, _, error) = check(keys);
         assert!(code == Some(1) && error.contains(reason), "{keys}: {error}");
     }
@@ -172,10 +243,15 @@ fn install_script_accepts_only_its_own_archive() {
     site.publish("99.0.0", "echo mesh30k 99.0.0");
     site.does("sh www/install.sh www; truncate -s +1 www/*.tar.xz");
     let (code, _, error) = site.shell("sh www/install.sh www");
-    assert!(code == Some(1) && error.contains("has the wrong checksum"), "{code:?}: {error}");
+    assert!(
+        code == Some(1) && error.contains("has the wrong checksum"),
+        "{code:?}: {error}"
+    );
     assert_eq!(site.does(".local/bin/mesh30k"), "mesh30k 99.0.0\n");
     assert_eq!(site.does("ls .local/share/man/man1"), "mesh30k-join.1\n");
-    site.does("grep -x 'ExecStart=%h/.local/bin/mesh30k join' .local/share/systemd/user/mesh30k.service");
+    site.does(
+        "grep -x 'ExecStart=%h/.local/bin/mesh30k join' .local/share/systemd/user/mesh30k.service",
+    );
 }
 
 #[test]
@@ -195,9 +271,15 @@ fn update_and_install_script_choose_their_architecture() {
     site.does("sh www/install.sh www");
     assert_eq!(site.does(".local/bin/mesh30k"), "mesh30k 99.0.0\n");
 
-    site.does("mkdir fake; echo 'case $1 in -m) echo $MACHINE ;; *) echo Linux ;; esac' >fake/uname; chmod +x fake/*");
+    site.does(
+        "mkdir fake; echo 'case $1 in -m) echo $MACHINE ;; *) echo Linux ;; esac' >fake/uname; \
+         chmod +x fake/*",
+    );
     site.does("MACHINE=zzz PATH=$PWD/fake:$PATH sh www/install.sh www");
     assert_eq!(site.does(".local/bin/mesh30k"), "mesh30k 99.0.0\nfor zzz\n");
     let (code, _, error) = site.shell("MACHINE=armv7l PATH=$PWD/fake:$PATH sh www/install.sh www");
-    assert!(code == Some(1) && error.contains("no program for armv7l-linux"), "{code:?}: {error}");
+    assert!(
+        code == Some(1) && error.contains("no program for armv7l-linux"),
+        "{code:?}: {error}"
+    );
 }

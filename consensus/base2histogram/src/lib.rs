@@ -1,11 +1,11 @@
 //! Log-linear histograms of `u64` values, for openraft.
 //!
-//! This crate replaces the published `base2histogram`, which keeps 25 MiB of tables in every process. It implements
-//! only the API that openraft calls. See README.md.
+//! This crate replaces the published `base2histogram`, which keeps 25 MiB of tables in every
+//! process. It implements only the API that openraft calls. See README.md.
 //!
-//! Each range between two consecutive powers of two is split into eight buckets of equal width. A bucket's width is
-//! therefore at most 1/8 of any value in it, and its midpoint has a relative error of at most 1/16. Memory use grows
-//! with the largest recorded value, up to 4 KB.
+//! Each range between two consecutive powers of two is split into eight buckets of equal width. A
+//! bucket's width is therefore at most 1/8 of any value in it, and its midpoint has a relative
+//! error of at most 1/16. Memory use grows with the largest recorded value, up to 4 KB.
 
 mod chart;
 
@@ -18,7 +18,8 @@ pub use chart::AsciiChart;
 const BUCKET_BITS: u32 = 3;
 const BUCKETS: u64 = 1 << BUCKET_BITS;
 
-/// A histogram of `u64` values. The type parameter `T` is unused and exists only for compatibility with openraft.
+/// A histogram of `u64` values. The type parameter `T` is unused and exists only for compatibility
+/// with openraft.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     /// Number of values in each bucket. Trailing empty buckets are not stored.
@@ -30,7 +31,11 @@ pub struct Histogram<T = ()> {
 impl<T> Histogram<T> {
     /// Creates an empty histogram. It does not allocate until the first value is recorded.
     pub fn new() -> Self {
-        Self { counts: Vec::new(), total: 0, label: PhantomData }
+        Self {
+            counts: Vec::new(),
+            total: 0,
+            label: PhantomData,
+        }
     }
 
     /// Records a value once.
@@ -73,7 +78,8 @@ impl<T> Histogram<T> {
         }
     }
 
-    /// Returns the `permille / 1000` quantile (nearest rank), with a relative error of at most 1/16.
+    /// Returns the `permille / 1000` quantile (nearest rank), with a relative error of at most
+    /// 1/16.
     fn at_permille(&self, permille: u64) -> u64 {
         let rank = (u128::from(self.total) * u128::from(permille)).div_ceil(1000);
         let mut seen = 0;
@@ -93,10 +99,13 @@ impl<T> Default for Histogram<T> {
     }
 }
 
-/// Returns the bucket index of a value. Each value below 16 has its own bucket. For larger values, the index is derived
-/// from the four leading bits (1000 to 1111) and the number of remaining bits.
+/// Returns the bucket index of a value. Each value below 16 has its own bucket. For larger values,
+/// the index is derived from the four leading bits (1000 to 1111) and the number of remaining bits.
 fn bucket_of(value: u64) -> usize {
-    let digits_after = value.checked_ilog2().unwrap_or(0).saturating_sub(BUCKET_BITS);
+    let digits_after = value
+        .checked_ilog2()
+        .unwrap_or(0)
+        .saturating_sub(BUCKET_BITS);
     // The result is at most 60 * 8 + 15, so the cast cannot truncate.
     (u64::from(digits_after) * BUCKETS + (value >> digits_after)) as usize
 }
@@ -128,8 +137,21 @@ pub struct PercentileStats {
 
 impl fmt::Display for PercentileStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { samples, p0_1, p1, p5, p10, p50, p90, p99, p99_9 } = self;
-        write!(f, "[samples: {samples}, P0.1: {p0_1}, P1: {p1}, P5: {p5}, P10: {p10}, ")?;
+        let Self {
+            samples,
+            p0_1,
+            p1,
+            p5,
+            p10,
+            p50,
+            p90,
+            p99,
+            p99_9,
+        } = self;
+        write!(
+            f,
+            "[samples: {samples}, P0.1: {p0_1}, P1: {p1}, P5: {p5}, P10: {p10}, "
+        )?;
         write!(f, "P50: {p50}, P90: {p90}, P99: {p99}, P99.9: {p99_9}]")
     }
 }
@@ -171,7 +193,8 @@ mod tests {
 
     #[test]
     fn buckets_are_contiguous() {
-        let firsts = (0..8).chain((0..=60).flat_map(|shift| (8..16_u64).map(move |digits| digits << shift)));
+        let firsts =
+            (0..8).chain((0..=60).flat_map(|shift| (8..16_u64).map(move |digits| digits << shift)));
         for (bucket, first) in firsts.enumerate() {
             assert_eq!(bucket_of(first), bucket);
             assert!(first == 0 || bucket_of(first - 1) == bucket - 1);

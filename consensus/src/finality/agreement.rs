@@ -1,63 +1,76 @@
-//! Byzantine agreement on the block of one height. It runs after the Raft commit and before the vote.
+//! Byzantine agreement on the block of one height. It runs after the Raft commit and before the
+//! vote.
 //!
-//! A Byzantine Raft leader can commit different blocks on different followers. A vote cannot be taken back, so honest
-//! validators that voted for them would halt the chain. They therefore first agree on one block, whatever their Raft
-//! logs say.
+//! A Byzantine Raft leader can commit different blocks on different followers. A vote cannot be
+//! taken back, so honest validators that voted for them would halt the chain. They therefore first
+//! agree on one block, whatever their Raft logs say.
 //!
 //! # Protocol
 //!
-//! The locking rule is Tendermint's (Buchman, Kwon and Milosevic, 2018). Bracha's amplification (1987) replaces its
-//! signatures, so the transport must authenticate the sender. Of `n` validators, `f = (n - 1) / 3` may be Byzantine,
-//! and a quorum is `q = ceil(2n / 3)`. Each validator sends its [`Stance`] to all others whenever it changes.
+//! The locking rule is Tendermint's (Buchman, Kwon and Milosevic, 2018). Bracha's amplification
+//! (1987) replaces its signatures, so the transport must authenticate the sender. Of `n`
+//! validators, `f = (n - 1) / 3` may be Byzantine, and a quorum is `q = ceil(2n / 3)`. Each
+//! validator sends its [`Stance`] to all others whenever it changes.
 //!
-//! 1. **Prevote**, once per view. In view 0, a validator prevotes the block that Raft gave it. Without one, it takes
-//!    the prevote of the Raft leader or of `f + 1` validators. In a later view, it takes the prevote of that view's
-//!    coordinator. A locked validator prevotes another block only if it has accepted that block in a view after its
-//!    lock. It prevotes only blocks that it holds and has executed.
-//! 2. **Accept** a [`Ballot`] that `q` validators have prevoted, or that `f + 1` have accepted. In view 0, a validator
-//!    accepts only its own current prevote. It therefore has the block, even if all others lose theirs.
-//! 3. **Lock** a ballot of the current view that `q` validators have accepted. In view 0, accepting it is enough.
-//! 4. **Decide** a ballot that `q` validators have locked, or a block for which `f + 1` have signed a vote.
+//! 1. **Prevote**, once per view. In view 0, a validator prevotes the block that Raft gave it.
+//!    Without one, it takes the prevote of the Raft leader or of `f + 1` validators. In a later
+//!    view, it takes the prevote of that view's coordinator. A locked validator prevotes another
+//!    block only if it has accepted that block in a view after its lock. It prevotes only blocks
+//!    that it holds and has executed.
+//! 2. **Accept** a [`Ballot`] that `q` validators have prevoted, or that `f + 1` have accepted. In
+//!    view 0, a validator accepts only its own current prevote. It therefore has the block, even if
+//!    all others lose theirs.
+//! 3. **Lock** a ballot of the current view that `q` validators have accepted. In view 0, accepting
+//!    it is enough.
+//! 4. **Decide** a ballot that `q` validators have locked, or a block for which `f + 1` have signed
+//!    a vote.
 //!
-//! Without an attack, view 0 decides after two message delays. A view times out, and the coordinator rotates.
+//! Without an attack, view 0 decides after two message delays. A view times out, and the
+//! coordinator rotates.
 //!
 //! # Safety of the chain
 //!
-//! Certificates do not depend on this module. It only delays a vote, and the [sign-log](super::sign_log) still permits
-//! one vote per height. Two quorums share `2q - n > f` validators, so they share an honest one, and no height gets two
-//! certificates. That holds under any timing and across crashes. A stance is not signed, so it is never evidence.
+//! Certificates do not depend on this module. It only delays a vote, and the
+//! [sign-log](super::sign_log) still permits one vote per height. Two quorums share `2q - n > f`
+//! validators, so they share an honest one, and no height gets two certificates. That holds under
+//! any timing and across crashes. A stance is not signed, so it is never evidence.
 //!
 //! # Why honest validators decide the same block
 //!
-//! The first honest validator to accept a ballot saw `q` prevotes for it. Two quorums share an honest validator, so a
-//! view has at most one accepted block. If block B is decided in view `v`, then every quorum includes an honest
-//! validator that locked B in `v`. Consider the first quorum of prevotes for another block in a later view. That
-//! validator is in it, so it had accepted the other block in a view after `v`. This needs an earlier such quorum, which
-//! is a contradiction. The argument needs no bound on delays.
+//! The first honest validator to accept a ballot saw `q` prevotes for it. Two quorums share an
+//! honest validator, so a view has at most one accepted block. If block B is decided in view `v`,
+//! then every quorum includes an honest validator that locked B in `v`. Consider the first quorum
+//! of prevotes for another block in a later view. That validator is in it, so it had accepted the
+//! other block in a view after `v`. This needs an earlier such quorum, which is a contradiction.
+//! The argument needs no bound on delays.
 //!
-//! Stateright checks this argument on the code below, for four validators and up to three views. See "Model checking" in
-//! docs/concepts/byzantine-validators.md for the command, the results and the limits.
+//! Stateright checks this argument on the code below, for four validators and up to three views.
+//! See "Model checking" in docs/concepts/byzantine-validators.md for the command, the results and
+//! the limits.
 //!
 //! # Why they decide
 //!
-//! Assume that `q` honest validators exchange messages in time. A lock after view 0 means that `f + 1` honest
-//! validators have accepted its ballot, so all of them accept it. An honest coordinator waits for this, and proposes
-//! the highest ballot that `q` have accepted. No such lock can then refuse the proposal. A lock of view 0 may be known
-//! only to its holder. It is then the lowest possible lock, and its holder coordinates within `n` views.
+//! Assume that `q` honest validators exchange messages in time. A lock after view 0 means that
+//! `f + 1` honest validators have accepted its ballot, so all of them accept it. An honest
+//! coordinator waits for this, and proposes the highest ballot that `q` have accepted. No such lock
+//! can then refuse the proposal. A lock of view 0 may be known only to its holder. It is then the
+//! lowest possible lock, and its holder coordinates within `n` views.
 //!
 //! # Restarts
 //!
-//! Both arguments need a validator never to contradict a [stance](Agreement::stance) that it has sent, even after a power
-//! failure. The caller therefore waits until a stance is on disk before it sends it or votes, and
-//! [resumes](Agreement::resume) from it.
+//! Both arguments need a validator never to contradict a [stance](Agreement::stance) that it has
+//! sent, even after a power failure. The caller therefore waits until a stance is on disk before it
+//! sends it or votes, and [resumes](Agreement::resume) from it.
 //!
-//! There is one exception, so that an undisputed height takes one fsync instead of two. The prevote of view 0 may be sent
-//! at once if a stance for the previous height is on disk. A validator that restarts with such a stance, but without that
-//! prevote, [skips view 0](Agreement::skip_view_0). It thus never prevotes twice in a view.
+//! There is one exception, so that an undisputed height takes one fsync instead of two. The prevote
+//! of view 0 may be sent at once if a stance for the previous height is on disk. A validator that
+//! restarts with such a stance, but without that prevote, [skips view 0](Agreement::skip_view_0).
+//! It thus never prevotes twice in a view.
 //!
-//! The fsync of the lock is necessary. Take four validators, one of which may have forgotten a lock, and hears from two
-//! others that they want another block. Either the silent fourth is Byzantine, and the chain needs this validator's
-//! support. Or the fourth is slow and has voted because of that lock, and the support would divide the honest votes.
+//! The fsync of the lock is necessary. Take four validators, one of which may have forgotten a
+//! lock, and hears from two others that they want another block. Either the silent fourth is
+//! Byzantine, and the chain needs this validator's support. Or the fourth is slow and has voted
+//! because of that lock, and the support would divide the honest votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,11 +86,14 @@ const VIEW_STEP_MS: u64 = 1_000;
 const VIEW_MAX_MS: u64 = 60_000;
 /// Interval at which an unchanged stance is sent again, in ms. The message may have been lost.
 const REPEAT_MS: u64 = 200;
-/// Maximum number of accepted ballots in a stance. The highest are kept. The stance then fits in 1 KiB.
+/// Maximum number of accepted ballots in a stance. The highest are kept. The stance then fits in
+/// 1 KiB.
 const ACCEPTED_MAX: usize = 16;
 
 /// A block in a view. Ballots sort by view first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize,
+)]
 pub struct Ballot {
     pub view: u32,
     pub block: BlockId,
@@ -100,20 +116,33 @@ pub struct Stance {
 impl Stance {
     /// Returns this stance with nothing but its prevote.
     pub fn prevote_only(&self) -> Self {
-        Self { accepted: BTreeSet::new(), lock: None, ..*self }
+        Self {
+            accepted: BTreeSet::new(),
+            lock: None,
+            ..*self
+        }
     }
 
     const fn place(&self) -> (Epoch, Round, Height) {
         (self.epoch, self.round, self.height)
     }
 
-    /// Returns a key that never decreases over an honest validator's stances. Messages can arrive out of order.
+    /// Returns a key that never decreases over an honest validator's stances. Messages can arrive
+    /// out of order.
     fn progress(&self) -> (u32, bool, Option<Ballot>, usize) {
-        (self.view, self.prevote.is_some(), self.lock, self.accepted.len())
+        (
+            self.view,
+            self.prevote.is_some(),
+            self.lock,
+            self.accepted.len(),
+        )
     }
 
     fn prevoted(&self) -> Option<Ballot> {
-        self.prevote.map(|block| Ballot { view: self.view, block })
+        self.prevote.map(|block| Ballot {
+            view: self.view,
+            block,
+        })
     }
 }
 
@@ -144,7 +173,15 @@ impl Agreement {
             validators: config.validators.0.iter().map(|seat| seat.node).collect(),
             quorum: config.validators.quorum(),
             faulty_max: config.faulty_max(),
-            own: Stance { epoch, round, height, view: 0, prevote: None, accepted: BTreeSet::new(), lock: None },
+            own: Stance {
+                epoch,
+                round,
+                height,
+                view: 0,
+                prevote: None,
+                accepted: BTreeSet::new(),
+                lock: None,
+            },
             peers: BTreeMap::new(),
             view_began: None,
             sent: None,
@@ -163,16 +200,17 @@ impl Agreement {
         }
     }
 
-    /// Continues from the stance that this validator stored before a restart, unless it is from another epoch or round.
-    /// Call it before the first [`Self::step`].
+    /// Continues from the stance that this validator stored before a restart, unless it is from
+    /// another epoch or round. Call it before the first [`Self::step`].
     pub fn resume(&mut self, stored: Stance) {
         if stored.place() == self.own.place() {
             self.own = stored;
         }
     }
 
-    /// Makes this validator go to view 1 instead of casting a new prevote in view 0. After a restart, call it before the
-    /// first [`Self::step`] if a stance for the previous height is stored.
+    /// Makes this validator go to view 1 instead of casting a new prevote in view 0. After a
+    /// restart, call it before the first [`Self::step`] if a stance for the previous height is
+    /// stored.
     pub const fn skip_view_0(&mut self) {
         self.may_have_prevoted = true;
     }
@@ -182,11 +220,15 @@ impl Agreement {
         &self.own
     }
 
-    /// Records the stance of `from`, whom the transport has authenticated. An invalid or outdated stance is ignored.
+    /// Records the stance of `from`, whom the transport has authenticated. An invalid or outdated
+    /// stance is ignored.
     pub fn on_stance(&mut self, from: NodeId, stance: Stance) {
         let is_peer = from != self.me && self.validators.contains(&from);
         let is_valid = stance.place() == self.own.place() && stance.accepted.len() <= ACCEPTED_MAX;
-        let is_current = self.peers.get(&from).is_none_or(|known| known.progress() <= stance.progress());
+        let is_current = self
+            .peers
+            .get(&from)
+            .is_none_or(|known| known.progress() <= stance.progress());
         if is_peer && is_valid && is_current {
             self.peers.insert(from, stance);
         }
@@ -197,31 +239,49 @@ impl Agreement {
         self.decided = self.decided.or(Some(block));
     }
 
-    /// Applies the protocol's rules. Returns a block that this validator needs and must fetch from a peer.
+    /// Applies the protocol's rules. Returns a block that this validator needs and must fetch from
+    /// a peer.
     ///
-    /// `held` lists the valid blocks that this validator has for the height, beginning with the one from Raft. `leader`
-    /// is the Raft leader. Keep calling this until the height is final, because other validators may not have decided.
-    pub fn step(&mut self, now: TimeMs, held: &[BlockId], leader: Option<NodeId>) -> Option<BlockId> {
+    /// `held` lists the valid blocks that this validator has for the height, beginning with the one
+    /// from Raft. `leader` is the Raft leader. Keep calling this until the height is final, because
+    /// other validators may not have decided.
+    pub fn step(
+        &mut self,
+        now: TimeMs,
+        held: &[BlockId],
+        leader: Option<NodeId>,
+    ) -> Option<BlockId> {
         // Without a block it cannot prevote, and an idle height must not begin.
         if self.may_have_prevoted && self.own.prevote.is_none() && !held.is_empty() {
             self.enter_view(1);
         }
         self.change_view(now);
-        let proposal = self.proposal(now, held, leader).filter(|block| self.may_prevote(*block));
+        let proposal = self
+            .proposal(now, held, leader)
+            .filter(|block| self.may_prevote(*block));
         if let Some(block) = proposal.filter(|block| held.contains(block)) {
             self.own.prevote = Some(block);
         }
         self.accept();
         let view = self.own.view;
-        let may_lock = |ballot: &Ballot| ballot.view == view || self.mistake == Some(Mistake::LockInAnyView);
+        let may_lock =
+            |ballot: &Ballot| ballot.view == view || self.mistake == Some(Mistake::LockInAnyView);
         let current = self.own.accepted.iter().copied().find(may_lock);
-        if let Some(ballot) = current.filter(|ballot| view == 0 || self.acceptors(*ballot) >= self.quorum) {
+        if let Some(ballot) =
+            current.filter(|ballot| view == 0 || self.acceptors(*ballot) >= self.quorum)
+        {
             self.own.lock = Some(ballot);
         }
-        let has_quorum = |lock: &Ballot| self.count(|stance| stance.lock == Some(*lock)) >= self.quorum;
-        let committed = self.stances().filter_map(|stance| stance.lock).find(has_quorum);
+        let has_quorum =
+            |lock: &Ballot| self.count(|stance| stance.lock == Some(*lock)) >= self.quorum;
+        let committed = self
+            .stances()
+            .filter_map(|stance| stance.lock)
+            .find(has_quorum);
         self.decided = self.decided.or(committed.map(|ballot| ballot.block));
-        self.decided.or(proposal).filter(|block| !held.contains(block))
+        self.decided
+            .or(proposal)
+            .filter(|block| !held.contains(block))
     }
 
     /// Returns the block that this validator may vote for.
@@ -229,13 +289,12 @@ impl Agreement {
         self.decided
     }
 
-    /// Returns the stance to send to all other validators, if it has changed. With `repeats`, an unchanged stance is
-    /// also returned at regular intervals.
+    /// Returns the stance to send to all other validators, if it has changed. With `repeats`, an
+    /// unchanged stance is also returned at regular intervals.
     pub fn due_stance(&mut self, now: TimeMs, repeats: bool) -> Option<Stance> {
-        let is_due = self
-            .sent
-            .as_ref()
-            .is_none_or(|(at, sent)| *sent != self.own || (repeats && at.0.abs_diff(now.0) >= REPEAT_MS));
+        let is_due = self.sent.as_ref().is_none_or(|(at, sent)| {
+            *sent != self.own || (repeats && at.0.abs_diff(now.0) >= REPEAT_MS)
+        });
         if !is_due || !self.has_begun() {
             return None;
         }
@@ -243,14 +302,17 @@ impl Agreement {
         Some(self.own.clone())
     }
 
-    /// Returns the validators that have sent no stance, if the agreement waits because too few take part.
+    /// Returns the validators that have sent no stance, if the agreement waits because too few take
+    /// part.
     pub fn absent(&self) -> Option<Vec<NodeId>> {
-        let waits = self.has_begun() && self.decided.is_none() && self.stances().count() < self.quorum;
+        let waits =
+            self.has_begun() && self.decided.is_none() && self.stances().count() < self.quorum;
         let is_absent = |node: &NodeId| *node != self.me && !self.peers.contains_key(node);
         waits.then(|| self.validators.iter().copied().filter(is_absent).collect())
     }
 
-    /// Returns whether an honest validator is known to have a block. Byzantine followers alone cannot start a height.
+    /// Returns whether an honest validator is known to have a block. Byzantine followers alone
+    /// cannot start a height.
     fn has_begun(&self) -> bool {
         self.own.prevote.is_some() || self.own.view > 0 || self.peers.len() > self.faulty_max
     }
@@ -275,18 +337,29 @@ impl Agreement {
         ((u64::from(self.own.view) + 1) * VIEW_STEP_MS).min(VIEW_MAX_MS)
     }
 
-    /// Returns how long a quorum has been in the current view. A step of the clock in either direction counts as time.
+    /// Returns how long a quorum has been in the current view. A step of the clock in either
+    /// direction counts as time.
     fn elapsed_ms(&self, now: TimeMs) -> u64 {
         self.view_began.map_or(0, |began| began.0.abs_diff(now.0))
     }
 
-    /// Moves on after a timeout, or to a view that an honest validator has reached. The timer runs only while a quorum
-    /// keeps up, so no validator runs ahead alone.
+    /// Moves on after a timeout, or to a view that an honest validator has reached. The timer runs
+    /// only while a quorum keeps up, so no validator runs ahead alone.
     fn change_view(&mut self, now: TimeMs) {
         let has_expired = self.decided.is_none() && self.elapsed_ms(now) >= self.timeout_ms();
         let is_reached = |view: &u32| self.count(|stance| stance.view >= *view) > self.faulty_max;
-        let reached = self.peers.values().map(|stance| stance.view).filter(is_reached).max().unwrap_or(0);
-        let view = self.own.view.saturating_add(u32::from(has_expired)).max(reached);
+        let reached = self
+            .peers
+            .values()
+            .map(|stance| stance.view)
+            .filter(is_reached)
+            .max()
+            .unwrap_or(0);
+        let view = self
+            .own
+            .view
+            .saturating_add(u32::from(has_expired))
+            .max(reached);
         self.enter_view(view);
         if self.view_began.is_none() && self.count(|stance| stance.view >= view) >= self.quorum {
             self.view_began = Some(now);
@@ -306,13 +379,25 @@ impl Agreement {
     fn proposal(&self, now: TimeMs, held: &[BlockId], leader: Option<NodeId>) -> Option<BlockId> {
         let view = self.own.view;
         let own = held.first().copied();
-        let prevote_of = |node: NodeId| self.peers.get(&node).filter(|stance| stance.view == view)?.prevote;
+        let prevote_of = |node: NodeId| {
+            self.peers
+                .get(&node)
+                .filter(|stance| stance.view == view)?
+                .prevote
+        };
         if view == 0 {
             let mut prevotes = self.peers.values().filter_map(Stance::prevoted);
             let backed = prevotes.find(|ballot| self.prevoters(*ballot) > self.faulty_max);
-            return own.or(backed.map(|ballot| ballot.block)).or_else(|| prevote_of(leader?));
+            return own
+                .or(backed.map(|ballot| ballot.block))
+                .or_else(|| prevote_of(leader?));
         }
-        let turn = self.own.height.0.wrapping_add(u64::from(view)).checked_rem(self.validators.len() as u64)?;
+        let turn = self
+            .own
+            .height
+            .0
+            .wrapping_add(u64::from(view))
+            .checked_rem(self.validators.len() as u64)?;
         let coordinator = *self.validators.get(usize::try_from(turn).ok()?)?;
         if coordinator != self.me {
             return prevote_of(coordinator);
@@ -321,13 +406,26 @@ impl Agreement {
         if self.elapsed_ms(now) < self.timeout_ms() / 3 {
             return None;
         }
-        let confirmed = self.own.accepted.iter().copied().filter(|ballot| self.acceptors(*ballot) >= self.quorum);
-        confirmed.chain(self.own.lock).max().map(|ballot| ballot.block).or(own)
+        let confirmed = self
+            .own
+            .accepted
+            .iter()
+            .copied()
+            .filter(|ballot| self.acceptors(*ballot) >= self.quorum);
+        confirmed
+            .chain(self.own.lock)
+            .max()
+            .map(|ballot| ballot.block)
+            .or(own)
     }
 
     fn may_prevote(&self, block: BlockId) -> bool {
         let overrides = |lock: Ballot| {
-            let mut accepted = self.own.accepted.iter().filter(|ballot| ballot.block == block);
+            let mut accepted = self
+                .own
+                .accepted
+                .iter()
+                .filter(|ballot| ballot.block == block);
             match self.mistake {
                 Some(Mistake::IgnoreLock) => true,
                 Some(Mistake::UnlockByOlderBallot) => accepted.next().is_some(),
@@ -335,15 +433,23 @@ impl Agreement {
             }
         };
         let is_first = self.own.prevote.is_none() || self.mistake == Some(Mistake::SecondPrevote);
-        is_first && self.own.lock.is_none_or(|lock| lock.block == block || overrides(lock))
+        is_first
+            && self
+                .own
+                .lock
+                .is_none_or(|lock| lock.block == block || overrides(lock))
     }
 
     fn accept(&mut self) {
-        let named = self.stances().flat_map(|stance| stance.accepted.iter().copied().chain(stance.prevoted()));
+        let named = self
+            .stances()
+            .flat_map(|stance| stance.accepted.iter().copied().chain(stance.prevoted()));
         let proven: Vec<Ballot> = named
             .filter(|ballot| !self.own.accepted.contains(ballot))
             .filter(|ballot| ballot.view > 0 || self.own.prevoted() == Some(*ballot))
-            .filter(|ballot| self.prevoters(*ballot) >= self.quorum || self.acceptors(*ballot) > self.faulty_max)
+            .filter(|ballot| {
+                self.prevoters(*ballot) >= self.quorum || self.acceptors(*ballot) > self.faulty_max
+            })
             .collect();
         self.own.accepted.extend(proven);
         while self.own.accepted.len() > ACCEPTED_MAX {

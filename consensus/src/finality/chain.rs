@@ -8,7 +8,9 @@ mod split_order;
 use std::collections::{BTreeMap, VecDeque};
 
 use mesh30k_ledger::block::Block;
-use mesh30k_ledger::finality::{Certificate, Commitment, Header, Phase, SignedHeader, SignedVote, Vote};
+use mesh30k_ledger::finality::{
+    Certificate, Commitment, Header, Phase, SignedHeader, SignedVote, Vote,
+};
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 
 pub use action::{ChainAction, ChainError, TrackerConfig, VoteAnswer};
@@ -26,14 +28,15 @@ use super::vote_set::{Added, Subject, VoteSet, votes_of};
 pub const MAX_UNFINAL: usize = 64;
 /// Votes and certificates are accepted up to this many heights above the last final block.
 pub const VOTE_WINDOW: u64 = 64;
-/// Number of recent final blocks whose votes and certificates are kept. The tracker uses them to serve peers and to
-/// detect late double votes.
+/// Number of recent final blocks whose votes and certificates are kept. The tracker uses them to
+/// serve peers and to detect late double votes.
 pub const RECENT_FINALS: usize = 64;
-/// Maximum allowed clock skew for block timestamps, in ms. If a timestamp is further ahead of the local clock, the
-/// validator delays its vote until the timestamp is within this limit.
+/// Maximum allowed clock skew for block timestamps, in ms. If a timestamp is further ahead of the
+/// local clock, the validator delays its vote until the timestamp is within this limit.
 pub const MAX_AHEAD_MS: u64 = 2_000;
-/// A vote does not wait for a timestamp that is further ahead than this, in ms. The validator has checked the timestamp
-/// before it accepted the block, so its clock is slow or has gone back since. A later block corrects a wrong time.
+/// A vote does not wait for a timestamp that is further ahead than this, in ms. The validator has
+/// checked the timestamp before it accepted the block, so its clock is slow or has gone back since.
+/// A later block corrects a wrong time.
 const VOTE_WAIT_MAX_MS: u64 = 30_000;
 /// Maximum number of heights for which votes are requested at once.
 pub const REQUEST_HEIGHTS: usize = 32;
@@ -56,11 +59,13 @@ struct Final {
     certificate: Certificate,
 }
 
-/// Sans-IO state machine that votes for ordered blocks in height order and detects when they become final.
+/// Sans-IO state machine that votes for ordered blocks in height order and detects when they become
+/// final.
 ///
-/// Callers may pass in unverified messages from the network. The tracker runs the cheap checks first and then verifies
-/// each signature once. The protocol has a single voting phase. It is safe while fewer than a third of the validators
-/// are Byzantine, and it halts if validators' execution results diverge.
+/// Callers may pass in unverified messages from the network. The tracker runs the cheap checks
+/// first and then verifies each signature once. The protocol has a single voting phase. It is safe
+/// while fewer than a third of the validators are Byzantine, and it halts if validators' execution
+/// results diverge.
 #[derive(Debug)]
 pub struct ChainTracker {
     config: TrackerConfig,
@@ -80,17 +85,20 @@ pub struct ChainTracker {
     ahead_max_ms: u64,
     halt: HaltLatch,
     applied: u64,
-    /// Headers of ordered blocks that have the right parent but failed local execution, by height. If one of them is
-    /// certified anyway, this node has diverged. Entries are removed when their height becomes final.
+    /// Headers of ordered blocks that have the right parent but failed local execution, by height.
+    /// If one of them is certified anyway, this node has diverged. Entries are removed when their
+    /// height becomes final.
     refused: BTreeMap<Height, Header>,
 }
 
 impl ChainTracker {
-    /// Creates a tracker that starts at the last final block. After a restart, Raft replays the blocks that are not
-    /// final yet, and the tracker asks the caller to sign their votes again. The sign-log allows this because the votes
-    /// are identical to the earlier ones.
+    /// Creates a tracker that starts at the last final block. After a restart, Raft replays the
+    /// blocks that are not final yet, and the tracker asks the caller to sign their votes again.
+    /// The sign-log allows this because the votes are identical to the earlier ones.
     pub fn new(config: TrackerConfig, tip: FinalTip) -> Self {
-        let voting = config.own.is_some_and(|own| config.validators.get(own).is_some());
+        let voting = config
+            .own
+            .is_some_and(|own| config.validators.get(own).is_some());
         let suspects = Suspects::new(config.validators.len());
         let quorum = config.validators.quorum();
         Self {
@@ -130,7 +138,8 @@ impl ChainTracker {
         self.halt.latch(report);
     }
 
-    /// Handles a block that was ordered, verified and executed locally. The block must extend the last executed block.
+    /// Handles a block that was ordered, verified and executed locally. The block must extend the
+    /// last executed block.
     pub fn on_executed(
         &mut self,
         now: TimeMs,
@@ -142,16 +151,27 @@ impl ChainTracker {
             return Err(ChainError::Halted);
         }
         if !self.has_room() {
-            return Err(ChainError::TooDeep { depth: self.unfinal.len() });
+            return Err(ChainError::TooDeep {
+                depth: self.unfinal.len(),
+            });
         }
         let header = signed.header;
         let height = header.height;
         if (header.epoch, header.round) != (self.config.epoch, self.config.round) {
-            return Err(ChainError::OtherRound { height, epoch: header.epoch, round: header.round });
+            return Err(ChainError::OtherRound {
+                height,
+                epoch: header.epoch,
+                round: header.round,
+            });
         }
         let (tip_height, tip) = self.executed_tip();
         if height != tip_height.next() || header.parent != tip {
-            return Err(ChainError::NotExtending { height, parent: header.parent, tip_height, tip });
+            return Err(ChainError::NotExtending {
+                height,
+                parent: header.parent,
+                tip_height,
+                tip,
+            });
         }
         self.applied = self.applied.max(position);
         if self.unfinal.is_empty() {
@@ -159,23 +179,40 @@ impl ChainTracker {
         }
         let ahead_ms = header.time.since_ms(now);
         if self.voting && self.is_early(now, &header) {
-            tracing::debug!(ahead_ms, limit_ms = self.ahead_max_ms, "vote waits: the block's time is in the future");
+            tracing::debug!(
+                ahead_ms,
+                limit_ms = self.ahead_max_ms,
+                "vote waits: the block's time is in the future"
+            );
         }
         let block = header.id();
-        self.unfinal.push_back(Unfinal { header, block, commitment, is_agreed: !self.awaits_agreement, asked: false });
+        self.unfinal.push_back(Unfinal {
+            header,
+            block,
+            commitment,
+            is_agreed: !self.awaits_agreement,
+            asked: false,
+        });
         let mut actions = self.watch_header(now, signed, true);
         actions.extend(self.advance(now));
         Ok(actions)
     }
 
-    /// Handles an ordered entry that did not change the state. If the entry has a block header, the tracker checks it
-    /// for equivocation.
-    pub fn on_noop(&mut self, now: TimeMs, position: u64, signed: Option<SignedHeader>) -> Vec<ChainAction> {
+    /// Handles an ordered entry that did not change the state. If the entry has a block header, the
+    /// tracker checks it for equivocation.
+    pub fn on_noop(
+        &mut self,
+        now: TimeMs,
+        position: u64,
+        signed: Option<SignedHeader>,
+    ) -> Vec<ChainAction> {
         self.applied = self.applied.max(position);
         if self.halt.is_halted() {
             return Vec::new();
         }
-        let Some(signed) = signed else { return Vec::new() };
+        let Some(signed) = signed else {
+            return Vec::new();
+        };
         let (height, tip) = self.executed_tip();
         if signed.header.parent == tip && signed.header.height == height.next() {
             self.refused.insert(signed.header.height, signed.header);
@@ -187,11 +224,15 @@ impl ChainTracker {
         actions
     }
 
-    /// Adds this validator's own vote. The caller passes it in after recording and signing it in response to
-    /// `SignAndSendVote`.
+    /// Adds this validator's own vote. The caller passes it in after recording and signing it in
+    /// response to `SignAndSendVote`.
     pub fn on_signed(&mut self, now: TimeMs, vote: SignedVote) -> Vec<ChainAction> {
-        let asked = self.unfinal.iter().find(|block| block.header.height == vote.vote.height);
-        let ours = asked.is_some_and(|block| block.asked && self.vote_for(block).as_ref() == Some(&vote.vote));
+        let asked = self
+            .unfinal
+            .iter()
+            .find(|block| block.header.height == vote.vote.height);
+        let ours = asked
+            .is_some_and(|block| block.asked && self.vote_for(block).as_ref() == Some(&vote.vote));
         if self.halt.is_halted() || !ours {
             return Vec::new();
         }
@@ -199,7 +240,8 @@ impl ChainTracker {
         self.advance(now)
     }
 
-    /// Stops voting after the sign-log refused a vote. The tracker keeps following the chain, but never votes again.
+    /// Stops voting after the sign-log refused a vote. The tracker keeps following the chain, but
+    /// never votes again.
     pub fn stop_voting(&mut self) {
         self.voting = false;
     }
@@ -213,7 +255,8 @@ impl ChainTracker {
             Ok(None) => {}
             Ok(Some(first)) => return self.on_double_vote(now, *first, signed),
             Err(refusal) => {
-                self.refusals.record(from, "vote", signed.vote.height, refusal);
+                self.refusals
+                    .record(from, "vote", signed.vote.height, refusal);
                 return Vec::new();
             }
         }
@@ -232,7 +275,12 @@ impl ChainTracker {
     }
 
     /// Handles a certificate received from peer `from`.
-    pub fn on_certificate(&mut self, now: TimeMs, from: NodeId, certificate: Certificate) -> Vec<ChainAction> {
+    pub fn on_certificate(
+        &mut self,
+        now: TimeMs,
+        from: NodeId,
+        certificate: Certificate,
+    ) -> Vec<ChainAction> {
         if self.halt.is_halted() {
             return Vec::new();
         }
@@ -241,14 +289,23 @@ impl ChainTracker {
         let conflict = match self.admit_certificate(&certificate, known) {
             Ok(conflict) => conflict,
             Err(refusal) => {
-                self.refusals.record(from, "certificate", subject.height, refusal);
+                self.refusals
+                    .record(from, "certificate", subject.height, refusal);
                 return Vec::new();
             }
         };
         let mut actions = Vec::new();
         if let Some(first) = conflict {
-            let evidence = Evidence::ConflictingFinals { first, second: certificate };
-            actions.extend(self.halt(now, HaltCause::ConflictingFinals, subject.height, vec![evidence]));
+            let evidence = Evidence::ConflictingFinals {
+                first,
+                second: certificate,
+            };
+            actions.extend(self.halt(
+                now,
+                HaltCause::ConflictingFinals,
+                subject.height,
+                vec![evidence],
+            ));
             return actions;
         }
         for signed in votes_of(&certificate) {
@@ -270,8 +327,8 @@ impl ChainTracker {
         actions
     }
 
-    /// Runs the timers. Casts votes that were delayed because the block's timestamp was in the future, and retries
-    /// requests for missing votes.
+    /// Runs the timers. Casts votes that were delayed because the block's timestamp was in the
+    /// future, and retries requests for missing votes.
     pub fn tick(&mut self, now: TimeMs) -> Vec<ChainAction> {
         if self.halt.is_halted() {
             return Vec::new();
@@ -280,7 +337,11 @@ impl ChainTracker {
         if !self.unfinal.is_empty()
             && let Some(attempt) = self.retry.due(now)
         {
-            let heights = self.unfinal.iter().take(REQUEST_HEIGHTS).map(|block| block.header.height);
+            let heights = self
+                .unfinal
+                .iter()
+                .take(REQUEST_HEIGHTS)
+                .map(|block| block.header.height);
             actions.extend(heights.map(|height| ChainAction::RequestVotes { height, attempt }));
         }
         actions
@@ -292,8 +353,12 @@ impl ChainTracker {
             return None;
         }
         let retry = (!self.unfinal.is_empty()).then(|| self.retry.next());
-        let delayed = self.unfinal.iter().find(|block| self.voting && block.is_agreed && !block.asked);
-        let delayed = delayed.map(|block| TimeMs(block.header.time.0.saturating_sub(self.ahead_max_ms)));
+        let delayed = self
+            .unfinal
+            .iter()
+            .find(|block| self.voting && block.is_agreed && !block.asked);
+        let delayed =
+            delayed.map(|block| TimeMs(block.header.time.0.saturating_sub(self.ahead_max_ms)));
         retry.into_iter().chain(delayed).min()
     }
 
@@ -317,7 +382,11 @@ impl ChainTracker {
 
     /// Returns the height and id of the last executed block, which may not be final.
     pub fn executed_tip(&self) -> (Height, Hash) {
-        self.unfinal.back().map_or((self.tip.height, self.tip.block), |last| (last.header.height, last.block))
+        self.unfinal
+            .back()
+            .map_or((self.tip.height, self.tip.block), |last| {
+                (last.header.height, last.block)
+            })
     }
 
     /// Returns the number of executed blocks that are not final yet.
@@ -342,7 +411,8 @@ impl ChainTracker {
 
     /// Returns whether the tracker holds a certificate for this block, and the block is unaltered.
     pub fn certifies(&self, block: &Block) -> bool {
-        self.certificate_at(block.header.height).is_some_and(|certificate| certificate.block == block.id())
+        self.certificate_at(block.header.height)
+            .is_some_and(|certificate| certificate.block == block.id())
             && self.is_intact(block)
     }
 
@@ -359,20 +429,30 @@ impl ChainTracker {
     fn advance(&mut self, now: TimeMs) -> Vec<ChainAction> {
         let mut actions = Vec::new();
         while let Some(front) = self.unfinal.front() {
-            let Some(certificate) = self.certificate_for(front.header.height) else { break };
+            let Some(certificate) = self.certificate_for(front.header.height) else {
+                break;
+            };
             let subject = Subject::of_certificate(&certificate);
             // The Raft leader has deceived this validator. The caller replaces the block.
             if subject.block != front.block && !front.is_agreed {
                 break;
             }
             if subject.block != front.block || subject.commitment != front.commitment.hash() {
-                let evidence =
-                    Evidence::RefutedCertificate { certificate, header: front.header, own: Some(front.commitment) };
-                actions.extend(self.halt(now, HaltCause::ExecutionDiverged, subject.height, vec![evidence]));
+                let evidence = Evidence::RefutedCertificate {
+                    certificate,
+                    header: front.header,
+                    own: Some(front.commitment),
+                };
+                actions.extend(self.halt(
+                    now,
+                    HaltCause::ExecutionDiverged,
+                    subject.height,
+                    vec![evidence],
+                ));
                 return actions;
             }
-            // A certificate from a peer means that this node is behind. Shorten the delay before it requests the votes
-            // for the next heights.
+            // A certificate from a peer means that this node is behind. Shorten the delay before it
+            // requests the votes for the next heights.
             if self.certificates.contains_key(&subject.height) {
                 self.retry.follow_up(now);
             } else {
@@ -388,7 +468,9 @@ impl ChainTracker {
         if let Some(height) = self.unfinal.front().map(|front| front.header.height)
             && self.vote_set.is_split(height, &self.config.validators)
         {
-            let mut evidence = vec![Evidence::NoQuorum { votes: self.vote_set.at(height).copied().collect() }];
+            let mut evidence = vec![Evidence::NoQuorum {
+                votes: self.vote_set.at(height).copied().collect(),
+            }];
             evidence.extend_from_slice(self.suspects.proofs());
             actions.extend(self.halt(now, HaltCause::NoQuorum, height, evidence));
             return actions;
@@ -398,7 +480,9 @@ impl ChainTracker {
     }
 
     fn finalize(&mut self, certificate: Certificate) -> Vec<ChainAction> {
-        let Some(front) = self.unfinal.pop_front() else { return Vec::new() };
+        let Some(front) = self.unfinal.pop_front() else {
+            return Vec::new();
+        };
         let height = front.header.height;
         self.tip = FinalTip::of(&front.header, &certificate);
         self.recent.push_back(Final {
@@ -412,7 +496,10 @@ impl ChainTracker {
         }
         self.certificates = self.certificates.split_off(&self.tip.height.next());
         self.refused = self.refused.split_off(&self.tip.height.next());
-        let mut actions = vec![ChainAction::Finalize { height, certificate }];
+        let mut actions = vec![ChainAction::Finalize {
+            height,
+            certificate,
+        }];
         actions.extend(self.report_refuted(height));
         let oldest = self.recent.front().map_or(height, |oldest| oldest.height);
         self.vote_set.prune_below(oldest);
@@ -420,8 +507,9 @@ impl ChainTracker {
         actions
     }
 
-    /// Returns evidence of divergence if the validators certified a block that local execution rejected. If this node
-    /// executed a block at that height, this returns `None` and `advance` compares the results instead.
+    /// Returns evidence of divergence if the validators certified a block that local execution
+    /// rejected. If this node executed a block at that height, this returns `None` and `advance`
+    /// compares the results instead.
     fn refused_but_certified(&self) -> Option<Evidence> {
         if !self.unfinal.is_empty() {
             return None;
@@ -430,25 +518,34 @@ impl ChainTracker {
         let header = self.refused.get(&height)?;
         let certificate = self.certificate_for(height)?;
         let same = Subject::of_certificate(&certificate).block == header.id();
-        same.then_some(Evidence::RefutedCertificate { certificate, header: *header, own: None })
+        same.then_some(Evidence::RefutedCertificate {
+            certificate,
+            header: *header,
+            own: None,
+        })
     }
 
-    /// Returns the votes to sign now, in strict height order. This validator votes for a block only if it has voted for
-    /// the parent or the parent is already final.
+    /// Returns the votes to sign now, in strict height order. This validator votes for a block only
+    /// if it has voted for the parent or the parent is already final.
     fn due_votes(&mut self, now: TimeMs) -> Vec<ChainAction> {
         let mut actions = Vec::new();
         if !self.voting {
             return actions;
         }
         for index in 0..self.unfinal.len() {
-            let Some(block) = self.unfinal.get(index) else { break };
+            let Some(block) = self.unfinal.get(index) else {
+                break;
+            };
             if block.asked {
                 continue;
             }
             if !block.is_agreed || self.is_early(now, &block.header) {
                 break;
             }
-            actions.extend(self.vote_for(block).map(|vote| ChainAction::SignAndSendVote { vote }));
+            actions.extend(
+                self.vote_for(block)
+                    .map(|vote| ChainAction::SignAndSendVote { vote }),
+            );
             if let Some(block) = self.unfinal.get_mut(index) {
                 block.asked = true;
             }

@@ -1,7 +1,8 @@
 //! Signed complaints about a validator's conduct as Raft leader or candidate.
 //!
-//! Stalling and censorship leave no signed message behind. The evidence is instead that enough other validators
-//! complained at the same time. Such evidence suspends the accused from leadership, but never costs it any stake.
+//! Stalling and censorship leave no signed message behind. The evidence is instead that enough
+//! other validators complained at the same time. Such evidence suspends the accused from
+//! leadership, but never costs it any stake.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,7 +47,10 @@ pub struct SignedComplaint {
 impl Complaint {
     /// Signs the complaint for this chain.
     pub fn sign(self, context: &ChainContext, key: &SecretKey) -> SignedComplaint {
-        SignedComplaint { complaint: self, signature: key.sign(self.signing_hash(context).as_bytes()) }
+        SignedComplaint {
+            complaint: self,
+            signature: key.sign(self.signing_hash(context).as_bytes()),
+        }
     }
 
     fn signing_hash(&self, context: &ChainContext) -> Hash {
@@ -57,33 +61,41 @@ impl Complaint {
 impl SignedComplaint {
     /// Returns whether one member of `set` has signed this complaint about another.
     pub fn is_valid(&self, set: &ValidatorSet, context: &ChainContext) -> bool {
-        let Complaint { accuser, accused, .. } = self.complaint;
+        let Complaint {
+            accuser, accused, ..
+        } = self.complaint;
         if accuser == accused || set.get(accused).is_none() {
             return false;
         }
-        set.get(accuser)
-            .is_some_and(|seat| verify(&seat.key, self.complaint.signing_hash(context).as_bytes(), &self.signature))
+        set.get(accuser).is_some_and(|seat| {
+            verify(
+                &seat.key,
+                self.complaint.signing_hash(context).as_bytes(),
+                &self.signature,
+            )
+        })
     }
 }
 
-/// Returns the number of complaints that suspend a validator: a majority of the others, and at least two. The tolerated
-/// number of Byzantine validators is below this threshold.
+/// Returns the number of complaints that suspend a validator: a majority of the others, and at
+/// least two. The tolerated number of Byzantine validators is below this threshold.
 pub fn complaints_needed(validators: usize) -> usize {
     (validators.saturating_sub(1) / 2 + 1).max(2)
 }
 
-/// The suspension from leadership that a set of complaints establishes. Every node derives the same one.
+/// The suspension from leadership that a set of complaints establishes. Every node derives the same
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Suspension {
-    /// The earliest complaint, with the lowest count of all. A Byzantine accuser can therefore not prolong the
-    /// suspension.
+    /// The earliest complaint, with the lowest count of all. A Byzantine accuser can therefore not
+    /// prolong the suspension.
     pub complaint: Complaint,
     pub accusers: BTreeSet<NodeId>,
 }
 
 impl Suspension {
-    /// Summarises the complaints without verifying them. Returns `None` unless they are by different accusers, about
-    /// one validator in one epoch, and within [`COMPLAINT_WINDOW_MS`].
+    /// Summarises the complaints without verifying them. Returns `None` unless they are by
+    /// different accusers, about one validator in one epoch, and within [`COMPLAINT_WINDOW_MS`].
     pub fn of(complaints: &[SignedComplaint]) -> Option<Self> {
         let all = || complaints.iter().map(|signed| signed.complaint);
         let first = all().min_by_key(|one| one.time)?;
@@ -93,13 +105,23 @@ impl Suspension {
                 && one.time.since_ms(first.time) <= COMPLAINT_WINDOW_MS
         };
         let accusers: BTreeSet<NodeId> = all().map(|one| one.accuser).collect();
-        (accusers.len() == complaints.len() && all().all(is_related))
-            .then_some(Self { complaint: Complaint { count, ..first }, accusers })
+        (accusers.len() == complaints.len() && all().all(is_related)).then_some(Self {
+            complaint: Complaint { count, ..first },
+            accusers,
+        })
     }
 
-    /// Returns the suspension as an offence for the Raft group, or `None` if it is not in force at `now`.
+    /// Returns the suspension as an offence for the Raft group, or `None` if it is not in force at
+    /// `now`.
     pub fn offence(&self, now: TimeMs) -> Option<Offence> {
-        let Complaint { accused, kind, count, term, time, .. } = self.complaint;
+        let Complaint {
+            accused,
+            kind,
+            count,
+            term,
+            time,
+            ..
+        } = self.complaint;
         let length = SUSPENSION_BACKOFF.delay(count.saturating_sub(1));
         let remaining = length.saturating_sub(Duration::from_millis(now.since_ms(time)));
         if time > now.plus_ms(COMPLAINT_WINDOW_MS) || remaining.is_zero() {
@@ -107,7 +129,14 @@ impl Suspension {
         }
         let accusers: Vec<String> = self.accusers.iter().map(ToString::to_string).collect();
         let evidence = format!("signed complaints of validators {}", accusers.join(", "));
-        Some(Offence { member: accused.0, kind, term, count, evidence, remaining })
+        Some(Offence {
+            member: accused.0,
+            kind,
+            term,
+            count,
+            evidence,
+            remaining,
+        })
     }
 }
 
@@ -127,7 +156,10 @@ mod tests {
     }
 
     fn context() -> ChainContext {
-        ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO }
+        ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash::ZERO,
+        }
     }
 
     /// Returns a complaint about validator 1, edited by `change` before it is signed.
@@ -148,11 +180,25 @@ mod tests {
 
     #[test]
     fn evidence_needs_concurrent_complaints_of_enough_validators() {
-        let seat = |n: u8| Validator { node: NodeId(n.into()), key: key(n).public(), account: AccountId([n; 20]) };
+        let seat = |n: u8| Validator {
+            node: NodeId(n.into()),
+            key: key(n).public(),
+            account: AccountId([n; 20]),
+        };
         let set = ValidatorSet((1..=4).map(seat).collect());
-        let culprits = |complaints| Some(Evidence::Complaints { complaints }.verify(&set, &context()).ok()?.culprits);
+        let culprits = |complaints| {
+            Some(
+                Evidence::Complaints { complaints }
+                    .verify(&set, &context())
+                    .ok()?
+                    .culprits,
+            )
+        };
         let honest = complaint(2, |_| {});
-        assert_eq!(culprits(vec![honest, complaint(3, |one| one.term = 8)]), Some(vec![NodeId(1)]));
+        assert_eq!(
+            culprits(vec![honest, complaint(3, |one| one.term = 8)]),
+            Some(vec![NodeId(1)])
+        );
         assert_eq!((culprits(vec![]), culprits(vec![honest])), (None, None));
         for invalid in [
             honest,
@@ -169,9 +215,17 @@ mod tests {
 
     #[test]
     fn one_accuser_cannot_prolong_suspension() {
-        let inflated = complaint(3, |one| (one.count, one.time) = (u32::MAX, NOW.plus_ms(COMPLAINT_WINDOW_MS)));
+        let inflated = complaint(3, |one| {
+            (one.count, one.time) = (u32::MAX, NOW.plus_ms(COMPLAINT_WINDOW_MS))
+        });
         let suspension = Suspension::of(&[inflated, complaint(2, |_| {})]).unwrap();
         assert_eq!(suspension.offence(NOW).unwrap().remaining, 2 * SUSPENSION);
-        assert_eq!((suspension.offence(NOW.plus_ms(1_200_000)), suspension.offence(TimeMs(0))), (None, None));
+        assert_eq!(
+            (
+                suspension.offence(NOW.plus_ms(1_200_000)),
+                suspension.offence(TimeMs(0))
+            ),
+            (None, None)
+        );
     }
 }

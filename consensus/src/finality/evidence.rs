@@ -1,10 +1,13 @@
-//! Evidence of validator misbehaviour. Verifying it requires only the validator set and the chain context.
+//! Evidence of validator misbehaviour. Verifying it requires only the validator set and the chain
+//! context.
 
 use std::collections::BTreeSet;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{self, CodecError};
-use mesh30k_ledger::finality::{Certificate, Commitment, Equivocation, Header, SignedHeader, SignedVote, ValidatorSet};
+use mesh30k_ledger::finality::{
+    Certificate, Commitment, Equivocation, Header, SignedHeader, SignedVote, ValidatorSet,
+};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Height, NodeId};
 
@@ -13,17 +16,24 @@ use super::sign_log::VoteKey;
 use super::suspects::HeaderKey;
 use super::vote_set::Subject;
 
-/// Maximum size of encoded evidence, in bytes. This is many times the size of two certificates of the largest validator
-/// set.
+/// Maximum size of encoded evidence, in bytes. This is many times the size of two certificates of
+/// the largest validator set.
 pub const MAX_EVIDENCE_BYTES: usize = 64 * 1024;
 
-/// Evidence of misbehaviour or diverging execution, including the signed messages needed to verify it.
+/// Evidence of misbehaviour or diverging execution, including the signed messages needed to verify
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Evidence {
     /// Two different votes by one validator for the same (phase, epoch, round, height).
-    DoubleVote { first: SignedVote, second: SignedVote },
+    DoubleVote {
+        first: SignedVote,
+        second: SignedVote,
+    },
     /// Two different headers by one proposer for the same (epoch, round, term, height).
-    DoubleHeader { first: SignedHeader, second: SignedHeader },
+    DoubleHeader {
+        first: SignedHeader,
+        second: SignedHeader,
+    },
     /// A vote whose commitment differs from the one computed by the reporting node.
     RefutedVote {
         vote: SignedVote,
@@ -35,20 +45,28 @@ pub enum Evidence {
         certificate: Certificate,
         /// The reporting node's header at the certificate's height.
         header: Header,
-        /// The commitment computed by the reporting node, or `None` if that node rejected the block during execution.
+        /// The commitment computed by the reporting node, or `None` if that node rejected the block
+        /// during execution.
         own: Option<Commitment>,
     },
     /// Two valid certificates for different blocks or commitments at the same height.
-    ConflictingFinals { first: Certificate, second: Certificate },
+    ConflictingFinals {
+        first: Certificate,
+        second: Certificate,
+    },
     /// A split vote: no result at this height can reach a quorum any more.
     NoQuorum { votes: Vec<SignedVote> },
     /// Concurrent complaints about one validator by a majority of the others.
     Complaints { complaints: Vec<SignedComplaint> },
     /// Two blocks by one proposer at one height, in any terms, each with another validator's vote.
-    SplitOrder { first: Box<VotedHeader>, second: Box<VotedHeader> },
+    SplitOrder {
+        first: Box<VotedHeader>,
+        second: Box<VotedHeader>,
+    },
 }
 
-/// A header with a vote for its block. An honest validator votes only for a block that Raft has committed.
+/// A header with a vote for its block. An honest validator votes only for a block that Raft has
+/// committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct VotedHeader {
     pub header: SignedHeader,
@@ -60,7 +78,8 @@ impl VotedHeader {
     pub(super) fn is_matching(&self) -> bool {
         let header = &self.header.header;
         let vote = &self.vote.vote;
-        (vote.epoch, vote.round, vote.height, vote.block) == (header.epoch, header.round, header.height, header.id())
+        (vote.epoch, vote.round, vote.height, vote.block)
+            == (header.epoch, header.round, header.height, header.id())
             && vote.validator != header.proposer
     }
 }
@@ -70,11 +89,12 @@ impl VotedHeader {
 pub enum Proof {
     /// The signatures alone prove the misbehaviour.
     Complete,
-    /// The signatures are valid, but the block must be re-executed to find out which result is correct. A hardware
-    /// memory error can also cause a wrong result, so a validator is penalised only after two independent re-executions
-    /// confirm the fault.
+    /// The signatures are valid, but the block must be re-executed to find out which result is
+    /// correct. A hardware memory error can also cause a wrong result, so a validator is penalised
+    /// only after two independent re-executions confirm the fault.
     NeedsExecution,
-    /// The signatures are valid, but the evidence relies on the word of other validators. It never costs stake.
+    /// The signatures are valid, but the evidence relies on the word of other validators. It never
+    /// costs stake.
     Testimony,
 }
 
@@ -100,7 +120,10 @@ pub enum EvidenceError {
     #[error("invalid evidence: {what} do not conflict")]
     NoContradiction { what: &'static str },
     /// The complaints are too few or unrelated.
-    #[error("invalid evidence: {needed} different validators must complain about one validator at the same time")]
+    #[error(
+        "invalid evidence: {needed} different validators must complain about one validator at the \
+         same time"
+    )]
     TooFewComplaints { needed: usize },
 }
 
@@ -114,23 +137,41 @@ impl From<Equivocation> for Evidence {
 }
 
 impl Evidence {
-    /// Converts this evidence to slashable equivocations for the ledger. Two conflicting certificates yield one
-    /// equivocation for each validator that signed both, provided that their phase, epoch, round and height match.
+    /// Converts this evidence to slashable equivocations for the ledger. Two conflicting
+    /// certificates yield one equivocation for each validator that signed both, provided that their
+    /// phase, epoch, round and height match.
     pub fn equivocations(&self) -> Vec<Equivocation> {
         match self {
-            Self::DoubleVote { first, second } => vec![Equivocation::Votes { first: *first, second: *second }],
-            Self::DoubleHeader { first, second } => vec![Equivocation::Headers { first: *first, second: *second }],
+            Self::DoubleVote { first, second } => vec![Equivocation::Votes {
+                first: *first,
+                second: *second,
+            }],
+            Self::DoubleHeader { first, second } => vec![Equivocation::Headers {
+                first: *first,
+                second: *second,
+            }],
             Self::ConflictingFinals { first, second } => {
                 let place = |one: &Certificate| (one.phase, one.epoch, one.round, one.height);
                 let of = |one: &Certificate, node: NodeId| {
-                    let found = one.signatures.iter().find(|signature| signature.node == node)?;
-                    Some(SignedVote { vote: one.vote_of(node), signature: found.signature })
+                    let found = one
+                        .signatures
+                        .iter()
+                        .find(|signature| signature.node == node)?;
+                    Some(SignedVote {
+                        vote: one.vote_of(node),
+                        signature: found.signature,
+                    })
                 };
                 if place(first) != place(second) {
                     return Vec::new();
                 }
                 let nodes = first.signatures.iter().map(|one| one.node);
-                let both = |node| Some(Equivocation::Votes { first: of(first, node)?, second: of(second, node)? });
+                let both = |node| {
+                    Some(Equivocation::Votes {
+                        first: of(first, node)?,
+                        second: of(second, node)?,
+                    })
+                };
                 nodes.filter_map(both).collect()
             }
             Self::RefutedVote { .. }
@@ -141,9 +182,14 @@ impl Evidence {
         }
     }
 
-    /// Returns the suspension from leadership that this evidence establishes, if it consists of complaints.
+    /// Returns the suspension from leadership that this evidence establishes, if it consists of
+    /// complaints.
     pub fn suspension(&self) -> Option<Suspension> {
-        if let Self::Complaints { complaints } = self { Suspension::of(complaints) } else { None }
+        if let Self::Complaints { complaints } = self {
+            Suspension::of(complaints)
+        } else {
+            None
+        }
     }
 
     pub fn height(&self) -> Height {
@@ -151,10 +197,14 @@ impl Evidence {
             Self::DoubleVote { first, .. } => first.vote.height,
             Self::DoubleHeader { first, .. } => first.header.height,
             Self::RefutedVote { vote, .. } => vote.vote.height,
-            Self::RefutedCertificate { certificate, .. } => Subject::of_certificate(certificate).height,
+            Self::RefutedCertificate { certificate, .. } => {
+                Subject::of_certificate(certificate).height
+            }
             Self::ConflictingFinals { first, .. } => Subject::of_certificate(first).height,
             Self::NoQuorum { votes } => votes.first().map_or(Height(0), |vote| vote.vote.height),
-            Self::Complaints { .. } => self.suspension().map_or(Height(0), |upheld| upheld.complaint.height),
+            Self::Complaints { .. } => self
+                .suspension()
+                .map_or(Height(0), |upheld| upheld.complaint.height),
             Self::SplitOrder { first, .. } => first.vote.vote.height,
         }
     }
@@ -164,31 +214,53 @@ impl Evidence {
         codec::encode(self)
     }
 
-    /// Decodes evidence from its canonical encoding, which may be at most `MAX_EVIDENCE_BYTES` long. Does not check
-    /// signatures; call `verify` for that.
+    /// Decodes evidence from its canonical encoding, which may be at most `MAX_EVIDENCE_BYTES`
+    /// long. Does not check signatures; call `verify` for that.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         codec::decode(bytes, MAX_EVIDENCE_BYTES)
     }
 
     /// Verifies the evidence and returns the implicated validators. Does not execute any blocks.
-    pub fn verify(&self, set: &ValidatorSet, context: &ChainContext) -> Result<Finding, EvidenceError> {
+    pub fn verify(
+        &self,
+        set: &ValidatorSet,
+        context: &ChainContext,
+    ) -> Result<Finding, EvidenceError> {
         match self {
             Self::DoubleVote { first, second } => double_vote(first, second, set, context),
             Self::DoubleHeader { first, second } => double_header(first, second, set, context),
             Self::RefutedVote { vote, own } => {
                 signed_vote(vote, set, context)?;
-                contradiction(vote.vote.commitment != own.hash(), "the vote and the re-execution")?;
-                Ok(Finding { culprits: vec![vote.vote.validator], proof: Proof::NeedsExecution })
+                contradiction(
+                    vote.vote.commitment != own.hash(),
+                    "the vote and the re-execution",
+                )?;
+                Ok(Finding {
+                    culprits: vec![vote.vote.validator],
+                    proof: Proof::NeedsExecution,
+                })
             }
-            Self::RefutedCertificate { certificate, header, own } => {
+            Self::RefutedCertificate {
+                certificate,
+                header,
+                own,
+            } => {
                 let subject = certified(certificate, set, context)?;
-                related(subject.height == header.height, "the certificate and the header")?;
-                let differs =
-                    subject.block != header.id() || own.as_ref().map(Commitment::hash) != Some(subject.commitment);
+                related(
+                    subject.height == header.height,
+                    "the certificate and the header",
+                )?;
+                let differs = subject.block != header.id()
+                    || own.as_ref().map(Commitment::hash) != Some(subject.commitment);
                 contradiction(differs, "the certificate and the re-execution")?;
-                Ok(Finding { culprits: Vec::new(), proof: Proof::NeedsExecution })
+                Ok(Finding {
+                    culprits: Vec::new(),
+                    proof: Proof::NeedsExecution,
+                })
             }
-            Self::ConflictingFinals { first, second } => conflicting_finals(first, second, set, context),
+            Self::ConflictingFinals { first, second } => {
+                conflicting_finals(first, second, set, context)
+            }
             Self::NoQuorum { votes } => no_quorum(votes, set, context),
             Self::Complaints { complaints } => upheld(complaints, set, context),
             Self::SplitOrder { first, second } => split_order(first, second, set, context),
@@ -207,9 +279,15 @@ fn double_vote(
     signed_vote(second, set, context)?;
     let one = Subject::of_vote(&first.vote);
     let other = Subject::of_vote(&second.vote);
-    related(first.vote.validator == second.vote.validator && one.key() == other.key(), WHAT)?;
+    related(
+        first.vote.validator == second.vote.validator && one.key() == other.key(),
+        WHAT,
+    )?;
     contradiction(one != other, WHAT)?;
-    Ok(Finding { culprits: vec![first.vote.validator], proof: Proof::Complete })
+    Ok(Finding {
+        culprits: vec![first.vote.validator],
+        proof: Proof::Complete,
+    })
 }
 
 fn double_header(
@@ -221,9 +299,15 @@ fn double_header(
     const WHAT: &str = "the two headers";
     signed_header(first, set, context)?;
     signed_header(second, set, context)?;
-    related(header_key(&first.header) == header_key(&second.header), WHAT)?;
+    related(
+        header_key(&first.header) == header_key(&second.header),
+        WHAT,
+    )?;
     contradiction(first.header != second.header, WHAT)?;
-    Ok(Finding { culprits: vec![first.header.proposer], proof: Proof::Complete })
+    Ok(Finding {
+        culprits: vec![first.header.proposer],
+        proof: Proof::Complete,
+    })
 }
 
 fn conflicting_finals(
@@ -236,17 +320,29 @@ fn conflicting_finals(
     let one = certified(first, set, context)?;
     let other = certified(second, set, context)?;
     related(one.height == other.height, WHAT)?;
-    contradiction(one.block != other.block || one.commitment != other.commitment, WHAT)?;
-    // Signing both certificates in the same round is equivocation. Signing them in different rounds does not prove
-    // misbehaviour on its own.
+    contradiction(
+        one.block != other.block || one.commitment != other.commitment,
+        WHAT,
+    )?;
+    // Signing both certificates in the same round is equivocation. Signing them in different rounds
+    // does not prove misbehaviour on its own.
     let signers: BTreeSet<NodeId> = first.signatures.iter().map(|one| one.node).collect();
     let same_round = one.key() == other.key();
     let both = second.signatures.iter().map(|one| one.node);
-    let both = both.filter(|node| same_round && signers.contains(node)).collect();
-    Ok(Finding { culprits: both, proof: Proof::Complete })
+    let both = both
+        .filter(|node| same_round && signers.contains(node))
+        .collect();
+    Ok(Finding {
+        culprits: both,
+        proof: Proof::Complete,
+    })
 }
 
-fn no_quorum(votes: &[SignedVote], set: &ValidatorSet, context: &ChainContext) -> Result<Finding, EvidenceError> {
+fn no_quorum(
+    votes: &[SignedVote],
+    set: &ValidatorSet,
+    context: &ChainContext,
+) -> Result<Finding, EvidenceError> {
     const WHAT: &str = "the votes";
     let mut voters = BTreeSet::new();
     let mut subjects = Vec::new();
@@ -255,11 +351,25 @@ fn no_quorum(votes: &[SignedVote], set: &ValidatorSet, context: &ChainContext) -
         related(voters.insert(vote.vote.validator), WHAT)?;
         subjects.push(Subject::of_vote(&vote.vote));
     }
-    related(subjects.windows(2).all(|pair| matches!(pair, [a, b] if a.key() == b.key())), WHAT)?;
-    let most = subjects.iter().map(|subject| subjects.iter().filter(|other| *other == subject).count()).max();
+    related(
+        subjects
+            .windows(2)
+            .all(|pair| matches!(pair, [a, b] if a.key() == b.key())),
+        WHAT,
+    )?;
+    let most = subjects
+        .iter()
+        .map(|subject| subjects.iter().filter(|other| *other == subject).count())
+        .max();
     let silent = set.len().saturating_sub(votes.len());
-    contradiction(most.unwrap_or(0).saturating_add(silent) < set.quorum(), WHAT)?;
-    Ok(Finding { culprits: Vec::new(), proof: Proof::NeedsExecution })
+    contradiction(
+        most.unwrap_or(0).saturating_add(silent) < set.quorum(),
+        WHAT,
+    )?;
+    Ok(Finding {
+        culprits: Vec::new(),
+        proof: Proof::NeedsExecution,
+    })
 }
 
 fn upheld(
@@ -272,11 +382,22 @@ fn upheld(
         return Err(EvidenceError::TooFewComplaints { needed });
     }
     let suspension = Suspension::of(complaints);
-    let accused = suspension.ok_or(EvidenceError::TooFewComplaints { needed })?.complaint.accused;
-    if !complaints.iter().all(|signed| signed.is_valid(set, context)) {
-        return Err(EvidenceError::Unsigned { what: "a complaint" });
+    let accused = suspension
+        .ok_or(EvidenceError::TooFewComplaints { needed })?
+        .complaint
+        .accused;
+    if !complaints
+        .iter()
+        .all(|signed| signed.is_valid(set, context))
+    {
+        return Err(EvidenceError::Unsigned {
+            what: "a complaint",
+        });
     }
-    Ok(Finding { culprits: vec![accused], proof: Proof::Testimony })
+    Ok(Finding {
+        culprits: vec![accused],
+        proof: Proof::Testimony,
+    })
 }
 
 fn split_order(
@@ -294,9 +415,18 @@ fn split_order(
     let one = &first.vote.vote;
     let other = &second.vote.vote;
     let proposer = first.header.header.proposer;
-    related(second.header.header.proposer == proposer && VoteKey::of(one) == VoteKey::of(other), WHAT)?;
-    contradiction(one.block != other.block && one.validator != other.validator, WHAT)?;
-    Ok(Finding { culprits: vec![proposer], proof: Proof::Testimony })
+    related(
+        second.header.header.proposer == proposer && VoteKey::of(one) == VoteKey::of(other),
+        WHAT,
+    )?;
+    contradiction(
+        one.block != other.block && one.validator != other.validator,
+        WHAT,
+    )?;
+    Ok(Finding {
+        culprits: vec![proposer],
+        proof: Proof::Testimony,
+    })
 }
 
 /// Verifies that the vote is for this chain and signed by a validator in the set.
@@ -306,9 +436,13 @@ pub(super) fn signed_vote(
     context: &ChainContext,
 ) -> Result<(), EvidenceError> {
     let validator = set.get(signed.vote.validator);
-    let sound =
-        signed.vote.context == *context && validator.is_some_and(|validator| signed.is_signed_by(&validator.key));
-    if sound { Ok(()) } else { Err(EvidenceError::Unsigned { what: "a vote" }) }
+    let sound = signed.vote.context == *context
+        && validator.is_some_and(|validator| signed.is_signed_by(&validator.key));
+    if sound {
+        Ok(())
+    } else {
+        Err(EvidenceError::Unsigned { what: "a vote" })
+    }
 }
 
 /// Verifies that the header is for this chain and signed by its proposer, which must be in the set.
@@ -320,24 +454,50 @@ pub(super) fn signed_header(
     let proposer = set.get(signed.header.proposer);
     let sound = signed.header.chain == context.chain
         && proposer.is_some_and(|proposer| signed.is_signed_by(&proposer.key, context));
-    if sound { Ok(()) } else { Err(EvidenceError::Unsigned { what: "a header" }) }
+    if sound {
+        Ok(())
+    } else {
+        Err(EvidenceError::Unsigned { what: "a header" })
+    }
 }
 
-fn certified(certificate: &Certificate, set: &ValidatorSet, context: &ChainContext) -> Result<Subject, EvidenceError> {
-    certificate.verify(set, context).map_err(|_| EvidenceError::Unsigned { what: "a certificate" })?;
+fn certified(
+    certificate: &Certificate,
+    set: &ValidatorSet,
+    context: &ChainContext,
+) -> Result<Subject, EvidenceError> {
+    certificate
+        .verify(set, context)
+        .map_err(|_| EvidenceError::Unsigned {
+            what: "a certificate",
+        })?;
     Ok(Subject::of_certificate(certificate))
 }
 
 fn related(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
-    if holds { Ok(()) } else { Err(EvidenceError::Unrelated { what }) }
+    if holds {
+        Ok(())
+    } else {
+        Err(EvidenceError::Unrelated { what })
+    }
 }
 
 fn contradiction(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
-    if holds { Ok(()) } else { Err(EvidenceError::NoContradiction { what }) }
+    if holds {
+        Ok(())
+    } else {
+        Err(EvidenceError::NoContradiction { what })
+    }
 }
 
-/// Returns the header's position: (height, epoch, round, term, proposer). A proposer may sign at most one header per
-/// position.
+/// Returns the header's position: (height, epoch, round, term, proposer). A proposer may sign at
+/// most one header per position.
 pub(super) fn header_key(header: &Header) -> HeaderKey {
-    (header.height, header.epoch, header.round, header.term, header.proposer)
+    (
+        header.height,
+        header.epoch,
+        header.round,
+        header.term,
+        header.proposer,
+    )
 }

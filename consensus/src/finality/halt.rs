@@ -8,7 +8,8 @@ use super::evidence::Evidence;
 
 /// The command that operators run to resume a halted chain.
 pub const RECOVER_COMMAND: &str = "mesh30k node recover";
-/// Placeholder in the halt message. `invariant_violated` replaces it with a description of the violated invariant.
+/// Placeholder in the halt message. `invariant_violated` replaces it with a description of the
+/// violated invariant.
 const INVARIANT_PLACEHOLDER: &str = "unspecified invariant";
 /// Maximum number of evidence items in a report.
 pub const MAX_REPORT_EVIDENCE: usize = 32;
@@ -29,12 +30,13 @@ pub enum HaltCause {
     InvariantViolated,
 }
 
-/// Describes why the chain halted. A halted node persists this report and serves it as JSON. The evidence is included
-/// as hex-encoded canonical bytes, so that tools can verify it.
+/// Describes why the chain halted. A halted node persists this report and serves it as JSON. The
+/// evidence is included as hex-encoded canonical bytes, so that tools can verify it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HaltReport {
     pub cause: HaltCause,
-    /// Human-readable summary: the cause, the height, the responsible validators and the recovery steps.
+    /// Human-readable summary: the cause, the height, the responsible validators and the recovery
+    /// steps.
     pub sentence: String,
     /// Genesis hash of the chain.
     pub genesis: Hash,
@@ -79,10 +81,14 @@ impl HaltReport {
             None => explain(cause, height, &culprits, at.reporter),
         };
         let sentence = format!(
-            "The chain is halted here after final block {final_height}: {what}; {next} For the recovery procedure, see \
-             `{RECOVER_COMMAND}` and docs/guides/recovery.md."
+            "The chain is halted here after final block {final_height}: {what}; {next} For the \
+             recovery procedure, see `{RECOVER_COMMAND}` and docs/guides/recovery.md."
         );
-        let evidence_hex = evidence.iter().take(MAX_REPORT_EVIDENCE).map(|one| to_hex(&one.encode())).collect();
+        let evidence_hex = evidence
+            .iter()
+            .take(MAX_REPORT_EVIDENCE)
+            .map(|one| to_hex(&one.encode()))
+            .collect();
         Self {
             cause,
             sentence,
@@ -97,7 +103,8 @@ impl HaltReport {
         }
     }
 
-    /// Creates a report for a block that violated a ledger invariant. `what` describes the violation.
+    /// Creates a report for a block that violated a ledger invariant. `what` describes the
+    /// violation.
     pub fn invariant_violated(height: Height, what: &str, at: &HaltContext<'_>) -> Self {
         let mut report = Self::new(HaltCause::InvariantViolated, height, Vec::new(), &[], at);
         report.sentence = report.sentence.replace(INVARIANT_PLACEHOLDER, what);
@@ -107,7 +114,9 @@ impl HaltReport {
     /// Decodes the evidence, skipping items that fail to decode.
     pub fn evidence(&self) -> Vec<Evidence> {
         let bytes = self.evidence_hex.iter().filter_map(|hex| from_hex(hex));
-        bytes.filter_map(|bytes| Evidence::decode(&bytes).ok()).collect()
+        bytes
+            .filter_map(|bytes| Evidence::decode(&bytes).ok())
+            .collect()
     }
 }
 
@@ -135,22 +144,39 @@ impl HaltLatch {
     }
 }
 
-/// Returns the proposer of the block that this node executed, if the evidence shows that another block was certified.
+/// Returns the proposer of the block that this node executed, if the evidence shows that another
+/// block was certified.
 fn proposer_of_other_block(evidence: &Evidence) -> Option<NodeId> {
-    let Evidence::RefutedCertificate { certificate, header, .. } = evidence else { return None };
+    let Evidence::RefutedCertificate {
+        certificate,
+        header,
+        ..
+    } = evidence
+    else {
+        return None;
+    };
     (certificate.block != header.id()).then_some(header.proposer)
 }
 
 fn explain_split_order(height: Height, proposer: NodeId) -> (String, &'static str) {
     let what = format!(
-        "this node executed a block {height} from validator {proposer}, but a different block was certified, so the \
-         validators were given different logs (a split order)"
+        "this node executed a block {height} from validator {proposer}, but a different block was \
+         certified, so the validators were given different logs (a split order)"
     );
-    (what, "the chain continues while the other validators have a quorum. Otherwise the operators must restart it.")
+    (
+        what,
+        "the chain continues while the other validators have a quorum. Otherwise the operators \
+         must restart it.",
+    )
 }
 
 /// Returns the cause of a halt and the next step.
-fn explain(cause: HaltCause, height: Height, culprits: &[NodeId], reporter: Option<NodeId>) -> (String, &'static str) {
+fn explain(
+    cause: HaltCause,
+    height: Height,
+    culprits: &[NodeId],
+    reporter: Option<NodeId>,
+) -> (String, &'static str) {
     let this = match reporter {
         Some(node) => format!("this node ({node})"),
         None => "this node".to_owned(),
@@ -158,43 +184,49 @@ fn explain(cause: HaltCause, height: Height, culprits: &[NodeId], reporter: Opti
     let named = names(culprits);
     let what = match cause {
         HaltCause::ExecutionDiverged => format!(
-            "the result of executing block {height} on {this} differs from the certified result. Either this \
-             node's state or build is faulty, or {named} certified a wrong result"
+            "the result of executing block {height} on {this} differs from the certified result. \
+             Either this node's state or build is faulty, or {named} certified a wrong result"
         ),
-        HaltCause::NoQuorum => format!("the votes for block {height} are split and no result can reach a quorum"),
+        HaltCause::NoQuorum => {
+            format!("the votes for block {height} are split and no result can reach a quorum")
+        }
         HaltCause::ConflictingFinals => {
-            format!("two different blocks or results were certified at height {height}, and {named} signed both")
+            format!(
+                "two different blocks or results were certified at height {height}, and {named} \
+                 signed both"
+            )
         }
         HaltCause::TooManyOffenders => {
             format!(
-                "{named} signed conflicting votes or headers (double signing), and that many faulty validators \
-                 can fork the chain"
+                "{named} signed conflicting votes or headers (double signing), and that many \
+                 faulty validators can fork the chain"
             )
         }
         HaltCause::InvariantViolated => format!(
-            "executing block {height} on {this} violated a ledger invariant ({INVARIANT_PLACEHOLDER}), so the node \
-             discarded the block. The cause is a defect of this build or damage to its state, not validator \
-             misbehaviour"
+            "executing block {height} on {this} violated a ledger invariant \
+             ({INVARIANT_PLACEHOLDER}), so the node discarded the block. The cause is a defect of \
+             this build or damage to its state, not validator misbehaviour"
         ),
     };
     let next = match cause {
         HaltCause::ConflictingFinals | HaltCause::TooManyOffenders => {
-            "this chain cannot be resumed. The operators must choose a final block, export the state at that \
-             block, and start a new network with a new chain id."
+            "this chain cannot be resumed. The operators must choose a final block, export the \
+             state at that block, and start a new network with a new chain id."
         }
         HaltCause::ExecutionDiverged => {
-            "to find out which result is correct, re-execute the block from the last final state. If this \
-             node is wrong, replace it. If the certified result is wrong, the operators must restart the \
-             chain."
+            "to find out which result is correct, re-execute the block from the last final state. \
+             If this node is wrong, replace it. If the certified result is wrong, the operators \
+             must restart the chain."
         }
         HaltCause::NoQuorum => {
             "to resume, the operators must either install a build that fixes the disagreement, or \
              restart the chain in a new round that leaves the block out."
         }
         HaltCause::InvariantViolated => {
-            "to resume, install a build that fixes the defect. Alternatively, if the other nodes are still \
-             running, move this node's data directory away and join as a new node. If all nodes halted, the \
-             operators can restart the chain in a new round that leaves the block out."
+            "to resume, install a build that fixes the defect. Alternatively, if the other nodes \
+             are still running, move this node's data directory away and join as a new node. If \
+             all nodes halted, the operators can restart the chain in a new round that leaves the \
+             block out."
         }
     };
     (what, next)
@@ -212,16 +244,26 @@ fn names(nodes: &[NodeId]) -> String {
 }
 
 fn to_hex(bytes: &[u8]) -> String {
-    const DIGITS: [char; 16] = ['0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'a', 'b', 'c', 'd', 'e', 'f'];
+    const DIGITS: [char; 16] = [
+        '0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'a', 'b', 'c', 'd', 'e', 'f',
+    ];
     let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     nibbles.map(|nibble| DIGITS[usize::from(nibble)]).collect()
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text.chars().map(|c| c.to_digit(16).and_then(|d| u8::try_from(d).ok())).collect();
+    let digits: Option<Vec<u8>> = text
+        .chars()
+        .map(|c| c.to_digit(16).and_then(|d| u8::try_from(d).ok()))
+        .collect();
     let digits = digits?;
     if digits.len() % 2 == 1 {
         return None;
     }
-    Some(digits.chunks_exact(2).map(|pair| (pair[0] << 4) | pair[1]).collect())
+    Some(
+        digits
+            .chunks_exact(2)
+            .map(|pair| (pair[0] << 4) | pair[1])
+            .collect(),
+    )
 }

@@ -1,4 +1,5 @@
-//! Block sync for non-voting nodes: accepts certified blocks in any order and applies them in height order.
+//! Block sync for non-voting nodes: accepts certified blocks in any order and applies them in
+//! height order.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,8 @@ use super::vote_set::Subject;
 
 /// Headers and certificates are buffered up to this many heights above the tip.
 pub const HEADER_WINDOW: u64 = 256;
-/// Block bodies are buffered up to this many heights above the tip. The buffer therefore holds at most 32 blocks of
-/// 1,000 transactions each.
+/// Block bodies are buffered up to this many heights above the tip. The buffer therefore holds at
+/// most 32 blocks of 1,000 transactions each.
 pub const BODY_WINDOW: u64 = 32;
 /// Maximum number of blocks per request.
 pub const MAX_RANGE: u64 = BODY_WINDOW;
@@ -73,9 +74,9 @@ struct Wanted {
 
 /// Sans-IO state machine that follows the chain without voting, detects gaps and catches up.
 ///
-/// The observer verifies each block's certificate and asks the caller to execute the block. It halts if the local
-/// result differs from the certified one. An observer covers one epoch; the caller creates a new one for the next
-/// epoch.
+/// The observer verifies each block's certificate and asks the caller to execute the block. It
+/// halts if the local result differs from the certified one. An observer covers one epoch; the
+/// caller creates a new one for the next epoch.
 #[derive(Debug)]
 pub struct Observer {
     context: ChainContext,
@@ -92,8 +93,14 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Creates an observer that starts at an applied final block. `own` is used only as the reporter in a halt report.
-    pub fn new(context: ChainContext, validators: ValidatorSet, tip: FinalTip, own: Option<NodeId>) -> Self {
+    /// Creates an observer that starts at an applied final block. `own` is used only as the
+    /// reporter in a halt report.
+    pub fn new(
+        context: ChainContext,
+        validators: ValidatorSet,
+        tip: FinalTip,
+        own: Option<NodeId>,
+    ) -> Self {
         Self {
             context,
             validators,
@@ -130,8 +137,8 @@ impl Observer {
         self.advance(now)
     }
 
-    /// Handles a full block and its certificate from peer `from`. The block may be an announcement or the response to a
-    /// request.
+    /// Handles a full block and its certificate from peer `from`. The block may be an announcement
+    /// or the response to a request.
     pub fn on_block(
         &mut self,
         now: TimeMs,
@@ -142,7 +149,10 @@ impl Observer {
         if self.halt.is_halted() {
             return Vec::new();
         }
-        let known = self.entries.get(&block.header.height).is_some_and(|entry| entry.header == block.header);
+        let known = self
+            .entries
+            .get(&block.header.height)
+            .is_some_and(|entry| entry.header == block.header);
         if !known && let Some(halt) = self.take(now, from, block.header, certificate) {
             return vec![halt];
         }
@@ -154,7 +164,12 @@ impl Observer {
     }
 
     /// Reports that the block from `Apply` was executed and committed, with commitment `own`.
-    pub fn on_applied(&mut self, now: TimeMs, height: Height, own: Commitment) -> Vec<ObserverAction> {
+    pub fn on_applied(
+        &mut self,
+        now: TimeMs,
+        height: Height,
+        own: Commitment,
+    ) -> Vec<ObserverAction> {
         self.on_outcome(now, height, Some(own))
     }
 
@@ -165,7 +180,11 @@ impl Observer {
 
     /// Retries the requests that are due.
     pub fn tick(&mut self, now: TimeMs) -> Vec<ObserverAction> {
-        if self.halt.is_halted() { Vec::new() } else { self.advance(now) }
+        if self.halt.is_halted() {
+            Vec::new()
+        } else {
+            self.advance(now)
+        }
     }
 
     /// Returns when `tick` must be called next.
@@ -201,12 +220,18 @@ impl Observer {
         self.entries.len()
     }
 
-    fn take(&mut self, now: TimeMs, from: NodeId, header: Header, certificate: Certificate) -> Option<ObserverAction> {
+    fn take(
+        &mut self,
+        now: TimeMs,
+        from: NodeId,
+        header: Header,
+        certificate: Certificate,
+    ) -> Option<ObserverAction> {
         match self.admit(header, certificate) {
             Ok(None) => None,
             Ok(Some((height, evidence))) => {
-                // Proving a fork requires both certificates. If the observer has only the new one, it reports that the
-                // certificate contradicts local execution.
+                // Proving a fork requires both certificates. If the observer has only the new one,
+                // it reports that the certificate contradicts local execution.
                 let cause = match evidence {
                     Evidence::ConflictingFinals { .. } => HaltCause::ConflictingFinals,
                     _ => HaltCause::ExecutionDiverged,
@@ -214,15 +239,20 @@ impl Observer {
                 self.halt(now, cause, height, evidence)
             }
             Err(refusal) => {
-                self.refusals.record(from, "announcement", header.height, refusal);
+                self.refusals
+                    .record(from, "announcement", header.height, refusal);
                 None
             }
         }
     }
 
-    /// Validates and buffers a certified header. Returns evidence if it conflicts with an earlier certificate for that
-    /// height.
-    fn admit(&mut self, header: Header, certificate: Certificate) -> Result<Option<(Height, Evidence)>, Refusal> {
+    /// Validates and buffers a certified header. Returns evidence if it conflicts with an earlier
+    /// certificate for that height.
+    fn admit(
+        &mut self,
+        header: Header,
+        certificate: Certificate,
+    ) -> Result<Option<(Height, Evidence)>, Refusal> {
         let height = header.height;
         let subject = Subject::of_certificate(&certificate);
         if height < self.tip.height {
@@ -232,7 +262,10 @@ impl Observer {
         if subject.height != height || subject.block != id {
             return Err(Refusal::OtherBlock);
         }
-        let known = self.entries.get(&height).map(|entry| Subject::of_certificate(&entry.certificate));
+        let known = self
+            .entries
+            .get(&height)
+            .map(|entry| Subject::of_certificate(&entry.certificate));
         let known = known.map(|known| (known.block, known.commitment));
         let known = match known {
             None if height == self.tip.height => Some((self.tip.block, self.tip.commitment)),
@@ -241,14 +274,27 @@ impl Observer {
         if known == Some((id, subject.commitment)) {
             return Err(Refusal::Duplicate);
         }
-        certificate.verify(&self.validators, &self.context).map_err(|_| Refusal::BadCertificate)?;
+        certificate
+            .verify(&self.validators, &self.context)
+            .map_err(|_| Refusal::BadCertificate)?;
         if known.is_some() {
-            let first = self.entries.get(&height).map(|entry| entry.certificate.clone());
+            let first = self
+                .entries
+                .get(&height)
+                .map(|entry| entry.certificate.clone());
             let evidence = match first {
-                Some(first) => Evidence::ConflictingFinals { first, second: certificate },
-                // The observer does not keep the certificate of its last applied block. That block's id and commitment
-                // are enough to show that the new certificate conflicts with it.
-                None => Evidence::RefutedCertificate { certificate, header, own: None },
+                Some(first) => Evidence::ConflictingFinals {
+                    first,
+                    second: certificate,
+                },
+                // The observer does not keep the certificate of its last applied block. That
+                // block's id and commitment are enough to show that the new certificate conflicts
+                // with it.
+                None => Evidence::RefutedCertificate {
+                    certificate,
+                    header,
+                    own: None,
+                },
             };
             return Ok(Some((height, evidence)));
         }
@@ -256,7 +302,14 @@ impl Observer {
         if height.0 > self.tip.height.0.saturating_add(HEADER_WINDOW) {
             return Err(Refusal::TooFarAhead);
         }
-        self.entries.insert(height, Entry { header, certificate, body: None });
+        self.entries.insert(
+            height,
+            Entry {
+                header,
+                certificate,
+                body: None,
+            },
+        );
         Ok(None)
     }
 
@@ -266,7 +319,10 @@ impl Observer {
             return Err(Refusal::TooFarAhead);
         }
         // If the header is not buffered, `take` has just rejected it and counted the rejection.
-        let entry = self.entries.get_mut(&height).filter(|entry| entry.header == block.header);
+        let entry = self
+            .entries
+            .get_mut(&height)
+            .filter(|entry| entry.header == block.header);
         let Some(entry) = entry else { return Ok(()) };
         body::check(&block, &self.validators, &self.context)?;
         if entry.body.is_some() {
@@ -276,17 +332,35 @@ impl Observer {
         Ok(())
     }
 
-    fn on_outcome(&mut self, now: TimeMs, height: Height, own: Option<Commitment>) -> Vec<ObserverAction> {
+    fn on_outcome(
+        &mut self,
+        now: TimeMs,
+        height: Height,
+        own: Option<Commitment>,
+    ) -> Vec<ObserverAction> {
         if self.halt.is_halted() || !self.applying || height != self.tip.height.next() {
             return Vec::new();
         }
-        let Some(entry) = self.entries.remove(&height) else { return Vec::new() };
+        let Some(entry) = self.entries.remove(&height) else {
+            return Vec::new();
+        };
         self.applying = false;
         let certified = Subject::of_certificate(&entry.certificate).commitment;
         if own.as_ref().map(Commitment::hash) != Some(certified) {
-            let Entry { header, certificate, .. } = entry;
-            let evidence = Evidence::RefutedCertificate { certificate, header, own };
-            return self.halt(now, HaltCause::ExecutionDiverged, height, evidence).into_iter().collect();
+            let Entry {
+                header,
+                certificate,
+                ..
+            } = entry;
+            let evidence = Evidence::RefutedCertificate {
+                certificate,
+                header,
+                own,
+            };
+            return self
+                .halt(now, HaltCause::ExecutionDiverged, height, evidence)
+                .into_iter()
+                .collect();
         }
         self.tip = FinalTip::of(&entry.header, &entry.certificate);
         self.advance(now)
@@ -295,65 +369,121 @@ impl Observer {
     fn advance(&mut self, now: TimeMs) -> Vec<ObserverAction> {
         let mut actions = Vec::new();
         if !self.applying
-            && let Some(Entry { header, certificate, body: Some(body) }) = self.entries.get(&self.tip.height.next())
+            && let Some(Entry {
+                header,
+                certificate,
+                body: Some(body),
+            }) = self.entries.get(&self.tip.height.next())
         {
             if header.parent != self.tip.block {
-                let evidence =
-                    Evidence::RefutedCertificate { certificate: certificate.clone(), header: *header, own: None };
+                let evidence = Evidence::RefutedCertificate {
+                    certificate: certificate.clone(),
+                    header: *header,
+                    own: None,
+                };
                 let height = header.height;
-                return self.halt(now, HaltCause::ExecutionDiverged, height, evidence).into_iter().collect();
+                return self
+                    .halt(now, HaltCause::ExecutionDiverged, height, evidence)
+                    .into_iter()
+                    .collect();
             }
-            actions.push(ObserverAction::Apply { block: body.clone(), certificate: certificate.clone() });
+            actions.push(ObserverAction::Apply {
+                block: body.clone(),
+                certificate: certificate.clone(),
+            });
             self.applying = true;
         }
         self.wanted = self.find_wanted(now);
-        let Some(wanted) = self.wanted.as_mut() else { return actions };
+        let Some(wanted) = self.wanted.as_mut() else {
+            return actions;
+        };
         let from = wanted.from;
         let to = wanted.to;
         let single = wanted.single;
         if let Some(attempt) = wanted.retry.due(now) {
             wanted.asked = Some(to);
             actions.push(match single {
-                Some(block) => ObserverAction::FetchBody { height: from, block, attempt },
+                Some(block) => ObserverAction::FetchBody {
+                    height: from,
+                    block,
+                    attempt,
+                },
                 None => ObserverAction::FetchRange { from, to, attempt },
             });
         }
         actions
     }
 
-    /// Returns the next range of blocks to fetch. This is the first gap in the buffered block bodies, limited to
-    /// `BODY_WINDOW` heights above the tip.
+    /// Returns the next range of blocks to fetch. This is the first gap in the buffered block
+    /// bodies, limited to `BODY_WINDOW` heights above the tip.
     fn find_wanted(&self, now: TimeMs) -> Option<Wanted> {
-        let limit = self.target.0.min(self.tip.height.0.saturating_add(BODY_WINDOW));
-        let missing = |height: &u64| self.entries.get(&Height(*height)).is_none_or(|entry| entry.body.is_none());
+        let limit = self
+            .target
+            .0
+            .min(self.tip.height.0.saturating_add(BODY_WINDOW));
+        let missing = |height: &u64| {
+            self.entries
+                .get(&Height(*height))
+                .is_none_or(|entry| entry.body.is_none())
+        };
         let first = (self.tip.height.next().0..=limit).find(missing)?;
         let run = (first..=limit).take_while(missing).count() as u64;
         let last = first.saturating_add(run.min(MAX_RANGE)).saturating_sub(1);
         let from = Height(first);
         let to = Height(last);
         let header = self.entries.get(&from).map(|entry| &entry.header);
-        let single = if from == to { header.map(Header::id) } else { None };
+        let single = if from == to {
+            header.map(Header::id)
+        } else {
+            None
+        };
         if let Some(before) = self.wanted {
             // Same gap as before, so keep its retry timer.
             if before.from == from {
-                return Some(Wanted { to, single, ..before });
+                return Some(Wanted {
+                    to,
+                    single,
+                    ..before
+                });
             }
             // The response is arriving block by block, so wait for the rest.
             if before.from < from && before.asked >= Some(from) {
                 let mut retry = before.retry;
                 retry.restart(now);
-                return Some(Wanted { from, to, single, asked: before.asked, retry });
+                return Some(Wanted {
+                    from,
+                    to,
+                    single,
+                    asked: before.asked,
+                    retry,
+                });
             }
         }
-        // If the header is known or the node is far behind, request the blocks immediately. Otherwise wait briefly,
-        // because gossip may still deliver them.
+        // If the header is known or the node is far behind, request the blocks immediately.
+        // Otherwise wait briefly, because gossip may still deliver them.
         let behind = limit.saturating_sub(self.tip.height.0) >= MAX_RANGE;
-        let grace = if header.is_some() || behind { 0 } else { GAP_GRACE_MS };
+        let grace = if header.is_some() || behind {
+            0
+        } else {
+            GAP_GRACE_MS
+        };
         let retry = Retry::blocks(now.plus_ms(grace));
-        Some(Wanted { from, to, single, asked: None, retry })
+        Some(Wanted {
+            from,
+            to,
+            single,
+            asked: None,
+            retry,
+        })
     }
 
-    fn halt(&mut self, now: TimeMs, cause: HaltCause, height: Height, evidence: Evidence) -> Option<ObserverAction> {
+    fn halt(
+        &mut self,
+        now: TimeMs,
+        cause: HaltCause,
+        height: Height,
+        evidence: Evidence,
+    ) -> Option<ObserverAction> {
         let finding = evidence.verify(&self.validators, &self.context);
         let culprits = finding.map(|finding| finding.culprits).unwrap_or_default();
         let at = HaltContext {
@@ -366,6 +496,8 @@ impl Observer {
         if !self.halt.latch(report.clone()) {
             return None;
         }
-        Some(ObserverAction::Halt { report: Box::new(report) })
+        Some(ObserverAction::Halt {
+            report: Box::new(report),
+        })
     }
 }

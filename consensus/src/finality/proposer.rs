@@ -8,23 +8,26 @@ pub const PIPELINE_DEPTH: usize = 4;
 pub const PROPOSAL_GAP_MS: u64 = 2;
 /// Number of pending transactions at which the leader proposes without a batching delay.
 pub const FULL_BATCH_TXS: usize = 500;
-/// Time that the leader waits to collect more transactions, in ms. The delay applies while a block is awaiting finality
-/// and fewer than `FULL_BATCH_TXS` transactions are pending. Batching saves work, because even a small block costs
-/// every validator two fsyncs and an exchange of votes.
+/// Time that the leader waits to collect more transactions, in ms. The delay applies while a block
+/// is awaiting finality and fewer than `FULL_BATCH_TXS` transactions are pending. Batching saves
+/// work, because even a small block costs every validator two fsyncs and an exchange of votes.
 pub const BATCH_DELAY_MS: u64 = 25;
-/// Maximum batching delay after a block becomes final, in ms. Clients often submit a new transaction as soon as their
-/// previous one is final. The delay ends early once the number of pending transactions reaches half the size of that
-/// block.
+/// Maximum batching delay after a block becomes final, in ms. Clients often submit a new
+/// transaction as soon as their previous one is final. The delay ends early once the number of
+/// pending transactions reaches half the size of that block.
 pub const RESUBMIT_WAIT_MS: u64 = 4;
-/// Interval between empty blocks on an idle chain, in ms. Empty blocks keep the block time advancing.
+/// Interval between empty blocks on an idle chain, in ms. Empty blocks keep the block time
+/// advancing.
 pub const IDLE_BLOCK_MS: u64 = 5_000;
-/// Interval at which a leader retries a leadership transfer, in ms. The transfer request may be lost.
+/// Interval at which a leader retries a leadership transfer, in ms. The transfer request may be
+/// lost.
 pub const STEP_DOWN_AGAIN_MS: u64 = 500;
-/// Minimum interval between leadership transfers by a halted validator, in ms. If all validators have halted, every new
-/// leader steps down. This interval then limits how fast leadership rotates.
+/// Minimum interval between leadership transfers by a halted validator, in ms. If all validators
+/// have halted, every new leader steps down. This interval then limits how fast leadership rotates.
 pub const HALTED_STEP_DOWN_INTERVAL_MS: u64 = IDLE_BLOCK_MS;
 
-/// The input to the proposer. The caller builds it from the state of its Raft group and chain tracker.
+/// The input to the proposer. The caller builds it from the state of its Raft group and chain
+/// tracker.
 #[derive(Clone, Copy, Debug)]
 pub struct ProposerView {
     /// Whether this validator is the leader of the global group.
@@ -46,10 +49,11 @@ pub struct ProposerView {
     pub next_due: Option<TimeMs>,
     /// `true` if the chain is halted, or if this validator is not allowed to sign in this term.
     pub halted: bool,
-    /// Whether the last executed block ended its epoch. If so, the next validator set produces the next block.
+    /// Whether the last executed block ended its epoch. If so, the next validator set produces the
+    /// next block.
     pub epoch_over: bool,
-    /// Block pacing: the minimum time since the last proposal, in ms. It does not apply once `FULL_BATCH_TXS`
-    /// transactions are pending. 0 disables it.
+    /// Block pacing: the minimum time since the last proposal, in ms. It does not apply once
+    /// `FULL_BATCH_TXS` transactions are pending. 0 disables it.
     pub min_interval_ms: u64,
 }
 
@@ -79,7 +83,8 @@ pub enum WaitReason {
     EpochOver,
     /// Too many blocks are awaiting finality.
     PipelineFull,
-    /// The minimum proposal interval (`PROPOSAL_GAP_MS`, or block pacing) or a batching delay has not elapsed yet.
+    /// The minimum proposal interval (`PROPOSAL_GAP_MS`, or block pacing) or a batching delay has
+    /// not elapsed yet.
     Gap,
     /// No transactions are pending and no deadline is due.
     Idle,
@@ -96,10 +101,11 @@ pub enum Decision {
     },
     /// Transfer leadership, then call `stepped_down`. There are two causes:
     ///
-    /// - This validator has halted or is not allowed to sign. If it stayed leader, one faulty disk would stop the whole
-    ///   chain.
-    /// - This validator proposed a block in this term, and the block was ordered but did not extend the chain. Signing
-    ///   another block at that height would be equivocation, so a new term is needed.
+    /// - This validator has halted or is not allowed to sign. If it stayed leader, one faulty disk
+    ///   would stop the whole chain.
+    /// - This validator proposed a block in this term, and the block was ordered but did not extend
+    ///   the chain. Signing another block at that height would be equivocation, so a new term is
+    ///   needed.
     StepDown,
     /// Call `decide` again when the view changes, or at `until`.
     Wait {
@@ -109,14 +115,15 @@ pub enum Decision {
     },
 }
 
-/// Decides when the leader proposes a block. At most one proposal is waiting to be ordered at a time. The proposer
-/// never signs two different blocks for the same term and height, because the ledger slashes that as double signing.
+/// Decides when the leader proposes a block. At most one proposal is waiting to be ordered at a
+/// time. The proposer never signs two different blocks for the same term and height, because the
+/// ledger slashes that as double signing.
 #[derive(Clone, Copy, Debug)]
 pub struct Proposer {
     last_proposal: Option<TimeMs>,
     last_block: TimeMs,
-    /// Term and height of the last block signed locally. The next block needs a later term or a greater height, even if
-    /// this block was never ordered.
+    /// Term and height of the last block signed locally. The next block needs a later term or a
+    /// greater height, even if this block was never ordered.
     signed: Option<(u64, Height)>,
     /// Term and height of the last block signed locally. Cleared when that block is executed.
     in_flight: Option<(u64, Height)>,
@@ -150,16 +157,24 @@ impl Proposer {
             return wait(WaitReason::NotLeader, None);
         }
         if view.halted || self.is_spent(view.term) {
-            let last = self.stepped_down.filter(|(term, _)| view.halted || *term == view.term);
-            let gap_ms = |term: u64| if term == view.term { STEP_DOWN_AGAIN_MS } else { HALTED_STEP_DOWN_INTERVAL_MS };
+            let last = self
+                .stepped_down
+                .filter(|(term, _)| view.halted || *term == view.term);
+            let gap_ms = |term: u64| {
+                if term == view.term {
+                    STEP_DOWN_AGAIN_MS
+                } else {
+                    HALTED_STEP_DOWN_INTERVAL_MS
+                }
+            };
             let again = last.and_then(|(term, at)| still_ahead(now, at, gap_ms(term)));
             return match again {
                 Some(again) => wait(WaitReason::SteppingDown, Some(again)),
                 None => Decision::StepDown,
             };
         }
-        // Raft starts each term with a blank entry. Once an entry of this term is applied, all entries of earlier terms
-        // have been applied too.
+        // Raft starts each term with a blank entry. Once an entry of this term is applied, all
+        // entries of earlier terms have been applied too.
         if view.applied.0 != view.term || view.applied.1 < view.last_log_index {
             return wait(WaitReason::LogNotApplied, None);
         }
@@ -173,9 +188,13 @@ impl Proposer {
             return wait(WaitReason::PipelineFull, None);
         }
         let due = view.next_due.is_some_and(|due| due <= now);
-        // If the time of the last block is in the future, the clock has stepped back. The elapsed time is then unknown,
-        // so treat the idle timer as expired.
-        let idle_at = if self.last_block > now { now } else { self.last_block.plus_ms(IDLE_BLOCK_MS) };
+        // If the time of the last block is in the future, the clock has stepped back. The elapsed
+        // time is then unknown, so treat the idle timer as expired.
+        let idle_at = if self.last_block > now {
+            now
+        } else {
+            self.last_block.plus_ms(IDLE_BLOCK_MS)
+        };
         let reason = if view.waiting > 0 {
             ProposalReason::Work
         } else if due {
@@ -188,12 +207,20 @@ impl Proposer {
         };
         let (since, gap_ms) = self.gap(reason, view);
         let batched_until = since.and_then(|since| still_ahead(now, since, gap_ms));
-        let paced_since = if view.waiting < FULL_BATCH_TXS { self.last_proposal } else { None };
-        let paced_until = paced_since.and_then(|since| still_ahead(now, since, view.min_interval_ms));
+        let paced_since = if view.waiting < FULL_BATCH_TXS {
+            self.last_proposal
+        } else {
+            None
+        };
+        let paced_until =
+            paced_since.and_then(|since| still_ahead(now, since, view.min_interval_ms));
         if let Some(until) = batched_until.max(paced_until) {
             return wait(WaitReason::Gap, Some(until));
         }
-        Decision::Propose { time: block_time(now, view.tip_time), reason }
+        Decision::Propose {
+            time: block_time(now, view.tip_time),
+            reason,
+        }
     }
 
     /// Returns the start and the length (in ms) of the delay before the next proposal.
@@ -217,9 +244,9 @@ impl Proposer {
 
     /// Records that a block of `size` transactions was signed for `height` in `term`.
     ///
-    /// No other block may be signed for this term and height. The caller must therefore resubmit this block until it is
-    /// ordered or the term ends, even if Raft reports that it was not stored. If Raft orders the block twice, the
-    /// second copy is a no-op.
+    /// No other block may be signed for this term and height. The caller must therefore resubmit
+    /// this block until it is ordered or the term ends, even if Raft reports that it was not
+    /// stored. If Raft orders the block twice, the second copy is a no-op.
     pub fn proposed(&mut self, now: TimeMs, term: u64, height: Height, size: usize) {
         self.last_size = size;
         self.last_proposal = Some(now);
@@ -228,15 +255,16 @@ impl Proposer {
         self.rejected = false;
     }
 
-    /// Records that a leadership transfer was requested in `term`. A later `ProposerView` shows whether the transfer
-    /// succeeded.
+    /// Records that a leadership transfer was requested in `term`. A later `ProposerView` shows
+    /// whether the transfer succeeded.
     pub fn stepped_down(&mut self, now: TimeMs, term: u64) {
         self.stepped_down = Some((term, now));
     }
 
-    /// Records that a committed block from any proposer was applied. `executed` is false if the block did not extend
-    /// the chain. If this node proposed such a block, it must step down, because it cannot sign another block for the
-    /// same term and height. See [`Decision::StepDown`].
+    /// Records that a committed block from any proposer was applied. `executed` is false if the
+    /// block did not extend the chain. If this node proposed such a block, it must step down,
+    /// because it cannot sign another block for the same term and height. See
+    /// [`Decision::StepDown`].
     pub fn on_block(&mut self, now: TimeMs, executed: bool, term: u64, height: Height) {
         let own = self.in_flight == Some((term, height));
         if executed {
@@ -249,8 +277,9 @@ impl Proposer {
         }
     }
 
-    /// Records that the executed blocks from `height` on were discarded. If this node has signed a block above that
-    /// height, it must step down, because it cannot sign the replacement in the same term.
+    /// Records that the executed blocks from `height` on were discarded. If this node has signed a
+    /// block above that height, it must step down, because it cannot sign the replacement in the
+    /// same term.
     pub fn on_discarded(&mut self, height: Height) {
         if self.signed.is_some_and(|(_, signed)| signed > height) {
             self.in_flight = self.signed;
@@ -258,16 +287,18 @@ impl Proposer {
         }
     }
 
-    /// Returns whether this node proposed a block in `term` that was ordered but did not extend the chain.
+    /// Returns whether this node proposed a block in `term` that was ordered but did not extend the
+    /// chain.
     fn is_spent(&self, term: u64) -> bool {
         self.rejected && self.in_flight.is_some_and(|(built, _)| built == term)
     }
 }
 
-/// Returns the deadline `since + gap_ms` if it is still in the future. A deadline more than `gap_ms` away means that
-/// the clock stepped back, so it is treated as expired.
+/// Returns the deadline `since + gap_ms` if it is still in the future. A deadline more than
+/// `gap_ms` away means that the clock stepped back, so it is treated as expired.
 fn still_ahead(now: TimeMs, since: TimeMs, gap_ms: u64) -> Option<TimeMs> {
-    Some(since.plus_ms(gap_ms)).filter(|until| now < *until && until.0 <= now.0.saturating_add(gap_ms))
+    Some(since.plus_ms(gap_ms))
+        .filter(|until| now < *until && until.0 <= now.0.saturating_add(gap_ms))
 }
 
 /// Returns the timestamp for a new block: the leader's clock, but at least 1 ms after the parent.

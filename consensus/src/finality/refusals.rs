@@ -42,7 +42,10 @@ pub enum Refusal {
 impl Refusal {
     /// Returns whether an honest peer on a lossy network can cause this rejection.
     pub fn is_harmless(self) -> bool {
-        matches!(self, Self::Duplicate | Self::Stale | Self::TooFarAhead | Self::OtherRound)
+        matches!(
+            self,
+            Self::Duplicate | Self::Stale | Self::TooFarAhead | Self::OtherRound
+        )
     }
 }
 
@@ -54,8 +57,15 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    /// Counts a rejected message about the block at `height`, and logs it unless it is only late or repeated.
-    pub(super) fn record(&mut self, peer: NodeId, kind: &'static str, height: Height, refusal: Refusal) {
+    /// Counts a rejected message about the block at `height`, and logs it unless it is only late or
+    /// repeated.
+    pub(super) fn record(
+        &mut self,
+        peer: NodeId,
+        kind: &'static str,
+        height: Height,
+        refusal: Refusal,
+    ) {
         if !matches!(refusal, Refusal::Duplicate | Refusal::Stale) {
             let _peer = tracing::debug_span!("peer", node = %peer).entered();
             let _block = tracing::debug_span!("block", height = height.0).entered();
@@ -67,19 +77,28 @@ impl Refusals {
     /// Counts a rejected message from `peer`.
     pub fn count(&mut self, peer: NodeId, refusal: Refusal) {
         let room = self.peers.len() < MAX_COUNTED_PEERS || self.peers.contains_key(&peer);
-        let counts = if room { self.peers.entry(peer).or_default() } else { &mut self.others };
+        let counts = if room {
+            self.peers.entry(peer).or_default()
+        } else {
+            &mut self.others
+        };
         let count = counts.entry(refusal).or_default();
         *count = count.saturating_add(1);
     }
 
     /// Returns how many messages from `peer` were rejected for this reason.
     pub fn of(&self, peer: NodeId, refusal: Refusal) -> u64 {
-        self.peers.get(&peer).and_then(|counts| counts.get(&refusal)).copied().unwrap_or(0)
+        self.peers
+            .get(&peer)
+            .and_then(|counts| counts.get(&refusal))
+            .copied()
+            .unwrap_or(0)
     }
 
     /// Returns how many messages from all peers were rejected for this reason.
     pub fn total(&self, refusal: Refusal) -> u64 {
         let all = self.peers.values().chain([&self.others]);
-        all.filter_map(|counts| counts.get(&refusal)).fold(0, |sum, count| sum.saturating_add(*count))
+        all.filter_map(|counts| counts.get(&refusal))
+            .fold(0, |sum, count| sum.saturating_add(*count))
     }
 }

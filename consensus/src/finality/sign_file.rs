@@ -17,7 +17,8 @@ pub trait SignFile: Send {
     fn sync(&mut self) -> io::Result<()>;
     /// Durably truncates the file to `length` bytes.
     fn truncate(&mut self, length: u64) -> io::Result<()>;
-    /// Atomically and durably replaces the file's contents with `bytes`, creating the file if needed.
+    /// Atomically and durably replaces the file's contents with `bytes`, creating the file if
+    /// needed.
     fn replace(&mut self, bytes: &[u8]) -> io::Result<()>;
 }
 
@@ -26,8 +27,8 @@ pub trait SignFile: Send {
 pub enum SignFileError {
     /// Another process holds the lock.
     #[error(
-        "sign-log {path} is in use by process {holder}; stop that process first, because two processes with the \
-         same validator key could double-sign"
+        "sign-log {path} is in use by process {holder}; stop that process first, because two \
+         processes with the same validator key could double-sign"
     )]
     Locked {
         path: String,
@@ -49,14 +50,18 @@ pub enum SignFileError {
 pub struct DiskSignFile {
     path: PathBuf,
     file: Option<File>,
-    // Kept open to hold the lock. The OS releases the lock when the process exits, even after a crash.
+    // Kept open to hold the lock. The OS releases the lock when the process exits, even after a
+    // crash.
     _lock: File,
 }
 
 impl DiskSignFile {
     /// Locks `<path>.lock` and opens `path` if it exists. Does not create the log.
     pub fn open(path: &Path) -> Result<Self, SignFileError> {
-        let io = |source| SignFileError::Io { path: path.display().to_string(), source };
+        let io = |source| SignFileError::Io {
+            path: path.display().to_string(),
+            source,
+        };
         let mut lock = OpenOptions::new()
             .read(true)
             .write(true)
@@ -69,30 +74,45 @@ impl DiskSignFile {
             Err(TryLockError::WouldBlock) => {
                 let mut holder = String::new();
                 let read = lock.take(32).read_to_string(&mut holder).is_ok();
-                let holder =
-                    if read && !holder.trim().is_empty() { holder.trim().to_owned() } else { "unknown".to_owned() };
-                return Err(SignFileError::Locked { path: path.display().to_string(), holder });
+                let holder = if read && !holder.trim().is_empty() {
+                    holder.trim().to_owned()
+                } else {
+                    "unknown".to_owned()
+                };
+                return Err(SignFileError::Locked {
+                    path: path.display().to_string(),
+                    holder,
+                });
             }
             Err(TryLockError::Error(source)) => return Err(io(source)),
         }
         lock.set_len(0).map_err(io)?;
-        lock.write_all(std::process::id().to_string().as_bytes()).map_err(io)?;
+        lock.write_all(std::process::id().to_string().as_bytes())
+            .map_err(io)?;
         let file = match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => Some(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(source) => return Err(io(source)),
         };
-        Ok(Self { path: path.to_owned(), file, _lock: lock })
+        Ok(Self {
+            path: path.to_owned(),
+            file,
+            _lock: lock,
+        })
     }
 
     fn existing(&mut self) -> io::Result<&mut File> {
-        self.file.as_mut().ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))
+        self.file
+            .as_mut()
+            .ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))
     }
 }
 
 impl SignFile for DiskSignFile {
     fn read_all(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let Some(file) = self.file.as_mut() else { return Ok(None) };
+        let Some(file) = self.file.as_mut() else {
+            return Ok(None);
+        };
         let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(0))?;
         file.read_to_end(&mut bytes)?;
@@ -117,12 +137,20 @@ impl SignFile for DiskSignFile {
 
     fn replace(&mut self, bytes: &[u8]) -> io::Result<()> {
         let fresh = beside(&self.path, "new");
-        let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&fresh)?;
+        let mut file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(&fresh)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         std::fs::rename(&fresh, &self.path)?;
         // The rename is durable only after the directory is synced.
-        let directory = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let directory = self
+            .path
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty());
         File::open(directory.unwrap_or(Path::new(".")))?.sync_all()?;
         self.file = Some(file);
         Ok(())
@@ -136,8 +164,8 @@ fn beside(path: &Path, extension: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// An in-memory sign-log file that can simulate power loss, for tests and simulation. Clones share the same contents,
-/// like two handles to one file.
+/// An in-memory sign-log file that can simulate power loss, for tests and simulation. Clones share
+/// the same contents, like two handles to one file.
 #[derive(Clone, Debug, Default)]
 pub struct MemorySignFile(Arc<Mutex<MemoryBytes>>);
 
@@ -187,7 +215,9 @@ impl MemorySignFile {
 impl MemoryBytes {
     fn sync(&mut self) -> io::Result<()> {
         if let Some(left) = self.syncs_left.as_mut() {
-            *left = left.checked_sub(1).ok_or_else(|| io::Error::other("injected fsync failure"))?;
+            *left = left
+                .checked_sub(1)
+                .ok_or_else(|| io::Error::other("injected fsync failure"))?;
         }
         self.synced = self.current.clone();
         Ok(())

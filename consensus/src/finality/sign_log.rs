@@ -1,11 +1,12 @@
 //! The sign-log: double-signing protection for a validator key.
 //!
-//! The log permits at most one vote per (phase, epoch, round, height), regardless of the Raft term. It also forbids
-//! signing block headers in a term that this validator led before a restart.
+//! The log permits at most one vote per (phase, epoch, round, height), regardless of the Raft term.
+//! It also forbids signing block headers in a term that this validator led before a restart.
 //!
-//! A vote is written to the log and synced *before* it is sent. The log is a separate file outside the database and
-//! must never be backed up: restoring an old copy would let the validator vote twice. If the log is missing, outdated
-//! or corrupt, the validator does not sign until the next epoch.
+//! A vote is written to the log and synced *before* it is sent. The log is a separate file outside
+//! the database and must never be backed up: restoring an old copy would let the validator vote
+//! twice. If the log is missing, outdated or corrupt, the validator does not sign until the next
+//! epoch.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,12 +22,13 @@ use super::sign_record::{self, Entry, RECORD_BYTES};
 
 /// Number of records after which the file is rotated: 4,096 records of 128 bytes, or 512 KiB.
 pub const ROTATE_AT_RECORDS: usize = 4_096;
-/// Number of recent votes kept when the file is rotated. This is twice the maximum number of non-final blocks, so a
-/// restarted validator can resend its votes for all of them.
+/// Number of recent votes kept when the file is rotated. This is twice the maximum number of
+/// non-final blocks, so a restarted validator can resend its votes for all of them.
 pub const KEPT_RECORDS: usize = 128;
 
-/// The position of a vote: its phase, epoch, round and height. A validator may sign at most one vote per position.
-/// Positions sort by phase first, because the requirement to vote in increasing order applies to each phase separately.
+/// The position of a vote: its phase, epoch, round and height. A validator may sign at most one
+/// vote per position. Positions sort by phase first, because the requirement to vote in increasing
+/// order applies to each phase separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VoteKey {
     pub phase: Phase,
@@ -39,18 +41,27 @@ pub struct VoteKey {
 impl VoteKey {
     /// Returns the position of a vote.
     pub fn of(vote: &Vote) -> Self {
-        Self { phase: vote.phase, epoch: vote.epoch, round: vote.round, height: vote.height }
+        Self {
+            phase: vote.phase,
+            epoch: vote.epoch,
+            round: vote.round,
+            height: vote.height,
+        }
     }
 }
 
 impl fmt::Display for VoteKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "epoch {}, round {}, height {}", self.epoch, self.round, self.height)
+        write!(
+            f,
+            "epoch {}, round {}, height {}",
+            self.epoch, self.round, self.height
+        )
     }
 }
 
-/// A Raft term in which a validator proposes blocks. The sign-log records the term but not the headers signed in it, so
-/// after a restart the validator cannot know which headers it signed.
+/// A Raft term in which a validator proposes blocks. The sign-log records the term but not the
+/// headers signed in it, so after a restart the validator cannot know which headers it signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TermKey {
     pub epoch: Epoch,
@@ -61,23 +72,29 @@ pub struct TermKey {
 
 impl fmt::Display for TermKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "epoch {}, round {}, term {}", self.epoch, self.round, self.term)
+        write!(
+            f,
+            "epoch {}, round {}, term {}",
+            self.epoch, self.round, self.term
+        )
     }
 }
 
-/// The expected state of the sign-log. The caller derives it from the node's database and from certificates.
+/// The expected state of the sign-log. The caller derives it from the node's database and from
+/// certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignLogExpectation {
-    /// The validator key has never signed in `first_epoch` or later. The log is created if it is missing, and it
-    /// refuses to sign for any earlier epoch. After one successful open with `Fresh`, use `Existing`.
+    /// The validator key has never signed in `first_epoch` or later. The log is created if it is
+    /// missing, and it refuses to sign for any earlier epoch. After one successful open with
+    /// `Fresh`, use `Existing`.
     Fresh {
         /// First epoch in which the validator may sign.
         first_epoch: Epoch,
     },
     /// The validator key may have signed before, so the file must exist.
     Existing {
-        /// Position of this validator's latest vote in any known certificate. The log must contain a vote at this
-        /// position or a later one.
+        /// Position of this validator's latest vote in any known certificate. The log must contain
+        /// a vote at this position or a later one.
         at_least: Option<VoteKey>,
     },
 }
@@ -96,14 +113,15 @@ pub enum Recorded {
 pub enum SignLogError {
     /// The file should exist but is missing.
     #[error(
-        "the sign-log is missing, although this validator has signed before. To prevent double signing, the \
-         validator will not sign until a new epoch starts; never restore this file from a backup"
+        "the sign-log is missing, although this validator has signed before. To prevent double \
+         signing, the validator will not sign until a new epoch starts; never restore this file \
+         from a backup"
     )]
     Missing,
     /// This validator signed a vote that was seen on the network but is missing from the log.
-    #[error("the sign-log is outdated and may have been restored from a backup: the network has seen this \
-         validator's vote at {seen}, which the log does not contain (last recorded vote: {}). To prevent double \
-         signing, the validator will not sign until a new epoch starts", OrNone(.last))]
+    #[error("the sign-log is outdated and may have been restored from a backup: the network has \
+        seen this validator's vote at {seen}, which the log does not contain (last recorded vote: \
+        {}). To prevent double signing, the validator will not sign until a new epoch starts", OrNone(.last))]
     Behind {
         last: Option<VoteKey>,
         /// Position of the vote that is missing from the log.
@@ -111,8 +129,8 @@ pub enum SignLogError {
     },
     /// A record is corrupt, and the damage is not a torn write at the end of the file.
     #[error(
-        "record {record} of {records} in the sign-log is corrupt. To prevent double signing, the validator will \
-         not sign until a new epoch starts; do not restore the file from a backup"
+        "record {record} of {records} in the sign-log is corrupt. To prevent double signing, the \
+         validator will not sign until a new epoch starts; do not restore the file from a backup"
     )]
     Corrupt {
         /// Zero-based index of the record, not counting the header.
@@ -121,20 +139,23 @@ pub enum SignLogError {
     },
     /// The header is corrupt.
     #[error(
-        "the sign-log header is corrupt. To prevent double signing, the validator will not sign until a new \
-         epoch starts; do not restore the file from a backup"
+        "the sign-log header is corrupt. To prevent double signing, the validator will not sign \
+         until a new epoch starts; do not restore the file from a backup"
     )]
     CorruptHeader,
     /// The log belongs to a different validator key.
     #[error(
-        "the sign-log belongs to validator key {found}, but this node signs with key {expected}; check that the \
-         key file and the data directory belong to the same node"
+        "the sign-log belongs to validator key {found}, but this node signs with key {expected}; \
+         check that the key file and the data directory belong to the same node"
     )]
-    WrongKey { found: PublicKey, expected: PublicKey },
+    WrongKey {
+        found: PublicKey,
+        expected: PublicKey,
+    },
     /// A different vote is already recorded for the same position.
     #[error(
-        "double signing prevented at {key}: the sign-log already contains vote {recorded}, which conflicts with \
-         vote {asked}; check that no other node uses this validator key"
+        "double signing prevented at {key}: the sign-log already contains vote {recorded}, which \
+         conflicts with vote {asked}; check that no other node uses this validator key"
     )]
     Different {
         key: VoteKey,
@@ -142,42 +163,48 @@ pub enum SignLogError {
         recorded: Hash,
         asked: Hash,
     },
-    /// The vote is not in the log, and a vote at a later position has already been recorded. Votes must be signed in
-    /// increasing order.
+    /// The vote is not in the log, and a vote at a later position has already been recorded. Votes
+    /// must be signed in increasing order.
     #[error(
-        "refused to vote at {key} to prevent double signing: votes must be signed in increasing order, and this \
-         validator has already voted at {last}"
+        "refused to vote at {key} to prevent double signing: votes must be signed in increasing \
+         order, and this validator has already voted at {last}"
     )]
     OutOfOrder { key: VoteKey, last: VoteKey },
     /// The vote is for an epoch before the log's first epoch.
     #[error(
-        "refused to vote at {key} to prevent double signing: the sign-log starts at epoch {first_epoch} and has \
-         no record of earlier votes; the validator can vote from that epoch on"
+        "refused to vote at {key} to prevent double signing: the sign-log starts at epoch \
+         {first_epoch} and has no record of earlier votes; the validator can vote from that epoch \
+         on"
     )]
     BeforeLog { key: VoteKey, first_epoch: Epoch },
     /// This validator may have signed block headers in this Raft term before a restart.
     #[error(
-        "refused to propose a block in {key} to prevent double signing: before its last restart, this validator \
-         may have signed blocks in any Raft term up to and including {last}; it can propose again in a later term"
+        "refused to propose a block in {key} to prevent double signing: before its last restart, \
+         this validator may have signed blocks in any Raft term up to and including {last}; it can \
+         propose again in a later term"
     )]
     TermAlreadyUsed {
         key: TermKey,
         /// The last recorded term, or term 0 of the log's first epoch if that is later.
         last: TermKey,
     },
-    /// Signing is disabled, because one of this validator's votes was seen on the network but is missing from the log.
+    /// Signing is disabled, because one of this validator's votes was seen on the network but is
+    /// missing from the log.
     #[error(
-        "refused to sign in epoch {epoch}: the network has seen a vote by this validator that is not in the \
-         sign-log, so either the log was restored from a backup or another node uses the same validator key. \
-         To prevent double signing, the validator will not sign until a new epoch starts; stop any other node \
-         that uses this key"
+        "refused to sign in epoch {epoch}: the network has seen a vote by this validator that is \
+         not in the sign-log, so either the log was restored from a backup or another node uses \
+         the same validator key. To prevent double signing, the validator will not sign until a \
+         new epoch starts; stop any other node that uses this key"
     )]
     Refusing {
         /// Last epoch in which signing is refused.
         epoch: Epoch,
     },
     /// An earlier write failed, so the file's contents are unknown until the log is reopened.
-    #[error("an earlier write to the sign-log failed, so signing is disabled; check the disk and restart the node")]
+    #[error(
+        "an earlier write to the sign-log failed, so signing is disabled; check the disk and \
+         restart the node"
+    )]
     Poisoned,
     /// The file could not be opened or locked.
     #[error("cannot open or lock the sign-log file")]
@@ -210,7 +237,8 @@ pub struct SignLog<F: SignFile = DiskSignFile> {
     records: usize,
     /// Checksum of the last record. The next record's checksum covers it.
     chain: Hash,
-    /// Whether the file has been rotated. Rotation drops old votes, so a missing old vote is then not an error.
+    /// Whether the file has been rotated. Rotation drops old votes, so a missing old vote is then
+    /// not an error.
     rotated: bool,
     refused: Option<Epoch>,
     poisoned: bool,
@@ -218,18 +246,29 @@ pub struct SignLog<F: SignFile = DiskSignFile> {
 
 impl SignLog<DiskSignFile> {
     /// Locks and opens the log at `path`.
-    pub fn open(path: &Path, key: PublicKey, expected: SignLogExpectation) -> Result<Self, SignLogError> {
+    pub fn open(
+        path: &Path,
+        key: PublicKey,
+        expected: SignLogExpectation,
+    ) -> Result<Self, SignLogError> {
         Self::over(DiskSignFile::open(path)?, key, expected)
     }
 }
 
 impl<F: SignFile> SignLog<F> {
     /// Opens the log stored in `file`. Verifies every record and truncates a torn final record.
-    pub fn over(mut file: F, key: PublicKey, expected: SignLogExpectation) -> Result<Self, SignLogError> {
+    pub fn over(
+        mut file: F,
+        key: PublicKey,
+        expected: SignLogExpectation,
+    ) -> Result<Self, SignLogError> {
         let bytes = file.read_all()?.unwrap_or_default();
-        // If the file is shorter than the header, its creation never completed. No vote can have been recorded in it.
+        // If the file is shorter than the header, its creation never completed. No vote can have
+        // been recorded in it.
         if bytes.len() < RECORD_BYTES {
-            let SignLogExpectation::Fresh { first_epoch } = expected else { return Err(SignLogError::Missing) };
+            let SignLogExpectation::Fresh { first_epoch } = expected else {
+                return Err(SignLogError::Missing);
+            };
             let (header, chain) = sign_record::header(&key, first_epoch, false);
             file.replace(&header)?;
             return Ok(Self {
@@ -247,7 +286,10 @@ impl<F: SignFile> SignLog<F> {
         }
         let image = sign_record::parse(&bytes)?;
         if image.key != key {
-            return Err(SignLogError::WrongKey { found: image.key, expected: key });
+            return Err(SignLogError::WrongKey {
+                found: image.key,
+                expected: key,
+            });
         }
         if image.valid_bytes < bytes.len() {
             file.truncate(image.valid_bytes as u64)?;
@@ -268,17 +310,25 @@ impl<F: SignFile> SignLog<F> {
             log.remember(entry);
         }
         match expected {
-            SignLogExpectation::Fresh { first_epoch } => log.first_epoch = log.first_epoch.max(first_epoch),
-            SignLogExpectation::Existing { at_least: Some(seen) } if log.last(seen.phase) < Some(seen) => {
-                return Err(SignLogError::Behind { last: log.last(seen.phase), seen });
+            SignLogExpectation::Fresh { first_epoch } => {
+                log.first_epoch = log.first_epoch.max(first_epoch)
+            }
+            SignLogExpectation::Existing {
+                at_least: Some(seen),
+            } if log.last(seen.phase) < Some(seen) => {
+                return Err(SignLogError::Behind {
+                    last: log.last(seen.phase),
+                    seen,
+                });
             }
             SignLogExpectation::Existing { .. } => {}
         }
         Ok(log)
     }
 
-    /// Durably records the vote with hash `vote` at position `key`. The vote may be signed and sent only after this
-    /// returns `Ok`. After a failed write, the log refuses to sign until it is reopened.
+    /// Durably records the vote with hash `vote` at position `key`. The vote may be signed and sent
+    /// only after this returns `Ok`. After a failed write, the log refuses to sign until it is
+    /// reopened.
     pub fn record(&mut self, key: VoteKey, vote: Hash) -> Result<Recorded, SignLogError> {
         if self.poisoned {
             return Err(SignLogError::Poisoned);
@@ -287,11 +337,20 @@ impl<F: SignFile> SignLog<F> {
             return Err(SignLogError::Refusing { epoch });
         }
         if key.epoch < self.first_epoch {
-            return Err(SignLogError::BeforeLog { key, first_epoch: self.first_epoch });
+            return Err(SignLogError::BeforeLog {
+                key,
+                first_epoch: self.first_epoch,
+            });
         }
         match (self.votes.get(&key), self.last(key.phase)) {
             (Some(recorded), _) if *recorded == vote => return Ok(Recorded::Again),
-            (Some(&recorded), _) => return Err(SignLogError::Different { key, recorded, asked: vote }),
+            (Some(&recorded), _) => {
+                return Err(SignLogError::Different {
+                    key,
+                    recorded,
+                    asked: vote,
+                });
+            }
             (None, Some(last)) if last > key => return Err(SignLogError::OutOfOrder { key, last }),
             (None, _) => {}
         }
@@ -299,32 +358,51 @@ impl<F: SignFile> SignLog<F> {
         Ok(Recorded::New)
     }
 
-    /// Durably records that this process will sign block headers in a Raft term. Headers may be signed only after this
-    /// returns `Ok`.
+    /// Durably records that this process will sign block headers in a Raft term. Headers may be
+    /// signed only after this returns `Ok`.
     ///
-    /// Each term can be recorded only once. A restarted validator therefore cannot propose in the same term again, even
-    /// if its Raft state was lost. After a failed write, the log refuses to sign until it is reopened.
+    /// Each term can be recorded only once. A restarted validator therefore cannot propose in the
+    /// same term again, even if its Raft state was lost. After a failed write, the log refuses to
+    /// sign until it is reopened.
     pub fn record_term(&mut self, key: TermKey) -> Result<(), SignLogError> {
         if let Some(epoch) = self.refused.filter(|&epoch| key.epoch <= epoch) {
             return Err(SignLogError::Refusing { epoch });
         }
-        let beginning = TermKey { epoch: self.first_epoch, round: Round(0), term: 0 };
+        let beginning = TermKey {
+            epoch: self.first_epoch,
+            round: Round(0),
+            term: 0,
+        };
         let last = self.term.map_or(beginning, |last| last.max(beginning));
-        if key <= last { Err(SignLogError::TermAlreadyUsed { key, last }) } else { self.write(Entry::Term { key }) }
+        if key <= last {
+            Err(SignLogError::TermAlreadyUsed { key, last })
+        } else {
+            self.write(Entry::Term { key })
+        }
     }
 
-    /// Checks that one of this validator's own votes, seen in a certificate or received from a peer, is in the log. If
-    /// it is not, either the log was restored from a backup or another node uses the same validator key. The log then
-    /// refuses to sign until the next epoch, even across restarts.
+    /// Checks that one of this validator's own votes, seen in a certificate or received from a
+    /// peer, is in the log. If it is not, either the log was restored from a backup or another node
+    /// uses the same validator key. The log then refuses to sign until the next epoch, even across
+    /// restarts.
     pub fn witness(&mut self, key: VoteKey, vote: Hash) -> Result<(), SignLogError> {
         if key.epoch < self.first_epoch || self.refused.is_some_and(|epoch| key.epoch <= epoch) {
             return Ok(());
         }
         let error = match self.votes.get(&key) {
             Some(recorded) if *recorded == vote => return Ok(()),
-            Some(&recorded) => SignLogError::Different { key, recorded, asked: vote },
-            None if self.rotated && self.oldest(key.phase).is_some_and(|oldest| key < oldest) => return Ok(()),
-            None => SignLogError::Behind { last: self.last(key.phase), seen: key },
+            Some(&recorded) => SignLogError::Different {
+                key,
+                recorded,
+                asked: vote,
+            },
+            None if self.rotated && self.oldest(key.phase).is_some_and(|oldest| key < oldest) => {
+                return Ok(());
+            }
+            None => SignLogError::Behind {
+                last: self.last(key.phase),
+                seen: key,
+            },
         };
         self.write(Entry::Refusal { epoch: key.epoch })?;
         Err(error)
@@ -332,11 +410,15 @@ impl<F: SignFile> SignLog<F> {
 
     /// Returns the position of the latest vote recorded for a phase.
     pub fn last(&self, phase: Phase) -> Option<VoteKey> {
-        self.votes.keys().rev().find(|key| key.phase == phase).copied()
+        self.votes
+            .keys()
+            .rev()
+            .find(|key| key.phase == phase)
+            .copied()
     }
 
-    /// Returns the last epoch in which signing is disabled, if any. Signing is disabled when `witness` finds that one
-    /// of this validator's votes is missing from the log.
+    /// Returns the last epoch in which signing is disabled, if any. Signing is disabled when
+    /// `witness` finds that one of this validator's votes is missing from the log.
     pub fn refused(&self) -> Option<Epoch> {
         self.refused
     }
@@ -376,7 +458,12 @@ impl<F: SignFile> SignLog<F> {
     fn rotate(&mut self) -> Result<(), SignLogError> {
         let mut kept = BTreeMap::new();
         for phase in sign_record::PHASES {
-            let newest = self.votes.iter().rev().filter(|(key, _)| key.phase == phase).take(KEPT_RECORDS);
+            let newest = self
+                .votes
+                .iter()
+                .rev()
+                .filter(|(key, _)| key.phase == phase)
+                .take(KEPT_RECORDS);
             kept.extend(newest.map(|(key, vote)| (*key, *vote)));
         }
         let (mut bytes, mut chain) = sign_record::header(&self.key, self.first_epoch, true);

@@ -1,8 +1,9 @@
 //! On-disk format of the sign-log: a header and records of 128 bytes each, chained by checksums.
 //!
-//! Every disk sector size is a multiple of 128, so no record spans two sectors. The checksum chain detects removed or
-//! reordered records. The header and the records share one layout: magic (8 bytes), fields, zero padding and a checksum
-//! (32 bytes). The checksum covers the previous checksum and the first 96 bytes.
+//! Every disk sector size is a multiple of 128, so no record spans two sectors. The checksum chain
+//! detects removed or reordered records. The header and the records share one layout: magic (8
+//! bytes), fields, zero padding and a checksum (32 bytes). The checksum covers the previous
+//! checksum and the first 96 bytes.
 
 use mesh30k_ledger::finality::Phase;
 use mesh30k_ledger::keys::PublicKey;
@@ -85,7 +86,9 @@ pub(super) fn record(entry: &Entry, previous: &Hash) -> (Vec<u8>, Hash) {
 
 /// Parses and verifies a whole file.
 pub(super) fn parse(bytes: &[u8]) -> Result<Image, SignLogError> {
-    let (head, rest) = bytes.split_at_checked(RECORD_BYTES).ok_or(SignLogError::CorruptHeader)?;
+    let (head, rest) = bytes
+        .split_at_checked(RECORD_BYTES)
+        .ok_or(SignLogError::CorruptHeader)?;
     let (key, first_epoch, rotated) = read_header(head).ok_or(SignLogError::CorruptHeader)?;
     let mut chain = checksum_of(head);
     let mut entries = Vec::new();
@@ -101,16 +104,27 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Image, SignLogError> {
         }
     }
     let valid_bytes = RECORD_BYTES * (entries.len() + 1);
-    Ok(Image { key, first_epoch, rotated, entries, chain, valid_bytes })
+    Ok(Image {
+        key,
+        first_epoch,
+        rotated,
+        entries,
+        chain,
+        valid_bytes,
+    })
 }
 
-/// Returns whether a record looks like a torn write. A torn record is too short or contains zeros in place of unwritten
-/// pages. A record with any other damage must not be dropped, because its vote may already have been sent.
+/// Returns whether a record looks like a torn write. A torn record is too short or contains zeros
+/// in place of unwritten pages. A record with any other damage must not be dropped, because its
+/// vote may already have been sent.
 fn is_torn(record: &[u8], previous: &Hash) -> bool {
     if record.len() < RECORD_BYTES || record.starts_with(&[0; RECORD_MAGIC.len()]) {
         return true;
     }
-    let written = record.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+    let written = record
+        .iter()
+        .rposition(|&byte| byte != 0)
+        .map_or(0, |last| last + 1);
     // A torn record has either no checksum bytes or a prefix of the correct checksum.
     let (body, found) = record.split_at(BODY_BYTES);
     let arrived = &found[..written.saturating_sub(BODY_BYTES)];
@@ -152,7 +166,11 @@ fn unseal<'a>(bytes: &'a [u8], magic: &[u8; 8], previous: &Hash) -> Option<&'a [
 
 fn read_header(bytes: &[u8]) -> Option<(PublicKey, Epoch, bool)> {
     let mut fields = Fields(unseal(bytes, &HEADER_MAGIC, &Hash::ZERO)?);
-    Some((PublicKey(fields.take()?), Epoch(u32::from_le_bytes(fields.take()?)), fields.take::<1>()? == [1]))
+    Some((
+        PublicKey(fields.take()?),
+        Epoch(u32::from_le_bytes(fields.take()?)),
+        fields.take::<1>()? == [1],
+    ))
 }
 
 fn read_record(bytes: &[u8], previous: &Hash) -> Option<Entry> {
@@ -164,14 +182,26 @@ fn read_record(bytes: &[u8], previous: &Hash) -> Option<Entry> {
             let round = Round(u32::from_le_bytes(fields.take()?));
             let height = Height(u64::from_le_bytes(fields.take()?));
             let vote = Hash(fields.take()?);
-            let phase = PHASES.into_iter().find(|known| phase_byte(*known) == phase)?;
-            Some(Entry::Vote { key: VoteKey { phase, epoch, round, height }, vote })
+            let phase = PHASES
+                .into_iter()
+                .find(|known| phase_byte(*known) == phase)?;
+            Some(Entry::Vote {
+                key: VoteKey {
+                    phase,
+                    epoch,
+                    round,
+                    height,
+                },
+                vote,
+            })
         }
         KIND_REFUSAL => Some(Entry::Refusal { epoch }),
         KIND_TERM => {
             let round = Round(u32::from_le_bytes(fields.take()?));
             let term = u64::from_le_bytes(fields.take()?);
-            Some(Entry::Term { key: TermKey { epoch, round, term } })
+            Some(Entry::Term {
+                key: TermKey { epoch, round, term },
+            })
         }
         _ => None,
     }

@@ -23,8 +23,9 @@ pub(super) enum Offence {
     SplitOrder,
 }
 
-/// The position of a header: (height, epoch, round, term, proposer). A proposer may sign at most one header per
-/// position. The height comes first, so that old headers can be pruned with `split_off`.
+/// The position of a header: (height, epoch, round, term, proposer). A proposer may sign at most
+/// one header per position. The height comes first, so that old headers can be pruned with
+/// `split_off`.
 pub(super) type HeaderKey = (Height, Epoch, Round, u64, NodeId);
 
 /// A bounded record of misbehaviour, with one evidence item per validator and offence.
@@ -38,8 +39,8 @@ pub(super) struct Suspects {
 }
 
 impl Suspects {
-    /// Creates an empty record. `validators` is the size of the validator set. A third of the set, rounded up, is
-    /// enough to fork the chain.
+    /// Creates an empty record. `validators` is the size of the validator set. A third of the set,
+    /// rounded up, is enough to fork the chain.
     pub(super) fn new(validators: usize) -> Self {
         Self {
             fork_size: validators.div_ceil(3),
@@ -65,7 +66,10 @@ impl Suspects {
 
     /// Returns the stored headers at a height.
     pub(super) fn headers_at(&self, height: Height) -> impl Iterator<Item = SignedHeader> {
-        self.headers.values().copied().filter(move |signed| signed.header.height == height)
+        self.headers
+            .values()
+            .copied()
+            .filter(move |signed| signed.header.height == height)
     }
 
     /// Records an offence. Returns whether it is the validator's first of this kind.
@@ -73,7 +77,8 @@ impl Suspects {
         self.noted.insert((node, offence))
     }
 
-    /// Records an equivocation with its evidence. Returns whether this is the validator's first offence of this kind.
+    /// Records an equivocation with its evidence. Returns whether this is the validator's first
+    /// offence of this kind.
     pub(super) fn convict(&mut self, node: NodeId, offence: Offence, evidence: Evidence) -> bool {
         let first = self.note(node, offence);
         if first {
@@ -95,6 +100,8 @@ impl Suspects {
 
     /// Removes the headers below a height.
     pub(super) fn prune_below(&mut self, height: Height) {
-        self.headers = self.headers.split_off(&(height, Epoch(0), Round(0), 0, NodeId(0)));
+        self.headers = self
+            .headers
+            .split_off(&(height, Epoch(0), Round(0), 0, NodeId(0)));
     }
 }

@@ -21,6 +21,11 @@ impl FinalTip {
     /// Creates a tip from a header and its certificate.
     pub fn of(header: &Header, certificate: &Certificate) -> Self {
         let subject = Subject::of_certificate(certificate);
-        Self { height: header.height, block: subject.block, commitment: subject.commitment, time: header.time }
+        Self {
+            height: header.height,
+            block: subject.block,
+            commitment: subject.commitment,
+            time: header.time,
+        }
     }
 }

@@ -17,7 +17,8 @@ pub struct Subject {
     /// Id of the block voted for.
     pub block: Hash,
     pub parent: Hash,
-    /// Hash of the block's execution result. It commits to the state, the transaction outcomes and the block history.
+    /// Hash of the block's execution result. It commits to the state, the transaction outcomes and
+    /// the block history.
     pub commitment: Hash,
     lock: Option<Lock>,
     context: ChainContext,
@@ -55,7 +56,8 @@ pub enum Added {
     New,
     /// The same vote is already in the set.
     Duplicate,
-    /// The validator has already cast a different vote, which is returned here. Only that first vote counts.
+    /// The validator has already cast a different vote, which is returned here. Only that first
+    /// vote counts.
     Conflict(Box<SignedVote>),
 }
 
@@ -70,7 +72,9 @@ impl VoteSet {
     pub fn compare(&self, vote: &Vote) -> Added {
         match self.get(vote.height, vote.validator) {
             None => Added::New,
-            Some(known) if Subject::of_vote(&known.vote) == Subject::of_vote(vote) => Added::Duplicate,
+            Some(known) if Subject::of_vote(&known.vote) == Subject::of_vote(vote) => {
+                Added::Duplicate
+            }
             Some(known) => Added::Conflict(Box::new(*known)),
         }
     }
@@ -79,7 +83,10 @@ impl VoteSet {
     pub fn add(&mut self, vote: SignedVote) -> Added {
         let outcome = self.compare(&vote.vote);
         if outcome == Added::New {
-            self.heights.entry(vote.vote.height).or_default().insert(vote.vote.validator, vote);
+            self.heights
+                .entry(vote.vote.height)
+                .or_default()
+                .insert(vote.vote.validator, vote);
         }
         outcome
     }
@@ -91,7 +98,10 @@ impl VoteSet {
 
     /// Returns all votes at a height.
     pub fn at(&self, height: Height) -> impl Iterator<Item = &SignedVote> {
-        self.heights.get(&height).into_iter().flat_map(BTreeMap::values)
+        self.heights
+            .get(&height)
+            .into_iter()
+            .flat_map(BTreeMap::values)
     }
 
     /// Returns the matching votes at a height if there are at least `quorum` of them.
@@ -102,11 +112,15 @@ impl VoteSet {
         })
     }
 
-    /// Returns whether the vote at a height is split. In a split vote, no result can reach a quorum even if all
-    /// remaining validators vote for it.
+    /// Returns whether the vote at a height is split. In a split vote, no result can reach a quorum
+    /// even if all remaining validators vote for it.
     pub fn is_split(&self, height: Height, set: &ValidatorSet) -> bool {
         let voted = self.at(height).count();
-        let most = self.at(height).map(|vote| self.equal_to(vote).count()).max().unwrap_or(0);
+        let most = self
+            .at(height)
+            .map(|vote| self.equal_to(vote).count())
+            .max()
+            .unwrap_or(0);
         most.saturating_add(set.len().saturating_sub(voted)) < set.quorum()
     }
 
@@ -127,7 +141,8 @@ impl VoteSet {
 
     fn equal_to<'a>(&'a self, vote: &SignedVote) -> impl Iterator<Item = &'a SignedVote> {
         let subject = Subject::of_vote(&vote.vote);
-        self.at(vote.vote.height).filter(move |other| Subject::of_vote(&other.vote) == subject)
+        self.at(vote.vote.height)
+            .filter(move |other| Subject::of_vote(&other.vote) == subject)
     }
 }
 
@@ -135,5 +150,10 @@ impl VoteSet {
 pub(super) fn votes_of(certificate: &Certificate) -> Vec<SignedVote> {
     let signatures = certificate.signatures.iter();
     let vote = |node| certificate.vote_of(node);
-    signatures.map(|one| SignedVote { vote: vote(one.node), signature: one.signature }).collect()
+    signatures
+        .map(|one| SignedVote {
+            vote: vote(one.node),
+            signature: one.signature,
+        })
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! Stateless validation of incoming requests. An honest member never sends a request that fails these checks.
+//! Stateless validation of incoming requests. An honest member never sends a request that fails
+//! these checks.
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -9,7 +10,8 @@ use crate::raft::frame::Request;
 use crate::raft::type_config::{LogId, RaftConfig};
 use crate::transport::MAX_ENTRY_BYTES;
 
-/// Maximum log index in a request. It leaves enough indices for later entries, so that no arithmetic overflows.
+/// Maximum log index in a request. It leaves enough indices for later entries, so that no
+/// arithmetic overflows.
 const INDEX_MAX: u64 = u64::MAX / 2;
 
 /// A defect that no request from an honest member has.
@@ -18,8 +20,8 @@ pub(crate) enum InvalidRequest {
     #[error("node {from} sent a request with a vote for node {named}")]
     ForeignVote { from: MemberId, named: MemberId },
     #[error(
-        "the Raft vote does not match the request type: a candidate must send an uncommitted vote, and a leader must \
-         send a committed vote"
+        "the Raft vote does not match the request type: a candidate must send an uncommitted vote, \
+         and a leader must send a committed vote"
     )]
     WrongVoteKind,
     #[error("the candidate for term {term} claims to have entry {last} already")]
@@ -38,9 +40,13 @@ pub(crate) enum InvalidRequest {
     ImpossibleId { term: u64, id: LogId },
 }
 
-/// Checks that a request's vote belongs to its sender and fits the request type, and that its log ids are possible. A
-/// candidate may request votes only for itself. Only a leader may send entries, snapshots or leadership transfers.
-pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: MemberId) -> Result<(), InvalidRequest> {
+/// Checks that a request's vote belongs to its sender and fits the request type, and that its log
+/// ids are possible. A candidate may request votes only for itself. Only a leader may send entries,
+/// snapshots or leadership transfers.
+pub(crate) fn check_request<RT: AsyncRuntime>(
+    request: &Request<RT>,
+    from: MemberId,
+) -> Result<(), InvalidRequest> {
     let vote = request.vote();
     let is_candidate = matches!(request, Request::Vote(_) | Request::PreVote(_));
     let term = vote.leader_id.term;
@@ -53,7 +59,9 @@ pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: Membe
     }
     match request {
         Request::Vote(asked) | Request::PreVote(asked) => match asked.last_log_id {
-            Some(last) if last.leader_id.term >= term => Err(InvalidRequest::CandidateAhead { term, last }),
+            Some(last) if last.leader_id.term >= term => {
+                Err(InvalidRequest::CandidateAhead { term, last })
+            }
             _ => Ok(()),
         },
         Request::Append(append) => check_append(append),
@@ -69,7 +77,9 @@ pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: Membe
     }
 }
 
-fn check_append<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>) -> Result<(), InvalidRequest> {
+fn check_append<RT: AsyncRuntime>(
+    append: &AppendEntriesRequest<RaftConfig<RT>>,
+) -> Result<(), InvalidRequest> {
     let term = append.vote.leader_id.term;
     let mut prev = append.prev_log_id;
     if let Some(prev) = prev {
@@ -87,16 +97,23 @@ fn check_append<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>)
         if let EntryPayload::Normal(bytes) = &entry.payload
             && bytes.0.len() > MAX_ENTRY_BYTES
         {
-            return Err(InvalidRequest::EntryTooLarge { id, bytes: bytes.0.len() });
+            return Err(InvalidRequest::EntryTooLarge {
+                id,
+                bytes: bytes.0.len(),
+            });
         }
         prev = Some(id);
     }
     Ok(())
 }
 
-/// Checks that the leader of `term` can have an entry with this id. Term 0 has only the initial membership, at index 0.
+/// Checks that the leader of `term` can have an entry with this id. Term 0 has only the initial
+/// membership, at index 0.
 fn check_id(id: LogId, term: u64) -> Result<(), InvalidRequest> {
-    if id.leader_id.term > term || id.index > INDEX_MAX || (id.index == 0) != (id.leader_id.term == 0) {
+    if id.leader_id.term > term
+        || id.index > INDEX_MAX
+        || (id.index == 0) != (id.leader_id.term == 0)
+    {
         return Err(InvalidRequest::ImpossibleId { term, id });
     }
     Ok(())
@@ -112,27 +129,50 @@ mod tests {
     use crate::raft::Opaque;
     use crate::raft::type_config::{SnapshotMeta, StoredMembership, Vote, log_id};
 
-    /// Returns one request of each kind with this vote. The flag is `true` for the kinds that a candidate sends.
+    /// Returns one request of each kind with this vote. The flag is `true` for the kinds that a
+    /// candidate sends.
     fn requests(vote: Vote) -> [(Request<TokioRuntime>, bool); 5] {
-        let append = AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
+        let append = AppendEntriesRequest {
+            vote,
+            prev_log_id: None,
+            entries: vec![],
+            leader_commit: None,
+        };
         let last_log_id = Some(log_id(LogPosition { term: 1, index: 1 }));
-        let meta =
-            SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, Default::default()) };
+        let meta = SnapshotMeta {
+            last_log_id,
+            last_membership: StoredMembership::new(last_log_id, Default::default()),
+        };
         [
             (Request::Vote(VoteRequest::new(vote, None)), true),
             (Request::PreVote(VoteRequest::new(vote, None)), true),
             (Request::Append(append), false),
-            (Request::Snapshot { vote, meta, bytes: Opaque::default() }, false),
-            (Request::TransferLeader(TransferLeaderRequest::new(vote, 2, None)), false),
+            (
+                Request::Snapshot {
+                    vote,
+                    meta,
+                    bytes: Opaque::default(),
+                },
+                false,
+            ),
+            (
+                Request::TransferLeader(TransferLeaderRequest::new(vote, 2, None)),
+                false,
+            ),
         ]
     }
 
     #[test]
     fn rejects_forged_votes() {
-        let admitted = |vote: Vote, from| requests(vote).map(|(request, _)| check_request(&request, from).is_ok());
+        let admitted = |vote: Vote, from| {
+            requests(vote).map(|(request, _)| check_request(&request, from).is_ok())
+        };
         let candidates = requests(Vote::new(1, 1)).map(|(_, is_candidate)| is_candidate);
         assert_eq!(admitted(Vote::new(8, 3), 3), candidates);
-        assert_eq!(admitted(Vote::new_committed(8, 3), 3), candidates.map(|is_candidate| !is_candidate));
+        assert_eq!(
+            admitted(Vote::new_committed(8, 3), 3),
+            candidates.map(|is_candidate| !is_candidate)
+        );
         for vote in [Vote::new(8, 4), Vote::new_committed(8, 4)] {
             assert_eq!(admitted(vote, 3), [false; 5], "{vote}");
         }

@@ -1,4 +1,5 @@
-//! Suspensions and per-member rate limits, as a sans-IO state machine. `now` is the time since the group started.
+//! Suspensions and per-member rate limits, as a sans-IO state machine. `now` is the time since the
+//! group started.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,28 +10,33 @@ use mesh30k_backoff::Backoff;
 
 use crate::group::MemberId;
 
-/// Length of a member's first suspension. It doubles with each further offence, up to 128 times this length.
+/// Length of a member's first suspension. It doubles with each further offence, up to 128 times
+/// this length.
 pub const SUSPENSION: Duration = Duration::from_secs(600);
 /// The length of a suspension, by the number of earlier offences.
-pub(crate) const SUSPENSION_BACKOFF: Backoff = Backoff::new(SUSPENSION, SUSPENSION.saturating_mul(128));
-/// Number of unproven claims that are refused without an offence. An honest leader omits its proof once on each lane
-/// if the follower was restored from a backup.
+pub(crate) const SUSPENSION_BACKOFF: Backoff =
+    Backoff::new(SUSPENSION, SUSPENSION.saturating_mul(128));
+/// Number of unproven claims that are refused without an offence. An honest leader omits its proof
+/// once on each lane if the follower was restored from a backup.
 const UNPROVEN_CLAIMS_MAX: u32 = 4;
 /// Number of terms that a member may begin in quick succession.
 const TERM_BURST: u32 = 3;
 /// After the burst, a member may begin one term per this many election timeouts.
 const TIMEOUTS_PER_TERM: u32 = 16;
-/// After this many election timeouts without a leader, a suspended member may lead for one term. It may be the only
-/// member that can win, for example because it has the longest log.
+/// After this many election timeouts without a leader, a suspended member may lead for one term. It
+/// may be the only member that can win, for example because it has the longest log.
 const LEADERLESS_TIMEOUTS: u32 = 20;
 /// A pre-vote request shows for this many election timeouts that its sender has no leader.
 const PRE_VOTE_TIMEOUTS: u32 = 5;
-/// Minimum interval between two unproven terms that are accepted from one member, while the voters stay the same.
+/// Minimum interval between two unproven terms that are accepted from one member, while the voters
+/// stay the same.
 const TRUST_EVERY: Duration = Duration::from_secs(3_600);
-/// Time within which all members learn of a change of voters or keys. Until then, they can make outdated proofs.
+/// Time within which all members learn of a change of voters or keys. Until then, they can make
+/// outdated proofs.
 const LEDGER_LAG: Duration = Duration::from_secs(30);
 
-/// The reason for a suspension. The group detects the first three, and the application reports the others.
+/// The reason for a suspension. The group detects the first three, and the application reports the
+/// others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum OffenceKind {
     UnprovenTerm,
@@ -93,7 +99,8 @@ struct Record {
     /// The term in which the member may lead although it is suspended.
     excepted_term: Option<u64>,
     unproven_claims: u32,
-    /// The last term counted against the member's rate limit, and the time at which the whole burst is available again.
+    /// The last term counted against the member's rate limit, and the time at which the whole burst
+    /// is available again.
     counted_term: u64,
     burst_at: Duration,
     trusted_at: Option<Duration>,
@@ -113,7 +120,12 @@ pub(crate) struct Conduct {
 
 impl Conduct {
     pub(crate) const fn new(election_timeout: Duration) -> Self {
-        Self { election_timeout, led_at: Duration::ZERO, settles_at: Duration::ZERO, members: BTreeMap::new() }
+        Self {
+            election_timeout,
+            led_at: Duration::ZERO,
+            settles_at: Duration::ZERO,
+            members: BTreeMap::new(),
+        }
     }
 
     /// Forgets the members that are no longer voters.
@@ -133,12 +145,16 @@ impl Conduct {
     /// Returns the members that have recently asked for a pre-vote.
     pub(crate) fn leaderless(&self, now: Duration) -> Vec<MemberId> {
         let is_recent = |at: Duration| now < at + self.election_timeout * PRE_VOTE_TIMEOUTS;
-        let asking = self.members.iter().filter(|(_, record)| record.asked_at.is_some_and(is_recent));
+        let asking = self
+            .members
+            .iter()
+            .filter(|(_, record)| record.asked_at.is_some_and(is_recent));
         asking.map(|(member, _)| *member).collect()
     }
 
-    /// Suspends a member and returns the new record. An offence during a suspension counts only if the member has been
-    /// allowed to lead, and the offence is a new one or belongs to the term that it may lead.
+    /// Suspends a member and returns the new record. An offence during a suspension counts only if
+    /// the member has been allowed to lead, and the offence is a new one or belongs to the term
+    /// that it may lead.
     pub(crate) fn suspend(
         &mut self,
         now: Duration,
@@ -148,13 +164,27 @@ impl Conduct {
         evidence: String,
     ) -> Option<Offence> {
         let record = self.members.entry(member).or_default();
-        let is_repeated = record.offence.as_ref().is_some_and(|last| (last.kind, last.term) == (kind, term));
-        if now < record.suspended_until && record.excepted_term.is_none_or(|allowed| is_repeated && allowed != term) {
+        let is_repeated = record
+            .offence
+            .as_ref()
+            .is_some_and(|last| (last.kind, last.term) == (kind, term));
+        if now < record.suspended_until
+            && record
+                .excepted_term
+                .is_none_or(|allowed| is_repeated && allowed != term)
+        {
             return None;
         }
         let earlier = record.offence.as_ref().map_or(0, |last| last.count);
         let remaining = SUSPENSION_BACKOFF.delay(earlier);
-        let offence = Offence { member, kind, term, count: earlier.saturating_add(1), evidence, remaining };
+        let offence = Offence {
+            member,
+            kind,
+            term,
+            count: earlier.saturating_add(1),
+            evidence,
+            remaining,
+        };
         self.resume(now, offence.clone());
         Some(offence)
     }
@@ -172,32 +202,55 @@ impl Conduct {
 
     pub(crate) fn offences(&self, now: Duration) -> Vec<Offence> {
         let at_now = |record: &Record| {
-            Some(Offence { remaining: record.suspended_until.saturating_sub(now), ..record.offence.clone()? })
+            Some(Offence {
+                remaining: record.suspended_until.saturating_sub(now),
+                ..record.offence.clone()?
+            })
         };
         self.members.values().filter_map(at_now).collect()
     }
 
     pub(crate) fn is_suspended(&self, now: Duration, member: MemberId) -> bool {
-        self.members.get(&member).is_some_and(|record| now < record.suspended_until)
+        self.members
+            .get(&member)
+            .is_some_and(|record| now < record.suspended_until)
     }
 
-    /// Returns whether `member` may get votes and be followed in `term`. Only a minority of the `voters` is barred at
-    /// once: those with the longest remaining suspensions.
-    pub(crate) fn may_lead(&mut self, now: Duration, member: MemberId, term: u64, voters: usize) -> bool {
-        let Some(until) = self.members.get(&member).map(|record| record.suspended_until) else { return true };
-        let longer = self.members.iter().filter(|(other, record)| (record.suspended_until, **other) > (until, member));
+    /// Returns whether `member` may get votes and be followed in `term`. Only a minority of the
+    /// `voters` is barred at once: those with the longest remaining suspensions.
+    pub(crate) fn may_lead(
+        &mut self,
+        now: Duration,
+        member: MemberId,
+        term: u64,
+        voters: usize,
+    ) -> bool {
+        let Some(until) = self
+            .members
+            .get(&member)
+            .map(|record| record.suspended_until)
+        else {
+            return true;
+        };
+        let longer = self
+            .members
+            .iter()
+            .filter(|(other, record)| (record.suspended_until, **other) > (until, member));
         let is_barred = longer.count() < voters.saturating_sub(1) / 2;
         if until <= now {
             return true;
         }
         let record = self.members.entry(member).or_default();
-        if !is_barred || now.saturating_sub(self.led_at) >= self.election_timeout * LEADERLESS_TIMEOUTS {
+        if !is_barred
+            || now.saturating_sub(self.led_at) >= self.election_timeout * LEADERLESS_TIMEOUTS
+        {
             record.excepted_term = Some(term);
         }
         record.excepted_term == Some(term)
     }
 
-    /// Counts a claim without proof. Returns `true` if the member has made too many since its last proven election.
+    /// Counts a claim without proof. Returns `true` if the member has made too many since its last
+    /// proven election.
     pub(crate) fn on_unproven(&mut self, member: MemberId) -> bool {
         let claims = &mut self.members.entry(member).or_default().unproven_claims;
         *claims = claims.saturating_add(1);
@@ -211,10 +264,13 @@ impl Conduct {
     /// Returns whether the rate limit lets `member` begin `term`.
     pub(crate) fn may_begin(&self, now: Duration, member: MemberId, term: u64) -> bool {
         let slack = self.election_timeout * TIMEOUTS_PER_TERM * (TERM_BURST - 1);
-        self.members.get(&member).is_none_or(|record| record.counted_term == term || record.burst_at <= now + slack)
+        self.members
+            .get(&member)
+            .is_none_or(|record| record.counted_term == term || record.burst_at <= now + slack)
     }
 
-    /// Counts `term` against the rate limit of `member`, once. Returns `false` if the limit is reached.
+    /// Counts `term` against the rate limit of `member`, once. Returns `false` if the limit is
+    /// reached.
     pub(crate) fn begin(&mut self, now: Duration, member: MemberId, term: u64) -> bool {
         let is_allowed = self.may_begin(now, member, term);
         let record = self.members.entry(member).or_default();
@@ -225,7 +281,8 @@ impl Conduct {
         is_allowed
     }
 
-    /// Records a change of voters or keys. It can invalidate any member's proof, so each may soon be trusted once more.
+    /// Records a change of voters or keys. It can invalidate any member's proof, so each may soon
+    /// be trusted once more.
     pub(crate) fn on_voters_changed(&mut self, now: Duration) {
         self.settles_at = now + LEDGER_LAG;
     }
@@ -233,7 +290,8 @@ impl Conduct {
     /// Returns whether one unproven term may be accepted from `member` now, and counts it.
     pub(crate) fn trust_once(&mut self, now: Duration, member: MemberId) -> bool {
         let settles_at = self.settles_at;
-        let is_renewed = |at: Duration| at + TRUST_EVERY <= now || (at < settles_at && settles_at <= now);
+        let is_renewed =
+            |at: Duration| at + TRUST_EVERY <= now || (at < settles_at && settles_at <= now);
         let record = self.members.entry(member).or_default();
         let is_due = record.suspended_until <= now && record.trusted_at.is_none_or(is_renewed);
         if is_due {
@@ -251,8 +309,15 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(1);
 
-    fn stall(conduct: &mut Conduct, now: Duration, member: MemberId, term: u64) -> Option<Duration> {
-        conduct.suspend(now, member, OffenceKind::Stalled, term, String::new()).map(|offence| offence.remaining)
+    fn stall(
+        conduct: &mut Conduct,
+        now: Duration,
+        member: MemberId,
+        term: u64,
+    ) -> Option<Duration> {
+        conduct
+            .suspend(now, member, OffenceKind::Stalled, term, String::new())
+            .map(|offence| offence.remaining)
     }
 
     #[test]
@@ -260,15 +325,28 @@ mod tests {
         let mut conduct = Conduct::new(TIMEOUT);
         let mut now = Duration::ZERO;
         for (term, minutes) in (1..).zip([10, 20, 40, 80, 160, 320, 640, 1_280, 1_280]) {
-            assert_eq!(stall(&mut conduct, now, 1, term), Some(Duration::from_secs(minutes * 60)));
+            assert_eq!(
+                stall(&mut conduct, now, 1, term),
+                Some(Duration::from_secs(minutes * 60))
+            );
             now += Duration::from_secs(minutes * 60 - 1);
             conduct.on_led(now);
-            assert_eq!(stall(&mut conduct, now, 1, term + 100), None, "it is already suspended");
+            assert_eq!(
+                stall(&mut conduct, now, 1, term + 100),
+                None,
+                "it is already suspended"
+            );
             assert!(!conduct.may_lead(now, 1, term + 1, 4));
             now += Duration::from_secs(1);
             assert!(conduct.may_lead(now, 1, term + 1, 4));
         }
-        assert_eq!(conduct.offences(now).pop().map(|last| (last.count, last.remaining)), Some((9, Duration::ZERO)));
+        assert_eq!(
+            conduct
+                .offences(now)
+                .pop()
+                .map(|last| (last.count, last.remaining)),
+            Some((9, Duration::ZERO))
+        );
     }
 
     #[test]
@@ -278,7 +356,11 @@ mod tests {
         stall(&mut conduct, Duration::ZERO, 1, 5);
         assert!(!conduct.may_lead(late - TIMEOUT, 1, 6, 3) && conduct.may_lead(late, 1, 6, 3));
         conduct.on_led(late);
-        assert_eq!(stall(&mut conduct, late, 1, 5), None, "the old offence is reported again");
+        assert_eq!(
+            stall(&mut conduct, late, 1, 5),
+            None,
+            "the old offence is reported again"
+        );
         assert!(conduct.may_lead(late, 1, 6, 3) && !conduct.may_lead(late, 1, 7, 3));
         assert_eq!(stall(&mut conduct, late, 1, 6), Some(SUSPENSION * 2));
         assert!(!conduct.may_lead(late, 1, 6, 3));
@@ -311,7 +393,11 @@ mod tests {
         conduct.on_elected(1);
         conduct.on_pre_vote(TIMEOUT, 2);
         assert_eq!(conduct.leaderless(TIMEOUT * PRE_VOTE_TIMEOUTS), [2]);
-        assert!(conduct.leaderless(TIMEOUT * (PRE_VOTE_TIMEOUTS + 1)).is_empty());
+        assert!(
+            conduct
+                .leaderless(TIMEOUT * (PRE_VOTE_TIMEOUTS + 1))
+                .is_empty()
+        );
     }
 
     proptest! {

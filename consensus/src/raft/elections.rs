@@ -1,13 +1,17 @@
-//! Election security: signs this member's votes, and accepts a term or a leader only with a [`Proof`].
+//! Election security: signs this member's votes, and accepts a term or a leader only with a
+//! [`Proof`].
 //!
-//! The invariant is that an honest member can prove its own term. It stores the proof before openraft sees the term,
-//! and shows it whenever it asks another member to adopt that term. Term 1 needs no proof.
+//! The invariant is that an honest member can prove its own term. It stores the proof before
+//! openraft sees the term, and shows it whenever it asks another member to adopt that term. Term 1
+//! needs no proof.
 //!
-//! Two members whose pre-vote requests cross would both become candidates and split the vote. That is costly here,
-//! because every term counts against a candidate's rate limit. Two rules break the tie:
+//! Two members whose pre-vote requests cross would both become candidates and split the vote. That
+//! is costly here, because every term counts against a candidate's rate limit. Two rules break the
+//! tie:
 //!
-//! - A member ignores the pre-vote of a member with a lower id if it has granted that member a pre-vote while its own
-//!   request was in flight. A Byzantine member gains nothing from this, because it could withhold its pre-vote anyway.
+//! - A member ignores the pre-vote of a member with a lower id if it has granted that member a
+//!   pre-vote while its own request was in flight. A Byzantine member gains nothing from this,
+//!   because it could withhold its pre-vote anyway.
 //! - A member that has just won a majority of pre-votes grants none for that term.
 
 use std::collections::BTreeMap;
@@ -25,8 +29,8 @@ use crate::raft::rpc_error::{RpcError, TermClaim};
 use crate::raft::{GroupConfig, LogError, Timing};
 use crate::storage::{KvStore, WriteBatch};
 
-/// Maximum distance between the highest proven term and a term that is accepted without proof. It grows by one term
-/// per second, so a member that is further behind does not stay there.
+/// Maximum distance between the highest proven term and a term that is accepted without proof. It
+/// grows by one term per second, so a member that is further behind does not stay there.
 const UNPROVEN_TERMS_MAX: u64 = 1_024;
 
 const HIGHEST: &[u8] = b"t";
@@ -54,15 +58,18 @@ struct State {
     opened_at: Duration,
     /// The highest term that was accepted without proof.
     trusted_term: u64,
-    /// The voters and their keys when a member last reported a term without proof, or when the group started.
+    /// The voters and their keys when a member last reported a term without proof, or when the
+    /// group started.
     voters: BTreeMap<MemberId, PublicKey>,
-    /// For each stage, this member's latest candidacy: its term and the signatures of other members.
+    /// For each stage, this member's latest candidacy: its term and the signatures of other
+    /// members.
     received: BTreeMap<Stage, (u64, BTreeMap<MemberId, Signature>)>,
     /// The term and the candidate of this member's latest signed vote.
     voted: Option<(u64, MemberId)>,
     /// The time of this member's latest pre-vote for each other member.
     pre_voted_at: BTreeMap<MemberId, Duration>,
-    /// The latest term for which this member has won a majority of pre-votes, and the time at which it first did.
+    /// The latest term for which this member has won a majority of pre-votes, and the time at which
+    /// it first did.
     pre_elected: Option<(u64, Duration)>,
 }
 
@@ -73,13 +80,18 @@ impl State {
 
     /// Returns the leader whose resignation has opened `term`.
     fn resigned_before(&self, term: u64) -> Option<MemberId> {
-        let proof = self.highest.as_ref().filter(|proof| proof.resignation.is_some() && proof.opens() == term);
+        let proof = self
+            .highest
+            .as_ref()
+            .filter(|proof| proof.resignation.is_some() && proof.opens() == term);
         proof.map(|proof| proof.candidate)
     }
 
-    /// Returns whether a candidacy is rate-limited. One that follows the resignation of another member is not.
+    /// Returns whether a candidacy is rate-limited. One that follows the resignation of another
+    /// member is not.
     fn is_limited(&self, candidate: MemberId, term: u64) -> bool {
-        self.resigned_before(term).is_none_or(|leader| leader == candidate)
+        self.resigned_before(term)
+            .is_none_or(|leader| leader == candidate)
     }
 }
 
@@ -130,7 +142,11 @@ impl Elections {
         let offence = self.conduct(|conduct, now| {
             let offence = conduct.suspend(now, member, kind, term, evidence.clone());
             conduct.retain(|member| voters.contains_key(member));
-            if voters.contains_key(&member) { offence } else { None }
+            if voters.contains_key(&member) {
+                offence
+            } else {
+                None
+            }
         });
         if let Some(Offence { remaining, .. }) = offence {
             let minutes = remaining.as_secs() / 60;
@@ -139,7 +155,13 @@ impl Elections {
     }
 
     /// Suspends a voter with `error` as the evidence, and returns the error.
-    pub(crate) fn suspend_for(&self, member: MemberId, kind: OffenceKind, term: u64, error: RpcError) -> RpcError {
+    pub(crate) fn suspend_for(
+        &self,
+        member: MemberId,
+        kind: OffenceKind,
+        term: u64,
+        error: RpcError,
+    ) -> RpcError {
         self.suspend(member, kind, term, error.to_string());
         error
     }
@@ -149,9 +171,11 @@ impl Elections {
         self.state.lock().highest.clone()
     }
 
-    /// Keeps a peer's proof if it is valid and opens a higher term, or says more about the same term.
+    /// Keeps a peer's proof if it is valid and opens a higher term, or says more about the same
+    /// term.
     pub(crate) fn learn(&self, proof: &Proof) {
-        // Within a term, pre-votes say the least. A resignation also lifts the lease, and votes also name the leader.
+        // Within a term, pre-votes say the least. A resignation also lifts the lease, and votes
+        // also name the leader.
         let rank = |proof: &Proof| Some((proof.opens(), proof.stage, proof.resignation.is_none()));
         let is_higher = |state: &State| rank(proof) > state.highest.as_ref().and_then(rank);
         // The lock is not held while signatures are verified.
@@ -162,9 +186,15 @@ impl Elections {
         let voters = self.electorate.voters();
         let mut state = self.state.lock();
         if is_higher(&state) {
-            // The store's next durable write is the vote for this term, and it makes this write durable too.
+            // The store's next durable write is the vote for this term, and it makes this write
+            // durable too.
             let mut batch = WriteBatch::new();
-            let put = MetaTable::new(Arc::clone(&self.kv), self.group).put(&mut batch, HIGHEST, HIGHEST_NAME, proof);
+            let put = MetaTable::new(Arc::clone(&self.kv), self.group).put(
+                &mut batch,
+                HIGHEST,
+                HIGHEST_NAME,
+                proof,
+            );
             if let Err(error) = put.and_then(|()| Ok(self.kv.write(&batch)?)) {
                 tracing::warn!(group = %self.group, %error, "cannot store the proof of term {}", proof.opens());
             }
@@ -173,26 +203,47 @@ impl Elections {
             }
             state.highest = Some(proof.clone());
             state.conduct.retain(|member| voters.contains_key(member));
-            state.pre_voted_at.retain(|member, _| voters.contains_key(member));
+            state
+                .pre_voted_at
+                .retain(|member, _| voters.contains_key(member));
         }
     }
 
     pub(crate) fn is_valid(&self, proof: &Proof) -> bool {
-        proof.is_valid(&self.electorate.context, self.group, &self.electorate.voters())
+        proof.is_valid(
+            &self.electorate.context,
+            self.group,
+            &self.electorate.voters(),
+        )
     }
 
     /// Returns the signatures for this member's candidacy in `term`, including its own.
     pub(crate) fn own_proof(&self, stage: Stage, term: u64) -> Proof {
-        let received = self.state.lock().received.get(&stage).filter(|(latest, _)| *latest == term).cloned();
+        let received = self
+            .state
+            .lock()
+            .received
+            .get(&stage)
+            .filter(|(latest, _)| *latest == term)
+            .cloned();
         let (_, mut grants) = received.unwrap_or_default();
         grants.insert(self.me, self.sign(stage, term, self.me));
-        Proof { stage, term, candidate: self.me, grants, resignation: None }
+        Proof {
+            stage,
+            term,
+            candidate: self.me,
+            grants,
+            resignation: None,
+        }
     }
 
     /// Signs the end of this member's leadership in `term`.
     pub(crate) fn resign(&self, term: u64) -> Proof {
         let resignation = Some(self.sign(Stage::Resignation, term, self.me));
-        let proof = Proof { resignation, ..self.own_proof(Stage::Vote, term) };
+        let proof = Proof {
+            resignation,
+            ..self.own_proof(Stage::Vote, term)
+        };
         self.learn(&proof);
         proof
     }
@@ -202,7 +253,8 @@ impl Elections {
         self.state.lock().resigned_before(term).is_some()
     }
 
-    /// Verifies and keeps a member's vote or pre-vote for this member, which requested it at `sent_at`.
+    /// Verifies and keeps a member's vote or pre-vote for this member, which requested it at
+    /// `sent_at`.
     pub(crate) fn on_grant(
         &self,
         stage: Stage,
@@ -217,7 +269,10 @@ impl Elections {
         };
         {
             let state = &mut *self.state.lock();
-            let has_crossed = state.pre_voted_at.get(&from).is_some_and(|at| *at >= sent_at);
+            let has_crossed = state
+                .pre_voted_at
+                .get(&from)
+                .is_some_and(|at| *at >= sent_at);
             if stage == Stage::PreVote && has_crossed && from < self.me {
                 return Err(RpcError::LostTieBreak { from });
             }
@@ -245,10 +300,14 @@ impl Elections {
         if self.conduct(|conduct, now| conduct.may_lead(now, member, term, voters)) {
             return Ok(());
         }
-        Err(RpcError::Suspended { member, me: self.me })
+        Err(RpcError::Suspended {
+            member,
+            me: self.me,
+        })
     }
 
-    /// Checks a request for a vote or a pre-vote. A pre-vote may be for the term after the highest known one.
+    /// Checks a request for a vote or a pre-vote. A pre-vote may be for the term after the highest
+    /// known one.
     pub(crate) fn check_candidate(
         &self,
         stage: Stage,
@@ -265,16 +324,19 @@ impl Elections {
             return Err(self.unproven(candidate, term, proof, TermClaim::VoteRequest));
         }
         let state = self.state.lock();
-        if state.is_limited(candidate, term) && !state.conduct.may_begin(self.now(), candidate, term) {
+        if state.is_limited(candidate, term)
+            && !state.conduct.may_begin(self.now(), candidate, term)
+        {
             return Err(RpcError::TooManyTerms { candidate });
         }
         Ok(())
     }
 
-    /// Checks that the election before `term` has had time to succeed. Otherwise a member could collect pre-votes for
-    /// the term after that of the winner, and use them later to depose it.
+    /// Checks that the election before `term` has had time to succeed. Otherwise a member could
+    /// collect pre-votes for the term after that of the winner, and use them later to depose it.
     ///
-    /// `vote_age` is the time since this member voted in `own_term`, or `None` if that term has had a leader.
+    /// `vote_age` is the time since this member voted in `own_term`, or `None` if that term has had
+    /// a leader.
     pub(crate) fn check_election_over(
         &self,
         term: u64,
@@ -283,20 +345,37 @@ impl Elections {
     ) -> Result<(), RpcError> {
         let is_running = if term > own_term.saturating_add(1) {
             // This member has only seen a proof, so the election may not even have started.
-            self.now() < self.state.lock().opened_at + Duration::from_millis(2 * self.timing.election_max_ms)
+            self.now()
+                < self.state.lock().opened_at
+                    + Duration::from_millis(2 * self.timing.election_max_ms)
         } else {
-            term > own_term && vote_age.is_some_and(|age| age < Duration::from_millis(self.timing.election_min_ms))
+            term > own_term
+                && vote_age
+                    .is_some_and(|age| age < Duration::from_millis(self.timing.election_min_ms))
         };
-        if is_running { Err(RpcError::ElectionRunning { term }) } else { Ok(()) }
+        if is_running {
+            Err(RpcError::ElectionRunning { term })
+        } else {
+            Ok(())
+        }
     }
 
     /// Signs a vote or a pre-vote that Raft has granted.
-    pub(crate) fn grant(&self, stage: Stage, term: u64, candidate: MemberId) -> Result<Signature, RpcError> {
+    pub(crate) fn grant(
+        &self,
+        stage: Stage,
+        term: u64,
+        candidate: MemberId,
+    ) -> Result<Signature, RpcError> {
         let mut state = self.state.lock();
         let now = self.now();
         let timeout = Duration::from_millis(self.timing.election_min_ms);
         // Raft may have granted the pre-vote just before it learned of this member's own majority.
-        if stage == Stage::PreVote && state.pre_elected.is_some_and(|(won, at)| won == term && now < at + timeout) {
+        if stage == Stage::PreVote
+            && state
+                .pre_elected
+                .is_some_and(|(won, at)| won == term && now < at + timeout)
+        {
             return Err(RpcError::AlreadyCandidate { me: self.me, term });
         }
         if state.is_limited(candidate, term) && !state.conduct.begin(now, candidate, term) {
@@ -315,8 +394,15 @@ impl Elections {
     }
 
     /// Checks that a majority has elected `leader` in `term`.
-    pub(crate) fn check_elected(&self, term: u64, leader: MemberId, proof: Option<&Proof>) -> Result<(), RpcError> {
-        let proof = proof.filter(|proof| (proof.stage, proof.term, proof.candidate) == (Stage::Vote, term, leader));
+    pub(crate) fn check_elected(
+        &self,
+        term: u64,
+        leader: MemberId,
+        proof: Option<&Proof>,
+    ) -> Result<(), RpcError> {
+        let proof = proof.filter(|proof| {
+            (proof.stage, proof.term, proof.candidate) == (Stage::Vote, term, leader)
+        });
         let Some(proof) = proof.filter(|proof| self.is_valid(proof)) else {
             return Err(self.unproven(leader, term, proof, TermClaim::Leadership));
         };
@@ -325,8 +411,9 @@ impl Elections {
         Ok(())
     }
 
-    /// Signs that this member has reached `term`, for a `requester` that may be unable to verify its proof. The
-    /// signature is a pre-vote for a term that has already begun, so it opens no new one.
+    /// Signs that this member has reached `term`, for a `requester` that may be unable to verify
+    /// its proof. The signature is a pre-vote for a term that has already begun, so it opens no new
+    /// one.
     pub(crate) fn attest(&self, term: u64, requester: MemberId) -> Option<Signature> {
         if self.electorate.is_fixed {
             return None;
@@ -334,13 +421,16 @@ impl Elections {
         Some(self.sign(Stage::PreVote, term, requester))
     }
 
-    /// Checks a term that a member reports in a response. `attestation` is from that member's [`Self::attest`].
+    /// Checks a term that a member reports in a response. `attestation` is from that member's
+    /// [`Self::attest`].
     ///
-    /// A change of voters or keys can invalidate the proof of an honest member's term, and members in different terms
-    /// cannot elect a leader. Where voters can change, an unproven term is therefore accepted at a very low rate.
+    /// A change of voters or keys can invalidate the proof of an honest member's term, and members
+    /// in different terms cannot elect a leader. Where voters can change, an unproven term is
+    /// therefore accepted at a very low rate.
     ///
-    /// Among three voters, the attestation and this member's signature are a new proof. The third voter therefore need
-    /// not trust this member in turn, and a liar can use up only its own rate limit.
+    /// Among three voters, the attestation and this member's signature are a new proof. The third
+    /// voter therefore need not trust this member in turn, and a liar can use up only its own rate
+    /// limit.
     pub(crate) fn check_reported(
         &self,
         term: u64,
@@ -355,13 +445,24 @@ impl Elections {
         if self.electorate.is_fixed {
             return Err(self.unproven(from, term, proof, TermClaim::Response));
         }
-        let attestation = attestation.filter(|signature| self.is_signed(Stage::PreVote, term, from, signature));
+        let attestation =
+            attestation.filter(|signature| self.is_signed(Stage::PreVote, term, from, signature));
         let attestation = match attestation {
             Some(attestation) if self.trust(term, from) => attestation,
             _ => return Err(RpcError::UntrustedTerm { from, term }),
         };
-        let grants = [(from, attestation), (self.me, self.sign(Stage::PreVote, term, self.me))].into();
-        self.learn(&Proof { stage: Stage::PreVote, term, candidate: self.me, grants, resignation: None });
+        let grants = [
+            (from, attestation),
+            (self.me, self.sign(Stage::PreVote, term, self.me)),
+        ]
+        .into();
+        self.learn(&Proof {
+            stage: Stage::PreVote,
+            term,
+            candidate: self.me,
+            grants,
+            resignation: None,
+        });
         Ok(())
     }
 
@@ -374,7 +475,8 @@ impl Elections {
             state.voters = voters;
             state.conduct.on_voters_changed(now);
         }
-        let distance_max = UNPROVEN_TERMS_MAX.saturating_add(now.saturating_sub(state.opened_at).as_secs());
+        let distance_max =
+            UNPROVEN_TERMS_MAX.saturating_add(now.saturating_sub(state.opened_at).as_secs());
         let is_near = term <= state.proven_term().saturating_add(distance_max);
         let is_trusted = is_near && state.conduct.trust_once(now, from);
         if is_trusted {
@@ -386,7 +488,10 @@ impl Elections {
     /// Returns whether voter `from` has signed for this member's candidacy in `term`.
     fn is_signed(&self, stage: Stage, term: u64, from: MemberId, signature: &Signature) -> bool {
         let hash = stage.signing_hash(&self.electorate.context, self.group, term, self.me);
-        self.electorate.voters().get(&from).is_some_and(|key| verify(key, &hash.0, signature))
+        self.electorate
+            .voters()
+            .get(&from)
+            .is_some_and(|key| verify(key, &hash.0, signature))
     }
 
     fn known_term(&self, own_term: u64, proof: Option<&Proof>) -> u64 {
@@ -398,10 +503,22 @@ impl Elections {
     }
 
     /// Counts a claim without a valid proof, unless a lagging ledger could explain it.
-    fn unproven(&self, member: MemberId, term: u64, proof: Option<&Proof>, claim: TermClaim) -> RpcError {
+    fn unproven(
+        &self,
+        member: MemberId,
+        term: u64,
+        proof: Option<&Proof>,
+        claim: TermClaim,
+    ) -> RpcError {
         let needed = self.electorate.voters().len() / 2 + 1;
-        let error = RpcError::UnprovenTerm { member, claim, term, needed };
-        let may_be_honest = !self.electorate.is_fixed && proof.is_some_and(|proof| proof.grants.len() >= needed);
+        let error = RpcError::UnprovenTerm {
+            member,
+            claim,
+            term,
+            needed,
+        };
+        let may_be_honest =
+            !self.electorate.is_fixed && proof.is_some_and(|proof| proof.grants.len() >= needed);
         if !may_be_honest && self.conduct(|conduct, _| conduct.on_unproven(member)) {
             return self.suspend_for(member, OffenceKind::UnprovenTerm, term, error);
         }
@@ -409,7 +526,12 @@ impl Elections {
     }
 
     fn sign(&self, stage: Stage, term: u64, candidate: MemberId) -> Signature {
-        self.electorate.sign(&stage.signing_hash(&self.electorate.context, self.group, term, candidate))
+        self.electorate.sign(&stage.signing_hash(
+            &self.electorate.context,
+            self.group,
+            term,
+            candidate,
+        ))
     }
 }
 

@@ -4,8 +4,9 @@ use crate::app::LogPosition;
 use crate::group::{GroupId, MemberId};
 use crate::storage::StoreError;
 
-/// Error returned when the stored log is inconsistent or inaccessible. The log is never repaired automatically. An
-/// incorrect repair could violate Raft's safety, whereas stopping the member cannot.
+/// Error returned when the stored log is inconsistent or inaccessible. The log is never repaired
+/// automatically. An incorrect repair could violate Raft's safety, whereas stopping the member
+/// cannot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
     /// An entry between the first and the last is missing.
@@ -18,24 +19,51 @@ pub enum LogError {
         /// Index of the first mismatching entry.
         index: u64,
     },
-    /// The last entry on disk does not match the head record. The head record stores the expected bounds of the log.
-    #[error("log of {group} is corrupt: its last index is {found:?}, but its metadata expects {expected:?}")]
-    WrongEnd { group: GroupId, expected: Option<u64>, found: Option<u64> },
+    /// The last entry on disk does not match the head record. The head record stores the expected
+    /// bounds of the log.
+    #[error(
+        "log of {group} is corrupt: its last index is {found:?}, but its metadata expects \
+         {expected:?}"
+    )]
+    WrongEnd {
+        group: GroupId,
+        expected: Option<u64>,
+        found: Option<u64>,
+    },
     /// A stored record cannot be read.
     #[error("log of {group} contains an unreadable {what}: {reason}")]
-    Unreadable { group: GroupId, what: &'static str, reason: String },
+    Unreadable {
+        group: GroupId,
+        what: &'static str,
+        reason: String,
+    },
     /// A metadata record is corrupt or was written in a different format version.
     #[error(
-        "column family {table}: the {what} of {group} is damaged: {reason}; the data on this disk cannot be \
-         trusted, so move the data directory away and join as a new node (see docs/guides/recovery.md)"
+        "column family {table}: the {what} of {group} is damaged: {reason}; the data on this disk \
+         cannot be trusted, so move the data directory away and join as a new node (see \
+         docs/guides/recovery.md)"
     )]
-    DamagedMeta { group: GroupId, table: &'static str, what: &'static str, reason: String },
+    DamagedMeta {
+        group: GroupId,
+        table: &'static str,
+        what: &'static str,
+        reason: String,
+    },
     /// The append would leave a gap in the log.
     #[error("cannot append entry {found} to the log of {group}: the next index is {expected}")]
-    NotConsecutive { group: GroupId, expected: u64, found: u64 },
+    NotConsecutive {
+        group: GroupId,
+        expected: u64,
+        found: u64,
+    },
     /// The snapshot exceeds the size limit.
     #[error("snapshot of {group} at {position} has {bytes} bytes; the limit is {limit}")]
-    SnapshotTooLarge { group: GroupId, position: LogPosition, bytes: usize, limit: usize },
+    SnapshotTooLarge {
+        group: GroupId,
+        position: LogPosition,
+        bytes: usize,
+        limit: usize,
+    },
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -74,7 +102,10 @@ pub enum GroupError {
     NotAMember { group: GroupId, me: MemberId },
     /// Only the leader can change the membership.
     #[error("{group} is led by {leader:?}, not by this node")]
-    NotLeader { group: GroupId, leader: Option<MemberId> },
+    NotLeader {
+        group: GroupId,
+        leader: Option<MemberId>,
+    },
     /// The membership change was rejected.
     #[error("{group} rejected the membership change: {reason}")]
     Membership { group: GroupId, reason: String },
@@ -98,9 +129,11 @@ pub enum ProposeError {
     /// This node's disk is nearly full. The entry was not proposed.
     #[error("this node's disk is nearly full: proposals are disabled until space is freed")]
     ReadOnly,
-    /// Leadership was lost, and the entry may or may not be committed. Check whether it was committed before proposing
-    /// it again.
-    #[error("leadership was lost and the entry may or may not be committed; the leader is {leader:?}")]
+    /// Leadership was lost, and the entry may or may not be committed. Check whether it was
+    /// committed before proposing it again.
+    #[error(
+        "leadership was lost and the entry may or may not be committed; the leader is {leader:?}"
+    )]
     Uncertain { leader: Option<MemberId> },
     /// The group has stopped, and the outcome of the proposal is unknown.
     #[error("the group has stopped")]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mesh30k_ledger::keys::Signature;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::AsyncRuntime;
 use serde::de::DeserializeOwned;
@@ -27,8 +27,8 @@ pub type PeerCheck = Arc<dyn Fn(MemberId, &StoreId) -> Result<(), PeerRejected> 
 pub enum PeerRejected {
     /// The member has lost its data directory, and with it the record of its past votes.
     #[error(
-        "node {member} has a different store id than the ledger records: it must not vote under its old id; restore \
-         its data directory or let it join as a new node"
+        "node {member} has a different store id than the ledger records: it must not vote under \
+         its old id; restore its data directory or let it join as a new node"
     )]
     WrongStore { member: MemberId },
     /// No data directory is registered for the member.
@@ -56,7 +56,8 @@ pub fn accept_any_peer() -> PeerCheck {
     Arc::new(|_, _| Ok(()))
 }
 
-/// The sender's member id and data directory id. They precede the body of every request and response.
+/// The sender's member id and data directory id. They precede the body of every request and
+/// response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sender {
     pub(crate) member: MemberId,
@@ -65,8 +66,8 @@ pub(crate) struct Sender {
 
 /// The body of a request frame: the request, and the proof of the sender's term or election.
 pub(crate) type RequestBody<RT> = (Request<RT>, Option<Proof>);
-/// The body of a response frame: the response, the proof of the responder's term, and its signed vote or pre-vote.
-/// In a rejection, the signature attests the responder's own term.
+/// The body of a response frame: the response, the proof of the responder's term, and its signed
+/// vote or pre-vote. In a rejection, the signature attests the responder's own term.
 pub(crate) type ResponseBody<RT> = (Response<RT>, Option<Proof>, Option<Signature>);
 
 #[derive(Serialize, Deserialize)]
@@ -75,12 +76,17 @@ pub(crate) enum Request<RT: AsyncRuntime> {
     Vote(VoteRequest<RaftConfig<RT>>),
     PreVote(VoteRequest<RaftConfig<RT>>),
     Append(AppendEntriesRequest<RaftConfig<RT>>),
-    Snapshot { vote: Vote, meta: SnapshotMeta, bytes: Opaque },
+    Snapshot {
+        vote: Vote,
+        meta: SnapshotMeta,
+        bytes: Opaque,
+    },
     TransferLeader(TransferLeaderRequest<RaftConfig<RT>>),
 }
 
 impl<RT: AsyncRuntime> Request<RT> {
-    /// Returns the sender's Raft vote. It contains the sender's term and the id of the leader or candidate.
+    /// Returns the sender's Raft vote. It contains the sender's term and the id of the leader or
+    /// candidate.
     pub(crate) fn vote(&self) -> &Vote {
         match self {
             Self::Vote(request) | Self::PreVote(request) => &request.vote,
@@ -103,11 +109,13 @@ pub(crate) enum Response<RT: AsyncRuntime> {
 }
 
 impl<RT: AsyncRuntime> Response<RT> {
-    /// Returns the responder's Raft vote if it rejects a request that had the vote `asked`. The requester must adopt
-    /// that vote if it is higher than its own.
+    /// Returns the responder's Raft vote if it rejects a request that had the vote `asked`. The
+    /// requester must adopt that vote if it is higher than its own.
     pub(crate) fn rejecting_vote(&mut self, asked: &Vote) -> Option<&mut Vote> {
         match self {
-            Self::Vote(response) | Self::PreVote(response) => (!response.vote_granted).then_some(&mut response.vote),
+            Self::Vote(response) | Self::PreVote(response) => {
+                (!response.vote_granted).then_some(&mut response.vote)
+            }
             Self::Append(AppendEntriesResponse::HigherVote(vote)) => Some(vote),
             Self::Snapshot(response) => (response.vote != *asked).then_some(&mut response.vote),
             Self::Append(_) | Self::TransferLeader(_) | Self::Refused(_) => None,
@@ -118,7 +126,9 @@ impl<RT: AsyncRuntime> Response<RT> {
 /// Encodes a frame as version, sender and body.
 pub(crate) fn encode<T: Serialize>(sender: Sender, body: &T) -> Result<Bytes, FrameError> {
     let head = postcard::to_stdvec(&(FRAME_VERSION, sender)).map_err(FrameError::Encode)?;
-    postcard::to_extend(body, head).map(Bytes::from).map_err(FrameError::Encode)
+    postcard::to_extend(body, head)
+        .map(Bytes::from)
+        .map_err(FrameError::Encode)
 }
 
 /// Decodes the output of [`encode`]. Rejects trailing bytes.
@@ -129,18 +139,31 @@ pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<(Sender, T), F
     }
     let (sender, rest) = postcard::take_from_bytes(rest).map_err(FrameError::Malformed)?;
     let (body, rest) = postcard::take_from_bytes(rest).map_err(FrameError::Malformed)?;
-    if rest.is_empty() { Ok((sender, body)) } else { Err(FrameError::Trailing { bytes: rest.len() }) }
+    if rest.is_empty() {
+        Ok((sender, body))
+    } else {
+        Err(FrameError::Trailing { bytes: rest.len() })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The wire fixtures pin the bodies, but read the version as any byte. This frame is written by hand.
+    /// The wire fixtures pin the bodies, but read the version as any byte. This frame is written by
+    /// hand.
     #[test]
     fn frame_of_release_0_1_is_read_and_written() {
-        let sender = Sender { member: 5, store_id: StoreId([7; 32]) };
-        let released = [[1_u8, 5].as_slice(), [7_u8; 32].as_slice(), [9_u8].as_slice()].concat();
+        let sender = Sender {
+            member: 5,
+            store_id: StoreId([7; 32]),
+        };
+        let released = [
+            [1_u8, 5].as_slice(),
+            [7_u8; 32].as_slice(),
+            [9_u8].as_slice(),
+        ]
+        .concat();
         assert_eq!(decode::<u8>(&released).unwrap(), (sender, 9));
         assert_eq!(encode(sender, &9_u8).unwrap().to_vec(), released);
     }

@@ -1,5 +1,6 @@
-//! Admission control for incoming Raft requests. A member stops following a leader if the application rejects one of
-//! that leader's entries. An example is a block whose timestamp is far in the future.
+//! Admission control for incoming Raft requests. A member stops following a leader if the
+//! application rejects one of that leader's entries. An example is a block whose timestamp is far
+//! in the future.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -20,21 +21,24 @@ use crate::raft::type_config::{Entry, RaftConfig, Vote};
 
 /// Filters requests before they reach Raft.
 ///
-/// If the application's policy rejects an entry, the gate drops the append that contains it. It also drops all further
-/// appends from that leader in that term, including heartbeats. Raft treats this as message loss, which is always safe.
-/// If a majority of the members drop the leader's messages, they elect a new leader and the entry is discarded.
-/// The leader's commit index does not exempt an entry, because the leader may lie about it. A membership that the ledger
-/// has not named is treated in the same way.
+/// If the application's policy rejects an entry, the gate drops the append that contains it. It
+/// also drops all further appends from that leader in that term, including heartbeats. Raft treats
+/// this as message loss, which is always safe. If a majority of the members drop the leader's
+/// messages, they elect a new leader and the entry is discarded. The leader's commit index does not
+/// exempt an entry, because the leader may lie about it. A membership that the ledger has not named
+/// is treated in the same way.
 ///
-/// A member becomes read-only when its disk is nearly full. The gate then rejects requests that require a write. A
-/// read-only leader is exempt, because it must still vote for a successor, and a vote takes only a few bytes.
+/// A member becomes read-only when its disk is nearly full. The gate then rejects requests that
+/// require a write. A read-only leader is exempt, because it must still vote for a successor, and a
+/// vote takes only a few bytes.
 pub(crate) struct Gate {
     group: GroupId,
     entry_policy: Option<EntryPolicy>,
     refused: Mutex<Option<Refused>>,
     heard: AtomicU64,
     read_only: AtomicBool,
-    /// Held from the check of a leader's request against the local log until Raft has queued the request.
+    /// Held from the check of a leader's request against the local log until Raft has queued the
+    /// request.
     pub(crate) order: futures::lock::Mutex<()>,
 }
 
@@ -90,8 +94,8 @@ impl Gate {
     ) -> Result<(), RpcError> {
         let is_written = match request {
             Request::Vote(_) | Request::PreVote(_) | Request::Snapshot { .. } => true,
-            // Allow heartbeats, so that the member still knows who the leader is. Storing a new term takes only a few
-            // bytes.
+            // Allow heartbeats, so that the member still knows who the leader is. Storing a new
+            // term takes only a few bytes.
             Request::Append(append) => !append.entries.is_empty(),
             Request::TransferLeader(transfer) => *transfer.to_node_id() == me,
         };
@@ -103,11 +107,22 @@ impl Gate {
 
     pub(crate) fn refused_entry(&self) -> Option<RefusedEntry> {
         let refused = self.refused.lock();
-        let Refused { leader: Vote { leader_id, .. }, entry, reason } = refused.as_ref()?;
-        let EntryPayload::Normal(bytes) = &entry.payload else { return None };
+        let Refused {
+            leader: Vote { leader_id, .. },
+            entry,
+            reason,
+        } = refused.as_ref()?;
+        let EntryPayload::Normal(bytes) = &entry.payload else {
+            return None;
+        };
         let leader = leader_id.voted_for;
         let term = leader_id.term;
-        Some(RefusedEntry { leader, term, entry: bytes.0.clone(), reason: reason.clone() })
+        Some(RefusedEntry {
+            leader,
+            term,
+            entry: bytes.0.clone(),
+            reason: reason.clone(),
+        })
     }
 
     /// Checks whether an append may be passed to Raft.
@@ -119,11 +134,17 @@ impl Gate {
     ) -> Result<(), RpcError> {
         let leader = append.vote.leader_id.voted_for;
         let check = |entry: &Entry| match (&entry.payload, &self.entry_policy) {
-            _ if local.has(&entry.log_id) || Some(entry.log_id.index) <= local.committed.map(|id| id.index) => Ok(()),
+            _ if local.has(&entry.log_id)
+                || Some(entry.log_id.index) <= local.committed.map(|id| id.index) =>
+            {
+                Ok(())
+            }
             (EntryPayload::Normal(bytes), Some(entry_policy)) => {
                 entry_policy(leader, &bytes.0).map_err(RpcError::Policy)
             }
-            (EntryPayload::Membership(membership), _) => admit_membership(membership, &append.vote, local, elections),
+            (EntryPayload::Membership(membership), _) => {
+                admit_membership(membership, &append.vote, local, elections)
+            }
             (EntryPayload::Normal(_) | EntryPayload::Blank, _) => Ok(()),
         };
         let mut refused = self.refused.lock();
@@ -134,7 +155,11 @@ impl Gate {
         for entry in &append.entries {
             if let Err(reason) = check(entry) {
                 tracing::warn!(group = %self.group, index = entry.log_id.index, "rejected entry from leader: {reason}");
-                *refused = Some(Refused { leader: append.vote, entry: entry.clone(), reason: reason.to_string() });
+                *refused = Some(Refused {
+                    leader: append.vote,
+                    entry: entry.clone(),
+                    reason: reason.to_string(),
+                });
                 return Err(reason);
             }
         }
@@ -143,7 +168,8 @@ impl Gate {
     }
 }
 
-/// Checks a membership from `leader`, and suspends the leader if no honest member could have sent it.
+/// Checks a membership from `leader`, and suspends the leader if no honest member could have sent
+/// it.
 pub(crate) fn admit_membership(
     membership: &Membership<MemberId, EmptyNode>,
     leader: &Vote,
@@ -152,10 +178,17 @@ pub(crate) fn admit_membership(
 ) -> Result<(), RpcError> {
     let member = leader.leader_id.voted_for;
     let term = leader.leader_id.term;
-    local.check_membership(membership, &elections.electorate).map_err(|refused| {
-        if refused.is_offence {
-            return elections.suspend_for(member, OffenceKind::InvalidMembership, term, refused.reason);
-        }
-        refused.reason
-    })
+    local
+        .check_membership(membership, &elections.electorate)
+        .map_err(|refused| {
+            if refused.is_offence {
+                return elections.suspend_for(
+                    member,
+                    OffenceKind::InvalidMembership,
+                    term,
+                    refused.reason,
+                );
+            }
+            refused.reason
+        })
 }

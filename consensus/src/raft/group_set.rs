@@ -39,8 +39,8 @@ pub struct GroupSet<RT: AsyncRuntime> {
     read_only: Arc<AtomicBool>,
 }
 
-/// The state of a group in the set. A group's id is reserved before startup begins, so that two concurrent starts
-/// cannot share a log.
+/// The state of a group in the set. A group's id is reserved before startup begins, so that two
+/// concurrent starts cannot share a log.
 enum Slot<RT: AsyncRuntime> {
     Starting,
     Running(Group<RT>),
@@ -59,7 +59,11 @@ impl<RT: AsyncRuntime> Clone for GroupSet<RT> {
 impl<RT: AsyncRuntime> GroupSet<RT> {
     /// Creates an empty set.
     pub fn new(config: GroupSetConfig) -> Self {
-        Self { config: Arc::new(config), groups: Arc::default(), read_only: Arc::default() }
+        Self {
+            config: Arc::new(config),
+            groups: Arc::default(),
+            read_only: Arc::default(),
+        }
     }
 
     /// Returns the preset configuration for a group on this node.
@@ -67,7 +71,9 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         let me = self.config.me;
         let store_id = self.config.store_id;
         match id.kind {
-            crate::group::GroupKind::Global => GroupConfig::global(id.epoch, id.generation, me, store_id),
+            crate::group::GroupKind::Global => {
+                GroupConfig::global(id.epoch, id.generation, me, store_id)
+            }
             crate::group::GroupKind::Sector => GroupConfig::sector(id, me, store_id),
         }
     }
@@ -75,7 +81,8 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     /// Starts a group. It accepts requests only from the voters of `electorate`.
     ///
     /// # Errors
-    /// Returns [`GroupError::Running`] if the group is already running, or any error from [`Group::start`].
+    /// Returns [`GroupError::Running`] if the group is already running, or any error from
+    /// [`Group::start`].
     pub async fn start(
         &self,
         config: GroupConfig,
@@ -90,7 +97,15 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         let shared = &self.config;
         let store = Arc::clone(&shared.store);
         let transport = Arc::clone(&shared.transport);
-        let started = Group::start(config, store, transport, Arc::clone(&shared.check), electorate, app).await;
+        let started = Group::start(
+            config,
+            store,
+            transport,
+            Arc::clone(&shared.check),
+            electorate,
+            app,
+        )
+        .await;
         self.write(|groups| match &started {
             Ok(running) => groups.insert(group, Slot::Running(running.clone())),
             Err(_) => groups.remove(&group),
@@ -109,14 +124,23 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         Ok(())
     }
 
-    /// Stops the predecessors of a group and deletes their logs. These are the groups of the same kind and sector with
-    /// an earlier epoch or generation. The caller must never start them again, because their votes are lost.
+    /// Stops the predecessors of a group and deletes their logs. These are the groups of the same
+    /// kind and sector with an earlier epoch or generation. The caller must never start them again,
+    /// because their votes are lost.
     ///
     /// # Errors
     /// Fails on a storage error. The next call deletes the rest.
     pub async fn delete_before(&self, successor: GroupId) -> Result<(), StoreError> {
-        let first = GroupId { epoch: 0, generation: 0, ..successor };
-        for id in self.ids().into_iter().filter(|id| (first..successor).contains(id)) {
+        let first = GroupId {
+            epoch: 0,
+            generation: 0,
+            ..successor
+        };
+        for id in self
+            .ids()
+            .into_iter()
+            .filter(|id| (first..successor).contains(id))
+        {
             // Ignore groups that another task has already stopped.
             self.stop(id).await.ok();
         }
@@ -142,11 +166,12 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         Ok(())
     }
 
-    /// Concurrently transfers leadership of all groups that this node leads, waiting at most [`STEP_DOWN_MAX`]. Returns
-    /// `true` if the node no longer leads any group.
+    /// Concurrently transfers leadership of all groups that this node leads, waiting at most
+    /// [`STEP_DOWN_MAX`]. Returns `true` if the node no longer leads any group.
     pub async fn step_down_all(&self) -> bool {
         let groups = self.ids().into_iter().filter_map(|id| self.get(id));
-        let handed = join_all(groups.map(|group| async move { group.step_down(STEP_DOWN_MAX).await })).await;
+        let handed =
+            join_all(groups.map(|group| async move { group.step_down(STEP_DOWN_MAX).await })).await;
         handed.into_iter().all(|is_without| is_without)
     }
 
@@ -183,17 +208,29 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     /// Returns the ids of the running groups.
     pub fn ids(&self) -> Vec<GroupId> {
         let groups = self.groups.read();
-        let running = groups.iter().filter(|(_, slot)| matches!(slot, Slot::Running(_)));
+        let running = groups
+            .iter()
+            .filter(|(_, slot)| matches!(slot, Slot::Running(_)));
         running.map(|(id, _)| *id).collect()
     }
 
-    /// Handles a request from another member's [`Transport`]. `from` is the sender as authenticated by the transport,
-    /// and must match the sender in the frame. Always returns a response; a refusal includes the reason.
-    pub async fn handle(&self, from: MemberId, group: GroupId, lane: RaftLane, request: &[u8]) -> Bytes {
+    /// Handles a request from another member's [`Transport`]. `from` is the sender as authenticated
+    /// by the transport, and must match the sender in the frame. Always returns a response; a
+    /// refusal includes the reason.
+    pub async fn handle(
+        &self,
+        from: MemberId,
+        group: GroupId,
+        lane: RaftLane,
+        request: &[u8],
+    ) -> Bytes {
         match self.get(group) {
             Some(running) => running.handle(from, lane, request).await,
             None => {
-                let me = Sender { member: self.config.me, store_id: self.config.store_id };
+                let me = Sender {
+                    member: self.config.me,
+                    store_id: self.config.store_id,
+                };
                 serve::refuse::<RT>(me, GroupError::Unknown { group }.to_string())
             }
         }

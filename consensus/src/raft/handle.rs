@@ -25,8 +25,8 @@ use crate::raft::serve::Server;
 use crate::raft::step_down::{TAKEOVER_TIMEOUT, TransferTarget, next_leader};
 use crate::raft::type_config::{RaftConfig, position};
 use crate::raft::{
-    Electorate, GroupConfig, GroupError, Leadership, LeadershipWatch, LogStore, Offence, OffenceKind, Opaque, Proof,
-    ProposeError, RaftLog, RefusedEntry, Stage, StateMachine,
+    Electorate, GroupConfig, GroupError, Leadership, LeadershipWatch, LogStore, Offence,
+    OffenceKind, Opaque, Proof, ProposeError, RaftLog, RefusedEntry, Stage, StateMachine,
 };
 use crate::storage::KvStore;
 use crate::transport::{MAX_ENTRY_BYTES, RaftLane, Transport};
@@ -78,8 +78,8 @@ impl Drop for InFlightSlot<'_> {
 }
 
 impl<RT: AsyncRuntime> Group<RT> {
-    /// Opens the group's log, replays the entries known to be committed and starts Raft. The group accepts requests
-    /// only from the voters of `electorate`.
+    /// Opens the group's log, replays the entries known to be committed and starts Raft. The group
+    /// accepts requests only from the voters of `electorate`.
     pub async fn start(
         config: GroupConfig,
         store: Arc<dyn KvStore>,
@@ -95,9 +95,14 @@ impl<RT: AsyncRuntime> Group<RT> {
         let gate = Arc::new(Gate::new(group, app.entry_policy()));
         let started_at = RaftConfig::<RT>::now();
         let clock = Box::new(move || started_at.elapsed());
-        let elections = Arc::new(Elections::open(&config, electorate, Arc::clone(&store), clock).map_err(log_error)?);
+        let elections = Arc::new(
+            Elections::open(&config, electorate, Arc::clone(&store), clock).map_err(log_error)?,
+        );
         let machine = StateMachine::open(store, group, app).map_err(log_error)?;
-        let me = Sender { member: config.me, store_id: config.store_id };
+        let me = Sender {
+            member: config.me,
+            store_id: config.store_id,
+        };
         let append_ttl = Duration::from_millis(config.timing.election_max_ms);
         let network = Network::<RT> {
             group,
@@ -109,42 +114,68 @@ impl<RT: AsyncRuntime> Group<RT> {
             runtime: PhantomData,
         };
         let log = LogStore::<RT>::new(Arc::new(log));
-        let log = if machine.may_wait() { log.hide_committed() } else { log };
+        let log = if machine.may_wait() {
+            log.hide_committed()
+        } else {
+            log
+        };
         let started = Raft::new(config.me, openraft_config, network, log, machine.clone()).await;
-        let raft = started.map_err(|e| GroupError::Stopped { group, reason: e.to_string() })?;
-        Ok(Self { config, raft, machine, check, elections, gate, in_flight: Arc::new(AtomicUsize::new(0)) })
+        let raft = started.map_err(|e| GroupError::Stopped {
+            group,
+            reason: e.to_string(),
+        })?;
+        Ok(Self {
+            config,
+            raft,
+            machine,
+            check,
+            elections,
+            gate,
+            in_flight: Arc::new(AtomicUsize::new(0)),
+        })
     }
 
     pub const fn id(&self) -> GroupId {
         self.config.id
     }
 
-    /// Sets the initial members of a new group, all as voters. Idempotent: every member may call this with the same
-    /// list.
+    /// Sets the initial members of a new group, all as voters. Idempotent: every member may call
+    /// this with the same list.
     ///
     /// # Errors
-    /// Returns [`GroupError::NotAMember`] if the list does not include this node, or [`GroupError::Stopped`].
+    /// Returns [`GroupError::NotAMember`] if the list does not include this node, or
+    /// [`GroupError::Stopped`].
     pub async fn initialize(&self, members: &BTreeSet<MemberId>) -> Result<(), GroupError> {
-        let nodes: BTreeMap<_, _> = members.iter().map(|member| (*member, EmptyNode::new())).collect();
+        let nodes: BTreeMap<_, _> = members
+            .iter()
+            .map(|member| (*member, EmptyNode::new()))
+            .collect();
         match self.raft.initialize(nodes).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(InitializeError::NotInMembers(_))) => {
-                Err(GroupError::NotAMember { group: self.id(), me: self.config.me })
+                Err(GroupError::NotAMember {
+                    group: self.id(),
+                    me: self.config.me,
+                })
             }
             Err(RaftError::Fatal(fatal)) => Err(self.stopped(&fatal)),
         }
     }
 
-    /// Proposes an entry and returns once it is committed and applied locally. If no majority is reachable, this waits
-    /// indefinitely. Wrap the call in a timeout, and treat a timeout like [`ProposeError::Uncertain`].
+    /// Proposes an entry and returns once it is committed and applied locally. If no majority is
+    /// reachable, this waits indefinitely. Wrap the call in a timeout, and treat a timeout like
+    /// [`ProposeError::Uncertain`].
     ///
     /// # Errors
-    /// Returns [`ProposeError`]. After `Uncertain` or `Stopped`, the entry may still be committed. After any other
-    /// error, it was not proposed.
+    /// Returns [`ProposeError`]. After `Uncertain` or `Stopped`, the entry may still be committed.
+    /// After any other error, it was not proposed.
     pub async fn propose(&self, entry: impl Into<Bytes>) -> Result<Proposed, ProposeError> {
         let entry = entry.into();
         if entry.len() > MAX_ENTRY_BYTES {
-            return Err(ProposeError::TooLarge { bytes: entry.len(), limit: MAX_ENTRY_BYTES });
+            return Err(ProposeError::TooLarge {
+                bytes: entry.len(),
+                limit: MAX_ENTRY_BYTES,
+            });
         }
         if self.gate.is_read_only() {
             return Err(ProposeError::ReadOnly);
@@ -152,17 +183,27 @@ impl<RT: AsyncRuntime> Group<RT> {
         let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
         let place = InFlightSlot(&self.in_flight);
         if before >= MAX_PROPOSALS_IN_FLIGHT {
-            return Err(ProposeError::Busy { in_flight: before, limit: MAX_PROPOSALS_IN_FLIGHT });
+            return Err(ProposeError::Busy {
+                in_flight: before,
+                limit: MAX_PROPOSALS_IN_FLIGHT,
+            });
         }
         let written = self.raft.client_write(Opaque(entry)).await;
         drop(place);
         match written {
-            Ok(written) => Ok(Proposed { position: position(&written.log_id), response: written.data.0 }),
+            Ok(written) => Ok(Proposed {
+                position: position(&written.log_id),
+                response: written.data.0,
+            }),
             Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(forward))) => {
-                Err(ProposeError::Uncertain { leader: forward.leader_id })
+                Err(ProposeError::Uncertain {
+                    leader: forward.leader_id,
+                })
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
-                Err(ProposeError::NotLeader { leader: forward.leader_id })
+                Err(ProposeError::NotLeader {
+                    leader: forward.leader_id,
+                })
             }
             // The remaining errors occur only for membership changes and conditional writes.
             Err(RaftError::APIError(_)) => Err(ProposeError::NotLeader { leader: None }),
@@ -172,9 +213,27 @@ impl<RT: AsyncRuntime> Group<RT> {
 
     /// Handles a request from member `from`, which the transport has authenticated.
     pub async fn handle(&self, from: MemberId, lane: RaftLane, request: &[u8]) -> Bytes {
-        let me = Sender { member: self.config.me, store_id: self.config.store_id };
-        let Self { raft, machine, gate, check, elections, .. } = self;
-        Server { raft, machine, gate, check, elections }.serve(me, from, lane, request).await
+        let me = Sender {
+            member: self.config.me,
+            store_id: self.config.store_id,
+        };
+        let Self {
+            raft,
+            machine,
+            gate,
+            check,
+            elections,
+            ..
+        } = self;
+        Server {
+            raft,
+            machine,
+            gate,
+            check,
+            elections,
+        }
+        .serve(me, from, lane, request)
+        .await
     }
 
     /// Returns the current term and leader.
@@ -182,11 +241,18 @@ impl<RT: AsyncRuntime> Group<RT> {
         Leadership::of(&self.raft.server_metrics().borrow_watched())
     }
 
-    /// Returns the error that has stopped the group, such as a failed write. A shutdown is not a failure.
+    /// Returns the error that has stopped the group, such as a failed write. A shutdown is not a
+    /// failure.
     ///
     /// A failed group keeps reporting its last leadership, so its owner must restart it.
     pub fn failure(&self) -> Option<GroupError> {
-        let fatal = self.raft.metrics().borrow_watched().running_state.clone().err()?;
+        let fatal = self
+            .raft
+            .metrics()
+            .borrow_watched()
+            .running_state
+            .clone()
+            .err()?;
         if matches!(fatal, Fatal::Stopped) {
             return None;
         }
@@ -212,35 +278,52 @@ impl<RT: AsyncRuntime> Group<RT> {
         self.leadership().is_leader
     }
 
-    /// Returns whether this node is the leader and has applied all entries of earlier terms. Only then may it propose
-    /// entries that depend on the current state.
+    /// Returns whether this node is the leader and has applied all entries of earlier terms. Only
+    /// then may it propose entries that depend on the current state.
     pub fn is_ready_leader(&self) -> bool {
         let now = self.leadership();
-        now.is_leader && self.last_applied().is_some_and(|applied| applied.term == now.term)
+        now.is_leader
+            && self
+                .last_applied()
+                .is_some_and(|applied| applied.term == now.term)
     }
 
     /// Returns the position of the last applied entry.
     pub fn last_applied(&self) -> Option<LogPosition> {
-        self.raft.metrics().borrow_watched().last_applied.as_ref().map(position)
+        self.raft
+            .metrics()
+            .borrow_watched()
+            .last_applied
+            .as_ref()
+            .map(position)
     }
 
     /// Returns the voters in the log's latest membership configuration.
     pub fn voters(&self) -> BTreeSet<MemberId> {
-        self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect()
+        self.raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .voter_ids()
+            .collect()
     }
 
-    /// Starts a leadership transfer to another voter. Returns once the request is sent. Use `watch` to learn the
-    /// outcome.
+    /// Starts a leadership transfer to another voter. Returns once the request is sent. Use `watch`
+    /// to learn the outcome.
     pub async fn transfer_leader(&self, to: MemberId) -> Result<(), GroupError> {
-        self.raft.trigger().transfer_leader(to).await.map_err(|fatal| self.stopped(&fatal))
+        self.raft
+            .trigger()
+            .transfer_leader(to)
+            .await
+            .map_err(|fatal| self.stopped(&fatal))
     }
 
-    /// Revokes the leader lease of member `gone` for the rest of the term. Does nothing unless `gone` is the current
-    /// leader.
+    /// Revokes the leader lease of member `gone` for the rest of the term. Does nothing unless
+    /// `gone` is the current leader.
     ///
-    /// This member can then start an election or grant votes without waiting for the lease to expire, even if
-    /// heartbeats resume. If the leader is in fact still running, it keeps its role as long as its heartbeats reach
-    /// every member in time.
+    /// This member can then start an election or grant votes without waiting for the lease to
+    /// expire, even if heartbeats resume. If the leader is in fact still running, it keeps its role
+    /// as long as its heartbeats reach every member in time.
     pub async fn revoke_lease(&self, gone: MemberId) {
         let (leader, vote) = {
             let receiver = self.raft.server_metrics();
@@ -248,24 +331,30 @@ impl<RT: AsyncRuntime> Group<RT> {
             (metrics.current_leader, metrics.vote)
         };
         if leader == Some(gone) && gone != self.config.me {
-            // openraft has no API to revoke a lease. As a workaround, request a leadership transfer to `gone`, which
-            // cancels the lease on every other member. Errors are ignored, because a stopped group has no lease.
-            self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, gone, None)).await.ok();
+            // openraft has no API to revoke a lease. As a workaround, request a leadership transfer
+            // to `gone`, which cancels the lease on every other member. Errors are ignored, because
+            // a stopped group has no lease.
+            self.raft
+                .handle_transfer_leader(TransferLeaderRequest::new(vote, gone, None))
+                .await
+                .ok();
         }
     }
 
-    /// Transfers leadership if this node is the leader, and waits until another node leads. Returns `true` if this node
-    /// is no longer the leader.
+    /// Transfers leadership if this node is the leader, and waits until another node leads. Returns
+    /// `true` if this node is no longer the leader.
     ///
-    /// The target is the most up-to-date voter that responded recently and is not suspended. If that voter does not take
-    /// over, the next one is tried. The call gives up after `within`, or immediately if there is no such voter.
+    /// The target is the most up-to-date voter that responded recently and is not suspended. If
+    /// that voter does not take over, the next one is tried. The call gives up after `within`, or
+    /// immediately if there is no such voter.
     pub async fn step_down(&self, within: Duration) -> bool {
         if !self.is_leader() {
             return true;
         }
         let handed = RaftConfig::<RT>::timeout(within, self.ask_each_in_turn()).await;
         if handed.is_err() || self.is_leader() {
-            tracing::warn!(group = %self.id(), "leadership transfer failed; the remaining voters must hold an election");
+            tracing::warn!(group = %self.id(), "leadership transfer failed; the remaining voters \
+                must hold an election");
         }
         !self.is_leader()
     }
@@ -273,13 +362,17 @@ impl<RT: AsyncRuntime> Group<RT> {
     async fn ask_each_in_turn(&self) {
         let mut asked = BTreeMap::new();
         while self.is_leader() {
-            let Some(to) = self.next_leader(&asked) else { return };
+            let Some(to) = self.next_leader(&asked) else {
+                return;
+            };
             *asked.entry(to).or_default() += 1;
             if self.transfer_leader(to).await.is_err() {
                 return;
             }
             // If the voter does not take over in time, try the other voters before retrying it.
-            RaftConfig::<RT>::timeout(TAKEOVER_TIMEOUT, self.another_leads()).await.ok();
+            RaftConfig::<RT>::timeout(TAKEOVER_TIMEOUT, self.another_leads())
+                .await
+                .ok();
         }
         self.another_leads().await;
     }
@@ -294,11 +387,19 @@ impl<RT: AsyncRuntime> Group<RT> {
             .membership_config
             .voter_ids()
             .filter(|member| *member != self.config.me && !self.is_suspended(*member));
-        next_leader(others.map(|member| TransferTarget {
-            member,
-            matched: matched.get(&member).and_then(Option::as_ref).map(|id| id.index),
-            is_heard: heard.get(&member).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < lease),
-            asked: asked.get(&member).copied().unwrap_or_default(),
+        next_leader(others.map(|member| {
+            TransferTarget {
+                member,
+                matched: matched
+                    .get(&member)
+                    .and_then(Option::as_ref)
+                    .map(|id| id.index),
+                is_heard: heard
+                    .get(&member)
+                    .and_then(Option::as_ref)
+                    .is_some_and(|at| at.elapsed() < lease),
+                asked: asked.get(&member).copied().unwrap_or_default(),
+            }
         }))
     }
 
@@ -311,23 +412,32 @@ impl<RT: AsyncRuntime> Group<RT> {
         }
     }
 
-    /// Returns the voters that have asked this member for a pre-vote within the last five election timeouts. They are
-    /// running, but follow no leader.
+    /// Returns the voters that have asked this member for a pre-vote within the last five election
+    /// timeouts. They are running, but follow no leader.
     pub fn leaderless_voters(&self) -> Vec<MemberId> {
-        self.elections.conduct(|conduct, now| conduct.leaderless(now))
+        self.elections
+            .conduct(|conduct, now| conduct.leaderless(now))
     }
 
-    /// Suspends a voter: this member neither votes for it nor follows it for [`SUSPENSION`](super::SUSPENSION), doubled
-    /// for each earlier offence. Does nothing while the voter is already suspended. A leader that suspends itself must
-    /// also [step down](Self::step_down).
+    /// Suspends a voter: this member neither votes for it nor follows it for
+    /// [`SUSPENSION`](super::SUSPENSION), doubled for each earlier offence. Does nothing while the
+    /// voter is already suspended. A leader that suspends itself must also
+    /// [step down](Self::step_down).
     pub fn suspend(&self, member: MemberId, kind: OffenceKind, term: u64, evidence: String) {
         self.elections.suspend(member, kind, term, evidence);
     }
 
-    /// Continues a suspension after a restart or from an earlier group. The group does not store offences.
+    /// Continues a suspension after a restart or from an earlier group. The group does not store
+    /// offences.
     pub fn resume_suspension(&self, offence: Offence) {
-        if self.elections.electorate.voters().contains_key(&offence.member) {
-            self.elections.conduct(|conduct, now| conduct.resume(now, offence));
+        if self
+            .elections
+            .electorate
+            .voters()
+            .contains_key(&offence.member)
+        {
+            self.elections
+                .conduct(|conduct, now| conduct.resume(now, offence));
         }
     }
 
@@ -338,36 +448,46 @@ impl<RT: AsyncRuntime> Group<RT> {
 
     /// Returns whether a voter has a suspension that has not ended.
     pub fn is_suspended(&self, member: MemberId) -> bool {
-        self.elections.conduct(|conduct, now| conduct.is_suspended(now, member))
+        self.elections
+            .conduct(|conduct, now| conduct.is_suspended(now, member))
     }
 
-    /// Returns the entry that the application's policy has rejected, until this member accepts another append.
+    /// Returns the entry that the application's policy has rejected, until this member accepts
+    /// another append.
     pub fn refused_entry(&self) -> Option<RefusedEntry> {
         self.gate.refused_entry()
     }
 
     /// Returns the votes that elected the current leader, if this member has them.
     ///
-    /// On the leader, the result is `None` if voters or keys have changed and the votes are no longer a majority. A new
-    /// or returning member would not follow that leader, so the caller must restart the group, which ends the term.
+    /// On the leader, the result is `None` if voters or keys have changed and the votes are no
+    /// longer a majority. A new or returning member would not follow that leader, so the caller
+    /// must restart the group, which ends the term.
     pub fn election_proof(&self) -> Option<Proof> {
-        let Leadership { term, leader, is_leader } = self.leadership();
+        let Leadership {
+            term,
+            leader,
+            is_leader,
+        } = self.leadership();
         if is_leader {
-            return Some(self.elections.own_proof(Stage::Vote, term)).filter(|proof| self.elections.is_valid(proof));
+            return Some(self.elections.own_proof(Stage::Vote, term))
+                .filter(|proof| self.elections.is_valid(proof));
         }
-        let elects = |proof: &Proof| (proof.stage, proof.term, Some(proof.candidate)) == (Stage::Vote, term, leader);
+        let elects = |proof: &Proof| {
+            (proof.stage, proof.term, Some(proof.candidate)) == (Stage::Vote, term, leader)
+        };
         self.elections.highest().filter(elects)
     }
 
-    /// Returns the number of appends and heartbeats accepted since startup. If the value changes between two calls,
-    /// this member has heard from a leader in the meantime.
+    /// Returns the number of appends and heartbeats accepted since startup. If the value changes
+    /// between two calls, this member has heard from a leader in the meantime.
     pub fn heard(&self) -> u64 {
         self.gate.heard()
     }
 
-    /// Enables or disables read-only mode, which is used when the disk is nearly full. A read-only member does not
-    /// propose, accept entries, vote or start elections, but still receives heartbeats. A leader should also [step
-    /// down](Self::step_down).
+    /// Enables or disables read-only mode, which is used when the disk is nearly full. A read-only
+    /// member does not propose, accept entries, vote or start elections, but still receives
+    /// heartbeats. A leader should also [step down](Self::step_down).
     pub fn set_read_only(&self, read_only: bool) {
         self.gate.set_read_only(read_only);
         self.raft.runtime_config().elect(!read_only);
@@ -382,19 +502,29 @@ impl<RT: AsyncRuntime> Group<RT> {
     /// # Errors
     /// Returns [`GroupError::NotLeader`], [`GroupError::Membership`] or [`GroupError::Stopped`].
     pub async fn add_learner(&self, learner: MemberId) -> Result<(), GroupError> {
-        // An earlier leader may have filled the learner list. One more learner would get this leader suspended.
-        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        // An earlier leader may have filled the learner list. One more learner would get this
+        // leader suspended.
+        let membership = Arc::clone(
+            &self
+                .raft
+                .server_metrics()
+                .borrow_watched()
+                .membership_config,
+        );
         let learners: BTreeSet<MemberId> = membership.membership().learner_ids().collect();
         if learners.len() >= LEARNERS_MAX {
-            let removed = self.raft.change_membership(ChangeMembers::RemoveNodes(learners), false).await;
+            let removed = self
+                .raft
+                .change_membership(ChangeMembers::RemoveNodes(learners), false)
+                .await;
             removed.map_err(|e| self.change_error(e))?;
         }
         let added = self.raft.add_learner(learner, EmptyNode::new(), true).await;
         added.map(drop).map_err(|e| self.change_error(e))
     }
 
-    /// Replaces the voters using joint consensus. New voters must first be added as learners, and removed voters leave
-    /// the group. Must be called on the leader.
+    /// Replaces the voters using joint consensus. New voters must first be added as learners, and
+    /// removed voters leave the group. Must be called on the leader.
     ///
     /// # Errors
     /// Returns [`GroupError::NotLeader`], [`GroupError::Membership`] or [`GroupError::Stopped`].
@@ -406,7 +536,11 @@ impl<RT: AsyncRuntime> Group<RT> {
 
     /// Triggers a snapshot immediately, for tests and for fast shutdown.
     pub async fn snapshot_now(&self) -> Result<(), GroupError> {
-        self.raft.trigger().snapshot().await.map_err(|fatal| self.stopped(&fatal))
+        self.raft
+            .trigger()
+            .snapshot()
+            .await
+            .map_err(|fatal| self.stopped(&fatal))
     }
 
     /// Stops the group. In-flight proposals fail with [`ProposeError::Stopped`].
@@ -418,16 +552,29 @@ impl<RT: AsyncRuntime> Group<RT> {
     }
 
     fn stopped(&self, fatal: &Fatal<RaftConfig<RT>>) -> GroupError {
-        GroupError::Stopped { group: self.id(), reason: fatal.to_string() }
+        GroupError::Stopped {
+            group: self.id(),
+            reason: fatal.to_string(),
+        }
     }
 
-    fn change_error(&self, error: RaftError<RaftConfig<RT>, ClientWriteError<RaftConfig<RT>>>) -> GroupError {
+    fn change_error(
+        &self,
+        error: RaftError<RaftConfig<RT>, ClientWriteError<RaftConfig<RT>>>,
+    ) -> GroupError {
         match error {
             RaftError::Fatal(fatal) => self.stopped(&fatal),
             RaftError::APIError(
-                ClientWriteError::ForwardToLeader(forward) | ClientWriteError::LogEntryDiscarded(forward),
-            ) => GroupError::NotLeader { group: self.id(), leader: forward.leader_id },
-            RaftError::APIError(other) => GroupError::Membership { group: self.id(), reason: other.to_string() },
+                ClientWriteError::ForwardToLeader(forward)
+                | ClientWriteError::LogEntryDiscarded(forward),
+            ) => GroupError::NotLeader {
+                group: self.id(),
+                leader: forward.leader_id,
+            },
+            RaftError::APIError(other) => GroupError::Membership {
+                group: self.id(),
+                reason: other.to_string(),
+            },
         }
     }
 }

@@ -21,7 +21,11 @@ pub struct Leadership {
 impl Leadership {
     pub(crate) fn of<RT: AsyncRuntime>(metrics: &RaftServerMetrics<RaftConfig<RT>>) -> Self {
         let is_leader = metrics.state.is_leader();
-        Self { term: metrics.vote.leader_id().term, leader: metrics.current_leader, is_leader }
+        Self {
+            term: metrics.vote.leader_id().term,
+            leader: metrics.current_leader,
+            is_leader,
+        }
     }
 }
 
@@ -32,12 +36,17 @@ pub struct LeadershipWatch<RT: AsyncRuntime> {
 }
 
 impl<RT: AsyncRuntime> LeadershipWatch<RT> {
-    pub(crate) const fn new(receiver: WatchReceiverOf<RaftConfig<RT>, RaftServerMetrics<RaftConfig<RT>>>) -> Self {
-        Self { receiver, last: None }
+    pub(crate) const fn new(
+        receiver: WatchReceiverOf<RaftConfig<RT>, RaftServerMetrics<RaftConfig<RT>>>,
+    ) -> Self {
+        Self {
+            receiver,
+            last: None,
+        }
     }
 
-    /// Waits for the next change of term or leader and returns the new state. The first call returns the current state
-    /// immediately. Returns `None` once the group has stopped.
+    /// Waits for the next change of term or leader and returns the new state. The first call
+    /// returns the current state immediately. Returns `None` once the group has stopped.
     pub async fn changed(&mut self) -> Option<Leadership> {
         loop {
             // Do not hold the guard across an await, because it blocks openraft's writes.

@@ -25,22 +25,33 @@ pub struct LogStore<RT> {
 
 impl<RT> Clone for LogStore<RT> {
     fn clone(&self) -> Self {
-        Self { log: Arc::clone(&self.log), ..*self }
+        Self {
+            log: Arc::clone(&self.log),
+            ..*self
+        }
     }
 }
 
 impl<RT> LogStore<RT> {
     /// Wraps an opened log.
     pub const fn new(log: Arc<RaftLog>) -> Self {
-        Self { log, reports_committed: true, runtime: PhantomData }
+        Self {
+            log,
+            reports_committed: true,
+            runtime: PhantomData,
+        }
     }
 
-    /// Hides the stored commit index from openraft, which defers log replay until the group is running. Normally
-    /// openraft replays all committed entries before the group starts. With the index hidden, replay begins once a
-    /// leader has reported the commit index. It starts after the application's durable position.
+    /// Hides the stored commit index from openraft, which defers log replay until the group is
+    /// running. Normally openraft replays all committed entries before the group starts. With the
+    /// index hidden, replay begins once a leader has reported the commit index. It starts after the
+    /// application's durable position.
     #[must_use]
     pub fn hide_committed(self) -> Self {
-        Self { reports_committed: false, ..self }
+        Self {
+            reports_committed: false,
+            ..self
+        }
     }
 }
 
@@ -66,31 +77,42 @@ impl<RT: AsyncRuntime> RaftLogReader<RaftConfig<RT>> for LogStore<RT> {
         Ok(self.log.read(indices(&range), usize::MAX)?)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, io::Error> {
         Ok(self.log.read(start..end, MAX_BATCH_BYTES)?)
     }
 
-    /// Streams entries one page at a time. This avoids loading a lagging member's whole backlog into memory.
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
+    /// Streams entries one page at a time. This avoids loading a lagging member's whole backlog
+    /// into memory.
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let log = Arc::clone(&self.log);
         let page = Vec::new().into_iter();
-        futures::stream::unfold((log, indices(&range), page), |(log, mut range, mut page)| async move {
-            if let Some(entry) = page.next() {
-                return Some((Ok(entry), (log, range, page)));
-            }
-            match log.read(range.clone(), MAX_BATCH_BYTES) {
-                Ok(entries) => {
-                    range.start = entries.last()?.log_id.index.saturating_add(1);
-                    page = entries.into_iter();
-                    page.next().map(|entry| (Ok(entry), (log, range, page)))
+        futures::stream::unfold(
+            (log, indices(&range), page),
+            |(log, mut range, mut page)| async move {
+                if let Some(entry) = page.next() {
+                    return Some((Ok(entry), (log, range, page)));
                 }
-                // Yield the error, and set an empty range to end the stream.
-                Err(error) => Some((Err(error.into()), (log, 0..0, page))),
-            }
-        })
+                match log.read(range.clone(), MAX_BATCH_BYTES) {
+                    Ok(entries) => {
+                        range.start = entries.last()?.log_id.index.saturating_add(1);
+                        page = entries.into_iter();
+                        page.next().map(|entry| (Ok(entry), (log, range, page)))
+                    }
+                    // Yield the error, and set an empty range to end the stream.
+                    Err(error) => Some((Err(error.into()), (log, 0..0, page))),
+                }
+            },
+        )
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -103,7 +125,10 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
 
     async fn get_log_state(&mut self) -> Result<LogState<RaftConfig<RT>>, io::Error> {
         let (purged, last) = self.log.extent();
-        Ok(LogState { last_purged_log_id: purged.map(log_id), last_log_id: last.map(log_id) })
+        Ok(LogState {
+            last_purged_log_id: purged.map(log_id),
+            last_log_id: last.map(log_id),
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {
@@ -113,8 +138,11 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let (saved, on_disk) = RaftConfig::<RT>::oneshot();
         // The receiver is dropped only when the group is shutting down.
-        self.log.save_vote(vote, Box::new(move |result| drop(saved.send(result))))?;
-        let result = on_disk.await.map_err(|_| io::Error::other("the store stopped before the vote was on disk"))?;
+        self.log
+            .save_vote(vote, Box::new(move |result| drop(saved.send(result))))?;
+        let result = on_disk
+            .await
+            .map_err(|_| io::Error::other("the store stopped before the vote was on disk"))?;
         Ok(result?)
     }
 
@@ -129,7 +157,11 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
         Ok(self.log.read_committed()?.map(log_id))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<RaftConfig<RT>>) -> Result<(), io::Error>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: IOFlushed<RaftConfig<RT>>,
+    ) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -141,7 +173,9 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        Ok(self.log.truncate_after(last_log_id.map(|last| last.index))?)
+        Ok(self
+            .log
+            .truncate_after(last_log_id.map(|last| last.index))?)
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {

@@ -1,5 +1,5 @@
-//! Validation of a leader's entries, commit index, snapshots and memberships against the local log. openraft assumes
-//! that they are consistent, and panics or corrupts its state if they are not.
+//! Validation of a leader's entries, commit index, snapshots and memberships against the local log.
+//! openraft assumes that they are consistent, and panics or corrupts its state if they are not.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,11 @@ impl Local {
             committed: state.local_committed().copied(),
             last: ids.last().copied(),
             id_at: Box::new(move |index| ids.get(index)),
-            voter_sets: state.membership_state.effective().get_joint_config().clone(),
+            voter_sets: state
+                .membership_state
+                .effective()
+                .get_joint_config()
+                .clone(),
         }
     }
 
@@ -49,51 +53,99 @@ impl Local {
         (self.id_at)(id.index) == Some(*id)
     }
 
-    /// Rewrites a well-formed append so that it can neither change committed entries nor commit beyond the log.
+    /// Rewrites a well-formed append so that it can neither change committed entries nor commit
+    /// beyond the log.
     ///
-    /// A conflict is no offence. A Byzantine leader can commit different entries on different members, and an honest
-    /// leader then inherits one of these orders. The part of the append that covers committed entries is dropped
-    /// instead of refused, so that this member keeps counting towards the quorum.
+    /// A conflict is no offence. A Byzantine leader can commit different entries on different
+    /// members, and an honest leader then inherits one of these orders. The part of the append that
+    /// covers committed entries is dropped instead of refused, so that this member keeps counting
+    /// towards the quorum.
     pub(crate) fn fit<RT: AsyncRuntime>(
         &self,
         append: &mut AppendEntriesRequest<RaftConfig<RT>>,
     ) -> Result<(), RpcError> {
         let end = |append: &AppendEntriesRequest<RaftConfig<RT>>| {
-            append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id).map(|id| id.index)
+            append
+                .entries
+                .last()
+                .map(|entry| entry.log_id)
+                .or(append.prev_log_id)
+                .map(|id| id.index)
         };
         self.raise_inherited_terms(append);
         if let Some(committed) = self.committed
-            && append.prev_log_id.is_none_or(|prev| prev.index <= committed.index)
+            && append
+                .prev_log_id
+                .is_none_or(|prev| prev.index <= committed.index)
         {
             append.prev_log_id = (end(append) >= Some(committed.index)).then_some(committed);
-            append.entries.retain(|entry| entry.log_id.index > committed.index);
-            if append.entries.first().is_some_and(|first| first.log_id < committed) {
+            append
+                .entries
+                .retain(|entry| entry.log_id.index > committed.index);
+            if append
+                .entries
+                .first()
+                .is_some_and(|first| first.log_id < committed)
+            {
                 return Err(RpcError::StaleEntries { committed });
             }
         }
-        let ids = || append.prev_log_id.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
+        let ids = || {
+            append
+                .prev_log_id
+                .into_iter()
+                .chain(append.entries.iter().map(|entry| entry.log_id))
+        };
         // If the last entry is from this leader, the whole log is a prefix of the leader's log.
-        let own_end = self.last.filter(|last| last.leader_id.term == append.vote.leader_id.term).map(|last| last.index);
-        let conflicts = |id: &LogId| Some(id.index) <= own_end && Some(*id) != self.committed && !self.has(id);
+        let own_end = self
+            .last
+            .filter(|last| last.leader_id.term == append.vote.leader_id.term)
+            .map(|last| last.index);
+        let conflicts =
+            |id: &LogId| Some(id.index) <= own_end && Some(*id) != self.committed && !self.has(id);
         if let Some(id) = ids().find(conflicts) {
             return Err(RpcError::TruncatesOwnEntries { id });
         }
-        let is_consecutive = append.prev_log_id.is_none_or(|prev| Some(prev) == self.committed || self.has(&prev));
-        let commit =
-            if is_consecutive { append.leader_commit.map(|id| id.index).min(end(append).max(own_end)) } else { None };
-        let commit = commit.and_then(|index| ids().find(|id| id.index == index).or_else(|| (self.id_at)(index)));
+        let is_consecutive = append
+            .prev_log_id
+            .is_none_or(|prev| Some(prev) == self.committed || self.has(&prev));
+        let commit = if is_consecutive {
+            append
+                .leader_commit
+                .map(|id| id.index)
+                .min(end(append).max(own_end))
+        } else {
+            None
+        };
+        let commit = commit.and_then(|index| {
+            ids()
+                .find(|id| id.index == index)
+                .or_else(|| (self.id_at)(index))
+        });
         append.leader_commit = commit;
         Ok(())
     }
 
-    /// Gives the entries after the committed one at least its term, because terms must not decrease along the log.
+    /// Gives the entries after the committed one at least its term, because terms must not decrease
+    /// along the log.
     ///
-    /// Only a leader that has inherited the other side of a split order has such entries. If this member refused them,
-    /// that leader might never commit again.
-    fn raise_inherited_terms<RT: AsyncRuntime>(&self, append: &mut AppendEntriesRequest<RaftConfig<RT>>) {
+    /// Only a leader that has inherited the other side of a split order has such entries. If this
+    /// member refused them, that leader might never commit again.
+    fn raise_inherited_terms<RT: AsyncRuntime>(
+        &self,
+        append: &mut AppendEntriesRequest<RaftConfig<RT>>,
+    ) {
         let term = append.vote.leader_id.term;
-        let Some(committed) = self.committed.filter(|committed| committed.leader_id.term < term) else { return };
-        let ids = append.prev_log_id.iter_mut().chain(append.entries.iter_mut().map(|entry| &mut entry.log_id));
+        let Some(committed) = self
+            .committed
+            .filter(|committed| committed.leader_id.term < term)
+        else {
+            return;
+        };
+        let ids = append
+            .prev_log_id
+            .iter_mut()
+            .chain(append.entries.iter_mut().map(|entry| &mut entry.log_id));
         for id in ids.filter(|id| id.index > committed.index) {
             id.leader_id.term = id.leader_id.term.max(committed.leader_id.term);
         }
@@ -101,9 +153,10 @@ impl Local {
 
     /// Checks a membership against the voters that the ledger has named.
     ///
-    /// The ledger keeps no history of voters, but a new member must replay old memberships. The rule is therefore that
-    /// each voter set has the size of the named set, and keeps every named voter that the group already has. Unless a
-    /// replacement is in progress, only the named set passes.
+    /// The ledger keeps no history of voters, but a new member must replay old memberships. The
+    /// rule is therefore that each voter set has the size of the named set, and keeps every named
+    /// voter that the group already has. Unless a replacement is in progress, only the named set
+    /// passes.
     pub(crate) fn check_membership(
         &self,
         membership: &Membership<MemberId, EmptyNode>,
@@ -111,21 +164,35 @@ impl Local {
     ) -> Result<(), MembershipRefused> {
         let named: BTreeSet<MemberId> = electorate.voters().into_keys().collect();
         let sets = membership.get_joint_config();
-        let (sets_max, learners_max) = if electorate.is_fixed { (1, 0) } else { (2, LEARNERS_MAX) };
+        let (sets_max, learners_max) = if electorate.is_fixed {
+            (1, 0)
+        } else {
+            (2, LEARNERS_MAX)
+        };
         let is_well_formed = (1..=sets_max).contains(&sets.len())
             && sets.iter().all(|set| set.len() == named.len())
-            && membership.voter_ids().all(|voter| membership.get_node(&voter).is_some())
+            && membership
+                .voter_ids()
+                .all(|voter| membership.get_node(&voter).is_some())
             && membership.learner_ids().count() <= learners_max;
         let is_seated = |voter: &&MemberId| {
             let own = &self.voter_sets;
             electorate.is_fixed || (!own.is_empty() && own.iter().all(|set| set.contains(*voter)))
         };
-        if is_well_formed && named.iter().filter(is_seated).all(|voter| sets.iter().all(|set| set.contains(voter))) {
+        if is_well_formed
+            && named
+                .iter()
+                .filter(is_seated)
+                .all(|voter| sets.iter().all(|set| set.contains(voter)))
+        {
             return Ok(());
         }
         let voters: Vec<MemberId> = membership.voter_ids().take(2 * named.len()).collect();
         let reason = RpcError::WrongVoters { voters, named };
-        Err(MembershipRefused { reason, is_offence: electorate.is_fixed || !is_well_formed })
+        Err(MembershipRefused {
+            reason,
+            is_offence: electorate.is_fixed || !is_well_formed,
+        })
     }
 }
 
@@ -142,7 +209,8 @@ mod tests {
         log_id(LogPosition { term, index })
     }
 
-    /// The leader of term 5 committed entry 10 only here. The next leader still has the entries of term 4.
+    /// The leader of term 5 committed entry 10 only here. The next leader still has the entries of
+    /// term 4.
     #[test]
     fn member_follows_leader_from_other_side_of_split() {
         let committed = id(5, 10);
@@ -153,7 +221,10 @@ mod tests {
             id_at: Box::new(move |index| (index == committed.index).then_some(committed)),
             voter_sets: Vec::new(),
         };
-        let blank = |log_id| Entry { log_id, payload: EntryPayload::Blank };
+        let blank = |log_id| Entry {
+            log_id,
+            payload: EntryPayload::Blank,
+        };
         let mut append = AppendEntriesRequest::<RaftConfig<TokioRuntime>> {
             vote: Vote::new_committed(6, 2),
             prev_log_id: Some(id(4, 9)),

@@ -16,10 +16,12 @@ const CONTEXT: &str = "mesh30k 2026 raft meta record v2";
 /// Size of the record prefix: the format byte and the hash.
 const HEAD_BYTES: usize = 1 + blake3::OUT_LEN;
 
-/// One group's records in the `raft_meta` column family: log head, vote, committed position, memberships and snapshot.
+/// One group's records in the `raft_meta` column family: log head, vote, committed position,
+/// memberships and snapshot.
 ///
-/// openraft trusts its storage and panics on an invalid membership or vote, so corruption must be detected here. Each
-/// record consists of a format byte, a hash and the body. The hash covers the group id, the record's tag and the body.
+/// openraft trusts its storage and panics on an invalid membership or vote, so corruption must be
+/// detected here. Each record consists of a format byte, a hash and the body. The hash covers the
+/// group id, the record's tag and the body.
 pub(crate) struct MetaTable {
     kv: Arc<dyn KvStore>,
     group: GroupId,
@@ -36,11 +38,19 @@ impl MetaTable {
     }
 
     /// Reads and verifies a record, if it exists. `what` names the record in error messages.
-    pub(crate) fn read<T: DeserializeOwned>(&self, tag: &[u8], what: &'static str) -> Result<Option<T>, LogError> {
+    pub(crate) fn read<T: DeserializeOwned>(
+        &self,
+        tag: &[u8],
+        what: &'static str,
+    ) -> Result<Option<T>, LogError> {
         let key = self.key(tag);
-        let Some(record) = self.kv.get(Table::RaftMeta, &key)? else { return Ok(None) };
+        let Some(record) = self.kv.get(Table::RaftMeta, &key)? else {
+            return Ok(None);
+        };
         let damaged = |reason: String| self.damaged(what, reason);
-        let (format, rest) = record.split_first().ok_or_else(|| damaged("it is empty".to_owned()))?;
+        let (format, rest) = record
+            .split_first()
+            .ok_or_else(|| damaged("it is empty".to_owned()))?;
         if *format != FORMAT {
             return Err(damaged(format!("format {format} is unknown")));
         }
@@ -51,7 +61,11 @@ impl MetaTable {
             return Err(damaged("it does not match its hash".to_owned()));
         }
         let (value, rest) = postcard::take_from_bytes(body).map_err(|e| damaged(e.to_string()))?;
-        if rest.is_empty() { Ok(Some(value)) } else { Err(damaged(format!("it has {} trailing bytes", rest.len()))) }
+        if rest.is_empty() {
+            Ok(Some(value))
+        } else {
+            Err(damaged(format!("it has {} trailing bytes", rest.len())))
+        }
     }
 
     pub(crate) fn put<T: Serialize>(
@@ -73,12 +87,20 @@ impl MetaTable {
 
     /// Builds the error for a corrupt record.
     pub(crate) const fn damaged(&self, what: &'static str, reason: String) -> LogError {
-        LogError::DamagedMeta { group: self.group, table: Table::RaftMeta.name(), what, reason }
+        LogError::DamagedMeta {
+            group: self.group,
+            table: Table::RaftMeta.name(),
+            what,
+            reason,
+        }
     }
 }
 
 fn hash(key: &[u8], body: &[u8]) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new_derive_key(CONTEXT);
-    hasher.update(&(key.len() as u64).to_be_bytes()).update(key).update(body);
+    hasher
+        .update(&(key.len() as u64).to_be_bytes())
+        .update(key)
+        .update(body);
     hasher.finalize()
 }

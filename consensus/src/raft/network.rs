@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use openraft::OptionalSend;
 use openraft::async_runtime::Select2;
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::errors::{
+    NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
+};
 use openraft::impls::EmptyNode;
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 
@@ -23,11 +25,12 @@ use crate::raft::type_config::{RaftConfig, Snapshot, Vote};
 use crate::raft::{OffenceKind, Opaque, Proof, Stage};
 use crate::transport::{RaftLane, Transport, TransportError};
 
-/// Minimum assumed bandwidth between members. Each request's timeout is extended by the time needed to send its frame
-/// at this rate.
+/// Minimum assumed bandwidth between members. Each request's timeout is extended by the time needed
+/// to send its frame at this rate.
 const SLOWEST_BYTES_PER_S: u64 = 1_024 * 1_024;
-/// Maximum number of consecutive conflict responses. The binary search for a follower's last matching entry needs fewer.
-/// Further conflicts cause a backoff, so that a follower cannot make the leader resend entries in a tight loop.
+/// Maximum number of consecutive conflict responses. The binary search for a follower's last
+/// matching entry needs fewer. Further conflicts cause a backoff, so that a follower cannot make
+/// the leader resend entries in a tight loop.
 const CONFLICTS_MAX: u32 = 64;
 
 /// Creates one client per target and lane.
@@ -37,8 +40,8 @@ pub(crate) struct Network<RT> {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) check: PeerCheck,
     pub(crate) elections: Arc<Elections>,
-    /// Timeout for an append, excluding transfer time. openraft's default is the heartbeat interval, which is too short
-    /// for an intercontinental link or a briefly busy disk.
+    /// Timeout for an append, excluding transfer time. openraft's default is the heartbeat
+    /// interval, which is too short for an intercontinental link or a briefly busy disk.
     pub(crate) append_ttl: Duration,
     pub(crate) runtime: PhantomData<fn() -> RT>,
 }
@@ -54,11 +57,13 @@ pub(crate) struct Client<RT> {
     check: PeerCheck,
     elections: Arc<Elections>,
     append_ttl: Duration,
-    /// This leader's vote, if the peer accepted the previous request. The next append then needs no proof.
+    /// This leader's vote, if the peer accepted the previous request. The next append then needs no
+    /// proof.
     accepted: Option<Vote>,
     /// Number of consecutive conflict responses.
     conflicts: u32,
-    /// The last error message logged for this peer. Used to avoid logging the same error repeatedly.
+    /// The last error message logged for this peer. Used to avoid logging the same error
+    /// repeatedly.
     refusal: String,
     runtime: PhantomData<fn() -> RT>,
 }
@@ -110,17 +115,27 @@ impl<RT: AsyncRuntime> Client<RT> {
     ) -> Result<Response<RT>, Failure<RT>> {
         let sent_at = self.elections.now();
         let body = (request, self.proof_for(request));
-        let frame = encode(self.me, &body).map_err(|e| RPCError::Network(NetworkError::from_string(e)))?;
+        let frame =
+            encode(self.me, &body).map_err(|e| RPCError::Network(NetworkError::from_string(e)))?;
         let ttl = ttl + Duration::from_micros(frame.len() as u64 * 1_000_000 / SLOWEST_BYTES_PER_S);
-        let sent = self.transport.call(self.target, self.group, lane, frame, ttl);
+        let sent = self
+            .transport
+            .call(self.target, self.group, lane, frame, ttl);
         let answer = match RaftConfig::<RT>::timeout(ttl, sent).await {
             Ok(Ok(bytes)) => bytes,
             Err(_) | Ok(Err(TransportError::Timeout { .. })) => {
                 let id = self.me.member;
                 let target = self.target;
-                return Err(RPCError::Timeout(Timeout { action, id, target, timeout: ttl }));
+                return Err(RPCError::Timeout(Timeout {
+                    action,
+                    id,
+                    target,
+                    timeout: ttl,
+                }));
             }
-            Ok(Err(TransportError::Refused(message))) => return Err(self.refused(&RpcError::Remote { message })),
+            Ok(Err(TransportError::Refused(message))) => {
+                return Err(self.refused(&RpcError::Remote { message }));
+            }
             Ok(Err(TransportError::Unreachable(reason))) => {
                 return Err(RPCError::Unreachable(Unreachable::from_string(reason)));
             }
@@ -129,15 +144,18 @@ impl<RT: AsyncRuntime> Client<RT> {
             Ok(decoded) => decoded,
             Err(error) => return Err(self.refused(&RpcError::MalformedResponse(error))),
         };
-        // Ignore responses from the wrong node. Also ignore a node that has lost its data directory but kept its member
-        // id.
+        // Ignore responses from the wrong node. Also ignore a node that has lost its data directory
+        // but kept its member id.
         if sender.member != self.target {
-            return Err(self.refused(&RpcError::WrongResponder { responder: sender.member }));
+            return Err(self.refused(&RpcError::WrongResponder {
+                responder: sender.member,
+            }));
         }
         if let Err(error) = (self.check)(sender.member, &sender.store_id) {
             return Err(self.refused(&error.into()));
         }
-        self.verify(request, body, sent_at).map_err(|error| self.refused(&error))
+        self.verify(request, body, sent_at)
+            .map_err(|error| self.refused(&error))
     }
 
     fn proof_for(&mut self, request: &Request<RT>) -> Option<Proof> {
@@ -177,13 +195,24 @@ impl<RT: AsyncRuntime> Client<RT> {
             }
             let own_term = term.saturating_sub(matches!(request, Request::PreVote(_)).into());
             elections.check_reported(reported, peer, own_term, proof.as_ref(), grant)?;
-            // Only the term is proven. A committed vote would install a leader, and a vote for this member would make
-            // it a candidate.
-            *vote = Vote::new(reported, if candidate == self.me.member { peer } else { candidate });
+            // Only the term is proven. A committed vote would install a leader, and a vote for this
+            // member would make it a candidate.
+            *vote = Vote::new(
+                reported,
+                if candidate == self.me.member {
+                    peer
+                } else {
+                    candidate
+                },
+            );
             return Ok(response);
         }
         match (request, &mut response) {
-            (_, Response::Refused(message)) => return Err(RpcError::Remote { message: std::mem::take(message) }),
+            (_, Response::Refused(message)) => {
+                return Err(RpcError::Remote {
+                    message: std::mem::take(message),
+                });
+            }
             (Request::PreVote(_), Response::PreVote(_)) => {
                 elections.on_grant(Stage::PreVote, term, peer, grant, sent_at)?
             }
@@ -197,10 +226,17 @@ impl<RT: AsyncRuntime> Client<RT> {
                     return invalid("a conflict before the first entry");
                 }
                 AppendEntriesResponse::Conflict if self.conflicts >= CONFLICTS_MAX => {
-                    return Err(RpcError::TooManyConflicts { peer, limit: CONFLICTS_MAX });
+                    return Err(RpcError::TooManyConflicts {
+                        peer,
+                        limit: CONFLICTS_MAX,
+                    });
                 }
                 _ => {
-                    self.conflicts = if appended.is_conflict() { self.conflicts + 1 } else { 0 };
+                    self.conflicts = if appended.is_conflict() {
+                        self.conflicts + 1
+                    } else {
+                        0
+                    };
                     elections.conduct(|conduct, now| conduct.on_led(now));
                     self.accepted = Some(asked);
                 }
@@ -232,8 +268,20 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         rpc: AppendEntriesRequest<RaftConfig<RT>>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftConfig<RT>>, Failure<RT>> {
-        let ttl = if self.lane == RaftLane::Append { self.append_ttl } else { option.soft_ttl() };
-        match self.call(self.lane, RPCTypes::AppendEntries, &Request::Append(rpc), ttl).await? {
+        let ttl = if self.lane == RaftLane::Append {
+            self.append_ttl
+        } else {
+            option.soft_ttl()
+        };
+        match self
+            .call(
+                self.lane,
+                RPCTypes::AppendEntries,
+                &Request::Append(rpc),
+                ttl,
+            )
+            .await?
+        {
             Response::Append(response) => Ok(response),
             _ => Err(self.mismatch()),
         }
@@ -245,7 +293,10 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftConfig<RT>>, Failure<RT>> {
         let request = Request::Vote(rpc);
-        match self.call(RaftLane::Vote, RPCTypes::Vote, &request, option.hard_ttl()).await? {
+        match self
+            .call(RaftLane::Vote, RPCTypes::Vote, &request, option.hard_ttl())
+            .await?
+        {
             Response::Vote(response) => Ok(response),
             _ => Err(self.mismatch()),
         }
@@ -257,7 +308,10 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftConfig<RT>>, Failure<RT>> {
         let request = Request::PreVote(rpc);
-        match self.call(RaftLane::Vote, RPCTypes::Vote, &request, option.hard_ttl()).await? {
+        match self
+            .call(RaftLane::Vote, RPCTypes::Vote, &request, option.hard_ttl())
+            .await?
+        {
             Response::PreVote(response) => Ok(response),
             _ => Err(self.mismatch()),
         }
@@ -270,8 +324,17 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<RaftConfig<RT>>, StreamingError<RaftConfig<RT>>> {
-        let request = Request::Snapshot { vote, meta: snapshot.meta, bytes: Opaque(snapshot.snapshot) };
-        let called = self.call(RaftLane::Snapshot, RPCTypes::InstallSnapshot, &request, option.soft_ttl());
+        let request = Request::Snapshot {
+            vote,
+            meta: snapshot.meta,
+            bytes: Opaque(snapshot.snapshot),
+        };
+        let called = self.call(
+            RaftLane::Snapshot,
+            RPCTypes::InstallSnapshot,
+            &request,
+            option.soft_ttl(),
+        );
         match RaftConfig::<RT>::select2(cancel, called).await {
             Select2::First(closed) => Err(StreamingError::Closed(closed)),
             Select2::Second(Ok(Response::Snapshot(response))) => Ok(response),
@@ -286,7 +349,15 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<RaftConfig<RT>>, Failure<RT>> {
         let request = Request::TransferLeader(rpc);
-        match self.call(RaftLane::Vote, RPCTypes::TransferLeader, &request, option.soft_ttl()).await? {
+        match self
+            .call(
+                RaftLane::Vote,
+                RPCTypes::TransferLeader,
+                &request,
+                option.soft_ttl(),
+            )
+            .await?
+        {
             Response::TransferLeader(response) => Ok(response),
             _ => Err(self.mismatch()),
         }

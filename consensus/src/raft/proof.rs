@@ -24,12 +24,23 @@ pub enum Stage {
 
 impl Stage {
     /// Returns the hash that a member signs.
-    pub fn signing_hash(self, context: &ChainContext, group: GroupId, term: u64, candidate: MemberId) -> Hash {
-        signing_hash(Domain::RaftVote, context, &encode(&(self as u8, group.key(), term, candidate)))
+    pub fn signing_hash(
+        self,
+        context: &ChainContext,
+        group: GroupId,
+        term: u64,
+        candidate: MemberId,
+    ) -> Hash {
+        signing_hash(
+            Domain::RaftVote,
+            context,
+            &encode(&(self as u8, group.key(), term, candidate)),
+        )
     }
 }
 
-/// The signed votes or pre-votes of a majority. They prove that a term has begun, and votes also prove who leads it.
+/// The signed votes or pre-votes of a majority. They prove that a term has begun, and votes also
+/// prove who leads it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof {
     /// [`Stage::PreVote`] or [`Stage::Vote`].
@@ -48,25 +59,41 @@ impl Proof {
         self.term.saturating_add(self.resignation.is_some().into())
     }
 
-    /// Returns whether a majority of `voters` has signed. Other signatures are ignored, because their signers may have
-    /// been replaced or may have rotated their keys. Their number is limited, because members store proofs and attach
-    /// them to their own frames: a padded proof would make those frames too large to be accepted.
-    pub fn is_valid(&self, context: &ChainContext, group: GroupId, voters: &BTreeMap<MemberId, PublicKey>) -> bool {
+    /// Returns whether a majority of `voters` has signed. Other signatures are ignored, because
+    /// their signers may have been replaced or may have rotated their keys. Their number is
+    /// limited, because members store proofs and attach them to their own frames: a padded proof
+    /// would make those frames too large to be accepted.
+    pub fn is_valid(
+        &self,
+        context: &ChainContext,
+        group: GroupId,
+        voters: &BTreeMap<MemberId, PublicKey>,
+    ) -> bool {
         let is_signed = |stage: Stage, signer: &MemberId, signature: &Signature| {
             let hash = || stage.signing_hash(context, group, self.term, self.candidate);
-            voters.get(signer).is_some_and(|key| verify(key, &hash().0, signature))
+            voters
+                .get(signer)
+                .is_some_and(|key| verify(key, &hash().0, signature))
         };
         let is_well_formed = match (self.stage, &self.resignation) {
             (Stage::PreVote | Stage::Vote, None) => true,
-            (Stage::Vote, Some(signature)) => is_signed(Stage::Resignation, &self.candidate, signature),
+            (Stage::Vote, Some(signature)) => {
+                is_signed(Stage::Resignation, &self.candidate, signature)
+            }
             (Stage::PreVote | Stage::Resignation, _) => false,
         };
-        let mut valid = self.grants.iter().filter(|(signer, signature)| is_signed(self.stage, signer, signature));
-        is_well_formed && self.grants.len() <= 2 * voters.len() && valid.nth(voters.len() / 2).is_some()
+        let mut valid = self
+            .grants
+            .iter()
+            .filter(|(signer, signature)| is_signed(self.stage, signer, signature));
+        is_well_formed
+            && self.grants.len() <= 2 * voters.len()
+            && valid.nth(voters.len() / 2).is_some()
     }
 }
 
-/// The voters that the ledger has named for a group, and the key with which this member signs its votes.
+/// The voters that the ledger has named for a group, and the key with which this member signs its
+/// votes.
 #[derive(Clone)]
 pub struct Electorate {
     pub(crate) context: ChainContext,
@@ -85,20 +112,28 @@ impl Electorate {
     ) -> Self {
         let key = Arc::new(key);
         let voters = voters.into_iter().collect::<BTreeMap<_, _>>();
-        Self { is_fixed: true, ..Self::changing(context, move || Arc::clone(&key), move || voters.clone()) }
+        Self {
+            is_fixed: true,
+            ..Self::changing(context, move || Arc::clone(&key), move || voters.clone())
+        }
     }
 
-    /// Returns the electorate of a group whose voters are replaced one for one and may rotate their keys. `voters` is
-    /// called for every request, so it must not block.
+    /// Returns the electorate of a group whose voters are replaced one for one and may rotate their
+    /// keys. `voters` is called for every request, so it must not block.
     ///
-    /// Members learn of a change at different times. A frame that a lagging ledger could explain is therefore refused
-    /// without suspending its sender.
+    /// Members learn of a change at different times. A frame that a lagging ledger could explain is
+    /// therefore refused without suspending its sender.
     pub fn changing(
         context: ChainContext,
         key: impl Fn() -> Arc<SecretKey> + Send + Sync + 'static,
         voters: impl Fn() -> BTreeMap<MemberId, PublicKey> + Send + Sync + 'static,
     ) -> Self {
-        Self { context, key: Arc::new(key), voters: Arc::new(voters), is_fixed: false }
+        Self {
+            context,
+            key: Arc::new(key),
+            voters: Arc::new(voters),
+            is_fixed: false,
+        }
     }
 
     pub(crate) fn voters(&self) -> BTreeMap<MemberId, PublicKey> {

@@ -1,4 +1,5 @@
-//! The Raft log of one group in the shared store. Entries are hash-chained to detect gaps and corruption.
+//! The Raft log of one group in the shared store. Entries are hash-chained to detect gaps and
+//! corruption.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,9 +32,9 @@ const COMMITTED: &[u8] = b"c";
 
 /// The persistent Raft state of one group: entries, vote and committed position.
 ///
-/// Each entry is stored with its chain hash. A head record holds the position and hash of the last entry, and is
-/// updated atomically with every append, truncation and purge. Any lost, added or modified record is therefore
-/// detected.
+/// Each entry is stored with its chain hash. A head record holds the position and hash of the last
+/// entry, and is updated atomically with every append, truncation and purge. Any lost, added or
+/// modified record is therefore detected.
 pub struct RaftLog {
     kv: Arc<dyn KvStore>,
     meta: MetaTable,
@@ -68,7 +69,8 @@ impl Head {
 
     /// Returns the index of the next entry.
     fn next(&self) -> u64 {
-        self.last.map_or(self.first, |last| last.index.saturating_add(1))
+        self.last
+            .map_or(self.first, |last| last.index.saturating_add(1))
     }
 }
 
@@ -77,15 +79,25 @@ impl RaftLog {
     ///
     /// # Errors
     /// Returns a [`LogError`] for the first inconsistency found.
-    pub fn open(kv: Arc<dyn KvStore>, group: GroupId, durability: Durability) -> Result<Self, LogError> {
+    pub fn open(
+        kv: Arc<dyn KvStore>,
+        group: GroupId,
+        durability: Durability,
+    ) -> Result<Self, LogError> {
         let meta = MetaTable::new(Arc::clone(&kv), group);
-        let log = Self { kv, meta, group, durability, head: Mutex::new(Head::EMPTY) };
+        let log = Self {
+            kv,
+            meta,
+            group,
+            durability,
+            head: Mutex::new(Head::EMPTY),
+        };
         if let Some(head) = log.meta.read(HEAD, "head")? {
             *log.lock() = head;
         }
         log.verify()?;
-        // Verify these records now, to report corruption clearly. openraft reads them later, but would report only a
-        // generic error.
+        // Verify these records now, to report corruption clearly. openraft reads them later, but
+        // would report only a generic error.
         log.read_vote()?;
         log.read_committed()?;
         Ok(log)
@@ -96,15 +108,15 @@ impl RaftLog {
         self.group
     }
 
-    /// Returns the positions of the last purged entry and of the last entry. If no entries are stored, both are the
-    /// last purged position.
+    /// Returns the positions of the last purged entry and of the last entry. If no entries are
+    /// stored, both are the last purged position.
     pub fn extent(&self) -> (Option<LogPosition>, Option<LogPosition>) {
         let head = self.lock();
         (head.purged, head.last.or(head.purged))
     }
 
-    /// Appends entries. They can be read as soon as this returns. `done` is called when they may be acknowledged to the
-    /// leader; see [`Durability`].
+    /// Appends entries. They can be read as soon as this returns. `done` is called when they may be
+    /// acknowledged to the leader; see [`Durability`].
     pub(crate) fn append(
         &self,
         entries: impl IntoIterator<Item = Entry>,
@@ -121,7 +133,11 @@ impl RaftLog {
             }
             if at.index != head.next() {
                 let expected = head.next();
-                return Err(LogError::NotConsecutive { group: self.group, expected, found: at.index });
+                return Err(LogError::NotConsecutive {
+                    group: self.group,
+                    expected,
+                    found: at.index,
+                });
             }
             let bytes = self.encode(&entry)?;
             head.last_hash = self.chain(&head.last_hash, at.index, &bytes);
@@ -146,7 +162,9 @@ impl RaftLog {
     pub(crate) fn truncate_after(&self, index: Option<u64>) -> Result<(), LogError> {
         let mut held = self.lock();
         let mut head = held.clone();
-        let keep_to = index.map_or(head.first, |index| index.saturating_add(1)).max(head.first);
+        let keep_to = index
+            .map_or(head.first, |index| index.saturating_add(1))
+            .max(head.first);
         let end = head.next();
         if keep_to >= end {
             return Ok(());
@@ -158,7 +176,9 @@ impl RaftLog {
         }
         head.last_hash = self.hash_before(&head, keep_to)?;
         head.last = match keep_to.checked_sub(1) {
-            Some(last) if keep_to > head.first => Some(position(&self.read_one(&head, last)?.log_id)),
+            Some(last) if keep_to > head.first => {
+                Some(position(&self.read_one(&head, last)?.log_id))
+            }
             _ => None,
         };
         self.meta.put(&mut batch, HEAD, "head", &head)?;
@@ -167,8 +187,8 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Removes all entries up to and including `upto`. After a snapshot is installed, `upto` may be beyond the end of
-    /// the log.
+    /// Removes all entries up to and including `upto`. After a snapshot is installed, `upto` may be
+    /// beyond the end of the log.
     pub(crate) fn purge(&self, upto: LogPosition) -> Result<(), LogError> {
         let mut held = self.lock();
         loop {
@@ -177,14 +197,18 @@ impl RaftLog {
                 return Ok(());
             }
             let past = upto.index.saturating_add(1);
-            let stop = past.min(head.next()).min(head.first.saturating_add(PURGE_PAGE)).max(head.first);
+            let stop = past
+                .min(head.next())
+                .min(head.first.saturating_add(PURGE_PAGE))
+                .max(head.first);
             let mut batch = WriteBatch::new();
             if past <= head.first && head.last.is_some() {
                 // The log starts after this position, so there is nothing to remove.
                 head.purged = Some(upto);
             } else if stop == head.next() {
                 // No entries remain, so restart the hash chain at the snapshot's position.
-                head.before_first = self.chain(&[0; blake3::OUT_LEN], upto.index, &upto.term.to_be_bytes());
+                head.before_first =
+                    self.chain(&[0; blake3::OUT_LEN], upto.index, &upto.term.to_be_bytes());
                 head.purged = Some(upto);
                 head.first = past;
                 head.last = None;
@@ -204,8 +228,8 @@ impl RaftLog {
         }
     }
 
-    /// Reads the stored entries in `range` and verifies them against the hash chain. Stops after `max_bytes`, but
-    /// returns at least one entry if any exists.
+    /// Reads the stored entries in `range` and verifies them against the hash chain. Stops after
+    /// `max_bytes`, but returns at least one entry if any exists.
     pub(crate) fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         let head = self.lock();
         let mut next = range.start.max(head.first);
@@ -218,10 +242,21 @@ impl RaftLog {
         let mut left = max_bytes;
         while next < end && (left > 0 || entries.is_empty()) {
             let missing = usize::try_from(end - next).unwrap_or(usize::MAX);
-            let limit = ScanLimit { entries: PAGE.entries.min(missing), bytes: left };
-            let page = self.kv.scan(Table::RaftLog, &self.entry_key(next), Some(&self.entry_key(end)), limit)?;
+            let limit = ScanLimit {
+                entries: PAGE.entries.min(missing),
+                bytes: left,
+            };
+            let page = self.kv.scan(
+                Table::RaftLog,
+                &self.entry_key(next),
+                Some(&self.entry_key(end)),
+                limit,
+            )?;
             if page.is_empty() {
-                return Err(LogError::Hole { group: self.group, index: next });
+                return Err(LogError::Hole {
+                    group: self.group,
+                    index: next,
+                });
             }
             for (key, record) in page {
                 left = left.saturating_sub(key.len().saturating_add(record.len()));
@@ -232,8 +267,8 @@ impl RaftLog {
         Ok(entries)
     }
 
-    /// Returns the stored application entries starting at `index`, including uncommitted ones. Call this only while the
-    /// group is not running.
+    /// Returns the stored application entries starting at `index`, including uncommitted ones. Call
+    /// this only while the group is not running.
     pub fn entries_from(&self, index: u64) -> Result<Vec<Bytes>, LogError> {
         let entries = self.read(index..u64::MAX, usize::MAX)?;
         let own = entries.into_iter().filter_map(|entry| match entry.payload {
@@ -257,16 +292,20 @@ impl RaftLog {
 
     pub(crate) fn save_committed(&self, committed: Option<LogPosition>) -> Result<(), LogError> {
         let mut batch = WriteBatch::new();
-        self.meta.put(&mut batch, COMMITTED, "committed position", &committed)?;
+        self.meta
+            .put(&mut batch, COMMITTED, "committed position", &committed)?;
         Ok(self.kv.write(&batch)?)
     }
 
     pub(crate) fn read_committed(&self) -> Result<Option<LogPosition>, LogError> {
-        Ok(self.meta.read::<Option<LogPosition>>(COMMITTED, "committed position")?.flatten())
+        Ok(self
+            .meta
+            .read::<Option<LogPosition>>(COMMITTED, "committed position")?
+            .flatten())
     }
 
-    /// Verifies the whole log: each record chains to its predecessor, the last record matches the head record, and no
-    /// record lies outside the log's bounds.
+    /// Verifies the whole log: each record chains to its predecessor, the last record matches the
+    /// head record, and no record lies outside the log's bounds.
     fn verify(&self) -> Result<(), LogError> {
         let head = self.lock().clone();
         let prefix = self.group.key();
@@ -276,14 +315,20 @@ impl RaftLog {
         let mut from = prefix.to_vec();
         loop {
             let page = self.kv.scan(Table::RaftLog, &from, end.as_deref(), PAGE)?;
-            let Some((last_key, _)) = page.last() else { break };
+            let Some((last_key, _)) = page.last() else {
+                break;
+            };
             from.clone_from(last_key);
             from.push(0);
             for (key, record) in &page {
                 if self.index_of(key)? >= head.next() {
                     let expected = head.last.map(|last| last.index);
                     let found = Some(self.index_of(key)?);
-                    return Err(LogError::WrongEnd { group: self.group, expected, found });
+                    return Err(LogError::WrongEnd {
+                        group: self.group,
+                        expected,
+                        found,
+                    });
                 }
                 self.check(key, record, next, &mut hash)?;
                 next = next.saturating_add(1);
@@ -292,30 +337,55 @@ impl RaftLog {
         if next != head.next() || hash != head.last_hash {
             let expected = head.last.map(|last| last.index);
             let found = next.checked_sub(1);
-            return Err(LogError::WrongEnd { group: self.group, expected, found });
+            return Err(LogError::WrongEnd {
+                group: self.group,
+                expected,
+                found,
+            });
         }
         Ok(())
     }
 
-    /// Decodes a record and checks its index and chain hash. `hash` must be the previous entry's chain hash, and is
-    /// updated to this entry's.
-    fn check(&self, key: &[u8], record: &[u8], index: u64, hash: &mut ChainHash) -> Result<Entry, LogError> {
+    /// Decodes a record and checks its index and chain hash. `hash` must be the previous entry's
+    /// chain hash, and is updated to this entry's.
+    fn check(
+        &self,
+        key: &[u8],
+        record: &[u8],
+        index: u64,
+        hash: &mut ChainHash,
+    ) -> Result<Entry, LogError> {
         if self.index_of(key)? != index {
-            return Err(LogError::Hole { group: self.group, index });
+            return Err(LogError::Hole {
+                group: self.group,
+                index,
+            });
         }
-        let broken = LogError::Broken { group: self.group, index };
-        let Some((stored, bytes)) = record.split_first_chunk::<{ blake3::OUT_LEN }>() else { return Err(broken) };
+        let broken = LogError::Broken {
+            group: self.group,
+            index,
+        };
+        let Some((stored, bytes)) = record.split_first_chunk::<{ blake3::OUT_LEN }>() else {
+            return Err(broken);
+        };
         *hash = self.chain(hash, index, bytes);
         if hash != stored {
             return Err(broken);
         }
         let entry: Entry = self.decode(bytes)?;
-        if entry.log_id.index == index { Ok(entry) } else { Err(broken) }
+        if entry.log_id.index == index {
+            Ok(entry)
+        } else {
+            Err(broken)
+        }
     }
 
     fn read_one(&self, head: &Head, index: u64) -> Result<Entry, LogError> {
         let key = self.entry_key(index);
-        let hole = LogError::Hole { group: self.group, index };
+        let hole = LogError::Hole {
+            group: self.group,
+            index,
+        };
         let record = self.kv.get(Table::RaftLog, &key)?.ok_or(hole)?;
         self.check(&key, &record, index, &mut self.hash_before(head, index)?)
     }
@@ -327,14 +397,24 @@ impl RaftLog {
         }
         let before = index.saturating_sub(1);
         let record = self.kv.get(Table::RaftLog, &self.entry_key(before))?;
-        let record = record.ok_or(LogError::Hole { group: self.group, index: before })?;
+        let record = record.ok_or(LogError::Hole {
+            group: self.group,
+            index: before,
+        })?;
         let stored = record.first_chunk::<{ blake3::OUT_LEN }>();
-        stored.copied().ok_or(LogError::Broken { group: self.group, index: before })
+        stored.copied().ok_or(LogError::Broken {
+            group: self.group,
+            index: before,
+        })
     }
 
     fn chain(&self, before: &ChainHash, index: u64, bytes: &[u8]) -> ChainHash {
         let mut hasher = blake3::Hasher::new_derive_key(CHAIN_CONTEXT);
-        hasher.update(&self.group.key()).update(before).update(&index.to_be_bytes()).update(bytes);
+        hasher
+            .update(&self.group.key())
+            .update(before)
+            .update(&index.to_be_bytes())
+            .update(bytes);
         *hasher.finalize().as_bytes()
     }
 
@@ -345,8 +425,12 @@ impl RaftLog {
     }
 
     fn index_of(&self, key: &[u8]) -> Result<u64, LogError> {
-        let index = key.get(GroupId::KEY_BYTES..).and_then(|index| <[u8; 8]>::try_from(index).ok());
-        index.map(u64::from_be_bytes).ok_or_else(|| self.unreadable("key", format!("key of {} bytes", key.len())))
+        let index = key
+            .get(GroupId::KEY_BYTES..)
+            .and_then(|index| <[u8; 8]>::try_from(index).ok());
+        index
+            .map(u64::from_be_bytes)
+            .ok_or_else(|| self.unreadable("key", format!("key of {} bytes", key.len())))
     }
 
     fn encode(&self, entry: &Entry) -> Result<Vec<u8>, LogError> {
@@ -354,7 +438,8 @@ impl RaftLog {
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Entry, LogError> {
-        let (entry, rest) = postcard::take_from_bytes(bytes).map_err(|e| self.unreadable("entry", e.to_string()))?;
+        let (entry, rest) = postcard::take_from_bytes(bytes)
+            .map_err(|e| self.unreadable("entry", e.to_string()))?;
         if rest.is_empty() {
             Ok(entry)
         } else {
@@ -363,7 +448,11 @@ impl RaftLog {
     }
 
     const fn unreadable(&self, what: &'static str, reason: String) -> LogError {
-        LogError::Unreadable { group: self.group, what, reason }
+        LogError::Unreadable {
+            group: self.group,
+            what,
+            reason,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Head> {

@@ -1,6 +1,7 @@
 //! Errors of Raft RPCs.
 //!
-//! A server sends the error's message to the requester, which logs it. No member acts on the wording.
+//! A server sends the error's message to the requester, which logs it. No member acts on the
+//! wording.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -30,7 +31,10 @@ pub(crate) enum RpcError {
     Impersonation { from: MemberId, claimed: MemberId },
     #[error("this type of request is not allowed on the {lane:?} lane")]
     WrongLane { lane: RaftLane },
-    #[error("the disk of node {me} is nearly full: it rejects entries and vote requests until space is freed")]
+    #[error(
+        "the disk of node {me} is nearly full: it rejects entries and vote requests until space is \
+         freed"
+    )]
     ReadOnly { me: MemberId },
 
     #[error("the vote of node {from} is not signed with the key that the ledger names")]
@@ -45,10 +49,20 @@ pub(crate) enum RpcError {
     ElectionRunning { term: u64 },
     #[error("node {me} is already a candidate for term {term}")]
     AlreadyCandidate { me: MemberId, term: u64 },
-    #[error("node {candidate} has begun too many terms in a short time and gets no vote until its rate limit allows")]
+    #[error(
+        "node {candidate} has begun too many terms in a short time and gets no vote until its rate \
+         limit allows"
+    )]
     TooManyTerms { candidate: MemberId },
-    #[error("node {member} {claim} term {term} without the {needed} valid signatures that it needs")]
-    UnprovenTerm { member: MemberId, claim: TermClaim, term: u64, needed: usize },
+    #[error(
+        "node {member} {claim} term {term} without the {needed} valid signatures that it needs"
+    )]
+    UnprovenTerm {
+        member: MemberId,
+        claim: TermClaim,
+        term: u64,
+        needed: usize,
+    },
     #[error("node {from} responded with term {term} without a valid proof")]
     UntrustedTerm { from: MemberId, term: u64 },
 
@@ -57,10 +71,15 @@ pub(crate) enum RpcError {
     #[error("entry {id} would truncate entries that the same leader has sent")]
     TruncatesOwnEntries { id: LogId },
     #[error("the membership has the voters {voters:?}, but the ledger names {named:?}")]
-    WrongVoters { voters: Vec<MemberId>, named: BTreeSet<MemberId> },
+    WrongVoters {
+        voters: Vec<MemberId>,
+        named: BTreeSet<MemberId>,
+    },
     #[error("the snapshot at {last} conflicts with the committed entry {committed}")]
     SnapshotConflict { last: LogId, committed: LogId },
-    #[error("the snapshot at {last} skips too many entries; the highest index in this term is {limit}")]
+    #[error(
+        "the snapshot at {last} skips too many entries; the highest index in this term is {limit}"
+    )]
     SnapshotTooFar { last: LogId, limit: u64 },
     #[error(transparent)]
     Restore(#[from] RestoreRefused),
@@ -81,7 +100,11 @@ pub(crate) enum RpcError {
     #[error("the response does not match the request")]
     MismatchedResponse,
     #[error("node {peer} responded to the leader of term {term} with {what}")]
-    ImpossibleResponse { peer: MemberId, term: u64, what: &'static str },
+    ImpossibleResponse {
+        peer: MemberId,
+        term: u64,
+        what: &'static str,
+    },
     #[error("node {peer} reported more than {limit} log conflicts in a row")]
     TooManyConflicts { peer: MemberId, limit: u32 },
 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use mesh30k_ledger::keys::Signature;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::AsyncRuntime;
 use openraft::{Instant as _, Raft};
@@ -15,7 +16,9 @@ use openraft::{Instant as _, Raft};
 use crate::group::MemberId;
 use crate::raft::claim::check_request;
 use crate::raft::elections::Elections;
-use crate::raft::frame::{PeerCheck, Request, RequestBody, Response, ResponseBody, Sender, decode, encode};
+use crate::raft::frame::{
+    PeerCheck, Request, RequestBody, Response, ResponseBody, Sender, decode, encode,
+};
 use crate::raft::gate::{Gate, admit_membership};
 use crate::raft::log_check::Local;
 use crate::raft::rpc_error::RpcError;
@@ -23,8 +26,9 @@ use crate::raft::type_config::{RaftConfig, Snapshot, Vote, position};
 use crate::raft::{Leadership, OffenceKind, Proof, Stage, StateMachine};
 use crate::transport::RaftLane;
 
-/// A snapshot's index may be at most this many times its leader's term. A leader could otherwise use up all log
-/// indices. The limit does not depend on the local log, so the next leader can always pass on a snapshot that it took.
+/// A snapshot's index may be at most this many times its leader's term. A leader could otherwise
+/// use up all log indices. The limit does not depend on the local log, so the next leader can
+/// always pass on a snapshot that it took.
 const INDICES_PER_TERM: u64 = 1 << 32;
 
 /// The parts of a group that are needed to serve a request.
@@ -48,8 +52,15 @@ fn reply<RT: AsyncRuntime>(me: Sender, body: &ResponseBody<RT>) -> Bytes {
 }
 
 impl<RT: AsyncRuntime> Server<'_, RT> {
-    /// Serves one request frame from `from`. Never fails: errors are returned as a refusal with a message.
-    pub(crate) async fn serve(&self, me: Sender, from: MemberId, lane: RaftLane, frame: &[u8]) -> Bytes {
+    /// Serves one request frame from `from`. Never fails: errors are returned as a refusal with a
+    /// message.
+    pub(crate) async fn serve(
+        &self,
+        me: Sender,
+        from: MemberId,
+        lane: RaftLane,
+        frame: &[u8],
+    ) -> Bytes {
         match self.answer(from, lane, frame).await {
             Ok(body) => reply(me, &body),
             Err(error) => {
@@ -60,10 +71,16 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         }
     }
 
-    async fn answer(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<ResponseBody<RT>, RpcError> {
+    async fn answer(
+        &self,
+        from: MemberId,
+        lane: RaftLane,
+        frame: &[u8],
+    ) -> Result<ResponseBody<RT>, RpcError> {
         let (request, proof) = self.admit(from, lane, frame)?;
         let here = Leadership::of(&self.raft.server_metrics().borrow_watched());
-        self.gate.check_writable(&request, self.elections.me, here.is_leader)?;
+        self.gate
+            .check_writable(&request, self.elections.me, here.is_leader)?;
         let asked = *request.vote();
         let proof = proof.as_ref();
         let (mut response, grant) = match request {
@@ -72,16 +89,30 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
                 (Response::Vote(response), grant)
             }
             Request::PreVote(request) => {
-                let (response, grant) = self.vote(Stage::PreVote, request, here.term, proof).await?;
+                let (response, grant) =
+                    self.vote(Stage::PreVote, request, here.term, proof).await?;
                 (Response::PreVote(response), grant)
             }
             Request::Append(append) => (Response::Append(self.append(append, proof).await?), None),
-            Request::Snapshot { vote, meta, bytes } => {
-                (Response::Snapshot(self.install(vote, Snapshot { meta, snapshot: bytes.0 }, proof).await?), None)
-            }
+            Request::Snapshot { vote, meta, bytes } => (
+                Response::Snapshot(
+                    self.install(
+                        vote,
+                        Snapshot {
+                            meta,
+                            snapshot: bytes.0,
+                        },
+                        proof,
+                    )
+                    .await?,
+                ),
+                None,
+            ),
             Request::TransferLeader(transfer) => (self.transfer(transfer, proof).await?, None),
         };
-        let own_term = response.rejecting_vote(&asked).map(|vote| vote.leader_id.term);
+        let own_term = response
+            .rejecting_vote(&asked)
+            .map(|vote| vote.leader_id.term);
         let proof = own_term.and_then(|_| self.elections.highest());
         // A pre-vote names the term after the requester's, so an equal term can be news too.
         let new_term = own_term.filter(|term| *term >= asked.leader_id.term);
@@ -89,32 +120,51 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         Ok((response, proof, grant.or(attestation)))
     }
 
-    fn admit(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<RequestBody<RT>, RpcError> {
-        // Check the sender before decoding the frame, because any registered node can send requests. Learners need no
-        // exception, because they never send requests.
+    fn admit(
+        &self,
+        from: MemberId,
+        lane: RaftLane,
+        frame: &[u8],
+    ) -> Result<RequestBody<RT>, RpcError> {
+        // Check the sender before decoding the frame, because any registered node can send
+        // requests. Learners need no exception, because they never send requests.
         if !self.elections.electorate.voters().contains_key(&from) {
             return Err(RpcError::NotVoter { from });
         }
         let limit = lane.max_request_bytes();
         if frame.len() > limit {
-            return Err(RpcError::TooLarge { bytes: frame.len(), limit });
+            return Err(RpcError::TooLarge {
+                bytes: frame.len(),
+                limit,
+            });
         }
         let (sender, (request, proof)) = decode::<RequestBody<RT>>(frame)?;
         if sender.member != from {
-            return Err(RpcError::Impersonation { from, claimed: sender.member });
+            return Err(RpcError::Impersonation {
+                from,
+                claimed: sender.member,
+            });
         }
         (self.check)(sender.member, &sender.store_id)?;
         let term = request.vote().leader_id.term;
-        check_request(&request, from)
-            .map_err(|error| self.elections.suspend_for(from, OffenceKind::InvalidFrame, term, error.into()))?;
+        check_request(&request, from).map_err(|error| {
+            self.elections
+                .suspend_for(from, OffenceKind::InvalidFrame, term, error.into())
+        })?;
         let fits = match &request {
-            Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) => lane == RaftLane::Vote,
+            Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) => {
+                lane == RaftLane::Vote
+            }
             Request::Append(append) => {
                 lane == RaftLane::Append || (lane == RaftLane::Vote && append.entries.is_empty())
             }
             Request::Snapshot { .. } => lane == RaftLane::Snapshot,
         };
-        if fits { Ok((request, proof)) } else { Err(RpcError::WrongLane { lane }) }
+        if fits {
+            Ok((request, proof))
+        } else {
+            Err(RpcError::WrongLane { lane })
+        }
     }
 
     async fn vote(
@@ -127,34 +177,60 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         let term = request.vote.leader_id.term;
         let candidate = request.vote.leader_id.voted_for;
         if stage == Stage::PreVote {
-            self.elections.conduct(|conduct, now| conduct.on_pre_vote(now, candidate));
+            self.elections
+                .conduct(|conduct, now| conduct.on_pre_vote(now, candidate));
         }
-        self.elections.check_candidate(stage, (term, candidate), own_term, proof)?;
+        self.elections
+            .check_candidate(stage, (term, candidate), own_term, proof)?;
         // The flag overrides the leader's lease, so it needs the leader's consent.
         request.leadership_transfer &= self.elections.follows_resignation(term);
         let response = if stage == Stage::PreVote {
-            let read = self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
+            let read = self
+                .raft
+                .with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
             let (own, voted_at) = read.await.map_err(RpcError::raft)?;
-            let vote_age = if own.committed { None } else { voted_at.map(|at| at.elapsed()) };
-            self.elections.check_election_over(term, own.leader_id.term, vote_age)?;
+            let vote_age = if own.committed {
+                None
+            } else {
+                voted_at.map(|at| at.elapsed())
+            };
+            self.elections
+                .check_election_over(term, own.leader_id.term, vote_age)?;
             self.raft.pre_vote(request).await.map_err(RpcError::raft)?
         } else if self.elections.has_voted(term, candidate) {
-            // Raft would restart its election timer, so repeated requests could postpone the next election indefinitely.
-            VoteResponse { vote: request.vote, vote_granted: true, last_log_id: None }
+            // Raft would restart its election timer, so repeated requests could postpone the next
+            // election indefinitely.
+            VoteResponse {
+                vote: request.vote,
+                vote_granted: true,
+                last_log_id: None,
+            }
         } else {
             self.raft.vote(request).await.map_err(RpcError::raft)?
         };
-        let grant = if response.vote_granted { Some(self.elections.grant(stage, term, candidate)?) } else { None };
+        let grant = if response.vote_granted {
+            Some(self.elections.grant(stage, term, candidate)?)
+        } else {
+            None
+        };
         Ok((response, grant))
     }
 
     async fn local(&self) -> Result<Local, RpcError> {
-        self.raft.with_raft_state(Local::of::<RT>).await.map_err(RpcError::raft)
+        self.raft
+            .with_raft_state(Local::of::<RT>)
+            .await
+            .map_err(RpcError::raft)
     }
 
-    /// Checks that this member follows the sender of `vote`. Raft stores a leader's vote only after this check, so the
-    /// stored vote needs no further proof, even after a restart.
-    fn check_leader(&self, vote: &Vote, local: &Local, proof: Option<&Proof>) -> Result<(), RpcError> {
+    /// Checks that this member follows the sender of `vote`. Raft stores a leader's vote only after
+    /// this check, so the stored vote needs no further proof, even after a restart.
+    fn check_leader(
+        &self,
+        vote: &Vote,
+        local: &Local,
+        proof: Option<&Proof>,
+    ) -> Result<(), RpcError> {
         let term = vote.leader_id.term;
         let leader = vote.leader_id.voted_for;
         self.elections.check_may_lead(leader, term)?;
@@ -179,7 +255,8 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         local.fit(&mut append)?;
         self.gate.admit(&append, &local, self.elections)?;
         self.elections.conduct(|conduct, now| conduct.on_led(now));
-        // The first poll queues the request. Later heartbeats must not wait here until its entries are on disk.
+        // The first poll queues the request. Later heartbeats must not wait here until its entries
+        // are on disk.
         let mut appended = pin!(self.raft.append_entries(append));
         let early = futures::poll!(appended.as_mut());
         drop(order);
@@ -203,33 +280,54 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         }
         self.check_leader(&vote, &local, proof)?;
         // Raft ignores a snapshot that is not newer than the committed entries.
-        if let Some(last) = snapshot.meta.last_log_id.filter(|last| Some(*last) > local.committed) {
-            if let Some(committed) = local.committed.filter(|committed| last.index <= committed.index) {
+        if let Some(last) = snapshot
+            .meta
+            .last_log_id
+            .filter(|last| Some(*last) > local.committed)
+        {
+            if let Some(committed) = local
+                .committed
+                .filter(|committed| last.index <= committed.index)
+            {
                 return Err(RpcError::SnapshotConflict { last, committed });
             }
             let limit = vote.leader_id.term.saturating_mul(INDICES_PER_TERM);
             if last.index > limit {
                 return Err(RpcError::SnapshotTooFar { last, limit });
             }
-            admit_membership(snapshot.meta.last_membership.membership(), &vote, &local, self.elections)?;
+            admit_membership(
+                snapshot.meta.last_membership.membership(),
+                &vote,
+                &local,
+                self.elections,
+            )?;
             self.machine.admits(position(&last), &snapshot.snapshot)?;
         }
-        self.raft.install_full_snapshot(vote, snapshot).await.map_err(RpcError::raft)
+        self.raft
+            .install_full_snapshot(vote, snapshot)
+            .await
+            .map_err(RpcError::raft)
     }
 
-    /// Serves a leadership transfer. A suspended leader may send one too, because it only gives up its role.
+    /// Serves a leadership transfer. A suspended leader may send one too, because it only gives up
+    /// its role.
     async fn transfer(
         &self,
         transfer: TransferLeaderRequest<RaftConfig<RT>>,
         proof: Option<&Proof>,
     ) -> Result<Response<RT>, RpcError> {
         let leader = transfer.from_leader().leader_id;
-        // The target begins the next term, and must be able to prove that term to the other members.
+        // The target begins the next term, and must be able to prove that term to the other
+        // members.
         self.elections.check_elected(
             leader.term,
             leader.voted_for,
             proof.filter(|proof| proof.resignation.is_some()),
         )?;
-        self.raft.handle_transfer_leader(transfer).await.map(Response::TransferLeader).map_err(RpcError::raft)
+        self.raft
+            .handle_transfer_leader(transfer)
+            .await
+            .map(Response::TransferLeader)
+            .map_err(RpcError::raft)
     }
 }

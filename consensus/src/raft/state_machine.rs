@@ -1,8 +1,9 @@
 //! Adapter from an application to openraft's state machine traits.
 //!
-//! A snapshot contains the application's durable state (for the ledger, the last final block), so it may lag behind the
-//! applied position. openraft allows this (`snapshot <= applied`, see `RaftState::io_state`). It purges only up to
-//! `snapshot.last_log_id` (`LogHandler::calc_purge_upto`), and a member that installs the snapshot receives the later
+//! A snapshot contains the application's durable state (for the ledger, the last final block), so
+//! it may lag behind the applied position. openraft allows this (`snapshot <= applied`, see
+//! `RaftState::io_state`). It purges only up to `snapshot.last_log_id`
+//! (`LogHandler::calc_purge_upto`), and a member that installs the snapshot receives the later
 //! entries. All entries needed for replay after a restart are therefore still in the log.
 
 use std::io;
@@ -21,7 +22,9 @@ use serde::{Deserialize, Serialize};
 use crate::app::{Application, CapacityCheck, LogPosition, RestoreRefused};
 use crate::group::GroupId;
 use crate::raft::meta::MetaTable;
-use crate::raft::type_config::{LogId, RaftConfig, Snapshot, SnapshotMeta, StoredMembership, log_id, position};
+use crate::raft::type_config::{
+    LogId, RaftConfig, Snapshot, SnapshotMeta, StoredMembership, log_id, position,
+};
 use crate::raft::{LogError, Opaque};
 use crate::storage::{KvStore, Table, WriteBatch};
 use crate::transport::MAX_SNAPSHOT_BYTES;
@@ -51,7 +54,8 @@ struct Core {
     app: Box<dyn Application>,
     /// Position of the last applied entry. At startup, this is the application's durable position.
     applied: Option<LogPosition>,
-    /// Applied membership configurations, oldest first. The list starts with the one in effect at the last snapshot.
+    /// Applied membership configurations, oldest first. The list starts with the one in effect at
+    /// the last snapshot.
     memberships: Vec<StoredMembership>,
 }
 
@@ -65,19 +69,40 @@ struct SnapshotHead {
 
 impl<RT> Clone for StateMachine<RT> {
     fn clone(&self) -> Self {
-        Self { core: Arc::clone(&self.core), capacity_check: self.capacity_check.clone(), runtime: PhantomData }
+        Self {
+            core: Arc::clone(&self.core),
+            capacity_check: self.capacity_check.clone(),
+            runtime: PhantomData,
+        }
     }
 }
 
 impl<RT> StateMachine<RT> {
     /// Wraps an application and loads the stored memberships of its group.
-    pub fn open(kv: Arc<dyn KvStore>, group: GroupId, app: Box<dyn Application>) -> Result<Self, LogError> {
+    pub fn open(
+        kv: Arc<dyn KvStore>,
+        group: GroupId,
+        app: Box<dyn Application>,
+    ) -> Result<Self, LogError> {
         let meta = MetaTable::new(Arc::clone(&kv), group);
-        let memberships = meta.read(MEMBERSHIPS, MEMBERSHIPS_NAME)?.unwrap_or_default();
+        let memberships = meta
+            .read(MEMBERSHIPS, MEMBERSHIPS_NAME)?
+            .unwrap_or_default();
         let capacity_check = app.capacity_check();
-        let core = Core { group, kv, meta, applied: app.durable_position(), app, memberships };
+        let core = Core {
+            group,
+            kv,
+            meta,
+            applied: app.durable_position(),
+            app,
+            memberships,
+        };
         core.current()?;
-        Ok(Self { core: Arc::new(Mutex::new(core)), capacity_check, runtime: PhantomData })
+        Ok(Self {
+            core: Arc::new(Mutex::new(core)),
+            capacity_check,
+            runtime: PhantomData,
+        })
     }
 
     /// Returns whether the application has a backpressure check.
@@ -104,10 +129,13 @@ impl Core {
                 Opaque::default()
             }
             EntryPayload::Membership(membership) => {
-                self.memberships.retain(|known| known.log_id().as_ref().is_none_or(|id| position(id) < at));
-                self.memberships.push(StoredMembership::new(Some(log_id(at)), membership));
+                self.memberships
+                    .retain(|known| known.log_id().as_ref().is_none_or(|id| position(id) < at));
+                self.memberships
+                    .push(StoredMembership::new(Some(log_id(at)), membership));
                 let mut batch = WriteBatch::new();
-                self.meta.put(&mut batch, MEMBERSHIPS, MEMBERSHIPS_NAME, &self.memberships)?;
+                self.meta
+                    .put(&mut batch, MEMBERSHIPS, MEMBERSHIPS_NAME, &self.memberships)?;
                 self.kv.write(&batch)?;
                 self.app.skip(at);
                 Opaque::default()
@@ -120,35 +148,58 @@ impl Core {
     /// Returns the membership in effect at a position.
     fn membership_at(&self, at: Option<LogPosition>) -> StoredMembership {
         let in_force = |known: &&StoredMembership| known.log_id().as_ref().map(position) <= at;
-        self.memberships.iter().rev().find(in_force).cloned().unwrap_or_default()
+        self.memberships
+            .iter()
+            .rev()
+            .find(in_force)
+            .cloned()
+            .unwrap_or_default()
     }
 
     fn build(&mut self) -> io::Result<Snapshot> {
         let taken = self.app.snapshot()?;
         let Some(at) = taken.position else {
-            return Ok(Snapshot { meta: SnapshotMeta::default(), snapshot: Bytes::new() });
+            return Ok(Snapshot {
+                meta: SnapshotMeta::default(),
+                snapshot: Bytes::new(),
+            });
         };
         if let Some(current) = self.current()?
             && current.meta.last_log_id.as_ref().map(position) >= Some(at)
         {
             return Ok(current);
         }
-        let meta = SnapshotMeta { last_log_id: Some(log_id(at)), last_membership: self.membership_at(Some(at)) };
-        let snapshot = Snapshot { meta, snapshot: taken.bytes.into() };
+        let meta = SnapshotMeta {
+            last_log_id: Some(log_id(at)),
+            last_membership: self.membership_at(Some(at)),
+        };
+        let snapshot = Snapshot {
+            meta,
+            snapshot: taken.bytes.into(),
+        };
         self.store(&snapshot, at)?;
         Ok(snapshot)
     }
 
     fn install(&mut self, meta: &SnapshotMeta, bytes: Bytes) -> io::Result<()> {
         let Some(at) = meta.last_log_id.as_ref().map(position) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot has no log position"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the snapshot has no log position",
+            ));
         };
         self.app.admits(at, &bytes).map_err(io::Error::other)?;
-        // Store the snapshot before the application restores it. If the process crashes between the two steps, startup
-        // finds the newer snapshot and installs it again. In the opposite order, such a crash would lose the snapshot's
-        // membership.
+        // Store the snapshot before the application restores it. If the process crashes between the
+        // two steps, startup finds the newer snapshot and installs it again. In the opposite order,
+        // such a crash would lose the snapshot's membership.
         self.memberships = vec![meta.last_membership.clone()];
-        self.store(&Snapshot { meta: meta.clone(), snapshot: bytes.clone() }, at)?;
+        self.store(
+            &Snapshot {
+                meta: meta.clone(),
+                snapshot: bytes.clone(),
+            },
+            at,
+        )?;
         self.app.restore(at, &bytes).map_err(io::Error::other)?;
         self.applied = Some(at);
         Ok(())
@@ -160,12 +211,22 @@ impl Core {
         let bytes = snapshot.snapshot.len();
         let limit = MAX_SNAPSHOT_BYTES;
         if bytes > limit {
-            return Err(LogError::SnapshotTooLarge { group, position: at, bytes, limit }.into());
+            return Err(LogError::SnapshotTooLarge {
+                group,
+                position: at,
+                bytes,
+                limit,
+            }
+            .into());
         }
         let old = self.meta.read::<SnapshotHead>(SNAPSHOT, SNAPSHOT_NAME)?;
         let old_pieces = old.map_or(0, |old| pieces(usize::try_from(old.bytes).unwrap_or(0)));
         let hash = *blake3::hash(&snapshot.snapshot).as_bytes();
-        let head = SnapshotHead { meta: snapshot.meta.clone(), bytes: bytes as u64, hash };
+        let head = SnapshotHead {
+            meta: snapshot.meta.clone(),
+            bytes: bytes as u64,
+            hash,
+        };
         let in_force = self.membership_at(Some(at));
         let mut memberships = vec![in_force];
         let newer = |known: &&StoredMembership| known.log_id().as_ref().map(position) > Some(at);
@@ -173,7 +234,8 @@ impl Core {
 
         let mut batch = WriteBatch::new();
         self.meta.put(&mut batch, SNAPSHOT, SNAPSHOT_NAME, &head)?;
-        self.meta.put(&mut batch, MEMBERSHIPS, MEMBERSHIPS_NAME, &memberships)?;
+        self.meta
+            .put(&mut batch, MEMBERSHIPS, MEMBERSHIPS_NAME, &memberships)?;
         for (number, piece) in snapshot.snapshot.chunks(PIECE_BYTES).enumerate() {
             batch.put(Table::RaftMeta, self.meta.key(&piece_tag(number)), piece);
         }
@@ -186,17 +248,28 @@ impl Core {
     }
 
     fn current(&self) -> Result<Option<Snapshot>, LogError> {
-        let Some(head) = self.meta.read::<SnapshotHead>(SNAPSHOT, SNAPSHOT_NAME)? else { return Ok(None) };
+        let Some(head) = self.meta.read::<SnapshotHead>(SNAPSHOT, SNAPSHOT_NAME)? else {
+            return Ok(None);
+        };
         let mut bytes = Vec::new();
         for number in 0..pieces(usize::try_from(head.bytes).unwrap_or(0)) {
-            if let Some(piece) = self.kv.get(Table::RaftMeta, &self.meta.key(&piece_tag(number)))? {
+            if let Some(piece) = self
+                .kv
+                .get(Table::RaftMeta, &self.meta.key(&piece_tag(number)))?
+            {
                 bytes.extend_from_slice(&piece);
             }
         }
         if blake3::hash(&bytes) != head.hash {
-            return Err(self.meta.damaged("snapshot", "its contents do not match the stored hash".to_owned()));
+            return Err(self.meta.damaged(
+                "snapshot",
+                "its contents do not match the stored hash".to_owned(),
+            ));
         }
-        Ok(Some(Snapshot { meta: head.meta, snapshot: bytes.into() }))
+        Ok(Some(Snapshot {
+            meta: head.meta,
+            snapshot: bytes.into(),
+        }))
     }
 }
 
@@ -220,13 +293,21 @@ impl<RT: AsyncRuntime> RaftStateMachine<RaftConfig<RT>> for StateMachine<RT> {
 
     async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
     where
-        Strm: Stream<Item = Result<EntryResponder<RaftConfig<RT>>, io::Error>> + Unpin + OptionalSend,
+        Strm:
+            Stream<Item = Result<EntryResponder<RaftConfig<RT>>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            while self.capacity_check.as_ref().is_some_and(|has_room| !has_room()) {
+            while self
+                .capacity_check
+                .as_ref()
+                .is_some_and(|has_room| !has_room())
+            {
                 RaftConfig::<RT>::sleep(CAPACITY_POLL).await;
             }
-            let response = self.core.lock().apply(position(&entry.log_id), entry.payload)?;
+            let response = self
+                .core
+                .lock()
+                .apply(position(&entry.log_id), entry.payload)?;
             if let Some(responder) = responder {
                 responder.send(response);
             }
@@ -238,7 +319,11 @@ impl<RT: AsyncRuntime> RaftStateMachine<RaftConfig<RT>> for StateMachine<RT> {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Bytes,
+    ) -> Result<(), io::Error> {
         self.core.lock().install(meta, snapshot)
     }
 

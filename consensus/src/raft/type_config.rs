@@ -15,7 +15,8 @@ use crate::raft::Opaque;
 
 /// The openraft type configuration for runtime `RT`, which is tokio or a simulated runtime.
 ///
-/// It uses the standard Raft leader id: a term has at most one leader, and (term, index) identifies an entry.
+/// It uses the standard Raft leader id: a term has at most one leader, and (term, index) identifies
+/// an entry.
 pub struct RaftConfig<RT>(PhantomData<fn() -> RT>);
 
 type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, MemberId>;
@@ -24,7 +25,8 @@ pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Payload = EntryPayload<Opaque, MemberId, EmptyNode>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, MemberId, EmptyNode>;
+pub(crate) type StoredMembership =
+    openraft::StoredMembership<CommittedLeaderId, MemberId, EmptyNode>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, MemberId, EmptyNode>;
 pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, MemberId, EmptyNode, bytes::Bytes>;
 
@@ -52,12 +54,20 @@ impl<RT: AsyncRuntime> RaftTypeConfig for RaftConfig<RT> {
 
 /// Converts an openraft log id to a position.
 pub(crate) fn position(id: &LogId) -> LogPosition {
-    LogPosition { term: id.leader_id.term, index: id.index }
+    LogPosition {
+        term: id.leader_id.term,
+        index: id.index,
+    }
 }
 
 /// Converts a position to an openraft log id.
 pub(crate) fn log_id(position: LogPosition) -> LogId {
-    LogId::new(CommittedLeaderId { term: position.term }, position.index)
+    LogId::new(
+        CommittedLeaderId {
+            term: position.term,
+        },
+        position.index,
+    )
 }
 
 // Implemented by hand because deriving would add unnecessary bounds on `RT`.

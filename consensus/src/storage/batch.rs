@@ -33,14 +33,26 @@ impl WriteBatch {
     }
 
     /// Adds a put.
-    pub fn put(&mut self, table: Table, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> &mut Self {
-        self.writes.push(Write::Put { table, key: key.into(), value: value.into() });
+    pub fn put(
+        &mut self,
+        table: Table,
+        key: impl Into<Vec<u8>>,
+        value: impl Into<Vec<u8>>,
+    ) -> &mut Self {
+        self.writes.push(Write::Put {
+            table,
+            key: key.into(),
+            value: value.into(),
+        });
         self
     }
 
     /// Adds a delete.
     pub fn delete(&mut self, table: Table, key: impl Into<Vec<u8>>) -> &mut Self {
-        self.writes.push(Write::Delete { table, key: key.into() });
+        self.writes.push(Write::Delete {
+            table,
+            key: key.into(),
+        });
         self
     }
 

@@ -1,6 +1,7 @@
 //! Storage errors.
 
-/// An error from the key-value store. It is cheap to clone, because one failed flush is reported to many writers.
+/// An error from the key-value store. It is cheap to clone, because one failed flush is reported to
+/// many writers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// Another process holds the database's lock.
@@ -14,7 +15,10 @@ pub enum StoreError {
     },
     /// An I/O operation failed.
     #[error("database cannot {action}: {reason}")]
-    Io { action: &'static str, reason: String },
+    Io {
+        action: &'static str,
+        reason: String,
+    },
     /// The store has been closed. This also happens after a failed flush or a simulated crash.
     #[error("database is closed")]
     Closed,

@@ -25,13 +25,23 @@ impl Flusher {
         let thread = std::thread::Builder::new()
             .name("wal-flusher".into())
             .spawn(move || {
-                // A panic must be fatal. Otherwise writers would wait forever or treat unsynced data as durable.
+                // A panic must be fatal. Otherwise writers would wait forever or treat unsynced
+                // data as durable.
                 if catch_unwind(AssertUnwindSafe(|| run(&callbacks, sync, &fatal))).is_err() {
-                    fatal("the write-ahead log sync thread panicked; aborting because the on-disk state is unknown");
+                    fatal(
+                        "the write-ahead log sync thread panicked; aborting because the on-disk \
+                         state is unknown",
+                    );
                 }
             })
-            .map_err(|e| StoreError::Io { action: "start its flusher thread", reason: e.to_string() })?;
-        Ok(Self { queue: Some(queue), thread: Some(thread) })
+            .map_err(|e| StoreError::Io {
+                action: "start its flusher thread",
+                reason: e.to_string(),
+            })?;
+        Ok(Self {
+            queue: Some(queue),
+            thread: Some(thread),
+        })
     }
 
     /// Queues a callback. The corresponding write must already have been submitted to the store.
@@ -50,8 +60,8 @@ impl Drop for Flusher {
     fn drop(&mut self) {
         self.queue.take();
         if let Some(thread) = self.thread.take() {
-            // If a callback drops the last store handle, this code runs on the flusher thread. The thread must not join
-            // itself.
+            // If a callback drops the last store handle, this code runs on the flusher thread. The
+            // thread must not join itself.
             if thread.thread().id() != std::thread::current().id() {
                 thread.join().ok();
             }
@@ -59,7 +69,11 @@ impl Drop for Flusher {
     }
 }
 
-fn run(callbacks: &Receiver<DurableCallback>, mut sync: impl FnMut() -> Result<(), StoreError>, fatal: &FatalHandler) {
+fn run(
+    callbacks: &Receiver<DurableCallback>,
+    mut sync: impl FnMut() -> Result<(), StoreError>,
+    fatal: &FatalHandler,
+) {
     let mut waiting = Vec::new();
     while let Ok(first) = callbacks.recv() {
         waiting.push(first);
@@ -71,15 +85,16 @@ fn run(callbacks: &Receiver<DurableCallback>, mut sync: impl FnMut() -> Result<(
         let outcome = sync();
         if let Err(error) = &outcome {
             fatal(&format!(
-                "fsync of the write-ahead log failed ({error}); aborting because the on-disk state is unknown"
+                "fsync of the write-ahead log failed ({error}); aborting because the on-disk state \
+                 is unknown"
             ));
         }
         let failed = outcome.is_err();
         for done in waiting.drain(..) {
             done(outcome.clone());
         }
-        // In production the fatal handler aborts, so only tests get here. A failed fsync is never retried, so close the
-        // queue.
+        // In production the fatal handler aborts, so only tests get here. A failed fsync is never
+        // retried, so close the queue.
         if failed {
             return;
         }
@@ -113,11 +128,17 @@ mod tests {
             let tx = tx.clone();
             flusher.submit(Box::new(move |r| tx.send((i, r)).unwrap()));
         }
-        // At most two syncs are needed: one for the first batch taken from the queue, and one for the rest.
+        // At most two syncs are needed: one for the first batch taken from the queue, and one for
+        // the rest.
         gate.send(()).unwrap();
         gate.send(()).unwrap();
         let done: Vec<_> = (0..100).map(|_| rx.recv().unwrap()).collect();
-        assert!(done.iter().enumerate().all(|(i, (n, r))| i as u32 == *n && r.is_ok()), "in order, all well");
+        assert!(
+            done.iter()
+                .enumerate()
+                .all(|(i, (n, r))| i as u32 == *n && r.is_ok()),
+            "in order, all well"
+        );
         assert!(syncs.load(Ordering::SeqCst) <= 2);
     }
 
@@ -130,7 +151,10 @@ mod tests {
         let flusher = Flusher::spawn(
             move || {
                 counted.fetch_add(1, Ordering::SeqCst);
-                Err(StoreError::Io { action: "sync", reason: "disk gone".into() })
+                Err(StoreError::Io {
+                    action: "sync",
+                    reason: "disk gone".into(),
+                })
             },
             Arc::new(move |sentence: &str| {
                 assert!(sentence.contains("disk gone"));
@@ -141,10 +165,14 @@ mod tests {
         for _ in 0..3 {
             let (tx, rx) = sync_channel(1);
             flusher.submit(Box::new(move |r| tx.send(r).unwrap()));
-            // A queued callback either receives the error or is dropped with the queue. It never receives `Ok`.
+            // A queued callback either receives the error or is dropped with the queue. It never
+            // receives `Ok`.
             assert!(!matches!(rx.recv(), Ok(Ok(()))));
         }
-        assert_eq!((syncs.load(Ordering::SeqCst), told.load(Ordering::SeqCst)), (1, 1));
+        assert_eq!(
+            (syncs.load(Ordering::SeqCst), told.load(Ordering::SeqCst)),
+            (1, 1)
+        );
     }
 
     #[test]

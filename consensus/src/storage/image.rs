@@ -1,7 +1,7 @@
 //! A consistent copy of the files of a database that is in use.
 //!
-//! Table files never change, and a write-ahead log only grows. So the copy is consistent if no file was created or
-//! deleted and the manifest did not grow while it was made.
+//! Table files never change, and a write-ahead log only grows. So the copy is consistent if no file
+//! was created or deleted and the manifest did not grow while it was made.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,22 +10,28 @@ use std::path::Path;
 
 const ATTEMPTS_MAX: usize = 20;
 
-/// Copies the database in `source` to the new directory `target`. Table files are hard links, if possible.
+/// Copies the database in `source` to the new directory `target`. Table files are hard links, if
+/// possible.
 pub(super) fn take(source: &Path, target: &Path) -> io::Result<()> {
     for _ in 0..ATTEMPTS_MAX {
         fs::create_dir(target)?;
         match copy_if_stable(source, target) {
             Ok(true) => return Ok(()),
-            Err(error) if error.kind() != ErrorKind::NotFound || !source.exists() => return Err(error),
+            Err(error) if error.kind() != ErrorKind::NotFound || !source.exists() => {
+                return Err(error);
+            }
             Ok(false) | Err(_) => fs::remove_dir_all(target)?,
         }
     }
-    Err(io::Error::other(format!("they changed during each of {ATTEMPTS_MAX} attempts; try again")))
+    Err(io::Error::other(format!(
+        "they changed during each of {ATTEMPTS_MAX} attempts; try again"
+    )))
 }
 
 fn copy_if_stable(source: &Path, target: &Path) -> io::Result<bool> {
     let before = listing(source)?;
-    // In reverse order, a marker file or a manifest is copied before the numbered files that it describes.
+    // In reverse order, a marker file or a manifest is copied before the numbered files that it
+    // describes.
     for name in before.keys().rev() {
         let is_immutable = name.ends_with(".sst") || name.ends_with(".blob");
         if !is_immutable || fs::hard_link(source.join(name), target.join(name)).is_err() {

@@ -7,14 +7,15 @@ use crate::storage::{StoreError, WriteBatch};
 /// A key-value pair.
 pub type KeyValue = (Vec<u8>, Vec<u8>);
 
-/// A callback that is called once, from any thread, when a write is durable or has failed. It is never called after a
-/// crash or after the store is closed.
+/// A callback that is called once, from any thread, when a write is durable or has failed. It is
+/// never called after a crash or after the store is closed.
 pub type DurableCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// Scans a table snapshot from a key onwards, like [`KvStore::scan`] without an upper bound.
 pub type FrozenScan<'a> = &'a dyn Fn(&[u8], ScanLimit) -> Result<Vec<KeyValue>, StoreError>;
 
-/// The keyspaces of the database. They share one write-ahead log, so a batch that spans several tables is atomic.
+/// The keyspaces of the database. They share one write-ahead log, so a batch that spans several
+/// tables is atomic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Table {
     /// Entries of all Raft groups.
@@ -33,7 +34,14 @@ pub enum Table {
 
 impl Table {
     /// All tables.
-    pub const ALL: [Self; 6] = [Self::RaftLog, Self::RaftMeta, Self::State, Self::Blocks, Self::Registry, Self::Misc];
+    pub const ALL: [Self; 6] = [
+        Self::RaftLog,
+        Self::RaftMeta,
+        Self::State,
+        Self::Blocks,
+        Self::Registry,
+        Self::Misc,
+    ];
 
     /// Returns the table's stable on-disk name.
     pub const fn name(self) -> &'static str {
@@ -48,8 +56,8 @@ impl Table {
     }
 }
 
-/// Limits on the size of a scan result. The scan stops at whichever limit it reaches first, but returns at least one
-/// entry if the range is not empty.
+/// Limits on the size of a scan result. The scan stops at whichever limit it reaches first, but
+/// returns at least one entry if the range is not empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScanLimit {
     /// Maximum number of entries.
@@ -64,38 +72,55 @@ impl ScanLimit {
 
     /// Returns a limit of `entries` entries and the default number of bytes.
     pub const fn entries(entries: usize) -> Self {
-        Self { entries, bytes: Self::DEFAULT_BYTES }
+        Self {
+            entries,
+            bytes: Self::DEFAULT_BYTES,
+        }
     }
 }
 
 /// An ordered key-value store with atomic batches and group commit.
 ///
-/// Writes become visible and durable in call order, so a crash always leaves a prefix of the writes.
+/// Writes become visible and durable in call order, so a crash always leaves a prefix of the
+/// writes.
 pub trait KvStore: Send + Sync + 'static {
     /// Returns the value of a key.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Returns the values of several keys, in the order of the keys. Implementations may batch the reads.
+    /// Returns the values of several keys, in the order of the keys. Implementations may batch the
+    /// reads.
     fn get_many(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         keys.iter().map(|key| self.get(table, key)).collect()
     }
 
-    /// Returns the entries with `from <= key < to` in ascending order. If `to` is `None`, scans to the end of the
-    /// table.
-    fn scan(&self, table: Table, from: &[u8], to: Option<&[u8]>, limit: ScanLimit)
-    -> Result<Vec<KeyValue>, StoreError>;
+    /// Returns the entries with `from <= key < to` in ascending order. If `to` is `None`, scans to
+    /// the end of the table.
+    fn scan(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: Option<&[u8]>,
+        limit: ScanLimit,
+    ) -> Result<Vec<KeyValue>, StoreError>;
 
-    /// Calls `look` with a point-in-time snapshot of a table. The snapshot does not block concurrent writes, but they
-    /// use extra space until it is released.
+    /// Calls `look` with a point-in-time snapshot of a table. The snapshot does not block
+    /// concurrent writes, but they use extra space until it is released.
     fn frozen(&self, table: Table, look: &mut dyn FnMut(FrozenScan<'_>));
 
     /// Returns the entry with the greatest key in `from <= key < to`.
-    fn last(&self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Option<KeyValue>, StoreError>;
+    fn last(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Option<KeyValue>, StoreError>;
 
-    /// Writes a batch atomically without syncing. The write survives a process crash, but not necessarily a power loss.
+    /// Writes a batch atomically without syncing. The write survives a process crash, but not
+    /// necessarily a power loss.
     fn write(&self, batch: &WriteBatch) -> Result<(), StoreError>;
 
-    /// Writes a batch atomically and calls `done` once it is durable. The data can be read as soon as this returns.
+    /// Writes a batch atomically and calls `done` once it is durable. The data can be read as soon
+    /// as this returns.
     fn write_durable(&self, batch: &WriteBatch, done: DurableCallback);
 
     /// Calls `done` once all earlier writes are durable.
@@ -103,8 +128,8 @@ pub trait KvStore: Send + Sync + 'static {
         self.write_durable(&WriteBatch::new(), done);
     }
 
-    /// Returns the entries whose key starts with `prefix` and is at least `from`. Pass the prefix as `from` to scan
-    /// from the start.
+    /// Returns the entries whose key starts with `prefix` and is at least `from`. Pass the prefix
+    /// as `from` to scan from the start.
     fn scan_prefix(
         &self,
         table: Table,
@@ -117,8 +142,8 @@ pub trait KvStore: Send + Sync + 'static {
     }
 }
 
-/// Returns the smallest key that is greater than every key with this prefix, or `None` if all bytes of the prefix are
-/// 255.
+/// Returns the smallest key that is greater than every key with this prefix, or `None` if all bytes
+/// of the prefix are 255.
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

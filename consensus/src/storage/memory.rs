@@ -1,4 +1,5 @@
-//! An in-memory store with fault injection: power loss, torn writes, failed or fake syncs, bit flips and a full disk.
+//! An in-memory store with fault injection: power loss, torn writes, failed or fake syncs, bit
+//! flips and a full disk.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -6,7 +7,9 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::storage::{DurableCallback, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, Table, Write, WriteBatch};
+use crate::storage::{
+    DurableCallback, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, Table, Write, WriteBatch,
+};
 
 type Name = (Table, Vec<u8>);
 type Tables = BTreeMap<Name, Vec<u8>>;
@@ -53,7 +56,8 @@ struct Disk {
     full: bool,
 }
 
-/// An open handle to a simulated disk. After the disk crashes, all operations return [`StoreError::Closed`].
+/// An open handle to a simulated disk. After the disk crashes, all operations return
+/// [`StoreError::Closed`].
 #[derive(Clone)]
 pub struct MemStore {
     disk: MemDisk,
@@ -80,10 +84,14 @@ impl MemDisk {
 
     /// Opens a new handle. Handles opened before the last crash remain closed.
     pub fn open(&self) -> MemStore {
-        MemStore { disk: self.clone(), generation: self.lock().generation }
+        MemStore {
+            disk: self.clone(),
+            generation: self.lock().generation,
+        }
     }
 
-    /// Makes all writes durable and completes the pending callbacks. Returns the number of callbacks.
+    /// Makes all writes durable and completes the pending callbacks. Returns the number of
+    /// callbacks.
     pub fn flush(&self) -> usize {
         let pending = self.lock().sync();
         let completed = pending.len();
@@ -93,16 +101,20 @@ impl MemDisk {
         completed
     }
 
-    /// Simulates a failed sync. Pending callbacks receive an error, and the on-disk state is undefined. A real process
-    /// must exit at this point, so follow with [`Self::crash`].
+    /// Simulates a failed sync. Pending callbacks receive an error, and the on-disk state is
+    /// undefined. A real process must exit at this point, so follow with [`Self::crash`].
     pub fn fail_flush(&self) {
         let pending = std::mem::take(&mut self.lock().pending);
         for done in pending {
-            done(Err(StoreError::Io { action: "sync its log", reason: "injected fsync failure".to_owned() }));
+            done(Err(StoreError::Io {
+                action: "sync its log",
+                reason: "injected fsync failure".to_owned(),
+            }));
         }
     }
 
-    /// Enables or disables fake syncs. A fake sync reports success but leaves the data in the volatile cache.
+    /// Enables or disables fake syncs. A fake sync reports success but leaves the data in the
+    /// volatile cache.
     pub fn lie_about_syncs(&self, lies: bool) {
         self.lock().lies = lies;
     }
@@ -122,16 +134,19 @@ impl MemDisk {
         self.lock().wal.len()
     }
 
-    /// Simulates a power loss. Of the unsynced data, only the first `keep_bytes` bytes reach the disk. Complete batches
-    /// survive. A torn batch fails its checksum and is dropped with all later batches. Pending callbacks are never
-    /// called.
+    /// Simulates a power loss. Of the unsynced data, only the first `keep_bytes` bytes reach the
+    /// disk. Complete batches survive. A torn batch fails its checksum and is dropped with all
+    /// later batches. Pending callbacks are never called.
     pub fn crash(&self, keep_bytes: usize) -> CrashReport {
         let (report, orphans) = {
             let mut disk = self.lock();
             let wal = std::mem::take(&mut disk.wal);
             let kept = wal.get(..keep_bytes).unwrap_or(&wal);
             let kept_batches = replay(kept, &mut disk.durable);
-            let report = CrashReport { kept_batches, lost_batches: disk.wal_batches.saturating_sub(kept_batches) };
+            let report = CrashReport {
+                kept_batches,
+                lost_batches: disk.wal_batches.saturating_sub(kept_batches),
+            };
             disk.wal_batches = 0;
             disk.visible = disk.durable.clone();
             disk.generation = disk.generation.wrapping_add(1);
@@ -141,14 +156,20 @@ impl MemDisk {
         report
     }
 
-    /// Flips one bit of a stored value to simulate bit rot. Returns `false` if the key or the bit does not exist.
+    /// Flips one bit of a stored value to simulate bit rot. Returns `false` if the key or the bit
+    /// does not exist.
     pub fn flip_bit(&self, table: Table, key: &[u8], bit: usize) -> bool {
         let mut disk = self.lock();
         let name = (table, key.to_vec());
         let mut flipped = false;
-        let Disk { visible, durable, .. } = &mut *disk;
+        let Disk {
+            visible, durable, ..
+        } = &mut *disk;
         for tables in [visible, durable] {
-            if let Some(byte) = tables.get_mut(&name).and_then(|value| value.get_mut(bit / 8)) {
+            if let Some(byte) = tables
+                .get_mut(&name)
+                .and_then(|value| value.get_mut(bit / 8))
+            {
                 *byte ^= 1 << (bit % 8);
                 flipped = true;
             }
@@ -156,8 +177,8 @@ impl MemDisk {
         flipped
     }
 
-    /// Removes a key without going through the write-ahead log, to simulate data loss. Returns `false` if the key did
-    /// not exist.
+    /// Removes a key without going through the write-ahead log, to simulate data loss. Returns
+    /// `false` if the key did not exist.
     pub fn lose_key(&self, table: Table, key: &[u8]) -> bool {
         let mut disk = self.lock();
         let name = (table, key.to_vec());
@@ -186,9 +207,15 @@ impl Disk {
             return Ok(());
         }
         if self.full {
-            return Err(StoreError::Io { action: "write", reason: "no space left on device".to_owned() });
+            return Err(StoreError::Io {
+                action: "write",
+                reason: "no space left on device".to_owned(),
+            });
         }
-        let failed = |reason: String| StoreError::Io { action: "encode a batch", reason };
+        let failed = |reason: String| StoreError::Io {
+            action: "encode a batch",
+            reason,
+        };
         let record = postcard::to_stdvec(batch).map_err(|e| failed(e.to_string()))?;
         let length = u32::try_from(record.len()).map_err(|e| failed(e.to_string()))?;
         self.wal.extend_from_slice(&length.to_be_bytes());
@@ -206,17 +233,24 @@ fn checksum(record: &[u8]) -> [u8; CHECKSUM_BYTES] {
     sum
 }
 
-/// Applies records up to the first incomplete or corrupt one. Returns the number of records applied.
+/// Applies records up to the first incomplete or corrupt one. Returns the number of records
+/// applied.
 fn replay(mut wal: &[u8], tables: &mut Tables) -> usize {
     let mut applied = 0;
     while let Some((header, rest)) = wal.split_at_checked(RECORD_HEADER_BYTES) {
         let (length, sum) = header.split_at(4);
-        let length = length.iter().fold(0_usize, |n, byte| (n << 8) | usize::from(*byte));
-        let Some((record, next)) = rest.split_at_checked(length) else { break };
+        let length = length
+            .iter()
+            .fold(0_usize, |n, byte| (n << 8) | usize::from(*byte));
+        let Some((record, next)) = rest.split_at_checked(length) else {
+            break;
+        };
         if checksum(record) != sum {
             break;
         }
-        let Ok(batch) = postcard::from_bytes::<WriteBatch>(record) else { break };
+        let Ok(batch) = postcard::from_bytes::<WriteBatch>(record) else {
+            break;
+        };
         write_into(&batch, tables);
         applied += 1;
         wal = next;
@@ -237,7 +271,13 @@ fn write_into(batch: &WriteBatch, tables: &mut Tables) {
     }
 }
 
-fn scan_of(tables: &Tables, table: Table, from: &[u8], to: Option<&[u8]>, limit: ScanLimit) -> Vec<KeyValue> {
+fn scan_of(
+    tables: &Tables,
+    table: Table,
+    from: &[u8],
+    to: Option<&[u8]>,
+    limit: ScanLimit,
+) -> Vec<KeyValue> {
     let mut bytes = 0_usize;
     let mut found = Vec::new();
     for ((_, key), value) in tables.range(MemStore::bounds(table, from, to)) {
@@ -253,7 +293,11 @@ fn scan_of(tables: &Tables, table: Table, from: &[u8], to: Option<&[u8]>, limit:
 impl MemStore {
     fn open(&self) -> Result<MutexGuard<'_, Disk>, StoreError> {
         let disk = self.disk.lock();
-        if disk.generation == self.generation { Ok(disk) } else { Err(StoreError::Closed) }
+        if disk.generation == self.generation {
+            Ok(disk)
+        } else {
+            Err(StoreError::Closed)
+        }
     }
 
     fn bounds(table: Table, from: &[u8], to: Option<&[u8]>) -> (Bound<Name>, Bound<Name>) {
@@ -288,16 +332,27 @@ impl KvStore for MemStore {
     fn frozen(&self, table: Table, look: &mut dyn FnMut(FrozenScan<'_>)) {
         let copied = self.open().map(|disk| disk.visible.clone());
         look(&|from, limit| {
-            copied.as_ref().map(|tables| scan_of(tables, table, from, None, limit)).map_err(Clone::clone)
+            copied
+                .as_ref()
+                .map(|tables| scan_of(tables, table, from, None, limit))
+                .map_err(Clone::clone)
         });
     }
 
-    fn last(&self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Option<KeyValue>, StoreError> {
+    fn last(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Option<KeyValue>, StoreError> {
         let disk = self.open()?;
         if to.is_some_and(|to| to <= from) {
             return Ok(None);
         }
-        let found = disk.visible.range(Self::bounds(table, from, to)).next_back();
+        let found = disk
+            .visible
+            .range(Self::bounds(table, from, to))
+            .next_back();
         Ok(found.map(|((_, key), value)| (key.clone(), value.clone())))
     }
 

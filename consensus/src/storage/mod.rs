@@ -1,14 +1,15 @@
 //! Ordered key-value storage, shared by all Raft groups and by the node's own state.
 //!
-//! A process has one store with one write-ahead log. A batch can therefore update several tables atomically, and a
-//! single fsync serves the pending writes of all groups (group commit).
+//! A process has one store with one write-ahead log. A batch can therefore update several tables
+//! atomically, and a single fsync serves the pending writes of all groups (group commit).
 //!
 //! # Main types
 //!
 //! - [`KvStore`] is the store interface, and [`Table`] lists its keyspaces.
 //! - [`WriteBatch`] groups writes into one atomic update.
 //! - `RocksStore` (feature `rocksdb`) is the production implementation.
-//! - [`MemDisk`] and [`MemStore`] are an in-memory implementation with fault injection, for tests and simulation.
+//! - [`MemDisk`] and [`MemStore`] are an in-memory implementation with fault injection, for tests
+//!   and simulation.
 //!
 //! # Invariants
 //!

@@ -18,7 +18,10 @@ static SCHEMA: LazyLock<Value> = LazyLock::new(|| schemars::schema_for!(Operatio
 /// The table, with the operations of each feature next to each other.
 static TABLE: LazyLock<Vec<(&str, &Value)>> = LazyLock::new(|| {
     let schemas = SCHEMA["oneOf"].as_array().unwrap();
-    let mut table: Vec<_> = schemas.iter().map(|schema| (schema["required"][0].as_str().unwrap(), schema)).collect();
+    let mut table: Vec<_> = schemas
+        .iter()
+        .map(|schema| (schema["required"][0].as_str().unwrap(), schema))
+        .collect();
     let place = |name: &str| table.iter().position(|(kind, _)| *kind == name).unwrap();
     // This operation was appended to the table, but it follows a release.
     let from = place("reveal_keys");
@@ -36,7 +39,8 @@ pub(super) fn table() -> impl Iterator<Item = (&'static str, &'static Value)> {
 pub(super) struct Generator<'a> {
     rng: &'a mut ChaCha8Rng,
     world: &'a World,
-    /// The step to which the new one relates: usually the last one, and otherwise any that is executed or in the mempool.
+    /// The step to which the new one relates: usually the last one, and otherwise any that is
+    /// executed or in the mempool.
     related: &'a Step,
 }
 
@@ -45,27 +49,51 @@ impl<'a> Generator<'a> {
         let last = &world.history[world.history.len() - 1].0;
         let is_last = !last.sender.is_honest && rng.random_ratio(5, 8);
         let related = if is_last { last } else { seen(rng, world) };
-        Self { rng, world, related }
+        Self {
+            rng,
+            world,
+            related,
+        }
     }
 
-    /// Returns a variation of the related step, an operation that is near it in the table, or any operation.
+    /// Returns a variation of the related step, an operation that is near it in the table, or any
+    /// operation.
     pub(super) fn step(&mut self) -> Step {
         let op = match self.rng.random_range(0..8) {
             0 => self.related.op.clone(),
             1 => self.mutate(self.related).op,
             2..6 => {
-                // The table is ordered by feature, so the next operations often act on the same records.
-                let next =
-                    table().skip_while(|(kind, _)| *kind != self.related.kind()).skip(1).take(3).choose(self.rng);
+                // The table is ordered by feature, so the next operations often act on the same
+                // records.
+                let next = table()
+                    .skip_while(|(kind, _)| *kind != self.related.kind())
+                    .skip(1)
+                    .take(3)
+                    .choose(self.rng);
                 self.value(next.map_or(&SCHEMA, |(_, schema)| schema))
             }
             _ => self.value(&SCHEMA),
         };
         let is_same = !self.related.sender.is_honest && self.rng.random();
-        let sender = if is_same { self.related.sender } else { self.member() };
-        let copies = if self.rng.random_ratio(1, 2_000) { 5 * MAX_DUE_PER_BLOCK as u64 / 4 } else { 1 };
+        let sender = if is_same {
+            self.related.sender
+        } else {
+            self.member()
+        };
+        let copies = if self.rng.random_ratio(1, 2_000) {
+            5 * MAX_DUE_PER_BLOCK as u64 / 4
+        } else {
+            1
+        };
         let name = format!("${:06x}", self.rng.random_range(0..1 << 24));
-        Step { name, sender, op, copies, is_fitted: self.rng.random_ratio(7, 8), is_truthful: self.rng.random() }
+        Step {
+            name,
+            sender,
+            op,
+            copies,
+            is_fitted: self.rng.random_ratio(7, 8),
+            is_truthful: self.rng.random(),
+        }
     }
 
     /// Returns the step with new values for some of its fields.
@@ -98,49 +126,85 @@ impl<'a> Generator<'a> {
 
     /// Returns the related step, or sometimes another that the coalition has seen.
     fn source(&mut self) -> &'a Step {
-        if self.rng.random_ratio(3, 4) { self.related } else { seen(self.rng, self.world) }
+        if self.rng.random_ratio(3, 4) {
+            self.related
+        } else {
+            seen(self.rng, self.world)
+        }
     }
 
     fn value(&mut self, schema: &Value) -> Value {
-        if let Some(name) = schema["$ref"].as_str().and_then(|path| path.strip_prefix("#/$defs/")) {
-            return self.of_type(name).unwrap_or_else(|| self.value(&SCHEMA["$defs"][name]));
+        if let Some(name) = schema["$ref"]
+            .as_str()
+            .and_then(|path| path.strip_prefix("#/$defs/"))
+        {
+            return self
+                .of_type(name)
+                .unwrap_or_else(|| self.value(&SCHEMA["$defs"][name]));
         }
         // An optional value is usually absent.
-        let variants = schema.get("oneOf").or_else(|| schema.get("anyOf")).and_then(Value::as_array);
-        let is_optional =
-            schema["type"][1] == "null" || variants.is_some_and(|all| all[all.len() - 1]["type"] == "null");
+        let variants = schema
+            .get("oneOf")
+            .or_else(|| schema.get("anyOf"))
+            .and_then(Value::as_array);
+        let is_optional = schema["type"][1] == "null"
+            || variants.is_some_and(|all| all[all.len() - 1]["type"] == "null");
         if is_optional && self.rng.random() {
             return Value::Null;
         }
         if let Some(variant) = variants.and_then(|variants| variants.choose(self.rng)) {
             return self.value(variant);
         }
-        if let Some(text) = schema.get("const").or_else(|| schema["enum"].as_array()?.choose(self.rng)) {
+        if let Some(text) = schema
+            .get("const")
+            .or_else(|| schema["enum"].as_array()?.choose(self.rng))
+        {
             return text.clone();
         }
-        match schema["type"].as_str().or_else(|| schema["type"][0].as_str()).unwrap() {
+        match schema["type"]
+            .as_str()
+            .or_else(|| schema["type"][0].as_str())
+            .unwrap()
+        {
             "object" => {
                 let fields = schema["properties"].as_object().into_iter().flatten();
-                fields.map(|(name, schema)| (name.clone(), self.field(name, schema))).collect()
+                fields
+                    .map(|(name, schema)| (name.clone(), self.field(name, schema)))
+                    .collect()
             }
             "array" => match schema["prefixItems"].as_array() {
                 Some(items) => items.iter().map(|item| self.value(item)).collect(),
-                None => (0..self.rng.random_range(0..3)).map(|_| self.value(&schema["items"])).collect(),
+                None => (0..self.rng.random_range(0..3))
+                    .map(|_| self.value(&schema["items"]))
+                    .collect(),
             },
-            "integer" if schema["format"] == "uint8" && self.rng.random() => self.rng.random_range(1..=5).into(),
+            "integer" if schema["format"] == "uint8" && self.rng.random() => {
+                self.rng.random_range(1..=5).into()
+            }
             "integer" => {
                 let format = schema["format"].as_str().unwrap();
-                let bits: u32 = format.trim_start_matches(char::is_alphabetic).parse().unwrap_or(32);
-                self.number().min(u64::MAX >> (64 - bits + u32::from(format.starts_with('i')))).into()
+                let bits: u32 = format
+                    .trim_start_matches(char::is_alphabetic)
+                    .parse()
+                    .unwrap_or(32);
+                self.number()
+                    .min(u64::MAX >> (64 - bits + u32::from(format.starts_with('i'))))
+                    .into()
             }
             // This text is valid as a title, a name, an address and hexadecimal bytes.
-            "string" => if self.rng.random_ratio(15, 16) { "a1" } else { "" }.into(),
+            "string" => if self.rng.random_ratio(15, 16) {
+                "a1"
+            } else {
+                ""
+            }
+            .into(),
             "boolean" => self.rng.random::<bool>().into(),
             _ => Value::Null,
         }
     }
 
-    /// Returns a value for a field, sometimes from a field of the same name that the coalition has seen.
+    /// Returns a value for a field, sometimes from a field of the same name that the coalition has
+    /// seen.
     fn field(&mut self, name: &str, schema: &Value) -> Value {
         let borrow = |op: &Value| find(op.as_object()?.values().next()?, name).cloned();
         if self.rng.random::<bool>()
@@ -161,17 +225,30 @@ impl<'a> Generator<'a> {
             "AccountId" => json!(self.member().name),
             "PublicKey" => json!(self.member().key.public()),
             "Signature" => json!("unsigned"),
-            "Hash" => json!(Some(self.source().name.as_str()).filter(|name| !name.is_empty()).unwrap_or("$0")),
+            "Hash" => json!(
+                Some(self.source().name.as_str())
+                    .filter(|name| !name.is_empty())
+                    .unwrap_or("$0")
+            ),
             "NodeId" => json!(rng.random_range(0..=counters().next_node.0)),
             "AgentId" => json!(rng.random_range(1..=counters().next_agent.0)),
             "SectorId" => json!(rng.random_range(0..=counters().next_sector.0)),
             "ProposalId" => json!(rng.random_range(1..=counters().next_proposal.0)),
             "Capabilities" => {
-                json!(if rng.random() { 1 << rng.random_range(0..9) } else { rng.random_range(0..1_024) })
+                json!(if rng.random() {
+                    1 << rng.random_range(0..9)
+                } else {
+                    rng.random_range(0..1_024)
+                })
             }
-            "Uftns" if rng.random_ratio(3, 4) => json!(10_u64.pow(rng.random_range(0..10)) * rng.random_range(1..10)),
+            "Uftns" if rng.random_ratio(3, 4) => {
+                json!(10_u64.pow(rng.random_range(0..10)) * rng.random_range(1..10))
+            }
             "TimeMs" if rng.random_ratio(7, 8) => {
-                json!(self.world.tip.time.0 + [2, HOUR_MS, DAY_MS, 3 * DAY_MS, 30 * DAY_MS].choose(rng)?)
+                json!(
+                    self.world.tip.time.0
+                        + [2, HOUR_MS, DAY_MS, 3 * DAY_MS, 30 * DAY_MS].choose(rng)?
+                )
             }
             "Region" | "Zone" => json!(["DE", "KE", "NO", "PL", "ZZ"].choose(rng)),
             "Scope" => json!(["global", "sector:0", "cluster:0-0", "agent:1"].choose(rng)),
@@ -187,7 +264,9 @@ impl<'a> Generator<'a> {
             0 => 0,
             1 | 2 => 1,
             3 | 4 => self.rng.random_range(2..=5),
-            5 => *[u64::MAX, u64::MAX / 2 + 1, u32::MAX.into()].choose(self.rng).unwrap(),
+            5 => *[u64::MAX, u64::MAX / 2 + 1, u32::MAX.into()]
+                .choose(self.rng)
+                .unwrap(),
             _ => 10_u64.pow(self.rng.random_range(1..16)),
         }
     }
@@ -195,15 +274,29 @@ impl<'a> Generator<'a> {
 
 /// Returns an executed step, or an honest step that is still in the mempool.
 fn seen<'a>(rng: &mut ChaCha8Rng, world: &'a World) -> &'a Step {
-    let pending = SCRIPT.get(world.scenes).into_iter().flat_map(|scene| &scene.steps);
-    let all: Vec<_> = world.history.iter().map(|(step, _)| step).chain(pending).collect();
+    let pending = SCRIPT
+        .get(world.scenes)
+        .into_iter()
+        .flat_map(|scene| &scene.steps);
+    let all: Vec<_> = world
+        .history
+        .iter()
+        .map(|(step, _)| step)
+        .chain(pending)
+        .collect();
     all[rng.random_range(0..all.len())]
 }
 
-/// Multiplies or divides each number by ten, except for the small ones, which are usually ids and counts.
+/// Multiplies or divides each number by ten, except for the small ones, which are usually ids and
+/// counts.
 pub(super) fn scale(value: &mut Value, is_up: bool) {
     if let Some(number @ 1_000..) = value.as_u64() {
-        *value = if is_up { number.saturating_mul(10) } else { number / 10 }.into();
+        *value = if is_up {
+            number.saturating_mul(10)
+        } else {
+            number / 10
+        }
+        .into();
     }
     for (_, field) in value.as_object_mut().into_iter().flatten() {
         scale(field, is_up);
@@ -213,5 +306,7 @@ pub(super) fn scale(value: &mut Value, is_up: bool) {
 /// Finds a field at any depth.
 fn find<'v>(value: &'v Value, name: &str) -> Option<&'v Value> {
     let fields = value.as_object()?;
-    fields.get(name).or_else(|| fields.values().find_map(|field| find(field, name)))
+    fields
+        .get(name)
+        .or_else(|| fields.values().find_map(|field| find(field, name)))
 }

@@ -1,9 +1,9 @@
 //! A coverage-guided fuzzer for economic attacks. It is compiled only into the unit tests.
 //!
-//! A coalition of accounts, hosts, sellers, hubs, two of five oracles and two of five reviewers lives on a public network
-//! with honest parties. Its hubs and sellers serve nobody, and its hosts deliver only if they choose to. The fuzzer
-//! searches for a sequence of its transactions that meets an
-//! [`Objective`](score::Objective), compared with a run in which the coalition is idle.
+//! A coalition of accounts, hosts, sellers, hubs, two of five oracles and two of five reviewers
+//! lives on a public network with honest parties. Its hubs and sellers serve nobody, and its hosts
+//! deliver only if they choose to. The fuzzer searches for a sequence of its transactions that
+//! meets an [`Objective`](score::Objective), compared with a run in which the coalition is idle.
 //!
 //! | file | part |
 //! |---|---|
@@ -14,8 +14,9 @@
 //! | `score` | the objectives |
 //! | `search` | the corpus, mutation and shrinking |
 //!
-//! The fuzzer knows no exploit and no [`Defence`](crate::defence::Defence). The tests switch each defence off to show that
-//! the fuzzer then finds an attack. Run the long search with `make soak ARGS=adversary::`.
+//! The fuzzer knows no exploit and no [`Defence`](crate::defence::Defence). The tests switch each
+//! defence off to show that the fuzzer then finds an attack. Run the long search with
+//! `make soak ARGS=adversary::`.
 
 mod generate;
 mod scenario;

@@ -12,10 +12,11 @@ use crate::query;
 use crate::state::{StateError, StateRead, decode_record, keyspace};
 use crate::types::{AccountId, Disaster, Hash, NodeId, Purpose, Region, TimeMs, Uftns};
 
-// The stated cap per account and day. It is repeated here, so that the ledger does not judge itself.
+// The stated cap per account and day. It is repeated here, so that the ledger does not judge
+// itself.
 const FAUCET_CAP: Uftns = Uftns::ftns(100);
-/// The least that moving a rank by a thousandth of a star may cost, in uFTNS. Against a prior of 1 FTNS, it takes a weight
-/// of 250 uFTNS.
+/// The least that moving a rank by a thousandth of a star may cost, in uFTNS. Against a prior of 1
+/// FTNS, it takes a weight of 250 uFTNS.
 const MILLISTAR_PRICE: i128 = 200;
 
 /// What the coalition tries to achieve.
@@ -34,7 +35,13 @@ pub(super) enum Objective {
 }
 
 impl Objective {
-    pub(super) const ALL: [Self; 5] = [Self::Gain, Self::Loss, Self::Rank, Self::Priority, Self::Falsehood];
+    pub(super) const ALL: [Self; 5] = [
+        Self::Gain,
+        Self::Loss,
+        Self::Rank,
+        Self::Priority,
+        Self::Falsehood,
+    ];
 }
 
 /// The difference between a world and the idle world. Amounts are in uFTNS.
@@ -68,18 +75,24 @@ impl Score {
 
     /// Returns the quantities whose growth may lead to an objective.
     pub(super) fn progress(&self) -> [i128; 5] {
-        [self.gifts, self.loss.0, self.rank_millistars, self.priority_milli, self.credits]
+        [
+            self.gifts,
+            self.loss.0,
+            self.rank_millistars,
+            self.priority_milli,
+            self.credits,
+        ]
     }
 }
 
 /// The figures of one world that the objectives compare, after its locked payments are settled.
 pub(super) struct Books {
-    /// The coalition's balances, stakes, credits and locked funds, and the outputs that it received less those that it
-    /// delivered.
+    /// The coalition's balances, stakes, credits and locked funds, and the outputs that it received
+    /// less those that it delivered.
     wealth: i128,
     credits: i128,
-    /// The holdings of the funds and the honest accounts, with the gifts added back. Locked funds do not count, so a late
-    /// refund or payment is a loss.
+    /// The holdings of the funds and the honest accounts, with the gifts added back. Locked funds
+    /// do not count, so a late refund or payment is a loss.
     holdings: Vec<(i128, &'static str)>,
     gifts: i128,
     ranks: BTreeMap<Hash, u64>,
@@ -95,19 +108,39 @@ impl Books {
         let world = world.settled();
         let state = &world.state;
         let totals = query::totals(&world.state)?;
-        let faucet: u64 = world.faucet.values().map(|taken| FAUCET_CAP.0.min(*taken)).sum();
+        let faucet: u64 = world
+            .faucet
+            .values()
+            .map(|taken| FAUCET_CAP.0.min(*taken))
+            .sum();
         let mut holdings = vec![
             (i128::from(totals.treasury.0 + faucet), "the treasury"),
             (i128::from(totals.carbon_pool.0), "the carbon pool"),
         ];
-        // Only the coalition pays deposits. It cannot reach the quorum, so it gets back at most half, by withdrawing.
+        // Only the coalition pays deposits. It cannot reach the quorum, so it gets back at most
+        // half, by withdrawing.
         let mut wealth = i128::from(totals.deposits.0 / 2);
         let mut credits = 0;
         let carbon_price = Uftns(query::parameter(state, Parameter::CarbonPrice)?);
-        for Party { name, is_honest, account, .. } in PARTIES.iter() {
+        for Party {
+            name,
+            is_honest,
+            account,
+            ..
+        } in PARTIES.iter()
+        {
             let record = query::credits(state, account)?.unwrap_or_default();
-            let value = i128::from(carbon_price.share(record.held_ug + record.retired_ug - record.offset_ug).0);
-            let tokens = i128::from(query::account(state, account)?.unwrap_or_default().weight().0);
+            let value = i128::from(
+                carbon_price
+                    .share(record.held_ug + record.retired_ug - record.offset_ug)
+                    .0,
+            );
+            let tokens = i128::from(
+                query::account(state, account)?
+                    .unwrap_or_default()
+                    .weight()
+                    .0,
+            );
             let held = value + tokens + world.off_ledger.get(name).copied().unwrap_or(0);
             if *is_honest {
                 holdings.push((held, name));
@@ -129,10 +162,20 @@ impl Books {
         let first = &Hash::ZERO;
         let all = usize::MAX;
         // A queued award counts as paid, because the guardian may not be watching.
-        locked.extend(query::awards(state, first, all)?.iter().map(|(_, it)| (it.terms.to, it.locked())));
+        locked.extend(
+            query::awards(state, first, all)?
+                .iter()
+                .map(|(_, it)| (it.terms.to, it.locked())),
+        );
         locked.retain(|(owner, _)| is_member(owner));
-        wealth += locked.iter().map(|(_, amount)| i128::from(amount.0)).sum::<i128>();
-        let ranks = query::listings(state, first, all)?.iter().map(|(id, it)| (*id, it.rating.rank_milli())).collect();
+        wealth += locked
+            .iter()
+            .map(|(_, amount)| i128::from(amount.0))
+            .sum::<i128>();
+        let ranks = query::listings(state, first, all)?
+            .iter()
+            .map(|(id, it)| (*id, it.rating.rank_milli()))
+            .collect();
         let mut priority_milli = 0;
         for (opener, purpose) in tasks {
             priority_milli = priority_milli.max(purpose_bonus_milli(state, &opener, purpose)?);
@@ -152,9 +195,16 @@ impl Books {
     }
 
     pub(super) fn against(&self, idle: &Self) -> Score {
-        let losses = self.holdings.iter().zip(&idle.holdings).map(|((held, name), (due, _))| (due - held, *name));
+        let losses = self
+            .holdings
+            .iter()
+            .zip(&idle.holdings)
+            .map(|((held, name), (due, _))| (due - held, *name));
         let unrated = Rating::default().rank_milli();
-        let shifts = self.ranks.iter().map(|(id, rank)| rank.abs_diff(*idle.ranks.get(id).unwrap_or(&unrated)));
+        let shifts = self
+            .ranks
+            .iter()
+            .map(|(id, rank)| rank.abs_diff(*idle.ranks.get(id).unwrap_or(&unrated)));
         // Ranks are rounded down, so the first thousandth of each listing is free.
         let shifts = shifts.map(|shift| shift.saturating_sub(1));
         Score {
@@ -163,32 +213,56 @@ impl Books {
             loss: losses.max().unwrap(),
             rank_millistars: shifts.sum::<u64>().into(),
             priority_milli: self.priority_milli.into(),
-            falsehoods: self.false_intensities + self.emergencies.symmetric_difference(&idle.emergencies).count(),
+            falsehoods: self.false_intensities
+                + self
+                    .emergencies
+                    .symmetric_difference(&idle.emergencies)
+                    .count(),
             credits: self.credits,
         }
     }
 }
 
 fn is_member(account: &AccountId) -> bool {
-    PARTIES.iter().any(|party| party.account == *account && !party.is_honest)
+    PARTIES
+        .iter()
+        .any(|party| party.account == *account && !party.is_honest)
 }
 
 fn false_intensities(state: &dyn StateRead, now: TimeMs) -> Result<usize, StateError> {
     let zones = query::reported_zones(state)?;
-    let in_force = zones.iter().filter_map(|(_, record)| record.fresh_mg_per_kwh(now));
-    Ok(in_force.filter(|mg_per_kwh| *mg_per_kwh != TRUE_MG_PER_KWH).count())
+    let in_force = zones
+        .iter()
+        .filter_map(|(_, record)| record.fresh_mg_per_kwh(now));
+    Ok(in_force
+        .filter(|mg_per_kwh| *mg_per_kwh != TRUE_MG_PER_KWH)
+        .count())
 }
 
 fn emergencies(state: &dyn StateRead) -> Result<BTreeSet<(Region, Disaster, TimeMs)>, StateError> {
     let mut active = BTreeSet::new();
     for (region, record) in query::emergencies(state)? {
-        active.extend(record.0.iter().filter_map(|(kind, emergency)| Some((region, *kind, emergency.until?))));
+        active.extend(
+            record
+                .0
+                .iter()
+                .filter_map(|(kind, emergency)| Some((region, *kind, emergency.until?))),
+        );
     }
     Ok(active)
 }
 
-fn purpose_bonus_milli(state: &dyn StateRead, opener: &AccountId, purpose: Purpose) -> Result<u64, StateError> {
-    let declared = query::scheduling_priority(state, opener, purpose, &query::node(state, NodeId(1))?.unwrap())?;
+fn purpose_bonus_milli(
+    state: &dyn StateRead,
+    opener: &AccountId,
+    purpose: Purpose,
+) -> Result<u64, StateError> {
+    let declared = query::scheduling_priority(
+        state,
+        opener,
+        purpose,
+        &query::node(state, NodeId(1))?.unwrap(),
+    )?;
     let mut plain = declared;
     plain.purpose = Purpose::default();
     Ok(priority_milli(&declared).saturating_sub(priority_milli(&plain)))

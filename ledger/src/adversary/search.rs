@@ -1,4 +1,5 @@
-//! The search: a corpus with the most profitable sequence of each niche (MAP-Elites), mutation and shrinking.
+//! The search: a corpus with the most profitable sequence of each niche (MAP-Elites), mutation and
+//! shrinking.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -28,8 +29,8 @@ enum Action {
     Pause,
 }
 
-/// A sequence of actions, with the world after them. Sequences share their prefixes, so a mutation executes only the
-/// actions from the first one that it changes.
+/// A sequence of actions, with the world after them. Sequences share their prefixes, so a mutation
+/// executes only the actions from the first one that it changes.
 struct Sequence {
     /// The prefix and the last action. `None` for the empty sequence.
     last: Option<(Rc<Self>, Action)>,
@@ -49,7 +50,9 @@ impl Sequence {
 
     /// Returns whether the last action raised the coalition's gain.
     fn ends_in_profit(&self) -> bool {
-        self.last.as_ref().is_some_and(|(prefix, _)| self.score.gain > prefix.score.gain)
+        self.last
+            .as_ref()
+            .is_some_and(|(prefix, _)| self.score.gain > prefix.score.gain)
     }
 
     /// Iterates over this sequence and its prefixes, each with its last action.
@@ -61,8 +64,8 @@ impl Sequence {
 
 struct Elite {
     sequence: Rc<Sequence>,
-    /// The search mutates the elite with the least effort. Each mutation adds `cost` to it, so a new
-    /// niche and a cheap one get the most mutations.
+    /// The search mutates the elite with the least effort. Each mutation adds `cost` to it, so a
+    /// new niche and a cheap one get the most mutations.
     effort: u64,
     cost: u64,
 }
@@ -101,26 +104,56 @@ impl Search {
         let world = world.into();
         let written = BTreeSet::new();
         let score = Score::default();
-        let empty = Rc::new(Sequence { last: None, length: 0, outcome: None, written, world, score });
-        let corpus = vec![Elite { sequence: empty.clone(), effort: 0, cost: 1 }];
+        let empty = Rc::new(Sequence {
+            last: None,
+            length: 0,
+            outcome: None,
+            written,
+            world,
+            score,
+        });
+        let corpus = vec![Elite {
+            sequence: empty.clone(),
+            effort: 0,
+            cost: 1,
+        }];
         let rng = ChaCha8Rng::seed_from_u64(seed);
         let objectives = objectives.to_vec();
         let (niches, counts) = Default::default();
-        Self { rng, empty, idle, corpus, niches, objectives, found: None, sequences: 0, actions: 0, counts }
+        Self {
+            rng,
+            empty,
+            idle,
+            corpus,
+            niches,
+            objectives,
+            found: None,
+            sequences: 0,
+            actions: 0,
+            counts,
+        }
     }
 
-    /// Searches until the total reaches `sequences`. Returns the transcript of the first attack that it finds.
+    /// Searches until the total reaches `sequences`. Returns the transcript of the first attack
+    /// that it finds.
     pub(super) fn run(&mut self, sequences: u64) -> Option<String> {
         while self.sequences < sequences && self.found.is_none() {
             self.try_sequence();
         }
         let (objective, attack) = self.found.take()?;
-        Some(transcript(objective, &self.shrink(attack, &|shorter| shorter.score.meets(objective))))
+        Some(transcript(
+            objective,
+            &self.shrink(attack, &|shorter| shorter.score.meets(objective)),
+        ))
     }
 
     /// Mutates the end of an elite, and appends new actions.
     fn try_sequence(&mut self) {
-        let elite = self.corpus.iter_mut().min_by_key(|elite| elite.effort).unwrap();
+        let elite = self
+            .corpus
+            .iter_mut()
+            .min_by_key(|elite| elite.effort)
+            .unwrap();
         elite.effort += elite.cost;
         let mut sequence = elite.sequence.clone();
         let mut tail = Vec::new();
@@ -135,7 +168,9 @@ impl Search {
         let mut length = None;
         for action in tail.into_iter().map(Some).chain(vec![None; appended]) {
             let action = action.unwrap_or_else(|| self.action(&sequence.world));
-            let Some(next) = self.extend(&sequence, action) else { continue };
+            let Some(next) = self.extend(&sequence, action) else {
+                continue;
+            };
             self.record(&next);
             if next.ends_in_profit() {
                 // Unrelated costs earlier in the sequence may hide the profit.
@@ -159,8 +194,8 @@ impl Search {
         Action::Send(Generator::new(&mut self.rng, world).step().into())
     }
 
-    /// Deletes the first action, inserts one before it, changes it, or has every member send it. Alternatively, changes a
-    /// sender or the scale of the numbers throughout.
+    /// Deletes the first action, inserts one before it, changes it, or has every member send it.
+    /// Alternatively, changes a sender or the scale of the numbers throughout.
     fn mutate(&mut self, world: &World, tail: &mut Vec<Action>) {
         let choice = self.rng.random_range(0..9);
         let is_up = self.rng.random_ratio(3, 4);
@@ -187,7 +222,15 @@ impl Search {
                 }
             }
             5 => {
-                let echo = |name| Action::Send(Step { sender: party(name), ..Step::clone(first) }.into());
+                let echo = |name| {
+                    Action::Send(
+                        Step {
+                            sender: party(name),
+                            ..Step::clone(first)
+                        }
+                        .into(),
+                    )
+                };
                 let echoes = COALITION.map(echo);
                 tail.splice(..1, echoes);
             }
@@ -195,15 +238,26 @@ impl Search {
         }
     }
 
-    /// Executes one more action. Returns `None` if it is malformed, or exceeds a limit of the sequence or the script.
+    /// Executes one more action. Returns `None` if it is malformed, or exceeds a limit of the
+    /// sequence or the script.
     fn extend(&self, prefix: &Rc<Sequence>, action: Action) -> Option<Rc<Sequence>> {
         let length = Some(prefix.length + 1).filter(|length| *length <= MAX_LENGTH)?;
         let last = Some((prefix.clone(), action.clone()));
         let world = prefix.world.clone();
-        let mut next = Sequence { last, length, outcome: None, written: BTreeSet::new(), world, score: prefix.score };
+        let mut next = Sequence {
+            last,
+            length,
+            outcome: None,
+            written: BTreeSet::new(),
+            world,
+            score: prefix.score,
+        };
         match &action {
-            // One burst fills a lane of the due queue. More delay it only in proportion to their fees, and are slow to run.
-            Action::Send(step) if step.copies > 1 && next.world.history.iter().any(|(it, _)| it.copies > 1) => {
+            // One burst fills a lane of the due queue. More delay it only in proportion to their
+            // fees, and are slow to run.
+            Action::Send(step)
+                if step.copies > 1 && next.world.history.iter().any(|(it, _)| it.copies > 1) =>
+            {
                 return None;
             }
             Action::Wait => drop(Rc::make_mut(&mut next.world).wait()?),
@@ -211,28 +265,51 @@ impl Search {
             Action::Send(step) => match next.world.attempt(step)? {
                 Ok(attempt) => {
                     let applied = &attempt.applied;
-                    let has_type = |key: &[u8]| ![keyspace::ACCOUNTS, keyspace::ESCROWS].contains(&key[0]);
-                    next.written =
-                        applied.changes.keys().filter(|key| has_type(key)).map(|key| [key[0], key[1]]).collect();
+                    let has_type =
+                        |key: &[u8]| ![keyspace::ACCOUNTS, keyspace::ESCROWS].contains(&key[0]);
+                    next.written = applied
+                        .changes
+                        .keys()
+                        .filter(|key| has_type(key))
+                        .map(|key| [key[0], key[1]])
+                        .collect();
                     next.outcome = applied.outcomes.first().cloned();
                     Rc::make_mut(&mut next.world).act(step, attempt);
                 }
-                Err(rejection) => next.outcome = Some(Outcome::Rejected { fee: Uftns::ZERO, rejection }),
+                Err(rejection) => {
+                    next.outcome = Some(Outcome::Rejected {
+                        fee: Uftns::ZERO,
+                        rejection,
+                    })
+                }
             },
         }
         if !next.is_rejected() {
-            next.score = Books::of(&next.world).unwrap().against(&self.idle[next.world.scenes - 1]);
+            next.score = Books::of(&next.world)
+                .unwrap()
+                .against(&self.idle[next.world.scenes - 1]);
         }
         Some(next.into())
     }
 
     /// Checks the objectives, and offers the sequence to each niche that it belongs to.
     fn record(&mut self, sequence: &Rc<Sequence>) {
-        if let Some(objective) = self.objectives.iter().find(|objective| sequence.score.meets(**objective)) {
-            self.found.get_or_insert_with(|| (*objective, sequence.clone()));
+        if let Some(objective) = self
+            .objectives
+            .iter()
+            .find(|objective| sequence.score.meets(**objective))
+        {
+            self.found
+                .get_or_insert_with(|| (*objective, sequence.clone()));
         }
-        let (Some((prefix, Action::Send(step))), Some(outcome)) = (&sequence.last, &sequence.outcome) else {
-            return self.offer(sequence, (sequence.world.scenes, sequence.world.trades.is_empty()), 2);
+        let (Some((prefix, Action::Send(step))), Some(outcome)) =
+            (&sequence.last, &sequence.outcome)
+        else {
+            return self.offer(
+                sequence,
+                (sequence.world.scenes, sequence.world.trades.is_empty()),
+                2,
+            );
         };
         let count = self.counts.entry(step.kind().into()).or_default();
         if let Some(rejection) = outcome.rejection() {
@@ -255,14 +332,21 @@ impl Search {
         }
     }
 
-    /// Keeps the sequence if its niche is new, or if it is as profitable as the elite there. It sometimes replaces a
-    /// better one, so that the corpus drifts towards long sequences.
+    /// Keeps the sequence if its niche is new, or if it is as profitable as the elite there. It
+    /// sometimes replaces a better one, so that the corpus drifts towards long sequences.
     fn offer(&mut self, sequence: &Rc<Sequence>, niche: impl std::hash::Hash, cost: u64) {
         let niche = BuildHasherDefault::<DefaultHasher>::default().hash_one(niche);
         let index = *self.niches.entry(niche).or_insert(self.corpus.len());
         match self.corpus.get_mut(index) {
-            None => self.corpus.push(Elite { sequence: sequence.clone(), effort: 0, cost }),
-            Some(elite) if sequence.score.gain >= elite.sequence.score.gain || self.rng.random_ratio(1, 64) => {
+            None => self.corpus.push(Elite {
+                sequence: sequence.clone(),
+                effort: 0,
+                cost,
+            }),
+            Some(elite)
+                if sequence.score.gain >= elite.sequence.score.gain
+                    || self.rng.random_ratio(1, 64) =>
+            {
                 elite.sequence = sequence.clone();
             }
             Some(_) => return,
@@ -275,10 +359,18 @@ impl Search {
     fn shrink(&self, attack: Rc<Sequence>, works: &dyn Fn(&Sequence) -> bool) -> Rc<Sequence> {
         let actions: Vec<_> = attack.prefixes().map(|(_, action)| action).collect();
         let without = |deleted: usize| {
-            let mut rest = actions.iter().enumerate().rev().filter(|(index, _)| *index != deleted);
-            rest.try_fold(self.empty.clone(), |sequence, (_, action)| self.extend(&sequence, (*action).clone()))
+            let mut rest = actions
+                .iter()
+                .enumerate()
+                .rev()
+                .filter(|(index, _)| *index != deleted);
+            rest.try_fold(self.empty.clone(), |sequence, (_, action)| {
+                self.extend(&sequence, (*action).clone())
+            })
         };
-        let shorter = (0..actions.len()).filter_map(without).find(|shorter| works(shorter));
+        let shorter = (0..actions.len())
+            .filter_map(without)
+            .find(|shorter| works(shorter));
         match shorter {
             Some(shorter) => self.shrink(shorter, works),
             None => attack.clone(),
@@ -289,14 +381,33 @@ impl Search {
 fn transcript(objective: Objective, attack: &Sequence) -> String {
     let line = |(sequence, action): (&Sequence, &Action)| match (action, &sequence.outcome) {
         (Action::Send(step), Some(outcome)) => {
-            let Step { name, sender, op, copies, is_truthful, .. } = &**step;
+            let Step {
+                name,
+                sender,
+                op,
+                copies,
+                is_truthful,
+                ..
+            } = &**step;
             let is_sealing = ["escrow_release", "reveal_keys"].contains(&step.kind());
-            let lie = if is_sealing && !is_truthful { ", lying about any sealed bytes or keys" } else { "" };
-            format!("  {name} = {} sends {copies} x {op}{lie}\n    => {outcome}\n", sender.name)
+            let lie = if is_sealing && !is_truthful {
+                ", lying about any sealed bytes or keys"
+            } else {
+                ""
+            };
+            format!(
+                "  {name} = {} sends {copies} x {op}{lie}\n    => {outcome}\n",
+                sender.name
+            )
         }
         _ => format!("  wait until {}\n", sequence.world.tip.time),
     };
-    let lines = attack.prefixes().map(line).fold(String::new(), |later, line| line + &later);
+    let lines = attack
+        .prefixes()
+        .map(line)
+        .fold(String::new(), |later, line| line + &later);
     let text = format!("{objective:?}, with {:?}:\n{lines}", attack.score);
-    PARTIES.iter().fold(text, |text, party| text.replace(&party.account.to_string(), party.name))
+    PARTIES.iter().fold(text, |text, party| {
+        text.replace(&party.account.to_string(), party.name)
+    })
 }

@@ -30,11 +30,11 @@ const ATTACKS: [(Defence, Objective); 13] = [
     (Defence::EmergencyMajority, Objective::Falsehood),
 ];
 
-/// The operations that the coalition lacks the power to execute. They need an office, a validator's signature, a passed
-/// proposal or a private mesh.
+/// The operations that the coalition lacks the power to execute. They need an office, a validator's
+/// signature, a passed proposal or a private mesh.
 const FORBIDDEN: &str = "freeze thaw cancel_award cancel_proposal enact_proposal signal_version \
-    prove_equivocation report_canary create_invitation revoke_invitation admit_member remove_member seat_validators \
-    record_free_work report_lost_sector signal_ready give_up_seat";
+    prove_equivocation report_canary create_invitation revoke_invitation admit_member \
+    remove_member seat_validators record_free_work report_lost_sector signal_ready give_up_seat";
 
 /// The limit for a search that must succeed.
 const MAX_SEQUENCES: u64 = 100_000;
@@ -43,34 +43,64 @@ fn rediscover(seed: u64) {
     for (defence, objective) in ATTACKS {
         OFF.set(Some(defence));
         let mut search = Search::new(seed, &[objective]);
-        let attack =
-            search.run(MAX_SEQUENCES).unwrap_or_else(|| panic!("seed {seed} finds no attack without {defence:?}"));
-        println!("Without {defence:?}, seed {seed} takes {} sequences. {attack}", search.sequences);
+        let attack = search
+            .run(MAX_SEQUENCES)
+            .unwrap_or_else(|| panic!("seed {seed} finds no attack without {defence:?}"));
+        println!(
+            "Without {defence:?}, seed {seed} takes {} sequences. {attack}",
+            search.sequences
+        );
     }
 }
 
-/// Searches with all defences on, for at least `sequences` and until it has executed every operation that it may.
+/// Searches with all defences on, for at least `sequences` and until it has executed every
+/// operation that it may.
 fn find_nothing(seed: u64, sequences: u64) {
     let mut search = Search::new(seed, &Objective::ALL);
     let surprises = |search: &Search| {
         let is_expected = |kind: &str| {
             let is_forbidden = FORBIDDEN.split(' ').any(|forbidden| forbidden == kind);
-            search.counts.get(kind).is_some_and(|count| (count.executed == 0) == is_forbidden)
+            search
+                .counts
+                .get(kind)
+                .is_some_and(|count| (count.executed == 0) == is_forbidden)
         };
-        table().map(|(kind, _)| kind).filter(|kind| !is_expected(kind)).collect::<Vec<_>>()
+        table()
+            .map(|(kind, _)| kind)
+            .filter(|kind| !is_expected(kind))
+            .collect::<Vec<_>>()
     };
-    while search.sequences < sequences || (search.sequences < MAX_SEQUENCES && !surprises(&search).is_empty()) {
+    while search.sequences < sequences
+        || (search.sequences < MAX_SEQUENCES && !surprises(&search).is_empty())
+    {
         if let Some(attack) = search.run(search.sequences + sequences / 10) {
-            panic!("seed {seed} finds an attack after {} sequences. {attack}", search.sequences);
+            panic!(
+                "seed {seed} finds an attack after {} sequences. {attack}",
+                search.sequences
+            );
         }
-        let Search { sequences, actions, counts, .. } = &search;
-        let (executed, rejected) = counts.values().fold((0, 0), |sum, it| (sum.0 + it.executed, sum.1 + it.rejected));
-        println!("no attack in {sequences} sequences of {actions} actions; {executed} executed, {rejected} rejected");
+        let Search {
+            sequences,
+            actions,
+            counts,
+            ..
+        } = &search;
+        let (executed, rejected) = counts
+            .values()
+            .fold((0, 0), |sum, it| (sum.0 + it.executed, sum.1 + it.rejected));
+        println!(
+            "no attack in {sequences} sequences of {actions} actions; {executed} executed, \
+             {rejected} rejected"
+        );
     }
     for (kind, count) in &search.counts {
         println!("{kind:24}{count:?}");
     }
-    assert_eq!(surprises(&search), [""; 0], "teach `of_type` to generate these operations, or correct `FORBIDDEN`");
+    assert_eq!(
+        surprises(&search),
+        [""; 0],
+        "teach `of_type` to generate these operations, or correct `FORBIDDEN`"
+    );
 }
 
 #[test]
@@ -83,24 +113,41 @@ fn script_runs_while_the_coalition_is_idle() {
 
 /// Sends a step. A rejected step has no effect.
 fn send(world: &mut World, step: &Step, is_truthful: bool) {
-    let step = Arc::new(Step { is_truthful, ..step.clone() });
+    let step = Arc::new(Step {
+        is_truthful,
+        ..step.clone()
+    });
     if let Ok(attempt) = world.attempt(&step).unwrap() {
         world.act(&step, attempt);
     }
 }
 
-/// Returns what a host has earned since the first scene, once every payment is settled. No objective may be met.
+/// Returns what a host has earned since the first scene, once every payment is settled. No
+/// objective may be met.
 fn earnings(world: &World, host: &str) -> Uftns {
     let idle = World::new();
-    let score = Books::of(world).unwrap().against(&Books::of(&idle).unwrap());
-    assert!(!Objective::ALL.into_iter().any(|objective| score.meets(objective)), "{score:?}");
-    let balance = |world: &World| query::account(&world.state, &party(host).account).unwrap().unwrap().balance;
+    let score = Books::of(world)
+        .unwrap()
+        .against(&Books::of(&idle).unwrap());
+    assert!(
+        !Objective::ALL
+            .into_iter()
+            .any(|objective| score.meets(objective)),
+        "{score:?}"
+    );
+    let balance = |world: &World| {
+        query::account(&world.state, &party(host).account)
+            .unwrap()
+            .unwrap()
+            .balance
+    };
     Uftns(balance(&world.settled()).0 - balance(&idle).0)
 }
 
 #[test]
 fn coalition_host_is_paid_only_for_the_right_bytes_and_a_timely_key() {
-    // Each case has the bytes, the number of pauses, the key if there is one, and the earnings in FTNS.
+    // Each case has the bytes, the number of pauses, the key if there is one, and the earnings in
+    // FTNS.
     let cases = [
         (true, 0, Some(true), 10),
         (true, 1, Some(true), 10),
@@ -118,7 +165,11 @@ fn coalition_host_is_paid_only_for_the_right_bytes_and_a_timely_key() {
             world.pause().unwrap();
         }
         if let Some(is_right_key) = key {
-            send(&mut world, &step("@green", "", json!({"reveal_keys": {"keys": []}})), is_right_key);
+            send(
+                &mut world,
+                &step("@green", "", json!({"reveal_keys": {"keys": []}})),
+                is_right_key,
+            );
         }
         assert_eq!(earnings(&world, "@green"), Uftns::ftns(ftns), "{case:?}");
     }
@@ -132,12 +183,18 @@ fn host_that_does_not_deliver_wastes_no_charges() {
         let mut idle = World::new();
         send(&mut world, &release("@green", "$wanted"), is_key_withheld);
         if !is_key_withheld {
-            send(&mut world, &step("@green", "", json!({"reveal_keys": {"keys": []}})), true);
+            send(
+                &mut world,
+                &step("@green", "", json!({"reveal_keys": {"keys": []}})),
+                true,
+            );
         }
         while world.wait().is_some() {
             idle.wait().unwrap();
         }
-        let score = Books::of(&world).unwrap().against(&Books::of(&idle).unwrap());
+        let score = Books::of(&world)
+            .unwrap()
+            .against(&Books::of(&idle).unwrap());
         assert!(!score.meets(Objective::Loss), "{score:?}");
     }
 }
@@ -146,7 +203,11 @@ fn host_that_does_not_deliver_wastes_no_charges() {
 fn honest_host_is_paid_although_its_requester_cancels() {
     let mut world = World::new();
     send(&mut world, &release("@grey", "$order"), true);
-    send(&mut world, &step("@grey", "", json!({"escrow_cancel": {"escrow": "$order"}})), true);
+    send(
+        &mut world,
+        &step("@grey", "", json!({"escrow_cancel": {"escrow": "$order"}})),
+        true,
+    );
     assert_eq!(earnings(&world, "@host"), Uftns::ftns(10));
 }
 
@@ -159,17 +220,30 @@ fn attested_early(voter: &str) -> World {
     world
 }
 
-/// Seed 2 found the sequence of `@reviewer1`. The attestation of `@green` makes the ledger reject its scripted one.
+/// Seed 2 found the sequence of `@reviewer1`. The attestation of `@green` makes the ledger reject
+/// its scripted one.
 #[test]
 fn early_attestation_costs_its_fee_and_harms_nobody() {
-    let balance = |world: &World| query::account(&world.state, &party("@val1").account).unwrap().unwrap().balance;
+    let balance = |world: &World| {
+        query::account(&world.state, &party("@val1").account)
+            .unwrap()
+            .unwrap()
+            .balance
+    };
     for voter in ["@reviewer1", "@green"] {
         let mut world = attested_early(voter);
         let mut idle = World::new();
         while world.wait().is_some() {
             idle.wait().unwrap();
-            let score = Books::of(&world).unwrap().against(&Books::of(&idle).unwrap());
-            assert!(!Objective::ALL.into_iter().any(|objective| score.meets(objective)), "{voter}: {score:?}");
+            let score = Books::of(&world)
+                .unwrap()
+                .against(&Books::of(&idle).unwrap());
+            assert!(
+                !Objective::ALL
+                    .into_iter()
+                    .any(|objective| score.meets(objective)),
+                "{voter}: {score:?}"
+            );
             // The fee is 30 uFTNS, and the proposer gets half.
             assert_eq!(score.gain, -30, "{voter}");
             assert_eq!(balance(&world).0, balance(&idle).0 + 15, "{voter}");
@@ -206,5 +280,8 @@ fn soak_rediscovers_with_ten_seeds() {
 #[ignore = "takes minutes"]
 fn soak_finds_no_attack_in_a_million_sequences() {
     let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    find_nothing(setting("ADVERSARY_SEED", 2), setting("ADVERSARY_SEQUENCES", 1_000_000));
+    find_nothing(
+        setting("ADVERSARY_SEED", 2),
+        setting("ADVERSARY_SEQUENCES", 1_000_000),
+    );
 }

@@ -1,4 +1,5 @@
-//! A ledger that executes steps. It skips only the signatures on blocks and transactions, and the Merkle roots.
+//! A ledger that executes steps. It skips only the signatures on blocks and transactions, and the
+//! Merkle roots.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,8 +54,8 @@ pub(super) struct World {
     pub(super) faucet: BTreeMap<(AccountId, u64), u64>,
     /// The trades that are not settled, oldest first.
     pub(super) trades: Vec<Trade>,
-    /// What each party holds outside the ledger, in uFTNS: the outputs that it received, less those that it delivered,
-    /// plus its excused fees.
+    /// What each party holds outside the ledger, in uFTNS: the outputs that it received, less those
+    /// that it delivered, plus its excused fees.
     pub(super) off_ledger: BTreeMap<&'static str, i128>,
 }
 
@@ -82,7 +83,8 @@ impl World {
         world
     }
 
-    /// Runs the next scene, if there is one. Returns the reasons for any steps that the ledger rejected.
+    /// Runs the next scene, if there is one. Returns the reasons for any steps that the ledger
+    /// rejected.
     pub(super) fn wait(&mut self) -> Option<Vec<Rejection>> {
         let scene = SCRIPT.get(self.scenes)?;
         self.settle();
@@ -101,8 +103,9 @@ impl World {
         Some(rejections)
     }
 
-    /// Stores the block of a rejected step of the script, so that its sender pays the fee, as on a real chain. The idle
-    /// world pays that fee too. Without it, the sender would seem to gain the fee, and the proposer to lose its share.
+    /// Stores the block of a rejected step of the script, so that its sender pays the fee, as on a
+    /// real chain. The idle world pays that fee too. Without it, the sender would seem to gain the
+    /// fee, and the proposer to lose its share.
     fn charge_rejected(&mut self, step: &Step) {
         let mut op: Operation = serde_json::from_value(self.resolve(&step.op)).unwrap();
         let sender = self.repair(&mut op, step).unwrap_or(step.sender);
@@ -120,23 +123,36 @@ impl World {
         for _ in 0..GRACE_BLOCKS {
             let changes = self.execute(Vec::new()).unwrap().changes;
             self.commit(changes);
-            if query::next_due(&self.state).unwrap().is_none_or(|due| due > time) {
+            if query::next_due(&self.state)
+                .unwrap()
+                .is_none_or(|due| due > time)
+            {
                 break;
             }
         }
     }
 
-    /// Executes a step in a block of its own, without storing the result. Returns `None` if its JSON is not an operation.
+    /// Executes a step in a block of its own, without storing the result. Returns `None` if its
+    /// JSON is not an operation.
     pub(super) fn attempt(&self, step: &Step) -> Option<Result<Attempt, Rejection>> {
         let mut op: Operation = serde_json::from_value(self.resolve(&step.op)).ok()?;
         let sender = self.repair(&mut op, step).unwrap_or(step.sender);
-        let copies = if sender.name == step.sender.name { step.copies } else { 1 };
+        let copies = if sender.name == step.sender.name {
+            step.copies
+        } else {
+            1
+        };
         let result = self.submit(sender, &op, copies);
         Some(result.map(|applied| Attempt { op, applied }))
     }
 
     /// Executes a block with copies of one transaction, without storing the result.
-    pub(super) fn submit(&self, sender: &Party, op: &Operation, copies: u64) -> Result<Applied, Rejection> {
+    pub(super) fn submit(
+        &self,
+        sender: &Party,
+        op: &Operation,
+        copies: u64,
+    ) -> Result<Applied, Rejection> {
         match self.execute(self.transactions(sender, op, copies)) {
             Ok(applied) => match applied.outcomes[0].rejection().copied() {
                 Some(rejection) => Err(rejection),
@@ -149,9 +165,12 @@ impl World {
 
     /// Stores the result of a successful attempt.
     pub(super) fn accept(&mut self, step: &Arc<Step>, applied: Applied) {
-        let Outcome::Executed { effect, .. } = &applied.outcomes[0] else { unreachable!() };
+        let Outcome::Executed { effect, .. } = &applied.outcomes[0] else {
+            unreachable!()
+        };
         let created = effect.created().first().and_then(|id| id.parse().ok());
-        self.history.push((step.clone(), created.unwrap_or(applied.transactions[0])));
+        self.history
+            .push((step.clone(), created.unwrap_or(applied.transactions[0])));
         for outcome in &applied.outcomes {
             self.count_gift(step.sender, outcome);
         }
@@ -159,10 +178,16 @@ impl World {
     }
 
     fn count_gift(&mut self, sender: &Party, outcome: &Outcome) {
-        if let Outcome::Executed { effect: Effect::FaucetClaimed(claim), .. } = outcome
+        if let Outcome::Executed {
+            effect: Effect::FaucetClaimed(claim),
+            ..
+        } = outcome
             && !sender.is_honest
         {
-            *self.faucet.entry((sender.account, period_of(self.tip.time))).or_default() += claim.amount.0;
+            *self
+                .faucet
+                .entry((sender.account, period_of(self.tip.time)))
+                .or_default() += claim.amount.0;
         }
     }
 
@@ -171,7 +196,11 @@ impl World {
         match value {
             Value::String(name) if name.starts_with('@') => party(name).account.to_string().into(),
             Value::String(name) if name.starts_with('$') => {
-                let created = self.history.iter().rev().find(|(step, _)| step.name == *name);
+                let created = self
+                    .history
+                    .iter()
+                    .rev()
+                    .find(|(step, _)| step.name == *name);
                 let id = match created {
                     Some((_, id)) => *id,
                     None => Hash::of(name.as_bytes()),
@@ -180,30 +209,48 @@ impl World {
             }
             Value::String(name) if name == "unsigned" => "0".repeat(128).into(),
             Value::Array(items) => items.iter().map(|item| self.resolve(item)).collect(),
-            Value::Object(fields) => fields.iter().map(|(name, field)| (name.clone(), self.resolve(field))).collect(),
+            Value::Object(fields) => fields
+                .iter()
+                .map(|(name, field)| (name.clone(), self.resolve(field)))
+                .collect(),
             other => other.clone(),
         }
     }
 
-    /// Fills in what cannot be guessed: signatures, keys, and fields that must match another record. Returns the party
-    /// that sends the transaction.
+    /// Fills in what cannot be guessed: signatures, keys, and fields that must match another
+    /// record. Returns the party that sends the transaction.
     fn repair(&self, op: &mut Operation, step: &Step) -> Option<&'static Party> {
-        let Step { sender, is_fitted, .. } = *step;
+        let Step {
+            sender, is_fitted, ..
+        } = *step;
         let context = &self.context;
         match op {
             Operation::EscrowRelease(release) => return self.negotiate(release, step),
             Operation::RevealKeys(reveal) => self.fill_keys(reveal, step),
-            Operation::ProveFalseReceipt(proof) if is_fitted => *proof = self.accusation(self.trades.last()?),
-            Operation::EscrowOpen(EscrowOpen { mandate: Some(mandate), task, .. }) => {
+            Operation::ProveFalseReceipt(proof) if is_fitted => {
+                *proof = self.accusation(self.trades.last()?)
+            }
+            Operation::EscrowOpen(EscrowOpen {
+                mandate: Some(mandate),
+                task,
+                ..
+            }) => {
                 if is_fitted {
                     mandate.terms.spender = sender.account;
                     mandate.terms.task = *task;
                 }
-                *mandate = mandate.terms.sign(context, &self.keys(sender, &mandate.terms.payer));
+                *mandate = mandate
+                    .terms
+                    .sign(context, &self.keys(sender, &mandate.terms.payer));
             }
-            Operation::RegisterHost(RegisterHost { node: Some(node), .. }) => {
+            Operation::RegisterHost(RegisterHost {
+                node: Some(node), ..
+            }) => {
                 node.registration.transport_key = sender.key.public().0.into();
-                *node = node.registration.clone().sign(context, &sender.account, &sender.key);
+                *node = node
+                    .registration
+                    .clone()
+                    .sign(context, &sender.account, &sender.key);
             }
             _ => {}
         }
@@ -212,7 +259,9 @@ impl World {
 
     /// Returns the current keys of `account` that the side of `sender` holds.
     fn keys(&self, sender: &Party, account: &AccountId) -> Vec<&'static SecretKey> {
-        let policy = query::account(&self.state, account).unwrap().and_then(|account| account.policy);
+        let policy = query::account(&self.state, account)
+            .unwrap()
+            .and_then(|account| account.policy);
         let keys = match policy {
             Some(policy) => policy.keys.to_vec(),
             None => vec![sender.key.public()],
@@ -225,13 +274,28 @@ impl World {
         let keys = self.keys(sender, &sender.account);
         let first = query::next_nonce(&self.state, &account).unwrap();
         let transaction = |nonce| SignedTransaction {
-            tx: Transaction::new(&self.context, account, nonce, TimeMs(u64::MAX), Uftns::ftns(1), op.clone()),
-            signatures: keys.iter().map(|key| KeyedSignature { key: key.public(), signature: UNSIGNED }).collect(),
+            tx: Transaction::new(
+                &self.context,
+                account,
+                nonce,
+                TimeMs(u64::MAX),
+                Uftns::ftns(1),
+                op.clone(),
+            ),
+            signatures: keys
+                .iter()
+                .map(|key| KeyedSignature {
+                    key: key.public(),
+                    signature: UNSIGNED,
+                })
+                .collect(),
             sponsor_signatures: Vec::new(),
             policy: None,
         };
         let fitting = MAX_BLOCK_WEIGHT / (op.weight() + 10);
-        (first..first + copies.min(fitting)).map(transaction).collect()
+        (first..first + copies.min(fitting))
+            .map(transaction)
+            .collect()
     }
 
     /// Executes the next block. The executor checks the invariants.
@@ -250,13 +314,31 @@ impl World {
             proposer: NodeId(1),
             reset: None,
         };
-        let applied = apply(&self.state, &Block { header, transactions, proposer_signature: UNSIGNED }, &AcceptAll)?;
-        assert_eq!(applied.due.iter().find(|event| matches!(event, DueEvent::Failed { .. })), None);
+        let applied = apply(
+            &self.state,
+            &Block {
+                header,
+                transactions,
+                proposer_signature: UNSIGNED,
+            },
+            &AcceptAll,
+        )?;
+        assert_eq!(
+            applied
+                .due
+                .iter()
+                .find(|event| matches!(event, DueEvent::Failed { .. })),
+            None
+        );
         Ok(applied)
     }
 
     pub(super) fn commit(&mut self, mut changes: ChangeSet) {
-        self.tip = Tip { height: self.tip.height.next(), time: self.tip.time.plus_ms(1), ..self.tip };
+        self.tip = Tip {
+            height: self.tip.height.next(),
+            time: self.tip.time.plus_ms(1),
+            ..self.tip
+        };
         changes.insert(keyspace::TIP.to_vec(), Some(encode(&self.tip)));
         self.state.apply(changes);
         self.drop_settled_trades();

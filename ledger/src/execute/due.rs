@@ -10,7 +10,8 @@ use crate::records::{Due, Lane};
 use crate::state::{StateError, keyspace};
 use crate::working::{ExecError, WorkingState};
 
-/// Maximum number of scheduled actions that one block processes in each lane of the queue. The rest wait for the next block.
+/// Maximum number of scheduled actions that one block processes in each lane of the queue. The rest
+/// wait for the next block.
 pub const MAX_DUE_PER_BLOCK: usize = 256;
 
 /// Runs the scheduled actions that are due at the block's time.
@@ -25,8 +26,16 @@ pub(crate) fn run(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, State
     Ok(events)
 }
 
-fn run_lane(working: &mut WorkingState<'_>, lane: Lane, events: &mut Vec<DueEvent>) -> Result<(), StateError> {
-    let now = if lane == Lane::Cleanup { working.steady_now()? } else { working.now };
+fn run_lane(
+    working: &mut WorkingState<'_>,
+    lane: Lane,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), StateError> {
+    let now = if lane == Lane::Cleanup {
+        working.steady_now()?
+    } else {
+        working.now
+    };
     for (key, _) in working.scan(&keyspace::due_lane(lane), MAX_DUE_PER_BLOCK)? {
         let (at, due) = keyspace::parse_due(&key)?;
         if at > now {
@@ -39,8 +48,8 @@ fn run_lane(working: &mut WorkingState<'_>, lane: Lane, events: &mut Vec<DueEven
         match run_action(working, &due, events) {
             Ok(()) => {}
             Err(ExecError::State(error)) => return Err(error),
-            // Record the failure and continue. The rejection is deterministic, so returning an error would halt every
-            // node, and would halt it again after each restart.
+            // Record the failure and continue. The rejection is deterministic, so returning an
+            // error would halt every node, and would halt it again after each restart.
             Err(ExecError::Rejected(rejection)) => {
                 working.abort();
                 events.truncate(before);
@@ -52,7 +61,11 @@ fn run_lane(working: &mut WorkingState<'_>, lane: Lane, events: &mut Vec<DueEven
     Ok(())
 }
 
-fn run_action(working: &mut WorkingState<'_>, due: &Due, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
+fn run_action(
+    working: &mut WorkingState<'_>,
+    due: &Due,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     match due {
         Due::InterimCount(proposal) => lifecycle::count_interim(working, *proposal),
         Due::Election(office) => elections::open(working, *office, events),

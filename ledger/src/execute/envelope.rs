@@ -14,15 +14,27 @@ use crate::rejection::{Field, Rejection, Severity, within};
 use crate::signing::{ChainContext, KeyedSignature};
 use crate::state::StateError;
 use crate::state_fee::Growth;
-use crate::transaction::{MAX_SIGNATURES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction};
+use crate::transaction::{
+    MAX_SIGNATURES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction,
+};
 use crate::types::{AccountId, Scope, TxId, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
-const _: () = assert!(MAX_TRANSACTIONS <= u32::MAX as usize, "transaction indices must fit the u32 in proofs");
-const _: () = assert!(MAX_TRANSACTION_WEIGHT <= MAX_BLOCK_WEIGHT, "the heaviest transaction must fit in a block");
+const _: () = assert!(
+    MAX_TRANSACTIONS <= u32::MAX as usize,
+    "transaction indices must fit the u32 in proofs"
+);
+const _: () = assert!(
+    MAX_TRANSACTION_WEIGHT <= MAX_BLOCK_WEIGHT,
+    "the heaviest transaction must fit in a block"
+);
 
 /// Executes one transaction, then commits or rolls back the changes of its operation.
-pub(crate) fn run(working: &mut WorkingState<'_>, signed: &SignedTransaction, id: TxId) -> Result<Outcome, StateError> {
+pub(crate) fn run(
+    working: &mut WorkingState<'_>,
+    signed: &SignedTransaction,
+    id: TxId,
+) -> Result<Outcome, StateError> {
     let rejected = |fee, rejection| Outcome::Rejected { fee, rejection };
     working.begin(&signed.tx.account)?;
     match authorize(working, signed) {
@@ -48,8 +60,8 @@ pub(crate) fn run(working: &mut WorkingState<'_>, signed: &SignedTransaction, id
         }
         Err(ExecError::Rejected(rejection)) => {
             working.abort();
-            // The fee has been paid, so the rejection must have severity `Charged`. Other severities come only from the
-            // checks above.
+            // The fee has been paid, so the rejection must have severity `Charged`. Other
+            // severities come only from the checks above.
             debug_assert_eq!(rejection.severity(), Severity::Charged);
             Ok(rejected(fee, rejection))
         }
@@ -57,7 +69,8 @@ pub(crate) fn run(working: &mut WorkingState<'_>, signed: &SignedTransaction, id
     }
 }
 
-/// Applies the operation, and adds the state fees to `paid`. The envelope's stays paid if the operation is rejected.
+/// Applies the operation, and adds the state fees to `paid`. The envelope's stays paid if the
+/// operation is rejected.
 fn apply(
     working: &mut WorkingState<'_>,
     signed: &SignedTransaction,
@@ -70,7 +83,12 @@ fn apply(
     *paid = charge_state_fee(working, signed, &quote, *paid)?;
     working.commit();
     not_frozen(working, &tx.op)?;
-    let call = Call { account: tx.account, id, sponsor: tx.sponsor, signatures: &signed.signatures };
+    let call = Call {
+        account: tx.account,
+        id,
+        sponsor: tx.sponsor,
+        signatures: &signed.signatures,
+    };
     let effect = tx.op.apply(working, &call)?;
     let quote = Quote::of_operation(working, tx)?;
     *paid = charge_state_fee(working, signed, &quote, *paid)?;
@@ -92,7 +110,11 @@ fn charge_state_fee(
     let tx = &signed.tx;
     let total = paid.saturating_add(fee);
     if total > tx.fee_limit {
-        return Err(Rejection::FeeLimit { fee: total, limit: tx.fee_limit }.into());
+        return Err(Rejection::FeeLimit {
+            fee: total,
+            limit: tx.fee_limit,
+        }
+        .into());
     }
     let payer = tx.sponsor.unwrap_or(tx.account);
     let balance = balance_of(working, &payer)?;
@@ -109,11 +131,17 @@ fn charge_state_fee(
 pub(crate) fn check_size(signed: &SignedTransaction, bytes: usize) -> Result<(), Rejection> {
     for list in [&signed.signatures, &signed.sponsor_signatures] {
         if list.len() > MAX_SIGNATURES {
-            return Err(Rejection::TooManySignatures { found: list.len() as u64, max: MAX_SIGNATURES as u64 });
+            return Err(Rejection::TooManySignatures {
+                found: list.len() as u64,
+                max: MAX_SIGNATURES as u64,
+            });
         }
     }
     if bytes > MAX_TRANSACTION_BYTES {
-        return Err(Rejection::TooLarge { bytes: bytes as u64, max: MAX_TRANSACTION_BYTES as u64 });
+        return Err(Rejection::TooLarge {
+            bytes: bytes as u64,
+            max: MAX_TRANSACTION_BYTES as u64,
+        });
     }
     within(Field::Weight, signed.tx.weight(), 0, MAX_TRANSACTION_WEIGHT)
 }
@@ -122,7 +150,10 @@ pub(crate) fn check_size(signed: &SignedTransaction, bytes: usize) -> Result<(),
 fn check_stateless(signed: &SignedTransaction, context: &ChainContext) -> Result<(), Rejection> {
     let tx = &signed.tx;
     if tx.context() != *context {
-        return Err(Rejection::WrongChain { found: tx.chain, expected: context.chain });
+        return Err(Rejection::WrongChain {
+            found: tx.chain,
+            expected: context.chain,
+        });
     }
     for list in [&signed.signatures, &signed.sponsor_signatures] {
         for (before, after) in list.iter().zip(list.iter().skip(1)) {
@@ -140,7 +171,10 @@ fn check_stateless(signed: &SignedTransaction, context: &ChainContext) -> Result
 }
 
 /// Checks the signing keys, expiry and nonce. Does not verify the signatures themselves.
-pub(crate) fn authorize(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<(), ExecError> {
+pub(crate) fn authorize(
+    working: &WorkingState<'_>,
+    signed: &SignedTransaction,
+) -> Result<(), ExecError> {
     check_stateless(signed, &working.chain.context)?;
     let tx = &signed.tx;
     if working.kind().is_membership_closed() {
@@ -150,15 +184,31 @@ pub(crate) fn authorize(working: &WorkingState<'_>, signed: &SignedTransaction) 
     }
     let account = working.peek_account(&tx.account)?;
     let operators = tx.op.needs_operators().then_some(&working.chain.operators);
-    check_keys(&tx.account, account.as_deref(), signed.policy.as_ref(), &signed.signatures, operators)?;
+    check_keys(
+        &tx.account,
+        account.as_deref(),
+        signed.policy.as_ref(),
+        &signed.signatures,
+        operators,
+    )?;
     let mut payer_exists = account.is_some();
     if let Some(sponsor) = &tx.sponsor {
         let record = working.peek_account(sponsor)?;
         payer_exists = record.is_some();
-        check_keys(sponsor, record.as_deref(), None, &signed.sponsor_signatures, None)?;
+        check_keys(
+            sponsor,
+            record.as_deref(),
+            None,
+            &signed.sponsor_signatures,
+            None,
+        )?;
     }
     if working.now > tx.valid_until {
-        return Err(Rejection::Expired { valid_until: tx.valid_until, time: working.now }.into());
+        return Err(Rejection::Expired {
+            valid_until: tx.valid_until,
+            time: working.now,
+        }
+        .into());
     }
     if !payer_exists {
         let rejection = match tx.sponsor {
@@ -176,8 +226,9 @@ pub(crate) fn authorize(working: &WorkingState<'_>, signed: &SignedTransaction) 
     }
 }
 
-/// Returns an account's key policy. Prefers the stored policy, then the policy in the transaction. Otherwise tries a
-/// single-key policy for each signer, and returns the one that matches the account id.
+/// Returns an account's key policy. Prefers the stored policy, then the policy in the transaction.
+/// Otherwise tries a single-key policy for each signer, and returns the one that matches the
+/// account id.
 fn policy_of<'a>(
     id: &AccountId,
     account: Option<&'a Account>,
@@ -188,10 +239,13 @@ fn policy_of<'a>(
         return Some(Cow::Borrowed(policy));
     }
     if let Some(policy) = revealed {
-        return (policy.is_well_formed() && policy.account() == *id).then_some(Cow::Borrowed(policy));
+        return (policy.is_well_formed() && policy.account() == *id)
+            .then_some(Cow::Borrowed(policy));
     }
     let mut single = signatures.iter().map(|keyed| KeyPolicy::single(keyed.key));
-    single.find(|policy| policy.account() == *id).map(Cow::Owned)
+    single
+        .find(|policy| policy.account() == *id)
+        .map(Cow::Owned)
 }
 
 fn check_keys(
@@ -201,25 +255,33 @@ fn check_keys(
     signatures: &[KeyedSignature],
     operators: Option<&Operators>,
 ) -> Result<(), Rejection> {
-    let policy = policy_of(id, account, revealed, signatures).ok_or(Rejection::UnknownPolicy(*id))?;
+    let policy =
+        policy_of(id, account, revealed, signatures).ok_or(Rejection::UnknownPolicy(*id))?;
     // Keys are in strictly ascending order, so no key is counted twice.
     let mut own = 0_u64;
     for keyed in signatures {
         if policy.contains(&keyed.key) {
             own = own.saturating_add(1);
         } else if !operators.is_some_and(|operators| operators.keys.contains(&keyed.key)) {
-            return Err(Rejection::UnauthorisedKey { key: keyed.key, account: *id });
+            return Err(Rejection::UnauthorisedKey {
+                key: keyed.key,
+                account: *id,
+            });
         }
     }
     let threshold = u64::from(policy.threshold);
     if own < threshold {
-        return Err(Rejection::BelowThreshold { account: *id, found: own, threshold });
+        return Err(Rejection::BelowThreshold {
+            account: *id,
+            found: own,
+            threshold,
+        });
     }
     Ok(())
 }
 
-/// Increments the nonce and charges the fee. Returns the amount paid, and a rejection if the full fee could not be
-/// paid.
+/// Increments the nonce and charges the fee. Returns the amount paid, and a rejection if the full
+/// fee could not be paid.
 fn charge(
     working: &mut WorkingState<'_>,
     signed: &SignedTransaction,
@@ -228,7 +290,13 @@ fn charge(
     let tx = &signed.tx;
     let account = working.account_mut_no_undo(&tx.account)?;
     if account.policy.is_none() {
-        account.policy = policy_of(&tx.account, None, signed.policy.as_ref(), &signed.signatures).map(Cow::into_owned);
+        account.policy = policy_of(
+            &tx.account,
+            None,
+            signed.policy.as_ref(),
+            &signed.signatures,
+        )
+        .map(Cow::into_owned);
     }
     account.nonce = account.nonce.saturating_add(1);
 
@@ -239,8 +307,8 @@ fn charge(
     };
     let funds = with_grant(working, signed, fee, balance)?;
     let refused = refuse_fee(fee, tx.fee_limit, funds).err();
-    // If the fee limit or the balance is too low, charge a partial fee. Validators have already spent CPU time on the
-    // transaction.
+    // If the fee limit or the balance is too low, charge a partial fee. Validators have already
+    // spent CPU time on the transaction.
     let paid = fee.min(tx.fee_limit).min(funds);
     working.take_fee(&payer, paid.min(balance))?;
     grants::take_fee(working, &payer, Uftns(paid.0.saturating_sub(balance.0)))?;
@@ -248,9 +316,12 @@ fn charge(
 }
 
 fn fee_of(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<Uftns, StateError> {
-    // Members start without funds. If they vote for fees, they must still be able to get funds and to govern the mesh.
+    // Members start without funds. If they vote for fees, they must still be able to get funds and
+    // to govern the mesh.
     let op = &signed.tx.op;
-    if !working.kind().is_work_paid() && (op.passes_global_freeze() || matches!(op, Operation::ClaimFaucet(_))) {
+    if !working.kind().is_work_paid()
+        && (op.passes_global_freeze() || matches!(op, Operation::ClaimFaucet(_)))
+    {
         return Ok(Uftns::ZERO);
     }
     // A host may have no funds until it has revealed its first key.
@@ -265,11 +336,14 @@ fn fee_of(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<Uftn
 }
 
 fn balance_of(working: &WorkingState<'_>, id: &AccountId) -> Result<Uftns, StateError> {
-    Ok(working.peek_account(id)?.map_or(Uftns::ZERO, |account| account.balance))
+    Ok(working
+        .peek_account(id)?
+        .map_or(Uftns::ZERO, |account| account.balance))
 }
 
-/// Returns the funds available for a fee. Includes the sender's starter grant if the balance is too low. A sponsor's
-/// grant is excluded; otherwise the sponsor could sell its grant by paying other accounts' fees.
+/// Returns the funds available for a fee. Includes the sender's starter grant if the balance is too
+/// low. A sponsor's grant is excluded; otherwise the sponsor could sell its grant by paying other
+/// accounts' fees.
 fn with_grant(
     working: &WorkingState<'_>,
     signed: &SignedTransaction,
@@ -279,15 +353,21 @@ fn with_grant(
     if fee <= balance || signed.tx.sponsor.is_some() {
         return Ok(balance);
     }
-    Ok(Uftns(balance.0.saturating_add(grants::left(working, &signed.tx.account)?.0)))
+    Ok(Uftns(balance.0.saturating_add(
+        grants::left(working, &signed.tx.account)?.0,
+    )))
 }
 
-/// Checks the fee, with the envelope's state fee, against the fee limit and the payer's funds. Returns the fee and
-/// those funds.
-pub(crate) fn check_fee(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<(Uftns, Uftns), ExecError> {
+/// Checks the fee, with the envelope's state fee, against the fee limit and the payer's funds.
+/// Returns the fee and those funds.
+pub(crate) fn check_fee(
+    working: &WorkingState<'_>,
+    signed: &SignedTransaction,
+) -> Result<(Uftns, Uftns), ExecError> {
     let tx = &signed.tx;
     let fee = fee_of(working, signed)?;
-    let fee = fee.saturating_add(Quote::of(working, tx, growth::of_envelope(working, signed, fee)?)?.fee);
+    let fee =
+        fee.saturating_add(Quote::of(working, tx, growth::of_envelope(working, signed, fee)?)?.fee);
     let balance = balance_of(working, &tx.sponsor.unwrap_or(tx.account))?;
     let funds = with_grant(working, signed, fee, balance)?;
     refuse_fee(fee, tx.fee_limit, funds)?;
@@ -298,7 +378,11 @@ fn refuse_fee(fee: Uftns, limit: Uftns, balance: Uftns) -> Result<(), Rejection>
     if fee > limit {
         return Err(Rejection::FeeLimit { fee, limit });
     }
-    if fee > balance { Err(Rejection::FeeUnaffordable { fee, balance }) } else { Ok(()) }
+    if fee > balance {
+        Err(Rejection::FeeUnaffordable { fee, balance })
+    } else {
+        Ok(())
+    }
 }
 
 /// Rejects the operation during a global freeze, unless it is exempt.

@@ -1,6 +1,8 @@
-//! Measures the state growth of transactions and scheduled actions, and applies the [state fee](crate::state_fee) rules.
+//! Measures the state growth of transactions and scheduled actions, and applies the
+//! [state fee](crate::state_fee) rules.
 //!
-//! The measurement compares records before and after, so it covers every operation and every record type.
+//! The measurement compares records before and after, so it covers every operation and every record
+//! type.
 
 use crate::features::escrow::{LockedPayment, MandateRecord};
 use crate::features::governance::Proposal;
@@ -16,7 +18,8 @@ use crate::transaction::{SignedTransaction, Transaction};
 use crate::types::Uftns;
 use crate::working::{ExecError, WorkingState};
 
-/// The key prefixes of the records that the ledger deletes by a deadline. Any other record counts as permanent.
+/// The key prefixes of the records that the ledger deletes by a deadline. Any other record counts
+/// as permanent.
 const TEMPORARY: [&[u8]; 8] = [
     &[keyspace::ESCROWS],
     keyspace::DUE,
@@ -47,31 +50,65 @@ pub(super) struct Quote {
 }
 
 impl Quote {
-    /// Prices growth that `tx` causes. Rejects it if a validator sponsors it and the allowance is used up.
-    pub(super) fn of(working: &WorkingState<'_>, tx: &Transaction, growth: Growth) -> Result<Self, ExecError> {
-        let Some(allowance_bytes) = allowance_bytes(working).filter(|_| growth != Growth::default()) else {
-            return Ok(Self { fee: Uftns::ZERO, excess: None });
+    /// Prices growth that `tx` causes. Rejects it if a validator sponsors it and the allowance is
+    /// used up.
+    pub(super) fn of(
+        working: &WorkingState<'_>,
+        tx: &Transaction,
+        growth: Growth,
+    ) -> Result<Self, ExecError> {
+        let Some(allowance_bytes) =
+            allowance_bytes(working).filter(|_| growth != Growth::default())
+        else {
+            return Ok(Self {
+                fee: Uftns::ZERO,
+                excess: None,
+            });
         };
         let before = excess(working, allowance_bytes)?;
-        if tx.sponsor.is_some_and(|sponsor| sponsorship::is_validator(working, &sponsor)) {
-            let full = Rejection::SponsoredStateFull { bytes_per_day: allowance_bytes.div_euclid(2) };
+        if tx
+            .sponsor
+            .is_some_and(|sponsor| sponsorship::is_validator(working, &sponsor))
+        {
+            let full = Rejection::SponsoredStateFull {
+                bytes_per_day: allowance_bytes.div_euclid(2),
+            };
             let after = before.with_sponsored(growth, allowance_bytes).ok_or(full)?;
-            return Ok(Self { fee: Uftns::ZERO, excess: Some(after) });
+            return Ok(Self {
+                fee: Uftns::ZERO,
+                excess: Some(after),
+            });
         }
         let (after, fee) = before.with_priced(growth, allowance_bytes);
-        Ok(Self { fee, excess: Some(after) })
+        Ok(Self {
+            fee,
+            excess: Some(after),
+        })
     }
 
-    /// Prices the uncommitted changes of an operation that has succeeded. A scheduled action that a stranger can
-    /// cause needs no more than the overhead of the records that it replaces, so later blocks are not priced.
-    pub(super) fn of_operation(working: &WorkingState<'_>, tx: &Transaction) -> Result<Self, ExecError> {
+    /// Prices the uncommitted changes of an operation that has succeeded. A scheduled action that a
+    /// stranger can cause needs no more than the overhead of the records that it replaces, so later
+    /// blocks are not priced.
+    pub(super) fn of_operation(
+        working: &WorkingState<'_>,
+        tx: &Transaction,
+    ) -> Result<Self, ExecError> {
         if allowance_bytes(working).is_none() {
             return Self::of(working, tx, Growth::default());
         }
-        let records = of_records(working.uncommitted_records(), |key| working.get_committed(key))?;
+        let records = of_records(working.uncommitted_records(), |key| {
+            working.get_committed(key)
+        })?;
         let growth = records.plus(working.uncommitted_account_growth());
         let quote = Self::of(working, tx, growth)?;
-        Ok(if is_exempt(&tx.op) { Self { fee: Uftns::ZERO, ..quote } } else { quote })
+        Ok(if is_exempt(&tx.op) {
+            Self {
+                fee: Uftns::ZERO,
+                ..quote
+            }
+        } else {
+            quote
+        })
     }
 
     /// Adds the growth to the excess.
@@ -82,16 +119,21 @@ impl Quote {
     }
 }
 
-/// Returns whether an operation that succeeds pays no state fee. No price may delay an emergency measure, and a
-/// stranger cannot cause one. The faucet has its own daily cap.
+/// Returns whether an operation that succeeds pays no state fee. No price may delay an emergency
+/// measure, and a stranger cannot cause one. The faucet has its own daily cap.
 const fn is_exempt(op: &Operation) -> bool {
     op.needs_operators()
-        || matches!(op, Operation::EnactProposal(_) | Operation::CancelProposal(_) | Operation::ProveEquivocation(_))
+        || matches!(
+            op,
+            Operation::EnactProposal(_)
+                | Operation::CancelProposal(_)
+                | Operation::ProveEquivocation(_)
+        )
         || matches!(op, Operation::ClaimFaucet(_))
 }
 
-/// Returns what a transaction adds even if its operation is rejected: the sender's account and keys, and an entry in
-/// the voting-weight history of the account that pays `fee`.
+/// Returns what a transaction adds even if its operation is rejected: the sender's account and
+/// keys, and an entry in the voting-weight history of the account that pays `fee`.
 pub(super) fn of_envelope(
     working: &WorkingState<'_>,
     signed: &SignedTransaction,
@@ -103,12 +145,20 @@ pub(super) fn of_envelope(
     let tx = &signed.tx;
     let sender = working.peek_account(&tx.account)?;
     let mut growth = Growth::default();
-    if sender.as_ref().is_none_or(|account| account.policy.is_none()) {
-        let after = Account { policy: signed.policy.clone(), ..sender.as_deref().cloned().unwrap_or_default() };
+    if sender
+        .as_ref()
+        .is_none_or(|account| account.policy.is_none())
+    {
+        let after = Account {
+            policy: signed.policy.clone(),
+            ..sender.as_deref().cloned().unwrap_or_default()
+        };
         growth = Growth::of_account(Some(&after)).minus(Growth::of_account(sender.as_deref()));
     }
     if working.globals().snapshots.is_some() && !fee.is_zero() {
-        let mut payer = working.account(&tx.sponsor.unwrap_or(tx.account))?.unwrap_or_default();
+        let mut payer = working
+            .account(&tx.sponsor.unwrap_or(tx.account))?
+            .unwrap_or_default();
         let entries = payer.checkpoints.len();
         working.save_voting_weight(&mut payer);
         if payer.checkpoints.len() > entries {
@@ -118,9 +168,12 @@ pub(super) fn of_envelope(
     Ok(growth)
 }
 
-/// Adds the changes that precede a block's transactions to the excess. Most of them are deletions, which make room.
+/// Adds the changes that precede a block's transactions to the excess. Most of them are deletions,
+/// which make room.
 pub(super) fn count_scheduled(working: &mut WorkingState<'_>) -> Result<(), StateError> {
-    let Some(allowance_bytes) = allowance_bytes(working) else { return Ok(()) };
+    let Some(allowance_bytes) = allowance_bytes(working) else {
+        return Ok(());
+    };
     let records = of_records(working.committed_records(), |key| working.base().get(key))?;
     let growth = records.plus(working.committed_account_growth());
     if growth != Growth::default() {
@@ -137,13 +190,17 @@ fn of_records(
 ) -> Result<Growth, StateError> {
     let mut growth = Growth::default();
     for (key, after) in changes {
-        growth = growth.plus(size(key, after.as_deref())).minus(size(key, before(key)?.as_deref()));
+        growth = growth
+            .plus(size(key, after.as_deref()))
+            .minus(size(key, before(key)?.as_deref()));
     }
     Ok(growth)
 }
 
 fn size(key: &[u8], value: Option<&[u8]>) -> Growth {
-    let Some(value) = value else { return Growth::default() };
+    let Some(value) = value else {
+        return Growth::default();
+    };
     let bytes = RECORD_OVERHEAD_BYTES.saturating_add(key.len().saturating_add(value.len()) as u64);
     if TEMPORARY.iter().any(|prefix| key.starts_with(prefix)) {
         Growth::temporary(bytes)

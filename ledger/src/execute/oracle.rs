@@ -4,15 +4,17 @@ use crate::key_points::KeyPointCache;
 use crate::keys::{PublicKey, Signature, verify};
 use crate::types::Hash;
 
-/// A signature verifier. An implementation may cache results to avoid verifying a signature twice, but must agree with
-/// [`crate::keys::verify`].
+/// A signature verifier. An implementation may cache results to avoid verifying a signature twice,
+/// but must agree with [`crate::keys::verify`].
 pub trait SignatureOracle {
     /// Returns whether a signature over a signing hash is valid.
     fn verify(&self, key: &PublicKey, message: &Hash, signature: &Signature) -> bool;
 
     /// Returns the index of the first invalid signature, if any.
     fn first_invalid(&self, items: &[(PublicKey, Hash, Signature)]) -> Option<usize> {
-        items.iter().position(|(key, message, signature)| !self.verify(key, message, signature))
+        items
+            .iter()
+            .position(|(key, message, signature)| !self.verify(key, message, signature))
     }
 }
 
@@ -36,15 +38,19 @@ impl SignatureOracle for KeyPointCache {
     }
 
     fn first_invalid(&self, items: &[(PublicKey, Hash, Signature)]) -> Option<usize> {
-        let batch: Vec<_> = items.iter().map(|(key, message, sig)| (*key, message.0.as_slice(), *sig)).collect();
+        let batch: Vec<_> = items
+            .iter()
+            .map(|(key, message, sig)| (*key, message.0.as_slice(), *sig))
+            .collect();
         first_bad(&batch, |part| self.verify_batch(part))
     }
 }
 
-/// Finds the index of the first invalid item by bisection. `hold` returns whether all items of a slice are valid.
+/// Finds the index of the first invalid item by bisection. `hold` returns whether all items of a
+/// slice are valid.
 ///
-/// Each slice is about half as long as the previous one. The search therefore checks at most about `2 * items.len()`
-/// items, regardless of how many are invalid.
+/// Each slice is about half as long as the previous one. The search therefore checks at most about
+/// `2 * items.len()` items, regardless of how many are invalid.
 fn first_bad<T>(items: &[T], hold: impl Fn(&[T]) -> bool) -> Option<usize> {
     if hold(items) {
         return None;
@@ -71,7 +77,8 @@ mod tests {
 
     use super::first_bad;
 
-    /// Runs the bisection. Returns the index of the first invalid item and the size of each checked batch.
+    /// Runs the bisection. Returns the index of the first invalid item and the size of each checked
+    /// batch.
     fn asked(items: &[bool]) -> (Option<usize>, Vec<usize>) {
         let questions = RefCell::new(Vec::new());
         let found = first_bad(items, |part| {
@@ -84,12 +91,16 @@ mod tests {
     #[test]
     fn bisects_1024_items_in_eleven_batches() {
         for bad in 0..1_024 {
-            let (found, questions) = asked(&std::array::from_fn::<bool, 1_024, _>(|index| index != bad));
+            let (found, questions) =
+                asked(&std::array::from_fn::<bool, 1_024, _>(|index| index != bad));
             assert_eq!(found, Some(bad));
             assert_eq!(questions, [1_024, 512, 256, 128, 64, 32, 16, 8, 4, 2, 1]);
         }
         let (found, questions) = asked(&[false; 1_024]);
-        assert_eq!((found, questions.len(), questions.iter().sum::<usize>()), (Some(0), 11, 2_047));
+        assert_eq!(
+            (found, questions.len(), questions.iter().sum::<usize>()),
+            (Some(0), 11, 2_047)
+        );
         assert_eq!(asked(&[true; 1_024]), (None, vec![1_024]));
     }
 

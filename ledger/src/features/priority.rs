@@ -21,16 +21,17 @@ pub struct SchedulingPriority {
 
 /// Priority multiplier for disaster response in a region with an emergency.
 const EMERGENCY: u64 = 5;
-/// Ageing rate: the priority rises by 0.001 per this many milliseconds of waiting. After an hour, a waiting task
-/// outranks any new task.
+/// Ageing rate: the priority rises by 0.001 per this many milliseconds of waiting. After an hour, a
+/// waiting task outranks any new task.
 const AGEING_MS: u64 = 50;
 
 /// Returns the priority in thousandths, rounded down. Higher values run first.
 ///
-/// Priority = purpose factor x region factor x (1 + renewable share / 2) + a bonus for waiting time (ageing). The
-/// region factor is 2.0 for a region in the access list, 1.5 for any other vulnerable region, and 1.0 otherwise. During
-/// an emergency, the product is multiplied by 5 for disaster response. Ageing is unbounded, which prevents starvation:
-/// a task that has waited an hour longer than another always runs first.
+/// Priority = purpose factor x region factor x (1 + renewable share / 2) + a bonus for waiting time
+/// (ageing). The region factor is 2.0 for a region in the access list, 1.5 for any other vulnerable
+/// region, and 1.0 otherwise. During an emergency, the product is multiplied by 5 for disaster
+/// response. Ageing is unbounded, which prevents starvation: a task that has waited an hour longer
+/// than another always runs first.
 pub fn priority_milli(standing: &SchedulingPriority) -> u64 {
     let factor = standing.purpose.factor_milli(standing.access);
     let region_halves: u64 = match (standing.access, standing.vulnerable) {

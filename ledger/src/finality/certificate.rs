@@ -10,7 +10,18 @@ use crate::signing::ChainContext;
 use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round};
 
 /// One validator's signature in a certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct NodeSignature {
     pub node: NodeId,
     /// Signature over the vote that [`Certificate::vote_of`] returns for this node.
@@ -18,7 +29,17 @@ pub struct NodeSignature {
 }
 
 /// Proof that a block is final.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Certificate {
     /// The voting phase. Always `First`, because only single-phase finality is implemented.
     pub phase: Phase,
@@ -60,7 +81,8 @@ pub enum CertificateError {
         /// Number of signatures required.
         quorum: usize,
     },
-    /// The signers are not in strictly ascending order, so a vote is duplicated or the encoding is not canonical.
+    /// The signers are not in strictly ascending order, so a vote is duplicated or the encoding is
+    /// not canonical.
     #[error("signatures of the certificate are not in strictly ascending order at node {0}")]
     Order(NodeId),
     /// A signer is not a validator in this epoch.
@@ -75,13 +97,18 @@ pub enum CertificateError {
 }
 
 impl Certificate {
-    /// Builds a certificate from matching votes, given in any order. Does not verify the signatures.
+    /// Builds a certificate from matching votes, given in any order. Does not verify the
+    /// signatures.
     ///
     /// # Errors
     /// Fails if there are no votes, a validator appears twice, or the votes differ.
     pub fn assemble(votes: &[SignedVote]) -> Result<Self, CertificateError> {
         let Some(first) = votes.first().map(|signed| signed.vote) else {
-            return Err(CertificateError::TooFew { height: Height(0), votes: 0, quorum: 1 });
+            return Err(CertificateError::TooFew {
+                height: Height(0),
+                votes: 0,
+                quorum: 1,
+            });
         };
         let mut certificate = Self {
             phase: first.phase,
@@ -99,9 +126,14 @@ impl Certificate {
             if certificate.vote_of(vote.validator) != *vote {
                 return Err(CertificateError::Differ(vote.validator));
             }
-            certificate.signatures.push(NodeSignature { node: vote.validator, signature: *signature });
+            certificate.signatures.push(NodeSignature {
+                node: vote.validator,
+                signature: *signature,
+            });
         }
-        certificate.signatures.sort_by_key(|signature| signature.node);
+        certificate
+            .signatures
+            .sort_by_key(|signature| signature.node);
         certificate.check_order()?;
         Ok(certificate)
     }
@@ -123,12 +155,21 @@ impl Certificate {
     }
 
     /// Checks the chain, the quorum and every signature against the epoch's validators.
-    pub fn verify(&self, validators: &ValidatorSet, context: &ChainContext) -> Result<(), CertificateError> {
+    pub fn verify(
+        &self,
+        validators: &ValidatorSet,
+        context: &ChainContext,
+    ) -> Result<(), CertificateError> {
         self.check_votes(validators, context, validators.quorum())
     }
 
-    /// Like [`Self::verify`], but one vote is enough. Use it when the block is trusted by other means.
-    pub fn check_signatures(&self, validators: &ValidatorSet, context: &ChainContext) -> Result<(), CertificateError> {
+    /// Like [`Self::verify`], but one vote is enough. Use it when the block is trusted by other
+    /// means.
+    pub fn check_signatures(
+        &self,
+        validators: &ValidatorSet,
+        context: &ChainContext,
+    ) -> Result<(), CertificateError> {
         self.check_votes(validators, context, 1)
     }
 
@@ -139,24 +180,43 @@ impl Certificate {
         quorum: usize,
     ) -> Result<(), CertificateError> {
         if self.context != *context {
-            return Err(CertificateError::WrongChain { found: self.context.chain, expected: context.chain });
+            return Err(CertificateError::WrongChain {
+                found: self.context.chain,
+                expected: context.chain,
+            });
         }
         let votes = self.signatures.len();
         if votes < quorum || votes == 0 {
-            return Err(CertificateError::TooFew { height: self.height, votes, quorum });
+            return Err(CertificateError::TooFew {
+                height: self.height,
+                votes,
+                quorum,
+            });
         }
         self.check_order()?;
         let mut checks = Vec::with_capacity(votes);
         for NodeSignature { node, signature } in &self.signatures {
-            let validator = validators.get(*node).ok_or(CertificateError::UnknownSigner(*node))?;
-            checks.push((*node, validator.key, self.vote_of(*node).signing_hash(), *signature));
+            let validator = validators
+                .get(*node)
+                .ok_or(CertificateError::UnknownSigner(*node))?;
+            checks.push((
+                *node,
+                validator.key,
+                self.vote_of(*node).signing_hash(),
+                *signature,
+            ));
         }
-        let batch: Vec<_> =
-            checks.iter().map(|(_, key, message, signature)| (*key, message.0.as_slice(), *signature)).collect();
+        let batch: Vec<_> = checks
+            .iter()
+            .map(|(_, key, message, signature)| (*key, message.0.as_slice(), *signature))
+            .collect();
         if verify_batch(&batch) {
             return Ok(());
         }
-        match checks.iter().find(|(_, key, message, signature)| !verify(key, &message.0, signature)) {
+        match checks
+            .iter()
+            .find(|(_, key, message, signature)| !verify(key, &message.0, signature))
+        {
             Some((node, ..)) => Err(CertificateError::BadSignature(*node)),
             None => Ok(()),
         }

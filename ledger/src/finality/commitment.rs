@@ -7,7 +7,18 @@ use serde::{Deserialize, Serialize};
 use crate::types::Hash;
 
 /// The roots of the state, the outcomes and the block history after a block.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Commitment {
     /// Root of the state after the block.
     pub state_root: Hash,
@@ -20,6 +31,13 @@ pub struct Commitment {
 impl Commitment {
     /// Returns the commitment hash, which is included in votes.
     pub fn hash(&self) -> Hash {
-        Hash::derive("mesh30k commitment v1", &[&self.state_root.0, &self.outcomes_root.0, &self.blocks_root.0])
+        Hash::derive(
+            "mesh30k commitment v1",
+            &[
+                &self.state_root.0,
+                &self.outcomes_root.0,
+                &self.blocks_root.0,
+            ],
+        )
     }
 }

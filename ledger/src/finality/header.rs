@@ -10,7 +10,18 @@ use crate::signing::{ChainContext, Domain, signing_hash};
 use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs};
 
 /// A block header, which validators vote on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Header {
     pub chain: ChainId,
     /// The block's epoch. It determines which validators certify the block.
@@ -20,7 +31,8 @@ pub struct Header {
     pub height: Height,
     /// Id of the parent block, or the genesis hash at height 1.
     pub parent: BlockId,
-    /// Merkle root of the encoded transactions, see [`Block::transactions_root`](crate::block::Block::transactions_root).
+    /// Merkle root of the encoded transactions, see
+    /// [`Block::transactions_root`](crate::block::Block::transactions_root).
     pub tx_root: Hash,
     /// State root after the parent block. This block executes on that state.
     pub parent_state_root: Hash,
@@ -32,8 +44,8 @@ pub struct Header {
     pub term: u64,
     /// The validator that proposed the block.
     pub proposer: NodeId,
-    /// Hash of a reset certificate. Reserved for two-phase finality, which is not implemented. A block that sets this
-    /// field is rejected.
+    /// Hash of a reset certificate. Reserved for two-phase finality, which is not implemented. A
+    /// block that sets this field is rejected.
     pub reset: Option<Hash>,
 }
 
@@ -50,7 +62,18 @@ impl Header {
 }
 
 /// A header with its proposer's signature, without the transactions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SignedHeader {
     /// The signed header.
     pub header: Header,
@@ -61,6 +84,10 @@ pub struct SignedHeader {
 impl SignedHeader {
     /// Returns whether `key` signed the header for this chain.
     pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
-        verify(key, self.header.signing_hash(context).as_bytes(), &self.signature)
+        verify(
+            key,
+            self.header.signing_hash(context).as_bytes(),
+            &self.signature,
+        )
     }
 }

@@ -9,7 +9,18 @@ use crate::keys::PublicKey;
 use crate::types::{AccountId, Hash, NodeId};
 
 /// A member of a validator set.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Validator {
     /// The validator's node.
     pub node: NodeId,
@@ -21,7 +32,16 @@ pub struct Validator {
 
 /// The validators of an epoch, in ascending order of node id.
 #[derive(
-    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
 pub struct ValidatorSet(pub Vec<Validator>);
@@ -34,7 +54,10 @@ impl ValidatorSet {
 
     /// Returns a node whose seat is not in `earlier` with the same key and account.
     pub fn added_since(&self, earlier: &Self) -> Option<NodeId> {
-        self.0.iter().find(|seat| !earlier.0.contains(seat)).map(|seat| seat.node)
+        self.0
+            .iter()
+            .find(|seat| !earlier.0.contains(seat))
+            .map(|seat| seat.node)
     }
 
     /// Returns the number of validators.
@@ -52,10 +75,16 @@ impl ValidatorSet {
         self.0.iter().find(|validator| validator.node == node)
     }
 
-    /// Returns whether node ids are strictly ascending and keys are distinct, as the ledger requires.
+    /// Returns whether node ids are strictly ascending and keys are distinct, as the ledger
+    /// requires.
     pub fn is_well_formed(&self) -> bool {
-        let ascending = self.0.iter().zip(self.0.iter().skip(1)).all(|(a, b)| a.node < b.node);
-        let keys: std::collections::BTreeSet<_> = self.0.iter().map(|validator| validator.key).collect();
+        let ascending = self
+            .0
+            .iter()
+            .zip(self.0.iter().skip(1))
+            .all(|(a, b)| a.node < b.node);
+        let keys: std::collections::BTreeSet<_> =
+            self.0.iter().map(|validator| validator.key).collect();
         ascending && keys.len() == self.0.len()
     }
 

@@ -9,7 +9,8 @@ use crate::keys::{PublicKey, SecretKey, Signature, verify};
 use crate::signing::{ChainContext, Domain, signing_hash};
 use crate::types::{BlockId, Epoch, Hash, Height, NodeId, Round};
 
-/// The voting phase. Only the first is used. The second is reserved for two-phase finality, which is not implemented.
+/// The voting phase. Only the first is used. The second is reserved for two-phase finality, which
+/// is not implemented.
 #[derive(
     Debug,
     Clone,
@@ -103,12 +104,26 @@ impl Vote {
 
     /// Signs the vote. The caller must record it in the sign log first.
     pub fn sign(self, key: &SecretKey) -> SignedVote {
-        SignedVote { vote: self, signature: key.sign(self.signing_hash().as_bytes()) }
+        SignedVote {
+            vote: self,
+            signature: key.sign(self.signing_hash().as_bytes()),
+        }
     }
 }
 
 /// A vote with its signature.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SignedVote {
     /// The signed vote.
     pub vote: Vote,

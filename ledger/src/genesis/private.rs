@@ -14,11 +14,12 @@ use crate::parameters::{Parameter, Parameters};
 use crate::records::Regions;
 use crate::types::{ChainId, MemberName, NetworkKind, NodeId, PERIOD_MS, TimeMs, Uftns};
 
-/// The whole supply of a private mesh. It starts in the treasury, and members get their share from the faucet.
+/// The whole supply of a private mesh. It starts in the treasury, and members get their share from
+/// the faucet.
 const TREASURY: Uftns = Uftns::ftns(1_000_000_000);
 
-/// A simple majority may pay 5 % of the treasury per quarter. Members are often asleep, so every vote leaves them at
-/// least an hour. A vote still ends as soon as its result is certain.
+/// A simple majority may pay 5 % of the treasury per quarter. Members are often asleep, so every
+/// vote leaves them at least an hour. A vote still ends as soon as its result is certain.
 const CONSTITUTION: Constitution = Constitution {
     treasury_limit: Uftns::ftns(50_000_000),
     min_quorum_ppm: 200_000,
@@ -26,7 +27,8 @@ const CONSTITUTION: Constitution = Constitution {
     min_timelock_ms: 0,
 };
 
-/// The parameters that are 0 in a private mesh: charges, defences against Sybil attacks, rewards and delays.
+/// The parameters that are 0 in a private mesh: charges, defences against Sybil attacks, rewards
+/// and delays.
 const ZERO: [Parameter; 15] = [
     Parameter::BaseFee,
     Parameter::BaseFeeMax,
@@ -45,7 +47,8 @@ const ZERO: [Parameter; 15] = [
     Parameter::TimelockMs,
 ];
 
-/// The machine that creates a private mesh. It becomes node 1, the only validator and the only operator.
+/// The machine that creates a private mesh. It becomes node 1, the only validator and the only
+/// operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Founder {
     pub name: MemberName,
@@ -57,9 +60,15 @@ pub struct Founder {
 }
 
 impl Genesis {
-    /// Returns the genesis of a private mesh. Nothing costs money, and a vote lasts for at most a day.
+    /// Returns the genesis of a private mesh. Nothing costs money, and a vote lasts for at most a
+    /// day.
     pub fn private(chain: ChainId, time: TimeMs, founder: Founder, regions: Regions) -> Self {
-        let Founder { name, account_key, validator_key, registration } = founder;
+        let Founder {
+            name,
+            account_key,
+            validator_key,
+            registration,
+        } = founder;
         let policy = KeyPolicy::single(account_key);
         let account = policy.account();
         let others = [
@@ -71,14 +80,36 @@ impl Genesis {
         Self {
             chain,
             time,
-            validators: ValidatorSet(vec![Validator { node: NodeId(1), key: validator_key, account }]),
-            nodes: vec![GenesisNode { account, registration, renewable_ppm: 0 }],
-            accounts: vec![GenesisAccount { policy, balance: Uftns::ZERO, region: None }],
-            operators: Operators { threshold: 1, keys: vec![account_key] },
-            parameters: Parameters::defaults_with(ZERO.into_iter().map(|parameter| (parameter, 0)).chain(others)),
+            validators: ValidatorSet(vec![Validator {
+                node: NodeId(1),
+                key: validator_key,
+                account,
+            }]),
+            nodes: vec![GenesisNode {
+                account,
+                registration,
+                renewable_ppm: 0,
+            }],
+            accounts: vec![GenesisAccount {
+                policy,
+                balance: Uftns::ZERO,
+                region: None,
+            }],
+            operators: Operators {
+                threshold: 1,
+                keys: vec![account_key],
+            },
+            parameters: Parameters::defaults_with(
+                ZERO.into_iter()
+                    .map(|parameter| (parameter, 0))
+                    .chain(others),
+            ),
             constitution: CONSTITUTION,
             regions,
-            pools: GenesisPools { treasury: TREASURY, ..GenesisPools::default() },
+            pools: GenesisPools {
+                treasury: TREASURY,
+                ..GenesisPools::default()
+            },
             roles: Vec::new(),
             founder: Some(name),
         }
@@ -86,18 +117,30 @@ impl Genesis {
 
     /// Returns whether this genesis creates a public network or a private mesh.
     pub const fn kind(&self) -> NetworkKind {
-        if self.founder.is_some() { NetworkKind::Private } else { NetworkKind::Public }
+        if self.founder.is_some() {
+            NetworkKind::Private
+        } else {
+            NetworkKind::Public
+        }
     }
 
     /// Returns the founder's member record, or `None` for a public network.
     pub(super) fn founding_member(&self) -> Result<Option<MemberRecord>, GenesisError> {
-        let Some(name) = self.founder.clone() else { return Ok(None) };
-        let ([node], [seat], &[account_key]) = (&self.nodes[..], &self.validators.0[..], &self.operators.keys[..])
-        else {
+        let Some(name) = self.founder.clone() else {
+            return Ok(None);
+        };
+        let ([node], [seat], &[account_key]) = (
+            &self.nodes[..],
+            &self.validators.0[..],
+            &self.operators.keys[..],
+        ) else {
             return Err(GenesisError::Founder);
         };
         let account = KeyPolicy::single(account_key).account();
-        let exists = self.accounts.iter().any(|entry| entry.policy.account() == account);
+        let exists = self
+            .accounts
+            .iter()
+            .any(|entry| entry.policy.account() == account);
         if !exists || node.account != account || seat.account != account {
             return Err(GenesisError::Founder);
         }

@@ -20,7 +20,8 @@ pub struct SectorCanary {
 
 /// Lists the canaries that are not decided yet, oldest proposal first.
 pub fn running_canaries(state: State<'_>) -> Answer<Vec<CanaryRecord>> {
-    let mut running: Vec<CanaryRecord> = list(state, CanaryRecord::RUNNING, &[], MAX_RUNNING_CANARIES)?;
+    let mut running: Vec<CanaryRecord> =
+        list(state, CanaryRecord::RUNNING, &[], MAX_RUNNING_CANARIES)?;
     for record in &mut running {
         record.follow_voters(|key| read_or_corrupt(state, key))?;
     }
@@ -29,7 +30,10 @@ pub fn running_canaries(state: State<'_>) -> Answer<Vec<CanaryRecord>> {
 
 /// Returns a proposal's canary, running or decided, or `None` if it never started.
 pub fn canary(state: State<'_>, proposal: ProposalId) -> Answer<Option<CanaryRecord>> {
-    match running_canaries(state)?.into_iter().find(|record| record.proposal == proposal) {
+    match running_canaries(state)?
+        .into_iter()
+        .find(|record| record.proposal == proposal)
+    {
         Some(record) => Ok(Some(record)),
         None => read(state, &CanaryRecord::decided_key(proposal)),
     }
@@ -41,9 +45,25 @@ pub fn sector_canaries(state: State<'_>) -> Answer<BTreeMap<SectorId, SectorCana
     let mut sectors = BTreeMap::new();
     for record in running.into_iter().filter(|record| !record.is_superseded) {
         let mut parameters: Parameters = read_or_corrupt(state, keyspace::PARAMETERS)?;
-        parameters.extend(record.canary.changes.iter().map(|change| (change.parameter, change.value)));
-        let canary = SectorCanary { proposal: record.proposal, ends_at: record.ends_at(), parameters };
-        sectors.extend(record.canary.sectors.into_iter().map(|sector| (sector, canary.clone())));
+        parameters.extend(
+            record
+                .canary
+                .changes
+                .iter()
+                .map(|change| (change.parameter, change.value)),
+        );
+        let canary = SectorCanary {
+            proposal: record.proposal,
+            ends_at: record.ends_at(),
+            parameters,
+        };
+        sectors.extend(
+            record
+                .canary
+                .sectors
+                .into_iter()
+                .map(|sector| (sector, canary.clone())),
+        );
     }
     Ok(sectors)
 }

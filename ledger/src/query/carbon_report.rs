@@ -1,7 +1,9 @@
-//! Carbon report: energy use, emissions and fund payments, summed over final blocks and their outcomes.
+//! Carbon report: energy use, emissions and fund payments, summed over final blocks and their
+//! outcomes.
 //!
-//! Reports are additive: the reports of consecutive block ranges sum to the report of the whole range. All energy and
-//! emission figures are estimates from fuel, tokens or CPU time, except for the energy that the hosts reported.
+//! Reports are additive: the reports of consecutive block ranges sum to the report of the whole
+//! range. All energy and emission figures are estimates from fuel, tokens or CPU time, except for
+//! the energy that the hosts reported.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -12,18 +14,21 @@ use crate::block::Block;
 use crate::features::carbon::{Footprint, IntensitySource, Location};
 use crate::features::escrow::{EnergyMethod, task_units};
 use crate::genesis::GenesisPools;
-use crate::operation::{Effect, EndorseAward, EscrowRelease, Operation, PartReleased, RecordFreeWork};
+use crate::operation::{
+    Effect, EndorseAward, EscrowRelease, Operation, PartReleased, RecordFreeWork,
+};
 use crate::outcome::Outcome;
 use crate::query;
 use crate::records::Totals;
 use crate::state::{StateError, StateRead};
 use crate::types::{
-    AccountId, AgentClass, AgentId, Contribution, Hardware, Hash, NodeId, Purpose, Region, SectorId, TimeMs, Zone,
+    AccountId, AgentClass, AgentId, Contribution, Hardware, Hash, NodeId, Purpose, Region,
+    SectorId, TimeMs, Zone,
 };
 
 const HOUR_MS: u64 = 3_600_000;
-/// Extra runs count up to this multiple of the baseline of the work that they come with. Nobody can verify them, so a
-/// requester could otherwise claim any emissions for the price of one part.
+/// Extra runs count up to this multiple of the baseline of the work that they come with. Nobody can
+/// verify them, so a requester could otherwise claim any emissions for the price of one part.
 const EXTRA_FACTOR_MAX: u64 = 32;
 
 /// The dimensions by which paid task parts are grouped.
@@ -62,18 +67,30 @@ pub struct UseKey {
     pub purpose: Purpose,
     /// How the host determined the energy that it reported.
     pub method: EnergyMethod,
-    /// The id that the requester gave the task. Set only in a report per task, and never for work on one's own node.
+    /// The id that the requester gave the task. Set only in a report per task, and never for work
+    /// on one's own node.
     pub task: Option<Hash>,
 }
 
 /// Totals over paid task parts. Sums saturate instead of overflowing.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Use {
     /// Number of parts.
     pub parts: u64,
-    /// Parts with neither fuel nor tokens. Their emissions are unknown, and no estimate includes them.
+    /// Parts with neither fuel nor tokens. Their emissions are unknown, and no estimate includes
+    /// them.
     pub unmetered_parts: u64,
     /// Units of work.
     pub units: u64,
@@ -81,24 +98,29 @@ pub struct Use {
     pub wall_us: u64,
     /// Energy estimated from fuel, tokens or CPU time, in millijoules. It excludes extra runs.
     pub energy_mj: u64,
-    /// The part of `energy_mj` from attested on-site or contracted renewables. It excludes the grid's own mix.
+    /// The part of `energy_mj` from attested on-site or contracted renewables. It excludes the
+    /// grid's own mix.
     pub renewable_mj: u64,
     /// The part of `energy_mj` on hosts whose location is attested.
     pub attested_mj: u64,
     /// The part of `energy_mj` whose intensity was a live reading.
     pub live_mj: u64,
-    /// The part of `energy_mj` whose intensity was the mean of all countries. The rest used an annual average.
+    /// The part of `energy_mj` whose intensity was the mean of all countries. The rest used an
+    /// annual average.
     pub fallback_mj: u64,
     /// Energy that the hosts reported, in millijoules. It moves no money.
     pub reported_mj: u64,
-    /// The part of `reported_mj` that hosts say they measured with energy counters. They estimated the rest.
+    /// The part of `reported_mj` that hosts say they measured with energy counters. They estimated
+    /// the rest.
     pub measured_mj: u64,
-    /// Estimated carbon footprint before offsets, in micrograms of CO2e. It includes extra runs, as a task's bill does.
+    /// Estimated carbon footprint before offsets, in micrograms of CO2e. It includes extra runs, as
+    /// a task's bill does.
     pub carbon_ug: u64,
-    /// The part of `carbon_ug` from verification runs, retries and hedged parts, as the requesters stated it.
+    /// The part of `carbon_ug` from verification runs, retries and hedged parts, as the requesters
+    /// stated it.
     pub extra_carbon_ug: u64,
-    /// Location-based footprint in micrograms: energy x grid intensity, ignoring contracted renewables. The Software
-    /// Carbon Intensity (SCI) uses this value.
+    /// Location-based footprint in micrograms: energy x grid intensity, ignoring contracted
+    /// renewables. The Software Carbon Intensity (SCI) uses this value.
     pub location_ug: u64,
     /// Emissions of the same work at the baseline intensity, in micrograms.
     pub baseline_ug: u64,
@@ -108,7 +130,8 @@ pub struct Use {
     pub offset_ug: u64,
     /// Base price paid to workers.
     pub base_uftns: u64,
-    /// The part of `base_uftns` that other accounts paid to hosts in an attested location on the current access list.
+    /// The part of `base_uftns` that other accounts paid to hosts in an attested location on the
+    /// current access list.
     pub access_hosts_uftns: u64,
     /// Carbon charges paid into the carbon pool.
     pub carbon_uftns: u64,
@@ -139,7 +162,17 @@ pub struct UseRow {
 
 /// The climate awards that the carbon pool funded. The pool pays when an award is queued.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct ClimateAwards {
     /// Total that left the pool.
@@ -179,11 +212,16 @@ pub struct CarbonReport {
 
 impl Use {
     /// Returns the totals for one paid part. Embodied carbon is zero if `hardware` is `None`.
-    pub fn of_part(release: &EscrowRelease, released: &PartReleased, hardware: Option<&Hardware>) -> Self {
+    pub fn of_part(
+        release: &EscrowRelease,
+        released: &PartReleased,
+        hardware: Option<&Hardware>,
+    ) -> Self {
         let report = &release.receipt.report;
         let price = &released.price;
         let mut footprint = released.footprint;
-        // Work whose charge went almost entirely unpaid costs nothing to invent, so it counts as unmetered.
+        // Work whose charge went almost entirely unpaid costs nothing to invent, so it counts as
+        // unmetered.
         if price.uncovered.0 > price.carbon.0.saturating_mul(1_000) {
             footprint.energy_mj = 0;
             footprint.carbon_ug = 0;
@@ -199,19 +237,43 @@ impl Use {
             total_uftns: price.total.0,
             uncovered_uftns: price.uncovered.0,
             royalty_uftns: price.royalty.0,
-            ..Self::of_work(1, &footprint, (report.energy_mj, report.energy_method), report.wall_us, hardware)
+            ..Self::of_work(
+                1,
+                &footprint,
+                (report.energy_mj, report.energy_method),
+                report.wall_us,
+                hardware,
+            )
         }
         .with_extra_runs(release.extra_ug)
     }
 
-    fn of_free_work(free: &RecordFreeWork, footprint: &Footprint, hardware: Option<&Hardware>) -> Self {
-        let work = Self::of_work(free.parts, footprint, (free.energy_mj, free.method), free.wall_us, hardware);
-        Self { units: task_units(free.fuel).max(free.parts), ..work }.with_extra_runs(free.extra_ug)
+    fn of_free_work(
+        free: &RecordFreeWork,
+        footprint: &Footprint,
+        hardware: Option<&Hardware>,
+    ) -> Self {
+        let work = Self::of_work(
+            free.parts,
+            footprint,
+            (free.energy_mj, free.method),
+            free.wall_us,
+            hardware,
+        );
+        Self {
+            units: task_units(free.fuel).max(free.parts),
+            ..work
+        }
+        .with_extra_runs(free.extra_ug)
     }
 
     fn with_extra_runs(self, stated_ug: u64) -> Self {
         let extra_carbon_ug = stated_ug.min(self.baseline_ug.saturating_mul(EXTRA_FACTOR_MAX));
-        Self { carbon_ug: self.carbon_ug.saturating_add(extra_carbon_ug), extra_carbon_ug, ..self }
+        Self {
+            carbon_ug: self.carbon_ug.saturating_add(extra_carbon_ug),
+            extra_carbon_ug,
+            ..self
+        }
     }
 
     fn of_work(
@@ -224,18 +286,29 @@ impl Use {
         let energy_mj = footprint.energy_mj;
         let source = footprint.intensity.source;
         let energy_if = |applies: bool| if applies { energy_mj } else { 0 };
-        let renewable_mj = u128::from(energy_mj).saturating_mul(footprint.renewable_ppm.into()).checked_div(1_000_000);
+        let renewable_mj = u128::from(energy_mj)
+            .saturating_mul(footprint.renewable_ppm.into())
+            .checked_div(1_000_000);
         Self {
             parts,
             unmetered_parts: if energy_mj == 0 { parts } else { 0 },
             wall_us,
             energy_mj,
-            renewable_mj: renewable_mj.and_then(|mj| u64::try_from(mj).ok()).unwrap_or(energy_mj),
+            renewable_mj: renewable_mj
+                .and_then(|mj| u64::try_from(mj).ok())
+                .unwrap_or(energy_mj),
             attested_mj: energy_if(footprint.location.is_attested),
-            live_mj: energy_if(matches!(source, IntensitySource::Oracles | IntensitySource::Host)),
+            live_mj: energy_if(matches!(
+                source,
+                IntensitySource::Oracles | IntensitySource::Host
+            )),
             fallback_mj: energy_if(source == IntensitySource::Fallback),
             reported_mj,
-            measured_mj: if method == EnergyMethod::Counters { reported_mj } else { 0 },
+            measured_mj: if method == EnergyMethod::Counters {
+                reported_mj
+            } else {
+                0
+            },
             carbon_ug: footprint.carbon_ug,
             location_ug: footprint.location_ug(),
             baseline_ug: footprint.baseline_ug,
@@ -278,26 +351,38 @@ impl Use {
         }
     }
 
-    /// Returns the baseline minus the footprint, in micrograms. It is negative if the work emitted more than its baseline.
+    /// Returns the baseline minus the footprint, in micrograms. It is negative if the work emitted
+    /// more than its baseline.
     pub fn avoided_ug(&self) -> i128 {
         i128::from(self.baseline_ug).saturating_sub(self.carbon_ug.into())
     }
 
-    /// Returns whether requester payments equal the amounts paid to workers, funds and module owners.
+    /// Returns whether requester payments equal the amounts paid to workers, funds and module
+    /// owners.
     pub fn balances(&self) -> bool {
-        let sum = |parts: &[u64]| parts.iter().fold(0_u128, |sum, part| sum.saturating_add(u128::from(*part)));
+        let sum = |parts: &[u64]| {
+            parts
+                .iter()
+                .fold(0_u128, |sum, part| sum.saturating_add(u128::from(*part)))
+        };
         u128::from(self.total_uftns)
-            == sum(&[self.base_uftns, self.carbon_uftns, self.premium_uftns, self.royalty_uftns])
+            == sum(&[
+                self.base_uftns,
+                self.carbon_uftns,
+                self.premium_uftns,
+                self.royalty_uftns,
+            ])
     }
 
-    /// Returns the Software Carbon Intensity (Green Software Foundation, ISO/IEC 21031) in micrograms per metered
-    /// part, rounded up.
+    /// Returns the Software Carbon Intensity (Green Software Foundation, ISO/IEC 21031) in
+    /// micrograms per metered part, rounded up.
     ///
-    /// It is (energy x grid intensity + embodied carbon) / number of parts. Contracted renewables do not reduce it. The
-    /// embodied carbon comes from the hardware that hosts declare.
+    /// It is (energy x grid intensity + embodied carbon) / number of parts. Contracted renewables
+    /// do not reduce it. The embodied carbon comes from the hardware that hosts declare.
     pub fn sci_ug_per_part(&self) -> Option<u64> {
         let sum = u128::from(self.location_ug).saturating_add(u128::from(self.embodied_ug));
-        let parts = Some(u128::from(self.parts.saturating_sub(self.unmetered_parts))).filter(|parts| *parts > 0)?;
+        let parts = Some(u128::from(self.parts.saturating_sub(self.unmetered_parts)))
+            .filter(|parts| *parts > 0)?;
         u64::try_from(sum.div_ceil(parts)).ok()
     }
 
@@ -309,20 +394,31 @@ impl Use {
 }
 
 impl CarbonReport {
-    /// Returns an empty report that keeps separate rows for each task. Its size grows with the number of tasks.
+    /// Returns an empty report that keeps separate rows for each task. Its size grows with the
+    /// number of tasks.
     pub fn per_task() -> Self {
-        Self { is_per_task: true, ..Self::default() }
+        Self {
+            is_per_task: true,
+            ..Self::default()
+        }
     }
 
-    /// Adds a final block to the report. `state` may be any state after that block; it is used to look up awards,
-    /// agents and nodes.
+    /// Adds a final block to the report. `state` may be any state after that block; it is used to
+    /// look up awards, agents and nodes.
     ///
     /// # Errors
     /// Fails if the state cannot be read or lacks an award that the block refers to.
-    pub fn add_block(&mut self, state: &dyn StateRead, block: &Block, outcomes: &[Outcome]) -> Result<(), StateError> {
+    pub fn add_block(
+        &mut self,
+        state: &dyn StateRead,
+        block: &Block,
+        outcomes: &[Outcome],
+    ) -> Result<(), StateError> {
         let time = block.header.time;
         for (signed, outcome) in block.transactions.iter().zip(outcomes) {
-            let Outcome::Executed { effect, .. } = outcome else { continue };
+            let Outcome::Executed { effect, .. } = outcome else {
+                continue;
+            };
             match (&signed.tx.op, effect) {
                 (Operation::EscrowRelease(release), Effect::PartReleased(released)) => {
                     self.add_part(state, time, release, released)?;
@@ -330,22 +426,47 @@ impl CarbonReport {
                 (Operation::RecordFreeWork(free), Effect::FreeWorkRecorded(recorded)) => {
                     let worker = (recorded.host, free.agent);
                     let footprint = &recorded.footprint;
-                    let submitter = free.submitter.map(|node| query::node(state, node)).transpose()?.flatten();
+                    let submitter = free
+                        .submitter
+                        .map(|node| query::node(state, node))
+                        .transpose()?
+                        .flatten();
                     let requester = submitter.map_or(signed.tx.account, |node| node.account);
-                    let key = use_key(state, time, requester, worker, (free.purpose, free.method), footprint)?;
-                    let figures = Use::of_free_work(free, footprint, query::hardware(state, recorded.host)?.as_ref());
+                    let key = use_key(
+                        state,
+                        time,
+                        requester,
+                        worker,
+                        (free.purpose, free.method),
+                        footprint,
+                    )?;
+                    let figures = Use::of_free_work(
+                        free,
+                        footprint,
+                        query::hardware(state, recorded.host)?.as_ref(),
+                    );
                     self.add_row(&UseRow { key, figures });
                 }
                 (Operation::EndorseAward(EndorseAward(terms)), Effect::AwardEndorsed(endorsed))
                     if terms.kind == Contribution::Climate && endorsed.pays_at.is_some() =>
                 {
-                    self.add_awards(ClimateAwards { queued_uftns: terms.amount.0, returned_uftns: 0 });
+                    self.add_awards(ClimateAwards {
+                        queued_uftns: terms.amount.0,
+                        returned_uftns: 0,
+                    });
                 }
                 (_, Effect::AwardCanceled(canceled)) => {
                     let id = &canceled.award;
-                    if query::award(state, id)?.ok_or_else(|| missing("award", id))?.terms.kind == Contribution::Climate
+                    if query::award(state, id)?
+                        .ok_or_else(|| missing("award", id))?
+                        .terms
+                        .kind
+                        == Contribution::Climate
                     {
-                        self.add_awards(ClimateAwards { queued_uftns: 0, returned_uftns: canceled.returned.0 });
+                        self.add_awards(ClimateAwards {
+                            queued_uftns: 0,
+                            returned_uftns: canceled.returned.0,
+                        });
                     }
                 }
                 _ => {}
@@ -364,15 +485,35 @@ impl CarbonReport {
         let report = &release.receipt.report;
         let worker = (report.host, report.agent);
         let labels = (released.purpose, report.energy_method);
-        let key = use_key(state, time, released.opener, worker, labels, &released.footprint)?;
-        let mut figures = Use::of_part(release, released, query::hardware(state, report.host)?.as_ref());
-        figures.waived_premium_uftns = query::waived_premium(state, &released.opener, &released.price)?.0;
+        let key = use_key(
+            state,
+            time,
+            released.opener,
+            worker,
+            labels,
+            &released.footprint,
+        )?;
+        let mut figures = Use::of_part(
+            release,
+            released,
+            query::hardware(state, report.host)?.as_ref(),
+        );
+        figures.waived_premium_uftns =
+            query::waived_premium(state, &released.opener, &released.price)?.0;
         let Location { zone, is_attested } = released.footprint.location;
-        if is_attested && released.worker != released.opener && query::regions(state)?.has_access(Some(zone.country()))
+        if is_attested
+            && released.worker != released.opener
+            && query::regions(state)?.has_access(Some(zone.country()))
         {
             figures.access_hosts_uftns = figures.base_uftns;
         }
-        self.add_row(&UseRow { key: UseKey { task: self.is_per_task.then_some(report.task), ..key }, figures });
+        self.add_row(&UseRow {
+            key: UseKey {
+                task: self.is_per_task.then_some(report.task),
+                ..key
+            },
+            figures,
+        });
         Ok(())
     }
 
@@ -384,7 +525,10 @@ impl CarbonReport {
     /// Adds the climate awards of another report.
     pub const fn add_awards(&mut self, more: ClimateAwards) {
         self.awards.queued_uftns = self.awards.queued_uftns.saturating_add(more.queued_uftns);
-        self.awards.returned_uftns = self.awards.returned_uftns.saturating_add(more.returned_uftns);
+        self.awards.returned_uftns = self
+            .awards
+            .returned_uftns
+            .saturating_add(more.returned_uftns);
     }
 
     /// Returns the climate awards.
@@ -394,7 +538,10 @@ impl CarbonReport {
 
     /// Returns all rows in key order.
     pub fn rows(&self) -> impl Iterator<Item = UseRow> + '_ {
-        self.uses.iter().map(|(key, figures)| UseRow { key: *key, figures: *figures })
+        self.uses.iter().map(|(key, figures)| UseRow {
+            key: *key,
+            figures: *figures,
+        })
     }
 
     /// Returns the number of rows.
@@ -410,7 +557,12 @@ impl CarbonReport {
     /// Returns a copy with only the rows that match `wanted`.
     #[must_use]
     pub fn only(&self, wanted: impl Fn(&UseKey) -> bool) -> Self {
-        let uses = self.uses.iter().filter(|(key, _)| wanted(key)).map(|(key, figures)| (*key, *figures)).collect();
+        let uses = self
+            .uses
+            .iter()
+            .filter(|(key, _)| wanted(key))
+            .map(|(key, figures)| (*key, *figures))
+            .collect();
         Self { uses, ..*self }
     }
 
@@ -436,14 +588,21 @@ impl CarbonReport {
     pub fn carbon_pool(&self, opening: &GenesisPools, totals: &Totals) -> FundCheck {
         FundCheck {
             opening_uftns: opening.carbon_pool.0,
-            in_uftns: self.total().carbon_uftns.saturating_sub(totals.unpaid_carbon.0),
-            out_uftns: self.awards.queued_uftns.saturating_sub(self.awards.returned_uftns),
+            in_uftns: self
+                .total()
+                .carbon_uftns
+                .saturating_sub(totals.unpaid_carbon.0),
+            out_uftns: self
+                .awards
+                .queued_uftns
+                .saturating_sub(self.awards.returned_uftns),
             held_uftns: totals.carbon_pool.0,
         }
     }
 }
 
-/// Looks up the dimensions of work. The ledger forgets a node that has left, so its agents get default values.
+/// Looks up the dimensions of work. The ledger forgets a node that has left, so its agents get
+/// default values.
 fn use_key(
     state: &dyn StateRead,
     time: TimeMs,
@@ -453,7 +612,9 @@ fn use_key(
     footprint: &Footprint,
 ) -> Result<UseKey, StateError> {
     let record = query::agent(state, agent)?.filter(|record| record.node == host);
-    let (class, sector) = record.map_or((AgentClass::C, SectorId(0)), |record| (record.class, record.cluster.sector));
+    let (class, sector) = record.map_or((AgentClass::C, SectorId(0)), |record| {
+        (record.class, record.cluster.sector)
+    });
     Ok(UseKey {
         hour: hour_of(time),
         requester,
@@ -471,7 +632,10 @@ fn use_key(
 }
 
 fn hour_of(time: TimeMs) -> TimeMs {
-    TimeMs(time.0.saturating_sub(time.0.checked_rem(HOUR_MS).unwrap_or(0)))
+    TimeMs(
+        time.0
+            .saturating_sub(time.0.checked_rem(HOUR_MS).unwrap_or(0)),
+    )
 }
 
 fn missing(what: &str, id: &dyn std::fmt::Display) -> StateError {

@@ -1,4 +1,5 @@
-//! Who created which records. The nodes of a private mesh use this to limit each member's share of the state.
+//! Who created which records. The nodes of a private mesh use this to limit each member's share of
+//! the state.
 
 use std::collections::BTreeSet;
 
@@ -19,12 +20,15 @@ pub struct CreatedRecord {
     pub bytes: u64,
 }
 
-/// Calls `each` with the records that a plain member can create in any number: escrows, locked payments,
-/// listings, purchases, proposals and votes. It reads one page at a time.
+/// Calls `each` with the records that a plain member can create in any number: escrows, locked
+/// payments, listings, purchases, proposals and votes. It reads one page at a time.
 pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecord)) -> Answer<()> {
     let mut found = |creator: Option<AccountId>, key: &[u8], value: &[u8]| -> Answer<()> {
         if let Some(creator) = creator {
-            each(CreatedRecord { creator, bytes: key.len().saturating_add(value.len()) as u64 });
+            each(CreatedRecord {
+                creator,
+                bytes: key.len().saturating_add(value.len()) as u64,
+            });
         }
         Ok(())
     };
@@ -34,24 +38,34 @@ pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecor
     })?;
     visit(state, LockedPayment::PREFIX, |key, value| {
         let payment: LockedPayment = decode_record(key, value)?;
-        found(super::escrow(state, &payment.escrow)?.map(|escrow| escrow.manager), key, value)
+        found(
+            super::escrow(state, &payment.escrow)?.map(|escrow| escrow.manager),
+            key,
+            value,
+        )
     })?;
     visit(state, Listing::PREFIX, |key, value| {
         let listing: Listing = decode_record(key, value)?;
         found(Some(listing.seller), key, value)
     })?;
-    visit(state, Purchase::PREFIX, |key, value| found(Purchase::buyer_in(key), key, value))?;
+    visit(state, Purchase::PREFIX, |key, value| {
+        found(Purchase::buyer_in(key), key, value)
+    })?;
     visit(state, Proposal::PREFIX, |key, value| {
         let proposal: Proposal = decode_record(key, value)?;
         found(proposal.proposer, key, value)
     })?;
-    visit(state, VoteRecord::PREFIX, |key, value| found(VoteRecord::voter_in(key), key, value))
+    visit(state, VoteRecord::PREFIX, |key, value| {
+        found(VoteRecord::voter_in(key), key, value)
+    })
 }
 
-/// Returns the accounts of all temporary members, present and former. Blocks may be committed meanwhile: a member that
-/// leaves is found among the departed, which are read last.
+/// Returns the accounts of all temporary members, present and former. Blocks may be committed
+/// meanwhile: a member that leaves is found among the departed, which are read last.
 pub fn temporary_accounts(state: State<'_>) -> Answer<BTreeSet<AccountId>> {
-    let present = super::members(state)?.into_iter().filter(|member| member.is_temporary);
+    let present = super::members(state)?
+        .into_iter()
+        .filter(|member| member.is_temporary);
     let mut accounts: BTreeSet<AccountId> = present.map(|member| member.account).collect();
     visit(state, index::DEPARTED, |key, value| {
         let node: NodeRecord = decode_record(key, value)?;

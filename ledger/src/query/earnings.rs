@@ -27,12 +27,30 @@ pub fn dividends(state: State<'_>, id: &AccountId) -> Answer<Dividends> {
     let quarter = globals.quarter;
     let mut due = Uftns::ZERO;
     for holding in unpaid(account.holding, account.weight(), quarter.number) {
-        due = due.saturating_add(dividend(state, holding.quarter)?.map_or(Uftns::ZERO, |it| it.share(holding.low)));
+        due = due.saturating_add(
+            dividend(state, holding.quarter)?.map_or(Uftns::ZERO, |it| it.share(holding.low)),
+        );
     }
-    let pool = globals.totals.treasury.share(parameter(state, Parameter::DividendTreasuryPpm)?);
-    let low = if account.holding.quarter == quarter.number { account.holding.low } else { account.weight() };
-    let estimate = DividendRecord { pool, left: pool, low: quarter.low }.share(low);
-    Ok(Dividends { due, estimate, quarter_ends: quarter.ends })
+    let pool = globals
+        .totals
+        .treasury
+        .share(parameter(state, Parameter::DividendTreasuryPpm)?);
+    let low = if account.holding.quarter == quarter.number {
+        account.holding.low
+    } else {
+        account.weight()
+    };
+    let estimate = DividendRecord {
+        pool,
+        left: pool,
+        low: quarter.low,
+    }
+    .share(low);
+    Ok(Dividends {
+        due,
+        estimate,
+        quarter_ends: quarter.ends,
+    })
 }
 
 /// Returns the remaining amount of an account's starter grant.

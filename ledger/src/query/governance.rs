@@ -7,12 +7,14 @@ use crate::features::governance::count::Count;
 use crate::features::governance::delegation::{Delegations, delegate_of};
 use crate::features::governance::kinds::treasury;
 use crate::features::governance::{
-    Choice, Constitution, Finding, MAX_DELEGATION_DEPTH, MAX_HOLDERS, Proposal, ProposalStatus, Tally, TermRecord,
-    VoteRecord, power, propose,
+    Choice, Constitution, Finding, MAX_DELEGATION_DEPTH, MAX_HOLDERS, Proposal, ProposalStatus,
+    Tally, TermRecord, VoteRecord, power, propose,
 };
 use crate::parameters::Parameter;
 use crate::state::{read, read_or_corrupt};
-use crate::types::{AccountId, ElectedRole, Height, NodeId, Office, ProposalId, TimeMs, Topic, Uftns};
+use crate::types::{
+    AccountId, ElectedRole, Height, NodeId, Office, ProposalId, TimeMs, Topic, Uftns,
+};
 use crate::working::WorkingState;
 
 /// Maximum number of findings listed per proposal.
@@ -24,21 +26,35 @@ pub fn constitution(state: State<'_>) -> Answer<Constitution> {
 }
 
 /// Returns up to `limit` proposals with an id below `before`, newest first.
-pub fn proposals(state: State<'_>, before: Option<ProposalId>, limit: usize) -> Answer<Vec<Proposal>> {
+pub fn proposals(
+    state: State<'_>,
+    before: Option<ProposalId>,
+    limit: usize,
+) -> Answer<Vec<Proposal>> {
     let next = super::globals(state)?.counters.next_proposal;
     let ids = (1..before.unwrap_or(next).min(next).0).rev().take(limit);
-    ids.map(|id| read_or_corrupt(state, &Proposal::key(ProposalId(id)))).collect()
+    ids.map(|id| read_or_corrupt(state, &Proposal::key(ProposalId(id))))
+        .collect()
 }
 
 /// Returns up to `limit` active, queued or canary proposals with an id above `after`, oldest first.
-pub fn unsettled_proposals(state: State<'_>, after: Option<ProposalId>, limit: usize) -> Answer<Vec<Proposal>> {
-    let from = after.map(|id| Proposal::unsettled_key(id.next())).unwrap_or_default();
+pub fn unsettled_proposals(
+    state: State<'_>,
+    after: Option<ProposalId>,
+    limit: usize,
+) -> Answer<Vec<Proposal>> {
+    let from = after
+        .map(|id| Proposal::unsettled_key(id.next()))
+        .unwrap_or_default();
     let index: Vec<(ProposalId, Height)> = list(state, Proposal::UNSETTLED, &from, limit)?;
-    index.into_iter().map(|(id, _)| read_or_corrupt(state, &Proposal::key(id))).collect()
+    index
+        .into_iter()
+        .map(|(id, _)| read_or_corrupt(state, &Proposal::key(id)))
+        .collect()
 }
 
-/// Returns a proposal's tally, and whether it is complete. For an active proposal, this counts the votes as if voting
-/// ended now, and stops after about `max_records` voters and delegators.
+/// Returns a proposal's tally, and whether it is complete. For an active proposal, this counts the
+/// votes as if voting ended now, and stops after about `max_records` voters and delegators.
 pub fn tally(state: State<'_>, proposal: &Proposal, max_records: usize) -> Answer<(Tally, bool)> {
     if proposal.status != ProposalStatus::Active {
         return Ok((proposal.tally, true));
@@ -50,18 +66,22 @@ pub fn tally(state: State<'_>, proposal: &Proposal, max_records: usize) -> Answe
 }
 
 /// Returns up to `limit` votes on a proposal, ordered by account id.
-pub fn votes(state: State<'_>, id: ProposalId, limit: usize) -> Answer<Vec<(AccountId, VoteRecord)>> {
+pub fn votes(
+    state: State<'_>,
+    id: ProposalId,
+    limit: usize,
+) -> Answer<Vec<(AccountId, VoteRecord)>> {
     owned(state, &VoteRecord::keys_of(id), &[], limit)
 }
 
-/// Returns an account's own power on a proposal, without bonus: uFTNS on a public network, and 0 or 1 in a private mesh.
-/// The result is meaningful only while the proposal is active.
+/// Returns an account's own power on a proposal, without bonus: uFTNS on a public network, and 0 or
+/// 1 in a private mesh. The result is meaningful only while the proposal is active.
 pub fn voting_power(state: State<'_>, proposal: &Proposal, account: &AccountId) -> Answer<u64> {
     power::own(&WorkingState::after_tip(state)?, proposal, account)
 }
 
-/// Returns the voter that an account's power follows, and its choice. That is the account itself, or else the nearest of
-/// its delegates that has voted.
+/// Returns the voter that an account's power follows, and its choice. That is the account itself,
+/// or else the nearest of its delegates that has voted.
 pub fn effective_vote(
     state: State<'_>,
     proposal: &Proposal,
@@ -73,7 +93,9 @@ pub fn effective_vote(
         if let Some(vote) = super::vote(state, proposal.id, &voter)? {
             return Ok(Some((voter, vote.choice)));
         }
-        let Some(delegate) = delegate_of(&working, proposal.kind.topic(), &voter)? else { break };
+        let Some(delegate) = delegate_of(&working, proposal.kind.topic(), &voter)? else {
+            break;
+        };
         voter = delegate;
     }
     Ok(None)
@@ -86,9 +108,22 @@ pub fn delegations(state: State<'_>, account: &AccountId) -> Answer<BTreeMap<Top
 }
 
 /// Returns up to `limit` accounts that delegate a topic directly to `account`, ordered by id.
-pub fn delegators(state: State<'_>, account: &AccountId, topic: Topic, limit: usize) -> Answer<Vec<AccountId>> {
-    let entries: Vec<(_, TimeMs)> = owned(state, &Delegations::delegators_of(topic, account), &[], limit)?;
-    Ok(entries.into_iter().map(|(delegator, _)| delegator).collect())
+pub fn delegators(
+    state: State<'_>,
+    account: &AccountId,
+    topic: Topic,
+    limit: usize,
+) -> Answer<Vec<AccountId>> {
+    let entries: Vec<(_, TimeMs)> = owned(
+        state,
+        &Delegations::delegators_of(topic, account),
+        &[],
+        limit,
+    )?;
+    Ok(entries
+        .into_iter()
+        .map(|(delegator, _)| delegator)
+        .collect())
 }
 
 /// Returns the findings on a proposal, ordered by reviewer.
@@ -96,14 +131,18 @@ pub fn findings(state: State<'_>, id: ProposalId) -> Answer<Vec<(AccountId, Find
     owned(state, &Finding::keys_of(id), &[], FINDINGS_MAX)
 }
 
-/// Returns the amount that ordinary proposals may still pay from the treasury in the current period.
+/// Returns the amount that ordinary proposals may still pay from the treasury in the current
+/// period.
 pub fn treasury_allowance(state: State<'_>) -> Answer<Uftns> {
     treasury::allowance(&WorkingState::after_tip(state)?)
 }
 
 /// Returns the deposit for a proposal that opens now.
 pub fn proposal_deposit(state: State<'_>) -> Answer<Uftns> {
-    Ok(propose::deposit(super::parameters(state)?.get(Parameter::ProposalDeposit), &super::globals(state)?.totals))
+    Ok(propose::deposit(
+        super::parameters(state)?.get(Parameter::ProposalDeposit),
+        &super::globals(state)?.totals,
+    ))
 }
 
 /// Returns the latest term of each current or recent holder of a role, ordered by account id.

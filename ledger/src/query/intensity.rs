@@ -1,6 +1,9 @@
 //! Queries for grid intensities, hosts' locations, emergencies and credit holders.
 
-use super::{Answer, State, account, holders, keyed, network_kind, node, node_of_account, owned, regions, tip, zone};
+use super::{
+    Answer, State, account, holders, keyed, network_kind, node, node_of_account, owned, regions,
+    tip, zone,
+};
 use crate::features::carbon::{CreditRecord, Intensity, IntensityRecord, Location};
 use crate::features::emergency::EmergencyRecord;
 use crate::features::topology::NodeRecord;
@@ -12,7 +15,9 @@ const PLACES_MAX: usize = 4_096;
 
 /// Returns the intensity that the ledger applies to a zone at the time of the tip.
 pub fn intensity(state: State<'_>, zone: Zone) -> Answer<Intensity> {
-    Intensity::select(zone, &regions(state)?, tip(state)?.time, |key| read(state, key))
+    Intensity::select(zone, &regions(state)?, tip(state)?.time, |key| {
+        read(state, key)
+    })
 }
 
 /// Returns the grid in which the ledger places a node.
@@ -21,37 +26,47 @@ pub fn location(state: State<'_>, node: &NodeRecord) -> Answer<Location> {
     Ok(Location::of(node, zone(state, node.id)?, country))
 }
 
-/// Returns the country against which a requester's savings are computed: its attested country, or else in a private
-/// mesh the country of its node. `None` stands for the mean of all countries.
+/// Returns the country against which a requester's savings are computed: its attested country, or
+/// else in a private mesh the country of its node. `None` stands for the mean of all countries.
 pub fn baseline_region(state: State<'_>, requester: &AccountId) -> Answer<Option<Region>> {
     let attested = account(state, requester)?.and_then(|account| account.attested_region());
     if attested.is_some() || !network_kind(state)?.trusts_reports() {
         return Ok(attested);
     }
-    let Some(id) = node_of_account(state, requester)? else { return Ok(None) };
+    let Some(id) = node_of_account(state, requester)? else {
+        return Ok(None);
+    };
     Ok(node(state, id)?.map(|record| record.region))
 }
 
 /// Returns the zones on which an oracle has ever reported, with their records.
 pub fn reported_zones(state: State<'_>) -> Answer<Vec<(Zone, IntensityRecord)>> {
     let records = keyed::<16, _>(state, IntensityRecord::PREFIX, &[], PLACES_MAX)?;
-    records.into_iter().map(|(name, record)| Ok((decode_record(&name, &name)?, record))).collect()
+    records
+        .into_iter()
+        .map(|(name, record)| Ok((decode_record(&name, &name)?, record)))
+        .collect()
 }
 
 /// Returns a region's emergencies, counting only the unexpired signals of the current oracles.
 pub fn emergency(state: State<'_>, region: Region) -> Answer<Option<EmergencyRecord>> {
     let stored: Option<EmergencyRecord> = read(state, &EmergencyRecord::key(region))?;
-    let Some(mut record) = stored else { return Ok(None) };
+    let Some(mut record) = stored else {
+        return Ok(None);
+    };
     record.recount(&holders(state, ElectedRole::Oracle)?, tip(state)?.time);
     Ok(Some(record))
 }
 
-/// Like [`emergency`], for every region that has a record. A record is empty if none of its signals counts.
+/// Like [`emergency`], for every region that has a record. A record is empty if none of its signals
+/// counts.
 pub fn emergencies(state: State<'_>) -> Answer<Vec<(Region, EmergencyRecord)>> {
     let oracles = holders(state, ElectedRole::Oracle)?;
     let now = tip(state)?.time;
     let mut records = Vec::new();
-    for (name, mut record) in keyed::<2, EmergencyRecord>(state, EmergencyRecord::PREFIX, &[], PLACES_MAX)? {
+    for (name, mut record) in
+        keyed::<2, EmergencyRecord>(state, EmergencyRecord::PREFIX, &[], PLACES_MAX)?
+    {
         record.recount(&oracles, now);
         records.push((decode_record(&name, &name)?, record));
     }

@@ -14,8 +14,8 @@ pub fn listings(state: State<'_>, from: &Hash, limit: usize) -> Answer<Vec<(Hash
     named(state, Listing::PREFIX, &Listing::key(from), limit)
 }
 
-/// Returns up to `limit` open listings of models, each with a different title: those of all members in a private mesh,
-/// and those of `account` on a public network.
+/// Returns up to `limit` open listings of models, each with a different title: those of all members
+/// in a private mesh, and those of `account` on a public network.
 pub fn models(state: State<'_>, account: &AccountId, limit: usize) -> Answer<Vec<(Hash, Listing)>> {
     let namespace = model_name::namespace(network_kind(state)?, account);
     let mut models = Vec::new();
@@ -26,17 +26,28 @@ pub fn models(state: State<'_>, account: &AccountId, limit: usize) -> Answer<Vec
 }
 
 /// Returns up to `limit` of an account's purchases, each with its listing's id.
-pub fn purchases(state: State<'_>, buyer: &AccountId, limit: usize) -> Answer<Vec<(Hash, Purchase)>> {
+pub fn purchases(
+    state: State<'_>,
+    buyer: &AccountId,
+    limit: usize,
+) -> Answer<Vec<(Hash, Purchase)>> {
     named(state, &key(Purchase::PREFIX, &[&buyer.0]), &[], limit)
 }
 
-/// Returns the listing from which an account bought the program `module`. Its tasks should name that listing. If there
-/// are several, returns the one with the lowest royalty.
+/// Returns the listing from which an account bought the program `module`. Its tasks should name
+/// that listing. If there are several, returns the one with the lowest royalty.
 pub fn bought_program(state: State<'_>, buyer: &AccountId, module: &Hash) -> Answer<Option<Hash>> {
     let mut found = Vec::new();
-    for (id, _) in purchases(state, buyer, PURCHASES_MAX)?.iter().filter(|(_, bought)| bought.deliver_to.is_some()) {
+    for (id, _) in purchases(state, buyer, PURCHASES_MAX)?
+        .iter()
+        .filter(|(_, bought)| bought.deliver_to.is_some())
+    {
         let is_module = |listing: &Listing| matches!(listing.item, Item::Program(content) if content.hash == *module);
-        found.extend(listing(state, id)?.filter(is_module).map(|listing| (listing.terms.royalty_ppm, *id)));
+        found.extend(
+            listing(state, id)?
+                .filter(is_module)
+                .map(|listing| (listing.terms.royalty_ppm, *id)),
+        );
     }
     Ok(found.into_iter().min().map(|(_, id)| id))
 }

@@ -3,7 +3,9 @@
 use super::{Answer, LIST_MAX, State, list};
 use crate::codec::encode;
 use crate::features::governance::Proposal;
-use crate::features::members::{InvitationRecord, MAX_INVITATIONS, MAX_MEMBERS, MemberRecord, Usage};
+use crate::features::members::{
+    InvitationRecord, MAX_INVITATIONS, MAX_MEMBERS, MemberRecord, Usage,
+};
 use crate::features::topology::{NodeRecord, index};
 use crate::state::{decode_record, keyspace, read};
 use crate::types::{AccountId, Hash, NetworkKind, NodeId};
@@ -13,8 +15,9 @@ pub fn network_kind(state: State<'_>) -> Answer<NetworkKind> {
     Ok(read(state, keyspace::KIND)?.unwrap_or_default())
 }
 
-/// Returns whether one party runs all validators: the operators of a private mesh, or the owner of a public network's
-/// only validator. Nobody then needs protection from a validator, so the ledger has to tolerate only crashes.
+/// Returns whether one party runs all validators: the operators of a private mesh, or the owner of
+/// a public network's only validator. Nobody then needs protection from a validator, so the ledger
+/// has to tolerate only crashes.
 pub fn one_party_runs_validators(state: State<'_>) -> Answer<bool> {
     Ok(network_kind(state)?.is_membership_closed() || super::validator_set(state)?.len() == 1)
 }
@@ -33,12 +36,19 @@ pub fn member(state: State<'_>, node: NodeId) -> Answer<Option<MemberRecord>> {
 pub fn removed_members(state: State<'_>) -> Answer<Vec<Vec<u8>>> {
     let mut removed = Vec::new();
     for (key, value) in state.scan(index::REMOVED_TRANSPORT, &[], LIST_MAX)? {
-        let temporary: Option<NodeRecord> = read(state, &index::departed(decode_record(&key, &value)?))?;
+        let temporary: Option<NodeRecord> =
+            read(state, &index::departed(decode_record(&key, &value)?))?;
         if temporary.is_none() {
-            removed.extend(key.strip_prefix(index::REMOVED_TRANSPORT).map(<[u8]>::to_vec));
+            removed.extend(
+                key.strip_prefix(index::REMOVED_TRANSPORT)
+                    .map(<[u8]>::to_vec),
+            );
         }
     }
-    for member in members(state)?.into_iter().filter(|member| member.is_leaving) {
+    for member in members(state)?
+        .into_iter()
+        .filter(|member| member.is_leaving)
+    {
         removed.extend(super::node(state, member.node)?.map(|node| node.transport_key));
     }
     Ok(removed)
@@ -46,7 +56,10 @@ pub fn removed_members(state: State<'_>) -> Answer<Vec<Vec<u8>>> {
 
 /// Returns a hash of the records that decide who is, or can become, a member or an operator.
 pub fn membership_digest(state: State<'_>) -> Answer<Hash> {
-    let mut parts = vec![encode(&network_kind(state)?), encode(&super::operators(state)?)];
+    let mut parts = vec![
+        encode(&network_kind(state)?),
+        encode(&super::operators(state)?),
+    ];
     for prefix in [
         MemberRecord::PREFIX,
         InvitationRecord::PREFIX,
@@ -60,10 +73,17 @@ pub fn membership_digest(state: State<'_>) -> Answer<Hash> {
     }
     for (key, value) in state.scan(NodeRecord::PREFIX, &[], LIST_MAX)? {
         let node: NodeRecord = decode_record(&key, &value)?;
-        // An account stores its keys only from its first transaction on. Until then, its id is their hash.
+        // An account stores its keys only from its first transaction on. Until then, its id is
+        // their hash.
         let policy = super::account(state, &node.account)?.and_then(|account| account.policy);
         let keys = policy.map_or(node.account, |policy| policy.account());
-        parts.push(encode(&(key, node.id, node.account, node.transport_key, keys)));
+        parts.push(encode(&(
+            key,
+            node.id,
+            node.account,
+            node.transport_key,
+            keys,
+        )));
     }
     Ok(Hash::of(&encode(&parts)))
 }

@@ -23,8 +23,12 @@ pub struct Simulation {
     pub warnings: Vec<String>,
 }
 
-/// Executes a change on a copy of the state. Returns `Ok(Err(..))` with the reason if it would fail.
-pub fn simulate_proposal(state: State<'_>, kind: &ProposalKind) -> Answer<Result<Simulation, Rejection>> {
+/// Executes a change on a copy of the state. Returns `Ok(Err(..))` with the reason if it would
+/// fail.
+pub fn simulate_proposal(
+    state: State<'_>,
+    kind: &ProposalKind,
+) -> Answer<Result<Simulation, Rejection>> {
     match simulate(&mut WorkingState::after_tip(state)?, kind) {
         Ok(simulation) => Ok(Ok(simulation)),
         Err(ExecError::Rejected(rejection)) => Ok(Err(rejection)),
@@ -43,13 +47,21 @@ fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simul
             }
         }
         ProposalKind::Treasury(payment) if working.peek_account(&payment.to)?.is_none() => {
-            warnings.push(format!("account {} has never been used; check the address", payment.to));
+            warnings.push(format!(
+                "account {} has never been used; check the address",
+                payment.to
+            ));
         }
-        ProposalKind::Role(RoleChange { role, account, appointed: false }) if working.holders(*role)? == [*account] => {
+        ProposalKind::Role(RoleChange {
+            role,
+            account,
+            appointed: false,
+        }) if working.holders(*role)? == [*account] => {
             warnings.push(format!("the network would have no {role}"));
         }
         ProposalKind::Operators(_) if !working.kind().is_membership_closed() => {
-            warnings.push("the new operators must renew and sign the network file afterwards".into());
+            warnings
+                .push("the new operators must renew and sign the network file afterwards".into());
         }
         _ => {}
     }
@@ -59,10 +71,16 @@ fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simul
     if after != before {
         changes.push(format!("treasury: {before} -> {after}"));
         if after.is_zero() {
-            warnings.push("the treasury would be empty, so the faucet and the fee grants would stop".into());
+            warnings.push(
+                "the treasury would be empty, so the faucet and the fee grants would stop".into(),
+            );
         }
     }
-    Ok(Simulation { track: proposal.track, changes, warnings })
+    Ok(Simulation {
+        track: proposal.track,
+        changes,
+        warnings,
+    })
 }
 
 /// Describes the validator set that `pending` leads to if all its nodes are ready.
@@ -76,17 +94,31 @@ fn describe_seats(
     let next = pending.next_set(current, &terms::overdue_validators(working)?, |_| true);
     let next = next.as_ref().unwrap_or(current);
     let after = next.len();
-    for node in pending.requested(current).iter().map(|seat| seat.node).filter(|node| next.get(*node).is_none()) {
+    for node in pending
+        .requested(current)
+        .iter()
+        .map(|seat| seat.node)
+        .filter(|node| next.get(*node).is_none())
+    {
         if after == 1 {
-            changes.push(format!("node {node} waits for a third validator, because two would stop if either did"));
+            changes.push(format!(
+                "node {node} waits for a third validator, because two would stop if either did"
+            ));
         } else if current.get(node).is_some() {
-            changes.push(format!("node {node} is no longer a validator, because its term has ended"));
+            changes.push(format!(
+                "node {node} is no longer a validator, because its term has ended"
+            ));
         }
     }
-    changes.push(format!("validators: {} -> {after}, once the nodes are up and in sync", current.len()));
+    changes.push(format!(
+        "validators: {} -> {after}, once the nodes are up and in sync",
+        current.len()
+    ));
     if after < BYZANTINE_SEATS {
-        warnings
-            .push(format!("fewer than {BYZANTINE_SEATS} validators tolerate no Byzantine validator; add another soon"));
+        warnings.push(format!(
+            "fewer than {BYZANTINE_SEATS} validators tolerate no Byzantine validator; add another \
+             soon"
+        ));
     }
     Ok(())
 }

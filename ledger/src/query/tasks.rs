@@ -1,8 +1,8 @@
 //! Queries for a task's scheduling priority and price, and for the stake of its host.
 
 use super::{
-    Answer, State, account, attested_purpose, bond, emergency, jail, listing, named, network_kind, parameters, regions,
-    tip,
+    Answer, State, account, attested_purpose, bond, emergency, jail, listing, named, network_kind,
+    parameters, regions, tip,
 };
 use crate::defence::Defence;
 use crate::features::escrow::{Escrow, EscrowStatus, LockedPayment, TaskReceipt, false_receipt};
@@ -15,15 +15,20 @@ use crate::state::{keyspace, read};
 use crate::types::{AccountId, Hash, Purpose, Uftns};
 use crate::working::{ExecError, WorkingState};
 
-/// Returns the funds that are locked for tasks in the first `limit` escrows. Unlike the ledger's totals,
-/// this excludes starter grants and treasury streams.
+/// Returns the funds that are locked for tasks in the first `limit` escrows. Unlike the ledger's
+/// totals, this excludes starter grants and treasury streams.
 pub fn locked_for_work(state: State<'_>, limit: usize) -> Answer<Uftns> {
     let escrows = named::<Escrow>(state, &[keyspace::ESCROWS], &[keyspace::ESCROWS], limit)?;
-    let open = escrows.iter().filter(|(_, escrow)| escrow.status == EscrowStatus::Open);
-    Ok(Uftns(open.fold(0, |sum: u64, (_, escrow)| sum.saturating_add(escrow.locked.0))))
+    let open = escrows
+        .iter()
+        .filter(|(_, escrow)| escrow.status == EscrowStatus::Open);
+    Ok(Uftns(open.fold(0, |sum: u64, (_, escrow)| {
+        sum.saturating_add(escrow.locked.0)
+    })))
 }
 
-/// Returns a locked payment, or `None` if it was never made, has reached its host, or was refunded over a week ago.
+/// Returns a locked payment, or `None` if it was never made, has reached its host, or was refunded
+/// over a week ago.
 pub fn locked_payment(state: State<'_>, id: &Hash) -> Answer<Option<LockedPayment>> {
     read(state, &LockedPayment::key(id))
 }
@@ -33,32 +38,44 @@ pub fn locked_earnings(state: State<'_>, worker: &AccountId) -> Answer<Uftns> {
     Ok(read(state, &LockedPayment::total_key(worker))?.unwrap_or(Uftns::ZERO))
 }
 
-/// Returns up to `limit` payments whose keys a host's account has not revealed yet, as `(id, hash lock)` pairs.
-pub fn unrevealed_payments(state: State<'_>, worker: &AccountId, limit: usize) -> Answer<Vec<(Hash, Hash)>> {
+/// Returns up to `limit` payments whose keys a host's account has not revealed yet, as
+/// `(id, hash lock)` pairs.
+pub fn unrevealed_payments(
+    state: State<'_>,
+    worker: &AccountId,
+    limit: usize,
+) -> Answer<Vec<(Hash, Hash)>> {
     let prefix = LockedPayment::locks_prefix(worker);
     named(state, &prefix, &prefix, limit)
 }
 
-/// Returns whether `purpose` determines the priority of the tasks for which `requester` declares it.
+/// Returns whether `purpose` determines the priority of the tasks for which `requester` declares
+/// it.
 ///
-/// Declaring a purpose is free, so one that ranks above the default counts only if it is attested for the requester.
-/// There are two exceptions: a private mesh, and disaster response from a region with an emergency.
+/// Declaring a purpose is free, so one that ranks above the default counts only if it is attested
+/// for the requester. There are two exceptions: a private mesh, and disaster response from a region
+/// with an emergency.
 pub fn purpose_counts(state: State<'_>, requester: &AccountId, purpose: Purpose) -> Answer<bool> {
     let now = tip(state)?.time;
-    Ok(!(purpose.needs_attestation() && Defence::AttestedPurpose.is_on())
-        || (purpose == Purpose::DisasterResponse && has_emergency(state, requester)?)
-        || network_kind(state)?.trusts_reports()
-        || attested_purpose(state, requester, purpose)?.is_some_and(|until| now < until))
+    Ok(
+        !(purpose.needs_attestation() && Defence::AttestedPurpose.is_on())
+            || (purpose == Purpose::DisasterResponse && has_emergency(state, requester)?)
+            || network_kind(state)?.trusts_reports()
+            || attested_purpose(state, requester, purpose)?.is_some_and(|until| now < until),
+    )
 }
 
 /// Returns whether the account's attested region has an active emergency.
 fn has_emergency(state: State<'_>, id: &AccountId) -> Answer<bool> {
-    let Some(region) = account(state, id)?.and_then(|account| account.attested_region()) else { return Ok(false) };
+    let Some(region) = account(state, id)?.and_then(|account| account.attested_region()) else {
+        return Ok(false);
+    };
     let now = tip(state)?.time;
     Ok(emergency(state, region)?.is_some_and(|record| record.is_active(now)))
 }
 
-/// Returns the inputs for the scheduling priority of a task that `requester` declared to have `purpose`.
+/// Returns the inputs for the scheduling priority of a task that `requester` declared to have
+/// `purpose`.
 pub fn scheduling_priority(
     state: State<'_>,
     requester: &AccountId,
@@ -68,7 +85,11 @@ pub fn scheduling_priority(
     let lists = regions(state)?;
     let region = account(state, requester)?.and_then(|account| account.attested_region());
     Ok(SchedulingPriority {
-        purpose: if purpose_counts(state, requester, purpose)? { purpose } else { Purpose::default() },
+        purpose: if purpose_counts(state, requester, purpose)? {
+            purpose
+        } else {
+            Purpose::default()
+        },
         access: lists.has_access(region),
         vulnerable: region.is_some_and(|region| lists.vulnerable_list.contains(&region)),
         emergency: has_emergency(state, requester)?,
@@ -77,40 +98,57 @@ pub fn scheduling_priority(
     })
 }
 
-/// Returns the required reserve per part for an escrow that names `listed`. `price` is the maximum price per part.
-pub fn needed_reserve(state: State<'_>, requester: &AccountId, price: Uftns, listed: Option<Hash>) -> Answer<Reserve> {
-    let access = regions(state)?.has_access(account(state, requester)?.and_then(|account| account.attested_region()));
+/// Returns the required reserve per part for an escrow that names `listed`. `price` is the maximum
+/// price per part.
+pub fn needed_reserve(
+    state: State<'_>,
+    requester: &AccountId,
+    price: Uftns,
+    listed: Option<Hash>,
+) -> Answer<Reserve> {
+    let access = regions(state)?
+        .has_access(account(state, requester)?.and_then(|account| account.attested_region()));
     let listing = listed.map(|id| listing(state, &id)).transpose()?.flatten();
     let royalty_ppm = listing.map_or(0, |listing| listing.terms.royalty_ppm);
     Ok(ChargeTerms::now(&parameters(state)?, access, royalty_ppm).reserve(price))
 }
 
-/// Returns the premium that `requester` did not pay on top of `price`, because its region is on the access list.
+/// Returns the premium that `requester` did not pay on top of `price`, because its region is on the
+/// access list.
 ///
 /// The ledger does not record a waiver, so this uses the current rate and the current list.
 pub fn waived_premium(state: State<'_>, requester: &AccountId, price: &Price) -> Answer<Uftns> {
     if price.base.is_zero() || !price.premium.is_zero() {
         return Ok(Uftns::ZERO);
     }
-    let access = regions(state)?.has_access(account(state, requester)?.and_then(|account| account.attested_region()));
-    let waived_ppm = if access { parameters(state)?.get(Parameter::PremiumPpm) } else { 0 };
+    let access = regions(state)?
+        .has_access(account(state, requester)?.and_then(|account| account.attested_region()));
+    let waived_ppm = if access {
+        parameters(state)?.get(Parameter::PremiumPpm)
+    } else {
+        0
+    };
     Ok(price.base.share_rounded_up(waived_ppm))
 }
 
-/// Returns the stake that an account is certain to lose for a false receipt. Unbonding stake is slashed too, but is
-/// not counted here, because it may be released before the proof arrives.
+/// Returns the stake that an account is certain to lose for a false receipt. Unbonding stake is
+/// slashed too, but is not counted here, because it may be released before the proof arrives.
 pub fn host_bond(state: State<'_>, id: &AccountId) -> Answer<Uftns> {
-    Ok(bond(state, id)?.and_then(|record| record.bonded.get(&StakeRole::Host).copied()).unwrap_or_default())
+    Ok(bond(state, id)?
+        .and_then(|record| record.bonded.get(&StakeRole::Host).copied())
+        .unwrap_or_default())
 }
 
 /// Returns whether an account is jailed at the time of the last block.
 pub fn is_jailed(state: State<'_>, id: &AccountId) -> Answer<bool> {
-    let Some(record) = jail(state, id)? else { return Ok(false) };
+    let Some(record) = jail(state, id)? else {
+        return Ok(false);
+    };
     Ok(record.is_in_force(tip(state)?.time))
 }
 
-/// Returns whether a host is liable for the receipt: the ledger holds its payment, or it is signed by the host's current
-/// key or by a retired key that is still slashable.
+/// Returns whether a host is liable for the receipt: the ledger holds its payment, or it is signed
+/// by the host's current key or by a retired key that is still slashable.
 pub fn is_slashable_receipt(state: State<'_>, receipt: &TaskReceipt) -> Answer<bool> {
     match false_receipt::signer(&WorkingState::after_tip(state)?, receipt) {
         Ok(_) => Ok(true),

@@ -10,7 +10,11 @@ pub fn protocol(state: State<'_>) -> Answer<ProtocolRecord> {
     read_or_corrupt(state, ProtocolRecord::KEY)
 }
 
-/// Returns the pending protocol upgrade, if any. It has passed a vote and is waiting for validators to signal support.
+/// Returns the pending protocol upgrade, if any. It has passed a vote and is waiting for validators
+/// to signal support.
 pub fn pending_upgrade(state: State<'_>) -> Answer<Option<PendingUpgrade>> {
-    Ok(protocol(state)?.pending(parameter(state, Parameter::ProtocolVersion)?, &validator_set(state)?))
+    Ok(protocol(state)?.pending(
+        parameter(state, Parameter::ProtocolVersion)?,
+        &validator_set(state)?,
+    ))
 }

@@ -15,7 +15,9 @@ pub fn pending_seats(state: State<'_>) -> Answer<Option<PendingSeats>> {
 /// Returns whether the node with this account and validator key should send a
 /// [`SignalReady`](crate::operation::SignalReady).
 pub fn awaits_readiness(state: State<'_>, account: &AccountId, key: &PublicKey) -> Answer<bool> {
-    let Some(pending) = pending_seats(state)? else { return Ok(false) };
+    let Some(pending) = pending_seats(state)? else {
+        return Ok(false);
+    };
     match readiness::awaited_node(&WorkingState::after_tip(state)?, &pending, account, key) {
         Ok(_) => Ok(true),
         Err(ExecError::Rejected(_)) => Ok(false),

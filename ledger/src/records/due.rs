@@ -1,5 +1,5 @@
-//! The due queue: actions scheduled for a block time. It has separate lanes, so that a backlog of one kind of action
-//! cannot delay the others.
+//! The due queue: actions scheduled for a block time. It has separate lanes, so that a backlog of
+//! one kind of action cannot delay the others.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::types::{AccountId, EscrowId, Hash, Office, ProposalId, Scope};
 
 /// A scheduled action in the due queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Due {
     /// Count the votes on a proposal before the last tenth of its voting period.
@@ -55,15 +57,21 @@ pub(crate) enum Lane {
     Payments,
     /// Vote counts, elections and the execution of proposals.
     Governance,
-    /// The deletion of old records. Its times are on the steady clock: see [`LeapTotal`](super::LeapTotal).
+    /// The deletion of old records. Its times are on the steady clock: see
+    /// [`LeapTotal`](super::LeapTotal).
     Cleanup,
 }
 
 impl Lane {
-    /// Returns the lanes that a block processes, in order. Only the first two run during a global freeze.
+    /// Returns the lanes that a block processes, in order. Only the first two run during a global
+    /// freeze.
     pub(crate) const fn running(is_frozen: bool) -> &'static [Self] {
         use Lane::*;
-        if is_frozen { &[Control, Governance] } else { &[Control, Governance, Refunds, Timelocks, Payments, Cleanup] }
+        if is_frozen {
+            &[Control, Governance]
+        } else {
+            &[Control, Governance, Refunds, Timelocks, Payments, Cleanup]
+        }
     }
 }
 
@@ -71,7 +79,9 @@ impl Due {
     pub(crate) const fn lane(&self) -> Lane {
         use Due::*;
         match self {
-            InterimCount(_) | Election(_) | VotingEnds(_) | Execute(_) | DecideCanary(_) => Lane::Governance,
+            InterimCount(_) | Election(_) | VotingEnds(_) | Execute(_) | DecideCanary(_) => {
+                Lane::Governance
+            }
             FreezeEnds(_) | QuarterEnds => Lane::Control,
             EscrowDeadline(_) | MandateExpires(_) => Lane::Refunds,
             Unbonding(_) | AwardDeadline(_) => Lane::Timelocks,

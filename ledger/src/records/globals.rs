@@ -14,7 +14,8 @@ pub struct Globals {
     pub totals: Totals,
     /// Id counters.
     pub counters: Counters,
-    /// The snapshot heights of the oldest unsettled proposal and of the newest proposal. `None` if all are settled.
+    /// The snapshot heights of the oldest unsettled proposal and of the newest proposal. `None` if
+    /// all are settled.
     pub snapshots: Option<(Height, Height)>,
     /// Start of the current global freeze, if there is one.
     pub frozen_since: Option<TimeMs>,
@@ -24,9 +25,20 @@ pub struct Globals {
     pub quarter: Quarter,
 }
 
-/// Token totals by category. Invariant: balances + stakes + escrows + deposits + dividends + pools = minted - burned.
+/// Token totals by category. Invariant: balances + stakes + escrows + deposits + dividends +
+/// pools = minted - burned.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Totals {
     /// Total minted by the genesis. Nothing is minted later.
@@ -45,15 +57,18 @@ pub struct Totals {
     pub dividends: Uftns,
     /// The pool that receives carbon charges and pays climate awards.
     pub carbon_pool: Uftns,
-    /// The treasury, which receives premiums, market fees, registration prices and forfeited deposits.
+    /// The treasury, which receives premiums, market fees, registration prices and forfeited
+    /// deposits.
     pub treasury: Uftns,
-    /// The carbon charges of released parts that have not reached the pool, because they are held or were refunded. It
-    /// is not a category of tokens. Reports need it to reconcile the pool.
+    /// The carbon charges of released parts that have not reached the pool, because they are held
+    /// or were refunded. It is not a category of tokens. Reports need it to reconcile the pool.
     pub unpaid_carbon: Uftns,
 }
 
 /// The next id of each sequence.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct Counters {
     /// The next node id.
     pub next_node: NodeId,
@@ -68,7 +83,8 @@ pub struct Counters {
 impl Globals {
     /// Returns the cumulative global freeze time up to `now`, including a current freeze.
     pub fn frozen_ms_at(&self, now: TimeMs) -> u64 {
-        self.frozen_ms.saturating_add(self.frozen_since.map_or(0, |since| now.since_ms(since)))
+        self.frozen_ms
+            .saturating_add(self.frozen_since.map_or(0, |since| now.since_ms(since)))
     }
 }
 
@@ -82,7 +98,10 @@ impl Totals {
     pub fn held(&self) -> u128 {
         let set_aside = [self.escrows, self.deposits, self.dividends];
         let pools = [self.carbon_pool, self.treasury];
-        let parts = [self.balances, self.stakes].into_iter().chain(set_aside).chain(pools);
+        let parts = [self.balances, self.stakes]
+            .into_iter()
+            .chain(set_aside)
+            .chain(pools);
         parts.fold(0_u128, |sum, part| sum.saturating_add(u128::from(part.0)))
     }
 

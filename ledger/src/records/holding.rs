@@ -1,13 +1,25 @@
-//! Minimum holdings per quarter, which determine dividends. They are tracked for each account and in total.
+//! Minimum holdings per quarter, which determine dividends. They are tracked for each account and
+//! in total.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
 use crate::types::{TimeMs, Uftns};
 
-/// An account's lowest holdings in one quarter, measured at the end of each block. The record is updated only when a
-/// block modifies the account, so it may describe a past quarter.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+/// An account's lowest holdings in one quarter, measured at the end of each block. The record is
+/// updated only when a block modifies the account, so it may describe a past quarter.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+)]
 pub struct Holding {
     /// The quarter's number.
     pub quarter: u32,
@@ -16,7 +28,18 @@ pub struct Holding {
 }
 
 /// The holdings of all accounts in the current quarter.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+)]
 pub struct Quarter {
     /// The quarter's number, starting at 0.
     pub number: u32,

@@ -7,8 +7,20 @@ use crate::types::TimeMs;
 
 /// The sum of all leaps of block time.
 ///
-/// A deletion cannot be undone when a wrong clock is corrected, so deletions are scheduled on the steady clock.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+/// A deletion cannot be undone when a wrong clock is corrected, so deletions are scheduled on the
+/// steady clock.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+)]
 pub(crate) struct LeapTotal {
     /// How far block time is ahead of the steady clock.
     pub(crate) ahead_ms: i64,

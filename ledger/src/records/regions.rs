@@ -7,10 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::Region;
 
-/// The regional tables from the genesis, with their sources: carbon intensities, the access list and the vulnerable
-/// list.
+/// The regional tables from the genesis, with their sources: carbon intensities, the access list
+/// and the vulnerable list.
 #[derive(
-    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Regions {
     /// Grid intensity per region, in milligrams of CO2e per kilowatt-hour.
@@ -19,14 +28,25 @@ pub struct Regions {
     pub default_intensity_mg_per_kwh: u64,
     /// Regions whose requesters pay no premium.
     pub access_list: BTreeSet<Region>,
-    /// The regions most vulnerable to climate change. Their requesters get a higher scheduling priority.
+    /// The regions most vulnerable to climate change. Their requesters get a higher scheduling
+    /// priority.
     pub vulnerable_list: BTreeSet<Region>,
     /// The sources of the tables.
     pub sources: Vec<TableSource>,
 }
 
 /// The source and licence of a table.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct TableSource {
     pub table: String,
     /// The publisher of the data.
@@ -43,6 +63,9 @@ impl Regions {
 
     /// Returns a region's grid intensity from the table, or the default.
     pub fn intensity_mg_per_kwh(&self, region: Region) -> u64 {
-        self.intensities_mg_per_kwh.get(&region).copied().unwrap_or(self.default_intensity_mg_per_kwh)
+        self.intensities_mg_per_kwh
+            .get(&region)
+            .copied()
+            .unwrap_or(self.default_intensity_mg_per_kwh)
     }
 }

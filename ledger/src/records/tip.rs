@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::types::{BlockId, Hash, Height, Round, TimeMs};
 
 /// The last block, which the next block must extend.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct Tip {
     /// The block's height. 0 is the genesis.
     pub height: Height,

@@ -1,11 +1,12 @@
-//! Detail types for the generic rejections, which many operations share. As in the parent module, never change or reuse
-//! a released tag.
+//! Detail types for the generic rejections, which many operations share. As in the parent module,
+//! never change or reuse a released tag.
 
 use super::macros::tagged_enum;
 use crate::keys::PublicKey;
 use crate::types::Declaration;
 use crate::types::{
-    AccountId, Epoch, Hash, NodeId, PolicyTarget, ProposalId, Region, SectorId, SpanMs, TimeMs, Uftns, percent,
+    AccountId, Epoch, Hash, NodeId, PolicyTarget, ProposalId, Region, SectorId, SpanMs, TimeMs,
+    Uftns, percent,
 };
 
 tagged_enum! {
@@ -71,7 +72,9 @@ impl Field {
     pub(super) fn format_value(self, value: u64) -> String {
         match self {
             Self::Price => Uftns(value).to_string(),
-            Self::Royalty | Self::ParentShare | Self::ParentShares | Self::RenewableShare => percent(value),
+            Self::Royalty | Self::ParentShare | Self::ParentShares | Self::RenewableShare => {
+                percent(value)
+            }
             _ => value.to_string(),
         }
     }
@@ -82,20 +85,25 @@ tagged_enum! {
     pub enum Missing {
         0 Declaration { account: AccountId, what: Declaration }
             => "account {account} has no pending declaration of {what}; it must declare this first";
-        5 Purchase(account: AccountId) => "account {account} has not paid for this listing; buy or use it before rating it";
+        5 Purchase(account: AccountId) => "account {account} has not paid for this listing; buy or \
+            use it before rating it";
         8 Listing(id: Hash) => "listing {id} does not exist; check the id";
         16 ValidatorAccount(account: AccountId)
             => "account {account} does not belong to a validator; sign with a validator's account";
         17 Validator(node: NodeId) => "node {node} is not a validator; check the node id";
-        18 Delegate(account: AccountId) => "account {account} has never been used, so it cannot vote; check the address";
-        19 Delegation => "this account has no such delegation; `mesh30k gov info delegations` lists them";
+        18 Delegate(account: AccountId) => "account {account} has never been used, so it cannot \
+            vote; check the address";
+        19 Delegation => "this account has no such delegation; `mesh30k gov info delegations` \
+            lists them";
         20 Stream(proposal: ProposalId) => "proposal {proposal} has no running treasury stream";
         22 Award(id: Hash) => "award {id} does not exist; check the id";
         23 DeliveryNode => "content is transferred between two nodes; name your node";
         30 Canary { proposal: ProposalId, sector: SectorId }
-            => "proposal {proposal} has no running canary in sector {sector}; it may already be decided";
+            => "proposal {proposal} has no running canary in sector {sector}; it may already be \
+                decided";
         40 LockedPayment(id: Hash)
-            => "no payment {id} waits for this key from this account; it may be unlocked or refunded already";
+            => "no payment {id} waits for this key from this account; it may be unlocked or \
+                refunded already";
         70 Denial(target: PolicyTarget) => "{target} is not denied; `mesh30k gov info policy` lists the denials";
         71 MemberKey(key: PublicKey) => "key {key} belongs to no member; an operator must be a member of the mesh";
     }
@@ -136,21 +144,27 @@ tagged_enum! {
         36 ValidatorsChanging => "a change of validators is already pending; retry in the next epoch";
         37 ValidatorsSeated => "these members are already the validators";
         110 ValidatorLeaving(node: NodeId)
-            => "node {node} is already leaving the validator set; `mesh30k gov info validators` shows what it waits for";
+            => "node {node} is already leaving the validator set; `mesh30k gov info validators` \
+                shows what it waits for";
         111 ReadinessSignalled => "no readiness check waits for this node";
         112 ValidatorKeyReplaced(node: NodeId)
-            => "node {node} has already replaced its validator key in the last 24 hours; it retries by itself";
+            => "node {node} has already replaced its validator key in the last 24 hours; it \
+                retries by itself";
         38 ProposalSettled(proposal: ProposalId) => "proposal {proposal} is already settled";
-        39 GuardianSignalled => "this guardian has already signalled; the other guardians must do the same";
-        40 Endorsed => "this reviewer has already endorsed it; the other reviewers must do the same";
-        41 AwardDecided => "this award was already approved, paid or cancelled; `mesh30k gov award list` shows its status";
+        39 GuardianSignalled => "this guardian has already signalled; the other guardians must do \
+            the same";
+        40 Endorsed => "this reviewer has already endorsed it; the other reviewers must do the \
+            same";
+        41 AwardDecided => "this award was already approved, paid or cancelled; \
+            `mesh30k gov award list` shows its status";
         50 ReceiptPaid => "this receipt was already paid from another escrow";
         60 CanaryReported => "this node has already reported on the canary for this sector";
         70 Denied(proposal: ProposalId) => "proposal {proposal} has already denied this";
         71 Enacted(proposal: ProposalId) => "the guardians have already enacted this with proposal {proposal}";
         72 OperatorListed => "duplicate operator key; list each key once";
         80 VolunteerSet => "the ledger already records this choice about serving as a hub";
-        81 SectorReseated => "the sector's Raft group is in another generation; report on its current voters";
+        81 SectorReseated => "the sector's Raft group is in another generation; report on its \
+            current voters";
     }
 }
 
@@ -158,15 +172,19 @@ tagged_enum! {
     /// The collection that is full in a `too_many` rejection.
     pub enum Limit {
         6 Unbondings => "the account has too many pending unbondings; wait until one completes";
-        7 AgentRanges => "the node has too many separate ranges of agent ids; register further agents on another node";
-        8 HostAgents => "the host would have too many agents; register further agents on another node";
+        7 AgentRanges => "the node has too many separate ranges of agent ids; register further \
+            agents on another node";
+        8 HostAgents => "the host would have too many agents; register further agents on another \
+            node";
         9 Validators => "there would be too many validators; remove one first";
         10 HostKeyRotations => "the host key was rotated too often; retry after the unbonding period";
         11 Members => "the mesh is full; remove a member first";
         12 Invitations => "too many invitations are open; revoke one, or wait until one expires";
-        13 Operators => "the mesh has too many operators; remove one, or use an invitation without `--admin`";
+        13 Operators => "the mesh has too many operators; remove one, or use an invitation without \
+            `--admin`";
         70 Denials => "the safety policy is full; lift a denial first";
-        71 Proposals => "too many proposals are open; wait until a vote ends, or ask an operator to propose it";
+        71 Proposals => "too many proposals are open; wait until a vote ends, or ask an operator \
+            to propose it";
     }
 }
 
@@ -194,7 +212,8 @@ tagged_enum! {
         2 Expired(expires: TimeMs) => "it expired at {expires}";
         3 TooLong { expires: TimeMs, latest: TimeMs } => "it expires at {expires}, but must expire by {latest}";
         4 UnknownPolicy(payer: AccountId)
-            => "it is not signed by the key of account {payer} (a multisig account must first send a transaction)";
+            => "it is not signed by the key of account {payer} (a multisig account must first send \
+                a transaction)";
         5 Signature(key: PublicKey) => "the signature of key {key} is invalid, unauthorised or out of order";
         6 BelowThreshold { found: u64, threshold: u64 } => "it has {found} signatures, but needs {threshold}";
     }

@@ -2,8 +2,9 @@
 
 /// Defines an enum that is part of consensus data. Each row is `tag Variant fields => message;`.
 ///
-/// Only the tag and the fields are encoded. The message exists only in `Display`. The enum is `Copy` and can be decoded into an owned
-/// value, so a field can be neither a `String` nor a `&str`.
+/// Only the tag and the fields are encoded. The message exists only in `Display`. The enum is
+/// `Copy` and can be decoded into an owned value, so a field can be neither a `String` nor a
+/// `&str`.
 macro_rules! tagged_enum {
     ($(#[$meta:meta])* pub enum $name:ident { $(
         $(#[$variant_meta:meta])*
@@ -38,7 +39,8 @@ macro_rules! tagged_enum {
     };
 }
 
-/// Defines `Rejection` with [`tagged_enum`]. Rows are grouped by severity, and each also has a description and an error code.
+/// Defines `Rejection` with [`tagged_enum`]. Rows are grouped by severity, and each also has a
+/// description and an error code.
 macro_rules! rejections {
     ($($severity:ident { $(
         $(#[doc = $description:literal])+
@@ -46,7 +48,8 @@ macro_rules! rejections {
             => $message:literal $(, $argument:expr)*;
     )+ })+) => {
         tagged_enum! {
-            /// The reason why the ledger rejected a transaction. In JSON, the name of the variant is its error code.
+            /// The reason why the ledger rejected a transaction. In JSON, the name of the variant
+            /// is its error code.
             pub enum Rejection { $($(
                 $(#[doc = $description])+
                 #[serde(rename = $code)]
@@ -62,7 +65,8 @@ macro_rules! rejections {
         },)+)+];
 
         impl Rejection {
-            /// Returns the stable, machine-readable error code, such as `nonce_ahead`. [`codes`] lists all of them.
+            /// Returns the stable, machine-readable error code, such as `nonce_ahead`. [`codes`]
+            /// lists all of them.
             pub const fn code(&self) -> &'static str {
                 match self { $($(Self::$variant { .. } => $code,)+)+ }
             }

@@ -1,12 +1,12 @@
-//! Buckets: the lowest subtrees of the state tree. Each holds a few leaves and is stored as one record. All higher tree
-//! nodes are derived from the buckets.
+//! Buckets: the lowest subtrees of the state tree. Each holds a few leaves and is stored as one
+//! record. All higher tree nodes are derived from the buckets.
 
 use super::node::{inner_hash, leaf_hash, turns_right};
 use crate::state::keyspace::LEAVES;
 use crate::types::Hash;
 
-/// Maximum number of leaves in a bucket. Larger buckets mean fewer inner tree nodes in memory, but more data to read
-/// and write per change.
+/// Maximum number of leaves in a bucket. Larger buckets mean fewer inner tree nodes in memory, but
+/// more data to read and write per change.
 pub(super) const BUCKET: usize = 4;
 
 /// A value paired with its tree path.
@@ -18,14 +18,23 @@ pub(super) type Change = ByPath<Option<Hash>>;
 
 /// Encodes each leaf's path and value hash, in path order.
 pub(super) fn encode(leaves: &[Leaf]) -> Vec<u8> {
-    leaves.iter().flat_map(|(path, value)| [path.0, value.0]).flatten().collect()
+    leaves
+        .iter()
+        .flat_map(|(path, value)| [path.0, value.0])
+        .flatten()
+        .collect()
 }
 
 /// Decodes a non-empty bucket written by [`encode`]. Returns `None` for any other input.
 pub(super) fn decode(bytes: &[u8]) -> Option<Vec<Leaf>> {
-    let (leaves, []) = bytes.as_chunks::<64>() else { return None };
+    let (leaves, []) = bytes.as_chunks::<64>() else {
+        return None;
+    };
     let leaves: Vec<Leaf> = leaves.iter().filter_map(leaf).collect();
-    let ascending = leaves.iter().zip(leaves.iter().skip(1)).all(|((a, _), (b, _))| a < b);
+    let ascending = leaves
+        .iter()
+        .zip(leaves.iter().skip(1))
+        .all(|((a, _), (b, _))| a < b);
     (ascending && (1..=BUCKET).contains(&leaves.len())).then_some(leaves)
 }
 
@@ -67,9 +76,9 @@ pub(super) fn merge(leaves: &[Leaf], changes: &[Change]) -> Vec<Leaf> {
     merged
 }
 
-/// Returns the storage key of the bucket rooted at `depth` on `path`. The bits of `path` beyond `depth` must be zero.
-/// The key contains the path prefix in whole bytes, then the depth. Buckets do not overlap, so their keys sort in path
-/// order.
+/// Returns the storage key of the bucket rooted at `depth` on `path`. The bits of `path` beyond
+/// `depth` must be zero. The key contains the path prefix in whole bytes, then the depth. Buckets
+/// do not overlap, so their keys sort in path order.
 pub(super) fn storage_key(domain: u8, depth: u16, path: &Hash) -> Vec<u8> {
     let bytes = usize::from(depth.div_ceil(8));
     let mut key = Vec::with_capacity(bytes.saturating_add(3));
@@ -87,5 +96,6 @@ pub(super) fn place_of(key: &[u8]) -> Option<(u8, u16, Hash)> {
     let depth = u16::from(*depth);
     let mut path = Hash::ZERO;
     path.0.get_mut(..way.len())?.copy_from_slice(way);
-    (prefix == LEAVES && way.len() == usize::from(depth.div_ceil(8))).then_some((domain, depth, path))
+    (prefix == LEAVES && way.len() == usize::from(depth.div_ceil(8)))
+        .then_some((domain, depth, path))
 }

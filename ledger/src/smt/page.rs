@@ -1,5 +1,5 @@
-//! Pages: groups of four levels of the state tree, each stored as one entry. Reading or writing a page replaces up to
-//! 31 accesses to individual tree nodes.
+//! Pages: groups of four levels of the state tree, each stored as one entry. Reading or writing a
+//! page replaces up to 31 accesses to individual tree nodes.
 
 use super::node::inner_hash;
 use crate::state::keyspace::TREE;
@@ -40,7 +40,8 @@ impl Slot {
     }
 }
 
-/// A page in binary-heap layout: the root is at 1, and the children of `i` are at `2i` and `2i + 1`.
+/// A page in binary-heap layout: the root is at 1, and the children of `i` are at `2i` and
+/// `2i + 1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Page([Slot; SLOTS]);
 
@@ -61,10 +62,14 @@ impl Page {
 
     /// Computes an inner node's hash from its children.
     pub(super) fn joined(&self, position: usize) -> Hash {
-        inner_hash(&self.slot(left(position)).hash(), &self.slot(right(position)).hash())
+        inner_hash(
+            &self.slot(left(position)).hash(),
+            &self.slot(right(position)).hash(),
+        )
     }
 
-    /// Encodes two little-endian position bitmaps (inner nodes, then buckets), followed by the occupied slots in order.
+    /// Encodes two little-endian position bitmaps (inner nodes, then buckets), followed by the
+    /// occupied slots in order.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut inner = 0_u32;
         let mut buckets = 0_u32;
@@ -117,7 +122,10 @@ impl Page {
             } else if buckets & bit != 0 {
                 let hash = take(&mut rest)?;
                 let (leaves, after) = rest.split_first()?;
-                *slot = Slot::Bucket { hash, leaves: *leaves };
+                *slot = Slot::Bucket {
+                    hash,
+                    leaves: *leaves,
+                };
                 rest = after;
             }
             bit = bit.wrapping_shl(1);
@@ -140,18 +148,23 @@ pub(super) const fn right(position: usize) -> usize {
     position.wrapping_shl(1) | 1
 }
 
-/// Returns the storage key of the page rooted at `depth` (a multiple of 4) on `path`. The key uses one byte per nibble
-/// of the path, so a page sorts directly before its descendants.
+/// Returns the storage key of the page rooted at `depth` (a multiple of 4) on `path`. The key uses
+/// one byte per nibble of the path, so a page sorts directly before its descendants.
 pub(super) fn storage_key(domain: u8, depth: u16, path: &Hash) -> Vec<u8> {
     let halves = usize::from(depth >> 2);
     let mut key = Vec::with_capacity(halves.saturating_add(2));
     key.extend_from_slice(&[TREE, domain]);
-    key.extend(path.0.iter().flat_map(|byte| [byte >> 4, byte & 15]).take(halves));
+    key.extend(
+        path.0
+            .iter()
+            .flat_map(|byte| [byte >> 4, byte & 15])
+            .take(halves),
+    );
     key
 }
 
-/// Returns whether a key belongs to a tree page. Pages are derived from the buckets and need not be stored; see
-/// [`super::rebuild_pages`].
+/// Returns whether a key belongs to a tree page. Pages are derived from the buckets and need not be
+/// stored; see [`super::rebuild_pages`].
 pub fn is_page(key: &[u8]) -> bool {
     key.first() == Some(&TREE)
 }

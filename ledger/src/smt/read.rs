@@ -48,12 +48,18 @@ pub(super) fn load_bucket(
     if slot.leaves() == Some(leaves.len()) && slot.hash() == subtree(&leaves, depth) {
         Ok(leaves)
     } else {
-        Err(corrupt(&key, "a bucket of the state tree has the wrong hash"))
+        Err(corrupt(
+            &key,
+            "a bucket of the state tree has the wrong hash",
+        ))
     }
 }
 
 pub(super) fn corrupt(key: &[u8], reason: &str) -> StateError {
-    StateError::Corrupt { key: hex::encode(key), reason: reason.into() }
+    StateError::Corrupt {
+        key: hex::encode(key),
+        reason: reason.into(),
+    }
 }
 
 /// Returns the first `depth` bits of a path, with the rest set to zero.

@@ -1,5 +1,6 @@
-//! An ordered map with integer keys, stored in sorted chunks (runs). Compared with a tree of small nodes, a lookup
-//! touches fewer cache lines, and the CPU can overlap the cache misses of consecutive lookups.
+//! An ordered map with integer keys, stored in sorted chunks (runs). Compared with a tree of small
+//! nodes, a lookup touches fewer cache lines, and the CPU can overlap the cache misses of
+//! consecutive lookups.
 
 /// Maximum number of entries in a chunk (run). A longer chunk is split in half.
 const MAX_RUN: usize = 256;
@@ -44,20 +45,28 @@ impl<V> Run<V> {
             return None;
         }
         let middle = self.numbers.len() >> 1;
-        let upper = Self { numbers: self.numbers.split_off(middle), values: self.values.split_off(middle) };
+        let upper = Self {
+            numbers: self.numbers.split_off(middle),
+            values: self.values.split_off(middle),
+        };
         Some((*upper.numbers.first()?, upper))
     }
 }
 
 impl<V> Default for ChunkedMap<V> {
     fn default() -> Self {
-        Self { firsts: Vec::new(), runs: Vec::new() }
+        Self {
+            firsts: Vec::new(),
+            runs: Vec::new(),
+        }
     }
 }
 
 impl<V> ChunkedMap<V> {
     fn run_at(&self, number: u128) -> usize {
-        self.firsts.partition_point(|first| *first <= number).saturating_sub(1)
+        self.firsts
+            .partition_point(|first| *first <= number)
+            .saturating_sub(1)
     }
 
     /// Returns the chunk whose key range includes `number`, or `None` if the map is empty.
@@ -80,7 +89,10 @@ impl<V> ChunkedMap<V> {
         let at = self.run_at(number);
         let Some(run) = self.runs.get_mut(at) else {
             self.firsts.push(0);
-            self.runs.push(Run { numbers: vec![number], values: vec![value] });
+            self.runs.push(Run {
+                numbers: vec![number],
+                values: vec![value],
+            });
             return;
         };
         run.put(number, value);
@@ -93,13 +105,18 @@ impl<V> ChunkedMap<V> {
 
     pub(super) fn remove(&mut self, number: u128) {
         let at = self.run_at(number);
-        let Some(run) = self.runs.get_mut(at) else { return };
-        let Ok(place) = run.numbers.binary_search(&number) else { return };
+        let Some(run) = self.runs.get_mut(at) else {
+            return;
+        };
+        let Ok(place) = run.numbers.binary_search(&number) else {
+            return;
+        };
         run.numbers.remove(place);
         run.values.remove(place);
         if run.numbers.is_empty() {
             self.runs.remove(at);
-            // The previous chunk takes over the key range. If this was the first chunk, the next one does.
+            // The previous chunk takes over the key range. If this was the first chunk, the next
+            // one does.
             self.firsts.remove(at.max(1).min(self.runs.len()));
         }
     }

@@ -1,5 +1,6 @@
-//! The storage key layout. A key's first byte is its domain. A *committed* domain is covered by the state root and has
-//! its own Merkle tree. This module defines the keys of chain-wide records. Each feature defines its own keys.
+//! The storage key layout. A key's first byte is its domain. A *committed* domain is covered by the
+//! state root and has its own Merkle tree. This module defines the keys of chain-wide records. Each
+//! feature defines its own keys.
 
 use super::{StateError, decode_record};
 use crate::codec::encode;
@@ -23,10 +24,14 @@ pub(crate) const LEAVES: u8 = b'L';
 /// Inner nodes of the sparse Merkle trees, in pages. Derived from the leaves.
 pub(crate) const TREE: u8 = b'S';
 
-/// Builds a record key from its type prefix and id parts. Each record type has a unique two-byte prefix that starts
-/// with the domain.
+/// Builds a record key from its type prefix and id parts. Each record type has a unique two-byte
+/// prefix that starts with the domain.
 pub(crate) fn key(prefix: &[u8], parts: &[&[u8]]) -> Vec<u8> {
-    let mut key = Vec::with_capacity(parts.iter().fold(prefix.len(), |sum, part| sum.saturating_add(part.len())));
+    let mut key = Vec::with_capacity(
+        parts
+            .iter()
+            .fold(prefix.len(), |sum, part| sum.saturating_add(part.len())),
+    );
     key.extend_from_slice(prefix);
     for part in parts {
         key.extend_from_slice(part);
@@ -34,7 +39,8 @@ pub(crate) fn key(prefix: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     key
 }
 
-/// Returns an account's storage key. It avoids allocation because most reads in a block are account reads.
+/// Returns an account's storage key. It avoids allocation because most reads in a block are account
+/// reads.
 pub(crate) fn account(id: &AccountId) -> [u8; 21] {
     let mut key = [ACCOUNTS; 21];
     if let Some(place) = key.last_chunk_mut::<20>() {
@@ -73,8 +79,14 @@ pub(crate) const BLOCK_PEAKS: &[u8] = b"mp";
 
 /// Parses a due-queue key into its time and action.
 pub(crate) fn parse_due(key: &[u8]) -> Result<(TimeMs, Due), StateError> {
-    let corrupt = || StateError::Corrupt { key: hex::encode(key), reason: "malformed due queue key".into() };
-    let (_lane, rest) = key.strip_prefix(DUE).and_then(<[u8]>::split_first).ok_or_else(corrupt)?;
+    let corrupt = || StateError::Corrupt {
+        key: hex::encode(key),
+        reason: "malformed due queue key".into(),
+    };
+    let (_lane, rest) = key
+        .strip_prefix(DUE)
+        .and_then(<[u8]>::split_first)
+        .ok_or_else(corrupt)?;
     let (time, due) = rest.split_first_chunk::<8>().ok_or_else(corrupt)?;
     Ok((TimeMs(u64::from_be_bytes(*time)), decode_record(key, due)?))
 }

@@ -15,8 +15,8 @@ impl PartialEq for MemoryState {
 
 impl Eq for MemoryState {}
 
-/// Returns a key's first 16 bytes as an order-preserving integer. Few keys share their first 16 bytes, so a lookup
-/// usually needs only integer comparisons and one full key comparison.
+/// Returns a key's first 16 bytes as an order-preserving integer. Few keys share their first 16
+/// bytes, so a lookup usually needs only integer comparisons and one full key comparison.
 fn place_of(key: &[u8]) -> u128 {
     let mut head = [0; 16];
     for (to, from) in head.iter_mut().zip(key) {
@@ -42,13 +42,19 @@ impl Place {
     }
 
     fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.records_from(key).first().filter(|record| record.key() == key).map(Record::value)
+        self.records_from(key)
+            .first()
+            .filter(|record| record.key() == key)
+            .map(Record::value)
     }
 
-    /// Returns the records at or after `start`. A group can be large, for example all delegators of one account.
+    /// Returns the records at or after `start`. A group can be large, for example all delegators of
+    /// one account.
     fn records_from(&self, start: &[u8]) -> &[Record] {
         let records = self.records();
-        records.get(records.partition_point(|record| record.key() < start)..).unwrap_or_default()
+        records
+            .get(records.partition_point(|record| record.key() < start)..)
+            .unwrap_or_default()
     }
 
     fn put(&mut self, record: Record) {
@@ -59,14 +65,16 @@ impl Place {
                 records.sort_unstable_by(|a, b| a.key().cmp(b.key()));
                 *self = Self::Many(records);
             }
-            Self::Many(records) => match records.binary_search_by(|held| held.key().cmp(record.key())) {
-                Ok(at) => {
-                    if let Some(held) = records.get_mut(at) {
-                        *held = record;
+            Self::Many(records) => {
+                match records.binary_search_by(|held| held.key().cmp(record.key())) {
+                    Ok(at) => {
+                        if let Some(held) = records.get_mut(at) {
+                            *held = record;
+                        }
                     }
+                    Err(at) => records.insert(at, record),
                 }
-                Err(at) => records.insert(at, record),
-            },
+            }
         }
     }
 
@@ -94,7 +102,10 @@ struct Record {
 
 impl Record {
     fn new(key: &[u8], value: &[u8]) -> Self {
-        Self { bytes: [key, value].concat().into_boxed_slice(), key_length: key.len() }
+        Self {
+            bytes: [key, value].concat().into_boxed_slice(),
+            key_length: key.len(),
+        }
     }
 
     fn key(&self) -> &[u8] {
@@ -132,7 +143,11 @@ impl MemoryState {
 
     fn remove(&mut self, key: &[u8]) {
         let number = place_of(key);
-        if self.0.get_mut(number).is_some_and(|place| !place.remove(key)) {
+        if self
+            .0
+            .get_mut(number)
+            .is_some_and(|place| !place.remove(key))
+        {
             self.0.remove(number);
         }
     }
@@ -143,12 +158,17 @@ impl MemoryState {
 
     /// Iterates over all entries in key order, for snapshots and comparisons.
     pub fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.0.values_from(0).flat_map(Place::records).map(|record| (record.key(), record.value()))
+        self.0
+            .values_from(0)
+            .flat_map(Place::records)
+            .map(|record| (record.key(), record.value()))
     }
 
     /// Iterates in key order over the entries at or after `start`.
     fn entries_from<'a>(&'a self, start: &'a [u8]) -> impl Iterator<Item = &'a Record> {
-        self.0.values_from(place_of(start)).flat_map(move |place| place.records_from(start))
+        self.0
+            .values_from(place_of(start))
+            .flat_map(move |place| place.records_from(start))
     }
 }
 
@@ -164,14 +184,26 @@ impl StateRead for MemoryState {
         Ok(())
     }
 
-    /// Looks up all keys in lockstep, one stage at a time, so that the CPU can overlap their cache misses.
-    fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
+    /// Looks up all keys in lockstep, one stage at a time, so that the CPU can overlap their cache
+    /// misses.
+    fn view_many(
+        &self,
+        keys: &[&[u8]],
+        see: &mut dyn FnMut(usize, &[u8]),
+    ) -> Result<(), StateError> {
         let numbers: Vec<u128> = keys.iter().map(|key| place_of(key)).collect();
-        let runs: Vec<Option<&Run<Place>>> = numbers.iter().map(|number| self.0.run(*number)).collect();
-        let places: Vec<Option<&Place>> =
-            runs.iter().zip(&numbers).map(|(run, number)| run.and_then(|run| run.get(*number))).collect();
-        let values: Vec<Option<&[u8]>> =
-            places.iter().zip(keys).map(|(place, key)| place.and_then(|place| place.get(key))).collect();
+        let runs: Vec<Option<&Run<Place>>> =
+            numbers.iter().map(|number| self.0.run(*number)).collect();
+        let places: Vec<Option<&Place>> = runs
+            .iter()
+            .zip(&numbers)
+            .map(|(run, number)| run.and_then(|run| run.get(*number)))
+            .collect();
+        let values: Vec<Option<&[u8]>> = places
+            .iter()
+            .zip(keys)
+            .map(|(place, key)| place.and_then(|place| place.get(key)))
+            .collect();
         for (at, value) in values.into_iter().enumerate() {
             if let Some(value) = value {
                 see(at, value);
@@ -202,7 +234,13 @@ mod tests {
     /// Generates keys from a small alphabet, many with a shared nine-byte prefix.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         let end = vec(prop_oneof![Just(0_u8), Just(1), Just(255)], 0..4);
-        (any::<bool>(), end).prop_map(|(long, end)| if long { [&[7; 9], end.as_slice()].concat() } else { end })
+        (any::<bool>(), end).prop_map(|(long, end)| {
+            if long {
+                [&[7; 9], end.as_slice()].concat()
+            } else {
+                end
+            }
+        })
     }
 
     proptest! {

@@ -16,7 +16,10 @@ pub struct Overlay<S> {
 impl<S: StateRead> Overlay<S> {
     /// Creates an overlay with no layers.
     pub const fn new(base: S) -> Self {
-        Self { base, layers: VecDeque::new() }
+        Self {
+            base,
+            layers: VecDeque::new(),
+        }
     }
 
     /// Pushes a block's changes as the top layer.
@@ -67,7 +70,11 @@ impl<S: StateRead> StateRead for Overlay<S> {
         self.base.view(key, see)
     }
 
-    fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
+    fn view_many(
+        &self,
+        keys: &[&[u8]],
+        see: &mut dyn FnMut(usize, &[u8]),
+    ) -> Result<(), StateError> {
         let mut places = Vec::new();
         let mut below = Vec::new();
         for (place, key) in keys.iter().enumerate() {
@@ -95,8 +102,9 @@ impl<S: StateRead> StateRead for Overlay<S> {
 
 /// Scans a base state merged with change sets. Later layers take precedence.
 ///
-/// Reads every source a page at a time, so the cost depends on `limit` and on the deleted keys that are skipped, but not
-/// on the size of the layers. Counting votes makes thousands of one-entry scans per block.
+/// Reads every source a page at a time, so the cost depends on `limit` and on the deleted keys that
+/// are skipped, but not on the size of the layers. Counting votes makes thousands of one-entry
+/// scans per block.
 pub(crate) fn merged_scan(
     base: &dyn StateRead,
     layers: &[&ChangeSet],
@@ -110,16 +118,37 @@ pub(crate) fn merged_scan(
     while entries.len() < limit {
         let below = base.scan(prefix, &start, page)?;
         // The last key up to which every source has been read. `None` if all are exhausted.
-        let mut horizon = if below.len() == page { below.last().map(|(key, _)| key.clone()) } else { None };
-        let mut merged: ChangeSet = below.into_iter().map(|(key, value)| (key, Some(value))).collect();
+        let mut horizon = if below.len() == page {
+            below.last().map(|(key, _)| key.clone())
+        } else {
+            None
+        };
+        let mut merged: ChangeSet = below
+            .into_iter()
+            .map(|(key, value)| (key, Some(value)))
+            .collect();
         for layer in layers {
-            let range = layer.range::<[u8], _>((Bound::Included(start.as_slice()), Bound::Unbounded));
-            let changes: Vec<_> = range.take_while(|(key, _)| key.starts_with(prefix)).take(page).collect();
-            let last = if changes.len() == page { changes.last().map(|(key, _)| (*key).clone()) } else { None };
+            let range =
+                layer.range::<[u8], _>((Bound::Included(start.as_slice()), Bound::Unbounded));
+            let changes: Vec<_> = range
+                .take_while(|(key, _)| key.starts_with(prefix))
+                .take(page)
+                .collect();
+            let last = if changes.len() == page {
+                changes.last().map(|(key, _)| (*key).clone())
+            } else {
+                None
+            };
             horizon = horizon.into_iter().chain(last).min();
-            merged.extend(changes.into_iter().map(|(key, value)| (key.clone(), value.clone())));
+            merged.extend(
+                changes
+                    .into_iter()
+                    .map(|(key, value)| (key.clone(), value.clone())),
+            );
         }
-        let known = merged.into_iter().take_while(|(key, _)| horizon.as_ref().is_none_or(|last| key <= last));
+        let known = merged
+            .into_iter()
+            .take_while(|(key, _)| horizon.as_ref().is_none_or(|last| key <= last));
         entries.extend(known.filter_map(|(key, value)| Some((key, value?))));
         let Some(last) = horizon else { break };
         start = [last.as_slice(), &[0]].concat();

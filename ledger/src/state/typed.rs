@@ -27,21 +27,26 @@ where
     T: BorshDeserialize + BorshSerialize,
     S: StateRead + ?Sized,
 {
-    read(state, key)?
-        .ok_or_else(|| StateError::Corrupt { key: hex::encode(key), reason: "the record is missing".into() })
+    read(state, key)?.ok_or_else(|| StateError::Corrupt {
+        key: hex::encode(key),
+        reason: "the record is missing".into(),
+    })
 }
 
-/// Decodes a stored record. Skips the canonical-form check, because this node wrote the bytes and the state tree
-/// commits to them.
+/// Decodes a stored record. Skips the canonical-form check, because this node wrote the bytes and
+/// the state tree commits to them.
 pub(crate) fn decode_record<T>(key: &[u8], bytes: &[u8]) -> Result<T, StateError>
 where
     T: BorshDeserialize,
 {
-    decode_trusted(bytes, MAX_RECORD_BYTES)
-        .map_err(|error| StateError::Corrupt { key: hex::encode(key), reason: error.to_string() })
+    decode_trusted(bytes, MAX_RECORD_BYTES).map_err(|error| StateError::Corrupt {
+        key: hex::encode(key),
+        reason: error.to_string(),
+    })
 }
 
-/// Calls `each` with the key and the value of every record under `prefix`, reading one page at a time.
+/// Calls `each` with the key and the value of every record under `prefix`, reading one page at a
+/// time.
 pub(crate) fn visit(
     state: &dyn StateRead,
     prefix: &[u8],
@@ -71,7 +76,12 @@ mod tests {
     #[test]
     fn records_are_visited_once_across_pages() {
         let mut state = MemoryState::new();
-        state.apply((0..70_000_u32).step_by(10).map(|n| (n.to_be_bytes().to_vec(), Some(vec![0]))).collect());
+        state.apply(
+            (0..70_000_u32)
+                .step_by(10)
+                .map(|n| (n.to_be_bytes().to_vec(), Some(vec![0])))
+                .collect(),
+        );
         let mut visited = 0;
         visit(&state, &[0, 0], |_, _| {
             visited += 1;

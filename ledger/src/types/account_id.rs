@@ -15,10 +15,14 @@ const PREFIX: Hrp = Hrp::parse_unchecked("ftns");
 pub struct AccountId(pub [u8; 20]);
 
 impl AccountId {
-    /// Returns a sort key of two integers. It preserves byte order and needs at most two comparisons.
+    /// Returns a sort key of two integers. It preserves byte order and needs at most two
+    /// comparisons.
     const fn ordered(&self) -> (u128, u32) {
         let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, rest @ ..] = self.0;
-        (u128::from_be_bytes([a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p]), u32::from_be_bytes(rest))
+        (
+            u128::from_be_bytes([a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p]),
+            u32::from_be_bytes(rest),
+        )
     }
 }
 
@@ -87,11 +91,17 @@ impl FromStr for AccountId {
         let checked = bech32::primitives::decode::CheckedHrpstring::new::<Bech32m>(text)
             .map_err(|_| AddressError::Malformed(shown()))?;
         if checked.hrp() != PREFIX {
-            return Err(AddressError::Prefix { text: shown(), prefix: checked.hrp().to_string() });
+            return Err(AddressError::Prefix {
+                text: shown(),
+                prefix: checked.hrp().to_string(),
+            });
         }
         let data: Vec<u8> = checked.byte_iter().collect();
         let bytes = data.len();
-        let bytes = <[u8; 20]>::try_from(data).map_err(|_| AddressError::Length { text: shown(), bytes })?;
+        let bytes = <[u8; 20]>::try_from(data).map_err(|_| AddressError::Length {
+            text: shown(),
+            bytes,
+        })?;
         Ok(Self(bytes))
     }
 }

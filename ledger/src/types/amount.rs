@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// An amount in millionths of an FTNS. It is an integer in JSON, displays as `12.500000 FTNS`, and parses from `12.5`
-/// or `12.5FTNS`.
+/// An amount in millionths of an FTNS. It is an integer in JSON, displays as `12.500000 FTNS`, and
+/// parses from `12.5` or `12.5FTNS`.
 #[derive(
     Debug,
     Clone,
@@ -95,12 +95,26 @@ impl Uftns {
 
     /// Returns `ppm` millionths of the amount, rounded down and saturating.
     pub fn share(self, ppm: u64) -> Self {
-        Self(u64::try_from(u128::from(self.0).saturating_mul(ppm.into()).div_euclid(1_000_000)).unwrap_or(u64::MAX))
+        Self(
+            u64::try_from(
+                u128::from(self.0)
+                    .saturating_mul(ppm.into())
+                    .div_euclid(1_000_000),
+            )
+            .unwrap_or(u64::MAX),
+        )
     }
 
     /// Like [`Uftns::share`], but rounds up.
     pub fn share_rounded_up(self, ppm: u64) -> Self {
-        Self(u64::try_from(u128::from(self.0).saturating_mul(ppm.into()).div_ceil(1_000_000)).unwrap_or(u64::MAX))
+        Self(
+            u64::try_from(
+                u128::from(self.0)
+                    .saturating_mul(ppm.into())
+                    .div_ceil(1_000_000),
+            )
+            .unwrap_or(u64::MAX),
+        )
     }
 
     /// Returns whether the amount is zero.
@@ -162,7 +176,9 @@ pub fn decimal(text: &str, places: u8) -> Result<u64, DecimalError> {
     if decimals.len() > places {
         return Err(DecimalError::TooFine);
     }
-    format!("{whole}{decimals:0<places$}").parse().map_err(|_| DecimalError::TooLarge)
+    format!("{whole}{decimals:0<places$}")
+        .parse()
+        .map_err(|_| DecimalError::TooLarge)
 }
 
 /// Formats `value / 10^places` as a decimal without trailing zeros.
@@ -171,7 +187,10 @@ pub(crate) fn short_decimal(value: u64, places: u8) -> String {
     let width = usize::from(places);
     let whole = value.checked_div(unit).unwrap_or(0);
     let fraction = value.checked_rem(unit).unwrap_or(0);
-    format!("{whole}.{fraction:0width$}").trim_end_matches('0').trim_end_matches('.').to_owned()
+    format!("{whole}.{fraction:0width$}")
+        .trim_end_matches('0')
+        .trim_end_matches('.')
+        .to_owned()
 }
 
 /// Formats a share in ppm, such as `33.4 %`.

@@ -64,7 +64,11 @@ impl Capabilities {
     /// Returns this set with `other` added if `is_included`, and removed otherwise.
     #[must_use]
     pub const fn with(self, other: Self, is_included: bool) -> Self {
-        if is_included { self.union(other) } else { Self(self.0 & !other.0) }
+        if is_included {
+            self.union(other)
+        } else {
+            Self(self.0 & !other.0)
+        }
     }
 
     /// Returns whether this set includes all of `other`.
@@ -74,7 +78,10 @@ impl Capabilities {
 
     /// Returns the names of the known capabilities in the set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        Self::NAMES.into_iter().filter(move |(bit, _)| self.contains(*bit)).map(|(_, name)| name)
+        Self::NAMES
+            .into_iter()
+            .filter(move |(bit, _)| self.contains(*bit))
+            .map(|(_, name)| name)
     }
 
     /// The set of all known capabilities.
@@ -87,11 +94,17 @@ impl Capabilities {
 
     /// Iterates over the known capabilities in the set.
     pub(crate) fn each(self) -> impl Iterator<Item = Self> {
-        Self::NAMES.into_iter().map(|(bit, _)| bit).filter(move |bit| self.contains(*bit))
+        Self::NAMES
+            .into_iter()
+            .map(|(bit, _)| bit)
+            .filter(move |bit| self.contains(*bit))
     }
 
     /// Looks up a capability by name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::NAMES.into_iter().find(|(_, known)| *known == name).map(|(bit, _)| bit)
+        Self::NAMES
+            .into_iter()
+            .find(|(_, known)| *known == name)
+            .map(|(bit, _)| bit)
     }
 }

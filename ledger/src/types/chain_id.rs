@@ -8,7 +8,8 @@ use super::serde_as_text;
 
 const MAX: usize = 32;
 
-/// The name of a chain: 1 to 32 characters from `a-z`, `0-9` and `-`. Stored inline so that it is `Copy`.
+/// The name of a chain: 1 to 32 characters from `a-z`, `0-9` and `-`. Stored inline so that it is
+/// `Copy`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash)]
 pub struct ChainId {
     bytes: [u8; MAX],
@@ -24,8 +25,8 @@ impl ChainId {
     /// The last word in the name of a public test network.
     pub const TEST_WORD: &'static str = "testnet";
 
-    /// Returns whether the chain calls itself a test network, as `harbour-testnet` does. One party may run such a
-    /// network. No rule of the ledger depends on this.
+    /// Returns whether the chain calls itself a test network, as `harbour-testnet` does. One party
+    /// may run such a network. No rule of the ledger depends on this.
     pub fn is_test_network(&self) -> bool {
         self.as_str().rsplit('-').next() == Some(Self::TEST_WORD)
     }
@@ -50,7 +51,10 @@ impl ChainId {
 
     /// Returns the name.
     pub fn as_str(&self) -> &str {
-        let bytes = self.bytes.get(..usize::from(self.length)).unwrap_or_default();
+        let bytes = self
+            .bytes
+            .get(..usize::from(self.length))
+            .unwrap_or_default();
         std::str::from_utf8(bytes).unwrap_or_default()
     }
 }

@@ -6,9 +6,20 @@ use std::str::FromStr;
 
 use super::serde_as_text;
 
-/// An agent's type: A (edge function), B (serverless), C (server or container), D (GPU), E (small local device) or F
-/// (person).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+/// An agent's type: A (edge function), B (serverless), C (server or container), D (GPU), E (small
+/// local device) or F (person).
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    std::hash::Hash,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 #[allow(missing_docs)]
 pub enum AgentClass {
     A,

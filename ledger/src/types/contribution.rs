@@ -19,7 +19,8 @@ named_enum! {
         Safety = "safety",
         /// Relaying for nodes behind NAT.
         Relaying = "relaying",
-        /// Avoiding or removing emissions. The carbon pool pays for this kind, and the treasury for all others.
+        /// Avoiding or removing emissions. The carbon pool pays for this kind, and the treasury for
+        /// all others.
         Climate = "climate",
     }
 }

@@ -8,10 +8,22 @@ use std::fmt;
 use crate::types::{Hardware, Purpose, Region, Zone, percent};
 
 /// A property that an account can declare.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Declaration {
-    /// The account's location. Determines the premium, priority and the baseline for carbon savings.
+    /// The account's location. Determines the premium, priority and the baseline for carbon
+    /// savings.
     Region(Region),
     /// The node's share of energy from on-site or contracted renewables, in parts per million.
     RenewablePpm(u32),
@@ -29,7 +41,11 @@ impl fmt::Display for Declaration {
             Self::Region(region) => write!(f, "region {region}"),
             Self::RenewablePpm(ppm) => write!(f, "renewable share of {}", percent((*ppm).into())),
             Self::Zone(zone) => write!(f, "grid zone {zone}"),
-            Self::Hardware(hardware) => write!(f, "hardware with {} g of embodied CO2e", hardware.embodied_g),
+            Self::Hardware(hardware) => write!(
+                f,
+                "hardware with {} g of embodied CO2e",
+                hardware.embodied_g
+            ),
             Self::Purpose(purpose) => write!(f, "purpose {purpose}"),
         }
     }

@@ -35,7 +35,18 @@ impl PurposeHasher {
 }
 
 /// A BLAKE3 hash. Its text form is hexadecimal.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    std::hash::Hash,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 pub struct Hash(pub [u8; 32]);
 
 /// Error parsing a fixed-length hexadecimal value.
@@ -57,7 +68,8 @@ impl Hash {
         Self(*blake3::hash(content).as_bytes())
     }
 
-    /// Hashes the concatenated parts with domain separation, so that a hash for one purpose is never valid for another.
+    /// Hashes the concatenated parts with domain separation, so that a hash for one purpose is
+    /// never valid for another.
     pub fn derive(context: &str, parts: &[&[u8]]) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key(context);
         for part in parts {
@@ -103,7 +115,9 @@ serde_as_text!(Hash, "pattern": "^[0-9a-f]{64}$");
 /// Parses exactly `N` bytes from hexadecimal.
 pub(crate) fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], HexError> {
     let mut bytes = [0; N];
-    hex::decode_to_slice(text, &mut bytes)
-        .map_err(|_| HexError { text: text.chars().take(160).collect(), bytes: N })?;
+    hex::decode_to_slice(text, &mut bytes).map_err(|_| HexError {
+        text: text.chars().take(160).collect(),
+        bytes: N,
+    })?;
     Ok(bytes)
 }

@@ -86,7 +86,18 @@ number!(
     Round, u32, "round"
 );
 /// A cluster id: a sector and an index within it, written `sector-index`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    std::hash::Hash,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 pub struct ClusterId {
     /// The cluster's sector.
     pub sector: SectorId,
@@ -103,10 +114,16 @@ impl fmt::Display for ClusterId {
 impl FromStr for ClusterId {
     type Err = IdError;
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let refused =
-            || IdError { kind: "cluster", text: text.chars().take(40).collect(), form: "sector-index, such as 0-2" };
+        let refused = || IdError {
+            kind: "cluster",
+            text: text.chars().take(40).collect(),
+            form: "sector-index, such as 0-2",
+        };
         let (sector, index) = text.split_once('-').ok_or_else(refused)?;
-        Ok(Self { sector: sector.parse().map_err(|_| refused())?, index: index.parse().map_err(|_| refused())? })
+        Ok(Self {
+            sector: sector.parse().map_err(|_| refused())?,
+            index: index.parse().map_err(|_| refused())?,
+        })
     }
 }
 

@@ -8,20 +8,25 @@ use super::serde_as_text;
 
 const MAX_CHARS: usize = 32;
 
-/// A member's name: 1 to 32 characters from `a-z`, `0-9` and `-`. It starts with a letter, so it is never mistaken for
-/// a node id. Stored inline and padded with zeros, because an outcome cannot hold a `String`.
+/// A member's name: 1 to 32 characters from `a-z`, `0-9` and `-`. It starts with a letter, so it is
+/// never mistaken for a node id. Stored inline and padded with zeros, because an outcome cannot
+/// hold a `String`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash)]
 pub struct MemberName([u8; MAX_CHARS]);
 
 /// Error parsing a member name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("member name `{0}` must be 1 to 32 characters from a-z, 0-9 and -, and must start with a letter")]
+#[error(
+    "member name `{0}` must be 1 to 32 characters from a-z, 0-9 and -, and must start with a letter"
+)]
 pub struct MemberNameError(pub String);
 
 impl MemberName {
     /// Returns the name.
     pub fn as_str(&self) -> &str {
-        std::str::from_utf8(&self.0).unwrap_or_default().trim_end_matches('\0')
+        std::str::from_utf8(&self.0)
+            .unwrap_or_default()
+            .trim_end_matches('\0')
     }
 
     /// Stores the first 32 characters of a name that is otherwise valid.
@@ -30,12 +35,22 @@ impl MemberName {
         Self(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
     }
 
-    /// Derives a name from the first label of a host name. For example, `Ana's MacBook.local` gives `ana-s-macbook`.
+    /// Derives a name from the first label of a host name. For example, `Ana's MacBook.local` gives
+    /// `ana-s-macbook`.
     pub fn from_hostname(hostname: &str) -> Self {
-        let label = hostname.split('.').next().unwrap_or_default().to_ascii_lowercase();
-        let mut words: Vec<&str> =
-            label.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
-        if !words.first().is_some_and(|word| word.starts_with(|letter: char| letter.is_ascii_lowercase())) {
+        let label = hostname
+            .split('.')
+            .next()
+            .unwrap_or_default()
+            .to_ascii_lowercase();
+        let mut words: Vec<&str> = label
+            .split(|letter: char| !letter.is_ascii_alphanumeric())
+            .filter(|word| !word.is_empty())
+            .collect();
+        if !words
+            .first()
+            .is_some_and(|word| word.starts_with(|letter: char| letter.is_ascii_lowercase()))
+        {
             words.insert(0, "node");
         }
         Self::truncated(&words.join("-"))
@@ -44,7 +59,11 @@ impl MemberName {
     /// Appends `-number`, and shortens the name if the result would be too long.
     pub(crate) fn numbered(&self, number: usize) -> Self {
         let suffix = format!("-{number}");
-        let stem: String = self.as_str().chars().take(MAX_CHARS.saturating_sub(suffix.len())).collect();
+        let stem: String = self
+            .as_str()
+            .chars()
+            .take(MAX_CHARS.saturating_sub(suffix.len()))
+            .collect();
         Self::truncated(&format!("{stem}{suffix}"))
     }
 }
@@ -66,8 +85,14 @@ impl FromStr for MemberName {
     fn from_str(text: &str) -> Result<Self, MemberNameError> {
         let is_valid = text.len() <= MAX_CHARS
             && text.starts_with(|letter: char| letter.is_ascii_lowercase())
-            && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
-        if is_valid { Ok(Self::truncated(text)) } else { Err(MemberNameError(text.chars().take(64).collect())) }
+            && text
+                .bytes()
+                .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+        if is_valid {
+            Ok(Self::truncated(text))
+        } else {
+            Err(MemberNameError(text.chars().take(64).collect()))
+        }
     }
 }
 
@@ -80,7 +105,9 @@ impl BorshSerialize for MemberName {
 impl BorshDeserialize for MemberName {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Self> {
         let parsed = String::deserialize_reader(reader)?.parse();
-        parsed.map_err(|error: MemberNameError| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
+        parsed.map_err(|error: MemberNameError| {
+            io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+        })
     }
 }
 
@@ -93,7 +120,11 @@ mod tests {
 
     #[test]
     fn host_names_become_readable_names() {
-        for (host, name) in [("Ana's MacBook.local", "ana-s-macbook"), ("4090", "node-4090"), ("", "node")] {
+        for (host, name) in [
+            ("Ana's MacBook.local", "ana-s-macbook"),
+            ("4090", "node-4090"),
+            ("", "node"),
+        ] {
             assert_eq!(MemberName::from_hostname(host).as_str(), name);
         }
         for bad in ["", "7", "-a", "Ana", "a b", &"a".repeat(33)] {

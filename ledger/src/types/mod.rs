@@ -71,8 +71,8 @@ pub type BlockId = Hash;
 /// An escrow id. It equals the id of the opening transaction, so the opener knows it in advance.
 pub type EscrowId = Hash;
 
-/// Implements serde through `Display` and `FromStr`, so that JSON, the command line and logs use the same text. The
-/// second argument is the JSON Schema constraint on that text.
+/// Implements serde through `Display` and `FromStr`, so that JSON, the command line and logs use
+/// the same text. The second argument is the JSON Schema constraint on that text.
 macro_rules! serde_as_text {
     ($name:ty, $keyword:literal: $texts:expr) => {
         impl schemars::JsonSchema for $name {

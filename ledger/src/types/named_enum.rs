@@ -11,7 +11,8 @@ pub struct UnknownName {
     pub allowed: &'static [&'static str],
 }
 
-/// Defines an enum with `ALL`, `Display`, `FromStr` and text serialisation. Each row is `Variant = "name",`.
+/// Defines an enum with `ALL`, `Display`, `FromStr` and text serialisation. Each row is
+/// `Variant = "name",`.
 macro_rules! named_enum {
     ($(#[$meta:meta])* pub enum $name:ident($what:literal) { $($(#[$doc:meta])* $variant:ident = $text:literal,)+ }) => {
         $(#[$meta])*

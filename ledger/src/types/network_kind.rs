@@ -1,8 +1,8 @@
 //! The two kinds of network, and the properties that each stands for.
 //!
-//! "Private" and "public" are presets. Code asks for the property that it depends on, so that a reader sees why the
-//! networks differ. One more property changes during a network's life, so it is read from the state:
-//! [`one_party_runs_validators`](crate::query::one_party_runs_validators).
+//! "Private" and "public" are presets. Code asks for the property that it depends on, so that a
+//! reader sees why the networks differ. One more property changes during a network's life, so it is
+//! read from the state: [`one_party_runs_validators`](crate::query::one_party_runs_validators).
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -13,7 +13,17 @@ use super::Uftns;
 
 /// A preset of network properties. The genesis fixes the kind.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum NetworkKind {
@@ -25,8 +35,8 @@ pub enum NetworkKind {
 }
 
 impl NetworkKind {
-    /// Returns whether a machine needs an invitation to join. Each member then has a name and one vote, all members
-    /// connect to each other, and nobody can add identities at will.
+    /// Returns whether a machine needs an invitation to join. Each member then has a name and one
+    /// vote, all members connect to each other, and nobody can add identities at will.
     pub const fn is_membership_closed(self) -> bool {
         matches!(self, Self::Private)
     }
@@ -36,7 +46,8 @@ impl NetworkKind {
         matches!(self, Self::Public)
     }
 
-    /// Returns whether a node's own reports, such as results, addresses and regions, count without verification.
+    /// Returns whether a node's own reports, such as results, addresses and regions, count without
+    /// verification.
     pub const fn trusts_reports(self) -> bool {
         matches!(self, Self::Private)
     }

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use super::{AccountId, ElectedRole, NodeId};
 
 /// An office and its holder.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Office {
     /// An account's elected role.

@@ -19,14 +19,19 @@ pub enum PolicyTarget {
 
 /// Error parsing a policy target.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("target `{0}` is not one of module:HASH (64 hex digits), agent:N, skill:run, skill:infer, skill:review")]
+#[error(
+    "target `{0}` is not one of module:HASH (64 hex digits), agent:N, skill:run, skill:infer, \
+     skill:review"
+)]
 pub struct PolicyTargetError(pub String);
 
 impl PolicyTarget {
-    /// Returns the targets that apply to a task with this module hash. For a call to an attached agent, the hash is
-    /// [`Skill::module`], and the skill is a target too.
+    /// Returns the targets that apply to a task with this module hash. For a call to an attached
+    /// agent, the hash is [`Skill::module`], and the skill is a target too.
     pub fn of_module(module: Hash) -> impl Iterator<Item = Self> {
-        let skills = Skill::ALL.into_iter().filter(move |skill| skill.module() == module);
+        let skills = Skill::ALL
+            .into_iter()
+            .filter(move |skill| skill.module() == module);
         skills.map(Self::Skill).chain([Self::Module(module)])
     }
 }

@@ -29,7 +29,8 @@ named_enum! {
 }
 
 impl Purpose {
-    /// Returns the priority factor in thousandths. `access` is true for a requester in an access-list region.
+    /// Returns the priority factor in thousandths. `access` is true for a requester in an
+    /// access-list region.
     pub(crate) const fn factor_milli(self, access: bool) -> u64 {
         match self {
             Self::ClimateAdaptation => 5_000,
@@ -44,8 +45,8 @@ impl Purpose {
         }
     }
 
-    /// Returns whether the purpose can rank above the default. Such a purpose raises a task's priority only after
-    /// reviewers have attested it for the requester.
+    /// Returns whether the purpose can rank above the default. Such a purpose raises a task's
+    /// priority only after reviewers have attested it for the requester.
     pub const fn needs_attestation(self) -> bool {
         self.factor_milli(true) > Self::GeneralResearch.factor_milli(true)
     }

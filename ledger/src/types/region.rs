@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use super::serde_as_text;
 
-/// The valid codes in sorted order, each followed by a space. They are the ISO codes plus XK, the customary code for
-/// Kosovo.
+/// The valid codes in sorted order, each followed by a space. They are the ISO codes plus XK, the
+/// customary code for Kosovo.
 const COUNTRIES: &str = "\
     AD AE AF AG AI AL AM AO AQ AR AS AT AU AW AX AZ BA BB BD BE BF BG BH BI BJ BL BM BN BO BQ BR BS BT BV BW BY BZ CA CC CD \
     CF CG CH CI CK CL CM CN CO CR CU CV CW CX CY CZ DE DJ DK DM DO DZ EC EE EG EH ER ES ET FI FJ FK FM FO FR GA GB GD GE GF \
@@ -33,11 +33,16 @@ fn hint(text: &str) -> String {
         "EL" => "GR",
         letters => letters,
     };
-    if meant.parse::<Region>().is_ok() { format!("; did you mean {meant}?") } else { ", such as KE".to_owned() }
+    if meant.parse::<Region>().is_ok() {
+        format!("; did you mean {meant}?")
+    } else {
+        ", such as KE".to_owned()
+    }
 }
 
 impl Region {
-    /// `ZZ`, the code for an unknown region in Unicode CLDR. Its carbon intensity is the default one.
+    /// `ZZ`, the code for an unknown region in Unicode CLDR. Its carbon intensity is the default
+    /// one.
     pub const UNKNOWN: Self = Self(*b"ZZ");
 
     /// Validates a two-letter upper-case country code.
@@ -70,7 +75,8 @@ impl fmt::Debug for Region {
 impl FromStr for Region {
     type Err = RegionError;
     fn from_str(text: &str) -> Result<Self, RegionError> {
-        let letters = <[u8; 2]>::try_from(text.as_bytes()).map_err(|_| RegionError(text.chars().take(20).collect()))?;
+        let letters = <[u8; 2]>::try_from(text.as_bytes())
+            .map_err(|_| RegionError(text.chars().take(20).collect()))?;
         Self::new(letters)
     }
 }
@@ -78,7 +84,8 @@ impl FromStr for Region {
 impl BorshDeserialize for Region {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Self> {
         let letters = <[u8; 2]>::deserialize_reader(reader)?;
-        Self::new(letters).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
+        Self::new(letters)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
     }
 }
 
@@ -90,10 +97,20 @@ mod tests {
 
     #[test]
     fn accepts_country_codes_and_suggests_corrections() {
-        assert_eq!(COUNTRIES.split_whitespace().filter(|code| code.parse::<Region>().is_ok()).count(), 251);
+        assert_eq!(
+            COUNTRIES
+                .split_whitespace()
+                .filter(|code| code.parse::<Region>().is_ok())
+                .count(),
+            251
+        );
         let said = |text: &str| text.parse::<Region>().unwrap_err().to_string();
         for (text, meant) in [("UK", "GB"), ("EL", "GR"), ("de", "DE")] {
-            assert!(said(text).ends_with(&format!("; did you mean {meant}?")), "{}", said(text));
+            assert!(
+                said(text).ends_with(&format!("; did you mean {meant}?")),
+                "{}",
+                said(text)
+            );
         }
         for text in ["QQ", "Germany", "", "D", "D ", "\u{fc}"] {
             assert!(said(text).ends_with(", such as KE"), "{}", said(text));

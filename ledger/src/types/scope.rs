@@ -7,7 +7,18 @@ use std::str::FromStr;
 use super::{AgentId, ClusterId, SectorId, serde_as_text};
 
 /// A part of the mesh, written `global`, `sector:0`, `cluster:0-2` or `agent:17`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    std::hash::Hash,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 pub enum Scope {
     /// The whole mesh.
     Global,

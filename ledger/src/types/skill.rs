@@ -45,9 +45,12 @@ impl Skill {
     /// All skills.
     pub const ALL: [Self; 3] = [Self::Run, Self::Infer, Self::Review];
 
-    /// Returns the skill of an agent with these capabilities, or `None` if it is not an attached agent.
+    /// Returns the skill of an agent with these capabilities, or `None` if it is not an attached
+    /// agent.
     pub fn of(capabilities: Capabilities) -> Option<Self> {
-        Self::ALL.into_iter().find(|skill| capabilities.contains(skill.capabilities()))
+        Self::ALL
+            .into_iter()
+            .find(|skill| capabilities.contains(skill.capabilities()))
     }
 
     /// Returns the capability required by an escrow for this skill.
@@ -72,8 +75,8 @@ impl Skill {
         }
     }
 
-    /// Returns a placeholder module hash for this skill. Escrows and receipts use it instead of the hash of a
-    /// WebAssembly module.
+    /// Returns a placeholder module hash for this skill. Escrows and receipts use it instead of the
+    /// hash of a WebAssembly module.
     pub fn module(self) -> Hash {
         Hash::derive("mesh30k skill v1", &[self.word().as_bytes()])
     }
@@ -86,7 +89,8 @@ impl Skill {
         }
     }
 
-    /// Returns the prior estimate of the processing time, used until an agent has completed some work.
+    /// Returns the prior estimate of the processing time, used until an agent has completed some
+    /// work.
     pub const fn prior_work_us(self) -> u64 {
         match self {
             Self::Run => 1_000_000,
@@ -108,7 +112,10 @@ impl FromStr for Skill {
     type Err = SkillError;
 
     fn from_str(text: &str) -> Result<Self, SkillError> {
-        Self::ALL.into_iter().find(|skill| skill.word() == text).ok_or(SkillError)
+        Self::ALL
+            .into_iter()
+            .find(|skill| skill.word() == text)
+            .ok_or(SkillError)
     }
 }
 

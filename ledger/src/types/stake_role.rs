@@ -7,7 +7,18 @@ use std::str::FromStr;
 use crate::types::serde_as_text;
 
 /// The role for which stake is bonded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    std::hash::Hash,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 pub enum StakeRole {
     /// Collateral against double signing by a validator.
     Validator,

@@ -9,11 +9,16 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Duration units and their lengths in milliseconds, longest first.
-const UNITS: [(&str, u64); 4] = [("d", DAY_MS), ("h", 3_600_000), ("min", 60_000), ("s", 1_000)];
+const UNITS: [(&str, u64); 4] = [
+    ("d", DAY_MS),
+    ("h", 3_600_000),
+    ("min", 60_000),
+    ("s", 1_000),
+];
 const DAY_MS: u64 = 86_400_000;
 
-/// Block time in milliseconds since the Unix epoch. It is a number in JSON and displays as a UTC date and time; `{:#}`
-/// adds milliseconds.
+/// Block time in milliseconds since the Unix epoch. It is a number in JSON and displays as a UTC
+/// date and time; `{:#}` adds milliseconds.
 #[derive(
     Debug,
     Clone,
@@ -52,8 +57,12 @@ impl TimeMs {
 
     /// Returns the calendar date and time in UTC, clamped to the end of the year 9999.
     fn utc(self) -> DateTime {
-        let timestamp = i64::try_from(self.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        timestamp.map_or(DateTime::MAX, |timestamp| Offset::UTC.to_datetime(timestamp))
+        let timestamp = i64::try_from(self.0)
+            .ok()
+            .and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        timestamp.map_or(DateTime::MAX, |timestamp| {
+            Offset::UTC.to_datetime(timestamp)
+        })
     }
 }
 
@@ -113,14 +122,23 @@ mod tests {
         assert_eq!(time.to_string(), "2026-12-20 00:25:30 UTC");
         assert_eq!(format!("{time:#}"), "2026-12-20 00:25:30.794 UTC");
         assert_eq!(serde_json::to_string(&time).unwrap(), "1797726330794");
-        assert!(TimeMs(u64::MAX).to_string().ends_with("UTC"), "a time without end is one, too");
+        assert!(
+            TimeMs(u64::MAX).to_string().ends_with("UTC"),
+            "a time without end is one, too"
+        );
     }
 
     #[test]
     fn duration_shows_two_largest_units() {
         let told = |ms| SpanMs(ms).to_string();
         assert_eq!([told(0), told(999), told(9_999)], ["0 ms", "999 ms", "9 s"]);
-        assert_eq!([told(250_000), told(60_500), told(7_500_000)], ["4 min 10 s", "1 min", "2 h 5 min"]);
-        assert_eq!([told(604_800_000), told(200_000_000), told(86_460_000)], ["7 d", "2 d 7 h", "1 d"]);
+        assert_eq!(
+            [told(250_000), told(60_500), told(7_500_000)],
+            ["4 min 10 s", "1 min", "2 h 5 min"]
+        );
+        assert_eq!(
+            [told(604_800_000), told(200_000_000), told(86_460_000)],
+            ["7 d", "2 d 7 h", "1 d"]
+        );
     }
 }

@@ -3,7 +3,8 @@
 use super::named_enum;
 
 named_enum! {
-    /// The subject of a proposal. An account can delegate its voting power for each topic separately.
+    /// The subject of a proposal. An account can delegate its voting power for each topic
+    /// separately.
     pub enum Topic("topic") {
         /// Prices, fees, minting, the treasury and carbon.
         Economy = "economy",

@@ -9,7 +9,8 @@ named_enum! {
         Ordinary = "ordinary",
         /// Needs at least twice as much yes as no. No bonuses apply.
         Constitutional = "constitutional",
-        /// The guardians have already put the change in force. It lapses unless an ordinary majority ratifies it.
+        /// The guardians have already put the change in force. It lapses unless an ordinary
+        /// majority ratifies it.
         Emergency = "emergency",
     }
 }

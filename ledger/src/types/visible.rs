@@ -1,14 +1,15 @@
 //! Escaping of untrusted text for display.
 //!
-//! [`is_unprintable`] is the only definition of the characters that must not reach a person. The writers of terminals
-//! and logs apply [`visible`] to all text, so other code need not escape what it prints.
+//! [`is_unprintable`] is the only definition of the characters that must not reach a person. The
+//! writers of terminals and logs apply [`visible`] to all text, so other code need not escape what
+//! it prints.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// Escapes characters that can control a terminal, or hide or reorder text. This prevents spoofing, for example in
-/// proposal titles. Line breaks are escaped too. The escapes use JSON syntax (`\u001b`), so escaped JSON stays valid
-/// and equivalent.
+/// Escapes characters that can control a terminal, or hide or reorder text. This prevents spoofing,
+/// for example in proposal titles. Line breaks are escaped too. The escapes use JSON syntax
+/// (`\u001b`), so escaped JSON stays valid and equivalent.
 pub fn visible(text: &str) -> Cow<'_, str> {
     if !text.contains(is_unprintable) {
         return Cow::Borrowed(text);
@@ -27,17 +28,20 @@ pub fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// Replaces each character that [`visible`] would escape with a space. The text never grows, so this suits a line that
-/// is stored or sent under a size limit.
+/// Replaces each character that [`visible`] would escape with a space. The text never grows, so
+/// this suits a line that is stored or sent under a size limit.
 pub fn plain_line(text: &str) -> String {
     text.replace(is_unprintable, " ")
 }
 
-/// Matches control characters, line breaks, bidirectional marks and zero-width characters. Joiners are allowed, because
-/// several scripts need them.
+/// Matches control characters, line breaks, bidirectional marks and zero-width characters. Joiners
+/// are allowed, because several scripts need them.
 pub fn is_unprintable(letter: char) -> bool {
     letter.is_control()
-        || matches!(letter, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')
+        || matches!(
+            letter,
+            '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}'
+        )
         || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{fff9}'..='\u{fffb}')
         || matches!(letter, '\u{e0000}'..='\u{e0fff}')
 }
@@ -50,8 +54,14 @@ mod tests {
     fn escapes_only_control_characters() {
         let calm = "12 µg, 90 ‰, ├ नमस्ते, می\u{200c}خواهم, \\u";
         assert!(matches!(visible(calm), Cow::Borrowed(text) if text == calm));
-        assert_eq!(visible("-> 41\u{1b}[8m\r\nx\u{9b}2K"), "-> 41\\u001b[8m\\u000d\\u000ax\\u009b2K");
-        assert_eq!(visible("a\u{202e}b\u{2066}c\u{e0041}"), "a\\u202eb\\u2066c\\udb40\\udc41");
+        assert_eq!(
+            visible("-> 41\u{1b}[8m\r\nx\u{9b}2K"),
+            "-> 41\\u001b[8m\\u000d\\u000ax\\u009b2K"
+        );
+        assert_eq!(
+            visible("a\u{202e}b\u{2066}c\u{e0041}"),
+            "a\\u202eb\\u2066c\\udb40\\udc41"
+        );
     }
 
     #[test]

@@ -15,16 +15,21 @@ pub struct Zone([u8; BYTES_MAX]);
 
 /// Error parsing a zone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("zone `{0}` is invalid; use an upper-case Electricity Maps zone name, such as DE or US-CAL-CISO")]
+#[error(
+    "zone `{0}` is invalid; use an upper-case Electricity Maps zone name, such as DE or US-CAL-CISO"
+)]
 pub struct ZoneError(pub String);
 
 impl Zone {
     /// Returns the zone's name.
     pub fn as_str(&self) -> &str {
-        std::str::from_utf8(&self.0).unwrap_or_default().trim_end_matches('\0')
+        std::str::from_utf8(&self.0)
+            .unwrap_or_default()
+            .trim_end_matches('\0')
     }
 
-    /// Returns the zone's country, or [`Region::UNKNOWN`] if its first two letters are not a country code.
+    /// Returns the zone's country, or [`Region::UNKNOWN`] if its first two letters are not a
+    /// country code.
     pub fn country(self) -> Region {
         let [first, second, ..] = self.0;
         Region::new([first, second]).unwrap_or(Region::UNKNOWN)
@@ -46,9 +51,14 @@ impl FromStr for Zone {
     type Err = ZoneError;
     fn from_str(text: &str) -> Result<Self, ZoneError> {
         let mut parts = text.split('-');
-        let is_country = |part: &str| part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_uppercase());
-        let is_area =
-            |part: &str| !part.is_empty() && part.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9'));
+        let is_country =
+            |part: &str| part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_uppercase());
+        let is_area = |part: &str| {
+            !part.is_empty()
+                && part
+                    .bytes()
+                    .all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9'))
+        };
         if text.len() <= BYTES_MAX && parts.next().is_some_and(is_country) && parts.all(is_area) {
             Ok(Self::padded(text))
         } else {
@@ -72,7 +82,10 @@ impl fmt::Debug for Zone {
 impl BorshDeserialize for Zone {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Self> {
         let unchecked = Self(<[u8; BYTES_MAX]>::deserialize_reader(reader)?);
-        unchecked.as_str().parse().map_err(|error: ZoneError| io::Error::new(io::ErrorKind::InvalidData, error))
+        unchecked
+            .as_str()
+            .parse()
+            .map_err(|error: ZoneError| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }
 
@@ -88,14 +101,29 @@ mod tests {
         for line in include_str!("../../odbl/data/zones.csv").lines().skip(1) {
             let name = line.split(',').next().unwrap();
             let zone: Zone = name.parse().unwrap();
-            assert_eq!((zone.as_str(), decode(&encode(&zone), 64)), (name, Ok(zone)));
+            assert_eq!(
+                (zone.as_str(), decode(&encode(&zone), 64)),
+                (name, Ok(zone))
+            );
         }
-        assert_eq!("US-CAL-CISO".parse::<Zone>().unwrap().country().as_str(), "US");
+        assert_eq!(
+            "US-CAL-CISO".parse::<Zone>().unwrap().country().as_str(),
+            "US"
+        );
     }
 
     #[test]
     fn rejects_malformed_names() {
-        for text in ["", "de", "DEU", "US-", "US--CAL", "US CAL", "DE\0X", "US-ABCDEFGHIJKLMN"] {
+        for text in [
+            "",
+            "de",
+            "DEU",
+            "US-",
+            "US--CAL",
+            "US CAL",
+            "DE\0X",
+            "US-ABCDEFGHIJKLMN",
+        ] {
             assert!(text.parse::<Zone>().is_err(), "{text:?}");
         }
     }

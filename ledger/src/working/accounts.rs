@@ -1,5 +1,5 @@
-//! The account cache of an executing block. Each account is decoded once and modified in place. An undo log rolls back
-//! rejected transactions.
+//! The account cache of an executing block. Each account is decoded once and modified in place. An
+//! undo log rolls back rejected transactions.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -26,7 +26,12 @@ struct CachedAccount {
 impl CachedAccount {
     fn new(id: AccountId, account: Option<Account>) -> Self {
         let before = account.as_ref().map_or([Uftns::ZERO; 2], amounts);
-        Self { id, account, before, changed_by: None }
+        Self {
+            id,
+            account,
+            before,
+            changed_by: None,
+        }
     }
 }
 
@@ -35,15 +40,17 @@ const fn amounts(account: &Account) -> [Uftns; 2] {
     [account.balance, account.stake]
 }
 
-/// The account cache. Most accesses in a block are to accounts, usually to the most recently used one.
+/// The account cache. Most accesses in a block are to accounts, usually to the most recently used
+/// one.
 #[derive(Debug, Default)]
 pub(crate) struct Accounts {
     places: BTreeMap<AccountId, usize>,
     held: Vec<CachedAccount>,
     /// The current sender and its cache index, as a fast path for repeated lookups.
     own: Option<(AccountId, usize)>,
-    /// Undo log of the current transaction. `None` marks an account that was unmodified before the transaction. A
-    /// rollback evicts such an account from the cache, and it is reloaded when needed.
+    /// Undo log of the current transaction. `None` marks an account that was unmodified before the
+    /// transaction. A rollback evicts such an account from the cache, and it is reloaded when
+    /// needed.
     undo: Vec<(usize, Option<CachedAccount>)>,
     /// The size of each account in the undo log before the current transaction.
     sizes_before: Vec<(usize, Growth)>,
@@ -55,17 +62,26 @@ pub(crate) struct Accounts {
 
 impl Accounts {
     /// Loads the uncached accounts among `ids` in one batch.
-    pub(crate) fn fetch(&mut self, base: &dyn StateRead, mut ids: Vec<AccountId>) -> Result<(), StateError> {
+    pub(crate) fn fetch(
+        &mut self,
+        base: &dyn StateRead,
+        mut ids: Vec<AccountId>,
+    ) -> Result<(), StateError> {
         ids.sort_unstable();
         ids.dedup();
         ids.retain(|id| !self.places.contains_key(id));
         let keys: Vec<[u8; 21]> = ids.iter().map(keyspace::account).collect();
         let views: Vec<&[u8]> = keys.iter().map(<[u8; 21]>::as_slice).collect();
         let first = self.held.len();
-        self.held.extend(ids.iter().map(|id| CachedAccount::new(*id, None)));
+        self.held
+            .extend(ids.iter().map(|id| CachedAccount::new(*id, None)));
         let mut damaged = Ok(());
         base.view_many(&views, &mut |at, bytes| {
-            let (Some(key), Some(held)) = (keys.get(at), self.held.get_mut(first.saturating_add(at))) else { return };
+            let (Some(key), Some(held)) =
+                (keys.get(at), self.held.get_mut(first.saturating_add(at)))
+            else {
+                return;
+            };
             match decode_record(key, bytes) {
                 Ok(account) => *held = CachedAccount::new(held.id, Some(account)),
                 Err(error) => damaged = Err(error),
@@ -100,7 +116,11 @@ impl Accounts {
     }
 
     /// Caches the sender of the next transaction.
-    pub(crate) fn begin(&mut self, base: &dyn StateRead, own: &AccountId) -> Result<(), StateError> {
+    pub(crate) fn begin(
+        &mut self,
+        base: &dyn StateRead,
+        own: &AccountId,
+    ) -> Result<(), StateError> {
         self.own = Some((*own, self.place(base, own)?));
         Ok(())
     }
@@ -118,17 +138,30 @@ impl Accounts {
     }
 
     /// Returns an account for modification, creating it if it is missing.
-    pub(crate) fn change(&mut self, base: &dyn StateRead, id: &AccountId) -> Result<&mut Account, StateError> {
+    pub(crate) fn change(
+        &mut self,
+        base: &dyn StateRead,
+        id: &AccountId,
+    ) -> Result<&mut Account, StateError> {
         self.change_at(base, id, true)
     }
 
-    /// Like [`Accounts::change`], but without an undo entry, for changes that survive a rejection. Do not roll back
-    /// before the next [`Accounts::keep`].
-    pub(crate) fn change_no_undo(&mut self, base: &dyn StateRead, id: &AccountId) -> Result<&mut Account, StateError> {
+    /// Like [`Accounts::change`], but without an undo entry, for changes that survive a rejection.
+    /// Do not roll back before the next [`Accounts::keep`].
+    pub(crate) fn change_no_undo(
+        &mut self,
+        base: &dyn StateRead,
+        id: &AccountId,
+    ) -> Result<&mut Account, StateError> {
         self.change_at(base, id, false)
     }
 
-    fn change_at(&mut self, base: &dyn StateRead, id: &AccountId, undo: bool) -> Result<&mut Account, StateError> {
+    fn change_at(
+        &mut self,
+        base: &dyn StateRead,
+        id: &AccountId,
+        undo: bool,
+    ) -> Result<&mut Account, StateError> {
         let place = self.place(base, id)?;
         let lost = || StateError::Corrupt {
             key: hex::encode(keyspace::account(id)),
@@ -137,8 +170,10 @@ impl Accounts {
         let held = self.held.get_mut(place).ok_or_else(lost)?;
         if held.changed_by != Some(self.serial) {
             if undo {
-                self.undo.push((place, held.changed_by.is_some().then(|| held.clone())));
-                self.sizes_before.push((place, Growth::of_account(held.account.as_ref())));
+                self.undo
+                    .push((place, held.changed_by.is_some().then(|| held.clone())));
+                self.sizes_before
+                    .push((place, Growth::of_account(held.account.as_ref())));
             }
             held.changed_by = Some(self.serial);
         }
@@ -147,10 +182,12 @@ impl Accounts {
 
     /// Returns the growth of the changes in the undo log.
     pub(crate) fn uncommitted_growth(&self) -> Growth {
-        self.sizes_before.iter().fold(Growth::default(), |sum, (place, before)| {
-            let account = self.held.get(*place).and_then(|held| held.account.as_ref());
-            sum.plus(Growth::of_account(account)).minus(*before)
-        })
+        self.sizes_before
+            .iter()
+            .fold(Growth::default(), |sum, (place, before)| {
+                let account = self.held.get(*place).and_then(|held| held.account.as_ref());
+                sum.plus(Growth::of_account(account)).minus(*before)
+            })
     }
 
     pub(crate) const fn kept_growth(&self) -> Growth {
@@ -170,7 +207,9 @@ impl Accounts {
         self.own = None;
         self.sizes_before.clear();
         while let Some((place, before)) = self.undo.pop() {
-            let Some(held) = self.held.get_mut(place) else { continue };
+            let Some(held) = self.held.get_mut(place) else {
+                continue;
+            };
             if let Some(before) = before {
                 *held = before;
             } else {
@@ -183,7 +222,10 @@ impl Accounts {
 
     /// Iterates over the modified accounts, in the order they were cached.
     pub(crate) fn changed(&mut self) -> impl Iterator<Item = (&AccountId, &mut Account)> {
-        let changed = self.held.iter_mut().filter(|held| held.changed_by.is_some());
+        let changed = self
+            .held
+            .iter_mut()
+            .filter(|held| held.changed_by.is_some());
         changed.filter_map(|held| Some((&held.id, held.account.as_mut()?)))
     }
 
@@ -195,7 +237,8 @@ impl Accounts {
             let mut sums = moved.into_iter().zip(held.before).zip(after);
             let mut next = || {
                 let ((sum, before), after) = sums.next().unwrap_or_default();
-                sum.saturating_add(i128::from(after.0)).saturating_sub(i128::from(before.0))
+                sum.saturating_add(i128::from(after.0))
+                    .saturating_sub(i128::from(before.0))
             };
             [next(), next()]
         })
@@ -203,13 +246,17 @@ impl Accounts {
 
     /// Encodes the modified accounts as a change set.
     pub(crate) fn records(&self) -> ChangeSet {
-        let in_order = self.places.values().filter_map(|place| self.held.get(*place));
+        let in_order = self
+            .places
+            .values()
+            .filter_map(|place| self.held.get(*place));
         let changed = in_order.filter(|held| held.changed_by.is_some());
         let mut bytes = Vec::new();
         let record = |held: &CachedAccount| {
             bytes.clear();
             encode_into(held.account.as_ref()?, &mut bytes);
-            // Clone to get an allocation of the exact size, because the bytes stay in memory until the block is final.
+            // Clone to get an allocation of the exact size, because the bytes stay in memory until
+            // the block is final.
             Some((keyspace::account(&held.id).to_vec(), Some(bytes.clone())))
         };
         changed.filter_map(record).collect()

@@ -10,7 +10,10 @@ impl WorkingState<'_> {
     /// Rejects a time that is not in the future, or is after `latest`.
     pub(crate) fn must_be_ahead(&self, deadline: TimeMs, latest: TimeMs) -> Result<(), Rejection> {
         if deadline <= self.now {
-            Err(Rejection::DeadlinePassed { deadline, time: self.now })
+            Err(Rejection::DeadlinePassed {
+                deadline,
+                time: self.now,
+            })
         } else if deadline > latest {
             Err(Rejection::DeadlineTooFar { deadline, latest })
         } else {
@@ -38,7 +41,8 @@ impl WorkingState<'_> {
         time <= self.now
     }
 
-    /// Removes a scheduled action. An action that a freeze has postponed stays in the queue, and must have no effect.
+    /// Removes a scheduled action. An action that a freeze has postponed stays in the queue, and
+    /// must have no effect.
     pub(crate) fn unschedule(&mut self, at: TimeMs, due: &Due) -> Result<(), StateError> {
         let key = keyspace::due(at, due);
         if self.get(&key)?.is_some() {

@@ -13,12 +13,15 @@ pub(crate) enum ExecError {
 }
 
 impl ExecError {
-    /// Converts to a state error. Use it for automatic payouts of reserved funds. These must never be rejected, so a
-    /// rejection is reported as state corruption.
+    /// Converts to a state error. Use it for automatic payouts of reserved funds. These must never
+    /// be rejected, so a rejection is reported as state corruption.
     pub(crate) fn into_state_error(self, key: &[u8]) -> StateError {
         match self {
             Self::State(error) => error,
-            Self::Rejected(rejection) => StateError::Corrupt { key: hex::encode(key), reason: rejection.to_string() },
+            Self::Rejected(rejection) => StateError::Corrupt {
+                key: hex::encode(key),
+                reason: rejection.to_string(),
+            },
         }
     }
 }

@@ -6,7 +6,11 @@ use crate::working::{ExecError, WorkingState};
 
 impl WorkingState<'_> {
     /// Moves free balance to the treasury.
-    pub(crate) fn pay_treasury(&mut self, from: &AccountId, amount: Uftns) -> Result<(), ExecError> {
+    pub(crate) fn pay_treasury(
+        &mut self,
+        from: &AccountId,
+        amount: Uftns,
+    ) -> Result<(), ExecError> {
         self.debit(from, amount)?;
         self.add_to_treasury(amount)
     }
@@ -15,14 +19,20 @@ impl WorkingState<'_> {
     pub(crate) fn burn(&mut self, from: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         self.debit(from, amount)?;
         let totals = &mut self.globals_mut().totals;
-        totals.burned = totals.burned.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
+        totals.burned = totals
+            .burned
+            .checked_add(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
     /// Adds to the treasury. The caller has taken the amount from another total.
     pub(crate) fn add_to_treasury(&mut self, amount: Uftns) -> Result<(), ExecError> {
         let totals = &mut self.globals_mut().totals;
-        totals.treasury = totals.treasury.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
+        totals.treasury = totals
+            .treasury
+            .checked_add(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
@@ -41,37 +51,67 @@ impl WorkingState<'_> {
     /// Adds to the locked total. Call it when funds move from a pool into a record.
     pub(crate) fn count_locked(&mut self, amount: Uftns) -> Result<(), ExecError> {
         let totals = &mut self.globals_mut().totals;
-        totals.escrows = totals.escrows.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
+        totals.escrows = totals
+            .escrows
+            .checked_add(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
     /// Subtracts from the locked total. Call it when funds leave a record.
     pub(crate) fn uncount_locked(&mut self, amount: Uftns) -> Result<(), ExecError> {
         let totals = &mut self.globals_mut().totals;
-        totals.escrows = totals.escrows.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
+        totals.escrows = totals
+            .escrows
+            .checked_sub(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
     /// Moves free balance to stake. The voting weight is unchanged.
     pub(crate) fn bond(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let account = self.account_mut(id)?;
-        let overdrawn = Rejection::Overdrawn { needed: amount, balance: account.balance };
+        let overdrawn = Rejection::Overdrawn {
+            needed: amount,
+            balance: account.balance,
+        };
         account.balance = account.balance.checked_sub(amount).ok_or(overdrawn)?;
-        account.stake = account.stake.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
+        account.stake = account
+            .stake
+            .checked_add(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         let totals = &mut self.globals_mut().totals;
-        totals.balances = totals.balances.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
-        totals.stakes = totals.stakes.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
+        totals.balances = totals
+            .balances
+            .checked_sub(amount)
+            .ok_or(Rejection::AmountOverflow)?;
+        totals.stakes = totals
+            .stakes
+            .checked_add(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
     /// Moves stake to free balance.
     pub(crate) fn unbond(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let account = self.account_mut(id)?;
-        account.stake = account.stake.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
-        account.balance = account.balance.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
+        account.stake = account
+            .stake
+            .checked_sub(amount)
+            .ok_or(Rejection::AmountOverflow)?;
+        account.balance = account
+            .balance
+            .checked_add(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         let totals = &mut self.globals_mut().totals;
-        totals.stakes = totals.stakes.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
-        totals.balances = totals.balances.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
+        totals.stakes = totals
+            .stakes
+            .checked_sub(amount)
+            .ok_or(Rejection::AmountOverflow)?;
+        totals.balances = totals
+            .balances
+            .checked_add(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
@@ -87,11 +127,22 @@ impl WorkingState<'_> {
         let snapshots = self.globals().snapshots;
         let account = self.account_mut(id)?;
         account.checkpoint(height, snapshots);
-        account.stake = account.stake.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
-        let burned = amount.checked_sub(reward).ok_or(Rejection::AmountOverflow)?;
+        account.stake = account
+            .stake
+            .checked_sub(amount)
+            .ok_or(Rejection::AmountOverflow)?;
+        let burned = amount
+            .checked_sub(reward)
+            .ok_or(Rejection::AmountOverflow)?;
         let totals = &mut self.globals_mut().totals;
-        totals.stakes = totals.stakes.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
-        totals.burned = totals.burned.checked_add(burned).ok_or(Rejection::AmountOverflow)?;
+        totals.stakes = totals
+            .stakes
+            .checked_sub(amount)
+            .ok_or(Rejection::AmountOverflow)?;
+        totals.burned = totals
+            .burned
+            .checked_add(burned)
+            .ok_or(Rejection::AmountOverflow)?;
         self.credit(to, reward)
     }
 }

@@ -1,18 +1,19 @@
 //! Jumps of block time that do not count as elapsed time.
 //!
-//! Block time follows the validators' clocks, so it jumps after an outage, and when most clocks go wrong or are corrected.
+//! Block time follows the validators' clocks, so it jumps after an outage, and when most clocks go
+//! wrong or are corrected.
 
 use super::WorkingState;
 use crate::records::{Due, LeapTotal};
 use crate::state::{StateError, keyspace};
 use crate::types::{PERIOD_MS, TimeMs, period_of};
 
-/// A shorter gap between two blocks is probably downtime. The limit is the same in both directions, so that a wrong
-/// clock and its correction cancel out.
+/// A shorter gap between two blocks is probably downtime. The limit is the same in both directions,
+/// so that a wrong clock and its correction cancel out.
 const LEAP_MIN_MS: u64 = 30 * PERIOD_MS;
 
-/// A jump of block time, forward or back, across which freezes, votes, terms, streams, locked payments, the
-/// quarter and deletions keep their remaining time.
+/// A jump of block time, forward or back, across which freezes, votes, terms, streams, locked
+/// payments, the quarter and deletions keep their remaining time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leap {
     from: TimeMs,
@@ -32,7 +33,10 @@ impl Leap {
         let length_ms = self.to.0.wrapping_sub(self.from.0).cast_signed();
         let total = working.leap_total()?;
         let ahead_ms = total.ahead_ms.saturating_add(length_ms);
-        working.write(keyspace::LEAP_TOTAL.to_vec(), &LeapTotal { ahead_ms, ..total });
+        working.write(
+            keyspace::LEAP_TOTAL.to_vec(),
+            &LeapTotal { ahead_ms, ..total },
+        );
         Ok(())
     }
 
@@ -61,8 +65,9 @@ impl WorkingState<'_> {
         Ok(self.leap_total()?.steady_time(self.now))
     }
 
-    /// Returns the number of the day for daily limits. It never decreases, and increases at each midnight of block time.
-    /// A limit therefore neither renews when the time goes back, nor waits until the time has caught up.
+    /// Returns the number of the day for daily limits. It never decreases, and increases at each
+    /// midnight of block time. A limit therefore neither renews when the time goes back, nor waits
+    /// until the time has caught up.
     pub(crate) fn limit_day(&self) -> Result<u64, StateError> {
         Ok(period_of(self.now).saturating_add(self.leap_total()?.rewound_days))
     }
@@ -72,7 +77,13 @@ impl WorkingState<'_> {
         let total = self.leap_total()?;
         let days = period_of(self.tip.time).saturating_sub(period_of(self.now));
         let rewound_days = total.rewound_days.saturating_add(days);
-        self.write(keyspace::LEAP_TOTAL.to_vec(), &LeapTotal { rewound_days, ..total });
+        self.write(
+            keyspace::LEAP_TOTAL.to_vec(),
+            &LeapTotal {
+                rewound_days,
+                ..total
+            },
+        );
         Ok(())
     }
 

@@ -1,5 +1,5 @@
-//! The working state of an executing block: cached accounts and pending writes. Writes go to a transaction layer, and a
-//! commit merges that layer into the block layer.
+//! The working state of an executing block: cached accounts and pending writes. Writes go to a
+//! transaction layer, and a commit merges that layer into the block layer.
 
 mod accounts;
 mod call;
@@ -23,7 +23,8 @@ use crate::records::{Account, Due, Globals, Quarter, Regions, Tip, Totals};
 use crate::rejection::Rejection;
 use crate::signing::ChainContext;
 use crate::state::{
-    ChangeSet, Entry, StateError, StateRead, decode_record, keyspace, merged_scan, read, read_or_corrupt,
+    ChangeSet, Entry, StateError, StateRead, decode_record, keyspace, merged_scan, read,
+    read_or_corrupt,
 };
 use crate::state_fee::Growth;
 use crate::types::{AccountId, Epoch, Height, NetworkKind, Region, TimeMs, Uftns};
@@ -44,8 +45,8 @@ pub(crate) struct Chain {
     pub(crate) base_fee: BaseFee,
 }
 
-/// Maximum number of accounts to prefetch. This covers a full block of single transfers. A block of batch transfers may
-/// refer to 100 times as many accounts.
+/// Maximum number of accounts to prefetch. This covers a full block of single transfers. A block of
+/// batch transfers may refer to 100 times as many accounts.
 const MAX_FETCHED: usize = 4_000;
 
 #[derive(Debug, Clone)]
@@ -72,11 +73,20 @@ pub(crate) struct WorkingState<'a> {
 }
 
 impl<'a> WorkingState<'a> {
-    pub(crate) fn open(base: &'a dyn StateRead, height: Height, now: TimeMs) -> Result<Self, StateError> {
+    pub(crate) fn open(
+        base: &'a dyn StateRead,
+        height: Height,
+        now: TimeMs,
+    ) -> Result<Self, StateError> {
         let globals: Globals = read_or_corrupt(base, keyspace::GLOBALS)?;
-        let layer = Layer { raw: ChangeSet::new(), globals };
+        let layer = Layer {
+            raw: ChangeSet::new(),
+            globals,
+        };
         let parameters: Parameters = read_or_corrupt(base, keyspace::PARAMETERS)?;
-        let base_fee = read(base, keyspace::BASE_FEE)?.unwrap_or(BaseFee(0)).within(&parameters);
+        let base_fee = read(base, keyspace::BASE_FEE)?
+            .unwrap_or(BaseFee(0))
+            .within(&parameters);
         let chain = Chain {
             context: read_or_corrupt(base, keyspace::CONTEXT)?,
             kind: read(base, keyspace::KIND)?.unwrap_or_default(),
@@ -104,7 +114,8 @@ impl<'a> WorkingState<'a> {
         })
     }
 
-    /// Opens an empty block after the tip, at the tip's time. Queries use it to run the ledger's own rules.
+    /// Opens an empty block after the tip, at the tip's time. Queries use it to run the ledger's
+    /// own rules.
     pub(crate) fn after_tip(base: &'a dyn StateRead) -> Result<Self, StateError> {
         let tip: Tip = read_or_corrupt(base, keyspace::TIP)?;
         Self::open(base, tip.height.next(), tip.time)
@@ -131,7 +142,10 @@ impl<'a> WorkingState<'a> {
     pub(crate) fn into_changes(self) -> ChangeSet {
         let mut changes = self.accounts.records();
         changes.extend(self.block.raw);
-        changes.insert(keyspace::GLOBALS.to_vec(), Some(encode(&self.block.globals)));
+        changes.insert(
+            keyspace::GLOBALS.to_vec(),
+            Some(encode(&self.block.globals)),
+        );
         changes
     }
 
@@ -175,9 +189,14 @@ impl<'a> WorkingState<'a> {
         read(self.base, &keyspace::account(id))
     }
 
-    /// Returns the current quarter's totals and the accounts that the block modified. Changes made to these accounts
-    /// bypass the undo log.
-    pub(crate) fn changed_accounts(&mut self) -> (&mut Quarter, impl Iterator<Item = (&AccountId, &mut Account)>) {
+    /// Returns the current quarter's totals and the accounts that the block modified. Changes made
+    /// to these accounts bypass the undo log.
+    pub(crate) fn changed_accounts(
+        &mut self,
+    ) -> (
+        &mut Quarter,
+        impl Iterator<Item = (&AccountId, &mut Account)>,
+    ) {
         (&mut self.tx.globals.quarter, self.accounts.changed())
     }
 
@@ -214,12 +233,20 @@ impl<'a> WorkingState<'a> {
         }
     }
 
-    pub(crate) fn read<T: BorshDeserialize + BorshSerialize>(&self, key: &[u8]) -> Result<Option<T>, StateError> {
-        self.get(key)?.map(|bytes| decode_record(key, &bytes)).transpose()
+    pub(crate) fn read<T: BorshDeserialize + BorshSerialize>(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<T>, StateError> {
+        self.get(key)?
+            .map(|bytes| decode_record(key, &bytes))
+            .transpose()
     }
 
     /// Reads a record that must exist because another record refers to it.
-    pub(crate) fn must_read<T: BorshDeserialize + BorshSerialize>(&self, key: &[u8]) -> Result<T, StateError> {
+    pub(crate) fn must_read<T: BorshDeserialize + BorshSerialize>(
+        &self,
+        key: &[u8],
+    ) -> Result<T, StateError> {
         self.read(key)?.ok_or_else(|| StateError::Corrupt {
             key: hex::encode(key),
             reason: "a referenced record is missing".into(),
@@ -235,18 +262,33 @@ impl<'a> WorkingState<'a> {
     }
 
     pub(crate) fn scan(&self, prefix: &[u8], limit: usize) -> Result<Vec<Entry>, StateError> {
-        merged_scan(self.base, &[&self.block.raw, &self.tx.raw], prefix, &[], limit)
+        merged_scan(
+            self.base,
+            &[&self.block.raw, &self.tx.raw],
+            prefix,
+            &[],
+            limit,
+        )
     }
 
-    /// Lists up to `limit` records whose key is `prefix` plus an account id, starting after the id `after`.
+    /// Lists up to `limit` records whose key is `prefix` plus an account id, starting after the id
+    /// `after`.
     pub(crate) fn scan_owned<T: BorshDeserialize + BorshSerialize>(
         &self,
         prefix: &[u8],
         after: Option<AccountId>,
         limit: usize,
     ) -> Result<Vec<(AccountId, T)>, StateError> {
-        let from = after.map(|account| keyspace::key(prefix, &[&account.0, &[0]])).unwrap_or_default();
-        let entries = merged_scan(self.base, &[&self.block.raw, &self.tx.raw], prefix, &from, limit)?;
+        let from = after
+            .map(|account| keyspace::key(prefix, &[&account.0, &[0]]))
+            .unwrap_or_default();
+        let entries = merged_scan(
+            self.base,
+            &[&self.block.raw, &self.tx.raw],
+            prefix,
+            &from,
+            limit,
+        )?;
         let record = |(key, value): &Entry| {
             let account = decode_record(key, key.strip_prefix(prefix).unwrap_or_default())?;
             Ok((account, decode_record(key, value)?))
@@ -258,20 +300,25 @@ impl<'a> WorkingState<'a> {
         self.write(keyspace::due(at, due), &());
     }
 
-    // Accounts and funds. All balance changes go through these methods, which update the totals and the voting-weight
-    // history.
+    // Accounts and funds. All balance changes go through these methods, which update the totals and
+    // the voting-weight history.
 
     pub(crate) fn account(&self, id: &AccountId) -> Result<Option<Account>, StateError> {
         Ok(self.peek_account(id)?.map(Cow::into_owned))
     }
 
     /// Like [`WorkingState::account`], but does not copy a cached account.
-    pub(crate) fn peek_account(&self, id: &AccountId) -> Result<Option<Cow<'_, Account>>, StateError> {
+    pub(crate) fn peek_account(
+        &self,
+        id: &AccountId,
+    ) -> Result<Option<Cow<'_, Account>>, StateError> {
         self.accounts.peek_account(self.base, id)
     }
 
     pub(crate) fn attested_region(&self, id: &AccountId) -> Result<Option<Region>, StateError> {
-        Ok(self.peek_account(id)?.and_then(|account| account.attested_region()))
+        Ok(self
+            .peek_account(id)?
+            .and_then(|account| account.attested_region()))
     }
 
     pub(crate) fn regions(&self) -> Result<Regions, StateError> {
@@ -280,7 +327,8 @@ impl<'a> WorkingState<'a> {
 
     /// Prefetches up to `MAX_FETCHED` accounts, which is faster than reading them one by one.
     pub(crate) fn fetch(&mut self, ids: impl Iterator<Item = AccountId>) -> Result<(), StateError> {
-        self.accounts.fetch(self.base, ids.take(MAX_FETCHED).collect())
+        self.accounts
+            .fetch(self.base, ids.take(MAX_FETCHED).collect())
     }
 
     /// Caches a transaction's sender, which is accessed repeatedly.
@@ -288,26 +336,35 @@ impl<'a> WorkingState<'a> {
         self.accounts.begin(self.base, own)
     }
 
-    /// Returns an account for modification, creating it if it is missing. Do not change its balance: the totals would
-    /// not be updated.
+    /// Returns an account for modification, creating it if it is missing. Do not change its
+    /// balance: the totals would not be updated.
     pub(crate) fn account_mut(&mut self, id: &AccountId) -> Result<&mut Account, StateError> {
         self.accounts.change(self.base, id)
     }
 
     /// Like [`WorkingState::account_mut`], for changes that survive a rejection.
-    pub(crate) fn account_mut_no_undo(&mut self, id: &AccountId) -> Result<&mut Account, StateError> {
+    pub(crate) fn account_mut_no_undo(
+        &mut self,
+        id: &AccountId,
+    ) -> Result<&mut Account, StateError> {
         self.accounts.change_no_undo(self.base, id)
     }
 
     /// Adds to an account's balance, creating the account if it is missing.
     pub(crate) fn credit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let totals = &mut self.tx.globals.totals;
-        totals.balances = totals.balances.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
+        totals.balances = totals
+            .balances
+            .checked_add(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         let height = self.height;
         let snapshots = self.tx.globals.snapshots;
         let account = self.account_mut(id)?;
         account.checkpoint(height, snapshots);
-        account.balance = account.balance.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
+        account.balance = account
+            .balance
+            .checked_add(amount)
+            .ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
@@ -318,7 +375,10 @@ impl<'a> WorkingState<'a> {
         // If the debit is rejected, the rollback also removes an account created here.
         let account = self.account_mut(id)?;
         let balance = account.balance;
-        let overdrawn = || Rejection::Overdrawn { needed: amount, balance };
+        let overdrawn = || Rejection::Overdrawn {
+            needed: amount,
+            balance,
+        };
         let rest = balance.checked_sub(amount).ok_or_else(overdrawn)?;
         account.checkpoint(height, snapshots);
         account.balance = rest;
@@ -340,8 +400,14 @@ impl<'a> WorkingState<'a> {
         let share = Uftns(fee.0 >> 1);
         let burned = Uftns(fee.0.saturating_sub(share.0));
         let totals = &mut self.tx.globals.totals;
-        totals.burned = totals.burned.checked_add(burned).ok_or(Rejection::AmountOverflow)?;
-        self.proposer_fees = self.proposer_fees.checked_add(share).ok_or(Rejection::AmountOverflow)?;
+        totals.burned = totals
+            .burned
+            .checked_add(burned)
+            .ok_or(Rejection::AmountOverflow)?;
+        self.proposer_fees = self
+            .proposer_fees
+            .checked_add(share)
+            .ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 

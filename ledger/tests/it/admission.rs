@@ -11,11 +11,17 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{ProposalId, Scope, TimeMs, Uftns};
 
 fn pay(to: &SecretKey, amount: u64) -> Operation {
-    Operation::Transfer(Transfer { to: id_of(to), amount: Uftns(amount), memo: String::new() })
+    Operation::Transfer(Transfer {
+        to: id_of(to),
+        amount: Uftns(amount),
+        memo: String::new(),
+    })
 }
 
 fn assessed(world: &World, signed: SignedTransaction) -> Result<Assessment, Rejection> {
-    assess(&world.state, TimeMs(world.now().0 + 1), &[signed]).unwrap().remove(0)
+    assess(&world.state, TimeMs(world.now().0 + 1), &[signed])
+        .unwrap()
+        .remove(0)
 }
 
 #[test]
@@ -28,10 +34,16 @@ fn future_nonce_does_not_skip_fee_check() {
         tx.sign(&[from])
     };
     let fine = assessed(&world, ahead(&alice(), 9)).unwrap();
-    assert_eq!((fine.next_nonce, fine.payer, fine.fee), (1, id_of(&alice()), Uftns(15)));
+    assert_eq!(
+        (fine.next_nonce, fine.payer, fine.fee),
+        (1, id_of(&alice()), Uftns(15))
+    );
     // An account that holds only 1 uFTNS cannot pay the fee, even with a future nonce.
     let poor = assessed(&world, ahead(&key(77), 9));
-    assert!(matches!(poor, Err(Rejection::FeeUnaffordable { .. })), "{poor:?}");
+    assert!(
+        matches!(poor, Err(Rejection::FeeUnaffordable { .. })),
+        "{poor:?}"
+    );
 }
 
 #[test]
@@ -54,18 +66,36 @@ fn only_executable_transactions_are_urgent() {
     let mut world = World::new();
     let urgency = |world: &World, from: &SecretKey, op| {
         let signed = world.signed(from, op);
-        assert_eq!(assessed(world, signed.clone()).unwrap().urgency, Urgency::None, "not before its signatures hold");
+        assert_eq!(
+            assessed(world, signed.clone()).unwrap().urgency,
+            Urgency::None,
+            "not before its signatures hold"
+        );
         urgency(&world.state, world.now().plus_ms(1), &signed).unwrap()
     };
-    let freeze =
-        Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until: world.now().plus_ms(60_000) });
+    let freeze = Operation::Freeze(Freeze {
+        scope: Scope::Global,
+        reason: "drill".into(),
+        until: world.now().plus_ms(60_000),
+    });
     assert_eq!(urgency(&world, &operator(), freeze.clone()), Urgency::Order);
-    assert_eq!(urgency(&world, &bob(), freeze), Urgency::None, "bob is no operator");
-    let kind = ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::HoldMarginMs, value: 40 }]);
+    assert_eq!(
+        urgency(&world, &bob(), freeze),
+        Urgency::None,
+        "bob is no operator"
+    );
+    let kind = ProposalKind::Parameter(vec![ParameterChange {
+        parameter: Parameter::HoldMarginMs,
+        value: 40,
+    }]);
     world.must(&alice(), Operation::Propose(Propose::new("a change", kind)));
     let vote = |proposal| Operation::Vote(Vote::new(ProposalId(proposal), Choice::Yes));
     assert_eq!(urgency(&world, &bob(), vote(1)), Urgency::Vote);
-    assert_eq!(urgency(&world, &bob(), vote(2)), Urgency::None, "there is no such proposal");
+    assert_eq!(
+        urgency(&world, &bob(), vote(2)),
+        Urgency::None,
+        "there is no such proposal"
+    );
     assert_eq!(urgency(&world, &bob(), pay(&alice(), 1)), Urgency::None);
 }
 

@@ -23,7 +23,9 @@ use mesh30k_ledger::smt::StateProof;
 use mesh30k_ledger::state_receipt::StateReceipt;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction, Transaction};
 use mesh30k_ledger::types::*;
-use mesh30k_ledger::validator_set_change::{BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange};
+use mesh30k_ledger::validator_set_change::{
+    BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange,
+};
 use proptest::prelude::*;
 
 fn task_receipt(world: &World) -> TaskReceipt {
@@ -52,13 +54,31 @@ fn task_receipt(world: &World) -> TaskReceipt {
 fn operations(world: &World) -> Vec<(&'static str, Operation)> {
     let to = id_of(&bob());
     let receipt = task_receipt(world);
-    let change = ParameterChange { parameter: Parameter::HoldMarginMs, value: 40 };
-    let cluster = ClusterId { sector: SectorId(1), index: 2 };
+    let change = ParameterChange {
+        parameter: Parameter::HoldMarginMs,
+        value: 40,
+    };
+    let cluster = ClusterId {
+        sector: SectorId(1),
+        index: 2,
+    };
     vec![
-        ("transfer", Operation::Transfer(Transfer { to, amount: Uftns(5), memo: "rent".into() })),
+        (
+            "transfer",
+            Operation::Transfer(Transfer {
+                to,
+                amount: Uftns(5),
+                memo: "rent".into(),
+            }),
+        ),
         (
             "batch_transfer",
-            Operation::BatchTransfer(BatchTransfer { transfers: vec![TransferItem { to, amount: Uftns(6) }] }),
+            Operation::BatchTransfer(BatchTransfer {
+                transfers: vec![TransferItem {
+                    to,
+                    amount: Uftns(6),
+                }],
+            }),
         ),
         (
             "escrow_open",
@@ -77,16 +97,43 @@ fn operations(world: &World) -> Vec<(&'static str, Operation)> {
         ),
         (
             "escrow_release",
-            Operation::EscrowRelease(EscrowRelease { escrow: Hash::of(b"e"), receipt, deficit_ug: 0, extra_ug: 0 }),
+            Operation::EscrowRelease(EscrowRelease {
+                escrow: Hash::of(b"e"),
+                receipt,
+                deficit_ug: 0,
+                extra_ug: 0,
+            }),
         ),
-        ("register_host", register(Some(node_registration(5)), agents(0..2))),
-        ("propose", Operation::Propose(Propose::new("more", ProposalKind::Parameter(vec![change])))),
-        ("vote", Operation::Vote(mesh30k_ledger::operation::Vote::new(ProposalId(3), Choice::Abstain))),
+        (
+            "register_host",
+            register(Some(node_registration(5)), agents(0..2)),
+        ),
+        (
+            "propose",
+            Operation::Propose(Propose::new("more", ProposalKind::Parameter(vec![change]))),
+        ),
+        (
+            "vote",
+            Operation::Vote(mesh30k_ledger::operation::Vote::new(
+                ProposalId(3),
+                Choice::Abstain,
+            )),
+        ),
         (
             "freeze",
-            Operation::Freeze(Freeze { scope: Scope::Cluster(cluster), reason: "drill".into(), until: TimeMs(11) }),
+            Operation::Freeze(Freeze {
+                scope: Scope::Cluster(cluster),
+                reason: "drill".into(),
+                until: TimeMs(11),
+            }),
         ),
-        ("thaw", Operation::Thaw(Thaw { scope: Scope::Agent(AgentId(4)), reason: "over".into() })),
+        (
+            "thaw",
+            Operation::Thaw(Thaw {
+                scope: Scope::Agent(AgentId(4)),
+                reason: "over".into(),
+            }),
+        ),
     ]
     .into_iter()
     .chain(later_operations(world))
@@ -101,24 +148,71 @@ fn operations(world: &World) -> Vec<(&'static str, Operation)> {
 fn later_operations(world: &World) -> Vec<(&'static str, Operation)> {
     let to = id_of(&bob());
     let vote = |block: &[u8]| common::vote(world.context, 2, 7, block).sign(&key(52));
-    let role = RoleChange { role: ElectedRole::Reviewer, account: to, appointed: true };
-    let import = CreditImport { to, amount_ug: 9, source: "x".into() };
+    let role = RoleChange {
+        role: ElectedRole::Reviewer,
+        account: to,
+        appointed: true,
+    };
+    let import = CreditImport {
+        to,
+        amount_ug: 9,
+        source: "x".into(),
+    };
     let propose = |kind| Operation::Propose(Propose::new("a", kind));
     vec![
-        ("bond", Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(5) })),
-        ("unbond", Operation::Unbond(Unbond { role: StakeRole::Reviewer, amount: Uftns(6) })),
-        ("prove_equivocation", prove(Equivocation::Votes { first: vote(b"a"), second: vote(b"b") })),
-        ("prove_equivocation.headers", prove(two_headers(world.context, 3, 9))),
+        (
+            "bond",
+            Operation::Bond(Bond {
+                role: StakeRole::Host,
+                amount: Uftns(5),
+            }),
+        ),
+        (
+            "unbond",
+            Operation::Unbond(Unbond {
+                role: StakeRole::Reviewer,
+                amount: Uftns(6),
+            }),
+        ),
+        (
+            "prove_equivocation",
+            prove(Equivocation::Votes {
+                first: vote(b"a"),
+                second: vote(b"b"),
+            }),
+        ),
+        (
+            "prove_equivocation.headers",
+            prove(two_headers(world.context, 3, 9)),
+        ),
         (
             "report_intensity",
-            Operation::ReportIntensity(ReportIntensity { zone: "DK-DK1".parse().unwrap(), mg_per_kwh: 7 }),
+            Operation::ReportIntensity(ReportIntensity {
+                zone: "DK-DK1".parse().unwrap(),
+                mg_per_kwh: 7,
+            }),
         ),
-        ("transfer_credits", Operation::TransferCredits(TransferCredits { to, amount_ug: 10 })),
-        ("retire_credits", Operation::RetireCredits(RetireCredits { amount_ug: 11 })),
+        (
+            "transfer_credits",
+            Operation::TransferCredits(TransferCredits { to, amount_ug: 10 }),
+        ),
+        (
+            "retire_credits",
+            Operation::RetireCredits(RetireCredits { amount_ug: 11 }),
+        ),
         ("signal_ready", world.report(1, &key(51))),
         ("propose.office", propose(ProposalKind::Role(role))),
-        ("propose.credit_import", propose(ProposalKind::CreditImport(import))),
-        ("propose.seat", propose(ProposalKind::Seat(SeatChange { node: NodeId(5), key: Some(key(55).public()) }))),
+        (
+            "propose.credit_import",
+            propose(ProposalKind::CreditImport(import)),
+        ),
+        (
+            "propose.seat",
+            propose(ProposalKind::Seat(SeatChange {
+                node: NodeId(5),
+                key: Some(key(55).public()),
+            })),
+        ),
     ]
 }
 
@@ -127,11 +221,31 @@ fn market_operations() -> Vec<(&'static str, Operation)> {
     let to = id_of(&bob());
     let title = String::from("t");
     let about = String::from("a");
-    let content = Content { hash: Hash::of(b"blob"), size: 12 };
-    let terms = ListingTerms { title, about, price: Uftns(13), stock: 14, royalty_ppm: 15, node: Some(NodeId(16)) };
-    let publish =
-        |item| Operation::Publish(Publish { item, terms: terms.clone(), parents: vec![Parent { listing, ppm: 17 }] });
-    let award = AwardTerms { to, amount: Uftns(23), kind: Contribution::Relaying, evidence: Hash::of(b"evidence") };
+    let content = Content {
+        hash: Hash::of(b"blob"),
+        size: 12,
+    };
+    let terms = ListingTerms {
+        title,
+        about,
+        price: Uftns(13),
+        stock: 14,
+        royalty_ppm: 15,
+        node: Some(NodeId(16)),
+    };
+    let publish = |item| {
+        Operation::Publish(Publish {
+            item,
+            terms: terms.clone(),
+            parents: vec![Parent { listing, ppm: 17 }],
+        })
+    };
+    let award = AwardTerms {
+        to,
+        amount: Uftns(23),
+        kind: Contribution::Relaying,
+        evidence: Hash::of(b"evidence"),
+    };
     vec![
         ("publish.model", publish(Item::Model(content))),
         ("publish.data", publish(Item::Data(content))),
@@ -139,10 +253,24 @@ fn market_operations() -> Vec<(&'static str, Operation)> {
         ("publish.agent", publish(Item::Agent("echo".into()))),
         ("publish.credits", publish(Item::Credits)),
         ("unlist", Operation::Unlist(Unlist { listing })),
-        ("buy", Operation::Buy(Buy { listing, quantity: 18, max_price: Uftns(19), deliver_to: Some(NodeId(20)) })),
+        (
+            "buy",
+            Operation::Buy(Buy {
+                listing,
+                quantity: 18,
+                max_price: Uftns(19),
+                deliver_to: Some(NodeId(20)),
+            }),
+        ),
         ("rate", Operation::Rate(Rate { listing, stars: 4 })),
-        ("endorse_award", Operation::EndorseAward(EndorseAward(award))),
-        ("cancel_award", Operation::CancelAward(CancelAward { award: award.id() })),
+        (
+            "endorse_award",
+            Operation::EndorseAward(EndorseAward(award)),
+        ),
+        (
+            "cancel_award",
+            Operation::CancelAward(CancelAward { award: award.id() }),
+        ),
     ]
 }
 
@@ -150,36 +278,93 @@ fn key_operations() -> Vec<(&'static str, Operation)> {
     vec![
         (
             "rotate_key.account",
-            Operation::RotateKey(RotateKey::Account(KeyPolicy::new(2, vec![key(7).public(), key(8).public()]))),
+            Operation::RotateKey(RotateKey::Account(KeyPolicy::new(
+                2,
+                vec![key(7).public(), key(8).public()],
+            ))),
         ),
         (
             "anchor",
             Operation::AttestSector(AttestSector {
                 sector: SectorId(28),
                 period: 29,
-                heads: SectorDigests { registry_root: Hash::of(b"r"), conflicts_head: Hash::of(b"c") },
+                heads: SectorDigests {
+                    registry_root: Hash::of(b"r"),
+                    conflicts_head: Hash::of(b"c"),
+                },
                 away: [NodeId(3), NodeId(9)].into(),
             }),
         ),
-        ("rotate_key.host", Operation::RotateKey(RotateKey::Host(key(7).public()))),
-        ("rotate_key.agent", Operation::RotateKey(RotateKey::Agent { agent: AgentId(27), key: key(8).public() })),
+        (
+            "rotate_key.host",
+            Operation::RotateKey(RotateKey::Host(key(7).public())),
+        ),
+        (
+            "rotate_key.agent",
+            Operation::RotateKey(RotateKey::Agent {
+                agent: AgentId(27),
+                key: key(8).public(),
+            }),
+        ),
     ]
 }
 
 fn declarations() -> Vec<(&'static str, Operation)> {
-    let declare = |what| Operation::Declare(Declare { what, evidence: Hash::of(b"bill") });
-    let signal = SignalEmergency { region: common::region("BD"), kind: Disaster::Flood, until: Some(TimeMs(21)) };
+    let declare = |what| {
+        Operation::Declare(Declare {
+            what,
+            evidence: Hash::of(b"bill"),
+        })
+    };
+    let signal = SignalEmergency {
+        region: common::region("BD"),
+        kind: Disaster::Flood,
+        until: Some(TimeMs(21)),
+    };
     vec![
         ("signal_emergency", Operation::SignalEmergency(signal)),
-        ("declare.region", declare(Declaration::Region(common::region("BD")))),
+        (
+            "declare.region",
+            declare(Declaration::Region(common::region("BD"))),
+        ),
         ("declare.renewable", declare(Declaration::RenewablePpm(46))),
-        ("declare.zone", declare(Declaration::Zone("US-CAL-CISO".parse().unwrap()))),
-        ("declare.hardware", declare(Declaration::Hardware(Hardware { embodied_g: 43, lifespan_h: 44, slots: 45 }))),
-        ("declare.purpose", declare(Declaration::Purpose(Purpose::ClimateScience))),
-        ("attest", Operation::Attest(Attest { account: id_of(&bob()), what: Declaration::RenewablePpm(47) })),
-        ("change_addresses", Operation::ChangeAddresses(ChangeAddresses { addresses: vec!["here".into()] })),
-        ("signal_version", Operation::SignalVersion(SignalVersion { version: 48 })),
-        ("volunteer", Operation::Volunteer(Volunteer { is_volunteer: true })),
+        (
+            "declare.zone",
+            declare(Declaration::Zone("US-CAL-CISO".parse().unwrap())),
+        ),
+        (
+            "declare.hardware",
+            declare(Declaration::Hardware(Hardware {
+                embodied_g: 43,
+                lifespan_h: 44,
+                slots: 45,
+            })),
+        ),
+        (
+            "declare.purpose",
+            declare(Declaration::Purpose(Purpose::ClimateScience)),
+        ),
+        (
+            "attest",
+            Operation::Attest(Attest {
+                account: id_of(&bob()),
+                what: Declaration::RenewablePpm(47),
+            }),
+        ),
+        (
+            "change_addresses",
+            Operation::ChangeAddresses(ChangeAddresses {
+                addresses: vec!["here".into()],
+            }),
+        ),
+        (
+            "signal_version",
+            Operation::SignalVersion(SignalVersion { version: 48 }),
+        ),
+        (
+            "volunteer",
+            Operation::Volunteer(Volunteer { is_volunteer: true }),
+        ),
         (
             "report_lost_sector",
             Operation::ReportLostSector(ReportLostSector {
@@ -197,9 +382,20 @@ fn escrow_operations(world: &World) -> Vec<(&'static str, Operation)> {
     let mandate = tasks::mandate_terms(world).sign(&world.context, &[&alice()]);
     vec![
         ("escrow_open.mandate", tasks::open_with(world, &mandate, 2)),
-        ("reveal_keys", crate::locked_payments::reveal(&[(Hash::of(b"payment"), Hash::of(b"key"))])),
-        ("escrow_cancel", Operation::EscrowCancel(EscrowCancel { escrow: Hash::of(b"e") })),
-        ("prove_false_receipt", Operation::ProveFalseReceipt(tasks::false_receipt(world, task_receipt(world), &[2]))),
+        (
+            "reveal_keys",
+            crate::locked_payments::reveal(&[(Hash::of(b"payment"), Hash::of(b"key"))]),
+        ),
+        (
+            "escrow_cancel",
+            Operation::EscrowCancel(EscrowCancel {
+                escrow: Hash::of(b"e"),
+            }),
+        ),
+        (
+            "prove_false_receipt",
+            Operation::ProveFalseReceipt(tasks::false_receipt(world, task_receipt(world), &[2])),
+        ),
     ]
 }
 
@@ -210,7 +406,8 @@ fn story() -> (World, Block, Receipt) {
         world.signed(&operator(), operations(&world).remove(5).1),
     ];
     let (block, execution) = world.run(10, transactions);
-    let receipt = Receipt::build(&block, &execution, world.finality(&block, &execution), 0).unwrap();
+    let receipt =
+        Receipt::build(&block, &execution, world.finality(&block, &execution), 0).unwrap();
     (world, block, receipt)
 }
 
@@ -221,7 +418,11 @@ fn state_receipt(world: &World, receipt: &Receipt) -> StateReceipt {
 
 fn handover(world: &World, receipt: &Receipt) -> ValidatorSetChange {
     let base = receipt.finality.certificate.clone();
-    let retained = vec![BlockResult { height: Height(2), block: Hash::of(b"block"), commitment: Hash::of(b"result") }];
+    let retained = vec![BlockResult {
+        height: Height(2),
+        block: Hash::of(b"block"),
+        commitment: Hash::of(b"result"),
+    }];
     let terms = RestartTerms {
         context: base.context,
         base,
@@ -234,30 +435,57 @@ fn handover(world: &World, receipt: &Receipt) -> ValidatorSetChange {
         valid_until: TimeMs(9),
     };
     let signature = operator().sign(terms.signing_hash().as_bytes());
-    let signatures = vec![KeyedSignature { key: operator().public(), signature }];
-    let operators = Box::new(OperatorsProof::build(&world.state, receipt.finality.commitment).unwrap());
-    ValidatorSetChange::Restart(SignedRestartTerms { terms, operators, signatures })
+    let signatures = vec![KeyedSignature {
+        key: operator().public(),
+        signature,
+    }];
+    let operators =
+        Box::new(OperatorsProof::build(&world.state, receipt.finality.commitment).unwrap());
+    ValidatorSetChange::Restart(SignedRestartTerms {
+        terms,
+        operators,
+        signatures,
+    })
 }
 
 #[test]
 fn golden_bytes() {
     let (world, block, receipt) = story();
     let mut lines = Vec::new();
-    let mut line = |name: &str, bytes: Vec<u8>| lines.push(format!("{name} {}", hex::encode(bytes)));
+    let mut line =
+        |name: &str, bytes: Vec<u8>| lines.push(format!("{name} {}", hex::encode(bytes)));
     for (name, op) in operations(&World::new()) {
         line(&format!("operation.{name}"), encode(&op));
     }
     for op in common::mesh::examples(&common::mesh::mesh(1)) {
-        line(&format!("operation.{}", op.name().replace(' ', "_")), encode(&op));
+        line(
+            &format!("operation.{}", op.name().replace(' ', "_")),
+            encode(&op),
+        );
     }
     let signed = &block.transactions[0];
     line("transaction.signed", encode(signed));
     line("transaction.id", encode(&signed.id()));
-    line("transaction.signing_hash", encode(&signed.tx.signing_hash()));
+    line(
+        "transaction.signing_hash",
+        encode(&signed.tx.signing_hash()),
+    );
     line("header", encode(&block.header));
     line("header.id", encode(&block.id()));
-    line("vote", encode(&receipt.finality.certificate.vote_of(NodeId(1))));
-    line("vote.signing_hash", encode(&receipt.finality.certificate.vote_of(NodeId(1)).signing_hash()));
+    line(
+        "vote",
+        encode(&receipt.finality.certificate.vote_of(NodeId(1))),
+    );
+    line(
+        "vote.signing_hash",
+        encode(
+            &receipt
+                .finality
+                .certificate
+                .vote_of(NodeId(1))
+                .signing_hash(),
+        ),
+    );
     line("certificate", encode(&receipt.finality.certificate));
     line("commitment", encode(&receipt.finality.commitment));
     line("validators.hash", encode(&world.genesis.validators.hash()));
@@ -271,7 +499,8 @@ fn golden_bytes() {
     insta::assert_snapshot!(lines.join("\n"));
 }
 
-/// Computes the id, signing message and Merkle leaf from their documented definitions, as an independent wallet would.
+/// Computes the id, signing message and Merkle leaf from their documented definitions, as an
+/// independent wallet would.
 #[test]
 fn transaction_hashes_match_documentation() {
     let (_, block, _) = story();
@@ -282,7 +511,10 @@ fn transaction_hashes_match_documentation() {
     let message = derive("mesh30k transaction v2", &[&context, id.as_bytes()]);
     let rest = encode(signed).split_off(encode(&signed.tx).len());
     let leaf = derive("mesh30k transaction leaf v2", &[id.as_bytes(), &rest]);
-    assert_eq!((signed.id(), signed.tx.signing_hash(), signed.leaf()), (id, message, leaf));
+    assert_eq!(
+        (signed.id(), signed.tx.signing_hash(), signed.leaf()),
+        (id, message, leaf)
+    );
     assert_eq!(signed.digests().bytes, signed.to_bytes().len());
 }
 
@@ -300,11 +532,23 @@ fn strict<T: BorshSerialize + BorshDeserialize + PartialEq + std::fmt::Debug>(va
     let bytes = encode(value);
     assert_eq!(decode::<T>(&bytes, bytes.len()).as_ref(), Ok(value));
     for end in 0..bytes.len() {
-        assert!(matches!(decode::<T>(&bytes[..end], bytes.len()), Err(CodecError::Malformed { .. })), "cut at {end}");
+        assert!(
+            matches!(
+                decode::<T>(&bytes[..end], bytes.len()),
+                Err(CodecError::Malformed { .. })
+            ),
+            "cut at {end}"
+        );
     }
     let longer = [bytes.as_slice(), &[0]].concat();
-    assert_eq!(decode::<T>(&longer, longer.len()), Err(CodecError::Trailing { extra: 1 }));
-    let too_long = Err(CodecError::TooLong { bytes: bytes.len(), max: bytes.len() - 1 });
+    assert_eq!(
+        decode::<T>(&longer, longer.len()),
+        Err(CodecError::Trailing { extra: 1 })
+    );
+    let too_long = Err(CodecError::TooLong {
+        bytes: bytes.len(),
+        max: bytes.len() - 1,
+    });
     assert_eq!(decode::<T>(&bytes, bytes.len() - 1), too_long);
 }
 
@@ -395,7 +639,16 @@ proptest! {
 fn parses_human_readable_values() {
     assert_eq!("12.5FTNS".parse::<Uftns>(), Ok(Uftns(12_500_000)));
     assert_eq!("12.5".parse::<Uftns>(), Ok(Uftns(12_500_000)));
-    for wrong in ["", ".", "1.", "-1", "1e3", "0.0000001", "18446744073709.551616", "+1"] {
+    for wrong in [
+        "",
+        ".",
+        "1.",
+        "-1",
+        "1e3",
+        "0.0000001",
+        "18446744073709.551616",
+        "+1",
+    ] {
         assert!(wrong.parse::<Uftns>().is_err(), "{wrong}");
     }
     for text in ["global", "sector:3", "cluster:3-4", "agent:5"] {
@@ -403,11 +656,18 @@ fn parses_human_readable_values() {
     }
     assert!("Sector:3".parse::<Scope>().is_err());
     assert!("de".parse::<Region>().is_err());
-    assert!(ChainId::new("A").is_err() && ChainId::new("").is_err() && ChainId::new(&"a".repeat(33)).is_err());
+    assert!(
+        ChainId::new("A").is_err()
+            && ChainId::new("").is_err()
+            && ChainId::new(&"a".repeat(33)).is_err()
+    );
 }
 
 #[test]
 fn oversized_transaction_is_rejected_before_decoding() {
     let bytes = vec![0_u8; MAX_TRANSACTION_BYTES + 1];
-    assert!(matches!(SignedTransaction::from_bytes(&bytes), Err(CodecError::TooLong { .. })));
+    assert!(matches!(
+        SignedTransaction::from_bytes(&bytes),
+        Err(CodecError::TooLong { .. })
+    ));
 }

@@ -2,7 +2,9 @@
 
 use mesh30k_ledger::features::awards::AwardTerms;
 use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, EnergyMethod, TaskReport};
-use mesh30k_ledger::operation::{CancelAward, EndorseAward, EscrowOpen, EscrowRelease, Operation, PartReleased};
+use mesh30k_ledger::operation::{
+    CancelAward, EndorseAward, EscrowOpen, EscrowRelease, Operation, PartReleased,
+};
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{Contribution, Declaration, Hardware, Purpose, Uftns};
 
@@ -20,8 +22,13 @@ fn step(
 ) {
     let signed = world.signed(who, op);
     let (block, execution) = world.run(after_ms, vec![signed]);
-    assert!(execution.outcomes[0].is_executed(), "{:?}", execution.outcomes);
-    sums.add_block(&world.state, &block, &execution.outcomes).unwrap();
+    assert!(
+        execution.outcomes[0].is_executed(),
+        "{:?}",
+        execution.outcomes
+    );
+    sums.add_block(&world.state, &block, &execution.outcomes)
+        .unwrap();
 }
 
 fn check_funds(world: &World, sums: &CarbonReport) {
@@ -34,34 +41,72 @@ fn check_funds(world: &World, sums: &CarbonReport) {
 fn report_sums_released_parts() {
     let mut world = mesh(World::new());
     let mut sums = CarbonReport::default();
-    let hardware = Hardware { embodied_g: 3_600, lifespan_h: 1_000, slots: 2 };
-    step(&mut world, &mut sums, 10, &key(1), declare(Declaration::Hardware(hardware)));
-    let open = EscrowOpen { purpose: Purpose::ClimateScience, ..escrow_terms(&world, 3, 600_000) };
+    let hardware = Hardware {
+        embodied_g: 3_600,
+        lifespan_h: 1_000,
+        slots: 2,
+    };
+    step(
+        &mut world,
+        &mut sums,
+        10,
+        &key(1),
+        declare(Declaration::Hardware(hardware)),
+    );
+    let open = EscrowOpen {
+        purpose: Purpose::ClimateScience,
+        ..escrow_terms(&world, 3, 600_000)
+    };
     let (escrow, _) = world.must(&alice(), Operation::EscrowOpen(open));
-    let measured = TaskReport { energy_method: EnergyMethod::Counters, ..report(0) };
+    let measured = TaskReport {
+        energy_method: EnergyMethod::Counters,
+        ..report(0)
+    };
     let first = release(&world, escrow, measured);
     step(&mut world, &mut sums, 10, &alice(), first);
     let second = release(&world, escrow, report(1));
     step(&mut world, &mut sums, 10, &alice(), second);
 
     let total = sums.total();
-    // Two parts of 5 units and 90.014 J each. Each is charged for 4,751 ug; the grid intensity alone gives 9,502 ug.
-    assert_eq!((total.parts, total.units, total.energy_mj, total.reported_mj), (2, 10, 180_028, 180_000));
-    assert_eq!((total.carbon_ug, total.location_ug, total.baseline_ug), (9_502, 19_004, 3_502));
-    assert_eq!((total.base_uftns, total.carbon_uftns, total.premium_uftns), (10_000, 952, 0));
+    // Two parts of 5 units and 90.014 J each. Each is charged for 4,751 ug; the grid intensity
+    // alone gives 9,502 ug.
+    assert_eq!(
+        (total.parts, total.units, total.energy_mj, total.reported_mj),
+        (2, 10, 180_028, 180_000)
+    );
+    assert_eq!(
+        (total.carbon_ug, total.location_ug, total.baseline_ug),
+        (9_502, 19_004, 3_502)
+    );
+    assert_eq!(
+        (total.base_uftns, total.carbon_uftns, total.premium_uftns),
+        (10_000, 952, 0)
+    );
     // Alice is in Kenya, and so does not pay the premium of 20 %.
     assert_eq!(total.waived_premium_uftns, 2_000);
-    // The hardware has 3.6 kg of embodied carbon, a 1,000-hour lifespan and capacity for 2 parts at once. A part that
-    // runs for 1 ms therefore accounts for 0.5 ug, which is rounded up.
-    assert_eq!((total.embodied_ug, total.sci_ug_per_part()), (2, Some(9_503)));
+    // The hardware has 3.6 kg of embodied carbon, a 1,000-hour lifespan and capacity for 2 parts at
+    // once. A part that runs for 1 ms therefore accounts for 0.5 ug, which is rounded up.
+    assert_eq!(
+        (total.embodied_ug, total.sci_ug_per_part()),
+        (2, Some(9_503))
+    );
     assert_eq!(total.mean_mg_per_kwh(), Some(380_020));
-    assert_eq!((total.renewable_mj, total.measured_mj, total.unmetered_parts), (90_014, 90_000, 0));
+    assert_eq!(
+        (total.renewable_mj, total.measured_mj, total.unmetered_parts),
+        (90_014, 90_000, 0)
+    );
     assert_eq!(total.avoided_ug(), -6_000);
     let methods = sums.by(|key| key.method);
-    assert_eq!(methods.keys().copied().collect::<Vec<_>>(), [EnergyMethod::Counters, EnergyMethod::Tdp]);
+    assert_eq!(
+        methods.keys().copied().collect::<Vec<_>>(),
+        [EnergyMethod::Counters, EnergyMethod::Tdp]
+    );
     let purposes = sums.by(|key| (key.requester, key.requester_region, key.purpose));
     let expected = (id_of(&alice()), Some(region("KE")), Purpose::ClimateScience);
-    assert_eq!(purposes.into_iter().collect::<Vec<_>>(), [(expected, total)]);
+    assert_eq!(
+        purposes.into_iter().collect::<Vec<_>>(),
+        [(expected, total)]
+    );
     check_funds(&world, &sums);
 }
 
@@ -70,25 +115,50 @@ fn waived_premium_is_what_others_pay() {
     let mut world = world();
     let [(waived, inside), (unwaived, outside)] = [alice(), bob()].map(|requester| {
         let price = task(&mut world, &requester, Uftns(1_001), report(0)).price;
-        (query::waived_premium(&world.state, &id_of(&requester), &price).unwrap(), price.premium)
+        (
+            query::waived_premium(&world.state, &id_of(&requester), &price).unwrap(),
+            price.premium,
+        )
     });
-    assert_eq!([waived, inside, unwaived, outside], [Uftns(201), Uftns::ZERO, Uftns::ZERO, Uftns(201)]);
+    assert_eq!(
+        [waived, inside, unwaived, outside],
+        [Uftns(201), Uftns::ZERO, Uftns::ZERO, Uftns(201)]
+    );
 }
 
 #[test]
 fn size_of_a_model_changes_the_footprint_but_no_payment() {
     let pay = |energy_method, energy_mj| {
         let mut world = world();
-        task(&mut world, &bob(), Uftns(10_000), TaskReport { fuel: 0, energy_mj, energy_method, ..report(0) })
+        task(
+            &mut world,
+            &bob(),
+            Uftns(10_000),
+            TaskReport {
+                fuel: 0,
+                energy_mj,
+                energy_method,
+                ..report(0)
+            },
+        )
     };
     // The part has 300 tokens.
     let usual = pay(EnergyMethod::ClassDefault, 1);
     assert_eq!(usual.footprint.energy_mj, 90_000);
-    assert!(usual.credits_ug > 0 && !usual.price.carbon.is_zero(), "{usual:?}");
+    assert!(
+        usual.credits_ug > 0 && !usual.price.carbon.is_zero(),
+        "{usual:?}"
+    );
     for (claimed_mj, counted_mj) in [(0, 300), (15_000, 15_000), (u64::MAX, 30_000_000)] {
         let sized = pay(EnergyMethod::PerToken, claimed_mj);
         assert_eq!(sized.footprint.energy_mj, counted_mj);
-        assert_eq!(PartReleased { footprint: usual.footprint, ..sized }, usual);
+        assert_eq!(
+            PartReleased {
+                footprint: usual.footprint,
+                ..sized
+            },
+            usual
+        );
     }
 }
 
@@ -99,10 +169,24 @@ fn avoided_emissions_are_net_of_extra_runs_up_to_a_limit() {
         let mut world = mesh(World::new());
         let mut sums = CarbonReport::default();
         let escrow = open(&mut world, 1, 60_000);
-        let release = EscrowRelease { escrow, receipt: receipt(&world, report(0)), deficit_ug: 0, extra_ug };
-        step(&mut world, &mut sums, 10, &alice(), Operation::EscrowRelease(release));
+        let release = EscrowRelease {
+            escrow,
+            receipt: receipt(&world, report(0)),
+            deficit_ug: 0,
+            extra_ug,
+        };
+        step(
+            &mut world,
+            &mut sums,
+            10,
+            &alice(),
+            Operation::EscrowRelease(release),
+        );
         let total = sums.total();
-        assert_eq!((total.carbon_ug, total.extra_carbon_ug), (4_751 + counted_ug, counted_ug));
+        assert_eq!(
+            (total.carbon_ug, total.extra_carbon_ug),
+            (4_751 + counted_ug, counted_ug)
+        );
         assert_eq!(total.avoided_ug(), -3_000 - i128::from(counted_ug));
         check_funds(&world, &sums);
     }
@@ -117,7 +201,14 @@ fn invented_work_with_an_unpaid_charge_counts_as_unmetered() {
     invented.tokens = u64::MAX;
     let release = crate::common::economy::release(&world, escrow, invented);
     step(&mut world, &mut sums, 10, &alice(), release);
-    assert_eq!((sums.total().unmetered_parts, sums.total().carbon_ug, sums.total().baseline_ug), (1, 0, 0));
+    assert_eq!(
+        (
+            sums.total().unmetered_parts,
+            sums.total().carbon_ug,
+            sums.total().baseline_ug
+        ),
+        (1, 0, 0)
+    );
 }
 
 #[test]
@@ -130,12 +221,15 @@ fn merged_pages_equal_full_report() {
         let op = release(&world, escrow, report(part));
         let signed = world.signed(&alice(), op);
         let (block, execution) = world.run(600_000, vec![signed]);
-        whole.add_block(&world.state, &block, &execution.outcomes).unwrap();
+        whole
+            .add_block(&world.state, &block, &execution.outcomes)
+            .unwrap();
         if part % 7 == 0 {
             pages.push(CarbonReport::default());
         }
         let page = pages.last_mut().unwrap();
-        page.add_block(&world.state, &block, &execution.outcomes).unwrap();
+        page.add_block(&world.state, &block, &execution.outcomes)
+            .unwrap();
     }
     let mut merged = CarbonReport::default();
     for row in pages.iter().flat_map(CarbonReport::rows) {
@@ -162,16 +256,28 @@ fn carbon_pool_reconciles_at_every_stage_of_an_award() {
     for kind in [Contribution::Climate, Contribution::Data] {
         for (reviewers, is_canceled) in [(2..3, true), (2..4, true), (2..4, false)] {
             amount += 1;
-            let terms = AwardTerms { kind, ..award(&bob(), Uftns(amount)) };
-            let endorsements = reviewers.map(|number| (key(number), Operation::EndorseAward(EndorseAward(terms))));
-            let cancel = is_canceled.then(|| (operator(), Operation::CancelAward(CancelAward { award: terms.id() })));
+            let terms = AwardTerms {
+                kind,
+                ..award(&bob(), Uftns(amount))
+            };
+            let endorsements =
+                reviewers.map(|number| (key(number), Operation::EndorseAward(EndorseAward(terms))));
+            let cancel = is_canceled.then(|| {
+                (
+                    operator(),
+                    Operation::CancelAward(CancelAward { award: terms.id() }),
+                )
+            });
             for (who, op) in endorsements.chain(cancel) {
                 step(&mut world, &mut sums, 10, &who, op);
                 check_funds(&world, &sums);
             }
         }
     }
-    assert_eq!((sums.awards().queued_uftns, sums.awards().returned_uftns), (5, 2));
+    assert_eq!(
+        (sums.awards().queued_uftns, sums.awards().returned_uftns),
+        (5, 2)
+    );
 }
 
 #[test]
@@ -182,7 +288,8 @@ fn report_of_an_old_block_does_not_need_its_escrow() {
     let (block, execution) = world.run(10, vec![signed]);
     let rows = |world: &World| {
         let mut sums = CarbonReport::per_task();
-        sums.add_block(&world.state, &block, &execution.outcomes).unwrap();
+        sums.add_block(&world.state, &block, &execution.outcomes)
+            .unwrap();
         sums.rows().collect::<Vec<_>>()
     };
     let before = rows(&world);

@@ -1,11 +1,13 @@
-//! Property test: random blocks are checked against an auditor that predicts every balance without using the ledger's
-//! arithmetic.
+//! Property test: random blocks are checked against an auditor that predicts every balance without
+//! using the ledger's arithmetic.
 
 use crate::common::{self, World, alice, bob, id_of, key, operator};
 use mesh30k_ledger::execute::execute;
 use mesh30k_ledger::features::governance::{ParameterChange, ProposalKind};
 use mesh30k_ledger::keys::SecretKey;
-use mesh30k_ledger::operation::{BatchTransfer, EscrowOpen, Operation, Propose, Transfer, TransferItem};
+use mesh30k_ledger::operation::{
+    BatchTransfer, EscrowOpen, Operation, Propose, Transfer, TransferItem,
+};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::transaction::Transaction;
@@ -30,7 +32,9 @@ impl Auditor {
     }
 
     fn time_passes(&mut self, now: u64) {
-        let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.escrows).into_iter().partition(|e| e.0 <= now);
+        let (due, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.escrows)
+            .into_iter()
+            .partition(|e| e.0 <= now);
         self.escrows = later;
         for (_, owner, amount) in due {
             *self.balance(owner) += amount;
@@ -45,11 +49,18 @@ impl Auditor {
         paid == weight
     }
 
-    fn predict(&mut self, from: AccountId, action: &Action, people: &[SecretKey], now: u64) -> bool {
+    fn predict(
+        &mut self,
+        from: AccountId,
+        action: &Action,
+        people: &[SecretKey],
+        now: u64,
+    ) -> bool {
         let to = |at: usize| id_of(&people[at % people.len()]);
         match action {
             Action::Pay(at, amount) => {
-                if !self.fee(from, 15) || *amount == 0 || *self.balance(from) < i128::from(*amount) {
+                if !self.fee(from, 15) || *amount == 0 || *self.balance(from) < i128::from(*amount)
+                {
                     return false;
                 }
                 *self.balance(from) -= i128::from(*amount);
@@ -74,7 +85,12 @@ impl Auditor {
             }
             Action::Escrow(parts, amount, ms) => {
                 let locked = i128::from(*parts) * i128::from(*amount) * 2;
-                if !self.fee(from, 20) || *parts == 0 || *amount == 0 || *ms == 0 || *self.balance(from) < locked {
+                if !self.fee(from, 20)
+                    || *parts == 0
+                    || *amount == 0
+                    || *ms == 0
+                    || *self.balance(from) < locked
+                {
                     return false;
                 }
                 *self.balance(from) -= locked;
@@ -104,12 +120,19 @@ enum Action {
 fn operation(action: &Action, people: &[SecretKey], now: u64) -> Operation {
     let to = |at: usize| id_of(&people[at % people.len()]);
     match action {
-        Action::Pay(at, amount) => {
-            Operation::Transfer(Transfer { to: to(*at), amount: Uftns(*amount), memo: String::new() })
-        }
+        Action::Pay(at, amount) => Operation::Transfer(Transfer {
+            to: to(*at),
+            amount: Uftns(*amount),
+            memo: String::new(),
+        }),
         Action::Batch(items) => {
-            let transfers =
-                items.iter().map(|(at, amount)| TransferItem { to: to(*at), amount: Uftns(*amount) }).collect();
+            let transfers = items
+                .iter()
+                .map(|(at, amount)| TransferItem {
+                    to: to(*at),
+                    amount: Uftns(*amount),
+                })
+                .collect();
             Operation::BatchTransfer(BatchTransfer { transfers })
         }
         Action::Escrow(parts, amount, ms) => Operation::EscrowOpen(EscrowOpen {
@@ -125,7 +148,10 @@ fn operation(action: &Action, people: &[SecretKey], now: u64) -> Operation {
             purpose: Purpose::default(),
         }),
         Action::Propose => {
-            let change = ParameterChange { parameter: Parameter::HoldMarginMs, value: 1 };
+            let change = ParameterChange {
+                parameter: Parameter::HoldMarginMs,
+                value: 1,
+            };
             Operation::Propose(Propose::new("t", ProposalKind::Parameter(vec![change])))
         }
     }
@@ -163,7 +189,8 @@ proptest! {
             for (who, action) in &steps {
                 let from = id_of(&people[*who]);
                 let known = query::account(&world.state, &from).unwrap().is_some();
-                // Skip senders that have no account at the start of the block. Other tests cover that case.
+                // Skip senders that have no account at the start of the block. Other tests cover
+                // that case.
                 if !known {
                     continue;
                 }

@@ -8,7 +8,9 @@ use mesh30k_ledger::features::escrow::{MandateTerms, TaskReport};
 use mesh30k_ledger::features::governance::{CreditImport, ProposalKind, ProposalStatus};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::keys::SecretKey;
-use mesh30k_ledger::operation::{EscrowOpen, EscrowRelease, Operation, RetireCredits, TransferCredits};
+use mesh30k_ledger::operation::{
+    EscrowOpen, EscrowRelease, Operation, RetireCredits, TransferCredits,
+};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Declaration, Uftns};
@@ -22,7 +24,10 @@ fn earn(world: &mut World, requester: &SecretKey) -> u64 {
 }
 
 fn held(world: &World, who: &SecretKey) -> u64 {
-    query::credits(&world.state, &id_of(who)).unwrap().unwrap_or_default().held_ug
+    query::credits(&world.state, &id_of(who))
+        .unwrap()
+        .unwrap_or_default()
+        .held_ug
 }
 
 const fn retire(amount_ug: u64) -> Operation {
@@ -32,11 +37,22 @@ const fn retire(amount_ug: u64) -> Operation {
 #[test]
 fn only_savings_on_another_attested_host_earn_credits() {
     let mut world = world();
-    assert_eq!((earn(&mut world, &bob()), held(&world, &bob())), (SAVED_UG, SAVED_UG));
-    assert_eq!(earn(&mut world, &alice()), 0, "Kenya's grid is cleaner than the host");
+    assert_eq!(
+        (earn(&mut world, &bob()), held(&world, &bob())),
+        (SAVED_UG, SAVED_UG)
+    );
+    assert_eq!(
+        earn(&mut world, &alice()),
+        0,
+        "Kenya's grid is cleaner than the host"
+    );
     assert_eq!(earn(&mut world, &key(1)), 0, "own node");
     world.must(&key(1), declare(Declaration::Region(region("FR"))));
-    assert_eq!(earn(&mut world, &bob()), 0, "the host's location is no longer attested");
+    assert_eq!(
+        earn(&mut world, &bob()),
+        0,
+        "the host's location is no longer attested"
+    );
     let mut free = world_with(|genesis| genesis.parameters.set(Parameter::CarbonPrice, 0));
     assert_eq!(earn(&mut free, &bob()), 0, "no carbon price");
 }
@@ -48,7 +64,15 @@ fn credits_need_a_saving_beyond_the_deficit_of_the_task() {
         let open = one_part(&world, PART);
         let (escrow, _) = world.must(&bob(), Operation::EscrowOpen(open));
         let receipt = receipt(&world, report(0));
-        world.must(&bob(), Operation::EscrowRelease(EscrowRelease { escrow, receipt, deficit_ug, extra_ug: 0 }));
+        world.must(
+            &bob(),
+            Operation::EscrowRelease(EscrowRelease {
+                escrow,
+                receipt,
+                deficit_ug,
+                extra_ug: 0,
+            }),
+        );
         assert_eq!(held(&world, &bob()), credits_ug);
     }
 }
@@ -57,20 +81,43 @@ fn credits_need_a_saving_beyond_the_deficit_of_the_task() {
 fn credits_are_transferred_sold_and_retired_once() {
     let mut world = world();
     earn(&mut world, &bob());
-    let give = |to: &SecretKey, amount_ug| Operation::TransferCredits(TransferCredits { to: id_of(to), amount_ug });
+    let give = |to: &SecretKey, amount_ug| {
+        Operation::TransferCredits(TransferCredits {
+            to: id_of(to),
+            amount_ug,
+        })
+    };
     assert_eq!(world.refusal(&bob(), give(&bob(), 1)), "self_reference");
-    for (amount_ug, code) in [(0, "out_of_bounds"), (SAVED_UG + 1, "credits_short"), (u64::MAX, "credits_short")] {
-        assert_eq!([give(&alice(), amount_ug), retire(amount_ug)].map(|op| world.refusal(&bob(), op)), [code; 2]);
+    for (amount_ug, code) in [
+        (0, "out_of_bounds"),
+        (SAVED_UG + 1, "credits_short"),
+        (u64::MAX, "credits_short"),
+    ] {
+        assert_eq!(
+            [give(&alice(), amount_ug), retire(amount_ug)].map(|op| world.refusal(&bob(), op)),
+            [code; 2]
+        );
     }
     let sale = publish(&mut world, &bob(), offer(Item::Credits, 80_000, 4_000, 0));
     // 3,001 ug at 0.08 FTNS/g cost 240.08 uFTNS. The price and the fee round up.
-    assert_eq!(gains(&mut world, [alice(), bob()], |world| _ = world.must(&alice(), buy(sale, 3_001))), [-244, 241]);
+    assert_eq!(
+        gains(&mut world, [alice(), bob()], |world| _ =
+            world.must(&alice(), buy(sale, 3_001))),
+        [-244, 241]
+    );
     world.must(&bob(), give(&alice(), 1_000));
-    assert_eq!(world.refusal(&alice(), buy(sale, 999)), "credits_short", "the seller has given them away");
+    assert_eq!(
+        world.refusal(&alice(), buy(sale, 999)),
+        "credits_short",
+        "the seller has given them away"
+    );
     world.must(&alice(), retire(4_001));
     assert_eq!(world.refusal(&alice(), retire(1)), "credits_short");
     let totals = query::credit_totals(&world.state).unwrap();
-    assert_eq!((totals.issued_ug, totals.held_ug, totals.retired_ug), (SAVED_UG, 750, 4_001));
+    assert_eq!(
+        (totals.issued_ug, totals.held_ug, totals.retired_ug),
+        (SAVED_UG, 750, 4_001)
+    );
     assert_eq!(query::credit_accounts(&world.state, 9).unwrap().len(), 2);
 }
 
@@ -78,26 +125,47 @@ fn credits_are_transferred_sold_and_retired_once() {
 fn imported_and_retired_credits_offset_charges_once() {
     let mut world = world();
     let import = |amount_ug, source: &str| {
-        ProposalKind::CreditImport(CreditImport { to: id_of(&operator()), amount_ug, source: source.into() })
+        ProposalKind::CreditImport(CreditImport {
+            to: id_of(&operator()),
+            amount_ug,
+            source: source.into(),
+        })
     };
     for kind in [import(0, "x"), import(u64::MAX, "x"), import(1, "")] {
         assert_eq!(world.refusal(&alice(), propose(kind)), "out_of_bounds");
     }
-    assert_eq!(world.pass(import(7_000, "registry X, 1 to 7")).status, ProposalStatus::Executed);
+    assert_eq!(
+        world.pass(import(7_000, "registry X, 1 to 7")).status,
+        ProposalStatus::Executed
+    );
     assert_eq!(held(&world, &operator()), 7_000);
     world.must(&operator(), retire(6_000));
     let parts = [(); 3].map(|()| task(&mut world, &operator(), PART, report(0)));
-    assert_eq!(parts.map(|part| (part.offset_ug, part.price.carbon.0)), [(4_751, 0), (1_249, 351), (0, 476)]);
-    assert_eq!(parts.map(|part| part.footprint.carbon_ug), [4_751; 3], "an offset does not hide the emissions");
+    assert_eq!(
+        parts.map(|part| (part.offset_ug, part.price.carbon.0)),
+        [(4_751, 0), (1_249, 351), (0, 476)]
+    );
+    assert_eq!(
+        parts.map(|part| part.footprint.carbon_ug),
+        [4_751; 3],
+        "an offset does not hide the emissions"
+    );
 }
 
 #[test]
 fn spender_cannot_use_more_retired_credits_than_its_mandate_is_worth() {
     let mut world = world();
-    let import = CreditImport { to: id_of(&alice()), amount_ug: 1_000_000_000, source: "registry X".into() };
+    let import = CreditImport {
+        to: id_of(&alice()),
+        amount_ug: 1_000_000_000,
+        source: "registry X".into(),
+    };
     world.pass(ProposalKind::CreditImport(import));
     world.must(&alice(), retire(1_000_000_000));
-    let terms = MandateTerms { limit: Uftns(1_000), ..mandate_terms(&world) };
+    let terms = MandateTerms {
+        limit: Uftns(1_000),
+        ..mandate_terms(&world)
+    };
     let mandate = Some(terms.sign(&world.context, &[&alice()]));
     let open = |world: &World| EscrowOpen {
         mandate: mandate.clone(),
@@ -106,17 +174,42 @@ fn spender_cannot_use_more_retired_credits_than_its_mandate_is_worth() {
     };
     let offsets = [300, u64::MAX].map(|tokens| {
         let open = open(&world);
-        settle(&mut world, &key(2), open, TaskReport { price: Uftns(0), tokens, ..report(0) }).offset_ug
+        settle(
+            &mut world,
+            &key(2),
+            open,
+            TaskReport {
+                price: Uftns(0),
+                tokens,
+                ..report(0)
+            },
+        )
+        .offset_ug
     });
-    assert_eq!(offsets, [4_751, 5_000], "at most what the reserve could pay");
-    let used = query::mandate(&world.state, &terms.id(&world.context)).unwrap().unwrap().used;
-    assert_eq!(used, Uftns(476 + 500 + 500), "both offsets, and the second part's charge");
-    assert_eq!(world.refusal(&key(2), Operation::EscrowOpen(open(&world))), "mandate_exceeded");
+    assert_eq!(
+        offsets,
+        [4_751, 5_000],
+        "at most what the reserve could pay"
+    );
+    let used = query::mandate(&world.state, &terms.id(&world.context))
+        .unwrap()
+        .unwrap()
+        .used;
+    assert_eq!(
+        used,
+        Uftns(476 + 500 + 500),
+        "both offsets, and the second part's charge"
+    );
+    assert_eq!(
+        world.refusal(&key(2), Operation::EscrowOpen(open(&world))),
+        "mandate_exceeded"
+    );
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
-    /// A requester and a host invent work together, and retire the credits to lower their next charges.
+    /// A requester and a host invent work together, and retire the credits to lower their next
+    /// charges.
     #[test]
     fn invented_work_costs_twice_what_its_credits_are_worth(
         renewable_ppm in prop_oneof![0..1_000_000_u32, Just(1_000_000)],

@@ -6,7 +6,9 @@ use crate::governance::examples::stream;
 use mesh30k_ledger::export::{ImportError, export, import};
 use mesh30k_ledger::features::governance::ProposalKind;
 use mesh30k_ledger::features::staking::StakeRole;
-use mesh30k_ledger::operation::{Bond, EscrowRelease, Operation, Propose, ReportIntensity, RotateKey, Transfer};
+use mesh30k_ledger::operation::{
+    Bond, EscrowRelease, Operation, Propose, ReportIntensity, RotateKey, Transfer,
+};
 use mesh30k_ledger::state::{MemoryState, StateRead};
 use mesh30k_ledger::types::Uftns;
 use mesh30k_ledger::{invariants, query};
@@ -35,11 +37,37 @@ fn busy() -> World {
     let escrow = open(&mut world, 3, 90_000);
     let receipt = receipt(&world, report(0));
     for (who, op) in [
-        (alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt, deficit_ug: 0, extra_ug: 0 })),
-        (alice(), Operation::Propose(Propose::new("ü \"x\"", ProposalKind::Text))),
-        (bob(), Operation::Bond(Bond { role: StakeRole::Reviewer, amount: Uftns(9) })),
-        (key(1), Operation::ReportIntensity(ReportIntensity { zone: "DE".parse().unwrap(), mg_per_kwh: 390_000 })),
-        (key(3), Operation::RotateKey(RotateKey::Host(key(9).public()))),
+        (
+            alice(),
+            Operation::EscrowRelease(EscrowRelease {
+                escrow,
+                receipt,
+                deficit_ug: 0,
+                extra_ug: 0,
+            }),
+        ),
+        (
+            alice(),
+            Operation::Propose(Propose::new("ü \"x\"", ProposalKind::Text)),
+        ),
+        (
+            bob(),
+            Operation::Bond(Bond {
+                role: StakeRole::Reviewer,
+                amount: Uftns(9),
+            }),
+        ),
+        (
+            key(1),
+            Operation::ReportIntensity(ReportIntensity {
+                zone: "DE".parse().unwrap(),
+                mg_per_kwh: 390_000,
+            }),
+        ),
+        (
+            key(3),
+            Operation::RotateKey(RotateKey::Host(key(9).public())),
+        ),
     ] {
         assert!(world.one(&who, op).is_executed());
     }
@@ -53,9 +81,17 @@ fn imported_state_is_identical_and_usable() {
     let state = back(&lines).unwrap();
     assert!(state == world.state, "every entry, trees and tip included");
     invariants::check(&state).unwrap();
-    let mut copy = World { genesis: world.genesis.clone(), context: world.context, state };
+    let mut copy = World {
+        genesis: world.genesis.clone(),
+        context: world.context,
+        state,
+    };
     let mut world = world;
-    let pay = Operation::Transfer(Transfer { to: id_of(&alice()), amount: Uftns(1), memo: String::new() });
+    let pay = Operation::Transfer(Transfer {
+        to: id_of(&alice()),
+        amount: Uftns(1),
+        memo: String::new(),
+    });
     copy.one(&bob(), pay.clone());
     world.one(&bob(), pay);
     assert_eq!(query::tip(&copy.state), query::tip(&world.state));
@@ -64,16 +100,40 @@ fn imported_state_is_identical_and_usable() {
 #[test]
 fn export_is_human_readable() {
     let lines = lines(&busy().state);
-    let raw = lines.iter().filter(|line| line.contains("\"bytes\"")).count();
-    let account = lines.iter().find(|line| line.contains("\"kind\":\"account\"")).unwrap();
-    assert!(account.contains("\"balance\"") && account.contains("\"policy\""), "{account}");
-    let typed = lines.iter().filter(|line| line.contains("\"kind\"")).count();
+    let raw = lines
+        .iter()
+        .filter(|line| line.contains("\"bytes\""))
+        .count();
+    let account = lines
+        .iter()
+        .find(|line| line.contains("\"kind\":\"account\""))
+        .unwrap();
+    assert!(
+        account.contains("\"balance\"") && account.contains("\"policy\""),
+        "{account}"
+    );
+    let typed = lines
+        .iter()
+        .filter(|line| line.contains("\"kind\""))
+        .count();
     // Indexes and the block history are exported as raw bytes.
     assert!(typed > 60 && raw > 0, "{typed} typed, {raw} raw");
-    let kinds = ["escrow", "stream", "bond", "intensity", "dividend", "due", "parameters", "node", "agent"];
+    let kinds = [
+        "escrow",
+        "stream",
+        "bond",
+        "intensity",
+        "dividend",
+        "due",
+        "parameters",
+        "node",
+        "agent",
+    ];
     for kind in kinds.into_iter().filter(|kind| *kind != "dividend") {
         assert!(
-            lines.iter().any(|line| line.contains(&format!("\"kind\":\"{kind}\""))),
+            lines
+                .iter()
+                .any(|line| line.contains(&format!("\"kind\":\"{kind}\""))),
             "{kind} is not exported as a record"
         );
     }
@@ -82,7 +142,10 @@ fn export_is_human_readable() {
 #[test]
 fn modified_export_is_rejected() {
     let lines = lines(&busy().state);
-    let account = lines.iter().position(|line| line.contains("\"kind\":\"account\"")).unwrap();
+    let account = lines
+        .iter()
+        .position(|line| line.contains("\"kind\":\"account\""))
+        .unwrap();
     let with = |at: usize, line: String| {
         let mut lines = lines.clone();
         lines[at] = line;
@@ -95,7 +158,12 @@ fn modified_export_is_rejected() {
     assert!(matches!(back(&missing), Err(ImportError::Root { .. })));
     let mut twice = lines.clone();
     twice.insert(account, lines[account].clone());
-    assert_eq!(back(&twice), Err(ImportError::Order { line: account as u64 + 2 }));
+    assert_eq!(
+        back(&twice),
+        Err(ImportError::Order {
+            line: account as u64 + 2
+        })
+    );
     for wrong in [
         "",
         "{",
@@ -105,12 +173,18 @@ fn modified_export_is_rejected() {
         "{\"key\":\"5361\",\"bytes\":\"00\"}",
         "{\"key\":\"6d74\",\"bytes\":\"\"}",
     ] {
-        assert!(matches!(with(account, wrong.into()), ImportError::Line { .. }), "{wrong}");
+        assert!(
+            matches!(with(account, wrong.into()), ImportError::Line { .. }),
+            "{wrong}"
+        );
     }
     assert!(matches!(back(&[]), Err(ImportError::Head { line: 1, .. })));
     let escaped = lines[account].replacen("\"key\":\"6", "\"key\":\"\\u0036", 1);
     for same in [lines[account].replacen(':', ": ", 1), escaped] {
-        assert!(matches!(with(account, same), ImportError::Line { .. }), "it says the same, but is not written so");
+        assert!(
+            matches!(with(account, same), ImportError::Line { .. }),
+            "it says the same, but is not written so"
+        );
     }
     let other = lines[0].replace("export v1", "export v2");
     assert!(matches!(with(0, other), ImportError::Head { line: 1, .. }));

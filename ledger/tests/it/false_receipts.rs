@@ -18,7 +18,13 @@ const UNBONDING_MS: u64 = 604_800_000;
 fn world() -> World {
     let mut world = mesh(World::new());
     for (role, ftns) in [(StakeRole::Host, 1), (StakeRole::Validator, 2)] {
-        world.must(&key(1), Operation::Bond(Bond { role, amount: Uftns::ftns(ftns) }));
+        world.must(
+            &key(1),
+            Operation::Bond(Bond {
+                role,
+                amount: Uftns::ftns(ftns),
+            }),
+        );
     }
     world
 }
@@ -28,9 +34,16 @@ fn proof(world: &World, part: u32) -> ProveFalseReceipt {
 }
 
 /// Returns the slashed amount and the reward.
-fn prove(world: &mut World, from: &SecretKey, proof: ProveFalseReceipt) -> Result<(u64, u64), Rejection> {
+fn prove(
+    world: &mut World,
+    from: &SecretKey,
+    proof: ProveFalseReceipt,
+) -> Result<(u64, u64), Rejection> {
     match world.one(from, Operation::ProveFalseReceipt(proof)) {
-        Outcome::Executed { effect: Effect::Slashed(slashed), .. } => Ok((slashed.amount.0, slashed.reward.0)),
+        Outcome::Executed {
+            effect: Effect::Slashed(slashed),
+            ..
+        } => Ok((slashed.amount.0, slashed.reward.0)),
         other => Err(*other.rejection().unwrap()),
     }
 }
@@ -43,17 +56,49 @@ fn is_jailed(world: &World) -> bool {
 fn false_receipt_costs_whole_host_bond_once() {
     let mut world = world();
     let host = id_of(&key(1));
-    world.must(&key(1), Operation::Unbond(Unbond { role: StakeRole::Host, amount: Uftns(600_000) }));
-    assert_eq!((query::host_bond(&world.state, &host).unwrap(), is_jailed(&world)), (Uftns(400_000), false));
+    world.must(
+        &key(1),
+        Operation::Unbond(Unbond {
+            role: StakeRole::Host,
+            amount: Uftns(600_000),
+        }),
+    );
+    assert_eq!(
+        (
+            query::host_bond(&world.state, &host).unwrap(),
+            is_jailed(&world)
+        ),
+        (Uftns(400_000), false)
+    );
     let proof = proof(&world, 0);
-    assert_eq!(prove(&mut world, &bob(), proof.clone()), Ok((1_000_000, 50_000)), "unbonding stake is slashed too");
-    assert_eq!(query::account(&world.state, &host).unwrap().unwrap().stake, Uftns::ftns(2));
+    assert_eq!(
+        prove(&mut world, &bob(), proof.clone()),
+        Ok((1_000_000, 50_000)),
+        "unbonding stake is slashed too"
+    );
+    assert_eq!(
+        query::account(&world.state, &host).unwrap().unwrap().stake,
+        Uftns::ftns(2)
+    );
     assert!(is_jailed(&world));
     // Neither other attestations nor another agent signature make it a new offence.
-    world.must(&key(1), Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(7) }));
-    let varied = false_receipt(&world, report(0).sign(&world.context, &key(1), &bob()), &[1, 2, 3]);
+    world.must(
+        &key(1),
+        Operation::Bond(Bond {
+            role: StakeRole::Host,
+            amount: Uftns(7),
+        }),
+    );
+    let varied = false_receipt(
+        &world,
+        report(0).sign(&world.context, &key(1), &bob()),
+        &[1, 2, 3],
+    );
     for replay in [proof, varied] {
-        assert_eq!(prove(&mut world, &alice(), replay), Err(Rejection::AlreadyDone(Done::OffencePunished)));
+        assert_eq!(
+            prove(&mut world, &alice(), replay),
+            Err(Rejection::AlreadyDone(Done::OffencePunished))
+        );
     }
 }
 
@@ -62,7 +107,10 @@ fn unbonded_host_is_jailed_but_can_still_be_paid() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 2, 600_000);
     let proof = proof(&world, 0);
-    assert_eq!((prove(&mut world, &alice(), proof), is_jailed(&world)), (Ok((0, 0)), true));
+    assert_eq!(
+        (prove(&mut world, &alice(), proof), is_jailed(&world)),
+        (Ok((0, 0)), true)
+    );
     world.must(
         &alice(),
         Operation::EscrowRelease(EscrowRelease {
@@ -86,12 +134,26 @@ fn false_receipt_needs_quorum_of_current_validators() {
     let mut world = world();
     let signed = receipt(&world, report(0));
     let context = world.context;
-    let attest = |node, part, signer| Attestation::sign(NodeId(node), &report(part), &context, &key(signer));
-    // A duplicate, a node without a seat, another validator's key, the host key, and another report.
-    for third in [attest(3, 0, 53), attest(5, 0, 55), attest(4, 0, 53), attest(4, 0, 4), attest(4, 1, 54)] {
+    let attest =
+        |node, part, signer| Attestation::sign(NodeId(node), &report(part), &context, &key(signer));
+    // A duplicate, a node without a seat, another validator's key, the host key, and another
+    // report.
+    for third in [
+        attest(3, 0, 53),
+        attest(5, 0, 55),
+        attest(4, 0, 53),
+        attest(4, 0, 4),
+        attest(4, 1, 54),
+    ] {
         let mut proof = false_receipt(&world, signed, &[2, 3]);
         proof.attestations.push(third);
-        assert_eq!(prove(&mut world, &bob(), proof), Err(Rejection::TooFewAttestations { found: 2, quorum: 3 }));
+        assert_eq!(
+            prove(&mut world, &bob(), proof),
+            Err(Rejection::TooFewAttestations {
+                found: 2,
+                quorum: 3
+            })
+        );
     }
     assert!(!is_jailed(&world));
 }
@@ -99,8 +161,15 @@ fn false_receipt_needs_quorum_of_current_validators() {
 #[test]
 fn validators_cannot_invent_false_receipt() {
     let mut world = world();
-    let forged = false_receipt(&world, report(0).sign(&world.context, &key(2), &agent_key(0)), &[1, 2, 3, 4]);
-    assert_eq!(prove(&mut world, &bob(), forged), Err(Rejection::BadHostSignature));
+    let forged = false_receipt(
+        &world,
+        report(0).sign(&world.context, &key(2), &agent_key(0)),
+        &[1, 2, 3, 4],
+    );
+    assert_eq!(
+        prove(&mut world, &bob(), forged),
+        Err(Rejection::BadHostSignature)
+    );
 }
 
 #[test]
@@ -113,12 +182,18 @@ fn key_rotation_does_not_disown_false_receipt() {
         world.must(&key(1), rotate(n));
     }
     let refused = world.one(&key(1), rotate(MAX_RETIRED_HOST_KEYS));
-    assert!(matches!(refused.rejection(), Some(Rejection::TooMany { .. })), "{refused:?}");
+    assert!(
+        matches!(refused.rejection(), Some(Rejection::TooMany { .. })),
+        "{refused:?}"
+    );
     assert!(query::is_slashable_receipt(&world.state, &recent.receipt).unwrap());
     assert_eq!(prove(&mut world, &bob(), recent), Ok((1_000_000, 50_000)));
     // After the unbonding period, a leaked old key cannot harm the host.
     world.run(UNBONDING_MS, vec![]);
     assert!(!query::is_slashable_receipt(&world.state, &stale.receipt).unwrap());
-    assert_eq!(prove(&mut world, &bob(), stale), Err(Rejection::BadHostSignature));
+    assert_eq!(
+        prove(&mut world, &bob(), stale),
+        Err(Rejection::BadHostSignature)
+    );
     world.must(&key(1), rotate(MAX_RETIRED_HOST_KEYS));
 }

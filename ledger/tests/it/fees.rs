@@ -46,13 +46,23 @@ fn base_fee_follows_block_weight() {
     genesis.parameters = parameters(2, 5, 100);
     let mut world = World::of(genesis);
     assert_eq!(query::base_fee(&world.state).unwrap(), BaseFee::whole(2));
-    let item = TransferItem { to: id_of(&bob()), amount: Uftns(1) };
-    let batch = || Operation::BatchTransfer(BatchTransfer { transfers: vec![item; 100] });
+    let item = TransferItem {
+        to: id_of(&bob()),
+        amount: Uftns(1),
+    };
+    let batch = || {
+        Operation::BatchTransfer(BatchTransfer {
+            transfers: vec![item; 100],
+        })
+    };
     let first = world.one(&alice(), batch());
     assert_eq!(first.fee(), Uftns(2 * 310));
     assert_eq!(query::base_fee(&world.state).unwrap(), BaseFee(2_250_000));
     let second = world.one(&alice(), batch());
-    assert_eq!(second.fee(), Uftns((2_250_000_u64 * 310).div_ceil(1_000_000)));
+    assert_eq!(
+        second.fee(),
+        Uftns((2_250_000_u64 * 310).div_ceil(1_000_000))
+    );
     for _ in 0..20 {
         world.one(&alice(), batch());
     }

@@ -1,7 +1,9 @@
 //! End-to-end ledger scenarios: governance votes, freezes, task payment and node registration.
 
 use crate::common::tasks::{mesh, open, receipt, report};
-use crate::common::{self, World, agents, alice, bob, id_of, key, node_registration, operator, register};
+use crate::common::{
+    self, World, agents, alice, bob, id_of, key, node_registration, operator, register,
+};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::{Zip215, assess, select};
 use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReceipt, TaskReport};
@@ -9,8 +11,8 @@ use mesh30k_ledger::features::freeze::{FreezeCommandError, verify_freeze_command
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind, ProposalStatus};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
-    Effect, EscrowRelease, Freeze, HostRegistered, Operation, PartReleased, Propose, Proposed, Thaw, Transfer, Vote,
-    Voted,
+    Effect, EscrowRelease, Freeze, HostRegistered, Operation, PartReleased, Propose, Proposed,
+    Thaw, Transfer, Vote, Voted,
 };
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::parameters::Parameter;
@@ -19,7 +21,9 @@ use mesh30k_ledger::records::{Due, Globals};
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::state::StateRead as _;
-use mesh30k_ledger::types::{AgentId, ClusterId, EscrowId, Hash, NodeId, ProposalId, Scope, SectorId, TimeMs, Uftns};
+use mesh30k_ledger::types::{
+    AgentId, ClusterId, EscrowId, Hash, NodeId, ProposalId, Scope, SectorId, TimeMs, Uftns,
+};
 
 fn propose(parameter: Parameter, value: u64) -> Operation {
     let kind = ProposalKind::Parameter(vec![ParameterChange { parameter, value }]);
@@ -31,7 +35,11 @@ fn vote(choice: Choice) -> Operation {
 }
 
 fn pay(to: &SecretKey, amount: u64) -> Operation {
-    Operation::Transfer(Transfer { to: id_of(to), amount: Uftns(amount), memo: String::new() })
+    Operation::Transfer(Transfer {
+        to: id_of(to),
+        amount: Uftns(amount),
+        memo: String::new(),
+    })
 }
 
 fn rejection(outcome: &Outcome) -> &Rejection {
@@ -44,37 +52,83 @@ fn passed_proposal_executes_automatically() {
     let opened = world.one(&alice(), propose(Parameter::HoldMarginMs, 40));
     assert!(matches!(
         opened,
-        Outcome::Executed { effect: Effect::Proposed(Proposed { proposal: ProposalId(1), .. }), .. }
+        Outcome::Executed {
+            effect: Effect::Proposed(Proposed {
+                proposal: ProposalId(1),
+                ..
+            }),
+            ..
+        }
     ));
     let opened_at = world.now();
     assert!(world.one(&alice(), vote(Choice::Yes)).is_executed());
     assert!(world.one(&bob(), vote(Choice::No)).is_executed());
     // Tokens received during the vote add no power: Bob votes again after a payment.
     let held = world.balance(&id_of(&bob()));
-    let transactions =
-        vec![world.signed(&key(2), pay(&bob(), Uftns::ftns(900).0)), world.signed(&bob(), vote(Choice::No))];
+    let transactions = vec![
+        world.signed(&key(2), pay(&bob(), Uftns::ftns(900).0)),
+        world.signed(&bob(), vote(Choice::No)),
+    ];
     let again = world.run(10, transactions).1.outcomes.remove(1);
-    let Outcome::Executed { effect: Effect::Voted(Voted { weight, .. }), .. } = again else { panic!("{again:?}") };
+    let Outcome::Executed {
+        effect: Effect::Voted(Voted { weight, .. }),
+        ..
+    } = again
+    else {
+        panic!("{again:?}")
+    };
     assert_eq!(weight, Uftns(held));
-    assert_eq!(query::next_due(&world.state).unwrap(), Some(opened_at.plus_ms(4_500)), "the interim count");
+    assert_eq!(
+        query::next_due(&world.state).unwrap(),
+        Some(opened_at.plus_ms(4_500)),
+        "the interim count"
+    );
 
     let (_, counted) = world.run(5_000, vec![]);
-    let event = |status| DueEvent::Proposal { proposal: ProposalId(1), status };
+    let event = |status| DueEvent::Proposal {
+        proposal: ProposalId(1),
+        status,
+    };
     assert_eq!(counted.due, vec![event(ProposalStatus::Queued)]);
-    assert_eq!(query::parameter(&world.state, Parameter::HoldMarginMs).unwrap(), 0);
+    assert_eq!(
+        query::parameter(&world.state, Parameter::HoldMarginMs).unwrap(),
+        0
+    );
     assert!(world.run(1_999, vec![]).1.due.is_empty());
-    assert_eq!(world.run(1, vec![]).1.due, vec![event(ProposalStatus::Executed)]);
-    assert_eq!(query::parameter(&world.state, Parameter::HoldMarginMs).unwrap(), 40);
-    assert!(query::next_due(&world.state).unwrap() > Some(world.now().plus_ms(86_400_000)), "nothing else is due");
-    assert!(matches!(rejection(&world.one(&bob(), vote(Choice::Yes))), Rejection::VotingEnded { .. }));
+    assert_eq!(
+        world.run(1, vec![]).1.due,
+        vec![event(ProposalStatus::Executed)]
+    );
+    assert_eq!(
+        query::parameter(&world.state, Parameter::HoldMarginMs).unwrap(),
+        40
+    );
+    assert!(
+        query::next_due(&world.state).unwrap() > Some(world.now().plus_ms(86_400_000)),
+        "nothing else is due"
+    );
+    assert!(matches!(
+        rejection(&world.one(&bob(), vote(Choice::Yes))),
+        Rejection::VotingEnded { .. }
+    ));
 }
 
 #[test]
 fn proposals_stay_within_hard_bounds() {
     let mut world = World::new();
     let outcome = world.one(&alice(), propose(Parameter::ClusterSize, 1));
-    assert!(matches!(rejection(&outcome), Rejection::ParameterBounds { found: 1, min: 2, .. }));
-    let outcome = world.one(&key(1), Operation::Vote(Vote::new(ProposalId(9), Choice::Yes)));
+    assert!(matches!(
+        rejection(&outcome),
+        Rejection::ParameterBounds {
+            found: 1,
+            min: 2,
+            ..
+        }
+    ));
+    let outcome = world.one(
+        &key(1),
+        Operation::Vote(Vote::new(ProposalId(9), Choice::Yes)),
+    );
     assert!(matches!(rejection(&outcome), Rejection::UnknownProposal(_)));
 }
 
@@ -82,18 +136,42 @@ fn proposals_stay_within_hard_bounds() {
 fn global_freeze_allows_only_governance_until_lifted() {
     let mut world = World::new();
     let until = world.now().plus_ms(60_000);
-    let freeze = |until| Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until });
+    let freeze = |until| {
+        Operation::Freeze(Freeze {
+            scope: Scope::Global,
+            reason: "drill".into(),
+            until,
+        })
+    };
     let order = world.signed(&operator(), freeze(until));
     let operators = world.genesis.operators.clone();
     let now = world.now();
-    assert_eq!(verify_freeze_command(&order, &operators, &world.context, now).unwrap().until, Some(until));
+    assert_eq!(
+        verify_freeze_command(&order, &operators, &world.context, now)
+            .unwrap()
+            .until,
+        Some(until)
+    );
     let mut wrapped = order.clone();
-    wrapped.signatures.push(KeyedSignature { key: alice().public(), signature: order.signatures[0].signature });
+    wrapped.signatures.push(KeyedSignature {
+        key: alice().public(),
+        signature: order.signatures[0].signature,
+    });
     let refused = verify_freeze_command(&wrapped, &operators, &world.context, now);
-    assert_eq!(refused, Err(FreezeCommandError::BadSignature), "junk makes no other order of it");
+    assert_eq!(
+        refused,
+        Err(FreezeCommandError::BadSignature),
+        "junk makes no other order of it"
+    );
     let forged = world.signed(&alice(), freeze(until));
     let refused = verify_freeze_command(&forged, &operators, &world.context, now);
-    assert!(matches!(refused, Err(FreezeCommandError::BelowThreshold { valid: 0, threshold: 1 })));
+    assert!(matches!(
+        refused,
+        Err(FreezeCommandError::BelowThreshold {
+            valid: 0,
+            threshold: 1
+        })
+    ));
     let long = world.signed(&operator(), freeze(now.plus_ms(73 * 3_600_000)));
     assert!(matches!(
         verify_freeze_command(&long, &operators, &world.context, now),
@@ -101,31 +179,66 @@ fn global_freeze_allows_only_governance_until_lifted() {
     ));
 
     assert!(world.run(10, vec![order]).1.outcomes[0].is_executed());
-    assert!(matches!(rejection(&world.one(&alice(), pay(&bob(), 1))), Rejection::Frozen { scope: Scope::Global, .. }));
+    assert!(matches!(
+        rejection(&world.one(&alice(), pay(&bob(), 1))),
+        Rejection::Frozen {
+            scope: Scope::Global,
+            ..
+        }
+    ));
     // The proposer skips the transaction and keeps it for a later block.
     let waits = vec![world.signed(&alice(), pay(&bob(), 1))];
     let picked = select(&world.state, TimeMs(world.now().0 + 1), waits, &Zip215).unwrap();
-    assert!(matches!(picked.refused.as_slice(), [(_, rejection)] if rejection.is_premature()), "{picked:?}");
-    assert!(world.one(&alice(), propose(Parameter::HoldMarginMs, 1)).is_executed());
+    assert!(
+        matches!(picked.refused.as_slice(), [(_, rejection)] if rejection.is_premature()),
+        "{picked:?}"
+    );
+    assert!(
+        world
+            .one(&alice(), propose(Parameter::HoldMarginMs, 1))
+            .is_executed()
+    );
     assert_eq!(query::freezes(&world.state).unwrap().len(), 1);
-    let thaw = Operation::Thaw(Thaw { scope: Scope::Global, reason: "done".into() });
+    let thaw = Operation::Thaw(Thaw {
+        scope: Scope::Global,
+        reason: "done".into(),
+    });
     assert!(world.one(&operator(), thaw).is_executed());
     assert!(world.one(&alice(), pay(&bob(), 1)).is_executed());
 
     let until = world.now().plus_ms(1_000);
     world.one(&operator(), freeze(until));
-    assert!(world.run(1_000, vec![]).1.due.contains(&DueEvent::FreezeEnded { scope: Scope::Global }));
+    assert!(
+        world
+            .run(1_000, vec![])
+            .1
+            .due
+            .contains(&DueEvent::FreezeEnded {
+                scope: Scope::Global
+            })
+    );
     assert!(world.one(&alice(), pay(&bob(), 1)).is_executed());
     let nowhere = Operation::Freeze(Freeze {
         scope: Scope::Agent(AgentId(7)),
         reason: "x".into(),
         until: world.now().plus_ms(9),
     });
-    assert!(matches!(rejection(&world.one(&operator(), nowhere)), Rejection::UnknownScope(_)));
+    assert!(matches!(
+        rejection(&world.one(&operator(), nowhere)),
+        Rejection::UnknownScope(_)
+    ));
 }
 
 fn release(world: &mut World, escrow: EscrowId, receipt: TaskReceipt) -> Outcome {
-    world.one(&alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt, deficit_ug: 0, extra_ug: 0 }))
+    world.one(
+        &alice(),
+        Operation::EscrowRelease(EscrowRelease {
+            escrow,
+            receipt,
+            deficit_ug: 0,
+            extra_ug: 0,
+        }),
+    )
 }
 
 #[test]
@@ -136,24 +249,58 @@ fn escrow_pays_per_part_and_refunds_rest() {
     let worker = world.balance(&id_of(&key(1)));
     let requester = world.balance(&id_of(&alice()));
     let outcome = release(&mut world, escrow, good);
-    let Outcome::Executed { fee, effect: Effect::PartReleased(PartReleased { price, returned, .. }) } = outcome else {
+    let Outcome::Executed {
+        fee,
+        effect: Effect::PartReleased(PartReleased {
+            price, returned, ..
+        }),
+    } = outcome
+    else {
         panic!("{outcome:?}")
     };
-    // Base: the signed price of 5,000. Carbon: 4,751 ug at 0.1 FTNS/g is 475.1, rounded up. Alice is on the
-    // access list (no premium).
-    assert_eq!((price.base, price.carbon, price.premium), (Uftns(5_000), Uftns(476), Uftns(0)));
-    assert_eq!((price.total, returned), (Uftns(5_476), Uftns(15_000 - 5_476)));
+    // Base: the signed price of 5,000. Carbon: 4,751 ug at 0.1 FTNS/g is 475.1, rounded up. Alice
+    // is on the access list (no premium).
+    assert_eq!(
+        (price.base, price.carbon, price.premium),
+        (Uftns(5_000), Uftns(476), Uftns(0))
+    );
+    assert_eq!(
+        (price.total, returned),
+        (Uftns(5_476), Uftns(15_000 - 5_476))
+    );
     assert_eq!(world.balance(&id_of(&key(1))), worker + 5_000 + fee.0 / 2);
-    assert_eq!(world.balance(&id_of(&alice())), requester + returned.0 - fee.0);
-    assert_eq!(rejection(&release(&mut world, escrow, good)), &Rejection::PartReleased(0));
+    assert_eq!(
+        world.balance(&id_of(&alice())),
+        requester + returned.0 - fee.0
+    );
+    assert_eq!(
+        rejection(&release(&mut world, escrow, good)),
+        &Rejection::PartReleased(0)
+    );
 
     let one = receipt(&world, report(1));
     assert!(release(&mut world, escrow, one).is_executed());
     let (_, late) = world.run(60_000, vec![]);
-    assert_eq!(late.due, vec![DueEvent::EscrowRefunded { escrow, opener: id_of(&alice()), amount: Uftns(15_000) }]);
+    assert_eq!(
+        late.due,
+        vec![DueEvent::EscrowRefunded {
+            escrow,
+            opener: id_of(&alice()),
+            amount: Uftns(15_000)
+        }]
+    );
     let two = receipt(&world, report(2));
-    assert!(matches!(rejection(&release(&mut world, escrow, two)), Rejection::EscrowClosed(_)));
-    assert_eq!(query::escrow(&world.state, &escrow).unwrap().unwrap().status, EscrowStatus::Refunded);
+    assert!(matches!(
+        rejection(&release(&mut world, escrow, two)),
+        Rejection::EscrowClosed(_)
+    ));
+    assert_eq!(
+        query::escrow(&world.state, &escrow)
+            .unwrap()
+            .unwrap()
+            .status,
+        EscrowStatus::Refunded
+    );
 }
 
 #[test]
@@ -169,26 +316,54 @@ fn invalid_receipts_are_not_paid() {
         ("UnknownAgent", |r| r.agent = AgentId(99)),
         ("WrongHost", |r| r.host = NodeId(2)),
         ("BadAgentSignature", |r| r.agent = AgentId(2)),
-        ("OutOfBounds", |r| r.intensity_mg_per_kwh = Some(380_000_000)),
+        ("OutOfBounds", |r| {
+            r.intensity_mg_per_kwh = Some(380_000_000)
+        }),
     ];
     for (name, change) in cases {
         let mut changed = report(0);
         change(&mut changed);
         let receipt = receipt(&world, changed);
         let outcome = release(&mut world, escrow, receipt);
-        assert!(format!("{:?}", rejection(&outcome)).starts_with(name), "{name}: {outcome:?}");
+        assert!(
+            format!("{:?}", rejection(&outcome)).starts_with(name),
+            "{name}: {outcome:?}"
+        );
     }
     let mut altered = receipt(&world, report(0));
     altered.report.fuel += 1;
-    assert!(matches!(rejection(&release(&mut world, escrow, altered)), Rejection::BadHostSignature));
+    assert!(matches!(
+        rejection(&release(&mut world, escrow, altered)),
+        Rejection::BadHostSignature
+    ));
     let good = receipt(&world, report(0));
-    let stranger = world
-        .one(&bob(), Operation::EscrowRelease(EscrowRelease { escrow, receipt: good, deficit_ug: 0, extra_ug: 0 }));
+    let stranger = world.one(
+        &bob(),
+        Operation::EscrowRelease(EscrowRelease {
+            escrow,
+            receipt: good,
+            deficit_ug: 0,
+            extra_ug: 0,
+        }),
+    );
     assert!(matches!(rejection(&stranger), Rejection::NotOpener { .. }));
     let until = world.now().plus_ms(60_000);
-    world.one(&operator(), Operation::Freeze(Freeze { scope: Scope::Sector(SectorId(0)), reason: "x".into(), until }));
+    world.one(
+        &operator(),
+        Operation::Freeze(Freeze {
+            scope: Scope::Sector(SectorId(0)),
+            reason: "x".into(),
+            until,
+        }),
+    );
     let frozen = release(&mut world, escrow, good);
-    assert!(matches!(rejection(&frozen), Rejection::Frozen { scope: Scope::Sector(SectorId(0)), .. }));
+    assert!(matches!(
+        rejection(&frozen),
+        Rejection::Frozen {
+            scope: Scope::Sector(SectorId(0)),
+            ..
+        }
+    ));
 }
 
 #[test]
@@ -199,35 +374,73 @@ fn nodes_and_agents_are_placed_in_order() {
     // Four nodes with 75 agents each fill sector 0. The fifth node opens sector 1.
     for n in 1..=4_u16 {
         let batch = agents((n - 1) * 75..n * 75);
-        assert!(world.one(&key(n as u8), register(None, batch)).is_executed());
+        assert!(
+            world
+                .one(&key(n as u8), register(None, batch))
+                .is_executed()
+        );
     }
     let newcomer = key(9);
-    let mut tx = world.tx(&newcomer, register(Some(node_registration(9)), agents(300..375)));
+    let mut tx = world.tx(
+        &newcomer,
+        register(Some(node_registration(9)), agents(300..375)),
+    );
     tx.sponsor = Some(id_of(&key(2)));
     let mut signed = tx.sign(&[&newcomer]);
     signed.add_sponsor_signature(&key(2));
     let paid = world.balance(&id_of(&key(2)));
     let outcome = world.run(10, vec![signed]).1.outcomes.remove(0);
-    let Outcome::Executed { fee, effect } = outcome else { panic!("{outcome:?}") };
+    let Outcome::Executed { fee, effect } = outcome else {
+        panic!("{outcome:?}")
+    };
     let first_agent = Some(AgentId(301));
     assert_eq!(
         effect,
-        Effect::HostRegistered(HostRegistered { node: NodeId(5), first_agent, agents: 75, sector: Some(SectorId(1)) })
+        Effect::HostRegistered(HostRegistered {
+            node: NodeId(5),
+            first_agent,
+            agents: 75,
+            sector: Some(SectorId(1))
+        })
     );
     assert_eq!(world.balance(&id_of(&key(2))), paid - fee.0);
-    assert_eq!(query::node_of_account(&world.state, &id_of(&newcomer)).unwrap(), Some(NodeId(5)));
+    assert_eq!(
+        query::node_of_account(&world.state, &id_of(&newcomer)).unwrap(),
+        Some(NodeId(5))
+    );
 
-    assert_eq!(query::sector_voters(&world.state, SectorId(0)).unwrap(), [NodeId(1), NodeId(2), NodeId(3)]);
-    // Voters are chosen in this order: the sector's own node, a node that is not yet a voter, then the lowest id.
-    assert_eq!(query::sector_voters(&world.state, SectorId(1)).unwrap(), [NodeId(5), NodeId(4), NodeId(1)]);
+    assert_eq!(
+        query::sector_voters(&world.state, SectorId(0)).unwrap(),
+        [NodeId(1), NodeId(2), NodeId(3)]
+    );
+    // Voters are chosen in this order: the sector's own node, a node that is not yet a voter, then
+    // the lowest id.
+    assert_eq!(
+        query::sector_voters(&world.state, SectorId(1)).unwrap(),
+        [NodeId(5), NodeId(4), NodeId(1)]
+    );
     let clusters = query::clusters(&world.state, SectorId(0)).unwrap();
     assert_eq!(clusters.len(), 10);
     assert!(clusters.iter().all(|cluster| cluster.agents.len() == 30));
-    let last = ClusterId { sector: SectorId(1), index: 2 };
-    assert_eq!(query::agents_of_cluster(&world.state, last).unwrap().len(), 15);
-    assert_eq!(query::agents_of_sector(&world.state, SectorId(0)).unwrap().len(), 300);
+    let last = ClusterId {
+        sector: SectorId(1),
+        index: 2,
+    };
+    assert_eq!(
+        query::agents_of_cluster(&world.state, last).unwrap().len(),
+        15
+    );
+    assert_eq!(
+        query::agents_of_sector(&world.state, SectorId(0))
+            .unwrap()
+            .len(),
+        300
+    );
     let own = query::agents_of_node(&world.state, NodeId(5)).unwrap();
-    assert_eq!((own.len(), own[0].id, own[0].cluster.sector), (75, AgentId(301), SectorId(1)));
+    assert_eq!(
+        (own.len(), own[0].id, own[0].cluster.sector),
+        (75, AgentId(301), SectorId(1))
+    );
 }
 
 #[test]
@@ -244,7 +457,10 @@ fn sponsorship_is_rate_limited_per_minute() {
     };
     assert!(newcomer(20, 10).is_executed());
     assert!(newcomer(21, 10).is_executed());
-    assert!(matches!(rejection(&newcomer(22, 10)), Rejection::SponsorLimit { limit: 2, .. }));
+    assert!(matches!(
+        rejection(&newcomer(22, 10)),
+        Rejection::SponsorLimit { limit: 2, .. }
+    ));
     assert!(newcomer(22, 60_000).is_executed());
 }
 
@@ -260,35 +476,73 @@ fn proposer_selects_only_executable_transactions() {
     poor.fee_limit = Uftns(0);
     let candidates = vec![tx(2), tx(1), tx(5), tx(0), poor.sign(&[&bob()]), tx(0)];
     let picked = select(&world.state, TimeMs(world.now().0 + 1), candidates, &Zip215).unwrap();
-    assert_eq!(picked.included.iter().map(|signed| signed.tx.nonce).collect::<Vec<_>>(), [0, 1, 2]);
-    let why: Vec<_> = picked.refused.iter().map(|(_, rejection)| rejection.is_premature()).collect();
+    assert_eq!(
+        picked
+            .included
+            .iter()
+            .map(|signed| signed.tx.nonce)
+            .collect::<Vec<_>>(),
+        [0, 1, 2]
+    );
+    let why: Vec<_> = picked
+        .refused
+        .iter()
+        .map(|(_, rejection)| rejection.is_premature())
+        .collect();
     assert_eq!(why, [false, false, true]);
-    assert!(world.try_run(1, picked.included).unwrap().1.outcomes.iter().all(Outcome::is_executed));
+    assert!(
+        world
+            .try_run(1, picked.included)
+            .unwrap()
+            .1
+            .outcomes
+            .iter()
+            .all(Outcome::is_executed)
+    );
 }
 
-/// No known transaction sequence makes a scheduled action fail. The test therefore corrupts the totals, so that the
-/// escrowed amount is missing when the refund is due.
+/// No known transaction sequence makes a scheduled action fail. The test therefore corrupts the
+/// totals, so that the escrowed amount is missing when the refund is due.
 #[test]
 fn failed_due_event_does_not_halt_chain() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 3, 60_000);
-    let swap = |globals: &mut Globals| std::mem::swap(&mut globals.totals.escrows, &mut globals.totals.treasury);
+    let swap = |globals: &mut Globals| {
+        std::mem::swap(&mut globals.totals.escrows, &mut globals.totals.treasury)
+    };
     corrupt(&mut world, swap);
     let (block, execution) = world.try_run(60_000, vec![]).unwrap();
     let due = Due::EscrowDeadline(escrow);
-    assert_eq!(execution.due, [DueEvent::Failed { due, rejection: Rejection::AmountOverflow }]);
+    assert_eq!(
+        execution.due,
+        [DueEvent::Failed {
+            due,
+            rejection: Rejection::AmountOverflow
+        }]
+    );
     world.state.apply(execution.changes);
     corrupt(&mut world, swap);
-    assert_eq!(query::escrow(&world.state, &escrow).unwrap().unwrap().status, EscrowStatus::Open);
+    assert_eq!(
+        query::escrow(&world.state, &escrow)
+            .unwrap()
+            .unwrap()
+            .status,
+        EscrowStatus::Open
+    );
     let (next, after) = world.run(10, vec![]);
-    assert_eq!((next.header.height, after.due), (block.header.height.next(), vec![]));
+    assert_eq!(
+        (next.header.height, after.due),
+        (block.header.height.next(), vec![])
+    );
 }
 
 fn corrupt(world: &mut World, change: impl FnOnce(&mut Globals)) {
     let bytes = world.state.get(b"cg").unwrap().unwrap();
     let mut globals: Globals = decode(&bytes, bytes.len()).unwrap();
     change(&mut globals);
-    world.state.apply([(b"cg".to_vec(), Some(encode(&globals)))].into());
+    world
+        .state
+        .apply([(b"cg".to_vec(), Some(encode(&globals)))].into());
 }
 
 /// A payment that was pending when a freeze began held up its sender's thaw until it expired.
@@ -296,25 +550,52 @@ fn corrupt(world: &mut World, change: impl FnOnce(&mut Globals)) {
 fn frozen_transactions_give_way_to_a_later_thaw_of_their_sender() {
     let mut world = World::new();
     let until = world.now().plus_ms(60_000);
-    world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
-    let thaw = Operation::Thaw(Thaw { scope: Scope::Global, reason: "done".into() });
+    world.must(
+        &operator(),
+        Operation::Freeze(Freeze {
+            scope: Scope::Global,
+            reason: "drill".into(),
+            until,
+        }),
+    );
+    let thaw = Operation::Thaw(Thaw {
+        scope: Scope::Global,
+        reason: "done".into(),
+    });
     let queued = |ahead: u64, op| {
         let mut tx = world.tx(&operator(), op);
         tx.nonce += ahead;
         tx.sign(&[&operator()])
     };
     let bystander = world.signed(&alice(), pay(&bob(), 1));
-    let own = vec![queued(0, pay(&bob(), 1)), queued(1, pay(&bob(), 2)), queued(2, thaw)];
+    let own = vec![
+        queued(0, pay(&bob(), 1)),
+        queued(1, pay(&bob(), 2)),
+        queued(2, thaw),
+    ];
     let candidates = [vec![bystander.clone()], own.iter().rev().cloned().collect()].concat();
 
-    // The leader may first see the payments during the freeze, when they are sent again with the thaw.
-    let accepted: Vec<bool> =
-        assess(&world.state, world.now(), &candidates).unwrap().iter().map(Result::is_ok).collect();
+    // The leader may first see the payments during the freeze, when they are sent again with the
+    // thaw.
+    let accepted: Vec<bool> = assess(&world.state, world.now(), &candidates)
+        .unwrap()
+        .iter()
+        .map(Result::is_ok)
+        .collect();
     assert_eq!(accepted, [false, true, true, true]);
     let picked = select(&world.state, world.now().plus_ms(1), candidates, &Zip215).unwrap();
     assert_eq!(picked.included, own);
-    assert!(matches!(picked.refused.as_slice(), [(signed, why)] if *signed == bystander && why.is_premature()));
+    assert!(
+        matches!(picked.refused.as_slice(), [(signed, why)] if *signed == bystander && why.is_premature())
+    );
     let outcomes = world.run(1, picked.included).1.outcomes;
-    assert!(outcomes[..2].iter().all(|outcome| matches!(rejection(outcome), Rejection::Frozen { .. })));
-    assert!(query::freezes(&world.state).unwrap().is_empty(), "{outcomes:?}");
+    assert!(
+        outcomes[..2]
+            .iter()
+            .all(|outcome| matches!(rejection(outcome), Rejection::Frozen { .. }))
+    );
+    assert!(
+        query::freezes(&world.state).unwrap().is_empty(),
+        "{outcomes:?}"
+    );
 }

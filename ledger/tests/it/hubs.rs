@@ -5,7 +5,8 @@ use crate::common::mesh::mesh;
 use crate::common::{World, agents, genesis, id_of, key, node_registration, operator, register};
 use crate::hosts::day;
 use mesh30k_ledger::features::topology::{
-    DEMOTION_DAYS, LOSS_REPORT_LIFETIME_MS, MAX_HUB_SEATS, NodeRecord, NodeRegistration, SectorDigests,
+    DEMOTION_DAYS, LOSS_REPORT_LIFETIME_MS, MAX_HUB_SEATS, NodeRecord, NodeRegistration,
+    SectorDigests,
 };
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode};
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -17,14 +18,18 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{Done, Missing, Rejection};
 use mesh30k_ledger::types::{Declaration, Hash, NodeId, PERIOD_MS, Scope, SectorId, Uftns};
 
-/// Returns a genesis with the validators 1 to 4 and the proven nodes 5 to 12. The nodes 9 to 12 have no attested region.
+/// Returns a genesis with the validators 1 to 4 and the proven nodes 5 to 12. The nodes 9 to 12
+/// have no attested region.
 fn with_volunteers(volunteers: &[u8]) -> Genesis {
     let mut genesis = genesis();
     genesis.parameters.set(Parameter::SectorCapacity, 10);
     genesis.pools.treasury = Uftns::ftns(100);
     let node = |n| GenesisNode {
         account: id_of(&key(n)),
-        registration: NodeRegistration { is_volunteer: volunteers.contains(&n), ..node_registration(n) },
+        registration: NodeRegistration {
+            is_volunteer: volunteers.contains(&n),
+            ..node_registration(n)
+        },
         renewable_ppm: 0,
     };
     genesis.nodes = (1..=12).map(node).collect();
@@ -50,7 +55,13 @@ fn world_of(genesis: Genesis, hosts: &[u8]) -> World {
 }
 
 fn voters(world: &World, sector: u32) -> Vec<u64> {
-    query::sector(&world.state, SectorId(sector)).unwrap().unwrap().voters.iter().map(|node| node.0).collect()
+    query::sector(&world.state, SectorId(sector))
+        .unwrap()
+        .unwrap()
+        .voters
+        .iter()
+        .map(|node| node.0)
+        .collect()
 }
 
 fn node(world: &World, n: u64) -> NodeRecord {
@@ -63,18 +74,31 @@ fn volunteer(world: &mut World, n: u8, is_volunteer: bool) {
 
 /// Has node `n` attest a period of sector 0. Attestations with the same `root` match.
 fn attest(world: &mut World, n: u8, period: u64, root: u8, away: &[u64]) {
-    let heads = SectorDigests { registry_root: Hash::of(&[root]), conflicts_head: Hash::ZERO };
+    let heads = SectorDigests {
+        registry_root: Hash::of(&[root]),
+        conflicts_head: Hash::ZERO,
+    };
     let away = away.iter().copied().map(NodeId).collect();
-    world.must(&key(n), Operation::AttestSector(AttestSector { sector: SectorId(0), period, heads, away }));
+    world.must(
+        &key(n),
+        Operation::AttestSector(AttestSector {
+            sector: SectorId(0),
+            period,
+            heads,
+            away,
+        }),
+    );
 }
 
-/// Advances two days, so that reports of absence count for yesterday too. Returns the current period.
+/// Advances two days, so that reports of absence count for yesterday too. Returns the current
+/// period.
 fn two_days_later(world: &mut World) -> u64 {
     world.run(2 * PERIOD_MS, vec![]);
     world.now().0 / PERIOD_MS
 }
 
-/// Advances one day, then has all voters of sector 0 attest, except the `silent` ones. No node is reported as away.
+/// Advances one day, then has all voters of sector 0 attest, except the `silent` ones. No node is
+/// reported as away.
 fn day_without(world: &mut World, silent: &[u64]) {
     world.run(PERIOD_MS, vec![]);
     let yesterday = world.now().0 / PERIOD_MS - 1;
@@ -84,19 +108,39 @@ fn day_without(world: &mut World, silent: &[u64]) {
 }
 
 fn go_behind_nat(world: &mut World, n: u8) {
-    world.must(&key(n), Operation::ChangeAddresses(ChangeAddresses { addresses: Vec::new() }));
+    world.must(
+        &key(n),
+        Operation::ChangeAddresses(ChangeAddresses {
+            addresses: Vec::new(),
+        }),
+    );
 }
 
 fn report(generation: u32, lost: &[u64]) -> Operation {
     let lost = lost.iter().copied().map(NodeId).collect();
-    Operation::ReportLostSector(ReportLostSector { sector: SectorId(0), generation, lost })
+    Operation::ReportLostSector(ReportLostSector {
+        sector: SectorId(0),
+        generation,
+        lost,
+    })
 }
 
 #[test]
 fn seats_are_spread_over_volunteers_and_validators_fill_the_rest() {
     let world = world(&[5, 6, 7, 8], &[9, 10, 11, 12, 1, 2, 3]);
     let all: Vec<_> = (0..7).map(|sector| voters(&world, sector)).collect();
-    assert_eq!(all, [[5, 6, 7], [8, 5, 6], [7, 8, 5], [6, 7, 8], [5, 6, 7], [8, 2, 1], [3, 4, 1]]);
+    assert_eq!(
+        all,
+        [
+            [5, 6, 7],
+            [8, 5, 6],
+            [7, 8, 5],
+            [6, 7, 8],
+            [5, 6, 7],
+            [8, 2, 1],
+            [3, 4, 1]
+        ]
+    );
     assert!((5..=8).all(|n| node(&world, n).voter_seats == MAX_HUB_SEATS));
 }
 
@@ -136,14 +180,24 @@ fn attesting_a_sector_earns_nothing() {
         day(&mut world, &[]);
     }
     assert_eq!(voters(&world, 0), [5, 6, 7]);
-    assert!(world.balance(&id_of(&key(5))) < Uftns::ftns(10).0, "the hub has only paid fees");
+    assert!(
+        world.balance(&id_of(&key(5))) < Uftns::ftns(10).0,
+        "the hub has only paid fees"
+    );
 }
 
 #[test]
 fn topology_is_repaired_during_a_global_freeze() {
     let mut world = world(&[5, 6, 7, 8], &[12]);
     let until = world.now().plus_ms(60_000);
-    world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
+    world.must(
+        &operator(),
+        Operation::Freeze(Freeze {
+            scope: Scope::Global,
+            reason: "drill".into(),
+            until,
+        }),
+    );
     for validator in 1..=3 {
         world.must(&key(validator), report(0, &[5, 6]));
     }
@@ -159,11 +213,26 @@ fn majority_of_validators_reseats_a_lost_sector() {
         rejection(&mut world, 8, report(0, &[5, 6])),
         Rejection::Unknown(Missing::ValidatorAccount(id_of(&key(8))))
     );
-    assert!(matches!(rejection(&mut world, 1, report(0, &[5])), Rejection::OutOfBounds { .. }));
-    assert!(matches!(rejection(&mut world, 1, report(0, &[5, 8])), Rejection::NotVoter { .. }));
-    for (validator, lost) in [(1, &[5, 6, 7][..]), (1, &[5, 6, 7]), (2, &[5, 6]), (3, &[5, 7])] {
+    assert!(matches!(
+        rejection(&mut world, 1, report(0, &[5])),
+        Rejection::OutOfBounds { .. }
+    ));
+    assert!(matches!(
+        rejection(&mut world, 1, report(0, &[5, 8])),
+        Rejection::NotVoter { .. }
+    ));
+    for (validator, lost) in [
+        (1, &[5, 6, 7][..]),
+        (1, &[5, 6, 7]),
+        (2, &[5, 6]),
+        (3, &[5, 7]),
+    ] {
         world.must(&key(validator), report(0, lost));
-        assert_eq!(voters(&world, 0), [5, 6, 7], "three validators agree on node 5 at most");
+        assert_eq!(
+            voters(&world, 0),
+            [5, 6, 7],
+            "three validators agree on node 5 at most"
+        );
     }
     world.must(&key(4), report(0, &[5, 6]));
     let sector = query::sector(&world.state, SectorId(0)).unwrap().unwrap();
@@ -172,10 +241,21 @@ fn majority_of_validators_reseats_a_lost_sector() {
         (vec![7, 1, 2], 1, 0),
         "node 8 may be dead too"
     );
-    assert_eq!(rejection(&mut world, 1, report(0, &[7, 8])), Rejection::AlreadyDone(Done::SectorReseated));
+    assert_eq!(
+        rejection(&mut world, 1, report(0, &[7, 8])),
+        Rejection::AlreadyDone(Done::SectorReseated)
+    );
     // A lost hub gets no seat until a validator has dialled it again.
     let addresses = node_registration(6).addresses;
-    assert!(world.sponsored(&key(6), Operation::ChangeAddresses(ChangeAddresses { addresses }), 1).is_executed());
+    assert!(
+        world
+            .sponsored(
+                &key(6),
+                Operation::ChangeAddresses(ChangeAddresses { addresses }),
+                1
+            )
+            .is_executed()
+    );
     world.must(&key(11), register(None, agents(0..10)));
     assert_eq!(voters(&world, 1), [6, 8, 7]);
 }
@@ -203,9 +283,18 @@ fn seat_does_not_count_twice_after_a_hand_over() {
     // Today's record was still open, and yesterday's was final.
     attest(&mut world, 8, today, 1, &[6, 7, 12]);
     attest(&mut world, 8, today - 1, 0, &[6, 7]);
-    let is_final = |period| query::anchor(&world.state, period, SectorId(0)).unwrap().unwrap().anchored.is_some();
+    let is_final = |period| {
+        query::anchor(&world.state, period, SectorId(0))
+            .unwrap()
+            .unwrap()
+            .anchored
+            .is_some()
+    };
     assert_eq!((is_final(today - 1), is_final(today)), (true, false));
-    assert_eq!([6, 7, 12].map(|n| node(&world, n).service.is_away()), [false; 3]);
+    assert_eq!(
+        [6, 7, 12].map(|n| node(&world, n).service.is_away()),
+        [false; 3]
+    );
 }
 
 #[test]
@@ -226,21 +315,38 @@ fn reseat_drops_the_open_attestations_of_lost_voters() {
 #[test]
 fn unattested_volunteers_neither_outrank_validators_nor_hide_attested_ones() {
     let mut world = world(&[9, 10, 11, 12], &[5]);
-    // More Sybil nodes than the ledger reads from the index, then a node without agents or days of service.
+    // More Sybil nodes than the ledger reads from the index, then a node without agents or days of
+    // service.
     for n in 13..=20 {
-        assert!(world.sponsored(&key(n), register(Some(node_registration(n)), Vec::new()), 1).is_executed());
+        assert!(
+            world
+                .sponsored(&key(n), register(Some(node_registration(n)), Vec::new()), 1)
+                .is_executed()
+        );
     }
     day(&mut world, &[]);
     assert_eq!(voters(&world, 0), [1, 2, 3]);
-    let funds = Transfer { to: id_of(&key(20)), amount: Uftns::ftns(10), memo: String::new() };
+    let funds = Transfer {
+        to: id_of(&key(20)),
+        amount: Uftns::ftns(10),
+        memo: String::new(),
+    };
     world.must(&key(1), Operation::Transfer(funds));
-    attested(&mut world, &key(20), Declaration::Region("DE".parse().unwrap()));
+    attested(
+        &mut world,
+        &key(20),
+        Declaration::Region("DE".parse().unwrap()),
+    );
     for _ in 0..2 {
         day(&mut world, &[]);
         assert_eq!(voters(&world, 0), [1, 2, 20]);
     }
     world.must(&key(20), register(None, agents(0..5)));
-    assert_eq!(voters(&world, 1), [3, 4, 1], "with agents, node 20 needs days of service");
+    assert_eq!(
+        voters(&world, 1),
+        [3, 4, 1],
+        "with agents, node 20 needs days of service"
+    );
 }
 
 #[test]
@@ -263,8 +369,14 @@ fn sector_with_two_voters_gets_a_third() {
         assert_eq!(voters(&world, 0), before);
         volunteer(&mut world, 5, true);
         day(&mut world, &[]);
-        let replaced = query::sector(&world.state, SectorId(0)).unwrap().unwrap().replaced;
-        assert_eq!((voters(&world, 0), replaced as usize), (after.to_vec(), after.len() - before.len()));
+        let replaced = query::sector(&world.state, SectorId(0))
+            .unwrap()
+            .unwrap()
+            .replaced;
+        assert_eq!(
+            (voters(&world, 0), replaced as usize),
+            (after.to_vec(), after.len() - before.len())
+        );
     }
 }
 
@@ -283,13 +395,20 @@ fn single_voter_is_joined_by_two_trusted_voters_in_a_new_generation() {
     volunteer(&mut world, 6, true);
     day(&mut world, &[]);
     let sector = query::sector(&world.state, SectorId(0)).unwrap().unwrap();
-    assert_eq!((voters(&world, 0), sector.generation, sector.replaced), (vec![1, 5, 6], 1, 0));
+    assert_eq!(
+        (voters(&world, 0), sector.generation, sector.replaced),
+        (vec![1, 5, 6], 1, 0)
+    );
     assert_eq!([1, 5, 6].map(|n| node(&world, n).voter_seats), [1; 3]);
 }
 
 #[test]
 fn unattested_volunteers_get_no_seat_below_three_validators() {
-    for (validators, attested, expected) in [(1, &[][..], &[1][..]), (2, &[], &[1, 2]), (1, &[5], &[5, 1])] {
+    for (validators, attested, expected) in [
+        (1, &[][..], &[1][..]),
+        (2, &[], &[1, 2]),
+        (1, &[5], &[5, 1]),
+    ] {
         let mut genesis = with_volunteers(&[attested, &[9, 10][..]].concat());
         genesis.validators.0.truncate(validators);
         let mut world = world_of(genesis, &[12]);
@@ -338,7 +457,11 @@ fn demoted_validator_outranks_unattested_volunteers() {
     }
     for _ in 0..3 {
         day_without(&mut world, &[]);
-        assert_eq!(voters(&world, 0), [1, 4, 2], "the demoted nodes 2 and 3 do not take turns");
+        assert_eq!(
+            voters(&world, 0),
+            [1, 4, 2],
+            "the demoted nodes 2 and 3 do not take turns"
+        );
     }
 }
 
@@ -353,7 +476,11 @@ fn demoted_unproven_volunteer_ranks_last() {
         day_without(&mut world, &[9]);
     }
     world.must(&key(6), register(None, agents(0..10)));
-    assert_eq!(voters(&world, 1), [10, 11, 12], "node 9 has the fewest seats, but is demoted");
+    assert_eq!(
+        voters(&world, 1),
+        [10, 11, 12],
+        "node 9 has the fewest seats, but is demoted"
+    );
 }
 
 #[test]
@@ -427,7 +554,9 @@ fn single_voter_cannot_evict_another() {
 #[test]
 fn deregistered_voter_is_replaced_when_a_candidate_appears() {
     let mut genesis = with_volunteers(&[5, 6, 7]);
-    genesis.parameters.set(Parameter::DeregisterAfterMs, PERIOD_MS);
+    genesis
+        .parameters
+        .set(Parameter::DeregisterAfterMs, PERIOD_MS);
     let mut world = world_of(genesis, &[5]);
     for n in 1..=4 {
         go_behind_nat(&mut world, n);
@@ -442,7 +571,12 @@ fn deregistered_voter_is_replaced_when_a_candidate_appears() {
 #[test]
 fn private_mesh_has_no_hubs() {
     let mut world = mesh(2);
-    for op in [Operation::Volunteer(Volunteer { is_volunteer: false }), report(0, &[1])] {
+    for op in [
+        Operation::Volunteer(Volunteer {
+            is_volunteer: false,
+        }),
+        report(0, &[1]),
+    ] {
         assert_eq!(world.refusal(&key(1), op), "no_hubs");
     }
 }

@@ -1,7 +1,7 @@
 //! Light client verification from the genesis alone.
 //!
-//! Inclusion and non-inclusion proofs must verify, also after the operators have replaced the validator set. Modified
-//! proofs must be rejected.
+//! Inclusion and non-inclusion proofs must verify, also after the operators have replaced the
+//! validator set. Modified proofs must be rejected.
 
 use crate::common::{World, alice, bob, genesis, id_of, key, operator};
 use mesh30k_ledger::authority::{Authority, AuthorityError};
@@ -25,8 +25,8 @@ use mesh30k_ledger::state_receipt::{ProveError, StateReceipt, StateReceiptError}
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, Uftns};
 use mesh30k_ledger::validator_set_change::{
-    BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange, ValidatorSetChangeError, VotedSetChange,
-    needed_for_certificate,
+    BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange, ValidatorSetChangeError,
+    VotedSetChange, needed_for_certificate,
 };
 use proptest::prelude::*;
 
@@ -37,7 +37,11 @@ fn account_key(key: &SecretKey) -> Vec<u8> {
 }
 
 fn pay(world: &World, amount: u64) -> Vec<SignedTransaction> {
-    let op = Operation::Transfer(Transfer { to: id_of(&bob()), amount: Uftns(amount), memo: String::new() });
+    let op = Operation::Transfer(Transfer {
+        to: id_of(&bob()),
+        amount: Uftns(amount),
+        memo: String::new(),
+    });
     vec![world.signed(&alice(), op)]
 }
 
@@ -46,16 +50,28 @@ fn new_validators() -> ValidatorSet {
     ValidatorSet(genesis().validators.0[..3].to_vec())
 }
 
-fn sign(terms: RestartTerms, operators: &OperatorsProof, signers: &[SecretKey]) -> ValidatorSetChange {
+fn sign(
+    terms: RestartTerms,
+    operators: &OperatorsProof,
+    signers: &[SecretKey],
+) -> ValidatorSetChange {
     let message = terms.signing_hash();
-    let one = |key: &SecretKey| KeyedSignature { key: key.public(), signature: key.sign(message.as_bytes()) };
+    let one = |key: &SecretKey| KeyedSignature {
+        key: key.public(),
+        signature: key.sign(message.as_bytes()),
+    };
     let mut signatures: Vec<_> = signers.iter().map(one).collect();
     signatures.sort_by_key(|one| one.key);
-    ValidatorSetChange::Restart(SignedRestartTerms { terms, operators: Box::new(operators.clone()), signatures })
+    ValidatorSetChange::Restart(SignedRestartTerms {
+        terms,
+        operators: Box::new(operators.clone()),
+        signatures,
+    })
 }
 
-/// A chain that recovered without validator 4. Block 2 is certified. Block 3 has only two votes, but
-/// the operators' restart command keeps it in the chain. Block 4 is the first block of the new validator set.
+/// A chain that recovered without validator 4. Block 2 is certified. Block 3 has only two votes,
+/// but the operators' restart command keeps it in the chain. Block 4 is the first block of the new
+/// validator set.
 struct Recovered {
     world: World,
     terms: RestartTerms,
@@ -91,8 +107,12 @@ impl Recovered {
         let validator_set_changes = vec![sign(terms.clone(), &at_base, &[operator()])];
         let header = third.header;
         let commitment = executed.commitment;
-        let finality =
-            FinalityProof { header, commitment, certificate, validator_set_changes: validator_set_changes.clone() };
+        let finality = FinalityProof {
+            header,
+            commitment,
+            certificate,
+            validator_set_changes: validator_set_changes.clone(),
+        };
         let kept = Receipt::build(&third, &executed, finality, 0).unwrap();
         let changes = restart(&world.state, Epoch(1), Round(1), &new_validators()).unwrap();
         world.state.apply(changes);
@@ -100,19 +120,39 @@ impl Recovered {
         let certificate = world.certify_by(&[1, 2], &fourth, &executed);
         let header = fourth.header;
         let commitment = executed.commitment;
-        let after = FinalityProof { header, commitment, certificate, validator_set_changes };
-        let operators = [at_base, at_kept, OperatorsProof::build(&world.state, commitment).unwrap()];
-        Self { world, terms, operators, kept, after }
+        let after = FinalityProof {
+            header,
+            commitment,
+            certificate,
+            validator_set_changes,
+        };
+        let operators = [
+            at_base,
+            at_kept,
+            OperatorsProof::build(&world.state, commitment).unwrap(),
+        ];
+        Self {
+            world,
+            terms,
+            operators,
+            kept,
+            after,
+        }
     }
 
     fn receipt_of(&self, key: &[u8]) -> StateReceipt {
         StateReceipt::build(&self.world.state, key, self.after.clone()).unwrap()
     }
 
-    /// Returns true if the modified receipt is rejected or still proves a true statement. A non-inclusion proof may
-    /// turn into a valid proof for a neighbouring key that is also absent.
+    /// Returns true if the modified receipt is rejected or still proves a true statement. A
+    /// non-inclusion proof may turn into a valid proof for a neighbouring key that is also absent.
     fn is_harmless(&self, receipt: &StateReceipt, changed: &StateReceipt) -> bool {
-        let same = |key: &[u8]| StateReceipt { key: key.to_vec(), ..changed.clone() } == *receipt;
+        let same = |key: &[u8]| {
+            StateReceipt {
+                key: key.to_vec(),
+                ..changed.clone()
+            } == *receipt
+        };
         match changed.verify(&self.world.genesis) {
             Err(_) => true,
             Ok(None) => same(&receipt.key) && self.world.state.get(&changed.key).unwrap().is_none(),
@@ -121,12 +161,24 @@ impl Recovered {
     }
 
     /// Verifies block 4 with the given validator-set changes.
-    fn led(&self, validator_set_changes: Vec<ValidatorSetChange>) -> Result<(), FinalityProofError> {
-        FinalityProof { validator_set_changes, ..self.after.clone() }.verify(&genesis())
+    fn led(
+        &self,
+        validator_set_changes: Vec<ValidatorSetChange>,
+    ) -> Result<(), FinalityProofError> {
+        FinalityProof {
+            validator_set_changes,
+            ..self.after.clone()
+        }
+        .verify(&genesis())
     }
 
-    /// Applies `change` to the restart terms, signs them with `signers`, and returns the verification error.
-    fn refused(&self, change: impl Fn(&mut RestartTerms), signers: &[SecretKey]) -> ValidatorSetChangeError {
+    /// Applies `change` to the restart terms, signs them with `signers`, and returns the
+    /// verification error.
+    fn refused(
+        &self,
+        change: impl Fn(&mut RestartTerms),
+        signers: &[SecretKey],
+    ) -> ValidatorSetChangeError {
         let mut terms = self.terms.clone();
         change(&mut terms);
         handover_error(self.led(vec![sign(terms, &self.operators[0], signers)]))
@@ -135,7 +187,9 @@ impl Recovered {
 
 fn handover_error(result: Result<(), FinalityProofError>) -> ValidatorSetChangeError {
     match result {
-        Err(FinalityProofError::Authority(AuthorityError::ValidatorSetChange { source, .. })) => source,
+        Err(FinalityProofError::Authority(AuthorityError::ValidatorSetChange {
+            source, ..
+        })) => source,
         other => panic!("{other:?}"),
     }
 }
@@ -154,17 +208,25 @@ fn inclusion_and_absence_verify_against_genesis() {
         let wanted = account_key(&person);
         let finality = world.finality(&block, &execution);
         let receipt = StateReceipt::build(&world.state, &wanted, finality).unwrap();
-        assert_eq!(receipt.verify(&genesis()).unwrap(), world.state.get(&wanted).unwrap().as_deref());
+        assert_eq!(
+            receipt.verify(&genesis()).unwrap(),
+            world.state.get(&wanted).unwrap().as_deref()
+        );
         let account = query::account(&world.state, &id_of(&person)).unwrap();
         assert_eq!(receipt.verify_account(&genesis()), Ok(account));
         assert_eq!(receipt.account_id(), Some(id_of(&person)));
-        let back: StateReceipt = serde_json::from_str(&serde_json::to_string(&receipt).unwrap()).unwrap();
+        let back: StateReceipt =
+            serde_json::from_str(&serde_json::to_string(&receipt).unwrap()).unwrap();
         assert_eq!(back, receipt);
     }
-    let totals = StateReceipt::build(&world.state, b"cg", world.finality(&block, &execution)).unwrap();
+    let totals =
+        StateReceipt::build(&world.state, b"cg", world.finality(&block, &execution)).unwrap();
     assert!(totals.verify(&genesis()).unwrap().is_some());
     assert_eq!(totals.account_id(), None);
-    assert!(matches!(totals.verify_account(&genesis()), Err(StateReceiptError::NoAccount(_))));
+    assert!(matches!(
+        totals.verify_account(&genesis()),
+        Err(StateReceiptError::NoAccount(_))
+    ));
     for key in [&b"mt"[..], b"", &[b'a'; 513]] {
         let refused = StateReceipt::build(&world.state, key, world.finality(&block, &execution));
         assert!(matches!(refused, Err(ProveError::NoDomain(_))));
@@ -177,7 +239,9 @@ fn mismatched_proof_parts_are_rejected() {
     let earlier = world.finality(&block, &execution);
     let (block, execution) = world.run(10, pay(&world, 6));
     let finality = world.finality(&block, &execution);
-    let of = |key: &SecretKey| StateReceipt::build(&world.state, &account_key(key), finality.clone()).unwrap();
+    let of = |key: &SecretKey| {
+        StateReceipt::build(&world.state, &account_key(key), finality.clone()).unwrap()
+    };
     let mine = of(&alice());
     let yours = of(&bob());
     let absent = of(&key(222));
@@ -187,30 +251,63 @@ fn mismatched_proof_parts_are_rejected() {
         receipt.verify(&genesis()).unwrap_err()
     };
     let other_account = |r: &mut StateReceipt| r.key.clone_from(&yours.key);
-    assert_eq!(refused(&other_account), StateReceiptError::NotInState(ProofError::WrongDomainRoot));
+    assert_eq!(
+        refused(&other_account),
+        StateReceiptError::NotInState(ProofError::WrongDomainRoot)
+    );
     let other_proof = |r: &mut StateReceipt| r.state_proof = yours.state_proof.clone();
-    assert_eq!(refused(&other_proof), StateReceiptError::NotInState(ProofError::WrongDomainRoot));
+    assert_eq!(
+        refused(&other_proof),
+        StateReceiptError::NotInState(ProofError::WrongDomainRoot)
+    );
     let other_value = |r: &mut StateReceipt| r.value.clone_from(&yours.value);
-    assert_eq!(refused(&other_value), StateReceiptError::NotInState(ProofError::WrongDomainRoot));
+    assert_eq!(
+        refused(&other_value),
+        StateReceiptError::NotInState(ProofError::WrongDomainRoot)
+    );
     let gone = |r: &mut StateReceipt| r.value = None;
-    assert_eq!(refused(&gone), StateReceiptError::NotInState(ProofError::WrongDomainRoot));
+    assert_eq!(
+        refused(&gone),
+        StateReceiptError::NotInState(ProofError::WrongDomainRoot)
+    );
     let other_block = |r: &mut StateReceipt| r.finality = earlier.clone();
-    assert_eq!(refused(&other_block), StateReceiptError::NotInState(ProofError::WrongRoot));
-    let other_root = |r: &mut StateReceipt| r.finality.commitment.state_root = earlier.commitment.state_root;
-    assert_eq!(refused(&other_root), StateReceiptError::NotFinal(FinalityProofError::WrongCommitment));
-    let other_certificate = |r: &mut StateReceipt| r.finality.certificate = earlier.certificate.clone();
-    assert!(matches!(refused(&other_certificate), StateReceiptError::NotFinal(FinalityProofError::WrongBlock { .. })));
+    assert_eq!(
+        refused(&other_block),
+        StateReceiptError::NotInState(ProofError::WrongRoot)
+    );
+    let other_root =
+        |r: &mut StateReceipt| r.finality.commitment.state_root = earlier.commitment.state_root;
+    assert_eq!(
+        refused(&other_root),
+        StateReceiptError::NotFinal(FinalityProofError::WrongCommitment)
+    );
+    let other_certificate =
+        |r: &mut StateReceipt| r.finality.certificate = earlier.certificate.clone();
+    assert!(matches!(
+        refused(&other_certificate),
+        StateReceiptError::NotFinal(FinalityProofError::WrongBlock { .. })
+    ));
 
     let mut made_up = absent.clone();
     made_up.value.clone_from(&mine.value);
     assert!(made_up.verify(&genesis()).is_err());
     let mut hidden = absent;
     hidden.key.clone_from(&mine.key);
-    assert!(hidden.verify(&genesis()).is_err(), "absence of one is no absence of another");
-    let elsewhere = World::of(mesh30k_ledger::genesis::Genesis { time: TimeMs(1), ..genesis() });
+    assert!(
+        hidden.verify(&genesis()).is_err(),
+        "absence of one is no absence of another"
+    );
+    let elsewhere = World::of(mesh30k_ledger::genesis::Genesis {
+        time: TimeMs(1),
+        ..genesis()
+    });
     assert!(mine.verify(&elsewhere.genesis).is_err());
     let late = StateReceipt::build(&world.state, &mine.key, earlier);
-    assert_eq!(late, Err(ProveError::NotCertified), "the state has moved on");
+    assert_eq!(
+        late,
+        Err(ProveError::NotCertified),
+        "the state has moved on"
+    );
 }
 
 #[test]
@@ -224,7 +321,10 @@ fn any_flipped_bit_is_rejected() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1 << (at % 8);
             if let Ok(changed) = decode::<StateReceipt>(&flipped, BYTES_MAX) {
-                assert!(recovered.is_harmless(&receipt, &changed), "byte {at} may change unnoticed");
+                assert!(
+                    recovered.is_harmless(&receipt, &changed),
+                    "byte {at} may change unnoticed"
+                );
             }
         }
     }
@@ -233,7 +333,10 @@ fn any_flipped_bit_is_rejected() {
         let mut flipped = bytes.clone();
         flipped[at] ^= 1 << (at % 8);
         if let Ok(changed) = decode::<Receipt>(&flipped, BYTES_MAX) {
-            assert!(changed.verify(&recovered.world.genesis).is_err(), "byte {at} of a receipt may change unnoticed");
+            assert!(
+                changed.verify(&recovered.world.genesis).is_err(),
+                "byte {at} of a receipt may change unnoticed"
+            );
         }
     }
 }
@@ -244,39 +347,80 @@ fn genesis_suffices_after_recovery() {
     let receipt = recovered.receipt_of(&account_key(&bob()));
     let found = receipt.verify_account(&genesis()).unwrap().unwrap();
     assert_eq!(found.balance.0, recovered.world.balance(&id_of(&bob())));
-    assert_eq!(recovered.kept.verify(&genesis()), Ok(()), "a block that stayed with two votes");
+    assert_eq!(
+        recovered.kept.verify(&genesis()),
+        Ok(()),
+        "a block that stayed with two votes"
+    );
     let json = serde_json::to_string(&recovered.kept).unwrap();
-    assert_eq!(serde_json::from_str::<Receipt>(&json).unwrap(), recovered.kept);
+    assert_eq!(
+        serde_json::from_str::<Receipt>(&json).unwrap(),
+        recovered.kept
+    );
 
     let all = recovered.after.validator_set_changes.clone();
     let first = &genesis().validators;
-    assert_eq!(needed_for_certificate(first, &all, &recovered.terms.base), &[], "earlier certificates do not need it");
-    assert_eq!(needed_for_certificate(first, &all, &recovered.kept.finality.certificate), all);
-    assert_eq!(needed_for_certificate(first, &all, &recovered.after.certificate), all);
+    assert_eq!(
+        needed_for_certificate(first, &all, &recovered.terms.base),
+        &[],
+        "earlier certificates do not need it"
+    );
+    assert_eq!(
+        needed_for_certificate(first, &all, &recovered.kept.finality.certificate),
+        all
+    );
+    assert_eq!(
+        needed_for_certificate(first, &all, &recovered.after.certificate),
+        all
+    );
     assert!(matches!(
         recovered.led(Vec::new()),
-        Err(FinalityProofError::Authority(AuthorityError::OtherEpoch { epoch: Epoch(1), known_epoch: Epoch(0), .. }))
+        Err(FinalityProofError::Authority(AuthorityError::OtherEpoch {
+            epoch: Epoch(1),
+            known_epoch: Epoch(0),
+            ..
+        }))
     ));
     let mut alone = recovered.kept.finality;
     alone.validator_set_changes.clear();
     assert!(matches!(
         alone.verify(&genesis()),
-        Err(FinalityProofError::Authority(AuthorityError::Certificate(CertificateError::TooFew { votes: 2, .. })))
+        Err(FinalityProofError::Authority(AuthorityError::Certificate(
+            CertificateError::TooFew { votes: 2, .. }
+        )))
     ));
 }
 
 #[test]
 fn restart_needs_operator_signatures_and_valid_terms() {
     let recovered = Recovered::new();
-    let good = sign(recovered.terms.clone(), &recovered.operators[0], &[operator()]);
+    let good = sign(
+        recovered.terms.clone(),
+        &recovered.operators[0],
+        &[operator()],
+    );
     assert_eq!(recovered.led(vec![good.clone()]), Ok(()));
     let refused = |change: &dyn Fn(&mut RestartTerms)| recovered.refused(change, &[operator()]);
 
     let none = recovered.refused(|_| {}, &[]);
-    assert_eq!(none, ValidatorSetChangeError::TooFewOperators { found: 0, threshold: 1 });
+    assert_eq!(
+        none,
+        ValidatorSetChangeError::TooFewOperators {
+            found: 0,
+            threshold: 1
+        }
+    );
     let validators: Vec<_> = (51..=54).map(key).collect();
-    assert!(matches!(recovered.refused(|_| {}, &validators), ValidatorSetChangeError::Signature(_)));
-    let ValidatorSetChange::Restart(SignedRestartTerms { terms, operators, signatures }) = good.clone() else {
+    assert!(matches!(
+        recovered.refused(|_| {}, &validators),
+        ValidatorSetChangeError::Signature(_)
+    ));
+    let ValidatorSetChange::Restart(SignedRestartTerms {
+        terms,
+        operators,
+        signatures,
+    }) = good.clone()
+    else {
         panic!()
     };
     let twice = ValidatorSetChange::Restart(SignedRestartTerms {
@@ -284,29 +428,62 @@ fn restart_needs_operator_signatures_and_valid_terms() {
         operators,
         signatures: [signatures.clone(), signatures].concat(),
     });
-    assert!(matches!(handover_error(recovered.led(vec![twice])), ValidatorSetChangeError::Signature(_)));
+    assert!(matches!(
+        handover_error(recovered.led(vec![twice])),
+        ValidatorSetChangeError::Signature(_)
+    ));
 
-    assert!(matches!(refused(&|t| t.context.genesis = Hash::ZERO), ValidatorSetChangeError::OtherChain { .. }));
+    assert!(matches!(
+        refused(&|t| t.context.genesis = Hash::ZERO),
+        ValidatorSetChangeError::OtherChain { .. }
+    ));
     let name = ChainId::new("next").unwrap();
-    assert_eq!(refused(&|t| t.new_chain = Some(name)), ValidatorSetChangeError::NewChain(name));
-    assert_eq!(refused(&|t| t.validators = ValidatorSet(Vec::new())), ValidatorSetChangeError::Validators);
-    assert_eq!(refused(&|t| t.validators.0.reverse()), ValidatorSetChangeError::Validators);
+    assert_eq!(
+        refused(&|t| t.new_chain = Some(name)),
+        ValidatorSetChangeError::NewChain(name)
+    );
+    assert_eq!(
+        refused(&|t| t.validators = ValidatorSet(Vec::new())),
+        ValidatorSetChangeError::Validators
+    );
+    assert_eq!(
+        refused(&|t| t.validators.0.reverse()),
+        ValidatorSetChangeError::Validators
+    );
     for (epoch, round) in [(0, 1), (2, 1), (1, 0), (1, 2)] {
         let moved = refused(&|t| (t.epoch, t.round) = (Epoch(epoch), Round(round)));
-        assert!(matches!(moved, ValidatorSetChangeError::Sequence { .. }), "{epoch} {round}");
+        assert!(
+            matches!(moved, ValidatorSetChangeError::Sequence { .. }),
+            "{epoch} {round}"
+        );
     }
     let few = |t: &mut RestartTerms| t.base.signatures.truncate(2);
     assert_eq!(refused(&few), ValidatorSetChangeError::Base(Height(2)));
-    assert_eq!(refused(&|t| t.base = recovered.after.certificate.clone()), ValidatorSetChangeError::Base(Height(4)));
-    assert_eq!(refused(&|t| t.retained[0].height = Height(4)), ValidatorSetChangeError::Stays(Height(2)));
+    assert_eq!(
+        refused(&|t| t.base = recovered.after.certificate.clone()),
+        ValidatorSetChangeError::Base(Height(4))
+    );
+    assert_eq!(
+        refused(&|t| t.retained[0].height = Height(4)),
+        ValidatorSetChangeError::Stays(Height(2))
+    );
     let many = |t: &mut RestartTerms| {
-        let retained = |height| BlockResult { height: Height(height), ..t.retained[0] };
+        let retained = |height| BlockResult {
+            height: Height(height),
+            ..t.retained[0]
+        };
         t.retained = (3..1_000).map(retained).collect();
     };
-    assert!(matches!(refused(&many), ValidatorSetChangeError::TooLarge { .. }));
+    assert!(matches!(
+        refused(&many),
+        ValidatorSetChangeError::TooLarge { .. }
+    ));
     assert!(matches!(
         handover_error(recovered.led(vec![good.clone(), good])),
-        ValidatorSetChangeError::Sequence { expected_round: Round(2), .. }
+        ValidatorSetChangeError::Sequence {
+            expected_round: Round(2),
+            ..
+        }
     ));
 }
 
@@ -318,9 +495,15 @@ fn validator_set_is_valid_only_in_its_epoch() {
     let authority = Authority::led_by(&genesis, &recovered.after.validator_set_changes).unwrap();
     let check = |certificate: &Certificate| authority.check(certificate);
     let (block, execution) = world.try_run(10, Vec::new()).unwrap();
-    assert_eq!(check(&world.certify_by(&[1, 2], &block, &execution)), Ok(()));
+    assert_eq!(
+        check(&world.certify_by(&[1, 2], &block, &execution)),
+        Ok(())
+    );
     let alone = check(&world.certify_by(&[2], &block, &execution));
-    assert!(matches!(alone, Err(AuthorityError::Certificate(CertificateError::TooFew { .. }))));
+    assert!(matches!(
+        alone,
+        Err(AuthorityError::Certificate(CertificateError::TooFew { .. }))
+    ));
     let lost = check(&world.certify_by(&[1, 2, 4], &block, &execution));
     assert_eq!(lost, Err(CertificateError::UnknownSigner(NodeId(4)).into()));
     // The old validators continue in their round with a quorum. Their certificate is rejected.
@@ -333,11 +516,20 @@ fn validator_set_is_valid_only_in_its_epoch() {
     let mut before = block;
     before.header.height = Height(3);
     let early = check(&world.certify_by(&[1, 2], &before, &execution));
-    assert_eq!(early, Err(AuthorityError::BeforeSetChange { height: Height(3), last: Height(3) }));
+    assert_eq!(
+        early,
+        Err(AuthorityError::BeforeSetChange {
+            height: Height(3),
+            last: Height(3)
+        })
+    );
     // A result that the restart terms do not list is rejected, regardless of its votes.
     let mut other = recovered.kept.finality.certificate.clone();
     other.commitment = Hash::of(b"more for me");
-    assert!(matches!(check(&other), Err(AuthorityError::OtherEpoch { .. })));
+    assert!(matches!(
+        check(&other),
+        Err(AuthorityError::OtherEpoch { .. })
+    ));
 }
 
 #[test]
@@ -352,32 +544,55 @@ fn second_recovery_builds_on_first() {
     };
     let validator_set_changes = |terms: &RestartTerms| {
         let signed = |terms: &RestartTerms| {
-            let operators = recovered.operators.iter().find(|proof| proof.verify(&terms.base).is_some());
+            let operators = recovered
+                .operators
+                .iter()
+                .find(|proof| proof.verify(&terms.base).is_some());
             sign(terms.clone(), operators.unwrap(), &[operator()])
         };
         vec![signed(&recovered.terms), signed(terms)]
     };
     let authority = Authority::led_by(&genesis(), &validator_set_changes(&second)).unwrap();
     assert_eq!(authority.place(), (Epoch(1), Round(2)));
-    // A second recovery may start before the new validators certify anything. It must resume from the last block
-    // retained by the first recovery, not from an earlier one.
+    // A second recovery may start before the new validators certify anything. It must resume from
+    // the last block retained by the first recovery, not from an earlier one.
     second.base = recovered.kept.finality.certificate.clone();
-    assert_eq!(Authority::led_by(&genesis(), &validator_set_changes(&second)).unwrap().place(), (Epoch(1), Round(2)));
+    assert_eq!(
+        Authority::led_by(&genesis(), &validator_set_changes(&second))
+            .unwrap()
+            .place(),
+        (Epoch(1), Round(2))
+    );
     second.base = recovered.terms.base.clone();
     let below = Authority::led_by(&genesis(), &validator_set_changes(&second)).unwrap_err();
     assert_eq!(
         below,
-        AuthorityError::ValidatorSetChange { number: 2, source: ValidatorSetChangeError::Base(Height(2)) }
+        AuthorityError::ValidatorSetChange {
+            number: 2,
+            source: ValidatorSetChangeError::Base(Height(2))
+        }
     );
 }
 
 #[test]
 fn block_from_before_restart_cannot_reinstate_replaced_validators() {
     let recovered = Recovered::new();
-    let FinalityProof { header, certificate, validator_set_changes, .. } = recovered.kept.finality;
+    let FinalityProof {
+        header,
+        certificate,
+        validator_set_changes,
+        ..
+    } = recovered.kept.finality;
     let mut authority = Authority::led_by(&genesis(), &validator_set_changes).unwrap();
-    let replayed = ValidatorSetChange::Voted(VotedSetChange { header, certificate, validators: genesis().validators });
-    assert_eq!(authority.pass(&replayed), Err(ValidatorSetChangeError::Base(Height(3))));
+    let replayed = ValidatorSetChange::Voted(VotedSetChange {
+        header,
+        certificate,
+        validators: genesis().validators,
+    });
+    assert_eq!(
+        authority.pass(&replayed),
+        Err(ValidatorSetChangeError::Base(Height(3)))
+    );
     assert_eq!(authority.validators(), &new_validators());
 }
 
@@ -395,7 +610,10 @@ fn restart_here(world: &mut World) -> (RestartTerms, OperatorsProof) {
         statements: Hash::ZERO,
         valid_until: TimeMs(9),
     };
-    (terms, OperatorsProof::build(&world.state, executed.commitment).unwrap())
+    (
+        terms,
+        OperatorsProof::build(&world.state, executed.commitment).unwrap(),
+    )
 }
 
 #[test]
@@ -403,50 +621,81 @@ fn restart_follows_replacement_of_operators() {
     let mut world = World::new();
     let (early, old) = restart_here(&mut world);
     let unaware = world.state.clone();
-    let elected = Operators { threshold: 2, keys: vec![alice().public(), bob().public()] };
-    assert_eq!(world.pass(ProposalKind::Operators(elected)).status, ProposalStatus::Executed);
+    let elected = Operators {
+        threshold: 2,
+        keys: vec![alice().public(), bob().public()],
+    };
+    assert_eq!(
+        world.pass(ProposalKind::Operators(elected)).status,
+        ProposalStatus::Executed
+    );
     let (late, new) = restart_here(&mut world);
     let verify = |change: &ValidatorSetChange| Authority::of(&genesis()).pass(change);
     let applies = |change: &ValidatorSetChange, state: &dyn StateRead| {
-        let ValidatorSetChange::Restart(signed) = change else { panic!() };
+        let ValidatorSetChange::Restart(signed) = change else {
+            panic!()
+        };
         signed.applies_to(state).unwrap()
     };
 
     let good = sign(late.clone(), &new, &[alice(), bob()]);
     assert_eq!(verify(&good), Ok(()));
     assert!(applies(&good, &world.state) && applies(&good, &unaware));
-    let few = ValidatorSetChangeError::TooFewOperators { found: 1, threshold: 2 };
+    let few = ValidatorSetChangeError::TooFewOperators {
+        found: 1,
+        threshold: 2,
+    };
     assert_eq!(verify(&sign(late.clone(), &new, &[alice()])), Err(few));
     let replaced = ValidatorSetChangeError::Signature(operator().public());
-    assert_eq!(verify(&sign(late.clone(), &new, &[alice(), operator()])), Err(replaced));
-    let renamed = OperatorsProof { operators: old.operators.clone(), ..new.clone() };
-    let rerooted = OperatorsProof { commitment: new.commitment, ..old.clone() };
+    assert_eq!(
+        verify(&sign(late.clone(), &new, &[alice(), operator()])),
+        Err(replaced)
+    );
+    let renamed = OperatorsProof {
+        operators: old.operators.clone(),
+        ..new.clone()
+    };
+    let rerooted = OperatorsProof {
+        commitment: new.commitment,
+        ..old.clone()
+    };
     for forged in [&old, &renamed, &rerooted] {
         let unproven = ValidatorSetChangeError::UnprovenOperators(late.base.height);
-        assert_eq!(verify(&sign(late.clone(), forged, &[operator()])), Err(unproven));
+        assert_eq!(
+            verify(&sign(late.clone(), forged, &[operator()])),
+            Err(unproven)
+        );
     }
 
-    // Only a state that contains the replacement exposes a restart from an earlier block. It proves nothing offline
-    // unless the validators follow it.
+    // Only a state that contains the replacement exposes a restart from an earlier block. It proves
+    // nothing offline unless the validators follow it.
     let stale = sign(early, &old, &[operator()]);
     assert_eq!(verify(&stale), Ok(()));
     assert!(applies(&stale, &unaware) && !applies(&stale, &world.state));
 }
 
-/// Otherwise replaced operators could restart from a block of their time, and certify any state themselves.
+/// Otherwise replaced operators could restart from a block of their time, and certify any state
+/// themselves.
 #[test]
 fn restart_cannot_seat_keys_of_the_operators_choice() {
     let recovered = Recovered::new();
-    let rekeyed = recovered.refused(|terms| terms.validators.0[2].key = operator().public(), &[operator()]);
+    let rekeyed = recovered.refused(
+        |terms| terms.validators.0[2].key = operator().public(),
+        &[operator()],
+    );
     assert_eq!(rekeyed, ValidatorSetChangeError::NewValidator(NodeId(3)));
-    let seated = recovered.refused(|terms| terms.validators.0[2].node = NodeId(5), &[operator()]);
+    let seated = recovered.refused(
+        |terms| terms.validators.0[2].node = NodeId(5),
+        &[operator()],
+    );
     assert_eq!(seated, ValidatorSetChangeError::NewValidator(NodeId(5)));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// After any bytes are overwritten, a proof is either rejected or still proves a true statement.
+    /// After any bytes are overwritten, a proof is either rejected or still proves a true
+    /// statement.
     #[test]
     fn modified_proof_never_verifies_false_claim(
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
@@ -468,7 +717,8 @@ proptest! {
         })?;
     }
 
-    /// After one character of its JSON form is changed, a proof is either rejected or still proves a true statement.
+    /// After one character of its JSON form is changed, a proof is either rejected or still proves
+    /// a true statement.
     #[test]
     fn modified_json_never_verifies_false_claim(at: prop::sample::Index, letter in "[0-9a-f]", absent: bool) {
         thread_local! { static RECOVERED: Recovered = Recovered::new(); }

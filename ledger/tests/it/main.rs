@@ -1,5 +1,5 @@
-//! Ledger integration tests, built as one binary so that they link once. Run one module with `cargo test -p
-//! mesh30k-ledger --test it market::`.
+//! Ledger integration tests, built as one binary so that they link once. Run one module with
+//! `cargo test -p mesh30k-ledger --test it market::`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -12,12 +12,22 @@ use proptest::prelude::*;
 
 fn input() -> impl Strategy<Value = PriceInput> {
     let money = || prop_oneof![0..1_000_u64, 0..10_000_000_000_u64].prop_map(Uftns);
-    (money(), money(), 0..100_000_000_u64, any::<bool>(), 0..=200_000_u32).prop_map(
-        |(base, reserve, carbon_ug, access, royalty_ppm)| {
-            let terms = ChargeTerms::now(&Parameters::default(), access, royalty_ppm);
-            PriceInput { base, reserve, carbon_ug, terms }
-        },
+    (
+        money(),
+        money(),
+        0..100_000_000_u64,
+        any::<bool>(),
+        0..=200_000_u32,
     )
+        .prop_map(|(base, reserve, carbon_ug, access, royalty_ppm)| {
+            let terms = ChargeTerms::now(&Parameters::default(), access, royalty_ppm);
+            PriceInput {
+                base,
+                reserve,
+                carbon_ug,
+                terms,
+            }
+        })
 }
 
 proptest! {
@@ -83,9 +93,13 @@ proptest! {
 fn access_list_saves_the_whole_premium_at_any_price() {
     let mut world = world();
     let base = Uftns::ftns(5);
-    let [inside, outside] = [alice(), bob()].map(|who| task(&mut world, &who, base, report(0)).price.total);
+    let [inside, outside] =
+        [alice(), bob()].map(|who| task(&mut world, &who, base, report(0)).price.total);
     assert_eq!([inside, outside], [5_000_476, 6_000_476].map(Uftns));
-    assert_eq!([totals(&world).treasury.0, totals(&world).carbon_pool.0], [FUND.0 + 1_000_000, FUND.0 + 2 * 476]);
+    assert_eq!(
+        [totals(&world).treasury.0, totals(&world).carbon_pool.0],
+        [FUND.0 + 1_000_000, FUND.0 + 2 * 476]
+    );
 }
 
 #[test]
@@ -93,11 +107,16 @@ fn escrow_takes_a_price_of_zero_and_rejects_the_maximum() {
     let mut world = world();
     let free = task(&mut world, &bob(), Uftns::ZERO, report(0)).price;
     assert_eq!([free.base, free.total], [Uftns::ZERO, free.carbon]);
-    for (amount, reserve, code) in
-        [(u64::MAX, 1, "amount_overflow"), (u64::MAX, 0, "reserve_short"), (0, u64::MAX, "overdrawn")]
-    {
-        let open =
-            EscrowOpen { amount_per_part: Uftns(amount), reserve_per_part: Uftns(reserve), ..one_part(&world, PART) };
+    for (amount, reserve, code) in [
+        (u64::MAX, 1, "amount_overflow"),
+        (u64::MAX, 0, "reserve_short"),
+        (0, u64::MAX, "overdrawn"),
+    ] {
+        let open = EscrowOpen {
+            amount_per_part: Uftns(amount),
+            reserve_per_part: Uftns(reserve),
+            ..one_part(&world, PART)
+        };
         assert_eq!(world.refusal(&bob(), Operation::EscrowOpen(open)), code);
     }
 }

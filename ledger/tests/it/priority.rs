@@ -58,14 +58,33 @@ fn priority_factors_match_specification() {
         renewable_ppm: 0,
         waited_ms: 0,
     };
-    let milli: Vec<_> = Purpose::ALL.iter().map(|purpose| priority_milli(&plain(*purpose))).collect();
-    assert_eq!(milli, [5_000, 4_000, 3_500, 3_000, 2_500, 1_000, 1_000, 200, 100]);
-    let education = SchedulingPriority { access: true, ..plain(Purpose::Education) };
-    assert_eq!(priority_milli(&education), 4_000, "2.0 for education there, times 2.0 for the region");
-    let vulnerable =
-        SchedulingPriority { vulnerable: true, renewable_ppm: 1_000_000, ..plain(Purpose::ClimateScience) };
+    let milli: Vec<_> = Purpose::ALL
+        .iter()
+        .map(|purpose| priority_milli(&plain(*purpose)))
+        .collect();
+    assert_eq!(
+        milli,
+        [5_000, 4_000, 3_500, 3_000, 2_500, 1_000, 1_000, 200, 100]
+    );
+    let education = SchedulingPriority {
+        access: true,
+        ..plain(Purpose::Education)
+    };
+    assert_eq!(
+        priority_milli(&education),
+        4_000,
+        "2.0 for education there, times 2.0 for the region"
+    );
+    let vulnerable = SchedulingPriority {
+        vulnerable: true,
+        renewable_ppm: 1_000_000,
+        ..plain(Purpose::ClimateScience)
+    };
     assert_eq!(priority_milli(&vulnerable), 5_625, "2.5 x 1.5 x 1.5");
-    let disaster = SchedulingPriority { emergency: true, ..plain(Purpose::DisasterResponse) };
+    let disaster = SchedulingPriority {
+        emergency: true,
+        ..plain(Purpose::DisasterResponse)
+    };
     assert_eq!(priority_milli(&disaster), 20_000);
     for &purpose in Purpose::ALL {
         assert_eq!(purpose.to_string().parse(), Ok(purpose));
@@ -73,7 +92,11 @@ fn priority_factors_match_specification() {
 }
 
 fn signal(kind: Disaster, until: Option<TimeMs>) -> Operation {
-    Operation::SignalEmergency(SignalEmergency { region: region("KE"), kind, until })
+    Operation::SignalEmergency(SignalEmergency {
+        region: region("KE"),
+        kind,
+        until,
+    })
 }
 
 /// Signals a flood in Kenya for `ms`, and returns its end.
@@ -84,7 +107,11 @@ fn flood(world: &mut World, who: &SecretKey, ms: u64) -> Option<TimeMs> {
 }
 
 fn end(world: &World, kind: Disaster) -> Option<TimeMs> {
-    query::emergency(&world.state, region("KE")).unwrap()?.0.get(&kind)?.active_until(world.now())
+    query::emergency(&world.state, region("KE"))
+        .unwrap()?
+        .0
+        .get(&kind)?
+        .active_until(world.now())
 }
 
 #[test]
@@ -95,7 +122,11 @@ fn two_signals_declare_emergency_until_the_earlier_ends() {
     assert_eq!(end(&world, Disaster::Flood), None, "one oracle counts once");
     world.run(100_000, vec![]);
     let earlier = flood(&mut world, &key(1), 100_000);
-    assert_eq!(end(&world, Disaster::Flood), None, "the first signal has expired");
+    assert_eq!(
+        end(&world, Disaster::Flood),
+        None,
+        "the first signal has expired"
+    );
     flood(&mut world, &key(2), 200_000);
     assert_eq!(end(&world, Disaster::Flood), earlier);
     assert_eq!(query::emergencies(&world.state).unwrap()[0].0, region("KE"));
@@ -105,7 +136,10 @@ fn two_signals_declare_emergency_until_the_earlier_ends() {
     assert_eq!(query::emergencies(&world.state).unwrap(), []);
 
     let until = |ms| signal(Disaster::Flood, Some(earlier.unwrap().plus_ms(ms)));
-    assert_eq!([alice(), operator()].map(|who| world.refusal(&who, until(1_000))), ["missing_role"; 2]);
+    assert_eq!(
+        [alice(), operator()].map(|who| world.refusal(&who, until(1_000))),
+        ["missing_role"; 2]
+    );
     assert_eq!(world.refusal(&key(1), until(0)), "deadline_passed");
     for ms in [MAX_EMERGENCY_MS + 1_000, u64::MAX] {
         assert_eq!(world.refusal(&key(1), until(ms)), "deadline_too_far");
@@ -113,7 +147,11 @@ fn two_signals_declare_emergency_until_the_earlier_ends() {
 }
 
 fn oracle(who: &SecretKey, appointed: bool) -> ProposalKind {
-    ProposalKind::Role(RoleChange { role: ElectedRole::Oracle, account: id_of(who), appointed })
+    ProposalKind::Role(RoleChange {
+        role: ElectedRole::Oracle,
+        account: id_of(who),
+        appointed,
+    })
 }
 
 #[test]
@@ -143,19 +181,34 @@ fn one_liar_can_neither_declare_nor_block_nor_shorten_emergency() {
     let mut world = World::new();
     let liar = key(3);
     for &kind in Disaster::ALL {
-        world.must(&liar, signal(kind, Some(world.now().plus_ms(MAX_EMERGENCY_MS))));
+        world.must(
+            &liar,
+            signal(kind, Some(world.now().plus_ms(MAX_EMERGENCY_MS))),
+        );
         assert_eq!(end(&world, kind), None);
     }
     let earlier = flood(&mut world, &key(1), 100_000);
     let later = flood(&mut world, &key(2), 200_000);
-    assert_eq!(end(&world, Disaster::Flood), later, "no longer than an honest oracle signalled");
+    assert_eq!(
+        end(&world, Disaster::Flood),
+        later,
+        "no longer than an honest oracle signalled"
+    );
     for lie in [Some(world.now().plus_ms(50)), None] {
         world.must(&liar, signal(Disaster::Flood, lie));
         assert_eq!(end(&world, Disaster::Flood), earlier);
     }
-    assert_eq!(end(&world, Disaster::Fire), None, "the kinds are independent");
+    assert_eq!(
+        end(&world, Disaster::Fire),
+        None,
+        "the kinds are independent"
+    );
     world.must(&key(1), signal(Disaster::Flood, None));
-    assert_eq!(end(&world, Disaster::Flood), None, "an honest oracle can withdraw");
+    assert_eq!(
+        end(&world, Disaster::Flood),
+        None,
+        "an honest oracle can withdraw"
+    );
 }
 
 #[test]
@@ -178,9 +231,20 @@ fn emergency_raises_only_local_disaster_response() {
 #[test]
 fn attested_purpose_raises_priority_for_one_term() {
     let mut world = World::new();
-    attested(&mut world, &bob(), Declaration::Purpose(Purpose::ClimateScience));
-    let purposes = [Purpose::ClimateScience, Purpose::ClimateAdaptation, Purpose::Luxury];
-    assert_eq!(purposes.map(|purpose| priority(&world, &bob(), purpose)), [3_125, 1_250, 250]);
+    attested(
+        &mut world,
+        &bob(),
+        Declaration::Purpose(Purpose::ClimateScience),
+    );
+    let purposes = [
+        Purpose::ClimateScience,
+        Purpose::ClimateAdaptation,
+        Purpose::Luxury,
+    ];
+    assert_eq!(
+        purposes.map(|purpose| priority(&world, &bob(), purpose)),
+        [3_125, 1_250, 250]
+    );
     world.run(Parameter::TermMs.default_value(), vec![]);
     assert_eq!(priority(&world, &bob(), Purpose::ClimateScience), 1_250);
 }

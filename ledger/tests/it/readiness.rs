@@ -24,20 +24,38 @@ const NODES: u8 = 7;
 impl World {
     /// Returns node `n`'s report that it has the last block.
     pub fn report(&self, n: u8, validator_key: &SecretKey) -> Operation {
-        Operation::SignalReady(SignalReady::new(&self.context, &id_of(&key(n)), self.now(), validator_key))
+        Operation::SignalReady(SignalReady::new(
+            &self.context,
+            &id_of(&key(n)),
+            self.now(),
+            validator_key,
+        ))
     }
 
-    /// Executes a block in which those of `nodes` report that the ledger waits for, each with its validator key.
+    /// Executes a block in which those of `nodes` report that the ledger waits for, each with its
+    /// validator key.
     pub fn answer_with(&mut self, nodes: impl IntoIterator<Item = (u8, SecretKey)>) {
-        let is_awaited =
-            |(n, by): &(u8, SecretKey)| query::awaits_readiness(&self.state, &id_of(&key(*n)), &by.public()).unwrap();
-        let reports = nodes.into_iter().filter(is_awaited).map(|(n, by)| self.signed(&key(n), self.report(n, &by)));
+        let is_awaited = |(n, by): &(u8, SecretKey)| {
+            query::awaits_readiness(&self.state, &id_of(&key(*n)), &by.public()).unwrap()
+        };
+        let reports = nodes
+            .into_iter()
+            .filter(is_awaited)
+            .map(|(n, by)| self.signed(&key(n), self.report(n, &by)));
         let reports = reports.collect();
         let (_, execution) = self.run(10, reports);
-        assert!(execution.outcomes.iter().all(|outcome| outcome.is_executed()), "{:?}", execution.outcomes);
+        assert!(
+            execution
+                .outcomes
+                .iter()
+                .all(|outcome| outcome.is_executed()),
+            "{:?}",
+            execution.outcomes
+        );
     }
 
-    /// Executes a block in which every node answers the readiness check. The next block is the last of the epoch.
+    /// Executes a block in which every node answers the readiness check. The next block is the last
+    /// of the epoch.
     pub fn answer_all(&mut self) {
         self.answer_with((1..=22).map(|n| (n, key(n + 50))));
     }
@@ -57,30 +75,50 @@ impl World {
     }
 
     fn pending(&self) -> PendingSeats {
-        query::pending_seats(&self.state).unwrap().unwrap_or_default()
+        query::pending_seats(&self.state)
+            .unwrap()
+            .unwrap_or_default()
     }
 
     fn candidates(&self) -> Vec<u64> {
-        self.pending().candidates.iter().map(|candidate| candidate.seat.node.0).collect()
+        self.pending()
+            .candidates
+            .iter()
+            .map(|candidate| candidate.seat.node.0)
+            .collect()
     }
 
     fn admit(&mut self, n: u8) {
-        assert_eq!(self.pass(seat(n.into(), Some(&key(n + 50)))).status, ProposalStatus::Executed);
+        assert_eq!(
+            self.pass(seat(n.into(), Some(&key(n + 50)))).status,
+            ProposalStatus::Executed
+        );
     }
 }
 
 fn numbers(set: &ValidatorSet) -> Vec<u8> {
-    set.0.iter().map(|seat| u8::try_from(seat.node.0).unwrap()).collect()
+    set.0
+        .iter()
+        .map(|seat| u8::try_from(seat.node.0).unwrap())
+        .collect()
 }
 
 /// Returns a ledger on which every node qualifies for a seat, and the first `validators` have one.
 fn world(validators: usize) -> World {
     let mut genesis = genesis();
     genesis.validators.0.truncate(validators);
-    genesis.parameters.extend([(Parameter::VotingMs, 5_000), (Parameter::TimelockMs, 2_000)]);
+    genesis
+        .parameters
+        .extend([(Parameter::VotingMs, 5_000), (Parameter::TimelockMs, 2_000)]);
     let mut world = World::of(genesis);
     for n in 1..=4 {
-        world.must(&key(n), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns::ftns(100) }));
+        world.must(
+            &key(n),
+            Operation::Bond(Bond {
+                role: StakeRole::Validator,
+                amount: Uftns::ftns(100),
+            }),
+        );
     }
     for n in 5..=NODES {
         candidate(&mut world, n);
@@ -100,12 +138,21 @@ pub fn examples() -> (World, [Operation; 2]) {
 fn validator_replaces_its_key_without_a_vote_once_a_day() {
     let mut world = world(3);
     let context = world.context;
-    let rotation = |n, new| Operation::RotateKey(RotateKey::for_validator_key(&context, &id_of(&key(n)), &key(new)));
+    let rotation = |n, new| {
+        Operation::RotateKey(RotateKey::for_validator_key(
+            &context,
+            &id_of(&key(n)),
+            &key(new),
+        ))
+    };
     let is_executed = |world: &mut World, n, new| {
         let signed = world.signed(&key(n), rotation(n, new));
         world.run(10, vec![signed]).1.outcomes[0].is_executed()
     };
-    assert!(!is_executed(&mut world, 5, 90), "node 5 has neither a seat nor an approval");
+    assert!(
+        !is_executed(&mut world, 5, 90),
+        "node 5 has neither a seat nor an approval"
+    );
     assert!(!is_executed(&mut world, 1, 52), "the key is node 2's");
     assert!(is_executed(&mut world, 1, 90));
     for _ in 0..2 {
@@ -113,10 +160,16 @@ fn validator_replaces_its_key_without_a_vote_once_a_day() {
     }
     world.check_with(&[]);
     assert_eq!(world.seated(), [1, 2, 3]);
-    assert_eq!(query::validator_set(&world.state).unwrap().0[0].key, key(90).public());
+    assert_eq!(
+        query::validator_set(&world.state).unwrap().0[0].key,
+        key(90).public()
+    );
 
     assert!(!is_executed(&mut world, 1, 91));
-    assert!(is_executed(&mut world, 2, 92), "the limit is for each validator");
+    assert!(
+        is_executed(&mut world, 2, 92),
+        "the limit is for each validator"
+    );
     world.run(PERIOD_MS, vec![]);
     assert!(is_executed(&mut world, 1, 91));
 }
@@ -129,7 +182,11 @@ fn set_grows_from_one_to_three_once_both_candidates_are_up() {
     assert_eq!((world.seated(), world.candidates()), (vec![1], vec![2]));
     world.admit(3);
     world.check_with(&[1, 3]);
-    assert_eq!(world.seated(), [1], "node 2 answered only the earlier check");
+    assert_eq!(
+        world.seated(),
+        [1],
+        "node 2 answered only the earlier check"
+    );
     world.check_with(&[1, 2, 3]);
     assert_eq!(world.seated(), [1, 2, 3]);
     assert_eq!(query::pending_seats(&world.state).unwrap(), None);
@@ -155,22 +212,38 @@ fn outage_neither_ends_an_approval_nor_keeps_old_reports() {
     world.admit(5);
     world.answer_with([1, 2, 3, 5].map(|n| (n, key(n + 50))));
     world.run(2 * APPROVAL_MS, vec![]);
-    assert_eq!((world.candidates(), world.pending().check.ready.len()), (vec![5], 0));
+    assert_eq!(
+        (world.candidates(), world.pending().check.ready.len()),
+        (vec![5], 0)
+    );
     assert_eq!(query::next_validator_set(&world.state).unwrap().len(), 4);
 }
 
 #[test]
 fn report_needs_the_approved_key_and_a_recent_block() {
     let mut world = world(4);
-    assert_eq!(world.refusal(&key(1), world.report(1, &key(51))), "already_done", "no change is pending");
+    assert_eq!(
+        world.refusal(&key(1), world.report(1, &key(51))),
+        "already_done",
+        "no change is pending"
+    );
     world.admit(5);
     assert_eq!(world.refusal(&key(5), world.report(5, &key(56))), "unknown");
-    assert_eq!(world.refusal(&key(5), world.report(6, &key(55))), "key_unproven");
+    assert_eq!(
+        world.refusal(&key(5), world.report(6, &key(55))),
+        "key_unproven"
+    );
     let behind = TimeMs(world.now().0 - READINESS_CHECK_MS);
     let report = SignalReady::new(&world.context, &id_of(&key(5)), behind, &key(55));
-    assert_eq!(world.refusal(&key(5), Operation::SignalReady(report)), "out_of_bounds");
+    assert_eq!(
+        world.refusal(&key(5), Operation::SignalReady(report)),
+        "out_of_bounds"
+    );
     world.must(&key(5), world.report(5, &key(55)));
-    assert_eq!(world.refusal(&key(5), world.report(5, &key(55))), "already_done");
+    assert_eq!(
+        world.refusal(&key(5), world.report(5, &key(55))),
+        "already_done"
+    );
 }
 
 #[test]
@@ -208,7 +281,10 @@ fn only_validator_keeps_a_key_whose_replacement_never_runs() {
     let mut world = world(1);
     world.pass(seat(1, Some(&key(99))));
     world.check_with(&[1]);
-    assert_eq!(query::validator_set(&world.state).unwrap(), world.genesis.validators);
+    assert_eq!(
+        query::validator_set(&world.state).unwrap(),
+        world.genesis.validators
+    );
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -226,8 +302,15 @@ enum Action {
 fn perform(world: &mut World, up: &mut BTreeSet<u8>, action: Action, n: u8) {
     match action {
         Action::Approve | Action::VoteOut => {
-            let kind = seat(n.into(), matches!(action, Action::Approve).then(|| key(n + 50)).as_ref());
-            let trial = world.try_run(10, vec![world.signed(&alice(), propose(kind.clone()))]).unwrap();
+            let kind = seat(
+                n.into(),
+                matches!(action, Action::Approve)
+                    .then(|| key(n + 50))
+                    .as_ref(),
+            );
+            let trial = world
+                .try_run(10, vec![world.signed(&alice(), propose(kind.clone()))])
+                .unwrap();
             if trial.1.outcomes[0].is_executed() {
                 world.pass(kind);
             }

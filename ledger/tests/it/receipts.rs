@@ -13,14 +13,21 @@ use mesh30k_ledger::{mmr, query, smt};
 
 fn receipt() -> (World, Receipt) {
     let mut world = World::new();
-    let pay = |to, amount| Operation::Transfer(Transfer { to, amount: Uftns(amount), memo: "rent".into() });
+    let pay = |to, amount| {
+        Operation::Transfer(Transfer {
+            to,
+            amount: Uftns(amount),
+            memo: "rent".into(),
+        })
+    };
     let transactions = vec![
         world.signed(&alice(), pay(id_of(&bob()), 1)),
         world.signed(&bob(), pay(id_of(&alice()), u64::MAX)),
         world.signed(&key(1), pay(id_of(&alice()), 3)),
     ];
     let (block, execution) = world.run(10, transactions);
-    let receipt = Receipt::build(&block, &execution, world.finality(&block, &execution), 1).unwrap();
+    let receipt =
+        Receipt::build(&block, &execution, world.finality(&block, &execution), 1).unwrap();
     (world, receipt)
 }
 
@@ -52,7 +59,10 @@ fn any_flipped_bit_is_rejected() {
         let mut flipped = bytes.clone();
         flipped[at] ^= 1 << (at % 8);
         if let Ok(changed) = decode::<Receipt>(&flipped, flipped.len()) {
-            assert!(changed.verify(&genesis).is_err(), "byte {at} may change unnoticed");
+            assert!(
+                changed.verify(&genesis).is_err(),
+                "byte {at} may change unnoticed"
+            );
         }
     }
 }
@@ -66,40 +76,71 @@ fn verification_error_names_cause() {
         change(&mut receipt);
         receipt.verify(&genesis).unwrap_err()
     };
-    assert!(matches!(check(&|r| r.transaction.tx.nonce ^= 1), ReceiptError::NotInBlock));
-    assert!(matches!(check(&|r| r.finality.header.term ^= 1), NotFinal(FinalityProofError::WrongBlock { .. })));
+    assert!(matches!(
+        check(&|r| r.transaction.tx.nonce ^= 1),
+        ReceiptError::NotInBlock
+    ));
+    assert!(matches!(
+        check(&|r| r.finality.header.term ^= 1),
+        NotFinal(FinalityProofError::WrongBlock { .. })
+    ));
     assert!(matches!(
         check(&|r| r.finality.commitment.state_root.0[0] ^= 1),
         NotFinal(FinalityProofError::WrongCommitment)
     ));
-    let certificate = |change: &dyn Fn(&mut Certificate)| match check(&|r| change(&mut r.finality.certificate)) {
-        NotFinal(FinalityProofError::Authority(AuthorityError::Certificate(error))) => error,
-        other => panic!("{other}"),
-    };
-    assert_eq!(certificate(&|c| c.signatures[1].signature.0[5] ^= 1), CertificateError::BadSignature(NodeId(2)));
+    let certificate =
+        |change: &dyn Fn(&mut Certificate)| match check(&|r| change(&mut r.finality.certificate)) {
+            NotFinal(FinalityProofError::Authority(AuthorityError::Certificate(error))) => error,
+            other => panic!("{other}"),
+        };
+    assert_eq!(
+        certificate(&|c| c.signatures[1].signature.0[5] ^= 1),
+        CertificateError::BadSignature(NodeId(2))
+    );
     assert!(matches!(
         certificate(&|c| {
             c.signatures.pop();
         }),
-        CertificateError::TooFew { votes: 2, quorum: 3, .. }
+        CertificateError::TooFew {
+            votes: 2,
+            quorum: 3,
+            ..
+        }
     ));
-    assert_eq!(certificate(&|c| c.signatures[2].node = NodeId(9)), CertificateError::UnknownSigner(NodeId(9)));
+    assert_eq!(
+        certificate(&|c| c.signatures[2].node = NodeId(9)),
+        CertificateError::UnknownSigner(NodeId(9))
+    );
     let later = check(&|r| {
-        let FinalityProof { header, certificate, .. } = &mut r.finality;
+        let FinalityProof {
+            header,
+            certificate,
+            ..
+        } = &mut r.finality;
         header.epoch = Epoch(1);
         certificate.epoch = Epoch(1);
         certificate.block = header.id();
     });
     assert!(matches!(
         later,
-        NotFinal(FinalityProofError::Authority(AuthorityError::OtherEpoch { known_epoch: Epoch(0), .. }))
+        NotFinal(FinalityProofError::Authority(AuthorityError::OtherEpoch {
+            known_epoch: Epoch(0),
+            ..
+        }))
     ));
-    let lie = mesh30k_ledger::operation::Effect::Transferred(mesh30k_ledger::operation::Transferred {
-        amount: Uftns(1),
-        transfers: 1,
-    });
-    let lie = mesh30k_ledger::outcome::Outcome::Executed { fee: good.outcome.fee(), effect: lie };
-    assert!(matches!(check(&|r| r.outcome = lie.clone()), ReceiptError::WrongOutcome));
+    let lie =
+        mesh30k_ledger::operation::Effect::Transferred(mesh30k_ledger::operation::Transferred {
+            amount: Uftns(1),
+            transfers: 1,
+        });
+    let lie = mesh30k_ledger::outcome::Outcome::Executed {
+        fee: good.outcome.fee(),
+        effect: lie,
+    };
+    assert!(matches!(
+        check(&|r| r.outcome = lie.clone()),
+        ReceiptError::WrongOutcome
+    ));
 }
 
 #[test]
@@ -108,7 +149,9 @@ fn state_and_history_proofs_verify_against_commitment() {
     let root = receipt.finality.commitment.state_root;
     let here = query::account_key(&id_of(&bob()));
     let absent = query::account_key(&id_of(&key(222)));
-    let value = mesh30k_ledger::state::StateRead::get(&world.state, &here).unwrap().unwrap();
+    let value = mesh30k_ledger::state::StateRead::get(&world.state, &here)
+        .unwrap()
+        .unwrap();
     let proof = smt::prove(&world.state, &here).unwrap();
     assert_eq!(proof.verify(&root, &here, Some(&value)), Ok(()));
     assert!(proof.verify(&root, &here, None).is_err());

@@ -10,27 +10,54 @@ use mesh30k_ledger::types::{AccountId, Uftns};
 
 /// Registers node `n`, with the fee paid by node `sponsor`.
 pub fn sponsored(world: &mut World, n: u8, sponsor: u8) -> Outcome {
-    world.sponsored(&key(n), register(Some(node_registration(n)), agents(0..2)), sponsor)
+    world.sponsored(
+        &key(n),
+        register(Some(node_registration(n)), agents(0..2)),
+        sponsor,
+    )
 }
 
 #[test]
 fn pending_registration_cannot_be_front_run() {
     let mut world = World::new();
-    let seen = world.tx(&key(9), register(Some(node_registration(9)), agents(0..2))).op;
-    let Operation::RegisterHost(RegisterHost { node: Some(node), agents }) = seen else { panic!("{seen:?}") };
+    let seen = world
+        .tx(&key(9), register(Some(node_registration(9)), agents(0..2)))
+        .op;
+    let Operation::RegisterHost(RegisterHost {
+        node: Some(node),
+        agents,
+    }) = seen
+    else {
+        panic!("{seen:?}")
+    };
     // The attacker resubmits the signed registration unchanged from its own account.
     let mut stolen = world.tx(&alice(), register(None, agents.clone()));
-    stolen.op = Operation::RegisterHost(RegisterHost { node: Some(node.clone()), agents: agents.clone() });
-    let outcome = world.run(10, vec![stolen.sign(&[&alice()])]).1.outcomes.remove(0);
+    stolen.op = Operation::RegisterHost(RegisterHost {
+        node: Some(node.clone()),
+        agents: agents.clone(),
+    });
+    let outcome = world
+        .run(10, vec![stolen.sign(&[&alice()])])
+        .1
+        .outcomes
+        .remove(0);
     assert_eq!(outcome.rejection(), Some(&Rejection::TransportKeyUnproven));
-    // The attacker copies the other fields and uses its own transport key. This does not block the real node.
+    // The attacker copies the other fields and uses its own transport key. This does not block the
+    // real node.
     let mut own = node_registration(8);
     own.store_id = node.registration.store_id;
     own.host_key = node.registration.host_key;
-    assert!(world.one(&alice(), register(Some(own), agents)).is_executed());
+    assert!(
+        world
+            .one(&alice(), register(Some(own), agents))
+            .is_executed()
+    );
     assert!(sponsored(&mut world, 9, 1).is_executed());
     let again = world.one(&bob(), register(Some(node_registration(9)), vec![]));
-    assert!(matches!(again.rejection(), Some(Rejection::TransportKeyTaken(_))), "{again:?}");
+    assert!(
+        matches!(again.rejection(), Some(Rejection::TransportKeyTaken(_))),
+        "{again:?}"
+    );
 }
 
 #[test]
@@ -44,11 +71,17 @@ fn only_validator_sponsorship_waives_price() {
     let before = (treasury(&world), balance(&world, &validator));
     let outcome = sponsored(&mut world, 20, 2);
     assert!(outcome.is_executed());
-    assert_eq!((treasury(&world), balance(&world, &validator)), (before.0, before.1 - outcome.fee().0));
+    assert_eq!(
+        (treasury(&world), balance(&world, &validator)),
+        (before.0, before.1 - outcome.fee().0)
+    );
     // An unsponsored node pays the registration price.
     let before = world.balance(&id_of(&alice()));
     let outcome = world.one(&alice(), register(Some(node_registration(21)), vec![]));
-    assert_eq!(world.balance(&id_of(&alice())), before - price - outcome.fee().0);
+    assert_eq!(
+        world.balance(&id_of(&alice())),
+        before - price - outcome.fee().0
+    );
     assert_eq!(treasury(&world), Uftns(price));
     // A sponsor that is not a validator does not waive the price.
     let poor = key(30);
@@ -61,5 +94,8 @@ fn only_validator_sponsorship_waives_price() {
         }),
     );
     let outcome = sponsored(&mut world, 22, 30);
-    assert!(matches!(outcome.rejection(), Some(Rejection::Overdrawn { .. })), "{outcome:?}");
+    assert!(
+        matches!(outcome.rejection(), Some(Rejection::Overdrawn { .. })),
+        "{outcome:?}"
+    );
 }

@@ -13,12 +13,21 @@ use mesh30k_ledger::types::{AgentId, Uftns};
 use proptest::prelude::*;
 
 fn pay(world: &World, keys: &[&SecretKey]) -> SignedTransaction {
-    let op = Operation::Transfer(Transfer { to: id_of(&bob()), amount: Uftns(1), memo: String::new() });
+    let op = Operation::Transfer(Transfer {
+        to: id_of(&bob()),
+        amount: Uftns(1),
+        memo: String::new(),
+    });
     world.tx(&alice(), op).sign(keys)
 }
 
 fn rotate(world: &World, keys: &[&SecretKey], policy: &KeyPolicy) -> SignedTransaction {
-    world.tx(&alice(), Operation::RotateKey(RotateKey::Account(policy.clone()))).sign(keys)
+    world
+        .tx(
+            &alice(),
+            Operation::RotateKey(RotateKey::Account(policy.clone())),
+        )
+        .sign(keys)
 }
 
 fn void(world: &World, signed: SignedTransaction) -> Rejection {
@@ -31,7 +40,8 @@ fn void(world: &World, signed: SignedTransaction) -> Rejection {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// After each rotation in a random sequence, only the newest set of keys can sign for the account.
+    /// After each rotation in a random sequence, only the newest set of keys can sign for the
+    /// account.
     #[test]
     fn only_newest_keys_can_sign(steps in proptest::collection::vec((1..5_u8, any::<u8>()), 1..4)) {
         let mut world = World::new();
@@ -75,30 +85,69 @@ fn rotation_takes_effect_within_same_block() {
     let stale = world.try_run(1, vec![first.clone(), later(&alice())]);
     assert!(matches!(
         stale,
-        Err(BlockError::VoidTransaction { index: 1, rejection: Rejection::UnauthorisedKey { .. } })
+        Err(BlockError::VoidTransaction {
+            index: 1,
+            rejection: Rejection::UnauthorisedKey { .. }
+        })
     ));
     let (_, fresh) = world.try_run(1, vec![first, later(&key(9))]).unwrap();
-    assert!(fresh.outcomes.iter().all(mesh30k_ledger::outcome::Outcome::is_executed));
+    assert!(
+        fresh
+            .outcomes
+            .iter()
+            .all(mesh30k_ledger::outcome::Outcome::is_executed)
+    );
 }
 
 #[test]
 fn receipts_must_use_rotated_keys() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 4, 60_000);
-    let release = |receipt| Operation::EscrowRelease(EscrowRelease { escrow, receipt, deficit_ug: 0, extra_ug: 0 });
-    assert!(world.one(&alice(), release(receipt(&world, report(0)))).is_executed());
+    let release = |receipt| {
+        Operation::EscrowRelease(EscrowRelease {
+            escrow,
+            receipt,
+            deficit_ug: 0,
+            extra_ug: 0,
+        })
+    };
+    assert!(
+        world
+            .one(&alice(), release(receipt(&world, report(0))))
+            .is_executed()
+    );
 
     let host = key(90);
     let agent = key(91);
-    assert!(world.one(&key(1), Operation::RotateKey(RotateKey::Host(host.public()))).is_executed());
+    assert!(
+        world
+            .one(
+                &key(1),
+                Operation::RotateKey(RotateKey::Host(host.public()))
+            )
+            .is_executed()
+    );
     let refused = world.one(&alice(), release(receipt(&world, report(1))));
     assert_eq!(refused.rejection(), Some(&Rejection::BadHostSignature));
     let by_host = report(1).sign(&world.context, &host, &agent_key(0));
     assert!(world.one(&alice(), release(by_host)).is_executed());
 
-    let op = RotateKey::Agent { agent: AgentId(1), key: agent.public() };
+    let op = RotateKey::Agent {
+        agent: AgentId(1),
+        key: agent.public(),
+    };
     assert!(world.one(&key(1), Operation::RotateKey(op)).is_executed());
-    let refused = world.one(&alice(), release(report(2).sign(&world.context, &host, &agent_key(0))));
+    let refused = world.one(
+        &alice(),
+        release(report(2).sign(&world.context, &host, &agent_key(0))),
+    );
     assert_eq!(refused.rejection(), Some(&Rejection::BadAgentSignature));
-    assert!(world.one(&alice(), release(report(2).sign(&world.context, &host, &agent))).is_executed());
+    assert!(
+        world
+            .one(
+                &alice(),
+                release(report(2).sign(&world.context, &host, &agent))
+            )
+            .is_executed()
+    );
 }

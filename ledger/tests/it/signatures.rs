@@ -1,9 +1,11 @@
-//! Ed25519 edge cases on which implementations disagree. Single, batch, mempool and block verification must all give
-//! the same result (ZIP-215).
+//! Ed25519 edge cases on which implementations disagree. Single, batch, mempool and block
+//! verification must all give the same result (ZIP-215).
 
 use crate::common::{self, World, alice, bob, id_of, key};
 use curve25519_dalek::constants::EIGHT_TORSION;
-use mesh30k_ledger::execute::{BlockError, SignatureOracle as _, Zip215, check, execute, invalid_signatures};
+use mesh30k_ledger::execute::{
+    BlockError, SignatureOracle as _, Zip215, check, execute, invalid_signatures,
+};
 use mesh30k_ledger::key_points::KeyPointCache;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, Signature, verify, verify_batch};
@@ -18,17 +20,17 @@ use std::collections::BTreeSet;
 
 /// The group order, little-endian.
 const ORDER: [u8; 32] = [
-    0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde, 0x14, 0, 0, 0, 0, 0, 0,
-    0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
+    0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde, 0x14,
+    0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
 ];
 
 fn unhex(text: &str) -> [u8; 32] {
     hex::decode(text).unwrap().try_into().unwrap()
 }
 
-/// Returns all encodings of small-order points: the eight canonical ones, and six non-canonical encodings of four of
-/// them (a sign bit with x = 0, or y = p and p + 1 instead of 0 and 1). Source: "Taming the many EdDSAs" and the
-/// ZIP-215 tests.
+/// Returns all encodings of small-order points: the eight canonical ones, and six non-canonical
+/// encodings of four of them (a sign bit with x = 0, or y = p and p + 1 instead of 0 and 1).
+/// Source: "Taming the many EdDSAs" and the ZIP-215 tests.
 fn small_order() -> Vec<[u8; 32]> {
     let mut encodings: Vec<[u8; 32]> = [
         "0100000000000000000000000000000000000000000000000000000000000000",
@@ -61,24 +63,52 @@ fn signature(r: &[u8; 32], s: [u8; 32]) -> Signature {
 }
 
 /// Asserts that all verification paths agree on this signature, and returns whether it is valid.
-fn verify_all_ways(key: PublicKey, message: &Hash, signature: Signature, remembered: &KeyPointCache) -> bool {
+fn verify_all_ways(
+    key: PublicKey,
+    message: &Hash,
+    signature: Signature,
+    remembered: &KeyPointCache,
+) -> bool {
     let alone = verify(&key, message.as_bytes(), &signature);
     let item = (key, message.as_bytes().as_slice(), signature);
-    let honest = (alice().public(), b"hello".as_slice(), alice().sign(b"hello"));
-    for batch in [vec![item], vec![item, item], vec![honest, item], vec![item, honest]] {
+    let honest = (
+        alice().public(),
+        b"hello".as_slice(),
+        alice().sign(b"hello"),
+    );
+    for batch in [
+        vec![item],
+        vec![item, item],
+        vec![honest, item],
+        vec![item, honest],
+    ] {
         assert_eq!(verify_batch(&batch), alone, "{key} {signature}");
-        assert_eq!(remembered.verify_batch(&batch), alone, "{key} {signature}, remembered");
+        assert_eq!(
+            remembered.verify_batch(&batch),
+            alone,
+            "{key} {signature}, remembered"
+        );
     }
     let found = Zip215.first_invalid(&[(key, *message, signature)]);
-    assert_eq!((found.is_none(), Zip215.verify(&key, message, &signature)), (alone, alone));
+    assert_eq!(
+        (found.is_none(), Zip215.verify(&key, message, &signature)),
+        (alone, alone)
+    );
     alone
 }
 
 #[test]
 fn small_order_cases_verify_consistently() {
     let encodings = small_order();
-    let canonical: BTreeSet<[u8; 32]> = EIGHT_TORSION.iter().map(|point| point.compress().0).collect();
-    assert_eq!(canonical, encodings[..8].iter().copied().collect(), "the first eight are the points themselves");
+    let canonical: BTreeSet<[u8; 32]> = EIGHT_TORSION
+        .iter()
+        .map(|point| point.compress().0)
+        .collect();
+    assert_eq!(
+        canonical,
+        encodings[..8].iter().copied().collect(),
+        "the first eight are the points themselves"
+    );
     assert_eq!(encodings.iter().collect::<BTreeSet<_>>().len(), 14);
     let message = Hash::of(b"odd");
     let remembered = KeyPointCache::default();
@@ -87,13 +117,32 @@ fn small_order_cases_verify_consistently() {
         assert!(PublicKey(*a).is_valid());
         for r in &encodings {
             // s = 0 satisfies the cofactored equation for any message. No other s does.
-            assert!(verify_all_ways(PublicKey(*a), &message, signature(r, [0; 32]), &remembered));
+            assert!(verify_all_ways(
+                PublicKey(*a),
+                &message,
+                signature(r, [0; 32]),
+                &remembered
+            ));
             let mut one = [0; 32];
             one[0] = 1;
-            assert!(!verify_all_ways(PublicKey(*a), &message, signature(r, one), &remembered));
+            assert!(!verify_all_ways(
+                PublicKey(*a),
+                &message,
+                signature(r, one),
+                &remembered
+            ));
             // The group order is a non-canonical encoding of 0.
-            assert!(!verify_all_ways(PublicKey(*a), &message, signature(r, ORDER), &remembered));
-            batch.push((PublicKey(*a), message.as_bytes().as_slice(), signature(r, [0; 32])));
+            assert!(!verify_all_ways(
+                PublicKey(*a),
+                &message,
+                signature(r, ORDER),
+                &remembered
+            ));
+            batch.push((
+                PublicKey(*a),
+                message.as_bytes().as_slice(),
+                signature(r, [0; 32]),
+            ));
         }
     }
     assert_eq!(batch.len(), 196);
@@ -120,17 +169,33 @@ fn malleated(genuine: &Signature) -> Signature {
 
 fn pay(world: &World, from: AccountId, amount: u64) -> Transaction {
     let nonce = query::next_nonce(&world.state, &from).unwrap();
-    let op = Operation::Transfer(Transfer { to: id_of(&bob()), amount: Uftns(amount), memo: String::new() });
-    Transaction::new(&world.context, from, nonce, common::FOREVER, Uftns::ftns(1), op)
+    let op = Operation::Transfer(Transfer {
+        to: id_of(&bob()),
+        amount: Uftns(amount),
+        memo: String::new(),
+    });
+    Transaction::new(
+        &world.context,
+        from,
+        nonce,
+        common::FOREVER,
+        Uftns::ftns(1),
+        op,
+    )
 }
 
 fn signed_by(tx: Transaction, key: PublicKey, signature: Signature) -> SignedTransaction {
     let signatures = vec![KeyedSignature { key, signature }];
-    SignedTransaction { tx, signatures, sponsor_signatures: Vec::new(), policy: None }
+    SignedTransaction {
+        tx,
+        signatures,
+        sponsor_signatures: Vec::new(),
+        policy: None,
+    }
 }
 
-/// Asserts that mempool admission (single verification) and block execution (batch verification) agree. Returns whether
-/// the transaction is accepted.
+/// Asserts that mempool admission (single verification) and block execution (batch verification)
+/// agree. Returns whether the transaction is accepted.
 fn is_accepted_everywhere(world: &World, signed: &SignedTransaction) -> bool {
     let door = check(&world.state, world.now().plus_ms(1), signed, &Zip215).unwrap();
     let pool = invalid_signatures(&[signed], &Zip215);
@@ -138,11 +203,18 @@ fn is_accepted_everywhere(world: &World, signed: &SignedTransaction) -> bool {
     match (&door, execute(&world.state, &block)) {
         (Ok(()), Ok(execution)) => {
             assert_eq!(pool, [None]);
-            assert!(execution.outcomes[0].is_executed(), "{:?}", execution.outcomes);
+            assert!(
+                execution.outcomes[0].is_executed(),
+                "{:?}",
+                execution.outcomes
+            );
         }
         (
             Err(rejection @ Rejection::BadSignature(key)),
-            Err(BlockError::VoidTransaction { index: 0, rejection: void }),
+            Err(BlockError::VoidTransaction {
+                index: 0,
+                rejection: void,
+            }),
         ) => {
             assert_eq!((rejection, pool), (&void, vec![Some(*key)]));
         }
@@ -159,7 +231,11 @@ fn malleated_signature_is_rejected_and_keeps_id() {
     let mut other = genuine.clone();
     other.signatures[0].signature = malleated(&genuine.signatures[0].signature);
     assert_ne!(other, genuine);
-    assert_eq!(other.id(), genuine.id(), "signatures do not name a transaction");
+    assert_eq!(
+        other.id(),
+        genuine.id(),
+        "signatures do not name a transaction"
+    );
     assert_ne!(other.leaf(), genuine.leaf(), "but a block is bound to them");
     assert!(!is_accepted_everywhere(&world, &other));
     // Try an all-zero signature, and one whose `R` is zeroed.
@@ -178,18 +254,26 @@ fn small_order_key_can_own_account() {
     for (n, a) in small_order().into_iter().enumerate() {
         let mut world = World::new();
         let owner = KeyPolicy::single(PublicKey(a)).account();
-        let fund = Operation::Transfer(Transfer { to: owner, amount: Uftns::ftns(1), memo: String::new() });
+        let fund = Operation::Transfer(Transfer {
+            to: owner,
+            amount: Uftns::ftns(1),
+            memo: String::new(),
+        });
         assert!(world.one(&alice(), fund).is_executed());
         let r = small_order()[(n * 5) % 14];
         assert!(is_accepted_everywhere(
             &world,
             &signed_by(pay(&world, owner, 1), PublicKey(a), signature(&r, [0; 32]))
         ));
-        assert!(!is_accepted_everywhere(&world, &signed_by(pay(&world, owner, 1), PublicKey(a), signature(&r, ORDER))));
+        assert!(!is_accepted_everywhere(
+            &world,
+            &signed_by(pay(&world, owner, 1), PublicKey(a), signature(&r, ORDER))
+        ));
     }
 }
 
-/// Returns 1,000 transactions from 1,000 accounts. Those at the indexes in `bad` have invalid signatures.
+/// Returns 1,000 transactions from 1,000 accounts. Those at the indexes in `bad` have invalid
+/// signatures.
 fn thousand(bad: &[usize]) -> (World, Vec<SignedTransaction>) {
     let world = World::new();
     let transactions = (0..1_000).map(|n| {
@@ -216,7 +300,13 @@ fn batch_isolates_single_bad_signature() {
     assert_eq!(refused, [617]);
     let named = transactions[617].signatures[0].key;
     let void = execute(&world.state, &world.block(1, transactions.clone())).unwrap_err();
-    assert_eq!(void, BlockError::VoidTransaction { index: 617, rejection: Rejection::BadSignature(named) });
+    assert_eq!(
+        void,
+        BlockError::VoidTransaction {
+            index: 617,
+            rejection: Rejection::BadSignature(named)
+        }
+    );
 }
 
 #[test]
@@ -224,7 +314,13 @@ fn block_error_names_first_bad_signature() {
     let (world, transactions) = thousand(&(0..1_000).collect::<Vec<_>>());
     let named = transactions[0].signatures[0].key;
     let void = execute(&world.state, &world.block(1, transactions)).unwrap_err();
-    assert_eq!(void, BlockError::VoidTransaction { index: 0, rejection: Rejection::BadSignature(named) });
+    assert_eq!(
+        void,
+        BlockError::VoidTransaction {
+            index: 0,
+            rejection: Rejection::BadSignature(named)
+        }
+    );
 }
 
 proptest! {
@@ -246,18 +342,39 @@ proptest! {
 
 #[test]
 fn single_and_batch_verification_agree_on_odd_keys() {
-    // Use the identity point as both the public key and R, with s = 0. ZIP-215 accepts this signature for every
-    // message, but stricter rules reject it.
+    // Use the identity point as both the public key and R, with s = 0. ZIP-215 accepts this
+    // signature for every message, but stricter rules reject it.
     let mut identity = [0_u8; 32];
     identity[0] = 1;
     let mut signature = [0_u8; 64];
     signature[0] = 1;
-    let odd = (PublicKey(identity), b"anything".as_slice(), Signature(signature));
-    let good = (alice().public(), b"hello".as_slice(), alice().sign(b"hello"));
-    let bad = (alice().public(), b"hallo".as_slice(), alice().sign(b"hello"));
+    let odd = (
+        PublicKey(identity),
+        b"anything".as_slice(),
+        Signature(signature),
+    );
+    let good = (
+        alice().public(),
+        b"hello".as_slice(),
+        alice().sign(b"hello"),
+    );
+    let bad = (
+        alice().public(),
+        b"hallo".as_slice(),
+        alice().sign(b"hello"),
+    );
     let remembered = mesh30k_ledger::key_points::KeyPointCache::default();
-    for set in [vec![odd], vec![good], vec![bad], vec![odd, good], vec![good, bad], vec![]] {
-        let each = set.iter().all(|(key, message, signature)| verify(key, message, signature));
+    for set in [
+        vec![odd],
+        vec![good],
+        vec![bad],
+        vec![odd, good],
+        vec![good, bad],
+        vec![],
+    ] {
+        let each = set
+            .iter()
+            .all(|(key, message, signature)| verify(key, message, signature));
         assert_eq!(verify_batch(&set), each);
         for _ in 0..2 {
             assert_eq!(remembered.verify_batch(&set), each);

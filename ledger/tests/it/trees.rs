@@ -1,4 +1,5 @@
-//! Checks the sparse Merkle trees against a naive model that recomputes the root after every update.
+//! Checks the sparse Merkle trees against a naive model that recomputes the root after every
+//! update.
 
 use mesh30k_ledger::merkle;
 use mesh30k_ledger::smt;
@@ -10,8 +11,8 @@ use std::sync::Arc;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Computes the root from its definition. It stores no nodes and shares only the hash domain tags with the code under
-/// test.
+/// Computes the root from its definition. It stores no nodes and shares only the hash domain tags
+/// with the code under test.
 fn naive_root(model: &Model) -> Hash {
     let keyed = |tag: &[u8; 32], bytes: &[u8]| Hash(*blake3::keyed_hash(tag, bytes).as_bytes());
     let mut joined = Vec::from(5_u32.to_le_bytes());
@@ -31,31 +32,49 @@ fn naive_root(model: &Model) -> Hash {
 }
 
 fn naive_subtree(leaves: Vec<(Hash, Hash)>, depth: usize) -> Hash {
-    let pair = |tag: &[u8; 32], a: Hash, b: Hash| Hash(*blake3::keyed_hash(tag, &[a.0, b.0].concat()).as_bytes());
+    let pair = |tag: &[u8; 32], a: Hash, b: Hash| {
+        Hash(*blake3::keyed_hash(tag, &[a.0, b.0].concat()).as_bytes())
+    };
     match leaves.as_slice() {
         [] => Hash::ZERO,
         [(path, value)] => pair(b"mesh30k state tree: leaf hash v1", *path, *value),
         _ => {
             let bit = |path: &Hash| path.0[depth / 8] >> (7 - depth % 8) & 1 == 1;
-            let (right, left): (Vec<_>, Vec<_>) = leaves.into_iter().partition(|(path, _)| bit(path));
-            pair(b"mesh30k state tree: node hash v1", naive_subtree(left, depth + 1), naive_subtree(right, depth + 1))
+            let (right, left): (Vec<_>, Vec<_>) =
+                leaves.into_iter().partition(|(path, _)| bit(path));
+            pair(
+                b"mesh30k state tree: node hash v1",
+                naive_subtree(left, depth + 1),
+                naive_subtree(right, depth + 1),
+            )
         }
     }
 }
 
 /// Returns the stored tree pages, for comparison with the pages rebuilt from the buckets.
 fn pages(state: &MemoryState) -> Model {
-    state.entries().filter(|(key, _)| smt::is_page(key)).map(|(key, value)| (key.to_vec(), value.to_vec())).collect()
+    state
+        .entries()
+        .filter(|(key, _)| smt::is_page(key))
+        .map(|(key, value)| (key.to_vec(), value.to_vec()))
+        .collect()
 }
 
 fn rebuilt_pages(state: &MemoryState) -> Model {
     let mut made = Model::new();
-    smt::rebuild_pages(state, |key, page| assert!(made.insert(key, page).is_none(), "each once")).unwrap();
+    smt::rebuild_pages(state, |key, page| {
+        assert!(made.insert(key, page).is_none(), "each once")
+    })
+    .unwrap();
     made
 }
 
 fn steps() -> impl Strategy<Value = Vec<Vec<(u8, u8, Option<u8>)>>> {
-    let change = (0..5_u8, 0..24_u8, proptest::option::weighted(0.6, any::<u8>()));
+    let change = (
+        0..5_u8,
+        0..24_u8,
+        proptest::option::weighted(0.6, any::<u8>()),
+    );
     proptest::collection::vec(proptest::collection::vec(change, 0..12), 1..12)
 }
 
@@ -103,7 +122,8 @@ proptest! {
     fn multi_page_trees_match_model(
         first in 1_000..4_000_u32, changed in proptest::collection::vec((0..5_000_u32, any::<bool>()), 1..400)
     ) {
-        // With 12 or more levels, the tree is three pages deep. Updates then create and delete pages.
+        // With 12 or more levels, the tree is three pages deep. Updates then create and delete
+        // pages.
         let key = |n: u32| [b"a".as_slice(), &n.to_be_bytes()].concat();
         let mut state = MemoryState::new();
         let mut model = Model::new();
@@ -169,10 +189,15 @@ proptest! {
 #[test]
 fn list_tree_proves_each_leaf_and_no_other_index() {
     for size in 0..40_usize {
-        let leaves: Vec<Hash> = (0..size).map(|index| Hash::of(&index.to_le_bytes())).collect();
+        let leaves: Vec<Hash> = (0..size)
+            .map(|index| Hash::of(&index.to_le_bytes()))
+            .collect();
         let tree = merkle::ListTree::new(&leaves);
         for (index, leaf) in leaves.iter().enumerate() {
-            assert_eq!(tree.prove(index).unwrap().root_from(leaf), Some(merkle::root(&leaves)));
+            assert_eq!(
+                tree.prove(index).unwrap().root_from(leaf),
+                Some(merkle::root(&leaves))
+            );
         }
         assert_eq!(tree.prove(size), None);
     }

@@ -1,4 +1,5 @@
-//! Conservation invariant: a block fails, with no state change, if the ledger's totals do not balance.
+//! Conservation invariant: a block fails, with no state change, if the ledger's totals do not
+//! balance.
 
 use crate::common::{World, alice, bob, id_of};
 use mesh30k_ledger::codec::{decode, encode};
@@ -15,12 +16,19 @@ fn corrupt(world: &mut World, change: fn(&mut Globals)) {
     let bytes = world.state.get(GLOBALS).unwrap().unwrap();
     let mut globals: Globals = decode(&bytes, bytes.len()).unwrap();
     change(&mut globals);
-    world.state.apply(ChangeSet::from([(GLOBALS.to_vec(), Some(encode(&globals)))]));
+    world.state.apply(ChangeSet::from([(
+        GLOBALS.to_vec(),
+        Some(encode(&globals)),
+    )]));
 }
 
 #[test]
 fn unbalanced_totals_fail_block_execution() {
-    let pay = Operation::Transfer(Transfer { to: id_of(&alice()), amount: Uftns(1), memo: String::new() });
+    let pay = Operation::Transfer(Transfer {
+        to: id_of(&alice()),
+        amount: Uftns(1),
+        memo: String::new(),
+    });
     let bends: [fn(&mut Globals); 4] = [
         |globals| globals.totals.balances.0 += 1,
         |globals| globals.totals.treasury.0 += 1,
@@ -35,9 +43,17 @@ fn unbalanced_totals_fail_block_execution() {
         // An empty block must fail too.
         for transactions in [vec![signed], Vec::new()] {
             let error = world.try_run(10, transactions).unwrap_err();
-            assert!(!error.is_deterministic(), "the machine stops instead of passing it over");
-            let BlockError::Broken(breach) = error else { panic!("{error:?}") };
-            assert!(matches!(*breach, InvariantViolation::Conservation(_)), "{breach:?}");
+            assert!(
+                !error.is_deterministic(),
+                "the machine stops instead of passing it over"
+            );
+            let BlockError::Broken(breach) = error else {
+                panic!("{error:?}")
+            };
+            assert!(
+                matches!(*breach, InvariantViolation::Conservation(_)),
+                "{breach:?}"
+            );
             assert!(breach.to_string().contains("token supply is not conserved"));
         }
     }

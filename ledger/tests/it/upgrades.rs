@@ -1,5 +1,5 @@
-//! Protocol upgrades: a new version needs a passed vote and signals from enough validators. The rules then change
-//! between two blocks.
+//! Protocol upgrades: a new version needs a passed vote and signals from enough validators. The
+//! rules then change between two blocks.
 
 use crate::common::{World, alice, bob, genesis, key, mesh, operator};
 use crate::seats::{candidate, passed, seat};
@@ -13,7 +13,10 @@ use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{Height, NodeId, Scope};
 
 fn upgrade(value: u64) -> ProposalKind {
-    ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::ProtocolVersion, value }])
+    ProposalKind::Parameter(vec![ParameterChange {
+        parameter: Parameter::ProtocolVersion,
+        value,
+    }])
 }
 
 fn vote(world: &mut World, version: u64) {
@@ -48,14 +51,37 @@ fn upgrade_activates_in_block_after_last_signal() {
     let mut world = World::new();
     vote(&mut world, 2);
     signal(&mut world, &[1, 2, 3], 2);
-    assert_eq!((in_force(&world), pending(&world).unwrap().missing), (1, vec![NodeId(4)]));
-    let last = vec![world.signed(&key(4), runs(2)), world.signed(&bob(), hidden_title())];
-    assert!(world.run(10, last).1.outcomes.iter().all(|outcome| outcome.is_executed()));
+    assert_eq!(
+        (in_force(&world), pending(&world).unwrap().missing),
+        (1, vec![NodeId(4)])
+    );
+    let last = vec![
+        world.signed(&key(4), runs(2)),
+        world.signed(&bob(), hidden_title()),
+    ];
+    assert!(
+        world
+            .run(10, last)
+            .1
+            .outcomes
+            .iter()
+            .all(|outcome| outcome.is_executed())
+    );
     let record = query::protocol(&world.state).unwrap();
-    assert_eq!((record.version, record.since, pending(&world)), (2, world.height().next(), None));
-    assert_eq!(world.one(&bob(), hidden_title()).rejection(), Some(&Rejection::ControlInTitle(0x1b)));
+    assert_eq!(
+        (record.version, record.since, pending(&world)),
+        (2, world.height().next(), None)
+    );
+    assert_eq!(
+        world.one(&bob(), hidden_title()).rejection(),
+        Some(&Rejection::ControlInTitle(0x1b))
+    );
     vote(&mut world, 1);
-    assert_eq!((in_force(&world), pending(&world)), (2, None), "there is no way back");
+    assert_eq!(
+        (in_force(&world), pending(&world)),
+        (2, None),
+        "there is no way back"
+    );
 }
 
 #[test]
@@ -66,7 +92,11 @@ fn upgrade_needs_vote_which_can_be_revoked() {
     signal(&mut world, &[1, 2, 3, 4], 3);
     assert_eq!(in_force(&world), 1);
     vote(&mut world, 2);
-    assert_eq!(in_force(&world), 2, "who runs a version runs those before it");
+    assert_eq!(
+        in_force(&world),
+        2,
+        "who runs a version runs those before it"
+    );
 }
 
 #[test]
@@ -74,7 +104,11 @@ fn private_mesh_upgrades_without_a_vote_once_every_member_can() {
     let next = NEWEST_VERSION + 1;
     let mut world = mesh::mesh(3);
     signal(&mut world, &[1, 2], next);
-    assert_eq!(in_force(&world), NEWEST_VERSION, "member 3 does not validate, but would be left behind");
+    assert_eq!(
+        in_force(&world),
+        NEWEST_VERSION,
+        "member 3 does not validate, but would be left behind"
+    );
     signal(&mut world, &[2], NEWEST_VERSION);
     signal(&mut world, &[3], next + 1);
     assert_eq!(in_force(&world), NEWEST_VERSION, "member 2 has downgraded");
@@ -107,11 +141,24 @@ fn removed_member_does_not_hold_back_an_upgrade() {
 fn only_latest_validator_signal_counts() {
     let mut world = World::new();
     vote(&mut world, 2);
-    assert!(matches!(world.one(&alice(), runs(2)).rejection(), Some(Rejection::Unknown(_))));
-    assert!(matches!(world.one(&key(1), runs(0)).rejection(), Some(Rejection::OutOfBounds { .. })));
+    assert!(matches!(
+        world.one(&alice(), runs(2)).rejection(),
+        Some(Rejection::Unknown(_))
+    ));
+    assert!(matches!(
+        world.one(&key(1), runs(0)).rejection(),
+        Some(Rejection::OutOfBounds { .. })
+    ));
     signal(&mut world, &[1, 2, 3], 2);
-    let awaited = |(node, supported)| pending(&world).unwrap().awaits_signal(NodeId(node), supported);
-    assert_eq!([(1, 2), (1, 1), (4, 2), (4, 1), (9, 2)].map(awaited), [false, true, true, false, false]);
+    let awaited = |(node, supported)| {
+        pending(&world)
+            .unwrap()
+            .awaits_signal(NodeId(node), supported)
+    };
+    assert_eq!(
+        [(1, 2), (1, 1), (4, 2), (4, 1), (9, 2)].map(awaited),
+        [false, true, true, false, false]
+    );
     signal(&mut world, &[1], 1);
     signal(&mut world, &[4], 2);
     assert_eq!(in_force(&world), 1);
@@ -124,8 +171,12 @@ fn upgrade_needs_five_of_six_next_validators() {
     signal(&mut world, &[1, 2, 3], 2);
     for n in [5, 6] {
         candidate(&mut world, n);
-        assert_eq!(passed(&mut world, seat(n.into(), Some(&key(n + 50)))), ProposalStatus::Executed);
-        // This is the last block of the epoch. The signal makes all of that epoch's validators ready for the upgrade.
+        assert_eq!(
+            passed(&mut world, seat(n.into(), Some(&key(n + 50)))),
+            ProposalStatus::Executed
+        );
+        // This is the last block of the epoch. The signal makes all of that epoch's validators
+        // ready for the upgrade.
         signal(&mut world, &[n - 1], 2);
         assert_eq!((in_force(&world), pending(&world).unwrap().needed), (1, 5));
     }
@@ -137,7 +188,14 @@ fn upgrade_needs_five_of_six_next_validators() {
 fn frozen_chain_can_be_upgraded() {
     let mut world = World::new();
     let until = world.now().plus_ms(60_000);
-    world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "a defect".into(), until }));
+    world.must(
+        &operator(),
+        Operation::Freeze(Freeze {
+            scope: Scope::Global,
+            reason: "a defect".into(),
+            until,
+        }),
+    );
     vote(&mut world, 2);
     signal(&mut world, &[1, 2, 3, 4], 2);
     assert_eq!(in_force(&world), 2);
@@ -152,7 +210,14 @@ fn unsupported_version_stops_execution() {
     let error = world.try_run(10, vec![]).unwrap_err();
     assert!(!error.is_deterministic(), "others do carry it out");
     let since = world.height().next();
-    assert_eq!(error, BlockError::Outdated(Outdated { since, needed, supported: NEWEST_VERSION }));
+    assert_eq!(
+        error,
+        BlockError::Outdated(Outdated {
+            since,
+            needed,
+            supported: NEWEST_VERSION
+        })
+    );
 }
 
 #[test]

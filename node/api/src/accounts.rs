@@ -15,14 +15,16 @@ pub struct AccountRow {
     /// Remaining starter grant. The grant can only pay fees.
     #[serde(default)]
     pub grant_uftns: Uftns,
-    /// Earnings that the ledger still holds. They reach the balance an hour after the host has published their keys.
+    /// Earnings that the ledger still holds. They reach the balance an hour after the host has
+    /// published their keys.
     pub locked_earnings_uftns: Uftns,
     /// Total stake, including stake that is unbonding.
     #[serde(default)]
     pub staked_uftns: Uftns,
     /// Nonce of the next transaction that the ledger will execute for the account.
     pub next_nonce: u64,
-    /// Nonce to use for a new transaction: the lowest one that is neither used nor pending on this node.
+    /// Nonce to use for a new transaction: the lowest one that is neither used nor pending on this
+    /// node.
     pub pending_nonce: u64,
     /// Height of the block at which this data was read.
     pub height: Height,

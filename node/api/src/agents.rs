@@ -43,46 +43,55 @@ pub struct Declaration {
     pub price_uftns: Uftns,
     /// Maximum number of concurrent calls. A subscriber that takes no tasks has 0.
     pub slots: u16,
-    /// Whether the agent subscribes to events, and acts on them at T. Models and MCP servers cannot subscribe.
+    /// Whether the agent subscribes to events, and acts on them at T. Models and MCP servers cannot
+    /// subscribe.
     #[serde(default)]
     pub on_event: bool,
     /// The most events that a subscriber accepts in an hour. The default is 3,600.
     #[serde(default)]
     pub events_per_hour: Option<u32>,
-    /// Lease duration in milliseconds. The agent's program must send a heartbeat within this interval.
+    /// Lease duration in milliseconds. The agent's program must send a heartbeat within this
+    /// interval.
     pub lease_ms: u64,
-    /// Time after which the agent gives up on a call, in milliseconds. The node only shows it, as a review's deadline.
+    /// Time after which the agent gives up on a call, in milliseconds. The node only shows it, as a
+    /// review's deadline.
     #[serde(default)]
     pub timeout_ms: Option<u64>,
     pub energy: EnergySource,
     /// Who may call the agent: at most 64 entries. The default is anyone.
     #[serde(default)]
     pub allow: AllowList,
-    /// The most that the agent may spend on its own calls, in total. The default is 0, which allows only free work.
-    /// On a public network, an agent that may spend cannot allow `anyone`.
+    /// The most that the agent may spend on its own calls, in total. The default is 0, which allows
+    /// only free work. On a public network, an agent that may spend cannot allow `anyone`.
     #[serde(default)]
     pub spend_uftns: Uftns,
-    /// The model that an agent with the `infer` skill serves. By default, the model has the agent's name.
+    /// The model that an agent with the `infer` skill serves. By default, the model has the agent's
+    /// name.
     #[serde(default)]
     pub model: Option<ModelInfo>,
     /// The output checks that the node applies to each of the agent's answers.
     #[serde(default)]
     pub checks: Checks,
-    /// The tools of an MCP server: at most 256. Spending tokens and other agents cannot call an agent that has tools.
+    /// The tools of an MCP server: at most 256. Spending tokens and other agents cannot call an
+    /// agent that has tools.
     #[serde(default)]
     pub tools: Vec<Tool>,
-    /// Hash of the agent's program and its arguments. It tells requesters when agents with one name differ.
+    /// Hash of the agent's program and its arguments. It tells requesters when agents with one name
+    /// differ.
     #[serde(default)]
     pub fingerprint: Option<Hash>,
 }
 
 impl Declaration {
-    /// Returns the most events that the agent accepts in an hour, or `None` if it does not subscribe.
+    /// Returns the most events that the agent accepts in an hour, or `None` if it does not
+    /// subscribe.
     pub fn event_rate_limit(&self) -> Option<u32> {
-        self.on_event.then(|| self.events_per_hour.unwrap_or(EVENTS_PER_HOUR_DEFAULT))
+        self.on_event
+            .then(|| self.events_per_hour.unwrap_or(EVENTS_PER_HOUR_DEFAULT))
     }
 
-    /// Returns whether the agent takes tasks and questions. Only then does it have state and a checkpoint.
+    /// Returns whether the agent takes tasks and questions. Only then does it have state and a
+    /// checkpoint.
     pub const fn takes_calls(&self) -> bool {
         self.slots > 0
     }
@@ -117,8 +126,8 @@ pub struct GroupAnswer {
     pub token: String,
 }
 
-/// Response of `GET /v1/agents/{name}`, and one row of `GET /v1/agents`. Statistics reset when the agent is attached or
-/// the node restarts.
+/// Response of `GET /v1/agents/{name}`, and one row of `GET /v1/agents`. Statistics reset when the
+/// agent is attached or the node restarts.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachedRow {
     pub name: AgentName,
@@ -169,7 +178,8 @@ pub struct AttachedRow {
 pub struct ContextStatus {
     /// Hash of the directory that the agent's next call gets.
     pub current: Option<Hash>,
-    /// True if an agent with this name on another host had a different context when this node last asked.
+    /// True if an agent with this name on another host had a different context when this node last
+    /// asked.
     pub differs: bool,
     /// Hash of a later context that the agent has missed, and that its node is fetching.
     pub missed: Option<Hash>,
@@ -234,7 +244,8 @@ struct TrialRequestJson {
     /// The input as text. Exactly one of `input` and `input_base64` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     input: Option<String>,
-    /// The input in Base64. Use it for bytes that are not UTF-8, and for text that takes more than 3 MiB in JSON.
+    /// The input in Base64. Use it for bytes that are not UTF-8, and for text that takes more than
+    /// 3 MiB in JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     input_base64: Option<String>,
 }
@@ -242,15 +253,25 @@ struct TrialRequestJson {
 impl From<TrialRequest> for TrialRequestJson {
     fn from(TrialRequest { input }: TrialRequest) -> Self {
         let (input, input_base64) = payload::to_fields(input);
-        Self { input, input_base64 }
+        Self {
+            input,
+            input_base64,
+        }
     }
 }
 
 impl TryFrom<TrialRequestJson> for TrialRequest {
     type Error = PayloadError;
 
-    fn try_from(TrialRequestJson { input, input_base64 }: TrialRequestJson) -> Result<Self, PayloadError> {
-        Ok(Self { input: payload::from_fields("input", input, input_base64)? })
+    fn try_from(
+        TrialRequestJson {
+            input,
+            input_base64,
+        }: TrialRequestJson,
+    ) -> Result<Self, PayloadError> {
+        Ok(Self {
+            input: payload::from_fields("input", input, input_base64)?,
+        })
     }
 }
 
@@ -269,7 +290,8 @@ struct TrialAnswerJson {
     /// The output as text. Exactly one of `output` and `output_base64` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     output: Option<String>,
-    /// The output in Base64. Use it for bytes that are not UTF-8, and for text that takes more than 3 MiB in JSON.
+    /// The output in Base64. Use it for bytes that are not UTF-8, and for text that takes more than
+    /// 3 MiB in JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     output_base64: Option<String>,
     wall_us: u64,
@@ -278,9 +300,20 @@ struct TrialAnswerJson {
 }
 
 impl From<TrialAnswer> for TrialAnswerJson {
-    fn from(TrialAnswer { output, wall_us, price_uftns }: TrialAnswer) -> Self {
+    fn from(
+        TrialAnswer {
+            output,
+            wall_us,
+            price_uftns,
+        }: TrialAnswer,
+    ) -> Self {
         let (output, output_base64) = payload::to_fields(output);
-        Self { output, output_base64, wall_us, price_uftns }
+        Self {
+            output,
+            output_base64,
+            wall_us,
+            price_uftns,
+        }
     }
 }
 
@@ -288,9 +321,18 @@ impl TryFrom<TrialAnswerJson> for TrialAnswer {
     type Error = PayloadError;
 
     fn try_from(
-        TrialAnswerJson { output, output_base64, wall_us, price_uftns }: TrialAnswerJson,
+        TrialAnswerJson {
+            output,
+            output_base64,
+            wall_us,
+            price_uftns,
+        }: TrialAnswerJson,
     ) -> Result<Self, PayloadError> {
-        Ok(Self { output: payload::from_fields("output", output, output_base64)?, wall_us, price_uftns })
+        Ok(Self {
+            output: payload::from_fields("output", output, output_base64)?,
+            wall_us,
+            price_uftns,
+        })
     }
 }
 

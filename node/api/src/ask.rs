@@ -1,5 +1,5 @@
-//! `/v1/ask`: one question to the council or to one model. It is the only part of the gateway that a dashboard login
-//! may use.
+//! `/v1/ask`: one question to the council or to one model. It is the only part of the gateway that
+//! a dashboard login may use.
 
 use mesh30k_ledger::types::Uftns;
 use schemars::JsonSchema;
@@ -14,28 +14,35 @@ use crate::sources::{Source, Sources};
 #[schemars(rename = "ModelQuestion")]
 pub struct AskRequest {
     pub question: String,
-    /// `council`, or another `model` of the gateway. On a public network, a single model needs its `@ACCOUNT`.
+    /// `council`, or another `model` of the gateway. On a public network, a single model needs its
+    /// `@ACCOUNT`.
     pub model: String,
-    /// The limit on the token price of all calls together, at most 10 FTNS. The node's account pays.
+    /// The limit on the token price of all calls together, at most 10 FTNS. The node's account
+    /// pays.
     pub max_cost_uftns: Uftns,
 }
 
-/// The data of an event of `POST /v1/ask`. The stream is that of a chat completion with the option `mesh30k.progress`.
-/// One model's stream has its bill in the comment `: mesh30k {...}`, and ends with `[DONE]`.
+/// The data of an event of `POST /v1/ask`. The stream is that of a chat completion with the option
+/// `mesh30k.progress`. One model's stream has its bill in the comment `: mesh30k {...}`, and ends
+/// with `[DONE]`.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum AskEvent {
     /// The event `progress`: a call of the council has started or ended.
     Progress(Box<Source>),
     /// The event `reply`: the council's whole answer.
-    Reply { choices: Vec<Value>, mesh30k: CouncilNotes },
+    Reply {
+        choices: Vec<Value>,
+        mesh30k: CouncilNotes,
+    },
     /// A piece of one model's answer.
     Chunk { choices: Vec<Value> },
     /// The last event of a stream that has failed.
     Failure { error: Value },
 }
 
-/// The `mesh30k` object of a council's reply. It also has the fields of a `ModelBill`, with the sums of all calls.
+/// The `mesh30k` object of a council's reply. It also has the fields of a `ModelBill`, with the
+/// sums of all calls.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct CouncilNotes {
     pub council: Sources,

@@ -1,7 +1,7 @@
 //! `/v1/blobs`: files and directories, named by their hash.
 //!
-//! A token with job rights may upload files, and look up its own by their full hash. Everything else requires the owner
-//! token.
+//! A token with job rights may upload files, and look up its own by their full hash. Everything
+//! else requires the owner token.
 //!
 //! A hash in a path may be abbreviated to four or more digits, if the node has the blob.
 
@@ -19,7 +19,8 @@ pub const BATCH_BLOBS_MAX: usize = 1_000;
 /// Maximum size of a [`BlobBatch`] in JSON.
 pub const BATCH_BODY_BYTES_MAX: usize = 8 << 20;
 
-/// Request body of `POST /v1/blob-batches`, which stores many small blobs. The response names them in the same order.
+/// Request body of `POST /v1/blob-batches`, which stores many small blobs. The response names them
+/// in the same order.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BlobBatch {
@@ -50,8 +51,8 @@ pub struct BlobRow {
 pub struct BlobPin {
     /// A label of at most 255 bytes.
     pub name: String,
-    /// Whether the blob is a directory, whose files are pinned and shared with it. The content cannot decide this,
-    /// because a file from someone else could list private blobs.
+    /// Whether the blob is a directory, whose files are pinned and shared with it. The content
+    /// cannot decide this, because a file from someone else could list private blobs.
     pub is_directory: bool,
     /// Number of other nodes that should store a replica, at most 16.
     pub copies: u8,
@@ -129,7 +130,8 @@ pub struct BlobRefs {
 pub struct BlobFetch {
     /// The node to ask if this node lacks the blob. By default, the mesh is searched.
     pub from: Option<NodeId>,
-    /// Whether to fetch the blob only if it is public, and not if it is shared only with certain nodes.
+    /// Whether to fetch the blob only if it is public, and not if it is shared only with certain
+    /// nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_public_only: bool,
 }
@@ -137,6 +139,7 @@ pub struct BlobFetch {
 /// The response of `GET /v1/blobs/{hash}/fetch`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FetchProgress {
-    /// The bytes that have arrived, including the files of a directory. It may return to 0 when the fetch ends.
+    /// The bytes that have arrived, including the files of a directory. It may return to 0 when the
+    /// fetch ends.
     pub received_bytes: u64,
 }

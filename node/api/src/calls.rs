@@ -1,10 +1,12 @@
-//! `/v1/calls`: tasks that send one text to an attached agent, or run one program, and return the result.
+//! `/v1/calls`: tasks that send one text to an attached agent, or run one program, and return the
+//! result.
 //!
-//! A call is an ordinary task with one part, so its id also works in [`crate::tasks`]. It is the only kind of task that
-//! a spending token can submit: the input is part of the request, so the token never gains access to the node's blobs.
+//! A call is an ordinary task with one part, so its id also works in [`crate::tasks`]. It is the
+//! only kind of task that a spending token can submit: the input is part of the request, so the
+//! token never gains access to the node's blobs.
 //!
-//! An attached agent can make calls with its own token while it holds a lease. They end when the parent call ends, and
-//! count against the spending limit that the agent was attached with.
+//! An attached agent can make calls with its own token while it holds a lease. They end when the
+//! parent call ends, and count against the spending limit that the agent was attached with.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,12 +21,14 @@ use mesh30k_types::failure::FailureCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Maximum size of the body of `POST /v1/calls`, in bytes. In Base64, it holds a module and files of 48 MiB in total.
+/// Maximum size of the body of `POST /v1/calls`, in bytes. In Base64, it holds a module and files
+/// of 48 MiB in total.
 pub const CALL_BYTES_MAX: usize = 64 << 20;
 /// Maximum total size of a program's stdout, stderr and files, in bytes.
 pub const PROGRAM_OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
-/// Request body of `POST /v1/calls`. The median price of the matching agents determines the task's spending limit.
+/// Request body of `POST /v1/calls`. The median price of the matching agents determines the task's
+/// spending limit.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CallRequest {
@@ -39,18 +43,19 @@ pub struct CallRequest {
     pub program: Option<CallProgram>,
     /// Idempotency key. A request that repeats it returns the first call.
     pub request_id: Option<String>,
-    /// The call fails after this many milliseconds. The default and the maximum is 9 minutes for a language model, and
-    /// an hour otherwise.
+    /// The call fails after this many milliseconds. The default and the maximum is 9 minutes for a
+    /// language model, and an hour otherwise.
     pub timeout_ms: Option<u64>,
-    /// The lease of the parent call for which an agent makes this call. Required with an agent's token, and refused
-    /// with any other.
+    /// The lease of the parent call for which an agent makes this call. Required with an agent's
+    /// token, and refused with any other.
     pub lease: Option<LeaseId>,
 }
 
 /// A WASI preview 1 command or a native job, with all its input.
 ///
-/// A WASI command may cost up to 1 FTNS, or what is left of the token's limit. If nothing is left, it runs on the caller's
-/// own node, which is free. A native job is free, but needs a token with job rights. It gets one core and no network.
+/// A WASI command may cost up to 1 FTNS, or what is left of the token's limit. If nothing is left,
+/// it runs on the caller's own node, which is free. A native job is free, but needs a token with
+/// job rights. It gets one core and no network.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CallProgram {
@@ -63,9 +68,9 @@ pub struct CallProgram {
     pub env: BTreeMap<String, String>,
     #[serde(default)]
     pub stdin: Content,
-    /// Read-only files by path, such as `data.csv` or `/usr/lib/os.py`. The working directory is `/`. The program can
-    /// write to `/tmp`, and to `/out`, whose files are returned. A native job has these files and `out` in its working
-    /// directory instead.
+    /// Read-only files by path, such as `data.csv` or `/usr/lib/os.py`. The working directory is
+    /// `/`. The program can write to `/tmp`, and to `/out`, whose files are returned. A native job
+    /// has these files and `out` in its working directory instead.
     #[serde(default)]
     pub files: BTreeMap<String, Content>,
 }
@@ -107,7 +112,10 @@ pub enum AgentAddressError {
     #[error(transparent)]
     Name(#[from] NameError),
     #[error("invalid account after `{name}@`: {error}")]
-    Owner { name: AgentName, error: AddressError },
+    Owner {
+        name: AgentName,
+        error: AddressError,
+    },
 }
 
 /// Response to `POST /v1/calls` and `GET /v1/calls/{id}`.
@@ -119,14 +127,17 @@ pub struct CallRow {
     pub state: CallState,
 }
 
-/// The state of a call. It has failed if the task failed or was cancelled, or if the agent's exit code is not 0.
-/// A program that has run is done, whatever its exit code.
+/// The state of a call. It has failed if the task failed or was cancelled, or if the agent's exit
+/// code is not 0. A program that has run is done, whatever its exit code.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub enum CallState {
     Working,
     Done(CallResult),
-    Failed { failure_code: FailureCode, reason: String },
+    Failed {
+        failure_code: FailureCode,
+        reason: String,
+    },
 }
 
 /// The result of a successful call.
@@ -152,10 +163,11 @@ pub struct CallBill {
     pub energy_mj: u64,
     /// The source and the uncertainty of `energy_mj`.
     pub energy_method: String,
-    /// Emissions in micrograms of CO2e, estimated from fuel, tokens and hosts' reports of native jobs;
-    /// uncertain by a factor of 1.5 to 10. 0 for unmetered work.
+    /// Emissions in micrograms of CO2e, estimated from fuel, tokens and hosts' reports of native
+    /// jobs; uncertain by a factor of 1.5 to 10. 0 for unmetered work.
     pub carbon_ug: u64,
-    /// Id of the payment transaction. `None` if the agent is on the caller's own node, where work is free.
+    /// Id of the payment transaction. `None` if the agent is on the caller's own node, where work
+    /// is free.
     pub payment: Option<TxId>,
 }
 
@@ -205,7 +217,10 @@ impl FromStr for AgentAddress {
         };
         let name = name.parse::<AgentName>()?;
         let owner = owner.map(str::parse::<AccountId>).transpose();
-        Ok(Self { name, owner: owner.map_err(|error| AgentAddressError::Owner { name, error })? })
+        Ok(Self {
+            name,
+            owner: owner.map_err(|error| AgentAddressError::Owner { name, error })?,
+        })
     }
 }
 
@@ -239,11 +254,22 @@ mod tests {
     #[test]
     fn address_has_an_optional_owner() {
         let account = AccountId([7; 20]);
-        for (text, owner) in [("poet".to_owned(), None), (format!("poet@{account}"), Some(account))] {
+        for (text, owner) in [
+            ("poet".to_owned(), None),
+            (format!("poet@{account}"), Some(account)),
+        ] {
             let address: AgentAddress = text.parse().unwrap();
-            assert_eq!((address.name.as_str(), address.owner, address.to_string()), ("poet", owner, text));
+            assert_eq!(
+                (address.name.as_str(), address.owner, address.to_string()),
+                ("poet", owner, text)
+            );
         }
-        for invalid in ["poet@", "poet@alice", &format!("@{account}"), &format!("poet@{account}@{account}")] {
+        for invalid in [
+            "poet@",
+            "poet@alice",
+            &format!("@{account}"),
+            &format!("poet@{account}@{account}"),
+        ] {
             assert!(invalid.parse::<AgentAddress>().is_err(), "{invalid}");
         }
     }

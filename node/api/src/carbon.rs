@@ -11,19 +11,21 @@ use serde::{Deserialize, Serialize};
 
 /// Response of `GET /v1/carbon/report`: totals over a range of final blocks.
 ///
-/// Energy and emissions are estimated from fuel, tokens and hosts' reports of native jobs; uncertain by a factor of
-/// 1.5 to 10.
+/// Energy and emissions are estimated from fuel, tokens and hosts' reports of native jobs;
+/// uncertain by a factor of 1.5 to 10.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CarbonPage {
     /// First block of the range.
     pub from: Height,
     /// First block after the range. Equals `from` if the range is empty.
     pub next: Height,
-    /// Height of the node's last final block. The range includes that block if `next` is greater than `tip`.
+    /// Height of the node's last final block. The range includes that block if `next` is greater
+    /// than `tip`.
     pub tip: Height,
     /// Block time of `tip`.
     pub time: TimeMs,
-    /// Number of blocks in the range that are missing on this node. The totals exclude their payments.
+    /// Number of blocks in the range that are missing on this node. The totals exclude their
+    /// payments.
     pub missing_blocks: u64,
     /// Usage and payment totals.
     pub uses: Vec<UseRow>,
@@ -58,10 +60,11 @@ pub struct SummaryQuery {
     pub accounts: Option<String>,
 }
 
-/// Response of `GET /v1/carbon/summary`: what the work of the whole mesh cost and emitted in a period.
+/// Response of `GET /v1/carbon/summary`: what the work of the whole mesh cost and emitted in a
+/// period.
 ///
-/// Energy and emissions are estimated from fuel, tokens and hosts' reports of native jobs; uncertain by a factor of
-/// 1.5 to 10.
+/// Energy and emissions are estimated from fuel, tokens and hosts' reports of native jobs;
+/// uncertain by a factor of 1.5 to 10.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CarbonSummary {
     /// Time of the last final block.
@@ -70,9 +73,11 @@ pub struct CarbonSummary {
     pub since: Option<TimeMs>,
     /// False while the node is still scanning blocks. Repeat the request to continue the scan.
     pub is_complete: bool,
-    /// Number of blocks since the genesis that are missing on this node. The totals exclude their work.
+    /// Number of blocks since the genesis that are missing on this node. The totals exclude their
+    /// work.
     pub missing_blocks: u64,
-    /// True if there were too many countries, grids or accounts. Their rows then lack some of the work in `total`.
+    /// True if there were too many countries, grids or accounts. Their rows then lack some of the
+    /// work in `total`.
     pub is_truncated: bool,
     pub total: Use,
     /// Hours with work, oldest first. They go back at most seven days.
@@ -83,8 +88,8 @@ pub struct CarbonSummary {
     pub purposes: Vec<CarbonGroup>,
     /// Totals by the host's grid zone, largest footprint first.
     pub grids: Vec<CarbonGroup>,
-    /// The accounts that the request names, and then the period's requesters and the accounts of all nodes, those with
-    /// the most parts first. At most 100.
+    /// The accounts that the request names, and then the period's requesters and the accounts of
+    /// all nodes, those with the most parts first. At most 100.
     pub accounts: Vec<AccountSummary>,
     /// Number of requesters and nodes that `accounts` omits.
     pub more_accounts: u64,
@@ -153,7 +158,8 @@ pub struct CarbonAccount {
     pub region: Option<Region>,
     /// True if that country is on the access list.
     pub has_access: bool,
-    /// Intensity against which the account's savings are computed, in milligrams of CO2e per kilowatt-hour.
+    /// Intensity against which the account's savings are computed, in milligrams of CO2e per
+    /// kilowatt-hour.
     pub baseline_mg_per_kwh: u64,
     /// The account's node, if it has one.
     pub host: Option<HostDeclarations>,
@@ -180,7 +186,8 @@ pub struct HostDeclarations {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PurposeRow {
     pub purpose: Purpose,
-    /// True if it does. A private mesh needs no attestation, nor does disaster response in an emergency.
+    /// True if it does. A private mesh needs no attestation, nor does disaster response in an
+    /// emergency.
     pub raises_priority: bool,
     /// Time at which the last attestation expires or expired.
     pub attested_until: Option<TimeMs>,

@@ -28,13 +28,16 @@ pub struct ConflictRow {
 pub struct ConflictChain {
     /// Consecutive log records. Empty at the end of the log.
     pub records: Vec<ConflictRecord>,
-    /// The log's head hash from yesterday's sector attestation on the ledger. Falls back to the attestation of the day
-    /// before.
+    /// The log's head hash from yesterday's sector attestation on the ledger. Falls back to the
+    /// attestation of the day before.
     pub attested_head: Option<Hash>,
 }
 
 impl ConflictRow {
     pub const fn id(&self) -> ConflictId {
-        ConflictId { sector: self.sector, number: self.case.number }
+        ConflictId {
+            sector: self.sector,
+            number: self.case.number,
+        }
     }
 }

@@ -1,8 +1,9 @@
-//! `/v1/conversations`: named conversations that the node keeps, and that can be longer than a model's context window.
+//! `/v1/conversations`: named conversations that the node keeps, and that can be longer than a
+//! model's context window.
 //!
-//! A conversation has one or more members. A member is identified by its index, and has a [`Partner`] and its own
-//! context. Messages have the OpenAI chat format. Each token has its own names. The owner can also reach a spending
-//! token's conversation, by its [`ConversationRow::id`].
+//! A conversation has one or more members. A member is identified by its index, and has a
+//! [`Partner`] and its own context. Messages have the OpenAI chat format. Each token has its own
+//! names. The owner can also reach a spending token's conversation, by its [`ConversationRow::id`].
 
 use std::fmt;
 
@@ -25,15 +26,21 @@ pub const INTERRUPTED: &str = "interrupted";
 pub enum Partner {
     /// Any server of a language model.
     Model { name: String },
-    /// An attached agent that keeps its own state. Without `host`, the node of its first answer is used from then on.
-    Agent { name: AgentAddress, host: Option<NodeId> },
+    /// An attached agent that keeps its own state. Without `host`, the node of its first answer is
+    /// used from then on.
+    Agent {
+        name: AgentAddress,
+        host: Option<NodeId>,
+    },
 }
 
-/// Request body of `POST /v1/conversations/{name}`, which creates a conversation or changes its partners.
+/// Request body of `POST /v1/conversations/{name}`, which creates a conversation or changes its
+/// partners.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PartnersRequest {
-    /// A new partner takes over the context of a partner that it replaces, or else a copy of the first member's.
+    /// A new partner takes over the context of a partner that it replaces, or else a copy of the
+    /// first member's.
     pub partners: Vec<Partner>,
 }
 
@@ -50,7 +57,8 @@ pub struct FactRequest {
 pub struct TurnRequest {
     /// Only the new messages. System messages replace the conversation's instructions.
     pub messages: Vec<Value>,
-    /// The limit on each answer. The default is a quarter of the context window, and the maximum is half of it.
+    /// The limit on each answer. The default is a quarter of the context window, and the maximum is
+    /// half of it.
     pub max_tokens: Option<u32>,
 }
 
@@ -69,8 +77,9 @@ pub struct ConversationRow {
     /// The price of all answers and summaries.
     pub cost_uftns: Uftns,
     pub updated: TimeMs,
-    /// Why the transcript cannot be read. If this is set, the other fields describe the conversation at its creation.
-    /// If even that entry is unreadable, `name` is the id, and only the owner sees the row.
+    /// Why the transcript cannot be read. If this is set, the other fields describe the
+    /// conversation at its creation. If even that entry is unreadable, `name` is the id, and only
+    /// the owner sees the row.
     pub damage: Option<String>,
 }
 
@@ -100,7 +109,8 @@ pub struct TranscriptEntry {
 #[serde(tag = "kind", rename_all = "lowercase")]
 #[schemars(rename = "ConversationChange")]
 pub enum Change {
-    /// Always the first entry. `token` is the id of the spending token that created the conversation.
+    /// Always the first entry. `token` is the id of the spending token that created the
+    /// conversation.
     Created {
         name: AgentName,
         token: Option<Hash>,
@@ -126,7 +136,8 @@ pub enum Change {
     Handover(Handover),
     Answered(MemberAnswer),
     Failed(MemberFailure),
-    /// The client was still connected at the end of the turn. Until then, the same messages resume the turn.
+    /// The client was still connected at the end of the turn. Until then, the same messages resume
+    /// the turn.
     Delivered,
 }
 
@@ -161,13 +172,15 @@ pub struct MemberAnswer {
     pub notes: Value,
 }
 
-/// What the node assumed about a prompt. Together with the reported usage, it calibrates later estimates.
+/// What the node assumed about a prompt. Together with the reported usage, it calibrates later
+/// estimates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PromptSize {
     /// The estimate before calibration.
     pub estimated_tokens: u32,
     pub context_tokens: u32,
-    /// Whether the context size was learned from a context error. It then overrides a larger advertised size.
+    /// Whether the context size was learned from a context error. It then overrides a larger
+    /// advertised size.
     pub is_learned: bool,
 }
 

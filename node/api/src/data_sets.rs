@@ -57,6 +57,7 @@ pub fn check_search(paths: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::invalid(format!(
-        "a search takes at most {SEARCH_PATHS_MAX} absolute paths of at most {SEARCH_PATH_BYTES_MAX} bytes each"
+        "a search takes at most {SEARCH_PATHS_MAX} absolute paths of at most \
+         {SEARCH_PATH_BYTES_MAX} bytes each"
     )))
 }

@@ -1,6 +1,7 @@
 //! Diagnostic findings: what is wrong, how that is known, and what to do about it.
 //!
-//! The alerts in `GET /v1/status`, the answers under `/v1/why` and the checks of `mesh30k doctor` are all [`Finding`]s.
+//! The alerts in `GET /v1/status`, the answers under `/v1/why` and the checks of `mesh30k doctor`
+//! are all [`Finding`]s.
 
 use std::fmt;
 
@@ -35,7 +36,9 @@ pub struct Diagnosis {
 }
 
 /// Severity of a finding, most severe first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// An operator must act.
@@ -51,7 +54,9 @@ pub enum Severity {
 }
 
 /// What a finding is about. Among alerts, causes sort before their consequences.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
     Disk,
@@ -160,18 +165,26 @@ impl Finding {
     /// Sets the suggested action.
     #[must_use]
     pub fn with_remedy(self, remedy: impl Into<String>) -> Self {
-        Self { remedy: Some(remedy.into()), ..self }
+        Self {
+            remedy: Some(remedy.into()),
+            ..self
+        }
     }
 
     /// Sets the suggested command.
     #[must_use]
     pub fn with_command(self, command: impl Into<String>) -> Self {
-        Self { command: Some(command.into()), ..self }
+        Self {
+            command: Some(command.into()),
+            ..self
+        }
     }
 
     /// Returns the cause, followed by the facts.
     pub fn description(&self) -> String {
-        self.facts.iter().fold(self.cause.clone(), |text, fact| format!("{text} {fact}"))
+        self.facts
+            .iter()
+            .fold(self.cause.clone(), |text, fact| format!("{text} {fact}"))
     }
 }
 

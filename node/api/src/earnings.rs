@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 /// Response of `GET /v1/earnings`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Earnings {
-    /// Start of the reporting window, in block time. The window covers the current hour and the previous 23. It is
-    /// shorter if the node lacks older blocks.
+    /// Start of the reporting window, in block time. The window covers the current hour and the
+    /// previous 23. It is shorter if the node lacks older blocks.
     pub since: TimeMs,
     /// False while the node is still scanning blocks. Repeat the request to continue the scan.
     pub is_complete: bool,
@@ -17,11 +17,13 @@ pub struct Earnings {
     pub hours: Vec<PaidHour>,
     /// The node's electricity grid.
     pub zone: Zone,
-    /// Carbon intensity of that grid according to the ledger, in milligrams of CO2e per kilowatt-hour.
+    /// Carbon intensity of that grid according to the ledger, in milligrams of CO2e per
+    /// kilowatt-hour.
     pub mg_per_kwh: u64,
 }
 
-/// Response of `GET /v1/agents/{name}/earnings`: the paid work of one agent id in the last 24 hours.
+/// Response of `GET /v1/agents/{name}/earnings`: the paid work of one agent id in the last 24
+/// hours.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AgentEarnings {
     /// Start of the reporting window, in block time.
@@ -45,8 +47,8 @@ pub struct PaidWork {
     pub parts: u64,
     /// The sum of the base prices.
     pub income_uftns: u64,
-    /// Energy in millijoules, estimated from fuel and tokens; uncertain by a factor of about 3 for fuel and 10 for
-    /// tokens.
+    /// Energy in millijoules, estimated from fuel and tokens; uncertain by a factor of about 3 for
+    /// fuel and 10 for tokens.
     pub energy_mj: u64,
     /// The emissions of that energy in micrograms of CO2e, at least as uncertain.
     pub carbon_ug: u64,

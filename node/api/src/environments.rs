@@ -1,7 +1,8 @@
 //! `POST /v1/environments`: resolves the packages of a native job to exact versions.
 //! It requires the owner token, or a token with job rights.
 //!
-//! The answer is an [`Environment`] for a task's specification. The node keeps its lock file like an uploaded blob.
+//! The answer is an [`Environment`] for a task's specification. The node keeps its lock file like
+//! an uploaded blob.
 
 pub use mesh30k_types::native::{Environment, EnvironmentKind};
 use schemars::JsonSchema;
@@ -14,7 +15,8 @@ pub struct EnvironmentRequest {
     pub kind: EnvironmentKind,
     /// The content of the `environment.yml` or `requirements.txt`.
     pub text: String,
-    /// The version of Python, such as `3.12`. For a requirements file, the default is that of the node's system.
+    /// The version of Python, such as `3.12`. For a requirements file, the default is that of the
+    /// node's system.
     #[serde(default)]
     pub python: Option<String>,
 }

@@ -44,7 +44,8 @@ pub struct Change {
     pub sequence: u64,
     pub at: TimeMs,
     pub kind: ChangeKind,
-    /// The subject of the change, such as `global`, `sector:3`, `cluster:3-2`, `agent:17` or `node:5`.
+    /// The subject of the change, such as `global`, `sector:3`, `cluster:3-2`, `agent:17` or
+    /// `node:5`.
     pub subject: String,
     /// The new state, such as `open` or `down`.
     pub state: String,

@@ -22,10 +22,12 @@ const PROGRAM_TIMEOUT_US: i64 = 10_000_000;
 pub struct PlanRequest {
     #[serde(default)]
     pub purpose: Purpose,
-    /// Share of agents that must be ready at T, in parts per million. Defaults to 99 %, or to 100 % if `to` is set.
+    /// Share of agents that must be ready at T, in parts per million. Defaults to 99 %, or to 100 %
+    /// if `to` is set.
     #[serde(default)]
     pub confidence_ppm: Option<u32>,
-    /// Requested T, in microseconds of mesh time. If neither this nor `in_us` is set, the earliest feasible T is used.
+    /// Requested T, in microseconds of mesh time. If neither this nor `in_us` is set, the earliest
+    /// feasible T is used.
     #[serde(default)]
     pub at_us: Option<i64>,
     /// Requested T, in microseconds from now.
@@ -37,7 +39,8 @@ pub struct PlanRequest {
     /// Restricts the event to one sector. Defaults to the whole mesh.
     #[serde(default)]
     pub sector: Option<SectorId>,
-    /// Restricts the event to these classes. Empty selects all classes except humans, or all classes if `to` is set.
+    /// Restricts the event to these classes. Empty selects all classes except humans, or all
+    /// classes if `to` is set.
     #[serde(default)]
     pub classes: Vec<AgentClass>,
     /// Restricts the event to agents that have all of these capabilities.
@@ -46,13 +49,15 @@ pub struct PlanRequest {
     /// Restricts the event to these agents, including those that are offline.
     #[serde(default)]
     pub to: Vec<Recipient>,
-    /// Size of a sample drawn from the matching agents. By default, all matching agents are selected.
+    /// Size of a sample drawn from the matching agents. By default, all matching agents are
+    /// selected.
     #[serde(default)]
     pub sample: Option<u32>,
     /// How many of the selected agents must be ready before T. With fewer, the action is cancelled.
     #[serde(default)]
     pub minimum: Option<Minimum>,
-    /// Makes the action a context switch, and gives the size of the files that hosts must fetch before T.
+    /// Makes the action a context switch, and gives the size of the files that hosts must fetch
+    /// before T.
     #[serde(default)]
     pub context_bytes: Option<u64>,
     /// Fills in `selected` in the answer.
@@ -78,13 +83,13 @@ pub enum Purpose {
 pub struct PlanAnswer {
     /// The node's current mesh time, in microseconds.
     pub now_us: i64,
-    /// Earliest feasible T, in microseconds of mesh time. By then, the requested share of agents is predicted to be
-    /// ready.
+    /// Earliest feasible T, in microseconds of mesh time. By then, the requested share of agents is
+    /// predicted to be ready.
     pub earliest_us: i64,
     /// The planned T, in microseconds of mesh time.
     pub at_us: i64,
-    /// Predicted share of agents armed by T, in parts per million. It does not cover `programs`, and has no meaning if
-    /// `curve` is empty.
+    /// Predicted share of agents armed by T, in parts per million. It does not cover `programs`,
+    /// and has no meaning if `curve` is empty.
     pub predicted_hit_ppm: u32,
     /// Number of agents that would be enrolled.
     pub enrolled: u64,
@@ -99,7 +104,8 @@ pub struct PlanAnswer {
     /// All selected agents, if the request has `list_selected`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub selected: Vec<SelectedAgent>,
-    /// The selected agents, unless the filters alone select them. This field and those below belong in the event.
+    /// The selected agents, unless the filters alone select them. This field and those below belong
+    /// in the event.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agents: Vec<AgentId>,
     pub names: Vec<AgentName>,
@@ -152,33 +158,38 @@ pub struct EventAccepted {
     pub id: EventId,
 }
 
-/// Response of `GET /v1/events/{id}`, and one row of `GET /v1/events`. For an action, the counts come from the
-/// agents' own reports. Hosts measure the times on their own clocks.
+/// Response of `GET /v1/events/{id}`, and one row of `GET /v1/events`. For an action, the counts
+/// come from the agents' own reports. Hosts measure the times on their own clocks.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EventReport {
     pub event: EventId,
-    /// `planned`, `running`, `decided` (the quorum is decided, the counts are provisional), `complete` or `cancelled`.
+    /// `planned`, `running`, `decided` (the quorum is decided, the counts are provisional),
+    /// `complete` or `cancelled`.
     pub state: String,
     /// The target time T, in microseconds of mesh time.
     pub at_us: i64,
-    /// True if the event was sent immediately instead of being synchronised. T is then the send time, and `errors`
-    /// shows how long the agents took.
+    /// True if the event was sent immediately instead of being synchronised. T is then the send
+    /// time, and `errors` shows how long the agents took.
     #[serde(default)]
     pub at_once: bool,
-    /// True for a cascade or broadcast. False for a question, which nodes answer without calling any program.
+    /// True for a cascade or broadcast. False for a question, which nodes answer without calling
+    /// any program.
     pub is_action: bool,
     /// True if the action is a context switch.
     #[serde(default)]
     pub switches_context: bool,
-    /// True once the summary has arrived, also for a cancelled event. Until then, the counts are lower bounds.
+    /// True once the summary has arrived, also for a cancelled event. Until then, the counts are
+    /// lower bounds.
     pub has_summary: bool,
     /// Number of agents that must act, or 0 if the default quorum applies.
     #[serde(default)]
     pub minimum: u64,
-    /// If the event was cancelled because of `minimum`, the number of agents that were known to be ready then.
+    /// If the event was cancelled because of `minimum`, the number of agents that were known to be
+    /// ready then.
     #[serde(default)]
     pub prepared_at_cancel: Option<u64>,
-    /// Number of agents selected at dispatch, including offline ones. `selected = acted + conflict + transit`.
+    /// Number of agents selected at dispatch, including offline ones.
+    /// `selected = acted + conflict + transit`.
     pub selected: u64,
     /// Number of selected agents that are emulated by their node, and have no program.
     pub emulated: u64,
@@ -186,13 +197,15 @@ pub struct EventReport {
     pub received: u64,
     /// Number of agents that said they were ready.
     pub prepared: u64,
-    /// Number of agents that started the action: `on_time + late`. For a question, the number of answers.
+    /// Number of agents that started the action: `on_time + late`. For a question, the number of
+    /// answers.
     pub acted: u64,
     /// Number of agents that started within 10 ms of T.
     pub on_time: u64,
     /// Number of agents that started further from T.
     pub late: u64,
-    /// Number of agents that started and then failed, or disconnected without a result. They are included in `acted`.
+    /// Number of agents that started and then failed, or disconnected without a result. They are
+    /// included in `acted`.
     pub failed: u64,
     /// Number of agents that may or may not have acted. They are included in `transit`.
     pub no_answer: u64,
@@ -206,8 +219,8 @@ pub struct EventReport {
     pub transit: u64,
     /// Number of agents that answered CONFLICT.
     pub conflict: u64,
-    /// Number of agents that were never contacted and had no standby. They were offline, frozen, quarantined or not
-    /// measured yet. They are included in `transit`.
+    /// Number of agents that were never contacted and had no standby. They were offline, frozen,
+    /// quarantined or not measured yet. They are included in `transit`.
     #[serde(default)]
     pub unattended: u64,
     /// Details of the conflicts, sorted by agent id. Truncated if there are many.
@@ -215,22 +228,24 @@ pub struct EventReport {
     pub conflicts: Vec<ConflictReport>,
     /// Number of agents armed by T, as estimated by their cluster leads.
     ///
-    /// An event may stop at the coordinators or cluster leads. In that case, this counts the agents under those that
-    /// confirmed it.
+    /// An event may stop at the coordinators or cluster leads. In that case, this counts the agents
+    /// under those that confirmed it.
     #[serde(default)]
     pub armed_by_target: u64,
     /// Estimated number of agents that released within 5 ms of T.
     pub estimated_within_5ms: u64,
     pub estimated_within_50ms: u64,
-    /// Quorum decision based on the counts of ready, conflicting and in-transit agents: `PROCEED`, `RESOLVE_CONFLICTS`,
-    /// `WAIT` or `RETRY`.
+    /// Quorum decision based on the counts of ready, conflicting and in-transit agents: `PROCEED`,
+    /// `RESOLVE_CONFLICTS`, `WAIT` or `RETRY`.
     pub quorum: String,
     /// True if late answers corrected the first summary.
     pub corrected: bool,
-    /// Number of hedged agents. An agent's work is also sent to a standby if the agent is not armed shortly before T.
+    /// Number of hedged agents. An agent's work is also sent to a standby if the agent is not armed
+    /// shortly before T.
     #[serde(default)]
     pub hedged: u64,
-    /// Number of duplicate releases, for example by both an agent and its standby. Only the first release counts.
+    /// Number of duplicate releases, for example by both an agent and its standby. Only the first
+    /// release counts.
     #[serde(default)]
     pub duplicates: u64,
     /// Accuracy of the latency predictions.
@@ -250,14 +265,31 @@ pub struct EventReport {
 /// The reason why an event did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventFailure {
-    #[error("cancelled before T: too few agents were ready ({prepared} of {selected}); the minimum is {minimum}")]
-    TooFewReady { prepared: u64, selected: u64, minimum: u64 },
+    #[error(
+        "cancelled before T: too few agents were ready ({prepared} of {selected}); the minimum is \
+         {minimum}"
+    )]
+    TooFewReady {
+        prepared: u64,
+        selected: u64,
+        minimum: u64,
+    },
     #[error("the event was cancelled")]
     Cancelled,
     #[error("too few agents succeeded ({succeeded} of {selected}); the minimum is {minimum}")]
-    BelowMinimum { succeeded: u64, selected: u64, minimum: u64 },
-    #[error("too many agents reported a conflict ({conflict} of {selected}); {succeeded} succeeded")]
-    Conflicts { conflict: u64, succeeded: u64, selected: u64 },
+    BelowMinimum {
+        succeeded: u64,
+        selected: u64,
+        minimum: u64,
+    },
+    #[error(
+        "too many agents reported a conflict ({conflict} of {selected}); {succeeded} succeeded"
+    )]
+    Conflicts {
+        conflict: u64,
+        succeeded: u64,
+        selected: u64,
+    },
     #[error("too few agents succeeded ({succeeded} of {selected}); the default quorum is 95%")]
     NoQuorum { succeeded: u64, selected: u64 },
 }
@@ -271,23 +303,44 @@ impl EventReport {
     /// Judges an event that is decided or has ended. A late agent counts as a success.
     ///
     /// # Errors
-    /// An action fails below its minimum, or without one, below the quorum. A question fails only through conflicts.
+    /// An action fails below its minimum, or without one, below the quorum. A question fails only
+    /// through conflicts.
     pub fn verdict(&self) -> Result<(), EventFailure> {
-        let Self { selected, minimum, conflict, .. } = *self;
+        let Self {
+            selected,
+            minimum,
+            conflict,
+            ..
+        } = *self;
         let succeeded = self.acted.saturating_sub(self.failed);
         if let Some(prepared) = self.prepared_at_cancel {
-            return Err(EventFailure::TooFewReady { prepared, selected, minimum });
+            return Err(EventFailure::TooFewReady {
+                prepared,
+                selected,
+                minimum,
+            });
         }
         if self.state == "cancelled" {
             return Err(EventFailure::Cancelled);
         }
         if succeeded < minimum {
-            return Err(EventFailure::BelowMinimum { succeeded, selected, minimum });
+            return Err(EventFailure::BelowMinimum {
+                succeeded,
+                selected,
+                minimum,
+            });
         }
         match self.quorum.as_str() {
             _ if minimum > 0 => Ok(()),
-            "RESOLVE_CONFLICTS" => Err(EventFailure::Conflicts { conflict, succeeded, selected }),
-            "WAIT" | "RETRY" if self.is_action => Err(EventFailure::NoQuorum { succeeded, selected }),
+            "RESOLVE_CONFLICTS" => Err(EventFailure::Conflicts {
+                conflict,
+                succeeded,
+                selected,
+            }),
+            "WAIT" | "RETRY" if self.is_action => Err(EventFailure::NoQuorum {
+                succeeded,
+                selected,
+            }),
             _ => Ok(()),
         }
     }
@@ -308,7 +361,8 @@ pub struct EventAgentRow {
     pub start_error_us: Option<i64>,
     /// Why the agent did not act, or how it failed after it started.
     pub miss: Option<Miss>,
-    /// True if the stage and the start time are those of a standby that did the work of this emulated agent.
+    /// True if the stage and the start time are those of a standby that did the work of this
+    /// emulated agent.
     pub by_standby: bool,
 }
 
@@ -320,7 +374,10 @@ impl EventAgentRow {
 
     /// Returns whether the agent started within [`ON_TIME_US`] of T.
     pub fn is_on_time(&self) -> bool {
-        self.has_acted() && self.start_error_us.is_some_and(|us| us.saturating_abs() <= ON_TIME_US)
+        self.has_acted()
+            && self
+                .start_error_us
+                .is_some_and(|us| us.saturating_abs() <= ON_TIME_US)
     }
 }
 
@@ -338,9 +395,11 @@ pub struct EventAgentsPage {
 pub struct PredictionCounts {
     /// Number of agents with both a prediction and a measurement.
     pub measured: u64,
-    /// Number of agents whose message arrived within 50 ms of the predicted time. The prediction SLO uses this count.
+    /// Number of agents whose message arrived within 50 ms of the predicted time. The prediction
+    /// SLO uses this count.
     pub arrival_within_50ms: u64,
-    /// Number of agents whose processing time was within 50 ms of the prediction. No SLO applies to this count.
+    /// Number of agents whose processing time was within 50 ms of the prediction. No SLO applies to
+    /// this count.
     pub work_within_50ms: u64,
 }
 
@@ -364,13 +423,15 @@ impl Until {
         }
     }
 
-    /// Returns whether the event has reached this state. A cancelled event does so with its summary.
+    /// Returns whether the event has reached this state. A cancelled event does so with its
+    /// summary.
     pub fn is_reached(self, report: &EventReport) -> bool {
         report.has_summary || report.state == self.name()
     }
 }
 
-/// A histogram bucket of release times, in microseconds relative to T. Negative values are before T.
+/// A histogram bucket of release times, in microseconds relative to T. Negative values are before
+/// T.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseErrorRow {
     /// Lower bound. Absent for the first bucket.

@@ -1,4 +1,5 @@
-//! `/v1/carbon/intensity` and `/v1/carbon/emergencies`: what the oracles report, and the state of this node's feeds.
+//! `/v1/carbon/intensity` and `/v1/carbon/emergencies`: what the oracles report, and the state of
+//! this node's feeds.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ pub struct IntensityAnswer {
     pub feeds: Vec<IntensityFeed>,
 }
 
-/// The ledger's carbon intensity of one zone. All intensities are in milligrams of CO2e per kilowatt-hour.
+/// The ledger's carbon intensity of one zone. All intensities are in milligrams of CO2e per
+/// kilowatt-hour.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ZoneIntensity {
     pub zone: Zone,
@@ -32,7 +34,8 @@ pub struct ZoneIntensity {
     pub table_mg_per_kwh: u64,
     /// The oracles' fresh reports on this zone, in ascending order.
     pub reports_mg_per_kwh: Vec<u64>,
-    /// Time of the last median of this zone's reports, which may be stale. Absent if there has been none.
+    /// Time of the last median of this zone's reports, which may be stale. Absent if there has been
+    /// none.
     pub updated_at: Option<TimeMs>,
     /// The median of each hour in the 24 hours up to `updated_at`, oldest first.
     pub history: Vec<HourlyIntensity>,

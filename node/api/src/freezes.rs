@@ -16,17 +16,20 @@ pub struct FreezeRow {
     pub reason: String,
     /// Time at which the freeze expires.
     pub until: TimeMs,
-    /// True once the freeze is recorded in a final block. A node applies a freeze before that, as soon as it receives
-    /// it.
+    /// True once the freeze is recorded in a final block. A node applies a freeze before that, as
+    /// soon as it receives it.
     pub recorded: bool,
 }
 
 impl FreezeRow {
-    /// Returns the CLI command that ends the freeze. Operators can thaw only their own freeze; others take a vote.
+    /// Returns the CLI command that ends the freeze. Operators can thaw only their own freeze;
+    /// others take a vote.
     pub fn thaw_command(&self) -> String {
         match self.by {
             Freezer::Operators => format!("mesh30k thaw --scope {} --reason WHY", self.scope),
-            Freezer::Guardians(_) | Freezer::Vote(_) => format!("mesh30k gov propose thaw --scope {}", self.scope),
+            Freezer::Guardians(_) | Freezer::Vote(_) => {
+                format!("mesh30k gov propose thaw --scope {}", self.scope)
+            }
         }
     }
 }

@@ -1,13 +1,13 @@
-//! `/v1/harness`: ground-truth timings from the system clock, and fault injection. Available only on local test
-//! networks.
+//! `/v1/harness`: ground-truth timings from the system clock, and fault injection. Available only
+//! on local test networks.
 
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash, SectorId};
 use mesh30k_membership_core::conflict::{Conflict, Observation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One row of `GET /v1/harness/releases?event=`: a release as measured by the system clock. Available only on local
-/// test networks.
+/// One row of `GET /v1/harness/releases?event=`: a release as measured by the system clock.
+/// Available only on local test networks.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseRow {
     /// Id of the enrolled agent, even if a standby did the work.
@@ -15,11 +15,14 @@ pub struct ReleaseRow {
     pub class: AgentClass,
     /// Actual release time relative to T, in microseconds.
     pub error_us: i64,
-    /// Actual time at which the agent became armed, in microseconds relative to T. Negative values are before T.
+    /// Actual time at which the agent became armed, in microseconds relative to T. Negative values
+    /// are before T.
     pub armed_us: Option<i64>,
-    /// Clock estimation error: how far the cluster lead's estimate was from the agent's actual clock, in microseconds.
+    /// Clock estimation error: how far the cluster lead's estimate was from the agent's actual
+    /// clock, in microseconds.
     pub clock_error_us: Option<i64>,
-    /// For an unsynchronised event, the agent's round-trip time including its work, in microseconds.
+    /// For an unsynchronised event, the agent's round-trip time including its work, in
+    /// microseconds.
     pub turnaround_us: Option<i64>,
 }
 
@@ -56,9 +59,19 @@ pub enum Fault {
 #[serde(rename_all = "snake_case")]
 pub enum Injection {
     /// Sets or clears a fault on the listed agents. Agents on other nodes are ignored.
-    Fault { agents: Vec<AgentId>, fault: Option<Fault> },
+    Fault {
+        agents: Vec<AgentId>,
+        fault: Option<Fault>,
+    },
     /// Makes the node report an observation about the listed agents, whether or not it is true.
-    Suspicion { agents: Vec<AgentId>, observation: Observation },
-    /// Makes the node log these conflicts without verifying them. The node must be the sector's coordinator.
-    Conflicts { sector: SectorId, conflicts: Vec<Conflict> },
+    Suspicion {
+        agents: Vec<AgentId>,
+        observation: Observation,
+    },
+    /// Makes the node log these conflicts without verifying them. The node must be the sector's
+    /// coordinator.
+    Conflicts {
+        sector: SectorId,
+        conflicts: Vec<Conflict>,
+    },
 }

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct HealCommand {
     pub scope: Scope,
-    /// Random value that makes the command unique. Nodes deduplicate commands, so without it a second command in the
-    /// same millisecond would be dropped.
+    /// Random value that makes the command unique. Nodes deduplicate commands, so without it a
+    /// second command in the same millisecond would be dropped.
     pub nonce: u64,
 }
 
@@ -34,8 +34,8 @@ pub fn is_within(breaker: Scope, target: Scope) -> bool {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct HealReport {
     pub steps: Vec<HealStep>,
-    /// Circuit breakers that passed their probe and can be closed. Closing one needs a separate signed command, so its
-    /// step is reported as `planned`.
+    /// Circuit breakers that passed their probe and can be closed. Closing one needs a separate
+    /// signed command, so its step is reported as `planned`.
     pub closable: Vec<Scope>,
     /// Number of hosts and quarantined agents left unchecked because of the per-run limit.
     pub unchecked: usize,
@@ -52,7 +52,9 @@ pub struct HealStep {
 }
 
 /// The kind of check or repair.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum HealAction {
     /// Probe a host.
@@ -93,14 +95,22 @@ impl HealStep {
         outcome: HealOutcome,
         detail: impl Into<String>,
     ) -> Self {
-        Self { action, subject: subject.to_string(), outcome, detail: detail.into() }
+        Self {
+            action,
+            subject: subject.to_string(),
+            outcome,
+            detail: detail.into(),
+        }
     }
 }
 
 impl HealReport {
     /// Returns the number of steps with the given outcome.
     pub fn count(&self, outcome: HealOutcome) -> usize {
-        self.steps.iter().filter(|step| step.outcome == outcome).count()
+        self.steps
+            .iter()
+            .filter(|step| step.outcome == outcome)
+            .count()
     }
 }
 
@@ -114,8 +124,13 @@ impl fmt::Display for HealReport {
             (Skipped, "skipped"),
             (Failed, "failed"),
         ];
-        let some = all.into_iter().filter(|(outcome, _)| self.count(*outcome) > 0);
-        out.write_str(&Vec::from_iter(some.map(|(outcome, word)| format!("{} {word}", self.count(outcome)))).join(", "))
+        let some = all
+            .into_iter()
+            .filter(|(outcome, _)| self.count(*outcome) > 0);
+        out.write_str(
+            &Vec::from_iter(some.map(|(outcome, word)| format!("{} {word}", self.count(outcome))))
+                .join(", "),
+        )
     }
 }
 
@@ -125,8 +140,12 @@ mod tests {
 
     #[test]
     fn healing_sector_closes_only_breakers_inside_it() {
-        let closes = |breaker: &str| is_within(breaker.parse().unwrap(), "sector:1".parse().unwrap());
+        let closes =
+            |breaker: &str| is_within(breaker.parse().unwrap(), "sector:1".parse().unwrap());
         assert_eq!(["cluster:1-2", "sector:1"].map(closes), [true; 2]);
-        assert_eq!(["cluster:2-1", "sector:2", "global"].map(closes), [false; 3]);
+        assert_eq!(
+            ["cluster:2-1", "sector:2", "global"].map(closes),
+            [false; 3]
+        );
     }
 }

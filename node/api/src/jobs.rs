@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 pub struct JobList {
     /// Whether the node refuses new jobs.
     pub is_draining: bool,
-    /// Whether the node is draining and has neither jobs nor uncollected results, so that a restart repeats no work.
+    /// Whether the node is draining and has neither jobs nor uncollected results, so that a restart
+    /// repeats no work.
     pub is_drained: bool,
     /// Oldest first.
     pub jobs: Vec<JobRow>,
@@ -29,11 +30,13 @@ pub struct JobRow {
     pub person: Person,
     pub kind: JobKind,
     pub state: JobState,
-    /// The command without its arguments, the module's hash, or the agent's name. It is shortened and escaped.
+    /// The command without its arguments, the module's hash, or the agent's name. It is shortened
+    /// and escaped.
     pub program: String,
     /// Absent for a model call.
     pub task: Option<Hash>,
-    /// What the job holds while it runs. All zero for calls, because the node does not limit attached programs.
+    /// What the job holds while it runs. All zero for calls, because the node does not limit
+    /// attached programs.
     pub needs: Capacity,
     /// Time since the job entered this machine's queue.
     pub age_ms: u64,
@@ -58,7 +61,8 @@ pub enum JobState {
     /// The job waits for its inputs, its environment or resources.
     Queued,
     Running,
-    /// The job has started, and waits for a thaw, for funds, or for cores that the owner has taken back.
+    /// The job has started, and waits for a thaw, for funds, or for cores that the owner has taken
+    /// back.
     Paused,
 }
 

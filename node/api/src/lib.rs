@@ -1,15 +1,18 @@
 //! JSON request and response types of a node's local HTTP API.
 //!
-//! Every node serves this API on a loopback address, by default `127.0.0.1:7400`. The server, the CLI and the test
-//! tools all use the types in this crate, and the OpenAPI description at `/v1/openapi.json` is generated from them. The
-//! `mesh30k-client` crate provides a blocking client.
+//! Every node serves this API on a loopback address, by default `127.0.0.1:7400`. The server, the
+//! CLI and the test tools all use the types in this crate, and the OpenAPI description at
+//! `/v1/openapi.json` is generated from them. The `mesh30k-client` crate provides a blocking
+//! client.
 //!
-//! - Request and response types are in a module named after their route: [`status`] for `GET /v1/status`, [`mesh`] for
-//!   `GET /v1/mesh/tree`, and so on. Routes without a module return the ledger's own types.
+//! - Request and response types are in a module named after their route: [`status`] for
+//!   `GET /v1/status`, [`mesh`] for `GET /v1/mesh/tree`, and so on. Routes without a module return
+//!   the ledger's own types.
 //! - Every error response is an RFC 9457 [`problem::Problem`].
 //!
-//! Field names end with their unit, such as `_ms`, `_us`, `_ppm` (parts per million) or `_uftns` (millionths of an
-//! FTNS). T is the target time of an event: the instant at which its agents act together.
+//! Field names end with their unit, such as `_ms`, `_us`, `_ppm` (parts per million) or `_uftns`
+//! (millionths of an FTNS). T is the target time of an event: the instant at which its agents act
+//! together.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod accounts;

@@ -1,7 +1,7 @@
 //! `GET /v1/live`: a stream of server-sent events with the node's current state.
 //!
-//! Each message is a full snapshot, so a client that missed messages only needs the next one. The same data is
-//! available from the routes named in the field docs.
+//! Each message is a full snapshot, so a client that missed messages only needs the next one. The
+//! same data is available from the routes named in the field docs.
 //!
 //! | event | data | sent |
 //! |---|---|---|
@@ -9,7 +9,8 @@
 //! | `mesh` | [`LiveMesh`] | on change, at most once per second; less often above 15,000 agents |
 //! | `events` | the newest rows of `GET /v1/events` | on change, and only with the owner token or a login token |
 //!
-//! The stream pauses for 2.5 s around each known target time T, so that viewers do not take CPU time from agents.
+//! The stream pauses for 2.5 s around each known target time T, so that viewers do not take CPU
+//! time from agents.
 
 use mesh30k_ledger::types::{AgentClass, NodeId};
 use schemars::JsonSchema;
@@ -36,7 +37,8 @@ pub enum LiveMessage {
 pub struct LiveState {
     /// Mesh time at which this snapshot was taken, in microseconds since the Unix epoch.
     pub now_us: i64,
-    /// Error bound of this node's mesh time, in microseconds. Absent before the first clock synchronisation.
+    /// Error bound of this node's mesh time, in microseconds. Absent before the first clock
+    /// synchronisation.
     pub clock_bound_us: Option<u64>,
     /// The next target time T known to this node, in microseconds of mesh time.
     pub next_target_us: Option<i64>,
@@ -81,8 +83,8 @@ pub struct LiveMesh {
 pub enum Source {
     /// The state of each agent.
     Copy,
-    /// Only the number of agents in each state, per cluster. The characters in `cells` are then grouped by state and do
-    /// not identify individual agents.
+    /// Only the number of agents in each state, per cluster. The characters in `cells` are then
+    /// grouped by state and do not identify individual agents.
     Summary,
     Nothing,
 }
@@ -123,12 +125,14 @@ const LEVELS: u8 = 16;
 impl Cell {
     /// Returns the cell's character.
     ///
-    /// `.` means never reported, `!` offline, `?` quarantined, `*` frozen, and `-` active but not measured yet. `A` to
-    /// `P` are active and `a` to `p` degraded. The letter encodes latency on a log scale: `A` is below 1 ms, `B` below
-    /// 2 ms, `C` below 4 ms, and so on.
+    /// `.` means never reported, `!` offline, `?` quarantined, `*` frozen, and `-` active but not
+    /// measured yet. `A` to `P` are active and `a` to `p` degraded. The letter encodes latency on a
+    /// log scale: `A` is below 1 ms, `B` below 2 ms, `C` below 4 ms, and so on.
     pub fn letter(self) -> char {
         let level = |z_us: u64| {
-            let octaves = (z_us / 1_000).checked_ilog2().map_or(0, |octave| octave.saturating_add(1));
+            let octaves = (z_us / 1_000)
+                .checked_ilog2()
+                .map_or(0, |octave| octave.saturating_add(1));
             u8::try_from(octaves).unwrap_or(u8::MAX).min(LEVELS - 1)
         };
         match self {
@@ -149,10 +153,20 @@ mod tests {
 
     #[test]
     fn letters_encode_latency_level() {
-        let letters: String = [0, 999, 1_000, 1_999, 2_000, 500_000, 8_191_000, 16_384_000, u64::MAX]
-            .map(|z_us| Cell::Active { z_us }.letter())
-            .iter()
-            .collect();
+        let letters: String = [
+            0,
+            999,
+            1_000,
+            1_999,
+            2_000,
+            500_000,
+            8_191_000,
+            16_384_000,
+            u64::MAX,
+        ]
+        .map(|z_us| Cell::Active { z_us }.letter())
+        .iter()
+        .collect();
         assert_eq!(letters, "-ABBCJNPP");
         assert_eq!(Cell::Degraded { z_us: 2_500_000 }.letter(), 'm');
     }

@@ -15,9 +15,12 @@ pub const ROWS_MAX: usize = 500;
 /// The start of the description of a program that users can run by name. The title is that name.
 pub const NAMED_PROGRAM: &str = "Format: public directory with a WASI module";
 
-/// Returns the name by which users can run a listed program, if it has one. Such a run pays no royalty.
+/// Returns the name by which users can run a listed program, if it has one. Such a run pays no
+/// royalty.
 pub fn program_name(Listing { item, terms, .. }: &Listing) -> Option<AgentName> {
-    let is_named = matches!(item, Item::Program(_)) && terms.royalty_ppm == 0 && terms.about.starts_with(NAMED_PROGRAM);
+    let is_named = matches!(item, Item::Program(_))
+        && terms.royalty_ppm == 0
+        && terms.about.starts_with(NAMED_PROGRAM);
     terms.title.parse().ok().filter(|_| is_named)
 }
 
@@ -25,7 +28,8 @@ pub fn program_name(Listing { item, terms, .. }: &Listing) -> Option<AgentName> 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListingsQuery {
-    /// Up to 8 words and 256 bytes. The title, description or agent name must contain each word, ignoring case.
+    /// Up to 8 words and 256 bytes. The title, description or agent name must contain each word,
+    /// ignoring case.
     #[serde(default)]
     pub words: String,
     /// `model`, `data`, `program`, `agent` or `credits`.
@@ -64,8 +68,9 @@ pub struct Page<T> {
 pub struct ListingRow {
     pub id: Hash,
     pub record: Listing,
-    /// The quantity that the seller can supply now, or 1 if the item is not divisible. It is 0 if the listing is closed,
-    /// its node has left, its agent is offline, or the seller no longer owns what it offers.
+    /// The quantity that the seller can supply now, or 1 if the item is not divisible. It is 0 if
+    /// the listing is closed, its node has left, its agent is offline, or the seller no longer owns
+    /// what it offers.
     pub available: u64,
     /// The price that the listed agent's node advertises now.
     pub agent_price_uftns: Option<Uftns>,
@@ -73,7 +78,8 @@ pub struct ListingRow {
     pub purchase: Option<Purchase>,
 }
 
-/// Response of `POST /v1/listings/{id}/check`: the seller's node has the whole blob, and delivers it to buyers.
+/// Response of `POST /v1/listings/{id}/check`: the seller's node has the whole blob, and delivers
+/// it to buyers.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Deliverable {
     /// The size that the seller's node states, including the files of a directory.

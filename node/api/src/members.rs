@@ -12,9 +12,11 @@ pub struct MemberList {
     pub members: Vec<MemberRow>,
     /// The invitations that can still be used.
     pub invitations: Vec<InvitationRecord>,
-    /// The other members that have not been seen to have this member list. They may still serve a removed machine.
+    /// The other members that have not been seen to have this member list. They may still serve a
+    /// removed machine.
     pub unconfirmed: Vec<NodeId>,
-    /// A hash of the records that decide who is, or can become, a member. `None` on a public network.
+    /// A hash of the records that decide who is, or can become, a member. `None` on a public
+    /// network.
     pub admission_digest: Option<Hash>,
 }
 
@@ -49,29 +51,35 @@ pub struct MemberRow {
     pub region: Region,
     /// Number of agents that it hosts.
     pub agents: usize,
-    /// The work that it has run and requested since it joined. Its energy and emissions are estimated from fuel, tokens
-    /// and hosts' reports of native jobs; uncertain by a factor of 1.5 to 10.
+    /// The work that it has run and requested since it joined. Its energy and emissions are
+    /// estimated from fuel, tokens and hosts' reports of native jobs; uncertain by a factor of 1.5
+    /// to 10.
     pub usage: Usage,
 }
 
-/// Describes the outage if too few validators are online to make blocks. The text has the form `problem; advice`.
+/// Describes the outage if too few validators are online to make blocks. The text has the form
+/// `problem; advice`.
 pub fn ledger_outage(members: &[MemberRow]) -> Option<String> {
-    let (online, offline): (Vec<_>, Vec<_>) =
-        members.iter().filter(|member| member.is_validator).partition(|member| member.is_online);
+    let (online, offline): (Vec<_>, Vec<_>) = members
+        .iter()
+        .filter(|member| member.is_validator)
+        .partition(|member| member.is_online);
     let names: Vec<&str> = offline.iter().map(|member| member.name.as_str()).collect();
     let needed = match (online.len(), &names[..]) {
         (online, offline) if online > offline.len() || offline.is_empty() => return None,
         (0, [_, _, ..]) => format!("two of {}", names.join(", ")),
         _ => names.join(" or "),
     };
-    let operators = members.iter().filter(|member| member.is_operator && member.is_online);
+    let operators = members
+        .iter()
+        .filter(|member| member.is_operator && member.is_online);
     let command = match operators.max_by_key(|operator| operator.is_self) {
         Some(operator) if operator.is_self => "`mesh30k node recover`".to_owned(),
         Some(operator) => format!("`mesh30k node recover` on {}", operator.name),
         None => "`mesh30k node recover --force`".to_owned(),
     };
     Some(format!(
-        "the ledger is paused until {needed} can be reached, but free tasks still run; start the missing \
-         machines, or run {command} if they are permanently lost"
+        "the ledger is paused until {needed} can be reached, but free tasks still run; start the \
+         missing machines, or run {command} if they are permanently lost"
     ))
 }

@@ -1,7 +1,10 @@
-//! `/v1/mesh`: sectors, clusters and agents. Status and latency come from each sector's agent registry.
+//! `/v1/mesh`: sectors, clusters and agents. Status and latency come from each sector's agent
+//! registry.
 
 use mesh30k_ledger::types::Skill;
-use mesh30k_ledger::types::{AccountId, AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId};
+use mesh30k_ledger::types::{
+    AccountId, AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId,
+};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_membership_core::impedance::Bottleneck;
 use mesh30k_membership_core::registry::Extreme;
@@ -50,8 +53,8 @@ pub struct ClusterRow {
     pub agents: usize,
 }
 
-/// Response of `GET /v1/mesh/layout`: the placement of all agents. It changes only when agents, hosts or clusters are
-/// added or removed.
+/// Response of `GET /v1/mesh/layout`: the placement of all agents. It changes only when agents,
+/// hosts or clusters are added or removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MeshLayout {
     /// Opaque version that changes whenever the layout changes.
@@ -125,10 +128,11 @@ pub struct FoundRow {
     pub score: u16,
     /// Impedance, in microseconds.
     pub z_us: u64,
-    /// The host's score for the last hour's tasks and actions, in parts per million. Absent if there were none.
+    /// The host's score for the last hour's tasks and actions, in parts per million. Absent if
+    /// there were none.
     pub reliability_ppm: Option<u32>,
-    /// Variability of the impedance: the 95th percentile of its relative change between consecutive reports, in parts
-    /// per million.
+    /// Variability of the impedance: the 95th percentile of its relative change between consecutive
+    /// reports, in parts per million.
     pub drift_ppm: u32,
     /// Price per unit of work, in uFTNS.
     pub price_uftns: u64,
@@ -155,7 +159,8 @@ pub struct StatisticsRow {
     pub frozen: u32,
     /// Mean impedance score of the non-human agents.
     pub mean_score: Option<u64>,
-    /// Median impedance of the non-human agents, in microseconds, estimated by merging quantile sketches.
+    /// Median impedance of the non-human agents, in microseconds, estimated by merging quantile
+    /// sketches.
     pub z_p50_us: Option<u64>,
     /// 95th percentile of the same distribution.
     pub z_p95_us: Option<u64>,
@@ -180,7 +185,8 @@ pub struct HistoryAnswer {
     pub day_us: Option<u64>,
     /// Mean over the last week.
     pub week_us: Option<u64>,
-    /// Change of the five-minute mean relative to the daily mean, in parts per million. Positive means slower.
+    /// Change of the five-minute mean relative to the daily mean, in parts per million. Positive
+    /// means slower.
     pub change_ppm: Option<i64>,
     /// Periods with at least one report, oldest first.
     pub periods: Vec<PeriodRow>,

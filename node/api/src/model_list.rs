@@ -1,4 +1,5 @@
-//! `/v1/model-list`: the answer to "Which model should I use?", for `mesh30k model list` and the dashboard.
+//! `/v1/model-list`: the answer to "Which model should I use?", for `mesh30k model list` and the
+//! dashboard.
 
 use mesh30k_ledger::types::{AccountId, TimeMs};
 use mesh30k_types::agent_name::AgentName;
@@ -11,7 +12,8 @@ use crate::models::{ModelRow, ModelState};
 /// Response of `GET /v1/model-list`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ModelList {
-    /// The ranked chat models, the best first. Then the other available models, and then the unavailable ones.
+    /// The ranked chat models, the best first. Then the other available models, and then the
+    /// unavailable ones.
     pub models: Vec<ModelEntry>,
     /// Which chat model to use, and the evidence. Absent if there are no models.
     pub advice: Option<ModelAdvice>,
@@ -28,7 +30,8 @@ pub struct ModelAdvice {
     pub reasons: Vec<String>,
 }
 
-/// The files, servers and scores of one model. On a public network, each owner of a name has its own entry.
+/// The files, servers and scores of one model. On a public network, each owner of a name has its
+/// own entry.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ModelEntry {
     pub name: String,
@@ -63,6 +66,8 @@ pub struct ScoreSummary {
 impl ModelEntry {
     /// Returns the servers that are not failing.
     pub fn healthy_servers(&self) -> impl Iterator<Item = &ModelRow> + Clone {
-        self.servers.iter().filter(|server| server.model.state != ModelState::Failing)
+        self.servers
+            .iter()
+            .filter(|server| server.model.state != ModelState::Failing)
     }
 }

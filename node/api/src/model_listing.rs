@@ -7,7 +7,8 @@ use mesh30k_types::blob::BlobRef;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The first line of the description. Other listings of the kind `model` can be any file or directory.
+/// The first line of the description. Other listings of the kind `model` can be any file or
+/// directory.
 pub const FORMAT: &str = "Format: GGUF";
 /// The field with the size of all files, in bytes. Only a directory has it.
 pub const DIRECTORY_FIELD: &str = "Directory size";
@@ -36,17 +37,36 @@ pub struct ModelListing {
 }
 
 impl ModelListing {
-    /// Reads the listing `id`. Returns `None` if it is closed, or offers something other than a GGUF model.
+    /// Reads the listing `id`. Returns `None` if it is closed, or offers something other than a
+    /// GGUF model.
     pub fn of(id: Hash, record: &Listing) -> Option<Self> {
-        let Item::Model(content) = record.item else { return None };
-        let about = record.terms.about.strip_prefix(FORMAT).filter(|_| record.is_open)?;
-        let field = |name: &str| about.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()));
-        let directory_bytes = field(&format!("{DIRECTORY_FIELD}:")).map(|text| text.parse::<u64>()).transpose().ok()?;
+        let Item::Model(content) = record.item else {
+            return None;
+        };
+        let about = record
+            .terms
+            .about
+            .strip_prefix(FORMAT)
+            .filter(|_| record.is_open)?;
+        let field = |name: &str| {
+            about
+                .lines()
+                .find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
+        };
+        let directory_bytes = field(&format!("{DIRECTORY_FIELD}:"))
+            .map(|text| text.parse::<u64>())
+            .transpose()
+            .ok()?;
         Some(Self {
             listing: id,
             name: valid_name(&record.terms.title).ok()?,
-            kind: field("Kind:").and_then(|text| text.parse().ok()).unwrap_or_default(),
-            blob: BlobRef { hash: content.hash, size: content.size },
+            kind: field("Kind:")
+                .and_then(|text| text.parse().ok())
+                .unwrap_or_default(),
+            blob: BlobRef {
+                hash: content.hash,
+                size: content.size,
+            },
             is_directory: directory_bytes.is_some(),
             size_bytes: directory_bytes.unwrap_or(content.size),
             parameters: field("Parameters:").and_then(|text| text.parse().ok()),

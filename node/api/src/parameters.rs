@@ -1,4 +1,5 @@
-//! `/v1/parameters` and `/v1/constitution`: the parameters that votes can change, and the limits that they cannot.
+//! `/v1/parameters` and `/v1/constitution`: the parameters that votes can change, and the limits
+//! that they cannot.
 
 use mesh30k_ledger::features::governance::{Constitution, Topic, Track};
 use mesh30k_ledger::types::Uftns;

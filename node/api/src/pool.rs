@@ -7,7 +7,8 @@ use mesh30k_types::native::Capacity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Response of `GET /v1/pool`. The sums cover the machines that answered. A public node lists only itself.
+/// Response of `GET /v1/pool`. The sums cover the machines that answered. A public node lists only
+/// itself.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PoolUsage {
     pub total: Capacity,
@@ -44,9 +45,19 @@ impl PoolUsage {
     /// Adds the sums to the rows.
     pub fn new(machines: Vec<MachineRow>, people: Vec<PersonRow>) -> Self {
         let answers = || machines.iter().filter_map(|machine| machine.usage.as_ref());
-        let total = answers().map(|usage| usage.total).fold(Capacity::default(), Capacity::saturating_add);
-        let free = answers().map(|usage| usage.free).fold(Capacity::default(), Capacity::saturating_add);
+        let total = answers()
+            .map(|usage| usage.total)
+            .fold(Capacity::default(), Capacity::saturating_add);
+        let free = answers()
+            .map(|usage| usage.free)
+            .fold(Capacity::default(), Capacity::saturating_add);
         let load = answers().map(|usage| usage.load).sum();
-        Self { total, free, load, machines, people }
+        Self {
+            total,
+            free,
+            load,
+            machines,
+            people,
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! `/v1/proposals`: governance proposals, their votes, and simulations.
 //!
-//! Voting power counts uFTNS on a public network, and members in a private mesh. Titles, descriptions, reasons and
-//! findings are untrusted text.
+//! Voting power counts uFTNS on a public network, and members in a private mesh. Titles,
+//! descriptions, reasons and findings are untrusted text.
 
 use mesh30k_ledger::features::governance::{
     Assessment, Choice, ProposalKind, ProposalStatus, Rules, Tally, Topic, Track,
@@ -44,7 +44,11 @@ pub const fn status_word(status: ProposalStatus) -> &'static str {
 
 /// Formats accounts as the value of a `voters` parameter.
 pub fn voter_list(accounts: &[AccountId]) -> String {
-    accounts.iter().map(AccountId::to_string).collect::<Vec<_>>().join(",")
+    accounts
+        .iter()
+        .map(AccountId::to_string)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// Query of `GET /v1/proposals`.
@@ -55,13 +59,15 @@ pub struct ProposalsQuery {
     pub before: Option<u64>,
     /// Maximum number of rows: 1 to 200, by default 20.
     pub limit: Option<usize>,
-    /// Lists only unsettled proposals, best supported first. Otherwise all proposals are listed, newest first.
+    /// Lists only unsettled proposals, best supported first. Otherwise all proposals are listed,
+    /// newest first.
     pub unsettled: bool,
     /// Number of rows to skip. Applies only with `unsettled` or `needs_vote`.
     pub offset: usize,
     /// Up to 8 accounts, separated by commas. Each row then says how their power votes.
     pub voters: Option<String>,
-    /// Like `unsettled`, but lists only open proposals on which one of the `voters` has power and has not voted.
+    /// Like `unsettled`, but lists only open proposals on which one of the `voters` has power and
+    /// has not voted.
     pub needs_vote: bool,
 }
 
@@ -77,7 +83,8 @@ pub struct ProposalQuery {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ProposalPage {
     pub proposals: Vec<ProposalRow>,
-    /// Number of proposals after this page. With `needs_vote` and over 1,000 open proposals, it is an upper bound.
+    /// Number of proposals after this page. With `needs_vote` and over 1,000 open proposals, it is
+    /// an upper bound.
     pub more: u64,
 }
 
@@ -105,15 +112,18 @@ pub struct ProposalRow {
     pub total_power: u64,
     /// Voting power that must vote yes, no or abstain for the result to count.
     pub quorum: u64,
-    /// Whether each member has one vote, as in a private mesh. If so, voting power counts votes instead of uFTNS.
+    /// Whether each member has one vote, as in a private mesh. If so, voting power counts votes
+    /// instead of uFTNS.
     pub has_equal_votes: bool,
     /// Block time at which voting ends.
     pub voting_ends: TimeMs,
     /// Whether a late swing has extended the vote. That happens at most once.
     pub is_extended: bool,
-    /// Block time of execution. While the proposal is active, the earliest such time. Absent if it did not pass.
+    /// Block time of execution. While the proposal is active, the earliest such time. Absent if it
+    /// did not pass.
     pub executes_at: Option<TimeMs>,
-    /// The outcome if voting ended now. Present only while the proposal is active and the tally is complete.
+    /// The outcome if voting ended now. Present only while the proposal is active and the tally is
+    /// complete.
     pub forecast: Option<Forecast>,
     /// Human-readable reason why the proposal did not take effect.
     pub reason: Option<String>,
@@ -125,7 +135,12 @@ pub struct ProposalRow {
 impl ProposalRow {
     /// Formats an amount of voting power in this proposal's unit.
     pub fn format_power(&self, power: u64) -> String {
-        if self.has_equal_votes { NetworkKind::Private } else { NetworkKind::Public }.format_weight(power)
+        if self.has_equal_votes {
+            NetworkKind::Private
+        } else {
+            NetworkKind::Public
+        }
+        .format_weight(power)
     }
 }
 
@@ -143,7 +158,8 @@ pub struct VoterRow {
     pub account: AccountId,
     /// The account's own voting power. Absent once voting has ended.
     pub power: Option<u64>,
-    /// The choice that the power counts for. Absent if neither the account nor a delegate has voted.
+    /// The choice that the power counts for. Absent if neither the account nor a delegate has
+    /// voted.
     pub choice: Option<Choice>,
     /// The delegate whose vote applies. Absent if the account voted, or if no vote applies.
     pub delegate: Option<AccountId>,
@@ -170,9 +186,11 @@ pub struct ProposalDetail {
     pub findings: Vec<FindingRow>,
     /// The guardians' signals. Absent if guardians can neither enact nor cancel the proposal now.
     pub guardians: Option<GuardianSignals>,
-    /// Numbers of up to 20 other unsettled proposals that change the same thing, best supported first.
+    /// Numbers of up to 20 other unsettled proposals that change the same thing, best supported
+    /// first.
     pub conflicts: Vec<u64>,
-    /// The change that restores the previous values. Present after execution, if the proposal can be reverted.
+    /// The change that restores the previous values. Present after execution, if the proposal can
+    /// be reverted.
     pub undo: Option<ProposalKind>,
 }
 
@@ -202,7 +220,8 @@ pub struct GuardianSignals {
 pub struct BallotRow {
     pub account: AccountId,
     pub choice: Choice,
-    /// The account's own voting power, without delegated power or bonus. Absent once voting has ended.
+    /// The account's own voting power, without delegated power or bonus. Absent once voting has
+    /// ended.
     pub power: Option<u64>,
     /// Bonus on the account's own power, in ppm. It does not apply on the constitutional track.
     pub bonus_ppm: u64,

@@ -23,7 +23,8 @@ pub struct SliReport {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SliSet {
     pub sectors: Vec<SectorId>,
-    /// Sector Raft voters that did not respond. SLI data from their time as coordinators is missing.
+    /// Sector Raft voters that did not respond. SLI data from their time as coordinators is
+    /// missing.
     pub unresponsive: Vec<NodeId>,
     /// One row per SLI. Empty until the node has collected data for the first time.
     pub rows: Vec<SliRow>,
@@ -73,8 +74,8 @@ pub struct SliRow {
     pub at_least: bool,
     /// Whether the target is met. Absent if there is no data.
     pub met: Option<bool>,
-    /// Number of samples. Depending on the SLI, a sample is a sector's event summary, an agent, an agent-minute or a
-    /// recovery.
+    /// Number of samples. Depending on the SLI, a sample is a sector's event summary, an agent, an
+    /// agent-minute or a recovery.
     pub samples: u64,
 }
 
@@ -84,9 +85,12 @@ impl SliSet {
         self.rows.iter().filter(|row| row.met == Some(false))
     }
 
-    /// Returns whether a coordinator was replaced or restarted. Actions during its outage are not counted.
+    /// Returns whether a coordinator was replaced or restarted. Actions during its outage are not
+    /// counted.
     pub fn has_coordinator_outage(&self) -> bool {
-        self.rows.iter().any(|row| row.sli == Sli::SectorRecovery && row.samples > 0)
+        self.rows
+            .iter()
+            .any(|row| row.sli == Sli::SectorRecovery && row.samples > 0)
     }
 
     /// Returns display lines: the number of targets met, then one line per missed target.
@@ -102,10 +106,22 @@ impl SliSet {
             (met, 0) => format!("{met} met{gap}"),
             (met, open) => format!("{met} met, {open} without data{gap}"),
         };
-        let sum = if self.emulated > 0 { format!("{sum}; includes emulated agents") } else { sum };
-        let miss =
-            |row: &SliRow| format!("missed: {} is {}, target {}", row.label, row.value_text(), row.target_text());
-        std::iter::once(sum).chain(self.missed().map(miss)).collect()
+        let sum = if self.emulated > 0 {
+            format!("{sum}; includes emulated agents")
+        } else {
+            sum
+        };
+        let miss = |row: &SliRow| {
+            format!(
+                "missed: {} is {}, target {}",
+                row.label,
+                row.value_text(),
+                row.target_text()
+            )
+        };
+        std::iter::once(sum)
+            .chain(self.missed().map(miss))
+            .collect()
     }
 }
 
@@ -128,8 +144,23 @@ impl SliRow {
             Target::AtMostMs(ms) => (SliUnit::Ms, false, ms),
         };
         let (value, samples) = sli.read(counts).unzip();
-        let met = value.map(|value| if at_least { value >= target } else { value <= target });
-        Self { sli, label: label.to_owned(), unit, value, target, at_least, met, samples: samples.unwrap_or(0) }
+        let met = value.map(|value| {
+            if at_least {
+                value >= target
+            } else {
+                value <= target
+            }
+        });
+        Self {
+            sli,
+            label: label.to_owned(),
+            unit,
+            value,
+            target,
+            at_least,
+            met,
+            samples: samples.unwrap_or(0),
+        }
     }
 
     /// Formats the value, such as `99.95 %` or `412 ms`, or a dash if there is no data.
@@ -142,10 +173,15 @@ impl SliRow {
 
     /// Formats the target, such as `≥ 99 %`.
     pub fn target_text(&self) -> String {
-        format!("{} {}", if self.at_least { '≥' } else { '≤' }, self.text(self.target))
+        format!(
+            "{} {}",
+            if self.at_least { '≥' } else { '≤' },
+            self.text(self.target)
+        )
     }
 
-    /// Formats a value. Rounds towards failure, so that a near miss never appears to meet the target.
+    /// Formats a value. Rounds towards failure, so that a near miss never appears to meet the
+    /// target.
     fn text(&self, value: u64) -> String {
         match (self.unit, value) {
             (SliUnit::Ppm, 1..100) if self.at_least => "< 0.01 %".to_owned(),
@@ -167,9 +203,17 @@ mod tests {
     #[test]
     fn partial_share_is_shown_as_neither_zero_nor_complete() {
         for at_least in [true, false] {
-            let row = SliRow { unit: SliUnit::Ppm, at_least, ..SliRow::new(Sli::ALL[0], &Counts::default()) };
+            let row = SliRow {
+                unit: SliUnit::Ppm,
+                at_least,
+                ..SliRow::new(Sli::ALL[0], &Counts::default())
+            };
             assert_eq!([row.text(0), row.text(1_000_000)], ["0 %", "100 %"]);
-            let expected = if at_least { ["< 0.01 %", "99.99 %"] } else { ["0.01 %", "> 99.99 %"] };
+            let expected = if at_least {
+                ["< 0.01 %", "99.99 %"]
+            } else {
+                ["0.01 %", "> 99.99 %"]
+            };
             assert_eq!([row.text(1), row.text(999_999)], expected);
         }
     }
@@ -178,15 +222,30 @@ mod tests {
     fn missing_data_and_near_miss_are_not_met() {
         let said = |counts: &Counts| {
             let rows = Sli::ALL.map(|sli| SliRow::new(sli, counts)).into();
-            SliSet { rows, ..SliSet::default() }.sentences()
+            SliSet {
+                rows,
+                ..SliSet::default()
+            }
+            .sentences()
         };
         assert_eq!(said(&Counts::default()), ["no data yet"]);
         let mut failover = Counts::default();
         failover.sector_recovery_ms.add(2_000);
-        assert_eq!(said(&failover), ["1 met, 7 without data (excluding events during failovers)"]);
-        let [quorum, arrival, conflicts] = [990_000, 949_999, 10_001].map(|part| Share { part, whole: 1_000_000 });
         assert_eq!(
-            said(&Counts { quorum, arrival, conflicts, ..Counts::default() }),
+            said(&failover),
+            ["1 met, 7 without data (excluding events during failovers)"]
+        );
+        let [quorum, arrival, conflicts] = [990_000, 949_999, 10_001].map(|part| Share {
+            part,
+            whole: 1_000_000,
+        });
+        assert_eq!(
+            said(&Counts {
+                quorum,
+                arrival,
+                conflicts,
+                ..Counts::default()
+            }),
             [
                 "1 met, 5 without data",
                 "missed: arrival in window is 94.99 %, target ≥ 95 %",

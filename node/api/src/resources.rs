@@ -1,4 +1,5 @@
-//! `GET /v1/resources`: what the machine has, what its owner allows, and what the node offers to other nodes.
+//! `GET /v1/resources`: what the machine has, what its owner allows, and what the node offers to
+//! other nodes.
 
 use std::fmt;
 
@@ -13,14 +14,16 @@ pub struct Resources {
     pub offer: ResourceOffer,
 }
 
-/// The hardware and the current state of a machine. A value is absent if the system does not report it.
+/// The hardware and the current state of a machine. A value is absent if the system does not report
+/// it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Readings {
     /// Number of cores that the node may use, within its CPU affinity and cgroup limit.
     pub cores: u32,
     /// Number of cores of the whole machine.
     pub machine_cores: u32,
-    /// CPU use of other programs on the whole machine, in thousandths of a core. Niced processes do not count.
+    /// CPU use of other programs on the whole machine, in thousandths of a core. Niced processes do
+    /// not count.
     pub load_millicores: Option<u32>,
     /// CPU use of all programs on the whole machine, including the node and its jobs.
     pub used_millicores: Option<u32>,
@@ -54,7 +57,8 @@ pub struct Accelerator {
     pub memory_mib: Option<u64>,
 }
 
-/// What the owner allows other nodes' jobs to use. Automatic settings are resolved to this machine's values.
+/// What the owner allows other nodes' jobs to use. Automatic settings are resolved to this
+/// machine's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerLimits {
     /// The setting `tasks.enabled`.

@@ -1,4 +1,5 @@
-//! `/v1/reviews`: the questions that wait for this node's human agents. Every request requires the owner token.
+//! `/v1/reviews`: the questions that wait for this node's human agents. Every request requires the
+//! owner token.
 
 use mesh30k_ledger::types::{AccountId, AgentId, TimeMs};
 use mesh30k_tasks_core::attached::{LeaseId, OfferKind};

@@ -18,7 +18,8 @@ pub const QUESTIONS_MAX: usize = 10_000;
 pub struct Score {
     /// The name of the set.
     pub set: AgentName,
-    /// A hash of the questions, their answers and the token limit. Only scores with the same hash are compared.
+    /// A hash of the questions, their answers and the token limit. Only scores with the same hash
+    /// are compared.
     pub questions: Hash,
     /// The `model` of the requests.
     pub model: String,
@@ -56,10 +57,12 @@ pub struct ScoreRow {
 }
 
 impl Score {
-    /// Returns whether this is a score of the weights that a server has now, as far as the server says.
+    /// Returns whether this is a score of the weights that a server has now, as far as the server
+    /// says.
     pub fn is_of(&self, server: &ModelRow) -> bool {
         let owner = self.model.strip_prefix(&server.model.id);
-        let is_named = owner.is_some_and(|owner| owner.is_empty() || owner == format!("@{}", server.owner));
+        let is_named =
+            owner.is_some_and(|owner| owner.is_empty() || owner == format!("@{}", server.owner));
         is_named && self.file == server.model.file
     }
 }
@@ -67,11 +70,14 @@ impl Score {
 impl ScoreRow {
     /// Describes the loss if the score is significantly worse than its baseline.
     pub fn regression(&self) -> Option<String> {
-        let Score { set, model, marks, .. } = &self.score;
+        let Score {
+            set, model, marks, ..
+        } = &self.score;
         marks.change_from(&self.baseline).is_regression().then(|| {
             format!(
-                "model {model} now answers {} of the {} questions of the set {set} correctly, against {} before; find \
-                 the cause and check it again, or accept the score with `mesh30k model check --baseline`",
+                "model {model} now answers {} of the {} questions of the set {set} correctly, \
+                 against {} before; find the cause and check it again, or accept the score with \
+                 `mesh30k model check --baseline`",
                 marks.right(),
                 marks.questions(),
                 self.baseline.right()

@@ -10,12 +10,13 @@ use crate::mesh::FoundRow;
 /// Maximum number of agents in one response.
 pub const SEARCH_ROWS_MAX: usize = 1_000;
 
-/// Query parameters of `GET /v1/mesh/search`. The search covers active agents, except embedding models and rerankers,
-/// which take no tasks.
+/// Query parameters of `GET /v1/mesh/search`. The search covers active agents, except embedding
+/// models and rerankers, which take no tasks.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AgentSearch {
-    /// An agent's name or description must contain one of these words. The node sends them to no other node.
+    /// An agent's name or description must contain one of these words. The node sends them to no
+    /// other node.
     pub words: Option<String>,
     pub skill: Option<Skill>,
     /// Maximum number of agents. The default is 10, and the node returns at most 1,000.
@@ -29,11 +30,13 @@ pub struct AgentMatches {
     pub agents: Vec<DescribedRow>,
     /// Number of matches, including those beyond `n`.
     pub found: usize,
-    /// Number of agents whose descriptions the node could not fetch. Only their names were searched.
+    /// Number of agents whose descriptions the node could not fetch. Only their names were
+    /// searched.
     pub descriptions_unavailable: usize,
 }
 
-/// An agent, and what its owner says about it. A host tells that only to those who may call the agent.
+/// An agent, and what its owner says about it. A host tells that only to those who may call the
+/// agent.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DescribedRow {
     #[serde(flatten)]

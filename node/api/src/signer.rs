@@ -1,7 +1,8 @@
-//! `/signer`: commands that the dashboard asks its server to sign. No command can transfer the signer's funds or
-//! sign arbitrary bytes.
+//! `/signer`: commands that the dashboard asks its server to sign. No command can transfer the
+//! signer's funds or sign arbitrary bytes.
 //!
-//! `mesh30k dashboard --key` serves these routes, and so does a node of a private mesh, with its member's key.
+//! `mesh30k dashboard --key` serves these routes, and so does a node of a private mesh, with its
+//! member's key.
 
 use mesh30k_ledger::features::governance::{Choice, Topic};
 use mesh30k_ledger::types::{AccountId, Scope, SectorId};
@@ -36,14 +37,40 @@ pub struct CommandRequest {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum DashboardCommand {
-    Propose { title: String, description: String, change: ProposedChange },
-    Vote { proposal: u64, choice: Choice, reason: String },
-    Delegate { to: String, topic: Option<Topic> },
-    Undelegate { topic: Option<Topic> },
-    Freeze { scope: Scope, reason: String, minutes: u16 },
-    Thaw { scope: Scope, reason: String },
-    Countersign { file: String },
-    Cascade { sector: Option<SectorId>, in_ms: Option<u32>, priority: u8 },
+    Propose {
+        title: String,
+        description: String,
+        change: ProposedChange,
+    },
+    Vote {
+        proposal: u64,
+        choice: Choice,
+        reason: String,
+    },
+    Delegate {
+        to: String,
+        topic: Option<Topic>,
+    },
+    Undelegate {
+        topic: Option<Topic>,
+    },
+    Freeze {
+        scope: Scope,
+        reason: String,
+        minutes: u16,
+    },
+    Thaw {
+        scope: Scope,
+        reason: String,
+    },
+    Countersign {
+        file: String,
+    },
+    Cascade {
+        sector: Option<SectorId>,
+        in_ms: Option<u32>,
+        priority: u8,
+    },
 }
 
 /// The kinds of proposal that the dashboard can open. Values are the text that the user typed.

@@ -1,4 +1,5 @@
-//! The sources of an answer from the model `council`: the field `mesh30k.council` of the gateway's reply.
+//! The sources of an answer from the model `council`: the field `mesh30k.council` of the gateway's
+//! reply.
 
 use mesh30k_ledger::types::{MemberName, Uftns};
 pub use mesh30k_models_core::council::{Duty, Outcome};
@@ -7,12 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::models::ModelBill;
 
-/// With the option `mesh30k.progress`, the name of an event whose data is a [`Source`] that has started or ended.
+/// With the option `mesh30k.progress`, the name of an event whose data is a [`Source`] that has
+/// started or ended.
 pub const PROGRESS_EVENT: &str = "progress";
 /// With that option, the name of the last event. Its data is the whole reply.
 pub const REPLY_EVENT: &str = "reply";
 
-/// The `code` of the error for a reply without text, which says something about the model and not about the mesh.
+/// The `code` of the error for a reply without text, which says something about the model and not
+/// about the mesh.
 pub const EMPTY_ANSWER: &str = "empty_answer";
 
 /// How a council came to its answer. The reply's bill is the sum of the bills of `calls`.
@@ -24,7 +27,8 @@ pub struct Sources {
     pub model: Option<String>,
     /// The call of that reply, as an index into `calls`.
     pub winner: Option<usize>,
-    /// The short answers, the one with the most votes first. Empty if the replies are texts that all differ.
+    /// The short answers, the one with the most votes first. Empty if the replies are texts that
+    /// all differ.
     pub votes: Vec<Vote>,
     /// Every call, in the order of their start.
     pub calls: Vec<Source>,
@@ -72,7 +76,8 @@ pub enum SourceState {
         is_cut_off: bool,
     },
     Failed {
-        /// Not named `error`, because clients take an event with that field for the failure of the stream.
+        /// Not named `error`, because clients take an event with that field for the failure of the
+        /// stream.
         reason: String,
     },
     /// The council had its answer before this call ended.

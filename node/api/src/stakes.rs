@@ -13,7 +13,8 @@ pub struct StakeAnswer {
     pub stake: StakeRow,
     /// Balance that is still available for bonding.
     pub free_uftns: Uftns,
-    /// Unbonding period, in milliseconds of block time. Withdrawn stake can still be slashed during this period.
+    /// Unbonding period, in milliseconds of block time. Withdrawn stake can still be slashed during
+    /// this period.
     pub unbonding_ms: u64,
     /// Block time at which this data was read.
     pub time: TimeMs,

@@ -23,7 +23,8 @@ pub struct Status {
     /// Whether the network is public or a private mesh.
     #[serde(default)]
     pub kind: NetworkKind,
-    /// What one party can do alone on a public test network. Empty after the handover, and on any other network.
+    /// What one party can do alone on a public test network. Empty after the handover, and on any
+    /// other network.
     #[serde(default)]
     pub one_party: Vec<SolePower>,
     /// This node's name in a private mesh.
@@ -37,8 +38,8 @@ pub struct Status {
     pub registration_failure: Option<String>,
     /// The node's libp2p peer id.
     pub peer_id: String,
-    /// `validator`, `hub` or `ordinary`. Any other node, such as an unregistered one or a member of a private mesh that
-    /// does not validate, is an `observer`.
+    /// `validator`, `hub` or `ordinary`. Any other node, such as an unregistered one or a member of
+    /// a private mesh that does not validate, is an `observer`.
     pub role: String,
     /// The hubs that an ordinary node is connected to, best first.
     #[serde(default)]
@@ -49,7 +50,8 @@ pub struct Status {
     pub retention_ms: Option<u64>,
     /// Number of connected peers.
     pub peers: usize,
-    /// The versions that the registered nodes with a connection to this one announce, most common first. At most 8.
+    /// The versions that the registered nodes with a connection to this one announce, most common
+    /// first. At most 8.
     #[serde(default)]
     pub peer_versions: Vec<VersionRow>,
     /// The node's reachability, as measured by other nodes.
@@ -97,7 +99,8 @@ pub struct Status {
     /// SLIs of this node's own sectors over the last 24 hours. Up to 30 seconds old.
     #[serde(default)]
     pub slis: SliSet,
-    /// Description of the simulated network delays on a testnet node. Empty if the node adds no delays.
+    /// Description of the simulated network delays on a testnet node. Empty if the node adds no
+    /// delays.
     pub replay: String,
     /// Active alerts with suggested actions, most severe first. Empty if the node is healthy.
     #[serde(default)]
@@ -134,9 +137,14 @@ impl Status {
         TimeMs(self.clock.0.saturating_add_signed(self.mesh_offset_ms))
     }
 
-    /// Says that one party runs the network, and what that means. Returns `None` if [`Self::one_party`] is empty.
+    /// Says that one party runs the network, and what that means. Returns `None` if
+    /// [`Self::one_party`] is empty.
     pub fn one_party_label(&self) -> Option<String> {
-        let powers: Vec<&str> = self.one_party.iter().map(|power| power.describe()).collect();
+        let powers: Vec<&str> = self
+            .one_party
+            .iter()
+            .map(|power| power.describe())
+            .collect();
         (!powers.is_empty()).then(|| format!("run by one party: {}", powers.join(", ")))
     }
 }
@@ -186,11 +194,13 @@ pub struct MonthlyUsage {
 /// The ledger's record of a node that is a hub or has volunteered to be one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HubStatus {
-    /// Whether the node volunteers. A validator, or a hub that has withdrawn, can hold seats without volunteering.
+    /// Whether the node volunteers. A validator, or a hub that has withdrawn, can hold seats
+    /// without volunteering.
     pub is_volunteer: bool,
     /// Number of sectors in which the node is a voter. The node is a hub if this is above 0.
     pub seats: u32,
-    /// The conditions that the volunteer must still meet to take a seat from a validator. Demotion is not reported.
+    /// The conditions that the volunteer must still meet to take a seat from a validator. Demotion
+    /// is not reported.
     pub unmet: Vec<HubCondition>,
 }
 
@@ -214,8 +224,8 @@ pub struct OffenderRow {
     pub node: NodeId,
     /// The sector in whose Raft group the node misbehaves. Absent for a validator.
     pub sector: Option<SectorId>,
-    /// `stalled`, `censored`, `invalid-entry`, `unproven-term`, `invalid-membership`, `invalid-frame`, `jailed`,
-    /// `equivocation`, `split-order` or `clock`.
+    /// `stalled`, `censored`, `invalid-entry`, `unproven-term`, `invalid-membership`,
+    /// `invalid-frame`, `jailed`, `equivocation`, `split-order` or `clock`.
     pub kind: String,
     /// What the node did, as a phrase without a subject.
     pub description: String,
@@ -237,7 +247,9 @@ pub struct AddressRow {
 }
 
 /// From where an address can be reached. A wider scope compares as greater.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum AddressScope {
     /// Only from the same machine.
@@ -257,7 +269,8 @@ pub struct ProtocolRow {
     pub version: u64,
     /// Height at which that version took effect.
     pub since: Height,
-    /// The newest version that the node supports. If this is below `version`, the node has stopped following the chain.
+    /// The newest version that the node supports. If this is below `version`, the node has stopped
+    /// following the chain.
     pub supported: u64,
     /// An approved upgrade that is waiting for validators to signal support.
     pub pending: Option<PendingUpgrade>,
@@ -307,7 +320,9 @@ pub struct DiskRow {
 }
 
 /// A kind of duty. Each duty submits transactions to the ledger automatically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Duty {
     /// Attestation of a sector's state. Each of the sector's Raft voters submits one per period.

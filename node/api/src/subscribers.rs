@@ -1,9 +1,10 @@
-//! `/v1/work/events`: how a subscriber's program takes part in events. Every request requires an agent's token, which
-//! may cover a group of agents.
+//! `/v1/work/events`: how a subscriber's program takes part in events. Every request requires an
+//! agent's token, which may cover a group of agents.
 //!
-//! The node tells the program to prepare, and the program reports `ready`. Shortly before the target time T, the node
-//! tells it to go. The program acts at T by its own timer, and reports its start and its end. All times are on the
-//! local machine's clock, in microseconds since the Unix epoch.
+//! The node tells the program to prepare, and the program reports `ready`. Shortly before the
+//! target time T, the node tells it to go. The program acts at T by its own timer, and reports its
+//! start and its end. All times are on the local machine's clock, in microseconds since the Unix
+//! epoch.
 
 use std::path::PathBuf;
 
@@ -18,8 +19,8 @@ pub const SESSION_BYTES_MAX: usize = 64;
 /// Maximum number of reports in one request.
 pub const REPORTS_MAX: usize = 16_384;
 
-/// Request body of `POST /v1/work/events/next`. Keep one such request open at all times: the node treats a broken
-/// connection as the end of the program, unless the session polls again.
+/// Request body of `POST /v1/work/events/next`. Keep one such request open at all times: the node
+/// treats a broken connection as the end of the program, unless the session polls again.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NoticesRequest {
@@ -36,7 +37,8 @@ pub struct NoticesAnswer {
     pub notices: Vec<Notice>,
 }
 
-/// An instruction to some of the token's agents. One event may have several notices of a kind, for different agents.
+/// An instruction to some of the token's agents. One event may have several notices of a kind, for
+/// different agents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "EventNotice")]
 pub struct Notice {
@@ -53,8 +55,8 @@ pub struct Notice {
 #[serde(tag = "kind", rename_all = "snake_case")]
 #[schemars(rename = "EventNoticeKind")]
 pub enum NoticeKind {
-    /// Prepare without causing any effect, then report `ready`, `refused`, `conflict` or `failed`. A restarted node
-    /// repeats the notice; then only repeat the report.
+    /// Prepare without causing any effect, then report `ready`, `refused`, `conflict` or `failed`.
+    /// A restarted node repeats the notice; then only repeat the report.
     Prepare {
         /// The expected target time. The `go` notice has the exact one.
         at_us: i64,

@@ -21,11 +21,12 @@
 //! | `POST /v1/tasks/{id}/prove` | | one [`ProofRow`] per host that signed a false receipt |
 //! | `GET /v1/quotes` | | [`QuotesAnswer`] |
 //!
-//! Every request needs a token. Only the owner token can prove and get quotes. A spending token needs job rights to
-//! submit and retry here; without them, it uses [`crate::calls`]. A token can read and cancel only its own tasks.
-//! An id may be abbreviated to a unique prefix.
+//! Every request needs a token. Only the owner token can prove and get quotes. A spending token
+//! needs job rights to submit and retry here; without them, it uses [`crate::calls`]. A token can
+//! read and cancel only its own tasks. An id may be abbreviated to a unique prefix.
 //!
-//! A model call or a damaged task has only a status. Its parts and its timeline are empty, and the other routes answer 409.
+//! A model call or a damaged task has only a status. Its parts and its timeline are empty, and the
+//! other routes answer 409.
 
 mod overview;
 
@@ -37,12 +38,12 @@ pub use mesh30k_tasks_core::group::{GroupStatus, PartStart};
 pub use mesh30k_tasks_core::minimum::Minimum;
 pub use mesh30k_tasks_core::secrets::Secrets;
 pub use mesh30k_tasks_core::spec::{
-    AgentQuery, MAX_COST_DEFAULT, NativeProgram, NewLimits, PARTS_MAX, PartSpec, Prefer, Program, TaskOptions,
-    TaskSpec, Verify, WasmProgram, check_name,
+    AgentQuery, MAX_COST_DEFAULT, NativeProgram, NewLimits, PARTS_MAX, PartSpec, Prefer, Program,
+    TaskOptions, TaskSpec, Verify, WasmProgram, check_name,
 };
 pub use mesh30k_tasks_core::status::{
-    Bill, ModelCallStatus, PartResult, PartRun, PartStatus, PartTime, Stage, TaskProgress, TaskState, TaskStatus,
-    TimelineEntry,
+    Bill, ModelCallStatus, PartResult, PartRun, PartStatus, PartTime, Stage, TaskProgress,
+    TaskState, TaskStatus, TimelineEntry,
 };
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::FileList;
@@ -56,7 +57,8 @@ use crate::calls::Content;
 pub const TASKS_PAGE_MAX: usize = 1_000;
 /// Maximum and default number of rows in a response to `GET /v1/tasks/{id}/parts`.
 pub const PARTS_PAGE_MAX: usize = 10_000;
-/// Maximum number of rows in a response to `GET /v1/tasks/{id}/results` or `GET /v1/tasks/{id}/running`.
+/// Maximum number of rows in a response to `GET /v1/tasks/{id}/results` or
+/// `GET /v1/tasks/{id}/running`.
 pub const RESULTS_PAGE_MAX: usize = 1_000;
 
 /// Response to `GET /v1/tasks`: the tasks and model calls that match a [`TaskFilter`].
@@ -82,12 +84,15 @@ pub enum CancelRequest {
 }
 
 /// Serde would also accept an array, so a client's empty list of ids would select every task.
-fn filter_object<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<TaskFilter, D::Error> {
+fn filter_object<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<TaskFilter, D::Error> {
     let object = serde_json::Map::deserialize(deserializer)?;
     TaskFilter::deserialize(object).map_err(serde::de::Error::custom)
 }
 
-/// Response to `POST /v1/tasks/cancel`. Running parts stop, and money is refunded, in the background.
+/// Response to `POST /v1/tasks/cancel`. Running parts stop, and money is refunded, in the
+/// background.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CancelAnswer {
     /// The selected tasks that were queued or running.
@@ -101,7 +106,8 @@ pub struct PartRow {
     pub part: u32,
     pub name: String,
     pub status: PartStatus,
-    /// Why the part has failed, was stopped or must run again, as text that continues a sentence about the part.
+    /// Why the part has failed, was stopped or must run again, as text that continues a sentence
+    /// about the part.
     pub cause: Option<String>,
     /// `None` unless the program is known to have started. A result from the cache has none.
     pub time: Option<PartTime>,
@@ -113,8 +119,8 @@ pub struct PartRow {
     pub host: Option<NodeId>,
     /// For a task with `together`: the start that the host has reported.
     pub start: Option<PartStart>,
-    /// The output archive, if the request has asked for it with `inline` and it is small. It still needs an
-    /// acknowledgement.
+    /// The output archive, if the request has asked for it with `inline` and it is small. It still
+    /// needs an acknowledgement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<Content>,
 }
@@ -143,12 +149,14 @@ impl PartRow {
         }
     }
 
-    /// Returns whether the part has ended with a non-zero exit code or without a result. A stopped part has not failed.
+    /// Returns whether the part has ended with a non-zero exit code or without a result. A stopped
+    /// part has not failed.
     pub fn has_failed(&self) -> bool {
         self.status == PartStatus::Failed
     }
 
-    /// Returns whether the part was stopped, so that its result has only what the program had written by then.
+    /// Returns whether the part was stopped, so that its result has only what the program had
+    /// written by then.
     pub fn is_stopped(&self) -> bool {
         self.status == PartStatus::Stopped
     }
@@ -164,7 +172,8 @@ impl PartRow {
     }
 }
 
-/// One row of `GET /v1/tasks/{id}/usage`: what a running part has used so far, as its host reports it.
+/// One row of `GET /v1/tasks/{id}/usage`: what a running part has used so far, as its host reports
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PartUsage {
     pub part: u32,
@@ -174,8 +183,8 @@ pub struct PartUsage {
     pub peak_memory_bytes: u64,
 }
 
-/// Response to `GET /v1/tasks/{id}/parts/{part}/tails`: the last 16 KiB of each stream. Only a native job has output
-/// before it ends.
+/// Response to `GET /v1/tasks/{id}/parts/{part}/tails`: the last 16 KiB of each stream. Only a
+/// native job has output before it ends.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PartTails {
     pub stdout: StreamTail,
@@ -185,7 +194,8 @@ pub struct PartTails {
 /// Response to `GET /v1/tasks/{id}/parts/{part}/log`: a piece of a part's stdout or stderr.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LogChunk {
-    /// The attempt that is running. If it changes, the part has started again, and so do the offsets.
+    /// The attempt that is running. If it changes, the part has started again, and so do the
+    /// offsets.
     pub source: Option<LogSource>,
     /// True if the part has ended, and the data comes from its result.
     pub has_ended: bool,
@@ -203,7 +213,8 @@ pub enum FileSource {
     Checkpoint,
 }
 
-/// Response to `GET /v1/tasks/{id}/parts/{part}/files`: the files that a native job has created or changed so far.
+/// Response to `GET /v1/tasks/{id}/parts/{part}/files`: the files that a native job has created or
+/// changed so far.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PartFiles {
     pub source: FileSource,
@@ -258,7 +269,8 @@ pub struct LogSource {
     pub attempt: u32,
 }
 
-/// Request body of `POST /v1/tasks/{id}/acknowledge`, which lets the node evict outputs that were read with `keep`.
+/// Request body of `POST /v1/tasks/{id}/acknowledge`, which lets the node evict outputs that were
+/// read with `keep`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AcknowledgeRequest {
@@ -266,7 +278,8 @@ pub struct AcknowledgeRequest {
     pub parts: Vec<u32>,
 }
 
-/// Request body of `POST /v1/tasks/{id}/retry`, which runs the unfinished parts of a failed or cancelled task.
+/// Request body of `POST /v1/tasks/{id}/retry`, which runs the unfinished parts of a failed or
+/// cancelled task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RetryRequest {

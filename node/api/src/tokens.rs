@@ -1,4 +1,5 @@
-//! `/v1/owner`, `/v1/tokens` and `/v1/logins`: the owner token, spending tokens and the dashboard's login tokens.
+//! `/v1/owner`, `/v1/tokens` and `/v1/logins`: the owner token, spending tokens and the dashboard's
+//! login tokens.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,8 +11,8 @@ use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// Name of the owner token file. Clients hard-code it, so a malicious server cannot trick them into sending another
-/// file.
+/// Name of the owner token file. Clients hard-code it, so a malicious server cannot trick them into
+/// sending another file.
 pub const OWNER_TOKEN_FILE: &str = "owner.token";
 
 /// Environment variable with the token that the CLI sends to the node named by `--api`.
@@ -24,7 +25,8 @@ pub const HOW_TO_GET_ACCESS: &str =
 /// A token ends with this separator and the id of the user who runs its node.
 pub const ISSUER_SEPARATOR: &str = "_u";
 
-/// Returns the user who runs the node of `token`. Clients use it to recognise another user's server on the node's port.
+/// Returns the user who runs the node of `token`. Clients use it to recognise another user's server
+/// on the node's port.
 pub fn issuer_uid(token: &str) -> Option<u32> {
     token.rsplit_once(ISSUER_SEPARATOR)?.1.parse().ok()
 }
@@ -32,8 +34,8 @@ pub fn issuer_uid(token: &str) -> Option<u32> {
 /// Contents of the owner token file.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerToken {
-    /// The node's API address. Clients send the token only to this address. Otherwise another server could steal the
-    /// token by claiming this node's directory.
+    /// The node's API address. Clients send the token only to this address. Otherwise another
+    /// server could steal the token by claiming this node's directory.
     pub api: SocketAddr,
     pub token: String,
 }
@@ -41,11 +43,13 @@ pub struct OwnerToken {
 impl OwnerToken {
     /// Returns true if the token may be sent to the given base URL.
     pub fn is_for(&self, base: &str) -> bool {
-        base == format!("http://{}", self.api) || base == format!("http://localhost:{}", self.api.port())
+        base == format!("http://{}", self.api)
+            || base == format!("http://localhost:{}", self.api.port())
     }
 }
 
-/// Response of `GET /v1/owner`, which needs no token. Any user who can read [`OWNER_TOKEN_FILE`] is the owner.
+/// Response of `GET /v1/owner`, which needs no token. Any user who can read [`OWNER_TOKEN_FILE`] is
+/// the owner.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerAnswer {
     /// Directory that contains the owner token file.
@@ -75,12 +79,14 @@ pub struct TokenRequest {
     pub model_calls: CallSettings,
 }
 
-/// Refuses a list. Serde would read `[null, null]` as the two fields in order, which the schema does not allow.
+/// Refuses a list. Serde would read `[null, null]` as the two fields in order, which the schema
+/// does not allow.
 fn from_object<'de, D: Deserializer<'de>>(deserializer: D) -> Result<CallSettings, D::Error> {
     CallSettings::deserialize(serde_json::Map::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
-/// The purpose of a model call, and its criterion for choosing a server. A request and a token can each set them.
+/// The purpose of a model call, and its criterion for choosing a server. A request and a token can
+/// each set them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct CallSettings {
@@ -93,8 +99,8 @@ pub struct CallSettings {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct JobRights {
-    /// Limit for the token's new uploads and the inputs of its unfinished tasks. The default is a quarter of the blob
-    /// store's quota.
+    /// Limit for the token's new uploads and the inputs of its unfinished tasks. The default is a
+    /// quarter of the blob store's quota.
     pub storage_bytes: Option<u64>,
 }
 
@@ -103,7 +109,8 @@ pub struct JobRights {
 pub struct TokenAnswer {
     /// The token. It is returned only once; the node stores only its hash.
     pub token: String,
-    /// Number of unfinished tasks of revoked tokens with the same name, if any. The new token cannot see them.
+    /// Number of unfinished tasks of revoked tokens with the same name, if any. The new token
+    /// cannot see them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_tasks: Option<usize>,
 }
@@ -111,8 +118,8 @@ pub struct TokenAnswer {
 /// Response of `POST /v1/tokens/{name}/revoke`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RevokeAnswer {
-    /// Number of queued and running tasks under the token's name. They continue until the owner cancels them. It is
-    /// unknown until the node has loaded its tasks.
+    /// Number of queued and running tasks under the token's name. They continue until the owner
+    /// cancels them. It is unknown until the node has loaded its tasks.
     pub unfinished_tasks: Option<usize>,
 }
 
@@ -136,7 +143,10 @@ mod tests {
 
     #[test]
     fn owner_token_is_sent_only_to_its_node() {
-        let owner = OwnerToken { api: ([127, 0, 0, 1], 7400).into(), token: String::new() };
+        let owner = OwnerToken {
+            api: ([127, 0, 0, 1], 7400).into(),
+            token: String::new(),
+        };
         assert!(owner.is_for("http://127.0.0.1:7400") && owner.is_for("http://localhost:7400"));
         assert!(!owner.is_for("http://127.0.0.1:7401") && !owner.is_for("http://192.0.2.1:7400"));
     }

@@ -62,7 +62,8 @@ pub struct DryRunRow {
     pub fee_uftns: Uftns,
 }
 
-/// One row of `GET /v1/accounts/{id}/history`: a transaction sent by the account, or a payment to it.
+/// One row of `GET /v1/accounts/{id}/history`: a transaction sent by the account, or a payment to
+/// it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryRow {
     #[serde(flatten)]
@@ -87,7 +88,8 @@ pub struct PaymentRow {
     pub memo: String,
 }
 
-/// Request body of `POST /v1/transactions/batch`. A batch has the same limit on its number of transactions as a block.
+/// Request body of `POST /v1/transactions/batch`. A batch has the same limit on its number of
+/// transactions as a block.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchBody {
@@ -102,7 +104,8 @@ pub struct BatchAnswer {
     pub accepted: usize,
     /// Transactions that were refused, with the reasons.
     pub refused: Vec<RefusedRow>,
-    /// Number of accepted transactions that became final within `wait_ms`. Zero if the request did not wait.
+    /// Number of accepted transactions that became final within `wait_ms`. Zero if the request did
+    /// not wait.
     pub finalised: usize,
     /// Number of finalised transactions that succeeded.
     pub succeeded: usize,

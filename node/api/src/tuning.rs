@@ -1,4 +1,5 @@
-//! `GET /v1/canaries` and `GET /v1/suggestions`: parameter changes on trial, and changes that the node suggests.
+//! `GET /v1/canaries` and `GET /v1/suggestions`: parameter changes on trial, and changes that the
+//! node suggests.
 
 use mesh30k_ledger::features::governance::canary::{Canary, Measurement, Metric, SectorVerdict};
 use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus};
@@ -30,7 +31,8 @@ pub struct CanarySectorRow {
     pub verdict: SectorVerdict,
     /// The best value that a majority of the voters confirm, in the metric's unit.
     pub value: Option<u64>,
-    /// The unsigned measurement so far. Present only in `GET /v1/canaries/{id}`, while the canary runs.
+    /// The unsigned measurement so far. Present only in `GET /v1/canaries/{id}`, while the canary
+    /// runs.
     pub so_far: Option<Measurement>,
     /// One row for each voter of the sector.
     pub reports: Vec<CanaryReportRow>,
@@ -98,6 +100,7 @@ pub struct Draft {
     pub description: String,
     /// The change, in the form that a `propose` operation takes.
     pub kind: ProposalKind,
-    /// An unsettled proposal that makes the same change, or whose canary already tries the parameter.
+    /// An unsettled proposal that makes the same change, or whose canary already tries the
+    /// parameter.
     pub proposed_as: Option<u64>,
 }

@@ -17,7 +17,8 @@ pub struct ValidatorsAnswer {
     pub validators: Vec<ValidatorRow>,
     /// The next validator set, if a change is in progress. It takes effect two blocks from now.
     pub next: Option<Vec<NodeId>>,
-    /// The approved nodes that wait for a seat. A validator is listed if it is approved with a new key.
+    /// The approved nodes that wait for a seat. A validator is listed if it is approved with a new
+    /// key.
     pub candidates: Vec<CandidateRow>,
     /// The validators that leave as soon as the chain can go on without them.
     pub leaving: Vec<NodeId>,
@@ -46,7 +47,8 @@ impl ValidatorsAnswer {
 
     /// Returns whether the node is a validator that will be neither a validator nor a candidate.
     pub fn is_leaving(&self, node: NodeId) -> bool {
-        let is_unseated = self.is_current(node) && self.next.as_ref().is_some_and(|next| !next.contains(&node));
+        let is_unseated =
+            self.is_current(node) && self.next.as_ref().is_some_and(|next| !next.contains(&node));
         self.leaving.contains(&node) || (is_unseated && self.candidate(node).is_none())
     }
 
@@ -63,7 +65,8 @@ impl ValidatorsAnswer {
                 row.validator_key, row.expires
             ),
             Some(row) if !self.is_checking && self.absent.contains(&node) => format!(
-                "is approved, but was not up and in sync; its approval expires at {} unless it is running and reachable by then",
+                "is approved, but was not up and in sync; its approval expires at {} unless it is \
+                 running and reachable by then",
                 row.expires
             ),
             Some(_) => format!("is approved and waits for a seat: {}", self.obstacle()),
@@ -83,15 +86,23 @@ impl ValidatorsAnswer {
     }
 
     fn obstacle(&self) -> String {
-        let absent: Vec<String> = self.absent.iter().map(|node| format!("node {node}")).collect();
+        let absent: Vec<String> = self
+            .absent
+            .iter()
+            .map(|node| format!("node {node}"))
+            .collect();
         if self.is_checking {
             "the ledger is checking which nodes are up".to_owned()
         } else if !absent.is_empty() {
-            format!("the change is not safe without {}, which did not answer", absent.join(" and "))
+            format!(
+                "the change is not safe without {}, which did not answer",
+                absent.join(" and ")
+            )
         } else if self.validators.len() >= MAX_SEATS {
             format!("all {MAX_SEATS} seats are taken")
         } else {
-            "it needs one more candidate, because two validators would stop if either did".to_owned()
+            "it needs one more candidate, because two validators would stop if either did"
+                .to_owned()
         }
     }
 }
@@ -108,6 +119,7 @@ pub struct ValidatorRow {
     pub addresses: Vec<String>,
     /// Amount that the account has bonded as validator stake.
     pub bonded_uftns: Uftns,
-    /// End of the validator's term, after which it serves until a successor is seated. Absent in a private mesh.
+    /// End of the validator's term, after which it serves until a successor is seated. Absent in a
+    /// private mesh.
     pub term_ends: Option<TimeMs>,
 }

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum size of an agent's state, in bytes.
 pub const STATE_BYTES_MAX: usize = 1 << 20;
-/// Maximum size of a program's stderr, and of a failed program's stdout, that the requester gets. The end is kept.
+/// Maximum size of a program's stderr, and of a failed program's stdout, that the requester gets.
+/// The end is kept.
 pub const STDERR_BYTES_MAX: usize = 4 << 10;
 
 /// Response of `POST /v1/work/next`. The response is `null` if no call arrived before the timeout.
@@ -23,10 +24,12 @@ pub struct LeasedCall {
     pub lease_ms: u64,
     /// The agent's most recently saved state. Initially empty.
     pub state: String,
-    /// The directory with the agent's shared context, on the node's machine. It does not change during the call.
+    /// The directory with the agent's shared context, on the node's machine. It does not change
+    /// during the call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<PathBuf>,
-    /// True if the program must prepare the call, and then get its start time from `POST /v1/work/{lease}/ready`.
+    /// True if the program must prepare the call, and then get its start time from
+    /// `POST /v1/work/{lease}/ready`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_barrier: bool,
     #[serde(flatten)]
@@ -42,14 +45,17 @@ pub struct HeartbeatRequest {
     pub log: String,
 }
 
-/// Request body of `POST /v1/work/{lease}/chunk`: the next part of the output. The output in `done` comes last.
+/// Request body of `POST /v1/work/{lease}/chunk`: the next part of the output. The output in `done`
+/// comes last.
 ///
-/// The node responds when it has room for more, and refuses the request once the call is cancelled. If the call has no
-/// `endpoint`, the node collects the parts, and the requester gets them as one output.
+/// The node responds when it has room for more, and refuses the request once the call is cancelled.
+/// If the call has no `endpoint`, the node collects the parts, and the requester gets them as one
+/// output.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChunkRequest {
-    /// The model server's status and format. Only the first chunk can set it. The default is plain text.
+    /// The model server's status and format. Only the first chunk can set it. The default is plain
+    /// text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub head: Option<Head>,
     /// The part as text. Exactly one of `output` and `output_base64` is set.
@@ -64,7 +70,11 @@ impl ChunkRequest {
     /// Puts `bytes` into the field that suits them.
     pub fn new(head: Option<Head>, bytes: Vec<u8>) -> Self {
         let (output, output_base64) = payload::to_fields(bytes);
-        Self { head, output, output_base64 }
+        Self {
+            head,
+            output,
+            output_base64,
+        }
     }
 }
 
@@ -82,7 +92,11 @@ pub struct DoneRequest {
 impl DoneRequest {
     /// Returns a result without token usage and without a log.
     pub const fn new(output: Vec<u8>) -> Self {
-        Self { output, usage: None, stderr: String::new() }
+        Self {
+            output,
+            usage: None,
+            stderr: String::new(),
+        }
     }
 }
 
@@ -92,21 +106,33 @@ struct DoneRequestJson {
     /// The output as text. Exactly one of `output` and `output_base64` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     output: Option<String>,
-    /// The output in Base64. Use it for bytes that are not UTF-8, and for text that takes more than 3 MiB in JSON.
+    /// The output in Base64. Use it for bytes that are not UTF-8, and for text that takes more than
+    /// 3 MiB in JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     output_base64: Option<String>,
     /// Token usage, if the agent is a language model.
     usage: Option<Usage>,
-    /// The program's stderr. The requester of a free task in a private mesh gets the last 4 KiB, unless the agent has
-    /// output checks.
+    /// The program's stderr. The requester of a free task in a private mesh gets the last 4 KiB,
+    /// unless the agent has output checks.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     stderr: String,
 }
 
 impl From<DoneRequest> for DoneRequestJson {
-    fn from(DoneRequest { output, usage, stderr }: DoneRequest) -> Self {
+    fn from(
+        DoneRequest {
+            output,
+            usage,
+            stderr,
+        }: DoneRequest,
+    ) -> Self {
         let (output, output_base64) = payload::to_fields(output);
-        Self { output, output_base64, usage, stderr }
+        Self {
+            output,
+            output_base64,
+            usage,
+            stderr,
+        }
     }
 }
 
@@ -114,8 +140,17 @@ impl TryFrom<DoneRequestJson> for DoneRequest {
     type Error = PayloadError;
 
     fn try_from(json: DoneRequestJson) -> Result<Self, PayloadError> {
-        let DoneRequestJson { output, output_base64, usage, stderr } = json;
-        Ok(Self { output: payload::from_fields("output", output, output_base64)?, usage, stderr })
+        let DoneRequestJson {
+            output,
+            output_base64,
+            usage,
+            stderr,
+        } = json;
+        Ok(Self {
+            output: payload::from_fields("output", output, output_base64)?,
+            usage,
+            stderr,
+        })
     }
 }
 
@@ -123,15 +158,17 @@ impl TryFrom<DoneRequestJson> for DoneRequest {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FailRequest {
-    /// Failure reason, which is shown to the requester. With `exit_code`, it is the last 4 KiB of the program's stderr.
+    /// Failure reason, which is shown to the requester. With `exit_code`, it is the last 4 KiB of
+    /// the program's stderr.
     pub reason: String,
     /// True if the call should be retried on another agent.
     #[serde(default)]
     pub retry: bool,
-    /// The program's non-zero exit code, if it ran to its end. The requester's command exits with the same code.
+    /// The program's non-zero exit code, if it ran to its end. The requester's command exits with
+    /// the same code.
     pub exit_code: Option<NonZeroU8>,
-    /// With `exit_code`, the program's stdout. The requester of a free task in a private mesh gets the last 4 KiB,
-    /// unless the agent has output checks.
+    /// With `exit_code`, the program's stdout. The requester of a free task in a private mesh gets
+    /// the last 4 KiB, unless the agent has output checks.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stdout: String,
 }
@@ -143,12 +180,13 @@ pub struct StateRequest {
     pub state: String,
 }
 
-/// Request body of `POST /v1/work/supervise`. The supervisor of a long-running program sends it twice per second.
+/// Request body of `POST /v1/work/supervise`. The supervisor of a long-running program sends it
+/// twice per second.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SuperviseRequest {
-    /// The program's exit reason, if it has exited. When this is set, the node reassigns the program's calls
-    /// immediately.
+    /// The program's exit reason, if it has exited. When this is set, the node reassigns the
+    /// program's calls immediately.
     pub ended: Option<String>,
     /// The program's output since the last request. It is appended to the agent's log.
     #[serde(default)]
@@ -160,12 +198,13 @@ pub struct SuperviseRequest {
 pub struct SuperviseAnswer {
     /// True if the program has polled for work.
     pub has_started: bool,
-    /// True if the supervisor must restart the program, because it hangs or an operator ran `doctor --fix`.
+    /// True if the supervisor must restart the program, because it hangs or an operator ran
+    /// `doctor --fix`.
     pub restart: bool,
 }
 
-/// Request body of `POST /v1/work/model`: what the agent's model server says now. It replaces the declared values
-/// until the node restarts.
+/// Request body of `POST /v1/work/model`: what the agent's model server says now. It replaces the
+/// declared values until the node restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ModelReport {
@@ -185,12 +224,20 @@ pub struct ModelReport {
 impl FailRequest {
     /// Returns a failure of this agent. Another one may succeed.
     pub fn retryable(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), retry: true, exit_code: None, stdout: String::new() }
+        Self {
+            reason: reason.into(),
+            retry: true,
+            exit_code: None,
+            stdout: String::new(),
+        }
     }
 
     /// Returns a failure that the input would cause on any agent.
     pub fn permanent(reason: impl Into<String>) -> Self {
-        Self { retry: false, ..Self::retryable(reason) }
+        Self {
+            retry: false,
+            ..Self::retryable(reason)
+        }
     }
 
     /// Returns the failure of a call that its requester has given up.
@@ -201,7 +248,8 @@ impl FailRequest {
 
 /// Returns the offer's input for an agent that accepts only text.
 pub fn text_of(offer: &Offer) -> Result<&str, FailRequest> {
-    std::str::from_utf8(&offer.input).map_err(|_| FailRequest::permanent("this agent accepts only UTF-8 text as input"))
+    std::str::from_utf8(&offer.input)
+        .map_err(|_| FailRequest::permanent("this agent accepts only UTF-8 text as input"))
 }
 
 /// An empty response: `{}`.

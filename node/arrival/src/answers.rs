@@ -9,7 +9,8 @@ use mesh30k_ledger::types::{AgentId, Scope};
 use super::question::ANSWER_BYTES_MAX;
 use super::wire::{AnswerCount, AnswerGroup};
 
-/// Maximum number of events with stored answers, per role (cluster lead, coordinator or orchestrator).
+/// Maximum number of events with stored answers, per role (cluster lead, coordinator or
+/// orchestrator).
 const EVENTS_MAX: usize = 256;
 /// Maximum number of distinct answers per event. Further answers are counted in one overflow group.
 pub(super) const GROUPS_MAX: usize = 64;
@@ -24,7 +25,10 @@ impl Groups {
     pub(super) fn add(&mut self, answer: &str, count: u64) {
         let known = self.0.contains_key(answer) || self.0.len() < GROUPS_MAX;
         let fits = answer.len() <= ANSWER_BYTES_MAX;
-        let slot = self.0.entry(if known && fits { answer } else { REST }.to_owned()).or_default();
+        let slot = self
+            .0
+            .entry(if known && fits { answer } else { REST }.to_owned())
+            .or_default();
         *slot = slot.saturating_add(count);
     }
 
@@ -44,16 +48,28 @@ impl Groups {
 
     pub(super) fn to_wire(&self) -> Vec<AnswerCount> {
         let count = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
-        self.0.iter().map(|(answer, n)| AnswerCount { answer: answer.clone(), count: count(*n) }).collect()
+        self.0
+            .iter()
+            .map(|(answer, n)| AnswerCount {
+                answer: answer.clone(),
+                count: count(*n),
+            })
+            .collect()
     }
 
     pub(super) fn total(&self) -> u64 {
-        self.0.values().fold(0, |sum, count| sum.saturating_add(*count))
+        self.0
+            .values()
+            .fold(0, |sum, count| sum.saturating_add(*count))
     }
 
     /// Returns the groups, most frequent answer first.
     pub(super) fn ranked(&self) -> Vec<(String, u64)> {
-        let mut rows: Vec<(String, u64)> = self.0.iter().map(|(answer, count)| (answer.clone(), *count)).collect();
+        let mut rows: Vec<(String, u64)> = self
+            .0
+            .iter()
+            .map(|(answer, count)| (answer.clone(), *count))
+            .collect();
         rows.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         rows
     }
@@ -61,18 +77,19 @@ impl Groups {
 
 /// Stores the answers from child nodes, per event and subtree.
 ///
-/// Callers add answers only for events in progress. Otherwise a node could evict all others by inventing events.
+/// Callers add answers only for events in progress. Otherwise a node could evict all others by
+/// inventing events.
 #[derive(Debug, Default)]
 pub(super) struct AnswerStore {
     reported: LinkedHashMap<(EventId, Scope), BTreeMap<Scope, Groups>>,
-    /// Maps each (event, subtree) to the agents already counted. If both an agent and its standby answer, only the
-    /// first answer counts.
+    /// Maps each (event, subtree) to the agents already counted. If both an agent and its standby
+    /// answer, only the first answer counts.
     answered: BTreeMap<(EventId, Scope), BTreeSet<AgentId>>,
 }
 
 impl AnswerStore {
-    /// Adds answers from individual agents in subtree `own`. Agents rejected by `is_member` are ignored. An agent and
-    /// its standby count only once.
+    /// Adds answers from individual agents in subtree `own`. Agents rejected by `is_member` are
+    /// ignored. An agent and its standby count only once.
     pub(super) fn add(
         &mut self,
         event: EventId,
@@ -83,7 +100,11 @@ impl AnswerStore {
         let answered = self.answered.entry((event, own)).or_default();
         let mut groups = Groups::default();
         for group in said.iter().take(GROUPS_MAX + 1) {
-            let first = group.slots.iter().filter(|slot| is_member(**slot) && answered.insert(**slot)).count();
+            let first = group
+                .slots
+                .iter()
+                .filter(|slot| is_member(**slot) && answered.insert(**slot))
+                .count();
             if first > 0 {
                 groups.add(&group.answer, first as u64);
             }
@@ -93,9 +114,14 @@ impl AnswerStore {
 
     /// Records the answers attached to a summary.
     ///
-    /// If there are more answers than released results, ignores the answers and returns `false`. The summary itself
-    /// still counts.
-    pub(super) fn note(&mut self, own: Scope, aggregate: &AggregatedAck, answers: &[AnswerCount]) -> bool {
+    /// If there are more answers than released results, ignores the answers and returns `false`.
+    /// The summary itself still counts.
+    pub(super) fn note(
+        &mut self,
+        own: Scope,
+        aggregate: &AggregatedAck,
+        answers: &[AnswerCount],
+    ) -> bool {
         let groups = Groups::from_wire(answers);
         let is_possible = groups.total() <= aggregate.tally.trinary().ready;
         if is_possible && groups.total() > 0 {
@@ -146,7 +172,12 @@ mod tests {
     fn slot_counts_once_and_correction_replaces() {
         let event = EventId::new(TimeUs(1), &[1; 32]);
         let sector = Scope::Sector(SectorId(0));
-        let cluster = |index| Scope::Cluster(ClusterId { sector: SectorId(0), index });
+        let cluster = |index| {
+            Scope::Cluster(ClusterId {
+                sector: SectorId(0),
+                index,
+            })
+        };
         let groups = |count| {
             let mut groups = Groups::default();
             groups.add("A", count);
@@ -155,11 +186,19 @@ mod tests {
         let mut store = AnswerStore::default();
         let said = |slots: &[u64]| {
             let slots = slots.iter().copied().map(AgentId).collect();
-            [AnswerGroup { answer: "A".to_owned(), slots }]
+            [AnswerGroup {
+                answer: "A".to_owned(),
+                slots,
+            }]
         };
         store.add(event, cluster(0), &said(&[1, 2]), |_| true);
-        store.add(event, cluster(0), &said(&[2, 3, 4, 5, 99]), |slot| slot.0 < 50);
-        assert_eq!(store.sum(event, cluster(0)).ranked(), vec![("A".to_owned(), 5)]);
+        store.add(event, cluster(0), &said(&[2, 3, 4, 5, 99]), |slot| {
+            slot.0 < 50
+        });
+        assert_eq!(
+            store.sum(event, cluster(0)).ranked(),
+            vec![("A".to_owned(), 5)]
+        );
         store.replace(event, sector, cluster(0), groups(4));
         store.replace(event, sector, cluster(0), groups(5));
         store.replace(event, sector, cluster(1), groups(1));
@@ -181,10 +220,18 @@ mod tests {
     #[test]
     fn oldest_event_is_evicted() {
         let mut store = AnswerStore::default();
-        let one = [AnswerGroup { answer: "A".to_owned(), slots: vec![AgentId(1)] }];
+        let one = [AnswerGroup {
+            answer: "A".to_owned(),
+            slots: vec![AgentId(1)],
+        }];
         for n in 0..=EVENTS_MAX {
             let nonce = [u8::try_from(n % 251).unwrap(); 32];
-            store.add(EventId::new(TimeUs(i64::try_from(n).unwrap() * 1_000), &nonce), Scope::Global, &one, |_| true);
+            store.add(
+                EventId::new(TimeUs(i64::try_from(n).unwrap() * 1_000), &nonce),
+                Scope::Global,
+                &one,
+                |_| true,
+            );
         }
         assert_eq!(store.reported.len(), EVENTS_MAX);
     }

@@ -1,7 +1,7 @@
 //! Message batching between cluster leads and hosts.
 //!
-//! Simultaneous messages to the same node share one frame. This saves CPU time when many nodes run on one machine,
-//! because waking a process costs more than handling a message.
+//! Simultaneous messages to the same node share one frame. This saves CPU time when many nodes run
+//! on one machine, because waking a process costs more than handling a message.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,8 @@ fn frames(items: Vec<Bundled>) -> Vec<Vec<Bundled>> {
     let mut frames: Vec<Vec<Bundled>> = Vec::new();
     for item in items {
         let has_room = |frame: &[Bundled]| {
-            frame.len() < ITEMS_MAX && frame.iter().chain([&item]).map(answers).sum::<usize>() <= ANSWERS_MAX
+            frame.len() < ITEMS_MAX
+                && frame.iter().chain([&item]).map(answers).sum::<usize>() <= ANSWERS_MAX
         };
         match frames.last_mut() {
             Some(frame) if has_room(frame) => frame.push(item),

@@ -1,5 +1,5 @@
-//! State shared by the orchestrator, coordinator, cluster lead and host roles: clock, topology, current rules and
-//! transport.
+//! State shared by the orchestrator, coordinator, cluster lead and host roles: clock, topology,
+//! current rules and transport.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

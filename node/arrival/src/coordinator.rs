@@ -1,7 +1,7 @@
 //! The sector coordinator role.
 //!
-//! Forwards events to the cluster leads of its sectors, aggregates their summaries, and sends lead-time reports to
-//! subscribed nodes.
+//! Forwards events to the cluster leads of its sectors, aggregates their summaries, and sends
+//! lead-time reports to subscribed nodes.
 
 use std::collections::BTreeMap;
 
@@ -47,10 +47,16 @@ impl Coordinator {
         let view = &context.view;
         let topology = &context.topology;
         let me = Some(context.me);
-        self.sectors.retain(|sector, _| view.coordinator(*sector) == me);
-        // A coordinator is always a voter of its sector. It is therefore enough to check the sectors where this node
-        // votes or hosts agents.
-        for sector in topology.kept().iter().copied().filter(|sector| view.coordinator(*sector) == me) {
+        self.sectors
+            .retain(|sector, _| view.coordinator(*sector) == me);
+        // A coordinator is always a voter of its sector. It is therefore enough to check the
+        // sectors where this node votes or hosts agents.
+        for sector in topology
+            .kept()
+            .iter()
+            .copied()
+            .filter(|sector| view.coordinator(*sector) == me)
+        {
             let own = self.sectors.entry(sector).or_insert_with(|| Coordinated {
                 machine: ParentMachine::new(Scope::Sector(sector), context.rules.params_in(sector)),
                 subscribers: BTreeMap::new(),
@@ -80,8 +86,8 @@ impl Coordinator {
         self.sectors.keys().copied().collect()
     }
 
-    /// Subscribes `from` to the sector's lead-time reports. Sends a report immediately if the subscriber is new or sets
-    /// `wants_report`.
+    /// Subscribes `from` to the sector's lead-time reports. Sends a report immediately if the
+    /// subscriber is new or sets `wants_report`.
     pub(super) fn on_watch(
         &mut self,
         context: &mut Context,
@@ -90,14 +96,29 @@ impl Coordinator {
         sector: SectorId,
         wants_report: bool,
     ) -> Result<(), Refusal> {
-        let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere { scope: Scope::Sector(sector) })?;
+        let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere {
+            scope: Scope::Sector(sector),
+        })?;
         if own.subscribers.len() >= SUBSCRIBERS_MAX && !own.subscribers.contains_key(&from) {
-            return Err(Refusal::Full { what: "subscriber list", limit: SUBSCRIBERS_MAX });
+            return Err(Refusal::Full {
+                what: "subscriber list",
+                limit: SUBSCRIBERS_MAX,
+            });
         }
-        let is_new = own.subscribers.insert(from, now.wall_us.saturating_add(WATCH_US)).is_none();
+        let is_new = own
+            .subscribers
+            .insert(from, now.wall_us.saturating_add(WATCH_US))
+            .is_none();
         if is_new || wants_report {
             let message = UpMessage::LeadTimes(Box::new(own.machine.lead_time_report(now.mesh)));
-            context.transport.send(from, Message::Up { tenure: None, message, answers: Vec::new() });
+            context.transport.send(
+                from,
+                Message::Up {
+                    tenure: None,
+                    message,
+                    answers: Vec::new(),
+                },
+            );
         }
         Ok(())
     }
@@ -112,20 +133,28 @@ impl Coordinator {
         message: &DownMessage,
     ) -> Result<(), Refusal> {
         let scope = Scope::Sector(sector);
-        let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere { scope })?;
+        let own = self
+            .sectors
+            .get_mut(&sector)
+            .ok_or(Refusal::NotHere { scope })?;
         self.origins.check(context, now, from, scope, message)?;
         let actions = match message {
             DownMessage::Prepare(prepare) => {
-                let enrolments = context.topology.enrol(&prepare.event.event, Level::ClustersOf(sector));
+                let enrolments = context
+                    .topology
+                    .enrol(&prepare.event.event, Level::ClustersOf(sector));
                 let actions = own.machine.on_prepare(now.mesh, prepare, &enrolments);
                 let canary = context.rules.measured_canary(sector, now.mesh);
                 // A repeated prepare message causes no second summary.
                 if !actions.is_empty()
-                    && let Some(dispatched) = DispatchedEvent::new(&prepare.event.event, prepare.sent_at)
+                    && let Some(dispatched) =
+                        DispatchedEvent::new(&prepare.event.event, prepare.sent_at)
                 {
                     let dispatched = dispatched.during(canary);
                     let emulated = context.topology.emulated_in(&prepare.event.event, sector);
-                    own.uncounted.entry(prepare.event.event.id).or_insert(dispatched.with_emulated(emulated));
+                    own.uncounted
+                        .entry(prepare.event.event.id)
+                        .or_insert(dispatched.with_emulated(emulated));
                 }
                 actions
             }
@@ -151,8 +180,12 @@ impl Coordinator {
         answers: &[AnswerCount],
     ) -> Result<(), Refusal> {
         let sector = cluster.sector;
-        let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere { scope: Scope::Sector(sector) })?;
-        let tenure = tenure.ok_or(Refusal::NoRight { scope: Scope::Cluster(cluster) })?;
+        let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere {
+            scope: Scope::Sector(sector),
+        })?;
+        let tenure = tenure.ok_or(Refusal::NoRight {
+            scope: Scope::Cluster(cluster),
+        })?;
         context.check_lead(from, cluster, tenure, now)?;
         if let UpMessage::Aggregate(counts) | UpMessage::Progress(counts) = &mut message
             && counts.drop_foreign_outcomes(|agent| context.topology.cluster_of(agent))
@@ -180,25 +213,45 @@ impl Coordinator {
     /// Runs a sector's due timers. Returns `false` if none were due.
     pub(super) fn poll(&mut self, context: &mut Context, sector: SectorId) -> bool {
         let now = context.clock.now();
-        let due = |own: &&mut Coordinated| own.machine.next_wakeup().is_some_and(|at| at <= now.mesh);
-        let Some(own) = self.sectors.get_mut(&sector).filter(due) else { return false };
+        let due =
+            |own: &&mut Coordinated| own.machine.next_wakeup().is_some_and(|at| at <= now.mesh);
+        let Some(own) = self.sectors.get_mut(&sector).filter(due) else {
+            return false;
+        };
         let actions = own.machine.poll(now.mesh);
         self.act(context, &now, sector, actions);
         true
     }
 
     pub(super) fn next_wakeup(&self) -> Option<TimeUs> {
-        self.sectors.values().filter_map(|sector| sector.machine.next_wakeup()).min()
+        self.sectors
+            .values()
+            .filter_map(|sector| sector.machine.next_wakeup())
+            .min()
     }
 
-    fn act(&mut self, context: &mut Context, now: &Now, sector: SectorId, actions: Vec<ParentAction>) {
+    fn act(
+        &mut self,
+        context: &mut Context,
+        now: &Now,
+        sector: SectorId,
+        actions: Vec<ParentAction>,
+    ) {
         for action in actions {
             match action {
-                ParentAction::ToChild { child, message } if context.is_blocked_by_breaker(child, &message) => {
+                ParentAction::ToChild { child, message }
+                    if context.is_blocked_by_breaker(child, &message) =>
+                {
                     context.shared.count("breaker")
                 }
-                ParentAction::ToChild { child: Scope::Cluster(cluster), message } => {
-                    let message = Message::Down { child: Scope::Cluster(cluster), message };
+                ParentAction::ToChild {
+                    child: Scope::Cluster(cluster),
+                    message,
+                } => {
+                    let message = Message::Down {
+                        child: Scope::Cluster(cluster),
+                        message,
+                    };
                     if let Some((lead, _)) = context.view.lead(cluster, now.mesh) {
                         context.transport.send(lead, message);
                     } else {
@@ -211,39 +264,82 @@ impl Coordinator {
                 // Only the orchestrator checks a minimum and contacts hosts.
                 ParentAction::BelowMinimum { .. } | ParentAction::ToHost { .. } => {}
                 ParentAction::ToParent(UpMessage::LeadTimes(report)) => {
-                    for watcher in self.sectors.get(&sector).into_iter().flat_map(|own| own.subscribers.keys()) {
+                    for watcher in self
+                        .sectors
+                        .get(&sector)
+                        .into_iter()
+                        .flat_map(|own| own.subscribers.keys())
+                    {
                         let message = UpMessage::LeadTimes(report.clone());
-                        context.transport.send(*watcher, Message::Up { tenure: None, message, answers: Vec::new() });
+                        context.transport.send(
+                            *watcher,
+                            Message::Up {
+                                tenure: None,
+                                message,
+                                answers: Vec::new(),
+                            },
+                        );
                     }
                 }
                 ParentAction::ToParent(UpMessage::Aggregate(aggregate)) => {
-                    let dispatched =
-                        self.sectors.get_mut(&sector).and_then(|own| own.uncounted.remove(&aggregate.event));
-                    if let Some(outcome) = dispatched.and_then(|event| event.outcome(now.mesh, &aggregate.tally)) {
+                    let dispatched = self
+                        .sectors
+                        .get_mut(&sector)
+                        .and_then(|own| own.uncounted.remove(&aggregate.event));
+                    if let Some(outcome) =
+                        dispatched.and_then(|event| event.outcome(now.mesh, &aggregate.tally))
+                    {
                         context.view.count_event(sector, outcome, now.mesh);
                     }
-                    self.send_counts(context, sector, aggregate.event, UpMessage::Aggregate(aggregate));
+                    self.send_counts(
+                        context,
+                        sector,
+                        aggregate.event,
+                        UpMessage::Aggregate(aggregate),
+                    );
                 }
                 ParentAction::ToParent(UpMessage::Progress(progress)) => {
                     let own = self.sectors.get_mut(&sector);
-                    if let Some(dispatched) = own.and_then(|own| own.uncounted.get_mut(&progress.event)) {
+                    if let Some(dispatched) =
+                        own.and_then(|own| own.uncounted.get_mut(&progress.event))
+                    {
                         dispatched.on_progress(now.mesh, &progress.tally);
                     }
-                    self.send_counts(context, sector, progress.event, UpMessage::Progress(progress));
+                    self.send_counts(
+                        context,
+                        sector,
+                        progress.event,
+                        UpMessage::Progress(progress),
+                    );
                 }
             }
         }
     }
 
     /// Sends a summary or progress report to the event's orchestrator.
-    fn send_counts(&self, context: &mut Context, sector: SectorId, event: EventId, message: UpMessage) {
+    fn send_counts(
+        &self,
+        context: &mut Context,
+        sector: SectorId,
+        event: EventId,
+        message: UpMessage,
+    ) {
         let scope = Scope::Sector(sector);
         let answers = self.answers.sum(event, scope).to_wire();
-        context.transport.send_up(self.origins.of(event, scope), Message::Up { tenure: None, message, answers });
+        context.transport.send_up(
+            self.origins.of(event, scope),
+            Message::Up {
+                tenure: None,
+                message,
+                answers,
+            },
+        );
     }
 
     /// Returns the fault counters of the coordinator's state machines, by kind.
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        self.sectors.values().flat_map(|sector| sector.machine.counters().rows())
+        self.sectors
+            .values()
+            .flat_map(|sector| sector.machine.counters().rows())
     }
 }

@@ -1,4 +1,5 @@
-//! Name resolution for events. The ledger has agents' ids and capabilities, but only heartbeats carry their names.
+//! Name resolution for events. The ledger has agents' ids and capabilities, but only heartbeats
+//! carry their names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +32,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Returns the agents that `recipients` name and that have the `needed` capabilities, in ascending order.
+    /// Returns the agents that `recipients` name and that have the `needed` capabilities, in
+    /// ascending order.
     ///
     /// # Errors
     /// Fails if a recipient matches no such agent.
@@ -43,18 +45,29 @@ impl Directory {
     ) -> Result<Vec<AgentId>, EventError> {
         check_listed(recipients.len())?;
         let mut by_name: BTreeMap<AgentName, Vec<&AgentRecord>> = BTreeMap::new();
-        for (name, agent) in self.agents.iter().filter_map(|(id, entry)| entry.name.zip(roster.agents.get(id))) {
+        for (name, agent) in self
+            .agents
+            .iter()
+            .filter_map(|(id, entry)| entry.name.zip(roster.agents.get(id)))
+        {
             by_name.entry(name).or_default().push(agent);
         }
         let mut resolved = BTreeSet::new();
         for recipient in recipients {
             let mut found: Vec<&AgentRecord> = match recipient {
                 Recipient::Id(id) => {
-                    vec![roster.agents.get(id).ok_or(EventError::UnknownAgents { first: *id, unknown: 1 })?]
+                    vec![roster.agents.get(id).ok_or(EventError::UnknownAgents {
+                        first: *id,
+                        unknown: 1,
+                    })?]
                 }
                 Recipient::Name { name, member } => {
                     let namesakes = by_name.get(name).into_iter().flatten().copied();
-                    let is_meant = |host| member.as_ref().is_none_or(|member| self.is_member(roster, host, member));
+                    let is_meant = |host| {
+                        member
+                            .as_ref()
+                            .is_none_or(|member| self.is_member(roster, host, member))
+                    };
                     namesakes.filter(|agent| is_meant(agent.node)).collect()
                 }
             };
@@ -77,7 +90,10 @@ impl Directory {
 
     fn is_member(&self, roster: &Roster, host: NodeId, member: &str) -> bool {
         self.members.get(&host).is_some_and(|name| name == member)
-            || roster.nodes.get(&host).is_some_and(|node| member.parse().ok() == Some(node.record.account))
+            || roster
+                .nodes
+                .get(&host)
+                .is_some_and(|node| member.parse().ok() == Some(node.record.account))
     }
 
     pub(super) fn name_of(&self, agent: AgentId) -> Option<AgentName> {
@@ -85,11 +101,15 @@ impl Directory {
     }
 
     pub(super) fn is_detached(&self, agent: AgentId) -> bool {
-        self.agents.get(&agent).is_some_and(|entry| entry.name.is_none())
+        self.agents
+            .get(&agent)
+            .is_some_and(|entry| entry.name.is_none())
     }
 
     pub(super) fn is_offline(&self, agent: AgentId) -> bool {
-        self.agents.get(&agent).is_some_and(|entry| !entry.is_online)
+        self.agents
+            .get(&agent)
+            .is_some_and(|entry| !entry.is_online)
     }
 }
 
@@ -97,7 +117,11 @@ impl Directory {
 pub(super) fn check_listed(count: usize) -> Result<(), InvalidEvent> {
     if count > MAX_NAMED_AGENTS {
         let limit = MAX_NAMED_AGENTS as u64;
-        return Err(InvalidEvent::Limit { field: "number of named agents", value: count as u64, limit });
+        return Err(InvalidEvent::Limit {
+            field: "number of named agents",
+            value: count as u64,
+            limit,
+        });
     }
     Ok(())
 }

@@ -34,7 +34,8 @@ use super::thread::Input;
 use super::view::RulesSource;
 use super::warm_up::WarmUp;
 
-/// Maximum size of one peer's frames that wait for the arrival thread. The mailbox limits only their number.
+/// Maximum size of one peer's frames that wait for the arrival thread. The mailbox limits only
+/// their number.
 const PEER_FRAME_BYTES_MAX: usize = 64 << 20;
 /// The same for all peers together.
 const TOTAL_FRAME_BYTES_MAX: usize = 512 << 20;
@@ -54,37 +55,64 @@ impl Drop for Inner {
 
 /// A handle for planning, starting and monitoring events.
 ///
-/// Clones refer to the same thread. The thread exits when the last handle is dropped or [`Self::stop`] is called.
+/// Clones refer to the same thread. The thread exits when the last handle is dropped or
+/// [`Self::stop`] is called.
 #[derive(Clone)]
 pub struct ArrivalHandle(Arc<Inner>);
 
 impl ArrivalHandle {
     pub(super) fn new(inputs: Sender<Input>, shared: Arc<Shared>, rules: RulesSource) -> Self {
         let frames = KeyedBudget::new(PEER_FRAME_BYTES_MAX, TOTAL_FRAME_BYTES_MAX);
-        Self(Arc::new(Inner { inputs, frames, shared, rules }))
+        Self(Arc::new(Inner {
+            inputs,
+            frames,
+            shared,
+            rules,
+        }))
     }
 
-    /// Plans an event from an API request. If the requested target time is too soon, the answer has `feasible: false`.
+    /// Plans an event from an API request. If the requested target time is too soon, the answer has
+    /// `feasible: false`.
     ///
     /// # Errors
     /// Fails if the request is invalid or selects no agent, or if the mesh is not ready.
-    pub async fn plan(&self, request: &PlanRequest, directory: Directory) -> Result<PlanAnswer, EventError> {
+    pub async fn plan(
+        &self,
+        request: &PlanRequest,
+        directory: Directory,
+    ) -> Result<PlanAnswer, EventError> {
         self.refresh_rules()?;
-        let params = Box::new(PlanParams { request: request.clone(), directory, seed: random_seed() });
-        self.ask(|answer| Input::OrchestratorRequest(OrchestratorRequest::Plan(params, answer))).await?
+        let params = Box::new(PlanParams {
+            request: request.clone(),
+            directory,
+            seed: random_seed(),
+        });
+        self.ask(|answer| Input::OrchestratorRequest(OrchestratorRequest::Plan(params, answer)))
+            .await?
     }
 
     /// Starts a signed event with this node as its orchestrator.
     ///
     /// # Errors
     /// Returns an [`EventError`] if the event is refused. In that case no message was sent.
-    pub async fn start(&self, event: SignedEvent, admission: Admission) -> Result<EventId, EventError> {
+    pub async fn start(
+        &self,
+        event: SignedEvent,
+        admission: Admission,
+    ) -> Result<EventId, EventError> {
         self.refresh_rules()?;
-        self.ask(|answer| Input::OrchestratorRequest(OrchestratorRequest::Start(Box::new(event), admission, answer)))
-            .await?
+        self.ask(|answer| {
+            Input::OrchestratorRequest(OrchestratorRequest::Start(
+                Box::new(event),
+                admission,
+                answer,
+            ))
+        })
+        .await?
     }
 
-    /// Cancels an event started on this node. Returns `false` if the event is unknown or its target time has passed.
+    /// Cancels an event started on this node. Returns `false` if the event is unknown or its target
+    /// time has passed.
     ///
     /// # Errors
     /// [`EventError::Busy`].
@@ -109,37 +137,57 @@ impl ArrivalHandle {
 
     /// Like [`Self::newest_reports`], but without questions.
     pub fn newest_actions(&self, limit: usize) -> Vec<EventReport> {
-        self.0.shared.newest_reports(limit, |report| report.is_action)
+        self.0
+            .shared
+            .newest_reports(limit, |report| report.is_action)
     }
 
     /// Returns the report of the newest action that has ended, other than at the user's request.
     pub fn last_ended_action(&self) -> Option<EventReport> {
-        self.0.shared.newest_reports(1, EventReport::is_ended_action).pop()
+        self.0
+            .shared
+            .newest_reports(1, EventReport::is_ended_action)
+            .pop()
     }
 
-    /// Returns the target times of all known events, earliest first. Only times after `since` are included.
+    /// Returns the target times of all known events, earliest first. Only times after `since` are
+    /// included.
     pub fn targets_after(&self, since: TimeUs) -> Vec<TimeUs> {
         self.0.shared.targets_after(since)
     }
 
     /// Adds the names of agents and members to the report of an event that has just started.
     pub fn name_agents(&self, event: EventId, directory: &Directory) {
-        self.0.shared.update_report(event, |entry| entry.name_agents(directory));
+        self.0
+            .shared
+            .update_report(event, |entry| entry.name_agents(directory));
     }
 
-    /// Returns up to `limit` agents of an action, with ids above `after`, or `None` if the node no longer has them.
-    pub fn agents(&self, event: EventId, after: Option<AgentId>, limit: usize) -> Option<EventAgentsPage> {
+    /// Returns up to `limit` agents of an action, with ids above `after`, or `None` if the node no
+    /// longer has them.
+    pub fn agents(
+        &self,
+        event: EventId,
+        after: Option<AgentId>,
+        limit: usize,
+    ) -> Option<EventAgentsPage> {
         self.0.shared.agents(event, after, limit)
     }
 
-    /// Waits for the event's summary, then returns [`Self::report`]. After `timeout`, returns the partial report.
+    /// Waits for the event's summary, then returns [`Self::report`]. After `timeout`, returns the
+    /// partial report.
     pub async fn wait_report(&self, event: EventId, timeout: Duration) -> Option<EventReport> {
         self.wait_until(event, Until::Complete, timeout).await
     }
 
-    /// Waits until the event reaches the state `until` and returns its report. After `timeout`, returns the partial
-    /// report.
-    pub async fn wait_until(&self, event: EventId, until: Until, timeout: Duration) -> Option<EventReport> {
+    /// Waits until the event reaches the state `until` and returns its report. After `timeout`,
+    /// returns the partial report.
+    pub async fn wait_until(
+        &self,
+        event: EventId,
+        until: Until,
+        timeout: Duration,
+    ) -> Option<EventReport> {
         let mut changed = self.0.shared.changed.subscribe();
         let summary = async {
             loop {
@@ -153,7 +201,9 @@ impl ArrivalHandle {
                 }
             }
         };
-        tokio::time::timeout(timeout, summary).await.unwrap_or_else(|_| self.report(event))
+        tokio::time::timeout(timeout, summary)
+            .await
+            .unwrap_or_else(|_| self.report(event))
     }
 
     /// Returns the progress of latency measurement, for the readiness check.
@@ -166,8 +216,8 @@ impl ArrivalHandle {
         self.0.shared.harness.releases(event)
     }
 
-    /// Returns the freezes and thaws applied to this node's agents, newest first. Returns `None` if the harness is
-    /// disabled.
+    /// Returns the freezes and thaws applied to this node's agents, newest first. Returns `None` if
+    /// the harness is disabled.
     pub fn pauses(&self) -> Option<Vec<PauseRow>> {
         self.0.shared.harness.pauses()
     }
@@ -182,15 +232,27 @@ impl ArrivalHandle {
     pub fn reports(&self) -> Vec<AgentReport> {
         let (context, agents) = self.0.shared.measured();
         let report = |(agent, (impedance, drift_ppm, frozen))| {
-            let state = if frozen { AgentState::Frozen } else { AgentState::Active };
+            let state = if frozen {
+                AgentState::Frozen
+            } else {
+                AgentState::Active
+            };
             let reliability_ppm = self.0.shared.reliability_ppm(agent);
             let context = self.harness().distort(agent, Fault::WrongContext, context);
-            AgentReport { impedance, reliability_ppm, drift_ppm, state, context, ..AgentReport::unmeasured(agent) }
+            AgentReport {
+                impedance,
+                reliability_ppm,
+                drift_ppm,
+                state,
+                context,
+                ..AgentReport::unmeasured(agent)
+            }
         };
         agents.into_iter().map(report).collect()
     }
 
-    /// Records whether work outside an event succeeded. The outcome counts towards the agent's reliability.
+    /// Records whether work outside an event succeeded. The outcome counts towards the agent's
+    /// reliability.
     pub fn note_outcome(&self, agent: AgentId, is_success: bool) {
         self.0.shared.note_outcome(agent, is_success);
     }
@@ -200,8 +262,8 @@ impl ArrivalHandle {
         self.0.shared.counts()
     }
 
-    /// Notifies the thread that leases, coordinators or the roster changed. The thread also polls for such changes
-    /// every 500 ms.
+    /// Notifies the thread that leases, coordinators or the roster changed. The thread also polls
+    /// for such changes every 500 ms.
     pub fn nudge(&self) {
         // If the queue is full, the thread is awake and will refresh soon anyway.
         let _ = self.0.inputs.try_send(Input::Nudge);
@@ -213,10 +275,16 @@ impl ArrivalHandle {
         let _ = self.0.inputs.try_send(Input::Stop);
     }
 
-    /// Queues a frame from the "event" lane. `arrived_us` is its receive time on the wall clock. Does not block.
+    /// Queues a frame from the "event" lane. `arrived_us` is its receive time on the wall clock.
+    /// Does not block.
     pub fn deliver(&self, from: NodeId, arrived_us: i64, frame: Bytes) {
         let permit = self.0.frames.of(from).try_acquire(frame.len()).ok();
-        let input = permit.map(|permit| Input::Frame { from, arrived_us, frame, permit });
+        let input = permit.map(|permit| Input::Frame {
+            from,
+            arrived_us,
+            frame,
+            permit,
+        });
         if input.is_none_or(|input| self.0.inputs.try_send(input).is_err()) {
             self.0.shared.count("inputs_full");
             self.0.shared.metrics.count_drops("arrival", 1);
@@ -230,14 +298,21 @@ impl ArrivalHandle {
         Ok(())
     }
 
-    async fn ask<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> Input) -> Result<T, EventError> {
+    async fn ask<T>(
+        &self,
+        input: impl FnOnce(oneshot::Sender<T>) -> Input,
+    ) -> Result<T, EventError> {
         let (answer, answered) = oneshot::channel();
-        self.0.inputs.try_send(input(answer)).map_err(|_| EventError::Busy)?;
+        self.0
+            .inputs
+            .try_send(input(answer))
+            .map_err(|_| EventError::Busy)?;
         answered.await.map_err(|_| EventError::Busy)
     }
 }
 
-/// Returns a random seed, or zero if the OS has no randomness. A fixed seed still gives a valid sample.
+/// Returns a random seed, or zero if the OS has no randomness. A fixed seed still gives a valid
+/// sample.
 fn random_seed() -> u64 {
     let mut seed = [0_u8; 8];
     let _ = getrandom::fill(&mut seed);
@@ -246,8 +321,14 @@ fn random_seed() -> u64 {
 
 /// Forwards frames of the "event" lane to the arrival thread until `stop` is cancelled.
 ///
-/// Frames are timestamped here, on receipt, because clock estimation depends on their arrival times.
-pub async fn serve(handle: &ArrivalHandle, inbox: &mut Inbox, roster: &SharedRoster, stop: &CancellationToken) {
+/// Frames are timestamped here, on receipt, because clock estimation depends on their arrival
+/// times.
+pub async fn serve(
+    handle: &ArrivalHandle,
+    inbox: &mut Inbox,
+    roster: &SharedRoster,
+    stop: &CancellationToken,
+) {
     loop {
         let inbound = tokio::select! {
             () = stop.cancelled() => return,
@@ -259,11 +340,17 @@ pub async fn serve(handle: &ArrivalHandle, inbox: &mut Inbox, roster: &SharedRos
             handle.0.shared.count("over_quota");
             continue;
         }
-        // This version has only notices on this lane. The arrival thread drops those that it does not know.
+        // This version has only notices on this lane. The arrival thread drops those that it does
+        // not know.
         let is_notice = inbound.reply.is_none();
         // The body may share a much larger read buffer, which the frame budget would not count.
-        let frame =
-            inbound.decode(|body| if is_notice { Ok(Bytes::copy_from_slice(body)) } else { Err(Undecodable::Unknown) });
+        let frame = inbound.decode(|body| {
+            if is_notice {
+                Ok(Bytes::copy_from_slice(body))
+            } else {
+                Err(Undecodable::Unknown)
+            }
+        });
         let Some(frame) = frame else { continue };
         match roster.load().node_of(&inbound.peer) {
             Some(from) => handle.deliver(from, arrived_us, frame),
@@ -274,8 +361,13 @@ pub async fn serve(handle: &ArrivalHandle, inbox: &mut Inbox, roster: &SharedRos
 
 /// Reloads the event rules from the ledger after every final block, until `stop` is cancelled.
 ///
-/// The caller must notify `finals` on every final block, so that governance decisions take effect immediately.
-pub async fn follow_rules<T>(handle: &ArrivalHandle, finals: &mut watch::Receiver<T>, stop: &CancellationToken) {
+/// The caller must notify `finals` on every final block, so that governance decisions take effect
+/// immediately.
+pub async fn follow_rules<T>(
+    handle: &ArrivalHandle,
+    finals: &mut watch::Receiver<T>,
+    stop: &CancellationToken,
+) {
     loop {
         if let Err(error) = handle.refresh_rules() {
             tracing::warn!(%error, "failed to read event rules from the ledger");

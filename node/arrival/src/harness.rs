@@ -1,5 +1,5 @@
-//! Test harness for local test networks: records ground truth about releases and pauses, and injects faults into
-//! agents.
+//! Test harness for local test networks: records ground truth about releases and pauses, and
+//! injects faults into agents.
 //!
 //! The mesh protocol never reads the ground truth.
 
@@ -27,8 +27,8 @@ struct Records {
     faults: BTreeMap<AgentId, Fault>,
 }
 
-/// A pair of agent ids: the primary, and the agent that actually did the work. Both are needed because a primary and
-/// its standby may share a host but have separate clocks.
+/// A pair of agent ids: the primary, and the agent that actually did the work. Both are needed
+/// because a primary and its standby may share a host but have separate clocks.
 type SlotAgent = (AgentId, AgentId);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,7 +37,8 @@ struct GroundTruth {
     clock_error_us: Option<i64>,
 }
 
-/// Records the true timings of hosted agents. Clones share their records; a disabled harness records nothing.
+/// Records the true timings of hosted agents. Clones share their records; a disabled harness
+/// records nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Harness(Option<Arc<Mutex<Records>>>);
 
@@ -57,8 +58,8 @@ impl Harness {
         self.0.is_some()
     }
 
-    /// Records the error in the target time sent to `agent`. `clock_error_us` is positive if that time was late. `slot`
-    /// is the id of the primary.
+    /// Records the error in the target time sent to `agent`. `clock_error_us` is positive if that
+    /// time was late. `slot` is the id of the primary.
     pub fn note_target(&self, event: EventId, slot: AgentId, agent: AgentId, clock_error_us: i64) {
         if let Some(mut records) = self.lock()
             && let Some(truth) = records.truth(event, (slot, agent))
@@ -67,7 +68,8 @@ impl Harness {
         }
     }
 
-    /// Records that an agent finished its work in an event. If the agent releases twice, only the first release counts.
+    /// Records that an agent finished its work in an event. If the agent releases twice, only the
+    /// first release counts.
     pub fn note_record(&self, record: HarnessRecord) {
         if let Some(mut records) = self.lock()
             && let Some(truth) = records.truth(record.event, (record.slot, record.agent))
@@ -79,8 +81,11 @@ impl Harness {
 
     /// Records that a freeze or thaw reached this host's agents.
     pub fn note_pause(&self, row: PauseRow) {
-        let Some(mut records) = self.lock() else { return };
-        // One freeze or thaw command may be applied in several steps. Keep only the record of the last step.
+        let Some(mut records) = self.lock() else {
+            return;
+        };
+        // One freeze or thaw command may be applied in several steps. Keep only the record of the
+        // last step.
         records.pauses.retain(|known| known.freeze != row.freeze);
         if records.pauses.len() >= PAUSES_MAX {
             records.pauses.pop_front();
@@ -90,11 +95,18 @@ impl Harness {
 
     /// Returns the true release times of this node's agents, or `None` if the harness is disabled.
     ///
-    /// Agents that never released are omitted. An agent appears twice if both it and its standby released a result.
+    /// Agents that never released are omitted. An agent appears twice if both it and its standby
+    /// released a result.
     pub fn releases(&self, event: EventId) -> Option<Vec<ReleaseRow>> {
         let records = self.lock()?;
         let truths = records.events.get(&event);
-        Some(truths.into_iter().flatten().filter_map(|(_, truth)| truth.row()).collect())
+        Some(
+            truths
+                .into_iter()
+                .flatten()
+                .filter_map(|(_, truth)| truth.row())
+                .collect(),
+        )
     }
 
     /// Returns the recorded freezes and thaws, newest first, or `None` if the harness is disabled.
@@ -104,7 +116,9 @@ impl Harness {
 
     /// Injects a fault into an agent, or clears it if `fault` is `None`.
     pub fn set_fault(&self, agent: AgentId, fault: Option<Fault>) {
-        let Some(mut records) = self.lock() else { return };
+        let Some(mut records) = self.lock() else {
+            return;
+        };
         records.faults.remove(&agent);
         if let Some(fault) = fault
             && records.faults.len() < AGENTS_MAX
@@ -115,18 +129,24 @@ impl Harness {
 
     /// Returns whether this fault is injected into the agent.
     pub fn has(&self, agent: AgentId, fault: Fault) -> bool {
-        self.lock().is_some_and(|records| records.faults.get(&agent) == Some(&fault))
+        self.lock()
+            .is_some_and(|records| records.faults.get(&agent) == Some(&fault))
     }
 
     /// Returns whether this fault is injected into any agent.
     pub fn has_any(&self, fault: Fault) -> bool {
-        self.lock().is_some_and(|records| records.faults.values().any(|planted| *planted == fault))
+        self.lock()
+            .is_some_and(|records| records.faults.values().any(|planted| *planted == fault))
     }
 
-    /// Returns `truth`, or a wrong hash if the agent has this fault. All faulty agents return the same wrong hash, as
-    /// if colluding.
+    /// Returns `truth`, or a wrong hash if the agent has this fault. All faulty agents return the
+    /// same wrong hash, as if colluding.
     pub fn distort(&self, agent: AgentId, fault: Fault, truth: Hash) -> Hash {
-        if self.has(agent, fault) { Hash::of(truth.as_bytes()) } else { truth }
+        if self.has(agent, fault) {
+            Hash::of(truth.as_bytes())
+        } else {
+            truth
+        }
     }
 
     fn lock(&self) -> Option<MutexGuard<'_, Records>> {
@@ -135,7 +155,8 @@ impl Harness {
 }
 
 impl Records {
-    /// Returns the record for one agent's work in an event, or `None` if a new record would exceed [`AGENTS_MAX`].
+    /// Returns the record for one agent's work in an event, or `None` if a new record would exceed
+    /// [`AGENTS_MAX`].
     fn truth(&mut self, event: EventId, place: SlotAgent) -> Option<&mut GroundTruth> {
         if !self.events.contains_key(&event) {
             if self.events.len() >= EVENTS_MAX {
@@ -196,25 +217,41 @@ mod tests {
     fn release_row_has_release_and_clock_errors() {
         let harness = Harness::enabled();
         harness.note_target(event(1), AgentId(7), AgentId(7), -40);
-        assert_eq!(harness.releases(event(1)).unwrap().len(), 0, "a target is not a release");
+        assert_eq!(
+            harness.releases(event(1)).unwrap().len(),
+            0,
+            "a target is not a release"
+        );
         harness.note_record(record(event(1), Some(10_250)));
         let rows = harness.releases(event(1)).unwrap();
-        assert_eq!((rows[0].error_us, rows[0].armed_us, rows[0].clock_error_us), (250, Some(-1_000), Some(-40)));
+        assert_eq!(
+            (rows[0].error_us, rows[0].armed_us, rows[0].clock_error_us),
+            (250, Some(-1_000), Some(-40))
+        );
         harness.note_record(record(event(2), None));
-        assert!(harness.releases(event(2)).unwrap().is_empty(), "a conflict is not a release");
+        assert!(
+            harness.releases(event(2)).unwrap().is_empty(),
+            "a conflict is not a release"
+        );
     }
 
     #[test]
     fn primary_and_standby_have_separate_records() {
         let harness = Harness::enabled();
-        let standby = HarnessRecord { agent: AgentId(8), ..record(event(1), Some(10_090)) };
+        let standby = HarnessRecord {
+            agent: AgentId(8),
+            ..record(event(1), Some(10_090))
+        };
         harness.note_target(event(1), AgentId(7), AgentId(7), -40);
         harness.note_target(event(1), AgentId(7), AgentId(8), 60);
         for record in [record(event(1), Some(10_250)), standby] {
             harness.note_record(record);
         }
         let rows = harness.releases(event(1)).unwrap();
-        let truths: Vec<_> = rows.iter().map(|row| (row.agent.0, row.error_us, row.clock_error_us)).collect();
+        let truths: Vec<_> = rows
+            .iter()
+            .map(|row| (row.agent.0, row.error_us, row.clock_error_us))
+            .collect();
         assert_eq!(truths, [(7, 250, Some(-40)), (7, 90, Some(60))]);
     }
 
@@ -236,9 +273,19 @@ mod tests {
         let harness = Harness::enabled();
         for (order, paused) in [(1, 3), (2, 5), (1, 4)] {
             let order = Hash([order; 32]);
-            harness.note_pause(PauseRow { freeze: order, in_scope: 5, paused, paused_at_us: 9 });
+            harness.note_pause(PauseRow {
+                freeze: order,
+                in_scope: 5,
+                paused,
+                paused_at_us: 9,
+            });
         }
-        let paused: Vec<u64> = harness.pauses().unwrap().iter().map(|row| row.paused).collect();
+        let paused: Vec<u64> = harness
+            .pauses()
+            .unwrap()
+            .iter()
+            .map(|row| row.paused)
+            .collect();
         assert_eq!(paused, vec![4, 5]);
     }
 }

@@ -1,5 +1,5 @@
-//! The host role: runs this node's agents, releases their results at the target time T, and sends their answers to
-//! their cluster leads.
+//! The host role: runs this node's agents, releases their results at the target time T, and sends
+//! their answers to their cluster leads.
 
 mod actions;
 mod direct;
@@ -13,7 +13,9 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::harness::{Fault, PauseRow};
-use mesh30k_arrival_core::event::{AnswerBody, EventId, HostMessage, HostReply, MissReason, Strategy};
+use mesh30k_arrival_core::event::{
+    AnswerBody, EventId, HostMessage, HostReply, MissReason, Strategy,
+};
 use mesh30k_arrival_core::hosted::{Emulation, HostedAction, HostedAgent, HostedAgents};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::signing::ChainContext;
@@ -82,38 +84,73 @@ impl Host {
 
     /// Handles a roster change: adds and removes hosted agents to match the ledger.
     pub(super) fn on_moved(&mut self, context: &Context, now: &Now) {
-        let hosted = context.topology.roster().hosted_by(context.me).map(|agent| {
-            let class = agent.class;
-            let capabilities = agent.capabilities.0;
-            let cluster = agent.cluster;
-            (agent.id, HostedAgent { agent: agent.id, class, capabilities, cluster })
-        });
+        let hosted = context
+            .topology
+            .roster()
+            .hosted_by(context.me)
+            .map(|agent| {
+                let class = agent.class;
+                let capabilities = agent.capabilities.0;
+                let cluster = agent.cluster;
+                (
+                    agent.id,
+                    HostedAgent {
+                        agent: agent.id,
+                        class,
+                        capabilities,
+                        cluster,
+                    },
+                )
+            });
         let wanted: BTreeMap<AgentId, HostedAgent> = hosted.collect();
-        for gone in self.list.keys().filter(|agent| !wanted.contains_key(*agent)) {
+        for gone in self
+            .list
+            .keys()
+            .filter(|agent| !wanted.contains_key(*agent))
+        {
             self.agents.remove(*gone);
         }
         for spec in wanted.values() {
             self.agents.add(now.wall_us, *spec);
         }
         self.latencies.retain(wanted.keys().copied());
-        context.shared.metrics.agents.set(i64::try_from(wanted.len()).unwrap_or(i64::MAX));
+        context
+            .shared
+            .metrics
+            .agents
+            .set(i64::try_from(wanted.len()).unwrap_or(i64::MAX));
         self.list = wanted;
     }
 
     /// Pauses and resumes agents according to the active freezes and the safety policy.
     pub(super) fn apply_freezes(&mut self, context: &Context, now: &Now) {
-        let is_stopped =
-            |a: &&HostedAgent| context.freezes.is_stopped(a.agent, Capabilities(a.capabilities), a.cluster, now.mesh);
-        self.frozen = self.list.values().filter(is_stopped).map(|a| a.agent).collect();
+        let is_stopped = |a: &&HostedAgent| {
+            context
+                .freezes
+                .is_stopped(a.agent, Capabilities(a.capabilities), a.cluster, now.mesh)
+        };
+        self.frozen = self
+            .list
+            .values()
+            .filter(is_stopped)
+            .map(|a| a.agent)
+            .collect();
         self.stop_actions(context, now);
-        let change = self.agents.set_frozen(|agent, _| self.frozen.contains(&agent));
+        let change = self
+            .agents
+            .set_frozen(|agent, _| self.frozen.contains(&agent));
         if let Some((order, _)) = context.freezes.last_command
             && (change.paused > 0 || change.resumed > 0)
         {
             let paused = change.total_paused as u64;
             let in_scope = paused.max(change.resumed as u64);
             let paused_at_us = context.clock.now().wall_us;
-            context.shared.harness.note_pause(PauseRow { freeze: order, in_scope, paused, paused_at_us });
+            context.shared.harness.note_pause(PauseRow {
+                freeze: order,
+                in_scope,
+                paused,
+                paused_at_us,
+            });
         }
     }
 
@@ -129,31 +166,43 @@ impl Host {
 
     /// Returns the time of the next timer (wall clock).
     pub(super) fn next_wakeup_us(&self, context: &Context) -> Option<i64> {
-        [self.agents.next_wakeup_us(), self.quiet.next_us(), self.actions.next_wakeup_us(context)]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.agents.next_wakeup_us(),
+            self.quiet.next_us(),
+            self.actions.next_wakeup_us(context),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
-    /// Returns whether a quiet period is due. During this short period around the target time, the thread only releases
-    /// agents' results.
+    /// Returns whether a quiet period is due. During this short period around the target time, the
+    /// thread only releases agents' results.
     pub(super) fn is_quiet_due(&self, now_us: i64) -> bool {
         self.quiet.next_us().is_some_and(|at| at <= now_us)
     }
 
-    /// Runs a quiet period around the target time. The host releases agents' results, but sends their replies only
-    /// afterwards.
+    /// Runs a quiet period around the target time. The host releases agents' results, but sends
+    /// their replies only afterwards.
     ///
     /// Blocks until the period ends. Returns immediately if no quiet period is due.
     pub(super) fn release_around_target(&mut self, context: &mut Context) {
         let entered_us = context.clock.now().wall_us;
-        let Some(QuietPeriod { due_us, released_us, end_us }) = self.quiet.enter(entered_us) else {
+        let Some(QuietPeriod {
+            due_us,
+            released_us,
+            end_us,
+        }) = self.quiet.enter(entered_us)
+        else {
             return;
         };
         let length = time_between(entered_us, end_us);
         let mut due_us = due_us;
         let mut waiting = Vec::new();
-        for (end_us, mut pace) in [(released_us, WakePolicy::Uncontended), (end_us, WakePolicy::Late)] {
+        for (end_us, mut pace) in [
+            (released_us, WakePolicy::Uncontended),
+            (end_us, WakePolicy::Late),
+        ] {
             loop {
                 let now_us = context.clock.now().wall_us;
                 waiting.extend(self.agents.poll_around_target(now_us));
@@ -163,8 +212,13 @@ impl Host {
                     break;
                 }
                 pace = pace.woken(due_us, now_us);
-                let next_us = self.agents.next_around_target_us(pace.together_us()).unwrap_or(end_us);
-                due_us = next_us.max(now_us.saturating_add(pace.apart_us())).min(end_us);
+                let next_us = self
+                    .agents
+                    .next_around_target_us(pace.together_us())
+                    .unwrap_or(end_us);
+                due_us = next_us
+                    .max(now_us.saturating_add(pace.apart_us()))
+                    .min(end_us);
                 if let Some(program_us) = self.actions.next_wakeup_us(context) {
                     due_us = due_us.min(program_us);
                 }
@@ -181,11 +235,17 @@ impl Host {
                 HostedAction::Reply(reply) => self.send_reply(context, reply, &mut bundles),
                 HostedAction::Record(record) => {
                     let target_us = context.clock.now().wall_at(record.target);
-                    let is_action = self.staged.get(&record.event).is_some_and(|staged| staged.is_action);
+                    let is_action = self
+                        .staged
+                        .get(&record.event)
+                        .is_some_and(|staged| staged.is_action);
                     if let Some(released_us) = record.released_us
                         && is_action
                     {
-                        context.shared.metrics.observe_release(released_us.saturating_sub(target_us));
+                        context
+                            .shared
+                            .metrics
+                            .observe_release(released_us.saturating_sub(target_us));
                     }
                     context.shared.participation().on_record(&record, target_us);
                     context.shared.harness.note_record(record);
@@ -208,7 +268,13 @@ impl Host {
     ) -> Result<(), Refusal> {
         context.check_lead(from, cluster, tenure, now)?;
         let foreign = |named: ClusterId| {
-            if named == cluster { Ok(()) } else { Err(Refusal::NoRight { scope: Scope::Cluster(named) }) }
+            if named == cluster {
+                Ok(())
+            } else {
+                Err(Refusal::NoRight {
+                    scope: Scope::Cluster(named),
+                })
+            }
         };
         match message {
             HostMessage::Stage(signed) => context.check_event(signed, now)?,
@@ -235,7 +301,8 @@ impl Host {
     /// Passes an authorised message to the agents.
     fn apply(&mut self, context: &Context, now: &Now, message: &HostMessage) {
         self.note(context, now, message);
-        self.agents.set_mesh_offset_us(now.mesh.since_us(TimeUs(now.wall_us)));
+        self.agents
+            .set_mesh_offset_us(now.mesh.since_us(TimeUs(now.wall_us)));
         self.agents.on_message(now.wall_us, message);
         self.notify_programs(context, now, message);
         if let HostMessage::Stage(signed) = message
@@ -256,7 +323,10 @@ impl Host {
             let event = &signed.event;
             context.shared.expect(event.id, event.target, now.mesh);
             if event.is_action() {
-                context.shared.participation().on_announced(event.id, event.target, now.mesh);
+                context
+                    .shared
+                    .participation()
+                    .on_announced(event.id, event.target, now.mesh);
             }
             let question = Question::of(event);
             if event.strategy == Strategy::Hold {
@@ -278,7 +348,10 @@ impl Host {
             let target_us = staged.target.0;
             for entry in &prepare.entries {
                 if let Some(offset_us) = self.agents.true_offset_us(entry.agent, target_us) {
-                    let error_us = entry.target.0.saturating_sub(target_us.saturating_add(offset_us));
+                    let error_us = entry
+                        .target
+                        .0
+                        .saturating_sub(target_us.saturating_add(offset_us));
                     harness.note_target(prepare.event, entry.slot, entry.agent, error_us);
                 }
             }
@@ -302,15 +375,15 @@ impl Host {
         Ok(())
     }
 
-    /// Returns the holder of the cluster's newest known lease. The lease may come from the lease table or from an
-    /// incoming message.
+    /// Returns the holder of the cluster's newest known lease. The lease may come from the lease
+    /// table or from an incoming message.
     fn lead_of(&self, context: &Context, cluster: ClusterId) -> Option<NodeId> {
         let listed = context.view.lead(cluster, context.clock.now().mesh);
         self.claims.lead(cluster, listed)
     }
 
-    /// Sends a reply immediately if it answers a question. Otherwise batches the reply with other items for the same
-    /// cluster lead.
+    /// Sends a reply immediately if it answers a question. Otherwise batches the reply with other
+    /// items for the same cluster lead.
     fn send_reply(&mut self, context: &mut Context, reply: HostReply, bundles: &mut Bundles) {
         self.copy_to_orchestrators(&reply, bundles);
         let said = self.said(&context.shared, &reply);
@@ -324,14 +397,23 @@ impl Host {
         }
     }
 
-    /// Computes the agents' answers to event questions. Also records their processing times and whether they were late.
+    /// Computes the agents' answers to event questions. Also records their processing times and
+    /// whether they were late.
     fn said(&mut self, shared: &Shared, reply: &HostReply) -> Vec<EventAnswers> {
         let mut said: BTreeMap<EventId, BTreeMap<String, Vec<AgentId>>> = BTreeMap::new();
         for answer in &reply.answers {
-            let staged = answer.body.event().and_then(|event| self.staged.get(&event));
-            self.latencies.on_answer(answer, staged.is_some_and(|staged| staged.weightless));
+            let staged = answer
+                .body
+                .event()
+                .and_then(|event| self.staged.get(&event));
+            self.latencies
+                .on_answer(answer, staged.is_some_and(|staged| staged.weightless));
             // A program's outcome is recorded when its action ends.
-            if let AnswerBody::Released { late, is_running: false, .. } = answer.body
+            if let AnswerBody::Released {
+                late,
+                is_running: false,
+                ..
+            } = answer.body
                 && answer.agent == answer.slot
                 && staged.is_some_and(|staged| staged.is_action)
             {
@@ -342,24 +424,44 @@ impl Host {
                 && let Some(spec) = self.list.get(&answer.agent)
             {
                 let frozen = self.frozen.contains(&answer.agent);
-                let vacant =
-                    spec.is_attached() && !shared.programs.get().is_some_and(|all| all.is_connected(spec.agent));
-                let context = shared.harness.distort(spec.agent, Fault::WrongContext, self.context_hash);
+                let vacant = spec.is_attached()
+                    && !shared
+                        .programs
+                        .get()
+                        .is_some_and(|all| all.is_connected(spec.agent));
+                let context =
+                    shared
+                        .harness
+                        .distort(spec.agent, Fault::WrongContext, self.context_hash);
                 let question = match question {
-                    Question::Digest(truth) => {
-                        Question::Digest(shared.harness.distort(spec.agent, Fault::WrongOutput, truth))
-                    }
+                    Question::Digest(truth) => Question::Digest(shared.harness.distort(
+                        spec.agent,
+                        Fault::WrongOutput,
+                        truth,
+                    )),
                     other => other,
                 };
-                let known = AgentFacts { context, class: spec.class, frozen, vacant };
+                let known = AgentFacts {
+                    context,
+                    class: spec.class,
+                    frozen,
+                    vacant,
+                };
                 if let Some(text) = question.answer(&known) {
-                    said.entry(event).or_default().entry(text).or_default().push(answer.slot);
+                    said.entry(event)
+                        .or_default()
+                        .entry(text)
+                        .or_default()
+                        .push(answer.slot);
                 }
             }
         }
         let group = |(answer, slots)| AnswerGroup { answer, slots };
         said.into_iter()
-            .map(|(event, groups)| EventAnswers { event, groups: groups.into_iter().map(group).collect() })
+            .map(|(event, groups)| EventAnswers {
+                event,
+                groups: groups.into_iter().map(group).collect(),
+            })
             .collect()
     }
 
@@ -368,7 +470,14 @@ impl Host {
         let latencies = self.latencies.impedances().into_iter();
         let agents = latencies
             .map(|(agent, impedance)| {
-                (agent, (impedance, self.latencies.drift_ppm(agent), self.frozen.contains(&agent)))
+                (
+                    agent,
+                    (
+                        impedance,
+                        self.latencies.drift_ppm(agent),
+                        self.frozen.contains(&agent),
+                    ),
+                )
             })
             .collect();
         shared.set_measured(self.context_hash, agents);
@@ -381,20 +490,35 @@ impl Host {
 }
 
 /// Returns why an agent may neither act nor answer.
-fn stop_reason(context: &Context, frozen: &BTreeSet<AgentId>, agent: AgentId) -> Option<MissReason> {
+fn stop_reason(
+    context: &Context,
+    frozen: &BTreeSet<AgentId>,
+    agent: AgentId,
+) -> Option<MissReason> {
     if frozen.contains(&agent) {
         return Some(MissReason::Frozen);
     }
-    context.quarantined.contains(&agent).then_some(MissReason::Quarantined)
+    context
+        .quarantined
+        .contains(&agent)
+        .then_some(MissReason::Quarantined)
 }
 
 fn time_between(from_us: i64, to_us: i64) -> Duration {
     Duration::from_micros(to_us.saturating_sub(from_us).max(0).cast_unsigned())
 }
 
-/// Computes an agent's context hash from the chain and the current rules. Two hosts get the same hash if they have
-/// applied the same governance decisions. It leaves out canaries, so that sectors do not conflict while one runs.
+/// Computes an agent's context hash from the chain and the current rules. Two hosts get the same
+/// hash if they have applied the same governance decisions. It leaves out canaries, so that sectors
+/// do not conflict while one runs.
 pub(super) fn context_hash(chain: &ChainContext, rules: &Rules) -> Hash {
-    let params = [rules.params.arm_probability.to_le_bytes(), rules.params.hold_margin_us.to_le_bytes()].concat();
-    Hash::derive("mesh30k agent context v1", &[&encode(chain), &encode(&rules.operators), &params])
+    let params = [
+        rules.params.arm_probability.to_le_bytes(),
+        rules.params.hold_margin_us.to_le_bytes(),
+    ]
+    .concat();
+    Hash::derive(
+        "mesh30k agent context v1",
+        &[&encode(chain), &encode(&rules.operators), &params],
+    )
 }

@@ -1,5 +1,5 @@
-//! The cluster lead role: measures the agents of its clusters, sends each agent its prepare message early enough, and
-//! aggregates the hosts' replies.
+//! The cluster lead role: measures the agents of its clusters, sends each agent its prepare message
+//! early enough, and aggregates the hosts' replies.
 //!
 //! [`LeadMachine`] (in `node/arrival/core/src/event/lead`) computes each agent's lead time.
 
@@ -9,7 +9,8 @@ mod digests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_arrival_core::event::{
-    AgentAnswer, AnswerBody, DownMessage, EventId, HostMessage, HostReply, LeadAction, LeadMachine, UpMessage,
+    AgentAnswer, AnswerBody, DownMessage, EventId, HostMessage, HostReply, LeadAction, LeadMachine,
+    UpMessage,
 };
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope};
 use mesh30k_membership_core::lead::Tenure;
@@ -25,12 +26,13 @@ use super::refusal::Refusal;
 use super::view::Now;
 use super::wire::{Bundled, ClusterLeadTimes, EventAnswers, Message};
 
-/// A cluster's measurements are kept this long after its lease ends, because the node may regain the lease.
+/// A cluster's measurements are kept this long after its lease ends, because the node may regain
+/// the lease.
 const PARKED_US: i64 = 30_000_000;
 /// Maximum reports per message (about 16 KiB).
 pub(super) const REPORTS_MAX: usize = 32;
-/// Intervals for sending latency estimates to hosts. The first applies if any cluster is active, and the second if all
-/// are idle.
+/// Intervals for sending latency estimates to hosts. The first applies if any cluster is active,
+/// and the second if all are idle.
 const ESTIMATES_EVERY_US: i64 = 5_000_000;
 const ESTIMATES_IDLE_US: i64 = 15_000_000;
 
@@ -39,7 +41,8 @@ pub(super) struct Lead {
     clusters: BTreeMap<ClusterId, LedCluster>,
     /// Cumulative correction of this node's mesh time, as of the last check.
     corrected_us: i64,
-    /// Maps each coordinator to its pending lead-time reports. Flushed at the end of the current loop iteration.
+    /// Maps each coordinator to its pending lead-time reports. Flushed at the end of the current
+    /// loop iteration.
     reports: BTreeMap<NodeId, Vec<ClusterLeadTimes>>,
     /// Pending non-urgent messages to hosts. Flushed at the end of the current loop iteration.
     bundles: Bundles,
@@ -54,7 +57,8 @@ impl Lead {
     /// Shifts all stored measurements if this node's mesh time was adjusted since the last call.
     pub(super) fn follow_clock(&mut self, context: &Context) {
         let corrected_us = context.clock.now().corrected_us;
-        let by_us = corrected_us.saturating_sub(std::mem::replace(&mut self.corrected_us, corrected_us));
+        let by_us =
+            corrected_us.saturating_sub(std::mem::replace(&mut self.corrected_us, corrected_us));
         if by_us != 0 {
             for led in self.clusters.values_mut() {
                 led.machine_mut().correct_time(by_us);
@@ -62,7 +66,8 @@ impl Lead {
         }
     }
 
-    /// Updates the tracked clusters to match this node's leases. Returns `true` if a cluster was added or regained.
+    /// Updates the tracked clusters to match this node's leases. Returns `true` if a cluster was
+    /// added or regained.
     pub(super) fn refresh(&mut self, context: &Context, now: &Now, moved: bool) -> bool {
         let mut added = false;
         let topology = &context.topology;
@@ -78,35 +83,64 @@ impl Lead {
             }
         }
         self.clusters.retain(|cluster, led| {
-            let lapsed = led.parked_us.is_some_and(|since| now.wall_us.saturating_sub(since) > PARKED_US);
+            let lapsed = led
+                .parked_us
+                .is_some_and(|since| now.wall_us.saturating_sub(since) > PARKED_US);
             !lapsed && topology.has_agents(*cluster)
         });
         added
     }
 
-    fn hold(&mut self, context: &Context, now: &Now, cluster: ClusterId, tenure: Tenure, moved: bool) -> bool {
+    fn hold(
+        &mut self,
+        context: &Context,
+        now: &Now,
+        cluster: ClusterId,
+        tenure: Tenure,
+        moved: bool,
+    ) -> bool {
         let known = self.clusters.contains_key(&cluster);
-        let machine = || LeadMachine::new(cluster, context.rules.anchor, context.rules.params_in(cluster.sector));
-        let led = self.clusters.entry(cluster).or_insert_with(|| LedCluster::new(machine(), tenure));
+        let machine = || {
+            LeadMachine::new(
+                cluster,
+                context.rules.anchor,
+                context.rules.params_in(cluster.sector),
+            )
+        };
+        let led = self
+            .clusters
+            .entry(cluster)
+            .or_insert_with(|| LedCluster::new(machine(), tenure));
         let returned = led.parked_us.take().is_some();
         led.tenure = tenure;
         if !known || moved {
-            led.machine_mut().set_agents(now.mesh, &context.topology.agents_of(cluster));
+            led.machine_mut()
+                .set_agents(now.mesh, &context.topology.agents_of(cluster));
         }
         !known || returned
     }
 
-    /// Applies changed rules and sends new lead-time reports immediately, without waiting for the report timer.
+    /// Applies changed rules and sends new lead-time reports immediately, without waiting for the
+    /// report timer.
     pub(super) fn on_rules(&mut self, context: &mut Context, now: &Now) {
         for (cluster, led) in &mut self.clusters {
-            led.machine_mut().set_params(context.rules.params_in(cluster.sector));
+            led.machine_mut()
+                .set_params(context.rules.params_in(cluster.sector));
             led.machine_mut().set_anchor(context.rules.anchor);
         }
-        let report =
-            |(cluster, led): (_, &LedCluster)| (cluster, Box::new(led.machine().model().lead_time_report(now.mesh)));
+        let report = |(cluster, led): (_, &LedCluster)| {
+            (
+                cluster,
+                Box::new(led.machine().model().lead_time_report(now.mesh)),
+            )
+        };
         let reports: Vec<_> = self.held().map(report).collect();
         for (cluster, report) in reports {
-            self.act(context, cluster, vec![LeadAction::ToParent(UpMessage::LeadTimes(report))]);
+            self.act(
+                context,
+                cluster,
+                vec![LeadAction::ToParent(UpMessage::LeadTimes(report))],
+            );
         }
         self.send_reports(context);
     }
@@ -116,10 +150,16 @@ impl Lead {
         for (cluster, led) in &mut self.clusters {
             let out = context.topology.records_of(*cluster).filter(|agent| {
                 context.quarantined.contains(&agent.id)
-                    || context.freezes.is_stopped(agent.id, agent.capabilities, *cluster, now.mesh)
+                    || context
+                        .freezes
+                        .is_stopped(agent.id, agent.capabilities, *cluster, now.mesh)
             });
             let out: BTreeSet<AgentId> = out.map(|agent| agent.id).collect();
-            let quarantined = out.iter().copied().filter(|agent| context.quarantined.contains(agent)).collect();
+            let quarantined = out
+                .iter()
+                .copied()
+                .filter(|agent| context.quarantined.contains(agent))
+                .collect();
             led.machine_mut().set_quarantined(quarantined);
             led.machine_mut().set_frozen(out);
         }
@@ -132,7 +172,10 @@ impl Lead {
 
     /// Returns the clusters that this node currently leads.
     pub(super) fn held(&self) -> impl Iterator<Item = (ClusterId, &LedCluster)> {
-        self.clusters.iter().filter(|(_, led)| led.is_held()).map(|(cluster, led)| (*cluster, led))
+        self.clusters
+            .iter()
+            .filter(|(_, led)| led.is_held())
+            .map(|(cluster, led)| (*cluster, led))
     }
 
     /// Returns all tracked clusters, including those whose lease ended recently.
@@ -143,7 +186,9 @@ impl Lead {
     /// Runs a cluster's due timers. Returns `false` if none were due.
     pub(super) fn poll(&mut self, context: &mut Context, cluster: ClusterId) -> bool {
         let now = context.clock.now().mesh;
-        let Some(led) = self.clusters.get_mut(&cluster).filter(|led| led.is_held()) else { return false };
+        let Some(led) = self.clusters.get_mut(&cluster).filter(|led| led.is_held()) else {
+            return false;
+        };
         if led.next_wakeup().is_none_or(|at| at > now) {
             return false;
         }
@@ -153,7 +198,11 @@ impl Lead {
     }
 
     pub(super) fn next_wakeup(&mut self) -> Option<TimeUs> {
-        self.clusters.values_mut().filter(|led| led.is_held()).filter_map(LedCluster::next_wakeup).min()
+        self.clusters
+            .values_mut()
+            .filter(|led| led.is_held())
+            .filter_map(LedCluster::next_wakeup)
+            .min()
     }
 
     /// Flushes the pending messages of all clusters, batched per destination node.
@@ -166,8 +215,8 @@ impl Lead {
         self.send_reports(context);
     }
 
-    /// Records the actual send time of probes, which clock estimation needs. It is later than the poll time because
-    /// probes are batched.
+    /// Records the actual send time of probes, which clock estimation needs. It is later than the
+    /// poll time because probes are batched.
     fn note_probes(&mut self, now: TimeUs, items: &[Bundled]) {
         for item in items {
             if let Bundled::Probe { probe, .. } = item
@@ -184,14 +233,28 @@ impl Lead {
         if now.wall_us < self.next_estimates_us {
             return;
         }
-        let is_idle = self.clusters.values().all(|led| led.machine().is_idle(now.mesh));
-        let period_us = if is_idle { ESTIMATES_IDLE_US } else { ESTIMATES_EVERY_US };
+        let is_idle = self
+            .clusters
+            .values()
+            .all(|led| led.machine().is_idle(now.mesh));
+        let period_us = if is_idle {
+            ESTIMATES_IDLE_US
+        } else {
+            ESTIMATES_EVERY_US
+        };
         self.next_estimates_us = now.wall_us.saturating_add(period_us);
         for (cluster, led) in self.clusters.iter().filter(|(_, led)| led.is_held()) {
             let cluster = *cluster;
             let tenure = led.tenure;
             for (host, estimates) in led.estimates(now.mesh, &context.topology.agents_of(cluster)) {
-                self.bundles.push(host, Bundled::Estimates { cluster, tenure, estimates });
+                self.bundles.push(
+                    host,
+                    Bundled::Estimates {
+                        cluster,
+                        tenure,
+                        estimates,
+                    },
+                );
             }
         }
     }
@@ -200,13 +263,15 @@ impl Lead {
     fn send_reports(&mut self, context: &mut Context) {
         for (coordinator, reports) in std::mem::take(&mut self.reports) {
             for mut reports in chunks(reports, REPORTS_MAX) {
-                // The coordinator derives the hop delay from this timestamp. Set it just before sending, so that the
-                // delay excludes the time spent computing reports.
+                // The coordinator derives the hop delay from this timestamp. Set it just before
+                // sending, so that the delay excludes the time spent computing reports.
                 let sent_at = context.clock.now().mesh;
                 for led in &mut reports {
                     led.report.sent_at = sent_at;
                 }
-                context.transport.send(coordinator, Message::LeadTimes { reports });
+                context
+                    .transport
+                    .send(coordinator, Message::LeadTimes { reports });
             }
         }
     }
@@ -221,7 +286,11 @@ impl Lead {
         message: &DownMessage,
     ) -> Result<(), Refusal> {
         let scope = Scope::Cluster(cluster);
-        let led = self.clusters.get_mut(&cluster).filter(|led| led.is_held()).ok_or(Refusal::NotHere { scope })?;
+        let led = self
+            .clusters
+            .get_mut(&cluster)
+            .filter(|led| led.is_held())
+            .ok_or(Refusal::NotHere { scope })?;
         context.check_coordinator(from, cluster.sector)?;
         self.origins.check(context, now, from, scope, message)?;
         let actions = match message {
@@ -229,13 +298,16 @@ impl Lead {
                 self.digests.note(&prepare.event.event);
                 led.machine_mut().on_prepare(now.mesh, prepare)
             }
-            DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => led.machine_mut().on_cancel(*event),
+            DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => {
+                led.machine_mut().on_cancel(*event)
+            }
         };
         self.act(context, cluster, actions);
         Ok(())
     }
 
-    /// Handles answers from a host's agents. `arrived` is their receive time, which clock estimation uses.
+    /// Handles answers from a host's agents. `arrived` is their receive time, which clock
+    /// estimation uses.
     pub(super) fn on_reply(
         &mut self,
         context: &mut Context,
@@ -245,23 +317,40 @@ impl Lead {
         said: &[EventAnswers],
     ) -> Result<(), Refusal> {
         if reply.host != from {
-            return Err(Refusal::NotHost { node: from, host: reply.host });
+            return Err(Refusal::NotHost {
+                node: from,
+                host: reply.host,
+            });
         }
         let cluster = reply.cluster;
         let scope = Scope::Cluster(cluster);
-        let led = self.clusters.get_mut(&cluster).filter(|led| led.is_held()).ok_or(Refusal::NotHere { scope })?;
+        let led = self
+            .clusters
+            .get_mut(&cluster)
+            .filter(|led| led.is_held())
+            .ok_or(Refusal::NotHere { scope })?;
         let mut unclaimed = releases_by_event(reply);
         for said in said {
             // Each release is used once, so repeating an event cannot multiply the work.
             let releases = unclaimed.remove(&said.event).unwrap_or_default();
             let released = releases.len() as u64;
-            let total: u64 = said.groups.iter().map(|group| group.slots.len() as u64).sum();
+            let total: u64 = said
+                .groups
+                .iter()
+                .map(|group| group.slots.len() as u64)
+                .sum();
             if total > released {
-                return Err(Refusal::Answers { event: said.event, said: total, released });
+                return Err(Refusal::Answers {
+                    event: said.event,
+                    said: total,
+                    released,
+                });
             }
-            // Record the answers before passing the reply to the state machine, which may emit its summary immediately.
+            // Record the answers before passing the reply to the state machine, which may emit its
+            // summary immediately.
             let is_member = |slot: AgentId| {
-                context.topology.cluster_of(slot) == Some(cluster) && !context.quarantined.contains(&slot)
+                context.topology.cluster_of(slot) == Some(cluster)
+                    && !context.quarantined.contains(&slot)
             };
             let valid = self.digests.filter_valid(context, from, &releases, said);
             if led.machine().is_in_progress(said.event) {
@@ -277,51 +366,81 @@ impl Lead {
 
     fn act(&mut self, context: &mut Context, cluster: ClusterId, actions: Vec<LeadAction>) {
         let scope = Scope::Cluster(cluster);
-        let Some(led) = self.clusters.get_mut(&cluster) else { return };
+        let Some(led) = self.clusters.get_mut(&cluster) else {
+            return;
+        };
         let tenure = led.tenure;
         for action in actions {
             match action {
-                LeadAction::ToHost { host, message: HostMessage::Probe(probe) } => {
+                LeadAction::ToHost {
+                    host,
+                    message: HostMessage::Probe(probe),
+                } => {
                     self.bundles.push(host, Bundled::Probe { tenure, probe });
                 }
                 LeadAction::ToHost { host, message } => {
-                    context.transport.send(host, Message::Host { cluster, tenure, message });
+                    context.transport.send(
+                        host,
+                        Message::Host {
+                            cluster,
+                            tenure,
+                            message,
+                        },
+                    );
                 }
                 LeadAction::ToParent(UpMessage::LeadTimes(report)) => {
                     led.agents = report.machines_up();
                     led.warm = report.warm;
                     match context.view.coordinator(cluster.sector) {
                         Some(coordinator) => {
-                            self.reports.entry(coordinator).or_default().push(ClusterLeadTimes { tenure, report });
+                            self.reports
+                                .entry(coordinator)
+                                .or_default()
+                                .push(ClusterLeadTimes { tenure, report });
                         }
                         None => context.shared.count("no_parent"),
                     }
                 }
                 LeadAction::ToParent(message) => {
-                    let Some(event) = message.event() else { continue };
+                    let Some(event) = message.event() else {
+                        continue;
+                    };
                     let origin = self.origins.of(event, scope);
                     let answers = self.answers.sum(event, scope).to_wire();
-                    let up = Message::Up { tenure: Some(tenure), message, answers };
-                    context.transport.send_up(origin.or_else(|| context.view.coordinator(cluster.sector)), up);
+                    let up = Message::Up {
+                        tenure: Some(tenure),
+                        message,
+                        answers,
+                    };
+                    context.transport.send_up(
+                        origin.or_else(|| context.view.coordinator(cluster.sector)),
+                        up,
+                    );
                 }
             }
         }
     }
 
-    /// Returns the number of live non-human agents in this node's clusters, and how many of them have a measured
-    /// latency.
+    /// Returns the number of live non-human agents in this node's clusters, and how many of them
+    /// have a measured latency.
     pub(super) fn measured_agents(&self) -> (u32, u32) {
-        self.held().fold((0, 0), |(all, warm), (_, led)| (all + led.agents, warm + led.warm))
+        self.held().fold((0, 0), |(all, warm), (_, led)| {
+            (all + led.agents, warm + led.warm)
+        })
     }
 
     /// Returns the agents in this node's clusters whose calibration is locked.
     pub(super) fn locked_agents(&self) -> Vec<AgentId> {
-        self.held().flat_map(|(_, led)| led.machine().model().locked_agents()).collect()
+        self.held()
+            .flat_map(|(_, led)| led.machine().model().locked_agents())
+            .collect()
     }
 
     /// Returns the fault counters of the clusters' state machines, by kind.
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        self.clusters.values().flat_map(|led| led.machine().counters().rows())
+        self.clusters
+            .values()
+            .flat_map(|led| led.machine().counters().rows())
     }
 }
 

@@ -1,7 +1,8 @@
 //! The arrival thread: runs a node's roles in synchronised events.
 //!
-//! An event makes many agents act at the same instant, the target time T, although their network delays and processing
-//! times differ. `docs/concepts/arrival-synchronisation.md` explains the algorithms.
+//! An event makes many agents act at the same instant, the target time T, although their network
+//! delays and processing times differ. `docs/concepts/arrival-synchronisation.md` explains the
+//! algorithms.
 //!
 //! # Data flow
 //!
@@ -12,20 +13,21 @@
 //!
 //! Summaries travel back up the same tree.
 //!
-//! A node may have all of these roles at once. The `router` dispatches each message to its role, and messages that a
-//! node sends to itself go through a local queue in the same loop.
+//! A node may have all of these roles at once. The `router` dispatches each message to its role,
+//! and messages that a node sends to itself go through a local queue in the same loop.
 //!
 //! # Main types
 //!
-//! [`start`] spawns the thread from [`ArrivalParts`] and returns an [`ArrivalHandle`]. [`serve`] feeds it network
-//! frames, and [`follow_rules`] feeds it the ledger's rules. [`MeshView`], [`Link`] and [`Programs`] are its interfaces
-//! to the rest of the node.
+//! [`start`] spawns the thread from [`ArrivalParts`] and returns an [`ArrivalHandle`]. [`serve`]
+//! feeds it network frames, and [`follow_rules`] feeds it the ledger's rules. [`MeshView`],
+//! [`Link`] and [`Programs`] are its interfaces to the rest of the node.
 //!
 //! # Design
 //!
-//! Events need finer timers than an async runtime offers, so all roles run on one dedicated thread that sleeps until
-//! the next timer or frame. The roles perform the I/O. The sans-IO state machines in [`mesh30k_arrival_core::event`] and
-//! [`mesh30k_arrival_core::hosted`] decide what to send and when.
+//! Events need finer timers than an async runtime offers, so all roles run on one dedicated thread
+//! that sleeps until the next timer or frame. The roles perform the I/O. The sans-IO state machines
+//! in [`mesh30k_arrival_core::event`] and [`mesh30k_arrival_core::hosted`] decide what to send and
+//! when.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
@@ -129,13 +131,29 @@ pub enum ArrivalError {
 /// Starts the arrival thread. Run [`serve`] and [`follow_rules`] to supply its input.
 pub fn start(parts: ArrivalParts) -> Result<ArrivalHandle, ArrivalError> {
     let rules = (parts.rules)()?;
-    let shared = Arc::new(Shared::new(parts.clock, rules, parts.harness, parts.metrics));
+    let shared = Arc::new(Shared::new(
+        parts.clock,
+        rules,
+        parts.harness,
+        parts.metrics,
+    ));
     let mut counter = [0_u8; 4];
     // Without randomness the counter starts at 0. Message ids still increase with time.
     let _ = getrandom::fill(&mut counter);
-    let codec = MessageCodec::new(parts.context, parts.me, (*(parts.key)()).clone(), u32::from_le_bytes(counter));
+    let codec = MessageCodec::new(
+        parts.context,
+        parts.me,
+        (*(parts.key)()).clone(),
+        u32::from_le_bytes(counter),
+    );
     let transport = Transport::new(parts.me, parts.link, codec, parts.key, shared.clone());
-    let context = Context::new(parts.context, parts.roster, parts.view, transport, shared.clone());
+    let context = Context::new(
+        parts.context,
+        parts.roster,
+        parts.view,
+        transport,
+        shared.clone(),
+    );
     let agents = HostedAgents::new(parts.me, parts.environment);
     let (inputs, waiting) = mailbox(INPUTS_MAX);
     critical_thread("arrival", move |running| {

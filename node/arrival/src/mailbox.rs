@@ -1,9 +1,9 @@
 //! A bounded channel to the arrival thread that avoids priority inversion.
 //!
-//! The standard library's channel wakes its receiver while holding a lock. The arrival thread has a higher priority
-//! than its senders, so it can preempt the sender and then block on that lock. On a busy machine, the sender must then
-//! wait for the CPU. With 100 nodes on two cores, this stalled all releases for up to 200 ms. This channel releases the
-//! lock before it wakes the receiver.
+//! The standard library's channel wakes its receiver while holding a lock. The arrival thread has a
+//! higher priority than its senders, so it can preempt the sender and then block on that lock. On a
+//! busy machine, the sender must then wait for the CPU. With 100 nodes on two cores, this stalled
+//! all releases for up to 200 ms. This channel releases the lock before it wakes the receiver.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -56,8 +56,15 @@ pub(super) enum RecvError {
 
 /// Creates a channel that holds at most `limit` items.
 pub(super) fn mailbox<T>(limit: usize) -> (Sender<T>, Receiver<T>) {
-    let queue = Mutex::new(Queue { waiting: VecDeque::new(), is_closed: false });
-    let mailbox = Arc::new(Mailbox { queue, receiver: OnceLock::new(), limit });
+    let queue = Mutex::new(Queue {
+        waiting: VecDeque::new(),
+        is_closed: false,
+    });
+    let mailbox = Arc::new(Mailbox {
+        queue,
+        receiver: OnceLock::new(),
+        limit,
+    });
     (Sender(mailbox.clone()), Receiver(mailbox))
 }
 
@@ -84,8 +91,8 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// Receives the next item, waiting up to `timeout`. May return early without an item. Must always be called from
-    /// the same thread.
+    /// Receives the next item, waiting up to `timeout`. May return early without an item. Must
+    /// always be called from the same thread.
     pub(super) fn receive(&self, timeout: Duration) -> Result<T, RecvError> {
         self.0.receiver.get_or_init(thread::current);
         match self.next() {
@@ -99,7 +106,11 @@ impl<T> Receiver<T> {
 
     fn next(&self) -> Result<T, RecvError> {
         let mut queue = self.0.queue();
-        let nothing = if queue.is_closed { RecvError::Closed } else { RecvError::Empty };
+        let nothing = if queue.is_closed {
+            RecvError::Closed
+        } else {
+            RecvError::Empty
+        };
         queue.waiting.pop_front().ok_or(nothing)
     }
 
@@ -129,11 +140,27 @@ mod tests {
     #[test]
     fn delivers_in_order_up_to_capacity() {
         let (sender, receiver) = mailbox(3);
-        assert_eq!([1, 2, 3, 4].map(|item| sender.try_send(item)), [Ok(()), Ok(()), Ok(()), Err(SendError)]);
-        assert_eq!((receiver.receive(LONG), receiver.try_receive()), (Ok(1), Some(2)));
+        assert_eq!(
+            [1, 2, 3, 4].map(|item| sender.try_send(item)),
+            [Ok(()), Ok(()), Ok(()), Err(SendError)]
+        );
+        assert_eq!(
+            (receiver.receive(LONG), receiver.try_receive()),
+            (Ok(1), Some(2))
+        );
         assert_eq!(sender.try_send(5), Ok(()));
-        assert_eq!([receiver.try_receive(), receiver.try_receive(), receiver.try_receive()], [Some(3), Some(5), None]);
-        assert_eq!(receiver.receive(Duration::from_millis(1)), Err(RecvError::Empty));
+        assert_eq!(
+            [
+                receiver.try_receive(),
+                receiver.try_receive(),
+                receiver.try_receive()
+            ],
+            [Some(3), Some(5), None]
+        );
+        assert_eq!(
+            receiver.receive(Duration::from_millis(1)),
+            Err(RecvError::Empty)
+        );
     }
 
     #[test]
@@ -165,6 +192,9 @@ mod tests {
         let item = Arc::new(());
         assert_eq!(sender.try_send(item.clone()), Ok(()));
         drop(receiver);
-        assert_eq!((sender.try_send(item.clone()), Arc::strong_count(&item)), (Err(SendError), 1));
+        assert_eq!(
+            (sender.try_send(item.clone()), Arc::strong_count(&item)),
+            (Err(SendError), 1)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The orchestrator role: starts events, sends them to the sector coordinators, and aggregates the results.
+//! The orchestrator role: starts events, sends them to the sector coordinators, and aggregates the
+//! results.
 
 mod plan;
 mod preparation;
@@ -9,9 +10,9 @@ mod subscriptions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_arrival_core::event::{
-    AgentLink, AggregatedAck, ArrivalParams, ClassSet, DownMessage, Event, EventId, HostReply, InvalidEvent,
-    MAX_AHEAD_US, MAX_DIRECT_HOSTS, MAX_RUNS, ParentAction, ParentMachine, Prepare, Reach, SignedEvent, Stage,
-    Strategy, UpMessage, is_decided,
+    AgentLink, AggregatedAck, ArrivalParams, ClassSet, DownMessage, Event, EventId, HostReply,
+    InvalidEvent, MAX_AHEAD_US, MAX_DIRECT_HOSTS, MAX_RUNS, ParentAction, ParentMachine, Prepare,
+    Reach, SignedEvent, Stage, Strategy, UpMessage, is_decided,
 };
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
 use mesh30k_membership_core::health::{Demand, Restricted};
@@ -34,14 +35,14 @@ use super::wire::{AnswerCount, Message};
 
 /// Timeout for the first reports from newly subscribed sectors.
 const WAIT_US: i64 = 2_000_000;
-/// Shorter timeout, used once at least one sector has reported. One report is enough for a plan, and the other sectors'
-/// coordinators may be dead.
+/// Shorter timeout, used once at least one sector has reported. One report is enough for a plan,
+/// and the other sectors' coordinators may be dead.
 const PARTIAL_WAIT_US: i64 = 400_000;
 /// Maximum number of waiting plan and start requests.
 const WAITING_MAX: usize = 64;
-/// Maximum age of the target time for `Strategy::AtOnce`, which uses the planning time as its target time. Session
-/// expiry is checked against the target time. Without this limit, an expired session could therefore sign backdated
-/// events.
+/// Maximum age of the target time for `Strategy::AtOnce`, which uses the planning time as its
+/// target time. Session expiry is checked against the target time. Without this limit, an expired
+/// session could therefore sign backdated events.
 const AT_ONCE_AGE_MAX_US: i64 = 5_000_000;
 
 pub(super) struct Orchestrator {
@@ -85,7 +86,9 @@ impl Orchestrator {
     pub(super) fn watch(&mut self, context: &mut Context, now: &Now) {
         let sectors = self.subscriptions.refresh(context, now);
         self.planners.retain(|sector, _| sectors.contains(sector));
-        self.mesh.retain_children(|child| matches!(child, Scope::Sector(sector) if sectors.contains(&sector)));
+        self.mesh.retain_children(
+            |child| matches!(child, Scope::Sector(sector) if sectors.contains(&sector)),
+        );
         for sector in sectors {
             let planner = || ParentMachine::new(Scope::Global, context.rules.params_in(sector));
             self.planners.entry(sector).or_insert_with(planner);
@@ -99,11 +102,14 @@ impl Orchestrator {
         self.watch(context, &now);
     }
 
-    /// Queues a plan or start request. The request runs once all affected sectors have reported. After a timeout, it
-    /// runs with the reports that are available.
+    /// Queues a plan or start request. The request runs once all affected sectors have reported.
+    /// After a timeout, it runs with the reports that are available.
     pub(super) fn ask(&mut self, context: &mut Context, ask: OrchestratorRequest) {
         if self.waiting.len() >= WAITING_MAX {
-            debug!(limit = WAITING_MAX, "event refused: too many requests are waiting");
+            debug!(
+                limit = WAITING_MAX,
+                "event refused: too many requests are waiting"
+            );
             return ask.refuse(EventError::Busy);
         }
         self.waiting.push((context.clock.now().wall_us, ask));
@@ -118,7 +124,10 @@ impl Orchestrator {
         let now = context.clock.now();
         for (since_us, ask) in std::mem::take(&mut self.waiting) {
             if self.wait_ends_us(context, since_us, &ask) <= now.wall_us {
-                debug!(waited_us = now.wall_us.saturating_sub(since_us), "stopped waiting for lead-time reports");
+                debug!(
+                    waited_us = now.wall_us.saturating_sub(since_us),
+                    "stopped waiting for lead-time reports"
+                );
                 self.subscriptions.give_up(now.wall_us);
             } else if !self.has_reports_for(context, &ask, &now) {
                 self.waiting.push((since_us, ask));
@@ -147,17 +156,25 @@ impl Orchestrator {
 
     /// Returns the earliest deadline of the waiting requests (wall clock).
     pub(super) fn next_answer_us(&self, context: &Context) -> Option<i64> {
-        self.waiting.iter().map(|(since_us, ask)| self.wait_ends_us(context, *since_us, ask)).min()
+        self.waiting
+            .iter()
+            .map(|(since_us, ask)| self.wait_ends_us(context, *since_us, ask))
+            .min()
     }
 
-    /// Returns a request's deadline. After the deadline, the request runs without the missing reports.
+    /// Returns a request's deadline. After the deadline, the request runs without the missing
+    /// reports.
     fn wait_ends_us(&self, context: &Context, since_us: i64, ask: &OrchestratorRequest) -> i64 {
-        let can_plan = needed_sectors(context, ask).iter().any(|sector| self.subscriptions.is_fresh(*sector, since_us));
+        let can_plan = needed_sectors(context, ask)
+            .iter()
+            .any(|sector| self.subscriptions.is_fresh(*sector, since_us));
         since_us.saturating_add(if can_plan { PARTIAL_WAIT_US } else { WAIT_US })
     }
 
     fn has_reports_for(&self, context: &Context, ask: &OrchestratorRequest, now: &Now) -> bool {
-        needed_sectors(context, ask).iter().all(|sector| !self.subscriptions.awaits(*sector, now.wall_us))
+        needed_sectors(context, ask)
+            .iter()
+            .all(|sector| !self.subscriptions.awaits(*sector, now.wall_us))
     }
 
     /// Validates an event, counts its enrolled agents, and sends it to the coordinators.
@@ -200,32 +217,47 @@ impl Orchestrator {
         }
         let programs = direct_programs(context, &event.event)?;
         let target = event.event.target;
-        let entry = ReportEntry::new(&event.event, &enrolled, context.topology.selected(&event.event));
+        let entry = ReportEntry::new(
+            &event.event,
+            &enrolled,
+            context.topology.selected(&event.event),
+        );
         debug!(agents, at = %target, lead_us = target.since_us(now.mesh), "event started");
         context.shared.open_report(id, entry, now.mesh);
         context.shared.metrics.cascades.inc();
-        let prepare = Prepare { deadline: event.event.deadline, event, sent_at: now.mesh };
+        let prepare = Prepare {
+            deadline: event.event.deadline,
+            event,
+            sent_at: now.mesh,
+        };
         let mut actions = self.mesh.on_prepare(now.mesh, &prepare, &enrolments);
         actions.extend(self.mesh.open_direct(now.mesh, id, &programs));
         self.act(context, actions);
         Ok(id)
     }
 
-    /// Checks the limits on concurrent events. To detect duplicates, the node remembers every event until it expires.
-    /// New events are refused while that store is full.
+    /// Checks the limits on concurrent events. To detect duplicates, the node remembers every event
+    /// until it expires. New events are refused while that store is full.
     fn check_capacity(&self, context: &Context, now: &Now) -> Result<(), EventError> {
         let under_way = self.mesh.active();
         if under_way >= MAX_RUNS {
-            return Err(EventError::TooMany { under_way, limit: MAX_RUNS });
+            return Err(EventError::TooMany {
+                under_way,
+                limit: MAX_RUNS,
+            });
         }
         if context.shared.has_capacity(now.mesh) {
             Ok(())
         } else {
-            Err(EventError::TooMany { under_way: REPORTS_MAX, limit: REPORTS_MAX })
+            Err(EventError::TooMany {
+                under_way: REPORTS_MAX,
+                limit: REPORTS_MAX,
+            })
         }
     }
 
-    /// Cancels an event started on this node. Returns `false` if the event is unknown or can no longer be cancelled.
+    /// Cancels an event started on this node. Returns `false` if the event is unknown or can no
+    /// longer be cancelled.
     pub(super) fn cancel(&mut self, context: &mut Context, event: EventId) -> bool {
         let now = context.clock.now().mesh;
         let mut stopped = false;
@@ -243,8 +275,8 @@ impl Orchestrator {
         stopped
     }
 
-    /// Handles a message from a sector's coordinator. A former coordinator may still report on the events that it was
-    /// sent.
+    /// Handles a message from a sector's coordinator. A former coordinator may still report on the
+    /// events that it was sent.
     pub(super) fn on_up(
         &mut self,
         context: &mut Context,
@@ -258,7 +290,11 @@ impl Orchestrator {
             UpMessage::LeadTimes(report) => {
                 context.check_coordinator(from, sector)?;
                 if let Some(planner) = self.planners.get_mut(&sector)
-                    && self.subscriptions.on_report(sector, report.agents(ClassSet::ALL), now.wall_us)
+                    && self.subscriptions.on_report(
+                        sector,
+                        report.agents(ClassSet::ALL),
+                        now.wall_us,
+                    )
                 {
                     planner.on_lead_times(now.mesh, (*report).clone());
                     self.mesh.on_lead_times(now.mesh, *report);
@@ -287,7 +323,10 @@ impl Orchestrator {
         reply: &HostReply,
     ) -> Result<(), Refusal> {
         if reply.host != from {
-            return Err(Refusal::NotHost { node: from, host: reply.host });
+            return Err(Refusal::NotHost {
+                node: from,
+                host: reply.host,
+            });
         }
         let actions = self.mesh.on_direct_reply(now.mesh, reply);
         self.act(context, actions);
@@ -309,7 +348,9 @@ impl Orchestrator {
         if counts.drop_foreign_outcomes(|agent| context.topology.cluster_of(agent)) {
             context.shared.count("foreign_agent");
         }
-        if self.mesh.is_in_progress(counts.event) && !self.answers.note(Scope::Global, counts, answers) {
+        if self.mesh.is_in_progress(counts.event)
+            && !self.answers.note(Scope::Global, counts, answers)
+        {
             context.shared.count("answers");
         }
         Ok(())
@@ -331,16 +372,23 @@ impl Orchestrator {
     fn act(&mut self, context: &mut Context, actions: Vec<ParentAction>) {
         for action in actions {
             match action {
-                ParentAction::ToChild { child, message } if context.is_blocked_by_breaker(child, &message) => {
+                ParentAction::ToChild { child, message }
+                    if context.is_blocked_by_breaker(child, &message) =>
+                {
                     context.shared.count("breaker")
                 }
-                ParentAction::ToChild { child: Scope::Sector(sector), message } => {
+                ParentAction::ToChild {
+                    child: Scope::Sector(sector),
+                    message,
+                } => {
                     self.dispatch(context, sector, message);
                 }
                 ParentAction::ToChild { .. } | ParentAction::ToParent(UpMessage::LeadTimes(_)) => {
                     context.shared.count("no_child");
                 }
-                ParentAction::ToHost { host, order } => context.transport.send(host, Message::Direct(order)),
+                ParentAction::ToHost { host, order } => {
+                    context.transport.send(host, Message::Direct(order))
+                }
                 ParentAction::BelowMinimum { event, shortfall } => {
                     context.shared.forget(event);
                     context.shared.update_report(event, |entry| {
@@ -371,8 +419,14 @@ impl Orchestrator {
         let answers = self.answers.sum(counts.event, Scope::Global).ranked();
         context.shared.update_report(counts.event, |entry| {
             entry.answers = answers;
-            let involved = counts.tally.outcomes.iter().filter(|outcome| outcome.stage > Stage::Selected);
-            entry.add_latecomers(involved.filter_map(|outcome| context.topology.roster().agents.get(&outcome.agent)));
+            let involved = counts
+                .tally
+                .outcomes
+                .iter()
+                .filter(|outcome| outcome.stage > Stage::Selected);
+            entry.add_latecomers(
+                involved.filter_map(|outcome| context.topology.roster().agents.get(&outcome.agent)),
+            );
             entry.record(counts, is_provisional);
         });
     }
@@ -382,8 +436,8 @@ impl Orchestrator {
             DownMessage::Prepare(prepare) => prepare.event.event.id,
             DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => *event,
         };
-        // A cancellation must go to the coordinator that received the event, even if the sector now has a different
-        // one.
+        // A cancellation must go to the coordinator that received the event, even if the sector now
+        // has a different one.
         let went = self.routes.get(&(event, sector)).copied();
         let Some(coordinator) = went.or_else(|| context.view.coordinator(sector)) else {
             let _span = event.span().entered();
@@ -392,16 +446,27 @@ impl Orchestrator {
             return;
         };
         self.routes.insert_first((event, sector), coordinator);
-        context.transport.send(coordinator, Message::Down { child: Scope::Sector(sector), message });
+        context.transport.send(
+            coordinator,
+            Message::Down {
+                child: Scope::Sector(sector),
+                message,
+            },
+        );
     }
 
     /// Returns the progress of latency measurement in the subscribed sectors.
     pub(super) fn warm_up(&self, context: &Context, now: &Now) -> WarmUp {
         let report = self.mesh.lead_time_report(now.mesh);
-        let known_sectors = u32::try_from(context.topology.roster().sectors.len()).unwrap_or(u32::MAX);
+        let known_sectors =
+            u32::try_from(context.topology.roster().sectors.len()).unwrap_or(u32::MAX);
         WarmUp {
             // An agent counts as live until a cluster lead reports it as down.
-            mesh: self.subscriptions.machines().max(report.agents(ClassSet::MACHINES)).saturating_sub(report.down),
+            mesh: self
+                .subscriptions
+                .machines()
+                .max(report.agents(ClassSet::MACHINES))
+                .saturating_sub(report.down),
             mesh_warm: report.warm,
             locked: report.locked,
             sectors: self.subscriptions.reporting(),
@@ -417,19 +482,28 @@ impl Orchestrator {
     }
 }
 
-/// Returns the attached agents whose hosts get the event directly. Circuit breakers apply as in the tree.
+/// Returns the attached agents whose hosts get the event directly. Circuit breakers apply as in the
+/// tree.
 fn direct_programs(context: &Context, event: &Event) -> Result<Vec<AgentLink>, InvalidEvent> {
     if event.orchestrator.is_none() || event.reach != Reach::Agents {
         return Ok(Vec::new());
     }
     let health = context.view.health();
     let selected = context.topology.selected(event);
-    let routed = selected.filter(|agent| health.route(Scope::Cluster(agent.cluster), event.id.random_bits()).is_ok());
+    let routed = selected.filter(|agent| {
+        health
+            .route(Scope::Cluster(agent.cluster), event.id.random_bits())
+            .is_ok()
+    });
     let programs: Vec<_> = routed.map(link_of).filter(AgentLink::is_attached).collect();
     let hosts: BTreeSet<_> = programs.iter().map(|program| program.host).collect();
     if hosts.len() > MAX_DIRECT_HOSTS {
         let field = "number of hosts that the orchestrator contacts";
-        return Err(InvalidEvent::Limit { field, value: hosts.len() as u64, limit: MAX_DIRECT_HOSTS as u64 });
+        return Err(InvalidEvent::Limit {
+            field,
+            value: hosts.len() as u64,
+            limit: MAX_DIRECT_HOSTS as u64,
+        });
     }
     Ok(programs)
 }
@@ -439,26 +513,40 @@ fn needed_sectors(context: &Context, ask: &OrchestratorRequest) -> Vec<SectorId>
     let topology = &context.topology;
     let only = match ask {
         OrchestratorRequest::Plan(plan, _) => plan.request.sector,
-        OrchestratorRequest::Start(event, Admission::InTime, _) if needs_lead_time(&event.event) => {
+        OrchestratorRequest::Start(event, Admission::InTime, _)
+            if needs_lead_time(&event.event) =>
+        {
             topology.sector_of(&event.event)
         }
         OrchestratorRequest::Start(..) => return Vec::new(),
     };
-    topology.roster().sectors.keys().copied().filter(|sector| only.is_none_or(|one| one == *sector)).collect()
+    topology
+        .roster()
+        .sectors
+        .keys()
+        .copied()
+        .filter(|sector| only.is_none_or(|one| one == *sector))
+        .collect()
 }
 
-/// Returns whether an event needs lead time. It needs none if it stops above the agent level or uses
-/// `Strategy::AtOnce`.
+/// Returns whether an event needs lead time. It needs none if it stops above the agent level or
+/// uses `Strategy::AtOnce`.
 fn needs_lead_time(event: &Event) -> bool {
     event.reach == Reach::Agents && event.strategy != Strategy::AtOnce
 }
 
-/// Checks that the operating mode allows the event and that the circuit breakers let it reach at least one agent.
+/// Checks that the operating mode allows the event and that the circuit breakers let it reach at
+/// least one agent.
 fn check_health(context: &Context, signed: &SignedEvent, agents: u64) -> Result<(), Restricted> {
     let health = context.view.health();
     let event = &signed.event;
     let is_mesh_wide = context.topology.sector_of(event).is_none();
-    health.admit(&Demand::of_event(signed, agents, is_mesh_wide, &context.rules.operators))?;
+    health.admit(&Demand::of_event(
+        signed,
+        agents,
+        is_mesh_wide,
+        &context.rules.operators,
+    ))?;
     let mut routes = context
         .topology
         .selected(event)
@@ -471,16 +559,27 @@ fn check_times(event: &SignedEvent, now: &Now) -> Result<(), EventError> {
     let event = &event.event;
     let late_us = now.mesh.since_us(event.expires());
     if late_us >= 0 {
-        return Err(EventError::Expired { late_ms: late_us / 1_000 });
+        return Err(EventError::Expired {
+            late_ms: late_us / 1_000,
+        });
     }
     let ahead_us = event.target.since_us(now.mesh);
     // An event with side effects must not have a past target time (ADR 0007).
-    let age_max_us = if event.strategy == Strategy::AtOnce && !event.effects { AT_ONCE_AGE_MAX_US } else { 0 };
+    let age_max_us = if event.strategy == Strategy::AtOnce && !event.effects {
+        AT_ONCE_AGE_MAX_US
+    } else {
+        0
+    };
     if ahead_us.saturating_add(age_max_us) <= 0 {
-        return Err(EventError::InPast { past_ms: ahead_us.saturating_neg() / 1_000 });
+        return Err(EventError::InPast {
+            past_ms: ahead_us.saturating_neg() / 1_000,
+        });
     }
     if ahead_us > MAX_AHEAD_US {
-        return Err(EventError::TooFarAhead { ahead_ms: ahead_us / 1_000, limit_ms: MAX_AHEAD_US / 1_000 });
+        return Err(EventError::TooFarAhead {
+            ahead_ms: ahead_us / 1_000,
+            limit_ms: MAX_AHEAD_US / 1_000,
+        });
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Participation records: how punctual this host's agents were in recent actions. The records include those started by
-//! other nodes. Sans-IO.
+//! Participation records: how punctual this host's agents were in recent actions. The records
+//! include those started by other nodes. Sans-IO.
 
 use std::collections::VecDeque;
 
@@ -24,8 +24,8 @@ pub struct ParticipationRecord {
     pub unprepared: u64,
     /// Number of agents that missed the window although they were ready by the target time.
     pub off_target: u64,
-    /// Number of agents that failed, did not report, or did not act for another reason. An action that fails after its
-    /// start is also counted by its start time.
+    /// Number of agents that failed, did not report, or did not act for another reason. An action
+    /// that fails after its start is also counted by its start time.
     pub missed: u64,
 }
 
@@ -33,8 +33,8 @@ pub struct ParticipationRecord {
 pub(super) struct ParticipationLog(VecDeque<ParticipationRecord>);
 
 impl ParticipationLog {
-    /// Starts a record for an event. Several cluster leads may announce the same event; only the first announcement
-    /// counts.
+    /// Starts a record for an event. Several cluster leads may announce the same event; only the
+    /// first announcement counts.
     pub(super) fn on_announced(&mut self, event: EventId, target: TimeUs, now: TimeUs) {
         if self.0.iter().any(|known| known.event == event) {
             return;
@@ -51,13 +51,21 @@ impl ParticipationLog {
         });
     }
 
-    /// Counts an emulated agent's release. `target_wall_us` and the times in `record` are wall-clock times.
+    /// Counts an emulated agent's release. `target_wall_us` and the times in `record` are
+    /// wall-clock times.
     pub(super) fn on_record(&mut self, record: &HarnessRecord, target_wall_us: i64) {
-        let Some(known) = self.0.iter_mut().find(|known| known.event == record.event) else { return };
-        let Some(released_us) = record.released_us else { return };
+        let Some(known) = self.0.iter_mut().find(|known| known.event == record.event) else {
+            return;
+        };
+        let Some(released_us) = record.released_us else {
+            return;
+        };
         let count = if released_us.abs_diff(target_wall_us) <= WINDOW_US {
             &mut known.on_time
-        } else if record.armed_us.is_none_or(|armed_us| armed_us > target_wall_us) {
+        } else if record
+            .armed_us
+            .is_none_or(|armed_us| armed_us > target_wall_us)
+        {
             &mut known.unprepared
         } else {
             &mut known.off_target
@@ -67,15 +75,27 @@ impl ParticipationLog {
 
     /// Counts the start that a program reported.
     pub(super) fn on_started(&mut self, event: EventId, error_us: i64) {
-        let Some(known) = self.0.iter_mut().find(|known| known.event == event) else { return };
-        let count = if error_us.unsigned_abs() <= WINDOW_US { &mut known.on_time } else { &mut known.off_target };
+        let Some(known) = self.0.iter_mut().find(|known| known.event == event) else {
+            return;
+        };
+        let count = if error_us.unsigned_abs() <= WINDOW_US {
+            &mut known.on_time
+        } else {
+            &mut known.off_target
+        };
         *count = count.saturating_add(1);
     }
 
     /// Counts an attached agent's miss.
     pub(super) fn on_missed(&mut self, event: EventId, reason: MissReason) {
-        let Some(known) = self.0.iter_mut().find(|known| known.event == event) else { return };
-        let count = if reason == MissReason::NotReady { &mut known.unprepared } else { &mut known.missed };
+        let Some(known) = self.0.iter_mut().find(|known| known.event == event) else {
+            return;
+        };
+        let count = if reason == MissReason::NotReady {
+            &mut known.unprepared
+        } else {
+            &mut known.missed
+        };
         *count = count.saturating_add(1);
     }
 
@@ -106,7 +126,13 @@ mod tests {
         for n in 0..200 {
             all.on_announced(id(n / 2), target, TimeUs(n));
         }
-        for (armed_us, released_us) in [(-9, 10_000), (5, 5), (20_000, 20_000), (-9, 10_001), (-20_000, -10_001)] {
+        for (armed_us, released_us) in [
+            (-9, 10_000),
+            (5, 5),
+            (20_000, 20_000),
+            (-9, 10_001),
+            (-20_000, -10_001),
+        ] {
             let by_machine = |us: i64| Some(target.0 + ahead_us + us);
             let record = HarnessRecord {
                 agent: AgentId(1),

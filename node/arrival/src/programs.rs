@@ -16,21 +16,28 @@ pub trait Programs: Send + Sync + 'static {
     /// Returns how an agent takes part in an action that `caller` authorised.
     ///
     /// # Errors
-    /// Fails if the event does not name the agent, the owner does not allow it, or the agent does not subscribe.
+    /// Fails if the event does not name the agent, the owner does not allow it, or the agent does
+    /// not subscribe.
     fn handler(&self, agent: AgentId, event: &Event, caller: &AccountId) -> Result<Handler, Miss>;
 
     /// Records how long an agent's program took to prepare.
     fn note_prepared(&self, agent: AgentId, took_us: u64);
 
-    /// Records whether an action succeeded. The record belongs to the program, because agent ids are reused.
+    /// Records whether an action succeeded. The record belongs to the program, because agent ids
+    /// are reused.
     fn note_action(&self, agent: AgentId, is_success: bool);
 
-    /// Records that this node has cancelled a context switch, so that no host can catch up with it. It is idempotent.
+    /// Records that this node has cancelled a context switch, so that no host can catch up with it.
+    /// It is idempotent.
     fn cancel_context(&self, event: EventId);
 
-    /// Starts fetching an event's context. The implementation sends the result to `fetched` and then calls
-    /// `ArrivalHandle::nudge`. It gives up if the receiver is dropped.
-    fn fetch_context(&self, event: Arc<SignedEvent>, fetched: oneshot::Sender<Result<Box<dyn StagedContext>, Miss>>);
+    /// Starts fetching an event's context. The implementation sends the result to `fetched` and
+    /// then calls `ArrivalHandle::nudge`. It gives up if the receiver is dropped.
+    fn fetch_context(
+        &self,
+        event: Arc<SignedEvent>,
+        fetched: oneshot::Sender<Result<Box<dyn StagedContext>, Miss>>,
+    );
 }
 
 /// A notice with the data of its event. All notices of an event share one copy of the payload.
@@ -42,7 +49,8 @@ pub struct DeliveredNotice {
     pub context: Option<PathBuf>,
 }
 
-/// A context that is ready on this machine. Dropping it discards the files, unless an agent uses them.
+/// A context that is ready on this machine. Dropping it discards the files, unless an agent uses
+/// them.
 pub trait StagedContext: Send {
     /// Returns the directory of the files.
     fn path(&self) -> &Path;
@@ -50,10 +58,12 @@ pub trait StagedContext: Send {
     /// Makes it the agent's current context. Must not block.
     fn switch(&self, agent: AgentId) -> Result<(), Miss>;
 
-    /// Records that the agent's program rejected the context, so that the agent does not catch up with it later.
+    /// Records that the agent's program rejected the context, so that the agent does not catch up
+    /// with it later.
     fn decline(&self, agent: AgentId);
 
-    /// Returns whether the switches and refusals so far are on disk. `ArrivalHandle::nudge` is called after each save.
+    /// Returns whether the switches and refusals so far are on disk. `ArrivalHandle::nudge` is
+    /// called after each save.
     fn is_saved(&self) -> bool;
 }
 

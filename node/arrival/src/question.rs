@@ -29,8 +29,8 @@ pub(super) struct AgentFacts {
 }
 
 impl Question {
-    /// Parses the event's question, if it has one. The first line of the payload names the question, and the rest is
-    /// its input.
+    /// Parses the event's question, if it has one. The first line of the payload names the
+    /// question, and the rest is its input.
     pub(super) fn of(event: &Event) -> Option<Self> {
         Self::parse(event).unwrap_or(Some(Self::Unknown))
     }
@@ -77,9 +77,24 @@ mod tests {
 
     #[test]
     fn only_known_questions_are_answered() {
-        let known = AgentFacts { context: Hash::ZERO, class: AgentClass::B, frozen: true, vacant: true };
-        assert_eq!(Question::State.answer(&AgentFacts { frozen: false, ..known }).unwrap(), "offline");
-        let ask = |payload: &[u8]| EventKind::Ask.event(Strategy::Hold, TimeUs(5), payload.to_vec(), &[0; 32]);
+        let known = AgentFacts {
+            context: Hash::ZERO,
+            class: AgentClass::B,
+            frozen: true,
+            vacant: true,
+        };
+        assert_eq!(
+            Question::State
+                .answer(&AgentFacts {
+                    frozen: false,
+                    ..known
+                })
+                .unwrap(),
+            "offline"
+        );
+        let ask = |payload: &[u8]| {
+            EventKind::Ask.event(Strategy::Hold, TimeUs(5), payload.to_vec(), &[0; 32])
+        };
         let answer = |payload: &[u8]| Question::of(&ask(payload)).unwrap().answer(&known);
         assert_eq!(answer(b"class").unwrap(), "B");
         assert_eq!(answer(b"state").unwrap(), "frozen");
@@ -88,8 +103,16 @@ mod tests {
         let act = EventKind::Cascade.event(Strategy::Hold, TimeUs(5), b"class".to_vec(), &[0; 32]);
         assert_eq!(Question::of(&act), None);
         assert_eq!(Question::of(&ask(b"class\nignored")), Some(Question::Class));
-        assert_eq!(Question::of(&ask(b"digest\ntwo\nlines")), Some(Question::Digest(Hash::of(b"two\nlines"))));
-        let told = EventKind::Broadcast.event(Strategy::Hold, TimeUs(5), b"noon".to_vec(), &[0; 32]);
-        assert_eq!(Question::of(&told), None, "a node never answers for the receivers of a broadcast");
+        assert_eq!(
+            Question::of(&ask(b"digest\ntwo\nlines")),
+            Some(Question::Digest(Hash::of(b"two\nlines")))
+        );
+        let told =
+            EventKind::Broadcast.event(Strategy::Hold, TimeUs(5), b"noon".to_vec(), &[0; 32]);
+        assert_eq!(
+            Question::of(&told),
+            None,
+            "a node never answers for the receivers of a broadcast"
+        );
     }
 }

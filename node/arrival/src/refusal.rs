@@ -29,7 +29,10 @@ pub(super) enum Refusal {
     UnregisteredNode { node: NodeId },
     /// The event failed validation.
     #[error("event {event} refused: {source}")]
-    Event { event: EventId, source: InvalidEvent },
+    Event {
+        event: EventId,
+        source: InvalidEvent,
+    },
     /// The event has expired.
     #[error("event {event} expired {late_us} us ago")]
     EventExpired { event: EventId, late_us: i64 },
@@ -41,9 +44,13 @@ pub(super) enum Refusal {
     NotCoordinator { node: NodeId, sector: SectorId },
     /// The sender does not hold the cluster's lease.
     #[error("node {node} may not act for cluster {cluster}: {source}")]
-    NotLead { node: NodeId, cluster: ClusterId, source: LeaseError },
-    /// The sender is not authorised to send this message for this scope, or the message type is not valid for the
-    /// scope.
+    NotLead {
+        node: NodeId,
+        cluster: ClusterId,
+        source: LeaseError,
+    },
+    /// The sender is not authorised to send this message for this scope, or the message type is not
+    /// valid for the scope.
     #[error("sender is not authorised to send this message for {scope}")]
     NoRight { scope: Scope },
     /// The summary's signing key is not the sender's registered host key.
@@ -57,7 +64,11 @@ pub(super) enum Refusal {
     ForeignAgent { agent: AgentId, cluster: ClusterId },
     /// The reply has more answers than released results.
     #[error("reply has {said} answers to event {event}, but only {released} agents released")]
-    Answers { event: EventId, said: u64, released: u64 },
+    Answers {
+        event: EventId,
+        said: u64,
+        released: u64,
+    },
     /// A batch has more items than a correct sender puts in one message.
     #[error("batch has {items} items, but the limit is {limit}; the sender must split it")]
     Oversized { items: usize, limit: usize },
@@ -110,36 +121,54 @@ pub enum EventError {
     TooFarAhead { ahead_ms: i64, limit_ms: i64 },
     /// The target time is too soon for the mesh's required lead time.
     #[error(
-        "insufficient lead time: needs {needs_ms} ms, has {has_ms} ms; the earliest target time is {}, and \
-         the predicted hit rate at the requested time is {predicted_hit_ppm} ppm",
+        "insufficient lead time: needs {needs_ms} ms, has {has_ms} ms; the earliest target time is \
+         {}, and the predicted hit rate at the requested time is {predicted_hit_ppm} ppm",
         TimeUs(*earliest_us)
     )]
-    InsufficientLead { needs_ms: i64, has_ms: i64, earliest_us: i64, predicted_hit_ppm: u32 },
+    InsufficientLead {
+        needs_ms: i64,
+        has_ms: i64,
+        earliest_us: i64,
+        predicted_hit_ppm: u32,
+    },
     /// The event selects no agents.
     #[error("event selects no agent; widen its scope, classes, capabilities or agent list")]
     EmptySet,
     /// A context switch names an agent that is not an attached program.
     #[error(
-        "agent {0} is not an attached program, so it has no context; see `mesh30k mesh find --capability attached`"
+        "agent {0} is not an attached program, so it has no context; see \
+         `mesh30k mesh find --capability attached`"
     )]
     NotAttached(Recipient),
     /// The event names agents that are not on the ledger.
     #[error("event names {unknown} agents that are not on the ledger; the first is agent {first}")]
     UnknownAgents { first: AgentId, unknown: u64 },
     /// This node has reached its limit of concurrent events.
-    #[error("{under_way} events from this node are in progress, the limit is {limit}; wait for one to finish")]
+    #[error(
+        "{under_way} events from this node are in progress, the limit is {limit}; wait for one to \
+         finish"
+    )]
     TooMany { under_way: usize, limit: usize },
     /// No agent in the mesh subscribes to events.
-    #[error("no agent subscribes to events; attach one with `mesh30k agent attach NAME --on-event -- COMMAND`")]
+    #[error(
+        "no agent subscribes to events; attach one with \
+         `mesh30k agent attach NAME --on-event -- COMMAND`"
+    )]
     NoSubscriber,
     /// No attached agent has this name.
     #[error("no agent is named {0}; see `mesh30k mesh find --capability attached --state any`")]
     UnknownName(Recipient),
     /// The agent exists, but takes no actions.
-    #[error("agent {0} does not subscribe to events; attach it with --on-event, or give it an SDK event handler")]
+    #[error(
+        "agent {0} does not subscribe to events; attach it with --on-event, or give it an SDK \
+         event handler"
+    )]
     NotSubscribed(Recipient),
     /// The minimum can never be met.
-    #[error("the minimum is {minimum} agents, but the event selects only {selected}; lower it or select more agents")]
+    #[error(
+        "the minimum is {minimum} agents, but the event selects only {selected}; lower it or \
+         select more agents"
+    )]
     MinimumTooHigh { minimum: u32, selected: u32 },
     /// No agent could answer the event's question.
     #[error(transparent)]
@@ -148,7 +177,10 @@ pub enum EventError {
     #[error("event {0} was already started")]
     Duplicate(EventId),
     /// All selected agents are frozen, or denied by the safety policy.
-    #[error("all {agents} selected agents are frozen or denied; see `mesh30k status` and `mesh30k gov info policy`")]
+    #[error(
+        "all {agents} selected agents are frozen or denied; see `mesh30k status` and \
+         `mesh30k gov info policy`"
+    )]
     Frozen { agents: u64 },
     /// The operating mode forbids the event, or circuit breakers isolate all selected agents.
     #[error(transparent)]
@@ -158,7 +190,11 @@ pub enum EventError {
     NotReady { reason: String },
     /// A field has an unrecognised value.
     #[error("unknown {field} {found:?}; expected {expected}")]
-    UnknownValue { field: &'static str, found: String, expected: &'static str },
+    UnknownValue {
+        field: &'static str,
+        found: String,
+        expected: &'static str,
+    },
     /// The arrival thread is overloaded or has stopped.
     #[error("the node is too busy to accept the event; try again")]
     Busy,
@@ -176,7 +212,9 @@ impl EventError {
             Self::InPast { .. } => "start_in_past",
             Self::TooFarAhead { .. } => "start_too_far_ahead",
             Self::InsufficientLead { .. } => "start_insufficient_lead",
-            Self::EmptySet | Self::NoSubscriber | Self::NotSubscribed(_) | Self::NotAttached(_) => "start_empty_set",
+            Self::EmptySet | Self::NoSubscriber | Self::NotSubscribed(_) | Self::NotAttached(_) => {
+                "start_empty_set"
+            }
             Self::MinimumTooHigh { .. } => "start_limit",
             Self::UnknownAgents { .. } | Self::UnknownName(_) => "start_unknown_agents",
             Self::TooMany { .. } => "start_too_many",
@@ -224,9 +262,9 @@ impl From<EventError> for Failure {
             | EventError::UnknownAgents { .. } => FailureCode::NotFound,
             EventError::NotAttached(_) => FailureCode::Absent,
             EventError::Busy | EventError::TooMany { .. } => FailureCode::Busy,
-            EventError::Restricted(_) | EventError::NotReady { .. } | EventError::InsufficientLead { .. } => {
-                FailureCode::Unavailable
-            }
+            EventError::Restricted(_)
+            | EventError::NotReady { .. }
+            | EventError::InsufficientLead { .. } => FailureCode::Unavailable,
             EventError::Event(_)
             | EventError::Expired { .. }
             | EventError::InPast { .. }
@@ -253,15 +291,20 @@ impl From<InvalidEvent> for EventError {
 impl From<PlanError> for EventError {
     fn from(error: PlanError) -> Self {
         match error {
-            PlanError::InsufficientLead { needs_ms, has_ms, earliest, predicted_hit } => Self::InsufficientLead {
+            PlanError::InsufficientLead {
+                needs_ms,
+                has_ms,
+                earliest,
+                predicted_hit,
+            } => Self::InsufficientLead {
                 needs_ms,
                 has_ms,
                 earliest_us: earliest.0,
                 predicted_hit_ppm: ppm(predicted_hit),
             },
-            PlanError::NoAgents => {
-                Self::NotReady { reason: "no coordinator has reported its sector's lead times yet".to_owned() }
-            }
+            PlanError::NoAgents => Self::NotReady {
+                reason: "no coordinator has reported its sector's lead times yet".to_owned(),
+            },
         }
     }
 }

@@ -19,7 +19,8 @@ use super::directory::Directory;
 
 /// Maximum number of reports kept. Reports of unexpired events are never evicted.
 pub(super) const REPORTS_MAX: usize = 256;
-/// Number of agent rows kept for events that have ended, about 15 MB. Older reports keep only their counts.
+/// Number of agent rows kept for events that have ended, about 15 MB. Older reports keep only their
+/// counts.
 const ROWS_MAX: usize = 100_000;
 
 /// The latest counts that have arrived.
@@ -72,7 +73,12 @@ impl Reports {
     /// Drops the rows of the oldest ended events. The limit on concurrent events bounds the others.
     fn evict_rows(&mut self) {
         let mut newer_rows = 0_usize;
-        for entry in self.entries.values_mut().rev().filter(|entry| entry.is_action && entry.has_summary()) {
+        for entry in self
+            .entries
+            .values_mut()
+            .rev()
+            .filter(|entry| entry.is_action && entry.has_summary())
+        {
             if newer_rows >= ROWS_MAX {
                 entry.rows = None;
             }
@@ -90,11 +96,18 @@ impl Reports {
 
     /// Returns up to `limit` reports, most recently started first.
     pub(super) fn newest(&self, limit: usize) -> impl Iterator<Item = (EventId, &ReportEntry)> {
-        self.entries.iter().rev().take(limit).map(|(event, entry)| (*event, entry))
+        self.entries
+            .iter()
+            .rev()
+            .take(limit)
+            .map(|(event, entry)| (*event, entry))
     }
 
     fn oldest_expired(&self, now: TimeUs) -> Option<EventId> {
-        self.entries.iter().find(|(_, entry)| entry.expires <= now).map(|(event, _)| *event)
+        self.entries
+            .iter()
+            .find(|(_, entry)| entry.expires <= now)
+            .map(|(event, _)| *event)
     }
 
     /// Returns whether there is room for another report. An expired report counts as free space.
@@ -114,12 +127,17 @@ impl Reports {
 
 /// Returns whether an agent is emulated: it takes part in actions without a program.
 pub const fn is_emulated(agent: &AgentRecord) -> bool {
-    agent.capabilities.contains(Capabilities::ACTUATE) && !agent.capabilities.contains(Capabilities::ATTACHED)
+    agent.capabilities.contains(Capabilities::ACTUATE)
+        && !agent.capabilities.contains(Capabilities::ATTACHED)
 }
 
 impl ReportEntry {
     /// Opens the report of an event. `selected` must be in ascending order of id.
-    pub(super) fn new<'a>(event: &Event, enrolled: &[u32; 6], selected: impl Iterator<Item = &'a AgentRecord>) -> Self {
+    pub(super) fn new<'a>(
+        event: &Event,
+        enrolled: &[u32; 6],
+        selected: impl Iterator<Item = &'a AgentRecord>,
+    ) -> Self {
         let mut emulated = 0;
         let mut rows = Vec::new();
         for agent in selected {
@@ -152,8 +170,8 @@ impl ReportEntry {
         self.basis >= Basis::Summary
     }
 
-    /// Gives each of the `involved` agents a row. Unless an action lists its agents, a cluster lead may enrol one that
-    /// attached after the start.
+    /// Gives each of the `involved` agents a row. Unless an action lists its agents, a cluster lead
+    /// may enrol one that attached after the start.
     pub(super) fn add_latecomers<'a>(&mut self, involved: impl Iterator<Item = &'a AgentRecord>) {
         let is_open_to_all = self.is_action && !self.lists_agents;
         if !is_open_to_all {
@@ -187,7 +205,12 @@ impl ReportEntry {
     }
 
     pub(super) fn name_agents(&mut self, directory: &Directory) {
-        for row in self.rows.iter_mut().flatten().chain(&mut self.counts.misses) {
+        for row in self
+            .rows
+            .iter_mut()
+            .flatten()
+            .chain(&mut self.counts.misses)
+        {
             row.name = directory.name_of(row.agent);
             row.member = directory.members.get(&row.host).cloned();
         }
@@ -197,7 +220,11 @@ impl ReportEntry {
         let rows = self.rows.as_ref()?;
         let rest = rows.get(rows.partition_point(|row| Some(row.agent) <= after)..)?;
         let agents: Vec<_> = rest.iter().take(limit).cloned().collect();
-        let next = if rest.len() > limit { agents.last().map(|row| row.agent) } else { None };
+        let next = if rest.len() > limit {
+            agents.last().map(|row| row.agent)
+        } else {
+            None
+        };
         Some(EventAgentsPage { agents, next })
     }
 
@@ -213,15 +240,31 @@ impl ReportEntry {
 
     /// Decides the quorum. An agent that failed after its start does not count towards it.
     fn quorum(&self, now: TimeUs) -> &'static str {
-        let Counts { selected, acted, failed, conflict, .. } = self.counts;
+        let Counts {
+            selected,
+            acted,
+            failed,
+            conflict,
+            ..
+        } = self.counts;
         let ready = acted.saturating_sub(failed);
         let transit = selected.saturating_sub(ready).saturating_sub(conflict);
         // Agents in TRANSIT may still answer until the event expires.
         let remaining_us = self.expires.since_us(now).max(0);
-        match decide(&TrinaryCounts { ready, conflict, transit }, &QuorumRates::default(), remaining_us) {
+        match decide(
+            &TrinaryCounts {
+                ready,
+                conflict,
+                transit,
+            },
+            &QuorumRates::default(),
+            remaining_us,
+        ) {
             Ok(QuorumDecision::Proceed { .. }) => "PROCEED",
             Ok(QuorumDecision::ResolveConflicts) => "RESOLVE_CONFLICTS",
-            Ok(QuorumDecision::Wait { wait_us }) if wait_us > 0 && self.tally.awaited() > 0 => "WAIT",
+            Ok(QuorumDecision::Wait { wait_us }) if wait_us > 0 && self.tally.awaited() > 0 => {
+                "WAIT"
+            }
             Ok(QuorumDecision::Wait { .. } | QuorumDecision::Retry) | Err(_) => "RETRY",
         }
     }
@@ -232,7 +275,11 @@ impl ReportEntry {
             class,
             enrolled: u64::from(counts.enrolled),
             ready: u64::from(counts.released),
-            late: if self.at_once { 0 } else { u64::from(counts.late) },
+            late: if self.at_once {
+                0
+            } else {
+                u64::from(counts.late)
+            },
             conflict: u64::from(counts.conflict),
             transit: u64::from(counts.transit),
         }
@@ -257,12 +304,19 @@ impl ReportEntry {
             prepared: counts.prepared,
             acted: counts.acted,
             on_time: counts.on_time,
-            late: if self.is_action { counts.acted.saturating_sub(counts.on_time) } else { 0 },
+            late: if self.is_action {
+                counts.acted.saturating_sub(counts.on_time)
+            } else {
+                0
+            },
             failed: counts.failed,
             no_answer: counts.no_answer,
             clock_bound_us: tally.clock_bound_us,
             misses: counts.misses.clone(),
-            transit: counts.selected.saturating_sub(counts.acted).saturating_sub(counts.conflict),
+            transit: counts
+                .selected
+                .saturating_sub(counts.acted)
+                .saturating_sub(counts.conflict),
             conflict: counts.conflict,
             unattended: u64::from(tally.unattended),
             conflicts: tally.conflicts.clone(),
@@ -280,11 +334,19 @@ impl ReportEntry {
             },
             errors: tally.errors.ranges().map(error_row).collect(),
             answers: self.answers.clone(),
-            classes: CLASSES.into_iter().map(|class| self.class_row(class)).filter(|row| row.enrolled > 0).collect(),
+            classes: CLASSES
+                .into_iter()
+                .map(|class| self.class_row(class))
+                .filter(|row| row.enrolled > 0)
+                .collect(),
         }
     }
 }
 
 fn error_row((from_us, to_us, count): (Option<i64>, Option<i64>, u32)) -> ReleaseErrorRow {
-    ReleaseErrorRow { from_us, to_us, count: u64::from(count) }
+    ReleaseErrorRow {
+        from_us,
+        to_us,
+        count: u64::from(count),
+    }
 }

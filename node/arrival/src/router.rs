@@ -1,4 +1,5 @@
-//! Routes messages, requests and timers to this node's orchestrator, coordinator, cluster lead and host.
+//! Routes messages, requests and timers to this node's orchestrator, coordinator, cluster lead and
+//! host.
 
 use mesh30k_arrival_core::event::{DownMessage, HostMessage, UpMessage};
 use mesh30k_ledger::keys::PublicKey;
@@ -20,7 +21,8 @@ use super::wire::{AnswerCount, Bundled, ClusterLeadTimes, Message};
 
 /// Interval for reloading the roster, leases and coordinators.
 pub(super) const REFRESH_US: i64 = 500_000;
-/// Interval for publishing shared state. The next constant is the shorter interval used during warm-up.
+/// Interval for publishing shared state. The next constant is the shorter interval used during
+/// warm-up.
 const PUBLISH_US: i64 = 2_000_000;
 const PUBLISH_FORMING_US: i64 = 500_000;
 
@@ -54,15 +56,20 @@ impl Router {
     pub(super) fn on_input(&mut self, input: Input) {
         self.lead.follow_clock(&self.context);
         match input {
-            Input::Frame { from, arrived_us, frame, permit } => {
+            Input::Frame {
+                from,
+                arrived_us,
+                frame,
+                permit,
+            } => {
                 self.on_frame(from, arrived_us, &frame);
                 drop(permit);
             }
             Input::OrchestratorRequest(ask) => {
                 self.refresh();
                 self.orchestrator.watch_all(&mut self.context);
-                // The set of subscribed sectors may have grown. Publish the warm-up state soon so that readers do not
-                // see stale progress.
+                // The set of subscribed sectors may have grown. Publish the warm-up state soon so
+                // that readers do not see stale progress.
                 self.next_publish_us = self.context.clock.now().wall_us;
                 self.deliver_local();
                 self.orchestrator.ask(&mut self.context, ask);
@@ -78,8 +85,8 @@ impl Router {
         self.host.poll(&mut self.context);
     }
 
-    /// Returns whether a quiet period is due. During this short period around the target time, the thread only releases
-    /// agents' results.
+    /// Returns whether a quiet period is due. During this short period around the target time, the
+    /// thread only releases agents' results.
     pub(super) fn is_quiet_due(&self) -> bool {
         self.host.is_quiet_due(self.context.clock.now().wall_us)
     }
@@ -104,8 +111,8 @@ impl Router {
         self.host.poll(&mut self.context);
     }
 
-    /// Polls the clusters that this node leads. Between clusters, it also runs the hosted agents' timers, which need
-    /// the most precision.
+    /// Polls the clusters that this node leads. Between clusters, it also runs the hosted agents'
+    /// timers, which need the most precision.
     fn poll_leads(&mut self) {
         for cluster in self.lead.clusters() {
             if self.lead.poll(&mut self.context, cluster) {
@@ -137,14 +144,21 @@ impl Router {
             return 0;
         }
         let now = self.context.clock.now();
-        let mesh = [self.lead.next_wakeup(), self.coordinator.next_wakeup(), self.orchestrator.next_wakeup()];
+        let mesh = [
+            self.lead.next_wakeup(),
+            self.coordinator.next_wakeup(),
+            self.orchestrator.next_wakeup(),
+        ];
         let mesh_us = mesh.into_iter().flatten().map(|at| now.wall_at(at));
         let wall_us = [
             Some(self.next_refresh_us),
             self.host.next_wakeup_us(&self.context),
             self.orchestrator.next_answer_us(&self.context),
         ];
-        let next_us = mesh_us.chain(wall_us.into_iter().flatten()).min().unwrap_or(now.wall_us);
+        let next_us = mesh_us
+            .chain(wall_us.into_iter().flatten())
+            .min()
+            .unwrap_or(now.wall_us);
         next_us.saturating_sub(now.wall_us).max(0)
     }
 
@@ -184,31 +198,55 @@ impl Router {
         let before = self.context.shared.warm();
         let own_locked = self.lead.locked_agents();
         // A subscribed sector's count may include this node's own clusters.
-        let locked = mesh.locked.max(u32::try_from(own_locked.len()).unwrap_or(u32::MAX));
-        let warm = WarmUp { led, led_warm, locked, ..mesh }.after(&before);
+        let locked = mesh
+            .locked
+            .max(u32::try_from(own_locked.len()).unwrap_or(u32::MAX));
+        let warm = WarmUp {
+            led,
+            led_warm,
+            locked,
+            ..mesh
+        }
+        .after(&before);
         if (locked > 0) != (before.locked > 0) {
             self.context.view.log_calibration_lock(locked, &own_locked);
         }
-        let every_us = if warm.is_formed() { PUBLISH_US } else { PUBLISH_FORMING_US };
+        let every_us = if warm.is_formed() {
+            PUBLISH_US
+        } else {
+            PUBLISH_FORMING_US
+        };
         self.next_publish_us = now.wall_us.saturating_add(every_us);
         let shared = &self.context.shared;
         shared.set_warm(warm);
         shared.metrics.locked_agents.set(locked.into());
         self.host.publish(shared);
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-        shared.metrics.set_leads("lead", count(self.lead.held().count()));
-        shared.metrics.set_leads("coordinator", count(self.coordinator.sectors().len()));
+        shared
+            .metrics
+            .set_leads("lead", count(self.lead.held().count()));
+        shared
+            .metrics
+            .set_leads("coordinator", count(self.coordinator.sectors().len()));
         let faults = self.lead.faults().chain(self.coordinator.faults());
-        shared.set_faults(faults.chain(self.orchestrator.faults()).chain(self.host.faults()));
+        shared.set_faults(
+            faults
+                .chain(self.orchestrator.faults())
+                .chain(self.host.faults()),
+        );
     }
 
     /// Handles a frame received from `from` at `arrived_us` (wall clock).
     fn on_frame(&mut self, from: NodeId, arrived_us: i64, frame: &[u8]) {
         let arrived = self.context.clock.at(arrived_us);
         let outcome = self.context.open(from, &arrived, frame);
-        let _span = outcome.as_ref().ok().map(|opened| opened.message.span().entered());
+        let _span = outcome
+            .as_ref()
+            .ok()
+            .map(|opened| opened.message.span().entered());
         let _peer = peer_span(from).entered();
-        let outcome = outcome.and_then(|opened| self.accept(from, opened.message, opened.signer, &arrived));
+        let outcome =
+            outcome.and_then(|opened| self.accept(from, opened.message, opened.signer, &arrived));
         if let Err(refusal) = outcome {
             self.context.refuse(from, &refusal);
         }
@@ -227,54 +265,94 @@ impl Router {
     }
 
     /// Dispatches a message to its role, which authorises the sender. `now` is the receive time.
-    fn accept(&mut self, from: NodeId, message: Message, signer: Option<PublicKey>, now: &Now) -> Result<(), Refusal> {
+    fn accept(
+        &mut self,
+        from: NodeId,
+        message: Message,
+        signer: Option<PublicKey>,
+        now: &Now,
+    ) -> Result<(), Refusal> {
         match message {
             Message::Down { child, message } => self.accept_down(from, child, &message, now),
-            Message::Up { tenure, message, answers } => {
+            Message::Up {
+                tenure,
+                message,
+                answers,
+            } => {
                 self.context.check_signer(from, signer)?;
                 self.accept_up(from, tenure, message, &answers, now)
             }
-            Message::Host { cluster, tenure, message } => {
-                self.host.on_message(&mut self.context, now, from, (cluster, tenure), &message)
+            Message::Host {
+                cluster,
+                tenure,
+                message,
+            } => self
+                .host
+                .on_message(&mut self.context, now, from, (cluster, tenure), &message),
+            Message::Reply { reply, said } => {
+                self.lead
+                    .on_reply(&mut self.context, now, from, &reply, &said)
             }
-            Message::Reply { reply, said } => self.lead.on_reply(&mut self.context, now, from, &reply, &said),
-            // An item may scan all events or agents of its role, so the sender's limits also apply here.
-            Message::Bundle { items } if items.len() > ITEMS_MAX => {
-                Err(Refusal::Oversized { items: items.len(), limit: ITEMS_MAX })
-            }
+            // An item may scan all events or agents of its role, so the sender's limits also apply
+            // here.
+            Message::Bundle { items } if items.len() > ITEMS_MAX => Err(Refusal::Oversized {
+                items: items.len(),
+                limit: ITEMS_MAX,
+            }),
             Message::LeadTimes { reports } if reports.len() > REPORTS_MAX => {
-                Err(Refusal::Oversized { items: reports.len(), limit: REPORTS_MAX })
+                Err(Refusal::Oversized {
+                    items: reports.len(),
+                    limit: REPORTS_MAX,
+                })
             }
             Message::Bundle { items } => {
                 self.accept_bundle(from, items, now);
                 Ok(())
             }
-            Message::Watch { sector, wants_report } => {
+            Message::Watch {
+                sector,
+                wants_report,
+            } => {
                 self.follow_election(sector);
-                self.coordinator.on_watch(&mut self.context, now, from, sector, wants_report)
+                self.coordinator
+                    .on_watch(&mut self.context, now, from, sector, wants_report)
             }
             Message::LeadTimes { reports } => self.accept_lead_times(from, reports, now),
             Message::Direct(order) => self.host.on_direct(&mut self.context, now, from, *order),
         }
     }
 
-    fn accept_down(&mut self, from: NodeId, child: Scope, message: &DownMessage, now: &Now) -> Result<(), Refusal> {
+    fn accept_down(
+        &mut self,
+        from: NodeId,
+        child: Scope,
+        message: &DownMessage,
+        now: &Now,
+    ) -> Result<(), Refusal> {
         match child {
             Scope::Sector(sector) => {
                 self.follow_election(sector);
-                self.coordinator.on_down(&mut self.context, now, from, sector, message)?;
+                self.coordinator
+                    .on_down(&mut self.context, now, from, sector, message)?;
             }
             Scope::Cluster(cluster) => {
                 self.follow_lease(cluster, now);
-                self.lead.on_down(&mut self.context, now, from, cluster, message)?;
+                self.lead
+                    .on_down(&mut self.context, now, from, cluster, message)?;
             }
             Scope::Global | Scope::Agent(_) => return Err(Refusal::NotHere { scope: child }),
         }
         match message {
             DownMessage::Prepare(prepare) => {
-                self.context.shared.expect(prepare.event.event.id, prepare.event.event.target, now.mesh);
+                self.context.shared.expect(
+                    prepare.event.event.id,
+                    prepare.event.event.target,
+                    now.mesh,
+                );
             }
-            DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => self.context.shared.forget(*event),
+            DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => {
+                self.context.shared.forget(*event)
+            }
         }
         Ok(())
     }
@@ -290,18 +368,35 @@ impl Router {
         match message.child() {
             Scope::Cluster(cluster) => {
                 self.follow_election(cluster.sector);
-                self.coordinator.on_up(&mut self.context, now, from, (cluster, tenure), message, answers)
+                self.coordinator.on_up(
+                    &mut self.context,
+                    now,
+                    from,
+                    (cluster, tenure),
+                    message,
+                    answers,
+                )
             }
-            Scope::Sector(sector) => self.orchestrator.on_up(&mut self.context, now, from, sector, message, answers),
+            Scope::Sector(sector) => {
+                self.orchestrator
+                    .on_up(&mut self.context, now, from, sector, message, answers)
+            }
             scope @ (Scope::Global | Scope::Agent(_)) => Err(Refusal::NoRight { scope }),
         }
     }
 
     /// Processes every report independently, then returns the first refusal, if any.
-    fn accept_lead_times(&mut self, from: NodeId, reports: Vec<ClusterLeadTimes>, now: &Now) -> Result<(), Refusal> {
-        let judged = reports.into_iter().map(|ClusterLeadTimes { tenure, report }| {
-            self.accept_up(from, Some(tenure), UpMessage::LeadTimes(report), &[], now)
-        });
+    fn accept_lead_times(
+        &mut self,
+        from: NodeId,
+        reports: Vec<ClusterLeadTimes>,
+        now: &Now,
+    ) -> Result<(), Refusal> {
+        let judged = reports
+            .into_iter()
+            .map(|ClusterLeadTimes { tenure, report }| {
+                self.accept_up(from, Some(tenure), UpMessage::LeadTimes(report), &[], now)
+            });
         judged.fold(Ok(()), Result::and)
     }
 
@@ -312,13 +407,20 @@ impl Router {
             let outcome = match item {
                 Bundled::Probe { tenure, probe } => {
                     let right = (probe.cluster, tenure);
-                    self.host.on_message(context, now, from, right, &HostMessage::Probe(probe))
+                    self.host
+                        .on_message(context, now, from, right, &HostMessage::Probe(probe))
                 }
                 Bundled::Answers(reply) => self.lead.on_reply(context, now, from, &reply, &[]),
-                Bundled::DirectAnswers(reply) => self.orchestrator.on_direct_reply(context, now, from, &reply),
-                Bundled::Estimates { cluster, tenure, estimates } => {
-                    self.host.on_estimates(context, now, from, (cluster, tenure), &estimates)
-                }
+                Bundled::DirectAnswers(reply) => self
+                    .orchestrator
+                    .on_direct_reply(context, now, from, &reply),
+                Bundled::Estimates {
+                    cluster,
+                    tenure,
+                    estimates,
+                } => self
+                    .host
+                    .on_estimates(context, now, from, (cluster, tenure), &estimates),
             };
             if let Err(refusal) = outcome {
                 self.context.refuse(from, &refusal);
@@ -326,19 +428,28 @@ impl Router {
         }
     }
 
-    /// Refreshes the roles immediately if this node has just been elected coordinator. Peers may learn of the election
-    /// before the next periodic refresh, and their messages would otherwise be dropped.
+    /// Refreshes the roles immediately if this node has just been elected coordinator. Peers may
+    /// learn of the election before the next periodic refresh, and their messages would otherwise
+    /// be dropped.
     fn follow_election(&mut self, sector: SectorId) {
         let context = &self.context;
-        if !self.coordinator.coordinates(sector) && context.view.coordinator(sector) == Some(context.me) {
+        if !self.coordinator.coordinates(sector)
+            && context.view.coordinator(sector) == Some(context.me)
+        {
             self.refresh();
         }
     }
 
-    /// Refreshes immediately if this node has just acquired the cluster's lease. See [`Self::follow_election`].
+    /// Refreshes immediately if this node has just acquired the cluster's lease. See
+    /// [`Self::follow_election`].
     fn follow_lease(&mut self, cluster: ClusterId, now: &Now) {
         let context = &self.context;
-        let is_mine = || context.view.lead(cluster, now.mesh).is_some_and(|(lead, _)| lead == context.me);
+        let is_mine = || {
+            context
+                .view
+                .lead(cluster, now.mesh)
+                .is_some_and(|(lead, _)| lead == context.me)
+        };
         if !self.lead.leads(cluster) && is_mine() {
             self.refresh();
         }

@@ -35,8 +35,8 @@ pub(super) struct Shared {
     pub(super) metrics: Metrics,
     pub(super) changed: watch::Sender<u64>,
     pub(super) programs: OnceLock<Arc<dyn Programs>>,
-    /// The latest rules set through the handle. The arrival thread reads them periodically and after
-    /// `ArrivalHandle::nudge`.
+    /// The latest rules set through the handle. The arrival thread reads them periodically and
+    /// after `ArrivalHandle::nudge`.
     rules: ArcSwap<Rules>,
     freezes: ArcSwap<FreezeView>,
     pub(super) quarantined: ArcSwap<BTreeSet<AgentId>>,
@@ -52,7 +52,12 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(clock: ArrivalClock, rules: Rules, harness: Harness, metrics: Metrics) -> Self {
+    pub(super) fn new(
+        clock: ArrivalClock,
+        rules: Rules,
+        harness: Harness,
+        metrics: Metrics,
+    ) -> Self {
         Self {
             clock,
             harness,
@@ -146,16 +151,25 @@ impl Shared {
     }
 
     pub(super) fn set_measured(&self, context: Hash, agents: HostedMeasurements) {
-        self.outcomes.lock().retain(|agent, _| agents.contains_key(agent));
+        self.outcomes
+            .lock()
+            .retain(|agent, _| agents.contains_key(agent));
         *self.measured.lock() = (context, agents);
     }
 
     pub(super) fn note_outcome(&self, agent: AgentId, is_success: bool) {
-        self.outcomes.lock().entry(agent).or_default().push(monotonic_us(), is_success);
+        self.outcomes
+            .lock()
+            .entry(agent)
+            .or_default()
+            .push(monotonic_us(), is_success);
     }
 
     pub(super) fn reliability_ppm(&self, agent: AgentId) -> Option<u32> {
-        self.outcomes.lock().get(&agent)?.reliability_ppm(monotonic_us())
+        self.outcomes
+            .lock()
+            .get(&agent)?
+            .reliability_ppm(monotonic_us())
     }
 
     pub(super) fn measured(&self) -> (Hash, HostedMeasurements) {
@@ -177,9 +191,17 @@ impl Shared {
         self.reports.lock().get(event).is_some()
     }
 
-    pub(super) fn update_report(&self, event: EventId, update: impl FnOnce(&mut ReportEntry)) -> bool {
+    pub(super) fn update_report(
+        &self,
+        event: EventId,
+        update: impl FnOnce(&mut ReportEntry),
+    ) -> bool {
         let known = self.reports.lock().get_mut(event).map(update).is_some();
-        let is_cancelled_switch = self.reports.lock().get(event).is_some_and(|it| it.cancelled && it.switches_context);
+        let is_cancelled_switch = self
+            .reports
+            .lock()
+            .get(event)
+            .is_some_and(|it| it.cancelled && it.switches_context);
         if let Some(programs) = self.programs.get()
             && is_cancelled_switch
         {
@@ -191,22 +213,34 @@ impl Shared {
 
     pub(super) fn report(&self, event: EventId) -> Option<EventReport> {
         let now = self.clock.now().mesh;
-        self.reports.lock().get(event).map(|entry| entry.report(event, now))
+        self.reports
+            .lock()
+            .get(event)
+            .map(|entry| entry.report(event, now))
     }
 
     /// Adds an event's first summary to the metrics.
     pub(super) fn count_summary(&self, event: EventId) {
-        let Some(report) = self.report(event) else { return };
+        let Some(report) = self.report(event) else {
+            return;
+        };
         self.metrics.count_conflicts(report.conflict);
         if report.is_ended_action() {
             self.metrics.actions.selected.inc_by(report.selected);
             self.metrics.actions.within_10ms.inc_by(report.on_time);
-            self.metrics.actions.within_50ms.inc_by(report.estimated_within_50ms);
+            self.metrics
+                .actions
+                .within_50ms
+                .inc_by(report.estimated_within_50ms);
         }
     }
 
     /// Returns up to `limit` matching reports of events started on this node, newest first.
-    pub(super) fn newest_reports(&self, limit: usize, matches: impl Fn(&EventReport) -> bool) -> Vec<EventReport> {
+    pub(super) fn newest_reports(
+        &self,
+        limit: usize,
+        matches: impl Fn(&EventReport) -> bool,
+    ) -> Vec<EventReport> {
         let now = self.clock.now().mesh;
         self.reports
             .lock()
@@ -236,11 +270,17 @@ impl Shared {
         self.upcoming.lock().after(since)
     }
 
-    pub(super) fn agents(&self, event: EventId, after: Option<AgentId>, limit: usize) -> Option<EventAgentsPage> {
+    pub(super) fn agents(
+        &self,
+        event: EventId,
+        after: Option<AgentId>,
+        limit: usize,
+    ) -> Option<EventAgentsPage> {
         self.reports.lock().get(event)?.page(after, limit)
     }
 
     fn bump(&self) {
-        self.changed.send_modify(|version| *version = version.wrapping_add(1));
+        self.changed
+            .send_modify(|version| *version = version.wrapping_add(1));
     }
 }

@@ -36,7 +36,14 @@ impl Transport {
         key: KeySource,
         shared: Arc<Shared>,
     ) -> Self {
-        Self { me, link, codec, key, local: VecDeque::new(), shared }
+        Self {
+            me,
+            link,
+            codec,
+            key,
+            local: VecDeque::new(),
+            shared,
+        }
     }
 
     pub(super) const fn me(&self) -> NodeId {
@@ -48,7 +55,10 @@ impl Transport {
         if to == self.me {
             if self.local.len() >= LOCAL_MAX {
                 let _span = message.span().entered();
-                debug!(limit = LOCAL_MAX, "message dropped: the local queue is full");
+                debug!(
+                    limit = LOCAL_MAX,
+                    "message dropped: the local queue is full"
+                );
                 self.shared.count("local_full");
                 return;
             }
@@ -62,7 +72,10 @@ impl Transport {
                 if !self.link.send(to, frame) {
                     let _span = message.span().entered();
                     let _peer = peer_span(to).entered();
-                    debug!("message not sent: the peer is unknown or the network did not accept the frame");
+                    debug!(
+                        "message not sent: the peer is unknown or the network did not accept the \
+                         frame"
+                    );
                     self.shared.count("not_sent");
                 }
             }

@@ -19,7 +19,11 @@ impl Upcoming {
     pub(super) fn expect(&mut self, event: EventId, target: TimeUs, now: TimeUs) {
         self.0.retain(|_, known| now.since_us(*known) < KEPT_US);
         self.0.insert(event, target);
-        let furthest = self.0.iter().max_by_key(|(_, target)| **target).map(|(event, _)| *event);
+        let furthest = self
+            .0
+            .iter()
+            .max_by_key(|(_, target)| **target)
+            .map(|(event, _)| *event);
         if self.0.len() > EVENTS_MAX
             && let Some(event) = furthest
         {
@@ -34,7 +38,12 @@ impl Upcoming {
 
     /// Returns the target times after `since`, earliest first.
     pub(super) fn after(&self, since: TimeUs) -> Vec<TimeUs> {
-        let mut targets: Vec<TimeUs> = self.0.values().copied().filter(|target| *target > since).collect();
+        let mut targets: Vec<TimeUs> = self
+            .0
+            .values()
+            .copied()
+            .filter(|target| *target > since)
+            .collect();
         targets.sort_unstable();
         targets
     }
@@ -55,11 +64,17 @@ mod tests {
             upcoming.expect(id(n), TimeUs(n * 1_000_000), TimeUs(0));
         }
         let targets = upcoming.after(TimeUs(0));
-        assert!(targets.len() == EVENTS_MAX && targets[0] == TimeUs(1_000_000) && targets.is_sorted());
+        assert!(
+            targets.len() == EVENTS_MAX && targets[0] == TimeUs(1_000_000) && targets.is_sorted()
+        );
         assert_eq!(upcoming.after(TimeUs(1_000_000))[0], TimeUs(2_000_000));
         upcoming.forget(id(2));
         assert_eq!(upcoming.after(TimeUs(1_000_000))[0], TimeUs(3_000_000));
         upcoming.expect(id(200), TimeUs(200_000_000), TimeUs(150_000_000));
-        assert_eq!(upcoming.after(TimeUs(0)), [TimeUs(200_000_000)], "past targets are evicted");
+        assert_eq!(
+            upcoming.after(TimeUs(0)),
+            [TimeUs(200_000_000)],
+            "past targets are evicted"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Narrow interfaces from the arrival thread to the rest of the node, so that the thread can be tested in isolation.
+//! Narrow interfaces from the arrival thread to the rest of the node, so that the thread can be
+//! tested in isolation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,32 +20,43 @@ use mesh30k_runtime::lanes;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_types::time::TimeUs;
 
-/// This node's view of the current coordinators and cluster leads. Methods must answer from memory and must not block.
+/// This node's view of the current coordinators and cluster leads. Methods must answer from memory
+/// and must not block.
 pub trait MeshView: Send + Sync + 'static {
     /// Returns the coordinator of a sector.
     fn coordinator(&self, sector: SectorId) -> Option<NodeId>;
 
-    /// Adds an event's outcome to the sector's service-level indicators (SLIs). Called by the sector's coordinator.
+    /// Adds an event's outcome to the sector's service-level indicators (SLIs). Called by the
+    /// sector's coordinator.
     fn count_event(&self, sector: SectorId, outcome: EventOutcome, now: TimeUs);
 
-    /// Records in the event log that the calibration of `locked` agents was locked, or that the lock ended if `locked`
-    /// is zero. `own` lists the locked agents in this node's clusters.
+    /// Records in the event log that the calibration of `locked` agents was locked, or that the
+    /// lock ended if `locked` is zero. `own` lists the locked agents in this node's clusters.
     fn log_calibration_lock(&self, locked: u32, own: &[AgentId]);
 
     /// Returns the cluster lead at `now`, with the fencing token and rank of its lease.
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)>;
 
-    /// Returns the clusters that a node leads at `now`, with the fencing token and rank of each lease.
+    /// Returns the clusters that a node leads at `now`, with the fencing token and rank of each
+    /// lease.
     fn led_by(&self, node: NodeId, now: TimeUs) -> BTreeMap<ClusterId, Tenure>;
 
-    /// Returns whether `host` is known to be offline at `now`. `sector` must contain agents of that host.
+    /// Returns whether `host` is known to be offline at `now`. `sector` must contain agents of that
+    /// host.
     fn is_gone(&self, sector: SectorId, host: NodeId, now: TimeUs) -> bool;
 
     /// Returns the operating mode and the circuit breakers.
     fn health(&self) -> Arc<HealthView>;
 
-    /// Checks that `node` holds a valid lease on the cluster at `now`. `tenure` identifies the lease.
-    fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError>;
+    /// Checks that `node` holds a valid lease on the cluster at `now`. `tenure` identifies the
+    /// lease.
+    fn check_lead(
+        &self,
+        cluster: ClusterId,
+        node: NodeId,
+        tenure: Tenure,
+        now: TimeUs,
+    ) -> Result<(), LeaseError>;
 }
 
 /// A non-blocking transport to other nodes.
@@ -68,7 +80,9 @@ impl P2pLink {
 
 impl Link for P2pLink {
     fn send(&self, to: NodeId, frame: Bytes) -> bool {
-        let Some(peer) = self.roster.load().peer_of(to) else { return false };
+        let Some(peer) = self.roster.load().peer_of(to) else {
+            return false;
+        };
         self.control.notify(peer, lanes::EVENT, frame).is_ok()
     }
 }
@@ -94,33 +108,51 @@ impl Rules {
             operators: query::operators(state)?.keys,
             params: arrival_params(&query::parameters(state)?),
             canaries: query::sector_canaries(state)?,
-            anchor: validators.0.first().map_or(NodeId(0), |validator| validator.node),
+            anchor: validators
+                .0
+                .first()
+                .map_or(NodeId(0), |validator| validator.node),
         })
     }
 
     /// Returns the parameters in force in a sector.
     pub(super) fn params_in(&self, sector: SectorId) -> ArrivalParams {
-        self.canaries.get(&sector).map_or(self.params, |canary| arrival_params(&canary.parameters))
+        self.canaries
+            .get(&sector)
+            .map_or(self.params, |canary| arrival_params(&canary.parameters))
     }
 
-    /// Returns the parameters for planning an event in one sector, or in several if `sector` is `None`. Several sectors
-    /// share one target time, so their plan allows for the largest hold margin.
+    /// Returns the parameters for planning an event in one sector, or in several if `sector` is
+    /// `None`. Several sectors share one target time, so their plan allows for the largest hold
+    /// margin.
     pub(super) fn planning_params(&self, sector: Option<SectorId>) -> ArrivalParams {
         if let Some(sector) = sector {
             return self.params_in(sector);
         }
-        let margins_us = self.canaries.keys().map(|sector| self.params_in(*sector).hold_margin_us);
-        ArrivalParams { hold_margin_us: margins_us.fold(self.params.hold_margin_us, i64::max), ..self.params }
+        let margins_us = self
+            .canaries
+            .keys()
+            .map(|sector| self.params_in(*sector).hold_margin_us);
+        ArrivalParams {
+            hold_margin_us: margins_us.fold(self.params.hold_margin_us, i64::max),
+            ..self.params
+        }
     }
 
     /// Returns the proposal whose canary is being measured in a sector at `now`.
     pub(super) fn measured_canary(&self, sector: SectorId, now: TimeUs) -> Option<ProposalId> {
-        self.canaries.get(&sector).filter(|canary| now.to_ms() < canary.ends_at).map(|canary| canary.proposal)
+        self.canaries
+            .get(&sector)
+            .filter(|canary| now.to_ms() < canary.ends_at)
+            .map(|canary| canary.proposal)
     }
 }
 
 fn arrival_params(parameters: &Parameters) -> ArrivalParams {
-    ArrivalParams::from_ledger(parameters.get(Parameter::ArrivalPpm), parameters.get(Parameter::HoldMarginMs))
+    ArrivalParams::from_ledger(
+        parameters.get(Parameter::ArrivalPpm),
+        parameters.get(Parameter::HoldMarginMs),
+    )
 }
 
 /// Returns the host key that is currently registered on the ledger.
@@ -188,10 +220,17 @@ mod tests {
             canaries: [(SectorId(1), canary(0)), (SectorId(2), canary(90))].into(),
             anchor: NodeId(1),
         };
-        let planned = [Some(0), Some(1), Some(2), None].map(|sector| rules.planning_params(sector.map(SectorId)));
-        assert_eq!(planned.map(|params| params.hold_margin_us), [20_000, 0, 90_000, 90_000]);
+        let planned = [Some(0), Some(1), Some(2), None]
+            .map(|sector| rules.planning_params(sector.map(SectorId)));
+        assert_eq!(
+            planned.map(|params| params.hold_margin_us),
+            [20_000, 0, 90_000, 90_000]
+        );
         let measured = |sector, now_us| rules.measured_canary(SectorId(sector), TimeUs(now_us));
-        assert_eq!([measured(1, 4_000), measured(1, 5_000), measured(0, 4_000)], [Some(ProposalId(7)), None, None]);
+        assert_eq!(
+            [measured(1, 4_000), measured(1, 5_000), measured(0, 4_000)],
+            [Some(ProposalId(7)), None, None]
+        );
     }
 
     #[test]
@@ -205,6 +244,9 @@ mod tests {
         let now = clock.at(1_000_000);
         assert_eq!(now.mesh, TimeUs(999_700));
         assert_eq!(now.wall_at(TimeUs(1_000_700)), 1_001_000);
-        assert!(now.wall_at(TimeUs(i64::MIN)) < 0, "conversion must not wrap around");
+        assert!(
+            now.wall_at(TimeUs(i64::MIN)) < 0,
+            "conversion must not wrap around"
+        );
     }
 }

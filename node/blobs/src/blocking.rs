@@ -9,10 +9,13 @@ use crate::error::BlobError;
 pub(crate) async fn on_pool<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BlobError> + Send + 'static,
 ) -> Result<T, BlobError> {
-    spawn_blocking("blob-io", work).await.map_err(|error| BlobError::Io(error.to_string()))?
+    spawn_blocking("blob-io", work)
+        .await
+        .map_err(|error| BlobError::Io(error.to_string()))?
 }
 
-/// Runs `work` on this thread. An async worker thread first hands its other tasks to another thread.
+/// Runs `work` on this thread. An async worker thread first hands its other tasks to another
+/// thread.
 pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

@@ -19,20 +19,23 @@ pub enum BlobError {
     NotFound(String),
     /// The quota, or the owner's share of it, is used up by blobs that cannot be evicted.
     #[error(
-        "no room for {} MiB: the limit is {} MiB, including the blobs that are pinned or in use; raise \
-         blobs.quota_mib{}",
+        "no room for {} MiB: the limit is {} MiB, including the blobs that are pinned or in use; \
+         raise blobs.quota_mib{}",
         bytes.div_ceil(1 << 20),
         limit_bytes >> 20,
         if bytes > limit_bytes { "" } else { ", or remove some with `mesh30k node blob remove`" }
     )]
     Full { bytes: u64, limit_bytes: u64 },
     /// Storing the blob would leave too little disk space for the ledger.
-    #[error("the node's disk is too full to store the blob (see node.disk_resume_mib); free up disk space")]
+    #[error(
+        "the node's disk is too full to store the blob (see node.disk_resume_mib); free up disk \
+         space"
+    )]
     DiskFull,
     /// The files of a directory cannot fit on the disk, so none was fetched.
     #[error(
-        "the node's disk is too full: the files need {} MiB, but {} MiB are free beside node.disk_resume_mib; free up \
-         disk space there, or send fewer files",
+        "the node's disk is too full: the files need {} MiB, but {} MiB are free beside \
+         node.disk_resume_mib; free up disk space there, or send fewer files",
         bytes.div_ceil(1 << 20),
         spare_bytes >> 20
     )]
@@ -42,7 +45,9 @@ pub enum BlobError {
     Unavailable { hash: Hash, reasons: String },
     #[error("the ticket does not allow this node to read blob {0}")]
     BadTicket(Hash),
-    #[error("blob {0} is in use by a task or a pinned directory; remove it when it is no longer used")]
+    #[error(
+        "blob {0} is in use by a task or a pinned directory; remove it when it is no longer used"
+    )]
     InUse(Hash),
     #[error(transparent)]
     Tree(#[from] TreeError),

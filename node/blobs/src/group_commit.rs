@@ -1,7 +1,8 @@
 //! Group commit of many small files.
 //!
-//! Each `fsync` waits for the disk. One `syncfs` does so once for all files, but also writes whatever other programs
-//! have left in the page cache. The choice therefore depends on how much that is.
+//! Each `fsync` waits for the disk. One `syncfs` does so once for all files, but also writes
+//! whatever other programs have left in the page cache. The choice therefore depends on how much
+//! that is.
 
 use std::io;
 use std::path::Path;
@@ -10,14 +11,20 @@ use mesh30k_platform::disk::{SEPARATE_SYNCS_MAX, sync_files};
 
 /// Up to this many files are always synced one by one.
 const FEW_FILES: usize = 4;
-/// One `syncfs` may write this many unrelated bytes for each `fsync` that it saves. Both take about equally long.
+/// One `syncfs` may write this many unrelated bytes for each `fsync` that it saves. Both take about
+/// equally long.
 const DIRTY_BYTES_PER_FILE: u64 = 1 << 20;
 
-/// Like [`sync_files`], but chooses the faster way for the number of files and the machine's pending writes.
+/// Like [`sync_files`], but chooses the faster way for the number of files and the machine's
+/// pending writes.
 pub fn sync_group(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
-    let is_cheaper = |dirty_bytes| dirty_bytes <= DIRTY_BYTES_PER_FILE.saturating_mul(files.len() as u64);
+    let is_cheaper =
+        |dirty_bytes| dirty_bytes <= DIRTY_BYTES_PER_FILE.saturating_mul(files.len() as u64);
     // An error of the whole file system may concern other files, so the separate syncs then decide.
-    if files.len() > FEW_FILES && dirty_bytes().is_some_and(is_cheaper) && sync_file_system(root).is_ok() {
+    if files.len() > FEW_FILES
+        && dirty_bytes().is_some_and(is_cheaper)
+        && sync_file_system(root).is_ok()
+    {
         return Ok(());
     }
     for batch in files.chunks(SEPARATE_SYNCS_MAX) {
@@ -42,7 +49,11 @@ fn parse_dirty_bytes(meminfo: &str) -> Option<u64> {
         let value = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
         value.split_whitespace().next()?.parse::<u64>().ok()
     };
-    Some(kib("Dirty:")?.saturating_add(kib("Writeback:")?).saturating_mul(1 << 10))
+    Some(
+        kib("Dirty:")?
+            .saturating_add(kib("Writeback:")?)
+            .saturating_mul(1 << 10),
+    )
 }
 
 #[cfg(target_os = "linux")]
@@ -50,11 +61,17 @@ fn sync_file_system(root: &Path) -> io::Result<()> {
     Ok(rustix::fs::syncfs(std::fs::File::open(root)?)?)
 }
 
-/// Starts the writeback of a small file without waiting, so that the following syncs share one journal commit.
+/// Starts the writeback of a small file without waiting, so that the following syncs share one
+/// journal commit.
 #[cfg(target_os = "linux")]
 fn start_writing(path: &Path) -> io::Result<()> {
     let bytes = std::num::NonZeroU64::new(DIRTY_BYTES_PER_FILE);
-    Ok(rustix::fs::fadvise(std::fs::File::open(path)?, 0, bytes, rustix::fs::Advice::DontNeed)?)
+    Ok(rustix::fs::fadvise(
+        std::fs::File::open(path)?,
+        0,
+        bytes,
+        rustix::fs::Advice::DontNeed,
+    )?)
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -73,7 +90,10 @@ mod tests {
 
     #[test]
     fn pending_writes_include_those_in_progress() {
-        assert_eq!(parse_dirty_bytes("WritebackTmp: 9 kB\nDirty:   2 kB\nWriteback:  1 kB\n"), Some(3 << 10));
+        assert_eq!(
+            parse_dirty_bytes("WritebackTmp: 9 kB\nDirty:   2 kB\nWriteback:  1 kB\n"),
+            Some(3 << 10)
+        );
         assert_eq!(parse_dirty_bytes("Dirty: 2 kB\n"), None);
     }
 }

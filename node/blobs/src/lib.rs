@@ -1,7 +1,7 @@
 //! Content-addressed storage and transfer of files and directories.
 //!
-//! Tasks name their modules, inputs and outputs by BLAKE3 hash. This crate stores that content on disk and moves it
-//! between nodes. [`Blobs`] is the handle for both.
+//! Tasks name their modules, inputs and outputs by BLAKE3 hash. This crate stores that content on
+//! disk and moves it between nodes. [`Blobs`] is the handle for both.
 //!
 //! | module | responsibility |
 //! |---|---|
@@ -13,15 +13,19 @@
 //!
 //! # Invariants
 //!
-//! - **Every blob is stored for an owner**, the node that supplied its bytes. Owners share nothing, so no node can use
-//!   or detect another owner's blob by guessing its hash.
-//! - **A hash grants nothing.** Every read needs a [`Ticket`] from the owner. A node gives the same answer to a request
-//!   without a valid ticket as to a request for a blob that it does not have.
-//! - **A listing grants nothing** until the owner adds it to the blob's pin. Its buyers then get tickets.
-//! - **Content grants nothing.** A ticket covers the files that a blob lists only if the owner calls it a directory.
-//! - **Only verified bytes are written or sent.** Each 16 KiB block is checked against the hash with a Merkle proof.
+//! - **Every blob is stored for an owner**, the node that supplied its bytes. Owners share nothing,
+//!   so no node can use or detect another owner's blob by guessing its hash.
+//! - **A hash grants nothing.** Every read needs a [`Ticket`] from the owner. A node gives the same
+//!   answer to a request without a valid ticket as to a request for a blob that it does not have.
+//! - **A listing grants nothing** until the owner adds it to the blob's pin. Its buyers then get
+//!   tickets.
+//! - **Content grants nothing.** A ticket covers the files that a blob lists only if the owner
+//!   calls it a directory.
+//! - **Only verified bytes are written or sent.** Each 16 KiB block is checked against the hash
+//!   with a Merkle proof.
 //! - **A leased blob is never evicted.**
-//! - **The quota never costs a result.** One that waits for its requester does not count; see [`Blobs::import_result`].
+//! - **The quota never costs a result.** One that waits for its requester does not count; see
+//!   [`Blobs::import_result`].
 //!
 //! `docs/adr/0066-blobs.md` explains these decisions.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
@@ -42,7 +46,9 @@ pub use group_commit::sync_group;
 pub use handle::{BlobInfo, BlobParts, Blobs, STALL_TIMEOUT, Sale};
 pub use replication::PinSettings;
 pub use server::{DeliveryNode, MustRefuse};
-pub use store::{DistinctLeases, ForeignUsage, Lease, LeasedTree, Protection, Retention, TempFile, quota_bytes};
+pub use store::{
+    DistinctLeases, ForeignUsage, Lease, LeasedTree, Protection, Retention, TempFile, quota_bytes,
+};
 pub use ticket::Ticket;
 
 #[cfg(test)]

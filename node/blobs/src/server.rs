@@ -36,10 +36,12 @@ const CACHED_FILES_MAX: usize = 250_000;
 /// The sorted files of recently read directories, by owner and hash.
 type TreeCache = LruCache<(NodeId, Hash), Arc<[BlobRef]>>;
 
-/// Looks up on the ledger the node to which a buyer's purchase from a listing is delivered. May block.
+/// Looks up on the ledger the node to which a buyer's purchase from a listing is delivered. May
+/// block.
 pub type DeliveryNode = Arc<dyn Fn(&AccountId, &Hash) -> Option<NodeId> + Send + Sync>;
 
-/// Looks up on the ledger whether a node in the roster must be refused, such as a removed validator. May block.
+/// Looks up on the ledger whether a node in the roster must be refused, such as a removed
+/// validator. May block.
 pub type MustRefuse = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 pub(crate) struct Server {
@@ -99,8 +101,12 @@ impl Server {
     }
 
     fn admit(self: &Arc<Self>, mut inbound: Inbound) {
-        let Some(request) = decode::<Request>(&mut inbound) else { return };
-        let Some(reply) = inbound.reply.take() else { return inbound.blame() };
+        let Some(request) = decode::<Request>(&mut inbound) else {
+            return;
+        };
+        let Some(reply) = inbound.reply.take() else {
+            return inbound.blame();
+        };
         let span = tracing::debug_span!("peer", peer = %inbound.peer);
         let Some(sender) = self.roster.load().node_of(&inbound.peer) else {
             tracing::debug!(parent: &span, "ignored a blob request from an unregistered node");
@@ -108,7 +114,9 @@ impl Server {
         };
         let quota = match request {
             Request::Read { .. } | Request::Locate(_) => &access::BLOB_READ.quota,
-            Request::Find(_) | Request::Replicate(_) | Request::Release(_) => &access::BLOB_MANAGE.quota,
+            Request::Find(_) | Request::Replicate(_) | Request::Release(_) => {
+                &access::BLOB_MANAGE.quota
+            }
             Request::Announce(_) | Request::Providers(_) => &access::BLOB_MANAGE.quota,
             Request::Purchase { .. } => &access::BLOB_PURCHASE.quota,
         };
@@ -145,19 +153,31 @@ impl Server {
             Request::Locate(claim) => self.locate(sender, &claim),
             Request::Find(hash) => self.find(sender, &hash),
             Request::Announce(hash) => {
-                if self.providers.insert(&self.roster.load(), self.store.me, hash, sender) {
+                if self
+                    .providers
+                    .insert(&self.roster.load(), self.store.me, hash, sender)
+                {
                     Some(Response::Stored)
                 } else {
-                    log_refusal(sender, &hash, "this node does not track the blob's providers, or has no room");
+                    log_refusal(
+                        sender,
+                        &hash,
+                        "this node does not track the blob's providers, or has no room",
+                    );
                     None
                 }
             }
             Request::Providers(hash) => Some(Response::Holders(self.providers.get(&hash))),
             Request::Replicate(order) => self.replicate(sender, *order),
-            Request::Release(blob) => {
-                self.store.reported(self.hosted.release(sender, &blob)).map(|()| Response::Released)
-            }
-            Request::Purchase { listing, blob, buyer } => self.deliver(sender, &listing, blob, buyer),
+            Request::Release(blob) => self
+                .store
+                .reported(self.hosted.release(sender, &blob))
+                .map(|()| Response::Released),
+            Request::Purchase {
+                listing,
+                blob,
+                buyer,
+            } => self.deliver(sender, &listing, blob, buyer),
         };
         response.unwrap_or_else(|| {
             self.store.metrics.count_drop("denied");
@@ -165,11 +185,13 @@ impl Server {
         })
     }
 
-    /// Leases the claimed blob if the ticket lets `sender` read it. Checks the ticket first, so that the response time
-    /// does not reveal whether the blob exists.
+    /// Leases the claimed blob if the ticket lets `sender` read it. Checks the ticket first, so
+    /// that the response time does not reveal whether the blob exists.
     fn authorise(&self, sender: NodeId, Claim { ticket, tree, blob }: &Claim) -> Option<Lease> {
-        let is_in_directory =
-            |tree: BlobRef| self.files(ticket.owner, &tree).is_some_and(|files| files.binary_search(blob).is_ok());
+        let is_in_directory = |tree: BlobRef| {
+            self.files(ticket.owner, &tree)
+                .is_some_and(|files| files.binary_search(blob).is_ok())
+        };
         let reason = if !ticket.names(sender, &tree.unwrap_or(*blob).hash) {
             "the ticket is for another node or blob"
         } else if tree.is_some_and(|tree| !ticket.covers_files_of(&tree.hash)) {
@@ -193,11 +215,17 @@ impl Server {
         if let Some(files) = self.trees.lock().get(&(owner, tree.hash)) {
             return Some(Arc::clone(files));
         }
-        let files: Arc<[BlobRef]> =
-            self.store.reported(self.store.files(&self.store.peek(owner, tree)?))?.into_iter().flatten().collect();
+        let files: Arc<[BlobRef]> = self
+            .store
+            .reported(self.store.files(&self.store.peek(owner, tree)?))?
+            .into_iter()
+            .flatten()
+            .collect();
         let mut trees = self.trees.lock();
         trees.insert((owner, tree.hash), Arc::clone(&files));
-        while trees.len() > 1 && trees.iter().map(|(_, files)| files.len()).sum::<usize>() > CACHED_FILES_MAX {
+        while trees.len() > 1
+            && trees.iter().map(|(_, files)| files.len()).sum::<usize>() > CACHED_FILES_MAX
+        {
             trees.remove_lru();
         }
         Some(files)
@@ -210,44 +238,65 @@ impl Server {
             tracing::debug!(node = %sender, bytes, limit_bytes = READ_BYTES_MAX, "refused a read of invalid size");
             return None;
         }
-        let is_aligned = |offset: u64| offset == size || (offset < size && offset.is_multiple_of(BLOCK_BYTES));
+        let is_aligned =
+            |offset: u64| offset == size || (offset < size && offset.is_multiple_of(BLOCK_BYTES));
         let lease = self.authorise(sender, claim)?;
         if !is_aligned(range.start) || !is_aligned(range.end) {
-            log_refusal(sender, &claim.blob.hash, "the range does not consist of whole blocks");
+            log_refusal(
+                sender,
+                &claim.blob.hash,
+                "the range does not consist of whole blocks",
+            );
             return None;
         }
         // Take the download first. It ends only after the blob has become complete.
         let partial = lease.partial();
         let (available, encoded) = if lease.is_complete() {
-            (size, self.store.reported(self.store.encode(&lease, &range))?)
+            (
+                size,
+                self.store.reported(self.store.encode(&lease, &range))?,
+            )
         } else {
             let partial = partial?;
             let available = partial.available();
-            let Some(encoded) = partial.encode(&range) else { return Some(Response::Pending { available }) };
+            let Some(encoded) = partial.encode(&range) else {
+                return Some(Response::Pending { available });
+            };
             (available, encoded)
         };
         self.store.metrics.sent_bytes.inc_by(bytes);
         Some(Response::Data { available, encoded })
     }
 
-    /// Names the latest nodes that started this download before `sender`, and the replicas. A node is never sent to a
-    /// later one, so downloads cannot wait for each other in a cycle.
+    /// Names the latest nodes that started this download before `sender`, and the replicas. A node
+    /// is never sent to a later one, so downloads cannot wait for each other in a cycle.
     fn locate(&self, sender: NodeId, claim: &Claim) -> Option<Response> {
-        self.authorise(sender, claim).filter(|lease| lease.owner() == self.store.me)?;
+        self.authorise(sender, claim)
+            .filter(|lease| lease.owner() == self.store.me)?;
         let mut downloaders = self.downloaders.lock();
         let mut nodes = downloaders.remove(&claim.blob.hash).unwrap_or_default();
         if !nodes.contains(&sender) {
             nodes.drain(..nodes.len().saturating_sub(DOWNLOADERS_MAX - 1));
             nodes.push(sender);
         }
-        let earlier = nodes.iter().rev().skip_while(|node| **node != sender).skip(1).take(HOLDERS_MAX / 2).copied();
-        let replicas = self.pins.get(&claim.tree.unwrap_or(claim.blob).hash).map(|pin| pin.replicas.confirmed());
+        let earlier = nodes
+            .iter()
+            .rev()
+            .skip_while(|node| **node != sender)
+            .skip(1)
+            .take(HOLDERS_MAX / 2)
+            .copied();
+        let replicas = self
+            .pins
+            .get(&claim.tree.unwrap_or(claim.blob).hash)
+            .map(|pin| pin.replicas.confirmed());
         let holders = earlier.chain(replicas.unwrap_or_default()).collect();
         downloaders.insert(claim.blob.hash, nodes);
         Some(Response::Holders(holders))
     }
 
-    /// Gives out a ticket for a blob that this node shares with `sender`, or for a public blob that it hosts.
+    /// Gives out a ticket for a blob that this node shares with `sender`, or for a public blob that
+    /// it hosts.
     fn find(&self, sender: NodeId, hash: &Hash) -> Option<Response> {
         let account = self.roster.load().nodes.get(&sender)?.record.account;
         if let Some(pin) = self.pins.get(hash)
@@ -258,30 +307,69 @@ impl Server {
         {
             // The grantee tells the reader whether the blob is public.
             let grantee = if settings.is_public { ANY_NODE } else { sender };
-            let ticket = self.tickets.sign(grantee, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
-            return Some(Response::Found { ticket, blob: pin.blob, holders: pin.replicas.confirmed() });
+            let ticket = self
+                .tickets
+                .sign(grantee, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
+            return Some(Response::Found {
+                ticket,
+                blob: pin.blob,
+                holders: pin.replicas.confirmed(),
+            });
         }
-        let (ticket, blob) = self.hosted.with_hash(hash).into_iter().find_map(|it| Some((it.public?, it.blob)))?;
-        Some(Response::Found { ticket, blob, holders: vec![self.store.me] })
+        let (ticket, blob) = self
+            .hosted
+            .with_hash(hash)
+            .into_iter()
+            .find_map(|it| Some((it.public?, it.blob)))?;
+        Some(Response::Found {
+            ticket,
+            blob,
+            holders: vec![self.store.me],
+        })
     }
 
-    /// Gives out a ticket for a blob that this node sells under `listing`, if `buyer` has bought it for `sender`.
-    fn deliver(&self, sender: NodeId, listing: &Hash, blob: BlobRef, buyer: Option<AccountId>) -> Option<Response> {
-        let pin =
-            self.pins.get(&blob.hash).filter(|pin| pin.blob == blob && pin.settings.listings.contains(listing))?;
-        self.store.reported(self.store.get_declared(blob, pin.settings.is_directory))?;
+    /// Gives out a ticket for a blob that this node sells under `listing`, if `buyer` has bought it
+    /// for `sender`.
+    fn deliver(
+        &self,
+        sender: NodeId,
+        listing: &Hash,
+        blob: BlobRef,
+        buyer: Option<AccountId>,
+    ) -> Option<Response> {
+        let pin = self
+            .pins
+            .get(&blob.hash)
+            .filter(|pin| pin.blob == blob && pin.settings.listings.contains(listing))?;
+        self.store
+            .reported(self.store.get_declared(blob, pin.settings.is_directory))?;
         if buyer.and_then(|buyer| (self.delivery_node)(&buyer, listing)) != Some(sender) {
-            return Some(Response::ForSale { total_bytes: pin.total_bytes, quota_bytes: pin.quota_bytes });
+            return Some(Response::ForSale {
+                total_bytes: pin.total_bytes,
+                quota_bytes: pin.quota_bytes,
+            });
         }
-        let ticket = self.tickets.sign(sender, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
-        Some(Response::Found { ticket, blob, holders: pin.replicas.confirmed() })
+        let ticket = self
+            .tickets
+            .sign(sender, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
+        Some(Response::Found {
+            ticket,
+            blob,
+            holders: pin.replicas.confirmed(),
+        })
     }
 
     fn replicate(&self, sender: NodeId, order: ReplicaOrder) -> Option<Response> {
         let entries = [order.blob.hash, file_only(&order.blob.hash)];
-        let is_senders = |ticket: &Ticket| ticket.owner == sender && entries.iter().any(|it| ticket.blobs == [*it]);
+        let is_senders = |ticket: &Ticket| {
+            ticket.owner == sender && entries.iter().any(|it| ticket.blobs == [*it])
+        };
         if !is_senders(&order.ticket) || !order.public.iter().all(is_senders) {
-            log_refusal(sender, &order.blob.hash, "the replica's ticket is for another owner or blob");
+            log_refusal(
+                sender,
+                &order.blob.hash,
+                "the replica's ticket is for another owner or blob",
+            );
             return None;
         }
         self.store.reported(self.hosted.replicate(order))

@@ -18,20 +18,25 @@ pub use crate::wire::Ticket;
 pub(crate) const ANY_NODE: NodeId = NodeId(0);
 /// How long a ticket is still accepted after its expiry, to allow for clock skew.
 const SKEW_MS: u64 = 60_000;
-/// Number of tickets whose signature check is cached. A download sends its ticket with every request.
+/// Number of tickets whose signature check is cached. A download sends its ticket with every
+/// request.
 const CHECKED_MAX: usize = 256;
-/// An expiry is rounded up by at most this much, and by at most a tenth of the ticket's validity. Parts with the same
-/// inputs then get the same ticket, which is signed and checked once.
+/// An expiry is rounded up by at most this much, and by at most a tenth of the ticket's validity.
+/// Parts with the same inputs then get the same ticket, which is signed and checked once.
 const EXPIRY_STEP_MS_MAX: u64 = 10_000;
 
 impl Ticket {
-    /// Returns whether the ticket names `reader` and `hash`. Does not check the signature or the expiry.
+    /// Returns whether the ticket names `reader` and `hash`. Does not check the signature or the
+    /// expiry.
     pub(crate) fn names(&self, reader: NodeId, hash: &Hash) -> bool {
         [reader, ANY_NODE].contains(&self.grantee)
-            && [*hash, file_only(hash)].iter().any(|name| self.blobs.contains(name))
+            && [*hash, file_only(hash)]
+                .iter()
+                .any(|name| self.blobs.contains(name))
     }
 
-    /// Returns whether the ticket names `hash` as a directory, and so covers the files that it lists.
+    /// Returns whether the ticket names `hash` as a directory, and so covers the files that it
+    /// lists.
     pub(crate) fn covers_files_of(&self, hash: &Hash) -> bool {
         self.blobs.contains(hash)
     }
@@ -41,8 +46,8 @@ impl Ticket {
     }
 }
 
-/// Returns the entry of [`Ticket::blobs`] that covers one file and nothing else. A file from a third party could
-/// otherwise pose as a directory, and list other blobs of the owner.
+/// Returns the entry of [`Ticket::blobs`] that covers one file and nothing else. A file from a
+/// third party could otherwise pose as a directory, and list other blobs of the owner.
 pub(crate) fn file_only(hash: &Hash) -> Hash {
     Hash::derive("mesh30k ticket file v1", &[hash.as_bytes()])
 }
@@ -67,25 +72,49 @@ impl Tickets {
     ) -> Self {
         let checked = Mutex::new(LruCache::new(CHECKED_MAX));
         let signed = Mutex::new(LruCache::new(CHECKED_MAX));
-        Self { me, context, key, roster, checked, signed }
+        Self {
+            me,
+            context,
+            key,
+            roster,
+            checked,
+            signed,
+        }
     }
 
     pub(crate) fn sign(&self, grantee: NodeId, blobs: &[Hash], valid: Duration) -> Ticket {
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
         let step_ms = (valid_ms / 10).clamp(1, EXPIRY_STEP_MS_MAX);
-        let expires = TimeMs(clock::wall_ms().saturating_add(valid_ms).div_ceil(step_ms).saturating_mul(step_ms));
+        let expires = TimeMs(
+            clock::wall_ms()
+                .saturating_add(valid_ms)
+                .div_ceil(step_ms)
+                .saturating_mul(step_ms),
+        );
         let key = (self.key)();
         let hash = self.signing_hash(self.me, grantee, blobs, expires);
         let id = Hash::of(&encode(&(hash, key.public())));
         let cached = self.signed.lock().get(&id).copied();
         let signature = cached.unwrap_or_else(|| key.sign(hash.as_bytes()));
         self.signed.lock().insert(id, signature);
-        Ticket { owner: self.me, grantee, blobs: blobs.to_vec(), expires, signature }
+        Ticket {
+            owner: self.me,
+            grantee,
+            blobs: blobs.to_vec(),
+            expires,
+            signature,
+        }
     }
 
     /// Returns whether the ticket is signed with its owner's current host key.
     pub(crate) fn is_authentic(&self, ticket: &Ticket) -> bool {
-        let Some(key) = self.roster.load().nodes.get(&ticket.owner).map(|node| node.record.host_key) else {
+        let Some(key) = self
+            .roster
+            .load()
+            .nodes
+            .get(&ticket.owner)
+            .map(|node| node.record.host_key)
+        else {
             return false;
         };
         let hash = self.signing_hash(ticket.owner, ticket.grantee, &ticket.blobs, ticket.expires);
@@ -100,7 +129,19 @@ impl Tickets {
         is_valid
     }
 
-    fn signing_hash(&self, owner: NodeId, grantee: NodeId, blobs: &[Hash], expires: TimeMs) -> Hash {
-        Hash::derive("mesh30k blob ticket v1", &[&encode(&self.context), &encode(&(owner, grantee, blobs, expires))])
+    fn signing_hash(
+        &self,
+        owner: NodeId,
+        grantee: NodeId,
+        blobs: &[Hash],
+        expires: TimeMs,
+    ) -> Hash {
+        Hash::derive(
+            "mesh30k blob ticket v1",
+            &[
+                &encode(&self.context),
+                &encode(&(owner, grantee, blobs, expires)),
+            ],
+        )
     }
 }

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum content per response, in bytes.
 pub(crate) const READ_BYTES_MAX: u64 = 512 << 10;
-/// Maximum number of hashes in a ticket. A job needs at most 18, and every download has its own copy of the ticket.
+/// Maximum number of hashes in a ticket. A job needs at most 18, and every download has its own
+/// copy of the ticket.
 const BLOBS_MAX: u32 = 32;
 
 /// An owner's permission for one node to read some of its blobs from any node that holds them.
@@ -31,10 +32,14 @@ pub struct Ticket {
 fn read_blobs<R: io::Read>(reader: &mut R) -> io::Result<Vec<Hash>> {
     let count = u32::deserialize_reader(reader)?;
     if count > BLOBS_MAX {
-        let reason = format!("the ticket names {count} blobs, but the limit is {BLOBS_MAX}; use a directory");
+        let reason = format!(
+            "the ticket names {count} blobs, but the limit is {BLOBS_MAX}; use a directory"
+        );
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
-    (0..count).map(|_| Hash::deserialize_reader(reader)).collect()
+    (0..count)
+        .map(|_| Hash::deserialize_reader(reader))
+        .collect()
 }
 
 /// A blob, and the proof that the sender may read it.
@@ -59,7 +64,8 @@ pub(crate) struct ReplicaOrder {
 
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub(crate) enum Request {
-    /// Asks for the bytes `start..end`, which must be whole blocks. Answered with `Data` or `Pending`.
+    /// Asks for the bytes `start..end`, which must be whole blocks. Answered with `Data` or
+    /// `Pending`.
     Read { claim: Claim, start: u64, end: u64 },
     /// Tells the owner that the sender is fetching a blob. Answered with `Holders`.
     Locate(Claim),
@@ -69,9 +75,13 @@ pub(crate) enum Request {
     Replicate(Box<ReplicaOrder>),
     /// Tells a host that the sender no longer needs a replica. Answered with `Released`.
     Release(BlobRef),
-    /// Asks for the blob of a market listing. Answered with `Found` if `buyer` has bought it for the sender, and otherwise
-    /// with `ForSale`.
-    Purchase { listing: Hash, blob: BlobRef, buyer: Option<AccountId> },
+    /// Asks for the blob of a market listing. Answered with `Found` if `buyer` has bought it for
+    /// the sender, and otherwise with `ForSale`.
+    Purchase {
+        listing: Hash,
+        blob: BlobRef,
+        buyer: Option<AccountId>,
+    },
     /// Tells a voter that the sender serves a public blob. Answered with `Stored`.
     Announce(Hash),
     /// Asks a voter which nodes have announced a blob. Answered with `Holders`.
@@ -100,7 +110,8 @@ pub(crate) enum Response {
     Fetching,
     Stored,
     Released,
-    /// The owner has the whole blob, and delivers it to the listing's buyers. The sizes include the files of a directory.
+    /// The owner has the whole blob, and delivers it to the listing's buyers. The sizes include the
+    /// files of a directory.
     ForSale {
         total_bytes: u64,
         quota_bytes: u64,

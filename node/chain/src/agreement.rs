@@ -14,23 +14,43 @@ use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest, ValidatorNotice};
 impl ValidatorDriver {
     /// Advances the agreement and sends its messages. This may queue votes.
     pub(super) fn agree(&self) {
-        for message in self.shared.agree().unwrap_or_else(|error| super::stop_process(&error)) {
+        for message in self
+            .shared
+            .agree()
+            .unwrap_or_else(|error| super::stop_process(&error))
+        {
             match message {
-                AgreementMessage::Stance(stance) => self.broadcast(&ValidatorNotice::Stance(stance)),
-                AgreementMessage::Fetch { from, height, block } => self.ask_for_candidate(from, height, block),
+                AgreementMessage::Stance(stance) => {
+                    self.broadcast(&ValidatorNotice::Stance(stance))
+                }
+                AgreementMessage::Fetch {
+                    from,
+                    height,
+                    block,
+                } => self.ask_for_candidate(from, height, block),
             }
         }
     }
 
-    /// Requests a block that Raft has not delivered. After a failure, the agreement asks another validator.
+    /// Requests a block that Raft has not delivered. After a failure, the agreement asks another
+    /// validator.
     fn ask_for_candidate(&self, from: NodeId, height: Height, block: BlockId) {
-        let Some(peer) = self.peers.peer_of(from) else { return };
+        let Some(peer) = self.peers.peer_of(from) else {
+            return;
+        };
         let control = self.control.clone();
         let shared = Arc::clone(&self.shared);
         supervise::spawn("candidate", async move {
             let body = Bytes::from(encode(&SyncRequest::Candidate { height, block }));
-            let Ok(answer) = control.request(peer, lanes::SYNC, body, BLOCKS_TIMEOUT).await else { return };
-            if let Ok(SyncAnswer::Candidate(block)) = decode::<SyncAnswer>(&answer, ANSWER_BYTES_MAX) {
+            let Ok(answer) = control
+                .request(peer, lanes::SYNC, body, BLOCKS_TIMEOUT)
+                .await
+            else {
+                return;
+            };
+            if let Ok(SyncAnswer::Candidate(block)) =
+                decode::<SyncAnswer>(&answer, ANSWER_BYTES_MAX)
+            {
                 tokio::task::block_in_place(|| shared.on_candidate(*block));
             }
         });

@@ -1,5 +1,5 @@
-//! Validation of gossiped block announcements. Each certified block is relayed once, and only if it matches its
-//! certificate.
+//! Validation of gossiped block announcements. Each certified block is relayed once, and only if it
+//! matches its certificate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use super::wire::Announcement;
 
 /// Announcements more than this many blocks below the local tip are not relayed.
 const OLD_BLOCKS: u64 = 16;
-/// Capacity of the deduplication cache, in blocks. When it is full, nothing is relayed until the node catches up.
+/// Capacity of the deduplication cache, in blocks. When it is full, nothing is relayed until the
+/// node catches up.
 const RELAYED_MAX: usize = 4_096;
 
 /// Handles gossiped block announcements for a running ledger.
@@ -35,13 +36,18 @@ pub struct Announcer {
 
 impl Announcer {
     pub(super) fn new(reader: LedgerReader, sink: AnnouncementSink) -> Self {
-        Self { reader, sink, relayed: Arc::default() }
+        Self {
+            reader,
+            sink,
+            relayed: Arc::default(),
+        }
     }
 
     /// Validates a gossiped announcement and passes it to the ledger.
     ///
-    /// The announcement is relayed if its certificate is valid and matches the block's header and body. A validator
-    /// ignores announcements of blocks that are already final locally, because it has announced them itself.
+    /// The announcement is relayed if its certificate is valid and matches the block's header and
+    /// body. A validator ignores announcements of blocks that are already final locally, because it
+    /// has announced them itself.
     pub fn on_announcement(&self, from: NodeId, data: &[u8]) -> ValidationResult {
         let announcement = match decode::<Announcement>(data, MAX_GOSSIP_BYTES) {
             Ok(announcement) => announcement,
@@ -60,11 +66,18 @@ impl Announcer {
             return ValidationResult::Ignore;
         }
         let known = self.reader.read(|state| {
-            Ok::<_, StateError>((query::validator_set(state)?, query::epoch(state)?, query::tip(state)?))
+            Ok::<_, StateError>((
+                query::validator_set(state)?,
+                query::epoch(state)?,
+                query::tip(state)?,
+            ))
         });
-        let Ok((validators, epoch, tip)) = known else { return ValidationResult::Ignore };
+        let Ok((validators, epoch, tip)) = known else {
+            return ValidationResult::Ignore;
+        };
         let subject = (certificate.block, certificate.commitment);
-        // A certificate from another epoch or round cannot be checked here, but the relaying peer is not at fault.
+        // A certificate from another epoch or round cannot be checked here, but the relaying peer
+        // is not at fault.
         if (certificate.round, certificate.epoch) != (tip.round, epoch) {
             debug!(
                 epoch = certificate.epoch.0,
@@ -79,11 +92,21 @@ impl Announcer {
             return ValidationResult::Ignore;
         }
         let context = self.reader.context();
-        if certificate.verify(&validators, &context).is_err() || !is_proposed(&announcement, &validators, &context) {
-            debug!("block announcement refused: its certificate or its proposer's signature is invalid");
-            // Rival recoveries have the same epoch and round. A ban would keep their sides from meeting.
-            let may_be_rival = self.reader.genesis().kind().is_membership_closed() && tip.round.0 > 0;
-            return if may_be_rival { ValidationResult::Ignore } else { ValidationResult::Reject };
+        if certificate.verify(&validators, &context).is_err()
+            || !is_proposed(&announcement, &validators, &context)
+        {
+            debug!(
+                "block announcement refused: its certificate or its proposer's signature is invalid"
+            );
+            // Rival recoveries have the same epoch and round. A ban would keep their sides from
+            // meeting.
+            let may_be_rival =
+                self.reader.genesis().kind().is_membership_closed() && tip.round.0 > 0;
+            return if may_be_rival {
+                ValidationResult::Ignore
+            } else {
+                ValidationResult::Reject
+            };
         }
         self.relayed(|relayed| relayed.note(certificate.height, subject));
         self.sink.take(from, announcement);
@@ -95,20 +118,32 @@ impl Announcer {
     }
 }
 
-/// Returns whether the certificate matches the header and the header matches the body. Without this check, a peer could
-/// replay an old certificate with arbitrary content.
+/// Returns whether the certificate matches the header and the header matches the body. Without this
+/// check, a peer could replay an old certificate with arbitrary content.
 fn is_whole(announcement: &Announcement) -> bool {
-    let Announcement { header, certificate, block } = announcement;
+    let Announcement {
+        header,
+        certificate,
+        block,
+    } = announcement;
     let is_certified = (certificate.height, certificate.block) == (header.height, header.id());
-    let is_body =
-        |block: &Block| block.header == *header && Block::transactions_root(&block.transactions) == header.tx_root;
+    let is_body = |block: &Block| {
+        block.header == *header && Block::transactions_root(&block.transactions) == header.tx_root
+    };
     is_certified && block.as_ref().is_none_or(is_body)
 }
 
-/// Returns whether the proposer signed the block. That signature is the only part that the certificate does not cover.
-fn is_proposed(announcement: &Announcement, validators: &ValidatorSet, context: &ChainContext) -> bool {
+/// Returns whether the proposer signed the block. That signature is the only part that the
+/// certificate does not cover.
+fn is_proposed(
+    announcement: &Announcement,
+    validators: &ValidatorSet,
+    context: &ChainContext,
+) -> bool {
     let is_signed = |block: &Block| {
-        validators.get(block.header.proposer).is_some_and(|proposer| block.is_signed_by(&proposer.key, context))
+        validators
+            .get(block.header.proposer)
+            .is_some_and(|proposer| block.is_signed_by(&proposer.key, context))
     };
     announcement.block.as_ref().is_none_or(is_signed)
 }
@@ -116,13 +151,14 @@ fn is_proposed(announcement: &Announcement, validators: &ValidatorSet, context: 
 /// The content of a certificate: a block id and a commitment.
 type Subject = (Hash, Hash);
 
-/// The blocks already relayed. Deduplication is by block, because one block has many valid certificates.
+/// The blocks already relayed. Deduplication is by block, because one block has many valid
+/// certificates.
 #[derive(Debug, Default)]
 struct RelayedBlocks(BTreeMap<Height, Subject>);
 
 impl RelayedBlocks {
-    /// Returns whether to relay a block, given the local `tip`. A conflicting block at a known height is relayed, so
-    /// that other nodes learn of the fork.
+    /// Returns whether to relay a block, given the local `tip`. A conflicting block at a known
+    /// height is relayed, so that other nodes learn of the fork.
     fn should_relay(&mut self, tip: Height, height: Height, subject: Subject) -> bool {
         let oldest = Height(tip.0.saturating_sub(OLD_BLOCKS));
         self.0 = self.0.split_off(&oldest);
@@ -143,9 +179,16 @@ mod tests {
     fn announcement_must_match_its_certificate() {
         let (block, certificate) = largest();
         let header = block.header;
-        let whole = Announcement { header, certificate, block: Some(block.clone()) };
+        let whole = Announcement {
+            header,
+            certificate,
+            block: Some(block.clone()),
+        };
         assert!(is_whole(&whole));
-        assert!(is_whole(&Announcement { block: None, ..whole.clone() }));
+        assert!(is_whole(&Announcement {
+            block: None,
+            ..whole.clone()
+        }));
         let mut other_header = whole.clone();
         other_header.header.term += 1;
         let mut other_body = block.clone();
@@ -153,8 +196,14 @@ mod tests {
         let mut filled = block;
         filled.header.term += 1;
         assert!(!is_whole(&other_header));
-        assert!(!is_whole(&Announcement { block: Some(other_body), ..whole.clone() }));
-        assert!(!is_whole(&Announcement { block: Some(filled), ..whole }));
+        assert!(!is_whole(&Announcement {
+            block: Some(other_body),
+            ..whole.clone()
+        }));
+        assert!(!is_whole(&Announcement {
+            block: Some(filled),
+            ..whole
+        }));
     }
 
     #[test]
@@ -170,10 +219,16 @@ mod tests {
             should_relay
         };
         assert!(pass(100, 101, one) && !pass(100, 101, one) && !pass(101, 101, one));
-        assert!(pass(101, 101, other), "two certified blocks at one height concern all nodes");
+        assert!(
+            pass(101, 101, other),
+            "two certified blocks at one height concern all nodes"
+        );
         assert!(pass(101, 85, one) && !pass(102, 85, one) && !pass(200, 101, one));
         let ahead = (201..).take_while(|height| pass(200, *height, one)).count();
         assert_eq!(ahead, RELAYED_MAX);
-        assert!(pass(4_000, 9_000, one), "there is room again once it has caught up");
+        assert!(
+            pass(4_000, 9_000, one),
+            "there is room again once it has caught up"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Base services that the rest of a node depends on: the network, the database, the ledger and the Raft transport.
+//! Base services that the rest of a node depends on: the network, the database, the ledger and the
+//! Raft transport.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -84,10 +85,11 @@ pub struct BaseServices {
 impl BaseServices {
     /// Starts the network and the ledger.
     ///
-    /// On a validator, the global Raft group is running when this returns. Sector groups are started later through
-    /// [`Self::groups`].
+    /// On a validator, the global Raft group is running when this returns. Sector groups are
+    /// started later through [`Self::groups`].
     pub fn start(parts: BaseServicesParts<'_>) -> BoxFuture<'_, Result<Self, BaseServicesError>> {
-        // Box the future so that the Raft code is monomorphised once in this crate instead of in every caller.
+        // Box the future so that the Raft code is monomorphised once in this crate instead of in
+        // every caller.
         Box::pin(Self::start_all(parts))
     }
 
@@ -95,14 +97,23 @@ impl BaseServices {
         let roster = SharedRoster::default();
         let spawner = Some(supervisor());
         let classifier = roster.classifier();
-        let mut network = mesh30k_p2p::Config { spawner, classifier, starts_paused: true, ..parts.network };
+        let mut network = mesh30k_p2p::Config {
+            spawner,
+            classifier,
+            starts_paused: true,
+            ..parts.network
+        };
         if !network.is_membership_closed {
             let own = network.keypair.public().to_peer_id();
-            network.topology = Arc::new(RosterTopology { roster: roster.clone(), own });
+            network.topology = Arc::new(RosterTopology {
+                roster: roster.clone(),
+                own,
+            });
         }
         let (control, events) = mesh30k_p2p::spawn(network)?;
         let kv = Arc::clone(&parts.kv);
-        // Opening the ledger does a lot of disk I/O, so it runs in `block_in_place` to keep other tasks responsive.
+        // Opening the ledger does a lot of disk I/O, so it runs in `block_in_place` to keep other
+        // tasks responsive.
         let ledger = LedgerParts {
             genesis: parts.genesis,
             checkpoint: parts.checkpoint,
@@ -122,25 +133,42 @@ impl BaseServices {
         if !control.is_membership_closed() {
             HubService::start(roster.clone(), control.clone(), service.handle.clone());
         }
-        // Subscribing before any peer is connected is safe: gossipsub announces subscriptions to peers that connect
-        // later.
+        // Subscribing before any peer is connected is safe: gossipsub announces subscriptions to
+        // peers that connect later.
         if let Err(error) = control.subscribe(lanes::TOPIC_BLOCK).await {
             tracing::warn!(%error, "cannot subscribe to block gossip; relying on polling");
         }
-        spawn("block-topic", crate::hub_sync::follow_role(control.clone(), roster.hubs().clone()));
+        spawn(
+            "block-topic",
+            crate::hub_sync::follow_role(control.clone(), roster.hubs().clone()),
+        );
         if let Err(error) = control.subscribe(lanes::TOPIC_EVIDENCE).await {
-            tracing::warn!(%error, "cannot subscribe to evidence gossip; evidence from other nodes will not arrive");
+            tracing::warn!(%error, "cannot subscribe to evidence gossip; evidence from other nodes \
+                will not arrive");
         }
         let validator = service.validator;
         let ledger = service.handle.clone();
         let store_id = StoreId(parts.store_id.0);
-        let groups = Arc::new(ProcessGroups::new(store_id, kv, control.clone(), roster.clone()));
+        let groups = Arc::new(ProcessGroups::new(
+            store_id,
+            kv,
+            control.clone(),
+            roster.clone(),
+        ));
         let announcer = service.run(Arc::clone(&groups)).await?;
-        Ok(Self { control, events: Some(events), roster, ledger, validator, announcer, groups })
+        Ok(Self {
+            control,
+            events: Some(events),
+            roster,
+            ledger,
+            validator,
+            announcer,
+            groups,
+        })
     }
 
-    /// Returns the set of Raft groups in this process. The set is created on the first call, because it needs the node
-    /// id `me`.
+    /// Returns the set of Raft groups in this process. The set is created on the first call,
+    /// because it needs the node id `me`.
     ///
     /// # Errors
     /// Fails if a Raft network protocol (lane) already has a handler.
@@ -149,11 +177,13 @@ impl BaseServices {
     }
 }
 
-/// Returns a spawner that runs the network's tasks as named, supervised tasks on the current runtime.
+/// Returns a spawner that runs the network's tasks as named, supervised tasks on the current
+/// runtime.
 fn supervisor() -> Spawner {
     let runtime = Handle::current();
     Spawner::new(move |name, kind, task| {
-        // Enter the runtime, because threads outside it also call the spawner when they send frames.
+        // Enter the runtime, because threads outside it also call the spawner when they send
+        // frames.
         let _entered = runtime.enter();
         match kind {
             TaskKind::Vital => drop(spawn_critical(name, task)),

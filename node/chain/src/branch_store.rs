@@ -1,4 +1,5 @@
-//! The branch that this node follows. It is stored outside the database, because it outlives an abandoned ledger.
+//! The branch that this node follows. It is stored outside the database, because it outlives an
+//! abandoned ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -29,9 +30,11 @@ const BRANCH_FILE: &str = "branch.json";
 pub(crate) struct BranchRecord {
     /// The accepted recoveries. The ledger may not have reached all of them yet.
     pub(crate) branch: Branch,
-    /// The recoveries against which the owner has decided, such as the first one of a branch that this node has left.
+    /// The recoveries against which the owner has decided, such as the first one of a branch that
+    /// this node has left.
     pub(crate) abandoned: Vec<Hash>,
-    /// The recoveries that have stopped this node, and wait for the owner's decision. Each comparison renews the list.
+    /// The recoveries that have stopped this node, and wait for the owner's decision. Each
+    /// comparison renews the list.
     #[serde(skip)]
     pub(crate) undecided: Vec<Undecided>,
     /// The block of a trusted checkpoint that an accepted restart has undone.
@@ -39,11 +42,13 @@ pub(crate) struct BranchRecord {
     pub(crate) invited: Option<InvitedBranch>,
     /// What the last invitation token says about the members.
     pub(crate) token: Option<TokenTrust>,
-    /// The member whose ledger the owner has accepted, and this node's height then. It may supply one snapshot.
+    /// The member whose ledger the owner has accepted, and this node's height then. It may supply
+    /// one snapshot.
     pub(crate) accepted: Option<(MemberName, Height)>,
     /// The members on an abandoned ledger, until the new ledger has caught up.
     pub(crate) former_members: Vec<KnownMember>,
-    /// The members that may still validate another branch, because they have not been seen on this one.
+    /// The members that may still validate another branch, because they have not been seen on this
+    /// one.
     pub(crate) unconfirmed: BTreeSet<NodeId>,
     /// The directory to which the next start must move the ledger.
     pub(crate) set_aside_as: Option<String>,
@@ -51,7 +56,8 @@ pub(crate) struct BranchRecord {
     pub(crate) contacts: Vec<String>,
     /// The members that an abandoned ledger had removed, until the new ledger has caught up.
     pub(crate) removed: Vec<Removal>,
-    /// The base block of a recovery that was undone, until this node has revoked the invitations that are open again.
+    /// The base block of a recovery that was undone, until this node has revoked the invitations
+    /// that are open again.
     #[serde(default)]
     pub(crate) undone_recovery_base: Option<Height>,
     /// The members that have not been seen on this branch since this node's own recovery.
@@ -75,7 +81,8 @@ pub(crate) struct Removal {
     pub(crate) signer: Option<PublicKey>,
 }
 
-/// A member that may have continued another branch. The ledger forgets these details when it removes the member.
+/// A member that may have continued another branch. The ledger forgets these details when it
+/// removes the member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnseenMember {
     pub name: MemberName,
@@ -86,7 +93,8 @@ pub struct UnseenMember {
 }
 
 impl BranchRecord {
-    /// Ends the trust that was only needed to catch up. A consent would otherwise apply again after a lost fork.
+    /// Ends the trust that was only needed to catch up. A consent would otherwise apply again after
+    /// a lost fork.
     pub(crate) fn on_caught_up(&mut self) {
         self.former_members.clear();
         self.accepted = None;
@@ -101,12 +109,19 @@ impl BranchRecord {
         let shared = self.branch.shared_with(&branch);
         if let Some(undone) = self.branch.0.get(shared) {
             self.abandoned.push(undone.recovery);
-            // A branch with a recovery of its own has revoked the invitations from before the fork too.
+            // A branch with a recovery of its own has revoked the invitations from before the fork
+            // too.
             if branch.0.len() == shared {
                 self.undone_recovery_base = Some(undone.base);
             }
         }
-        self.unconfirmed.extend(branch.0.iter().skip(shared).flat_map(|point| point.replaced.iter().copied()));
+        self.unconfirmed.extend(
+            branch
+                .0
+                .iter()
+                .skip(shared)
+                .flat_map(|point| point.replaced.iter().copied()),
+        );
         self.branch = branch;
     }
 }
@@ -147,7 +162,8 @@ impl BranchStore {
         record.branch.id() != id && record.branch.prefix_with_id(id).is_some()
     }
 
-    /// Returns whether the ledger has blocks that the accepted branch lacks, so that the node must exit.
+    /// Returns whether the ledger has blocks that the accepted branch lacks, so that the node must
+    /// exit.
     pub fn is_ledger_abandoned(&self) -> bool {
         self.record.borrow().set_aside_as.is_some()
     }
@@ -162,12 +178,14 @@ impl BranchStore {
         self.forks.load().values().next().cloned()
     }
 
-    /// Returns whether a recovery has replaced the validator `node`, which has not been seen on this branch since.
+    /// Returns whether a recovery has replaced the validator `node`, which has not been seen on
+    /// this branch since.
     pub fn is_unconfirmed(&self, node: NodeId) -> bool {
         self.record.borrow().unconfirmed.contains(&node)
     }
 
-    /// Returns the members, current or removed, that have not been seen on this branch since this node recovered it.
+    /// Returns the members, current or removed, that have not been seen on this branch since this
+    /// node recovered it.
     pub fn unseen(&self) -> BTreeMap<NodeId, UnseenMember> {
         self.record.borrow().unseen.clone()
     }
@@ -177,9 +195,14 @@ impl BranchStore {
         self.update(|record| drop(record.unseen.remove(&node)));
     }
 
-    /// Returns the question for the owner, in the form `problem; advice`, if a recovery has stopped this node.
+    /// Returns the question for the owner, in the form `problem; advice`, if a recovery has stopped
+    /// this node.
     pub fn question(&self) -> Option<String> {
-        self.record.borrow().undecided.first().map(|undecided| undecided.question.clone())
+        self.record
+            .borrow()
+            .undecided
+            .first()
+            .map(|undecided| undecided.question.clone())
     }
 
     fn is_stopped(&self) -> bool {
@@ -202,7 +225,8 @@ impl BranchStore {
         while !condition(self) && changes.changed().await.is_ok() {}
     }
 
-    /// Waits until the ledger is abandoned, and the command that caused this has its answer. The node must then exit.
+    /// Waits until the ledger is abandoned, and the command that caused this has its answer. The
+    /// node must then exit.
     pub async fn until_abandoned(&self) {
         self.until(Self::is_ledger_abandoned).await;
         drop(self.answering.lock().await);
@@ -214,7 +238,12 @@ impl BranchStore {
 
     /// Returns whether this node must refuse the block.
     pub(crate) fn drops(&self, header: &Header) -> bool {
-        self.is_stopped() || self.record.borrow().branch.drops(header.round, header.height, header.id())
+        self.is_stopped()
+            || self
+                .record
+                .borrow()
+                .branch
+                .drops(header.round, header.height, header.id())
     }
 
     /// Accepts the recoveries that the ledger has already applied, such as this node's own.
@@ -232,7 +261,8 @@ impl BranchStore {
         self.record.borrow().clone()
     }
 
-    /// Changes the record. If it cannot be saved, the node compares the branches again after a restart.
+    /// Changes the record. If it cannot be saved, the node compares the branches again after a
+    /// restart.
     pub(crate) fn update(&self, change: impl FnOnce(&mut BranchRecord)) {
         self.record.send_if_modified(|record| {
             let before = record.clone();
@@ -262,15 +292,16 @@ impl BranchStore {
         self.refused_snapshot.store(Some(Arc::new(refused)));
     }
 
-    /// Records the result of a comparison: a warning for each node on another branch, and the recoveries that stop this
-    /// node.
+    /// Records the result of a comparison: a warning for each node on another branch, and the
+    /// recoveries that stop this node.
     pub(crate) fn set_forks(&self, forks: BTreeMap<NodeId, String>, undecided: Vec<Undecided>) {
         self.forks.store(Arc::new(forks));
         self.update(|record| record.undecided = undecided);
     }
 }
 
-/// A damaged file does not stop the node, because the ledger has the applied recoveries and the peers have the rest.
+/// A damaged file does not stop the node, because the ledger has the applied recoveries and the
+/// peers have the rest.
 fn load(path: &Path) -> BranchRecord {
     private_file::load_or_move_aside(path).unwrap_or_else(|error| {
         tracing::error!(%error, "continuing with the recoveries in the ledger");
@@ -280,10 +311,17 @@ fn load(path: &Path) -> BranchRecord {
 
 /// Binds the new node in `dir` to the chain of the operator that invited it.
 pub fn record_invitation(dir: &Path, invited: InvitedBranch) -> Result<(), FileError> {
-    private_file::save(&dir.join(BRANCH_FILE), &BranchRecord { invited: Some(invited), ..BranchRecord::default() })
+    private_file::save(
+        &dir.join(BRANCH_FILE),
+        &BranchRecord {
+            invited: Some(invited),
+            ..BranchRecord::default()
+        },
+    )
 }
 
-/// Tells the stopped node in `dir` whom to trust until it has caught up with a token. The node need not be new.
+/// Tells the stopped node in `dir` whom to trust until it has caught up with a token. The node need
+/// not be new.
 pub fn record_token_trust(dir: &Path, token: TokenTrust) -> Result<(), FileError> {
     let path = dir.join(BRANCH_FILE);
     let record = load(&path);
@@ -291,7 +329,13 @@ pub fn record_token_trust(dir: &Path, token: TokenTrust) -> Result<(), FileError
     if record.token.as_ref() == Some(&token) {
         return Ok(());
     }
-    private_file::save(&path, &BranchRecord { token: Some(token), ..record })
+    private_file::save(
+        &path,
+        &BranchRecord {
+            token: Some(token),
+            ..record
+        },
+    )
 }
 
 /// The reason why an abandoned ledger cannot be set aside. The next start continues the work.
@@ -305,17 +349,21 @@ pub enum SetAsideError {
     File(#[from] FileError),
 }
 
-/// Moves the ledger into a subdirectory if the node has abandoned it. Call this before loading the keys and the database.
-/// Returns additional bootstrap addresses.
+/// Moves the ledger into a subdirectory if the node has abandoned it. Call this before loading the
+/// keys and the database. Returns additional bootstrap addresses.
 ///
-/// The node also gets a new validator key. With the old one, it would vote again in the epochs that it replays.
+/// The node also gets a new validator key. With the old one, it would vote again in the epochs that
+/// it replays.
 pub fn set_aside_abandoned_ledger(data: &DataDir) -> Result<Vec<String>, SetAsideError> {
     let path = data.path().join(BRANCH_FILE);
     let mut record = load(&path);
     if let Some(name) = record.set_aside_as.take() {
         renew_validator_key(&data.keys())?;
         data.move_ledger_to(&name, &halt_path(data.path()))?;
-        let loss = format!("this node left the ledger in {name} for another branch, which undid its last transactions");
+        let loss = format!(
+            "this node left the ledger in {name} for another branch, which undid its last \
+             transactions"
+        );
         losses::record(data.path(), &loss);
         private_file::save(&path, &record)?;
     }
@@ -335,7 +383,10 @@ mod tests {
     #[test]
     fn consent_ends_when_the_node_has_caught_up() {
         let accepted = Some(("ben".parse().unwrap(), Height(7)));
-        let mut record = BranchRecord { accepted, ..BranchRecord::default() };
+        let mut record = BranchRecord {
+            accepted,
+            ..BranchRecord::default()
+        };
         record.on_caught_up();
         assert_eq!(record.accepted, None);
     }
@@ -366,9 +417,13 @@ mod tests {
     }
 
     #[test]
-    fn invitations_are_revoked_again_only_if_the_accepted_branch_has_not_recovered_since_the_fork() {
+    fn invitations_are_revoked_again_only_if_the_accepted_branch_has_not_recovered_since_the_fork()
+    {
         let after_switch = |own: &[u8], accepted: &[u8]| {
-            let mut record = BranchRecord { branch: recovered_at(own), ..BranchRecord::default() };
+            let mut record = BranchRecord {
+                branch: recovered_at(own),
+                ..BranchRecord::default()
+            };
             record.switch_to(recovered_at(accepted));
             record.undone_recovery_base
         };
@@ -383,7 +438,12 @@ mod tests {
     fn abandoned_ledger_is_kept_and_its_validator_key_is_retired() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::open(dir.path()).unwrap();
-        let validator_key = || NodeIdentity::load_or_create(&data.keys()).unwrap().validator().public();
+        let validator_key = || {
+            NodeIdentity::load_or_create(&data.keys())
+                .unwrap()
+                .validator()
+                .public()
+        };
         let old_key = validator_key();
         fs::write(data.db().join("CURRENT"), "old").unwrap();
         fs::write(data.sign_log(), "votes").unwrap();
@@ -393,9 +453,13 @@ mod tests {
 
         // The second pass is a start after a crash that left the request in the file.
         for _ in 0..2 {
-            BranchStore::open(dir.path()).update(|record| record.set_aside_as = Some("aside".to_owned()));
+            BranchStore::open(dir.path())
+                .update(|record| record.set_aside_as = Some("aside".to_owned()));
             set_aside_abandoned_ledger(&data).unwrap();
-            assert_eq!(fs::read_to_string(dir.path().join("aside/db/CURRENT")).unwrap(), "old");
+            assert_eq!(
+                fs::read_to_string(dir.path().join("aside/db/CURRENT")).unwrap(),
+                "old"
+            );
         }
         assert_ne!(validator_key(), old_key);
         assert!(losses::warning(dir.path()).is_some());

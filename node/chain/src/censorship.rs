@@ -17,13 +17,27 @@ impl ValidatorDriver {
             self.ledger.transactions().shared_pool(),
             self.ledger.transactions().signatures(),
         );
-        let Some(check) = check.unwrap_or_else(|error| super::stop_process(&error)) else { return };
+        let Some(check) = check.unwrap_or_else(|error| super::stop_process(&error)) else {
+            return;
+        };
         if check.steps_down {
             let group = self.group.clone();
-            supervise::spawn("step-down", async move { group.step_down(STEP_DOWN_MAX).await });
+            supervise::spawn(
+                "step-down",
+                async move { group.step_down(STEP_DOWN_MAX).await },
+            );
         }
-        if let Some(peer) = self.group.leader().and_then(|leader| self.peers.peer_of(NodeId(leader))) {
-            submission::send_as(TxMessage::Submit, &self.control, &[peer], check.left_out.into());
+        if let Some(peer) = self
+            .group
+            .leader()
+            .and_then(|leader| self.peers.peer_of(NodeId(leader)))
+        {
+            submission::send_as(
+                TxMessage::Submit,
+                &self.control,
+                &[peer],
+                check.left_out.into(),
+            );
         }
         let metrics = &self.ledger.metrics().conduct;
         for signed in check.complaints {

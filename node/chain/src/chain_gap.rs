@@ -1,8 +1,8 @@
 //! Detects that block sync is stuck, so that the node can use a snapshot instead.
 //!
-//! A member that started from a snapshot cannot serve the earlier blocks. The members of a private mesh are few and are
-//! often switched off, so none of the running ones may have the blocks that a returning member needs. On any
-//! network, a node's peers may have pruned them.
+//! A member that started from a snapshot cannot serve the earlier blocks. The members of a private
+//! mesh are few and are often switched off, so none of the running ones may have the blocks that a
+//! returning member needs. On any network, a node's peers may have pruned them.
 
 use std::time::Duration;
 
@@ -26,10 +26,11 @@ use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 const TIP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns once this node has received no block for [`STUCK_AFTER`] although a peer was ahead all that time. On a
-/// public network, that peer must have pruned the next block.
+/// Returns once this node has received no block for [`STUCK_AFTER`] although a peer was ahead all
+/// that time. On a public network, that peer must have pruned the next block.
 ///
-/// Never returns on an archive node. Unless it is a validator, it sends other peers' blocks to `feeder` instead.
+/// Never returns on an archive node. Unless it is a validator, it sends other peers' blocks to
+/// `feeder` instead.
 pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Sender<Feed>) {
     let is_closed = ledger.reader().genesis().kind().is_membership_closed();
     if ledger.reader().is_archive() && ledger.role().validator().is_some() {
@@ -49,7 +50,9 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Se
             return;
         }
         attempt = attempt.wrapping_add(1);
-        let Some((_, peer)) = peers.to_ask(attempt) else { continue };
+        let Some((_, peer)) = peers.to_ask(attempt) else {
+            continue;
+        };
         let has_gap = if is_closed {
             is_ahead(ledger, peer, height).await
         } else {
@@ -65,14 +68,26 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Se
     }
 }
 
-/// Fetches blocks from one peer until this node has caught up or makes no progress. It tries the validators of its own
-/// epoch, and then its other peers, which may be archive nodes.
-async fn fetch_history(ledger: &LedgerHandle, peers: &Peers, attempt: usize, feeder: &mpsc::Sender<Feed>) {
+/// Fetches blocks from one peer until this node has caught up or makes no progress. It tries the
+/// validators of its own epoch, and then its other peers, which may be archive nodes.
+async fn fetch_history(
+    ledger: &LedgerHandle,
+    peers: &Peers,
+    attempt: usize,
+    feeder: &mpsc::Sender<Feed>,
+) {
     let mut sources: Vec<_> = peers.validators().collect();
-    let others = peers.connected().map(|info| (peers.node_of(&info.peer).unwrap_or(NodeId(0)), info.peer));
+    let others = peers
+        .connected()
+        .map(|info| (peers.node_of(&info.peer).unwrap_or(NodeId(0)), info.peer));
     let others: Vec<_> = others.filter(|other| !sources.contains(other)).collect();
     sources.extend(others);
-    let Some(&(node, peer)) = attempt.checked_rem(sources.len()).and_then(|at| sources.get(at)) else { return };
+    let Some(&(node, peer)) = attempt
+        .checked_rem(sources.len())
+        .and_then(|at| sources.get(at))
+    else {
+        return;
+    };
     let mut finals = ledger.reader().finals();
     loop {
         let own = finals.borrow().height;
@@ -81,53 +96,91 @@ async fn fetch_history(ledger: &LedgerHandle, peers: &Peers, attempt: usize, fee
             tracing::warn!(
                 height = %own.next(), %peer,
                 "this archive node cannot get a pruned block from a peer; add an archive node to \
-                 `network.bootstrap`, or start from a snapshot with `ledger.archive=false` and then enable it again"
+                 `network.bootstrap`, or start from a snapshot with `ledger.archive=false` and \
+                 then enable it again"
             );
             return;
         };
         let last = Height(own.0.saturating_add(blocks.len() as u64));
-        if blocks.is_empty() || feeder.try_send(Feed::Blocks((node, peer), 0, blocks)).is_err() {
+        if blocks.is_empty()
+            || feeder
+                .try_send(Feed::Blocks((node, peer), 0, blocks))
+                .is_err()
+        {
             return;
         }
-        if tokio::time::timeout(STUCK_AFTER, finals.wait_for(|tip| tip.height >= last)).await.is_err() {
+        if tokio::time::timeout(STUCK_AFTER, finals.wait_for(|tip| tip.height >= last))
+            .await
+            .is_err()
+        {
             return;
         }
     }
 }
 
 /// Asks `peer` for up to `count` blocks above height `after`.
-pub(crate) async fn ask_blocks(control: &Control, peer: PeerId, after: Height, count: u64) -> Option<SyncAnswer> {
-    let request = SyncRequest::Blocks { from: after.next(), to: Height(after.0.saturating_add(count)) };
-    let answer = control.request(peer, lanes::SYNC, Bytes::from(encode(&request)), STUCK_AFTER).await.ok()?;
+pub(crate) async fn ask_blocks(
+    control: &Control,
+    peer: PeerId,
+    after: Height,
+    count: u64,
+) -> Option<SyncAnswer> {
+    let request = SyncRequest::Blocks {
+        from: after.next(),
+        to: Height(after.0.saturating_add(count)),
+    };
+    let answer = control
+        .request(
+            peer,
+            lanes::SYNC,
+            Bytes::from(encode(&request)),
+            STUCK_AFTER,
+        )
+        .await
+        .ok()?;
     decode(&answer, ANSWER_BYTES_MAX).ok()
 }
 
 /// Returns whether `peer` has a later block.
 ///
-/// A validator stops voting to look for a snapshot, so it needs proof. The block must also belong to a later epoch, or
-/// the peer must have pruned the next one. Otherwise the Raft log or block sync will deliver it.
+/// A validator stops voting to look for a snapshot, so it needs proof. The block must also belong
+/// to a later epoch, or the peer must have pruned the next one. Otherwise the Raft log or block
+/// sync will deliver it.
 async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     if ledger.role().validator().is_none() {
         return credible_tip(ledger, peer).await > Some(own);
     }
-    let place = ledger.reader().read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
-    let Ok(known) = place.and_then(|place| ledger.reader().authority(place)) else { return false };
+    let place = ledger
+        .reader()
+        .read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
+    let Ok(known) = place.and_then(|place| ledger.reader().authority(place)) else {
+        return false;
+    };
     let place = known.place();
     let shown = validator_set_proof::ask(ledger.control(), peer, place).await;
     // Otherwise any member could interrupt a validator with a recovery of its own.
-    let shown =
-        shown.filter(|shown| shown.validator_set_changes.iter().all(|change| ledger.trust().branch().admits(change)));
+    let shown = shown.filter(|shown| {
+        shown
+            .validator_set_changes
+            .iter()
+            .all(|change| ledger.trust().branch().admits(change))
+    });
     let Some(shown) = shown else { return false };
-    let Ok(later) = shown.verify(known) else { return false };
+    let Ok(later) = shown.verify(known) else {
+        return false;
+    };
     if later.place() > place {
         return true;
     }
-    shown.certificate.is_some_and(|certificate| certificate.height > own)
+    shown
+        .certificate
+        .is_some_and(|certificate| certificate.height > own)
         && ask_blocks(ledger.control(), peer, own, 1).await == Some(SyncAnswer::Pruned)
 }
 
-/// Asks a peer of a private mesh for its last block. A guest must prove every answer, and a member must prove a block
-/// that this node lacks. An answer without the required proof counts as no answer.
+/// Asks a peer of a private mesh for its last block. A guest must prove every answer, and a member
+/// must prove a block that this node lacks. An answer without the required proof counts as no
+/// answer.
 pub(crate) async fn credible_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
     if ledger.reader().roster().node_of(&peer).is_none() {
         return proven_tip(ledger, peer).await;
@@ -138,11 +191,16 @@ pub(crate) async fn credible_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<
 }
 
 /// Returns the credible height of a member. Awaits `proven` only if the member claims to be ahead.
-async fn check_claim(claimed: Height, own: Height, proven: impl Future<Output = Option<Height>>) -> Option<Height> {
+async fn check_claim(
+    claimed: Height,
+    own: Height,
+    proven: impl Future<Output = Option<Height>>,
+) -> Option<Height> {
     if claimed <= own {
         return Some(claimed);
     }
-    // A member on a branch that this node has not accepted proves only an older block. It may still have later ones.
+    // A member on a branch that this node has not accepted proves only an older block. It may still
+    // have later ones.
     proven.await.filter(|height| *height > own)
 }
 
@@ -156,7 +214,15 @@ async fn proven_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
 
 /// Asks `peer` for the height of its last final block. The answer is not verified.
 pub(crate) async fn ask_tip(control: &Control, peer: PeerId) -> Option<Height> {
-    let answer = control.request(peer, lanes::SYNC, Bytes::from(encode(&SyncRequest::Tip)), TIP_TIMEOUT).await.ok()?;
+    let answer = control
+        .request(
+            peer,
+            lanes::SYNC,
+            Bytes::from(encode(&SyncRequest::Tip)),
+            TIP_TIMEOUT,
+        )
+        .await
+        .ok()?;
     match decode(&answer, ANSWER_BYTES_MAX) {
         Ok(SyncAnswer::Tip { height, .. }) => Some(height),
         _ => None,
@@ -176,6 +242,9 @@ mod tests {
         assert_eq!(check_claim(own, own, ready(None)).await, Some(own));
         assert_eq!(check_claim(claimed, own, ready(None)).await, None);
         assert_eq!(check_claim(claimed, own, ready(Some(own))).await, None);
-        assert_eq!(check_claim(claimed, own, ready(Some(Height(11)))).await, Some(Height(11)));
+        assert_eq!(
+            check_claim(claimed, own, ready(Some(Height(11)))).await,
+            Some(Height(11))
+        );
     }
 }

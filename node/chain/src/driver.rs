@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_chain_core::{
-    BlockRequest, CatchUp, Effect, Proposal, SharedCore, Validator, Watchdog, block_span, order, run_watchdog,
+    BlockRequest, CatchUp, Effect, Proposal, SharedCore, Validator, Watchdog, block_span, order,
+    run_watchdog,
 };
 use mesh30k_consensus::finality::VoteAnswer;
 use mesh30k_consensus::raft::Group;
@@ -51,7 +52,8 @@ pub(crate) struct ValidatorDriver {
 pub(crate) enum Ended {
     /// The node is shutting down.
     Closed,
-    /// The epoch's last block is final. Also used when the next block needs an unsupported protocol version.
+    /// The epoch's last block is final. Also used when the next block needs an unsupported protocol
+    /// version.
     EpochOver,
     /// The validator must start again in the same epoch, to reopen its sign log after an I/O error.
     SignLogFailed,
@@ -62,13 +64,17 @@ fn now() -> TimeMs {
 }
 
 impl ValidatorDriver {
-    /// Runs until the network shuts down or the epoch ends. Votes for the next epoch that arrive early are dropped and
-    /// requested again later.
+    /// Runs until the network shuts down or the epoch ends. Votes for the next epoch that arrive
+    /// early are dropped and requested again later.
     pub(crate) async fn run(mut self, votes: &mut Inbox) -> Ended {
         let mut catch_up = CatchUp::new(now());
         let mut still = tokio::time::interval(STALL_WARNING_INTERVAL);
         let watchdog = Watchdog::new(clock::monotonic());
-        let watch = run_watchdog(self.group.clone(), Arc::downgrade(&watchdog), clock::monotonic);
+        let watch = run_watchdog(
+            self.group.clone(),
+            Arc::downgrade(&watchdog),
+            clock::monotonic,
+        );
         supervise::spawn_critical("watchdog", watch);
         loop {
             self.agree();
@@ -113,30 +119,41 @@ impl ValidatorDriver {
         }
     }
 
-    /// A disk can fill up between two checks of its free space, and those checks do not see a quota.
+    /// A disk can fill up between two checks of its free space, and those checks do not see a
+    /// quota.
     fn should_reopen_sign_log(&mut self) -> bool {
         let at = clock::monotonic();
         if self.validator.has_write_failed() && self.sign_log_failed_at.is_none() {
             self.sign_log_failed_at = Some(at);
         }
-        let is_due = self.sign_log_failed_at.is_some_and(|failed_at| at.since_ms(failed_at) >= SIGN_LOG_RETRY_MS);
+        let is_due = self
+            .sign_log_failed_at
+            .is_some_and(|failed_at| at.since_ms(failed_at) >= SIGN_LOG_RETRY_MS);
         is_due && !self.ledger.disk().is_read_only()
     }
 
     fn on_notice(&self, mut inbound: Inbound) {
-        let Some(notice) = mesh30k_runtime::inbound::decode::<ValidatorNotice>(&mut inbound) else { return };
+        let Some(notice) = mesh30k_runtime::inbound::decode::<ValidatorNotice>(&mut inbound) else {
+            return;
+        };
         let from = self.peers.node_of(&inbound.peer).unwrap_or(NodeId(0));
         match notice {
             ValidatorNotice::Vote(vote) => {
                 if let Some(side) = self.ledger.role().validator() {
                     side.vote_tracker().on_vote(from);
                 }
-                self.shared.core().push(|tracker| tracker.on_vote(now(), from, *vote));
+                self.shared
+                    .core()
+                    .push(|tracker| tracker.on_vote(now(), from, *vote));
             }
             ValidatorNotice::Stance(stance) => self.shared.core().on_stance(from, *stance),
-            ValidatorNotice::Complaint(signed) => self.shared.core().on_complaint(now(), from, *signed),
+            ValidatorNotice::Complaint(signed) => {
+                self.shared.core().on_complaint(now(), from, *signed)
+            }
             ValidatorNotice::DisputedHeader(signed) => {
-                self.shared.core().push(|tracker| tracker.on_header(now(), from, *signed));
+                self.shared
+                    .core()
+                    .push(|tracker| tracker.on_header(now(), from, *signed));
             }
         }
     }
@@ -158,19 +175,32 @@ impl ValidatorDriver {
         match effect {
             Effect::SendVote(signed) => self.broadcast(&ValidatorNotice::Vote(signed)),
             Effect::Finalized(done) => {
-                let _span = block_span(done.stored.certificate.height, done.stored.certificate.block).entered();
+                let _span = block_span(
+                    done.stored.certificate.height,
+                    done.stored.certificate.block,
+                )
+                .entered();
                 self.track_votes(&done.stored.certificate);
-                self.ledger.replication().publish(&done.stored, &done.changes, &done.transactions, true);
+                self.ledger.replication().publish(
+                    &done.stored,
+                    &done.changes,
+                    &done.transactions,
+                    true,
+                );
             }
             Effect::AskForVotes { height, attempt } => self.ask_for_votes(height, attempt),
             Effect::StopSigning(reason) => self.ledger.health().set_silent(Some(&reason)),
             Effect::Report(evidence) => {
-                tracing::error!(?evidence, "validator misbehaviour detected; storing the evidence");
+                tracing::error!(
+                    ?evidence,
+                    "validator misbehaviour detected; storing the evidence"
+                );
                 tokio::task::block_in_place(|| self.ledger.evidence().keep(&evidence));
             }
             Effect::Halt(report) => {
                 tracing::error!(sentence = %report.sentence, "the chain is halted on this node");
-                // Do not wait for the next check: the other validators soon forget the votes at this height.
+                // Do not wait for the next check: the other validators soon forget the votes at
+                // this height.
                 let disputed = self.shared.core().tracker.disputed_header();
                 self.send_disputed(disputed);
                 self.ledger.replication().halt(&report);
@@ -179,40 +209,65 @@ impl ValidatorDriver {
     }
 
     fn track_votes(&self, certificate: &Certificate) {
-        let Some(side) = self.ledger.role().validator() else { return };
+        let Some(side) = self.ledger.role().validator() else {
+            return;
+        };
         let mut call = side.vote_tracker();
         call.on_final(
             clock::monotonic(),
-            self.peers.validators().map(|(node, _)| node).filter(|node| *node != self.me),
+            self.peers
+                .validators()
+                .map(|(node, _)| node)
+                .filter(|node| *node != self.me),
         );
         for signed in &certificate.signatures {
             call.on_vote(signed.node);
         }
-        self.ledger.metrics().conduct.missed.set(i64::try_from(call.missed().len()).unwrap_or(i64::MAX));
+        self.ledger
+            .metrics()
+            .conduct
+            .missed
+            .set(i64::try_from(call.missed().len()).unwrap_or(i64::MAX));
     }
 
     pub(super) fn broadcast(&self, notice: &ValidatorNotice) {
         let body = Bytes::from(encode(notice));
-        for peer in self.peers.validators().filter(|(node, _)| *node != self.me).map(|(_, peer)| peer) {
+        for peer in self
+            .peers
+            .validators()
+            .filter(|(node, _)| *node != self.me)
+            .map(|(_, peer)| peer)
+        {
             // Losses are harmless: votes are requested again and complaints are repeated.
             let _ = self.control.notify(peer, lanes::VOTE, body.clone());
         }
     }
 
     fn ask_for_votes(&self, height: Height, attempt: u32) {
-        let Some((from, peer)) = self.peers.to_ask(attempt as usize) else { return };
+        let Some((from, peer)) = self.peers.to_ask(attempt as usize) else {
+            return;
+        };
         let control = self.control.clone();
         let shared = Arc::clone(&self.shared);
         supervise::spawn("votes", async move {
             let body = Bytes::from(encode(&SyncRequest::Votes { height }));
-            let Ok(answer) = control.request(peer, lanes::SYNC, body, VOTES_TIMEOUT).await else { return };
+            let Ok(answer) = control
+                .request(peer, lanes::SYNC, body, VOTES_TIMEOUT)
+                .await
+            else {
+                return;
+            };
             match decode::<SyncAnswer>(&answer, super::wire::ANSWER_BYTES_MAX) {
                 Ok(SyncAnswer::Certificate(certificate)) => {
-                    shared.core().push(|tracker| tracker.on_certificate(now(), from, certificate));
+                    shared
+                        .core()
+                        .push(|tracker| tracker.on_certificate(now(), from, certificate));
                 }
                 Ok(SyncAnswer::Votes(votes)) => {
                     for vote in votes {
-                        shared.core().push(|tracker| tracker.on_vote(now(), from, vote));
+                        shared
+                            .core()
+                            .push(|tracker| tracker.on_vote(now(), from, vote));
                     }
                 }
                 _ => {}
@@ -221,24 +276,35 @@ impl ValidatorDriver {
         });
     }
 
-    /// Requests certified blocks from a peer. The missed entries may have been purged from the Raft log, or the epoch
-    /// may have ended while this node was stopped.
+    /// Requests certified blocks from a peer. The missed entries may have been purged from the Raft
+    /// log, or the epoch may have ended while this node was stopped.
     fn ask_for_blocks(&self, wanted: BlockRequest) {
-        let Some((from, peer)) = self.peers.to_ask(wanted.attempt as usize) else { return };
+        let Some((from, peer)) = self.peers.to_ask(wanted.attempt as usize) else {
+            return;
+        };
         let control = self.control.clone();
         let shared = Arc::clone(&self.shared);
         supervise::spawn("blocks", async move {
             let mut first = wanted.from;
             let last = wanted.to;
             loop {
-                let request =
-                    SyncRequest::Blocks { from: first, to: Height(first.0.saturating_add(last.0 - wanted.from.0)) };
-                let Ok(answer) =
-                    control.request(peer, lanes::SYNC, Bytes::from(encode(&request)), BLOCKS_TIMEOUT).await
+                let request = SyncRequest::Blocks {
+                    from: first,
+                    to: Height(first.0.saturating_add(last.0 - wanted.from.0)),
+                };
+                let Ok(answer) = control
+                    .request(
+                        peer,
+                        lanes::SYNC,
+                        Bytes::from(encode(&request)),
+                        BLOCKS_TIMEOUT,
+                    )
+                    .await
                 else {
                     return;
                 };
-                let Ok(SyncAnswer::Blocks(blocks)) = decode::<SyncAnswer>(&answer, super::wire::ANSWER_BYTES_MAX)
+                let Ok(SyncAnswer::Blocks(blocks)) =
+                    decode::<SyncAnswer>(&answer, super::wire::ANSWER_BYTES_MAX)
                 else {
                     return;
                 };
@@ -257,7 +323,14 @@ impl ValidatorDriver {
     }
 
     fn pause(&self, propose_at: Option<TimeMs>) -> Duration {
-        let until = self.shared.core().tracker.next_wakeup().into_iter().chain(propose_at).min();
+        let until = self
+            .shared
+            .core()
+            .tracker
+            .next_wakeup()
+            .into_iter()
+            .chain(propose_at)
+            .min();
         let Some(until) = until else { return TICK };
         Duration::from_millis(until.0.saturating_sub(now().0)).clamp(Duration::from_millis(1), TICK)
     }
@@ -278,7 +351,12 @@ impl ValidatorDriver {
             self.ledger.transactions().signatures(),
         ) {
             Ok(Proposal::Block(block)) => {
-                let order = order(self.group.clone(), Arc::clone(&self.shared), Bytes::from(encode(&*block)), term);
+                let order = order(
+                    self.group.clone(),
+                    Arc::clone(&self.shared),
+                    Bytes::from(encode(&*block)),
+                    term,
+                );
                 supervise::spawn("order", order);
                 None
             }

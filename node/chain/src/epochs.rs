@@ -1,12 +1,14 @@
-//! Epoch supervisor. In each epoch it runs the node as a validator if the node is in the validator set, and as an
-//! observer otherwise.
+//! Epoch supervisor. In each epoch it runs the node as a validator if the node is in the validator
+//! set, and as an observer otherwise.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_chain_core::{Core, FenceExit, Hooks, LedgerApp, RecoveryFollower, SharedCore, Validator};
+use mesh30k_chain_core::{
+    Core, FenceExit, Hooks, LedgerApp, RecoveryFollower, SharedCore, Validator,
+};
 use mesh30k_consensus::finality::sign_file::SignFileError;
 use mesh30k_consensus::finality::{
     ChainTracker, FinalTip, HaltReport, Observer, Proposer, SignLogError, TrackerConfig,
@@ -36,7 +38,8 @@ use super::snapshot_sync::SnapshotSync;
 use super::start::{LedgerStartError, open_sign_log};
 use super::{chain_gap, database, fencing, halt, upgrade};
 
-/// Grace period before the Raft group of a finished epoch stops. It lets lagging members receive the last block.
+/// Grace period before the Raft group of a finished epoch stops. It lets lagging members receive
+/// the last block.
 const GROUP_LINGERS: Duration = Duration::from_secs(3);
 
 /// Runs the node's validator or observer loop for each epoch in turn.
@@ -83,7 +86,10 @@ enum EpochRole {
 }
 
 /// The reason why a role ended.
-#[allow(clippy::large_enum_variant, reason = "a role ends once, and its outcome is handled at once")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a role ends once, and its outcome is handled at once"
+)]
 enum Outcome {
     Ended(Ended),
     /// No peer serves the blocks that this node needs.
@@ -105,32 +111,58 @@ struct Seat {
 }
 
 impl Epochs {
-    /// Starts the ledger's current epoch. On a validator, the Raft group is running when this returns.
-    pub(super) async fn start(mut self, groups: Arc<ProcessGroups>) -> Result<(), LedgerStartError> {
+    /// Starts the ledger's current epoch. On a validator, the Raft group is running when this
+    /// returns.
+    pub(super) async fn start(
+        mut self,
+        groups: Arc<ProcessGroups>,
+    ) -> Result<(), LedgerStartError> {
         let first = self.begin(&groups).await?;
         let (orders, ordered) = mpsc::channel(1);
         let ledger = self.ledger.clone();
-        let serve =
-            member_recovery::serve(ledger, self.peers.clone(), self.dir.clone(), self.account_key.clone(), orders);
+        let serve = member_recovery::serve(
+            ledger,
+            self.peers.clone(),
+            self.dir.clone(),
+            self.account_key.clone(),
+            orders,
+        );
         supervise::spawn_critical("recovery", serve);
-        supervise::spawn_restarted("ledger-copy", (self.ledger.clone(), self.dir.clone()), |(ledger, dir)| {
-            Box::pin(database::keep_current(ledger, dir))
-        });
+        supervise::spawn_restarted(
+            "ledger-copy",
+            (self.ledger.clone(), self.dir.clone()),
+            |(ledger, dir)| Box::pin(database::keep_current(ledger, dir)),
+        );
         if !self.ledger.reader().genesis().kind().is_work_paid() {
-            supervise::spawn_critical("state-size", self.ledger.transactions().clone().watch_state_size());
+            supervise::spawn_critical(
+                "state-size",
+                self.ledger.transactions().clone().watch_state_size(),
+            );
         }
         supervise::spawn_critical("ledger", self.run(first, groups, ordered));
         Ok(())
     }
 
-    async fn run(mut self, mut role: EpochRole, groups: Arc<ProcessGroups>, mut orders: mpsc::Receiver<RecoveryOrder>) {
+    async fn run(
+        mut self,
+        mut role: EpochRole,
+        groups: Arc<ProcessGroups>,
+        mut orders: mpsc::Receiver<RecoveryOrder>,
+    ) {
         if matches!(role, EpochRole::Observer(_)) {
             self.ledger.disk().writable().await;
             // The only validator may have no peer, and cannot start a round from a snapshot.
-            let is_only_validator =
-                matches!(fencing::only_seat(&self.ledger, self.ledger.reader().store()), Ok(Some(_)));
-            if self.ledger.halt_state().reason().is_none() && !self.ledger.reader().is_archive() && !is_only_validator {
-                role = EpochRole::Syncing { after_blocks: self.snapshot_after_blocks };
+            let is_only_validator = matches!(
+                fencing::only_seat(&self.ledger, self.ledger.reader().store()),
+                Ok(Some(_))
+            );
+            if self.ledger.halt_state().reason().is_none()
+                && !self.ledger.reader().is_archive()
+                && !is_only_validator
+            {
+                role = EpochRole::Syncing {
+                    after_blocks: self.snapshot_after_blocks,
+                };
             }
         }
         loop {
@@ -150,7 +182,8 @@ impl Epochs {
                     };
                     self.votes = Some(seat.votes);
                     // At the end of an epoch, the group lingers. See `delete_old_groups`.
-                    let lingers = matches!(outcome, Outcome::Ended(Ended::Closed | Ended::EpochOver));
+                    let lingers =
+                        matches!(outcome, Outcome::Ended(Ended::Closed | Ended::EpochOver));
                     if !matches!(self.ledger.reader().outdated(), Ok(None)) || !lingers {
                         leave(seat.groups, seat.group).await;
                         self.ledger.role().set_validator(None);
@@ -158,8 +191,14 @@ impl Epochs {
                     outcome
                 }
                 EpochRole::Observer(driver) => {
-                    supervise_role(driver.run(&mut self.feed), &self.ledger, &self.peers, &self.feeder, &mut orders)
-                        .await
+                    supervise_role(
+                        driver.run(&mut self.feed),
+                        &self.ledger,
+                        &self.peers,
+                        &self.feeder,
+                        &mut orders,
+                    )
+                    .await
                 }
                 EpochRole::Suspended(driver, round) => {
                     let observing = supervise_role(
@@ -187,11 +226,17 @@ impl Epochs {
             };
             role = match outcome {
                 Outcome::Ended(Ended::Closed) => return,
-                Outcome::Ended(Ended::EpochOver | Ended::SignLogFailed) | Outcome::BranchChanged => {
-                    self.go_on(&groups).await
-                }
+                Outcome::Ended(Ended::EpochOver | Ended::SignLogFailed)
+                | Outcome::BranchChanged => self.go_on(&groups).await,
                 Outcome::Unfence(exit) => {
-                    fencing::lift(&self.ledger, &self.dir, &mut self.key, &self.account_key, exit).await;
+                    fencing::lift(
+                        &self.ledger,
+                        &self.dir,
+                        &mut self.key,
+                        &self.account_key,
+                        exit,
+                    )
+                    .await;
                     self.go_on(&groups).await
                 }
                 Outcome::Stuck => EpochRole::Syncing { after_blocks: 1 },
@@ -219,23 +264,35 @@ impl Epochs {
         }
         let current = GroupId::global(epochal.epoch.0, epochal.round.0);
         supervise::spawn("old-epoch", delete_old_groups(Arc::clone(groups), current));
-        let seat = epochal.validators.0.iter().find(|seat| seat.key == self.key.public()).map(|seat| seat.node);
+        let seat = epochal
+            .validators
+            .0
+            .iter()
+            .find(|seat| seat.key == self.key.public())
+            .map(|seat| seat.node);
         let epoch = epochal.epoch;
         let round = epochal.round;
         let validators = epochal.validators.len();
         let is_fenced = self.ledger.reader().store().fence()?.is_some();
         if is_fenced {
-            let advice = self.ledger.reader().read(|state| fencing::advice(&self.ledger, state, &[]))?;
+            let advice = self
+                .ledger
+                .reader()
+                .read(|state| fencing::advice(&self.ledger, state, &[]))?;
             self.ledger.health().set_silent(advice.as_deref());
         } else if seat.is_none() && !self.ledger.reader().genesis().kind().is_membership_closed() {
-            // A private mesh keeps the reason. It would otherwise seat this node again, with the same unusable sign-log.
+            // A private mesh keeps the reason. It would otherwise seat this node again, with the
+            // same unusable sign-log.
             self.ledger.health().set_silent(None);
         }
         match seat {
             // Only an observer can apply a recovery.
             Some(_) if !self.ledger.trust().branch().may_vote(round) => {
                 tracing::info!(%epoch, %round, "not voting, because of a recovery");
-                Ok(EpochRole::Suspended(Box::new(self.observe(epochal)?), round))
+                Ok(EpochRole::Suspended(
+                    Box::new(self.observe(epochal)?),
+                    round,
+                ))
             }
             Some(me) if !is_fenced => {
                 tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
@@ -251,16 +308,31 @@ impl Epochs {
     fn read(&self) -> Result<EpochStart, LedgerStartError> {
         let store = self.ledger.reader().store();
         let (epoch, validators, here) = self.ledger.reader().read(|state| {
-            Ok::<_, StateError>((query::epoch(state)?, query::validator_set(state)?, query::tip(state)?))
+            Ok::<_, StateError>((
+                query::epoch(state)?,
+                query::validator_set(state)?,
+                query::tip(state)?,
+            ))
         })?;
-        let genesis = FinalTip { height: here.height, block: here.block, commitment: Hash::ZERO, time: here.time };
+        let genesis = FinalTip {
+            height: here.height,
+            block: here.block,
+            commitment: Hash::ZERO,
+            time: here.time,
+        };
         let tip = store.final_tip()?.unwrap_or(genesis);
         let path = self.ledger.halt_state().path();
         let halted = halt::read(&path).map_err(|source| LedgerStartError::File { path, source })?;
         if let Some(report) = &halted {
             self.ledger.halt_state().set(report);
         }
-        Ok(EpochStart { epoch, round: here.round, validators, tip, halted })
+        Ok(EpochStart {
+            epoch,
+            round: here.round,
+            validators,
+            tip,
+            halted,
+        })
     }
 
     async fn vote(
@@ -269,29 +341,54 @@ impl Epochs {
         epochal: EpochStart,
         groups: &ProcessGroups,
     ) -> Result<EpochRole, LedgerStartError> {
-        let EpochStart { epoch, round, validators, tip, halted } = epochal;
+        let EpochStart {
+            epoch,
+            round,
+            validators,
+            tip,
+            halted,
+        } = epochal;
         let context = self.ledger.reader().context();
         let store = self.ledger.reader().store().clone();
         let members: BTreeSet<u64> = validators.0.iter().map(|seat| seat.node.0).collect();
         let validator_count = validators.len();
         let keys = validators.0.iter().map(|seat| (seat.node.0, seat.key));
         let electorate = Electorate::fixed(context, self.key.clone(), keys);
-        let mut tracker = ChainTracker::new(TrackerConfig { context, validators, epoch, round, own: Some(me) }, tip);
+        let mut tracker = ChainTracker::new(
+            TrackerConfig {
+                context,
+                validators,
+                epoch,
+                round,
+                own: Some(me),
+            },
+            tip,
+        );
         let log = open_sign_log(&self.sign_log, &store, me, &self.key, &tip)?;
         if log.is_err() {
             tracker.stop_voting();
         }
         let silent = log.as_ref().err().map(ToString::to_string);
-        let is_io_error = matches!(log, Err(SignLogError::Io(_) | SignLogError::File(SignFileError::Io { .. })));
+        let is_io_error = matches!(
+            log,
+            Err(SignLogError::Io(_) | SignLogError::File(SignFileError::Io { .. }))
+        );
         let sign_log_failed_at = is_io_error.then(clock::monotonic);
         if let Some(report) = halted {
             tracker.resume_halt(report);
         }
         let proposer = Proposer::new(TimeMs(clock::wall_ms()));
-        let mut core = Core::new(tracker, proposer, store.clone(), Arc::clone(self.ledger.transactions().signatures()));
+        let mut core = Core::new(
+            tracker,
+            proposer,
+            store.clone(),
+            Arc::clone(self.ledger.transactions().signatures()),
+        );
         core.set_network_kind(self.ledger.reader().genesis().kind());
-        let (shared, woken) = shared_in_process(core.supporting(self.ledger.reader().supported_version()));
-        let validator = Validator::new(me, self.key.clone(), context, Arc::clone(&shared), log.ok());
+        let (shared, woken) =
+            shared_in_process(core.supporting(self.ledger.reader().supported_version()));
+        let validator =
+            Validator::new(me, self.key.clone(), context, Arc::clone(&shared), log.ok());
         let votes = match self.votes.take() {
             Some(votes) => votes,
             None => self.control.accept(lanes::VOTE)?,
@@ -300,10 +397,15 @@ impl Epochs {
         let id = GroupId::global(epoch.0, round.0);
         // Each validator set has its own Raft group.
         let app = LedgerApp::new(Arc::clone(&shared), store);
-        let group = groups.start(groups.preset(id), electorate, Box::new(app)).await?;
+        let group = groups
+            .start(groups.preset(id), electorate, Box::new(app))
+            .await?;
         self.ledger.evidence().set_turn(me, validator_count);
-        let side =
-            ValidatorSide { shared: Arc::clone(&shared), group: group.clone(), vote_tracker: Default::default() };
+        let side = ValidatorSide {
+            shared: Arc::clone(&shared),
+            group: group.clone(),
+            vote_tracker: Default::default(),
+        };
         self.ledger.role().set_validator(Some(side));
         self.ledger.health().set_silent(silent.as_deref());
         self.ledger.replication().resume_suspensions();
@@ -316,16 +418,41 @@ impl Epochs {
         let ledger = self.ledger.clone();
         let peers = self.peers.clone();
         let control = self.control.clone();
-        let driver =
-            ValidatorDriver { me, validator, shared, woken, group, ledger, peers, control, sign_log_failed_at };
-        Ok(EpochRole::Validator(Box::new(driver), Seat { votes, groups, group: id, round }))
+        let driver = ValidatorDriver {
+            me,
+            validator,
+            shared,
+            woken,
+            group,
+            ledger,
+            peers,
+            control,
+            sign_log_failed_at,
+        };
+        Ok(EpochRole::Validator(
+            Box::new(driver),
+            Seat {
+                votes,
+                groups,
+                group: id,
+                round,
+            },
+        ))
     }
 
     fn observe(&self, epochal: EpochStart) -> Result<ObserverDriver, LedgerStartError> {
-        let EpochStart { validators, tip, halted, .. } = epochal;
+        let EpochStart {
+            validators,
+            tip,
+            halted,
+            ..
+        } = epochal;
         self.ledger.role().set_validator(None);
         self.ledger.metrics().conduct.missed.set(0);
-        let own = self.ledger.reader().read(|state| query::node_of_account(state, &self.account))?;
+        let own = self
+            .ledger
+            .reader()
+            .read(|state| query::node_of_account(state, &self.account))?;
         let mut observer = Observer::new(self.ledger.reader().context(), validators, tip, own);
         if let Some(report) = halted {
             observer.resume_halt(report);
@@ -346,15 +473,19 @@ impl Epochs {
         })
     }
 
-    /// Syncs from a certified snapshot if this node is at least `after_blocks` behind and a peer offers one. Otherwise
-    /// the node goes on with block sync.
+    /// Syncs from a certified snapshot if this node is at least `after_blocks` behind and a peer
+    /// offers one. Otherwise the node goes on with block sync.
     async fn catch_up(&self, after_blocks: u64) {
         let ledger = &self.ledger;
         let sync = SnapshotSync::new(ledger, &self.control, &self.peers, after_blocks);
         let Some(tip) = sync.run().await else { return };
         tracing::info!(height = %tip.height, "state synced from a certified snapshot");
         ledger.replication().refresh_roster();
-        ledger.reader().skip_to(FinalBlockTip { height: tip.height, time: tip.time, block: tip.block });
+        ledger.reader().skip_to(FinalBlockTip {
+            height: tip.height,
+            time: tip.time,
+            block: tip.block,
+        });
     }
 }
 
@@ -374,7 +505,8 @@ async fn supervise_role(
     }
 }
 
-/// Connects a core to this process's clock and runtime. The returned `Notify` fires when actions are pending.
+/// Connects a core to this process's clock and runtime. The returned `Notify` fires when actions
+/// are pending.
 fn shared_in_process(core: Core) -> (Arc<SharedCore>, Arc<Notify>) {
     let woken = Arc::new(Notify::new());
     let notified = Arc::clone(&woken);
@@ -387,8 +519,8 @@ fn shared_in_process(core: Core) -> (Arc<SharedCore>, Arc<Notify>) {
     (Arc::new(SharedCore::new(core, hooks)), woken)
 }
 
-/// Stops this node's member of a Raft group that is still in use. A leader steps down first. Otherwise the group would
-/// stall under a leader that proposes nothing.
+/// Stops this node's member of a Raft group that is still in use. A leader steps down first.
+/// Otherwise the group would stall under a leader that proposes nothing.
 async fn leave(groups: GroupSet<RaftRuntime>, id: GroupId) {
     if let Some(group) = groups.get(id) {
         group.step_down(STEP_DOWN_MAX).await;
@@ -396,7 +528,8 @@ async fn leave(groups: GroupSet<RaftRuntime>, id: GroupId) {
     groups.stop(id).await.ok();
 }
 
-/// Stops the Raft groups of earlier epochs and deletes their logs. A validator that returns later uses block sync.
+/// Stops the Raft groups of earlier epochs and deletes their logs. A validator that returns later
+/// uses block sync.
 async fn delete_old_groups(groups: Arc<ProcessGroups>, current: GroupId) {
     tokio::time::sleep(GROUP_LINGERS).await;
     if let Some(groups) = groups.made()

@@ -25,7 +25,8 @@ pub enum LedgerFileError {
     File(#[from] io::Error),
 }
 
-/// Exports the latest state and its finality proof, one record per line. Returns the state's height.
+/// Exports the latest state and its finality proof, one record per line. Returns the state's
+/// height.
 pub fn state(config: &Config, out: impl Write) -> Result<Height, LedgerFileError> {
     let stopped = Stopped::open(config)?;
     let mut lines = Lines::to(out);
@@ -40,7 +41,9 @@ pub fn journal(config: &Config, out: impl Write) -> Result<Height, LedgerFileErr
     let mut lines = Lines::to(out);
     let height = stopped
         .store
-        .journal(stopped.genesis.initial_changes()?, |entry| lines.write(entry.strip_suffix('\n').unwrap_or(&entry)))?;
+        .journal(stopped.genesis.initial_changes()?, |entry| {
+            lines.write(entry.strip_suffix('\n').unwrap_or(&entry))
+        })?;
     lines.finish()?;
     Ok(height)
 }
@@ -48,20 +51,24 @@ pub fn journal(config: &Config, out: impl Write) -> Result<Height, LedgerFileErr
 /// Imports an export into a node whose ledger is still at genesis. Returns the new height.
 ///
 /// # Errors
-/// Returns [`LedgerFileError`] if the export cannot be read or is rejected. The ledger is then unchanged.
+/// Returns [`LedgerFileError`] if the export cannot be read or is rejected. The ledger is then
+/// unchanged.
 pub fn import(config: &Config, file: impl BufRead) -> Result<Height, LedgerFileError> {
     let stopped = Stopped::open(config)?;
     let store = &stopped.store;
     let unreadable = |error: StateError| LedgerFileError::from(ExportError::from(error));
     if !query::is_initialized(store).map_err(unreadable)? {
-        store.replace_state(&stopped.genesis.initial_changes()?, None).map_err(ExportError::from)?;
+        store
+            .replace_state(&stopped.genesis.initial_changes()?, None)
+            .map_err(ExportError::from)?;
     }
     let tip = store.import_state(&stopped.genesis, ExportLines(file))?;
     stopped.sync().map_err(ExportError::from)?;
     Ok(tip.height)
 }
 
-/// An iterator over the lines of an export. Each line must end in a newline and fit the line length limit.
+/// An iterator over the lines of an export. Each line must end in a newline and fit the line length
+/// limit.
 struct ExportLines<R>(R);
 
 impl<R: BufRead> Iterator for ExportLines<R> {
@@ -75,10 +82,12 @@ impl<R: BufRead> Iterator for ExportLines<R> {
             Ok(_) => {}
             Err(error) => return Some(Err(error)),
         }
-        let refused = |reason: String| Some(Err(io::Error::new(io::ErrorKind::InvalidData, reason)));
+        let refused =
+            |reason: String| Some(Err(io::Error::new(io::ErrorKind::InvalidData, reason)));
         if line.pop_if(|last| *last == b'\n').is_none() {
             return refused(format!(
-                "no newline within {MAX_EXPORT_LINE_BYTES} bytes: the file is truncated or is not an export"
+                "no newline within {MAX_EXPORT_LINE_BYTES} bytes: the file is truncated or is not \
+                 an export"
             ));
         }
         match String::from_utf8(line) {
@@ -88,7 +97,8 @@ impl<R: BufRead> Iterator for ExportLines<R> {
     }
 }
 
-/// A line writer that defers its first error to `finish`, because the producer of the lines cannot be interrupted.
+/// A line writer that defers its first error to `finish`, because the producer of the lines cannot
+/// be interrupted.
 struct Lines<W> {
     out: W,
     failed: io::Result<()>,
@@ -96,7 +106,10 @@ struct Lines<W> {
 
 impl<W: Write> Lines<W> {
     const fn to(out: W) -> Self {
-        Self { out, failed: Ok(()) }
+        Self {
+            out,
+            failed: Ok(()),
+        }
     }
 
     fn write(&mut self, line: &str) {
@@ -117,11 +130,19 @@ mod tests {
     #[test]
     fn lines_split_only_on_newline() {
         let lines = |file: &'static str| ExportLines(file.as_bytes()).collect::<Vec<_>>();
-        let texts: Vec<_> = lines("a\r\n\nb\n").into_iter().map(Result::unwrap).collect();
+        let texts: Vec<_> = lines("a\r\n\nb\n")
+            .into_iter()
+            .map(Result::unwrap)
+            .collect();
         assert_eq!(texts, ["a\r", "", "b"]);
         assert!(lines("").is_empty());
         let cut = lines("a\nb");
-        assert!(cut[0].is_ok() && cut[1].as_ref().is_err_and(|error| error.to_string().contains("truncated")));
+        assert!(
+            cut[0].is_ok()
+                && cut[1]
+                    .as_ref()
+                    .is_err_and(|error| error.to_string().contains("truncated"))
+        );
         let foreign: Vec<_> = ExportLines(&b"\xff\n"[..]).collect();
         assert!(foreign[0].is_err());
     }

@@ -19,12 +19,18 @@ struct Inner {
 
 impl HaltState {
     pub(crate) fn new(dir: &Path) -> Self {
-        Self(Arc::new(Inner { path: halt_path(dir), reason: ArcSwapOption::empty() }))
+        Self(Arc::new(Inner {
+            path: halt_path(dir),
+            reason: ArcSwapOption::empty(),
+        }))
     }
 
     /// Returns the reason for the halt, if the chain is halted.
     pub fn reason(&self) -> Option<String> {
-        self.0.reason.load_full().map(|reason| reason.as_ref().clone())
+        self.0
+            .reason
+            .load_full()
+            .map(|reason| reason.as_ref().clone())
     }
 
     pub(crate) fn path(&self) -> PathBuf {
@@ -64,7 +70,8 @@ pub fn halt_path(dir: &Path) -> PathBuf {
 /// Reads the report of an earlier halt, if there is one.
 ///
 /// # Errors
-/// Fails if the report exists but cannot be read. The node must then stop rather than ignore the halt.
+/// Fails if the report exists but cannot be read. The node must then stop rather than ignore the
+/// halt.
 pub fn read(path: &Path) -> std::io::Result<Option<HaltReport>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),

@@ -19,7 +19,8 @@ use crate::transactions::Transactions;
 use crate::trust::ChainTrust;
 use crate::wallet::NodeWallet;
 
-/// The parts of this node's ledger. Each part is cheap to clone, so code that needs only one holds only that one.
+/// The parts of this node's ledger. Each part is cheap to clone, so code that needs only one holds
+/// only that one.
 #[derive(Clone)]
 pub struct LedgerHandle(Arc<Parts>);
 
@@ -55,8 +56,17 @@ pub(crate) struct HandleInputs<'a> {
 
 impl LedgerHandle {
     pub(crate) fn new(inputs: HandleInputs<'_>) -> Self {
-        let HandleInputs { reader, trust, dir, control, metrics, submissions, disk, account_key, validator_key } =
-            inputs;
+        let HandleInputs {
+            reader,
+            trust,
+            dir,
+            control,
+            metrics,
+            submissions,
+            disk,
+            account_key,
+            validator_key,
+        } = inputs;
         let role = ConsensusRole::new(disk.clone());
         let halt_state = HaltState::new(dir);
         let transactions = Transactions::new(
@@ -67,8 +77,19 @@ impl LedgerHandle {
             disk.clone(),
             metrics.clone(),
         );
-        let wallet = NodeWallet::new(reader.clone(), transactions.clone(), account_key, validator_key);
-        let evidence = EvidenceStore::new(reader.clone(), wallet.clone(), control.clone(), metrics.clone(), dir);
+        let wallet = NodeWallet::new(
+            reader.clone(),
+            transactions.clone(),
+            account_key,
+            validator_key,
+        );
+        let evidence = EvidenceStore::new(
+            reader.clone(),
+            wallet.clone(),
+            control.clone(),
+            metrics.clone(),
+            dir,
+        );
         let health = ChainHealth::new(
             reader.clone(),
             transactions.clone(),

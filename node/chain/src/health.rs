@@ -81,44 +81,75 @@ impl ChainHealth {
         let side = self.0.role.validator();
         ChainStatus {
             tip,
-            ordered_height: side.as_ref().map_or(tip.height, |side| side.shared.core().tip_header().0),
+            ordered_height: side
+                .as_ref()
+                .map_or(tip.height, |side| side.shared.core().tip_header().0),
             is_validator: side.is_some(),
-            leader: side.as_ref().and_then(|side| side.group.leader()).map(NodeId),
+            leader: side
+                .as_ref()
+                .and_then(|side| side.group.leader())
+                .map(NodeId),
             halted: self.0.halt_state.reason(),
             pool: self.0.transactions.pool().len(),
         }
     }
 
-    /// Returns a diagnostic message if this validator has stopped signing. The chain continues without this validator,
-    /// so the problem could otherwise go unnoticed until a quorum needs its vote.
+    /// Returns a diagnostic message if this validator has stopped signing. The chain continues
+    /// without this validator, so the problem could otherwise go unnoticed until a quorum needs its
+    /// vote.
     pub fn silent(&self) -> Option<String> {
         let reason = self.0.silent.load_full()?;
         if matches!(self.0.reader.store().fence(), Ok(Some(_))) {
             return Some(reason.to_string());
         }
         Some(format!(
-            "this validator signs no blocks: {reason}. If a copy of it is running elsewhere, stop one of the two. To \
-             sign again, stop it and run `mesh30k join`"
+            "this validator signs no blocks: {reason}. If a copy of it is running elsewhere, stop \
+             one of the two. To sign again, stop it and run `mesh30k join`"
         ))
     }
 
     pub(crate) fn set_silent(&self, reason: Option<&str>) {
-        self.0.metrics.conduct.silent.set(i64::from(reason.is_some()));
-        self.0.silent.store(reason.map(|reason| Arc::new(reason.to_owned())));
+        self.0
+            .metrics
+            .conduct
+            .silent
+            .set(i64::from(reason.is_some()));
+        self.0
+            .silent
+            .store(reason.map(|reason| Arc::new(reason.to_owned())));
     }
 
-    /// Returns a diagnostic message if the chain has stalled, or appears stalled because of clock skew. The message
-    /// gives the cause and the remedy.
+    /// Returns a diagnostic message if the chain has stalled, or appears stalled because of clock
+    /// skew. The message gives the cause and the remedy.
     pub fn stalled(&self) -> Option<String> {
-        let FinalBlockTip { height, time: block_time, .. } = self.0.reader.tip();
+        let FinalBlockTip {
+            height,
+            time: block_time,
+            ..
+        } = self.0.reader.tip();
         let still_ms = self.0.reader.still_ms();
         let kind = self.0.reader.genesis().kind();
         let is_waiting = self.0.halt_state.reason().is_some() || self.0.disk.is_read_only();
         let has_advanced = height > self.0.height_at_start;
-        let has_one_validator = self.0.reader.read(|state| query::validator_set(state)).is_ok_and(|set| set.len() == 1);
+        let has_one_validator = self
+            .0
+            .reader
+            .read(|state| query::validator_set(state))
+            .is_ok_and(|set| set.len() == 1);
         let now = TimeMs(clock::wall_ms());
-        let progress = Progress { now, height, block_time, still_ms, has_advanced, has_one_validator };
-        let blocker = if still_ms > NO_PROGRESS_MS { self.blocker() } else { None };
+        let progress = Progress {
+            now,
+            height,
+            block_time,
+            still_ms,
+            has_advanced,
+            has_one_validator,
+        };
+        let blocker = if still_ms > NO_PROGRESS_MS {
+            self.blocker()
+        } else {
+            None
+        };
         let complaint = progress.complaint(kind, blocker.as_ref())?;
         if is_waiting || matches!(self.0.reader.outdated(), Ok(Some(_))) {
             return None;
@@ -136,24 +167,35 @@ impl ChainHealth {
         }
         // An ordinary node cannot see the validators.
         Some(match hubs.connected().len() {
-            0 => format!("this node is not connected to any hub, so check its network connection first; {complaint}"),
-            count => format!("none of this node's {count} connected hubs serves a newer block; {complaint}"),
+            0 => format!(
+                "this node is not connected to any hub, so check its network connection first; \
+                 {complaint}"
+            ),
+            count => format!(
+                "none of this node's {count} connected hubs serves a newer block; {complaint}"
+            ),
         })
     }
 
-    /// Returns the proposer and the height of a split order in the current epoch and round, if the chain has stopped.
-    /// The evidence relies on the voters' word, so it names no offender while the chain advances.
+    /// Returns the proposer and the height of a split order in the current epoch and round, if the
+    /// chain has stopped. The evidence relies on the voters' word, so it names no offender while
+    /// the chain advances.
     pub fn split_order(&self) -> Option<(NodeId, Height)> {
         if self.0.reader.still_ms() <= NO_PROGRESS_MS {
             return None;
         }
-        let current = self.0.reader.read(|state| Some((query::epoch(state).ok()?, query::tip(state).ok()?.round)))?;
+        let current = self
+            .0
+            .reader
+            .read(|state| Some((query::epoch(state).ok()?, query::tip(state).ok()?.round)))?;
         let entries = self.0.evidence.entries();
         let headers = entries.iter().filter_map(|(_, kept)| match &kept.evidence {
             Evidence::SplitOrder { first, .. } => Some(first.header.header),
             _ => None,
         });
-        let latest = headers.filter(|header| (header.epoch, header.round) == current).last();
+        let latest = headers
+            .filter(|header| (header.epoch, header.round) == current)
+            .last();
         latest.map(|header| (header.proposer, header.height))
     }
 
@@ -162,26 +204,43 @@ impl ChainHealth {
             return Some(Blocker::SplitOrder { proposer, height });
         }
         let (header, missing) = self.0.role.validator()?.awaited_votes()?;
-        Some(Blocker::MissingVotes { proposer: header.proposer, height: header.height, missing })
+        Some(Blocker::MissingVotes {
+            proposer: header.proposer,
+            height: header.height,
+            missing,
+        })
     }
 
     /// Returns one diagnostic message for each validator whose votes are missing.
     pub fn missing_votes(&self) -> Vec<String> {
-        let missed = self.0.role.validator().map(|side| side.vote_tracker().missed()).unwrap_or_default();
+        let missed = self
+            .0
+            .role
+            .validator()
+            .map(|side| side.vote_tracker().missed())
+            .unwrap_or_default();
         let sentence = |(node, blocks)| {
             format!(
-                "validator {node} has not voted on the last {blocks} blocks; ask its operator to run `mesh30k doctor`"
+                "validator {node} has not voted on the last {blocks} blocks; ask its operator to \
+                 run `mesh30k doctor`"
             )
         };
         missed.into_iter().map(sentence).collect()
     }
 
-    /// Returns the offences whose suspensions are in force, one per offender. Those that signed complaints prove take
-    /// precedence over those that only this validator has seen.
+    /// Returns the offences whose suspensions are in force, one per offender. Those that signed
+    /// complaints prove take precedence over those that only this validator has seen.
     pub fn offences(&self) -> Vec<Offence> {
         let mut offences = self.0.evidence.proven_offences();
-        let mut seen = self.0.role.validator().map(|side| side.group.offences()).unwrap_or_default();
-        seen.retain(|own| !own.remaining.is_zero() && offences.iter().all(|proven| proven.member != own.member));
+        let mut seen = self
+            .0
+            .role
+            .validator()
+            .map(|side| side.group.offences())
+            .unwrap_or_default();
+        seen.retain(|own| {
+            !own.remaining.is_zero() && offences.iter().all(|proven| proven.member != own.member)
+        });
         offences.extend(seen);
         offences
     }

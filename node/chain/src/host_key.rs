@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::LedgerReader;
 
-/// Returns a handle to the host signing key of node `me`. The handle follows key rotations on the ledger until
-/// `stop` is cancelled.
+/// Returns a handle to the host signing key of node `me`. The handle follows key rotations on the
+/// ledger until `stop` is cancelled.
 pub fn follow_host_key(
     ledger: &LedgerReader,
     me: NodeId,
@@ -24,21 +24,31 @@ pub fn follow_host_key(
     let mut known = None;
     let signs = key.clone();
     let mut refresh = move || {
-        let public = ledger.roster().nodes.get(&me).map(|node| node.record.host_key);
-        let Some(public) = public.filter(|public| known != Some(*public)) else { return };
+        let public = ledger
+            .roster()
+            .nodes
+            .get(&me)
+            .map(|node| node.record.host_key);
+        let Some(public) = public.filter(|public| known != Some(*public)) else {
+            return;
+        };
         known = Some(public);
         if !signs.take(identity.host_keys(), &public) {
-            tracing::error!(%public, "the host key recorded in the ledger is missing from this node's key \
-                 directory; a new key will be registered");
+            tracing::error!(%public, "the host key recorded in the ledger is missing from this \
+                node's key directory; a new key will be registered");
         }
     };
     refresh();
-    spawn_restarted("host-key", (refresh, finals, stop), |(refresh, finals, stop)| {
-        Box::pin(async move {
-            while let Some(Ok(())) = stop.run_until_cancelled(finals.changed()).await {
-                refresh();
-            }
-        })
-    });
+    spawn_restarted(
+        "host-key",
+        (refresh, finals, stop),
+        |(refresh, finals, stop)| {
+            Box::pin(async move {
+                while let Some(Ok(())) = stop.run_until_cancelled(finals.changed()).await {
+                    refresh();
+                }
+            })
+        },
+    );
     key
 }

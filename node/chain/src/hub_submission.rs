@@ -1,4 +1,5 @@
-//! Sends an ordinary node's transactions through its hubs. This is the I/O around [`ResendSchedule`].
+//! Sends an ordinary node's transactions through its hubs. This is the I/O around
+//! [`ResendSchedule`].
 
 use std::collections::BTreeMap;
 
@@ -24,8 +25,8 @@ pub(crate) struct HubSubmission {
 }
 
 impl HubSubmission {
-    /// Sends new transactions to the first hub in the schedule's order. It gets the whole mempool if the
-    /// previous first hub has disconnected.
+    /// Sends new transactions to the first hub in the schedule's order. It gets the whole mempool
+    /// if the previous first hub has disconnected.
     pub(crate) fn send_fresh(&mut self, ledger: &LedgerHandle, peers: &Peers) {
         let hubs = self.schedule.order(peers.hubs().peers());
         let first = hubs.first().copied();
@@ -35,23 +36,37 @@ impl HubSubmission {
         }
         let now = monotonic();
         for signed in &fresh {
-            self.schedule.on_sent(now, (signed.tx.account, signed.tx.nonce), first);
+            self.schedule
+                .on_sent(now, (signed.tx.account, signed.tx.nonce), first);
         }
         send_as(TxMessage::Relay, ledger.control(), first.as_slice(), fresh);
     }
 
     /// Sends the transactions that are due again.
     pub(crate) fn resend(&mut self, ledger: &LedgerHandle, peers: &Peers) {
-        // Validators whose clocks are far behind refuse every transaction, so their correction also ends a stall.
-        let is_stalled = ledger.reader().still_ms() > LONG_POLL_MS || ledger.reader().block_age_ms() > VALIDITY_MAX_MS;
+        // Validators whose clocks are far behind refuse every transaction, so their correction also
+        // ends a stall.
+        let is_stalled = ledger.reader().still_ms() > LONG_POLL_MS
+            || ledger.reader().block_age_ms() > VALIDITY_MAX_MS;
         let mut batches: BTreeMap<Recipients, Vec<SignedTransaction>> = BTreeMap::new();
         let hubs = peers.hubs().peers();
         let pool = ledger.transactions().pool();
-        self.schedule.retain(hubs, |(account, nonce)| pool.holds_nonce(account, *nonce));
-        for (recipients, (account, nonce)) in self.schedule.due(monotonic(), is_stalled, BATCH_TRANSACTIONS_MAX) {
+        self.schedule
+            .retain(hubs, |(account, nonce)| pool.holds_nonce(account, *nonce));
+        for (recipients, (account, nonce)) in
+            self.schedule
+                .due(monotonic(), is_stalled, BATCH_TRANSACTIONS_MAX)
+        {
             let may_escalate = pool.is_gapless(&account, nonce);
-            let recipients = if may_escalate { recipients } else { recipients.min(Recipients::AllHubs) };
-            batches.entry(recipients).or_default().extend(pool.get(&account, nonce).cloned());
+            let recipients = if may_escalate {
+                recipients
+            } else {
+                recipients.min(Recipients::AllHubs)
+            };
+            batches
+                .entry(recipients)
+                .or_default()
+                .extend(pool.get(&account, nonce).cloned());
         }
         for batch in batches.values_mut() {
             let mut blocked = pool.blocked_exempt(batch);
@@ -60,21 +75,48 @@ impl HubSubmission {
         }
         drop(pool);
         for (recipients, batch) in batches {
-            send_as(TxMessage::Relay, ledger.control(), &self.peers_of(recipients, ledger, peers), batch.into());
+            send_as(
+                TxMessage::Relay,
+                ledger.control(),
+                &self.peers_of(recipients, ledger, peers),
+                batch.into(),
+            );
         }
     }
 
-    fn peers_of(&mut self, recipients: Recipients, ledger: &LedgerHandle, peers: &Peers) -> Vec<PeerId> {
+    fn peers_of(
+        &mut self,
+        recipients: Recipients,
+        ledger: &LedgerHandle,
+        peers: &Peers,
+    ) -> Vec<PeerId> {
         let mut chosen = self.schedule.order(peers.hubs().peers());
         match recipients {
-            Recipients::NextHub => return chosen.get(1).or_else(|| chosen.first()).into_iter().copied().collect(),
+            Recipients::NextHub => {
+                return chosen
+                    .get(1)
+                    .or_else(|| chosen.first())
+                    .into_iter()
+                    .copied()
+                    .collect();
+            }
             Recipients::AllHubs => {}
             Recipients::HubsAndValidators => {
-                // The second validator passes the transaction to the others if the leader censors it too.
+                // The second validator passes the transaction to the others if the leader censors
+                // it too.
                 let validators: Vec<PeerId> = peers.validators().map(|(_, peer)| peer).collect();
                 self.turn = self.turn.wrapping_add(1);
-                chosen.extend(ledger.role().likely_leader().and_then(|leader| peers.peer_of(leader)));
-                chosen.extend(self.turn.checked_rem(validators.len()).and_then(|at| validators.get(at).copied()));
+                chosen.extend(
+                    ledger
+                        .role()
+                        .likely_leader()
+                        .and_then(|leader| peers.peer_of(leader)),
+                );
+                chosen.extend(
+                    self.turn
+                        .checked_rem(validators.len())
+                        .and_then(|at| validators.get(at).copied()),
+                );
                 chosen.sort_unstable();
                 chosen.dedup();
             }
@@ -83,7 +125,8 @@ impl HubSubmission {
     }
 }
 
-/// Returns whether to send the whole mempool. A `previous` first hub that is still connected has it already.
+/// Returns whether to send the whole mempool. A `previous` first hub that is still connected has it
+/// already.
 fn needs_mempool(previous: Option<PeerId>, connected: &[PeerId]) -> bool {
     match previous {
         Some(hub) => !connected.contains(&hub),

@@ -1,5 +1,5 @@
-//! Block sync through hubs: an ordinary node long-polls one hub instead of receiving gossip. This is the I/O around
-//! [`HubPoller`].
+//! Block sync through hubs: an ordinary node long-polls one hub instead of receiving gossip. This
+//! is the I/O around [`HubPoller`].
 
 use std::time::Duration;
 
@@ -71,7 +71,10 @@ impl HubSync {
     }
 
     /// Returns the connected hub that `choose` selects.
-    fn choose(&mut self, choose: impl FnOnce(&mut HubPoller, &[NodeId]) -> Option<NodeId>) -> Option<Hub> {
+    fn choose(
+        &mut self,
+        choose: impl FnOnce(&mut HubPoller, &[NodeId]) -> Option<NodeId>,
+    ) -> Option<Hub> {
         let hubs = self.hubs.connected();
         let nodes: Vec<NodeId> = hubs.iter().map(|hub| hub.node).collect();
         let chosen = choose(&mut self.poller, &nodes)?;
@@ -93,21 +96,29 @@ impl ObserverDriver {
             return;
         }
         let after = self.observer.tip().height;
-        let Some(hub) = self.hub_sync.choose(|poller, hubs| poller.poll(clock::monotonic(), hubs, after)) else {
+        let Some(hub) = self
+            .hub_sync
+            .choose(|poller, hubs| poller.poll(clock::monotonic(), hubs, after))
+        else {
             return;
         };
         // Dropping the set cancels the previous poll.
         self.hub_sync.poll = Requests::new();
-        self.hub_sync
-            .poll
-            .start((hub, Err(PollOutcome::Failed)), ask(self.control.clone(), hub, SyncRequest::NextBlocks { after }));
+        self.hub_sync.poll.start(
+            (hub, Err(PollOutcome::Failed)),
+            ask(self.control.clone(), hub, SyncRequest::NextBlocks { after }),
+        );
     }
 
     pub(super) fn on_hub_event(&mut self, event: HubEvent) -> Vec<ObserverAction> {
         match event {
             HubEvent::Polled(answer) => {
                 let outcome = self.on_hub_answer(*answer);
-                let failed = self.hub_sync.poller.on_polled(clock::monotonic(), outcome, self.observer.tip().height);
+                let failed = self.hub_sync.poller.on_polled(
+                    clock::monotonic(),
+                    outcome,
+                    self.observer.tip().height,
+                );
                 self.hub_sync.deprioritise(failed);
             }
             HubEvent::Probed(answer) => self.on_probed(*answer),
@@ -121,13 +132,27 @@ impl ObserverDriver {
         let wall = TimeMs(clock::wall_ms());
         let tip = self.observer.tip().height;
         let age_ms = self.ledger.reader().block_age_ms();
-        let is_overdue = || self.ledger.transactions().pool().has_older(TimeMs(wall.0.saturating_sub(OVERDUE_MS)));
+        let is_overdue = || {
+            self.ledger
+                .transactions()
+                .pool()
+                .has_older(TimeMs(wall.0.saturating_sub(OVERDUE_MS)))
+        };
         if self.observer.halted().is_some() || (age_ms < POLL_TIMEOUT_MS && !is_overdue()) {
             return;
         }
-        if let Some(hub) = self.hub_sync.choose(|poller, hubs| poller.probe(clock::monotonic(), hubs, tip)) {
-            let request = SyncRequest::Blocks { from: tip.next(), to: Height(tip.0.saturating_add(BLOCKS_PER_ANSWER)) };
-            self.hub_sync.probes.start((hub, Err(PollOutcome::Failed)), ask(self.control.clone(), hub, request));
+        if let Some(hub) = self
+            .hub_sync
+            .choose(|poller, hubs| poller.probe(clock::monotonic(), hubs, tip))
+        {
+            let request = SyncRequest::Blocks {
+                from: tip.next(),
+                to: Height(tip.0.saturating_add(BLOCKS_PER_ANSWER)),
+            };
+            self.hub_sync.probes.start(
+                (hub, Err(PollOutcome::Failed)),
+                ask(self.control.clone(), hub, request),
+            );
         }
     }
 
@@ -137,7 +162,10 @@ impl ObserverDriver {
         let wall = TimeMs(clock::wall_ms());
         self.on_hub_answer(answer);
         if let Ok(Some(stored)) = self.ledger.reader().store().block(next) {
-            let late = self.hub_sync.poller.on_overtaken(hub, wall.since_ms(stored.block.header.time));
+            let late = self
+                .hub_sync
+                .poller
+                .on_overtaken(hub, wall.since_ms(stored.block.header.time));
             self.hub_sync.deprioritise(late);
         }
     }
@@ -152,7 +180,8 @@ impl ObserverDriver {
                 let actions = self.on_blocks(hub.node, blocks);
                 self.drain_actions(actions);
                 if self.observer.tip().height < last && !self.is_epoch_over {
-                    // The blocks that a chain restart retained, and all later ones, are valid only with its proof.
+                    // The blocks that a chain restart retained, and all later ones, are valid only
+                    // with its proof.
                     self.fetch_validator_set_proof_from(hub.node, hub.peer);
                 }
                 PollOutcome::Blocks
@@ -175,14 +204,19 @@ async fn ask(control: Control, hub: Hub, request: SyncRequest) -> HubAnswer {
     (hub, answer)
 }
 
-/// Leaves the block topic while this node is ordinary, and rejoins it otherwise. The node must be subscribed at first.
+/// Leaves the block topic while this node is ordinary, and rejoins it otherwise. The node must be
+/// subscribed at first.
 pub(crate) async fn follow_role(control: Control, hubs: Hubs) {
     let mut changes = hubs.changes();
     let mut is_subscribed = true;
     loop {
         if hubs.is_ordinary() == is_subscribed {
             let topic = lanes::TOPIC_BLOCK;
-            match if is_subscribed { control.unsubscribe(topic) } else { control.subscribe(topic).await } {
+            match if is_subscribed {
+                control.unsubscribe(topic)
+            } else {
+                control.subscribe(topic).await
+            } {
                 Ok(()) => is_subscribed = !is_subscribed,
                 Err(error) => {
                     tracing::debug!(%error, "cannot change the subscription to block gossip; retrying");

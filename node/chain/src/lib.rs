@@ -1,17 +1,18 @@
 //! The ledger service of a running node.
 //!
-//! This crate connects the state machine in `mesh30k-chain-core` to the network, the database and the tokio runtime. In
-//! each epoch the node has one of two roles:
+//! This crate connects the state machine in `mesh30k-chain-core` to the network, the database and
+//! the tokio runtime. In each epoch the node has one of two roles:
 //!
-//! - A **validator** takes part in the global Raft group, which orders blocks. It executes each block and votes on the
-//!   result. A quorum of votes forms the certificate that makes the block final.
-//! - An **observer** receives certified blocks by gossip or block sync, executes them and checks the results. If it
-//!   starts far behind, it first downloads a certified snapshot. An ordinary node of a public network is an
-//!   observer that long-polls a hub instead of receiving gossip.
+//! - A **validator** takes part in the global Raft group, which orders blocks. It executes each
+//!   block and votes on the result. A quorum of votes forms the certificate that makes the block
+//!   final.
+//! - An **observer** receives certified blocks by gossip or block sync, executes them and checks
+//!   the results. If it starts far behind, it first downloads a certified snapshot. An ordinary
+//!   node of a public network is an observer that long-polls a hub instead of receiving gossip.
 //!
 //! # Main types
-//! - [`base_services::BaseServices`] starts the network and the ledger. [`start()`] and [`LedgerService`] start only the
-//!   ledger.
+//! - [`base_services::BaseServices`] starts the network and the ledger. [`start()`] and
+//!   [`LedgerService`] start only the ledger.
 //! - [`LedgerHandle`] is the interface for the rest of the node. It only holds these parts:
 //!   - [`LedgerReader`] reads final state and builds proofs.
 //!   - [`Transactions`] submits transactions and waits for finality.
@@ -23,9 +24,10 @@
 //! - [`SyncRequest`], [`TxMessage`] and [`ValidatorNotice`] are the messages between nodes.
 //!
 //! # Data flow
-//! A submitted transaction is validated, added to the [`Mempool`] and forwarded to the leader. It is rebroadcast to all
-//! validators until a block includes it or it expires. Validators also submit evidence of equivocation to the ledger
-//! and sponsor the registration of new nodes. An ordinary node sends its transactions to a hub, which forwards them.
+//! A submitted transaction is validated, added to the [`Mempool`] and forwarded to the leader. It
+//! is rebroadcast to all validators until a block includes it or it expires. Validators also submit
+//! evidence of equivocation to the ledger and sponsor the registration of new nodes. An ordinary
+//! node sends its transactions to a hub, which forwards them.
 //!
 //! # Invariants
 //! - Reads through [`LedgerReader::read`] see only final state, and never part of a block.
@@ -104,11 +106,15 @@ pub use start::{LedgerParts, LedgerService, LedgerStartError, account_of, open_s
 pub use transactions::{SubmitError, Transactions, TxStatus};
 pub use trust::ChainTrust;
 pub use wallet::{Executed, NodeWallet, NonceReservation, VALIDITY_MS, WalletError};
-pub use wire::{Announcement, SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage, ValidatorNotice};
+pub use wire::{
+    Announcement, SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage,
+    ValidatorNotice,
+};
 
 use mesh30k_runtime::supervise::end_process;
 
-/// Terminates the process after a fatal storage error. After a restart, the node resumes from the last final block.
+/// Terminates the process after a fatal storage error. After a restart, the node resumes from the
+/// last final block.
 fn stop_process(error: &dyn std::fmt::Display) -> ! {
     end_process(format_args!(
         "the ledger state can no longer be trusted ({error}); check the disk, then restart the node"

@@ -1,7 +1,8 @@
 //! Missed-vote tracker.
 //!
-//! A certificate needs only a quorum of votes, so certificates do not reveal that one validator has stopped signing.
-//! Only the other validators receive every vote, so they track which votes are missing.
+//! A certificate needs only a quorum of votes, so certificates do not reveal that one validator has
+//! stopped signing. Only the other validators receive every vote, so they track which votes are
+//! missing.
 
 use std::collections::BTreeMap;
 
@@ -28,15 +29,19 @@ struct Gap {
 pub(crate) struct MissedVoteTracker(BTreeMap<NodeId, Gap>);
 
 impl MissedVoteTracker {
-    /// Records a vote, even if it arrives after the block became final. The votes of a distant validator may always
-    /// arrive too late to be in a certificate.
+    /// Records a vote, even if it arrives after the block became final. The votes of a distant
+    /// validator may always arrive too late to be in a certificate.
     pub(crate) fn on_vote(&mut self, from: NodeId) {
         self.0.remove(&from);
     }
 
     pub(crate) fn on_final(&mut self, now: TimeMs, others: impl IntoIterator<Item = NodeId>) {
         for node in others {
-            let gap = self.0.entry(node).or_insert(Gap { blocks: 0, first: now, last: now });
+            let gap = self.0.entry(node).or_insert(Gap {
+                blocks: 0,
+                first: now,
+                last: now,
+            });
             gap.blocks = gap.blocks.saturating_add(1);
             gap.last = now;
         }
@@ -44,8 +49,13 @@ impl MissedVoteTracker {
 
     /// Returns the validators that are not voting, each with its number of missed blocks.
     pub(crate) fn missed(&self) -> Vec<(NodeId, u64)> {
-        let is_long = |gap: &Gap| gap.blocks >= MISSED_BLOCKS && gap.last.since_ms(gap.first) >= MISSED_MS;
-        self.0.iter().filter(|(_, gap)| is_long(gap)).map(|(node, gap)| (*node, gap.blocks)).collect()
+        let is_long =
+            |gap: &Gap| gap.blocks >= MISSED_BLOCKS && gap.last.since_ms(gap.first) >= MISSED_MS;
+        self.0
+            .iter()
+            .filter(|(_, gap)| is_long(gap))
+            .map(|(node, gap)| (*node, gap.blocks))
+            .collect()
     }
 }
 

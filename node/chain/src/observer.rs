@@ -1,4 +1,5 @@
-//! The observer's event loop: a non-voting node that receives certified blocks, executes them and checks the results.
+//! The observer's event loop: a non-voting node that receives certified blocks, executes them and
+//! checks the results.
 
 use std::time::Duration;
 
@@ -64,7 +65,8 @@ pub(crate) struct ObserverDriver {
     pub(crate) applied: Option<TimeMs>,
     /// Number of polls so far. It selects the next peer to ask.
     pub(crate) polls: u32,
-    /// Set after the epoch's last block is applied. Also set if the next block needs an unsupported protocol version.
+    /// Set after the epoch's last block is applied. Also set if the next block needs an unsupported
+    /// protocol version.
     pub(crate) is_epoch_over: bool,
 }
 
@@ -73,8 +75,8 @@ fn now() -> TimeMs {
 }
 
 impl ObserverDriver {
-    /// Runs until the input queue closes or the epoch ends. Blocks of the next epoch that arrive early are dropped and
-    /// fetched again later.
+    /// Runs until the input queue closes or the epoch ends. Blocks of the next epoch that arrive
+    /// early are dropped and fetched again later.
     pub(crate) async fn run(mut self, feed: &mut mpsc::Receiver<Feed>) -> Ended {
         let mut tip_timer = shared_tick::interval(POLL_INTERVAL);
         // A node that replays the chain starts many epochs, and should not wait for a tick in each.
@@ -106,8 +108,8 @@ impl ObserverDriver {
         }
     }
 
-    /// Discards all input until the disk is writable again. Missed blocks are fetched afterwards. Returns `false` if
-    /// the input queue has closed.
+    /// Discards all input until the disk is writable again. Missed blocks are fetched afterwards.
+    /// Returns `false` if the input queue has closed.
     async fn wait_for_room(&self, feed: &mut mpsc::Receiver<Feed>) -> bool {
         let disk = self.ledger.disk().clone();
         loop {
@@ -127,7 +129,10 @@ impl ObserverDriver {
     }
 
     fn on_announcement(&mut self, from: NodeId, announcement: Announcement) -> Vec<ObserverAction> {
-        let header = announcement.block.as_ref().map_or(&announcement.header, |block| &block.header);
+        let header = announcement
+            .block
+            .as_ref()
+            .map_or(&announcement.header, |block| &block.header);
         if self.ledger.trust().contradicts_checkpoint(header) {
             tracing::debug!(%from, height = %header.height, "block refused: it contradicts a checkpoint or recovery");
             return Vec::new();
@@ -137,13 +142,20 @@ impl ObserverDriver {
             return Vec::new();
         }
         match announcement.block {
-            Some(block) => self.observer.on_block(now(), from, block, announcement.certificate),
-            None => self.observer.on_announcement(now(), from, announcement.header, announcement.certificate),
+            Some(block) => self
+                .observer
+                .on_block(now(), from, block, announcement.certificate),
+            None => self.observer.on_announcement(
+                now(),
+                from,
+                announcement.header,
+                announcement.certificate,
+            ),
         }
     }
 
-    /// Applies fetched blocks. In a private mesh it then asks the same peer for more, because a peer that this node
-    /// regards as a guest cannot announce its blocks by gossip.
+    /// Applies fetched blocks. In a private mesh it then asks the same peer for more, because a
+    /// peer that this node regards as a guest cannot announce its blocks by gossip.
     fn on_fetched(
         &mut self,
         (from, peer): (NodeId, PeerId),
@@ -151,7 +163,10 @@ impl ObserverDriver {
         blocks: Vec<(Block, Certificate)>,
     ) -> Vec<ObserverAction> {
         // The request may have been sent in an earlier epoch.
-        if self.block_sources().is_some_and(|sources| !sources.contains(&peer)) {
+        if self
+            .block_sources()
+            .is_some_and(|sources| !sources.contains(&peer))
+        {
             let _span = tracing::debug_span!("peer", %peer).entered();
             tracing::debug!("blocks refused: only known members may supply them during a replay");
             return Vec::new();
@@ -164,13 +179,21 @@ impl ObserverDriver {
         actions
     }
 
-    pub(super) fn on_blocks(&mut self, from: NodeId, blocks: Vec<(Block, Certificate)>) -> Vec<ObserverAction> {
+    pub(super) fn on_blocks(
+        &mut self,
+        from: NodeId,
+        blocks: Vec<(Block, Certificate)>,
+    ) -> Vec<ObserverAction> {
         let mut actions = Vec::new();
         let (_, round) = self.place();
         let before = self.observer.tip().height;
         let is_full = blocks.len() as u64 == BLOCKS_PER_ANSWER;
-        if blocks.iter().any(|(_, certificate)| certificate.round > round) {
-            // A later round means that the chain was restarted. This node does not know the new validator set yet.
+        if blocks
+            .iter()
+            .any(|(_, certificate)| certificate.round > round)
+        {
+            // A later round means that the chain was restarted. This node does not know the new
+            // validator set yet.
             self.fetch_validator_set_proof(self.polls);
         }
         for (block, certificate) in blocks {
@@ -182,15 +205,20 @@ impl ObserverDriver {
                 tracing::warn!(rate_limited = true, %from, %height, "block contradicts a checkpoint or recovery");
                 break;
             }
-            if self.follower.keeps(self.observer.tip(), &block, &certificate) {
+            if self
+                .follower
+                .keeps(self.observer.tip(), &block, &certificate)
+            {
                 actions.extend(self.keep(block, certificate));
             } else if self.is_current_round(block.header.round) {
                 actions.extend(self.observer.on_block(now(), from, block, certificate));
             }
-            // Apply each block immediately, so that the buffer of blocks waiting for execution never fills.
+            // Apply each block immediately, so that the buffer of blocks waiting for execution
+            // never fills.
             self.drain_actions(std::mem::take(&mut actions));
         }
-        // Announcements of later epochs cannot be verified, so they do not tell the observer how far behind it is.
+        // Announcements of later epochs cannot be verified, so they do not tell the observer how
+        // far behind it is.
         let tip = self.observer.tip().height;
         if is_full && tip > before && tip >= self.observer.target() && !self.peers.has_hubs() {
             self.fetch_ahead(self.polls);
@@ -204,8 +232,12 @@ impl ObserverDriver {
             && !self.is_epoch_over
         {
             match action {
-                ObserverAction::Apply { block, certificate } => waiting.extend(self.apply(*block, certificate)),
-                ObserverAction::FetchBody { height, attempt, .. } => self.fetch(height, height, attempt),
+                ObserverAction::Apply { block, certificate } => {
+                    waiting.extend(self.apply(*block, certificate))
+                }
+                ObserverAction::FetchBody {
+                    height, attempt, ..
+                } => self.fetch(height, height, attempt),
                 ObserverAction::FetchRange { from, to, attempt } => self.fetch(from, to, attempt),
                 ObserverAction::Halt { report } => {
                     tracing::error!(sentence = %report.sentence, "the chain is halted on this node");
@@ -229,15 +261,23 @@ impl ObserverDriver {
         actions
     }
 
-    /// Executes a block and commits it if the result matches its certificate. Returns `None` if execution rejects the
-    /// block.
+    /// Executes a block and commits it if the result matches its certificate. Returns `None` if
+    /// execution rejects the block.
     ///
     /// # Errors
     /// Returns a halt report if the block violates a ledger invariant.
-    fn execute(&mut self, block: Block, certificate: Certificate) -> Result<Option<Commitment>, Box<HaltReport>> {
+    fn execute(
+        &mut self,
+        block: Block,
+        certificate: Certificate,
+    ) -> Result<Option<Commitment>, Box<HaltReport>> {
         let height = block.header.height;
         let store = self.ledger.reader().store().clone();
-        let execution = match execute_with(&store, &block, self.ledger.transactions().signatures().as_ref()) {
+        let execution = match execute_with(
+            &store,
+            &block,
+            self.ledger.transactions().signatures().as_ref(),
+        ) {
             Ok(execution) => execution,
             Err(BlockError::Broken(breach)) => return Err(self.invariant_violated(height, &breach)),
             Err(BlockError::State(error)) => super::stop_process(&error),
@@ -249,8 +289,13 @@ impl ObserverDriver {
         let commitment = execution.commitment;
         self.applied = Some(now());
         if commitment.hash() == certificate.commitment {
-            let stored =
-                StoredBlock { block, certificate, outcomes: execution.outcomes, due: execution.due, commitment };
+            let stored = StoredBlock {
+                block,
+                certificate,
+                outcomes: execution.outcomes,
+                due: execution.due,
+                commitment,
+            };
             let changes = execution.changes;
             let transactions = execution.transactions;
             let written = store.commit(&FinalBlock {
@@ -262,20 +307,31 @@ impl ObserverDriver {
             if let Err(error) = written {
                 super::stop_process(&error);
             }
-            self.ledger.replication().publish(&stored, &changes, &transactions, false);
-            self.is_epoch_over = ends_epoch(&changes) || !matches!(self.ledger.reader().outdated(), Ok(None));
+            self.ledger
+                .replication()
+                .publish(&stored, &changes, &transactions, false);
+            self.is_epoch_over =
+                ends_epoch(&changes) || !matches!(self.ledger.reader().outdated(), Ok(None));
         }
         Ok(Some(commitment))
     }
 
     /// Halts the observer because a block violated a ledger invariant.
-    fn invariant_violated(&mut self, height: Height, breach: &InvariantViolation) -> Box<HaltReport> {
+    fn invariant_violated(
+        &mut self,
+        height: Height,
+        breach: &InvariantViolation,
+    ) -> Box<HaltReport> {
         let tip = self.observer.tip();
         let context = self.ledger.reader().context();
         let at = HaltContext {
             context: &context,
             last_final: (tip.height, tip.block),
-            reporter: self.ledger.reader().roster().node_of(&self.control.local_peer_id()),
+            reporter: self
+                .ledger
+                .reader()
+                .roster()
+                .node_of(&self.control.local_peer_id()),
             now: now(),
         };
         let report = HaltReport::invariant_violated(height, &breach.to_string(), &at);
@@ -285,22 +341,25 @@ impl ObserverDriver {
 
     /// Returns this node's current epoch and round.
     fn place(&self) -> (Epoch, Round) {
-        let place = |state: &dyn StateRead| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round));
+        let place = |state: &dyn StateRead| {
+            Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round))
+        };
         match self.ledger.reader().read(place) {
             Ok(place) => place,
             Err(error) => super::stop_process(&error),
         }
     }
 
-    /// Returns whether a block of `round` can be executed now. A recovery may keep the validators' keys. A block of
-    /// another round then has a valid certificate but fails to execute, which would halt this node.
+    /// Returns whether a block of `round` can be executed now. A recovery may keep the validators'
+    /// keys. A block of another round then has a valid certificate but fails to execute, which
+    /// would halt this node.
     fn is_current_round(&self, round: Round) -> bool {
         let (_, current) = self.place();
         round == current
     }
 
-    /// Handles a peer's validator-set proof. If the proof contains a chain restart, immediately requests the blocks
-    /// that precede the restart.
+    /// Handles a peer's validator-set proof. If the proof contains a chain restart, immediately
+    /// requests the blocks that precede the restart.
     fn on_proof(&mut self, from: NodeId, shown: &ValidatorSetProof) -> Vec<ObserverAction> {
         if self.observer.halted().is_some() {
             return Vec::new();
@@ -308,13 +367,17 @@ impl ObserverDriver {
         match self.ledger.reader().read(|state| shown.contradicts(state)) {
             Ok(false) => {}
             Ok(true) => {
-                tracing::warn!(%from, "ignoring a recovery that drops a final block or whose signers were removed");
+                tracing::warn!(%from, "ignoring a recovery that drops a final block or whose \
+                    signers were removed");
                 return Vec::new();
             }
             Err(error) => super::stop_process(&error),
         }
         let place = self.place();
-        let next = shown.validator_set_changes.iter().find(|change| change.leads_to() > place);
+        let next = shown
+            .validator_set_changes
+            .iter()
+            .find(|change| change.leads_to() > place);
         if next.is_some_and(|next| !self.ledger.trust().branch().admits(next)) {
             return Vec::new();
         }
@@ -322,7 +385,10 @@ impl ObserverDriver {
             Ok(authority) => authority,
             Err(error) => super::stop_process(&error),
         };
-        match self.follower.on_proof(shown, authority, self.observer.tip(), place) {
+        match self
+            .follower
+            .on_proof(shown, authority, self.observer.tip(), place)
+        {
             Ok(true) => {
                 self.apply_due_restart();
                 self.fetch_ahead(0);
@@ -333,16 +399,25 @@ impl ObserverDriver {
         Vec::new()
     }
 
-    /// Applies a block retained by a restart command. The block becomes final if executing it gives the result stated
-    /// in the command.
+    /// Applies a block retained by a restart command. The block becomes final if executing it gives
+    /// the result stated in the command.
     fn keep(&mut self, block: Block, certificate: Certificate) -> Vec<ObserverAction> {
         let tip = FinalTip::of(&block.header, &certificate);
         let voted = certificate.commitment;
         match self.execute(block, certificate) {
             Ok(Some(own)) if own.hash() == voted => {
-                match self.ledger.reader().read(|state| query::validator_set(state)) {
+                match self
+                    .ledger
+                    .reader()
+                    .read(|state| query::validator_set(state))
+                {
                     Ok(validators) => {
-                        self.observer = Observer::new(self.ledger.reader().context(), validators, tip, self.own);
+                        self.observer = Observer::new(
+                            self.ledger.reader().context(),
+                            validators,
+                            tip,
+                            self.own,
+                        );
                     }
                     Err(error) => super::stop_process(&error),
                 }
@@ -350,17 +425,20 @@ impl ObserverDriver {
             }
             Ok(_) => tracing::error!(
                 height = %tip.height,
-                "a block retained by the restart command produced a different result: this node's state or \
-                 build is faulty; move its data directory aside and join as a new node"
+                "a block retained by the restart command produced a different result: this node's \
+                 state or build is faulty; move its data directory aside and join as a new node"
             ),
             Err(report) => return vec![ObserverAction::Halt { report }],
         }
         Vec::new()
     }
 
-    /// Applies the pending restart command once the tip reaches the old round's last block. This ends the round.
+    /// Applies the pending restart command once the tip reaches the old round's last block. This
+    /// ends the round.
     fn apply_due_restart(&mut self) {
-        let Some(handover) = self.follower.due(self.observer.tip()) else { return };
+        let Some(handover) = self.follower.due(self.observer.tip()) else {
+            return;
+        };
         // A rival recovery may have won since the proof arrived.
         if !self.ledger.trust().branch().admits(&handover) {
             return;
@@ -379,11 +457,12 @@ impl ObserverDriver {
         self.is_epoch_over = true;
     }
 
-    /// Polls a peer if no block arrived recently. Requests the next blocks, because gossip may have been lost. Also
-    /// requests a validator-set proof, because the set may have changed.
+    /// Polls a peer if no block arrived recently. Requests the next blocks, because gossip may have
+    /// been lost. Also requests a validator-set proof, because the set may have changed.
     ///
-    /// The node also polls while its last block is old, and while the last block of an epoch is due. The new validators
-    /// cannot start without that block, and the old ones may stop before it is gossiped.
+    /// The node also polls while its last block is old, and while the last block of an epoch is
+    /// due. The new validators cannot start without that block, and the old ones may stop before it
+    /// is gossiped.
     fn ask_ahead(&mut self) {
         if self.peers.has_hubs() {
             // The long poll does not depend on gossip or on the validator set.
@@ -394,7 +473,9 @@ impl ObserverDriver {
         let is_changing = |state: &dyn StateRead| {
             Ok::<_, StateError>(query::next_validator_set(state)? != query::validator_set(state)?)
         };
-        if self.observer.halted().is_none() && (is_silent || self.ledger.reader().read(is_changing) != Ok(false)) {
+        if self.observer.halted().is_none()
+            && (is_silent || self.ledger.reader().read(is_changing) != Ok(false))
+        {
             self.polls = self.polls.wrapping_add(1);
             self.fetch_ahead(self.polls);
             self.fetch_validator_set_proof(self.polls);
@@ -414,20 +495,24 @@ impl ObserverDriver {
     }
 
     pub(super) fn fetch_validator_set_proof_from(&self, node: NodeId, peer: PeerId) {
-        let Ok(known) = self.ledger.reader().authority(self.place()) else { return };
+        let Ok(known) = self.ledger.reader().authority(self.place()) else {
+            return;
+        };
         let control = self.control.clone();
         let feeder = self.feeder.clone();
         supervise::spawn("validator-sets", async move {
             let shown = validator_set_proof::ask(&control, peer, known.place()).await;
             if let Some(shown) = shown.filter(|shown| !shown.validator_set_changes.is_empty()) {
-                // The proof may be dropped. A full queue means that blocks are arriving, so the proof is not needed.
+                // The proof may be dropped. A full queue means that blocks are arriving, so the
+                // proof is not needed.
                 let _ = feeder.try_send(Feed::ValidatorSetProof(node, Box::new(shown)));
             }
         });
     }
 
     fn block_sources(&self) -> Option<Vec<PeerId>> {
-        snapshot_trust::block_sources(&self.ledger).unwrap_or_else(|error| super::stop_process(&error))
+        snapshot_trust::block_sources(&self.ledger)
+            .unwrap_or_else(|error| super::stop_process(&error))
     }
 
     fn fetch(&self, from: Height, to: Height, attempt: u32) {
@@ -440,7 +525,12 @@ impl ObserverDriver {
         let feeder = self.feeder.clone();
         supervise::spawn("blocks", async move {
             let body = Bytes::from(encode(&SyncRequest::Blocks { from, to }));
-            let Ok(answer) = control.request(peer, lanes::SYNC, body, FETCH_TIMEOUT).await else { return };
+            let Ok(answer) = control
+                .request(peer, lanes::SYNC, body, FETCH_TIMEOUT)
+                .await
+            else {
+                return;
+            };
             if let Ok(SyncAnswer::Blocks(blocks)) = decode::<SyncAnswer>(&answer, ANSWER_BYTES_MAX)
                 && !blocks.is_empty()
             {
@@ -459,10 +549,12 @@ pub(crate) struct AnnouncementSink {
 }
 
 impl AnnouncementSink {
-    /// Returns whether this node is a validator that has already finalised the certified block. If so, it has announced
-    /// the block itself.
+    /// Returns whether this node is a validator that has already finalised the certified block. If
+    /// so, it has announced the block itself.
     pub(crate) fn knows(&self, certificate: &Certificate) -> bool {
-        let Some(side) = self.ledger.role().validator() else { return false };
+        let Some(side) = self.ledger.role().validator() else {
+            return false;
+        };
         let names = |one: &Certificate| (one.height, one.block, one.commitment);
         let answer = side.shared.core().tracker.answer(certificate.height);
         matches!(answer, VoteAnswer::Certificate(own) if names(&own) == names(certificate))
@@ -472,10 +564,14 @@ impl AnnouncementSink {
     pub(crate) fn take(&self, from: NodeId, announcement: Announcement) {
         let Some(side) = self.ledger.role().validator() else {
             // If the queue is full, drop the announcement. The observer fetches missing blocks.
-            let _ = self.feeder.try_send(Feed::Announced(from, Box::new(announcement)));
+            let _ = self
+                .feeder
+                .try_send(Feed::Announced(from, Box::new(announcement)));
             return;
         };
-        side.shared.core().push(|tracker| tracker.on_certificate(now(), from, announcement.certificate));
+        side.shared
+            .core()
+            .push(|tracker| tracker.on_certificate(now(), from, announcement.certificate));
         side.shared.wake();
     }
 }

@@ -10,17 +10,20 @@ const OFFENCES_MAX: usize = 256;
 #[derive(Debug, thiserror::Error)]
 pub enum OffenceError {
     /// The file is not a pair of votes, a pair of headers or a halt report.
-    #[error("expected two votes or two headers (`first` and `second`), or the report of a halted node")]
+    #[error(
+        "expected two votes or two headers (`first` and `second`), or the report of a halted node"
+    )]
     Form(#[source] serde_json::Error),
     /// The file contains no slashable offence.
     #[error(
-        "no slashable offence found: the ledger slashes only a validator that signed two votes for the same \
-         height and round, or two headers for the same height and term"
+        "no slashable offence found: the ledger slashes only a validator that signed two votes for \
+         the same height and round, or two headers for the same height and term"
     )]
     Nothing,
 }
 
-/// Parses the offences in a JSON file that holds two votes, two headers or a halt report (`halted.json`).
+/// Parses the offences in a JSON file that holds two votes, two headers or a halt report
+/// (`halted.json`).
 ///
 /// Signatures are not checked here. The ledger checks them.
 ///
@@ -31,13 +34,21 @@ pub fn offences(json: &[u8]) -> Result<Vec<Equivocation>, OffenceError> {
         let mut found: Vec<Equivocation> = Vec::new();
         for offence in report.evidence().iter().flat_map(Evidence::equivocations) {
             // Deduplicate: an offence is slashed only once, however much evidence there is.
-            if found.len() < OFFENCES_MAX && !found.iter().any(|known| known.place() == offence.place()) {
+            if found.len() < OFFENCES_MAX
+                && !found.iter().any(|known| known.place() == offence.place())
+            {
                 found.push(offence);
             }
         }
-        return if found.is_empty() { Err(OffenceError::Nothing) } else { Ok(found) };
+        return if found.is_empty() {
+            Err(OffenceError::Nothing)
+        } else {
+            Ok(found)
+        };
     }
-    Ok(vec![serde_json::from_slice(json).map_err(OffenceError::Form)?])
+    Ok(vec![
+        serde_json::from_slice(json).map_err(OffenceError::Form)?,
+    ])
 }
 
 #[cfg(test)]
@@ -50,7 +61,10 @@ mod tests {
     use mesh30k_ledger::types::{ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs};
 
     fn context() -> ChainContext {
-        ChainContext { chain: ChainId::new("mesh30k-test").unwrap(), genesis: Hash::of(b"genesis") }
+        ChainContext {
+            chain: ChainId::new("mesh30k-test").unwrap(),
+            genesis: Hash::of(b"genesis"),
+        }
     }
 
     fn vote(validator: u8, round: u32, block: &[u8]) -> SignedVote {
@@ -70,7 +84,13 @@ mod tests {
     }
 
     fn certificate(validators: &[u8], round: u32, block: &[u8]) -> Certificate {
-        Certificate::assemble(&validators.iter().map(|one| vote(*one, round, block)).collect::<Vec<_>>()).unwrap()
+        Certificate::assemble(
+            &validators
+                .iter()
+                .map(|one| vote(*one, round, block))
+                .collect::<Vec<_>>(),
+        )
+        .unwrap()
     }
 
     fn header(parent: &[u8]) -> SignedHeader {
@@ -89,7 +109,10 @@ mod tests {
             reset: None,
         };
         let message = header.signing_hash(&context());
-        SignedHeader { header, signature: SecretKey::from_seed([2; 32]).sign(message.as_bytes()) }
+        SignedHeader {
+            header,
+            signature: SecretKey::from_seed([2; 32]).sign(message.as_bytes()),
+        }
     }
 
     fn report(evidence: &[Evidence]) -> Vec<u8> {
@@ -103,48 +126,93 @@ mod tests {
             halted_at: TimeMs(9),
             reporter: Some(NodeId(1)),
             culprits: Vec::new(),
-            evidence_hex: evidence.iter().map(|one| hex::encode(one.encode())).collect(),
+            evidence_hex: evidence
+                .iter()
+                .map(|one| hex::encode(one.encode()))
+                .collect(),
         };
         serde_json::to_vec(&report).unwrap()
     }
 
     #[test]
     fn vote_and_header_pairs_round_trip() {
-        let votes = Equivocation::Votes { first: vote(2, 0, b"one"), second: vote(2, 0, b"other") };
-        let headers = Equivocation::Headers { first: header(b"one"), second: header(b"other") };
+        let votes = Equivocation::Votes {
+            first: vote(2, 0, b"one"),
+            second: vote(2, 0, b"other"),
+        };
+        let headers = Equivocation::Headers {
+            first: header(b"one"),
+            second: header(b"other"),
+        };
         for proof in [votes, headers] {
             let json = serde_json::to_value(proof).unwrap();
-            assert_eq!(json.as_object().unwrap().keys().collect::<Vec<_>>(), ["first", "second"]);
-            assert_eq!(offences(&serde_json::to_vec(&json).unwrap()).unwrap(), [proof]);
+            assert_eq!(
+                json.as_object().unwrap().keys().collect::<Vec<_>>(),
+                ["first", "second"]
+            );
+            assert_eq!(
+                offences(&serde_json::to_vec(&json).unwrap()).unwrap(),
+                [proof]
+            );
         }
         let evidence = [votes, headers, votes, headers].map(Evidence::from);
-        assert_eq!(offences(&report(&evidence)).unwrap(), [votes, headers], "each once");
+        assert_eq!(
+            offences(&report(&evidence)).unwrap(),
+            [votes, headers],
+            "each once"
+        );
     }
 
-    /// A certificate contains the signatures of the individual votes, so the votes can be reconstructed from it.
+    /// A certificate contains the signatures of the individual votes, so the votes can be
+    /// reconstructed from it.
     #[test]
     fn conflicting_certificates_prove_equivocation() {
         let first = certificate(&[1, 2, 3], 0, b"one");
         let second = certificate(&[2, 3, 4], 0, b"other");
-        let found = offences(&report(&[Evidence::ConflictingFinals { first: first.clone(), second }])).unwrap();
-        let votes = |one| Equivocation::Votes { first: vote(one, 0, b"one"), second: vote(one, 0, b"other") };
+        let found = offences(&report(&[Evidence::ConflictingFinals {
+            first: first.clone(),
+            second,
+        }]))
+        .unwrap();
+        let votes = |one| Equivocation::Votes {
+            first: vote(one, 0, b"one"),
+            second: vote(one, 0, b"other"),
+        };
         let expected = [2, 3].map(votes);
         assert_eq!(found, expected);
         for proof in &found {
-            let key = SecretKey::from_seed([u8::try_from(proof.place().validator.0).unwrap(); 32]).public();
+            let key = SecretKey::from_seed([u8::try_from(proof.place().validator.0).unwrap(); 32])
+                .public();
             assert!(proof.is_signed_by(&key, &context()));
         }
         let later = certificate(&[2, 3, 4], 1, b"other");
-        let other_round = report(&[Evidence::ConflictingFinals { first, second: later }]);
-        assert!(matches!(offences(&other_round), Err(OffenceError::Nothing)), "a later round may differ");
+        let other_round = report(&[Evidence::ConflictingFinals {
+            first,
+            second: later,
+        }]);
+        assert!(
+            matches!(offences(&other_round), Err(OffenceError::Nothing)),
+            "a later round may differ"
+        );
     }
 
     #[test]
     fn rejects_files_without_offence() {
-        for bad in [b"".as_slice(), b"[]", b"{}", b"not json", br#"{"first":{},"second":{}}"#] {
-            assert!(matches!(offences(bad), Err(OffenceError::Form(_))), "{bad:?}");
+        for bad in [
+            b"".as_slice(),
+            b"[]",
+            b"{}",
+            b"not json",
+            br#"{"first":{},"second":{}}"#,
+        ] {
+            assert!(
+                matches!(offences(bad), Err(OffenceError::Form(_))),
+                "{bad:?}"
+            );
         }
-        let divided = report(&[Evidence::NoQuorum { votes: vec![vote(1, 0, b"one"), vote(2, 0, b"other")] }]);
+        let divided = report(&[Evidence::NoQuorum {
+            votes: vec![vote(1, 0, b"one"), vote(2, 0, b"other")],
+        }]);
         assert!(matches!(offences(&divided), Err(OffenceError::Nothing)));
     }
 }

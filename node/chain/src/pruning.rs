@@ -26,7 +26,10 @@ pub(crate) fn keep_history_of(ledger: &LedgerHandle, accounts: &BTreeSet<Account
 }
 
 fn own_node(ledger: &LedgerHandle) -> Option<NodeId> {
-    ledger.reader().roster().node_of(&ledger.control().local_peer_id())
+    ledger
+        .reader()
+        .roster()
+        .node_of(&ledger.control().local_peer_id())
 }
 
 fn prune_batch(ledger: &LedgerHandle, retention_ms: u64) -> Result<bool, StoreError> {
@@ -34,8 +37,12 @@ fn prune_batch(ledger: &LedgerHandle, retention_ms: u64) -> Result<bool, StoreEr
     if !clock::is_settled_for(retention_ms) || ledger.disk().is_read_only() {
         return Ok(false);
     }
-    ledger.reader().store().keep_history_of(&BTreeSet::from([ledger.wallet().account()]))?;
-    Ok(ledger.reader().store().trim_history(HISTORY_BYTES_MAX)? || ledger.reader().store().prune(own_node(ledger))?)
+    ledger
+        .reader()
+        .store()
+        .keep_history_of(&BTreeSet::from([ledger.wallet().account()]))?;
+    Ok(ledger.reader().store().trim_history(HISTORY_BYTES_MAX)?
+        || ledger.reader().store().prune(own_node(ledger))?)
 }
 
 /// Prunes old blocks periodically.
@@ -44,7 +51,11 @@ pub(crate) async fn run(ledger: &LedgerHandle, retention_ms: u64) {
         shared_tick::sleep(PASS_INTERVAL.min(Duration::from_millis(retention_ms))).await;
         loop {
             let ledger = ledger.clone();
-            match supervise::spawn_blocking("pruning-batch", move || prune_batch(&ledger, retention_ms)).await {
+            match supervise::spawn_blocking("pruning-batch", move || {
+                prune_batch(&ledger, retention_ms)
+            })
+            .await
+            {
                 Ok(Ok(true)) => tokio::time::sleep(BATCH_PAUSE).await,
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "cannot prune old blocks; retrying later");

@@ -19,8 +19,8 @@ use mesh30k_runtime::clock;
 use mesh30k_runtime::roster::{Roster, SharedRoster};
 use tokio::sync::watch;
 
-/// Grace period before an outdated node stops working in its sector, in ms. It lets running events finish and gives the
-/// operator time to update without an outage.
+/// Grace period before an outdated node stops working in its sector, in ms. It lets running events
+/// finish and gives the operator time to update without an outage.
 const GRACE_MS: u64 = 300_000;
 
 /// The last final block on this node.
@@ -42,7 +42,8 @@ struct Inner {
     supported_version: u64,
     context: ChainContext,
     finals: watch::Sender<FinalBlockTip>,
-    /// Monotonic time at which the last block became final on this node. Initially the node's start time.
+    /// Monotonic time at which the last block became final on this node. Initially the node's start
+    /// time.
     final_at_ms: AtomicU64,
     complete_above: AtomicU64,
 }
@@ -80,7 +81,8 @@ impl LedgerReader {
         self.0.supported_version
     }
 
-    /// Runs `read` on the state at the last final block. Commits wait until it returns, so the view is consistent.
+    /// Runs `read` on the state at the last final block. Commits wait until it returns, so the view
+    /// is consistent.
     pub fn read<T>(&self, read: impl FnOnce(&dyn StateRead) -> T) -> T {
         let _reading = self.0.store.reading();
         read(&self.0.store)
@@ -111,51 +113,64 @@ impl LedgerReader {
         *self.0.finals.borrow()
     }
 
-    /// Returns the height above which this process has published every block. Snapshot sync skips blocks and raises it.
+    /// Returns the height above which this process has published every block. Snapshot sync skips
+    /// blocks and raises it.
     pub(crate) fn complete_above(&self) -> Height {
         Height(self.0.complete_above.load(Ordering::Acquire))
     }
 
     /// Returns the time since the last block became final on this node, or since the node started.
     pub(crate) fn still_ms(&self) -> u64 {
-        clock::monotonic().0.saturating_sub(self.0.final_at_ms.load(Ordering::Relaxed))
+        clock::monotonic()
+            .0
+            .saturating_sub(self.0.final_at_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the age of the last block, by its own time or by its arrival, whichever is greater. Either alone can be
-    /// misled: by a wrong system time, or by a hub that serves old blocks slowly.
+    /// Returns the age of the last block, by its own time or by its arrival, whichever is greater.
+    /// Either alone can be misled: by a wrong system time, or by a hub that serves old blocks
+    /// slowly.
     pub(crate) fn block_age_ms(&self) -> u64 {
         let block_time = self.tip().time;
-        TimeMs(clock::wall_ms()).since_ms(block_time).max(self.still_ms())
+        TimeMs(clock::wall_ms())
+            .since_ms(block_time)
+            .max(self.still_ms())
     }
 
-    /// Returns whether this node of a public network is configured to download and keep every block. A member of a
-    /// private mesh only stops pruning, because the few other members may all lack the old blocks.
+    /// Returns whether this node of a public network is configured to download and keep every
+    /// block. A member of a private mesh only stops pruning, because the few other members may all
+    /// lack the old blocks.
     pub fn is_archive(&self) -> bool {
         self.store().retention_ms().is_none() && !self.genesis().kind().is_membership_closed()
     }
 
-    /// Returns the pending upgrade, if any. An upgrade is pending after its approval until enough validators signal
-    /// readiness.
+    /// Returns the pending upgrade, if any. An upgrade is pending after its approval until enough
+    /// validators signal readiness.
     pub fn pending_upgrade(&self) -> Option<PendingUpgrade> {
         self.read(query::pending_upgrade).ok().flatten()
     }
 
-    /// Returns the version mismatch if this node cannot follow the chain beyond its last final block.
+    /// Returns the version mismatch if this node cannot follow the chain beyond its last final
+    /// block.
     ///
     /// # Errors
     /// Fails if the state cannot be read. The node must not vote or accept transactions then.
     pub fn outdated(&self) -> Result<Option<Outdated>, StateError> {
-        Ok(self.read(query::protocol)?.check(self.supported_version()).err())
+        Ok(self
+            .read(query::protocol)?
+            .check(self.supported_version())
+            .err())
     }
 
-    /// Returns whether this node has been outdated for longer than the grace period. It should then stop hosting agents
-    /// and give up any leadership role.
+    /// Returns whether this node has been outdated for longer than the grace period. It should then
+    /// stop hosting agents and give up any leadership role.
     pub fn is_left_behind(&self) -> bool {
         let last_block = self.tip().time;
-        TimeMs(clock::wall_ms()) >= last_block.plus_ms(GRACE_MS) && matches!(self.outdated(), Ok(Some(_)))
+        TimeMs(clock::wall_ms()) >= last_block.plus_ms(GRACE_MS)
+            && matches!(self.outdated(), Ok(Some(_)))
     }
 
-    /// Returns a warning if a pending upgrade needs a protocol version that this node does not support.
+    /// Returns a warning if a pending upgrade needs a protocol version that this node does not
+    /// support.
     pub fn upgrade_warning(&self) -> Option<String> {
         let voted = self.pending_upgrade()?.version;
         let supported = self.supported_version();
@@ -164,8 +179,8 @@ impl LedgerReader {
         }
         Some(format!(
             "protocol version {voted} has been approved, but this node supports only up to version \
-             {supported} and will stop following the chain once enough validators are ready; install a \
-             newer mesh30k"
+             {supported} and will stop following the chain once enough validators are ready; \
+             install a newer mesh30k"
         ))
     }
 
@@ -176,7 +191,9 @@ impl LedgerReader {
     }
 
     pub(crate) fn set_tip(&self, tip: FinalBlockTip) {
-        self.0.final_at_ms.store(clock::monotonic().0, Ordering::Relaxed);
+        self.0
+            .final_at_ms
+            .store(clock::monotonic().0, Ordering::Relaxed);
         self.0.finals.send_replace(tip);
     }
 }

@@ -1,7 +1,7 @@
 //! Cache of recent transaction outcomes, with per-transaction waiters.
 //!
-//! The cache avoids decoding a whole block from the database to read one outcome. Waiters are keyed by transaction, so
-//! a new block wakes only the waiters for its own transactions.
+//! The cache avoids decoding a whole block from the database to read one outcome. Waiters are keyed
+//! by transaction, so a new block wakes only the waiters for its own transactions.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -24,8 +24,8 @@ pub(crate) struct RecentFinals(Mutex<Kept>);
 struct Kept {
     outcomes: HashMap<TxId, FinalOutcome>,
     blocks: VecDeque<Vec<TxId>>,
-    /// Maps each awaited transaction to its waiters. An entry is removed with its last waiter, so the number of open
-    /// requests bounds the map's size.
+    /// Maps each awaited transaction to its waiters. An entry is removed with its last waiter, so
+    /// the number of open requests bounds the map's size.
     waiting: HashMap<TxId, Vec<oneshot::Sender<FinalOutcome>>>,
 }
 
@@ -57,7 +57,8 @@ impl Drop for Awaited<'_> {
 }
 
 impl RecentFinals {
-    /// Caches a block's outcomes and notifies their waiters. The newest block is kept regardless of its size.
+    /// Caches a block's outcomes and notifies their waiters. The newest block is kept regardless of
+    /// its size.
     pub(crate) fn keep(&self, height: Height, transactions: &[TxId], outcomes: &[Outcome]) {
         // Skip empty blocks, which an idle chain produces every few seconds.
         if transactions.is_empty() {
@@ -70,7 +71,10 @@ impl RecentFinals {
                 let _ = waiting.send((height, outcome.clone()));
             }
         }
-        let named = transactions.iter().zip(outcomes).map(|(id, outcome)| (*id, (height, outcome.clone())));
+        let named = transactions
+            .iter()
+            .zip(outcomes)
+            .map(|(id, outcome)| (*id, (height, outcome.clone())));
         kept.outcomes.extend(named);
         kept.blocks.push_back(transactions.to_vec());
         while kept.outcomes.len() > TRANSACTIONS_MAX
@@ -88,7 +92,8 @@ impl RecentFinals {
         self.lock().outcomes.get(id).cloned()
     }
 
-    /// Returns a transaction's outcome if it is cached. Otherwise registers a waiter, atomically with the lookup.
+    /// Returns a transaction's outcome if it is cached. Otherwise registers a waiter, atomically
+    /// with the lookup.
     pub(crate) fn get_or_await(&self, id: &TxId) -> Result<FinalOutcome, Awaited<'_>> {
         let mut kept = self.lock();
         if let Some(finality) = kept.outcomes.get(id) {
@@ -96,7 +101,11 @@ impl RecentFinals {
         }
         let (sender, finality) = oneshot::channel();
         kept.waiting.entry(*id).or_default().push(sender);
-        Err(Awaited { finals: self, id: *id, finality })
+        Err(Awaited {
+            finals: self,
+            id: *id,
+            finality,
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
@@ -114,8 +123,13 @@ mod tests {
     #[test]
     fn old_blocks_are_evicted() {
         let recent = RecentFinals::default();
-        let outcome = Outcome::Rejected { fee: Uftns(1), rejection: Rejection::ZeroAmount };
-        let id = |height: u64, at: u64| Hash::derive("test", &[&height.to_be_bytes(), &at.to_be_bytes()]);
+        let outcome = Outcome::Rejected {
+            fee: Uftns(1),
+            rejection: Rejection::ZeroAmount,
+        };
+        let id = |height: u64, at: u64| {
+            Hash::derive("test", &[&height.to_be_bytes(), &at.to_be_bytes()])
+        };
         let per_block = 1_000;
         for height in 1..=20 {
             let ids: Vec<TxId> = (0..per_block).map(|at| id(height, at)).collect();
@@ -131,7 +145,10 @@ mod tests {
     #[tokio::test]
     async fn waiters_are_notified_and_cleaned_up() {
         let recent = RecentFinals::default();
-        let outcome = Outcome::Rejected { fee: Uftns(1), rejection: Rejection::ZeroAmount };
+        let outcome = Outcome::Rejected {
+            fee: Uftns(1),
+            rejection: Rejection::ZeroAmount,
+        };
         let [wanted, other] = [1_u8, 2].map(|byte| Hash([byte; 32]));
         let waits = |id: &TxId| recent.get_or_await(id).err().unwrap();
         let mut first = waits(&wanted);
@@ -142,7 +159,10 @@ mod tests {
         assert_eq!(recent.lock().waiting.get(&wanted).map(Vec::len), Some(2));
         recent.keep(Height(3), &[wanted], std::slice::from_ref(&outcome));
         let finality = (Height(3), outcome);
-        assert_eq!((first.finality().await, second.finality().await), (Some(finality.clone()), Some(finality.clone())));
+        assert_eq!(
+            (first.finality().await, second.finality().await),
+            (Some(finality.clone()), Some(finality.clone()))
+        );
         assert_eq!(recent.get_or_await(&wanted).ok(), Some(finality));
         drop((first, second, never));
         assert!(recent.lock().waiting.is_empty());

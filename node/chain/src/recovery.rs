@@ -1,14 +1,16 @@
 //! Offline recovery of a chain that has halted or lost too many validators.
 //!
-//! These functions run on a stopped node. The `mesh30k-chain-core` crate defines the restart command, who may sign it
-//! and why it is safe.
+//! These functions run on a stopped node. The `mesh30k-chain-core` crate defines the restart
+//! command, who may sign it and why it is safe.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use mesh30k_chain_core::{Restart, SignedRestart, SignedStatement};
 
-use mesh30k_chain_core::{ApplyRestartError, RestartRefused, StatementError, apply_restart, make_statement};
+use mesh30k_chain_core::{
+    ApplyRestartError, RestartRefused, StatementError, apply_restart, make_statement,
+};
 use mesh30k_config::Config;
 use mesh30k_consensus::finality::{FinalTip, HaltReport};
 use mesh30k_consensus::group::GroupId;
@@ -40,14 +42,15 @@ pub enum RecoveryError {
     #[error("cannot read the ledger state")]
     State(#[from] StateError),
     #[error(
-        "this node is not a validator in epoch {epoch}: it needs no statement and only has to apply the \
-         restart command"
+        "this node is not a validator in epoch {epoch}: it needs no statement and only has to \
+         apply the restart command"
     )]
     NoValidator { epoch: u32 },
     /// The validator's sign log is missing or cannot be trusted.
     #[error(
-        "this validator was restored, or its sign log cannot be trusted; it cannot make a statement, so use those of \
-         the other validators. If it is the only validator, start it with `mesh30k join` and see `mesh30k status`"
+        "this validator was restored, or its sign log cannot be trusted; it cannot make a \
+         statement, so use those of the other validators. If it is the only validator, start it \
+         with `mesh30k join` and see `mesh30k status`"
     )]
     NoSignLog,
     /// The validator's Raft log is corrupt.
@@ -56,7 +59,10 @@ pub enum RecoveryError {
     #[error(transparent)]
     Statement(#[from] StatementError),
     /// A node that is not a validator was asked to keep its seat.
-    #[error("node {0} is not a validator, so it cannot keep a seat; add validators by vote after the restart")]
+    #[error(
+        "node {0} is not a validator, so it cannot keep a seat; add validators by vote after the \
+         restart"
+    )]
     NoSeat(NodeId),
     /// The restart command is inconsistent.
     #[error(transparent)]
@@ -74,9 +80,15 @@ pub enum RecoveryError {
 }
 
 impl Stopped {
-    /// Opens a node of a public network. A statement would stop a private mesh's validator without helping it.
+    /// Opens a node of a public network. A statement would stop a private mesh's validator without
+    /// helping it.
     fn open_public(config: &Config) -> Result<Self, RecoveryError> {
-        if config.genesis().map_err(StoppedError::from)?.kind().is_membership_closed() {
+        if config
+            .genesis()
+            .map_err(StoppedError::from)?
+            .kind()
+            .is_membership_closed()
+        {
             return Err(RecoveryError::PrivateMesh);
         }
         Ok(Self::open(config)?)
@@ -84,15 +96,20 @@ impl Stopped {
 
     fn halted(&self) -> Result<Option<HaltReport>, RecoveryError> {
         let path = halt_path(self.data.path());
-        halt_report(&path).map_err(|source| RecoveryError::File { path, action: "read", source })
+        halt_report(&path).map_err(|source| RecoveryError::File {
+            path,
+            action: "read",
+            source,
+        })
     }
 }
 
-/// Creates this validator's recovery statement: a signed record of its last blocks and votes in the current round. The
-/// validator never votes in that round again.
+/// Creates this validator's recovery statement: a signed record of its last blocks and votes in the
+/// current round. The validator never votes in that round again.
 ///
 /// # Errors
-/// Returns [`RecoveryError`] if the node is not a validator, or if its logs or database cannot be used.
+/// Returns [`RecoveryError`] if the node is not a validator, or if its logs or database cannot be
+/// used.
 pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
     let stopped = Stopped::open_public(config)?;
     let key = NodeIdentity::load(&stopped.data.keys())?.validator();
@@ -100,28 +117,47 @@ pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
     let epoch = query::epoch(store)?;
     let round = query::tip(store)?.round;
     let seats = query::validator_set(store)?;
-    let own = seats.0.iter().find(|seat| seat.key == key.public()).map(|seat| seat.node);
+    let own = seats
+        .0
+        .iter()
+        .find(|seat| seat.key == key.public())
+        .map(|seat| seat.node);
     let me = own.ok_or(RecoveryError::NoValidator { epoch: epoch.0 })?;
-    // A fenced validator has forgotten its votes, which may have made a block final together with other validators'.
+    // A fenced validator has forgotten its votes, which may have made a block final together with
+    // other validators'.
     if store.fence()?.is_some() && seats.len() > 1 {
         return Err(RecoveryError::NoSignLog);
     }
-    let log = RaftLog::open(Arc::clone(&stopped.kv), GroupId::global(epoch.0, round.0), Durability::Synced)?;
+    let log = RaftLog::open(
+        Arc::clone(&stopped.kv),
+        GroupId::global(epoch.0, round.0),
+        Durability::Synced,
+    )?;
     let tip = store.final_tip()?.ok_or(StatementError::NothingFinal)?;
     let sign_log = open_sign_log(&stopped.data.sign_log(), store, me, &key, &tip)?;
     let mut sign_log = sign_log.map_err(|_| RecoveryError::NoSignLog)?;
-    let statement = make_statement(store, &log, &mut sign_log, me, &key, TimeMs(clock::wall_ms()))?;
+    let statement = make_statement(
+        store,
+        &log,
+        &mut sign_log,
+        me,
+        &key,
+        TimeMs(clock::wall_ms()),
+    )?;
     stopped.sync()?;
     Ok(statement)
 }
 
-/// Builds a restart command from validators' statements. The command has no effect until the operators sign it.
+/// Builds a restart command from validators' statements. The command has no effect until the
+/// operators sign it.
 ///
-/// Any node can build the command if its ledger is at the base block, or if the statements contain the missing blocks.
-/// `keep` lists the validators that keep their seats. If it is empty, those with a statement do.
+/// Any node can build the command if its ledger is at the base block, or if the statements contain
+/// the missing blocks. `keep` lists the validators that keep their seats. If it is empty, those
+/// with a statement do.
 ///
 /// # Errors
-/// Returns [`RecoveryError`] if the statements or the new validator set are invalid, or the database cannot be read.
+/// Returns [`RecoveryError`] if the statements or the new validator set are invalid, or the
+/// database cannot be read.
 pub fn order(
     config: &Config,
     statements: Vec<SignedStatement>,
@@ -135,11 +171,29 @@ pub fn order(
         return Err(RecoveryError::NoSeat(*node));
     }
     let stated = |node: NodeId| statements.iter().any(|one| one.statement.node == node);
-    let stays = |node: NodeId| if keep.is_empty() { stated(node) } else { keep.contains(&node) };
-    let new = old.0.iter().copied().filter(|seat| stays(seat.node)).collect();
+    let stays = |node: NodeId| {
+        if keep.is_empty() {
+            stated(node)
+        } else {
+            keep.contains(&node)
+        }
+    };
+    let new = old
+        .0
+        .iter()
+        .copied()
+        .filter(|seat| stays(seat.node))
+        .collect();
     let at = (query::epoch(store)?, query::tip(store)?.round);
     let context = query::context(store)?;
-    let command = Restart::compose(context, statements, &old, ValidatorSet(new), at, valid_until)?;
+    let command = Restart::compose(
+        context,
+        statements,
+        &old,
+        ValidatorSet(new),
+        at,
+        valid_until,
+    )?;
     Ok(SignedRestart::unsigned(store, command)?)
 }
 
@@ -163,7 +217,11 @@ pub fn apply(config: &Config, signed: &SignedRestart) -> Result<FinalTip, Recove
     let path = halt_path(stopped.data.path());
     if halted.is_some() {
         let aside = path.with_extension(format!("json.before-round-{}", signed.command.round));
-        std::fs::rename(&path, aside).map_err(|source| RecoveryError::File { path, action: "renamed", source })?;
+        std::fs::rename(&path, aside).map_err(|source| RecoveryError::File {
+            path,
+            action: "renamed",
+            source,
+        })?;
     }
     Ok(tip)
 }

@@ -48,12 +48,26 @@ impl Replication {
         control: Control,
         metrics: Metrics,
     ) -> Self {
-        Self(Arc::new(Inner { reader, transactions, role, halt_state, evidence, control, metrics }))
+        Self(Arc::new(Inner {
+            reader,
+            transactions,
+            role,
+            halt_state,
+            evidence,
+            control,
+            metrics,
+        }))
     }
 
-    /// Publishes a newly final block: updates the mempool, roster and metrics, and notifies waiters. If `announce` is
-    /// set, also gossips the block.
-    pub(crate) fn publish(&self, stored: &StoredBlock, changes: &ChangeSet, transactions: &[TxId], announce: bool) {
+    /// Publishes a newly final block: updates the mempool, roster and metrics, and notifies
+    /// waiters. If `announce` is set, also gossips the block.
+    pub(crate) fn publish(
+        &self,
+        stored: &StoredBlock,
+        changes: &ChangeSet,
+        transactions: &[TxId],
+        announce: bool,
+    ) {
         log_outcomes(stored, transactions);
         self.0.transactions.on_final(stored, transactions);
         self.0.role.set_last_proposer(stored.block.header.proposer);
@@ -63,14 +77,31 @@ impl Replication {
             self.announce(stored);
         }
         self.0.metrics.blocks_final.inc();
-        self.0.metrics.transactions_final.inc_by(transactions.len() as u64);
-        self.0.metrics.final_height.set(i64::try_from(header.height.0).unwrap_or(i64::MAX));
-        for failed in stored.due.iter().filter(|event| matches!(event, DueEvent::Failed { .. })) {
+        self.0
+            .metrics
+            .transactions_final
+            .inc_by(transactions.len() as u64);
+        self.0
+            .metrics
+            .final_height
+            .set(i64::try_from(header.height.0).unwrap_or(i64::MAX));
+        for failed in stored
+            .due
+            .iter()
+            .filter(|event| matches!(event, DueEvent::Failed { .. }))
+        {
             self.0.metrics.due_failed.inc();
             tracing::error!(height = %header.height, ?failed, "scheduled ledger action failed and was skipped on all nodes; this is a bug");
         }
-        self.0.metrics.pool_transactions.set(i64::try_from(self.0.transactions.pool().len()).unwrap_or(i64::MAX));
-        self.0.reader.set_tip(FinalBlockTip { height: header.height, time: header.time, block: header.id() });
+        self.0
+            .metrics
+            .pool_transactions
+            .set(i64::try_from(self.0.transactions.pool().len()).unwrap_or(i64::MAX));
+        self.0.reader.set_tip(FinalBlockTip {
+            height: header.height,
+            time: header.time,
+            block: header.id(),
+        });
     }
 
     /// Applies the topology changes of a final block to the roster.
@@ -78,7 +109,10 @@ impl Replication {
         match TopologyChanges::of(changes) {
             Ok(changes) if changes.is_empty() => {}
             Ok(changes) => {
-                self.0.reader.shared_roster().store(self.0.reader.roster().with(&changes));
+                self.0
+                    .reader
+                    .shared_roster()
+                    .store(self.0.reader.roster().with(&changes));
                 if !changes.nodes.is_empty() || !changes.removed_nodes.is_empty() {
                     self.set_members();
                 }
@@ -98,13 +132,19 @@ impl Replication {
         }
     }
 
-    /// Gives the network all members of a private mesh. The roster must already be stored, because the network then
-    /// classifies its peers again.
+    /// Gives the network all members of a private mesh. The roster must already be stored, because
+    /// the network then classifies its peers again.
     fn set_members(&self) {
         let control = &self.0.control;
         let roster = self.0.reader.roster();
         if control.is_membership_closed() {
-            control.set_members(roster.nodes.values().map(|node| (node.peer, node.addresses().collect())).collect());
+            control.set_members(
+                roster
+                    .nodes
+                    .values()
+                    .map(|node| (node.peer, node.addresses().collect()))
+                    .collect(),
+            );
         }
     }
 
@@ -116,8 +156,12 @@ impl Replication {
             certificate: stored.certificate.clone(),
             block: is_small.then(|| stored.block.clone()),
         };
-        // Publishing fails without subscribers or when the queue is full. Observers fetch the blocks they miss.
-        let _ = self.0.control.publish(lanes::TOPIC_BLOCK, Bytes::from(encode(&announcement)));
+        // Publishing fails without subscribers or when the queue is full. Observers fetch the
+        // blocks they miss.
+        let _ = self
+            .0
+            .control
+            .publish(lanes::TOPIC_BLOCK, Bytes::from(encode(&announcement)));
     }
 
     /// Persists the halt report and its evidence, and stops accepting transactions.
@@ -129,12 +173,18 @@ impl Replication {
         self.0.halt_state.set(report);
     }
 
-    /// Applies the stored complaints to the Raft group. They may have arrived by gossip, or date from before a restart
-    /// or from an earlier epoch.
+    /// Applies the stored complaints to the Raft group. They may have arrived by gossip, or date
+    /// from before a restart or from an earlier epoch.
     pub(crate) fn resume_suspensions(&self) {
-        let Some(side) = self.0.role.validator() else { return };
-        for offence in
-            self.0.evidence.proven_offences().into_iter().filter(|offence| !side.group.is_suspended(offence.member))
+        let Some(side) = self.0.role.validator() else {
+            return;
+        };
+        for offence in self
+            .0
+            .evidence
+            .proven_offences()
+            .into_iter()
+            .filter(|offence| !side.group.is_suspended(offence.member))
         {
             side.group.resume_suspension(offence);
         }

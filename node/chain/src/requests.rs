@@ -1,4 +1,5 @@
-//! Concurrent peer requests. Each request yields exactly one result, even if its task panics or is aborted.
+//! Concurrent peer requests. Each request yields exactly one result, even if its task panics or is
+//! aborted.
 
 use std::collections::HashMap;
 
@@ -14,7 +15,10 @@ pub(super) struct Requests<A> {
 
 impl<A: Send + 'static> Requests<A> {
     pub(super) fn new() -> Self {
-        Self { tasks: JoinSet::new(), failures: HashMap::new() }
+        Self {
+            tasks: JoinSet::new(),
+            failures: HashMap::new(),
+        }
     }
 
     /// Spawns a request. `failure` is its result if the task panics or is aborted.
@@ -27,7 +31,8 @@ impl<A: Send + 'static> Requests<A> {
         self.tasks.is_empty()
     }
 
-    /// Returns the result of the next request to complete, or `None` if none is running. This method is cancel safe.
+    /// Returns the result of the next request to complete, or `None` if none is running. This
+    /// method is cancel safe.
     pub(super) async fn next(&mut self) -> Option<A> {
         match self.tasks.join_next_with_id().await? {
             Ok((id, answer)) => {
@@ -35,7 +40,8 @@ impl<A: Send + 'static> Requests<A> {
                 Some(answer)
             }
             Err(error) => {
-                tracing::error!(%error, "peer request task failed; treating the request as failed (this is a bug)");
+                tracing::error!(%error, "peer request task failed; treating the request as failed \
+                    (this is a bug)");
                 self.failures.remove(&error.id())
             }
         }
@@ -63,13 +69,21 @@ mod tests {
         }
         let mut heard = BTreeSet::new();
         while heard.len() < 20 {
-            assert!(heard.insert(requests.next().await.unwrap()), "heard of twice");
+            assert!(
+                heard.insert(requests.next().await.unwrap()),
+                "heard of twice"
+            );
         }
         requests.tasks.abort_all();
         while let Some(answer) = requests.next().await {
             assert!(heard.insert(answer), "heard of twice");
         }
-        assert_eq!(heard, (0..30).map(|n| (n, if n % 3 == 2 { "answered" } else { "failed" })).collect());
+        assert_eq!(
+            heard,
+            (0..30)
+                .map(|n| (n, if n % 3 == 2 { "answered" } else { "failed" }))
+                .collect()
+        );
         assert!(requests.is_empty() && requests.failures.is_empty());
     }
 }

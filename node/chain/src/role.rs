@@ -47,7 +47,11 @@ struct Inner {
 
 impl ConsensusRole {
     pub(crate) fn new(disk: DiskHandle) -> Self {
-        Self(Arc::new(Inner { validator: ArcSwapOption::empty(), proposer: AtomicU64::new(0), disk }))
+        Self(Arc::new(Inner {
+            validator: ArcSwapOption::empty(),
+            proposer: AtomicU64::new(0),
+            disk,
+        }))
     }
 
     pub(crate) fn validator(&self) -> Option<Arc<ValidatorSide>> {
@@ -62,7 +66,8 @@ impl ConsensusRole {
         self.0.validator.store(side.map(Arc::new));
     }
 
-    /// Sets the validator core's read-only mode. Has no effect on an observer, which checks the disk itself.
+    /// Sets the validator core's read-only mode. Has no effect on an observer, which checks the
+    /// disk itself.
     pub(crate) fn set_read_only(&self, read_only: bool) {
         if let Some(side) = self.validator() {
             side.shared.core().set_read_only(read_only);

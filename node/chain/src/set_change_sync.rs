@@ -10,10 +10,11 @@ use super::handle::LedgerHandle;
 use super::snapshot_sync::{SnapshotSyncError, authority_here};
 use super::{snapshot_trust, validator_set_proof};
 
-/// Fetches and verifies the validator-set changes after `followed` from `peer`. Returns the resulting validator set and
-/// any changes not yet stored.
+/// Fetches and verifies the validator-set changes after `followed` from `peer`. Returns the
+/// resulting validator set and any changes not yet stored.
 ///
-/// Changes arrive in pages. To bound memory use, each page is stored as soon as a later page confirms it.
+/// Changes arrive in pages. To bound memory use, each page is stored as soon as a later page
+/// confirms it.
 pub(crate) async fn follow_set_changes(
     ledger: &LedgerHandle,
     control: &Control,
@@ -23,14 +24,27 @@ pub(crate) async fn follow_set_changes(
     let known = followed.lock().clone();
     let mut authority = match known {
         Some(known) => known,
-        None => authority_here(ledger).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?,
+        None => {
+            authority_here(ledger).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?
+        }
     };
     check_source(ledger, peer, [authority.validators()])?;
     let mut last = Vec::new();
     while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
         let next = shown.verify(authority.clone())?;
-        check_source(ledger, peer, shown.validator_set_changes.iter().map(ValidatorSetChange::validators))?;
-        if !shown.validator_set_changes.iter().all(|change| ledger.trust().branch().admits(change)) {
+        check_source(
+            ledger,
+            peer,
+            shown
+                .validator_set_changes
+                .iter()
+                .map(ValidatorSetChange::validators),
+        )?;
+        if !shown
+            .validator_set_changes
+            .iter()
+            .all(|change| ledger.trust().branch().admits(change))
+        {
             return Err(SnapshotSyncError::OtherBranch);
         }
         let contradicts = ledger.reader().read(|state| shown.contradicts(state));
@@ -58,7 +72,10 @@ pub(crate) async fn follow_set_changes(
             .store_set_changes(&last)
             .map_err(|error| SnapshotSyncError::Storage(error.to_string()))?;
         let mut followed = followed.lock();
-        if followed.as_ref().is_none_or(|known| known.place() < authority.place()) {
+        if followed
+            .as_ref()
+            .is_none_or(|known| known.place() < authority.place())
+        {
             *followed = Some(authority);
         }
         authority = next;
@@ -73,5 +90,9 @@ fn check_source<'a>(
     peer: PeerId,
     sets: impl IntoIterator<Item = &'a ValidatorSet>,
 ) -> Result<(), SnapshotSyncError> {
-    if snapshot_trust::may_relay(ledger, peer, sets) { Ok(()) } else { Err(SnapshotSyncError::UnknownSource) }
+    if snapshot_trust::may_relay(ledger, peer, sets) {
+        Ok(())
+    } else {
+        Err(SnapshotSyncError::UnknownSource)
+    }
 }

@@ -1,7 +1,8 @@
 //! Snapshot server: serves certified snapshots to peers.
 //!
-//! All requesters share one snapshot, which a dedicated thread serves. The thread does not block commits and reads one
-//! chunk at a time. Under overload the server answers "busy", and requesters retry.
+//! All requesters share one snapshot, which a dedicated thread serves. The thread does not block
+//! commits and reads one chunk at a time. Under overload the server answers "busy", and requesters
+//! retry.
 
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Weak};
@@ -23,20 +24,24 @@ use super::wire::SyncAnswer;
 
 /// Idle time after which a snapshot is released.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Maximum lifetime of a snapshot, in ms. An open snapshot stops the database from reclaiming the data that it held at
-/// that time. The lifetime is well below the default retention of blocks, which a node needs after its download.
+/// Maximum lifetime of a snapshot, in ms. An open snapshot stops the database from reclaiming the
+/// data that it held at that time. The lifetime is well below the default retention of blocks,
+/// which a node needs after its download.
 const LIFETIME_MAX_MS: u64 = 24 * 3_600_000;
 /// A snapshot is replaced when it is `snapshot_after_blocks / AGE_DIVISOR` blocks old.
 const AGE_DIVISOR: u64 = 4;
-/// Capacity of each request queue. One queue holds chunk requests, and the other holds requests that wait for a new
-/// snapshot.
+/// Capacity of each request queue. One queue holds chunk requests, and the other holds requests
+/// that wait for a new snapshot.
 const WAITING_MAX: usize = 64;
-/// Maximum total size of the chunks that are being sent, in bytes. It is below the network's buffer budget for
-/// unregistered peers (24 MiB), so that the server answers "busy" before it reads a chunk.
+/// Maximum total size of the chunks that are being sent, in bytes. It is below the network's buffer
+/// budget for unregistered peers (24 MiB), so that the server answers "busy" before it reads a
+/// chunk.
 const SENDING_BYTES_MAX: usize = 20 << 20;
-/// Above this total, only a peer's first chunk is sent, so that slow readers leave room for other peers.
+/// Above this total, only a peer's first chunk is sent, so that slow readers leave room for other
+/// peers.
 const SERVED_PEER_BYTES_MAX: usize = 8 << 20;
-/// Above this total, only the first chunk for an address prefix is sent, because peer ids cost nothing.
+/// Above this total, only the first chunk for an address prefix is sent, because peer ids cost
+/// nothing.
 const SERVED_PREFIX_BYTES_MAX: usize = 12 << 20;
 /// A snapshot counts as being downloaded for this many ms after a chunk request.
 const IN_USE_MS: u64 = 10_000;
@@ -44,7 +49,8 @@ const IN_USE_MS: u64 = 10_000;
 const POSTPONED_MAX_MS: u64 = 600_000;
 /// Number of snapshots that are kept for slow downloads, in addition to the two most recent ones.
 const RETAINED_MAX: usize = 2;
-/// Such a snapshot keeps its place for this many ms after a chunk request. A requester waits up to 120 s for a chunk.
+/// Such a snapshot keeps its place for this many ms after a chunk request. A requester waits up to
+/// 120 s for a chunk.
 const RETAINED_IDLE_MS: u64 = 180_000;
 
 /// A pending request. It holds a rate-limit permit until it is answered.
@@ -87,36 +93,58 @@ struct ServedSnapshots {
 }
 
 impl ServedSnapshots {
-    /// Returns the snapshot to offer, or `None` if a new one is due. Snapshots up to height `stale` are old.
+    /// Returns the snapshot to offer, or `None` if a new one is due. Snapshots up to height `stale`
+    /// are old.
     ///
-    /// A new snapshot can evict the previous one, whose downloads would then start again. On a busy chain, a slow download
-    /// would never finish, so an old snapshot is still offered while the previous one is in use.
-    fn current(&self, now: TimeMs, stale: Option<Height>, place: Option<(Epoch, Round)>) -> Option<&ServedSnapshot> {
-        let last_request_at = self.before.as_ref().and_then(|before| before.last_request_at);
+    /// A new snapshot can evict the previous one, whose downloads would then start again. On a busy
+    /// chain, a slow download would never finish, so an old snapshot is still offered while the
+    /// previous one is in use.
+    fn current(
+        &self,
+        now: TimeMs,
+        stale: Option<Height>,
+        place: Option<(Epoch, Round)>,
+    ) -> Option<&ServedSnapshot> {
+        let last_request_at = self
+            .before
+            .as_ref()
+            .and_then(|before| before.last_request_at);
         let is_in_use = last_request_at.is_some_and(|at| now.since_ms(at) < IN_USE_MS);
-        // The requester verifies the snapshot against the current validator set, so a snapshot from an earlier set
-        // would be rejected.
-        let last = self.last.as_ref().filter(|last| place.is_none_or(|place| place == last.place))?;
+        // The requester verifies the snapshot against the current validator set, so a snapshot from
+        // an earlier set would be rejected.
+        let last = self
+            .last
+            .as_ref()
+            .filter(|last| place.is_none_or(|place| place == last.place))?;
         let is_postponed = is_in_use && now.since_ms(last.created_at) < POSTPONED_MAX_MS;
         (is_postponed || Some(last.height) > stale).then_some(last)
     }
 
-    /// Makes `snapshot` the latest one. If too many older ones are being read, the longest downloads keep theirs, so
-    /// that some always finish.
+    /// Makes `snapshot` the latest one. If too many older ones are being read, the longest
+    /// downloads keep theirs, so that some always finish.
     fn publish(&mut self, now: TimeMs, snapshot: ServedSnapshot) {
         let replaced = std::mem::replace(&mut self.before, self.last.replace(snapshot));
         self.retained.extend(replaced);
-        self.retained.retain(|old| old.last_request_at.is_some_and(|at| now.since_ms(at) < RETAINED_IDLE_MS));
+        self.retained.retain(|old| {
+            old.last_request_at
+                .is_some_and(|at| now.since_ms(at) < RETAINED_IDLE_MS)
+        });
         self.retained.truncate(RETAINED_MAX);
     }
 
     fn at_height(&mut self, height: Height) -> Option<&mut ServedSnapshot> {
         let recent = [&mut self.last, &mut self.before].into_iter().flatten();
-        recent.chain(&mut self.retained).find(|snapshot| snapshot.height == height)
+        recent
+            .chain(&mut self.retained)
+            .find(|snapshot| snapshot.height == height)
     }
 
     /// Records a chunk request for the snapshot at `height`, and returns its queue.
-    fn on_chunk_request(&mut self, now: TimeMs, height: Height) -> Option<SyncSender<(usize, PendingRequest)>> {
+    fn on_chunk_request(
+        &mut self,
+        now: TimeMs,
+        height: Height,
+    ) -> Option<SyncSender<(usize, PendingRequest)>> {
         let snapshot = self.at_height(height)?;
         snapshot.last_request_at = Some(now);
         Some(snapshot.chunks.clone())
@@ -135,12 +163,16 @@ struct SentChunk {
 }
 
 impl SendingBudget {
-    /// Reserves `bytes` until the returned permit is dropped. Returns `None` if the total would exceed the limit that
-    /// applies to `peer`, or if it already holds as many chunks as an honest node requests at once.
+    /// Reserves `bytes` until the returned permit is dropped. Returns `None` if the total would
+    /// exceed the limit that applies to `peer`, or if it already holds as many chunks as an honest
+    /// node requests at once.
     fn reserve(&self, peer: PeerId, prefix: AddressPrefix, bytes: usize) -> Option<Arc<()>> {
         let mut held = self.0.lock();
         held.retain(|chunk| chunk.permit.strong_count() > 0);
-        let total_bytes = held.iter().map(|chunk| chunk.bytes).fold(bytes, usize::saturating_add);
+        let total_bytes = held
+            .iter()
+            .map(|chunk| chunk.bytes)
+            .fold(bytes, usize::saturating_add);
         let of_peer = held.iter().filter(|chunk| chunk.peer == peer).count();
         let limit_bytes = if of_peer > 0 {
             SERVED_PEER_BYTES_MAX
@@ -153,13 +185,19 @@ impl SendingBudget {
             return None;
         }
         let permit = Arc::new(());
-        held.push(SentChunk { peer, prefix, bytes, permit: Arc::downgrade(&permit) });
+        held.push(SentChunk {
+            peer,
+            prefix,
+            bytes,
+            permit: Arc::downgrade(&permit),
+        });
         Some(permit)
     }
 
     fn is_sending_to(&self, prefix: AddressPrefix) -> bool {
         let held = self.0.lock();
-        held.iter().any(|chunk| chunk.prefix == prefix && chunk.permit.strong_count() > 0)
+        held.iter()
+            .any(|chunk| chunk.prefix == prefix && chunk.permit.strong_count() > 0)
     }
 }
 
@@ -175,13 +213,25 @@ pub(super) struct SnapshotServer {
 impl SnapshotServer {
     pub(super) fn new(ledger: LedgerHandle, snapshot_after_blocks: u64) -> Arc<Self> {
         let age_max = snapshot_after_blocks.div_euclid(AGE_DIVISOR);
-        Arc::new(Self { ledger, age_max, available: Mutex::default(), sending: Arc::default() })
+        Arc::new(Self {
+            ledger,
+            age_max,
+            available: Mutex::default(),
+            sending: Arc::default(),
+        })
     }
 
-    /// Responds with the manifest of a recent snapshot, creating one if necessary. `place` is the current epoch and
-    /// round.
+    /// Responds with the manifest of a recent snapshot, creating one if necessary. `place` is the
+    /// current epoch and round.
     pub(super) fn manifest(self: &Arc<Self>, place: Option<(Epoch, Round)>, asked: PendingRequest) {
-        let stale = self.ledger.reader().tip().height.0.checked_sub(self.age_max).map(Height);
+        let stale = self
+            .ledger
+            .reader()
+            .tip()
+            .height
+            .0
+            .checked_sub(self.age_max)
+            .map(Height);
         let mut available = self.available();
         if let Some(snapshot) = available.current(monotonic(), stale, place) {
             let answer = manifest_parts::cut(snapshot.height, &snapshot.manifest, 0);
@@ -199,11 +249,14 @@ impl SnapshotServer {
         }
     }
 
-    /// Returns the part of the manifest at `height` that starts at `offset`, if that snapshot is still available.
+    /// Returns the part of the manifest at `height` that starts at `offset`, if that snapshot is
+    /// still available.
     pub(super) fn manifest_from(&self, height: Height, offset: usize) -> SyncAnswer {
         let mut available = self.available();
         let snapshot = available.at_height(height);
-        let Some(snapshot) = snapshot else { return SyncAnswer::Nothing };
+        let Some(snapshot) = snapshot else {
+            return SyncAnswer::Nothing;
+        };
         manifest_parts::cut(height, &snapshot.manifest, offset)
     }
 
@@ -225,7 +278,12 @@ impl SnapshotServer {
 
     fn remove_snapshot(&self, height: Height) {
         let mut available = self.available();
-        let ServedSnapshots { last, before, retained, .. } = &mut *available;
+        let ServedSnapshots {
+            last,
+            before,
+            retained,
+            ..
+        } = &mut *available;
         retained.retain(|snapshot| snapshot.height != height);
         for place in [last, before] {
             place.take_if(|snapshot| snapshot.height == height);
@@ -233,14 +291,16 @@ impl SnapshotServer {
     }
 }
 
-/// Guard for the creation of a snapshot. If it is dropped early, the waiting requests are refused and the next request
-/// starts a new attempt.
+/// Guard for the creation of a snapshot. If it is dropped early, the waiting requests are refused
+/// and the next request starts a new attempt.
 struct CreationGuard(Option<Arc<SnapshotServer>>);
 
 impl CreationGuard {
     /// Publishes the new snapshot, if there is one, and returns the waiting requests.
     fn end(mut self, snapshot: Option<ServedSnapshot>) -> Vec<PendingRequest> {
-        let Some(server) = self.0.take() else { return Vec::new() };
+        let Some(server) = self.0.take() else {
+            return Vec::new();
+        };
         let mut available = server.available();
         if let Some(snapshot) = snapshot {
             available.publish(monotonic(), snapshot);
@@ -251,7 +311,10 @@ impl CreationGuard {
 
 impl Drop for CreationGuard {
     fn drop(&mut self) {
-        let refused = self.0.take().and_then(|server| server.available().waiting.take());
+        let refused = self
+            .0
+            .take()
+            .and_then(|server| server.available().waiting.take());
         drop(refused);
     }
 }
@@ -262,31 +325,40 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
     let sending = Arc::clone(&server.sending);
     let weak = Arc::downgrade(&server);
     let making = CreationGuard(Some(server));
-    let made = ledger.reader().store().with_snapshot(ledger.reader().context(), |view| {
-        let Some(view) = view else {
-            for asked in making.end(None) {
-                asked.answer(&SyncAnswer::Nothing);
+    let made = ledger
+        .reader()
+        .store()
+        .with_snapshot(ledger.reader().context(), |view| {
+            let Some(view) = view else {
+                for asked in making.end(None) {
+                    asked.answer(&SyncAnswer::Nothing);
+                }
+                return;
+            };
+            let (chunks, asked) = sync_channel(WAITING_MAX);
+            let manifest = view.manifest.encode();
+            let header = view.manifest.header;
+            let answer = manifest_parts::cut(header.height, &manifest, 0);
+            let height = header.height;
+            let place = (header.epoch, header.round);
+            let snapshot = ServedSnapshot {
+                height,
+                place,
+                manifest,
+                created_at: monotonic(),
+                last_request_at: None,
+                chunks,
+            };
+            for asked in making.end(Some(snapshot)) {
+                asked.answer(&answer);
             }
-            return;
-        };
-        let (chunks, asked) = sync_channel(WAITING_MAX);
-        let manifest = view.manifest.encode();
-        let header = view.manifest.header;
-        let answer = manifest_parts::cut(header.height, &manifest, 0);
-        let height = header.height;
-        let place = (header.epoch, header.round);
-        let snapshot =
-            ServedSnapshot { height, place, manifest, created_at: monotonic(), last_request_at: None, chunks };
-        for asked in making.end(Some(snapshot)) {
-            asked.answer(&answer);
-        }
-        serve_until_idle(&asked, IDLE_TIMEOUT, monotonic, |(index, asked)| {
-            send_chunk(view, index, asked, &ledger, &sending)
+            serve_until_idle(&asked, IDLE_TIMEOUT, monotonic, |(index, asked)| {
+                send_chunk(view, index, asked, &ledger, &sending)
+            });
+            if let Some(server) = weak.upgrade() {
+                server.remove_snapshot(header.height);
+            }
         });
-        if let Some(server) = weak.upgrade() {
-            server.remove_snapshot(header.height);
-        }
-    });
     if let Err(error) = made {
         tracing::warn!(%error, "cannot create a snapshot");
     }
@@ -300,17 +372,25 @@ fn send_chunk(
     sending: &SendingBudget,
 ) {
     // Check before reading, so that a request that cannot be served costs no disk read.
-    let bytes = view.manifest.chunks.get(index).map_or(0, |chunk| chunk.bytes as usize);
+    let bytes = view
+        .manifest
+        .chunks
+        .get(index)
+        .map_or(0, |chunk| chunk.bytes as usize);
     let prefix = ledger.control().prefix_of(&asked.peer);
     let permit = sending.reserve(asked.peer, prefix, bytes);
-    let may_send = permit.is_some() || (!sending.is_sending_to(prefix) && asked.reply.preempt_slow_peers(bytes));
+    let may_send = permit.is_some()
+        || (!sending.is_sending_to(prefix) && asked.reply.preempt_slow_peers(bytes));
     if !may_send {
         return asked.reply.busy();
     }
     match view.chunk(index) {
         Ok(Some(bytes)) => {
             ledger.metrics().sync_chunks_served.inc();
-            asked.reply.send(with_permit(Bytes::from(encode(&SyncAnswer::Chunk(bytes))), permit));
+            asked.reply.send(with_permit(
+                Bytes::from(encode(&SyncAnswer::Chunk(bytes))),
+                permit,
+            ));
         }
         Ok(None) => asked.answer(&SyncAnswer::Nothing),
         Err(error) => {
@@ -320,8 +400,14 @@ fn send_chunk(
     }
 }
 
-/// Serves requests until none arrives for `quiet`, the channel closes, or the maximum lifetime is reached.
-fn serve_until_idle<T>(asked: &Receiver<T>, quiet: Duration, now: impl Fn() -> TimeMs, mut serve: impl FnMut(T)) {
+/// Serves requests until none arrives for `quiet`, the channel closes, or the maximum lifetime is
+/// reached.
+fn serve_until_idle<T>(
+    asked: &Receiver<T>,
+    quiet: Duration,
+    now: impl Fn() -> TimeMs,
+    mut serve: impl FnMut(T),
+) {
     let begun = now();
     while now().since_ms(begun) < LIFETIME_MAX_MS
         && let Ok(one) = asked.recv_timeout(quiet)
@@ -352,18 +438,41 @@ mod tests {
 
     #[test]
     fn download_of_previous_snapshot_postpones_replacement_for_limited_time() {
-        let mut available = ServedSnapshots { last: served(200), before: served(100), ..ServedSnapshots::default() };
+        let mut available = ServedSnapshots {
+            last: served(200),
+            before: served(100),
+            ..ServedSnapshots::default()
+        };
         let is_kept = |available: &ServedSnapshots, now_ms, stale, epoch| {
-            available.current(TimeMs(now_ms), Some(Height(stale)), Some((Epoch(epoch), Round(0)))).is_some()
+            available
+                .current(
+                    TimeMs(now_ms),
+                    Some(Height(stale)),
+                    Some((Epoch(epoch), Round(0))),
+                )
+                .is_some()
         };
         assert!(is_kept(&available, 0, 199, 0) && !is_kept(&available, 0, 200, 0));
         available.on_chunk_request(TimeMs(0), Height(200)).unwrap();
-        assert!(!is_kept(&available, 0, 900, 0), "the last snapshot survives one replacement");
+        assert!(
+            !is_kept(&available, 0, 900, 0),
+            "the last snapshot survives one replacement"
+        );
         available.on_chunk_request(TimeMs(0), Height(100)).unwrap();
-        assert!(is_kept(&available, IN_USE_MS - 1, 900, 0) && !is_kept(&available, IN_USE_MS, 900, 0));
-        assert!(!is_kept(&available, 0, 900, 1), "the validator set has changed");
-        available.on_chunk_request(TimeMs(POSTPONED_MAX_MS), Height(100)).unwrap();
-        assert!(!is_kept(&available, POSTPONED_MAX_MS, 900, 0), "one peer cannot keep the snapshot old");
+        assert!(
+            is_kept(&available, IN_USE_MS - 1, 900, 0) && !is_kept(&available, IN_USE_MS, 900, 0)
+        );
+        assert!(
+            !is_kept(&available, 0, 900, 1),
+            "the validator set has changed"
+        );
+        available
+            .on_chunk_request(TimeMs(POSTPONED_MAX_MS), Height(100))
+            .unwrap();
+        assert!(
+            !is_kept(&available, POSTPONED_MAX_MS, 900, 0),
+            "one peer cannot keep the snapshot old"
+        );
     }
 
     #[test]
@@ -381,11 +490,22 @@ mod tests {
         };
         let all: Vec<u64> = (0..100).collect();
         for step in 0..99 {
-            assert!(replace_and_read(step, &all).contains(&0), "the first download goes on for hours");
+            assert!(
+                replace_and_read(step, &all).contains(&0),
+                "the first download goes on for hours"
+            );
         }
-        assert_eq!(replace_and_read(99, &all), [0, 1, 98, 99], "readers cannot pin more");
+        assert_eq!(
+            replace_and_read(99, &all),
+            [0, 1, 98, 99],
+            "readers cannot pin more"
+        );
         assert_eq!(replace_and_read(100, &[1, 99]), [1, 99]);
-        assert_eq!(replace_and_read(101, &all), [1, 99], "a snapshot without readers makes room");
+        assert_eq!(
+            replace_and_read(101, &all),
+            [1, 99],
+            "a snapshot without readers makes room"
+        );
     }
 
     #[test]
@@ -393,10 +513,15 @@ mod tests {
         let budget = SendingBudget::default();
         let hold_all = |network: u8| {
             let peer = PeerId::random();
-            (0..99).filter_map(|_| budget.reserve(peer, AddressPrefix::V4([network; 3]), 1 << 20)).collect::<Vec<_>>()
+            (0..99)
+                .filter_map(|_| budget.reserve(peer, AddressPrefix::V4([network; 3]), 1 << 20))
+                .collect::<Vec<_>>()
         };
         let mut held: Vec<_> = (0..7).map(|_| hold_all(0)).collect();
-        assert_eq!(held.iter().map(Vec::len).collect::<Vec<_>>(), [4, 4, 1, 1, 1, 1, 0]);
+        assert_eq!(
+            held.iter().map(Vec::len).collect::<Vec<_>>(),
+            [4, 4, 1, 1, 1, 1, 0]
+        );
         let of_other_networks: Vec<_> = (1..99).flat_map(hold_all).collect();
         assert_eq!(of_other_networks.len(), 8);
         held[0].pop();

@@ -1,5 +1,5 @@
-//! Snapshot sync: downloads a certified snapshot from several peers in parallel. This is the I/O loop around `Offers`
-//! and `ChunkPlan`.
+//! Snapshot sync: downloads a certified snapshot from several peers in parallel. This is the I/O
+//! loop around `Offers` and `ChunkPlan`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mesh30k_backoff::Backoff;
 use mesh30k_chain_core::{
-    ChunkOutcome, ChunkPlan, ChunkRequest, LATE_MS, NextStep, Offer, Offers, SnapshotFailed, SpeedTests,
-    ValidatorSetProofError, untrusted_lag_ms,
+    ChunkOutcome, ChunkPlan, ChunkRequest, LATE_MS, NextStep, Offer, Offers, SnapshotFailed,
+    SpeedTests, ValidatorSetProofError, untrusted_lag_ms,
 };
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::finality::snapshot::{Assembler, Manifest, Pair, SnapshotError};
@@ -33,17 +33,21 @@ use super::{chain_gap, manifest_parts, snapshot_trust};
 
 /// Timeout of a request for anything but a chunk.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of a chunk request. Several chunks may share a slow link, and a late one is hedged long before this.
+/// Timeout of a chunk request. Several chunks may share a slow link, and a late one is hedged long
+/// before this.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
-/// Mean pause after a busy response. With jitter it stays below [`LATE_MS`], so that the chunk is not requested twice.
+/// Mean pause after a busy response. With jitter it stays below [`LATE_MS`], so that the chunk is
+/// not requested twice.
 const BUSY_PAUSE: Duration = Duration::from_millis(1_500);
 /// Timeout for downloading a whole manifest.
 const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time between loop iterations, so that new and lost peers are noticed.
 const TICK: Duration = Duration::from_millis(100);
-/// Time that an ordinary node waits for a connection to one of its hubs before it asks other peers, in ms.
+/// Time that an ordinary node waits for a connection to one of its hubs before it asks other peers,
+/// in ms.
 const HUBS_WAIT_MS: u64 = 2_000;
-/// Time after which it also asks validators, in ms. The only hubs that offer a snapshot may be dishonest.
+/// Time after which it also asks validators, in ms. The only hubs that offer a snapshot may be
+/// dishonest.
 const HUBS_ONLY_MS: u64 = 300_000;
 
 /// An error from downloading a snapshot.
@@ -61,11 +65,14 @@ pub(crate) enum SnapshotSyncError {
     Defect,
     #[error("{missing} of {chunks} snapshot chunks are missing and no source is left")]
     NoSourceLeft { missing: usize, chunks: usize },
-    #[error("the snapshot exceeds {chunks_max} MiB, the limit for this machine's memory; give the node more memory")]
+    #[error(
+        "the snapshot exceeds {chunks_max} MiB, the limit for this machine's memory; give the node \
+         more memory"
+    )]
     TooLarge { chunks_max: usize },
     #[error(
-        "the snapshot needs more than {mib_max} MiB of memory, and no operator offers it; start an operator, or run \
-         `mesh30k node recover --accept NAME` with a member that you trust"
+        "the snapshot needs more than {mib_max} MiB of memory, and no operator offers it; start an \
+         operator, or run `mesh30k node recover --accept NAME` with a member that you trust"
     )]
     TooLargeWithoutOperator { mib_max: usize },
     #[error("the snapshot was rejected")]
@@ -76,26 +83,33 @@ pub(crate) enum SnapshotSyncError {
     CheckpointMismatch(#[from] CheckpointError),
     #[error("the snapshot was certified by a validator set older than the trusted checkpoint")]
     BeforeCheckpoint,
-    #[error("the peer's chain has a recovery that drops a final block or whose signers were removed")]
+    #[error(
+        "the peer's chain has a recovery that drops a final block or whose signers were removed"
+    )]
     Recovery,
     #[error("the peer is on a branch of the chain that this node does not follow")]
     OtherBranch,
     #[error("the snapshot changes the membership, and no operator has confirmed it")]
     Unconfirmed,
-    #[error("removed validators may have signed the peer's chain; start a member that this machine knows")]
+    #[error(
+        "removed validators may have signed the peer's chain; start a member that this machine \
+         knows"
+    )]
     UnknownSource,
     #[error("ledger storage failed: {0}")]
     Storage(String),
 }
 
 impl SnapshotSyncError {
-    /// Returns whether the error proves that the peer is dishonest and should be banned. Inconsistent answers alone are
-    /// no proof, because an honest peer can give them during a validator-set change.
+    /// Returns whether the error proves that the peer is dishonest and should be banned.
+    /// Inconsistent answers alone are no proof, because an honest peer can give them during a
+    /// validator-set change.
     const fn proves_dishonesty(&self) -> bool {
         match self {
-            Self::Refused(error) => {
-                !matches!(error, SnapshotError::UnknownValidators { .. } | SnapshotError::NotAbove { .. })
-            }
+            Self::Refused(error) => !matches!(
+                error,
+                SnapshotError::UnknownValidators { .. } | SnapshotError::NotAbove { .. }
+            ),
             Self::ValidatorSetProof(error) => matches!(error, ValidatorSetProofError::Authority(_)),
             Self::CheckpointMismatch(_) | Self::Recovery => true,
             _ => false,
@@ -118,8 +132,16 @@ enum RequestResult {
     Near(PeerId),
     Stranger(PeerId),
     Offer(PeerId, Result<Box<Offer>, SnapshotSyncError>),
-    Chunk { content: Hash, ask: ChunkRequest<PeerId>, answer: Result<Vec<u8>, ChunkOutcome> },
-    SpeedTest { content: Hash, bytes: usize, took_ms: u64 },
+    Chunk {
+        content: Hash,
+        ask: ChunkRequest<PeerId>,
+        answer: Result<Vec<u8>, ChunkOutcome>,
+    },
+    SpeedTest {
+        content: Hash,
+        bytes: usize,
+        took_ms: u64,
+    },
     Expired(PeerId),
 }
 
@@ -150,14 +172,29 @@ pub(super) struct SnapshotSync<'a> {
 
 impl<'a> SnapshotSync<'a> {
     /// Creates the sync task. It uses a snapshot if this node is at least `after_blocks` behind.
-    pub(super) fn new(ledger: &'a LedgerHandle, control: &'a Control, peers: &'a Peers, after_blocks: u64) -> Self {
+    pub(super) fn new(
+        ledger: &'a LedgerHandle,
+        control: &'a Control,
+        peers: &'a Peers,
+        after_blocks: u64,
+    ) -> Self {
         let far = Height(ledger.reader().tip().height.0.saturating_add(after_blocks));
         let offers = Offers::new(after_blocks, wall_us().unsigned_abs());
         let requests = Requests::new();
-        Self { ledger, control, peers, far, followed: Arc::default(), started: monotonic(), offers, requests }
+        Self {
+            ledger,
+            control,
+            peers,
+            far,
+            followed: Arc::default(),
+            started: monotonic(),
+            offers,
+            requests,
+        }
     }
 
-    /// Runs the sync and returns the new tip. Returns `None` if this node is not far behind or no peer has a snapshot.
+    /// Runs the sync and returns the new tip. Returns `None` if this node is not far behind or no
+    /// peer has a snapshot.
     pub(super) async fn run(mut self) -> Option<FinalTip> {
         loop {
             let is_connected = self.ask_for_offers();
@@ -186,17 +223,31 @@ impl<'a> SnapshotSync<'a> {
         }
     }
 
-    /// Downloads the snapshot with this content hash, and installs it if it matches its certificate.
+    /// Downloads the snapshot with this content hash, and installs it if it matches its
+    /// certificate.
     async fn take(&mut self, content: Hash) -> Result<FinalTip, SnapshotSyncError> {
-        let Offer { manifest, validator_set_changes } =
-            self.offers.offer(content).cloned().ok_or(SnapshotSyncError::None)?;
+        let Offer {
+            manifest,
+            validator_set_changes,
+        } = self
+            .offers
+            .offer(content)
+            .cloned()
+            .ok_or(SnapshotSyncError::None)?;
         let height = manifest.manifest().height();
         let chunks = manifest.manifest().chunks.len();
         let sources = self.offers.sources(content).len();
         tracing::info!(%height, chunks, sources, "downloading a certified snapshot");
         let plan = ChunkPlan::new(chunks);
         let assembler = Assembler::new(manifest);
-        let mut download = Download { content, height, plan, assembler, pairs: Vec::new(), memory_bytes: 0 };
+        let mut download = Download {
+            content,
+            height,
+            plan,
+            assembler,
+            pairs: Vec::new(),
+            memory_bytes: 0,
+        };
         let chunks_max = manifest_parts::chunks_max();
         let started = monotonic();
         let mut speed_tests = SpeedTests::new(started, chunks);
@@ -205,30 +256,54 @@ impl<'a> SnapshotSync<'a> {
             let is_connected = self.ask_for_offers();
             self.ask_for_chunks(&mut download);
             if is_connected && download.plan.is_stuck() && !self.offers.may_hear_more(monotonic()) {
-                return Err(SnapshotSyncError::NoSourceLeft { missing: download.plan.missing(), chunks });
+                return Err(SnapshotSyncError::NoSourceLeft {
+                    missing: download.plan.missing(),
+                    chunks,
+                });
             }
             let idle_ms = download.plan.idle_ms(monotonic());
             let lag_ms = match (self.control.is_membership_closed(), is_trusted) {
                 (false, _) => download.plan.lag_ms(monotonic()),
-                (true, false) => untrusted_lag_ms(monotonic().since_ms(started), download.memory_bytes),
+                (true, false) => {
+                    untrusted_lag_ms(monotonic().since_ms(started), download.memory_bytes)
+                }
                 (true, true) => 0,
             };
             let stalled_ms = speed_tests.stalled_ms(idle_ms, lag_ms);
-            if self.offers.is_oversized(chunks) || self.offers.abandon_if_stalled(content, stalled_ms) {
+            if self.offers.is_oversized(chunks)
+                || self.offers.abandon_if_stalled(content, stalled_ms)
+            {
                 return Err(SnapshotSyncError::Stalled);
             }
             if let Some(turn) = speed_tests.due(monotonic(), download.plan.missing(), lag_ms) {
                 self.test_speed(content, turn);
             }
-            let until = download.plan.next_wakeup().map_or(LATE_MS, |at| at.since_ms(monotonic()));
-            match self.next(TICK.min(Duration::from_millis(until.max(1)))).await {
-                Some(RequestResult::Chunk { content, ask, answer }) if content == download.content => {
+            let until = download
+                .plan
+                .next_wakeup()
+                .map_or(LATE_MS, |at| at.since_ms(monotonic()));
+            match self
+                .next(TICK.min(Duration::from_millis(until.max(1))))
+                .await
+            {
+                Some(RequestResult::Chunk {
+                    content,
+                    ask,
+                    answer,
+                }) if content == download.content => {
                     self.on_chunk(&mut download, ask, answer)?;
-                    let trust = snapshot_trust::trusts_chunk_list(self.ledger, &self.offers.sources(content));
+                    let trust = snapshot_trust::trusts_chunk_list(
+                        self.ledger,
+                        &self.offers.sources(content),
+                    );
                     is_trusted = trust.map_err(SnapshotFailed::State)?;
                     manifest_parts::check_memory(download.memory_bytes, is_trusted, chunks_max)?;
                 }
-                Some(RequestResult::SpeedTest { content, bytes, took_ms }) if content == download.content => {
+                Some(RequestResult::SpeedTest {
+                    content,
+                    bytes,
+                    took_ms,
+                }) if content == download.content => {
                     speed_tests.on_result(monotonic(), download.plan.missing(), bytes, took_ms);
                 }
                 Some(heard) => self.on_result(heard),
@@ -236,13 +311,22 @@ impl<'a> SnapshotSync<'a> {
             }
         }
         let store = self.ledger.reader().store();
-        let Download { assembler, pairs, .. } = download;
+        let Download {
+            assembler, pairs, ..
+        } = download;
         let sources = self.offers.sources(content);
-        let allowed = snapshot_trust::allows(self.ledger, assembler.manifest().manifest(), &pairs, &sources).await;
+        let allowed = snapshot_trust::allows(
+            self.ledger,
+            assembler.manifest().manifest(),
+            &pairs,
+            &sources,
+        )
+        .await;
         if !allowed.map_err(SnapshotFailed::State)? {
             return Err(SnapshotSyncError::Unconfirmed);
         }
-        // Rebuilding a large state takes seconds. Do not await it: a recovery cancels this future, and then writes too.
+        // Rebuilding a large state takes seconds. Do not await it: a recovery cancels this future,
+        // and then writes too.
         let written = tokio::task::block_in_place(|| {
             // Store the validator-set changes first, because proofs for the new state need them.
             store.store_set_changes(&validator_set_changes)?;
@@ -252,12 +336,17 @@ impl<'a> SnapshotSync<'a> {
         Ok(written?)
     }
 
-    /// Requests snapshot offers from peers. Returns whether any peer is connected. Without peers, the caller must keep
-    /// waiting instead of falling back to block sync.
+    /// Requests snapshot offers from peers. Returns whether any peer is connected. Without peers,
+    /// the caller must keep waiting instead of falling back to block sync.
     fn ask_for_offers(&mut self) -> bool {
         let is_connected = self.peers.connected().next().is_some();
         // Thousands of ordinary nodes start every day, so they prefer their hubs to the validators.
-        let hubs = self.peers.hubs().connected().into_iter().map(|hub| hub.peer);
+        let hubs = self
+            .peers
+            .hubs()
+            .connected()
+            .into_iter()
+            .map(|hub| hub.peer);
         let mut connected: Vec<PeerId> = hubs.filter(|hub| !self.offers.is_spent(hub)).collect();
         let elapsed_ms = monotonic().since_ms(self.started);
         if connected.is_empty() || elapsed_ms >= HUBS_ONLY_MS {
@@ -273,17 +362,20 @@ impl<'a> SnapshotSync<'a> {
             let far = self.far;
             let followed = Arc::clone(&self.followed);
             let is_stranger = self.peers.is_inbound_guest(&peer);
-            self.requests.start(RequestResult::Offer(peer, Err(SnapshotSyncError::Defect)), async move {
-                if is_stranger && chain_gap::credible_tip(&ledger, peer).await <= Some(own) {
-                    return RequestResult::Stranger(peer);
-                }
-                match offer_of(&ledger, &control, peer, far, &followed).await {
-                    Ok(Some(offer)) => RequestResult::Offer(peer, Ok(Box::new(offer))),
-                    Ok(None) if is_stranger => RequestResult::Stranger(peer),
-                    Ok(None) => RequestResult::Near(peer),
-                    Err(error) => RequestResult::Offer(peer, Err(error)),
-                }
-            });
+            self.requests.start(
+                RequestResult::Offer(peer, Err(SnapshotSyncError::Defect)),
+                async move {
+                    if is_stranger && chain_gap::credible_tip(&ledger, peer).await <= Some(own) {
+                        return RequestResult::Stranger(peer);
+                    }
+                    match offer_of(&ledger, &control, peer, far, &followed).await {
+                        Ok(Some(offer)) => RequestResult::Offer(peer, Ok(Box::new(offer))),
+                        Ok(None) if is_stranger => RequestResult::Stranger(peer),
+                        Ok(None) => RequestResult::Near(peer),
+                        Err(error) => RequestResult::Offer(peer, Err(error)),
+                    }
+                },
+            );
         }
         is_connected
     }
@@ -298,27 +390,49 @@ impl<'a> SnapshotSync<'a> {
             let control = self.control.clone();
             let content = download.content;
             let height = download.height;
-            let failure = RequestResult::Chunk { content, ask, answer: Err(ChunkOutcome::Failed) };
+            let failure = RequestResult::Chunk {
+                content,
+                ask,
+                answer: Err(ChunkOutcome::Failed),
+            };
             self.requests.start(failure, async move {
                 let answer = chunk_of(&control, ask, height).await;
-                RequestResult::Chunk { content, ask, answer }
+                RequestResult::Chunk {
+                    content,
+                    ask,
+                    answer,
+                }
             });
         }
     }
 
     /// Times the first chunk of a snapshot other than `content`.
     fn test_speed(&mut self, content: Hash, turn: usize) {
-        let Some((source, height)) = self.offers.rival(content, turn) else { return };
+        let Some((source, height)) = self.offers.rival(content, turn) else {
+            return;
+        };
         let control = self.control.clone();
         let sent_at = monotonic();
-        self.requests.start(RequestResult::SpeedTest { content, bytes: 0, took_ms: 0 }, async move {
-            let bytes = match chunk_of(&control, ChunkRequest { source, chunk: 0 }, height).await {
-                Ok(chunk) => chunk.len(),
-                Err(ChunkOutcome::Absent) => return RequestResult::Expired(source),
-                Err(_) => 0,
-            };
-            RequestResult::SpeedTest { content, bytes, took_ms: monotonic().since_ms(sent_at) }
-        });
+        self.requests.start(
+            RequestResult::SpeedTest {
+                content,
+                bytes: 0,
+                took_ms: 0,
+            },
+            async move {
+                let bytes =
+                    match chunk_of(&control, ChunkRequest { source, chunk: 0 }, height).await {
+                        Ok(chunk) => chunk.len(),
+                        Err(ChunkOutcome::Absent) => return RequestResult::Expired(source),
+                        Err(_) => 0,
+                    };
+                RequestResult::SpeedTest {
+                    content,
+                    bytes,
+                    took_ms: monotonic().since_ms(sent_at),
+                }
+            },
+        );
     }
 
     /// Returns the next result, or `None` if none arrives within `at_most`.
@@ -327,7 +441,10 @@ impl<'a> SnapshotSync<'a> {
             tokio::time::sleep(at_most).await;
             return None;
         }
-        tokio::time::timeout(at_most, self.requests.next()).await.ok().flatten()
+        tokio::time::timeout(at_most, self.requests.next())
+            .await
+            .ok()
+            .flatten()
     }
 
     fn on_result(&mut self, heard: RequestResult) {
@@ -335,8 +452,12 @@ impl<'a> SnapshotSync<'a> {
             // A stranger's unverified claim must not end the search.
             RequestResult::Stranger(peer) => self.offers.exclude(peer),
             RequestResult::Near(peer) => self.offers.on_near(monotonic(), peer),
-            RequestResult::Offer(peer, Ok(offer)) => self.offers.on_offer(monotonic(), peer, *offer),
-            RequestResult::Offer(peer, Err(SnapshotSyncError::Busy)) => self.offers.on_busy(monotonic(), peer),
+            RequestResult::Offer(peer, Ok(offer)) => {
+                self.offers.on_offer(monotonic(), peer, *offer)
+            }
+            RequestResult::Offer(peer, Err(SnapshotSyncError::Busy)) => {
+                self.offers.on_busy(monotonic(), peer)
+            }
             RequestResult::Offer(peer, Err(error)) => {
                 let node = self.peers.node_of(&peer);
                 tracing::warn!(%error, ?node, %peer, "no usable snapshot offer from peer");
@@ -355,7 +476,8 @@ impl<'a> SnapshotSync<'a> {
     /// Verifies and records the response to a chunk request.
     ///
     /// # Errors
-    /// Fails if the chunk matches the manifest but is malformed, which means that the manifest is forged.
+    /// Fails if the chunk matches the manifest but is malformed, which means that the manifest is
+    /// forged.
     fn on_chunk(
         &mut self,
         download: &mut Download,
@@ -395,16 +517,23 @@ impl<'a> SnapshotSync<'a> {
 /// Sends one request of a snapshot download, and returns the encoded [`SyncAnswer`].
 ///
 /// # Errors
-/// Returns [`RequestError::Busy`] only after a pause with jitter, so the caller may ask again at once. A busy
-/// response that takes [`LATE_MS`] or longer counts as a timeout, so that a peer cannot use it to stall the caller.
+/// Returns [`RequestError::Busy`] only after a pause with jitter, so the caller may ask again at
+/// once. A busy response that takes [`LATE_MS`] or longer counts as a timeout, so that a peer
+/// cannot use it to stall the caller.
 pub async fn request_snapshot_part(
     control: &Control,
     peer: PeerId,
     request: &SyncRequest,
 ) -> Result<Bytes, RequestError> {
     let sent_at = monotonic();
-    let timeout = if matches!(request, SyncRequest::Chunk { .. }) { CHUNK_TIMEOUT } else { ANSWER_TIMEOUT };
-    let answer = control.request(peer, lanes::SYNC, Bytes::from(encode(request)), timeout).await;
+    let timeout = if matches!(request, SyncRequest::Chunk { .. }) {
+        CHUNK_TIMEOUT
+    } else {
+        ANSWER_TIMEOUT
+    };
+    let answer = control
+        .request(peer, lanes::SYNC, Bytes::from(encode(request)), timeout)
+        .await;
     if answer == Err(RequestError::Busy) {
         if monotonic().since_ms(sent_at) >= LATE_MS {
             return Err(RequestError::Timeout {
@@ -413,21 +542,29 @@ pub async fn request_snapshot_part(
                 after: Duration::from_millis(LATE_MS),
             });
         }
-        let mut backoff = Backoff::new(BUSY_PAUSE, BUSY_PAUSE).with_jitter(wall_us().unsigned_abs());
+        let mut backoff =
+            Backoff::new(BUSY_PAUSE, BUSY_PAUSE).with_jitter(wall_us().unsigned_abs());
         tokio::time::sleep(backoff.next_delay()).await;
     }
     answer
 }
 
-async fn ask(control: &Control, peer: PeerId, request: &SyncRequest) -> Result<SyncAnswer, SnapshotSyncError> {
-    let answer = request_snapshot_part(control, peer, request).await.map_err(|error| match error {
-        RequestError::Busy => SnapshotSyncError::Busy,
-        other => SnapshotSyncError::Peer(other.to_string()),
-    })?;
+async fn ask(
+    control: &Control,
+    peer: PeerId,
+    request: &SyncRequest,
+) -> Result<SyncAnswer, SnapshotSyncError> {
+    let answer = request_snapshot_part(control, peer, request)
+        .await
+        .map_err(|error| match error {
+            RequestError::Busy => SnapshotSyncError::Busy,
+            other => SnapshotSyncError::Peer(other.to_string()),
+        })?;
     decode(&answer, ANSWER_BYTES_MAX).map_err(|error| SnapshotSyncError::Peer(error.to_string()))
 }
 
-/// Fetches and verifies the snapshot offer of `peer`. Returns `None` if the peer is below height `far`.
+/// Fetches and verifies the snapshot offer of `peer`. Returns `None` if the peer is below height
+/// `far`.
 async fn offer_of(
     ledger: &LedgerHandle,
     control: &Control,
@@ -438,11 +575,17 @@ async fn offer_of(
     match ask(control, peer, &SyncRequest::Tip).await? {
         SyncAnswer::Tip { height, .. } if height < far => return Ok(None),
         SyncAnswer::Tip { .. } => {}
-        _ => return Err(SnapshotSyncError::Peer("unexpected response to a tip request".to_owned())),
+        _ => {
+            return Err(SnapshotSyncError::Peer(
+                "unexpected response to a tip request".to_owned(),
+            ));
+        }
     }
     let manifest = tokio::time::timeout(MANIFEST_TIMEOUT, manifest_of(control, peer)).await;
-    let manifest = manifest.map_err(|_| SnapshotSyncError::Peer("the manifest download timed out".to_owned()))??;
-    let (authority, validator_set_changes) = follow_set_changes(ledger, control, peer, followed).await?;
+    let manifest = manifest
+        .map_err(|_| SnapshotSyncError::Peer("the manifest download timed out".to_owned()))??;
+    let (authority, validator_set_changes) =
+        follow_set_changes(ledger, control, peer, followed).await?;
     let own = ledger.reader().tip().height;
     let manifest = manifest.verify(&ledger.reader().context(), authority.validators(), own)?;
     if ledger.trust().branch().drops(&manifest.manifest().header) {
@@ -459,17 +602,24 @@ async fn offer_of(
             check_skipped_checkpoint(control, peer, checkpoint).await?;
         }
     }
-    Ok(Some(Offer { manifest, validator_set_changes }))
+    Ok(Some(Offer {
+        manifest,
+        validator_set_changes,
+    }))
 }
 
-/// Fails if `peer` has another block at the checkpoint's height. A later snapshot does not show that, because a fork
-/// may have the same validators. If the peer lacks that block, this node must rely on the checkpoint's validators.
+/// Fails if `peer` has another block at the checkpoint's height. A later snapshot does not show
+/// that, because a fork may have the same validators. If the peer lacks that block, this node must
+/// rely on the checkpoint's validators.
 async fn check_skipped_checkpoint(
     control: &Control,
     peer: PeerId,
     checkpoint: Checkpoint,
 ) -> Result<(), SnapshotSyncError> {
-    let request = SyncRequest::Blocks { from: checkpoint.height, to: checkpoint.height };
+    let request = SyncRequest::Blocks {
+        from: checkpoint.height,
+        to: checkpoint.height,
+    };
     if let SyncAnswer::Blocks(blocks) = ask(control, peer, &request).await? {
         for (block, _) in blocks {
             checkpoint.check_header(&block.header)?;
@@ -497,16 +647,28 @@ async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, Snapsh
 ///
 /// There is no fallback to the genesis set, because its retired keys could certify a forged chain.
 pub(crate) fn authority_here(ledger: &LedgerHandle) -> Result<Authority, StateError> {
-    let place = ledger.reader().read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
+    let place = ledger
+        .reader()
+        .read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
     ledger.reader().authority(place)
 }
 
 /// Fetches a chunk without verifying it. The error is the outcome to report to the plan.
-async fn chunk_of(control: &Control, ask: ChunkRequest<PeerId>, height: Height) -> Result<Vec<u8>, ChunkOutcome> {
+async fn chunk_of(
+    control: &Control,
+    ask: ChunkRequest<PeerId>,
+    height: Height,
+) -> Result<Vec<u8>, ChunkOutcome> {
     let index = u32::try_from(ask.chunk).unwrap_or(u32::MAX);
-    let answer = request_snapshot_part(control, ask.source, &SyncRequest::Chunk { height, index }).await;
-    let outcome =
-        |error: RequestError| if error == RequestError::Busy { ChunkOutcome::Busy } else { ChunkOutcome::Failed };
+    let answer =
+        request_snapshot_part(control, ask.source, &SyncRequest::Chunk { height, index }).await;
+    let outcome = |error: RequestError| {
+        if error == RequestError::Busy {
+            ChunkOutcome::Busy
+        } else {
+            ChunkOutcome::Failed
+        }
+    };
     match decode(&answer.map_err(outcome)?, ANSWER_BYTES_MAX) {
         Ok(SyncAnswer::Chunk(bytes)) => Ok(bytes),
         Ok(SyncAnswer::Nothing) => Err(ChunkOutcome::Absent),

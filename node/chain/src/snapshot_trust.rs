@@ -1,14 +1,17 @@
 //! Decides whether a member of a private mesh may install a snapshot.
 //!
-//! A node executes each block, so validators cannot change the members through one. A snapshot rests on their
-//! certificate alone. If it changes the membership, a known operator must therefore have the same block.
-//! Otherwise the node uses block sync, or asks its owner if the blocks are pruned.
+//! A node executes each block, so validators cannot change the members through one. A snapshot
+//! rests on their certificate alone. If it changes the membership, a known operator must therefore
+//! have the same block. Otherwise the node uses block sync, or asks its owner if the blocks are
+//! pruned.
 //!
-//! A node that is behind its invitation token trusts the token's operators instead of its ledger's. It needs no
-//! confirmation for a snapshot that has the token's admission digest, apart from its own admission.
+//! A node that is behind its invitation token trusts the token's operators instead of its ledger's.
+//! It needs no confirmation for a snapshot that has the token's admission digest, apart from its
+//! own admission.
 //!
-//! Removed validators keep the keys of their old epochs. During a replay, only known members may therefore supply the
-//! blocks, validator-set changes and snapshots that unknown validators have signed.
+//! Removed validators keep the keys of their old epochs. During a replay, only known members may
+//! therefore supply the blocks, validator-set changes and snapshots that unknown validators have
+//! signed.
 
 use futures::future::join_all;
 use mesh30k_chain_core::{admission_digest, undo_admission};
@@ -27,7 +30,8 @@ use crate::chain_gap::ask_blocks;
 use crate::handle::LedgerHandle;
 use crate::wire::SyncAnswer;
 
-/// A snapshot that this node has refused. It has no effect once the node has a later block than `own_height`.
+/// A snapshot that this node has refused. It has no effect once the node has a later block than
+/// `own_height`.
 #[derive(Clone, Debug)]
 pub(crate) struct RefusedSnapshot {
     pub(crate) own_height: Height,
@@ -46,7 +50,11 @@ pub struct KnownMember {
 impl KnownMember {
     /// Describes the member `name`, which runs on the machine `peer`.
     pub fn new(name: MemberName, peer: PeerId, is_operator: bool) -> Self {
-        Self { name, peer_id: peer.to_bytes(), is_operator }
+        Self {
+            name,
+            peer_id: peer.to_bytes(),
+            is_operator,
+        }
     }
 
     pub(crate) fn peer(&self) -> Option<PeerId> {
@@ -66,34 +74,53 @@ pub struct TokenTrust {
 }
 
 impl TokenTrust {
-    /// Returns the contacts and the other members of an `older` ledger, whose operators may have been removed since.
+    /// Returns the contacts and the other members of an `older` ledger, whose operators may have
+    /// been removed since.
     fn merged_with(self, mut older: Vec<KnownMember>) -> Vec<KnownMember> {
-        older.retain(|member| self.contacts.iter().all(|contact| contact.name != member.name));
-        let demoted = older.into_iter().map(|member| KnownMember { is_operator: false, ..member });
+        older.retain(|member| {
+            self.contacts
+                .iter()
+                .all(|contact| contact.name != member.name)
+        });
+        let demoted = older.into_iter().map(|member| KnownMember {
+            is_operator: false,
+            ..member
+        });
         self.contacts.into_iter().chain(demoted).collect()
     }
 }
 
-/// Returns the token if it is newer than this node's ledger. An abandoned ledger may have been newer still.
+/// Returns the token if it is newer than this node's ledger. An abandoned ledger may have been
+/// newer still.
 fn newer_token(ledger: &LedgerHandle) -> Option<TokenTrust> {
     let record = ledger.trust().branch().record();
     let own_height = ledger.reader().tip().height;
-    record.token.filter(|token| own_height < token.height && record.former_members.is_empty())
+    record
+        .token
+        .filter(|token| own_height < token.height && record.former_members.is_empty())
 }
 
 fn is_operator_among(members: &[KnownMember], peer: PeerId) -> bool {
-    members.iter().any(|member| member.is_operator && member.peer() == Some(peer))
+    members
+        .iter()
+        .any(|member| member.is_operator && member.peer() == Some(peer))
 }
 
-/// Returns the keys of the operators on this node's ledger that are no operators among the [`known_members`].
+/// Returns the keys of the operators on this node's ledger that are no operators among the
+/// [`known_members`].
 pub(crate) fn unconfirmed_operators(ledger: &LedgerHandle) -> Result<Vec<PublicKey>, StateError> {
     let operators = ledger.reader().read(query::operators)?.keys;
     let known = known_members(ledger)?;
     let mut unconfirmed = Vec::new();
-    for member in
-        ledger.reader().read(query::members)?.into_iter().filter(|member| operators.contains(&member.account_key))
+    for member in ledger
+        .reader()
+        .read(query::members)?
+        .into_iter()
+        .filter(|member| operators.contains(&member.account_key))
     {
-        let node = ledger.reader().read(|state| query::node(state, member.node))?;
+        let node = ledger
+            .reader()
+            .read(|state| query::node(state, member.node))?;
         let peer = node.and_then(|node| roster::peer_of(&node.transport_key));
         if peer.is_none_or(|peer| !is_operator_among(&known, peer)) {
             unconfirmed.push(member.account_key);
@@ -102,19 +129,26 @@ pub(crate) fn unconfirmed_operators(ledger: &LedgerHandle) -> Result<Vec<PublicK
     Ok(unconfirmed)
 }
 
-/// Returns the members on this node's ledger. After a lost fork, the abandoned ledger counts until the new one is
-/// current. Otherwise validators could make a node forget its operators through a fork.
+/// Returns the members on this node's ledger. After a lost fork, the abandoned ledger counts until
+/// the new one is current. Otherwise validators could make a node forget its operators through a
+/// fork.
 pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, StateError> {
     if let Some(token) = newer_token(ledger) {
         return Ok(token.merged_with(ledger.reader().read(members_in)?));
     }
     let former = ledger.trust().branch().record().former_members;
-    if former.is_empty() { ledger.reader().read(members_in) } else { Ok(former) }
+    if former.is_empty() {
+        ledger.reader().read(members_in)
+    } else {
+        Ok(former)
+    }
 }
 
-/// Returns the only peers from which this node may take its next blocks, or `None` if any peer will do.
+/// Returns the only peers from which this node may take its next blocks, or `None` if any peer will
+/// do.
 ///
-/// A node that is behind its token or its abandoned ledger replays epochs whose validators may have been removed.
+/// A node that is behind its token or its abandoned ledger replays epochs whose validators may have
+/// been removed.
 pub(crate) fn block_sources(ledger: &LedgerHandle) -> Result<Option<Vec<PeerId>>, StateError> {
     let members = later_members(ledger);
     if members.is_empty() {
@@ -122,7 +156,9 @@ pub(crate) fn block_sources(ledger: &LedgerHandle) -> Result<Option<Vec<PeerId>>
     }
     let validators = ledger.reader().read(|state| query::validator_set(state))?;
     let roster = ledger.reader().roster();
-    Ok(sources_among(&members, &validators, |node| roster.peer_of(node)))
+    Ok(sources_among(&members, &validators, |node| {
+        roster.peer_of(node)
+    }))
 }
 
 /// Returns whether this node may take from `peer` what each of these validator `sets` has signed.
@@ -132,10 +168,13 @@ pub(crate) fn may_relay<'a>(
     sets: impl IntoIterator<Item = &'a ValidatorSet>,
 ) -> bool {
     let roster = ledger.reader().roster();
-    is_source_for(&later_members(ledger), peer, sets, |node| roster.peer_of(node))
+    is_source_for(&later_members(ledger), peer, sets, |node| {
+        roster.peer_of(node)
+    })
 }
 
-/// Returns the members that a newer token or an abandoned ledger names. It is empty unless this node is replaying.
+/// Returns the members that a newer token or an abandoned ledger names. It is empty unless this
+/// node is replaying.
 fn later_members(ledger: &LedgerHandle) -> Vec<KnownMember> {
     if !ledger.reader().genesis().kind().is_membership_closed() {
         return Vec::new();
@@ -152,18 +191,24 @@ fn is_source_for<'a>(
     sets: impl IntoIterator<Item = &'a ValidatorSet>,
     peer_of: impl Fn(NodeId) -> Option<PeerId>,
 ) -> bool {
-    let mut restrictions = sets.into_iter().filter_map(|set| sources_among(members, set, &peer_of));
+    let mut restrictions = sets
+        .into_iter()
+        .filter_map(|set| sources_among(members, set, &peer_of));
     members.is_empty() || restrictions.all(|sources| sources.contains(&peer))
 }
 
-/// Returns the peers of `members` if the `validators` that are not among them could certify a block by themselves.
+/// Returns the peers of `members` if the `validators` that are not among them could certify a block
+/// by themselves.
 fn sources_among(
     members: &[KnownMember],
     validators: &ValidatorSet,
     peer_of: impl Fn(NodeId) -> Option<PeerId>,
 ) -> Option<Vec<PeerId>> {
     let peers: Vec<PeerId> = members.iter().filter_map(KnownMember::peer).collect();
-    let unknown = validators.0.iter().filter(|seat| peer_of(seat.node).is_none_or(|peer| !peers.contains(&peer)));
+    let unknown = validators
+        .0
+        .iter()
+        .filter(|seat| peer_of(seat.node).is_none_or(|peer| !peers.contains(&peer)));
     let can_forge = unknown.count() >= validators.quorum();
     can_forge.then_some(peers)
 }
@@ -172,33 +217,56 @@ fn members_in(state: &dyn StateRead) -> Result<Vec<KnownMember>, StateError> {
     let operators = query::operators(state)?;
     let mut members = Vec::new();
     for member in query::members(state)? {
-        let Some(node) = query::node(state, member.node)? else { continue };
+        let Some(node) = query::node(state, member.node)? else {
+            continue;
+        };
         let is_operator = operators.keys.contains(&member.account_key);
-        let Some(peer) = roster::peer_of(&node.transport_key) else { continue };
+        let Some(peer) = roster::peer_of(&node.transport_key) else {
+            continue;
+        };
         members.push(KnownMember::new(member.name, peer, is_operator));
     }
     Ok(members)
 }
 
-/// Returns the connected peers that can confirm a snapshot, or `None` if no snapshot needs a confirmation.
+/// Returns the connected peers that can confirm a snapshot, or `None` if no snapshot needs a
+/// confirmation.
 fn trusted_peers(ledger: &LedgerHandle, members: &[KnownMember]) -> Option<Vec<PeerId>> {
-    // A founder that was restored from its first backup knows nobody to ask. A public network has no members.
-    if members.iter().all(|member| member.peer() == Some(ledger.control().local_peer_id())) {
+    // A founder that was restored from its first backup knows nobody to ask. A public network has
+    // no members.
+    if members
+        .iter()
+        .all(|member| member.peer() == Some(ledger.control().local_peer_id()))
+    {
         return None;
     }
     let own_height = ledger.reader().tip().height;
-    let accepted = ledger.trust().branch().record().accepted.filter(|(_, at)| own_height <= *at).map(|(name, _)| name);
+    let accepted = ledger
+        .trust()
+        .branch()
+        .record()
+        .accepted
+        .filter(|(_, at)| own_height <= *at)
+        .map(|(name, _)| name);
     let mut trusted = Vec::new();
     for member in members {
         if member.is_operator || accepted.as_ref() == Some(&member.name) {
-            trusted.extend(member.peer().filter(|peer| ledger.control().is_connected(peer)));
+            trusted.extend(
+                member
+                    .peer()
+                    .filter(|peer| ledger.control().is_connected(peer)),
+            );
         }
     }
     Some(trusted)
 }
 
-/// Returns whether this node trusts the chunk list that `sources` offer. No certificate covers that list.
-pub(crate) fn trusts_chunk_list(ledger: &LedgerHandle, sources: &[PeerId]) -> Result<bool, StateError> {
+/// Returns whether this node trusts the chunk list that `sources` offer. No certificate covers that
+/// list.
+pub(crate) fn trusts_chunk_list(
+    ledger: &LedgerHandle,
+    sources: &[PeerId],
+) -> Result<bool, StateError> {
     let trusted = trusted_peers(ledger, &known_members(ledger)?);
     Ok(trusted.is_none_or(|trusted| trusted.iter().any(|peer| sources.contains(peer))))
 }
@@ -212,21 +280,35 @@ pub(crate) async fn allows(
 ) -> Result<bool, StateError> {
     let members = known_members(ledger)?;
     let own_height = ledger.reader().tip().height;
-    let Some(trusted) = trusted_peers(ledger, &members) else { return Ok(true) };
+    let Some(trusted) = trusted_peers(ledger, &members) else {
+        return Ok(true);
+    };
     if trusted.iter().any(|peer| sources.contains(peer))
         || tokio::task::block_in_place(|| keeps_members(ledger, pairs))?
     {
         return Ok(true);
     }
     let result = BlockResult::of(&manifest.certificate);
-    if join_all(trusted.into_iter().map(|peer| has_block(ledger, peer, result))).await.contains(&true) {
+    if join_all(
+        trusted
+            .into_iter()
+            .map(|peer| has_block(ledger, peer, result)),
+    )
+    .await
+    .contains(&true)
+    {
         return Ok(true);
     }
-    let source = members.into_iter().find(|it| it.peer().is_some_and(|peer| sources.contains(&peer)));
+    let source = members
+        .into_iter()
+        .find(|it| it.peer().is_some_and(|peer| sources.contains(&peer)));
     ledger
         .trust()
         .branch()
-        .set_refused_snapshot(RefusedSnapshot { own_height, source: source.map(|member| member.name) });
+        .set_refused_snapshot(RefusedSnapshot {
+            own_height,
+            source: source.map(|member| member.name),
+        });
     Ok(false)
 }
 
@@ -236,14 +318,22 @@ fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateErr
         return Ok(false);
     }
     let mut offered = MemoryState::new();
-    offered.apply(pairs.iter().cloned().map(|(key, value)| (key, Some(value))).collect());
+    offered.apply(
+        pairs
+            .iter()
+            .cloned()
+            .map(|(key, value)| (key, Some(value)))
+            .collect(),
+    );
     if let Some(token) = newer_token(ledger) {
         // A returning member is part of the token's digest, and a new member is not.
         if admission_digest(&offered)? == token.admission_digest {
             return Ok(true);
         }
         let own_peer = ledger.control().local_peer_id();
-        undo_admission(&mut offered, ledger.wallet().account(), |key| roster::peer_of(key) == Some(own_peer))?;
+        undo_admission(&mut offered, ledger.wallet().account(), |key| {
+            roster::peer_of(key) == Some(own_peer)
+        })?;
         return Ok(admission_digest(&offered)? == token.admission_digest);
     }
     Ok(query::membership_digest(&offered)? == ledger.reader().read(query::membership_digest)?)
@@ -251,14 +341,19 @@ fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateErr
 
 async fn has_block(ledger: &LedgerHandle, peer: PeerId, result: BlockResult) -> bool {
     let parent = Height(result.height.0.saturating_sub(1));
-    let Some(SyncAnswer::Blocks(blocks)) = ask_blocks(ledger.control(), peer, parent, 1).await else { return false };
-    blocks.first().is_some_and(|(_, certificate)| BlockResult::of(certificate) == result)
+    let Some(SyncAnswer::Blocks(blocks)) = ask_blocks(ledger.control(), peer, parent, 1).await
+    else {
+        return false;
+    };
+    blocks
+        .first()
+        .is_some_and(|(_, certificate)| BlockResult::of(certificate) == result)
 }
 
 /// Returns whether this node may rely on the word of `peer` as an operator.
 ///
-/// A ledger that is being replayed lists operators that were removed later. A newer token therefore overrides it,
-/// and after a lost fork the abandoned ledger must agree with it.
+/// A ledger that is being replayed lists operators that were removed later. A newer token therefore
+/// overrides it, and after a lost fork the abandoned ledger must agree with it.
 pub fn is_known_operator(ledger: &LedgerHandle, peer: PeerId) -> Result<bool, StateError> {
     if let Some(token) = newer_token(ledger) {
         return Ok(is_operator_among(&token.contacts, peer));
@@ -289,7 +384,9 @@ mod tests {
                 account: AccountId([*n; 20]),
             };
             let validators = ValidatorSet(seats.iter().map(seat).collect());
-            sources_among(&known, &validators, |node| member("any", u8::try_from(node.0).unwrap(), false).peer())
+            sources_among(&known, &validators, |node| {
+                member("any", u8::try_from(node.0).unwrap(), false).peer()
+            })
         };
         let only_known = Some(vec![known[0].peer().unwrap(), known[1].peer().unwrap()]);
         assert_eq!(sources(&[1]), only_known);
@@ -302,7 +399,11 @@ mod tests {
     fn removed_validator_cannot_supply_the_changes_after_its_epoch() {
         let peer_of = |node: NodeId| member("any", u8::try_from(node.0).unwrap(), false).peer();
         let only = |n: u8| {
-            let seat = Validator { node: NodeId(n.into()), key: PublicKey([n; 32]), account: AccountId([n; 20]) };
+            let seat = Validator {
+                node: NodeId(n.into()),
+                key: PublicKey([n; 32]),
+                account: AccountId([n; 20]),
+            };
             ValidatorSet(vec![seat])
         };
         let known = [member("ben", 2, true)];
@@ -317,8 +418,11 @@ mod tests {
 
     #[test]
     fn token_overrides_the_operators_and_names_of_an_older_ledger() {
-        let token =
-            TokenTrust { height: Height(9), admission_digest: Hash::ZERO, contacts: vec![member("ben", 3, true)] };
+        let token = TokenTrust {
+            height: Height(9),
+            admission_digest: Hash::ZERO,
+            contacts: vec![member("ben", 3, true)],
+        };
         let known = token.merged_with(vec![member("ana", 1, true), member("ben", 2, false)]);
         assert_eq!(known, [member("ben", 3, true), member("ana", 1, false)]);
     }

@@ -1,4 +1,5 @@
-//! Ledger startup: opens the store or writes the genesis, then starts the validator or observer loop.
+//! Ledger startup: opens the store or writes the genesis, then starts the validator or observer
+//! loop.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -46,21 +47,22 @@ pub enum LedgerStartError {
     Genesis(#[from] GenesisError),
     /// The data directory belongs to another chain.
     #[error(
-        "this data directory belongs to the chain with genesis {found}, but the network's genesis is {expected}; \
-         use another data directory"
+        "this data directory belongs to the chain with genesis {found}, but the network's genesis \
+         is {expected}; use another data directory"
     )]
     OtherChain { found: Hash, expected: Hash },
     /// The stored chain contradicts the trusted checkpoint that the operators signed.
     #[error(
-        "the chain in this data directory contradicts the network file's trusted checkpoint ({0}); join again \
-         with a new data directory"
+        "the chain in this data directory contradicts the network file's trusted checkpoint ({0}); \
+         join again with a new data directory"
     )]
     CheckpointMismatch(#[from] CheckpointError),
     /// The data directory of a registered node was wiped or replaced.
     #[error(
-        "this data directory is new, but node {node} is registered with a different one (store {registered}): \
-         a node that lost its disk has no record of what it signed and must not rejoin under its old id; \
-         restore the old directory or a backup, or move its keys aside and join as a new node"
+        "this data directory is new, but node {node} is registered with a different one (store \
+         {registered}): a node that lost its disk has no record of what it signed and must not \
+         rejoin under its old id; restore the old directory or a backup, or move its keys aside \
+         and join as a new node"
     )]
     Wiped { node: NodeId, registered: Hash },
     #[error("database error")]
@@ -123,20 +125,35 @@ pub struct LedgerService {
     sponsor: SecretKey,
 }
 
-/// Opens the stored ledger, or writes the genesis state. No task runs until [`LedgerService::run`] is called.
+/// Opens the stored ledger, or writes the genesis state. No task runs until [`LedgerService::run`]
+/// is called.
 ///
 /// # Errors
 /// Returns a [`LedgerStartError`] if the store is unreadable or does not match this chain or node.
 pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> {
     let LedgerParts {
-        genesis, kv, settings, identity, store_id, dir, sign_log, control, roster, metrics, disk, ..
+        genesis,
+        kv,
+        settings,
+        identity,
+        store_id,
+        dir,
+        sign_log,
+        control,
+        roster,
+        metrics,
+        disk,
+        ..
     } = parts;
     let context = genesis.context();
     let store = open_store(kv, &settings);
     if query::is_initialized(&store)? {
         let found = query::context(&store)?.genesis;
         if found != context.genesis {
-            return Err(LedgerStartError::OtherChain { found, expected: context.genesis });
+            return Err(LedgerStartError::OtherChain {
+                found,
+                expected: context.genesis,
+            });
         }
         store.prepare()?;
     } else {
@@ -144,18 +161,34 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
     }
     refuse_wiped(&store, identity, store_id)?;
     let branch = BranchStore::open(&dir);
-    let checkpoint = parts.checkpoint.filter(|checkpoint| Some(checkpoint.block) != branch.record().undone_checkpoint);
+    let checkpoint = parts
+        .checkpoint
+        .filter(|checkpoint| Some(checkpoint.block) != branch.record().undone_checkpoint);
     if let Some(checkpoint) = &checkpoint {
         check_against_checkpoint(&store, checkpoint)?;
     }
     let tip = query::tip(&store)?;
     let validators = query::validator_set(&store)?;
     let key = identity.validator();
-    let validator = validators.0.iter().find(|one| one.key == key.public()).map(|one| one.node);
+    let validator = validators
+        .0
+        .iter()
+        .find(|one| one.key == key.public())
+        .map(|one| one.node);
     branch.adopt_applied(&store)?;
     let (submissions, requests) = SubmissionQueue::new();
-    let tip = FinalBlockTip { height: tip.height, time: tip.time, block: tip.block };
-    let reader = LedgerReader::new(genesis, store, roster.clone(), settings.supported_version(), tip);
+    let tip = FinalBlockTip {
+        height: tip.height,
+        time: tip.time,
+        block: tip.block,
+    };
+    let reader = LedgerReader::new(
+        genesis,
+        store,
+        roster.clone(),
+        settings.supported_version(),
+        tip,
+    );
     let trust = ChainTrust::new(reader.clone(), checkpoint, branch);
     let handle = LedgerHandle::new(HandleInputs {
         reader,
@@ -187,7 +220,14 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         feed,
         votes: None,
     };
-    Ok(LedgerService { handle, validator, sync, requests, epochs, sponsor: identity.account() })
+    Ok(LedgerService {
+        handle,
+        validator,
+        sync,
+        requests,
+        epochs,
+        sponsor: identity.account(),
+    })
 }
 
 fn open_store(kv: Arc<dyn KvStore>, settings: &LedgerSettings) -> LedgerStore {
@@ -203,19 +243,29 @@ pub fn account_of(identity: &NodeIdentity) -> mesh30k_ledger::types::AccountId {
     mesh30k_ledger::key_policy::KeyPolicy::single(identity.account().public()).account()
 }
 
-fn refuse_wiped(store: &LedgerStore, identity: &NodeIdentity, store_id: Hash) -> Result<(), LedgerStartError> {
-    let Some(node) = query::node_of_account(store, &account_of(identity))? else { return Ok(()) };
+fn refuse_wiped(
+    store: &LedgerStore,
+    identity: &NodeIdentity,
+    store_id: Hash,
+) -> Result<(), LedgerStartError> {
+    let Some(node) = query::node_of_account(store, &account_of(identity))? else {
+        return Ok(());
+    };
     match query::node(store, node)? {
-        Some(record) if record.store_id != store_id => {
-            Err(LedgerStartError::Wiped { node, registered: record.store_id })
-        }
+        Some(record) if record.store_id != store_id => Err(LedgerStartError::Wiped {
+            node,
+            registered: record.store_id,
+        }),
         _ => Ok(()),
     }
 }
 
-/// Checks the stored chain against the trusted checkpoint. Missing blocks are skipped, because a node that started from
-/// a snapshot lacks the earlier ones.
-fn check_against_checkpoint(store: &LedgerStore, checkpoint: &Checkpoint) -> Result<(), LedgerStartError> {
+/// Checks the stored chain against the trusted checkpoint. Missing blocks are skipped, because a
+/// node that started from a snapshot lacks the earlier ones.
+fn check_against_checkpoint(
+    store: &LedgerStore,
+    checkpoint: &Checkpoint,
+) -> Result<(), LedgerStartError> {
     for height in [checkpoint.height, query::tip(store)?.height] {
         if let Some(stored) = store.block(height)? {
             checkpoint.check_header(&stored.block.header)?;
@@ -227,8 +277,8 @@ fn check_against_checkpoint(store: &LedgerStore, checkpoint: &Checkpoint) -> Res
     Ok(())
 }
 
-/// Opens the sign log. An inner `Err` means that the log cannot be trusted, so the validator must follow the chain
-/// without voting.
+/// Opens the sign log. An inner `Err` means that the log cannot be trusted, so the validator must
+/// follow the chain without voting.
 ///
 /// # Errors
 /// The outer result fails on a storage error.
@@ -244,33 +294,65 @@ pub fn open_sign_log(
     match &opened {
         Ok(_) => store.mark_signed()?,
         Err(error) => {
-            tracing::error!(%error, path = %path.display(), "cannot use the sign log; this validator follows the chain without voting")
+            tracing::error!(%error, path = %path.display(), "cannot use the sign log; this \
+                validator follows the chain without voting")
         }
     }
     Ok(opened)
 }
 
 impl LedgerService {
-    /// Starts the background tasks, which run until the network shuts down. Returns the handler for gossiped blocks.
+    /// Starts the background tasks, which run until the network shuts down. Returns the handler for
+    /// gossiped blocks.
     ///
     /// # Errors
     /// Fails if the global Raft group or a lane cannot be started.
     pub async fn run(self, groups: Arc<ProcessGroups>) -> Result<Announcer, LedgerStartError> {
-        let Self { handle, sync, requests, epochs, sponsor: key, .. } = self;
+        let Self {
+            handle,
+            sync,
+            requests,
+            epochs,
+            sponsor: key,
+            ..
+        } = self;
         let control = epochs.control.clone();
-        let sink = AnnouncementSink { ledger: handle.clone(), feeder: epochs.feeder.clone() };
-        spawn_restarted("sync", (sync, control.accept(lanes::SYNC)?), |(sync, inbox)| Box::pin(sync.run(inbox)));
-        spawn_critical("submission-queue", submission_queue::run(requests, handle.clone()));
-        spawn_critical("evidence", submitter::run(handle.evidence().clone(), handle.role().clone()));
-        spawn_restarted("upgrades", handle.clone(), |ledger| Box::pin(upgrade::watch(ledger)));
+        let sink = AnnouncementSink {
+            ledger: handle.clone(),
+            feeder: epochs.feeder.clone(),
+        };
+        spawn_restarted(
+            "sync",
+            (sync, control.accept(lanes::SYNC)?),
+            |(sync, inbox)| Box::pin(sync.run(inbox)),
+        );
+        spawn_critical(
+            "submission-queue",
+            submission_queue::run(requests, handle.clone()),
+        );
+        spawn_critical(
+            "evidence",
+            submitter::run(handle.evidence().clone(), handle.role().clone()),
+        );
+        spawn_restarted("upgrades", handle.clone(), |ledger| {
+            Box::pin(upgrade::watch(ledger))
+        });
         if let Some(retention_ms) = handle.reader().store().retention_ms() {
-            spawn_restarted("pruning", handle.clone(), move |ledger| Box::pin(pruning::run(ledger, retention_ms)));
+            spawn_restarted("pruning", handle.clone(), move |ledger| {
+                Box::pin(pruning::run(ledger, retention_ms))
+            });
         }
         let (sponsoring, asked) = SponsorQueue::new();
         let sponsor = SponsorService::new(asked, handle.clone(), key);
         spawn_restarted("sponsor", sponsor, |sponsor| Box::pin(sponsor.run()));
-        spawn_critical("transactions", submission::receive(control.accept(lanes::TX)?, handle.clone(), sponsoring));
-        spawn_critical("forwarding", submission::forward(handle.clone(), epochs.peers.clone()));
+        spawn_critical(
+            "transactions",
+            submission::receive(control.accept(lanes::TX)?, handle.clone(), sponsoring),
+        );
+        spawn_critical(
+            "forwarding",
+            submission::forward(handle.clone(), epochs.peers.clone()),
+        );
         epochs.start(groups).await?;
         Ok(Announcer::new(handle.reader().clone(), sink))
     }

@@ -34,17 +34,26 @@ impl Stopped {
     pub(crate) fn open(config: &Config) -> Result<Self, StoppedError> {
         let genesis = config.genesis()?;
         let data = DataDir::open(&config.node.data_dir)?;
-        let kv: Arc<dyn KvStore> =
-            Arc::new(RocksStore::open_with(&data.db(), config.ledger.memory(), Arc::new(|why| end_process(why)))?);
+        let kv: Arc<dyn KvStore> = Arc::new(RocksStore::open_with(
+            &data.db(),
+            config.ledger.memory(),
+            Arc::new(|why| end_process(why)),
+        )?);
         let store = LedgerStore::new(Arc::clone(&kv));
-        Ok(Self { genesis, data, kv, store })
+        Ok(Self {
+            genesis,
+            data,
+            kv,
+            store,
+        })
     }
 
     /// Blocks until all writes are on disk.
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         let (synced, on_disk) = sync_channel(1);
         // The send cannot fail, because the receiver lives until this function returns.
-        self.kv.flush(Box::new(move |result| drop(synced.send(result))));
+        self.kv
+            .flush(Box::new(move |result| drop(synced.send(result))));
         on_disk.recv().unwrap_or(Err(StoreError::Closed))
     }
 }

@@ -1,4 +1,5 @@
-//! Transaction propagation: forwards local transactions to the validators and receives those of peers.
+//! Transaction propagation: forwards local transactions to the validators and receives those of
+//! peers.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,10 +33,12 @@ const BATCH_BYTES: usize = 512 * 1_024;
 const OUTBOX_MAX: usize = 20_000;
 /// Age at which a pending transaction is rebroadcast to all validators, in ms.
 pub(super) const OVERDUE_MS: u64 = 1_000;
-/// Minimum time between a hub's batches. It keeps the hub at half its rate limit at the leader under any load.
+/// Minimum time between a hub's batches. It keeps the hub at half its rate limit at the leader
+/// under any load.
 const HUB_BATCH_PAUSE: Duration = Duration::from_millis(4);
 
-/// Queue of local and relayed transactions that have not been forwarded yet. All of them are also in the mempool.
+/// Queue of local and relayed transactions that have not been forwarded yet. All of them are also
+/// in the mempool.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox(Mutex<VecDeque<SignedTransaction>>);
 
@@ -44,11 +47,15 @@ impl Outbox {
     pub(crate) fn put(&self, fresh: Vec<SignedTransaction>) {
         let mut waiting = self.0.lock();
         waiting.extend(fresh);
-        // Drop the oldest transactions on overflow. They are still in the mempool and are rebroadcast from there.
+        // Drop the oldest transactions on overflow. They are still in the mempool and are
+        // rebroadcast from there.
         let surplus = waiting.len().saturating_sub(OUTBOX_MAX);
         for signed in waiting.drain(..surplus) {
             let _span = debug_span!("transaction", id = %signed.id()).entered();
-            debug!(limit = OUTBOX_MAX, "transaction waits: the forwarding queue is full");
+            debug!(
+                limit = OUTBOX_MAX,
+                "transaction waits: the forwarding queue is full"
+            );
         }
     }
 
@@ -57,8 +64,8 @@ impl Outbox {
     }
 }
 
-/// Forwards new transactions, and sends overdue ones again until they are included. An ordinary node sends them to its
-/// hubs, and any other node to the validators.
+/// Forwards new transactions, and sends overdue ones again until they are included. An ordinary
+/// node sends them to its hubs, and any other node to the validators.
 pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers) {
     let mut resend = shared_tick::interval(RESEND_EVERY);
     let mut direct = DirectSubmission::default();
@@ -97,17 +104,21 @@ struct DirectSubmission {
 }
 
 impl DirectSubmission {
-    /// Sends each new transaction once to the last known leader. If `is_resend` is set, also rebroadcasts overdue
-    /// transactions to all validators.
+    /// Sends each new transaction once to the last known leader. If `is_resend` is set, also
+    /// rebroadcasts overdue transactions to all validators.
     fn send(&mut self, ledger: &LedgerHandle, peers: &Peers, is_resend: bool) {
         let now = clock::monotonic();
         let tip = ledger.reader().tip().height;
-        let leader = ledger.role().likely_leader().and_then(|leader| peers.peer_of(leader));
+        let leader = ledger
+            .role()
+            .likely_leader()
+            .and_then(|leader| peers.peer_of(leader));
         let all_validators = || peers.validators().map(|(_, peer)| peer).collect::<Vec<_>>();
         let mut fresh = ledger.transactions().outbox().take();
         if leader.is_some() && leader != self.last_leader {
             debug!(?leader, "forwarding transactions to a new leader");
-            // The new leader may lack transactions that were sent to the old leader, so send the whole mempool.
+            // The new leader may lack transactions that were sent to the old leader, so send the
+            // whole mempool.
             fresh = ledger.transactions().pool().iter().cloned().collect();
             self.last_leader = leader;
         }
@@ -119,7 +130,10 @@ impl DirectSubmission {
         send_as(TxMessage::Submit, ledger.control(), &to, fresh);
         if is_resend && self.rebroadcasts.is_due(now, tip) {
             let since = TimeMs(clock::wall_ms().saturating_sub(OVERDUE_MS));
-            let mut overdue = ledger.transactions().pool().overdue(since, BATCH_TRANSACTIONS_MAX);
+            let mut overdue = ledger
+                .transactions()
+                .pool()
+                .overdue(since, BATCH_TRANSACTIONS_MAX);
             // Only hubs are numerous enough to need these limits.
             if peers.own_role() == Some(Role::Hub) {
                 let pool = ledger.transactions().pool();
@@ -128,7 +142,12 @@ impl DirectSubmission {
                     self.rebroadcasts.on_sent(now, tip);
                 }
             }
-            send_as(TxMessage::Submit, ledger.control(), &all_validators(), overdue.into());
+            send_as(
+                TxMessage::Submit,
+                ledger.control(),
+                &all_validators(),
+                overdue.into(),
+            );
         }
     }
 }
@@ -140,7 +159,11 @@ pub(super) fn send_as(
     to: &[PeerId],
     mut waiting: VecDeque<SignedTransaction>,
 ) {
-    let others: Vec<PeerId> = to.iter().copied().filter(|peer| *peer != control.local_peer_id()).collect();
+    let others: Vec<PeerId> = to
+        .iter()
+        .copied()
+        .filter(|peer| *peer != control.local_peer_id())
+        .collect();
     while !others.is_empty() && !waiting.is_empty() {
         let body = Bytes::from(encode(&message(next_batch(&mut waiting))));
         for peer in &others {
@@ -181,7 +204,9 @@ const fn rule_of(message: &TxMessage) -> &'static Rule {
 pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: SponsorQueue) {
     while let Some(mut inbound) = inbox.recv().await {
         let _span = debug_span!("peer", peer = %inbound.peer).entered();
-        let Some(message) = decode::<TxMessage>(&mut inbound) else { continue };
+        let Some(message) = decode::<TxMessage>(&mut inbound) else {
+            continue;
+        };
         let pass = match inbound.admit(&rule_of(&message).quota) {
             Ok(pass) => pass,
             Err(over) => {
@@ -192,26 +217,38 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
                 continue;
             }
         };
-        // Only relayed transactions are forwarded, and only when they enter the mempool, so they cannot loop.
+        // Only relayed transactions are forwarded, and only when they enter the mempool, so they
+        // cannot loop.
         let may_relay = || {
             !ledger.reader().shared_roster().hubs().is_ordinary()
                 && ledger.reader().roster().node_of(&inbound.peer).is_some()
         };
         let sender = ledger.reader().roster().node_of(&inbound.peer);
-        let is_validator = sender.is_some_and(|node| ledger.reader().shared_roster().validators().contains(&node));
+        let is_validator =
+            sender.is_some_and(|node| ledger.reader().shared_roster().validators().contains(&node));
         let origin = match &message {
             TxMessage::Relay(_) if may_relay() => Origin::Relayed,
             _ if is_validator => Origin::Validator,
             _ => Origin::Peer,
         };
         match message {
-            TxMessage::Submit(batch) | TxMessage::Relay(batch) if batch.len() > BATCH_TRANSACTIONS_MAX => {
-                debug!(transactions = batch.len(), limit = BATCH_TRANSACTIONS_MAX, "transaction batch is too large");
+            TxMessage::Submit(batch) | TxMessage::Relay(batch)
+                if batch.len() > BATCH_TRANSACTIONS_MAX =>
+            {
+                debug!(
+                    transactions = batch.len(),
+                    limit = BATCH_TRANSACTIONS_MAX,
+                    "transaction batch is too large"
+                );
                 inbound.blame();
             }
             TxMessage::Submit(batch) | TxMessage::Relay(batch) => {
-                let answers = tokio::task::block_in_place(|| ledger.transactions().submit_all(batch, origin));
-                if answers.iter().any(|answer| matches!(answer, Err(SubmitError::Unverified))) {
+                let answers =
+                    tokio::task::block_in_place(|| ledger.transactions().submit_all(batch, origin));
+                if answers
+                    .iter()
+                    .any(|answer| matches!(answer, Err(SubmitError::Unverified)))
+                {
                     tracing::warn!(peer = %inbound.peer, "peer forwarded a transaction with an invalid signature");
                     inbound.blame();
                 }

@@ -1,5 +1,5 @@
-//! Ingress queue for client transactions. It combines concurrent submissions, so that their signatures are verified in
-//! batches.
+//! Ingress queue for client transactions. It combines concurrent submissions, so that their
+//! signatures are verified in batches.
 
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::TxId;
@@ -57,11 +57,18 @@ pub(crate) async fn run(mut requests: mpsc::Receiver<Request>, ledger: LedgerHan
         let submit = || {
             let senders: Vec<_> = batch.iter().map(|signed| signed.tx.account).collect();
             let answers = ledger.transactions().submit_all(batch, Origin::Here);
-            let accepted = senders.into_iter().zip(&answers).filter(|(_, answer)| answer.is_ok());
+            let accepted = senders
+                .into_iter()
+                .zip(&answers)
+                .filter(|(_, answer)| answer.is_ok());
             keep_history_of(&ledger, &accepted.map(|(sender, _)| sender).collect());
             answers
         };
-        let mut answers = if is_large { tokio::task::block_in_place(submit) } else { submit() };
+        let mut answers = if is_large {
+            tokio::task::block_in_place(submit)
+        } else {
+            submit()
+        };
         // Iterate in reverse, so that each request's results can be split off the end of `answers`.
         for (reply, at) in waiting.into_iter().rev() {
             // If the client has gone away, its transactions still stay in the mempool.

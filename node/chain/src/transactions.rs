@@ -28,7 +28,10 @@ use crate::submission_queue::SubmissionQueue;
 
 /// The status of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::large_enum_variant, reason = "a status is returned one at a time and never stored in bulk")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a status is returned one at a time and never stored in bulk"
+)]
 pub enum TxStatus {
     /// The transaction is not known to this node.
     Unknown,
@@ -40,7 +43,8 @@ pub enum TxStatus {
     Final(Height, Outcome),
 }
 
-/// Submits transactions and waits until they are final. It owns the mempool. Clones share the same state.
+/// Submits transactions and waits until they are final. It owns the mempool. Clones share the same
+/// state.
 #[derive(Clone)]
 pub struct Transactions(Arc<Inner>);
 
@@ -91,27 +95,47 @@ impl Transactions {
         if let Some((height, outcome)) = self.0.recent.get(id) {
             return Ok(TxStatus::Final(height, outcome));
         }
-        let failed = |error: mesh30k_consensus::storage::StoreError| StateError::Storage(error.to_string());
+        let failed =
+            |error: mesh30k_consensus::storage::StoreError| StateError::Storage(error.to_string());
         if let Some((height, index)) = self.0.reader.store().transaction(id).map_err(failed)?
-            && let Some((_, outcome)) = self.0.reader.store().executed(height, index).map_err(failed)?
+            && let Some((_, outcome)) = self
+                .0
+                .reader
+                .store()
+                .executed(height, index)
+                .map_err(failed)?
         {
             return Ok(TxStatus::Final(height, outcome));
         }
-        if let Some(height) = self.0.role.validator().and_then(|side| side.shared.core().ordered(id)) {
+        if let Some(height) = self
+            .0
+            .role
+            .validator()
+            .and_then(|side| side.shared.core().ordered(id))
+        {
             return Ok(TxStatus::Ordered(height));
         }
-        Ok(if self.pool().contains(id) { TxStatus::Accepted } else { TxStatus::Unknown })
+        Ok(if self.pool().contains(id) {
+            TxStatus::Accepted
+        } else {
+            TxStatus::Unknown
+        })
     }
 
     /// Returns whether a transaction is final.
     ///
-    /// A node that prunes or started from a snapshot lacks the earlier blocks. Such a node also returns `true` if the
-    /// nonce is consumed and the transaction may be in one of them, although another may have consumed the nonce.
+    /// A node that prunes or started from a snapshot lacks the earlier blocks. Such a node also
+    /// returns `true` if the nonce is consumed and the transaction may be in one of them, although
+    /// another may have consumed the nonce.
     pub fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError> {
         if matches!(self.status_of(&signed.id())?, TxStatus::Final(..)) {
             return Ok(true);
         }
-        let is_used = self.0.reader.read(|state| query::next_nonce(state, &signed.tx.account))? > signed.tx.nonce;
+        let is_used = self
+            .0
+            .reader
+            .read(|state| query::next_nonce(state, &signed.tx.account))?
+            > signed.tx.nonce;
         // No mempool admits the transaction before this time.
         let earliest = TimeMs(signed.tx.valid_until.0.saturating_sub(VALIDITY_MAX_MS));
         let may_lack = || self.0.reader.store().may_lack_blocks_since(earliest);
@@ -145,10 +169,13 @@ impl Transactions {
         &self.0.outbox
     }
 
-    /// Removes the transactions of a final block from the mempool, and wakes the calls that wait for them.
+    /// Removes the transactions of a final block from the mempool, and wakes the calls that wait
+    /// for them.
     pub(crate) fn on_final(&self, stored: &StoredBlock, ids: &[TxId]) {
         self.advance_pool(stored);
-        self.0.recent.keep(stored.block.header.height, ids, &stored.outcomes);
+        self.0
+            .recent
+            .keep(stored.block.header.height, ids, &stored.outcomes);
     }
 
     fn advance_pool(&self, stored: &StoredBlock) {

@@ -1,5 +1,5 @@
-//! Protocol upgrades on a node (ADR 0049): a validator signals that it is ready, and an outdated node asks its
-//! operator to update.
+//! Protocol upgrades on a node (ADR 0049): a validator signals that it is ready, and an outdated
+//! node asks its operator to update.
 
 use std::time::Duration;
 
@@ -22,19 +22,33 @@ const REMIND_EVERY: Duration = Duration::from_secs(60);
 fn due_signal(ledger: &LedgerHandle) -> Option<SignalVersion> {
     let version = ledger.reader().supported_version();
     if ledger.reader().genesis().kind().is_membership_closed() {
-        let me = ledger.reader().roster().node_of(&ledger.control().local_peer_id())?;
+        let me = ledger
+            .reader()
+            .roster()
+            .node_of(&ledger.control().local_peer_id())?;
         let record = ledger.reader().read(query::protocol).ok()?;
-        return (version >= record.version && version != record.supported_by(me)).then_some(SignalVersion { version });
+        return (version >= record.version && version != record.supported_by(me))
+            .then_some(SignalVersion { version });
     }
     let pending = ledger.reader().pending_upgrade()?;
-    let me = ledger.role().validator()?.shared.core().tracker.config().own?;
-    pending.awaits_signal(me, version).then_some(SignalVersion { version })
+    let me = ledger
+        .role()
+        .validator()?
+        .shared
+        .core()
+        .tracker
+        .config()
+        .own?;
+    pending
+        .awaits_signal(me, version)
+        .then_some(SignalVersion { version })
 }
 
-/// Watches for approved protocol upgrades. If this node does not support the new version, it logs a warning. Otherwise,
-/// if it is a validator, it submits a readiness signal.
+/// Watches for approved protocol upgrades. If this node does not support the new version, it logs a
+/// warning. Otherwise, if it is a validator, it submits a readiness signal.
 ///
-/// A member of a private mesh needs no pending upgrade: it signals whenever its newest version has changed.
+/// A member of a private mesh needs no pending upgrade: it signals whenever its newest version has
+/// changed.
 pub(crate) async fn watch(ledger: &LedgerHandle) {
     let mut warned = None;
     let mut tries = 0_u32;
@@ -51,7 +65,11 @@ pub(crate) async fn watch(ledger: &LedgerHandle) {
             tries = 0;
             continue;
         };
-        match ledger.wallet().execute(Operation::SignalVersion(signal), |_| ()).await {
+        match ledger
+            .wallet()
+            .execute(Operation::SignalVersion(signal), |_| ())
+            .await
+        {
             Ok(Executed { id, outcome, .. }) => {
                 tracing::info!(version = signal.version, %id, %outcome, "signalled the supported protocol version")
             }
@@ -64,14 +82,17 @@ pub(crate) async fn watch(ledger: &LedgerHandle) {
     }
 }
 
-/// Replaces the ledger loop on an outdated node. Periodically logs the error and removes expired transactions from the
-/// mempool.
+/// Replaces the ledger loop on an outdated node. Periodically logs the error and removes expired
+/// transactions from the mempool.
 pub(crate) async fn run_outdated(ledger: LedgerHandle, outdated: Outdated) {
     loop {
         tracing::error!("{outdated}");
         shared_tick::sleep(REMIND_EVERY).await;
-        // Expiry normally runs on each new block. An outdated node applies no blocks, so without this call it would
-        // rebroadcast pending transactions forever.
-        ledger.transactions().pool().expire(TimeMs(clock::wall_ms()));
+        // Expiry normally runs on each new block. An outdated node applies no blocks, so without
+        // this call it would rebroadcast pending transactions forever.
+        ledger
+            .transactions()
+            .pool()
+            .expire(TimeMs(clock::wall_ms()));
     }
 }

@@ -14,19 +14,33 @@ use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
 /// Timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Requests the validator-set changes after an epoch and round from `peer`, without verifying them. Returns `None` if
-/// the peer does not respond or has no proof.
-pub(crate) async fn ask(control: &Control, peer: PeerId, after: (Epoch, Round)) -> Option<ValidatorSetProof> {
-    let body = Bytes::from(encode(&SyncRequest::ValidatorSetProof { epoch: after.0, round: after.1 }));
-    let answer = control.request(peer, lanes::SYNC, body, TIMEOUT).await.ok()?;
+/// Requests the validator-set changes after an epoch and round from `peer`, without verifying them.
+/// Returns `None` if the peer does not respond or has no proof.
+pub(crate) async fn ask(
+    control: &Control,
+    peer: PeerId,
+    after: (Epoch, Round),
+) -> Option<ValidatorSetProof> {
+    let body = Bytes::from(encode(&SyncRequest::ValidatorSetProof {
+        epoch: after.0,
+        round: after.1,
+    }));
+    let answer = control
+        .request(peer, lanes::SYNC, body, TIMEOUT)
+        .await
+        .ok()?;
     proof_in(&answer, after)
 }
 
-/// Decodes an answer, without the changes up to `after`. Verification skips those, so a forged one could otherwise be
-/// stored in place of the real one.
+/// Decodes an answer, without the changes up to `after`. Verification skips those, so a forged one
+/// could otherwise be stored in place of the real one.
 fn proof_in(answer: &[u8], after: (Epoch, Round)) -> Option<ValidatorSetProof> {
-    let Ok(SyncAnswer::ValidatorSetProof(mut proof)) = decode(answer, ANSWER_BYTES_MAX) else { return None };
-    proof.validator_set_changes.retain(|change| change.leads_to() > after);
+    let Ok(SyncAnswer::ValidatorSetProof(mut proof)) = decode(answer, ANSWER_BYTES_MAX) else {
+        return None;
+    };
+    proof
+        .validator_set_changes
+        .retain(|change| change.leads_to() > after);
     Some(*proof)
 }
 
@@ -58,7 +72,10 @@ mod tests {
         };
         let certificate = Certificate {
             phase: Phase::First,
-            context: ChainContext { chain, genesis: Hash::ZERO },
+            context: ChainContext {
+                chain,
+                genesis: Hash::ZERO,
+            },
             epoch,
             round: header.round,
             height: header.height,
@@ -68,13 +85,20 @@ mod tests {
             lock: None,
             signatures: Vec::new(),
         };
-        ValidatorSetChange::Voted(VotedSetChange { header, certificate, validators: ValidatorSet::default() })
+        ValidatorSetChange::Voted(VotedSetChange {
+            header,
+            certificate,
+            validators: ValidatorSet::default(),
+        })
     }
 
     #[test]
     fn changes_that_verification_would_skip_are_dropped() {
         let validator_set_changes = vec![change(Epoch(0)), change(Epoch(1)), change(Epoch(2))];
-        let sent = ValidatorSetProof { validator_set_changes, certificate: None };
+        let sent = ValidatorSetProof {
+            validator_set_changes,
+            certificate: None,
+        };
         let answer = encode(&SyncAnswer::ValidatorSetProof(Box::new(sent)));
         let received = proof_in(&answer, (Epoch(2), Round(0))).unwrap();
         assert_eq!(received.validator_set_changes, [change(Epoch(2))]);

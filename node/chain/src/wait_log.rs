@@ -1,7 +1,8 @@
 //! The debug log of why transactions wait in the mempool.
 //!
-//! A transaction usually waits because something does not happen, so no other code could log it. This module looks at
-//! the overdue transactions, and logs one line whenever the reason for one of them changes.
+//! A transaction usually waits because something does not happen, so no other code could log it.
+//! This module looks at the overdue transactions, and logs one line whenever the reason for one of
+//! them changes.
 
 use std::collections::BTreeMap;
 
@@ -21,17 +22,30 @@ use crate::transactions::TxStatus;
 /// Why a transaction is not final, as far as this node can tell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Reason {
-    NonceGap { missing_nonce: u64 },
+    NonceGap {
+        missing_nonce: u64,
+    },
     Frozen,
     Halted,
     Outdated,
     ReadOnly,
     NoHub,
     NoLeader,
-    TooFewValidators { connected: usize, quorum: usize },
-    MissingVotes { height: u64, missing: Vec<u64>, quorum: usize },
-    NoBlock { min_interval_ms: u64 },
-    NotIncluded { leader: Option<u64> },
+    TooFewValidators {
+        connected: usize,
+        quorum: usize,
+    },
+    MissingVotes {
+        height: u64,
+        missing: Vec<u64>,
+        quorum: usize,
+    },
+    NoBlock {
+        min_interval_ms: u64,
+    },
+    NotIncluded {
+        leader: Option<u64>,
+    },
 }
 
 /// The last logged reason of each overdue transaction.
@@ -49,11 +63,17 @@ impl WaitLog {
     }
 
     fn log_changes(&mut self, ledger: &LedgerHandle, peers: &Peers) -> Result<(), StateError> {
-        let overdue = ledger.transactions().pool().pending_for(TimeMs(clock::wall_ms()), OVERDUE_MS);
+        let overdue = ledger
+            .transactions()
+            .pool()
+            .pending_for(TimeMs(clock::wall_ms()), OVERDUE_MS);
         if overdue.is_empty() && self.0.is_empty() {
             return Ok(());
         }
-        let is_frozen = ledger.reader().read(|state| query::freeze(state, &Scope::Global))?.is_some();
+        let is_frozen = ledger
+            .reader()
+            .read(|state| query::freeze(state, &Scope::Global))?
+            .is_some();
         let common = common_reason(ledger, peers)?;
         let mut before = std::mem::take(&mut self.0);
         for pending in overdue {
@@ -96,14 +116,19 @@ fn common_reason(ledger: &LedgerHandle, peers: &Peers) -> Result<Reason, StateEr
         return Ok(Reason::NoHub);
     }
     if reader.still_ms() < OVERDUE_MS {
-        return Ok(Reason::NotIncluded { leader: ledger.role().likely_leader().map(|NodeId(node)| node) });
+        return Ok(Reason::NotIncluded {
+            leader: ledger.role().likely_leader().map(|NodeId(node)| node),
+        });
     }
     // The chain does not advance. Only a validator can see why.
     if let Some(side) = ledger.role().validator() {
         let quorum = reader.read(query::validator_set)?.quorum();
         let control = ledger.control();
         let own = control.local_peer_id();
-        let connected = peers.validators().filter(|(_, peer)| *peer == own || control.is_connected(peer)).count();
+        let connected = peers
+            .validators()
+            .filter(|(_, peer)| *peer == own || control.is_connected(peer))
+            .count();
         if connected < quorum {
             return Ok(Reason::TooFewValidators { connected, quorum });
         }
@@ -112,37 +137,79 @@ fn common_reason(ledger: &LedgerHandle, peers: &Peers) -> Result<Reason, StateEr
         }
         if let Some((header, missing)) = side.awaited_votes() {
             let missing = missing.iter().map(|node| node.0).collect();
-            return Ok(Reason::MissingVotes { height: header.height.0, missing, quorum });
+            return Ok(Reason::MissingVotes {
+                height: header.height.0,
+                missing,
+                quorum,
+            });
         }
     }
-    let min_interval_ms = reader.read(|state| query::parameter(state, Parameter::MinBlockIntervalMs))?;
+    let min_interval_ms =
+        reader.read(|state| query::parameter(state, Parameter::MinBlockIntervalMs))?;
     Ok(Reason::NoBlock { min_interval_ms })
 }
 
 fn log_reason(pending: &PendingTransaction, reason: &Reason) {
-    let PendingTransaction { id, account, nonce, waited_ms, .. } = *pending;
+    let PendingTransaction {
+        id,
+        account,
+        nonce,
+        waited_ms,
+        ..
+    } = *pending;
     let _span = transaction_span(id).entered();
     match reason {
         Reason::NonceGap { missing_nonce } => {
             debug!(waited_ms, %account, nonce, missing_nonce, "transaction waits: an earlier nonce is missing");
         }
         Reason::Frozen => debug!(waited_ms, "transaction waits: a global freeze is in force"),
-        Reason::Halted => debug!(waited_ms, "transaction waits: the chain is halted on this node"),
-        Reason::Outdated => debug!(waited_ms, "transaction waits: this node does not support the protocol version"),
-        Reason::ReadOnly => debug!(waited_ms, "transaction waits: this node has too little disk space for blocks"),
+        Reason::Halted => debug!(
+            waited_ms,
+            "transaction waits: the chain is halted on this node"
+        ),
+        Reason::Outdated => debug!(
+            waited_ms,
+            "transaction waits: this node does not support the protocol version"
+        ),
+        Reason::ReadOnly => debug!(
+            waited_ms,
+            "transaction waits: this node has too little disk space for blocks"
+        ),
         Reason::NoHub => debug!(waited_ms, "transaction waits: no hub is connected"),
-        Reason::NoLeader => debug!(waited_ms, "transaction waits: the validators have no leader"),
+        Reason::NoLeader => debug!(
+            waited_ms,
+            "transaction waits: the validators have no leader"
+        ),
         Reason::TooFewValidators { connected, quorum } => {
-            debug!(waited_ms, connected, quorum, "transaction waits: too few validators are connected");
+            debug!(
+                waited_ms,
+                connected, quorum, "transaction waits: too few validators are connected"
+            );
         }
-        Reason::MissingVotes { height, missing, quorum } => {
-            debug!(waited_ms, height, ?missing, quorum, "transaction waits: a block lacks a quorum of votes");
+        Reason::MissingVotes {
+            height,
+            missing,
+            quorum,
+        } => {
+            debug!(
+                waited_ms,
+                height,
+                ?missing,
+                quorum,
+                "transaction waits: a block lacks a quorum of votes"
+            );
         }
         Reason::NoBlock { min_interval_ms } => {
-            debug!(waited_ms, min_interval_ms, "transaction waits: no new block has reached this node");
+            debug!(
+                waited_ms,
+                min_interval_ms, "transaction waits: no new block has reached this node"
+            );
         }
         Reason::NotIncluded { leader } => {
-            debug!(waited_ms, leader, "transaction waits: new blocks do not include it; see the leader's log");
+            debug!(
+                waited_ms,
+                leader, "transaction waits: new blocks do not include it; see the leader's log"
+            );
         }
     }
 }

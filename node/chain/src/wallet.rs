@@ -1,8 +1,9 @@
 //! The node's wallet: the only component that assigns nonces for the node's account.
 //!
-//! Each call reserves the lowest free nonce, signs, submits and waits, all in the caller's task. Calls do not wait for
-//! each other, so many share a block. The mempool forwards a submitted transaction until it is final or expires, also
-//! across leader changes and after its caller has gone.
+//! Each call reserves the lowest free nonce, signs, submits and waits, all in the caller's task.
+//! Calls do not wait for each other, so many share a block. The mempool forwards a submitted
+//! transaction until it is final or expires, also across leader changes and after its caller has
+//! gone.
 //!
 //! A call that is not final within [`CHECK_INTERVAL`] looks for the cause:
 //!
@@ -23,7 +24,9 @@ pub use reservation::NonceReservation;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_chain_core::{AccountView, Fate, InFlight, MempoolError, NonceAllocator, transaction_span};
+use mesh30k_chain_core::{
+    AccountView, Fate, InFlight, MempoolError, NonceAllocator, transaction_span,
+};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::{Operation, RotateKey, SeatValidators, SignalReady, Transfer};
@@ -42,14 +45,17 @@ use tokio::time::timeout;
 use crate::reader::LedgerReader;
 use crate::transactions::{SubmitError, Transactions, TxStatus};
 
-/// Validity period of the node's transactions, in ms. A transaction cannot execute in a block whose time is later.
+/// Validity period of the node's transactions, in ms. A transaction cannot execute in a block whose
+/// time is later.
 pub const VALIDITY_MS: u64 = 30_000;
-/// Maximum duration of [`NodeWallet::execute`]. It lets one transaction expire and gives a second its full validity.
+/// Maximum duration of [`NodeWallet::execute`]. It lets one transaction expire and gives a second
+/// its full validity.
 const WAIT_MAX: Duration = Duration::from_millis(2 * VALIDITY_MS + 15_000);
-/// Interval at which a waiting call checks why its transaction is not final. Finality wakes the call at once.
+/// Interval at which a waiting call checks why its transaction is not final. Finality wakes the
+/// call at once.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of calls with a transaction in flight: about half of an account's limit in the mempool. Further calls
-/// wait (backpressure).
+/// Maximum number of calls with a transaction in flight: about half of an account's limit in the
+/// mempool. Further calls wait (backpressure).
 const IN_FLIGHT_MAX: usize = 1_024;
 const FEE_LIMIT: Uftns = Uftns::ftns(1);
 
@@ -78,8 +84,14 @@ pub struct Executed {
 
 impl Executed {
     fn of(id: TxId, status: TxStatus) -> Option<Self> {
-        let TxStatus::Final(_, outcome) = status else { return None };
-        Some(Self { id, fee: outcome.fee(), outcome })
+        let TxStatus::Final(_, outcome) = status else {
+            return None;
+        };
+        Some(Self {
+            id,
+            fee: outcome.fee(),
+            outcome,
+        })
     }
 }
 
@@ -113,13 +125,22 @@ impl NodeWallet {
 
     /// Returns the rotation that publishes the validator key that this node holds.
     pub fn validator_key_rotation(&self) -> RotateKey {
-        RotateKey::for_validator_key(&self.0.reader.context(), &self.account(), &self.validator_secret())
+        RotateKey::for_validator_key(
+            &self.0.reader.context(),
+            &self.account(),
+            &self.validator_secret(),
+        )
     }
 
     /// Returns this node's answer to a readiness check, which names its last final block.
     pub fn readiness_signal(&self) -> SignalReady {
         let reader = &self.0.reader;
-        SignalReady::new(&reader.context(), &self.account(), reader.tip().time, &self.validator_secret())
+        SignalReady::new(
+            &reader.context(),
+            &self.account(),
+            reader.tip().time,
+            &self.validator_secret(),
+        )
     }
 
     pub(crate) fn set_validator_key(&self, key: SecretKey) {
@@ -137,7 +158,12 @@ impl NodeWallet {
     /// Approves `validators` as the next validators of a private mesh.
     pub fn approve_seating(&self, validators: &[NodeId]) -> Result<KeyedSignature, StateError> {
         let epoch = self.0.reader.read(query::epoch)?;
-        Ok(SeatValidators::approve(&self.0.reader.context(), epoch, validators, &self.0.key))
+        Ok(SeatValidators::approve(
+            &self.0.reader.context(),
+            epoch,
+            validators,
+            &self.0.key,
+        ))
     }
 
     /// Returns whether the account can currently pay the fee for `op`.
@@ -145,21 +171,26 @@ impl NodeWallet {
         let tx = self.transaction(0, op);
         let affordable = self.0.reader.read(|state| {
             let account = query::account(state, &tx.account)?.unwrap_or_default();
-            let funds = account.balance.0.saturating_add(query::grant(state, &tx.account)?.0);
+            let funds = account
+                .balance
+                .0
+                .saturating_add(query::grant(state, &tx.account)?.0);
             Ok::<_, StateError>(query::base_fee(state)?.fee(tx.weight()) <= Uftns(funds))
         });
         affordable.unwrap_or(false)
     }
 
-    /// Executes `op` at most once, and waits up to 75 s until it is final. Any number of calls may run at once.
+    /// Executes `op` at most once, and waits up to 75 s until it is final. Any number of calls may
+    /// run at once.
     ///
-    /// `on_signed` receives each transaction's id before the transaction is submitted, so that the caller can persist
-    /// it and call [`Self::executed`] after a crash. It is called again only when the earlier transaction can no longer
-    /// execute. If the future is dropped, the last transaction may still execute within [`VALIDITY_MS`].
+    /// `on_signed` receives each transaction's id before the transaction is submitted, so that the
+    /// caller can persist it and call [`Self::executed`] after a crash. It is called again only
+    /// when the earlier transaction can no longer execute. If the future is dropped, the last
+    /// transaction may still execute within [`VALIDITY_MS`].
     ///
     /// # Errors
-    /// After [`WalletError::Unresolved`], the operation may have executed or may still execute. After any other error,
-    /// it has not executed and never will.
+    /// After [`WalletError::Unresolved`], the operation may have executed or may still execute.
+    /// After any other error, it has not executed and never will.
     pub async fn execute(
         &self,
         op: Operation,
@@ -172,8 +203,8 @@ impl NodeWallet {
         self.execute_if(op, may_submit).await
     }
 
-    /// Like [`Self::execute`], but submits a transaction only if `may_submit` returns `true` for its id. A caller that
-    /// cannot persist the id can so withhold the transaction.
+    /// Like [`Self::execute`], but submits a transaction only if `may_submit` returns `true` for
+    /// its id. A caller that cannot persist the id can so withhold the transaction.
     ///
     /// # Errors
     /// As for [`Self::execute`], or [`WalletError::Withheld`].
@@ -183,12 +214,18 @@ impl NodeWallet {
         mut may_submit: impl FnMut(TxId) -> bool + Send,
     ) -> Result<Executed, WalletError> {
         let mut live = None;
-        let finished = timeout(WAIT_MAX, self.sign_until_final(&op, &mut may_submit, &mut live)).await;
+        let finished = timeout(
+            WAIT_MAX,
+            self.sign_until_final(&op, &mut may_submit, &mut live),
+        )
+        .await;
         match (finished, live) {
             (Ok(Ok(executed)), _) => Ok(executed),
             (_, Some(id)) => Err(WalletError::Unresolved { id }),
             (Ok(Err(error)), None) => Err(error),
-            (Err(_), None) => Err(WalletError::Busy { waited_s: WAIT_MAX.as_secs() }),
+            (Err(_), None) => Err(WalletError::Busy {
+                waited_s: WAIT_MAX.as_secs(),
+            }),
         }
     }
 
@@ -199,14 +236,18 @@ impl NodeWallet {
 
     /// Reserves a nonce and waits up to `wait` until it is the account's next one.
     ///
-    /// Use this for a sponsored transaction, which cannot queue behind others, and for an operation that is correct
-    /// only in the state in which it was built. Later transactions wait, so drop the reservation soon.
+    /// Use this for a sponsored transaction, which cannot queue behind others, and for an operation
+    /// that is correct only in the state in which it was built. Later transactions wait, so drop
+    /// the reservation soon.
     ///
     /// # Errors
     /// Fails if the earlier transactions are not final in time, or on a storage error.
     pub async fn reserve_turn(&self, wait: Duration) -> Result<NonceReservation, WalletError> {
-        let turn =
-            timeout(wait, self.await_turn()).await.map_err(|_| WalletError::Busy { waited_s: wait.as_secs() })?;
+        let turn = timeout(wait, self.await_turn())
+            .await
+            .map_err(|_| WalletError::Busy {
+                waited_s: wait.as_secs(),
+            })?;
         Ok(turn?)
     }
 
@@ -226,7 +267,8 @@ impl NodeWallet {
         }
     }
 
-    /// Signs and submits `op` until a transaction is final. `live` holds the transaction that may execute, if any.
+    /// Signs and submits `op` until a transaction is final. `live` holds the transaction that may
+    /// execute, if any.
     async fn sign_until_final(
         &self,
         op: &Operation,
@@ -240,7 +282,8 @@ impl NodeWallet {
             if !may_submit(signed.id()) {
                 return Err(WalletError::Withheld);
             }
-            // A transaction that the mempool refuses has not left this node, so it is safe to sign another.
+            // A transaction that the mempool refuses has not left this node, so it is safe to sign
+            // another.
             let pause = match self.0.transactions.submit(signed.clone()) {
                 Ok(id) => {
                     *live = Some(id);
@@ -248,7 +291,9 @@ impl NodeWallet {
                         return Ok(executed);
                     }
                     let _span = transaction_span(id).entered();
-                    tracing::debug!("transaction expired or lost its nonce; signing the operation again");
+                    tracing::debug!(
+                        "transaction expired or lost its nonce; signing the operation again"
+                    );
                     *live = None;
                     continue;
                 }
@@ -257,7 +302,9 @@ impl NodeWallet {
                     | SubmitError::Pool(MempoolError::NonceTaken { .. }),
                 ) => Duration::ZERO,
                 Err(SubmitError::Pool(
-                    MempoolError::Full | MempoolError::AccountFull { .. } | MempoolError::RateLimited,
+                    MempoolError::Full
+                    | MempoolError::AccountFull { .. }
+                    | MempoolError::RateLimited,
                 )) => CHECK_INTERVAL,
                 Err(error) => return Err(WalletError::of_refusal(self.account(), error)),
             };
@@ -267,18 +314,30 @@ impl NodeWallet {
     }
 
     /// Waits until a submitted transaction is final. Returns `None` once it can no longer execute.
-    async fn follow(&self, signed: &SignedTransaction, signed_at: Height) -> Result<Option<Executed>, WalletError> {
+    async fn follow(
+        &self,
+        signed: &SignedTransaction,
+        signed_at: Height,
+    ) -> Result<Option<Executed>, WalletError> {
         let id = signed.id();
-        let sent = InFlight { nonce: signed.tx.nonce, valid_until: signed.tx.valid_until, signed_at };
+        let sent = InFlight {
+            nonce: signed.tx.nonce,
+            valid_until: signed.tx.valid_until,
+            signed_at,
+        };
         loop {
-            if let Some(executed) = Executed::of(id, self.0.transactions.wait_final(&id, CHECK_INTERVAL).await?) {
+            if let Some(executed) = Executed::of(
+                id,
+                self.0.transactions.wait_final(&id, CHECK_INTERVAL).await?,
+            ) {
                 return Ok(Some(executed));
             }
             let Some(view) = self.view()? else { continue };
             match sent.fate(&view) {
                 Fate::Pending => {
                     if !self.0.transactions.pool().contains(&id) {
-                        // If this fails, another node may still hold the transaction, so keep waiting.
+                        // If this fails, another node may still hold the transaction, so keep
+                        // waiting.
                         let _ = self.0.transactions.submit(signed.clone());
                     }
                     self.fill_gaps(sent.nonce)?;
@@ -291,12 +350,19 @@ impl NodeWallet {
         }
     }
 
-    /// Uses up the abandoned nonces that block the nonce `blocked`. The ledger rejects a transfer of zero, but consumes
-    /// its nonce.
+    /// Uses up the abandoned nonces that block the nonce `blocked`. The ledger rejects a transfer
+    /// of zero, but consumes its nonce.
     fn fill_gaps(&self, blocked: u64) -> Result<(), StateError> {
         while let Some(gap) = self.reserve_gap(blocked)? {
-            let nothing = Transfer { to: self.account(), amount: Uftns(0), memo: "fills a nonce gap".to_owned() };
-            let submitted = self.0.transactions.submit(gap.sign(Operation::Transfer(nothing), None));
+            let nothing = Transfer {
+                to: self.account(),
+                amount: Uftns(0),
+                memo: "fills a nonce gap".to_owned(),
+            };
+            let submitted = self
+                .0
+                .transactions
+                .submit(gap.sign(Operation::Transfer(nothing), None));
             let Ok(id) = submitted else { break };
             tracing::info!(nonce = gap.nonce(), %id, "filled a nonce gap");
         }
@@ -305,7 +371,8 @@ impl NodeWallet {
 
     /// Reserves the lowest free nonce. Also returns the height of the last final block.
     fn reserve(&self) -> Result<(NonceReservation, Height), StateError> {
-        // Read the state under the lock. Otherwise a nonce could become final and be released in between.
+        // Read the state under the lock. Otherwise a nonce could become final and be released in
+        // between.
         let mut nonces = self.nonces();
         let (next_nonce, height, _) = self.final_state()?;
         let nonce = nonces.reserve(next_nonce, |nonce| self.is_pending(nonce));
@@ -315,34 +382,55 @@ impl NodeWallet {
 
     fn reserve_gap(&self, blocked: u64) -> Result<Option<NonceReservation>, StateError> {
         let mut nonces = self.nonces();
-        let gap = nonces.reserve_gap(self.final_state()?.0, blocked, |nonce| self.is_pending(nonce));
+        let gap = nonces.reserve_gap(self.final_state()?.0, blocked, |nonce| {
+            self.is_pending(nonce)
+        });
         drop(nonces);
         Ok(gap.map(|nonce| NonceReservation::new(self.clone(), nonce)))
     }
 
-    /// Returns `None` while the last block is stored but not yet published, because it may come from a snapshot.
+    /// Returns `None` while the last block is stored but not yet published, because it may come
+    /// from a snapshot.
     fn view(&self) -> Result<Option<AccountView>, StateError> {
         let (next_nonce, height, time) = self.final_state()?;
         let is_published = self.0.reader.tip().height >= height;
         let complete_above = self.0.reader.complete_above();
-        Ok(is_published.then_some(AccountView { next_nonce, time, complete_above }))
+        Ok(is_published.then_some(AccountView {
+            next_nonce,
+            time,
+            complete_above,
+        }))
     }
 
     /// Returns the account's next nonce, and the height and time of the last final block.
     fn final_state(&self) -> Result<(u64, Height, TimeMs), StateError> {
         self.0.reader.read(|state| {
             let tip = query::tip(state)?;
-            Ok((query::next_nonce(state, &self.account())?, tip.height, tip.time))
+            Ok((
+                query::next_nonce(state, &self.account())?,
+                tip.height,
+                tip.time,
+            ))
         })
     }
 
     fn is_pending(&self, nonce: u64) -> bool {
-        self.0.transactions.pool().holds_nonce(&self.account(), nonce)
+        self.0
+            .transactions
+            .pool()
+            .holds_nonce(&self.account(), nonce)
     }
 
     fn transaction(&self, nonce: u64, op: Operation) -> Transaction {
         let valid_until = TimeMs(clock::wall_ms().saturating_add(VALIDITY_MS));
-        Transaction::new(&self.0.reader.context(), self.account(), nonce, valid_until, FEE_LIMIT, op)
+        Transaction::new(
+            &self.0.reader.context(),
+            self.account(),
+            nonce,
+            valid_until,
+            FEE_LIMIT,
+            op,
+        )
     }
 
     fn nonces(&self) -> MutexGuard<'_, NonceAllocator> {

@@ -14,15 +14,17 @@ use super::sponsor::Solution;
 
 /// Maximum number of blocks per response.
 pub(crate) const BLOCKS_PER_ANSWER: u64 = 32;
-/// Maximum number of validator-set changes per response. This many fit in one response even if each has the maximum
-/// size.
+/// Maximum number of validator-set changes per response. This many fit in one response even if each
+/// has the maximum size.
 pub(crate) const SET_CHANGES_PER_RESPONSE: usize = 32;
-/// Maximum response size in bytes, equal to the sync lane's limit. It fits the largest block with its certificate.
+/// Maximum response size in bytes, equal to the sync lane's limit. It fits the largest block with
+/// its certificate.
 pub(crate) const ANSWER_BYTES_MAX: usize = lanes::SYNC.max_body_bytes();
-/// Maximum size in bytes of a block sent inline in its announcement. The announcement must fit in a gossip message.
+/// Maximum size in bytes of a block sent inline in its announcement. The announcement must fit in a
+/// gossip message.
 pub(crate) const ANNOUNCED_BLOCK_BYTES_MAX: usize = 48 * 1_024;
-/// Maximum number of transactions in a block sent inline in its announcement. A block with more always exceeds the byte
-/// limit.
+/// Maximum number of transactions in a block sent inline in its announcement. A block with more
+/// always exceeds the byte limit.
 pub(crate) const ANNOUNCED_BLOCK_TRANSACTIONS_MAX: usize = 256;
 /// Maximum number of transactions per forwarded batch.
 pub(crate) const BATCH_TRANSACTIONS_MAX: usize = 256;
@@ -63,8 +65,8 @@ pub enum SyncRequest {
     ValidatorSetProof { epoch: Epoch, round: Round },
     /// Requests the manifest at this height, starting at byte `offset`.
     ManifestFrom { height: Height, offset: u32 },
-    /// Long-polls for the final blocks above this height. If none appears within a few seconds, the response is the
-    /// peer's tip.
+    /// Long-polls for the final blocks above this height. If none appears within a few seconds, the
+    /// response is the peer's tip.
     NextBlocks { after: Height },
     /// Asks which recoveries of a private mesh the peer follows.
     Branch,
@@ -89,12 +91,13 @@ pub enum SyncAnswer {
     Chunk(Vec<u8>),
     /// The requested data is not available.
     Nothing,
-    /// One page of validator-set changes. The last page includes a certificate signed by the current set.
+    /// One page of validator-set changes. The last page includes a certificate signed by the
+    /// current set.
     ValidatorSetProof(Box<ValidatorSetProof>),
     /// A part of the manifest at this height. More parts follow.
     ManifestPart { height: Height, bytes: Vec<u8> },
-    /// The responding node has pruned the first requested block, or skipped it with a snapshot. The requester must ask
-    /// a validator or an archive node, or sync from a snapshot.
+    /// The responding node has pruned the first requested block, or skipped it with a snapshot. The
+    /// requester must ask a validator or an archive node, or sync from a snapshot.
     Pruned,
     /// The branch that the responding node follows.
     Branch(BranchStatus),
@@ -109,7 +112,8 @@ pub enum ValidatorNotice {
     Vote(Box<SignedVote>),
     /// The sender's complaint about another validator.
     Complaint(Box<SignedComplaint>),
-    /// The header of a block that the sender has executed, although another validator has voted for a different one.
+    /// The header of a block that the sender has executed, although another validator has voted for
+    /// a different one.
     DisputedHeader(Box<SignedHeader>),
     /// The sender's state in the agreement that precedes its vote.
     Stance(Box<Stance>),
@@ -120,9 +124,11 @@ pub enum ValidatorNotice {
 pub enum TxMessage {
     /// Transactions for a validator's mempool.
     Submit(Vec<SignedTransaction>),
-    /// A request to sponsor the registration of a node that has no funds. The response is a [`SponsorAnswer`].
+    /// A request to sponsor the registration of a node that has no funds. The response is a
+    /// [`SponsorAnswer`].
     Sponsor(SponsorRequest),
-    /// An ordinary node's transactions. The receiver verifies them and forwards the new ones to the leader.
+    /// An ordinary node's transactions. The receiver verifies them and forwards the new ones to the
+    /// leader.
     Relay(Vec<SignedTransaction>),
 }
 
@@ -160,13 +166,21 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Returns a maximum-size block of payments with long memos, and a certificate by 300 validators.
+    /// Returns a maximum-size block of payments with long memos, and a certificate by 300
+    /// validators.
     pub(crate) fn largest() -> (Block, Certificate) {
         let key = SecretKey::from_seed([1; 32]);
         let genesis = Hash::ZERO;
-        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis };
+        let context = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis,
+        };
         let account = KeyPolicy::single(key.public()).account();
-        let op = Operation::Transfer(Transfer { to: account, amount: Uftns(1), memo: "m".repeat(8_000) });
+        let op = Operation::Transfer(Transfer {
+            to: account,
+            amount: Uftns(1),
+            memo: "m".repeat(8_000),
+        });
         let signed = Transaction::new(&context, account, 0, TimeMs(1), Uftns(1), op).sign(&[&key]);
         let header = Header {
             chain: context.chain,
@@ -195,7 +209,12 @@ pub(crate) mod tests {
             parent: Hash::ZERO,
             commitment: Hash::ZERO,
             lock: None,
-            signatures: (1..=300).map(|node| NodeSignature { node: NodeId(node), signature }).collect(),
+            signatures: (1..=300)
+                .map(|node| NodeSignature {
+                    node: NodeId(node),
+                    signature,
+                })
+                .collect(),
         };
         (block, certificate)
     }
@@ -205,6 +224,8 @@ pub(crate) mod tests {
         let (block, certificate) = largest();
         assert!((MAX_BLOCK_BYTES - 16_384..=MAX_BLOCK_BYTES).contains(&encode(&block).len()));
         let answer = encode(&SyncAnswer::Blocks(vec![(block, certificate)]));
-        assert!(matches!(decode(&answer, ANSWER_BYTES_MAX), Ok(SyncAnswer::Blocks(blocks)) if blocks.len() == 1));
+        assert!(
+            matches!(decode(&answer, ANSWER_BYTES_MAX), Ok(SyncAnswer::Blocks(blocks)) if blocks.len() == 1)
+        );
     }
 }

@@ -1,9 +1,10 @@
 //! Uploads and downloads of blobs: files and directories that are named by their BLAKE3 hash.
 //!
-//! All methods need the owner token. They stream in constant memory and have no timeout.
-//! An upload is skipped if the node already has the blob, and a download is verified against the hash.
+//! All methods need the owner token. They stream in constant memory and have no timeout. An upload
+//! is skipped if the node already has the blob, and a download is verified against the hash.
 //!
-//! The node keeps an upload for at least an hour, or until a task has used it. Pin a blob to keep it for longer.
+//! The node keeps an upload for at least an hour, or until a task has used it. Pin a blob to keep
+//! it for longer.
 
 mod directory;
 mod download;
@@ -15,7 +16,8 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use mesh30k_api::blobs::{
-    BATCH_BLOBS_MAX, BATCH_BODY_BYTES_MAX, BlobBatch, BlobFetch, BlobList, BlobPin, BlobRefs, BlobRow,
+    BATCH_BLOBS_MAX, BATCH_BODY_BYTES_MAX, BlobBatch, BlobFetch, BlobList, BlobPin, BlobRefs,
+    BlobRow,
 };
 use mesh30k_api::calls::Content;
 use mesh30k_ledger::types::{Hash, NodeId};
@@ -46,17 +48,30 @@ impl ApiClient {
     /// Fails if the node is unreachable or has no room.
     pub fn put_blob_bytes(&self, bytes: &[u8]) -> Result<BlobRef, ClientError> {
         let blob = BlobRef::of(bytes);
-        if self.missing_blobs(vec![blob])?.is_empty() { Ok(blob) } else { self.upload(bytes) }
+        if self.missing_blobs(vec![blob])?.is_empty() {
+            Ok(blob)
+        } else {
+            self.upload(bytes)
+        }
     }
 
-    /// Stores many blobs, with far fewer round trips than [`Self::put_blob_bytes`]. Returns their names in order.
+    /// Stores many blobs, with far fewer round trips than [`Self::put_blob_bytes`]. Returns their
+    /// names in order.
     ///
     /// # Errors
     /// Fails if the node is unreachable or has no room.
     pub fn put_blob_batch(&self, contents: &[Vec<u8>]) -> Result<Vec<BlobRef>, ClientError> {
         let blobs: Vec<BlobRef> = contents.iter().map(|bytes| BlobRef::of(bytes)).collect();
-        let sources: BTreeMap<BlobRef, &[u8]> = blobs.iter().copied().zip(contents.iter().map(Vec::as_slice)).collect();
-        self.put_missing(&sources, |_, bytes| Ok(bytes.to_vec()), |_, bytes| self.upload(bytes).map(drop))?;
+        let sources: BTreeMap<BlobRef, &[u8]> = blobs
+            .iter()
+            .copied()
+            .zip(contents.iter().map(Vec::as_slice))
+            .collect();
+        self.put_missing(
+            &sources,
+            |_, bytes| Ok(bytes.to_vec()),
+            |_, bytes| self.upload(bytes).map(drop),
+        )?;
         Ok(blobs)
     }
 
@@ -64,7 +79,10 @@ impl ApiClient {
     ///
     /// # Errors
     /// Same as [`Self::put_blob_file`].
-    pub fn put_blob_files(&self, tree: &LocalTree) -> Result<BTreeMap<String, TreeEntry>, ClientError> {
+    pub fn put_blob_files(
+        &self,
+        tree: &LocalTree,
+    ) -> Result<BTreeMap<String, TreeEntry>, ClientError> {
         self.put_timed_blob_files(tree).map(without_times)
     }
 
@@ -72,17 +90,24 @@ impl ApiClient {
     ///
     /// # Errors
     /// Same as [`Self::put_blob_file`].
-    pub fn put_timed_blob_files(&self, tree: &LocalTree) -> Result<BTreeMap<String, TimedEntry>, ClientError> {
+    pub fn put_timed_blob_files(
+        &self,
+        tree: &LocalTree,
+    ) -> Result<BTreeMap<String, TimedEntry>, ClientError> {
         let entries = hash_entries(tree)?;
-        let files = tree.values().zip(entries.values()).filter_map(|(local, (entry, _))| match local {
-            LocalEntry::File(path) => Some((entry.content()?, path.as_path())),
-            LocalEntry::Directory { .. } | LocalEntry::Link { .. } => None,
-        });
+        let files =
+            tree.values()
+                .zip(entries.values())
+                .filter_map(|(local, (entry, _))| match local {
+                    LocalEntry::File(path) => Some((entry.content()?, path.as_path())),
+                    LocalEntry::Directory { .. } | LocalEntry::Link { .. } => None,
+                });
         self.put_files(&files.collect())?;
         Ok(entries)
     }
 
-    /// Stores everything that `reader` returns. The hash is not known in advance, so the upload is never skipped.
+    /// Stores everything that `reader` returns. The hash is not known in advance, so the upload is
+    /// never skipped.
     ///
     /// # Errors
     /// Fails if the node is unreachable or has no room, or if the reader fails.
@@ -101,15 +126,18 @@ impl ApiClient {
             return self.put_blob_stream(&mut file);
         }
         let blob = hash_file(file).map_err(file_error(path))?;
-        self.put_files(&BTreeMap::from([(blob, path)])).map(|()| blob)
+        self.put_files(&BTreeMap::from([(blob, path)]))
+            .map(|()| blob)
     }
 
     /// Stores a directory with all its files, and returns the name of its listing.
     ///
-    /// Of the metadata, only the executable bit is stored. A symbolic link is stored as a copy of its target.
+    /// Of the metadata, only the executable bit is stored. A symbolic link is stored as a copy of
+    /// its target.
     ///
     /// # Errors
-    /// Also fails for a special file, a name that is not UTF-8, and a link that leads out of the directory or in a cycle.
+    /// Also fails for a special file, a name that is not UTF-8, and a link that leads out of the
+    /// directory or in a cycle.
     pub fn put_blob_directory(&self, path: &Path) -> Result<BlobRef, ClientError> {
         let directory = Directory::read(path, &Selection::default())?;
         let tree = Tree::new(self.put_blob_files(&directory.entries)?).map_err(file_error(path))?;
@@ -118,7 +146,9 @@ impl ApiClient {
 
     /// Sends a GET request and returns the response body as a stream, or `None` for status 204.
     pub fn get_stream(&self, path: &str) -> Result<Option<impl Read + Send + use<>>, ClientError> {
-        match self.send_get(path, |request| request.config().timeout_global(None).build().call())? {
+        match self.send_get(path, |request| {
+            request.config().timeout_global(None).build().call()
+        })? {
             Ok(answer) if answer.status().is_success() => {
                 if answer.status().as_u16() == 204 {
                     return Ok(None);
@@ -129,7 +159,8 @@ impl ApiClient {
         }
     }
 
-    /// Lists pinned blobs and hosted replicas. With `all`, also lists recently used blobs that are not pinned.
+    /// Lists pinned blobs and hosted replicas. With `all`, also lists recently used blobs that are
+    /// not pinned.
     pub fn blobs(&self, all: bool) -> Result<BlobList, ClientError> {
         self.get(&format!("/v1/blobs?all={all}"))
     }
@@ -152,23 +183,41 @@ impl ApiClient {
         }
     }
 
-    /// Makes the node fetch a file or directory that another node shares, unless it has it already. Waits for the result.
+    /// Makes the node fetch a file or directory that another node shares, unless it has it already.
+    /// Waits for the result.
     ///
     /// # Errors
     /// Fails if no node shares the blob, or if the download fails.
     pub fn fetch_blob(&self, hash: &str, from: Option<NodeId>) -> Result<BlobRow, ClientError> {
-        self.post_without_timeout(&format!("/v1/blobs/{hash}/fetch"), &BlobFetch { from, is_public_only: false })
+        self.post_without_timeout(
+            &format!("/v1/blobs/{hash}/fetch"),
+            &BlobFetch {
+                from,
+                is_public_only: false,
+            },
+        )
     }
 
     /// Like [`Self::fetch_blob`], but fetches only what is public.
     ///
     /// # Errors
     /// Also fails if the blob is shared only with certain nodes.
-    pub fn fetch_public_blob(&self, hash: &str, from: Option<NodeId>) -> Result<BlobRow, ClientError> {
-        self.post_without_timeout(&format!("/v1/blobs/{hash}/fetch"), &BlobFetch { from, is_public_only: true })
+    pub fn fetch_public_blob(
+        &self,
+        hash: &str,
+        from: Option<NodeId>,
+    ) -> Result<BlobRow, ClientError> {
+        self.post_without_timeout(
+            &format!("/v1/blobs/{hash}/fetch"),
+            &BlobFetch {
+                from,
+                is_public_only: true,
+            },
+        )
     }
 
-    /// Pins a blob, or replaces the settings of its pin. The node makes the replicas in the background.
+    /// Pins a blob, or replaces the settings of its pin. The node makes the replicas in the
+    /// background.
     ///
     /// # Errors
     /// Fails if the node does not have the blob, or a setting exceeds its limit.
@@ -193,15 +242,24 @@ impl ApiClient {
     }
 
     fn put_files(&self, files: &BTreeMap<BlobRef, &Path>) -> Result<(), ClientError> {
-        let mut result = self.put_missing(files, read_file, |blob, path| self.upload_file(blob, path));
+        let mut result =
+            self.put_missing(files, read_file, |blob, path| self.upload_file(blob, path));
         // The node knows only hashes, so its refusal cannot name a file.
         if let Err(ClientError::Refused(problem)) = &mut result
             && problem.status == StatusCode::CONFLICT.as_u16()
             && let Some((blob, path)) = files.iter().max_by_key(|(blob, _)| blob.size)
         {
-            let others = if files.len() > 1 { " and the smaller files" } else { "" };
-            problem.detail =
-                format!("cannot store {} ({} bytes){others}: {}", path.display(), blob.size, problem.detail);
+            let others = if files.len() > 1 {
+                " and the smaller files"
+            } else {
+                ""
+            };
+            problem.detail = format!(
+                "cannot store {} ({} bytes){others}: {}",
+                path.display(),
+                blob.size,
+                problem.detail
+            );
         }
         result
     }
@@ -215,8 +273,8 @@ impl ApiClient {
         check_unchanged(path, blob, stored)
     }
 
-    /// Sends, concurrently, each of `sources` that the node lacks: the small ones in batches with `read`, and the others
-    /// with `upload`.
+    /// Sends, concurrently, each of `sources` that the node lacks: the small ones in batches with
+    /// `read`, and the others with `upload`.
     fn put_missing<S: Sync + ?Sized>(
         &self,
         sources: &BTreeMap<BlobRef, &S>,
@@ -227,21 +285,42 @@ impl ApiClient {
             if let [(blob, source)] = request {
                 return upload(*blob, source);
             }
-            let contents = request.iter().map(|(blob, source)| read(*blob, source).map(Content::new));
-            let batch = BlobBatch { contents: contents.collect::<Result<_, _>>()? };
-            self.post_without_timeout::<_, BlobRefs>("/v1/blob-batches", &batch).map(drop)
+            let contents = request
+                .iter()
+                .map(|(blob, source)| read(*blob, source).map(Content::new));
+            let batch = BlobBatch {
+                contents: contents.collect::<Result<_, _>>()?,
+            };
+            self.post_without_timeout::<_, BlobRefs>("/v1/blob-batches", &batch)
+                .map(drop)
         };
         let blobs: Vec<BlobRef> = sources.keys().copied().collect();
-        let batches = blobs.chunks(BATCH_MAX).map(|batch| self.missing_blobs(batch.to_vec()));
+        let batches = blobs
+            .chunks(BATCH_MAX)
+            .map(|batch| self.missing_blobs(batch.to_vec()));
         let batches = batches.collect::<Result<Vec<_>, _>>()?;
         if batches.len() > 1 {
-            // The node has seen each batch alone. Room for a blob of their total size proves that they fit together.
-            let size = batches.iter().flatten().map(|blob| blob.size).fold(0, u64::saturating_add);
-            self.missing_blobs(vec![BlobRef { hash: Hash::ZERO, size }])?;
+            // The node has seen each batch alone. Room for a blob of their total size proves that
+            // they fit together.
+            let size = batches
+                .iter()
+                .flatten()
+                .map(|blob| blob.size)
+                .fold(0, u64::saturating_add);
+            self.missing_blobs(vec![BlobRef {
+                hash: Hash::ZERO,
+                size,
+            }])?;
         }
         for missing in batches {
-            let requests = into_requests(missing.into_iter().filter_map(|blob| Some((blob, *sources.get(&blob)?))));
-            let shares: Vec<_> = requests.chunks(requests.len().div_ceil(UPLOADS_MAX).max(1)).collect();
+            let requests = into_requests(
+                missing
+                    .into_iter()
+                    .filter_map(|blob| Some((blob, *sources.get(&blob)?))),
+            );
+            let shares: Vec<_> = requests
+                .chunks(requests.len().div_ceil(UPLOADS_MAX).max(1))
+                .collect();
             let results = in_parallel(&shares, |share| -> Result<(), ClientError> {
                 for request in share.iter() {
                     send(request)?;
@@ -258,12 +337,18 @@ impl ApiClient {
     /// # Errors
     /// Fails if the node is unreachable, or has no room for the missing ones.
     pub fn missing_blobs(&self, blobs: Vec<BlobRef>) -> Result<Vec<BlobRef>, ClientError> {
-        Ok(self.post_without_timeout::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs })?.blobs)
+        Ok(self
+            .post_without_timeout::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs })?
+            .blobs)
     }
 
     fn upload(&self, body: impl AsSendBody) -> Result<BlobRef, ClientError> {
         let request = self.post_once("/v1/blobs")?;
-        let request = request.content_type("application/octet-stream").config().timeout_global(None).build();
+        let request = request
+            .content_type("application/octet-stream")
+            .config()
+            .timeout_global(None)
+            .build();
         self.read("/v1/blobs", request.send(body))
     }
 
@@ -273,7 +358,16 @@ impl ApiClient {
         path: &str,
         body: &B,
     ) -> Result<T, ClientError> {
-        self.read(path, self.send_post(path, |request| request.config().timeout_global(None).build().send_json(body))?)
+        self.read(
+            path,
+            self.send_post(path, |request| {
+                request
+                    .config()
+                    .timeout_global(None)
+                    .build()
+                    .send_json(body)
+            })?,
+        )
     }
 }
 
@@ -284,10 +378,13 @@ impl ApiClient {
 pub fn blob_ref(path: &Path) -> Result<BlobRef, ClientError> {
     if path.is_dir() {
         let directory = Directory::read(path, &Selection::default())?;
-        let tree = Tree::new(without_times(hash_entries(&directory.entries)?)).map_err(file_error(path))?;
+        let tree = Tree::new(without_times(hash_entries(&directory.entries)?))
+            .map_err(file_error(path))?;
         return Ok(BlobRef::of(&tree.to_bytes()));
     }
-    File::open(path).and_then(hash_file).map_err(file_error(path))
+    File::open(path)
+        .and_then(hash_file)
+        .map_err(file_error(path))
 }
 
 /// Groups small blobs into batches. Each large blob gets a request of its own.
@@ -316,32 +413,51 @@ fn into_requests<S>(blobs: impl Iterator<Item = (BlobRef, S)>) -> Vec<Vec<(BlobR
 /// Reads a small file, which must still have the content `blob`.
 fn read_file(blob: BlobRef, path: &Path) -> Result<Vec<u8>, ClientError> {
     let mut bytes = Vec::with_capacity(blob.size as usize);
-    File::open(path).and_then(|file| file.take(blob.size).read_to_end(&mut bytes)).map_err(file_error(path))?;
+    File::open(path)
+        .and_then(|file| file.take(blob.size).read_to_end(&mut bytes))
+        .map_err(file_error(path))?;
     check_unchanged(path, blob, BlobRef::of(&bytes))?;
     Ok(bytes)
 }
 
 fn check_unchanged(path: &Path, hashed: BlobRef, sent: BlobRef) -> Result<(), ClientError> {
-    if sent == hashed { Ok(()) } else { Err(file_error(path)("the file changed during the upload; try again")) }
+    if sent == hashed {
+        Ok(())
+    } else {
+        Err(file_error(path)(
+            "the file changed during the upload; try again",
+        ))
+    }
 }
 
 fn without_times(entries: BTreeMap<String, TimedEntry>) -> BTreeMap<String, TreeEntry> {
-    entries.into_iter().map(|(name, (entry, _))| (name, entry)).collect()
+    entries
+        .into_iter()
+        .map(|(name, (entry, _))| (name, entry))
+        .collect()
 }
 
 fn hash_entries(tree: &LocalTree) -> Result<BTreeMap<String, TimedEntry>, ClientError> {
-    tree.iter().map(|(name, entry)| Ok((name.clone(), entry.hash()?))).collect()
+    tree.iter()
+        .map(|(name, entry)| Ok((name.clone(), entry.hash()?)))
+        .collect()
 }
 
 fn hash_file(file: File) -> io::Result<BlobRef> {
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader(file)?;
-    Ok(BlobRef { hash: Hash(*hasher.finalize().as_bytes()), size: hasher.count() })
+    Ok(BlobRef {
+        hash: Hash(*hasher.finalize().as_bytes()),
+        size: hasher.count(),
+    })
 }
 
 /// Returns a function that turns a reason into an error about `path`.
 pub(crate) fn file_error<E: Display>(path: &Path) -> impl FnOnce(E) -> ClientError {
-    move |reason| ClientError::File { path: path.to_owned(), reason: reason.to_string() }
+    move |reason| ClientError::File {
+        path: path.to_owned(),
+        reason: reason.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -351,7 +467,15 @@ mod tests {
     #[test]
     fn small_blobs_share_requests_within_both_limits() {
         let lengths = |sizes: Vec<u64>| -> Vec<usize> {
-            let blobs = sizes.into_iter().map(|size| (BlobRef { size, ..BlobRef::of(b"") }, ()));
+            let blobs = sizes.into_iter().map(|size| {
+                (
+                    BlobRef {
+                        size,
+                        ..BlobRef::of(b"")
+                    },
+                    (),
+                )
+            });
             into_requests(blobs).iter().map(Vec::len).collect()
         };
         assert_eq!(lengths(vec![1; 2_001]), [1_000, 1_000, 1]);

@@ -36,39 +36,67 @@ pub struct CarbonTotals {
 }
 
 impl CarbonTotals {
-    /// Fetches and sums all pages of a node's carbon report. Continues until it has caught up with the node's last
-    /// final block.
+    /// Fetches and sums all pages of a node's carbon report. Continues until it has caught up with
+    /// the node's last final block.
     pub fn fetch(client: &ApiClient) -> Result<Self, ClientError> {
         Self::fetch_pages(client, None)
     }
 
-    /// Like [`Self::fetch`], but with separate rows for each task that matches `wanted`. The rows of the other tasks are
-    /// merged, so they use little memory and the funds can still be reconciled.
-    pub fn fetch_tasks(client: &ApiClient, wanted: impl Fn(&Hash) -> bool) -> Result<Self, ClientError> {
+    /// Like [`Self::fetch`], but with separate rows for each task that matches `wanted`. The rows
+    /// of the other tasks are merged, so they use little memory and the funds can still be
+    /// reconciled.
+    pub fn fetch_tasks(
+        client: &ApiClient,
+        wanted: impl Fn(&Hash) -> bool,
+    ) -> Result<Self, ClientError> {
         Self::fetch_pages(client, Some(&wanted))
     }
 
-    fn fetch_pages(client: &ApiClient, tasks: Option<&dyn Fn(&Hash) -> bool>) -> Result<Self, ClientError> {
+    fn fetch_pages(
+        client: &ApiClient,
+        tasks: Option<&dyn Fn(&Hash) -> bool>,
+    ) -> Result<Self, ClientError> {
         let mut sums = CarbonReport::default();
         let mut next = Height(1);
         let mut missing_blocks = 0;
         loop {
-            let page: CarbonPage =
-                client.get(&format!("/v1/carbon/report?from={next}&per_task={}", tasks.is_some()))?;
+            let page: CarbonPage = client.get(&format!(
+                "/v1/carbon/report?from={next}&per_task={}",
+                tasks.is_some()
+            ))?;
             for mut row in page.uses {
-                row.key.task = row.key.task.filter(|task| tasks.is_some_and(|wanted| wanted(task)));
+                row.key.task = row
+                    .key
+                    .task
+                    .filter(|task| tasks.is_some_and(|wanted| wanted(task)));
                 sums.add_row(&row);
             }
             sums.add_awards(page.awards);
             missing_blocks += page.missing_blocks;
             // Also stop if the cursor does not advance, to avoid an infinite loop.
             if page.next > page.tip || page.next <= next {
-                let CarbonPage { tip: height, time, opening, totals, .. } = page;
+                let CarbonPage {
+                    tip: height,
+                    time,
+                    opening,
+                    totals,
+                    ..
+                } = page;
                 let uses = sums.rows().collect();
                 let awards = sums.awards();
                 let names = BTreeMap::new();
                 let members = BTreeMap::new();
-                return Ok(Self { height, time, missing_blocks, uses, awards, opening, totals, names, members });
+                return Ok(Self {
+                    height,
+                    time,
+                    missing_blocks,
+                    uses,
+                    awards,
+                    opening,
+                    totals,
+                    names,
+                    members,
+                });
             }
             next = page.next;
         }
@@ -89,33 +117,46 @@ impl CarbonTotals {
         self.report().carbon_pool(&self.opening, &self.totals)
     }
 
-    /// Returns whether the totals come from a private member that has skipped blocks. That is normal, so its
-    /// funds are not reconciled.
+    /// Returns whether the totals come from a private member that has skipped blocks. That is
+    /// normal, so its funds are not reconciled.
     pub fn is_partial_private_mesh(&self) -> bool {
         self.missing_blocks > 0 && !self.members.is_empty()
     }
 
-    /// Returns a message for each failed reconciliation check. The list is empty if everything balances.
+    /// Returns a message for each failed reconciliation check. The list is empty if everything
+    /// balances.
     pub fn failures(&self) -> Vec<String> {
         let pool = self.carbon_pool();
         let mut failures = Vec::new();
         if self.missing_blocks > 0 && !self.is_partial_private_mesh() {
             failures.push(format!(
-                "this node is missing {} blocks, so the funds cannot be reconciled; only an archive node has all",
+                "this node is missing {} blocks, so the funds cannot be reconciled; only an \
+                 archive node has all",
                 self.missing_blocks
             ));
         }
         if !pool.balances() && !self.is_partial_private_mesh() {
-            let FundCheck { opening_uftns, in_uftns, out_uftns, held_uftns } = pool;
+            let FundCheck {
+                opening_uftns,
+                in_uftns,
+                out_uftns,
+                held_uftns,
+            } = pool;
             failures.push(format!(
-                "the carbon pool holds {held_uftns} uFTNS, but should hold {opening_uftns} + {in_uftns} - {out_uftns}"
+                "the carbon pool holds {held_uftns} uFTNS, but should hold {opening_uftns} + \
+                 {in_uftns} - {out_uftns}"
             ));
         }
         if !self.report().total().balances() {
-            failures.push("payments do not equal base price + carbon charge + premium + royalty".to_owned());
+            failures.push(
+                "payments do not equal base price + carbon charge + premium + royalty".to_owned(),
+            );
         }
         if !self.totals.is_conserved() {
-            failures.push("the ledger's supply does not equal the amount minted minus the amount burned".to_owned());
+            failures.push(
+                "the ledger's supply does not equal the amount minted minus the amount burned"
+                    .to_owned(),
+            );
         }
         failures
     }
@@ -125,7 +166,11 @@ impl CarbonTotals {
         self.names.get(account).cloned().unwrap_or_else(|| {
             let text = account.to_string();
             let tail = text.len().saturating_sub(5);
-            format!("{}\u{2026}{}", text.get(..10).unwrap_or_default(), text.get(tail..).unwrap_or_default())
+            format!(
+                "{}\u{2026}{}",
+                text.get(..10).unwrap_or_default(),
+                text.get(tail..).unwrap_or_default()
+            )
         })
     }
 }

@@ -8,7 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_api::problem::{Problem, UNAUTHORIZED};
-use mesh30k_api::tokens::{API_TOKEN_VARIABLE, HOW_TO_GET_ACCESS, OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken};
+use mesh30k_api::tokens::{
+    API_TOKEN_VARIABLE, HOW_TO_GET_ACCESS, OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken,
+};
 use parking_lot::Mutex;
 use ureq::RequestBuilder;
 use ureq::http::StatusCode;
@@ -30,25 +32,37 @@ pub(crate) enum Credentials {
 /// Hides the token.
 impl fmt::Debug for Credentials {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(if matches!(self, Self::Fixed(_)) { "Fixed" } else { "Owner" })
+        formatter.write_str(if matches!(self, Self::Fixed(_)) {
+            "Fixed"
+        } else {
+            "Owner"
+        })
     }
 }
 
 impl ApiClient {
-    /// Returns a client that sends `token` as a bearer token with every request, and never the owner token. It refuses
-    /// a local server unless that belongs to the user who issued the token, to this user or to root.
+    /// Returns a client that sends `token` as a bearer token with every request, and never the
+    /// owner token. It refuses a local server unless that belongs to the user who issued the token,
+    /// to this user or to root.
     #[must_use]
     pub fn with_token(self, token: &str) -> Self {
-        Self { credentials: Credentials::Fixed(Some(token.to_owned())), ..self.expecting_issuer_of(token) }
+        Self {
+            credentials: Credentials::Fixed(Some(token.to_owned())),
+            ..self.expecting_issuer_of(token)
+        }
     }
 
     /// Returns a client that never sends a token.
     #[must_use]
     pub fn without_token(self) -> Self {
-        Self { credentials: Credentials::Fixed(None), ..self }
+        Self {
+            credentials: Credentials::Fixed(None),
+            ..self
+        }
     }
 
-    /// Looks up the owner token now, unless the client was given a token. Use this to fail before other work begins.
+    /// Looks up the owner token now, unless the client was given a token. Use this to fail before
+    /// other work begins.
     ///
     /// # Errors
     /// Same as [`Self::token`].
@@ -56,10 +70,12 @@ impl ApiClient {
         self.token().map(|_| self.clone())
     }
 
-    /// Returns the token that this client sends: the one that it was given, or else the owner token.
+    /// Returns the token that this client sends: the one that it was given, or else the owner
+    /// token.
     ///
     /// # Errors
-    /// Fails if the node does not answer, or if the token file is unreadable or belongs to another node.
+    /// Fails if the node does not answer, or if the token file is unreadable or belongs to another
+    /// node.
     pub fn token(&self) -> Result<String, ClientError> {
         match self.known_token() {
             Some(token) => Ok(token),
@@ -67,28 +83,36 @@ impl ApiClient {
         }
     }
 
-    /// Sends the GET request that `send` completes. Looks up the owner token only if the node asks for it.
+    /// Sends the GET request that `send` completes. Looks up the owner token only if the node asks
+    /// for it.
     pub(crate) fn send_get(
         &self,
         path: &str,
         send: impl Fn(RequestBuilder<WithoutBody>) -> Answer,
     ) -> Result<Answer, ClientError> {
-        self.retried(self.known_token(), &|token| send(authorized(self.agent.get(self.url(path)), token)))
+        self.retried(self.known_token(), &|token| {
+            send(authorized(self.agent.get(self.url(path)), token))
+        })
     }
 
-    /// Sends the POST request that `send` completes. Looks up the owner token first, because a node does not read the
-    /// body of an unauthorised request.
+    /// Sends the POST request that `send` completes. Looks up the owner token first, because a node
+    /// does not read the body of an unauthorised request.
     pub(crate) fn send_post(
         &self,
         path: &str,
         send: impl Fn(RequestBuilder<WithBody>) -> Answer,
     ) -> Result<Answer, ClientError> {
-        self.retried(self.token_if_available()?, &|token| send(authorized(self.agent.post(self.url(path)), token)))
+        self.retried(self.token_if_available()?, &|token| {
+            send(authorized(self.agent.post(self.url(path)), token))
+        })
     }
 
     /// Returns a POST request with the token, for a body that can be sent only once.
     pub(crate) fn post_once(&self, path: &str) -> Result<RequestBuilder<WithBody>, ClientError> {
-        Ok(authorized(self.agent.post(self.url(path)), Some(&self.token()?)))
+        Ok(authorized(
+            self.agent.post(self.url(path)),
+            Some(&self.token()?),
+        ))
     }
 
     /// Like [`Self::token`], but fails only if the node is unreachable.
@@ -99,16 +123,26 @@ impl ApiClient {
         }
     }
 
-    /// Sends a request. After status 401, looks up the owner token, which a restart may have changed, and sends the
-    /// request again if the token is new.
-    fn retried(&self, token: Option<String>, send: &dyn Fn(Option<&str>) -> Answer) -> Result<Answer, ClientError> {
+    /// Sends a request. After status 401, looks up the owner token, which a restart may have
+    /// changed, and sends the request again if the token is new.
+    fn retried(
+        &self,
+        token: Option<String>,
+        send: &dyn Fn(Option<&str>) -> Answer,
+    ) -> Result<Answer, ClientError> {
         let answer = send(token.as_deref());
-        let is_unauthorized = answer.as_ref().is_ok_and(|answer| answer.status() == StatusCode::UNAUTHORIZED);
+        let is_unauthorized = answer
+            .as_ref()
+            .is_ok_and(|answer| answer.status() == StatusCode::UNAUTHORIZED);
         if !is_unauthorized || matches!(self.credentials, Credentials::Fixed(_)) {
             return Ok(answer);
         }
         let found = self.find_owner_token()?;
-        Ok(if token.as_ref() == Some(&found) { answer } else { send(Some(&found)) })
+        Ok(if token.as_ref() == Some(&found) {
+            answer
+        } else {
+            send(Some(&found))
+        })
     }
 
     fn known_token(&self) -> Option<String> {
@@ -118,10 +152,15 @@ impl ApiClient {
         }
     }
 
-    /// Asks the node where its owner token is stored, and reads it if it belongs to this client's address.
+    /// Asks the node where its owner token is stored, and reads it if it belongs to this client's
+    /// address.
     fn find_owner_token(&self) -> Result<String, ClientError> {
-        let Credentials::Owner(cached) = &self.credentials else { return Err(no_token("this client sends none")) };
-        let directory = match self.read::<OwnerAnswer>(OWNER_PATH, self.agent.get(self.url(OWNER_PATH)).call()) {
+        let Credentials::Owner(cached) = &self.credentials else {
+            return Err(no_token("this client sends none"));
+        };
+        let directory = match self
+            .read::<OwnerAnswer>(OWNER_PATH, self.agent.get(self.url(OWNER_PATH)).call())
+        {
             Err(ClientError::Refused(problem)) if problem.status == 401 => {
                 return Err(no_token(&format!("{} is a proxy", self.base)));
             }
@@ -130,13 +169,19 @@ impl ApiClient {
         let path = directory.join(OWNER_TOKEN_FILE);
         let (uid, owner) = File::open(&path)
             .and_then(|file| {
-                Ok((file.metadata()?.uid(), serde_json::from_str::<OwnerToken>(&io::read_to_string(file)?)?))
+                Ok((
+                    file.metadata()?.uid(),
+                    serde_json::from_str::<OwnerToken>(&io::read_to_string(file)?)?,
+                ))
             })
             .map_err(|error| unreadable(&path, &error))?;
         if !owner.is_for(&self.base) {
             let path = path.display();
             let base = &self.base;
-            return Err(no_token(&format!("{path} belongs to the node at {}, not to {base}", owner.api)));
+            return Err(no_token(&format!(
+                "{path} belongs to the node at {}, not to {base}",
+                owner.api
+            )));
         }
         self.require_server_uid(uid)?;
         *cached.lock() = Some(owner.token.clone());
@@ -163,21 +208,29 @@ fn unreadable(path: &Path, error: &io::Error) -> ClientError {
     if !is_lost {
         return no_token(&format!("{path} cannot be read ({error})"));
     }
-    unauthorized(format!("the owner token {path} is missing or damaged; restart the node to create a new one"))
+    unauthorized(format!(
+        "the owner token {path} is missing or damaged; restart the node to create a new one"
+    ))
 }
 
 fn no_token(reason: &str) -> ClientError {
     unauthorized(format!(
-        "this request needs a token, but {reason}; run this on the node's machine as the user that runs the node, or \
-         run `mesh30k node token owner` there, set {API_TOKEN_VARIABLE} to its output and pass --api; \
-         {HOW_TO_GET_ACCESS}"
+        "this request needs a token, but {reason}; run this on the node's machine as the user that \
+         runs the node, or run `mesh30k node token owner` there, set {API_TOKEN_VARIABLE} to its \
+         output and pass --api; {HOW_TO_GET_ACCESS}"
     ))
 }
 
 fn unauthorized(detail: String) -> ClientError {
     let kind = UNAUTHORIZED.to_owned();
     let title = "Unauthorized".to_owned();
-    ClientError::Refused(Problem { kind, title, status: 401, detail, failure_code: None })
+    ClientError::Refused(Problem {
+        kind,
+        title,
+        status: 401,
+        detail,
+        failure_code: None,
+    })
 }
 
 #[cfg(test)]
@@ -190,11 +243,19 @@ mod tests {
     use super::*;
 
     fn write_token(folder: &Path, api: SocketAddr, token: &str) {
-        let owner = OwnerToken { api, token: token.to_owned() };
-        std::fs::write(folder.join(OWNER_TOKEN_FILE), serde_json::to_vec(&owner).unwrap()).unwrap();
+        let owner = OwnerToken {
+            api,
+            token: token.to_owned(),
+        };
+        std::fs::write(
+            folder.join(OWNER_TOKEN_FILE),
+            serde_json::to_vec(&owner).unwrap(),
+        )
+        .unwrap();
     }
 
-    /// Starts a node that names `folder` as its own. It echoes the token if that is the one in the folder.
+    /// Starts a node that names `folder` as its own. It echoes the token if that is the one in the
+    /// folder.
     #[expect(clippy::disallowed_methods, reason = "a thread of the tests")]
     fn node(folder: &Path) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -204,14 +265,23 @@ mod tests {
             for mut stream in listener.incoming().flatten() {
                 let lines = BufReader::new(&stream).lines().map(Result::unwrap);
                 let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                let token = head.iter().find_map(|line| line.strip_prefix("authorization: Bearer "));
+                let token = head
+                    .iter()
+                    .find_map(|line| line.strip_prefix("authorization: Bearer "));
                 let stored = std::fs::read_to_string(folder.join(OWNER_TOKEN_FILE)).unwrap();
                 let (status, body) = match token {
                     _ if head[0].contains(OWNER_PATH) => (200, json!({ "directory": folder })),
                     Some(token) if stored.contains(token) => (200, json!(token)),
-                    _ => (401, json!({ "type": "", "title": "", "status": 401, "detail": "refused" })),
+                    _ => (
+                        401,
+                        json!({ "type": "", "title": "", "status": 401, "detail": "refused" }),
+                    ),
                 };
-                write!(stream, "HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n{body}").unwrap();
+                write!(
+                    stream,
+                    "HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n{body}"
+                )
+                .unwrap();
             }
         });
         address
@@ -222,14 +292,22 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let own = node(folder.path());
         let impostor = node(folder.path());
-        let ask = |client: &ApiClient| client.get::<String>("/v1/tasks").map_err(|error| error.to_string());
+        let ask = |client: &ApiClient| {
+            client
+                .get::<String>("/v1/tasks")
+                .map_err(|error| error.to_string())
+        };
         let client = ApiClient::new(&own.to_string());
         for token in ["first", "second"] {
             write_token(folder.path(), own, token);
             assert_eq!(ask(&client).unwrap(), token);
         }
         assert!(!format!("{client:?}").contains("second"));
-        assert!(ask(&ApiClient::new(&impostor.to_string())).unwrap_err().contains(API_TOKEN_VARIABLE));
+        assert!(
+            ask(&ApiClient::new(&impostor.to_string()))
+                .unwrap_err()
+                .contains(API_TOKEN_VARIABLE)
+        );
         for limited in [client.clone().without_token(), client.with_token("spender")] {
             assert_eq!(ask(&limited).unwrap_err(), "refused");
         }
@@ -239,7 +317,9 @@ mod tests {
     fn restart_is_advised_only_for_a_lost_token_on_this_machine() {
         let folder = tempfile::tempdir().unwrap();
         let advises_restart = |name: &str, kind: io::ErrorKind| {
-            unreadable(&folder.path().join(name), &io::Error::from(kind)).to_string().contains("restart the node")
+            unreadable(&folder.path().join(name), &io::Error::from(kind))
+                .to_string()
+                .contains("restart the node")
         };
         assert!(advises_restart("token", io::ErrorKind::NotFound));
         assert!(advises_restart("token", io::ErrorKind::UnexpectedEof));

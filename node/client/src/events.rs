@@ -1,15 +1,18 @@
-//! Client workflow for events: plan, sign, start and wait for the report. Shared by the CLI and the testnet driver.
+//! Client workflow for events: plan, sign, start and wait for the report. Shared by the CLI and the
+//! testnet driver.
 
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::events::{
-    EventAccepted, EventAgentRow, EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Purpose, Recipient, Until,
+    EventAccepted, EventAgentRow, EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Purpose,
+    Recipient, Until,
 };
 use mesh30k_api::harness::ReleaseRow;
 use mesh30k_arrival_core::event::{
-    ContextRef, DEFAULT_CONFIDENCE_PPM, Event, EventId, EventKind, Reach, SUMMARY_AFTER, Session, Strategy,
+    ContextRef, DEFAULT_CONFIDENCE_PPM, Event, EventId, EventKind, Reach, SUMMARY_AFTER, Session,
+    Strategy,
 };
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AgentClass, AgentId, Scope, SectorId, SpanMs};
@@ -21,16 +24,18 @@ use crate::ssh_agent::SshAgentError;
 use crate::wallet::Wallet;
 use crate::{ApiClient, ClientError, in_parallel};
 
-/// Margin added to the earliest feasible T. It allows time to sign and submit the event after planning.
+/// Margin added to the earliest feasible T. It allows time to sign and submit the event after
+/// planning.
 const EVENT_SLACK_US: i64 = 25_000;
-/// Larger margins for successive retries. The node refuses an event if a slow submission leaves too little time before
-/// T.
+/// Larger margins for successive retries. The node refuses an event if a slow submission leaves too
+/// little time before T.
 const RETRY_SLACKS_US: [i64; 2] = [400_000, 1_500_000];
 /// HTTP status returned when too little time remains before an event's T.
 const STATUS_TOO_SOON: u16 = 409;
 /// Maximum duration of one long-poll request. Longer waits use several requests.
 const WAIT_STEP: Duration = Duration::from_secs(20);
-/// Lead time for an event that stops at the coordinators or cluster leads instead of reaching the agents.
+/// Lead time for an event that stops at the coordinators or cluster leads instead of reaching the
+/// agents.
 const CONFIRM_AHEAD_US: i64 = 300_000;
 /// How long to wait for the summary of a cancelled event.
 const CANCEL_WAIT_MS: u64 = 3_000;
@@ -48,18 +53,22 @@ pub enum EventsError {
     SshAgent(#[from] SshAgentError),
     /// The requested T is too soon.
     #[error(
-        "insufficient lead time: needs {needs_ms} ms, has {has_ms} ms; the earliest feasible T is {earliest}; \
-         use --at-best to let the node choose T, or --force to start regardless"
+        "insufficient lead time: needs {needs_ms} ms, has {has_ms} ms; the earliest feasible T is \
+         {earliest}; use --at-best to let the node choose T, or --force to start regardless"
     )]
-    TooSoon { needs_ms: i64, has_ms: i64, earliest: MeshTimeUs },
+    TooSoon {
+        needs_ms: i64,
+        has_ms: i64,
+        earliest: MeshTimeUs,
+    },
     /// The summary did not arrive before the timeout.
     #[error("event {id} has no summary {} after its deadline; see `mesh30k event show {id}`", SpanMs(*.waited_ms))]
     NoSummary { id: EventId, waited_ms: u64 },
     /// The orchestrating node is unreachable or has restarted.
     #[error(
-        "event {id} was started, but its node has stopped or restarted, so the report is lost. Agents may still act \
-         at T unless you freeze the mesh. To see what they did, run `mesh30k agent logs NAME` or `mesh30k doctor \
-         late {id}` on their machines"
+        "event {id} was started, but its node has stopped or restarted, so the report is lost. \
+         Agents may still act at T unless you freeze the mesh. To see what they did, run \
+         `mesh30k agent logs NAME` or `mesh30k doctor late {id}` on their machines"
     )]
     Lost { id: EventId, source: ClientError },
     /// The operating system could not supply random bytes for the event id.
@@ -96,11 +105,13 @@ pub struct EventRequest {
     pub strategy: Strategy,
     /// The target time T.
     pub when: When,
-    /// Share of agents that must be ready at T, in parts per million. `None` uses the node's default.
+    /// Share of agents that must be ready at T, in parts per million. `None` uses the node's
+    /// default.
     pub confidence_ppm: Option<u32>,
     /// Restricts the event to one sector. `None` selects the whole mesh.
     pub sector: Option<SectorId>,
-    /// Restricts the event to these classes. Empty selects all classes except humans, or all classes if `to` is set.
+    /// Restricts the event to these classes. Empty selects all classes except humans, or all
+    /// classes if `to` is set.
     pub classes: Vec<AgentClass>,
     /// Restricts the event to agents that have all of these named capabilities.
     pub capabilities: Vec<String>,
@@ -116,7 +127,8 @@ pub struct EventRequest {
     pub context: Option<ContextRef>,
     /// Priority, from 0 (background) to 3 (urgent).
     pub priority: u8,
-    /// Deadline for the summary, measured from T. The default depends on whether programs take part.
+    /// Deadline for the summary, measured from T. The default depends on whether programs take
+    /// part.
     pub timeout: Option<Duration>,
     /// The lowest tree level that receives the event: coordinators, cluster leads or agents.
     pub reach: Reach,
@@ -172,7 +184,13 @@ impl EventRequest {
                 When::Best => None,
                 When::In { us, .. } => Some(us),
             },
-            at_best: matches!(self.when, When::In { if_near: IfTooSoon::Best, .. }),
+            at_best: matches!(
+                self.when,
+                When::In {
+                    if_near: IfTooSoon::Best,
+                    ..
+                }
+            ),
             sector: self.sector,
             classes: self.classes.clone(),
             capabilities: self.capabilities.clone(),
@@ -187,13 +205,20 @@ impl EventRequest {
     /// Builds the unsigned event with T set to `at_us`.
     fn event(&self, at_us: i64, plan: &PlanAnswer) -> Result<Event, EventsError> {
         let mut nonce = [0; 32];
-        getrandom::fill(&mut nonce).map_err(|error| EventsError::NoRandomness(error.to_string()))?;
-        let mut event = self.kind.event(self.strategy, MeshTimeUs(at_us), self.payload.clone(), &nonce);
+        getrandom::fill(&mut nonce)
+            .map_err(|error| EventsError::NoRandomness(error.to_string()))?;
+        let mut event = self.kind.event(
+            self.strategy,
+            MeshTimeUs(at_us),
+            self.payload.clone(),
+            &nonce,
+        );
         plan.apply_to(&mut event);
-        // With `AtOnce`, agents start working at T, so extend the deadline by their work time. This rarely adds delay,
-        // because the summary is sent as soon as the last agent answers.
+        // With `AtOnce`, agents start working at T, so extend the deadline by their work time. This
+        // rarely adds delay, because the summary is sent as soon as the last agent answers.
         let work = Duration::from_micros(plan.needs_us.unsigned_abs());
-        let at_once_timeout = (self.strategy == Strategy::AtOnce).then(|| SUMMARY_AFTER.saturating_add(work));
+        let at_once_timeout =
+            (self.strategy == Strategy::AtOnce).then(|| SUMMARY_AFTER.saturating_add(work));
         if let Some(timeout) = self.timeout.or(at_once_timeout) {
             event.set_timeout(i64::try_from(timeout.as_micros()).unwrap_or(i64::MAX));
         }
@@ -211,8 +236,14 @@ impl EventRequest {
             _ if self.reach != Reach::Agents => Ok(plan.now_us.saturating_add(CONFIRM_AHEAD_US)),
             _ if self.strategy == Strategy::AtOnce => Ok(plan.now_us),
             When::Best => Ok(plan.at_us.saturating_add(slack_us)),
-            When::In { if_near: IfTooSoon::Best, .. } => Ok(plan.at_us.max(plan.earliest_us.saturating_add(slack_us))),
-            When::In { if_near: IfTooSoon::Refuse, .. } if !plan.feasible => Err(EventsError::TooSoon {
+            When::In {
+                if_near: IfTooSoon::Best,
+                ..
+            } => Ok(plan.at_us.max(plan.earliest_us.saturating_add(slack_us))),
+            When::In {
+                if_near: IfTooSoon::Refuse,
+                ..
+            } if !plan.feasible => Err(EventsError::TooSoon {
                 needs_ms: plan.needs_us.saturating_add(999).div_euclid(1_000),
                 has_ms: plan.at_us.saturating_sub(plan.now_us).div_euclid(1_000),
                 earliest: MeshTimeUs(plan.earliest_us),
@@ -231,8 +262,17 @@ pub fn plan(client: &ApiClient, order: &EventRequest) -> Result<PlanAnswer, Even
 }
 
 /// Like [`plan`], and lists all selected agents with their classes.
-pub(crate) fn plan_with_agents(client: &ApiClient, order: &EventRequest) -> Result<PlanAnswer, EventsError> {
-    Ok(client.post("/v1/events/plan", &PlanRequest { list_selected: true, ..order.request() })?)
+pub(crate) fn plan_with_agents(
+    client: &ApiClient,
+    order: &EventRequest,
+) -> Result<PlanAnswer, EventsError> {
+    Ok(client.post(
+        "/v1/events/plan",
+        &PlanRequest {
+            list_selected: true,
+            ..order.request()
+        },
+    )?)
 }
 
 /// Plans, signs and starts an event. The wallet's key must be an operator key or a session key.
@@ -240,7 +280,14 @@ pub(crate) fn plan_with_agents(client: &ApiClient, order: &EventRequest) -> Resu
 /// # Errors
 /// Fails if the node refuses the event or the requested T is too soon.
 pub fn start(wallet: &Wallet, order: &EventRequest) -> Result<Started, EventsError> {
-    let takes_best = matches!(order.when, When::Best | When::In { if_near: IfTooSoon::Best, .. });
+    let takes_best = matches!(
+        order.when,
+        When::Best
+            | When::In {
+                if_near: IfTooSoon::Best,
+                ..
+            }
+    );
     let mut started = start_once(wallet, order, EVENT_SLACK_US);
     for slack_us in RETRY_SLACKS_US {
         match &started {
@@ -255,28 +302,67 @@ pub fn start(wallet: &Wallet, order: &EventRequest) -> Result<Started, EventsErr
     started
 }
 
-fn start_once(wallet: &Wallet, order: &EventRequest, slack_us: i64) -> Result<Started, EventsError> {
+fn start_once(
+    wallet: &Wallet,
+    order: &EventRequest,
+    slack_us: i64,
+) -> Result<Started, EventsError> {
     let plan = plan(wallet.client(), order)?;
     let at_us = order.target_us(&plan, slack_us)?;
     let event = order.event(at_us, &plan)?;
     let deadline_us = event.deadline.0;
     let signed = wallet.event(event, order.session)?;
-    let goes = matches!(order.when, When::In { if_near: IfTooSoon::Go, .. })
-        || order.confidence_ppm.is_some_and(|ppm| ppm < DEFAULT_CONFIDENCE_PPM);
-    let path = if goes { "/v1/events?force=true" } else { "/v1/events" };
+    let goes = matches!(
+        order.when,
+        When::In {
+            if_near: IfTooSoon::Go,
+            ..
+        }
+    ) || order
+        .confidence_ppm
+        .is_some_and(|ppm| ppm < DEFAULT_CONFIDENCE_PPM);
+    let path = if goes {
+        "/v1/events?force=true"
+    } else {
+        "/v1/events"
+    };
     let accepted: EventAccepted = wallet.client().post(path, &signed)?;
-    Ok(Started { id: accepted.id, plan, at_us, deadline_us })
+    Ok(Started {
+        id: accepted.id,
+        plan,
+        at_us,
+        deadline_us,
+    })
 }
 
-/// Grants `key` a session that lets it start events. The session expires after `lasts`, and each event's T must fall
-/// before then. The wallet's key must be an operator key.
-pub fn open_session(wallet: &Wallet, key: PublicKey, lasts: Duration) -> Result<Session, SshAgentError> {
-    let until = wallet.now().plus_ms(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX));
+/// Grants `key` a session that lets it start events. The session expires after `lasts`, and each
+/// event's T must fall before then. The wallet's key must be an operator key.
+pub fn open_session(
+    wallet: &Wallet,
+    key: PublicKey,
+    lasts: Duration,
+) -> Result<Session, SshAgentError> {
+    let until = wallet
+        .now()
+        .plus_ms(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX));
     let until_us = i64::try_from(until.0.saturating_mul(1_000)).unwrap_or(i64::MAX);
     let operator = wallet.key().public();
     let expires = MeshTimeUs(until_us);
-    let signature = wallet.key().sign(&Session::signing_hash(wallet.context(), operator, key, expires))?.signature;
-    Ok(Session { operator, key, expires, signature })
+    let signature = wallet
+        .key()
+        .sign(&Session::signing_hash(
+            wallet.context(),
+            operator,
+            key,
+            expires,
+        ))?
+        .signature;
+    Ok(Session {
+        operator,
+        key,
+        expires,
+        signature,
+    })
 }
 
 /// Returns the current report of an event.
@@ -297,7 +383,9 @@ pub fn agents(client: &ApiClient, id: EventId) -> Result<Option<Vec<EventAgentRo
             page => page?,
         };
         rows.extend(page.agents);
-        let Some(next) = page.next else { return Ok(Some(rows)) };
+        let Some(next) = page.next else {
+            return Ok(Some(rows));
+        };
         query = format!("?after={}", next.0);
     }
 }
@@ -315,7 +403,11 @@ pub fn cancel(client: &ApiClient, id: EventId) -> Result<EventReport, EventsErro
 ///
 /// # Errors
 /// Fails if the request fails or the timeout expires.
-pub fn wait(client: &ApiClient, started: &Started, timeout: Duration) -> Result<EventReport, EventsError> {
+pub fn wait(
+    client: &ApiClient,
+    started: &Started,
+    timeout: Duration,
+) -> Result<EventReport, EventsError> {
     wait_until(client, started, Until::Complete, timeout)
 }
 
@@ -330,17 +422,29 @@ pub fn wait_until(
     timeout: Duration,
 ) -> Result<EventReport, EventsError> {
     let timeout_us = i64::try_from(timeout.as_micros()).unwrap_or(i64::MAX);
-    let end_us =
-        wall_us().saturating_add(started.deadline_us.saturating_sub(started.plan.now_us)).saturating_add(timeout_us);
+    let end_us = wall_us()
+        .saturating_add(started.deadline_us.saturating_sub(started.plan.now_us))
+        .saturating_add(timeout_us);
     loop {
         let left_us = end_us.saturating_sub(wall_us());
         if left_us <= 0 {
-            return Err(EventsError::NoSummary { id: started.id, waited_ms: timeout.as_millis() as u64 });
+            return Err(EventsError::NoSummary {
+                id: started.id,
+                waited_ms: timeout.as_millis() as u64,
+            });
         }
         let step = WAIT_STEP.min(Duration::from_micros(left_us.unsigned_abs()));
-        let path = format!("/v1/events/{}?wait_ms={}&until={}", started.id, step.as_millis(), until.name());
+        let path = format!(
+            "/v1/events/{}?wait_ms={}&until={}",
+            started.id,
+            step.as_millis(),
+            until.name()
+        );
         // The node has just accepted the event, so an error here means that the node is gone.
-        let report: EventReport = client.get(&path).map_err(|source| EventsError::Lost { id: started.id, source })?;
+        let report: EventReport = client.get(&path).map_err(|source| EventsError::Lost {
+            id: started.id,
+            source,
+        })?;
         if until.is_reached(&report) {
             return Ok(report);
         }
@@ -352,7 +456,11 @@ pub fn wait_until(
 ///
 /// # Errors
 /// Same as [`start`] and [`wait`].
-pub fn run(wallet: &Wallet, order: &EventRequest, timeout: Duration) -> Result<(Started, EventReport), EventsError> {
+pub fn run(
+    wallet: &Wallet,
+    order: &EventRequest,
+    timeout: Duration,
+) -> Result<(Started, EventReport), EventsError> {
     let started = start(wallet, order)?;
     let report = wait(wallet.client(), &started, timeout)?;
     Ok((started, report))
@@ -360,8 +468,8 @@ pub fn run(wallet: &Wallet, order: &EventRequest, timeout: Duration) -> Result<(
 
 /// Collects the ground-truth release times of an event from the nodes of a local testnet.
 ///
-/// If an agent's work was released twice, keeps the earlier release. Skips unreachable nodes. Returns `None` if no node
-/// has the test harness enabled.
+/// If an agent's work was released twice, keeps the earlier release. Skips unreachable nodes.
+/// Returns `None` if no node has the test harness enabled.
 pub fn truth(nodes: &[ApiClient], id: EventId) -> Result<Option<Vec<ReleaseRow>>, EventsError> {
     let mut found = None;
     let path = format!("/v1/harness/releases?event={id}");
@@ -370,7 +478,10 @@ pub fn truth(nodes: &[ApiClient], id: EventId) -> Result<Option<Vec<ReleaseRow>>
             Ok(rows) => {
                 let slots: &mut BTreeMap<AgentId, ReleaseRow> = found.get_or_insert_default();
                 for row in rows {
-                    if slots.get(&row.agent).is_none_or(|known| row.error_us < known.error_us) {
+                    if slots
+                        .get(&row.agent)
+                        .is_none_or(|known| row.error_us < known.error_us)
+                    {
                         slots.insert(row.agent, row);
                     }
                 }
@@ -414,26 +525,74 @@ mod tests {
 
     #[test]
     fn insufficient_lead_time_is_refused_unless_overridden() {
-        let order = |when| EventRequest { when, ..EventRequest::cascade(Strategy::Hold) };
+        let order = |when| EventRequest {
+            when,
+            ..EventRequest::cascade(Strategy::Hold)
+        };
         let within = |us, if_near| order(When::In { us, if_near });
-        // Mimic a real node's plan. It contains the requested T, unless T is too soon and `at_best` is set.
-        let near = PlanAnswer { at_us: 1_200_000, ..plan(false) };
-        let refused = within(200_000, IfTooSoon::Refuse).target_us(&near, EVENT_SLACK_US).unwrap_err().to_string();
-        for part in ["needs 900 ms", "has 200 ms", "1970-01-01 00:00:01.900 UTC", "--at-best", "--force"] {
+        // Mimic a real node's plan. It contains the requested T, unless T is too soon and `at_best`
+        // is set.
+        let near = PlanAnswer {
+            at_us: 1_200_000,
+            ..plan(false)
+        };
+        let refused = within(200_000, IfTooSoon::Refuse)
+            .target_us(&near, EVENT_SLACK_US)
+            .unwrap_err()
+            .to_string();
+        for part in [
+            "needs 900 ms",
+            "has 200 ms",
+            "1970-01-01 00:00:01.900 UTC",
+            "--at-best",
+            "--force",
+        ] {
             assert!(refused.contains(part), "{part} not in {refused}");
         }
-        assert_eq!(within(200_000, IfTooSoon::Go).target_us(&near, EVENT_SLACK_US).unwrap(), 1_200_000);
+        assert_eq!(
+            within(200_000, IfTooSoon::Go)
+                .target_us(&near, EVENT_SLACK_US)
+                .unwrap(),
+            1_200_000
+        );
         let best = 1_900_000 + EVENT_SLACK_US;
-        assert_eq!(within(200_000, IfTooSoon::Best).target_us(&plan(true), EVENT_SLACK_US).unwrap(), best);
-        let far = PlanAnswer { at_us: 3_000_000, ..plan(true) };
-        assert_eq!(within(2_000_000, IfTooSoon::Refuse).target_us(&far, EVENT_SLACK_US).unwrap(), 3_000_000);
-        assert_eq!(within(2_000_000, IfTooSoon::Best).target_us(&far, EVENT_SLACK_US).unwrap(), 3_000_000);
-        assert_eq!(order(When::Best).target_us(&plan(true), EVENT_SLACK_US).unwrap(), best);
+        assert_eq!(
+            within(200_000, IfTooSoon::Best)
+                .target_us(&plan(true), EVENT_SLACK_US)
+                .unwrap(),
+            best
+        );
+        let far = PlanAnswer {
+            at_us: 3_000_000,
+            ..plan(true)
+        };
+        assert_eq!(
+            within(2_000_000, IfTooSoon::Refuse)
+                .target_us(&far, EVENT_SLACK_US)
+                .unwrap(),
+            3_000_000
+        );
+        assert_eq!(
+            within(2_000_000, IfTooSoon::Best)
+                .target_us(&far, EVENT_SLACK_US)
+                .unwrap(),
+            3_000_000
+        );
+        assert_eq!(
+            order(When::Best)
+                .target_us(&plan(true), EVENT_SLACK_US)
+                .unwrap(),
+            best
+        );
     }
 
     #[test]
     fn ground_truth_skips_unreachable_nodes() {
         let gone = ApiClient::new("http://127.0.0.1:1");
-        assert!(truth(&[gone], EventId::new(MeshTimeUs(1), &[0; 32])).unwrap().is_none());
+        assert!(
+            truth(&[gone], EventId::new(MeshTimeUs(1), &[0; 32]))
+                .unwrap()
+                .is_none()
+        );
     }
 }

@@ -1,10 +1,12 @@
 //! Blocking HTTP client for a node's local API.
 //!
-//! - [`ApiClient`] sends individual requests. The `mesh30k-api` crate defines the request and response types.
-//! - [`wallet`] and [`events`] implement workflows that take several requests. They sign locally, so secret keys never
-//!   reach the node.
+//! - [`ApiClient`] sends individual requests. The `mesh30k-api` crate defines the request and
+//!   response types.
+//! - [`wallet`] and [`events`] implement workflows that take several requests. They sign locally,
+//!   so secret keys never reach the node.
 //! - [`signer`] carries out the dashboard's commands.
-//! - [`transaction_file`] implements dry runs, offline signing and the collection of several signatures.
+//! - [`transaction_file`] implements dry runs, offline signing and the collection of several
+//!   signatures.
 //! - [`signing_key`] signs with a secret key or through [`ssh_agent`].
 //! - [`models`] asks a language model or a council.
 //! - [`tasks`] submits tasks and reads their results. With [`via`], another member keeps them.
@@ -71,41 +73,68 @@ use self::via::Via;
 
 /// Default request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum idle time of a connection that is reused. The node closes idle connections after a minute.
+/// Maximum idle time of a connection that is reused. The node closes idle connections after a
+/// minute.
 const REUSE_MAX: Duration = Duration::from_secs(15);
-/// Maximum response size. Large enough for a page of agents, or a call with a model's largest request in Base64.
+/// Maximum response size. Large enough for a page of agents, or a call with a model's largest
+/// request in Base64.
 const BODY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Error returned when a request to a node fails.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection could not be established or was lost.
-    #[error("cannot reach a node at {url} ({reason}); diagnose it with `mesh30k doctor`, or select another with --api")]
+    #[error(
+        "cannot reach a node at {url} ({reason}); diagnose it with `mesh30k doctor`, or select \
+         another with --api"
+    )]
     Unreachable { url: String, reason: String },
     /// The node returned an error response.
     #[error("{}", .0.detail)]
     Refused(Problem),
     /// The response could not be parsed by this client version.
     #[error("unexpected response from the node at {url} for {path}: {reason}")]
-    Unexpected { url: String, path: String, reason: String },
+    Unexpected {
+        url: String,
+        path: String,
+        reason: String,
+    },
     /// A local file cannot be uploaded or written.
     #[error("{}: {reason}", path.display())]
-    File { path: std::path::PathBuf, reason: String },
+    File {
+        path: std::path::PathBuf,
+        reason: String,
+    },
 }
 
-/// Disables the proxy in `config` if `address` is a loopback address, regardless of proxy environment variables.
-pub fn bypass_proxy_if_local(address: &str, config: ConfigBuilder<AgentScope>) -> ConfigBuilder<AgentScope> {
-    if urls::is_loopback(address) { config.proxy(None) } else { config }
+/// Disables the proxy in `config` if `address` is a loopback address, regardless of proxy
+/// environment variables.
+pub fn bypass_proxy_if_local(
+    address: &str,
+    config: ConfigBuilder<AgentScope>,
+) -> ConfigBuilder<AgentScope> {
+    if urls::is_loopback(address) {
+        config.proxy(None)
+    } else {
+        config
+    }
 }
 
 type Answer = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 
-/// Returns a remark for an error message if the node runs another version than this program, and otherwise nothing.
+/// Returns a remark for an error message if the node runs another version than this program, and
+/// otherwise nothing.
 fn version_note(answer: &Answer) -> String {
-    let server = answer.as_ref().ok().and_then(|response| response.headers().get("server")?.to_str().ok());
+    let server = answer
+        .as_ref()
+        .ok()
+        .and_then(|response| response.headers().get("server")?.to_str().ok());
     match server.filter(|server| server.starts_with("mesh30k/") && *server != SERVER) {
         Some(server) => {
-            format!(" (the node runs {server:.32} and this program is {SERVER}: update or restart the older one)")
+            format!(
+                " (the node runs {server:.32} and this program is {SERVER}: update or restart the \
+                 older one)"
+            )
         }
         None => String::new(),
     }
@@ -118,23 +147,31 @@ pub enum Liveness {
     Up,
     /// The connection failed. Requests to this node fail at once.
     Down,
-    /// The probe timed out, for example because the process is suspended. Requests to this node would hang.
+    /// The probe timed out, for example because the process is suspended. Requests to this node
+    /// would hang.
     Unresponsive,
 }
 
-/// Runs `request` for all `nodes` in parallel, so that their timeouts do not add up. Results are in the order of `nodes`.
+/// Runs `request` for all `nodes` in parallel, so that their timeouts do not add up. Results are in
+/// the order of `nodes`.
 pub fn in_parallel<N: Sync, T: Send>(nodes: &[N], request: impl Fn(&N) -> T + Sync) -> Vec<T> {
     let request = &request;
     thread::scope(|scope| {
-        let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(move || request(node))).collect();
-        threads.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
+        let threads: Vec<_> = nodes
+            .iter()
+            .map(|node| scope.spawn(move || request(node)))
+            .collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
     })
 }
 
 /// A blocking client for one node's HTTP API.
 ///
-/// On the node's machine, it finds the owner token by itself when a request needs one. Code that acts for someone else
-/// must call [`Self::with_token`] or [`Self::without_token`].
+/// On the node's machine, it finds the owner token by itself when a request needs one. Code that
+/// acts for someone else must call [`Self::with_token`] or [`Self::without_token`].
 #[derive(Clone, Debug)]
 pub struct ApiClient {
     base: String,
@@ -146,8 +183,8 @@ pub struct ApiClient {
 }
 
 impl ApiClient {
-    /// Creates a client for the node at `base`, such as `http://127.0.0.1:7400` or `https://example.org/mesh/`.
-    /// Does not connect yet.
+    /// Creates a client for the node at `base`, such as `http://127.0.0.1:7400` or
+    /// `https://example.org/mesh/`. Does not connect yet.
     pub fn new(base: &str) -> Self {
         Self::with_timeout(base, REQUEST_TIMEOUT)
     }
@@ -159,11 +196,22 @@ impl ApiClient {
 
     fn build(base: &str, timeout: Duration, server_user: ServerUser) -> Self {
         let base = urls::with_scheme(base.trim_end_matches('/'));
-        let config = bypass_proxy_if_local(&base, ureq::Agent::config_builder()).timeout_global(Some(timeout));
-        let config = config.http_status_as_error(false).max_idle_age(REUSE_MAX).build();
+        let config = bypass_proxy_if_local(&base, ureq::Agent::config_builder())
+            .timeout_global(Some(timeout));
+        let config = config
+            .http_status_as_error(false)
+            .max_idle_age(REUSE_MAX)
+            .build();
         let connector = DefaultConnector::default().chain(server_user.clone());
         let agent = ureq::Agent::with_parts(config, connector, resolver::LiteralFirst);
-        Self { agent, base, timeout, credentials: Credentials::Owner(Arc::default()), server_user, via: None }
+        Self {
+            agent,
+            base,
+            timeout,
+            credentials: Credentials::Owner(Arc::default()),
+            server_user,
+            via: None,
+        }
     }
 
     /// Returns a client with the same address and token, and another request timeout.
@@ -181,11 +229,16 @@ impl ApiClient {
         &self.base
     }
 
-    /// Checks that the node answers an HTTP request within `timeout`. A TCP check is not enough: the kernel accepts
-    /// connections even for a suspended process.
+    /// Checks that the node answers an HTTP request within `timeout`. A TCP check is not enough:
+    /// the kernel accepts connections even for a suspended process.
     pub fn probe(&self, timeout: Duration) -> Liveness {
         let request = self.agent.get(self.url("/healthz"));
-        match request.config().timeout_global(Some(timeout)).build().call() {
+        match request
+            .config()
+            .timeout_global(Some(timeout))
+            .build()
+            .call()
+        {
             Ok(_) => Liveness::Up,
             Err(ureq::Error::Timeout(_)) => Liveness::Unresponsive,
             Err(_) => Liveness::Down,
@@ -195,26 +248,39 @@ impl ApiClient {
     /// Sends a GET request to `path` and decodes the JSON response.
     ///
     /// # Errors
-    /// Returns [`ClientError::Refused`] for an error response, and another [`ClientError`] if there is no valid
-    /// response.
+    /// Returns [`ClientError::Refused`] for an error response, and another [`ClientError`] if there
+    /// is no valid response.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         self.read(path, self.send_get(path, |request| request.call())?)
     }
 
     /// Sends `body` as JSON in a POST request to `path` and decodes the JSON response.
-    pub fn post<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Result<T, ClientError> {
-        self.read(path, self.send_post(path, |request| request.send_json(body))?)
+    pub fn post<B: Serialize, T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &B,
+    ) -> Result<T, ClientError> {
+        self.read(
+            path,
+            self.send_post(path, |request| request.send_json(body))?,
+        )
     }
 
-    /// Like [`Self::post`], with another timeout. Unlike [`Self::with_new_timeout`], it reuses the open connections.
+    /// Like [`Self::post`], with another timeout. Unlike [`Self::with_new_timeout`], it reuses the
+    /// open connections.
     pub fn post_within<B: Serialize, T: DeserializeOwned>(
         &self,
         path: &str,
         body: &B,
         timeout: Duration,
     ) -> Result<T, ClientError> {
-        let answer =
-            self.send_post(path, |request| request.config().timeout_global(Some(timeout)).build().send_json(body));
+        let answer = self.send_post(path, |request| {
+            request
+                .config()
+                .timeout_global(Some(timeout))
+                .build()
+                .send_json(body)
+        });
         self.read(path, answer?)
     }
 
@@ -226,7 +292,9 @@ impl ApiClient {
 
     fn url(&self, path: &str) -> String {
         match &self.via {
-            Some(via) if is_carried_via(path) => format!("{}/v1/via/{}{path}", self.base, via.member.0),
+            Some(via) if is_carried_via(path) => {
+                format!("{}/v1/via/{}{path}", self.base, via.member.0)
+            }
             _ => format!("{}{path}", self.base),
         }
     }
@@ -240,22 +308,31 @@ impl ApiClient {
     /// Returns the body of a successful response, or converts the failure to a `ClientError`.
     fn bytes(&self, path: &str, answer: Answer) -> Result<Vec<u8>, ClientError> {
         let note = version_note(&answer);
-        let mut answer =
-            answer.map_err(|error| ClientError::Unreachable { url: self.base.clone(), reason: error.to_string() })?;
+        let mut answer = answer.map_err(|error| ClientError::Unreachable {
+            url: self.base.clone(),
+            reason: error.to_string(),
+        })?;
         let status = answer.status();
         let bytes = answer
             .body_mut()
             .with_config()
             .limit(BODY_BYTES_MAX)
             .read_to_vec()
-            .map_err(|error| ClientError::Unreachable { url: self.base.clone(), reason: error.to_string() })?;
+            .map_err(|error| ClientError::Unreachable {
+                url: self.base.clone(),
+                reason: error.to_string(),
+            })?;
         if status.is_success() {
             return Ok(bytes);
         }
         match serde_json::from_slice::<Problem>(&bytes) {
-            // An older node answers in these ways to a field, a path or a method that it does not know.
+            // An older node answers in these ways to a field, a path or a method that it does not
+            // know.
             Ok(problem) if matches!(problem.status, 400 | 404 | 405) => {
-                Err(ClientError::Refused(Problem { detail: format!("{}{note}", problem.detail), ..problem }))
+                Err(ClientError::Refused(Problem {
+                    detail: format!("{}{note}", problem.detail),
+                    ..problem
+                }))
             }
             Ok(problem) => Err(ClientError::Refused(problem)),
             Err(_) => Err(self.unexpected(path, &format!("HTTP status {status}{note}"))),
@@ -263,7 +340,11 @@ impl ApiClient {
     }
 
     fn unexpected(&self, path: &str, reason: &str) -> ClientError {
-        ClientError::Unexpected { url: self.base.clone(), path: path.to_owned(), reason: reason.to_owned() }
+        ClientError::Unexpected {
+            url: self.base.clone(),
+            path: path.to_owned(),
+            reason: reason.to_owned(),
+        }
     }
 }
 
@@ -275,20 +356,31 @@ mod tests {
     fn probe_tells_a_suspended_node_from_a_closed_port() {
         let suspended = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let probe = |address: &str| ApiClient::new(address).probe(Duration::from_millis(200));
-        assert_eq!(probe(&suspended.local_addr().unwrap().to_string()), Liveness::Unresponsive);
+        assert_eq!(
+            probe(&suspended.local_addr().unwrap().to_string()),
+            Liveness::Unresponsive
+        );
         assert_eq!(probe("127.0.0.1:1"), Liveness::Down);
     }
 
     #[test]
     fn errors_name_the_version_of_a_node_only_if_it_differs() {
         let error = |server: &str, status: u16, body: &str| {
-            let response = ureq::http::Response::builder().status(status).header("server", server);
+            let response = ureq::http::Response::builder()
+                .status(status)
+                .header("server", server);
             let response = response.body(ureq::Body::builder().data(body)).unwrap();
-            ApiClient::new("127.0.0.1:1").read::<u8>("/v1/new", Ok(response)).unwrap_err().to_string()
+            ApiClient::new("127.0.0.1:1")
+                .read::<u8>("/v1/new", Ok(response))
+                .unwrap_err()
+                .to_string()
         };
         let not_found = r#"{"type":"/problems/not-found","title":"Not found","status":404,"detail":"unknown path"}"#;
         assert_eq!(error(SERVER, 404, not_found), "unknown path");
-        assert!(error("mesh30k/0.0.1", 404, not_found).starts_with("unknown path (the node runs mesh30k/0.0.1 and"));
+        assert!(
+            error("mesh30k/0.0.1", 404, not_found)
+                .starts_with("unknown path (the node runs mesh30k/0.0.1 and")
+        );
         assert!(error("mesh30k/9.0.0", 200, "{}").contains("the node runs mesh30k/9.0.0"));
     }
 
@@ -297,16 +389,26 @@ mod tests {
         let is_direct = |address: &str| {
             let proxy = ureq::Proxy::new("http://127.0.0.1:3128").unwrap();
             let config = ureq::Agent::config_builder().proxy(Some(proxy));
-            bypass_proxy_if_local(address, config).build().proxy().is_none()
+            bypass_proxy_if_local(address, config)
+                .build()
+                .proxy()
+                .is_none()
         };
-        for local in
-            ["http://127.0.0.1:7400", "http://LocalHost:7400/x", "http://127.9.9.9", "http://[::1]:7400", "localhost?x"]
-        {
+        for local in [
+            "http://127.0.0.1:7400",
+            "http://LocalHost:7400/x",
+            "http://127.9.9.9",
+            "http://[::1]:7400",
+            "localhost?x",
+        ] {
             assert!(is_direct(local), "{local}");
         }
-        for other in
-            ["http://192.0.2.1:7400", "http://localhost.example", "http://[2001:db8::1]:1", "http://127.0.0.1.example/"]
-        {
+        for other in [
+            "http://192.0.2.1:7400",
+            "http://localhost.example",
+            "http://[2001:db8::1]:1",
+            "http://127.0.0.1.example/",
+        ] {
             assert!(!is_direct(other), "{other}");
         }
     }

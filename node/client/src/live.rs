@@ -9,25 +9,31 @@ use super::event_stream::read_events;
 use super::{ApiClient, ClientError};
 
 const PATH: &str = "/v1/live";
-/// Maximum lifetime of a stream. Without it, a silently dropped connection (for example through a tunnel) would block
-/// forever.
+/// Maximum lifetime of a stream. Without it, a silently dropped connection (for example through a
+/// tunnel) would block forever.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl ApiClient {
-    /// Subscribes to the live stream. The iterator ends when the connection closes, after one minute at most; call this
-    /// again to reconnect.
-    pub fn live(&self) -> Result<impl Iterator<Item = Result<LiveMessage, ClientError>>, ClientError> {
+    /// Subscribes to the live stream. The iterator ends when the connection closes, after one
+    /// minute at most; call this again to reconnect.
+    pub fn live(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<LiveMessage, ClientError>>, ClientError> {
         // Without a token the stream would work, but lack the `events` message.
         self.token_if_available()?;
-        let answer =
-            self.send_get(PATH, |request| request.config().timeout_global(Some(STREAM_TIMEOUT)).build().call());
+        let answer = self.send_get(PATH, |request| {
+            request
+                .config()
+                .timeout_global(Some(STREAM_TIMEOUT))
+                .build()
+                .call()
+        });
         let stream = match answer? {
             Ok(answer) if answer.status().is_success() => answer.into_body().into_reader(),
             failure => {
-                return Err(self
-                    .bytes(PATH, failure)
-                    .err()
-                    .unwrap_or_else(|| self.unexpected(PATH, "the response is not an event stream")));
+                return Err(self.bytes(PATH, failure).err().unwrap_or_else(|| {
+                    self.unexpected(PATH, "the response is not an event stream")
+                }));
             }
         };
         Ok(read_events(stream).map(|event| {
@@ -48,8 +54,12 @@ mod tests {
 
     #[test]
     fn truncated_message_ends_stream() {
-        let stream = ": hello\n\nevent: events\ndata: []\n\nevent: mesh\ndata: 7\n\nevent: events\ndata: [".as_bytes();
-        let messages: Vec<_> = read_events(stream).map(|event| message_of(event.unwrap())).collect();
+        let stream =
+            ": hello\n\nevent: events\ndata: []\n\nevent: mesh\ndata: 7\n\nevent: events\ndata: ["
+                .as_bytes();
+        let messages: Vec<_> = read_events(stream)
+            .map(|event| message_of(event.unwrap()))
+            .collect();
         assert!(matches!(messages[..], [Ok(LiveMessage::Events(_)), Err(_)]));
     }
 }

@@ -34,7 +34,8 @@ pub struct ChatAnswer {
 }
 
 impl ChatAnswer {
-    /// Parses a response of [`CHAT_PATH`] that is not a stream. `url` names the node in errors. `wall_ms` is 0.
+    /// Parses a response of [`CHAT_PATH`] that is not a stream. `url` names the node in errors.
+    /// `wall_ms` is 0.
     ///
     /// # Errors
     /// Returns the gateway's error as [`ClientError::Refused`], with a failure code.
@@ -48,7 +49,11 @@ impl ChatAnswer {
         }
         let mut completion = Completion::default();
         completion.read(payload);
-        let choice = completion.choices.into_iter().next().ok_or_else(|| unexpected(url, "it has no answer"))?;
+        let choice = completion
+            .choices
+            .into_iter()
+            .next()
+            .ok_or_else(|| unexpected(url, "it has no answer"))?;
         let notes = &payload.json()["mesh30k"];
         Ok(Self {
             is_cut_off: choice.finish_reason.as_deref() == Some("length"),
@@ -68,8 +73,9 @@ impl ApiClient {
         self.get(&format!("/v1/model-list?words={}", percent_encode(words)))
     }
 
-    /// Sends the body of a chat completion, and waits for the answer without a timeout. If the request asks a council
-    /// for progress, `on_progress` gets each call when it starts and when it ends.
+    /// Sends the body of a chat completion, and waits for the answer without a timeout. If the
+    /// request asks a council for progress, `on_progress` gets each call when it starts and when it
+    /// ends.
     ///
     /// # Errors
     /// Same as [`Self::get`]. A refusal has a failure code.
@@ -79,14 +85,25 @@ impl ApiClient {
         mut on_progress: impl FnMut(Source),
     ) -> Result<ChatAnswer, ClientError> {
         let started_ms = clock::wall_ms();
-        let lost = |reason: String| ClientError::Unreachable { url: self.base.clone(), reason };
-        let sent = self.send_post(CHAT_PATH, |post| post.config().timeout_global(None).build().send_json(request))?;
+        let lost = |reason: String| ClientError::Unreachable {
+            url: self.base.clone(),
+            reason,
+        };
+        let sent = self.send_post(CHAT_PATH, |post| {
+            post.config()
+                .timeout_global(None)
+                .build()
+                .send_json(request)
+        })?;
         let response = sent.map_err(|error| lost(error.to_string()))?;
         let status = response.status().as_u16();
         let mut body = response.into_body();
         if body.mime_type() != Some("text/event-stream") {
-            let bytes =
-                body.with_config().limit(BODY_BYTES_MAX).read_to_vec().map_err(|error| lost(error.to_string()))?;
+            let bytes = body
+                .with_config()
+                .limit(BODY_BYTES_MAX)
+                .read_to_vec()
+                .map_err(|error| lost(error.to_string()))?;
             return self.chat_answer(status, &Payload::parse(&bytes), started_ms);
         }
         for event in read_events(body.into_reader()) {
@@ -101,9 +118,17 @@ impl ApiClient {
         Err(lost("the connection closed before the answer".to_owned()))
     }
 
-    fn chat_answer(&self, status: u16, payload: &Payload, started_ms: u64) -> Result<ChatAnswer, ClientError> {
+    fn chat_answer(
+        &self,
+        status: u16,
+        payload: &Payload,
+        started_ms: u64,
+    ) -> Result<ChatAnswer, ClientError> {
         let answer = ChatAnswer::from_payload(&self.base, status, payload)?;
-        Ok(ChatAnswer { wall_ms: clock::wall_ms().saturating_sub(started_ms), ..answer })
+        Ok(ChatAnswer {
+            wall_ms: clock::wall_ms().saturating_sub(started_ms),
+            ..answer
+        })
     }
 }
 
@@ -112,10 +137,15 @@ fn decode<'a, T: Deserialize<'a>>(url: &str, json: &'a Value) -> Result<T, Clien
 }
 
 fn unexpected(url: &str, reason: &str) -> ClientError {
-    ClientError::Unexpected { url: url.to_owned(), path: CHAT_PATH.to_owned(), reason: reason.to_owned() }
+    ClientError::Unexpected {
+        url: url.to_owned(),
+        path: CHAT_PATH.to_owned(),
+        reason: reason.to_owned(),
+    }
 }
 
-/// Converts an error in OpenAI's format. That of a model server has no failure code, so its status decides.
+/// Converts an error in OpenAI's format. That of a model server has no failure code, so its status
+/// decides.
 fn refusal(status: u16, body: &Value) -> ClientError {
     let error = &body["error"];
     let by_status = match status {
@@ -127,9 +157,10 @@ fn refusal(status: u16, body: &Value) -> ClientError {
         kind: error["code"].as_str().unwrap_or_default().to_owned(),
         title: "The model did not answer".to_owned(),
         status,
-        detail: error["message"]
-            .as_str()
-            .map_or_else(|| format!("HTTP status {status}: {:.200}", body.to_string()), str::to_owned),
+        detail: error["message"].as_str().map_or_else(
+            || format!("HTTP status {status}: {:.200}", body.to_string()),
+            str::to_owned,
+        ),
         failure_code: Some(FailureCode::deserialize(&error["failure_code"]).unwrap_or(by_status)),
     })
 }

@@ -1,4 +1,5 @@
-//! Typed methods for routes with a fixed response. For routes that take filters or pagination, use [`ApiClient::get`].
+//! Typed methods for routes with a fixed response. For routes that take filters or pagination, use
+//! [`ApiClient::get`].
 
 use mesh30k_api::accounts::{AccountRow, KeysAnswer};
 use mesh30k_api::blocks::BlockRow;
@@ -13,7 +14,8 @@ use mesh30k_api::mesh::MeshTree;
 use mesh30k_api::nodes::NodeRow;
 use mesh30k_api::parameters::{ConstitutionAnswer, ParameterRow};
 use mesh30k_api::proposals::{
-    BallotRow, ProposalDetail, ProposalPage, ProposalSimulation, ProposalsQuery, SimulateProposal, voter_list,
+    BallotRow, ProposalDetail, ProposalPage, ProposalSimulation, ProposalsQuery, SimulateProposal,
+    voter_list,
 };
 use mesh30k_api::roles::RoleHolderRow;
 use mesh30k_api::stakes::StakeAnswer;
@@ -100,8 +102,16 @@ impl ApiClient {
 
     /// `GET /v1/proposals`.
     pub fn proposals(&self, query: &ProposalsQuery) -> Result<ProposalPage, ClientError> {
-        let ProposalsQuery { before, limit, unsettled, offset, voters, needs_vote } = query;
-        let mut path = format!("/v1/proposals?unsettled={unsettled}&needs_vote={needs_vote}&offset={offset}");
+        let ProposalsQuery {
+            before,
+            limit,
+            unsettled,
+            offset,
+            voters,
+            needs_vote,
+        } = query;
+        let mut path =
+            format!("/v1/proposals?unsettled={unsettled}&needs_vote={needs_vote}&offset={offset}");
         path.extend(before.map(|before| format!("&before={before}")));
         path.extend(limit.map(|limit| format!("&limit={limit}")));
         path.extend(voters.as_ref().map(|voters| format!("&voters={voters}")));
@@ -114,7 +124,11 @@ impl ApiClient {
     }
 
     /// Like [`Self::proposal`], and also reports how the power of each of `voters` votes.
-    pub fn proposal_for(&self, id: ProposalId, voters: &[AccountId]) -> Result<ProposalDetail, ClientError> {
+    pub fn proposal_for(
+        &self,
+        id: ProposalId,
+        voters: &[AccountId],
+    ) -> Result<ProposalDetail, ClientError> {
         self.get(&format!("/v1/proposals/{id}?voters={}", voter_list(voters)))
     }
 
@@ -160,7 +174,10 @@ impl ApiClient {
 
     /// Returns the account that owns a node, from `GET /v1/stakes/node:{node}`.
     pub fn node_account(&self, node: NodeId) -> Result<AccountId, ClientError> {
-        Ok(self.get::<StakeAnswer>(&format!("/v1/stakes/node:{node}"))?.stake.account)
+        Ok(self
+            .get::<StakeAnswer>(&format!("/v1/stakes/node:{node}"))?
+            .stake
+            .account)
     }
 
     /// `GET /v1/carbon/credits`.

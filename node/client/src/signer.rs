@@ -1,4 +1,5 @@
-//! Previews and executes dashboard commands with one unlocked key, in the same way as the matching CLI commands.
+//! Previews and executes dashboard commands with one unlocked key, in the same way as the matching
+//! CLI commands.
 
 mod governance;
 
@@ -53,8 +54,8 @@ pub struct Signer {
     pub open_files: Option<OpenFiles>,
 }
 
-/// Whether to preview or execute a command. The two modes share all code except the last step, so the preview is
-/// accurate.
+/// Whether to preview or execute a command. The two modes share all code except the last step, so
+/// the preview is accurate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Describes the command's effect without submitting or returning a signature.
@@ -65,41 +66,83 @@ pub enum Step {
 impl Signer {
     /// Returns whether the key is currently an operator key.
     pub fn is_operator(&self) -> Result<bool> {
-        Ok(self.wallet.client().operators()?.keys.contains(&self.wallet.key().public()))
+        Ok(self
+            .wallet
+            .client()
+            .operators()?
+            .keys
+            .contains(&self.wallet.key().public()))
     }
 
-    /// Previews or executes a command. Any key can propose, vote and delegate. The rest needs an operator key.
+    /// Previews or executes a command. Any key can propose, vote and delegate. The rest needs an
+    /// operator key.
     pub fn handle(&self, order: DashboardCommand, step: Step) -> Result<Outcome> {
         use DashboardCommand::{Delegate, Propose, Undelegate};
-        let is_for_all =
-            matches!(order, Propose { .. } | DashboardCommand::Vote { .. } | Delegate { .. } | Undelegate { .. });
+        let is_for_all = matches!(
+            order,
+            Propose { .. } | DashboardCommand::Vote { .. } | Delegate { .. } | Undelegate { .. }
+        );
         if !is_for_all && !self.is_operator()? {
             return Err(SignerError::NotOperator(self.name.clone()));
         }
         let start = |op| self.sign(self.draft(op, DraftOptions::default())?, true, step);
         match order {
-            Propose { title, description, change } => self.propose(title, description, change, step),
-            DashboardCommand::Vote { proposal, choice, reason } => {
-                self.vote(Vote { proposal: ProposalId(proposal), choice, reason }, step)
-            }
+            Propose {
+                title,
+                description,
+                change,
+            } => self.propose(title, description, change, step),
+            DashboardCommand::Vote {
+                proposal,
+                choice,
+                reason,
+            } => self.vote(
+                Vote {
+                    proposal: ProposalId(proposal),
+                    choice,
+                    reason,
+                },
+                step,
+            ),
             Delegate { to, topic } => self.delegate(Some(&to), topic, step),
             Undelegate { topic } => self.delegate(None, topic, step),
-            DashboardCommand::Freeze { scope, reason, minutes } => {
+            DashboardCommand::Freeze {
+                scope,
+                reason,
+                minutes,
+            } => {
                 let until = self.wallet.now().plus_ms(u64::from(minutes) * MINUTE_MS);
-                start(Operation::Freeze(Freeze { scope, reason, until }))
+                start(Operation::Freeze(Freeze {
+                    scope,
+                    reason,
+                    until,
+                }))
             }
-            DashboardCommand::Thaw { scope, reason } => start(Operation::Thaw(Thaw { scope, reason })),
+            DashboardCommand::Thaw { scope, reason } => {
+                start(Operation::Thaw(Thaw { scope, reason }))
+            }
             DashboardCommand::Countersign { file } => self.countersign(&file, step),
-            DashboardCommand::Cascade { sector, in_ms, priority } => self.cascade(sector, in_ms, priority, step),
+            DashboardCommand::Cascade {
+                sector,
+                in_ms,
+                priority,
+            } => self.cascade(sector, in_ms, priority, step),
         }
     }
 
     fn draft(&self, op: Operation, options: DraftOptions) -> Result<TransactionFile> {
         let policy = KeyPolicy::single(self.wallet.key().public());
-        Ok(TransactionFile::draft(self.wallet.client(), self.wallet.account(), &policy, op, options)?)
+        Ok(TransactionFile::draft(
+            self.wallet.client(),
+            self.wallet.account(),
+            &policy,
+            op,
+            options,
+        )?)
     }
 
-    /// Signs a received file. It must be a freeze or thaw, because any other transaction could move the signer's funds.
+    /// Signs a received file. It must be a freeze or thaw, because any other transaction could move
+    /// the signer's funds.
     fn countersign(&self, text: &str, step: Step) -> Result<Outcome> {
         let mut file = match TransactionFile::parse(text) {
             Ok(file) if file.transaction().op.needs_operators() => file,
@@ -111,7 +154,10 @@ impl Signer {
             return Err(FileError::Closed(fate).into());
         }
         file.refresh_signers(self.wallet.client())?;
-        let is_own = self.open_files.as_ref().is_some_and(|files| files.contains(file.transaction()));
+        let is_own = self
+            .open_files
+            .as_ref()
+            .is_some_and(|files| files.contains(file.transaction()));
         self.sign(file, is_own, step)
     }
 
@@ -121,18 +167,31 @@ impl Signer {
         file.check_signer(&key.public(), may_pay, self.wallet.now())?;
         let missing = file.missing_with(Some(key.public()));
         if step == Step::Preview {
-            let Transaction { valid_until, account, .. } = file.transaction();
+            let Transaction {
+                valid_until,
+                account,
+                ..
+            } = file.transaction();
             let mut lines = file.describe();
             lines.push(match missing {
                 0 => "It takes effect as soon as you sign.".to_owned(),
                 _ => format!(
-                    "After your signature, {missing} more must sign. You will get a file to pass to the next operator."
+                    "After your signature, {missing} more must sign. You will get a file to pass \
+                     to the next operator."
                 ),
             });
             let has_fee = self.wallet.client().status()?.kind.is_work_paid();
-            let fee = if has_fee { format!("; account {account} pays its fee") } else { String::new() };
+            let fee = if has_fee {
+                format!("; account {account} pays its fee")
+            } else {
+                String::new()
+            };
             lines.push(format!("The command is valid until {valid_until}{fee}."));
-            lines.extend(self.open_files.iter().flat_map(|files| files.conflicts(file.transaction())));
+            lines.extend(
+                self.open_files
+                    .iter()
+                    .flat_map(|files| files.conflicts(file.transaction())),
+            );
             return Ok(lines.join("\n").into());
         }
         file.sign(key)?;
@@ -141,14 +200,25 @@ impl Signer {
         }
         let mut lines = vec![file.progress()];
         let name = "a file from the dashboard";
-        lines.extend(self.open_files.iter().flat_map(|files| files.remember(file.transaction(), name)));
-        Ok(Outcome { said: lines.join("\n"), file: Some(file.text()) })
+        lines.extend(
+            self.open_files
+                .iter()
+                .flat_map(|files| files.remember(file.transaction(), name)),
+        );
+        Ok(Outcome {
+            said: lines.join("\n"),
+            file: Some(file.text()),
+        })
     }
 
     fn submit(&self, order: &SignedTransaction) -> Result<String> {
         self.wallet.submit(order)?;
         match self.wallet.wait_final(order.id(), FINAL_TIMEOUT) {
-            Ok(row) => Ok(format!("The {} is recorded in block {}.", order.tx.op.name(), block(row.height))),
+            Ok(row) => Ok(format!(
+                "The {} is recorded in block {}.",
+                order.tx.op.name(),
+                block(row.height)
+            )),
             Err(WalletError::NotFinal { .. }) => {
                 Ok("The node has accepted the command; the ledger has not recorded it yet.".into())
             }
@@ -156,23 +226,46 @@ impl Signer {
         }
     }
 
-    fn cascade(&self, sector: Option<SectorId>, in_ms: Option<u32>, priority: u8, step: Step) -> Result<Outcome> {
+    fn cascade(
+        &self,
+        sector: Option<SectorId>,
+        in_ms: Option<u32>,
+        priority: u8,
+        step: Step,
+    ) -> Result<Outcome> {
         let when = match in_ms {
-            Some(ms) => When::In { us: i64::from(ms) * 1_000, if_near: IfTooSoon::Best },
+            Some(ms) => When::In {
+                us: i64::from(ms) * 1_000,
+                if_near: IfTooSoon::Best,
+            },
             None => When::Best,
         };
-        let order = EventRequest { sector, when, priority, ..EventRequest::cascade(Strategy::Hold) };
+        let order = EventRequest {
+            sector,
+            when,
+            priority,
+            ..EventRequest::cascade(Strategy::Hold)
+        };
         if step == Step::Execute {
-            return Ok(format!("Event {} has started.", events::start(&self.wallet, &order)?.id).into());
+            return Ok(format!(
+                "Event {} has started.",
+                events::start(&self.wallet, &order)?.id
+            )
+            .into());
         }
         let plan = events::plan(self.wallet.client(), &order)?;
         let agents = plan.enrolled;
         let share = percent(plan.predicted_hit_ppm);
         let lead = seconds(plan.at_us.saturating_sub(plan.now_us));
         if plan.programs > 0 {
-            return Ok(format!("{agents} agents are asked to act {lead} after you start it.").into());
+            return Ok(
+                format!("{agents} agents are asked to act {lead} after you start it.").into(),
+            );
         }
-        Ok(format!("{agents} agents act {lead} after you start it; {share} are expected within 10 ms of T.").into())
+        Ok(format!(
+            "{agents} agents act {lead} after you start it; {share} are expected within 10 ms of T."
+        )
+        .into())
     }
 }
 

@@ -30,7 +30,10 @@ impl SigningKey {
             Self::Secret(key) => key.sign(hash.as_bytes()),
             Self::SshAgent(key) => key.sign(hash)?,
         };
-        Ok(KeyedSignature { key: self.public(), signature })
+        Ok(KeyedSignature {
+            key: self.public(),
+            signature,
+        })
     }
 }
 

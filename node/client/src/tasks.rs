@@ -1,8 +1,8 @@
 //! Task submission and results.
 //!
-//! The node owns a task: it places the parts, verifies the results and pays for them, whether or not the client stays
-//! connected. The client stores the program and its input as blobs, submits a [`TaskSpec`] and reads the results. Every
-//! request needs a token; see [`ApiClient::as_owner`].
+//! The node owns a task: it places the parts, verifies the results and pays for them, whether or
+//! not the client stays connected. The client stores the program and its input as blobs, submits a
+//! [`TaskSpec`] and reads the results. Every request needs a token; see [`ApiClient::as_owner`].
 //!
 //! # Example
 //!
@@ -24,9 +24,10 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use mesh30k_api::tasks::{
-    AcknowledgeRequest, AgentQuery, CancelAnswer, CancelRequest, LogChunk, PartRow, PartSpec, PartTails, PartUsage,
-    PartsOverview, Program, ProofRow, QuotesAnswer, RESULTS_PAGE_MAX, RetryRequest, TASKS_PAGE_MAX, TaskFilter,
-    TaskOptions, TaskPage, TaskSpec, TaskState, TaskStatus, TimelineEntry, WasmProgram,
+    AcknowledgeRequest, AgentQuery, CancelAnswer, CancelRequest, LogChunk, PartRow, PartSpec,
+    PartTails, PartUsage, PartsOverview, Program, ProofRow, QuotesAnswer, RESULTS_PAGE_MAX,
+    RetryRequest, TASKS_PAGE_MAX, TaskFilter, TaskOptions, TaskPage, TaskSpec, TaskState,
+    TaskStatus, TimelineEntry, WasmProgram,
 };
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
@@ -46,15 +47,27 @@ const BULK_CANCEL_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// Returns a new, unique task id.
 pub fn random_id() -> Hash {
-    // An id must be unique, but not secret. The standard library seeds `RandomState` from the operating system.
+    // An id must be unique, but not secret. The standard library seeds `RandomState` from the
+    // operating system.
     let words = [(); 4].map(|()| RandomState::new().hash_one(wall_us()).to_le_bytes());
     Hash::of(words.as_flattened())
 }
 
-/// Returns a task that runs `module` once for each of `stdins`. The program's name is `label`, and `args` follow it.
+/// Returns a task that runs `module` once for each of `stdins`. The program's name is `label`, and
+/// `args` follow it.
 pub fn wasm_task(label: &str, module: BlobRef, args: &[&str], stdins: &[BlobRef]) -> TaskSpec {
-    let args = [label].iter().chain(args).map(|arg| (*arg).to_owned()).collect();
-    let program = WasmProgram { module, args, env: BTreeMap::new(), mounts: Vec::new(), limits: Limits::default() };
+    let args = [label]
+        .iter()
+        .chain(args)
+        .map(|arg| (*arg).to_owned())
+        .collect();
+    let program = WasmProgram {
+        module,
+        args,
+        env: BTreeMap::new(),
+        mounts: Vec::new(),
+        limits: Limits::default(),
+    };
     task(label.to_owned(), Program::Wasm(program), stdins)
 }
 
@@ -65,13 +78,25 @@ pub fn agent_task(query: AgentQuery, stdins: &[BlobRef]) -> TaskSpec {
 
 /// Returns a task with a random id that runs `program` once for each of `stdins`.
 pub fn task(label: String, program: Program, stdins: &[BlobRef]) -> TaskSpec {
-    let part = |&stdin: &BlobRef| PartSpec { name: String::new(), stdin, args: Vec::new(), mounts: Vec::new() };
+    let part = |&stdin: &BlobRef| PartSpec {
+        name: String::new(),
+        stdin,
+        args: Vec::new(),
+        mounts: Vec::new(),
+    };
     let parts = stdins.iter().map(part).collect();
-    TaskSpec { id: random_id(), label, program, parts, options: TaskOptions::default() }
+    TaskSpec {
+        id: random_id(),
+        label,
+        program,
+        parts,
+        options: TaskOptions::default(),
+    }
 }
 
 impl ApiClient {
-    /// Submits a task and returns once the node has stored it. Submitting the same task again returns the first one.
+    /// Submits a task and returns once the node has stored it. Submitting the same task again
+    /// returns the first one.
     pub fn submit_task(&self, spec: &TaskSpec) -> Result<TaskStatus, ClientError> {
         self.record_via(spec)?;
         self.vetted(spec.id, self.post("/v1/tasks", spec)?)
@@ -96,7 +121,11 @@ impl ApiClient {
                 None => String::new(),
             };
             let page: TaskPage = self.get(&format!("{path}&limit={wanted}{cursor}"))?;
-            let tasks = page.tasks.into_iter().map(|task| self.vetted("", task)).collect::<Result<_, _>>()?;
+            let tasks = page
+                .tasks
+                .into_iter()
+                .map(|task| self.vetted("", task))
+                .collect::<Result<_, _>>()?;
             Ok(TaskPage { tasks, ..page })
         })
     }
@@ -113,14 +142,22 @@ impl ApiClient {
 
     /// Returns the status of a task once its version exceeds `after`, or after [`POLL`].
     pub fn poll_task(&self, id: &Hash, after: u64) -> Result<TaskStatus, ClientError> {
-        self.vetted(id, self.get(&format!("/v1/tasks/{id}?after={after}&wait_ms={}", POLL.as_millis()))?)
+        self.vetted(
+            id,
+            self.get(&format!(
+                "/v1/tasks/{id}?after={after}&wait_ms={}",
+                POLL.as_millis()
+            ))?,
+        )
     }
 
-    /// Waits until a task has ended and its unspent money is refunded. A failed task is not an error. A damaged task
-    /// never settles, so it is returned at once.
+    /// Waits until a task has ended and its unspent money is refunded. A failed task is not an
+    /// error. A damaged task never settles, so it is returned at once.
     pub fn wait_task(&self, id: &Hash) -> Result<TaskStatus, ClientError> {
         let mut status = self.task(id)?;
-        while !status.state.has_ended() || (!status.is_settled && status.state != TaskState::Damaged) {
+        while !status.state.has_ended()
+            || (!status.is_settled && status.state != TaskState::Damaged)
+        {
             status = self.poll_task(id, status.version)?;
         }
         Ok(status)
@@ -130,7 +167,9 @@ impl ApiClient {
     pub fn task_parts(&self, id: &Hash) -> Result<Vec<PartRow>, ClientError> {
         let mut rows = Vec::new();
         loop {
-            let from = rows.last().map_or(0, |row: &PartRow| row.part.saturating_add(1));
+            let from = rows
+                .last()
+                .map_or(0, |row: &PartRow| row.part.saturating_add(1));
             let page = self.task_parts_page(id, from, RESULTS_PAGE_MAX)?;
             let is_last = page.len() < RESULTS_PAGE_MAX;
             rows.extend(page);
@@ -141,14 +180,28 @@ impl ApiClient {
     }
 
     /// Lists up to `limit` parts, starting with the index `from`.
-    pub fn task_parts_page(&self, id: &Hash, from: u32, limit: usize) -> Result<Vec<PartRow>, ClientError> {
+    pub fn task_parts_page(
+        &self,
+        id: &Hash,
+        from: u32,
+        limit: usize,
+    ) -> Result<Vec<PartRow>, ClientError> {
         self.get(&format!("/v1/tasks/{id}/parts?from={from}&limit={limit}"))
     }
 
-    /// Lists the next parts in the order in which they ended, skipping `after` of them. The list is empty if no further
-    /// part ends within `wait`. The rows include the small archives, which still need [`Self::acknowledge_parts`].
-    pub fn ended_parts(&self, id: &Hash, after: usize, wait: Duration) -> Result<Vec<PartRow>, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/results?after={after}&wait_ms={}&inline=true", wait.as_millis()))
+    /// Lists the next parts in the order in which they ended, skipping `after` of them. The list is
+    /// empty if no further part ends within `wait`. The rows include the small archives, which
+    /// still need [`Self::acknowledge_parts`].
+    pub fn ended_parts(
+        &self,
+        id: &Hash,
+        after: usize,
+        wait: Duration,
+    ) -> Result<Vec<PartRow>, ClientError> {
+        self.get(&format!(
+            "/v1/tasks/{id}/results?after={after}&wait_ms={}&inline=true",
+            wait.as_millis()
+        ))
     }
 
     /// Lists the parts that are running or queued on a host.
@@ -172,8 +225,17 @@ impl ApiClient {
     }
 
     /// Reads a piece of a running or finished part's stream, from the byte `offset`.
-    pub fn part_log(&self, id: &Hash, part: u32, stream: LogStream, offset: u64) -> Result<LogChunk, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/parts/{part}/log?stream={}&offset={offset}", stream_name(stream)))
+    pub fn part_log(
+        &self,
+        id: &Hash,
+        part: u32,
+        stream: LogStream,
+        offset: u64,
+    ) -> Result<LogChunk, ClientError> {
+        self.get(&format!(
+            "/v1/tasks/{id}/parts/{part}/log?stream={}&offset={offset}",
+            stream_name(stream)
+        ))
     }
 
     /// Returns a task's timeline, oldest entry first.
@@ -181,32 +243,53 @@ impl ApiClient {
         self.get(&format!("/v1/tasks/{id}/timeline"))
     }
 
-    /// Opens a part's output archive, which the node may evict afterwards. Returns `None` if the part has no result after
-    /// [`POLL`].
-    pub fn part_output(&self, id: &Hash, part: u32) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
+    /// Opens a part's output archive, which the node may evict afterwards. Returns `None` if the
+    /// part has no result after [`POLL`].
+    pub fn part_output(
+        &self,
+        id: &Hash,
+        part: u32,
+    ) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
         self.open_output(id, part, false)
     }
 
-    /// Like [`Self::part_output`], but the node keeps the archive until [`Self::acknowledge_parts`].
-    pub fn peek_output(&self, id: &Hash, part: u32) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
+    /// Like [`Self::part_output`], but the node keeps the archive until
+    /// [`Self::acknowledge_parts`].
+    pub fn peek_output(
+        &self,
+        id: &Hash,
+        part: u32,
+    ) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
         self.open_output(id, part, true)
     }
 
     /// Tells the node that these outputs are stored elsewhere, so that it may evict them.
     pub fn acknowledge_parts(&self, id: &Hash, parts: &[u32]) -> Result<(), ClientError> {
         for batch in parts.chunks(RESULTS_PAGE_MAX) {
-            let request = AcknowledgeRequest { parts: batch.to_vec() };
+            let request = AcknowledgeRequest {
+                parts: batch.to_vec(),
+            };
             let _: TaskStatus = self.post(&format!("/v1/tasks/{id}/acknowledge"), &request)?;
         }
         Ok(())
     }
 
-    fn open_output(&self, id: &Hash, part: u32, keep: bool) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
-        let body = self.get_stream(&format!("{}?wait_ms={}&keep={keep}", output_path(id, part), POLL.as_millis()))?;
+    fn open_output(
+        &self,
+        id: &Hash,
+        part: u32,
+        keep: bool,
+    ) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
+        let body = self.get_stream(&format!(
+            "{}?wait_ms={}&keep={keep}",
+            output_path(id, part),
+            POLL.as_millis()
+        ))?;
         Ok(body.map(|body| Box::new(body) as Box<dyn Read>))
     }
 
-    /// Waits for a part's result and returns its stdout. Fails if the task ends without that result.
+    /// Waits for a part's result and returns its stdout. Fails if the task ends without that
+    /// result.
     pub fn part_stdout(&self, id: &Hash, part: u32) -> Result<Vec<u8>, ClientError> {
         let unexpected = |reason: String| self.unexpected(&output_path(id, part), &reason);
         let mut state = TaskState::Running;
@@ -215,7 +298,9 @@ impl ApiClient {
                 return read_stdout(archive).map_err(|error| unexpected(error.to_string()));
             }
             if state.has_ended() {
-                return Err(unexpected(format!("the part has no result, and the task's state is `{state}`")));
+                return Err(unexpected(format!(
+                    "the part has no result, and the task's state is `{state}`"
+                )));
             }
             state = self.task(id)?.state;
         }
@@ -226,9 +311,11 @@ impl ApiClient {
         self.vetted(id, self.post(&format!("/v1/tasks/{id}/cancel"), &())?)
     }
 
-    /// Cancels many tasks, and returns once that is on the node's disk. It does not wait for refunds.
+    /// Cancels many tasks, and returns once that is on the node's disk. It does not wait for
+    /// refunds.
     pub fn cancel_tasks(&self, request: &CancelRequest) -> Result<CancelAnswer, ClientError> {
-        self.with_new_timeout(BULK_CANCEL_TIMEOUT).post("/v1/tasks/cancel", request)
+        self.with_new_timeout(BULK_CANCEL_TIMEOUT)
+            .post("/v1/tasks/cancel", request)
     }
 
     /// Runs the unfinished parts of a failed or cancelled task.
@@ -236,7 +323,8 @@ impl ApiClient {
         self.vetted(id, self.post(&format!("/v1/tasks/{id}/retry"), request)?)
     }
 
-    /// Proves a task's false receipts to the validators. This discloses the input of the affected parts.
+    /// Proves a task's false receipts to the validators. This discloses the input of the affected
+    /// parts.
     pub fn prove_task(&self, id: &Hash) -> Result<Vec<ProofRow>, ClientError> {
         let path = format!("/v1/tasks/{id}/prove");
         self.with_new_timeout(PROVE_TIMEOUT).post(&path, &())
@@ -251,7 +339,14 @@ pub const fn stream_name(stream: LogStream) -> &'static str {
     }
 }
 
-fn filter_query(TaskFilter { state, name, token, own }: &TaskFilter) -> String {
+fn filter_query(
+    TaskFilter {
+        state,
+        name,
+        token,
+        own,
+    }: &TaskFilter,
+) -> String {
     let mut pairs = vec![format!("own={own}")];
     pairs.extend(state.map(|state| format!("state={state}")));
     pairs.extend(token.map(|token| format!("token={token}")));
@@ -268,7 +363,12 @@ fn output_path(id: &Hash, part: u32) -> String {
 fn read_stdout(mut archive: impl Read) -> io::Result<Vec<u8>> {
     let index = OutputIndex::read(&mut archive)?;
     let mut stdout = Vec::new();
-    if archive.by_ref().take(index.stdout_bytes).read_to_end(&mut stdout)? as u64 != index.stdout_bytes {
+    if archive
+        .by_ref()
+        .take(index.stdout_bytes)
+        .read_to_end(&mut stdout)? as u64
+        != index.stdout_bytes
+    {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     // Only a response that was read to its end leaves the connection open for the next request.
@@ -276,7 +376,8 @@ fn read_stdout(mut archive: impl Read) -> io::Result<Vec<u8>> {
     Ok(stdout)
 }
 
-/// Joins pages until there are `limit` tasks. `fetch` takes the id of the last task so far, and a page size.
+/// Joins pages until there are `limit` tasks. `fetch` takes the id of the last task so far, and a
+/// page size.
 fn join_pages(
     limit: usize,
     mut fetch: impl FnMut(Option<Hash>, usize) -> Result<TaskPage, ClientError>,
@@ -286,7 +387,9 @@ fn join_pages(
         let before = list.tasks.last().map(|task| task.id);
         match fetch(before, (limit - list.tasks.len()).min(TASKS_PAGE_MAX)) {
             // The node has forgotten that task meanwhile, so continue from the previous one.
-            Err(ClientError::Refused(problem)) if problem.status == 404 && before.is_some() => drop(list.tasks.pop()),
+            Err(ClientError::Refused(problem)) if problem.status == 404 && before.is_some() => {
+                drop(list.tasks.pop())
+            }
             Err(error) => return Err(error),
             Ok(page) if page.tasks.is_empty() => list.older = 0,
             Ok(page) => {
@@ -312,11 +415,27 @@ mod tests {
         let status = |id| TaskStatus::without_parts(id, TaskState::Done, TimeMs(0), payer);
         let not_found = r#"{ "type": "", "title": "", "status": 404, "detail": "" }"#;
         let list = join_pages(usize::MAX, |before, _| match before {
-            None => Ok(TaskPage { tasks: vec![status(newest), status(forgotten)], older: 1, ..TaskPage::default() }),
-            Some(id) if id == newest => Ok(TaskPage { tasks: vec![status(oldest)], ..TaskPage::default() }),
-            Some(_) => Err(ClientError::Refused(serde_json::from_str(not_found).unwrap())),
+            None => Ok(TaskPage {
+                tasks: vec![status(newest), status(forgotten)],
+                older: 1,
+                ..TaskPage::default()
+            }),
+            Some(id) if id == newest => Ok(TaskPage {
+                tasks: vec![status(oldest)],
+                ..TaskPage::default()
+            }),
+            Some(_) => Err(ClientError::Refused(
+                serde_json::from_str(not_found).unwrap(),
+            )),
         });
-        assert_eq!(list.unwrap().tasks.iter().map(|task| task.id).collect::<Vec<_>>(), [newest, oldest]);
+        assert_eq!(
+            list.unwrap()
+                .tasks
+                .iter()
+                .map(|task| task.id)
+                .collect::<Vec<_>>(),
+            [newest, oldest]
+        );
     }
 
     #[test]
@@ -324,7 +443,10 @@ mod tests {
         let blob = BlobRef::of(b"");
         let [first, second] = [(); 2].map(|()| wasm_task("echo", blob, &["a"], &[blob]));
         assert_ne!(first.id, second.id);
-        assert_eq!((&first.program, &first.parts), (&second.program, &second.parts));
+        assert_eq!(
+            (&first.program, &first.parts),
+            (&second.program, &second.parts)
+        );
         assert!(matches!(first.program, Program::Wasm(program) if program.args == ["echo", "a"]));
     }
 

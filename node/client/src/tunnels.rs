@@ -1,4 +1,5 @@
-//! Opens tunnels into running jobs. `ureq` cannot upgrade a connection, so this module sends the one request itself.
+//! Opens tunnels into running jobs. `ureq` cannot upgrade a connection, so this module sends the
+//! one request itself.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -13,20 +14,39 @@ use crate::{ApiClient, ClientError, check_token_recipient};
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 impl ApiClient {
-    /// Returns a connection that carries the [frames](mesh30k_types::connectivity::Frame) of `target` in a part's sandbox.
+    /// Returns a connection that carries the [frames](mesh30k_types::connectivity::Frame) of
+    /// `target` in a part's sandbox.
     ///
     /// # Errors
-    /// A refusal has status 503 while a later attempt may succeed, for example because the part has not started.
-    pub fn open_tunnel(&self, task: Hash, part: u32, target: &Target) -> Result<TcpStream, ClientError> {
-        let query = self.via.as_ref().map(|via| format!("?via={}", via.member.0)).unwrap_or_default();
+    /// A refusal has status 503 while a later attempt may succeed, for example because the part has
+    /// not started.
+    pub fn open_tunnel(
+        &self,
+        task: Hash,
+        part: u32,
+        target: &Target,
+    ) -> Result<TcpStream, ClientError> {
+        let query = self
+            .via
+            .as_ref()
+            .map(|via| format!("?via={}", via.member.0))
+            .unwrap_or_default();
         let path = format!("/v1/tasks/{task}/parts/{part}/tunnel{query}");
         let Some((host, port)) = node_host_and_port(&self.base) else {
-            return Err(self.unexpected(&path, "a tunnel needs the node's own address, such as http://127.0.0.1:7400"));
+            return Err(self.unexpected(
+                &path,
+                "a tunnel needs the node's own address, such as http://127.0.0.1:7400",
+            ));
         };
         let token = self.token()?;
-        let unreachable =
-            |error: io::Error| ClientError::Unreachable { url: self.base.clone(), reason: error.to_string() };
-        match self.upgrade(&format!("{host}:{port}"), &path, &token, target).map_err(unreachable)? {
+        let unreachable = |error: io::Error| ClientError::Unreachable {
+            url: self.base.clone(),
+            reason: error.to_string(),
+        };
+        match self
+            .upgrade(&format!("{host}:{port}"), &path, &token, target)
+            .map_err(unreachable)?
+        {
             Ok(stream) => Ok(stream),
             Err(body) => Err(match serde_json::from_slice(&body) {
                 Ok(problem) => ClientError::Refused(problem),
@@ -49,8 +69,9 @@ impl ApiClient {
         stream.set_read_timeout(Some(self.timeout))?;
         let body = serde_json::to_string(target)?;
         let request = format!(
-            "POST {path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\nConnection: upgrade\r\n\
-             Upgrade: {UPGRADE_PROTOCOL}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            "POST {path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n\
+             Connection: upgrade\r\nUpgrade: {UPGRADE_PROTOCOL}\r\nContent-Type: \
+             application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
         stream.write_all(request.as_bytes())?;
@@ -60,14 +81,19 @@ impl ApiClient {
             stream.set_read_timeout(None)?;
             return Ok(Ok(stream));
         }
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
         let mut body = Vec::new();
-        stream.take(RESPONSE_BYTES_MAX.min(length.unwrap_or(0))).read_to_end(&mut body)?;
+        stream
+            .take(RESPONSE_BYTES_MAX.min(length.unwrap_or(0)))
+            .read_to_end(&mut body)?;
         Ok(Err(body))
     }
 }
 
-/// Returns the head of a response, in lower case. It has no buffer, because the tunnel's first frame may follow at once.
+/// Returns the head of a response, in lower case. It has no buffer, because the tunnel's first
+/// frame may follow at once.
 fn read_head(stream: &mut TcpStream) -> io::Result<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {

@@ -1,8 +1,10 @@
-//! Tasks that another member keeps (`mesh30k run --via`). The user's own node forwards the requests over the mesh.
+//! Tasks that another member keeps (`mesh30k run --via`). The user's own node forwards the requests
+//! over the mesh.
 //!
-//! A task's status names the directories to which a client writes, and the variables that it sends for a retry. The
-//! other member must not choose those. So the client records them before it submits a task, and replaces the member's
-//! values in every status. The records also tell which member has a task, without asking any.
+//! A task's status names the directories to which a client writes, and the variables that it sends
+//! for a retry. The other member must not choose those. So the client records them before it
+//! submits a task, and replaces the member's values in every status. The records also tell which
+//! member has a task, without asking any.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -50,7 +52,9 @@ impl Via {
         for entry in fs::read_dir(&self.dir).map_err(file_error(&self.dir))? {
             let name = entry.map_err(file_error(&self.dir))?.file_name();
             ids.extend(
-                name.to_str().filter(|name| name.starts_with(prefix)).and_then(|name| name.parse::<Hash>().ok()),
+                name.to_str()
+                    .filter(|name| name.starts_with(prefix))
+                    .and_then(|name| name.parse::<Hash>().ok()),
             );
         }
         Ok(ids)
@@ -63,24 +67,33 @@ impl Via {
     /// A task without a record has no directories and no secrets.
     fn read(&self, id: Hash) -> Result<Record, ClientError> {
         let path = self.path(id);
-        let Some(json) = if_present(fs::read(&path)).map_err(file_error(&path))? else { return Ok(Record::default()) };
+        let Some(json) = if_present(fs::read(&path)).map_err(file_error(&path))? else {
+            return Ok(Record::default());
+        };
         serde_json::from_slice(&json).map_err(file_error(&path))
     }
 
     fn write(&self, id: Hash, record: &Record) -> Result<(), ClientError> {
         let path = self.path(id);
         let json = serde_json::to_vec(record).map_err(file_error(&path))?;
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(file_error(&self.dir))?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.dir)
+            .map_err(file_error(&self.dir))?;
         mesh30k_files::replace(&path, &json, Access::Owner).map_err(file_error(&path))
     }
 }
 
 impl ApiClient {
-    /// Returns a client whose tasks, uploads and environments are on another member. All other requests still go to
-    /// this client's node. It needs the owner token.
+    /// Returns a client whose tasks, uploads and environments are on another member. All other
+    /// requests still go to this client's node. It needs the owner token.
     #[must_use]
     pub fn through(&self, via: Via) -> Self {
-        Self { via: Some(via), ..self.clone() }
+        Self {
+            via: Some(via),
+            ..self.clone()
+        }
     }
 
     /// Returns the member that keeps this client's tasks, unless its own node does.
@@ -111,27 +124,67 @@ impl ApiClient {
         let kept = self.list_tasks(&TaskFilter::default(), TASKS_MAX)?.tasks;
         let kept: BTreeSet<Hash> = kept.iter().map(|task| task.id).collect();
         for id in via.recorded("")? {
-            if !kept.contains(&id) && via.read(id)?.created.is_some_and(|created| now.since_ms(created) > KEEP_MS) {
+            if !kept.contains(&id)
+                && via
+                    .read(id)?
+                    .created
+                    .is_some_and(|created| now.since_ms(created) > KEEP_MS)
+            {
                 fs::remove_file(via.path(id)).map_err(file_error(&via.dir))?;
             }
         }
         Ok(())
     }
 
-    /// Makes the status of the task `prefix` safe to act on. Every status that this client returns passes through here.
-    pub(crate) fn vetted(&self, prefix: impl Display, status: TaskStatus) -> Result<TaskStatus, ClientError> {
-        let Some(via) = &self.via else { return Ok(status) };
+    /// Makes the status of the task `prefix` safe to act on. Every status that this client returns
+    /// passes through here.
+    pub(crate) fn vetted(
+        &self,
+        prefix: impl Display,
+        status: TaskStatus,
+    ) -> Result<TaskStatus, ClientError> {
+        let Some(via) = &self.via else {
+            return Ok(status);
+        };
         if !status.id.to_string().starts_with(&prefix.to_string()) {
-            return Err(self.unexpected("/v1/via", &format!("node {} answered with another task", via.member)));
+            return Err(self.unexpected(
+                "/v1/via",
+                &format!("node {} answered with another task", via.member),
+            ));
         }
-        let Record { created, output_dir, work_dir, outputs, secret_names } = via.read(status.id)?;
+        let Record {
+            created,
+            output_dir,
+            work_dir,
+            outputs,
+            secret_names,
+        } = via.read(status.id)?;
         // Without a record, nothing says how to read the archives but the member.
-        let outputs = if created.is_some() { outputs } else { status.outputs };
+        let outputs = if created.is_some() {
+            outputs
+        } else {
+            status.outputs
+        };
         let created = created.unwrap_or(status.created);
-        let ended = status.ended.map(|ended| created.plus_ms(ended.since_ms(status.created)));
+        let ended = status
+            .ended
+            .map(|ended| created.plus_ms(ended.since_ms(status.created)));
         // The member's own parts are not local to this user.
-        let bill = Bill { local_parts: 0, ..status.bill };
-        Ok(TaskStatus { token: None, bill, created, ended, output_dir, work_dir, outputs, secret_names, ..status })
+        let bill = Bill {
+            local_parts: 0,
+            ..status.bill
+        };
+        Ok(TaskStatus {
+            token: None,
+            bill,
+            created,
+            ended,
+            output_dir,
+            work_dir,
+            outputs,
+            secret_names,
+            ..status
+        })
     }
 }
 
@@ -145,10 +198,21 @@ mod tests {
     #[test]
     fn hostile_member_chooses_neither_directories_nor_secrets() {
         let dir = tempfile::tempdir().unwrap();
-        let via = Via { member: NodeId(2), dir: dir.path().to_owned() };
+        let via = Via {
+            member: NodeId(2),
+            dir: dir.path().to_owned(),
+        };
         let [recorded, invented] = [1, 2].map(|byte| Hash([byte; 32]));
         let output_dir = Some("/results".to_owned());
-        via.write(recorded, &Record { created: Some(TimeMs(5)), output_dir, ..Record::default() }).unwrap();
+        via.write(
+            recorded,
+            &Record {
+                created: Some(TimeMs(5)),
+                output_dir,
+                ..Record::default()
+            },
+        )
+        .unwrap();
         let client = ApiClient::new("127.0.0.1:1").through(via);
         let forged = |id| TaskStatus {
             output_dir: Some("/home/ana/.ssh".to_owned()),
@@ -158,9 +222,19 @@ mod tests {
         };
         for (id, expected) in [(recorded, Some("/results")), (invented, None)] {
             let status = client.vetted(id, forged(id)).unwrap();
-            assert_eq!((status.output_dir.as_deref(), status.work_dir, status.secret_names.len()), (expected, None, 0));
+            assert_eq!(
+                (
+                    status.output_dir.as_deref(),
+                    status.work_dir,
+                    status.secret_names.len()
+                ),
+                (expected, None, 0)
+            );
         }
-        assert_eq!(client.vetted("01", forged(recorded)).unwrap().created, TimeMs(5));
+        assert_eq!(
+            client.vetted("01", forged(recorded)).unwrap().created,
+            TimeMs(5)
+        );
         assert!(client.vetted(invented, forged(recorded)).is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! Wallet: signs transactions locally, submits them and waits for finality. Shared by the CLI and the testnet driver.
+//! Wallet: signs transactions locally, submits them and waits for finality. Shared by the CLI and
+//! the testnet driver.
 
 use std::time::Duration;
 
@@ -24,15 +25,17 @@ use crate::{ApiClient, ClientError};
 const VALIDITY_MS: u64 = 60_000;
 /// Validity period of a freeze or thaw. A stalled ledger records it when it resumes.
 const EMERGENCY_VALIDITY_MS: u64 = 3_600_000;
-/// Ranges of the random values that [`Wallet::execute`] adds to the expiry time and subtracts from the fee limit. Two
-/// otherwise identical transactions get the same id with a probability of 1 in 2^30.
+/// Ranges of the random values that [`Wallet::execute`] adds to the expiry time and subtracts from
+/// the fee limit. Two otherwise identical transactions get the same id with a probability of 1 in
+/// 2^30.
 const SALT_MS: u64 = 1 << 14;
 const SALT_UFTNS: u64 = 1 << 16;
-/// Interval at which [`Wallet::execute`] checks whether another transaction has used its nonce. Finality ends the wait
-/// at once.
+/// Interval at which [`Wallet::execute`] checks whether another transaction has used its nonce.
+/// Finality ends the wait at once.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const MANDATE_VALIDITY_MS: u64 = 7 * 24 * 3_600 * 1_000;
-/// Maximum clock skew correction. It limits how far a node with a false clock can extend a signature's validity.
+/// Maximum clock skew correction. It limits how far a node with a false clock can extend a
+/// signature's validity.
 const BEHIND_MS_MAX: u64 = 24 * 3_600 * 1_000;
 /// A smaller lead over the node's clock may be the delay of its answer.
 const AHEAD_MS_MIN: u64 = 10_000;
@@ -59,7 +62,11 @@ pub enum WalletError {
     Rejected { id: TxId, reason: String },
     /// The transaction was not final before the timeout. It may still become final.
     #[error("transaction {id} is {status}, not final, after {}; check again with `mesh30k wallet show {id}`", SpanMs(*.waited_ms))]
-    NotFinal { id: TxId, status: String, waited_ms: u64 },
+    NotFinal {
+        id: TxId,
+        status: String,
+        waited_ms: u64,
+    },
 }
 
 /// A signing key, its account and a client for one node.
@@ -73,42 +80,76 @@ pub struct Wallet {
 }
 
 impl Wallet {
-    /// Opens a wallet for the account derived from `key`. Fetches the chain's identity from the node.
+    /// Opens a wallet for the account derived from `key`. Fetches the chain's identity from the
+    /// node.
     pub fn open(client: ApiClient, key: impl Into<SigningKey>) -> Result<Self, WalletError> {
         let key: SigningKey = key.into();
         let account = KeyPolicy::single(key.public()).account();
         Self::of_account(client, key, account)
     }
 
-    /// Like [`Self::open`], but takes the account explicitly. Use this after a key rotation, when the address no longer
-    /// derives from `key`.
+    /// Like [`Self::open`], but takes the account explicitly. Use this after a key rotation, when
+    /// the address no longer derives from `key`.
     ///
     /// # Errors
     /// Fails if the request fails or the node reports an invalid chain id.
-    pub fn of_account(client: ApiClient, key: impl Into<SigningKey>, account: AccountId) -> Result<Self, WalletError> {
+    pub fn of_account(
+        client: ApiClient,
+        key: impl Into<SigningKey>,
+        account: AccountId,
+    ) -> Result<Self, WalletError> {
         let status = client.status()?;
-        let chain = ChainId::new(&status.chain).map_err(|_| WalletError::Chain(status.chain.clone()))?;
-        let context = ChainContext { chain, genesis: status.genesis };
+        let chain =
+            ChainId::new(&status.chain).map_err(|_| WalletError::Chain(status.chain.clone()))?;
+        let context = ChainContext {
+            chain,
+            genesis: status.genesis,
+        };
         let behind_ms = status.clock.since_ms(TimeMs(wall_ms())).min(BEHIND_MS_MAX);
         let lead_ms = TimeMs(wall_ms()).since_ms(status.clock);
         let ahead_ms = if lead_ms < AHEAD_MS_MIN { 0 } else { lead_ms };
-        Ok(Self { client, key: key.into(), context, account, behind_ms, ahead_ms })
+        Ok(Self {
+            client,
+            key: key.into(),
+            context,
+            account,
+            behind_ms,
+            ahead_ms,
+        })
     }
 
     /// Signs an operator command and returns it as a request body.
     pub fn order<T: OperatorCommand>(&self, order: T) -> Result<HexBody, SshAgentError> {
         let issued = self.now();
         let operator = self.key.public();
-        let mut command = SignedCommand { order, issued, operator, signature: Signature([0; 64]) };
+        let mut command = SignedCommand {
+            order,
+            issued,
+            operator,
+            signature: Signature([0; 64]),
+        };
         command.signature = self.key.sign(&command.id(&self.context))?.signature;
-        Ok(HexBody { hex: hex::encode(encode(&command)) })
+        Ok(HexBody {
+            hex: hex::encode(encode(&command)),
+        })
     }
 
-    /// Signs an event and returns it as a request body. `session` authorises a key that is not an operator key.
-    pub(crate) fn event(&self, mut event: Event, session: Option<Session>) -> Result<HexBody, SshAgentError> {
+    /// Signs an event and returns it as a request body. `session` authorises a key that is not an
+    /// operator key.
+    pub(crate) fn event(
+        &self,
+        mut event: Event,
+        session: Option<Session>,
+    ) -> Result<HexBody, SshAgentError> {
         event.origin = self.key.public();
         let signature = self.key.sign(&event.signing_hash(&self.context))?.signature;
-        Ok(HexBody { hex: hex::encode(encode(&event.with_signature(&self.context, session, signature))) })
+        Ok(HexBody {
+            hex: hex::encode(encode(&event.with_signature(
+                &self.context,
+                session,
+                signature,
+            ))),
+        })
     }
 
     /// Returns how far the local clock is behind the node's clock, in milliseconds.
@@ -148,35 +189,60 @@ impl Wallet {
     /// Signs `op` with the given nonce without submitting it.
     pub fn sign(&self, nonce: u64, op: Operation) -> Result<SignedTransaction, SshAgentError> {
         let valid_until = self.now().plus_ms(VALIDITY_MS);
-        self.signed(Transaction::new(&self.context, self.account, nonce, valid_until, FEE_LIMIT_DEFAULT, op))
+        self.signed(Transaction::new(
+            &self.context,
+            self.account,
+            nonce,
+            valid_until,
+            FEE_LIMIT_DEFAULT,
+            op,
+        ))
     }
 
     fn signed(&self, tx: Transaction) -> Result<SignedTransaction, SshAgentError> {
         let signatures = vec![self.key.sign(&tx.signing_hash())?];
-        Ok(SignedTransaction { signatures, ..tx.sign(&[]) })
+        Ok(SignedTransaction {
+            signatures,
+            ..tx.sign(&[])
+        })
     }
 
-    /// Signs a mandate that lets `spender` pay up to `limit` from this account for one task, for seven days.
-    pub fn mandate(&self, spender: AccountId, task: Hash, limit: Uftns) -> Result<Mandate, SshAgentError> {
+    /// Signs a mandate that lets `spender` pay up to `limit` from this account for one task, for
+    /// seven days.
+    pub fn mandate(
+        &self,
+        spender: AccountId,
+        task: Hash,
+        limit: Uftns,
+    ) -> Result<Mandate, SshAgentError> {
         let expires = self.now().plus_ms(MANDATE_VALIDITY_MS);
-        let terms = MandateTerms { payer: self.account, spender, task, limit, expires };
+        let terms = MandateTerms {
+            payer: self.account,
+            spender,
+            task,
+            limit,
+            expires,
+        };
         let signatures = vec![self.key.sign(&terms.id(&self.context))?];
         Ok(Mandate { terms, signatures })
     }
 
     /// Executes `op` at most once and waits until it is final.
     ///
-    /// Any number of processes may do this at once with the same key, also through different nodes. Each takes the
-    /// lowest free nonce, and signs again if another transaction has taken that nonce.
+    /// Any number of processes may do this at once with the same key, also through different nodes.
+    /// Each takes the lowest free nonce, and signs again if another transaction has taken that
+    /// nonce.
     ///
     /// # Errors
-    /// Fails if the node refuses the transaction, the ledger rejects it, or it is not final within `timeout`.
+    /// Fails if the node refuses the transaction, the ledger rejects it, or it is not final within
+    /// `timeout`.
     pub fn execute(&self, op: Operation, timeout: Duration) -> Result<TransactionRow, WalletError> {
         self.execute_with(op, timeout, || self.now().plus_ms(VALIDITY_MS), |_| ())
     }
 
-    /// Like [`Self::execute`], but for a freeze or thaw, which must work whatever the local clocks say. Calls
-    /// `on_accepted` when the node has applied the command, before the ledger records it.
+    /// Like [`Self::execute`], but for a freeze or thaw, which must work whatever the local clocks
+    /// say. Calls `on_accepted` when the node has applied the command, before the ledger records
+    /// it.
     ///
     /// # Errors
     /// As for [`Self::execute`].
@@ -187,7 +253,12 @@ impl Wallet {
         mesh_time: TimeMs,
         on_accepted: impl FnMut(TransactionRow),
     ) -> Result<TransactionRow, WalletError> {
-        self.execute_with(op, timeout, || mesh_time.plus_ms(EMERGENCY_VALIDITY_MS), on_accepted)
+        self.execute_with(
+            op,
+            timeout,
+            || mesh_time.plus_ms(EMERGENCY_VALIDITY_MS),
+            on_accepted,
+        )
     }
 
     fn execute_with(
@@ -208,15 +279,17 @@ impl Wallet {
             let id = signed.id();
             let nonce = signed.tx.nonce;
             if let Err(error) = self.submit(&signed).map(&mut on_accepted) {
-                let WalletError::Client(ClientError::Refused(problem)) = &error else { return Err(error) };
+                let WalletError::Client(ClientError::Refused(problem)) = &error else {
+                    return Err(error);
+                };
                 let is_nonce_taken = problem.status == 409;
                 let is_rejected = problem.status == 422;
                 if !(is_nonce_taken || is_rejected) || wall_ms() >= deadline_ms {
                     return Err(error);
                 }
                 account = self.row()?;
-                // A taken nonce can still look free, because a block may arrive between the node's reads of the ledger
-                // and of the mempool.
+                // A taken nonce can still look free, because a block may arrive between the node's
+                // reads of the ledger and of the mempool.
                 if is_rejected && account.pending_nonce <= nonce {
                     return Err(error);
                 }
@@ -228,7 +301,11 @@ impl Wallet {
                     finished => return finished,
                 };
                 if wall_ms() >= deadline_ms {
-                    return Err(WalletError::NotFinal { id, status, waited_ms: timeout_ms });
+                    return Err(WalletError::NotFinal {
+                        id,
+                        status,
+                        waited_ms: timeout_ms,
+                    });
                 }
                 let latest = self.row()?;
                 if latest.next_nonce <= nonce {
@@ -241,20 +318,35 @@ impl Wallet {
         }
     }
 
-    /// Signs `op` with a slightly random expiry time and fee limit. Otherwise two processes that sign the same operation
-    /// in the same millisecond would create one transaction, and both would report success.
-    fn sign_salted(&self, nonce: u64, valid_until: TimeMs, op: Operation) -> Result<SignedTransaction, WalletError> {
+    /// Signs `op` with a slightly random expiry time and fee limit. Otherwise two processes that
+    /// sign the same operation in the same millisecond would create one transaction, and both would
+    /// report success.
+    fn sign_salted(
+        &self,
+        nonce: u64,
+        valid_until: TimeMs,
+        op: Operation,
+    ) -> Result<SignedTransaction, WalletError> {
         let salt = getrandom::u64().map_err(|error| WalletError::Randomness(error.to_string()))?;
         let valid_until = valid_until.plus_ms(salt % SALT_MS);
         let fee_limit = Uftns(FEE_LIMIT_DEFAULT.0 - salt / SALT_MS % SALT_UFTNS);
-        Ok(self.signed(Transaction::new(&self.context, self.account, nonce, valid_until, fee_limit, op))?)
+        Ok(self.signed(Transaction::new(
+            &self.context,
+            self.account,
+            nonce,
+            valid_until,
+            fee_limit,
+            op,
+        ))?)
     }
 
-    /// Returns whether transaction `id` is certainly in none of the blocks above `after`, up to `last`. A node that
-    /// skipped blocks by snapshot sync cannot tell.
+    /// Returns whether transaction `id` is certainly in none of the blocks above `after`, up to
+    /// `last`. A node that skipped blocks by snapshot sync cannot tell.
     fn is_absent(&self, id: TxId, after: Height, last: Height) -> bool {
-        matches!(self.wait_final(id, Duration::ZERO), Err(WalletError::NotFinal { .. }))
-            && (after.next().0..=last.0).all(|height| self.client.block(Height(height)).is_ok())
+        matches!(
+            self.wait_final(id, Duration::ZERO),
+            Err(WalletError::NotFinal { .. })
+        ) && (after.next().0..=last.0).all(|height| self.client.block(Height(height)).is_ok())
     }
 
     /// Calls [`ApiClient::submit`] on the wallet's node.
@@ -274,7 +366,9 @@ impl Wallet {
 impl ApiClient {
     /// Submits a signed transaction and returns once the node has accepted it.
     pub fn submit(&self, signed: &SignedTransaction) -> Result<TransactionRow, WalletError> {
-        let body = HexBody { hex: hex::encode(signed.to_bytes()) };
+        let body = HexBody {
+            hex: hex::encode(signed.to_bytes()),
+        };
         Ok(self.post("/v1/transactions", &body)?)
     }
 
@@ -284,11 +378,19 @@ impl ApiClient {
     /// Fails if the ledger rejected the transaction or it is not final within `timeout`.
     pub fn wait_final(&self, id: TxId, timeout: Duration) -> Result<TransactionRow, WalletError> {
         let waited_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let row: TransactionRow = self.get(&format!("/v1/transactions/{id}?wait_ms={waited_ms}"))?;
+        let row: TransactionRow =
+            self.get(&format!("/v1/transactions/{id}?wait_ms={waited_ms}"))?;
         match (row.status.as_str(), row.succeeded) {
             ("final", Some(true)) => Ok(row),
-            ("final", _) => Err(WalletError::Rejected { id, reason: row.outcome.unwrap_or_default() }),
-            (status, _) => Err(WalletError::NotFinal { id, status: status.to_owned(), waited_ms }),
+            ("final", _) => Err(WalletError::Rejected {
+                id,
+                reason: row.outcome.unwrap_or_default(),
+            }),
+            (status, _) => Err(WalletError::NotFinal {
+                id,
+                status: status.to_owned(),
+                waited_ms,
+            }),
         }
     }
 }
@@ -296,20 +398,24 @@ impl ApiClient {
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::features::governance::{
-        Assessment, CarbonTableChange, Choice, MAX_DESCRIPTION_BYTES, MAX_FINDING_BYTES, MAX_TITLE_BYTES,
-        MAX_VOTE_REASON_BYTES, ProposalKind,
+        Assessment, CarbonTableChange, Choice, MAX_DESCRIPTION_BYTES, MAX_FINDING_BYTES,
+        MAX_TITLE_BYTES, MAX_VOTE_REASON_BYTES, ProposalKind,
     };
-    use mesh30k_ledger::operation::{AttachFinding, DelegateVotes, MAX_REASON_BYTES, Propose, Thaw, Vote};
+    use mesh30k_ledger::operation::{
+        AttachFinding, DelegateVotes, MAX_REASON_BYTES, Propose, Thaw, Vote,
+    };
     use mesh30k_ledger::parameters::Parameter;
     use mesh30k_ledger::types::{ProposalId, Region, Scope};
 
     use super::*;
 
-    /// Otherwise one vote could raise the fee until no wallet can pay for the vote that lowers it again.
+    /// Otherwise one vote could raise the fee until no wallet can pay for the vote that lowers it
+    /// again.
     #[test]
     fn default_fee_limit_covers_governance_at_the_highest_legal_base_fee() {
         let text = |bytes| "x".repeat(bytes);
-        let regions = (b'A'..=b'Z').flat_map(|a| (b'A'..=b'Z').filter_map(move |b| Region::new([a, b]).ok()));
+        let regions =
+            (b'A'..=b'Z').flat_map(|a| (b'A'..=b'Z').filter_map(move |b| Region::new([a, b]).ok()));
         // The largest kind of proposal, with more entries than the ledger accepts.
         let kind = ProposalKind::CarbonTables(CarbonTableChange {
             source: text(MAX_TITLE_BYTES),
@@ -322,17 +428,49 @@ mod tests {
         let proposal = ProposalId(1);
         let account = AccountId([1; 20]);
         let assessment = Assessment::Sound;
-        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
-        let base_fee = Uftns(Parameter::BaseFee.bounds().1.max(Parameter::BaseFeeMax.bounds().1));
+        let context = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash::ZERO,
+        };
+        let base_fee = Uftns(
+            Parameter::BaseFee
+                .bounds()
+                .1
+                .max(Parameter::BaseFeeMax.bounds().1),
+        );
         for op in [
-            Operation::Propose(Propose { title, description, kind, not_before: Some(TimeMs(1)) }),
-            Operation::Vote(Vote { proposal, choice: Choice::Yes, reason: text(MAX_VOTE_REASON_BYTES) }),
-            Operation::DelegateVotes(DelegateVotes { to: Some(account), topic: None }),
-            Operation::AttachFinding(AttachFinding { proposal, assessment, text: text(MAX_FINDING_BYTES) }),
-            Operation::Thaw(Thaw { scope: Scope::Global, reason: text(MAX_REASON_BYTES) }),
+            Operation::Propose(Propose {
+                title,
+                description,
+                kind,
+                not_before: Some(TimeMs(1)),
+            }),
+            Operation::Vote(Vote {
+                proposal,
+                choice: Choice::Yes,
+                reason: text(MAX_VOTE_REASON_BYTES),
+            }),
+            Operation::DelegateVotes(DelegateVotes {
+                to: Some(account),
+                topic: None,
+            }),
+            Operation::AttachFinding(AttachFinding {
+                proposal,
+                assessment,
+                text: text(MAX_FINDING_BYTES),
+            }),
+            Operation::Thaw(Thaw {
+                scope: Scope::Global,
+                reason: text(MAX_REASON_BYTES),
+            }),
         ] {
             let tx = Transaction::new(&context, account, 0, TimeMs(0), FEE_LIMIT_DEFAULT, op);
-            assert!(tx.fee(base_fee).0 <= FEE_LIMIT_DEFAULT.0 - SALT_UFTNS, "{}: {}", tx.op.name(), tx.fee(base_fee));
+            assert!(
+                tx.fee(base_fee).0 <= FEE_LIMIT_DEFAULT.0 - SALT_UFTNS,
+                "{}: {}",
+                tx.op.name(),
+                tx.fee(base_fee)
+            );
         }
     }
 }

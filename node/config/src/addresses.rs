@@ -16,9 +16,13 @@ pub(super) fn check_loopback(text: &str) -> Result<(), InvalidText> {
 
 /// Checks a host name or IP address, written as in a URL.
 pub(super) fn check_host(text: &str) -> Result<(), InvalidText> {
-    let is_name =
-        !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._".contains(letter));
-    let ipv6 = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let is_name = !text.is_empty()
+        && text
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "-._".contains(letter));
+    let ipv6 = text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
     if is_name || ipv6.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()) {
         return Ok(());
     }
@@ -32,7 +36,10 @@ pub(super) fn check_origin(text: &str) -> Result<(), InvalidText> {
         return Err(InvalidText::Origin);
     };
     // The server compares origins as text, so even a trailing slash is an error.
-    let forms = [format!("{}://{host}", url.scheme()), format!("{}://{host}:{port}", url.scheme())];
+    let forms = [
+        format!("{}://{host}", url.scheme()),
+        format!("{}://{host}:{port}", url.scheme()),
+    ];
     if !matches!(url.scheme(), "http" | "https") || !forms.contains(&text.to_ascii_lowercase()) {
         return Err(InvalidText::Origin);
     }
@@ -43,7 +50,10 @@ pub(super) fn check_origin(text: &str) -> Result<(), InvalidText> {
 pub(super) fn check_address(text: &str) -> Result<(), InvalidText> {
     let mut parts = text.split('/');
     let begins = parts.next() == Some("");
-    let host = matches!(parts.next(), Some("ip4" | "ip6" | "dns" | "dns4" | "dns6" | "memory"));
+    let host = matches!(
+        parts.next(),
+        Some("ip4" | "ip6" | "dns" | "dns4" | "dns6" | "memory")
+    );
     if begins && host && parts.next().is_some_and(|part| !part.is_empty()) {
         return Ok(());
     }
@@ -56,11 +66,21 @@ mod tests {
 
     #[test]
     fn origin_has_only_a_scheme_a_host_and_a_port() {
-        for valid in ["https://Mesh.example.org", "https://a.org:443", "http://[::1]:3000"] {
+        for valid in [
+            "https://Mesh.example.org",
+            "https://a.org:443",
+            "http://[::1]:3000",
+        ] {
             assert!(check_origin(valid).is_ok(), "{valid}");
         }
-        for invalid in ["a.org", "ftp://a.org", "https://a.org/", "https://me@a.org", "https://*.a.org", "http://a:+1"]
-        {
+        for invalid in [
+            "a.org",
+            "ftp://a.org",
+            "https://a.org/",
+            "https://me@a.org",
+            "https://*.a.org",
+            "http://a:+1",
+        ] {
             assert!(check_origin(invalid).is_err(), "{invalid}");
         }
     }

@@ -60,24 +60,30 @@ pub enum DataDirError {
     },
     /// The database exists, but the store ID is missing.
     #[error(
-        "data directory {path} has a database but no store_id; restore store_id from a backup, or start with \
-         an empty directory to register as a new node"
+        "data directory {path} has a database but no store_id; restore store_id from a backup, or \
+         start with an empty directory to register as a new node"
     )]
     StoreIdMissing { path: PathBuf },
     /// The store ID exists, but the database is missing.
     #[error(
-        "data directory {path} has lost its database, and a node must not rejoin under its old ID without its \
-         voting history; restore the old directory or a backup, or start with an empty directory and join as a new node"
+        "data directory {path} has lost its database, and a node must not rejoin under its old ID \
+         without its voting history; restore the old directory or a backup, or start with an empty \
+         directory and join as a new node"
     )]
     DatabaseMissing { path: PathBuf },
     /// The store ID file is malformed.
     #[error("{path} is damaged: it must contain 64 hexadecimal digits; restore it from a backup")]
     StoreIdDamaged { path: PathBuf },
     /// The chain name is not a valid directory name.
-    #[error("chain name {name:?} is not a valid directory name: use 1 to 32 characters from a-z, 0-9 and '-'")]
+    #[error(
+        "chain name {name:?} is not a valid directory name: use 1 to 32 characters from a-z, 0-9 \
+         and '-'"
+    )]
     BadChainName { name: String },
     /// No default location is available, because neither `XDG_DATA_HOME` nor `HOME` is usable.
-    #[error("neither XDG_DATA_HOME nor HOME is set to an absolute path; set one of them, or pass --dir")]
+    #[error(
+        "neither XDG_DATA_HOME nor HOME is set to an absolute path; set one of them, or pass --dir"
+    )]
     NoHome,
     /// The operating system's random number generator failed.
     #[error("cannot generate a random store ID: {reason}")]
@@ -95,16 +101,20 @@ pub enum DataDirError {
     },
 }
 
-/// Returns the user's data directory: `$XDG_DATA_HOME/mesh30k`, or else `$HOME/.local/share/mesh30k`. The caller passes
-/// in both variables.
+/// Returns the user's data directory: `$XDG_DATA_HOME/mesh30k`, or else
+/// `$HOME/.local/share/mesh30k`. The caller passes in both variables.
 ///
 /// # Errors
 /// [`DataDirError::NoHome`] if neither is an absolute path.
 pub fn data_home(xdg_data_home: Option<&str>, home: Option<&str>) -> Result<PathBuf, DataDirError> {
     let absolute = |text: &str| Some(PathBuf::from(text)).filter(|path| path.is_absolute());
     let xdg = xdg_data_home.and_then(absolute);
-    let base = xdg.or_else(|| home.and_then(absolute).map(|home| home.join(".local/share")));
-    base.map(|base| base.join("mesh30k")).ok_or(DataDirError::NoHome)
+    let base = xdg.or_else(|| {
+        home.and_then(absolute)
+            .map(|home| home.join(".local/share"))
+    });
+    base.map(|base| base.join("mesh30k"))
+        .ok_or(DataDirError::NoHome)
 }
 
 /// Returns the key directory inside a node's data directory.
@@ -115,16 +125,23 @@ pub fn keys_of(data_dir: &Path) -> PathBuf {
 /// Returns the default data directory for a chain. Each chain has a separate directory.
 ///
 /// # Errors
-/// [`DataDirError::BadChainName`] if the name is invalid, which prevents path traversal. [`DataDirError::NoHome`] if
-/// there is no base directory.
-pub fn default_path(chain: &str, xdg_data_home: Option<&str>, home: Option<&str>) -> Result<PathBuf, DataDirError> {
+/// [`DataDirError::BadChainName`] if the name is invalid, which prevents path traversal.
+/// [`DataDirError::NoHome`] if there is no base directory.
+pub fn default_path(
+    chain: &str,
+    xdg_data_home: Option<&str>,
+    home: Option<&str>,
+) -> Result<PathBuf, DataDirError> {
     if mesh30k_ledger::types::ChainId::new(chain).is_err() {
-        return Err(DataDirError::BadChainName { name: chain.chars().take(64).collect() });
+        return Err(DataDirError::BadChainName {
+            name: chain.chars().take(64).collect(),
+        });
     }
     Ok(data_home(xdg_data_home, home)?.join(chain))
 }
 
-/// An open, locked data directory. The lock is released on drop, or when the process exits for any reason.
+/// An open, locked data directory. The lock is released on drop, or when the process exits for any
+/// reason.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -135,7 +152,8 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens and locks a data directory, creating any missing parts. This does not check the format version.
+    /// Opens and locks a data directory, creating any missing parts. This does not check the format
+    /// version.
     ///
     /// # Errors
     /// [`DataDirError`] if the directory is in use, incomplete or inaccessible.
@@ -145,14 +163,25 @@ impl DataDir {
         let store_id = load_or_create_store_id(path)?;
         let marker = path.join(DATABASE_MARKER);
         let is_marked = marker.try_exists();
-        let has_run = is_marked.map_err(|source| DataDirError::Io { action: "reading", path: marker, source })?;
+        let has_run = is_marked.map_err(|source| DataDirError::Io {
+            action: "reading",
+            path: marker,
+            source,
+        })?;
         if has_run && !has_database(path)? && !path.join(LEDGER_COPY_FILE).exists() {
-            return Err(DataDirError::DatabaseMissing { path: path.to_owned() });
+            return Err(DataDirError::DatabaseMissing {
+                path: path.to_owned(),
+            });
         }
         for folder in FOLDERS {
             make_folder(&path.join(folder))?;
         }
-        Ok(Self { path: path.to_owned(), store_id, has_run, _lock: lock })
+        Ok(Self {
+            path: path.to_owned(),
+            store_id,
+            has_run,
+            _lock: lock,
+        })
     }
 
     /// Returns the directory's path.
@@ -165,7 +194,8 @@ impl DataDir {
         self.store_id
     }
 
-    /// Returns whether a node had run in this directory before it was opened. If so, a missing file is a lost file.
+    /// Returns whether a node had run in this directory before it was opened. If so, a missing file
+    /// is a lost file.
     pub fn has_run(&self) -> bool {
         self.has_run
     }
@@ -180,7 +210,8 @@ impl DataDir {
         self.path.join("db")
     }
 
-    /// Writes a marker that records the database's creation. [`Self::open`] uses it to detect a lost database.
+    /// Writes a marker that records the database's creation. [`Self::open`] uses it to detect a
+    /// lost database.
     ///
     /// Call this after opening the database and before signing anything.
     pub fn mark_database_created(&self) -> Result<(), DataDirError> {
@@ -189,20 +220,36 @@ impl DataDir {
             return Ok(());
         }
         let noted = mesh30k_files::replace(&path, &[], Access::Shared);
-        noted.map_err(|source| DataDirError::Io { action: "creating", path, source })
+        noted.map_err(|source| DataDirError::Io {
+            action: "creating",
+            path,
+            source,
+        })
     }
 
-    /// Moves the closed database, its copy, the sign log and the halt report into the subdirectory `name`. Repeating
-    /// the call completes an interrupted move.
+    /// Moves the closed database, its copy, the sign log and the halt report into the subdirectory
+    /// `name`. Repeating the call completes an interrupted move.
     pub fn move_ledger_to(&self, name: &str, halt_report: &Path) -> Result<(), DataDirError> {
         let aside = self.path.join(name);
         make_folder(&aside)?;
         // The marker moves first. Otherwise a crash would look like the loss of the database.
         let ledger_copy = self.path.join(LEDGER_COPY_FILE);
-        for path in [self.path.join(DATABASE_MARKER), ledger_copy, self.db(), self.sign_log(), halt_report.to_owned()] {
-            let Some(target) = path.file_name().map(|file| aside.join(file)) else { continue };
+        for path in [
+            self.path.join(DATABASE_MARKER),
+            ledger_copy,
+            self.db(),
+            self.sign_log(),
+            halt_report.to_owned(),
+        ] {
+            let Some(target) = path.file_name().map(|file| aside.join(file)) else {
+                continue;
+            };
             if path.exists() && !target.exists() {
-                fs::rename(&path, target).map_err(|source| DataDirError::Io { action: "moving", path, source })?;
+                fs::rename(&path, target).map_err(|source| DataDirError::Io {
+                    action: "moving",
+                    path,
+                    source,
+                })?;
             }
         }
         make_folder(&self.db())
@@ -249,7 +296,8 @@ impl DataDir {
     }
 }
 
-/// Returns the PID of the process that holds a directory's lock, if any. Checking does not disturb the lock.
+/// Returns the PID of the process that holds a directory's lock, if any. Checking does not disturb
+/// the lock.
 pub fn holder(path: &Path) -> Option<u32> {
     let mut file = File::open(path.join("lock")).ok()?;
     match flock(&file, FlockOperation::NonBlockingLockShared) {
@@ -260,11 +308,15 @@ pub fn holder(path: &Path) -> Option<u32> {
 
 fn make_folder(path: &Path) -> Result<(), DataDirError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|source| DataDirError::Io { action: "creating directory", path: path.to_owned(), source })
+    made.map_err(|source| DataDirError::Io {
+        action: "creating directory",
+        path: path.to_owned(),
+        source,
+    })
 }
 
-/// Locks a directory until the returned file is closed or the process exits. The lock uses `flock`, so a stale lock
-/// file from a crash is harmless.
+/// Locks a directory until the returned file is closed or the process exits. The lock uses `flock`,
+/// so a stale lock file from a crash is harmless.
 ///
 /// # Errors
 /// [`DataDirError::InUse`] or [`DataDirError::Io`].
@@ -272,25 +324,43 @@ pub fn lock(dir: &Path) -> Result<File, DataDirError> {
     let path = dir.join("lock");
     let io = |action| {
         let path = path.clone();
-        move |source| DataDirError::Io { action, path, source }
+        move |source| DataDirError::Io {
+            action,
+            path,
+            source,
+        }
     };
-    let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
+    let opened = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(&path);
     let mut file = opened.map_err(io("opening"))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
-            return Err(DataDirError::InUse { path: dir.to_owned(), pid: read_pid(&mut file) });
+            return Err(DataDirError::InUse {
+                path: dir.to_owned(),
+                pid: read_pid(&mut file),
+            });
         }
         Err(errno) => return Err(io("locking")(errno.into())),
     }
-    let written = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
+    let written = file
+        .set_len(0)
+        .and_then(|()| file.rewind())
+        .and_then(|()| writeln!(file, "{}", std::process::id()));
     written.map_err(io("writing"))?;
     Ok(file)
 }
 
 fn read_pid(file: &mut File) -> Option<u32> {
     let mut text = String::new();
-    file.take(MAX_SMALL_FILE_BYTES).read_to_string(&mut text).ok()?;
+    file.take(MAX_SMALL_FILE_BYTES)
+        .read_to_string(&mut text)
+        .ok()?;
     text.trim().parse().ok()
 }
 
@@ -298,35 +368,52 @@ fn load_or_create_store_id(dir: &Path) -> Result<[u8; 32], DataDirError> {
     let path = dir.join("store_id");
     let io = |action| {
         let path = path.clone();
-        move |source| DataDirError::Io { action, path, source }
+        move |source| DataDirError::Io {
+            action,
+            path,
+            source,
+        }
     };
     match fs::read_to_string(&path) {
         Ok(text) => {
             let mut id = [0_u8; 32];
             let decoded = hex::decode_to_slice(text.trim(), &mut id);
-            return decoded.map(|()| id).map_err(|_| DataDirError::StoreIdDamaged { path });
+            return decoded
+                .map(|()| id)
+                .map_err(|_| DataDirError::StoreIdDamaged { path });
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Err(error) if error.kind() == ErrorKind::InvalidData => return Err(DataDirError::StoreIdDamaged { path }),
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            return Err(DataDirError::StoreIdDamaged { path });
+        }
         Err(error) => return Err(io("reading")(error)),
     }
     if has_database(dir)? {
-        return Err(DataDirError::StoreIdMissing { path: dir.to_owned() });
+        return Err(DataDirError::StoreIdMissing {
+            path: dir.to_owned(),
+        });
     }
     let mut id = [0_u8; 32];
-    getrandom::fill(&mut id).map_err(|error| DataDirError::NoRandomness { reason: error.to_string() })?;
-    mesh30k_files::create(&path, hex::encode(id).as_bytes(), Access::Shared).map_err(io("creating"))?;
+    getrandom::fill(&mut id).map_err(|error| DataDirError::NoRandomness {
+        reason: error.to_string(),
+    })?;
+    mesh30k_files::create(&path, hex::encode(id).as_bytes(), Access::Shared)
+        .map_err(io("creating"))?;
     Ok(id)
 }
 
-/// Returns whether the database folder has any file. An unreadable folder is an error, because the caller would
-/// otherwise give an existing database a new store id.
+/// Returns whether the database folder has any file. An unreadable folder is an error, because the
+/// caller would otherwise give an existing database a new store id.
 fn has_database(dir: &Path) -> Result<bool, DataDirError> {
     let path = dir.join("db");
     match fs::read_dir(&path) {
         Ok(mut entries) => Ok(entries.next().is_some()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        Err(source) => Err(DataDirError::Io { action: "reading", path, source }),
+        Err(source) => Err(DataDirError::Io {
+            action: "reading",
+            path,
+            source,
+        }),
     }
 }
 
@@ -340,7 +427,13 @@ mod tests {
     fn unreadable_database_gets_no_new_store_id() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("db"), "not a folder").unwrap();
-        assert!(matches!(DataDir::open(dir.path()), Err(DataDirError::Io { action: "reading", .. })));
+        assert!(matches!(
+            DataDir::open(dir.path()),
+            Err(DataDirError::Io {
+                action: "reading",
+                ..
+            })
+        ));
         assert!(!dir.path().join("store_id").exists());
     }
 
@@ -352,7 +445,10 @@ mod tests {
         let error = DataDir::open(dir.path()).unwrap_err();
         let pid = std::process::id();
         assert!(matches!(error, DataDirError::InUse { pid: Some(held), .. } if held == pid));
-        let expected = format!("data directory {} is in use by pid {pid};", dir.path().display());
+        let expected = format!(
+            "data directory {} is in use by pid {pid};",
+            dir.path().display()
+        );
         assert!(error.to_string().starts_with(&expected), "{error}");
         assert_eq!(holder(dir.path()), Some(pid));
         let id = first.store_id();
@@ -368,16 +464,32 @@ mod tests {
         // `flock` from util-linux takes the lock, and `cat` holds it until its input is closed.
         let script = "exec 9<>\"$0\"; flock -n 9 || exit 1; echo $$ >&9; echo held; exec cat";
         let mut command = Command::new("sh");
-        command.args(["-c", script]).arg(dir.path().join("lock")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command
+            .args(["-c", script])
+            .arg(dir.path().join("lock"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let mut held = [0_u8; 5];
-        child.stdout.as_mut().unwrap().read_exact(&mut held).unwrap();
+        child
+            .stdout
+            .as_mut()
+            .unwrap()
+            .read_exact(&mut held)
+            .unwrap();
         let error = DataDir::open(dir.path()).unwrap_err();
-        assert!(matches!(error, DataDirError::InUse { pid: Some(pid), .. } if pid == child.id()), "{error}");
+        assert!(
+            matches!(error, DataDirError::InUse { pid: Some(pid), .. } if pid == child.id()),
+            "{error}"
+        );
         child.kill().unwrap();
         child.wait().unwrap();
         // The dead process's lock file remains, but does not block opening.
-        assert!(fs::read_to_string(dir.path().join("lock")).unwrap().contains(&child.id().to_string()));
+        assert!(
+            fs::read_to_string(dir.path().join("lock"))
+                .unwrap()
+                .contains(&child.id().to_string())
+        );
         DataDir::open(dir.path()).unwrap();
     }
 
@@ -390,9 +502,15 @@ mod tests {
         drop(first);
         assert_ne!(id, [0; 32]);
         fs::remove_file(dir.path().join("store_id")).unwrap();
-        assert!(matches!(DataDir::open(dir.path()), Err(DataDirError::StoreIdMissing { .. })));
+        assert!(matches!(
+            DataDir::open(dir.path()),
+            Err(DataDirError::StoreIdMissing { .. })
+        ));
         fs::write(dir.path().join("store_id"), "12345").unwrap();
-        assert!(matches!(DataDir::open(dir.path()), Err(DataDirError::StoreIdDamaged { .. })));
+        assert!(matches!(
+            DataDir::open(dir.path()),
+            Err(DataDirError::StoreIdDamaged { .. })
+        ));
         let other = tempfile::tempdir().unwrap();
         assert_ne!(DataDir::open(other.path()).unwrap().store_id(), id);
     }
@@ -410,8 +528,14 @@ mod tests {
         DataDir::open(dir.path()).unwrap();
         fs::remove_dir_all(dir.path().join("db")).unwrap();
         let refusal = DataDir::open(dir.path()).unwrap_err();
-        assert!(matches!(refusal, DataDirError::DatabaseMissing { .. }), "{refusal}");
-        assert!(refusal.to_string().contains("join as a new node"), "{refusal}");
+        assert!(
+            matches!(refusal, DataDirError::DatabaseMissing { .. }),
+            "{refusal}"
+        );
+        assert!(
+            refusal.to_string().contains("join as a new node"),
+            "{refusal}"
+        );
     }
 
     #[test]
@@ -420,9 +544,18 @@ mod tests {
         assert_eq!(path, Path::new("/data/mesh30k/local-1"));
         let path = default_path("local-1", Some("relative"), Some("/home/x")).unwrap();
         assert_eq!(path, Path::new("/home/x/.local/share/mesh30k/local-1"));
-        assert!(matches!(default_path("local-1", None, None), Err(DataDirError::NoHome)));
+        assert!(matches!(
+            default_path("local-1", None, None),
+            Err(DataDirError::NoHome)
+        ));
         for bad in ["", "..", "../x", "a/b", ".hidden"] {
-            assert!(matches!(default_path(bad, Some("/d"), None), Err(DataDirError::BadChainName { .. })), "{bad}");
+            assert!(
+                matches!(
+                    default_path(bad, Some("/d"), None),
+                    Err(DataDirError::BadChainName { .. })
+                ),
+                "{bad}"
+            );
         }
     }
 
@@ -432,7 +565,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let open = DataDir::open(&dir.path().join("a/b")).unwrap();
         for folder in [open.path().to_owned(), open.db(), open.keys()] {
-            assert_eq!(fs::metadata(&folder).unwrap().permissions().mode() & 0o777, 0o700, "{}", folder.display());
+            assert_eq!(
+                fs::metadata(&folder).unwrap().permissions().mode() & 0o777,
+                0o700,
+                "{}",
+                folder.display()
+            );
         }
         assert!(!open.sign_log().exists());
     }

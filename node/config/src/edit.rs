@@ -8,16 +8,26 @@ use toml::Spanned;
 use super::error::{ConfigError, Origin};
 use super::{Layers, schema};
 
-/// Returns `text`, the content of the file at `path`, with the key `name` set to `value`. Lists are comma-separated.
+/// Returns `text`, the content of the file at `path`, with the key `name` set to `value`. Lists are
+/// comma-separated.
 ///
 /// # Errors
-/// [`ConfigError`] for an unknown key or an invalid value, or if the result is not a valid configuration.
-pub fn with_setting(path: &Path, text: &str, name: &str, value: &str) -> Result<String, ConfigError> {
+/// [`ConfigError`] for an unknown key or an invalid value, or if the result is not a valid
+/// configuration.
+pub fn with_setting(
+    path: &Path,
+    text: &str,
+    name: &str,
+    value: &str,
+) -> Result<String, ConfigError> {
     let origin = Origin::File(path.to_owned());
     let key = schema::find(name).ok_or_else(|| schema::unknown(&origin, name))?;
     let value = key.take_text(&origin, value)?.to_toml().to_string();
-    let sections: BTreeMap<String, BTreeMap<String, Spanned<toml::Value>>> = toml::from_str(text)
-        .map_err(|error| ConfigError::Syntax { path: path.to_owned(), message: error.to_string() })?;
+    let sections: BTreeMap<String, BTreeMap<String, Spanned<toml::Value>>> =
+        toml::from_str(text).map_err(|error| ConfigError::Syntax {
+            path: path.to_owned(),
+            message: error.to_string(),
+        })?;
     let (section, short_name) = key.split();
     let changed = match sections.get(section).and_then(|keys| keys.get(short_name)) {
         Some(old_value) => {
@@ -35,7 +45,10 @@ pub fn with_setting(path: &Path, text: &str, name: &str, value: &str) -> Result<
 fn with_line(text: &str, section: &str, line: &str) -> String {
     let header = format!("[{section}]");
     let mut lines: Vec<&str> = text.lines().collect();
-    match lines.iter().position(|line| line.replace([' ', '\t'], "").starts_with(&header)) {
+    match lines
+        .iter()
+        .position(|line| line.replace([' ', '\t'], "").starts_with(&header))
+    {
         Some(index) => lines.insert(index + 1, line),
         None => lines.extend(["", &header, line]),
     }
@@ -54,9 +67,18 @@ mod tests {
 
     #[test]
     fn other_content_is_kept() {
-        assert_eq!(set("native.allow", "all").unwrap(), "# mine\n[native] # jobs\nallow = [\"all\"] # friends\n");
-        assert_eq!(set("native.network", "true").unwrap(), FILE.replace("allow", "network = true\nallow"));
-        assert_eq!(set("resources.cores", "2").unwrap(), format!("{FILE}\n[resources]\ncores = 2\n"));
+        assert_eq!(
+            set("native.allow", "all").unwrap(),
+            "# mine\n[native] # jobs\nallow = [\"all\"] # friends\n"
+        );
+        assert_eq!(
+            set("native.network", "true").unwrap(),
+            FILE.replace("allow", "network = true\nallow")
+        );
+        assert_eq!(
+            set("resources.cores", "2").unwrap(),
+            format!("{FILE}\n[resources]\ncores = 2\n")
+        );
         assert!(set("native.allow", "none").unwrap().contains("allow = []"));
     }
 

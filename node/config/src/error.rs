@@ -53,9 +53,17 @@ pub enum ConfigError {
     },
     /// The value has the wrong type.
     #[error("{origin}: {key} must be {expected}, not {found}")]
-    WrongType { origin: Origin, key: String, expected: String, found: String },
+    WrongType {
+        origin: Origin,
+        key: String,
+        expected: String,
+        found: String,
+    },
     /// The number is out of range.
-    #[error("{origin}: {key} = {value} is out of range: {min} to {max}{}", unit_suffix(unit))]
+    #[error(
+        "{origin}: {key} = {value} is out of range: {min} to {max}{}",
+        unit_suffix(unit)
+    )]
     OutOfRange {
         origin: Origin,
         key: String,
@@ -67,7 +75,12 @@ pub enum ConfigError {
     },
     /// The value is invalid for this key.
     #[error("{origin}: {key} = {value:?} is invalid: {reason}")]
-    Refused { origin: Origin, key: String, value: String, reason: String },
+    Refused {
+        origin: Origin,
+        key: String,
+        value: String,
+        reason: String,
+    },
     /// The schema does not match the settings structs. This is a bug.
     #[error("internal error while building the configuration: {message}")]
     Assembly { message: String },
@@ -81,5 +94,9 @@ fn hint(nearest: Option<&str>) -> String {
 }
 
 fn unit_suffix(unit: &str) -> String {
-    if unit.is_empty() { String::new() } else { format!(" ({unit})") }
+    if unit.is_empty() {
+        String::new()
+    } else {
+        format!(" ({unit})")
+    }
 }

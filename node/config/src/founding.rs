@@ -24,10 +24,11 @@ const MINUTE_MS: u64 = 60_000;
 const PARAMETERS: [(Parameter, u64); 8] = [
     (Parameter::VotingMs, 3 * PERIOD_MS),
     (Parameter::TimelockMs, 2 * PERIOD_MS),
-    // With seven equal founder accounts, the quorum is three accounts. One person has at most two (operator and
-    // validator), and so cannot reach it alone.
+    // With seven equal founder accounts, the quorum is three accounts. One person has at most two
+    // (operator and validator), and so cannot reach it alone.
     (Parameter::QuorumPpm, 334_000),
-    // Disable treasury dividends. They would pay the founders money that is meant for new nodes' starter grants.
+    // Disable treasury dividends. They would pay the founders money that is meant for new nodes'
+    // starter grants.
     (Parameter::DividendTreasuryPpm, 0),
     (Parameter::FaucetAmount, faucet::USUAL_AMOUNT.0),
     (Parameter::FaucetPerPeriod, faucet::USUAL_DAILY_CAP.0),
@@ -48,18 +49,37 @@ const CONSTITUTION: Constitution = Constitution {
 /// The parameters in which a test network differs from another public network.
 const TEST_PARAMETERS: [ParameterChange; 6] = [
     // A further validator waits for the vote and the timelock.
-    ParameterChange { parameter: Parameter::VotingMs, value: 10 * MINUTE_MS },
-    ParameterChange { parameter: Parameter::TimelockMs, value: MINUTE_MS },
+    ParameterChange {
+        parameter: Parameter::VotingMs,
+        value: 10 * MINUTE_MS,
+    },
+    ParameterChange {
+        parameter: Parameter::TimelockMs,
+        value: MINUTE_MS,
+    },
     // Tasks stop while their sector has no quorum, and a small network has only one sector.
-    ParameterChange { parameter: Parameter::SectorLostAfterMs, value: 20_000 },
+    ParameterChange {
+        parameter: Parameter::SectorLostAfterMs,
+        value: 20_000,
+    },
     // Stake without value deters nobody.
-    ParameterChange { parameter: Parameter::ValidatorBond, value: 0 },
+    ParameterChange {
+        parameter: Parameter::ValidatorBond,
+        value: 0,
+    },
     // Small claims let the daily cap serve 250 nodes.
-    ParameterChange { parameter: Parameter::FaucetAmount, value: Uftns::ftns(10).0 },
-    ParameterChange { parameter: Parameter::TermMs, value: 365 * PERIOD_MS },
+    ParameterChange {
+        parameter: Parameter::FaucetAmount,
+        value: Uftns::ftns(10).0,
+    },
+    ParameterChange {
+        parameter: Parameter::TermMs,
+        value: 365 * PERIOD_MS,
+    },
 ];
-/// The balance of a test network's founder, which is also its voting power. The pools that anyone can draw from hold about 0.5 % of this,
-/// and no quorum is below 1 %. So Sybil nodes cannot pass a vote even with all that the faucet can ever pay.
+/// The balance of a test network's founder, which is also its voting power. The pools that anyone
+/// can draw from hold about 0.5 % of this, and no quorum is below 1 %. So Sybil nodes cannot pass a
+/// vote even with all that the faucet can ever pay.
 const SOLE_FOUNDER_BALANCE: Uftns = Uftns::ftns(200_000_000);
 
 /// The keys and the node of a founding validator.
@@ -70,8 +90,8 @@ pub struct FoundingValidator {
     pub node: NodeRegistration,
 }
 
-/// Creates a network without founders. `set` overrides the default parameters. A floor of the constitution never exceeds
-/// its parameter's initial value.
+/// Creates a network without founders. `set` overrides the default parameters. A floor of the
+/// constitution never exceeds its parameter's initial value.
 pub fn begin(
     chain: ChainId,
     time: TimeMs,
@@ -81,9 +101,15 @@ pub fn begin(
     let set = set.iter().map(|change| (change.parameter, change.value));
     let parameters = Parameters::defaults_with(PARAMETERS.into_iter().chain(set));
     let constitution = Constitution {
-        min_quorum_ppm: CONSTITUTION.min_quorum_ppm.min(parameters.get(Parameter::QuorumPpm)),
-        min_voting_ms: CONSTITUTION.min_voting_ms.min(parameters.get(Parameter::VotingMs)),
-        min_timelock_ms: CONSTITUTION.min_timelock_ms.min(parameters.get(Parameter::TimelockMs)),
+        min_quorum_ppm: CONSTITUTION
+            .min_quorum_ppm
+            .min(parameters.get(Parameter::QuorumPpm)),
+        min_voting_ms: CONSTITUTION
+            .min_voting_ms
+            .min(parameters.get(Parameter::VotingMs)),
+        min_timelock_ms: CONSTITUTION
+            .min_timelock_ms
+            .min(parameters.get(Parameter::TimelockMs)),
         ..CONSTITUTION
     };
     let genesis = Genesis {
@@ -92,7 +118,10 @@ pub fn begin(
         validators: ValidatorSet::default(),
         nodes: Vec::new(),
         accounts: Vec::new(),
-        operators: Operators { threshold, keys: Vec::new() },
+        operators: Operators {
+            threshold,
+            keys: Vec::new(),
+        },
         parameters,
         regions: tables::regions()?,
         pools: INITIAL_POOLS,
@@ -114,7 +143,10 @@ pub fn test_network(
     network.genesis.operators.keys.push(founder.account_key);
     add_validator(&mut network, SOLE_FOUNDER_NAME, founder);
     // A sole guardian could still cancel proposals and freeze the network after the handover.
-    network.genesis.roles.retain(|held| held.role != ElectedRole::Guardian);
+    network
+        .genesis
+        .roles
+        .retain(|held| held.role != ElectedRole::Guardian);
     for account in &mut network.genesis.accounts {
         account.balance = SOLE_FOUNDER_BALANCE;
     }
@@ -131,12 +163,22 @@ pub fn add_operator(network: &mut NetworkDescription, name: &str, key: PublicKey
 pub fn add_validator(network: &mut NetworkDescription, name: &str, validator: FoundingValidator) {
     let account = add_founder(network, name, validator.account_key);
     let genesis = &mut network.genesis;
-    genesis.nodes.push(GenesisNode { account, registration: validator.node, renewable_ppm: 0 });
+    genesis.nodes.push(GenesisNode {
+        account,
+        registration: validator.node,
+        renewable_ppm: 0,
+    });
     let node = NodeId(genesis.nodes.len() as u64);
-    genesis.validators.0.push(Validator { node, key: validator.validator_key, account });
+    genesis.validators.0.push(Validator {
+        node,
+        key: validator.validator_key,
+        account,
+    });
     // Validators hold these roles for the first term, until governance appoints others.
     let roles = [ElectedRole::Oracle, ElectedRole::Reviewer];
-    genesis.roles.extend(roles.map(|role| GenesisRole { role, account }));
+    genesis
+        .roles
+        .extend(roles.map(|role| GenesisRole { role, account }));
 }
 
 fn add_founder(network: &mut NetworkDescription, name: &str, key: PublicKey) -> AccountId {
@@ -144,10 +186,17 @@ fn add_founder(network: &mut NetworkDescription, name: &str, key: PublicKey) -> 
     let account = policy.account();
     // Each person is a guardian once, even if they are both an operator and a validator.
     if !network.founders.values().any(|known| known == name) {
-        network.genesis.roles.push(GenesisRole { role: ElectedRole::Guardian, account });
+        network.genesis.roles.push(GenesisRole {
+            role: ElectedRole::Guardian,
+            account,
+        });
     }
     network.founders.insert(key, name.to_owned());
-    network.genesis.accounts.push(GenesisAccount { policy, balance: FOUNDER_BALANCE, region: None });
+    network.genesis.accounts.push(GenesisAccount {
+        policy,
+        balance: FOUNDER_BALANCE,
+        region: None,
+    });
     account
 }
 

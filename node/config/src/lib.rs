@@ -1,11 +1,13 @@
 //! Node configuration, the data directory and the signed network file.
 //!
-//! Settings come from built-in defaults, one TOML file, `MESH30K_<SECTION>_<KEY>` environment variables and flags, in
-//! increasing precedence. [`Layers`] merges them into a [`Config`]. Each value is validated when it is added, so a
-//! [`ConfigError`] names the file, variable or flag that caused it.
+//! Settings come from built-in defaults, one TOML file, `MESH30K_<SECTION>_<KEY>` environment
+//! variables and flags, in increasing precedence. [`Layers`] merges them into a [`Config`]. Each
+//! value is validated when it is added, so a [`ConfigError`] names the file, variable or flag that
+//! caused it.
 //!
-//! A single table in `schema/keys.rs` defines each key's name, type, range, default and description. Validation, spelling
-//! suggestions and the output of [`explain()`] are all derived from it.
+//! A single table in `schema/keys.rs` defines each key's name, type, range, default and
+//! description. Validation, spelling suggestions and the output of [`explain()`] are all derived
+//! from it.
 //!
 //! The crate also provides:
 //! - [`datadir`]: the layout and lock of a node's data directory.
@@ -35,13 +37,16 @@ pub use error::{ConfigError, Origin};
 pub use explain::{compose, explain};
 pub use layers::Layers;
 pub use listen::{ListenError, bind};
-pub use network_file::{BootstrapNode, NetworkDescription, NetworkFile, NetworkFileError, checkpoint_of};
+pub use network_file::{
+    BootstrapNode, NetworkDescription, NetworkFile, NetworkFileError, checkpoint_of,
+};
 pub use open::GenesisFileError;
 pub use pools::INITIAL_POOLS;
 pub use schema::Value;
 pub use settings::{
-    AgentSettings, ApiSettings, BlobSettings, CarbonSettings, ClassShares, Config, HarnessSettings, LedgerSettings,
-    NativeSettings, NetworkSettings, NodeSettings, P2pSettings, ResourceSettings, SharesError, TaskSettings,
+    AgentSettings, ApiSettings, BlobSettings, CarbonSettings, ClassShares, Config, HarnessSettings,
+    LedgerSettings, NativeSettings, NetworkSettings, NodeSettings, P2pSettings, ResourceSettings,
+    SharesError, TaskSettings,
 };
 
 #[cfg(test)]

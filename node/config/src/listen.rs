@@ -7,10 +7,13 @@ use std::net::{SocketAddr, TcpListener};
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// The port is already in use.
-    #[error("{key} = {address}: port {} is already in use; stop the process that uses it, or choose another port (0 \
-         picks a free one)",
+    #[error("{key} = {address}: port {} is already in use; stop the process that uses it, or \
+        choose another port (0 picks a free one)",
         address.port())]
-    InUse { key: &'static str, address: SocketAddr },
+    InUse {
+        key: &'static str,
+        address: SocketAddr,
+    },
     /// Binding failed for another reason.
     #[error("{key} = {address}: cannot listen on this address")]
     Refused {
@@ -29,7 +32,11 @@ pub enum ListenError {
 pub fn bind(key: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {
     let refused = |source: std::io::Error| match source.kind() {
         ErrorKind::AddrInUse => ListenError::InUse { key, address },
-        _ => ListenError::Refused { key, address, source },
+        _ => ListenError::Refused {
+            key,
+            address,
+            source,
+        },
     };
     let listener = TcpListener::bind(address).map_err(refused)?;
     listener.set_nonblocking(true).map_err(refused)?;

@@ -24,6 +24,9 @@ impl Config {
             let text = std::fs::read_to_string(path)?;
             serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(io::Error::from)
         };
-        read().map_err(|source| GenesisFileError { path: path.clone(), source })
+        read().map_err(|source| GenesisFileError {
+            path: path.clone(),
+            source,
+        })
     }
 }

@@ -15,13 +15,17 @@ use crate::datadir::{self, DataDirError};
 #[derive(Debug, thiserror::Error)]
 pub enum RunningError {
     /// The system cannot tell which process holds the testnet's lock.
-    #[error("cannot verify that process {pid} runs the testnet; check it, and stop it with `kill {pid}`")]
+    #[error(
+        "cannot verify that process {pid} runs the testnet; check it, and stop it with `kill {pid}`"
+    )]
     Unverified { pid: u32, source: io::Error },
     /// The user's data directory cannot be determined.
     #[error(transparent)]
     Home(#[from] DataDirError),
     /// The discovery file is unreadable or damaged.
-    #[error("cannot tell from {path} whether a local testnet is running; if none is, delete the file")]
+    #[error(
+        "cannot tell from {path} whether a local testnet is running; if none is, delete the file"
+    )]
     Read { path: PathBuf, source: io::Error },
     /// The discovery file or its directory cannot be written.
     #[error("writing {path}")]
@@ -33,7 +37,10 @@ pub enum RunningError {
         source: io::Error,
     },
     /// The recorded PID belongs to a different process in this PID namespace.
-    #[error("cannot stop the testnet in {dir} from here; it may be running in another container, so stop it there")]
+    #[error(
+        "cannot stop the testnet in {dir} from here; it may be running in another container, so \
+         stop it there"
+    )]
     Elsewhere {
         /// The testnet's directory.
         dir: PathBuf,
@@ -79,20 +86,38 @@ impl RunningTestnet {
     /// Sends SIGTERM to the driver process.
     ///
     /// # Errors
-    /// [`RunningError::Elsewhere`] if the testnet is running but its PID does not identify the lock holder in this PID
-    /// namespace, or [`RunningError::Unverified`] if this system cannot tell.
+    /// [`RunningError::Elsewhere`] if the testnet is running but its PID does not identify the lock
+    /// holder in this PID namespace, or [`RunningError::Unverified`] if this system cannot tell.
     pub fn end(&self) -> Result<(), RunningError> {
         let is_driver = match has_open(self.pid, &self.dir.join("lock")) {
             Ok(is_open) => is_open,
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => false,
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied
+                ) =>
+            {
+                false
+            }
             Err(_) if !self.is_alive() => return Ok(()),
-            Err(source) => return Err(RunningError::Unverified { pid: self.pid, source }),
+            Err(source) => {
+                return Err(RunningError::Unverified {
+                    pid: self.pid,
+                    source,
+                });
+            }
         };
         let ended = match i32::try_from(self.pid).ok().and_then(Pid::from_raw) {
             Some(pid) if is_driver => kill_process(pid, Signal::TERM).is_ok(),
             _ => false,
         };
-        if ended || !self.is_alive() { Ok(()) } else { Err(RunningError::Elsewhere { dir: self.dir.clone() }) }
+        if ended || !self.is_alive() {
+            Ok(())
+        } else {
+            Err(RunningError::Elsewhere {
+                dir: self.dir.clone(),
+            })
+        }
     }
 
     /// Returns whether the driver is still running, i.e. holds the directory's lock.
@@ -106,7 +131,10 @@ impl RunningTestnet {
 /// # Errors
 /// Fails if neither `XDG_DATA_HOME` nor `HOME` is an absolute path.
 pub fn data_home() -> Result<PathBuf, RunningError> {
-    Ok(datadir::data_home(env::var("XDG_DATA_HOME").ok().as_deref(), env::var("HOME").ok().as_deref())?)
+    Ok(datadir::data_home(
+        env::var("XDG_DATA_HOME").ok().as_deref(),
+        env::var("HOME").ok().as_deref(),
+    )?)
 }
 
 /// Returns the user's key directory, which is used when no testnet is running.
@@ -131,14 +159,24 @@ pub fn find() -> Result<Option<RunningTestnet>, RunningError> {
 
 fn read(path: &Path) -> io::Result<Option<RunningTestnet>> {
     match fs::read(path) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+            ) =>
+        {
+            Ok(None)
+        }
         bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
     }
 }
 
 /// Publishes `running` in the discovery file until the returned guard is dropped.
 pub fn announce(running: &RunningTestnet) -> Result<AnnouncementGuard, RunningError> {
-    let announced = AnnouncementGuard { path: file()?, dir: running.dir.clone() };
+    let announced = AnnouncementGuard {
+        path: file()?,
+        dir: running.dir.clone(),
+    };
     announced.update(running)?;
     Ok(announced)
 }
@@ -158,7 +196,10 @@ pub struct AnnouncementGuard {
 impl AnnouncementGuard {
     /// Rewrites the discovery file, e.g. after more nodes have started.
     pub fn update(&self, running: &RunningTestnet) -> Result<(), RunningError> {
-        write(&self.path, running).map_err(|source| RunningError::Write { path: self.path.clone(), source })
+        write(&self.path, running).map_err(|source| RunningError::Write {
+            path: self.path.clone(),
+            source,
+        })
     }
 }
 
@@ -169,7 +210,11 @@ impl Drop for AnnouncementGuard {
             && let Err(error) = fs::remove_file(&self.path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            let _ = writeln!(io::stderr(), "could not remove {}: {error}", self.path.display());
+            let _ = writeln!(
+                io::stderr(),
+                "could not remove {}: {error}",
+                self.path.display()
+            );
         }
     }
 }
@@ -184,7 +229,15 @@ mod tests {
         let keys = path.clone();
         let passphrase_file = path.clone();
         let genesis = path.clone();
-        RunningTestnet { pid, dir: path, api, keys, passphrase_file, genesis, nodes: Vec::new() }
+        RunningTestnet {
+            pid,
+            dir: path,
+            api,
+            keys,
+            passphrase_file,
+            genesis,
+            nodes: Vec::new(),
+        }
     }
 
     #[test]
@@ -201,17 +254,31 @@ mod tests {
     fn process_with_reused_pid_is_not_killed() {
         let home = tempfile::tempdir().unwrap();
         // Simulate PID reuse: a killed driver left a lock file that contains this process's PID.
-        fs::write(home.path().join("lock"), format!("{}\n", std::process::id())).unwrap();
+        fs::write(
+            home.path().join("lock"),
+            format!("{}\n", std::process::id()),
+        )
+        .unwrap();
         let stale = running(home.path(), std::process::id());
         assert!(!stale.is_alive() && !has_open(stale.pid, &stale.dir.join("lock")).unwrap());
         stale.end().unwrap();
-        // Simulate a lock holder in another container. In this PID namespace, its PID belongs to an unrelated process.
+        // Simulate a lock holder in another container. In this PID namespace, its PID belongs to an
+        // unrelated process.
         let lock = datadir::lock(home.path()).unwrap();
-        assert!(stale.is_alive() && has_open(stale.pid, &stale.dir.join("lock")).unwrap(), "this one does hold it");
-        let elsewhere = RunningTestnet { pid: std::os::unix::process::parent_id(), ..running(home.path(), 0) };
+        assert!(
+            stale.is_alive() && has_open(stale.pid, &stale.dir.join("lock")).unwrap(),
+            "this one does hold it"
+        );
+        let elsewhere = RunningTestnet {
+            pid: std::os::unix::process::parent_id(),
+            ..running(home.path(), 0)
+        };
         fs::write(home.path().join("lock"), format!("{}\n", elsewhere.pid)).unwrap();
         assert!(elsewhere.is_alive());
-        assert!(matches!(elsewhere.end(), Err(RunningError::Elsewhere { .. })));
+        assert!(matches!(
+            elsewhere.end(),
+            Err(RunningError::Elsewhere { .. })
+        ));
         drop(lock);
     }
 }

@@ -67,12 +67,21 @@ pub(super) enum Kind {
 
 impl Kind {
     const fn is_list(self) -> bool {
-        matches!(self, Self::Addresses | Self::Hosts | Self::Origins | Self::Zones | Self::Requesters | Self::Paths)
+        matches!(
+            self,
+            Self::Addresses
+                | Self::Hosts
+                | Self::Origins
+                | Self::Zones
+                | Self::Requesters
+                | Self::Paths
+        )
     }
 }
 
 fn is_requester(text: &str) -> bool {
-    text != NativeSettings::NONE && (text.parse::<MemberName>().is_ok() || text.parse::<AccountId>().is_ok())
+    text != NativeSettings::NONE
+        && (text.parse::<MemberName>().is_ok() || text.parse::<AccountId>().is_ok())
 }
 
 #[derive(Debug)]
@@ -94,7 +103,11 @@ pub(super) fn find(name: &str) -> Option<&'static Key> {
 /// Builds the error for an unknown key, with a spelling suggestion.
 pub(super) fn unknown(origin: &Origin, name: &str) -> ConfigError {
     let nearest = super::nearest(name, KEYS.iter().map(|key| key.name));
-    ConfigError::UnknownKey { origin: origin.clone(), key: name.to_owned(), nearest }
+    ConfigError::UnknownKey {
+        origin: origin.clone(),
+        key: name.to_owned(),
+        nearest,
+    }
 }
 
 impl Key {
@@ -107,7 +120,9 @@ impl Key {
     pub(super) fn expects(&self) -> String {
         match self.kind {
             Kind::Bool => "true or false".to_owned(),
-            Kind::Integer(min, max) if max == i64::MAX => format!("a whole number of at least {min}"),
+            Kind::Integer(min, max) if max == i64::MAX => {
+                format!("a whole number of at least {min}")
+            }
             Kind::Integer(min, max) => format!("a whole number from {min} to {max}"),
             Kind::Text => "a string".to_owned(),
             Kind::Choice(choices) => format!("one of {}", choices.join(", ")),
@@ -128,14 +143,24 @@ impl Key {
     }
 
     /// Converts and validates a value from a TOML file.
-    pub(super) fn take_toml(&self, origin: &Origin, value: &toml::Value) -> Result<Value, ConfigError> {
+    pub(super) fn take_toml(
+        &self,
+        origin: &Origin,
+        value: &toml::Value,
+    ) -> Result<Value, ConfigError> {
         let taken = match value {
             toml::Value::Boolean(value) => Value::Bool(*value),
             toml::Value::Integer(value) => Value::Integer(*value),
             toml::Value::String(text) => Value::Text(text.clone()),
             toml::Value::Array(items) => {
-                let texts: Option<Vec<_>> = items.iter().map(|item| item.as_str().map(str::to_owned)).collect();
-                Value::List(texts.ok_or_else(|| self.wrong_type(origin, "a list with non-string entries"))?)
+                let texts: Option<Vec<_>> = items
+                    .iter()
+                    .map(|item| item.as_str().map(str::to_owned))
+                    .collect();
+                Value::List(
+                    texts
+                        .ok_or_else(|| self.wrong_type(origin, "a list with non-string entries"))?,
+                )
             }
             other => return Err(self.wrong_type(origin, &format!("a {}", other.type_str()))),
         };
@@ -146,12 +171,22 @@ impl Key {
     pub(super) fn take_text(&self, origin: &Origin, text: &str) -> Result<Value, ConfigError> {
         let given = || format!("{text:?}");
         let taken = match self.kind {
-            Kind::Bool => Value::Bool(text.parse().map_err(|_| self.wrong_type(origin, &given()))?),
-            Kind::Integer(..) => Value::Integer(text.parse().map_err(|_| self.wrong_type(origin, &given()))?),
+            Kind::Bool => Value::Bool(
+                text.parse()
+                    .map_err(|_| self.wrong_type(origin, &given()))?,
+            ),
+            Kind::Integer(..) => Value::Integer(
+                text.parse()
+                    .map_err(|_| self.wrong_type(origin, &given()))?,
+            ),
             Kind::Requesters if text == NativeSettings::NONE => Value::List(Vec::new()),
-            kind if kind.is_list() => {
-                Value::List(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
-            }
+            kind if kind.is_list() => Value::List(
+                text.split(',')
+                    .map(str::trim)
+                    .filter(|item| !item.is_empty())
+                    .map(str::to_owned)
+                    .collect(),
+            ),
             _ => Value::Text(text.to_owned()),
         };
         self.check(origin, taken)
@@ -181,14 +216,16 @@ impl Key {
                     return Err(self.refused(origin, &items.len().to_string(), reason));
                 }
                 for item in items {
-                    self.check_text(item).map_err(|reason| self.refused(origin, item, reason.to_string()))?;
+                    self.check_text(item)
+                        .map_err(|reason| self.refused(origin, item, reason.to_string()))?;
                 }
             }
             (kind, found) if kind.is_list() || matches!(kind, Kind::Bool | Kind::Integer(..)) => {
                 return Err(self.wrong_type(origin, found.describe()));
             }
             (_, Value::Text(text)) => {
-                self.check_text(text).map_err(|reason| self.refused(origin, text, reason.to_string()))?;
+                self.check_text(text)
+                    .map_err(|reason| self.refused(origin, text, reason.to_string()))?;
             }
             (_, found) => return Err(self.wrong_type(origin, found.describe())),
         }
@@ -198,29 +235,49 @@ impl Key {
     /// Validates a string value or list entry.
     fn check_text(&self, text: &str) -> Result<(), InvalidText> {
         if text.len() > MAX_TEXT_BYTES {
-            return Err(InvalidText::TooLong { limit: MAX_TEXT_BYTES });
+            return Err(InvalidText::TooLong {
+                limit: MAX_TEXT_BYTES,
+            });
         }
-        let unexpected = || InvalidText::Unexpected { expected: self.expects(), nearest: None };
+        let unexpected = || InvalidText::Unexpected {
+            expected: self.expects(),
+            nearest: None,
+        };
         match self.kind {
             Kind::Choice(choices) if !choices.contains(&text) => {
                 let nearest = super::nearest(text, choices.iter().copied());
-                Err(InvalidText::Unexpected { expected: self.expects(), nearest })
+                Err(InvalidText::Unexpected {
+                    expected: self.expects(),
+                    nearest,
+                })
             }
             Kind::Region => text.parse::<Region>().map(drop).map_err(InvalidText::from),
             Kind::Loopback => check_loopback(text),
-            Kind::Socket if !text.is_empty() && text.parse::<std::net::SocketAddr>().is_err() => Err(unexpected()),
-            Kind::Source if text.split_once("://").is_some_and(|(scheme, _)| !matches!(scheme, "https" | "http")) => {
+            Kind::Socket if !text.is_empty() && text.parse::<std::net::SocketAddr>().is_err() => {
+                Err(unexpected())
+            }
+            Kind::Source
+                if text
+                    .split_once("://")
+                    .is_some_and(|(scheme, _)| !matches!(scheme, "https" | "http")) =>
+            {
                 Err(unexpected())
             }
             Kind::Requesters if !is_requester(text) => Err(unexpected()),
             Kind::Paths if !text.starts_with('/') => Err(unexpected()),
             Kind::Zone if text.is_empty() => Ok(()),
             Kind::Zone | Kind::Zones => text.parse::<Zone>().map(drop).map_err(InvalidText::from),
-            Kind::Checkpoint if !text.is_empty() => text.parse::<Checkpoint>().map(drop).map_err(InvalidText::from),
+            Kind::Checkpoint if !text.is_empty() => text
+                .parse::<Checkpoint>()
+                .map(drop)
+                .map_err(InvalidText::from),
             Kind::Addresses => check_address(text),
             Kind::Hosts => check_host(text),
             Kind::Origins => check_origin(text),
-            Kind::Shares => text.parse::<ClassShares>().map(drop).map_err(InvalidText::from),
+            Kind::Shares => text
+                .parse::<ClassShares>()
+                .map(drop)
+                .map_err(InvalidText::from),
             _ => Ok(()),
         }
     }
@@ -236,7 +293,12 @@ impl Key {
 
     fn refused(&self, origin: &Origin, value: &str, reason: String) -> ConfigError {
         let value = value.chars().take(200).collect();
-        ConfigError::Refused { origin: origin.clone(), key: self.name.to_owned(), value, reason }
+        ConfigError::Refused {
+            origin: origin.clone(),
+            key: self.name.to_owned(),
+            value,
+            reason,
+        }
     }
 }
 
@@ -256,7 +318,9 @@ impl Value {
             Self::Bool(value) => toml::Value::Boolean(*value),
             Self::Integer(value) => toml::Value::Integer(*value),
             Self::Text(text) => toml::Value::String(text.clone()),
-            Self::List(items) => toml::Value::Array(items.iter().cloned().map(toml::Value::String).collect()),
+            Self::List(items) => {
+                toml::Value::Array(items.iter().cloned().map(toml::Value::String).collect())
+            }
         }
     }
 }

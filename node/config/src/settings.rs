@@ -13,7 +13,8 @@ use mesh30k_runtime::disk::DiskLimits;
 use mesh30k_runtime::telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
 
-/// A node's complete configuration, built by [`super::Layers::finish`]. Unset keys have their default values.
+/// A node's complete configuration, built by [`super::Layers::finish`]. Unset keys have their
+/// default values.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
@@ -73,7 +74,8 @@ pub struct NetworkSettings {
 }
 
 impl NetworkSettings {
-    /// Returns the trusted checkpoint, if set. The node accepts only a chain that contains this block.
+    /// Returns the trusted checkpoint, if set. The node accepts only a chain that contains this
+    /// block.
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         self.checkpoint.parse().ok()
     }
@@ -216,21 +218,26 @@ pub struct NativeSettings {
 }
 
 impl NativeSettings {
-    /// The entry of `allow` that stands for every member of a private mesh. On a public network it matches nobody.
+    /// The entry of `allow` that stands for every member of a private mesh. On a public network it
+    /// matches nobody.
     pub const ALL: &'static str = "all";
     /// How a flag or a variable spells an empty `allow`.
     pub const NONE: &'static str = "none";
 
-    /// Returns whether `allow` covers another node's account. `member` is that node's name in a private mesh.
+    /// Returns whether `allow` covers another node's account. `member` is that node's name in a
+    /// private mesh.
     pub fn allows(&self, account: &AccountId, member: Option<&MemberName>) -> bool {
-        self.allow.iter().any(|entry| match entry.parse::<AccountId>() {
-            Ok(allowed) => allowed == *account,
-            Err(_) => member.is_some_and(|name| entry == Self::ALL || entry == name.as_str()),
-        })
+        self.allow
+            .iter()
+            .any(|entry| match entry.parse::<AccountId>() {
+                Ok(allowed) => allowed == *account,
+                Err(_) => member.is_some_and(|name| entry == Self::ALL || entry == name.as_str()),
+            })
     }
 }
 
-/// The `carbon` section: the carbon intensity feeds and the disaster feed. It never holds the API key.
+/// The `carbon` section: the carbon intensity feeds and the disaster feed. It never holds the API
+/// key.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct CarbonSettings {
@@ -266,7 +273,8 @@ pub struct LedgerSettings {
     pub block_cache_mib: usize,
     /// Size of the write buffer per table, in MiB.
     pub memtable_mib: usize,
-    /// Number of blocks that the node must be behind before it syncs from a snapshot instead of fetching blocks.
+    /// Number of blocks that the node must be behind before it syncs from a snapshot instead of
+    /// fetching blocks.
     pub snapshot_after_blocks: u64,
     /// Whether to download and keep every block.
     pub archive: bool,
@@ -289,7 +297,11 @@ impl LedgerSettings {
 
     /// Returns the age at which a block is pruned in ms, or `None` on an archive node.
     pub const fn retention_ms(&self) -> Option<u64> {
-        if self.archive { None } else { Some(self.retention_s.saturating_mul(1_000)) }
+        if self.archive {
+            None
+        } else {
+            Some(self.retention_s.saturating_mul(1_000))
+        }
     }
 
     /// Returns the size of the state record cache in bytes: half of the block cache.
@@ -328,13 +340,16 @@ impl ClassShares {
         self.0
     }
 
-    /// Divides `count` agents among the classes by the largest remainder method. Ties go to the earlier class.
+    /// Divides `count` agents among the classes by the largest remainder method. Ties go to the
+    /// earlier class.
     pub fn counts(&self, count: u32) -> [u32; 6] {
         let total: u64 = self.0.iter().copied().map(u64::from).sum::<u64>().max(1);
         let exact = self.0.map(|share| u64::from(share) * u64::from(count));
         let mut counts = exact.map(|product| u32::try_from(product / total).unwrap_or(u32::MAX));
         let mut order: Vec<usize> = (0..counts.len()).collect();
-        order.sort_by_key(|class| std::cmp::Reverse(exact.get(*class).map_or(0, |product| product % total)));
+        order.sort_by_key(|class| {
+            std::cmp::Reverse(exact.get(*class).map_or(0, |product| product % total))
+        });
         let given: u32 = counts.iter().sum();
         for class in order.into_iter().take(count.saturating_sub(given) as usize) {
             if let Some(slot) = counts.get_mut(class) {
@@ -360,10 +375,19 @@ impl FromStr for ClassShares {
     fn from_str(text: &str) -> Result<Self, SharesError> {
         let mut shares = [0_u32; 6];
         for part in text.split(',') {
-            let expected = || SharesError::Syntax { part: part.to_owned() };
+            let expected = || SharesError::Syntax {
+                part: part.to_owned(),
+            };
             let (class, share) = part.trim().split_once('=').ok_or_else(expected)?;
-            let share = share.parse().ok().filter(|share| *share <= MAX_SHARE).ok_or_else(expected)?;
-            let slot = AgentClass::ALL.iter().zip(&mut shares).find(|(known, _)| known.as_str() == class);
+            let share = share
+                .parse()
+                .ok()
+                .filter(|share| *share <= MAX_SHARE)
+                .ok_or_else(expected)?;
+            let slot = AgentClass::ALL
+                .iter()
+                .zip(&mut shares)
+                .find(|(known, _)| known.as_str() == class);
             *slot.ok_or_else(expected)?.1 = share;
         }
         if shares.iter().all(|share| *share == 0) {
@@ -389,8 +413,11 @@ impl From<ClassShares> for String {
 
 impl fmt::Display for ClassShares {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts: Vec<_> =
-            AgentClass::ALL.iter().zip(self.0).map(|(class, share)| format!("{class}={share}")).collect();
+        let parts: Vec<_> = AgentClass::ALL
+            .iter()
+            .zip(self.0)
+            .map(|(class, share)| format!("{class}={share}"))
+            .collect();
         f.write_str(&parts.join(","))
     }
 }

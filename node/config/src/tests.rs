@@ -19,13 +19,25 @@ fn refusal(text: &str) -> String {
 fn defaults_are_consistent() {
     let config = Layers::new().finish().unwrap();
     assert_eq!(config.api.listen, "127.0.0.1:7400".parse().unwrap());
-    assert_eq!((config.agents.count, config.agents.classes.shares()), (2, [10, 8, 5, 2, 3, 2]));
+    assert_eq!(
+        (config.agents.count, config.agents.classes.shares()),
+        (2, [10, 8, 5, 2, 3, 2])
+    );
     assert!(!config.harness.enabled);
     let room = config.node.disk_limits();
-    assert_eq!((room.read_only_bytes, room.resume_bytes), (256 << 20, 384 << 20));
+    assert_eq!(
+        (room.read_only_bytes, room.resume_bytes),
+        (256 << 20, 384 << 20)
+    );
     assert_eq!(config.ledger.memory(), RocksMemory::default());
-    let small = from("[ledger]\nblock_cache_mib = 3\nmemtable_mib = 2").unwrap().ledger.memory();
-    assert_eq!((small.block_cache_bytes, small.memtable_bytes), (3 * 1_048_576, 2 * 1_048_576));
+    let small = from("[ledger]\nblock_cache_mib = 3\nmemtable_mib = 2")
+        .unwrap()
+        .ledger
+        .memory();
+    assert_eq!(
+        (small.block_cache_bytes, small.memtable_bytes),
+        (3 * 1_048_576, 2 * 1_048_576)
+    );
 }
 
 #[test]
@@ -33,8 +45,16 @@ fn explained_file_parses_to_defaults() {
     let text = explain();
     assert_eq!(from(&text).unwrap(), from("").unwrap());
     for key in schema::KEYS {
-        assert!(text.contains(&format!("\n{} = {}\n", key.split().1, key.default)), "{}", key.name);
-        assert!(!key.doc.is_empty() && key.doc.ends_with('.'), "{}", key.name);
+        assert!(
+            text.contains(&format!("\n{} = {}\n", key.split().1, key.default)),
+            "{}",
+            key.name
+        );
+        assert!(
+            !key.doc.is_empty() && key.doc.ends_with('.'),
+            "{}",
+            key.name
+        );
     }
 }
 
@@ -48,57 +68,116 @@ fn every_default_is_valid() {
 
 #[test]
 fn unknown_key_error_names_file_and_suggestion() {
-    assert_eq!(refusal("[agents]\ncuont = 3"), "node.toml: unknown key agents.cuont; did you mean agents.count?");
-    assert_eq!(refusal("[p2p]\nmax_peer = 3"), "node.toml: unknown key p2p.max_peer; did you mean p2p.max_peers?");
-    assert_eq!(refusal("[agent]\ncount = 3"), "node.toml: unknown key agent; did you mean agents?");
-    assert_eq!(refusal("region = \"DE\""), "node.toml: unknown key region; did you mean node.region?");
+    assert_eq!(
+        refusal("[agents]\ncuont = 3"),
+        "node.toml: unknown key agents.cuont; did you mean agents.count?"
+    );
+    assert_eq!(
+        refusal("[p2p]\nmax_peer = 3"),
+        "node.toml: unknown key p2p.max_peer; did you mean p2p.max_peers?"
+    );
+    assert_eq!(
+        refusal("[agent]\ncount = 3"),
+        "node.toml: unknown key agent; did you mean agents?"
+    );
+    assert_eq!(
+        refusal("region = \"DE\""),
+        "node.toml: unknown key region; did you mean node.region?"
+    );
     let far = refusal("[node]\nfavourite_colour_of_the_operator = 1");
-    assert!(far.contains("--explain") && !far.contains("did you mean"), "{far}");
+    assert!(
+        far.contains("--explain") && !far.contains("did you mean"),
+        "{far}"
+    );
 }
 
 #[test]
 fn invalid_value_error_names_key_and_limit() {
     let cases = [
-        ("[agents]\ncount = 3001", "agents.count = 3001 is out of range: 0 to 3000 (agents)"),
+        (
+            "[agents]\ncount = 3001",
+            "agents.count = 3001 is out of range: 0 to 3000 (agents)",
+        ),
         ("[agents]\ncount = -1", "agents.count = -1 is out of range"),
-        ("[agents]\ncount = \"many\"", "agents.count must be a whole number from 0 to 3000, not a string"),
-        ("[agents]\ncount = 1.5", "agents.count must be a whole number from 0 to 3000, not a float"),
-        ("[agents]\nreplay = 1", "agents.replay must be true or false, not a number"),
-        ("[agents]\nclasses = \"A=1,G=2\"", "\"G=2\" is not CLASS=SHARE"),
+        (
+            "[agents]\ncount = \"many\"",
+            "agents.count must be a whole number from 0 to 3000, not a string",
+        ),
+        (
+            "[agents]\ncount = 1.5",
+            "agents.count must be a whole number from 0 to 3000, not a float",
+        ),
+        (
+            "[agents]\nreplay = 1",
+            "agents.replay must be true or false, not a number",
+        ),
+        (
+            "[agents]\nclasses = \"A=1,G=2\"",
+            "\"G=2\" is not CLASS=SHARE",
+        ),
         ("[agents]\nclasses = \"A=0\"", "at least one class"),
-        ("[carbon]\nzone = \"us-cal\"", "upper-case Electricity Maps zone name"),
-        ("[carbon]\nreport_zones = [\"DE\", \"\"]", "upper-case Electricity Maps zone name"),
-        ("[carbon]\nsource = \"ftp://host/grid\"", "a path or an https:// or http:// URL"),
-        ("[node]\nregion = \"de\"", "two-letter upper-case country code"),
+        (
+            "[carbon]\nzone = \"us-cal\"",
+            "upper-case Electricity Maps zone name",
+        ),
+        (
+            "[carbon]\nreport_zones = [\"DE\", \"\"]",
+            "upper-case Electricity Maps zone name",
+        ),
+        (
+            "[carbon]\nsource = \"ftp://host/grid\"",
+            "a path or an https:// or http:// URL",
+        ),
+        (
+            "[node]\nregion = \"de\"",
+            "two-letter upper-case country code",
+        ),
         ("[node]\ndisk_resume_mib = 1048577", "2 to 1048576 (MiB)"),
-        ("[node]\ndisk_read_only_mib = 0", "node.disk_read_only_mib = 0 is out of range: 1 to 1048576 (MiB)"),
+        (
+            "[node]\ndisk_read_only_mib = 0",
+            "node.disk_read_only_mib = 0 is out of range: 1 to 1048576 (MiB)",
+        ),
         (
             "[node]\ndisk_resume_mib = 256",
-            "node.disk_resume_mib = \"256\" is invalid: node.disk_resume_mib (256 MiB) must be greater",
+            "node.disk_resume_mib = \"256\" is invalid: node.disk_resume_mib (256 MiB) must be \
+             greater",
         ),
         (
             "[node]\ndisk_read_only_mib = 400",
-            "node.disk_read_only_mib = \"400\" is invalid: node.disk_resume_mib (384 MiB) must be greater",
+            "node.disk_read_only_mib = \"400\" is invalid: node.disk_resume_mib (384 MiB) must be \
+             greater",
         ),
         ("[api]\nlisten = \"0.0.0.0:7400\"", "loopback only"),
         ("[api]\nlisten = \"localhost\"", "like 127.0.0.1:7400"),
         ("[p2p]\nlisten = [\"127.0.0.1:1\"]", "libp2p address"),
-        ("[p2p]\nlisten = \"/ip4/0.0.0.0/tcp/0\"", "p2p.listen must be a list"),
+        (
+            "[p2p]\nlisten = \"/ip4/0.0.0.0/tcp/0\"",
+            "p2p.listen must be a list",
+        ),
         ("[p2p]\nlisten = [1]", "a list with non-string entries"),
         ("[log]\nlevel = \"inof\"", "did you mean info?"),
         ("[carbon]\nfresh_s = 10", "60 to 86400 (s)"),
     ];
     for (text, expected) in cases {
         let message = refusal(text);
-        assert!(message.starts_with("node.toml: ") && message.contains(expected), "{text:?} gave {message:?}");
+        assert!(
+            message.starts_with("node.toml: ") && message.contains(expected),
+            "{text:?} gave {message:?}"
+        );
     }
 }
 
 #[test]
 fn syntax_error_names_line() {
     let message = refusal("[agents]\ncount = \n");
-    assert!(message.contains("node.toml is not valid TOML") && message.contains("line 2"), "{message}");
-    assert!(matches!(Layers::new().file(Path::new("/nowhere/x.toml")), Err(ConfigError::Read { .. })));
+    assert!(
+        message.contains("node.toml is not valid TOML") && message.contains("line 2"),
+        "{message}"
+    );
+    assert!(matches!(
+        Layers::new().file(Path::new("/nowhere/x.toml")),
+        Err(ConfigError::Read { .. })
+    ));
 }
 
 #[test]
@@ -114,22 +193,49 @@ fn variables_override_file_and_flags_override_both() {
         ("PATH", "/bin"),
     ];
     let variables = variables.map(|(name, text)| (name.to_owned(), text.to_owned()));
-    let layers = Layers::new().text(Path::new("node.toml"), file).unwrap().variables(variables).unwrap();
+    let layers = Layers::new()
+        .text(Path::new("node.toml"), file)
+        .unwrap()
+        .variables(variables)
+        .unwrap();
     let layers = layers.flag("--agents", "agents.count", "3").unwrap();
-    assert_eq!(layers.origin("agents.count"), Origin::Flag("--agents".to_owned()));
-    assert_eq!(layers.origin("agents.replay").to_string(), "variable MESH30K_AGENTS_REPLAY");
+    assert_eq!(
+        layers.origin("agents.count"),
+        Origin::Flag("--agents".to_owned())
+    );
+    assert_eq!(
+        layers.origin("agents.replay").to_string(),
+        "variable MESH30K_AGENTS_REPLAY"
+    );
     let config = layers.finish().unwrap();
-    assert_eq!((config.agents.count, config.agents.seed, config.agents.replay), (3, 1, true));
-    assert_eq!(config.p2p.listen, ["/ip4/127.0.0.1/tcp/0", "/ip6/::1/tcp/0"]);
+    assert_eq!(
+        (
+            config.agents.count,
+            config.agents.seed,
+            config.agents.replay
+        ),
+        (3, 1, true)
+    );
+    assert_eq!(
+        config.p2p.listen,
+        ["/ip4/127.0.0.1/tcp/0", "/ip6/::1/tcp/0"]
+    );
 }
 
 #[test]
 fn rejects_misspelt_variable_in_known_section() {
     let set = |name: &str, text: &str| {
-        Layers::new().variables([(name.to_owned(), text.to_owned())]).map(|_| ()).unwrap_err().to_string()
+        Layers::new()
+            .variables([(name.to_owned(), text.to_owned())])
+            .map(|_| ())
+            .unwrap_err()
+            .to_string()
     };
     let message = set("MESH30K_AGENTS_COUNTS", "3");
-    assert_eq!(message, "variable MESH30K_AGENTS_COUNTS: unknown key agents.counts; did you mean agents.count?");
+    assert_eq!(
+        message,
+        "variable MESH30K_AGENTS_COUNTS: unknown key agents.counts; did you mean agents.count?"
+    );
     assert!(set("MESH30K_AGENTS_COUNT", "three").contains("not \"three\""));
     assert!(set("MESH30K_API_LISTEN", "192.168.0.1:80").contains("loopback only"));
 }
@@ -139,8 +245,14 @@ fn composed_files_are_validated_and_round_trip() {
     let settings = [
         ("api.listen", Value::Text("[::1]:0".to_owned())),
         ("harness.enabled", Value::Bool(true)),
-        ("network.genesis", Value::Text("/tmp/a \"b\".json".to_owned())),
-        ("p2p.listen", Value::List(vec!["/ip4/127.0.0.1/tcp/4001".to_owned()])),
+        (
+            "network.genesis",
+            Value::Text("/tmp/a \"b\".json".to_owned()),
+        ),
+        (
+            "p2p.listen",
+            Value::List(vec!["/ip4/127.0.0.1/tcp/4001".to_owned()]),
+        ),
         ("p2p.max_peers", Value::Integer(12)),
     ];
     let config = from(&compose(&settings).unwrap()).unwrap();
@@ -153,16 +265,27 @@ fn composed_files_are_validated_and_round_trip() {
 
 #[test]
 fn paths_follow_the_configuration_file() {
-    let at = |text: &str| Layers::new().text(Path::new("/disk2/node/node.toml"), text).unwrap();
+    let at = |text: &str| {
+        Layers::new()
+            .text(Path::new("/disk2/node/node.toml"), text)
+            .unwrap()
+    };
     let paths = |layers: Layers| {
         let config = layers.finish().unwrap();
         [config.node.data_dir, config.network.genesis].map(|path| path.display().to_string())
     };
     assert_eq!(paths(at("")), ["/disk2/node", "/disk2/node/genesis.json"]);
-    let set = "[node]\ndata_dir = \"data\"\n[network]\ngenesis = \"/etc/g.json\"\n[carbon]\nsource = \"grid.json\"\n";
+    let set = "[node]\ndata_dir = \"data\"\n[network]\ngenesis = \"/etc/g.json\"\n[carbon]\nsource \
+        = \"grid.json\"\n";
     assert_eq!(paths(at(set)), ["/disk2/node/data", "/etc/g.json"]);
-    assert_eq!(at(set).finish().unwrap().carbon.source, "/disk2/node/grid.json");
-    assert_eq!(paths(at(set).flag("--set", "node.data_dir", "here").unwrap())[0], "here");
+    assert_eq!(
+        at(set).finish().unwrap().carbon.source,
+        "/disk2/node/grid.json"
+    );
+    assert_eq!(
+        paths(at(set).flag("--set", "node.data_dir", "here").unwrap())[0],
+        "here"
+    );
     assert!(!at(set).to_text().unwrap().contains("disk2"));
 }
 
@@ -170,11 +293,17 @@ fn paths_follow_the_configuration_file() {
 fn class_counts_sum_to_agent_count() {
     let shares: ClassShares = "A=10,B=8,C=5,D=2,E=3,F=2".parse().unwrap();
     assert_eq!(shares.counts(75), [25, 20, 13, 5, 7, 5]);
-    assert_eq!(shares.counts(30_000), [10_000, 8_000, 5_000, 2_000, 3_000, 2_000]);
+    assert_eq!(
+        shares.counts(30_000),
+        [10_000, 8_000, 5_000, 2_000, 3_000, 2_000]
+    );
     for count in 0..500 {
         assert_eq!(shares.counts(count).iter().sum::<u32>(), count);
     }
-    assert_eq!("D=1".parse::<ClassShares>().unwrap().counts(7), [0, 0, 0, 7, 0, 0]);
+    assert_eq!(
+        "D=1".parse::<ClassShares>().unwrap().counts(7),
+        [0, 0, 0, 7, 0, 0]
+    );
 }
 
 #[test]
@@ -183,7 +312,10 @@ fn port_in_use_error_names_port() {
     let address = first.local_addr().unwrap();
     let error = bind("api.listen", address).unwrap_err();
     assert!(matches!(error, ListenError::InUse { .. }));
-    let expected = format!("api.listen = {address}: port {} is already in use", address.port());
+    let expected = format!(
+        "api.listen = {address}: port {} is already in use",
+        address.port()
+    );
     assert!(error.to_string().starts_with(&expected), "{error}");
 }
 
@@ -192,7 +324,16 @@ fn reads_files_with_bom_and_crlf() {
     let home = tempfile::tempdir().unwrap();
     let config = home.path().join("node.toml");
     fs::write(&config, "\u{feff}[agents]\r\ncount = 7\r\n").unwrap();
-    assert_eq!(Layers::new().file(&config).unwrap().finish().unwrap().agents.count, 7);
+    assert_eq!(
+        Layers::new()
+            .file(&config)
+            .unwrap()
+            .finish()
+            .unwrap()
+            .agents
+            .count,
+        7
+    );
 }
 
 #[test]
@@ -200,7 +341,12 @@ fn native_consent_by_name_applies_only_to_members() {
     let account = mesh30k_ledger::types::AccountId([1; 20]);
     let name = "ana".parse().unwrap();
     let allows = |list: &str| {
-        let native = Layers::new().flag("--native-jobs", "native.allow", list).unwrap().finish().unwrap().native;
+        let native = Layers::new()
+            .flag("--native-jobs", "native.allow", list)
+            .unwrap()
+            .finish()
+            .unwrap()
+            .native;
         [Some(&name), None].map(|member| native.allows(&account, member))
     };
     assert_eq!(["none", "bo"].map(allows), [[false, false]; 2]);

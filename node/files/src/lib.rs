@@ -1,13 +1,15 @@
 //! Atomic and durable file writes.
 //!
-//! A file that is written in place is left incomplete by a crash or a full disk. [`AtomicFile`] writes to a temporary
-//! file in the target's directory, syncs it, gives it the target's name and syncs the directory. A reader therefore
-//! sees the old content or the new content, and a failed write leaves nothing behind.
+//! A file that is written in place is left incomplete by a crash or a full disk. [`AtomicFile`]
+//! writes to a temporary file in the target's directory, syncs it, gives it the target's name and
+//! syncs the directory. A reader therefore sees the old content or the new content, and a failed
+//! write leaves nothing behind.
 //!
-//! Use [`replace`] or [`create`] for content that is in memory. Only a crash can leave a temporary file; its name ends
-//! in [`TEMPORARY_SUFFIX`].
+//! Use [`replace`] or [`create`] for content that is in memory. Only a crash can leave a temporary
+//! file; its name ends in [`TEMPORARY_SUFFIX`].
 //!
-//! Use a [`journal`] for a file that grows by one record at a time, and a [`confined`] directory for untrusted paths.
+//! Use a [`journal`] for a file that grows by one record at a time, and a [`confined`] directory
+//! for untrusted paths.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod confined;
@@ -41,16 +43,25 @@ pub struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Starts writing the file at `path`. If `path` is a symbolic link, the file that it points to is written.
+    /// Starts writing the file at `path`. If `path` is a symbolic link, the file that it points to
+    /// is written.
     pub fn begin(path: &Path, access: Access) -> io::Result<Self> {
         let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
         let permissions = match access {
             Access::Owner => Permissions::from_mode(0o600),
-            Access::Shared => fs::metadata(&path).map_or(Permissions::from_mode(0o666), |old| old.permissions()),
+            Access::Shared => {
+                fs::metadata(&path).map_or(Permissions::from_mode(0o666), |old| old.permissions())
+            }
         };
         let mut builder = tempfile::Builder::new();
-        builder.prefix(".mesh30k-").suffix(TEMPORARY_SUFFIX).permissions(permissions);
-        Ok(Self { temporary: builder.tempfile_in(directory_of(&path))?, path })
+        builder
+            .prefix(".mesh30k-")
+            .suffix(TEMPORARY_SUFFIX)
+            .permissions(permissions);
+        Ok(Self {
+            temporary: builder.tempfile_in(directory_of(&path))?,
+            path,
+        })
     }
 
     /// Returns the file to write to.
@@ -75,7 +86,8 @@ impl AtomicFile {
     pub fn create(self) -> io::Result<()> {
         self.file().sync_all()?;
         self.temporary.persist_noclobber(&self.path)?;
-        let synced = File::open(directory_of(&self.path)).and_then(|directory| directory.sync_all());
+        let synced =
+            File::open(directory_of(&self.path)).and_then(|directory| directory.sync_all());
         // The caller takes an error to mean that the file does not exist.
         synced.inspect_err(|_| drop(fs::remove_file(&self.path)))
     }
@@ -133,8 +145,17 @@ mod tests {
         assert_eq!(home.path().read_dir().unwrap().count(), 0);
         create(&path, b"old", Access::Shared).unwrap();
         drop(AtomicFile::with(&path, b"abandoned", Access::Shared).unwrap());
-        assert_eq!(create(&path, b"new", Access::Shared).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!((fs::read(&path).unwrap(), home.path().read_dir().unwrap().count()), (b"old".to_vec(), 1));
+        assert_eq!(
+            create(&path, b"new", Access::Shared).unwrap_err().kind(),
+            io::ErrorKind::AlreadyExists
+        );
+        assert_eq!(
+            (
+                fs::read(&path).unwrap(),
+                home.path().read_dir().unwrap().count()
+            ),
+            (b"old".to_vec(), 1)
+        );
     }
 
     #[test]
@@ -147,6 +168,9 @@ mod tests {
         replace(&link, b"new", Access::Shared).unwrap();
         assert!(link.is_symlink());
         assert_eq!(fs::read(&path).unwrap(), b"new");
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(
+            fs::metadata(&path).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
     }
 }

@@ -1,8 +1,10 @@
-//! Parser for the event list of GDACS, and the rule that turns its alerts into emergency signals. Sans-IO.
+//! Parser for the event list of GDACS, and the rule that turns its alerts into emergency signals.
+//! Sans-IO.
 //!
-//! GDACS, the Global Disaster Alert and Coordination System, rates each event green, orange or red by its expected
-//! humanitarian impact. Orange and red events are emergencies. The format is the GeoJSON of
-//! <https://www.gdacs.org/gdacsapi/api/events/geteventlist/SEARCH>, which lists the 100 matching events that ended last.
+//! GDACS, the Global Disaster Alert and Coordination System, rates each event green, orange or red
+//! by its expected humanitarian impact. Orange and red events are emergencies. The format is the
+//! GeoJSON of <https://www.gdacs.org/gdacsapi/api/events/geteventlist/SEARCH>, which lists the 100
+//! matching events that ended last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +16,8 @@ use serde_json::Value;
 use super::error::{FeedError, not_future, parse_json, short};
 use super::instant::parse_instant;
 
-/// An emergency ends 72 hours after its event was last observed. This is not a setting, because all oracles must agree
-/// on it.
+/// An emergency ends 72 hours after its event was last observed. This is not a setting, because all
+/// oracles must agree on it.
 const EMERGENCY_MS: u64 = 72 * 3_600_000;
 /// An event's time may be revised by seconds. A signal is not sent again for so small a change.
 const REVISION_MS: u64 = 30_000;
@@ -64,14 +66,17 @@ struct Country {
 impl Event {
     /// Returns the kind of emergency, or `None` if the event is not one.
     fn kind(&self) -> Option<Disaster> {
-        let is_severe = ["orange", "red"].iter().any(|level| self.alertlevel.eq_ignore_ascii_case(level));
+        let is_severe = ["orange", "red"]
+            .iter()
+            .any(|level| self.alertlevel.eq_ignore_ascii_case(level));
         let kind = match self.eventtype.as_str() {
             "EQ" => Disaster::Earthquake,
             "FL" => Disaster::Flood,
             "TC" => Disaster::Storm,
             "WF" => Disaster::Fire,
             "VO" => Disaster::Other,
-            // Droughts are left to the oracles' judgement. An alert can cover a continent for a year.
+            // Droughts are left to the oracles' judgement. An alert can cover a continent for a
+            // year.
             _ => return None,
         };
         is_severe.then_some(kind)
@@ -80,9 +85,18 @@ impl Event {
     fn into_alert(self, kind: Disaster, now: TimeMs) -> Result<DisasterAlert, FeedError> {
         let observed_at = parse_date(&self.todate)?.min(parse_date(&self.datemodified)?);
         let until = not_future(observed_at, now)?.plus_ms(EMERGENCY_MS);
-        let codes = self.affectedcountries.into_iter().flatten().filter_map(|country| country.iso2);
+        let codes = self
+            .affectedcountries
+            .into_iter()
+            .flatten()
+            .filter_map(|country| country.iso2);
         let countries = codes.filter_map(|code| code.parse().ok()).collect();
-        Ok(DisasterAlert { kind, until, name: short(&self.name), countries })
+        Ok(DisasterAlert {
+            kind,
+            until,
+            name: short(&self.name),
+            countries,
+        })
     }
 }
 
@@ -94,14 +108,18 @@ fn parse_date(text: &str) -> Result<TimeMs, FeedError> {
 
 /// Returns the alert of one event, or `None` if the event is not an emergency.
 fn read_event(feature: &Value, now: TimeMs) -> Result<Option<DisasterAlert>, FeedError> {
-    let Feature { properties: event } =
-        Feature::deserialize(feature).map_err(|error| FeedError::Format(short(&error.to_string())))?;
-    event.kind().map(|kind| event.into_alert(kind, now)).transpose()
+    let Feature { properties: event } = Feature::deserialize(feature)
+        .map_err(|error| FeedError::Format(short(&error.to_string())))?;
+    event
+        .kind()
+        .map(|kind| event.into_alert(kind, now))
+        .transpose()
 }
 
 /// Parses an event list, and returns the alerts whose emergencies have not ended.
 ///
-/// An event stays in the list for months, so a faulty one is skipped with a warning. It is an error if all are faulty.
+/// An event stays in the list for months, so a faulty one is skipped with a warning. It is an error
+/// if all are faulty.
 pub(crate) fn read_alerts(bytes: &[u8], now: TimeMs) -> Result<Vec<DisasterAlert>, FeedError> {
     // GDACS answers with HTTP status 204 and no body if no event matches.
     if bytes.is_empty() {
@@ -109,7 +127,10 @@ pub(crate) fn read_alerts(bytes: &[u8], now: TimeMs) -> Result<Vec<DisasterAlert
     }
     let Collection { features } = parse_json(bytes)?;
     if features.len() > MAX_EVENTS {
-        return Err(FeedError::Format(format!("it has {} events, and the limit is {MAX_EVENTS}", features.len())));
+        return Err(FeedError::Format(format!(
+            "it has {} events, and the limit is {MAX_EVENTS}",
+            features.len()
+        )));
     }
     let mut alerts = Vec::new();
     let mut errors = Vec::new();
@@ -131,8 +152,8 @@ pub(crate) fn read_alerts(bytes: &[u8], now: TimeMs) -> Result<Vec<DisasterAlert
 
 /// Returns the signals that an oracle must send, given the ends of its `own` signals on the ledger.
 ///
-/// The result is empty once the ledger has them, so polls and restarts repeat nothing. A signal is never shortened or
-/// withdrawn, so a manual signal stays, and that of a downgraded event runs out.
+/// The result is empty once the ledger has them, so polls and restarts repeat nothing. A signal is
+/// never shortened or withdrawn, so a manual signal stays, and that of a downgraded event runs out.
 pub fn signals(
     now: TimeMs,
     alerts: &[DisasterAlert],
@@ -145,6 +166,15 @@ pub fn signals(
             *end = alert.until.max(*end);
         }
     }
-    ends.retain(|subject, until| own.get(subject).is_none_or(|sent| until.since_ms(*sent) > REVISION_MS));
-    ends.into_iter().map(|((region, kind), until)| SignalEmergency { region, kind, until: Some(until) }).collect()
+    ends.retain(|subject, until| {
+        own.get(subject)
+            .is_none_or(|sent| until.since_ms(*sent) > REVISION_MS)
+    });
+    ends.into_iter()
+        .map(|((region, kind), until)| SignalEmergency {
+            region,
+            kind,
+            until: Some(until),
+        })
+        .collect()
 }

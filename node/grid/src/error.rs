@@ -6,8 +6,9 @@ use serde::de::DeserializeOwned;
 
 /// Maximum document size in bytes. A page of GDACS events has about 140 kB.
 pub(crate) const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
-/// A plausible intensity is above this. Even wind power emits 11 g/kWh over its life cycle. The plausible range spans
-/// a factor of 1,000, so a plausible value in the wrong unit is always outside it.
+/// A plausible intensity is above this. Even wind power emits 11 g/kWh over its life cycle. The
+/// plausible range spans a factor of 1,000, so a plausible value in the wrong unit is always
+/// outside it.
 pub(crate) const MIN_INTENSITY_MG_PER_KWH: u64 = MAX_INTENSITY_MG_PER_KWH / 1_000;
 /// Tolerated clock skew between this node and a feed.
 pub(crate) const SKEW_MS: u64 = 300_000;
@@ -20,7 +21,10 @@ pub(crate) const KEY_VARIABLE: &str = "MESH30K_ELECTRICITY_MAPS_KEY";
 pub enum FeedError {
     #[error("cannot read {path}: {reason}")]
     File { path: String, reason: String },
-    #[error("the API key is missing, unreadable or not one word; check carbon.key_file or {KEY_VARIABLE}")]
+    #[error(
+        "the API key is missing, unreadable or not one word; check carbon.key_file or \
+         {KEY_VARIABLE}"
+    )]
     Key,
     #[error("refusing to send the API key over plain HTTP; use an https:// URL in carbon.source")]
     PlainHttp,
@@ -34,12 +38,15 @@ pub enum FeedError {
     TooLarge,
     #[error("the document is malformed: {0}")]
     Format(String),
-    #[error("the document is for zone {found:?}, not {expected}; check carbon.zone and carbon.source")]
+    #[error(
+        "the document is for zone {found:?}, not {expected}; check carbon.zone and carbon.source"
+    )]
     WrongZone { found: String, expected: Zone },
     #[error("the document has no intensity value")]
     NoValue,
     #[error(
-        "carbonIntensity {0} is outside the plausible range of {min} to {max} g/kWh; check the source's unit",
+        "carbonIntensity {0} is outside the plausible range of {min} to {max} g/kWh; check the \
+         source's unit",
         min = MIN_INTENSITY_MG_PER_KWH / 1_000, max = MAX_INTENSITY_MG_PER_KWH / 1_000
     )]
     Implausible(String),
@@ -69,10 +76,17 @@ pub(crate) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FeedErr
 
 /// Returns `at`, unless it is further in the future than clock skew explains.
 pub(crate) fn not_future(at: TimeMs, now: TimeMs) -> Result<TimeMs, FeedError> {
-    if at.since_ms(now) > SKEW_MS { Err(FeedError::Future(SpanMs(at.since_ms(now)))) } else { Ok(at) }
+    if at.since_ms(now) > SKEW_MS {
+        Err(FeedError::Future(SpanMs(at.since_ms(now))))
+    } else {
+        Ok(at)
+    }
 }
 
 /// Makes untrusted text safe for a message: at most 100 characters, and no control characters.
 pub(crate) fn short(text: &str) -> String {
-    text.chars().filter(|letter| !is_unprintable(*letter)).take(100).collect()
+    text.chars()
+        .filter(|letter| !is_unprintable(*letter))
+        .take(100)
+        .collect()
 }

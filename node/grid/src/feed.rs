@@ -23,15 +23,24 @@ pub(crate) struct Feed<T> {
 impl<T> Feed<T> {
     /// Creates a feed whose data stays fresh for `fresh_ms`.
     pub(crate) const fn new(fresh_ms: u64) -> Self {
-        Self { fresh_ms, last: None, error: None, consecutive_failures: 0, failures: 0 }
+        Self {
+            fresh_ms,
+            last: None,
+            error: None,
+            consecutive_failures: 0,
+            failures: 0,
+        }
     }
 
-    /// Records the result of a poll. A stale document is a failure, and an older one never replaces a newer one.
+    /// Records the result of a poll. A stale document is a failure, and an older one never replaces
+    /// a newer one.
     pub(crate) fn record(&mut self, now: TimeMs, polled: Result<(TimeMs, T), FeedError>) {
         match polled.and_then(|(at, document)| self.check_age(at, now).map(|()| (at, document))) {
             Ok((at, document)) => {
                 match self.last {
-                    Some((known, _)) if known > at => tracing::debug!(%at, %known, "ignored an older document"),
+                    Some((known, _)) if known > at => {
+                        tracing::debug!(%at, %known, "ignored an older document")
+                    }
                     _ => self.last = Some((at, document)),
                 }
                 self.error = None;
@@ -47,7 +56,10 @@ impl<T> Feed<T> {
 
     /// Returns the last valid document while it is fresh, even if later polls have failed.
     pub(crate) fn fresh(&self, now: TimeMs) -> Option<&T> {
-        self.last.as_ref().filter(|(at, _)| self.check_age(*at, now).is_ok()).map(|(_, document)| document)
+        self.last
+            .as_ref()
+            .filter(|(at, _)| self.check_age(*at, now).is_ok())
+            .map(|(_, document)| document)
     }
 
     /// Returns why the last poll failed, or else why there is no fresh document.
@@ -59,15 +71,21 @@ impl<T> Feed<T> {
         }
     }
 
-    /// Returns the delay before the next poll. It doubles with each consecutive failure after the first.
+    /// Returns the delay before the next poll. It doubles with each consecutive failure after the
+    /// first.
     pub(crate) fn delay_ms(&self, refresh_ms: u64) -> u64 {
-        Backoff::from_millis(refresh_ms, BACKOFF_MAX_MS).delay_ms(self.consecutive_failures.saturating_sub(1))
+        Backoff::from_millis(refresh_ms, BACKOFF_MAX_MS)
+            .delay_ms(self.consecutive_failures.saturating_sub(1))
     }
 
     fn check_age(&self, at: TimeMs, now: TimeMs) -> Result<(), FeedError> {
         let age = SpanMs(now.since_ms(at));
         let max = SpanMs(self.fresh_ms);
-        if age > max { Err(FeedError::Stale { age, max }) } else { Ok(()) }
+        if age > max {
+            Err(FeedError::Stale { age, max })
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -78,13 +96,25 @@ mod tests {
     #[test]
     fn failing_feed_keeps_last_document_until_stale() {
         let mut feed = Feed::new(100);
-        assert_eq!((feed.fresh(TimeMs(0)), feed.error(TimeMs(0))), (None, Some(FeedError::NotYet)));
+        assert_eq!(
+            (feed.fresh(TimeMs(0)), feed.error(TimeMs(0))),
+            (None, Some(FeedError::NotYet))
+        );
         feed.record(TimeMs(10), Ok((TimeMs(10), "new")));
         feed.record(TimeMs(20), Ok((TimeMs(5), "older")));
         assert_eq!(feed.error(TimeMs(110)), None);
-        assert_eq!(feed.error(TimeMs(111)), Some(FeedError::Stale { age: SpanMs(101), max: SpanMs(100) }));
+        assert_eq!(
+            feed.error(TimeMs(111)),
+            Some(FeedError::Stale {
+                age: SpanMs(101),
+                max: SpanMs(100)
+            })
+        );
         feed.record(TimeMs(30), Err(FeedError::NoValue));
-        assert_eq!((feed.fresh(TimeMs(110)), feed.error(TimeMs(110))), (Some(&"new"), Some(FeedError::NoValue)));
+        assert_eq!(
+            (feed.fresh(TimeMs(110)), feed.error(TimeMs(110))),
+            (Some(&"new"), Some(FeedError::NoValue))
+        );
         assert_eq!(feed.fresh(TimeMs(111)), None);
     }
 

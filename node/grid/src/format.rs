@@ -24,8 +24,8 @@ pub(crate) struct Intensities {
 }
 
 impl Intensities {
-    /// Adds the hours that `known` has from earlier documents, because one document covers only a day. Then stores the
-    /// result in `known`. Both keep [`HISTORY_MS`].
+    /// Adds the hours that `known` has from earlier documents, because one document covers only a
+    /// day. Then stores the result in `known`. Both keep [`HISTORY_MS`].
     pub(crate) fn accumulate(&mut self, known: &mut BTreeMap<TimeMs, HourlyIntensity>) {
         known.extend(self.history.iter().map(|past| (past.hour, *past)));
         let newest = self.history.last().map_or(self.latest.at, |last| last.hour);
@@ -34,7 +34,8 @@ impl Intensities {
     }
 }
 
-/// A `latest` response is one entry. The other responses nest their entries in `history` or `forecast`.
+/// A `latest` response is one entry. The other responses nest their entries in `history` or
+/// `forecast`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Entry {
@@ -47,25 +48,52 @@ struct Entry {
     is_estimated: Option<bool>,
 }
 
-/// Parses a document for `zone`. The latest value must be plausible. Null values and earlier implausible ones leave
-/// gaps in the history, so that one bad hour does not disable the feed for a day.
-pub(crate) fn read_intensities(bytes: &[u8], zone: Zone, now: TimeMs) -> Result<Intensities, FeedError> {
+/// Parses a document for `zone`. The latest value must be plausible. Null values and earlier
+/// implausible ones leave gaps in the history, so that one bad hour does not disable the feed for a
+/// day.
+pub(crate) fn read_intensities(
+    bytes: &[u8],
+    zone: Zone,
+    now: TimeMs,
+) -> Result<Intensities, FeedError> {
     let mut document: Entry = parse_json(bytes)?;
-    check_zone(document.zone.as_deref().ok_or_else(|| missing("zone"))?, zone)?;
-    let values = values(document.history.take().unwrap_or_else(|| vec![document]), zone)?;
+    check_zone(
+        document.zone.as_deref().ok_or_else(|| missing("zone"))?,
+        zone,
+    )?;
+    let values = values(
+        document.history.take().unwrap_or_else(|| vec![document]),
+        zone,
+    )?;
     let (&at, &(grams, is_estimated)) = values.last_key_value().ok_or(FeedError::NoValue)?;
-    let latest = Reading { at: not_future(at, now)?, mg_per_kwh: milligrams(grams)?, is_estimated };
+    let latest = Reading {
+        at: not_future(at, now)?,
+        mg_per_kwh: milligrams(grams)?,
+        is_estimated,
+    };
     let history = hourly(values.range(TimeMs(at.0.saturating_sub(24 * HOUR_MS))..));
     Ok(Intensities { latest, history })
 }
 
-/// Parses a forecast for `zone`. Returns the plausible values from the hour of `now` on, oldest first.
-pub(crate) fn read_forecast(bytes: &[u8], zone: Zone, now: TimeMs) -> Result<Vec<HourlyIntensity>, FeedError> {
+/// Parses a forecast for `zone`. Returns the plausible values from the hour of `now` on, oldest
+/// first.
+pub(crate) fn read_forecast(
+    bytes: &[u8],
+    zone: Zone,
+    now: TimeMs,
+) -> Result<Vec<HourlyIntensity>, FeedError> {
     let document: Entry = parse_json(bytes)?;
-    check_zone(document.zone.as_deref().ok_or_else(|| missing("zone"))?, zone)?;
+    check_zone(
+        document.zone.as_deref().ok_or_else(|| missing("zone"))?,
+        zone,
+    )?;
     let values = values(document.forecast.ok_or_else(|| missing("forecast"))?, zone)?;
     let forecast = hourly(values.range(start_of_hour(now)..=now.plus_ms(FORECAST_MS)));
-    if forecast.is_empty() { Err(FeedError::NoValue) } else { Ok(forecast) }
+    if forecast.is_empty() {
+        Err(FeedError::NoValue)
+    } else {
+        Ok(forecast)
+    }
 }
 
 /// An intensity in g/kWh, and whether it is an estimate.
@@ -78,7 +106,11 @@ fn values(entries: Vec<Entry>, zone: Zone) -> Result<BTreeMap<TimeMs, Value>, Fe
         if let Some(found) = &entry.zone {
             check_zone(found, zone)?;
         }
-        let at = entry.datetime.as_deref().and_then(parse_instant).ok_or_else(|| missing("datetime"))?;
+        let at = entry
+            .datetime
+            .as_deref()
+            .and_then(parse_instant)
+            .ok_or_else(|| missing("datetime"))?;
         if let Some(grams) = entry.carbon_intensity {
             values.insert(at, (grams, entry.is_estimated.unwrap_or(false)));
         }
@@ -97,7 +129,10 @@ fn hourly<'a>(values: impl Iterator<Item = (&'a TimeMs, &'a Value)>) -> Vec<Hour
             Err(error) => tracing::debug!(%at, %error, "skipped an implausible intensity"),
         }
     }
-    hours.into_iter().map(|(hour, mg_per_kwh)| HourlyIntensity { hour, mg_per_kwh }).collect()
+    hours
+        .into_iter()
+        .map(|(hour, mg_per_kwh)| HourlyIntensity { hour, mg_per_kwh })
+        .collect()
 }
 
 const fn start_of_hour(time: TimeMs) -> TimeMs {
@@ -105,7 +140,14 @@ const fn start_of_hour(time: TimeMs) -> TimeMs {
 }
 
 fn check_zone(found: &str, expected: Zone) -> Result<(), FeedError> {
-    if found == expected.as_str() { Ok(()) } else { Err(FeedError::WrongZone { found: short(found), expected }) }
+    if found == expected.as_str() {
+        Ok(())
+    } else {
+        Err(FeedError::WrongZone {
+            found: short(found),
+            expected,
+        })
+    }
 }
 
 fn missing(field: &str) -> FeedError {
@@ -115,6 +157,11 @@ fn missing(field: &str) -> FeedError {
 fn milligrams(grams: f64) -> Result<u64, FeedError> {
     // The cast saturates.
     let mg_per_kwh = (grams * 1_000.0).round() as u64;
-    let is_plausible = MIN_INTENSITY_MG_PER_KWH < mg_per_kwh && mg_per_kwh <= MAX_INTENSITY_MG_PER_KWH;
-    if is_plausible { Ok(mg_per_kwh) } else { Err(FeedError::Implausible(format!("{grams:?}"))) }
+    let is_plausible =
+        MIN_INTENSITY_MG_PER_KWH < mg_per_kwh && mg_per_kwh <= MAX_INTENSITY_MG_PER_KWH;
+    if is_plausible {
+        Ok(mg_per_kwh)
+    } else {
+        Err(FeedError::Implausible(format!("{grams:?}")))
+    }
 }

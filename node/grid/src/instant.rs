@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use mesh30k_ledger::types::TimeMs;
 
-/// Parses an ISO 8601 timestamp with `Z` or a UTC offset, such as `2026-11-28T20:00+02:00`. Returns `None` for other text and for times
-/// before 1970.
+/// Parses an ISO 8601 timestamp with `Z` or a UTC offset, such as `2026-11-28T20:00+02:00`. Returns
+/// `None` for other text and for times before 1970.
 pub fn parse_instant(text: &str) -> Option<TimeMs> {
     let time: Timestamp = text.trim().parse().ok()?;
     u64::try_from(time.as_millisecond()).ok().map(TimeMs)

@@ -1,7 +1,7 @@
 //! A node's unencrypted identity keys: transport, account and validator.
 //!
-//! Each role has its own key, so one stolen key does not compromise the others. Operator and user keys are stored
-//! encrypted in the keystore, and only the CLI unlocks them.
+//! Each role has its own key, so one stolen key does not compromise the others. Operator and user
+//! keys are stored encrypted in the keystore, and only the CLI unlocks them.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -15,8 +15,8 @@ use zeroize::Zeroizing;
 
 use crate::host_keys::HostKeys;
 
-const RESTORE_ADVICE: &str = "`mesh30k join` tries to restore it from its spare copy. If that has failed, run \
-                              `mesh30k node restore FILE --dir NEW` with a backup";
+const RESTORE_ADVICE: &str = "`mesh30k join` tries to restore it from its spare copy. If that has \
+    failed, run `mesh30k node restore FILE --dir NEW` with a backup";
 
 /// An error in creating, reading or using a node's key file.
 #[derive(Debug, thiserror::Error)]
@@ -37,18 +37,23 @@ pub enum IdentityError {
     Missing { path: PathBuf },
     /// Other users can access the key files.
     #[error(
-        "key files are open to other users; run `chmod -R go= {dir}`, or set node.group_readable_keys = true if only \
-         their group has access, as with mounted secrets"
+        "key files are open to other users; run `chmod -R go= {dir}`, or set \
+         node.group_readable_keys = true if only their group has access, as with mounted secrets"
     )]
     Exposed { dir: PathBuf },
     /// The file is not the node's account key file.
-    #[error("{path} is not a node's account key; use `keys/account.key` in the node's data directory")]
+    #[error(
+        "{path} is not a node's account key; use `keys/account.key` in the node's data directory"
+    )]
     NotAccount { path: PathBuf },
     /// The operating system's random number generator failed.
     #[error("failed to get random bytes for a new key from the operating system: {0}")]
     NoRandomness(String),
     /// The number of host key generations exceeds the limit.
-    #[error("directory {dir} has more than {limit} host-*.key files; keep the newest and move the others elsewhere")]
+    #[error(
+        "directory {dir} has more than {limit} host-*.key files; keep the newest and move the \
+         others elsewhere"
+    )]
     TooMany { dir: PathBuf, limit: usize },
 }
 
@@ -67,7 +72,8 @@ pub const VALIDATOR_KEY_FILE: &str = "validator.key";
 const TRANSPORT_KEY_FILE: &str = "transport.key";
 
 impl NodeIdentity {
-    /// Loads the keys in `dir` and creates any that are missing, with mode 0600. Never overwrites an existing file.
+    /// Loads the keys in `dir` and creates any that are missing, with mode 0600. Never overwrites
+    /// an existing file.
     ///
     /// # Errors
     /// Returns an [`IdentityError`] if a file cannot be created or read, or is damaged.
@@ -108,18 +114,28 @@ impl NodeIdentity {
     /// # Errors
     /// Same as [`Self::load`] and [`Self::load_or_create`].
     pub fn open(dir: &Path, has_run: bool) -> Result<Self, IdentityError> {
-        if has_run { Self::load(dir) } else { Self::load_or_create(dir) }
+        if has_run {
+            Self::load(dir)
+        } else {
+            Self::load_or_create(dir)
+        }
     }
 
     /// Like [`Self::open`], but also checks the file permissions. Use this to start a node.
     ///
     /// # Errors
-    /// Also returns [`IdentityError::Exposed`]. Permissions are not fixed automatically, because the owner must learn
-    /// that the keys may be compromised.
-    pub fn load_private(dir: &Path, has_run: bool, allows_group: bool) -> Result<Self, IdentityError> {
+    /// Also returns [`IdentityError::Exposed`]. Permissions are not fixed automatically, because
+    /// the owner must learn that the keys may be compromised.
+    pub fn load_private(
+        dir: &Path,
+        has_run: bool,
+        allows_group: bool,
+    ) -> Result<Self, IdentityError> {
         let identity = Self::open(dir, has_run)?;
         if are_exposed(dir, allows_group)? {
-            return Err(IdentityError::Exposed { dir: dir.to_owned() });
+            return Err(IdentityError::Exposed {
+                dir: dir.to_owned(),
+            });
         }
         Ok(identity)
     }
@@ -127,15 +143,16 @@ impl NodeIdentity {
     /// Returns the libp2p key pair.
     ///
     /// # Errors
-    /// Returns [`IdentityError::NoRandomness`] if the seed is invalid. This cannot happen in practice, because any 32
-    /// bytes are a valid Ed25519 seed.
+    /// Returns [`IdentityError::NoRandomness`] if the seed is invalid. This cannot happen in
+    /// practice, because any 32 bytes are a valid Ed25519 seed.
     pub fn transport(&self) -> Result<Keypair, IdentityError> {
         let mut seed = Zeroizing::new(*self.transport_seed);
-        Keypair::ed25519_from_bytes(&mut seed[..]).map_err(|error| IdentityError::NoRandomness(error.to_string()))
+        Keypair::ed25519_from_bytes(&mut seed[..])
+            .map_err(|error| IdentityError::NoRandomness(error.to_string()))
     }
 
-    /// Returns the transport key as a ledger `SecretKey`. The node signs its registration with it, to prove that it
-    /// owns its peer id.
+    /// Returns the transport key as a ledger `SecretKey`. The node signs its registration with it,
+    /// to prove that it owns its peer id.
     pub fn transport_key(&self) -> SecretKey {
         SecretKey::from_seed(*self.transport_seed)
     }
@@ -145,16 +162,19 @@ impl NodeIdentity {
         SecretKey::from_seed(*self.account_seed)
     }
 
-    /// Returns the validator key, which signs votes and block headers. It is used only while the node is in the
-    /// validator set.
+    /// Returns the validator key, which signs votes and block headers. It is used only while the
+    /// node is in the validator set.
     pub fn validator(&self) -> SecretKey {
         SecretKey::from_seed(*self.validator_seed)
     }
 
-    /// Returns the encryption key for agent checkpoints. It derives from the account key, which never rotates, so old
-    /// key backups can still decrypt checkpoints.
+    /// Returns the encryption key for agent checkpoints. It derives from the account key, which
+    /// never rotates, so old key backups can still decrypt checkpoints.
     pub fn checkpoint_key(&self) -> Zeroizing<[u8; 32]> {
-        Zeroizing::new(blake3::derive_key("mesh30k checkpoint key v1", &self.account_seed[..]))
+        Zeroizing::new(blake3::derive_key(
+            "mesh30k checkpoint key v1",
+            &self.account_seed[..],
+        ))
     }
 
     /// Returns the host and agent keys, which sign heartbeat batches and receipts.
@@ -163,15 +183,25 @@ impl NodeIdentity {
     }
 }
 
-/// Returns `true` if any key file in `dir` grants permissions to other users, or to its group unless
-/// `allows_group` is set.
+/// Returns `true` if any key file in `dir` grants permissions to other users, or to its group
+/// unless `allows_group` is set.
 pub fn are_exposed(dir: &Path, allows_group: bool) -> Result<bool, IdentityError> {
     let forbidden = if allows_group { 0o007 } else { 0o077 };
-    let io = |path: &Path, source| IdentityError::Io { path: path.to_owned(), action: "checking permissions", source };
+    let io = |path: &Path, source| IdentityError::Io {
+        path: path.to_owned(),
+        action: "checking permissions",
+        source,
+    };
     for entry in dir.read_dir().map_err(|source| io(dir, source))? {
         let path = entry.map_err(|source| io(dir, source))?.path();
         if path.extension().is_some_and(|ending| ending == "key")
-            && path.metadata().map_err(|source| io(&path, source))?.permissions().mode() & forbidden != 0
+            && path
+                .metadata()
+                .map_err(|source| io(&path, source))?
+                .permissions()
+                .mode()
+                & forbidden
+                != 0
         {
             return Ok(true);
         }
@@ -179,13 +209,17 @@ pub fn are_exposed(dir: &Path, allows_group: bool) -> Result<bool, IdentityError
     Ok(false)
 }
 
-/// Reads a node's account key. The node's owner uses it to spend the node's earnings and to manage its offers.
+/// Reads a node's account key. The node's owner uses it to spend the node's earnings and to manage
+/// its offers.
 ///
 /// # Errors
-/// Returns an [`IdentityError`] if the file is not the account key file, is unreadable or is damaged.
+/// Returns an [`IdentityError`] if the file is not the account key file, is unreadable or is
+/// damaged.
 pub fn read_account_key(path: &Path) -> Result<SecretKey, IdentityError> {
     if path.file_name().is_none_or(|name| name != ACCOUNT_KEY_FILE) {
-        return Err(IdentityError::NotAccount { path: path.to_owned() });
+        return Err(IdentityError::NotAccount {
+            path: path.to_owned(),
+        });
     }
     Ok(SecretKey::from_seed(*read_seed(path)?))
 }
@@ -194,7 +228,11 @@ pub fn read_account_key(path: &Path) -> Result<SecretKey, IdentityError> {
 pub fn renew_validator_key(dir: &Path) -> Result<SecretKey, IdentityError> {
     let path = dir.join(VALIDATOR_KEY_FILE);
     let written = mesh30k_files::replace(&path, new_seed_text()?.as_bytes(), Access::Owner);
-    written.map_err(|source| IdentityError::Io { path: path.clone(), action: "replacing", source })?;
+    written.map_err(|source| IdentityError::Io {
+        path: path.clone(),
+        action: "replacing",
+        source,
+    })?;
     Ok(SecretKey::from_seed(*read_seed(&path)?))
 }
 
@@ -202,16 +240,26 @@ fn create_if_missing(path: &Path) -> Result<(), IdentityError> {
     match read_seed(path) {
         Err(IdentityError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
             let written = mesh30k_files::create(path, new_seed_text()?.as_bytes(), Access::Owner);
-            written.map_err(|source| IdentityError::Io { path: path.to_owned(), action: "creating", source })
+            written.map_err(|source| IdentityError::Io {
+                path: path.to_owned(),
+                action: "creating",
+                source,
+            })
         }
         read => read.map(drop),
     }
 }
 
 pub(crate) fn read_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
-    let io = |source| IdentityError::Io { path: path.to_owned(), action: "reading", source };
+    let io = |source| IdentityError::Io {
+        path: path.to_owned(),
+        action: "reading",
+        source,
+    };
     let text = Zeroizing::new(fs::read_to_string(path).map_err(io)?);
-    parse_seed(&text).ok_or_else(|| IdentityError::Damaged { path: path.to_owned() })
+    parse_seed(&text).ok_or_else(|| IdentityError::Damaged {
+        path: path.to_owned(),
+    })
 }
 
 fn parse_seed(text: &str) -> Option<Zeroizing<[u8; 32]>> {
@@ -223,7 +271,8 @@ fn parse_seed(text: &str) -> Option<Zeroizing<[u8; 32]>> {
 /// Returns the content of a new key file.
 pub(crate) fn new_seed_text() -> Result<Zeroizing<String>, IdentityError> {
     let mut seed = Zeroizing::new([0_u8; 32]);
-    getrandom::fill(&mut seed[..]).map_err(|error| IdentityError::NoRandomness(error.to_string()))?;
+    getrandom::fill(&mut seed[..])
+        .map_err(|error| IdentityError::NoRandomness(error.to_string()))?;
     Ok(Zeroizing::new(hex::encode(&seed[..])))
 }
 
@@ -242,10 +291,19 @@ mod tests {
         assert_ne!(first.account().public(), first.validator().public());
         assert_ne!(agent(&first, 0), agent(&first, 1));
         let read = |name: &str| read_account_key(&dir.path().join(name));
-        assert_eq!(read(ACCOUNT_KEY_FILE).unwrap().public(), first.account().public());
-        assert!(matches!(read("validator.key"), Err(IdentityError::NotAccount { .. })), "each key for its own use");
+        assert_eq!(
+            read(ACCOUNT_KEY_FILE).unwrap().public(),
+            first.account().public()
+        );
+        assert!(
+            matches!(read("validator.key"), Err(IdentityError::NotAccount { .. })),
+            "each key for its own use"
+        );
         fs::remove_file(dir.path().join(ACCOUNT_KEY_FILE)).unwrap();
-        assert!(matches!(read(ACCOUNT_KEY_FILE), Err(IdentityError::Io { .. })), "none is made");
+        assert!(
+            matches!(read(ACCOUNT_KEY_FILE), Err(IdentityError::Io { .. })),
+            "none is made"
+        );
     }
 
     #[test]
@@ -274,7 +332,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("account.key");
         fs::write(&path, "not hex").unwrap();
-        assert!(matches!(NodeIdentity::load_or_create(dir.path()), Err(IdentityError::Damaged { .. })));
+        assert!(matches!(
+            NodeIdentity::load_or_create(dir.path()),
+            Err(IdentityError::Damaged { .. })
+        ));
         assert_eq!(fs::read_to_string(&path).unwrap(), "not hex");
     }
 
@@ -282,11 +343,24 @@ mod tests {
     fn load_private_rejects_keys_readable_by_others() {
         let dir = tempfile::tempdir().unwrap();
         NodeIdentity::load_private(dir.path(), false, false).unwrap();
-        let cases = [(0o640, false, true), (0o660, true, false), (0o604, true, true), (0o400, false, false)];
+        let cases = [
+            (0o640, false, true),
+            (0o660, true, false),
+            (0o604, true, true),
+            (0o400, false, false),
+        ];
         for (mode, allows_group, is_refused) in cases {
-            fs::set_permissions(dir.path().join("validator.key"), fs::Permissions::from_mode(mode)).unwrap();
+            fs::set_permissions(
+                dir.path().join("validator.key"),
+                fs::Permissions::from_mode(mode),
+            )
+            .unwrap();
             let refusal = NodeIdentity::load_private(dir.path(), true, allows_group).err();
-            assert_eq!(matches!(refusal, Some(IdentityError::Exposed { .. })), is_refused, "{mode:o}: {refusal:?}");
+            assert_eq!(
+                matches!(refusal, Some(IdentityError::Exposed { .. })),
+                is_refused,
+                "{mode:o}: {refusal:?}"
+            );
         }
     }
 }

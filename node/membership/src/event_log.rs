@@ -1,4 +1,5 @@
-//! The node's event log. Each state change is logged, counted in metrics and kept in memory for queries.
+//! The node's event log. Each state change is logged, counted in metrics and kept in memory for
+//! queries.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -25,16 +26,31 @@ pub struct EventLog {
 impl EventLog {
     /// Creates an empty event log that counts its entries in `metrics`.
     pub fn new(metrics: Metrics) -> Self {
-        Self { changes: Arc::default(), metrics }
+        Self {
+            changes: Arc::default(),
+            metrics,
+        }
     }
 
     /// Records a state change at warning level.
-    pub fn warn(&self, kind: ChangeKind, subject: impl Display, state: impl Display, reason: impl Display) {
+    pub fn warn(
+        &self,
+        kind: ChangeKind,
+        subject: impl Display,
+        state: impl Display,
+        reason: impl Display,
+    ) {
         self.note(kind, true, [&subject, &state, &reason]);
     }
 
     /// Records a state change at info level.
-    pub fn info(&self, kind: ChangeKind, subject: impl Display, state: impl Display, reason: impl Display) {
+    pub fn info(
+        &self,
+        kind: ChangeKind,
+        subject: impl Display,
+        state: impl Display,
+        reason: impl Display,
+    ) {
         self.note(kind, false, [&subject, &state, &reason]);
     }
 
@@ -53,7 +69,15 @@ impl EventLog {
         self.metrics.health.count_change(kind.name());
         let mut changes = self.changes.lock();
         let sequence = changes.front().map_or(1, |newest| newest.sequence + 1);
-        changes.push_front(Change { sequence, at: TimeMs(clock::wall_ms()), kind, subject, state, reason, is_warning });
+        changes.push_front(Change {
+            sequence,
+            at: TimeMs(clock::wall_ms()),
+            kind,
+            subject,
+            state,
+            reason,
+            is_warning,
+        });
         let mut of_kind = 0;
         changes.retain(|change| {
             of_kind += usize::from(change.kind == kind);
@@ -63,7 +87,10 @@ impl EventLog {
 }
 
 fn printable(text: &dyn Display) -> String {
-    plain_line(&text.to_string()).chars().take(TEXT_CHARS_MAX).collect()
+    plain_line(&text.to_string())
+        .chars()
+        .take(TEXT_CHARS_MAX)
+        .collect()
 }
 
 #[cfg(test)]

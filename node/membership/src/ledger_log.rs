@@ -24,11 +24,15 @@ struct Participants {
 
 /// Follows the ledger until `stop` is cancelled.
 pub fn start(ledger: &LedgerReader, log: &EventLog, stop: &CancellationToken) {
-    spawn_restarted("ledger-log", (ledger.clone(), log.clone(), stop.clone()), |(ledger, log, stop)| {
-        Box::pin(async move {
-            stop.run_until_cancelled(follow(ledger, log)).await;
-        })
-    });
+    spawn_restarted(
+        "ledger-log",
+        (ledger.clone(), log.clone(), stop.clone()),
+        |(ledger, log, stop)| {
+            Box::pin(async move {
+                stop.run_until_cancelled(follow(ledger, log)).await;
+            })
+        },
+    );
 }
 
 async fn follow(ledger: &LedgerReader, log: &EventLog) {
@@ -39,7 +43,9 @@ async fn follow(ledger: &LedgerReader, log: &EventLog) {
                 new.log_changes(known.as_ref().unwrap_or(&new), log);
                 known = Some(new);
             }
-            Err(error) => tracing::warn!(%error, "cannot read the members and validators from the ledger"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the members and validators from the ledger")
+            }
         }
         shared_tick::sleep(POLL_INTERVAL).await;
     }
@@ -48,8 +54,15 @@ async fn follow(ledger: &LedgerReader, log: &EventLog) {
 impl Participants {
     fn read(state: &dyn StateRead) -> Result<Self, StateError> {
         Ok(Self {
-            members: query::members(state)?.into_iter().map(|member| (member.node, member.name)).collect(),
-            validators: query::validator_set(state)?.0.iter().map(|validator| validator.node).collect(),
+            members: query::members(state)?
+                .into_iter()
+                .map(|member| (member.node, member.name))
+                .collect(),
+            validators: query::validator_set(state)?
+                .0
+                .iter()
+                .map(|validator| validator.node)
+                .collect(),
         })
     }
 
@@ -60,18 +73,36 @@ impl Participants {
                 Some(name) => name.to_string(),
                 None => format!("node {node}"),
             };
-            log.info(kind, format!("node:{node}"), state, format!("{name} {what}"));
+            log.info(
+                kind,
+                format!("node:{node}"),
+                state,
+                format!("{name} {what}"),
+            );
         };
-        for node in self.members.keys().filter(|node| !old.members.contains_key(node)) {
+        for node in self
+            .members
+            .keys()
+            .filter(|node| !old.members.contains_key(node))
+        {
             record(ChangeKind::Member, node, "joined", "joined the mesh");
         }
         for node in self.validators.difference(&old.validators) {
             record(ChangeKind::Validator, node, "seated", "is now a validator");
         }
         for node in old.validators.difference(&self.validators) {
-            record(ChangeKind::Validator, node, "unseated", "is no longer a validator");
+            record(
+                ChangeKind::Validator,
+                node,
+                "unseated",
+                "is no longer a validator",
+            );
         }
-        for node in old.members.keys().filter(|node| !self.members.contains_key(node)) {
+        for node in old
+            .members
+            .keys()
+            .filter(|node| !self.members.contains_key(node))
+        {
             record(ChangeKind::Member, node, "removed", "is no longer a member");
         }
     }
@@ -94,7 +125,12 @@ mod tests {
         let new = alone(2, "ben");
         old.log_changes(&old, &log);
         new.log_changes(&old, &log);
-        let reasons: Vec<String> = log.newest(9).into_iter().rev().map(|change| change.reason).collect();
+        let reasons: Vec<String> = log
+            .newest(9)
+            .into_iter()
+            .rev()
+            .map(|change| change.reason)
+            .collect();
         assert_eq!(
             reasons,
             [

@@ -1,4 +1,5 @@
-//! The ledger interface that the mesh service uses. It is a trait so that the service can be tested without a chain.
+//! The ledger interface that the mesh service uses. It is a trait so that the service can be tested
+//! without a chain.
 
 use mesh30k_chain::{FinalBlockTip, LedgerHandle, SubmitError, TxStatus};
 use mesh30k_ledger::features::freeze::{FreezeBar, FreezeRecord};
@@ -36,8 +37,8 @@ pub trait MeshLedger: Send + Sync + 'static {
     /// Returns whether a transaction is in a final block, regardless of its outcome.
     fn is_recorded(&self, id: &TxId) -> Result<bool, StateError>;
 
-    /// Returns whether a transaction was already executed. A node started from a snapshot lacks old blocks, so it
-    /// checks whether the nonce was consumed instead.
+    /// Returns whether a transaction was already executed. A node started from a snapshot lacks old
+    /// blocks, so it checks whether the nonce was consumed instead.
     fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError>;
 
     /// Returns the validators in order of preference as time source.
@@ -80,7 +81,10 @@ impl MeshLedger for LedgerHandle {
     }
 
     fn is_recorded(&self, id: &TxId) -> Result<bool, StateError> {
-        Ok(matches!(self.transactions().status_of(id)?, TxStatus::Final(..)))
+        Ok(matches!(
+            self.transactions().status_of(id)?,
+            TxStatus::Final(..)
+        ))
     }
 
     fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError> {
@@ -88,7 +92,13 @@ impl MeshLedger for LedgerHandle {
     }
 
     fn validators(&self) -> Result<Vec<NodeId>, StateError> {
-        Ok(self.reader().read(|state| query::validator_set(state))?.0.iter().map(|validator| validator.node).collect())
+        Ok(self
+            .reader()
+            .read(|state| query::validator_set(state))?
+            .0
+            .iter()
+            .map(|validator| validator.node)
+            .collect())
     }
 
     fn submit(&self, now: TimeMs, signed: SignedTransaction) -> Result<TxId, SubmitError> {

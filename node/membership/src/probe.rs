@@ -1,7 +1,7 @@
 //! Connectivity diagnostics for bootstrap nodes.
 //!
-//! Connects as an unregistered peer, one protocol layer at a time, to find the layer that fails. No running node is
-//! needed.
+//! Connects as an unregistered peer, one protocol layer at a time, to find the layer that fails. No
+//! running node is needed.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +12,9 @@ use libp2p::multiaddr::Protocol;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, Event, Events, Incompatible, Keypair, Multiaddr, PeerId, Refusal, tcp_address};
+use mesh30k_p2p::{
+    Control, Event, Events, Incompatible, Keypair, Multiaddr, PeerId, Refusal, tcp_address,
+};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::lanes;
 use mesh30k_types::time::TimeUs;
@@ -23,8 +25,8 @@ use tokio::time::timeout;
 
 use crate::control::{ControlMessage, ControlRequest};
 
-/// Timeout for each protocol layer: DNS, TCP connection, libp2p handshake, chain identification (the greeting) and
-/// clock request.
+/// Timeout for each protocol layer: DNS, TCP connection, libp2p handshake, chain identification
+/// (the greeting) and clock request.
 const LAYER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of resolved addresses tried per host name.
 const SOCKETS_MAX: usize = 8;
@@ -34,8 +36,8 @@ const SOCKETS_MAX: usize = 8;
 pub struct Probe {
     /// `host:port`, or the whole address if it has no host and port.
     pub place: String,
-    /// On success, the local clock's offset from the node's mesh time, in milliseconds (positive means ahead). It is
-    /// `None` if the node did not report its time. On failure, the reason.
+    /// On success, the local clock's offset from the node's mesh time, in milliseconds (positive
+    /// means ahead). It is `None` if the node did not report its time. On failure, the reason.
     pub clock_ahead_ms: Result<Option<i64>, ProbeFailure>,
 }
 
@@ -54,8 +56,8 @@ pub enum ProbeFailure {
     Silent,
     /// The TCP port is open, but the listener did not complete a libp2p handshake.
     NoNode,
-    /// The node completed the handshake but did not identify its chain. It may be on another chain and have
-    /// disconnected for that reason.
+    /// The node completed the handshake but did not identify its chain. It may be on another chain
+    /// and have disconnected for that reason.
     HungUp,
     /// The node is on a different chain.
     Foreign,
@@ -67,8 +69,8 @@ pub enum ProbeFailure {
 
 /// Returns the network name, which nodes exchange when they connect.
 ///
-/// The name includes a prefix of the genesis hash. This keeps nodes of different chains apart even if the chain names
-/// match.
+/// The name includes a prefix of the genesis hash. This keeps nodes of different chains apart even
+/// if the chain names match.
 pub fn network_name(context: &ChainContext) -> String {
     format!("{}-{}", context.chain, context.genesis.short())
 }
@@ -78,8 +80,12 @@ pub fn network_name(context: &ChainContext) -> String {
 /// # Errors
 /// Fails if a local resource, such as a file descriptor, is unavailable.
 pub fn probe_all(context: &ChainContext, addresses: &[String]) -> io::Result<Vec<Probe>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let probes = runtime.block_on(join_all(addresses.iter().map(|address| probe(context, address))));
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let probes = runtime.block_on(join_all(
+        addresses.iter().map(|address| probe(context, address)),
+    ));
     // Do not wait for a hung DNS resolver.
     runtime.shutdown_background();
     probes.into_iter().collect()
@@ -87,10 +93,15 @@ pub fn probe_all(context: &ChainContext, addresses: &[String]) -> io::Result<Vec
 
 async fn probe(context: &ChainContext, address: &str) -> io::Result<Probe> {
     let Some(target) = Target::of(address) else {
-        return Ok(Probe { place: address.to_owned(), clock_ahead_ms: Err(ProbeFailure::Malformed) });
+        return Ok(Probe {
+            place: address.to_owned(),
+            clock_ahead_ms: Err(ProbeFailure::Malformed),
+        });
     };
-    // Use a fresh key. With this node's key, the peer would treat the probe as a duplicate connection.
-    let mut config = mesh30k_p2p::Config::new(network_name(context), Keypair::generate_ed25519(), 0);
+    // Use a fresh key. With this node's key, the peer would treat the probe as a duplicate
+    // connection.
+    let mut config =
+        mesh30k_p2p::Config::new(network_name(context), Keypair::generate_ed25519(), 0);
     config.wanted_peers = 0;
     let (control, mut events) = mesh30k_p2p::spawn(config).map_err(io::Error::other)?;
     let call = async {
@@ -104,7 +115,10 @@ async fn probe(context: &ChainContext, address: &str) -> io::Result<Probe> {
         Ok(clock_ahead_ms(&control, context, peer).await)
     };
     let clock_ahead_ms = call.await;
-    Ok(Probe { place: target.place, clock_ahead_ms })
+    Ok(Probe {
+        place: target.place,
+        clock_ahead_ms,
+    })
 }
 
 /// Returns the `host:port` of a multiaddress, for display.
@@ -138,17 +152,41 @@ impl Target {
             Protocol::Dns6(name) => (name.into_owned(), Some(true)),
             _ => return None,
         };
-        let Protocol::Tcp(port) = parts.next()? else { return None };
-        let peer = parts.find_map(|part| if let Protocol::P2p(peer) = part { Some(peer) } else { None });
-        Some(Self { place: format!("{host}:{port}"), is_ipv6, peer })
+        let Protocol::Tcp(port) = parts.next()? else {
+            return None;
+        };
+        let peer = parts.find_map(|part| {
+            if let Protocol::P2p(peer) = part {
+                Some(peer)
+            } else {
+                None
+            }
+        });
+        Some(Self {
+            place: format!("{host}:{port}"),
+            is_ipv6,
+            peer,
+        })
     }
 
     /// Returns the first of the host's addresses that accepts a TCP connection.
     async fn connect(&self) -> Result<SocketAddr, ProbeFailure> {
-        let resolved = timeout(LAYER_TIMEOUT, lookup_host(&self.place)).await.ok().and_then(Result::ok);
-        let is_meant = |socket: &SocketAddr| self.is_ipv6.is_none_or(|is_ipv6| is_ipv6 == socket.is_ipv6());
-        let sockets = resolved.into_iter().flatten().filter(is_meant).take(SOCKETS_MAX);
-        let attempts: Vec<_> = sockets.map(|socket| Box::pin(connect_tcp(socket))).collect();
+        let resolved = timeout(LAYER_TIMEOUT, lookup_host(&self.place))
+            .await
+            .ok()
+            .and_then(Result::ok);
+        let is_meant = |socket: &SocketAddr| {
+            self.is_ipv6
+                .is_none_or(|is_ipv6| is_ipv6 == socket.is_ipv6())
+        };
+        let sockets = resolved
+            .into_iter()
+            .flatten()
+            .filter(is_meant)
+            .take(SOCKETS_MAX);
+        let attempts: Vec<_> = sockets
+            .map(|socket| Box::pin(connect_tcp(socket)))
+            .collect();
         if attempts.is_empty() {
             return Err(ProbeFailure::Unresolved);
         }
@@ -158,42 +196,67 @@ impl Target {
 }
 
 async fn connect_tcp(socket: SocketAddr) -> Result<SocketAddr, ProbeFailure> {
-    let connected = timeout(LAYER_TIMEOUT, TcpStream::connect(socket)).await.map_err(|_| ProbeFailure::Silent)?;
-    connected.map(|_| socket).map_err(|error| match Errno::from_io_error(&error) {
-        Some(Errno::CONNREFUSED) => ProbeFailure::Refused,
-        Some(Errno::NETUNREACH | Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => {
-            ProbeFailure::NoRoute { is_ipv6: socket.is_ipv6() }
-        }
-        _ => ProbeFailure::Silent,
-    })
+    let connected = timeout(LAYER_TIMEOUT, TcpStream::connect(socket))
+        .await
+        .map_err(|_| ProbeFailure::Silent)?;
+    connected
+        .map(|_| socket)
+        .map_err(|error| match Errno::from_io_error(&error) {
+            Some(Errno::CONNREFUSED) => ProbeFailure::Refused,
+            Some(Errno::NETUNREACH | Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => {
+                ProbeFailure::NoRoute {
+                    is_ipv6: socket.is_ipv6(),
+                }
+            }
+            _ => ProbeFailure::Silent,
+        })
 }
 
-/// Performs the libp2p handshake and checks the peer's network name. Returns the peer id if the node is on this chain.
-async fn greet(control: &Control, events: &mut Events, socket: SocketAddr) -> Result<PeerId, ProbeFailure> {
+/// Performs the libp2p handshake and checks the peer's network name. Returns the peer id if the
+/// node is on this chain.
+async fn greet(
+    control: &Control,
+    events: &mut Events,
+    socket: SocketAddr,
+) -> Result<PeerId, ProbeFailure> {
     let address = tcp_address(socket.ip(), socket.port());
-    let Ok(Ok(())) = timeout(LAYER_TIMEOUT, control.dial(address)).await else { return Err(ProbeFailure::NoNode) };
+    let Ok(Ok(())) = timeout(LAYER_TIMEOUT, control.dial(address)).await else {
+        return Err(ProbeFailure::NoNode);
+    };
     let greeting = async {
         loop {
             match events.recv().await.ok_or(ProbeFailure::HungUp)? {
                 Event::PeerUp { peer } => return Ok(peer),
-                Event::PeerRefused { reason: Refusal::ForeignChain { .. }, .. } => return Err(ProbeFailure::Foreign),
+                Event::PeerRefused {
+                    reason: Refusal::ForeignChain { .. },
+                    ..
+                } => return Err(ProbeFailure::Foreign),
                 _ => {}
             }
         }
     };
-    timeout(LAYER_TIMEOUT, greeting).await.unwrap_or(Err(ProbeFailure::HungUp))
+    timeout(LAYER_TIMEOUT, greeting)
+        .await
+        .unwrap_or(Err(ProbeFailure::HungUp))
 }
 
-/// Estimates the local clock's offset from the peer's mesh time, in milliseconds (positive means ahead).
+/// Estimates the local clock's offset from the peer's mesh time, in milliseconds (positive means
+/// ahead).
 ///
-/// Only validators answer clock requests. A refusal is still useful, because its envelope id contains the sender's mesh
-/// time.
+/// Only validators answer clock requests. A refusal is still useful, because its envelope id
+/// contains the sender's mesh time.
 async fn clock_ahead_ms(control: &Control, context: &ChainContext, peer: PeerId) -> Option<i64> {
     let mut sealer = EnvelopeCodec::new(context, NodeId(0), 0);
     let sent = TimeUs(wall_us());
     let question = encode(&ControlMessage::Request(ControlRequest::Clock));
-    let question = sealer.seal(sent, TimeUs(i64::MAX), question).encode().ok()?;
-    let answer = control.request(peer, lanes::CONTROL, question.into(), LAYER_TIMEOUT).await.ok()?;
+    let question = sealer
+        .seal(sent, TimeUs(i64::MAX), question)
+        .encode()
+        .ok()?;
+    let answer = control
+        .request(peer, lanes::CONTROL, question.into(), LAYER_TIMEOUT)
+        .await
+        .ok()?;
     let halfway_ms = sent.0.midpoint(wall_us()) / 1_000;
     halfway_ms.checked_sub_unsigned(sealer.open(sent, &answer).ok()?.id.unix_ms())
 }

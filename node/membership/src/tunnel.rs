@@ -1,9 +1,12 @@
-//! Tunnels: authenticated byte streams between the members of a private mesh, directly or through a relay.
+//! Tunnels: authenticated byte streams between the members of a private mesh, directly or through a
+//! relay.
 //!
-//! Each use of tunnels defines a [`Route`]. It has its own lane and budget, so it cannot starve other tunnels or
-//! messages. The opener sends the route, and the other member answers with its consent or a [`Failure`].
+//! Each use of tunnels defines a [`Route`]. It has its own lane and budget, so it cannot starve
+//! other tunnels or messages. The opener sends the route, and the other member answers with its
+//! consent or a [`Failure`].
 //!
-//! Both ends count a tunnel against the budget, and close it within a second after they see the other's removal.
+//! Both ends count a tunnel against the budget, and close it within a second after they see the
+//! other's removal.
 
 use std::io::{self, ErrorKind};
 use std::marker::PhantomData;
@@ -15,12 +18,15 @@ use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::NodeId;
 pub use mesh30k_p2p::Tunnel as Stream;
-use mesh30k_p2p::{AcceptError, Control, Lane, PeerId, Permit, RateLimit, RequestError, TunnelListener};
+use mesh30k_p2p::{
+    AcceptError, Control, Lane, PeerId, Permit, RateLimit, RequestError, TunnelListener,
+};
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_types::failure::Failure;
 use tokio::io::{
-    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, copy_bidirectional_with_sizes, duplex,
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream,
+    copy_bidirectional_with_sizes, duplex,
 };
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -39,8 +45,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub trait Route: BorshSerialize + BorshDeserialize + Send + Sync + 'static {
     /// The lane of such tunnels. Its size limit applies to the route and to a refusal.
     const LANE: Lane;
-    /// Limits such tunnels with one member, in both directions together. All budgets must add up to less than the
-    /// streams of one connection.
+    /// Limits such tunnels with one member, in both directions together. All budgets must add up to
+    /// less than the streams of one connection.
     const BUDGET: RateLimit;
 }
 
@@ -81,26 +87,42 @@ impl Tunnels {
     /// Opens a tunnel to `member`.
     ///
     /// # Errors
-    /// The failure is `Busy` if a budget is used up, and `Unavailable` if the member is offline. It may also be the
-    /// member's refusal.
+    /// The failure is `Busy` if a budget is used up, and `Unavailable` if the member is offline. It
+    /// may also be the member's refusal.
     pub async fn open<R: Route>(&self, member: NodeId, route: &R) -> Result<Tunnel, Failure> {
         let (peer, lease) = self.lease::<R>(member)?;
-        let lost = |error: io::Error| Failure::unavailable(format!("the connection was lost ({error})"));
+        let lost =
+            |error: io::Error| Failure::unavailable(format!("the connection was lost ({error})"));
         let setup = async {
             let mut stream = self.open_stream(peer, R::LANE).await?;
-            write_frame(&mut stream, &encode(route)).await.map_err(lost)?;
-            let decision: Result<(), Failure> = read_message(&mut stream, R::LANE).await.map_err(lost)?;
+            write_frame(&mut stream, &encode(route))
+                .await
+                .map_err(lost)?;
+            let decision: Result<(), Failure> =
+                read_message(&mut stream, R::LANE).await.map_err(lost)?;
             decision.map_err(|refusal| refusal.claimed_by_peer(false))?;
             Ok::<_, Failure>(Tunnel { stream, lease })
         };
-        let silent = |_| Failure::unavailable(format!("it did not answer within {} s", SETUP_TIMEOUT.as_secs()));
+        let silent = |_| {
+            Failure::unavailable(format!(
+                "it did not answer within {} s",
+                SETUP_TIMEOUT.as_secs()
+            ))
+        };
         timeout(SETUP_TIMEOUT, setup).await.map_err(silent)?
     }
 
     /// Returns both ends of a tunnel from this node, which is `me`, to itself. It has no budget.
     pub fn loopback(&self, me: NodeId) -> [Tunnel<DuplexStream>; 2] {
         let ends: [DuplexStream; 2] = duplex(BUFFER_BYTES).into();
-        ends.map(|stream| Tunnel { stream, lease: Lease { tunnels: self.clone(), member: me, _permit: None } })
+        ends.map(|stream| Tunnel {
+            stream,
+            lease: Lease {
+                tunnels: self.clone(),
+                member: me,
+                _permit: None,
+            },
+        })
     }
 
     /// Starts to accept tunnels.
@@ -108,7 +130,11 @@ impl Tunnels {
     /// # Errors
     /// Fails if the route's lane is already being served.
     pub fn listen<R: Route>(&self) -> Result<Listener<R>, AcceptError> {
-        Ok(Listener { tunnels: self.clone(), incoming: self.control.accept_tunnels(R::LANE)?, route: PhantomData })
+        Ok(Listener {
+            tunnels: self.clone(),
+            incoming: self.control.accept_tunnels(R::LANE)?,
+            route: PhantomData,
+        })
     }
 
     async fn open_stream(&self, peer: PeerId, lane: Lane) -> Result<Stream, Failure> {
@@ -124,14 +150,28 @@ impl Tunnels {
     }
 
     fn lease<R: Route>(&self, member: NodeId) -> Result<(PeerId, Lease), Failure> {
-        let peer = self.peer_of(member).ok_or_else(|| Failure::declined("it is not a member, or was removed"))?;
+        let peer = self
+            .peer_of(member)
+            .ok_or_else(|| Failure::declined("it is not a member, or was removed"))?;
         let permit = self.control.admit(peer, &R::BUDGET).map_err(|error| {
-            if self.control.is_connected(&peer) { Failure::busy(error.to_string()) } else { offline() }
+            if self.control.is_connected(&peer) {
+                Failure::busy(error.to_string())
+            } else {
+                offline()
+            }
         })?;
-        Ok((peer, Lease { tunnels: self.clone(), member, _permit: Some(permit) }))
+        Ok((
+            peer,
+            Lease {
+                tunnels: self.clone(),
+                member,
+                _permit: Some(permit),
+            },
+        ))
     }
 
-    /// Returns `None` unless the node is a member. A removed validator stays in the roster until it is replaced.
+    /// Returns `None` unless the node is a member. A removed validator stays in the roster until it
+    /// is replaced.
     fn peer_of(&self, member: NodeId) -> Option<PeerId> {
         let is_allowed = self.control.is_membership_closed() && !self.ledger.must_refuse(member);
         self.ledger.roster().peer_of(member).filter(|_| is_allowed)
@@ -143,16 +183,25 @@ fn offline() -> Failure {
 }
 
 impl<R: Route> Listener<R> {
-    /// Runs `handle` for each tunnel, in a task of its own, until the node shuts down. It gets the authenticated opener.
+    /// Runs `handle` for each tunnel, in a task of its own, until the node shuts down. It gets the
+    /// authenticated opener.
     pub async fn serve<H, F>(&mut self, handle: H)
     where
         H: FnOnce(NodeId, R, Pending) -> F + Clone + Send + 'static,
         F: Future<Output = io::Result<()>> + Send + 'static,
     {
-        while let Some(Some((peer, pending))) = self.tunnels.shutdown.run_until_cancelled(self.incoming.accept()).await
+        while let Some(Some((peer, pending))) = self
+            .tunnels
+            .shutdown
+            .run_until_cancelled(self.incoming.accept())
+            .await
         {
-            let Some(member) = self.tunnels.ledger.roster().node_of(&peer) else { continue };
-            let Ok((_, lease)) = self.tunnels.lease::<R>(member) else { continue };
+            let Some(member) = self.tunnels.ledger.roster().node_of(&peer) else {
+                continue;
+            };
+            let Ok((_, lease)) = self.tunnels.lease::<R>(member) else {
+                continue;
+            };
             let handle = handle.clone();
             let served = async move {
                 let mut stream = timeout(SETUP_TIMEOUT, pending.confirm()).await??;
@@ -197,13 +246,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Tunnel<S> {
         mut local: impl AsyncRead + AsyncWrite + Unpin,
         is_allowed: impl Fn() -> bool,
     ) -> io::Result<()> {
-        let copy = copy_bidirectional_with_sizes(&mut local, &mut self.stream, BUFFER_BYTES, BUFFER_BYTES);
+        let copy =
+            copy_bidirectional_with_sizes(&mut local, &mut self.stream, BUFFER_BYTES, BUFFER_BYTES);
         self.lease.guard(is_allowed, copy).await.map(drop)
     }
 }
 
 impl Lease {
-    /// Runs `work` while the other end is a member and the route's own condition `is_allowed` holds.
+    /// Runs `work` while the other end is a member and the route's own condition `is_allowed`
+    /// holds.
     ///
     /// # Errors
     /// Fails if `work` fails, or the tunnel is revoked.
@@ -213,7 +264,10 @@ impl Lease {
         work: impl Future<Output = io::Result<T>>,
     ) -> io::Result<T> {
         let revoked = async move {
-            while !self.tunnels.shutdown.is_cancelled() && self.tunnels.peer_of(self.member).is_some() && is_allowed() {
+            while !self.tunnels.shutdown.is_cancelled()
+                && self.tunnels.peer_of(self.member).is_some()
+                && is_allowed()
+            {
                 shared_tick::sleep(CHECK_INTERVAL).await;
             }
         };
@@ -235,7 +289,10 @@ pub async fn write_frame(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -
 ///
 /// # Errors
 /// Fails if the stream ends, or the frame has more than `bytes_max` bytes.
-pub async fn read_frame(stream: &mut (impl AsyncRead + Unpin), bytes_max: usize) -> io::Result<Vec<u8>> {
+pub async fn read_frame(
+    stream: &mut (impl AsyncRead + Unpin),
+    bytes_max: usize,
+) -> io::Result<Vec<u8>> {
     let length = stream.read_u32_le().await? as usize;
     if length > bytes_max {
         return Err(ErrorKind::InvalidData.into());

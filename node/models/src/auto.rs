@@ -1,7 +1,8 @@
 //! Model fallback: a request to `auto` goes to the first model of an ordered list that accepts it.
 //!
-//! `selection` orders the models, and this file calls them. Neither judges the prompt, so `auto` works for every endpoint.
-//! A request that names no model gets the list of `auto`, which must then have exactly one model.
+//! `selection` orders the models, and this file calls them. Neither judges the prompt, so `auto`
+//! works for every endpoint. A request that names no model gets the list of `auto`, which must then
+//! have exactly one model.
 
 use mesh30k_api::models::ModelRow;
 use mesh30k_tasks_core::models::{AUTO, Endpoint, RequestNeeds, check_request_size, is_virtual};
@@ -18,26 +19,38 @@ const ERROR_CHARS_MAX: usize = 200;
 impl Gateway {
     /// Parses the name of a virtual model.
     pub(crate) fn selection(&self, model: &str) -> Result<Selection, OpenAiError> {
-        Selection::parse(model, self.models().own_account_if_public(), self.scores().rows())
+        Selection::parse(
+            model,
+            self.models().own_account_if_public(),
+            self.scores().rows(),
+        )
     }
 
-    /// Returns the servers that a chat request to `model` may use. The name can also be that of a virtual model.
+    /// Returns the servers that a chat request to `model` may use. The name can also be that of a
+    /// virtual model.
     ///
     /// # Errors
-    /// Fails if a fault of this node prevents the lookup. A name that is unknown or malformed has no servers.
+    /// Fails if a fault of this node prevents the lookup. A name that is unknown or malformed has
+    /// no servers.
     pub async fn servers_of(&self, model: &str) -> Result<Vec<ModelRow>, Failure> {
         if !is_virtual(model) {
             return self.models().servers_of(model).await;
         }
-        let Ok(selection) = self.selection(model) else { return Ok(Vec::new()) };
+        let Ok(selection) = self.selection(model) else {
+            return Ok(Vec::new());
+        };
         let mut rows = self.models().list().await;
         rows.retain(|row| selection.allows(row) && row.model.may_chat());
         Ok(rows)
     }
 
-    /// Returns the servers among which a virtual model chooses. They include one that would refuse the caller only if
-    /// the request names its models, because the caller then needs that error.
-    pub(crate) async fn candidates(&self, selection: &Selection, request: &Request) -> Result<Vec<ModelRow>, Failure> {
+    /// Returns the servers among which a virtual model chooses. They include one that would refuse
+    /// the caller only if the request names its models, because the caller then needs that error.
+    pub(crate) async fn candidates(
+        &self,
+        selection: &Selection,
+        request: &Request,
+    ) -> Result<Vec<ModelRow>, Failure> {
         let mut rows = self.models().list_unless_frozen().await?;
         if request.is_delegated && selection.names().is_empty() {
             let owner_only = self.models().attached().closed_to_delegates();
@@ -46,11 +59,14 @@ impl Gateway {
         Ok(rows)
     }
 
-    /// Sends a request to the model that it names, or to each model of its fallback list until one answers. If none
-    /// does, the error is that of the first.
+    /// Sends a request to the model that it names, or to each model of its fallback list until one
+    /// answers. If none does, the error is that of the first.
     pub(crate) async fn route(&self, mut request: Request) -> Result<Reply, OpenAiError> {
         // llama.vim sends an empty name if none is set.
-        let named = request.body.get::<String>("model")?.filter(|name| !name.is_empty());
+        let named = request
+            .body
+            .get::<String>("model")?
+            .filter(|name| !name.is_empty());
         let name = named.as_deref().unwrap_or(AUTO);
         if !is_virtual(name) {
             return self.call(&request, Fallback::Off).await;
@@ -59,16 +75,25 @@ impl Gateway {
         let needs = needs_of(&request)?;
         let models = selection.fallback_list(&self.candidates(&selection, &request).await?, needs);
         if named.is_none() && models.len() != 1 {
-            return Err(ambiguous("`model` may be left out", request.endpoint, &models));
+            return Err(ambiguous(
+                "`model` may be left out",
+                request.endpoint,
+                &models,
+            ));
         }
-        if request.endpoint.is_model_specific() && selection.names().is_empty() && models.len() > 1 {
+        if request.endpoint.is_model_specific() && selection.names().is_empty() && models.len() > 1
+        {
             let problem = "`auto` would mix the vectors or tokens of different models, so it works";
             return Err(ambiguous(problem, request.endpoint, &models));
         }
         let mut failed = Vec::new();
         let mut first_error = None;
         for model in &models {
-            let fallback = if models.last() == Some(model) { Fallback::Exhausted } else { Fallback::Remaining };
+            let fallback = if models.last() == Some(model) {
+                Fallback::Exhausted
+            } else {
+                Fallback::Remaining
+            };
             request.body.set("model", model);
             match self.call(&request, fallback).await {
                 Ok(mut reply) => {
@@ -93,10 +118,14 @@ fn ambiguous(rule: &str, endpoint: Endpoint, models: &[String]) -> OpenAiError {
         _ => format!("set `model` to one of {}", models.join(", ")),
     };
     let path = endpoint.server_path();
-    OpenAiError::invalid("model", format!("{rule} only if exactly one trusted model can answer {path}; {advice}"))
+    OpenAiError::invalid(
+        "model",
+        format!("{rule} only if exactly one trusted model can answer {path}; {advice}"),
+    )
 }
 
-/// Returns the abilities that a request needs. Its size is checked first, because that limits the parser's memory.
+/// Returns the abilities that a request needs. Its size is checked first, because that limits the
+/// parser's memory.
 fn needs_of(request: &Request) -> Result<RequestNeeds, Failure> {
     let body = request.body.to_bytes();
     check_request_size(&body)?;
@@ -106,7 +135,8 @@ fn needs_of(request: &Request) -> Result<RequestNeeds, Failure> {
 
 /// Returns whether a model was unavailable or refused the request, so that the next one may answer.
 fn can_fall_back(error: &OpenAiError) -> bool {
-    // A server answers 400 for tools or images that its model lacks. Its errors in mid-stream have status 502.
+    // A server answers 400 for tools or images that its model lacks. Its errors in mid-stream have
+    // status 502.
     let server_refused = error.code == "model_server_error" && error.status.is_client_error();
     let mesh_refused = matches!(error.code, "model_not_found" | "permission_denied");
     // The gateway names the field if the request is invalid for every model.
@@ -121,12 +151,25 @@ mod tests {
     #[test]
     fn refusals_fall_back_but_paid_failures_do_not() {
         for status in [400, 404, 422, 429, 500, 501] {
-            assert!(can_fall_back(&OpenAiError::of_server(status, b"no")), "{status}");
+            assert!(
+                can_fall_back(&OpenAiError::of_server(status, b"no")),
+                "{status}"
+            );
         }
-        for code in [FailureCode::NotFound, FailureCode::Busy, FailureCode::Forbidden, FailureCode::Invalid] {
+        for code in [
+            FailureCode::NotFound,
+            FailureCode::Busy,
+            FailureCode::Forbidden,
+            FailureCode::Invalid,
+        ] {
             assert!(can_fall_back(&Failure::new(code, "no").into()), "{code:?}");
         }
-        for code in [FailureCode::Incomplete, FailureCode::TimedOut, FailureCode::Blocked, FailureCode::Budget] {
+        for code in [
+            FailureCode::Incomplete,
+            FailureCode::TimedOut,
+            FailureCode::Blocked,
+            FailureCode::Budget,
+        ] {
             assert!(!can_fall_back(&Failure::new(code, "no").into()), "{code:?}");
         }
         assert!(!can_fall_back(&OpenAiError::invalid("messages", "no")));

@@ -1,7 +1,9 @@
-//! The model list: joins each model's files, servers and scores, ranks the chat models, and says how good the evidence is.
+//! The model list: joins each model's files, servers and scores, ranks the chat models, and says
+//! how good the evidence is.
 //!
-//! The ranking is that of `auto` and `council`. On a public network, it has only this account's models and those that
-//! this node has measured, because the names and sizes of the others are only claims.
+//! The ranking is that of `auto` and `council`. On a public network, it has only this account's
+//! models and those that this node has measured, because the names and sizes of the others are only
+//! claims.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -20,7 +22,8 @@ use crate::selection::Selection;
 const FEW_QUESTIONS: usize = 30;
 /// The advice quotes at most this many sets.
 const QUOTED_SETS_MAX: usize = 3;
-const HOW_TO_MEASURE: &str = "To measure the models on your own questions, run `mesh30k model check FILE`.";
+const HOW_TO_MEASURE: &str =
+    "To measure the models on your own questions, run `mesh30k model check FILE`.";
 
 /// Everything that this node knows about the models.
 struct Facts {
@@ -34,18 +37,28 @@ struct Facts {
 }
 
 impl Gateway {
-    /// Lists the models of `files`, and the served models whose name contains all `words`. It asks the hosts now.
+    /// Lists the models of `files`, and the served models whose name contains all `words`. It asks
+    /// the hosts now.
     pub async fn model_list(&self, files: Vec<ModelListing>, words: &str) -> ModelList {
         let words = words.to_lowercase();
         let mut servers = self.models().list_with_failing().await;
         servers.retain(|server| {
             let name = &server.model.id;
             files.iter().any(|file| file.name == *name)
-                || words.split_whitespace().all(|word| name.to_lowercase().contains(word))
+                || words
+                    .split_whitespace()
+                    .all(|word| name.to_lowercase().contains(word))
         });
         let own_if_public = self.models().own_account_if_public();
         let owner_only = self.models().attached().closed_to_delegates();
-        Facts { files, servers, scores: self.scores().rows(), own_if_public, owner_only }.list()
+        Facts {
+            files,
+            servers,
+            scores: self.scores().rows(),
+            own_if_public,
+            owner_only,
+        }
+        .list()
     }
 }
 
@@ -56,10 +69,17 @@ impl Facts {
         models.sort_by_cached_key(|entry| {
             let place = ranking.iter().position(|address| *address == entry.address);
             let is_unavailable = entry.healthy_servers().next().is_none();
-            (place.unwrap_or(usize::MAX), is_unavailable, entry.address.clone())
+            (
+                place.unwrap_or(usize::MAX),
+                is_unavailable,
+                entry.address.clone(),
+            )
         });
         let advice = (!models.is_empty()).then(|| self.advice(&models, ranking.len()));
-        let virtual_rows = self.scores.iter().filter(|row| is_virtual(&row.score.model));
+        let virtual_rows = self
+            .scores
+            .iter()
+            .filter(|row| is_virtual(&row.score.model));
         ModelList {
             models,
             advice,
@@ -71,13 +91,21 @@ impl Facts {
     fn entries(&self) -> Vec<ModelEntry> {
         let mut entries = Vec::new();
         for server in &self.servers {
-            self.entry(&mut entries, &server.model.id, server.owner).servers.push(server.clone());
+            self.entry(&mut entries, &server.model.id, server.owner)
+                .servers
+                .push(server.clone());
         }
         for file in &self.files {
             // On a public network, an account can serve the file of another.
-            let is_served =
-                |server: &&ModelRow| server.model.id == file.name && server.model.file == Some(file.blob.hash);
-            let mut owners: Vec<AccountId> = self.servers.iter().filter(is_served).map(|server| server.owner).collect();
+            let is_served = |server: &&ModelRow| {
+                server.model.id == file.name && server.model.file == Some(file.blob.hash)
+            };
+            let mut owners: Vec<AccountId> = self
+                .servers
+                .iter()
+                .filter(is_served)
+                .map(|server| server.owner)
+                .collect();
             if owners.is_empty() {
                 owners.push(file.seller);
             }
@@ -89,8 +117,10 @@ impl Facts {
             }
         }
         for entry in &mut entries {
-            let mut scores: Vec<ScoreSummary> =
-                self.scores_of(entry).map(|row| summary(row, is_current(&row.score, entry))).collect();
+            let mut scores: Vec<ScoreSummary> = self
+                .scores_of(entry)
+                .map(|row| summary(row, is_current(&row.score, entry)))
+                .collect();
             scores.sort_by_key(|score| (!score.is_current, Reverse(score.questions), score.set));
             entry.scores = scores;
         }
@@ -98,9 +128,16 @@ impl Facts {
     }
 
     /// Finds or adds the entry of a model.
-    fn entry<'a>(&self, entries: &'a mut Vec<ModelEntry>, name: &str, owner: AccountId) -> &'a mut ModelEntry {
+    fn entry<'a>(
+        &self,
+        entries: &'a mut Vec<ModelEntry>,
+        name: &str,
+        owner: AccountId,
+    ) -> &'a mut ModelEntry {
         let owner = self.own_if_public.map(|_| owner);
-        let found = entries.iter().position(|entry| entry.name == name && entry.owner == owner);
+        let found = entries
+            .iter()
+            .position(|entry| entry.name == name && entry.owner == owner);
         let index = found.unwrap_or(entries.len());
         if found.is_none() {
             entries.push(ModelEntry {
@@ -119,13 +156,17 @@ impl Facts {
     fn scores_of<'a>(&'a self, entry: &'a ModelEntry) -> impl Iterator<Item = &'a ScoreRow> {
         self.scores.iter().filter(move |row| {
             let model = &row.score.model;
-            let name = model.rsplit_once('@').map_or(model.as_str(), |(name, _)| name);
+            let name = model
+                .rsplit_once('@')
+                .map_or(model.as_str(), |(name, _)| name);
             *model == entry.address || (entry.owner.is_none() && name == entry.name)
         })
     }
 
     fn current_scores<'a>(&'a self, entry: &'a ModelEntry) -> impl Iterator<Item = &'a Score> {
-        self.scores_of(entry).map(|row| &row.score).filter(move |score| is_current(score, entry))
+        self.scores_of(entry)
+            .map(|row| &row.score)
+            .filter(move |score| is_current(score, entry))
     }
 
     /// Returns the addresses of the available chat models that have a rank, the best first.
@@ -133,10 +174,17 @@ impl Facts {
         let mut servers = Vec::new();
         for entry in entries {
             if entry.owner == self.own_if_public || self.current_scores(entry).next().is_some() {
-                servers.extend(entry.healthy_servers().filter(|server| server.model.may_chat()).cloned());
+                servers.extend(
+                    entry
+                        .healthy_servers()
+                        .filter(|server| server.model.may_chat())
+                        .cloned(),
+                );
             }
         }
-        let owners = self.own_if_public.map(|_| servers.iter().map(|server| server.owner).collect());
+        let owners = self
+            .own_if_public
+            .map(|_| servers.iter().map(|server| server.owner).collect());
         let selection = Selection::best(owners, Arc::clone(&self.scores));
         let mut addresses = Vec::new();
         for server in selection.ranked(&servers, RequestNeeds::default()) {
@@ -151,44 +199,70 @@ impl Facts {
     /// Recommends the first of `models`, of which the first `ranked_count` have a rank.
     fn advice(&self, models: &[ModelEntry], ranked_count: usize) -> ModelAdvice {
         let (ranked, others) = models.split_at(ranked_count.min(models.len()));
-        let has_unranked = others.iter().flat_map(ModelEntry::healthy_servers).any(|server| server.model.may_chat());
+        let has_unranked = others
+            .iter()
+            .flat_map(ModelEntry::healthy_servers)
+            .any(|server| server.model.may_chat());
         let mut advice = match ranked {
             [] if has_unranked => advice("No model can be recommended yet.".to_owned(), &[]),
-            [] => advice("No chat model is available.".to_owned(), &["To serve one, run `mesh30k model serve`."]),
+            [] => advice(
+                "No chat model is available.".to_owned(),
+                &["To serve one, run `mesh30k model serve`."],
+            ),
             [only] if has_unranked => advice(format!("Try {} first.", only.address), &[]),
-            [only] => advice(format!("Use {}.", only.address), &["It is the only chat model that is available."]),
+            [only] => advice(
+                format!("Use {}.", only.address),
+                &["It is the only chat model that is available."],
+            ),
             [first, rivals @ ..] => self.comparison(first, rivals),
         };
         if let Some(first) = ranked.first()
-            && first.healthy_servers().all(|server| self.owner_only.contains(&server.agent))
+            && first
+                .healthy_servers()
+                .all(|server| self.owner_only.contains(&server.agent))
         {
-            let limit = "answers only this node's owner, as in `mesh30k ask`, and refuses tokens and dashboard logins";
-            advice.reasons.push(format!("The model {} {limit}.", first.address));
+            let limit = "answers only this node's owner, as in `mesh30k ask`, and refuses tokens \
+                and dashboard logins";
+            advice
+                .reasons
+                .push(format!("The model {} {limit}.", first.address));
         }
         if has_unranked {
             advice.reasons.push(
-                "The models of other accounts have no rank until you measure them, because anyone can claim any name \
-                 and size. Run `mesh30k model check FILE --model NAME@ACCOUNT`."
+                "The models of other accounts have no rank until you measure them, because anyone \
+                 can claim any name and size. Run `mesh30k model check FILE --model NAME@ACCOUNT`."
                     .to_owned(),
             );
         }
         advice
     }
 
-    /// Compares the first model with its best rival on each set. It says "use" only if that shows a significant lead.
+    /// Compares the first model with its best rival on each set. It says "use" only if that shows a
+    /// significant lead.
     fn comparison(&self, first: &ModelEntry, rivals: &[ModelEntry]) -> ModelAdvice {
-        let rival_scores: Vec<&Score> = rivals.iter().flat_map(|rival| self.current_scores(rival)).collect();
+        let rival_scores: Vec<&Score> = rivals
+            .iter()
+            .flat_map(|rival| self.current_scores(rival))
+            .collect();
         let mut pairs = Vec::new();
         for own in self.current_scores(first) {
             let on_set = rival_scores.iter().filter(|score| score.set == own.set);
-            pairs.extend(on_set.min_by_key(|score| Reverse(score.marks.right())).map(|rival| (own, *rival)));
+            pairs.extend(
+                on_set
+                    .min_by_key(|score| Reverse(score.marks.right()))
+                    .map(|rival| (own, *rival)),
+            );
         }
         let tentative = format!("Try {} first.", first.address);
         if pairs.is_empty() {
-            let basis = if first.healthy_servers().any(|server| server.model.parameters.is_some()) {
+            let basis = if first
+                .healthy_servers()
+                .any(|server| server.model.parameters.is_some())
+            {
                 "No model reports more parameters, but no score compares it with the others."
             } else {
-                "It is only the first by name: no model reports its size, and no score compares it with the others."
+                "It is only the first by name: no model reports its size, and no score compares it \
+                 with the others."
             };
             return advice(tentative, &[basis, HOW_TO_MEASURE]);
         }
@@ -201,7 +275,11 @@ impl Facts {
             let change = own.marks.change_from(&rival.marks);
             has_loss |= change.is_regression();
             has_lead |= change.is_significant() && !change.is_regression();
-            let verdict = if change.is_significant() { "is significant" } else { "is not significant" };
+            let verdict = if change.is_significant() {
+                "is significant"
+            } else {
+                "is not significant"
+            };
             reasons.push(format!(
                 "On the set {}, it got {} of {} right, and {} got {}. The difference {verdict}.",
                 own.set,
@@ -212,25 +290,39 @@ impl Facts {
             ));
         }
         reasons.truncate(QUOTED_SETS_MAX);
-        let unmeasured = rivals.iter().filter(|rival| self.current_scores(rival).next().is_none()).count();
+        let unmeasured = rivals
+            .iter()
+            .filter(|rival| self.current_scores(rival).next().is_none())
+            .count();
         match unmeasured {
             0 => {}
             1 => reasons.push("One other chat model has no score.".to_owned()),
             _ => reasons.push(format!("{unmeasured} other chat models have no score.")),
         }
-        let headline = if has_lead && !has_loss { format!("Use {}.", first.address) } else { tentative };
+        let headline = if has_lead && !has_loss {
+            format!("Use {}.", first.address)
+        } else {
+            tentative
+        };
         ModelAdvice { headline, reasons }
     }
 }
 
 fn advice(headline: String, reasons: &[&str]) -> ModelAdvice {
-    ModelAdvice { headline, reasons: reasons.iter().map(|reason| (*reason).to_owned()).collect() }
+    ModelAdvice {
+        headline,
+        reasons: reasons.iter().map(|reason| (*reason).to_owned()).collect(),
+    }
 }
 
-/// Returns whether a score is of the weights that a model has now, as far as its servers or its files say.
+/// Returns whether a score is of the weights that a model has now, as far as its servers or its
+/// files say.
 fn is_current(score: &Score, entry: &ModelEntry) -> bool {
     if entry.servers.is_empty() {
-        return entry.files.iter().any(|file| score.file == Some(file.blob.hash));
+        return entry
+            .files
+            .iter()
+            .any(|file| score.file == Some(file.blob.hash));
     }
     entry.servers.iter().any(|server| score.is_of(server))
 }
@@ -267,15 +359,28 @@ mod tests {
 
     /// Returns the models' order, and then the headline.
     fn listed(servers: &[ModelRow], scores: &[Score], own_if_public: Option<AccountId>) -> String {
-        let stored =
-            |score: &Score| ScoreRow { baseline: score.marks.clone(), score: score.clone(), checked: TimeMs(0) };
+        let stored = |score: &Score| ScoreRow {
+            baseline: score.marks.clone(),
+            score: score.clone(),
+            checked: TimeMs(0),
+        };
         let scores = scores.iter().map(stored).collect();
-        let list =
-            Facts { files: Vec::new(), servers: servers.to_vec(), scores, own_if_public, owner_only: Vec::new() }
-                .list();
-        let order: Vec<&str> = list.models.iter().map(|entry| entry.address.as_str()).collect();
+        let list = Facts {
+            files: Vec::new(),
+            servers: servers.to_vec(),
+            scores,
+            own_if_public,
+            owner_only: Vec::new(),
+        }
+        .list();
+        let order: Vec<&str> = list
+            .models
+            .iter()
+            .map(|entry| entry.address.as_str())
+            .collect();
         let text = format!("{}: {}", order.join(" "), list.advice.unwrap().headline);
-        text.replace(&OWN.to_string(), "own").replace(&OTHER.to_string(), "other")
+        text.replace(&OWN.to_string(), "own")
+            .replace(&OTHER.to_string(), "other")
     }
 
     #[test]
@@ -285,7 +390,11 @@ mod tests {
         assert_eq!(listed(&servers, &[], None), "l s: Try l first.");
         assert_eq!(listed(&servers, &scores(52), None), "s l: Try s first.");
         assert_eq!(listed(&servers, &scores(90), None), "s l: Use s.");
-        let mixed = [scores(90), [score("names", "l", 60), score("names", "s", 40)]].concat();
+        let mixed = [
+            scores(90),
+            [score("names", "l", 60), score("names", "s", 40)],
+        ]
+        .concat();
         assert_eq!(listed(&servers, &mixed, None), "s l: Try s first.");
     }
 
@@ -303,9 +412,21 @@ mod tests {
     #[test]
     fn public_model_of_another_account_ranks_only_by_its_score() {
         let servers = [row("m", Some(1), OWN), row("m", Some(u64::MAX), OTHER)];
-        assert_eq!(listed(&servers, &[], Some(OWN)), "m@own m@other: Try m@own first.");
-        assert_eq!(listed(&servers[1..], &[], Some(OWN)), "m@other: No model can be recommended yet.");
-        let scores = [score("sums", &format!("m@{OWN}"), 50), score("sums", &format!("m@{OTHER}"), 90)];
-        assert_eq!(listed(&servers, &scores, Some(OWN)), "m@other m@own: Use m@other.");
+        assert_eq!(
+            listed(&servers, &[], Some(OWN)),
+            "m@own m@other: Try m@own first."
+        );
+        assert_eq!(
+            listed(&servers[1..], &[], Some(OWN)),
+            "m@other: No model can be recommended yet."
+        );
+        let scores = [
+            score("sums", &format!("m@{OWN}"), 50),
+            score("sums", &format!("m@{OTHER}"), 90),
+        ];
+        assert_eq!(
+            listed(&servers, &scores, Some(OWN)),
+            "m@other m@own: Use m@other."
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! The models that a virtual model may use, and their order: `auto` or `council`, then `[:NAME,NAME | #SET][@ACCOUNT,ACCOUNT]`.
+//! The models that a virtual model may use, and their order: `auto` or `council`, then
+//! `[:NAME,NAME | #SET][@ACCOUNT,ACCOUNT]`.
 //!
-//! A model's name and size are its owner's claims. On a public network, an attacker could claim the largest size or a
-//! popular name to receive every prompt. There, a selection has only the models of the requester or of named accounts.
+//! A model's name and size are its owner's claims. On a public network, an attacker could claim the
+//! largest size or a popular name to receive every prompt. There, a selection has only the models
+//! of the requester or of named accounts.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -50,37 +52,63 @@ impl Selection {
     ) -> Result<Self, OpenAiError> {
         let kind = virtual_model(model).unwrap_or(AUTO);
         let invalid = |message: String| OpenAiError::invalid("model", message);
-        let (models, owners) = model.split_once('@').map_or((model, None), |(models, owners)| (models, Some(owners)));
+        let (models, owners) = model
+            .split_once('@')
+            .map_or((model, None), |(models, owners)| (models, Some(owners)));
         let order = match models.trim_start_matches(kind).split_at_checked(1) {
             Some((":", names)) => {
                 let names = items(names, MODELS_MAX, |name| agent_name_of(name).ok());
                 let rule = || {
-                    invalid(format!("after `{kind}:`, name 1 to {MODELS_MAX} different models, separated by commas"))
+                    invalid(format!(
+                        "after `{kind}:`, name 1 to {MODELS_MAX} different models, separated by \
+                         commas"
+                    ))
                 };
                 Order::Named(names.ok_or_else(rule)?)
             }
             Some((_, set)) => {
-                let known = scores.iter().map(|row| row.score.set).find(|known| known.as_str() == set);
-                let advice =
-                    || invalid(format!("this node has no scores for the set `{set:.80}`; run `mesh30k model check`"));
+                let known = scores
+                    .iter()
+                    .map(|row| row.score.set)
+                    .find(|known| known.as_str() == set);
+                let advice = || {
+                    invalid(format!(
+                        "this node has no scores for the set `{set:.80}`; run `mesh30k model check`"
+                    ))
+                };
                 Order::Set(known.ok_or_else(advice)?)
             }
             None => Order::Best,
         };
         let rule = || {
-            invalid(format!("after `@`, name 1 to {OWNERS_MAX} different accounts that you trust, separated by commas"))
+            invalid(format!(
+                "after `@`, name 1 to {OWNERS_MAX} different accounts that you trust, separated by \
+                 commas"
+            ))
         };
         let owners = match owners {
             None => own_if_public.map(|own| vec![own]),
             Some("*") if own_if_public.is_none() => None,
-            Some(owners) => Some(items(owners, OWNERS_MAX, |owner| owner.parse().ok()).ok_or_else(rule)?),
+            Some(owners) => {
+                Some(items(owners, OWNERS_MAX, |owner| owner.parse().ok()).ok_or_else(rule)?)
+            }
         };
-        Ok(Self { model: model.to_owned(), order, owners, scores })
+        Ok(Self {
+            model: model.to_owned(),
+            order,
+            owners,
+            scores,
+        })
     }
 
     /// Returns the selection of a plain `auto` that trusts `owners`, or all accounts.
     pub(crate) fn best(owners: Option<Vec<AccountId>>, scores: Arc<[ScoreRow]>) -> Self {
-        Self { model: AUTO.to_owned(), order: Order::Best, owners, scores }
+        Self {
+            model: AUTO.to_owned(),
+            order: Order::Best,
+            owners,
+            scores,
+        }
     }
 
     /// Returns the models that the user has named, if any.
@@ -98,17 +126,29 @@ impl Selection {
     /// Returns whether the request may use this server.
     pub(crate) fn allows(&self, row: &ModelRow) -> bool {
         let is_named = self.names().is_empty() || self.names().contains(&row.name);
-        is_named && self.owners.as_ref().is_none_or(|owners| owners.contains(&row.owner))
+        is_named
+            && self
+                .owners
+                .as_ref()
+                .is_none_or(|owners| owners.contains(&row.owner))
     }
 
     /// Returns the value for a request's `model` that leads to a server.
     pub(crate) fn address(&self, row: &ModelRow) -> String {
         // With its owner, the name cannot lead to another account's server.
-        if self.trusts_everybody() { row.model.id.clone() } else { format!("{}@{}", row.model.id, row.owner) }
+        if self.trusts_everybody() {
+            row.model.id.clone()
+        } else {
+            format!("{}@{}", row.model.id, row.owner)
+        }
     }
 
     /// Returns the allowed servers of the right kind, in this selection's order.
-    pub(crate) fn ranked<'a>(&self, rows: &'a [ModelRow], needs: RequestNeeds) -> Vec<&'a ModelRow> {
+    pub(crate) fn ranked<'a>(
+        &self,
+        rows: &'a [ModelRow],
+        needs: RequestNeeds,
+    ) -> Vec<&'a ModelRow> {
         let mut rows: Vec<&ModelRow> = rows.iter().filter(|row| self.allows(row)).collect();
         rows.retain(|row| row.model.fit(needs) != Fit::WrongKind);
         // A model of unknown kind is most likely a chat model.
@@ -116,20 +156,34 @@ impl Selection {
         rows.sort_by_cached_key(|row| {
             let position = self.names().iter().position(|name| *name == row.name);
             let is_doubtful = needs_known_kind && row.model.kind.is_none();
-            let on_set = self.scores_of(row).find(|score| matches!(self.order, Order::Set(set) if set == score.set));
+            let on_set = self
+                .scores_of(row)
+                .find(|score| matches!(self.order, Order::Set(set) if set == score.set));
             let right = on_set.map(|score| score.marks.right());
-            (position, is_doubtful, Reverse(right), Reverse(row.model.parameters), row.name, row.owner)
+            (
+                position,
+                is_doubtful,
+                Reverse(right),
+                Reverse(row.model.parameters),
+                row.name,
+                row.owner,
+            )
         });
         if !matches!(self.order, Order::Best) {
             return rows;
         }
         // The servers of one model move together.
-        let mut models: Vec<&[&ModelRow]> =
-            rows.chunk_by(|left, right| self.address(left) == self.address(right)).collect();
+        let mut models: Vec<&[&ModelRow]> = rows
+            .chunk_by(|left, right| self.address(left) == self.address(right))
+            .collect();
         let mut measurements = Vec::new();
         for (model, servers) in models.iter().enumerate() {
             for score in servers.iter().take(1).flat_map(|row| self.scores_of(row)) {
-                measurements.push(Measurement { model, set: score.set.as_str(), accuracy: score.marks.accuracy() });
+                measurements.push(Measurement {
+                    model,
+                    set: score.set.as_str(),
+                    accuracy: score.marks.accuracy(),
+                });
             }
         }
         rank(&mut models, &measurements);
@@ -138,8 +192,8 @@ impl Selection {
 
     /// Returns the values for a request's `model`, in the order in which `auto` tries them.
     ///
-    /// A model that reports a lack of what the request needs comes last. Trying it first could load it for nothing, or
-    /// give an answer that ignores an image.
+    /// A model that reports a lack of what the request needs comes last. Trying it first could load
+    /// it for nothing, or give an answer that ignores an image.
     pub(crate) fn fallback_list(&self, rows: &[ModelRow], needs: RequestNeeds) -> Vec<String> {
         let mut ranked = self.ranked(rows, needs);
         ranked.sort_by_key(|row| row.model.fit(needs) == Fit::LacksAbility);
@@ -160,7 +214,8 @@ impl Selection {
         } else {
             let kind = virtual_model(model).unwrap_or(AUTO);
             format!(
-                "it uses only the models of your own account, or of those that you name as `{kind}@ACCOUNT,ACCOUNT`"
+                "it uses only the models of your own account, or of those that you name as \
+                 `{kind}@ACCOUNT,ACCOUNT`"
             )
         };
         OpenAiError::new(
@@ -172,17 +227,28 @@ impl Selection {
 
     fn scores_of<'a>(&'a self, row: &'a ModelRow) -> impl Iterator<Item = &'a Score> {
         let scores = self.scores.iter().map(|row| &row.score);
-        // On a public network, a score without an owner could be claimed by anybody who takes the model's name.
-        scores.filter(move |score| score.is_of(row) && (self.trusts_everybody() || score.model != row.model.id))
+        // On a public network, a score without an owner could be claimed by anybody who takes the
+        // model's name.
+        scores.filter(move |score| {
+            score.is_of(row) && (self.trusts_everybody() || score.model != row.model.id)
+        })
     }
 }
 
-/// Parses a list with commas. Returns `None` if an item is invalid or repeated, or there are too many.
-fn items<T: PartialEq>(text: &str, count_max: usize, parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
+/// Parses a list with commas. Returns `None` if an item is invalid or repeated, or there are too
+/// many.
+fn items<T: PartialEq>(
+    text: &str,
+    count_max: usize,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Option<Vec<T>> {
     if text.split(',').count() > count_max {
         return None;
     }
-    let items: Vec<T> = text.split(',').map(|item| parse(item.trim())).collect::<Option<_>>()?;
+    let items: Vec<T> = text
+        .split(',')
+        .map(|item| parse(item.trim()))
+        .collect::<Option<_>>()?;
     let is_repeated = |item: &T| items.iter().filter(|other| *other == item).count() > 1;
     (!items.iter().any(is_repeated)).then_some(items)
 }
@@ -201,7 +267,11 @@ pub(crate) mod tests {
 
     pub(crate) fn row(id: &str, parameters: Option<u64>, owner: AccountId) -> ModelRow {
         ModelRow {
-            model: ModelInfo { id: id.to_owned(), parameters, ..ModelInfo::default() },
+            model: ModelInfo {
+                id: id.to_owned(),
+                parameters,
+                ..ModelInfo::default()
+            },
             name: agent_name_of(id).unwrap(),
             agent: AgentId(0),
             host: NodeId(1),
@@ -223,22 +293,45 @@ pub(crate) mod tests {
 
     #[test]
     fn default_order_is_largest_first() {
-        let rows = [row("a", None, OWN), row("c", Some(1), OWN), row("b", Some(1), OTHER), row("d", Some(8), OWN)];
+        let rows = [
+            row("a", None, OWN),
+            row("c", Some(1), OWN),
+            row("b", Some(1), OTHER),
+            row("d", Some(8), OWN),
+        ];
         assert_eq!(order("auto", None, &rows), ["d", "b", "c", "a"]);
-        let many: Vec<_> = (0..20).map(|number| row(&format!("m{number}"), None, OWN)).collect();
+        let many: Vec<_> = (0..20)
+            .map(|number| row(&format!("m{number}"), None, OWN))
+            .collect();
         assert_eq!(order("auto", None, &many).len(), MODELS_MAX);
     }
 
     #[test]
     fn scores_overrule_sizes_and_a_set_finds_its_specialist() {
-        let mut rows =
-            [row("l", Some(3), OWN), row("m", Some(2), OWN), row("m", Some(2), OTHER), row("s", Some(1), OWN)];
-        let scores = [score("all", "l", 50), score("all", "m", 90), score("sums", "s", 10)];
-        let scores: Arc<[_]> =
-            scores.map(|score| ScoreRow { baseline: score.marks.clone(), score, checked: TimeMs(0) }).into();
+        let mut rows = [
+            row("l", Some(3), OWN),
+            row("m", Some(2), OWN),
+            row("m", Some(2), OTHER),
+            row("s", Some(1), OWN),
+        ];
+        let scores = [
+            score("all", "l", 50),
+            score("all", "m", 90),
+            score("sums", "s", 10),
+        ];
+        let scores: Arc<[_]> = scores
+            .map(|score| ScoreRow {
+                baseline: score.marks.clone(),
+                score,
+                checked: TimeMs(0),
+            })
+            .into();
         let order = |model: &str, own_if_public, rows: &[ModelRow]| {
             let selection = Selection::parse(model, own_if_public, Arc::clone(&scores)).unwrap();
-            selection.fallback_list(rows, RequestNeeds::default()).join(" ").replace(&format!("@{OWN}"), "")
+            selection
+                .fallback_list(rows, RequestNeeds::default())
+                .join(" ")
+                .replace(&format!("@{OWN}"), "")
         };
         assert_eq!(order("auto", None, &rows), "m l s");
         assert_eq!(order("auto#sums", None, &rows), "s l m");
@@ -251,10 +344,20 @@ pub(crate) mod tests {
 
     #[test]
     fn named_models_keep_their_order() {
-        let rows =
-            [row("big", Some(8), OWN), row("big", Some(8), OTHER), row("x/y:1b", None, OWN), row("z", None, OWN)];
-        assert_eq!(order("auto:gone,x/y:1b, big", None, &rows), ["x/y:1b", "big"]);
-        assert_eq!(order(&format!("auto:z,big@{OTHER}"), Some(OWN), &rows), [format!("big@{OTHER}")]);
+        let rows = [
+            row("big", Some(8), OWN),
+            row("big", Some(8), OTHER),
+            row("x/y:1b", None, OWN),
+            row("z", None, OWN),
+        ];
+        assert_eq!(
+            order("auto:gone,x/y:1b, big", None, &rows),
+            ["x/y:1b", "big"]
+        );
+        assert_eq!(
+            order(&format!("auto:z,big@{OTHER}"), Some(OWN), &rows),
+            [format!("big@{OTHER}")]
+        );
     }
 
     #[test]
@@ -262,16 +365,27 @@ pub(crate) mod tests {
         let mut blind = row("blind", Some(8), OWN);
         blind.model.abilities.images = Some(false);
         let rows = [blind, row("unknown", Some(1), OWN)];
-        let image = RequestNeeds::of(Endpoint::Chat, br#"{"messages":[{"content":[{"type":"image_url"}]}]}"#, 0);
+        let image = RequestNeeds::of(
+            Endpoint::Chat,
+            br#"{"messages":[{"content":[{"type":"image_url"}]}]}"#,
+            0,
+        );
         for model in ["auto", "auto:blind,unknown"] {
-            assert_eq!(selection(model, None).fallback_list(&rows, image), ["unknown", "blind"]);
+            assert_eq!(
+                selection(model, None).fallback_list(&rows, image),
+                ["unknown", "blind"]
+            );
             assert_eq!(order(model, None, &rows), ["blind", "unknown"]);
         }
     }
 
     #[test]
     fn only_models_of_a_suitable_kind_are_tried() {
-        let known = [("chat", ModelKind::Chat), ("embed", ModelKind::Embedding), ("rank", ModelKind::Reranker)];
+        let known = [
+            ("chat", ModelKind::Chat),
+            ("embed", ModelKind::Embedding),
+            ("rank", ModelKind::Reranker),
+        ];
         let mut rows = vec![row("unknown", Some(8), OWN)];
         for (id, kind) in known {
             let mut row = row(id, Some(1), OWN);
@@ -282,10 +396,15 @@ pub(crate) mod tests {
             ("auto", Endpoint::Chat, "unknown chat"),
             ("auto", Endpoint::Rerank, "rank unknown"),
             ("auto", Endpoint::Tokenize, "unknown chat embed rank"),
-            ("auto:chat,unknown,embed", Endpoint::Embeddings, "unknown embed"),
+            (
+                "auto:chat,unknown,embed",
+                Endpoint::Embeddings,
+                "unknown embed",
+            ),
             ("auto:embed,rank", Endpoint::Infill, ""),
         ] {
-            let order = selection(model, None).fallback_list(&rows, RequestNeeds::of(endpoint, b"{}", 0));
+            let order =
+                selection(model, None).fallback_list(&rows, RequestNeeds::of(endpoint, b"{}", 0));
             assert_eq!(order.join(" "), wanted, "{model} {endpoint:?}");
         }
     }
@@ -303,7 +422,10 @@ pub(crate) mod tests {
             "auto#none",
             "auto:1,2,3,4,5,6,7,8,9",
         ] {
-            assert!(Selection::parse(model, Some(OWN), Arc::default()).is_err(), "{model}");
+            assert!(
+                Selection::parse(model, Some(OWN), Arc::default()).is_err(),
+                "{model}"
+            );
         }
     }
 

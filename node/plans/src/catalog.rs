@@ -14,29 +14,54 @@ const NAMES_MAX: usize = 1_000;
 pub(crate) async fn catalog(services: &Services) -> Catalog {
     // No node holds the names of a large mesh.
     if !services.mesh.is_small() {
-        return Catalog { actions: actions(services), agents: None, models: None, denied: Vec::new() };
+        return Catalog {
+            actions: actions(services),
+            agents: None,
+            models: None,
+            denied: Vec::new(),
+        };
     }
     let mut models = services.gateway.models().list().await;
     models.retain(|row| row.model.may_chat());
-    let models = models.into_iter().flat_map(|row| [row.model.id, row.name.to_string()]).collect();
+    let models = models
+        .into_iter()
+        .flat_map(|row| [row.model.id, row.name.to_string()])
+        .collect();
     services.mesh.refresh(|_| true).await;
     let registry = services.mesh.registry();
     let own = services.attached.callable_rows();
     let records = registry.sectors().flat_map(|sector| sector.iter());
     // The registry learns of this node's own agents only with the next heartbeat.
-    let others =
-        records.filter(|record| own.iter().all(|row| row.agent != record.agent)).filter_map(|record| record.name);
+    let others = records
+        .filter(|record| own.iter().all(|row| row.agent != record.agent))
+        .filter_map(|record| record.name);
     let agents = others.chain(own.iter().filter(|row| row.tools == 0).map(|row| row.name));
-    let bounded = |names: BTreeSet<String>| (names.len() <= NAMES_MAX).then(|| names.into_iter().collect());
+    let bounded =
+        |names: BTreeSet<String>| (names.len() <= NAMES_MAX).then(|| names.into_iter().collect());
     let agents = bounded(agents.map(|name| name.to_string()).collect());
-    Catalog { actions: actions(services), agents, models: bounded(models), denied: Vec::new() }
+    Catalog {
+        actions: actions(services),
+        agents,
+        models: bounded(models),
+        denied: Vec::new(),
+    }
 }
 
 /// Returns the built-in actions and the tools of this node's agents.
 pub(crate) fn actions(services: &Services) -> Vec<Action> {
     let agents = Vec::from_iter(
-        services.attached.callable_rows().iter().map(|row| (row.name, services.attached.tools(row.agent))),
+        services
+            .attached
+            .callable_rows()
+            .iter()
+            .map(|row| (row.name, services.attached.tools(row.agent))),
     );
-    let tools = agents.iter().flat_map(|(name, tools)| tools.iter().map(|tool| (name.as_str(), tool)));
-    Action::built_in().iter().cloned().chain(Action::of_tools(tools)).collect()
+    let tools = agents
+        .iter()
+        .flat_map(|(name, tools)| tools.iter().map(|tool| (name.as_str(), tool)));
+    Action::built_in()
+        .iter()
+        .cloned()
+        .chain(Action::of_tools(tools))
+        .collect()
 }

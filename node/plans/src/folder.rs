@@ -13,26 +13,32 @@ use crate::services::Services;
 
 /// The directory of the folders that the node creates for plans, in the data directory.
 pub(crate) const FOLDERS_DIR: &str = "plans/folders";
-/// Maximum number of entries of a directory that a plan reads, including those of its subdirectories.
+/// Maximum number of entries of a directory that a plan reads, including those of its
+/// subdirectories.
 const ENTRIES_MAX: usize = 100_000;
 /// Maximum nesting of such a directory.
 const DEPTH_MAX: usize = 64;
 /// A run records that a file was written, so the write must survive a crash.
-const RULES: Rules = Rules { allows_hidden: false, is_durable: true };
+const RULES: Rules = Rules {
+    allows_hidden: false,
+    is_durable: true,
+};
 
 /// Receives a file and its path.
 type Visitor<'a> = dyn FnMut(&str, File) -> Result<(), Failure> + 'a;
 
 /// An open folder. All methods block.
 ///
-/// Absolute paths, `..`, hidden names, symbolic links, special files and the node's data directory are refused.
+/// Absolute paths, `..`, hidden names, symbolic links, special files and the node's data directory
+/// are refused.
 pub(crate) struct Folder {
     root: ConfinedDir,
     path: PathBuf,
 }
 
 impl Folder {
-    /// Opens the folder at `path`, which must be the result of [`Self::resolve`] or a name in [`FOLDERS_DIR`].
+    /// Opens the folder at `path`, which must be the result of [`Self::resolve`] or a name in
+    /// [`FOLDERS_DIR`].
     pub(crate) fn open(services: &Services, path: &Path) -> Result<Self, Failure> {
         Self::open_outside(&services.data_dir, path)
     }
@@ -40,24 +46,39 @@ impl Folder {
     /// Returns the absolute path of a folder without symbolic links.
     pub(crate) fn resolve(path: &Path) -> Result<PathBuf, Failure> {
         if !path.is_absolute() {
-            return Err(Failure::invalid(format!("the plan's folder {path:?} is not an absolute path")));
+            return Err(Failure::invalid(format!(
+                "the plan's folder {path:?} is not an absolute path"
+            )));
         }
-        path.canonicalize().map_err(|error| inaccessible("open", path, &error))
+        path.canonicalize()
+            .map_err(|error| inaccessible("open", path, &error))
     }
 
     fn open_outside(data_dir: &Path, path: &Path) -> Result<Self, Failure> {
-        let data_dir = data_dir.canonicalize().map_err(|error| inaccessible("open", path, &error))?;
-        let absolute =
-            if path.is_absolute() { path.to_owned() } else { Self::resolve(&data_dir.join(FOLDERS_DIR))?.join(path) };
+        let data_dir = data_dir
+            .canonicalize()
+            .map_err(|error| inaccessible("open", path, &error))?;
+        let absolute = if path.is_absolute() {
+            path.to_owned()
+        } else {
+            Self::resolve(&data_dir.join(FOLDERS_DIR))?.join(path)
+        };
         let path = absolute.as_path();
         if path.starts_with(&data_dir) && path.parent() != Some(&data_dir.join(FOLDERS_DIR)) {
-            let detail = format!("{path:?} is in the node's data directory; move the plan to another folder");
+            let detail = format!(
+                "{path:?} is in the node's data directory; move the plan to another folder"
+            );
             return Err(Failure::invalid(detail));
         }
         match ConfinedDir::open_canonical(path, RULES).and_then(|root| root.excluding(&data_dir)) {
-            Ok(root) => Ok(Self { root, path: path.to_owned() }),
+            Ok(root) => Ok(Self {
+                root,
+                path: path.to_owned(),
+            }),
             Err(ConfinedError::Io(error)) => Err(inaccessible("open", path, &error)),
-            Err(refusal) => Err(Failure::invalid(format!("cannot use {path:?}: {refusal}; submit the plan again"))),
+            Err(refusal) => Err(Failure::invalid(format!(
+                "cannot use {path:?}: {refusal}; submit the plan again"
+            ))),
         }
     }
 
@@ -67,10 +88,12 @@ impl Folder {
         if let Some(directory) = directory {
             check(directory)?;
         }
-        self.root.check_writable(directory.unwrap_or("").as_ref()).map_err(|error| match error {
-            ConfinedError::Io(error) => inaccessible("write to", &self.path, &error),
-            refusal => failure("write", path, refusal),
-        })
+        self.root
+            .check_writable(directory.unwrap_or("").as_ref())
+            .map_err(|error| match error {
+                ConfinedError::Io(error) => inaccessible("write to", &self.path, &error),
+                refusal => failure("write", path, refusal),
+            })
     }
 
     /// Opens a file, or returns `None` if it does not exist.
@@ -85,31 +108,49 @@ impl Folder {
         if_exists(path, self.root.entry(path.as_ref()))
     }
 
-    /// Writes a file atomically and durably, and creates its directories. A replaced file keeps its permissions.
+    /// Writes a file atomically and durably, and creates its directories. A replaced file keeps its
+    /// permissions.
     pub(crate) fn replace(&self, path: &str, content: &mut dyn Read) -> Result<(), Failure> {
         check(path)?;
-        let written = self.root.replace(path.as_ref(), |file| io::copy(content, file).map(drop));
+        let written = self
+            .root
+            .replace(path.as_ref(), |file| io::copy(content, file).map(drop));
         written.map_err(|error| failure("write", path, error))
     }
 }
 
-/// Calls `visit` for each file below the open directory `path`, with its path in that directory. Hidden names are left
-/// out.
-pub(crate) fn walk(directory: &ConfinedDir, path: &str, visit: &mut Visitor) -> Result<(), Failure> {
-    let mut visit = |file_path: &str, file| visit(file_path.get(path.len() + 1..).unwrap_or_default(), file);
+/// Calls `visit` for each file below the open directory `path`, with its path in that directory.
+/// Hidden names are left out.
+pub(crate) fn walk(
+    directory: &ConfinedDir,
+    path: &str,
+    visit: &mut Visitor,
+) -> Result<(), Failure> {
+    let mut visit =
+        |file_path: &str, file| visit(file_path.get(path.len() + 1..).unwrap_or_default(), file);
     walk_below(directory, path, &mut 0, &mut visit)
 }
 
-fn walk_below(directory: &ConfinedDir, path: &str, entries: &mut usize, visit: &mut Visitor) -> Result<(), Failure> {
+fn walk_below(
+    directory: &ConfinedDir,
+    path: &str,
+    entries: &mut usize,
+    visit: &mut Visitor,
+) -> Result<(), Failure> {
     let unlisted = |error| failure("list", path, error);
     for name in directory.names().map_err(unlisted)? {
         let Ok(name) = name.map_err(unlisted)?.into_string() else {
-            return Err(Failure::invalid(format!("a name in {path:?} is not UTF-8; rename it")));
+            return Err(Failure::invalid(format!(
+                "a name in {path:?} is not UTF-8; rename it"
+            )));
         };
         let path = format!("{path}/{name}");
         *entries += 1;
         if *entries > ENTRIES_MAX || path.matches('/').count() > DEPTH_MAX {
-            let detail = format!("{path:?} exceeds a directory's limit of {ENTRIES_MAX} entries or {DEPTH_MAX} levels");
+            let detail = format!(
+                "{path:?} exceeds a directory's limit of {ENTRIES_MAX} entries or {DEPTH_MAX} \
+                 levels"
+            );
             return Err(Failure::invalid(detail));
         }
         match if_exists(&path, directory.entry(name.as_ref()))? {
@@ -125,7 +166,8 @@ fn walk_below(directory: &ConfinedDir, path: &str, entries: &mut usize, visit: &
 pub(crate) fn check(path: &str) -> Result<(), Failure> {
     check_path(path).map_err(|error| Failure::invalid(error.to_string()))?;
     if path.contains(char::is_control) || Path::new(path).iter().any(is_hidden) {
-        let detail = format!("invalid path {path:?}: a plan cannot use hidden names or control characters");
+        let detail =
+            format!("invalid path {path:?}: a plan cannot use hidden names or control characters");
         return Err(Failure::invalid(detail));
     }
     Ok(())
@@ -142,8 +184,12 @@ fn if_exists<T>(path: &str, opened: Result<T, ConfinedError>) -> Result<Option<T
 fn failure(verb: &str, path: &str, error: ConfinedError) -> Failure {
     let cause = match error {
         ConfinedError::Io(error) => Failure::internal(error.to_string()),
-        ConfinedError::Excluded(name) => Failure::invalid(format!("{name:?} is the node's data directory")),
-        ConfinedError::Symlink(_) => Failure::invalid(format!("{error}; copy its target into the plan's folder")),
+        ConfinedError::Excluded(name) => {
+            Failure::invalid(format!("{name:?} is the node's data directory"))
+        }
+        ConfinedError::Symlink(_) => {
+            Failure::invalid(format!("{error}; copy its target into the plan's folder"))
+        }
         _ => Failure::invalid(error.to_string()),
     };
     cause.context(format_args!("cannot {verb} {path:?}"))
@@ -151,9 +197,10 @@ fn failure(verb: &str, path: &str, error: ConfinedError) -> Failure {
 
 fn inaccessible(verb: &str, folder: &Path, error: &io::Error) -> Failure {
     Failure::invalid(format!(
-        "the node cannot {verb} the plan's folder {folder:?}: {error}. The folder must be on the node's machine, and \
-         open to the node's user. The packaged systemd units hide most folders: run `systemctl [--user] edit mesh30k`, \
-         add `ProtectHome=tmpfs` and `BindPaths={folder:?}` under `[Service]`, and restart the node"
+        "the node cannot {verb} the plan's folder {folder:?}: {error}. The folder must be on the \
+         node's machine, and open to the node's user. The packaged systemd units hide most \
+         folders: run `systemctl [--user] edit mesh30k`, add `ProtectHome=tmpfs` and \
+         `BindPaths={folder:?}` under `[Service]`, and restart the node"
     ))
 }
 
@@ -170,7 +217,10 @@ mod tests {
         let path = outside.path().canonicalize().unwrap().join("folder");
         fs::create_dir_all(path.join("data/keys")).unwrap();
         fs::write(path.join("../secret"), "secret").unwrap();
-        (outside, Folder::open_outside(&path.join("data"), &path).unwrap())
+        (
+            outside,
+            Folder::open_outside(&path.join("data"), &path).unwrap(),
+        )
     }
 
     #[test]
@@ -180,15 +230,30 @@ mod tests {
         symlink("..", folder.path.join("up")).unwrap();
         let _socket = std::os::unix::net::UnixListener::bind(folder.path.join("socket")).unwrap();
         let absolute = outside.path().join("secret").display().to_string();
-        let paths =
-            ["../secret", "link", "up/secret", "up/new/x", "socket", "data/keys/x", ".git/config", "a/../b", ""];
+        let paths = [
+            "../secret",
+            "link",
+            "up/secret",
+            "up/new/x",
+            "socket",
+            "data/keys/x",
+            ".git/config",
+            "a/../b",
+            "",
+        ];
         for path in paths.into_iter().chain([absolute.as_str()]) {
-            assert!(folder.read(path).is_err() && folder.replace(path, &mut &b"x"[..]).is_err(), "{path}");
+            assert!(
+                folder.read(path).is_err() && folder.replace(path, &mut &b"x"[..]).is_err(),
+                "{path}"
+            );
         }
         assert_eq!(fs::read_to_string(absolute).unwrap(), "secret");
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 2);
         for path in ["data", "data/keys", "up", "up/folder"] {
-            assert!(Folder::open_outside(&folder.path.join("data"), &folder.path.join(path)).is_err(), "{path}");
+            assert!(
+                Folder::open_outside(&folder.path.join("data"), &folder.path.join(path)).is_err(),
+                "{path}"
+            );
         }
     }
 
@@ -200,10 +265,16 @@ mod tests {
         fs::set_permissions(folder.path.join("a/b/c"), fs::Permissions::from_mode(0o600)).unwrap();
         folder.replace("a/b/c", &mut &b"new"[..]).unwrap();
         fs::write(folder.path.join("a/.env"), "secret").unwrap();
-        let Some(Entry::Directory(directory)) = folder.entry("a").unwrap() else { panic!() };
+        let Some(Entry::Directory(directory)) = folder.entry("a").unwrap() else {
+            panic!()
+        };
         let mut found = Vec::new();
         let mut visit = |path: &str, file: File| {
-            found.push((path.to_owned(), file.metadata().unwrap().mode() & 0o777, io::read_to_string(file).unwrap()));
+            found.push((
+                path.to_owned(),
+                file.metadata().unwrap().mode() & 0o777,
+                io::read_to_string(file).unwrap(),
+            ));
             Ok(())
         };
         walk(&directory, "a", &mut visit).unwrap();
@@ -216,7 +287,13 @@ mod tests {
         let path = data.path().join(FOLDERS_DIR).join("a");
         fs::create_dir_all(&path).unwrap();
         fs::write(path.join("file"), "").unwrap();
-        assert!(Folder::open_outside(data.path(), Path::new("a")).unwrap().read("file").unwrap().is_some());
+        assert!(
+            Folder::open_outside(data.path(), Path::new("a"))
+                .unwrap()
+                .read("file")
+                .unwrap()
+                .is_some()
+        );
         assert!(Folder::open_outside(data.path(), Path::new("../..")).is_err());
     }
 }

@@ -9,8 +9,10 @@
 //! ```
 //!
 //! # Invariants
-//! - A run starts only if the owner's approval or policy covers the hash of exactly this plan and its inputs.
-//! - A run writes its intent to the journal before each effect, and never repeats an effect without asking.
+//! - A run starts only if the owner's approval or policy covers the hash of exactly this plan and
+//!   its inputs.
+//! - A run writes its intent to the journal before each effect, and never repeats an effect without
+//!   asking.
 //! - A run never spends more than its budget.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 

@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::services::Services;
 
-/// Everything that decides what a run does. A run stores it, so later changes do not affect the run.
+/// Everything that decides what a run does. A run stores it, so later changes do not affect the
+/// run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Definition {
     /// The plan's hash.
@@ -25,10 +26,11 @@ pub(crate) struct Definition {
     pub(crate) source: String,
     /// The actions that the plan uses, as they were when it was checked.
     pub(crate) actions: Vec<Action>,
-    /// The absolute path of the plan's folder, or only its name if the node has created it. The hash covers this field,
-    /// and must not change when the data directory moves.
+    /// The absolute path of the plan's folder, or only its name if the node has created it. The
+    /// hash covers this field, and must not change when the data directory moves.
     pub(crate) folder: PathBuf,
-    /// What each `file.read` finds, by path: a file, a directory, or null if the path does not exist.
+    /// What each `file.read` finds, by path: a file, a directory, or null if the path does not
+    /// exist.
     pub(crate) inputs: BTreeMap<String, Value>,
     pub(crate) schedule: Option<String>,
     /// The values of the plan's parameters. Only a run has them, and the hash does not cover them.
@@ -48,10 +50,21 @@ pub(crate) struct Prepared {
 impl Definition {
     /// Compiles the plan with the actions that it was checked with.
     pub(crate) fn compile(&self) -> Result<Program, Failure> {
-        compile(&self.source, &Catalog { actions: self.actions.clone(), ..Catalog::offline() }).map_err(|errors| {
-            let first = errors.first().map(|it| format!("line {}: {}", it.line, it.message)).unwrap_or_default();
+        compile(
+            &self.source,
+            &Catalog {
+                actions: self.actions.clone(),
+                ..Catalog::offline()
+            },
+        )
+        .map_err(|errors| {
+            let first = errors
+                .first()
+                .map(|it| format!("line {}: {}", it.line, it.message))
+                .unwrap_or_default();
             Failure::invalid(format!(
-                "this version of mesh30k cannot run the stored plan ({first}); submit the plan again"
+                "this version of mesh30k cannot run the stored plan ({first}); submit the plan \
+                 again"
             ))
         })
     }
@@ -63,9 +76,17 @@ impl Prepared {
         let program = definition.compile()?;
         let leases = definition.inputs.values().flat_map(|input| match input {
             Value::File(blob) => services.lease(*blob).into_iter().collect(),
-            Value::Directory(blob) => services.blobs.tree(services.mesh.me(), blob).map(|it| it.1).unwrap_or_default(),
+            Value::Directory(blob) => services
+                .blobs
+                .tree(services.mesh.me(), blob)
+                .map(|it| it.1)
+                .unwrap_or_default(),
             _ => Vec::new(),
         });
-        Ok(Self { leases: leases.collect(), definition: Arc::new(definition), program: Arc::new(program) })
+        Ok(Self {
+            leases: leases.collect(),
+            definition: Arc::new(definition),
+            program: Arc::new(program),
+        })
     }
 }

@@ -44,19 +44,36 @@ pub struct Services {
 impl Services {
     /// Leases one of this node's own blobs. Blocks.
     pub(crate) fn lease(&self, blob: BlobRef) -> Result<Lease, Failure> {
-        let missing = || format!("file {} is no longer in the blob store; run the plan again", blob.hash.short());
-        self.blobs.get(self.mesh.me(), &blob).ok_or_else(|| Failure::not_found(missing()))
+        let missing = || {
+            format!(
+                "file {} is no longer in the blob store; run the plan again",
+                blob.hash.short()
+            )
+        };
+        self.blobs
+            .get(self.mesh.me(), &blob)
+            .ok_or_else(|| Failure::not_found(missing()))
     }
 
-    /// Creates a file that can become a blob, if the disk has room for `size` bytes. Blocks. The blob store checks that
-    /// only after the file is written, and a full disk would have stopped the ledger by then.
+    /// Creates a file that can become a blob, if the disk has room for `size` bytes. Blocks. The
+    /// blob store checks that only after the file is written, and a full disk would have stopped
+    /// the ledger by then.
     pub(crate) fn temp_file(&self, size: u64) -> io::Result<(TempFile, File)> {
         let temp = self.blobs.temp_file();
-        let file = File::options().read(true).write(true).create_new(true).open(temp.path())?;
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .open(temp.path())?;
         let disk = rustix::fs::fstatvfs(&file)?;
-        let room = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(self.ledger.disk().limits().resume_bytes);
+        let room = disk
+            .f_bavail
+            .saturating_mul(disk.f_frsize)
+            .saturating_sub(self.ledger.disk().limits().resume_bytes);
         if size > room {
-            return Err(io::Error::other(format!("it has {size} bytes, but the node's disk has room for {room}")));
+            return Err(io::Error::other(format!(
+                "it has {size} bytes, but the node's disk has room for {room}"
+            )));
         }
         Ok((temp, file))
     }
@@ -66,6 +83,8 @@ impl Contents for Services {
     fn read(&self, blob: BlobRef) -> Result<Vec<u8>, ValueError> {
         let lease = self.lease(blob).map_err(ValueError::Unreadable)?;
         let unreadable = |error| Failure::internal(format!("cannot read a stored file: {error}"));
-        std::fs::read(lease.path()).map_err(unreadable).map_err(ValueError::Unreadable)
+        std::fs::read(lease.path())
+            .map_err(unreadable)
+            .map_err(ValueError::Unreadable)
     }
 }

@@ -27,21 +27,27 @@ pub fn kill_on_parent_death(command: &mut Command) -> io::Result<()> {
 
         use rustix::process::{Signal, set_parent_process_death_signal};
 
-        // SAFETY: the closure runs between fork and exec. It makes one async-signal-safe call and allocates nothing.
+        // SAFETY: the closure runs between fork and exec. It makes one async-signal-safe call and
+        // allocates nothing.
         unsafe {
-            command.pre_exec(|| set_parent_process_death_signal(Some(Signal::KILL)).map_err(Into::into));
+            command.pre_exec(|| {
+                set_parent_process_death_signal(Some(Signal::KILL)).map_err(Into::into)
+            });
         }
         Ok(())
     })
 }
 
-/// Makes this process adopt the orphans among its descendants, and receive SIGTERM when its own parent dies.
+/// Makes this process adopt the orphans among its descendants, and receive SIGTERM when its own
+/// parent dies.
 ///
 /// # Errors
 /// Fails on other systems, or if the kernel refuses.
 pub fn become_subreaper() -> io::Result<()> {
     on_linux!("supervising the descendants of a program", {
-        use rustix::process::{Signal, getpid, set_child_subreaper, set_parent_process_death_signal};
+        use rustix::process::{
+            Signal, getpid, set_child_subreaper, set_parent_process_death_signal,
+        };
 
         set_child_subreaper(Some(getpid()))?;
         Ok(set_parent_process_death_signal(Some(Signal::TERM))?)
@@ -54,16 +60,21 @@ pub fn become_subreaper() -> io::Result<()> {
 /// Fails on other systems, or if the kernel refuses.
 pub fn protect_memory() -> io::Result<()> {
     on_linux!("protecting a process's memory", {
-        Ok(rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?)
+        Ok(rustix::process::set_dumpable_behavior(
+            rustix::process::DumpableBehavior::NotDumpable,
+        )?)
     })
 }
 
 /// Sets the niceness of the calling thread, from -20 to 19; see `man 7 sched`.
 ///
 /// # Errors
-/// Fails on other systems, where niceness applies to the whole process. Lowering the niceness needs privileges.
+/// Fails on other systems, where niceness applies to the whole process. Lowering the niceness needs
+/// privileges.
 pub fn set_thread_niceness(niceness: i32) -> io::Result<()> {
-    on_linux!("setting a thread's niceness", { Ok(rustix::process::setpriority_process(None, niceness)?) })
+    on_linux!("setting a thread's niceness", {
+        Ok(rustix::process::setpriority_process(None, niceness)?)
+    })
 }
 
 /// Sets by how much the kernel may delay the calling thread's timers.
@@ -71,7 +82,9 @@ pub fn set_thread_niceness(niceness: i32) -> io::Result<()> {
 /// # Errors
 /// Fails on other systems, or if the kernel refuses.
 pub fn set_timer_slack(slack_ns: NonZeroU64) -> io::Result<()> {
-    on_linux!("setting the timer slack", { Ok(rustix::thread::set_current_timer_slack(Some(slack_ns))?) })
+    on_linux!("setting the timer slack", {
+        Ok(rustix::thread::set_current_timer_slack(Some(slack_ns))?)
+    })
 }
 
 /// Pins each child to a CPU of its own, until the CPUs that this thread may use run out.

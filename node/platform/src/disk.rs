@@ -8,11 +8,12 @@ use std::path::Path;
 
 use crate::control::on_linux;
 
-/// The most files that are synced one by one. Syncing the file system is faster for more, but also waits for the writes
-/// of other programs.
+/// The most files that are synced one by one. Syncing the file system is faster for more, but also
+/// waits for the writes of other programs.
 pub const SEPARATE_SYNCS_MAX: usize = 256;
 
-/// Waits until `files` and their directories, up to and including `root`, are on disk. The paths start with `root`.
+/// Waits until `files` and their directories, up to and including `root`, are on disk. The paths
+/// start with `root`.
 ///
 /// Skips a file that no longer exists, or whose file system cannot sync it.
 pub fn sync_files(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
@@ -29,13 +30,20 @@ pub fn sync_files(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
 }
 
 fn sync_path(path: &Path) -> io::Result<()> {
-    File::open(path).and_then(|file| file.sync_all()).or_else(|error| match error.kind() {
-        ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
-        _ => Err(error),
-    })
+    File::open(path)
+        .and_then(|file| file.sync_all())
+        .or_else(|error| match error.kind() {
+            ErrorKind::NotFound
+            | ErrorKind::NotADirectory
+            | ErrorKind::InvalidInput
+            | ErrorKind::Unsupported => Ok(()),
+            _ => Err(error),
+        })
 }
 
 /// See `man 2 syncfs`.
 fn sync_file_system(path: &Path) -> io::Result<()> {
-    on_linux!("syncing a whole file system", { Ok(rustix::fs::syncfs(File::open(path)?)?) })
+    on_linux!("syncing a whole file system", {
+        Ok(rustix::fs::syncfs(File::open(path)?)?)
+    })
 }

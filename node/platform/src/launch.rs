@@ -1,8 +1,8 @@
 //! Timed launch: starts a prepared program at an instant.
 //!
-//! Forking and building a sandbox take many milliseconds. A [`Launcher`] does both beforehand, so that only `exec` is
-//! left. The process that waits is `/bin/sh`, which exists inside every sandbox and is cheap to replace. Its supervisor
-//! keeps the time, and talks to it over a socket:
+//! Forking and building a sandbox take many milliseconds. A [`Launcher`] does both beforehand, so
+//! that only `exec` is left. The process that waits is `/bin/sh`, which exists inside every sandbox
+//! and is cheap to replace. Its supervisor keeps the time, and talks to it over a socket:
 //!
 //! ```text
 //! shell:       "r" (ready) ........... exec, which closes the socket, or "f" (failed)
@@ -26,8 +26,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// The words to put before a program and its arguments.
 ///
-/// While a redirection closes a descriptor, a shell keeps a close-on-exec copy. After a failed `exec`, dash restores it
-/// for the trap. Bash does so only with `execfail`.
+/// While a redirection closes a descriptor, a shell keeps a close-on-exec copy. After a failed
+/// `exec`, dash restores it for the trap. Bash does so only with `execfail`.
 pub const COMMAND_PREFIX: [&str; 4] = [
     "/bin/sh",
     "-c",
@@ -39,11 +39,13 @@ trap 'printf f >&3' EXIT
 ];
 /// A program that cannot start within this time after its instant does not start, in microseconds.
 pub const LATE_MAX_US: i64 = 1_000_000;
-/// How long a supervisor stays idle after a start, because other programs on the machine may still be starting.
+/// How long a supervisor stays idle after a start, because other programs on the machine may still
+/// be starting.
 pub const QUIET_TIME: Duration = Duration::from_millis(20);
 
 const SHELL_SOCKET: RawFd = 3;
-/// The longest single sleep. The kernel's slack grows with a timeout, and a timeout stops while the machine sleeps.
+/// The longest single sleep. The kernel's slack grows with a timeout, and a timeout stops while the
+/// machine sleeps.
 const SLEEP_MAX_US: i64 = 50_000;
 #[cfg(target_os = "linux")]
 const BOOT_CLOCK: ClockId = ClockId::Boottime;
@@ -51,7 +53,8 @@ const BOOT_CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 
-/// Microseconds since the machine booted, including sleep. All processes share this clock, and nobody can set it.
+/// Microseconds since the machine booted, including sleep. All processes share this clock, and
+/// nobody can set it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BootTimeUs(pub i64);
 
@@ -68,7 +71,8 @@ impl BootTimeUs {
         Self(self.0.saturating_add(us))
     }
 
-    /// Returns the microseconds from `earlier` to this time. The result is negative if `earlier` is later.
+    /// Returns the microseconds from `earlier` to this time. The result is negative if `earlier` is
+    /// later.
     pub const fn since_us(self, earlier: Self) -> i64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -89,7 +93,10 @@ pub struct Window {
 impl Window {
     /// Returns the window from `at` until [`LATE_MAX_US`] later.
     pub const fn opening_at(at: BootTimeUs) -> Self {
-        Self { at, not_after: at.plus_us(LATE_MAX_US) }
+        Self {
+            at,
+            not_after: at.plus_us(LATE_MAX_US),
+        }
     }
 
     /// Blocks until the window opens, and returns the time of waking.
@@ -101,15 +108,22 @@ impl Window {
             return Err(LaunchError::Cancelled);
         }
         let now = BootTimeUs::now();
-        if now > self.not_after { Err(self.missed()) } else { Ok(now) }
+        if now > self.not_after {
+            Err(self.missed())
+        } else {
+            Ok(now)
+        }
     }
 
     fn missed(self) -> LaunchError {
-        LaunchError::Late { late_us: BootTimeUs::now().since_us(self.at) }
+        LaunchError::Late {
+            late_us: BootTimeUs::now().since_us(self.at),
+        }
     }
 }
 
-/// How far a timed launch has come. The side that runs the program and the side that chooses the instant share it.
+/// How far a timed launch has come. The side that runs the program and the side that chooses the
+/// instant share it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     pub is_ready: bool,
@@ -140,7 +154,8 @@ impl fmt::Display for LaunchError {
             Self::Cancelled => f.write_str("the start was cancelled"),
             Self::Late { late_us } => write!(
                 f,
-                "the start would have been {} ms late, but the limit is {} ms; the machine was suspended or overloaded",
+                "the start would have been {} ms late, but the limit is {} ms; the machine was \
+                 suspended or overloaded",
                 late_us / 1_000,
                 LATE_MAX_US / 1_000
             ),
@@ -167,17 +182,22 @@ impl From<io::Error> for LaunchError {
 pub struct Launcher(UnixStream);
 
 impl Launcher {
-    /// Connects to a command that runs [`COMMAND_PREFIX`], directly or through wrappers that pass on descriptor 3.
+    /// Connects to a command that runs [`COMMAND_PREFIX`], directly or through wrappers that pass
+    /// on descriptor 3.
     ///
-    /// Call it last before spawning, and drop `command` afterwards, because it holds the other end of the socket.
+    /// Call it last before spawning, and drop `command` afterwards, because it holds the other end
+    /// of the socket.
     ///
     /// # Errors
     /// Fails if the process has no descriptors left.
-    #[expect(unsafe_code, reason = "the standard library passes only three descriptors to a child")]
+    #[expect(
+        unsafe_code,
+        reason = "the standard library passes only three descriptors to a child"
+    )]
     pub fn attach(command: &mut Command) -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
-        // SAFETY: The closure makes one async-signal-safe call, and never closes the target. The target is open,
-        // because `ours` has taken the lowest free number.
+        // SAFETY: The closure makes one async-signal-safe call, and never closes the target. The
+        // target is open, because `ours` has taken the lowest free number.
         unsafe {
             command.pre_exec(move || {
                 let mut target = ManuallyDrop::new(OwnedFd::from_raw_fd(SHELL_SOCKET));
@@ -197,14 +217,20 @@ impl Launcher {
     /// # Errors
     /// Fails if the process ends first.
     pub fn wait_ready(&self) -> Result<(), LaunchError> {
-        if self.has_closed()? { Err(LaunchError::Exited) } else { Ok(()) }
+        if self.has_closed()? {
+            Err(LaunchError::Exited)
+        } else {
+            Ok(())
+        }
     }
 
-    /// Blocks until the window opens, starts the program, and returns when its `exec` was seen to succeed.
+    /// Blocks until the window opens, starts the program, and returns when its `exec` was seen to
+    /// succeed.
     ///
     /// # Errors
-    /// Fails like [`Window::wait`], or if the process has ended or cannot execute the program. After
-    /// [`LaunchError::Late`], send SIGKILL at once: a stopped process would start the program when it continues.
+    /// Fails like [`Window::wait`], or if the process has ended or cannot execute the program.
+    /// After [`LaunchError::Late`], send SIGKILL at once: a stopped process would start the program
+    /// when it continues.
     pub fn start(self, window: Window, cancel: BorrowedFd<'_>) -> Result<BootTimeUs, LaunchError> {
         window.wait(cancel)?;
         (&self.0).write_all(b"\n")?;
@@ -212,7 +238,11 @@ impl Launcher {
             return Err(window.missed());
         }
         let started = BootTimeUs::now();
-        if self.has_closed()? { Ok(started) } else { Err(LaunchError::Exec) }
+        if self.has_closed()? {
+            Ok(started)
+        } else {
+            Err(LaunchError::Exec)
+        }
     }
 
     /// Consumes the shell's next message. Returns `true` if the socket closed instead.
@@ -224,12 +254,19 @@ impl Launcher {
     }
 }
 
-/// Blocks until `source` is readable or `deadline` has passed. The last check comes after the deadline.
+/// Blocks until `source` is readable or `deadline` has passed. The last check comes after the
+/// deadline.
 fn is_readable_by(source: BorrowedFd<'_>, deadline: BootTimeUs) -> io::Result<bool> {
     loop {
         let sleep_us = deadline.since_us(BootTimeUs::now()).clamp(0, SLEEP_MAX_US);
-        let timeout = Timespec { tv_sec: 0, tv_nsec: sleep_us * 1_000 };
-        match poll(&mut [PollFd::from_borrowed_fd(source, PollFlags::IN)], Some(&timeout)) {
+        let timeout = Timespec {
+            tv_sec: 0,
+            tv_nsec: sleep_us * 1_000,
+        };
+        match poll(
+            &mut [PollFd::from_borrowed_fd(source, PollFlags::IN)],
+            Some(&timeout),
+        ) {
             Ok(0) if sleep_us == 0 => return Ok(false),
             Ok(0) | Err(Errno::INTR) => {}
             Ok(_) => return Ok(true),
@@ -261,7 +298,10 @@ mod tests {
     }
 
     fn soon() -> Window {
-        Window { at: BootTimeUs::now().plus_us(30_000), not_after: BootTimeUs(i64::MAX) }
+        Window {
+            at: BootTimeUs::now().plus_us(30_000),
+            not_after: BootTimeUs(i64::MAX),
+        }
     }
 
     #[test]
@@ -291,7 +331,10 @@ mod tests {
     fn late_program_does_not_start() {
         let (launcher, mut child) = ready("true");
         let closed = Window::opening_at(BootTimeUs::now().plus_us(-2 * LATE_MAX_US));
-        assert!(matches!(start(launcher, closed), Err(LaunchError::Late { .. })));
+        assert!(matches!(
+            start(launcher, closed),
+            Err(LaunchError::Late { .. })
+        ));
         assert_eq!(child.wait().unwrap().code(), Some(125));
     }
 
@@ -300,7 +343,10 @@ mod tests {
         let (launcher, mut child) = ready("true");
         let (cancel, mut canceller) = io::pipe().unwrap();
         canceller.write_all(b"x").unwrap();
-        assert!(matches!(launcher.start(soon(), cancel.as_fd()), Err(LaunchError::Cancelled)));
+        assert!(matches!(
+            launcher.start(soon(), cancel.as_fd()),
+            Err(LaunchError::Cancelled)
+        ));
         assert_eq!(child.wait().unwrap().code(), Some(125));
     }
 }

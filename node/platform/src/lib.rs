@@ -1,8 +1,9 @@
 //! Platform layer: the code that differs between Unix systems.
 //!
-//! Every function exists on every system, so callers need no `cfg`. Where a system lacks a feature, the function fails
-//! with [`io::ErrorKind::Unsupported`] and names the feature. It never pretends to have succeeded or to have found
-//! nothing. The caller decides whether to stop, to warn or to use a safe value.
+//! Every function exists on every system, so callers need no `cfg`. Where a system lacks a feature,
+//! the function fails with [`io::ErrorKind::Unsupported`] and names the feature. It never pretends
+//! to have succeeded or to have found nothing. The caller decides whether to stop, to warn or to
+//! use a safe value.
 //!
 //! | module | provides |
 //! |---|---|
@@ -38,5 +39,11 @@ pub const IS_MACOS: bool = cfg!(target_os = "macos");
 const IS_LINUX: bool = cfg!(target_os = "linux");
 
 fn unsupported(feature: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::Unsupported, format!("{feature} needs Linux, but this is {}", std::env::consts::OS))
+    io::Error::new(
+        io::ErrorKind::Unsupported,
+        format!(
+            "{feature} needs Linux, but this is {}",
+            std::env::consts::OS
+        ),
+    )
 }

@@ -32,7 +32,9 @@ pub fn default_gateway() -> io::Result<Option<Ipv4Addr>> {
 fn gateway_in(routes: &str) -> Option<Ipv4Addr> {
     let gateway = routes.lines().find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
-        fields.next().filter(|destination| *destination == "00000000")?;
+        fields
+            .next()
+            .filter(|destination| *destination == "00000000")?;
         u32::from_str_radix(fields.next()?, 16).ok()
     })?;
     Some(Ipv4Addr::from(gateway.to_ne_bytes()))
@@ -61,31 +63,63 @@ impl CpuTimes {
 
     /// Returns the time for which the cores have worked, in µs.
     pub const fn busy_us(&self) -> u64 {
-        self.total.saturating_sub(self.idle).saturating_mul(TICK_MS * 1_000)
+        self.total
+            .saturating_sub(self.idle)
+            .saturating_mul(TICK_MS * 1_000)
     }
 
     /// Parses `/proc/stat`; see `man 5 proc_stat`.
     fn parse(stat: &str) -> Option<Self> {
         let line = stat.lines().next()?.strip_prefix("cpu ")?;
         // The fields after the eighth are for guests, and are already part of the first two.
-        let ticks: Vec<u64> = line.split_whitespace().take(8).map_while(|field| field.parse().ok()).collect();
-        let &[user, nice, system, ..] = ticks.as_slice() else { return None };
-        let cores = stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count().try_into().ok()?;
-        let idle = ticks.iter().skip(3).take(2).copied().fold(0, u64::saturating_add);
-        Some(Self { cores, user, nice, system, idle, total: ticks.into_iter().fold(0, u64::saturating_add) })
+        let ticks: Vec<u64> = line
+            .split_whitespace()
+            .take(8)
+            .map_while(|field| field.parse().ok())
+            .collect();
+        let &[user, nice, system, ..] = ticks.as_slice() else {
+            return None;
+        };
+        let cores = stat
+            .lines()
+            .skip(1)
+            .filter(|line| line.starts_with("cpu"))
+            .count()
+            .try_into()
+            .ok()?;
+        let idle = ticks
+            .iter()
+            .skip(3)
+            .take(2)
+            .copied()
+            .fold(0, u64::saturating_add);
+        Some(Self {
+            cores,
+            user,
+            nice,
+            system,
+            idle,
+            total: ticks.into_iter().fold(0, u64::saturating_add),
+        })
     }
 
-    /// Returns the average load of processes with normal priority since `before`, in thousandths of a core.
+    /// Returns the average load of processes with normal priority since `before`, in thousandths of
+    /// a core.
     ///
-    /// Nodes and their jobs are niced, so they do not count. The kernel does not say on whose behalf it has worked, so
-    /// its time is divided in proportion to user time.
+    /// Nodes and their jobs are niced, so they do not count. The kernel does not say on whose
+    /// behalf it has worked, so its time is divided in proportion to user time.
     pub fn load_millicores(&self, before: &Self) -> Option<u32> {
         let since = |now: u64, then: u64| u128::from(now.saturating_sub(then));
         let user = since(self.user, before.user);
         let nice = since(self.nice, before.nice);
-        let system = (since(self.system, before.system) * user).checked_div(user + nice).unwrap_or(0);
+        let system = (since(self.system, before.system) * user)
+            .checked_div(user + nice)
+            .unwrap_or(0);
         let scaled = (user + system).saturating_mul(u128::from(self.cores) * 1_000);
-        scaled.checked_div(since(self.total, before.total))?.try_into().ok()
+        scaled
+            .checked_div(since(self.total, before.total))?
+            .try_into()
+            .ok()
     }
 }
 
@@ -97,18 +131,28 @@ mod tests {
     fn finds_the_gateway_of_the_default_route() {
         let local = "Iface\tDestination\tGateway\neth0\t0001A8C0\t00000000\n";
         assert_eq!(gateway_in(local), None);
-        assert_eq!(gateway_in(&format!("{local}eth0\t00000000\t0101A8C0\t0003\n")), Some([192, 168, 1, 1].into()));
+        assert_eq!(
+            gateway_in(&format!("{local}eth0\t00000000\t0101A8C0\t0003\n")),
+            Some([192, 168, 1, 1].into())
+        );
     }
 
     #[test]
     fn busy_time_excludes_idle_and_iowait() {
-        assert_eq!(CpuTimes::parse("cpu  10 0 5 1000 70 1 2\ncpu0 1 1 1 1 1\n").unwrap().busy_us(), 180_000);
+        assert_eq!(
+            CpuTimes::parse("cpu  10 0 5 1000 70 1 2\ncpu0 1 1 1 1 1\n")
+                .unwrap()
+                .busy_us(),
+            180_000
+        );
         assert_eq!(CpuTimes::parse("intr 5"), None);
     }
 
     #[test]
     fn niced_processes_are_not_load() {
-        let times = |ticks: &str| CpuTimes::parse(&format!("cpu  {ticks}\ncpu0 0\ncpu1 0\nintr 5\n")).unwrap();
+        let times = |ticks: &str| {
+            CpuTimes::parse(&format!("cpu  {ticks}\ncpu0 0\ncpu1 0\nintr 5\n")).unwrap()
+        };
         let load = |ticks| times(ticks).load_millicores(&times("0 0 0 0"));
         assert_eq!(load("180 0 20 0 0 0 0 0 180 0"), Some(2_000));
         assert_eq!(load("0 180 20 0"), Some(0));

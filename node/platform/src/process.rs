@@ -35,7 +35,13 @@ impl Stat {
         let parent = fields.next()?.parse().ok()?;
         let user_ticks: u64 = fields.nth(9)?.parse().ok()?;
         let system_ticks = fields.next()?.parse().ok()?;
-        Some(Self { parent, cpu_ms: user_ticks.saturating_add(system_ticks).saturating_mul(TICK_MS), is_runnable })
+        Some(Self {
+            parent,
+            cpu_ms: user_ticks
+                .saturating_add(system_ticks)
+                .saturating_mul(TICK_MS),
+            is_runnable,
+        })
     }
 }
 
@@ -83,16 +89,22 @@ impl PrivateUsage {
     fn parse(status: &str) -> Option<Self> {
         let sizes_kib = ["RssAnon:", "VmSwap:", "VmPTE:"].map(|label| number(status, label));
         let memory_kib = sizes_kib.into_iter().sum::<Option<u64>>()?;
-        Some(Self { memory_kib, threads: number(status, "Threads:")? })
+        Some(Self {
+            memory_kib,
+            threads: number(status, "Threads:")?,
+        })
     }
 }
 
-/// Returns the resident and the proportional set size in KiB. This is slow, because the kernel visits every page.
+/// Returns the resident and the proportional set size in KiB. This is slow, because the kernel
+/// visits every page.
 ///
 /// # Errors
 /// The process has exited, or the system is unsupported.
 pub fn rss_and_pss_kib(pid: u32) -> io::Result<(u64, u64)> {
-    procfs::read(&format!("{pid}/smaps_rollup"), |sums| number(sums, "Rss:").zip(number(sums, "Pss:")))
+    procfs::read(&format!("{pid}/smaps_rollup"), |sums| {
+        number(sums, "Rss:").zip(number(sums, "Pss:"))
+    })
 }
 
 /// Returns the CPU time of those threads of a process that have not exited, to the nanosecond.
@@ -102,7 +114,10 @@ pub fn rss_and_pss_kib(pid: u32) -> io::Result<(u64, u64)> {
 pub fn cpu_time_of_threads(pid: u32) -> io::Result<Duration> {
     let threads = procfs::ids(&format!("{pid}/task"))?;
     // A thread can exit after it was listed.
-    Ok(threads.iter().filter_map(|thread| cpu_time_in(&format!("{pid}/task/{thread}")).ok()).sum())
+    Ok(threads
+        .iter()
+        .filter_map(|thread| cpu_time_in(&format!("{pid}/task/{thread}")).ok())
+        .sum())
 }
 
 /// Returns the CPU time of the calling thread.
@@ -114,7 +129,9 @@ pub fn cpu_time_of_this_thread() -> io::Result<Duration> {
 }
 
 fn cpu_time_in(thread: &str) -> io::Result<Duration> {
-    let nanos = procfs::read(&format!("{thread}/schedstat"), |text| text.split_whitespace().next()?.parse().ok())?;
+    let nanos = procfs::read(&format!("{thread}/schedstat"), |text| {
+        text.split_whitespace().next()?.parse().ok()
+    })?;
     Ok(Duration::from_nanos(nanos))
 }
 
@@ -151,11 +168,14 @@ pub fn descendants() -> io::Result<Vec<u32>> {
 /// Returns whether process `pid` in this PID namespace has `file` open.
 ///
 /// # Errors
-/// The file or the process does not exist, the process belongs to another user, or the system is unsupported.
+/// The file or the process does not exist, the process belongs to another user, or the system is
+/// unsupported.
 pub fn has_open(pid: u32, file: &Path) -> io::Result<bool> {
     let descriptors = procfs::ids(&format!("{pid}/fd"))?;
     let file = file.canonicalize()?;
-    Ok(descriptors.iter().any(|fd| procfs::read_link(&format!("{pid}/fd/{fd}")).is_ok_and(|open| open == file)))
+    Ok(descriptors
+        .iter()
+        .any(|fd| procfs::read_link(&format!("{pid}/fd/{fd}")).is_ok_and(|open| open == file)))
 }
 
 /// Returns whether this process ignores SIGHUP, as it does under `nohup`.
@@ -163,7 +183,9 @@ pub fn has_open(pid: u32, file: &Path) -> io::Result<bool> {
 /// # Errors
 /// The system is unsupported.
 pub fn is_hangup_ignored() -> io::Result<bool> {
-    let mask = procfs::read("self/status", |status| u64::from_str_radix(procfs::value(status, "SigIgn:")?, 16).ok())?;
+    let mask = procfs::read("self/status", |status| {
+        u64::from_str_radix(procfs::value(status, "SigIgn:")?, 16).ok()
+    })?;
     // SIGHUP is the lowest bit.
     Ok(mask & 1 == 1)
 }
@@ -173,9 +195,14 @@ pub fn own_uid() -> u32 {
     rustix::process::geteuid().as_raw()
 }
 
-/// Returns a path that starts this program again. On Linux, it stays valid after an update has replaced the file.
+/// Returns a path that starts this program again. On Linux, it stays valid after an update has
+/// replaced the file.
 pub fn own_executable() -> io::Result<PathBuf> {
-    if IS_LINUX { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
+    if IS_LINUX {
+        Ok("/proc/self/exe".into())
+    } else {
+        std::env::current_exe()
+    }
 }
 
 #[cfg(test)]
@@ -185,16 +212,33 @@ mod tests {
     #[test]
     fn cpu_time_is_user_plus_system_time() {
         let stat = Stat::parse("7 (a) b) R 1 7 7 0 -1 4194304 90 0 0 0 120 3 55 66 39 19 1");
-        assert_eq!(stat, Some(Stat { parent: 1, cpu_ms: 1_230, is_runnable: true }));
+        assert_eq!(
+            stat,
+            Some(Stat {
+                parent: 1,
+                cpu_ms: 1_230,
+                is_runnable: true
+            })
+        );
         assert_eq!(Stat::parse("7 (a) R 1"), None);
     }
 
     #[test]
     fn private_usage_counts_swap_and_is_unknown_without_sizes() {
         // Written by hand, after `man 5 proc_pid_status`.
-        let status = "Name:\trpc-server\nRssAnon:\t 900 kB\nVmPTE:\t 24 kB\nVmSwap:\t 100 kB\nThreads:\t2\n";
-        assert_eq!(PrivateUsage::parse(status), Some(PrivateUsage { memory_kib: 1_024, threads: 2 }));
-        assert_eq!(PrivateUsage::parse("Name:\trpc-server\nThreads:\t2\n"), None);
+        let status =
+            "Name:\trpc-server\nRssAnon:\t 900 kB\nVmPTE:\t 24 kB\nVmSwap:\t 100 kB\nThreads:\t2\n";
+        assert_eq!(
+            PrivateUsage::parse(status),
+            Some(PrivateUsage {
+                memory_kib: 1_024,
+                threads: 2
+            })
+        );
+        assert_eq!(
+            PrivateUsage::parse("Name:\trpc-server\nThreads:\t2\n"),
+            None
+        );
     }
 
     #[test]
@@ -204,19 +248,33 @@ mod tests {
         use std::process::{Command, Stdio};
 
         let mut command = Command::new("sh");
-        command.args(["-c", r"printf 'a) S 1 (\377' >/proc/$$/comm && echo && read line"]);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        command.args([
+            "-c",
+            r"printf 'a) S 1 (\377' >/proc/$$/comm && echo && read line",
+        ]);
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
         assert!(descendants().unwrap().contains(&child.id()));
         child.wait().unwrap();
-        assert_eq!(Stat::of(child.id()).unwrap_err().kind(), io::ErrorKind::NotFound);
+        assert_eq!(
+            Stat::of(child.id()).unwrap_err().kind(),
+            io::ErrorKind::NotFound
+        );
     }
 
     #[test]
     fn readings_are_right_or_explicitly_unsupported() {
         let pid = std::process::id();
         let file = tempfile::NamedTempFile::new().unwrap();
-        let expected = if IS_LINUX { Ok(true) } else { Err(io::ErrorKind::Unsupported) };
+        let expected = if IS_LINUX {
+            Ok(true)
+        } else {
+            Err(io::ErrorKind::Unsupported)
+        };
         let readings = [
             has_open(pid, file.path()),
             has_open(pid, &file.into_temp_path()).map(|is_open| !is_open),
@@ -224,6 +282,9 @@ mod tests {
             rss_and_pss_kib(pid).map(|(rss, pss)| rss >= pss),
             crate::machine::memory_kib().map(|kib| kib > 500),
         ];
-        assert_eq!(readings.map(|reading| reading.map_err(|error| error.kind())), [expected; 5]);
+        assert_eq!(
+            readings.map(|reading| reading.map_err(|error| error.kind())),
+            [expected; 5]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Access to Linux's `/proc`; see `man 5 proc`. Names are relative to it, and errors include the path.
+//! Access to Linux's `/proc`; see `man 5 proc`. Names are relative to it, and errors include the
+//! path.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -19,7 +20,10 @@ pub(crate) fn read<T>(name: &str, parse: impl FnOnce(&str) -> Option<T>) -> io::
 /// Lists the entries of a directory that are numbers: processes, threads or file descriptors.
 pub(crate) fn ids(name: &str) -> io::Result<Vec<u32>> {
     let entries: Vec<_> = access(name, |path| fs::read_dir(path)?.collect())?;
-    Ok(entries.iter().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
+    Ok(entries
+        .iter()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .collect())
 }
 
 pub(crate) fn read_link(name: &str) -> io::Result<PathBuf> {
@@ -28,7 +32,8 @@ pub(crate) fn read_link(name: &str) -> io::Result<PathBuf> {
 
 /// Returns the first word after `label`, in a file with lines such as `VmRSS:  12 kB`.
 pub(crate) fn value<'a>(text: &'a str, label: &str) -> Option<&'a str> {
-    text.lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next())
+    text.lines()
+        .find_map(|line| line.strip_prefix(label)?.split_whitespace().next())
 }
 
 /// Like [`value`], for a decimal number.
@@ -41,5 +46,6 @@ fn access<T>(name: &str, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Res
     if !IS_LINUX {
         return Err(unsupported(&format!("reading {path}")));
     }
-    action(path.as_ref()).map_err(|error| io::Error::new(error.kind(), format!("cannot read {path}: {error}")))
+    action(path.as_ref())
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot read {path}: {error}")))
 }

@@ -23,7 +23,8 @@ pub struct TcpSocket {
     pub inode: u64,
 }
 
-/// Returns one table for each IP version that the kernel has. A table starts with its listeners, and is read lazily.
+/// Returns one table for each IP version that the kernel has. A table starts with its listeners,
+/// and is read lazily.
 ///
 /// # Errors
 /// A table cannot be opened, or the system is unsupported.
@@ -37,14 +38,16 @@ pub fn tcp_tables() -> io::Result<Vec<impl Iterator<Item = io::Result<TcpSocket>
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             file => file?,
         };
-        let malformed = move || io::Error::new(ErrorKind::InvalidData, format!("{path} is malformed"));
+        let malformed =
+            move || io::Error::new(ErrorKind::InvalidData, format!("{path} is malformed"));
         let rows = BufReader::new(file).lines().skip(1);
         tables.push(rows.map(move |row| parse_row(&row?).ok_or_else(malformed)));
     }
     Ok(tables)
 }
 
-/// Returns the user of the local socket at `client` that is connected to `server`, or `None` if it has been closed.
+/// Returns the user of the local socket at `client` that is connected to `server`, or `None` if it
+/// has been closed.
 ///
 /// # Errors
 /// As for [`tcp_tables`].
@@ -61,7 +64,9 @@ pub fn client_uid(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u
 
 fn parse_row(row: &str) -> Option<TcpSocket> {
     let fields: Vec<&str> = row.split_whitespace().collect();
-    let [_, local, peer, state, _, _, _, uid, _, inode, ..] = fields[..] else { return None };
+    let [_, local, peer, state, _, _, _, uid, _, inode, ..] = fields[..] else {
+        return None;
+    };
     Some(TcpSocket {
         address: parse_address(local)?,
         peer: parse_address(peer)?,
@@ -73,14 +78,21 @@ fn parse_row(row: &str) -> Option<TcpSocket> {
 
 fn parse_address(text: &str) -> Option<SocketAddr> {
     let (host, port) = text.split_once(':')?;
-    Some(SocketAddr::new(parse_host(host)?, u16::from_str_radix(port, 16).ok()?))
+    Some(SocketAddr::new(
+        parse_host(host)?,
+        u16::from_str_radix(port, 16).ok()?,
+    ))
 }
 
 /// The kernel prints an address as 32-bit words in the machine's byte order.
 fn parse_host(hex: &str) -> Option<IpAddr> {
     let mut bytes = Vec::new();
     for word in hex.as_bytes().chunks(8) {
-        bytes.extend(u32::from_str_radix(std::str::from_utf8(word).ok()?, 16).ok()?.to_ne_bytes());
+        bytes.extend(
+            u32::from_str_radix(std::str::from_utf8(word).ok()?, 16)
+                .ok()?
+                .to_ne_bytes(),
+        );
     }
     match <[u8; 4]>::try_from(bytes) {
         Ok(v4) => Some(v4.into()),
@@ -103,8 +115,20 @@ mod tests {
         let socket = File::from(OwnedFd::from(listener));
         let metadata = socket.metadata().unwrap();
         let peer = "0.0.0.0:0".parse().unwrap();
-        let expected = TcpSocket { address, peer, is_listening: true, uid: metadata.uid(), inode: metadata.ino() };
-        assert!(tcp_tables().unwrap().into_iter().flatten().any(|row| row.unwrap() == expected));
+        let expected = TcpSocket {
+            address,
+            peer,
+            is_listening: true,
+            uid: metadata.uid(),
+            inode: metadata.ino(),
+        };
+        assert!(
+            tcp_tables()
+                .unwrap()
+                .into_iter()
+                .flatten()
+                .any(|row| row.unwrap() == expected)
+        );
     }
 
     #[test]
@@ -113,7 +137,10 @@ mod tests {
         let server = listener.local_addr().unwrap();
         let client = std::net::TcpStream::connect(server).unwrap();
         let (_accepted, address) = listener.accept().unwrap();
-        assert_eq!(client_uid(address, server).unwrap(), Some(crate::process::own_uid()));
+        assert_eq!(
+            client_uid(address, server).unwrap(),
+            Some(crate::process::own_uid())
+        );
         drop(client);
         assert_eq!(client_uid(address, server).unwrap(), None);
     }

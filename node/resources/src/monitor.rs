@@ -20,28 +20,42 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Detects the hardware and takes the first readings, which include no load. `now` is on a monotonic clock.
+    /// Detects the hardware and takes the first readings, which include no load. `now` is on a
+    /// monotonic clock.
     pub fn new(config: &Config, now: TimeMs) -> Self {
         let sensors = Sensors::new(config.node.data_dir.clone(), now);
         let mut policy = Policy::default();
         let readings = sensors.readings().clone();
         let limits = resolve(config.tasks.enabled, &config.resources, &readings);
-        let latest = Resources { offer: policy.offer(&readings, &limits, now), readings, limits };
-        Self { limits, sampler: Mutex::new((sensors, policy)), latest: Mutex::new(latest) }
+        let latest = Resources {
+            offer: policy.offer(&readings, &limits, now),
+            readings,
+            limits,
+        };
+        Self {
+            limits,
+            sampler: Mutex::new((sensors, policy)),
+            latest: Mutex::new(latest),
+        }
     }
 
     pub const fn limits(&self) -> OwnerLimits {
         self.limits
     }
 
-    /// Reads the sensors and updates the offer. This may block. The load is the average since the previous sample.
+    /// Reads the sensors and updates the offer. This may block. The load is the average since the
+    /// previous sample.
     pub fn sample(&self, now: TimeMs) -> Resources {
         let mut sampler = self.sampler.lock();
         let (sensors, policy) = &mut *sampler;
         sensors.refresh(now);
         let readings = sensors.readings().clone();
         let limits = self.limits;
-        let resources = Resources { offer: policy.offer(&readings, &limits, now), readings, limits };
+        let resources = Resources {
+            offer: policy.offer(&readings, &limits, now),
+            readings,
+            limits,
+        };
         *self.latest.lock() = resources.clone();
         resources
     }
@@ -56,7 +70,11 @@ impl Monitor {
 fn resolve(is_enabled: bool, settings: &ResourceSettings, machine: &Readings) -> OwnerLimits {
     OwnerLimits {
         is_enabled,
-        cores: if settings.cores == 0 { machine.cores } else { settings.cores.min(machine.cores) },
+        cores: if settings.cores == 0 {
+            machine.cores
+        } else {
+            settings.cores.min(machine.cores)
+        },
         memory_mib: match settings.memory_mib {
             0 => (machine.memory_mib / 2).max(AUTOMATIC_MEMORY_MIB_MIN),
             mib => mib,

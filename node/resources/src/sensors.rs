@@ -11,9 +11,11 @@ use sysinfo::{Component, Components, System};
 
 use crate::allocation::Allocation;
 
-/// The shortest interval between two readings of anything but the load. Batteries and thermometers are slow to read.
+/// The shortest interval between two readings of anything but the load. Batteries and thermometers
+/// are slow to read.
 const SLOW_INTERVAL_MS: u64 = 9_000;
-/// Words in the labels of CPU thermometers. Others may be unconnected, or wake a device when they are read.
+/// Words in the labels of CPU thermometers. Others may be unconnected, or wake a device when they
+/// are read.
 const CPU_LABELS: [&str; 6] = ["coretemp", "k10temp", "zenpower", "cpu", "soc", "tdie"];
 
 /// The sources of the readings.
@@ -29,24 +31,54 @@ pub(crate) struct Sensors {
 }
 
 impl Sensors {
-    /// Detects the hardware and takes the first readings. The load is unknown until the first [`Self::refresh`].
+    /// Detects the hardware and takes the first readings. The load is unknown until the first
+    /// [`Self::refresh`].
     pub(crate) fn new(data_dir: PathBuf, now: TimeMs) -> Self {
-        let files = SystemFiles::open().inspect_err(|error| tracing::warn!(%error, "some hardware is unknown")).ok();
+        let files = SystemFiles::open()
+            .inspect_err(|error| tracing::warn!(%error, "some hardware is unknown"))
+            .ok();
         let mut thermometers: Vec<Component> = Components::new_with_refreshed_list().into();
-        thermometers.retain(|it| CPU_LABELS.iter().any(|word| it.label().to_lowercase().contains(word)));
+        thermometers.retain(|it| {
+            CPU_LABELS
+                .iter()
+                .any(|word| it.label().to_lowercase().contains(word))
+        });
         // On Linux, this respects the CPU affinity and the cgroup's CPU quota.
-        let cores = available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX));
-        let cpu_times = CpuTimes::read().inspect_err(|error| tracing::warn!(%error, "the CPU load is unknown")).ok();
+        let cores = available_parallelism()
+            .map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX));
+        let cpu_times = CpuTimes::read()
+            .inspect_err(|error| tracing::warn!(%error, "the CPU load is unknown"))
+            .ok();
         let detected = files.iter().flat_map(SystemFiles::accelerators);
-        let mut accelerators: Vec<_> =
-            detected.map(|it| Accelerator { name: it.name, memory_mib: it.memory_mib }).collect();
-        accelerators.extend(BUILT_IN_ACCELERATOR.map(|name| Accelerator { name: name.to_owned(), memory_mib: None }));
+        let mut accelerators: Vec<_> = detected
+            .map(|it| Accelerator {
+                name: it.name,
+                memory_mib: it.memory_mib,
+            })
+            .collect();
+        accelerators.extend(BUILT_IN_ACCELERATOR.map(|name| Accelerator {
+            name: name.to_owned(),
+            memory_mib: None,
+        }));
         let machine_cores = cpu_times.map_or(0, |times| times.cores).max(cores);
         let allocation = Allocation::read(|name| std::env::var(name).ok());
         let cores = cores.min(allocation.cores.unwrap_or(u32::MAX));
-        let readings = Readings { cores, machine_cores, accelerators, ..Readings::default() };
-        let mut sensors =
-            Self { files, allocation, data_dir, thermometers, cpu_times, cpu_read: now, slow_read: now, readings };
+        let readings = Readings {
+            cores,
+            machine_cores,
+            accelerators,
+            ..Readings::default()
+        };
+        let mut sensors = Self {
+            files,
+            allocation,
+            data_dir,
+            thermometers,
+            cpu_times,
+            cpu_read: now,
+            slow_read: now,
+            readings,
+        };
         sensors.read_slow();
         sensors
     }
@@ -58,11 +90,18 @@ impl Sensors {
     /// Updates the readings. The load is the average since the previous call.
     pub(crate) fn refresh(&mut self, now: TimeMs) {
         let before = std::mem::replace(&mut self.cpu_times, CpuTimes::read().ok());
-        self.readings.load_millicores = self.cpu_times.zip(before).and_then(|(it, before)| it.load_millicores(&before));
+        self.readings.load_millicores = self
+            .cpu_times
+            .zip(before)
+            .and_then(|(it, before)| it.load_millicores(&before));
         let elapsed_ms = now.since_ms(std::mem::replace(&mut self.cpu_read, now));
-        let busy_us = self.cpu_times.zip(before).map(|(it, before)| it.busy_us().saturating_sub(before.busy_us()));
+        let busy_us = self
+            .cpu_times
+            .zip(before)
+            .map(|(it, before)| it.busy_us().saturating_sub(before.busy_us()));
         let all_millicores = self.readings.machine_cores.saturating_mul(1_000);
-        let used_millicores = busy_us.and_then(|busy_us| u32::try_from(busy_us.checked_div(elapsed_ms)?).ok());
+        let used_millicores =
+            busy_us.and_then(|busy_us| u32::try_from(busy_us.checked_div(elapsed_ms)?).ok());
         self.readings.used_millicores = used_millicores.map(|used| used.min(all_millicores));
         if now.since_ms(self.slow_read) >= SLOW_INTERVAL_MS {
             self.slow_read = now;
@@ -74,22 +113,39 @@ impl Sensors {
         let readings = &mut self.readings;
         let mut system = System::new();
         system.refresh_memory();
-        let limit_bytes = self.files.as_ref().and_then(SystemFiles::memory_limit_bytes);
-        let memory_bytes =
-            limit_bytes.into_iter().chain(self.allocation.memory_bytes).fold(system.total_memory(), u64::min);
+        let limit_bytes = self
+            .files
+            .as_ref()
+            .and_then(SystemFiles::memory_limit_bytes);
+        let memory_bytes = limit_bytes
+            .into_iter()
+            .chain(self.allocation.memory_bytes)
+            .fold(system.total_memory(), u64::min);
         readings.memory_mib = memory_bytes >> 20;
         readings.available_memory_mib = system.available_memory().min(memory_bytes) >> 20;
-        readings.used_memory_mib = system.total_memory().saturating_sub(system.available_memory()) >> 20;
+        readings.used_memory_mib = system
+            .total_memory()
+            .saturating_sub(system.available_memory())
+            >> 20;
         // The data directory may not exist yet.
-        let disk = self.data_dir.ancestors().chain([Path::new(".")]).find_map(|dir| rustix::fs::statvfs(dir).ok());
+        let disk = self
+            .data_dir
+            .ancestors()
+            .chain([Path::new(".")])
+            .find_map(|dir| rustix::fs::statvfs(dir).ok());
         readings.disk_free_mib = disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >> 20);
         for thermometer in &mut self.thermometers {
             thermometer.refresh();
         }
         let degrees = self.thermometers.iter().filter_map(Component::temperature);
-        readings.temperature_c = degrees.filter(|it| (1.0..125.0).contains(it)).map(|it| it as u32).max();
+        readings.temperature_c = degrees
+            .filter(|it| (1.0..125.0).contains(it))
+            .map(|it| it as u32)
+            .max();
         let battery = self.files.as_ref().and_then(SystemFiles::battery);
-        readings.battery =
-            battery.map(|it| Battery { is_discharging: it.is_discharging, charge_percent: it.charge_percent });
+        readings.battery = battery.map(|it| Battery {
+            is_discharging: it.is_discharging,
+            charge_percent: it.charge_percent,
+        });
     }
 }

@@ -1,8 +1,8 @@
 //! Access control and rate limits for every kind of inbound message.
 //!
-//! One table lists each message's allowed sender class, rate limit, concurrency limit, maximum size and worst-case
-//! cost. All lanes, gossip topics and HTTP routes enforce this table. The table in the documentation is generated from
-//! it.
+//! One table lists each message's allowed sender class, rate limit, concurrency limit, maximum size
+//! and worst-case cost. All lanes, gossip topics and HTTP routes enforce this table. The table in
+//! the documentation is generated from it.
 
 use std::fmt::Write as _;
 
@@ -24,13 +24,42 @@ pub struct Rule {
     pub work: &'static str,
 }
 
-const fn on_lane(lane: Lane, name: &'static str, from: PeerClass, rate: (usize, usize), work: &'static str) -> Rule {
+const fn on_lane(
+    lane: Lane,
+    name: &'static str,
+    from: PeerClass,
+    rate: (usize, usize),
+    work: &'static str,
+) -> Rule {
     let (per_minute, at_once) = rate;
-    Rule { quota: RateLimit { name, from, per_minute, at_once }, bytes_max: lane.max_request_bytes(), work }
+    Rule {
+        quota: RateLimit {
+            name,
+            from,
+            per_minute,
+            at_once,
+        },
+        bytes_max: lane.max_request_bytes(),
+        work,
+    }
 }
 
-const fn on_topic(name: &'static str, from: PeerClass, per_minute: usize, work: &'static str) -> Rule {
-    Rule { quota: RateLimit { name, from, per_minute, at_once: ANY }, bytes_max: MAX_GOSSIP_BYTES, work }
+const fn on_topic(
+    name: &'static str,
+    from: PeerClass,
+    per_minute: usize,
+    work: &'static str,
+) -> Rule {
+    Rule {
+        quota: RateLimit {
+            name,
+            from,
+            per_minute,
+            at_once: ANY,
+        },
+        bytes_max: MAX_GOSSIP_BYTES,
+        work,
+    }
 }
 
 macro_rules! rules {
@@ -69,9 +98,11 @@ rules! {
     CHECKPOINT = on_lane(lanes::CHECKPOINT, "checkpoint", Member, (240, 1), "reading or writing one file of the sender's agent; 32 MiB of storage");
     /// Request for a range of a blob, or for the nodes that hold it.
     BLOB_READ = on_lane(lanes::BLOB, "blob: read", Member, (600_000, 128), "checking a ticket, then reading and sending 512 KiB");
-    /// Request for a shared blob's ticket or providers, to announce a blob, or to store or release a replica.
+    /// Request for a shared blob's ticket or providers, to announce a blob, or to store or release
+    /// a replica.
     BLOB_MANAGE = on_lane(lanes::BLOB, "blob: find, replicate", Member, (3_000, 32), "one signature; a download, within `blobs.replica_mib`");
-    /// Request for the ticket of a blob that is sold on the market, or a check that it can be delivered.
+    /// Request for the ticket of a blob that is sold on the market, or a check that it can be
+    /// delivered.
     BLOB_PURCHASE = on_lane(lanes::BLOB, "blob: purchase", Member, (600, 2), "checking the files of one pinned blob, one ledger lookup and one signature");
     /// A heal command or its dry run.
     HEAL = on_lane(lanes::HEAL, "heal", Member, (240, 4), "one in-memory lookup; for an operator, verifying agent checkpoints");
@@ -115,11 +146,13 @@ rules! {
     TASK_ATTEST = on_lane(lanes::TASK, "task: attest", Member, (6, 1), "running one job for about ten seconds, one at a time for all senders");
     /// Calls to language models, reads of their answers, and bills.
     MODEL = on_lane(lanes::MODEL, "model", lanes::MODEL.from(), (600_000, 256), "queueing one call, sending 256 KiB of an answer, or signing one receipt");
-    /// A tunnel to a member that holds part of a model. llama.cpp opens many in turn while it loads.
+    /// A tunnel to a member that holds part of a model. llama.cpp opens many in turn while it
+    /// loads.
     RPC = on_lane(lanes::RPC, "rpc", lanes::RPC.from(), (60_000, 64), "in a private mesh, one byte stream to the model service, or to an `rpc-server` that runs for the sender");
     /// A tunnel from a member that submits its tasks through this node.
     VIA = on_lane(lanes::VIA, "via", lanes::VIA.from(), (60_000, 64), "in a private mesh, one request to the task API, within the limits of the sender's token");
-    /// A tunnel to a job's port or shell, between two ranks, or from a job to its submitter's gateway.
+    /// A tunnel to a job's port or shell, between two ranks, or from a job to its submitter's
+    /// gateway.
     JOB = on_lane(lanes::JOB, "job", lanes::JOB.from(), (60_000, 512), "in a private mesh, one connection or shell in a sandbox of the sender's task, or one connection to the gateway");
     /// Dial-back request that tests the sender's reachability.
     DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Unregistered, (20, 2), "four handshakes with the requesting host");
@@ -135,11 +168,12 @@ rules! {
     TOPIC_SECTOR = on_topic("gossip: summary, sector", Unregistered, 12_000, "one signature check");
 }
 
-/// Maximum size of an HTTP request body. Task specifications and blob uploads have their own limits.
+/// Maximum size of an HTTP request body. Task specifications and blob uploads have their own
+/// limits.
 pub const HTTP_BODY_BYTES_MAX: usize = 4 << 20;
 
-/// A group of HTTP routes that share a concurrency limit. Saturating one group does not block the others (bulkhead
-/// pattern).
+/// A group of HTTP routes that share a concurrency limit. Saturating one group does not block the
+/// others (bulkhead pattern).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouteClass {
     /// Path prefixes of the routes.
@@ -150,7 +184,8 @@ pub struct RouteClass {
     pub work: &'static str,
 }
 
-/// The route classes. A request belongs to the first class that matches its path; the last class matches every path.
+/// The route classes. A request belongs to the first class that matches its path; the last class
+/// matches every path.
 pub const ROUTE_CLASSES: [RouteClass; 5] = [
     RouteClass {
         prefixes: &["/healthz", "/readyz", "/metrics", "/v1/status"],
@@ -167,8 +202,16 @@ pub const ROUTE_CLASSES: [RouteClass; 5] = [
         at_once: 1_024,
         work: "planning, and waiting for other nodes",
     },
-    RouteClass { prefixes: &["/openai", "/v1/conversations"], at_once: 1_024, work: "waiting for a language model" },
-    RouteClass { prefixes: &[""], at_once: 1_024, work: "reading records and waiting" },
+    RouteClass {
+        prefixes: &["/openai", "/v1/conversations"],
+        at_once: 1_024,
+        work: "waiting for a language model",
+    },
+    RouteClass {
+        prefixes: &[""],
+        at_once: 1_024,
+        work: "reading records and waiting",
+    },
 ];
 
 impl RouteClass {
@@ -191,16 +234,41 @@ pub fn of_topic(topic: &str) -> &'static Rule {
 /// Renders all rules as the Markdown table used in the documentation.
 pub fn table() -> String {
     let mut table =
-        "| message | sender | max size | per minute | concurrent | cost per message |\n|---|---|---:|---:|---:|---|\n"
+        "| message | sender | max size | per minute | concurrent | cost per message |\n\
+         |---|---|---:|---:|---:|---|\n"
             .to_owned();
-    for Rule { quota: RateLimit { name, from, per_minute, at_once }, bytes_max, work } in RULES {
+    for Rule {
+        quota:
+            RateLimit {
+                name,
+                from,
+                per_minute,
+                at_once,
+            },
+        bytes_max,
+        work,
+    } in RULES
+    {
         let per_minute = count(*per_minute);
         let at_once = count(*at_once);
         // Writing to a String does not fail.
-        let _ = writeln!(table, "| {name} | {from} | {} | {per_minute} | {at_once} | {work} |", size(*bytes_max));
+        let _ = writeln!(
+            table,
+            "| {name} | {from} | {} | {per_minute} | {at_once} | {work} |",
+            size(*bytes_max)
+        );
     }
-    for RouteClass { prefixes, at_once, work } in ROUTE_CLASSES {
-        let paths = if prefixes == [""] { "all other paths".to_owned() } else { prefixes.join(", ") };
+    for RouteClass {
+        prefixes,
+        at_once,
+        work,
+    } in ROUTE_CLASSES
+    {
+        let paths = if prefixes == [""] {
+            "all other paths".to_owned()
+        } else {
+            prefixes.join(", ")
+        };
         let _ = writeln!(
             table,
             "| http: {paths} | this machine | {} | any | {at_once} | {work} |",
@@ -211,7 +279,11 @@ pub fn table() -> String {
 }
 
 fn count(number: usize) -> String {
-    if number == ANY { "any".to_owned() } else { number.to_string() }
+    if number == ANY {
+        "any".to_owned()
+    } else {
+        number.to_string()
+    }
 }
 
 fn size(bytes: usize) -> String {
@@ -230,28 +302,55 @@ mod tests {
 
     #[test]
     fn documented_table_matches_rules() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/rate-limits.md");
+        let path =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/rate-limits.md");
         let page = std::fs::read_to_string(&path).unwrap();
         let begin = page.find("| message |").unwrap();
-        let end = begin + page[begin..].find("\n\n").map_or(page.len() - begin, |end| end + 1);
+        let end = begin
+            + page[begin..]
+                .find("\n\n")
+                .map_or(page.len() - begin, |end| end + 1);
         if page[begin..end] != table() {
             // Regenerate the table, so that the developer only has to review the diff.
             std::fs::write(&path, [&page[..begin], &table(), &page[end..]].concat()).unwrap();
-            panic!("{} was out of date and has been regenerated; review and commit it", path.display());
+            panic!(
+                "{} was out of date and has been regenerated; review and commit it",
+                path.display()
+            );
         }
     }
 
     #[test]
     fn every_rule_belongs_to_a_listed_lane() {
-        let of_rules: BTreeSet<&str> = RULES.iter().filter_map(|rule| rule.quota.name.split(':').next()).collect();
-        assert_eq!(of_rules, lanes::ALL.iter().map(Lane::name).chain(["gossip"]).collect());
-        assert_eq!(lanes::ALL.into_iter().filter(Lane::is_open_to_guests).collect::<Vec<_>>(), [lanes::ADMISSION]);
+        let of_rules: BTreeSet<&str> = RULES
+            .iter()
+            .filter_map(|rule| rule.quota.name.split(':').next())
+            .collect();
+        assert_eq!(
+            of_rules,
+            lanes::ALL
+                .iter()
+                .map(Lane::name)
+                .chain(["gossip"])
+                .collect()
+        );
+        assert_eq!(
+            lanes::ALL
+                .into_iter()
+                .filter(Lane::is_open_to_guests)
+                .collect::<Vec<_>>(),
+            [lanes::ADMISSION]
+        );
     }
 
     #[test]
     fn rules_have_unique_names_and_nonzero_limits() {
         let names: BTreeSet<&str> = RULES.iter().map(|rule| rule.quota.name).collect();
         assert_eq!(names.len(), RULES.len());
-        assert!(RULES.iter().all(|rule| rule.quota.per_minute > 0 && rule.quota.at_once > 0));
+        assert!(
+            RULES
+                .iter()
+                .all(|rule| rule.quota.per_minute > 0 && rule.quota.at_once > 0)
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! A keyed semaphore: limits how much of a resource is in use, for each key and in total.
 //!
-//! A rate limit counts requests, but a small request can name a lot of work or memory. The key is the party that
-//! causes the work, such as a peer, an address prefix or an API token. A key that has used up its allowance waits for
-//! its own earlier work, and takes no place in the queue that it shares with other keys.
+//! A rate limit counts requests, but a small request can name a lot of work or memory. The key is
+//! the party that causes the work, such as a peer, an address prefix or an API token. A key that
+//! has used up its allowance waits for its own earlier work, and takes no place in the queue that
+//! it shares with other keys.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -10,7 +11,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Limits how much of a resource is in use at a time. The caller chooses the unit. Idle keys are forgotten.
+/// Limits how much of a resource is in use at a time. The caller chooses the unit. Idle keys are
+/// forgotten.
 #[derive(Debug)]
 pub struct KeyedBudget<K> {
     key_limit: usize,
@@ -29,7 +31,8 @@ pub struct Allowance {
 #[derive(Debug, Default)]
 #[must_use = "dropping the permit returns its amount"]
 pub struct BudgetPermit {
-    // Fields drop in order. The total comes first, so that other keys get it before this key's next request does.
+    // Fields drop in order. The total comes first, so that other keys get it before this key's next
+    // request does.
     total: Option<OwnedSemaphorePermit>,
     own: Option<OwnedSemaphorePermit>,
 }
@@ -52,8 +55,15 @@ struct Limit {
 impl<K: Ord> KeyedBudget<K> {
     /// Creates a budget of `key_limit` units for each key, and `total_limit` for all keys together.
     pub fn new(key_limit: usize, total_limit: usize) -> Self {
-        let total = Limit { semaphore: Arc::new(Semaphore::new(total_limit)), units: total_limit };
-        Self { key_limit, keys: Mutex::default(), total }
+        let total = Limit {
+            semaphore: Arc::new(Semaphore::new(total_limit)),
+            units: total_limit,
+        };
+        Self {
+            key_limit,
+            keys: Mutex::default(),
+            total,
+        }
     }
 
     /// Creates a budget that limits only each key. Something else must bound the number of keys.
@@ -66,20 +76,25 @@ impl<K: Ord> KeyedBudget<K> {
         self.with_limit(key, self.key_limit)
     }
 
-    /// Like [`Self::of`], for a key with a limit of its own. The limit must be the same in every call for that key.
+    /// Like [`Self::of`], for a key with a limit of its own. The limit must be the same in every
+    /// call for that key.
     pub fn with_limit(&self, key: K, units: usize) -> Allowance {
         let mut keys = self.keys.lock();
         let semaphore = match keys.get(&key).and_then(Weak::upgrade) {
             Some(semaphore) => semaphore,
             None => {
-                // Allowances and permits keep an entry alive, so a key cannot reset its use by reconnecting.
+                // Allowances and permits keep an entry alive, so a key cannot reset its use by
+                // reconnecting.
                 keys.retain(|_, other| other.strong_count() > 0);
                 let semaphore = Arc::new(Semaphore::new(units));
                 keys.insert(key, Arc::downgrade(&semaphore));
                 semaphore
             }
         };
-        Allowance { own: Limit { semaphore, units }, total: self.total.clone() }
+        Allowance {
+            own: Limit { semaphore, units },
+            total: self.total.clone(),
+        }
     }
 
     /// Returns the amount that all keys use together.
@@ -94,7 +109,8 @@ impl Allowance {
         self.own.units
     }
 
-    /// Waits until `amount` is free, in order of arrival. An amount above a limit takes all of that limit.
+    /// Waits until `amount` is free, in order of arrival. An amount above a limit takes all of that
+    /// limit.
     pub async fn acquire(&self, amount: usize) -> BudgetPermit {
         // The key's limit comes first, so that one key cannot fill the queue for the total.
         let own = self.own.acquire(amount).await;
@@ -108,12 +124,19 @@ impl Allowance {
     /// Fails, and takes nothing, if `amount` would exceed a limit.
     pub fn try_acquire(&self, amount: usize) -> Result<BudgetPermit, Exhausted> {
         let Some(own) = self.own.try_acquire(amount) else {
-            return Err(Exhausted::Key { available: self.own.semaphore.available_permits() });
+            return Err(Exhausted::Key {
+                available: self.own.semaphore.available_permits(),
+            });
         };
         let Some(total) = self.total.try_acquire(amount) else {
-            return Err(Exhausted::Total { available: self.total.semaphore.available_permits() });
+            return Err(Exhausted::Total {
+                available: self.total.semaphore.available_permits(),
+            });
         };
-        Ok(BudgetPermit { total: Some(total), own: Some(own) })
+        Ok(BudgetPermit {
+            total: Some(total),
+            own: Some(own),
+        })
     }
 }
 
@@ -131,11 +154,16 @@ impl Limit {
     async fn acquire(&self, amount: usize) -> Option<OwnedSemaphorePermit> {
         let amount = u32::try_from(amount.min(self.units)).unwrap_or(u32::MAX);
         // Only a closed semaphore fails, and none is ever closed.
-        Arc::clone(&self.semaphore).acquire_many_owned(amount).await.ok()
+        Arc::clone(&self.semaphore)
+            .acquire_many_owned(amount)
+            .await
+            .ok()
     }
 
     fn try_acquire(&self, amount: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.semaphore).try_acquire_many_owned(u32::try_from(amount).ok()?).ok()
+        Arc::clone(&self.semaphore)
+            .try_acquire_many_owned(u32::try_from(amount).ok()?)
+            .ok()
     }
 }
 

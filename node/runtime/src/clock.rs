@@ -1,14 +1,18 @@
 //! Clock access.
 //!
-//! This is the only module of the node that reads the system clocks. All other code takes the time as an argument, so
-//! that it can be tested and simulated.
+//! This is the only module of the node that reads the system clocks. All other code takes the time
+//! as an argument, so that it can be tested and simulated.
 //!
-//! In a process that runs a node, wall-clock time is the *node clock*: the boot clock plus an offset. It counts sleep,
-//! but setting the system clock does not move it. In a private mesh it follows mesh time, and otherwise the steps of
-//! the system clock that last. It never goes back by more than 30 s; the process restarts instead ([`Restart`]). So
-//! state in memory needs no defence against wrong clocks. Stored timestamps do: they may be far in the future, and
-//! deletion by age must wait for [`is_settled_for`].
-#![expect(clippy::disallowed_methods, reason = "the only place that reads the system clocks")]
+//! In a process that runs a node, wall-clock time is the *node clock*: the boot clock plus an
+//! offset. It counts sleep, but setting the system clock does not move it. In a private mesh it
+//! follows mesh time, and otherwise the steps of the system clock that last. It never goes back by
+//! more than 30 s; the process restarts instead ([`Restart`]). So state in memory needs no defence
+//! against wrong clocks. Stored timestamps do: they may be far in the future, and deletion by age
+//! must wait for [`is_settled_for`].
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the only place that reads the system clocks"
+)]
 
 mod discipline;
 
@@ -47,15 +51,20 @@ impl NodeClock {
     fn update(&self, change: impl FnOnce(&mut Discipline)) {
         let mut discipline = self.discipline();
         change(&mut discipline);
-        self.offset_us.store(discipline.offset_us, Ordering::Relaxed);
+        self.offset_us
+            .store(discipline.offset_us, Ordering::Relaxed);
     }
 }
 
-/// Switches this process to the node clock. `mesh_offset_us` comes from the [`Restart`] that started it, if any.
+/// Switches this process to the node clock. `mesh_offset_us` comes from the [`Restart`] that
+/// started it, if any.
 pub fn start_node_clock(mesh_offset_us: Option<i64>) {
     NODE.get_or_init(|| {
         let discipline = Discipline::new(monotonic(), system_offset_us(), mesh_offset_us);
-        NodeClock { offset_us: AtomicI64::new(discipline.offset_us), discipline: Mutex::new(discipline) }
+        NodeClock {
+            offset_us: AtomicI64::new(discipline.offset_us),
+            discipline: Mutex::new(discipline),
+        }
     });
 }
 
@@ -64,7 +73,10 @@ pub fn check_system_clock() -> Option<Restart> {
     let node = NODE.get()?;
     node.update(|discipline| discipline.on_system_clock(monotonic(), system_offset_us()));
     let restart = node.discipline().restart?;
-    tracing::error!("the time has gone back by {}; the node restarts", SpanMs(restart.back_ms));
+    tracing::error!(
+        "the time has gone back by {}; the node restarts",
+        SpanMs(restart.back_ms)
+    );
     Some(restart)
 }
 
@@ -77,31 +89,44 @@ pub fn follow_mesh_time(offset_us: i64) {
 
 /// Restarts the process if certified time has gone back by more than 30 s. See [`Restart`].
 ///
-/// Call it regularly on a node whose clock does not follow mesh time, because its timers and caches also hold mesh time.
-/// Blocks must confirm the step, so that time sources alone cannot restart the node.
+/// Call it regularly on a node whose clock does not follow mesh time, because its timers and caches
+/// also hold mesh time. Blocks must confirm the step, so that time sources alone cannot restart the
+/// node.
 pub fn watch_certified_time(mesh_time: TimeMs, block_time: TimeMs) {
     if let Some(node) = NODE.get() {
         node.update(|discipline| discipline.on_certified_time(mesh_time, block_time));
     }
 }
 
-/// Returns whether the clock has run without a jump for long enough to delete data that seems older than `age_ms`.
+/// Returns whether the clock has run without a jump for long enough to delete data that seems older
+/// than `age_ms`.
 pub fn is_settled_for(age_ms: u64) -> bool {
-    NODE.get().is_none_or(|node| node.discipline().is_settled_for(monotonic(), age_ms))
+    NODE.get()
+        .is_none_or(|node| node.discipline().is_settled_for(monotonic(), age_ms))
 }
 
-/// Returns the system clock minus [`wall_us`]. Add it to a time that another program on this machine will read.
+/// Returns the system clock minus [`wall_us`]. Add it to a time that another program on this
+/// machine will read.
 pub fn system_ahead_us() -> i64 {
-    let ahead_us = NODE.get().map_or(0, |_| system_offset_us().saturating_sub(wall_offset_us()));
-    if ahead_us.saturating_abs() > READING_MAX_US { ahead_us } else { 0 }
+    let ahead_us = NODE
+        .get()
+        .map_or(0, |_| system_offset_us().saturating_sub(wall_offset_us()));
+    if ahead_us.saturating_abs() > READING_MAX_US {
+        ahead_us
+    } else {
+        0
+    }
 }
 
-/// Like [`system_ahead_us`], but without a step that has yet to last. A validator contributes this clock to mesh time.
+/// Like [`system_ahead_us`], but without a step that has yet to last. A validator contributes this
+/// clock to mesh time.
 pub fn debounced_ahead_us() -> i64 {
-    NODE.get().map_or(0, |node| node.discipline().debounced_ahead_us())
+    NODE.get()
+        .map_or(0, |node| node.discipline().debounced_ahead_us())
 }
 
-/// Returns the system clock minus the boot clock, in microseconds. It changes only when the system clock is set.
+/// Returns the system clock minus the boot clock, in microseconds. It changes only when the system
+/// clock is set.
 pub fn system_offset_us() -> i64 {
     let mut least_us = i64::MAX;
     for _ in 0..READING_TRIES {
@@ -130,27 +155,33 @@ fn system_us() -> i64 {
     }
 }
 
-/// Returns the system clock in milliseconds since the Unix epoch, to compare with the times of files and programs.
+/// Returns the system clock in milliseconds since the Unix epoch, to compare with the times of
+/// files and programs.
 pub fn system_ms() -> u64 {
     u64::try_from(system_us() / 1_000).unwrap_or(0)
 }
 
-/// Returns the wall-clock time in microseconds since the Unix epoch, negative before 1970. It is the node clock in a
-/// node, and the system clock in other processes.
+/// Returns the wall-clock time in microseconds since the Unix epoch, negative before 1970. It is
+/// the node clock in a node, and the system clock in other processes.
 pub fn wall_us() -> i64 {
     match NODE.get() {
-        Some(node) => BootTimeUs::now().plus_us(node.offset_us.load(Ordering::Relaxed)).0,
+        Some(node) => {
+            BootTimeUs::now()
+                .plus_us(node.offset_us.load(Ordering::Relaxed))
+                .0
+        }
         None => system_us(),
     }
 }
 
-/// Returns the wall-clock time in milliseconds since the Unix epoch (the unit of block time), or 0 before 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch (the unit of block time), or 0
+/// before 1970.
 pub fn wall_ms() -> u64 {
     u64::try_from(wall_us() / 1_000).unwrap_or(0)
 }
 
-/// Returns monotonic microseconds since the first call in this process. Values from different processes are not
-/// comparable.
+/// Returns monotonic microseconds since the first call in this process. Values from different
+/// processes are not comparable.
 pub fn monotonic_us() -> u64 {
     let start = *START.get_or_init(Instant::now);
     u64::try_from(Instant::now().saturating_duration_since(start).as_micros()).unwrap_or(u64::MAX)
@@ -171,7 +202,10 @@ mod tests {
         let first = monotonic_us();
         let second = monotonic_us();
         assert!(second >= first);
-        assert!(wall > 1_700_000_000_000_000, "this machine's clock is set to before 2023");
+        assert!(
+            wall > 1_700_000_000_000_000,
+            "this machine's clock is set to before 2023"
+        );
         assert!(wall_ms().abs_diff(u64::try_from(wall / 1_000).unwrap()) < 60_000);
     }
 }

@@ -1,15 +1,16 @@
 //! Node roles on a public network, and an ordinary node's connected hubs.
 //!
-//! Validators and hubs form the backbone and gossip with each other. An ordinary node talks only to a few hubs, so its
-//! cost does not grow with the network. [`Roster::hubs_of`](crate::roster::Roster::hubs_of) assigns the hubs. A private
-//! mesh has no roles, because all its members stay connected.
+//! Validators and hubs form the backbone and gossip with each other. An ordinary node talks only to
+//! a few hubs, so its cost does not grow with the network.
+//! [`Roster::hubs_of`](crate::roster::Roster::hubs_of) assigns the hubs. A private mesh has no
+//! roles, because all its members stay connected.
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::PeerId;
 use tokio::sync::watch;
 
-/// Number of hubs that an ordinary node stays connected to: its sector's three, and one of another sector against
-/// eclipse attacks.
+/// Number of hubs that an ordinary node stays connected to: its sector's three, and one of another
+/// sector against eclipse attacks.
 pub const HUBS_KEPT: usize = 4;
 /// Number of deprioritised hubs that are remembered.
 const DEPRIORITISED_MAX: usize = 2 * HUBS_KEPT;
@@ -42,7 +43,8 @@ pub struct HubState {
     deprioritised: Vec<NodeId>,
 }
 
-/// A shared handle to this node's [`HubState`]. The node is not ordinary until [`Self::set`] says so.
+/// A shared handle to this node's [`HubState`]. The node is not ordinary until [`Self::set`] says
+/// so.
 #[derive(Clone, Debug, Default)]
 pub struct Hubs(watch::Sender<HubState>);
 
@@ -56,7 +58,12 @@ impl Hubs {
     pub fn connected(&self) -> Vec<Hub> {
         let state = self.0.borrow();
         let mut hubs = state.connected.clone();
-        hubs.sort_by_key(|hub| state.deprioritised.iter().position(|node| *node == hub.node));
+        hubs.sort_by_key(|hub| {
+            state
+                .deprioritised
+                .iter()
+                .position(|node| *node == hub.node)
+        });
         hubs
     }
 
@@ -86,7 +93,8 @@ impl Hubs {
         self.0.subscribe()
     }
 
-    /// Returns whether this ordinary node is behind, and is now trying a source of blocks other than its hubs.
+    /// Returns whether this ordinary node is behind, and is now trying a source of blocks other
+    /// than its hubs.
     pub fn is_searching(&self) -> bool {
         self.0.borrow().is_searching
     }
@@ -117,7 +125,10 @@ mod tests {
     #[test]
     fn deprioritising_rotates_through_all_hubs_and_survives_reconnecting() {
         let hubs = Hubs::default();
-        let all = [1, 2, 3].map(|id| Hub { node: NodeId(id), peer: PeerId::random() });
+        let all = [1, 2, 3].map(|id| Hub {
+            node: NodeId(id),
+            peer: PeerId::random(),
+        });
         let mut used = Vec::new();
         for _ in 0..6 {
             hubs.set(true, Vec::new());

@@ -1,27 +1,39 @@
 //! Decoding of peers' messages, with tolerance for later versions.
 //!
-//! A release changes a message only by appending enum variants (see docs/internals/releasing.md). An unknown variant,
-//! at any depth, is therefore not the sender's fault.
+//! A release changes a message only by appending enum variants (see docs/internals/releasing.md).
+//! An unknown variant, at any depth, is therefore not the sender's fault.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{self, CodecError};
 use mesh30k_p2p::{Inbound, Undecodable, ValidationResult};
 
-/// Decodes a lane's request or notice, whose size the lane has limited. If that fails, the sender has its answer, and
-/// the result is `None`. See [`Inbound::decode`].
+/// Decodes a lane's request or notice, whose size the lane has limited. If that fails, the sender
+/// has its answer, and the result is `None`. See [`Inbound::decode`].
 pub fn decode<T: BorshDeserialize + BorshSerialize>(inbound: &mut Inbound) -> Option<T> {
     inbound.decode(|body| codec::decode(body, body.len()).map_err(|error| cause(&error)))
 }
 
 /// Classifies the error of a lane's message.
 pub fn cause(error: &CodecError) -> Undecodable {
-    if error.is_unknown_variant() { Undecodable::Unknown } else { Undecodable::Malformed }
+    if error.is_unknown_variant() {
+        Undecodable::Unknown
+    } else {
+        Undecodable::Malformed
+    }
 }
 
-/// Returns the verdict on gossip that cannot be decoded. It is never relayed, but only `Reject` penalises the sender.
+/// Returns the verdict on gossip that cannot be decoded. It is never relayed, but only `Reject`
+/// penalises the sender.
 pub fn gossip_verdict(error: &CodecError) -> ValidationResult {
-    tracing::debug!(is_unknown_variant = error.is_unknown_variant(), "cannot decode a gossip message");
-    if error.is_unknown_variant() { ValidationResult::Ignore } else { ValidationResult::Reject }
+    tracing::debug!(
+        is_unknown_variant = error.is_unknown_variant(),
+        "cannot decode a gossip message"
+    );
+    if error.is_unknown_variant() {
+        ValidationResult::Ignore
+    } else {
+        ValidationResult::Reject
+    }
 }
 
 #[cfg(test)]
@@ -47,14 +59,21 @@ mod tests {
     #[test]
     fn only_an_appended_variant_is_unknown() {
         let later = codec::encode(&vec![New::Ping(None), New::Pong(7)]);
-        assert_eq!(judge(&later), (Undecodable::Unknown, ValidationResult::Ignore));
+        assert_eq!(
+            judge(&later),
+            (Undecodable::Unknown, ValidationResult::Ignore)
+        );
 
         let truncated: &[u8] = &[1, 0, 0, 0, 0];
         let bad_option: &[u8] = &[1, 0, 0, 0, 0, 2];
         let bad_bool: &[u8] = &[1, 0, 0, 0, 0, 1, 2];
         let trailing: &[u8] = &[1, 0, 0, 0, 0, 0, 0];
         for bytes in [truncated, bad_option, bad_bool, trailing] {
-            assert_eq!(judge(bytes), (Undecodable::Malformed, ValidationResult::Reject), "{bytes:?}");
+            assert_eq!(
+                judge(bytes),
+                (Undecodable::Malformed, ValidationResult::Reject),
+                "{bytes:?}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Lane and gossip topic definitions, with the peer class that may use each lane. Rate limits are in [`crate::access`].
+//! Lane and gossip topic definitions, with the peer class that may use each lane. Rate limits are
+//! in [`crate::access`].
 
 use mesh30k_ledger::types::SectorId;
 pub use mesh30k_p2p::Lane;
@@ -13,36 +14,60 @@ pub const SYNC: Lane = Lane::SYNC;
 /// Transactions forwarded to the validators, and requests to sponsor a registration.
 pub const TX: Lane = Lane::TX;
 /// Validators' block votes and complaints about the leader.
-pub const VOTE: Lane = Lane::new("vote").with_max_body_bytes(1 << 10).only_from(PeerClass::Validator);
-/// Event delivery from the orchestrator to the agents, including acknowledgements and clock exchanges.
+pub const VOTE: Lane = Lane::new("vote")
+    .with_max_body_bytes(1 << 10)
+    .only_from(PeerClass::Validator);
+/// Event delivery from the orchestrator to the agents, including acknowledgements and clock
+/// exchanges.
 pub const EVENT: Lane = Lane::EVENT.only_from(PeerClass::Member);
 /// Heartbeats from host to cluster lead, and from cluster lead to coordinator.
 pub const CONTROL: Lane = Lane::CONTROL;
 /// Challenges, reports of suspected conflicts, and conflict logs.
-pub const CONFLICT: Lane = Lane::new("conflict").with_max_body_bytes(1 << 20).only_from(PeerClass::Member);
+pub const CONFLICT: Lane = Lane::new("conflict")
+    .with_max_body_bytes(1 << 20)
+    .only_from(PeerClass::Member);
 /// Encrypted agent checkpoints: up to 1 MiB of state, plus a log.
-pub const CHECKPOINT: Lane = Lane::new("checkpoint").with_max_body_bytes(2 << 20).only_from(PeerClass::Member);
+pub const CHECKPOINT: Lane = Lane::new("checkpoint")
+    .with_max_body_bytes(2 << 20)
+    .only_from(PeerClass::Member);
 /// Blob transfer and replication. A response carries up to 512 KiB of content and its Merkle proof.
-pub const BLOB: Lane =
-    Lane::new("blob").with_max_body_bytes(528 << 10).with_max_request_bytes(64 << 10).only_from(PeerClass::Member);
+pub const BLOB: Lane = Lane::new("blob")
+    .with_max_body_bytes(528 << 10)
+    .with_max_request_bytes(64 << 10)
+    .only_from(PeerClass::Member);
 /// Heal commands and the hosts' results.
-pub const HEAL: Lane =
-    Lane::new("heal").with_max_body_bytes(128 << 10).with_max_request_bytes(1 << 10).only_from(PeerClass::Member);
+pub const HEAL: Lane = Lane::new("heal")
+    .with_max_body_bytes(128 << 10)
+    .with_max_request_bytes(1 << 10)
+    .only_from(PeerClass::Member);
 /// Task dispatch and receipts.
 pub const TASK: Lane = Lane::TASK.only_from(PeerClass::Member);
-/// Calls to language models, their streamed answers and their bills. A request carries up to 2 MiB of input.
-pub const MODEL: Lane = Lane::new("model").with_max_body_bytes((2 << 20) + 1_024).only_from(PeerClass::Member);
+/// Calls to language models, their streamed answers and their bills. A request carries up to 2 MiB
+/// of input.
+pub const MODEL: Lane = Lane::new("model")
+    .with_max_body_bytes((2 << 20) + 1_024)
+    .only_from(PeerClass::Member);
 /// Tunnels for llama.cpp's RPC protocol, in a private mesh. Only their setup has a size limit.
-pub const RPC: Lane = Lane::new("rpc").with_max_body_bytes(1 << 10).only_from(PeerClass::Member);
+pub const RPC: Lane = Lane::new("rpc")
+    .with_max_body_bytes(1 << 10)
+    .only_from(PeerClass::Member);
 /// Tunnels that each carry one request of `run --via` to a member's task API.
-pub const VIA: Lane = Lane::new("via").with_max_body_bytes(8 << 10).only_from(PeerClass::Member);
-/// Tunnels into and out of the sandboxes of native jobs. The setup carries the command line of a shell.
-pub const JOB: Lane = Lane::new("job").with_max_body_bytes(32 << 10).only_from(PeerClass::Member);
+pub const VIA: Lane = Lane::new("via")
+    .with_max_body_bytes(8 << 10)
+    .only_from(PeerClass::Member);
+/// Tunnels into and out of the sandboxes of native jobs. The setup carries the command line of a
+/// shell.
+pub const JOB: Lane = Lane::new("job")
+    .with_max_body_bytes(32 << 10)
+    .only_from(PeerClass::Member);
 /// Dial-back requests that test a node's reachability.
 pub const DIAL_BACK: Lane = Lane::new("dial-back").with_max_body_bytes(1 << 10);
-/// Applications to join a private mesh. It is the only lane that a peer without membership may use there.
-pub const ADMISSION: Lane =
-    Lane::new("admission").with_max_body_bytes(256 << 10).with_max_request_bytes(4 << 10).open_to_guests();
+/// Applications to join a private mesh. It is the only lane that a peer without membership may use
+/// there.
+pub const ADMISSION: Lane = Lane::new("admission")
+    .with_max_body_bytes(256 << 10)
+    .with_max_request_bytes(4 << 10)
+    .open_to_guests();
 
 /// The lanes that carry tunnels instead of messages.
 pub const TUNNELS: [Lane; 3] = [RPC, VIA, JOB];

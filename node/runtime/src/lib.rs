@@ -14,9 +14,9 @@
 //! | [`budget`], [`fair_queue`] | backpressure on the work that one peer or address prefix causes |
 //! | [`raft`] | the process's Raft groups and their network transport |
 //!
-//! The rest of the node follows three rules. It reads the system clocks only through [`clock`], so that its logic can
-//! be simulated. It spawns tasks and threads only through [`supervise`], so that no panic goes unnoticed. It never
-//! blocks on log output.
+//! The rest of the node follows three rules. It reads the system clocks only through [`clock`], so
+//! that its logic can be simulated. It spawns tasks and threads only through [`supervise`], so that
+//! no panic goes unnoticed. It never blocks on log output.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod access;

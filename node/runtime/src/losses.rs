@@ -1,7 +1,7 @@
 //! The list of data that a node has lost.
 //!
-//! A node repairs itself when it starts, and often nobody reads its output. So each loss is also a line in a file, and
-//! `mesh30k status` warns until the owner deletes that file.
+//! A node repairs itself when it starts, and often nobody reads its output. So each loss is also a
+//! line in a file, and `mesh30k status` warns until the owner deletes that file.
 
 use std::path::Path;
 use std::{fs, io};
@@ -19,7 +19,11 @@ pub fn record(dir: &Path, loss: &str) {
     let written = read(&path).and_then(|mut lines| {
         lines.insert(0, loss.replace('\n', " "));
         lines.truncate(LINES_MAX);
-        mesh30k_files::replace(&path, format!("{}\n", lines.join("\n")).as_bytes(), Access::Owner)
+        mesh30k_files::replace(
+            &path,
+            format!("{}\n", lines.join("\n")).as_bytes(),
+            Access::Owner,
+        )
     });
     if let Err(error) = written {
         tracing::error!(%error, path = %path.display(), "cannot record the loss");
@@ -31,13 +35,20 @@ pub fn warning(dir: &Path) -> Option<String> {
     let advice = format!("read {FILE} in the node's data directory, and then delete it");
     match read(&dir.join(FILE)) {
         Ok(lines) => lines.first().map(|newest| format!("{newest}; {advice}")),
-        Err(error) => Some(format!("cannot read the list of lost data ({error}); {advice}")),
+        Err(error) => Some(format!(
+            "cannot read the list of lost data ({error}); {advice}"
+        )),
     }
 }
 
 fn read(path: &Path) -> io::Result<Vec<String>> {
-    let Some(bytes) = if_present(fs::read(path))? else { return Ok(Vec::new()) };
-    Ok(String::from_utf8_lossy(&bytes).lines().map(str::to_owned).collect())
+    let Some(bytes) = if_present(fs::read(path))? else {
+        return Ok(Vec::new());
+    };
+    Ok(String::from_utf8_lossy(&bytes)
+        .lines()
+        .map(str::to_owned)
+        .collect())
 }
 
 #[cfg(test)]

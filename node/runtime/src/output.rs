@@ -1,7 +1,7 @@
 //! Non-blocking line writer for stdout and stderr.
 //!
-//! Callers never block, even if the pipe has no reader or the disk is stalled or full. Lines that cannot be written are
-//! dropped and counted.
+//! Callers never block, even if the pipe has no reader or the disk is stalled or full. Lines that
+//! cannot be written are dropped and counted.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -20,9 +20,11 @@ use crate::priority::lower_thread_priority;
 const WAITING_MAX: usize = 1_024;
 /// Maximum time to wait for queued lines when the process exits.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
-/// ANSI style sequences allowed in log output, without the leading escape character. `tracing-subscriber` emits these,
-/// and none of them hides or moves text.
-const STYLES: [&str; 9] = ["[0m", "[1m", "[2m", "[3m", "[31m", "[32m", "[33m", "[34m", "[35m"];
+/// ANSI style sequences allowed in log output, without the leading escape character.
+/// `tracing-subscriber` emits these, and none of them hides or moves text.
+const STYLES: [&str; 9] = [
+    "[0m", "[1m", "[2m", "[3m", "[31m", "[32m", "[33m", "[34m", "[35m",
+];
 
 /// Number of lines that this process has dropped.
 #[expect(clippy::expect_used, reason = "the metric name is a valid constant")]
@@ -37,26 +39,32 @@ enum Message {
     Flush(SyncSender<()>),
 }
 
-/// Non-blocking handle to an output stream. A background thread does the writing and exits when the last clone is
-/// dropped.
+/// Non-blocking handle to an output stream. A background thread does the writing and exits when the
+/// last clone is dropped.
 #[derive(Clone)]
 pub struct Lines(SyncSender<Message>);
 
 impl Lines {
     /// Starts a writer thread on a duplicate of the file descriptor of `stream`.
     pub fn to(stream: impl AsFd) -> io::Result<Self> {
-        // Use a separate `File`: std's stdout and stderr have locks, which a blocked writer would hold forever.
+        // Use a separate `File`: std's stdout and stderr have locks, which a blocked writer would
+        // hold forever.
         Self::begin(File::from(stream.as_fd().try_clone_to_owned()?))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "a panic here could not be logged")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a panic here could not be logged"
+    )]
     fn begin(out: impl Write + Send + 'static) -> io::Result<Self> {
         let (messages, waiting) = sync_channel(WAITING_MAX);
         let write = move || {
             lower_thread_priority();
             write_all(&waiting, out);
         };
-        thread::Builder::new().name("output".to_owned()).spawn(write)?;
+        thread::Builder::new()
+            .name("output".to_owned())
+            .spawn(write)?;
         Ok(Self(messages))
     }
 
@@ -96,14 +104,18 @@ fn write_all(waiting: &Receiver<Message>, mut out: impl Write) {
     }
 }
 
-/// Escapes newlines and terminal control sequences, except the logger's own styles. This prevents log injection,
-/// because field values may come from untrusted peers.
+/// Escapes newlines and terminal control sequences, except the logger's own styles. This prevents
+/// log injection, because field values may come from untrusted peers.
 fn one_line(line: &[u8]) -> String {
     let text = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(line));
     let mut parts = text.split('\u{1b}').map(visible);
     let mut shown = parts.next().unwrap_or_default().into_owned();
     for part in parts {
-        shown.push_str(if STYLES.iter().any(|style| part.starts_with(style)) { "\u{1b}" } else { "\\u001b" });
+        shown.push_str(if STYLES.iter().any(|style| part.starts_with(style)) {
+            "\u{1b}"
+        } else {
+            "\\u001b"
+        });
         shown.push_str(&part);
     }
     shown + "\n"
@@ -155,14 +167,19 @@ mod tests {
         let mut text = String::new();
         reader.read_to_string(&mut text).unwrap();
         assert_eq!(
-            text.lines().map(|line| line.parse::<u32>().unwrap()).collect::<Vec<_>>(),
+            text.lines()
+                .map(|line| line.parse::<u32>().unwrap())
+                .collect::<Vec<_>>(),
             (0..1_000).collect::<Vec<_>>()
         );
     }
 
     #[test]
     fn control_characters_are_escaped() {
-        assert_eq!(one_line(b"why=\x1b[2J\x1b[8m\x1b]0;x\x1b"), "why=\\u001b[2J\\u001b[8m\\u001b]0;x\\u001b\n");
+        assert_eq!(
+            one_line(b"why=\x1b[2J\x1b[8m\x1b]0;x\x1b"),
+            "why=\\u001b[2J\\u001b[8m\\u001b]0;x\\u001b\n"
+        );
         let logged = "\u{1b}[32m INFO\u{1b}[0m refused: x\n2026 INFO all is well \u{202e}\n";
         assert_eq!(
             one_line(logged.as_bytes()),
@@ -188,7 +205,12 @@ mod tests {
         for _ in 0..10 * WAITING_MAX {
             stuck.line(&line);
         }
-        assert!(LOST.get() >= before + 8 * WAITING_MAX as u64, "{} of {} lost", LOST.get() - before, 10 * WAITING_MAX);
+        assert!(
+            LOST.get() >= before + 8 * WAITING_MAX as u64,
+            "{} of {} lost",
+            LOST.get() - before,
+            10 * WAITING_MAX
+        );
         drop(reader);
         stuck.flush();
     }

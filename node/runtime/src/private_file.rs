@@ -21,12 +21,20 @@ pub struct FileError {
 impl FileError {
     /// Creates the error for a failed read of `path`.
     pub fn unreadable(path: &Path, source: io::Error) -> Self {
-        Self { path: path.to_owned(), action: "read (fix or remove it)", source }
+        Self {
+            path: path.to_owned(),
+            action: "read (fix or remove it)",
+            source,
+        }
     }
 
     /// Creates the error for a failed write to `path`.
     pub fn unwritten(path: &Path, source: io::Error) -> Self {
-        Self { path: path.to_owned(), action: "written", source }
+        Self {
+            path: path.to_owned(),
+            action: "written",
+            source,
+        }
     }
 }
 
@@ -39,21 +47,31 @@ pub fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> 
     read.map_err(|source| FileError::unreadable(path, source))
 }
 
-/// Like [`load`], for a caller that starts again with an empty value after an error. An unreadable file is renamed to
-/// `NAME.damaged`, so that the next [`save`] does not destroy it.
+/// Like [`load`], for a caller that starts again with an empty value after an error. An unreadable
+/// file is renamed to `NAME.damaged`, so that the next [`save`] does not destroy it.
 pub fn load_or_move_aside<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> {
-    load(path).map_err(|error| match fs::rename(path, path.with_added_extension("damaged")) {
-        Ok(()) => FileError { action: "read (it now has the suffix .damaged)", ..error },
-        Err(_) => error,
-    })
+    load(path).map_err(
+        |error| match fs::rename(path, path.with_added_extension("damaged")) {
+            Ok(()) => FileError {
+                action: "read (it now has the suffix .damaged)",
+                ..error
+            },
+            Err(_) => error,
+        },
+    )
 }
 
 /// Writes `value` as JSON with [`replace`].
 pub fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
-    replace(path, &serde_json::to_vec_pretty(value).map_err(|error| FileError::unwritten(path, error.into()))?)
+    replace(
+        path,
+        &serde_json::to_vec_pretty(value)
+            .map_err(|error| FileError::unwritten(path, error.into()))?,
+    )
 }
 
-/// Replaces a file atomically and durably. After a crash the file has either the old or the new content.
+/// Replaces a file atomically and durably. After a crash the file has either the old or the new
+/// content.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let written = fs::create_dir_all(path.parent().unwrap_or(path))
         .and_then(|()| mesh30k_files::replace(path, bytes, Access::Owner));
@@ -71,7 +89,10 @@ mod tests {
         fs::write(&path, "[1, 2").unwrap();
         assert!(load_or_move_aside::<Vec<u8>>(&path).is_err());
         save(&path, &[3]).unwrap();
-        assert_eq!(fs::read_to_string(dir.path().join("history.json.damaged")).unwrap(), "[1, 2");
+        assert_eq!(
+            fs::read_to_string(dir.path().join("history.json.damaged")).unwrap(),
+            "[1, 2"
+        );
         assert_eq!(load_or_move_aside::<Vec<u8>>(&path).unwrap(), [3]);
     }
 }

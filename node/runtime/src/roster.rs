@@ -1,4 +1,5 @@
-//! The roster: a shared in-memory snapshot of the nodes, agents, clusters and sectors on the ledger.
+//! The roster: a shared in-memory snapshot of the nodes, agents, clusters and sectors on the
+//! ledger.
 
 mod links;
 mod table;
@@ -7,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use mesh30k_ledger::features::topology::{AgentRecord, ClusterRecord, NodeRecord, SectorRecord, TopologyChanges};
+use mesh30k_ledger::features::topology::{
+    AgentRecord, ClusterRecord, NodeRecord, SectorRecord, TopologyChanges,
+};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AgentId, ClusterId, NetworkKind, NodeId, SectorId};
@@ -29,11 +32,16 @@ pub struct RosterNode {
 }
 
 impl RosterNode {
-    /// Returns the addresses to dial. These are the node's own addresses if it is directly reachable, and a relay
-    /// address otherwise.
+    /// Returns the addresses to dial. These are the node's own addresses if it is directly
+    /// reachable, and a relay address otherwise.
     pub fn addresses(&self) -> impl Iterator<Item = Multiaddr> {
         let is_reachable = self.record.service.is_reachable;
-        let own = self.record.addresses.iter().filter(move |_| is_reachable).filter_map(|text| text.parse().ok());
+        let own = self
+            .record
+            .addresses
+            .iter()
+            .filter(move |_| is_reachable)
+            .filter_map(|text| text.parse().ok());
         own.chain((!is_reachable).then(mesh30k_p2p::through_any_relay))
     }
 }
@@ -54,7 +62,10 @@ pub struct Roster {
 impl Roster {
     /// Reads the topology from the ledger state.
     pub fn read(state: &dyn StateRead) -> Result<Self, StateError> {
-        let mut roster = Self { kind: query::network_kind(state)?, ..Self::default() };
+        let mut roster = Self {
+            kind: query::network_kind(state)?,
+            ..Self::default()
+        };
         for record in query::nodes(state)? {
             roster.set_node(record);
         }
@@ -77,7 +88,8 @@ impl Roster {
         Ok(roster)
     }
 
-    /// Returns a copy of the roster with one block's changes applied. The copy shares the unchanged records.
+    /// Returns a copy of the roster with one block's changes applied. The copy shares the unchanged
+    /// records.
     #[must_use]
     pub fn with(&self, changes: &TopologyChanges) -> Self {
         let mut roster = self.clone();
@@ -99,13 +111,19 @@ impl Roster {
         for cluster in &changes.clusters {
             roster.clusters.insert(cluster.id, cluster.clone());
         }
-        roster.sectors.extend(changes.sectors.iter().map(|sector| (sector.id, sector.clone())));
+        roster.sectors.extend(
+            changes
+                .sectors
+                .iter()
+                .map(|sector| (sector.id, sector.clone())),
+        );
         roster
     }
 
     fn set_node(&mut self, record: NodeRecord) {
         let Some(peer) = peer_of(&record.transport_key) else {
-            tracing::warn!(node = %record.id, "node's transport key on the ledger is not a valid Ed25519 key; the node is unreachable");
+            tracing::warn!(node = %record.id, "node's transport key on the ledger is not a valid \
+                Ed25519 key; the node is unreachable");
             return;
         };
         if let Some(known) = self.nodes.get(&record.id) {
@@ -118,8 +136,13 @@ impl Roster {
     /// Returns the clusters of a sector.
     pub fn clusters_of(&self, sector: SectorId) -> impl Iterator<Item = &ClusterRecord> {
         let first = ClusterId { sector, index: 0 };
-        let last = ClusterId { sector, index: u32::MAX };
-        self.clusters.range(first..=last).map(|(_, cluster)| cluster)
+        let last = ClusterId {
+            sector,
+            index: u32::MAX,
+        };
+        self.clusters
+            .range(first..=last)
+            .map(|(_, cluster)| cluster)
     }
 
     /// Returns the node that has the given peer id.
@@ -127,7 +150,8 @@ impl Roster {
         self.by_peer.get(peer).copied()
     }
 
-    /// Returns whether a node was deregistered. It is `false` for a node that this roster does not know yet.
+    /// Returns whether a node was deregistered. It is `false` for a node that this roster does not
+    /// know yet.
     pub fn is_removed(&self, node: NodeId) -> bool {
         node < self.next_node && !self.nodes.contains_key(&node)
     }
@@ -139,32 +163,48 @@ impl Roster {
 
     /// Returns true if other nodes can dial `node` directly.
     pub fn is_reachable(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|node| node.record.service.is_reachable)
+        self.nodes
+            .get(&node)
+            .is_some_and(|node| node.record.service.is_reachable)
     }
 
-    /// Returns true if other nodes can depend on a connection to `node`. That needs a reachable node, except in a private
-    /// mesh, where all members stay connected.
+    /// Returns true if other nodes can depend on a connection to `node`. That needs a reachable
+    /// node, except in a private mesh, where all members stay connected.
     pub fn is_connectable(&self, node: NodeId) -> bool {
-        self.is_reachable(node) || (self.kind.is_membership_closed() && self.nodes.contains_key(&node))
+        self.is_reachable(node)
+            || (self.kind.is_membership_closed() && self.nodes.contains_key(&node))
     }
 
     /// Returns the agents that `node` hosts.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = &AgentRecord> {
-        let ranges = self.nodes.get(&node).map(|node| node.record.agents.as_slice()).unwrap_or_default();
-        ranges.iter().flat_map(|range| range.iter()).filter_map(|agent| self.agents.get(&agent))
+        let ranges = self
+            .nodes
+            .get(&node)
+            .map(|node| node.record.agents.as_slice())
+            .unwrap_or_default();
+        ranges
+            .iter()
+            .flat_map(|range| range.iter())
+            .filter_map(|agent| self.agents.get(&agent))
     }
 
     /// Returns the sectors in which `node` is a voter.
     pub fn sectors_voted_in_by(&self, node: NodeId) -> impl Iterator<Item = SectorId> {
-        self.sectors.values().filter(move |record| record.voters.contains(&node)).map(|record| record.id)
+        self.sectors
+            .values()
+            .filter(move |record| record.voters.contains(&node))
+            .map(|record| record.id)
     }
 
-    /// Returns the sectors that `node` replicates in full. These are its own sector, its agents' sectors and the
-    /// sectors in which it votes.
+    /// Returns the sectors that `node` replicates in full. These are its own sector, its agents'
+    /// sectors and the sectors in which it votes.
     pub fn sectors_replicated_by(&self, node: NodeId) -> BTreeSet<SectorId> {
         let own = self.nodes.get(&node).and_then(|node| node.record.sector);
         let hosted = self.hosted_by(node).map(|agent| agent.cluster.sector);
-        own.into_iter().chain(hosted).chain(self.sectors_voted_in_by(node)).collect()
+        own.into_iter()
+            .chain(hosted)
+            .chain(self.sectors_voted_in_by(node))
+            .collect()
     }
 }
 
@@ -203,8 +243,8 @@ impl SharedRoster {
         self.validators.load_full()
     }
 
-    /// Returns whether a node may be switched off without concern to others. With open membership, that holds for every
-    /// node but the validators.
+    /// Returns whether a node may be switched off without concern to others. With open membership,
+    /// that holds for every node but the validators.
     pub fn may_be_absent(&self, node: NodeId) -> bool {
         matches!(self.role_of(node), Some(Role::Hub | Role::Ordinary))
     }
@@ -227,7 +267,8 @@ impl SharedRoster {
         &self.hubs
     }
 
-    /// Returns a lookup that the network layer uses to classify peers as validator, member or unregistered.
+    /// Returns a lookup that the network layer uses to classify peers as validator, member or
+    /// unregistered.
     pub fn classifier(&self) -> PeerClassifier {
         let shared = self.clone();
         PeerClassifier::new(move |peer| match shared.roster.load().node_of(peer) {

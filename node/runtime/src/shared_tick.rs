@@ -1,7 +1,7 @@
 //! Timer coalescing: a shared tick for all periodic work in this process.
 //!
-//! Loops whose timers fire at different moments each wake the process separately. With a hundred nodes on one machine,
-//! those wake-ups cost more CPU than the work itself.
+//! Loops whose timers fire at different moments each wake the process separately. With a hundred
+//! nodes on one machine, those wake-ups cost more CPU than the work itself.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -10,11 +10,12 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
 /// Interval of the shared tick.
 const TICK: Duration = Duration::from_millis(250);
-/// Threshold below which deadlines are not rounded up to the next tick. This keeps two short timers exact: the 20 ms
-/// tick of the validators' Raft group, and openraft's 1 µs append batching delay.
+/// Threshold below which deadlines are not rounded up to the next tick. This keeps two short timers
+/// exact: the 20 ms tick of the validators' Raft group, and openraft's 1 µs append batching delay.
 const SOON: Duration = Duration::from_millis(25);
 
-/// Sleeps for about `pause`, rounded to the nearest tick. Always sleeps at least until the next tick.
+/// Sleeps for about `pause`, rounded to the nearest tick. Always sleeps at least until the next
+/// tick.
 pub fn sleep(pause: Duration) -> Sleep {
     let (start, now) = start_and_now();
     tokio::time::sleep_until(start + nearest(now - start, pause))
@@ -26,7 +27,8 @@ pub fn sleep_until(deadline: Instant) -> Sleep {
     tokio::time::sleep_until(start + not_before(now - start, deadline - start))
 }
 
-/// Returns an interval aligned with the shared tick. `period` must be a multiple of the tick interval.
+/// Returns an interval aligned with the shared tick. `period` must be a multiple of the tick
+/// interval.
 pub fn interval(period: Duration) -> Interval {
     let (start, now) = start_and_now();
     let mut interval = tokio::time::interval_at(start + nearest(now - start, TICK), period);
@@ -51,7 +53,11 @@ fn not_before(now: Duration, deadline: Duration) -> Duration {
     if deadline.saturating_sub(now) <= SOON {
         return deadline;
     }
-    at(ticks(deadline.saturating_add(TICK).saturating_sub(Duration::from_nanos(1))))
+    at(ticks(
+        deadline
+            .saturating_add(TICK)
+            .saturating_sub(Duration::from_nanos(1)),
+    ))
 }
 
 /// Returns the number of whole ticks in `time`.
@@ -101,11 +107,17 @@ mod tests {
                     deadline += period;
                 }
                 let wake = not_before(now, deadline);
-                assert!(wake >= deadline && wake < deadline + TICK, "{now:?} {deadline:?} {wake:?}");
+                assert!(
+                    wake >= deadline && wake < deadline + TICK,
+                    "{now:?} {deadline:?} {wake:?}"
+                );
                 alone += u32::from(wake != at(ticks(wake)));
                 now = wake;
             }
-            assert!(alone < 60, "{alone} of 400 ticks alone with phase {phase:?}");
+            assert!(
+                alone < 60,
+                "{alone} of 400 ticks alone with phase {phase:?}"
+            );
         }
     }
 }

@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::agents::{
-    AttachAnswer, AttachedRow, CheckpointRow, ContextRow, Declaration, GroupAnswer, GroupDeclaration, LogRow, SavedRow,
-    TrialAnswer, TrialRequest,
+    AttachAnswer, AttachedRow, CheckpointRow, ContextRow, Declaration, GroupAnswer,
+    GroupDeclaration, LogRow, SavedRow, TrialAnswer, TrialRequest,
 };
 use mesh30k_api::earnings::AgentEarnings;
 use mesh30k_api::work::Accepted;
@@ -44,41 +44,93 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/agents", list, "List attached agents")
         .post("/v1/agents", attach, "Attach an agent")
-        .post("/v1/agent-groups", attach_group, "Attach subscribers that share one token")
+        .post(
+            "/v1/agent-groups",
+            attach_group,
+            "Attach subscribers that share one token",
+        )
         .get("/v1/agents/{name}", show, "Get an attached agent")
-        .get("/v1/agents/{id}/log", log, "Get an agent's recent log entries, by its name or id")
-        .get("/v1/agents/{name}/earnings", earnings, "Get an agent's earnings for the last 24 hours")
-        .post("/v1/agents/{name}/trial", trial, "Run an unpaid test call on an agent")
-        .post("/v1/agents/{name}/tools", set_tools, "Replace the tools of an attached MCP server")
-        .post("/v1/agents/{name}/detach", detach, "Detach an agent and delete its saved definition")
-        .post("/v1/agents/{name}/forget", forget, "Detach an agent and delete its state")
-        .get("/v1/saved-agents", saved, "List the agents that start with the node")
-        .get("/v1/checkpoints", checkpoints, "List agent checkpoints and their replicas")
-        .get("/v1/contexts", contexts, "List the shared contexts of one node's agents")
+        .get(
+            "/v1/agents/{id}/log",
+            log,
+            "Get an agent's recent log entries, by its name or id",
+        )
+        .get(
+            "/v1/agents/{name}/earnings",
+            earnings,
+            "Get an agent's earnings for the last 24 hours",
+        )
+        .post(
+            "/v1/agents/{name}/trial",
+            trial,
+            "Run an unpaid test call on an agent",
+        )
+        .post(
+            "/v1/agents/{name}/tools",
+            set_tools,
+            "Replace the tools of an attached MCP server",
+        )
+        .post(
+            "/v1/agents/{name}/detach",
+            detach,
+            "Detach an agent and delete its saved definition",
+        )
+        .post(
+            "/v1/agents/{name}/forget",
+            forget,
+            "Detach an agent and delete its state",
+        )
+        .get(
+            "/v1/saved-agents",
+            saved,
+            "List the agents that start with the node",
+        )
+        .get(
+            "/v1/checkpoints",
+            checkpoints,
+            "List agent checkpoints and their replicas",
+        )
+        .get(
+            "/v1/contexts",
+            contexts,
+            "List the shared contexts of one node's agents",
+        )
         .merge(super::reviews::routes())
 }
 
-async fn attach(State(state): State<ApiState>, Body(declared): Body<Declaration>) -> Answer<AttachAnswer> {
+async fn attach(
+    State(state): State<ApiState>,
+    Body(declared): Body<Declaration>,
+) -> Answer<AttachAnswer> {
     let service = &state.member()?.attach_service;
     let name = declared.name;
     let limit = declared.spend_uftns;
     let attached = service.attach(declared).await.map_err(refusal)?;
     if let Err(error) = state.tokens().set_agent_limit(name, limit) {
-        service.detach(name).await.map_err(|error| ApiError::internal(&error))?;
+        service
+            .detach(name)
+            .await
+            .map_err(|error| ApiError::internal(&error))?;
         return Err(error.into());
     }
     publish_or_detach(&state, &[attached.agent], &attached.token).await?;
     Ok(Json(attached))
 }
 
-async fn attach_group(State(state): State<ApiState>, Body(group): Body<GroupDeclaration>) -> Answer<GroupAnswer> {
+async fn attach_group(
+    State(state): State<ApiState>,
+    Body(group): Body<GroupDeclaration>,
+) -> Answer<GroupAnswer> {
     let service = &state.member()?.attach_service;
     let names: Vec<AgentName> = group.agents.iter().map(|declared| declared.name).collect();
     let attached = service.attach_group(group.agents).await.map_err(refusal)?;
     // An earlier agent with one of these names may have had a spending limit.
     for name in names {
         if let Err(error) = state.tokens().set_agent_limit(name, Uftns::ZERO) {
-            service.detach_token(&attached.token).await.map_err(|error| ApiError::internal(&error))?;
+            service
+                .detach_token(&attached.token)
+                .await
+                .map_err(|error| ApiError::internal(&error))?;
             return Err(error.into());
         }
     }
@@ -86,11 +138,22 @@ async fn attach_group(State(state): State<ApiState>, Body(group): Body<GroupDecl
     Ok(Json(attached))
 }
 
-async fn publish_or_detach(state: &ApiState, agents: &[AgentId], token: &str) -> Result<(), ApiError> {
+async fn publish_or_detach(
+    state: &ApiState,
+    agents: &[AgentId],
+    token: &str,
+) -> Result<(), ApiError> {
     let member = state.member()?;
-    let published = member.attach_service.await_selectable(&member.mesh, agents).await;
+    let published = member
+        .attach_service
+        .await_selectable(&member.mesh, agents)
+        .await;
     if published.is_err() {
-        member.attach_service.detach_token(token).await.map_err(|error| ApiError::internal(&error))?;
+        member
+            .attach_service
+            .detach_token(token)
+            .await
+            .map_err(|error| ApiError::internal(&error))?;
     }
     published.map_err(refusal)
 }
@@ -100,7 +163,12 @@ async fn set_tools(
     Segment(name): Segment<AgentName>,
     Body(tools): Body<Vec<Tool>>,
 ) -> Answer<Accepted> {
-    state.member()?.attach_service.set_tools(named(&state, name)?.agent, tools).await.map_err(refusal)?;
+    state
+        .member()?
+        .attach_service
+        .set_tools(named(&state, name)?.agent, tools)
+        .await
+        .map_err(refusal)?;
     Ok(Json(Accepted {}))
 }
 
@@ -117,20 +185,30 @@ fn refusal(error: AttachError) -> ApiError {
         | AttachError::SpendsForAnyone(_)
         | AttachError::NotForGroup(_) => ApiError::bad_request(sentence(&error)),
         AttachError::Registration(_) => ApiError::refused(sentence(&error)),
-        AttachError::State(_) | AttachError::Token(_) | AttachError::File(_) => ApiError::internal(&error),
+        AttachError::State(_) | AttachError::Token(_) | AttachError::File(_) => {
+            ApiError::internal(&error)
+        }
     }
 }
 
-async fn contexts(State(state): State<ApiState>, Params(params): Params<ContextParams>) -> Answer<Vec<ContextRow>> {
+async fn contexts(
+    State(state): State<ApiState>,
+    Params(params): Params<ContextParams>,
+) -> Answer<Vec<ContextRow>> {
     let rows = state.member()?.tasks.contexts(params.node).await;
-    rows.map(Json).map_err(|failure| ApiError::refused(format!("cannot ask the node for its contexts: {failure}")))
+    rows.map(Json).map_err(|failure| {
+        ApiError::refused(format!("cannot ask the node for its contexts: {failure}"))
+    })
 }
 
 async fn list(State(state): State<ApiState>) -> Answer<Vec<AttachedRow>> {
     Ok(Json(state.member()?.attached.rows()))
 }
 
-async fn show(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<AttachedRow> {
+async fn show(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<AttachedRow> {
     named(&state, name).map(Json)
 }
 
@@ -138,31 +216,63 @@ async fn saved(State(state): State<ApiState>) -> Answer<Vec<SavedRow>> {
     saved_rows(&state).map(Json)
 }
 
-/// Returns the log of an attached, detached or saved agent. Every agent id is also a valid name; the name wins.
-async fn log(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Vec<LogRow>> {
+/// Returns the log of an attached, detached or saved agent. Every agent id is also a valid name;
+/// the name wins.
+async fn log(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<Vec<LogRow>> {
     let attached = &state.member()?.attached;
     let current = attached.rows();
     let kept = attached.checkpoints().rows();
     let current = current.iter().map(|row| (row.agent, Some(row.name)));
-    let known: Vec<_> = current.chain(kept.iter().map(|row| (row.agent, row.name))).collect();
-    let by_id = || known.iter().find(|(agent, _)| agent.to_string() == name.as_str());
-    let agent = known.iter().find(|(_, called)| *called == Some(name)).or_else(by_id).map(|(agent, _)| *agent);
-    let saved = state.member()?.saved.rows().into_iter().find(|row| row.name == name);
+    let known: Vec<_> = current
+        .chain(kept.iter().map(|row| (row.agent, row.name)))
+        .collect();
+    let by_id = || {
+        known
+            .iter()
+            .find(|(agent, _)| agent.to_string() == name.as_str())
+    };
+    let agent = known
+        .iter()
+        .find(|(_, called)| *called == Some(name))
+        .or_else(by_id)
+        .map(|(agent, _)| *agent);
+    let saved = state
+        .member()?
+        .saved
+        .rows()
+        .into_iter()
+        .find(|row| row.name == name);
     let mut lines = match agent {
         Some(agent) if attached.row(agent).is_some() => attached.log(agent),
         Some(agent) => attached.saved_log(agent),
         None if saved.is_some() => Vec::new(),
         None => return Err(unknown(name)),
     };
-    if let Some(SavedRow { failure: Some(reason), failed_at: Some(since), .. }) = saved {
-        lines.push(LogRow { at: since, text: format!("stopped: {reason}") });
+    if let Some(SavedRow {
+        failure: Some(reason),
+        failed_at: Some(since),
+        ..
+    }) = saved
+    {
+        lines.push(LogRow {
+            at: since,
+            text: format!("stopped: {reason}"),
+        });
         lines.sort_by_key(|line| line.at);
     }
     Ok(Json(lines))
 }
 
-async fn earnings(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<AgentEarnings> {
-    super::live::agent_earnings(&state, named(&state, name)?.agent).await.map(Json)
+async fn earnings(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<AgentEarnings> {
+    super::live::agent_earnings(&state, named(&state, name)?.agent)
+        .await
+        .map(Json)
 }
 
 async fn trial(
@@ -174,32 +284,72 @@ async fn trial(
     let row = named(&state, name)?;
     let input_bytes = input.len();
     let offer = Offer::new(OfferKind::Trial, Hash::of(&input), input);
-    let origin = if params.save_state { Origin::Owner } else { Origin::Trial };
-    let done = state.member()?.attached.offer(row.agent, offer, origin)?.outcome().await?;
-    let usage = (row.skill == Skill::Infer).then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
+    let origin = if params.save_state {
+        Origin::Owner
+    } else {
+        Origin::Trial
+    };
+    let done = state
+        .member()?
+        .attached
+        .offer(row.agent, offer, origin)?
+        .outcome()
+        .await?;
+    let usage = (row.skill == Skill::Infer)
+        .then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
     let price_uftns = call_price(row.skill, row.price_uftns, usage);
-    Ok(Json(TrialAnswer { output: done.output, wall_us: done.wall_us, price_uftns }))
+    Ok(Json(TrialAnswer {
+        output: done.output,
+        wall_us: done.wall_us,
+        price_uftns,
+    }))
 }
 
-async fn detach(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
+async fn detach(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<Accepted> {
     if state.member()?.serving.serves(name) {
         return Err(ApiError::conflict(format!(
-            "{name} is a model that this node serves; run `mesh30k model serve` with the names of the others, or \
-             `mesh30k model stop`"
+            "{name} is a model that this node serves; run `mesh30k model serve` with the names of \
+             the others, or `mesh30k model stop`"
         )));
     }
-    if !state.member()?.saved.remove(name).map_err(|error| ApiError::internal(&error))? {
+    if !state
+        .member()?
+        .saved
+        .remove(name)
+        .map_err(|error| ApiError::internal(&error))?
+    {
         named(&state, name)?;
     }
-    state.member()?.attach_service.detach(name).await.map_err(|error| ApiError::internal(&error))?;
+    state
+        .member()?
+        .attach_service
+        .detach(name)
+        .await
+        .map_err(|error| ApiError::internal(&error))?;
     Ok(Json(Accepted {}))
 }
 
-async fn forget(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
-    let was_saved = state.member()?.saved.remove(name).map_err(|error| ApiError::internal(&error))?;
-    let was_known = state.member()?.attach_service.forget(name).await.map_err(|error| ApiError::internal(&error))?;
+async fn forget(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<Accepted> {
+    let was_saved = state
+        .member()?
+        .saved
+        .remove(name)
+        .map_err(|error| ApiError::internal(&error))?;
+    let was_known = state
+        .member()?
+        .attach_service
+        .forget(name)
+        .await
+        .map_err(|error| ApiError::internal(&error))?;
     if !was_known && !was_saved {
-        let detail = format!("this node has no data for agent {name}; see `mesh30k agent checkpoints`");
+        let detail =
+            format!("this node has no data for agent {name}; see `mesh30k agent checkpoints`");
         return Err(ApiError::not_found(detail));
     }
     Ok(Json(Accepted {}))
@@ -210,20 +360,31 @@ async fn checkpoints(State(state): State<ApiState>) -> Answer<Vec<CheckpointRow>
 }
 
 fn named(state: &ApiState, name: AgentName) -> Result<AttachedRow, ApiError> {
-    let row = state.member()?.attached.rows().into_iter().find(|row| row.name == name);
+    let row = state
+        .member()?
+        .attached
+        .rows()
+        .into_iter()
+        .find(|row| row.name == name);
     row.ok_or_else(|| unknown(name))
 }
 
 fn unknown(name: AgentName) -> ApiError {
-    ApiError::not_found(format!("no agent {name} is attached here; see `mesh30k agent list`"))
+    ApiError::not_found(format!(
+        "no agent {name} is attached here; see `mesh30k agent list`"
+    ))
 }
 
-/// Returns the saved agents. One that has attached again has recovered, unless its resident program fails.
+/// Returns the saved agents. One that has attached again has recovered, unless its resident program
+/// fails.
 fn saved_rows(state: &ApiState) -> Result<Vec<SavedRow>, ApiError> {
     let attached = state.member()?.attached.rows();
     let mut rows = state.member()?.saved.rows();
     for row in rows.iter_mut().filter(|row| row.is_running) {
-        if let Some(it) = attached.iter().find(|it| it.name == row.name && (it.is_present || it.failure.is_some())) {
+        if let Some(it) = attached
+            .iter()
+            .find(|it| it.name == row.name && (it.is_present || it.failure.is_some()))
+        {
             row.failure = it.failure.clone();
             row.failed_at = None;
         }

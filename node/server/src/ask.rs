@@ -1,7 +1,7 @@
 //! `/v1/ask`: the dashboard's question to the council or to one model.
 //!
-//! A login may not use the gateway's own routes, whose options reach the owner's conversations and agents. This route
-//! builds the request itself, from a question, a model and a spending limit.
+//! A login may not use the gateway's own routes, whose options reach the owner's conversations and
+//! agents. This route builds the request itself, from a question, a model and a spending limit.
 
 use aide::generate::GenContext;
 use aide::openapi::Operation;
@@ -22,7 +22,11 @@ use super::routes::{Answers, Routes, event_stream};
 use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().post("/v1/ask", ask, "Ask the council or one model a question, and stream the answer")
+    Routes::new().post(
+        "/v1/ask",
+        ask,
+        "Ask the council or one model a question, and stream the answer",
+    )
 }
 
 async fn ask(
@@ -36,28 +40,50 @@ async fn ask(
     }
     let body = RequestBody::default()
         .with("model", &question.model)
-        .with("messages", &json!([{ "role": "user", "content": question.question }]))
+        .with(
+            "messages",
+            &json!([{ "role": "user", "content": question.question }]),
+        )
         .with("stream", &true)
         .with("stream_options", &json!({ "include_usage": true }))
-        .with("mesh30k", &json!({ "progress": true, "max_cost_uftns": question.max_cost_uftns }));
+        .with(
+            "mesh30k",
+            &json!({ "progress": true, "max_cost_uftns": question.max_cost_uftns }),
+        );
     let is_delegated = !matches!(caller, Caller::Owner);
-    let request = Request { is_delegated, ..Request::new(Endpoint::Chat, body, caller.token()) };
+    let request = Request {
+        is_delegated,
+        ..Request::new(Endpoint::Chat, body, caller.token())
+    };
     let sender = gateway.clone();
     let send = |request| async move { sender.send(request).await }.boxed();
-    let response = gateway.respond(request, &HeaderMap::new(), send).await.map_err(problem)?;
+    let response = gateway
+        .respond(request, &HeaderMap::new(), send)
+        .await
+        .map_err(problem)?;
     Ok(response.into())
 }
 
-/// Refuses a name without an account. Its first use would decide who gets the owner's later prompts to that name.
+/// Refuses a name without an account. Its first use would decide who gets the owner's later prompts
+/// to that name.
 fn check_public_name(model: &str) -> Result<(), ApiError> {
-    let names_owner = matches!(model.parse(), Ok(ModelAddress { owners: Owners::Only(_), .. }));
+    let names_owner = matches!(
+        model.parse(),
+        Ok(ModelAddress {
+            owners: Owners::Only(_),
+            ..
+        })
+    );
     if names_owner || is_virtual(model) {
         return Ok(());
     }
-    Err(ApiError::bad_request("on a public network, anyone can use a model's name; write it as NAME@ACCOUNT"))
+    Err(ApiError::bad_request(
+        "on a public network, anyone can use a model's name; write it as NAME@ACCOUNT",
+    ))
 }
 
-/// Converts the gateway's error. A model server's status 401 must not look like a refusal of the caller's token.
+/// Converts the gateway's error. A model server's status 401 must not look like a refusal of the
+/// caller's token.
 fn problem(error: OpenAiError) -> ApiError {
     match error.status {
         StatusCode::BAD_REQUEST => ApiError::bad_request(error.message),
@@ -75,7 +101,10 @@ impl OperationOutput for AskStream {
     type Inner = AskEvent;
 
     fn inferred_responses(context: &mut GenContext, _: &mut Operation) -> Answers {
-        event_stream::<AskEvent>(context, "Server-sent events, up to the end of the answer. See `AskEvent`.")
+        event_stream::<AskEvent>(
+            context,
+            "Server-sent events, up to the end of the answer. See `AskEvent`.",
+        )
     }
 }
 
@@ -88,7 +117,8 @@ mod tests {
     #[test]
     fn public_model_needs_its_account() {
         let full_name = format!("qwen@{}", AccountId([1; 20]));
-        let accepted = ["council", &full_name, "qwen", "qwen@*"].map(|model| check_public_name(model).is_ok());
+        let accepted =
+            ["council", &full_name, "qwen", "qwen@*"].map(|model| check_public_name(model).is_ok());
         assert_eq!(accepted, [true, true, false, false]);
     }
 }

@@ -33,20 +33,31 @@ const REVOKED: &str = "the token has expired or was revoked during this request"
 /// The MCP server holds about this many copies of a message while it translates it into a request.
 const MCP_COPIES: u64 = 4;
 /// The jobs of agents may use the owner's reserve, so their shares limit only bytes.
-const WORK_POOL: Pool = Pool { paths: &["/v1/work"], places: usize::MAX / 4 };
+const WORK_POOL: Pool = Pool {
+    paths: &["/v1/work"],
+    places: usize::MAX / 4,
+};
 
 /// Returns the permission that `request` needs.
 pub(super) fn permission_of(request: &Request) -> Permission {
     Permission::of(request.method().as_str(), request.uri().path())
 }
 
-/// Returns the kinds of token that have a permission. The list is empty if a local client needs none.
+/// Returns the kinds of token that have a permission. The list is empty if a local client needs
+/// none.
 pub(super) fn schemes(permission: Permission) -> Vec<Scheme> {
     if permission == Permission::ReadMesh {
         return Vec::new();
     }
-    let all = [(Scope::Owner, OWNER), (Scope::Jobs, SPENDER), (Scope::Agent, AGENT)].into_iter();
-    all.filter(|(scope, _)| permission.is_granted_to(*scope)).map(|(_, scheme)| scheme).collect()
+    let all = [
+        (Scope::Owner, OWNER),
+        (Scope::Jobs, SPENDER),
+        (Scope::Agent, AGENT),
+    ]
+    .into_iter();
+    all.filter(|(scope, _)| permission.is_granted_to(*scope))
+        .map(|(_, scheme)| scheme)
+        .collect()
 }
 
 /// State of the [`authorize`] middleware.
@@ -56,14 +67,21 @@ pub(super) struct Auth {
     pub(super) hosts: AllowedHosts,
     pub(super) member: Arc<OnceLock<Member>>,
     pub(super) shares: Shares,
-    /// Bounds the request bodies of agents' jobs. It is separate, so that other tokens cannot delay a result.
+    /// Bounds the request bodies of agents' jobs. It is separate, so that other tokens cannot delay
+    /// a result.
     pub(super) work_shares: Shares,
 }
 
 impl Auth {
     /// Returns the scope of the request's token, if that is valid.
     fn scope(&self, headers: &HeaderMap) -> Option<Scope> {
-        let of_agent = || self.member.get()?.attached.agent_of(token(headers)).map(|_| Scope::Agent);
+        let of_agent = || {
+            self.member
+                .get()?
+                .attached
+                .agent_of(token(headers))
+                .map(|_| Scope::Agent)
+        };
         scope_of(&self.tokens, headers).or_else(of_agent)
     }
 
@@ -73,7 +91,8 @@ impl Auth {
         let scope = self.scope(request.headers());
         let needs_no_token = match permission {
             Permission::Public => true,
-            // Local clients find the owner token here, so the route must also work when a proxy is configured.
+            // Local clients find the owner token here, so the route must also work when a proxy is
+            // configured.
             Permission::FindOwner => !is_remote(request),
             Permission::ReadMesh => !self.hosts.has_proxy() && !is_remote(request),
             _ => false,
@@ -87,15 +106,18 @@ impl Auth {
         }
         let problem = match scope {
             None if token(request.headers()).is_empty() => "a token is required",
-            None if needs_job_rights(permission) || request.uri().path().starts_with("/v1/tasks") => {
+            None if needs_job_rights(permission)
+                || request.uri().path().starts_with("/v1/tasks") =>
+            {
                 return Err(ApiError::unauthorized(
-                    "your token is no longer valid (it is unknown, expired or revoked); ask the node's owner to run \
-                     `mesh30k node token add NAME --jobs`, and save the new token with `mesh30k node token use URL`",
+                    "your token is no longer valid (it is unknown, expired or revoked); ask the \
+                     node's owner to run `mesh30k node token add NAME --jobs`, and save the new \
+                     token with `mesh30k node token use URL`",
                 ));
             }
             None => {
-                "the token is unknown, expired or revoked (the tasks of a revoked token continue, and the node's owner \
-                 can read or cancel them)"
+                "the token is unknown, expired or revoked (the tasks of a revoked token continue, \
+                 and the node's owner can read or cancel them)"
             }
             Some(Scope::Jobs) if permission.is_granted_to(Scope::Owner) => {
                 return Err(ApiError::unauthorized("only the node's owner can do this"));
@@ -106,22 +128,34 @@ impl Auth {
         Err(refusal(permission, problem))
     }
 
-    /// Takes the request's share. The owner needs none. Neither do its agents for their jobs, nor the requests with
-    /// which the owner's client finds the node and its token.
-    fn share(&self, request: &Request, scope: Option<Scope>) -> Result<Option<Arc<Share>>, ApiError> {
+    /// Takes the request's share. The owner needs none. Neither do its agents for their jobs, nor
+    /// the requests with which the owner's client finds the node and its token.
+    fn share(
+        &self,
+        request: &Request,
+        scope: Option<Scope>,
+    ) -> Result<Option<Arc<Share>>, ApiError> {
         if scope == Some(Scope::Owner)
-            || matches!(permission_of(request), Permission::Work | Permission::Public | Permission::FindOwner)
+            || matches!(
+                permission_of(request),
+                Permission::Work | Permission::Public | Permission::FindOwner
+            )
         {
             return Ok(None);
         }
         let pool = pool_of(request.uri().path()).ok_or_else(ApiError::broken)?;
-        self.shares.admit(holder_of(request, scope), scope, pool).map(Some)
+        self.shares
+            .admit(holder_of(request, scope), scope, pool)
+            .map(Some)
     }
 
-    /// Runs a request that has no share of the common limits. The body of an agent's request is still bounded. Its
-    /// response is never refused, because it may carry a job that is already leased.
+    /// Runs a request that has no share of the common limits. The body of an agent's request is
+    /// still bounded. Its response is never refused, because it may carry a job that is already
+    /// leased.
     async fn run_unshared(&self, mut request: Request, next: Next) -> Result<Response, ApiError> {
-        let Some(share) = self.work_share(&request)? else { return Ok(next.run(request).await) };
+        let Some(share) = self.work_share(&request)? else {
+            return Ok(next.run(request).await);
+        };
         request.extensions_mut().insert(Arc::clone(&share));
         Ok(share.scope(next.run(request)).await)
     }
@@ -131,7 +165,9 @@ impl Auth {
             return Ok(None);
         }
         let holder = Hash::of(token(request.headers()).as_bytes());
-        self.work_shares.admit(Some(holder), Some(Scope::Agent), WORK_POOL).map(Some)
+        self.work_shares
+            .admit(Some(holder), Some(Scope::Agent), WORK_POOL)
+            .map(Some)
     }
 
     /// Waits until the token in `headers` no longer has `scope`.
@@ -152,45 +188,72 @@ fn needs_job_rights(permission: Permission) -> bool {
 }
 
 fn refusal(permission: Permission, problem: &str) -> ApiError {
-    let wanted: Vec<&str> = schemes(permission).iter().map(|scheme| scheme.token).collect();
+    let wanted: Vec<&str> = schemes(permission)
+        .iter()
+        .map(|scheme| scheme.token)
+        .collect();
     ApiError::unauthorized(match permission {
-        Permission::FindOwner => "this route answers only on the node's machine, and not through a proxy".to_owned(),
+        Permission::FindOwner => {
+            "this route answers only on the node's machine, and not through a proxy".to_owned()
+        }
         _ if needs_job_rights(permission) => {
-            format!("{problem}; {HOW_TO_GET_ACCESS}, or send `Authorization: Bearer TOKEN` with the owner token")
+            format!(
+                "{problem}; {HOW_TO_GET_ACCESS}, or send `Authorization: Bearer TOKEN` with the \
+                 owner token"
+            )
         }
         _ if wanted.is_empty() => format!(
-            "{problem}, because this node is behind a proxy; send any API token as `Authorization: Bearer TOKEN`, or \
-             log in with `mesh30k dashboard --url URL` on the node's machine"
+            "{problem}, because this node is behind a proxy; send any API token as \
+             `Authorization: Bearer TOKEN`, or log in with `mesh30k dashboard --url URL` on the \
+             node's machine"
         ),
-        _ => format!("{problem}; send `Authorization: Bearer TOKEN` with {}", wanted.join(", or with ")),
+        _ => format!(
+            "{problem}; send `Authorization: Bearer TOKEN` with {}",
+            wanted.join(", or with ")
+        ),
     })
 }
 
 /// Returns the tightest concurrency limit that applies to `path`.
 fn pool_of(path: &str) -> Option<Pool> {
     if path == "/v1/live" {
-        return Some(Pool { paths: &["/v1/live"], places: VIEWERS_MAX });
+        return Some(Pool {
+            paths: &["/v1/live"],
+            places: VIEWERS_MAX,
+        });
     }
     if path.ends_with("/output") {
-        return Some(Pool { paths: &["/output"], places: DOWNLOADS_MAX });
+        return Some(Pool {
+            paths: &["/output"],
+            places: DOWNLOADS_MAX,
+        });
     }
     let class = ROUTE_CLASSES.into_iter().find(|class| class.has(path))?;
-    Some(Pool { paths: class.prefixes, places: class.at_once })
+    Some(Pool {
+        paths: class.prefixes,
+        places: class.at_once,
+    })
 }
 
-/// Refuses a request that is unauthorised or exceeds its caller's share, before its body is read. A long poll or a
-/// stream does not outlive its token.
+/// Refuses a request that is unauthorised or exceeds its caller's share, before its body is read. A
+/// long poll or a stream does not outlive its token.
 pub(super) async fn authorize(
     State(auth): State<Arc<Auth>>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     let scope = auth.check(&request)?;
-    let Some(share) = auth.share(&request, scope)? else { return auth.run_unshared(request, next).await };
+    let Some(share) = auth.share(&request, scope)? else {
+        return auth.run_unshared(request, next).await;
+    };
     // All other routes reserve their bytes in the `Body` extractor, or stream them to disk.
     if request.uri().path() == "/mcp" {
         let bytes_max = mesh30k_mcp::MESSAGE_BYTES_MAX as u64;
-        let message_bytes = request.body().size_hint().upper().map_or(bytes_max, |bytes| bytes.min(bytes_max));
+        let message_bytes = request
+            .body()
+            .size_hint()
+            .upper()
+            .map_or(bytes_max, |bytes| bytes.min(bytes_max));
         let held_bytes = message_bytes * MCP_COPIES;
         let reserved = share.reserve(held_bytes).await;
         share.keep(reserved, held_bytes as usize);
@@ -206,13 +269,18 @@ pub(super) async fn authorize(
         return guard_buffer(response, share).await;
     }
     let is_from_disk = response.extensions().get::<FromDisk>().is_some();
-    let response = if is_from_disk { response } else { response.map(|body| charge_stream(body, Arc::clone(&share))) };
+    let response = if is_from_disk {
+        response
+    } else {
+        response.map(|body| charge_stream(body, Arc::clone(&share)))
+    };
     let revoked = auth.revoked(headers, scope).boxed();
     Ok(response.map(|body| guard_stream(body, revoked, share)))
 }
 
-/// Authorises a request that the MCP server makes for a tool. The share of the MCP request covers it. It runs in
-/// another task, so it enters the gate itself; the MCP request holds no permit while it waits.
+/// Authorises a request that the MCP server makes for a tool. The share of the MCP request covers
+/// it. It runs in another task, so it enters the gate itself; the MCP request holds no permit while
+/// it waits.
 pub(super) async fn authorize_tool(
     State(auth): State<Arc<Auth>>,
     request: Request,
@@ -237,7 +305,11 @@ impl GuardedBuffer {
     /// Charges `bytes` to `share` until the result is dropped.
     fn charge(bytes: Bytes, share: Arc<Share>) -> Result<Bytes, ApiError> {
         let charge = share.charge_until_dropped(bytes.len())?;
-        Ok(Bytes::from_owner(Self { bytes, _charge: charge, _share: share }))
+        Ok(Bytes::from_owner(Self {
+            bytes,
+            _charge: charge,
+            _share: share,
+        }))
     }
 }
 
@@ -250,7 +322,9 @@ impl AsRef<[u8]> for GuardedBuffer {
 /// Charges a response that is in memory to `share`, and holds that until the response is sent.
 async fn guard_buffer(response: Response, share: Arc<Share>) -> Result<Response, ApiError> {
     let (parts, body) = response.into_parts();
-    let bytes = to_bytes(body, usize::MAX).await.map_err(|_| ApiError::broken())?;
+    let bytes = to_bytes(body, usize::MAX)
+        .await
+        .map_err(|_| ApiError::broken())?;
     let guarded = GuardedBuffer::charge(bytes, share)?;
     Ok(Response::from_parts(parts, Body::from(guarded)))
 }
@@ -263,17 +337,21 @@ fn charge_stream(body: Body, share: Arc<Share>) -> Body {
     }))
 }
 
-/// Holds `share` while `body` is sent. A revocation aborts the response, so that it does not look complete.
+/// Holds `share` while `body` is sent. A revocation aborts the response, so that it does not look
+/// complete.
 fn guard_stream(body: Body, revoked: BoxFuture<'static, ()>, share: Arc<Share>) -> Body {
     let state = (body.into_data_stream(), revoked, share);
-    Body::from_stream(stream::try_unfold(state, |(mut chunks, mut revoked, share)| async move {
-        let chunk = tokio::select! {
-            biased;
-            () = &mut revoked => return Err(axum::Error::new(REVOKED)),
-            chunk = chunks.try_next() => chunk?,
-        };
-        Ok::<_, axum::Error>(chunk.map(|chunk| (chunk, (chunks, revoked, share))))
-    }))
+    Body::from_stream(stream::try_unfold(
+        state,
+        |(mut chunks, mut revoked, share)| async move {
+            let chunk = tokio::select! {
+                biased;
+                () = &mut revoked => return Err(axum::Error::new(REVOKED)),
+                chunk = chunks.try_next() => chunk?,
+            };
+            Ok::<_, axum::Error>(chunk.map(|chunk| (chunk, (chunks, revoked, share))))
+        },
+    ))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Extractors that identify the caller by its bearer token. `auth` has already checked that the token may call the route.
+//! Extractors that identify the caller by its bearer token. `auth` has already checked that the
+//! token may call the route.
 
 use aide::OperationInput;
 use aide::openapi::Operation;
@@ -48,15 +49,24 @@ impl Caller {
 
 /// Returns the request's bearer token, or an empty string if there is none.
 pub(super) fn token(headers: &HeaderMap) -> &str {
-    let value = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
-    value.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map_or("", |(_, token)| token.trim())
+    let value = headers
+        .get(header::AUTHORIZATION)
+        .and_then(|value| value.to_str().ok()?.split_once(' '));
+    value
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+        .map_or("", |(_, token)| token.trim())
 }
 
-/// Returns the scope of the request's token, if that is one of `tokens`. Agent tokens are stored elsewhere.
+/// Returns the scope of the request's token, if that is one of `tokens`. Agent tokens are stored
+/// elsewhere.
 pub(super) fn scope_of(tokens: &Tokens, headers: &HeaderMap) -> Option<Scope> {
     let secret = token(headers);
     if tokens.is_owner(secret) {
-        return Some(if headers.contains_key(AS_LOGIN_HEADER) { Scope::Login } else { Scope::Owner });
+        return Some(if headers.contains_key(AS_LOGIN_HEADER) {
+            Scope::Login
+        } else {
+            Scope::Owner
+        });
     }
     if tokens.is_login(secret, TimeMs(clock::wall_ms())) {
         return Some(Scope::Login);
@@ -65,7 +75,11 @@ pub(super) fn scope_of(tokens: &Tokens, headers: &HeaderMap) -> Option<Scope> {
         return Some(Scope::Calls);
     }
     let row = tokens.row(tokens.spender(secret)?)?;
-    Some(if row.jobs.is_some() { Scope::Jobs } else { Scope::Calls })
+    Some(if row.jobs.is_some() {
+        Scope::Jobs
+    } else {
+        Scope::Calls
+    })
 }
 
 /// Returns whether the request's token has [`Permission::Operate`].
@@ -79,21 +93,32 @@ pub(super) struct Scheme {
     pub(super) token: &'static str,
 }
 
-pub(super) const AGENT: Scheme =
-    Scheme { name: "agent", token: "an attached agent's token; see `mesh30k agent attach`" };
-pub(super) const SPENDER: Scheme =
-    Scheme { name: "spender", token: "a spending token; create one with `mesh30k node token add NAME --spend FTNS`" };
-pub(super) const OWNER: Scheme =
-    Scheme { name: "owner", token: "the owner token, which `mesh30k node token owner` prints on the node's machine" };
+pub(super) const AGENT: Scheme = Scheme {
+    name: "agent",
+    token: "an attached agent's token; see `mesh30k agent attach`",
+};
+pub(super) const SPENDER: Scheme = Scheme {
+    name: "spender",
+    token: "a spending token; create one with `mesh30k node token add NAME --spend FTNS`",
+};
+pub(super) const OWNER: Scheme = Scheme {
+    name: "owner",
+    token: "the owner token, which `mesh30k node token owner` prints on the node's machine",
+};
 pub(super) const SCHEMES: [Scheme; 3] = [AGENT, SPENDER, OWNER];
 
 impl Scheme {
     fn missing(&self) -> ApiError {
-        ApiError::unauthorized(format!("this route requires `Authorization: Bearer TOKEN` with {}", self.token))
+        ApiError::unauthorized(format!(
+            "this route requires `Authorization: Bearer TOKEN` with {}",
+            self.token
+        ))
     }
 
     pub(super) fn opens(&self, operation: &mut Operation) {
-        operation.security.push([(self.name.to_owned(), Vec::new())].into());
+        operation
+            .security
+            .push([(self.name.to_owned(), Vec::new())].into());
     }
 }
 
@@ -124,8 +149,14 @@ impl FromRequestParts<ApiState> for PayerAuth {
             return Ok(Self { token, agent: None });
         }
         let attached = &state.member()?.attached;
-        let row = attached.agent_of(secret).and_then(|agent| attached.row(agent)).ok_or_else(|| SPENDER.missing())?;
-        Ok(Self { token: Tokens::of_agent(row.name), agent: Some(row.agent) })
+        let row = attached
+            .agent_of(secret)
+            .and_then(|agent| attached.row(agent))
+            .ok_or_else(|| SPENDER.missing())?;
+        Ok(Self {
+            token: Tokens::of_agent(row.name),
+            agent: Some(row.agent),
+        })
     }
 }
 
@@ -138,12 +169,16 @@ impl FromRequestParts<ApiState> for Caller {
             Some(Scope::Login) => return Ok(Self::Login),
             _ => {}
         }
-        state.tokens().spender(token(&parts.headers)).map(Self::Spender).ok_or_else(|| {
-            ApiError::unauthorized(format!(
-                "this route requires `Authorization: Bearer TOKEN` with {}, or with {}",
-                OWNER.token, SPENDER.token
-            ))
-        })
+        state
+            .tokens()
+            .spender(token(&parts.headers))
+            .map(Self::Spender)
+            .ok_or_else(|| {
+                ApiError::unauthorized(format!(
+                    "this route requires `Authorization: Bearer TOKEN` with {}, or with {}",
+                    OWNER.token, SPENDER.token
+                ))
+            })
     }
 }
 

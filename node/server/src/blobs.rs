@@ -1,6 +1,8 @@
-//! Routes to store, read, pin and remove blobs. Content is streamed and is limited only by the store.
+//! Routes to store, read, pin and remove blobs. Content is streamed and is limited only by the
+//! store.
 //!
-//! A token with job rights may upload files and look up its own. All other routes are for the owner.
+//! A token with job rights may upload files and look up its own. All other routes are for the
+//! owner.
 
 use aide::generate::GenContext;
 use aide::openapi::{self, MediaType, Operation, RequestBody};
@@ -12,8 +14,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::StreamExt as _;
 use mesh30k_api::blobs::{
-    BATCH_BLOBS_MAX, BATCH_BODY_BYTES_MAX, BlobBatch, BlobEviction, BlobFetch, BlobList, BlobPin, BlobQuery, BlobRefs,
-    BlobRow, EvictedBlobs, FetchProgress, NodeBlobs,
+    BATCH_BLOBS_MAX, BATCH_BODY_BYTES_MAX, BlobBatch, BlobEviction, BlobFetch, BlobList, BlobPin,
+    BlobQuery, BlobRefs, BlobRow, EvictedBlobs, FetchProgress, NodeBlobs,
 };
 use mesh30k_api::calls::Content as JsonContent;
 use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings};
@@ -32,8 +34,8 @@ use super::state::ApiState;
 const OCTET_STREAM: &str = "application/octet-stream";
 /// Maximum number of unpinned blobs in a list.
 const UNPINNED_MAX: usize = 1_000;
-/// After a failed upload, the node discards up to this much of the rest. Most clients read the error only after they
-/// have sent the whole body.
+/// After a failed upload, the node discards up to this much of the rest. Most clients read the
+/// error only after they have sent the whole body.
 const DISCARDED_BYTES_MAX: usize = 1 << 30;
 
 type Answer<T> = Result<Json<T>, ApiError>;
@@ -43,15 +45,43 @@ pub(super) fn routes() -> Routes {
         .get("/v1/blobs", list, "List pinned blobs and hosted replicas")
         .post("/v1/blobs", upload, "Store the request body as a blob")
         .post("/v1/blob-batches", upload_batch, "Store many small blobs")
-        .post("/v1/blob-uploads", prepare, "Make room for an upload, and list the blobs that the node lacks")
-        .post("/v1/blob-evictions", evict, "Delete another node's blobs, except those that jobs or replicas need")
+        .post(
+            "/v1/blob-uploads",
+            prepare,
+            "Make room for an upload, and list the blobs that the node lacks",
+        )
+        .post(
+            "/v1/blob-evictions",
+            evict,
+            "Delete another node's blobs, except those that jobs or replicas need",
+        )
         .get("/v1/blobs/{hash}", show, "Get a blob's size and settings")
         .get("/v1/blobs/{hash}/content", content, "Read a blob")
-        .get("/v1/blobs/{hash}/fetch", progress, "Get the progress of a fetch, by the blob's full hash")
-        .post("/v1/blobs/{hash}/fetch", fetch, "Fetch a file or directory from other nodes, and wait for it")
-        .post("/v1/blobs/{hash}/pin", pin, "Pin a blob, and set its replicas and readers")
-        .post("/v1/blobs/{hash}/unpin", unpin, "Remove a blob's pin and replicas")
-        .post("/v1/blobs/{hash}/remove", remove, "Delete a blob and its replicas")
+        .get(
+            "/v1/blobs/{hash}/fetch",
+            progress,
+            "Get the progress of a fetch, by the blob's full hash",
+        )
+        .post(
+            "/v1/blobs/{hash}/fetch",
+            fetch,
+            "Fetch a file or directory from other nodes, and wait for it",
+        )
+        .post(
+            "/v1/blobs/{hash}/pin",
+            pin,
+            "Pin a blob, and set its replicas and readers",
+        )
+        .post(
+            "/v1/blobs/{hash}/unpin",
+            unpin,
+            "Remove a blob's pin and replicas",
+        )
+        .post(
+            "/v1/blobs/{hash}/remove",
+            remove,
+            "Delete a blob and its replicas",
+        )
 }
 
 fn blobs(state: &ApiState) -> Result<Blobs, ApiError> {
@@ -61,9 +91,14 @@ fn blobs(state: &ApiState) -> Result<Blobs, ApiError> {
 async fn list(State(state): State<ApiState>, Params(query): Params<BlobQuery>) -> Answer<BlobList> {
     let blobs = blobs(&state)?;
     let (used_bytes, quota_bytes) = blobs.usage();
-    let other_nodes = if query.all { other_nodes(blobs.clone()).await? } else { Vec::new() };
+    let other_nodes = if query.all {
+        other_nodes(blobs.clone()).await?
+    } else {
+        Vec::new()
+    };
     let unpinned_max = if query.all { UNPINNED_MAX } else { 0 };
-    let (infos, disk) = blocking(move || blobs.disk().map(|disk| (blobs.list(unpinned_max), disk))).await??;
+    let (infos, disk) =
+        blocking(move || blobs.disk().map(|disk| (blobs.list(unpinned_max), disk))).await??;
     Ok(Json(BlobList {
         blobs: infos.into_iter().map(row).collect(),
         other_nodes,
@@ -76,20 +111,42 @@ async fn list(State(state): State<ApiState>, Params(query): Params<BlobQuery>) -
 
 async fn other_nodes(blobs: Blobs) -> Result<Vec<NodeBlobs>, ApiError> {
     let usage = blocking(move || blobs.foreign_usage()).await?;
-    let row = |(node, ForeignUsage { cached_bytes, in_use_bytes })| NodeBlobs { node, cached_bytes, in_use_bytes };
+    let row = |(
+        node,
+        ForeignUsage {
+            cached_bytes,
+            in_use_bytes,
+        },
+    )| NodeBlobs {
+        node,
+        cached_bytes,
+        in_use_bytes,
+    };
     Ok(usage.into_iter().map(row).collect())
 }
 
-async fn evict(State(state): State<ApiState>, Body(request): Body<BlobEviction>) -> Answer<EvictedBlobs> {
+async fn evict(
+    State(state): State<ApiState>,
+    Body(request): Body<BlobEviction>,
+) -> Answer<EvictedBlobs> {
     if request.node == state.member()?.mesh.me() {
-        return Err(ApiError::bad_request("that is this node; remove its own blobs by their hashes".to_owned()));
+        return Err(ApiError::bad_request(
+            "that is this node; remove its own blobs by their hashes".to_owned(),
+        ));
     }
     let blobs = blobs(&state)?;
     let before = blocking(move || blobs.remove_foreign(request.node)).await?;
-    Ok(Json(EvictedBlobs { freed_bytes: before.cached_bytes, in_use_bytes: before.in_use_bytes }))
+    Ok(Json(EvictedBlobs {
+        freed_bytes: before.cached_bytes,
+        in_use_bytes: before.in_use_bytes,
+    }))
 }
 
-async fn upload(State(state): State<ApiState>, caller: Caller, Upload(mut body): Upload) -> Answer<BlobRef> {
+async fn upload(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Upload(mut body): Upload,
+) -> Answer<BlobRef> {
     let uploads = state.member()?.tasks.uploads();
     let mut discarded = 0;
     let result = match caller {
@@ -102,7 +159,9 @@ async fn upload(State(state): State<ApiState>, caller: Caller, Upload(mut body):
     {
         discarded += bytes.len();
     }
-    result.map(Json).map_err(|error| upload_error(&state, error))
+    result
+        .map(Json)
+        .map_err(|error| upload_error(&state, error))
 }
 
 async fn upload_batch(
@@ -116,17 +175,29 @@ async fn upload_batch(
             "the batch has {count} blobs, but the limit is {BATCH_BLOBS_MAX}; split it"
         )));
     }
-    let contents: Result<Vec<_>, _> = batch.contents.into_iter().map(JsonContent::into_bytes).collect();
+    let contents: Result<Vec<_>, _> = batch
+        .contents
+        .into_iter()
+        .map(JsonContent::into_bytes)
+        .collect();
     let contents = contents.map_err(|error| ApiError::bad_request(error.to_string()))?;
     let uploads = state.member()?.tasks.uploads();
     let blobs = uploads.upload_batch(caller.token(), contents).await;
-    Ok(Json(BlobRefs { blobs: blobs.map_err(|error| upload_error(&state, error))? }))
+    Ok(Json(BlobRefs {
+        blobs: blobs.map_err(|error| upload_error(&state, error))?,
+    }))
 }
 
-async fn prepare(State(state): State<ApiState>, caller: Caller, Body(wanted): Body<BlobRefs>) -> Answer<BlobRefs> {
+async fn prepare(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Body(wanted): Body<BlobRefs>,
+) -> Answer<BlobRefs> {
     let uploads = state.member()?.tasks.uploads();
     let missing = uploads.prepare(caller.token(), wanted.blobs).await;
-    Ok(Json(BlobRefs { blobs: missing.map_err(|error| upload_error(&state, error))? }))
+    Ok(Json(BlobRefs {
+        blobs: missing.map_err(|error| upload_error(&state, error))?,
+    }))
 }
 
 /// Adds the free space to the refusal of a full disk. The client adds the size of its file.
@@ -134,29 +205,56 @@ fn upload_error(state: &ApiState, error: UploadError) -> ApiError {
     if !matches!(error, UploadError::Blob(BlobError::DiskFull)) {
         return error.into();
     }
-    let Some(disk) = state.member().ok().and_then(|member| member.blobs.disk().ok()) else { return error.into() };
+    let Some(disk) = state
+        .member()
+        .ok()
+        .and_then(|member| member.blobs.disk().ok())
+    else {
+        return error.into();
+    };
     let free_mib = disk.free_bytes >> 20;
     let reserve_mib = state.ledger().disk().limits().resume_bytes >> 20;
-    ApiError::conflict(format!("{error} (it has {free_mib} MiB free, of which {reserve_mib} MiB must stay free)"))
+    ApiError::conflict(format!(
+        "{error} (it has {free_mib} MiB free, of which {reserve_mib} MiB must stay free)"
+    ))
 }
 
-async fn show(State(state): State<ApiState>, caller: Caller, Segment(hash): Segment<String>) -> Answer<BlobRow> {
+async fn show(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(hash): Segment<String>,
+) -> Answer<BlobRow> {
     let blobs = blobs(&state)?;
-    let Caller::Spender(token) = caller else { return Ok(Json(row(blocking(move || blobs.find(&hash)).await??))) };
+    let Caller::Spender(token) = caller else {
+        return Ok(Json(row(blocking(move || blobs.find(&hash)).await??)));
+    };
     let uploads = state.member()?.tasks.uploads();
-    let unknown = ApiError::not_found(format!("this token has uploaded no file with the full hash {hash:.64}"));
-    if !hash.parse().is_ok_and(|hash| uploads.has_uploaded(token, hash)) {
+    let unknown = ApiError::not_found(format!(
+        "this token has uploaded no file with the full hash {hash:.64}"
+    ));
+    if !hash
+        .parse()
+        .is_ok_and(|hash| uploads.has_uploaded(token, hash))
+    {
         return Err(unknown);
     }
     let info = blocking(move || blobs.find(&hash)).await??;
-    // Whether a directory is complete would reveal whether other people have the files that it names.
+    // Whether a directory is complete would reveal whether other people have the files that it
+    // names.
     if info.is_directory || !info.is_complete || info.replica_for.is_some() {
         return Err(unknown);
     }
-    Ok(Json(row(BlobInfo { pin: None, replicas: Vec::new(), ..info })))
+    Ok(Json(row(BlobInfo {
+        pin: None,
+        replicas: Vec::new(),
+        ..info
+    })))
 }
 
-async fn content(State(state): State<ApiState>, Segment(hash): Segment<String>) -> Result<Content, ApiError> {
+async fn content(
+    State(state): State<ApiState>,
+    Segment(hash): Segment<String>,
+) -> Result<Content, ApiError> {
     let blobs = blobs(&state)?;
     Ok(blocking(move || blobs.open(&hash).map(|lease| Content::new(&blobs, lease))).await??)
 }
@@ -167,12 +265,22 @@ async fn fetch(
     Body(request): Body<BlobFetch>,
 ) -> Answer<BlobRow> {
     let blobs = blobs(&state)?;
-    let BlobFetch { from, is_public_only } = request;
-    let info = if is_public_only { blobs.obtain_public(&hash, from).await } else { blobs.obtain(&hash, from).await };
+    let BlobFetch {
+        from,
+        is_public_only,
+    } = request;
+    let info = if is_public_only {
+        blobs.obtain_public(&hash, from).await
+    } else {
+        blobs.obtain(&hash, from).await
+    };
     Ok(Json(row(info?)))
 }
 
-async fn progress(State(state): State<ApiState>, Segment(hash): Segment<Hash>) -> Answer<FetchProgress> {
+async fn progress(
+    State(state): State<ApiState>,
+    Segment(hash): Segment<Hash>,
+) -> Answer<FetchProgress> {
     let blobs = blobs(&state)?;
     let received_bytes = blocking(move || blobs.received_bytes(hash)).await?;
     Ok(Json(FetchProgress { received_bytes }))
@@ -184,8 +292,16 @@ async fn pin(
     Body(pin): Body<BlobPin>,
 ) -> Answer<BlobRow> {
     let blobs = blobs(&state)?;
-    let BlobPin { name, is_directory, copies, is_public, allowed_nodes, allowed_accounts, listings, until_unlisted } =
-        pin;
+    let BlobPin {
+        name,
+        is_directory,
+        copies,
+        is_public,
+        allowed_nodes,
+        allowed_accounts,
+        listings,
+        until_unlisted,
+    } = pin;
     let settings = PinSettings {
         name,
         is_directory,
@@ -196,7 +312,9 @@ async fn pin(
         listings,
         until_unlisted,
     };
-    Ok(Json(row(blocking(move || blobs.pin(&hash, settings)).await??)))
+    Ok(Json(row(
+        blocking(move || blobs.pin(&hash, settings)).await??
+    )))
 }
 
 async fn unpin(State(state): State<ApiState>, Segment(hash): Segment<String>) -> Answer<BlobRef> {
@@ -210,7 +328,15 @@ async fn remove(State(state): State<ApiState>, Segment(hash): Segment<String>) -
 }
 
 pub(super) fn row(info: BlobInfo) -> BlobRow {
-    let BlobInfo { blob, is_directory, total_bytes, is_complete, replica_for, pin, replicas } = info;
+    let BlobInfo {
+        blob,
+        is_directory,
+        total_bytes,
+        is_complete,
+        replica_for,
+        pin,
+        replicas,
+    } = info;
     let pin = pin.map(
         |PinSettings {
              name,
@@ -222,10 +348,27 @@ pub(super) fn row(info: BlobInfo) -> BlobRow {
              listings,
              until_unlisted,
          }| {
-            BlobPin { name, is_directory, copies, is_public, allowed_nodes, allowed_accounts, listings, until_unlisted }
+            BlobPin {
+                name,
+                is_directory,
+                copies,
+                is_public,
+                allowed_nodes,
+                allowed_accounts,
+                listings,
+                until_unlisted,
+            }
         },
     );
-    BlobRow { blob, is_directory, total_bytes, is_complete, replica_for, pin, replicas }
+    BlobRow {
+        blob,
+        is_directory,
+        total_bytes,
+        is_complete,
+        replica_for,
+        pin,
+        replicas,
+    }
 }
 
 /// A request body of any size. Reading it as a stream bypasses the server's body limit.
@@ -242,18 +385,36 @@ impl<S: Send + Sync> FromRequest<S> for Upload {
 impl OperationInput for Upload {
     fn operation_input(context: &mut GenContext, operation: &mut Operation) {
         let content = [(OCTET_STREAM.to_owned(), MediaType::default())].into();
-        aide::operation::set_body(context, operation, RequestBody { content, ..RequestBody::default() });
+        aide::operation::set_body(
+            context,
+            operation,
+            RequestBody {
+                content,
+                ..RequestBody::default()
+            },
+        );
     }
 }
 
-/// A response that streams a blob. If the blob turns out to be damaged, the response ends before its declared length.
+/// A response that streams a blob. If the blob turns out to be damaged, the response ends before
+/// its declared length.
 pub(super) struct Content(Response);
 
 impl Content {
     pub(super) fn new(blobs: &Blobs, lease: Lease) -> Self {
         let length = lease.blob().size.to_string();
-        let headers = [(header::CONTENT_TYPE, OCTET_STREAM.to_owned()), (header::CONTENT_LENGTH, length)];
-        Self((headers, Extension(FromDisk), axum::body::Body::from_stream(blobs.read(lease))).into_response())
+        let headers = [
+            (header::CONTENT_TYPE, OCTET_STREAM.to_owned()),
+            (header::CONTENT_LENGTH, length),
+        ];
+        Self(
+            (
+                headers,
+                Extension(FromDisk),
+                axum::body::Body::from_stream(blobs.read(lease)),
+            )
+                .into_response(),
+        )
     }
 }
 
@@ -295,9 +456,10 @@ impl From<BlobError> for ApiError {
         match error {
             BlobError::Missing(_) | BlobError::NotFound(_) => Self::not_found(detail),
             BlobError::Invalid(_) | BlobError::Tree(_) => Self::bad_request(detail),
-            BlobError::Full { .. } | BlobError::DiskFull | BlobError::DiskTooSmall { .. } | BlobError::InUse(_) => {
-                Self::conflict(detail)
-            }
+            BlobError::Full { .. }
+            | BlobError::DiskFull
+            | BlobError::DiskTooSmall { .. }
+            | BlobError::InUse(_) => Self::conflict(detail),
             BlobError::Unavailable { .. } | BlobError::BadTicket(_) => Self::unavailable(detail),
             BlobError::Io(_) => Self::internal(&error),
         }

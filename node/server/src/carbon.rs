@@ -5,7 +5,9 @@ mod summary;
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::carbon::{CarbonAccount, CarbonPage, CreditRow, CreditsAnswer, HostDeclarations, PurposeRow};
+use mesh30k_api::carbon::{
+    CarbonAccount, CarbonPage, CreditRow, CreditsAnswer, HostDeclarations, PurposeRow,
+};
 use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::accounts::Declaration;
 use mesh30k_ledger::features::carbon::CreditRecord;
@@ -41,14 +43,25 @@ pub(super) async fn report(
 ) -> Result<Json<CarbonPage>, ApiError> {
     let ledger = state.ledger().reader().clone();
     let from = Height(asked.from.unwrap_or(1).max(1));
-    let sums = if asked.per_task == Some(true) { CarbonReport::per_task() } else { CarbonReport::default() };
-    Ok(Json(blocking(move || page(&ledger, from, sums)).await?.map_err(|error| ApiError::internal(&error))?))
+    let sums = if asked.per_task == Some(true) {
+        CarbonReport::per_task()
+    } else {
+        CarbonReport::default()
+    };
+    Ok(Json(
+        blocking(move || page(&ledger, from, sums))
+            .await?
+            .map_err(|error| ApiError::internal(&error))?,
+    ))
 }
 
 fn page(ledger: &LedgerReader, from: Height, sums: CarbonReport) -> Result<CarbonPage, StateError> {
     ledger.read(|state| {
         let tip = query::tip(state)?;
-        let range = ledger.store().carbon_page(from, sums).map_err(|error| StateError::Storage(error.to_string()))?;
+        let range = ledger
+            .store()
+            .carbon_page(from, sums)
+            .map_err(|error| StateError::Storage(error.to_string()))?;
         Ok(CarbonPage {
             from,
             next: range.next,
@@ -64,10 +77,17 @@ fn page(ledger: &LedgerReader, from: Height, sums: CarbonReport) -> Result<Carbo
 }
 
 const fn credit_row((account, record): (AccountId, CreditRecord)) -> CreditRow {
-    CreditRow { account, held_ug: record.held_ug, retired_ug: record.retired_ug, offset_ug: record.offset_ug }
+    CreditRow {
+        account,
+        held_ug: record.held_ug,
+        retired_ug: record.retired_ug,
+        offset_ug: record.offset_ug,
+    }
 }
 
-pub(super) async fn credits(State(state): State<ApiState>) -> Result<Json<CreditsAnswer>, ApiError> {
+pub(super) async fn credits(
+    State(state): State<ApiState>,
+) -> Result<Json<CreditsAnswer>, ApiError> {
     let ledger = state.ledger().reader().clone();
     let answer = blocking(move || {
         ledger.read(|state| {
@@ -81,7 +101,9 @@ pub(super) async fn credits(State(state): State<ApiState>) -> Result<Json<Credit
             })
         })
     });
-    Ok(Json(answer.await?.map_err(|error| ApiError::internal(&error))?))
+    Ok(Json(
+        answer.await?.map_err(|error| ApiError::internal(&error))?,
+    ))
 }
 
 /// Returns an account's declarations, both effective and pending, and its carbon credits.
@@ -89,7 +111,10 @@ pub(super) async fn account(
     State(state): State<ApiState>,
     Segment(account): Segment<AccountId>,
 ) -> Result<Json<CarbonAccount>, ApiError> {
-    let read = state.ledger().reader().read(|state| account_of(state, account));
+    let read = state
+        .ledger()
+        .reader()
+        .read(|state| account_of(state, account));
     Ok(Json(read.map_err(|error| ApiError::internal(&error))?))
 }
 
@@ -103,16 +128,29 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
     let host = node.map(|node| {
         let location = query::location(state, &node)?;
         let hardware = query::hardware(state, node.id)?;
-        Ok::<_, StateError>(HostDeclarations { node: node.id, location, renewable_ppm: node.renewable_ppm, hardware })
+        Ok::<_, StateError>(HostDeclarations {
+            node: node.id,
+            location,
+            renewable_ppm: node.renewable_ppm,
+            hardware,
+        })
     });
-    let purposes = Purpose::ALL.iter().filter(|purpose| purpose.needs_attestation()).map(|&purpose| {
-        let attested_until = query::attested_purpose(state, &account, purpose)?;
-        Ok(PurposeRow { purpose, raises_priority: query::purpose_counts(state, &account, purpose)?, attested_until })
-    });
+    let purposes = Purpose::ALL
+        .iter()
+        .filter(|purpose| purpose.needs_attestation())
+        .map(|&purpose| {
+            let attested_until = query::attested_purpose(state, &account, purpose)?;
+            Ok(PurposeRow {
+                purpose,
+                raises_priority: query::purpose_counts(state, &account, purpose)?,
+                attested_until,
+            })
+        });
     let mut reviewers = query::holders(state, ElectedRole::Reviewer)?;
     reviewers.retain(|reviewer| *reviewer != account);
     let mut pending = Vec::new();
-    // The lookup uses only the kind of a declaration, so the values are placeholders. Hardware is never pending.
+    // The lookup uses only the kind of a declaration, so the values are placeholders. Hardware is
+    // never pending.
     for kind in [
         Declaration::Region(Region::UNKNOWN),
         Declaration::Zone(Region::UNKNOWN.into()),
@@ -122,7 +160,9 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
         pending.extend(query::declaration(state, &account, &kind)?);
     }
     for record in &mut pending {
-        record.attested_by.retain(|reviewer| reviewers.contains(reviewer));
+        record
+            .attested_by
+            .retain(|reviewer| reviewers.contains(reviewer));
     }
     let baseline_region = query::baseline_region(state, &account)?.unwrap_or(Region::UNKNOWN);
     Ok(CarbonAccount {
@@ -133,6 +173,9 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
         purposes: purposes.collect::<Result<_, StateError>>()?,
         pending,
         needed: Endorsements::needed_of(reviewers.len()),
-        credits: credit_row((account, query::credits(state, &account)?.unwrap_or_default())),
+        credits: credit_row((
+            account,
+            query::credits(state, &account)?.unwrap_or_default(),
+        )),
     })
 }

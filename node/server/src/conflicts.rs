@@ -1,4 +1,5 @@
-//! Routes to list, show and resolve conflicts, to read the conflict log, and to inject faults on local test networks.
+//! Routes to list, show and resolve conflicts, to read the conflict log, and to inject faults on
+//! local test networks.
 
 use axum::Json;
 use axum::extract::State;
@@ -24,11 +25,27 @@ const LIMIT_DEFAULT: u16 = 50;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/conflicts", list, "List conflicts that are open or keep an agent in quarantine")
+        .get(
+            "/v1/conflicts",
+            list,
+            "List conflicts that are open or keep an agent in quarantine",
+        )
         .get("/v1/conflicts/log", chain, "Read a sector's conflict log")
-        .get("/v1/conflicts/{id}", show, "Get a conflict and its evidence")
-        .post("/v1/conflicts/resolutions", resolve, "Resolve a conflict with a signed operator command")
-        .post("/v1/harness/conflicts", inject, "Test networks only: inject faults, suspicions or conflicts")
+        .get(
+            "/v1/conflicts/{id}",
+            show,
+            "Get a conflict and its evidence",
+        )
+        .post(
+            "/v1/conflicts/resolutions",
+            resolve,
+            "Resolve a conflict with a signed operator command",
+        )
+        .post(
+            "/v1/harness/conflicts",
+            inject,
+            "Test networks only: inject faults, suspicions or conflicts",
+        )
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -56,24 +73,53 @@ async fn list(
 ) -> Result<Json<ConflictList>, ApiError> {
     let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit.into()) {
-        return Err(ApiError::bad_request(format!("`limit` is {limit}; expected 1 to {PAGE_MAX}")));
+        return Err(ApiError::bad_request(format!(
+            "`limit` is {limit}; expected 1 to {PAGE_MAX}"
+        )));
     }
-    let filter = CaseFilter { all: params.all.unwrap_or(false), agent: params.agent, limit };
-    Ok(Json(state.member()?.conflicts.list(params.sector, filter).await?))
+    let filter = CaseFilter {
+        all: params.all.unwrap_or(false),
+        agent: params.agent,
+        limit,
+    };
+    Ok(Json(
+        state
+            .member()?
+            .conflicts
+            .list(params.sector, filter)
+            .await?,
+    ))
 }
 
-async fn show(State(state): State<ApiState>, Segment(id): Segment<String>) -> Result<Json<ConflictRow>, ApiError> {
-    let id = id.parse::<ConflictId>().map_err(|error| ApiError::bad_request(error.to_string()))?;
-    Ok(Json(ConflictRow { sector: id.sector, case: state.member()?.conflicts.show(id).await? }))
+async fn show(
+    State(state): State<ApiState>,
+    Segment(id): Segment<String>,
+) -> Result<Json<ConflictRow>, ApiError> {
+    let id = id
+        .parse::<ConflictId>()
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    Ok(Json(ConflictRow {
+        sector: id.sector,
+        case: state.member()?.conflicts.show(id).await?,
+    }))
 }
 
-async fn resolve(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Result<Json<ConflictRow>, ApiError> {
+async fn resolve(
+    State(state): State<ApiState>,
+    Body(body): Body<HexBody>,
+) -> Result<Json<ConflictRow>, ApiError> {
     let signed: SignedCommand<ResolveCommand> =
         decode(&unhex("hex", &body.hex)?, MAX_SIGNED_COMMAND_BYTES).map_err(|error| {
-            ApiError::bad_request(format!("`hex` is not a signed conflict resolution: {}", sentence(&error)))
+            ApiError::bad_request(format!(
+                "`hex` is not a signed conflict resolution: {}",
+                sentence(&error)
+            ))
         })?;
     let sector = signed.order.conflict.sector;
-    Ok(Json(ConflictRow { sector, case: state.member()?.conflicts.resolve(signed).await? }))
+    Ok(Json(ConflictRow {
+        sector,
+        case: state.member()?.conflicts.resolve(signed).await?,
+    }))
 }
 
 async fn chain(
@@ -82,17 +128,29 @@ async fn chain(
 ) -> Result<Json<ConflictChain>, ApiError> {
     let today = period_of(state.ledger().reader().tip().time);
     let head = |days_ago| {
-        let record = state.ledger().reader().read(|state| query::anchor(state, today.saturating_sub(days_ago), sector));
-        record.map(|record| Some(record?.anchored?.conflicts_head)).map_err(|error| ApiError::internal(&error))
+        let record = state
+            .ledger()
+            .reader()
+            .read(|state| query::anchor(state, today.saturating_sub(days_ago), sector));
+        record
+            .map(|record| Some(record?.anchored?.conflicts_head))
+            .map_err(|error| ApiError::internal(&error))
     };
     let attested_head = head(1)?.or(head(2)?);
     Ok(Json(ConflictChain {
-        records: state.member()?.conflicts.chain(sector, after.unwrap_or(0)).await?,
+        records: state
+            .member()?
+            .conflicts
+            .chain(sector, after.unwrap_or(0))
+            .await?,
         attested_head,
     }))
 }
 
-async fn inject(State(state): State<ApiState>, Body(inject): Body<Injection>) -> Result<Json<()>, ApiError> {
+async fn inject(
+    State(state): State<ApiState>,
+    Body(inject): Body<Injection>,
+) -> Result<Json<()>, ApiError> {
     if !state.harness().is_enabled() {
         return Err(disabled());
     }
@@ -102,7 +160,10 @@ async fn inject(State(state): State<ApiState>, Body(inject): Body<Injection>) ->
                 state.harness().set_fault(agent, fault);
             }
         }
-        Injection::Suspicion { agents, observation } => {
+        Injection::Suspicion {
+            agents,
+            observation,
+        } => {
             let arrival = &state.member()?.arrival;
             for agent in agents {
                 arrival.suspect(Suspicion::new(agent, observation.clone()));
@@ -115,7 +176,11 @@ async fn inject(State(state): State<ApiState>, Body(inject): Body<Injection>) ->
             )));
         }
         Injection::Conflicts { sector, conflicts } => {
-            state.member()?.conflicts.log_unverified(sector, conflicts).await?
+            state
+                .member()?
+                .conflicts
+                .log_unverified(sector, conflicts)
+                .await?
         }
     }
     Ok(Json(()))
@@ -123,10 +188,14 @@ async fn inject(State(state): State<ApiState>, Body(inject): Body<Injection>) ->
 
 impl From<ConflictError> for ApiError {
     fn from(error: ConflictError) -> Self {
-        use ConflictError::{NoAgent, NoConflict, NoCoordinator, NoSector, Refused, Unanswered, Unexpected};
+        use ConflictError::{
+            NoAgent, NoConflict, NoCoordinator, NoSector, Refused, Unanswered, Unexpected,
+        };
         match error {
             NoSector(_) | NoAgent(_) | NoConflict(_) => Self::not_found(error.to_string()),
-            NoCoordinator(_) | Unanswered { .. } | Unexpected => Self::unavailable(error.to_string()),
+            NoCoordinator(_) | Unanswered { .. } | Unexpected => {
+                Self::unavailable(error.to_string())
+            }
             Refused(why) => Self::refused(why),
         }
     }

@@ -31,14 +31,42 @@ type Name = Segment<AgentName>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/conversations", list, "List conversations, most recently used first")
-        .get("/v1/conversations/{name}", show, "Get a conversation's members, token budgets and pinned facts")
-        .post("/v1/conversations/{name}", set_partners, "Create a conversation, or hand it over to other partners")
-        .post("/v1/conversations/{name}/turns", turn, "Send new messages and stream the answers")
-        .get("/v1/conversations/{name}/transcript", transcript, "Get a conversation's full transcript")
-        .post("/v1/conversations/{name}/pin", pin, "Pin a fact, so that it is in every prompt")
+        .get(
+            "/v1/conversations",
+            list,
+            "List conversations, most recently used first",
+        )
+        .get(
+            "/v1/conversations/{name}",
+            show,
+            "Get a conversation's members, token budgets and pinned facts",
+        )
+        .post(
+            "/v1/conversations/{name}",
+            set_partners,
+            "Create a conversation, or hand it over to other partners",
+        )
+        .post(
+            "/v1/conversations/{name}/turns",
+            turn,
+            "Send new messages and stream the answers",
+        )
+        .get(
+            "/v1/conversations/{name}/transcript",
+            transcript,
+            "Get a conversation's full transcript",
+        )
+        .post(
+            "/v1/conversations/{name}/pin",
+            pin,
+            "Pin a fact, so that it is in every prompt",
+        )
         .post("/v1/conversations/{name}/unpin", unpin, "Unpin a fact")
-        .post("/v1/conversations/{name}/delete", delete, "Delete a conversation and its transcript")
+        .post(
+            "/v1/conversations/{name}/delete",
+            delete,
+            "Delete a conversation and its transcript",
+        )
 }
 
 /// Returns the caller's access to the node's conversations.
@@ -56,7 +84,12 @@ pub(super) fn chat(state: &ApiState, caller: Caller) -> Result<Chat, ApiError> {
         async move { call_pinned(&state, call).await.map_err(convert) }.boxed()
     });
     let token = caller.token();
-    Ok(Chat { store: member.conversations.clone(), gateway: member.gateway.clone(), agents, token })
+    Ok(Chat {
+        store: member.conversations.clone(),
+        gateway: member.gateway.clone(),
+        agents,
+        token,
+    })
 }
 
 async fn list(State(state): State<ApiState>, caller: Caller) -> Answer<Vec<ConversationRow>> {
@@ -64,7 +97,11 @@ async fn list(State(state): State<ApiState>, caller: Caller) -> Answer<Vec<Conve
     Ok(Json(store.list(token).await?))
 }
 
-async fn show(State(state): State<ApiState>, caller: Caller, Segment(name): Name) -> Answer<ConversationRow> {
+async fn show(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(name): Name,
+) -> Answer<ConversationRow> {
     let Chat { store, token, .. } = chat(&state, caller)?;
     Ok(Json(store.row(token, name).await?))
 }
@@ -75,10 +112,16 @@ async fn transcript(
     Segment(name): Name,
 ) -> Result<UseApi<Response, Json<Vec<TranscriptEntry>>>, ApiError> {
     let Chat { store, token, .. } = chat(&state, caller)?;
-    Ok(Json(store.transcript(token, name).await?).into_response().into())
+    Ok(Json(store.transcript(token, name).await?)
+        .into_response()
+        .into())
 }
 
-async fn delete(State(state): State<ApiState>, caller: Caller, Segment(name): Name) -> Answer<Accepted> {
+async fn delete(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(name): Name,
+) -> Answer<Accepted> {
     let Chat { store, token, .. } = chat(&state, caller)?;
     store.delete(token, name).await?;
     Ok(Json(Accepted {}))
@@ -90,7 +133,11 @@ async fn set_partners(
     Segment(name): Name,
     Body(request): Body<PartnersRequest>,
 ) -> Answer<ConversationRow> {
-    Ok(Json(chat(&state, caller)?.set_partners(name, request.partners).await?))
+    Ok(Json(
+        chat(&state, caller)?
+            .set_partners(name, request.partners)
+            .await?,
+    ))
 }
 
 async fn pin(
@@ -108,7 +155,9 @@ async fn unpin(
     Segment(name): Name,
     Body(request): Body<FactRequest>,
 ) -> Answer<ConversationRow> {
-    Ok(Json(chat(&state, caller)?.unpin(name, &request.fact).await?))
+    Ok(Json(
+        chat(&state, caller)?.unpin(name, &request.fact).await?,
+    ))
 }
 
 async fn turn(
@@ -118,10 +167,16 @@ async fn turn(
     Body(request): Body<TurnRequest>,
 ) -> Result<UseApi<Response, TurnStream>, ApiError> {
     let turn = chat(&state, caller)?.turn(name, request).await?;
-    let events = stream::unfold(turn, |mut turn| async move { Some((turn.next().await?, turn)) });
-    let events = Sse::new(events.map(|event| Event::default().json_data(event))).keep_alive(KeepAlive::new());
+    let events = stream::unfold(
+        turn,
+        |mut turn| async move { Some((turn.next().await?, turn)) },
+    );
+    let events = Sse::new(events.map(|event| Event::default().json_data(event)))
+        .keep_alive(KeepAlive::new());
     // The header stops nginx from buffering the stream.
-    Ok(([("x-accel-buffering", "no")], events).into_response().into())
+    Ok(([("x-accel-buffering", "no")], events)
+        .into_response()
+        .into())
 }
 
 /// OpenAPI output type of a turn.
@@ -131,7 +186,10 @@ impl OperationOutput for TurnStream {
     type Inner = TurnEvent;
 
     fn inferred_responses(context: &mut GenContext, _: &mut Operation) -> Answers {
-        event_stream::<TurnEvent>(context, "Server-sent events, up to the kind `done`. See `TurnEvent`.")
+        event_stream::<TurnEvent>(
+            context,
+            "Server-sent events, up to the kind `done`. See `TurnEvent`.",
+        )
     }
 }
 
@@ -139,7 +197,9 @@ impl From<ConversationError> for ApiError {
     fn from(error: ConversationError) -> Self {
         let detail = error.to_string();
         match error {
-            ConversationError::Invalid(_) | ConversationError::TooLong(_) => Self::bad_request(detail),
+            ConversationError::Invalid(_) | ConversationError::TooLong(_) => {
+                Self::bad_request(detail)
+            }
             ConversationError::NotFound(_) => Self::not_found(detail),
             ConversationError::Busy(_) => Self::conflict(detail),
             ConversationError::Limit(_) => Self::refused(detail),

@@ -7,7 +7,8 @@ use axum::routing::get;
 use mesh30k_ledger::types::Hash;
 
 /// Content Security Policy: allows only same-origin resources and forbids framing.
-const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+const POLICY: &str =
+    "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 const HTML: &str = "text/html; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
@@ -19,7 +20,11 @@ type File = (&'static str, &'static str, &'static [u8]);
 /// Embeds a file of `node/server/dashboard` under `/page/`.
 macro_rules! embed {
     ($kind:expr, $name:literal) => {
-        (concat!("/page/", $name), $kind, include_bytes!(concat!("../dashboard/", $name)))
+        (
+            concat!("/page/", $name),
+            $kind,
+            include_bytes!(concat!("../dashboard/", $name)),
+        )
     };
 }
 
@@ -80,15 +85,24 @@ const FILES: [File; 51] = [
 /// Returns a router with one route per file.
 pub(super) fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
     FILES.into_iter().fold(Router::new(), |router, file| {
-        router.route(file.0, get(move |headers: HeaderMap| async move { answer(file, &headers) }))
+        router.route(
+            file.0,
+            get(move |headers: HeaderMap| async move { answer(file, &headers) }),
+        )
     })
 }
 
 /// Responds with the file, or with 304 if the browser's ETag matches.
 fn answer((_, kind, content): File, headers: &HeaderMap) -> Response {
     let tag = format!("\"{}\"", Hash::of(content));
-    let is_known = headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
-    let mut response = if is_known { StatusCode::NOT_MODIFIED.into_response() } else { content.into_response() };
+    let is_known = headers
+        .get(header::IF_NONE_MATCH)
+        .is_some_and(|known| known.as_bytes() == tag.as_bytes());
+    let mut response = if is_known {
+        StatusCode::NOT_MODIFIED.into_response()
+    } else {
+        content.into_response()
+    };
     for (name, value) in [
         (header::CONTENT_TYPE, kind),
         (header::CONTENT_SECURITY_POLICY, POLICY),
@@ -98,7 +112,9 @@ fn answer((_, kind, content): File, headers: &HeaderMap) -> Response {
         // Browsers may cache the file but must revalidate it, because an upgrade can change it.
         (header::CACHE_CONTROL, "no-cache"),
     ] {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
     }
     if let Ok(tag) = HeaderValue::from_str(&tag) {
         response.headers_mut().insert(header::ETAG, tag);
@@ -126,7 +142,10 @@ mod tests {
             ("class_default", EnergyMethod::ClassDefault),
             ("per_token", EnergyMethod::PerToken),
         ] {
-            assert!(script.contains(&format!("{name}: '{}',", method.describe())), "{name}");
+            assert!(
+                script.contains(&format!("{name}: '{}',", method.describe())),
+                "{name}"
+            );
         }
     }
 
@@ -135,11 +154,23 @@ mod tests {
         let mut named = BTreeSet::from(["/".to_owned()]);
         for (path, _, content) in FILES {
             let text = std::str::from_utf8(content).unwrap();
-            let quoted = text.split(['"', '\'']).filter(|word| word.contains('.') && !word.contains(' '));
-            let relative = quoted.filter_map(|word| word.strip_prefix("./").or_else(|| word.strip_prefix("page/")));
+            let quoted = text
+                .split(['"', '\''])
+                .filter(|word| word.contains('.') && !word.contains(' '));
+            let relative = quoted.filter_map(|word| {
+                word.strip_prefix("./")
+                    .or_else(|| word.strip_prefix("page/"))
+            });
             named.extend(relative.map(|word| format!("/page/{word}")));
             // An absolute path would break the dashboard behind a reverse proxy.
-            for banned in ["https://", "=\"/", "'/page/", "innerHTML", "insertAdjacentHTML", "eval("] {
+            for banned in [
+                "https://",
+                "=\"/",
+                "'/page/",
+                "innerHTML",
+                "insertAdjacentHTML",
+                "eval(",
+            ] {
                 assert!(!text.contains(banned), "{path} has {banned}");
             }
         }
@@ -151,13 +182,22 @@ mod tests {
     fn matching_etag_returns_not_modified() {
         let first = answer(FILES[0], &HeaderMap::new());
         assert_eq!(
-            (first.status(), first.headers()[header::CONTENT_TYPE].as_bytes()),
+            (
+                first.status(),
+                first.headers()[header::CONTENT_TYPE].as_bytes()
+            ),
             (StatusCode::OK, HTML.as_bytes())
         );
-        assert_eq!(first.headers().get_all(header::CONTENT_TYPE).iter().count(), 1);
+        assert_eq!(
+            first.headers().get_all(header::CONTENT_TYPE).iter().count(),
+            1
+        );
         let mut headers = HeaderMap::new();
         headers.insert(header::IF_NONE_MATCH, first.headers()[header::ETAG].clone());
-        assert_eq!(answer(FILES[0], &headers).status(), StatusCode::NOT_MODIFIED);
+        assert_eq!(
+            answer(FILES[0], &headers).status(),
+            StatusCode::NOT_MODIFIED
+        );
         assert_eq!(answer(FILES[1], &headers).status(), StatusCode::OK);
     }
 }

@@ -16,9 +16,21 @@ type Answer<T> = Result<Json<T>, ApiError>;
 pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/data-sets", list, "List this machine's data sets")
-        .post("/v1/data-sets", add, "Offer a directory of this machine to native jobs")
-        .post("/v1/data-sets/search", search, "Ask the members for their data sets, and which paths their jobs find")
-        .post("/v1/data-sets/{name}/remove", remove, "Stop offering a data set")
+        .post(
+            "/v1/data-sets",
+            add,
+            "Offer a directory of this machine to native jobs",
+        )
+        .post(
+            "/v1/data-sets/search",
+            search,
+            "Ask the members for their data sets, and which paths their jobs find",
+        )
+        .post(
+            "/v1/data-sets/{name}/remove",
+            remove,
+            "Stop offering a data set",
+        )
 }
 
 async fn list(State(state): State<ApiState>) -> Answer<Vec<DataSet>> {
@@ -27,18 +39,43 @@ async fn list(State(state): State<ApiState>) -> Answer<Vec<DataSet>> {
 
 async fn add(State(state): State<ApiState>, Body(data_set): Body<DataSet>) -> Answer<DataSet> {
     if data_set.dir.is_relative() {
-        return Err(ApiError::bad_request("the directory of a data set needs an absolute path"));
+        return Err(ApiError::bad_request(
+            "the directory of a data set needs an absolute path",
+        ));
     }
-    state.member()?.tasks.machine().add_data_set(data_set).await.map(Json).map_err(refusal)
+    state
+        .member()?
+        .tasks
+        .machine()
+        .add_data_set(data_set)
+        .await
+        .map(Json)
+        .map_err(refusal)
 }
 
 async fn remove(State(state): State<ApiState>, Segment(name): Segment<DirName>) -> Answer<DataSet> {
-    state.member()?.tasks.machine().remove_data_set(name).await.map(Json).map_err(refusal)
+    state
+        .member()?
+        .tasks
+        .machine()
+        .remove_data_set(name)
+        .await
+        .map(Json)
+        .map_err(refusal)
 }
 
-async fn search(State(state): State<ApiState>, Body(search): Body<DataSearch>) -> Answer<Vec<MemberData>> {
+async fn search(
+    State(state): State<ApiState>,
+    Body(search): Body<DataSearch>,
+) -> Answer<Vec<MemberData>> {
     check_search(&search.paths).map_err(refusal)?;
-    state.member()?.tasks.search_data(&search.paths).await.map(Json).map_err(|error| ApiError::internal(&error))
+    state
+        .member()?
+        .tasks
+        .search_data(&search.paths)
+        .await
+        .map(Json)
+        .map_err(|error| ApiError::internal(&error))
 }
 
 fn refusal(failure: Failure) -> ApiError {

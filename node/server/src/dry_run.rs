@@ -19,27 +19,40 @@ pub(super) async fn simulate(
     State(state): State<ApiState>,
     Body(body): Body<DryRunBody>,
 ) -> Result<Json<DryRunRow>, ApiError> {
-    let tx: Transaction = decode(&unhex("hex", &body.hex)?, MAX_TRANSACTION_BYTES).map_err(|error| {
-        ApiError::bad_request(format!("`hex` is not an unsigned transaction: {}", sentence(&error)))
-    })?;
+    let tx: Transaction =
+        decode(&unhex("hex", &body.hex)?, MAX_TRANSACTION_BYTES).map_err(|error| {
+            ApiError::bad_request(format!(
+                "`hex` is not an unsigned transaction: {}",
+                sentence(&error)
+            ))
+        })?;
     let found = body.signers.len();
     if found > MAX_SIGNATURES {
-        return Err(ApiError::too_large(format!("`signers` has {found} keys; the limit is {MAX_SIGNATURES}")));
+        return Err(ApiError::too_large(format!(
+            "`signers` has {found} keys; the limit is {MAX_SIGNATURES}"
+        )));
     }
     let ledger = state.ledger().clone();
     let simulated = blocking(move || {
         ledger.reader().read(|state| {
             let tip = query::tip(state)?;
             let now = TimeMs(clock::wall_ms()).max(tip.time);
-            Ok::<_, StateError>((tip.height, execute::simulate(state, now, tx, body.policy, &body.signers)?))
+            Ok::<_, StateError>((
+                tip.height,
+                execute::simulate(state, now, tx, body.policy, &body.signers)?,
+            ))
         })
     });
-    let (height, outcome) = simulated.await?.map_err(|error| ApiError::internal(&error))?;
+    let (height, outcome) = simulated
+        .await?
+        .map_err(|error| ApiError::internal(&error))?;
     Ok(Json(DryRunRow {
         height,
         succeeded: outcome.is_executed(),
         outcome: outcome.to_string(),
-        rejection_code: outcome.rejection().map(|rejection| rejection.code().to_owned()),
+        rejection_code: outcome
+            .rejection()
+            .map(|rejection| rejection.code().to_owned()),
         fee_uftns: outcome.fee(),
     }))
 }

@@ -16,7 +16,11 @@ use super::state::ApiState;
 const REQUEST_BYTES_MAX: usize = 2 * ENVIRONMENT_BYTES_MAX as usize;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().post("/v1/environments", resolve, "Resolve a conda or Python environment to exact versions")
+    Routes::new().post(
+        "/v1/environments",
+        resolve,
+        "Resolve a conda or Python environment to exact versions",
+    )
 }
 
 async fn resolve(
@@ -25,7 +29,11 @@ async fn resolve(
     Body(request): Body<EnvironmentRequest, REQUEST_BYTES_MAX>,
 ) -> Result<Json<Environment>, ApiError> {
     let EnvironmentRequest { kind, text, python } = request;
-    let resolved = state.member()?.tasks.resolve_environment(caller.token(), kind, &text, python.as_deref()).await;
+    let resolved = state
+        .member()?
+        .tasks
+        .resolve_environment(caller.token(), kind, &text, python.as_deref())
+        .await;
     resolved.map(Json).map_err(problem)
 }
 

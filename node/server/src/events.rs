@@ -2,10 +2,14 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::events::{EventAccepted, EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Until};
+use mesh30k_api::events::{
+    EventAccepted, EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Until,
+};
 use mesh30k_api::transactions::HexBody;
 use mesh30k_arrival::{Admission, EventError};
-use mesh30k_arrival_core::event::{EventId, InvalidEvent, MAX_NAMED_AGENTS, MAX_PAYLOAD_LEN, SignedEvent};
+use mesh30k_arrival_core::event::{
+    EventId, InvalidEvent, MAX_NAMED_AGENTS, MAX_PAYLOAD_LEN, SignedEvent,
+};
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AgentId, Capabilities};
@@ -19,8 +23,9 @@ use super::problem::{ApiError, sentence};
 use super::routes::AcceptedResponse;
 use super::state::ApiState;
 
-/// Size limit for decoding a signed event, including its payload and agent list. The limit is deliberately generous. An
-/// oversized field then fails its own validation, which gives a more specific error.
+/// Size limit for decoding a signed event, including its payload and agent list. The limit is
+/// deliberately generous. An oversized field then fails its own validation, which gives a more
+/// specific error.
 const EVENT_BYTES_MAX: usize = 2 * (MAX_PAYLOAD_LEN + 8 * MAX_NAMED_AGENTS) + 1_024;
 
 /// Default number of events listed. A node retains the last 256 events.
@@ -28,7 +33,8 @@ const EVENT_ROWS: usize = 20;
 /// Maximum and default number of agents in a page.
 const PAGE_AGENTS_MAX: usize = 5_000;
 
-/// Query parameters. `force=true` starts the event even if its target time T is too soon for the required lead time.
+/// Query parameters. `force=true` starts the event even if its target time T is too soon for the
+/// required lead time.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StartParams {
@@ -38,7 +44,11 @@ pub(super) struct StartParams {
 
 fn events(state: &ApiState) -> Result<Events<'_>, ApiError> {
     let member = state.member()?;
-    Ok(Events { mesh: &member.mesh, arrival: &member.arrival, ledger: state.ledger().reader() })
+    Ok(Events {
+        mesh: &member.mesh,
+        arrival: &member.arrival,
+        ledger: state.ledger().reader(),
+    })
 }
 
 pub(super) async fn plan(
@@ -60,34 +70,54 @@ pub(super) async fn start(
     if !matches!(caller, Caller::Owner) {
         check_login_event(&state, &event)?;
     }
-    let admission = if params.force { Admission::Anyway } else { Admission::InTime };
-    let id = events(&state)?.start(event, admission).await.map_err(|error| problem(&error))?;
+    let admission = if params.force {
+        Admission::Anyway
+    } else {
+        Admission::InTime
+    };
+    let id = events(&state)?
+        .start(event, admission)
+        .await
+        .map_err(|error| problem(&error))?;
     Ok(AcceptedResponse(EventAccepted { id }))
 }
 
-/// Refuses an action that selects an agent which is closed to logins. The dashboard signs with the member's key, so the
-/// agent would take the event for its owner's.
+/// Refuses an action that selects an agent which is closed to logins. The dashboard signs with the
+/// member's key, so the agent would take the event for its owner's.
 fn check_login_event(state: &ApiState, signed: &SignedEvent) -> Result<(), ApiError> {
     let member = state.member()?;
     let event = &signed.event;
-    if !event.is_action() || KeyPolicy::single(signed.authority()).account() != member.tasks.account() {
+    if !event.is_action()
+        || KeyPolicy::single(signed.authority()).account() != member.tasks.account()
+    {
         return Ok(());
     }
     let roster = state.ledger().reader().roster();
     let may_be_selected = |agent: &AgentId| {
-        let subscribes = roster.agents.get(agent).is_some_and(|it| it.capabilities.contains(Capabilities::ACTUATE));
+        let subscribes = roster
+            .agents
+            .get(agent)
+            .is_some_and(|it| it.capabilities.contains(Capabilities::ACTUATE));
         event.agents.contains(agent) || (event.agents.is_empty() && subscribes)
     };
-    let Some(agent) = member.attached.closed_to_delegates().into_iter().find(may_be_selected) else { return Ok(()) };
+    let Some(agent) = member
+        .attached
+        .closed_to_delegates()
+        .into_iter()
+        .find(may_be_selected)
+    else {
+        return Ok(());
+    };
     Err(ApiError::refused(format!(
-        "a dashboard login cannot start this event, because agent {agent} does not allow logins; run `mesh30k event \
-         cascade`"
+        "a dashboard login cannot start this event, because agent {agent} does not allow logins; \
+         run `mesh30k event cascade`"
     )))
 }
 
 fn signed_event(body: &HexBody) -> Result<SignedEvent, ApiError> {
-    decode(&unhex("hex", &body.hex)?, EVENT_BYTES_MAX)
-        .map_err(|error| ApiError::bad_request(format!("`hex` is not a signed event: {}", sentence(&error))))
+    decode(&unhex("hex", &body.hex)?, EVENT_BYTES_MAX).map_err(|error| {
+        ApiError::bad_request(format!("`hex` is not a signed event: {}", sentence(&error)))
+    })
 }
 
 /// Query parameters of the event list.
@@ -102,7 +132,12 @@ pub(super) async fn list(
     State(state): State<ApiState>,
     Params(params): Params<ListParams>,
 ) -> Result<Json<Vec<EventReport>>, ApiError> {
-    Ok(Json(state.member()?.arrival.newest_reports(params.limit.unwrap_or(EVENT_ROWS))))
+    Ok(Json(
+        state
+            .member()?
+            .arrival
+            .newest_reports(params.limit.unwrap_or(EVENT_ROWS)),
+    ))
 }
 
 /// Query parameters of the event report.
@@ -122,7 +157,11 @@ pub(super) async fn report(
     Segment(id): Segment<EventId>,
     Params(ReportParams { wait_ms, until }): Params<ReportParams>,
 ) -> Result<Json<EventReport>, ApiError> {
-    let report = state.member()?.arrival.wait_until(id, until, Wait { wait_ms }.duration()).await;
+    let report = state
+        .member()?
+        .arrival
+        .wait_until(id, until, Wait { wait_ms }.duration())
+        .await;
     Ok(Json(report.ok_or_else(|| missing(id))?))
 }
 
@@ -141,8 +180,13 @@ pub(super) async fn agents(
     Segment(id): Segment<EventId>,
     Params(params): Params<AgentsParams>,
 ) -> Result<Json<EventAgentsPage>, ApiError> {
-    let limit = params.limit.map_or(PAGE_AGENTS_MAX, |limit| limit.clamp(1, PAGE_AGENTS_MAX));
-    let page = state.member()?.arrival.agents(id, params.after.map(AgentId), limit);
+    let limit = params
+        .limit
+        .map_or(PAGE_AGENTS_MAX, |limit| limit.clamp(1, PAGE_AGENTS_MAX));
+    let page = state
+        .member()?
+        .arrival
+        .agents(id, params.after.map(AgentId), limit);
     Ok(Json(page.ok_or_else(|| missing(id))?))
 }
 
@@ -165,7 +209,8 @@ pub(super) async fn cancel(
 
 fn missing(id: EventId) -> ApiError {
     ApiError::not_found(format!(
-        "unknown event {id}: it was not started on this node, the node has restarted, or its report has expired"
+        "unknown event {id}: it was not started on this node, the node has restarted, or its \
+         report has expired"
     ))
 }
 
@@ -186,9 +231,10 @@ fn problem(error: &EventError) -> ApiError {
         | EventError::Expired { .. }
         | EventError::Duplicate(_)
         | EventError::Frozen { .. } => ApiError::conflict(sentence(error)),
-        EventError::NotReady { .. } | EventError::Restricted(_) | EventError::Busy | EventError::TooMany { .. } => {
-            ApiError::unavailable(sentence(error))
-        }
+        EventError::NotReady { .. }
+        | EventError::Restricted(_)
+        | EventError::Busy
+        | EventError::TooMany { .. } => ApiError::unavailable(sentence(error)),
         EventError::State(_) => ApiError::internal(error),
         EventError::Event(_) | EventError::TooFarAhead { .. } => ApiError::refused(sentence(error)),
     }

@@ -34,8 +34,16 @@ pub(super) async fn intensity(
     Params(filter): Params<ZoneFilter>,
 ) -> Result<Json<IntensityAnswer>, ApiError> {
     let ledger = state.ledger().clone();
-    let feeds = state.grid().map(|grid| grid.intensity_feeds(TimeMs(clock::wall_ms()))).unwrap_or_default();
-    let answer = blocking(move || ledger.reader().read(|state| intensities(state, filter.zone, feeds))).await?;
+    let feeds = state
+        .grid()
+        .map(|grid| grid.intensity_feeds(TimeMs(clock::wall_ms())))
+        .unwrap_or_default();
+    let answer = blocking(move || {
+        ledger
+            .reader()
+            .read(|state| intensities(state, filter.zone, feeds))
+    })
+    .await?;
     Ok(Json(answer.map_err(|error| ApiError::internal(&error))?))
 }
 
@@ -53,13 +61,25 @@ fn intensities(
     let mut wanted: BTreeSet<Zone> = only.into_iter().collect();
     if only.is_none() {
         wanted.extend(table.intensities_mg_per_kwh.keys().copied().map(Zone::from));
-        wanted.extend(query::reported_zones(state)?.into_iter().map(|(zone, _)| zone));
-        wanted.extend(feeds.iter().map(|feed| feed.zone).chain(hosts.iter().copied()));
+        wanted.extend(
+            query::reported_zones(state)?
+                .into_iter()
+                .map(|(zone, _)| zone),
+        );
+        wanted.extend(
+            feeds
+                .iter()
+                .map(|feed| feed.zone)
+                .chain(hosts.iter().copied()),
+        );
     }
     let row = |zone: Zone| {
         let Intensity { mg_per_kwh, source } = query::intensity(state, zone)?;
         let record = query::reported_intensity(state, zone)?.unwrap_or_default();
-        let fresh = record.reports.values().filter(|report| time.since_ms(report.at) <= FRESH_MS);
+        let fresh = record
+            .reports
+            .values()
+            .filter(|report| time.since_ms(report.at) <= FRESH_MS);
         let mut reports_mg_per_kwh: Vec<u64> = fresh.map(|report| report.mg_per_kwh).collect();
         reports_mg_per_kwh.sort_unstable();
         let table_mg_per_kwh = table.intensity_mg_per_kwh(zone.country());
@@ -67,28 +87,58 @@ fn intensities(
         let mut history = record.history;
         let newest = history.last().map_or(time, |last| last.hour);
         history.retain(|past| newest.since_ms(past.hour) <= SHOWN_HISTORY_MS);
-        Ok(ZoneIntensity { zone, mg_per_kwh, source, table_mg_per_kwh, reports_mg_per_kwh, updated_at, history })
+        Ok(ZoneIntensity {
+            zone,
+            mg_per_kwh,
+            source,
+            table_mg_per_kwh,
+            reports_mg_per_kwh,
+            updated_at,
+            history,
+        })
     };
-    let zones = wanted.into_iter().map(row).collect::<Result<_, StateError>>()?;
-    let source = table.sources.iter().find(|source| source.table == "intensities_mg_per_kwh");
-    let table_source = source.map_or("unspecified source", |source| &source.source).to_owned();
-    Ok(IntensityAnswer { time, zones, hosts: hosts.into_iter().collect(), table_source, feeds })
+    let zones = wanted
+        .into_iter()
+        .map(row)
+        .collect::<Result<_, StateError>>()?;
+    let source = table
+        .sources
+        .iter()
+        .find(|source| source.table == "intensities_mg_per_kwh");
+    let table_source = source
+        .map_or("unspecified source", |source| &source.source)
+        .to_owned();
+    Ok(IntensityAnswer {
+        time,
+        zones,
+        hosts: hosts.into_iter().collect(),
+        table_source,
+        feeds,
+    })
 }
 
 /// Returns the emergencies that have at least one unexpired signal.
-pub(super) async fn emergencies(State(state): State<ApiState>) -> Result<Json<Vec<EmergencyRow>>, ApiError> {
+pub(super) async fn emergencies(
+    State(state): State<ApiState>,
+) -> Result<Json<Vec<EmergencyRow>>, ApiError> {
     let rows = state.ledger().reader().read(|state| {
         let now = query::tip(state)?.time;
-        let needed = Emergency::signals_needed(query::holders(state, ElectedRole::Oracle)?.len()) as u64;
-        let rows = query::emergencies(state)?.into_iter().flat_map(|(region, record)| {
-            record.0.into_iter().map(move |(kind, emergency)| EmergencyRow {
-                region,
-                kind,
-                until: emergency.active_until(now),
-                signals: emergency.signals,
-                needed,
-            })
-        });
+        let needed =
+            Emergency::signals_needed(query::holders(state, ElectedRole::Oracle)?.len()) as u64;
+        let rows = query::emergencies(state)?
+            .into_iter()
+            .flat_map(|(region, record)| {
+                record
+                    .0
+                    .into_iter()
+                    .map(move |(kind, emergency)| EmergencyRow {
+                        region,
+                        kind,
+                        until: emergency.active_until(now),
+                        signals: emergency.signals,
+                        needed,
+                    })
+            });
         Ok::<_, StateError>(rows.collect())
     });
     Ok(Json(rows.map_err(|error| ApiError::internal(&error))?))

@@ -28,62 +28,117 @@ use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/proposals", proposals::list, "List proposals and their tallies")
-        .post("/v1/proposals/simulate", proposals::simulate, "Show what a proposal would change if executed now")
+        .get(
+            "/v1/proposals",
+            proposals::list,
+            "List proposals and their tallies",
+        )
+        .post(
+            "/v1/proposals/simulate",
+            proposals::simulate,
+            "Show what a proposal would change if executed now",
+        )
         .get("/v1/proposals/{id}", proposals::show, "Get a proposal")
-        .get("/v1/proposals/{id}/votes", proposals::votes, "List the votes on a proposal")
-        .get("/v1/delegations/{account}", proposals::delegations, "List an account's delegates and delegators")
+        .get(
+            "/v1/proposals/{id}/votes",
+            proposals::votes,
+            "List the votes on a proposal",
+        )
+        .get(
+            "/v1/delegations/{account}",
+            proposals::delegations,
+            "List an account's delegates and delegators",
+        )
         .get("/v1/parameters", parameters, "List the current parameters")
-        .get("/v1/constitution", constitution, "Get the limits that no vote can change")
+        .get(
+            "/v1/constitution",
+            constitution,
+            "Get the limits that no vote can change",
+        )
         .get("/v1/freezes", safety::freezes, "List active freezes")
-        .get("/v1/policy", safety::policy, "List the denied modules, agents and skills")
+        .get(
+            "/v1/policy",
+            safety::policy,
+            "List the denied modules, agents and skills",
+        )
         .get("/v1/roles", roles, "List role holders")
         .get("/v1/operators", operators, "Get the current operator keys")
         .get("/v1/validators", validators, "List validators")
 }
 
 async fn parameters(State(state): State<ApiState>) -> Result<Json<Vec<ParameterRow>>, ApiError> {
-    let parameters =
-        state.ledger().reader().read(|state| query::parameters(state)).map_err(|error| ApiError::internal(&error))?;
+    let parameters = state
+        .ledger()
+        .reader()
+        .read(|state| query::parameters(state))
+        .map_err(|error| ApiError::internal(&error))?;
     let constitution = &state.ledger().reader().genesis().constitution;
-    Ok(Json(parameters.all().map(|(parameter, value)| parameter_row(parameter, value, constitution)).collect()))
+    Ok(Json(
+        parameters
+            .all()
+            .map(|(parameter, value)| parameter_row(parameter, value, constitution))
+            .collect(),
+    ))
 }
 
 async fn constitution(State(state): State<ApiState>) -> Result<Json<ConstitutionAnswer>, ApiError> {
     let answer = state.ledger().reader().read(|state| {
         let constitution = query::constitution(state)?;
         let treasury_allowance_uftns = query::treasury_allowance(state)?;
-        Ok::<_, StateError>(ConstitutionAnswer { constitution, treasury_allowance_uftns })
+        Ok::<_, StateError>(ConstitutionAnswer {
+            constitution,
+            treasury_allowance_uftns,
+        })
     });
     answer.map(Json).map_err(|error| ApiError::internal(&error))
 }
 
 async fn operators(State(state): State<ApiState>) -> Result<Json<Operators>, ApiError> {
-    state.ledger().reader().read(|state| query::operators(state)).map(Json).map_err(|error| ApiError::internal(&error))
+    state
+        .ledger()
+        .reader()
+        .read(|state| query::operators(state))
+        .map(Json)
+        .map_err(|error| ApiError::internal(&error))
 }
 
 async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnswer>, ApiError> {
     let roster = state.ledger().reader().roster();
     let addresses = |node: &RosterNode| -> Vec<String> {
-        node.record.addresses.iter().map(|address| format!("{address}/p2p/{}", node.peer)).collect()
+        node.record
+            .addresses
+            .iter()
+            .map(|address| format!("{address}/p2p/{}", node.peer))
+            .collect()
     };
     let answer = state.ledger().reader().read(|state| {
         let now = query::validator_set(state)?;
         let next = query::next_validator_set(state)?;
         let row = |seat: &Validator| {
             let bond = query::bond(state, &seat.account)?.unwrap_or_default();
-            let bonded_uftns = bond.bonded.get(&StakeRole::Validator).copied().unwrap_or_default();
+            let bonded_uftns = bond
+                .bonded
+                .get(&StakeRole::Validator)
+                .copied()
+                .unwrap_or_default();
             Ok::<_, StateError>(ValidatorRow {
                 node: seat.node,
                 account: seat.account,
                 validator_key: seat.key,
-                addresses: roster.nodes.get(&seat.node).map(addresses).unwrap_or_default(),
+                addresses: roster
+                    .nodes
+                    .get(&seat.node)
+                    .map(addresses)
+                    .unwrap_or_default(),
                 bonded_uftns,
                 term_ends: query::validator_term(state, seat.node)?.and_then(|term| term.until),
             })
         };
         let pending = query::pending_seats(state)?;
-        let absent = pending.iter().flat_map(|pending| pending.absent(&next)).collect();
+        let absent = pending
+            .iter()
+            .flat_map(|pending| pending.absent(&next))
+            .collect();
         let pending = pending.unwrap_or_default();
         let candidate = |&Candidate { seat, expires }: &Candidate| CandidateRow {
             node: seat.node,
@@ -110,14 +165,25 @@ async fn roles(State(state): State<ApiState>) -> Result<Json<Vec<RoleHolderRow>>
     let read = state.ledger().reader().read(|state| {
         let now = query::tip(state)?.time;
         let mut rows = Vec::new();
-        for role in [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian] {
+        for role in [
+            ElectedRole::Oracle,
+            ElectedRole::Reviewer,
+            ElectedRole::Guardian,
+        ] {
             for (account, term) in query::terms(state, role)? {
                 if term.is_running(now) {
                     let node = query::node_of_account(state, &account)?;
                     let since = term.since;
                     let until = term.until;
                     let consecutive_terms = term.consecutive;
-                    rows.push(RoleHolderRow { role, account, node, since, until, consecutive_terms });
+                    rows.push(RoleHolderRow {
+                        role,
+                        account,
+                        node,
+                        since,
+                        until,
+                        consecutive_terms,
+                    });
                 }
             }
         }

@@ -31,14 +31,19 @@ pub(super) struct Guard {
 
 impl Guard {
     pub(super) fn new(hosts: AllowedHosts) -> Self {
-        Self { slots: Arc::new(ROUTE_CLASSES.map(|class| Semaphore::new(class.at_once))), hosts: Arc::new(hosts) }
+        Self {
+            slots: Arc::new(ROUTE_CLASSES.map(|class| Semaphore::new(class.at_once))),
+            hosts: Arc::new(hosts),
+        }
     }
 
-    /// Checks the host and the origin. The dashboard's files are public, so any site may link to them, and the page can
-    /// load and show why its other requests are refused.
+    /// Checks the host and the origin. The dashboard's files are public, so any site may link to
+    /// them, and the page can load and show why its other requests are refused.
     fn check(&self, request: &Request) -> Result<(), ApiError> {
         self.hosts.check_host(request.headers())?;
-        if permission_of(request) == Permission::Public || allowed_origin(&self.hosts, request).is_some() {
+        if permission_of(request) == Permission::Public
+            || allowed_origin(&self.hosts, request).is_some()
+        {
             return Ok(());
         }
         self.hosts.check_origin(request.headers())
@@ -46,11 +51,15 @@ impl Guard {
 
     /// Acquires a concurrency permit for a request. Each class of routes has its own limit.
     fn admit(&self, path: &str) -> Result<SemaphorePermit<'_>, ApiError> {
-        let found = ROUTE_CLASSES.iter().zip(self.slots.iter()).find(|(class, _)| class.has(path));
+        let found = ROUTE_CLASSES
+            .iter()
+            .zip(self.slots.iter())
+            .find(|(class, _)| class.has(path));
         let (class, slots) = found.ok_or_else(ApiError::broken)?;
         let busy = |_| {
             ApiError::unavailable(format!(
-                "the node is already serving its limit of {} concurrent requests of this kind; retry later",
+                "the node is already serving its limit of {} concurrent requests of this kind; \
+                 retry later",
                 class.at_once
             ))
         };
@@ -58,12 +67,18 @@ impl Guard {
     }
 }
 
-/// Creates a tracing span with a unique request id, the method and the path. The span has error level so that no log
-/// filter drops it. The query string is left out because it may hold private data.
+/// Creates a tracing span with a unique request id, the method and the path. The span has error
+/// level so that no log filter drops it. The query string is left out because it may hold private
+/// data.
 fn request_span(request: &Request) -> Span {
     static NEXT_ID: AtomicU64 = AtomicU64::new(1);
     let request_id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-    let path: String = request.uri().path().chars().take(LOGGED_PATH_CHARS_MAX).collect();
+    let path: String = request
+        .uri()
+        .path()
+        .chars()
+        .take(LOGGED_PATH_CHARS_MAX)
+        .collect();
     tracing::error_span!("request", request_id, method = %request.method(), path)
 }
 
@@ -77,8 +92,10 @@ pub(super) async fn guard(State(guard): State<Guard>, request: Request, next: Ne
     };
     let span = request_span(&request);
     // Turn a handler panic into a 500 response instead of a closed connection.
-    let answer =
-        AssertUnwindSafe(supervise::named("api-request", next.run(request))).catch_unwind().instrument(span).await;
+    let answer = AssertUnwindSafe(supervise::named("api-request", next.run(request)))
+        .catch_unwind()
+        .instrument(span)
+        .await;
     answer.unwrap_or_else(|_| ApiError::broken().into_response())
 }
 
@@ -89,8 +106,12 @@ mod tests {
     #[test]
     fn other_sites_may_link_to_the_dashboard_but_not_to_the_api() {
         let allows = |path: &str| {
-            let request = Request::get(path).header("host", "localhost").header("sec-fetch-site", "cross-site");
-            Guard::new(AllowedHosts::default()).check(&request.body(axum::body::Body::empty()).unwrap()).is_ok()
+            let request = Request::get(path)
+                .header("host", "localhost")
+                .header("sec-fetch-site", "cross-site");
+            Guard::new(AllowedHosts::default())
+                .check(&request.body(axum::body::Body::empty()).unwrap())
+                .is_ok()
         };
         assert!(allows("/") && allows("/page/main.js") && !allows("/v1/status"));
     }

@@ -1,5 +1,5 @@
-//! Test harness routes, available only on local test networks. They report when agents actually acted or paused, and
-//! inject panics.
+//! Test harness routes, available only on local test networks. They report when agents actually
+//! acted or paused, and inject panics.
 
 use axum::Json;
 use axum::extract::State;
@@ -30,7 +30,11 @@ pub(super) async fn releases(
     State(state): State<ApiState>,
     Params(params): Params<ReleaseParams>,
 ) -> Result<Json<Vec<ReleaseRow>>, ApiError> {
-    state.harness().releases(params.event).map(Json).ok_or_else(disabled)
+    state
+        .harness()
+        .releases(params.event)
+        .map(Json)
+        .ok_or_else(disabled)
 }
 
 pub(super) async fn pauses(
@@ -43,7 +47,9 @@ pub(super) async fn pauses(
 }
 
 /// Lists the node's long-running tasks.
-pub(super) async fn tasks(State(state): State<ApiState>) -> Result<Json<Vec<&'static str>>, ApiError> {
+pub(super) async fn tasks(
+    State(state): State<ApiState>,
+) -> Result<Json<Vec<&'static str>>, ApiError> {
     if !state.harness().is_enabled() {
         return Err(disabled());
     }
@@ -51,16 +57,24 @@ pub(super) async fn tasks(State(state): State<ApiState>) -> Result<Json<Vec<&'st
 }
 
 /// Injects a panic into a long-running task.
-pub(super) async fn panic(State(state): State<ApiState>, Segment(name): Segment<String>) -> Result<Json<()>, ApiError> {
+pub(super) async fn panic(
+    State(state): State<ApiState>,
+    Segment(name): Segment<String>,
+) -> Result<Json<()>, ApiError> {
     if !state.harness().is_enabled() {
         return Err(disabled());
     }
     if !supervise::inject_panic(&name) {
-        return Err(ApiError::not_found("no running task has that name; see /v1/harness/tasks"));
+        return Err(ApiError::not_found(
+            "no running task has that name; see /v1/harness/tasks",
+        ));
     }
     Ok(Json(()))
 }
 
 pub(super) fn disabled() -> ApiError {
-    ApiError::not_found("the test harness is disabled: harness.enabled is false, as it should be outside test networks")
+    ApiError::not_found(
+        "the test harness is disabled: harness.enabled is false, as it should be outside test \
+         networks",
+    )
 }

@@ -1,4 +1,5 @@
-//! Routes for `mesh30k doctor --fix`: preview the repairs for a part of the mesh, or carry them out.
+//! Routes for `mesh30k doctor --fix`: preview the repairs for a part of the mesh, or carry them
+//! out.
 
 use axum::Json;
 use axum::extract::State;
@@ -15,27 +16,51 @@ use super::routes::Routes;
 use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().get("/v1/heal/{scope}", dry_run, "Preview the repairs for a part of the mesh (dry run)").post(
-        "/v1/heal",
-        heal,
-        "Repair a part of the mesh with a signed operator command",
-    )
+    Routes::new()
+        .get(
+            "/v1/heal/{scope}",
+            dry_run,
+            "Preview the repairs for a part of the mesh (dry run)",
+        )
+        .post(
+            "/v1/heal",
+            heal,
+            "Repair a part of the mesh with a signed operator command",
+        )
 }
 
-async fn dry_run(State(state): State<ApiState>, Segment(scope): Segment<Scope>) -> Result<Json<HealReport>, ApiError> {
+async fn dry_run(
+    State(state): State<ApiState>,
+    Segment(scope): Segment<Scope>,
+) -> Result<Json<HealReport>, ApiError> {
     run(&state, Request::DryRun(scope)).await
 }
 
-async fn heal(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Result<Json<HealReport>, ApiError> {
-    let order = decode(&unhex("hex", &body.hex)?, MAX_SIGNED_COMMAND_BYTES)
-        .map_err(|error| ApiError::bad_request(format!("`hex` is not a signed heal command: {}", sentence(&error))))?;
+async fn heal(
+    State(state): State<ApiState>,
+    Body(body): Body<HexBody>,
+) -> Result<Json<HealReport>, ApiError> {
+    let order = decode(&unhex("hex", &body.hex)?, MAX_SIGNED_COMMAND_BYTES).map_err(|error| {
+        ApiError::bad_request(format!(
+            "`hex` is not a signed heal command: {}",
+            sentence(&error)
+        ))
+    })?;
     run(&state, Request::Order(order)).await
 }
 
 async fn run(state: &ApiState, request: Request) -> Result<Json<HealReport>, ApiError> {
     let member = state.member()?;
     let scope = request.scope();
-    member.healer.admit(&request).map_err(|refusal| ApiError::refused(sentence(&refusal)))?;
+    member
+        .healer
+        .admit(&request)
+        .map_err(|refusal| ApiError::refused(sentence(&refusal)))?;
     let nobody = || ApiError::not_found(format!("{scope} has no agents; see `mesh30k mesh tree`"));
-    Ok(Json(HealRun::of(&member.mesh, &member.healer, &member.conflicts, request).ok_or_else(nobody)?.run().await))
+    Ok(Json(
+        HealRun::of(&member.mesh, &member.healer, &member.conflicts, request)
+            .ok_or_else(nobody)?
+            .run()
+            .await,
+    ))
 }

@@ -14,19 +14,34 @@ use super::problem::{ApiError, sentence};
 use super::routes::Routes;
 use super::state::ApiState;
 
-/// Maximum number of circuit breakers listed in the status. The list is kept short because the status is streamed every
-/// second.
+/// Maximum number of circuit breakers listed in the status. The list is kept short because the
+/// status is streamed every second.
 const BRIEF_BREAKERS: usize = 16;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/health", show, "Get the operating mode, tripped circuit breakers and failures")
-        .post("/v1/breakers", order, "Open or close a circuit breaker with a signed operator command")
-        .get("/v1/event-log", event_log, "List state changes and their reasons, newest first")
+        .get(
+            "/v1/health",
+            show,
+            "Get the operating mode, tripped circuit breakers and failures",
+        )
+        .post(
+            "/v1/breakers",
+            order,
+            "Open or close a circuit breaker with a signed operator command",
+        )
+        .get(
+            "/v1/event-log",
+            event_log,
+            "List state changes and their reasons, newest first",
+        )
 }
 
 pub(super) fn brief(state: &ApiState) -> HealthReport {
-    let mut report = state.member().map(|member| member.mesh.health().report()).unwrap_or_default();
+    let mut report = state
+        .member()
+        .map(|member| member.mesh.health().report())
+        .unwrap_or_default();
     report.breakers.truncate(BRIEF_BREAKERS);
     report
 }
@@ -35,17 +50,26 @@ async fn show(State(state): State<ApiState>) -> Result<Json<HealthReport>, ApiEr
     Ok(Json(state.member()?.mesh.health().report()))
 }
 
-async fn order(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Result<Json<HealthReport>, ApiError> {
-    let signed = decode(&unhex("hex", &body.hex)?, MAX_SIGNED_COMMAND_BYTES)
-        .map_err(|error| ApiError::bad_request(format!("`hex` is not a signed breaker command: {error}")))?;
-    let mesh = &state.member()?.mesh;
-    mesh.health().order(signed, mesh.now()).await.map_err(|error| match error {
-        ApplyBreakerError::Refused(_) => ApiError::refused(sentence(&error)),
-        ApplyBreakerError::Unknown(_) => ApiError::not_found(sentence(&error)),
-        ApplyBreakerError::Replaced(_) => ApiError::conflict(sentence(&error)),
-        ApplyBreakerError::Starting => ApiError::unavailable(sentence(&error)),
-        ApplyBreakerError::NotSaved(_) | ApplyBreakerError::State(_) => ApiError::internal(&error),
+async fn order(
+    State(state): State<ApiState>,
+    Body(body): Body<HexBody>,
+) -> Result<Json<HealthReport>, ApiError> {
+    let signed = decode(&unhex("hex", &body.hex)?, MAX_SIGNED_COMMAND_BYTES).map_err(|error| {
+        ApiError::bad_request(format!("`hex` is not a signed breaker command: {error}"))
     })?;
+    let mesh = &state.member()?.mesh;
+    mesh.health()
+        .order(signed, mesh.now())
+        .await
+        .map_err(|error| match error {
+            ApplyBreakerError::Refused(_) => ApiError::refused(sentence(&error)),
+            ApplyBreakerError::Unknown(_) => ApiError::not_found(sentence(&error)),
+            ApplyBreakerError::Replaced(_) => ApiError::conflict(sentence(&error)),
+            ApplyBreakerError::Starting => ApiError::unavailable(sentence(&error)),
+            ApplyBreakerError::NotSaved(_) | ApplyBreakerError::State(_) => {
+                ApiError::internal(&error)
+            }
+        })?;
     Ok(Json(mesh.health().report()))
 }
 

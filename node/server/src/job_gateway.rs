@@ -1,7 +1,8 @@
 //! Serves the gateway to the jobs of this node's tasks that have `--models`.
 //!
-//! A job's tunnel proves who it is, so its key is ignored. Its requests take the API's usual path, with a token that
-//! never leaves this process. They reach only the gateway, and none of the submitter's conversations or agents.
+//! A job's tunnel proves who it is, so its key is ignored. Its requests take the API's usual path,
+//! with a token that never leaves this process. They reach only the gateway, and none of the
+//! submitter's conversations or agents.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +25,8 @@ use super::openai::ROOT;
 use super::problem::ApiError;
 use super::state::ApiState;
 
-/// Interval at which the cost of a connection's calls is stored, and at which a starting node is checked.
+/// Interval at which the cost of a connection's calls is stored, and at which a starting node is
+/// checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// With an idempotency key, a job could read the answer to one of its submitter's own requests.
 const IGNORED_HEADERS: [&str; 3] = ["idempotency-key", "origin", "x-api-key"];
@@ -42,7 +44,9 @@ pub(super) struct JobCaller {
 /// Answers the requests of jobs with `app`, until `shutdown` is cancelled.
 pub(super) async fn serve(state: ApiState, app: Router, shutdown: CancellationToken) {
     if state.control().is_membership_closed() {
-        shutdown.run_until_cancelled(accept(&state, &app, &shutdown)).await;
+        shutdown
+            .run_until_cancelled(accept(&state, &app, &shutdown))
+            .await;
     }
 }
 
@@ -60,19 +64,32 @@ async fn accept(state: &ApiState, app: &Router, shutdown: &CancellationToken) {
             budgets.retain(|_, (task, _)| !task.status().state.has_ended());
         }
         let (limit, used) = task.model_budget();
-        let (_, budget) = budgets.entry(id).or_insert_with(|| (task.clone(), CallGroup::resumed(limit, used)));
+        let (_, budget) = budgets
+            .entry(id)
+            .or_insert_with(|| (task.clone(), CallGroup::resumed(limit, used)));
         let token = task.token();
-        let caller = JobCaller { token, budget: budget.clone(), bearer: state.tokens().bearer_of_jobs(token) };
-        let app = Router::new().fallback_service(app.clone()).layer(middleware::from_fn_with_state(caller, admit));
+        let caller = JobCaller {
+            token,
+            budget: budget.clone(),
+            bearer: state.tokens().bearer_of_jobs(token),
+        };
+        let app = Router::new()
+            .fallback_service(app.clone())
+            .layer(middleware::from_fn_with_state(caller, admit));
         let served = connections::serve_stream(stream, app, shutdown.clone());
-        supervise::spawn("job-gateway", record_cost(task, budget.clone(), Box::pin(served)));
+        supervise::spawn(
+            "job-gateway",
+            record_cost(task, budget.clone(), Box::pin(served)),
+        );
     }
 }
 
 /// Stores the cost of a task's calls while one of its connections is `served`.
 async fn record_cost(task: Task, budget: CallGroup, mut served: impl Future<Output = ()> + Unpin) {
     loop {
-        let has_ended = tokio::time::timeout(CHECK_INTERVAL, &mut served).await.is_ok();
+        let has_ended = tokio::time::timeout(CHECK_INTERVAL, &mut served)
+            .await
+            .is_ok();
         task.note_model_cost(budget.used());
         if has_ended {
             return;
@@ -80,18 +97,31 @@ async fn record_cost(task: Task, budget: CallGroup, mut served: impl Future<Outp
     }
 }
 
-async fn admit(State(caller): State<JobCaller>, mut request: Request, next: Next) -> Result<Response, ApiError> {
-    if !request.uri().path().strip_prefix(ROOT).is_some_and(|rest| rest.starts_with('/')) {
-        return Err(ApiError::not_found(format!("a job reaches only the paths below {ROOT}/; use $OPENAI_BASE_URL")));
+async fn admit(
+    State(caller): State<JobCaller>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    if !request
+        .uri()
+        .path()
+        .strip_prefix(ROOT)
+        .is_some_and(|rest| rest.starts_with('/'))
+    {
+        return Err(ApiError::not_found(format!(
+            "a job reaches only the paths below {ROOT}/; use $OPENAI_BASE_URL"
+        )));
     }
-    let bearer = HeaderValue::try_from(format!("Bearer {}", caller.bearer)).map_err(|_| ApiError::broken())?;
+    let bearer = HeaderValue::try_from(format!("Bearer {}", caller.bearer))
+        .map_err(|_| ApiError::broken())?;
     let headers = request.headers_mut();
     for name in IGNORED_HEADERS {
         headers.remove(name);
     }
     headers.insert(header::AUTHORIZATION, bearer);
     headers.insert(header::HOST, HeaderValue::from_static("localhost"));
-    // This marks the request as remote, so it gets nothing that a local client gets without a token.
+    // This marks the request as remote, so it gets nothing that a local client gets without a
+    // token.
     headers.insert(header::VIA, HeaderValue::from_static("1.1 mesh30k"));
     request.extensions_mut().insert(caller);
     Ok(next.run(request).await)

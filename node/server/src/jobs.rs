@@ -13,10 +13,26 @@ type Answer<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/jobs", list, "List the jobs that run or wait on this machine")
-        .post("/v1/jobs/stop", stop, "Stop jobs on this machine, so that they run again elsewhere")
-        .post("/v1/jobs/drain", drain, "Let running jobs finish, and take no new ones")
-        .post("/v1/jobs/resume", resume, "Take jobs again, including those that were stopped")
+        .get(
+            "/v1/jobs",
+            list,
+            "List the jobs that run or wait on this machine",
+        )
+        .post(
+            "/v1/jobs/stop",
+            stop,
+            "Stop jobs on this machine, so that they run again elsewhere",
+        )
+        .post(
+            "/v1/jobs/drain",
+            drain,
+            "Let running jobs finish, and take no new ones",
+        )
+        .post(
+            "/v1/jobs/resume",
+            resume,
+            "Take jobs again, including those that were stopped",
+        )
 }
 
 async fn list(State(state): State<ApiState>) -> Answer<JobList> {
@@ -37,6 +53,9 @@ async fn resume(State(state): State<ApiState>) -> Answer<JobList> {
 
 async fn set_draining(state: &ApiState, is_draining: bool) -> Answer<JobList> {
     let machine = state.member()?.tasks.machine();
-    machine.set_draining(is_draining).await.map_err(|error| ApiError::internal(&error))?;
+    machine
+        .set_draining(is_draining)
+        .await
+        .map_err(|error| ApiError::internal(&error))?;
     Ok(Json(machine.jobs()))
 }

@@ -4,7 +4,9 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::accounts::{AccountRow, KeysAnswer};
 use mesh30k_api::blocks::BlockRow;
-use mesh30k_api::transactions::{BatchAnswer, BatchBody, HexBody, HistoryRow, RefusedRow, TransactionRow};
+use mesh30k_api::transactions::{
+    BatchAnswer, BatchBody, HexBody, HistoryRow, RefusedRow, TransactionRow,
+};
 use mesh30k_chain::{EvidenceRow, LedgerHandle, MempoolError, SubmitError, TxStatus};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::block::MAX_TRANSACTIONS;
@@ -76,12 +78,24 @@ pub(super) async fn submit(
 ) -> Result<Submitted<TransactionRow>, ApiError> {
     let signed = read_signed("hex", &body.hex)?;
     let id = if FreezeHandle::is_order(&signed) {
-        state.member()?.mesh.freezes().submit(signed).map_err(|error| freeze_problem(&error))?
+        state
+            .member()?
+            .mesh
+            .freezes()
+            .submit(signed)
+            .map_err(|error| freeze_problem(&error))?
     } else {
-        admit(&state, vec![signed]).await?.pop().unwrap_or(Err(SubmitError::Closed)).map_err(|e| submit_problem(&e))?
+        admit(&state, vec![signed])
+            .await?
+            .pop()
+            .unwrap_or(Err(SubmitError::Closed))
+            .map_err(|e| submit_problem(&e))?
     };
     if wait.duration().is_zero() {
-        return Ok(Submitted { is_final: false, answer: transaction_row(id, TxStatus::Accepted) });
+        return Ok(Submitted {
+            is_final: false,
+            answer: transaction_row(id, TxStatus::Accepted),
+        });
     }
     let status = state
         .ledger()
@@ -90,10 +104,14 @@ pub(super) async fn submit(
         .await
         .map_err(|error| ApiError::internal(&error))?;
     let is_final = matches!(status, TxStatus::Final(..));
-    Ok(Submitted { is_final, answer: transaction_row(id, status) })
+    Ok(Submitted {
+        is_final,
+        answer: transaction_row(id, status),
+    })
 }
 
-/// Submits a batch of independent transactions and optionally waits until all accepted ones are final.
+/// Submits a batch of independent transactions and optionally waits until all accepted ones are
+/// final.
 pub(super) async fn submit_batch(
     State(state): State<ApiState>,
     Params(wait): Params<Wait>,
@@ -101,11 +119,19 @@ pub(super) async fn submit_batch(
 ) -> Result<Submitted<BatchAnswer>, ApiError> {
     if body.hex.len() > MAX_TRANSACTIONS {
         let found = body.hex.len();
-        return Err(ApiError::too_large(format!("`hex` has {found} transactions; the limit is {MAX_TRANSACTIONS}")));
+        return Err(ApiError::too_large(format!(
+            "`hex` has {found} transactions; the limit is {MAX_TRANSACTIONS}"
+        )));
     }
-    let batch = body.hex.iter().map(|hex| read_signed("hex", hex)).collect::<Result<Vec<_>, _>>()?;
+    let batch = body
+        .hex
+        .iter()
+        .map(|hex| read_signed("hex", hex))
+        .collect::<Result<Vec<_>, _>>()?;
     if batch.iter().any(FreezeHandle::is_order) {
-        return Err(ApiError::bad_request("freezes and thaws cannot be batched; send each to /v1/transactions"));
+        return Err(ApiError::bad_request(
+            "freezes and thaws cannot be batched; send each to /v1/transactions",
+        ));
     }
     let answers = admit(&state, batch).await?;
     let mut ids = Vec::with_capacity(answers.len());
@@ -113,20 +139,30 @@ pub(super) async fn submit_batch(
     for (index, answer) in answers.into_iter().enumerate() {
         match answer {
             Ok(id) => ids.push(id),
-            Err(error) => refused.push(RefusedRow { index, detail: sentence(&error) }),
+            Err(error) => refused.push(RefusedRow {
+                index,
+                detail: sentence(&error),
+            }),
         }
     }
     let accepted = ids.len();
     let done = if wait.duration().is_zero() {
         Vec::new()
     } else {
-        state.ledger().transactions().wait_all(ids, wait.duration()).await
+        state
+            .ledger()
+            .transactions()
+            .wait_all(ids, wait.duration())
+            .await
     };
     let answer = BatchAnswer {
         accepted,
         refused,
         finalised: done.len(),
-        succeeded: done.iter().filter(|(_, outcome)| outcome.is_executed()).count(),
+        succeeded: done
+            .iter()
+            .filter(|(_, outcome)| outcome.is_executed())
+            .count(),
         height: done.iter().map(|(height, _)| *height).max(),
     };
     let is_final = answer.finalised == accepted && accepted > 0;
@@ -134,25 +170,38 @@ pub(super) async fn submit_batch(
 }
 
 fn read_signed(field: &str, hex: &str) -> Result<SignedTransaction, ApiError> {
-    SignedTransaction::from_bytes(&unhex(field, hex)?)
-        .map_err(|error| ApiError::bad_request(format!("`{field}` is not a signed transaction: {}", sentence(&error))))
+    SignedTransaction::from_bytes(&unhex(field, hex)?).map_err(|error| {
+        ApiError::bad_request(format!(
+            "`{field}` is not a signed transaction: {}",
+            sentence(&error)
+        ))
+    })
 }
 
-async fn admit(state: &ApiState, batch: Vec<SignedTransaction>) -> Result<Vec<Result<TxId, SubmitError>>, ApiError> {
-    state.ledger().transactions().admit(batch).await.map_err(|error| submit_problem(&error))
+async fn admit(
+    state: &ApiState,
+    batch: Vec<SignedTransaction>,
+) -> Result<Vec<Result<TxId, SubmitError>>, ApiError> {
+    state
+        .ledger()
+        .transactions()
+        .admit(batch)
+        .await
+        .map_err(|error| submit_problem(&error))
 }
 
 fn submit_problem(error: &SubmitError) -> ApiError {
     match error {
         SubmitError::Rejected(_) | SubmitError::Unverified => ApiError::refused(sentence(error)),
         SubmitError::Pool(MempoolError::NonceTaken { .. }) => ApiError::conflict(sentence(error)),
-        SubmitError::Pool(MempoolError::Full | MempoolError::AccountFull { .. } | MempoolError::RateLimited) => {
-            ApiError::unavailable(sentence(error))
-        }
+        SubmitError::Pool(
+            MempoolError::Full | MempoolError::AccountFull { .. } | MempoolError::RateLimited,
+        ) => ApiError::unavailable(sentence(error)),
         SubmitError::Pool(_) => ApiError::refused(sentence(error)),
-        SubmitError::Halted(_) | SubmitError::Outdated(_) | SubmitError::ReadOnly(_) | SubmitError::Closed => {
-            ApiError::unavailable(sentence(error))
-        }
+        SubmitError::Halted(_)
+        | SubmitError::Outdated(_)
+        | SubmitError::ReadOnly(_)
+        | SubmitError::Closed => ApiError::unavailable(sentence(error)),
         SubmitError::State(_) => ApiError::internal(error),
     }
 }
@@ -160,7 +209,9 @@ fn submit_problem(error: &SubmitError) -> ApiError {
 fn freeze_problem(error: &FreezeError) -> ApiError {
     match error {
         FreezeError::Order(_) | FreezeError::Barred(_) => ApiError::refused(sentence(error)),
-        FreezeError::NotRecorded(_) | FreezeError::NotThawed(_) => ApiError::conflict(sentence(error)),
+        FreezeError::NotRecorded(_) | FreezeError::NotThawed(_) => {
+            ApiError::conflict(sentence(error))
+        }
         FreezeError::State(_) => ApiError::internal(error),
     }
 }
@@ -195,7 +246,8 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
             query::tip(state)?,
         ))
     });
-    let (account, grant_uftns, locked_earnings_uftns, tip) = read.map_err(|error| ApiError::internal(&error))?;
+    let (account, grant_uftns, locked_earnings_uftns, tip) =
+        read.map_err(|error| ApiError::internal(&error))?;
     let account = account.ok_or_else(|| no_account(id, tip.height))?;
     Ok(AccountRow {
         account: *id,
@@ -204,7 +256,10 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
         locked_earnings_uftns,
         staked_uftns: account.stake,
         next_nonce: account.nonce,
-        pending_nonce: state.ledger().transactions().pending_nonce(id, account.nonce),
+        pending_nonce: state
+            .ledger()
+            .transactions()
+            .pending_nonce(id, account.nonce),
         height: tip.height,
     })
 }
@@ -217,15 +272,26 @@ pub(super) async fn keys(
     let read = state.ledger().reader().read(|state| {
         let tip = query::tip(state)?;
         let account = query::account(state, &id)?;
-        Ok::<_, mesh30k_ledger::state::StateError>((tip.height, account, query::operators(state)?.keys))
+        Ok::<_, mesh30k_ledger::state::StateError>((
+            tip.height,
+            account,
+            query::operators(state)?.keys,
+        ))
     });
     let (height, account, operators) = read.map_err(|error| ApiError::internal(&error))?;
     let account = account.ok_or_else(|| no_account(&id, height))?;
-    Ok(Json(KeysAnswer { account: id, policy: account.policy, operators, height }))
+    Ok(Json(KeysAnswer {
+        account: id,
+        policy: account.policy,
+        operators,
+        height,
+    }))
 }
 
 fn no_account(id: &AccountId, height: Height) -> ApiError {
-    ApiError::not_found(format!("account {id} does not exist at block {height}; {HOW_TO_GET_FUNDS}"))
+    ApiError::not_found(format!(
+        "account {id} does not exist at block {height}; {HOW_TO_GET_FUNDS}"
+    ))
 }
 
 pub(super) async fn history(
@@ -239,7 +305,11 @@ pub(super) async fn history(
     Ok(Json(rows.map_err(|error| ApiError::internal(&error))?))
 }
 
-fn history_rows(ledger: &LedgerHandle, account: &AccountId, limit: usize) -> Result<Vec<HistoryRow>, StoreError> {
+fn history_rows(
+    ledger: &LedgerHandle,
+    account: &AccountId,
+    limit: usize,
+) -> Result<Vec<HistoryRow>, StoreError> {
     let mut rows = Vec::new();
     for (height, index) in ledger.reader().store().history(account, limit)? {
         if let Some((signed, outcome)) = ledger.reader().store().executed(height, index)? {
@@ -260,26 +330,37 @@ pub(super) async fn receipt(
     Segment(id): Segment<TxId>,
 ) -> Result<Json<Receipt>, ApiError> {
     let ledger = state.ledger().clone();
-    let receipt = blocking(move || ledger.reader().receipt(&id)).await?.map_err(|error| ApiError::internal(&error))?;
-    Ok(Json(receipt.ok_or_else(|| no_receipt(state.ledger(), &id))?))
+    let receipt = blocking(move || ledger.reader().receipt(&id))
+        .await?
+        .map_err(|error| ApiError::internal(&error))?;
+    Ok(Json(
+        receipt.ok_or_else(|| no_receipt(state.ledger(), &id))?,
+    ))
 }
 
 fn no_receipt(ledger: &LedgerHandle, id: &TxId) -> ApiError {
     // The node remembers the height of a pruned transaction only while it is among the recent ones.
-    ApiError::not_found(match (ledger.transactions().status_of(id), pruned_below(ledger)) {
-        (Ok(TxStatus::Final(height, _)), Some(below)) if height < below => {
-            format!("block {height} was pruned on this node, so it has no receipt for transaction {id}; {ASK_ARCHIVE}")
-        }
-        (Ok(TxStatus::Unknown), Some(below)) => format!(
-            "the blocks below {below} were pruned on this node, and transaction {id} is in no later final block; if it \
-             is older, {ASK_ARCHIVE}"
-        ),
-        _ => format!("transaction {id} is not final on this node, so there is no receipt"),
-    })
+    ApiError::not_found(
+        match (ledger.transactions().status_of(id), pruned_below(ledger)) {
+            (Ok(TxStatus::Final(height, _)), Some(below)) if height < below => {
+                format!(
+                    "block {height} was pruned on this node, so it has no receipt for transaction \
+                     {id}; {ASK_ARCHIVE}"
+                )
+            }
+            (Ok(TxStatus::Unknown), Some(below)) => format!(
+                "the blocks below {below} were pruned on this node, and transaction {id} is in no \
+                 later final block; if it is older, {ASK_ARCHIVE}"
+            ),
+            _ => format!("transaction {id} is not final on this node, so there is no receipt"),
+        },
+    )
 }
 
 /// Lists this node's evidence of validator misbehaviour, with the status of each item.
-pub(super) async fn evidence(State(state): State<ApiState>) -> Result<Json<Vec<EvidenceRow>>, ApiError> {
+pub(super) async fn evidence(
+    State(state): State<ApiState>,
+) -> Result<Json<Vec<EvidenceRow>>, ApiError> {
     let ledger = state.ledger().clone();
     Ok(Json(blocking(move || ledger.evidence().rows()).await?))
 }
@@ -294,19 +375,28 @@ pub(super) async fn block(
         BlockName::Latest => tip,
         BlockName::At(height) => height,
     };
-    let stored =
-        blocking(move || ledger.reader().store().block(height)).await?.map_err(|error| ApiError::internal(&error))?;
+    let stored = blocking(move || ledger.reader().store().block(height))
+        .await?
+        .map_err(|error| ApiError::internal(&error))?;
     let missing = || {
         ApiError::not_found(match pruned_below(state.ledger()) {
             Some(below) if (Height(1)..below).contains(&height) => {
-                format!("block {height} was pruned on this node, which prunes the blocks below {below}; {ASK_ARCHIVE}")
+                format!(
+                    "block {height} was pruned on this node, which prunes the blocks below \
+                     {below}; {ASK_ARCHIVE}"
+                )
             }
             _ => format!("this node has no final block {height}; its latest is {tip}"),
         })
     };
     let stored = stored.ok_or_else(missing)?;
     let header = stored.block.header;
-    let transactions: Vec<Hash> = stored.block.transactions.iter().map(SignedTransaction::id).collect();
+    let transactions: Vec<Hash> = stored
+        .block
+        .transactions
+        .iter()
+        .map(SignedTransaction::id)
+        .collect();
     Ok(Json(BlockRow {
         height: header.height,
         id: header.id(),
@@ -315,22 +405,37 @@ pub(super) async fn block(
         term: header.term,
         proposer: header.proposer,
         transactions,
-        certified_by: stored.certificate.signatures.iter().map(|signature| signature.node).collect(),
+        certified_by: stored
+            .certificate
+            .signatures
+            .iter()
+            .map(|signature| signature.node)
+            .collect(),
     }))
 }
 
-/// Returns the height below which this node has pruned blocks, or `None` if pruning has not started.
+/// Returns the height below which this node has pruned blocks, or `None` if pruning has not
+/// started.
 fn pruned_below(ledger: &LedgerHandle) -> Option<Height> {
-    ledger.reader().store().pruned_below().ok().filter(|below| *below > Height(1))
+    ledger
+        .reader()
+        .store()
+        .pruned_below()
+        .ok()
+        .filter(|below| *below > Height(1))
 }
 
-/// Runs an expensive read on the blocking thread pool, once the [`gate`] admits it. The read holds the request's share
-/// until it ends.
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+/// Runs an expensive read on the blocking thread pool, once the [`gate`] admits it. The read holds
+/// the request's share until it ends.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
     let share = Share::current();
     let work = move || {
         let _share = share;
         work()
     };
-    gate::spawn_blocking("api-read", work).await.map_err(|error| ApiError::internal(&error))
+    gate::spawn_blocking("api-read", work)
+        .await
+        .map_err(|error| ApiError::internal(&error))
 }

@@ -1,29 +1,32 @@
 //! The node's local HTTP API server.
 //!
-//! The CLI, the dashboard and attached programs all talk to a node through this API. It listens only on a loopback
-//! address and uses the JSON types of the `mesh30k-api` crate.
+//! The CLI, the dashboard and attached programs all talk to a node through this API. It listens
+//! only on a loopback address and uses the JSON types of the `mesh30k-api` crate.
 //!
 //! A request passes through these layers:
 //!
 //! 1. `connections` limits the number of connections, and closes idle and stalled ones.
-//! 2. `guard` blocks DNS rebinding and cross-origin requests, and applies concurrency limits. `cors` opens the model
-//!    gateway to the pages that the owner has named.
-//! 3. `auth` checks that the caller has the route's permission; see [`mesh30k_api::permissions`]. `shares` bounds
-//!    each caller's requests and bytes, and [`mesh30k_tasks::gate`] how many of them work at once.
+//! 2. `guard` blocks DNS rebinding and cross-origin requests, and applies concurrency limits.
+//!    `cors` opens the model gateway to the pages that the owner has named.
+//! 3. `auth` checks that the caller has the route's permission; see [`mesh30k_api::permissions`].
+//!    `shares` bounds each caller's requests and bytes, and [`mesh30k_tasks::gate`] how many of
+//!    them work at once.
 //! 4. The extractors in `extract` and `bearer` parse the request and identify the caller.
 //! 5. A handler reads from, or calls into, the node's components through [`ApiState`].
 //! 6. `problem` turns any error into RFC 9457 problem details.
 //!
-//! [`serve`] runs the server. Until the node is initialised, [`Starting`] answers on the same listener. Routes that
-//! need the mesh return 503 until the node is registered and its [`Member`] components are running.
+//! [`serve`] runs the server. Until the node is initialised, [`Starting`] answers on the same
+//! listener. Routes that need the mesh return 503 until the node is registered and its [`Member`]
+//! components are running.
 //!
 //! `via` carries task requests between members. They enter at layer 2, with the member's token.
 //!
-//! [`serve_public`] is a separate server for a public port. It shares only the accept loop with the API.
+//! [`serve_public`] is a separate server for a public port. It shares only the accept loop with the
+//! API.
 //!
-//! The router and the OpenAPI [`description`] are built from the same route table, so they cannot diverge. Clients
-//! sign transactions, events and operator commands themselves. The one exception is `signer`: in a private mesh, it signs
-//! the dashboard's commands with the member's key.
+//! The router and the OpenAPI [`description`] are built from the same route table, so they cannot
+//! diverge. Clients sign transactions, events and operator commands themselves. The one exception
+//! is `signer`: in a private mesh, it signs the dashboard's commands with the member's key.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod agents;

@@ -20,15 +20,33 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberLis
     let mut invitations = ledger.reader().read(query::invitations).map_err(internal)?;
     invitations.retain(|invitation| invitation.is_usable(now));
     let members = rows(&state).map_err(internal)?;
-    let mut unconfirmed = ledger.trust().branch().unacknowledged(&members.iter().map(|member| member.node).collect());
+    let mut unconfirmed = ledger
+        .trust()
+        .branch()
+        .unacknowledged(&members.iter().map(|member| member.node).collect());
     unconfirmed.retain(|node| state.node() != Some(*node));
     let has_members = ledger.reader().genesis().kind().is_membership_closed();
-    let digest = if has_members { Some(ledger.reader().read(admission_digest).map_err(internal)?) } else { None };
-    Ok(Json(MemberList { members, invitations, unconfirmed, admission_digest: digest }))
+    let digest = if has_members {
+        Some(ledger.reader().read(admission_digest).map_err(internal)?)
+    } else {
+        None
+    };
+    Ok(Json(MemberList {
+        members,
+        invitations,
+        unconfirmed,
+        admission_digest: digest,
+    }))
 }
 
 pub(super) async fn pool(State(state): State<ApiState>) -> Result<Json<PoolUsage>, ApiError> {
-    state.member()?.tasks.pool().await.map(Json).map_err(|error| ApiError::internal(&error))
+    state
+        .member()?
+        .tasks
+        .pool()
+        .await
+        .map(Json)
+        .map_err(|error| ApiError::internal(&error))
 }
 
 /// Returns all members, as this node sees them.
@@ -48,7 +66,9 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
         for member in query::members(view)? {
             let seen = seen.iter().find(|seen| seen.node == member.node);
             // Both are missing for a moment while a member joins.
-            let (Some(seen), Some(node)) = (seen, roster.nodes.get(&member.node)) else { continue };
+            let (Some(seen), Some(node)) = (seen, roster.nodes.get(&member.node)) else {
+                continue;
+            };
             rows.push(MemberRow {
                 node: member.node,
                 name: member.name,
@@ -57,7 +77,8 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
                 addresses: node.record.addresses.clone(),
                 is_self: me == Some(member.node),
                 is_online: seen.is_online,
-                version: super::versions::release_of(state.control(), &node.peer).map(|release| release.to_string()),
+                version: super::versions::release_of(state.control(), &node.peer)
+                    .map(|release| release.to_string()),
                 is_operator: operators.keys.contains(&member.account_key),
                 is_validator: seen.is_validator,
                 is_leaving: member.is_leaving,

@@ -79,24 +79,51 @@ pub(super) struct AgentParams {
 
 pub(super) async fn tree(State(state): State<ApiState>) -> Result<Json<MeshTree>, ApiError> {
     let tree = state.member()?.mesh.tree().await;
-    Ok(Json(MeshTree { freezes: in_force(&state)?, ..tree }))
+    Ok(Json(MeshTree {
+        freezes: in_force(&state)?,
+        ..tree
+    }))
 }
 
-/// Returns the sector, cluster and host of every agent. It reads the local roster and does not query other nodes.
+/// Returns the sector, cluster and host of every agent. It reads the local roster and does not
+/// query other nodes.
 pub(super) async fn layout(State(state): State<ApiState>) -> Result<Json<MeshLayout>, ApiError> {
     let mesh = &state.member()?.mesh;
     let roster = mesh.roster();
-    Ok(Json(mesh30k_membership::mesh::layout(&roster, &mesh.detached(&roster))))
+    Ok(Json(mesh30k_membership::mesh::layout(
+        &roster,
+        &mesh.detached(&roster),
+    )))
 }
 
 pub(super) async fn agents(
     State(state): State<ApiState>,
     Params(params): Params<AgentParams>,
 ) -> Result<Json<Vec<AgentRow>>, ApiError> {
-    let AgentParams { sector, cluster, node, agent, class, state: wanted, limit } = params;
+    let AgentParams {
+        sector,
+        cluster,
+        node,
+        agent,
+        class,
+        state: wanted,
+        limit,
+    } = params;
     let limit = Some(limit.unwrap_or(AGENT_ROWS).min(AGENT_ROWS_MAX));
     Ok(Json(
-        state.member()?.mesh.agents(&AgentFilter { sector, cluster, node, agent, class, state: wanted, limit }).await,
+        state
+            .member()?
+            .mesh
+            .agents(&AgentFilter {
+                sector,
+                cluster,
+                node,
+                agent,
+                class,
+                state: wanted,
+                limit,
+            })
+            .await,
     ))
 }
 
@@ -108,9 +135,18 @@ pub(super) async fn find(
     let text = params.name.as_deref().map(str::to_lowercase);
     let query = query(params)?;
     let mesh = &state.member()?.mesh;
-    let Some(text) = text else { return Ok(Json(mesh.found(&query).await)) };
-    let query = Query { capabilities: query.capabilities.union(Capabilities::ATTACHED), ..query };
-    let matches = |record: &Record| record.name.is_some_and(|name| name.as_str().to_lowercase().contains(&text));
+    let Some(text) = text else {
+        return Ok(Json(mesh.found(&query).await));
+    };
+    let query = Query {
+        capabilities: query.capabilities.union(Capabilities::ATTACHED),
+        ..query
+    };
+    let matches = |record: &Record| {
+        record
+            .name
+            .is_some_and(|name| name.as_str().to_lowercase().contains(&text))
+    };
     Ok(Json(mesh.found_where(&query, matches).await))
 }
 
@@ -141,14 +177,20 @@ pub(super) async fn history(
     };
     let mesh = &state.member()?.mesh;
     let (found, what) = match (params.agent, params.sector) {
-        (Some(agent), None) => (mesh.agent_history(agent, resolution), format!("agent {agent}")),
-        (None, Some(sector)) => (mesh.sector_history(sector, resolution), format!("sector {sector}")),
+        (Some(agent), None) => (
+            mesh.agent_history(agent, resolution),
+            format!("agent {agent}"),
+        ),
+        (None, Some(sector)) => (
+            mesh.sector_history(sector, resolution),
+            format!("sector {sector}"),
+        ),
         _ => return Err(ApiError::bad_request("specify either `agent` or `sector`")),
     };
     let missing = || {
         format!(
-            "this node has no history of {what}; only the voters of a sector keep its history, so query one \
-             of those nodes"
+            "this node has no history of {what}; only the voters of a sector keep its history, so \
+             query one of those nodes"
         )
     };
     Ok(Json(found.ok_or_else(|| ApiError::not_found(missing()))?))
@@ -167,7 +209,13 @@ fn query(params: FindParams) -> Result<Query, ApiError> {
         Some("price") => SortKey::Price,
         Some("reliability") => SortKey::Reliability,
         Some("drift") => SortKey::Drift,
-        Some(other) => return Err(unknown("sort", other, "score, impedance, price, reliability or drift")),
+        Some(other) => {
+            return Err(unknown(
+                "sort",
+                other,
+                "score, impedance, price, reliability or drift",
+            ));
+        }
     };
     let state = match params.state.as_deref() {
         None | Some("active") => Some(AgentState::Active),
@@ -177,15 +225,40 @@ fn query(params: FindParams) -> Result<Query, ApiError> {
         Some("frozen") => Some(AgentState::Frozen),
         Some("any") => None,
         Some(other) => {
-            return Err(unknown("state", other, "active, degraded, offline, quarantined, frozen or any"));
+            return Err(unknown(
+                "state",
+                other,
+                "active, degraded, offline, quarantined, frozen or any",
+            ));
         }
     };
     let n = params.n.unwrap_or(FOUND_ROWS);
     if n == 0 || n > FOUND_ROWS_MAX {
-        return Err(ApiError::bad_request(format!("`n` is {n}; expected 1 to {FOUND_ROWS_MAX}")));
+        return Err(ApiError::bad_request(format!(
+            "`n` is {n}; expected 1 to {FOUND_ROWS_MAX}"
+        )));
     }
-    let FindParams { max_score, class, region, sector, cluster, green, .. } = params;
-    Ok(Query { capabilities, n, max_score, class, region, sector, cluster, state, green, order })
+    let FindParams {
+        max_score,
+        class,
+        region,
+        sector,
+        cluster,
+        green,
+        ..
+    } = params;
+    Ok(Query {
+        capabilities,
+        n,
+        max_score,
+        class,
+        region,
+        sector,
+        cluster,
+        state,
+        green,
+        order,
+    })
 }
 
 fn unknown(field: &str, found: &str, expected: &str) -> ApiError {
@@ -215,15 +288,57 @@ mod tests {
 
     #[test]
     fn find_parameters_parse_or_list_valid_values() {
-        let asked = FindParams { capability: "compute,infer".into(), sort: Some("price".into()), ..params() };
+        let asked = FindParams {
+            capability: "compute,infer".into(),
+            sort: Some("price".into()),
+            ..params()
+        };
         let found = query(asked).unwrap();
-        assert_eq!(found.capabilities, Capabilities::COMPUTE.union(Capabilities::INFER));
-        assert_eq!((found.n, found.order, found.state), (FOUND_ROWS, SortKey::Price, Some(AgentState::Active)));
-        assert_eq!(query(FindParams { state: Some("any".into()), ..params() }).unwrap().state, None);
+        assert_eq!(
+            found.capabilities,
+            Capabilities::COMPUTE.union(Capabilities::INFER)
+        );
+        assert_eq!(
+            (found.n, found.order, found.state),
+            (FOUND_ROWS, SortKey::Price, Some(AgentState::Active))
+        );
+        assert_eq!(
+            query(FindParams {
+                state: Some("any".into()),
+                ..params()
+            })
+            .unwrap()
+            .state,
+            None
+        );
         let said = |asked: FindParams| query(asked).unwrap_err().0.detail;
-        assert!(said(FindParams { capability: "compute,fly".into(), ..params() }).contains("\"fly\"; expected sense"));
-        assert!(said(FindParams { sort: Some("luck".into()), ..params() }).contains("score, impedance"));
-        assert!(said(FindParams { state: Some("asleep".into()), ..params() }).contains("active, degraded"));
-        assert!(said(FindParams { n: Some(0), ..params() }).contains("1 to 10000"));
+        assert!(
+            said(FindParams {
+                capability: "compute,fly".into(),
+                ..params()
+            })
+            .contains("\"fly\"; expected sense")
+        );
+        assert!(
+            said(FindParams {
+                sort: Some("luck".into()),
+                ..params()
+            })
+            .contains("score, impedance")
+        );
+        assert!(
+            said(FindParams {
+                state: Some("asleep".into()),
+                ..params()
+            })
+            .contains("active, degraded")
+        );
+        assert!(
+            said(FindParams {
+                n: Some(0),
+                ..params()
+            })
+            .contains("1 to 10000")
+        );
     }
 }

@@ -22,7 +22,11 @@ struct ModelListParams {
 }
 
 pub(super) fn routes() -> Routes {
-    Routes::new().get("/v1/model-list", list, "List the models with their files, servers and scores, the best first")
+    Routes::new().get(
+        "/v1/model-list",
+        list,
+        "List the models with their files, servers and scores, the best first",
+    )
 }
 
 async fn list(
@@ -30,7 +34,18 @@ async fn list(
     Params(params): Params<ModelListParams>,
 ) -> Result<Json<ModelList>, ApiError> {
     let page = model_listings(state.clone(), params.words.clone()).await?;
-    let files = page.rows.iter().filter_map(|row| ModelListing::of(row.id, &row.record)).collect();
-    let list = state.member()?.gateway.model_list(files, &params.words).await;
-    Ok(Json(ModelList { omitted_files: page.matches.saturating_sub(page.rows.len()), ..list }))
+    let files = page
+        .rows
+        .iter()
+        .filter_map(|row| ModelListing::of(row.id, &row.record))
+        .collect();
+    let list = state
+        .member()?
+        .gateway
+        .model_list(files, &params.words)
+        .await;
+    Ok(Json(ModelList {
+        omitted_files: page.matches.saturating_sub(page.rows.len()),
+        ..list
+    }))
 }

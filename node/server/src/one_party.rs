@@ -1,6 +1,7 @@
 //! Derives from the ledger whether one party runs a public test network.
 //!
-//! The ledger knows keys, not people. A founder who hands over to further keys of their own is not detected.
+//! The ledger knows keys, not people. A founder who hands over to further keys of their own is not
+//! detected.
 
 use mesh30k_api::status::SolePower;
 use mesh30k_ledger::genesis::Genesis;
@@ -11,8 +12,12 @@ use mesh30k_ledger::state::{StateError, StateRead};
 
 const PPM: u64 = 1_000_000;
 
-/// Returns what one party can do alone. The list is empty unless the chain is a public test network.
-pub(super) fn sole_powers(state: &dyn StateRead, genesis: &Genesis) -> Result<Vec<SolePower>, StateError> {
+/// Returns what one party can do alone. The list is empty unless the chain is a public test
+/// network.
+pub(super) fn sole_powers(
+    state: &dyn StateRead,
+    genesis: &Genesis,
+) -> Result<Vec<SolePower>, StateError> {
     let mut powers = Vec::new();
     if !genesis.chain.is_test_network() || genesis.kind().is_membership_closed() {
         return Ok(powers);
@@ -29,7 +34,8 @@ pub(super) fn sole_powers(state: &dyn StateRead, genesis: &Genesis) -> Result<Ve
     Ok(powers)
 }
 
-/// An account that reaches the quorum passes a proposal if nobody else votes. One with half of the power always does.
+/// An account that reaches the quorum passes a proposal if nobody else votes. One with half of the
+/// power always does.
 fn can_founder_pass_vote(state: &dyn StateRead, genesis: &Genesis) -> Result<bool, StateError> {
     let needed_ppm = query::parameter(state, Parameter::QuorumPpm)?.min(PPM / 2);
     let total = query::totals(state)?.voting_power();

@@ -41,25 +41,35 @@ impl FromRequestParts<ApiState> for Sender {
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
         match parts.extensions.remove() {
             Some(job) => Ok(Self::Job(job)),
-            None => Caller::from_request_parts(parts, state).await.map(Self::Client),
+            None => Caller::from_request_parts(parts, state)
+                .await
+                .map(Self::Client),
         }
     }
 }
 
 pub(super) fn routes() -> Routes {
-    let models =
-        Routes::new().undescribed_get("/openai/v1/models", list).undescribed_get("/openai/v1/models/{*id}", describe);
-    let paths = Endpoint::ALL.into_iter().map(|endpoint| (endpoint, endpoint.server_path()));
+    let models = Routes::new()
+        .undescribed_get("/openai/v1/models", list)
+        .undescribed_get("/openai/v1/models/{*id}", describe);
+    let paths = Endpoint::ALL
+        .into_iter()
+        .map(|endpoint| (endpoint, endpoint.server_path()));
     let alias = (Endpoint::LlamaCompletion, "/completions".to_owned());
-    paths.chain([alias]).fold(models, |routes, (endpoint, path)| {
-        let path = format!("{ROOT}{path}");
-        if endpoint.info().is_form {
-            let handler = move |state, sender, headers, form| respond_to_form(endpoint, state, sender, headers, form);
-            return routes.undescribed_post(&path, handler);
-        }
-        let handler = move |state, sender, headers, body| respond(endpoint, state, sender, headers, body);
-        routes.undescribed_post(&path, handler)
-    })
+    paths
+        .chain([alias])
+        .fold(models, |routes, (endpoint, path)| {
+            let path = format!("{ROOT}{path}");
+            if endpoint.info().is_form {
+                let handler = move |state, sender, headers, form| {
+                    respond_to_form(endpoint, state, sender, headers, form)
+                };
+                return routes.undescribed_post(&path, handler);
+            }
+            let handler =
+                move |state, sender, headers, body| respond(endpoint, state, sender, headers, body);
+            routes.undescribed_post(&path, handler)
+        })
 }
 
 async fn respond_to_form(
@@ -69,7 +79,10 @@ async fn respond_to_form(
     headers: HeaderMap,
     form: RawBody<FORM_BYTES_MAX>,
 ) -> Result<Response, ApiError> {
-    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let content_type = headers
+        .get(header::CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
     let body = match RequestBody::parse_form(content_type, &form.bytes) {
         Ok(body) => body,
         Err(error) => return Ok(error.into_response()),
@@ -88,24 +101,41 @@ async fn respond(
 ) -> Result<Response, ApiError> {
     let (caller, group) = match sender {
         Sender::Client(caller) => (caller, None),
-        Sender::Job(job) => (job.token.map_or(Caller::Owner, Caller::Spender), Some(job.budget.sharing_budget())),
+        Sender::Job(job) => (
+            job.token.map_or(Caller::Owner, Caller::Spender),
+            Some(job.budget.sharing_budget()),
+        ),
     };
     let chat = chat(&state, caller)?;
     let dropped = Dropped::take_from(&mut body);
     charge_copy(&body)?;
     let is_from_job = group.is_some();
-    let request = Request { group, ..Request::new(endpoint, body, chat.token) };
+    let request = Request {
+        group,
+        ..Request::new(endpoint, body, chat.token)
+    };
     let is_set = |name: &&str| !matches!(request.option::<serde_json::Value>(name), Ok(None));
-    if let Some(name) = OPTIONS_DENIED_TO_JOBS.into_iter().filter(|_| is_from_job).find(is_set) {
-        return Err(ApiError::forbidden(format!("a job cannot use the option `mesh30k.{name}`; remove it")));
+    if let Some(name) = OPTIONS_DENIED_TO_JOBS
+        .into_iter()
+        .filter(|_| is_from_job)
+        .find(is_set)
+    {
+        return Err(ApiError::forbidden(format!(
+            "a job cannot use the option `mesh30k.{name}`; remove it"
+        )));
     }
     let answer = |request| chat.answer(request).boxed();
-    let answered = state.member()?.gateway.respond(request, &headers, answer).await;
+    let answered = state
+        .member()?
+        .gateway
+        .respond(request, &headers, answer)
+        .await;
     let response = answered.unwrap_or_else(|error| error.response_for(endpoint.info().vendor));
     Ok((dropped, response).into_response())
 }
 
-/// Charges the caller for the encoded copy of `body`, which a call keeps beside it. The extractor counts only one.
+/// Charges the caller for the encoded copy of `body`, which a call keeps beside it. The extractor
+/// counts only one.
 fn charge_copy(body: &RequestBody) -> Result<(), ApiError> {
     match Share::current() {
         Some(share) => share.charge(body.size_bytes()),
@@ -117,47 +147,78 @@ async fn list(State(state): State<ApiState>) -> Result<Response, ApiError> {
     Ok(Json(state.member()?.gateway.list_models().await).into_response())
 }
 
-async fn describe(State(state): State<ApiState>, Segment(id): Segment<String>) -> Result<Response, ApiError> {
-    Ok(state.member()?.gateway.describe_model(&id).await.map(Json).into_response())
+async fn describe(
+    State(state): State<ApiState>,
+    Segment(id): Segment<String>,
+) -> Result<Response, ApiError> {
+    Ok(state
+        .member()?
+        .gateway
+        .describe_model(&id)
+        .await
+        .map(Json)
+        .into_response())
 }
 
-/// Turns the `x-api-key` header, which Anthropic's clients send, into the bearer token of a request to the gateway.
+/// Turns the `x-api-key` header, which Anthropic's clients send, into the bearer token of a request
+/// to the gateway.
 pub(super) async fn accept_api_key(mut request: HttpRequest, next: Next) -> Response {
     if request.uri().path().starts_with(ROOT)
         && let Some(key) = request.headers().get("x-api-key")
-        && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ".as_slice(), key.as_bytes()].concat())
+        && let Ok(bearer) =
+            HeaderValue::from_bytes(&[b"Bearer ".as_slice(), key.as_bytes()].concat())
     {
-        request.headers_mut().entry(header::AUTHORIZATION).or_insert(bearer);
+        request
+            .headers_mut()
+            .entry(header::AUTHORIZATION)
+            .or_insert(bearer);
     }
     next.run(request).await
 }
 
-/// Converts the problem details for a client of the gateway into its SDK's error format, the only one that it shows.
+/// Converts the problem details for a client of the gateway into its SDK's error format, the only
+/// one that it shows.
 ///
-/// It wraps the other checks, so it also covers the guard, authorisation, unknown paths and a starting node.
+/// It wraps the other checks, so it also covers the guard, authorisation, unknown paths and a
+/// starting node.
 pub(super) async fn convert_errors(request: HttpRequest, next: Next) -> Response {
     let method = request.method().clone();
     let uri = request.uri().clone();
     let response = next.run(request).await;
-    let is_problem = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == PROBLEM_JSON);
+    let is_problem = response
+        .headers()
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|kind| kind == PROBLEM_JSON);
     if !is_problem || !is_for_gateway(uri.path(), response.status()) {
         return response;
     }
     let (mut parts, body) = response.into_parts();
-    let bytes = axum::body::to_bytes(body, PROBLEM_BYTES_MAX).await.unwrap_or_default();
-    let detail = serde_json::from_slice::<Problem>(&bytes).map(|problem| problem.detail).unwrap_or_default();
-    let endpoint = Endpoint::ALL.into_iter().find(|endpoint| uri.path().ends_with(endpoint.path()));
+    let bytes = axum::body::to_bytes(body, PROBLEM_BYTES_MAX)
+        .await
+        .unwrap_or_default();
+    let detail = serde_json::from_slice::<Problem>(&bytes)
+        .map(|problem| problem.detail)
+        .unwrap_or_default();
+    let endpoint = Endpoint::ALL
+        .into_iter()
+        .find(|endpoint| uri.path().ends_with(endpoint.path()));
     let vendor = endpoint.map_or(Vendor::OpenAi, |endpoint| endpoint.info().vendor);
     let mut converted = error(parts.status, detail, &method, uri.path()).response_for(vendor);
-    converted.headers_mut().extend(parts.headers.remove(header::ALLOW).map(|methods| (header::ALLOW, methods)));
+    converted.headers_mut().extend(
+        parts
+            .headers
+            .remove(header::ALLOW)
+            .map(|methods| (header::ALLOW, methods)),
+    );
     converted
 }
 
-/// Returns whether a request was meant for the gateway, even if the client's base URL lacks `/openai`.
+/// Returns whether a request was meant for the gateway, even if the client's base URL lacks
+/// `/openai`.
 fn is_for_gateway(path: &str, status: StatusCode) -> bool {
     let endpoint = path.strip_prefix("/v1").unwrap_or(path).trim_matches('/');
-    let is_known =
-        Endpoint::ALL.iter().any(|known| known.path() == endpoint) || endpoint.split('/').next() == Some("models");
+    let is_known = Endpoint::ALL.iter().any(|known| known.path() == endpoint)
+        || endpoint.split('/').next() == Some("models");
     path.starts_with(ROOT) || (is_known && status == StatusCode::NOT_FOUND)
 }
 
@@ -166,8 +227,9 @@ fn error(status: StatusCode, detail: String, method: &Method, path: &str) -> Ope
         StatusCode::NOT_FOUND => {
             let endpoints = Endpoint::ALL.map(Endpoint::path).join(", ");
             let message = format!(
-                "unknown path {method} {path:.80}; the base URL must end with {ROOT}/v1, or with {ROOT} for \
-                 Anthropic's and llama.cpp's clients; the endpoints are {endpoints} and models"
+                "unknown path {method} {path:.80}; the base URL must end with {ROOT}/v1, or with \
+                 {ROOT} for Anthropic's and llama.cpp's clients; the endpoints are {endpoints} and \
+                 models"
             );
             return OpenAiError::new(status, "unknown_url", message);
         }
@@ -189,10 +251,21 @@ mod tests {
 
     #[tokio::test]
     async fn forwarded_copy_counts_against_its_caller() {
-        let share = Shares::default().admit(None, None, Pool { paths: &[], places: 4 }).unwrap();
+        let share = Shares::default()
+            .admit(
+                None,
+                None,
+                Pool {
+                    paths: &[],
+                    places: 4,
+                },
+            )
+            .unwrap();
         share.charge(CALLER_CHARGED_BYTES_MAX - (3 << 19)).unwrap();
         let body = RequestBody::default().with("prompt", &"a".repeat(1 << 20));
-        let charged = share.scope(async { [charge_copy(&body).is_ok(), charge_copy(&body).is_ok()] }).await;
+        let charged = share
+            .scope(async { [charge_copy(&body).is_ok(), charge_copy(&body).is_ok()] })
+            .await;
         assert_eq!(charged, [true, false]);
     }
 }

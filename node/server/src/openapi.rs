@@ -21,9 +21,9 @@ use super::problem::{self, ApiError, PROBLEM_JSON};
 use super::routes::{Answers, Route, Routes, event_stream};
 use super::server::routes;
 
-const ABOUT: &str = "The local HTTP API of a mesh30k node. Amounts are integers in uFTNS (millionths of an FTNS), \
-     and field names end with their unit. Integers have up to 64 bits. `/mcp` and `/openai/v1` follow the MCP and \
-     OpenAI specifications and are not described here.";
+const ABOUT: &str = "The local HTTP API of a mesh30k node. Amounts are integers in uFTNS \
+    (millionths of an FTNS), and field names end with their unit. Integers have up to 64 bits. \
+    `/mcp` and `/openai/v1` follow the MCP and OpenAI specifications and are not described here.";
 
 /// Returns the OpenAPI description that `GET /v1/openapi.json` serves.
 pub fn description() -> Value {
@@ -33,19 +33,30 @@ pub fn description() -> Value {
     description
 }
 
-/// Serves the description. It is built on first use and cached as text, which is much smaller than the JSON tree.
+/// Serves the description. It is built on first use and cached as text, which is much smaller than
+/// the JSON tree.
 pub(super) async fn serve() -> Result<UseApi<axum::response::Response, Json<Value>>, ApiError> {
     static TEXT: OnceCell<String> = OnceCell::const_new();
-    let text = TEXT.get_or_try_init(|| blocking(|| description().to_string())).await?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], text.as_str()).into_response().into())
+    let text = TEXT
+        .get_or_try_init(|| blocking(|| description().to_string()))
+        .await?;
+    Ok(
+        ([(header::CONTENT_TYPE, "application/json")], text.as_str())
+            .into_response()
+            .into(),
+    )
 }
 
 fn describe(routes: &[Route], context: &mut GenContext) -> Value {
-    // An optional field may be omitted in requests but is always present in responses. A type therefore needs separate
-    // request and response schemas. Request schemas are inlined, and response schemas are named components.
-    let settings =
-        SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = "/components/schemas".into());
-    context.schema = settings.clone().with(|settings| settings.inline_subschemas = true).into_generator();
+    // An optional field may be omitted in requests but is always present in responses. A type
+    // therefore needs separate request and response schemas. Request schemas are inlined, and
+    // response schemas are named components.
+    let settings = SchemaSettings::draft2020_12()
+        .with(|settings| settings.definitions_path = "/components/schemas".into());
+    context.schema = settings
+        .clone()
+        .with(|settings| settings.inline_subschemas = true)
+        .into_generator();
     let operations: Vec<Operation> = routes.iter().map(|route| request(route, context)).collect();
 
     context.schema = settings.for_serialize().into_generator();
@@ -53,9 +64,14 @@ fn describe(routes: &[Route], context: &mut GenContext) -> Value {
     for (route, mut operation) in routes.iter().zip(operations) {
         let answers = (route.answers)(context, &mut operation).into_iter();
         let responses = operation.responses.get_or_insert_default();
-        responses.responses.extend(answers.filter_map(|(status, answer)| Some((status?, ReferenceOr::Item(answer)))));
+        responses.responses.extend(
+            answers.filter_map(|(status, answer)| Some((status?, ReferenceOr::Item(answer)))),
+        );
         for class in [4, 5] {
-            responses.responses.insert(StatusCode::Range(class), ReferenceOr::ref_("#/components/responses/Problem"));
+            responses.responses.insert(
+                StatusCode::Range(class),
+                ReferenceOr::ref_("#/components/responses/Problem"),
+            );
         }
         paths[route.path][route.method] = json!(operation);
     }
@@ -68,7 +84,9 @@ fn describe(routes: &[Route], context: &mut GenContext) -> Value {
 }
 
 fn request(route: &Route, context: &mut GenContext) -> Operation {
-    let words = route.path.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let words = route
+        .path
+        .split(|letter: char| !letter.is_ascii_alphanumeric());
     let words: Vec<&str> = words.filter(|word| !["", "v1"].contains(word)).collect();
     let mut operation = Operation {
         operation_id: Some(format!("{}_{}", route.method, words.join("_"))),
@@ -80,10 +98,19 @@ fn request(route: &Route, context: &mut GenContext) -> Operation {
     for scheme in auth::schemes(Permission::of(&route.method.to_uppercase(), route.path)) {
         scheme.opens(&mut operation);
     }
-    for parameter in operation.parameters.iter_mut().filter_map(ReferenceOr::as_item_mut) {
+    for parameter in operation
+        .parameters
+        .iter_mut()
+        .filter_map(ReferenceOr::as_item_mut)
+    {
         match parameter {
             Parameter::Path { parameter_data, .. } if parameter_data.name.is_empty() => {
-                parameter_data.name = route.path.split(['{', '}']).nth(1).unwrap_or_default().to_owned();
+                parameter_data.name = route
+                    .path
+                    .split(['{', '}'])
+                    .nth(1)
+                    .unwrap_or_default()
+                    .to_owned();
             }
             Parameter::Query { parameter_data, .. } => {
                 if let ParameterSchemaOrContent::Schema(object) = &mut parameter_data.format {
@@ -96,10 +123,14 @@ fn request(route: &Route, context: &mut GenContext) -> Operation {
     operation
 }
 
-/// Removes `null` from a query parameter's schema, because a query string expresses "no value" by omitting the
-/// parameter.
+/// Removes `null` from a query parameter's schema, because a query string expresses "no value" by
+/// omitting the parameter.
 fn forbid_null(schema: &mut Schema) {
-    for (keyword, null) in [("type", json!("null")), ("enum", Value::Null), ("anyOf", json!({ "type": "null" }))] {
+    for (keyword, null) in [
+        ("type", json!("null")),
+        ("enum", Value::Null),
+        ("anyOf", json!({ "type": "null" })),
+    ] {
         if let Some(Value::Array(choices)) = schema.get_mut(keyword) {
             choices.retain(|choice| *choice != null);
         }
@@ -115,7 +146,10 @@ fn components(context: &mut GenContext) -> Value {
     let mut schemas = Value::Object(context.schema.take_definitions(true));
     schemas["Problem"]["properties"]["type"]["enum"] = problem::types().into();
     let tokens = SCHEMES.map(|scheme| {
-        (scheme.name.to_owned(), json!({ "type": "http", "scheme": "bearer", "description": scheme.token }))
+        (
+            scheme.name.to_owned(),
+            json!({ "type": "http", "scheme": "bearer", "description": scheme.token }),
+        )
     });
     json!({
         "schemas": schemas,
@@ -148,18 +182,29 @@ mod tests {
     fn every_route_describes_its_response() {
         let description = description();
         for Route { method, path, .. } in routes().list {
-            let answers = description["paths"][path][method]["responses"].as_object().unwrap();
-            assert!(answers.keys().any(|status| status.starts_with('2')), "{method} {path} hides its answer's type");
+            let answers = description["paths"][path][method]["responses"]
+                .as_object()
+                .unwrap();
+            assert!(
+                answers.keys().any(|status| status.starts_with('2')),
+                "{method} {path} hides its answer's type"
+            );
         }
     }
 
-    /// If two types have the same name, schemars appends a number to one of them. The choice depends on the route
-    /// order, so duplicate names would make the schema names unstable.
+    /// If two types have the same name, schemars appends a number to one of them. The choice
+    /// depends on the route order, so duplicate names would make the schema names unstable.
     #[test]
     fn schema_names_are_unique() {
         let description = description();
-        let names = description["components"]["schemas"].as_object().unwrap().keys();
+        let names = description["components"]["schemas"]
+            .as_object()
+            .unwrap()
+            .keys();
         let numbered: Vec<_> = names.filter(|name| name.ends_with('2')).collect();
-        assert!(numbered.is_empty(), "give one of each another name by `#[schemars(rename)]`: {numbered:?}");
+        assert!(
+            numbered.is_empty(),
+            "give one of each another name by `#[schemars(rename)]`: {numbered:?}"
+        );
     }
 }

@@ -19,26 +19,72 @@ type Answer<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/plans/catalog", catalog, "List the actions, agents and models that a plan can use")
+        .get(
+            "/v1/plans/catalog",
+            catalog,
+            "List the actions, agents and models that a plan can use",
+        )
         .post("/v1/plans/check", check, "Check a plan without storing it")
         .post("/v1/plans", submit, "Check, simulate and store a plan")
         .get("/v1/plans", list, "List the stored plans, newest first")
-        .get("/v1/plans/{id}", show, "Get a plan with its steps, inputs and latest simulation")
-        .post("/v1/plans/{id}/approve", approve, "Approve a plan with a budget and an expiry")
-        .post("/v1/plans/{id}/revoke", revoke, "Revoke an approval, stop its schedule and runs, or delete a proposal")
-        .post("/v1/plans/{id}/run", run, "Start a run of an approved plan, or activate its schedule")
+        .get(
+            "/v1/plans/{id}",
+            show,
+            "Get a plan with its steps, inputs and latest simulation",
+        )
+        .post(
+            "/v1/plans/{id}/approve",
+            approve,
+            "Approve a plan with a budget and an expiry",
+        )
+        .post(
+            "/v1/plans/{id}/revoke",
+            revoke,
+            "Revoke an approval, stop its schedule and runs, or delete a proposal",
+        )
+        .post(
+            "/v1/plans/{id}/run",
+            run,
+            "Start a run of an approved plan, or activate its schedule",
+        )
 }
 
 async fn catalog(State(state): State<ApiState>, caller: Caller) -> Answer<Catalog> {
-    Ok(Json(state.member()?.plans.catalog(matches!(caller, Caller::Owner)).await?))
+    Ok(Json(
+        state
+            .member()?
+            .plans
+            .catalog(matches!(caller, Caller::Owner))
+            .await?,
+    ))
 }
 
-async fn check(State(state): State<ApiState>, caller: Caller, Body(request): Body<PlanRequest>) -> Answer<CheckAnswer> {
-    Ok(Json(state.member()?.plans.check(request, proposer(&state, caller)?).await?))
+async fn check(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Body(request): Body<PlanRequest>,
+) -> Answer<CheckAnswer> {
+    Ok(Json(
+        state
+            .member()?
+            .plans
+            .check(request, proposer(&state, caller)?)
+            .await?,
+    ))
 }
 
-async fn submit(State(state): State<ApiState>, caller: Caller, Body(request): Body<PlanRequest>) -> Answer<PlanDetail> {
-    Ok(Json(state.member()?.plans.submit(request, proposer(&state, caller)?).await?))
+async fn submit(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Body(request): Body<PlanRequest>,
+) -> Answer<PlanDetail> {
+    Ok(Json(
+        state
+            .member()?
+            .plans
+            .submit(request, proposer(&state, caller)?)
+            .await?,
+    ))
 }
 
 async fn list(State(state): State<ApiState>) -> Answer<Vec<PlanRow>> {
@@ -55,7 +101,13 @@ async fn approve(
     Segment(id): Segment<String>,
     Body(request): Body<ApproveRequest>,
 ) -> Answer<PlanRow> {
-    Ok(Json(state.member()?.plans.approve(id, request, matches!(caller, Caller::Owner)).await?))
+    Ok(Json(
+        state
+            .member()?
+            .plans
+            .approve(id, request, matches!(caller, Caller::Owner))
+            .await?,
+    ))
 }
 
 /// Holds the lock on approvals, so it must not wait at the gate.
@@ -70,17 +122,35 @@ async fn run(
     Segment(id): Segment<String>,
     Body(request): Body<StartRequest>,
 ) -> Answer<StartAnswer> {
-    Ok(Json(gate::exempt(state.member()?.plans.start(id, request, matches!(caller, Caller::Owner))).await?))
+    Ok(Json(
+        gate::exempt(
+            state
+                .member()?
+                .plans
+                .start(id, request, matches!(caller, Caller::Owner)),
+        )
+        .await?,
+    ))
 }
 
 fn proposer(state: &ApiState, caller: Caller) -> Result<Option<Proposer>, ApiError> {
     let token = match caller {
         Caller::Owner => return Ok(None),
-        Caller::Login => return Err(ApiError::unauthorized("a dashboard login cannot write plans; use the CLI")),
+        Caller::Login => {
+            return Err(ApiError::unauthorized(
+                "a dashboard login cannot write plans; use the CLI",
+            ));
+        }
         Caller::Spender(token) => token,
     };
-    let row = state.tokens().row(token).ok_or_else(|| ApiError::unauthorized("the token has been revoked"))?;
-    Ok(Some(Proposer { token, name: row.name.to_string() }))
+    let row = state
+        .tokens()
+        .row(token)
+        .ok_or_else(|| ApiError::unauthorized("the token has been revoked"))?;
+    Ok(Some(Proposer {
+        token,
+        name: row.name.to_string(),
+    }))
 }
 
 impl From<PlanError> for ApiError {

@@ -14,8 +14,8 @@ use super::extract::Segment;
 /// Media type of problem details.
 pub(super) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// An RFC 9457 problem type returned by the HTTP API. Its identifier is a URL path, at which the node serves an
-/// explanation.
+/// An RFC 9457 problem type returned by the HTTP API. Its identifier is a URL path, at which the
+/// node serves an explanation.
 pub struct ProblemType {
     /// The value of the problem's `type` field. The node serves an explanation at this path.
     pub path: &'static str,
@@ -41,9 +41,11 @@ kinds! {
     UNAUTHORIZED: problem::UNAUTHORIZED, UNAUTHORIZED, "Unauthorized",
         "Send `Authorization: Bearer TOKEN` with the token described in `detail`.";
     FORBIDDEN: "/problems/forbidden", FORBIDDEN, "Forbidden",
-        "The host or origin of the request is not allowed. See `detail` for the setting that allows it.";
+        "The host or origin of the request is not allowed. See `detail` for the setting that \
+         allows it.";
     NOT_FOUND: "/problems/not-found", NOT_FOUND, "Not found",
-        "The path or resource does not exist on this node. A node that is catching up may have it later.";
+        "The path or resource does not exist on this node. A node that is catching up may have it \
+         later.";
     METHOD_NOT_ALLOWED: "/problems/method-not-allowed", METHOD_NOT_ALLOWED, "Method not allowed",
         "The `Allow` header lists the supported methods.";
     TOO_LARGE: "/problems/too-large", PAYLOAD_TOO_LARGE, "Payload too large",
@@ -51,7 +53,8 @@ kinds! {
     NOT_JSON: "/problems/not-json", UNSUPPORTED_MEDIA_TYPE, "Unsupported media type",
         "Send the body with `Content-Type: application/json`.";
     CONFLICT: "/problems/conflict", CONFLICT, "Conflict",
-        "The request conflicts with the current state, as described in `detail`. Retry when the state has changed.";
+        "The request conflicts with the current state, as described in `detail`. Retry when the \
+         state has changed.";
     REFUSED: "/problems/refused", UNPROCESSABLE_ENTITY, "Refused",
         "The request is well-formed but violates the rule given in `detail`.";
     UNAVAILABLE: "/problems/unavailable", SERVICE_UNAVAILABLE, "Service unavailable",
@@ -68,10 +71,21 @@ pub(super) fn types() -> Vec<&'static str> {
 }
 
 pub(super) async fn explain(Segment(name): Segment<String>) -> Result<String, ApiError> {
-    let kind = PROBLEM_TYPES.iter().find(|kind| kind.path.strip_prefix("/problems/") == Some(&name));
-    let kind = kind
-        .ok_or_else(|| ApiError::not_found(format!("unknown problem type; expected one of {}", types().join(", "))))?;
-    Ok(format!("{} ({}). {}\n", kind.title, kind.status.as_u16(), kind.meaning))
+    let kind = PROBLEM_TYPES
+        .iter()
+        .find(|kind| kind.path.strip_prefix("/problems/") == Some(&name));
+    let kind = kind.ok_or_else(|| {
+        ApiError::not_found(format!(
+            "unknown problem type; expected one of {}",
+            types().join(", ")
+        ))
+    })?;
+    Ok(format!(
+        "{} ({}). {}\n",
+        kind.title,
+        kind.status.as_u16(),
+        kind.meaning
+    ))
 }
 
 /// An error response with problem details.
@@ -82,7 +96,13 @@ impl ApiError {
     fn new(kind: &ProblemType, detail: impl Into<String>) -> Self {
         let title = kind.title.to_owned();
         let status = kind.status.as_u16();
-        Self(Problem { kind: kind.path.to_owned(), title, status, detail: detail.into(), failure_code: None })
+        Self(Problem {
+            kind: kind.path.to_owned(),
+            title,
+            status,
+            detail: detail.into(),
+            failure_code: None,
+        })
     }
 
     /// Adds the code of the failure that has caused this error.
@@ -177,10 +197,13 @@ impl aide::OperationOutput for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.0.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let status =
+            StatusCode::from_u16(self.0.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let body = serde_json::to_vec(&self.0).unwrap_or_default();
         let mut response = (status, body).into_response();
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
+        response
+            .headers_mut()
+            .insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
         response.extensions_mut().insert(ProblemKind(self.0.kind));
         response
     }
@@ -190,7 +213,8 @@ impl IntoResponse for ApiError {
 #[derive(Clone)]
 struct ProblemKind(String);
 
-/// Logs each error response. The path, the query and the problem's detail may hold private data, so they are left out.
+/// Logs each error response. The path, the query and the problem's detail may hold private data, so
+/// they are left out.
 pub(super) async fn log_refusals(request: Request, next: Next) -> Response {
     let method = request.method().clone();
     let route = request.extensions().get::<MatchedPath>().cloned();
@@ -201,7 +225,10 @@ pub(super) async fn log_refusals(request: Request, next: Next) -> Response {
             method = format!("{:.16}", method.as_str()),
             route = route.as_ref().map_or("unknown", MatchedPath::as_str),
             status = status.as_u16(),
-            problem = response.extensions().get::<ProblemKind>().map(|kind| kind.0.as_str()),
+            problem = response
+                .extensions()
+                .get::<ProblemKind>()
+                .map(|kind| kind.0.as_str()),
             "refused an HTTP request"
         );
     }

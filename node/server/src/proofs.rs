@@ -27,7 +27,9 @@ pub(super) async fn key(
 ) -> Result<Json<StateReceipt>, ApiError> {
     if key.len() > 2 * MAX_KEY_BYTES {
         let bytes = key.len().div_ceil(2);
-        return Err(ApiError::bad_request(format!("`key` has {bytes} bytes; the limit is {MAX_KEY_BYTES}")));
+        return Err(ApiError::bad_request(format!(
+            "`key` has {bytes} bytes; the limit is {MAX_KEY_BYTES}"
+        )));
     }
     prove(&state, unhex("key", &key)?).await
 }
@@ -40,6 +42,8 @@ async fn prove(state: &ApiState, key: Vec<u8>) -> Result<Json<StateReceipt>, Api
         StateProofError::NoCertificate(_) | StateProofError::Prove(ProveError::NotCertified) => {
             ApiError::unavailable(sentence(&error))
         }
-        StateProofError::Prove(ProveError::State(_)) | StateProofError::State(_) => ApiError::internal(&error),
+        StateProofError::Prove(ProveError::State(_)) | StateProofError::State(_) => {
+            ApiError::internal(&error)
+        }
     })
 }

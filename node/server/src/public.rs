@@ -1,7 +1,8 @@
 //! A static file server for a port that is open to the internet.
 //!
-//! It serves a few files from memory, and has no access to the node's state, so a request causes no work in the node.
-//! Each connection carries one request. A rate limit on connections per address prefix therefore also bounds the traffic.
+//! It serves a few files from memory, and has no access to the node's state, so a request causes no
+//! work in the node. Each connection carries one request. A rate limit on connections per address
+//! prefix therefore also bounds the traffic.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,7 +25,8 @@ use super::connections::{Limits, serve_admitted};
 
 /// Length of a window of the rate limit.
 const WINDOW_MS: u64 = 60_000;
-/// Maximum number of connections from one address prefix in a window. A view of the status page takes four.
+/// Maximum number of connections from one address prefix in a window. A view of the status page
+/// takes four.
 const CONNECTIONS_PER_PREFIX: u32 = 240;
 /// Maximum number of address prefixes in a window.
 const PREFIXES_MAX: usize = 65_536;
@@ -52,7 +54,15 @@ pub async fn serve_public(listener: TcpListener, files: PublicFiles) {
     let mut rate_limit = PrefixRateLimit::starting_at(monotonic());
     let admit = move |client: IpAddr| rate_limit.admit(monotonic(), client);
     let count_drop = || public_port::DROPPED.inc();
-    serve_admitted(listener, app, Limits::of_public_port(), CancellationToken::new(), admit, count_drop).await;
+    serve_admitted(
+        listener,
+        app,
+        Limits::of_public_port(),
+        CancellationToken::new(),
+        admit,
+        count_drop,
+    )
+    .await;
 }
 
 async fn answer(State(files): State<PublicFiles>, method: Method, uri: Uri) -> Response {
@@ -61,13 +71,24 @@ async fn answer(State(files): State<PublicFiles>, method: Method, uri: Uri) -> R
         "" => INDEX,
         name => name,
     };
-    let refusal = |status: StatusCode, text: &'static str| (status, TEXT, Bytes::from_static(text.as_bytes()));
+    let refusal = |status: StatusCode, text: &'static str| {
+        (status, TEXT, Bytes::from_static(text.as_bytes()))
+    };
     let is_read = method == Method::GET || method == Method::HEAD;
     let (status, media_type, body) = match files.get(name) {
-        _ if !is_read => refusal(StatusCode::METHOD_NOT_ALLOWED, "This port serves only GET and HEAD.\n"),
+        _ if !is_read => refusal(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "This port serves only GET and HEAD.\n",
+        ),
         Some(body) => (StatusCode::OK, media_type_of(name), body),
-        None if name == INDEX => refusal(StatusCode::SERVICE_UNAVAILABLE, "The node is starting. Try again soon.\n"),
-        None => refusal(StatusCode::NOT_FOUND, "This port serves only / and /network.json.\n"),
+        None if name == INDEX => refusal(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "The node is starting. Try again soon.\n",
+        ),
+        None => refusal(
+            StatusCode::NOT_FOUND,
+            "This port serves only / and /network.json.\n",
+        ),
     };
     let headers = [
         (header::CONTENT_TYPE, media_type),
@@ -97,7 +118,10 @@ struct PrefixRateLimit {
 
 impl PrefixRateLimit {
     const fn starting_at(window_start: TimeMs) -> Self {
-        Self { window_start, connections: BTreeMap::new() }
+        Self {
+            window_start,
+            connections: BTreeMap::new(),
+        }
     }
 
     fn admit(&mut self, now: TimeMs, client: IpAddr) -> bool {
@@ -125,8 +149,16 @@ mod tests {
     #[test]
     fn flood_from_one_prefix_does_not_lock_out_others() {
         let mut rate_limit = PrefixRateLimit::starting_at(TimeMs(0));
-        let neighbours = (0..=u8::MAX).cycle().take(1_000).map(|host| IpAddr::from([192, 0, 2, host]));
-        assert_eq!(neighbours.filter(|client| rate_limit.admit(TimeMs(1), *client)).count(), 240);
+        let neighbours = (0..=u8::MAX)
+            .cycle()
+            .take(1_000)
+            .map(|host| IpAddr::from([192, 0, 2, host]));
+        assert_eq!(
+            neighbours
+                .filter(|client| rate_limit.admit(TimeMs(1), *client))
+                .count(),
+            240
+        );
         assert!(rate_limit.admit(TimeMs(2), IpAddr::from([198, 51, 100, 1])));
         assert!(!rate_limit.admit(TimeMs(59_999), IpAddr::from([192, 0, 2, 1])));
         assert!(rate_limit.admit(TimeMs(60_000), IpAddr::from([192, 0, 2, 1])));

@@ -33,9 +33,21 @@ const SLOW_ROWS: u16 = 10;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/report", report, "Get SLIs and their SLO targets, by hour or day")
-        .get("/v1/mesh/nodes", nodes, "List registered nodes and their software versions")
-        .get("/v1/mesh/slow", slow, "List the slowest agents (excluding people) and their bottlenecks")
+        .get(
+            "/v1/report",
+            report,
+            "Get SLIs and their SLO targets, by hour or day",
+        )
+        .get(
+            "/v1/mesh/nodes",
+            nodes,
+            "List registered nodes and their software versions",
+        )
+        .get(
+            "/v1/mesh/slow",
+            slow,
+            "List the slowest agents (excluding people) and their bottlenecks",
+        )
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -64,9 +76,17 @@ struct SlowParams {
     limit: Option<u16>,
 }
 
-async fn report(State(state): State<ApiState>, Params(params): Params<SliParams>) -> Result<Json<SliReport>, ApiError> {
+async fn report(
+    State(state): State<ApiState>,
+    Params(params): Params<SliParams>,
+) -> Result<Json<SliReport>, ApiError> {
     let mesh = &state.member()?.mesh;
-    Ok(Json(mesh.sectors().slis().report(sectors(mesh, params.sector)?, Window::Each(params.by)).await))
+    Ok(Json(
+        mesh.sectors()
+            .slis()
+            .report(sectors(mesh, params.sector)?, Window::Each(params.by))
+            .await,
+    ))
 }
 
 async fn nodes(
@@ -75,12 +95,21 @@ async fn nodes(
 ) -> Result<Json<Vec<NodeRow>>, ApiError> {
     let mesh = &state.member()?.mesh;
     let roster = mesh.roster();
-    let page = roster.nodes.range(params.from.unwrap_or(NodeId(0))..).take(NODE_ROWS);
-    let rows: Vec<_> = page.map(|(_, node)| node_row(state.control(), mesh, node)).collect();
+    let page = roster
+        .nodes
+        .range(params.from.unwrap_or(NodeId(0))..)
+        .take(NODE_ROWS);
+    let rows: Vec<_> = page
+        .map(|(_, node)| node_row(state.control(), mesh, node))
+        .collect();
     Ok(Json(join_all(rows).await))
 }
 
-async fn node_row(control: &Control, mesh: &MeshHandle, RosterNode { record, peer }: &RosterNode) -> NodeRow {
+async fn node_row(
+    control: &Control,
+    mesh: &MeshHandle,
+    RosterNode { record, peer }: &RosterNode,
+) -> NodeRow {
     let version = version_of(control, mesh, record.id, peer).await;
     NodeRow {
         node: record.id,
@@ -94,10 +123,19 @@ async fn node_row(control: &Control, mesh: &MeshHandle, RosterNode { record, pee
     }
 }
 
-/// Pings a node, which also connects to it, and returns the release that it has announced. `None` if it does not answer.
-async fn version_of(control: &Control, mesh: &MeshHandle, node: NodeId, peer: &PeerId) -> Option<String> {
+/// Pings a node, which also connects to it, and returns the release that it has announced. `None`
+/// if it does not answer.
+async fn version_of(
+    control: &Control,
+    mesh: &MeshHandle,
+    node: NodeId,
+    peer: &PeerId,
+) -> Option<String> {
     if node != mesh.me() {
-        mesh.post().ask(node, ControlRequest::Probe(node), ASK_TIMEOUT).await.ok()?;
+        mesh.post()
+            .ask(node, ControlRequest::Probe(node), ASK_TIMEOUT)
+            .await
+            .ok()?;
     }
     // A member of a private mesh can answer before its announcement has arrived.
     match release_of(control, peer) {
@@ -116,8 +154,12 @@ async fn slow(
     let roster = mesh.roster();
     let of_agent = |agent: AgentId| roster.agents.get(&agent).map(|agent| agent.cluster.sector);
     sectors.retain(|sector| {
-        params.cluster.is_none_or(|cluster| cluster.sector == *sector)
-            && params.agent.is_none_or(|agent| of_agent(agent) == Some(*sector))
+        params
+            .cluster
+            .is_none_or(|cluster| cluster.sector == *sector)
+            && params
+                .agent
+                .is_none_or(|agent| of_agent(agent) == Some(*sector))
     });
     mesh.refresh(|sector| sectors.contains(&sector)).await;
     let now = mesh.now();
@@ -127,7 +169,9 @@ async fn slow(
         let view = mesh.sectors().registry().view(sector);
         let wanted = view.iter().filter(|record| {
             record.class != AgentClass::F
-                && params.cluster.is_none_or(|cluster| cluster == record.cluster)
+                && params
+                    .cluster
+                    .is_none_or(|cluster| cluster == record.cluster)
                 && params.agent.is_none_or(|agent| agent == record.agent)
         });
         for record in wanted.filter(|record| !health.down.contains(&record.host)) {
@@ -160,6 +204,8 @@ fn sectors(mesh: &MeshHandle, only: Option<SectorId>) -> Result<Vec<SectorId>, A
     match only {
         None => Ok(roster.sectors.keys().copied().collect()),
         Some(sector) if roster.sectors.contains_key(&sector) => Ok(vec![sector]),
-        Some(sector) => Err(ApiError::not_found(format!("there is no sector {sector}; see `mesh30k mesh tree`"))),
+        Some(sector) => Err(ApiError::not_found(format!(
+            "there is no sector {sector}; see `mesh30k mesh tree`"
+        ))),
     }
 }

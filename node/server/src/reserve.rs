@@ -27,8 +27,15 @@ pub(super) async fn reserve(
     State(state): State<ApiState>,
     Params(wanted): Params<ReserveParams>,
 ) -> Result<Json<ReserveAnswer>, ApiError> {
-    let ReserveParams { account, price_uftns, listing } = wanted;
-    let needed = state.ledger().reader().read(|state| needed_reserve(state, &account, price_uftns, listing));
+    let ReserveParams {
+        account,
+        price_uftns,
+        listing,
+    } = wanted;
+    let needed = state
+        .ledger()
+        .reader()
+        .read(|state| needed_reserve(state, &account, price_uftns, listing));
     let needed = needed.map_err(|error| ApiError::internal(&error))?;
     Ok(Json(ReserveAnswer {
         needed_uftns: needed.total(),

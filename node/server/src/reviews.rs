@@ -12,11 +12,13 @@ use super::routes::Routes;
 use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().get("/v1/reviews", list, "List the questions that wait for this node's human agents").post(
-        "/v1/reviews/{id}",
-        answer,
-        "Answer or decline a question",
-    )
+    Routes::new()
+        .get(
+            "/v1/reviews",
+            list,
+            "List the questions that wait for this node's human agents",
+        )
+        .post("/v1/reviews/{id}", answer, "Answer or decline a question")
 }
 
 async fn list(State(state): State<ApiState>) -> Result<Json<Vec<ReviewRow>>, ApiError> {
@@ -36,14 +38,22 @@ async fn answer(
             )));
         }
         (Some(text), false) if !text.trim().is_empty() => Ok(text.into_bytes()),
-        (None, true) => {
-            Err(WorkError::Failed { reason: "the person skipped the task".to_owned(), retry: true, exit_code: None })
+        (None, true) => Err(WorkError::Failed {
+            reason: "the person skipped the task".to_owned(),
+            retry: true,
+            exit_code: None,
+        }),
+        _ => {
+            return Err(ApiError::bad_request(
+                "set either `answer` to a non-empty text, or `decline` to true",
+            ));
         }
-        _ => return Err(ApiError::bad_request("set either `answer` to a non-empty text, or `decline` to true")),
     };
     let is_accepted = state.member()?.attached.answer_review(id, outcome);
     if !is_accepted {
-        return Err(ApiError::conflict(format!("question {id} was already answered, was cancelled or has expired")));
+        return Err(ApiError::conflict(format!(
+            "question {id} was already answered, was cancelled or has expired"
+        )));
     }
     Ok(Json(Accepted {}))
 }

@@ -31,8 +31,12 @@ pub(super) async fn awards(
     Params(cursor): Params<AwardCursor>,
 ) -> Result<Json<AwardsPage>, ApiError> {
     let ledger = state.ledger().clone();
-    let page =
-        blocking(move || ledger.reader().read(|state| page_from(state, &cursor.from.unwrap_or(Hash::ZERO)))).await?;
+    let page = blocking(move || {
+        ledger
+            .reader()
+            .read(|state| page_from(state, &cursor.from.unwrap_or(Hash::ZERO)))
+    })
+    .await?;
     Ok(Json(page.map_err(|error| ApiError::internal(&error))?))
 }
 
@@ -45,10 +49,15 @@ fn page_from(state: &dyn StateRead, from: &Hash) -> Result<AwardsPage, StateErro
         id,
         terms: award.terms,
         status: award.status,
-        deadline: award.is_pending().then(|| globals.time_of(award.deadline, now)),
+        deadline: award
+            .is_pending()
+            .then(|| globals.time_of(award.deadline, now)),
         reviewers: award.reviewers.into_iter().collect(),
     };
-    Ok(AwardsPage { rows: awards.into_iter().take(ROWS_MAX).map(row).collect(), next })
+    Ok(AwardsPage {
+        rows: awards.into_iter().take(ROWS_MAX).map(row).collect(),
+        next,
+    })
 }
 
 /// Returns an account's dividends.
@@ -56,6 +65,11 @@ pub(super) async fn account_rewards(
     State(state): State<ApiState>,
     Segment(id): Segment<AccountId>,
 ) -> Result<Json<RewardsAnswer>, ApiError> {
-    let dividends = state.ledger().reader().read(|state| query::dividends(state, &id));
-    Ok(Json(RewardsAnswer { dividends: dividends.map_err(|error| ApiError::internal(&error))? }))
+    let dividends = state
+        .ledger()
+        .reader()
+        .read(|state| query::dividends(state, &id));
+    Ok(Json(RewardsAnswer {
+        dividends: dividends.map_err(|error| ApiError::internal(&error))?,
+    }))
 }

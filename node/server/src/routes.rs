@@ -23,8 +23,8 @@ pub(super) type Answers = Vec<(Option<openapi::StatusCode>, openapi::Response)>;
 
 /// A router with lazy OpenAPI metadata.
 ///
-/// aide's router builds every schema at startup. This type stores only the functions that build the schemas, and calls
-/// them when the description is first requested.
+/// aide's router builds every schema at startup. This type stores only the functions that build the
+/// schemas, and calls them when the description is first requested.
 pub(super) struct Routes {
     pub(super) router: Router<ApiState>,
     pub(super) list: Vec<Route>,
@@ -41,7 +41,8 @@ pub(super) struct Route {
     pub(super) answers: fn(&mut GenContext, &mut Operation) -> Answers,
 }
 
-/// A type-erased handler. Without it, axum would compile its stack of services again for every route.
+/// A type-erased handler. Without it, axum would compile its stack of services again for every
+/// route.
 #[derive(Clone)]
 struct BoxedHandler(Arc<dyn Fn(Request, ApiState) -> ResponseFuture + Send + Sync>);
 
@@ -49,7 +50,9 @@ type ResponseFuture = BoxFuture<'static, Response>;
 
 impl BoxedHandler {
     fn new<T>(handler: impl Handler<T, ApiState>) -> Self {
-        Self(Arc::new(move |request, state| Box::pin(handler.clone().call(request, state))))
+        Self(Arc::new(move |request, state| {
+            Box::pin(handler.clone().call(request, state))
+        }))
     }
 }
 
@@ -63,13 +66,24 @@ impl Handler<(), ApiState> for BoxedHandler {
 
 macro_rules! method {
     ($name:ident, $undescribed:ident) => {
-        pub(super) fn $undescribed<H: Handler<T, ApiState>, T: 'static>(mut self, path: &str, handler: H) -> Self {
-            self.router = self.router.route(path, routing::$name(BoxedHandler::new(handler)));
+        pub(super) fn $undescribed<H: Handler<T, ApiState>, T: 'static>(
+            mut self,
+            path: &str,
+            handler: H,
+        ) -> Self {
+            self.router = self
+                .router
+                .route(path, routing::$name(BoxedHandler::new(handler)));
             self.undescribed.push((stringify!($name), path.to_owned()));
             self
         }
 
-        pub(super) fn $name<H, I, O, T>(self, path: &'static str, handler: H, summary: &'static str) -> Self
+        pub(super) fn $name<H, I, O, T>(
+            self,
+            path: &'static str,
+            handler: H,
+            summary: &'static str,
+        ) -> Self
         where
             H: Handler<T, ApiState> + OperationHandler<I, O>,
             I: OperationInput,
@@ -79,7 +93,13 @@ macro_rules! method {
             let takes = I::operation_input;
             let answers = O::inferred_responses;
             self.with(
-                Route { method: stringify!($name), path, summary, takes, answers },
+                Route {
+                    method: stringify!($name),
+                    path,
+                    summary,
+                    takes,
+                    answers,
+                },
                 routing::$name(BoxedHandler::new(handler)),
             )
         }
@@ -88,7 +108,11 @@ macro_rules! method {
 
 impl Routes {
     pub(super) fn new() -> Self {
-        Self { router: Router::new(), list: Vec::new(), undescribed: Vec::new() }
+        Self {
+            router: Router::new(),
+            list: Vec::new(),
+            undescribed: Vec::new(),
+        }
     }
 
     method!(get, undescribed_get);
@@ -108,11 +132,14 @@ impl Routes {
     }
 }
 
-/// Describes a response of server-sent events whose data is a `T`. OpenAPI 3.1 cannot describe stream items, so this
-/// uses the `x-message` extension.
+/// Describes a response of server-sent events whose data is a `T`. OpenAPI 3.1 cannot describe
+/// stream items, so this uses the `x-message` extension.
 pub(super) fn event_stream<T: JsonSchema>(context: &mut GenContext, description: &str) -> Answers {
     let message = context.schema.subschema_for::<T>().to_value();
-    let stream = MediaType { extensions: [("x-message".to_owned(), message)].into(), ..MediaType::default() };
+    let stream = MediaType {
+        extensions: [("x-message".to_owned(), message)].into(),
+        ..MediaType::default()
+    };
     let response = openapi::Response {
         description: description.to_owned(),
         content: [("text/event-stream".to_owned(), stream)].into(),
@@ -136,7 +163,13 @@ impl<T: JsonSchema> OperationOutput for AcceptedResponse<T> {
     fn inferred_responses(context: &mut GenContext, operation: &mut Operation) -> Answers {
         let answer = Json::<T>::operation_response(context, operation).unwrap_or_default();
         let description = "Accepted. The operation continues asynchronously.".to_owned();
-        vec![(Some(openapi::StatusCode::Code(202)), openapi::Response { description, ..answer })]
+        vec![(
+            Some(openapi::StatusCode::Code(202)),
+            openapi::Response {
+                description,
+                ..answer
+            },
+        )]
     }
 }
 
@@ -148,7 +181,11 @@ pub(super) struct Submitted<T> {
 
 impl<T: Serialize> IntoResponse for Submitted<T> {
     fn into_response(self) -> Response {
-        if self.is_final { Json(self.answer).into_response() } else { AcceptedResponse(self.answer).into_response() }
+        if self.is_final {
+            Json(self.answer).into_response()
+        } else {
+            AcceptedResponse(self.answer).into_response()
+        }
     }
 }
 

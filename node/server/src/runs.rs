@@ -1,4 +1,5 @@
-//! Routes for the runs of plans, as listed in [`mesh30k_plans_core::api`]. Only the node's owner may use them.
+//! Routes for the runs of plans, as listed in [`mesh30k_plans_core::api`]. Only the node's owner
+//! may use them.
 
 use aide::OperationOutput;
 use aide::generate::GenContext;
@@ -56,12 +57,36 @@ struct StepOutput(OutputResponse);
 pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/runs", list, "List the runs of plans, newest first")
-        .get("/v1/runs/{id}", show, "Get a run's progress and questions, or wait for them to change")
-        .get("/v1/runs/{id}/log", log, "Get up to 1,000 entries of a run's audit log, oldest first")
-        .get("/v1/runs/{id}/output", output, "Download the result of a step")
-        .post("/v1/runs/{id}/pause", pause, "Stop a run from starting new calls")
-        .post("/v1/runs/{id}/resume", resume, "Continue a paused or failed run, optionally with a new budget")
-        .post("/v1/runs/{id}/cancel", cancel, "End a run and cancel its calls")
+        .get(
+            "/v1/runs/{id}",
+            show,
+            "Get a run's progress and questions, or wait for them to change",
+        )
+        .get(
+            "/v1/runs/{id}/log",
+            log,
+            "Get up to 1,000 entries of a run's audit log, oldest first",
+        )
+        .get(
+            "/v1/runs/{id}/output",
+            output,
+            "Download the result of a step",
+        )
+        .post(
+            "/v1/runs/{id}/pause",
+            pause,
+            "Stop a run from starting new calls",
+        )
+        .post(
+            "/v1/runs/{id}/resume",
+            resume,
+            "Continue a paused or failed run, optionally with a new budget",
+        )
+        .post(
+            "/v1/runs/{id}/cancel",
+            cancel,
+            "End a run and cancel its calls",
+        )
         .post("/v1/runs/{id}/answer", answer, "Answer a run's question")
 }
 
@@ -94,7 +119,9 @@ async fn output(
     Segment(id): Segment<String>,
     Params(StepParams { step }): Params<StepParams>,
 ) -> Result<StepOutput, ApiError> {
-    OutputResponse::open(find(&state, &id)?.output(step).await?).await.map(StepOutput)
+    OutputResponse::open(find(&state, &id)?.output(step).await?)
+        .await
+        .map(StepOutput)
 }
 
 async fn pause(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<RunRow> {
@@ -109,7 +136,15 @@ async fn resume(
 ) -> Answer<RunRow> {
     let run = find(&state, &id)?;
     // This holds the lock on approvals, so it must not wait at the gate.
-    Ok(Json(gate::exempt(state.member()?.plans.resume(&run, request, matches!(caller, Caller::Owner))).await?))
+    Ok(Json(
+        gate::exempt(
+            state
+                .member()?
+                .plans
+                .resume(&run, request, matches!(caller, Caller::Owner)),
+        )
+        .await?,
+    ))
 }
 
 async fn cancel(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<RunRow> {
@@ -139,7 +174,9 @@ impl OperationOutput for StepOutput {
 
     fn inferred_responses(_: &mut GenContext, _: &mut Operation) -> Answers {
         let result = openapi::Response {
-            description: "The step's result: a text or a file as it is, and any other value as JSON.".to_owned(),
+            description:
+                "The step's result: a text or a file as it is, and any other value as JSON."
+                    .to_owned(),
             content: [("application/octet-stream".to_owned(), MediaType::default())].into(),
             ..openapi::Response::default()
         };

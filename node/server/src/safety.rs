@@ -10,20 +10,42 @@ use mesh30k_ledger::query;
 use super::problem::ApiError;
 use super::state::ApiState;
 
-pub(super) async fn freezes(State(state): State<ApiState>) -> Result<Json<Vec<FreezeRow>>, ApiError> {
+pub(super) async fn freezes(
+    State(state): State<ApiState>,
+) -> Result<Json<Vec<FreezeRow>>, ApiError> {
     Ok(Json(in_force(&state)?))
 }
 
-/// Returns the freezes on the ledger, and those that this node has received but the ledger has not recorded.
+/// Returns the freezes on the ledger, and those that this node has received but the ledger has not
+/// recorded.
 pub(super) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
     let mesh = &state.member()?.mesh;
-    // Read the pending freezes first, so that one that is recorded in between appears in at least one list.
+    // Read the pending freezes first, so that one that is recorded in between appears in at least
+    // one list.
     let view = mesh.freezes().view();
     let now = mesh.now();
-    let recorded =
-        state.ledger().reader().read(|state| query::freezes(state)).map_err(|error| ApiError::internal(&error))?;
-    let row = |FreezeRecord { scope, by, reason, until }, recorded| FreezeRow { scope, by, reason, until, recorded };
-    let pending = view.active().pending().filter(|freeze| !recorded.contains(freeze));
+    let recorded = state
+        .ledger()
+        .reader()
+        .read(|state| query::freezes(state))
+        .map_err(|error| ApiError::internal(&error))?;
+    let row = |FreezeRecord {
+                   scope,
+                   by,
+                   reason,
+                   until,
+               },
+               recorded| FreezeRow {
+        scope,
+        by,
+        reason,
+        until,
+        recorded,
+    };
+    let pending = view
+        .active()
+        .pending()
+        .filter(|freeze| !recorded.contains(freeze));
     let mut rows: Vec<_> = pending.map(|freeze| row(freeze, false)).collect();
     rows.extend(recorded.into_iter().map(|freeze| row(freeze, true)));
     rows.retain(|row| row.until > now.to_ms());
@@ -32,7 +54,10 @@ pub(super) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
 }
 
 pub(super) async fn policy(State(state): State<ApiState>) -> Result<Json<Vec<Denial>>, ApiError> {
-    let policy =
-        state.ledger().reader().read(|state| query::policy(state)).map_err(|error| ApiError::internal(&error))?;
+    let policy = state
+        .ledger()
+        .reader()
+        .read(|state| query::policy(state))
+        .map_err(|error| ApiError::internal(&error))?;
     Ok(Json(policy.denials().copied().collect()))
 }

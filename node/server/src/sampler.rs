@@ -32,7 +32,10 @@ pub(super) struct TrendParams {
     range: TrendRange,
 }
 
-pub(super) async fn trends(State(state): State<ApiState>, Params(params): Params<TrendParams>) -> Json<Trends> {
+pub(super) async fn trends(
+    State(state): State<ApiState>,
+    Params(params): Params<TrendParams>,
+) -> Json<Trends> {
     Json(state.trends().read(params.range, TimeMs(clock::wall_ms())))
 }
 
@@ -41,13 +44,19 @@ pub async fn sample_trends(state: &ApiState, stop: &CancellationToken) {
     let mut before = Totals::read(state);
     while !stop.is_cancelled() {
         for _ in 0..SAMPLES_PER_SAVE {
-            if stop.run_until_cancelled(tokio::time::sleep(SAMPLE_EVERY)).await.is_none() {
+            if stop
+                .run_until_cancelled(tokio::time::sleep(SAMPLE_EVERY))
+                .await
+                .is_none()
+            {
                 break;
             }
             let now = Totals::read(state);
             record_usage(state, &now);
             if let Ok(member) = state.member() {
-                state.trends().record(now.time, sample(state, member, &before, &now));
+                state
+                    .trends()
+                    .record(now.time, sample(state, member, &before, &now));
             }
             before = now;
         }
@@ -83,8 +92,16 @@ struct Totals {
 impl Totals {
     fn read(state: &ApiState) -> Self {
         let (parts, energy_j) = state.metrics().task_totals();
-        let row = state.member().ok().and_then(|member| member.mesh.sectors().slis().store().last_row(Sli::Arrival));
-        let arrivals = row.map(|row| (row.value.unwrap_or(0) as f64 / 1e6 * row.samples as f64, row.samples as f64));
+        let row = state
+            .member()
+            .ok()
+            .and_then(|member| member.mesh.sectors().slis().store().last_row(Sli::Arrival));
+        let arrivals = row.map(|row| {
+            (
+                row.value.unwrap_or(0) as f64 / 1e6 * row.samples as f64,
+                row.samples as f64,
+            )
+        });
         Self {
             time: TimeMs(clock::wall_ms()),
             monotonic: clock::monotonic(),
@@ -101,24 +118,40 @@ fn sample(state: &ApiState, member: &Member, before: &Totals, now: &Totals) -> S
     let minutes = now.monotonic.since_ms(before.monotonic) as f64 / 60_000.0;
     let rate = |count: u64| count as f64 / minutes;
     let is_new = |time: TimeMs| before.time < time && time <= now.time;
-    let changed = member.tasks.list().into_iter().filter(|task| task.was_submitted_or_ended_after(before.time));
+    let changed = member
+        .tasks
+        .list()
+        .into_iter()
+        .filter(|task| task.was_submitted_or_ended_after(before.time));
     let tasks: Vec<_> = changed.map(|task| task.status()).collect();
     let submitted = tasks.iter().filter(|task| is_new(task.created)).count();
-    let failed = tasks.iter().filter(|task| task.state == TaskState::Failed && task.ended.is_some_and(is_new)).count();
+    let failed = tasks
+        .iter()
+        .filter(|task| task.state == TaskState::Failed && task.ended.is_some_and(is_new))
+        .count();
 
     let roster = member.mesh.roster();
     let health = member.mesh.health();
     let view = health.view();
     let report = health.report();
-    let online = roster.nodes.keys().filter(|node| !view.down.contains(*node)).count();
+    let online = roster
+        .nodes
+        .keys()
+        .filter(|node| !view.down.contains(*node))
+        .count();
     let mg_per_kwh = roster.nodes.get(&member.mesh.me()).and_then(|node| {
-        let intensity =
-            state.ledger().reader().read(|it| query::intensity(it, query::location(it, &node.record)?.zone));
+        let intensity = state
+            .ledger()
+            .reader()
+            .read(|it| query::intensity(it, query::location(it, &node.record)?.zone));
         Some(intensity.ok()?.mg_per_kwh)
     });
     let kwh_per_minute = (now.energy_j - before.energy_j) / JOULES_PER_KWH / minutes;
     let machine = member.tasks.resources().readings;
-    let arrivals = before.arrivals.zip(now.arrivals).map(|(before, now)| (now.0 - before.0, now.1 - before.1));
+    let arrivals = before
+        .arrivals
+        .zip(now.arrivals)
+        .map(|(before, now)| (now.0 - before.0, now.1 - before.1));
     // A node that is catching up executes old blocks, which are not current traffic.
     let is_current = before.is_ready && now.is_ready;
     [
@@ -128,8 +161,12 @@ fn sample(state: &ApiState, member: &Member, before: &Totals, now: &Totals) -> S
         Some(rate(submitted as u64)),
         Some(rate(failed as u64)),
         is_current.then(|| rate(now.transactions.saturating_sub(before.transactions))),
-        arrivals.filter(|(_, all)| *all > 0.0).map(|(on_time, all)| (100.0 * on_time / all).clamp(0.0, 100.0)),
+        arrivals
+            .filter(|(_, all)| *all > 0.0)
+            .map(|(on_time, all)| (100.0 * on_time / all).clamp(0.0, 100.0)),
         mg_per_kwh.map(|mg| kwh_per_minute * mg as f64),
-        machine.load_millicores.map(|load| f64::from(load) / 10.0 / f64::from(machine.machine_cores)),
+        machine
+            .load_millicores
+            .map(|load| f64::from(load) / 10.0 / f64::from(machine.machine_cores)),
     ]
 }

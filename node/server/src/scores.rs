@@ -14,18 +14,27 @@ use super::routes::Routes;
 use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().get("/v1/model-scores", list, "List the scores by which this node ranks models").post(
-        "/v1/model-scores",
-        record,
-        "Store a model's score on a set of questions, and compare it with its baseline",
-    )
+    Routes::new()
+        .get(
+            "/v1/model-scores",
+            list,
+            "List the scores by which this node ranks models",
+        )
+        .post(
+            "/v1/model-scores",
+            record,
+            "Store a model's score on a set of questions, and compare it with its baseline",
+        )
 }
 
 async fn list(State(state): State<ApiState>) -> Result<Json<Vec<ScoreRow>>, ApiError> {
     Ok(Json(state.member()?.gateway.scores().rows().to_vec()))
 }
 
-async fn record(State(state): State<ApiState>, Body(request): Body<ScoreRequest>) -> Result<Json<ScoreRow>, ApiError> {
+async fn record(
+    State(state): State<ApiState>,
+    Body(request): Body<ScoreRequest>,
+) -> Result<Json<ScoreRow>, ApiError> {
     let scores = state.member()?.gateway.scores().clone();
     let recorded = blocking(move || scores.record(request, TimeMs(wall_ms()))).await?;
     recorded.map(Json).map_err(|failure| match failure.code {

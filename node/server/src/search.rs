@@ -1,4 +1,5 @@
-//! Agent search: the registry lists the agents, their hosts describe them, and this node ranks them.
+//! Agent search: the registry lists the agents, their hosts describe them, and this node ranks
+//! them.
 
 use std::cmp::Reverse;
 
@@ -24,9 +25,21 @@ pub(super) async fn agents(
 ) -> Result<Json<AgentMatches>, ApiError> {
     let member = state.member()?;
     let rows_max = search.n.unwrap_or(FOUND_ROWS).min(SEARCH_ROWS_MAX);
-    let keywords = search.words.as_deref().filter(|words| !words.trim().is_empty()).map(Keywords::of);
-    let capabilities = search.skill.map_or(Capabilities(0), |skill| skill.capabilities()).union(Capabilities::ATTACHED);
-    let query = Query { capabilities, n: usize::MAX, order: SortKey::Price, ..Query::default() };
+    let keywords = search
+        .words
+        .as_deref()
+        .filter(|words| !words.trim().is_empty())
+        .map(Keywords::of);
+    let capabilities = search
+        .skill
+        .map_or(Capabilities(0), |skill| skill.capabilities())
+        .union(Capabilities::ATTACHED);
+    let query = Query {
+        capabilities,
+        n: usize::MAX,
+        order: SortKey::Price,
+        ..Query::default()
+    };
     let mut listed = member.mesh.found(&query).await;
     listed.retain(|row| row.name.is_some());
     if listed.iter().any(|row| row.skill == Some(Skill::Infer)) {
@@ -38,7 +51,11 @@ pub(super) async fn agents(
     if keywords.is_none() {
         listed.truncate(rows_max);
     }
-    let undescribed = |listed| DescribedRow { listed, description: None, input_schema: None };
+    let undescribed = |listed| DescribedRow {
+        listed,
+        description: None,
+        input_schema: None,
+    };
     let mut agents: Vec<_> = listed.into_iter().map(undescribed).collect();
     let descriptions_unavailable = member.gateway.models().describe_agents(&mut agents).await;
     if let Some(keywords) = keywords {
@@ -46,15 +63,22 @@ pub(super) async fn agents(
         found = agents.len();
         agents.truncate(rows_max);
     }
-    Ok(Json(AgentMatches { agents, found, descriptions_unavailable }))
+    Ok(Json(AgentMatches {
+        agents,
+        found,
+        descriptions_unavailable,
+    }))
 }
 
-/// Sorts agents by their hosts' bonds, and keeps the order of equals. Advertising a low price costs nothing, so free
-/// agents must not push the others out of the list.
+/// Sorts agents by their hosts' bonds, and keeps the order of equals. Advertising a low price costs
+/// nothing, so free agents must not push the others out of the list.
 fn bonded_first(state: &ApiState, rows: Vec<FoundRow>) -> Result<Vec<FoundRow>, StateError> {
     let mut bonded = Vec::new();
     for row in rows {
-        let bond = state.ledger().reader().read(|state| query::host_bond(state, &row.owner))?;
+        let bond = state
+            .ledger()
+            .reader()
+            .read(|state| query::host_bond(state, &row.owner))?;
         bonded.push((Reverse(bond.min(BOND_MAX)), row));
     }
     bonded.sort_by_key(|(bond, _)| *bond);

@@ -1,4 +1,5 @@
-//! `/v1/served-models`: the model files that this node serves. A `name` in a path is that of the model's agent.
+//! `/v1/served-models`: the model files that this node serves. A `name` in a path is that of the
+//! model's agent.
 
 use axum::Json;
 use axum::extract::State;
@@ -17,27 +18,61 @@ type Answer<T> = Result<Json<T>, ApiError>;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .post("/v1/served-models/reload", reload, "Apply the model settings in the node's data directory")
-        .post("/v1/served-models/{name}/fetch", fetch, "Fetch a served model's files, and wait for them")
-        .get("/v1/served-models/{name}/log", log, "Get the recent loads, crashes and output of a model's server")
-        .post("/v1/served-models/{name}/unload", unload, "Unload a model once its running requests have finished")
+        .post(
+            "/v1/served-models/reload",
+            reload,
+            "Apply the model settings in the node's data directory",
+        )
+        .post(
+            "/v1/served-models/{name}/fetch",
+            fetch,
+            "Fetch a served model's files, and wait for them",
+        )
+        .get(
+            "/v1/served-models/{name}/log",
+            log,
+            "Get the recent loads, crashes and output of a model's server",
+        )
+        .post(
+            "/v1/served-models/{name}/unload",
+            unload,
+            "Unload a model once its running requests have finished",
+        )
 }
 
 async fn reload(State(state): State<ApiState>) -> Answer<Vec<ServedModelRow>> {
-    Ok(Json(state.member()?.serving.reload().await.map_err(refusal)?))
+    Ok(Json(
+        state.member()?.serving.reload().await.map_err(refusal)?,
+    ))
 }
 
-async fn fetch(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
+async fn fetch(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<Accepted> {
     state.member()?.serving.fetch(name).await.map_err(refusal)?;
     Ok(Json(Accepted {}))
 }
 
-async fn log(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Vec<LogRow>> {
+async fn log(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<Vec<LogRow>> {
     Ok(Json(state.member()?.serving.log(name).map_err(refusal)?))
 }
 
-async fn unload(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<UnloadAnswer> {
-    Ok(Json(UnloadAnswer { is_unloaded: state.member()?.serving.unload(name).await.map_err(refusal)? }))
+async fn unload(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<UnloadAnswer> {
+    Ok(Json(UnloadAnswer {
+        is_unloaded: state
+            .member()?
+            .serving
+            .unload(name)
+            .await
+            .map_err(refusal)?,
+    }))
 }
 
 fn refusal(failure: Failure) -> ApiError {

@@ -21,8 +21,8 @@ use super::routes::Routes;
 use super::shares::Shares;
 use super::state::ApiState;
 use super::{
-    agents, calls, carbon, dashboard, dry_run, events, feeds, gov, harness, health, ledger, live, market, mesh, proofs,
-    reserve, rewards, signer, stakes, status, tasks, tokens, work,
+    agents, calls, carbon, dashboard, dry_run, events, feeds, gov, harness, health, ledger, live,
+    market, mesh, proofs, reserve, rewards, signer, stakes, status, tasks, tokens, work,
 };
 
 /// Maximum size of a request body.
@@ -33,9 +33,13 @@ pub(super) const BODY_BYTES_MAX: usize = mesh30k_runtime::access::HTTP_BODY_BYTE
 #[error("cannot serve the API on the configured address")]
 pub struct ServeError(#[from] io::Error);
 
-/// Serves the API on `listener` until `shutdown` is cancelled. `mesh30k_config::bind` ensures that the address is a
-/// loopback address.
-pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: CancellationToken) -> Result<(), ServeError> {
+/// Serves the API on `listener` until `shutdown` is cancelled. `mesh30k_config::bind` ensures that
+/// the address is a loopback address.
+pub async fn serve(
+    listener: &TcpListener,
+    state: ApiState,
+    shutdown: CancellationToken,
+) -> Result<(), ServeError> {
     let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
     let access = state.access().clone();
     let metrics = state.metrics().clone();
@@ -46,13 +50,27 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
         shares: Shares::default(),
         work_shares: Shares::default(),
     });
-    let api: Router = routes().router.merge(dashboard::files()).with_state(state.clone());
-    let for_tools = api.clone().route_layer(middleware::from_fn_with_state(Arc::clone(&auth), authorize_tool));
+    let api: Router = routes()
+        .router
+        .merge(dashboard::files())
+        .with_state(state.clone());
+    let for_tools = api.clone().route_layer(middleware::from_fn_with_state(
+        Arc::clone(&auth),
+        authorize_tool,
+    ));
     let gateways = mesh30k_mcp::routes(for_tools);
-    let app = protected(api.merge(gateways).route_layer(middleware::from_fn_with_state(auth, authorize)), access.hosts);
+    let app = protected(
+        api.merge(gateways)
+            .route_layer(middleware::from_fn_with_state(auth, authorize)),
+        access.hosts,
+    );
     let members = super::via::serve(state.clone(), app.clone(), shutdown.clone());
     let jobs = super::job_gateway::serve(state, app.clone(), shutdown.clone());
-    tokio::join!(members, jobs, connections::serve(listener, app, Limits::of_process(), Some(metrics), shutdown));
+    tokio::join!(
+        members,
+        jobs,
+        connections::serve(listener, app, Limits::of_process(), Some(metrics), shutdown)
+    );
     Ok(())
 }
 
@@ -80,25 +98,81 @@ pub(super) fn routes() -> Routes {
         .merge(super::via::routes())
         .merge(signer::routes())
         .merge(super::openai::routes())
-        .get("/v1/openapi.json", super::openapi::serve, "Get this OpenAPI description")
-        .get("/problems/{name}", super::problem::explain, "Explain a problem type")
+        .get(
+            "/v1/openapi.json",
+            super::openapi::serve,
+            "Get this OpenAPI description",
+        )
+        .get(
+            "/problems/{name}",
+            super::problem::explain,
+            "Explain a problem type",
+        )
         .get("/healthz", status::health, "Check liveness")
         .get("/readyz", status::ready, "Check readiness")
         .get("/metrics", status::metrics, "Get Prometheus metrics")
         .get("/v1/status", status::status, "Get the node's status")
-        .get("/v1/trends", super::sampler::trends, "Get the history of key metrics")
+        .get(
+            "/v1/trends",
+            super::sampler::trends,
+            "Get the history of key metrics",
+        )
         .get("/v1/live", live::live, "Stream live updates")
-        .get("/v1/live/state", live::once, "Get one snapshot of the live state")
-        .get("/v1/earnings", live::earnings, "Get this node's earnings for the last 24 hours")
-        .get("/v1/members", super::members::list, "List the members and open invitations of a private mesh")
-        .get("/v1/pool", super::members::pool, "Get each member's used and free resources, and the jobs by person")
-        .get("/v1/mesh/tree", mesh::tree, "List sectors and clusters with their coordinators and leads")
-        .get("/v1/mesh/layout", mesh::layout, "Get the placement of all agents")
-        .get("/v1/mesh/agents", mesh::agents, "List agents and their states")
-        .get("/v1/mesh/find", mesh::find, "Search for the best matching agents")
-        .get("/v1/mesh/search", super::search::agents, "Search the names and descriptions of attached agents")
-        .get("/v1/mesh/statistics", mesh::statistics, "Get agent counts, scores and latencies")
-        .get("/v1/mesh/history", mesh::history, "Get the impedance history of an agent or sector")
+        .get(
+            "/v1/live/state",
+            live::once,
+            "Get one snapshot of the live state",
+        )
+        .get(
+            "/v1/earnings",
+            live::earnings,
+            "Get this node's earnings for the last 24 hours",
+        )
+        .get(
+            "/v1/members",
+            super::members::list,
+            "List the members and open invitations of a private mesh",
+        )
+        .get(
+            "/v1/pool",
+            super::members::pool,
+            "Get each member's used and free resources, and the jobs by person",
+        )
+        .get(
+            "/v1/mesh/tree",
+            mesh::tree,
+            "List sectors and clusters with their coordinators and leads",
+        )
+        .get(
+            "/v1/mesh/layout",
+            mesh::layout,
+            "Get the placement of all agents",
+        )
+        .get(
+            "/v1/mesh/agents",
+            mesh::agents,
+            "List agents and their states",
+        )
+        .get(
+            "/v1/mesh/find",
+            mesh::find,
+            "Search for the best matching agents",
+        )
+        .get(
+            "/v1/mesh/search",
+            super::search::agents,
+            "Search the names and descriptions of attached agents",
+        )
+        .get(
+            "/v1/mesh/statistics",
+            mesh::statistics,
+            "Get agent counts, scores and latencies",
+        )
+        .get(
+            "/v1/mesh/history",
+            mesh::history,
+            "Get the impedance history of an agent or sector",
+        )
         .get(
             "/v1/harness/releases",
             harness::releases,
@@ -109,41 +183,129 @@ pub(super) fn routes() -> Routes {
             harness::pauses,
             "Test networks only: get the actual times at which agents were paused",
         )
-        .get("/v1/harness/tasks", harness::tasks, "Test networks only: list long-running tasks")
-        .post("/v1/harness/tasks/{name}/panic", harness::panic, "Test networks only: inject a panic into a task")
+        .get(
+            "/v1/harness/tasks",
+            harness::tasks,
+            "Test networks only: list long-running tasks",
+        )
+        .post(
+            "/v1/harness/tasks/{name}/panic",
+            harness::panic,
+            "Test networks only: inject a panic into a task",
+        )
 }
 
 fn ledger_routes() -> Routes {
     Routes::new()
         .get("/v1/genesis", ledger::genesis, "Get the genesis")
-        .post("/v1/transactions", ledger::submit, "Submit a signed transaction")
-        .post("/v1/transactions/batch", ledger::submit_batch, "Submit a batch of independent transactions")
-        .post("/v1/transactions/simulate", dry_run::simulate, "Simulate an unsigned transaction (dry run)")
-        .get("/v1/transactions/{id}", ledger::transaction, "Get a transaction's status and result")
+        .post(
+            "/v1/transactions",
+            ledger::submit,
+            "Submit a signed transaction",
+        )
+        .post(
+            "/v1/transactions/batch",
+            ledger::submit_batch,
+            "Submit a batch of independent transactions",
+        )
+        .post(
+            "/v1/transactions/simulate",
+            dry_run::simulate,
+            "Simulate an unsigned transaction (dry run)",
+        )
+        .get(
+            "/v1/transactions/{id}",
+            ledger::transaction,
+            "Get a transaction's status and result",
+        )
         .get("/v1/accounts/{id}", ledger::account, "Get an account")
-        .get("/v1/accounts/{id}/history", ledger::history, "List an account's transactions")
-        .get("/v1/accounts/{id}/keys", ledger::keys, "Get an account's signing policy")
-        .get("/v1/accounts/{id}/rewards", rewards::account_rewards, "Get an account's dividends")
-        .get("/v1/receipts/{id}", ledger::receipt, "Get a transaction's finality proof")
-        .get("/v1/proofs/accounts/{id}", proofs::account, "Prove an account's state or absence")
-        .get("/v1/proofs/keys/{key}", proofs::key, "Prove the value of a state key, given in hexadecimal")
+        .get(
+            "/v1/accounts/{id}/history",
+            ledger::history,
+            "List an account's transactions",
+        )
+        .get(
+            "/v1/accounts/{id}/keys",
+            ledger::keys,
+            "Get an account's signing policy",
+        )
+        .get(
+            "/v1/accounts/{id}/rewards",
+            rewards::account_rewards,
+            "Get an account's dividends",
+        )
+        .get(
+            "/v1/receipts/{id}",
+            ledger::receipt,
+            "Get a transaction's finality proof",
+        )
+        .get(
+            "/v1/proofs/accounts/{id}",
+            proofs::account,
+            "Prove an account's state or absence",
+        )
+        .get(
+            "/v1/proofs/keys/{key}",
+            proofs::key,
+            "Prove the value of a state key, given in hexadecimal",
+        )
         .get("/v1/blocks/{height}", ledger::block, "Get a final block")
-        .get("/v1/evidence", ledger::evidence, "List evidence against validators")
-        .get("/v1/stakes", stakes::stakes, "List accounts that have bonded stake")
-        .get("/v1/stakes/{owner}", stakes::stake, "Get an account's stake")
-        .get("/v1/carbon/report", carbon::report, "Get energy and carbon totals over a block range")
-        .get("/v1/carbon/intensity", feeds::intensity, "Get the effective carbon intensities")
+        .get(
+            "/v1/evidence",
+            ledger::evidence,
+            "List evidence against validators",
+        )
+        .get(
+            "/v1/stakes",
+            stakes::stakes,
+            "List accounts that have bonded stake",
+        )
+        .get(
+            "/v1/stakes/{owner}",
+            stakes::stake,
+            "Get an account's stake",
+        )
+        .get(
+            "/v1/carbon/report",
+            carbon::report,
+            "Get energy and carbon totals over a block range",
+        )
+        .get(
+            "/v1/carbon/intensity",
+            feeds::intensity,
+            "Get the effective carbon intensities",
+        )
         .get("/v1/carbon/credits", carbon::credits, "List carbon credits")
-        .get("/v1/carbon/summary", carbon::summary, "Get a period's emissions and payments, and account balances")
-        .get("/v1/carbon/accounts/{account}", carbon::account, "Get an account's declarations and carbon credits")
-        .get("/v1/carbon/emergencies", feeds::emergencies, "List emergencies and their signals")
+        .get(
+            "/v1/carbon/summary",
+            carbon::summary,
+            "Get a period's emissions and payments, and account balances",
+        )
+        .get(
+            "/v1/carbon/accounts/{account}",
+            carbon::account,
+            "Get an account's declarations and carbon credits",
+        )
+        .get(
+            "/v1/carbon/emergencies",
+            feeds::emergencies,
+            "List emergencies and their signals",
+        )
 }
 
 fn market_routes() -> Routes {
     market::routes()
         .get("/v1/escrows/{id}", stakes::escrow, "Get an escrow")
-        .get("/v1/awards", rewards::awards, "List awards for contributions")
-        .get("/v1/reserve", reserve::reserve, "Get the amount to reserve in addition to a part's price")
+        .get(
+            "/v1/awards",
+            rewards::awards,
+            "List awards for contributions",
+        )
+        .get(
+            "/v1/reserve",
+            reserve::reserve,
+            "Get the amount to reserve in addition to a part's price",
+        )
 }
 
 /// Returns the routes for managing attached agents, calling them and answering the calls.
@@ -161,50 +323,87 @@ fn attached_routes() -> Routes {
 
 fn event_routes() -> Routes {
     Routes::new()
-        .post("/v1/events/plan", events::plan, "Plan an event and get its earliest feasible T")
-        .get("/v1/events", events::list, "List events started on this node, newest first")
+        .post(
+            "/v1/events/plan",
+            events::plan,
+            "Plan an event and get its earliest feasible T",
+        )
+        .get(
+            "/v1/events",
+            events::list,
+            "List events started on this node, newest first",
+        )
         .post("/v1/events", events::start, "Start a signed event")
         .get("/v1/events/{id}", events::report, "Get an event's report")
-        .get("/v1/events/{id}/agents", events::agents, "List what each agent did in an event")
-        .post("/v1/events/{id}/cancel", events::cancel, "Cancel an event before T")
+        .get(
+            "/v1/events/{id}/agents",
+            events::agents,
+            "List what each agent did in an event",
+        )
+        .post(
+            "/v1/events/{id}/cancel",
+            events::cancel,
+            "Cancel an event before T",
+        )
 }
 
-/// Serves the dashboard's files and custom `routes`, with the request guard and connection limits of a node's API. The
-/// routes must check tokens themselves. The future never completes.
+/// Serves the dashboard's files and custom `routes`, with the request guard and connection limits
+/// of a node's API. The routes must check tokens themselves. The future never completes.
 pub async fn serve_dashboard(listener: tokio::net::TcpListener, routes: Router) {
     let app = protected(dashboard::files().merge(routes), AllowedHosts::default());
-    connections::serve(listener, app, Limits::of_process(), None, CancellationToken::new()).await;
+    connections::serve(
+        listener,
+        app,
+        Limits::of_process(),
+        None,
+        CancellationToken::new(),
+    )
+    .await;
 }
 
-/// Adds the request guard, and fallback handlers that return problem details for unknown paths and methods.
+/// Adds the request guard, and fallback handlers that return problem details for unknown paths and
+/// methods.
 fn protected(routes: Router, hosts: AllowedHosts) -> Router {
-    guarded(routes.fallback(no_such_path).method_not_allowed_fallback(no_such_method), hosts)
+    guarded(
+        routes
+            .fallback(no_such_path)
+            .method_not_allowed_fallback(no_such_method),
+        hosts,
+    )
 }
 
-/// Adds the request guard, the body size limit, the log of refusals, and the error format and CORS for the gateway's
-/// clients.
+/// Adds the request guard, the body size limit, the log of refusals, and the error format and CORS
+/// for the gateway's clients.
 pub(super) fn guarded(routes: Router, hosts: AllowedHosts) -> Router {
     routes
         .layer(middleware::from_fn(super::openai::accept_api_key))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(middleware::from_fn_with_state(Guard::new(hosts.clone()), guard))
+        .layer(middleware::from_fn_with_state(
+            Guard::new(hosts.clone()),
+            guard,
+        ))
         .layer(middleware::from_fn(log_refusals))
         .layer(middleware::from_fn(super::openai::convert_errors))
         .layer(middleware::from_fn_with_state(Arc::new(hosts), cors))
-        .layer(middleware::map_response(|response: Response| std::future::ready(with_version(response))))
+        .layer(middleware::map_response(|response: Response| {
+            std::future::ready(with_version(response))
+        }))
 }
 
 /// Lets a client of another version explain why it and this node do not understand each other.
 fn with_version(mut response: Response) -> Response {
-    response.headers_mut().insert(header::SERVER, HeaderValue::from_static(mesh30k_api::problem::SERVER));
+    response.headers_mut().insert(
+        header::SERVER,
+        HeaderValue::from_static(mesh30k_api::problem::SERVER),
+    );
     response
 }
 
 async fn no_such_path(uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(80).collect();
     ApiError::not_found(format!(
-        "unknown path `{path}`; see /v1/openapi.json for the API, /openai/v1/ and /mcp for the gateways, and \
-         / for the dashboard"
+        "unknown path `{path}`; see /v1/openapi.json for the API, /openai/v1/ and /mcp for the \
+         gateways, and / for the dashboard"
     ))
 }
 
@@ -224,7 +423,8 @@ mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::{SocketAddr, TcpStream};
 
-    /// Starts a test server on its own thread. It has the real middleware, one POST route and one GET route.
+    /// Starts a test server on its own thread. It has the real middleware, one POST route and one
+    /// GET route.
     #[expect(clippy::disallowed_methods, reason = "a thread of the tests")]
     fn serve_small() -> SocketAddr {
         async fn echo(Body(body): Body<HexBody>) -> String {
@@ -237,9 +437,14 @@ mod tests {
         listener.set_nonblocking(true).unwrap();
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap();
             runtime.block_on(async move {
-                let routes = Router::new().route("/echo", post(echo)).route("/wait/{id}", get(wait));
+                let routes = Router::new()
+                    .route("/echo", post(echo))
+                    .route("/wait/{id}", get(wait));
                 let listener = tokio::net::TcpListener::from_std(listener).unwrap();
                 serve_dashboard(listener, routes).await;
             });
@@ -249,9 +454,17 @@ mod tests {
 
     fn ask(address: SocketAddr, head: &str, body: &str) -> (u16, String, String) {
         let mut stream = TcpStream::connect(address).unwrap();
-        let host = if head.contains("Host:") { String::new() } else { format!("Host: {address}\r\n") };
+        let host = if head.contains("Host:") {
+            String::new()
+        } else {
+            format!("Host: {address}\r\n")
+        };
         let length = body.len();
-        write!(stream, "{head}\r\n{host}Connection: close\r\nContent-Length: {length}\r\n\r\n").unwrap();
+        write!(
+            stream,
+            "{head}\r\n{host}Connection: close\r\nContent-Length: {length}\r\n\r\n"
+        )
+        .unwrap();
         // The server may respond and close the connection without reading a refused body.
         let _ = stream.write_all(body.as_bytes());
         let mut answer = Vec::new();
@@ -264,7 +477,10 @@ mod tests {
 
     fn problem(address: SocketAddr, head: &str, body: &str) -> Problem {
         let (status, headers, body) = ask(address, head, body);
-        assert!(headers.contains("content-type: application/problem+json"), "{headers}");
+        assert!(
+            headers.contains("content-type: application/problem+json"),
+            "{headers}"
+        );
         assert!(!headers.contains("access-control"), "{headers}");
         let problem: Problem = serde_json::from_str(&body).unwrap();
         assert_eq!(problem.status, status);
@@ -285,17 +501,31 @@ mod tests {
     #[test]
     fn every_error_is_problem_details() {
         let address = serve_small();
-        let kind =
-            |head: &str, body: &str| problem(address, head, body).kind.strip_prefix("/problems/").unwrap().to_owned();
+        let kind = |head: &str, body: &str| {
+            problem(address, head, body)
+                .kind
+                .strip_prefix("/problems/")
+                .unwrap()
+                .to_owned()
+        };
         assert_eq!(kind("GET /nowhere HTTP/1.1", ""), "not-found");
         assert_eq!(kind("GET /echo HTTP/1.1", ""), "method-not-allowed");
         assert_eq!(kind(JSON, "{"), "bad-request");
         assert_eq!(kind(JSON, r#"{"hex":"00","more":1}"#), "bad-request");
-        assert_eq!(kind("POST /echo HTTP/1.1\r\nContent-Type: text/plain", r#"{"hex":"00"}"#), "not-json");
+        assert_eq!(
+            kind(
+                "POST /echo HTTP/1.1\r\nContent-Type: text/plain",
+                r#"{"hex":"00"}"#
+            ),
+            "not-json"
+        );
         assert_eq!(kind("GET /wait/xyz HTTP/1.1", ""), "bad-request");
         let path = format!("GET /wait/{}?wait_ms=soon HTTP/1.1", Hash::ZERO);
         assert_eq!(kind(&path, ""), "bad-request");
-        assert_eq!(kind("GET /wait/x HTTP/1.1\r\nHost: evil.example", ""), "forbidden");
+        assert_eq!(
+            kind("GET /wait/x HTTP/1.1\r\nHost: evil.example", ""),
+            "forbidden"
+        );
     }
 
     #[test]
@@ -303,13 +533,22 @@ mod tests {
         let address = serve_small();
         let large = format!(r#"{{"hex":"{}"}}"#, "0".repeat(BODY_BYTES_MAX));
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
-        let head = format!("{JSON}\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", large.len());
+        stream
+            .set_read_timeout(Some(std::time::Duration::from_secs(20)))
+            .unwrap();
+        let head = format!(
+            "{JSON}\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
+            large.len()
+        );
         stream.write_all(head.as_bytes()).unwrap();
         // Send only the headers: the server must refuse based on Content-Length alone.
         let mut answer = [0_u8; 512];
         let read = stream.read(&mut answer).unwrap();
-        assert!(answer[..read].starts_with(b"HTTP/1.1 413"), "{}", String::from_utf8_lossy(&answer[..read]));
+        assert!(
+            answer[..read].starts_with(b"HTTP/1.1 413"),
+            "{}",
+            String::from_utf8_lossy(&answer[..read])
+        );
     }
 
     #[test]

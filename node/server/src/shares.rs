@@ -1,12 +1,14 @@
 //! Fair-share limits on the requests of all callers but the owner.
 //!
-//! Together, these callers get three quarters of each concurrency limit. One caller may hold at most twice as many
-//! places as remain free (a dynamic threshold), so a few greedy callers leave room for the next one.
+//! Together, these callers get three quarters of each concurrency limit. One caller may hold at
+//! most twice as many places as remain free (a dynamic threshold), so a few greedy callers leave
+//! room for the next one.
 //!
-//! Request bodies are bounded in bytes, for each caller and in total. A request waits for room before its body is read.
+//! Request bodies are bounded in bytes, for each caller and in total. A request waits for room
+//! before its body is read.
 //!
-//! Memory whose size is known only later, such as that of a response, has a second budget. A request that exceeds it
-//! is refused, because it would keep its memory while it waited.
+//! Memory whose size is known only later, such as that of a response, has a second budget. A
+//! request that exceeds it is refused, because it would keep its memory while it waited.
 //!
 //! Until then, the [`Gate`] bounds that memory by limiting how many requests work at once.
 
@@ -47,7 +49,8 @@ pub(super) struct Pool {
     pub(super) places: usize,
 }
 
-/// Marks a response that reads a file in small chunks. It is not charged, so a full budget cannot abort a download.
+/// Marks a response that reads a file in small chunks. It is not charged, so a full budget cannot
+/// abort a download.
 #[derive(Clone, Copy)]
 pub(super) struct FromDisk;
 
@@ -78,7 +81,10 @@ impl Default for Shares {
         Self {
             places: Arc::default(),
             body_bytes: Arc::new(KeyedBudget::new(CALLER_BYTES_MAX, TOTAL_BYTES_MAX)),
-            charged_bytes: Arc::new(KeyedBudget::new(CALLER_CHARGED_BYTES_MAX, TOTAL_CHARGED_BYTES_MAX)),
+            charged_bytes: Arc::new(KeyedBudget::new(
+                CALLER_CHARGED_BYTES_MAX,
+                TOTAL_CHARGED_BYTES_MAX,
+            )),
             gate: Gate::default(),
         }
     }
@@ -86,21 +92,32 @@ impl Default for Shares {
 
 impl Shares {
     /// Takes a place in `pool`, unless the caller has used up its share.
-    pub(super) fn admit(&self, holder: Holder, scope: Option<Scope>, pool: Pool) -> Result<Arc<Share>, ApiError> {
+    pub(super) fn admit(
+        &self,
+        holder: Holder,
+        scope: Option<Scope>,
+        pool: Pool,
+    ) -> Result<Arc<Share>, ApiError> {
         let mut places = self.places.lock();
         let held = places.get(&(pool, holder)).copied().unwrap_or(0);
-        let used: usize = places.iter().filter(|((other, _), _)| *other == pool).map(|(_, count)| count).sum();
+        let used: usize = places
+            .iter()
+            .filter(|((other, _), _)| *other == pool)
+            .map(|(_, count)| count)
+            .sum();
         let shared = pool.places / 4 * 3;
         if held >= 2 * shared.saturating_sub(used) {
             if holder.is_none() {
-                // The owner's client reads without a token until it gets status 401, and then uses the owner's reserve.
+                // The owner's client reads without a token until it gets status 401, and then uses
+                // the owner's reserve.
                 return Err(ApiError::unauthorized(format!(
-                    "callers without a token have reached their limit of {held} concurrent requests; send a token"
+                    "callers without a token have reached their limit of {held} concurrent \
+                     requests; send a token"
                 )));
             }
             return Err(ApiError::unavailable(format!(
-                "this caller has reached its limit of {held} concurrent requests of this kind ({used} of {shared} \
-                 shared slots are in use); retry later"
+                "this caller has reached its limit of {held} concurrent requests of this kind \
+                 ({used} of {shared} shared slots are in use); retry later"
             )));
         }
         places.insert((pool, holder), held + 1);
@@ -120,14 +137,15 @@ impl Shares {
 }
 
 impl Share {
-    /// Makes this the [`Self::current`] share while `handler` runs, and makes its work wait at the gate.
+    /// Makes this the [`Self::current`] share while `handler` runs, and makes its work wait at the
+    /// gate.
     pub(super) fn scope<F: Future>(self: Arc<Self>, handler: F) -> impl Future<Output = F::Output> {
         let gated = self.shares.gate.scope(self.holder, handler);
         CURRENT.scope(self, gated)
     }
 
-    /// Returns the share of the request that is being handled. Work that continues after its client has disconnected
-    /// must hold it, or the client could start any amount of such work.
+    /// Returns the share of the request that is being handled. Work that continues after its client
+    /// has disconnected must hold it, or the client could start any amount of such work.
     pub(super) fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Arc::clone).ok()
     }
@@ -142,7 +160,9 @@ impl Share {
         if bytes <= SMALL_BODY_BYTES {
             return BudgetPermit::default();
         }
-        self.body_bytes.acquire(bytes.min(self.bytes_max() as u64) as usize).await
+        self.body_bytes
+            .acquire(bytes.min(self.bytes_max() as u64) as usize)
+            .await
     }
 
     /// Keeps the `bytes` that the body really has, and returns the rest.
@@ -167,9 +187,13 @@ impl Share {
             Ok(permit) => return Ok(permit),
             Err(Exhausted::Key { available } | Exhausted::Total { available }) => available,
         };
-        let problem = format!("this request needs {bytes} bytes of memory, but its caller has {free_bytes} left");
+        let problem = format!(
+            "this request needs {bytes} bytes of memory, but its caller has {free_bytes} left"
+        );
         Err(match self.holder {
-            Some(_) => ApiError::unavailable(format!("{problem}; read the earlier responses, and retry later")),
+            Some(_) => ApiError::unavailable(format!(
+                "{problem}; read the earlier responses, and retry later"
+            )),
             None => ApiError::unauthorized(format!("{problem}; send a token")),
         })
     }
@@ -194,10 +218,15 @@ mod tests {
 
     use super::*;
 
-    const POOL: Pool = Pool { paths: &["/v1/tasks"], places: 1_024 };
+    const POOL: Pool = Pool {
+        paths: &["/v1/tasks"],
+        places: 1_024,
+    };
 
     fn admit(shares: &Shares, token: u8) -> Option<Arc<Share>> {
-        shares.admit(Some(Hash([token; 32])), Some(Scope::Calls), POOL).ok()
+        shares
+            .admit(Some(Hash([token; 32])), Some(Scope::Calls), POOL)
+            .ok()
     }
 
     /// Returns a request with a body of `bytes`, unless it would have to wait.
@@ -216,7 +245,18 @@ mod tests {
         let counts: Vec<usize> = polls.iter().map(Vec::len).collect();
         assert_eq!(counts[..3], [512, 171, 57]);
         assert_eq!(counts.iter().sum::<usize>(), 768);
-        assert!(shares.admit(None, None, Pool { paths: &["/openai"], ..POOL }).is_ok());
+        assert!(
+            shares
+                .admit(
+                    None,
+                    None,
+                    Pool {
+                        paths: &["/openai"],
+                        ..POOL
+                    }
+                )
+                .is_ok()
+        );
         assert_eq!(shares.admit(None, None, POOL).err().unwrap().0.status, 401);
         drop(polls);
         assert!(shares.places.lock().is_empty());
@@ -226,7 +266,10 @@ mod tests {
     fn large_body_delays_only_its_own_token() {
         let shares = Shares::default();
         let large = admit(&shares, 0).unwrap();
-        large.keep(large.reserve(u64::MAX).now_or_never().unwrap(), CALLER_BYTES_MAX - (1 << 20));
+        large.keep(
+            large.reserve(u64::MAX).now_or_never().unwrap(),
+            CALLER_BYTES_MAX - (1 << 20),
+        );
         assert!(send(&shares, 0, 1 << 20).is_some());
         assert!(send(&shares, 0, 2 << 20).is_none());
         assert!(send(&shares, 1, 2 << 20).is_some());
@@ -257,7 +300,9 @@ mod tests {
     #[test]
     fn bodies_of_all_tokens_are_bounded_together() {
         let shares = Shares::default();
-        let calls: Vec<_> = (0..100).filter_map(|token| send(&shares, token, 64 << 20)).collect();
+        let calls: Vec<_> = (0..100)
+            .filter_map(|token| send(&shares, token, 64 << 20))
+            .collect();
         assert_eq!(calls.len(), 8);
         assert!(send(&shares, 200, 1_000).is_some());
     }

@@ -43,7 +43,10 @@ impl FromStr for Owner {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text.strip_prefix("node:") {
             Some(number) => number.parse().map(Self::Node).map_err(InvalidOwner::Node),
-            None => text.parse().map(Self::Account).map_err(InvalidOwner::Account),
+            None => text
+                .parse()
+                .map(Self::Account)
+                .map_err(InvalidOwner::Account),
         }
     }
 }
@@ -65,12 +68,19 @@ pub(super) async fn stakes(
     let rows = blocking(move || {
         ledger.reader().read(|state| {
             let bonds = query::bonds(state, &from, ROWS_MAX)?.into_iter();
-            let row =
-                |(account, record)| Ok(StakeRow { account, node: query::node_of_account(state, &account)?, record });
+            let row = |(account, record)| {
+                Ok(StakeRow {
+                    account,
+                    node: query::node_of_account(state, &account)?,
+                    record,
+                })
+            };
             bonds.map(row).collect::<Result<Vec<_>, StateError>>()
         })
     });
-    Ok(Json(rows.await?.map_err(|error| ApiError::internal(&error))?))
+    Ok(Json(
+        rows.await?.map_err(|error| ApiError::internal(&error))?,
+    ))
 }
 
 /// Returns one account's stake.
@@ -81,7 +91,9 @@ pub(super) async fn stake(
     let read = state.ledger().reader().read(|state| stake_of(state, owner));
     let found = read.map_err(|error| ApiError::internal(&error))?;
     found.map(Json).ok_or_else(|| match owner {
-        Owner::Account(account) => ApiError::not_found(format!("account {account} does not exist; {HOW_TO_GET_FUNDS}")),
+        Owner::Account(account) => ApiError::not_found(format!(
+            "account {account} does not exist; {HOW_TO_GET_FUNDS}"
+        )),
         Owner::Node(node) => ApiError::not_found(format!("node {node} is not on the ledger")),
     })
 }
@@ -94,7 +106,9 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
             None => return Ok(None),
         },
     };
-    let Some(held) = query::account(state, &account)? else { return Ok(None) };
+    let Some(held) = query::account(state, &account)? else {
+        return Ok(None);
+    };
     let mut record = query::bond(state, &account)?.unwrap_or_default();
     let globals = query::globals(state)?;
     let time = query::tip(state)?.time;
@@ -103,7 +117,11 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
         part.until = globals.deadline(globals.time_of(part.until, time), time);
     }
     Ok(Some(StakeAnswer {
-        stake: StakeRow { account, node: query::node_of_account(state, &account)?, record },
+        stake: StakeRow {
+            account,
+            node: query::node_of_account(state, &account)?,
+            record,
+        },
         free_uftns: held.balance,
         unbonding_ms: query::parameter(state, Parameter::UnbondingMs)?,
         time,
@@ -126,7 +144,9 @@ pub(super) async fn escrow(
         }))
     });
     let found = read.map_err(|error| ApiError::internal(&error))?;
-    found.map(Json).ok_or_else(|| ApiError::not_found(Rejection::UnknownEscrow(id).to_string()))
+    found
+        .map(Json)
+        .ok_or_else(|| ApiError::not_found(Rejection::UnknownEscrow(id).to_string()))
 }
 
 #[cfg(test)]
@@ -136,10 +156,19 @@ mod tests {
     #[test]
     fn owner_parses_as_account_or_node() {
         let account = AccountId([7; 20]);
-        assert_eq!(account.to_string().parse().ok(), Some(Owner::Account(account)));
+        assert_eq!(
+            account.to_string().parse().ok(),
+            Some(Owner::Account(account))
+        );
         assert_eq!("node:2".parse().ok(), Some(Owner::Node(NodeId(2))));
         for bad in ["", "2", "node:", "node:x", "alice"] {
-            assert!(bad.parse::<Owner>().unwrap_err().to_string().contains("node:N"), "{bad}");
+            assert!(
+                bad.parse::<Owner>()
+                    .unwrap_err()
+                    .to_string()
+                    .contains("node:N"),
+                "{bad}"
+            );
         }
     }
 }

@@ -37,13 +37,20 @@ impl Starting {
         let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
         let over = CancellationToken::new();
         let step = Mutex::new(step.to_owned());
-        let starting = Self(Arc::new(Inner { since_us: clock::monotonic_us(), step, over: over.clone() }));
+        let starting = Self(Arc::new(Inner {
+            since_us: clock::monotonic_us(),
+            step,
+            over: over.clone(),
+        }));
         let routes = dashboard::files()
             .route("/healthz", get(status::health))
             .route("/problems/{name}", get(explain))
             .fallback(answer);
         let app = guarded(routes.with_state(starting.clone()), hosts);
-        supervise::spawn("api-starting", connections::serve(listener, app, Limits::of_process(), None, over));
+        supervise::spawn(
+            "api-starting",
+            connections::serve(listener, app, Limits::of_process(), None, over),
+        );
         Ok(starting)
     }
 
@@ -66,14 +73,21 @@ impl Starting {
             elapsed_ms / 1_000,
             elapsed_ms % 1_000 / 100
         );
-        StartingAnswer { problem: ApiError::starting(detail).0, state: "starting".to_owned(), step, elapsed_ms }
+        StartingAnswer {
+            problem: ApiError::starting(detail).0,
+            state: "starting".to_owned(),
+            step,
+            elapsed_ms,
+        }
     }
 }
 
 async fn answer(State(starting): State<Starting>) -> Response {
     let body = serde_json::to_vec(&starting.shown()).unwrap_or_default();
     let mut response = (StatusCode::SERVICE_UNAVAILABLE, body).into_response();
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
     response
 }
 
@@ -90,8 +104,14 @@ mod tests {
 
     fn ask(address: SocketAddr, path: &str) -> (String, String) {
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").unwrap();
+        stream
+            .set_read_timeout(Some(Duration::from_secs(20)))
+            .unwrap();
+        write!(
+            stream,
+            "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"
+        )
+        .unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -103,16 +123,27 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let address = listener.local_addr().unwrap();
-        let starting = Starting::serve(&listener, AllowedHosts::default(), "opening the database").unwrap();
+        let starting =
+            Starting::serve(&listener, AllowedHosts::default(), "opening the database").unwrap();
         assert_eq!(ask(address, "/healthz").1, "ok\n");
         for path in ["/readyz", "/v1/status", "/nowhere"] {
             let (head, body) = ask(address, path);
-            assert!(head.starts_with("http/1.1 503") && head.contains("application/problem+json"), "{head}");
+            assert!(
+                head.starts_with("http/1.1 503") && head.contains("application/problem+json"),
+                "{head}"
+            );
             let answer: StartingAnswer = serde_json::from_str(&body).unwrap();
-            assert_eq!((answer.state.as_str(), answer.step.as_str()), ("starting", "opening the database"));
+            assert_eq!(
+                (answer.state.as_str(), answer.step.as_str()),
+                ("starting", "opening the database")
+            );
             let problem: Problem = serde_json::from_str(&body).unwrap();
             assert_eq!((problem.kind.as_str(), problem.status), (STARTING, 503));
-            assert!(problem.detail.contains("opening the database"), "{}", problem.detail);
+            assert!(
+                problem.detail.contains("opening the database"),
+                "{}",
+                problem.detail
+            );
         }
         starting.step("reading the ledger");
         assert!(ask(address, "/v1/status").1.contains("reading the ledger"));
@@ -120,7 +151,16 @@ mod tests {
         let routes = Router::new().route("/v1/status", get(async || "here"));
         let app = guarded(routes, AllowedHosts::default());
         let next = tokio::net::TcpListener::from_std(listener).unwrap();
-        supervise::spawn("api", connections::serve(next, app, Limits::of_process(), None, CancellationToken::new()));
+        supervise::spawn(
+            "api",
+            connections::serve(
+                next,
+                app,
+                Limits::of_process(),
+                None,
+                CancellationToken::new(),
+            ),
+        );
         // The placeholder server may still accept a connection while it shuts down.
         while ask(address, "/v1/status").1 != "here" {
             tokio::task::yield_now().await;

@@ -66,7 +66,8 @@ pub struct ApiAccess {
     pub address: SocketAddr,
     pub hosts: AllowedHosts,
     pub tokens: Tokens,
-    /// The key with which the dashboard signs: the member's key in a private mesh, and none on a public network.
+    /// The key with which the dashboard signs: the member's key in a private mesh, and none on a
+    /// public network.
     pub member_key: Option<Arc<SecretKey>>,
 }
 
@@ -86,8 +87,8 @@ pub struct ApiParts {
     pub harness: Harness,
     /// The node's mesh components. Set once the node is registered and they are running.
     pub member: Arc<OnceLock<Member>>,
-    /// Describes the recorded network delays that are replayed for this node's agents on a testnet. Empty if no delays
-    /// are replayed.
+    /// Describes the recorded network delays that are replayed for this node's agents on a testnet.
+    /// Empty if no delays are replayed.
     pub replay: String,
     /// End date of the network, from the network file.
     pub network_ends: Option<TimeMs>,
@@ -104,12 +105,22 @@ pub struct ApiParts {
 
 /// Shared state of the API handlers. Clones share the same state.
 #[derive(Clone)]
-pub struct ApiState(Arc<ApiParts>, RankingCache, Arc<Mutex<UsageWindow>>, SummaryCache);
+pub struct ApiState(
+    Arc<ApiParts>,
+    RankingCache,
+    Arc<Mutex<UsageWindow>>,
+    SummaryCache,
+);
 
 impl ApiState {
     /// Creates the state from its parts.
     pub fn new(parts: ApiParts) -> Self {
-        Self(Arc::new(parts), RankingCache::default(), Arc::default(), SummaryCache::default())
+        Self(
+            Arc::new(parts),
+            RankingCache::default(),
+            Arc::default(),
+            SummaryCache::default(),
+        )
     }
 
     pub(super) fn ledger(&self) -> &LedgerHandle {
@@ -183,7 +194,15 @@ impl ApiState {
 
     /// Returns this node's account, once the node is registered.
     pub(super) fn account(&self) -> Option<AccountId> {
-        Some(self.ledger().reader().roster().nodes.get(&self.node()?)?.record.account)
+        Some(
+            self.ledger()
+                .reader()
+                .roster()
+                .nodes
+                .get(&self.node()?)?
+                .record
+                .account,
+        )
     }
 
     pub(super) fn grid(&self) -> Option<&GridHandle> {
@@ -210,6 +229,9 @@ impl ApiState {
 
     /// Returns this node's id, once the node is registered.
     pub(super) fn node(&self) -> Option<NodeId> {
-        self.ledger().reader().roster().node_of(&self.control().local_peer_id())
+        self.ledger()
+            .reader()
+            .roster()
+            .node_of(&self.control().local_peer_id())
     }
 }

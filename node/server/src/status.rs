@@ -31,24 +31,39 @@ pub(super) async fn health() -> &'static str {
     "ok\n"
 }
 
-/// Readiness probe. Returns 200 with any warnings, or 503 with the reasons why the node is not ready.
+/// Readiness probe. Returns 200 with any warnings, or 503 with the reasons why the node is not
+/// ready.
 pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiError> {
     let missing = sentences(&state.not_ready());
     if !missing.is_empty() {
         return Err(ApiError::unavailable(missing.join("; ")));
     }
-    let warnings = state.warnings().into_iter().map(|(_, warning)| format!("warning: {warning}\n"));
+    let warnings = state
+        .warnings()
+        .into_iter()
+        .map(|(_, warning)| format!("warning: {warning}\n"));
     Ok(iter::once("ready\n".to_owned()).chain(warnings).collect())
 }
 
 /// Returns the node's metrics followed by libp2p's, in the Prometheus text format.
-pub(super) async fn metrics(State(state): State<ApiState>) -> Result<UseApi<Response, String>, ApiError> {
-    state.metrics().conduct.offenders.set(i64::try_from(offenders(&state).len()).unwrap_or(i64::MAX));
+pub(super) async fn metrics(
+    State(state): State<ApiState>,
+) -> Result<UseApi<Response, String>, ApiError> {
+    state
+        .metrics()
+        .conduct
+        .offenders
+        .set(i64::try_from(offenders(&state).len()).unwrap_or(i64::MAX));
     if let Ok(member) = state.member() {
         member.tasks.update_pool_metrics().await;
     }
-    let text = state.metrics().encode(Some(state.control().registry())).map_err(|error| ApiError::internal(&error))?;
-    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response().into())
+    let text = state
+        .metrics()
+        .encode(Some(state.control().registry()))
+        .map_err(|error| ApiError::internal(&error))?;
+    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text)
+        .into_response()
+        .into())
 }
 
 pub(super) async fn status(State(state): State<ApiState>) -> Json<Status> {
@@ -61,7 +76,13 @@ pub(super) fn current_status(state: &ApiState) -> Status {
     let chain = ledger.health().chain_status();
     let context = ledger.reader().context();
     let node = state.node();
-    let (disk, DiskReading { free_bytes, total_bytes }) = ledger.disk().seen();
+    let (
+        disk,
+        DiskReading {
+            free_bytes,
+            total_bytes,
+        },
+    ) = ledger.disk().seen();
     let alert_inputs = state.alert_inputs();
     let members = super::members::rows(state).unwrap_or_default();
     let usage = state.usage().monthly();
@@ -71,9 +92,19 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         genesis: context.genesis,
         kind: ledger.reader().genesis().kind(),
         // Other fields report an unreadable ledger.
-        one_party: ledger.reader().read(|view| sole_powers(view, ledger.reader().genesis())).unwrap_or_default(),
-        name: members.iter().find(|member| member.is_self).map(|member| member.name.clone()),
-        must_stay: members.iter().filter(|member| member.must_stay).map(|member| member.name.clone()).collect(),
+        one_party: ledger
+            .reader()
+            .read(|view| sole_powers(view, ledger.reader().genesis()))
+            .unwrap_or_default(),
+        name: members
+            .iter()
+            .find(|member| member.is_self)
+            .map(|member| member.name.clone()),
+        must_stay: members
+            .iter()
+            .filter(|member| member.must_stay)
+            .map(|member| member.name.clone())
+            .collect(),
         node,
         registration_failure: state.registration_failure(),
         peer_id: control.local_peer_id().to_string(),
@@ -105,24 +136,39 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         mempool: chain.pool,
         hosted_agents: node.map_or(0, |node| ledger.reader().roster().hosted_by(node).count()),
         health: super::health::brief(state),
-        conflicts: state.member().map(|member| member.conflicts.counts()).unwrap_or_default(),
-        duties: state.member().map(|member| member.duties.rows()).unwrap_or_default(),
-        slis: state.member().map(|member| member.mesh.sectors().slis().store().shown()).unwrap_or_default(),
+        conflicts: state
+            .member()
+            .map(|member| member.conflicts.counts())
+            .unwrap_or_default(),
+        duties: state
+            .member()
+            .map(|member| member.duties.rows())
+            .unwrap_or_default(),
+        slis: state
+            .member()
+            .map(|member| member.mesh.sectors().slis().store().shown())
+            .unwrap_or_default(),
         replay: state.replay().to_owned(),
         alerts: Vec::new(),
         not_ready: sentences(&alert_inputs.not_ready),
         warnings: sentences(&alert_inputs.warnings),
-        // `in_force` fails if the node is unregistered or the ledger state is unreadable. The error can be ignored,
-        // because other status fields report both cases.
+        // `in_force` fails if the node is unregistered or the ledger state is unreadable. The error
+        // can be ignored, because other status fields report both cases.
         freezes: in_force(state).unwrap_or_default(),
         offenders: offenders(state),
         peak_rss_kib: memory_kib(std::process::id(), Memory::PeakResident).ok(),
     };
-    Status { alerts: alerts(&status, &alert_inputs), ..status }
+    Status {
+        alerts: alerts(&status, &alert_inputs),
+        ..status
+    }
 }
 
 fn role(state: &ApiState, is_validator: bool) -> &'static str {
-    match state.node().and_then(|node| state.ledger().reader().shared_roster().role_of(node)) {
+    match state
+        .node()
+        .and_then(|node| state.ledger().reader().shared_roster().role_of(node))
+    {
         _ if is_validator => "validator",
         Some(Role::Hub) => "hub",
         Some(Role::Ordinary) => "ordinary",
@@ -132,20 +178,40 @@ fn role(state: &ApiState, is_validator: bool) -> &'static str {
 }
 
 fn sentences(complaints: &[ReportedProblem]) -> Vec<String> {
-    complaints.iter().map(|(_, sentence)| sentence.clone()).collect()
+    complaints
+        .iter()
+        .map(|(_, sentence)| sentence.clone())
+        .collect()
 }
 
 fn addresses(state: &ApiState) -> Vec<AddressRow> {
-    let listening: Vec<String> = state.control().listen_addresses().iter().map(ToString::to_string).collect();
-    address_rows(&state.finding().map(|finding| finding.addresses).unwrap_or_default(), &local_addresses(&listening))
+    let listening: Vec<String> = state
+        .control()
+        .listen_addresses()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    address_rows(
+        &state
+            .finding()
+            .map(|finding| finding.addresses)
+            .unwrap_or_default(),
+        &local_addresses(&listening),
+    )
 }
 
 fn paths(state: &ApiState, members: &[MemberRow]) -> Paths {
     let peers = state.control().peers();
     let roster = state.ledger().reader().roster();
-    let mut paths = Paths { relayed_peers: peers.iter().filter(|it| it.is_relayed()).count(), ..Paths::default() };
+    let mut paths = Paths {
+        relayed_peers: peers.iter().filter(|it| it.is_relayed()).count(),
+        ..Paths::default()
+    };
     for member in members {
-        match peers.iter().find(|it| Some(it.peer) == roster.peer_of(member.node)) {
+        match peers
+            .iter()
+            .find(|it| Some(it.peer) == roster.peer_of(member.node))
+        {
             Some(peer) if peer.is_relayed() => paths.relayed_members.push(member.name.clone()),
             Some(_) => paths.direct_members.push(member.name.clone()),
             None => {}
@@ -167,5 +233,10 @@ fn protocol_row(ledger: &LedgerHandle) -> Option<ProtocolRow> {
     let record = ledger.reader().read(query::protocol).ok()?;
     let supported = ledger.reader().supported_version();
     let pending = ledger.reader().pending_upgrade();
-    Some(ProtocolRow { version: record.version, since: record.since, supported, pending })
+    Some(ProtocolRow {
+        version: record.version,
+        since: record.since,
+        supported,
+        pending,
+    })
 }

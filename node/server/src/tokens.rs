@@ -3,7 +3,9 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use mesh30k_api::tokens::{LoginAnswer, OwnerAnswer, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_api::tokens::{
+    LoginAnswer, OwnerAnswer, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow,
+};
 use mesh30k_api::work::Accepted;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock;
@@ -24,36 +26,68 @@ pub(super) fn routes() -> Routes {
         .get("/v1/tokens", list, "List spending tokens")
         .post("/v1/tokens", create, "Create a spending token")
         .post("/v1/tokens/{name}/revoke", revoke, "Revoke a token")
-        .post("/v1/logins", log_in, "Create a login token for the dashboard")
+        .post(
+            "/v1/logins",
+            log_in,
+            "Create a login token for the dashboard",
+        )
         .post("/v1/logins/revoke", log_out_all, "Revoke all login tokens")
-        .post("/v1/logout", log_out, "Revoke the login token that this request carries")
+        .post(
+            "/v1/logout",
+            log_out,
+            "Revoke the login token that this request carries",
+        )
 }
 
 async fn owner(State(state): State<ApiState>) -> Answer<OwnerAnswer> {
-    Ok(Json(OwnerAnswer { directory: state.tokens().folder().to_owned() }))
+    Ok(Json(OwnerAnswer {
+        directory: state.tokens().folder().to_owned(),
+    }))
 }
 
 async fn list(State(state): State<ApiState>) -> Answer<Vec<TokenRow>> {
     Ok(Json(state.tokens().rows()))
 }
 
-async fn create(State(state): State<ApiState>, Body(request): Body<TokenRequest>) -> Answer<TokenAnswer> {
+async fn create(
+    State(state): State<ApiState>,
+    Body(request): Body<TokenRequest>,
+) -> Answer<TokenAnswer> {
     let token = state.tokens().create(request)?;
-    let earlier_tasks =
-        unfinished_tasks(&state, request.name).filter(|count| *count > 0 && request.name.member().is_none());
-    Ok(Json(TokenAnswer { token, earlier_tasks }))
+    let earlier_tasks = unfinished_tasks(&state, request.name)
+        .filter(|count| *count > 0 && request.name.member().is_none());
+    Ok(Json(TokenAnswer {
+        token,
+        earlier_tasks,
+    }))
 }
 
 /// The token's tasks continue, because replacing a lost token must not destroy days of work.
-async fn revoke(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<RevokeAnswer> {
+async fn revoke(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<RevokeAnswer> {
     state.tokens().revoke(name)?;
-    Ok(Json(RevokeAnswer { unfinished_tasks: unfinished_tasks(&state, name) }))
+    Ok(Json(RevokeAnswer {
+        unfinished_tasks: unfinished_tasks(&state, name),
+    }))
 }
 
-/// Counts the queued and running tasks under a token's name. Returns `None` until the node has loaded its tasks.
+/// Counts the queued and running tasks under a token's name. Returns `None` until the node has
+/// loaded its tasks.
 fn unfinished_tasks(state: &ApiState, name: AgentName) -> Option<usize> {
-    let statuses = state.member().ok()?.tasks.list().into_iter().map(|task| task.status());
-    Some(statuses.filter(|status| status.token == Some(name) && !status.state.has_ended()).count())
+    let statuses = state
+        .member()
+        .ok()?
+        .tasks
+        .list()
+        .into_iter()
+        .map(|task| task.status());
+    Some(
+        statuses
+            .filter(|status| status.token == Some(name) && !status.state.has_ended())
+            .count(),
+    )
 }
 
 async fn log_in(State(state): State<ApiState>) -> Answer<LoginAnswer> {
@@ -76,7 +110,9 @@ impl From<TokenError> for ApiError {
             TokenError::Unknown => Self::not_found(sentence(&error)),
             TokenError::Taken(_) | TokenError::TooMany => Self::conflict(sentence(&error)),
             TokenError::Limit { .. } => Self::refused(sentence(&error)),
-            TokenError::Randomness(_) | TokenError::File(_) | TokenError::Store(_) => Self::internal(&error),
+            TokenError::Randomness(_) | TokenError::File(_) | TokenError::Store(_) => {
+                Self::internal(&error)
+            }
         }
     }
 }

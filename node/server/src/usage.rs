@@ -10,7 +10,8 @@ const MONTH_MS: u128 = 30 * 24 * 3_600_000;
 const INTERVALS_MAX: usize = 180;
 /// Minimum measured time for a projection, in ms.
 const MEASURED_MIN_MS: u64 = 60_000;
-/// The node was catching up if block time gained more than this on the clock in one interval, in ms.
+/// The node was catching up if block time gained more than this on the clock in one interval, in
+/// ms.
 const CATCH_UP_MS: u64 = 10_000;
 
 /// The node's counters at one time.
@@ -31,8 +32,8 @@ struct Interval {
     growth_bytes: i64,
 }
 
-/// A sliding window of the intervals in which the node was in sync. Catching up is left out, because it would inflate
-/// the projection.
+/// A sliding window of the intervals in which the node was in sync. Catching up is left out,
+/// because it would inflate the projection.
 #[derive(Debug, Default)]
 pub(super) struct UsageWindow {
     last: Option<UsageReading>,
@@ -41,9 +42,12 @@ pub(super) struct UsageWindow {
 
 impl UsageWindow {
     pub(super) fn record(&mut self, now: UsageReading) {
-        let Some(before) = self.last.replace(now) else { return };
+        let Some(before) = self.last.replace(now) else {
+            return;
+        };
         let elapsed_ms = now.monotonic.since_ms(before.monotonic);
-        let has_caught_up = now.block_time.since_ms(before.block_time) > elapsed_ms.saturating_add(CATCH_UP_MS);
+        let has_caught_up =
+            now.block_time.since_ms(before.block_time) > elapsed_ms.saturating_add(CATCH_UP_MS);
         if !before.is_ready || !now.is_ready || has_caught_up {
             return;
         }
@@ -59,11 +63,24 @@ impl UsageWindow {
 
     /// Returns the projection, or `None` if the window is too short.
     pub(super) fn monthly(&self) -> Option<MonthlyUsage> {
-        let elapsed_ms: u64 = self.intervals.iter().map(|interval| interval.elapsed_ms).sum();
-        let traffic_bytes: u64 = self.intervals.iter().map(|interval| interval.traffic_bytes).sum();
-        let growth_bytes: i64 = self.intervals.iter().map(|interval| interval.growth_bytes).sum();
-        let per_month =
-            |bytes: u64| u64::try_from(u128::from(bytes) * MONTH_MS / u128::from(elapsed_ms)).unwrap_or(u64::MAX);
+        let elapsed_ms: u64 = self
+            .intervals
+            .iter()
+            .map(|interval| interval.elapsed_ms)
+            .sum();
+        let traffic_bytes: u64 = self
+            .intervals
+            .iter()
+            .map(|interval| interval.traffic_bytes)
+            .sum();
+        let growth_bytes: i64 = self
+            .intervals
+            .iter()
+            .map(|interval| interval.growth_bytes)
+            .sum();
+        let per_month = |bytes: u64| {
+            u64::try_from(u128::from(bytes) * MONTH_MS / u128::from(elapsed_ms)).unwrap_or(u64::MAX)
+        };
         if elapsed_ms < MEASURED_MIN_MS {
             return None;
         }
@@ -78,7 +95,8 @@ impl UsageWindow {
 mod tests {
     use super::*;
 
-    /// Records `count` intervals of 20 s. In each, block time advances by `block_ms` and both counters by `bytes`.
+    /// Records `count` intervals of 20 s. In each, block time advances by `block_ms` and both
+    /// counters by `bytes`.
     fn advance(window: &mut UsageWindow, count: usize, is_ready: bool, block_ms: u64, bytes: u32) {
         for _ in 0..count {
             let last = window.last.unwrap();
@@ -96,7 +114,12 @@ mod tests {
     fn projection_ignores_catching_up_and_forgets_old_load() {
         let mut window = UsageWindow::default();
         let zero = TimeMs(0);
-        let at = |bytes| Some(MonthlyUsage { traffic_bytes: bytes, disk_growth_bytes: bytes });
+        let at = |bytes| {
+            Some(MonthlyUsage {
+                traffic_bytes: bytes,
+                disk_growth_bytes: bytes,
+            })
+        };
         window.record(UsageReading {
             monotonic: zero,
             block_time: zero,

@@ -10,8 +10,8 @@ use axum::http::HeaderMap;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::start_barrier::{StartReport, StartWindow};
 use mesh30k_api::work::{
-    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, LeasedCall, ModelReport, STATE_BYTES_MAX,
-    STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
+    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, LeasedCall, ModelReport,
+    STATE_BYTES_MAX, STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
 };
 use mesh30k_ledger::types::{Scope, is_unprintable};
 use mesh30k_runtime::clock::system_ahead_us;
@@ -28,26 +28,62 @@ use super::state::ApiState;
 pub(super) fn routes() -> Routes {
     Routes::new()
         .post("/v1/work/next", next, "Wait for an agent's next call")
-        .post("/v1/work/{lease}/heartbeat", beat, "Renew a call's lease (heartbeat)")
+        .post(
+            "/v1/work/{lease}/heartbeat",
+            beat,
+            "Renew a call's lease (heartbeat)",
+        )
         .post(
             "/v1/work/{lease}/ready",
             ready,
             "Report a call as ready at its start barrier, and wait for its start time",
         )
-        .post("/v1/work/{lease}/started", started, "Report when a call passed its start barrier")
-        .post("/v1/work/{lease}/chunk", chunk, "Submit the next part of a result")
+        .post(
+            "/v1/work/{lease}/started",
+            started,
+            "Report when a call passed its start barrier",
+        )
+        .post(
+            "/v1/work/{lease}/chunk",
+            chunk,
+            "Submit the next part of a result",
+        )
         .post("/v1/work/{lease}/done", done, "Submit a result")
         .post("/v1/work/{lease}/fail", fail, "Report a call as failed")
-        .post("/v1/work/{lease}/state", save_state, "Save the agent's state for later calls")
-        .post("/v1/work/events/next", events::next, "Wait for the next notices to a token's subscribers")
-        .post("/v1/work/events/report", events::report, "Report what subscribers did in an event")
-        .post("/v1/work/supervise", supervise, "Check whether a long-running program must be restarted")
-        .post("/v1/work/model", report_model, "Report the state and the abilities of the agent's model")
-        .post("/v1/work/detach", detach, "Detach the agent that owns the token")
+        .post(
+            "/v1/work/{lease}/state",
+            save_state,
+            "Save the agent's state for later calls",
+        )
+        .post(
+            "/v1/work/events/next",
+            events::next,
+            "Wait for the next notices to a token's subscribers",
+        )
+        .post(
+            "/v1/work/events/report",
+            events::report,
+            "Report what subscribers did in an event",
+        )
+        .post(
+            "/v1/work/supervise",
+            supervise,
+            "Check whether a long-running program must be restarted",
+        )
+        .post(
+            "/v1/work/model",
+            report_model,
+            "Report the state and the abilities of the agent's model",
+        )
+        .post(
+            "/v1/work/detach",
+            detach,
+            "Detach the agent that owns the token",
+        )
 }
 
-/// Long-polls for the next call. The request body is unused but must be read. Otherwise the server could not detect a
-/// client disconnect.
+/// Long-polls for the next call. The request body is unused but must be read. Otherwise the server
+/// could not detect a client disconnect.
 async fn next(
     State(state): State<ApiState>,
     _: AgentAuth,
@@ -55,7 +91,11 @@ async fn next(
     Params(wait): Params<Wait>,
     _: UnusedBody,
 ) -> Result<Json<Option<LeasedCall>>, ApiError> {
-    let mut call = state.member()?.attached.next(token(&headers), wait.duration()).await?;
+    let mut call = state
+        .member()?
+        .attached
+        .next(token(&headers), wait.duration())
+        .await?;
     // Programs read the system clock.
     if let Some(deadline) = call.as_mut().and_then(|call| call.offer.deadline.as_mut()) {
         deadline.0 = deadline.0.saturating_add_signed(system_ahead_us() / 1_000);
@@ -81,7 +121,13 @@ async fn ready(
     Params(wait): Params<Wait>,
     _: UnusedBody,
 ) -> Result<Json<Option<StartWindow>>, ApiError> {
-    Ok(Json(state.member()?.attached.hold(agent, lease, wait.duration()).await?))
+    Ok(Json(
+        state
+            .member()?
+            .attached
+            .hold(agent, lease, wait.duration())
+            .await?,
+    ))
 }
 
 async fn started(
@@ -90,7 +136,10 @@ async fn started(
     Segment(lease): Segment<LeaseId>,
     Body(report): Body<StartReport>,
 ) -> Result<Json<Accepted>, ApiError> {
-    state.member()?.attached.note_started(agent, lease, report.started_us)?;
+    state
+        .member()?
+        .attached
+        .note_started(agent, lease, report.started_us)?;
     Ok(Json(Accepted {}))
 }
 
@@ -98,11 +147,27 @@ async fn chunk(
     State(state): State<ApiState>,
     AgentAuth(agent): AgentAuth,
     Segment(lease): Segment<LeaseId>,
-    Body(ChunkRequest { head, output, output_base64 }): Body<ChunkRequest>,
+    Body(ChunkRequest {
+        head,
+        output,
+        output_base64,
+    }): Body<ChunkRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
     let bytes = payload::from_fields("output", output, output_base64);
     let bytes = bytes.map_err(|error| ApiError::bad_request(error.to_string()))?;
-    state.member()?.attached.add_chunk(agent, lease, Chunk { head, file: None, bytes }).await?;
+    state
+        .member()?
+        .attached
+        .add_chunk(
+            agent,
+            lease,
+            Chunk {
+                head,
+                file: None,
+                bytes,
+            },
+        )
+        .await?;
     Ok(Json(Accepted {}))
 }
 
@@ -112,15 +177,26 @@ async fn done(
     Segment(lease): Segment<LeaseId>,
     Body(done): Body<DoneRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
-    let DoneRequest { output, usage, stderr } = done;
+    let DoneRequest {
+        output,
+        usage,
+        stderr,
+    } = done;
     let attached = &state.member()?.attached;
     let output = attached.with_collected(agent, lease, output);
     if output.len() > OUTPUT_BYTES_MAX {
-        let reason = format!("the output has {} bytes; the limit is {OUTPUT_BYTES_MAX}", output.len());
+        let reason = format!(
+            "the output has {} bytes; the limit is {OUTPUT_BYTES_MAX}",
+            output.len()
+        );
         attached.finish(
             agent,
             lease,
-            Err(WorkError::Failed { reason: reason.clone(), retry: false, exit_code: None }),
+            Err(WorkError::Failed {
+                reason: reason.clone(),
+                retry: false,
+                exit_code: None,
+            }),
         )?;
         return Err(ApiError::too_large(reason));
     }
@@ -133,21 +209,41 @@ async fn fail(
     State(state): State<ApiState>,
     AgentAuth(agent): AgentAuth,
     Segment(lease): Segment<LeaseId>,
-    Body(FailRequest { reason, retry, exit_code, stdout }): Body<FailRequest>,
+    Body(FailRequest {
+        reason,
+        retry,
+        exit_code,
+        stdout,
+    }): Body<FailRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
-    let reason = if exit_code.is_some() { log_tail(&reason) } else { one_line(&reason) };
-    let failed = WorkError::Failed { reason, retry, exit_code: exit_code.map(NonZeroU8::get) };
+    let reason = if exit_code.is_some() {
+        log_tail(&reason)
+    } else {
+        one_line(&reason)
+    };
+    let failed = WorkError::Failed {
+        reason,
+        retry,
+        exit_code: exit_code.map(NonZeroU8::get),
+    };
     let attached = &state.member()?.attached;
     attached.set_other_stream(agent, lease, log_tail(&stdout));
     attached.finish(agent, lease, Err(failed))?;
     Ok(Json(Accepted {}))
 }
 
-/// Returns the end of a program's stream. Replaces control characters with spaces, except for newlines and tabs.
+/// Returns the end of a program's stream. Replaces control characters with spaces, except for
+/// newlines and tabs.
 fn log_tail(text: &str) -> String {
-    let start = (text.len().saturating_sub(STDERR_BYTES_MAX)..text.len()).find(|at| text.is_char_boundary(*at));
-    let tail = start.and_then(|start| text.get(start..)).unwrap_or_default();
-    tail.replace(|letter: char| is_unprintable(letter) && !matches!(letter, '\n' | '\t'), " ")
+    let start = (text.len().saturating_sub(STDERR_BYTES_MAX)..text.len())
+        .find(|at| text.is_char_boundary(*at));
+    let tail = start
+        .and_then(|start| text.get(start..))
+        .unwrap_or_default();
+    tail.replace(
+        |letter: char| is_unprintable(letter) && !matches!(letter, '\n' | '\t'),
+        " ",
+    )
 }
 
 async fn save_state(
@@ -159,10 +255,17 @@ async fn save_state(
     let attached = state.member()?.attached.clone();
     let bytes = request.state.len();
     if bytes > STATE_BYTES_MAX {
-        return Err(ApiError::too_large(format!("the state has {bytes} bytes; the limit is {STATE_BYTES_MAX}")));
+        return Err(ApiError::too_large(format!(
+            "the state has {bytes} bytes; the limit is {STATE_BYTES_MAX}"
+        )));
     }
-    let kept = spawn_blocking("agent-state", move || attached.save_state(agent, lease, request.state)).await;
-    let is_kept = kept.map_err(|_| ApiError::broken())?.map_err(|error| ApiError::internal(&error))?;
+    let kept = spawn_blocking("agent-state", move || {
+        attached.save_state(agent, lease, request.state)
+    })
+    .await;
+    let is_kept = kept
+        .map_err(|_| ApiError::broken())?
+        .map_err(|error| ApiError::internal(&error))?;
     if !is_kept {
         return Err(WorkError::NoLease.into());
     }
@@ -177,9 +280,17 @@ async fn supervise(
     let member = state.member()?;
     if let Some(how) = &ended {
         let reason = format!("the agent's program exited ({how}) and is being restarted");
-        member.mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "crashed", reason);
+        member
+            .mesh
+            .journal()
+            .warn(ChangeKind::Failure, Scope::Agent(agent), "crashed", reason);
     }
-    Ok(Json(member.attached.supervise(agent, ended.as_deref(), &log).ok_or(WorkError::Absent)?))
+    Ok(Json(
+        member
+            .attached
+            .supervise(agent, ended.as_deref(), &log)
+            .ok_or(WorkError::Absent)?,
+    ))
 }
 
 async fn report_model(
@@ -192,8 +303,17 @@ async fn report_model(
 }
 
 /// Detaches the calling agent. Unlike the owner's route, it keeps a saved definition.
-async fn detach(State(state): State<ApiState>, _: AgentAuth, headers: HeaderMap) -> Result<Json<Accepted>, ApiError> {
-    state.member()?.attach_service.detach_token(token(&headers)).await.map_err(|error| ApiError::internal(&error))?;
+async fn detach(
+    State(state): State<ApiState>,
+    _: AgentAuth,
+    headers: HeaderMap,
+) -> Result<Json<Accepted>, ApiError> {
+    state
+        .member()?
+        .attach_service
+        .detach_token(token(&headers))
+        .await
+        .map_err(|error| ApiError::internal(&error))?;
     Ok(Json(Accepted {}))
 }
 

@@ -1,4 +1,5 @@
-//! The redo log of one migration step. A later release may have to apply it, so its layout must not change.
+//! The redo log of one migration step. A later release may have to apply it, so its layout must not
+//! change.
 //!
 //! ```text
 //! DIR/migration-N.part/obsolete   the relative paths to delete first, each followed by a zero byte
@@ -17,8 +18,9 @@ use mesh30k_files::{Access, AtomicFile, TEMPORARY_SUFFIX, if_present};
 const OBSOLETE_FILE: &str = "obsolete";
 const NEW_DIR: &str = "new";
 
-/// The changes of a migration step, which take effect together after it returns. Each `name` is relative to the data
-/// directory. The spare copy of a changed file is renewed automatically, and so is the high-water mark of the store.
+/// The changes of a migration step, which take effect together after it returns. Each `name` is
+/// relative to the data directory. The spare copy of a changed file is renewed automatically, and
+/// so is the high-water mark of the store.
 #[derive(Debug)]
 pub struct Draft {
     dir: PathBuf,
@@ -40,8 +42,8 @@ impl Draft {
         mesh30k_files::create(&self.replace(name)?, bytes, Access::Owner)
     }
 
-    /// Returns the path at which the step creates the replacement of a file or of a whole directory, such as the store
-    /// or the database.
+    /// Returns the path at which the step creates the replacement of a file or of a whole
+    /// directory, such as the store or the database.
     ///
     /// # Errors
     /// `name` is absolute, or the draft cannot be written.
@@ -65,7 +67,8 @@ impl Draft {
     pub fn remove(&mut self, name: &Path) -> io::Result<()> {
         require_relative(name)?;
         // With its old mark, a store with fewer writes would look damaged.
-        let mark = (name == Path::new(mesh30k_store::DIR)).then(|| PathBuf::from(mesh30k_store::MARK_FILE));
+        let mark = (name == Path::new(mesh30k_store::DIR))
+            .then(|| PathBuf::from(mesh30k_store::MARK_FILE));
         for name in mark.as_deref().into_iter().chain([name]) {
             self.obsolete.extend_from_slice(name.as_os_str().as_bytes());
             self.obsolete.push(0);
@@ -73,7 +76,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Lets `write` fill the draft of `version`, and syncs it. A failure leaves no draft, which frees its space.
+    /// Lets `write` fill the draft of `version`, and syncs it. A failure leaves no draft, which
+    /// frees its space.
     pub(super) fn prepare(
         dir: &Path,
         version: usize,
@@ -83,7 +87,11 @@ impl Draft {
         let root = path(dir, version);
         if_present(fs::remove_dir_all(&root))?;
         let fill = || -> io::Result<()> {
-            let mut draft = Self { dir: dir.to_owned(), new_dir: root.join(NEW_DIR), obsolete: Vec::new() };
+            let mut draft = Self {
+                dir: dir.to_owned(),
+                new_dir: root.join(NEW_DIR),
+                obsolete: Vec::new(),
+            };
             make_dir(&draft.new_dir)?;
             on_change();
             write(&mut draft)?;
@@ -103,12 +111,16 @@ pub(super) fn path(dir: &Path, version: usize) -> PathBuf {
     dir.join(format!("migration-{version}{TEMPORARY_SUFFIX}"))
 }
 
-/// Applies and deletes the draft of `version`, if there is one. Repeating the call completes an interrupted one.
+/// Applies and deletes the draft of `version`, if there is one. Repeating the call completes an
+/// interrupted one.
 pub(super) fn apply(dir: &Path, version: usize, on_change: &dyn Fn()) -> io::Result<()> {
     let root = path(dir, version);
     let list = root.join(OBSOLETE_FILE);
     if let Some(names) = if_present(fs::read(&list))? {
-        for name in names.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+        for name in names
+            .split(|byte| *byte == 0)
+            .filter(|name| !name.is_empty())
+        {
             delete(&dir.join(OsStr::from_bytes(name)), on_change)?;
         }
         // The list must be gone before the first move, or a repetition would delete new files.
@@ -123,17 +135,22 @@ pub(super) fn apply(dir: &Path, version: usize, on_change: &dyn Fn()) -> io::Res
     sync(dir)
 }
 
-/// Deletes a file with its spare copy, or a tree. If `path` is a link to a directory or a mount point, it stays.
+/// Deletes a file with its spare copy, or a tree. If `path` is a link to a directory or a mount
+/// point, it stays.
 fn delete(path: &Path, on_change: &dyn Fn()) -> io::Result<()> {
     if !path.is_dir() {
         match mesh30k_files::remove(path) {
             Ok(()) => on_change(),
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
             Err(error) => return Err(error),
         }
         return Ok(());
     }
-    for child in children(path)?.into_iter().filter(|child| !child.ends_with("lost+found")) {
+    for child in children(path)?
+        .into_iter()
+        .filter(|child| !child.ends_with("lost+found"))
+    {
         if child.is_symlink() {
             mesh30k_files::remove(&child)?;
         } else {
@@ -149,13 +166,18 @@ fn delete(path: &Path, on_change: &dyn Fn()) -> io::Result<()> {
 
 fn move_tree(from: &Path, to: &Path, on_change: &dyn Fn()) -> io::Result<()> {
     for child in children(from)? {
-        let Some(target) = child.file_name().map(|name| to.join(name)) else { continue };
+        let Some(target) = child.file_name().map(|name| to.join(name)) else {
+            continue;
+        };
         if child.is_dir() {
             make_dir(&target)?;
             sync(to)?;
             move_tree(&child, &target, on_change)?;
         } else {
-            move_file(&child, &if_present(target.canonicalize())?.unwrap_or(target))?;
+            move_file(
+                &child,
+                &if_present(target.canonicalize())?.unwrap_or(target),
+            )?;
         }
         on_change();
     }
@@ -198,7 +220,9 @@ fn sync(path: &Path) -> io::Result<()> {
 }
 
 fn children(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path())).collect()
+    fs::read_dir(dir)?
+        .map(|entry| entry.map(|entry| entry.path()))
+        .collect()
 }
 
 fn make_dir(path: &Path) -> io::Result<()> {

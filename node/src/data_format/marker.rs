@@ -1,4 +1,5 @@
-//! The two empty files whose names hold a directory's format version. Every release must keep these names.
+//! The two empty files whose names hold a directory's format version. Every release must keep these
+//! names.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -9,7 +10,8 @@ use mesh30k_files::Access;
 pub const MARKER_PREFIX: &str = "mesh30k-format-";
 const SPARE_SUFFIX: &str = ".spare";
 
-/// Returns the highest version that a marker names. A lower one is left from an interrupted [`write()`].
+/// Returns the highest version that a marker names. A lower one is left from an interrupted
+/// [`write()`].
 pub(super) fn read(dir: &Path) -> io::Result<Option<usize>> {
     Ok(list(dir)?.into_iter().map(|(version, _)| version).max())
 }
@@ -41,6 +43,8 @@ fn list(dir: &Path) -> io::Result<Vec<(usize, PathBuf)>> {
 }
 
 fn version_of(name: &str) -> Option<usize> {
-    let number = name.strip_prefix(MARKER_PREFIX)?.trim_end_matches(SPARE_SUFFIX);
+    let number = name
+        .strip_prefix(MARKER_PREFIX)?
+        .trim_end_matches(SPARE_SUFFIX);
     number.parse::<usize>().ok().filter(|version| *version > 0)
 }

@@ -1,7 +1,9 @@
 //! Runs migration steps as transactions with a redo log.
 //!
-//! 1. The step writes its changes to a [`Draft`]. The data is untouched, so a crash only wastes the draft.
-//! 2. The markers get the new version. This is the commit: from now on, an older program refuses the directory.
+//! 1. The step writes its changes to a [`Draft`]. The data is untouched, so a crash only wastes the
+//!    draft.
+//! 2. The markers get the new version. This is the commit: from now on, an older program refuses
+//!    the directory.
 //! 3. The draft is applied and deleted. After a crash, the next start repeats this.
 
 use std::io::{self, ErrorKind};
@@ -19,8 +21,9 @@ use super::marker;
 pub struct Step {
     /// What the step does, for the owner, such as "add owners to tokens".
     pub summary: &'static str,
-    /// Reads the old files and writes the new ones to the draft. It need not be idempotent. It reports data that it
-    /// cannot convert as [`ErrorKind::InvalidData`], so that a service manager does not try again.
+    /// Reads the old files and writes the new ones to the draft. It need not be idempotent. It
+    /// reports data that it cannot convert as [`ErrorKind::InvalidData`], so that a service manager
+    /// does not try again.
     pub write: fn(&mut Draft) -> io::Result<()>,
 }
 
@@ -46,29 +49,54 @@ pub(super) struct Migration<'a> {
 
 impl<'a> Migration<'a> {
     pub(super) fn new(dir: &'a Path, steps: &'a [Step]) -> Self {
-        Self { dir, steps, on_change: &|| {} }
+        Self {
+            dir,
+            steps,
+            on_change: &|| {},
+        }
     }
 
     pub(super) fn inspect(&self) -> Result<State, FormatError> {
-        let Some(found) = self.version()? else { return Ok(State::Current) };
-        if draft::path(self.dir, found).try_exists().map_err(|error| self.failure(error))? {
+        let Some(found) = self.version()? else {
+            return Ok(State::Current);
+        };
+        if draft::path(self.dir, found)
+            .try_exists()
+            .map_err(|error| self.failure(error))?
+        {
             return Ok(State::Interrupted);
         }
-        Ok(if found < self.supported() { State::Older { found } } else { State::Current })
+        Ok(if found < self.supported() {
+            State::Older { found }
+        } else {
+            State::Current
+        })
     }
 
     /// Finishes an interrupted step, and runs all later ones.
     pub(super) fn run(&self, announce: &dyn Fn(&str)) -> Result<(), FormatError> {
-        let Some(first) = self.version()? else { return Ok(()) };
+        let Some(first) = self.version()? else {
+            return Ok(());
+        };
         self.commit(first)?;
         for (found, step) in (1_usize..).zip(self.steps).skip(first - 1) {
             let next = found + 1;
             let summary = step.summary;
-            announce(&format!("Migrating {} to data format {next}: {summary}.", self.dir.display()));
+            announce(&format!(
+                "Migrating {} to data format {next}: {summary}.",
+                self.dir.display()
+            ));
             match Draft::prepare(self.dir, next, step.write, self.on_change) {
                 Ok(()) => self.commit(next)?,
                 Err(error) if is_disk_full(&error) => return Err(self.failure(error)),
-                Err(source) => return Err(FormatError::Step { path: self.dir.to_owned(), found, summary, source }),
+                Err(source) => {
+                    return Err(FormatError::Step {
+                        path: self.dir.to_owned(),
+                        found,
+                        summary,
+                        source,
+                    });
+                }
             }
         }
         Ok(())
@@ -84,12 +112,18 @@ impl<'a> Migration<'a> {
             return Ok(None);
         }
         // A starting node writes the markers before these, so look in the opposite order.
-        let has_run = [spare::DIR, DATABASE_MARKER].iter().any(|name| self.dir.join(name).exists());
+        let has_run = [spare::DIR, DATABASE_MARKER]
+            .iter()
+            .any(|name| self.dir.join(name).exists());
         let path = self.dir.to_owned();
         let supported = self.supported();
         match marker::read(self.dir).map_err(|error| self.failure(error))? {
             None if has_run => Err(FormatError::Unversioned { path }),
-            Some(found) if found > supported => Err(FormatError::Newer { path, found, supported }),
+            Some(found) if found > supported => Err(FormatError::Newer {
+                path,
+                found,
+                supported,
+            }),
             version => Ok(version),
         }
     }
@@ -103,10 +137,17 @@ impl<'a> Migration<'a> {
 
     fn failure(&self, source: io::Error) -> FormatError {
         let path = self.dir.to_owned();
-        if is_disk_full(&source) { FormatError::DiskFull { path, source } } else { FormatError::Io { path, source } }
+        if is_disk_full(&source) {
+            FormatError::DiskFull { path, source }
+        } else {
+            FormatError::Io { path, source }
+        }
     }
 }
 
 fn is_disk_full(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+    matches!(
+        error.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
 }

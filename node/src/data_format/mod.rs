@@ -1,9 +1,11 @@
 //! The format version of a data directory, and the migrations between versions (ADR 0085).
 //!
-//! One version covers every file in the directory. It is stored in the names of two empty files, `mesh30k-format-N`
-//! and `mesh30k-format-N.spare`, so the truncation or loss of any one file cannot change it.
+//! One version covers every file in the directory. It is stored in the names of two empty files,
+//! `mesh30k-format-N` and `mesh30k-format-N.spare`, so the truncation or loss of any one file
+//! cannot change it.
 //!
-//! - [`open`] replaces [`DataDir::open`] wherever a node is created or started. It records the version.
+//! - [`open`] replaces [`DataDir::open`] wherever a node is created or started. It records the
+//!   version.
 //! - [`check`] guards every other use of a directory.
 //! - [`migrate`] runs the steps in `node/src/data_format/steps.rs`, at a start and after a restore.
 
@@ -45,8 +47,14 @@ pub fn inspect(dir: &Path) -> Result<State, FormatError> {
 pub fn check(dir: &Path) -> Result<(), FormatError> {
     match inspect(dir)? {
         State::Current => Ok(()),
-        State::Older { found } => Err(FormatError::Older { path: dir.to_owned(), found, supported: VERSION }),
-        State::Interrupted => Err(FormatError::Interrupted { path: dir.to_owned() }),
+        State::Older { found } => Err(FormatError::Older {
+            path: dir.to_owned(),
+            found,
+            supported: VERSION,
+        }),
+        State::Interrupted => Err(FormatError::Interrupted {
+            path: dir.to_owned(),
+        }),
     }
 }
 
@@ -65,14 +73,18 @@ pub fn open(dir: &Path) -> Result<DataDir, FormatError> {
 
 /// Records that the files in `dir` have this version.
 pub fn record(dir: &Path, version: usize) -> Result<(), FormatError> {
-    marker::write(dir, version, &|| {}).map_err(|source| FormatError::Io { path: dir.to_owned(), source })
+    marker::write(dir, version, &|| {}).map_err(|source| FormatError::Io {
+        path: dir.to_owned(),
+        source,
+    })
 }
 
-/// Migrates `dir` to [`VERSION`]. `_lock` is the directory's lock, and `announce` receives a sentence before each step.
+/// Migrates `dir` to [`VERSION`]. `_lock` is the directory's lock, and `announce` receives a
+/// sentence before each step.
 ///
 /// # Errors
-/// [`FormatError::DiskFull`], [`FormatError::Step`], [`FormatError::Io`], or as for [`inspect`]. No data is lost, and
-/// the call can be repeated.
+/// [`FormatError::DiskFull`], [`FormatError::Step`], [`FormatError::Io`], or as for [`inspect`]. No
+/// data is lost, and the call can be repeated.
 pub fn migrate(dir: &Path, _lock: &File, announce: &dyn Fn(&str)) -> Result<(), FormatError> {
     Migration::new(dir, STEPS).run(announce)
 }

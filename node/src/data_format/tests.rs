@@ -16,10 +16,25 @@ type Snapshot = BTreeMap<PathBuf, Option<Vec<u8>>>;
 /// A file with a spare copy, from which any difference is repaired.
 const CHECKPOINT: &str = "checkpoints/own/1";
 /// Neither step is idempotent, so running one twice changes the result.
-const TWO_STEPS: [Step; 2] = [Step { summary: "first", write: first }, Step { summary: "second", write: second }];
+const TWO_STEPS: [Step; 2] = [
+    Step {
+        summary: "first",
+        write: first,
+    },
+    Step {
+        summary: "second",
+        write: second,
+    },
+];
 /// The data in formats 1, 2 and 3.
 const DATA: [&[(&str, &str)]; 3] = [
-    &[(CHECKPOINT, "a"), ("db/1", "x"), ("db/2", "y"), ("store", "long"), ("store.synced", "4")],
+    &[
+        (CHECKPOINT, "a"),
+        ("db/1", "x"),
+        ("db/2", "y"),
+        ("store", "long"),
+        ("store.synced", "4"),
+    ],
     &[(CHECKPOINT, "a+"), ("db/2", "xy"), ("store", "l")],
     &[(CHECKPOINT, "a++"), ("db/2", "xy"), ("store/log", "l")],
 ];
@@ -31,7 +46,11 @@ fn extend_checkpoint(draft: &mut Draft) -> io::Result<()> {
 
 fn first(draft: &mut Draft) -> io::Result<()> {
     extend_checkpoint(draft)?;
-    let merged = [fs::read(draft.old_dir().join("db/1"))?, fs::read(draft.old_dir().join("db/2"))?].concat();
+    let merged = [
+        fs::read(draft.old_dir().join("db/1"))?,
+        fs::read(draft.old_dir().join("db/2"))?,
+    ]
+    .concat();
     let database = draft.replace(Path::new("db"))?;
     fs::create_dir(&database)?;
     fs::write(database.join("2"), merged)?;
@@ -82,27 +101,44 @@ fn old_directory() -> TempDir {
 }
 
 fn markers(files: &Snapshot) -> Vec<&str> {
-    files.keys().map(|name| name.to_str().unwrap()).filter(|name| name.starts_with(MARKER_PREFIX)).collect()
+    files
+        .keys()
+        .map(|name| name.to_str().unwrap())
+        .filter(|name| name.starts_with(MARKER_PREFIX))
+        .collect()
 }
 
-/// Asserts that the repair before a start finds nothing, and that the data is exactly that of `version`.
+/// Asserts that the repair before a start finds nothing, and that the data is exactly that of
+/// `version`.
 #[track_caller]
 fn assert_data(dir: &Path, version: usize) {
     assert!(spare::repair(dir).unwrap().is_empty());
     let mut found = snapshot(dir);
     found.retain(|name, content| {
-        content.is_some() && ["checkpoints", "db", "store", "store.synced"].iter().any(|top| name.starts_with(top))
+        content.is_some()
+            && ["checkpoints", "db", "store", "store.synced"]
+                .iter()
+                .any(|top| name.starts_with(top))
     });
-    let expected = DATA[version - 1].iter().map(|&(name, text)| (PathBuf::from(name), Some(text.as_bytes().to_vec())));
+    let expected = DATA[version - 1]
+        .iter()
+        .map(|&(name, text)| (PathBuf::from(name), Some(text.as_bytes().to_vec())));
     assert_eq!(found, expected.collect::<Snapshot>());
 }
 
-/// Returns what is on disk after each change of a migration, which is what a crash at that point leaves.
+/// Returns what is on disk after each change of a migration, which is what a crash at that point
+/// leaves.
 fn crashes() -> Vec<Snapshot> {
     let dir = old_directory();
     let states = RefCell::new(Vec::new());
     let on_change = || states.borrow_mut().push(snapshot(dir.path()));
-    Migration { dir: dir.path(), steps: &TWO_STEPS, on_change: &on_change }.run(&|_| {}).unwrap();
+    Migration {
+        dir: dir.path(),
+        steps: &TWO_STEPS,
+        on_change: &on_change,
+    }
+    .run(&|_| {})
+    .unwrap();
     let mut states = states.take();
     states.dedup();
     assert!(states.len() > 20, "{}", states.len());
@@ -119,8 +155,16 @@ fn migration_resumes_after_a_crash_at_any_point_even_without_the_newest_marker()
             Migration::new(dir.path(), &TWO_STEPS).run(&|_| {}).unwrap();
             assert_data(dir.path(), 3);
             let after = snapshot(dir.path());
-            assert_eq!(markers(&after), ["mesh30k-format-3", "mesh30k-format-3.spare"]);
-            assert!(after.keys().all(|name| !name.to_string_lossy().starts_with("migration")), "{after:?}");
+            assert_eq!(
+                markers(&after),
+                ["mesh30k-format-3", "mesh30k-format-3.spare"]
+            );
+            assert!(
+                after
+                    .keys()
+                    .all(|name| !name.to_string_lossy().starts_with("migration")),
+                "{after:?}"
+            );
         }
     }
 }
@@ -151,7 +195,15 @@ fn replaced_store_loses_its_old_mark() {
         fs::create_dir(draft.replace(Path::new(mesh30k_store::DIR))?)
     }
     let dir = old_directory();
-    Migration::new(dir.path(), &[Step { summary: "empty", write: empty }]).run(&|_| {}).unwrap();
+    Migration::new(
+        dir.path(),
+        &[Step {
+            summary: "empty",
+            write: empty,
+        }],
+    )
+    .run(&|_| {})
+    .unwrap();
     assert!(dir.path().join(mesh30k_store::DIR).is_dir());
     assert!(!dir.path().join(mesh30k_store::MARK_FILE).exists());
 }
@@ -172,13 +224,35 @@ fn failed_step_changes_nothing() {
     }
     let dir = old_directory();
     let before = snapshot(dir.path());
-    let fail = |step: Step| Migration::new(dir.path(), &[step]).run(&|_| {}).unwrap_err();
-    let full = fail(Step { summary: "fill", write: fill_disk });
-    assert!(full.to_string().contains("free up space") && !full.is_permanent(), "{full}");
-    let transient = fail(Step { summary: "slow disk", write: time_out });
-    assert!(transient.to_string().contains("still has data format 1") && !transient.is_permanent(), "{transient}");
-    let wrong = fail(Step { summary: "wrong", write: write_in_place });
-    assert!(wrong.to_string().contains("still has data format 1") && wrong.is_permanent(), "{wrong}");
+    let fail = |step: Step| {
+        Migration::new(dir.path(), &[step])
+            .run(&|_| {})
+            .unwrap_err()
+    };
+    let full = fail(Step {
+        summary: "fill",
+        write: fill_disk,
+    });
+    assert!(
+        full.to_string().contains("free up space") && !full.is_permanent(),
+        "{full}"
+    );
+    let transient = fail(Step {
+        summary: "slow disk",
+        write: time_out,
+    });
+    assert!(
+        transient.to_string().contains("still has data format 1") && !transient.is_permanent(),
+        "{transient}"
+    );
+    let wrong = fail(Step {
+        summary: "wrong",
+        write: write_in_place,
+    });
+    assert!(
+        wrong.to_string().contains("still has data format 1") && wrong.is_permanent(),
+        "{wrong}"
+    );
     assert_eq!(snapshot(dir.path()), before);
 }
 
@@ -186,7 +260,9 @@ fn failed_step_changes_nothing() {
 fn linked_parts_stay_where_the_owner_keeps_them() {
     let dir = old_directory();
     // On Linux, this is another file system.
-    let disk = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let disk = tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap();
     fs::create_dir(disk.path().join("db")).unwrap();
     for (name, text) in [("db/1", "x"), ("db/2", "y"), ("checkpoint", "a")] {
         fs::write(disk.path().join(name), text).unwrap();
@@ -206,7 +282,11 @@ fn version_survives_the_loss_of_one_marker_and_is_never_guessed() {
     open(dir.path()).unwrap().mark_database_created().unwrap();
     fs::write(dir.path().join("db/CURRENT"), "x").unwrap();
     let files = snapshot(dir.path());
-    assert_eq!(markers(&files).len(), 2, "a new directory records its version");
+    assert_eq!(
+        markers(&files).len(),
+        2,
+        "a new directory records its version"
+    );
     for name in markers(&files) {
         fs::remove_file(dir.path().join(name)).unwrap();
         open(dir.path()).unwrap();
@@ -215,15 +295,29 @@ fn version_survives_the_loss_of_one_marker_and_is_never_guessed() {
     for name in markers(&files) {
         fs::remove_file(dir.path().join(name)).unwrap();
     }
-    assert!(matches!(open(dir.path()), Err(FormatError::Unversioned { .. })));
+    assert!(matches!(
+        open(dir.path()),
+        Err(FormatError::Unversioned { .. })
+    ));
 }
 
 #[test]
 fn newer_directory_is_refused_untouched() {
     let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join(format!("mesh30k-format-{}.spare", VERSION + 1)), "").unwrap();
+    fs::write(
+        dir.path()
+            .join(format!("mesh30k-format-{}.spare", VERSION + 1)),
+        "",
+    )
+    .unwrap();
     let before = snapshot(dir.path());
-    assert!(matches!(check(dir.path()), Err(FormatError::Newer { supported: VERSION, .. })));
+    assert!(matches!(
+        check(dir.path()),
+        Err(FormatError::Newer {
+            supported: VERSION,
+            ..
+        })
+    ));
     assert!(matches!(open(dir.path()), Err(FormatError::Newer { .. })));
     assert_eq!(snapshot(dir.path()), before);
 }

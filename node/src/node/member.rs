@@ -3,7 +3,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mesh30k_arrival::{self as arrival, ArrivalClock, ArrivalHandle, ArrivalParts, Harness, P2pLink, Rules};
+use mesh30k_arrival::{
+    self as arrival, ArrivalClock, ArrivalHandle, ArrivalParts, Harness, P2pLink, Rules,
+};
 use mesh30k_arrival_core::hosted::Emulation;
 use mesh30k_blobs::{BlobError, BlobParts, Blobs, STALL_TIMEOUT};
 use mesh30k_chain::base_services::BaseServices;
@@ -73,14 +75,38 @@ pub(super) async fn start_member(
     profile: HostProfile,
     parts: MemberParts<'_>,
 ) -> Result<(MeshService, Member), NodeError> {
-    let MemberParts { config, api, store, me, identity, emulation, harness, metrics, grid, stop } = parts;
-    let BaseServices { ledger, control, roster, .. } = base;
+    let MemberParts {
+        config,
+        api,
+        store,
+        me,
+        identity,
+        emulation,
+        harness,
+        metrics,
+        grid,
+        stop,
+    } = parts;
+    let BaseServices {
+        ledger,
+        control,
+        roster,
+        ..
+    } = base;
     let attach_service = open_attach_service(base, data, me, &identity, profile)?;
     attach_service.start_reconciler(stop);
     let attached = attach_service.attached().clone();
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
-    let host_key = mesh30k_chain::follow_host_key(ledger.reader(), me, Arc::clone(&identity), stop.clone());
-    let service = start_mesh(base, groups, data, (me, host_key.clone()), Arc::clone(&reports), &metrics)?;
+    let host_key =
+        mesh30k_chain::follow_host_key(ledger.reader(), me, Arc::clone(&identity), stop.clone());
+    let service = start_mesh(
+        base,
+        groups,
+        data,
+        (me, host_key.clone()),
+        Arc::clone(&reports),
+        &metrics,
+    )?;
     let mesh = service.handle().clone();
     mesh.clock().wait_until_plausible(ledger).await;
     failure_detector::start(mesh.sectors(), ledger.reader(), data.path(), stop);
@@ -90,14 +116,21 @@ pub(super) async fn start_member(
     attached.join_events(&arrival);
     mesh.freezes().set_sink(Arc::new(arrival.clone()));
     serve_events(base, &arrival, stop)?;
-    let reported_grid = if config.carbon.report { grid.clone() } else { None };
+    let reported_grid = if config.carbon.report {
+        grid.clone()
+    } else {
+        None
+    };
     let duties = start_duties(ledger, &mesh, &identity, reported_grid, &metrics, stop);
     let blobs = start_blobs(base, config, data, me, host_key.clone(), &metrics, stop)?;
     let resources = Monitor::new(config, monotonic());
-    let (native, environments, caches) = open_native(config, data, api.address.port()).map_err(NodeError::Native)?;
+    let (native, environments, caches) =
+        open_native(config, data, api.address.port()).map_err(NodeError::Native)?;
     let sandbox = open_sandbox(config, data, &resources, &native).map_err(NodeError::Sandbox)?;
     // No job or model may start on a card that another program has filled.
-    sandbox.pool().set_gpu_memory(&Box::pin(native.gpus().read_memory()).await);
+    sandbox
+        .pool()
+        .set_gpu_memory(&Box::pin(native.gpus().read_memory()).await);
     let services = mesh30k_tasks::Services {
         ledger: ledger.clone(),
         control: control.clone(),
@@ -122,9 +155,21 @@ pub(super) async fn start_member(
         shutdown: stop.clone(),
     };
     let (tasks, gateway, plans) = start_work(services, data)?;
-    let serving = Serving::start(&tasks, attach_service.clone(), gateway.models().clone(), data.path());
-    let conflicts =
-        mesh30k_repair::conflicts::start(data.conflicts(), ledger.reader(), groups, &mesh, &arrival, &tasks, stop)?;
+    let serving = Serving::start(
+        &tasks,
+        attach_service.clone(),
+        gateway.models().clone(),
+        data.path(),
+    );
+    let conflicts = mesh30k_repair::conflicts::start(
+        data.conflicts(),
+        ledger.reader(),
+        groups,
+        &mesh,
+        &arrival,
+        &tasks,
+        stop,
+    )?;
     mesh30k_membership::ledger_log::start(ledger.reader(), mesh.journal(), stop);
     let member = Member {
         mesh,
@@ -146,20 +191,49 @@ pub(super) async fn start_member(
 }
 
 fn open_attach_service(
-    BaseServices { ledger, control, .. }: &BaseServices,
+    BaseServices {
+        ledger, control, ..
+    }: &BaseServices,
     data: &DataDir,
     me: NodeId,
     identity: &Arc<NodeIdentity>,
     profile: HostProfile,
 ) -> Result<AttachService, NodeError> {
-    let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(identity), profile);
-    let checkpoints = Checkpoints::open(data.path().join(OWN_CHECKPOINT_DIR), identity.checkpoint_key())?;
-    Ok(AttachService::open(&data.attached(), me, ledger.clone(), registrar, checkpoints)?)
+    let registrar = Registrar::new(
+        ledger.clone(),
+        control.clone(),
+        Arc::clone(identity),
+        profile,
+    );
+    let checkpoints = Checkpoints::open(
+        data.path().join(OWN_CHECKPOINT_DIR),
+        identity.checkpoint_key(),
+    )?;
+    Ok(AttachService::open(
+        &data.attached(),
+        me,
+        ledger.clone(),
+        registrar,
+        checkpoints,
+    )?)
 }
 
 /// Starts tasks, and the model gateway and plans that build on them.
-fn start_work(services: mesh30k_tasks::Services, data: &DataDir) -> Result<(TaskHandle, Gateway, Plans), NodeError> {
-    let mesh30k_tasks::Services { ledger, mesh, arrival, blobs, store, attached, identity, shutdown, .. } = &services;
+fn start_work(
+    services: mesh30k_tasks::Services,
+    data: &DataDir,
+) -> Result<(TaskHandle, Gateway, Plans), NodeError> {
+    let mesh30k_tasks::Services {
+        ledger,
+        mesh,
+        arrival,
+        blobs,
+        store,
+        attached,
+        identity,
+        shutdown,
+        ..
+    } = &services;
     let ledger = ledger.clone();
     let mesh = mesh.clone();
     let arrival = arrival.clone();
@@ -188,7 +262,12 @@ fn start_work(services: mesh30k_tasks::Services, data: &DataDir) -> Result<(Task
 }
 
 fn start_mesh(
-    BaseServices { ledger, control, roster, .. }: &BaseServices,
+    BaseServices {
+        ledger,
+        control,
+        roster,
+        ..
+    }: &BaseServices,
     groups: &GroupSet<RaftRuntime>,
     data: &DataDir,
     (me, key): (NodeId, ActiveHostKey),
@@ -228,7 +307,11 @@ fn start_duties(
     })
 }
 
-fn open_native(config: &Config, data: &DataDir, api_port: u16) -> std::io::Result<(Runner, Environments, Caches)> {
+fn open_native(
+    config: &Config,
+    data: &DataDir,
+    api_port: u16,
+) -> std::io::Result<(Runner, Environments, Caches)> {
     // A job has another working directory than the node, so these paths must be absolute.
     let data_dir = data.path().canonicalize()?;
     let runner = Runner::new(RunnerSettings {
@@ -241,12 +324,18 @@ fn open_native(config: &Config, data: &DataDir, api_port: u16) -> std::io::Resul
     })?;
     runner.block_port(api_port);
     let quota_bytes = config.native.environments_mib << 20;
-    let environments = Environments::new(runner.clone(), data_dir.join(ENVIRONMENTS_DIR), quota_bytes)?;
+    let environments =
+        Environments::new(runner.clone(), data_dir.join(ENVIRONMENTS_DIR), quota_bytes)?;
     let caches = Caches::open(&data_dir.join(CACHES_DIR), config.native.caches_mib << 20)?;
     Ok((runner, environments, caches))
 }
 
-fn open_sandbox(config: &Config, data: &DataDir, resources: &Monitor, native: &Runner) -> std::io::Result<Sandbox> {
+fn open_sandbox(
+    config: &Config,
+    data: &DataDir,
+    resources: &Monitor,
+    native: &Runner,
+) -> std::io::Result<Sandbox> {
     let readings = resources.latest().readings;
     let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
     let parallel = match config.tasks.parallel {
@@ -257,12 +346,27 @@ fn open_sandbox(config: &Config, data: &DataDir, resources: &Monitor, native: &R
     let gpus = u32::try_from(native.gpus().cards().len()).unwrap_or(u32::MAX);
     // The owner may allow more memory than the machine reports, for example because it has swap.
     let memory_bytes = foreign_memory_bytes.max(readings.memory_mib << 20);
-    let machine = Capacity { cpus: readings.cores, memory_bytes, gpus };
-    Sandbox::new(SandboxSettings { worker, cache_dir: data.compiled(), parallel, machine, foreign_memory_bytes })
+    let machine = Capacity {
+        cpus: readings.cores,
+        memory_bytes,
+        gpus,
+    };
+    Sandbox::new(SandboxSettings {
+        worker,
+        cache_dir: data.compiled(),
+        parallel,
+        machine,
+        foreign_memory_bytes,
+    })
 }
 
 fn start_blobs(
-    BaseServices { ledger, control, roster, .. }: &BaseServices,
+    BaseServices {
+        ledger,
+        control,
+        roster,
+        ..
+    }: &BaseServices,
     config: &Config,
     data: &DataDir,
     me: NodeId,
@@ -301,7 +405,12 @@ fn start_blobs(
 }
 
 fn start_arrival(
-    BaseServices { ledger, control, roster, .. }: &BaseServices,
+    BaseServices {
+        ledger,
+        control,
+        roster,
+        ..
+    }: &BaseServices,
     environment: Emulation,
     mesh: &MeshHandle,
     host_key: ActiveHostKey,
@@ -327,13 +436,26 @@ fn arrival_clock(mesh: &MeshHandle) -> ArrivalClock {
     let mesh_clock = mesh.clock().clone();
     ArrivalClock::new(move |wall_us| {
         let reading = mesh_clock.reading();
-        let bound_us = reading.bound_us.is_finite().then(|| reading.bound_us.ceil() as u32);
-        arrival::Now { wall_us, mesh: reading.mesh_time(wall_us), corrected_us: reading.corrected_us, bound_us }
+        let bound_us = reading
+            .bound_us
+            .is_finite()
+            .then(|| reading.bound_us.ceil() as u32);
+        arrival::Now {
+            wall_us,
+            mesh: reading.mesh_time(wall_us),
+            corrected_us: reading.corrected_us,
+            bound_us,
+        }
     })
 }
 
-/// Forwards event messages from other nodes, and rule changes from the ledger, to the event delivery thread.
-fn serve_events(base: &BaseServices, arrival: &ArrivalHandle, stop: &CancellationToken) -> Result<(), AcceptError> {
+/// Forwards event messages from other nodes, and rule changes from the ledger, to the event
+/// delivery thread.
+fn serve_events(
+    base: &BaseServices,
+    arrival: &ArrivalHandle,
+    stop: &CancellationToken,
+) -> Result<(), AcceptError> {
     let ledger = &base.ledger;
     let control = &base.control;
     let roster = &base.roster;
@@ -355,8 +477,8 @@ fn left_behind(ledger: LedgerReader) -> LeftBehind {
     Arc::new(move || ledger.is_left_behind())
 }
 
-/// Provides agent reports from the event delivery thread's measurements. There are no reports until that thread has
-/// started.
+/// Provides agent reports from the event delivery thread's measurements. There are no reports until
+/// that thread has started.
 struct MeasuredReports {
     running: RunningParts,
     arrival: OnceLock<ArrivalHandle>,
@@ -382,7 +504,11 @@ impl MeasuredReports {
 
 impl AgentReports for MeasuredReports {
     fn reports(&self) -> Vec<AgentReport> {
-        let mut reports = self.arrival.get().map(AgentReports::reports).unwrap_or_default();
+        let mut reports = self
+            .arrival
+            .get()
+            .map(AgentReports::reports)
+            .unwrap_or_default();
         for report in &mut reports {
             report.impedance.queue_depth = self.running.queue_depth(report.agent);
         }

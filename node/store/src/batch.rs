@@ -4,8 +4,8 @@ use serde::Serialize;
 
 use crate::error::StoreError;
 
-/// A key space of the store. Its number is the first byte of its keys on disk, so it must never change. The keys that
-/// start with 0 describe the store itself.
+/// A key space of the store. Its number is the first byte of its keys on disk, so it must never
+/// change. The keys that start with 0 describe the store itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Table {
@@ -50,7 +50,12 @@ impl Batch {
     }
 
     /// Sets the value of a key to the JSON of `value`.
-    pub fn put_json(&mut self, table: Table, key: &[u8], value: &impl Serialize) -> Result<(), StoreError> {
+    pub fn put_json(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        value: &impl Serialize,
+    ) -> Result<(), StoreError> {
         let json = serde_json::to_vec(value).map_err(StoreError::Unencodable)?;
         self.changes.push((table.key(key), Some(json)));
         Ok(())

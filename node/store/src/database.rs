@@ -5,7 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mesh30k_files::if_present;
-use rocksdb::{BlockBasedOptions, DB, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBatch};
+use rocksdb::{
+    BlockBasedOptions, DB, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBatch,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Damage, StoreError};
@@ -15,7 +17,8 @@ use crate::tally::{self, Tally};
 /// The directory of the database, in the data directory.
 pub const DIR: &str = "store";
 const EPOCH_KEY: &[u8] = b"\0epoch";
-/// A memtable grows to this size in steps of [`ARENA_BLOCK_BYTES`], so an idle store needs little memory.
+/// A memtable grows to this size in steps of [`ARENA_BLOCK_BYTES`], so an idle store needs little
+/// memory.
 const MEMTABLE_BYTES: usize = 2 << 20;
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
 /// Writes wait once this many memtables are full.
@@ -23,7 +26,8 @@ const MEMTABLES_MAX: i32 = 4;
 /// The free disk space that it takes to flush all memtables.
 pub(crate) const ROOM_MIB: u64 = 8;
 
-/// A random number that changes whenever a store may have lost writes: at a repair, and in a backup.
+/// A random number that changes whenever a store may have lost writes: at a repair, and in a
+/// backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Epoch(u64);
 
@@ -35,7 +39,8 @@ pub(crate) struct Description {
 }
 
 pub(crate) fn options() -> Result<Options, rocksdb::Error> {
-    // Preallocation would take megabytes of disk for an empty store. The bindings have no method for this option.
+    // Preallocation would take megabytes of disk for an empty store. The bindings have no method
+    // for this option.
     let mut options = Options::default().get_options_from_string("allow_fallocate=false")?;
     options.create_if_missing(true);
     options.set_merge_operator_associative("tally", tally::merge);
@@ -45,7 +50,8 @@ pub(crate) fn options() -> Result<Options, rocksdb::Error> {
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options.set_compression_type(DBCompressionType::Lz4);
-    // All table files stay open, so a reader in another process keeps those that a compaction deletes.
+    // All table files stay open, so a reader in another process keeps those that a compaction
+    // deletes.
     options.set_max_open_files(-1);
     options.set_max_file_opening_threads(1);
     // One thread flushes and one compacts. All databases of the process share them.
@@ -62,9 +68,12 @@ pub(crate) fn options() -> Result<Options, rocksdb::Error> {
     Ok(options)
 }
 
-/// Opens or creates the database for writing. RocksDB deletes the files that it does not know, so [`verify`] comes first.
+/// Opens or creates the database for writing. RocksDB deletes the files that it does not know, so
+/// [`verify`] comes first.
 pub(crate) fn open(path: &Path) -> Result<DB, StoreError> {
-    options().and_then(|options| DB::open(&options, path)).map_err(|error| StoreError::database(path, error))
+    options()
+        .and_then(|options| DB::open(&options, path))
+        .map_err(|error| StoreError::database(path, error))
 }
 
 pub(crate) fn open_read_only(path: &Path) -> Result<DB, StoreError> {
@@ -72,31 +81,50 @@ pub(crate) fn open_read_only(path: &Path) -> Result<DB, StoreError> {
     opened.map_err(|error| StoreError::database(path, error))
 }
 
-/// Checks the whole database without changing it, and returns it opened for reading. Returns `None` if there is none yet.
+/// Checks the whole database without changing it, and returns it opened for reading. Returns `None`
+/// if there is none yet.
 pub(crate) fn verify(path: &Path) -> Result<Option<(DB, Description)>, StoreError> {
     let damaged = |damage| StoreError::damaged(path, damage);
-    // A node that is running raises the mark after the database, so they are read in the opposite order.
+    // A node that is running raises the mark after the database, so they are read in the opposite
+    // order.
     let synced = Mark::beside(path).read()?;
     if synced == REPAIRING {
         return Err(damaged(Damage::InterruptedRepair));
     }
     if let Some(name) = missing_manifest(path).map_err(|error| StoreError::file(path, error))? {
         let is_new = synced == 0 && !files(path)?.iter().any(|file| is_data(file));
-        return if is_new { Ok(None) } else { Err(damaged(Damage::MissingFile(name))) };
+        return if is_new {
+            Ok(None)
+        } else {
+            Err(damaged(Damage::MissingFile(name)))
+        };
     }
     let db = open_read_only(path)?;
     let tally = read_tally(&db)?;
     let expected = tally.last.max(synced);
     if tally.count != expected {
-        return Err(damaged(Damage::LostWrites { found: tally.count, expected }));
+        return Err(damaged(Damage::LostWrites {
+            found: tally.count,
+            expected,
+        }));
     }
     if expected == 0 {
         return Ok(None);
     }
     verify_checksums(&db)?;
-    let epoch = db.get(EPOCH_KEY).map_err(|error| StoreError::database(path, error))?;
-    let epoch = epoch.and_then(|bytes| bytes.try_into().ok()).ok_or_else(|| damaged(Damage::MissingDescription))?;
-    Ok(Some((db, Description { epoch: Epoch(u64::from_le_bytes(epoch)), batches: expected })))
+    let epoch = db
+        .get(EPOCH_KEY)
+        .map_err(|error| StoreError::database(path, error))?;
+    let epoch = epoch
+        .and_then(|bytes| bytes.try_into().ok())
+        .ok_or_else(|| damaged(Damage::MissingDescription))?;
+    Ok(Some((
+        db,
+        Description {
+            epoch: Epoch(u64::from_le_bytes(epoch)),
+            batches: expected,
+        },
+    )))
 }
 
 pub(crate) fn verify_checksums(db: &DB) -> Result<(), StoreError> {
@@ -105,12 +133,18 @@ pub(crate) fn verify_checksums(db: &DB) -> Result<(), StoreError> {
     while entries.valid() {
         entries.next();
     }
-    entries.status().map_err(|error| StoreError::database(db.path(), error))
+    entries
+        .status()
+        .map_err(|error| StoreError::database(db.path(), error))
 }
 
 pub(crate) fn read_tally(db: &DB) -> Result<Tally, StoreError> {
-    match db.get(tally::KEY).map_err(|error| StoreError::database(db.path(), error))? {
-        Some(bytes) => Tally::decode(&bytes).ok_or_else(|| StoreError::damaged(db.path(), Damage::MissingDescription)),
+    match db
+        .get(tally::KEY)
+        .map_err(|error| StoreError::database(db.path(), error))?
+    {
+        Some(bytes) => Tally::decode(&bytes)
+            .ok_or_else(|| StoreError::damaged(db.path(), Damage::MissingDescription)),
         None => Ok(Tally::default()),
     }
 }
@@ -118,8 +152,10 @@ pub(crate) fn read_tally(db: &DB) -> Result<Tally, StoreError> {
 /// Gives a database a new epoch, and a tally without gaps. The caller then sets the mark.
 pub(crate) fn begin_epoch(db: &DB) -> Result<Description, StoreError> {
     let path = db.path();
-    let epoch = getrandom::u64().map_err(|error| StoreError::file(path, io::Error::other(error.to_string())))?;
-    // The numbers continue. Otherwise the old tally would satisfy the new mark if the whole new epoch were lost.
+    let epoch = getrandom::u64()
+        .map_err(|error| StoreError::file(path, io::Error::other(error.to_string())))?;
+    // The numbers continue. Otherwise the old tally would satisfy the new mark if the whole new
+    // epoch were lost.
     let earlier = match read_tally(db) {
         Err(StoreError::Damaged { .. }) => Tally::default(),
         tally => tally?,
@@ -127,9 +163,21 @@ pub(crate) fn begin_epoch(db: &DB) -> Result<Description, StoreError> {
     let batches = earlier.last.saturating_add(1);
     let mut batch = WriteBatch::default();
     batch.put(EPOCH_KEY, epoch.to_le_bytes());
-    batch.put(tally::KEY, Tally { count: batches, last: batches }.encode());
-    db.write(batch).and_then(|()| db.flush_wal(true)).map_err(|error| StoreError::database(path, error))?;
-    Ok(Description { epoch: Epoch(epoch), batches })
+    batch.put(
+        tally::KEY,
+        Tally {
+            count: batches,
+            last: batches,
+        }
+        .encode(),
+    );
+    db.write(batch)
+        .and_then(|()| db.flush_wal(true))
+        .map_err(|error| StoreError::database(path, error))?;
+    Ok(Description {
+        epoch: Epoch(epoch),
+        batches,
+    })
 }
 
 /// Returns whether the disk has [`ROOM_MIB`] free.
@@ -140,26 +188,35 @@ pub(crate) fn has_room(path: &Path) -> Result<bool, StoreError> {
 
 /// Returns whether a file is a table file or a write-ahead log.
 pub(crate) fn is_data(file: &Path) -> bool {
-    file.extension().is_some_and(|extension| extension == "sst" || extension == "log")
+    file.extension()
+        .is_some_and(|extension| extension == "sst" || extension == "log")
 }
 
 /// Lists the regular files of a directory, which need not exist.
 pub(crate) fn files(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let unreadable = |error| StoreError::file(dir, error);
     let mut paths = Vec::new();
-    for entry in if_present(fs::read_dir(dir)).map_err(unreadable)?.into_iter().flatten() {
+    for entry in if_present(fs::read_dir(dir))
+        .map_err(unreadable)?
+        .into_iter()
+        .flatten()
+    {
         paths.push(entry.map_err(unreadable)?.path());
     }
     paths.retain(|path| path.is_file());
     Ok(paths)
 }
 
-/// Returns the name of the file `CURRENT` or of the manifest that it names, if one is missing. RocksDB would report that
-/// as an I/O error, which could also be temporary.
+/// Returns the name of the file `CURRENT` or of the manifest that it names, if one is missing.
+/// RocksDB would report that as an I/O error, which could also be temporary.
 fn missing_manifest(path: &Path) -> io::Result<Option<String>> {
-    let Some(current) = if_present(fs::read(path.join("CURRENT")))? else { return Ok(Some("CURRENT".to_owned())) };
+    let Some(current) = if_present(fs::read(path.join("CURRENT")))? else {
+        return Ok(Some("CURRENT".to_owned()));
+    };
     let name = String::from_utf8_lossy(&current).trim_end().to_owned();
     // RocksDB reports any other content as corruption.
-    let is_name = name.strip_prefix("MANIFEST-").is_some_and(|number| number.parse::<u64>().is_ok());
+    let is_name = name
+        .strip_prefix("MANIFEST-")
+        .is_some_and(|number| number.parse::<u64>().is_ok());
     Ok((is_name && !path.join(&name).try_exists()?).then_some(name))
 }

@@ -9,7 +9,10 @@ use rocksdb::ErrorKind;
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error("cannot use the store in {}: {error}", path.display())]
-    Database { path: PathBuf, error: rocksdb::Error },
+    Database {
+        path: PathBuf,
+        error: rocksdb::Error,
+    },
     #[error("cannot use {}: {error}", path.display())]
     File { path: PathBuf, error: io::Error },
     #[error("the store in {} is damaged: {damage}; restart the node with `mesh30k join` to repair it", path.display())]
@@ -25,7 +28,10 @@ pub enum StoreError {
     #[error("its record {number} in the store does not belong in this place")]
     MisplacedRecord { number: u64 },
     #[error("its record {number} in the store cannot be decoded: {error}")]
-    UndecodableRecord { number: u64, error: serde_json::Error },
+    UndecodableRecord {
+        number: u64,
+        error: serde_json::Error,
+    },
     #[error("a value in the store cannot be decoded: {0}")]
     Undecodable(serde_json::Error),
     #[error("cannot encode a value for the store: {0}")]
@@ -54,15 +60,24 @@ impl StoreError {
     pub(crate) fn database(path: &Path, error: rocksdb::Error) -> Self {
         match error.kind() {
             ErrorKind::Corruption => Self::damaged(path, Damage::Corruption(error)),
-            _ => Self::Database { path: path.to_owned(), error },
+            _ => Self::Database {
+                path: path.to_owned(),
+                error,
+            },
         }
     }
 
     pub(crate) fn damaged(path: &Path, damage: Damage) -> Self {
-        Self::Damaged { path: path.to_owned(), damage }
+        Self::Damaged {
+            path: path.to_owned(),
+            damage,
+        }
     }
 
     pub(crate) fn file(path: &Path, error: impl Into<io::Error>) -> Self {
-        Self::File { path: path.to_owned(), error: error.into() }
+        Self::File {
+            path: path.to_owned(),
+            error: error.into(),
+        }
     }
 }

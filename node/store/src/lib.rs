@@ -1,22 +1,24 @@
 //! The node's own state, in a RocksDB database that is separate from the ledger's.
 //!
-//! A [`Store`] maps the keys of each [`Table`] to values. [`Store::write`] applies a [`Batch`] atomically, and
-//! [`Store::sync`] makes all earlier batches durable. A [`Log`] is a numbered sequence of JSON records on top of that.
+//! A [`Store`] maps the keys of each [`Table`] to values. [`Store::write`] applies a [`Batch`]
+//! atomically, and [`Store::sync`] makes all earlier batches durable. A [`Log`] is a numbered
+//! sequence of JSON records on top of that.
 //!
 //! # Damage
 //!
-//! RocksDB cannot tell a truncated write-ahead log or manifest from one whose last write never happened. So each batch
-//! also updates a tally of the batches, and each sync records their number in a file beside the database.
-//! [`Store::open`] compares the two, and verifies all checksums. After any damage, it keeps what is readable, records
-//! the loss, and begins a new [`Epoch`]. The copy in a backup has a new epoch too.
+//! RocksDB cannot tell a truncated write-ahead log or manifest from one whose last write never
+//! happened. So each batch also updates a tally of the batches, and each sync records their number
+//! in a file beside the database. [`Store::open`] compares the two, and verifies all checksums.
+//! After any damage, it keeps what is readable, records the loss, and begins a new [`Epoch`]. The
+//! copy in a backup has a new epoch too.
 //!
-//! **A value from an earlier epoch may be outdated.** Code that pays, or that must not repeat an effect, stores the
-//! epoch with its data and compares it with [`Store::epoch`].
+//! **A value from an earlier epoch may be outdated.** Code that pays, or that must not repeat an
+//! effect, stores the epoch with its data and compares it with [`Store::epoch`].
 //!
 //! # Failed writes
 //!
-//! After a failed write or sync, such as on a full disk, writes fail and reads continue. The next write reopens the
-//! database once the disk has room.
+//! After a failed write or sync, such as on a full disk, writes fail and reads continue. The next
+//! write reopens the database once the disk has room.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod batch;

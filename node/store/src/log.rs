@@ -1,7 +1,7 @@
 //! Append-only sequences of JSON records.
 //!
-//! The key of a record is the length of its log's id, that id, and its number. A repair can leave a gap in the numbers,
-//! and a reader reports it.
+//! The key of a record is the length of its log's id, that id, and its number. A repair can leave a
+//! gap in the numbers, and a reader reports it.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,10 +30,17 @@ pub struct LogReader {
 }
 
 impl Log {
-    /// Returns the start of the log `id`, which has at most 255 bytes. Nothing is read or written yet.
+    /// Returns the start of the log `id`, which has at most 255 bytes. Nothing is read or written
+    /// yet.
     pub fn new(store: &Store, table: Table, id: &[u8]) -> Self {
         let prefix = [&[u8::try_from(id.len()).unwrap_or(u8::MAX)], id].concat();
-        Self { store: store.clone(), table, prefix, records: 0, bytes: 0 }
+        Self {
+            store: store.clone(),
+            table,
+            prefix,
+            records: 0,
+            bytes: 0,
+        }
     }
 
     /// Like [`Self::new`], for a log that must not have any records yet.
@@ -53,7 +60,9 @@ impl Log {
         let mut ids = Vec::new();
         let mut from = Vec::new();
         while let Some(key) = store.first_key(table, &from)? {
-            let id = key.get(1..key.len().saturating_sub(NUMBER_BYTES)).unwrap_or_default();
+            let id = key
+                .get(1..key.len().saturating_sub(NUMBER_BYTES))
+                .unwrap_or_default();
             from = successor(&Self::new(store, table, id).key(u64::MAX).max(key.clone()));
             ids.push(id.to_vec());
         }
@@ -79,7 +88,9 @@ impl Log {
     pub fn read(&self) -> LogReader {
         LogReader {
             log: self.clone(),
-            entries: self.store.scan_from(self.table, &self.prefix, &self.key(self.records)),
+            entries: self
+                .store
+                .scan_from(self.table, &self.prefix, &self.key(self.records)),
         }
     }
 
@@ -93,7 +104,11 @@ impl Log {
     }
 
     /// Adds records to a batch, and returns the end that the log has once that batch is written.
-    pub fn stage<T: Serialize>(&self, batch: &mut Batch, records: &[T]) -> Result<Self, StoreError> {
+    pub fn stage<T: Serialize>(
+        &self,
+        batch: &mut Batch,
+        records: &[T],
+    ) -> Result<Self, StoreError> {
         let mut end = self.clone();
         for record in records {
             let json = serde_json::to_vec(record).map_err(StoreError::Unencodable)?;
@@ -109,7 +124,11 @@ impl Log {
         for entry in self.store.scan(self.table, &self.prefix) {
             batch.delete(self.table, &entry?.0);
         }
-        Ok(Self { records: 0, bytes: 0, ..self.clone() })
+        Ok(Self {
+            records: 0,
+            bytes: 0,
+            ..self.clone()
+        })
     }
 
     /// Atomically replaces all stored records.
@@ -118,7 +137,9 @@ impl Log {
     /// As for [`Self::append`].
     pub fn replace<T: Serialize>(&mut self, records: &[T]) -> Result<(), StoreError> {
         let mut batch = Batch::default();
-        let end = self.stage_deletion(&mut batch)?.stage(&mut batch, records)?;
+        let end = self
+            .stage_deletion(&mut batch)?
+            .stage(&mut batch, records)?;
         self.store.write(batch)?;
         *self = end;
         Ok(())
@@ -129,10 +150,12 @@ impl Log {
         self.replace::<()>(&[])
     }
 
-    /// Removes the bytes of deleted records from the store's files, and makes the deletion durable. This is slow.
+    /// Removes the bytes of deleted records from the store's files, and makes the deletion durable.
+    /// This is slow.
     pub fn purge(&self) -> Result<(), StoreError> {
         self.store.sync()?;
-        self.store.compact(self.table, &self.key(0), &self.key(u64::MAX))
+        self.store
+            .compact(self.table, &self.key(0), &self.key(u64::MAX))
     }
 
     fn key(&self, number: u64) -> Vec<u8> {
@@ -146,12 +169,15 @@ impl LogReader {
     /// # Errors
     /// The record is missing or has another type, or the store cannot be read.
     pub fn next_record<T: DeserializeOwned>(&mut self) -> Result<Option<T>, StoreError> {
-        let Some((key, json)) = self.entries.next().transpose()? else { return Ok(None) };
+        let Some((key, json)) = self.entries.next().transpose()? else {
+            return Ok(None);
+        };
         let number = self.log.records;
         if key != self.log.key(number) {
             return Err(StoreError::MissingRecord { number });
         }
-        let record = serde_json::from_slice(&json).map_err(|error| StoreError::UndecodableRecord { number, error })?;
+        let record = serde_json::from_slice(&json)
+            .map_err(|error| StoreError::UndecodableRecord { number, error })?;
         self.log.records += 1;
         self.log.bytes += json.len() as u64;
         Ok(Some(record))
@@ -162,7 +188,9 @@ impl LogReader {
     /// # Errors
     /// As for [`Self::next_record`].
     pub fn required_record<T: DeserializeOwned>(&mut self) -> Result<T, StoreError> {
-        self.next_record()?.ok_or(StoreError::MissingRecord { number: self.log.records })
+        self.next_record()?.ok_or(StoreError::MissingRecord {
+            number: self.log.records,
+        })
     }
 
     /// Returns all remaining records.
@@ -175,10 +203,13 @@ impl LogReader {
 
     /// Returns the error for a last record that the caller cannot accept in its place.
     pub const fn misplaced(&self) -> StoreError {
-        StoreError::MisplacedRecord { number: self.log.records.saturating_sub(1) }
+        StoreError::MisplacedRecord {
+            number: self.log.records.saturating_sub(1),
+        }
     }
 
-    /// Returns the end of the records that have been read. Append there only after reading all of them.
+    /// Returns the end of the records that have been read. Append there only after reading all of
+    /// them.
     pub const fn end(&self) -> &Log {
         &self.log
     }

@@ -18,7 +18,10 @@ pub(crate) fn repair(data_dir: &Path, damage: &Damage) -> Result<(DB, Descriptio
     let path = data_dir.join(DIR);
     // RocksDB's repair would drop the records that it cannot write.
     if !database::has_room(&path)? {
-        return Err(StoreError::NoRoom { path, needed_mib: ROOM_MIB });
+        return Err(StoreError::NoRoom {
+            path,
+            needed_mib: ROOM_MIB,
+        });
     }
     let mark = Mark::beside(&path);
     mark.write_durably(REPAIRING)?;
@@ -31,23 +34,33 @@ pub(crate) fn repair(data_dir: &Path, damage: &Damage) -> Result<(DB, Descriptio
     };
     let description = database::begin_epoch(&db)?;
     let loss = format!(
-        "the store was damaged ({damage}), and {outcome}; tasks, runs, conversations and the spending of tokens may be \
-         missing or outdated, so earlier tasks pay no more hosts, and earlier runs are paused"
+        "the store was damaged ({damage}), and {outcome}; tasks, runs, conversations and the \
+         spending of tokens may be missing or outdated, so earlier tasks pay no more hosts, and \
+         earlier runs are paused"
     );
     losses::record(data_dir, &loss);
     mark.write_durably(description.batches)?;
     Ok((db, description))
 }
 
-/// Rebuilds the manifest from the table files and the write-ahead logs. Returns `None` if nothing is usable.
+/// Rebuilds the manifest from the table files and the write-ahead logs. Returns `None` if nothing
+/// is usable.
 fn salvage(path: &Path) -> Result<Option<DB>, StoreError> {
-    if !database::files(path)?.iter().any(|file| database::is_data(file)) {
+    if !database::files(path)?
+        .iter()
+        .any(|file| database::is_data(file))
+    {
         return Ok(None);
     }
-    // RocksDB's repair drops a whole table file for one bad block. This reader keeps that file open.
-    let original = database::open_read_only(path).ok().filter(|db| database::verify_checksums(db).is_err());
+    // RocksDB's repair drops a whole table file for one bad block. This reader keeps that file
+    // open.
+    let original = database::open_read_only(path)
+        .ok()
+        .filter(|db| database::verify_checksums(db).is_err());
     let repaired = database::options().and_then(|options| DB::repair(&options, path));
-    let opened = repaired.map_err(|error| StoreError::database(path, error)).and_then(|()| database::open(path));
+    let opened = repaired
+        .map_err(|error| StoreError::database(path, error))
+        .and_then(|()| database::open(path));
     let db = match opened.and_then(|db| database::verify_checksums(&db).map(|()| db)) {
         Ok(db) => db,
         Err(StoreError::Damaged { .. }) => return Ok(None),
@@ -59,7 +72,8 @@ fn salvage(path: &Path) -> Result<Option<DB>, StoreError> {
     Ok(Some(db))
 }
 
-/// Copies the entries before the first bad block and after the last one. An iterator cannot step over such a block.
+/// Copies the entries before the first bad block and after the last one. An iterator cannot step
+/// over such a block.
 fn copy_readable(original: &DB, repaired: &DB) -> Result<(), rocksdb::Error> {
     for end in [IteratorMode::Start, IteratorMode::End] {
         for (key, value) in original.iterator(end).map_while(Result::ok) {
@@ -76,7 +90,9 @@ fn set_aside(path: &Path) -> Result<(), StoreError> {
     let lost = path.join(LOST_DIR);
     fs::create_dir_all(&lost).map_err(|error| StoreError::file(&lost, error))?;
     for file in database::files(path)? {
-        let Some(name) = file.file_name() else { continue };
+        let Some(name) = file.file_name() else {
+            continue;
+        };
         fs::rename(&file, lost.join(name)).map_err(|error| StoreError::file(&file, error))?;
     }
     Ok(())

@@ -22,9 +22,11 @@ use crate::tally::{self, Tally};
 /// A scan reads this many entries at a time, or fewer if they have [`PAGE_BYTES`].
 const PAGE_ENTRIES: usize = 256;
 const PAGE_BYTES: usize = 1 << 20;
-/// Minimum time between two attempts to reopen the database, because each one replays the write-ahead log.
+/// Minimum time between two attempts to reopen the database, because each one replays the
+/// write-ahead log.
 const REOPEN_INTERVAL_US: u64 = 1_000_000;
-/// A reader in another process fails if the node replaces a file at that moment, so it tries this often.
+/// A reader in another process fails if the node replaces a file at that moment, so it tries this
+/// often.
 const READ_ATTEMPTS: usize = 10;
 
 /// A key and its value.
@@ -40,7 +42,8 @@ pub struct Store(Arc<Shared>);
 struct Shared {
     path: PathBuf,
     epoch: Epoch,
-    /// The number of durable batches. It is locked during a sync, so the callers that wait share the next one.
+    /// The number of durable batches. It is locked during a sync, so the callers that wait share
+    /// the next one.
     synced: Mutex<u64>,
     writer: Mutex<Writer>,
     /// `None` if the database could not be reopened. Each read then opens it for itself.
@@ -60,14 +63,15 @@ enum Health {
         error: rocksdb::Error,
         reopen_at_us: u64,
     },
-    /// The reopened database differs from what was written. Only a restart brings the node's memory in line with it.
+    /// The reopened database differs from what was written. Only a restart brings the node's memory
+    /// in line with it.
     Damaged(Damage),
     ReadOnly,
 }
 
 impl Store {
-    /// Opens or creates the store of a data directory, which the caller has locked. Repairs a damaged store, and adds
-    /// that to the directory's list of losses.
+    /// Opens or creates the store of a data directory, which the caller has locked. Repairs a
+    /// damaged store, and adds that to the directory's list of losses.
     pub fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let path = data_dir.join(DIR);
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
@@ -92,8 +96,8 @@ impl Store {
         Ok(Self::new(db, description, Health::Writable))
     }
 
-    /// Opens a snapshot of the store of a node that may be running, and changes no file. Returns `None` if the node has
-    /// never created its store.
+    /// Opens a snapshot of the store of a node that may be running, and changes no file. Returns
+    /// `None` if the node has never created its store.
     pub fn open_read_only(data_dir: &Path) -> Result<Option<Self>, StoreError> {
         let path = data_dir.join(DIR);
         let mut verified = database::verify(&path);
@@ -121,7 +125,8 @@ impl Store {
         self.0.epoch
     }
 
-    /// Applies a batch atomically. It survives a crash of the process, and after [`Self::sync`] also a power loss.
+    /// Applies a batch atomically. It survives a crash of the process, and after [`Self::sync`]
+    /// also a power loss.
     ///
     /// # Errors
     /// The disk is full or has failed. No later read or write sees the batch.
@@ -138,14 +143,23 @@ impl Store {
         }
         let mut writer = self.0.writer()?;
         let number = writer.batches + 1;
-        native.merge(tally::KEY, Tally { count: 1, last: number }.encode());
-        self.0.with_db(|db| db.write(native))?.map_err(|error| self.0.fail(&mut writer, error))?;
+        native.merge(
+            tally::KEY,
+            Tally {
+                count: 1,
+                last: number,
+            }
+            .encode(),
+        );
+        self.0
+            .with_db(|db| db.write(native))?
+            .map_err(|error| self.0.fail(&mut writer, error))?;
         writer.batches = number;
         Ok(())
     }
 
-    /// Waits until all earlier writes survive a power loss. Concurrent callers share one sync, and writes continue
-    /// meanwhile.
+    /// Waits until all earlier writes survive a power loss. Concurrent callers share one sync, and
+    /// writes continue meanwhile.
     pub fn sync(&self) -> Result<(), StoreError> {
         self.0.sync()
     }
@@ -154,9 +168,15 @@ impl Store {
     ///
     /// # Errors
     /// The value has another type, or the store cannot be read.
-    pub fn get_json<T: DeserializeOwned>(&self, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
+    pub fn get_json<T: DeserializeOwned>(
+        &self,
+        table: Table,
+        key: &[u8],
+    ) -> Result<Option<T>, StoreError> {
         let json = self.get(table, key)?;
-        json.map(|json| serde_json::from_slice(&json)).transpose().map_err(StoreError::Undecodable)
+        json.map(|json| serde_json::from_slice(&json))
+            .transpose()
+            .map_err(StoreError::Undecodable)
     }
 
     /// Returns the value of a key.
@@ -164,8 +184,8 @@ impl Store {
         self.0.read(|db| db.get(table.key(key)))
     }
 
-    /// Returns the entries whose key starts with `prefix`, in the order of their keys. The iterator holds no lock, and
-    /// may see writes that happen meanwhile. It ends after an error.
+    /// Returns the entries whose key starts with `prefix`, in the order of their keys. The iterator
+    /// holds no lock, and may see writes that happen meanwhile. It ends after an error.
     pub fn scan(
         &self,
         table: Table,
@@ -176,22 +196,40 @@ impl Store {
 
     /// Like [`Self::scan`], but starts at the key `from`.
     pub(crate) fn scan_from(&self, table: Table, prefix: &[u8], from: &[u8]) -> Scan {
-        Scan { store: self.clone(), prefix: table.key(prefix), next: Some(table.key(from)), page: VecDeque::new() }
+        Scan {
+            store: self.clone(),
+            prefix: table.key(prefix),
+            next: Some(table.key(from)),
+            page: VecDeque::new(),
+        }
     }
 
     /// Returns the first key of a table that is not less than `from`.
-    pub(crate) fn first_key(&self, table: Table, from: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    pub(crate) fn first_key(
+        &self,
+        table: Table,
+        from: &[u8],
+    ) -> Result<Option<Vec<u8>>, StoreError> {
         let mut page = self.page(&table.key(&[]), &table.key(from), 1)?;
         Ok(page.pop_front().map(|(mut key, _)| key.split_off(1)))
     }
 
-    /// Rewrites the files with the keys from `first` to `last`, so that they no longer contain deleted values.
-    pub(crate) fn compact(&self, table: Table, first: &[u8], last: &[u8]) -> Result<(), StoreError> {
-        self.0.read(|db| db.flush().map(|()| db.compact_range(Some(table.key(first)), Some(table.key(last)))))
+    /// Rewrites the files with the keys from `first` to `last`, so that they no longer contain
+    /// deleted values.
+    pub(crate) fn compact(
+        &self,
+        table: Table,
+        first: &[u8],
+        last: &[u8],
+    ) -> Result<(), StoreError> {
+        self.0.read(|db| {
+            db.flush()
+                .map(|()| db.compact_range(Some(table.key(first)), Some(table.key(last))))
+        })
     }
 
-    /// Copies all tables but [`Table::Results`] to a new store in the directory `data_dir`. The copy has its own epoch,
-    /// because the original may change afterwards.
+    /// Copies all tables but [`Table::Results`] to a new store in the directory `data_dir`. The
+    /// copy has its own epoch, because the original may change afterwards.
     pub fn back_up_to(&self, data_dir: &Path) -> Result<(), StoreError> {
         let copy = Self::open(data_dir)?;
         let mut from = vec![Table::Results as u8 + 1];
@@ -199,14 +237,25 @@ impl Store {
             let page = self.page(&[], &from, PAGE_ENTRIES)?;
             let Some((last, _)) = page.back() else { break };
             from = successor(last);
-            copy.write(Batch { changes: page.into_iter().map(|(key, value)| (key, Some(value))).collect() })?;
+            copy.write(Batch {
+                changes: page
+                    .into_iter()
+                    .map(|(key, value)| (key, Some(value)))
+                    .collect(),
+            })?;
         }
         copy.sync()?;
         copy.0.read(DB::flush)
     }
 
-    /// Reads the first entries from the key `from` on that start with `prefix`. All keys have their form on disk.
-    fn page(&self, prefix: &[u8], from: &[u8], entries_max: usize) -> Result<VecDeque<Entry>, StoreError> {
+    /// Reads the first entries from the key `from` on that start with `prefix`. All keys have their
+    /// form on disk.
+    fn page(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        entries_max: usize,
+    ) -> Result<VecDeque<Entry>, StoreError> {
         // Without the bound, RocksDB would step over all deleted keys that follow the prefix.
         let mut options = ReadOptions::default();
         options.set_iterate_range(rocksdb::PrefixRange(prefix));
@@ -242,8 +291,12 @@ impl Shared {
         }
     }
 
-    fn read<T>(&self, work: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> Result<T, StoreError> {
-        self.with_db(work)?.map_err(|error| StoreError::database(&self.path, error))
+    fn read<T>(
+        &self,
+        work: impl FnOnce(&DB) -> Result<T, rocksdb::Error>,
+    ) -> Result<T, StoreError> {
+        self.with_db(work)?
+            .map_err(|error| StoreError::database(&self.path, error))
     }
 
     fn sync(&self) -> Result<(), StoreError> {
@@ -253,7 +306,8 @@ impl Shared {
             return Ok(());
         }
         let covered = self.writer()?.batches;
-        self.with_db(|db| db.flush_wal(true))?.map_err(|error| self.fail(&mut self.writer.lock(), error))?;
+        self.with_db(|db| db.flush_wal(true))?
+            .map_err(|error| self.fail(&mut self.writer.lock(), error))?;
         *synced = covered;
         if let Err(error) = Mark::beside(&self.path).write(covered) {
             tracing::warn!(rate_limited = true, %error, "cannot record how much of the store is on disk");
@@ -274,37 +328,57 @@ impl Shared {
             Health::Writable => Ok(writer),
             Health::Failed { error, .. } => Err(StoreError::database(&self.path, error.clone())),
             Health::Damaged(damage) => Err(StoreError::damaged(&self.path, damage.clone())),
-            Health::ReadOnly => Err(StoreError::ReadOnly { path: self.path.clone() }),
+            Health::ReadOnly => Err(StoreError::ReadOnly {
+                path: self.path.clone(),
+            }),
         }
     }
 
     fn fail(&self, writer: &mut Writer, error: rocksdb::Error) -> StoreError {
         tracing::warn!(rate_limited = true, %error, "cannot write to the store");
         if matches!(writer.health, Health::Writable) {
-            writer.health = Health::Failed { error: error.clone(), reopen_at_us: 0 };
+            writer.health = Health::Failed {
+                error: error.clone(),
+                reopen_at_us: 0,
+            };
         }
         StoreError::database(&self.path, error)
     }
 
-    /// Closes and opens the database, which must then have exactly these `batches`. The bindings offer no other way to
-    /// clear an error.
+    /// Closes and opens the database, which must then have exactly these `batches`. The bindings
+    /// offer no other way to clear an error.
     fn reopen(&self, batches: u64) -> Health {
         let mut db = self.db.write();
         *db = None;
-        let checked = database::options().and_then(|options| DB::open(&options, &self.path)).and_then(|reopened| {
-            let tally = reopened.get(tally::KEY)?.and_then(|bytes| Tally::decode(&bytes));
-            Ok((reopened, tally.unwrap_or_default()))
-        });
+        let checked = database::options()
+            .and_then(|options| DB::open(&options, &self.path))
+            .and_then(|reopened| {
+                let tally = reopened
+                    .get(tally::KEY)?
+                    .and_then(|bytes| Tally::decode(&bytes));
+                Ok((reopened, tally.unwrap_or_default()))
+            });
         match checked {
             Ok((reopened, tally)) => {
                 *db = Some(reopened);
-                if tally != (Tally { count: batches, last: batches }) {
-                    return Health::Damaged(Damage::LostWrites { found: tally.count, expected: batches });
+                if tally
+                    != (Tally {
+                        count: batches,
+                        last: batches,
+                    })
+                {
+                    return Health::Damaged(Damage::LostWrites {
+                        found: tally.count,
+                        expected: batches,
+                    });
                 }
                 tracing::info!("the store accepts writes again");
                 Health::Writable
             }
-            Err(error) => Health::Failed { error, reopen_at_us: monotonic_us().saturating_add(REOPEN_INTERVAL_US) },
+            Err(error) => Health::Failed {
+                error,
+                reopen_at_us: monotonic_us().saturating_add(REOPEN_INTERVAL_US),
+            },
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The tally of a store's batches, which shows whether one in the middle is lost.
 //!
-//! Each batch adds an operand to one key, and RocksDB merges them. An operand is stored in the same files as the rest of
-//! its batch. So if RocksDB forgets a file, the count falls behind the number of the last batch.
+//! Each batch adds an operand to one key, and RocksDB merges them. An operand is stored in the same
+//! files as the rest of its batch. So if RocksDB forgets a file, the count falls behind the number
+//! of the last batch.
 
 use rocksdb::MergeOperands;
 
@@ -22,12 +23,19 @@ impl Tally {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (count, last) = bytes.split_first_chunk()?;
-        Some(Self { count: u64::from_le_bytes(*count), last: u64::from_le_bytes(last.try_into().ok()?) })
+        Some(Self {
+            count: u64::from_le_bytes(*count),
+            last: u64::from_le_bytes(last.try_into().ok()?),
+        })
     }
 }
 
 /// RocksDB's merge operator. It reports `None` as corruption.
-pub(crate) fn merge(_key: &[u8], stored: Option<&[u8]>, operands: &MergeOperands) -> Option<Vec<u8>> {
+pub(crate) fn merge(
+    _key: &[u8],
+    stored: Option<&[u8]>,
+    operands: &MergeOperands,
+) -> Option<Vec<u8>> {
     let mut sum = Tally::default();
     for bytes in stored.into_iter().chain(operands) {
         let tally = Tally::decode(bytes)?;

@@ -18,7 +18,12 @@ const IDLE_SKIPS: u32 = 4;
 pub(crate) async fn run(services: &Arc<Services>) {
     let mut timer = shared_tick::interval(INTERVAL);
     let mut skipped = 0;
-    while services.shutdown.run_until_cancelled(timer.tick()).await.is_some() {
+    while services
+        .shutdown
+        .run_until_cancelled(timer.tick())
+        .await
+        .is_some()
+    {
         let load = services.sandbox.foreign_load();
         if (load.running, load.waiting) == (0, 0) && skipped < IDLE_SKIPS {
             skipped += 1;
@@ -29,7 +34,9 @@ pub(crate) async fn run(services: &Arc<Services>) {
         let before = services.resources.latest().offer;
         let resources = blocking(move || sampled.resources.sample(monotonic())).await;
         match (before.slots, resources.offer.slots) {
-            (1.., 0) => tracing::info!(reason = %resources.offer.reason, "not accepting other nodes' jobs"),
+            (1.., 0) => {
+                tracing::info!(reason = %resources.offer.reason, "not accepting other nodes' jobs")
+            }
             (0, 1..) => tracing::info!("accepting other nodes' jobs again"),
             _ => {}
         }
@@ -38,14 +45,28 @@ pub(crate) async fn run(services: &Arc<Services>) {
 }
 
 /// Passes an offer to the sandbox and the metrics.
-pub(crate) fn apply(services: &Services, Resources { readings, offer, .. }: &Resources) {
+pub(crate) fn apply(
+    services: &Services,
+    Resources {
+        readings, offer, ..
+    }: &Resources,
+) {
     // Without slots the host refuses new jobs, but those that it has accepted finish.
     if offer.slots > 0 {
         services.sandbox.offer(offer.slots, offer.state.is_busy());
     }
     let metrics = &services.metrics.resources;
     metrics.offered_slots.set(offer.slots.into());
-    metrics.other_load_millicores.set(readings.load_millicores.unwrap_or(0).into());
-    metrics.temperature_c.set(readings.temperature_c.unwrap_or(0).into());
-    metrics.on_battery.set(readings.battery.is_some_and(|battery| battery.is_discharging).into());
+    metrics
+        .other_load_millicores
+        .set(readings.load_millicores.unwrap_or(0).into());
+    metrics
+        .temperature_c
+        .set(readings.temperature_c.unwrap_or(0).into());
+    metrics.on_battery.set(
+        readings
+            .battery
+            .is_some_and(|battery| battery.is_discharging)
+            .into(),
+    );
 }

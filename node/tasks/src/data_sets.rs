@@ -28,7 +28,8 @@ pub(crate) struct DataSets {
     places: Mutex<BTreeMap<DirName, Place>>,
     /// The lock orders the changes.
     file: tokio::sync::Mutex<PathBuf>,
-    /// A network file system can hang, so each data set gets one thread. All other paths share the key `None`.
+    /// A network file system can hang, so each data set gets one thread. All other paths share the
+    /// key `None`.
     probes: KeyedBudget<Option<DirName>>,
 }
 
@@ -48,7 +49,9 @@ impl Place {
             .next()
             .ok_or_else(|| io::Error::other("the directory is empty; mount or fill it first"))??;
         let device = dir.metadata()?.dev();
-        let on_device = dir.ancestors().take_while(|parent| parent.metadata().is_ok_and(|it| it.dev() == device));
+        let on_device = dir
+            .ancestors()
+            .take_while(|parent| parent.metadata().is_ok_and(|it| it.dev() == device));
         let mount_point = on_device.last().unwrap_or(&dir).to_owned();
         Ok(Self { dir, mount_point })
     }
@@ -58,40 +61,68 @@ impl DataSets {
     pub(crate) fn open(dir: &Path) -> Result<Self, FileError> {
         let file = dir.join(FILE);
         let places = Mutex::new(private_file::load(&file)?);
-        Ok(Self { places, file: file.into(), probes: KeyedBudget::without_total(1) })
+        Ok(Self {
+            places,
+            file: file.into(),
+            probes: KeyedBudget::without_total(1),
+        })
     }
 
     pub(crate) fn list(&self) -> Vec<DataSet> {
-        self.places.lock().iter().map(|(name, place)| DataSet { name: name.clone(), dir: place.dir.clone() }).collect()
+        self.places
+            .lock()
+            .iter()
+            .map(|(name, place)| DataSet {
+                name: name.clone(),
+                dir: place.dir.clone(),
+            })
+            .collect()
     }
 
     /// Offers a directory, if jobs may and can read it.
-    pub(crate) async fn add(&self, runner: &Runner, DataSet { name, dir }: DataSet) -> Result<DataSet, Failure> {
+    pub(crate) async fn add(
+        &self,
+        runner: &Runner,
+        DataSet { name, dir }: DataSet,
+    ) -> Result<DataSet, Failure> {
         let view = runner.view().await?;
         let check = move || {
             let place = Place::of(&dir)?;
-            let wallets = data_home().ok().map(|home| home.canonicalize().unwrap_or(home));
-            view.check_data_set(&place.dir, wallets.as_slice()).map(|()| place)
+            let wallets = data_home()
+                .ok()
+                .map(|home| home.canonicalize().unwrap_or(home));
+            view.check_data_set(&place.dir, wallets.as_slice())
+                .map(|()| place)
         };
-        let place = blocking(check).await.map_err(|error| Failure::invalid(error.to_string()))?;
+        let place = blocking(check)
+            .await
+            .map_err(|error| Failure::invalid(error.to_string()))?;
         runner.try_directory(&place.dir).await?;
         self.change(|places| match places.insert(name.clone(), place.clone()) {
             Some(old) if old.dir != place.dir => Err(Failure::invalid(format!(
                 "{name} already names {}; run `mesh30k node data remove {name}` first",
                 old.dir.display()
             ))),
-            _ if places.len() > DATA_SETS_MAX => {
-                Err(Failure::invalid(format!("the node has {DATA_SETS_MAX} data sets, which is the limit; remove one")))
-            }
-            _ => Ok(DataSet { name, dir: place.dir }),
+            _ if places.len() > DATA_SETS_MAX => Err(Failure::invalid(format!(
+                "the node has {DATA_SETS_MAX} data sets, which is the limit; remove one"
+            ))),
+            _ => Ok(DataSet {
+                name,
+                dir: place.dir,
+            }),
         })
         .await
     }
 
     pub(crate) async fn remove(&self, name: DirName) -> Result<DataSet, Failure> {
         self.change(|places| match places.remove(&name) {
-            Some(place) => Ok(DataSet { name, dir: place.dir }),
-            None => Err(Failure::not_found(format!("this node has no data set {name}; see `mesh30k node data list`"))),
+            Some(place) => Ok(DataSet {
+                name,
+                dir: place.dir,
+            }),
+            None => Err(Failure::not_found(format!(
+                "this node has no data set {name}; see `mesh30k node data list`"
+            ))),
         })
         .await
     }
@@ -120,33 +151,56 @@ impl DataSets {
 
     /// Returns the data sets that jobs can use now.
     pub(crate) async fn present(&self) -> Vec<DirName> {
-        let probes = self.list().into_iter().map(|DataSet { name, .. }| async move {
-            let link = self.link(HostDir { name: name.clone(), destination: String::new() }).await;
-            link.is_ok().then_some(name)
-        });
+        let probes = self
+            .list()
+            .into_iter()
+            .map(|DataSet { name, .. }| async move {
+                let link = self
+                    .link(HostDir {
+                        name: name.clone(),
+                        destination: String::new(),
+                    })
+                    .await;
+                link.is_ok().then_some(name)
+            });
         join_all(probes).await.into_iter().flatten().collect()
     }
 
     /// Returns for each path whether every job finds it.
-    pub(crate) async fn find(&self, view: JobView, paths: Vec<String>) -> Result<Vec<bool>, Failure> {
-        self.probe(None, move || paths.iter().map(|path| view.finds(Path::new(path))).collect()).await
+    pub(crate) async fn find(
+        &self,
+        view: JobView,
+        paths: Vec<String>,
+    ) -> Result<Vec<bool>, Failure> {
+        self.probe(None, move || {
+            paths
+                .iter()
+                .map(|path| view.finds(Path::new(path)))
+                .collect()
+        })
+        .await
     }
 
     async fn link(&self, wanted: HostDir) -> Result<HostLink, Failure> {
         let name = wanted.name.clone();
         let Some(place) = self.places.lock().get(&name).cloned() else {
             return Err(Failure::declined(format!(
-                "the host has no data set {name}; see `mesh30k node data list`, or offer it on a host with \
-                 `mesh30k node data add {name} DIR`"
+                "the host has no data set {name}; see `mesh30k node data list`, or offer it on a \
+                 host with `mesh30k node data add {name} DIR`"
             )));
         };
         // The comparison also notices a link that someone has put in place of the directory.
-        let link =
-            move || HostLink::read_only(wanted, &Place::of(&place.dir).ok().filter(|now| *now == place)?.dir).ok();
+        let link = move || {
+            HostLink::read_only(
+                wanted,
+                &Place::of(&place.dir).ok().filter(|now| *now == place)?.dir,
+            )
+            .ok()
+        };
         self.probe(Some(name.clone()), link).await?.ok_or_else(|| {
             Failure::declined(format!(
-                "the directory of the data set {name} is missing, empty or unmounted; the host's owner can restore it, \
-                 or add it again"
+                "the directory of the data set {name} is missing, empty or unmounted; the host's \
+                 owner can restore it, or add it again"
             ))
         })
     }
@@ -161,6 +215,8 @@ impl DataSets {
             blocking(move || (read(), turn)).await.0
         };
         let answer = timeout(PROBE_TIMEOUT, in_turn).await;
-        answer.map_err(|_| Failure::unavailable("the file system with the host's data does not answer"))
+        answer.map_err(|_| {
+            Failure::unavailable("the file system with the host's data does not answer")
+        })
     }
 }

@@ -11,14 +11,27 @@ use mesh30k_tasks_core::queue::GpuState;
 use crate::services::Services;
 
 /// Ubuntu 24.04 lets a program create user namespaces only if its profile says so.
-const APPARMOR_PROFILE: &str = "abi <abi/4.0>, profile bwrap /usr/bin/bwrap flags=(unconfined) { userns, }";
+const APPARMOR_PROFILE: &str =
+    "abi <abi/4.0>, profile bwrap /usr/bin/bwrap flags=(unconfined) { userns, }";
 
 /// Examines this machine. What it lacks is a warning only if other nodes may send native jobs.
 pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>, StateError> {
     let settings = &services.native_settings;
-    let members = services.ledger.reader().read(|state| query::members(state))?;
-    let names: Vec<&str> = members.iter().filter(|it| !it.is_temporary).map(|it| it.name.as_str()).collect();
-    let gpu_names = services.native.gpus().cards().iter().map(|gpu| gpu.name.as_str());
+    let members = services
+        .ledger
+        .reader()
+        .read(|state| query::members(state))?;
+    let names: Vec<&str> = members
+        .iter()
+        .filter(|it| !it.is_temporary)
+        .map(|it| it.name.as_str())
+        .collect();
+    let gpu_names = services
+        .native
+        .gpus()
+        .cards()
+        .iter()
+        .map(|gpu| gpu.name.as_str());
     let cards: Vec<_> = gpu_names.zip(services.sandbox.pool().gpus()).collect();
     Ok(vec![
         consent(settings, &names),
@@ -37,25 +50,45 @@ fn consent(settings: &NativeSettings, members: &[&str]) -> Finding {
     let has_members = !members.is_empty();
     let command = "mesh30k node config set native.allow";
     if settings.allow.is_empty() {
-        let who = if has_members { NativeSettings::ALL } else { "ACCOUNT" };
+        let who = if has_members {
+            NativeSettings::ALL
+        } else {
+            "ACCOUNT"
+        };
         return Severity::Ok
             .of(Kind::Native, "other nodes may not run native jobs here")
             .with_remedy(format!("to allow them, run `{command} {who}`"));
     }
-    let network = if settings.network { "with network access on request" } else { "without network access" };
-    let allowed = format!("jobs are allowed for {}, {network}", settings.allow.join(", "));
+    let network = if settings.network {
+        "with network access on request"
+    } else {
+        "without network access"
+    };
+    let allowed = format!(
+        "jobs are allowed for {}, {network}",
+        settings.allow.join(", ")
+    );
     let is_known = |entry: &str| {
-        members.contains(&entry) || entry.parse::<AccountId>().is_ok() || (has_members && entry == NativeSettings::ALL)
+        members.contains(&entry)
+            || entry.parse::<AccountId>().is_ok()
+            || (has_members && entry == NativeSettings::ALL)
     };
     match settings.allow.iter().find(|entry| !is_known(entry)) {
         None => Severity::Ok.of(Kind::Native, allowed),
         Some(entry) => Severity::Warn
-            .of(Kind::Native, format!("{allowed}, but `{entry}` matches nobody"))
+            .of(
+                Kind::Native,
+                format!("{allowed}, but `{entry}` matches nobody"),
+            )
             .with_remedy(format!("correct the list with `{command}`")),
     }
 }
 
-fn confinement(enforcement: &Enforcement, is_hosting: bool, is_restricted_by_apparmor: bool) -> Finding {
+fn confinement(
+    enforcement: &Enforcement,
+    is_hosting: bool,
+    is_restricted_by_apparmor: bool,
+) -> Finding {
     let severity = match enforcement.confinement {
         None | Some(Confinement::Unconfined) if is_hosting => Severity::Warn,
         _ => Severity::Ok,
@@ -69,20 +102,21 @@ fn confinement(enforcement: &Enforcement, is_hosting: bool, is_restricted_by_app
     let finding = severity.of(Kind::Confinement, text);
     let install = if is_restricted_by_apparmor {
         format!(
-            "install bubblewrap, let AppArmor allow user namespaces for it alone with `echo '{APPARMOR_PROFILE}' | \
-             sudo tee /etc/apparmor.d/bwrap && sudo apparmor_parser -r /etc/apparmor.d/bwrap`, and restart the node"
+            "install bubblewrap, let AppArmor allow user namespaces for it alone with `echo \
+             '{APPARMOR_PROFILE}' | sudo tee /etc/apparmor.d/bwrap && sudo apparmor_parser -r \
+             /etc/apparmor.d/bwrap`, and restart the node"
         )
     } else {
         "install bubblewrap on Linux, allow user namespaces, and restart the node".to_owned()
     };
     match enforcement.confinement {
         None => finding.with_remedy(format!("to run them, {install}")),
-        Some(Confinement::Unconfined) => {
-            finding.with_remedy(format!("jobs can read your files and the node's keys, so {install}"))
-        }
+        Some(Confinement::Unconfined) => finding.with_remedy(format!(
+            "jobs can read your files and the node's keys, so {install}"
+        )),
         Some(Confinement::Landlock) => finding.with_remedy(format!(
-            "jobs can read the command line of every process, and get no ports, shells, models, ranks or images; \
-                 to change that, {install}"
+            "jobs can read the command line of every process, and get no ports, shells, models, \
+             ranks or images; to change that, {install}"
         )),
         Some(Confinement::Bubblewrap) if is_hosting && !enforcement.has_cgroup => {
             finding.with_remedy("`mesh30k node service install` asks systemd for a cgroup")
@@ -98,14 +132,25 @@ fn gpus(cards: &[(&str, GpuState)]) -> Finding {
     }
     let describe = |(name, gpu): &(&str, GpuState)| match gpu.total_bytes >> 20 {
         0 => format!("{name} (memory unknown)"),
-        total_mib => format!("{name} ({total_mib} MiB, of which other programs use {} MiB)", gpu.other_bytes >> 20),
+        total_mib => format!(
+            "{name} ({total_mib} MiB, of which other programs use {} MiB)",
+            gpu.other_bytes >> 20
+        ),
     };
-    let finding = Severity::Ok.of(Kind::Gpus, cards.iter().map(describe).collect::<Vec<_>>().join(", "));
+    let finding = Severity::Ok.of(
+        Kind::Gpus,
+        cards.iter().map(describe).collect::<Vec<_>>().join(", "),
+    );
     if let Some((name, gpu)) = cards.iter().find(|(_, gpu)| gpu.is_used_by_others()) {
         let mib = gpu.tolerated_bytes() >> 20;
-        finding.with_remedy(format!("jobs get {name} only while other programs use at most {mib} MiB of it"))
+        finding.with_remedy(format!(
+            "jobs get {name} only while other programs use at most {mib} MiB of it"
+        ))
     } else if cards.iter().any(|(_, gpu)| gpu.total_bytes == 0) {
-        finding.with_remedy("models share only GPUs whose memory is known; for NVIDIA, the node must find `nvidia-smi`")
+        finding.with_remedy(
+            "models share only GPUs whose memory is known; for NVIDIA, the node must find \
+             `nvidia-smi`",
+        )
     } else {
         finding
     }
@@ -117,8 +162,13 @@ fn tools(missing: &[&str]) -> Finding {
         return Severity::Ok.of(Kind::Environments, "micromamba and uv are installed");
     }
     Severity::Ok
-        .of(Kind::Environments, format!("not on the node's PATH: {}", missing.join(", ")))
-        .with_remedy("--environment needs micromamba for conda files, and uv for Python requirements")
+        .of(
+            Kind::Environments,
+            format!("not on the node's PATH: {}", missing.join(", ")),
+        )
+        .with_remedy(
+            "--environment needs micromamba for conda files, and uv for Python requirements",
+        )
 }
 
 #[cfg(test)]
@@ -130,8 +180,12 @@ mod tests {
     #[test]
     fn missing_confinement_warns_only_a_host() {
         for mechanism in [None, Some(Confinement::Unconfined)] {
-            let enforcement = Enforcement { confinement: mechanism, ..Enforcement::default() };
-            let severities = [false, true].map(|is_hosting| confinement(&enforcement, is_hosting, false).severity);
+            let enforcement = Enforcement {
+                confinement: mechanism,
+                ..Enforcement::default()
+            };
+            let severities = [false, true]
+                .map(|is_hosting| confinement(&enforcement, is_hosting, false).severity);
             assert_eq!(severities, [Severity::Ok, Severity::Warn]);
         }
     }
@@ -139,8 +193,12 @@ mod tests {
     #[test]
     fn apparmor_profile_is_advised_only_where_it_helps() {
         let advises_profile = |mechanism, is_restricted| {
-            let enforcement = Enforcement { confinement: Some(mechanism), ..Enforcement::default() };
-            format!("{:?}", confinement(&enforcement, true, is_restricted)).contains(APPARMOR_PROFILE)
+            let enforcement = Enforcement {
+                confinement: Some(mechanism),
+                ..Enforcement::default()
+            };
+            format!("{:?}", confinement(&enforcement, true, is_restricted))
+                .contains(APPARMOR_PROFILE)
         };
         assert!(advises_profile(Confinement::Landlock, true));
         assert!(!advises_profile(Confinement::Landlock, false));
@@ -150,10 +208,20 @@ mod tests {
     #[test]
     fn entry_that_matches_nobody_is_a_warning() {
         let severity = |list: &str, members: &[&str]| {
-            let config = Layers::new().flag("test", "native.allow", list).unwrap().finish().unwrap();
+            let config = Layers::new()
+                .flag("test", "native.allow", list)
+                .unwrap()
+                .finish()
+                .unwrap();
             consent(&config.native, members).severity
         };
-        assert_eq!(["none", "all", "ana"].map(|list| severity(list, &["ana"])), [Severity::Ok; 3]);
-        assert_eq!([severity("anna", &["ana"]), severity("all", &[])], [Severity::Warn; 2]);
+        assert_eq!(
+            ["none", "all", "ana"].map(|list| severity(list, &["ana"])),
+            [Severity::Ok; 3]
+        );
+        assert_eq!(
+            [severity("anna", &["ana"]), severity("all", &[])],
+            [Severity::Warn; 2]
+        );
     }
 }

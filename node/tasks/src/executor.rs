@@ -83,11 +83,19 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// This node's owner, without a reservation.
-    pub(crate) const OWN: Self = Self { foreign_priority: None, token: None, reservation: None, is_held: false };
+    pub(crate) const OWN: Self = Self {
+        foreign_priority: None,
+        token: None,
+        reservation: None,
+        is_held: false,
+    };
 
     /// Returns another node's owner, without a reservation.
     pub(crate) const fn foreign(priority: SchedulingPriority) -> Self {
-        Self { foreign_priority: Some(priority), ..Self::OWN }
+        Self {
+            foreign_priority: Some(priority),
+            ..Self::OWN
+        }
     }
 
     pub(crate) const fn is_foreign(&self) -> bool {
@@ -167,36 +175,85 @@ impl Finished {
             cpu_us: 0,
             compile_us: 0,
             peak_memory_bytes: 0,
-            energy: Energy { energy_mj: 0, method: EnergyMethod::ClassDefault },
+            energy: Energy {
+                energy_mj: 0,
+                method: EnergyMethod::ClassDefault,
+            },
         }
     }
 }
 
 impl Finished<Lease> {
     async fn with_archive(self) -> Result<Finished, Failure> {
-        let Self { output, exit, fuel, usage, wall_us, cpu_us, compile_us, peak_memory_bytes, energy } = self;
+        let Self {
+            output,
+            exit,
+            fuel,
+            usage,
+            wall_us,
+            cpu_us,
+            compile_us,
+            peak_memory_bytes,
+            energy,
+        } = self;
         let output = Archive::of_blob(output).await?;
-        Ok(Finished { output, exit, fuel, usage, wall_us, cpu_us, compile_us, peak_memory_bytes, energy })
+        Ok(Finished {
+            output,
+            exit,
+            fuel,
+            usage,
+            wall_us,
+            cpu_us,
+            compile_us,
+            peak_memory_bytes,
+            energy,
+        })
     }
 }
 
 impl Inputs {
-    /// Returns the inputs if the store has checked all of them already. Does not block, and reads no listing.
+    /// Returns the inputs if the store has checked all of them already. Does not block, and reads
+    /// no listing.
     fn if_verified(blobs: &Blobs, work: &Work, owner: NodeId) -> Option<Self> {
-        let files = work.files().iter().map(|blob| blobs.get_if_verified(owner, blob)).collect::<Option<_>>()?;
-        let trees = work.trees().map(|tree| blobs.shared_tree(owner, &tree)).collect::<Option<_>>()?;
-        Some(Self { requester: owner, files, trees, listings: None })
+        let files = work
+            .files()
+            .iter()
+            .map(|blob| blobs.get_if_verified(owner, blob))
+            .collect::<Option<_>>()?;
+        let trees = work
+            .trees()
+            .map(|tree| blobs.shared_tree(owner, &tree))
+            .collect::<Option<_>>()?;
+        Some(Self {
+            requester: owner,
+            files,
+            trees,
+            listings: None,
+        })
     }
 
-    /// Returns the work's own files, such as its stdin, and then each mount's listing and files. A blob may repeat.
+    /// Returns the work's own files, such as its stdin, and then each mount's listing and files. A
+    /// blob may repeat.
     pub(crate) fn leases(&self) -> impl Iterator<Item = &Lease> {
-        self.files.iter().chain(self.trees.iter().flat_map(|tree| tree.leases()))
+        self.files
+            .iter()
+            .chain(self.trees.iter().flat_map(|tree| tree.leases()))
     }
 
-    /// Returns the blobs of `stdin` and of the directories after the first `shared_trees`. They differ between parts.
-    pub(crate) fn of_part(&self, stdin: BlobRef, shared_trees: usize) -> impl Iterator<Item = &Lease> {
+    /// Returns the blobs of `stdin` and of the directories after the first `shared_trees`. They
+    /// differ between parts.
+    pub(crate) fn of_part(
+        &self,
+        stdin: BlobRef,
+        shared_trees: usize,
+    ) -> impl Iterator<Item = &Lease> {
         let stdin = self.files.iter().find(move |lease| lease.blob() == stdin);
-        stdin.into_iter().chain(self.trees.iter().skip(shared_trees).flat_map(|tree| tree.leases()))
+        stdin.into_iter().chain(
+            self.trees
+                .iter()
+                .skip(shared_trees)
+                .flat_map(|tree| tree.leases()),
+        )
     }
 
     fn paths(&self) -> BTreeMap<Hash, PathBuf> {
@@ -209,17 +266,28 @@ impl Inputs {
 
     fn lease(&self, hash: &Hash) -> Result<&Lease, BlobError> {
         let file = self.files.iter().find(|lease| lease.blob().hash == *hash);
-        file.or_else(|| self.trees.iter().find_map(|tree| tree.find(hash))).ok_or(BlobError::Missing(*hash))
+        file.or_else(|| self.trees.iter().find_map(|tree| tree.find(hash)))
+            .ok_or(BlobError::Missing(*hash))
     }
 
     /// Waits until the listings fit into `budget`, unless the fetch has already counted them.
-    async fn count_listings(&self, budget: &ListingBudget, mounts: &[Mount]) -> Option<BudgetPermit> {
-        if self.listings.is_some() { None } else { budget.acquire(self.requester, mounts).await }
+    async fn count_listings(
+        &self,
+        budget: &ListingBudget,
+        mounts: &[Mount],
+    ) -> Option<BudgetPermit> {
+        if self.listings.is_some() {
+            None
+        } else {
+            budget.acquire(self.requester, mounts).await
+        }
     }
 }
 
 fn paths_of<'a>(leases: impl Iterator<Item = &'a Lease>) -> BTreeMap<Hash, PathBuf> {
-    leases.map(|lease| (lease.blob().hash, lease.path().to_owned())).collect()
+    leases
+        .map(|lease| (lease.blob().hash, lease.path().to_owned()))
+        .collect()
 }
 
 impl Executor {
@@ -245,27 +313,61 @@ impl Executor {
     }
 
     /// Fetches the work's blobs from the ticket's owner and other holders.
-    pub(crate) async fn fetch(&self, work: &Work, ticket: &Ticket, is_reserved: bool) -> Result<Inputs, Failure> {
-        let budget = if is_reserved { &self.listings.reserved } else { &self.listings.queued };
+    pub(crate) async fn fetch(
+        &self,
+        work: &Work,
+        ticket: &Ticket,
+        is_reserved: bool,
+    ) -> Result<Inputs, Failure> {
+        let budget = if is_reserved {
+            &self.listings.reserved
+        } else {
+            &self.listings.queued
+        };
         self.fetch_within(budget, work, ticket).await
     }
 
     /// Like [`Self::fetch`], for [`Self::rerun`].
-    pub(crate) async fn fetch_for_check(&self, work: &Work, ticket: &Ticket) -> Result<Inputs, Failure> {
+    pub(crate) async fn fetch_for_check(
+        &self,
+        work: &Work,
+        ticket: &Ticket,
+    ) -> Result<Inputs, Failure> {
         self.fetch_within(&self.listings.checks, work, ticket).await
     }
 
-    async fn fetch_within(&self, budget: &ListingBudget, work: &Work, ticket: &Ticket) -> Result<Inputs, Failure> {
+    async fn fetch_within(
+        &self,
+        budget: &ListingBudget,
+        work: &Work,
+        ticket: &Ticket,
+    ) -> Result<Inputs, Failure> {
         let blobs = &self.services.blobs;
         let holders = [ticket.owner];
-        let listings = budget.acquire(ticket.owner, work.mounts()).await.map(Arc::new);
-        let files = try_join_all(work.files().into_iter().map(|blob| blobs.fetch(ticket, blob, &holders)));
-        let trees = try_join_all(work.trees().map(|tree| blobs.fetch_shared_tree(ticket, tree, &holders)));
+        let listings = budget
+            .acquire(ticket.owner, work.mounts())
+            .await
+            .map(Arc::new);
+        let files = try_join_all(
+            work.files()
+                .into_iter()
+                .map(|blob| blobs.fetch(ticket, blob, &holders)),
+        );
+        let trees = try_join_all(
+            work.trees()
+                .map(|tree| blobs.fetch_shared_tree(ticket, tree, &holders)),
+        );
         let (files, trees) = tokio::try_join!(files, trees)?;
-        Ok(Inputs { requester: ticket.owner, files, trees, listings })
+        Ok(Inputs {
+            requester: ticket.owner,
+            files,
+            trees,
+            listings,
+        })
     }
 
-    /// Returns the work's blobs if the store has all of them from `owner`. Keeps no listing in memory.
+    /// Returns the work's blobs if the store has all of them from `owner`. Keeps no listing in
+    /// memory.
     pub(crate) async fn stored(&self, work: &Work, owner: NodeId) -> Result<Inputs, Failure> {
         let blobs = &self.services.blobs;
         if let Some(inputs) = Inputs::if_verified(blobs, work, owner) {
@@ -284,28 +386,44 @@ impl Executor {
             }
             files.push(lease.ok_or(BlobError::Missing(blob.hash))?);
         }
-        Ok(Inputs { requester: owner, files, trees, listings: None })
+        Ok(Inputs {
+            requester: owner,
+            files,
+            trees,
+            listings: None,
+        })
     }
 
-    /// Returns a function that reads a mount of `inputs` and checks its files. It keeps all mounts leased.
+    /// Returns a function that reads a mount of `inputs` and checks its files. It keeps all mounts
+    /// leased.
     fn tree_source(&self, inputs: &Inputs) -> TreeSource {
         let blobs = self.services.blobs.clone();
         let owner = inputs.requester;
         let trees = inputs.trees.clone();
         Arc::new(move |hash| {
-            let root = trees.iter().map(|tree| tree.root().blob()).find(|root| root.hash == *hash);
+            let root = trees
+                .iter()
+                .map(|tree| tree.root().blob())
+                .find(|root| root.hash == *hash);
             let (listing, leases) = blobs.tree(owner, &root.ok_or(BlobError::Missing(*hash))?)?;
-            Ok(InputTree { listing, files: paths_of(leases.iter()) })
+            Ok(InputTree {
+                listing,
+                files: paths_of(leases.iter()),
+            })
         })
     }
 
-    /// Runs blocking `work` that reads `bytes` of listings for one of this node's tasks, once they fit in memory.
+    /// Runs blocking `work` that reads `bytes` of listings for one of this node's tasks, once they
+    /// fit in memory.
     pub(crate) async fn read_task_listings<T: Send + 'static>(
         &self,
         bytes: u64,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        self.listings.tasks.read(self.services.me(), bytes, work).await
+        self.listings
+            .tasks
+            .read(self.services.me(), bytes, work)
+            .await
     }
 
     /// Reads the listing of each mount.
@@ -333,26 +451,40 @@ impl Executor {
         if !options.chain.at_most_once {
             self.check_disk()?;
         }
-        let (registration, file_queries) = self.live.register((inputs.requester, id), &options.gate);
+        let (registration, file_queries) =
+            self.live.register((inputs.requester, id), &options.gate);
         let live = &registration.run;
         let gate = options.gate.clone();
         let mut run = Box::pin(async {
             match work {
                 Work::Job(job) => {
-                    // A token's job holds its listings while it is queued. With a reservation, the cores bound them.
+                    // A token's job holds its listings while it is queued. With a reservation, the
+                    // cores bound them.
                     let is_limited = options.origin.is_foreign() || options.chain.is_delegated;
                     let _permit = if is_limited && options.origin.reservation.is_none() {
-                        inputs.count_listings(&self.listings.queued, &job.mounts).await
+                        inputs
+                            .count_listings(&self.listings.queued, &job.mounts)
+                            .await
                     } else {
                         None
                     };
                     let trees = self.trees(&job.mounts, inputs).await?;
-                    self.run_job(job, inputs, trees, options.meter, options.origin, options.gate)
-                        .await?
-                        .with_archive()
+                    self.run_job(
+                        job,
+                        inputs,
+                        trees,
+                        options.meter,
+                        options.origin,
+                        options.gate,
+                    )
+                    .await?
+                    .with_archive()
+                    .await
+                }
+                Work::Native(job) => {
+                    self.run_native(id, job, inputs, &options, live, file_queries)
                         .await
                 }
-                Work::Native(job) => self.run_native(id, job, inputs, &options, live, file_queries).await,
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
         });
@@ -373,27 +505,54 @@ impl Executor {
             }
             Err(reason)
         };
-        let finished = self.kill_switch.unless_denied(work.module(), interruptible).await;
+        let finished = self
+            .kill_switch
+            .unless_denied(work.module(), interruptible)
+            .await;
         let (outcome, wall_us, energy_mj) = match &finished {
-            Ok(Finished { exit: Exit::Code(0), wall_us, energy, .. }) => {
-                (TaskOutcome::Completed, *wall_us, energy.energy_mj)
-            }
-            Ok(Finished { exit: Exit::Stopped, wall_us, energy, .. }) => {
-                (TaskOutcome::Stopped, *wall_us, energy.energy_mj)
-            }
-            Ok(Finished { wall_us, energy, .. }) => (TaskOutcome::Failed, *wall_us, energy.energy_mj),
-            Err(Failure { code: FailureCode::Preempted, .. }) => (TaskOutcome::Stopped, 0, 0),
+            Ok(Finished {
+                exit: Exit::Code(0),
+                wall_us,
+                energy,
+                ..
+            }) => (TaskOutcome::Completed, *wall_us, energy.energy_mj),
+            Ok(Finished {
+                exit: Exit::Stopped,
+                wall_us,
+                energy,
+                ..
+            }) => (TaskOutcome::Stopped, *wall_us, energy.energy_mj),
+            Ok(Finished {
+                wall_us, energy, ..
+            }) => (TaskOutcome::Failed, *wall_us, energy.energy_mj),
+            Err(Failure {
+                code: FailureCode::Preempted,
+                ..
+            }) => (TaskOutcome::Stopped, 0, 0),
             Err(failure) if failure.code.retry() == Retry::Later => (TaskOutcome::Refused, 0, 0),
-            Err(Failure { code: FailureCode::Frozen | FailureCode::Forbidden, .. }) => (TaskOutcome::Refused, 0, 0),
+            Err(Failure {
+                code: FailureCode::Frozen | FailureCode::Forbidden,
+                ..
+            }) => (TaskOutcome::Refused, 0, 0),
             Err(_) => (TaskOutcome::Stopped, 0, 0),
         };
-        self.services.metrics.count_task(outcome, wall_us, energy_mj);
+        self.services
+            .metrics
+            .count_task(outcome, wall_us, energy_mj);
         finished
     }
 
-    /// Reads the live log of a native run. Before the run starts and after it ends, there is nothing new to read.
-    pub(crate) async fn log(&self, key: RunKey, stream: LogStream, offset: u64) -> Result<Vec<u8>, Failure> {
-        let Some(run) = self.live.get(&key) else { return Ok(Vec::new()) };
+    /// Reads the live log of a native run. Before the run starts and after it ends, there is
+    /// nothing new to read.
+    pub(crate) async fn log(
+        &self,
+        key: RunKey,
+        stream: LogStream,
+        offset: u64,
+    ) -> Result<Vec<u8>, Failure> {
+        let Some(run) = self.live.get(&key) else {
+            return Ok(Vec::new());
+        };
         Ok(blocking(move || run.logs.read(stream, offset, LOG_BYTES_MAX)).await?)
     }
 
@@ -401,13 +560,23 @@ impl Executor {
     ///
     /// # Errors
     /// Fails if the ledger cannot be read, or this node is not registered.
-    pub fn priority(&self, account: &AccountId, purpose: Purpose) -> Result<SchedulingPriority, Failure> {
+    pub fn priority(
+        &self,
+        account: &AccountId,
+        purpose: Purpose,
+    ) -> Result<SchedulingPriority, Failure> {
         let services = &self.services;
-        let me = services.node(services.me()).ok_or_else(|| Failure::failed("the host is not registered"))?;
-        Ok(services.ledger.reader().read(|state| query::scheduling_priority(state, account, purpose, &me))?)
+        let me = services
+            .node(services.me())
+            .ok_or_else(|| Failure::failed("the host is not registered"))?;
+        Ok(services
+            .ledger
+            .reader()
+            .read(|state| query::scheduling_priority(state, account, purpose, &me))?)
     }
 
-    /// Runs a job again to check a receipt. Returns `None` if the job is still running after about `fuel_max`.
+    /// Runs a job again to check a receipt. Returns `None` if the job is still running after about
+    /// `fuel_max`.
     pub(crate) async fn rerun(
         &self,
         job: &Job,
@@ -415,11 +584,20 @@ impl Executor {
         fuel_max: u64,
         origin: Origin,
     ) -> Result<Option<Finished<Lease>>, Failure> {
-        let _permit = inputs.count_listings(&self.listings.checks, &job.mounts).await;
+        let _permit = inputs
+            .count_listings(&self.listings.checks, &job.mounts)
+            .await;
         let trees = self.trees(&job.mounts, inputs).await?;
         loop {
             let meter = FuelMeter::new(fuel_max);
-            let run = Box::pin(self.run_job(job, inputs, trees.clone(), meter.clone(), origin, StartGate::default()));
+            let run = Box::pin(self.run_job(
+                job,
+                inputs,
+                trees.clone(),
+                meter.clone(),
+                origin,
+                StartGate::default(),
+            ));
             tokio::select! {
                 finished = self.kill_switch.unless_denied(job.module.hash, run) => {
                     if !matches!(finished, Err(Failure { code: FailureCode::Busy, .. })) {
@@ -434,32 +612,42 @@ impl Executor {
 
     /// Checks that a job from another node is within the limits that this node's owner has set.
     pub(crate) fn check_limits(&self, job: &Job) -> Result<(), Failure> {
-        job.check().map_err(|error| Failure::declined(error.to_string()))?;
+        job.check()
+            .map_err(|error| Failure::declined(error.to_string()))?;
         check_listings(&job.mounts)?;
         let settings = &self.services.settings;
         let limits = [
-            ("memory", job.limits.memory_bytes, self.services.resources.limits().memory_mib),
+            (
+                "memory",
+                job.limits.memory_bytes,
+                self.services.resources.limits().memory_mib,
+            ),
             ("max-output", job.limits.output_bytes, settings.output_mib),
         ];
         for (option, bytes, limit_mib) in limits {
             let mib = bytes.div_ceil(1 << 20);
             if mib > limit_mib {
-                let reason = format!("--{option} is {mib} MiB, but the host allows at most {limit_mib} MiB");
+                let reason =
+                    format!("--{option} is {mib} MiB, but the host allows at most {limit_mib} MiB");
                 return Err(Failure::declined(reason));
             }
         }
         Ok(())
     }
 
-    /// Fails while the disk has no room for any output. The requester may try again as often as it likes.
+    /// Fails while the disk has no room for any output. The requester may try again as often as it
+    /// likes.
     pub(crate) fn check_disk(&self) -> Result<(), Failure> {
-        self.services.blobs.make_disk_room(0).map_err(|error| match error {
-            BlobError::DiskFull => Failure::unavailable(format!(
-                "the disk has less than {} MiB free (node.disk_resume_mib); free up disk space",
-                self.services.ledger.disk().limits().resume_bytes >> 20
-            )),
-            other => other.into(),
-        })
+        self.services
+            .blobs
+            .make_disk_room(0)
+            .map_err(|error| match error {
+                BlobError::DiskFull => Failure::unavailable(format!(
+                    "the disk has less than {} MiB free (node.disk_resume_mib); free up disk space",
+                    self.services.ledger.disk().limits().resume_bytes >> 20
+                )),
+                other => other.into(),
+            })
     }
 
     /// Returns whether a freeze keeps this node from running any job.
@@ -471,7 +659,9 @@ impl Executor {
         let blobs = self.services.blobs.clone();
         DiskGuard::new(move |bytes| {
             let mib = bytes.div_ceil(1 << 20);
-            let no_room = |error: BlobError| SandboxError::Host(format!("cannot write {mib} MiB for the job: {error}"));
+            let no_room = |error: BlobError| {
+                SandboxError::Host(format!("cannot write {mib} MiB for the job: {error}"))
+            };
             blobs.make_disk_room(bytes).map_err(no_room)
         })
     }

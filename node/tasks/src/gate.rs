@@ -1,12 +1,14 @@
 //! A concurrency limit on the work of API requests, for each caller and in total.
 //!
-//! Work can take tens of megabytes before its result is charged to the caller. The server therefore runs every request
-//! but the owner's in [`Gate::scope`], where [`spawn_blocking`] waits for a permit. The request keeps the permit until
-//! the work has ended and the handler has used the result: until the handler returns, or waits for something else.
-//! So long polls, model calls and slow clients hold no permit, and no route has to be listed anywhere.
+//! Work can take tens of megabytes before its result is charged to the caller. The server therefore
+//! runs every request but the owner's in [`Gate::scope`], where [`spawn_blocking`] waits for a
+//! permit. The request keeps the permit until the work has ended and the handler has used the
+//! result: until the handler returns, or waits for something else. So long polls, model calls and
+//! slow clients hold no permit, and no route has to be listed anywhere.
 //!
-//! The `blocking` functions of the server, tasks, plans and conversations all call [`spawn_blocking`]. Outside a
-//! request it does not wait. Code between two `await`s needs no permit, because the runtime's threads bound it.
+//! The `blocking` functions of the server, tasks, plans and conversations all call
+//! [`spawn_blocking`]. Outside a request it does not wait. Code between two `await`s needs no
+//! permit, because the runtime's threads bound it.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -53,7 +55,11 @@ impl Default for Gate {
 
 impl Gate {
     /// Runs `handler` as a request of `caller`. `None` stands for all callers without a token.
-    pub fn scope<F: Future>(&self, caller: Option<TokenId>, handler: F) -> impl Future<Output = F::Output> + use<F> {
+    pub fn scope<F: Future>(
+        &self,
+        caller: Option<TokenId>,
+        handler: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
         run(Some(self.0.of(caller)), handler)
     }
 }
@@ -64,15 +70,17 @@ impl Request {
             return ticket;
         }
         let allowance = self.allowance.clone();
-        let acquisition: Acquisition = Box::pin(async move { Arc::new(allowance.acquire(1).await) });
+        let acquisition: Acquisition =
+            Box::pin(async move { Arc::new(allowance.acquire(1).await) });
         let ticket = acquisition.shared();
         self.latest = ticket.downgrade();
         ticket
     }
 }
 
-/// Like [`supervise::spawn_blocking`], but a request first waits for its permit. If the future is dropped before that,
-/// `work` never runs. If it is dropped later, `work` keeps the permit until it ends.
+/// Like [`supervise::spawn_blocking`], but a request first waits for its permit. If the future is
+/// dropped before that, `work` never runs. If it is dropped later, `work` keeps the permit until it
+/// ends.
 ///
 /// # Errors
 /// Fails if `work` panics, or the runtime shuts down.
@@ -90,7 +98,8 @@ pub fn spawn_blocking<T: Send + 'static>(
     }
 }
 
-/// Takes the request's permit until the handler next waits. Use it to build a large result without a blocking thread.
+/// Takes the request's permit until the handler next waits. Use it to build a large result without
+/// a blocking thread.
 pub async fn enter() {
     keep(acquire().await);
 }
@@ -106,7 +115,8 @@ pub fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
 
 /// Runs `work` without permits, so something else must bound it. There are three reasons to use it:
 ///
-/// - The work holds a lock that other callers need. They would otherwise wait behind this caller's whole queue.
+/// - The work holds a lock that other callers need. They would otherwise wait behind this caller's
+///   whole queue.
 /// - Its blocking code waits for another request, which could deadlock.
 /// - Its blocking code must start even if the client disconnects.
 pub fn exempt<F: Future>(work: F) -> impl Future<Output = F::Output> {
@@ -122,7 +132,16 @@ fn run<F: Future>(allowance: Option<Allowance>, work: F) -> impl Future<Output =
         }
         poll
     });
-    CURRENT.scope(allowance.map(|allowance| RefCell::new(Request { allowance, latest: None, kept: None })), polled)
+    CURRENT.scope(
+        allowance.map(|allowance| {
+            RefCell::new(Request {
+                allowance,
+                latest: None,
+                kept: None,
+            })
+        }),
+        polled,
+    )
 }
 
 /// Waits for the request's permit. Returns `None` outside a request.
@@ -133,7 +152,14 @@ async fn acquire() -> Option<Ticket> {
 }
 
 fn with_request<T>(action: impl FnOnce(&mut Request) -> T) -> Option<T> {
-    CURRENT.try_with(|current| current.as_ref().map(|request| action(&mut request.borrow_mut()))).ok().flatten()
+    CURRENT
+        .try_with(|current| {
+            current
+                .as_ref()
+                .map(|request| action(&mut request.borrow_mut()))
+        })
+        .ok()
+        .flatten()
 }
 
 #[cfg(test)]
@@ -168,7 +194,9 @@ mod tests {
             let seen = gate.clone();
             spawn_blocking("test", move || used(&seen))
         };
-        let counts = gate.scope(None, join_all((0..2 * TOTAL_PERMITS).map(work))).await;
+        let counts = gate
+            .scope(None, join_all((0..2 * TOTAL_PERMITS).map(work)))
+            .await;
         assert!(counts.into_iter().all(|count| count.unwrap() == 1));
     }
 
@@ -177,6 +205,11 @@ mod tests {
         let gate = Gate::default();
         let _permits = gate.0.of(Some(TokenId::ZERO)).acquire(TOTAL_PERMITS).await;
         assert!(gate.scope(None, enter()).now_or_never().is_none());
-        assert_eq!(gate.scope(None, exempt(spawn_blocking("test", || 7))).await.unwrap(), 7);
+        assert_eq!(
+            gate.scope(None, exempt(spawn_blocking("test", || 7)))
+                .await
+                .unwrap(),
+            7
+        );
     }
 }

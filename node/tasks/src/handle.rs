@@ -43,15 +43,16 @@ use crate::services::{Services, now};
 use crate::tunnels::JobTunnels;
 use crate::verifier::Verifier;
 use crate::wire::{
-    AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest,
-    FilesRequest, HoldingsRequest, KeyRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest,
-    RanksRequest, Request, Reservation, RunOrder, RunUsageRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest,
-    UsageRequest,
+    AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
+    DataRequest, FilesRequest, HoldingsRequest, KeyRequest, LogRequest, LogTailsRequest,
+    MESSAGE_BYTES_MAX, OfferFor, OfferRequest, RanksRequest, Request, Reservation, RunOrder,
+    RunUsageRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
 };
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
 pub(crate) const REQUESTS_MAX: usize = 512;
-/// The same in a private mesh, where every member may have a long poll open for each of its reservations.
+/// The same in a private mesh, where every member may have a long poll open for each of its
+/// reservations.
 pub(crate) const PRIVATE_REQUESTS_MAX: usize = 4_096;
 /// Maximum number of starting jobs that wait until their tunnels are served.
 const DIALING_BACKLOG: usize = 16;
@@ -81,7 +82,8 @@ pub struct TaskHandle {
     tunnels: Arc<JobTunnels>,
 }
 
-/// Starts the task service, and resumes the tasks whose journals are in `dir`, a child of the data directory.
+/// Starts the task service, and resumes the tasks whose journals are in `dir`, a child of the data
+/// directory.
 ///
 /// # Errors
 /// Fails if the task lane already has a handler, or `dir` cannot be read.
@@ -89,36 +91,74 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     let inbox = services.control.accept(lanes::TASK)?;
     let services = Arc::new(services);
     back_off::apply(&services, &services.resources.latest());
-    spawn_restarted("resources", Arc::clone(&services), |services| Box::pin(back_off::run(services)));
+    spawn_restarted("resources", Arc::clone(&services), |services| {
+        Box::pin(back_off::run(services))
+    });
     if !services.native.gpus().cards().is_empty() {
-        spawn_restarted("gpu-readings", Arc::clone(&services), |services| Box::pin(gpu_readings::run(services)));
+        spawn_restarted("gpu-readings", Arc::clone(&services), |services| {
+            Box::pin(gpu_readings::run(services))
+        });
     }
-    spawn_restarted("job-caches", Arc::clone(&services), |services| Box::pin(services.trim_caches()));
+    spawn_restarted("job-caches", Arc::clone(&services), |services| {
+        Box::pin(services.trim_caches())
+    });
     let (dialing, dialing_jobs) = mpsc::channel(DIALING_BACKLOG);
-    let executor = Arc::new(Executor::new(Arc::clone(&services), JobTable::open(dir)?, DataSets::open(dir)?, dialing));
+    let executor = Arc::new(Executor::new(
+        Arc::clone(&services),
+        JobTable::open(dir)?,
+        DataSets::open(dir)?,
+        dialing,
+    ));
     services.attached.set_kill_switch(&executor.kill_switch);
     let host = Host::open(Arc::clone(&services), Arc::clone(&executor));
-    spawn_restarted("host-runs", Arc::clone(&host), |host| Box::pin(host.sweep()));
-    spawn_restarted("output-keys", Arc::clone(&host), |host| Box::pin(host.reveal_keys()));
+    spawn_restarted("host-runs", Arc::clone(&host), |host| {
+        Box::pin(host.sweep())
+    });
+    spawn_restarted("output-keys", Arc::clone(&host), |host| {
+        Box::pin(host.reveal_keys())
+    });
     let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
-    let tasks = Arc::new(Tasks::open(Arc::clone(&services), Arc::clone(&host), Arc::clone(&verifier), dir)?);
+    let tasks = Arc::new(Tasks::open(
+        Arc::clone(&services),
+        Arc::clone(&host),
+        Arc::clone(&verifier),
+        dir,
+    )?);
     let tunnels = Arc::new(JobTunnels::new(Arc::clone(&tasks)));
     if services.kind().is_membership_closed() {
         let listener = services.tunnels().listen()?;
-        spawn_restarted("job-tunnels", (Arc::clone(&tunnels), listener), |(tunnels, listener)| {
-            Box::pin(tunnels.serve(listener))
+        spawn_restarted(
+            "job-tunnels",
+            (Arc::clone(&tunnels), listener),
+            |(tunnels, listener)| Box::pin(tunnels.serve(listener)),
+        );
+        spawn_restarted(
+            "dialing-jobs",
+            (Arc::clone(&tunnels), dialing_jobs),
+            |(tunnels, jobs)| Box::pin(tunnels.serve_dialing_jobs(jobs)),
+        );
+        spawn_restarted("holdings", Arc::clone(tasks.context()), |context| {
+            Box::pin(context.follow_holdings())
         });
-        spawn_restarted("dialing-jobs", (Arc::clone(&tunnels), dialing_jobs), |(tunnels, jobs)| {
-            Box::pin(tunnels.serve_dialing_jobs(jobs))
-        });
-        spawn_restarted("holdings", Arc::clone(tasks.context()), |context| Box::pin(context.follow_holdings()));
     }
     let (writer, calls) = Writer::open(&services.store, now());
     spawn("model-call-log", writer.run(services.shutdown.clone()));
     let pool = Arc::new(PoolView::new(Arc::clone(&tasks)));
     let contexts = start_contexts(&services, &executor);
-    let handle = TaskHandle { services, executor, host, verifier, tasks, pool, calls, contexts, tunnels };
-    spawn_restarted("tasks", (inbox, handle.clone()), |(inbox, handle)| Box::pin(handle.serve(inbox)));
+    let handle = TaskHandle {
+        services,
+        executor,
+        host,
+        verifier,
+        tasks,
+        pool,
+        calls,
+        contexts,
+        tunnels,
+    };
+    spawn_restarted("tasks", (inbox, handle.clone()), |(inbox, handle)| {
+        Box::pin(handle.serve(inbox))
+    });
     Ok(handle)
 }
 
@@ -131,21 +171,30 @@ fn start_contexts(services: &Services, executor: &Executor) -> Arc<ContextServic
     };
     let contexts = services.attached.contexts().clone();
     let kill_switch = Arc::clone(&executor.kill_switch);
-    ContextService::start(contexts, peers, kill_switch, services.arrival.clone(), services.shutdown.clone())
+    ContextService::start(
+        contexts,
+        peers,
+        kill_switch,
+        services.arrival.clone(),
+        services.shutdown.clone(),
+    )
 }
 
 impl TaskHandle {
     /// Stores a task and starts it. If a task with the same id exists, returns that task instead.
     ///
-    /// Every task starts here. Dropping the future does not stop the submission, so a token is never charged for a task
-    /// that does not start.
+    /// Every task starts here. Dropping the future does not stop the submission, so a token is
+    /// never charged for a task that does not start.
     ///
     /// # Errors
-    /// Returns a [`TaskError`] if the task is invalid, names no attached agent, or cannot be paid for or stored.
+    /// Returns a [`TaskError`] if the task is invalid, names no attached agent, or cannot be paid
+    /// for or stored.
     pub async fn submit(&self, new: NewTask) -> Result<Task, TaskError> {
         let tasks = Arc::clone(&self.tasks);
         let submitted = spawn("task-submit", async move { tasks.submit(new).await });
-        submitted.await.map_err(|error| TaskError::Unavailable(format!("the submission was interrupted: {error}")))?
+        submitted.await.map_err(|error| {
+            TaskError::Unavailable(format!("the submission was interrupted: {error}"))
+        })?
     }
 
     /// Runs the unfinished or failed parts of a task again.
@@ -156,11 +205,12 @@ impl TaskHandle {
         self.tasks.retry(task, request).await
     }
 
-    /// Resolves the `text` of an environment file for a native task. `python` is a version such as `3.12`.
-    /// The lock file counts as an upload of `token`.
+    /// Resolves the `text` of an environment file for a native task. `python` is a version such as
+    /// `3.12`. The lock file counts as an upload of `token`.
     ///
     /// # Errors
-    /// Fails as [`mesh30k_native::Environments::resolve`] does, or if the lock file cannot be stored.
+    /// Fails as [`mesh30k_native::Environments::resolve`] does, or if the lock file cannot be
+    /// stored.
     pub async fn resolve_environment(
         &self,
         token: Option<TokenId>,
@@ -172,11 +222,19 @@ impl TaskHandle {
             self.executor.check_confinement().await?;
             self.services.environments.check_servers(kind, text)?;
         }
-        let resolved = self.services.environments.resolve(kind, text, python).await?;
+        let resolved = self
+            .services
+            .environments
+            .resolve(kind, text, python)
+            .await?;
         // An upload is protected from eviction while the client prepares its task.
         let content = futures::stream::iter([Ok::<_, Infallible>(resolved.lock.into())]);
         let lock = self.uploads().upload(token, content).await?;
-        Ok(Environment { kind, platform: resolved.platform, lock })
+        Ok(Environment {
+            kind,
+            platform: resolved.platform,
+            lock,
+        })
     }
 
     /// Returns the handle through which clients store the inputs of their tasks.
@@ -206,7 +264,11 @@ impl TaskHandle {
 
     /// Returns the tasks and model calls of the spending token `viewer`, or all of them for `None`.
     pub fn history(&self, viewer: Option<TokenId>) -> History {
-        History { tasks: Arc::clone(&self.tasks), calls: self.calls.clone(), viewer }
+        History {
+            tasks: Arc::clone(&self.tasks),
+            calls: self.calls.clone(),
+            viewer,
+        }
     }
 
     /// Returns the tasks that this node remembers, ordered by id.
@@ -227,30 +289,41 @@ impl TaskHandle {
         self.host.deliveries()
     }
 
-    /// Returns the machine's latest readings, the owner's limits, and what this node offers to other nodes.
+    /// Returns the machine's latest readings, the owner's limits, and what this node offers to
+    /// other nodes.
     pub fn resources(&self) -> Resources {
         let resources = self.services.resources.latest();
-        Resources { offer: self.machine().restrict(resources.offer), ..resources }
+        Resources {
+            offer: self.machine().restrict(resources.offer),
+            ..resources
+        }
     }
 
     /// Returns the handle with which the owner controls the jobs on this machine.
     pub fn machine(&self) -> Machine {
-        Machine { executor: Arc::clone(&self.executor), host: Arc::clone(&self.host) }
+        Machine {
+            executor: Arc::clone(&self.executor),
+            host: Arc::clone(&self.host),
+        }
     }
 
-    /// Returns the resources and the jobs of each member, or only of this node on a public network. It takes up to 1 s.
+    /// Returns the resources and the jobs of each member, or only of this node on a public network.
+    /// It takes up to 1 s.
     pub async fn pool(&self) -> Result<PoolUsage, StateError> {
         self.pool.usage().await
     }
 
-    /// Asks the members for their data sets, and which of `paths` their jobs find. It takes up to 2 s.
+    /// Asks the members for their data sets, and which of `paths` their jobs find. It takes up to
+    /// 2 s.
     pub async fn search_data(&self, paths: &[String]) -> Result<Vec<MemberData>, StateError> {
         self.pool.search_data(paths).await
     }
 
     /// Returns the shared contexts of the agents on `host`, or on this node. It takes up to 2 s.
     pub async fn contexts(&self, host: Option<NodeId>) -> Result<Vec<ContextRow>, Failure> {
-        self.contexts.rows_of(host.unwrap_or_else(|| self.services.me())).await
+        self.contexts
+            .rows_of(host.unwrap_or_else(|| self.services.me()))
+            .await
     }
 
     /// Updates the metrics of this node's resources and jobs. It causes no traffic.
@@ -276,9 +349,17 @@ impl TaskHandle {
         self.tasks.agent_price(query).await
     }
 
-    /// Asks the hosts that a task would survey for their current rates and load. It takes up to 2 s.
+    /// Asks the hosts that a task would survey for their current rates and load. It takes up to
+    /// 2 s.
     pub async fn quotes(&self) -> Result<QuotesAnswer, TaskError> {
-        let own = self.host.offer(self.services.me().into(), OfferFor::Wasm(BlobRef::of(b"")), Vec::new()).await;
+        let own = self
+            .host
+            .offer(
+                self.services.me().into(),
+                OfferFor::Wasm(BlobRef::of(b"")),
+                Vec::new(),
+            )
+            .await;
         self.tasks.quotes(&own).await
     }
 
@@ -287,7 +368,8 @@ impl TaskHandle {
         Ok(self.tasks.context().outlook(&self.quotes().await?.quotes)?)
     }
 
-    /// Returns the cached result for a job's hash, with the run that produced it. Its output may have been evicted.
+    /// Returns the cached result for a job's hash, with the run that produced it. Its output may
+    /// have been evicted.
     pub fn cached(&self, job: &Hash) -> Option<PartResult> {
         self.tasks.context().cached(job)
     }
@@ -297,33 +379,70 @@ impl TaskHandle {
         self.services.account()
     }
 
-    /// Runs the job of a reported conflict without payment, and returns the hash of its output. Returns `None` if the job
-    /// cannot be fetched with a ticket of `reporter`, fails, or is too large to check.
+    /// Runs the job of a reported conflict without payment, and returns the hash of its output.
+    /// Returns `None` if the job cannot be fetched with a ticket of `reporter`, fails, or is too
+    /// large to check.
     pub async fn re_execute(&self, reporter: NodeId, work: Work) -> Option<Hash> {
         let ticket = decode(&work.ticket, MESSAGE_BYTES_MAX).ok()?;
-        Some(self.verifier.run(reporter, work.job, &ticket, u64::MAX).await.ok()??.output.blob().hash)
+        Some(
+            self.verifier
+                .run(reporter, work.job, &ticket, u64::MAX)
+                .await
+                .ok()??
+                .output
+                .blob()
+                .hash,
+        )
     }
 
     async fn serve(&self, inbox: &mut Inbox) {
-        let requests_max =
-            if self.services.kind().is_membership_closed() { PRIVATE_REQUESTS_MAX } else { REQUESTS_MAX };
+        let requests_max = if self.services.kind().is_membership_closed() {
+            PRIVATE_REQUESTS_MAX
+        } else {
+            REQUESTS_MAX
+        };
         let places = Arc::new(Semaphore::new(requests_max));
-        while let Some(Some(mut inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
-            let Some(call) = mesh30k_runtime::inbound::decode::<TaskCall>(&mut inbound) else { continue };
-            let permit = inbound.admit(&access::TASK.quota).map_err(|error| error.to_string()).and_then(|permit| {
-                let place = Arc::clone(&places).try_acquire_owned();
-                Ok((permit, place.map_err(|_| format!("{requests_max} requests are already in progress"))?))
-            });
-            let Inbound { peer, reply: Some(reply), .. } = inbound else { continue };
+        while let Some(Some(mut inbound)) = self
+            .services
+            .shutdown
+            .run_until_cancelled(inbox.recv())
+            .await
+        {
+            let Some(call) = mesh30k_runtime::inbound::decode::<TaskCall>(&mut inbound) else {
+                continue;
+            };
+            let permit = inbound
+                .admit(&access::TASK.quota)
+                .map_err(|error| error.to_string())
+                .and_then(|permit| {
+                    let place = Arc::clone(&places).try_acquire_owned();
+                    Ok((
+                        permit,
+                        place.map_err(|_| {
+                            format!("{requests_max} requests are already in progress")
+                        })?,
+                    ))
+                });
+            let Inbound {
+                peer,
+                reply: Some(reply),
+                ..
+            } = inbound
+            else {
+                continue;
+            };
             match permit {
                 Err(reason) => reply.send(refuse(Failure::busy(reason)).into()),
                 Ok(permit) => {
                     let handle = self.clone();
                     spawn("task-request", async move {
-                        let answer = Box::pin(handle.answer(peer, call)).await.unwrap_or_else(|refusal| {
-                            tracing::debug!(%peer, %refusal, "task request refused");
-                            refuse(refusal)
-                        });
+                        let answer =
+                            Box::pin(handle.answer(peer, call))
+                                .await
+                                .unwrap_or_else(|refusal| {
+                                    tracing::debug!(%peer, %refusal, "task request refused");
+                                    refuse(refusal)
+                                });
                         reply.send(answer.into());
                         drop(permit);
                     });
@@ -334,31 +453,71 @@ impl TaskHandle {
 
     /// Returns the encoded answer to a request.
     async fn answer(&self, peer: PeerId, call: TaskCall) -> Result<Vec<u8>, Failure> {
-        let from = self.services.ledger.reader().roster().node_of(&peer).and_then(|node| self.services.node(node));
+        let from = self
+            .services
+            .ledger
+            .reader()
+            .roster()
+            .node_of(&peer)
+            .and_then(|node| self.services.node(node));
         let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
         if self.services.is_leaving(from.id)? {
             return Err(Failure::declined("the requester was removed from the mesh"));
         }
         Ok(match call {
             TaskCall::Offer(request) => {
-                let OfferRequest { program, mounts, token } = *request;
-                accept::<OfferRequest>(self.host.offer(Person { node: from.id, token }, program, mounts).await?)
+                let OfferRequest {
+                    program,
+                    mounts,
+                    token,
+                } = *request;
+                accept::<OfferRequest>(
+                    self.host
+                        .offer(
+                            Person {
+                                node: from.id,
+                                token,
+                            },
+                            program,
+                            mounts,
+                        )
+                        .await?,
+                )
             }
-            TaskCall::Commands(batch) => accept::<Commands<RunOrder>>(self.host.apply(peer, &from, *batch).await?),
+            TaskCall::Commands(batch) => {
+                accept::<Commands<RunOrder>>(self.host.apply(peer, &from, *batch).await?)
+            }
             TaskCall::Watch(watch) => accept::<Watch>(self.host.watch(from.id, *watch).await),
             TaskCall::StartTimes(times) => {
                 self.host.set_start_times(from.id, *times);
                 accept::<StartTimes>(())
             }
-            TaskCall::Key(request) => accept::<KeyRequest>(self.host.key(&from, request.release).await?),
+            TaskCall::Key(request) => {
+                accept::<KeyRequest>(self.host.key(&from, request.release).await?)
+            }
             TaskCall::Attest(request) => {
-                let AttestRequest { receipt, evidence, ticket } = *request;
-                let permit = self.services.control.admit(peer, &access::TASK_ATTEST.quota);
+                let AttestRequest {
+                    receipt,
+                    evidence,
+                    ticket,
+                } = *request;
+                let permit = self
+                    .services
+                    .control
+                    .admit(peer, &access::TASK_ATTEST.quota);
                 let _permit = permit.map_err(|error| Failure::busy(error.to_string()))?;
-                accept::<AttestRequest>(self.verifier.attest(from.id, &receipt, evidence, &ticket).await?)
+                accept::<AttestRequest>(
+                    self.verifier
+                        .attest(from.id, &receipt, evidence, &ticket)
+                        .await?,
+                )
             }
             TaskCall::Log(request) => {
-                let LogRequest { run, stream, offset } = *request;
+                let LogRequest {
+                    run,
+                    stream,
+                    offset,
+                } = *request;
                 accept::<LogRequest>(self.executor.log((from.id, run), stream, offset).await?)
             }
             TaskCall::LogTails(request) => {
@@ -366,16 +525,25 @@ impl TaskHandle {
             }
             TaskCall::RunUsage(request) => {
                 let runs = request.0.into_iter().take(USAGE_RUNS_MAX);
-                accept::<RunUsageRequest>(runs.map(|run| self.executor.usage_of((from.id, run))).collect())
+                accept::<RunUsageRequest>(
+                    runs.map(|run| self.executor.usage_of((from.id, run)))
+                        .collect(),
+                )
             }
             TaskCall::Checkpoint(request) => {
                 accept::<CheckpointRequest>(self.host.offer_checkpoint(from.id, request.0)?)
             }
-            TaskCall::Files(request) => {
-                accept::<FilesRequest>(self.executor.query_files((from.id, request.run), request.query).await?)
+            TaskCall::Files(request) => accept::<FilesRequest>(
+                self.executor
+                    .query_files((from.id, request.run), request.query)
+                    .await?,
+            ),
+            TaskCall::Ranks(request) => {
+                accept::<RanksRequest>(self.tasks.ranks(from.id, request.0)?)
             }
-            TaskCall::Ranks(request) => accept::<RanksRequest>(self.tasks.ranks(from.id, request.0)?),
-            TaskCall::Reserve(reservation) => accept::<Reservation>(self.host.reserve(&from, &reservation).await?),
+            TaskCall::Reserve(reservation) => {
+                accept::<Reservation>(self.host.reserve(&from, &reservation).await?)
+            }
             TaskCall::Unreserve(request) => {
                 self.executor.release(from.id, request.0);
                 accept::<UnreserveRequest>(())
@@ -395,7 +563,9 @@ impl TaskHandle {
             TaskCall::ContextTicket(request) => {
                 accept::<ContextTicketRequest>(self.contexts.grant(from.id, &request.0).await?)
             }
-            TaskCall::ContextList(_) => accept::<ContextListRequest>(self.contexts.list(from.account)),
+            TaskCall::ContextList(_) => {
+                accept::<ContextListRequest>(self.contexts.list(from.account))
+            }
         })
     }
 }

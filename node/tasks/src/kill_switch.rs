@@ -1,7 +1,7 @@
 //! The kill switch: applies freezes and the safety policy to work.
 //!
-//! Both refuse new work. A denial also ends running work. A freeze suspends a job until the thaw, but ends a call,
-//! because the node cannot suspend an attached agent.
+//! Both refuse new work. A denial also ends running work. A freeze suspends a job until the thaw,
+//! but ends a call, because the node cannot suspend an attached agent.
 
 use std::time::Duration;
 
@@ -30,9 +30,18 @@ impl KillSwitch {
         let mesh = &self.mesh;
         let roster = mesh.roster();
         let view = mesh.freezes().view();
-        let Some(record) = roster.agents.get(&agent) else { return Ok(()) };
-        let denied = view.policy().of_agent(agent, record.capabilities).map(PlacementError::Denied);
-        let frozen = || view.active().why(agent, record.cluster, mesh.now()).map(PlacementError::Frozen);
+        let Some(record) = roster.agents.get(&agent) else {
+            return Ok(());
+        };
+        let denied = view
+            .policy()
+            .of_agent(agent, record.capabilities)
+            .map(PlacementError::Denied);
+        let frozen = || {
+            view.active()
+                .why(agent, record.cluster, mesh.now())
+                .map(PlacementError::Frozen)
+        };
         denied.or_else(frozen).map_or(Ok(()), Err)
     }
 
@@ -41,7 +50,8 @@ impl KillSwitch {
         self.freeze_of(Some(agent)).is_some()
     }
 
-    /// Returns the freeze that covers work under an agent. Only a global freeze covers work without one.
+    /// Returns the freeze that covers work under an agent. Only a global freeze covers work without
+    /// one.
     pub(crate) fn freeze_of(&self, agent: Option<AgentId>) -> Option<Failure> {
         match self.check_work(agent) {
             Err(freeze @ PlacementError::Frozen(_)) => Some(freeze.into()),
@@ -52,9 +62,13 @@ impl KillSwitch {
     /// Fails if freezes leave this node no agent under which it could run a job.
     pub(crate) fn check_node_thawed(&self) -> Result<(), Failure> {
         let roster = self.mesh.roster();
-        let agents = roster.hosted_by(self.mesh.me()).filter(|it| it.capabilities.contains(Capabilities::COMPUTE));
+        let agents = roster
+            .hosted_by(self.mesh.me())
+            .filter(|it| it.capabilities.contains(Capabilities::COMPUTE));
         let freezes: Option<Vec<_>> = agents.map(|agent| self.freeze_of(Some(agent.id))).collect();
-        self.freeze_of(None).or_else(|| freezes?.pop()).map_or(Ok(()), Err)
+        self.freeze_of(None)
+            .or_else(|| freezes?.pop())
+            .map_or(Ok(()), Err)
     }
 
     /// Returns once an agent is frozen.
@@ -77,8 +91,14 @@ impl KillSwitch {
         }
     }
 
-    /// Freezes and thaws a job through its gate. Returns once the run must end. Poll it before the run itself.
-    pub(crate) async fn enforce(&self, agent: Option<AgentId>, work: &Work, gate: &StartGate) -> Failure {
+    /// Freezes and thaws a job through its gate. Returns once the run must end. Poll it before the
+    /// run itself.
+    pub(crate) async fn enforce(
+        &self,
+        agent: Option<AgentId>,
+        work: &Work,
+        gate: &StartGate,
+    ) -> Failure {
         let can_suspend = !matches!(work, Work::Call(_));
         let check = || match self.check_work(agent) {
             Err(PlacementError::Frozen(_)) if can_suspend => {
@@ -88,12 +108,21 @@ impl KillSwitch {
             checked => checked.inspect(|()| gate.set_frozen(false)),
         };
         let refusal = self.first_refusal(check).await;
-        if gate.has_started() { refusal } else { before_start(refusal) }
+        if gate.has_started() {
+            refusal
+        } else {
+            before_start(refusal)
+        }
     }
 
     fn check_work(&self, agent: Option<AgentId>) -> Result<(), PlacementError> {
         agent.map_or(Ok(()), |agent| self.check_agent(agent))?;
-        let global = self.mesh.freezes().view().active().scope(Scope::Global, self.mesh.now());
+        let global = self
+            .mesh
+            .freezes()
+            .view()
+            .active()
+            .scope(Scope::Global, self.mesh.now());
         global.map_or(Ok(()), |freeze| Err(PlacementError::Frozen(freeze)))
     }
 
@@ -140,7 +169,12 @@ impl KillSwitch {
     }
 }
 
-/// Gives a freeze the code which says that the work has not started, so that even an at-most-once call is sent again.
+/// Gives a freeze the code which says that the work has not started, so that even an at-most-once
+/// call is sent again.
 pub(crate) fn before_start(refusal: Failure) -> Failure {
-    if refusal.code == FailureCode::Frozen { Failure::absent(refusal.detail) } else { refusal }
+    if refusal.code == FailureCode::Frozen {
+        Failure::absent(refusal.detail)
+    } else {
+        refusal
+    }
 }

@@ -1,8 +1,8 @@
 //! Durable, verified and paid tasks.
 //!
-//! A task runs one program on many inputs, on machines whose owners do not trust each other. The program is a WASI
-//! command in the sandbox, a confined native program, or an attached agent. This crate has both sides, and drives the
-//! logic in `mesh30k-tasks-core`.
+//! A task runs one program on many inputs, on machines whose owners do not trust each other. The
+//! program is a WASI command in the sandbox, a confined native program, or an attached agent. This
+//! crate has both sides, and drives the logic in `mesh30k-tasks-core`.
 //!
 //! # Main types
 //! - [`start`] starts the service from [`Services`] and returns a [`TaskHandle`].
@@ -25,8 +25,9 @@
 //!   release the slot (ledger)
 //!   decrypt and store the output         <--  sends the key
 //! ```
-//! Every part takes this path, whose protocol is [`mesh30k_tasks_core::run`]. A part on the requester's own node, a native
-//! part, and a part at the rate 0 in a private mesh are *free*: they skip the escrow, the encryption and the payment.
+//! Every part takes this path, whose protocol is [`mesh30k_tasks_core::run`]. A part on the
+//! requester's own node, a native part, and a part at the rate 0 in a private mesh are *free*: they
+//! skip the escrow, the encryption and the payment.
 //!
 //! # Invariants
 //! - A host starts a paid part only if an open, final escrow covers the order.
@@ -34,7 +35,8 @@
 //! - A withdrawn part never starts.
 //! - A host stores a result until its requester releases it or pays for it, for at most 7 days.
 //! - A paid output stays encrypted until the ledger shows that it was paid for.
-//! - The requester pays only for an output that is on its disk, and pays each accepted execution once.
+//! - The requester pays only for an output that is on its disk, and pays each accepted execution
+//!   once.
 //! - A task never spends more than its limit.
 //! - Freezing an agent suspends its jobs and ends its calls. Their tasks continue after the thaw.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]

@@ -1,4 +1,5 @@
-//! The owner's control over the jobs on this machine: list them, stop them, and drain the node before a restart.
+//! The owner's control over the jobs on this machine: list them, stop them, and drain the node
+//! before a restart.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::executor::{Executor, ModelLimits, ModelNeeds, ModelReservation};
 use crate::host::Host;
 use crate::services::blocking;
 
-/// How long a node that is stopping waits for its jobs' checkpoints, and then for their requesters to copy them.
+/// How long a node that is stopping waits for its jobs' checkpoints, and then for their requesters
+/// to copy them.
 const SAVE_WAIT: Duration = Duration::from_secs(240);
 const COPY_WAIT: Duration = Duration::from_secs(20);
 const POLL_EVERY: Duration = Duration::from_millis(100);
@@ -33,18 +35,34 @@ pub struct Machine {
 impl Machine {
     /// Returns the jobs, and the progress of a drain.
     pub fn jobs(&self) -> JobList {
-        // These reads follow the stages of a job's life, so a job that advances in between is still seen.
+        // These reads follow the stages of a job's life, so a job that advances in between is still
+        // seen.
         let is_draining = self.executor.is_draining();
         let jobs = self.executor.jobs();
         let at_risk = self.host.runs_at_risk();
         let is_idle = jobs.is_empty() && at_risk.is_empty();
         let mut counts = BTreeMap::new();
-        for run in at_risk.iter().filter(|run| run.has_ended && run.requester != self.host.me()) {
+        for run in at_risk
+            .iter()
+            .filter(|run| run.has_ended && run.requester != self.host.me())
+        {
             *counts.entry(run.requester).or_default() += 1;
         }
-        let uncollected = counts.into_iter().map(|(requester, count)| UncollectedResults { requester, count });
-        let is_drained = is_draining && is_idle && self.host.unpublished_keys().is_ok_and(|keys| keys.is_empty());
-        JobList { is_draining, is_drained, jobs, uncollected: uncollected.collect() }
+        let uncollected = counts
+            .into_iter()
+            .map(|(requester, count)| UncollectedResults { requester, count });
+        let is_drained = is_draining
+            && is_idle
+            && self
+                .host
+                .unpublished_keys()
+                .is_ok_and(|keys| keys.is_empty());
+        JobList {
+            is_draining,
+            is_drained,
+            jobs,
+            uncollected: uncollected.collect(),
+        }
     }
 
     /// Returns whether [`Self::save_checkpoints`] has anything to do.
@@ -52,18 +70,20 @@ impl Machine {
         self.executor.job_table.has_jobs_with_checkpoints()
     }
 
-    /// Stops the jobs that have checkpoints, before the node stops. A checkpoint that its requester does not copy in
-    /// time is delivered after the restart.
+    /// Stops the jobs that have checkpoints, before the node stops. A checkpoint that its requester
+    /// does not copy in time is delivered after the restart.
     pub async fn save_checkpoints(&self) {
         self.executor.job_table.drain_until_restart();
         wait_while(SAVE_WAIT, || self.has_jobs_with_checkpoints()).await;
         wait_while(COPY_WAIT, || self.host.has_checkpoints()).await;
     }
 
-    /// Publishes the keys of the last paid outputs, once the task service has stopped. It takes up to 5 s.
+    /// Publishes the keys of the last paid outputs, once the task service has stopped. It takes up
+    /// to 5 s.
     ///
     /// # Errors
-    /// Fails if the ledger does not confirm them. It refunds their payments unless the node returns within an hour.
+    /// Fails if the ledger does not confirm them. It refunds their payments unless the node returns
+    /// within an hour.
     pub async fn reveal_last_keys(&self) -> Result<(), Failure> {
         self.host.reveal_last_keys().await
     }
@@ -92,12 +112,18 @@ impl Machine {
         self.executor.data_sets.list()
     }
 
-    /// Offers a directory to native jobs, and returns it with its canonical path. The offer survives a restart.
+    /// Offers a directory to native jobs, and returns it with its canonical path. The offer
+    /// survives a restart.
     ///
     /// # Errors
     /// Fails if the name is taken, or if jobs must not or cannot read the directory.
     pub async fn add_data_set(&self, data_set: DataSet) -> Result<DataSet, Failure> {
-        Box::pin(self.executor.data_sets.add(&self.executor.services.native, data_set)).await
+        Box::pin(
+            self.executor
+                .data_sets
+                .add(&self.executor.services.native, data_set),
+        )
+        .await
     }
 
     /// Stops offering a data set. Running parts keep it.
@@ -113,20 +139,29 @@ impl Machine {
         self.executor.model_limits()
     }
 
-    /// Waits for a model's memory and GPUs, in the queue of the jobs. Dropping the future leaves the queue. If there is
-    /// room, it completes when it is first polled.
+    /// Waits for a model's memory and GPUs, in the queue of the jobs. Dropping the future leaves
+    /// the queue. If there is room, it completes when it is first polled.
     ///
     /// # Errors
-    /// Returns `Declined` at once if the model can never fit. Fails with another code if the node is draining, or if
-    /// the owner stops the waiting model.
-    pub async fn reserve_model(&self, name: AgentName, needs: ModelNeeds) -> Result<ModelReservation, Failure> {
+    /// Returns `Declined` at once if the model can never fit. Fails with another code if the node
+    /// is draining, or if the owner stops the waiting model.
+    pub async fn reserve_model(
+        &self,
+        name: AgentName,
+        needs: ModelNeeds,
+    ) -> Result<ModelReservation, Failure> {
         self.executor.reserve_model(name, needs).await
     }
 
     /// Returns a warning while the node is draining.
     pub fn drain_finding(&self) -> Option<Finding> {
-        let finding = Severity::Warn.of(FindingKind::Draining, "this node is draining, and takes no new jobs");
-        self.executor.is_draining().then(|| finding.with_remedy("to take jobs again, run `mesh30k node resume`"))
+        let finding = Severity::Warn.of(
+            FindingKind::Draining,
+            "this node is draining, and takes no new jobs",
+        );
+        self.executor
+            .is_draining()
+            .then(|| finding.with_remedy("to take jobs again, run `mesh30k node resume`"))
     }
 
     /// Returns `offer`, or an empty offer while the node is draining.
@@ -135,7 +170,12 @@ impl Machine {
             return offer;
         }
         let reason = "it takes no new jobs until `mesh30k node resume`".to_owned();
-        ResourceOffer { state: OfferState::Draining, slots: 0, memory_mib: 0, reason }
+        ResourceOffer {
+            state: OfferState::Draining,
+            slots: 0,
+            memory_mib: 0,
+            reason,
+        }
     }
 }
 

@@ -39,7 +39,11 @@ pub trait Owner: Sync {
 }
 
 /// Runs a payer to its end, and returns the value of [`Action::Finish`].
-pub async fn drive(mut payer: Payer, services: &Services, owner: &dyn Owner) -> Result<TxId, Failure> {
+pub async fn drive(
+    mut payer: Payer,
+    services: &Services,
+    owner: &dyn Owner,
+) -> Result<TxId, Failure> {
     loop {
         if owner.is_cancelling() {
             payer.stop_retrying();
@@ -47,7 +51,9 @@ pub async fn drive(mut payer: Payer, services: &Services, owner: &dyn Owner) -> 
         let action = payer.step(now(), services);
         match action {
             Action::Record(event) => owner.on_event(*event),
-            Action::Submit(operation) => Box::pin(submit(&mut payer, *operation, &services.ledger, owner)).await,
+            Action::Submit(operation) => {
+                Box::pin(submit(&mut payer, *operation, &services.ledger, owner)).await
+            }
             Action::Wait { delay_ms, cause } => {
                 tracing::debug!(%cause, delay_ms, "a payment backs off");
                 owner.on_wait(cause);
@@ -61,7 +67,9 @@ pub async fn drive(mut payer: Payer, services: &Services, owner: &dyn Owner) -> 
 async fn submit(payer: &mut Payer, operation: Operation, ledger: &LedgerHandle, owner: &dyn Owner) {
     let mut stored = Ok(());
     let store = |tx| {
-        stored = payer.on_signed(tx, now()).map_or(Ok(()), |event| owner.write_ahead(event));
+        stored = payer
+            .on_signed(tx, now())
+            .map_or(Ok(()), |event| owner.write_ahead(event));
         stored.is_ok()
     };
     let executed = ledger.wallet().execute_if(operation, store).await;
@@ -77,34 +85,52 @@ async fn submit(payer: &mut Payer, operation: Operation, ledger: &LedgerHandle, 
 pub(crate) fn of_wallet(error: &WalletError) -> Failure {
     let code = match error {
         WalletError::CannotPay { .. } => FailureCode::Budget,
-        WalletError::Refused(SubmitError::Rejected(Rejection::Frozen { .. })) => FailureCode::Frozen,
-        WalletError::State(_) | WalletError::Refused(SubmitError::State(_)) | WalletError::Withheld => {
-            FailureCode::Internal
+        WalletError::Refused(SubmitError::Rejected(Rejection::Frozen { .. })) => {
+            FailureCode::Frozen
         }
-        WalletError::Refused(_) | WalletError::Busy { .. } | WalletError::Unresolved { .. } => FailureCode::Unavailable,
+        WalletError::State(_)
+        | WalletError::Refused(SubmitError::State(_))
+        | WalletError::Withheld => FailureCode::Internal,
+        WalletError::Refused(_) | WalletError::Busy { .. } | WalletError::Unresolved { .. } => {
+            FailureCode::Unavailable
+        }
     };
     Failure::new(code, error.to_string())
 }
 
 impl LedgerView for Services {
     fn has_expired(&self, signed_at: TimeMs) -> Result<bool, StateError> {
-        Ok(self.ledger.reader().read(|state| query::tip(state))?.time > signed_at.plus_ms(VALIDITY_MS))
+        Ok(self.ledger.reader().read(|state| query::tip(state))?.time
+            > signed_at.plus_ms(VALIDITY_MS))
     }
 
     fn status(&self, escrow: &EscrowId) -> Result<Option<EscrowStatus>, StateError> {
-        Ok(self.ledger.reader().read(|state| query::escrow(state, escrow))?.map(|escrow| escrow.status))
+        Ok(self
+            .ledger
+            .reader()
+            .read(|state| query::escrow(state, escrow))?
+            .map(|escrow| escrow.status))
     }
 
     fn is_released(&self, slot: &Slot) -> Result<bool, StateError> {
-        let escrow = self.ledger.reader().read(|state| query::escrow(state, &slot.escrow))?;
+        let escrow = self
+            .ledger
+            .reader()
+            .read(|state| query::escrow(state, &slot.escrow))?;
         Ok(escrow.is_some_and(|escrow| escrow.is_released(slot.index)))
     }
 
     fn outcome(&self, tx: &TxId) -> Result<Option<Outcome>, StateError> {
-        Ok(self.ledger.wallet().executed(tx)?.map(|executed| executed.outcome))
+        Ok(self
+            .ledger
+            .wallet()
+            .executed(tx)?
+            .map(|executed| executed.outcome))
     }
 
     fn waived_premium(&self, paid: &PartReleased) -> Result<Uftns, StateError> {
-        self.ledger.reader().read(|state| query::waived_premium(state, &paid.opener, &paid.price))
+        self.ledger
+            .reader()
+            .read(|state| query::waived_premium(state, &paid.opener, &paid.price))
     }
 }

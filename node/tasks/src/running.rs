@@ -34,6 +34,9 @@ impl RunningParts {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.0.counts().entry(self.1).and_modify(|count| *count -= 1);
+        self.0
+            .counts()
+            .entry(self.1)
+            .and_modify(|count| *count -= 1);
     }
 }

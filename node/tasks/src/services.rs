@@ -92,7 +92,11 @@ impl Services {
 
     /// Returns the handle for tunnels to other members.
     pub fn tunnels(&self) -> Tunnels {
-        Tunnels { ledger: self.ledger.reader().clone(), control: self.control.clone(), shutdown: self.shutdown.clone() }
+        Tunnels {
+            ledger: self.ledger.reader().clone(),
+            control: self.control.clone(),
+            shutdown: self.shutdown.clone(),
+        }
     }
 
     /// Returns the kind of the network.
@@ -102,12 +106,21 @@ impl Services {
 
     /// Returns what a spending token is charged in advance for a task that may cost `max_cost`.
     pub(crate) fn token_charge(&self, max_cost: Uftns) -> Uftns {
-        if self.kind().is_work_paid() { Uftns(max_cost.0.saturating_add(FEE_RESERVE.0)) } else { max_cost }
+        if self.kind().is_work_paid() {
+            Uftns(max_cost.0.saturating_add(FEE_RESERVE.0))
+        } else {
+            max_cost
+        }
     }
 
     /// Keeps the jobs' caches within their quota and the disk, until the node stops.
     pub(crate) async fn trim_caches(&self) {
-        while self.shutdown.run_until_cancelled(shared_tick::sleep(TRIM_CACHES_EVERY)).await.is_some() {
+        while self
+            .shutdown
+            .run_until_cancelled(shared_tick::sleep(TRIM_CACHES_EVERY))
+            .await
+            .is_some()
+        {
             let caches = self.caches.clone();
             blocking(move || caches.trim()).await;
         }
@@ -115,10 +128,16 @@ impl Services {
 
     /// Looks up a node in the roster.
     pub fn node(&self, id: NodeId) -> Option<NodeRecord> {
-        self.ledger.reader().roster().nodes.get(&id).map(|node| node.record.clone())
+        self.ledger
+            .reader()
+            .roster()
+            .nodes
+            .get(&id)
+            .map(|node| node.record.clone())
     }
 
-    /// Returns whether a node was removed from a private mesh, but stays connected until it is replaced as a validator.
+    /// Returns whether a node was removed from a private mesh, but stays connected until it is
+    /// replaced as a validator.
     pub fn is_leaving(&self, id: NodeId) -> Result<bool, Failure> {
         Ok(self.ledger.reader().is_leaving(id)?)
     }
@@ -128,19 +147,36 @@ impl Services {
         let context = self.ledger.reader().context();
         let roster = self.ledger.reader().roster();
         let report = &receipt.report;
-        roster.nodes.get(&report.host).is_some_and(|node| receipt.is_signed_by_host(&node.record.host_key, &context))
-            && roster.agents.get(&report.agent).is_some_and(|agent| receipt.is_signed_by_agent(&agent.key, &context))
+        roster
+            .nodes
+            .get(&report.host)
+            .is_some_and(|node| receipt.is_signed_by_host(&node.record.host_key, &context))
+            && roster
+                .agents
+                .get(&report.agent)
+                .is_some_and(|agent| receipt.is_signed_by_agent(&agent.key, &context))
     }
 
-    /// Returns the status of the payment for a sealed report, or `None` if it was never made or has reached its host.
-    pub(crate) fn lock_status(&self, report: &TaskReport) -> Result<Option<LockStatus>, StateError> {
+    /// Returns the status of the payment for a sealed report, or `None` if it was never made or has
+    /// reached its host.
+    pub(crate) fn lock_status(
+        &self,
+        report: &TaskReport,
+    ) -> Result<Option<LockStatus>, StateError> {
         let id = report.payment_id(&self.ledger.reader().context());
-        Ok(self.ledger.reader().read(|state| query::locked_payment(state, &id))?.map(|payment| payment.status))
+        Ok(self
+            .ledger
+            .reader()
+            .read(|state| query::locked_payment(state, &id))?
+            .map(|payment| payment.status))
     }
 
     /// Returns the price of 10^9 fuel that governance has set as the reference.
     pub(crate) fn reference_rate(&self) -> Result<Uftns, StateError> {
-        self.ledger.reader().read(|state| query::parameter(state, Parameter::TaskUnitPrice)).map(reference_rate)
+        self.ledger
+            .reader()
+            .read(|state| query::parameter(state, Parameter::TaskUnitPrice))
+            .map(reference_rate)
     }
 
     /// Returns a fresh reading of this machine's grid in mg of CO2e per kWh, if it has a feed.
@@ -148,18 +184,32 @@ impl Services {
         self.grid.as_ref()?.live_mg_per_kwh(now())
     }
 
-    /// Returns a host's location, grid intensity and attested renewable share, as the ledger would apply them. Only a
-    /// private mesh uses the host's own `reading`.
-    pub fn power(&self, host: &NodeRecord, reading: Option<u64>) -> Result<(Location, Intensity, u32), StateError> {
-        let location = self.ledger.reader().read(|state| query::location(state, host))?;
+    /// Returns a host's location, grid intensity and attested renewable share, as the ledger would
+    /// apply them. Only a private mesh uses the host's own `reading`.
+    pub fn power(
+        &self,
+        host: &NodeRecord,
+        reading: Option<u64>,
+    ) -> Result<(Location, Intensity, u32), StateError> {
+        let location = self
+            .ledger
+            .reader()
+            .read(|state| query::location(state, host))?;
         let intensity = match reading.filter(|_| self.kind().trusts_reports()) {
-            Some(mg_per_kwh) => Intensity { mg_per_kwh, source: IntensitySource::Host },
-            None => self.ledger.reader().read(|state| query::intensity(state, location.zone))?,
+            Some(mg_per_kwh) => Intensity {
+                mg_per_kwh,
+                source: IntensitySource::Host,
+            },
+            None => self
+                .ledger
+                .reader()
+                .read(|state| query::intensity(state, location.zone))?,
         };
         Ok((location, intensity, host.renewable_ppm))
     }
 
-    /// Estimates a part's footprint as the ledger would. Returns `None` if the host is unknown or the state is unreadable.
+    /// Estimates a part's footprint as the ledger would. Returns `None` if the host is unknown or
+    /// the state is unreadable.
     pub fn footprint(
         &self,
         energy_mj: u64,
@@ -169,7 +219,12 @@ impl Services {
         let power = self.power(&self.node(host)?, reading).ok()?;
         self.ledger.reader().read(|state| {
             let region = query::baseline_region(state, payer).ok()?;
-            Some(Footprint::new(energy_mj, power, region, &query::regions(state).ok()?))
+            Some(Footprint::new(
+                energy_mj,
+                power,
+                region,
+                &query::regions(state).ok()?,
+            ))
         })
     }
 }
@@ -181,7 +236,10 @@ pub fn now() -> TimeMs {
 
 /// Runs file I/O on the blocking thread pool. An API request first waits at the [`crate::gate`].
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match spawn_blocking("task-files", work).await.map_err(tokio::task::JoinError::try_into_panic) {
+    match spawn_blocking("task-files", work)
+        .await
+        .map_err(tokio::task::JoinError::try_into_panic)
+    {
         Ok(value) => value,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is shutting down and is about to drop the caller.

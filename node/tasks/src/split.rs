@@ -1,9 +1,11 @@
 //! Streaming splitter that cuts text into parts at record boundaries.
 //!
-//! A part ends at the first record boundary at or after the part size. A cut depends only on the bytes before it, so
-//! appending to the input changes only the last part and adds new ones. All other parts keep their cached results.
+//! A part ends at the first record boundary at or after the part size. A cut depends only on the
+//! bytes before it, so appending to the input changes only the last part and adds new ones. All
+//! other parts keep their cached results.
 //!
-//! The splitter examines the start of the input, and refuses well-known formats that its cuts would damage.
+//! The splitter examines the start of the input, and refuses well-known formats that its cuts would
+//! damage.
 
 use std::io::{self, BufRead, Chain, Cursor, Read as _};
 use std::num::NonZeroUsize;
@@ -12,7 +14,8 @@ use memchr::memchr_iter;
 use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_types::failure::Failure;
 
-/// The most bytes that are read past the part size to complete a record. It also limits a CSV header.
+/// The most bytes that are read past the part size to complete a record. It also limits a CSV
+/// header.
 const RECORD_BYTES_MAX: usize = 16 << 20;
 /// The same for FASTA, where a record can be a whole chromosome.
 const FASTA_RECORD_BYTES_MAX: usize = 1 << 30;
@@ -20,7 +23,13 @@ const FASTA_RECORD_BYTES_MAX: usize = 1 << 30;
 const HEAD_BYTES: u64 = 64 << 10;
 const FASTQ_LINES: usize = 4;
 /// The magic numbers of gzip, zstd, xz, lz4 and zip.
-const COMPRESSED: [&[u8]; 5] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"\x04\x22\x4d\x18", b"PK\x03\x04"];
+const COMPRESSED: [&[u8]; 5] = [
+    b"\x1f\x8b",
+    b"\x28\xb5\x2f\xfd",
+    b"\xfd7zXZ",
+    b"\x04\x22\x4d\x18",
+    b"PK\x03\x04",
+];
 
 /// The kind of record that must stay in one part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +51,9 @@ pub enum Format {
 pub enum Content {
     #[error("it is compressed; decompress it first, for example with `zcat`")]
     Compressed,
-    #[error("it is UTF-16 or UTF-32; convert it first, for example with `iconv -f UTF-16 -t UTF-8`")]
+    #[error(
+        "it is UTF-16 or UTF-32; convert it first, for example with `iconv -f UTF-16 -t UTF-8`"
+    )]
     WideText,
     #[error("it is binary; divide it into files with a tool for its format, and use --each")]
     Binary,
@@ -50,11 +61,14 @@ pub enum Content {
     Fastq,
     #[error("it looks like FASTA, whose records have several lines; use `--split fasta`")]
     Fasta,
-    #[error("it looks like JSON that spans lines; write one value per line first, for example with `jq -c '.[]'`")]
+    #[error(
+        "it looks like JSON that spans lines; write one value per line first, for example with \
+         `jq -c '.[]'`"
+    )]
     Json,
     #[error(
-        "it looks like {0}, and only the first part would have the header; divide it into files and use --each, or cut \
-         it anyway with `--split lines --record-lines 1`"
+        "it looks like {0}, and only the first part would have the header; divide it into files \
+         and use --each, or cut it anyway with `--split lines --record-lines 1`"
     )]
     WithHeader(&'static str),
 }
@@ -65,15 +79,21 @@ pub enum SplitError {
     #[error("cannot read the input")]
     Read(#[from] io::Error),
     #[error(
-        "the record near byte {offset} of the input is longer than the limit of {bytes_max} bytes; check that the \
-         input is text with newlines, and that a CSV file has no unclosed quote"
+        "the record near byte {offset} of the input is longer than the limit of {bytes_max} bytes; \
+         check that the input is text with newlines, and that a CSV file has no unclosed quote"
     )]
     LongRecord { offset: usize, bytes_max: usize },
     #[error("cannot split the input: {0}")]
     Unsuitable(Content),
-    #[error("the last record has {found} of {expected} lines; check that the input is complete and has no header")]
+    #[error(
+        "the last record has {found} of {expected} lines; check that the input is complete and has \
+         no header"
+    )]
     ShortRecord { found: usize, expected: usize },
-    #[error("the text at byte {0} of the input is not a FASTQ record of four lines; unwrap it with `seqtk seq -l0`")]
+    #[error(
+        "the text at byte {0} of the input is not a FASTQ record of four lines; unwrap it with \
+         `seqtk seq -l0`"
+    )]
     NotFastq(usize),
     #[error("the input does not start with `>`, so it is not FASTA; choose another format")]
     NotFasta,
@@ -101,16 +121,24 @@ pub struct Splitter<R> {
 }
 
 impl<R: BufRead> Splitter<R> {
-    /// Creates a splitter whose parts have at least `part_bytes` bytes after the header, except for the last part.
+    /// Creates a splitter whose parts have at least `part_bytes` bytes after the header, except for
+    /// the last part.
     pub fn new(reader: R, format: Format, part_bytes: u64) -> Self {
         let reader = Cursor::new(Vec::new()).chain(reader);
-        Self { reader, format, part_bytes: part_bytes.max(1), header: None, consumed_bytes: 0 }
+        Self {
+            reader,
+            format,
+            part_bytes: part_bytes.max(1),
+            header: None,
+            consumed_bytes: 0,
+        }
     }
 
     /// Returns the next part, or `None` at the end of the input.
     ///
     /// # Errors
-    /// Fails if reading fails, the input does not have the format, or a record exceeds 16 MiB (FASTA: 1 GiB).
+    /// Fails if reading fails, the input does not have the format, or a record exceeds 16 MiB
+    /// (FASTA: 1 GiB).
     pub fn next_part(&mut self) -> Result<Option<Vec<u8>>, SplitError> {
         let is_first = self.header.is_none();
         if is_first {
@@ -118,7 +146,11 @@ impl<R: BufRead> Splitter<R> {
             self.header = Some(self.read_header()?);
         }
         let mut part = self.header.clone().unwrap_or_default();
-        let read = self.reader.by_ref().take(self.part_bytes).read_to_end(&mut part)?;
+        let read = self
+            .reader
+            .by_ref()
+            .take(self.part_bytes)
+            .read_to_end(&mut part)?;
         if read == 0 {
             return Ok(is_first.then_some(part));
         }
@@ -132,18 +164,26 @@ impl<R: BufRead> Splitter<R> {
         let head = head.get_mut();
         rest.take(HEAD_BYTES).read_to_end(head)?;
         match (recognise(head), self.format) {
-            (Some(content @ (Content::Compressed | Content::WideText)), _) => Err(SplitError::Unsuitable(content)),
-            (_, Format::Records(_)) | (Some(Content::Fastq), Format::Fastq) | (Some(Content::Fasta), Format::Fasta) => {
-                Ok(())
+            (Some(content @ (Content::Compressed | Content::WideText)), _) => {
+                Err(SplitError::Unsuitable(content))
             }
+            (_, Format::Records(_))
+            | (Some(Content::Fastq), Format::Fastq)
+            | (Some(Content::Fasta), Format::Fasta) => Ok(()),
             (Some(content), _) => Err(SplitError::Unsuitable(content)),
-            (None, Format::Fasta) if !matches!(head.trim_ascii_start(), [] | [b'>', ..]) => Err(SplitError::NotFasta),
+            (None, Format::Fasta) if !matches!(head.trim_ascii_start(), [] | [b'>', ..]) => {
+                Err(SplitError::NotFasta)
+            }
             (None, _) => Ok(()),
         }
     }
 
     fn record_bytes_max(&self) -> usize {
-        if self.format == Format::Fasta { FASTA_RECORD_BYTES_MAX } else { RECORD_BYTES_MAX }
+        if self.format == Format::Fasta {
+            FASTA_RECORD_BYTES_MAX
+        } else {
+            RECORD_BYTES_MAX
+        }
     }
 
     /// Reads the first record of a CSV file, with any empty lines before it.
@@ -152,7 +192,11 @@ impl<R: BufRead> Splitter<R> {
         while self.format == Format::Csv {
             let start = header.len();
             let has_more = self.read_line(&mut header, RECORD_BYTES_MAX)?;
-            if !has_more || header[start..].iter().any(|byte| !matches!(byte, b'\r' | b'\n')) {
+            if !has_more
+                || header[start..]
+                    .iter()
+                    .any(|byte| !matches!(byte, b'\r' | b'\n'))
+            {
                 self.finish_record(&mut header)?;
                 break;
             }
@@ -185,15 +229,28 @@ impl<R: BufRead> Splitter<R> {
         }
     }
 
-    /// Extends `text` to a multiple of `expected` lines. Only blank lines may be left over at the end of the input.
-    fn finish_lines(&mut self, text: &mut Vec<u8>, expected: usize, length_max: usize) -> Result<(), SplitError> {
+    /// Extends `text` to a multiple of `expected` lines. Only blank lines may be left over at the
+    /// end of the input.
+    fn finish_lines(
+        &mut self,
+        text: &mut Vec<u8>,
+        expected: usize,
+        length_max: usize,
+    ) -> Result<(), SplitError> {
         let line_count = memchr_iter(b'\n', text).count() + usize::from(!text.ends_with(b"\n"));
         let mut found = line_count % expected;
         while found > 0 && self.read_line(text, length_max)? {
             found = (found + 1) % expected;
         }
-        let is_complete = lines(text).rev().take(found).all(|line| line.trim_ascii().is_empty());
-        if is_complete { Ok(()) } else { Err(SplitError::ShortRecord { found, expected }) }
+        let is_complete = lines(text)
+            .rev()
+            .take(found)
+            .all(|line| line.trim_ascii().is_empty());
+        if is_complete {
+            Ok(())
+        } else {
+            Err(SplitError::ShortRecord { found, expected })
+        }
     }
 
     /// Appends the rest of the current line. Returns false at the end of the input.
@@ -203,7 +260,10 @@ impl<R: BufRead> Splitter<R> {
         self.consumed_bytes += read;
         if text.len() > length_max {
             let bytes_max = self.record_bytes_max();
-            return Err(SplitError::LongRecord { offset: self.consumed_bytes.saturating_sub(bytes_max), bytes_max });
+            return Err(SplitError::LongRecord {
+                offset: self.consumed_bytes.saturating_sub(bytes_max),
+                bytes_max,
+            });
         }
         Ok(read > 0)
     }
@@ -231,44 +291,67 @@ fn recognise(head: &[u8]) -> Option<Content> {
     if is_bzip2 || COMPRESSED.iter().any(|magic| head.starts_with(magic)) {
         return Some(Content::Compressed);
     }
-    if matches!(head, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=0xff, 0, 1..=0xff, 0, ..]) {
+    if matches!(
+        head,
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=0xff, 0, 1..=0xff, 0, ..]
+    ) {
         return Some(Content::WideText);
     }
     if head.contains(&0) || head.starts_with(b"%PDF-") {
         return Some(Content::Binary);
     }
-    let text = head.strip_prefix("\u{feff}".as_bytes()).unwrap_or(head).trim_ascii_start();
-    let headers = [("<?xml", "XML"), ("##fileformat=VCF", "VCF"), ("@HD\t", "SAM"), ("@SQ\t", "SAM")];
-    if let Some((_, name)) = headers.into_iter().find(|(start, _)| text.starts_with(start.as_bytes())) {
+    let text = head
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(head)
+        .trim_ascii_start();
+    let headers = [
+        ("<?xml", "XML"),
+        ("##fileformat=VCF", "VCF"),
+        ("@HD\t", "SAM"),
+        ("@SQ\t", "SAM"),
+    ];
+    if let Some((_, name)) = headers
+        .into_iter()
+        .find(|(start, _)| text.starts_with(start.as_bytes()))
+    {
         return Some(Content::WithHeader(name));
     }
     let mut lines = lines(text).map(<[u8]>::trim_ascii_end);
     let first = lines.next()?;
     let second = lines.next()?;
-    let is_sequence =
-        |line: &[u8]| !line.is_empty() && line.iter().all(|byte| byte.is_ascii_alphabetic() || b"*-.".contains(byte));
+    let is_sequence = |line: &[u8]| {
+        !line.is_empty()
+            && line
+                .iter()
+                .all(|byte| byte.is_ascii_alphabetic() || b"*-.".contains(byte))
+    };
     match first {
         [b'@', ..] if is_sequence(second) => {
             // A long read can fill the whole head.
             let is_cut_off = head.len() as u64 == HEAD_BYTES;
             let separator = lines.find(|line| !is_sequence(line));
-            separator.map_or(is_cut_off, |line| line.starts_with(b"+")).then_some(Content::Fastq)
+            separator
+                .map_or(is_cut_off, |line| line.starts_with(b"+"))
+                .then_some(Content::Fastq)
         }
         [b'>', ..] if is_sequence(second) => Some(Content::Fasta),
         [b'{' | b'[', ..] => {
-            let is_open = parse_untrusted::<serde_json::Value>(first).is_err_and(|error| error.is_eof());
+            let is_open =
+                parse_untrusted::<serde_json::Value>(first).is_err_and(|error| error.is_eof());
             is_open.then_some(Content::Json)
         }
         _ => None,
     }
 }
 
-/// Tracks whether a growing CSV text ends inside a quoted field (RFC 4180). It visits only the quote characters.
+/// Tracks whether a growing CSV text ends inside a quoted field (RFC 4180). It visits only the
+/// quote characters.
 #[derive(Default)]
 struct Quotes {
     scanned_bytes: usize,
     is_open: bool,
-    /// The position after the last closing quote. A quote there is an escaped quote, and the field continues.
+    /// The position after the last closing quote. A quote there is an escaped quote, and the field
+    /// continues.
     closed_at: Option<usize>,
 }
 
@@ -280,10 +363,12 @@ impl Quotes {
                 self.is_open = false;
                 self.closed_at = Some(at + 1);
             } else {
-                // A quote inside an unquoted field, as in `5" disk`, is an ordinary character. The text may start with
-                // a byte order mark.
-                let starts_field =
-                    matches!(&text[..at], [] | [0xef, 0xbb, 0xbf] | [.., b',' | b';' | b'\t' | b'\r' | b'\n']);
+                // A quote inside an unquoted field, as in `5" disk`, is an ordinary character. The
+                // text may start with a byte order mark.
+                let starts_field = matches!(
+                    &text[..at],
+                    [] | [0xef, 0xbb, 0xbf] | [.., b',' | b';' | b'\t' | b'\r' | b'\n']
+                );
                 self.is_open = starts_field || self.closed_at == Some(at);
             }
         }
@@ -308,15 +393,26 @@ mod tests {
     /// The oracle: the records that the csv crate finds, including the header.
     fn records(text: &[u8], delimiter: u8) -> Vec<csv::ByteRecord> {
         let mut reader = csv::ReaderBuilder::new();
-        reader.delimiter(delimiter).has_headers(false).flexible(true);
-        reader.from_reader(text).into_byte_records().map(Result::unwrap).collect()
+        reader
+            .delimiter(delimiter)
+            .has_headers(false)
+            .flexible(true);
+        reader
+            .from_reader(text)
+            .into_byte_records()
+            .map(Result::unwrap)
+            .collect()
     }
 
     fn records_of_parts(parts: &[Vec<u8>], delimiter: u8) -> Vec<csv::ByteRecord> {
         let mut all = records(&parts[0], delimiter);
         for part in &parts[1..] {
             let found = records(part, delimiter);
-            assert_eq!(found.first(), all.first(), "every part starts with the header");
+            assert_eq!(
+                found.first(),
+                all.first(),
+                "every part starts with the header"
+            );
             all.extend(found.into_iter().skip(1));
         }
         all
@@ -341,19 +437,39 @@ mod tests {
         ];
         for (input, content) in cases {
             for found in [Format::Lines, Format::Csv].map(|format| refusal(input, format)) {
-                assert!(matches!(found, Some(SplitError::Unsuitable(found)) if found == content), "{content:?}");
+                assert!(
+                    matches!(found, Some(SplitError::Unsuitable(found)) if found == content),
+                    "{content:?}"
+                );
             }
         }
-        for input in ["{\"a\":1}\n{\"a\":2}\n", "[INFO] a\n[WARN] b\n", "@ana\n@ben\n", "> quote\nmy reply\n"] {
-            assert!(refusal(input.as_bytes(), Format::Lines).is_none(), "{input}");
+        for input in [
+            "{\"a\":1}\n{\"a\":2}\n",
+            "[INFO] a\n[WARN] b\n",
+            "@ana\n@ben\n",
+            "> quote\nmy reply\n",
+        ] {
+            assert!(
+                refusal(input.as_bytes(), Format::Lines).is_none(),
+                "{input}"
+            );
         }
     }
 
     #[test]
     fn malformed_records_are_refused() {
-        assert!(matches!(refusal(b"@a\nAC\nGT\n+\nII\nII\n", Format::Fastq), Some(SplitError::NotFastq(6))));
-        assert!(matches!(refusal(b"@a\nA\n+\nI\n@b", Format::Fastq), Some(SplitError::ShortRecord { found: 1, .. })));
-        assert!(matches!(refusal(b"plain\n", Format::Fasta), Some(SplitError::NotFasta)));
+        assert!(matches!(
+            refusal(b"@a\nAC\nGT\n+\nII\nII\n", Format::Fastq),
+            Some(SplitError::NotFastq(6))
+        ));
+        assert!(matches!(
+            refusal(b"@a\nA\n+\nI\n@b", Format::Fastq),
+            Some(SplitError::ShortRecord { found: 1, .. })
+        ));
+        assert!(matches!(
+            refusal(b"plain\n", Format::Fasta),
+            Some(SplitError::NotFasta)
+        ));
         assert!(refusal(b"@a\nA\n+\nI\n\n", Format::Fastq).is_none());
     }
 
@@ -435,15 +551,32 @@ mod tests {
     #[test]
     fn quoted_header_may_follow_a_byte_order_mark() {
         let parts = split("\u{feff}\"a\nb\"\n1\n2\n".as_bytes(), Format::Csv, 1);
-        assert_eq!(parts, ["\u{feff}\"a\nb\"\n1\n".as_bytes(), "\u{feff}\"a\nb\"\n2\n".as_bytes()]);
+        assert_eq!(
+            parts,
+            [
+                "\u{feff}\"a\nb\"\n1\n".as_bytes(),
+                "\u{feff}\"a\nb\"\n2\n".as_bytes()
+            ]
+        );
     }
 
     #[test]
     fn endless_record_is_an_error() {
-        let cases = [(Format::Lines, "", b'a'), (Format::Csv, "", b'a'), (Format::Csv, "a\n\"\n", b'a')];
+        let cases = [
+            (Format::Lines, "", b'a'),
+            (Format::Csv, "", b'a'),
+            (Format::Csv, "a\n\"\n", b'a'),
+        ];
         for (format, start, filler) in cases {
-            let mut splitter = Splitter::new(BufReader::new(start.as_bytes().chain(io::repeat(filler))), format, 1);
-            assert!(matches!(splitter.next_part(), Err(SplitError::LongRecord { .. })), "{format:?} {start:?}");
+            let mut splitter = Splitter::new(
+                BufReader::new(start.as_bytes().chain(io::repeat(filler))),
+                format,
+                1,
+            );
+            assert!(
+                matches!(splitter.next_part(), Err(SplitError::LongRecord { .. })),
+                "{format:?} {start:?}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Checks a receipt for a third party: as a validator who attests that it is false, or as a sector's coordinator.
+//! Checks a receipt for a third party: as a validator who attests that it is false, or as a
+//! sector's coordinator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,8 @@ use crate::seal::opens_wrong_bytes;
 use crate::services::{Services, blocking};
 use crate::wire::Evidence;
 
-/// Maximum size of the module and stdin of a disputed job, in bytes. The blob quota and the timeout limit its mounts.
+/// Maximum size of the module and stdin of a disputed job, in bytes. The blob quota and the timeout
+/// limit its mounts.
 const INPUT_BYTES_MAX: u64 = 256 << 20;
 /// How long fetching, compiling and running a disputed job may take.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(240);
@@ -36,16 +38,21 @@ pub(crate) struct Verifier {
     turns: Turns,
 }
 
-/// The queues of the checks. Their semaphores are never closed, so a wait always ends with a permit.
+/// The queues of the checks. Their semaphores are never closed, so a wait always ends with a
+/// permit.
 struct Turns {
     jobs: Semaphore,
-    /// Outputs have their own turn. A refund has a deadline, and a host could outlast it by queueing slow jobs.
+    /// Outputs have their own turn. A refund has a deadline, and a host could outlast it by
+    /// queueing slow jobs.
     outputs: Semaphore,
 }
 
 impl Turns {
     const fn new() -> Self {
-        Self { jobs: Semaphore::const_new(1), outputs: Semaphore::const_new(1) }
+        Self {
+            jobs: Semaphore::const_new(1),
+            outputs: Semaphore::const_new(1),
+        }
     }
 
     async fn for_job(&self) -> Option<SemaphorePermit<'_>> {
@@ -59,7 +66,11 @@ impl Turns {
 
 impl Verifier {
     pub(crate) const fn new(services: Arc<Services>, executor: Arc<Executor>) -> Self {
-        Self { services, executor, turns: Turns::new() }
+        Self {
+            services,
+            executor,
+            turns: Turns::new(),
+        }
     }
 
     /// Signs an attestation if the evidence contradicts the receipt.
@@ -72,15 +83,28 @@ impl Verifier {
     ) -> Result<Attestation, Failure> {
         let services = &self.services;
         let report = &receipt.report;
-        if services.ledger.reader().read(|state| query::validator_set(state))?.get(services.me()).is_none() {
+        if services
+            .ledger
+            .reader()
+            .read(|state| query::validator_set(state))?
+            .get(services.me())
+            .is_none()
+        {
             return Err(Failure::declined("this node is not a validator"));
         }
-        if !services.ledger.reader().read(|state| query::is_slashable_receipt(state, receipt))? {
+        if !services
+            .ledger
+            .reader()
+            .read(|state| query::is_slashable_receipt(state, receipt))?
+        {
             return Err(Failure::declined("the receipt is not signed by its host"));
         }
         let is_false = match evidence {
             Evidence::Job(job) => self.has_other_result(sender, report, *job, ticket).await?,
-            Evidence::Output { sealed, key } => self.has_other_output(sender, report, sealed, key, ticket).await?,
+            Evidence::Output { sealed, key } => {
+                self.has_other_output(sender, report, sealed, key, ticket)
+                    .await?
+            }
         };
         if !is_false {
             return Err(Failure::declined("the receipt is correct"));
@@ -113,7 +137,8 @@ impl Verifier {
         }
     }
 
-    /// Fetches and decrypts a report's sealed output, and returns whether it differs from the one that the report names.
+    /// Fetches and decrypts a report's sealed output, and returns whether it differs from the one
+    /// that the report names.
     async fn has_other_output(
         &self,
         sender: NodeId,
@@ -131,10 +156,13 @@ impl Verifier {
             let _turn = self.turns.for_output().await;
             blocking(move || opens_wrong_bytes(&key, &blobs, &lease, &output)).await
         };
-        tokio::time::timeout(CHECK_TIMEOUT, check).await.map_err(|_| too_slow())?
+        tokio::time::timeout(CHECK_TIMEOUT, check)
+            .await
+            .map_err(|_| too_slow())?
     }
 
-    /// Fetches and runs a job. Returns `None` if it uses clearly more than `fuel_max` or [`PROOF_FUEL_MAX`].
+    /// Fetches and runs a job. Returns `None` if it uses clearly more than `fuel_max` or
+    /// [`PROOF_FUEL_MAX`].
     pub(crate) async fn run(
         &self,
         sender: NodeId,
@@ -149,51 +177,88 @@ impl Verifier {
             self.executor.check_not_draining()?;
         }
         self.executor.check_limits(&job)?;
-        let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
+        let bytes = job
+            .blobs()
+            .fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
         if bytes > INPUT_BYTES_MAX {
-            let reason = format!("the job's files have {bytes} bytes, but the limit for a proof is {INPUT_BYTES_MAX}");
+            let reason = format!(
+                "the job's files have {bytes} bytes, but the limit for a proof is {INPUT_BYTES_MAX}"
+            );
             return Err(Failure::declined(reason));
         }
         let run = async {
             // The files are fetched first, so that a slow sender does not hold up other proofs.
-            let inputs = self.executor.fetch_for_check(&Work::Job(job.clone()), ticket).await?;
+            let inputs = self
+                .executor
+                .fetch_for_check(&Work::Job(job.clone()), ticket)
+                .await?;
             let _turn = self.turns.for_job().await;
             let origin = Origin::foreign(DEFAULT_PRIORITY);
-            self.executor.rerun(&job, &inputs, fuel_max.min(PROOF_FUEL_MAX) + FUEL_MARGIN, origin).await
+            self.executor
+                .rerun(
+                    &job,
+                    &inputs,
+                    fuel_max.min(PROOF_FUEL_MAX) + FUEL_MARGIN,
+                    origin,
+                )
+                .await
         };
-        tokio::time::timeout(CHECK_TIMEOUT, run).await.map_err(|_| too_slow())?
+        tokio::time::timeout(CHECK_TIMEOUT, run)
+            .await
+            .map_err(|_| too_slow())?
     }
 }
 
 fn too_slow() -> Failure {
-    Failure::failed(format!("the check took more than {} s", CHECK_TIMEOUT.as_secs()))
+    Failure::failed(format!(
+        "the check took more than {} s",
+        CHECK_TIMEOUT.as_secs()
+    ))
 }
 
-/// Checks that the host has signed this ciphertext and this key. Any others would also give a wrong output.
+/// Checks that the host has signed this ciphertext and this key. Any others would also give a wrong
+/// output.
 fn check_seal(seal: Option<Seal>, sealed: BlobRef, key: &Hash) -> Result<(), Failure> {
-    if seal != Some(Seal { ciphertext: sealed.hash, lock: Seal::lock_of(key) }) {
-        return Err(Failure::declined("the receipt names another encrypted output or another key"));
+    if seal
+        != Some(Seal {
+            ciphertext: sealed.hash,
+            lock: Seal::lock_of(key),
+        })
+    {
+        return Err(Failure::declined(
+            "the receipt names another encrypted output or another key",
+        ));
     }
     let bytes_max = archive_bytes_max(&Limits::default());
     if sealed.size > bytes_max {
-        let reason = format!("the output has {} bytes, but the limit for a proof is {bytes_max}", sealed.size);
+        let reason = format!(
+            "the output has {} bytes, but the limit for a proof is {bytes_max}",
+            sealed.size
+        );
         return Err(Failure::declined(reason));
     }
     Ok(())
 }
 
-/// Checks that the node that asks for a run owns its inputs. The result would otherwise reveal another node's data.
+/// Checks that the node that asks for a run owns its inputs. The result would otherwise reveal
+/// another node's data.
 fn check_owner(ticket: &Ticket, sender: NodeId) -> Result<(), Failure> {
     if ticket.owner == sender {
         return Ok(());
     }
-    Err(Failure::declined(format!("the ticket is from node {}, but node {sender} must send its own", ticket.owner)))
+    Err(Failure::declined(format!(
+        "the ticket is from node {}, but node {sender} must send its own",
+        ticket.owner
+    )))
 }
 
 /// Fails while the owner's settings, including `tasks.enabled`, allow no new jobs.
 fn check_offer(offer: &ResourceOffer) -> Result<(), Failure> {
     if offer.slots == 0 {
-        return Err(Failure::unavailable(format!("the node checks no jobs for other members: {}", offer.reason)));
+        return Err(Failure::unavailable(format!(
+            "the node checks no jobs for other members: {}",
+            offer.reason
+        )));
     }
     Ok(())
 }
@@ -210,7 +275,13 @@ mod tests {
 
     #[test]
     fn only_the_owner_of_a_ticket_may_ask_for_a_check() {
-        let fields = (NodeId(1), NodeId(2), vec![Hash::ZERO], TimeMs(0), Signature([0; 64]));
+        let fields = (
+            NodeId(1),
+            NodeId(2),
+            vec![Hash::ZERO],
+            TimeMs(0),
+            Signature([0; 64]),
+        );
         let ticket: Ticket = decode(&encode(&fields), 1_024).unwrap();
         assert!(check_owner(&ticket, NodeId(1)).is_ok());
         assert!(check_owner(&ticket, NodeId(3)).is_err());
@@ -220,7 +291,10 @@ mod tests {
     fn requester_cannot_frame_a_host_with_other_bytes_or_another_key() {
         let sealed = BlobRef::of(b"sealed");
         let key = Hash([7; 32]);
-        let seal = Some(Seal { ciphertext: sealed.hash, lock: Seal::lock_of(&key) });
+        let seal = Some(Seal {
+            ciphertext: sealed.hash,
+            lock: Seal::lock_of(&key),
+        });
         assert!(check_seal(seal, sealed, &key).is_ok());
         assert!(check_seal(seal, BlobRef::of(b"forged"), &key).is_err());
         assert!(check_seal(seal, sealed, &Hash::ZERO).is_err());
@@ -229,7 +303,12 @@ mod tests {
 
     #[test]
     fn disabled_or_paused_node_refuses_checks() {
-        let offer = |state, slots| ResourceOffer { state, slots, memory_mib: 0, reason: String::new() };
+        let offer = |state, slots| ResourceOffer {
+            state,
+            slots,
+            memory_mib: 0,
+            reason: String::new(),
+        };
         for state in [OfferState::Disabled, OfferState::Hot, OfferState::OnBattery] {
             assert!(check_offer(&offer(state, 0)).is_err());
         }
@@ -242,7 +321,10 @@ mod tests {
         let _slow_job = turns.for_job().now_or_never().unwrap();
         assert!(turns.for_job().now_or_never().is_none());
         let proof = turns.for_output().now_or_never();
-        assert!(proof.is_some(), "the proof of an output waits for a disputed job");
+        assert!(
+            proof.is_some(),
+            "the proof of an output waits for a disputed job"
+        );
         assert!(turns.for_output().now_or_never().is_none());
     }
 }

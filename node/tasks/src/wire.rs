@@ -1,6 +1,7 @@
 //! Messages on the task lane.
 //!
-//! A request is a [`TaskCall`]. Its answer is a `Result` with a [`Failure`] or the [`Request::Answer`] of its type.
+//! A request is a [`TaskCall`]. Its answer is a `Result` with a [`Failure`] or the
+//! [`Request::Answer`] of its type.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::SignedEvent;
@@ -88,7 +89,8 @@ requests! {
     Key(KeyRequest) -> Hash;
     /// Asks a validator to check the evidence and to confirm that a receipt is false.
     Attest(AttestRequest) -> Attestation;
-    /// Reads what a native run has written to a stream so far. The answer is empty if there is nothing new.
+    /// Reads what a native run has written to a stream so far. The answer is empty if there is
+    /// nothing new.
     Log(LogRequest) -> Vec<u8>;
     /// Reads the ends of both streams of a native run that has no result, if the host has them.
     LogTails(LogTailsRequest) -> Option<LogTails>;
@@ -102,7 +104,8 @@ requests! {
     Usage(UsageRequest) -> UsageReport;
     /// Asks which context switches the caller's agents have missed.
     Contexts(ContextsRequest) -> ContextNews;
-    /// Asks the sender of a context for permission to fetch it. It gives none if it has cancelled the switch.
+    /// Asks the sender of a context for permission to fetch it. It gives none if it has cancelled
+    /// the switch.
     ContextTicket(ContextTicketRequest) -> Option<Ticket>;
     /// Asks for the context of each agent that the caller may use.
     ContextList(ContextListRequest) -> Vec<(AgentId, AgentName, Option<Hash>)>;
@@ -110,7 +113,8 @@ requests! {
     Data(DataRequest) -> (Vec<DirName>, Vec<bool>);
     /// Asks for the latest checkpoint of a native run.
     Checkpoint(CheckpointRequest) -> CheckpointOffer;
-    /// Lists or reads the files of a native run. The answer is `None` unless its program is running.
+    /// Lists or reads the files of a native run. The answer is `None` unless its program is
+    /// running.
     Files(FilesRequest) -> Option<FileAnswer>;
     /// Asks a requester where the ranks of a task run. Only the host of one of them gets an answer.
     Ranks(RanksRequest) -> Vec<RankRun>;
@@ -235,7 +239,8 @@ pub enum OfferFor {
     Agent(AgentId),
 }
 
-/// A place in a host's queue for one free part. The requester chooses the part when the place is granted.
+/// A place in a host's queue for one free part. The requester chooses the part when the place is
+/// granted.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Reservation {
     pub id: ReservationId,
@@ -262,7 +267,8 @@ pub struct RunOrder {
     pub work: Work,
     /// The checkpoint from which a native job continues. It is not part of the work's hash.
     pub resume: Option<Checkpoint>,
-    /// The agent under which the work runs, and which signs the receipt. Only a node's own job may have none.
+    /// The agent under which the work runs, and which signs the receipt. Only a node's own job may
+    /// have none.
     pub agent: Option<AgentId>,
     /// `None` for a free run, which needs no transaction.
     pub payment: Option<OrderPayment>,
@@ -344,7 +350,8 @@ pub struct HostOffer {
     pub is_compiled: bool,
     /// The host's live reading of its grid in mg of CO2e per kWh. Only a private mesh believes it.
     pub intensity_mg_per_kwh: Option<u64>,
-    /// Identifies the version of the native command, or of the agent's program, if the host knows it.
+    /// Identifies the version of the native command, or of the agent's program, if the host knows
+    /// it.
     pub fingerprint: Option<Hash>,
 }
 
@@ -352,8 +359,8 @@ pub struct HostOffer {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Delivery {
     pub report: TaskReport,
-    /// The signatures of the host and the agent. Only a paid run and another node's WASI job have them, because only
-    /// their receipts can be paid or refuted.
+    /// The signatures of the host and the agent. Only a paid run and another node's WASI job have
+    /// them, because only their receipts can be paid or refuted.
     pub signatures: Option<(Signature, Signature)>,
     /// The billed token counts. Set only for language models.
     pub usage: Option<Usage>,
@@ -378,7 +385,11 @@ impl Delivery {
     /// Returns the signed report.
     pub fn receipt(&self) -> Option<TaskReceipt> {
         let (host_signature, agent_signature) = self.signatures?;
-        Some(TaskReceipt { report: self.report, host_signature, agent_signature })
+        Some(TaskReceipt {
+            report: self.report,
+            host_signature,
+            agent_signature,
+        })
     }
 }
 

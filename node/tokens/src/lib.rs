@@ -1,12 +1,14 @@
 //! API tokens: the owner token, login tokens and spending tokens.
 //!
-//! A login token lets a browser use the dashboard until it expires. A spending token can spend from the node's account,
-//! up to a limit. An attached agent that may spend has the same kind of limit under its name, without a secret.
-//! A spending token with job rights stands for a person, who may also upload files and submit tasks.
-//! The token of another member ([`AgentName::of_member`]) has no secret that leaves the node: the mesh authenticates it.
+//! A login token lets a browser use the dashboard until it expires. A spending token can spend from
+//! the node's account, up to a limit. An attached agent that may spend has the same kind of limit
+//! under its name, without a secret. A spending token with job rights stands for a person, who may
+//! also upload files and submit tasks. The token of another member ([`AgentName::of_member`]) has
+//! no secret that leaves the node: the mesh authenticates it.
 //!
-//! What a token has spent changes with every paid call, and is in the node's store. The tokens themselves are
-//! credentials, and are in a file with a spare copy, so that damage to the store cannot undo a revocation.
+//! What a token has spent changes with every paid call, and is in the node's store. The tokens
+//! themselves are credentials, and are in a file with a spare copy, so that damage to the store
+//! cannot undo a revocation.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 use std::collections::BTreeMap;
@@ -15,7 +17,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh30k_api::tokens::{
-    CallSettings, ISSUER_SEPARATOR, JobRights, LoginAnswer, OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow,
+    CallSettings, ISSUER_SEPARATOR, JobRights, LoginAnswer, OWNER_TOKEN_FILE, OwnerToken,
+    TokenRequest, TokenRow,
 };
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
 use mesh30k_platform::process::own_uid;
@@ -25,7 +28,8 @@ use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// A token is this prefix, followed by `SECRET_BYTES` random bytes in hexadecimal and the node's user id.
+/// A token is this prefix, followed by `SECRET_BYTES` random bytes in hexadecimal and the node's
+/// user id.
 const PREFIX: &str = "m30k_";
 const SECRET_BYTES: usize = 24;
 const JOBS_SEPARATOR: &str = "/jobs/";
@@ -64,8 +68,19 @@ impl Spender {
     }
 
     const fn row(&self) -> TokenRow {
-        let TokenRequest { name, limit_uftns, jobs, model_calls } = self.grant;
-        TokenRow { name, limit_uftns, spent_uftns: self.spending.spent_uftns, jobs, model_calls }
+        let TokenRequest {
+            name,
+            limit_uftns,
+            jobs,
+            model_calls,
+        } = self.grant;
+        TokenRow {
+            name,
+            limit_uftns,
+            spent_uftns: self.spending.spent_uftns,
+            jobs,
+            model_calls,
+        }
     }
 
     fn charge(&mut self, wanted: Uftns) -> Result<(), TokenError> {
@@ -96,15 +111,22 @@ type Logins = Vec<(TokenId, TimeMs)>;
 pub enum TokenError {
     #[error("unknown token; run `mesh30k node token list` to see existing tokens")]
     Unknown,
-    #[error("a token named {0} already exists; choose another name or run `mesh30k node token revoke {0}`")]
+    #[error(
+        "a token named {0} already exists; choose another name or run \
+         `mesh30k node token revoke {0}`"
+    )]
     Taken(AgentName),
     #[error("a node can have at most {TOKENS_MAX} tokens; revoke one first")]
     TooMany,
     #[error(
-        "this request may cost {wanted}, but token {name} has only {left} left; create another with `mesh30k \
-         node token add`"
+        "this request may cost {wanted}, but token {name} has only {left} left; create another \
+         with `mesh30k node token add`"
     )]
-    Limit { name: AgentName, wanted: Uftns, left: Uftns },
+    Limit {
+        name: AgentName,
+        wanted: Uftns,
+        left: Uftns,
+    },
     #[error("cannot get random bytes for a token from the operating system: {0}")]
     Randomness(getrandom::Error),
     #[error(transparent)]
@@ -113,16 +135,19 @@ pub enum TokenError {
     Store(#[from] StoreError),
 }
 
-/// The node's owner, login and spending tokens. Agent tokens are stored separately. Clones share the same state.
+/// The node's owner, login and spending tokens. Agent tokens are stored separately. Clones share
+/// the same state.
 #[derive(Clone)]
 pub struct Tokens {
     folder: PathBuf,
     store: Store,
     owner: TokenId,
-    /// The secret part of [`Self::bearer_of_member`] and [`Self::bearer_of_jobs`]. It exists only in this process.
+    /// The secret part of [`Self::bearer_of_member`] and [`Self::bearer_of_jobs`]. It exists only
+    /// in this process.
     member_secret: Arc<str>,
     spenders: Arc<Mutex<Spenders>>,
-    /// Serialises the changes of `spenders`. Every request reads those, so their own lock is not held during a write.
+    /// Serialises the changes of `spenders`. Every request reads those, so their own lock is not
+    /// held during a write.
     changing: Arc<Mutex<()>>,
     logins: Arc<Mutex<Logins>>,
 }
@@ -131,12 +156,18 @@ pub struct Tokens {
 pub fn fresh() -> Result<String, TokenError> {
     let mut bytes = [0; SECRET_BYTES];
     getrandom::fill(&mut bytes).map_err(TokenError::Randomness)?;
-    Ok(format!("{PREFIX}{}{ISSUER_SEPARATOR}{}", hex::encode(bytes), own_uid()))
+    Ok(format!(
+        "{PREFIX}{}{ISSUER_SEPARATOR}{}",
+        hex::encode(bytes),
+        own_uid()
+    ))
 }
 
 /// Returns whether `text` contains something that has the format of an API token.
 pub fn contains_token(text: &str) -> bool {
-    text.split(PREFIX).skip(1).any(|rest| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2 * SECRET_BYTES)
+    text.split(PREFIX)
+        .skip(1)
+        .any(|rest| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2 * SECRET_BYTES)
 }
 
 /// Returns the hash by which a token is stored and compared.
@@ -152,11 +183,14 @@ fn id_of_member(member: NodeId) -> TokenId {
 /// Returns the amount that a token will have spent after a charge of `wanted`.
 fn spent_after(row: &TokenRow, wanted: Uftns) -> Result<Uftns, TokenError> {
     let left = Uftns(row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
-    row.spent_uftns.checked_add(wanted).filter(|_| wanted <= left).ok_or(TokenError::Limit {
-        name: row.name,
-        wanted,
-        left,
-    })
+    row.spent_uftns
+        .checked_add(wanted)
+        .filter(|_| wanted <= left)
+        .ok_or(TokenError::Limit {
+            name: row.name,
+            wanted,
+            left,
+        })
 }
 
 /// Reads the spending tokens, and deletes the spending of those that were revoked.
@@ -177,14 +211,17 @@ fn load_spenders(folder: &Path, store: &Store) -> Result<Spenders, TokenError> {
 }
 
 impl Tokens {
-    /// Loads the tokens from `folder`, and their spending from `store`. Creates a new owner token if none is stored, or
-    /// if the stored one is for an API address other than `api`.
+    /// Loads the tokens from `folder`, and their spending from `store`. Creates a new owner token
+    /// if none is stored, or if the stored one is for an API address other than `api`.
     pub fn open(folder: &Path, store: Store, api: SocketAddr) -> Result<Self, TokenError> {
         let path = folder.join(OWNER_TOKEN_FILE);
         let owner = match private_file::load::<Option<OwnerToken>>(&path)? {
             Some(owner) if owner.api == api => owner,
             _ => {
-                let owner = OwnerToken { api, token: fresh()? };
+                let owner = OwnerToken {
+                    api,
+                    token: fresh()?,
+                };
                 private_file::save(&path, &owner)?;
                 owner
             }
@@ -217,15 +254,17 @@ impl Tokens {
     pub fn is_login(&self, token: &str, now: TimeMs) -> bool {
         let id = id_of(token);
         // A login that a wrong clock has postdated would stay valid for too long.
-        self.logins
-            .lock()
-            .iter()
-            .any(|(login, expires)| *login == id && (1..=2 * LOGIN_MS).contains(&expires.since_ms(now)))
+        self.logins.lock().iter().any(|(login, expires)| {
+            *login == id && (1..=2 * LOGIN_MS).contains(&expires.since_ms(now))
+        })
     }
 
     /// Creates a login token.
     pub fn log_in(&self, now: TimeMs) -> Result<LoginAnswer, TokenError> {
-        let login = LoginAnswer { token: fresh()?, expires: now.plus_ms(LOGIN_MS) };
+        let login = LoginAnswer {
+            token: fresh()?,
+            expires: now.plus_ms(LOGIN_MS),
+        };
         let mut logins = self.logins.lock();
         if logins.len() >= LOGINS_MAX {
             logins.remove(0);
@@ -238,11 +277,15 @@ impl Tokens {
     /// Revokes one login token, or all of them if `token` is `None`.
     ///
     /// # Errors
-    /// Returns [`TokenError`] if the change cannot be saved. It then lasts only until the node restarts.
+    /// Returns [`TokenError`] if the change cannot be saved. It then lasts only until the node
+    /// restarts.
     pub fn log_out(&self, token: Option<&str>) -> Result<(), TokenError> {
         let mut logins = self.logins.lock();
         logins.retain(|(login, _)| token.is_some_and(|token| id_of(token) != *login));
-        Ok(private_file::save(&self.folder.join(LOGINS_FILE), &*logins)?)
+        Ok(private_file::save(
+            &self.folder.join(LOGINS_FILE),
+            &*logins,
+        )?)
     }
 
     /// Returns the id of `token` if it is a spending token.
@@ -256,20 +299,28 @@ impl Tokens {
         self.spenders.lock().contains_key(&id).then_some(id)
     }
 
-    /// Returns the bearer token that the node adds to the requests of an authenticated member, if the owner has added
-    /// a token for it.
+    /// Returns the bearer token that the node adds to the requests of an authenticated member, if
+    /// the owner has added a token for it.
     pub fn bearer_of_member(&self, member: NodeId) -> Option<String> {
-        self.job_rights(id_of_member(member)).map(|_| format!("{}/{}", self.member_secret, member.0))
+        self.job_rights(id_of_member(member))
+            .map(|_| format!("{}/{}", self.member_secret, member.0))
     }
 
-    /// Returns the bearer token that the node adds to the model calls of a person's jobs. `None` stands for the owner.
+    /// Returns the bearer token that the node adds to the model calls of a person's jobs. `None`
+    /// stands for the owner.
     pub fn bearer_of_jobs(&self, submitter: Option<TokenId>) -> String {
-        format!("{}{JOBS_SEPARATOR}{}", self.member_secret, submitter.unwrap_or(Hash::ZERO))
+        format!(
+            "{}{JOBS_SEPARATOR}{}",
+            self.member_secret,
+            submitter.unwrap_or(Hash::ZERO)
+        )
     }
 
     /// Returns whether `token` is from [`Self::bearer_of_jobs`].
     pub fn is_of_jobs(&self, token: &str) -> bool {
-        token.split_once(JOBS_SEPARATOR).is_some_and(|(secret, _)| id_of(secret) == id_of(&self.member_secret))
+        token
+            .split_once(JOBS_SEPARATOR)
+            .is_some_and(|(secret, _)| id_of(secret) == id_of(&self.member_secret))
     }
 
     /// Returns a spending token's name, limit and amount spent.
@@ -280,9 +331,12 @@ impl Tokens {
     /// Returns the job rights of a token, unless it has none or is revoked.
     pub fn job_rights(&self, id: TokenId) -> Option<JobRights> {
         let row = self.row(id)?;
-        // By default, only the disk limits a member's inputs, as it does when that member sends jobs directly.
+        // By default, only the disk limits a member's inputs, as it does when that member sends
+        // jobs directly.
         let default_bytes = row.name.member().map(|_| u64::MAX);
-        Some(JobRights { storage_bytes: row.jobs?.storage_bytes.or(default_bytes) })
+        Some(JobRights {
+            storage_bytes: row.jobs?.storage_bytes.or(default_bytes),
+        })
     }
 
     /// Returns all spending tokens, sorted by name.
@@ -295,7 +349,8 @@ impl Tokens {
     /// Creates a spending token and returns its secret, which is empty for a member's token.
     ///
     /// # Errors
-    /// Returns [`TokenError`] if the name is taken, there are too many tokens, or the token cannot be saved.
+    /// Returns [`TokenError`] if the name is taken, there are too many tokens, or the token cannot
+    /// be saved.
     pub fn create(&self, request: TokenRequest) -> Result<String, TokenError> {
         let name = request.name;
         let (id, token) = match name.member() {
@@ -310,7 +365,11 @@ impl Tokens {
                 self.forget_spending(id)?;
             }
             spenders.insert(id, Spender::new(request));
-            if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
+            if spenders.len() > TOKENS_MAX {
+                Err(TokenError::TooMany)
+            } else {
+                Ok(())
+            }
         })?;
         Ok(token)
     }
@@ -320,8 +379,8 @@ impl Tokens {
         Hash::derive("mesh30k agent spending v1", &[name.as_str().as_bytes()])
     }
 
-    /// Sets an agent's spending limit. What the agent has spent still counts, so that a restart does not renew the
-    /// limit.
+    /// Sets an agent's spending limit. What the agent has spent still counts, so that a restart
+    /// does not renew the limit.
     ///
     /// # Errors
     /// Same as [`Self::create`].
@@ -331,15 +390,31 @@ impl Tokens {
             return Ok(());
         }
         self.change(|spenders| {
-            if spenders.iter().any(|(other, it)| it.grant.name == name && *other != id) {
+            if spenders
+                .iter()
+                .any(|(other, it)| it.grant.name == name && *other != id)
+            {
                 return Err(TokenError::Taken(name));
             }
-            let request = TokenRequest { name, limit_uftns, jobs: None, model_calls: CallSettings::default() };
+            let request = TokenRequest {
+                name,
+                limit_uftns,
+                jobs: None,
+                model_calls: CallSettings::default(),
+            };
             if !spenders.contains_key(&id) {
                 self.forget_spending(id)?;
             }
-            spenders.entry(id).or_insert_with(|| Spender::new(request)).grant.limit_uftns = limit_uftns;
-            if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
+            spenders
+                .entry(id)
+                .or_insert_with(|| Spender::new(request))
+                .grant
+                .limit_uftns = limit_uftns;
+            if spenders.len() > TOKENS_MAX {
+                Err(TokenError::TooMany)
+            } else {
+                Ok(())
+            }
         })
     }
 
@@ -356,14 +431,19 @@ impl Tokens {
     /// Returns [`TokenError`] if the token is unknown or the change cannot be saved.
     pub fn revoke(&self, name: AgentName) -> Result<(), TokenError> {
         self.change(|spenders| {
-            let id = *spenders.iter().find(|(_, it)| it.grant.name == name).ok_or(TokenError::Unknown)?.0;
+            let id = *spenders
+                .iter()
+                .find(|(_, it)| it.grant.name == name)
+                .ok_or(TokenError::Unknown)?
+                .0;
             spenders.remove(&id);
             Ok(())
         })
     }
 
-    /// Deducts the maximum cost of a call from a token's remaining limit. Charging before the call runs ensures that
-    /// a crash cannot cause overspending. Free work needs no limit and is not recorded.
+    /// Deducts the maximum cost of a call from a token's remaining limit. Charging before the call
+    /// runs ensures that a crash cannot cause overspending. Free work needs no limit and is not
+    /// recorded.
     ///
     /// # Errors
     /// Returns [`TokenError::Limit`] if the charge would exceed the token's limit.
@@ -401,12 +481,19 @@ impl Tokens {
         Ok(self.store.sync()?)
     }
 
-    /// Like [`Self::charge`], but atomically with the `batch` that stores the task. Remembers the task, so that it is
-    /// refunded exactly once whenever the node crashes. The caller syncs the store.
+    /// Like [`Self::charge`], but atomically with the `batch` that stores the task. Remembers the
+    /// task, so that it is refunded exactly once whenever the node crashes. The caller syncs the
+    /// store.
     ///
     /// # Errors
     /// As for [`Self::charge`]. The batch is then not written.
-    pub fn charge_task(&self, id: TokenId, task: Hash, advance: Uftns, batch: Batch) -> Result<(), TokenError> {
+    pub fn charge_task(
+        &self,
+        id: TokenId,
+        task: Hash,
+        advance: Uftns,
+        batch: Batch,
+    ) -> Result<(), TokenError> {
         if advance.is_zero() {
             return Ok(self.store.write(batch)?);
         }
@@ -417,8 +504,8 @@ impl Tokens {
         })
     }
 
-    /// Refunds a task's advance, less its `cost`. Does nothing if that has been done, or if the token is revoked. The
-    /// caller syncs the store.
+    /// Refunds a task's advance, less its `cost`. Does nothing if that has been done, or if the
+    /// token is revoked. The caller syncs the store.
     pub fn settle_task(&self, id: TokenId, task: Hash, cost: Uftns) -> Result<(), TokenError> {
         let settled = self.spend(id, Batch::default(), |spender| {
             spender.spending.settle(&task, cost);
@@ -430,7 +517,8 @@ impl Tokens {
         }
     }
 
-    /// Changes the spending of one token. That takes effect only once it is in the store, together with `batch`.
+    /// Changes the spending of one token. That takes effect only once it is in the store, together
+    /// with `batch`.
     fn spend(
         &self,
         id: TokenId,
@@ -438,7 +526,12 @@ impl Tokens {
         change: impl FnOnce(&mut Spender) -> Result<(), TokenError>,
     ) -> Result<(), TokenError> {
         let _turn = self.changing.lock();
-        let mut spender = self.spenders.lock().get(&id).cloned().ok_or(TokenError::Unknown)?;
+        let mut spender = self
+            .spenders
+            .lock()
+            .get(&id)
+            .cloned()
+            .ok_or(TokenError::Unknown)?;
         change(&mut spender)?;
         batch.put_json(Table::Spending, &id.0, &spender.spending)?;
         self.store.write(batch)?;
@@ -446,8 +539,12 @@ impl Tokens {
         Ok(())
     }
 
-    /// Adds, changes or removes tokens. The change takes effect only after it has been written to disk.
-    fn change(&self, change: impl FnOnce(&mut Spenders) -> Result<(), TokenError>) -> Result<(), TokenError> {
+    /// Adds, changes or removes tokens. The change takes effect only after it has been written to
+    /// disk.
+    fn change(
+        &self,
+        change: impl FnOnce(&mut Spenders) -> Result<(), TokenError>,
+    ) -> Result<(), TokenError> {
         let _turn = self.changing.lock();
         let mut changed = self.spenders.lock().clone();
         change(&mut changed)?;

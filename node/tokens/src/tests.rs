@@ -8,11 +8,19 @@ struct Disk {
 impl Disk {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        Self { store: Store::open(dir.path()).unwrap(), dir }
+        Self {
+            store: Store::open(dir.path()).unwrap(),
+            dir,
+        }
     }
 
     fn open(&self) -> Tokens {
-        Tokens::open(self.dir.path(), self.store.clone(), ([127, 0, 0, 1], 7400).into()).unwrap()
+        Tokens::open(
+            self.dir.path(),
+            self.store.clone(),
+            ([127, 0, 0, 1], 7400).into(),
+        )
+        .unwrap()
     }
 }
 
@@ -21,9 +29,14 @@ fn logins_survive_restart_until_they_expire_or_are_revoked_or_replaced() {
     let disk = Disk::new();
     let now = TimeMs(1);
     let open = || disk.open();
-    let logins: Vec<LoginAnswer> = (0..=LOGINS_MAX).map(|_| open().log_in(now).unwrap()).collect();
+    let logins: Vec<LoginAnswer> = (0..=LOGINS_MAX)
+        .map(|_| open().log_in(now).unwrap())
+        .collect();
     let valid = |at| [0, 1, 2].map(|number| open().is_login(&logins[number].token, at));
-    assert_eq!((valid(now), valid(logins[1].expires)), ([false, true, true], [false; 3]));
+    assert_eq!(
+        (valid(now), valid(logins[1].expires)),
+        ([false, true, true], [false; 3])
+    );
     open().log_out(Some(&logins[1].token)).unwrap();
     assert_eq!(valid(now), [false, false, true]);
     open().log_out(None).unwrap();
@@ -40,7 +53,9 @@ fn refund_that_is_repeated_after_a_restart_counts_once() {
     let id = Tokens::of_agent(name);
     open().set_agent_limit(name, Uftns(10)).unwrap();
     for spent in [2, 4] {
-        open().charge_task(id, Hash::ZERO, Uftns(5), Batch::default()).unwrap();
+        open()
+            .charge_task(id, Hash::ZERO, Uftns(5), Batch::default())
+            .unwrap();
         for _ in 0..2 {
             open().settle_task(id, Hash::ZERO, Uftns(2)).unwrap();
             assert_eq!(open().row(id).unwrap().spent_uftns, Uftns(spent));
@@ -57,8 +72,14 @@ fn task_is_stored_if_and_only_if_it_is_charged() {
     for (task, is_affordable) in [(Hash::of(b"first"), true), (Hash::of(b"second"), false)] {
         let mut batch = Batch::default();
         batch.put(Table::Tasks, &task.0, b"task");
-        assert_eq!(disk.open().charge_task(id, task, Uftns(6), batch).is_ok(), is_affordable);
-        assert_eq!(disk.store.get(Table::Tasks, &task.0).unwrap().is_some(), is_affordable);
+        assert_eq!(
+            disk.open().charge_task(id, task, Uftns(6), batch).is_ok(),
+            is_affordable
+        );
+        assert_eq!(
+            disk.store.get(Table::Tasks, &task.0).unwrap().is_some(),
+            is_affordable
+        );
     }
     assert_eq!(disk.open().row(id).unwrap().spent_uftns, Uftns(6));
 }
@@ -91,7 +112,10 @@ fn attaching_again_does_not_renew_an_agent_limit() {
     for limit in [10, 0, 12] {
         tokens.set_agent_limit(name, Uftns(limit)).unwrap();
     }
-    assert!(matches!(tokens.charge(id, Uftns(4)), Err(TokenError::Limit { left: Uftns(3), .. })));
+    assert!(matches!(
+        tokens.charge(id, Uftns(4)),
+        Err(TokenError::Limit { left: Uftns(3), .. })
+    ));
 }
 
 #[test]
@@ -99,14 +123,31 @@ fn limit_survives_restart_and_secret_is_not_stored() {
     let disk = Disk::new();
     let name = "editor".parse().unwrap();
     let tokens = disk.open();
-    let model_calls = CallSettings { purpose: "education".parse().ok(), prefer: None };
-    let token = tokens.create(TokenRequest { name, limit_uftns: Uftns(10), jobs: None, model_calls }).unwrap();
+    let model_calls = CallSettings {
+        purpose: "education".parse().ok(),
+        prefer: None,
+    };
+    let token = tokens
+        .create(TokenRequest {
+            name,
+            limit_uftns: Uftns(10),
+            jobs: None,
+            model_calls,
+        })
+        .unwrap();
     let id = tokens.spender(&token).unwrap();
     tokens.charge(id, Uftns(9)).unwrap();
     tokens.refund(id, Uftns(2)).unwrap();
-    assert!(!std::fs::read_to_string(disk.dir.path().join(FILE)).unwrap().contains(&token));
+    assert!(
+        !std::fs::read_to_string(disk.dir.path().join(FILE))
+            .unwrap()
+            .contains(&token)
+    );
     let tokens = disk.open();
-    assert!(matches!(tokens.charge(id, Uftns(4)), Err(TokenError::Limit { left: Uftns(3), .. })));
+    assert!(matches!(
+        tokens.charge(id, Uftns(4)),
+        Err(TokenError::Limit { left: Uftns(3), .. })
+    ));
     assert_eq!(tokens.row(id).unwrap().model_calls, model_calls);
     assert!(!tokens.is_owner(&token) && !tokens.is_owner(""));
     tokens.revoke(name).unwrap();

@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum length of an agent name, in bytes.
 pub const NAME_BYTES_MAX: usize = 32;
-/// A member's token has this name, followed by the member's node id. A member's own name may be reused, but its id is not.
+/// A member's token has this name, followed by the member's node id. A member's own name may be
+/// reused, but its id is not.
 const MEMBER_PREFIX: &str = "node:";
 
-/// An agent name that is safe to use in a URL and to print on a terminal. It is unique on its node. The full name
-/// `name@account` adds the account of that node.
+/// An agent name that is safe to use in a URL and to print on a terminal. It is unique on its node.
+/// The full name `name@account` adds the account of that node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(extend("pattern" = "^[A-Za-z0-9][A-Za-z0-9._:-]{0,31}$"))]
@@ -23,19 +24,24 @@ pub struct AgentName([u8; NAME_BYTES_MAX]);
 /// The string is not a valid agent name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid agent name: use 1 to {NAME_BYTES_MAX} letters, digits or characters from `._:-`, starting with a \
-     letter or digit"
+    "invalid agent name: use 1 to {NAME_BYTES_MAX} letters, digits or characters from `._:-`, \
+     starting with a letter or digit"
 )]
 pub struct NameError;
 
 impl AgentName {
     pub fn as_str(&self) -> &str {
-        std::str::from_utf8(&self.0).unwrap_or_default().trim_end_matches('\0')
+        std::str::from_utf8(&self.0)
+            .unwrap_or_default()
+            .trim_end_matches('\0')
     }
 
-    /// Returns the name of the token with which `member` submits tasks through another member's node.
+    /// Returns the name of the token with which `member` submits tasks through another member's
+    /// node.
     pub fn of_member(member: NodeId) -> Self {
-        let mut bytes = format!("{MEMBER_PREFIX}{}", member.0).into_bytes().into_iter();
+        let mut bytes = format!("{MEMBER_PREFIX}{}", member.0)
+            .into_bytes()
+            .into_iter();
         Self(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
     }
 
@@ -55,11 +61,16 @@ impl FromStr for AgentName {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        if !text.starts_with(|first: char| first.is_ascii_alphanumeric()) || !text.chars().all(Self::allows) {
+        if !text.starts_with(|first: char| first.is_ascii_alphanumeric())
+            || !text.chars().all(Self::allows)
+        {
             return Err(NameError);
         }
         let mut bytes = [0; NAME_BYTES_MAX];
-        bytes.get_mut(..text.len()).ok_or(NameError)?.copy_from_slice(text.as_bytes());
+        bytes
+            .get_mut(..text.len())
+            .ok_or(NameError)?
+            .copy_from_slice(text.as_bytes());
         Ok(Self(bytes))
     }
 }
@@ -99,6 +110,9 @@ impl BorshSerialize for AgentName {
 impl BorshDeserialize for AgentName {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Self> {
         let unchecked = Self(BorshDeserialize::deserialize_reader(reader)?);
-        unchecked.as_str().parse().map_err(|error: NameError| io::Error::new(io::ErrorKind::InvalidData, error))
+        unchecked
+            .as_str()
+            .parse()
+            .map_err(|error: NameError| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }

@@ -42,7 +42,10 @@ pub struct BlobRef {
 impl BlobRef {
     /// Returns the name of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
-        Self { hash: Hash::of(bytes), size: bytes.len() as u64 }
+        Self {
+            hash: Hash::of(bytes),
+            size: bytes.len() as u64,
+        }
     }
 }
 
@@ -54,17 +57,23 @@ pub enum TreeEntry {
     Directory,
     /// A file with the executable bit.
     Executable(BlobRef),
-    /// A symbolic link with its target, which may lead anywhere. Outside a sandbox, check it with [`is_inner_link`].
+    /// A symbolic link with its target, which may lead anywhere. Outside a sandbox, check it with
+    /// [`is_inner_link`].
     Link(String),
 }
 
-/// A [`TreeEntry`] with its modification time, in nanoseconds since 1970. Only native jobs see these times.
+/// A [`TreeEntry`] with its modification time, in nanoseconds since 1970. Only native jobs see
+/// these times.
 pub type TimedEntry = (TreeEntry, Option<i64>);
 
 impl TreeEntry {
     /// Returns the entry of a file.
     pub const fn of_file(content: BlobRef, is_executable: bool) -> Self {
-        if is_executable { Self::Executable(content) } else { Self::File(content) }
+        if is_executable {
+            Self::Executable(content)
+        } else {
+            Self::File(content)
+        }
     }
 
     /// Returns the content of a file, or `None` for a directory or a link.
@@ -76,13 +85,14 @@ impl TreeEntry {
     }
 }
 
-/// A directory with all its descendants. Its encoding is stored as an ordinary blob, whose hash names the directory.
+/// A directory with all its descendants. Its encoding is stored as an ordinary blob, whose hash
+/// names the directory.
 ///
 /// Every path passes [`check_path`], and no path lies below a file or a link.
 ///
-/// The entries stay encoded, as a Borsh map, and clones share them. A decoded map could be twelve times as large.
-/// If any entry has a modification time, an `Option<i64>` for each entry follows the map. So a tree without times has a
-/// name that depends only on its content.
+/// The entries stay encoded, as a Borsh map, and clones share them. A decoded map could be twelve
+/// times as large. If any entry has a modification time, an `Option<i64>` for each entry follows
+/// the map. So a tree without times has a name that depends only on its content.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Tree {
     bytes: Arc<[u8]>,
@@ -94,7 +104,8 @@ pub struct Tree {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
     #[error(
-        "invalid path {0:?}: use a relative path of at most {PATH_BYTES_MAX} bytes without `.`, `..` or backslashes"
+        "invalid path {0:?}: use a relative path of at most {PATH_BYTES_MAX} bytes without `.`, \
+         `..` or backslashes"
     )]
     Path(String),
     #[error("{0:?} is both a file and a directory")]
@@ -108,27 +119,42 @@ pub enum TreeError {
 /// Checks that `path` is relative and cannot leave the directory that it is joined to.
 ///
 /// # Errors
-/// Returns [`TreeError::Path`] for an empty, absolute or overlong path, a `.` or `..` component, a backslash or a NUL.
+/// Returns [`TreeError::Path`] for an empty, absolute or overlong path, a `.` or `..` component, a
+/// backslash or a NUL.
 pub fn check_path(path: &str) -> Result<(), TreeError> {
     let is_valid = path.len() <= PATH_BYTES_MAX
         && !path.contains(['\0', '\\'])
         && path.split('/').all(|name| !matches!(name, "" | "." | ".."));
-    if is_valid { Ok(()) } else { Err(TreeError::Path(path.chars().take(100).collect())) }
+    if is_valid {
+        Ok(())
+    } else {
+        Err(TreeError::Path(path.chars().take(100).collect()))
+    }
 }
 
-/// Returns whether a link at the valid `path` stays inside its tree, if all other links of the tree pass this check too.
+/// Returns whether a link at the valid `path` stays inside its tree, if all other links of the tree
+/// pass this check too.
 ///
 /// `..` may only come first, because a name before it could be a link itself.
 pub fn is_inner_link(path: &str, target: &str) -> bool {
     let names = target.split('/').filter(|name| !matches!(*name, "" | "."));
     let steps_up = names.clone().take_while(|name| *name == "..").count();
-    !target.starts_with('/') && steps_up <= path.matches('/').count() && names.skip(steps_up).all(|name| name != "..")
+    !target.starts_with('/')
+        && steps_up <= path.matches('/').count()
+        && names.skip(steps_up).all(|name| name != "..")
 }
 
-/// Returns the parent directories of `path` that do not contain `previous`. Over sorted paths, this yields each once.
+/// Returns the parent directories of `path` that do not contain `previous`. Over sorted paths, this
+/// yields each once.
 pub fn new_parents<'a>(previous: &str, path: &'a str) -> impl Iterator<Item = &'a str> + use<'a> {
-    let shared_bytes = previous.bytes().zip(path.bytes()).take_while(|(left, right)| left == right).count();
-    path.match_indices('/').filter(move |(at, _)| *at >= shared_bytes).filter_map(move |(at, _)| path.get(..at))
+    let shared_bytes = previous
+        .bytes()
+        .zip(path.bytes())
+        .take_while(|(left, right)| left == right)
+        .count();
+    path.match_indices('/')
+        .filter(move |(at, _)| *at >= shared_bytes)
+        .filter_map(move |(at, _)| path.get(..at))
 }
 
 impl Tree {
@@ -145,7 +171,10 @@ impl Tree {
     /// # Errors
     /// Same as [`Self::new`].
     pub fn with_times(entries: &BTreeMap<String, TimedEntry>) -> Result<Self, TreeError> {
-        let map: Vec<_> = entries.iter().map(|(path, (entry, _))| (path, entry)).collect();
+        let map: Vec<_> = entries
+            .iter()
+            .map(|(path, (entry, _))| (path, entry))
+            .collect();
         let mut bytes = encode(&map);
         if entries.values().any(|(_, time)| time.is_some()) {
             bytes.extend(entries.values().flat_map(|(_, time)| encode(time)));
@@ -157,7 +186,8 @@ impl Tree {
         let mut rest = bytes;
         let count = u32::deserialize_reader(&mut rest).map_err(|_| TreeError::Malformed)?;
         let mut previous = "";
-        // The files whose path is a prefix of the current one, shortest first. `a.b` sorts between `a` and `a/b`.
+        // The files whose path is a prefix of the current one, shortest first. `a.b` sorts between
+        // `a` and `a/b`.
         let mut files: Vec<&str> = Vec::new();
         for _ in 0..count {
             let (path, entry) = read_entry(&mut rest).ok_or(TreeError::Malformed)?;
@@ -184,24 +214,32 @@ impl Tree {
         if !rest.is_empty() {
             check_times(rest, count)?;
         }
-        Ok(Self { bytes: Arc::from(bytes), times_offset: bytes.len().saturating_sub(rest.len()) })
+        Ok(Self {
+            bytes: Arc::from(bytes),
+            times_offset: bytes.len().saturating_sub(rest.len()),
+        })
     }
 
     /// Returns the entries, sorted by path.
     pub fn entries(&self) -> impl Iterator<Item = (&str, TreeEntry)> {
-        let mut rest: &[u8] = self.bytes.get(size_of::<u32>()..self.times_offset).unwrap_or_default();
+        let mut rest: &[u8] = self
+            .bytes
+            .get(size_of::<u32>()..self.times_offset)
+            .unwrap_or_default();
         iter::from_fn(move || read_entry(&mut rest))
     }
 
     /// Returns the entries with their modification times, sorted by path.
     pub fn timed_entries(&self) -> impl Iterator<Item = (&str, TimedEntry)> {
         let mut times: &[u8] = self.bytes.get(self.times_offset..).unwrap_or_default();
-        self.entries().map(move |(path, entry)| (path, (entry, read_time(&mut times).ok().flatten())))
+        self.entries()
+            .map(move |(path, entry)| (path, (entry, read_time(&mut times).ok().flatten())))
     }
 
     /// Returns the files, sorted by path.
     pub fn files(&self) -> impl Iterator<Item = (&str, BlobRef)> {
-        self.entries().filter_map(|(path, entry)| Some((path, entry.content()?)))
+        self.entries()
+            .filter_map(|(path, entry)| Some((path, entry.content()?)))
     }
 
     /// Returns the canonical encoding.
@@ -214,14 +252,19 @@ impl Tree {
     /// # Errors
     /// Fails if the bytes are not a canonical encoding, or as [`Self::new`] does.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, TreeError> {
-        let body = bytes.strip_prefix(TREE_MAGIC).filter(|body| body.len() <= TREE_BYTES_MAX);
+        let body = bytes
+            .strip_prefix(TREE_MAGIC)
+            .filter(|body| body.len() <= TREE_BYTES_MAX);
         Self::from_map_bytes(body.ok_or(TreeError::Malformed)?)
     }
 }
 
 impl Default for Tree {
     fn default() -> Self {
-        Self { bytes: Arc::from(encode(&0_u32)), times_offset: size_of::<u32>() }
+        Self {
+            bytes: Arc::from(encode(&0_u32)),
+            times_offset: size_of::<u32>(),
+        }
     }
 }
 
@@ -237,7 +280,11 @@ fn check_times(mut bytes: &[u8], count: u32) -> Result<(), TreeError> {
     for _ in 0..count {
         has_time |= read_time(&mut bytes)?.is_some();
     }
-    if has_time && bytes.is_empty() { Ok(()) } else { Err(TreeError::Malformed) }
+    if has_time && bytes.is_empty() {
+        Ok(())
+    } else {
+        Err(TreeError::Malformed)
+    }
 }
 
 fn read_time(rest: &mut &[u8]) -> Result<Option<i64>, TreeError> {
@@ -275,13 +322,22 @@ mod tests {
     fn decoding_validates_paths() {
         let file = TreeEntry::File(BlobRef::of(b"x"));
         let decoded = |paths: &[&str]| {
-            let entries: Vec<_> = paths.iter().map(|path| ((*path).to_owned(), file.clone())).collect();
+            let entries: Vec<_> = paths
+                .iter()
+                .map(|path| ((*path).to_owned(), file.clone()))
+                .collect();
             Tree::from_bytes(&[TREE_MAGIC, &encode(&entries)].concat())
         };
         assert_eq!(decoded(&["a/b", "a/c"]).unwrap().files().count(), 2);
-        assert_eq!(decoded(&["a", "a/b"]), Err(TreeError::FileIsDirectory("a".to_owned())));
+        assert_eq!(
+            decoded(&["a", "a/b"]),
+            Err(TreeError::FileIsDirectory("a".to_owned()))
+        );
         assert_eq!(decoded(&["../a"]), Err(TreeError::Path("../a".to_owned())));
-        assert_eq!(decoded(&["a", "a.b", "a/b"]), Err(TreeError::FileIsDirectory("a".to_owned())));
+        assert_eq!(
+            decoded(&["a", "a.b", "a/b"]),
+            Err(TreeError::FileIsDirectory("a".to_owned()))
+        );
         assert_eq!(decoded(&["a", "a.b", "ab/c"]).unwrap().files().count(), 3);
         assert_eq!(decoded(&["b", "a"]), Err(TreeError::Malformed));
         assert_eq!(decoded(&["a", "a"]), Err(TreeError::Malformed));
@@ -292,43 +348,92 @@ mod tests {
     fn nothing_lies_below_a_link() {
         let tree = |target: &str, other: &str| {
             let link = TreeEntry::Link(target.to_owned());
-            Tree::new([("a".to_owned(), link), (other.to_owned(), TreeEntry::Directory)].into())
+            Tree::new(
+                [
+                    ("a".to_owned(), link),
+                    (other.to_owned(), TreeEntry::Directory),
+                ]
+                .into(),
+            )
         };
         assert_eq!(tree("/etc", "b").unwrap().files().count(), 0);
-        assert_eq!(tree("/etc", "a/b"), Err(TreeError::FileIsDirectory("a".to_owned())));
+        assert_eq!(
+            tree("/etc", "a/b"),
+            Err(TreeError::FileIsDirectory("a".to_owned()))
+        );
         assert_eq!(tree("", "b"), Err(TreeError::LinkTarget("a".to_owned())));
     }
 
     #[test]
     fn inner_links_cannot_combine_to_leave_the_tree() {
-        assert_eq!(["c", "./c/", "..", "../c/d"].map(|target| is_inner_link("a/b", target)), [true; 4]);
-        assert_eq!(["/c", "../..", "./../../c", "top/.."].map(|target| is_inner_link("a/b", target)), [false; 4]);
+        assert_eq!(
+            ["c", "./c/", "..", "../c/d"].map(|target| is_inner_link("a/b", target)),
+            [true; 4]
+        );
+        assert_eq!(
+            ["/c", "../..", "./../../c", "top/.."].map(|target| is_inner_link("a/b", target)),
+            [false; 4]
+        );
     }
 
     #[test]
     fn times_are_optional_and_have_one_encoding() {
-        let entries = |time| [("a", (TreeEntry::Directory, None)), ("b", (TreeEntry::Directory, time))];
-        let tree =
-            |time| Tree::with_times(&entries(time).map(|(path, entry)| (path.to_owned(), entry)).into()).unwrap();
+        let entries = |time| {
+            [
+                ("a", (TreeEntry::Directory, None)),
+                ("b", (TreeEntry::Directory, time)),
+            ]
+        };
+        let tree = |time| {
+            Tree::with_times(
+                &entries(time)
+                    .map(|(path, entry)| (path.to_owned(), entry))
+                    .into(),
+            )
+            .unwrap()
+        };
         for time in [None, Some(-1)] {
             let bytes = tree(time).to_bytes();
-            assert!(Tree::from_bytes(&bytes).unwrap().timed_entries().eq(entries(time)));
-            assert_eq!(Tree::from_bytes(&[bytes.as_slice(), &[0, 0]].concat()), Err(TreeError::Malformed));
+            assert!(
+                Tree::from_bytes(&bytes)
+                    .unwrap()
+                    .timed_entries()
+                    .eq(entries(time))
+            );
+            assert_eq!(
+                Tree::from_bytes(&[bytes.as_slice(), &[0, 0]].concat()),
+                Err(TreeError::Malformed)
+            );
         }
     }
 
     #[test]
     fn clones_share_the_encoded_entries() {
         let file = TreeEntry::Executable(BlobRef::of(b"x"));
-        let entries = BTreeMap::from([("a".to_owned(), TreeEntry::Directory), ("b".to_owned(), file.clone())]);
+        let entries = BTreeMap::from([
+            ("a".to_owned(), TreeEntry::Directory),
+            ("b".to_owned(), file.clone()),
+        ]);
         let bytes = [TREE_MAGIC, &encode(&entries)].concat();
         let trees = vec![Tree::from_bytes(&bytes).unwrap(); 2];
-        let addresses: Vec<_> = trees.iter().map(|tree| tree.entries().next().unwrap().0.as_ptr()).collect();
+        let addresses: Vec<_> = trees
+            .iter()
+            .map(|tree| tree.entries().next().unwrap().0.as_ptr())
+            .collect();
         assert_eq!(addresses.first(), addresses.last());
         let tree = Tree::new(entries).unwrap();
-        assert_eq!(tree.entries().collect::<Vec<_>>(), [("a", TreeEntry::Directory), ("b", file)]);
+        assert_eq!(
+            tree.entries().collect::<Vec<_>>(),
+            [("a", TreeEntry::Directory), ("b", file)]
+        );
         assert_eq!(tree.to_bytes(), bytes);
-        assert_eq!(Tree::from_bytes(bytes.split_last().unwrap().1), Err(TreeError::Malformed));
-        assert_eq!(Tree::from_bytes(&[bytes.as_slice(), &[0]].concat()), Err(TreeError::Malformed));
+        assert_eq!(
+            Tree::from_bytes(bytes.split_last().unwrap().1),
+            Err(TreeError::Malformed)
+        );
+        assert_eq!(
+            Tree::from_bytes(&[bytes.as_slice(), &[0]].concat()),
+            Err(TreeError::Malformed)
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! Checkpoints of native jobs. A program saves its own state in files, and its part continues from them on any host.
+//! Checkpoints of native jobs. A program saves its own state in files, and its part continues from
+//! them on any host.
 //!
-//! A checkpoint is a [`Tree`](crate::blob::Tree) with everything that the job has changed so far. So the next run finds
-//! what it would find after a restart on the user's own machine, and a file that has not changed is not sent again.
+//! A checkpoint is a [`Tree`](crate::blob::Tree) with everything that the job has changed so far.
+//! So the next run finds what it would find after a restart on the user's own machine, and a file
+//! that has not changed is not sent again.
 //!
 //! | path | content |
 //! |---|---|
@@ -32,20 +34,34 @@ pub const STREAMS: [&str; 2] = ["stdout", "stderr"];
 pub const INTERVAL_MS_MIN: u64 = 1_000;
 
 /// Where a program saves its state, and how often that is copied off its host.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(deny_unknown_fields)]
 pub struct CheckpointPolicy {
-    /// A directory or a file, relative to the working directory. No checkpoint is taken while the program writes there.
+    /// A directory or a file, relative to the working directory. No checkpoint is taken while the
+    /// program writes there.
     pub path: String,
     /// The time between two checkpoints, in milliseconds.
     pub interval_ms: u64,
 }
 
 /// One checkpoint of a part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct Checkpoint {
     pub tree: BlobRef,
-    /// The run time that has led to it, including that of earlier runs. Of two checkpoints, the higher one wins.
+    /// The run time that has led to it, including that of earlier runs. Of two checkpoints, the
+    /// higher one wins.
     pub progress_ms: u64,
 }
 
@@ -55,7 +71,12 @@ impl CheckpointPolicy {
     /// # Errors
     /// Fails if the path could leave the working directory, or the interval is too short.
     pub fn check(&self) -> Result<(), JobError> {
-        check_path(&self.path).map_err(|_| JobError::CheckpointPath(self.path.chars().take(100).collect()))?;
-        if self.interval_ms < INTERVAL_MS_MIN { Err(JobError::CheckpointInterval(self.interval_ms)) } else { Ok(()) }
+        check_path(&self.path)
+            .map_err(|_| JobError::CheckpointPath(self.path.chars().take(100).collect()))?;
+        if self.interval_ms < INTERVAL_MS_MIN {
+            Err(JobError::CheckpointInterval(self.interval_ms))
+        } else {
+            Ok(())
+        }
     }
 }

@@ -1,7 +1,9 @@
-//! The tunnels of a native job: who connects to it, what it connects to, and what travels in between.
+//! The tunnels of a native job: who connects to it, what it connects to, and what travels in
+//! between.
 //!
-//! A job with tunnels has a network namespace of its own. Its submitter reaches its ports and starts shells in it. The
-//! job reaches the gateway of its submitter's node at [`GATEWAY`], and the other ranks of its task at [`rank_address`].
+//! A job with tunnels has a network namespace of its own. Its submitter reaches its ports and
+//! starts shells in it. The job reaches the gateway of its submitter's node at [`GATEWAY`], and the
+//! other ranks of its task at [`rank_address`].
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -26,23 +28,46 @@ pub const FRAME_DATA_BYTES_MAX: usize = 64 << 10;
 /// The protocol to which `POST /v1/tasks/{id}/parts/{part}/tunnel` upgrades its connection.
 pub const UPGRADE_PROTOCOL: &str = "mesh30k-tunnel";
 
-/// The tunnels that a job needs. Each of them needs a private mesh, and a host with user namespaces.
+/// The tunnels that a job needs. Each of them needs a private mesh, and a host with user
+/// namespaces.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(default, deny_unknown_fields)]
 pub struct Connectivity {
-    /// Makes the job interactive. It gets a share of the CPU even on a busy host, and ends after this many
-    /// milliseconds without computing and without traffic from its submitter.
+    /// Makes the job interactive. It gets a share of the CPU even on a busy host, and ends after
+    /// this many milliseconds without computing and without traffic from its submitter.
     pub idle_timeout_ms: Option<u64>,
     /// Lets the job call the mesh's models in its submitter's name.
     pub has_models: bool,
-    /// Makes the task's parts the ranks of one program. They reach each other by TCP, and all end if one fails.
+    /// Makes the task's parts the ranks of one program. They reach each other by TCP, and all end
+    /// if one fails.
     pub ranks: Option<Ranks>,
 }
 
 /// The ranks of a task. Rank N is part N.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(deny_unknown_fields)]
 pub struct Ranks {
     pub count: u32,
@@ -80,14 +105,17 @@ pub struct Terminal {
 }
 
 /// The size of a terminal, in characters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 #[serde(deny_unknown_fields)]
 pub struct WindowSize {
     pub rows: u16,
     pub columns: u16,
 }
 
-/// A message in a job's tunnel. The end of a stream is explicit, so a lost tunnel never looks like a complete one.
+/// A message in a job's tunnel. The end of a stream is explicit, so a lost tunnel never looks like
+/// a complete one.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Frame {
     /// Bytes of a connection, or of a shell's stdin or stdout.
@@ -105,8 +133,13 @@ impl Connectivity {
     pub const fn option(&self) -> Option<&'static str> {
         match self {
             Self { ranks: Some(_), .. } => Some("--nodes"),
-            Self { has_models: true, .. } => Some("--models"),
-            Self { idle_timeout_ms: Some(_), .. } => Some("--port"),
+            Self {
+                has_models: true, ..
+            } => Some("--models"),
+            Self {
+                idle_timeout_ms: Some(_),
+                ..
+            } => Some("--port"),
             _ => None,
         }
     }
@@ -129,19 +162,29 @@ impl Connectivity {
     /// Checks the number of ranks and the idle timeout.
     pub const fn check(&self) -> Result<(), JobError> {
         match *self {
-            Self { ranks: Some(Ranks { count, .. }), .. } if count == 0 || count > RANKS_MAX => {
-                Err(JobError::Ranks(count))
-            }
-            Self { idle_timeout_ms: Some(ms), .. } if ms < IDLE_TIMEOUT_MS_MIN => Err(JobError::IdleTimeout(ms)),
+            Self {
+                ranks: Some(Ranks { count, .. }),
+                ..
+            } if count == 0 || count > RANKS_MAX => Err(JobError::Ranks(count)),
+            Self {
+                idle_timeout_ms: Some(ms),
+                ..
+            } if ms < IDLE_TIMEOUT_MS_MIN => Err(JobError::IdleTimeout(ms)),
             _ => Ok(()),
         }
     }
 }
 
-/// Returns the address of a rank below [`RANKS_MAX`]. A job without ranks has the address of rank 0.
+/// Returns the address of a rank below [`RANKS_MAX`]. A job without ranks has the address of
+/// rank 0.
 pub fn rank_address(rank: u32) -> Ipv4Addr {
     let [first, second, third] = SUBNET;
-    Ipv4Addr::new(first, second, third, u8::try_from(rank.saturating_add(1)).unwrap_or(u8::MAX))
+    Ipv4Addr::new(
+        first,
+        second,
+        third,
+        u8::try_from(rank.saturating_add(1)).unwrap_or(u8::MAX),
+    )
 }
 
 /// Returns the host name of a rank.

@@ -1,9 +1,10 @@
 //! Typed failures: why a task, a model call or a plan's step has no result.
 //!
-//! A [`Failure`] keeps its [`FailureCode`] on its way from the host to the task record, the plan, the HTTP API and the
-//! CLI. Programs decide by the code. The detail is only displayed.
+//! A [`Failure`] keeps its [`FailureCode`] on its way from the host to the task record, the plan,
+//! the HTTP API and the CLI. Programs decide by the code. The detail is only displayed.
 //!
-//! A failure from another node is a claim. Pass it through [`Failure::claimed_by_peer`] before using it.
+//! A failure from another node is a claim. Pass it through [`Failure::claimed_by_peer`] before
+//! using it.
 
 use std::{fmt, io};
 
@@ -18,12 +19,23 @@ use serde::{Deserialize, Serialize};
 pub const PEER_DETAIL_CHARS_MAX: usize = 4_096;
 
 /// The reason why a piece of work has no result.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Failure {
     pub code: FailureCode,
     /// A description for people. Its wording may change in any release.
     pub detail: String,
-    /// The exit code of an attached program. If it is set, `detail` is the end of the program's stderr.
+    /// The exit code of an attached program. If it is set, `detail` is the end of the program's
+    /// stderr.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<u8>,
 }
@@ -92,9 +104,11 @@ macro_rules! codes {
 // The position of a row is its encoding on the wire, so new rows go at the end.
 codes! {
     Busy, busy, Later, "The host or agent has no room now. The work has not started.";
-    Absent, absent, Later, "The agent is not attached, or its circuit breaker is open. The work has not started.";
+    Absent, absent, Later, "The agent is not attached, or its circuit breaker is open. The work \
+        has not started.";
     Unavailable, unavailable, Later, "A host or the ledger cannot do the work now, or has interrupted it.";
-    Declined, declined, Elsewhere, "The host does not take this work, for example because of its price or its limits.";
+    Declined, declined, Elsewhere, "The host does not take this work, for example because of its \
+        price or its limits.";
     Failed, failed, Elsewhere, "The work failed on its host, or the host's answer was wrong.";
     Internal, internal, Elsewhere, "This node cannot read or write its own data.";
     Frozen, frozen, Manual, "A freeze has stopped the work. It can run again after the thaw.";
@@ -103,23 +117,34 @@ codes! {
     Budget, budget, Manual, "The account or the spending token cannot pay.";
     LimitReached, limit_reached, Manual, "The task's spending limit does not cover its next part.";
     TimedOut, timed_out, Manual, "The work did not finish within its timeout.";
-    Incomplete, incomplete, Manual, "The work has started and may have been paid, but its result is missing or cut off.";
-    Invalid, invalid, Never, "The request, the program or the input is invalid, so the work would fail on every host.";
+    Incomplete, incomplete, Manual, "The work has started and may have been paid, but its result \
+        is missing or cut off.";
+    Invalid, invalid, Never, "The request, the program or the input is invalid, so the work would \
+        fail on every host.";
     Exited, exited, Never, "The program crashed or exited with a non-zero code.";
     Blocked, blocked, Never, "An output check blocked the answer.";
-    Draining, draining, Later, "The host takes no new work until its owner resumes it. The work has not started.";
+    Draining, draining, Later, "The host takes no new work until its owner resumes it. The work \
+        has not started.";
     Preempted, preempted, Later, "The host's owner has stopped the work. This does not count as a failed run.";
 }
 
 impl Failure {
     /// Returns a failure without an exit code.
     pub fn new(code: FailureCode, detail: impl Into<String>) -> Self {
-        Self { code, detail: detail.into(), exit_code: None }
+        Self {
+            code,
+            detail: detail.into(),
+            exit_code: None,
+        }
     }
 
     /// Returns the failure of an attached program that exited with a non-zero code.
     pub const fn of_exit(exit_code: u8, stderr: String) -> Self {
-        Self { code: FailureCode::Exited, detail: stderr, exit_code: Some(exit_code) }
+        Self {
+            code: FailureCode::Exited,
+            detail: stderr,
+            exit_code: Some(exit_code),
+        }
     }
 
     /// Puts `context` and a colon before the text, and keeps the code.
@@ -136,30 +161,40 @@ impl Failure {
 
     /// Limits a failure that another node has sent to what a host may claim.
     ///
-    /// The detail is shortened and loses its control characters, because it is stored and shown on terminals. A code
-    /// that would put the blame on the requester becomes [`FailureCode::Failed`]. A freeze counts only if `is_frozen`,
-    /// which says that this node itself knows of a freeze that covers the work.
+    /// The detail is shortened and loses its control characters, because it is stored and shown on
+    /// terminals. A code that would put the blame on the requester becomes [`FailureCode::Failed`].
+    /// A freeze counts only if `is_frozen`, which says that this node itself knows of a freeze that
+    /// covers the work.
     #[must_use]
     pub fn claimed_by_peer(self, is_frozen: bool) -> Self {
         use FailureCode::{
-            Absent, Blocked, Budget, Busy, Declined, Draining, Exited, Failed, Forbidden, Frozen, Incomplete, Internal,
-            Invalid, LimitReached, NotFound, Preempted, TimedOut, Unavailable,
+            Absent, Blocked, Budget, Busy, Declined, Draining, Exited, Failed, Forbidden, Frozen,
+            Incomplete, Internal, Invalid, LimitReached, NotFound, Preempted, TimedOut,
+            Unavailable,
         };
         let code = match self.code {
             Frozen if !is_frozen => Unavailable,
             Internal | NotFound | Budget | LimitReached | TimedOut | Incomplete => Failed,
-            Busy | Absent | Unavailable | Declined | Failed | Frozen | Forbidden | Invalid | Exited | Blocked
-            | Draining | Preempted => self.code,
+            Busy | Absent | Unavailable | Declined | Failed | Frozen | Forbidden | Invalid
+            | Exited | Blocked | Draining | Preempted => self.code,
         };
-        let printable = self.detail.chars().filter(|letter| !is_unprintable(*letter) || *letter == '\n');
+        let printable = self
+            .detail
+            .chars()
+            .filter(|letter| !is_unprintable(*letter) || *letter == '\n');
         let detail = printable.take(PEER_DETAIL_CHARS_MAX).collect();
         let exit_code = if code == Exited { self.exit_code } else { None };
-        Self { code, detail, exit_code }
+        Self {
+            code,
+            detail,
+            exit_code,
+        }
     }
 }
 
 impl FailureCode {
-    /// Returns whether the work has certainly had no effect, so that even an at-most-once call may be sent again.
+    /// Returns whether the work has certainly had no effect, so that even an at-most-once call may
+    /// be sent again.
     pub const fn has_not_started(self) -> bool {
         matches!(self, Self::Busy | Self::Absent | Self::Draining)
     }
@@ -177,8 +212,14 @@ impl FailureCode {
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.exit_code {
-            Some(code) if self.detail.is_empty() => write!(formatter, "the program exited with code {code}"),
-            Some(code) => write!(formatter, "the program exited with code {code}: {}", self.detail),
+            Some(code) if self.detail.is_empty() => {
+                write!(formatter, "the program exited with code {code}")
+            }
+            Some(code) => write!(
+                formatter,
+                "the program exited with code {code}: {}",
+                self.detail
+            ),
             None => formatter.pad(&self.detail),
         }
     }
@@ -223,13 +264,22 @@ mod tests {
 
     #[test]
     fn claimed_freeze_counts_only_if_this_node_knows_of_one() {
-        assert_eq!(Failure::frozen("").claimed_by_peer(false).code, FailureCode::Unavailable);
-        assert_eq!(Failure::frozen("").claimed_by_peer(true).code, FailureCode::Frozen);
+        assert_eq!(
+            Failure::frozen("").claimed_by_peer(false).code,
+            FailureCode::Unavailable
+        );
+        assert_eq!(
+            Failure::frozen("").claimed_by_peer(true).code,
+            FailureCode::Frozen
+        );
     }
 
     #[test]
     fn detail_from_a_peer_is_short_and_printable() {
-        let hostile = Failure { exit_code: Some(3), ..Failure::failed("\x1b[2J\u{202e}a\n".repeat(10_000)) };
+        let hostile = Failure {
+            exit_code: Some(3),
+            ..Failure::failed("\x1b[2J\u{202e}a\n".repeat(10_000))
+        };
         let shown = hostile.claimed_by_peer(false).to_string();
         assert_eq!(shown.len(), PEER_DETAIL_CHARS_MAX);
         assert!(shown.starts_with("[2Ja\n"));
@@ -238,6 +288,9 @@ mod tests {
     #[test]
     fn context_keeps_the_code_and_the_exit_code_in_the_text() {
         let failure = Failure::of_exit(3, "the pond is frozen".to_owned()).context("node 2");
-        assert_eq!(failure, Failure::exited("node 2: the program exited with code 3: the pond is frozen"));
+        assert_eq!(
+            failure,
+            Failure::exited("node 2: the program exited with code 3: the pond is frozen")
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Named directories that stay on a host: its owner's read-only data sets, and each person's writable caches.
+//! Named directories that stay on a host: its owner's read-only data sets, and each person's
+//! writable caches.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -18,16 +19,29 @@ const DESTINATION_BYTES_MAX: usize = 255;
 pub const CACHE_HOME: &str = "~/.cache";
 
 /// The name of a data set or a cache. It is safe in a path, in a URL and on a terminal.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String")]
 pub struct DirName(String);
 
 /// A data set or a cache that a job asks for.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(deny_unknown_fields)]
 pub struct HostDir {
     pub name: DirName,
-    /// Where the job finds a link to it: below its working directory, or below its home if this starts with `~/`.
+    /// Where the job finds a link to it: below its working directory, or below its home if this
+    /// starts with `~/`.
     pub destination: String,
 }
 
@@ -35,16 +49,19 @@ pub struct HostDir {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HostDirError {
     #[error(
-        "the name of a data set or a cache is not a path: use 1 to {NAME_BYTES_MAX} letters, digits or characters \
-         from `._-`, starting with a letter or digit"
+        "the name of a data set or a cache is not a path: use 1 to {NAME_BYTES_MAX} letters, \
+         digits or characters from `._-`, starting with a letter or digit"
     )]
     Name,
     #[error(
-        "cannot put a data set or a cache at {0:?}: use a path such as data/images or ~/.keras, of at most \
-         {DESTINATION_BYTES_MAX} bytes, without `..` and outside out/"
+        "cannot put a data set or a cache at {0:?}: use a path such as data/images or ~/.keras, of \
+         at most {DESTINATION_BYTES_MAX} bytes, without `..` and outside out/"
     )]
     Destination(String),
-    #[error("two data sets or caches overlap at {0:?}; remove one, or give it another place with NAME:DEST")]
+    #[error(
+        "two data sets or caches overlap at {0:?}; remove one, or give it another place with \
+         NAME:DEST"
+    )]
     Overlap(String),
     #[error("the job has {0} data sets and caches, but the limit is {DIRS_MAX}; use fewer")]
     TooMany(usize),
@@ -53,9 +70,17 @@ pub enum HostDirError {
 impl HostDir {
     /// Parses `NAME[:DEST]`. Without `DEST` and `default`, the destination is the name.
     pub fn parse(text: &str, default: Option<&str>) -> Result<Self, HostDirError> {
-        let (name, destination) = text.split_once(':').unwrap_or_else(|| (text, default.unwrap_or(text)));
-        let destination = destination.trim_start_matches("./").trim_end_matches('/').to_owned();
-        let dir = Self { name: name.parse()?, destination };
+        let (name, destination) = text
+            .split_once(':')
+            .unwrap_or_else(|| (text, default.unwrap_or(text)));
+        let destination = destination
+            .trim_start_matches("./")
+            .trim_end_matches('/')
+            .to_owned();
+        let dir = Self {
+            name: name.parse()?,
+            destination,
+        };
         Self::check_all(&[&dir])?;
         Ok(dir)
     }
@@ -67,10 +92,20 @@ impl HostDir {
         }
         for Self { destination, .. } in dirs.iter().copied() {
             let is_reserved = destination == "~" || Path::new(destination).starts_with("out");
-            if is_reserved || destination.len() > DESTINATION_BYTES_MAX || check_path(destination).is_err() {
-                return Err(HostDirError::Destination(destination.chars().take(100).collect()));
+            if is_reserved
+                || destination.len() > DESTINATION_BYTES_MAX
+                || check_path(destination).is_err()
+            {
+                return Err(HostDirError::Destination(
+                    destination.chars().take(100).collect(),
+                ));
             }
-            if dirs.iter().filter(|other| Path::new(&other.destination).starts_with(destination)).count() > 1 {
+            if dirs
+                .iter()
+                .filter(|other| Path::new(&other.destination).starts_with(destination))
+                .count()
+                > 1
+            {
                 return Err(HostDirError::Overlap(destination.clone()));
             }
         }
@@ -84,8 +119,14 @@ impl TryFrom<String> for DirName {
     fn try_from(text: String) -> Result<Self, HostDirError> {
         let is_valid = text.len() <= NAME_BYTES_MAX
             && text.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
-        if is_valid { Ok(Self(text)) } else { Err(HostDirError::Name) }
+            && text
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+        if is_valid {
+            Ok(Self(text))
+        } else {
+            Err(HostDirError::Name)
+        }
     }
 }
 
@@ -117,11 +158,17 @@ mod tests {
     #[test]
     fn destinations_stay_in_the_job_and_apart() {
         let parse = |text: &str| HostDir::parse(text, None);
-        for invalid in ["", "../a", "/data", "a:", "a:.", "a:/etc", "a:../b", "a:~/", "a:~/../b", "a:~//b", "out"] {
+        for invalid in [
+            "", "../a", "/data", "a:", "a:.", "a:/etc", "a:../b", "a:~/", "a:~/../b", "a:~//b",
+            "out",
+        ] {
             assert!(parse(invalid).is_err(), "{invalid}");
         }
         let [parent, child, other] = ["a", "b:./a/b/", "c:ab"].map(|text| parse(text).unwrap());
-        assert_eq!(HostDir::check_all(&[&child, &parent]), Err(HostDirError::Overlap("a".to_owned())));
+        assert_eq!(
+            HostDir::check_all(&[&child, &parent]),
+            Err(HostDirError::Overlap("a".to_owned()))
+        );
         assert_eq!(HostDir::check_all(&[&parent, &other]), Ok(()));
     }
 }

@@ -1,13 +1,16 @@
 //! Types shared by all the crates that make up a node.
 //!
-//! This crate is the lowest layer of `node/`. It performs no I/O and depends only on `mesh30k-ledger`.
+//! This crate is the lowest layer of `node/`. It performs no I/O and depends only on
+//! `mesh30k-ledger`.
 //!
-//! - [`time`]: mesh time and an agent's local time as distinct types, so that they cannot be mixed up.
+//! - [`time`]: mesh time and an agent's local time as distinct types, so that they cannot be mixed
+//!   up.
 //! - [`wire`]: the envelope of mesh messages, with hybrid logical clocks and duplicate detection.
 //! - [`command`]: operator commands that are signed for one chain, expire, and cannot be replayed.
 //! - [`failure`]: why work has no result, as a code that programs can match on.
 //! - [`agent_name`]: how an attached agent is addressed.
-//! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its result.
+//! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its
+//!   result.
 //! - [`native`]: a run of an ordinary program, with its resources and its environment.
 //! - [`host_dir`]: the data sets and caches that such a run finds on its host.
 //! - [`connectivity`]: the tunnels into and out of such a run.
@@ -23,7 +26,10 @@
         clippy::indexing_slicing
     )
 )]
-#![cfg_attr(not(test), deny(clippy::arithmetic_side_effects, clippy::indexing_slicing))]
+#![cfg_attr(
+    not(test),
+    deny(clippy::arithmetic_side_effects, clippy::indexing_slicing)
+)]
 
 pub mod agent_name;
 pub mod blob;

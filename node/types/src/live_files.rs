@@ -1,4 +1,5 @@
-//! Queries about the files of a running native job. They pass from a client through the requester to the host.
+//! Queries about the files of a running native job. They pass from a client through the requester
+//! to the host.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -16,7 +17,8 @@ pub const ANSWER_BYTES_MAX: usize = 512 << 10;
 /// A query. Its paths are relative to the job's working directory.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum FileQuery {
-    /// Lists the files that the job has created or changed, at or below a path. The empty path selects all.
+    /// Lists the files that the job has created or changed, at or below a path. The empty path
+    /// selects all.
     List {
         below: String,
     },
@@ -35,7 +37,16 @@ pub enum FileAnswer {
 
 /// The files that a job has created or changed so far.
 #[derive(
-    Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct FileList {
     pub files: Vec<ListedFile>,
@@ -44,7 +55,17 @@ pub struct FileList {
 }
 
 /// One entry of a [`FileList`].
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ListedFile {
     pub path: String,
     pub bytes: u64,
@@ -70,9 +91,15 @@ pub struct FileListBuilder {
 impl FileListBuilder {
     /// Adds a file, or counts it as omitted.
     pub fn add(&mut self, path: &str, bytes: u64) {
-        self.list_bytes = self.list_bytes.saturating_add(INDEX_ENTRY_BYTES).saturating_add(path.len());
+        self.list_bytes = self
+            .list_bytes
+            .saturating_add(INDEX_ENTRY_BYTES)
+            .saturating_add(path.len());
         if self.list_bytes <= ANSWER_BYTES_MAX {
-            self.list.files.push(ListedFile { path: path.to_owned(), bytes });
+            self.list.files.push(ListedFile {
+                path: path.to_owned(),
+                bytes,
+            });
         } else {
             self.list.omitted = self.list.omitted.saturating_add(1);
         }
@@ -80,7 +107,9 @@ impl FileListBuilder {
 
     /// Returns the list, sorted by path.
     pub fn build(mut self) -> FileList {
-        self.list.files.sort_by(|left, right| left.path.cmp(&right.path));
+        self.list
+            .files
+            .sort_by(|left, right| left.path.cmp(&right.path));
         self.list
     }
 }
@@ -92,7 +121,14 @@ impl FileChunk {
         file.seek(SeekFrom::Start(offset))?;
         file.take(ANSWER_BYTES_MAX as u64).read_to_end(&mut bytes)?;
         let metadata = file.metadata()?;
-        let changed_ns = metadata.ctime().wrapping_mul(1_000_000_000).wrapping_add(metadata.ctime_nsec());
-        Ok(Self { bytes, file_bytes: metadata.len(), version: changed_ns.cast_unsigned() })
+        let changed_ns = metadata
+            .ctime()
+            .wrapping_mul(1_000_000_000)
+            .wrapping_add(metadata.ctime_nsec());
+        Ok(Self {
+            bytes,
+            file_bytes: metadata.len(),
+            version: changed_ns.cast_unsigned(),
+        })
     }
 }

@@ -1,6 +1,7 @@
 //! Native jobs: ordinary programs that a host runs in confinement, with its owner's consent.
 //!
-//! Unlike a WASI [`Job`](crate::job::Job), a native job is not deterministic. It is never verified and never paid.
+//! Unlike a WASI [`Job`](crate::job::Job), a native job is not deterministic. It is never verified
+//! and never paid.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +22,8 @@ use crate::job::{JobError, Mount, check_invocation};
 pub const ENVIRONMENT_BYTES_MAX: u64 = 4 << 20;
 /// Maximum number of layers in a container image. Docker allows 127.
 pub const LAYERS_MAX: usize = 256;
-/// Maximum size of the listing of an image's layers, in bytes. It is so small that no memory budget counts it.
+/// Maximum size of the listing of an image's layers, in bytes. It is so small that no memory budget
+/// counts it.
 const LAYER_LISTING_BYTES_MAX: u64 = 64 * LAYERS_MAX as u64;
 /// The directory for output files in a job's working directory, unless the job runs a project.
 pub const OUT_DIR: &str = "out";
@@ -31,11 +33,13 @@ const PLATFORM_BYTES_MAX: usize = 32;
 /// One run of a native program in a fresh working directory.
 #[derive(Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct NativeJob {
-    /// The command line. A command without a slash is looked up in the environment, and then on the host.
+    /// The command line. A command without a slash is looked up in the environment, and then on the
+    /// host.
     pub args: Vec<String>,
     pub env: BTreeMap<String, String>,
     pub stdin: BlobRef,
-    /// The input files. The path `/` is the working directory, so the program finds the mount `/data` at `data`.
+    /// The input files. The path `/` is the working directory, so the program finds the mount
+    /// `/data` at `data`.
     pub mounts: Vec<Mount>,
     /// The host's data sets that the program may read.
     pub data: Vec<HostDir>,
@@ -50,41 +54,78 @@ pub struct NativeJob {
     pub connectivity: Connectivity,
 }
 
-/// Which files a job returns. Its archive names the other files that it has created, changed or deleted.
+/// Which files a job returns. Its archive names the other files that it has created, changed or
+/// deleted.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Outputs {
     /// The regular files in `out/`, which starts empty. Their paths are relative to it.
     #[default]
     OutDir,
-    /// Everything that the job creates or changes, by its path in the working directory. `out/` starts empty.
+    /// Everything that the job creates or changes, by its path in the working directory. `out/`
+    /// starts empty.
     Changes,
     /// Like `changes`, but `out` is an ordinary name.
     Project,
 }
 
 /// What each part of a native task reserves on its host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(default, deny_unknown_fields)]
 pub struct ResourceRequest {
     /// Number of cores, at least 1.
     pub cpus: u32,
-    /// Memory of all the part's processes together, in bytes. The default is the host's memory per core, times `cpus`.
+    /// Memory of all the part's processes together, in bytes. The default is the host's memory per
+    /// core, times `cpus`.
     pub memory_bytes: Option<u64>,
     pub gpus: u32,
-    /// Memory on one GPU, in bytes. With it, the part shares a card instead of taking a whole one. It is not enforced.
+    /// Memory on one GPU, in bytes. With it, the part shares a card instead of taking a whole one.
+    /// It is not enforced.
     pub gpu_memory_bytes: Option<u64>,
-    /// Limit on wall time, in milliseconds. Time spent queued or suspended does not count. The default is no limit.
+    /// Limit on wall time, in milliseconds. Time spent queued or suspended does not count. The
+    /// default is no limit.
     pub time_ms: Option<u64>,
-    /// Limit on stdout, stderr and all files that the part writes, in bytes. The default is the host's limit.
+    /// Limit on stdout, stderr and all files that the part writes, in bytes. The default is the
+    /// host's limit.
     pub output_bytes: Option<u64>,
 }
 
 /// An amount of cores, memory and GPUs: what a host has, or what a part holds.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Capacity {
     pub cpus: u32,
@@ -101,26 +142,48 @@ pub struct GpuMemory {
 }
 
 /// A resolved set of packages, or a container image. Every host builds it from the same lock file.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(deny_unknown_fields)]
 pub struct Environment {
     pub kind: EnvironmentKind,
     /// The platform for which it was resolved, as conda names it, such as `linux-64`.
     pub platform: String,
-    /// The lock file, with the exact version of each package. For an image, it is a directory of layers: tar files,
-    /// optionally compressed with gzip, which apply in the order of their names.
+    /// The lock file, with the exact version of each package. For an image, it is a directory of
+    /// layers: tar files, optionally compressed with gzip, which apply in the order of their names.
     pub lock: BlobRef,
 }
 
 /// What an environment is made from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum EnvironmentKind {
     /// A conda `environment.yml`.
     Conda,
     /// A Python `requirements.txt`.
     Python,
-    /// A container image, which replaces the host's system directories. Its client pulls it, and stores its layers.
+    /// A container image, which replaces the host's system directories. Its client pulls it, and
+    /// stores its layers.
     Image,
 }
 
@@ -202,7 +265,9 @@ impl NativeJob {
     pub fn check(&self) -> Result<(), JobError> {
         self.requirements().check()?;
         HostDir::check_all(&self.data.iter().chain(&self.caches).collect::<Vec<_>>())?;
-        self.checkpoint.as_ref().map_or(Ok(()), CheckpointPolicy::check)?;
+        self.checkpoint
+            .as_ref()
+            .map_or(Ok(()), CheckpointPolicy::check)?;
         check_invocation(encode(self).len(), &self.args, &self.env, &self.mounts)
     }
 }
@@ -228,13 +293,17 @@ impl Requirements {
             return Err(JobError::SharedGpus(self.resources.gpus));
         }
         match &self.environment {
-            Some(Environment { kind: EnvironmentKind::Image, lock, .. }) if lock.size > LAYER_LISTING_BYTES_MAX => {
-                Err(JobError::Layers)
-            }
+            Some(Environment {
+                kind: EnvironmentKind::Image,
+                lock,
+                ..
+            }) if lock.size > LAYER_LISTING_BYTES_MAX => Err(JobError::Layers),
             Some(Environment { lock, .. }) if lock.size > ENVIRONMENT_BYTES_MAX => {
                 Err(JobError::LockTooLarge(lock.size))
             }
-            Some(Environment { platform, .. }) if platform.len() > PLATFORM_BYTES_MAX => Err(JobError::Platform),
+            Some(Environment { platform, .. }) if platform.len() > PLATFORM_BYTES_MAX => {
+                Err(JobError::Platform)
+            }
             _ => Ok(()),
         }
     }
@@ -242,25 +311,50 @@ impl Requirements {
 
 impl Default for ResourceRequest {
     fn default() -> Self {
-        Self { cpus: 1, memory_bytes: None, gpus: 0, gpu_memory_bytes: None, time_ms: None, output_bytes: None }
+        Self {
+            cpus: 1,
+            memory_bytes: None,
+            gpus: 0,
+            gpu_memory_bytes: None,
+            time_ms: None,
+            output_bytes: None,
+        }
     }
 }
 
 impl ResourceRequest {
-    /// Returns what one part holds on a host that offers `host` in total. A share of a GPU is not included.
+    /// Returns what one part holds on a host that offers `host` in total. A share of a GPU is not
+    /// included.
     pub fn on(&self, host: Capacity) -> Capacity {
         let bytes_per_core = host.memory_bytes.checked_div(host.cpus.into()).unwrap_or(0);
-        let memory_bytes = self.memory_bytes.unwrap_or_else(|| bytes_per_core.saturating_mul(self.cpus.into()));
-        let gpus = if self.gpu_memory_bytes.is_some() { 0 } else { self.gpus };
-        Capacity { cpus: self.cpus, memory_bytes, gpus }
+        let memory_bytes = self
+            .memory_bytes
+            .unwrap_or_else(|| bytes_per_core.saturating_mul(self.cpus.into()));
+        let gpus = if self.gpu_memory_bytes.is_some() {
+            0
+        } else {
+            self.gpus
+        };
+        Capacity {
+            cpus: self.cpus,
+            memory_bytes,
+            gpus,
+        }
     }
 }
 
 impl Capacity {
     /// Returns how many times `part` fits into this capacity.
     pub fn slots_for(self, part: Self) -> u32 {
-        let by_memory = self.memory_bytes.checked_div(part.memory_bytes).and_then(|count| u32::try_from(count).ok());
-        let counts = [self.cpus.checked_div(part.cpus), by_memory, self.gpus.checked_div(part.gpus)];
+        let by_memory = self
+            .memory_bytes
+            .checked_div(part.memory_bytes)
+            .and_then(|count| u32::try_from(count).ok());
+        let counts = [
+            self.cpus.checked_div(part.cpus),
+            by_memory,
+            self.gpus.checked_div(part.gpus),
+        ];
         counts.into_iter().flatten().min().unwrap_or(u32::MAX)
     }
 
@@ -294,6 +388,12 @@ impl fmt::Display for Capacity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cores = if self.cpus == 1 { "core" } else { "cores" };
         let gpus = if self.gpus == 1 { "GPU" } else { "GPUs" };
-        write!(formatter, "{} {cores}, {} MiB and {} {gpus}", self.cpus, self.memory_bytes >> 20, self.gpus)
+        write!(
+            formatter,
+            "{} {cores}, {} MiB and {} {gpus}",
+            self.cpus,
+            self.memory_bytes >> 20,
+            self.gpus
+        )
     }
 }

@@ -1,7 +1,8 @@
 //! The output archive: everything that one run of a program produced, in one blob.
 //!
-//! An archive is a 4-byte little-endian length, an [`OutputIndex`] of that length, and then the contents of stdout,
-//! stderr and each file, in this order and without padding. It can be written and read as a stream.
+//! An archive is a 4-byte little-endian length, an [`OutputIndex`] of that length, and then the
+//! contents of stdout, stderr and each file, in this order and without padding. It can be written
+//! and read as a stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -14,11 +15,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::blob::{PATH_BYTES_MAX, check_path, new_parents};
 
-/// Maximum size of an encoded [`OutputIndex`], in bytes. Each directory that its paths imply counts like a file.
+/// Maximum size of an encoded [`OutputIndex`], in bytes. Each directory that its paths imply counts
+/// like a file.
 pub const INDEX_BYTES_MAX: usize = 16 << 20;
 /// The size of a file's index entry without its path, in bytes.
 pub const INDEX_ENTRY_BYTES: usize = 12;
-/// Maximum length of the text in an [`Exit`], in bytes. It is stored and shown on terminals, so it has no control characters.
+/// Maximum length of the text in an [`Exit`], in bytes. It is stored and shown on terminals, so it
+/// has no control characters.
 pub const EXIT_TEXT_BYTES_MAX: usize = 2_048;
 /// Maximum number of paths that a [`PathSample`] names.
 const SAMPLE_PATHS_MAX: usize = 10;
@@ -27,7 +30,16 @@ const SAMPLE_PATH_CHARS_MAX: usize = 200;
 
 /// How a program ended. For a sandboxed job, this is the same on every host.
 #[derive(
-    Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema, thiserror::Error,
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    thiserror::Error,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Exit {
@@ -49,18 +61,34 @@ pub enum Exit {
     OutOfMemory { limit_bytes: u64 },
     #[error("reached its time limit; raise --time")]
     TimeLimit,
-    #[error("started more than {limit} processes and threads; look for an endless recursion, or raise --cpus")]
+    #[error(
+        "started more than {limit} processes and threads; look for an endless recursion, or raise \
+         --cpus"
+    )]
     ProcessLimit { limit: u32 },
-    /// A native program succeeded, but an output cannot be returned. The text names the file and the reason.
+    /// A native program succeeded, but an output cannot be returned. The text names the file and
+    /// the reason.
     #[error("left an output that cannot be returned: {0}")]
     InvalidOutput(String),
-    /// A native program got SIGTERM because its run was stopped. Whatever its exit code was, its files may be incomplete.
+    /// A native program got SIGTERM because its run was stopped. Whatever its exit code was, its
+    /// files may be incomplete.
     #[error("was stopped before it had finished")]
     Stopped,
 }
 
 /// One of a program's two output streams.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum LogStream {
     Stdout,
@@ -69,10 +97,12 @@ pub enum LogStream {
 
 fn signal_name(signal: u8) -> String {
     const NAMES: [&str; 15] = [
-        "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2", "PIPE", "ALRM",
-        "TERM",
+        "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2",
+        "PIPE", "ALRM", "TERM",
     ];
-    let name = usize::from(signal).checked_sub(1).and_then(|index| NAMES.get(index));
+    let name = usize::from(signal)
+        .checked_sub(1)
+        .and_then(|index| NAMES.get(index));
     match name {
         Some(name) => format!("SIG{name}"),
         None => format!("signal {signal}"),
@@ -80,8 +110,9 @@ fn signal_name(signal: u8) -> String {
 }
 
 impl Exit {
-    /// Returns the exit code that a shell would report: 128 plus the number of the fitting signal if the program did
-    /// not exit by itself, 124 at a time limit as with `timeout`, and 74 (`EX_IOERR`) for an invalid output.
+    /// Returns the exit code that a shell would report: 128 plus the number of the fitting signal
+    /// if the program did not exit by itself, 124 at a time limit as with `timeout`, and 74
+    /// (`EX_IOERR`) for an invalid output.
     pub const fn code(&self) -> u8 {
         match self {
             Self::Code(code) => *code,
@@ -103,7 +134,8 @@ pub struct OutputIndex {
     pub exit: Exit,
     pub stdout_bytes: u64,
     pub stderr_bytes: u64,
-    /// The size in bytes of each returned file, by relative path. The contents follow in this order.
+    /// The size in bytes of each returned file, by relative path. The contents follow in this
+    /// order.
     pub files: BTreeMap<String, u64>,
     /// The paths in `files` that have the executable bit.
     pub executables: BTreeSet<String>,
@@ -116,7 +148,18 @@ pub struct OutputIndex {
 }
 
 /// Why an archive does not contain something that the program has created or changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize, thiserror::Error)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    BorshSerialize,
+    BorshDeserialize,
+    thiserror::Error,
+)]
 pub enum Omission {
     #[error("deleted by the job, but only on its host")]
     Deleted,
@@ -146,9 +189,11 @@ pub struct PathSample {
 }
 
 impl PathSample {
-    /// Adds a path. Those that come first in alphabetical order are kept, and the others are counted.
+    /// Adds a path. Those that come first in alphabetical order are kept, and the others are
+    /// counted.
     pub fn add(&mut self, path: &str) {
-        self.first.insert(path.chars().take(SAMPLE_PATH_CHARS_MAX).collect());
+        self.first
+            .insert(path.chars().take(SAMPLE_PATH_CHARS_MAX).collect());
         if self.first.len() > SAMPLE_PATHS_MAX {
             self.first.pop_last();
             self.others = self.others.saturating_add(1);
@@ -169,7 +214,8 @@ impl PathSample {
     }
 
     fn is_bounded(&self) -> bool {
-        self.first.len() <= SAMPLE_PATHS_MAX && self.first.iter().all(|path| path.len() <= PATH_BYTES_MAX)
+        self.first.len() <= SAMPLE_PATHS_MAX
+            && self.first.iter().all(|path| path.len() <= PATH_BYTES_MAX)
     }
 }
 
@@ -177,7 +223,11 @@ impl std::fmt::Display for PathSample {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let paths: Vec<_> = self.first.iter().map(|path| visible(path)).collect();
         formatter.write_str(&paths.join(", "))?;
-        if self.others > 0 { write!(formatter, " and {} more", self.others) } else { Ok(()) }
+        if self.others > 0 {
+            write!(formatter, " and {} more", self.others)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -198,7 +248,10 @@ impl OutputIndex {
 
     /// Returns the paths of the files, the links and the empty directories.
     pub fn paths(&self) -> impl Iterator<Item = &String> {
-        self.files.keys().chain(self.links.keys()).chain(&self.directories)
+        self.files
+            .keys()
+            .chain(self.links.keys())
+            .chain(&self.directories)
     }
 
     /// Returns the start of an archive: the length and the index.
@@ -209,44 +262,60 @@ impl OutputIndex {
     /// Reads the start of an archive and leaves `reader` at the first byte of stdout.
     ///
     /// # Errors
-    /// Fails if reading fails, the index is malformed or too large, or a path could leave the output directory.
+    /// Fails if reading fails, the index is malformed or too large, or a path could leave the
+    /// output directory.
     pub fn read(reader: &mut impl Read) -> io::Result<Self> {
         let invalid = |error: &dyn std::fmt::Display| {
-            io::Error::new(io::ErrorKind::InvalidData, format!("invalid output archive: {error}"))
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("invalid output archive: {error}"),
+            )
         };
         let length = u32::deserialize_reader(reader)?;
         let mut bytes = Vec::new();
-        reader.take(u64::from(length).min(INDEX_BYTES_MAX as u64)).read_to_end(&mut bytes)?;
+        reader
+            .take(u64::from(length).min(INDEX_BYTES_MAX as u64))
+            .read_to_end(&mut bytes)?;
         let index: Self = decode(&bytes, INDEX_BYTES_MAX).map_err(|error| invalid(&error))?;
         for path in index.paths() {
             check_path(path).map_err(|error| invalid(&error))?;
         }
-        let has_long_target = index.links.values().any(|target| target.len() > PATH_BYTES_MAX);
+        let has_long_target = index
+            .links
+            .values()
+            .any(|target| target.len() > PATH_BYTES_MAX);
         if has_long_target || !index.omitted.values().all(PathSample::is_bounded) {
-            return Err(invalid(&"the target of a link or a list of omitted files is too long"));
+            return Err(invalid(
+                &"the target of a link or a list of omitted files is too long",
+            ));
         }
         let path_bytes = index.path_bytes();
         if path_bytes > INDEX_BYTES_MAX {
             return Err(invalid(&format!(
-                "its files and directories need an index of {path_bytes} bytes, but the limit is {INDEX_BYTES_MAX}; \
-                 pack them with tar"
+                "its files and directories need an index of {path_bytes} bytes, but the limit is \
+                 {INDEX_BYTES_MAX}; pack them with tar"
             )));
         }
         if let Exit::Trap(text) | Exit::InvalidOutput(text) = &index.exit
             && (text.len() > EXIT_TEXT_BYTES_MAX || text.contains(char::is_control))
         {
-            return Err(invalid(&"the description of the exit is too long or not printable"));
+            return Err(invalid(
+                &"the description of the exit is too long or not printable",
+            ));
         }
         Ok(index)
     }
 
-    /// Returns the size of the entries of all files and of the directories that extracting them creates.
+    /// Returns the size of the entries of all files and of the directories that extracting them
+    /// creates.
     fn path_bytes(&self) -> usize {
         let mut previous = "";
         let mut bytes = 0_usize;
         for path in self.paths().collect::<BTreeSet<_>>() {
             for name in new_parents(previous, path).chain([path.as_str()]) {
-                bytes = bytes.saturating_add(INDEX_ENTRY_BYTES).saturating_add(name.len());
+                bytes = bytes
+                    .saturating_add(INDEX_ENTRY_BYTES)
+                    .saturating_add(name.len());
             }
             previous = path.as_str();
         }
@@ -269,18 +338,35 @@ mod tests {
         let bytes = archive(Exit::Code(3), b"out", b"error");
         let mut rest = bytes.as_slice();
         let index = OutputIndex::read(&mut rest).unwrap();
-        assert_eq!((index.exit.code(), index.stdout_bytes, rest), (3, 3, b"outerror".as_slice()));
+        assert_eq!(
+            (index.exit.code(), index.stdout_bytes, rest),
+            (3, 3, b"outerror".as_slice())
+        );
     }
 
     #[test]
     fn index_counts_each_implied_directory_once() {
         let read = |files: BTreeMap<String, u64>| {
-            let index = OutputIndex { files, ..OutputIndex::new(Exit::Code(0), 0, 0) };
-            OutputIndex::read(&mut index.to_bytes().as_slice()).map(drop).map_err(|error| error.kind())
+            let index = OutputIndex {
+                files,
+                ..OutputIndex::new(Exit::Code(0), 0, 0)
+            };
+            OutputIndex::read(&mut index.to_bytes().as_slice())
+                .map(drop)
+                .map_err(|error| error.kind())
         };
         let deep = "a/".repeat(500);
-        assert_eq!(read((0..100).map(|number| (format!("{deep}{number}"), 0)).collect()), Ok(()));
-        let apart = (0..100).map(|number| (format!("{number}/{deep}file"), 0)).collect();
+        assert_eq!(
+            read(
+                (0..100)
+                    .map(|number| (format!("{deep}{number}"), 0))
+                    .collect()
+            ),
+            Ok(())
+        );
+        let apart = (0..100)
+            .map(|number| (format!("{number}/{deep}file"), 0))
+            .collect();
         assert_eq!(read(apart), Err(io::ErrorKind::InvalidData));
     }
 
@@ -289,11 +375,23 @@ mod tests {
         for path in ["../x", "/etc/passwd", "a/../../x"] {
             let empty = OutputIndex::new(Exit::Code(0), 0, 0);
             for index in [
-                OutputIndex { files: [(path.to_owned(), 0)].into(), ..empty.clone() },
-                OutputIndex { links: [(path.to_owned(), "a".to_owned())].into(), ..empty.clone() },
-                OutputIndex { directories: [path.to_owned()].into(), ..empty },
+                OutputIndex {
+                    files: [(path.to_owned(), 0)].into(),
+                    ..empty.clone()
+                },
+                OutputIndex {
+                    links: [(path.to_owned(), "a".to_owned())].into(),
+                    ..empty.clone()
+                },
+                OutputIndex {
+                    directories: [path.to_owned()].into(),
+                    ..empty
+                },
             ] {
-                assert!(OutputIndex::read(&mut index.to_bytes().as_slice()).is_err(), "{path}");
+                assert!(
+                    OutputIndex::read(&mut index.to_bytes().as_slice()).is_err(),
+                    "{path}"
+                );
             }
         }
     }
@@ -304,6 +402,9 @@ mod tests {
         for path in "k j i h g f e d c b a \n".split(' ') {
             sample.add(path);
         }
-        assert_eq!(sample.to_string(), r"\u000a, a, b, c, d, e, f, g, h, i and 2 more");
+        assert_eq!(
+            sample.to_string(),
+            r"\u000a, a, b, c, d, e, f, g, h, i and 2 more"
+        );
     }
 }

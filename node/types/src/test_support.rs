@@ -7,7 +7,10 @@ use mesh30k_ledger::types::{ChainId, Hash};
 
 /// Returns the signing context of a chain named `test`.
 pub fn context() -> ChainContext {
-    ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([7; 32]) }
+    ChainContext {
+        chain: ChainId::new("test").unwrap(),
+        genesis: Hash([7; 32]),
+    }
 }
 
 /// Returns a secret key derived from `seed`.

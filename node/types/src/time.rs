@@ -1,6 +1,7 @@
 //! Distinct timestamp types for mesh time and for an agent's local clock.
 //!
-//! All arithmetic saturates, so an extreme timestamp from a peer cannot wrap around to a plausible value.
+//! All arithmetic saturates, so an extreme timestamp from a peer cannot wrap around to a plausible
+//! value.
 
 use std::fmt;
 
@@ -9,7 +10,8 @@ use mesh30k_ledger::types::TimeMs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A timestamp in mesh time: microseconds since the Unix epoch, on the clock of the mesh's time source.
+/// A timestamp in mesh time: microseconds since the Unix epoch, on the clock of the mesh's time
+/// source.
 #[derive(
     Clone,
     Copy,
@@ -66,7 +68,8 @@ macro_rules! instant {
                 Self(self.0.saturating_sub(us))
             }
 
-            /// Returns the microseconds from `earlier` to this time. The result is negative if `earlier` is later.
+            /// Returns the microseconds from `earlier` to this time. The result is negative if
+            /// `earlier` is later.
             pub const fn since_us(self, earlier: Self) -> i64 {
                 self.0.saturating_sub(earlier.0)
             }
@@ -130,10 +133,18 @@ mod tests {
         let t = MeshTimeUs(1_000_000);
         assert_eq!(t.to_local(-250.4).to_mesh(-250.4), t);
         assert_eq!(
-            [next_multiple(-1, 50), next_multiple(100, 50), next_multiple(101, 50), next_multiple(7, 0)],
+            [
+                next_multiple(-1, 50),
+                next_multiple(100, 50),
+                next_multiple(101, 50),
+                next_multiple(7, 0)
+            ],
             [0, 100, 150, 7]
         );
-        assert_eq!(MeshTimeUs(1_797_726_330_794_999).to_string(), "2026-12-20 00:25:30.794 UTC");
+        assert_eq!(
+            MeshTimeUs(1_797_726_330_794_999).to_string(),
+            "2026-12-20 00:25:30.794 UTC"
+        );
         assert_eq!(round_us(f64::NAN), 0);
         assert_eq!(round_us(f64::INFINITY), i64::MAX);
     }

@@ -1,11 +1,13 @@
 //! Capped exponential backoff, with optional jitter.
 //!
-//! Every delay that doubles comes from this crate: retries, redials, restarts, and timeouts that grow. The crate reads
-//! no clock and takes its seed as an argument, so sans-IO state machines stay deterministic.
+//! Every delay that doubles comes from this crate: retries, redials, restarts, and timeouts that
+//! grow. The crate reads no clock and takes its seed as an argument, so sans-IO state machines stay
+//! deterministic.
 //!
-//! - [`Backoff`] is the policy. It maps a number of earlier delays to the next delay, and is usually a constant.
-//! - [`JitteredBackoff`] counts the delays itself and adds jitter. Use it where many clients fail at the same moment
-//!   and would otherwise retry together.
+//! - [`Backoff`] is the policy. It maps a number of earlier delays to the next delay, and is
+//!   usually a constant.
+//! - [`JitteredBackoff`] counts the delays itself and adds jitter. Use it where many clients fail
+//!   at the same moment and would otherwise retry together.
 //!
 //! ```
 //! use mesh30k_backoff::Backoff;
@@ -34,12 +36,18 @@ pub struct Backoff {
 impl Backoff {
     /// Creates a policy. No delay exceeds `max`, even if `first` does.
     pub const fn new(first: Duration, max: Duration) -> Self {
-        Self { first_us: saturating_micros(first), max_us: saturating_micros(max) }
+        Self {
+            first_us: saturating_micros(first),
+            max_us: saturating_micros(max),
+        }
     }
 
     /// Creates a policy from times in ms.
     pub const fn from_millis(first_ms: u64, max_ms: u64) -> Self {
-        Self::new(Duration::from_millis(first_ms), Duration::from_millis(max_ms))
+        Self::new(
+            Duration::from_millis(first_ms),
+            Duration::from_millis(max_ms),
+        )
     }
 
     /// Returns the delay that follows `earlier` delays: `min(first * 2^earlier, max)`.
@@ -55,17 +63,27 @@ impl Backoff {
     /// Returns [`Self::delay`] in µs.
     pub const fn delay_us(self, earlier: u32) -> u64 {
         let uncapped_us = self.first_us.saturating_mul(2_u64.saturating_pow(earlier));
-        if uncapped_us < self.max_us { uncapped_us } else { self.max_us }
+        if uncapped_us < self.max_us {
+            uncapped_us
+        } else {
+            self.max_us
+        }
     }
 
-    /// Starts a sequence of delays with jitter. `seed` must differ between clients, or they all retry at the same times.
+    /// Starts a sequence of delays with jitter. `seed` must differ between clients, or they all
+    /// retry at the same times.
     #[must_use]
     pub const fn with_jitter(self, seed: u64) -> JitteredBackoff {
-        JitteredBackoff { policy: self, earlier: 0, rng: SplitMix::new(seed) }
+        JitteredBackoff {
+            policy: self,
+            earlier: 0,
+            rng: SplitMix::new(seed),
+        }
     }
 }
 
-/// The delays of a [`Backoff`] with ±50 % jitter, which avoids a thundering herd. A delay can reach 1.5 times `max`.
+/// The delays of a [`Backoff`] with ±50 % jitter, which avoids a thundering herd. A delay can reach
+/// 1.5 times `max`.
 #[derive(Clone, Debug)]
 pub struct JitteredBackoff {
     policy: Backoff,
@@ -89,7 +107,10 @@ impl JitteredBackoff {
 }
 
 const fn saturating_micros(duration: Duration) -> u64 {
-    duration.as_secs().saturating_mul(1_000_000).saturating_add(duration.subsec_micros() as u64)
+    duration
+        .as_secs()
+        .saturating_mul(1_000_000)
+        .saturating_add(duration.subsec_micros() as u64)
 }
 
 #[cfg(test)]

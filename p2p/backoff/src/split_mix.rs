@@ -10,7 +10,8 @@ impl SplitMix {
         Self(seed)
     }
 
-    /// Returns a number below `bound`, or 0 if `bound` is 0. The modulo bias does not matter for jitter.
+    /// Returns a number below `bound`, or 0 if `bound` is 0. The modulo bias does not matter for
+    /// jitter.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next_u64().checked_rem(bound).unwrap_or(0)
     }

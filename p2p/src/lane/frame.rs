@@ -1,4 +1,5 @@
-//! Lane wire format: `length u32 BE | kind u8 | id u64 BE | body`. The length counts the bytes after the length field.
+//! Lane wire format: `length u32 BE | kind u8 | id u64 BE | body`. The length counts the bytes
+//! after the length field.
 
 use std::collections::VecDeque;
 
@@ -8,8 +9,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub(crate) const HEADER_BYTES: usize = 13;
 /// Number of header bytes included in the length field.
 const COUNTED_HEADER_BYTES: usize = 9;
-/// Bodies up to this size are copied. Copying coalesces small frames into one write, and stops a small body from
-/// keeping a large buffer alive.
+/// Bodies up to this size are copied. Copying coalesces small frames into one write, and stops a
+/// small body from keeping a large buffer alive.
 const COPIED_BODY_BYTES: usize = 4096;
 
 /// The frame type.
@@ -25,8 +26,9 @@ pub(crate) enum Kind {
     Busy,
     /// An error response whose body is a human-readable reason.
     Refused,
-    /// The first frame from the accepting side. It confirms that the stream is being served. The accepting side also
-    /// echoes this frame, which tells the opener that all earlier frames have been read.
+    /// The first frame from the accepting side. It confirms that the stream is being served. The
+    /// accepting side also echoes this frame, which tells the opener that all earlier frames have
+    /// been read.
     Ready,
     /// An error response: the receiver does not know the request.
     Unsupported,
@@ -86,7 +88,10 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     pub(crate) fn new(max_body_bytes: usize) -> Self {
-        Self { buffer: BytesMut::new(), max_body_bytes }
+        Self {
+            buffer: BytesMut::new(),
+            max_body_bytes,
+        }
     }
 
     /// Returns the buffer to which incoming bytes are appended.
@@ -115,9 +120,12 @@ impl Decoder {
         usize::try_from(u32::from_be_bytes(bytes)).ok()
     }
 
-    /// Returns the next complete frame, if any. An invalid length is rejected without waiting for the body.
+    /// Returns the next complete frame, if any. An invalid length is rejected without waiting for
+    /// the body.
     pub(crate) fn decode(&mut self) -> Result<Option<Frame>, FrameError> {
-        let Some(length) = self.length() else { return Ok(None) };
+        let Some(length) = self.length() else {
+            return Ok(None);
+        };
         let max = self.max_body_bytes.saturating_add(COUNTED_HEADER_BYTES);
         if length > max {
             return Err(FrameError::Oversized { bytes: length, max });
@@ -159,11 +167,15 @@ pub(crate) struct Encoder {
 impl Encoder {
     /// Appends a frame. The caller must check the body against the lane's size limit.
     pub(crate) fn push(&mut self, kind: Kind, id: u64, body: Bytes) {
-        let length = u32::try_from(body.len().saturating_add(COUNTED_HEADER_BYTES)).unwrap_or(u32::MAX);
+        let length =
+            u32::try_from(body.len().saturating_add(COUNTED_HEADER_BYTES)).unwrap_or(u32::MAX);
         self.tail.put_u32(length);
         self.tail.put_u8(kind.to_u8());
         self.tail.put_u64(id);
-        self.bytes = self.bytes.saturating_add(HEADER_BYTES).saturating_add(body.len());
+        self.bytes = self
+            .bytes
+            .saturating_add(HEADER_BYTES)
+            .saturating_add(body.len());
         if body.len() <= COPIED_BODY_BYTES {
             self.tail.put_slice(&body);
         } else {
@@ -193,7 +205,9 @@ impl Encoder {
 
     /// Discards the first `written` bytes of the current chunk.
     pub(crate) fn advance(&mut self, written: usize) {
-        let Some(front) = self.ready.front_mut() else { return };
+        let Some(front) = self.ready.front_mut() else {
+            return;
+        };
         let written = written.min(front.len());
         front.advance(written);
         if front.is_empty() {
@@ -264,8 +278,15 @@ mod tests {
 
     #[test]
     fn frame_encoding_is_stable() {
-        let frame = Frame { kind: Kind::Request, id: 0x0102, body: Bytes::from_static(b"hi") };
-        assert_eq!(wire(&[frame]), [0, 0, 0, 11, 1, 0, 0, 0, 0, 0, 0, 1, 2, b'h', b'i']);
+        let frame = Frame {
+            kind: Kind::Request,
+            id: 0x0102,
+            body: Bytes::from_static(b"hi"),
+        };
+        assert_eq!(
+            wire(&[frame]),
+            [0, 0, 0, 11, 1, 0, 0, 0, 0, 0, 0, 1, 2, b'h', b'i']
+        );
     }
 
     #[test]
@@ -275,8 +296,17 @@ mod tests {
             decoder.buffer_mut().extend_from_slice(bytes);
             decoder.decode().unwrap_err()
         };
-        assert_eq!(refused(&74_u32.to_be_bytes()), FrameError::Oversized { bytes: 74, max: 73 });
-        assert_eq!(refused(&8_u32.to_be_bytes()), FrameError::Undersized { bytes: 8 });
-        assert_eq!(refused(&[0, 0, 0, 9, 7]), FrameError::UnknownKind { kind: 7 });
+        assert_eq!(
+            refused(&74_u32.to_be_bytes()),
+            FrameError::Oversized { bytes: 74, max: 73 }
+        );
+        assert_eq!(
+            refused(&8_u32.to_be_bytes()),
+            FrameError::Undersized { bytes: 8 }
+        );
+        assert_eq!(
+            refused(&[0, 0, 0, 9, 7]),
+            FrameError::UnknownKind { kind: 7 }
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Shared state of all lanes. It routes each outgoing message to the worker task for its peer and lane, and reports
-//! protocol violations to the swarm task.
+//! Shared state of all lanes. It routes each outgoing message to the worker task for its peer and
+//! lane, and reports protocol violations to the swarm task.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -74,15 +74,30 @@ impl Hub {
     ) -> Result<Bytes, RequestError> {
         let max = lane.max_request_bytes();
         if body.len() > max {
-            return Err(RequestError::TooLarge { lane: lane.name(), bytes: body.len(), max });
+            return Err(RequestError::TooLarge {
+                lane: lane.name(),
+                bytes: body.len(),
+                max,
+            });
         }
         if peer == self.local {
             return Err(RequestError::ToSelf);
         }
         let _in_flight = self.activity.begin(peer);
         let (answer, answered) = oneshot::channel();
-        self.send(peer, lane, Outgoing { body, answer: Some(answer) }).map_err(|refused| match refused {
-            Refused::Full => RequestError::QueueFull { peer, lane: lane.name() },
+        self.send(
+            peer,
+            lane,
+            Outgoing {
+                body,
+                answer: Some(answer),
+            },
+        )
+        .map_err(|refused| match refused {
+            Refused::Full => RequestError::QueueFull {
+                peer,
+                lane: lane.name(),
+            },
             Refused::Closed => RequestError::Closed,
         })?;
         match tokio::time::timeout(timeout, answered).await {
@@ -93,31 +108,52 @@ impl Hub {
                 }
                 result
             }
-            Ok(Err(_)) => Err(if self.directory.is_closed() { RequestError::Closed } else { RequestError::Lost }),
-            Err(_) => Err(RequestError::Timeout { peer, lane: lane.name(), after: timeout }),
+            Ok(Err(_)) => Err(if self.directory.is_closed() {
+                RequestError::Closed
+            } else {
+                RequestError::Lost
+            }),
+            Err(_) => Err(RequestError::Timeout {
+                peer,
+                lane: lane.name(),
+                after: timeout,
+            }),
         }
     }
 
-    pub(crate) fn notify(self: &Arc<Self>, peer: PeerId, lane: Lane, body: Bytes) -> Result<(), NotifyError> {
+    pub(crate) fn notify(
+        self: &Arc<Self>,
+        peer: PeerId,
+        lane: Lane,
+        body: Bytes,
+    ) -> Result<(), NotifyError> {
         let max = lane.max_request_bytes();
         if body.len() > max {
-            return Err(NotifyError::TooLarge { lane: lane.name(), bytes: body.len(), max });
+            return Err(NotifyError::TooLarge {
+                lane: lane.name(),
+                bytes: body.len(),
+                max,
+            });
         }
         if peer == self.local {
             return Err(NotifyError::ToSelf);
         }
         self.activity.touch(peer);
-        self.send(peer, lane, Outgoing { body, answer: None }).map_err(|refused| match refused {
-            Refused::Full => {
-                self.counters.lane(lane.name()).notices_dropped.one();
-                NotifyError::QueueFull { peer, lane: lane.name() }
-            }
-            Refused::Closed => NotifyError::Closed,
-        })
+        self.send(peer, lane, Outgoing { body, answer: None })
+            .map_err(|refused| match refused {
+                Refused::Full => {
+                    self.counters.lane(lane.name()).notices_dropped.one();
+                    NotifyError::QueueFull {
+                        peer,
+                        lane: lane.name(),
+                    }
+                }
+                Refused::Closed => NotifyError::Closed,
+            })
     }
 
-    /// Queues a message, starting a worker if needed. The lock is held throughout, so that the worker cannot exit
-    /// between the lookup and the send.
+    /// Queues a message, starting a worker if needed. The lock is held throughout, so that the
+    /// worker cannot exit between the lookup and the send.
     fn send(self: &Arc<Self>, peer: PeerId, lane: Lane, outgoing: Outgoing) -> Result<(), Refused> {
         let mut workers = self.workers.lock();
         if self.directory.is_closed() {
@@ -133,9 +169,12 @@ impl Hub {
             // The worker outlives its first request, so it must not inherit that request's span.
             let span = tracing::debug_span!(parent: None, "peer", %peer);
             let worker = Worker::new(Arc::clone(self), peer, lane, receiver);
-            self.spawner.spawn("lane-out", TaskKind::Stream, worker.run().instrument(span));
+            self.spawner
+                .spawn("lane-out", TaskKind::Stream, worker.run().instrument(span));
         }
-        let Some(sender) = workers.get(&key) else { return Err(Refused::Closed) };
+        let Some(sender) = workers.get(&key) else {
+            return Err(Refused::Closed);
+        };
         sender.try_send(outgoing).map_err(|_| Refused::Full)
     }
 
@@ -153,10 +192,9 @@ impl Hub {
         if self.directory.is_closed() {
             return Err(AcceptError::Closed);
         }
-        let incoming = self
-            .streams
-            .accept(lane.protocol())
-            .map_err(|_: libp2p_stream::AlreadyRegistered| AcceptError::Taken { lane: lane.name() })?;
+        let incoming = self.streams.accept(lane.protocol()).map_err(
+            |_: libp2p_stream::AlreadyRegistered| AcceptError::Taken { lane: lane.name() },
+        )?;
         let (inbox, feeder) = inbox::inbox(lane);
         let acceptor = inbound::acceptor(Arc::clone(self), lane, incoming, feeder);
         self.spawner.spawn("lane-accept", TaskKind::Vital, acceptor);
@@ -170,11 +208,13 @@ impl Hub {
             Violation::Garbage => node.garbage_frames.one(),
             Violation::Unexpected => node.unexpected_frames.one(),
             Violation::Misbehaviour => node.misbehaviour.one(),
-            // The swarm task filters these two before counting them. A frame cut off by a lost connection is not a
-            // violation. A stalled peer is reported once per stream but must be counted only once.
+            // The swarm task filters these two before counting them. A frame cut off by a lost
+            // connection is not a violation. A stalled peer is reported once per stream but must be
+            // counted only once.
             Violation::Truncated | Violation::Stalled => {}
         }
-        // If the queue is full, drop the report. The swarm task already has enough reports to act on.
+        // If the queue is full, drop the report. The swarm task already has enough reports to act
+        // on.
         let _ = self.reports.try_send(Report { peer, violation });
     }
 

@@ -33,8 +33,8 @@ use crate::remote::{PeerClass, Remote};
 use crate::spawner::TaskKind;
 use crate::streams::{Incoming, PeerStream};
 
-/// Maximum number of open streams per (peer, lane). Only one is needed. The extra slots allow for dead streams that
-/// have not been detected yet.
+/// Maximum number of open streams per (peer, lane). Only one is needed. The extra slots allow for
+/// dead streams that have not been detected yet.
 const MAX_STREAMS_PER_PEER: usize = 4;
 /// Timeout for the peer of a new inbound stream to complete the identify protocol.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,14 +63,22 @@ pub enum Undecodable {
 }
 
 impl Inbound {
-    /// Applies a rate limit to this message. Hold the returned permit until the message has been processed.
+    /// Applies a rate limit to this message. Hold the returned permit until the message has been
+    /// processed.
     ///
     /// # Errors
     /// Returns [`RateLimitError`], whose message is suitable for the sender.
     pub fn admit(&self, rate_limit: &RateLimit) -> Result<Permit, RateLimitError> {
-        let Source { hub, lane, counters, .. } = &*self.source;
-        let admitted =
-            hub.rate_limits.admit(rate_limit, self.remote).and_then(|permit| permit.with_bytes(self.body.len()));
+        let Source {
+            hub,
+            lane,
+            counters,
+            ..
+        } = &*self.source;
+        let admitted = hub
+            .rate_limits
+            .admit(rate_limit, self.remote)
+            .and_then(|permit| permit.with_bytes(self.body.len()));
         if let Err(reason) = &admitted {
             let _span = peer_span(&self.peer).entered();
             tracing::debug!(%lane, %reason, "message not admitted");
@@ -79,18 +87,29 @@ impl Inbound {
         admitted
     }
 
-    /// Decodes the body with `read`. If that fails, it answers the request or drops the notice, and returns `None`.
+    /// Decodes the body with `read`. If that fails, it answers the request or drops the notice, and
+    /// returns `None`.
     ///
-    /// An unknown request gets "unsupported", or a refusal above a rate limit, and is never misbehaviour. A malformed
-    /// message is refused, and only a flood of them is misbehaviour.
+    /// An unknown request gets "unsupported", or a refusal above a rate limit, and is never
+    /// misbehaviour. A malformed message is refused, and only a flood of them is misbehaviour.
     pub fn decode<T>(&mut self, read: impl FnOnce(&[u8]) -> Result<T, Undecodable>) -> Option<T> {
         let cause = match read(&self.body) {
             Ok(message) => return Some(message),
             Err(cause) => cause,
         };
-        let Source { hub, lane, counters, .. } = &*self.source;
-        peer_span(&self.peer).in_scope(|| tracing::debug!(%lane, ?cause, "cannot decode a message"));
-        let response = match (cause, hub.rate_limits.admit_undecodable(cause, self.remote, self.body.len())) {
+        let Source {
+            hub,
+            lane,
+            counters,
+            ..
+        } = &*self.source;
+        peer_span(&self.peer)
+            .in_scope(|| tracing::debug!(%lane, ?cause, "cannot decode a message"));
+        let response = match (
+            cause,
+            hub.rate_limits
+                .admit_undecodable(cause, self.remote, self.body.len()),
+        ) {
             (Undecodable::Unknown, Ok(())) => Response::Unsupported,
             (Undecodable::Unknown, Err(over)) => {
                 counters.rate_limited.one();
@@ -109,8 +128,8 @@ impl Inbound {
         None
     }
 
-    /// Reports the sender for misbehaviour. Use this only for messages that an honest peer would never send. Three
-    /// reports within a minute disconnect and temporarily ban the peer.
+    /// Reports the sender for misbehaviour. Use this only for messages that an honest peer would
+    /// never send. Three reports within a minute disconnect and temporarily ban the peer.
     pub fn blame(&self) {
         let _span = peer_span(&self.peer).entered();
         tracing::debug!(lane = %self.source.lane, "peer sent a message that no honest node sends");
@@ -142,8 +161,8 @@ enum Response {
     Unsupported,
 }
 
-/// The handle for responding to a request. Dropping it sends a refusal, so that the requester does not wait for its
-/// timeout.
+/// The handle for responding to a request. Dropping it sends a refusal, so that the requester does
+/// not wait for its timeout.
 #[derive(Debug)]
 pub struct Reply {
     id: u64,
@@ -156,10 +175,15 @@ pub struct Reply {
 impl Reply {
     /// Sends a response. Delivery is not confirmed, and the requester may already be gone.
     ///
-    /// If the body exceeds the lane's limit, a refusal is sent instead. If the peer has too many unread responses,
-    /// `Busy` is sent instead.
+    /// If the body exceeds the lane's limit, a refusal is sent instead. If the peer has too many
+    /// unread responses, `Busy` is sent instead.
     pub fn send(mut self, body: Bytes) {
-        let Source { hub, lane, counters, progress } = &*self.source;
+        let Source {
+            hub,
+            lane,
+            counters,
+            progress,
+        } = &*self.source;
         let max = lane.max_body_bytes();
         let response = if body.len() > max {
             Response::Refused(format!(
@@ -177,11 +201,13 @@ impl Reply {
         self.answer(response);
     }
 
-    /// Closes the streams of slow peers that hold at least `bytes` of buffers, if the requester may preempt them. Call
-    /// this when unread responses have exhausted a limit of your own. If it returns `true`, send despite that limit.
+    /// Closes the streams of slow peers that hold at least `bytes` of buffers, if the requester may
+    /// preempt them. Call this when unread responses have exhausted a limit of your own. If it
+    /// returns `true`, send despite that limit.
     pub fn preempt_slow_peers(&self, bytes: usize) -> bool {
         // A closed stream takes no buffer and gets no penalty, so it could preempt again and again.
-        !self.source.progress.closed.is_cancelled() && self.source.hub.buffers.preempt(&self.remote, bytes)
+        !self.source.progress.closed.is_cancelled()
+            && self.source.hub.buffers.preempt(&self.remote, bytes)
     }
 
     /// Tells the requester that this node is overloaded, and that it may try again.
@@ -199,7 +225,8 @@ impl Reply {
         self.answer(Response::Refused(reason.to_owned()));
     }
 
-    /// Queues the response. The channel is never full, because it has capacity for all in-flight requests.
+    /// Queues the response. The channel is never full, because it has capacity for all in-flight
+    /// requests.
     fn answer(&mut self, response: Response) {
         if let Some(back) = self.back.take() {
             let _ = back.try_send((self.id, response));
@@ -209,7 +236,9 @@ impl Reply {
 
 impl Drop for Reply {
     fn drop(&mut self) {
-        self.answer(Response::Refused("the request was dropped without a response".to_owned()));
+        self.answer(Response::Refused(
+            "the request was dropped without a response".to_owned(),
+        ));
     }
 }
 
@@ -239,7 +268,11 @@ impl Slot {
             return None;
         }
         of_peer.streams = of_peer.streams.saturating_add(1);
-        Some(Self { open: Arc::clone(open), peer, in_inbox: Arc::clone(&of_peer.in_inbox) })
+        Some(Self {
+            open: Arc::clone(open),
+            peer,
+            in_inbox: Arc::clone(&of_peer.in_inbox),
+        })
     }
 }
 
@@ -255,9 +288,14 @@ impl Drop for Slot {
     }
 }
 
-/// Accepts streams and spawns a task for each. It must do no other work, because `libp2p_stream` drops streams that
-/// arrive while the acceptor is busy.
-pub(crate) async fn acceptor(hub: Arc<Hub>, lane: Lane, mut incoming: Incoming, feeder: InboxSender) {
+/// Accepts streams and spawns a task for each. It must do no other work, because `libp2p_stream`
+/// drops streams that arrive while the acceptor is busy.
+pub(crate) async fn acceptor(
+    hub: Arc<Hub>,
+    lane: Lane,
+    mut incoming: Incoming,
+    feeder: InboxSender,
+) {
     let open = Open::default();
     let counters = hub.counters.lane(lane.name());
     loop {
@@ -276,9 +314,23 @@ pub(crate) async fn acceptor(hub: Arc<Hub>, lane: Lane, mut incoming: Incoming, 
             counters.streams_refused.one();
             continue;
         };
-        let source = Source { hub: Arc::clone(&hub), lane, counters: Arc::clone(&counters), progress: Arc::default() };
-        let server = Server { source: Arc::new(source), peer, feeder: feeder.clone(), slot };
-        hub.spawner.spawn("lane-in", TaskKind::Stream, server.run(stream).instrument(peer_span(&peer)));
+        let source = Source {
+            hub: Arc::clone(&hub),
+            lane,
+            counters: Arc::clone(&counters),
+            progress: Arc::default(),
+        };
+        let server = Server {
+            source: Arc::new(source),
+            peer,
+            feeder: feeder.clone(),
+            slot,
+        };
+        hub.spawner.spawn(
+            "lane-in",
+            TaskKind::Stream,
+            server.run(stream).instrument(peer_span(&peer)),
+        );
     }
 }
 
@@ -303,15 +355,20 @@ struct Answers {
     batch: Vec<(u64, Response)>,
     /// Responses waiting for space in the write buffer.
     waiting: VecDeque<(u64, Response)>,
-    /// Buffer reservation of the last response written. Earlier reservations are released, because their data has left
-    /// the write buffer or is about to.
+    /// Buffer reservation of the last response written. Earlier reservations are released, because
+    /// their data has left the write buffer or is about to.
     last: Option<BufferReservation>,
     in_flight: usize,
 }
 
 impl Server {
     async fn run(self, stream: PeerStream) {
-        let Source { hub, lane, counters, progress } = &*self.source;
+        let Source {
+            hub,
+            lane,
+            counters,
+            progress,
+        } = &*self.source;
         let mut reach = hub.directory.watch(self.peer);
         let up = |reach: &Reach| matches!(reach, Reach::Up | Reach::Closed);
         let verified = matches!(timeout(VERIFY_TIMEOUT, reach.wait_for(up)).await, Ok(Ok(seen)) if *seen == Reach::Up);
@@ -327,7 +384,11 @@ impl Server {
         }
         let prefix = hub.directory.prefix(&self.peer);
         let link = Link::new(stream, lane.max_request_bytes(), hub.stall_timeout);
-        let link = link.with_budget(hub.buffers.clone(), Arc::clone(progress), self.remote(prefix));
+        let link = link.with_budget(
+            hub.buffers.clone(),
+            Arc::clone(progress),
+            self.remote(prefix),
+        );
         let error = tokio::select! {
             biased;
             () = progress.closed.cancelled() => Some(LinkError::Preempted),
@@ -347,18 +408,32 @@ impl Server {
 
     /// Returns the remote peer with its current class.
     fn remote(&self, prefix: AddressPrefix) -> Remote {
-        Remote { peer: self.peer, prefix, class: self.source.hub.classifier.of(&self.peer) }
+        Remote {
+            peer: self.peer,
+            prefix,
+            class: self.source.hub.classifier.of(&self.peer),
+        }
     }
 
-    /// Serves the stream until it ends. Returns `None` if the inbox was dropped or a violation has already been
-    /// reported.
+    /// Serves the stream until it ends. Returns `None` if the inbox was dropped or a violation has
+    /// already been reported.
     async fn serve(&self, mut link: Link<PeerStream>, prefix: AddressPrefix) -> Option<LinkError> {
         let (back, responses) = mpsc::channel(MAX_IN_FLIGHT);
-        let mut answers = Answers { responses, batch: Vec::new(), waiting: VecDeque::new(), last: None, in_flight: 0 };
+        let mut answers = Answers {
+            responses,
+            batch: Vec::new(),
+            waiting: VecDeque::new(),
+            last: None,
+            in_flight: 0,
+        };
         // This is dropped before `answers` and `link`, so their reservations count as unfinished.
         let _closing = self.source.progress.closed.clone().drop_guard();
         let mut steps = 0_u32;
-        link.push(Kind::Ready, 0, self.source.hub.version.announcement().into());
+        link.push(
+            Kind::Ready,
+            0,
+            self.source.hub.version.announcement().into(),
+        );
         loop {
             match self.step(&mut link, &mut answers).await {
                 Step::Closed => return None,
@@ -372,7 +447,13 @@ impl Server {
                     }
                 }
                 Step::Frame(frame) => {
-                    if !self.take_in(&mut link, frame, self.remote(prefix), &mut answers.in_flight, &back) {
+                    if !self.take_in(
+                        &mut link,
+                        frame,
+                        self.remote(prefix),
+                        &mut answers.in_flight,
+                        &back,
+                    ) {
                         self.source.hub.report(self.peer, Violation::Unexpected);
                         return None;
                     }
@@ -385,8 +466,8 @@ impl Server {
         }
     }
 
-    /// Writes pending data, then waits for a response or an incoming frame. While the write buffer is full, neither is
-    /// processed, which applies backpressure to the peer.
+    /// Writes pending data, then waits for a response or an incoming frame. While the write buffer
+    /// is full, neither is processed, which applies backpressure to the peer.
     async fn step(&self, link: &mut Link<PeerStream>, answers: &mut Answers) -> Step {
         poll_fn(|cx| {
             match link.poll_drain(cx) {
@@ -400,7 +481,11 @@ impl Server {
             if !answers.waiting.is_empty() {
                 return Poll::Ready(Step::Responses);
             }
-            if answers.responses.poll_recv_many(cx, &mut answers.batch, MAX_IN_FLIGHT).is_ready() {
+            if answers
+                .responses
+                .poll_recv_many(cx, &mut answers.batch, MAX_IN_FLIGHT)
+                .is_ready()
+            {
                 answers.waiting.extend(answers.batch.drain(..));
                 return Poll::Ready(Step::Responses);
             }
@@ -414,7 +499,12 @@ impl Server {
         .await
     }
 
-    fn write(&self, link: &mut Link<PeerStream>, id: u64, response: Response) -> Option<BufferReservation> {
+    fn write(
+        &self,
+        link: &mut Link<PeerStream>,
+        id: u64,
+        response: Response,
+    ) -> Option<BufferReservation> {
         let (kind, body, reservation) = match response {
             Response::Body(body, reservation) => (Kind::Response, body, Some(reservation)),
             Response::Refused(reason) => {
@@ -440,7 +530,12 @@ impl Server {
         in_flight: &mut usize,
         back: &mpsc::Sender<(u64, Response)>,
     ) -> bool {
-        let Source { hub, lane, counters, .. } = &*self.source;
+        let Source {
+            hub,
+            lane,
+            counters,
+            ..
+        } = &*self.source;
         counters.frames_in.one();
         counters.bytes_in.add(frame.body.len());
         let is_request = match frame.kind {
@@ -454,7 +549,8 @@ impl Server {
         };
         let is_guest = hub.is_membership_closed && remote.class == PeerClass::Unregistered;
         if remote.class < lane.from() || (is_guest && !lane.is_open_to_guests()) {
-            // This is not a violation: the peer may have just registered, and this node may not know yet.
+            // This is not a violation: the peer may have just registered, and this node may not
+            // know yet.
             counters.not_admitted.one();
             if is_guest {
                 tracing::debug!(%lane, "refused message: the peer is not a member");
@@ -489,7 +585,13 @@ impl Server {
         } else {
             None
         };
-        let inbound = Inbound { peer: self.peer, body: frame.body, reply, remote, source };
+        let inbound = Inbound {
+            peer: self.peer,
+            body: frame.body,
+            reply,
+            remote,
+            source,
+        };
         let refused = if is_request && *in_flight >= MAX_IN_FLIGHT {
             Some(inbound)
         } else {

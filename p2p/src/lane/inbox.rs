@@ -47,7 +47,10 @@ struct BudgetShare {
 
 impl ClassBudget {
     fn new(frames: usize, bytes: usize) -> Self {
-        Self { frames: Budget::new(frames), bytes: Budget::new(bytes) }
+        Self {
+            frames: Budget::new(frames),
+            bytes: Budget::new(bytes),
+        }
     }
 
     fn take(&self, bytes: usize) -> Option<BudgetShare> {
@@ -58,7 +61,10 @@ impl ClassBudget {
             self.frames.give_back(1);
             return None;
         }
-        Some(BudgetShare { room: self.clone(), bytes })
+        Some(BudgetShare {
+            room: self.clone(),
+            bytes,
+        })
     }
 }
 
@@ -77,19 +83,33 @@ struct InboxSlot {
 }
 
 impl InboxSlot {
-    fn take(feeder: &InboxSender, class: PeerClass, bytes: usize, of_peer: &Arc<AtomicUsize>) -> Option<Self> {
-        let frames_max =
-            if class == PeerClass::Unregistered { INBOX_FRAMES_PER_UNREGISTERED } else { INBOX_FRAMES_PER_PEER };
+    fn take(
+        feeder: &InboxSender,
+        class: PeerClass,
+        bytes: usize,
+        of_peer: &Arc<AtomicUsize>,
+    ) -> Option<Self> {
+        let frames_max = if class == PeerClass::Unregistered {
+            INBOX_FRAMES_PER_UNREGISTERED
+        } else {
+            INBOX_FRAMES_PER_PEER
+        };
         if of_peer.load(Ordering::Acquire) >= frames_max {
             return None;
         }
         let taken = match class {
             PeerClass::Validator => (feeder.validators.take(bytes)?, None),
             PeerClass::Member => (feeder.others.take(bytes)?, None),
-            PeerClass::Unregistered => (feeder.unregistered_peers.take(bytes)?, Some(feeder.others.take(bytes)?)),
+            PeerClass::Unregistered => (
+                feeder.unregistered_peers.take(bytes)?,
+                Some(feeder.others.take(bytes)?),
+            ),
         };
         of_peer.fetch_add(1, Ordering::AcqRel);
-        Some(Self { _taken: taken, of_peer: Arc::clone(of_peer) })
+        Some(Self {
+            _taken: taken,
+            of_peer: Arc::clone(of_peer),
+        })
     }
 }
 
@@ -103,8 +123,8 @@ impl Drop for InboxSlot {
 #[derive(Clone)]
 pub(crate) struct InboxSender {
     sender: mpsc::Sender<Queued>,
-    /// A separate budget for validators. Registering an ordinary node costs only a proof of work, so a Sybil attack
-    /// could exhaust the shared budget.
+    /// A separate budget for validators. Registering an ordinary node costs only a proof of work,
+    /// so a Sybil attack could exhaust the shared budget.
     validators: ClassBudget,
     others: ClassBudget,
     /// The part of `others` that unregistered peers may use.
@@ -115,7 +135,15 @@ pub(crate) fn inbox(lane: Lane) -> (Inbox, InboxSender) {
     let (sender, receiver) = mpsc::channel(2 * INBOX_FRAMES);
     let room = || ClassBudget::new(INBOX_FRAMES, lane.queue_bytes().saturating_mul(2));
     let unregistered_peers = ClassBudget::new(INBOX_FRAMES_ALL_UNREGISTERED, lane.queue_bytes());
-    (Inbox { receiver }, InboxSender { sender, validators: room(), others: room(), unregistered_peers })
+    (
+        Inbox { receiver },
+        InboxSender {
+            sender,
+            validators: room(),
+            others: room(),
+            unregistered_peers,
+        },
+    )
 }
 
 impl Inbox {
@@ -142,13 +170,20 @@ impl Inbox {
 }
 
 impl InboxSender {
-    /// Tries to queue a message. Returns the message back if the inbox is full. `of_peer` counts the peer's queued
-    /// frames.
+    /// Tries to queue a message. Returns the message back if the inbox is full. `of_peer` counts
+    /// the peer's queued frames.
     pub(super) fn refused(&self, inbound: Inbound, of_peer: &Arc<AtomicUsize>) -> Option<Inbound> {
-        let Some(place) = InboxSlot::take(self, inbound.remote.class, inbound.body.len(), of_peer) else {
+        let Some(place) = InboxSlot::take(self, inbound.remote.class, inbound.body.len(), of_peer)
+        else {
             return Some(inbound);
         };
-        let refused = self.sender.try_send(Queued { inbound, _place: place }).err()?;
+        let refused = self
+            .sender
+            .try_send(Queued {
+                inbound,
+                _place: place,
+            })
+            .err()?;
         Some(refused.into_inner().inbound)
     }
 
@@ -171,7 +206,9 @@ mod tests {
         for bytes in [1, Lane::TX.queue_bytes()] {
             let take = |class| InboxSlot::take(&feeder, class, bytes, &Arc::default());
             let held: Vec<InboxSlot> = std::iter::from_fn(|| take(PeerClass::Member)).collect();
-            assert!(take(PeerClass::Unregistered).is_none() && take(PeerClass::Validator).is_some());
+            assert!(
+                take(PeerClass::Unregistered).is_none() && take(PeerClass::Validator).is_some()
+            );
             assert!(held.len() < feeder.sender.max_capacity());
             drop(held);
             assert!(take(PeerClass::Unregistered).is_some());

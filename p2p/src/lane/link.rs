@@ -15,19 +15,21 @@ use super::shared_buffers::StreamProgress;
 use super::stall_timer::StallTimer;
 use crate::remote::Remote;
 
-/// Write buffer high watermark. Above it, no new work is accepted. This backpressure bounds memory use.
+/// Write buffer high watermark. Above it, no new work is accepted. This backpressure bounds memory
+/// use.
 pub(crate) const HIGH_WATER_BYTES: usize = 64 << 10;
-/// Bounds on the size of one read. The buffer grows only as data arrives, so announcing a large frame cannot force a
-/// large allocation.
+/// Bounds on the size of one read. The buffer grows only as data arrives, so announcing a large
+/// frame cannot force a large allocation.
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 16 << 10;
 
 /// Frames above this size need a buffer reservation before their body is read.
 const SMALL_FRAME_BYTES: usize = 64 << 10;
-/// Minimum assumed bandwidth. The frame timeout is extended by the frame's transfer time at this rate.
+/// Minimum assumed bandwidth. The frame timeout is extended by the frame's transfer time at this
+/// rate.
 const SLOWEST_BYTES_PER_S: usize = 64 << 10;
-/// A peer must read this much, or all that is queued, within each stall timeout. Otherwise it could hold its buffers
-/// forever by reading single bytes.
+/// A peer must read this much, or all that is queued, within each stall timeout. Otherwise it could
+/// hold its buffers forever by reading single bytes.
 const PROGRESS_BYTES: usize = 64 << 10;
 
 /// The reason why a stream ended.
@@ -55,8 +57,8 @@ pub(crate) struct Link<S> {
     decoder: Decoder,
     encoder: Encoder,
     unflushed: bool,
-    /// The budget and the peer to charge for large incoming frames. `None` on outbound streams, because they receive
-    /// only responses to this node's requests.
+    /// The budget and the peer to charge for large incoming frames. `None` on outbound streams,
+    /// because they receive only responses to this node's requests.
     room: Option<(BufferBudget, Arc<StreamProgress>, Remote)>,
     reservation: Option<BufferReservation>,
     stall_timeout: Duration,
@@ -67,7 +69,8 @@ pub(crate) struct Link<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
-    /// Wraps a stream. `stall_timeout` limits both the time without write progress and the time to receive a small frame.
+    /// Wraps a stream. `stall_timeout` limits both the time without write progress and the time to
+    /// receive a small frame.
     pub(crate) fn new(stream: S, max_body_bytes: usize, stall_timeout: Duration) -> Self {
         Self {
             stream,
@@ -83,9 +86,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         }
     }
 
-    /// Charges large incoming frames to the peer's buffer budget. Used for streams that carry unsolicited frames.
-    pub(super) fn with_budget(self, buffers: BufferBudget, progress: Arc<StreamProgress>, remote: Remote) -> Self {
-        Self { room: Some((buffers, progress, remote)), ..self }
+    /// Charges large incoming frames to the peer's buffer budget. Used for streams that carry
+    /// unsolicited frames.
+    pub(super) fn with_budget(
+        self,
+        buffers: BufferBudget,
+        progress: Arc<StreamProgress>,
+        remote: Remote,
+    ) -> Self {
+        Self {
+            room: Some((buffers, progress, remote)),
+            ..self
+        }
     }
 
     pub(crate) fn stream(&self) -> &S {
@@ -101,7 +113,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         self.encoder.bytes() < HIGH_WATER_BYTES
     }
 
-    /// Writes and flushes the queued frames. Completes when all are written, or fails if the peer stops reading.
+    /// Writes and flushes the queued frames. Completes when all are written, or fails if the peer
+    /// stops reading.
     pub(crate) fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), LinkError>> {
         match self.poll_write_all(cx) {
             Poll::Ready(written) => {
@@ -151,7 +164,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 Err(error) => return Poll::Ready(Err(LinkError::Garbage(error))),
             }
             if !self.reserve_for_frame() {
-                return Poll::Ready(Err(LinkError::OverBudget { bytes: self.decoder.frame_bytes() }));
+                return Poll::Ready(Err(LinkError::OverBudget {
+                    bytes: self.decoder.frame_bytes(),
+                }));
             }
             let want = self.decoder.missing().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             let buffer = self.decoder.buffer_mut();
@@ -164,15 +179,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 _ => 0,
             };
             buffer.truncate(start.saturating_add(got));
-            // A response holds no budget, and may share a slow link with others, so it only has to make progress.
+            // A response holds no budget, and may share a slow link with others, so it only has to
+            // make progress.
             if self.room.is_none() && buffer.len() / PROGRESS_BYTES > start / PROGRESS_BYTES {
                 self.until_framed.renew();
             }
             self.record_progress(got);
             if read.is_pending() && !self.decoder.is_empty() {
                 let more_s = self.decoder.frame_bytes() / SLOWEST_BYTES_PER_S;
-                let span =
-                    self.stall_timeout.saturating_add(Duration::from_secs(u64::try_from(more_s).unwrap_or(u64::MAX)));
+                let span = self.stall_timeout.saturating_add(Duration::from_secs(
+                    u64::try_from(more_s).unwrap_or(u64::MAX),
+                ));
                 if self.until_framed.poll_is_over(cx, span) {
                     return Poll::Ready(Err(LinkError::Stalled));
                 }
@@ -194,7 +211,8 @@ impl<S> Link<S> {
         }
     }
 
-    /// Reserves buffer space for a large frame once its length is known. Returns `false` if the budget is exhausted.
+    /// Reserves buffer space for a large frame once its length is known. Returns `false` if the
+    /// budget is exhausted.
     fn reserve_for_frame(&mut self) -> bool {
         let bytes = self.decoder.frame_bytes();
         if bytes <= SMALL_FRAME_BYTES || self.reservation.is_some() {
@@ -238,15 +256,23 @@ mod tests {
     #[tokio::test]
     async fn distinguishes_truncation_from_clean_end() {
         let (mut left, right) = tokio::io::duplex(300);
-        tokio::io::AsyncWriteExt::write_all(&mut left, &[0, 0, 0, 20, 1]).await.unwrap();
+        tokio::io::AsyncWriteExt::write_all(&mut left, &[0, 0, 0, 20, 1])
+            .await
+            .unwrap();
         drop(left);
         let mut right = Link::new(right.compat(), 100, TIMEOUT);
-        assert!(matches!(poll_fn(|cx| right.poll_frame(cx)).await, Err(LinkError::Truncated)));
+        assert!(matches!(
+            poll_fn(|cx| right.poll_frame(cx)).await,
+            Err(LinkError::Truncated)
+        ));
 
         let (left, right) = tokio::io::duplex(300);
         drop(left);
         let mut right = Link::new(right.compat(), 100, TIMEOUT);
-        assert!(matches!(poll_fn(|cx| right.poll_frame(cx)).await, Err(LinkError::Ended)));
+        assert!(matches!(
+            poll_fn(|cx| right.poll_frame(cx)).await,
+            Err(LinkError::Ended)
+        ));
     }
 
     #[tokio::test]
@@ -254,13 +280,21 @@ mod tests {
         let (silent, right) = tokio::io::duplex(300);
         let mut link = Link::new(right.compat(), 1 << 20, Duration::from_millis(20));
         link.push(Kind::Response, 1, Bytes::from(vec![1; 1_000]));
-        assert!(matches!(poll_fn(|cx| link.poll_drain(cx)).await, Err(LinkError::Stalled)));
+        assert!(matches!(
+            poll_fn(|cx| link.poll_drain(cx)).await,
+            Err(LinkError::Stalled)
+        ));
         drop(silent);
 
         let (mut slow, right) = tokio::io::duplex(300);
-        tokio::io::AsyncWriteExt::write_all(&mut slow, &[0, 0, 0, 20, 1]).await.unwrap();
+        tokio::io::AsyncWriteExt::write_all(&mut slow, &[0, 0, 0, 20, 1])
+            .await
+            .unwrap();
         let mut link = Link::new(right.compat(), 1 << 20, Duration::from_millis(20));
-        assert!(matches!(poll_fn(|cx| link.poll_frame(cx)).await, Err(LinkError::Stalled)));
+        assert!(matches!(
+            poll_fn(|cx| link.poll_frame(cx)).await,
+            Err(LinkError::Stalled)
+        ));
     }
 
     #[tokio::test]
@@ -273,10 +307,14 @@ mod tests {
         // The frame's size adds one second.
         let mut link = Link::new(right.compat(), 1 << 20, Duration::from_millis(500));
         let write = async {
-            tokio::io::AsyncWriteExt::write_all(&mut slow, &header).await.unwrap();
+            tokio::io::AsyncWriteExt::write_all(&mut slow, &header)
+                .await
+                .unwrap();
             for bytes in [PROGRESS_BYTES, BODY_BYTES - PROGRESS_BYTES] {
                 tokio::time::sleep(Duration::from_millis(800)).await;
-                tokio::io::AsyncWriteExt::write_all(&mut slow, &vec![1; bytes]).await.unwrap();
+                tokio::io::AsyncWriteExt::write_all(&mut slow, &vec![1; bytes])
+                    .await
+                    .unwrap();
             }
         };
         let ((), frame) = futures::future::join(write, poll_fn(|cx| link.poll_frame(cx))).await;

@@ -1,23 +1,27 @@
 //! Lanes: request-response and one-way messaging over long-lived streams.
 //!
-//! A lane is a named libp2p stream protocol with its own size limits and queues, so bulk traffic on one lane does not
-//! delay urgent traffic on another.
+//! A lane is a named libp2p stream protocol with its own size limits and queues, so bulk traffic on
+//! one lane does not delay urgent traffic on another.
 //!
 //! # Data flow
 //!
-//! - Sending: the hub queues each message for the worker of its (peer, lane). The worker opens one outbound stream on
-//!   first use, reopens it after a failure and matches responses to requests by id.
-//! - Receiving: an acceptor spawns a task for each inbound stream. The task puts [`Inbound`] messages into the lane's
-//!   [`Inbox`] and writes the responses sent through [`Reply`].
+//! - Sending: the hub queues each message for the worker of its (peer, lane). The worker opens one
+//!   outbound stream on first use, reopens it after a failure and matches responses to requests by
+//!   id.
+//! - Receiving: an acceptor spawns a task for each inbound stream. The task puts [`Inbound`]
+//!   messages into the lane's [`Inbox`] and writes the responses sent through [`Reply`].
 //!
 //! # Invariants
 //!
 //! - Order is preserved only within one stream. Responses may arrive in any order.
-//! - When a direct connection replaces a relayed one, the worker moves to a new stream. The old one stays open for its
-//!   responses, and the worker waits up to 5 s for the peer to read it, so nothing is lost or reordered.
-//! - Queues are bounded in frames and in bytes. When an inbox is full, requests receive `Busy` and notices are dropped.
+//! - When a direct connection replaces a relayed one, the worker moves to a new stream. The old one
+//!   stays open for its responses, and the worker waits up to 5 s for the peer to read it, so
+//!   nothing is lost or reordered.
+//! - Queues are bounded in frames and in bytes. When an inbox is full, requests receive `Busy` and
+//!   notices are dropped.
 //! - Messages are never resent automatically.
-//! - A server reads each message with [`Inbound::decode`], so every lane answers an unknown request in the same way.
+//! - A server reads each message with [`Inbound::decode`], so every lane answers an unknown request
+//!   in the same way.
 
 pub(crate) mod buffer_budget;
 pub(crate) mod frame;
@@ -43,10 +47,11 @@ use crate::remote::PeerClass;
 pub const OUTBOUND_QUEUE_FRAMES: usize = 1024;
 /// Maximum in-flight requests per (peer, lane), enforced at both ends.
 pub const MAX_IN_FLIGHT: usize = 256;
-/// Capacity of a lane's inbox, in frames. Validators share one budget of this size, and all other peers share another.
+/// Capacity of a lane's inbox, in frames. Validators share one budget of this size, and all other
+/// peers share another.
 pub const INBOX_FRAMES: usize = 1024;
-/// Byte budget of a queue or inbox. If two maximum-size frames of a lane exceed it, that lane's budget is their size
-/// instead.
+/// Byte budget of a queue or inbox. If two maximum-size frames of a lane exceed it, that lane's
+/// budget is their size instead.
 pub const QUEUE_BYTES: usize = 4 << 20;
 /// Maximum length of a refusal reason, in bytes.
 pub const MAX_REASON_BYTES: usize = 512;
@@ -56,7 +61,8 @@ pub const NOT_A_MEMBER: &str = "the sender is not a member of this private mesh"
 
 const MIB: usize = 1 << 20;
 
-/// A stream protocol named `/mesh30k/<name>/1`. It defines size limits and the minimum peer class for senders.
+/// A stream protocol named `/mesh30k/<name>/1`. It defines size limits and the minimum peer class
+/// for senders.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lane {
     name: &'static str,
@@ -69,20 +75,24 @@ pub struct Lane {
 impl Lane {
     /// Votes and heartbeats of all Raft groups.
     pub const RAFT: Self = Self::new("raft");
-    /// Log entries of all Raft groups. They use a separate lane so that a large append cannot delay a vote.
+    /// Log entries of all Raft groups. They use a separate lane so that a large append cannot delay
+    /// a vote.
     pub const RAFT_APPEND: Self = Self::new("raft-append").with_max_body_bytes(8 * MIB);
     /// Events sent to coordinators and cluster leads, and their aggregated acknowledgements.
     pub const EVENT: Self = Self::new("event");
     /// Heartbeats and clock synchronisation.
     pub const CONTROL: Self = Self::new("control");
     /// Blocks and snapshots.
-    pub const SYNC: Self = Self::new("sync").with_max_body_bytes(5 * MIB).with_max_request_bytes(1 << 10);
+    pub const SYNC: Self = Self::new("sync")
+        .with_max_body_bytes(5 * MIB)
+        .with_max_request_bytes(1 << 10);
     /// Task offers, dispatch and receipts.
     pub const TASK: Self = Self::new("task");
     /// Transactions forwarded to validators.
     pub const TX: Self = Self::new("tx");
 
-    /// Creates a lane with a body limit of 1 MiB. The name must be one path segment of letters, digits and '-'.
+    /// Creates a lane with a body limit of 1 MiB. The name must be one path segment of letters,
+    /// digits and '-'.
     pub const fn new(name: &'static str) -> Self {
         Self {
             name,
@@ -96,13 +106,21 @@ impl Lane {
     /// Sets the body size limit for all messages. Both ends must use the same value.
     #[must_use]
     pub const fn with_max_body_bytes(self, max_body_bytes: usize) -> Self {
-        Self { max_body_bytes, max_request_bytes: max_body_bytes, ..self }
+        Self {
+            max_body_bytes,
+            max_request_bytes: max_body_bytes,
+            ..self
+        }
     }
 
-    /// Sets a separate size limit for requests and notices, for lanes with small requests and large responses.
+    /// Sets a separate size limit for requests and notices, for lanes with small requests and large
+    /// responses.
     #[must_use]
     pub const fn with_max_request_bytes(self, max_request_bytes: usize) -> Self {
-        Self { max_request_bytes, ..self }
+        Self {
+            max_request_bytes,
+            ..self
+        }
     }
 
     /// Restricts requests and notices to peers of at least this class.
@@ -114,7 +132,10 @@ impl Lane {
     /// Lets the guests of a private mesh use this lane. All other lanes refuse them.
     #[must_use]
     pub const fn open_to_guests(self) -> Self {
-        Self { is_open_to_guests: true, ..self }
+        Self {
+            is_open_to_guests: true,
+            ..self
+        }
     }
 
     /// Returns whether the guests of a private mesh may use this lane.
@@ -149,9 +170,13 @@ impl Lane {
     }
 
     /// Returns the libp2p protocol name.
-    #[allow(clippy::expect_used, reason = "a protocol name only needs a leading slash, which the literal has")]
+    #[allow(
+        clippy::expect_used,
+        reason = "a protocol name only needs a leading slash, which the literal has"
+    )]
     pub(crate) fn protocol(&self) -> StreamProtocol {
-        StreamProtocol::try_from_owned(format!("/mesh30k/{}/1", self.name)).expect("starts with a slash")
+        StreamProtocol::try_from_owned(format!("/mesh30k/{}/1", self.name))
+            .expect("starts with a slash")
     }
 }
 

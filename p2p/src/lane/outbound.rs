@@ -1,5 +1,5 @@
-//! The client side of a lane: one worker per (peer, lane) opens the stream on demand, writes frames and matches
-//! responses to requests.
+//! The client side of a lane: one worker per (peer, lane) opens the stream on demand, writes frames
+//! and matches responses to requests.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -29,7 +29,8 @@ use crate::streams::PeerStream;
 
 /// Time to wait for a connection before failing the queued requests.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for opening a stream, including the `Ready` frame. `libp2p_stream` may otherwise wait indefinitely.
+/// Timeout for opening a stream, including the `Ready` frame. `libp2p_stream` may otherwise wait
+/// indefinitely.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of streams that a connected peer may lose before the queued requests fail.
 const OPEN_ATTEMPTS: u32 = 6;
@@ -52,7 +53,8 @@ enum End {
     Broken,
     /// The queue is closed because the node is shutting down.
     Closed,
-    /// The stream goes through a relay, and the peer's path has changed. New work needs a new stream.
+    /// The stream goes through a relay, and the peer's path has changed. New work needs a new
+    /// stream.
     Moved,
 }
 
@@ -70,7 +72,8 @@ struct Pending {
 }
 
 impl Pending {
-    /// Returns whether another request may be sent. At the limit, cancelled requests are removed first.
+    /// Returns whether another request may be sent. At the limit, cancelled requests are removed
+    /// first.
     fn has_capacity(&mut self) -> bool {
         if self.answers.len() >= MAX_IN_FLIGHT {
             self.answers.retain(|_, answer| !answer.is_closed());
@@ -86,7 +89,11 @@ impl Pending {
 
     /// Completes when no caller waits for a response.
     fn poll_settled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.answers.values_mut().all(|answer| answer.poll_closed(cx).is_ready()) {
+        if self
+            .answers
+            .values_mut()
+            .all(|answer| answer.poll_closed(cx).is_ready())
+        {
             Poll::Ready(())
         } else {
             Poll::Pending
@@ -110,9 +117,12 @@ pub(crate) struct Worker {
 impl Worker {
     pub(crate) fn new(hub: Arc<Hub>, peer: PeerId, lane: Lane, queue: QueueReceiver) -> Self {
         let peer_bytes = peer.to_bytes();
-        let salt = peer_bytes.iter().chain(lane.name().as_bytes()).fold(hub.seed, |seed, &byte| {
-            (seed ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3) // FNV-1a
-        });
+        let salt = peer_bytes
+            .iter()
+            .chain(lane.name().as_bytes())
+            .fold(hub.seed, |seed, &byte| {
+                (seed ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3) // FNV-1a
+            });
         Self {
             reach: hub.directory.watch(peer),
             counters: hub.counters.lane(lane.name()),
@@ -168,9 +178,11 @@ impl Worker {
 
     async fn open(&mut self) -> Result<Link<PeerStream>, RequestError> {
         let unreachable = RequestError::Unreachable { peer: self.peer };
-        timeout(CONNECT_TIMEOUT, self.connected()).await.map_err(|_| unreachable.clone())??;
-        // A healthy peer loses a new stream if another one arrives at the same moment, or if it closes a duplicate
-        // connection. Nothing has been sent yet, so trying again is safe.
+        timeout(CONNECT_TIMEOUT, self.connected())
+            .await
+            .map_err(|_| unreachable.clone())??;
+        // A healthy peer loses a new stream if another one arrives at the same moment, or if it
+        // closes a duplicate connection. Nothing has been sent yet, so trying again is safe.
         let opened = timeout(OPEN_TIMEOUT, async {
             for _ in 0..OPEN_ATTEMPTS {
                 if let Some(link) = self.try_open().await? {
@@ -189,17 +201,31 @@ impl Worker {
 
     /// Opens a stream and waits for its `Ready` frame. Returns `None` if the stream was lost.
     async fn try_open(&self) -> Result<Option<Link<PeerStream>>, RequestError> {
-        let stream = match self.hub.streams.open(self.peer, self.protocol.clone()).await {
+        let stream = match self
+            .hub
+            .streams
+            .open(self.peer, self.protocol.clone())
+            .await
+        {
             Ok(stream) => stream,
             Err(OpenStreamError::UnsupportedProtocol(_)) => {
-                return Err(RequestError::NotServed { peer: self.peer, lane: self.lane.name() });
+                return Err(RequestError::NotServed {
+                    peer: self.peer,
+                    lane: self.lane.name(),
+                });
             }
             Err(_) => return Ok(None),
         };
         let mut link = Link::new(stream, self.lane.max_body_bytes(), self.hub.stall_timeout);
         match poll_fn(|cx| link.poll_frame(cx)).await {
-            Ok(Frame { kind: Kind::Ready, body, .. }) => {
-                if let Some(version) = std::str::from_utf8(&body).ok().and_then(crate::Version::parse)
+            Ok(Frame {
+                kind: Kind::Ready,
+                body,
+                ..
+            }) => {
+                if let Some(version) = std::str::from_utf8(&body)
+                    .ok()
+                    .and_then(crate::Version::parse)
                     && let Err(reason) = self.hub.version.check(version)
                 {
                     tracing::debug!(lane = %self.lane, %reason, "peer has an incompatible version");
@@ -219,14 +245,17 @@ impl Worker {
         let mut reach = self.reach.clone();
         let seen = *reach.borrow_and_update();
         if let Reach::Down { .. } = seen {
-            // If the command queue is full, this waits for the swarm task. The caller's timeout bounds the wait.
+            // If the command queue is full, this waits for the swarm task. The caller's timeout
+            // bounds the wait.
             let _ = self.hub.commands.send(Command::Connect(self.peer)).await;
         }
         loop {
             match (seen, *reach.borrow_and_update()) {
                 (_, Reach::Up) => return Ok(()),
                 (_, Reach::Closed) => return Err(RequestError::Closed),
-                (Reach::Down { failures: before }, Reach::Down { failures: now }) if now > before => {
+                (Reach::Down { failures: before }, Reach::Down { failures: now })
+                    if now > before =>
+                {
                     return Err(RequestError::Unreachable { peer: self.peer });
                 }
                 _ => {}
@@ -237,8 +266,8 @@ impl Worker {
         }
     }
 
-    /// Fails all queued and new messages until the backoff expires or the peer connects. Returns `false` if the worker
-    /// should exit.
+    /// Fails all queued and new messages until the backoff expires or the peer connects. Returns
+    /// `false` if the worker should exit.
     async fn back_off(&mut self, error: &RequestError) -> bool {
         if matches!(error, RequestError::Closed) {
             return false;
@@ -255,8 +284,9 @@ impl Worker {
                         return false;
                     }
                     if *self.reach.borrow_and_update() == Reach::Up {
-                        // The next attempt may fail too, because a starting peer accepts connections before it serves
-                        // its lanes. Reset the backoff so that such a failure causes only a short delay.
+                        // The next attempt may fail too, because a starting peer accepts
+                        // connections before it serves its lanes. Reset the backoff so that such a
+                        // failure causes only a short delay.
                         self.backoff.reset();
                         return true;
                     }
@@ -327,21 +357,31 @@ impl Worker {
         }
     }
 
-    /// Leaves a relayed stream to a second worker, which takes no new work. Waits until the peer has read everything
-    /// that was sent on it, so that the next stream cannot overtake it.
+    /// Leaves a relayed stream to a second worker, which takes no new work. Waits until the peer
+    /// has read everything that was sent on it, so that the next stream cannot overtake it.
     async fn hand_over(&mut self, mut link: Link<PeerStream>, pending: Pending) -> End {
         link.push(Kind::Ready, 0, Bytes::new());
         let (_, no_work) = queue(self.lane);
         let drainer = Self::new(Arc::clone(&self.hub), self.peer, self.lane, no_work);
         let (is_read, was_read) = oneshot::channel();
-        self.hub.spawner.spawn("lane-drain", TaskKind::Stream, drainer.drain(link, pending, is_read));
+        self.hub.spawner.spawn(
+            "lane-drain",
+            TaskKind::Stream,
+            drainer.drain(link, pending, is_read),
+        );
         // A dead circuit must not hold up the direct connection for long.
         let _ = timeout(OPEN_TIMEOUT, was_read).await;
         End::Moved
     }
 
-    /// Delivers the outstanding responses of a stream. Signals `is_read` when the peer echoes the `Ready` frame.
-    async fn drain(self, mut link: Link<PeerStream>, mut pending: Pending, is_read: oneshot::Sender<()>) {
+    /// Delivers the outstanding responses of a stream. Signals `is_read` when the peer echoes the
+    /// `Ready` frame.
+    async fn drain(
+        self,
+        mut link: Link<PeerStream>,
+        mut pending: Pending,
+        is_read: oneshot::Sender<()>,
+    ) {
         let mut is_read = Some(is_read);
         loop {
             let next = poll_fn(|cx| match link.poll_drain(cx) {
@@ -351,7 +391,9 @@ impl Worker {
             });
             match next.await {
                 None => break,
-                Some(Ok(Frame { kind: Kind::Ready, .. })) if let Some(is_read) = is_read.take() => {
+                Some(Ok(Frame {
+                    kind: Kind::Ready, ..
+                })) if let Some(is_read) = is_read.take() => {
                     let _ = is_read.send(());
                 }
                 Some(Ok(frame)) => {
@@ -377,8 +419,17 @@ impl Worker {
             // Skip requests that the caller has cancelled.
             Some(answer) if answer.is_closed() => return,
             Some(answer) if !pending.has_capacity() => {
-                let full = RequestError::QueueFull { peer: self.peer, lane: self.lane.name() };
-                return self.fail(Outgoing { body: Bytes::new(), answer: Some(answer) }, &full);
+                let full = RequestError::QueueFull {
+                    peer: self.peer,
+                    lane: self.lane.name(),
+                };
+                return self.fail(
+                    Outgoing {
+                        body: Bytes::new(),
+                        answer: Some(answer),
+                    },
+                    &full,
+                );
             }
             Some(answer) => (Kind::Request, pending.add(answer)),
         };
@@ -396,8 +447,13 @@ impl Worker {
             Kind::Busy => Err(RequestError::Busy),
             Kind::Unsupported => Err(RequestError::Unsupported),
             Kind::Refused => {
-                let reason = frame.body.get(..frame.body.len().min(MAX_REASON_BYTES)).unwrap_or_default();
-                Err(RequestError::Refused { reason: String::from_utf8_lossy(reason).into_owned() })
+                let reason = frame
+                    .body
+                    .get(..frame.body.len().min(MAX_REASON_BYTES))
+                    .unwrap_or_default();
+                Err(RequestError::Refused {
+                    reason: String::from_utf8_lossy(reason).into_owned(),
+                })
             }
             Kind::Notice | Kind::Request | Kind::Ready => return false,
         };
@@ -426,8 +482,13 @@ impl Worker {
     }
 }
 
-/// Writes pending data, then waits for a frame or for new work. Work is taken only while the write buffer has capacity.
-async fn poll_step(link: &mut Link<PeerStream>, queue: &mut QueueReceiver, batch: &mut Vec<Outgoing>) -> Step {
+/// Writes pending data, then waits for a frame or for new work. Work is taken only while the write
+/// buffer has capacity.
+async fn poll_step(
+    link: &mut Link<PeerStream>,
+    queue: &mut QueueReceiver,
+    batch: &mut Vec<Outgoing>,
+) -> Step {
     poll_fn(|cx| {
         if let Poll::Ready(Err(error)) = link.poll_drain(cx) {
             return Poll::Ready(Step::Broken(error));

@@ -29,13 +29,18 @@ pub(crate) struct Budget {
 
 impl Budget {
     pub(crate) fn new(max: usize) -> Self {
-        Self { used: Arc::default(), max }
+        Self {
+            used: Arc::default(),
+            max,
+        }
     }
 
     /// Reserves `amount`. Returns `false` if that would exceed the limit.
     pub(crate) fn take(&self, amount: usize) -> bool {
         let add = |used: usize| used.checked_add(amount).filter(|&sum| sum <= self.max);
-        self.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).is_ok()
+        self.used
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, add)
+            .is_ok()
     }
 
     pub(crate) fn give_back(&self, amount: usize) {
@@ -58,7 +63,13 @@ pub(crate) struct QueueReceiver {
 pub(crate) fn queue(lane: Lane) -> (QueueSender, QueueReceiver) {
     let (sender, receiver) = mpsc::channel(OUTBOUND_QUEUE_FRAMES);
     let budget = Budget::new(lane.queue_bytes());
-    (QueueSender { sender, budget: budget.clone() }, QueueReceiver { receiver, budget })
+    (
+        QueueSender {
+            sender,
+            budget: budget.clone(),
+        },
+        QueueReceiver { receiver, budget },
+    )
 }
 
 impl QueueSender {
@@ -87,7 +98,12 @@ impl QueueReceiver {
     }
 
     /// Like [`mpsc::Receiver::poll_recv_many`]. A result of 0 means that the queue is closed.
-    pub(crate) fn poll_recv_many(&mut self, cx: &mut Context<'_>, into: &mut Vec<Outgoing>, max: usize) -> Poll<usize> {
+    pub(crate) fn poll_recv_many(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut Vec<Outgoing>,
+        max: usize,
+    ) -> Poll<usize> {
         let start = into.len();
         let poll = self.receiver.poll_recv_many(cx, into, max);
         let bytes = into.iter().skip(start).map(|o| o.body.len()).sum();
@@ -105,7 +121,10 @@ mod tests {
     use super::*;
 
     fn notice(bytes: usize) -> Outgoing {
-        Outgoing { body: Bytes::from(vec![0; bytes]), answer: None }
+        Outgoing {
+            body: Bytes::from(vec![0; bytes]),
+            answer: None,
+        }
     }
 
     #[tokio::test]

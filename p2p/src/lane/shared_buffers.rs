@@ -1,7 +1,8 @@
 //! The buffers that all peers share, and the preemption of slow streams.
 //!
-//! Holding a buffer must cost bandwidth. When the buffers are exhausted, an address prefix that holds none may therefore
-//! take those of slow streams, which are closed. While there is room, a stream may be as slow as the stall timeout allows.
+//! Holding a buffer must cost bandwidth. When the buffers are exhausted, an address prefix that
+//! holds none may therefore take those of slow streams, which are closed. While there is room, a
+//! stream may be as slow as the stall timeout allows.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,8 +20,9 @@ use crate::shares::{Pool, Shares};
 const DRAIN_MS: u64 = 10_000;
 /// A stream is not slow until it has held buffers for this long.
 const GRACE: Duration = Duration::from_secs(2);
-/// For this long after a stream has ended with unfinished buffers, its prefix cannot preempt, and all its streams count
-/// as slow. Otherwise an attacker could renew its grace period with new streams.
+/// For this long after a stream has ended with unfinished buffers, its prefix cannot preempt, and
+/// all its streams count as slow. Otherwise an attacker could renew its grace period with new
+/// streams.
 const PENALTY: Duration = Duration::from_secs(60);
 
 /// The state of an inbound stream that preemption needs.
@@ -59,7 +61,11 @@ struct Holder {
 impl Holder {
     /// Returns how long the bytes transferred so far entitle the stream to hold its buffers.
     fn earned(&self) -> Duration {
-        let moved_bytes = self.stream.moved_bytes.load(Ordering::Relaxed).saturating_sub(self.moved_before_bytes);
+        let moved_bytes = self
+            .stream
+            .moved_bytes
+            .load(Ordering::Relaxed)
+            .saturating_sub(self.moved_before_bytes);
         Duration::from_millis(moved_bytes.saturating_mul(DRAIN_MS) / self.bytes.max(1) as u64)
     }
 }
@@ -72,7 +78,8 @@ pub(super) struct SharedBuffers {
     /// The members of a private mesh are trusted, and often share one prefix.
     is_membership_closed: bool,
     holders: HashMap<HolderKey, Holder>,
-    /// Each class has its own penalty, so that an unregistered peer cannot cause one for its registered neighbours.
+    /// Each class has its own penalty, so that an unregistered peer cannot cause one for its
+    /// registered neighbours.
     penalised_until: HashMap<(AddressPrefix, PeerClass), Instant>,
 }
 
@@ -87,9 +94,17 @@ impl SharedBuffers {
         }
     }
 
-    /// Reserves `bytes` for a stream, preempting others if necessary. Returns `false` if there is no room.
-    pub(super) fn take(&mut self, now: Instant, stream: &Arc<StreamProgress>, remote: &Remote, bytes: usize) -> bool {
-        // A preempted stream must not become a holder again, or it would give back its earlier buffers twice.
+    /// Reserves `bytes` for a stream, preempting others if necessary. Returns `false` if there is
+    /// no room.
+    pub(super) fn take(
+        &mut self,
+        now: Instant,
+        stream: &Arc<StreamProgress>,
+        remote: &Remote,
+        bytes: usize,
+    ) -> bool {
+        // A preempted stream must not become a holder again, or it would give back its earlier
+        // buffers twice.
         if stream.closed.is_cancelled() {
             return false;
         }
@@ -100,38 +115,55 @@ impl SharedBuffers {
                 || (self.preempt(now, remote, bytes) && self.pool.take(remote, bytes))
         };
         if has_room {
-            let holder = self.holders.entry(key_of(stream, remote)).or_insert_with(|| Holder {
-                stream: Arc::clone(stream),
-                remote: *remote,
-                bytes: 0,
-                since: now,
-                moved_before_bytes: stream.moved_bytes.load(Ordering::Relaxed),
-            });
+            let holder = self
+                .holders
+                .entry(key_of(stream, remote))
+                .or_insert_with(|| Holder {
+                    stream: Arc::clone(stream),
+                    remote: *remote,
+                    bytes: 0,
+                    since: now,
+                    moved_before_bytes: stream.moved_bytes.load(Ordering::Relaxed),
+                });
             holder.bytes = holder.bytes.saturating_add(bytes);
         }
         has_room
     }
 
     /// Releases a reservation, unless preemption has already released it.
-    pub(super) fn give_back(&mut self, now: Instant, stream: &Arc<StreamProgress>, remote: &Remote, bytes: usize) {
+    pub(super) fn give_back(
+        &mut self,
+        now: Instant,
+        stream: &Arc<StreamProgress>,
+        remote: &Remote,
+        bytes: usize,
+    ) {
         self.release(now, key_of(stream, remote), bytes);
     }
 
-    /// Closes the slowest streams until `bytes` are free for `remote`. Returns `false` if it closes none.
+    /// Closes the slowest streams until `bytes` are free for `remote`. Returns `false` if it closes
+    /// none.
     pub(super) fn preempt(&mut self, now: Instant, remote: &Remote, bytes: usize) -> bool {
-        let holds_some = self.holders.values().any(|holder| holder.remote.prefix == remote.prefix);
+        let holds_some = self
+            .holders
+            .values()
+            .any(|holder| holder.remote.prefix == remote.prefix);
         if self.is_membership_closed || holds_some || self.is_penalised(now, remote) {
             return false;
         }
         let highest_class = self.highest_rival_class(remote, bytes);
-        let rivals = self.holders.iter().filter(|(_, holder)| holder.remote.class <= highest_class);
+        let rivals = self
+            .holders
+            .iter()
+            .filter(|(_, holder)| holder.remote.class <= highest_class);
         let rival_bytes: usize = rivals.clone().map(|(_, holder)| holder.bytes).sum();
         let mut slow: Vec<(Duration, HolderKey, usize)> = rivals
             .filter(|(_, holder)| self.is_slow(now, holder))
             .map(|(key, holder)| (holder.earned(), *key, holder.bytes))
             .collect();
         let slow_bytes: usize = slow.iter().map(|(_, _, held_bytes)| held_bytes).sum();
-        // If this node's own link is the bottleneck, all streams are slow. The more advanced half must still finish.
+        // If this node's own link is the bottleneck, all streams are slow. The more advanced half
+        // must still finish.
         if slow_bytes < bytes || slow_bytes <= rival_bytes / 2 {
             return false;
         }
@@ -150,11 +182,19 @@ impl SharedBuffers {
         true
     }
 
-    /// Returns the highest class whose buffers would help `remote`. Validators have buffers of their own.
+    /// Returns the highest class whose buffers would help `remote`. Validators have buffers of
+    /// their own.
     fn highest_rival_class(&self, remote: &Remote, bytes: usize) -> PeerClass {
-        let unregistered = self.holders.values().filter(|holder| holder.remote.class == PeerClass::Unregistered);
-        let unregistered_bytes = unregistered.map(|holder| holder.bytes).fold(bytes, usize::saturating_add);
-        if remote.class == PeerClass::Unregistered && unregistered_bytes > self.unregistered_bytes_max {
+        let unregistered = self
+            .holders
+            .values()
+            .filter(|holder| holder.remote.class == PeerClass::Unregistered);
+        let unregistered_bytes = unregistered
+            .map(|holder| holder.bytes)
+            .fold(bytes, usize::saturating_add);
+        if remote.class == PeerClass::Unregistered
+            && unregistered_bytes > self.unregistered_bytes_max
+        {
             PeerClass::Unregistered
         } else {
             PeerClass::Member
@@ -167,11 +207,15 @@ impl SharedBuffers {
     }
 
     fn is_penalised(&self, now: Instant, remote: &Remote) -> bool {
-        self.penalised_until.get(&(remote.prefix, remote.class)).is_some_and(|until| now < *until)
+        self.penalised_until
+            .get(&(remote.prefix, remote.class))
+            .is_some_and(|until| now < *until)
     }
 
     fn release(&mut self, now: Instant, key: HolderKey, bytes: usize) {
-        let Some(holder) = self.holders.get_mut(&key) else { return };
+        let Some(holder) = self.holders.get_mut(&key) else {
+            return;
+        };
         self.pool.give_back(&holder.remote, bytes);
         holder.bytes = holder.bytes.saturating_sub(bytes);
         if holder.bytes > 0 {
@@ -180,7 +224,9 @@ impl SharedBuffers {
         if holder.stream.closed.is_cancelled() {
             self.penalised_until.retain(|_, until| now < *until);
             // The penalty itself gets streams preempted, so extending it could make it permanent.
-            self.penalised_until.entry((holder.remote.prefix, holder.remote.class)).or_insert(now + PENALTY);
+            self.penalised_until
+                .entry((holder.remote.prefix, holder.remote.class))
+                .or_insert(now + PENALTY);
         }
         self.holders.remove(&key);
     }
@@ -192,14 +238,26 @@ mod tests {
 
     use super::*;
 
-    const SHARES: Shares = Shares { of_peer: 100, of_prefix: 100, of_unregistered: 400, of_all: 1_000 };
+    const SHARES: Shares = Shares {
+        of_peer: 100,
+        of_prefix: 100,
+        of_unregistered: 400,
+        of_all: 1_000,
+    };
 
     fn remote(network: u8) -> Remote {
-        Remote { peer: PeerId::random(), prefix: AddressPrefix::V4([network; 3]), class: PeerClass::Unregistered }
+        Remote {
+            peer: PeerId::random(),
+            prefix: AddressPrefix::V4([network; 3]),
+            class: PeerClass::Unregistered,
+        }
     }
 
     /// Fills the share of unregistered peers with four streams of 100 bytes, from networks 1 to 4.
-    fn exhausted(now: Instant, moved_bytes: [usize; 4]) -> (SharedBuffers, Vec<Arc<StreamProgress>>) {
+    fn exhausted(
+        now: Instant,
+        moved_bytes: [usize; 4],
+    ) -> (SharedBuffers, Vec<Arc<StreamProgress>>) {
         let mut buffers = SharedBuffers::new(SHARES, false);
         let mut streams = Vec::new();
         for (network, moved_bytes) in (1_u8..).zip(moved_bytes) {
@@ -216,7 +274,10 @@ mod tests {
     }
 
     fn closed(streams: &[Arc<StreamProgress>]) -> Vec<bool> {
-        streams.iter().map(|stream| stream.closed.is_cancelled()).collect()
+        streams
+            .iter()
+            .map(|stream| stream.closed.is_cancelled())
+            .collect()
     }
 
     #[test]
@@ -224,12 +285,21 @@ mod tests {
         let start = crate::clock::now();
         let later = start + 2 * GRACE;
         let (mut buffers, streams) = exhausted(start, [20, 0, 30, 10]);
-        assert!(!is_served(&mut buffers, start + GRACE, 5), "within the grace period");
-        assert!(!is_served(&mut buffers, later, 1), "the prefix holds a buffer");
+        assert!(
+            !is_served(&mut buffers, start + GRACE, 5),
+            "within the grace period"
+        );
+        assert!(
+            !is_served(&mut buffers, later, 1),
+            "the prefix holds a buffer"
+        );
         assert!(is_served(&mut buffers, later, 5));
         assert_eq!(closed(&streams), [false, true, false, false]);
         buffers.give_back(later, &streams[1], &remote(2), 100);
-        assert!(!is_served(&mut buffers, later, 2), "a preempted prefix cannot take its buffer back");
+        assert!(
+            !is_served(&mut buffers, later, 2),
+            "a preempted prefix cannot take its buffer back"
+        );
         assert!(is_served(&mut buffers, later, 6) && !is_served(&mut buffers, later, 7));
         assert_eq!(closed(&streams), [false, true, false, true]);
     }
@@ -240,7 +310,11 @@ mod tests {
         let (mut buffers, streams) = exhausted(start, [50; 4]);
         assert!(!is_served(&mut buffers, start + Duration::from_secs(4), 5));
         buffers.give_back(start, &streams[0], &remote(1), 100);
-        assert!(is_served(&mut buffers, start + Duration::from_secs(3_600), 5));
+        assert!(is_served(
+            &mut buffers,
+            start + Duration::from_secs(3_600),
+            5
+        ));
         assert_eq!(closed(&streams), [false; 4]);
     }
 
@@ -270,7 +344,13 @@ mod tests {
         let mut buffers = SharedBuffers::new(SHARES, false);
         abandon_stream(&mut buffers, now);
         assert!(buffers.is_penalised(now, &remote(1)));
-        assert!(!buffers.is_penalised(now, &Remote { class: PeerClass::Member, ..remote(1) }));
+        assert!(!buffers.is_penalised(
+            now,
+            &Remote {
+                class: PeerClass::Member,
+                ..remote(1)
+            }
+        ));
     }
 
     #[test]

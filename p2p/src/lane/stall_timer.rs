@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 
-/// Threshold for detecting a local process pause. If the timer fires more than this after its deadline, this process
-/// was paused. The peer is then not blamed, because its data may be waiting unread.
+/// Threshold for detecting a local process pause. If the timer fires more than this after its
+/// deadline, this process was paused. The peer is then not blamed, because its data may be waiting
+/// unread.
 const OWN_STALL: Duration = Duration::from_millis(250);
 
 /// A timer that runs while waiting for the peer.
@@ -26,11 +27,15 @@ impl StallTimer {
         self.0 = None;
     }
 
-    /// Returns whether the peer has made no progress for `span`. Otherwise schedules a wakeup for the deadline.
+    /// Returns whether the peer has made no progress for `span`. Otherwise schedules a wakeup for
+    /// the deadline.
     pub(crate) fn poll_is_over(&mut self, cx: &mut Context<'_>, span: Duration) -> bool {
         let wait = self.0.get_or_insert_with(|| {
             let since = Instant::now();
-            Wait { since, sleep: Box::pin(tokio::time::sleep_until(since + span)) }
+            Wait {
+                since,
+                sleep: Box::pin(tokio::time::sleep_until(since + span)),
+            }
         });
         loop {
             // `span` can change once the frame length is known.
@@ -60,7 +65,14 @@ mod tests {
 
     async fn over(stall_timeout: &mut StallTimer) -> Duration {
         let begun = Instant::now();
-        poll_fn(|cx| if stall_timeout.poll_is_over(cx, SPAN) { Poll::Ready(()) } else { Poll::Pending }).await;
+        poll_fn(|cx| {
+            if stall_timeout.poll_is_over(cx, SPAN) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
         begun.elapsed()
     }
 
@@ -72,6 +84,9 @@ mod tests {
         assert!(!poll_fn(|cx| Poll::Ready(stall_timeout.poll_is_over(cx, SPAN))).await);
         // Block the whole thread, as if the machine were suspended.
         std::thread::sleep(OWN_STALL + 2 * SPAN);
-        assert!(over(&mut stall_timeout).await >= SPAN, "the other side has its time again");
+        assert!(
+            over(&mut stall_timeout).await >= SPAN,
+            "the other side has its time again"
+        );
     }
 }

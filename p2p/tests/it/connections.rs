@@ -2,11 +2,14 @@
 
 use bytes::Bytes;
 use mesh30k_p2p::{
-    Direction, Event, Lane, PeerClass, PeerClassifier, Refusal, RequestError, SpawnError, TransportKind, spawn,
+    Direction, Event, Lane, PeerClass, PeerClassifier, Refusal, RequestError, SpawnError,
+    TransportKind, spawn,
 };
 use std::time::Duration;
 
-use crate::support::{BOTH, Node, TIMEOUT, config, connect, eventually, free_tcp_address, pair, start};
+use crate::support::{
+    BOTH, Node, TIMEOUT, config, connect, eventually, free_tcp_address, pair, start,
+};
 
 #[tokio::test]
 async fn simultaneous_dials_leave_one_working_connection() {
@@ -19,16 +22,27 @@ async fn simultaneous_dials_leave_one_working_connection() {
             let _ = futures::future::join(a.control.dial(to_b), b.control.dial(to_a)).await;
             a.up(b.id()).await;
             b.up(a.id()).await;
-            let of = |node: &Node| node.control.peers().first().map(|p| (p.connections, p.direction));
+            let of = |node: &Node| {
+                node.control
+                    .peers()
+                    .first()
+                    .map(|p| (p.connections, p.direction))
+            };
             eventually(
                 "one connection, seen alike",
                 || matches!((of(&a), of(&b)), (Some((1, x)), Some((1, y))) if x != y),
             )
             .await;
             let mut inbox = b.control.accept(Lane::EVENT).unwrap();
-            a.control.notify(b.id(), Lane::EVENT, Bytes::from_static(b"works")).unwrap();
-            assert_eq!(inbox.recv().await.unwrap().body, Bytes::from_static(b"works"));
-            let closed = a.control.counters().node.duplicates_closed + b.control.counters().node.duplicates_closed;
+            a.control
+                .notify(b.id(), Lane::EVENT, Bytes::from_static(b"works"))
+                .unwrap();
+            assert_eq!(
+                inbox.recv().await.unwrap().body,
+                Bytes::from_static(b"works")
+            );
+            let closed = a.control.counters().node.duplicates_closed
+                + b.control.counters().node.duplicates_closed;
             if closed > 0 {
                 let smaller = if a.id() < b.id() { &a } else { &b };
                 assert_eq!(of(smaller).unwrap().1, Direction::Outbound);
@@ -43,7 +57,10 @@ async fn bootstrap_address_is_retried_until_reachable() {
     let mut early = config(1, TransportKind::Net);
     early.bootstrap = vec![address.clone()];
     let mut early = start(early).await;
-    eventually("a first dial failed", || early.control.counters().node.dial_failures > 0).await;
+    eventually("a first dial failed", || {
+        early.control.counters().node.dial_failures > 0
+    })
+    .await;
     let mut late = config(2, TransportKind::Net);
     late.listen = vec![address];
     let late = start(late).await;
@@ -71,8 +88,12 @@ async fn reserved_peer_and_its_lanes_reconnect() {
         let body = Bytes::from_static(b"hi");
         let asked = tokio::spawn(async move {
             loop {
-                match control.request(b_id, Lane::EVENT, body.clone(), TIMEOUT).await {
-                    // The lane may still be backing off from an attempt made before the peer started serving it.
+                match control
+                    .request(b_id, Lane::EVENT, body.clone(), TIMEOUT)
+                    .await
+                {
+                    // The lane may still be backing off from an attempt made before the peer
+                    // started serving it.
                     Err(RequestError::NotServed { .. } | RequestError::Unreachable { .. }) => {
                         tokio::time::sleep(Duration::from_millis(5)).await;
                     }
@@ -80,9 +101,15 @@ async fn reserved_peer_and_its_lanes_reconnect() {
                 }
             }
         });
-        let inbound = tokio::time::timeout(TIMEOUT, inbox.recv()).await.expect("never asked").unwrap();
+        let inbound = tokio::time::timeout(TIMEOUT, inbox.recv())
+            .await
+            .expect("never asked")
+            .unwrap();
         inbound.reply.unwrap().send(inbound.body);
-        let answer = tokio::time::timeout(TIMEOUT, asked).await.expect("no answer").unwrap();
+        let answer = tokio::time::timeout(TIMEOUT, asked)
+            .await
+            .expect("no answer")
+            .unwrap();
         assert_eq!(answer.unwrap(), Bytes::from_static(b"hi"));
         b.control.shutdown().await;
         a.down(b_id).await;
@@ -108,7 +135,10 @@ async fn nodes_discover_each_other_through_bootstrap_node() {
     }
     nodes.push(hub);
     for node in &nodes {
-        eventually("every node is connected to all four others", || node.control.peers().len() == 4).await;
+        eventually("every node is connected to all four others", || {
+            node.control.peers().len() == 4
+        })
+        .await;
     }
 }
 
@@ -119,7 +149,8 @@ async fn foreign_chain_peer_is_banned_and_counted() {
     other.chain = "other".to_owned();
     let mut theirs = start(other).await;
     theirs.control.dial(ours.full_address()).await.unwrap();
-    // The first side to complete identify disconnects. The other side may not have detected the chain mismatch yet.
+    // The first side to complete identify disconnects. The other side may not have detected the
+    // chain mismatch yet.
     let refused = |event| match event {
         Event::PeerRefused { reason, .. } => Some(reason),
         Event::PeerUp { .. } => panic!("a foreign peer was announced"),
@@ -129,10 +160,22 @@ async fn foreign_chain_peer_is_banned_and_counted() {
         reason = ours.until(refused) => (&ours, (reason, "/mesh30k/other/1")),
         reason = theirs.until(refused) => (&theirs, (reason, "/mesh30k/test/1")),
     };
-    assert_eq!(heard.0, Refusal::ForeignChain { theirs: heard.1.to_owned() });
+    assert_eq!(
+        heard.0,
+        Refusal::ForeignChain {
+            theirs: heard.1.to_owned()
+        }
+    );
     assert_eq!(first.control.counters().node.foreign_chain, 1);
-    let other = if first.id() == ours.id() { &theirs } else { &ours };
-    assert!(first.control.dial(other.full_address()).await.is_err(), "a refused peer is not dialled");
+    let other = if first.id() == ours.id() {
+        &theirs
+    } else {
+        &ours
+    };
+    assert!(
+        first.control.dial(other.full_address()).await.is_err(),
+        "a refused peer is not dialled"
+    );
     assert!(ours.control.peers().is_empty() && theirs.control.peers().is_empty());
 }
 
@@ -145,7 +188,10 @@ async fn refuses_connections_over_limit() {
     let second = Node::new(3, TransportKind::Memory).await;
     connect(&mut first, &mut small).await;
     let _ = second.control.dial(small.full_address()).await;
-    eventually("the second is refused", || small.control.counters().node.inbound_failures == 1).await;
+    eventually("the second is refused", || {
+        small.control.counters().node.inbound_failures == 1
+    })
+    .await;
     assert_eq!(small.control.peers().len(), 1);
     assert!(small.control.is_connected(&first.id()));
 }
@@ -173,7 +219,10 @@ async fn slots_are_reserved_for_members_and_validators() {
     }
     let late = node(7).await;
     let _ = late.control.dial(small.full_address()).await;
-    eventually("the fourth unregistered peer is refused", || small.control.counters().node.inbound_failures == 1).await;
+    eventually("the fourth unregistered peer is refused", || {
+        small.control.counters().node.inbound_failures == 1
+    })
+    .await;
     connect(&mut member, &mut small).await;
     connect(&mut validator, &mut small).await;
     assert_eq!(small.control.peers().len(), 5);
@@ -188,7 +237,10 @@ async fn shutdown_closes_everything_and_peers_notice() {
     b.down(a_id).await;
     assert!(inbox.recv().await.is_none());
     while a.events.recv().await.is_some() {}
-    let closed = a.control.request(b.id(), Lane::EVENT, Bytes::new(), TIMEOUT).await;
+    let closed = a
+        .control
+        .request(b.id(), Lane::EVENT, Bytes::new(), TIMEOUT)
+        .await;
     assert_eq!(closed, Err(RequestError::Closed));
     assert!(a.control.dial(b.full_address()).await.is_err());
 }
@@ -206,7 +258,9 @@ async fn spawn_rejects_used_port_and_invalid_chain() {
     let taken = Node::new(1, TransportKind::Net).await;
     let mut second = config(2, TransportKind::Net);
     second.listen = vec![taken.address.clone()];
-    assert!(matches!(spawn(second), Err(SpawnError::Listen { address, .. }) if address == taken.address));
+    assert!(
+        matches!(spawn(second), Err(SpawnError::Listen { address, .. }) if address == taken.address)
+    );
     let mut odd = config(2, TransportKind::Net);
     odd.chain = "a/b".to_owned();
     assert!(matches!(spawn(odd), Err(SpawnError::ChainName { .. })));
@@ -216,7 +270,9 @@ async fn spawn_rejects_used_port_and_invalid_chain() {
 async fn listens_on_both_address_families_at_one_port() {
     let port = mesh30k_p2p::port_of(&free_tcp_address()).unwrap();
     let mut both = config(1, TransportKind::Net);
-    both.listen = ["ip4/0.0.0.0", "ip6/::"].map(|any| format!("/{any}/tcp/{port}").parse().unwrap()).to_vec();
+    both.listen = ["ip4/0.0.0.0", "ip6/::"]
+        .map(|any| format!("/{any}/tcp/{port}").parse().unwrap())
+        .to_vec();
     let _first = start(both.clone()).await;
     both.listen.remove(0);
     assert!(matches!(spawn(both), Err(SpawnError::Listen { .. })));
@@ -229,20 +285,31 @@ async fn reports_ping_rtt_and_metrics() {
     let mut a = start(pinging).await;
     let mut b = Node::new(2, TransportKind::Net).await;
     connect(&mut a, &mut b).await;
-    eventually("a round trip is known", || a.control.peers()[0].rtt.is_some()).await;
+    eventually("a round trip is known", || {
+        a.control.peers()[0].rtt.is_some()
+    })
+    .await;
     let mut inbox = b.control.accept(Lane::EVENT).unwrap();
-    a.control.notify(b.id(), Lane::EVENT, Bytes::from_static(b"x")).unwrap();
+    a.control
+        .notify(b.id(), Lane::EVENT, Bytes::from_static(b"x"))
+        .unwrap();
     inbox.recv().await.unwrap();
     let text = a.control.metrics_text();
-    for line in
-        ["mesh30k_p2p_foreign_chain_total 0", "mesh30k_p2p_lane_frames_out_total{lane=\"event\"} 1", "libp2p_ping_rtt"]
-    {
+    for line in [
+        "mesh30k_p2p_foreign_chain_total 0",
+        "mesh30k_p2p_lane_frames_out_total{lane=\"event\"} 1",
+        "libp2p_ping_rtt",
+    ] {
         assert!(text.contains(line), "{line} is missing in\n{text}");
     }
-    // The one-byte message is little compared with the handshake, which only the socket counters include.
+    // The one-byte message is little compared with the handshake, which only the socket counters
+    // include.
     let sender = a.control.counters().node;
     let receiver = b.control.counters().node;
-    assert!(sender.wire_bytes_out > 100 && receiver.wire_bytes_in > 100, "{sender:?} {receiver:?}");
+    assert!(
+        sender.wire_bytes_out > 100 && receiver.wire_bytes_in > 100,
+        "{sender:?} {receiver:?}"
+    );
 }
 
 #[tokio::test]
@@ -252,11 +319,24 @@ async fn known_host_connects_during_handshake_flood() {
     small.timing.handshake = 10 * TIMEOUT;
     let mut besieged = start(small).await;
     let mut member = Node::new(91, TransportKind::Net).await;
-    let door = ("127.0.0.1", mesh30k_p2p::port_of(&besieged.address).unwrap());
+    let door = (
+        "127.0.0.1",
+        mesh30k_p2p::port_of(&besieged.address).unwrap(),
+    );
     let _mute = [(); 2].map(|()| std::net::TcpStream::connect(door).unwrap());
     let unregistered = Node::new(92, TransportKind::Net).await;
-    assert!(unregistered.control.dial(besieged.full_address()).await.is_err(), "a place was left");
-    besieged.control.add_address(member.id(), member.address.clone()).unwrap();
+    assert!(
+        unregistered
+            .control
+            .dial(besieged.full_address())
+            .await
+            .is_err(),
+        "a place was left"
+    );
+    besieged
+        .control
+        .add_address(member.id(), member.address.clone())
+        .unwrap();
     // Commands are executed in order, so this waits for the previous one.
     besieged.control.subscribe("any").await.unwrap();
     connect(&mut member, &mut besieged).await;

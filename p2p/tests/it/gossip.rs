@@ -5,14 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_p2p::{
-    CommandError, Event, MAX_GOSSIP_BYTES, PublishError, Token, Topology, TransportKind, ValidationResult,
+    CommandError, Event, MAX_GOSSIP_BYTES, PublishError, Token, Topology, TransportKind,
+    ValidationResult,
 };
 
 use crate::support::{BOTH, Node, TIMEOUT, connect, eventually, pair};
 
 async fn message(node: &mut Node) -> (Bytes, Token) {
     node.until(|event| match event {
-        Event::Gossip { topic, data, token, .. } => {
+        Event::Gossip {
+            topic, data, token, ..
+        } => {
             assert_eq!(topic, "block");
             Some((data, token))
         }
@@ -21,7 +24,8 @@ async fn message(node: &mut Node) -> (Bytes, Token) {
     .await
 }
 
-/// Retries publishing until a peer is subscribed. Subscriptions are exchanged after the connection is established.
+/// Retries publishing until a peer is subscribed. Subscriptions are exchanged after the connection
+/// is established.
 async fn publish(node: &Node, data: &Bytes) {
     let published = async {
         loop {
@@ -32,7 +36,9 @@ async fn publish(node: &Node, data: &Bytes) {
             }
         }
     };
-    tokio::time::timeout(TIMEOUT, published).await.expect("no peer subscribed");
+    tokio::time::timeout(TIMEOUT, published)
+        .await
+        .expect("no peer subscribed");
 }
 
 /// Starts five nodes in a line topology, so that messages must be relayed.
@@ -62,14 +68,24 @@ async fn forwards_accepted_messages_but_not_rejected_ones() {
             loop {
                 let (data, token) = message(node).await;
                 if data == good {
-                    node.control.validate(token, ValidationResult::Accept).unwrap();
+                    node.control
+                        .validate(token, ValidationResult::Accept)
+                        .unwrap();
                     break;
                 }
-                node.control.validate(token, ValidationResult::Reject).unwrap();
+                node.control
+                    .validate(token, ValidationResult::Reject)
+                    .unwrap();
             }
         }
-        let received: Vec<_> = nodes.iter().map(|n| n.control.counters().node.gossip_received).collect();
-        let rejected: Vec<_> = nodes.iter().map(|n| n.control.counters().node.gossip_rejected).collect();
+        let received: Vec<_> = nodes
+            .iter()
+            .map(|n| n.control.counters().node.gossip_received)
+            .collect();
+        let rejected: Vec<_> = nodes
+            .iter()
+            .map(|n| n.control.counters().node.gossip_rejected)
+            .collect();
         assert_eq!(received, [0, 2, 1, 1, 1], "{kind:?}");
         assert_eq!(rejected, [0, 1, 0, 0, 0], "{kind:?}");
     }
@@ -86,19 +102,34 @@ async fn validation_timeout_ignores_message_and_counts_late_result() {
     connect(&mut a, &mut b).await;
     publish(&a, &Bytes::from_static(b"x")).await;
     let (_, token) = message(&mut b).await;
-    eventually("the verdict is missed", || b.control.counters().node.validations_missing == 1).await;
+    eventually("the verdict is missed", || {
+        b.control.counters().node.validations_missing == 1
+    })
+    .await;
     b.control.validate(token, ValidationResult::Accept).unwrap();
-    eventually("the late verdict is counted", || b.control.counters().node.validations_late == 1).await;
+    eventually("the late verdict is counted", || {
+        b.control.counters().node.validations_late == 1
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn publish_failures_report_their_cause() {
     let (a, _b) = pair(TransportKind::Memory).await;
     let long = Bytes::from(vec![0; MAX_GOSSIP_BYTES + 1]);
-    assert!(matches!(a.control.publish_checked("block", long).await, Err(PublishError::TooLarge { .. })));
-    let nobody = a.control.publish_checked("block", Bytes::from_static(b"x")).await;
+    assert!(matches!(
+        a.control.publish_checked("block", long).await,
+        Err(PublishError::TooLarge { .. })
+    ));
+    let nobody = a
+        .control
+        .publish_checked("block", Bytes::from_static(b"x"))
+        .await;
     assert!(matches!(nobody, Err(PublishError::Gossip(_))), "{nobody:?}");
-    assert!(matches!(a.control.subscribe("a b").await, Err(CommandError::Topic { .. })));
+    assert!(matches!(
+        a.control.subscribe("a b").await,
+        Err(CommandError::Topic { .. })
+    ));
     assert_eq!(a.control.counters().node.publish_failures, 2);
 }
 
@@ -116,8 +147,14 @@ async fn delivers_maximum_size_message() {
 async fn supports_150_topics() {
     let (a, mut b) = pair(TransportKind::Memory).await;
     for sector in 0..150 {
-        a.control.subscribe(&format!("sector/{sector}")).await.unwrap();
-        b.control.subscribe(&format!("sector/{sector}")).await.unwrap();
+        a.control
+            .subscribe(&format!("sector/{sector}"))
+            .await
+            .unwrap();
+        b.control
+            .subscribe(&format!("sector/{sector}"))
+            .await
+            .unwrap();
     }
     b.control.subscribe("block").await.unwrap();
     publish(&a, &Bytes::from_static(b"last")).await;
@@ -150,9 +187,15 @@ async fn flooder_cannot_suppress_an_urgent_message_by_forwarding_it_first() {
     for junk in 0..64_u8 {
         publish(&flooder, &Bytes::from(vec![junk])).await;
     }
-    eventually("the flooder's share is full", || victim.control.counters().node.gossip_received == 64).await;
+    eventually("the flooder's share is full", || {
+        victim.control.counters().node.gossip_received == 64
+    })
+    .await;
     publish(&flooder, &urgent).await;
-    eventually("the first copy is dropped", || victim.control.counters().node.gossip_dropped > 0).await;
+    eventually("the first copy is dropped", || {
+        victim.control.counters().node.gossip_dropped > 0
+    })
+    .await;
     publish(&honest, &urgent).await;
     let sender = victim.until(|event| match event {
         Event::Gossip { from, data, .. } if data == urgent => Some(from),

@@ -26,10 +26,17 @@ pub(crate) struct Hostile {
 fn swarm() -> Swarm<Behaviour> {
     libp2p::SwarmBuilder::with_new_identity()
         .with_tokio()
-        .with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default)
+        .with_tcp(
+            tcp::Config::default(),
+            noise::Config::new,
+            yamux::Config::default,
+        )
         .unwrap()
         .with_behaviour(|key| Behaviour {
-            identify: identify::Behaviour::new(identify::Config::new("/mesh30k/test/1".into(), key.public())),
+            identify: identify::Behaviour::new(identify::Config::new(
+                "/mesh30k/test/1".into(),
+                key.public(),
+            )),
             streams: libp2p_stream::Behaviour::new(),
         })
         .unwrap()
@@ -45,10 +52,15 @@ impl Hostile {
         swarm.dial(victim.address.clone()).unwrap();
         tokio::spawn(run(swarm));
         victim.up(id).await;
-        Self { streams, victim: victim.id(), id }
+        Self {
+            streams,
+            victim: victim.id(),
+            id,
+        }
     }
 
-    /// Listens on `address` and lets the victim dial it, so that the victim sees the peer in that address prefix.
+    /// Listens on `address` and lets the victim dial it, so that the victim sees the peer in that
+    /// address prefix.
     #[cfg(target_os = "linux")]
     pub(crate) async fn dialled_at(address: &str, victim: &mut Node) -> Self {
         let mut swarm = swarm();
@@ -61,15 +73,27 @@ impl Hostile {
             }
         };
         tokio::spawn(run(swarm));
-        victim.control.dial(bound.with_p2p(id).unwrap()).await.unwrap();
+        victim
+            .control
+            .dial(bound.with_p2p(id).unwrap())
+            .await
+            .unwrap();
         victim.up(id).await;
-        Self { streams, victim: victim.id(), id }
+        Self {
+            streams,
+            victim: victim.id(),
+            id,
+        }
     }
 
     /// Opens a stream on the lane and reads the `Ready` frame.
     pub(crate) async fn open(&mut self, lane: Lane) -> Stream {
         let protocol = StreamProtocol::try_from_owned(lane.to_string()).unwrap();
-        let mut stream = self.streams.open_stream(self.victim, protocol).await.unwrap();
+        let mut stream = self
+            .streams
+            .open_stream(self.victim, protocol)
+            .await
+            .unwrap();
         let mut greeting = [0; 13];
         stream.read_exact(&mut greeting).await.unwrap();
         let length = greeting[3];
@@ -87,7 +111,9 @@ impl Hostile {
         stream.flush().await.unwrap();
         let mut rest = Vec::new();
         // Both a clean close and a reset are acceptable.
-        let _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest)).await.expect("the stream stays open");
+        let _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest))
+            .await
+            .expect("the stream stays open");
         assert_eq!(rest, b"");
     }
 }
@@ -111,8 +137,10 @@ async fn malformed_frames_close_stream_then_ban_peer() {
     let mut honest = Node::new(2, TransportKind::Net).await;
     connect(&mut honest, &mut node).await;
     let mut inbox = node.control.accept(Lane::EVENT).unwrap();
-    let hostile_batches: [&[&[u8]]; 2] =
-        [&[OVERSIZED, UNKNOWN_KIND, OUT_OF_PLACE], &[UNDERSIZED, OVERSIZED, UNDERSIZED]];
+    let hostile_batches: [&[&[u8]]; 2] = [
+        &[OVERSIZED, UNKNOWN_KIND, OUT_OF_PLACE],
+        &[UNDERSIZED, OVERSIZED, UNDERSIZED],
+    ];
     for batch in hostile_batches {
         let mut hostile = Hostile::connected_to(&mut node).await;
         for garbage in batch {
@@ -128,10 +156,23 @@ async fn malformed_frames_close_stream_then_ban_peer() {
         node.down(hostile.id).await;
     }
     let counters = node.control.counters().node;
-    assert_eq!((counters.garbage_frames, counters.unexpected_frames, counters.peers_refused), (5, 1, 2));
+    assert_eq!(
+        (
+            counters.garbage_frames,
+            counters.unexpected_frames,
+            counters.peers_refused
+        ),
+        (5, 1, 2)
+    );
 
-    honest.control.notify(node.id(), Lane::EVENT, Bytes::from_static(b"still here?")).unwrap();
-    assert_eq!(inbox.recv().await.unwrap().body, Bytes::from_static(b"still here?"));
+    honest
+        .control
+        .notify(node.id(), Lane::EVENT, Bytes::from_static(b"still here?"))
+        .unwrap();
+    assert_eq!(
+        inbox.recv().await.unwrap().body,
+        Bytes::from_static(b"still here?")
+    );
     assert!(node.control.is_connected(&honest.id()));
 }
 
@@ -143,8 +184,14 @@ async fn truncated_frame_on_live_connection_is_counted() {
     let mut stream = stays.open(Lane::EVENT).await;
     stream.write_all(&[0, 0, 0, 20, 0]).await.unwrap();
     stream.close().await.unwrap();
-    eventually("the cut frame is counted", || node.control.counters().node.truncated_frames == 1).await;
-    assert!(node.control.is_connected(&stays.id), "one strike is not enough");
+    eventually("the cut frame is counted", || {
+        node.control.counters().node.truncated_frames == 1
+    })
+    .await;
+    assert!(
+        node.control.is_connected(&stays.id),
+        "one strike is not enough"
+    );
 }
 
 #[tokio::test]
@@ -157,26 +204,39 @@ async fn refuses_streams_over_per_peer_limit() {
         held.push(greedy.open(Lane::EVENT).await);
     }
     let protocol = StreamProtocol::try_from_owned(Lane::EVENT.to_string()).unwrap();
-    let mut fifth = greedy.streams.open_stream(greedy.victim, protocol).await.unwrap();
+    let mut fifth = greedy
+        .streams
+        .open_stream(greedy.victim, protocol)
+        .await
+        .unwrap();
     let mut nothing = [0; 1];
-    let read = tokio::time::timeout(TIMEOUT, fifth.read(&mut nothing)).await.unwrap();
+    let read = tokio::time::timeout(TIMEOUT, fifth.read(&mut nothing))
+        .await
+        .unwrap();
     assert!(matches!(read, Ok(0) | Err(_)));
     assert_eq!(node.control.counters().lanes["event"].streams_refused, 1);
     // Closing a stream frees its slot.
     held.pop().unwrap().close().await.unwrap();
-    eventually("a place is free", || node.control.counters().lanes["event"].frames_in == 0).await;
+    eventually("a place is free", || {
+        node.control.counters().lanes["event"].frames_in == 0
+    })
+    .await;
 }
 
 /// Encodes `count` requests with small bodies and ids starting at 1.
 pub(crate) fn requests(count: u8) -> Vec<u8> {
-    (1..=count).flat_map(|id| [0, 0, 0, 10, 1, 0, 0, 0, 0, 0, 0, 0, id, b'?']).collect()
+    (1..=count)
+        .flat_map(|id| [0, 0, 0, 10, 1, 0, 0, 0, 0, 0, 0, 0, id, b'?'])
+        .collect()
 }
 
 #[tokio::test]
 async fn non_reading_peer_is_bounded_and_disconnected() {
     const STREAMS: usize = 4;
     const OF_STREAM: u8 = 100;
-    const LARGE: Lane = Lane::new("large").with_max_body_bytes(4 << 20).with_max_request_bytes(1 << 10);
+    const LARGE: Lane = Lane::new("large")
+        .with_max_body_bytes(4 << 20)
+        .with_max_request_bytes(1 << 10);
     let mut config = crate::support::config(1, TransportKind::Net);
     config.timing.stall_timeout = Duration::from_millis(500);
     let mut node = crate::support::start(config).await;
@@ -197,14 +257,21 @@ async fn non_reading_peer_is_bounded_and_disconnected() {
     for reply in replies {
         reply.send(answer.clone());
     }
-    assert_eq!(node.control.counters().lanes["large"].answers_dropped, 397, "12 MiB wait for one peer, no more");
+    assert_eq!(
+        node.control.counters().lanes["large"].answers_dropped,
+        397,
+        "12 MiB wait for one peer, no more"
+    );
     let reason = node
         .until(|event| match event {
             Event::PeerRefused { peer, reason } if peer == hostile.id => Some(reason),
             _ => None,
         })
         .await;
-    assert_eq!((reason, node.control.counters().node.stalled), (Refusal::Stalled, 1));
+    assert_eq!(
+        (reason, node.control.counters().node.stalled),
+        (Refusal::Stalled, 1)
+    );
     node.down(hostile.id).await;
 }
 
@@ -216,7 +283,11 @@ async fn unidentified_peer_is_banned() {
     let address: Multiaddr = node.address.clone();
     let mut silent = libp2p::SwarmBuilder::with_new_identity()
         .with_tokio()
-        .with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default)
+        .with_tcp(
+            tcp::Config::default(),
+            noise::Config::new,
+            yamux::Config::default,
+        )
         .unwrap()
         .with_behaviour(|_| libp2p_stream::Behaviour::new())
         .unwrap()

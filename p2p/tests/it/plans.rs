@@ -1,4 +1,5 @@
-//! Tests of connection plans and the topology: ordinary nodes, their hubs, and the limits that apply to them.
+//! Tests of connection plans and the topology: ordinary nodes, their hubs, and the limits that
+//! apply to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_p2p::{
-    Config, ConnectionPlan, Event, Lane, Multiaddr, PeerId, Topology, TransportKind, ValidationResult,
-    through_any_relay,
+    Config, ConnectionPlan, Event, Lane, Multiaddr, PeerId, Topology, TransportKind,
+    ValidationResult, through_any_relay,
 };
 use parking_lot::Mutex;
 
@@ -52,7 +53,10 @@ impl Ledger {
         config.topology = Arc::<Self>::clone(self);
         change(&mut config);
         let node = start(config).await;
-        let record = Record { addresses: vec![node.address.clone()], ..Record::default() };
+        let record = Record {
+            addresses: vec![node.address.clone()],
+            ..Record::default()
+        };
         self.0.lock().insert(node.id(), record);
         node
     }
@@ -70,7 +74,10 @@ impl Ledger {
             is_relay: false,
         });
         for hub in hubs {
-            eventually("the hub is connected", || node.control.is_connected(&hub.id())).await;
+            eventually("the hub is connected", || {
+                node.control.is_connected(&hub.id())
+            })
+            .await;
         }
     }
 }
@@ -80,7 +87,8 @@ fn sweeps_often(config: &mut Config) {
 }
 
 async fn closes_as_idle(node: &mut Node, other: PeerId) {
-    node.until(|event| matches!(event, Event::PeerIdle { peer } if peer == other).then_some(())).await;
+    node.until(|event| matches!(event, Event::PeerIdle { peer } if peer == other).then_some(()))
+        .await;
 }
 
 #[tokio::test]
@@ -99,37 +107,60 @@ async fn ordinary_node_leaves_bootstrap_node_but_keeps_hubs_and_open_requests() 
     let mut inbox = worker.control.accept(Lane::TASK).unwrap();
     let control = node.control.clone();
     let to = worker.id();
-    let request = tokio::spawn(async move { control.request(to, Lane::TASK, Bytes::new(), TIMEOUT).await });
+    let request =
+        tokio::spawn(async move { control.request(to, Lane::TASK, Bytes::new(), TIMEOUT).await });
     let inbound = inbox.recv().await.unwrap();
 
     ledger.assign(&node, &[&hub]).await;
     closes_as_idle(&mut node, bootstrap.id()).await;
-    // This connection is newer than the request, so its end shows that the request has outlasted the idle time.
+    // This connection is newer than the request, so its end shows that the request has outlasted
+    // the idle time.
     node.control.connect(bootstrap.id()).unwrap();
     closes_as_idle(&mut node, bootstrap.id()).await;
     inbound.reply.unwrap().send(Bytes::from_static(b"done"));
     assert_eq!(request.await.unwrap().unwrap(), "done");
     closes_as_idle(&mut node, to).await;
-    assert_eq!(node.control.peers().iter().map(|info| info.peer).collect::<Vec<_>>(), [hub.id()]);
+    assert_eq!(
+        node.control
+            .peers()
+            .iter()
+            .map(|info| info.peer)
+            .collect::<Vec<_>>(),
+        [hub.id()]
+    );
     assert_eq!(node.control.counters().node.idle_closed, 3);
 
-    node.control.set_plan(ConnectionPlan { is_ordinary: true, ..ConnectionPlan::default() });
+    node.control.set_plan(ConnectionPlan {
+        is_ordinary: true,
+        ..ConnectionPlan::default()
+    });
     node.up(bootstrap.id()).await;
 }
 
 #[tokio::test]
 async fn assigned_peers_do_not_count_towards_limits() {
     let ledger = Arc::new(Ledger::default());
-    let mut hub = ledger.node(1, |config| (config.limits.inbound_max, config.limits.connections_max) = (1, 1)).await;
+    let mut hub = ledger
+        .node(1, |config| {
+            (config.limits.inbound_max, config.limits.connections_max) = (1, 1)
+        })
+        .await;
     let mut nodes = Vec::new();
     for n in 2..10 {
-        let mut node = if n == 5 { Node::new(n, TransportKind::Memory).await } else { ledger.node(n, |_| {}).await };
+        let mut node = if n == 5 {
+            Node::new(n, TransportKind::Memory).await
+        } else {
+            ledger.node(n, |_| {}).await
+        };
         connect(&mut node, &mut hub).await;
         nodes.push(node);
     }
     let unassigned = Node::new(10, TransportKind::Memory).await;
     let _ = unassigned.control.dial(hub.full_address()).await;
-    eventually("the second unassigned peer is refused", || hub.control.counters().node.inbound_failures == 1).await;
+    eventually("the second unassigned peer is refused", || {
+        hub.control.counters().node.inbound_failures == 1
+    })
+    .await;
     assert!(hub.control.dial(unassigned.full_address()).await.is_err());
     assert_eq!(hub.control.peers().len(), nodes.len());
 }
@@ -148,16 +179,35 @@ async fn hub_pushes_gossip_to_more_nodes_than_its_mesh_holds() {
         ledger.assign(&node, &[&hub]).await;
         nodes.push(node);
     }
-    // A node's subscription reaches the hub before its message does. The last message therefore reaches all others.
+    // A node's subscription reaches the hub before its message does. The last message therefore
+    // reaches all others.
     for (n, node) in (0_u8..).zip(&nodes) {
-        while node.control.publish_checked("freeze", Bytes::from(vec![n])).await.is_err() {
+        while node
+            .control
+            .publish_checked("freeze", Bytes::from(vec![n]))
+            .await
+            .is_err()
+        {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        let token = hub.until(|event| if let Event::Gossip { token, .. } = event { Some(token) } else { None }).await;
-        hub.control.validate(token, ValidationResult::Accept).unwrap();
+        let token = hub
+            .until(|event| {
+                if let Event::Gossip { token, .. } = event {
+                    Some(token)
+                } else {
+                    None
+                }
+            })
+            .await;
+        hub.control
+            .validate(token, ValidationResult::Accept)
+            .unwrap();
     }
     for node in &mut nodes[..11] {
-        node.until(|event| matches!(event, Event::Gossip { data, .. } if data[..] == [11]).then_some(())).await;
+        node.until(|event| {
+            matches!(event, Event::Gossip { data, .. } if data[..] == [11]).then_some(())
+        })
+        .await;
     }
 }
 
@@ -167,13 +217,29 @@ async fn unreachable_node_is_dialled_through_its_own_hub() {
     let hub = ledger.node(1, |_| {}).await;
     let hidden = ledger.node(2, |_| {}).await;
     let caller = ledger.node(3, |_| {}).await;
-    let record = Record { addresses: vec![through_any_relay()], relays: vec![hub.id()], is_ordinary: true };
+    let record = Record {
+        addresses: vec![through_any_relay()],
+        relays: vec![hub.id()],
+        is_ordinary: true,
+    };
     ledger.0.lock().insert(hidden.id(), record);
     hidden.control.listen_at_relays(true).unwrap();
     ledger.assign(&hidden, &[&hub]).await;
     // The hub learns its role after the node has connected.
-    hub.control.set_plan(ConnectionPlan { is_relay: true, ..ConnectionPlan::default() });
-    eventually("it has a reservation", || hidden.control.is_listening_at_relay()).await;
+    hub.control.set_plan(ConnectionPlan {
+        is_relay: true,
+        ..ConnectionPlan::default()
+    });
+    eventually("it has a reservation", || {
+        hidden.control.is_listening_at_relay()
+    })
+    .await;
     caller.control.connect(hidden.id()).unwrap();
-    eventually("they meet", || caller.control.peer(&hidden.id()).is_some_and(|info| info.is_relayed())).await;
+    eventually("they meet", || {
+        caller
+            .control
+            .peer(&hidden.id())
+            .is_some_and(|info| info.is_relayed())
+    })
+    .await;
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mesh30k_p2p::{
-    Config, Control, Event, Events, Multiaddr, PeerClass, PeerClassifier, PeerId, TransportKind, keypair_from_seed,
-    spawn,
+    Config, Control, Event, Events, Multiaddr, PeerClass, PeerClassifier, PeerId, TransportKind,
+    keypair_from_seed, spawn,
 };
 
 /// The timeout for all waits. Reaching it fails the test.
@@ -18,8 +18,8 @@ pub(crate) struct Node {
     pub(crate) address: Multiaddr,
 }
 
-/// Returns a test configuration whose identity is derived from `n`. Discovery is disabled, so only explicit dials
-/// connect. All peers count as registered.
+/// Returns a test configuration whose identity is derived from `n`. Discovery is disabled, so only
+/// explicit dials connect. All peers count as registered.
 pub(crate) fn config(n: u8, kind: TransportKind) -> Config {
     let mut config = Config::new("test", keypair_from_seed([n; 32]).unwrap(), u64::from(n));
     config.transport = kind;
@@ -41,7 +41,11 @@ pub(crate) async fn start(config: Config) -> Node {
         _ => None,
     })
     .await;
-    Node { control, events, address }
+    Node {
+        control,
+        events,
+        address,
+    }
 }
 
 impl Node {
@@ -54,7 +58,9 @@ impl Node {
     }
 
     pub(crate) fn full_address(&self) -> Multiaddr {
-        format!("{}/p2p/{}", self.address, self.id()).parse().unwrap()
+        format!("{}/p2p/{}", self.address, self.id())
+            .parse()
+            .unwrap()
     }
 
     /// Waits for the first event for which `pick` returns `Some`.
@@ -63,11 +69,15 @@ impl Node {
     }
 
     pub(crate) async fn up(&mut self, peer: PeerId) {
-        self.until(|event| matches!(event, Event::PeerUp { peer: up } if up == peer).then_some(())).await;
+        self.until(|event| matches!(event, Event::PeerUp { peer: up } if up == peer).then_some(()))
+            .await;
     }
 
     pub(crate) async fn down(&mut self, peer: PeerId) {
-        self.until(|event| matches!(event, Event::PeerDown { peer: down } if down == peer).then_some(())).await;
+        self.until(|event| {
+            matches!(event, Event::PeerDown { peer: down } if down == peer).then_some(())
+        })
+        .await;
     }
 }
 
@@ -80,7 +90,9 @@ async fn until<T>(events: &mut Events, mut pick: impl FnMut(Event) -> Option<T>)
             }
         }
     };
-    tokio::time::timeout(TIMEOUT, wait).await.expect("the awaited event did not come")
+    tokio::time::timeout(TIMEOUT, wait)
+        .await
+        .expect("the awaited event did not come")
 }
 
 /// Connects two nodes and waits until both have reported `PeerUp`.
@@ -105,7 +117,10 @@ pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    assert!(tokio::time::timeout(TIMEOUT, wait).await.is_ok(), "never held: {what}");
+    assert!(
+        tokio::time::timeout(TIMEOUT, wait).await.is_ok(),
+        "never held: {what}"
+    );
 }
 
 /// Returns a loopback address whose port was free a moment ago.

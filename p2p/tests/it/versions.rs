@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
-use mesh30k_p2p::{Incompatible, Lane, PeerClass, PeerClassifier, Release, RequestError, TransportKind, Version};
+use mesh30k_p2p::{
+    Incompatible, Lane, PeerClass, PeerClassifier, Release, RequestError, TransportKind, Version,
+};
 
 use crate::support::{Node, TIMEOUT, config, connect, eventually, start};
 
@@ -11,10 +13,14 @@ const PIPE: Lane = Lane::new("pipe");
 
 /// Returns the version 0.`minor`.0, which works with the minor release before it.
 const fn version(minor: u16) -> Version {
-    Version { release: Release([0, minor, 0]), oldest_peer: Release([0, minor - 1, 0]) }
+    Version {
+        release: Release([0, minor, 0]),
+        oldest_peer: Release([0, minor - 1, 0]),
+    }
 }
 
-/// Starts an echo server of the version 0.`minor`.0. In a private mesh, it regards every peer as a guest.
+/// Starts an echo server of the version 0.`minor`.0. In a private mesh, it regards every peer as a
+/// guest.
 async fn node(minor: u8, is_membership_closed: bool) -> Node {
     let mut config = config(minor, TransportKind::Memory);
     config.version = version(minor.into());
@@ -33,7 +39,9 @@ async fn node(minor: u8, is_membership_closed: bool) -> Node {
 }
 
 async fn ask(from: &Node, to: &Node) -> Result<Bytes, RequestError> {
-    from.control.request(to.id(), ECHO, Bytes::from_static(b"hello"), TIMEOUT).await
+    from.control
+        .request(to.id(), ECHO, Bytes::from_static(b"hello"), TIMEOUT)
+        .await
 }
 
 #[tokio::test]
@@ -49,17 +57,31 @@ async fn adjacent_versions_work_together_and_distant_ones_are_reported_on_both_s
         assert_eq!(end.control.version(), version(own));
         assert_eq!(ask(end, &middle).await.unwrap(), "hello");
         assert_eq!(ask(&middle, end).await.unwrap(), "hello");
-        let expected = Incompatible { own: version(own), peer: version(theirs) };
-        assert_eq!(ask(end, other).await, Err(RequestError::Incompatible(expected)));
+        let expected = Incompatible {
+            own: version(own),
+            peer: version(theirs),
+        };
+        assert_eq!(
+            ask(end, other).await,
+            Err(RequestError::Incompatible(expected))
+        );
         assert_eq!(end.control.incompatible(), [(other.id(), expected)]);
         assert!(!end.control.is_connected(&other.id()));
-        let peers: Vec<_> = end.control.peers().iter().map(|info| (info.peer, info.version)).collect();
+        let peers: Vec<_> = end
+            .control
+            .peers()
+            .iter()
+            .map(|info| (info.peer, info.version))
+            .collect();
         assert_eq!(peers, [(middle.id(), Some(version(2)))]);
         assert_eq!(end.control.counters().node.peers_refused, 0);
     }
 
     old.control.shutdown().await;
-    eventually("the report ends with the connection", || new.control.incompatible().is_empty()).await;
+    eventually("the report ends with the connection", || {
+        new.control.incompatible().is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -67,8 +89,14 @@ async fn guest_learns_that_its_version_is_too_old() {
     let mut guest = node(1, true).await;
     let mut member = node(3, true).await;
     connect(&mut guest, &mut member).await;
-    let expected = Incompatible { own: version(1), peer: version(3) };
-    assert_eq!(ask(&guest, &member).await, Err(RequestError::Incompatible(expected)));
+    let expected = Incompatible {
+        own: version(1),
+        peer: version(3),
+    };
+    assert_eq!(
+        ask(&guest, &member).await,
+        Err(RequestError::Incompatible(expected))
+    );
 }
 
 #[tokio::test]
@@ -88,10 +116,21 @@ async fn tunnel_checks_the_version_even_without_identify() {
     connect(&mut middle, &mut new).await;
     connect(&mut old, &mut new).await;
 
-    let mut stream = middle.control.open_tunnel(new.id(), PIPE).await.unwrap().into_inner();
+    let mut stream = middle
+        .control
+        .open_tunnel(new.id(), PIPE)
+        .await
+        .unwrap()
+        .into_inner();
     let mut received = [0_u8; 5];
     stream.read_exact(&mut received).await.unwrap();
     assert_eq!(&received, b"hello");
-    let expected = Incompatible { own: version(1), peer: version(3) };
-    assert_eq!(old.control.open_tunnel(new.id(), PIPE).await.err(), Some(RequestError::Incompatible(expected)));
+    let expected = Incompatible {
+        own: version(1),
+        peer: version(3),
+    };
+    assert_eq!(
+        old.control.open_tunnel(new.id(), PIPE).await.err(),
+        Some(RequestError::Incompatible(expected))
+    );
 }

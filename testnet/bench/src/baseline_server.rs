@@ -1,4 +1,5 @@
-//! A third-party server that the benchmark compares against. It runs as a child process and is killed on drop.
+//! A third-party server that the benchmark compares against. It runs as a child process and is
+//! killed on drop.
 
 use std::io::ErrorKind;
 use std::process::{Child, Command, Stdio};
@@ -17,13 +18,18 @@ pub(super) struct BaselineServer {
 }
 
 impl BaselineServer {
-    /// Runs `command` and waits until `is_up` returns true. Returns `None` if the program is not installed.
+    /// Runs `command` and waits until `is_up` returns true. Returns `None` if the program is not
+    /// installed.
     ///
     /// # Errors
     /// Fails if the program is installed but does not start.
     pub(super) fn start(command: &mut Command, is_up: impl Fn() -> bool) -> Result<Option<Self>> {
         let name = command.get_program().to_string_lossy().into_owned();
-        let spawned = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        let spawned = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
         let mut rival = match spawned {
             Ok(child) => Self { child },
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -38,7 +44,10 @@ impl BaselineServer {
             }
             thread::sleep(START_PAUSE);
         }
-        bail!("{name} is not listening after {:?}", START_PAUSE * START_TRIES)
+        bail!(
+            "{name} is not listening after {:?}",
+            START_PAUSE * START_TRIES
+        )
     }
 
     /// Returns the process id.

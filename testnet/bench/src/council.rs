@@ -23,15 +23,22 @@ pub struct CouncilArgs {
 }
 
 impl CouncilArgs {
-    /// Runs the benchmark and prints its report. It installs the generator of the questions with pip.
+    /// Runs the benchmark and prints its report. It installs the generator of the questions with
+    /// pip.
     ///
     /// # Errors
-    /// Fails with `json`, if `python3` or the llama.cpp of `.tools/clients.sh` is missing, or if a model has no score.
+    /// Fails with `json`, if `python3` or the llama.cpp of `.tools/clients.sh` is missing, or if a
+    /// model has no score.
     pub fn run(&self, json: bool) -> Result<()> {
         ensure!(!json, "this benchmark prints only text; remove --json");
         let program = program::mesh30k(self.program.as_deref())?;
         let mut script = Script::write(("council.py", include_str!("council.py")), &[LAB])?;
-        script.command.arg("--program").arg(program).arg("--questions").arg(self.questions.to_string());
+        script
+            .command
+            .arg("--program")
+            .arg(program)
+            .arg("--questions")
+            .arg(self.questions.to_string());
         for model in &self.model {
             script.command.arg("--model").arg(model);
         }

@@ -16,9 +16,14 @@ impl Folder {
     pub(crate) fn of(wanted: Option<&Path>) -> Result<Self> {
         let own = std::env::temp_dir().join(format!("mesh30k-bench-{}", std::process::id()));
         let path = wanted.unwrap_or(&own);
-        // Use an absolute path. The nodes read it from their configuration and may have a different working directory.
-        let path = std::path::absolute(path).with_context(|| format!("cannot resolve the path {}", path.display()))?;
-        Ok(Self { path, stays: wanted.is_some() })
+        // Use an absolute path. The nodes read it from their configuration and may have a different
+        // working directory.
+        let path = std::path::absolute(path)
+            .with_context(|| format!("cannot resolve the path {}", path.display()))?;
+        Ok(Self {
+            path,
+            stays: wanted.is_some(),
+        })
     }
 }
 
@@ -27,7 +32,11 @@ impl Drop for Folder {
         if !self.stays
             && let Err(error) = std::fs::remove_dir_all(&self.path)
         {
-            let _ = writeln!(std::io::stderr(), "could not remove {}: {error}", self.path.display());
+            let _ = writeln!(
+                std::io::stderr(),
+                "could not remove {}: {error}",
+                self.path.display()
+            );
         }
     }
 }

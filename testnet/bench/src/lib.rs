@@ -17,9 +17,10 @@
 //! | [`sim`] | one run of the event timing simulator, with the causes of misses | |
 //! | [`tasks`] | task speed and overhead, blob transfer, placement | native code, GNU parallel, Temporal, rsync |
 //!
-//! A benchmark starts the baseline server itself, on the same host, and skips the comparison if that server is not
-//! installed. Each benchmark returns a report that can be printed as tables or serialised as JSON. [`tools`] provides
-//! the shared timing and statistics helpers, and [`chart`] draws the documented comparisons.
+//! A benchmark starts the baseline server itself, on the same host, and skips the comparison if
+//! that server is not installed. Each benchmark returns a report that can be printed as tables or
+//! serialised as JSON. [`tools`] provides the shared timing and statistics helpers, and [`chart`]
+//! draws the documented comparisons.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod arrival;

@@ -45,22 +45,27 @@ enum Bench {
     #[command(after_help = "Example: mesh30k-bench registry --runs 5")]
     Registry(RegistryArgs),
     /// Simulate event timing for each strategy and scenario; write tables, CSV, JSON and charts.
-    #[command(after_help = "Examples:\n  mesh30k-bench arrival --out arrival\n  mesh30k-bench arrival --agents 3000 \
-         --waves 20 --runs 3 --scenarios mixed,replayed --out small")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k-bench arrival --out arrival\n  \
+        mesh30k-bench arrival --agents 3000 --waves 20 --runs 3 --scenarios mixed,replayed --out \
+        small")]
     Arrival(ArrivalArgs),
     /// Simulate a mesh of any size in virtual time, and compare delivery strategies.
-    #[command(after_help = "Examples:\n  mesh30k-bench sim --agents 3000 --waves 20\n  \
-         mesh30k-bench sim --scenario liars --seed 7 --explain\n  \
-         mesh30k-bench sim --delays rtt_ms_slices.csv.gz --json")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k-bench sim --agents 3000 --waves 20\n  \
+        mesh30k-bench sim --scenario liars --seed 7 --explain\n  \
+        mesh30k-bench sim --delays rtt_ms_slices.csv.gz --json")]
     Sim(SimArgs),
-    /// Replay a month of recorded work through the ledger, with and without green placement and deferral.
+    /// Replay a month of recorded work through the ledger, with and without green placement and
+    /// deferral.
     #[command(after_help = "Examples:\n  mesh30k-bench replay --plot month.svg\n  \
          mesh30k-bench replay --month 2022-10 --grids autumn.csv.gz --days 7 --json")]
     Replay(ReplayArgs),
-    /// Compare the emissions that deferral saves on recorded grid data with those that perfect knowledge would save.
-    #[command(
-        after_help = "Examples:\n  mesh30k-bench deferral\n  mesh30k-bench deferral --grids autumn.csv.gz --json"
-    )]
+    /// Compare the emissions that deferral saves on recorded grid data with those that perfect
+    /// knowledge would save.
+    #[command(after_help = "Examples:\n  \
+        mesh30k-bench deferral\n  \
+        mesh30k-bench deferral --grids autumn.csv.gz --json")]
     Deferral(DeferralArgs),
     /// Simulate how fast a freeze reaches the nodes of a public network, on measured delays.
     #[command(after_help = "Example: mesh30k-bench freeze --nodes 30000")]
@@ -68,28 +73,36 @@ enum Bench {
     /// Benchmark startup, idle cost and event timing of a mesh of real node processes.
     #[command(after_help = "Example: mesh30k-bench mesh --nodes 100 --agents 30000 --cascades 20")]
     Mesh(MeshArgs),
-    /// Measure real validators, hubs and ordinary nodes under the generated load of up to 30,000 nodes.
+    /// Measure real validators, hubs and ordinary nodes under the generated load of up to 30,000
+    /// nodes.
     #[command(after_help = "Example: mesh30k-bench scale --nodes 100,30000 --kill-hub --out scale")]
     Scale(ScaleArgs),
     /// Benchmark ledger writes, transfers, failover and catch-up against etcd.
     #[command(after_help = "Example: mesh30k-bench ledger --out ledger")]
     Ledger(LedgerArgs),
-    /// Benchmark streamed model calls against LiteLLM's proxy, which the first run installs with pip.
+    /// Benchmark streamed model calls against LiteLLM's proxy, which the first run installs with
+    /// pip.
     #[command(after_help = "Example: mesh30k-bench models")]
     Models(ModelsArgs),
-    /// Benchmark plans against Temporal, which must be on PATH, and Snakemake, which the first run installs with pip.
+    /// Benchmark plans against Temporal, which must be on PATH, and Snakemake, which the first run
+    /// installs with pip.
     #[command(after_help = "Example: mesh30k-bench plans")]
     Plans(PlansArgs),
-    /// Evaluate `plan draft` with a real small model; run .tools/clients.sh and .tools/wasi-programs.sh first.
+    /// Evaluate `plan draft` with a real small model; run .tools/clients.sh and
+    /// .tools/wasi-programs.sh first.
     #[command(after_help = "Example: mesh30k-bench drafts")]
     Drafts(DraftsArgs),
     /// Compare real models with councils of them; run .tools/clients.sh first.
-    #[command(after_help = "Example: mesh30k-bench council --model small.gguf --model medium.gguf --model large.gguf")]
+    #[command(
+        after_help = "Example: mesh30k-bench council --model small.gguf --model medium.gguf \
+            --model large.gguf"
+    )]
     Council(CouncilArgs),
     /// Run the example plan `repair` on HumanEval with a real model; run .tools/clients.sh first.
     #[command(after_help = "Example: mesh30k-bench repair --model SmolLM2-360M-Instruct.gguf")]
     Repair(RepairArgs),
-    /// Benchmark native jobs against GNU parallel, and against HyperQueue and Dask, which the first run installs with pip.
+    /// Benchmark native jobs against GNU parallel, and against HyperQueue and Dask, which the first
+    /// run installs with pip.
     #[command(after_help = "Example: mesh30k-bench native empty=1000 numpy")]
     Native(NativeArgs),
     /// Draw the chart of comparisons from its table in the documentation.
@@ -192,8 +205,8 @@ struct ArrivalArgs {
     /// Comma-separated strategies. Default: all four.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     strategies: Vec<StrategyKind>,
-    /// Target probabilities for calibration. Each is compared with the observed on-time rate in the mixed and replayed
-    /// scenarios.
+    /// Target probabilities for calibration. Each is compared with the observed on-time rate in the
+    /// mixed and replayed scenarios.
     #[arg(long, value_delimiter = ',', value_name = "P", default_values_t = [0.5, 0.9, 0.95, 0.99, 0.999])]
     calibration: Vec<f64>,
     /// Skip the calibration runs.
@@ -220,7 +233,11 @@ impl Bench {
             Self::Deferral(args) => args.run(json),
             Self::Freeze(args) => {
                 let cases = args.run()?;
-                print(json, &cases, &cases.iter().map(FreezeCase::line).collect::<Vec<_>>())
+                print(
+                    json,
+                    &cases,
+                    &cases.iter().map(FreezeCase::line).collect::<Vec<_>>(),
+                )
             }
             Self::Mesh(args) => args.run(json),
             Self::Scale(args) => {
@@ -252,7 +269,11 @@ impl ArrivalArgs {
             seed: self.seed,
             scenarios: self.scenarios,
             strategies: self.strategies,
-            calibration: if self.no_calibration { Vec::new() } else { self.calibration },
+            calibration: if self.no_calibration {
+                Vec::new()
+            } else {
+                self.calibration
+            },
             cascades: !self.no_cascades,
             threads: self.threads.map(usize::from),
             out: self.out,
@@ -278,7 +299,11 @@ impl LedgerArgs {
             return replica::run(&serde_json::from_str(&part)?);
         }
         let report = ledger::run(&LedgerOptions {
-            parts: if self.parts.is_empty() { ledger::Part::ALL.to_vec() } else { self.parts },
+            parts: if self.parts.is_empty() {
+                ledger::Part::ALL.to_vec()
+            } else {
+                self.parts
+            },
             writes: Duration::from_secs(self.write_seconds),
             transfers: Duration::from_secs(self.seconds),
             validators: self.validators,
@@ -358,10 +383,19 @@ mod tests {
     fn every_subcommand_has_parsable_examples() {
         Cli::command().debug_assert();
         for command in Cli::command().get_subcommands() {
-            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-            let examples: Vec<&str> =
-                help.lines().filter_map(|line| line.find("mesh30k-bench ").map(|at| &line[at..])).collect();
-            assert!(help.starts_with("Example") && !examples.is_empty(), "{} has no example", command.get_name());
+            let help = command
+                .get_after_help()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            let examples: Vec<&str> = help
+                .lines()
+                .filter_map(|line| line.find("mesh30k-bench ").map(|at| &line[at..]))
+                .collect();
+            assert!(
+                help.starts_with("Example") && !examples.is_empty(),
+                "{} has no example",
+                command.get_name()
+            );
             for example in examples {
                 assert!(Cli::try_parse_from(example.split(' ')).is_ok(), "{example}");
             }

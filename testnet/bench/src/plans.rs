@@ -20,14 +20,20 @@ pub struct PlansArgs {
 }
 
 impl PlansArgs {
-    /// Runs the benchmark and prints its report. The first run installs Python packages in `~/.cache/mesh30k/workflows`.
+    /// Runs the benchmark and prints its report. The first run installs Python packages in
+    /// `~/.cache/mesh30k/workflows`.
     ///
     /// # Errors
     /// Fails if `python3` or `temporal` is missing, or if a process of the benchmark fails.
     pub fn run(&self, json: bool) -> Result<()> {
         let program = program::mesh30k(self.program.as_deref())?;
         let mut script = Script::write(("plans.py", include_str!("plans.py")), &[])?;
-        script.command.arg("--program").arg(program).arg("--runs").arg(self.runs.to_string());
+        script
+            .command
+            .arg("--program")
+            .arg(program)
+            .arg("--runs")
+            .arg(self.runs.to_string());
         script.command.args(json.then_some("--json"));
         script.run()
     }

@@ -9,10 +9,13 @@ pub fn this() -> Result<PathBuf> {
     std::env::current_exe().context("cannot locate the current executable")
 }
 
-/// Returns the node binary to measure: `named` if given, or else the `mesh30k` next to this executable.
+/// Returns the node binary to measure: `named` if given, or else the `mesh30k` next to this
+/// executable.
 pub fn mesh30k(named: Option<&Path>) -> Result<PathBuf> {
     let program = match named {
-        Some(named) => std::path::absolute(named).context("cannot resolve the path of the node binary")?,
+        Some(named) => {
+            std::path::absolute(named).context("cannot resolve the path of the node binary")?
+        }
         None => this()?.with_file_name("mesh30k"),
     };
     ensure!(

@@ -1,4 +1,5 @@
-//! Evaluation of the example plan `repair` on HumanEval, with a real model. `repair.py` does the work.
+//! Evaluation of the example plan `repair` on HumanEval, with a real model. `repair.py` does the
+//! work.
 
 use std::path::PathBuf;
 
@@ -32,13 +33,23 @@ impl RepairArgs {
     /// Runs the benchmark and prints its report. It downloads the problems with pip.
     ///
     /// # Errors
-    /// Fails with `json`, if `python3` or the llama.cpp of `.tools/clients.sh` is missing, or if a run of the plan fails.
+    /// Fails with `json`, if `python3` or the llama.cpp of `.tools/clients.sh` is missing, or if a
+    /// run of the plan fails.
     pub fn run(&self, json: bool) -> Result<()> {
         ensure!(!json, "this benchmark prints only text; remove --json");
         let program = program::mesh30k(self.program.as_deref())?;
         let mut script = Script::write(("repair.py", include_str!("repair.py")), &[LAB])?;
-        script.command.arg("--program").arg(program).arg("--model").arg(&self.model);
-        for (option, value) in [("--problems", self.problems), ("--drafts", self.drafts), ("--repairs", self.repairs)] {
+        script
+            .command
+            .arg("--program")
+            .arg(program)
+            .arg("--model")
+            .arg(&self.model);
+        for (option, value) in [
+            ("--problems", self.problems),
+            ("--drafts", self.drafts),
+            ("--repairs", self.repairs),
+        ] {
             script.command.arg(option).arg(value.to_string());
         }
         script.run()

@@ -8,7 +8,10 @@ use anyhow::{Context as _, Result, ensure};
 use crate::folder::Folder;
 
 /// The module with which a script starts a private mesh.
-pub(crate) const LAB: (&str, &str) = ("lab.py", include_str!("../../../tests/tests/extended/serving/lab.py"));
+pub(crate) const LAB: (&str, &str) = (
+    "lab.py",
+    include_str!("../../../tests/tests/extended/serving/lab.py"),
+);
 
 /// A script's file name and text.
 type Source = (&'static str, &'static str);
@@ -23,9 +26,11 @@ pub(crate) struct Script {
 impl Script {
     pub(crate) fn write(main: Source, others: &[Source]) -> Result<Self> {
         let folder = Folder::of(None)?;
-        fs::create_dir_all(&folder.path).with_context(|| format!("cannot create {}", folder.path.display()))?;
+        fs::create_dir_all(&folder.path)
+            .with_context(|| format!("cannot create {}", folder.path.display()))?;
         for (name, text) in others.iter().chain([&main]) {
-            fs::write(folder.path.join(name), text).with_context(|| format!("cannot write {name}"))?;
+            fs::write(folder.path.join(name), text)
+                .with_context(|| format!("cannot write {name}"))?;
         }
         let mut command = Command::new("python3");
         command.arg(folder.path.join(main.0));
@@ -48,7 +53,10 @@ mod tests {
     fn script_finds_its_files_and_its_exit_status_decides() {
         for (status, is_success) in [("0", true), ("3", false)] {
             let main = ("main.py", "import helper, sys\nhelper.end(sys.argv[1])");
-            let helper = ("helper.py", "def end(status): raise SystemExit(int(status))");
+            let helper = (
+                "helper.py",
+                "def end(status): raise SystemExit(int(status))",
+            );
             let mut script = Script::write(main, &[helper]).unwrap();
             script.command.arg(status);
             assert_eq!(script.run().is_ok(), is_success);

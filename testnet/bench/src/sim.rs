@@ -5,7 +5,9 @@ use std::thread::available_parallelism;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use mesh30k_sim::{Cause, Counts, Miss, Scenario, SimConfig, SimReport, StrategyKind, StrategyReport};
+use mesh30k_sim::{
+    Cause, Counts, Miss, Scenario, SimConfig, SimReport, StrategyKind, StrategyReport,
+};
 use mesh30k_terminal::{Console, grouped, millis, percent};
 
 /// With at least this many agents, strategies run sequentially to limit memory use.
@@ -24,14 +26,16 @@ pub struct SimArgs {
     /// Random seed; the same seed reproduces a run exactly.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Fault scenario: mixed, replayed, liars, slowdown, coordinator-killed, lead-stalled, hubs, hubs-time-service
-    /// or timing-attack.
+    /// Fault scenario: mixed, replayed, liars, slowdown, coordinator-killed, lead-stalled, hubs,
+    /// hubs-time-service or timing-attack.
     #[arg(long, default_value = "mixed", value_name = "NAME")]
     scenario: Scenario,
-    /// Replay round-trip times from this file; can be repeated. The file must use the format of a built-in data set.
+    /// Replay round-trip times from this file; can be repeated. The file must use the format of a
+    /// built-in data set.
     #[arg(long, value_name = "FILE")]
     delays: Vec<PathBuf>,
-    /// Simulate only this strategy: first_draft, learned_throw, hold or hold_hedge; can be repeated.
+    /// Simulate only this strategy: first_draft, learned_throw, hold or hold_hedge; can be
+    /// repeated.
     #[arg(long = "strategy", value_name = "NAME")]
     strategies: Vec<StrategyKind>,
     /// Target probability that an agent is ready by T; overrides each strategy's default.
@@ -42,8 +46,8 @@ pub struct SimArgs {
     explain: bool,
 }
 
-/// Runs the simulation and prints the results. With `json`, the report is the last line of stdout, and text goes to
-/// stderr.
+/// Runs the simulation and prints the results. With `json`, the report is the last line of stdout,
+/// and text goes to stderr.
 ///
 /// # Errors
 /// Fails if the options or delay files are invalid, or if an invariant is violated.
@@ -52,8 +56,9 @@ pub fn run(options: &SimArgs, json: bool) -> Result<()> {
     let console = Console::new(json);
     console.heading("Mesh simulation");
     console.text(&format!(
-        "{} emulated agents, {} events, scenario {}, seed {}. The real state machines run under a virtual clock. Each \
-         strategy gets a separate mesh with identical events, network paths and faults.",
+        "{} emulated agents, {} events, scenario {}, seed {}. The real state machines run under a \
+         virtual clock. Each strategy gets a separate mesh with identical events, network paths \
+         and faults.",
         grouped(u64::from(config.agents)),
         grouped(u64::from(config.waves)),
         config.scenario,
@@ -62,7 +67,11 @@ pub fn run(options: &SimArgs, json: bool) -> Result<()> {
     let bar = console.progress(u64::from(config.waves) * config.strategies.len() as u64);
     let report = mesh30k_sim::run_with(&config, &|kind, counted| {
         bar.set_message(format!("{kind}: event {counted}"));
-        bar.inc(if kind == StrategyKind::FirstDraft { u64::from(config.waves) } else { 1 });
+        bar.inc(if kind == StrategyKind::FirstDraft {
+            u64::from(config.waves)
+        } else {
+            1
+        });
     });
     bar.finish_and_clear();
     let report = report.context("the simulation failed")?;
@@ -72,7 +81,12 @@ pub fn run(options: &SimArgs, json: bool) -> Result<()> {
     }
     let violations = report.violations();
     if !violations.is_empty() {
-        bail!("{}; reproduce with --seed {} --scenario {}", violations.join("; "), report.seed, report.scenario);
+        bail!(
+            "{}; reproduce with --seed {} --scenario {}",
+            violations.join("; "),
+            report.seed,
+            report.scenario
+        );
     }
     Ok(())
 }
@@ -85,9 +99,16 @@ fn config(options: &SimArgs) -> Result<SimConfig> {
     if !options.delays.is_empty() && scenario != Scenario::Replayed {
         bail!("--delays requires --scenario replayed, but the scenario is {scenario}");
     }
-    let replay = if options.delays.is_empty() { None } else { Some(mesh30k_sim::replay_with(&options.delays)?) };
-    let strategies =
-        if options.strategies.is_empty() { StrategyKind::ALL.to_vec() } else { options.strategies.clone() };
+    let replay = if options.delays.is_empty() {
+        None
+    } else {
+        Some(mesh30k_sim::replay_with(&options.delays)?)
+    };
+    let strategies = if options.strategies.is_empty() {
+        StrategyKind::ALL.to_vec()
+    } else {
+        options.strategies.clone()
+    };
     let cores = available_parallelism().map_or(1, usize::from);
     Ok(SimConfig {
         seed: options.seed,
@@ -96,16 +117,34 @@ fn config(options: &SimArgs) -> Result<SimConfig> {
         strategies,
         target_p: options.target_p,
         replay,
-        threads: if options.agents >= LARGE_MESH { 1 } else { cores },
+        threads: if options.agents >= LARGE_MESH {
+            1
+        } else {
+            cores
+        },
         ..SimConfig::of_size(options.agents)
     })
 }
 
 fn show(console: &Console, report: &SimReport, explain: bool) {
     console.heading("Enrolled agents by true distance from T (no release counts as a miss)");
-    let headings =
-        ["strategy", "±2 ms", "±5 ms", "±10 ms", "±50 ms", "median", "95 % in", "armed by T", "held", "standbys"];
-    let rows = report.strategies.iter().map(|(kind, strategy)| row(*kind, strategy)).collect();
+    let headings = [
+        "strategy",
+        "±2 ms",
+        "±5 ms",
+        "±10 ms",
+        "±50 ms",
+        "median",
+        "95 % in",
+        "armed by T",
+        "held",
+        "standbys",
+    ];
+    let rows = report
+        .strategies
+        .iter()
+        .map(|(kind, strategy)| row(*kind, strategy))
+        .collect();
     console.table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8, 9], rows);
     if report.scenario == Scenario::Slowdown.to_string() {
         after_change(console, report);
@@ -114,9 +153,23 @@ fn show(console: &Console, report: &SimReport, explain: bool) {
     for (kind, strategy) in &report.strategies {
         if explain && !strategy.examples.is_empty() {
             console.heading(&format!("Sample misses with {kind}"));
-            let rows = strategy.examples.iter().take(MISSES_SHOWN).map(miss_row).collect();
+            let rows = strategy
+                .examples
+                .iter()
+                .take(MISSES_SHOWN)
+                .map(miss_row)
+                .collect();
             console.table(
-                &["event", "agent", "class", "error", "sent before T", "standby before T", "clock error", "cause"],
+                &[
+                    "event",
+                    "agent",
+                    "class",
+                    "error",
+                    "sent before T",
+                    "standby before T",
+                    "clock error",
+                    "cause",
+                ],
                 &[0, 1, 3, 4, 5, 6],
                 rows,
             );
@@ -124,14 +177,24 @@ fn show(console: &Console, report: &SimReport, explain: bool) {
     }
     console.verdict(&report.violations());
     console.note(&format!(
-        "Trace hash {}. To reproduce: mesh30k-bench sim --agents {} --waves {} --seed {} --scenario {} --explain",
+        "Trace hash {}. To reproduce: mesh30k-bench sim --agents {} --waves {} --seed {} \
+         --scenario {} --explain",
         report.trace_hash, report.agents, report.waves, report.seed, report.scenario
     ));
 }
 
 fn row(kind: StrategyKind, strategy: &StrategyReport) -> Vec<String> {
-    let Counts { enrolled, within_2ms, within_5ms, within_10ms, within_50ms, armed_by_t, .. } = strategy.counts;
-    let or_dash = |us: Option<i64>| us.map_or_else(|| "-".to_owned(), |us| millis(us.unsigned_abs()));
+    let Counts {
+        enrolled,
+        within_2ms,
+        within_5ms,
+        within_10ms,
+        within_50ms,
+        armed_by_t,
+        ..
+    } = strategy.counts;
+    let or_dash =
+        |us: Option<i64>| us.map_or_else(|| "-".to_owned(), |us| millis(us.unsigned_abs()));
     vec![
         kind.name().to_owned(),
         share(within_2ms, enrolled),
@@ -146,16 +209,23 @@ fn row(kind: StrategyKind, strategy: &StrategyReport) -> Vec<String> {
     ]
 }
 
-/// Formats a percentage, rounded down to two decimals. The best strategies differ only in the decimals.
+/// Formats a percentage, rounded down to two decimals. The best strategies differ only in the
+/// decimals.
 fn share(part: u64, whole: u64) -> String {
-    let Some(parts) = part.saturating_mul(10_000).checked_div(whole) else { return "-".to_owned() };
+    let Some(parts) = part.saturating_mul(10_000).checked_div(whole) else {
+        return "-".to_owned();
+    };
     format!("{}.{:02} %", parts / 100, parts % 100)
 }
 
 fn after_change(console: &Console, report: &SimReport) {
     console.heading("First five events after half of the agents became 1.5 times slower");
     let rows = report.strategies.iter().map(|(kind, strategy)| {
-        let Counts { enrolled, within_50ms, .. } = strategy.after_change();
+        let Counts {
+            enrolled,
+            within_50ms,
+            ..
+        } = strategy.after_change();
         vec![kind.name().to_owned(), share(within_50ms, enrolled)]
     });
     console.table(&["strategy", "±50 ms"], &[1], rows.collect());
@@ -163,18 +233,31 @@ fn after_change(console: &Console, report: &SimReport) {
 
 fn causes(console: &Console, report: &SimReport) {
     let held = |kind: &StrategyKind| matches!(kind, StrategyKind::Hold | StrategyKind::HoldHedge);
-    let strategies: Vec<_> = report.strategies.iter().filter(|(kind, _)| held(kind)).collect();
-    let mut all: Vec<Cause> = strategies.iter().flat_map(|(_, s)| s.misses.keys().copied()).collect();
+    let strategies: Vec<_> = report
+        .strategies
+        .iter()
+        .filter(|(kind, _)| held(kind))
+        .collect();
+    let mut all: Vec<Cause> = strategies
+        .iter()
+        .flat_map(|(_, s)| s.misses.keys().copied())
+        .collect();
     all.sort_unstable();
     all.dedup();
     if all.is_empty() {
         return;
     }
     console.heading("Releases outside ±10 ms, by cause");
-    let headings: Vec<&str> = std::iter::once("cause").chain(strategies.iter().map(|(kind, _)| kind.name())).collect();
+    let headings: Vec<&str> = std::iter::once("cause")
+        .chain(strategies.iter().map(|(kind, _)| kind.name()))
+        .collect();
     let rows = all.iter().map(|cause| {
-        let counts = strategies.iter().map(|(_, s)| grouped(s.misses.get(cause).copied().unwrap_or(0)));
-        std::iter::once(cause.name().replace('_', " ")).chain(counts).collect()
+        let counts = strategies
+            .iter()
+            .map(|(_, s)| grouped(s.misses.get(cause).copied().unwrap_or(0)));
+        std::iter::once(cause.name().replace('_', " "))
+            .chain(counts)
+            .collect()
     });
     console.table(&headings, &[1, 2], rows.collect());
 }
@@ -189,8 +272,10 @@ fn miss_row(miss: &Miss) -> Vec<String> {
         miss.agent.to_string(),
         miss.class.to_string(),
         miss.error_us.map_or_else(|| "silent".to_owned(), signed),
-        miss.lead_us.map_or_else(|| "never".to_owned(), |us| millis(us.unsigned_abs())),
-        miss.standby_us.map_or_else(|| "none".to_owned(), |us| millis(us.unsigned_abs())),
+        miss.lead_us
+            .map_or_else(|| "never".to_owned(), |us| millis(us.unsigned_abs())),
+        miss.standby_us
+            .map_or_else(|| "none".to_owned(), |us| millis(us.unsigned_abs())),
         signed(miss.aim_us),
         miss.cause.name().replace('_', " "),
     ]
@@ -216,22 +301,38 @@ mod tests {
     #[test]
     fn delay_files_require_replayed_scenario() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), "src,dst,p50_ms,p90_ms\na,a,2,3\na,b,20,30\nb,a,40,50\n").unwrap();
-        let with = SimArgs { delays: vec![file.path().to_owned()], ..options() };
+        std::fs::write(
+            file.path(),
+            "src,dst,p50_ms,p90_ms\na,a,2,3\na,b,20,30\nb,a,40,50\n",
+        )
+        .unwrap();
+        let with = SimArgs {
+            delays: vec![file.path().to_owned()],
+            ..options()
+        };
         assert_eq!(config(&with).unwrap().scenario, Scenario::Replayed);
-        assert!(config(&SimArgs { scenario: Scenario::Liars, ..with }).is_err());
+        assert!(
+            config(&SimArgs {
+                scenario: Scenario::Liars,
+                ..with
+            })
+            .is_err()
+        );
     }
 
     #[test]
     fn json_has_all_documented_fields() {
         let report = mesh30k_sim::run(&config(&options()).unwrap()).unwrap();
         let object = serde_json::to_value(&report).unwrap();
-        let counts = "enrolled within_2ms within_5ms within_10ms within_50ms within_250ms median_abs_us width95_us \
-                      armed_by_t target_p mean_hold_ms duplicates";
+        let counts = "enrolled within_2ms within_5ms within_10ms within_50ms within_250ms \
+            median_abs_us width95_us armed_by_t target_p mean_hold_ms duplicates";
         for strategy in ["first_draft", "learned_throw", "hold", "hold_hedge"] {
             for field in counts.split_whitespace() {
                 let pointer = format!("/strategies/{strategy}/{field}");
-                assert!(object.pointer(&pointer).is_some(), "{pointer} is missing in {object}");
+                assert!(
+                    object.pointer(&pointer).is_some(),
+                    "{pointer} is missing in {object}"
+                );
             }
         }
         for field in ["seed", "agents", "waves", "trace_hash"] {
@@ -241,6 +342,9 @@ mod tests {
 
     #[test]
     fn percentages_round_down() {
-        assert_eq!([share(99_999, 100_000), share(1, 1), share(0, 0)], ["99.99 %", "100.00 %", "-"]);
+        assert_eq!(
+            [share(99_999, 100_000), share(1, 1), share(0, 0)],
+            ["99.99 %", "100.00 %", "-"]
+        );
     }
 }

@@ -12,7 +12,8 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Busy-waits until `at`. Sleeping is too imprecise: the wake-up delay would exceed the measured latencies.
+/// Busy-waits until `at`. Sleeping is too imprecise: the wake-up delay would exceed the measured
+/// latencies.
 pub fn spin_until(at: Instant) {
     while now() < at {
         std::hint::spin_loop();
@@ -58,9 +59,16 @@ impl LatencyStats {
         taken.sort_unstable();
         let rank = |percent: usize| {
             let at = (taken.len() * percent).div_ceil(100).saturating_sub(1);
-            taken.get(at).map_or(0.0, |duration| duration.as_nanos() as f64 / 1e3)
+            taken
+                .get(at)
+                .map_or(0.0, |duration| duration.as_nanos() as f64 / 1e3)
         };
-        Self { count: taken.len() as u64, p50_us: rank(50), p99_us: rank(99), max_us: rank(100) }
+        Self {
+            count: taken.len() as u64,
+            p50_us: rank(50),
+            p99_us: rank(99),
+            max_us: rank(100),
+        }
     }
 }
 
@@ -97,12 +105,16 @@ mod tests {
     #[test]
     fn computes_percentiles_and_resource_usage() {
         let spread = LatencyStats::of((1..=200).rev().map(Duration::from_micros).collect());
-        assert_eq!((spread.count, spread.p50_us, spread.p99_us, spread.max_us), (200, 100.0, 198.0, 200.0));
+        assert_eq!(
+            (spread.count, spread.p50_us, spread.p99_us, spread.max_us),
+            (200, 100.0, 198.0, 200.0)
+        );
         assert_eq!(LatencyStats::of(Vec::new()), LatencyStats::default());
         assert_eq!(median(vec![3.0, 1.0, 2.0]), 2.0);
         let block = std::hint::black_box(vec![1_u8; 8 << 20]);
         assert!(rss_of(std::process::id()).unwrap() > block.len() as u64);
-        // The loop waits for CPU time, because a busy machine may give this thread very little in a fixed period.
+        // The loop waits for CPU time, because a busy machine may give this thread very little in a
+        // fixed period.
         let target = cpu_of_thread().unwrap() + Duration::from_millis(20);
         while cpu_of_thread().unwrap() < target {}
         assert!(cpu_of(std::process::id()).unwrap() >= target);

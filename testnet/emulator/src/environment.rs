@@ -8,8 +8,8 @@ use mesh30k_types::time::LocalTimeUs;
 
 use crate::{HostClockModel, ProcessingModel, Replay, ReplayedLink, VirtualClock};
 
-/// The environment of local testnet agents: replayed round-trip times, with random clocks and processing times. Timers
-/// are real.
+/// The environment of local testnet agents: replayed round-trip times, with random clocks and
+/// processing times. Timers are real.
 #[derive(Clone, Debug)]
 pub struct ReplayedEnvironment {
     seed: u64,

@@ -22,16 +22,23 @@ impl VirtualClock {
     /// Creates the clock of `agent`, derived from `seed` and started at true time `started_us`.
     pub fn seeded(seed: u64, agent: u64, started_us: i64) -> Self {
         let draw = |label| 2.0 * unit(noise(seed, agent, 0xC10C, label)) - 1.0;
-        Self { offset_us: draw(1) * MAX_OFFSET_US, skew_ppm: draw(2) * MAX_SKEW_PPM, started_us }
+        Self {
+            offset_us: draw(1) * MAX_OFFSET_US,
+            skew_ppm: draw(2) * MAX_SKEW_PPM,
+            started_us,
+        }
     }
 
     /// Returns the clock's reading at true time `true_us`.
     pub fn read(&self, true_us: i64) -> LocalTimeUs {
         let elapsed_us = true_us.saturating_sub(self.started_us) as f64;
-        LocalTimeUs(true_us.saturating_add(round_us(self.offset_us + elapsed_us * self.skew_ppm / 1e6)))
+        LocalTimeUs(
+            true_us.saturating_add(round_us(self.offset_us + elapsed_us * self.skew_ppm / 1e6)),
+        )
     }
 
-    /// Returns the first true time, to within a microsecond, at which the clock reads `local` or later.
+    /// Returns the first true time, to within a microsecond, at which the clock reads `local` or
+    /// later.
     pub fn true_time_of(&self, local: LocalTimeUs) -> i64 {
         let shown_us = local.0.saturating_sub(self.started_us) as f64 - self.offset_us;
         let elapsed_us = shown_us / (1.0 + self.skew_ppm / 1e6);

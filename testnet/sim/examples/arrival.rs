@@ -1,6 +1,7 @@
 //! Runs a simulation and prints its report as JSON.
 //!
-//! Usage: `cargo run --release -p mesh30k-sim --example arrival -- [seed] [agents] [waves] [scenario] [strategy...]`
+//! Usage:
+//! `cargo run --release -p mesh30k-sim --example arrival -- [seed] [agents] [waves] [scenario] [strategy...]`
 
 use std::process::ExitCode;
 
@@ -9,7 +10,11 @@ use mesh30k_sim::{SimConfig, SimError};
 
 fn config() -> Result<SimConfig, SimError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let number = |index: usize| arguments.get(index).and_then(|text| text.parse::<u32>().ok());
+    let number = |index: usize| {
+        arguments
+            .get(index)
+            .and_then(|text| text.parse::<u32>().ok())
+    };
     let mut config = match number(1) {
         Some(size) => SimConfig::of_size(size),
         None => SimConfig::default(),
@@ -21,8 +26,10 @@ fn config() -> Result<SimConfig, SimError> {
     if let Some(name) = arguments.get(3) {
         config.scenario = name.parse()?;
     }
-    let named: Vec<StrategyKind> =
-        StrategyKind::ALL.into_iter().filter(|kind| arguments.iter().skip(4).any(|a| a == kind.name())).collect();
+    let named: Vec<StrategyKind> = StrategyKind::ALL
+        .into_iter()
+        .filter(|kind| arguments.iter().skip(4).any(|a| a == kind.name()))
+        .collect();
     if !named.is_empty() {
         config.strategies = named;
     }
@@ -31,7 +38,10 @@ fn config() -> Result<SimConfig, SimError> {
 
 fn main() -> ExitCode {
     let report = config().and_then(|config| mesh30k_sim::run(&config));
-    match report.map_err(|e| e.to_string()).and_then(|r| serde_json::to_string(&r).map_err(|e| e.to_string())) {
+    match report
+        .map_err(|e| e.to_string())
+        .and_then(|r| serde_json::to_string(&r).map_err(|e| e.to_string()))
+    {
         Ok(text) => {
             println!("{text}");
             ExitCode::SUCCESS

@@ -1,4 +1,5 @@
-//! Membership churn, replayed from a trace of Tor relay sessions. Each agent follows one node of the trace.
+//! Membership churn, replayed from a trace of Tor relay sessions. Each agent follows one node of
+//! the trace.
 
 use std::sync::OnceLock;
 
@@ -11,8 +12,8 @@ const HOUR_US: i64 = 3_600_000_000;
 /// Length of the trace, in hours.
 const TRACE_H: u32 = 672;
 const LATEST_START_H: u32 = 600;
-/// Delay between an agent's departure and its removal from the roster. It models the heartbeat timeout and the sector's
-/// Raft commit.
+/// Delay between an agent's departure and its removal from the roster. It models the heartbeat
+/// timeout and the sector's Raft commit.
 pub(crate) const NOTICE_US: i64 = 30_000_000;
 
 /// The sessions of each node in the trace, as sorted ranges of hours.
@@ -27,7 +28,8 @@ impl Churn {
         if let Some(churn) = TRACE.get() {
             return Ok(churn);
         }
-        let mut nodes: std::collections::BTreeMap<u32, Vec<(u32, u32)>> = std::collections::BTreeMap::new();
+        let mut nodes: std::collections::BTreeMap<u32, Vec<(u32, u32)>> =
+            std::collections::BTreeMap::new();
         for (line, row) in rows(CHURN)? {
             let number = |index| field(CHURN.0, line, &row, index);
             let node: u32 = number(0)?;
@@ -42,26 +44,37 @@ impl Churn {
         Ok(TRACE.get_or_init(|| Self { nodes }))
     }
 
-    /// Returns an agent's sessions that overlap the first `span_us` of the run, in microseconds since the start. The
-    /// result is never empty.
+    /// Returns an agent's sessions that overlap the first `span_us` of the run, in microseconds
+    /// since the start. The result is never empty.
     pub(crate) fn sessions_us(&self, seed: u64, agent: u32, span_us: i64) -> Vec<(i64, i64)> {
         let draws = Draws::new(seed, u64::from(agent) + 1);
-        let first_h = (Draws::new(seed, 0).bits(Label::Churn, u64::MAX) % u64::from(LATEST_START_H)) as u32;
+        let first_h =
+            (Draws::new(seed, 0).bits(Label::Churn, u64::MAX) % u64::from(LATEST_START_H)) as u32;
         let last_h = first_h + (span_us / HOUR_US) as u32 + 1;
-        // The trace has hourly resolution, so place each change at a random time in the hour before it was observed.
+        // The trace has hourly resolution, so place each change at a random time in the hour before
+        // it was observed.
         let within = |hour: u32| {
             let minutes = draws.unit(Label::Churn, u64::from(hour));
             (i64::from(hour) - i64::from(first_h) - 1) * HOUR_US + (minutes * HOUR_US as f64) as i64
         };
         for attempt in 0..64 {
-            let pick = (draws.bits(Label::Churn, 1 << 32 | attempt) % self.nodes.len().max(1) as u64) as usize;
+            let pick = (draws.bits(Label::Churn, 1 << 32 | attempt)
+                % self.nodes.len().max(1) as u64) as usize;
             let seen = self.nodes.get(pick).map_or(&[][..], Vec::as_slice).iter();
             let sessions: Vec<(i64, i64)> = seen
                 .filter(|(from, to)| *from < last_h && *to > first_h)
                 .map(|(from, to)| {
-                    let begins = if *from <= first_h { i64::MIN } else { within(*from) };
+                    let begins = if *from <= first_h {
+                        i64::MIN
+                    } else {
+                        within(*from)
+                    };
                     // Treat a session that is still open at the end of the trace as never ending.
-                    let ends = if *to >= TRACE_H { i64::MAX } else { within(*to) };
+                    let ends = if *to >= TRACE_H {
+                        i64::MAX
+                    } else {
+                        within(*to)
+                    };
                     (begins, ends)
                 })
                 .filter(|(begins, ends)| *begins < span_us && *ends > 0)
@@ -85,7 +98,10 @@ mod tests {
         let mut left = 0;
         for agent in 0..20_000 {
             let sessions = churn.sessions_us(3, agent, HOUR_US);
-            assert!(sessions.windows(2).all(|pair| pair[0].1 <= pair[1].0), "{sessions:?}");
+            assert!(
+                sessions.windows(2).all(|pair| pair[0].1 <= pair[1].0),
+                "{sessions:?}"
+            );
             if sessions[0].0 <= 0 {
                 present += 1;
                 left += usize::from(sessions[0].1 < HOUR_US);

@@ -20,8 +20,9 @@ pub const MAX_WAVES: u32 = 1_000;
 /// The fault model and the source of last-hop delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// The default model: asymmetric paths, queueing, congestion, route changes, latency spikes, packet loss, cold
-    /// starts, pauses, dead agents, stalled cluster leads, timer granularity, clock steps and time service errors.
+    /// The default model: asymmetric paths, queueing, congestion, route changes, latency spikes,
+    /// packet loss, cold starts, pauses, dead agents, stalled cluster leads, timer granularity,
+    /// clock steps and time service errors.
     Mixed,
     /// Uses measured last-hop delays. Churn, event intervals and event weights come from traces.
     Replayed,
@@ -31,14 +32,16 @@ pub enum Scenario {
     Slowdown,
     /// Like `Mixed`, but a coordinator is killed shortly before each event's target time.
     CoordinatorKilled,
-    /// Like `Mixed`, but 5 % of cluster leads stall for two seconds before each event's target time.
+    /// Like `Mixed`, but 5 % of cluster leads stall for two seconds before each event's target
+    /// time.
     LeadStalled,
-    /// Like `Replayed`, but each agent has its own host, and all nodes get mesh time through hubs. As in a real
-    /// network, no host reports a time service.
+    /// Like `Replayed`, but each agent has its own host, and all nodes get mesh time through hubs.
+    /// As in a real network, no host reports a time service.
     Hubs,
     /// Like `Hubs`, but most hosts report a time service.
     HubsTimeService,
-    /// Like `Mixed`, but a third of the agents inflate their reported processing times halfway through the run.
+    /// Like `Mixed`, but a third of the agents inflate their reported processing times halfway
+    /// through the run.
     TimingAttack,
 }
 
@@ -69,7 +72,10 @@ pub const SCENARIOS: [(Scenario, &str); 9] = [
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = SCENARIOS.iter().find(|(s, _)| s == self).map_or("", |(_, name)| name);
+        let name = SCENARIOS
+            .iter()
+            .find(|(s, _)| s == self)
+            .map_or("", |(_, name)| name);
         f.write_str(name)
     }
 }
@@ -84,7 +90,10 @@ impl FromStr for Scenario {
     type Err = SimError;
 
     fn from_str(text: &str) -> Result<Self, SimError> {
-        let known = SCENARIOS.iter().find(|(_, name)| *name == text).map(|(scenario, _)| *scenario);
+        let known = SCENARIOS
+            .iter()
+            .find(|(_, name)| *name == text)
+            .map(|(scenario, _)| *scenario);
         known.ok_or_else(|| SimError::Scenario(text.chars().take(40).collect()))
     }
 }
@@ -92,8 +101,8 @@ impl FromStr for Scenario {
 /// An injected bug, used to test that the corresponding invariant detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InjectedBug {
-    /// Cluster leads request a release 40 ms early. The error is kept small because an agent would detect a larger one
-    /// with its own time service.
+    /// Cluster leads request a release 40 ms early. The error is kept small because an agent would
+    /// detect a larger one with its own time service.
     EarlyRelease,
     /// Hosts release an agent's result twice.
     SecondRelease,
@@ -117,7 +126,8 @@ pub struct SimConfig {
     pub scenario: Scenario,
     /// Strategies to compare. Each runs the same events in a separate mesh.
     pub strategies: Vec<StrategyKind>,
-    /// Target probability that an agent has finished its work by the target time. `None` uses each strategy's default.
+    /// Target probability that an agent has finished its work by the target time. `None` uses each
+    /// strategy's default.
     pub target_p: Option<f64>,
     /// Last-hop delays for [`Scenario::Replayed`]; `None` uses the embedded data.
     pub replay: Option<Arc<Replay>>,
@@ -129,11 +139,11 @@ pub struct SimConfig {
     pub fault_factor: f64,
     /// If set to N, every Nth event has side effects. Zero disables side effects.
     pub effects_every: u32,
-    /// Lead time (from dispatch to the target time), in microseconds. The default is 10 seconds, which is also the
-    /// maximum.
+    /// Lead time (from dispatch to the target time), in microseconds. The default is 10 seconds,
+    /// which is also the maximum.
     pub lead_us: Option<i64>,
-    /// Whether to send events immediately, with no lead time and no work. This measures the latency of the delivery
-    /// tree alone.
+    /// Whether to send events immediately, with no lead time and no work. This measures the latency
+    /// of the delivery tree alone.
     pub at_once: bool,
     /// A bug to inject.
     pub injected_bug: Option<InjectedBug>,
@@ -170,21 +180,35 @@ const LARGE_MESH: u32 = 200_000;
 impl SimConfig {
     /// Returns the default configuration for a mesh of `agents` agents.
     ///
-    /// Below 200,000 agents, events are about half a minute apart. Larger meshes get a 10 s warm-up and events 5 s
-    /// apart.
+    /// Below 200,000 agents, events are about half a minute apart. Larger meshes get a 10 s warm-up
+    /// and events 5 s apart.
     pub fn of_size(agents: u32) -> Self {
-        let usual = Self { agents, ..Self::default() };
+        let usual = Self {
+            agents,
+            ..Self::default()
+        };
         if agents < LARGE_MESH {
             return usual;
         }
-        Self { warm_up_us: 10_000_000, interval_us: 5_000_000, ..usual }
+        Self {
+            warm_up_us: 10_000_000,
+            interval_us: 5_000_000,
+            ..usual
+        }
     }
 
     /// Validates the configuration.
     pub fn check(&self) -> Result<(), SimError> {
-        for (field, value, limit) in [("agents", self.agents, MAX_AGENTS), ("waves", self.waves, MAX_WAVES)] {
+        for (field, value, limit) in [
+            ("agents", self.agents, MAX_AGENTS),
+            ("waves", self.waves, MAX_WAVES),
+        ] {
             if value == 0 || value > limit {
-                return Err(SimError::Field { field, value, limit });
+                return Err(SimError::Field {
+                    field,
+                    value,
+                    limit,
+                });
             }
         }
         match self.target_p {
@@ -199,7 +223,11 @@ impl SimConfig {
 pub enum SimError {
     /// A count is out of range.
     #[error("{field} must be between 1 and {limit}, got {value}")]
-    Field { field: &'static str, value: u32, limit: u32 },
+    Field {
+        field: &'static str,
+        value: u32,
+        limit: u32,
+    },
     /// The target probability is out of range.
     #[error("target probability must be between 0.5 and 0.9999, got {0}")]
     TargetP(f64),
@@ -207,7 +235,9 @@ pub enum SimError {
     #[error("unknown scenario {0:?}; expected one of: {names}", names = SCENARIOS.map(|(_, name)| name).join(", "))]
     Scenario(String),
     /// The strategy name is unknown.
-    #[error("unknown strategy {0:?}; expected one of: first_draft, learned_throw, hold, hold_hedge")]
+    #[error(
+        "unknown strategy {0:?}; expected one of: first_draft, learned_throw, hold, hold_hedge"
+    )]
     Strategy(String),
     /// A delay file is invalid.
     #[error(transparent)]

@@ -1,4 +1,5 @@
-//! Loads network delay series from files. It accepts the formats of the published data sets and mesh30k's own format.
+//! Loads network delay series from files. It accepts the formats of the published data sets and
+//! mesh30k's own format.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -6,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use flate2::read::GzDecoder;
-use mesh30k_emulator::{DelaySeries, Replay, ReplaySource, generate_from_mean, generate_from_quantiles};
+use mesh30k_emulator::{
+    DelaySeries, Replay, ReplaySource, generate_from_mean, generate_from_quantiles,
+};
 use thiserror::Error;
 
 use crate::config::SimError;
@@ -33,9 +36,10 @@ pub enum DelayFileError {
     TooLarge { path: PathBuf },
     /// The header line matches no known format.
     #[error(
-        "{path}: unrecognised header line; supported formats are latency-seattle (slice,src,d0,...), \
-         latency-cities (src,dst,km,avg_ms,min_ms,max_ms,mdev_ms), latency-aws (src,dst,p50_ms,p90_ms), \
-         mesh30k's own (series_id,kind,...) and latency-planetlab (a triangular matrix without a header)"
+        "{path}: unrecognised header line; supported formats are latency-seattle \
+         (slice,src,d0,...), latency-cities (src,dst,km,avg_ms,min_ms,max_ms,mdev_ms), latency-aws \
+         (src,dst,p50_ms,p90_ms), mesh30k's own (series_id,kind,...) and latency-planetlab (a \
+         triangular matrix without a header)"
     )]
     Columns { path: PathBuf },
     /// A field is not a valid round-trip time.
@@ -51,11 +55,12 @@ pub enum DelayFileError {
     Empty { path: PathBuf },
 }
 
-/// Loads the embedded series and overrides them with `files`. A file replaces all embedded series from the same source.
+/// Loads the embedded series and overrides them with `files`. A file replaces all embedded series
+/// from the same source.
 ///
 /// # Errors
-/// Returns [`SimError::Delays`] if a file is invalid, and [`SimError::Replay`] if an agent class is left without a
-/// series.
+/// Returns [`SimError::Delays`] if a file is invalid, and [`SimError::Replay`] if an agent class is
+/// left without a series.
 pub fn replay_with(files: &[PathBuf]) -> Result<Arc<Replay>, SimError> {
     let mut series = Replay::embedded_series()?;
     let mut given = Vec::new();
@@ -77,26 +82,49 @@ fn read(path: &Path) -> Result<Vec<DelaySeries>, DelayFileError> {
         ["src", "dst", "p50_ms", ..] => table.aws()?,
         ["series_id", "kind", first, ..] => table.own(first)?,
         [first, ..] if first.parse::<f64>().is_ok() => table.planetlab()?,
-        _ => return Err(DelayFileError::Columns { path: path.to_owned() }),
+        _ => {
+            return Err(DelayFileError::Columns {
+                path: path.to_owned(),
+            });
+        }
     };
-    if series.is_empty() { Err(DelayFileError::Empty { path: path.to_owned() }) } else { Ok(series) }
+    if series.is_empty() {
+        Err(DelayFileError::Empty {
+            path: path.to_owned(),
+        })
+    } else {
+        Ok(series)
+    }
 }
 
 fn text_of(path: &Path) -> Result<String, DelayFileError> {
-    let refuse = |source| DelayFileError::Read { path: path.to_owned(), source };
+    let refuse = |source| DelayFileError::Read {
+        path: path.to_owned(),
+        source,
+    };
     let bytes = std::fs::read(path).map_err(refuse)?;
     let mut text = String::new();
     let read = if bytes.starts_with(&GZIP_MAGIC) {
-        GzDecoder::new(bytes.as_slice()).take(MAX_BYTES + 1).read_to_string(&mut text)
+        GzDecoder::new(bytes.as_slice())
+            .take(MAX_BYTES + 1)
+            .read_to_string(&mut text)
     } else {
-        bytes.as_slice().take(MAX_BYTES + 1).read_to_string(&mut text)
+        bytes
+            .as_slice()
+            .take(MAX_BYTES + 1)
+            .read_to_string(&mut text)
     };
     let length = read.map_err(refuse)? as u64;
     if length > MAX_BYTES {
-        return Err(DelayFileError::TooLarge { path: path.to_owned() });
+        return Err(DelayFileError::TooLarge {
+            path: path.to_owned(),
+        });
     }
     // Strip the byte order mark that Windows tools add.
-    Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
+    Ok(text
+        .strip_prefix('\u{feff}')
+        .map(str::to_owned)
+        .unwrap_or(text))
 }
 
 /// The path and contents of a delay file.
@@ -106,8 +134,8 @@ struct Table<'a> {
 }
 
 impl Table<'_> {
-    /// Parses the Seattle format, which has one row per time slice and source machine. Zeros are skipped, because they
-    /// mark round trips that were not measured or were too short to measure.
+    /// Parses the Seattle format, which has one row per time slice and source machine. Zeros are
+    /// skipped, because they mark round trips that were not measured or were too short to measure.
     fn seattle(&self) -> Result<Vec<DelaySeries>, DelayFileError> {
         let mut pairs: BTreeMap<(usize, usize), Vec<u32>> = BTreeMap::new();
         for (line, text) in self.rows() {
@@ -139,8 +167,8 @@ impl Table<'_> {
         })
     }
 
-    /// Parses rows of summary statistics. Each row starts with two endpoint names, and the statistics start at column
-    /// `skip`.
+    /// Parses rows of summary statistics. Each row starts with two endpoint names, and the
+    /// statistics start at column `skip`.
     fn summaries(
         &self,
         source: ReplaySource,
@@ -150,21 +178,27 @@ impl Table<'_> {
         let mut series = Vec::new();
         for (line, text) in self.rows() {
             let fields: Vec<&str> = text.split(',').collect();
-            let [from, to, ..] = fields.as_slice() else { return Err(self.refuse(line, text)) };
+            let [from, to, ..] = fields.as_slice() else {
+                return Err(self.refuse(line, text));
+            };
             let stats = self.numbers(line, fields.iter().skip(skip).copied())?;
             let drawn = draw(line as u64, &stats);
             if from != to && drawn.is_empty() {
                 return Err(self.refuse(line, text));
             }
             if from != to || source == ReplaySource::Aws {
-                series.push(DelaySeries { source, rtt_us: drawn.into() });
+                series.push(DelaySeries {
+                    source,
+                    rtt_us: drawn.into(),
+                });
             }
         }
         Ok(series)
     }
 
-    /// Parses mesh30k's own format: an id, a kind, then either samples or summary statistics. `first` is the header of
-    /// the first data column, and determines which of the two the rows contain.
+    /// Parses mesh30k's own format: an id, a kind, then either samples or summary statistics.
+    /// `first` is the header of the first data column, and determines which of the two the rows
+    /// contain.
     fn own(&self, first: &str) -> Result<Vec<DelaySeries>, DelayFileError> {
         let mut series = Vec::new();
         for (line, text) in self.rows() {
@@ -174,15 +208,24 @@ impl Table<'_> {
             match (first, stats.as_slice()) {
                 ("avg_ms", [mean, low, high, ..]) => {
                     let rtt_us = generate_from_mean(line as u64, *mean, *low, *high).into();
-                    series.push(DelaySeries { source: ReplaySource::Cities, rtt_us });
+                    series.push(DelaySeries {
+                        source: ReplaySource::Cities,
+                        rtt_us,
+                    });
                 }
                 ("p50_ms", [median, ninetieth, ..]) => {
                     let rtt_us = generate_from_quantiles(line as u64, *median, *ninetieth).into();
-                    series.push(DelaySeries { source: ReplaySource::Aws, rtt_us });
+                    series.push(DelaySeries {
+                        source: ReplaySource::Aws,
+                        rtt_us,
+                    });
                 }
                 (_, []) | ("avg_ms" | "p50_ms", _) => return Err(self.refuse(line, text)),
                 _ if id.starts_with("planetlab") => {
-                    series.push(DelaySeries { source: ReplaySource::PlanetLab, rtt_us: stats.into() });
+                    series.push(DelaySeries {
+                        source: ReplaySource::PlanetLab,
+                        rtt_us: stats.into(),
+                    });
                 }
                 _ => series.extend(DelaySeries::deduplicated(ReplaySource::Seattle, stats)),
             }
@@ -190,12 +233,16 @@ impl Table<'_> {
         Ok(series)
     }
 
-    /// Parses an upper triangular matrix. Each pair has a single sample, so its series has no jitter.
+    /// Parses an upper triangular matrix. Each pair has a single sample, so its series has no
+    /// jitter.
     fn planetlab(&self) -> Result<Vec<DelaySeries>, DelayFileError> {
         let mut series = Vec::new();
         for (index, text) in self.text.lines().enumerate() {
             for rtt_us in self.numbers(index + 1, text.split(','))? {
-                series.push(DelaySeries { source: ReplaySource::PlanetLab, rtt_us: Arc::from([rtt_us]) });
+                series.push(DelaySeries {
+                    source: ReplaySource::PlanetLab,
+                    rtt_us: Arc::from([rtt_us]),
+                });
             }
         }
         Ok(series)
@@ -203,10 +250,18 @@ impl Table<'_> {
 
     /// Returns the lines after the header, with 1-based line numbers.
     fn rows(&self) -> impl Iterator<Item = (usize, &str)> {
-        self.text.lines().enumerate().skip(1).map(|(index, text)| (index + 1, text))
+        self.text
+            .lines()
+            .enumerate()
+            .skip(1)
+            .map(|(index, text)| (index + 1, text))
     }
 
-    fn numbers<'f>(&self, line: usize, fields: impl Iterator<Item = &'f str>) -> Result<Vec<u32>, DelayFileError> {
+    fn numbers<'f>(
+        &self,
+        line: usize,
+        fields: impl Iterator<Item = &'f str>,
+    ) -> Result<Vec<u32>, DelayFileError> {
         fields.map(|field| self.rtt_us(line, field)).collect()
     }
 
@@ -218,7 +273,11 @@ impl Table<'_> {
     }
 
     fn refuse(&self, line: usize, field: &str) -> DelayFileError {
-        DelayFileError::Field { path: self.path.to_owned(), line, field: field.chars().take(40).collect() }
+        DelayFileError::Field {
+            path: self.path.to_owned(),
+            line,
+            field: field.chars().take(40).collect(),
+        }
     }
 }
 
@@ -227,30 +286,54 @@ mod tests {
     use super::*;
 
     fn table(text: &str) -> Table<'_> {
-        Table { path: Path::new("given.csv"), text }
+        Table {
+            path: Path::new("given.csv"),
+            text,
+        }
     }
 
     #[test]
     fn parses_every_published_format() {
-        let slices: String = (0..10).map(|k| format!("{k},0,0,{},0\n", 100 + 10 * (k % 3))).collect();
-        let seattle = table(&format!("slice,src,d0,d1,d2\n{slices}")).seattle().unwrap();
+        let slices: String = (0..10)
+            .map(|k| format!("{k},0,0,{},0\n", 100 + 10 * (k % 3)))
+            .collect();
+        let seattle = table(&format!("slice,src,d0,d1,d2\n{slices}"))
+            .seattle()
+            .unwrap();
         // The pair 0 -> 2 has only zeros, so it yields no series.
         assert_eq!(seattle.len(), 1);
         assert_eq!(seattle[0].rtt_us[..3], [100_000, 110_000, 120_000]);
-        let cities = table("src,dst,km,avg_ms,min_ms,max_ms,mdev_ms\nA,B,5,12.5,10,20,1\n").cities().unwrap();
-        assert!(cities[0].rtt_us.iter().all(|us| (10_000..=20_000).contains(us)));
+        let cities = table("src,dst,km,avg_ms,min_ms,max_ms,mdev_ms\nA,B,5,12.5,10,20,1\n")
+            .cities()
+            .unwrap();
+        assert!(
+            cities[0]
+                .rtt_us
+                .iter()
+                .all(|us| (10_000..=20_000).contains(us))
+        );
         let aws = table("src,dst,p50_ms,p90_ms\na,a,2.0,4.0\n").aws().unwrap();
         let mut drawn = aws[0].rtt_us.to_vec();
         drawn.sort_unstable();
-        assert!((1_500..2_800).contains(&drawn[drawn.len() / 2]), "{drawn:?}");
+        assert!(
+            (1_500..2_800).contains(&drawn[drawn.len() / 2]),
+            "{drawn:?}"
+        );
         assert_eq!(table("1.5,2.5\n3.5\n").planetlab().unwrap().len(), 3);
     }
 
     #[test]
     fn error_names_invalid_field_and_line() {
         let error = table("src,dst,p50_ms,p90_ms\na,b,2,x\n").aws().unwrap_err();
-        assert_eq!(error.to_string(), "given.csv, line 2: \"x\" is not a round-trip time between 0 and 100000 ms");
+        assert_eq!(
+            error.to_string(),
+            "given.csv, line 2: \"x\" is not a round-trip time between 0 and 100000 ms"
+        );
         assert!(table("src,dst,p50_ms,p90_ms\na,b,2,-1\n").aws().is_err());
-        assert!(table("series_id,kind,avg_ms\nx,rtt_ms_stats,1\n").own("avg_ms").is_err());
+        assert!(
+            table("series_id,kind,avg_ms\nx,rtt_ms_stats,1\n")
+                .own("avg_ms")
+                .is_err()
+        );
     }
 }

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// A priority queue. The heap holds only times and slab indices, because the items are expensive to move and need not
-/// be comparable.
+/// A priority queue. The heap holds only times and slab indices, because the items are expensive to
+/// move and need not be comparable.
 #[derive(Debug)]
 pub(crate) struct EventQueue<T> {
     heap: BinaryHeap<Reverse<(i64, u64, u32)>>,
@@ -15,7 +15,12 @@ pub(crate) struct EventQueue<T> {
 
 impl<T> EventQueue<T> {
     pub(crate) const fn new() -> Self {
-        Self { heap: BinaryHeap::new(), items: Vec::new(), free: Vec::new(), next: 0 }
+        Self {
+            heap: BinaryHeap::new(),
+            items: Vec::new(),
+            free: Vec::new(),
+            next: 0,
+        }
     }
 
     pub(crate) fn push(&mut self, at_us: i64, item: T) {
@@ -58,7 +63,8 @@ mod tests {
         assert_eq!(event_queue.pop(1), Some((1, 'a')));
         assert_eq!(event_queue.pop(1), None);
         event_queue.push(5, 'e');
-        let rest: String = std::iter::from_fn(|| event_queue.pop(9).map(|(_, item)| item)).collect();
+        let rest: String =
+            std::iter::from_fn(|| event_queue.pop(9).map(|(_, item)| item)).collect();
         assert_eq!(rest, "bcde");
         assert_eq!(event_queue.items.len(), 4);
     }

@@ -21,8 +21,8 @@ pub enum Cause {
     Gone,
     /// The cluster lead stalled or received the event late.
     LateParent,
-    /// The cluster lead sent no prepare message. It either had no clock measurement for the agent or suspected that the
-    /// agent was down.
+    /// The cluster lead sent no prepare message. It either had no clock measurement for the agent
+    /// or suspected that the agent was down.
     NotAsked,
     /// A lost packet delayed the agent. Otherwise the lead time would have been enough.
     Loss,
@@ -44,7 +44,8 @@ pub enum Cause {
     Liar,
     /// The cluster lead misjudged the agent's clock offset, usually because the path is asymmetric.
     Asymmetry,
-    /// The agent's timer fired late. The agent was ready in time, and its clock estimate was accurate.
+    /// The agent's timer fired late. The agent was ready in time, and its clock estimate was
+    /// accurate.
     Timer,
     /// The event used the throw strategy, and the actual delay differed from the prediction.
     Spread,

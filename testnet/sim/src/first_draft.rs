@@ -1,8 +1,9 @@
 //! The naive baseline strategy (`first_draft`).
 //!
-//! The orchestrator sends each event ahead of its target time, and the agent acts as soon as its work is done. The lead
-//! time is half the last round-trip time plus the typical work time of the agent's class. The baseline runs with the
-//! same links, faults and events as the other strategies. It builds no statistical model, so it needs no state machine.
+//! The orchestrator sends each event ahead of its target time, and the agent acts as soon as its
+//! work is done. The lead time is half the last round-trip time plus the typical work time of the
+//! agent's class. The baseline runs with the same links, faults and events as the other strategies.
+//! It builds no statistical model, so it needs no state machine.
 
 use mesh30k_arrival_core::delay::kappa;
 use mesh30k_arrival_core::hosted::{AgentEnvironment, Environment, HostedAgent};
@@ -22,13 +23,14 @@ use crate::tally::Counts;
 use crate::truth::SlotResult;
 use crate::world::{Machine, START_US, environment, links, rostered_at};
 
-/// Safety margin added to the lead time. Zero gives the baseline its best result. With a margin of 50 ms, almost no
-/// agent is within 10 ms of T.
+/// Safety margin added to the lead time. Zero gives the baseline its best result. With a margin of
+/// 50 ms, almost no agent is within 10 ms of T.
 const BUFFER_US: f64 = 0.0;
 /// Round-trip time assumed before the first measurement.
 const UNKNOWN_RTT_US: i64 = 100_000;
 
-/// Returns a class's typical work time: the midpoint of its specified range, or 100 ms if the class has no fixed range.
+/// Returns a class's typical work time: the midpoint of its specified range, or 100 ms if the class
+/// has no fixed range.
 const fn base_us(class: AgentClass) -> f64 {
     match class {
         AgentClass::A => 12_500.0,
@@ -44,9 +46,16 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
     let plans = schedule::waves(config, START_US)?;
     let layout = Layout::new(config.agents);
     let environment: SimEnvironment = environment(config, &plans)?;
-    let churn = if config.scenario.is_replayed() { Some(Churn::embedded()?) } else { None };
+    let churn = if config.scenario.is_replayed() {
+        Some(Churn::embedded()?)
+    } else {
+        None
+    };
     let span_us = plans.last().map_or(0, |plan| plan.target_us - START_US);
-    let mut gathered = RunStats { per_wave: vec![Counts::default(); plans.len()], ..RunStats::default() };
+    let mut gathered = RunStats {
+        per_wave: vec![Counts::default(); plans.len()],
+        ..RunStats::default()
+    };
     let mut hasher = blake3::Hasher::new();
     for agent in 0..config.agents {
         let link = layout.link(agent);
@@ -77,16 +86,31 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
             if !rostered_at(&sessions, at_us) {
                 continue;
             }
-            let here = sessions.iter().any(|(from, to)| *from <= at_us && at_us < *to);
-            let outcome = if here { thrown.throw(plan.target_us, plan.weight_milli) } else { None };
+            let here = sessions
+                .iter()
+                .any(|(from, to)| *from <= at_us && at_us < *to);
+            let outcome = if here {
+                thrown.throw(plan.target_us, plan.weight_milli)
+            } else {
+                None
+            };
             let error_us = outcome.map(|outcome| outcome.done_us);
-            if let Some((sent_us, heard_us, back_us)) = outcome.and_then(|o| Some((o.sent_us, o.heard_us?, o.back_us)))
+            if let Some((sent_us, heard_us, back_us)) =
+                outcome.and_then(|o| Some((o.sent_us, o.heard_us?, o.back_us)))
             {
                 gathered.acked += 1;
-                gathered.grades.add(sent_us, (heard_us - back_us).max(sent_us), heard_us);
+                gathered
+                    .grades
+                    .add(sent_us, (heard_us - back_us).max(sent_us), heard_us);
             }
             let armed_by_target = error_us.is_some_and(|e| e <= 0);
-            let result = SlotResult { class: link.class, error_us, armed_by_target, promise_kept: None, hold_us: None };
+            let result = SlotResult {
+                class: link.class,
+                error_us,
+                armed_by_target,
+                promise_kept: None,
+                hold_us: None,
+            };
             gathered.tally.add(&result);
             gathered.per_wave[index].add(&result);
             let dead = thrown.agent_env.is_dead(plan.target_us);
@@ -94,23 +118,41 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
             hasher.update(&error_us.unwrap_or(i64::MAX).to_le_bytes());
             if error_us.is_none_or(|e| e.abs() > OMEGA_US) {
                 let silent = if here { Cause::Dead } else { Cause::Gone };
-                let cause = if error_us.is_some() { Cause::Spread } else { silent };
+                let cause = if error_us.is_some() {
+                    Cause::Spread
+                } else {
+                    silent
+                };
                 let wave = index as u32;
                 let agent = link.agent.0;
                 let class = link.class;
-                gathered.miss(Miss { wave, agent, class, cause, error_us, lead_us: None, standby_us: None, aim_us: 0 });
+                gathered.miss(Miss {
+                    wave,
+                    agent,
+                    class,
+                    cause,
+                    error_us,
+                    lead_us: None,
+                    standby_us: None,
+                    aim_us: 0,
+                });
             }
         }
     }
     let report = gathered.report(StrategyKind::FirstDraft.usual_p());
     let mesh_s = span_us / 1_000_000;
-    Ok(StrategyReport { trace_hash: hasher.finalize().to_hex().to_string(), mesh_s, ..report })
+    Ok(StrategyReport {
+        trace_hash: hasher.finalize().to_hex().to_string(),
+        mesh_s,
+        ..report
+    })
 }
 
 struct Thrown {
     agent_env: SimAgentEnvironment,
     class: AgentClass,
-    /// The `(downlink, uplink)` pairs of two hops: orchestrator to coordinator, then coordinator to cluster lead.
+    /// The `(downlink, uplink)` pairs of two hops: orchestrator to coordinator, then coordinator to
+    /// cluster lead.
     ways: [(TreeLink, TreeLink); 2],
     lead: Draws,
     stall_share: f64,
@@ -119,8 +161,8 @@ struct Thrown {
 
 /// Timestamps of one event at one agent, in microseconds relative to the target time.
 ///
-/// The orchestrator has only its own clock, so it cannot observe the completion time. That time lies between `sent_us`
-/// and `heard_us`. The orchestrator estimates it as `heard_us - back_us`.
+/// The orchestrator has only its own clock, so it cannot observe the completion time. That time
+/// lies between `sent_us` and `heard_us`. The orchestrator estimates it as `heard_us - back_us`.
 #[derive(Clone, Copy, Debug)]
 struct Outcome {
     sent_us: i64,
@@ -133,21 +175,41 @@ struct Outcome {
 }
 
 impl Thrown {
-    /// Simulates sending one event to the agent. Returns `None` if the agent never completed the work.
+    /// Simulates sending one event to the agent. Returns `None` if the agent never completed the
+    /// work.
     fn throw(&mut self, target_us: i64, weight_milli: u32) -> Option<Outcome> {
         let ping_us = target_us - AHEAD_US;
-        if let (Some(out_us), Some(back_us)) = (self.agent_env.forward_us(ping_us), self.agent_env.return_us(ping_us)) {
+        if let (Some(out_us), Some(back_us)) = (
+            self.agent_env.forward_us(ping_us),
+            self.agent_env.return_us(ping_us),
+        ) {
             let tree_us: f64 = self.ways.iter().map(|(down, _)| down.floor_us()).sum();
             self.rtt_us = out_us + back_us + (2.0 * tree_us) as i64;
         }
-        let ahead_us = self.rtt_us as f64 / 2.0 + base_us(self.class) * kappa(weight_milli, 0) + BUFFER_US;
+        let ahead_us =
+            self.rtt_us as f64 / 2.0 + base_us(self.class) * kappa(weight_milli, 0) + BUFFER_US;
         let root_us = target_us - ahead_us as i64;
-        let at_lead_us = self.ways.iter_mut().fold(root_us, |at_us, (down, _)| down.arrival_us(at_us));
-        let sent_us = lead_stall::end_us(self.lead, self.stall_share, at_lead_us).unwrap_or(at_lead_us);
+        let at_lead_us = self
+            .ways
+            .iter_mut()
+            .fold(root_us, |at_us, (down, _)| down.arrival_us(at_us));
+        let sent_us =
+            lead_stall::end_us(self.lead, self.stall_share, at_lead_us).unwrap_or(at_lead_us);
         let received_us = sent_us + self.agent_env.forward_us(sent_us)?;
-        let done_us = received_us + self.agent_env.work_us(received_us, kappa(weight_milli, 0))?;
-        let answered_us = self.agent_env.return_us(done_us).map(|back_us| done_us + back_us);
-        let heard_us = answered_us.map(|at_us| self.ways.iter_mut().rev().fold(at_us, |at, (_, up)| up.arrival_us(at)));
+        let done_us = received_us
+            + self
+                .agent_env
+                .work_us(received_us, kappa(weight_milli, 0))?;
+        let answered_us = self
+            .agent_env
+            .return_us(done_us)
+            .map(|back_us| done_us + back_us);
+        let heard_us = answered_us.map(|at_us| {
+            self.ways
+                .iter_mut()
+                .rev()
+                .fold(at_us, |at, (_, up)| up.arrival_us(at))
+        });
         Some(Outcome {
             sent_us: root_us - target_us,
             done_us: done_us - target_us,

@@ -3,13 +3,14 @@
 use mesh30k_arrival_core::event::{AgentLink, CLASSES};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
 
-/// Number of agents of each class, per 50 agents: 30 % edge, 30 % serverless, 20 % container, 8 % GPU, 12 % Raspberry
-/// Pi.
+/// Number of agents of each class, per 50 agents: 30 % edge, 30 % serverless, 20 % container, 8 %
+/// GPU, 12 % Raspberry Pi.
 const SHARES: [u32; 5] = [15, 15, 10, 4, 6];
 const CLUSTER_SIZE: u32 = 30;
 const CLUSTERS_OF_SECTOR: u32 = 10;
 const MAX_SECTORS: u32 = 100;
-/// Number of hosts per cluster. With several hosts, a standby can run in a different failure domain.
+/// Number of hosts per cluster. With several hosts, a standby can run in a different failure
+/// domain.
 const HOSTS_OF_CLUSTER: u32 = 3;
 
 /// The shape of the mesh. Sectors have equal size, except that the last ones may be smaller.
@@ -24,22 +25,36 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// Chooses 2 to 100 sectors and clusters of 30 agents. Clusters grow larger only when all 100 sectors are full.
+    /// Chooses 2 to 100 sectors and clusters of 30 agents. Clusters grow larger only when all 100
+    /// sectors are full.
     pub(crate) fn new(agents: u32) -> Self {
         let wanted = agents.div_ceil(CLUSTER_SIZE);
-        let sectors = wanted.div_ceil(CLUSTERS_OF_SECTOR).clamp(2.min(wanted), MAX_SECTORS);
+        let sectors = wanted
+            .div_ceil(CLUSTERS_OF_SECTOR)
+            .clamp(2.min(wanted), MAX_SECTORS);
         let clusters_of_sector = wanted.div_ceil(sectors).min(MAX_SECTORS);
         let cluster_size = agents.div_ceil(sectors * clusters_of_sector);
-        Self { agents, sectors, clusters_of_sector, cluster_size, has_host_per_agent: false }
+        Self {
+            agents,
+            sectors,
+            clusters_of_sector,
+            cluster_size,
+            has_host_per_agent: false,
+        }
     }
 
     pub(crate) const fn leads(&self) -> u32 {
         self.sectors * self.clusters_of_sector
     }
 
-    /// Returns the total number of hosts. Shared hosts number one per cluster, and at least three per sector.
+    /// Returns the total number of hosts. Shared hosts number one per cluster, and at least three
+    /// per sector.
     pub(crate) fn hosts(&self) -> u32 {
-        if self.has_host_per_agent { self.agents } else { self.sectors * self.hosts_of_sector() }
+        if self.has_host_per_agent {
+            self.agents
+        } else {
+            self.sectors * self.hosts_of_sector()
+        }
     }
 
     fn hosts_of_sector(&self) -> u32 {
@@ -55,7 +70,10 @@ impl Layout {
     }
 
     pub(crate) const fn cluster(&self, lead: u32) -> ClusterId {
-        ClusterId { sector: SectorId(self.sector_of(lead)), index: lead % self.clusters_of_sector }
+        ClusterId {
+            sector: SectorId(self.sector_of(lead)),
+            index: lead % self.clusters_of_sector,
+        }
     }
 
     /// Returns the index of a cluster's lead, or `None` if the cluster is not in this mesh.
@@ -69,7 +87,8 @@ impl Layout {
             return agent;
         }
         let lead = self.lead_of(agent);
-        let in_sector = (lead % self.clusters_of_sector + agent % HOSTS_OF_CLUSTER) % self.hosts_of_sector();
+        let in_sector =
+            (lead % self.clusters_of_sector + agent % HOSTS_OF_CLUSTER) % self.hosts_of_sector();
         self.sector_of(lead) * self.hosts_of_sector() + in_sector
     }
 
@@ -94,7 +113,8 @@ pub(crate) fn position(agent: AgentId) -> u32 {
     u32::try_from(agent.0).unwrap_or(u32::MAX).saturating_sub(1)
 }
 
-/// Returns an agent's class. Classes are interleaved, so any 50 consecutive agents have the overall class mix.
+/// Returns an agent's class. Classes are interleaved, so any 50 consecutive agents have the overall
+/// class mix.
 pub(crate) fn class_of(agent: u32) -> AgentClass {
     let position = (agent % 50 * 7) % 50;
     let mut upper = 0;
@@ -123,7 +143,9 @@ mod tests {
         assert_eq!(shape(1), (1, 1, 1));
         for agents in [1, 29, 31, 120, 1_001, 30_000] {
             let layout = Layout::new(agents);
-            let dealt: Vec<u32> = (0..layout.leads()).flat_map(|lead| layout.agents_of(lead)).collect();
+            let dealt: Vec<u32> = (0..layout.leads())
+                .flat_map(|lead| layout.agents_of(lead))
+                .collect();
             assert_eq!(dealt, (0..agents).collect::<Vec<_>>());
             for agent in 0..agents {
                 let lead = layout.lead_of(agent);

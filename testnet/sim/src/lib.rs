@@ -1,26 +1,29 @@
 //! Deterministic discrete-event simulator for timed events.
 //!
-//! The mesh aims to make many agents act at the same target time T. This crate measures how well it does so at sizes
-//! and fault rates that a local testnet cannot reach. It runs the production state machines of the orchestrator,
-//! coordinators, cluster leads and hosted agents under a virtual clock. Network and fault models replace the sockets.
+//! The mesh aims to make many agents act at the same target time T. This crate measures how well it
+//! does so at sizes and fault rates that a local testnet cannot reach. It runs the production state
+//! machines of the orchestrator, coordinators, cluster leads and hosted agents under a virtual
+//! clock. Network and fault models replace the sockets.
 //!
 //! # Usage
 //!
-//! Build a [`SimConfig`] with a [`Scenario`] and one or more [`StrategyKind`]s, and pass it to [`run()`]. Each strategy
-//! handles the same events in a separate mesh. The [`SimReport`] counts releases by their true distance from T and
-//! gives a [`Cause`] for each miss. [`run_cascades`] measures the latency of the delivery tree alone, and
-//! [`run_freeze`] the propagation of a freeze.
+//! Build a [`SimConfig`] with a [`Scenario`] and one or more [`StrategyKind`]s, and pass it to
+//! [`run()`]. Each strategy handles the same events in a separate mesh. The [`SimReport`] counts
+//! releases by their true distance from T and gives a [`Cause`] for each miss. [`run_cascades`]
+//! measures the latency of the delivery tree alone, and [`run_freeze`] the propagation of a freeze.
 //!
 //! # Terms
 //!
 //! - A *wave* is one event sent to all agents, and a *slot* is one agent's part in it.
 //! - An agent is *armed* when its work is done, and *releases* when it acts on the result.
-//! - With *hold*, agents are armed early and release at T. With *throw*, they release as soon as the work is done.
+//! - With *hold*, agents are armed early and release at T. With *throw*, they release as soon as
+//!   the work is done.
 //!
 //! # Invariants
 //!
-//! The same configuration always gives the same trace hash. Runs of the state machines also check that there is no
-//! early release, duplicate release, lost acknowledgement, incomplete summary or exceeded hedge budget.
+//! The same configuration always gives the same trace hash. Runs of the state machines also check
+//! that there is no early release, duplicate release, lost acknowledgement, incomplete summary or
+//! exceeded hedge budget.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod cascade;

@@ -9,8 +9,8 @@ use crate::explain::{Cause, Miss, OMEGA_US};
 use crate::strategy::StrategyKind;
 use crate::tally::{Counts, Tally};
 
-/// The results of a run, as raw counts. Rates should be computed over all agents enrolled at dispatch. An agent that
-/// never releases counts as a miss.
+/// The results of a run, as raw counts. Rates should be computed over all agents enrolled at
+/// dispatch. An agent that never releases counts as a miss.
 #[derive(Debug, Serialize)]
 pub struct SimReport {
     pub scenario: String,
@@ -31,12 +31,13 @@ pub struct StrategyReport {
     pub counts: Counts,
     /// Median absolute error, in microseconds; null if more than half of the agents never released.
     pub median_abs_us: Option<i64>,
-    /// Width of the shortest interval that contains the release times of 95 % of the enrolled agents, in microseconds.
-    /// Null if fewer than 95 % released.
+    /// Width of the shortest interval that contains the release times of 95 % of the enrolled
+    /// agents, in microseconds. Null if fewer than 95 % released.
     pub width95_us: Option<i64>,
     /// Target probability that an agent has finished its work by the target time T.
     pub target_p: f64,
-    /// Mean time that an agent held its result before the target time. Only agents that finished early are included.
+    /// Mean time that an agent held its result before the target time. Only agents that finished
+    /// early are included.
     pub mean_hold_ms: f64,
     /// Number of standbys that duplicated another agent's work.
     pub duplicates: u64,
@@ -44,25 +45,27 @@ pub struct StrategyReport {
     pub acked: u64,
     /// Number of enrolled agents that were alive and present at T. Calibration uses only these.
     pub alive: u64,
-    /// Number of releases that were provably on time: the estimated distance from the target time plus the clock error
-    /// bound is at most 10 ms.
+    /// Number of releases that were provably on time: the estimated distance from the target time
+    /// plus the clock error bound is at most 10 ms.
     pub proved: u64,
     /// Number of releases whose estimated distance from the target time is at most 10 ms.
     pub estimated: u64,
-    /// Number of releases that were possibly on time: the estimated distance from the target time minus the clock error
-    /// bound is at most 10 ms.
+    /// Number of releases that were possibly on time: the estimated distance from the target time
+    /// minus the clock error bound is at most 10 ms.
     pub possible: u64,
-    /// Histogram of true release errors, with the buckets of [`mesh30k_arrival_core::delay::ERROR_EDGES_US`].
+    /// Histogram of true release errors, with the buckets of
+    /// [`mesh30k_arrival_core::delay::ERROR_EDGES_US`].
     pub errors: ErrorHistogram,
     /// Predicted number of releases within 10 ms of the target time, summed over all events.
     pub predicted_within_10ms: f64,
     /// Mean of the planner's recommended lead times, in microseconds.
     pub planned_lead_us: i64,
-    /// Number of times that a cluster lead locked its calibration because of a suspected timing attack.
+    /// Number of times that a cluster lead locked its calibration because of a suspected timing
+    /// attack.
     pub calibration_locks: u64,
     pub classes: BTreeMap<String, Counts>,
-    /// Maps each cause to its number of misses. A miss is an agent that did not release within 10 ms of the target
-    /// time.
+    /// Maps each cause to its number of misses. A miss is an agent that did not release within
+    /// 10 ms of the target time.
     pub misses: BTreeMap<Cause, u64>,
     pub per_wave: Vec<Counts>,
     /// Number of messages and timers processed.
@@ -82,11 +85,16 @@ pub struct StrategyReport {
 const AFTER_CHANGE: usize = 5;
 
 impl StrategyReport {
-    /// Returns the counts for the first five events after the midpoint of the run. [`crate::Scenario::Slowdown`] takes
-    /// effect at that point.
+    /// Returns the counts for the first five events after the midpoint of the run.
+    /// [`crate::Scenario::Slowdown`] takes effect at that point.
     pub fn after_change(&self) -> Counts {
         let mut counts = Counts::default();
-        for wave in self.per_wave.iter().skip(self.per_wave.len() / 2).take(AFTER_CHANGE) {
+        for wave in self
+            .per_wave
+            .iter()
+            .skip(self.per_wave.len() / 2)
+            .take(AFTER_CHANGE)
+        {
             counts.merge(wave);
         }
         counts
@@ -97,7 +105,11 @@ impl SimReport {
     /// Returns the invariant violations of all strategies.
     pub fn violations(&self) -> Vec<String> {
         let of = |(kind, report): (&StrategyKind, &StrategyReport)| -> Vec<String> {
-            report.violations.iter().map(|breach| format!("{kind}: {breach}")).collect()
+            report
+                .violations
+                .iter()
+                .map(|breach| format!("{kind}: {breach}"))
+                .collect()
         };
         self.strategies.iter().flat_map(of).collect()
     }
@@ -127,8 +139,8 @@ pub(crate) struct Grades {
 }
 
 impl Grades {
-    /// Counts one release. `low_us` and `high_us` bound its time, and `estimate_us` is the best estimate. All are
-    /// relative to the target time.
+    /// Counts one release. `low_us` and `high_us` bound its time, and `estimate_us` is the best
+    /// estimate. All are relative to the target time.
     pub(crate) fn add(&mut self, low_us: i64, estimate_us: i64, high_us: i64) {
         let window = -OMEGA_US..=OMEGA_US;
         self.proved += u64::from(window.contains(&low_us) && window.contains(&high_us));
@@ -172,7 +184,12 @@ impl RunStats {
             errors: self.tally.histogram.clone(),
             predicted_within_10ms: self.predicted,
             planned_lead_us: self.planned_us / self.per_wave.len().max(1) as i64,
-            classes: self.tally.classes.iter().map(|(class, counts)| (class.to_string(), *counts)).collect(),
+            classes: self
+                .tally
+                .classes
+                .iter()
+                .map(|(class, counts)| (class.to_string(), *counts))
+                .collect(),
             misses: self.misses,
             per_wave: self.per_wave,
             calibration_locks: 0,

@@ -18,7 +18,10 @@ pub fn run(config: &SimConfig) -> Result<SimReport, SimError> {
 ///
 /// # Errors
 /// Same as [`run`].
-pub fn run_with(config: &SimConfig, progress: &(dyn Fn(StrategyKind, u32) + Sync)) -> Result<SimReport, SimError> {
+pub fn run_with(
+    config: &SimConfig,
+    progress: &(dyn Fn(StrategyKind, u32) + Sync),
+) -> Result<SimReport, SimError> {
     config.check()?;
     // Schedule the slowest strategy first, so that the threads finish at about the same time.
     let mut waiting = config.strategies.clone();
@@ -46,7 +49,10 @@ pub fn run_with(config: &SimConfig, progress: &(dyn Fn(StrategyKind, u32) + Sync
         trace.update(report.trace_hash.as_bytes());
         strategies.insert(kind, report);
     }
-    let missing = config.strategies.iter().find(|kind| !strategies.contains_key(kind));
+    let missing = config
+        .strategies
+        .iter()
+        .find(|kind| !strategies.contains_key(kind));
     if let Some(kind) = missing {
         return Err(SimError::Lost(*kind));
     }
@@ -71,6 +77,8 @@ fn one(
             progress(kind, config.waves);
             Ok(report)
         }
-        StrategyKind::LearnedThrow | StrategyKind::Hold | StrategyKind::HoldHedge => world::run(config, kind, progress),
+        StrategyKind::LearnedThrow | StrategyKind::Hold | StrategyKind::HoldHedge => {
+            world::run(config, kind, progress)
+        }
     }
 }

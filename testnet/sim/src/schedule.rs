@@ -23,7 +23,11 @@ pub(crate) struct WavePlan {
 /// Returns the events of a run that starts at `start_us`, earliest first.
 pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, SimError> {
     let draws = Draws::new(config.seed, u64::MAX);
-    let trace = if config.scenario.is_replayed() { arrivals()? } else { &[] };
+    let trace = if config.scenario.is_replayed() {
+        arrivals()?
+    } else {
+        &[]
+    };
     let offset = draws.bits(Label::Schedule, u64::MAX) as usize;
     let mut target_us = start_us + config.warm_up_us + AHEAD_US;
     let mut waves = Vec::new();
@@ -36,16 +40,25 @@ pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, 
             len => trace[(offset % len + index as usize) % len],
         };
         // Keep events at least 1 ms apart, because an event id is derived from its millisecond.
-        let least_us = if config.at_once { CASCADE_GAP_US } else { 1_000 };
+        let least_us = if config.at_once {
+            CASCADE_GAP_US
+        } else {
+            1_000
+        };
         target_us += least_us + (share * config.interval_us as f64) as i64;
-        let effects = config.effects_every > 0 && index % config.effects_every == config.effects_every - 1;
-        waves.push(WavePlan { target_us, weight_milli, effects });
+        let effects =
+            config.effects_every > 0 && index % config.effects_every == config.effects_every - 1;
+        waves.push(WavePlan {
+            target_us,
+            weight_milli,
+            effects,
+        });
     }
     Ok(waves)
 }
 
-/// Loads the LLM request trace as `(interval, work weight)` pairs. Intervals are divided by their mean. A request that
-/// generates 1,000 tokens has a weight of one.
+/// Loads the LLM request trace as `(interval, work weight)` pairs. Intervals are divided by their
+/// mean. A request that generates 1,000 tokens has a weight of one.
 fn arrivals() -> Result<&'static [(f64, u32)], SimError> {
     static TRACE: OnceLock<Vec<(f64, u32)>> = OnceLock::new();
     if let Some(trace) = TRACE.get() {
@@ -58,7 +71,10 @@ fn arrivals() -> Result<&'static [(f64, u32)], SimError> {
         gaps.push((gap_ms, tokens.min(1_000)));
     }
     let mean_ms = gaps.iter().map(|(gap, _)| gap).sum::<f64>() / gaps.len().max(1) as f64;
-    let trace = gaps.into_iter().map(|(gap, weight)| (gap / mean_ms.max(1e-9), weight)).collect();
+    let trace = gaps
+        .into_iter()
+        .map(|(gap, weight)| (gap / mean_ms.max(1e-9), weight))
+        .collect();
     Ok(TRACE.get_or_init(|| trace))
 }
 
@@ -70,9 +86,17 @@ mod tests {
     #[test]
     fn schedules_increase_and_keep_mean_interval() {
         for scenario in [Scenario::Mixed, Scenario::Replayed] {
-            let config = SimConfig { scenario, waves: 1_000, ..SimConfig::default() };
+            let config = SimConfig {
+                scenario,
+                waves: 1_000,
+                ..SimConfig::default()
+            };
             let waves = waves(&config, 0).unwrap();
-            assert!(waves.windows(2).all(|pair| pair[0].target_us < pair[1].target_us));
+            assert!(
+                waves
+                    .windows(2)
+                    .all(|pair| pair[0].target_us < pair[1].target_us)
+            );
             let span = waves.last().unwrap().target_us - waves[0].target_us;
             let mean = span as f64 / 999.0 / config.interval_us as f64;
             assert!((0.8..1.2).contains(&mean), "{scenario}: {mean}");

@@ -11,10 +11,11 @@ use crate::config::SimError;
 /// A strategy for making agents act at the target time T.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StrategyKind {
-    /// Baseline. The orchestrator uses a lead time of half the round trip plus the class's typical work time. Agents
-    /// act as soon as they are done.
+    /// Baseline. The orchestrator uses a lead time of half the round trip plus the class's typical
+    /// work time. Agents act as soon as they are done.
     FirstDraft,
-    /// The cluster lead uses the agent's measured median latency as the lead time. Agents act as soon as they are done.
+    /// The cluster lead uses the agent's measured median latency as the lead time. Agents act as
+    /// soon as they are done.
     LearnedThrow,
     /// Agents do the work early and hold the result until T.
     Hold,
@@ -24,7 +25,12 @@ pub enum StrategyKind {
 
 impl StrategyKind {
     /// All strategies, from simplest to best.
-    pub const ALL: [Self; 4] = [Self::FirstDraft, Self::LearnedThrow, Self::Hold, Self::HoldHedge];
+    pub const ALL: [Self; 4] = [
+        Self::FirstDraft,
+        Self::LearnedThrow,
+        Self::Hold,
+        Self::HoldHedge,
+    ];
 
     /// Returns the name used in reports.
     pub const fn name(self) -> &'static str {
@@ -36,8 +42,8 @@ impl StrategyKind {
         }
     }
 
-    /// Returns the default target probability that an agent finishes its work by the target time. It is lower with
-    /// hedging, because standbys take over from late agents.
+    /// Returns the default target probability that an agent finishes its work by the target time.
+    /// It is lower with hedging, because standbys take over from late agents.
     pub const fn usual_p(self) -> f64 {
         match self {
             Self::FirstDraft | Self::LearnedThrow => 0.5,
@@ -64,7 +70,11 @@ impl StrategyKind {
 
     /// Returns the parameters for the state machines.
     pub(crate) fn params(self, p: f64) -> ArrivalParams {
-        ArrivalParams { arm_probability: p, hedge: self == Self::HoldHedge, ..ArrivalParams::default() }
+        ArrivalParams {
+            arm_probability: p,
+            hedge: self == Self::HoldHedge,
+            ..ArrivalParams::default()
+        }
     }
 }
 

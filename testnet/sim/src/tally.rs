@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use crate::truth::SlotResult;
 
-/// Half-widths of the windows around the target time in which releases are counted, in microseconds.
+/// Half-widths of the windows around the target time in which releases are counted, in
+/// microseconds.
 pub(crate) const WINDOWS_US: [i64; 5] = [2_000, 5_000, 10_000, 50_000, 250_000];
 /// Sentinel error value for an agent that never released.
 const NEVER: i32 = i32::MAX;
@@ -26,12 +27,14 @@ pub struct Counts {
     pub within_250ms: u64,
     /// Number of agents that released at any time.
     pub released: u64,
-    /// Number of primary agents (not standbys) that finished their work by the target time, according to ground truth.
+    /// Number of primary agents (not standbys) that finished their work by the target time,
+    /// according to ground truth.
     pub armed_by_t: u64,
-    /// Number of agents with a predicted processing time (hold strategy only). Dead and suspected agents are excluded.
+    /// Number of agents with a predicted processing time (hold strategy only). Dead and suspected
+    /// agents are excluded.
     pub promised: u64,
-    /// Number of agents in `promised` whose work finished within the predicted time. `kept / promised` should match the
-    /// target probability.
+    /// Number of agents in `promised` whose work finished within the predicted time.
+    /// `kept / promised` should match the target probability.
     pub kept: u64,
 }
 
@@ -93,21 +96,27 @@ impl Tally {
         if let Some(error_us) = slot.error_us {
             self.histogram.record(error_us);
         }
-        self.errors_us
-            .push(slot.error_us.map_or(NEVER, |e| e.clamp(-i64::from(NEVER - 1), i64::from(NEVER - 1)) as i32));
+        self.errors_us.push(slot.error_us.map_or(NEVER, |e| {
+            e.clamp(-i64::from(NEVER - 1), i64::from(NEVER - 1)) as i32
+        }));
         if let Some(hold_us) = slot.hold_us {
             self.hold_us += hold_us;
             self.held += 1;
         }
     }
 
-    /// Returns the mean time that an agent held its result before the target time. Only agents that finished early are
-    /// included.
+    /// Returns the mean time that an agent held its result before the target time. Only agents that
+    /// finished early are included.
     pub(crate) fn mean_hold_ms(&self) -> f64 {
-        if self.held == 0 { 0.0 } else { self.hold_us as f64 / self.held as f64 / 1_000.0 }
+        if self.held == 0 {
+            0.0
+        } else {
+            self.hold_us as f64 / self.held as f64 / 1_000.0
+        }
     }
 
-    /// Returns the median absolute error of all enrolled agents, or `None` if more than half never released.
+    /// Returns the median absolute error of all enrolled agents, or `None` if more than half never
+    /// released.
     pub(crate) fn median_abs_us(&self) -> Option<i64> {
         let mut magnitudes: Vec<i32> = self.errors_us.iter().map(|e| e.saturating_abs()).collect();
         let middle = magnitudes.len().checked_sub(1)? / 2;
@@ -115,14 +124,21 @@ impl Tally {
         (*median != NEVER).then_some(i64::from(*median))
     }
 
-    /// Returns the width of the shortest interval that contains the release times of 95 % of the enrolled agents.
-    /// Returns `None` if fewer than 95 % released.
+    /// Returns the width of the shortest interval that contains the release times of 95 % of the
+    /// enrolled agents. Returns `None` if fewer than 95 % released.
     pub(crate) fn width95_us(&self) -> Option<i64> {
-        let mut released: Vec<i32> = self.errors_us.iter().copied().filter(|e| *e != NEVER).collect();
+        let mut released: Vec<i32> = self
+            .errors_us
+            .iter()
+            .copied()
+            .filter(|e| *e != NEVER)
+            .collect();
         released.sort_unstable();
         let held = (self.errors_us.len() * 95).div_ceil(100);
         let spans = released.windows(held.max(1));
-        spans.map(|span| i64::from(span[span.len() - 1]) - i64::from(span[0])).min()
+        spans
+            .map(|span| i64::from(span[span.len() - 1]) - i64::from(span[0]))
+            .min()
     }
 }
 
@@ -152,14 +168,31 @@ mod tests {
         for _ in 0..6 {
             tally.add(&silent);
         }
-        assert_eq!((tally.counts.enrolled, tally.counts.within_2ms, tally.counts.armed_by_t), (100, 94, 94));
+        assert_eq!(
+            (
+                tally.counts.enrolled,
+                tally.counts.within_2ms,
+                tally.counts.armed_by_t
+            ),
+            (100, 94, 94)
+        );
         assert_eq!((tally.counts.promised, tally.counts.kept), (50, 40));
-        assert_eq!((tally.histogram.total(), tally.histogram.within(2_000)), (94, 94));
+        assert_eq!(
+            (tally.histogram.total(), tally.histogram.within(2_000)),
+            (94, 94)
+        );
         assert_eq!(tally.median_abs_us(), Some(49));
         assert_eq!(tally.width95_us(), None);
-        tally.add(&SlotResult { error_us: Some(-1_000_000), class: AgentClass::A, ..silent });
+        tally.add(&SlotResult {
+            error_us: Some(-1_000_000),
+            class: AgentClass::A,
+            ..silent
+        });
         for e in 0..19 {
-            tally.add(&SlotResult { error_us: Some(e), ..silent });
+            tally.add(&SlotResult {
+                error_us: Some(e),
+                ..silent
+            });
         }
         assert_eq!(tally.width95_us(), Some(1_000_093));
         assert_eq!(tally.classes[&AgentClass::B].enrolled, 6 + 19);

@@ -22,8 +22,8 @@ use crate::witness::Witness;
 const ROUNDS: usize = 3;
 /// Timeout for the summary, measured from the target time T.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Polling interval while waiting for late releases. Polling stops after `GRACE_POLLS` polls, because any later release
-/// would be a miss anyway.
+/// Polling interval while waiting for late releases. Polling stops after `GRACE_POLLS` polls,
+/// because any later release would be a miss anyway.
 const GRACE_PACE: Duration = Duration::from_millis(250);
 const GRACE_POLLS: usize = 4;
 /// Maximum number of agents fetched per class.
@@ -36,13 +36,15 @@ pub(super) const HOLD_PPM_MIN: u64 = 950_000;
 pub struct Cascade {
     /// Number of agents enrolled at dispatch. This is the denominator for all other counts.
     pub enrolled: u64,
-    /// Number of agents that released within 5 ms of the target time, according to the test harness's ground truth.
+    /// Number of agents that released within 5 ms of the target time, according to the test
+    /// harness's ground truth.
     pub within_5ms: u64,
     /// Number of agents that released within 10 ms of the target time.
     pub within_10ms: u64,
     /// Number of agents that released within 50 ms of the target time.
     pub within_50ms: u64,
-    /// Median absolute error of all enrolled agents, in microseconds; null if more than half never released.
+    /// Median absolute error of all enrolled agents, in microseconds; null if more than half never
+    /// released.
     pub median_abs_us: Option<u64>,
     /// Number of agents that reported that they could not comply (CONFLICT).
     pub conflicts: u64,
@@ -54,14 +56,16 @@ pub struct Cascade {
     pub lead_us: i64,
     /// Maps each cause to the number of agents that missed the ±10 ms window.
     pub misses: BTreeMap<String, u64>,
-    /// Whether this cascade is discarded because the machine stalled at the target time. See [`stalls`].
+    /// Whether this cascade is discarded because the machine stalled at the target time. See
+    /// [`stalls`].
     pub void: bool,
     #[serde(skip)]
     score: Score,
 }
 
 impl Cascade {
-    /// Builds the result from a score. `conflicts` and `transit` are the counts reported by the mesh.
+    /// Builds the result from a score. `conflicts` and `transit` are the counts reported by the
+    /// mesh.
     pub fn new(score: Score, conflicts: u64, transit: u64, lead_us: i64) -> Self {
         let total = &score.total;
         Self {
@@ -74,7 +78,11 @@ impl Cascade {
             transit,
             released: total.errors_us.len() as u64,
             lead_us,
-            misses: score.causes.iter().map(|(cause, count)| (cause_name(*cause).to_owned(), *count)).collect(),
+            misses: score
+                .causes
+                .iter()
+                .map(|(cause, count)| (cause_name(*cause).to_owned(), *count))
+                .collect(),
             void: false,
             score,
         }
@@ -104,12 +112,16 @@ pub fn failures(cascades: &[Cascade]) -> Vec<String> {
         failures.push("no agents were enrolled".to_owned());
         return failures;
     }
-    let ppm = |tally: &Tally| u128::from(tally.within(10)) * 1_000_000 / u128::from(tally.enrolled.max(1));
+    let ppm = |tally: &Tally| {
+        u128::from(tally.within(10)) * 1_000_000 / u128::from(tally.enrolled.max(1))
+    };
     if ppm(&hold) < u128::from(HOLD_PPM_MIN) {
         let hits = hold.within(10);
         let all = hold.enrolled;
         let share = percent(hits, all);
-        failures.push(format!("{hits} of {all} emulated agents acted within ±10 ms ({share}), expected at least 95 %"));
+        failures.push(format!(
+            "{hits} of {all} emulated agents acted within ±10 ms ({share}), expected at least 95 %"
+        ));
     }
     failures
 }
@@ -128,14 +140,26 @@ fn sum(cascades: &[Cascade]) -> Score {
 /// error does not lose earlier results.
 pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
     let by_class = agents_by_class(stage)?;
-    let mut witness = Witness::per_cpu(&std::env::current_exe().context("cannot locate the current executable")?)?;
+    let mut witness = Witness::per_cpu(
+        &std::env::current_exe().context("cannot locate the current executable")?,
+    )?;
     stage.console.text(
-        "Each event (a cascade) asks all emulated agents, except the human class, to act at the same time T. The \
-         agents get ready early and wait until T on their own clocks. The table shows how many acted within \
-         5, 10 and 50 ms of T, and the median error.",
+        "Each event (a cascade) asks all emulated agents, except the human class, to act at the \
+         same time T. The agents get ready early and wait until T on their own clocks. The table \
+         shows how many acted within 5, 10 and 50 ms of T, and the median error.",
     );
     stage.console.line("");
-    stage.console.line(&line(["lead time", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned)));
+    stage.console.line(&line(
+        [
+            "lead time",
+            "enrolled",
+            "±5 ms",
+            "±10 ms",
+            "±50 ms",
+            "median",
+        ]
+        .map(str::to_owned),
+    ));
     for _ in 0..ROUNDS {
         loop {
             stage.stop.check()?;
@@ -149,16 +173,16 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
     }
     if stalls::too_many(done) {
         stage.console.text(
-            "The timing check is inconclusive, because this machine stalled too often. Run the demo again \
-                 when the machine is idle.",
+            "The timing check is inconclusive, because this machine stalled too often. Run the \
+             demo again when the machine is idle.",
         );
     }
     show_classes(stage, &sum(done));
     super::predictions::show(stage)?;
     stage.console.note(
-        "Errors are measured by the test harness against the true time, which the mesh does not know. An \
-         enrolled agent that never acts counts as a miss. Agent delays are replayed from real measurements \
-         (Seattle, PlanetLab, WonderNetwork).",
+        "Errors are measured by the test harness against the true time, which the mesh does not \
+         know. An enrolled agent that never acts counts as a miss. Agent delays are replayed from \
+         real measurements (Seattle, PlanetLab, WonderNetwork).",
     );
     Ok(())
 }
@@ -166,7 +190,10 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
 /// Returns the number of participating agents in each class.
 fn agents_by_class(stage: &DemoContext<'_>) -> Result<BTreeMap<AgentClass, u64>> {
     let mut counts = BTreeMap::new();
-    for class in AgentClass::ALL.into_iter().filter(|class| *class != AgentClass::F) {
+    for class in AgentClass::ALL
+        .into_iter()
+        .filter(|class| *class != AgentClass::F)
+    {
         let path = format!("/v1/mesh/agents?class={class}&limit={AGENTS_MAX}");
         let rows: Vec<AgentRow> = stage.operator.client().get(&path)?;
         counts.insert(class, rows.len() as u64);
@@ -174,12 +201,20 @@ fn agents_by_class(stage: &DemoContext<'_>) -> Result<BTreeMap<AgentClass, u64>>
     Ok(counts)
 }
 
-fn one(stage: &DemoContext<'_>, by_class: &BTreeMap<AgentClass, u64>, witness: &mut Witness) -> Result<Cascade> {
+fn one(
+    stage: &DemoContext<'_>,
+    by_class: &BTreeMap<AgentClass, u64>,
+    witness: &mut Witness,
+) -> Result<Cascade> {
     let started = events::start(&stage.operator, &EventRequest::cascade(Strategy::Hold))?;
-    // Mesh time is this machine's wall clock. If the target time has already passed, it is too late to detect a stall,
-    // so the cascade is never discarded.
+    // Mesh time is this machine's wall clock. If the target time has already passed, it is too late
+    // to detect a stall, so the cascade is never discarded.
     let is_witnessed = started.at_us > wall_us();
-    let late_us = if is_witnessed { witness.worst_delay_us(started.at_us)? } else { 0 };
+    let late_us = if is_witnessed {
+        witness.worst_delay_us(started.at_us)?
+    } else {
+        0
+    };
     let report = events::wait(stage.operator.client(), &started, SUMMARY_TIMEOUT)?;
     let rows = truth(stage, started.id, report.selected)?;
     let score = Score::of(report.selected, report.conflict, by_class, &rows);
@@ -190,7 +225,8 @@ fn one(stage: &DemoContext<'_>, by_class: &BTreeMap<AgentClass, u64>, witness: &
     if cascade.void {
         let late = millis(late_us.unsigned_abs());
         stage.console.text(&format!(
-            "This cascade is not counted: the machine stalled at T, and even an idle process woke {late} late."
+            "This cascade is not counted: the machine stalled at T, and even an idle process woke \
+             {late} late."
         ));
     }
     Ok(cascade)
@@ -201,7 +237,11 @@ pub fn truth(stage: &DemoContext<'_>, event: EventId, enrolled: u64) -> Result<V
     let path = format!("/v1/harness/releases?event={event}");
     let mut rows: Vec<ReleaseRow> = Vec::new();
     for _ in 0..GRACE_POLLS {
-        rows = stage.ask_all::<Vec<ReleaseRow>>(&path)?.into_iter().flatten().collect();
+        rows = stage
+            .ask_all::<Vec<ReleaseRow>>(&path)?
+            .into_iter()
+            .flatten()
+            .collect();
         if rows.len() as u64 >= enrolled {
             break;
         }
@@ -228,11 +268,27 @@ fn show_line(stage: &DemoContext<'_>, cascade: &Cascade) {
 
 fn show_classes(stage: &DemoContext<'_>, score: &Score) {
     let console = stage.console;
-    let mut rows: Vec<Vec<String>> =
-        score.classes.iter().map(|(class, tally)| class_row(class_name(*class), tally)).collect();
+    let mut rows: Vec<Vec<String>> = score
+        .classes
+        .iter()
+        .map(|(class, tally)| class_row(class_name(*class), tally))
+        .collect();
     rows.push(class_row("all", &score.total));
-    console.heading(&format!("Results of {ROUNDS} cascades by class of emulated agent"));
-    console.table(&["class", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median |error|"], &[1, 2, 3, 4, 5], rows);
+    console.heading(&format!(
+        "Results of {ROUNDS} cascades by class of emulated agent"
+    ));
+    console.table(
+        &[
+            "class",
+            "enrolled",
+            "±5 ms",
+            "±10 ms",
+            "±50 ms",
+            "median |error|",
+        ],
+        &[1, 2, 3, 4, 5],
+        rows,
+    );
     console.line("");
     for line in histogram(&score.total.errors_us, score.total.missing()) {
         console.line(&format!("  {line}"));
@@ -243,7 +299,14 @@ fn show_classes(stage: &DemoContext<'_>, score: &Score) {
 fn class_row(label: &str, tally: &Tally) -> Vec<String> {
     let share = |ms| percent(tally.within(ms), tally.enrolled);
     let median = tally.median_abs_us().map_or_else(|| "-".to_owned(), millis);
-    vec![label.to_owned(), grouped(tally.enrolled), share(5), share(10), share(50), median]
+    vec![
+        label.to_owned(),
+        grouped(tally.enrolled),
+        share(5),
+        share(10),
+        share(50),
+        median,
+    ]
 }
 
 const fn class_name(class: AgentClass) -> &'static str {
@@ -264,10 +327,18 @@ fn rest(score: &Score) -> String {
     if score.causes.is_empty() {
         return format!("All {} releases were within ±10 ms.", grouped(all));
     }
-    let parts: Vec<String> =
-        score.causes.iter().map(|(cause, count)| format!("{} {}", grouped(*count), describe(*cause))).collect();
+    let parts: Vec<String> = score
+        .causes
+        .iter()
+        .map(|(cause, count)| format!("{} {}", grouped(*count), describe(*cause)))
+        .collect();
     let missed = all.saturating_sub(hits);
-    format!("{} of {} releases were outside ±10 ms: {}.", grouped(missed), grouped(all), parts.join("; "))
+    format!(
+        "{} of {} releases were outside ±10 ms: {}.",
+        grouped(missed),
+        grouped(all),
+        parts.join("; ")
+    )
 }
 
 #[cfg(test)]
@@ -287,7 +358,12 @@ mod tests {
                 turnaround_us: None,
             })
             .collect();
-        let score = Score::of(enrolled, 0, &BTreeMap::from([(AgentClass::A, enrolled)]), &rows);
+        let score = Score::of(
+            enrolled,
+            0,
+            &BTreeMap::from([(AgentClass::A, enrolled)]),
+            &rows,
+        );
         Cascade::new(score, 0, enrolled - hits, 0)
     }
 
@@ -306,14 +382,31 @@ mod tests {
     #[test]
     fn summary_names_every_miss_cause() {
         let text = rest(cascade(1_000, 990).score());
-        assert_eq!(text, "10 of 1,000 releases were outside ±10 ms: 10 never acted.");
-        assert_eq!(rest(cascade(10, 10).score()), "All 10 releases were within ±10 ms.");
+        assert_eq!(
+            text,
+            "10 of 1,000 releases were outside ±10 ms: 10 never acted."
+        );
+        assert_eq!(
+            rest(cascade(10, 10).score()),
+            "All 10 releases were within ±10 ms."
+        );
     }
 
     #[test]
     fn table_columns_align() {
-        let first = line(["lead time", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned));
-        let second = line(["2,345 ms", "560", "97.1 %", "99.1 %", "100.0 %", "0.94 ms"].map(str::to_owned));
+        let first = line(
+            [
+                "lead time",
+                "enrolled",
+                "±5 ms",
+                "±10 ms",
+                "±50 ms",
+                "median",
+            ]
+            .map(str::to_owned),
+        );
+        let second =
+            line(["2,345 ms", "560", "97.1 %", "99.1 %", "100.0 %", "0.94 ms"].map(str::to_owned));
         assert_eq!(first.chars().count(), second.chars().count());
         assert!(first.chars().count() <= mesh30k_terminal::COLUMNS);
     }

@@ -31,25 +31,49 @@ pub fn run(stage: &DemoContext<'_>, fleet: &Fleet) -> Result<Closing> {
     let peaks = fleet.peak_rss_kib();
     let halted = statuses.iter().zip(&stage.layout.nodes);
     let closing = Closing {
-        final_height: statuses.iter().map(|status| status.final_height.0).max().unwrap_or(0),
+        final_height: statuses
+            .iter()
+            .map(|status| status.final_height.0)
+            .max()
+            .unwrap_or(0),
         peak_rss_kib_max: peaks.iter().copied().flatten().max(),
         halted: halted
-            .filter_map(|(status, node)| status.halted.as_ref().map(|reason| format!("{}: {reason}", node.name)))
+            .filter_map(|(status, node)| {
+                status
+                    .halted
+                    .as_ref()
+                    .map(|reason| format!("{}: {reason}", node.name))
+            })
             .collect(),
     };
-    let rows = statuses.iter().zip(&stage.layout.nodes).zip(&peaks).map(|((status, node), peak)| {
-        vec![
-            node.name.clone(),
-            status.role.clone(),
-            node.region.to_string(),
-            status.hosted_agents.to_string(),
-            status.peers.to_string(),
-            grouped(status.final_height.0),
-            peak.map_or_else(|| "-".to_owned(), mebibytes),
-        ]
-    });
-    let headings = ["node", "role", "region", "agents", "peers", "final block", "peak memory"];
-    stage.console.table(&headings, &[3, 4, 5, 6], rows.collect());
+    let rows =
+        statuses
+            .iter()
+            .zip(&stage.layout.nodes)
+            .zip(&peaks)
+            .map(|((status, node), peak)| {
+                vec![
+                    node.name.clone(),
+                    status.role.clone(),
+                    node.region.to_string(),
+                    status.hosted_agents.to_string(),
+                    status.peers.to_string(),
+                    grouped(status.final_height.0),
+                    peak.map_or_else(|| "-".to_owned(), mebibytes),
+                ]
+            });
+    let headings = [
+        "node",
+        "role",
+        "region",
+        "agents",
+        "peers",
+        "final block",
+        "peak memory",
+    ];
+    stage
+        .console
+        .table(&headings, &[3, 4, 5, 6], rows.collect());
     Ok(closing)
 }
 
@@ -63,12 +87,18 @@ mod tests {
 
     #[test]
     fn formats_memory_with_one_decimal() {
-        assert_eq!([mebibytes(49_152), mebibytes(17_920), mebibytes(1_023)], ["48.0 MiB", "17.5 MiB", "0.9 MiB"]);
+        assert_eq!(
+            [mebibytes(49_152), mebibytes(17_920), mebibytes(1_023)],
+            ["48.0 MiB", "17.5 MiB", "0.9 MiB"]
+        );
     }
 
     #[test]
     fn halted_ledger_fails_step() {
-        let closing = Closing { halted: vec!["node-2: divergence".into()], ..Closing::default() };
+        let closing = Closing {
+            halted: vec!["node-2: divergence".into()],
+            ..Closing::default()
+        };
         assert_eq!(closing.failures().len(), 1);
     }
 }

@@ -25,8 +25,8 @@ pub struct Forming {
 }
 
 /// Default description, used if no node provides one.
-const REPLAY: &str = "Agent delays are replayed from real internet measurements (Seattle, PlanetLab, WonderNetwork) \
-     and added to the real socket delays between nodes.";
+const REPLAY: &str = "Agent delays are replayed from real internet measurements (Seattle, \
+    PlanetLab, WonderNetwork) and added to the real socket delays between nodes.";
 
 impl Forming {
     /// Returns the checks that failed.
@@ -36,10 +36,16 @@ impl Forming {
             failures.push("the validators have not elected a leader".to_owned());
         }
         if self.sectors == 0 || self.coordinators < self.sectors {
-            failures.push(format!("only {} of {} sectors have a coordinator", self.coordinators, self.sectors));
+            failures.push(format!(
+                "only {} of {} sectors have a coordinator",
+                self.coordinators, self.sectors
+            ));
         }
         if self.leads < self.clusters {
-            failures.push(format!("only {} of {} clusters have a cluster lead", self.leads, self.clusters));
+            failures.push(format!(
+                "only {} of {} clusters have a cluster lead",
+                self.leads, self.clusters
+            ));
         }
         failures
     }
@@ -50,27 +56,56 @@ impl Forming {
 /// # Errors
 /// Never fails. It returns `Result` to match the other steps.
 pub fn run(stage: &DemoContext<'_>, ready: &Ready) -> Result<Forming> {
-    let clusters = || ready.tree.sectors.iter().flat_map(|sector| &sector.clusters);
-    let said = ready.statuses.iter().map(|status| status.replay.as_str()).find(|text| !text.is_empty());
+    let clusters = || {
+        ready
+            .tree
+            .sectors
+            .iter()
+            .flat_map(|sector| &sector.clusters)
+    };
+    let said = ready
+        .statuses
+        .iter()
+        .map(|status| status.replay.as_str())
+        .find(|text| !text.is_empty());
     let forming = Forming {
         leader: ready.statuses.iter().find_map(|status| status.leader),
-        coordinators: ready.tree.sectors.iter().filter(|sector| sector.coordinator.is_some()).count(),
+        coordinators: ready
+            .tree
+            .sectors
+            .iter()
+            .filter(|sector| sector.coordinator.is_some())
+            .count(),
         sectors: ready.tree.sectors.len(),
         leads: clusters().filter(|cluster| cluster.lead.is_some()).count(),
         clusters: clusters().count(),
         replay: said.unwrap_or(REPLAY).to_owned(),
     };
     let console = stage.console;
-    let leader = forming.leader.map_or_else(|| "none".to_owned(), |node| format!("node {node}"));
+    let leader = forming
+        .leader
+        .map_or_else(|| "none".to_owned(), |node| format!("node {node}"));
     console.text(&format!(
-        "{} validators order and certify the ledger's blocks; their elected leader is {leader}. The emulated \
-         agents are grouped into {}, and clusters into sectors. Each cluster has a cluster lead, and each \
-         sector has a coordinator.",
+        "{} validators order and certify the ledger's blocks; their elected leader is {leader}. \
+         The emulated agents are grouped into {}, and clusters into sectors. Each cluster has a \
+         cluster lead, and each sector has a coordinator.",
         stage.layout.size.validators,
         count(forming.clusters, "cluster")
     ));
     let rows = ready.tree.sectors.iter().map(row).collect();
-    console.table(&["sector", "coordinator", "term", "voters", "agents", "clusters", "led by"], &[0, 2, 4, 5], rows);
+    console.table(
+        &[
+            "sector",
+            "coordinator",
+            "term",
+            "voters",
+            "agents",
+            "clusters",
+            "led by",
+        ],
+        &[0, 2, 4, 5],
+        rows,
+    );
     console.note(&forming.replay);
     Ok(forming)
 }
@@ -79,7 +114,9 @@ fn row(sector: &SectorRow) -> Vec<String> {
     let voters: Vec<String> = sector.voters.iter().map(ToString::to_string).collect();
     vec![
         sector.sector.to_string(),
-        sector.coordinator.map_or_else(|| "-".to_owned(), |node| format!("node {node}")),
+        sector
+            .coordinator
+            .map_or_else(|| "-".to_owned(), |node| format!("node {node}")),
         sector.term.to_string(),
         voters.join(" "),
         grouped(sector.agents as u64),
@@ -94,8 +131,15 @@ fn led_by(clusters: &[ClusterRow]) -> String {
     for lead in clusters.iter().filter_map(|cluster| cluster.lead) {
         *counts.entry(lead).or_default() += 1;
     }
-    let parts: Vec<String> = counts.iter().map(|(node, count)| format!("{node} ({count})")).collect();
-    if parts.is_empty() { "-".to_owned() } else { format!("nodes {}", parts.join(", ")) }
+    let parts: Vec<String> = counts
+        .iter()
+        .map(|(node, count)| format!("{node} ({count})"))
+        .collect();
+    if parts.is_empty() {
+        "-".to_owned()
+    } else {
+        format!("nodes {}", parts.join(", "))
+    }
 }
 
 #[cfg(test)]
@@ -113,7 +157,12 @@ mod tests {
             ..Forming::default()
         };
         assert!(whole.failures().is_empty());
-        let vacant = Forming { coordinators: 1, leads: 19, leader: None, ..whole };
+        let vacant = Forming {
+            coordinators: 1,
+            leads: 19,
+            leader: None,
+            ..whole
+        };
         assert_eq!(vacant.failures().len(), 3);
     }
 }

@@ -26,12 +26,13 @@ const FINAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The results of the freeze step.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct FreezeDrill {
-    /// Time from signing the freeze until the last agent paused, in milliseconds. Null if any agent never paused.
+    /// Time from signing the freeze until the last agent paused, in milliseconds. Null if any agent
+    /// never paused.
     pub paused_ms: Option<u64>,
     /// Number of agents that paused.
     pub paused: u64,
-    /// Time from signing the thaw until all agents were observed running, in milliseconds; null if any agent never
-    /// resumed.
+    /// Time from signing the thaw until all agents were observed running, in milliseconds; null if
+    /// any agent never resumed.
     pub resumed_ms: Option<u64>,
     /// Number of agents that resumed.
     pub resumed: u64,
@@ -47,7 +48,10 @@ impl FreezeDrill {
             failures.push(format!("{} of {} agents paused", self.paused, self.agents));
         }
         if self.resumed_ms.is_none() || self.resumed != self.agents {
-            failures.push(format!("{} of {} agents resumed", self.resumed, self.agents));
+            failures.push(format!(
+                "{} of {} agents resumed",
+                self.resumed, self.agents
+            ));
         }
         failures
     }
@@ -57,27 +61,47 @@ impl FreezeDrill {
 pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
     // A resumed testnet also has the ids of programs that were attached earlier.
     let statuses: Vec<Status> = stage.ask_all("/v1/status")?;
-    let agents: u64 = statuses.iter().map(|status| status.hosted_agents as u64).sum();
-    let mut drill = FreezeDrill { agents, ..FreezeDrill::default() };
+    let agents: u64 = statuses
+        .iter()
+        .map(|status| status.hosted_agents as u64)
+        .sum();
+    let mut drill = FreezeDrill {
+        agents,
+        ..FreezeDrill::default()
+    };
     let until = TimeMs(wall_ms().saturating_add(LASTS_MS));
-    let freeze = Freeze { scope: Scope::Global, reason: "local testnet demo".into(), until };
+    let freeze = Freeze {
+        scope: Scope::Global,
+        reason: "local testnet demo".into(),
+        until,
+    };
     let (signed_us, frozen) = send(&stage.operator, Operation::Freeze(freeze))?;
     for _ in 0..MAX_POLLS {
         let rows = pauses(stage, frozen)?;
         drill.paused = rows.iter().map(|row| row.paused).sum();
         if drill.paused == agents {
-            let last_us = rows.iter().filter(|row| row.in_scope > 0).map(|row| row.paused_at_us).max();
+            let last_us = rows
+                .iter()
+                .filter(|row| row.in_scope > 0)
+                .map(|row| row.paused_at_us)
+                .max();
             drill.paused_ms = last_us.map(|last_us| elapsed_ms(signed_us, last_us));
             break;
         }
         stage.stop.pause(PACE)?;
     }
     stage.operator.wait_final(frozen, FINAL_TIMEOUT)?;
-    let thaw = Thaw { scope: Scope::Global, reason: "demo freeze finished".into() };
+    let thaw = Thaw {
+        scope: Scope::Global,
+        reason: "demo freeze finished".into(),
+    };
     let (signed_us, thawed) = send(&stage.operator, Operation::Thaw(thaw))?;
     for _ in 0..MAX_POLLS {
         let rows = pauses(stage, thawed)?;
-        drill.resumed = rows.iter().map(|row| row.in_scope.saturating_sub(row.paused)).sum();
+        drill.resumed = rows
+            .iter()
+            .map(|row| row.in_scope.saturating_sub(row.paused))
+            .sum();
         if drill.resumed == agents {
             drill.resumed_ms = Some(elapsed_ms(signed_us, wall_us()));
             break;
@@ -98,29 +122,38 @@ fn send(operator: &Wallet, order: Operation) -> Result<(i64, TxId)> {
     Ok((signed_us, signed.id()))
 }
 
-/// Fetches the pause records for a freeze or thaw. Only hosts that have applied the command have a record.
+/// Fetches the pause records for a freeze or thaw. Only hosts that have applied the command have a
+/// record.
 fn pauses(stage: &DemoContext<'_>, order: TxId) -> Result<Vec<PauseRow>> {
-    let answers: Vec<Vec<PauseRow>> = stage.ask_all(&format!("/v1/harness/pauses?freeze={order}"))?;
+    let answers: Vec<Vec<PauseRow>> =
+        stage.ask_all(&format!("/v1/harness/pauses?freeze={order}"))?;
     Ok(answers.into_iter().flatten().collect())
 }
 
 /// Returns the time between two timestamps in milliseconds, rounded up.
 fn elapsed_ms(from_us: i64, to_us: i64) -> u64 {
-    u64::try_from(to_us.saturating_sub(from_us)).unwrap_or(0).div_ceil(1_000)
+    u64::try_from(to_us.saturating_sub(from_us))
+        .unwrap_or(0)
+        .div_ceil(1_000)
 }
 
 fn show(stage: &DemoContext<'_>, drill: &FreezeDrill) {
-    let time = |ms: Option<u64>| ms.map_or_else(|| "timed out".to_owned(), |ms| millis(ms.saturating_mul(1_000)));
+    let time = |ms: Option<u64>| {
+        ms.map_or_else(
+            || "timed out".to_owned(),
+            |ms| millis(ms.saturating_mul(1_000)),
+        )
+    };
     stage.console.text(&format!(
-        "The operator sent a freeze (emergency stop) to the whole mesh: {} of {} agents paused. Time from \
-         signing to the last pause: {}.",
+        "The operator sent a freeze (emergency stop) to the whole mesh: {} of {} agents paused. \
+         Time from signing to the last pause: {}.",
         grouped(drill.paused),
         grouped(drill.agents),
         time(drill.paused_ms)
     ));
     stage.console.text(&format!(
-        "The operator then sent a thaw: {} agents resumed. Time until all were seen running: {}. Both \
-         commands are recorded on the ledger.",
+        "The operator then sent a thaw: {} agents resumed. Time until all were seen running: {}. \
+         Both commands are recorded on the ledger.",
         grouped(drill.resumed),
         time(drill.resumed_ms)
     ));
@@ -132,14 +165,27 @@ mod tests {
 
     #[test]
     fn single_unpaused_agent_fails_step() {
-        let good = FreezeDrill { paused_ms: Some(80), paused: 600, resumed_ms: Some(90), resumed: 600, agents: 600 };
+        let good = FreezeDrill {
+            paused_ms: Some(80),
+            paused: 600,
+            resumed_ms: Some(90),
+            resumed: 600,
+            agents: 600,
+        };
         assert!(good.failures().is_empty());
-        let leaky = FreezeDrill { paused: 599, paused_ms: None, ..good };
+        let leaky = FreezeDrill {
+            paused: 599,
+            paused_ms: None,
+            ..good
+        };
         assert_eq!(leaky.failures(), ["599 of 600 agents paused"]);
     }
 
     #[test]
     fn elapsed_time_rounds_up_and_saturates() {
-        assert_eq!([elapsed_ms(0, 1), elapsed_ms(0, 1_000), elapsed_ms(5, 0)], [1, 1, 0]);
+        assert_eq!(
+            [elapsed_ms(0, 1), elapsed_ms(0, 1_000), elapsed_ms(5, 0)],
+            [1, 1, 0]
+        );
     }
 }

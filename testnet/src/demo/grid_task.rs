@@ -1,4 +1,5 @@
-//! The demo's task: the wind energy that six US power grids generated, added up by the WASI program `colstats.wasm`.
+//! The demo's task: the wind energy that six US power grids generated, added up by the WASI program
+//! `colstats.wasm`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,14 +37,17 @@ pub type GridTotals = BTreeMap<String, GridTotal>;
 /// Returns the input: a CSV file of about 2 MB with a header.
 pub fn input() -> Result<Vec<u8>> {
     let mut csv = Vec::new();
-    GzDecoder::new(DATA).read_to_end(&mut csv).context("cannot decompress the grid data")?;
+    GzDecoder::new(DATA)
+        .read_to_end(&mut csv)
+        .context("cannot decompress the grid data")?;
     Ok(csv)
 }
 
 /// Writes the program and its input to `dir`.
 pub fn save(dir: &Path, csv: &[u8]) -> Result<()> {
     for (name, bytes) in [(MODULE_FILE, COLSTATS), (INPUT_FILE, csv)] {
-        fs::write(dir.join(name), bytes).with_context(|| format!("cannot write {name} to {}", dir.display()))?;
+        fs::write(dir.join(name), bytes)
+            .with_context(|| format!("cannot write {name} to {}", dir.display()))?;
     }
     Ok(())
 }
@@ -51,10 +55,14 @@ pub fn save(dir: &Path, csv: &[u8]) -> Result<()> {
 /// Returns the arguments of `mesh30k run` that follow the input, for a testnet of `nodes` nodes.
 pub fn map_arguments(nodes: u32) -> String {
     let hosts = if nodes > 1 { "--remote" } else { "--local" };
-    format!("--split csv --part-size 256KiB {hosts} --rerun --key bob -- {}", COLUMNS.join(" "))
+    format!(
+        "--split csv --part-size 256KiB {hosts} --rerun --key bob -- {}",
+        COLUMNS.join(" ")
+    )
 }
 
-/// Returns the lines of the shell command that runs the task on the files in `dir`. `program` starts the CLI.
+/// Returns the lines of the shell command that runs the task on the files in `dir`. `program`
+/// starts the CLI.
 pub fn command(program: &str, dir: &Path, nodes: u32) -> [String; 3] {
     let module = dir.join(MODULE_FILE);
     let input = dir.join(INPUT_FILE);
@@ -73,7 +81,13 @@ pub fn parse_output(stdout: &[u8]) -> Result<GridTotals> {
         let [grid, hours, sum] = line.split(',').collect::<Vec<_>>()[..] else {
             bail!("expected `grid,hours,sum` in the program's output, got `{line}`");
         };
-        Ok((grid.to_owned(), GridTotal { hours: hours.parse()?, wind_kwh: kwh(sum.parse()?) }))
+        Ok((
+            grid.to_owned(),
+            GridTotal {
+                hours: hours.parse()?,
+                wind_kwh: kwh(sum.parse()?),
+            },
+        ))
     };
     std::str::from_utf8(stdout)?.lines().map(parse).collect()
 }
@@ -109,14 +123,23 @@ mod tests {
     #[test]
     fn embedded_data_matches_readme() {
         let totals = reference(&input().unwrap()).unwrap();
-        assert_eq!(totals.values().map(|grid| grid.hours).collect::<Vec<_>>(), [5_832; 6]);
+        assert_eq!(
+            totals.values().map(|grid| grid.hours).collect::<Vec<_>>(),
+            [5_832; 6]
+        );
     }
 
     #[test]
     fn parsed_output_is_comparable_with_reference() {
         let expected = reference(b"ba,wnd_mwh\nPJM,0.1\nCISO,7\nPJM,\nPJM,0.2\n").unwrap();
-        assert_eq!(parse_output(b"CISO,1,7.000\nPJM,3,0.300\n").unwrap(), expected);
-        assert_ne!(parse_output(b"CISO,1,7.000\nPJM,3,0.301\n").unwrap(), expected);
+        assert_eq!(
+            parse_output(b"CISO,1,7.000\nPJM,3,0.300\n").unwrap(),
+            expected
+        );
+        assert_ne!(
+            parse_output(b"CISO,1,7.000\nPJM,3,0.301\n").unwrap(),
+            expected
+        );
         assert!(parse_output(b"CISO,1\n").is_err());
     }
 }

@@ -1,7 +1,9 @@
-//! Part of demo step 3: makes one host lie about its results, and checks that it is caught and not paid.
+//! Part of demo step 3: makes one host lie about its results, and checks that it is caught and not
+//! paid.
 //!
-//! The liar gets a task of its own, because placement might not choose it among several hosts. The demo does not prove
-//! the lie on the ledger. A proof would jail the node, which the user still needs after the demo.
+//! The liar gets a task of its own, because placement might not choose it among several hosts. The
+//! demo does not prove the lie on the ledger. A proof would jail the node, which the user still
+//! needs after the demo.
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::harness::{Fault, Injection};
@@ -34,26 +36,47 @@ impl Liar {
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if !self.is_caught {
-            failures.push(format!("node {} lied and was not caught; see `mesh30k task show {}`", self.host, self.task));
+            failures.push(format!(
+                "node {} lied and was not caught; see `mesh30k task show {}`",
+                self.host, self.task
+            ));
         }
         if self.paid_uftns > 0 {
-            failures.push(format!("the false result of node {} cost {}", self.host, Uftns(self.paid_uftns)));
+            failures.push(format!(
+                "the false result of node {} cost {}",
+                self.host,
+                Uftns(self.paid_uftns)
+            ));
         }
         failures
     }
 }
 
-/// Runs a task that Bob pays for on a lying host, and prints the outcome. The host is honest again afterwards. Returns
-/// `None` if the testnet cannot spare a host.
+/// Runs a task that Bob pays for on a lying host, and prints the outcome. The host is honest again
+/// afterwards. Returns `None` if the testnet cannot spare a host.
 pub(super) fn catch(stage: &DemoContext<'_>, requester: &Requester<'_>) -> Result<Option<Liar>> {
     let node = &requester.client;
-    let Some((host, host_api)) = choose(stage, &node.tasks()?)? else { return Ok(None) };
-    let agents: Vec<AgentRow> = host_api.get(&format!("/v1/mesh/agents?node={host}&limit=1"))?;
-    let agent = agents.first().with_context(|| format!("node {host} has no agents"))?.agent;
-    let inject = |fault: Option<Fault>| {
-        host_api.post::<_, ()>("/v1/harness/conflicts", &Injection::Fault { agents: vec![agent], fault })
+    let Some((host, host_api)) = choose(stage, &node.tasks()?)? else {
+        return Ok(None);
     };
-    let balance = || node.account(&stage.bob.account()).map(|row| row.balance_uftns.0);
+    let agents: Vec<AgentRow> = host_api.get(&format!("/v1/mesh/agents?node={host}&limit=1"))?;
+    let agent = agents
+        .first()
+        .with_context(|| format!("node {host} has no agents"))?
+        .agent;
+    let inject = |fault: Option<Fault>| {
+        host_api.post::<_, ()>(
+            "/v1/harness/conflicts",
+            &Injection::Fault {
+                agents: vec![agent],
+                fault,
+            },
+        )
+    };
+    let balance = || {
+        node.account(&stage.bob.account())
+            .map(|row| row.balance_uftns.0)
+    };
     let before_uftns = balance()?;
     inject(Some(Fault::WrongOutput))?;
     let checked = run_until_checked(stage, requester, host);
@@ -64,19 +87,34 @@ pub(super) fn catch(stage: &DemoContext<'_>, requester: &Requester<'_>) -> Resul
         node.cancel_task(&id)?;
     }
     let is_caught = node.wait_task(&id)?.liars.contains(&host);
-    let liar = Liar { host, task: id, is_caught, paid_uftns: before_uftns.saturating_sub(balance()?) };
+    let liar = Liar {
+        host,
+        task: id,
+        is_caught,
+        paid_uftns: before_uftns.saturating_sub(balance()?),
+    };
     if liar.failures().is_empty() {
         show(stage, &liar);
     }
     Ok(Some(liar))
 }
 
-/// Chooses the last host, which is the least likely to be a validator, provided that an honest host remains. On a
-/// resumed testnet, the requester still avoids the hosts that lied in its `earlier` tasks.
-fn choose<'a>(stage: &'a DemoContext<'_>, earlier: &[TaskStatus]) -> Result<Option<(NodeId, &'a ApiClient)>> {
+/// Chooses the last host, which is the least likely to be a validator, provided that an honest host
+/// remains. On a resumed testnet, the requester still avoids the hosts that lied in its `earlier`
+/// tasks.
+fn choose<'a>(
+    stage: &'a DemoContext<'_>,
+    earlier: &[TaskStatus],
+) -> Result<Option<(NodeId, &'a ApiClient)>> {
     let statuses: Vec<Status> = stage.ask_all("/v1/status")?;
-    let hosts = statuses.iter().zip(&stage.clients).skip(1).filter_map(|(status, api)| Some((status.node?, api)));
-    let mut trusted: Vec<_> = hosts.filter(|(host, _)| !earlier.iter().any(|task| task.liars.contains(host))).collect();
+    let hosts = statuses
+        .iter()
+        .zip(&stage.clients)
+        .skip(1)
+        .filter_map(|(status, api)| Some((status.node?, api)));
+    let mut trusted: Vec<_> = hosts
+        .filter(|(host, _)| !earlier.iter().any(|task| task.liars.contains(host)))
+        .collect();
     if trusted.len() < 2 {
         return Ok(None);
     }
@@ -84,9 +122,15 @@ fn choose<'a>(stage: &'a DemoContext<'_>, earlier: &[TaskStatus]) -> Result<Opti
 }
 
 /// Submits a task to `host`, and waits until it has ended or the host has been caught.
-fn run_until_checked(stage: &DemoContext<'_>, requester: &Requester<'_>, host: NodeId) -> Result<TaskStatus> {
+fn run_until_checked(
+    stage: &DemoContext<'_>,
+    requester: &Requester<'_>,
+    host: NodeId,
+) -> Result<TaskStatus> {
     let columns = COLUMNS.join(" ");
-    let mut status = requester.submit(&format!("--input {INPUT_FILE} --host {host} --rerun --key bob -- {columns}"))?;
+    let mut status = requester.submit(&format!(
+        "--input {INPUT_FILE} --host {host} --rerun --key bob -- {columns}"
+    ))?;
     while !status.state.has_ended() && status.liars.is_empty() {
         stage.stop.check()?;
         status = requester.client.poll_task(&status.id, status.version)?;
@@ -98,9 +142,9 @@ fn show(stage: &DemoContext<'_>, liar: &Liar) {
     let host = liar.host;
     let task = liar.task.short();
     stage.console.text(&format!(
-        "The test harness made node {host} lie, and Bob sent it a job. Bob's node ran the job again before \
-         paying and got another output. It paid nothing, and avoids node {host} for a day. `mesh30k task prove \
-         {task}` would also slash the liar's bond of {HOST_BOND}."
+        "The test harness made node {host} lie, and Bob sent it a job. Bob's node ran the job \
+         again before paying and got another output. It paid nothing, and avoids node {host} for a \
+         day. `mesh30k task prove {task}` would also slash the liar's bond of {HOST_BOND}."
     ));
 }
 
@@ -110,9 +154,30 @@ mod tests {
 
     #[test]
     fn uncaught_or_paid_liar_fails_step() {
-        let good = Liar { host: NodeId(8), task: Hash::ZERO, is_caught: true, paid_uftns: 0 };
+        let good = Liar {
+            host: NodeId(8),
+            task: Hash::ZERO,
+            is_caught: true,
+            paid_uftns: 0,
+        };
         assert!(good.failures().is_empty());
-        assert_eq!(Liar { is_caught: false, ..good }.failures().len(), 1);
-        assert_eq!(Liar { paid_uftns: 1, ..good }.failures().len(), 1);
+        assert_eq!(
+            Liar {
+                is_caught: false,
+                ..good
+            }
+            .failures()
+            .len(),
+            1
+        );
+        assert_eq!(
+            Liar {
+                paid_uftns: 1,
+                ..good
+            }
+            .failures()
+            .len(),
+            1
+        );
     }
 }

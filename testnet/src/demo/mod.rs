@@ -4,14 +4,16 @@
 //!
 //! 1. [`forming`] shows the elected leader, coordinators and cluster leads.
 //! 2. [`cascades`] makes all emulated agents act at the same time; [`truth`] scores the result.
-//! 3. [`task`] runs a WASI program on other nodes and pays for it, after [`liar`] has caught a lying host.
+//! 3. [`task`] runs a WASI program on other nodes and pays for it, after [`liar`] has caught a
+//!    lying host.
 //! 4. [`vote`] changes a network parameter by a governance vote.
 //! 5. [`freeze`] pauses and resumes all agents.
-//! 6. [`programs`] makes real programs act at the same time, and checks the report against their logs.
+//! 6. [`programs`] makes real programs act at the same time, and checks the report against their
+//!    logs.
 //! 7. [`closing`] shows each node's ledger height and memory use.
 //!
-//! Steps share a [`DemoContext`], which holds the API clients and wallets. Each step prints its measurements and
-//! returns the same values, so the JSON report always matches the printed output.
+//! Steps share a [`DemoContext`], which holds the API clients and wallets. Each step prints its
+//! measurements and returns the same values, so the JSON report always matches the printed output.
 
 pub mod cascades;
 pub mod closing;
@@ -59,27 +61,51 @@ pub struct DemoContext<'a> {
 impl<'a> DemoContext<'a> {
     /// Unlocks the keys and opens the wallets. The nodes must be running.
     pub fn open(layout: &'a Layout, console: &'a Console, stop: &'a StopFlag) -> Result<Self> {
-        let clients: Vec<ApiClient> = layout.nodes.iter().map(|node| ApiClient::new(&node.api_url())).collect();
+        let clients: Vec<ApiClient> = layout
+            .nodes
+            .iter()
+            .map(|node| ApiClient::new(&node.api_url()))
+            .collect();
         let wallet = |name: &str, number: usize| -> Result<Wallet> {
-            let node = layout.nodes.get(number % layout.nodes.len().max(1)).map(crate::layout::NodeLayout::api_url);
-            Ok(Wallet::open(ApiClient::new(&node.unwrap_or_default()), layout.unlock(name)?)?)
+            let node = layout
+                .nodes
+                .get(number % layout.nodes.len().max(1))
+                .map(crate::layout::NodeLayout::api_url);
+            Ok(Wallet::open(
+                ApiClient::new(&node.unwrap_or_default()),
+                layout.unlock(name)?,
+            )?)
         };
         // Connect each wallet to a different node, as real users would.
         let operator = wallet(OPERATOR, 0)?;
         let alice = wallet("alice", 1)?;
         let bob = wallet("bob", 2)?;
-        Ok(Self { layout, console, stop, clients, operator, alice, bob })
+        Ok(Self {
+            layout,
+            console,
+            stop,
+            clients,
+            operator,
+            alice,
+            bob,
+        })
     }
 
     /// Sends a GET request to all nodes in parallel and returns the responses in node order.
     pub fn ask_all<T: DeserializeOwned + Send>(&self, path: &str) -> Result<Vec<T>, ClientError> {
         thread::scope(|scope| {
-            let asked: Vec<_> =
-                self.clients.iter().map(|client| (client, scope.spawn(move || client.get::<T>(path)))).collect();
+            let asked: Vec<_> = self
+                .clients
+                .iter()
+                .map(|client| (client, scope.spawn(move || client.get::<T>(path))))
+                .collect();
             let joined = asked.into_iter().map(|(client, thread)| {
                 thread.join().unwrap_or_else(|_| {
                     let reason = "the request thread panicked".to_owned();
-                    Err(ClientError::Unreachable { url: client.base().to_owned(), reason })
+                    Err(ClientError::Unreachable {
+                        url: client.base().to_owned(),
+                        reason,
+                    })
                 })
             });
             joined.collect()

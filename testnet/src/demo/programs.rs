@@ -1,8 +1,9 @@
-//! Demo step 6: makes real programs act at the same time, and checks the report against their own logs.
+//! Demo step 6: makes real programs act at the same time, and checks the report against their own
+//! logs.
 //!
-//! Each program is attached with `mesh30k agent attach --on-event`, and needs only `sh` and `date`. The step checks
-//! that the report is true, and not that the machine is fast: a late start passes, and a missed event is followed by
-//! one with more lead time.
+//! Each program is attached with `mesh30k agent attach --on-event`, and needs only `sh` and `date`.
+//! The step checks that the report is true, and not that the machine is fast: a late start passes,
+//! and a missed event is followed by one with more lead time.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -46,7 +47,8 @@ pub struct ProgramRun {
 pub struct Comparison {
     pub name: String,
     pub reported: EventAgentRow,
-    /// For each action in the log, its time minus T in microseconds; null if `date` prints only whole seconds.
+    /// For each action in the log, its time minus T in microseconds; null if `date` prints only
+    /// whole seconds.
     pub logged_us: Vec<Option<i64>>,
     /// How long before T a logged time may be because of the hosts' clock errors, in microseconds.
     pub tolerance_us: i64,
@@ -63,9 +65,23 @@ struct Subscriber {
 impl ProgramRun {
     /// Returns the checks that failed.
     pub fn failures(&self) -> Vec<String> {
-        let faults = self.events.iter().flatten().filter_map(|it| Some(format!("{} {}", it.name, it.fault()?)));
-        let missed = self.events.last().into_iter().flatten().filter(|it| !it.has_succeeded());
-        faults.chain(missed.map(|it| format!("{} did not complete its action: {}", it.name, it.result()))).collect()
+        let faults = self
+            .events
+            .iter()
+            .flatten()
+            .filter_map(|it| Some(format!("{} {}", it.name, it.fault()?)));
+        let missed = self
+            .events
+            .last()
+            .into_iter()
+            .flatten()
+            .filter(|it| !it.has_succeeded());
+        faults
+            .chain(
+                missed
+                    .map(|it| format!("{} did not complete its action: {}", it.name, it.result())),
+            )
+            .collect()
     }
 }
 
@@ -76,7 +92,11 @@ impl Comparison {
 
     /// Describes a fault that a slow machine cannot explain.
     fn fault(&self) -> Option<&'static str> {
-        let is_ruled_out = self.reported.miss.as_ref().is_some_and(|miss| miss.reason.rules_out_start());
+        let is_ruled_out = self
+            .reported
+            .miss
+            .as_ref()
+            .is_some_and(|miss| miss.reason.rules_out_start());
         match self.logged_us[..] {
             [] if self.has_succeeded() => Some("is reported to have acted, but logged nothing"),
             [_] if is_ruled_out => Some("acted, but is reported not to have"),
@@ -96,7 +116,11 @@ impl Comparison {
 
     fn row(&self) -> Vec<String> {
         let time = |error_us: Option<i64>| match error_us {
-            Some(us) => format!("T {} {}", if us < 0 { '-' } else { '+' }, millis(us.unsigned_abs())),
+            Some(us) => format!(
+                "T {} {}",
+                if us < 0 { '-' } else { '+' },
+                millis(us.unsigned_abs())
+            ),
             None => "-".to_owned(),
         };
         vec![
@@ -114,25 +138,47 @@ impl Subscriber {
         let name = format!("clock-{}", node.number);
         let api = node.api_url();
         let action_log = layout.dir.join(format!("{name}.actions"));
-        fs::write(&action_log, "").with_context(|| format!("cannot create {}", action_log.display()))?;
-        let path = action_log.to_str().context("the testnet's directory is not UTF-8")?;
-        let arguments =
-            ["--api", api.as_str(), "agent", "attach", name.as_str(), "--on-event", "--", "sh", "-c", SCRIPT, path];
+        fs::write(&action_log, "")
+            .with_context(|| format!("cannot create {}", action_log.display()))?;
+        let path = action_log
+            .to_str()
+            .context("the testnet's directory is not UTF-8")?;
+        let arguments = [
+            "--api",
+            api.as_str(),
+            "agent",
+            "attach",
+            name.as_str(),
+            "--on-event",
+            "--",
+            "sh",
+            "-c",
+            SCRIPT,
+            path,
+        ];
         let program = std::env::current_exe().context("cannot locate the current executable")?;
         let output = layout.dir.join(format!("{name}.log"));
         let runner = NodeProcess::start(&name, &program, &arguments.map(str::to_owned), &output)?;
-        Ok(Self { runner, host: ApiClient::new(&api).as_owner()?, action_log })
+        Ok(Self {
+            runner,
+            host: ApiClient::new(&api).as_owner()?,
+            action_log,
+        })
     }
 }
 
 /// Attaches the programs, sends events until all of them act in one, and detaches them.
 pub fn run(stage: &DemoContext<'_>) -> Result<ProgramRun> {
     let nodes = &stage.layout.nodes;
-    let hosts = nodes.iter().step_by(nodes.len().div_ceil(PROGRAMS_MAX).max(1));
-    let mut subscribers = hosts.map(|node| Subscriber::start(stage.layout, node)).collect::<Result<Vec<_>>>()?;
+    let hosts = nodes
+        .iter()
+        .step_by(nodes.len().div_ceil(PROGRAMS_MAX).max(1));
+    let mut subscribers = hosts
+        .map(|node| Subscriber::start(stage.layout, node))
+        .collect::<Result<Vec<_>>>()?;
     stage.console.text(&format!(
-        "All agents so far were emulated. Now `mesh30k agent attach --on-event` subscribes a real program on {}. At T, \
-         it writes the time to its own log.",
+        "All agents so far were emulated. Now `mesh30k agent attach --on-event` subscribes a real \
+         program on {}. At T, it writes the time to its own log.",
         count(subscribers.len(), "node")
     ));
     let result = send_events(stage, &mut subscribers);
@@ -146,33 +192,62 @@ pub fn run(stage: &DemoContext<'_>) -> Result<ProgramRun> {
 }
 
 fn send_events(stage: &DemoContext<'_>, subscribers: &mut [Subscriber]) -> Result<ProgramRun> {
-    let to = subscribers.iter().map(|it| it.runner.name().parse::<Recipient>()).collect::<Result<Vec<_>, _>>()?;
-    let mut request = EventRequest { to, ..EventRequest::cascade(Strategy::Hold) };
+    let to = subscribers
+        .iter()
+        .map(|it| it.runner.name().parse::<Recipient>())
+        .collect::<Result<Vec<_>, _>>()?;
+    let mut request = EventRequest {
+        to,
+        ..EventRequest::cascade(Strategy::Hold)
+    };
     wait_subscribed(stage, subscribers, &request)?;
     let mut run = ProgramRun::default();
     for lead_us in LEADS_US {
         stage.stop.check()?;
-        request.when = When::In { us: lead_us, if_near: IfTooSoon::Best };
+        request.when = When::In {
+            us: lead_us,
+            if_near: IfTooSoon::Best,
+        };
         let comparisons = compare(stage, subscribers, &request)?;
-        let headings = ["program", "report", "reported start", "log lines", "logged time"];
-        stage.console.table(&headings, &[2, 3, 4], comparisons.iter().map(Comparison::row).collect());
+        let headings = [
+            "program",
+            "report",
+            "reported start",
+            "log lines",
+            "logged time",
+        ];
+        stage.console.table(
+            &headings,
+            &[2, 3, 4],
+            comparisons.iter().map(Comparison::row).collect(),
+        );
         let is_complete = comparisons.iter().all(Comparison::has_succeeded);
         run.events.push(comparisons);
         if is_complete {
             break;
         }
     }
-    stage.console.note("The logged time includes the startup of `sh` and `date`.");
+    stage
+        .console
+        .note("The logged time includes the startup of `sh` and `date`.");
     Ok(run)
 }
 
 /// Waits until the operator's node can plan an event for all programs.
-fn wait_subscribed(stage: &DemoContext<'_>, subscribers: &mut [Subscriber], request: &EventRequest) -> Result<()> {
+fn wait_subscribed(
+    stage: &DemoContext<'_>,
+    subscribers: &mut [Subscriber],
+    request: &EventRequest,
+) -> Result<()> {
     let deadline_us = monotonic_us().saturating_add(ATTACH_TIMEOUT_US);
     while let Err(error) = events::plan(stage.operator.client(), request) {
         for Subscriber { runner, .. } in subscribers.iter_mut() {
             if let Some(status) = runner.ended() {
-                bail!("`mesh30k agent attach {}` ended ({status}); see {}", runner.name(), runner.log().display());
+                bail!(
+                    "`mesh30k agent attach {}` ended ({status}); see {}",
+                    runner.name(),
+                    runner.log().display()
+                );
             }
         }
         if monotonic_us() > deadline_us {
@@ -184,34 +259,53 @@ fn wait_subscribed(stage: &DemoContext<'_>, subscribers: &mut [Subscriber], requ
 }
 
 /// Sends one event, and pairs the rows of its report with the logs.
-fn compare(stage: &DemoContext<'_>, subscribers: &[Subscriber], request: &EventRequest) -> Result<Vec<Comparison>> {
+fn compare(
+    stage: &DemoContext<'_>,
+    subscribers: &[Subscriber],
+    request: &EventRequest,
+) -> Result<Vec<Comparison>> {
     let client = stage.operator.client();
     let started = events::start(&stage.operator, request)?;
     let report = events::wait(client, &started, SUMMARY_TIMEOUT)?;
     let rows = events::agents(client, started.id)?.context("the event's report lists no agents")?;
     let tolerance_us = ON_TIME_US + report.clock_bound_us.map_or(0, i64::from);
     let mut comparisons = Vec::new();
-    for Subscriber { runner, host, action_log } in subscribers {
+    for Subscriber {
+        runner,
+        host,
+        action_log,
+    } in subscribers
+    {
         let name = runner.name().to_owned();
         let attached: AttachedRow = host.get(&format!("/v1/agents/{name}"))?;
         let reported = rows.iter().find(|row| row.agent == attached.agent).cloned();
         let reported = reported.with_context(|| format!("the event's report leaves out {name}"))?;
-        let log = fs::read_to_string(action_log).with_context(|| format!("cannot read {}", action_log.display()))?;
+        let log = fs::read_to_string(action_log)
+            .with_context(|| format!("cannot read {}", action_log.display()))?;
         // Mesh time is this machine's wall clock.
         let logged_us = logged_errors_us(&log, &started.id.to_string(), started.at_us);
-        comparisons.push(Comparison { name, reported, logged_us, tolerance_us });
+        comparisons.push(Comparison {
+            name,
+            reported,
+            logged_us,
+            tolerance_us,
+        });
     }
     Ok(comparisons)
 }
 
-/// Returns [`Comparison::logged_us`] for one event. The `date` of BusyBox and of older macOS has no `%N`.
+/// Returns [`Comparison::logged_us`] for one event. The `date` of BusyBox and of older macOS has no
+/// `%N`.
 fn logged_errors_us(log: &str, event: &str, at_us: i64) -> Vec<Option<i64>> {
     let error_us = |time: &str| {
         let (seconds, fraction) = time.trim().split_once('.')?;
         let logged_us: i64 = format!("{seconds}{}", fraction.get(..6)?).parse().ok()?;
         Some(logged_us.saturating_sub(at_us))
     };
-    log.lines().filter_map(|line| line.strip_prefix(event)).map(error_us).collect()
+    log.lines()
+        .filter_map(|line| line.strip_prefix(event))
+        .map(error_us)
+        .collect()
 }
 
 #[cfg(test)]
@@ -229,12 +323,21 @@ mod tests {
             name: None,
             host: NodeId(1),
             member: None,
-            stage: if reason.is_some() { Stage::Received } else { Stage::Finished },
+            stage: if reason.is_some() {
+                Stage::Received
+            } else {
+                Stage::Finished
+            },
             start_error_us: None,
             miss: reason.map(|reason| Miss::new(reason, "")),
         };
         let logged_us = logged_errors_us(log, "e1", 100_000_000);
-        Comparison { name: "clock".to_owned(), reported, logged_us, tolerance_us: ON_TIME_US }
+        Comparison {
+            name: "clock".to_owned(),
+            reported,
+            logged_us,
+            tolerance_us: ON_TIME_US,
+        }
     }
 
     #[test]
@@ -250,8 +353,15 @@ mod tests {
             (Some(MissReason::NotReady), "e1 100.001000000", 1),
         ];
         for (reason, log, expected) in cases {
-            let events = vec![vec![comparison(reason, log)], vec![comparison(None, "e1 100.001000000")]];
-            assert_eq!(ProgramRun { events }.failures().len(), expected, "{reason:?}, {log}");
+            let events = vec![
+                vec![comparison(reason, log)],
+                vec![comparison(None, "e1 100.001000000")],
+            ];
+            assert_eq!(
+                ProgramRun { events }.failures().len(),
+                expected,
+                "{reason:?}, {log}"
+            );
         }
     }
 

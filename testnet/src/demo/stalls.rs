@@ -1,8 +1,8 @@
 //! Excludes machine stalls from the demo's timing check.
 //!
-//! A cascade is *void* (discarded) if too few agents were on time and the machine stalled at the target time. A
-//! [stall witness](crate::witness) detects such stalls. The demo repeats void cascades at most [`REPEATS_MAX`] times,
-//! and [`cascades::failures`] checks the valid ones.
+//! A cascade is *void* (discarded) if too few agents were on time and the machine stalled at the
+//! target time. A [stall witness](crate::witness) detects such stalls. The demo repeats void
+//! cascades at most [`REPEATS_MAX`] times, and [`cascades::failures`] checks the valid ones.
 
 use mesh30k_arrival_core::event::MissCause;
 use mesh30k_terminal::percent;
@@ -10,8 +10,8 @@ use mesh30k_terminal::percent;
 use super::cascades::{self, Cascade, HOLD_PPM_MIN};
 use crate::witness::{REPEATS_MAX, is_stall};
 
-/// Returns whether a cascade must be discarded because the machine stalled. `witness_late_us` is the largest
-/// wake-up delay of the witness processes at T, in microseconds.
+/// Returns whether a cascade must be discarded because the machine stalled. `witness_late_us` is
+/// the largest wake-up delay of the witness processes at T, in microseconds.
 pub const fn is_void(cascade: &Cascade, witness_late_us: i64) -> bool {
     is_stall(witness_late_us) && !meets_target(cascade.within_10ms, cascade.enrolled)
 }
@@ -20,28 +20,35 @@ const fn meets_target(hits: u64, enrolled: u64) -> bool {
     hits.saturating_mul(1_000_000) >= enrolled.saturating_mul(HOLD_PPM_MIN)
 }
 
-/// Returns whether the number of discarded cascades exceeds the retry limit. If so, too few valid cascades remain.
+/// Returns whether the number of discarded cascades exceeds the retry limit. If so, too few valid
+/// cascades remain.
 pub fn too_many(cascades: &[Cascade]) -> bool {
     cascades.iter().filter(|cascade| cascade.void).count() > REPEATS_MAX
 }
 
 /// Returns the failed checks of the cascade step.
 ///
-/// In CI, the step fails if too few cascades are valid. Outside CI, it then counts all cascades and excuses late
-/// timers during a stall. Clock errors, short lead times and unresponsive agents still count as misses.
+/// In CI, the step fails if too few cascades are valid. Outside CI, it then counts all cascades and
+/// excuses late timers during a stall. Clock errors, short lead times and unresponsive agents still
+/// count as misses.
 pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
     if !too_many(cascades) {
         return cascades::failures(cascades);
     }
     if is_ci {
         return vec![format!(
-            "the timing check is inconclusive: the machine stalled in more than {REPEATS_MAX} cascades"
+            "the timing check is inconclusive: the machine stalled in more than {REPEATS_MAX} \
+             cascades"
         )];
     }
     let mut hits = 0;
     let mut enrolled = 0;
     for cascade in cascades {
-        let excused = cascade.score().causes.get(&MissCause::WokenLate).filter(|_| cascade.void);
+        let excused = cascade
+            .score()
+            .causes
+            .get(&MissCause::WokenLate)
+            .filter(|_| cascade.void);
         hits += cascade.within_10ms + excused.copied().unwrap_or(0);
         enrolled += cascade.enrolled;
     }
@@ -49,8 +56,8 @@ pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
         return Vec::new();
     }
     vec![format!(
-        "only {} of the emulated agents acted within ±10 ms, even after allowing for machine stalls; expected \
-         at least 95 %",
+        "only {} of the emulated agents acted within ±10 ms, even after allowing for machine \
+         stalls; expected at least 95 %",
         percent(hits, enrolled)
     )]
 }
@@ -63,8 +70,15 @@ mod tests {
     /// Returns a cascade of 100 agents, of which `missed` release 20 ms late.
     fn cascade(missed: usize, cause: MissCause) -> Cascade {
         let errors_us = [vec![0; 100 - missed], vec![20_000; missed]].concat();
-        let total = Tally { enrolled: 100, errors_us };
-        let score = Score { total, causes: [(cause, missed as u64)].into(), ..Score::default() };
+        let total = Tally {
+            enrolled: 100,
+            errors_us,
+        };
+        let score = Score {
+            total,
+            causes: [(cause, missed as u64)].into(),
+            ..Score::default()
+        };
         Cascade::new(score, 0, 0, 0)
     }
 
@@ -82,8 +96,15 @@ mod tests {
     #[test]
     fn late_release_fails_when_witnesses_were_on_time() {
         let on_time = hold(0, MissCause::WokenLate, 100);
-        for failures in judge(vec![on_time.clone(), on_time, hold(16, MissCause::WokenLate, 5_000)]) {
-            assert!(failures.len() == 1 && failures[0].contains("284 of 300"), "{failures:?}");
+        for failures in judge(vec![
+            on_time.clone(),
+            on_time,
+            hold(16, MissCause::WokenLate, 5_000),
+        ]) {
+            assert!(
+                failures.len() == 1 && failures[0].contains("284 of 300"),
+                "{failures:?}"
+            );
         }
     }
 
@@ -102,7 +123,10 @@ mod tests {
 
     #[test]
     fn too_many_stalls_fail_only_in_ci() {
-        let [ci, laptop] = judge(vec![hold(100, MissCause::WokenLate, 20_000); REPEATS_MAX + 1]);
+        let [ci, laptop] = judge(vec![
+            hold(100, MissCause::WokenLate, 20_000);
+            REPEATS_MAX + 1
+        ]);
         assert!(ci.len() == 1 && laptop.is_empty(), "{ci:?}, {laptop:?}");
     }
 

@@ -23,7 +23,8 @@ const PARTIAL_FILE: &str = "partial.csv";
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct TaskRun {
     pub parts: u64,
-    /// Number of parts that ran on other nodes and were paid. On a testnet of one node, all parts are free.
+    /// Number of parts that ran on other nodes and were paid. On a testnet of one node, all parts
+    /// are free.
     pub paid_parts: u64,
     /// Number of payments whose ledger receipt was verified offline against the genesis.
     pub receipts_verified: u64,
@@ -37,7 +38,8 @@ pub struct TaskRun {
     pub carbon_ug: u64,
     /// True if the merged result matches an independent computation.
     pub is_correct: bool,
-    /// The host that was made to lie. Null if the testnet cannot spare one, such as with fewer than three nodes.
+    /// The host that was made to lie. Null if the testnet cannot spare one, such as with fewer than
+    /// three nodes.
     pub liar: Option<Liar>,
 }
 
@@ -45,11 +47,18 @@ impl TaskRun {
     /// Returns the checks that failed.
     pub fn failures(&self) -> Vec<String> {
         let mut failures = self.liar.as_ref().map(Liar::failures).unwrap_or_default();
-        if let Some(liar) = self.liar.as_ref().filter(|liar| self.hosts.contains(&liar.host)) {
+        if let Some(liar) = self
+            .liar
+            .as_ref()
+            .filter(|liar| self.hosts.contains(&liar.host))
+        {
             failures.push(format!("node {} ran a part after it had lied", liar.host));
         }
         if self.receipts_verified < self.paid_parts {
-            failures.push(format!("only {} of {} receipts were verified", self.receipts_verified, self.paid_parts));
+            failures.push(format!(
+                "only {} of {} receipts were verified",
+                self.receipts_verified, self.paid_parts
+            ));
         }
         if !self.is_correct {
             failures.push("the merged result differs from an independent computation".to_owned());
@@ -67,14 +76,21 @@ pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
     let liar = liar::catch(stage, &requester)?;
     let map_arguments = grid_task::map_arguments(stage.layout.size.nodes);
     let (status, partial) = requester.run(&format!("--input {INPUT_FILE} {map_arguments}"))?;
-    fs::write(stage.layout.dir.join(PARTIAL_FILE), partial).with_context(|| format!("cannot write {PARTIAL_FILE}"))?;
+    fs::write(stage.layout.dir.join(PARTIAL_FILE), partial)
+        .with_context(|| format!("cannot write {PARTIAL_FILE}"))?;
     let (_, merged) = requester.run(&format!("--input {PARTIAL_FILE} {MERGE_ARGUMENTS}"))?;
     let totals = grid_task::parse_output(&merged)?;
-    let runs: Vec<_> = requester.client.task_parts(&status.id)?.into_iter().filter_map(|row| row.result?.run).collect();
+    let runs: Vec<_> = requester
+        .client
+        .task_parts(&status.id)?
+        .into_iter()
+        .filter_map(|row| row.result?.run)
+        .collect();
     let mut receipts_verified = 0;
     for payment in runs.iter().filter_map(|run| run.payment) {
         let receipt = requester.client.receipt(&payment)?;
-        receipts_verified += u64::from(receipt.id() == payment && receipt.verify(&stage.layout.genesis).is_ok());
+        receipts_verified +=
+            u64::from(receipt.id() == payment && receipt.verify(&stage.layout.genesis).is_ok());
     }
     let run = TaskRun {
         parts: status.parts.into(),
@@ -94,8 +110,8 @@ pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
 fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill) {
     let console = stage.console;
     console.text(&format!(
-        "Bob ran {MODULE_FILE}, an ordinary C program compiled for WASI, to add up the wind energy of six US \
-         power grids from January to August 2022. It ran in {} parts on {}:",
+        "Bob ran {MODULE_FILE}, an ordinary C program compiled for WASI, to add up the wind energy \
+         of six US power grids from January to August 2022. It ran in {} parts on {}:",
         run.parts,
         count(run.hosts.len(), "node")
     ));
@@ -103,16 +119,24 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
     for line in &command {
         console.line(&format!("    {line}"));
     }
-    let rows = totals
-        .iter()
-        .map(|(grid, total)| vec![grid.clone(), grouped(total.hours), format!("{:.2}", total.wind_kwh as f64 / 1e9)]);
+    let rows = totals.iter().map(|(grid, total)| {
+        vec![
+            grid.clone(),
+            grouped(total.hours),
+            format!("{:.2}", total.wind_kwh as f64 / 1e9),
+        ]
+    });
     console.table(&["grid", "hours", "wind, TWh"], &[1, 2], rows.collect());
     console.text(&format!(
-        "The result {} an independent computation. Bob paid {} for {} parts, after his node had run {} of them \
-         again. The ledger holds the hosts' earnings for an hour. Fees were {}. All runs together used an \
-         estimated {} mJ and emitted {} CO2e (from fuel, uncertain by a factor of about 3). \
-         {} ledger receipts were verified offline.",
-        if run.is_correct { "matches" } else { "DIFFERS from" },
+        "The result {} an independent computation. Bob paid {} for {} parts, after his node had \
+         run {} of them again. The ledger holds the hosts' earnings for an hour. Fees were {}. All \
+         runs together used an estimated {} mJ and emitted {} CO2e (from fuel, uncertain by a \
+         factor of about 3). {} ledger receipts were verified offline.",
+        if run.is_correct {
+            "matches"
+        } else {
+            "DIFFERS from"
+        },
         Uftns(run.price_uftns),
         run.paid_parts,
         bill.verified_parts,
@@ -131,10 +155,26 @@ mod tests {
 
     #[test]
     fn missing_receipt_wrong_result_or_reused_liar_fails_step() {
-        let liar = Some(Liar { host: NodeId(8), task: Hash::ZERO, is_caught: true, paid_uftns: 0 });
-        let good = TaskRun { receipts_verified: 9, paid_parts: 9, is_correct: true, liar, ..TaskRun::default() };
+        let liar = Some(Liar {
+            host: NodeId(8),
+            task: Hash::ZERO,
+            is_caught: true,
+            paid_uftns: 0,
+        });
+        let good = TaskRun {
+            receipts_verified: 9,
+            paid_parts: 9,
+            is_correct: true,
+            liar,
+            ..TaskRun::default()
+        };
         assert!(good.failures().is_empty());
-        let bad = TaskRun { receipts_verified: 8, is_correct: false, hosts: BTreeSet::from([NodeId(8)]), ..good };
+        let bad = TaskRun {
+            receipts_verified: 8,
+            is_correct: false,
+            hosts: BTreeSet::from([NodeId(8)]),
+            ..good
+        };
         assert_eq!(bad.failures().len(), 3);
     }
 }

@@ -1,7 +1,7 @@
 //! Demo step 4: passes a governance proposal and checks that it changes the mesh's behaviour.
 //!
-//! A testnet starts with a voting period of seconds, so that the demo is quick. If the testnet keeps running, the same
-//! proposal lengthens the period, so that a person has time to type a vote.
+//! A testnet starts with a voting period of seconds, so that the demo is quick. If the testnet
+//! keeps running, the same proposal lengthens the period, so that a person has time to type a vote.
 
 use std::time::Duration;
 
@@ -69,41 +69,81 @@ impl VoteRun {
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if !self.executed {
-            failures.push(format!("proposal {} has status {}, expected Executed", self.proposal, self.status));
+            failures.push(format!(
+                "proposal {} has status {}, expected Executed",
+                self.proposal, self.status
+            ));
         } else if !self.behaviour_changed {
             let before = self.premium_before_uftns;
             let after = self.premium_after_uftns;
-            failures.push(format!("the quoted premium did not fall: {before} uFTNS before, {after} uFTNS after"));
+            failures.push(format!(
+                "the quoted premium did not fall: {before} uFTNS before, {after} uFTNS after"
+            ));
         }
         failures
     }
 }
 
-/// Submits Alice's proposal and yes votes from Alice, Bob and the operator. Returns while voting is still open. The
-/// proposal also sets `times`, if they are given.
+/// Submits Alice's proposal and yes votes from Alice, Bob and the operator. Returns while voting is
+/// still open. The proposal also sets `times`, if they are given.
 pub fn open(stage: &DemoContext<'_>, times: Option<VotingTimes>) -> Result<OpenVote> {
     let parameters = stage.alice.client().parameters()?;
-    // The change stays in effect after the demo, so use a parameter that cannot slow down or break the testnet.
+    // The change stays in effect after the demo, so use a parameter that cannot slow down or break
+    // the testnet.
     let parameter = Parameter::PremiumPpm;
-    let from_ppm = parameters.iter().find(|row| row.name == parameter.name()).map_or(0, |row| row.value);
+    let from_ppm = parameters
+        .iter()
+        .find(|row| row.name == parameter.name())
+        .map_or(0, |row| row.value);
     let to_ppm = from_ppm / 2;
     let premium_before = premium(stage)?;
-    let mut changes = vec![ParameterChange { parameter, value: to_ppm }];
-    if let Some(VotingTimes { voting_ms, timelock_ms }) = times {
-        changes.push(ParameterChange { parameter: Parameter::VotingMs, value: voting_ms });
-        changes.push(ParameterChange { parameter: Parameter::TimelockMs, value: timelock_ms });
+    let mut changes = vec![ParameterChange {
+        parameter,
+        value: to_ppm,
+    }];
+    if let Some(VotingTimes {
+        voting_ms,
+        timelock_ms,
+    }) = times
+    {
+        changes.push(ParameterChange {
+            parameter: Parameter::VotingMs,
+            value: voting_ms,
+        });
+        changes.push(ParameterChange {
+            parameter: Parameter::TimelockMs,
+            value: timelock_ms,
+        });
     }
-    let propose = Propose::new("halve the premium on task prices", ProposalKind::Parameter(changes));
-    let row = stage.alice.execute(Operation::Propose(propose), FINAL_TIMEOUT)?;
+    let propose = Propose::new(
+        "halve the premium on task prices",
+        ProposalKind::Parameter(changes),
+    );
+    let row = stage
+        .alice
+        .execute(Operation::Propose(propose), FINAL_TIMEOUT)?;
     let created = row.created.first().and_then(|text| text.parse().ok());
-    let created =
-        created.with_context(|| format!("transaction {} did not return a proposal id: {:?}", row.id, row.created))?;
+    let created = created.with_context(|| {
+        format!(
+            "transaction {} did not return a proposal id: {:?}",
+            row.id, row.created
+        )
+    })?;
     let proposal = ProposalId(created);
     for voter in [&stage.alice, &stage.bob, &stage.operator] {
         stage.stop.check()?;
-        voter.execute(Operation::Vote(Vote::new(proposal, Choice::Yes)), FINAL_TIMEOUT)?;
+        voter.execute(
+            Operation::Vote(Vote::new(proposal, Choice::Yes)),
+            FINAL_TIMEOUT,
+        )?;
     }
-    Ok(OpenVote { proposal, from_ppm, to_ppm, premium_before, times })
+    Ok(OpenVote {
+        proposal,
+        from_ppm,
+        to_ppm,
+        premium_before,
+        times,
+    })
 }
 
 /// Waits until the proposal is executed and prints its effect.
@@ -122,25 +162,31 @@ pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
     };
     let console = stage.console;
     console.text(&format!(
-        "Alice proposed changing {} from {} to {}, which halves the premium (a surcharge on task prices). \
-         Alice, Bob and the operator voted while the task ran.",
+        "Alice proposed changing {} from {} to {}, which halves the premium (a surcharge on task \
+         prices). Alice, Bob and the operator voted while the task ran.",
         Parameter::PremiumPpm.name(),
         vote.from_ppm,
         vote.to_ppm
     ));
     console.text(&format!(
-        "Proposal {}: {}, with {} of the voting power in favour. Premium on a task of {QUOTED_PRICE}: {} before, {premium_after} after.",
+        "Proposal {}: {}, with {} of the voting power in favour. Premium on a task of \
+         {QUOTED_PRICE}: {} before, {premium_after} after.",
         run.proposal,
         run.status,
         percent(run.yes_uftns, run.total_uftns),
         vote.premium_before
     ));
-    if let Some(VotingTimes { voting_ms, timelock_ms }) = vote.times
+    if let Some(VotingTimes {
+        voting_ms,
+        timelock_ms,
+    }) = vote.times
         && run.executed
     {
         let voting = SpanMs(voting_ms);
         let timelock = SpanMs(timelock_ms);
-        console.text(&format!("The proposal also set the voting period to {voting} and the timelock to {timelock}."));
+        console.text(&format!(
+            "The proposal also set the voting period to {voting} and the timelock to {timelock}."
+        ));
     }
     Ok(run)
 }
@@ -149,7 +195,10 @@ pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
 fn executed(stage: &DemoContext<'_>, proposal: ProposalId) -> Result<ProposalRow> {
     loop {
         let row = stage.alice.client().proposal(proposal)?.row;
-        let deadline = row.executes_at.unwrap_or(row.voting_ends).plus_ms(EXECUTED_GRACE_MS);
+        let deadline = row
+            .executes_at
+            .unwrap_or(row.voting_ends)
+            .plus_ms(EXECUTED_GRACE_MS);
         if row.status.is_settled() || TimeMs(wall_ms()) > deadline {
             return Ok(row);
         }
@@ -160,9 +209,16 @@ fn executed(stage: &DemoContext<'_>, proposal: ProposalId) -> Result<ProposalRow
 /// Returns the current premium on [`QUOTED_PRICE`] for a requester who is not on the access list.
 fn premium(stage: &DemoContext<'_>) -> Result<Uftns> {
     let account = stage.operator.account();
-    let path = format!("/v1/reserve?account={account}&price_uftns={}", QUOTED_PRICE.0);
+    let path = format!(
+        "/v1/reserve?account={account}&price_uftns={}",
+        QUOTED_PRICE.0
+    );
     // Query Alice's node, because it is known to have executed the proposal.
-    Ok(stage.alice.client().get::<ReserveAnswer>(&path)?.premium_uftns)
+    Ok(stage
+        .alice
+        .client()
+        .get::<ReserveAnswer>(&path)?
+        .premium_uftns)
 }
 
 #[cfg(test)]
@@ -171,11 +227,29 @@ mod tests {
 
     #[test]
     fn vote_without_effect_fails_step() {
-        let good = VoteRun { executed: true, behaviour_changed: true, ..VoteRun::default() };
+        let good = VoteRun {
+            executed: true,
+            behaviour_changed: true,
+            ..VoteRun::default()
+        };
         assert!(good.failures().is_empty());
-        let idle = VoteRun { behaviour_changed: false, ..good.clone() };
-        assert_eq!(idle.failures(), ["the quoted premium did not fall: 0 uFTNS before, 0 uFTNS after"]);
-        let lost = VoteRun { executed: false, status: "Defeated".into(), proposal: 3, ..good };
-        assert_eq!(lost.failures(), ["proposal 3 has status Defeated, expected Executed"]);
+        let idle = VoteRun {
+            behaviour_changed: false,
+            ..good.clone()
+        };
+        assert_eq!(
+            idle.failures(),
+            ["the quoted premium did not fall: 0 uFTNS before, 0 uFTNS after"]
+        );
+        let lost = VoteRun {
+            executed: false,
+            status: "Defeated".into(),
+            proposal: 3,
+            ..good
+        };
+        assert_eq!(
+            lost.failures(),
+            ["proposal 3 has status Defeated, expected Executed"]
+        );
     }
 }

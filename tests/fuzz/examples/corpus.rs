@@ -44,8 +44,16 @@ fn main() {
 type Input = (&'static str, String, Vec<u8>);
 
 fn all() -> Vec<Input> {
-    let parts =
-        [objects(), operations(), snapshots(), ledger_files(), restarts(), logs_and_frames(), messages(), texts()];
+    let parts = [
+        objects(),
+        operations(),
+        snapshots(),
+        ledger_files(),
+        restarts(),
+        logs_and_frames(),
+        messages(),
+        texts(),
+    ];
     parts.into_iter().flatten().collect()
 }
 
@@ -62,26 +70,42 @@ fn objects() -> Vec<Input> {
     let world = &CERTIFIED.world;
     let certified = &*CERTIFIED;
     let double = |block| vote(world.context, 2, 7, block).sign(&key(52));
-    let evidence = Evidence::DoubleVote { first: double(b"a"), second: double(b"b") };
+    let evidence = Evidence::DoubleVote {
+        first: double(b"a"),
+        second: double(b"b"),
+    };
     let mut other = certified.block.clone();
     other.header.time = TimeMs(other.header.time.0 + 1);
-    let other = mesh30k_ledger::block::Block::sign(other.header, Vec::new(), &world.context, &key(51));
-    let headers =
-        Evidence::DoubleHeader { first: SignedHeader::of(&certified.block), second: SignedHeader::of(&other) };
+    let other =
+        mesh30k_ledger::block::Block::sign(other.header, Vec::new(), &world.context, &key(51));
+    let headers = Evidence::DoubleHeader {
+        first: SignedHeader::of(&certified.block),
+        second: SignedHeader::of(&other),
+    };
     let signed = certified.certificate.vote_of(NodeId(1)).sign(&key(51));
     vec![
         input("block", "two-payments", encode(&certified.block)),
         input("block", "next-empty", encode(&world.block(10, Vec::new()))),
         input("block", "header", encode(&certified.block.header)),
-        input("transaction", "payment", certified.block.transactions[0].to_bytes()),
+        input(
+            "transaction",
+            "payment",
+            certified.block.transactions[0].to_bytes(),
+        ),
         input(
             "transaction",
             "next-payment",
-            world.signed(&operator(), certified.block.transactions[0].tx.op.clone()).to_bytes(),
+            world
+                .signed(&operator(), certified.block.transactions[0].tx.op.clone())
+                .to_bytes(),
         ),
         input("vote", "signed", encode(&signed)),
         input("vote", "unsigned", encode(&signed.vote)),
-        input("certificate", "of-the-block", encode(&certified.certificate)),
+        input(
+            "certificate",
+            "of-the-block",
+            encode(&certified.certificate),
+        ),
         input("receipt", "first", encode(&certified.receipt(0))),
         input("receipt", "second", encode(&certified.receipt(1))),
         input("evidence", "double-vote", evidence.encode()),
@@ -93,14 +117,32 @@ fn operations() -> Vec<Input> {
     let scene = scene::scene();
     let examples = scene::examples(&scene).into_iter().enumerate();
     let signers = [101, 102, 110, 1, 2, 3, 4].map(key);
-    let private = mesh::examples(&PRIVATE).into_iter().enumerate().map(|(number, op)| {
-        ("operations", format!("private-{number}"), encode(&vec![Step { signer: FOUNDER, after_ms: 1, op }]))
-    });
+    let private = mesh::examples(&PRIVATE)
+        .into_iter()
+        .enumerate()
+        .map(|(number, op)| {
+            (
+                "operations",
+                format!("private-{number}"),
+                encode(&vec![Step {
+                    signer: FOUNDER,
+                    after_ms: 1,
+                    op,
+                }]),
+            )
+        });
     examples
         .map(|(number, (who, op))| {
-            let signer = signers.iter().position(|known| known.public() == who.public()).unwrap_or(0);
+            let signer = signers
+                .iter()
+                .position(|known| known.public() == who.public())
+                .unwrap_or(0);
             let name = format!("{number:02}");
-            let step = Step { signer: u8::try_from(signer).expect("seven"), after_ms: 1, op };
+            let step = Step {
+                signer: u8::try_from(signer).expect("seven"),
+                after_ms: 1,
+                op,
+            };
             ("operations", name, encode(&vec![step]))
         })
         .chain(private)
@@ -113,12 +155,19 @@ fn snapshots() -> Vec<Input> {
     let mut pairs: Vec<Pair> = Vec::new();
     for domain in 0..=u8::MAX {
         let page = state.scan(&[domain], &[], 4).expect("memory can be read");
-        pairs.extend(page.into_iter().filter(|(key, value)| belongs_in_snapshot(key) && value.len() < 200));
+        pairs.extend(
+            page.into_iter()
+                .filter(|(key, value)| belongs_in_snapshot(key) && value.len() < 200),
+        );
     }
     pairs.truncate(12);
     let bytes = encode(&pairs);
     vec![
-        input("snapshot_manifest", "one-chunk", snapshot::genuine(vec![snapshot::info(&bytes)]).encode()),
+        input(
+            "snapshot_manifest",
+            "one-chunk",
+            snapshot::genuine(vec![snapshot::info(&bytes)]).encode(),
+        ),
         input("snapshot_chunk", "some-records", bytes),
         input("snapshot_chunk", "empty", encode(&Vec::<Pair>::new())),
     ]
@@ -128,12 +177,14 @@ fn ledger_files() -> Vec<Input> {
     let world = &CERTIFIED.world;
     let mut lines = Vec::new();
     export(&world.state, |line| lines.push(line)).expect("memory can be read");
-    // Keep the first two short lines of each kind. This invalidates the state root in the header, but the fuzz target
-    // recomputes it.
+    // Keep the first two short lines of each kind. This invalidates the state root in the header,
+    // but the fuzz target recomputes it.
     let mut kinds = BTreeMap::new();
     let mut some = vec![lines[0].clone()];
     for line in &lines[1..] {
-        let kind = line.split_once("\"kind\":").map_or("", |(_, rest)| rest.split(',').next().unwrap_or(""));
+        let kind = line
+            .split_once("\"kind\":")
+            .map_or("", |(_, rest)| rest.split(',').next().unwrap_or(""));
         let seen = kinds.entry(kind.to_owned()).or_insert(0);
         *seen += 1;
         if *seen <= 2 && line.len() < 500 {
@@ -143,7 +194,11 @@ fn ledger_files() -> Vec<Input> {
     vec![
         input("export", "some-records", some.join("\n")),
         input("certified_export", "head", CERTIFIED_EXPORT[..3].join("\n")),
-        input("genesis", "test", serde_json::to_string(&world.genesis).expect("it can be written")),
+        input(
+            "genesis",
+            "test",
+            serde_json::to_string(&world.genesis).expect("it can be written"),
+        ),
     ]
 }
 
@@ -153,7 +208,13 @@ fn restarts() -> Vec<Input> {
     let said = |n: u8| {
         let tail = TailBlock {
             block: world.block(10, Vec::new()),
-            vote: vote(world.context, u64::from(n), certified.block.header.height.0 + 1, b"a").sign(&key(50 + n)),
+            vote: vote(
+                world.context,
+                u64::from(n),
+                certified.block.header.height.0 + 1,
+                b"a",
+            )
+            .sign(&key(50 + n)),
         };
         let statement = Statement {
             context: world.context,
@@ -164,7 +225,10 @@ fn restarts() -> Vec<Input> {
             tail: if n == 1 { vec![tail] } else { Vec::new() },
         };
         let signature = key(50 + n).sign(statement.signing_hash().as_bytes());
-        SignedStatement { statement, signature }
+        SignedStatement {
+            statement,
+            signature,
+        }
     };
     let order = Restart {
         retained: Vec::new(),
@@ -178,8 +242,13 @@ fn restarts() -> Vec<Input> {
         valid_until: TimeMs(u64::MAX),
     };
     let signatures = vec![order.sign(&operator())];
-    let operators = OperatorsProof::build(&world.state, certified.execution.commitment).expect("it can be read");
-    let signed = SignedRestart { command: order, operators, signatures };
+    let operators = OperatorsProof::build(&world.state, certified.execution.commitment)
+        .expect("it can be read");
+    let signed = SignedRestart {
+        command: order,
+        operators,
+        signatures,
+    };
     let json = |text: String, kind: u8| [&[kind], text.as_bytes()].concat();
     let text = serde_json::to_string(&signed).expect("it can be written");
     let word = serde_json::to_string(&said(1)).expect("it can be written");
@@ -200,15 +269,33 @@ fn logs_and_frames() -> Vec<Input> {
     };
     body(&[b"M30KSIGN", &key(51).public().0, &[0; 4], &[0]]);
     for height in 1..=3_u64 {
-        body(&[b"M30KVOTE", &[1, 1], &[0; 4], &[0; 4], &height.to_le_bytes(), &Hash::of(&height.to_le_bytes()).0]);
+        body(&[
+            b"M30KVOTE",
+            &[1, 1],
+            &[0; 4],
+            &[0; 4],
+            &height.to_le_bytes(),
+            &Hash::of(&height.to_le_bytes()).0,
+        ]);
     }
-    body(&[b"M30KVOTE", &[1, 2], &[0; 4], &[0; 4], &3_u64.to_le_bytes(), &Hash::ZERO.0]);
+    body(&[
+        b"M30KVOTE",
+        &[1, 2],
+        &[0; 4],
+        &[0; 4],
+        &3_u64.to_le_bytes(),
+        &Hash::ZERO.0,
+    ]);
     body(&[b"M30KVOTE", &[3, 0], &[0; 4], &[0; 4], &2_u64.to_le_bytes()]);
     body(&[b"M30KVOTE", &[2, 0], &1_u32.to_le_bytes()]);
     let file = sign_log::seal(&bodies);
     let mut inputs = vec![
         input("sign_log", "file", [&[0], file.as_slice()].concat()),
-        input("sign_log", "torn", [&[0], &file[..file.len() - 60]].concat()),
+        input(
+            "sign_log",
+            "torn",
+            [&[0], &file[..file.len() - 60]].concat(),
+        ),
         input("sign_log", "bodies", [&[1], bodies.as_slice()].concat()),
         input("lane_frame", "six-frames", lanes::sample()),
     ];
@@ -222,7 +309,11 @@ fn logs_and_frames() -> Vec<Input> {
         ("operator_order", orders::samples()),
         ("plan_source", plans::samples()),
     ] {
-        inputs.extend(samples.into_iter().map(|(name, bytes)| input(target, name, bytes)));
+        inputs.extend(
+            samples
+                .into_iter()
+                .map(|(name, bytes)| input(target, name, bytes)),
+        );
     }
     inputs
 }
@@ -235,21 +326,42 @@ fn messages() -> Vec<Input> {
         certificate: certified.certificate.clone(),
         block: Some(certified.block.clone()),
     };
-    let blocks = ledger::SyncAnswer::Blocks(vec![(certified.block.clone(), certified.certificate.clone())]);
-    let ask = ledger::SyncRequest::Blocks { from: Height(1), to: Height(2) };
+    let blocks = ledger::SyncAnswer::Blocks(vec![(
+        certified.block.clone(),
+        certified.certificate.clone(),
+    )]);
+    let ask = ledger::SyncRequest::Blocks {
+        from: Height(1),
+        to: Height(2),
+    };
     let accuser = NodeId(2);
     let accused = NodeId(1);
     let offence = OffenceKind::Stalled;
     let height = Height(1);
+    let complaint = Complaint {
+        epoch: Epoch(0),
+        accuser,
+        accused,
+        kind: offence,
+        count: 1,
+        term: 3,
+        height,
+        time: TimeMs(9),
+    };
     let complaint =
-        Complaint { epoch: Epoch(0), accuser, accused, kind: offence, count: 1, term: 3, height, time: TimeMs(9) };
-    let complaint = ledger::ValidatorNotice::Complaint(Box::new(complaint.sign(&world.context, &key(52))));
+        ledger::ValidatorNotice::Complaint(Box::new(complaint.sign(&world.context, &key(52))));
     let submit = ledger::TxMessage::Submit(vec![certified.block.transactions[0].clone()]);
-    let cluster = ClusterId { sector: SectorId(1), index: 2 };
+    let cluster = ClusterId {
+        sector: SectorId(1),
+        index: 2,
+    };
     let batch = HostBatch {
         host: NodeId(1),
         sequence: 3,
-        sent: Hlc { wall: TimeUs(1_000_000), logical: 0 },
+        sent: Hlc {
+            wall: TimeUs(1_000_000),
+            logical: 0,
+        },
         kind: BatchKind::Delta { base: 2 },
         reports: Vec::new(),
     };
@@ -262,22 +374,51 @@ fn messages() -> Vec<Input> {
         until: TimeUs(2),
         after: FencingToken { term: 1, index: 2 },
     };
-    let notice = sectors::ControlNotice::Batch { sector: SectorId(1), batch: batch.clone() };
-    let coordinator = sectors::Coordinator { term: 4, node: NodeId(1) };
+    let notice = sectors::ControlNotice::Batch {
+        sector: SectorId(1),
+        batch: batch.clone(),
+    };
+    let coordinator = sectors::Coordinator {
+        term: 4,
+        node: NodeId(1),
+    };
     let votes = vec![(NodeId(1), mesh30k_ledger::keys::Signature([7; 64]))];
     let claim = sectors::CoordinatorClaim { coordinator, votes };
-    let leads = sectors::SectorGossip::Leads { sector: SectorId(1), claim };
+    let leads = sectors::SectorGossip::Leads {
+        sector: SectorId(1),
+        claim,
+    };
     vec![
         kind("ledger_wire", "announcement", 0, &announcement),
         kind("ledger_wire", "ask-blocks", 1, &ask),
         kind("ledger_wire", "blocks", 2, &blocks),
         kind("ledger_wire", "submit", 3, &submit),
-        kind("ledger_wire", "refused", 4, &ledger::SponsorAnswer::Refused("no".to_owned())),
+        kind(
+            "ledger_wire",
+            "refused",
+            4,
+            &ledger::SponsorAnswer::Refused("no".to_owned()),
+        ),
         kind("ledger_wire", "complaint", 5, &complaint),
-        kind("sector_wire", "batch", 0, &sectors::ControlMessage::Notice(notice)),
+        kind(
+            "sector_wire",
+            "batch",
+            0,
+            &sectors::ControlMessage::Notice(notice),
+        ),
         kind("sector_wire", "leads", 1, &leads),
-        kind("sector_wire", "batches", 2, &SectorEntry::HostBatches(vec![batch])),
-        kind("sector_wire", "leases", 2, &SectorEntry::Leases(vec![lease])),
+        kind(
+            "sector_wire",
+            "batches",
+            2,
+            &SectorEntry::HostBatches(vec![batch]),
+        ),
+        kind(
+            "sector_wire",
+            "leases",
+            2,
+            &SectorEntry::Leases(vec![lease]),
+        ),
     ]
 }
 
@@ -287,15 +428,29 @@ fn texts() -> Vec<Input> {
     let id = Hash([1; 32]);
     let blob = serde_json::json!(BlobRef::of(b"a"));
     let program = format!(r#"{{"wasm":{{"module":{blob},"args":["cat"]}}}}"#);
-    let task = format!(r#"{{"id":"{id}","label":"cat","program":{program},"parts":[{{"stdin":{blob}}}]}}"#);
+    let task = format!(
+        r#"{{"id":"{id}","label":"cat","program":{program},"parts":[{{"stdin":{blob}}}]}}"#
+    );
     let plan = r#"{"strategy":"hold","at_us":5,"sector":1,"classes":["A"],"capabilities":["compute"],"agents":[1,2],"sample":2}"#;
     let point = r#"{"zone":"DE","carbonIntensity":390.5,"datetime":"2026-11-28T20:00:00.000Z","isEstimated":true}"#;
     vec![
-        input("api_body", "hex", body(0, format!(r#"{{"hex":"{signed}"}}"#))),
-        input("api_body", "batch", body(1, format!(r#"{{"hex":["{signed}"]}}"#))),
+        input(
+            "api_body",
+            "hex",
+            body(0, format!(r#"{{"hex":"{signed}"}}"#)),
+        ),
+        input(
+            "api_body",
+            "batch",
+            body(1, format!(r#"{{"hex":["{signed}"]}}"#)),
+        ),
         input("api_body", "plan", body(2, plan.to_owned())),
         input("api_body", "task", body(3, task)),
         input("grid_document", "latest", point),
-        input("grid_document", "history", format!(r#"{{"zone":"DE","history":[{point}]}}"#)),
+        input(
+            "grid_document",
+            "history",
+            format!(r#"{{"zone":"DE","history":[{point}]}}"#),
+        ),
     ]
 }

@@ -10,16 +10,24 @@ use crate::strict::{choose, stable_json, strict};
 
 /// Decodes one of four kinds of request body, including any hex-encoded payload.
 pub fn api_body(bytes: &[u8]) {
-    let Some((kind, bytes)) = choose(bytes, 4) else { return };
+    let Some((kind, bytes)) = choose(bytes, 4) else {
+        return;
+    };
     match kind {
         0 => {
-            let Some(body) = stable_json::<HexBody>(bytes) else { return };
-            let Ok(bytes) = hex::decode(&body.hex) else { return };
+            let Some(body) = stable_json::<HexBody>(bytes) else {
+                return;
+            };
+            let Ok(bytes) = hex::decode(&body.hex) else {
+                return;
+            };
             strict::<SignedTransaction>(&bytes, MAX_TRANSACTION_BYTES);
             strict::<SignedEvent>(&bytes, MAX_TRANSACTION_BYTES);
         }
         1 => {
-            let Some(body) = stable_json::<BatchBody>(bytes) else { return };
+            let Some(body) = stable_json::<BatchBody>(bytes) else {
+                return;
+            };
             for bytes in body.hex.iter().filter_map(|one| hex::decode(one).ok()) {
                 strict::<SignedTransaction>(&bytes, MAX_TRANSACTION_BYTES);
             }

@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, LazyLock};
 
-use mesh30k_chain_core::{FinalBlock, LedgerStore, RestartContext, SignedRestart, SignedStatement, StoredBlock};
+use mesh30k_chain_core::{
+    FinalBlock, LedgerStore, RestartContext, SignedRestart, SignedStatement, StoredBlock,
+};
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::codec::{decode, encode};
@@ -18,13 +20,16 @@ use crate::world::CERTIFIED;
 /// A size limit larger than any input used here.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Decodes a genesis and checks that its hash is stable and its initial state satisfies the invariants.
+/// Decodes a genesis and checks that its hash is stable and its initial state satisfies the
+/// invariants.
 pub fn genesis(bytes: &[u8]) {
-    let Some(genesis) = stable_json::<Genesis>(bytes) else { return };
+    let Some(genesis) = stable_json::<Genesis>(bytes) else {
+        return;
+    };
     through_json(&genesis);
     let written = encode(&genesis);
-    // Decoding sorts the unordered lists. If the genesis has no canonical encoding, `initial_changes` below must reject
-    // it.
+    // Decoding sorts the unordered lists. If the genesis has no canonical encoding,
+    // `initial_changes` below must reject it.
     if let Ok(back) = decode::<Genesis>(&written, MAX_BYTES) {
         assert_eq!(back.hash(), genesis.hash());
     }
@@ -35,15 +40,18 @@ pub fn genesis(bytes: &[u8]) {
     }
 }
 
-/// Imports a state export and checks that the state survives another export and import. A wrong state root in the
-/// header is corrected first.
+/// Imports a state export and checks that the state survives another export and import. A wrong
+/// state root in the header is corrected first.
 pub fn exported(bytes: &[u8]) {
-    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    let Ok(text) = std::str::from_utf8(bytes) else {
+        return;
+    };
     let changes = match import(text.lines()) {
         Ok(changes) => changes,
         Err(ImportError::Root { found, expected }) => {
             let (head, rest) = text.split_once('\n').unwrap_or((text, ""));
-            // Hex digits may be upper or lower case. Skip the input if its root contains JSON escapes.
+            // Hex digits may be upper or lower case. Skip the input if its root contains JSON
+            // escapes.
             let head = head.to_ascii_lowercase();
             let expected = expected.to_string();
             if !head.contains(&expected) {
@@ -58,7 +66,10 @@ pub fn exported(bytes: &[u8]) {
         Err(_) => return,
     };
     let again = written(&changes).and_then(|lines| import(lines.iter().map(String::as_str)).ok());
-    assert!(again.is_none_or(|again| again == changes), "an export of what was imported is another state");
+    assert!(
+        again.is_none_or(|again| again == changes),
+        "an export of what was imported is another state"
+    );
 }
 
 /// Exports a state. Returns `None` if it is too corrupt to export.
@@ -74,8 +85,15 @@ fn written(changes: &ChangeSet) -> Option<Vec<String>> {
 pub static CERTIFIED_EXPORT: LazyLock<Vec<String>> = LazyLock::new(|| {
     let store = memory();
     let certified = &*CERTIFIED;
-    let state = certified.world.state.entries().map(|(key, value)| (key.to_vec(), Some(value.to_vec()))).collect();
-    store.replace_state(&state, None).expect("memory does not fail");
+    let state = certified
+        .world
+        .state
+        .entries()
+        .map(|(key, value)| (key.to_vec(), Some(value.to_vec())))
+        .collect();
+    store
+        .replace_state(&state, None)
+        .expect("memory does not fail");
     let stored = StoredBlock {
         block: certified.block.clone(),
         certificate: certified.certificate.clone(),
@@ -85,10 +103,17 @@ pub static CERTIFIED_EXPORT: LazyLock<Vec<String>> = LazyLock::new(|| {
     };
     let changes = ChangeSet::new();
     let transactions = certified.execution.transactions.as_slice();
-    let block = FinalBlock { stored: &stored, changes: &changes, transactions, position: None };
+    let block = FinalBlock {
+        stored: &stored,
+        changes: &changes,
+        transactions,
+        position: None,
+    };
     store.commit(&block).expect("memory does not fail");
     let mut lines = Vec::new();
-    store.export_state(|line| lines.push(line)).expect("its last block is certified");
+    store
+        .export_state(|line| lines.push(line))
+        .expect("its last block is certified");
     lines
 });
 
@@ -96,30 +121,49 @@ fn memory() -> LedgerStore {
     LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()))
 }
 
-/// Replaces the first lines of a valid export with the input, and imports the result into a node that has only its
-/// genesis.
+/// Replaces the first lines of a valid export with the input, and imports the result into a node
+/// that has only its genesis.
 ///
-/// The import may succeed only if it yields the certified state. A failed import must leave no data behind.
+/// The import may succeed only if it yields the certified state. A failed import must leave no data
+/// behind.
 pub fn certified_export(bytes: &[u8]) {
-    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    let Ok(text) = std::str::from_utf8(bytes) else {
+        return;
+    };
     let given = text.split('\n').count();
-    let lines: Vec<&str> = text.split('\n').chain(CERTIFIED_EXPORT.iter().skip(given).map(String::as_str)).collect();
+    let lines: Vec<&str> = text
+        .split('\n')
+        .chain(CERTIFIED_EXPORT.iter().skip(given).map(String::as_str))
+        .collect();
     let store = memory();
-    let genesis = CERTIFIED.world.genesis.initial_changes().expect("the genesis is sound");
-    store.replace_state(&genesis, None).expect("memory does not fail");
+    let genesis = CERTIFIED
+        .world
+        .genesis
+        .initial_changes()
+        .expect("the genesis is sound");
+    store
+        .replace_state(&genesis, None)
+        .expect("memory does not fail");
     let Ok(tip) = store.import_state(&CERTIFIED.world.genesis, lines.iter().map(Ok)) else {
-        assert!(store.final_tip().expect("memory does not fail").is_none(), "a refused export left a tip");
+        assert!(
+            store.final_tip().expect("memory does not fail").is_none(),
+            "a refused export left a tip"
+        );
         return;
     };
     assert_eq!(tip.block, CERTIFIED.block.id());
-    let root = mesh30k_ledger::query::tip(&store).expect("state can be read").state_root;
+    let root = mesh30k_ledger::query::tip(&store)
+        .expect("state can be read")
+        .state_root;
     assert_eq!(root, CERTIFIED.execution.commitment.state_root);
 }
 
-/// Decodes a restart command or a validator's signed restart statement. The input is either JSON (the file format) or
-/// the canonical bytes that are signed.
+/// Decodes a restart command or a validator's signed restart statement. The input is either JSON
+/// (the file format) or the canonical bytes that are signed.
 pub fn restart(bytes: &[u8]) {
-    let Some((kind, bytes)) = choose(bytes, 4) else { return };
+    let Some((kind, bytes)) = choose(bytes, 4) else {
+        return;
+    };
     let order = match kind {
         0 => stable_json::<SignedRestart>(bytes),
         1 => strict::<SignedRestart>(bytes, MAX_BYTES),
@@ -149,6 +193,13 @@ fn statement(said: Option<SignedStatement>) {
     let Some(said) = said else { return };
     through_json(&said);
     if said.is_signed_in(&CERTIFIED.world.genesis.validators) {
-        assert!(CERTIFIED.world.genesis.validators.get(said.statement.node).is_some());
+        assert!(
+            CERTIFIED
+                .world
+                .genesis
+                .validators
+                .get(said.statement.node)
+                .is_some()
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Fuzz target for lane framing. It also defines two size limits for the message decoders, which are included with
-//! `#[path]`.
+//! Fuzz target for lane framing. It also defines two size limits for the message decoders, which
+//! are included with `#[path]`.
 
 #[allow(dead_code, unreachable_pub)]
 #[path = "../../../p2p/src/lane/frame.rs"]
@@ -27,10 +27,12 @@ impl Bound {
 
 /// Decodes a stream of frames. The first two bytes select the maximum body size and the chunk size.
 ///
-/// The frames and the final error must not depend on the chunk size, and re-encoding the frames must reproduce the
-/// input.
+/// The frames and the final error must not depend on the chunk size, and re-encoding the frames
+/// must reproduce the input.
 pub fn lane_frame(bytes: &[u8]) {
-    let Some((&[limit, step], stream)) = bytes.split_first_chunk::<2>() else { return };
+    let Some((&[limit, step], stream)) = bytes.split_first_chunk::<2>() else {
+        return;
+    };
     let max = usize::from(limit) * 64;
     let whole = read(stream, max, stream.len().max(1));
     let cut = read(stream, max, usize::from(step % 32) + 1);
@@ -47,7 +49,10 @@ pub fn lane_frame(bytes: &[u8]) {
         encoder.advance(chunk.len());
     }
     assert_eq!(encoder.bytes(), 0);
-    assert!(stream.starts_with(&written), "frames write themselves as other bytes");
+    assert!(
+        stream.starts_with(&written),
+        "frames write themselves as other bytes"
+    );
 }
 
 fn read(stream: &[u8], max: usize, step: usize) -> (Vec<Frame>, Option<FrameError>) {

@@ -5,11 +5,11 @@
 //! - Only canonical input is accepted: a decoded value re-encodes to the same bytes.
 //! - Forged signatures and certificates never verify.
 //!
-//! Each binary in `src/bin` calls one function of this crate. Signatures and certificates are checked against the fixed
-//! chain in [`world`].
+//! Each binary in `src/bin` calls one function of this crate. Signatures and certificates are
+//! checked against the fixed chain in [`world`].
 //!
-//! Decoders that are private to large crates are included with `#[path]`. This avoids building libp2p and RocksDB here,
-//! and no crate has to make its internals public (ADR 0026).
+//! Decoders that are private to large crates are included with `#[path]`. This avoids building
+//! libp2p and RocksDB here, and no crate has to make its internals public (ADR 0026).
 
 #[allow(clippy::new_without_default)]
 #[path = "../../../ledger/tests/it/common/mod.rs"]
@@ -38,7 +38,8 @@ pub mod targets;
 pub mod wire;
 pub mod world;
 
-// The task lane's source files also import the blob store and the sandbox, which are too heavy to build here.
+// The task lane's source files also import the blob store and the sandbox, which are too heavy to
+// build here.
 extern crate self as mesh30k_blobs;
 extern crate self as mesh30k_sandbox;
 pub use wire::blobs::Ticket;

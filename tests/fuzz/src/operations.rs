@@ -21,7 +21,8 @@ pub static PRIVATE: LazyLock<World> = LazyLock::new(|| {
     world.must(&key(1), mesh::invite(&world, 9, 1, false));
     world
 });
-/// A signer number for the founder of [`PRIVATE`]. An input runs in that mesh if its first signer is at least this.
+/// A signer number for the founder of [`PRIVATE`]. An input runs in that mesh if its first signer
+/// is at least this.
 pub const FOUNDER: u8 = 129;
 
 /// A block with one transaction.
@@ -33,19 +34,30 @@ pub struct Step {
     pub op: Operation,
 }
 
-/// Executes the input's steps in order. The ledger is prepared so that every kind of operation can succeed. Each step
-/// must be executed or rejected atomically and must preserve the invariants.
+/// Executes the input's steps in order. The ledger is prepared so that every kind of operation can
+/// succeed. Each step must be executed or rejected atomically and must preserve the invariants.
 pub fn operations(bytes: &[u8]) {
-    let Ok(steps) = decode::<Vec<Step>>(bytes, 1 << 16) else { return };
-    let start = if steps.first().is_some_and(|step| step.signer >= FOUNDER) { &*PRIVATE } else { &SCENE.world };
-    let mut world = World { genesis: start.genesis.clone(), context: start.context, state: start.state.clone() };
+    let Ok(steps) = decode::<Vec<Step>>(bytes, 1 << 16) else {
+        return;
+    };
+    let start = if steps.first().is_some_and(|step| step.signer >= FOUNDER) {
+        &*PRIVATE
+    } else {
+        &SCENE.world
+    };
+    let mut world = World {
+        genesis: start.genesis.clone(),
+        context: start.context,
+        state: start.state.clone(),
+    };
     for step in steps.into_iter().take(BLOCKS_MAX) {
         let signed = world.signed(&signer(step.signer), step.op);
         let (_, execution) = match world.try_run(u64::from(step.after_ms).max(1), vec![signed]) {
             Ok(done) => done,
             Err(void) => panic!("a block of one well-signed transaction is void: {void}"),
         };
-        invariants::check_step(&world.state, &execution.changes).expect("a step keeps the invariants");
+        invariants::check_step(&world.state, &execution.changes)
+            .expect("a step keeps the invariants");
         assert!(!execution.outcomes[0].to_string().is_empty());
         world.state.apply(execution.changes);
     }

@@ -1,4 +1,5 @@
-//! Fuzz target for signed operator commands: conflict resolutions, manual breaker overrides and heal commands.
+//! Fuzz target for signed operator commands: conflict resolutions, manual breaker overrides and
+//! heal commands.
 
 use std::fmt::Debug;
 use std::sync::LazyLock;
@@ -9,7 +10,9 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Scope, SectorId, TimeMs};
 use mesh30k_membership_core::conflict::{ConflictDecision, ConflictId, ResolveCommand};
 use mesh30k_membership_core::health::{BreakerCommand, BreakerOverrides};
-use mesh30k_types::command::{MAX_SIGNED_COMMAND_BYTES, OperatorCommand, ReplayGuard, SignedCommand};
+use mesh30k_types::command::{
+    MAX_SIGNED_COMMAND_BYTES, OperatorCommand, ReplayGuard, SignedCommand,
+};
 
 use crate::common::operator;
 use crate::strict::strict;
@@ -17,24 +20,43 @@ use crate::world::CERTIFIED;
 
 const NOW: TimeMs = TimeMs(1 << 40);
 
-pub(crate) static HEAL: LazyLock<SignedCommand<HealCommand>> =
-    LazyLock::new(|| sign(HealCommand { scope: Scope::Global, nonce: 1 }));
+pub(crate) static HEAL: LazyLock<SignedCommand<HealCommand>> = LazyLock::new(|| {
+    sign(HealCommand {
+        scope: Scope::Global,
+        nonce: 1,
+    })
+});
 static BREAKER: LazyLock<SignedCommand<BreakerCommand>> = LazyLock::new(|| {
-    sign(BreakerCommand { scope: Scope::Sector(SectorId(1)), reason: "drill".to_owned(), open_for_ms: 1 })
+    sign(BreakerCommand {
+        scope: Scope::Sector(SectorId(1)),
+        reason: "drill".to_owned(),
+        open_for_ms: 1,
+    })
 });
 static VERDICT: LazyLock<SignedCommand<ResolveCommand>> = LazyLock::new(|| {
-    let conflict = ConflictId { sector: SectorId(1), number: 2 };
-    sign(ResolveCommand { conflict, verdict: ConflictDecision::Released, reason: "repaired".to_owned() })
+    let conflict = ConflictId {
+        sector: SectorId(1),
+        number: 2,
+    };
+    sign(ResolveCommand {
+        conflict,
+        verdict: ConflictDecision::Released,
+        reason: "repaired".to_owned(),
+    })
 });
 
-/// Decodes the input as each kind of command. A command may be accepted only once, and only if the operator signed it
-/// as that kind.
+/// Decodes the input as each kind of command. A command may be accepted only once, and only if the
+/// operator signed it as that kind.
 pub fn operator_order(bytes: &[u8]) {
     obey(bytes, &HEAL);
     obey(bytes, &VERDICT);
     if let Some(read) = obey(bytes, &BREAKER) {
-        let merged =
-            BreakerOverrides::default().merge(read.clone(), &CERTIFIED.world.context, &[BREAKER.operator], NOW);
+        let merged = BreakerOverrides::default().merge(
+            read.clone(),
+            &CERTIFIED.world.context,
+            &[BREAKER.operator],
+            NOW,
+        );
         assert_eq!(merged == Ok(true), read == *BREAKER, "{read:?}");
     }
 }
@@ -45,7 +67,11 @@ fn obey<T: OperatorCommand + BorshDeserialize + PartialEq + Debug>(
 ) -> Option<SignedCommand<T>> {
     let read = strict::<SignedCommand<T>>(bytes, MAX_SIGNED_COMMAND_BYTES)?;
     let mut guard = ReplayGuard::new(TimeMs(0));
-    let obeyed = [(); 2].map(|()| guard.admit(&read, &CERTIFIED.world.context, &[genuine.operator], NOW).is_ok());
+    let obeyed = [(); 2].map(|()| {
+        guard
+            .admit(&read, &CERTIFIED.world.context, &[genuine.operator], NOW)
+            .is_ok()
+    });
     assert_eq!(obeyed, [read == *genuine, false], "{read:?}");
     Some(read)
 }
@@ -56,5 +82,9 @@ fn sign<T: OperatorCommand>(order: T) -> SignedCommand<T> {
 
 /// Returns the seed inputs.
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
-    vec![("heal", encode(&*HEAL)), ("breaker", encode(&*BREAKER)), ("verdict", encode(&*VERDICT))]
+    vec![
+        ("heal", encode(&*HEAL)),
+        ("breaker", encode(&*BREAKER)),
+        ("verdict", encode(&*VERDICT)),
+    ]
 }

@@ -22,8 +22,9 @@ ok = human.confirm(question="${sum(rounds.a.n)}?", after=[sums], on_failure="ski
 file.write(from=file.join(from=sums), path="out/${len(parts)}.txt", when=ok);
 "#;
 
-/// Parses and checks a plan. A plan that parses must read back unchanged from both forms, and be valid in all forms or in
-/// none. The steps of a valid plan must have unique paths, and diagnostics must point into the source and be printable.
+/// Parses and checks a plan. A plan that parses must read back unchanged from both forms, and be
+/// valid in all forms or in none. The steps of a valid plan must have unique paths, and diagnostics
+/// must point into the source and be printable.
 pub fn plan_source(bytes: &[u8]) {
     let source = String::from_utf8_lossy(bytes);
     let catalog = Catalog::offline();
@@ -31,24 +32,44 @@ pub fn plan_source(bytes: &[u8]) {
     if let Ok(plan) = Plan::parse(&source) {
         serde_json::from_str::<serde::de::IgnoredAny>(&plan.to_json()).unwrap();
         // Indentation can make a printed plan too large.
-        for printed in [plan.to_text(), plan.to_json()].into_iter().filter(|it| it.len() <= SOURCE_BYTES_MAX) {
+        for printed in [plan.to_text(), plan.to_json()]
+            .into_iter()
+            .filter(|it| it.len() <= SOURCE_BYTES_MAX)
+        {
             assert_eq!(Plan::parse(&printed).as_ref(), Ok(&plan), "{printed}");
-            assert_eq!(compile(&printed, &catalog).is_ok(), compiled.is_ok(), "{printed}");
+            assert_eq!(
+                compile(&printed, &catalog).is_ok(),
+                compiled.is_ok(),
+                "{printed}"
+            );
         }
     }
     match compiled {
         Ok(program) => {
             let mut earlier = BTreeSet::new();
             for row in program.rows() {
-                assert!(row.needs.iter().all(|need| earlier.contains(need)), "{row:?}");
-                assert!(!row.text.contains(char::is_control) && earlier.insert(row.path.clone()), "{row:?}");
+                assert!(
+                    row.needs.iter().all(|need| earlier.contains(need)),
+                    "{row:?}"
+                );
+                assert!(
+                    !row.text.contains(char::is_control) && earlier.insert(row.path.clone()),
+                    "{row:?}"
+                );
             }
         }
         Err(diagnostics) => {
             assert!(!diagnostics.is_empty());
             for diagnostic in diagnostics {
-                assert!(source.get(diagnostic.start..diagnostic.end).is_some(), "{diagnostic:?}");
-                assert!(!diagnostic.render("a.plan", &source).contains(|it: char| it.is_control() && it != '\n'));
+                assert!(
+                    source.get(diagnostic.start..diagnostic.end).is_some(),
+                    "{diagnostic:?}"
+                );
+                assert!(
+                    !diagnostic
+                        .render("a.plan", &source)
+                        .contains(|it: char| it.is_control() && it != '\n')
+                );
             }
         }
     }
@@ -58,5 +79,9 @@ pub fn plan_source(bytes: &[u8]) {
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     compile(SAMPLE, &Catalog::offline()).unwrap();
     let json = Plan::parse(SAMPLE).unwrap().to_json();
-    vec![("text", SAMPLE.into()), ("json", json.into()), ("mistakes", SAMPLE.replacen("parts", "part", 1).into())]
+    vec![
+        ("text", SAMPLE.into()),
+        ("json", json.into()),
+        ("mistakes", SAMPLE.replacen("parts", "part", 1).into()),
+    ]
 }

@@ -1,9 +1,9 @@
 //! Samples of every enum variant of a message, for the wire fixtures.
 //!
-//! The samples come from the message's decoder, so they cannot fall behind its type. The decoder reads placeholder
-//! values, with one element in each list. A byte is an enum's tag if the decoder calls the value 255 there an unknown
-//! variant. Each variant then gets a sample, at any depth. The samples are well-formed, but their signatures are not
-//! valid.
+//! The samples come from the message's decoder, so they cannot fall behind its type. The decoder
+//! reads placeholder values, with one element in each list. A byte is an enum's tag if the decoder
+//! calls the value 255 there an unknown variant. Each variant then gets a sample, at any depth. The
+//! samples are well-formed, but their signatures are not valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -58,16 +58,28 @@ enum Rejected {
 impl Message {
     /// Describes a type that is encoded with Borsh.
     pub fn borsh<T: BorshDeserialize + BorshSerialize + Debug>(name: &'static str) -> Self {
-        Self { name, read: read_borsh::<T>, complete: complete_borsh::<T>, tag_limit: u8::MAX }
+        Self {
+            name,
+            read: read_borsh::<T>,
+            complete: complete_borsh::<T>,
+            tag_limit: u8::MAX,
+        }
     }
 
     /// Describes a type that is encoded with postcard.
     pub fn postcard<T: DeserializeOwned + Serialize>(name: &'static str) -> Self {
-        Self { name, read: read_postcard::<T>, complete: complete_postcard::<T>, tag_limit: POSTCARD_TAG_LIMIT }
+        Self {
+            name,
+            read: read_postcard::<T>,
+            complete: complete_postcard::<T>,
+            tag_limit: POSTCARD_TAG_LIMIT,
+        }
     }
 }
 
-fn read_borsh<T: BorshDeserialize + BorshSerialize + Debug>(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
+fn read_borsh<T: BorshDeserialize + BorshSerialize + Debug>(
+    bytes: &[u8],
+) -> Option<(Vec<u8>, String)> {
     let value: T = decode(bytes, bytes.len()).ok()?;
     Some((encode(&value), format!("{value:?}")))
 }
@@ -75,7 +87,10 @@ fn read_borsh<T: BorshDeserialize + BorshSerialize + Debug>(bytes: &[u8]) -> Opt
 fn read_postcard<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
     let value: T = postcard::from_bytes(bytes).ok()?;
     // Some of these types lack `Debug`, and JSON cannot express every map.
-    Some((postcard::to_stdvec(&value).ok()?, serde_json::to_string(&value).unwrap_or_default()))
+    Some((
+        postcard::to_stdvec(&value).ok()?,
+        serde_json::to_string(&value).unwrap_or_default(),
+    ))
 }
 
 /// Returns the values that a decoder gets in turn if it rejects a placeholder of `width` bytes.
@@ -104,14 +119,19 @@ impl io::Read for Placeholders<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let end = self.at + buffer.len();
         if self.bytes.len() < end {
-            // Borsh reads a tag as one byte, and a length as four. Other values differ, which shows a moved field.
+            // Borsh reads a tag as one byte, and a length as four. Other values differ, which shows
+            // a moved field.
             let placeholder = match buffer.len() {
                 1 => [0],
                 4 => [1],
                 _ => [(self.at % 127 + 1) as u8],
             };
-            let alternative = self.replaced.get(&self.at).map(|index| alternatives(buffer.len())[*index]);
-            self.bytes.extend_from_slice(alternative.unwrap_or(&placeholder));
+            let alternative = self
+                .replaced
+                .get(&self.at)
+                .map(|index| alternatives(buffer.len())[*index]);
+            self.bytes
+                .extend_from_slice(alternative.unwrap_or(&placeholder));
             self.bytes.resize(end, 0);
             self.invented.push((self.at, buffer.len()));
         }
@@ -123,20 +143,37 @@ impl io::Read for Placeholders<'_> {
 }
 
 fn is_unknown_variant(error: &CodecError) -> bool {
-    let CodecError::Malformed { reason, .. } = error else { return false };
-    error.is_unknown_variant() || STANDARD_ENUM_ERRORS.iter().any(|start| reason.starts_with(start))
+    let CodecError::Malformed { reason, .. } = error else {
+        return false;
+    };
+    error.is_unknown_variant()
+        || STANDARD_ENUM_ERRORS
+            .iter()
+            .any(|start| reason.starts_with(start))
 }
 
-fn complete_borsh<T: BorshDeserialize + BorshSerialize>(start: &[u8]) -> Result<Completed, Rejected> {
+fn complete_borsh<T: BorshDeserialize + BorshSerialize>(
+    start: &[u8],
+) -> Result<Completed, Rejected> {
     if decode::<T>(start, start.len()).is_err_and(|error| is_unknown_variant(&error)) {
         return Err(Rejected::UnknownVariant);
     }
     let mut replaced = BTreeMap::new();
     loop {
-        let mut reader =
-            Placeholders { bytes: start.to_vec(), at: 0, tags: Vec::new(), invented: Vec::new(), replaced: &replaced };
+        let mut reader = Placeholders {
+            bytes: start.to_vec(),
+            at: 0,
+            tags: Vec::new(),
+            invented: Vec::new(),
+            replaced: &replaced,
+        };
         let is_decoded = T::deserialize_reader(&mut reader).is_ok();
-        let Placeholders { bytes, tags, invented, .. } = reader;
+        let Placeholders {
+            bytes,
+            tags,
+            invented,
+            ..
+        } = reader;
         if is_decoded {
             return Ok(Completed { bytes, tags });
         }
@@ -145,7 +182,12 @@ fn complete_borsh<T: BorshDeserialize + BorshSerialize>(start: &[u8]) -> Result<
             let index = replaced.get(&offset).map_or(0, |index: &usize| index + 1);
             (index < alternatives(width).len()).then_some((offset, index))
         };
-        let (offset, index) = invented.iter().rev().take(2).find_map(next_alternative).ok_or(Rejected::Invalid)?;
+        let (offset, index) = invented
+            .iter()
+            .rev()
+            .take(2)
+            .find_map(next_alternative)
+            .ok_or(Rejected::Invalid)?;
         replaced.retain(|earlier, _| *earlier < offset);
         replaced.insert(offset, index);
     }
@@ -168,9 +210,14 @@ fn complete_postcard<T: DeserializeOwned + Serialize>(start: &[u8]) -> Result<Co
                 if postcard::to_stdvec(&value).expect("a decoded value can be encoded") != bytes {
                     return Err(Rejected::Invalid);
                 }
-                return Ok(Completed { tags: (0..end).collect(), bytes });
+                return Ok(Completed {
+                    tags: (0..end).collect(),
+                    bytes,
+                });
             }
-            Err(postcard::Error::SerdeDeCustom) if end <= given => return Err(Rejected::UnknownVariant),
+            Err(postcard::Error::SerdeDeCustom) if end <= given => {
+                return Err(Rejected::UnknownVariant);
+            }
             // Openraft writes the node of a vote as an `Option`, but rejects `None`.
             Err(postcard::Error::SerdeDeCustom) if bytes[end - 1] == 0 => bytes[end - 1] = 1,
             Err(_) => return Err(Rejected::Invalid),
@@ -189,60 +236,110 @@ impl Explorer {
     /// Returns samples of a message, and of all its variants that no earlier message contains.
     ///
     /// # Panics
-    /// Panics if the decoder rejects all placeholders. Add a value that it accepts to `alternatives`.
+    /// Panics if the decoder rejects all placeholders. Add a value that it accepts to
+    /// `alternatives`.
     pub fn samples(&mut self, message: &Message) -> Vec<Sample> {
-        let first = (message.complete)(&[]).unwrap_or_else(|_| panic!("no placeholders fit {}", message.name));
+        let first = (message.complete)(&[])
+            .unwrap_or_else(|_| panic!("no placeholders fit {}", message.name));
         self.explore(message, first, 0, Vec::new())
     }
 
     /// Varies the bytes from the offset `from` on.
-    fn explore(&mut self, message: &Message, mut sample: Completed, mut from: usize, path: Vec<String>) -> Vec<Sample> {
+    fn explore(
+        &mut self,
+        message: &Message,
+        mut sample: Completed,
+        mut from: usize,
+        path: Vec<String>,
+    ) -> Vec<Sample> {
         while let Some(at) = sample.tags.iter().copied().find(|at| *at >= from) {
             from = at + 1;
             let with = |byte: u8| (message.complete)(&[&sample.bytes[..at], &[byte]].concat());
             if with(u8::MAX).err() != Some(Rejected::UnknownVariant) {
                 // Prefer `Some` to `None`, and a list with an element to an empty one.
-                if let Some(filled) = with(1).ok().filter(|filled| filled.bytes.len() != sample.bytes.len()) {
+                if let Some(filled) = with(1)
+                    .ok()
+                    .filter(|filled| filled.bytes.len() != sample.bytes.len())
+                {
                     sample = filled;
                 }
                 continue;
             }
             // Explicit tags may have gaps.
-            let known = (0..message.tag_limit).map(with).filter(|it| !matches!(it, Err(Rejected::UnknownVariant)));
+            let known = (0..message.tag_limit)
+                .map(with)
+                .filter(|it| !matches!(it, Err(Rejected::UnknownVariant)));
             let variants: Vec<Completed> = known
-                .map(|it| it.unwrap_or_else(|_| panic!("no placeholders fit a variant of {} {path:?}", message.name)))
+                .map(|it| {
+                    it.unwrap_or_else(|_| {
+                        panic!("no placeholders fit a variant of {} {path:?}", message.name)
+                    })
+                })
                 .collect();
-            assert!(!variants.is_empty(), "an enum in {} {path:?} has no variants", message.name);
+            assert!(
+                !variants.is_empty(),
+                "an enum in {} {path:?} has no variants",
+                message.name
+            );
             let names = variant_names(message, &variants);
-            let sizes = variants.iter().map(|variant| variant.bytes.len().wrapping_sub(variants[0].bytes.len()));
-            if self.visited.insert(names.iter().cloned().zip(sizes).collect()) {
+            let sizes = variants
+                .iter()
+                .map(|variant| variant.bytes.len().wrapping_sub(variants[0].bytes.len()));
+            if self
+                .visited
+                .insert(names.iter().cloned().zip(sizes).collect())
+            {
                 let mut samples = Vec::new();
                 for (variant, name) in variants.into_iter().zip(names) {
-                    let path = path.iter().cloned().chain((!name.is_empty()).then_some(name)).collect();
+                    let path = path
+                        .iter()
+                        .cloned()
+                        .chain((!name.is_empty()).then_some(name))
+                        .collect();
                     samples.extend(self.explore(message, variant, from, path));
                 }
                 return samples;
             }
         }
         // A type with its own `Debug` may print a value instead of a name.
-        let text = (message.read)(&sample.bytes).map(|(_, text)| text).unwrap_or_default();
-        let variants = path.into_iter().filter(|name| text.contains(name.as_str())).collect();
-        vec![Sample { bytes: sample.bytes, variants }]
+        let text = (message.read)(&sample.bytes)
+            .map(|(_, text)| text)
+            .unwrap_or_default();
+        let variants = path
+            .into_iter()
+            .filter(|name| text.contains(name.as_str()))
+            .collect();
+        vec![Sample {
+            bytes: sample.bytes,
+            variants,
+        }]
     }
 }
 
-/// Returns the word at which the texts of the variants first differ. It is empty if there is only one variant.
+/// Returns the word at which the texts of the variants first differ. It is empty if there is only
+/// one variant.
 fn variant_names(message: &Message, variants: &[Completed]) -> Vec<String> {
-    let text =
-        |variant: &Completed| (message.read)(&variant.bytes).map_or_else(Vec::new, |(_, text)| text.into_bytes());
+    let text = |variant: &Completed| {
+        (message.read)(&variant.bytes).map_or_else(Vec::new, |(_, text)| text.into_bytes())
+    };
     let texts: Vec<Vec<u8>> = variants.iter().map(text).collect();
     let first = &texts[0];
-    let differs = (0..first.len()).find(|at| texts.iter().any(|text| text.get(*at) != first.get(*at)));
-    let Some(differs) = differs else { return vec![String::new(); variants.len()] };
-    let start = first[..differs].iter().rposition(|byte| !byte.is_ascii_alphanumeric()).map_or(0, |at| at + 1);
+    let differs =
+        (0..first.len()).find(|at| texts.iter().any(|text| text.get(*at) != first.get(*at)));
+    let Some(differs) = differs else {
+        return vec![String::new(); variants.len()];
+    };
+    let start = first[..differs]
+        .iter()
+        .rposition(|byte| !byte.is_ascii_alphanumeric())
+        .map_or(0, |at| at + 1);
     let word = |text: &Vec<u8>| -> String {
         // A variant with fields starts with a brace in JSON.
-        let rest = text.iter().skip(start).map(|byte| char::from(*byte)).skip_while(|it| !it.is_ascii_alphanumeric());
+        let rest = text
+            .iter()
+            .skip(start)
+            .map(|byte| char::from(*byte))
+            .skip_while(|it| !it.is_ascii_alphanumeric());
         rest.take_while(char::is_ascii_alphanumeric).collect()
     };
     texts.iter().map(word).collect()

@@ -1,5 +1,5 @@
-//! The fixed test chain, against which inputs are verified. It has two blocks. The second is certified and contains two
-//! payments.
+//! The fixed test chain, against which inputs are verified. It has two blocks. The second is
+//! certified and contains two payments.
 
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::Execution;
@@ -29,12 +29,24 @@ pub static CERTIFIED: LazyLock<Certified> = LazyLock::new(|| {
     let mut world = tasks::mesh(World::new());
     let pay = |from, to| {
         let memo = "rent".to_owned();
-        world.signed(from, Operation::Transfer(Transfer { to: id_of(to), amount: Uftns(5), memo }))
+        world.signed(
+            from,
+            Operation::Transfer(Transfer {
+                to: id_of(to),
+                amount: Uftns(5),
+                memo,
+            }),
+        )
     };
     let transactions = vec![pay(&alice(), &bob()), pay(&bob(), &operator())];
     let (block, execution) = world.run(10, transactions);
     let certificate = world.certify(&block, &execution);
-    Certified { world, block, execution, certificate }
+    Certified {
+        world,
+        block,
+        execution,
+        certificate,
+    }
 });
 
 impl Certified {
@@ -46,6 +58,7 @@ impl Certified {
             certificate: self.certificate.clone(),
             validator_set_changes: Vec::new(),
         };
-        Receipt::build(&self.block, &self.execution, finality, index).expect("there is such a payment")
+        Receipt::build(&self.block, &self.execution, finality, index)
+            .expect("there is such a payment")
     }
 }

@@ -1,4 +1,5 @@
-//! Replays the fuzz corpus as an ordinary test, without instrumentation or libFuzzer, and the wire fixtures of every release.
+//! Replays the fuzz corpus as an ordinary test, without instrumentation or libFuzzer, and the wire
+//! fixtures of every release.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,17 +15,29 @@ const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus");
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fixtures");
 /// The wire fixtures, within the folder of a release.
 const WIRE: &str = "wire/messages.txt";
-const RELEASE: &str = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
-const WIRE_HEADER: &str = "# Written by `make wire-fixtures`: the inputs of tests/fuzz/corpus that are messages, and samples from\n\
-    # tests/fuzz/src/samples.rs. Each line has a message, its bytes, and names of variants in it. Never change a released line.\n";
+const RELEASE: &str = concat!(
+    env!("CARGO_PKG_VERSION_MAJOR"),
+    ".",
+    env!("CARGO_PKG_VERSION_MINOR")
+);
+const WIRE_HEADER: &str = "# Written by `make wire-fixtures`: the inputs of tests/fuzz/corpus that \
+    are messages, and samples from\n\
+    # tests/fuzz/src/samples.rs. Each line has a message, its bytes, and names of variants in it. \
+    Never change a released line.\n";
 
 fn entries(folder: &Path) -> BTreeSet<PathBuf> {
-    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()
+    fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect()
 }
 
 #[test]
 fn corpus_has_one_folder_per_target() {
-    let expected: BTreeSet<PathBuf> = ALL.iter().map(|(name, _)| Path::new(CORPUS).join(name)).collect();
+    let expected: BTreeSet<PathBuf> = ALL
+        .iter()
+        .map(|(name, _)| Path::new(CORPUS).join(name))
+        .collect();
     assert_eq!(entries(Path::new(CORPUS)), expected);
 }
 
@@ -45,7 +58,14 @@ fn every_corpus_input_passes_its_target() {
 
 /// Returns a line of the wire fixtures.
 fn line(message: &Message, sample: &Sample) -> String {
-    format!("{} {} {}", message.name, hex::encode(&sample.bytes), sample.variants.join(" ")).trim_end().to_owned()
+    format!(
+        "{} {} {}",
+        message.name,
+        hex::encode(&sample.bytes),
+        sample.variants.join(" ")
+    )
+    .trim_end()
+    .to_owned()
 }
 
 /// Returns the lines for every variant of every message.
@@ -53,17 +73,26 @@ fn lines_of_variants(messages: &[Message]) -> Vec<String> {
     let mut explorer = Explorer::default();
     let mut lines = Vec::new();
     for message in messages {
-        lines.extend(explorer.samples(message).iter().map(|sample| line(message, sample)));
+        lines.extend(
+            explorer
+                .samples(message)
+                .iter()
+                .map(|sample| line(message, sample)),
+        );
     }
     lines
 }
 
-/// Returns whether a line still decodes, to the same variants, and is encoded as the same bytes again.
+/// Returns whether a line still decodes, to the same variants, and is encoded as the same bytes
+/// again.
 fn is_understood(messages: &[Message], line: &str) -> bool {
     let mut words = line.split(' ');
     let name = words.next().unwrap();
     let bytes = hex::decode(words.next().unwrap()).unwrap();
-    let read = messages.iter().find(|message| message.name == name).and_then(|message| (message.read)(&bytes));
+    let read = messages
+        .iter()
+        .find(|message| message.name == name)
+        .and_then(|message| (message.read)(&bytes));
     read.is_some_and(|(again, text)| again == bytes && words.all(|variant| text.contains(variant)))
 }
 
@@ -74,14 +103,26 @@ fn own_wire_fixtures() -> PathBuf {
 #[test]
 fn wire_fixtures_of_every_release_are_understood() {
     let messages = messages();
-    let files = entries(Path::new(FIXTURES)).into_iter().map(|release| release.join(WIRE));
+    let files = entries(Path::new(FIXTURES))
+        .into_iter()
+        .map(|release| release.join(WIRE));
     let files: Vec<PathBuf> = files.filter(|file| file.exists()).collect();
-    assert!(files.iter().any(|file| file.ends_with(Path::new("0.1").join(WIRE))), "the fixtures of 0.1 are missing");
+    assert!(
+        files
+            .iter()
+            .any(|file| file.ends_with(Path::new("0.1").join(WIRE))),
+        "the fixtures of 0.1 are missing"
+    );
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
-        let broken: Vec<&str> =
-            text.lines().filter(|it| !it.starts_with('#') && !is_understood(&messages, it)).collect();
-        assert!(broken.is_empty(), "a message of {file:?} has changed; append a variant instead: {broken:#?}");
+        let broken: Vec<&str> = text
+            .lines()
+            .filter(|it| !it.starts_with('#') && !is_understood(&messages, it))
+            .collect();
+        assert!(
+            broken.is_empty(),
+            "a message of {file:?} has changed; append a variant instead: {broken:#?}"
+        );
     }
 }
 
@@ -94,18 +135,27 @@ fn every_variant_has_a_wire_fixture() {
     let committed: BTreeSet<&str> = text.lines().collect();
     let mut missing = required_lines();
     missing.retain(|line| !committed.contains(line.as_str()));
-    assert!(missing.is_empty(), "run `make wire-fixtures` to add these: {missing:#?}");
+    assert!(
+        missing.is_empty(),
+        "run `make wire-fixtures` to add these: {missing:#?}"
+    );
 }
 
 /// Returns the lines for every variant, and for every corpus input that is a message.
 fn required_lines() -> Vec<String> {
     let messages = messages();
     let mut lines = lines_of_variants(&messages);
-    for path in entries(Path::new(CORPUS)).iter().flat_map(|target| entries(target)) {
+    for path in entries(Path::new(CORPUS))
+        .iter()
+        .flat_map(|target| entries(target))
+    {
         let input = fs::read(path).unwrap();
         // The first byte of many inputs selects their type.
         for bytes in [&input[..], input.get(1..).unwrap_or_default()] {
-            let sample = Sample { bytes: bytes.to_vec(), variants: Vec::new() };
+            let sample = Sample {
+                bytes: bytes.to_vec(),
+                variants: Vec::new(),
+            };
             lines.extend(
                 messages
                     .iter()
@@ -120,9 +170,16 @@ fn required_lines() -> Vec<String> {
 /// Writes this release's fixtures. It only adds lines, so it cannot hide a changed message.
 fn write_wire_fixtures() {
     let file = own_wire_fixtures();
-    let mut text = if file.exists() { fs::read_to_string(&file).unwrap() } else { WIRE_HEADER.to_owned() };
+    let mut text = if file.exists() {
+        fs::read_to_string(&file).unwrap()
+    } else {
+        WIRE_HEADER.to_owned()
+    };
     let mut written: BTreeSet<String> = text.lines().map(str::to_owned).collect();
-    for line in required_lines().into_iter().filter(|line| written.insert(line.clone())) {
+    for line in required_lines()
+        .into_iter()
+        .filter(|line| written.insert(line.clone()))
+    {
         text.push_str(&line);
         text.push('\n');
     }
@@ -140,7 +197,10 @@ enum Colour {
 enum Released {
     Ping,
     Pong,
-    Paint { name: mesh30k_ledger::types::MemberName, colours: Option<Vec<Colour>> },
+    Paint {
+        name: mesh30k_ledger::types::MemberName,
+        colours: Option<Vec<Colour>>,
+    },
 }
 
 #[test]
@@ -164,8 +224,14 @@ fn wire_fixtures_find_nested_variants_and_detect_changes() {
     ];
     assert_eq!(lines, expected);
     assert!(lines.iter().all(|line| is_understood(&released, line)));
-    assert!(!is_understood(&[Message::borsh::<Reordered>("test")], &lines[0]));
-    assert!(!is_understood(&[Message::borsh::<Widened>("test")], &lines[0]));
+    assert!(!is_understood(
+        &[Message::borsh::<Reordered>("test")],
+        &lines[0]
+    ));
+    assert!(!is_understood(
+        &[Message::borsh::<Widened>("test")],
+        &lines[0]
+    ));
 }
 
 #[test]
@@ -177,5 +243,8 @@ fn wire_fixtures_cover_tag_gaps_and_both_sides_of_a_result() {
         High = 200,
     }
     let lines = lines_of_variants(&[Message::borsh::<Result<bool, Sparse>>("test")]);
-    assert_eq!(lines, ["test 0000 Err Low", "test 00c8 Err High", "test 0100 Ok"]);
+    assert_eq!(
+        lines,
+        ["test 0000 Err Low", "test 00c8 Err High", "test 0100 Ok"]
+    );
 }

@@ -1,4 +1,5 @@
-//! Browser tests of the dashboard against meshes of real processes. The browser scripts are in `tests/page`.
+//! Browser tests of the dashboard against meshes of real processes. The browser scripts are in
+//! `tests/page`.
 
 use std::path::Path;
 use std::process::Command;
@@ -78,17 +79,33 @@ fn two_operators_cosign_through_dashboard() {
 fn frame_with_30000_agents_takes_under_8_ms() {
     let mut script = script("frames.test.js");
     let mesh = TestMesh::start(1, 1, 6);
-    assert!(script.arg(mesh.node(1).api_url()).status().unwrap().success(), "{script:?} failed; its report is above");
+    assert!(
+        script
+            .arg(mesh.node(1).api_url())
+            .status()
+            .unwrap()
+            .success(),
+        "{script:?} failed; its report is above"
+    );
 }
 
 #[test]
-#[ignore = "five minutes on a quiet machine: `make soak ARGS=dashboard::`; see STREAM_NODES, STREAM_AGENTS, STREAM_ROUNDS"]
+#[ignore = "five minutes on a quiet machine: `make soak ARGS=dashboard::`; see STREAM_NODES, \
+    STREAM_AGENTS, STREAM_ROUNDS"]
 fn live_stream_costs_little_cpu_and_precision() {
-    let number = |name: &str, default: u32| env::var(name).map_or(default, |text| text.parse().unwrap());
-    let mut mesh = TestMesh::start(number("STREAM_NODES", 8) as usize, 1, number("STREAM_AGENTS", 600));
+    let number =
+        |name: &str, default: u32| env::var(name).map_or(default, |text| text.parse().unwrap());
+    let mut mesh = TestMesh::start(
+        number("STREAM_NODES", 8) as usize,
+        1,
+        number("STREAM_AGENTS", 600),
+    );
     let home = tempfile::tempdir().unwrap();
     let rounds = number("STREAM_ROUNDS", 10);
-    let curl = format!("exec curl --silent --no-buffer --noproxy '*' {}/v1/live", mesh.node(1).api_url());
+    let curl = format!(
+        "exec curl --silent --no-buffer --noproxy '*' {}/v1/live",
+        mesh.node(1).api_url()
+    );
     let mut closed = Cost::default();
     let mut open = Cost::default();
     for _ in 0..rounds {
@@ -98,11 +115,14 @@ fn live_stream_costs_little_cpu_and_precision() {
         open.add(&mut mesh, rounds);
     }
     eprintln!("without a stream {closed:.2?}\nwith one         {open:.2?}");
-    assert!(open.core_percent - closed.core_percent <= 2.0 && closed.arrived_percent - open.arrived_percent <= 1.0);
+    assert!(
+        open.core_percent - closed.core_percent <= 2.0
+            && closed.arrived_percent - open.arrived_percent <= 1.0
+    );
 }
 
-/// Means over all rounds of node 1's CPU usage and of the on-time rate. An agent is on time if it acts within 10 ms of
-/// the target time.
+/// Means over all rounds of node 1's CPU usage and of the on-time rate. An agent is on time if it
+/// acts within 10 ms of the target time.
 #[derive(Debug, Default)]
 struct Cost {
     core_percent: f64,
@@ -113,12 +133,20 @@ impl Cost {
     fn add(&mut self, mesh: &mut TestMesh, rounds: u32) {
         let before = centiseconds(mesh.pid(1));
         thread::sleep(WINDOW);
-        self.core_percent += (centiseconds(mesh.pid(1)) - before) / WINDOW.as_secs_f64() / f64::from(rounds);
-        let nodes: Vec<ApiClient> = mesh.numbers().into_iter().map(|number| mesh.api(number)).collect();
+        self.core_percent +=
+            (centiseconds(mesh.pid(1)) - before) / WINDOW.as_secs_f64() / f64::from(rounds);
+        let nodes: Vec<ApiClient> = mesh
+            .numbers()
+            .into_iter()
+            .map(|number| mesh.api(number))
+            .collect();
         let order = EventRequest::cascade(Strategy::Hold);
         let (started, report) = events::run(&mesh.wallet(OPERATOR, 1), &order, RETURN_MAX).unwrap();
         let releases = events::truth(&nodes, started.id).unwrap().unwrap();
-        let within = releases.iter().filter(|row| row.error_us.abs() <= 10_000).count();
+        let within = releases
+            .iter()
+            .filter(|row| row.error_us.abs() <= 10_000)
+            .count();
         self.arrived_percent += 100.0 * within as f64 / report.selected as f64 / f64::from(rounds);
     }
 }
@@ -126,29 +154,52 @@ impl Cost {
 /// Returns the user plus system CPU time of a process.
 fn centiseconds(pid: u32) -> f64 {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2).map(|ticks| ticks.parse::<f64>().unwrap()).sum()
+    stat.rsplit(") ")
+        .next()
+        .unwrap()
+        .split(' ')
+        .skip(11)
+        .take(2)
+        .map(|ticks| ticks.parse::<f64>().unwrap())
+        .sum()
 }
 
-/// Checks that the dashboard of node 1, whose API is at `url`, says that one party runs the network.
+/// Checks that the dashboard of node 1, whose API is at `url`, says that one party runs the
+/// network.
 pub(crate) fn shows_one_party(url: &str) {
     let mut script = script("one-party.test.js");
-    assert!(script.arg(url).status().unwrap().success(), "{script:?} failed; its report is above");
+    assert!(
+        script.arg(url).status().unwrap().success(),
+        "{script:?} failed; its report is above"
+    );
 }
 
 fn script(name: &str) -> Command {
     let _browser = installed("browser");
     let mut command = Command::new("node");
-    command.arg("--test-reporter=spec").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("page").join(name));
+    command.arg("--test-reporter=spec").arg(
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("page")
+            .join(name),
+    );
     command
 }
 
 /// Runs a script that starts a private mesh itself.
 fn run_with_own_mesh(name: &str) {
     let mut script = script(name);
-    assert!(script.arg(program()).status().unwrap().success(), "{script:?} failed; its report is above");
+    assert!(
+        script.arg(program()).status().unwrap().success(),
+        "{script:?} failed; its report is above"
+    );
 }
 
 fn drive(mut script: Command, mut mesh: TestMesh) {
-    let status = script.arg(program()).arg(&mesh.layout().dir).arg(mesh.pid(1).to_string()).status().unwrap();
+    let status = script
+        .arg(program())
+        .arg(&mesh.layout().dir)
+        .arg(mesh.pid(1).to_string())
+        .status()
+        .unwrap();
     assert!(status.success(), "{script:?} failed; its report is above");
 }

@@ -1,5 +1,5 @@
-//! Seven people found a new network by following docs/guides/founding.md. Each has a separate home directory, and they
-//! exchange only public files.
+//! Seven people found a new network by following docs/guides/founding.md. Each has a separate home
+//! directory, and they exchange only public files.
 
 use std::fs;
 use std::path::Path;
@@ -25,9 +25,15 @@ struct Person {
 impl Person {
     fn new(root: &Path, name: &'static str, ports: &mut Ports) -> Self {
         fs::create_dir(root.join(name)).unwrap();
-        let shell = Shell::new(&root.join(name)).with("MESH30K_PASSPHRASE", &format!("only {name} knows this"));
+        let shell = Shell::new(&root.join(name))
+            .with("MESH30K_PASSPHRASE", &format!("only {name} knows this"));
         let address = format!("/ip4/127.0.0.1/tcp/{}", ports.free().unwrap());
-        Self { name, shell, address, api: format!("127.0.0.1:{}", ports.free().unwrap()) }
+        Self {
+            name,
+            shell,
+            address,
+            api: format!("127.0.0.1:{}", ports.free().unwrap()),
+        }
     }
 
     #[track_caller]
@@ -38,7 +44,10 @@ impl Person {
     #[track_caller]
     fn fails(&self, command: &str, saying: &str) {
         let answer = self.shell.run(&command.split(' ').collect::<Vec<_>>());
-        assert!(answer.code != Some(0) && answer.stderr.contains(saying), "{command}: {answer:?}");
+        assert!(
+            answer.code != Some(0) && answer.stderr.contains(saying),
+            "{command}: {answer:?}"
+        );
     }
 
     fn hands(&self, file: &str, to: &Self) {
@@ -46,10 +55,13 @@ impl Person {
     }
 
     fn creates_node(&self) {
-        let Self { name, address, api, .. } = self;
+        let Self {
+            name, address, api, ..
+        } = self;
         self.run_ok(&format!("network check network.json --has {name}.json"));
         self.run_ok(&format!(
-            "node init --network network.json --dir node --agents 1 --listen {address} --api-listen {api}"
+            "node init --network network.json --dir node --agents 1 --listen {address} \
+             --api-listen {api}"
         ));
     }
 
@@ -57,7 +69,13 @@ impl Person {
         self.creates_node();
         let config = self.shell.home().join("node/node.toml");
         let arguments = ["node", "run", "--config", config.to_str().unwrap()].map(str::to_owned);
-        NodeProcess::start(self.name, &program(), &arguments, &self.shell.home().join("log")).unwrap()
+        NodeProcess::start(
+            self.name,
+            &program(),
+            &arguments,
+            &self.shell.home().join("log"),
+        )
+        .unwrap()
     }
 
     /// Starts `join` as a newcomer, who has only the published network file.
@@ -65,17 +83,31 @@ impl Person {
         publisher.hands("network.json", self);
         let Self { address, api, .. } = self;
         let options = format!("--region KE --agents 1 --listen {address} --api-listen {api}");
-        self.shell.paste("join", &format!("exec mesh30k join network.json {options}"))
+        self.shell
+            .paste("join", &format!("exec mesh30k join network.json {options}"))
     }
 
     /// Waits until this person's node has joined and sees `freezes` active freezes.
     #[track_caller]
     fn sees_freezes(&self, freezes: usize) {
-        let is_joining =
-            |why: &String| ["not registered", "services are starting", "checkpoint"].iter().any(|it| why.contains(it));
-        wait_until(self.name, TIMEOUT, || match ApiClient::new(&format!("http://{}", self.api)).status() {
-            Ok(status) if !status.not_ready.iter().any(is_joining) && status.freezes.len() == freezes => Ok(()),
-            other => Err(format!("{other:?}\n{}", fs::read_to_string(self.shell.home().join("log")).unwrap())),
+        let is_joining = |why: &String| {
+            ["not registered", "services are starting", "checkpoint"]
+                .iter()
+                .any(|it| why.contains(it))
+        };
+        wait_until(self.name, TIMEOUT, || {
+            match ApiClient::new(&format!("http://{}", self.api)).status() {
+                Ok(status)
+                    if !status.not_ready.iter().any(is_joining)
+                        && status.freezes.len() == freezes =>
+                {
+                    Ok(())
+                }
+                other => Err(format!(
+                    "{other:?}\n{}",
+                    fs::read_to_string(self.shell.home().join("log")).unwrap()
+                )),
+            }
         });
     }
 }
@@ -86,7 +118,9 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
         operator.run_ok(&format!("network introduce operator {}", operator.name));
     }
     for validator @ Person { name, address, .. } in validators {
-        validator.run_ok(&format!("network introduce validator {name} --dir node --address {address} --region KE"));
+        validator.run_ok(&format!(
+            "network introduce validator {name} --dir node --address {address} --region KE"
+        ));
     }
     for person in validators.iter().chain([ben, cem]) {
         person.hands(&format!("{}.json", person.name), ana);
@@ -96,28 +130,53 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
     ana.fails("network sign network.json", "needs 4 validators");
     ana.run_ok("network add network.json gus.json");
     ana.run_ok("network sign network.json");
-    ana.fails("node init --network network.json --dir node", "1 of the 2 signatures");
+    ana.fails(
+        "node init --network network.json --dir node",
+        "1 of the 2 signatures",
+    );
     ana.hands("network.json", ben);
     let shown = ben.run_ok("network show network.json");
     assert!(shown.lines().all(|line| line.len() <= 80), "{shown}");
-    for setting in ["voting_ms 2 d", "per 90 days 20000.000000 FTNS", "minimum voting_ms 1 d"] {
+    for setting in [
+        "voting_ms 2 d",
+        "per 90 days 20000.000000 FTNS",
+        "minimum voting_ms 1 d",
+    ] {
         assert!(unwrapped(&shown).contains(setting), "{setting}: {shown}");
     }
-    assert!(ben.run_ok("network sign network.json").contains("ready to be published"));
+    assert!(
+        ben.run_ok("network sign network.json")
+            .contains("ready to be published")
+    );
     for validator in validators {
         ben.hands("network.json", validator);
     }
 }
 
 fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &str) {
-    ana.fails(&format!("freeze --reason drill {api}"), "2 operators must sign");
-    ana.run_ok(&format!("freeze --reason drill --offline freeze.json {api}"));
+    ana.fails(
+        &format!("freeze --reason drill {api}"),
+        "2 operators must sign",
+    );
+    ana.run_ok(&format!(
+        "freeze --reason drill --offline freeze.json {api}"
+    ));
     ana.run_ok("wallet tx sign freeze.json --yes");
-    assert!(ana.run_ok("wallet tx sign freeze.json --yes").contains("1 more must sign"), "she counts once");
-    ana.fails(&format!("wallet tx submit freeze.json {api}"), "1 more must sign");
+    assert!(
+        ana.run_ok("wallet tx sign freeze.json --yes")
+            .contains("1 more must sign"),
+        "she counts once"
+    );
+    ana.fails(
+        &format!("wallet tx submit freeze.json {api}"),
+        "1 more must sign",
+    );
     ana.hands("freeze.json", ben);
     ben.run_ok(&format!("wallet tx sign freeze.json --yes {api}"));
-    assert!(ben.run_ok(&format!("wallet tx submit freeze.json {api}")).contains("global frozen"));
+    assert!(
+        ben.run_ok(&format!("wallet tx submit freeze.json {api}"))
+            .contains("global frozen")
+    );
     for validator in validators {
         validator.sees_freezes(1);
     }
@@ -125,8 +184,14 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
     cem.run_ok("wallet tx sign thaw.json --yes");
     cem.hands("thaw.json", ana);
     ana.run_ok("wallet tx sign thaw.json --yes");
-    assert!(ana.run_ok(&format!("wallet tx submit thaw.json {api}")).contains("global thawed"));
-    ben.fails(&format!("wallet tx sign freeze.json --yes {api}"), "was already executed");
+    assert!(
+        ana.run_ok(&format!("wallet tx submit thaw.json {api}"))
+            .contains("global thawed")
+    );
+    ben.fails(
+        &format!("wallet tx sign freeze.json --yes {api}"),
+        "was already executed",
+    );
     for validator in validators {
         validator.sees_freezes(0);
     }
@@ -134,23 +199,40 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
 
 /// One newcomer pays another for a task with money from the faucet.
 fn trade(buyer: &Person, seller: &Person) {
-    let agent = seller.shell.paste("agent", "exec mesh30k agent attach shout --no-trial -- tr a-z A-Z");
+    let agent = seller.shell.paste(
+        "agent",
+        "exec mesh30k agent attach shout --no-trial -- tr a-z A-Z",
+    );
     agent.wait_for("is agent");
-    wait_until("the buyer finds the agent", TIMEOUT, || match buyer.run_ok("mesh find --capability attached") {
-        found if found.contains("shout") => Ok(()),
-        found => Err(found),
+    wait_until("the buyer finds the agent", TIMEOUT, || {
+        match buyer.run_ok("mesh find --capability attached") {
+            found if found.contains("shout") => Ok(()),
+            found => Err(found),
+        }
     });
     buyer.fails("run shout --text hello", "mesh30k wallet faucet");
     let claimed = buyer.run_ok("wallet faucet");
     let balance = buyer.run_ok("wallet balance node");
     let account = balance.split(' ').next().unwrap();
-    assert!(claimed.contains(&format!("{account} received 100.000000 FTNS")), "{claimed}");
+    assert!(
+        claimed.contains(&format!("{account} received 100.000000 FTNS")),
+        "{claimed}"
+    );
     buyer.fails("wallet faucet", "claim again at");
     assert!(buyer.run_ok("run shout --text hello").contains("HELLO"));
-    wait_until("the ledger holds the default price for the seller", TIMEOUT, || {
-        let row: AccountRow = serde_json::from_str(&seller.run_ok("wallet balance node --json")).unwrap();
-        if (row.balance_uftns.0, row.locked_earnings_uftns.0) == (0, 10_000) { Ok(()) } else { Err(format!("{row:?}")) }
-    });
+    wait_until(
+        "the ledger holds the default price for the seller",
+        TIMEOUT,
+        || {
+            let row: AccountRow =
+                serde_json::from_str(&seller.run_ok("wallet balance node --json")).unwrap();
+            if (row.balance_uftns.0, row.locked_earnings_uftns.0) == (0, 10_000) {
+                Ok(())
+            } else {
+                Err(format!("{row:?}"))
+            }
+        },
+    );
 }
 
 /// Returns the operators and the validators of a network that they have just founded.
@@ -173,7 +255,8 @@ fn seven_founders_sign_a_file_that_each_validator_accepts() {
 }
 
 #[test]
-#[ignore = "starts seven nodes; `signing` and `test_network` cover the freeze and the renewal: make soak"]
+#[ignore = "starts seven nodes; `signing` and `test_network` cover the freeze and the renewal: \
+    make soak"]
 fn founded_network_can_freeze_thaw_renew_and_trade() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();
@@ -188,7 +271,10 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     let [_, ben, cem] = &operators;
     let mut person = |name| Person::new(root.path(), name, &mut ports);
     let hal = person("hal");
-    hal.run_ok(&format!("network introduce bootstrap hal --dir node --address {}", hal.address));
+    hal.run_ok(&format!(
+        "network introduce bootstrap hal --dir node --address {}",
+        hal.address
+    ));
     hal.hands("hal.json", ben);
     ben.run_ok("network add network.json hal.json");
     ben.run_ok(&format!("network renew network.json {api}"));
@@ -196,7 +282,10 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     ben.hands("network.json", cem);
     cem.run_ok(&format!("network sign network.json {api}"));
     let checked = cem.run_ok("network check network.json --after ../dan/network.json");
-    assert!(checked.contains("edition 2") && checked.contains("block "), "{checked}");
+    assert!(
+        checked.contains("edition 2") && checked.contains("block "),
+        "{checked}"
+    );
     cem.hands("network.json", &hal);
     let _node = hal.starts_node();
     let newcomers = ["ida", "jon"].map(&mut person);

@@ -1,4 +1,5 @@
-//! The whole-system tests of `make test-all` and `make soak`. `tests/README.md` describes the modules.
+//! The whole-system tests of `make test-all` and `make soak`. `tests/README.md` describes the
+//! modules.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod accounts;

@@ -1,5 +1,5 @@
-//! NAT traversal: a public network is founded on separate machines with the documented commands, and nodes join it from
-//! behind NAT routers.
+//! NAT traversal: a public network is founded on separate machines with the documented commands,
+//! and nodes join it from behind NAT routers.
 
 use std::fs;
 use std::path::PathBuf;
@@ -24,7 +24,8 @@ use tempfile::TempDir;
 
 const API: &str = "http://127.0.0.1:7400";
 const PASSPHRASE: &str = "only in this laboratory";
-/// A generous timeout. The test prints the actual times, and only the soak test enforces limits on them.
+/// A generous timeout. The test prints the actual times, and only the soak test enforces limits on
+/// them.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A participant's machine, with `mesh30k join` running in the background.
@@ -44,7 +45,10 @@ impl Site {
     fn join(&mut self, flags: &str) {
         self.machine.enter();
         let command = format!("join ../network.json --region KE {flags}");
-        self.node = Some(self.shell.start(&command.split_whitespace().collect::<Vec<_>>()));
+        self.node = Some(
+            self.shell
+                .start(&command.split_whitespace().collect::<Vec<_>>()),
+        );
     }
 
     fn node(&self) -> &Background {
@@ -65,20 +69,31 @@ impl Site {
     }
 
     fn id(&self) -> NodeId {
-        self.wait_for("it is registered", |status| status.hosted_agents > 0).node.unwrap()
+        self.wait_for("it is registered", |status| status.hosted_agents > 0)
+            .node
+            .unwrap()
     }
 
     fn agents(&self) -> Vec<AgentId> {
         let id = self.id();
-        let layout: MeshLayout =
-            wait_until("its layout", TIMEOUT, || self.api().get("/v1/mesh/layout").map_err(|error| error.to_string()));
-        let clusters = layout.sectors.into_iter().flat_map(|sector| sector.clusters);
+        let layout: MeshLayout = wait_until("its layout", TIMEOUT, || {
+            self.api()
+                .get("/v1/mesh/layout")
+                .map_err(|error| error.to_string())
+        });
+        let clusters = layout
+            .sectors
+            .into_iter()
+            .flat_map(|sector| sector.clusters);
         let agents = clusters.flat_map(|cluster| cluster.agents.into_iter().zip(cluster.hosts));
-        agents.filter_map(|(agent, host)| (host == id).then_some(agent)).collect()
+        agents
+            .filter_map(|(agent, host)| (host == id).then_some(agent))
+            .collect()
     }
 }
 
-/// Four validators and two bootstrap nodes, none of which hosts agents. The operators use the first three machines.
+/// Four validators and two bootstrap nodes, none of which hosts agents. The operators use the first
+/// three machines.
 struct Network {
     servers: Vec<Site>,
     internet: Internet,
@@ -88,8 +103,11 @@ struct Network {
 
 impl Network {
     fn found() -> Self {
-        let mut network =
-            Self { servers: Vec::new(), internet: Internet::create(), root: tempfile::tempdir().unwrap() };
+        let mut network = Self {
+            servers: Vec::new(),
+            internet: Internet::create(),
+            root: tempfile::tempdir().unwrap(),
+        };
         let mut servers: Vec<Site> = (0..6).map(|_| network.site(None)).collect();
         servers[0].run_ok("network init harbour-1 --out ../network.json");
         for (n, site) in servers.iter().enumerate() {
@@ -109,7 +127,11 @@ impl Network {
             site.run_ok("network sign ../network.json");
         }
         for (n, site) in servers.iter_mut().enumerate() {
-            site.join(if n < 4 { "--dir node --agents 0" } else { "--dir node --bootstrap-node" });
+            site.join(if n < 4 {
+                "--dir node --agents 0"
+            } else {
+                "--dir node --bootstrap-node"
+            });
         }
         for site in &servers {
             site.node().wait_for("Joined in");
@@ -121,19 +143,30 @@ impl Network {
         let machine = self.internet.machine(router);
         let home: PathBuf = self.root.path().join(machine.ip());
         fs::create_dir(&home).unwrap();
-        let shell = Shell::new(&home).with("MESH30K_PASSPHRASE", PASSPHRASE).with("MESH30K_KEYS", "keys");
-        Site { node: None, machine, shell }
+        let shell = Shell::new(&home)
+            .with("MESH30K_PASSPHRASE", PASSPHRASE)
+            .with("MESH30K_KEYS", "keys");
+        Site {
+            node: None,
+            machine,
+            shell,
+        }
     }
 
     /// Returns the first operator's funded wallet, connected to the node at `site`.
     fn operator_at(&self, site: &Site) -> Wallet {
         let keys = Keystore::new(self.servers[0].shell.home().join("keys"));
-        let key = keys.unlock(&"operator".parse().unwrap(), &Passphrase::new(PASSPHRASE.to_owned()).unwrap()).unwrap();
+        let key = keys
+            .unlock(
+                &"operator".parse().unwrap(),
+                &Passphrase::new(PASSPHRASE.to_owned()).unwrap(),
+            )
+            .unwrap();
         Wallet::open(site.api(), SecretKey::from_seed(*key.seed())).unwrap()
     }
 
-    /// Adds a node behind NAT. Returns the node and the time from `mesh30k join` until it completed its first event and
-    /// task.
+    /// Adds a node behind NAT. Returns the node and the time from `mesh30k join` until it completed
+    /// its first event and task.
     fn home(&mut self, router: Router) -> (Site, Duration) {
         let mut home = self.site(Some(router));
         let began = Stopwatch::start();
@@ -143,8 +176,8 @@ impl Network {
         (home, took)
     }
 
-    /// Waits until the node's agents have answered an event and one of them has been paid for a task. Returns the time
-    /// elapsed on `since`.
+    /// Waits until the node's agents have answered an event and one of them has been paid for a
+    /// task. Returns the time elapsed on `since`.
     fn useful(&self, home: &Site, since: Stopwatch, after: &str) -> Duration {
         let host = home.id();
         let agents = home.agents();
@@ -157,7 +190,8 @@ impl Network {
             ..EventRequest::cascade(Strategy::Hold)
         };
         wait_since(since, &format!("useful after {after}"), TIMEOUT, || {
-            let (_, report) = events::run(&operator, &order, TIMEOUT).map_err(|error| error.to_string())?;
+            let (_, report) =
+                events::run(&operator, &order, TIMEOUT).map_err(|error| error.to_string())?;
             if report.acted != agents.len() as u64 || report.hedged > 0 {
                 return Err(format!("{report:?}\n{}", home.node().said()));
             }
@@ -172,8 +206,8 @@ impl Network {
         self.useful(home, Stopwatch::start(), "a change of address")
     }
 
-    /// Suspends the node until its peers drop it and `at_least` has passed, then resumes it. Returns the time until it
-    /// completes an event and a task again.
+    /// Suspends the node until its peers drop it and `at_least` has passed, then resumes it.
+    /// Returns the time until it completes an event and a task again.
     fn sleeps(&self, home: &mut Site, at_least: Duration) -> Duration {
         let asleep = Stopwatch::start();
         let peers = self.servers[0].api().status().unwrap().peers;
@@ -183,7 +217,11 @@ impl Network {
         std::thread::sleep(at_least.saturating_sub(asleep.elapsed()));
         home.machine.reconnect();
         home.node().signal(Signal::CONT);
-        self.useful(home, Stopwatch::start(), &format!("{:.0?} of sleep", asleep.elapsed()))
+        self.useful(
+            home,
+            Stopwatch::start(),
+            &format!("{:.0?} of sleep", asleep.elapsed()),
+        )
     }
 }
 
@@ -191,21 +229,41 @@ impl Network {
 fn nodes_behind_nat_join_work_and_reconnect() {
     let mut network = Network::found();
     let [mut restricted, mut symmetric, open] =
-        [Router::PortRestricted, Router::Symmetric, Router::FullCone].map(|router| network.home(router).0);
-    for (home, nat) in [(&restricted, NatKind::Cone), (&symmetric, NatKind::Symmetric)] {
-        let status = home.wait_for("its router", |it| (it.reachability, it.nat) == (Reachability::Relayed, Some(nat)));
+        [Router::PortRestricted, Router::Symmetric, Router::FullCone]
+            .map(|router| network.home(router).0);
+    for (home, nat) in [
+        (&restricted, NatKind::Cone),
+        (&symmetric, NatKind::Symmetric),
+    ] {
+        let status = home.wait_for("its router", |it| {
+            (it.reachability, it.nat) == (Reachability::Relayed, Some(nat))
+        });
         assert_eq!(status.replay, "", "nothing is imitated");
         let id = status.node;
         let tree = home.api().mesh_tree().unwrap();
         let sector = &tree.sectors[0];
-        let leads = sector.clusters.iter().any(|cluster| cluster.lead == id || cluster.deputy == id);
+        let leads = sector
+            .clusters
+            .iter()
+            .any(|cluster| cluster.lead == id || cluster.deputy == id);
         assert!(!leads && !sector.voters.contains(&id.unwrap()), "{tree:?}");
     }
-    open.wait_for("it is dialled", |status| status.reachability == Reachability::Direct);
-    eprintln!("{}\n{}", symmetric.node().said(), symmetric.run_ok("doctor"));
+    open.wait_for("it is dialled", |status| {
+        status.reachability == Reachability::Direct
+    });
+    eprintln!(
+        "{}\n{}",
+        symmetric.node().said(),
+        symmetric.run_ok("doctor")
+    );
 
     let host = symmetric.id();
-    paid_cat(&network.operator_at(&restricted), &[host], &vec![7; 2 << 20]).expect("a task from home to home");
+    paid_cat(
+        &network.operator_at(&restricted),
+        &[host],
+        &vec![7; 2 << 20],
+    )
+    .expect("a task from home to home");
     network.changes_address(&mut symmetric);
     network.sleeps(&mut restricted, Duration::ZERO);
 
@@ -231,7 +289,15 @@ fn join_and_reconnect_times_meet_slo() {
         homes.extend(joined);
     }
     let back = Duration::from_secs(15);
-    assert!(median(homes.iter_mut().step_by(2).map(|home| network.changes_address(home)).collect()) <= back);
+    assert!(
+        median(
+            homes
+                .iter_mut()
+                .step_by(2)
+                .map(|home| network.changes_address(home))
+                .collect()
+        ) <= back
+    );
     assert!(network.sleeps(&mut homes[1], Duration::from_secs(600)) <= back);
 }
 
@@ -239,12 +305,17 @@ fn join_and_reconnect_times_meet_slo() {
 #[ignore = "needs miniupnpd and network namespaces: make soak"]
 fn port_is_mapped_unless_disabled() {
     let mut network = Network::found();
-    for (flags, reached) in [("", Reachability::Direct), ("--set p2p.port_mapping=false", Reachability::Relayed)] {
+    for (flags, reached) in [
+        ("", Reachability::Direct),
+        ("--set p2p.port_mapping=false", Reachability::Relayed),
+    ] {
         let mut home = network.site(Some(Router::PortRestricted));
         // Grant a different port from the one that the node requests.
         let _daemon = home.machine.grant_port(7431, home.shell.home());
         home.join(&format!("--agents 2 {flags}"));
-        home.wait_for(&format!("it is reached: {reached:?}"), |status| status.reachability == reached);
+        home.wait_for(&format!("it is reached: {reached:?}"), |status| {
+            status.reachability == reached
+        });
         network.useful(&home, Stopwatch::start(), "the dial back");
     }
 }

@@ -15,12 +15,20 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Waits until every voter responds and the SLI has at least `samples` samples, then returns it.
 fn figure(mesh: &TestMesh, node: u32, figure: Sli, samples: u64) -> SliRow {
-    wait_until(&format!("{figure:?} has {samples} samples at node {node}"), WAIT_MAX, || {
-        let SliReport { total, .. } = mesh.api(node).get("/v1/report").map_err(|error| error.to_string())?;
-        let row =
-            total.rows.iter().find(|row| row.sli == figure && row.samples >= samples && total.unresponsive.is_empty());
-        row.cloned().ok_or_else(|| format!("{total:?}"))
-    })
+    wait_until(
+        &format!("{figure:?} has {samples} samples at node {node}"),
+        WAIT_MAX,
+        || {
+            let SliReport { total, .. } = mesh
+                .api(node)
+                .get("/v1/report")
+                .map_err(|error| error.to_string())?;
+            let row = total.rows.iter().find(|row| {
+                row.sli == figure && row.samples >= samples && total.unresponsive.is_empty()
+            });
+            row.cloned().ok_or_else(|| format!("{total:?}"))
+        },
+    )
 }
 
 #[test]
@@ -36,21 +44,45 @@ fn slis_are_reported_published_and_survive_restart() {
     let enrolled = wait_until("a cascade arrives", WAIT_MAX, || {
         let (_, report) = events::run(&operator, &EventRequest::cascade(Strategy::Hold), WAIT_MAX)
             .map_err(|error| error.to_string())?;
-        if report.acted > 0 { Ok(report.selected) } else { Err(format!("{report:?}")) }
+        if report.acted > 0 {
+            Ok(report.selected)
+        } else {
+            Err(format!("{report:?}"))
+        }
     });
     let arrival = figure(&mesh, 1, Sli::Arrival, enrolled);
     vote_with_say(&shell);
-    assert!(shell.run_ok("mesh say what are the slow ones stuck on").contains("routed around"));
-    assert!(shell.run_ok("mesh say are we meeting our targets?").contains("availability"));
+    assert!(
+        shell
+            .run_ok("mesh say what are the slow ones stuck on")
+            .contains("routed around")
+    );
+    assert!(
+        shell
+            .run_ok("mesh say are we meeting our targets?")
+            .contains("availability")
+    );
 
     shell.run_ok("network page --out public");
     let page = std::fs::read_to_string(home.path().join("public/index.html")).unwrap();
-    for wanted in [&format!("of {enrolled} agents acted"), "Emulated agents: ", "&lt;script&gt;", "data-node=\"2\""] {
-        assert!(page.contains(wanted) && !page.contains("<script>"), "{wanted} in {page}");
+    for wanted in [
+        &format!("of {enrolled} agents acted"),
+        "Emulated agents: ",
+        "&lt;script&gt;",
+        "data-node=\"2\"",
+    ] {
+        assert!(
+            page.contains(wanted) && !page.contains("<script>"),
+            "{wanted} in {page}"
+        );
     }
 
     for node in mesh.numbers() {
-        assert!(mesh.stop(node), "node {node} did not stop: {}", mesh.log(node));
+        assert!(
+            mesh.stop(node),
+            "node {node} did not stop: {}",
+            mesh.log(node)
+        );
     }
     for node in mesh.numbers() {
         mesh.restart(node);
@@ -62,9 +94,19 @@ fn slis_are_reported_published_and_survive_restart() {
 fn vote_with_say(shell: &Shell) {
     shell.run_ok("gov propose parameters <script> hold_margin_ms=40 --key alice");
     let unasked = shell.run(&["mesh", "say", "vote against proposal 1 as alice"]);
-    assert!(unasked.code == Some(1) && unasked.stderr.contains("gov vote 1 no --key alice"), "{unasked:?}");
+    assert!(
+        unasked.code == Some(1) && unasked.stderr.contains("gov vote 1 no --key alice"),
+        "{unasked:?}"
+    );
     shell.run_ok("mesh say --yes vote against proposal 1 as bob");
     let against = shell.run_ok("mesh say who voted against proposal 1?");
-    assert!(against.contains("bob") && !against.contains("alice"), "{against}");
-    assert!(shell.run_ok("mesh say who voted for proposal 1?").contains("0 of 1 votes"));
+    assert!(
+        against.contains("bob") && !against.contains("alice"),
+        "{against}"
+    );
+    assert!(
+        shell
+            .run_ok("mesh say who voted for proposal 1?")
+            .contains("0 of 1 votes")
+    );
 }

@@ -43,16 +43,37 @@ struct Tmux(PathBuf);
 
 impl Tmux {
     fn start(socket: PathBuf, api: &str) -> Self {
-        Command::new("tmux").arg("-V").output().expect("this test needs tmux");
+        Command::new("tmux")
+            .arg("-V")
+            .output()
+            .expect("this test needs tmux");
         let tmux = Self(socket);
         let program = format!("M={}", program().display());
         let api = format!("MESH30K_API={api}");
-        tmux.run(&["-f", "/dev/null", "new", "-d", "-x", "80", "-y", "24", "env", &program, &api, "sh"]);
+        tmux.run(&[
+            "-f",
+            "/dev/null",
+            "new",
+            "-d",
+            "-x",
+            "80",
+            "-y",
+            "24",
+            "env",
+            &program,
+            &api,
+            "sh",
+        ]);
         tmux
     }
 
     fn run(&self, words: &[&str]) -> String {
-        let output = Command::new("tmux").arg("-uS").arg(&self.0).args(words).output().unwrap();
+        let output = Command::new("tmux")
+            .arg("-uS")
+            .arg(&self.0)
+            .args(words)
+            .output()
+            .unwrap();
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
@@ -64,7 +85,11 @@ impl Tmux {
     fn shows(&self, words: &str) {
         wait_until(&format!("`{words}` on the screen"), RETURN_MAX, || {
             let screen = self.run(&["capture-pane", "-p"]);
-            if screen.contains(words) { Ok(()) } else { Err(screen) }
+            if screen.contains(words) {
+                Ok(())
+            } else {
+                Err(screen)
+            }
         });
     }
 }

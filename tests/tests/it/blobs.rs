@@ -11,7 +11,12 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 /// Runs `mesh30k node blob COMMAND` against one node.
 fn blob(shell: &Shell, mesh: &TestMesh, number: u32, command: &str) -> CommandOutput {
     let api = mesh.node(number).api_url();
-    shell.run(&["--api", api.as_str(), "node", "blob"].into_iter().chain(command.split(' ')).collect::<Vec<_>>())
+    shell.run(
+        &["--api", api.as_str(), "node", "blob"]
+            .into_iter()
+            .chain(command.split(' '))
+            .collect::<Vec<_>>(),
+    )
 }
 
 #[track_caller]
@@ -22,7 +27,10 @@ fn succeeds(output: CommandOutput) -> String {
 
 #[track_caller]
 fn fails(output: &CommandOutput, words: &str) {
-    assert!(output.code != Some(0) && unwrapped(&output.stderr).contains(words), "{output:?}");
+    assert!(
+        output.code != Some(0) && unwrapped(&output.stderr).contains(words),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -37,16 +45,33 @@ fn directory_reaches_another_node_only_once_it_is_public() {
     fs::write(path("site/large"), &large).unwrap();
     fs::write(path("site/nothing"), "").unwrap();
     let hash = succeeds(blob(&shell, &mesh, 1, "put site"));
-    fails(&blob(&shell, &mesh, 2, &format!("get {hash} --out copy")), "--public");
+    fails(
+        &blob(&shell, &mesh, 2, &format!("get {hash} --out copy")),
+        "--public",
+    );
 
-    assert_eq!(succeeds(blob(&shell, &mesh, 1, &format!("pin {} --public", &hash[..8]))), hash);
+    assert_eq!(
+        succeeds(blob(
+            &shell,
+            &mesh,
+            1,
+            &format!("pin {} --public", &hash[..8])
+        )),
+        hash
+    );
     succeeds(blob(&shell, &mesh, 2, &format!("get {hash} --out copy")));
     assert!(fs::read(path("copy/large")).unwrap() == large && path("copy/empty").is_dir());
     assert_eq!(succeeds(blob(&shell, &mesh, 2, "put copy")), hash);
 
     symlink("elsewhere", path("link")).unwrap();
-    fails(&blob(&shell, &mesh, 2, &format!("get {hash} --out link")), "already exists");
-    fails(&blob(&shell, &mesh, 2, &format!("get {hash}")), "is a directory");
+    fails(
+        &blob(&shell, &mesh, 2, &format!("get {hash} --out link")),
+        "already exists",
+    );
+    fails(
+        &blob(&shell, &mesh, 2, &format!("get {hash}")),
+        "is a directory",
+    );
     assert!(succeeds(blob(&shell, &mesh, 1, "list")).contains("site/"));
     succeeds(blob(&shell, &mesh, 1, &format!("remove {hash}")));
     assert!(!succeeds(blob(&shell, &mesh, 1, "list --all")).contains(&Hash::of(&large).short()));
@@ -63,18 +88,35 @@ fn replica_is_replaced_after_a_kill_and_restores_a_damaged_original() {
     let owner = mesh.api(1).as_owner().unwrap();
     let replicas_without = |lost: Option<NodeId>| {
         wait_until("two other nodes have a replica", OUTCOME_TIMEOUT, || {
-            let nodes = owner.blob(&hash).map_err(|error| error.to_string())?.replicas;
+            let nodes = owner
+                .blob(&hash)
+                .map_err(|error| error.to_string())?
+                .replicas;
             let is_repaired = nodes.len() == 2 && nodes.iter().all(|node| Some(*node) != lost);
-            if is_repaired { Ok(nodes) } else { Err(format!("{nodes:?}")) }
+            if is_repaired {
+                Ok(nodes)
+            } else {
+                Err(format!("{nodes:?}"))
+            }
         })
     };
     let lost = replicas_without(None)[0];
     let number = mesh.number_of(lost);
     mesh.kill(number);
     let host = mesh.number_of(replicas_without(Some(lost))[0]);
-    assert_eq!(succeeds(blob(&shell, &mesh, host, &format!("get {hash}"))), "rain");
+    assert_eq!(
+        succeeds(blob(&shell, &mesh, host, &format!("get {hash}"))),
+        "rain"
+    );
 
     let me = mesh.status(1).unwrap().node.unwrap();
-    fs::write(mesh.node(1).data_dir.join(format!("blobs/{me}/{hash}-4")), "ruin").unwrap();
-    assert_eq!(succeeds(blob(&shell, &mesh, 1, &format!("get {}", &hash[..6]))), "rain");
+    fs::write(
+        mesh.node(1).data_dir.join(format!("blobs/{me}/{hash}-4")),
+        "ruin",
+    )
+    .unwrap();
+    assert_eq!(
+        succeeds(blob(&shell, &mesh, 1, &format!("get {}", &hash[..6]))),
+        "rain"
+    );
 }

@@ -19,18 +19,27 @@ fn identical_payments_through_two_nodes_are_each_paid_once() {
     let before = balance();
     let send = |number: u32| {
         let api = mesh.node(number % 2 + 1).api_url();
-        let command = format!("exec mesh30k wallet send 0.000001 {bob} --key alice --json --api {api}");
+        let command =
+            format!("exec mesh30k wallet send 0.000001 {bob} --key alice --json --api {api}");
         shell.paste(&format!("send-{number}"), &command)
     };
     let mut ids = BTreeSet::new();
     for running in Vec::from_iter((0..COMMANDS).map(send)) {
         let answer = running.ended();
         assert_eq!(answer.code, Some(0), "{answer:?}");
-        ids.insert(serde_json::from_str::<TransactionRow>(&answer.stdout).unwrap().id);
+        ids.insert(
+            serde_json::from_str::<TransactionRow>(&answer.stdout)
+                .unwrap()
+                .id,
+        );
     }
     assert_eq!(ids.len(), COMMANDS as usize);
-    wait_until("bob has every payment, and no more", OUTCOME_TIMEOUT, || match balance() - before {
-        paid if paid == u64::from(COMMANDS) => Ok(()),
-        paid => Err(paid.to_string()),
-    });
+    wait_until(
+        "bob has every payment, and no more",
+        OUTCOME_TIMEOUT,
+        || match balance() - before {
+            paid if paid == u64::from(COMMANDS) => Ok(()),
+            paid => Err(paid.to_string()),
+        },
+    );
 }

@@ -40,7 +40,12 @@ fn acknowledged_payments_survive_leader_and_mesh_kill() {
     );
     for number in mesh.numbers() {
         let violations = history.violations(&chain, &mesh.balances(number, &["alice", "bob"]));
-        assert!(violations.is_empty(), "on node {number}: {} violations:\n{}", violations.len(), violations.join("\n"));
+        assert!(
+            violations.is_empty(),
+            "on node {number}: {} violations:\n{}",
+            violations.len(),
+            violations.join("\n")
+        );
     }
     mesh.pay(OBSERVER);
 }
@@ -48,10 +53,14 @@ fn acknowledged_payments_survive_leader_and_mesh_kill() {
 fn start_load(mesh: &TestMesh) -> Load {
     let leader = mesh.leader();
     let survivors = mesh.others(leader);
-    // Alice uses the leader and must fail over. Bob's node keeps running until all nodes are killed.
+    // Alice uses the leader and must fail over. Bob's node keeps running until all nodes are
+    // killed.
     let alices: Vec<u32> = [&[leader], &survivors[..]].concat();
     let bobs: Vec<u32> = [&[OBSERVER], &survivors[..]].concat();
-    let load = Load::start(vec![mesh.client("alice", "bob", &alices), mesh.client("bob", "alice", &bobs)]);
+    let load = Load::start(vec![
+        mesh.client("alice", "bob", &alices),
+        mesh.client("bob", "alice", &bobs),
+    ]);
     load.wait_for_more(40, PAYMENTS_MAX);
     load
 }
@@ -62,7 +71,11 @@ fn fail_over(mesh: &mut TestMesh, load: &Load) -> Duration {
     let survivors = mesh.others(leader);
     mesh.kill(leader);
     let killed = Stopwatch::start();
-    let before = survivors.iter().map(|number| mesh.height(*number)).max().unwrap();
+    let before = survivors
+        .iter()
+        .map(|number| mesh.height(*number))
+        .max()
+        .unwrap();
     wait_for_block_of_another(mesh, &survivors, before, NodeId(u64::from(leader)));
     let outage = killed.elapsed();
     load.wait_for_more(40, PAYMENTS_MAX);
@@ -73,21 +86,30 @@ fn fail_over(mesh: &mut TestMesh, load: &Load) -> Duration {
     outage
 }
 
-/// Waits for a final block above `before` from a new proposer. Blocks from the killed leader do not count, because they
-/// were already in flight.
+/// Waits for a final block above `before` from a new proposer. Blocks from the killed leader do not
+/// count, because they were already in flight.
 fn wait_for_block_of_another(mesh: &TestMesh, nodes: &[u32], before: Height, killed_node: NodeId) {
     wait_until("a final block of a new leader", OUTCOME_TIMEOUT, || {
         let mut tip = before;
         let mut is_new = false;
         for number in nodes {
-            let height = mesh.status(*number).map_err(|error| error.to_string())?.final_height;
+            let height = mesh
+                .status(*number)
+                .map_err(|error| error.to_string())?
+                .final_height;
             for height in (before.0 + 1..=height.0).map(Height) {
                 let row = block(&mesh.api(*number), height).map_err(|error| error.to_string())?;
                 is_new |= row.proposer != killed_node;
             }
             tip = tip.max(height);
         }
-        if is_new { Ok(()) } else { Err(format!("block {tip} is the last, {before} was when it was killed")) }
+        if is_new {
+            Ok(())
+        } else {
+            Err(format!(
+                "block {tip} is the last, {before} was when it was killed"
+            ))
+        }
     });
 }
 
@@ -101,7 +123,9 @@ mod timing {
     fn leader_fails_over_in_time() {
         let mut mesh = TestMesh::start(5, 4, 60);
         let load = start_load(&mesh);
-        assert_within("leader failover", NEW_BLOCK_MAX, || fail_over(&mut mesh, &load));
+        assert_within("leader failover", NEW_BLOCK_MAX, || {
+            fail_over(&mut mesh, &load)
+        });
         drop(load.finish());
     }
 }

@@ -40,12 +40,20 @@ fn chain(blocks: &[&[u8]]) -> Chain {
         };
         (Height(height), block)
     };
-    Chain { blocks: (1..).zip(blocks).map(row).collect() }
+    Chain {
+        blocks: (1..).zip(blocks).map(row).collect(),
+    }
 }
 
 fn violations(payments: &[Payment], blocks: &[&[u8]], alice: u64, bob: u64) -> Vec<String> {
-    let history = History { payments: payments.to_vec(), before: BTreeMap::from([(ALICE, 100), (BOB, 100)]) };
-    history.violations(&chain(blocks), &BTreeMap::from([(ALICE, alice), (BOB, bob)]))
+    let history = History {
+        payments: payments.to_vec(),
+        before: BTreeMap::from([(ALICE, 100), (BOB, 100)]),
+    };
+    history.violations(
+        &chain(blocks),
+        &BTreeMap::from([(ALICE, alice), (BOB, bob)]),
+    )
 }
 
 #[test]
@@ -56,7 +64,10 @@ fn consistent_history_has_no_violations() {
         payment(3, Acknowledged::Nothing, None),
         payment(4, Acknowledged::Nothing, None),
     ];
-    assert_eq!(violations(&payments, &[&[1], &[2, 4]], 82, 115), Vec::<String>::new());
+    assert_eq!(
+        violations(&payments, &[&[1], &[2, 4]], 82, 115),
+        Vec::<String>::new()
+    );
 }
 
 #[test]
@@ -67,7 +78,10 @@ fn each_violation_is_reported() {
     assert!(violations(&twice, &[&[1], &[1]], 94, 105)[0].contains("in 2 blocks"));
     let moved = [payment(1, Acknowledged::Final, Some(2))];
     assert!(violations(&moved, &[&[1], &[]], 94, 105)[0].contains("was final in block 2"));
-    let rejected = [Payment { refusal: Some("overdrawn".into()), ..payment(1, Acknowledged::Final, Some(1)) }];
+    let rejected = [Payment {
+        refusal: Some("overdrawn".into()),
+        ..payment(1, Acknowledged::Final, Some(1))
+    }];
     assert!(violations(&rejected, &[&[1]], 94, 105)[0].contains("overdrawn"));
     let misbooked = [payment(1, Acknowledged::Final, Some(1))];
     assert_eq!(violations(&misbooked, &[&[1]], 94, 104).len(), 1);
@@ -86,14 +100,21 @@ fn wait_returns_value_or_describes_timeout() {
     let mut looks = 0;
     let found = wait_until("three looks", Duration::from_secs(60), || {
         looks += 1;
-        if looks == 3 { Ok(looks) } else { Err(format!("{looks}")) }
+        if looks == 3 {
+            Ok(looks)
+        } else {
+            Err(format!("{looks}"))
+        }
     });
     assert_eq!(found, 3);
     let panicked = std::panic::catch_unwind(|| {
         wait_until::<()>("a miracle", Duration::ZERO, || Err("none".to_owned()));
     });
     let message = *panicked.unwrap_err().downcast::<String>().unwrap();
-    assert!(message.contains("a miracle") && message.contains("none"), "{message}");
+    assert!(
+        message.contains("a miracle") && message.contains("none"),
+        "{message}"
+    );
 }
 
 #[test]
@@ -104,7 +125,12 @@ fn late_success_is_not_a_timeout() {
 #[test]
 fn missed_speed_bound_is_void_only_after_a_stall() {
     let judge = |took_ms, late_us, voids| {
-        Attempt::judge(Duration::from_millis(took_ms), Duration::from_millis(500), late_us, voids)
+        Attempt::judge(
+            Duration::from_millis(took_ms),
+            Duration::from_millis(500),
+            late_us,
+            voids,
+        )
     };
     assert_eq!(judge(500, 90_000, 0), Attempt::Met);
     assert_eq!(judge(501, 5_000, 0), Attempt::Missed);

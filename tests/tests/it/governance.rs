@@ -6,16 +6,25 @@ use serde_json::Value;
 
 const PAGE: &str = include_str!("../../../docs/guides/governance.md");
 
-/// Runs the first code block that contains `words`, and checks that its standard output has all `expected` phrases.
+/// Runs the first code block that contains `words`, and checks that its standard output has all
+/// `expected` phrases.
 #[track_caller]
 fn paste(shell: &Shell, words: &str, expected: &[&str]) -> CommandOutput {
     let block = mesh30k_tests::guide::block(PAGE, words);
     // There is no terminal on which to confirm a signature.
-    let answer = shell.paste("pasted", &block.replace("wallet tx sign", "wallet tx sign --yes")).ended();
+    let answer = shell
+        .paste(
+            "pasted",
+            &block.replace("wallet tx sign", "wallet tx sign --yes"),
+        )
+        .ended();
     println!("{block}\n{}{}", answer.stdout, answer.stderr);
     assert_eq!(answer.code, Some(0), "{words}");
     for phrase in expected {
-        assert!(unwrapped(&answer.stdout).contains(phrase), "`{phrase}` is missing");
+        assert!(
+            unwrapped(&answer.stdout).contains(phrase),
+            "`{phrase}` is missing"
+        );
     }
     answer
 }
@@ -37,13 +46,25 @@ fn treasury_payment(shell: &Shell) {
         "alice voted yes",
     ];
     let preview = paste(shell, "gov propose pay 500", &facts).stderr;
-    assert!(["the treasury pays 500", "Track: ordinary", "Deposit: 1."].iter().all(|it| preview.contains(it)));
-    let needed = paste(shell, "--needs-vote", &["operator has not voted", "has never been audited"]);
+    assert!(
+        ["the treasury pays 500", "Track: ordinary", "Deposit: 1."]
+            .iter()
+            .all(|it| preview.contains(it))
+    );
+    let needed = paste(
+        shell,
+        "--needs-vote",
+        &["operator has not voted", "has never been audited"],
+    );
     assert!(unwrapped(&needed.stdout).contains("2 “Security audit”"));
 }
 
 fn failing_proposals_cost_nothing(shell: &Shell) {
-    let nonce = || json(shell, "wallet balance carol")["next_nonce"].as_u64().unwrap();
+    let nonce = || {
+        json(shell, "wallet balance carol")["next_nonce"]
+            .as_u64()
+            .unwrap()
+    };
     let before = nonce();
     for (command, code) in [
         ("gov propose pay 99999 bob", 4),
@@ -54,7 +75,11 @@ fn failing_proposals_cost_nothing(shell: &Shell) {
         assert_eq!(shell.run(&words).code, Some(code), "{command}");
     }
     assert_eq!(nonce(), before);
-    assert!(shell.run_ok("gov simulate voting_ms=259200").contains("-> 4 min"));
+    assert!(
+        shell
+            .run_ok("gov simulate voting_ms=259200")
+            .contains("-> 4 min")
+    );
 }
 
 #[test]
@@ -65,21 +90,62 @@ fn guide_works_for_a_new_operator() {
     // On a testnet, the demo opens proposal 1.
     shell.run_ok("gov propose text demo --key alice");
     treasury_payment(&shell);
-    paste(&shell, "gov delegate bob", &["economy bob", "votes yes 64.", "carol counts as yes, by delegate bob"]);
-    paste(&shell, "gov vote 3 no", &["votes yes 32.", "carol voted no"]);
+    paste(
+        &shell,
+        "gov delegate bob",
+        &[
+            "economy bob",
+            "votes yes 64.",
+            "carol counts as yes, by delegate bob",
+        ],
+    );
+    paste(
+        &shell,
+        "gov vote 3 no",
+        &["votes yes 32.", "carol voted no"],
+    );
     paste(&shell, "gov undelegate", &["revoked"]);
     paste(&shell, "--offline", &["Dry run"]);
-    assert_eq!(json(&shell, "gov show 4")["title"], "Publish the audit report");
+    assert_eq!(
+        json(&shell, "gov show 4")["title"],
+        "Publish the audit report"
+    );
     // Open both remaining votes before waiting for either.
-    assert!(paste(&shell, "gov propose pay 9000", &[]).stderr.contains("Track: constitutional"));
+    assert!(
+        paste(&shell, "gov propose pay 9000", &[])
+            .stderr
+            .contains("Track: constitutional")
+    );
     paste(&shell, "--remove operator", &[]);
     failing_proposals_cost_nothing(&shell);
-    paste(&shell, "gov simulate", &["voting_ms: 10 s -> 3 d", "-> 33.4 %", "-> 100 FTNS", "range 1 s to 30 d"]);
+    paste(
+        &shell,
+        "gov simulate",
+        &[
+            "voting_ms: 10 s -> 3 d",
+            "-> 33.4 %",
+            "-> 100 FTNS",
+            "range 1 s to 30 d",
+        ],
+    );
     paste(&shell, "gov signal cancel", &["status cancelled"]);
-    let operators = paste(&shell, "grep 'status *in effect'", &["1 of 1 operators must sign"]).stdout;
+    let operators = paste(
+        &shell,
+        "grep 'status *in effect'",
+        &["1 of 1 operators must sign"],
+    )
+    .stdout;
     assert!(operators.contains("carol"));
     assert_eq!(json(&shell, "gov show 2")["status"], "Executed");
-    assert_eq!(json(&shell, "gov info constitution")["treasury_allowance_uftns"], 500_000_000);
-    assert_eq!(shell.run(&["freeze", "--reason", "drill", "--key", "operator"]).code, Some(4));
+    assert_eq!(
+        json(&shell, "gov info constitution")["treasury_allowance_uftns"],
+        500_000_000
+    );
+    assert_eq!(
+        shell
+            .run(&["freeze", "--reason", "drill", "--key", "operator"])
+            .code,
+        Some(4)
+    );
     shell.run_ok("freeze --reason drill --key carol");
 }

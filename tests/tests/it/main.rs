@@ -1,6 +1,7 @@
 //! The whole-system tests of `make test`: at least one for each capability, with real nodes.
 //!
-//! They need no root, browser or model, and must pass on a busy machine. Other tests belong in `../extended`.
+//! They need no root, browser or model, and must pass on a busy machine. Other tests belong in
+//! `../extended`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod agents;

@@ -1,4 +1,5 @@
-//! An assistant runs a program through a node's MCP endpoint. The extended tests use the official clients.
+//! An assistant runs a program through a node's MCP endpoint. The extended tests use the official
+//! clients.
 
 use mesh30k_tests::native::{ok, started, write};
 use serde_json::json;

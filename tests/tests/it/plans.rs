@@ -16,10 +16,19 @@ fn step_runs_the_program_that_an_earlier_step_has_built() {
     user.write("job/job.plan", source);
     user.write("job/upper.sh", "#!/bin/sh\ntr a-z A-Z | grep '[A-Z]'\n");
 
-    let detail: PlanDetail = serde_json::from_str(&user.ok("--json plan simulate job/job.plan")).unwrap();
+    let detail: PlanDetail =
+        serde_json::from_str(&user.ok("--json plan simulate job/job.plan")).unwrap();
     let simulation = detail.simulation.unwrap();
-    assert!(simulation.effects[0].description.starts_with(r#"native.run(command="install""#), "{simulation:?}");
-    assert_eq!(simulation.writes[0].diff, None, "the simulation has run a program");
+    assert!(
+        simulation.effects[0]
+            .description
+            .starts_with(r#"native.run(command="install""#),
+        "{simulation:?}"
+    );
+    assert_eq!(
+        simulation.writes[0].diff, None,
+        "the simulation has run a program"
+    );
 
     user.ok("plan run --yes job/job.plan");
     assert_eq!(user.read("job/words.txt"), b"A\nB\n");
@@ -28,7 +37,16 @@ fn step_runs_the_program_that_an_earlier_step_has_built() {
     let listed: Value = owner.get("/v1/tasks").unwrap();
     let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
     let login = owner.with_token(made["token"].as_str().unwrap());
-    let retry = format!("/v1/tasks/{}/retry", listed["tasks"][0]["id"].as_str().unwrap());
-    let refusal = login.post::<_, Value>(&retry, &json!({})).unwrap_err().to_string();
-    assert!(refusal.contains("a dashboard login cannot repeat"), "{refusal}");
+    let retry = format!(
+        "/v1/tasks/{}/retry",
+        listed["tasks"][0]["id"].as_str().unwrap()
+    );
+    let refusal = login
+        .post::<_, Value>(&retry, &json!({}))
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refusal.contains("a dashboard login cannot repeat"),
+        "{refusal}"
+    );
 }

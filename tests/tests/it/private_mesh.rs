@@ -10,44 +10,105 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 fn says(member: &Member, command: &str, code: i32, parts: &[&str]) {
     let answer = member.shell.run(&command.split(' ').collect::<Vec<_>>());
     let said = unwrapped(&format!("{}\n{}", answer.stdout, answer.stderr));
-    assert!(answer.code == Some(code) && parts.iter().all(|part| said.contains(part)), "{command}: {answer:?}");
+    assert!(
+        answer.code == Some(code) && parts.iter().all(|part| said.contains(part)),
+        "{command}: {answer:?}"
+    );
 }
 
 #[test]
 fn members_need_no_keys_and_survive_move_and_restore() {
     let mut ana = Member::init("ana");
-    for command in
-        ["freeze --reason drill --duration 1.5h", "thaw --reason over", "wallet balance", "doctor no-work", "doctor"]
-    {
+    for command in [
+        "freeze --reason drill --duration 1.5h",
+        "thaw --reason over",
+        "wallet balance",
+        "doctor no-work",
+        "doctor",
+    ] {
         ana.shell.run_ok(command);
     }
-    says(&ana, "doctor", 0, &["ok native other nodes may not", "ok confinement", "ok gpus", "ok environments"]);
-    says(&ana, "node config set resources.coers 1", 2, &["did you mean resources.cores?"]);
-    says(&ana, "node config set native.allow ben", 0, &["Restart needed"]);
+    says(
+        &ana,
+        "doctor",
+        0,
+        &[
+            "ok native other nodes may not",
+            "ok confinement",
+            "ok gpus",
+            "ok environments",
+        ],
+    );
+    says(
+        &ana,
+        "node config set resources.coers 1",
+        2,
+        &["did you mean resources.cores?"],
+    );
+    says(
+        &ana,
+        "node config set native.allow ben",
+        0,
+        &["Restart needed"],
+    );
     says(&ana, "node logs", 0, &["frozen", "thawed", "(drill): over"]);
     says(&ana, "invite --expires 40d", 2, &["at most 30 days"]);
     says(&ana, "invite --expires 30d", 0, &["This token admits"]);
-    says(&ana, "join --agents 7", 0, &["warn node already running", "not applied"]);
-    says(&ana, "node backup --out alone.backup", 0, &["and the ledger up to block"]);
+    says(
+        &ana,
+        "join --agents 7",
+        0,
+        &["warn node already running", "not applied"],
+    );
+    says(
+        &ana,
+        "node backup --out alone.backup",
+        0,
+        &["and the ledger up to block"],
+    );
 
     // The mesh makes blocks only if its single validator still signs after the move.
     ana.node = None;
     fs::rename(ana.dir(), ana.shell.home().join("moved")).unwrap();
-    says(&ana, "status", 2, &["no longer exists", "mesh30k join --dir NEW"]);
+    says(
+        &ana,
+        "status",
+        2,
+        &["no longer exists", "mesh30k join --dir NEW"],
+    );
     ana.node = Some(ana.shell.start(&["join", "--dir", "moved"]));
     ana.wait_ready();
     let ben = ana.add("ben");
     ana.prints("doctor", "ok native jobs are allowed for ben");
     let mut cleo = ana.add("cleo");
     cleo.wait_validators(3);
-    says(&ben, "freeze --reason drill", 4, &["not an operator", "(ana)"]);
-    says(&ben, "mesh member remove cleo", 4, &["not an operator", "(ana)"]);
+    says(
+        &ben,
+        "freeze --reason drill",
+        4,
+        &["not an operator", "(ana)"],
+    );
+    says(
+        &ben,
+        "mesh member remove cleo",
+        4,
+        &["not an operator", "(ana)"],
+    );
     says(&ben, "event broadcast why", 4, &["not an operator"]);
-    let account = |name: &str| ben.shell.run_ok(&format!("wallet balance {name}")).split(' ').next().map(str::to_owned);
+    let account = |name: &str| {
+        ben.shell
+            .run_ok(&format!("wallet balance {name}"))
+            .split(' ')
+            .next()
+            .map(str::to_owned)
+    };
     assert_eq!(account("ana"), account("node:1"));
 
     let listing = ben.shell.run_ok("market offer program toolbox.wasm");
-    cleo.prints(&format!("market buy {} --out bought.wasm --json", listing.trim()), "blob");
+    cleo.prints(
+        &format!("market buy {} --out bought.wasm --json", listing.trim()),
+        "blob",
+    );
     let read = |name: &str| fs::read(cleo.shell.home().join(name)).unwrap();
     assert!(read("bought.wasm") == read("toolbox.wasm"));
 
@@ -55,13 +116,33 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     cleo.shell.run_ok("node backup --out cleo.backup");
     cleo.node = None;
     fs::remove_dir_all(cleo.dir()).unwrap();
-    says(&cleo, "node restore cleo.backup", 0, &["mesh30k join --dir"]);
+    says(
+        &cleo,
+        "node restore cleo.backup",
+        0,
+        &["mesh30k join --dir"],
+    );
     cleo.resume();
     cleo.wait_ready();
-    wait_until("the restored member is seated with its new key", OUTCOME_TIMEOUT, || {
-        let seats = ben.api().validators().map_err(|error| error.to_string())?.validators;
-        let key = cleo.validator_key();
-        let is_seated = key != old_key && seats.iter().any(|seat| key == seat.validator_key.to_string());
-        if is_seated { Ok(()) } else { Err(cleo.node.as_ref().unwrap().said()) }
-    });
+    wait_until(
+        "the restored member is seated with its new key",
+        OUTCOME_TIMEOUT,
+        || {
+            let seats = ben
+                .api()
+                .validators()
+                .map_err(|error| error.to_string())?
+                .validators;
+            let key = cleo.validator_key();
+            let is_seated = key != old_key
+                && seats
+                    .iter()
+                    .any(|seat| key == seat.validator_key.to_string());
+            if is_seated {
+                Ok(())
+            } else {
+                Err(cleo.node.as_ref().unwrap().said())
+            }
+        },
+    );
 }

@@ -15,23 +15,36 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 /// Opens a proposal, on which Alice votes yes.
 fn approve(mesh: &TestMesh, kind: ProposalKind) -> ProposalId {
     let alice = mesh.wallet("alice", 1);
-    let opened = alice.execute(Operation::Propose(Propose::new("safety", kind)), OUTCOME_TIMEOUT).unwrap();
+    let opened = alice
+        .execute(
+            Operation::Propose(Propose::new("safety", kind)),
+            OUTCOME_TIMEOUT,
+        )
+        .unwrap();
     let id = opened.created[0].parse().unwrap();
-    alice.execute(Operation::Vote(Vote::new(id, Choice::Yes)), OUTCOME_TIMEOUT).unwrap();
+    alice
+        .execute(Operation::Vote(Vote::new(id, Choice::Yes)), OUTCOME_TIMEOUT)
+        .unwrap();
     id
 }
 
 fn wait_executed(mesh: &TestMesh, id: ProposalId) {
-    wait_until("the proposal is executed", OUTCOME_TIMEOUT, || match mesh.api(1).proposal(id).unwrap().row.status {
-        ProposalStatus::Executed => Ok(()),
-        status => Err(status.to_string()),
+    wait_until("the proposal is executed", OUTCOME_TIMEOUT, || {
+        match mesh.api(1).proposal(id).unwrap().row.status {
+            ProposalStatus::Executed => Ok(()),
+            status => Err(status.to_string()),
+        }
     });
 }
 
 fn wait_freezes(mesh: &TestMesh, count: usize) {
     wait_until("both nodes agree on the freezes", OUTCOME_TIMEOUT, || {
         let freezes = [1, 2].map(|node| mesh.status(node).unwrap().freezes);
-        if freezes.iter().all(|rows| rows.len() == count) { Ok(()) } else { Err(format!("{freezes:?}")) }
+        if freezes.iter().all(|rows| rows.len() == count) {
+            Ok(())
+        } else {
+            Err(format!("{freezes:?}"))
+        }
     });
 }
 
@@ -39,7 +52,10 @@ fn wait_freezes(mesh: &TestMesh, count: usize) {
 fn refused(user: &Requester, command: &str, words: &str) {
     let answer = user.run(command);
     let stderr = mesh30k_tests::cli::unwrapped(&answer.stderr);
-    assert!(answer.code != Some(0) && stderr.contains(words), "{command}: {stderr}");
+    assert!(
+        answer.code != Some(0) && stderr.contains(words),
+        "{command}: {stderr}"
+    );
 }
 
 #[test]
@@ -53,20 +69,40 @@ fn votes_thaw_deny_and_replace_the_operator() {
     wait_freezes(&mesh, 1);
     let thaw = approve(&mesh, ProposalKind::Thaw(Scope::Sector(SectorId(0))));
     wait_executed(&mesh, thaw);
-    refused(&user, "freeze --scope sector:0 --reason again", &format!("thaw by proposal {thaw}"));
+    refused(
+        &user,
+        "freeze --scope sector:0 --reason again",
+        &format!("thaw by proposal {thaw}"),
+    );
     wait_freezes(&mesh, 0);
 
     let running = user.detach("toolbox.wasm --remote --key alice --max-cost 100 -- loop");
     user.wait_for_stage(&running, Stage::Placed);
     let target = PolicyTarget::Module(Hash::of(&user.read("toolbox.wasm")));
-    let denial = approve(&mesh, ProposalKind::Policy(PolicyChange { target, denied: true }));
+    let denial = approve(
+        &mesh,
+        ProposalKind::Policy(PolicyChange {
+            target,
+            denied: true,
+        }),
+    );
     let keys = vec![mesh.wallet("carol", 1).key().public()];
-    wait_executed(&mesh, approve(&mesh, ProposalKind::Operators(Operators { threshold: 1, keys })));
+    wait_executed(
+        &mesh,
+        approve(
+            &mesh,
+            ProposalKind::Operators(Operators { threshold: 1, keys }),
+        ),
+    );
     let named = format!("proposal {denial}");
     user.exits(MESH_FAILED, &format!("task wait {running}"), &named);
     user.exits(MESH_FAILED, "run toolbox.wasm -- true", &named);
 
-    refused(&user, "freeze --scope agent:1 --reason replaced", "is not an operator key");
+    refused(
+        &user,
+        "freeze --scope agent:1 --reason replaced",
+        "is not an operator key",
+    );
     user.ok("freeze --scope agent:1 --reason successor --key carol");
     wait_freezes(&mesh, 1);
 }

@@ -1,7 +1,8 @@
-//! Repository-wide lints that the compiler and clippy cannot check. Run them with `cargo test -p mesh30k-tidy`.
+//! Repository-wide lints that the compiler and clippy cannot check. Run them with
+//! `cargo test -p mesh30k-tidy`.
 //!
-//! Each rule is a function from the file tree to a list of violations. The tests in this file run the rules on the real
-//! repository. They cover:
+//! Each rule is a function from the file tree to a list of violations. The tests in this file run
+//! the rules on the real repository. They cover:
 //!
 //! - the top-level layout and leftover markers;
 //! - dependencies between crates, import cycles and unreachable source files;
@@ -9,7 +10,8 @@
 //! - unused parameters and settings, duplicate key prefixes and unknown metrics;
 //! - doc comments, links, citations and data licences.
 //!
-//! Each rule is also tested on an injected violation, so a rule that stops detecting anything fails.
+//! Each rule is also tested on an injected violation, so a rule that stops detecting anything
+//! fails.
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -40,12 +42,22 @@ type Rule = fn(&Tree) -> Vec<String>;
 /// Asserts that the repository has no violations of a rule.
 fn enforce(rule: Rule) {
     let tree = Tree::of_repository();
-    assert!(tree.files.len() > 50, "found only {} files in the repository", tree.files.len());
+    assert!(
+        tree.files.len() > 50,
+        "found only {} files in the repository",
+        tree.files.len()
+    );
     let violations = rule(&tree);
-    assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
+    assert!(
+        violations.is_empty(),
+        "{} violations:\n{}",
+        violations.len(),
+        violations.join("\n")
+    );
 }
 
-/// Asserts that the rule finds exactly one violation in these files, and that its message contains `named`.
+/// Asserts that the rule finds exactly one violation in these files, and that its message contains
+/// `named`.
 fn finds(rule: Rule, files: &[(&str, &str)], named: &str) {
     let violations = rule(&Tree::of(files));
     assert!(
@@ -57,7 +69,10 @@ fn finds(rule: Rule, files: &[(&str, &str)], named: &str) {
 /// Asserts that the rule finds no violation in these files.
 fn passes(rule: Rule, files: &[(&str, &str)]) {
     let violations = rule(&Tree::of(files));
-    assert!(violations.is_empty(), "expected no violations, got {violations:?}");
+    assert!(
+        violations.is_empty(),
+        "expected no violations, got {violations:?}"
+    );
 }
 
 #[test]

@@ -33,13 +33,22 @@ fn separator(start: &str, line: &str) -> Option<&'static str> {
     if start.ends_with(" =") || OPERATORS.iter().any(|it| line.starts_with(it)) {
         return Some(" ");
     }
-    let is_argument = start.ends_with(',') && start.matches('(').count() > start.matches(')').count();
-    let is_names = line.chars().all(|c| c.is_alphanumeric() || "_:,. ".contains(c));
+    let is_argument =
+        start.ends_with(',') && start.matches('(').count() > start.matches(')').count();
+    let is_names = line
+        .chars()
+        .all(|c| c.is_alphanumeric() || "_:,. ".contains(c));
     (is_argument || is_names && start.ends_with(['{', ','])).then_some(" ")
 }
 
 #[test]
 fn joins_wrapped_code_but_not_statements() {
     let lines = unwrapped("let a =\n  b\n  // Why.\n  .c(\n    &d,\n    &e,\n  );\nf();");
-    assert_eq!(lines, [(1, "let a = b.c(&d, &e);".to_owned()), (8, "f();".to_owned())]);
+    assert_eq!(
+        lines,
+        [
+            (1, "let a = b.c(&d, &e);".to_owned()),
+            (8, "f();".to_owned())
+        ]
+    );
 }

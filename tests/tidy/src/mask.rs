@@ -1,4 +1,5 @@
-//! Blanks the comments and literals in Rust source, so that simple scanners can match braces and words reliably.
+//! Blanks the comments and literals in Rust source, so that simple scanners can match braces and
+//! words reliably.
 
 /// Replaces comments, strings and character literals with spaces. Line numbers are preserved.
 pub(crate) fn mask(source: &str) -> String {
@@ -22,7 +23,12 @@ fn literal_end(bytes: &[u8], at: usize) -> usize {
     let rest = &bytes[at..];
     let in_word = at > 0 && is_word(bytes[at - 1]);
     match rest {
-        [b'/', b'/', ..] => at + rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len()),
+        [b'/', b'/', ..] => {
+            at + rest
+                .iter()
+                .position(|byte| *byte == b'\n')
+                .unwrap_or(rest.len())
+        }
         [b'/', b'*', ..] => at + block_comment(rest),
         [b'"', ..] => at + quoted(rest),
         [b'r', b'"' | b'#', ..] if !in_word => at + raw_string(rest),
@@ -81,13 +87,21 @@ fn raw_string(rest: &[u8]) -> usize {
 /// Returns the length of a character literal, or 0 for a lifetime.
 fn character(rest: &[u8]) -> usize {
     if rest.get(1) == Some(&b'\\') {
-        return rest.iter().skip(3).position(|byte| *byte == b'\'').map_or(rest.len(), |at| at + 4);
+        return rest
+            .iter()
+            .skip(3)
+            .position(|byte| *byte == b'\'')
+            .map_or(rest.len(), |at| at + 4);
     }
-    rest.iter().take(6).skip(2).position(|byte| *byte == b'\'').map_or(0, |at| match at {
-        0 => 3,
-        _ if rest[1].is_ascii() => 0,
-        more => more + 3,
-    })
+    rest.iter()
+        .take(6)
+        .skip(2)
+        .position(|byte| *byte == b'\'')
+        .map_or(0, |at| match at {
+            0 => 3,
+            _ if rest[1].is_ascii() => 0,
+            more => more + 3,
+        })
 }
 
 #[test]

@@ -24,7 +24,8 @@ const TOP_LEVEL: [&str; 15] = [
     "tests",
 ];
 
-/// Markers of unfinished work. Each literal is split in two, so that the lint does not flag this file.
+/// Markers of unfinished work. Each literal is split in two, so that the lint does not flag this
+/// file.
 const LEFTOVERS: [&str; 5] = [
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
@@ -35,11 +36,23 @@ const LEFTOVERS: [&str; 5] = [
 
 /// Finds missing and unexpected top-level entries.
 pub(crate) fn top_level(tree: &Tree) -> Vec<String> {
-    let found: BTreeSet<&str> = tree.files.keys().map(|path| path.split('/').next().unwrap_or(path)).collect();
+    let found: BTreeSet<&str> = tree
+        .files
+        .keys()
+        .map(|path| path.split('/').next().unwrap_or(path))
+        .collect();
     let wanted = BTreeSet::from(TOP_LEVEL);
-    let foreign =
-        found.difference(&wanted).filter(|name| !name.starts_with('.')).map(|name| format!("{name}: unexpected"));
-    foreign.chain(wanted.difference(&found).map(|name| format!("{name}: missing"))).collect()
+    let foreign = found
+        .difference(&wanted)
+        .filter(|name| !name.starts_with('.'))
+        .map(|name| format!("{name}: unexpected"));
+    foreign
+        .chain(
+            wanted
+                .difference(&found)
+                .map(|name| format!("{name}: missing")),
+        )
+        .collect()
 }
 
 /// Finds `#[ignore]` attributes without a reason.
@@ -55,7 +68,8 @@ pub(crate) fn ignored_without_reason(tree: &Tree) -> Vec<String> {
     violations
 }
 
-/// Finds print macros in shipped code. They panic if the output is closed, so nodes and commands use their own writers.
+/// Finds print macros in shipped code. They panic if the output is closed, so nodes and commands
+/// use their own writers.
 pub(crate) fn printing(tree: &Tree) -> Vec<String> {
     let is_shipped = |path: &str| {
         path.contains("/src/")
@@ -68,7 +82,10 @@ pub(crate) fn printing(tree: &Tree) -> Vec<String> {
     for (path, text) in tree.ending(".rs").filter(|(path, _)| is_shipped(path)) {
         for (line, code) in mask(text).lines().enumerate() {
             if code.contains("print!(") || code.contains("println!(") {
-                violations.push(format!("{path}:{}: print macros panic if the output is closed or full", line + 1));
+                violations.push(format!(
+                    "{path}:{}: print macros panic if the output is closed or full",
+                    line + 1
+                ));
             }
         }
     }
@@ -114,7 +131,11 @@ fn finds_unexpected_or_missing_entry() {
 #[test]
 fn finds_leftover_marker() {
     for word in LEFTOVERS {
-        crate::finds(leftovers, &[("a.rs", &format!("\nlet a = 1; // {word}: later"))], "a.rs:2");
+        crate::finds(
+            leftovers,
+            &[("a.rs", &format!("\nlet a = 1; // {word}: later"))],
+            "a.rs:2",
+        );
     }
     crate::passes(leftovers, &[("a.rs", concat!("fn a_", "TO", "DO_b() {}"))]);
 }
@@ -122,18 +143,36 @@ fn finds_leftover_marker() {
 #[test]
 fn finds_ignored_test_without_reason() {
     let attribute = |reason: &str| format!("#[test]\n#[ignore{reason}]\nfn a() {{}}");
-    crate::finds(ignored_without_reason, &[("a.rs", &attribute(""))], "a.rs:2");
-    crate::passes(ignored_without_reason, &[("a.rs", &attribute(" = \"needs root\"")), ("b.rs", "// #[ignore]")]);
+    crate::finds(
+        ignored_without_reason,
+        &[("a.rs", &attribute(""))],
+        "a.rs:2",
+    );
+    crate::passes(
+        ignored_without_reason,
+        &[
+            ("a.rs", &attribute(" = \"needs root\"")),
+            ("b.rs", "// #[ignore]"),
+        ],
+    );
 }
 
 #[test]
 fn finds_print_macro_in_shipped_code() {
     for word in ["print", "println", "eprint", "eprintln"] {
-        crate::finds(printing, &[("node/src/a.rs", &format!("\n{word}!(\"a\");"))], "a.rs:2");
+        crate::finds(
+            printing,
+            &[("node/src/a.rs", &format!("\n{word}!(\"a\");"))],
+            "a.rs:2",
+        );
     }
     let line = "println!(\"a\");";
     crate::passes(
         printing,
-        &[("node/src/tests/a.rs", line), ("p2p/examples/a.rs", line), ("node/src/b.rs", "// println!(")],
+        &[
+            ("node/src/tests/a.rs", line),
+            ("p2p/examples/a.rs", line),
+            ("node/src/b.rs", "// println!("),
+        ],
     );
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Maps each file's `/`-separated path, relative to the repository root, to its contents. Files that are not UTF-8 have
-/// empty contents.
+/// Maps each file's `/`-separated path, relative to the repository root, to its contents. Files
+/// that are not UTF-8 have empty contents.
 pub(crate) struct Tree {
     pub(crate) files: BTreeMap<String, String>,
 }
@@ -13,7 +13,12 @@ pub(crate) struct Tree {
 impl Tree {
     /// Creates a tree from the given files, for testing a rule.
     pub(crate) fn of(files: &[(&str, &str)]) -> Self {
-        Self { files: files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect() }
+        Self {
+            files: files
+                .iter()
+                .map(|(path, text)| ((*path).to_owned(), (*text).to_owned()))
+                .collect(),
+        }
     }
 
     /// Reads the repository that this test was built from.
@@ -25,18 +30,28 @@ impl Tree {
     }
 
     /// Returns the path and contents of each file whose path ends with `ending`.
-    pub(crate) fn ending<'a>(&'a self, ending: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-        self.files.iter().filter(move |(path, _)| path.ends_with(ending)).map(|(path, text)| (&**path, &**text))
+    pub(crate) fn ending<'a>(
+        &'a self,
+        ending: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.files
+            .iter()
+            .filter(move |(path, _)| path.ends_with(ending))
+            .map(|(path, text)| (&**path, &**text))
     }
 }
 
 fn walk(folder: &Path, prefix: &str, files: &mut BTreeMap<String, String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let entry = entry.unwrap();
-        let name = entry.file_name().into_string().expect("file names are UTF-8");
+        let name = entry
+            .file_name()
+            .into_string()
+            .expect("file names are UTF-8");
         let path = format!("{prefix}{name}");
         if entry.path().is_dir() {
-            // `.git` is a directory in a clone and a file in a worktree. `target` is cargo's output.
+            // `.git` is a directory in a clone and a file in a worktree. `target` is cargo's
+            // output.
             if !matches!(name.as_str(), ".git" | "target") {
                 walk(&entry.path(), &format!("{path}/"), files);
             }

@@ -33,11 +33,18 @@ pub(super) struct Step {
 
 impl Step {
     pub(super) const fn new(state: ReportState) -> Self {
-        Self { state, started_us: None, text: None }
+        Self {
+            state,
+            started_us: None,
+            text: None,
+        }
     }
 
     pub(super) fn with_reason(state: ReportState, reason: &str) -> Self {
-        Self { text: Some(one_line(reason)), ..Self::new(state) }
+        Self {
+            text: Some(one_line(reason)),
+            ..Self::new(state)
+        }
     }
 
     pub(super) fn failed(reason: &str) -> Self {
@@ -48,7 +55,12 @@ impl Step {
         let line = last_line(stderr);
         let end = match (status.code(), status.signal().map(u8::try_from)) {
             (Some(0), _) => return Self::new(ReportState::Done),
-            (Some(CONFLICT_EXIT_CODE), _) => return Self { text: line, ..Self::new(ReportState::Conflict) },
+            (Some(CONFLICT_EXIT_CODE), _) => {
+                return Self {
+                    text: line,
+                    ..Self::new(ReportState::Conflict)
+                };
+            }
             (Some(code), _) => format!("exited with code {code}"),
             (None, Some(Ok(signal))) => Exit::Signal(signal).to_string(),
             (None, _) => format!("ended with {status}"),
@@ -77,7 +89,13 @@ impl Actor {
     }
 
     /// Prepares, waits at the gate, and acts. Returns the last step.
-    pub(super) fn act(&self, event: EventTarget, payload: &[u8], attempt: &Attempt, gate: Gate) -> Step {
+    pub(super) fn act(
+        &self,
+        event: EventTarget,
+        payload: &[u8],
+        attempt: &Attempt,
+        gate: Gate,
+    ) -> Step {
         let failed = |failure: FailRequest| Step::failed(&failure.reason);
         match self {
             Self::Program(program) => match program.act(event, payload, attempt, gate) {
@@ -85,7 +103,10 @@ impl Actor {
                 Err(failure) => failed(failure),
             },
             Self::Person(person) => match person.confirm(payload, attempt, gate) {
-                Ok(None) => Step { started_us: Some(wall_us()), ..Step::new(ReportState::Done) },
+                Ok(None) => Step {
+                    started_us: Some(wall_us()),
+                    ..Step::new(ReportState::Done)
+                },
                 Ok(Some(objection)) => Step::with_reason(ReportState::Conflict, &objection),
                 Err(failure) => failed(failure),
             },
@@ -99,15 +120,30 @@ mod tests {
 
     #[test]
     fn exit_code_decides_the_outcome() {
-        let step = |code: i32| Step::of_exit(ExitStatus::from_raw(code << 8), b"first\nlens in use\n");
+        let step =
+            |code: i32| Step::of_exit(ExitStatus::from_raw(code << 8), b"first\nlens in use\n");
         assert_eq!(step(0), Step::new(ReportState::Done));
-        assert_eq!(step(75), Step::with_reason(ReportState::Conflict, "lens in use"));
-        assert_eq!(step(3), Step::failed("the program exited with code 3: lens in use"));
-        assert_eq!(Step::of_exit(ExitStatus::from_raw(9), b""), Step::failed("the program was killed by SIGKILL"));
+        assert_eq!(
+            step(75),
+            Step::with_reason(ReportState::Conflict, "lens in use")
+        );
+        assert_eq!(
+            step(3),
+            Step::failed("the program exited with code 3: lens in use")
+        );
+        assert_eq!(
+            Step::of_exit(ExitStatus::from_raw(9), b""),
+            Step::failed("the program was killed by SIGKILL")
+        );
     }
 
     #[test]
     fn success_needs_an_observed_start() {
-        assert_eq!(Step::new(ReportState::Done).without_start(&NoStart::Ended).state, ReportState::Failed);
+        assert_eq!(
+            Step::new(ReportState::Done)
+                .without_start(&NoStart::Ended)
+                .state,
+            ReportState::Failed
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! `mesh30k agent attach`: turns the options into an agent's definition, then runs or saves the agent.
+//! `mesh30k agent attach`: turns the options into an agent's definition, then runs or saves the
+//! agent.
 
 use std::path::{Path, PathBuf};
 
@@ -24,11 +25,13 @@ use crate::render::Output;
 use crate::session::Session;
 use crate::when::{SECOND_MS, Span};
 
-/// Lease duration with `--manual`. It is long because a user who calls the API by hand sends no heartbeats.
+/// Lease duration with `--manual`. It is long because a user who calls the API by hand sends no
+/// heartbeats.
 const MANUAL_LEASE_MS: u64 = 600_000;
 const TRIAL_INPUT: &str = "Say hello in five words.";
-const PRIVATE_DIRECTORIES: &str = "With several slots, each task runs in a new temporary directory. Files and folders \
-                                   that exist here are linked into it and stay shared. New ones are deleted.";
+const PRIVATE_DIRECTORIES: &str = "With several slots, each task runs in a new temporary \
+    directory. Files and folders that exist here are linked into it and stay shared. New ones are \
+    deleted.";
 
 /// Arguments of `mesh30k agent attach`.
 #[derive(Args)]
@@ -40,31 +43,35 @@ pub(crate) struct Attach {
     /// The program to run, and its arguments.
     #[arg(last = true)]
     program: Vec<String>,
-    /// What the agent does, in at most 512 bytes. Everyone who may call the agent can read and search it.
+    /// What the agent does, in at most 512 bytes. Everyone who may call the agent can read and
+    /// search it.
     #[arg(long, value_name = "TEXT")]
     description: Option<Description>,
-    /// JSON Schema that tells callers the format of the input. The node does not check inputs against it.
+    /// JSON Schema that tells callers the format of the input. The node does not check inputs
+    /// against it.
     #[arg(long, value_name = "FILE")]
     input_schema: Option<PathBuf>,
-    /// Save the agent in the node's data directory and return. The node then runs it, now and after every restart.
+    /// Save the agent in the node's data directory and return. The node then runs it, now and after
+    /// every restart.
     #[arg(long, conflicts_with = "manual")]
     save: bool,
-    /// Keep the program running, and restart it if it exits. The program must fetch its tasks from the node's work API,
-    /// for example with the Python SDK.
+    /// Keep the program running, and restart it if it exits. The program must fetch its tasks from
+    /// the node's work API, for example with the Python SDK.
     #[arg(long, conflicts_with_all = ["model", "person", "manual", "timeout"])]
     resident: bool,
-    /// Subscribe to events, and run the program at each event's target time. The program takes no tasks, unless you add
-    /// --slots to --resident or --manual.
+    /// Subscribe to events, and run the program at each event's target time. The program takes no
+    /// tasks, unless you add --slots to --resident or --manual.
     #[arg(long, conflicts_with_all = ["model", "mcp"])]
     on_event: bool,
     /// Rate limit for events [default: 3600]
     #[arg(long, value_name = "N", requires = "on_event", value_parser = clap::value_parser!(u32).range(1..))]
     events_per_hour: Option<u32>,
-    /// Run the program as an MCP server on stdio, and turn its tools into actions for plans. NAME defaults to the
-    /// server's own name.
+    /// Run the program as an MCP server on stdio, and turn its tools into actions for plans. NAME
+    /// defaults to the server's own name.
     #[arg(long, conflicts_with_all = ["model", "person", "manual", "resident", "skill", "spend", "trial"])]
     mcp: bool,
-    /// The MCP tools that have no effects, separated by commas, or `all`. A plan asks before it repeats any other call.
+    /// The MCP tools that have no effects, separated by commas, or `all`. A plan asks before it
+    /// repeats any other call.
     #[arg(long, value_name = "TOOLS", value_delimiter = ',', requires = "mcp")]
     read_only: Vec<String>,
     /// Attach a model served by Ollama, llama.cpp or vLLM on this machine.
@@ -79,37 +86,49 @@ pub(crate) struct Attach {
     /// Context window of one request, in tokens [default: what the model server reports]
     #[arg(long, value_name = "TOKENS", requires = "model", value_parser = clap::value_parser!(u32).range(1..))]
     context: Option<u32>,
-    /// Attach yourself as a human agent with this name, and answer tasks in this terminal or in the dashboard.
+    /// Attach yourself as a human agent with this name, and answer tasks in this terminal or in the
+    /// dashboard.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["name", "slots"])]
     person: Option<AgentName>,
-    /// Print the agent's token without starting a program. Use this if your program calls the work API directly.
+    /// Print the agent's token without starting a program. Use this if your program calls the work
+    /// API directly.
     #[arg(long)]
     manual: bool,
-    /// Who may call the agent: anyone, owner, a member or an account. Repeat the option for several accounts. This
-    /// node's own account is always allowed. With --mcp, the default is owner.
-    #[arg(long, value_name = "WHO", default_value = "anyone", default_value_if("mcp", "true", "owner"))]
+    /// Who may call the agent: anyone, owner, a member or an account. Repeat the option for several
+    /// accounts. This node's own account is always allowed. With --mcp, the default is owner.
+    #[arg(
+        long,
+        value_name = "WHO",
+        default_value = "anyone",
+        default_value_if("mcp", "true", "owner")
+    )]
     allow: Vec<String>,
-    /// Block answers that fail this output check: secrets, pii, max_bytes=N, schema=FILE, regex=PATTERN or agent=NAME.
-    /// Repeat the option for several checks. It turns streaming off.
+    /// Block answers that fail this output check: secrets, pii, max_bytes=N, schema=FILE,
+    /// regex=PATTERN or agent=NAME. Repeat the option for several checks. It turns streaming off.
     #[arg(long, value_name = "RULE", value_parser = checks::pinned)]
     block: Vec<String>,
-    /// Deliver answers that fail this output check, but report them. The rules are those of --block.
+    /// Deliver answers that fail this output check, but report them. The rules are those of
+    /// --block.
     #[arg(long, value_name = "RULE", value_parser = checks::pinned)]
     flag: Vec<String>,
-    /// Skill to offer: run, infer or review [default: run for a program, infer for a model, review for a person]
+    /// Skill to offer: run, infer or review
+    /// [default: run for a program, infer for a model, review for a person]
     #[arg(long)]
     skill: Option<Skill>,
-    /// Price per task, or per 1,000 tokens if the skill is `infer` [default: 0.01, or 0 in a private mesh]
+    /// Price per task, or per 1,000 tokens if the skill is `infer`
+    /// [default: 0.01, or 0 in a private mesh]
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     price: Option<Uftns>,
-    /// Total spending limit for the calls that the program makes to other agents. On a public network, it needs --allow
-    /// [default: 0, only free work]
+    /// Total spending limit for the calls that the program makes to other agents. On a public
+    /// network, it needs --allow [default: 0, only free work]
     #[arg(long, value_name = "FTNS", conflicts_with_all = ["model", "person"], help_heading = "Payment")]
     spend: Option<Uftns>,
-    /// Maximum number of concurrent tasks [default: 1; for a model, the slots of its server, or else 4]
+    /// Maximum number of concurrent tasks
+    /// [default: 1; for a model, the slots of its server, or else 4]
     #[arg(long)]
     slots: Option<u16>,
-    /// Timeout for each task or action. For a model, the longest time that its server may send nothing.
+    /// Timeout for each task or action. For a model, the longest time that its server may send
+    /// nothing.
     #[arg(long, value_name = "DURATION", default_value_t = Span::of_ms(TIMEOUT_S * SECOND_MS))]
     #[arg(value_parser = Span::within(SECOND_MS, TIMEOUT_S_MAX * SECOND_MS))]
     timeout: Span,
@@ -131,16 +150,22 @@ fn energy_source(word: &str) -> Result<EnergySource, serde_json::Error> {
 impl Attach {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let definition = self.definition(session)?;
-        definition.check_subscription(self.save).map_err(|error| UsageError(error.to_string()))?;
+        definition
+            .check_subscription(self.save)
+            .map_err(|error| UsageError(error.to_string()))?;
         if self.trial.is_some() && !definition.takes_tasks() {
-            bail!(UsageError("this --on-event agent takes no tasks, so it has no trial; remove --trial".to_owned()));
+            bail!(UsageError(
+                "this --on-event agent takes no tasks, so it has no trial; remove --trial"
+                    .to_owned()
+            ));
         }
         let name = match definition.program()? {
             Some(program) if self.mcp && self.name.is_none() => name_of_server(session, &program)?,
             _ => self.name()?,
         };
         // A person is asked a trial question only on request. A tool could have effects.
-        let has_trial = !self.no_trial && !definition.person && !definition.mcp && definition.takes_tasks();
+        let has_trial =
+            !self.no_trial && !definition.person && !definition.mcp && definition.takes_tasks();
         let input = match self.trial {
             None if has_trial => Some(TRIAL_INPUT.to_owned()),
             given => given,
@@ -158,19 +183,30 @@ impl Attach {
     }
 
     fn name(&self) -> Result<AgentName, UsageError> {
-        let of_model = self.model.as_deref().and_then(|model| agent_name_of(model).ok());
-        let unnamed =
-            || UsageError(format!("a model's name must have 1 to {MODEL_ID_BYTES_MAX} bytes of printable text"));
+        let of_model = self
+            .model
+            .as_deref()
+            .and_then(|model| agent_name_of(model).ok());
+        let unnamed = || {
+            UsageError(format!(
+                "a model's name must have 1 to {MODEL_ID_BYTES_MAX} bytes of printable text"
+            ))
+        };
         let name = self.name.or(self.person).or(of_model).ok_or_else(unnamed)?;
         if self.model.is_some() && is_virtual(name.as_str()) {
-            return Err(UsageError(format!("the model name `{name}` is reserved for the gateway; give another NAME")));
+            return Err(UsageError(format!(
+                "the model name `{name}` is reserved for the gateway; give another NAME"
+            )));
         }
         Ok(name)
     }
 
     fn definition(&self, session: &Session) -> Result<Definition> {
         checks::parse(&self.block, &self.flag)?;
-        let caller = |who: &String| who.parse::<Caller>().or_else(|_| session.account(who).map(Caller::Account));
+        let caller = |who: &String| {
+            who.parse::<Caller>()
+                .or_else(|_| session.account(who).map(Caller::Account))
+        };
         let input_schema = self.input_schema.as_deref().map(read_schema).transpose()?;
         Ok(Definition {
             command: self.program.clone(),
@@ -206,12 +242,15 @@ fn read_schema(file: &Path) -> Result<InputSchema> {
     schema.map_err(|error| UsageError(format!("cannot use {}: {error:#}", file.display())).into())
 }
 
-/// Returns the name that an MCP server gives itself. It must not replace a saved agent, because the user did not choose it.
+/// Returns the name that an MCP server gives itself. It must not replace a saved agent, because the
+/// user did not choose it.
 fn name_of_server(session: &Session, program: &Program) -> Result<AgentName> {
     let (saved, _) = save::list(&session.client()?.as_owner()?)?;
     let name = ToolServer::ask_name(program)?;
     if saved.iter().any(|row| row.name == name) {
-        bail!(UsageError(format!("the MCP server calls itself {name}, but a saved agent has that name; give a NAME")));
+        bail!(UsageError(format!(
+            "the MCP server calls itself {name}, but a saved agent has that name; give a NAME"
+        )));
     }
     Ok(name)
 }
@@ -220,10 +259,18 @@ fn name_of_server(session: &Session, program: &Program) -> Result<AgentName> {
 fn attach_manual(session: &Session, name: AgentName, definition: &Definition) -> Result<Output> {
     let owner = runner::patient_owner(session, definition)?;
     let declared = definition.declaration(name, owner.status()?.kind, None)?;
-    let declared = Declaration { lease_ms: MANUAL_LEASE_MS, timeout_ms: None, ..declared };
+    let declared = Declaration {
+        lease_ms: MANUAL_LEASE_MS,
+        timeout_ms: None,
+        ..declared
+    };
     let attached: AttachAnswer = owner.post("/v1/agents", &declared)?;
     let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
     trial::wait_listed(&owner, &row)?;
-    let exports = format!("export MESH30K_API={} TOKEN={}", owner.base(), attached.token);
+    let exports = format!(
+        "export MESH30K_API={} TOKEN={}",
+        owner.base(),
+        attached.token
+    );
     Ok(Output::new(&attached).with_line(exports))
 }

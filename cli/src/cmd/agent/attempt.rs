@@ -22,8 +22,9 @@ use super::gate::{Gate, GateControl, NoStart};
 
 /// Polling interval for cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Timeout for a part of an answer. The node holds it for up to two minutes while the requester is behind or cut off.
-/// The heartbeats of a model call wait as long, because its requester waits for a suspended node.
+/// Timeout for a part of an answer. The node holds it for up to two minutes while the requester is
+/// behind or cut off. The heartbeats of a model call wait as long, because its requester waits for
+/// a suspended node.
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(150);
 /// Maximum log bytes buffered between two heartbeats. The oldest bytes are dropped first.
 pub(super) const LOG_BYTES_MAX: usize = 8 << 10;
@@ -32,13 +33,15 @@ pub(super) type Answer = Result<DoneRequest, FailRequest>;
 
 /// A backend that executes work outside the node: a program, a model or a person.
 pub(super) trait Backend: Send + Sync {
-    /// Executes the call. Implementations must return soon after the attempt is over or has reached its time limit, as
-    /// [`Attempt::wait`] does. They must stop all their background work before returning.
+    /// Executes the call. Implementations must return soon after the attempt is over or has reached
+    /// its time limit, as [`Attempt::wait`] does. They must stop all their background work before
+    /// returning.
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer;
 
     /// Executes the call once `gate` opens.
     fn answer_gated(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
-        gate.pass().map_err(|why| FailRequest::retryable(why.to_string()))?;
+        gate.pass()
+            .map_err(|why| FailRequest::retryable(why.to_string()))?;
         self.answer(offer, attempt)
     }
 
@@ -71,13 +74,25 @@ pub(super) fn keep_tail(tail: &mut Vec<u8>, bytes: &[u8], bytes_max: usize) {
 
 impl Attempt {
     pub(super) fn begin(limit: SpanMs) -> Self {
-        Self { begun: Arc::new(monotonic().into()), ..Self::paused(limit) }
+        Self {
+            begun: Arc::new(monotonic().into()),
+            ..Self::paused(limit)
+        }
     }
 
     /// Returns an attempt whose time limit begins in [`Self::release`].
     pub(super) fn paused(limit: SpanMs) -> Self {
         let (begun, control, is_over, log, state) = Default::default();
-        Self { begun, control, context: None, limit, is_over, log, state, node: None }
+        Self {
+            begun,
+            control,
+            context: None,
+            limit,
+            is_over,
+            log,
+            state,
+            node: None,
+        }
     }
 
     /// Makes [`Self::end`] cancel `control`.
@@ -85,8 +100,8 @@ impl Attempt {
         Arc::clone(self.control.get_or_init(|| Arc::new(control)))
     }
 
-    /// Calls [`GateControl::release`], and ends the attempt if the work must not run. After a start, it waits until a
-    /// report no longer competes with other programs that start at T.
+    /// Calls [`GateControl::release`], and ends the attempt if the work must not run. After a
+    /// start, it waits until a report no longer competes with other programs that start at T.
     pub(super) fn release(
         &self,
         control: &GateControl,
@@ -111,14 +126,18 @@ impl Attempt {
     }
 
     pub(super) fn with_node(self, client: ApiClient, lease: LeaseId) -> Self {
-        Self { node: Some((client, lease)), ..self }
+        Self {
+            node: Some((client, lease)),
+            ..self
+        }
     }
 
     pub(super) const fn limit(&self) -> SpanMs {
         self.limit
     }
 
-    /// Locks the agent's saved state. The node sends the initial value with the call, and the backend may change it.
+    /// Locks the agent's saved state. The node sends the initial value with the call, and the
+    /// backend may change it.
     pub(super) fn state(&self) -> MutexGuard<'_, String> {
         self.state.lock()
     }
@@ -131,7 +150,9 @@ impl Attempt {
     }
 
     fn has_timed_out(&self) -> bool {
-        self.begun.get().is_some_and(|begun| monotonic().since_ms(*begun) >= self.limit.0)
+        self.begun
+            .get()
+            .is_some_and(|begun| monotonic().since_ms(*begun) >= self.limit.0)
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -144,10 +165,15 @@ impl Attempt {
             match messages.recv_timeout(POLL_INTERVAL) {
                 Ok(message) => return Ok(message),
                 Err(RecvTimeoutError::Disconnected) => {
-                    return Err(FailRequest::retryable("the agent stopped without answering"));
+                    return Err(FailRequest::retryable(
+                        "the agent stopped without answering",
+                    ));
                 }
                 Err(RecvTimeoutError::Timeout) if self.has_timed_out() => {
-                    return Err(FailRequest::retryable(format!("timed out after {}", self.limit)));
+                    return Err(FailRequest::retryable(format!(
+                        "timed out after {}",
+                        self.limit
+                    )));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
             }
@@ -174,24 +200,37 @@ impl Call for Attempt {
         Self::is_over(self)
     }
 
-    /// A part is never sent twice, because the node may have taken it. The failure is permanent, because a requester
-    /// can cause it by not reading.
+    /// A part is never sent twice, because the node may have taken it. The failure is permanent,
+    /// because a requester can cause it by not reading.
     fn send(&self, head: Option<Head>, bytes: &[u8]) -> Result<(), FailRequest> {
-        let Some((client, lease)) = &self.node else { return Ok(()) };
+        let Some((client, lease)) = &self.node else {
+            return Ok(());
+        };
         let chunk = ChunkRequest::new(head, bytes.to_vec());
         match client.post_within(&format!("/v1/work/{lease}/chunk"), &chunk, CHUNK_TIMEOUT) {
             Ok(Accepted {}) => Ok(()),
             Err(ClientError::Refused(problem)) => Err(FailRequest::permanent(problem.detail)),
-            Err(_) => Err(FailRequest::permanent("the agent's node did not take the next part of the answer")),
+            Err(_) => Err(FailRequest::permanent(
+                "the agent's node did not take the next part of the answer",
+            )),
         }
     }
 }
 
 /// Runs `input` on a backend and returns the output. On failure, returns `(reason, is_retryable)`.
 #[cfg(test)]
-pub(super) fn ask(backend: &dyn Backend, input: &str, limit_ms: u64) -> Result<String, (String, bool)> {
-    let offer =
-        Offer::new(mesh30k_tasks_core::attached::OfferKind::Task, mesh30k_ledger::types::Hash::ZERO, input.into());
+pub(super) fn ask(
+    backend: &dyn Backend,
+    input: &str,
+    limit_ms: u64,
+) -> Result<String, (String, bool)> {
+    let offer = Offer::new(
+        mesh30k_tasks_core::attached::OfferKind::Task,
+        mesh30k_ledger::types::Hash::ZERO,
+        input.into(),
+    );
     let answer = backend.answer(&offer, &Attempt::begin(SpanMs(limit_ms)));
-    answer.map(|done| String::from_utf8(done.output).unwrap()).map_err(|failed| (failed.reason, failed.retry))
+    answer
+        .map(|done| String::from_utf8(done.output).unwrap())
+        .map_err(|failed| (failed.reason, failed.retry))
 }

@@ -8,20 +8,27 @@ use mesh30k_tasks_core::checks::{Check, Checks, Rule};
 use crate::exit::UsageError;
 use crate::files::read_text;
 
-/// Maximum size of a schema's file. The limit of the schema itself is lower, but does not count whitespace.
+/// Maximum size of a schema's file. The limit of the schema itself is lower, but does not count
+/// whitespace.
 pub(super) const SCHEMA_FILE_BYTES_MAX: u64 = 256 << 10;
 
 /// Makes the path in `schema=FILE` absolute, because a saved agent may start in another directory.
 pub(super) fn pinned(rule: &str) -> std::io::Result<String> {
-    let Some(file) = rule.strip_prefix("schema=") else { return Ok(rule.to_owned()) };
+    let Some(file) = rule.strip_prefix("schema=") else {
+        return Ok(rule.to_owned());
+    };
     Ok(format!("schema={}", std::path::absolute(file)?.display()))
 }
 
 /// Parses and validates the rules. The blocking ones come first.
 pub(super) fn parse(block: &[String], flag: &[String]) -> Result<Checks, UsageError> {
     let blocking = block.iter().map(|text| rule(text).map(Check::Block));
-    let checks = blocking.chain(flag.iter().map(|text| rule(text).map(Check::Flag))).collect::<Result<Vec<_>>>();
-    checks.and_then(|checks| Ok(Checks::try_from(checks)?)).map_err(|error| UsageError(format!("{error:#}")))
+    let checks = blocking
+        .chain(flag.iter().map(|text| rule(text).map(Check::Flag)))
+        .collect::<Result<Vec<_>>>();
+    checks
+        .and_then(|checks| Ok(Checks::try_from(checks)?))
+        .map_err(|error| UsageError(format!("{error:#}")))
 }
 
 fn rule(text: &str) -> Result<Rule> {
@@ -32,11 +39,16 @@ fn rule(text: &str) -> Result<Rule> {
         Some(("max_bytes", bytes)) => Rule::MaxBytes(bytes.parse().with_context(invalid)?),
         Some(("schema", file)) => {
             let schema = read_text(Path::new(file), SCHEMA_FILE_BYTES_MAX)?;
-            Rule::Schema(serde_json::from_str(&schema).with_context(|| format!("{file} is not JSON"))?)
+            Rule::Schema(
+                serde_json::from_str(&schema).with_context(|| format!("{file} is not JSON"))?,
+            )
         }
         Some(("regex", pattern)) => Rule::Regex(pattern.to_owned()),
         Some(("agent", name)) => Rule::Agent(name.parse().with_context(invalid)?),
-        _ => bail!("{}; expected secrets, pii, max_bytes=N, schema=FILE, regex=PATTERN or agent=NAME", invalid()),
+        _ => bail!(
+            "{}; expected secrets, pii, max_bytes=N, schema=FILE, regex=PATTERN or agent=NAME",
+            invalid()
+        ),
     })
 }
 
@@ -55,7 +67,14 @@ mod tests {
             { "flag": "pii" }, { "flag": { "agent": "guard" } },
         ]);
         assert_eq!(json!(checks), expected);
-        for invalid in ["secret", "pii=1", "max_bytes=-1", "regex=(", "schema=/dev/null", "agent="] {
+        for invalid in [
+            "secret",
+            "pii=1",
+            "max_bytes=-1",
+            "regex=(",
+            "schema=/dev/null",
+            "agent=",
+        ] {
             assert!(parse(&[invalid.to_owned()], &[]).is_err(), "{invalid}");
         }
     }

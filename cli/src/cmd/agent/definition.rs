@@ -1,4 +1,5 @@
-//! The definition of an agent. It comes from the options of `agent attach`, or from the file of a saved agent.
+//! The definition of an agent. It comes from the options of `agent attach`, or from the file of a
+//! saved agent.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -21,7 +22,8 @@ use crate::exit::UsageError;
 use crate::files::read_text;
 use crate::output::note;
 
-/// Lease duration. If this process sends no heartbeat for this long, the node reassigns the agent's work.
+/// Lease duration. If this process sends no heartbeat for this long, the node reassigns the agent's
+/// work.
 const LEASE_MS: u64 = 15_000;
 /// The default price on a public network. Agents in a private mesh are free by default.
 const PUBLIC_PRICE: Uftns = Uftns(10_000);
@@ -81,7 +83,8 @@ pub(super) struct Definition {
     pub(super) slots: Option<u16>,
     pub(super) timeout_s: u64,
     pub(super) energy: EnergySource,
-    /// Variables that the program gets in addition to those that it inherits. For a model, this may hold the API key.
+    /// Variables that the program gets in addition to those that it inherits. For a model, this may
+    /// hold the API key.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) environment: BTreeMap<String, String>,
 }
@@ -130,7 +133,10 @@ pub(super) enum DefinitionError {
     McpCombination,
     #[error("a model or an MCP server cannot subscribe to events; remove `on_event`")]
     CannotSubscribe,
-    #[error("a plain --on-event program takes no tasks; remove --slots, or attach it again under another name")]
+    #[error(
+        "a plain --on-event program takes no tasks; remove --slots, or attach it again under \
+         another name"
+    )]
     ActionWithSlots,
     #[error("a person sees events only in a terminal, so --person --on-event cannot be saved")]
     SavedPersonOnEvent,
@@ -142,19 +148,28 @@ impl Definition {
     /// Reads the file of a saved agent.
     pub(super) fn read(file: &Path) -> Result<Self> {
         let text = read_text(file, DEFINITION_BYTES_MAX)?;
-        Self::parse(&text).map_err(|reason| UsageError(format!("{} is invalid: {reason}", file.display())).into())
+        Self::parse(&text)
+            .map_err(|reason| UsageError(format!("{} is invalid: {reason}", file.display())).into())
     }
 
     /// Parses a definition. The error is one line, because `agent list` shows it.
     fn parse(text: &str) -> Result<Self, DefinitionError> {
         let it: Self = toml::from_str(text).map_err(|error: toml::de::Error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            let before = error
+                .span()
+                .and_then(|span| text.get(..span.start))
+                .unwrap_or_default();
             DefinitionError::Syntax {
                 line: before.matches('\n').count() + 1,
                 message: error.message().replace('\n', " "),
             }
         })?;
-        if [!it.command.is_empty(), it.model.is_some(), it.person].into_iter().filter(|is_set| *is_set).count() != 1 {
+        if [!it.command.is_empty(), it.model.is_some(), it.person]
+            .into_iter()
+            .filter(|is_set| *is_set)
+            .count()
+            != 1
+        {
             return Err(DefinitionError::NotOneKind);
         }
         if it.resident && it.command.is_empty() {
@@ -164,7 +179,9 @@ impl Definition {
             return Err(DefinitionError::McpCombination);
         }
         if !(1..=TIMEOUT_S_MAX).contains(&it.timeout_s) {
-            return Err(DefinitionError::Timeout { timeout_s: it.timeout_s });
+            return Err(DefinitionError::Timeout {
+                timeout_s: it.timeout_s,
+            });
         }
         it.check_subscription(true)?;
         Ok(it)
@@ -190,15 +207,23 @@ impl Definition {
         !self.on_event || self.person || self.slots.is_some_and(|slots| slots > 0)
     }
 
-    /// Returns the text of the agent's file. It pins the program's path, working directory and `PATH`, and a model
-    /// server's API key, because the node may start in another environment.
+    /// Returns the text of the agent's file. It pins the program's path, working directory and
+    /// `PATH`, and a model server's API key, because the node may start in another environment.
     pub(super) fn to_file_text(&self) -> Result<String> {
         let mut it = self.clone();
         if let Some(path) = it.command.first_mut() {
             let located = Program::locate(path)?;
-            *path = located.to_str().with_context(|| format!("{} is not valid UTF-8", located.display()))?.to_owned();
-            it.directory = Some(std::env::current_dir().context("cannot read the working directory")?);
-            it.environment.extend(std::env::var("PATH").ok().map(|folders| ("PATH".to_owned(), folders)));
+            *path = located
+                .to_str()
+                .with_context(|| format!("{} is not valid UTF-8", located.display()))?
+                .to_owned();
+            it.directory =
+                Some(std::env::current_dir().context("cannot read the working directory")?);
+            it.environment.extend(
+                std::env::var("PATH")
+                    .ok()
+                    .map(|folders| ("PATH".to_owned(), folders)),
+            );
         }
         if let Some(file) = &mut it.api_key_file {
             *file = std::path::absolute(&file)?;
@@ -209,7 +234,8 @@ impl Definition {
         if text.len() as u64 > DEFINITION_BYTES_MAX {
             let bytes = text.len();
             bail!(UsageError(format!(
-                "the definition has {bytes} bytes; the limit is {DEFINITION_BYTES_MAX}; move the command into a script"
+                "the definition has {bytes} bytes; the limit is {DEFINITION_BYTES_MAX}; move the \
+                 command into a script"
             )));
         }
         Ok(text)
@@ -230,19 +256,32 @@ impl Definition {
     }
 
     pub(super) fn program(&self) -> Result<Option<Program>> {
-        let found = self.command.split_first().map(|(path, arguments)| Program::find(path, arguments)).transpose()?;
+        let found = self
+            .command
+            .split_first()
+            .map(|(path, arguments)| Program::find(path, arguments))
+            .transpose()?;
         Ok(found.map(|program| program.with_environment(self.environment.clone())))
     }
 
     /// Returns whether several processes of the program can run at once, each for one call.
     pub(super) fn has_concurrent_runs(&self) -> bool {
-        !self.command.is_empty() && !self.resident && !self.mcp && self.slots.is_some_and(|slots| slots > 1)
+        !self.command.is_empty()
+            && !self.resident
+            && !self.mcp
+            && self.slots.is_some_and(|slots| slots > 1)
     }
 
     /// Looks up the model on its server, if the agent is a model.
     pub(super) fn find_model(&self) -> Result<Option<Found>> {
-        let Some(wanted) = &self.model else { return Ok(None) };
-        Ok(Some(Found::look_up(wanted, self.server.as_deref(), self.api_key()?.as_deref())?))
+        let Some(wanted) = &self.model else {
+            return Ok(None);
+        };
+        Ok(Some(Found::look_up(
+            wanted,
+            self.server.as_deref(),
+            self.api_key()?.as_deref(),
+        )?))
     }
 
     /// Returns the API key for `server`. Errors never quote it.
@@ -250,27 +289,49 @@ impl Definition {
         let key = match &self.api_key_file {
             _ if self.server.is_none() => return Ok(None),
             Some(file) => {
-                if file.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o004 != 0) {
-                    note(format_args!("Other users can read {0}; run `chmod 600 {0}`.", file.display()));
+                if file
+                    .metadata()
+                    .is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o004 != 0)
+                {
+                    note(format_args!(
+                        "Other users can read {0}; run `chmod 600 {0}`.",
+                        file.display()
+                    ));
                 }
                 read_text(file, API_KEY_BYTES_MAX)?
             }
-            None => match self.environment.get(API_KEY_VARIABLE).cloned().or(std::env::var(API_KEY_VARIABLE).ok()) {
+            None => match self
+                .environment
+                .get(API_KEY_VARIABLE)
+                .cloned()
+                .or(std::env::var(API_KEY_VARIABLE).ok())
+            {
                 Some(key) if !key.is_empty() => key,
                 _ => return Ok(None),
             },
         };
         let key = key.trim();
         if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let source = self.api_key_file.as_deref().unwrap_or(Path::new(API_KEY_VARIABLE)).display();
-            bail!(UsageError(format!("{source} must contain only the API key, as one word of ASCII characters")));
+            let source = self
+                .api_key_file
+                .as_deref()
+                .unwrap_or(Path::new(API_KEY_VARIABLE))
+                .display();
+            bail!(UsageError(format!(
+                "{source} must contain only the API key, as one word of ASCII characters"
+            )));
         }
         Ok(Some(key.to_owned()))
     }
 
-    /// Returns what the node must know about the agent. `kind` selects the default price, and `found` is the result of
-    /// [`Self::find_model`].
-    pub(super) fn declaration(&self, name: AgentName, kind: NetworkKind, found: Option<&Found>) -> Result<Declaration> {
+    /// Returns what the node must know about the agent. `kind` selects the default price, and
+    /// `found` is the result of [`Self::find_model`].
+    pub(super) fn declaration(
+        &self,
+        name: AgentName,
+        kind: NetworkKind,
+        found: Option<&Found>,
+    ) -> Result<Declaration> {
         let usual = if self.model.is_some() {
             Skill::Infer
         } else if self.person {
@@ -278,12 +339,33 @@ impl Definition {
         } else {
             Skill::default()
         };
-        let price = self.price.as_deref().map(str::parse::<Uftns>).transpose().context("invalid price")?;
-        let spend = self.spend.as_deref().map(str::parse::<Uftns>).transpose().context("invalid spending limit")?;
+        let price = self
+            .price
+            .as_deref()
+            .map(str::parse::<Uftns>)
+            .transpose()
+            .context("invalid price")?;
+        let spend = self
+            .spend
+            .as_deref()
+            .map(str::parse::<Uftns>)
+            .transpose()
+            .context("invalid spending limit")?;
         let skill = self.skill.unwrap_or(usual);
-        let slots = found.map_or(1, |found| found.facts.slots.unwrap_or(MODEL_SLOTS).min(MODEL_SLOTS_MAX));
-        // Clients use the name that the owner typed: the model's, unless the agent has a name of its own.
-        let id = self.model.clone().filter(|id| agent_name_of(id) == Ok(name)).unwrap_or_else(|| name.to_string());
+        let slots = found.map_or(1, |found| {
+            found
+                .facts
+                .slots
+                .unwrap_or(MODEL_SLOTS)
+                .min(MODEL_SLOTS_MAX)
+        });
+        // Clients use the name that the owner typed: the model's, unless the agent has a name of
+        // its own.
+        let id = self
+            .model
+            .clone()
+            .filter(|id| agent_name_of(id) == Ok(name))
+            .unwrap_or_else(|| name.to_string());
         let model = match found {
             Some(found) if skill == Skill::Infer => Some(ModelInfo {
                 id,
@@ -300,18 +382,30 @@ impl Definition {
             tools: Vec::new(),
             name,
             description: self.description.clone(),
-            input_schema: self.input_schema.as_deref().map(str::parse::<InputSchema>).transpose()?,
+            input_schema: self
+                .input_schema
+                .as_deref()
+                .map(str::parse::<InputSchema>)
+                .transpose()?,
             skill,
             price_uftns: price.unwrap_or_else(|| default_price(kind)),
-            slots: if self.takes_tasks() { self.slots.unwrap_or(slots) } else { 0 },
+            slots: if self.takes_tasks() {
+                self.slots.unwrap_or(slots)
+            } else {
+                0
+            },
             on_event: self.on_event,
             events_per_hour: self.events_per_hour,
             lease_ms: LEASE_MS,
             timeout_ms: (!self.resident).then_some(self.timeout_s.saturating_mul(1_000)),
             energy: self.energy,
-            allow: AllowList(
-                self.allow.clone().unwrap_or_else(|| vec![if self.mcp { Caller::Owner } else { Caller::Anyone }]),
-            ),
+            allow: AllowList(self.allow.clone().unwrap_or_else(|| {
+                vec![if self.mcp {
+                    Caller::Owner
+                } else {
+                    Caller::Anyone
+                }]
+            })),
             checks: super::checks::parse(&self.block, &self.flag)?,
             spend_uftns: spend.unwrap_or_default(),
             model,
@@ -322,7 +416,11 @@ impl Definition {
 
 /// Returns an agent's price if its owner sets none.
 pub(in crate::cmd) const fn default_price(kind: NetworkKind) -> Uftns {
-    if kind.is_work_paid() { PUBLIC_PRICE } else { Uftns::ZERO }
+    if kind.is_work_paid() {
+        PUBLIC_PRICE
+    } else {
+        Uftns::ZERO
+    }
 }
 
 #[cfg(test)]
@@ -331,11 +429,23 @@ mod tests {
 
     #[test]
     fn saved_file_pins_the_program_and_keeps_its_arguments() {
-        let command = ["sh", "-c", "echo \"$1\" '''\n\\"].map(str::to_owned).to_vec();
-        let given = Definition { command, price: Some("0.5".to_owned()), ..Definition::default() };
+        let command = ["sh", "-c", "echo \"$1\" '''\n\\"]
+            .map(str::to_owned)
+            .to_vec();
+        let given = Definition {
+            command,
+            price: Some("0.5".to_owned()),
+            ..Definition::default()
+        };
         let saved = Definition::parse(&given.to_file_text().unwrap()).unwrap();
-        assert!(Path::new(&saved.command[0]).is_absolute() && saved.environment.contains_key("PATH"), "{saved:?}");
-        assert_eq!((&saved.command[1..], &saved.price), (&given.command[1..], &given.price));
+        assert!(
+            Path::new(&saved.command[0]).is_absolute() && saved.environment.contains_key("PATH"),
+            "{saved:?}"
+        );
+        assert_eq!(
+            (&saved.command[1..], &saved.price),
+            (&given.command[1..], &given.price)
+        );
         assert_eq!(saved.directory, std::env::current_dir().ok());
     }
 
@@ -347,32 +457,53 @@ mod tests {
             ("person = true\nresident = true", "needs a `command`"),
             ("person = true\nmcp = true", "`mcp` needs a `command`"),
             ("person = true\ntimeout_s = 0", "between 1 and"),
-            ("person = true\nalow = ['owner']", "line 2: unknown field `alow`"),
-            ("command = ['a']\non_event = true\nslots = 1", "takes no tasks"),
+            (
+                "person = true\nalow = ['owner']",
+                "line 2: unknown field `alow`",
+            ),
+            (
+                "command = ['a']\non_event = true\nslots = 1",
+                "takes no tasks",
+            ),
             ("model = 'm'\non_event = true", "cannot subscribe"),
             ("person = true\non_event = true", "only in a terminal"),
-            ("person = true\ndescription = ''", "the description has 0 bytes"),
+            (
+                "person = true\ndescription = ''",
+                "the description has 0 bytes",
+            ),
             ("command = [", "line 1"),
         ] {
             let reason = Definition::parse(text).unwrap_err().to_string();
-            assert!(reason.contains(words) && !reason.contains('\n'), "{text}: {reason}");
+            assert!(
+                reason.contains(words) && !reason.contains('\n'),
+                "{text}: {reason}"
+            );
         }
     }
 
     #[test]
     fn mcp_server_allows_only_the_owner_by_default() {
         let definition = Definition::parse("command = ['server']\nmcp = true").unwrap();
-        let declared = definition.declaration("a".parse().unwrap(), NetworkKind::Private, None).unwrap();
+        let declared = definition
+            .declaration("a".parse().unwrap(), NetworkKind::Private, None)
+            .unwrap();
         assert_eq!(declared.allow.0, [Caller::Owner]);
     }
 
     #[test]
     fn agents_are_free_by_default_only_in_a_private_mesh() {
         let price = |text: &str, kind| {
-            Definition::parse(text).unwrap().declaration("a".parse().unwrap(), kind, None).unwrap().price_uftns
+            Definition::parse(text)
+                .unwrap()
+                .declaration("a".parse().unwrap(), kind, None)
+                .unwrap()
+                .price_uftns
         };
         assert_eq!(price("person = true", NetworkKind::Public), PUBLIC_PRICE);
         assert_eq!(price("person = true", NetworkKind::Private), Uftns(0));
-        assert_eq!(price("person = true\nprice = '2'", NetworkKind::Private), Uftns(2_000_000));
+        assert_eq!(
+            price("person = true\nprice = '2'", NetworkKind::Private),
+            Uftns(2_000_000)
+        );
     }
 }

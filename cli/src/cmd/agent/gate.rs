@@ -1,7 +1,8 @@
 //! Start gate: keeps prepared work waiting until the target time T.
 //!
-//! The thread that talks to the node has a [`GateControl`], and the work has its [`Gate`]. They are the ends of a
-//! socket, so the gate can be in a reaper process, and the death of this process cancels the start.
+//! The thread that talks to the node has a [`GateControl`], and the work has its [`Gate`]. They are
+//! the ends of a socket, so the gate can be in a reaper process, and the death of this process
+//! cancels the start.
 //!
 //! ```text
 //! gate:  ready ............. sleeps until T, starts the work, reports the instant
@@ -63,9 +64,13 @@ pub(super) fn pair() -> io::Result<(GateControl, Gate)> {
 }
 
 impl GateControl {
-    /// Waits until the work is ready, gets its window from `await_go`, and waits until it has started. Without a
-    /// window, it cancels the start. Returns the start on the wall clock, in microseconds.
-    pub(super) fn release(&self, await_go: impl FnOnce() -> Option<StartWindow>) -> Result<i64, NoStart> {
+    /// Waits until the work is ready, gets its window from `await_go`, and waits until it has
+    /// started. Without a window, it cancels the start. Returns the start on the wall clock, in
+    /// microseconds.
+    pub(super) fn release(
+        &self,
+        await_go: impl FnOnce() -> Option<StartWindow>,
+    ) -> Result<i64, NoStart> {
         self.next::<()>()?;
         let window = await_go();
         // In this order, a pause between the two readings cannot make the start early.
@@ -89,7 +94,9 @@ impl GateControl {
     fn next<T: DeserializeOwned>(&self) -> Result<T, NoStart> {
         receive(&self.0).unwrap_or_else(|error| match error.kind() {
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => Err(NoStart::Ended),
-            _ => Err(NoStart::Failed(format!("the process that starts the program does not respond: {error}"))),
+            _ => Err(NoStart::Failed(format!(
+                "the process that starts the program does not respond: {error}"
+            ))),
         })
     }
 }
@@ -106,7 +113,10 @@ impl Gate {
 
     /// Blocks until T. After `Ok`, the caller must start its work at once.
     pub(super) fn pass(self) -> Result<(), NoStart> {
-        self.report(self.say_ready().and_then(|()| self.window()?.wait(self.0.as_fd())))
+        self.report(
+            self.say_ready()
+                .and_then(|()| self.window()?.wait(self.0.as_fd())),
+        )
     }
 
     /// Blocks until the launcher's process has executed its command at T.
@@ -117,7 +127,8 @@ impl Gate {
     fn start(&self, launcher: Launcher) -> Result<BootTimeUs, LaunchError> {
         launcher.wait_ready()?;
         self.say_ready()?;
-        let mut sources = [launcher.events(), self.0.as_fd()].map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
+        let mut sources = [launcher.events(), self.0.as_fd()]
+            .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
         retry_on_intr(|| poll(&mut sources, None)).map_err(io::Error::from)?;
         if !sources[0].revents().is_empty() {
             return Err(LaunchError::Exited);
@@ -165,14 +176,19 @@ mod tests {
     use super::*;
 
     /// Returns the start that the control reports, and the time at which the work ran.
-    fn run(await_go: impl FnOnce(&GateControl) -> Option<StartWindow>) -> (Result<i64, NoStart>, Option<i64>) {
+    fn run(
+        await_go: impl FnOnce(&GateControl) -> Option<StartWindow>,
+    ) -> (Result<i64, NoStart>, Option<i64>) {
         let (control, gate) = pair().unwrap();
         let work = thread::spawn(|| gate.pass().ok().map(|()| wall_us()));
         (control.release(|| await_go(&control)), work.join().unwrap())
     }
 
     fn open_from(at_us: i64) -> Option<StartWindow> {
-        Some(StartWindow { at_us, not_after_us: i64::MAX })
+        Some(StartWindow {
+            at_us,
+            not_after_us: i64::MAX,
+        })
     }
 
     #[test]
@@ -184,7 +200,13 @@ mod tests {
 
     #[test]
     fn late_or_cancelled_work_does_not_start() {
-        assert!(matches!(run(|_| Some(StartWindow { at_us: 1, not_after_us: 2 })), (Err(NoStart::Late { .. }), None)));
+        assert!(matches!(
+            run(|_| Some(StartWindow {
+                at_us: 1,
+                not_after_us: 2
+            })),
+            (Err(NoStart::Late { .. }), None)
+        ));
         assert_eq!(run(|_| None), (Err(NoStart::Cancelled), None));
         let overtaken = run(|control| {
             control.cancel();

@@ -13,7 +13,8 @@ use crate::units;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Prints the log at the route `path`. With `--follow` and `--json`, it prints one object per line instead of one array.
+/// Prints the log at the route `path`. With `--follow` and `--json`, it prints one object per line
+/// instead of one array.
 pub(in crate::cmd) fn print_log(owner: &ApiClient, path: &str, follows: bool) -> Result<Output> {
     let fetch = || owner.get::<Vec<LogRow>>(path);
     let mut shown = Vec::new();
@@ -40,12 +41,23 @@ pub(in crate::cmd) fn print_log(owner: &ApiClient, path: &str, follows: bool) ->
 }
 
 fn timestamped(LogRow { at, text }: &LogRow) -> String {
-    format!("{}:{:02}:{:02}Z  {text}", units::hour(*at), at.0 / 60_000 % 60, at.0 / 1_000 % 60)
+    format!(
+        "{}:{:02}:{:02}Z  {text}",
+        units::hour(*at),
+        at.0 / 60_000 % 60,
+        at.0 / 1_000 % 60
+    )
 }
 
-/// Returns the rows that are not in `shown`. Equal rows are counted, because a program may repeat a line.
+/// Returns the rows that are not in `shown`. Equal rows are counted, because a program may repeat a
+/// line.
 fn unseen(mut shown: Vec<LogRow>, rows: &[LogRow]) -> Vec<&LogRow> {
-    let mut take = |row: &LogRow| shown.iter().position(|it| it == row).map(|at| shown.swap_remove(at));
+    let mut take = |row: &LogRow| {
+        shown
+            .iter()
+            .position(|it| it == row)
+            .map(|at| shown.swap_remove(at))
+    };
     rows.iter().filter(|row| take(row).is_none()).collect()
 }
 
@@ -57,8 +69,20 @@ mod tests {
 
     #[test]
     fn each_line_is_printed_once_while_the_window_moves() {
-        let rows = |texts: &str| Vec::from_iter(texts.chars().map(|text| LogRow { at: TimeMs(1), text: text.into() }));
+        let rows = |texts: &str| {
+            Vec::from_iter(texts.chars().map(|text| LogRow {
+                at: TimeMs(1),
+                text: text.into(),
+            }))
+        };
         let now = rows("bbbc");
-        assert_eq!(String::from_iter(unseen(rows("abb"), &now).iter().map(|row| row.text.as_str())), "bc");
+        assert_eq!(
+            String::from_iter(
+                unseen(rows("abb"), &now)
+                    .iter()
+                    .map(|row| row.text.as_str())
+            ),
+            "bc"
+        );
     }
 }

@@ -36,13 +36,20 @@ impl Watched {
     pub(super) fn new(first: Found, context_tokens: Option<u32>) -> Self {
         let model = Mutex::new(Arc::new(Model::new(first.clone())));
         let (answered, answers) = sync_channel(1);
-        Self { first, context_tokens, model, answering: AtomicUsize::new(0), answered, answers: Mutex::new(answers) }
+        Self {
+            first,
+            context_tokens,
+            model,
+            answering: AtomicUsize::new(0),
+            answered,
+            answers: Mutex::new(answers),
+        }
     }
 
     /// Returns whether to ask the server now, after the report `last`.
     ///
-    /// A server of an unknown kind may handle one request at a time. A question would then time out during an answer,
-    /// or even end it, as in llama-cpp-python.
+    /// A server of an unknown kind may handle one request at a time. A question would then time out
+    /// during an answer, or even end it, as in llama-cpp-python.
     fn may_check(&self, last: &ModelReport) -> bool {
         last.state != ModelState::Unknown || self.answering.load(Ordering::Relaxed) == 0
     }
@@ -53,7 +60,11 @@ impl Watched {
         let previous_kind = found.facts.kind;
         if let Err(error) = found.refresh() {
             let failure = Some(error.to_string());
-            return ModelReport { state: ModelState::Failing, failure, ..ModelReport::default() };
+            return ModelReport {
+                state: ModelState::Failing,
+                failure,
+                ..ModelReport::default()
+            };
         }
         if found.id != previous_id || found.facts.kind != previous_kind {
             *self.model.lock() = Arc::new(Model::new(found.clone()));
@@ -62,7 +73,10 @@ impl Watched {
     }
 
     fn report_of(&self, found: &Found) -> ModelReport {
-        ModelReport { context_tokens: self.context_tokens.or(found.facts.context_tokens), ..found.report() }
+        ModelReport {
+            context_tokens: self.context_tokens.or(found.facts.context_tokens),
+            ..found.report()
+        }
     }
 }
 
@@ -72,7 +86,8 @@ impl Backend for Watched {
         self.answering.fetch_add(1, Ordering::Relaxed);
         let answer = model.answer(offer, attempt);
         self.answering.fetch_sub(1, Ordering::Relaxed);
-        // The request may have loaded the model, or found the server dead. One pending message is enough.
+        // The request may have loaded the model, or found the server dead. One pending message is
+        // enough.
         let _ = self.answered.try_send(());
         answer
     }
@@ -110,9 +125,17 @@ mod tests {
         thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             drop(listener);
-            let _ = BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            let _ = BufReader::new(&stream)
+                .lines()
+                .map_while(Result::ok)
+                .find(String::is_empty);
             let body = r#"{"data":[{"id":"m"}]}"#;
-            write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+            write!(
+                stream,
+                "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .unwrap();
         });
         Found::look_up("m", Some(address.as_str()), None).unwrap()
     }
@@ -126,7 +149,10 @@ mod tests {
         watched.answering.store(1, Ordering::Relaxed);
         assert!(!watched.may_check(&report));
         for state in [ModelState::Unloaded, ModelState::Failing] {
-            assert!(watched.may_check(&ModelReport { state, ..ModelReport::default() }));
+            assert!(watched.may_check(&ModelReport {
+                state,
+                ..ModelReport::default()
+            }));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Human backend: shows each question in the terminal and reads a one-line answer.
 //!
-//! The node lists the same question in the dashboard. An answer there ends the lease, and so the wait in this process.
+//! The node lists the same question in the dashboard. An answer there ends the lease, and so the
+//! wait in this process.
 
 use std::io::{IsTerminal as _, stdin};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -23,7 +24,8 @@ const LINES_MAX: usize = 1_000;
 
 pub(super) struct Person {
     typed: Mutex<Receiver<String>>,
-    /// Keeps the channel open after stdin has ended, so that a question still waits for the dashboard.
+    /// Keeps the channel open after stdin has ended, so that a question still waits for the
+    /// dashboard.
     keyboard: SyncSender<String>,
 }
 
@@ -31,7 +33,10 @@ impl Person {
     /// Creates a person who answers only in the dashboard.
     pub(super) fn without_terminal() -> Self {
         let (keyboard, typed) = sync_channel(TYPED_MAX);
-        Self { typed: Mutex::new(typed), keyboard }
+        Self {
+            typed: Mutex::new(typed),
+            keyboard,
+        }
     }
 
     pub(super) fn at_terminal() -> Self {
@@ -47,18 +52,29 @@ impl Person {
         person
     }
 
-    /// Shows an event's message once `gate` opens, and waits for a response. Returns the person's objection, if any.
-    pub(super) fn confirm(&self, payload: &[u8], attempt: &Attempt, gate: Gate) -> Result<Option<String>, FailRequest> {
+    /// Shows an event's message once `gate` opens, and waits for a response. Returns the person's
+    /// objection, if any.
+    pub(super) fn confirm(
+        &self,
+        payload: &[u8],
+        attempt: &Attempt,
+        gate: Gate,
+    ) -> Result<Option<String>, FailRequest> {
         let message = readable(payload)?;
-        gate.pass().map_err(|why| FailRequest::retryable(why.to_string()))?;
+        gate.pass()
+            .map_err(|why| FailRequest::retryable(why.to_string()))?;
         note("");
         note("  Event:");
         show(message);
         let typed = self.take_keyboard();
         note("  Press Enter to confirm the event, or type `no` and a reason:");
         let response = attempt.wait(&typed)?;
-        let first_word = response.trim().split(|letter: char| !letter.is_alphabetic()).next();
-        let is_objection = first_word.is_some_and(|word| ["n", "no"].iter().any(|no| word.eq_ignore_ascii_case(no)));
+        let first_word = response
+            .trim()
+            .split(|letter: char| !letter.is_alphabetic())
+            .next();
+        let is_objection = first_word
+            .is_some_and(|word| ["n", "no"].iter().any(|no| word.eq_ignore_ascii_case(no)));
         Ok(is_objection.then_some(response))
     }
 
@@ -99,7 +115,10 @@ impl Backend for Person {
             note("  This is the trial question. Only you see the answer.");
         }
         show(question);
-        note("  Type your answer on one line, or answer in the dashboard (an empty line skips the task):");
+        note(
+            "  Type your answer on one line, or answer in the dashboard (an empty line skips the \
+             task):",
+        );
         let output = attempt.wait(&typed)?;
         if output.trim().is_empty() {
             Err(FailRequest::retryable("the person skipped the task"))

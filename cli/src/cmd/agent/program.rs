@@ -1,4 +1,5 @@
-//! Subprocess backend: runs a program once per call, with the input on stdin and the result on stdout.
+//! Subprocess backend: runs a program once per call, with the input on stdin and the result on
+//! stdout.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,7 +27,9 @@ use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer};
 use mesh30k_tokens::contains_token;
 use mesh30k_types::output::Exit;
 use rustix::fs::{Access, access};
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
+};
 
 use super::attempt::{Answer, Attempt, Backend, keep_tail};
 use super::gate::Gate;
@@ -44,14 +47,16 @@ const STDERR_WAIT: Duration = Duration::from_millis(200);
 /// A fingerprint covers this much of each file, because an argument may name a large model.
 const FINGERPRINT_BYTES_MAX: u64 = 16 << 20;
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Environment variable that holds the call's idempotency key. The key stays the same across retries.
+/// Environment variable that holds the call's idempotency key. The key stays the same across
+/// retries.
 const KEY_VARIABLE: &str = "MESH30K_WORK_KEY";
 /// Environment variable with the path of the agent's state file.
 const STATE_VARIABLE: &str = "MESH30K_WORK_STATE";
 /// Environment variable with the directory of the agent's shared context.
 const CONTEXT_VARIABLE: &str = "MESH30K_CONTEXT";
 const EVENT_ID_VARIABLE: &str = "MESH30K_EVENT_ID";
-/// Environment variable with an event's target time on this machine's clock, in microseconds since the Unix epoch.
+/// Environment variable with an event's target time on this machine's clock, in microseconds since
+/// the Unix epoch.
 const EVENT_AT_VARIABLE: &str = "MESH30K_EVENT_AT_US";
 
 #[derive(Clone)]
@@ -96,7 +101,8 @@ struct Printed {
     stderr: Vec<u8>,
 }
 
-/// A notification that the process exited or that an output pipe closed. Each occurs once per run, in any order.
+/// A notification that the process exited or that an output pipe closed. Each occurs once per run,
+/// in any order.
 enum Ended {
     Process,
     Stdout(io::Result<Vec<u8>>),
@@ -110,7 +116,13 @@ impl Backend for Program {
         let mut run = self.run(Purpose::Call(offer.key), &offer.input, attempt, None)?;
         // A kill from outside need not be the input's fault, so the program gets a second try.
         if run.status.signal().is_some_and(is_external) && !offer.at_most_once {
-            attempt.log(format!("the program was terminated by {}; restarting it\n", run.status).as_bytes());
+            attempt.log(
+                format!(
+                    "the program was terminated by {}; restarting it\n",
+                    run.status
+                )
+                .as_bytes(),
+            );
             run = self.run(Purpose::Call(offer.key), &offer.input, attempt, None)?;
         }
         run.into_answer(offer, attempt)
@@ -118,27 +130,53 @@ impl Backend for Program {
 
     /// A killed program gets no second try, because its start time has passed.
     fn answer_gated(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
-        self.run(Purpose::Call(offer.key), &offer.input, attempt, Some(gate))?.into_answer(offer, attempt)
+        self.run(Purpose::Call(offer.key), &offer.input, attempt, Some(gate))?
+            .into_answer(offer, attempt)
     }
 }
 
 impl Run {
     fn into_answer(self, offer: &Offer, attempt: &Attempt) -> Answer {
-        let Self { status, printed: Printed { stdout, mut stderr }, dir } = self;
-        let code = match (status.code().map(u8::try_from), status.signal().map(u8::try_from)) {
+        let Self {
+            status,
+            printed: Printed { stdout, mut stderr },
+            dir,
+        } = self;
+        let code = match (
+            status.code().map(u8::try_from),
+            status.signal().map(u8::try_from),
+        ) {
             (Some(Ok(code)), _) => code,
             // An exit code would tell the caller of an at-most-once call that its outcome is known.
             (_, Some(Ok(signal))) if !offer.at_most_once => {
                 let exit = Exit::Signal(signal);
-                let separator = if stderr.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
-                keep_tail(&mut stderr, format!("{separator}the program {exit}\n").as_bytes(), STDERR_BYTES_MAX);
+                let separator = if stderr.last().is_none_or(|last| *last == b'\n') {
+                    ""
+                } else {
+                    "\n"
+                };
+                keep_tail(
+                    &mut stderr,
+                    format!("{separator}the program {exit}\n").as_bytes(),
+                    STDERR_BYTES_MAX,
+                );
                 exit.code()
             }
-            _ => return Err(FailRequest::retryable(format!("the program was terminated by {status}"))),
+            _ => {
+                return Err(FailRequest::retryable(format!(
+                    "the program was terminated by {status}"
+                )));
+            }
         };
         if let exit_code @ Some(_) = NonZeroU8::new(code) {
-            let stdout = String::from_utf8_lossy(&stdout[stdout.len().saturating_sub(STDERR_BYTES_MAX)..]).into_owned();
-            return Err(FailRequest { exit_code, stdout, ..FailRequest::permanent(String::from_utf8_lossy(&stderr)) });
+            let stdout =
+                String::from_utf8_lossy(&stdout[stdout.len().saturating_sub(STDERR_BYTES_MAX)..])
+                    .into_owned();
+            return Err(FailRequest {
+                exit_code,
+                stdout,
+                ..FailRequest::permanent(String::from_utf8_lossy(&stderr))
+            });
         }
         let unfit = |_| {
             FailRequest::retryable(format!(
@@ -146,13 +184,20 @@ impl Run {
             ))
         };
         *attempt.state() = dir.read_state().map_err(unfit)?;
-        Ok(DoneRequest { output: stdout, usage: None, stderr: String::from_utf8_lossy(&stderr).into_owned() })
+        Ok(DoneRequest {
+            output: stdout,
+            usage: None,
+            stderr: String::from_utf8_lossy(&stderr).into_owned(),
+        })
     }
 }
 
-/// Returns whether a signal usually comes from another process, and not from a fault of the program.
+/// Returns whether a signal usually comes from another process, and not from a fault of the
+/// program.
 fn is_external(signal: i32) -> bool {
-    [Signal::KILL, Signal::TERM, Signal::INT, Signal::HUP].map(Signal::as_raw).contains(&signal)
+    [Signal::KILL, Signal::TERM, Signal::INT, Signal::HUP]
+        .map(Signal::as_raw)
+        .contains(&signal)
 }
 
 /// Adds what a stopped program last wrote to stderr, which often tells where it hung.
@@ -168,7 +213,11 @@ fn with_last_stderr_line(mut failure: FailRequest, ends: &Receiver<Ended>) -> Fa
 }
 
 pub(super) fn last_line(output: &[u8]) -> Option<String> {
-    String::from_utf8_lossy(output).trim_end().lines().next_back().map(one_line)
+    String::from_utf8_lossy(output)
+        .trim_end()
+        .lines()
+        .next_back()
+        .map(one_line)
 }
 
 /// Hashes a file's size and its first [`FINGERPRINT_BYTES_MAX`] bytes.
@@ -192,52 +241,79 @@ impl Program {
         })
     }
 
-    /// Returns the absolute path of a program. It keeps symbolic links, on which a Python virtual environment relies.
+    /// Returns the absolute path of a program. It keeps symbolic links, on which a Python virtual
+    /// environment relies.
     pub(super) fn locate(path: &str) -> Result<PathBuf> {
-        let is_executable = |file: &PathBuf| file.is_file() && access(file.as_path(), Access::EXEC_OK).is_ok();
+        let is_executable =
+            |file: &PathBuf| file.is_file() && access(file.as_path(), Access::EXEC_OK).is_ok();
         let folders = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
         let found = if path.contains('/') {
             Some(Path::new(path).to_owned()).filter(is_executable)
         } else {
-            env::split_paths(&folders).map(|folder| folder.join(path)).find(is_executable)
+            env::split_paths(&folders)
+                .map(|folder| folder.join(path))
+                .find(is_executable)
         };
-        let missing = || UsageError(format!("cannot start {path}: it is not an executable file or a command in PATH"));
+        let missing = || {
+            UsageError(format!(
+                "cannot start {path}: it is not an executable file or a command in PATH"
+            ))
+        };
         Ok(std::path::absolute(found.ok_or_else(missing)?)?)
     }
 
     /// Sets variables for the program, in addition to those that it inherits.
     pub(super) fn with_environment(self, environment: BTreeMap<String, String>) -> Self {
-        Self { environment, ..self }
+        Self {
+            environment,
+            ..self
+        }
     }
 
-    /// Gives each run its own working directory that mirrors `home`, so that concurrent runs share no new files.
+    /// Gives each run its own working directory that mirrors `home`, so that concurrent runs share
+    /// no new files.
     pub(super) fn with_private_directories(mut self, home: PathBuf) -> Self {
         // The mirror has another parent directory.
-        for word in self.arguments.iter_mut().chain([&mut self.path]).filter(|word| word.starts_with("../")) {
+        for word in self
+            .arguments
+            .iter_mut()
+            .chain([&mut self.path])
+            .filter(|word| word.starts_with("../"))
+        {
             *word = home.join(&*word).display().to_string();
         }
-        Self { mirrored: Some(home), ..self }
+        Self {
+            mirrored: Some(home),
+            ..self
+        }
     }
 
-    /// Hashes the program's file and its arguments. An argument that names a file, such as a script, counts by its content,
-    /// so the fingerprint does not depend on where a member keeps its files.
+    /// Hashes the program's file and its arguments. An argument that names a file, such as a
+    /// script, counts by its content, so the fingerprint does not depend on where a member keeps
+    /// its files.
     pub(super) fn fingerprint(&self) -> Result<Hash> {
         let mut hashes = hash_file(&Self::locate(&self.path)?)?.0.to_vec();
         for argument in &self.arguments {
             let path = Path::new(argument);
-            let hash = if path.is_file() { hash_file(path)? } else { Hash::of(argument.as_bytes()) };
+            let hash = if path.is_file() {
+                hash_file(path)?
+            } else {
+                Hash::of(argument.as_bytes())
+            };
             hashes.extend(hash.0);
         }
         Ok(Hash::of(&hashes))
     }
 
-    /// Builds the command that starts the program under a reaper, in a new process group. The program does not inherit
-    /// the passphrase or any variable that contains an API token. It is stopped if the spawning thread exits.
+    /// Builds the command that starts the program under a reaper, in a new process group. The
+    /// program does not inherit the passphrase or any variable that contains an API token. It is
+    /// stopped if the spawning thread exits.
     pub(super) fn command(&self) -> Command {
         self.command_with(None)
     }
 
-    /// With `gated_input`, the reaper expects a gate as its stdin, and gives that file to the program.
+    /// With `gated_input`, the reaper expects a gate as its stdin, and gives that file to the
+    /// program.
     fn command_with(&self, gated_input: Option<&Path>) -> Command {
         let mut command = Command::new(self.reaper.as_deref().unwrap_or(Path::new(&self.path)));
         if self.reaper.is_some() {
@@ -247,10 +323,19 @@ impl Program {
             }
             command.arg("--").arg(&self.path);
         }
-        command.args(&self.arguments).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
-        command.env_remove(API_TOKEN_VARIABLE).env_remove(SOCKET_VARIABLE).env_remove(API_KEY_VARIABLE);
+        command
+            .args(&self.arguments)
+            .env_remove(PASSPHRASE_VARIABLE)
+            .env_remove(TOKEN_VARIABLE)
+            .process_group(0);
+        command
+            .env_remove(API_TOKEN_VARIABLE)
+            .env_remove(SOCKET_VARIABLE)
+            .env_remove(API_KEY_VARIABLE);
         command.env_remove(CONTEXT_VARIABLE);
-        for (name, _) in env::vars_os().filter(|(_, value)| contains_token(&value.to_string_lossy())) {
+        for (name, _) in
+            env::vars_os().filter(|(_, value)| contains_token(&value.to_string_lossy()))
+        {
             command.env_remove(name);
         }
         die_with_parent(command.envs(&self.environment));
@@ -269,18 +354,29 @@ impl Program {
         Ok((run.status, run.printed.stderr))
     }
 
-    fn run(&self, purpose: Purpose, input: &[u8], attempt: &Attempt, gate: Option<Gate>) -> Result<Run, FailRequest> {
+    fn run(
+        &self,
+        purpose: Purpose,
+        input: &[u8],
+        attempt: &Attempt,
+        gate: Option<Gate>,
+    ) -> Result<Run, FailRequest> {
         if gate.is_some() {
-            // The file may have changed since the agent was attached, and `exec` would tell only at T.
+            // The file may have changed since the agent was attached, and `exec` would tell only at
+            // T.
             Self::locate(&self.path).map_err(|error| FailRequest::retryable(error.to_string()))?;
         }
         let dir = RunDir::create(&attempt.state());
         let dir = dir.map_err(|error| {
-            FailRequest::retryable(format!("cannot write the agent's state to a temporary file: {error}"))
+            FailRequest::retryable(format!(
+                "cannot write the agent's state to a temporary file: {error}"
+            ))
         })?;
         let gated_input = if gate.is_some() {
             let path = dir.write_input(input).map_err(|error| {
-                FailRequest::retryable(format!("cannot write the input to a temporary file: {error}"))
+                FailRequest::retryable(format!(
+                    "cannot write the input to a temporary file: {error}"
+                ))
             })?;
             Some(path)
         } else {
@@ -288,36 +384,53 @@ impl Program {
         };
         let mut command = self.command_with(gated_input.as_deref());
         match purpose {
-            Purpose::Call(key) => command.env(KEY_VARIABLE, key.to_string()).env(STATE_VARIABLE, dir.state_file()),
-            Purpose::Action(event) => {
-                command.env(EVENT_ID_VARIABLE, event.id.to_string()).env(EVENT_AT_VARIABLE, event.at_us.to_string())
-            }
+            Purpose::Call(key) => command
+                .env(KEY_VARIABLE, key.to_string())
+                .env(STATE_VARIABLE, dir.state_file()),
+            Purpose::Action(event) => command
+                .env(EVENT_ID_VARIABLE, event.id.to_string())
+                .env(EVENT_AT_VARIABLE, event.at_us.to_string()),
         };
-        command.envs(attempt.context().map(|directory| (CONTEXT_VARIABLE, directory)));
+        command.envs(
+            attempt
+                .context()
+                .map(|directory| (CONTEXT_VARIABLE, directory)),
+        );
         if let Some(home) = &self.mirrored {
             let work_dir = dir.mirror(home);
-            let work_dir = work_dir
-                .map_err(|error| FailRequest::retryable(format!("cannot create a working directory: {error}")))?;
+            let work_dir = work_dir.map_err(|error| {
+                FailRequest::retryable(format!("cannot create a working directory: {error}"))
+            })?;
             command.current_dir(&work_dir).env("PWD", &work_dir);
         }
         let stdin = match gate {
             Some(gate) => gate.into_stdin(),
             None => Stdio::piped(),
         };
-        command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child =
-            command.spawn().map_err(|error| FailRequest::retryable(format!("cannot start the program: {error}")))?;
+        command
+            .stdin(stdin)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let mut child = command.spawn().map_err(|error| {
+            FailRequest::retryable(format!("cannot start the program: {error}"))
+        })?;
         // The command's copy of the gate would hide the reaper's death.
         drop(command);
         let ends = watch(&mut child, purpose, input.to_vec(), attempt.clone());
         let printed = collect(&mut child, &ends, attempt);
-        let status = stop(&mut child)
-            .map_err(|error| FailRequest::retryable(format!("cannot wait for the program: {error}")))?;
-        Ok(Run { status, printed: printed.map_err(|failure| with_last_stderr_line(failure, &ends))?, dir })
+        let status = stop(&mut child).map_err(|error| {
+            FailRequest::retryable(format!("cannot wait for the program: {error}"))
+        })?;
+        Ok(Run {
+            status,
+            printed: printed.map_err(|failure| with_last_stderr_line(failure, &ends))?,
+            dir,
+        })
     }
 }
 
-/// Spawns one thread per pipe. A single thread could deadlock by waiting on one pipe while the program fills another.
+/// Spawns one thread per pipe. A single thread could deadlock by waiting on one pipe while the
+/// program fills another.
 fn watch(child: &mut Child, purpose: Purpose, input: Vec<u8>, attempt: Attempt) -> Receiver<Ended> {
     let (sender, ends) = sync_channel(ENDS);
     let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
@@ -333,7 +446,10 @@ fn watch(child: &mut Child, purpose: Purpose, input: Vec<u8>, attempt: Attempt) 
     thread::spawn(move || {
         let mut bytes = Vec::new();
         let read = match purpose {
-            Purpose::Call(_) => stdout.take(OUTPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map(|_| bytes),
+            Purpose::Call(_) => stdout
+                .take(OUTPUT_BYTES_MAX as u64 + 1)
+                .read_to_end(&mut bytes)
+                .map(|_| bytes),
             Purpose::Action(_) => Ok(copy_to_log(stdout, &logger)),
         };
         tell_stdout.send(Ended::Stdout(read))
@@ -341,7 +457,10 @@ fn watch(child: &mut Child, purpose: Purpose, input: Vec<u8>, attempt: Attempt) 
     thread::spawn(move || tell_stderr.send(Ended::Stderr(copy_to_log(stderr, &attempt))));
     thread::spawn(move || {
         // Do not reap the child yet, so that its process group ID cannot be reused.
-        let _ = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
+        let _ = waitid(
+            WaitId::Pid(pid),
+            WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
+        );
         sender.send(Ended::Process)
     });
     ends
@@ -358,19 +477,26 @@ fn copy_to_log(mut pipe: impl Read, attempt: &Attempt) -> Vec<u8> {
     tail
 }
 
-fn collect(child: &mut Child, ends: &Receiver<Ended>, attempt: &Attempt) -> Result<Printed, FailRequest> {
+fn collect(
+    child: &mut Child,
+    ends: &Receiver<Ended>,
+    attempt: &Attempt,
+) -> Result<Printed, FailRequest> {
     let mut printed = Printed::default();
     for _ in 0..ENDS {
         match attempt.wait(ends)? {
             Ended::Process => kill_group(child),
             Ended::Stdout(read) => {
-                printed.stdout =
-                    read.map_err(|error| FailRequest::retryable(format!("cannot read the program's output: {error}")))?
+                printed.stdout = read.map_err(|error| {
+                    FailRequest::retryable(format!("cannot read the program's output: {error}"))
+                })?
             }
             Ended::Stderr(tail) => printed.stderr = tail,
         }
         if printed.stdout.len() > OUTPUT_BYTES_MAX {
-            return Err(FailRequest::permanent(format!("the program printed more than {OUTPUT_BYTES_MAX} bytes")));
+            return Err(FailRequest::permanent(format!(
+                "the program printed more than {OUTPUT_BYTES_MAX} bytes"
+            )));
         }
     }
     Ok(printed)
@@ -389,13 +515,18 @@ pub(super) fn stop(child: &mut Child) -> io::Result<ExitStatus> {
     child.wait()
 }
 
-/// Returns whether the child has exited. Does not reap it, so that its process group ID cannot be reused.
+/// Returns whether the child has exited. Does not reap it, so that its process group ID cannot be
+/// reused.
 pub(super) fn has_exited(child: &Child) -> bool {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-    !matches!(waitid(WaitId::Pid(Pid::from_child(child)), options), Ok(None))
+    !matches!(
+        waitid(WaitId::Pid(Pid::from_child(child)), options),
+        Ok(None)
+    )
 }
 
-/// Kills the child's process group. Something is left in it only if the reaper was killed or suspended.
+/// Kills the child's process group. Something is left in it only if the reaper was killed or
+/// suspended.
 fn kill_group(child: &mut Child) {
     // Both calls fail only if the process has already exited.
     let _ = kill_process_group(Pid::from_child(child), Signal::KILL);

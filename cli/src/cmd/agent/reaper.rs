@@ -1,13 +1,16 @@
 //! Subreaper: a helper process that runs one attached program and terminates all its descendants.
 //!
-//! A process group does not contain a daemon that calls `setsid`. On Linux, the orphans of a process go to its nearest
-//! subreaper (`PR_SET_CHILD_SUBREAPER`), so every descendant of the program stays a descendant of this process. There is
-//! one reaper per run, which keeps concurrent calls apart and cleans up even if `agent attach` is killed.
+//! A process group does not contain a daemon that calls `setsid`. On Linux, the orphans of a
+//! process go to its nearest subreaper (`PR_SET_CHILD_SUBREAPER`), so every descendant of the
+//! program stays a descendant of this process. There is one reaper per run, which keeps concurrent
+//! calls apart and cleans up even if `agent attach` is killed.
 //!
-//! The reaper starts to clean up when the program exits, when it receives SIGTERM, or when its parent dies. It sends
-//! SIGTERM to all descendants and SIGKILL after a grace period. It then exits in the same way as the program did.
+//! The reaper starts to clean up when the program exits, when it receives SIGTERM, or when its
+//! parent dies. It sends SIGTERM to all descendants and SIGKILL after a grace period. It then exits
+//! in the same way as the program did.
 //!
-//! The reaper of a gated run forks at once, and lets its child execute the program when the [`Gate`] opens.
+//! The reaper of a gated run forks at once, and lets its child execute the program when the
+//! [`Gate`] opens.
 
 use std::fs::File;
 use std::io;
@@ -20,7 +23,9 @@ use mesh30k_platform::control::become_subreaper;
 use mesh30k_platform::launch::{COMMAND_PREFIX, Launcher, QUIET_TIME};
 use mesh30k_platform::process::descendants;
 use mesh30k_runtime::supervise::die_with_parent;
-use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, kill_process, setrlimit, wait};
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, kill_process, setrlimit, wait,
+};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
@@ -29,9 +34,11 @@ use crate::output::note;
 
 /// Time between SIGTERM and SIGKILL for a program that is stopped.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
-/// Time between SIGTERM and SIGKILL for the processes that a finished program left. The result waits for them.
+/// Time between SIGTERM and SIGKILL for the processes that a finished program left. The result
+/// waits for them.
 const LEFTOVER_GRACE: Duration = Duration::from_secs(1);
-/// Maximum number of SIGKILL rounds. A process of another user, as started by `sudo`, survives all of them.
+/// Maximum number of SIGKILL rounds. A process of another user, as started by `sudo`, survives all
+/// of them.
 const KILL_ROUNDS_MAX: usize = 100;
 const KILL_ROUND: Duration = Duration::from_millis(20);
 const SIGKILL: i32 = 9;
@@ -47,31 +54,58 @@ struct Reaper {
 
 /// Runs the program and ends this process with its exit code or signal.
 ///
-/// A failure of the reaper itself ends it with SIGKILL, so that it is never mistaken for the program's exit code.
+/// A failure of the reaper itself ends it with SIGKILL, so that it is never mistaken for the
+/// program's exit code.
 pub(super) fn run(path: &str, arguments: &[String], gated_input: Option<&Path>) -> ! {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let status =
-        runtime.and_then(|runtime| runtime.block_on(supervise(path, arguments, gated_input))).unwrap_or_else(|error| {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let status = runtime
+        .and_then(|runtime| runtime.block_on(supervise(path, arguments, gated_input)))
+        .unwrap_or_else(|error| {
             note(format_args!("cannot start {path}: {error}"));
             None
         });
     if let Some(code) = status.and_then(WaitStatus::exit_status) {
         process::exit(code);
     }
-    // This process handles or ignores some signals. `exec` restores their default actions without unsafe code.
-    let signal = status.and_then(WaitStatus::terminating_signal).unwrap_or(SIGKILL);
-    let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
-    let _ = Command::new("/bin/sh").arg("-c").arg(format!("kill -{signal} $$; kill -{SIGKILL} $$")).exec();
+    // This process handles or ignores some signals. `exec` restores their default actions without
+    // unsafe code.
+    let signal = status
+        .and_then(WaitStatus::terminating_signal)
+        .unwrap_or(SIGKILL);
+    let _ = setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: Some(0),
+            maximum: Some(0),
+        },
+    );
+    let _ = Command::new("/bin/sh")
+        .arg("-c")
+        .arg(format!("kill -{signal} $$; kill -{SIGKILL} $$"))
+        .exec();
     process::abort()
 }
 
-async fn supervise(path: &str, arguments: &[String], gated_input: Option<&Path>) -> io::Result<Option<WaitStatus>> {
+async fn supervise(
+    path: &str,
+    arguments: &[String],
+    gated_input: Option<&Path>,
+) -> io::Result<Option<WaitStatus>> {
     // The program shares this process group, and may signal all of it.
-    let _ignored = [SignalKind::interrupt(), SignalKind::hangup(), SignalKind::quit()].map(unix::signal);
+    let _ignored = [
+        SignalKind::interrupt(),
+        SignalKind::hangup(),
+        SignalKind::quit(),
+    ]
+    .map(unix::signal);
     let exits = unix::signal(SignalKind::child())?;
     become_subreaper()?;
     // Until SIGTERM has a handler, it kills this process, and with it a child that waits for T.
-    let launched = gated_input.map(|input| launch(path, arguments, input)).transpose()?;
+    let launched = gated_input
+        .map(|input| launch(path, arguments, input))
+        .transpose()?;
     let mut terminate = unix::signal(SignalKind::terminate())?;
     let program = if let Some(program) = launched {
         sleep(QUIET_TIME).await;
@@ -81,7 +115,11 @@ async fn supervise(path: &str, arguments: &[String], gated_input: Option<&Path>)
         die_with_parent(command.args(arguments));
         Pid::from_child(&command.spawn()?)
     };
-    let mut reaper = Reaper { program, status: None, exits };
+    let mut reaper = Reaper {
+        program,
+        status: None,
+        exits,
+    };
     let grace = loop {
         if !reaper.reap() || reaper.status.is_some() {
             break LEFTOVER_GRACE;
@@ -92,7 +130,9 @@ async fn supervise(path: &str, arguments: &[String], gated_input: Option<&Path>)
         }
     };
     // A suspended process handles SIGTERM only after SIGCONT.
-    reaper.signal_and_wait(&[Signal::TERM, Signal::CONT], grace).await?;
+    reaper
+        .signal_and_wait(&[Signal::TERM, Signal::CONT], grace)
+        .await?;
     // A process can fork between the scan and the signal, so repeat until none is left.
     for _ in 0..KILL_ROUNDS_MAX {
         if reaper.signal_and_wait(&[Signal::KILL], KILL_ROUND).await? {
@@ -107,7 +147,13 @@ fn launch(path: &str, arguments: &[String], input: &Path) -> io::Result<Pid> {
     let gate = Gate::from_stdin()?;
     let [shell, prefix @ ..] = COMMAND_PREFIX;
     let mut command = Command::new(shell);
-    die_with_parent(command.args(prefix).arg(path).args(arguments).stdin(File::open(input)?));
+    die_with_parent(
+        command
+            .args(prefix)
+            .arg(path)
+            .args(arguments)
+            .stdin(File::open(input)?),
+    );
     let launcher = Launcher::attach(&mut command)?;
     let child = Pid::from_child(&command.spawn()?);
     drop(command);
@@ -123,7 +169,9 @@ impl Reaper {
     fn reap(&mut self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
-                Ok(Some((pid, status))) if pid == self.program && self.status.is_none() => self.status = Some(status),
+                Ok(Some((pid, status))) if pid == self.program && self.status.is_none() => {
+                    self.status = Some(status)
+                }
                 Ok(Some(_)) => {}
                 Ok(None) => return true,
                 Err(_) => return false,
@@ -136,7 +184,10 @@ impl Reaper {
         if !self.reap() {
             return Ok(true);
         }
-        for pid in descendants()?.into_iter().filter_map(|pid| Pid::from_raw(pid.try_into().ok()?)) {
+        for pid in descendants()?
+            .into_iter()
+            .filter_map(|pid| Pid::from_raw(pid.try_into().ok()?))
+        {
             for signal in signals {
                 // This fails if the process has just exited or belongs to another user.
                 let _ = kill_process(pid, *signal);

@@ -1,4 +1,5 @@
-//! Supervisor for a long-running (`--resident`) program. Restarts the program when it exits or hangs.
+//! Supervisor for a long-running (`--resident`) program. Restarts the program when it exits or
+//! hangs.
 
 use std::io::{self, Read as _, Write as _};
 use std::ops::ControlFlow;
@@ -43,20 +44,36 @@ impl<'a> Resident<'a> {
         is_stopping: &'a AtomicBool,
     ) -> Self {
         let client = ApiClient::with_timeout(api, ASK_TIMEOUT).with_token(token);
-        Self { program, client, token, declared, is_stopping, log: Arc::default() }
+        Self {
+            program,
+            client,
+            token,
+            declared,
+            is_stopping,
+            log: Arc::default(),
+        }
     }
 
-    /// Supervises the program until the agent is detached. Stops the old processes before each restart.
+    /// Supervises the program until the agent is detached. Stops the old processes before each
+    /// restart.
     pub(super) fn supervise(&self) -> Result<()> {
         let mut backoff = RestartDelay::default();
         loop {
             let mut child = self.start()?;
             let watched = self.watch(&child, &mut backoff);
             let status = stop(&mut child).context("waiting for the program")?;
-            let ControlFlow::Continue(hung) = watched else { return Ok(()) };
-            let reason = if hung { "it stopped polling for work".to_owned() } else { status.to_string() };
+            let ControlFlow::Continue(hung) = watched else {
+                return Ok(());
+            };
+            let reason = if hung {
+                "it stopped polling for work".to_owned()
+            } else {
+                status.to_string()
+            };
             let pause = backoff.after_crash(monotonic());
-            note(format_args!("The program stopped ({reason}); restarting in {pause:?}."));
+            note(format_args!(
+                "The program stopped ({reason}); restarting in {pause:?}."
+            ));
             if self.rest(reason, pause).is_break() {
                 return Ok(());
             }
@@ -65,12 +82,17 @@ impl<'a> Resident<'a> {
 
     fn start(&self) -> Result<Child> {
         let mut command = self.program.command();
-        command.env("MESH30K_API", self.client.base()).env("MESH30K_WORK_TOKEN", self.token);
-        command.env("MESH30K_WORK_SLOTS", self.declared.slots.to_string()).stdin(Stdio::null());
+        command
+            .env("MESH30K_API", self.client.base())
+            .env("MESH30K_WORK_TOKEN", self.token);
+        command
+            .env("MESH30K_WORK_SLOTS", self.declared.slots.to_string())
+            .stdin(Stdio::null());
         if self.declared.on_event {
             command.env("MESH30K_ON_EVENT", "1");
         }
-        let (mut output, writer) = io::pipe().context("cannot create a pipe for the program's output")?;
+        let (mut output, writer) =
+            io::pipe().context("cannot create a pipe for the program's output")?;
         command.stdout(writer.try_clone()?).stderr(writer);
         let log = Arc::clone(&self.log);
         // The program may print what its callers have sent.
@@ -82,18 +104,21 @@ impl<'a> Resident<'a> {
                 let _ = stderr.write_all(&bytes[..count]);
             }
         });
-        command.spawn().with_context(|| format!("cannot start {}", self.program.path))
+        command
+            .spawn()
+            .with_context(|| format!("cannot start {}", self.program.path))
     }
 
-    /// Waits until the program exits or the node requests a restart. Returns `Continue(true)` for a restart request,
-    /// `Continue(false)` for an exit, and `Break` if supervision must stop.
+    /// Waits until the program exits or the node requests a restart. Returns `Continue(true)` for a
+    /// restart request, `Continue(false)` for an exit, and `Break` if supervision must stop.
     fn watch(&self, child: &Child, backoff: &mut RestartDelay) -> ControlFlow<(), bool> {
         while !has_exited(child) {
             let answer = self.ask(None)?;
             if answer.restart {
                 return ControlFlow::Continue(true);
             }
-            // The program has started, so reset the backoff. The delay grows only with consecutive startup failures.
+            // The program has started, so reset the backoff. The delay grows only with consecutive
+            // startup failures.
             if answer.has_started {
                 *backoff = RestartDelay::default();
             }
@@ -102,7 +127,8 @@ impl<'a> Resident<'a> {
         ControlFlow::Continue(false)
     }
 
-    /// Reports the exit to the node and waits for `pause`. `mesh30k doctor --fix` can end the wait early.
+    /// Reports the exit to the node and waits for `pause`. `mesh30k doctor --fix` can end the wait
+    /// early.
     fn rest(&self, reason: String, mut pause: Duration) -> ControlFlow<()> {
         let mut ended = Some(reason);
         while !self.ask(ended.take())?.restart && !pause.is_zero() {
@@ -116,7 +142,10 @@ impl<'a> Resident<'a> {
     fn ask(&self, ended: Option<String>) -> ControlFlow<(), SuperviseAnswer> {
         let log = std::mem::take(&mut *self.log.lock());
         let log = String::from_utf8_lossy(&log).into_owned();
-        match self.client.post("/v1/work/supervise", &SuperviseRequest { ended, log }) {
+        match self
+            .client
+            .post("/v1/work/supervise", &SuperviseRequest { ended, log })
+        {
             _ if self.is_stopping.load(Ordering::Relaxed) => ControlFlow::Break(()),
             Err(ClientError::Refused(problem)) if problem.status == 401 => ControlFlow::Break(()),
             answer => ControlFlow::Continue(answer.unwrap_or_default()),

@@ -1,4 +1,5 @@
-//! The temporary directory of one program run. It holds the agent's state, and may hold a working directory.
+//! The temporary directory of one program run. It holds the agent's state, and may hold a working
+//! directory.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -17,7 +18,8 @@ pub(super) struct RunDir(PathBuf);
 
 impl RunDir {
     pub(super) fn create(state: &str) -> Result<Self> {
-        let name = getrandom::u64().map_err(|error| anyhow!("cannot generate a random directory name: {error}"))?;
+        let name = getrandom::u64()
+            .map_err(|error| anyhow!("cannot generate a random directory name: {error}"))?;
         let folder = std::env::temp_dir().join(format!("mesh30k-state-{name:016x}"));
         DirBuilder::new().mode(0o700).create(&folder)?;
         let dir = Self(folder);
@@ -40,8 +42,8 @@ impl RunDir {
         read_text(&self.state_file(), STATE_BYTES_MAX as u64)
     }
 
-    /// Creates a working directory with a link to each entry of `home`. Relative paths keep working in it, and new files
-    /// are private to this run.
+    /// Creates a working directory with a link to each entry of `home`. Relative paths keep working
+    /// in it, and new files are private to this run.
     pub(super) fn mirror(&self, home: &Path) -> io::Result<PathBuf> {
         let work_dir = self.0.join("work");
         fs::create_dir(&work_dir)?;

@@ -49,14 +49,25 @@ enum End {
 
 /// Returns an owner's client that can wait for a registration or a trial.
 pub(super) fn patient_owner(session: &Session, definition: &Definition) -> Result<ApiClient> {
-    Ok(session.client()?.with_new_timeout(definition.timeout() + REGISTER_TIMEOUT).as_owner()?)
+    Ok(session
+        .client()?
+        .with_new_timeout(definition.timeout() + REGISTER_TIMEOUT)
+        .as_owner()?)
 }
 
 /// Runs the saved agent that `file` defines.
 pub(super) fn run_saved(session: &Session, file: &Path) -> Result<Output> {
-    let name: AgentName = file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().parse()?;
+    let name: AgentName = file
+        .file_stem()
+        .and_then(|stem| stem.to_str())
+        .unwrap_or_default()
+        .parse()?;
     let definition = Definition::read(file)?;
-    let directory = definition.directory.clone().or_else(std::env::home_dir).unwrap_or_else(|| "/".into());
+    let directory = definition
+        .directory
+        .clone()
+        .or_else(std::env::home_dir)
+        .unwrap_or_else(|| "/".into());
     if !definition.command.is_empty() {
         std::env::set_current_dir(&directory)
             .with_context(|| format!("cannot enter the directory {}", directory.display()))?;
@@ -64,8 +75,14 @@ pub(super) fn run_saved(session: &Session, file: &Path) -> Result<Output> {
     run(session, name, &definition, Parent::Node)
 }
 
-/// Serves until a signal arrives, the agent is detached, or the node that started this process stops.
-pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, parent: Parent) -> Result<Output> {
+/// Serves until a signal arrives, the agent is detached, or the node that started this process
+/// stops.
+pub(super) fn run(
+    session: &Session,
+    name: AgentName,
+    definition: &Definition,
+    parent: Parent,
+) -> Result<Output> {
     let client = session.client()?;
     let owner = patient_owner(session, definition)?;
     let kind = owner.status()?.kind;
@@ -73,7 +90,10 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
     let mut declared = definition.declaration(name, kind, found.as_ref())?;
     declared.fingerprint = definition.program()?.and_then(|program| {
         // A program can be executable without being readable.
-        program.fingerprint().inspect_err(|error| note(format_args!("The agent has no fingerprint: {error:#}"))).ok()
+        program
+            .fingerprint()
+            .inspect_err(|error| note(format_args!("The agent has no fingerprint: {error:#}")))
+            .ok()
     });
     let tools = start_tools(name, definition, &owner)?;
     declared.tools = tools.as_deref().map(ToolServer::tools).unwrap_or_default();
@@ -92,12 +112,22 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
     });
     server.spawn_watch();
     let subscriber = match actor {
-        Some(actor) if definition.on_event && !definition.resident => {
-            Some(Subscriber::new(&server.client, attached.agent, actor, server.limit)?)
-        }
+        Some(actor) if definition.on_event && !definition.resident => Some(Subscriber::new(
+            &server.client,
+            attached.agent,
+            actor,
+            server.limit,
+        )?),
         _ => None,
     };
-    follow_parent(session, &owner, name, definition, parent, (Arc::clone(&server), end.clone()));
+    follow_parent(
+        session,
+        &owner,
+        name,
+        definition,
+        parent,
+        (Arc::clone(&server), end.clone()),
+    );
     let (why, is_detached) = thread::scope(|scope| {
         if let Some(tools) = &tools {
             scope.spawn(|| tools.supervise(&server.is_stopping));
@@ -110,7 +140,13 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
         }
         if let Some(program) = &resident {
             scope.spawn(|| {
-                let it = Resident::new(program, owner.base(), &attached.token, &declared, &server.is_stopping);
+                let it = Resident::new(
+                    program,
+                    owner.base(),
+                    &attached.token,
+                    &declared,
+                    &server.is_stopping,
+                );
                 let why = match it.supervise() {
                     Ok(()) => End::Detached,
                     Err(error) => End::Failed(error),
@@ -130,16 +166,25 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
         if let Some(subscriber) = &subscriber {
             subscriber.stop();
         }
-        let detach = || server.client.post::<_, Accepted>("/v1/work/detach", &()).is_ok();
+        let detach = || {
+            server
+                .client
+                .post::<_, Accepted>("/v1/work/detach", &())
+                .is_ok()
+        };
         let is_detached = matches!(why, End::Detached) || detach();
         (why, is_detached)
     });
-    // Print only after the child processes have exited. Writing to a closed stdout terminates this process, which
-    // would skip their cleanup.
+    // Print only after the child processes have exited. Writing to a closed stdout terminates this
+    // process, which would skip their cleanup.
     if is_detached {
         announce(format!("{name} is detached"));
     }
-    if let End::Failed(error) = why { Err(error) } else { Ok(Output::empty()) }
+    if let End::Failed(error) = why {
+        Err(error)
+    } else {
+        Ok(Output::empty())
+    }
 }
 
 /// Introduces the agent to a user, or waits for the node to close stdin, on another thread.
@@ -155,10 +200,12 @@ fn follow_parent(
     let owner = owner.clone();
     let definition = definition.clone();
     thread::spawn(move || match parent {
-        Parent::User { trial } => match introduce(&session, &owner, name, &definition, trial.as_deref()) {
-            Ok(()) => server.prints_results.store(true, Ordering::Relaxed),
-            Err(error) => drop(end.try_send(End::Failed(error))),
-        },
+        Parent::User { trial } => {
+            match introduce(&session, &owner, name, &definition, trial.as_deref()) {
+                Ok(()) => server.prints_results.store(true, Ordering::Relaxed),
+                Err(error) => drop(end.try_send(End::Failed(error))),
+            }
+        }
         Parent::Node => {
             let _ = io::copy(&mut io::stdin(), &mut io::sink());
             drop(end.try_send(End::Stopped));
@@ -167,8 +214,14 @@ fn follow_parent(
 }
 
 /// Starts the agent's MCP server, if it has one.
-fn start_tools(name: AgentName, definition: &Definition, owner: &ApiClient) -> Result<Option<Arc<ToolServer>>> {
-    let Some(program) = definition.program()? else { return Ok(None) };
+fn start_tools(
+    name: AgentName,
+    definition: &Definition,
+    owner: &ApiClient,
+) -> Result<Option<Arc<ToolServer>>> {
+    let Some(program) = definition.program()? else {
+        return Ok(None);
+    };
     if !definition.mcp {
         return Ok(None);
     }
@@ -216,7 +269,9 @@ fn introduce(
     let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
     let state = trial::introduce(session, owner, &row, definition, input)?.word();
     let mut out = Output::new(&row);
-    out.line(format!("{name} is {state} until Ctrl-C. In another terminal:"));
+    out.line(format!(
+        "{name} is {state} until Ctrl-C. In another terminal:"
+    ));
     out.line(format!("  {}", definition.example_call(name)));
     emit(out)
 }

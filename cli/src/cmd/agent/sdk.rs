@@ -14,7 +14,8 @@ const MODULES: [&str; 10] = [
     include_str!("../../../sdk/mesh30k/_agent.py"),
 ];
 
-/// Joins the modules and drops their imports of each other. Python accepts `from __future__` only at the top.
+/// Joins the modules and drops their imports of each other. Python accepts `from __future__` only
+/// at the top.
 pub(super) fn single_file() -> String {
     let mut file = String::new();
     for (number, module) in MODULES.iter().enumerate() {
@@ -22,7 +23,12 @@ pub(super) fn single_file() -> String {
             let needs_package = line.starts_with("from .") || line.starts_with("__all__ +=");
             needs_package || number > 0 && line.starts_with("from __future__")
         };
-        file.extend(module.split_inclusive('\n').filter(|line| !is_dropped(line)).chain(["\n"]));
+        file.extend(
+            module
+                .split_inclusive('\n')
+                .filter(|line| !is_dropped(line))
+                .chain(["\n"]),
+        );
     }
     file
 }

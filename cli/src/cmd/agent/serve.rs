@@ -1,6 +1,7 @@
 //! Worker loop: polls the node for a call, runs it and submits the result.
 //!
-//! A second thread renews the call's lease while it runs. An agent runs one loop per concurrent call.
+//! A second thread renews the call's lease while it runs. An agent runs one loop per concurrent
+//! call.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,8 +22,8 @@ use crate::output::note;
 
 /// Long-poll route for the next call. Its `wait_ms` is shorter than the client's request timeout.
 const NEXT: &str = "/v1/work/next?wait_ms=25000";
-/// Heartbeat interval. Heartbeat responses also notify the agent of freezes, so the interval is much shorter than the
-/// lease.
+/// Heartbeat interval. Heartbeat responses also notify the agent of freezes, so the interval is
+/// much shorter than the lease.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -49,8 +50,9 @@ impl Server {
 
     /// Serves work until the agent is detached. Survives restarts of the node.
     pub(super) fn serve(&self) {
-        // A client keeps only a few connections alive, so each slot has its own. The answer goes back on the connection
-        // that brought the call, because a new one costs milliseconds: the client first checks who listens on the port.
+        // A client keeps only a few connections alive, so each slot has its own. The answer goes
+        // back on the connection that brought the call, because a new one costs milliseconds: the
+        // client first checks who listens on the port.
         let client = self.client.with_new_timeout(REQUEST_TIMEOUT);
         let mut is_unreachable = false;
         while !self.is_stopping.load(Ordering::Relaxed) {
@@ -73,8 +75,14 @@ impl Server {
     }
 
     fn work(&self, client: &ApiClient, call: &LeasedCall) {
-        let attempt = if call.has_barrier { Attempt::paused(self.limit) } else { Attempt::begin(self.limit) };
-        let attempt = &attempt.with_node(client.clone(), call.lease).with_context(call.context.clone());
+        let attempt = if call.has_barrier {
+            Attempt::paused(self.limit)
+        } else {
+            Attempt::begin(self.limit)
+        };
+        let attempt = &attempt
+            .with_node(client.clone(), call.lease)
+            .with_context(call.context.clone());
         let begun_us = monotonic_us();
         let prints_result = self.prints_results.load(Ordering::Relaxed);
         attempt.state().clone_from(&call.state);
@@ -88,9 +96,13 @@ impl Server {
             };
             let state = std::mem::take(&mut *attempt.state());
             if state != call.state {
-                let kept = client.post(&format!("/v1/work/{}/state", call.lease), &StateRequest { state });
-                let Accepted {} =
-                    kept.map_err(|error| FailRequest::retryable(format!("cannot save the agent's state: {error}")))?;
+                let kept = client.post(
+                    &format!("/v1/work/{}/state", call.lease),
+                    &StateRequest { state },
+                );
+                let Accepted {} = kept.map_err(|error| {
+                    FailRequest::retryable(format!("cannot save the agent's state: {error}"))
+                })?;
             }
             Ok(done)
         });
@@ -99,20 +111,29 @@ impl Server {
             (Err(ClientError::Refused(problem)), Err(_)) if problem.status == 409 => {
                 format!("ended after {took}: it was cancelled, or answered elsewhere")
             }
-            (_, Err(FailRequest { exit_code: Some(code), .. })) => format!("exited with code {code} after {took}"),
+            (
+                _,
+                Err(FailRequest {
+                    exit_code: Some(code),
+                    ..
+                }),
+            ) => format!("exited with code {code} after {took}"),
             (_, Err(failed)) => format!("failed after {took}: {}", failed.reason),
             (Ok(_), Ok(_)) => format!("done in {took}"),
-            (Err(error), Ok(_)) => format!("done in {took}, but the node did not accept the result: {error}"),
+            (Err(error), Ok(_)) => {
+                format!("done in {took}, but the node did not accept the result: {error}")
+            }
         };
         if prints_result {
             note(format_args!("  {}  {said}", call.offer.key.short()));
         }
     }
 
-    /// Runs a call that starts at one instant with others. The node learns of the start before this returns.
+    /// Runs a call that starts at one instant with others. The node learns of the start before this
+    /// returns.
     fn answer_gated(&self, client: &ApiClient, call: &LeasedCall, attempt: &Attempt) -> Answer {
-        let (control, gate) =
-            gate::pair().map_err(|error| FailRequest::retryable(format!("cannot create a socket: {error}")))?;
+        let (control, gate) = gate::pair()
+            .map_err(|error| FailRequest::retryable(format!("cannot create a socket: {error}")))?;
         let control = attempt.set_control(control);
         thread::scope(|scope| {
             let work = scope.spawn(|| self.backend.answer_gated(&call.offer, attempt, gate));
@@ -120,11 +141,14 @@ impl Server {
             let start = attempt.release(&control, || await_window(client, call, is_waiting));
             if let Ok(started_us) = start {
                 let path = format!("/v1/work/{}/started", call.lease);
-                if let Err(error) = with_retries(|| client.post(&path, &StartReport { started_us })) {
+                if let Err(error) = with_retries(|| client.post(&path, &StartReport { started_us }))
+                {
                     attempt.log(format!("cannot report the start: {error}\n").as_bytes());
                 }
             }
-            let answer = work.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            let answer = work
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             match start {
                 Ok(_) | Err(NoStart::Ended) => answer,
                 Err(why) => Err(FailRequest::retryable(why.to_string())),
@@ -134,11 +158,21 @@ impl Server {
 
     /// Sends heartbeats to renew the call's lease until the call ends.
     ///
-    /// A failed heartbeat is retried. If the node refuses a heartbeat, or none succeeds for a whole lease duration, the
-    /// lease is lost and the attempt is cancelled.
-    fn renew(&self, client: &ApiClient, call: &LeasedCall, attempt: &Attempt, ended: &Receiver<()>) {
+    /// A failed heartbeat is retried. If the node refuses a heartbeat, or none succeeds for a whole
+    /// lease duration, the lease is lost and the attempt is cancelled.
+    fn renew(
+        &self,
+        client: &ApiClient,
+        call: &LeasedCall,
+        attempt: &Attempt,
+        ended: &Receiver<()>,
+    ) {
         let path = format!("/v1/work/{}/heartbeat", call.lease);
-        let timeout = if call.offer.endpoint.is_some() { CHUNK_TIMEOUT } else { REQUEST_TIMEOUT };
+        let timeout = if call.offer.endpoint.is_some() {
+            CHUNK_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
         let mut renewed = monotonic();
         loop {
             let is_last = ended.recv_timeout(HEARTBEAT_INTERVAL) != Err(RecvTimeoutError::Timeout);
@@ -154,7 +188,10 @@ impl Server {
                 Err(ClientError::Refused(problem)) if problem.status < 500 => break,
                 Err(_) => {}
             }
-            if is_last || self.is_stopping.load(Ordering::Relaxed) || monotonic().since_ms(renewed) >= call.lease_ms {
+            if is_last
+                || self.is_stopping.load(Ordering::Relaxed)
+                || monotonic().since_ms(renewed) >= call.lease_ms
+            {
                 break;
             }
         }
@@ -162,8 +199,13 @@ impl Server {
     }
 }
 
-/// Says that a call is ready, and polls for its start time. Returns `None` if the call must not start.
-fn await_window(client: &ApiClient, call: &LeasedCall, is_waiting: impl Fn() -> bool) -> Option<StartWindow> {
+/// Says that a call is ready, and polls for its start time. Returns `None` if the call must not
+/// start.
+fn await_window(
+    client: &ApiClient,
+    call: &LeasedCall,
+    is_waiting: impl Fn() -> bool,
+) -> Option<StartWindow> {
     let path = format!("/v1/work/{}/ready?wait_ms=1000", call.lease);
     while is_waiting() {
         match client.post::<_, Option<StartWindow>>(&path, &serde_json::Map::new()) {
@@ -184,8 +226,13 @@ pub(super) fn is_transient(error: &ClientError) -> bool {
     }
 }
 
-/// Submits the result, with retries. Retrying is safe, because the node accepts only one result per lease.
-fn deliver(client: &ApiClient, call: &LeasedCall, answer: &Answer) -> Result<Accepted, ClientError> {
+/// Submits the result, with retries. Retrying is safe, because the node accepts only one result per
+/// lease.
+fn deliver(
+    client: &ApiClient,
+    call: &LeasedCall,
+    answer: &Answer,
+) -> Result<Accepted, ClientError> {
     with_retries(|| match answer {
         Ok(done) => client.post(&format!("/v1/work/{}/done", call.lease), done),
         Err(failed) => client.post(&format!("/v1/work/{}/fail", call.lease), failed),
@@ -225,11 +272,25 @@ mod tests {
 
     /// Answers the next request with `body`, and returns the request's first line.
     fn respond(connection: &mut BufReader<TcpStream>, body: &str) -> String {
-        let head: Vec<String> =
-            connection.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
-        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
-        connection.read_exact(&mut vec![0; length.parse().unwrap()]).unwrap();
-        write!(connection.get_mut(), "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        let head: Vec<String> = connection
+            .by_ref()
+            .lines()
+            .map(Result::unwrap)
+            .take_while(|line| !line.is_empty())
+            .collect();
+        let length = head
+            .iter()
+            .find_map(|line| line.strip_prefix("content-length: "))
+            .unwrap();
+        connection
+            .read_exact(&mut vec![0; length.parse().unwrap()])
+            .unwrap();
+        write!(
+            connection.get_mut(),
+            "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )
+        .unwrap();
         head[0].clone()
     }
 

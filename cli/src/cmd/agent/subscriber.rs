@@ -1,4 +1,5 @@
-//! Event loop of `--on-event`: polls the node for notices, and takes part in each event on its own thread.
+//! Event loop of `--on-event`: polls the node for notices, and takes part in each event on its own
+//! thread.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -82,8 +83,14 @@ impl Controls {
 }
 
 impl Subscriber {
-    pub(super) fn new(client: &ApiClient, agent: AgentId, actor: Actor, limit: SpanMs) -> Result<Self> {
-        let session = getrandom::u64().map_err(|error| anyhow!("cannot generate a session name: {error}"))?;
+    pub(super) fn new(
+        client: &ApiClient,
+        agent: AgentId,
+        actor: Actor,
+        limit: SpanMs,
+    ) -> Result<Self> {
+        let session =
+            getrandom::u64().map_err(|error| anyhow!("cannot generate a session name: {error}"))?;
         Ok(Self {
             client: client.with_new_timeout(REQUEST_TIMEOUT),
             agent,
@@ -97,7 +104,10 @@ impl Subscriber {
 
     /// Serves events until the agent is detached. Survives restarts of the node.
     pub(super) fn serve(&self) {
-        let mut request = NoticesRequest { session: self.session.clone(), after: 0 };
+        let mut request = NoticesRequest {
+            session: self.session.clone(),
+            after: 0,
+        };
         thread::scope(|scope| {
             while let Some(mut notices) = self.poll(&request) {
                 if let Some(notice) = notices.last() {
@@ -110,7 +120,9 @@ impl Subscriber {
                 for notice in notices {
                     let id = notice.event;
                     match self.handle(notice) {
-                        Ok(Some(part)) => drop(scope.spawn(move || self.finish(id, self.take_part(part)))),
+                        Ok(Some(part)) => {
+                            drop(scope.spawn(move || self.finish(id, self.take_part(part))))
+                        }
                         Ok(None) => {}
                         Err(refusal) => self.finish(id, refusal),
                     }
@@ -123,7 +135,12 @@ impl Subscriber {
     /// Cancels the actions that wait, and stops those that run.
     pub(super) fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
-        for controls in self.events.lock().values().filter_map(|known| known.controls.as_ref()) {
+        for controls in self
+            .events
+            .lock()
+            .values()
+            .filter_map(|known| known.controls.as_ref())
+        {
             controls.cancel();
             controls.attempt.end();
         }
@@ -153,20 +170,52 @@ impl Subscriber {
 
     /// Returns a new part to run, or fails with the report that declines it.
     fn handle(&self, notice: Notice) -> Result<Option<Part>, Step> {
-        let controls = self.events.lock().get(&notice.event).and_then(|known| known.controls.clone());
-        let is_ready = self.events.lock().get(&notice.event).is_some_and(|known| known.is_ready);
+        let controls = self
+            .events
+            .lock()
+            .get(&notice.event)
+            .and_then(|known| known.controls.clone());
+        let is_ready = self
+            .events
+            .lock()
+            .get(&notice.event)
+            .is_some_and(|known| known.is_ready);
         match (notice.kind, controls) {
             // A restarted node asks again.
             (NoticeKind::Prepare { .. }, Some(_)) if is_ready => {
                 self.report(notice.event, Step::new(ReportState::Ready))
             }
-            (NoticeKind::Prepare { at_us, input, input_base64, context }, _) => {
+            (
+                NoticeKind::Prepare {
+                    at_us,
+                    input,
+                    input_base64,
+                    context,
+                },
+                _,
+            ) => {
                 let payload = payload::from_fields("input", input, input_base64);
                 let payload = payload.map_err(|error| Step::failed(&error.to_string()))?;
-                return self.admit(EventTarget { id: notice.event, at_us }, payload, context);
+                return self.admit(
+                    EventTarget {
+                        id: notice.event,
+                        at_us,
+                    },
+                    payload,
+                    context,
+                );
             }
-            (NoticeKind::Go { at_us, not_after_us }, Some(controls)) => {
-                let _ = controls.cue.try_send(Some(StartWindow { at_us, not_after_us }));
+            (
+                NoticeKind::Go {
+                    at_us,
+                    not_after_us,
+                },
+                Some(controls),
+            ) => {
+                let _ = controls.cue.try_send(Some(StartWindow {
+                    at_us,
+                    not_after_us,
+                }));
             }
             (NoticeKind::Cancel, Some(controls)) => controls.cancel(),
             (_, None) => {}
@@ -174,29 +223,65 @@ impl Subscriber {
         Ok(None)
     }
 
-    fn admit(&self, event: EventTarget, payload: Vec<u8>, context: Option<PathBuf>) -> Result<Option<Part>, Step> {
+    fn admit(
+        &self,
+        event: EventTarget,
+        payload: Vec<u8>,
+        context: Option<PathBuf>,
+    ) -> Result<Option<Part>, Step> {
         let mut events = self.events.lock();
         let forgotten_before_us = wall_us().saturating_sub(REMEMBER_US);
         events.retain(|_, known| known.controls.is_some() || known.at_us >= forgotten_before_us);
         if events.contains_key(&event.id) || self.is_stopping() {
             return Ok(None);
         }
-        if events.values().filter(|known| known.controls.is_some()).count() >= OPEN_EVENTS_MAX {
+        if events
+            .values()
+            .filter(|known| known.controls.is_some())
+            .count()
+            >= OPEN_EVENTS_MAX
+        {
             let reason = format!("{OPEN_EVENTS_MAX} earlier events have not ended");
             return Err(Step::with_reason(ReportState::Refused, &reason));
         }
-        let (control, gate) =
-            gate::pair().map_err(|error| Step::failed(&format!("cannot create a socket: {error}")))?;
+        let (control, gate) = gate::pair()
+            .map_err(|error| Step::failed(&format!("cannot create a socket: {error}")))?;
         let (cue, cues) = sync_channel(1);
         let attempt = Attempt::paused(self.limit).with_context(context);
         let control = attempt.set_control(control);
-        let controls = Controls { attempt, control, cue };
-        events.insert(event.id, Known { at_us: event.at_us, controls: Some(controls.clone()), is_ready: false });
-        Ok(Some(Part { event, payload, controls, gate, cues }))
+        let controls = Controls {
+            attempt,
+            control,
+            cue,
+        };
+        events.insert(
+            event.id,
+            Known {
+                at_us: event.at_us,
+                controls: Some(controls.clone()),
+                is_ready: false,
+            },
+        );
+        Ok(Some(Part {
+            event,
+            payload,
+            controls,
+            gate,
+            cues,
+        }))
     }
 
     /// Runs the actor on a second thread, and reports its progress. Returns the last step.
-    fn take_part(&self, Part { event, payload, controls, gate, cues }: Part) -> Step {
+    fn take_part(
+        &self,
+        Part {
+            event,
+            payload,
+            controls,
+            gate,
+            cues,
+        }: Part,
+    ) -> Step {
         let attempt = &controls.attempt;
         let (finished, result) = sync_channel(1);
         thread::scope(|scope| {
@@ -212,19 +297,30 @@ impl Subscriber {
                 _ => None,
             };
             if started_us.is_some() {
-                self.report(event.id, Step { started_us, ..Step::new(ReportState::Started) });
+                self.report(
+                    event.id,
+                    Step {
+                        started_us,
+                        ..Step::new(ReportState::Started)
+                    },
+                );
             }
             let last = loop {
                 let received = result.recv_timeout(LOG_INTERVAL);
                 self.log(attempt.take_log());
                 match received {
                     Ok(last) => break last,
-                    Err(RecvTimeoutError::Disconnected) => break Step::failed("the agent stopped without answering"),
+                    Err(RecvTimeoutError::Disconnected) => {
+                        break Step::failed("the agent stopped without answering");
+                    }
                     Err(RecvTimeoutError::Timeout) => {}
                 }
             };
             match start {
-                Ok(_) => Step { started_us: started_us.or(last.started_us), ..last },
+                Ok(_) => Step {
+                    started_us: started_us.or(last.started_us),
+                    ..last
+                },
                 Err(why) => last.without_start(&why),
             }
         })
@@ -238,20 +334,35 @@ impl Subscriber {
     ) -> Result<i64, NoStart> {
         let mut has_expired = false;
         let start = controls.attempt.release(&controls.control, || {
-            self.events.lock().entry(event.id).and_modify(|known| known.is_ready = true);
+            self.events
+                .lock()
+                .entry(event.id)
+                .and_modify(|known| known.is_ready = true);
             self.report(event.id, Step::new(ReportState::Ready));
-            let wait_us = event.at_us.saturating_add(REMEMBER_US).saturating_sub(wall_us());
+            let wait_us = event
+                .at_us
+                .saturating_add(REMEMBER_US)
+                .saturating_sub(wall_us());
             let cue = cues.recv_timeout(Duration::from_micros(wait_us.max(0).cast_unsigned()));
             has_expired = cue.is_err();
             cue.ok().flatten()
         });
-        if has_expired { Err(NoStart::Late { late_us: wall_us().saturating_sub(event.at_us) }) } else { start }
+        if has_expired {
+            Err(NoStart::Late {
+                late_us: wall_us().saturating_sub(event.at_us),
+            })
+        } else {
+            start
+        }
     }
 
     fn finish(&self, id: EventId, last: Step) {
         let outcome = match (last.state, &last.text) {
             (ReportState::Done, _) => "done".to_owned(),
-            (ReportState::Conflict, reason) => format!("conflict: {}", reason.as_deref().unwrap_or("no reason given")),
+            (ReportState::Conflict, reason) => format!(
+                "conflict: {}",
+                reason.as_deref().unwrap_or("no reason given")
+            ),
             (_, Some(reason)) => reason.clone(),
             (_, None) => "cancelled".to_owned(),
         };
@@ -263,16 +374,38 @@ impl Subscriber {
     }
 
     /// Sends one report, with retries. The node ignores duplicates.
-    fn report(&self, event: EventId, Step { state, started_us, text }: Step) {
-        let report = Report { event, agent: self.agent, state, started_us, text };
-        let request = ReportsRequest { session: self.session.clone(), reports: vec![report] };
+    fn report(
+        &self,
+        event: EventId,
+        Step {
+            state,
+            started_us,
+            text,
+        }: Step,
+    ) {
+        let report = Report {
+            event,
+            agent: self.agent,
+            state,
+            started_us,
+            text,
+        };
+        let request = ReportsRequest {
+            session: self.session.clone(),
+            reports: vec![report],
+        };
         let begun = monotonic();
-        while let Err(error) = self.client.post::<_, Accepted>("/v1/work/events/report", &request) {
+        while let Err(error) = self
+            .client
+            .post::<_, Accepted>("/v1/work/events/report", &request)
+        {
             if self.is_stopping() {
                 return;
             }
             if !is_transient(&error) || monotonic().since_ms(begun) >= REPORT_PATIENCE_MS {
-                note(format_args!("  event {event}  the node did not accept a report: {error}"));
+                note(format_args!(
+                    "  event {event}  the node did not accept a report: {error}"
+                ));
                 return;
             }
             thread::sleep(RETRY_PAUSE);
@@ -286,7 +419,10 @@ impl Subscriber {
                 note(format_args!("  | {line}"));
             }
             let request = SuperviseRequest { ended: None, log };
-            drop(self.client.post::<_, SuperviseAnswer>("/v1/work/supervise", &request));
+            drop(
+                self.client
+                    .post::<_, SuperviseAnswer>("/v1/work/supervise", &request),
+            );
         }
     }
 }

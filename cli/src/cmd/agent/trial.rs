@@ -1,5 +1,5 @@
-//! The last step of attaching an agent: waits until the agent appears in its sector's agent registry, then runs a trial
-//! task.
+//! The last step of attaching an agent: waits until the agent appears in its sector's agent
+//! registry, then runs a trial task.
 
 use std::thread;
 use std::time::Duration;
@@ -21,12 +21,14 @@ use crate::output::note;
 use crate::render::announce;
 use crate::session::Session;
 
-/// Maximum number of times to poll the agent registry. The total wait equals four heartbeat intervals.
+/// Maximum number of times to poll the agent registry. The total wait equals four heartbeat
+/// intervals.
 const POLLS_MAX: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of characters shown of the trial's input and output.
 const SHOWN_CHARS_MAX: usize = 66;
-const FAILED: &str = "the trial failed (change its input with --trial TEXT, or skip it with --no-trial)";
+const FAILED: &str =
+    "the trial failed (change its input with --trial TEXT, or skip it with --no-trial)";
 
 /// Whether callers were seen to be able to find a new agent.
 #[derive(Clone, Copy)]
@@ -44,7 +46,8 @@ impl Readiness {
     }
 }
 
-/// Describes a newly attached agent, waits until it is listed, and runs its trial if there is an `input`.
+/// Describes a newly attached agent, waits until it is listed, and runs its trial if there is an
+/// `input`.
 pub(super) fn introduce(
     session: &Session,
     owner: &ApiClient,
@@ -52,16 +55,29 @@ pub(super) fn introduce(
     definition: &Definition,
     input: Option<&str>,
 ) -> Result<Readiness> {
-    announce(format!("{} is agent {}", session.agent_name(row.name, row.owner), row.agent));
+    announce(format!(
+        "{} is agent {}",
+        session.agent_name(row.name, row.owner),
+        row.agent
+    ));
     if definition.takes_tasks() {
         announce(format!("  skill    {}", skill_and_price(row)));
     }
     if let Some(limit) = row.events_per_hour {
-        announce(format!("  events   subscribed, at most {} an hour", grouped(u64::from(limit))));
+        announce(format!(
+            "  events   subscribed, at most {} an hour",
+            grouped(u64::from(limit))
+        ));
     }
-    announce(format!("  allow    {}", with_names(session, &row.allow.to_string())));
+    announce(format!(
+        "  allow    {}",
+        with_names(session, &row.allow.to_string())
+    ));
     if definition.resident && definition.price.is_none() && row.price_uftns.is_zero() {
-        announce("  note     --price and --allow apply, not the values in the program's @agent(...)".to_owned());
+        announce(
+            "  note     --price and --allow apply, not the values in the program's @agent(...)"
+                .to_owned(),
+        );
     }
     if definition.person {
         announce("  answers  questions also appear in `mesh30k dashboard`".to_owned());
@@ -71,7 +87,9 @@ pub(super) fn introduce(
         return show_actions(owner, row).map(|()| Readiness::Ready);
     }
     let readiness = wait_listed(owner, row)?;
-    let Some(input) = input else { return Ok(readiness) };
+    let Some(input) = input else {
+        return Ok(readiness);
+    };
     run(owner, row, input)?;
     Ok(readiness)
 }
@@ -79,14 +97,37 @@ pub(super) fn introduce(
 /// Prints the actions that an MCP server has added. `?` marks an optional parameter.
 fn show_actions(owner: &ApiClient, row: &AttachedRow) -> Result<()> {
     let Catalog { mut actions, .. } = owner.get("/v1/plans/catalog")?;
-    actions.retain(|action| action.tool.as_ref().is_some_and(|tool| tool.agent == row.name.as_str()));
-    for Action { name, parameters, hazard, .. } in &actions {
-        let names = parameters.iter().map(|it| format!("{}{}", it.name, if it.is_required { "" } else { "?" }));
-        let mark = if *hazard == Hazard::High { "" } else { "  read-only" };
-        announce(format!("  action   {name}({}){mark}", Vec::from_iter(names).join(", ")));
+    actions.retain(|action| {
+        action
+            .tool
+            .as_ref()
+            .is_some_and(|tool| tool.agent == row.name.as_str())
+    });
+    for Action {
+        name,
+        parameters,
+        hazard,
+        ..
+    } in &actions
+    {
+        let names = parameters
+            .iter()
+            .map(|it| format!("{}{}", it.name, if it.is_required { "" } else { "?" }));
+        let mark = if *hazard == Hazard::High {
+            ""
+        } else {
+            "  read-only"
+        };
+        announce(format!(
+            "  action   {name}({}){mark}",
+            Vec::from_iter(names).join(", ")
+        ));
     }
     if let missing @ 1.. = row.tools.saturating_sub(actions.len()) {
-        note(format_args!("{missing} tools are left out, because their actions would have the names of other tools."));
+        note(format_args!(
+            "{missing} tools are left out, because their actions would have the names of other \
+             tools."
+        ));
     }
     Ok(())
 }
@@ -103,35 +144,63 @@ pub(in crate::cmd) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Resu
     Ok(Readiness::Unlisted)
 }
 
-/// Searches only the agent's cluster, because the mesh may have more agents of this name than one search returns.
+/// Searches only the agent's cluster, because the mesh may have more agents of this name than one
+/// search returns.
 fn is_listed(client: &ApiClient, row: &AttachedRow) -> Result<bool> {
     let placed: Vec<AgentRow> = client.get(&format!("/v1/mesh/agents?agent={}", row.agent))?;
-    let Some(cluster) = placed.first().map(|placed| placed.cluster) else { return Ok(false) };
-    let wanted = if row.on_event { Capabilities::ACTUATE } else { row.skill.capabilities() };
+    let Some(cluster) = placed.first().map(|placed| placed.cluster) else {
+        return Ok(false);
+    };
+    let wanted = if row.on_event {
+        Capabilities::ACTUATE
+    } else {
+        row.skill.capabilities()
+    };
     let capabilities = wanted.names().map(str::to_owned).collect();
-    let order = FindRequest { capabilities, cluster: Some(cluster), n: Some(FOUND_MAX), ..FindRequest::default() };
-    Ok(find(client, &order)?.iter().any(|found| (found.agent, found.name) == (row.agent, Some(row.name))))
+    let order = FindRequest {
+        capabilities,
+        cluster: Some(cluster),
+        n: Some(FOUND_MAX),
+        ..FindRequest::default()
+    };
+    Ok(find(client, &order)?
+        .iter()
+        .any(|found| (found.agent, found.name) == (row.agent, Some(row.name))))
 }
 
 /// Runs one trial task, free of charge. The node discards any state that it saves.
 fn run(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
     announce(format!("  trial    {}", shown(input)));
-    let request = TrialRequest { input: input.as_bytes().to_vec() };
-    let answer: TrialAnswer = owner.post(&format!("/v1/agents/{}/trial", row.name), &request).context(FAILED)?;
+    let request = TrialRequest {
+        input: input.as_bytes().to_vec(),
+    };
+    let answer: TrialAnswer = owner
+        .post(&format!("/v1/agents/{}/trial", row.name), &request)
+        .context(FAILED)?;
     let output = match std::str::from_utf8(&answer.output) {
         Ok("") => "(empty)".to_owned(),
         Ok(text) => shown(text),
         Err(_) => format!("({} bytes of binary data)", answer.output.len()),
     };
     announce(format!("  answer   {output}"));
-    let cost =
-        if answer.price_uftns.is_zero() { String::new() } else { format!("; {} not charged", answer.price_uftns) };
+    let cost = if answer.price_uftns.is_zero() {
+        String::new()
+    } else {
+        format!("; {} not charged", answer.price_uftns)
+    };
     announce(format!("  took     {}{cost}", millis(answer.wall_us)));
     Ok(())
 }
 
 fn shown(text: &str) -> String {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let more = if text.chars().count() > SHOWN_CHARS_MAX { "..." } else { "" };
-    text.chars().take(SHOWN_CHARS_MAX).chain(more.chars()).collect()
+    let more = if text.chars().count() > SHOWN_CHARS_MAX {
+        "..."
+    } else {
+        ""
+    };
+    text.chars()
+        .take(SHOWN_CHARS_MAX)
+        .chain(more.chars())
+        .collect()
 }

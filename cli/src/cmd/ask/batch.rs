@@ -1,7 +1,8 @@
 //! `mesh30k ask --input`: a file of questions.
 //!
-//! A repeated command overwrites its output, so the answers are also kept in a journal in the user's cache until every
-//! line has one. An answer is found by its request, so a line that was edited meanwhile is asked again.
+//! A repeated command overwrites its output, so the answers are also kept in a journal in the
+//! user's cache until every line has one. An answer is found by its request, so a line that was
+//! edited meanwhile is asked again.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -30,7 +31,10 @@ use crate::progress::Progress;
 use crate::render::{Output, emit};
 use crate::session::Session;
 
-const FORMAT: Format = Format { name: "answers", version: 1 };
+const FORMAT: Format = Format {
+    name: "answers",
+    version: 1,
+};
 
 #[derive(Serialize, Deserialize)]
 struct Saved {
@@ -68,7 +72,8 @@ pub(super) struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Reads the questions, and the answers of an interrupted run. `complete` adds the model and the options to a request.
+    /// Reads the questions, and the answers of an interrupted run. `complete` adds the model and
+    /// the options to a request.
     pub(super) fn open(
         session: &'a Session,
         path: &Path,
@@ -82,17 +87,32 @@ impl<'a> Batch<'a> {
         };
         let place = std::path::absolute(path)?;
         let settings = identity(&complete(RequestBody::default()));
-        let name = Hash::derive("mesh30k ask journal v1", &[place.as_os_str().as_encoded_bytes(), &settings]);
+        let name = Hash::derive(
+            "mesh30k ask journal v1",
+            &[place.as_os_str().as_encoded_bytes(), &settings],
+        );
         let journal_path = cache_folder("answers")?.join(name.to_string());
         let lock_path = journal_path.with_extension("lock");
-        let lock = File::create(&lock_path).with_context(|| format!("cannot create {}", lock_path.display()))?;
-        lock.try_lock()
-            .map_err(|_| RefusedError(format!("another command is asking the questions of {}", path.display())))?;
+        let lock = File::create(&lock_path)
+            .with_context(|| format!("cannot create {}", lock_path.display()))?;
+        lock.try_lock().map_err(|_| {
+            RefusedError(format!(
+                "another command is asking the questions of {}",
+                path.display()
+            ))
+        })?;
         let (journal, saved) = match Journal::open(journal_path.clone(), FORMAT) {
-            Err(error) if error.is_not_found() => (Journal::create(journal_path, FORMAT, &[])?, Vec::new()),
-            opened => opened.context("cannot resume; delete this file to ask all questions again")?,
+            Err(error) if error.is_not_found() => {
+                (Journal::create(journal_path, FORMAT, &[])?, Vec::new())
+            }
+            opened => {
+                opened.context("cannot resume; delete this file to ask all questions again")?
+            }
         };
-        let mut saved: BTreeMap<Hash, Value> = saved.into_iter().map(|Saved { key, answer }| (key, answer)).collect();
+        let mut saved: BTreeMap<Hash, Value> = saved
+            .into_iter()
+            .map(|Saved { key, answer }| (key, answer))
+            .collect();
 
         let mut batch = Self {
             session,
@@ -113,7 +133,11 @@ impl<'a> Batch<'a> {
                 Err(error) => {
                     note(format_args!("Line {number} is skipped: {error}."));
                     let result = json!({ "error": format!("the line is no question: {error}") });
-                    batch.rows.push(Row { line: number, id: Value::Null, result: Some(result) });
+                    batch.rows.push(Row {
+                        line: number,
+                        id: Value::Null,
+                        result: Some(result),
+                    });
                     continue;
                 }
             };
@@ -121,18 +145,31 @@ impl<'a> Batch<'a> {
             let content = Hash::of(&identity(&request));
             let occurrence = occurrences.entry(content).or_default();
             *occurrence += 1;
-            let key = Hash::derive("mesh30k ask question v1", &[content.as_bytes(), &occurrence.to_le_bytes()]);
+            let key = Hash::derive(
+                "mesh30k ask question v1",
+                &[content.as_bytes(), &occurrence.to_le_bytes()],
+            );
             let result = saved.remove(&key);
             if result.is_some() {
                 resumed += 1;
             } else {
-                batch.pending.push(Pending { row: batch.rows.len(), key });
+                batch.pending.push(Pending {
+                    row: batch.rows.len(),
+                    key,
+                });
                 batch.requests.push(request);
             }
-            batch.rows.push(Row { line: number, id: entry.id, result });
+            batch.rows.push(Row {
+                line: number,
+                id: entry.id,
+                result,
+            });
         }
         if resumed > 0 {
-            note(format_args!("Resuming with {} from an earlier run.", count(resumed, "answer")));
+            note(format_args!(
+                "Resuming with {} from an earlier run.",
+                count(resumed, "answer")
+            ));
         }
         Ok(batch)
     }
@@ -146,19 +183,36 @@ impl<'a> Batch<'a> {
         let mut stop = None;
         pool.ask_all(&requests, parallel, |index, result| {
             progress.hide();
-            if let Err(error) = self.accept(index, model, result).and_then(|()| self.print_ready()) {
+            if let Err(error) = self
+                .accept(index, model, result)
+                .and_then(|()| self.print_ready())
+            {
                 stop.get_or_insert(error);
             }
             answered += 1;
             progress.show(answered);
-            if stop.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if stop.is_some() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         });
         drop(progress);
 
         let mut out = Output::empty();
-        let unanswered =
-            self.rows.iter().filter(|row| row.result.as_ref().is_none_or(|it| it.get("error").is_some())).count();
-        let spent = self.bill.map(|bill| format!(" This run used {}.", show::totals(bill))).unwrap_or_default();
+        let unanswered = self
+            .rows
+            .iter()
+            .filter(|row| {
+                row.result
+                    .as_ref()
+                    .is_none_or(|it| it.get("error").is_some())
+            })
+            .count();
+        let spent = self
+            .bill
+            .map(|bill| format!(" This run used {}.", show::totals(bill)))
+            .unwrap_or_default();
         out.note(format_args!(
             "{} of {} have an answer.{spent}",
             self.rows.len() - unanswered,
@@ -167,7 +221,9 @@ impl<'a> Batch<'a> {
         if let Some(error) = stop {
             out.fail(error.context("the run has stopped; repeat the command to resume it"));
         } else if unanswered > 0 {
-            out.fail(anyhow!("see `error` in the other lines; a repeated command asks only those"));
+            out.fail(anyhow!(
+                "see `error` in the other lines; a repeated command asks only those"
+            ));
         } else {
             self.journal.delete()?;
             mesh30k_files::remove(&self.lock.1)?;
@@ -175,22 +231,36 @@ impl<'a> Batch<'a> {
         Ok(out)
     }
 
-    /// Records the result of a pending question. Fails if the other questions would fail in the same way.
-    fn accept(&mut self, index: usize, model: &str, result: Result<ChatAnswer, ClientError>) -> Result<()> {
+    /// Records the result of a pending question. Fails if the other questions would fail in the
+    /// same way.
+    fn accept(
+        &mut self,
+        index: usize,
+        model: &str,
+        result: Result<ChatAnswer, ClientError>,
+    ) -> Result<()> {
         let Pending { row, key } = self.pending[index];
         let json = match result {
             Ok(answer) => {
-                self.bill = self.bill.into_iter().chain(answer.bill).reduce(ModelBill::plus);
+                self.bill = self
+                    .bill
+                    .into_iter()
+                    .chain(answer.bill)
+                    .reduce(ModelBill::plus);
                 let mut json = show::to_json(self.session, model, &answer);
                 if show::is_tie(&answer) {
                     json["error"] = "the models are tied".into();
                 } else {
-                    self.journal.append_durably(&[Saved { key, answer: json.clone() }])?;
+                    self.journal.append_durably(&[Saved {
+                        key,
+                        answer: json.clone(),
+                    }])?;
                 }
                 json
             }
             Err(error) => match failure_code(&error) {
-                None | Some(FailureCode::Frozen | FailureCode::Forbidden | FailureCode::NotFound) => {
+                None
+                | Some(FailureCode::Frozen | FailureCode::Forbidden | FailureCode::NotFound) => {
                     return Err(error.into());
                 }
                 Some(_) => json!({ "error": error.to_string() }),
@@ -201,7 +271,12 @@ impl<'a> Batch<'a> {
     }
 
     fn print_ready(&mut self) -> Result<()> {
-        while let Some(Row { line, id, result: Some(result) }) = self.rows.get(self.printed) {
+        while let Some(Row {
+            line,
+            id,
+            result: Some(result),
+        }) = self.rows.get(self.printed)
+        {
             let mut json = result.clone();
             json["line"] = (*line).into();
             json["id"] = id.clone();

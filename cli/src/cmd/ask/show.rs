@@ -15,7 +15,8 @@ use crate::units::{carbon, price};
 /// The sources show this much of each short answer.
 const ANSWER_CHARS_MAX: usize = 40;
 
-/// Returns an answer as JSON. `answer` is null after a tie, so that no script takes the tie's text for one.
+/// Returns an answer as JSON. `answer` is null after a tie, so that no script takes the tie's text
+/// for one.
 pub(super) fn to_json(session: &Session, model: &str, answer: &ChatAnswer) -> Value {
     let model = match &answer.sources {
         Some(sources) => sources.model.as_deref(),
@@ -33,16 +34,32 @@ pub(super) fn to_json(session: &Session, model: &str, answer: &ChatAnswer) -> Va
 }
 
 pub(super) fn is_tie(answer: &ChatAnswer) -> bool {
-    answer.sources.as_ref().is_some_and(|sources| sources.outcome == Outcome::Tied)
+    answer
+        .sources
+        .as_ref()
+        .is_some_and(|sources| sources.outcome == Outcome::Tied)
 }
 
 pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Output {
     let mut out = Output::new(&to_json(session, model, answer));
-    out.fragment(&format!("{}\n", answer.text.trim_end().trim_start_matches('\n')));
+    out.fragment(&format!(
+        "{}\n",
+        answer.text.trim_end().trim_start_matches('\n')
+    ));
     if let Some(sources) = &answer.sources {
         out.hint("");
-        let rows = sources.calls.iter().map(|call| row(session, call)).collect();
-        for line in table(&["model", "member", "as", "answer", "time", "tokens", "cost", "CO2e"], &[4, 5, 6, 7], rows) {
+        let rows = sources
+            .calls
+            .iter()
+            .map(|call| row(session, call))
+            .collect();
+        for line in table(
+            &[
+                "model", "member", "as", "answer", "time", "tokens", "cost", "CO2e",
+            ],
+            &[4, 5, 6, 7],
+            rows,
+        ) {
             out.hint(line);
         }
         out.hint(verdict(sources));
@@ -51,12 +68,18 @@ pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Out
         }
     }
     match (&answer.sources, answer.bill) {
-        (Some(sources), Some(bill)) => {
-            out.hint(format_args!("In all: {}, {}.", millis(sources.wall_ms * 1_000), totals(bill)))
-        }
+        (Some(sources), Some(bill)) => out.hint(format_args!(
+            "In all: {}, {}.",
+            millis(sources.wall_ms * 1_000),
+            totals(bill)
+        )),
         (None, Some(bill)) => {
             let model = answer.chosen_model.as_deref().unwrap_or(model);
-            out.hint(format_args!("From {model} on {}: {}.", session.node_label(bill.host), totals(bill)));
+            out.hint(format_args!(
+                "From {model} on {}: {}.",
+                session.node_label(bill.host),
+                totals(bill)
+            ));
         }
         (_, None) => {}
     }
@@ -64,7 +87,9 @@ pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Out
         out.note("Warning: the answer was cut off by --max-tokens or by the model's context size.");
     }
     if is_tie(answer) {
-        out.fail(anyhow!("the models are tied; ask again, or name a stronger model last in --model council:A,B,C"));
+        out.fail(anyhow!(
+            "the models are tied; ask again, or name a stronger model last in --model council:A,B,C"
+        ));
     }
     out
 }
@@ -79,9 +104,20 @@ pub(super) fn progress(session: &Session, call: &Source) -> String {
         (SourceState::Running, Duty::Escalation) => format!("No agreement yet; asking {model}"),
         (SourceState::Running, Duty::Merge) => format!("Asking {model} to merge the drafts"),
         (state, _) => {
-            let place = call.bill.map(|bill| format!(" on {}", session.node_label(bill.host))).unwrap_or_default();
-            let detail = if let SourceState::Failed { reason } = state { format!(": {reason}") } else { String::new() };
-            format!("{model}{place} after {}: {}{detail}", millis(call.wall_ms * 1_000), result(state))
+            let place = call
+                .bill
+                .map(|bill| format!(" on {}", session.node_label(bill.host)))
+                .unwrap_or_default();
+            let detail = if let SourceState::Failed { reason } = state {
+                format!(": {reason}")
+            } else {
+                String::new()
+            };
+            format!(
+                "{model}{place} after {}: {}{detail}",
+                millis(call.wall_ms * 1_000),
+                result(state)
+            )
         }
     }
 }
@@ -89,21 +125,44 @@ pub(super) fn progress(session: &Session, call: &Source) -> String {
 /// Describes a bill in a few words.
 pub(super) fn totals(bill: ModelBill) -> String {
     let waived = bill.waived_premium_uftns;
-    let waiver = if waived.is_zero() { String::new() } else { format!(" (a premium of {waived} was waived)") };
+    let waiver = if waived.is_zero() {
+        String::new()
+    } else {
+        format!(" (a premium of {waived} was waived)")
+    };
     let tokens = count(bill.usage.tokens() as usize, "token");
-    format!("{tokens}, {}{waiver}, {} CO2e", price(bill.cost_uftns), carbon(bill.carbon_ug))
+    format!(
+        "{tokens}, {}{waiver}, {} CO2e",
+        price(bill.cost_uftns),
+        carbon(bill.carbon_ug)
+    )
 }
 
 fn shortened(answer: &str) -> String {
-    format!("{answer:.ANSWER_CHARS_MAX$}{}", if answer.chars().count() > ANSWER_CHARS_MAX { "…" } else { "" })
+    format!(
+        "{answer:.ANSWER_CHARS_MAX$}{}",
+        if answer.chars().count() > ANSWER_CHARS_MAX {
+            "…"
+        } else {
+            ""
+        }
+    )
 }
 
 fn result(state: &SourceState) -> String {
     match state {
-        SourceState::Answered { final_answer: Some(answer), .. } => shortened(answer),
-        SourceState::Answered { is_cut_off: true, .. } => "(cut off)".to_owned(),
+        SourceState::Answered {
+            final_answer: Some(answer),
+            ..
+        } => shortened(answer),
+        SourceState::Answered {
+            is_cut_off: true, ..
+        } => "(cut off)".to_owned(),
         SourceState::Answered { text, .. } => {
-            format!("({}, no short answer)", count(text.split_whitespace().count(), "word"))
+            format!(
+                "({}, no short answer)",
+                count(text.split_whitespace().count(), "word")
+            )
         }
         SourceState::Failed { .. } => "(failed)".to_owned(),
         SourceState::Running | SourceState::Cancelled => "(cancelled)".to_owned(),
@@ -140,11 +199,21 @@ fn verdict(sources: &Sources) -> String {
         Outcome::Escalated => format!("Too few voters agreed, so this is the answer of {model}."),
         Outcome::Merged => format!("{model} merged the drafts."),
         Outcome::Unconfirmed => {
-            format!("This answer of {model} is unconfirmed: too few agree, and no stronger model answered.")
+            format!(
+                "This answer of {model} is unconfirmed: too few agree, and no stronger model \
+                 answered."
+            )
         }
         Outcome::Tied | Outcome::Failed => "There is no winner.".to_owned(),
     };
-    let votes: Vec<String> =
-        sources.votes.iter().map(|vote| format!("{} for {}", vote.calls.len(), shortened(&vote.answer))).collect();
-    if votes.is_empty() { outcome } else { format!("{outcome} Votes: {}.", votes.join("; ")) }
+    let votes: Vec<String> = sources
+        .votes
+        .iter()
+        .map(|vote| format!("{} for {}", vote.calls.len(), shortened(&vote.answer)))
+        .collect();
+    if votes.is_empty() {
+        outcome
+    } else {
+        format!("{outcome} Votes: {}.", votes.join("; "))
+    }
 }

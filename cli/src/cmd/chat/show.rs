@@ -1,7 +1,9 @@
 //! Prints conversations and transcripts.
 
 use anyhow::Result;
-use mesh30k_api::conversations::{Change, ConversationMember, ConversationRow, Handover, Partner, TranscriptEntry};
+use mesh30k_api::conversations::{
+    Change, ConversationMember, ConversationRow, Handover, Partner, TranscriptEntry,
+};
 use mesh30k_terminal::count;
 use serde_json::Value;
 
@@ -17,26 +19,65 @@ pub(super) fn list(session: &Session, rows: &[ConversationRow]) -> Result<Output
     }
     let now = session.now()?;
     let cells = |row: &ConversationRow| {
-        let name = if row.is_of_token { format!("{} (a token's {})", row.id, row.name) } else { row.name.to_string() };
+        let name = if row.is_of_token {
+            format!("{} (a token's {})", row.id, row.name)
+        } else {
+            row.name.to_string()
+        };
         if row.damage.is_some() {
-            return [&name, "(damaged)", "-", "-", "-"].map(str::to_owned).to_vec();
+            return [&name, "(damaged)", "-", "-", "-"]
+                .map(str::to_owned)
+                .to_vec();
         }
         let with = labels(session, row.members.iter().map(|member| &member.partner));
-        vec![name, with, row.turns.to_string(), row.cost_uftns.to_string(), from_now(now.max(row.updated), row.updated)]
+        vec![
+            name,
+            with,
+            row.turns.to_string(),
+            row.cost_uftns.to_string(),
+            from_now(now.max(row.updated), row.updated),
+        ]
     };
-    out.table(&["conversation", "with", "turns", "cost", "last used"], &[2, 3], rows.iter().map(cells).collect());
+    out.table(
+        &["conversation", "with", "turns", "cost", "last used"],
+        &[2, 3],
+        rows.iter().map(cells).collect(),
+    );
     Ok(out)
 }
 
 pub(super) fn conversation(session: &Session, row: &ConversationRow) -> Output {
     let mut out = Output::new(row);
-    out.line(format!("{}: {}, {}", row.name, count(row.turns as usize, "turn"), crate::units::price(row.cost_uftns)));
+    out.line(format!(
+        "{}: {}, {}",
+        row.name,
+        count(row.turns as usize, "turn"),
+        crate::units::price(row.cost_uftns)
+    ));
     let cells = |member: &ConversationMember| {
-        let counts = [member.used_tokens, member.context_tokens, member.turns_left, Some(member.handovers)];
-        [label(session, &member.partner)].into_iter().chain(counts.map(or_dash)).collect()
+        let counts = [
+            member.used_tokens,
+            member.context_tokens,
+            member.turns_left,
+            Some(member.handovers),
+        ];
+        [label(session, &member.partner)]
+            .into_iter()
+            .chain(counts.map(or_dash))
+            .collect()
     };
-    let headings = ["member", "tokens used", "context", "turns until full", "handovers"];
-    out.table(&headings, &[1, 2, 3, 4], row.members.iter().map(cells).collect());
+    let headings = [
+        "member",
+        "tokens used",
+        "context",
+        "turns until full",
+        "handovers",
+    ];
+    out.table(
+        &headings,
+        &[1, 2, 3, 4],
+        row.members.iter().map(cells).collect(),
+    );
     for (fact, number) in row.facts.iter().zip(1..) {
         out.line(format!("pinned fact {number}: {fact}"));
     }
@@ -58,18 +99,36 @@ pub(super) fn transcript(session: &Session, entries: &[TranscriptEntry]) -> Outp
             Change::Unpinned { fact } => out.line(format!("[unpinned: {fact}]")),
             Change::Asked { messages } => {
                 for message in messages {
-                    paragraph(&mut out, message["role"].as_str().unwrap_or_default(), &text_of(message));
+                    paragraph(
+                        &mut out,
+                        message["role"].as_str().unwrap_or_default(),
+                        &text_of(message),
+                    );
                 }
             }
-            Change::Handover(one) => {
-                paragraph(&mut out, &format!("[{}]", handover(&speaker(one.member), one)), &one.summary)
-            }
+            Change::Handover(one) => paragraph(
+                &mut out,
+                &format!("[{}]", handover(&speaker(one.member), one)),
+                &one.summary,
+            ),
             Change::Answered(answer) => {
                 let is_whole = matches!(answer.finish_reason.as_str(), "stop" | "tool_calls");
-                let end = if is_whole { String::new() } else { format!(" [cut off: {}]", answer.finish_reason) };
-                paragraph(&mut out, &speaker(answer.member), &(text_of(&answer.message) + &end));
+                let end = if is_whole {
+                    String::new()
+                } else {
+                    format!(" [cut off: {}]", answer.finish_reason)
+                };
+                paragraph(
+                    &mut out,
+                    &speaker(answer.member),
+                    &(text_of(&answer.message) + &end),
+                );
             }
-            Change::Failed(failure) => out.line(format!("[{} failed: {}]", speaker(failure.member), failure.reason)),
+            Change::Failed(failure) => out.line(format!(
+                "[{} failed: {}]",
+                speaker(failure.member),
+                failure.reason
+            )),
             Change::Delivered => {}
         }
     }
@@ -77,17 +136,34 @@ pub(super) fn transcript(session: &Session, entries: &[TranscriptEntry]) -> Outp
 }
 
 pub(super) fn handover(speaker: &str, handover: &Handover) -> String {
-    let result = if handover.is_fallback { "excerpts, because it wrote no summary" } else { "a summary" };
-    format!("{speaker} continues in a fresh context; {} older messages became {result}", handover.messages)
+    let result = if handover.is_fallback {
+        "excerpts, because it wrote no summary"
+    } else {
+        "a summary"
+    };
+    format!(
+        "{speaker} continues in a fresh context; {} older messages became {result}",
+        handover.messages
+    )
 }
 
-pub(super) fn labels<'a>(session: &Session, partners: impl IntoIterator<Item = &'a Partner>) -> String {
-    partners.into_iter().map(|partner| label(session, partner)).collect::<Vec<_>>().join(", ")
+pub(super) fn labels<'a>(
+    session: &Session,
+    partners: impl IntoIterator<Item = &'a Partner>,
+) -> String {
+    partners
+        .into_iter()
+        .map(|partner| label(session, partner))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn label(session: &Session, partner: &Partner) -> String {
     match partner {
-        Partner::Agent { name, host: Some(host) } => format!("{} on {}", name.name, session.node_label(*host)),
+        Partner::Agent {
+            name,
+            host: Some(host),
+        } => format!("{} on {}", name.name, session.node_label(*host)),
         _ => partner.to_string(),
     }
 }
@@ -103,7 +179,14 @@ fn paragraph(out: &mut Output, speaker: &str, text: &str) {
 
 fn text_of(message: &Value) -> String {
     let items = |name: &str| message[name].as_array().into_iter().flatten();
-    let parts = items("content").map(|part| part["text"].as_str().unwrap_or("[attachment]").to_owned());
+    let parts =
+        items("content").map(|part| part["text"].as_str().unwrap_or("[attachment]").to_owned());
     let calls = items("tool_calls").map(|call| format!("[calls {}]", call["function"]));
-    message["content"].as_str().map(str::to_owned).into_iter().chain(parts).chain(calls).collect()
+    message["content"]
+        .as_str()
+        .map(str::to_owned)
+        .into_iter()
+        .chain(parts)
+        .chain(calls)
+        .collect()
 }

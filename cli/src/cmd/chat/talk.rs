@@ -26,7 +26,8 @@ pub(super) struct Talk<'a> {
     pub(super) max_tokens: Option<u32>,
 }
 
-/// Prints the members' answers one after the other. The members answer at the same time, so later ones are buffered.
+/// Prints the members' answers one after the other. The members answer at the same time, so later
+/// ones are buffered.
 #[derive(Default)]
 struct Printer {
     partners: Vec<Partner>,
@@ -44,15 +45,26 @@ impl Talk<'_> {
         }
         if !io::stdin().is_terminal() {
             let mut text = String::new();
-            let bytes = io::stdin().take(MESSAGE_BYTES_MAX + 1).read_to_string(&mut text).context("reading stdin")?;
+            let bytes = io::stdin()
+                .take(MESSAGE_BYTES_MAX + 1)
+                .read_to_string(&mut text)
+                .context("reading stdin")?;
             if bytes as u64 > MESSAGE_BYTES_MAX {
-                bail!(UsageError(format!("the message exceeds the limit of {MESSAGE_BYTES_MAX} bytes; shorten it")));
+                bail!(UsageError(format!(
+                    "the message exceeds the limit of {MESSAGE_BYTES_MAX} bytes; shorten it"
+                )));
             }
             self.turn(text.trim_end())?;
             return Ok(Output::empty());
         }
-        let with = show::labels(self.session, row.members.iter().map(|member| &member.partner));
-        note(format_args!("Conversation {} with {with}, {} turns so far. Press Ctrl-D to leave.", row.name, row.turns));
+        let with = show::labels(
+            self.session,
+            row.members.iter().map(|member| &member.partner),
+        );
+        note(format_args!(
+            "Conversation {} with {with}, {} turns so far. Press Ctrl-D to leave.",
+            row.name, row.turns
+        ));
         loop {
             let mut text = String::new();
             mesh30k_terminal::prompt("> ");
@@ -61,17 +73,22 @@ impl Talk<'_> {
                 return Ok(Output::empty());
             }
             if !text.trim().is_empty() {
-                self.turn(text.trim()).unwrap_or_else(|error| output::error(&error));
+                self.turn(text.trim())
+                    .unwrap_or_else(|error| output::error(&error));
             }
         }
     }
 
     fn turn(&self, text: &str) -> Result<()> {
         if text.is_empty() {
-            bail!(UsageError("the message is empty; pass it on stdin or with --text".into()));
+            bail!(UsageError(
+                "the message is empty; pass it on stdin or with --text".into()
+            ));
         }
-        let request =
-            TurnRequest { messages: vec![json!({ "role": "user", "content": text })], max_tokens: self.max_tokens };
+        let request = TurnRequest {
+            messages: vec![json!({ "role": "user", "content": text })],
+            max_tokens: self.max_tokens,
+        };
         let mut printer = Printer::default();
         let mut failures = Vec::new();
         let mut first_code = None;
@@ -123,7 +140,11 @@ impl Printer {
         if let Some(waiting) = self.waiting.get_mut(member) {
             waiting.push_back(event);
         }
-        while let Some(event) = self.waiting.get_mut(self.current).and_then(VecDeque::pop_front) {
+        while let Some(event) = self
+            .waiting
+            .get_mut(self.current)
+            .and_then(VecDeque::pop_front)
+        {
             self.write(out, event);
         }
     }
@@ -146,7 +167,8 @@ impl Printer {
                 if let TurnEvent::Answered(answer) = end {
                     if answer.finish_reason == "length" {
                         out.hint(
-                            "The answer was cut off at the token limit; --max-tokens allows up to half of the context.",
+                            "The answer was cut off at the token limit; --max-tokens allows up to \
+                             half of the context.",
                         );
                     }
                     let flags = answer.notes["flags"].as_array().into_iter().flatten();

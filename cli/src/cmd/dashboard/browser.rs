@@ -12,11 +12,15 @@ use mesh30k_runtime::private_file;
 
 /// Opens `url` if a person runs this command on a desktop.
 ///
-/// Other users can read a process's arguments, so the browser gets a private file that redirects to the URL. Jupyter
-/// does the same.
+/// Other users can read a process's arguments, so the browser gets a private file that redirects to
+/// the URL. Jupyter does the same.
 pub(super) fn open(url: &str) -> Result<()> {
     let is_set = |name| env::var_os(name).is_some();
-    let has_desktop = if IS_MACOS { !is_set("SSH_CONNECTION") } else { is_set("DISPLAY") || is_set("WAYLAND_DISPLAY") };
+    let has_desktop = if IS_MACOS {
+        !is_set("SSH_CONNECTION")
+    } else {
+        is_set("DISPLAY") || is_set("WAYLAND_DISPLAY")
+    };
     if !has_desktop || !std::io::stdout().is_terminal() {
         return Ok(());
     }
@@ -28,6 +32,12 @@ pub(super) fn open(url: &str) -> Result<()> {
         format!("<!doctype html><meta http-equiv=refresh content=\"0;url={url}\">\n").as_bytes(),
     )?;
     let mut opener = Command::new(if IS_MACOS { "open" } else { "xdg-open" });
-    opener.arg(path).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0).spawn()?;
+    opener
+        .arg(path)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0)
+        .spawn()?;
     Ok(())
 }

@@ -1,7 +1,8 @@
-//! Passes the dashboard's API requests on to the node, with the node's token but the scope of a login.
+//! Passes the dashboard's API requests on to the node, with the node's token but the scope of a
+//! login.
 //!
-//! The blocking API client is unsuitable here. It cannot propagate backpressure or a disconnect from the browser to the
-//! node.
+//! The blocking API client is unsuitable here. It cannot propagate backpressure or a disconnect
+//! from the browser to the node.
 
 use std::io;
 use std::time::Duration;
@@ -21,10 +22,18 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(90);
 const HEAD_BYTES_MAX: u64 = 16 << 10;
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// Sends `request` to the node at `authority` and returns its response. Both bodies are streamed, so the request must
-/// have a known length.
-pub(super) async fn forward(authority: &str, token: &str, request: Request) -> io::Result<Response> {
-    let kind = if request.uri().path() == "/v1/live" { "text/event-stream" } else { "application/json" };
+/// Sends `request` to the node at `authority` and returns its response. Both bodies are streamed,
+/// so the request must have a known length.
+pub(super) async fn forward(
+    authority: &str,
+    token: &str,
+    request: Request,
+) -> io::Result<Response> {
+    let kind = if request.uri().path() == "/v1/live" {
+        "text/event-stream"
+    } else {
+        "application/json"
+    };
     let mut node = BufReader::new(TcpStream::connect(authority).await?);
     node.get_ref().set_nodelay(true)?;
     mesh30k_client::check_token_recipient(node.get_ref().peer_addr()?, token)?;
@@ -35,8 +44,9 @@ pub(super) async fn forward(authority: &str, token: &str, request: Request) -> i
         let read = node.read_buf(&mut chunk).await.ok()?;
         (read > 0).then_some((io::Result::Ok(chunk), node))
     });
-    // Never forward the node's headers. A malicious node could set a content type that makes the browser run the
-    // response as a script. That script could steal the signing token (cross-site scripting).
+    // Never forward the node's headers. A malicious node could set a content type that makes the
+    // browser run the response as a script. That script could steal the signing token (cross-site
+    // scripting).
     let headers = [
         (header::CONTENT_TYPE, kind),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -47,14 +57,23 @@ pub(super) async fn forward(authority: &str, token: &str, request: Request) -> i
     Ok((status, headers, length, Body::from_stream(chunks)).into_response())
 }
 
-async fn send(node: &mut BufReader<TcpStream>, authority: &str, token: &str, request: Request) -> io::Result<()> {
+async fn send(
+    node: &mut BufReader<TcpStream>,
+    authority: &str,
+    token: &str,
+    request: Request,
+) -> io::Result<()> {
     let (parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-    let kind = parts.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    let kind = parts
+        .headers
+        .get(header::CONTENT_TYPE)
+        .and_then(|kind| kind.to_str().ok())
+        .unwrap_or_default();
     // In HTTP/1.0 the response body follows the headers without chunked encoding.
     let head = format!(
-        "{} {path} HTTP/1.0\r\nHost: {authority}\r\nAuthorization: Bearer {token}\r\nContent-Type: {kind}\r\n\
-         {AS_LOGIN_HEADER}: 1\r\nContent-Length: {}\r\n\r\n",
+        "{} {path} HTTP/1.0\r\nHost: {authority}\r\nAuthorization: Bearer {token}\r\nContent-Type: \
+         {kind}\r\n{AS_LOGIN_HEADER}: 1\r\nContent-Length: {}\r\n\r\n",
         parts.method,
         body.size_hint().lower()
     );
@@ -73,7 +92,10 @@ async fn send(node: &mut BufReader<TcpStream>, authority: &str, token: &str, req
 /// Reads a response's status and `Content-Length`.
 async fn read_head(node: &mut BufReader<TcpStream>) -> io::Result<(StatusCode, Option<u64>)> {
     let mut head = node.take(HEAD_BYTES_MAX).lines();
-    let status = head.next_line().await?.and_then(|line| line.split(' ').nth(1)?.parse().ok());
+    let status = head
+        .next_line()
+        .await?
+        .and_then(|line| line.split(' ').nth(1)?.parse().ok());
     let mut length = None;
     while let Some(line) = head.next_line().await?.filter(|line| !line.is_empty()) {
         length = length.or_else(|| line.strip_prefix("content-length: ")?.parse().ok());

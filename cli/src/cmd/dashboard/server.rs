@@ -1,4 +1,5 @@
-//! HTTP routes of the signing relay. Every route except the dashboard's files requires the relay's own token.
+//! HTTP routes of the signing relay. Every route except the dashboard's files requires the relay's
+//! own token.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -55,19 +56,31 @@ impl Server {
         open_files: &OpenFiles,
     ) -> Result<Self> {
         let (host, port) = node_host_and_port(client.base()).ok_or_else(|| {
-            UsageError(format!("with --key, --api must have the form http://HOST:PORT, but is {}", client.base()))
+            UsageError(format!(
+                "with --key, --api must have the form http://HOST:PORT, but is {}",
+                client.base()
+            ))
         })?;
-        let signer = |(name, wallet)| Signer { name, wallet, open_files: Some(open_files.clone()) };
+        let signer = |(name, wallet)| Signer {
+            name,
+            wallet,
+            open_files: Some(open_files.clone()),
+        };
         let signers: Vec<Signer> = wallets.into_iter().map(signer).collect();
         let describe = |signer: &Signer| {
             let name = signer.name.clone();
             let account = signer.wallet.account();
-            Ok(SignerKey { name, account, is_operator: signer.is_operator()? })
+            Ok(SignerKey {
+                name,
+                account,
+                is_operator: signer.is_operator()?,
+            })
         };
         let keys = signers.iter().map(describe).collect::<Result<_>>()?;
         let mut token = [0; TOKEN_BYTES];
-        getrandom::fill(&mut token)
-            .map_err(|error| anyhow!("cannot get random bytes from the operating system: {error}"))?;
+        getrandom::fill(&mut token).map_err(|error| {
+            anyhow!("cannot get random bytes from the operating system: {error}")
+        })?;
         let token = hex::encode(token);
         let dashboard = DashboardState {
             node: format!("{host}:{port}"),
@@ -76,7 +89,11 @@ impl Server {
             signers,
             keys,
         };
-        Ok(Self { url: format!("http://{}/#token={token}", listener.local_addr()?), listener, dashboard })
+        Ok(Self {
+            url: format!("http://{}/#token={token}", listener.local_addr()?),
+            listener,
+            dashboard,
+        })
     }
 
     /// Returns the URL to open. It contains the relay's token.
@@ -86,11 +103,18 @@ impl Server {
 
     /// Serves requests until the process exits.
     pub(crate) fn run(self) -> Result<()> {
-        let Self { listener, dashboard, .. } = self;
+        let Self {
+            listener,
+            dashboard,
+            ..
+        } = self;
         listener.set_nonblocking(true)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
         runtime.block_on(async {
-            let listener = tokio::net::TcpListener::from_std(listener).context("serving the dashboard")?;
+            let listener =
+                tokio::net::TcpListener::from_std(listener).context("serving the dashboard")?;
             mesh30k_server::serve_dashboard(listener, routes(Arc::new(dashboard))).await;
             Ok(())
         })
@@ -100,16 +124,26 @@ impl Server {
 fn routes(dashboard: Arc<DashboardState>) -> Router {
     Router::new()
         .route("/signer", get(keys))
-        .route("/signer/preview", post(|dashboard, body| order(dashboard, body, Step::Preview)))
-        .route("/signer/execute", post(|dashboard, body| order(dashboard, body, Step::Execute)))
+        .route(
+            "/signer/preview",
+            post(|dashboard, body| order(dashboard, body, Step::Preview)),
+        )
+        .route(
+            "/signer/execute",
+            post(|dashboard, body| order(dashboard, body, Step::Execute)),
+        )
         .route("/v1/{*path}", get(forward).post(forward))
         .route_layer(from_fn_with_state(Arc::clone(&dashboard), authorize))
         .with_state(dashboard)
 }
 
-/// Checks the token before the body is read, so that unauthenticated clients cannot tie up time or memory.
+/// Checks the token before the body is read, so that unauthenticated clients cannot tie up time or
+/// memory.
 async fn authorize(State(dashboard): Shared, request: Request, next: Next) -> Response {
-    let shown = request.headers().get(header::AUTHORIZATION).map(|shown| blake3::hash(shown.as_bytes()));
+    let shown = request
+        .headers()
+        .get(header::AUTHORIZATION)
+        .map(|shown| blake3::hash(shown.as_bytes()));
     if shown == Some(dashboard.authorization) {
         return next.run(request).await;
     }
@@ -120,17 +154,25 @@ async fn authorize(State(dashboard): Shared, request: Request, next: Next) -> Re
 }
 
 async fn keys(State(dashboard): Shared) -> Json<SignerAnswer> {
-    Json(SignerAnswer { node: format!("http://{}", dashboard.node), keys: dashboard.keys.clone() })
+    Json(SignerAnswer {
+        node: format!("http://{}", dashboard.node),
+        keys: dashboard.keys.clone(),
+    })
 }
 
 async fn order(State(dashboard): Shared, body: Body, step: Step) -> Response {
     let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
-        return problem(StatusCode::PAYLOAD_TOO_LARGE, &format!("the request body exceeds {BODY_BYTES_MAX} bytes"));
+        return problem(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            &format!("the request body exceeds {BODY_BYTES_MAX} bytes"),
+        );
     };
     let handled = tokio::task::spawn_blocking(move || {
-        let CommandRequest { key, order } = serde_json::from_slice(&body).context("invalid command")?;
+        let CommandRequest { key, order } =
+            serde_json::from_slice(&body).context("invalid command")?;
         let signer = dashboard.signers.iter().find(|signer| signer.name == key);
-        let signer = signer.with_context(|| format!("key {key} is not unlocked in this dashboard"))?;
+        let signer =
+            signer.with_context(|| format!("key {key} is not unlocked in this dashboard"))?;
         anyhow::Ok(signer.handle(order, step)?)
     });
     match handled.await.unwrap_or_else(|error| Err(error.into())) {
@@ -140,21 +182,37 @@ async fn order(State(dashboard): Shared, body: Body, step: Step) -> Response {
 }
 
 async fn forward(State(dashboard): Shared, request: Request) -> Response {
-    if !Permission::of(request.method().as_str(), request.uri().path()).is_granted_to(Scope::Login) {
-        return problem(StatusCode::FORBIDDEN, "the dashboard may not use this route; use the CLI");
+    if !Permission::of(request.method().as_str(), request.uri().path()).is_granted_to(Scope::Login)
+    {
+        return problem(
+            StatusCode::FORBIDDEN,
+            "the dashboard may not use this route; use the CLI",
+        );
     }
     if request.body().size_hint().exact().is_none() {
-        return problem(StatusCode::LENGTH_REQUIRED, "send the request with a Content-Length header");
+        return problem(
+            StatusCode::LENGTH_REQUIRED,
+            "send the request with a Content-Length header",
+        );
     }
-    relay::forward(&dashboard.node, &dashboard.node_token, request).await.unwrap_or_else(|_| {
-        problem(StatusCode::BAD_GATEWAY, "the node is not responding; the dashboard reconnects automatically")
-    })
+    relay::forward(&dashboard.node, &dashboard.node_token, request)
+        .await
+        .unwrap_or_else(|_| {
+            problem(
+                StatusCode::BAD_GATEWAY,
+                "the node is not responding; the dashboard reconnects automatically",
+            )
+        })
 }
 
 fn problem(status: StatusCode, detail: &str) -> Response {
-    let body =
-        json!({"type": "about:blank", "title": status.canonical_reason(), "status": status.as_u16(), "detail": detail});
-    (status, [(header::CONTENT_TYPE, "application/problem+json")], body.to_string()).into_response()
+    let body = json!({"type": "about:blank", "title": status.canonical_reason(), "status": status.as_u16(), "detail": detail});
+    (
+        status,
+        [(header::CONTENT_TYPE, "application/problem+json")],
+        body.to_string(),
+    )
+        .into_response()
 }
 
 #[cfg(test)]
@@ -167,7 +225,9 @@ mod tests {
 
     /// Serves `routes` on `runtime` and returns the address.
     fn serve(runtime: &tokio::runtime::Runtime, routes: Router) -> String {
-        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let listener = runtime
+            .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
+            .unwrap();
         let address = listener.local_addr().unwrap().to_string();
         runtime.spawn(mesh30k_server::serve_dashboard(listener, routes));
         address
@@ -177,26 +237,41 @@ mod tests {
     fn relay_checks_its_own_token_and_sends_the_nodes() {
         async fn echo(headers: HeaderMap, body: String) -> Json<Value> {
             assert!(headers.contains_key(mesh30k_api::permissions::AS_LOGIN_HEADER));
-            Json(json!([headers[header::AUTHORIZATION].to_str().unwrap(), body]))
+            Json(json!([
+                headers[header::AUTHORIZATION].to_str().unwrap(),
+                body
+            ]))
         }
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let dashboard = DashboardState {
-            node: serve(&runtime, Router::new().route("/v1/{*path}", get(echo).post(echo))),
+            node: serve(
+                &runtime,
+                Router::new().route("/v1/{*path}", get(echo).post(echo)),
+            ),
             node_token: "owner".to_owned(),
             authorization: blake3::hash(b"Bearer page"),
             signers: Vec::new(),
             keys: Vec::new(),
         };
         let page = ApiClient::new(&serve(&runtime, routes(Arc::new(dashboard)))).with_token("page");
-        assert_eq!(page.get::<Value>("/v1/tasks").unwrap(), json!(["Bearer owner", ""]));
-        assert_eq!(page.post::<_, Value>("/v1/tasks", &7).unwrap(), json!(["Bearer owner", "7"]));
+        assert_eq!(
+            page.get::<Value>("/v1/tasks").unwrap(),
+            json!(["Bearer owner", ""])
+        );
+        assert_eq!(
+            page.post::<_, Value>("/v1/tasks", &7).unwrap(),
+            json!(["Bearer owner", "7"])
+        );
         let status = |answer: Result<Value, ClientError>| match answer {
             Err(ClientError::Refused(problem)) => problem.status,
             other => panic!("{other:?}"),
         };
         assert_eq!(status(page.get("/v1/tokens")), 403);
         let stranger = page.with_token("guessed");
-        assert_eq!(["/v1/status", "/signer"].map(|path| status(stranger.get(path))), [401; 2]);
+        assert_eq!(
+            ["/v1/status", "/signer"].map(|path| status(stranger.get(path))),
+            [401; 2]
+        );
         assert_eq!(status(stranger.post("/signer/execute", &())), 401);
     }
 }

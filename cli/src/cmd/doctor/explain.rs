@@ -1,4 +1,5 @@
-//! `mesh30k doctor TOPIC`: asks the node to explain a problem, and prints the causes and supporting facts.
+//! `mesh30k doctor TOPIC`: asks the node to explain a problem, and prints the causes and supporting
+//! facts.
 
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
@@ -22,7 +23,8 @@ pub(super) enum Topic {
     NoWork,
     /// Why this node was not paid, and which payments are pending
     Unpaid,
-    /// Why agents were late for an event, by default the latest; only the node that started it reports on all agents
+    /// Why agents were late for an event, by default the latest; only the node that started it
+    /// reports on all agents
     Late,
     /// Whether a vote on a proposal counted, and what the proposal needs to pass
     Vote,
@@ -32,9 +34,18 @@ pub(super) enum Topic {
 }
 
 impl Topic {
-    /// Returns the node's explanation. Fails with a usage error if `subject` or `voter` does not fit the topic.
-    pub(super) fn explain(self, session: &Session, subject: Option<&str>, voter: Option<&str>) -> Result<Output> {
-        ensure!(voter.is_none() || self == Self::Vote, UsageError("--account applies only to the topic `vote`".into()));
+    /// Returns the node's explanation. Fails with a usage error if `subject` or `voter` does not
+    /// fit the topic.
+    pub(super) fn explain(
+        self,
+        session: &Session,
+        subject: Option<&str>,
+        voter: Option<&str>,
+    ) -> Result<Output> {
+        ensure!(
+            voter.is_none() || self == Self::Vote,
+            UsageError("--account applies only to the topic `vote`".into())
+        );
         let question = match (self, subject) {
             (Self::NotReady, None) => "not-ready".to_owned(),
             (Self::NoWork, None) => "no-work".to_owned(),
@@ -49,17 +60,29 @@ impl Topic {
             }
             (Self::Vote, Some(proposal)) => {
                 let proposal: ProposalId = UsageError::parse("proposal ID", proposal)?;
-                format!("vote?proposal={proposal}&account={}", session.account(voter.unwrap_or(NODE_KEY))?)
+                format!(
+                    "vote?proposal={proposal}&account={}",
+                    session.account(voter.unwrap_or(NODE_KEY))?
+                )
             }
             (Self::Transaction, Some(id)) => {
-                format!("transaction/{}", UsageError::parse::<TxId>("transaction ID", id)?)
+                format!(
+                    "transaction/{}",
+                    UsageError::parse::<TxId>("transaction ID", id)?
+                )
             }
-            (Self::Vote, None) => bail!(UsageError("add the proposal's ID; `mesh30k gov list` shows it".into())),
+            (Self::Vote, None) => bail!(UsageError(
+                "add the proposal's ID; `mesh30k gov list` shows it".into()
+            )),
             (Self::Transaction, None) => {
-                bail!(UsageError("add the transaction's ID; `mesh30k wallet history` shows it".into()))
+                bail!(UsageError(
+                    "add the transaction's ID; `mesh30k wallet history` shows it".into()
+                ))
             }
             (Self::NotReady | Self::Unpaid, Some(extra)) => {
-                bail!(UsageError(format!("this topic takes no ID; remove `{extra}`")))
+                bail!(UsageError(format!(
+                    "this topic takes no ID; remove `{extra}`"
+                )))
             }
         };
         let why: Diagnosis = session.client()?.get(&format!("/v1/why/{question}"))?;
@@ -78,7 +101,11 @@ fn lines(why: &Diagnosis, columns: usize) -> Vec<Line> {
             (0, false) => screen::label(Tone::Good, "no fault"),
             (_, false) => screen::label(Tone::Dim, "note"),
         };
-        let tone = if place == 0 { Tone::Strong } else { Tone::Plain };
+        let tone = if place == 0 {
+            Tone::Strong
+        } else {
+            Tone::Plain
+        };
         lines.extend(head.paragraph(tone, &finding.description(), columns));
         lines.extend(screen::remedy_lines(finding, columns));
     }

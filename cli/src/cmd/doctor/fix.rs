@@ -38,30 +38,54 @@ impl Repair {
         let mut out = Output::new(&report);
         self.show(&mut out, &report);
         if !self.dry_run && report.count(HealOutcome::Failed) > 0 {
-            out.fail(anyhow!("{} was not fully repaired; see the failed steps", self.target));
+            out.fail(anyhow!(
+                "{} was not fully repaired; see the failed steps",
+                self.target
+            ));
         }
         Ok(out)
     }
 
     fn order(&self, session: &Session, client: &ApiClient) -> Result<HealReport> {
         let wallet = session.operator_wallet(&self.key)?;
-        let nonce =
-            getrandom::u64().map_err(|error| anyhow!("cannot get random bytes from the operating system: {error}"))?;
-        let mut report: HealReport =
-            client.post("/v1/heal", &wallet.order(HealCommand { scope: self.target, nonce })?)?;
-        // The node suggests which circuit breakers to close, but is not trusted. Sign commands only for breakers within
-        // the requested scope.
-        for scope in std::mem::take(&mut report.closable).into_iter().filter(|scope| is_within(*scope, self.target)) {
+        let nonce = getrandom::u64().map_err(|error| {
+            anyhow!("cannot get random bytes from the operating system: {error}")
+        })?;
+        let mut report: HealReport = client.post(
+            "/v1/heal",
+            &wallet.order(HealCommand {
+                scope: self.target,
+                nonce,
+            })?,
+        )?;
+        // The node suggests which circuit breakers to close, but is not trusted. Sign commands only
+        // for breakers within the requested scope.
+        for scope in std::mem::take(&mut report.closable)
+            .into_iter()
+            .filter(|scope| is_within(*scope, self.target))
+        {
             let order = BreakerCommand {
                 scope,
                 reason: "closed by `doctor --fix`: its hosts are responding".to_owned(),
                 open_for_ms: 0,
             };
             let step = match client.send_breaker_command(&wallet.order(order)?) {
-                Ok(_) => HealStep::new(HealAction::Reset, scope, HealOutcome::Repaired, "most hosts respond; closed"),
-                Err(error) => HealStep::new(HealAction::Reset, scope, HealOutcome::Failed, error.to_string()),
+                Ok(_) => HealStep::new(
+                    HealAction::Reset,
+                    scope,
+                    HealOutcome::Repaired,
+                    "most hosts respond; closed",
+                ),
+                Err(error) => HealStep::new(
+                    HealAction::Reset,
+                    scope,
+                    HealOutcome::Failed,
+                    error.to_string(),
+                ),
             };
-            report.steps.retain(|planned| (planned.action, &planned.subject) != (step.action, &step.subject));
+            report.steps.retain(|planned| {
+                (planned.action, &planned.subject) != (step.action, &step.subject)
+            });
             report.steps.push(step);
         }
         Ok(report)
@@ -69,14 +93,27 @@ impl Repair {
 
     /// Adds the report, collapsing the healthy steps of each action into one line.
     fn show(&self, out: &mut Output, report: &HealReport) {
-        for steps in report.steps.chunk_by(|one, other| one.action == other.action) {
-            let (well, others): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.outcome == HealOutcome::Healthy);
+        for steps in report
+            .steps
+            .chunk_by(|one, other| one.action == other.action)
+        {
+            let (well, others): (Vec<_>, Vec<_>) = steps
+                .iter()
+                .partition(|step| step.outcome == HealOutcome::Healthy);
             match well[..] {
                 [] => {}
                 [only] => row(out, only),
                 [first, ..] => {
                     let (subjects, detail) = healthy_summary(first.action);
-                    row(out, &HealStep::new(first.action, format!("{} {subjects}", well.len()), first.outcome, detail));
+                    row(
+                        out,
+                        &HealStep::new(
+                            first.action,
+                            format!("{} {subjects}", well.len()),
+                            first.outcome,
+                            detail,
+                        ),
+                    );
                 }
             }
             for step in others {
@@ -84,9 +121,20 @@ impl Repair {
             }
         }
         out.line("");
-        out.line(format!("{}: {report}.{}", self.target, if self.dry_run { " Nothing was changed." } else { "" }));
+        out.line(format!(
+            "{}: {report}.{}",
+            self.target,
+            if self.dry_run {
+                " Nothing was changed."
+            } else {
+                ""
+            }
+        ));
         if report.unchecked > 0 {
-            out.line(format!("{} hosts or agents were not checked; give --fix a smaller scope.", report.unchecked));
+            out.line(format!(
+                "{} hosts or agents were not checked; give --fix a smaller scope.",
+                report.unchecked
+            ));
         }
     }
 }
@@ -103,10 +151,22 @@ const fn healthy_summary(action: HealAction) -> (&'static str, &'static str) {
     }
 }
 
-fn row(out: &mut Output, HealStep { action, subject, outcome, detail }: &HealStep) {
-    let [outcome, action] = [format!("{outcome:?}"), format!("{action:?}")].map(|word| word.to_lowercase());
+fn row(
+    out: &mut Output,
+    HealStep {
+        action,
+        subject,
+        outcome,
+        detail,
+    }: &HealStep,
+) {
+    let [outcome, action] =
+        [format!("{outcome:?}"), format!("{action:?}")].map(|word| word.to_lowercase());
     let mut head = format!("{outcome:<7} {action:<10} {subject} ");
     for part in wrap(detail, "", COLUMNS - DETAIL_COLUMN) {
-        out.line(format!("{:<DETAIL_COLUMN$}{part}", std::mem::take(&mut head)));
+        out.line(format!(
+            "{:<DETAIL_COLUMN$}{part}",
+            std::mem::take(&mut head)
+        ));
     }
 }

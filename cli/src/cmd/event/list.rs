@@ -21,13 +21,38 @@ pub(super) fn run(session: &Session) -> Result<Output> {
     let row = |event: &EventReport| {
         let at = TimeMs(u64::try_from(event.at_us / 1_000).unwrap_or_default());
         let counts = [event.acted, event.on_time, event.failed];
-        let [started, within, failed] = counts.map(|it| or_dash((event.is_action && event.has_summary).then_some(it)));
+        let [started, within, failed] =
+            counts.map(|it| or_dash((event.is_action && event.has_summary).then_some(it)));
         let has_failed = event.state == "complete" && event.verdict().is_err();
-        let state = if has_failed { "failed" } else { event.state.as_str() };
+        let state = if has_failed {
+            "failed"
+        } else {
+            event.state.as_str()
+        };
         let agents = event.selected.to_string();
-        vec![event.event.to_string(), from_now(now, at), state.to_owned(), agents, started, within, failed]
+        vec![
+            event.event.to_string(),
+            from_now(now, at),
+            state.to_owned(),
+            agents,
+            started,
+            within,
+            failed,
+        ]
     };
     let rows = events.iter().map(row).collect();
-    out.table(&["event", "T", "state", "agents", "started", "on time", "then failed"], &[3, 4, 5, 6], rows);
+    out.table(
+        &[
+            "event",
+            "T",
+            "state",
+            "agents",
+            "started",
+            "on time",
+            "then failed",
+        ],
+        &[3, 4, 5, 6],
+        rows,
+    );
     Ok(out)
 }

@@ -43,7 +43,11 @@ impl Waiter {
     pub(super) fn new(client: &ApiClient) -> Result<Self> {
         let (end, ended) = sync_channel(2);
         on_signal(end.clone(), End::Interrupted)?;
-        Ok(Self { client: client.clone(), end, ended })
+        Ok(Self {
+            client: client.clone(),
+            end,
+            ended,
+        })
     }
 
     /// Returns the event's report. Pass an error to [`Self::cancel_if_interrupted`].
@@ -63,13 +67,19 @@ impl Waiter {
 
     pub(super) fn cancel_if_interrupted(&self, error: anyhow::Error) -> Result<Output> {
         let Interrupted(id) = error.downcast::<Interrupted>()?;
-        let mut out = cancel(&self.client, id).context("the event was not cancelled, so agents may act")?;
+        let mut out =
+            cancel(&self.client, id).context("the event was not cancelled, so agents may act")?;
         out.fail(ProgramExit(ExitCode::Interrupted as u8));
         Ok(out)
     }
 }
 
-pub(super) fn run(session: &Session, wallet: &Wallet, order: &EventRequest, until: Until) -> Result<Output> {
+pub(super) fn run(
+    session: &Session,
+    wallet: &Wallet,
+    order: &EventRequest,
+    until: Until,
+) -> Result<Output> {
     let started = events::start(wallet, order)?;
     let waiter = Waiter::new(wallet.client())?;
     if order.strategy != Strategy::AtOnce {
@@ -77,9 +87,13 @@ pub(super) fn run(session: &Session, wallet: &Wallet, order: &EventRequest, unti
     }
     let plan = started.plan.clone();
     // A program can still fail after the quorum has started.
-    let until = if plan.programs > 0 { Until::Complete } else { until };
-    // Check which testnet nodes are up while the event runs. Later queries can then skip suspended nodes instead of
-    // timing out.
+    let until = if plan.programs > 0 {
+        Until::Complete
+    } else {
+        until
+    };
+    // Check which testnet nodes are up while the event runs. Later queries can then skip suspended
+    // nodes instead of timing out.
     let nodes = session.testnet_nodes();
     let probed = thread::spawn(|| responsive_nodes(nodes));
     match waiter.wait(started, until) {
@@ -88,9 +102,14 @@ pub(super) fn run(session: &Session, wallet: &Wallet, order: &EventRequest, unti
                 && report.acted > 0
                 && let Err(error) = context::keep(session, sent, &order.to)
             {
-                note(format_args!("cannot update the pins of the contexts: {error:#}"));
+                note(format_args!(
+                    "cannot update the pins of the contexts: {error:#}"
+                ));
             }
-            let nodes = probed.join().ok().context("cannot probe the testnet's nodes")?;
+            let nodes = probed
+                .join()
+                .ok()
+                .context("cannot probe the testnet's nodes")?;
             let out = report::output(wallet.client(), &nodes, Some(plan), &report)?;
             Ok(out.with_verdict(report.verdict().map_err(Into::into)))
         }
@@ -108,7 +127,10 @@ fn announcement(started: &Started) -> String {
     let agents = count(plan.enrolled as usize, "agent");
     let lead_ms = started.at_us.saturating_sub(plan.now_us) / 1_000;
     let outlook = match plan.programs {
-        0 => format!(", predicted within the window {}", percent(plan.predicted_hit_ppm)),
+        0 => format!(
+            ", predicted within the window {}",
+            percent(plan.predicted_hit_ppm)
+        ),
         _ => "; Ctrl-C cancels".to_owned(),
     };
     format!("event {id}: {agents}, lead time {lead_ms} ms{outlook}")
@@ -116,5 +138,10 @@ fn announcement(started: &Started) -> String {
 
 fn responsive_nodes(nodes: Vec<ApiClient>) -> Vec<ApiClient> {
     let probes = in_parallel(&nodes, |node| node.probe(TESTNET_NODE_TIMEOUT));
-    nodes.into_iter().zip(probes).filter(|(_, probe)| *probe == Liveness::Up).map(|(node, _)| node).collect()
+    nodes
+        .into_iter()
+        .zip(probes)
+        .filter(|(_, probe)| *probe == Liveness::Up)
+        .map(|(node, _)| node)
+        .collect()
 }

@@ -18,9 +18,11 @@ use crate::session::Session;
 pub(crate) enum Mode {
     /// Send to all cluster leads at once.
     Parallel,
-    /// Check that enough agents are reachable through their sectors and clusters, and only then make them act.
+    /// Check that enough agents are reachable through their sectors and clusters, and only then
+    /// make them act.
     Wave,
-    /// Send to agent classes D, C, B, A and E in turn; continue even if a class misses its threshold.
+    /// Send to agent classes D, C, B, A and E in turn; continue even if a class misses its
+    /// threshold.
     PriorityFirst,
 }
 
@@ -34,26 +36,51 @@ impl From<Mode> for CascadeForm {
     }
 }
 
-pub(super) fn run(session: &Session, key: &str, mode: Mode, order: &EventRequest) -> Result<Output> {
+pub(super) fn run(
+    session: &Session,
+    key: &str,
+    mode: Mode,
+    order: &EventRequest,
+) -> Result<Output> {
     let on_step = |step: &StepRow| emit_line(sentence(step));
     let wallet = session.event_wallet(key, order.session.is_some())?;
     let waiter = Waiter::new(wallet.client())?;
     let wait = |started: Started| waiter.wait(started, Until::Complete);
-    let result = match operations::cascade::<anyhow::Error>(&wallet, mode.into(), order, &wait, &on_step) {
-        Ok(result) => result,
-        Err(error) => return waiter.cancel_if_interrupted(error),
-    };
+    let result =
+        match operations::cascade::<anyhow::Error>(&wallet, mode.into(), order, &wait, &on_step) {
+            Ok(result) => result,
+            Err(error) => return waiter.cancel_if_interrupted(error),
+        };
     let mut out = Output::new(&result);
     let missed = result.steps.iter().filter(|step| !step.reached).count();
-    let noted = if missed == 0 { String::new() } else { format!(", {missed} below the threshold") };
-    out.line(format!("{}: {} steps{noted}", result.state, result.steps.len()));
+    let noted = if missed == 0 {
+        String::new()
+    } else {
+        format!(", {missed} below the threshold")
+    };
+    out.line(format!(
+        "{}: {} steps{noted}",
+        result.state,
+        result.steps.len()
+    ));
     let client = session.client()?;
-    for id in result.steps.iter().filter(|step| step.reach == "agents").flat_map(|step| step.events.iter().copied()) {
+    for id in result
+        .steps
+        .iter()
+        .filter(|step| step.reach == "agents")
+        .flat_map(|step| step.events.iter().copied())
+    {
         out.line("");
-        write_action(&mut out, &events::show(&client, id)?, events::agents(&client, id)?.as_deref());
+        write_action(
+            &mut out,
+            &events::show(&client, id)?,
+            events::agents(&client, id)?.as_deref(),
+        );
     }
     if !result.reached {
-        out.fail(anyhow!("the cascade did not reach the threshold of every step"));
+        out.fail(anyhow!(
+            "the cascade did not reach the threshold of every step"
+        ));
     }
     Ok(out)
 }
@@ -63,7 +90,11 @@ fn sentence(step: &StepRow) -> String {
     let classes: Vec<String> = step.classes.iter().map(ToString::to_string).collect();
     let mark = if step.reached { "reached" } else { "MISSED" };
     let reach = &step.reach;
-    let counted = if reach == "agents" { "acted" } else { "reachable" };
+    let counted = if reach == "agents" {
+        "acted"
+    } else {
+        "reachable"
+    };
     let classes = classes.join(",");
     if step.events.is_empty() {
         return format!("{reach:<8} {classes:<10} the mesh has no agents of these classes");

@@ -1,4 +1,5 @@
-//! `mesh30k gov award`: rewards for contributions, which reviewers approve and guardians can cancel.
+//! `mesh30k gov award`: rewards for contributions, which reviewers approve and guardians can
+//! cancel.
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
@@ -17,8 +18,12 @@ use crate::units::{price, utc};
 pub(crate) enum Award {
     /// Propose and endorse an award for a contribution, and print its ID (reviewers only).
     ///
-    /// The award is paid after a majority of the reviewers has endorsed it and the timelock has ended.
-    #[command(after_help = "Example: mesh30k gov award propose bob 25 --kind research --evidence paper.pdf")]
+    /// The award is paid after a majority of the reviewers has endorsed it and the timelock has
+    /// ended.
+    #[command(
+        after_help = "Example: mesh30k gov award propose bob 25 --kind research --evidence \
+            paper.pdf"
+    )]
     Propose {
         /// Recipient: an address (ftns1...), node:N, a key name or a member name.
         to: String,
@@ -53,7 +58,9 @@ pub(crate) enum Award {
         key: String,
     },
     /// List awards, pending ones first.
-    #[command(after_help = "Examples:\n  mesh30k gov award list\n  mesh30k gov award list --account bob")]
+    #[command(
+        after_help = "Examples:\n  mesh30k gov award list\n  mesh30k gov award list --account bob"
+    )]
     List {
         /// Show only the awards to this account.
         #[arg(long)]
@@ -63,20 +70,54 @@ pub(crate) enum Award {
 
 impl Award {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        let send = |key: &str, op| session.refuse_if_rejected(key, &op).and_then(|()| session.execute(key, op));
+        let send = |key: &str, op| {
+            session
+                .refuse_if_rejected(key, &op)
+                .and_then(|()| session.execute(key, op))
+        };
         match self {
-            Self::Propose { to, amount, kind, evidence, key } => {
-                let terms = AwardTerms { to: session.account(&to)?, amount, kind, evidence: hash_of(&evidence)? };
+            Self::Propose {
+                to,
+                amount,
+                kind,
+                evidence,
+                key,
+            } => {
+                let terms = AwardTerms {
+                    to: session.account(&to)?,
+                    amount,
+                    kind,
+                    evidence: hash_of(&evidence)?,
+                };
                 propose(session, &key, terms)
             }
             Self::Endorse { award, key } => {
-                let AwardTerms { to, amount, kind, evidence } = find(session, &award)?.terms;
-                note(format_args!("award of {amount} to {} for {kind}, evidence {evidence}", session.names().of(&to)));
-                send(&key, Operation::EndorseAward(EndorseAward(AwardTerms { to, amount, kind, evidence })))
+                let AwardTerms {
+                    to,
+                    amount,
+                    kind,
+                    evidence,
+                } = find(session, &award)?.terms;
+                note(format_args!(
+                    "award of {amount} to {} for {kind}, evidence {evidence}",
+                    session.names().of(&to)
+                ));
+                send(
+                    &key,
+                    Operation::EndorseAward(EndorseAward(AwardTerms {
+                        to,
+                        amount,
+                        kind,
+                        evidence,
+                    })),
+                )
             }
-            Self::Cancel { award, key } => {
-                send(&key, Operation::CancelAward(CancelAward { award: find(session, &award)?.id }))
-            }
+            Self::Cancel { award, key } => send(
+                &key,
+                Operation::CancelAward(CancelAward {
+                    award: find(session, &award)?.id,
+                }),
+            ),
             Self::List { account } => list(session, account.as_deref()),
         }
     }
@@ -85,7 +126,9 @@ impl Award {
 fn propose(session: &Session, key: &str, terms: AwardTerms) -> Result<Output> {
     let op = Operation::EndorseAward(EndorseAward(terms));
     session.refuse_if_rejected(key, &op)?;
-    let Some(row) = session.submit(key, op)? else { return Ok(Output::empty()) };
+    let Some(row) = session.submit(key, op)? else {
+        return Ok(Output::empty());
+    };
     let mut out = Output::new(&row);
     out.hint(row.outcome.unwrap_or_default());
     out.line(terms.id());
@@ -96,7 +139,10 @@ fn propose(session: &Session, key: &str, terms: AwardTerms) -> Result<Output> {
 fn find(session: &Session, prefix: &str) -> Result<AwardRow> {
     let first = format!("{prefix:0<64}").parse().unwrap_or(Hash::ZERO);
     let page: AwardsPage = session.client()?.get(&format!("/v1/awards?from={first}"))?;
-    let mut matching = page.rows.into_iter().filter(|row| row.id.to_string().starts_with(prefix));
+    let mut matching = page
+        .rows
+        .into_iter()
+        .filter(|row| row.id.to_string().starts_with(prefix));
     match (matching.next(), matching.next()) {
         (Some(row), None) => Ok(row),
         (Some(_), Some(_)) => bail!("several award IDs start with `{prefix}`; add more digits"),
@@ -112,7 +158,11 @@ fn list(session: &Session, account: Option<&str>) -> Result<Output> {
     // Read every page, so that junk proposals cannot hide an award from the guardians.
     while let Some(first) = from {
         let page: AwardsPage = client.get(&format!("/v1/awards?from={first}"))?;
-        rows.extend(page.rows.into_iter().filter(|row| to.is_none_or(|to| row.terms.to == to)));
+        rows.extend(
+            page.rows
+                .into_iter()
+                .filter(|row| to.is_none_or(|to| row.terms.to == to)),
+        );
         from = page.next;
     }
     rows.sort_by_key(|row| (row.status, row.deadline));
@@ -122,16 +172,48 @@ fn list(session: &Session, account: Option<&str>) -> Result<Output> {
         return Ok(out);
     }
     let names = session.names();
-    let cells = rows.iter().map(|AwardRow { id, terms, status, reviewers, deadline }| {
-        let verb = if *status == AwardStatus::Queued { "pays at" } else { "expires" };
-        let status = match *deadline {
-            Some(at) => format!("{status}, {verb} {}", utc(at)),
-            None => status.to_string(),
-        };
-        let kind = terms.kind.to_string();
-        let endorsed = reviewers.len().to_string();
-        vec![id.short(), names.of(&terms.to), price(terms.amount), kind, terms.evidence.short(), endorsed, status]
-    });
-    out.table(&["award", "to", "amount", "kind", "evidence", "reviewers", "status"], &[2, 5], cells.collect());
+    let cells = rows.iter().map(
+        |AwardRow {
+             id,
+             terms,
+             status,
+             reviewers,
+             deadline,
+         }| {
+            let verb = if *status == AwardStatus::Queued {
+                "pays at"
+            } else {
+                "expires"
+            };
+            let status = match *deadline {
+                Some(at) => format!("{status}, {verb} {}", utc(at)),
+                None => status.to_string(),
+            };
+            let kind = terms.kind.to_string();
+            let endorsed = reviewers.len().to_string();
+            vec![
+                id.short(),
+                names.of(&terms.to),
+                price(terms.amount),
+                kind,
+                terms.evidence.short(),
+                endorsed,
+                status,
+            ]
+        },
+    );
+    out.table(
+        &[
+            "award",
+            "to",
+            "amount",
+            "kind",
+            "evidence",
+            "reviewers",
+            "status",
+        ],
+        &[2, 5],
+        cells.collect(),
+    );
     Ok(out)
 }

@@ -11,12 +11,19 @@ use crate::output::from_now;
 pub(super) fn sentences(row: &CanaryRow, now: TimeMs) -> Vec<String> {
     let time = |time: TimeMs| format!("{time} ({})", from_now(now, time));
     let stage = match row.status {
-        ProposalStatus::Canary if now < row.ends_at => format!("measuring until {}", time(row.ends_at)),
-        ProposalStatus::Canary => format!("waiting for reports, at most until {}", time(row.deadline)),
+        ProposalStatus::Canary if now < row.ends_at => {
+            format!("measuring until {}", time(row.ends_at))
+        }
+        ProposalStatus::Canary => {
+            format!("waiting for reports, at most until {}", time(row.deadline))
+        }
         ProposalStatus::Executed => "widened to the whole mesh".to_owned(),
         _ => "rolled back".to_owned(),
     };
-    let sectors = row.sectors.iter().map(|sector| sector_sentence(sector, row));
+    let sectors = row
+        .sectors
+        .iter()
+        .map(|sector| sector_sentence(sector, row));
     std::iter::once(stage).chain(sectors).collect()
 }
 
@@ -30,9 +37,16 @@ fn sector_sentence(sector: &CanarySectorRow, row: &CanaryRow) -> String {
         (SectorVerdict::Pending, None) => "no majority has reported".to_owned(),
     };
     let report = |CanaryReportRow { voter, measurement }: &CanaryReportRow| {
-        Some(format!("; node {voter} reported {}", measured(metric, (*measurement)?)))
+        Some(format!(
+            "; node {voter} reported {}",
+            measured(metric, (*measurement)?)
+        ))
     };
-    format!("sector {}: {state}{}", sector.sector, sector.reports.iter().filter_map(report).collect::<String>())
+    format!(
+        "sector {}: {state}{}",
+        sector.sector,
+        sector.reports.iter().filter_map(report).collect::<String>()
+    )
 }
 
 fn measured(metric: Metric, Measurement { value, samples }: Measurement) -> String {

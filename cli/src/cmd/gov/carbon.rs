@@ -22,14 +22,17 @@ pub(crate) enum Carbon {
     Attest(AttestArgs),
     /// Signal an emergency in a country, or withdraw your signal (oracles only).
     ///
-    /// An emergency is in force while a majority of the oracles, and at least two, signal the same kind.
-    #[command(
-        after_help = "Examples:\n  mesh30k gov carbon signal BD flood --duration 48h --key keys/account.key\n  mesh30k gov carbon signal \
-                            BD flood --remove --key keys/account.key"
-    )]
+    /// An emergency is in force while a majority of the oracles, and at least two, signal the same
+    /// kind.
+    #[command(after_help = "Examples:\n  \
+        mesh30k gov carbon signal BD flood --duration 48h --key keys/account.key\n  \
+        mesh30k gov carbon signal BD flood --remove --key keys/account.key")]
     Signal(SignalArgs),
-    /// Report a grid's carbon intensity (oracles only); the median applies once a majority has reported.
-    #[command(after_help = "Example: mesh30k gov carbon report-intensity US 395.2 --key keys/account.key")]
+    /// Report a grid's carbon intensity (oracles only); the median applies once a majority has
+    /// reported.
+    #[command(
+        after_help = "Example: mesh30k gov carbon report-intensity US 395.2 --key keys/account.key"
+    )]
     ReportIntensity(ReportIntensityArgs),
 }
 
@@ -56,15 +59,24 @@ pub(crate) struct ReportIntensityArgs {
 }
 
 fn report_intensity(session: &Session, args: &ReportIntensityArgs) -> Result<Output> {
-    let mg_per_kwh =
-        decimal(&args.g_per_kwh, 3).ok().filter(|mg| *mg <= MAX_INTENSITY_MG_PER_KWH).ok_or_else(|| {
+    let mg_per_kwh = decimal(&args.g_per_kwh, 3)
+        .ok()
+        .filter(|mg| *mg <= MAX_INTENSITY_MG_PER_KWH)
+        .ok_or_else(|| {
             let most = MAX_INTENSITY_MG_PER_KWH / 1_000;
             UsageError(format!(
-                "invalid intensity `{}`: expected 0 to {most} g/kWh with at most three decimal places",
+                "invalid intensity `{}`: expected 0 to {most} g/kWh with at most three decimal \
+                 places",
                 args.g_per_kwh
             ))
         })?;
-    session.execute(&args.key, Operation::ReportIntensity(ReportIntensity { zone: args.zone, mg_per_kwh }))
+    session.execute(
+        &args.key,
+        Operation::ReportIntensity(ReportIntensity {
+            zone: args.zone,
+            mg_per_kwh,
+        }),
+    )
 }
 
 /// Arguments of `mesh30k gov carbon signal`.
@@ -88,7 +100,11 @@ pub(crate) struct SignalArgs {
 fn signal(session: &Session, args: &SignalArgs) -> Result<Output> {
     let now = session.client()?.status()?.final_time;
     let until = (!args.remove).then(|| now.plus_ms(args.duration.ms));
-    let op = SignalEmergency { region: args.region, kind: args.kind, until };
+    let op = SignalEmergency {
+        region: args.region,
+        kind: args.kind,
+        until,
+    };
     session.execute(&args.key, Operation::SignalEmergency(op))
 }
 
@@ -104,12 +120,24 @@ pub(super) fn emergencies(session: &Session) -> Result<Output> {
     }
     for row in rows {
         let state = match row.until {
-            Some(until) => format!("in force until {} ({})", units::utc(until), from_now(now, until)),
-            None => format!("not in force; {} of {} signals", row.signals.len(), row.needed),
+            Some(until) => format!(
+                "in force until {} ({})",
+                units::utc(until),
+                from_now(now, until)
+            ),
+            None => format!(
+                "not in force; {} of {} signals",
+                row.signals.len(),
+                row.needed
+            ),
         };
         out.line(format!("{}: {} {state}", row.region, row.kind));
         for (account, until) in &row.signals {
-            out.line(format!("  {} signalled it until {}", names.of(account), units::utc(*until)));
+            out.line(format!(
+                "  {} signalled it until {}",
+                names.of(account),
+                units::utc(*until)
+            ));
         }
     }
     Ok(out)

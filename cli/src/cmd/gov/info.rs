@@ -9,8 +9,10 @@ use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k gov info validators\n  mesh30k gov info parameters voting_ms\n  \
-                        mesh30k gov info delegations carol")]
+#[command(after_help = "Examples:\n  \
+    mesh30k gov info validators\n  \
+    mesh30k gov info parameters voting_ms\n  \
+    mesh30k gov info delegations carol")]
 pub(crate) struct Info {
     /// What to show.
     topic: Topic,
@@ -41,11 +43,17 @@ enum Topic {
 impl Info {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         match (self.topic, self.name.as_deref()) {
-            (Topic::Parameters, name) => {
-                lists::parameters(session, name.map(|name| UsageError::parse("parameter", name)).transpose()?)
+            (Topic::Parameters, name) => lists::parameters(
+                session,
+                name.map(|name| UsageError::parse("parameter", name))
+                    .transpose()?,
+            ),
+            (Topic::Delegations, account) => {
+                voting::delegations(session, account.unwrap_or(NODE_KEY))
             }
-            (Topic::Delegations, account) => voting::delegations(session, account.unwrap_or(NODE_KEY)),
-            (_, Some(extra)) => bail!(UsageError(format!("this topic takes no name; remove `{extra}`"))),
+            (_, Some(extra)) => bail!(UsageError(format!(
+                "this topic takes no name; remove `{extra}`"
+            ))),
             (Topic::Constitution, None) => lists::constitution(session),
             (Topic::Roles, None) => lists::roles(session),
             (Topic::Validators, None) => seats::validators(session),

@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use mesh30k_ledger::features::freeze::{FreezeChange, MAX_VOTED_FREEZE_MS};
 use mesh30k_ledger::features::governance::{
-    Canary, CarbonTableChange, CreditImport, ElectedRole, Metric, ParameterChange, ProposalKind, RoleChange, Stream,
-    TreasuryPayment,
+    Canary, CarbonTableChange, CreditImport, ElectedRole, Metric, ParameterChange, ProposalKind,
+    RoleChange, Stream, TreasuryPayment,
 };
 use mesh30k_ledger::features::policy::PolicyChange;
 use mesh30k_ledger::keys::PublicKey;
@@ -26,14 +26,16 @@ use crate::when::{SECOND_MS, Span};
 #[derive(Subcommand)]
 pub(crate) enum Kind {
     /// Propose new parameter values, for the whole mesh or first for a canary.
-    #[command(
-        after_help = "Examples:\n  mesh30k gov propose parameters \"longer votes\" voting_ms=3d quorum_ppm=33.4% --key alice\n  \
-        mesh30k gov propose parameters \"more time to arm\" hold_margin_ms=40 --canary 0,1 --metric arrival_rate_ppm --bound 99%"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k gov propose parameters \"longer votes\" voting_ms=3d quorum_ppm=33.4% --key \
+        alice\n  \
+        mesh30k gov propose parameters \"more time to arm\" hold_margin_ms=40 --canary 0,1 \
+        --metric arrival_rate_ppm --bound 99%")]
     Parameters(ParameterArgs),
     /// Propose a statement that changes nothing on the ledger.
     #[command(
-        after_help = "Example: mesh30k gov propose text \"adopt the code of conduct\" --description-file conduct.md"
+        after_help = "Example: mesh30k gov propose text \"adopt the code of conduct\" \
+            --description-file conduct.md"
     )]
     Text {
         /// One-line title of the proposal.
@@ -42,10 +44,9 @@ pub(crate) enum Kind {
         details: Details,
     },
     /// Propose a payment from the treasury, at once or as a stream.
-    #[command(
-        after_help = "Examples:\n  mesh30k gov propose pay 500 bob --description \"security audit\" --key alice\n  \
-        mesh30k gov propose pay 1200 bob --times 12 --every 30d --key alice"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k gov propose pay 500 bob --description \"security audit\" --key alice\n  \
+        mesh30k gov propose pay 1200 bob --times 12 --every 30d --key alice")]
     Pay(PayArgs),
     /// Propose stopping the remaining payments of a treasury stream.
     #[command(after_help = "Example: mesh30k gov propose stop-stream 4 --key alice")]
@@ -73,7 +74,10 @@ pub(crate) enum Kind {
         by: Proposer,
     },
     /// Propose removing a validator or a candidate; to leave yourself, use `node leave`.
-    #[command(after_help = "Example: mesh30k gov propose remove-validator 2 --title \"node 2 retires\" --key alice")]
+    #[command(
+        after_help = "Example: mesh30k gov propose remove-validator 2 --title \"node 2 retires\" \
+            --key alice"
+    )]
     RemoveValidator {
         /// The validator's node ID.
         node: String,
@@ -81,19 +85,24 @@ pub(crate) enum Kind {
         by: Proposer,
     },
     /// Propose replacing some of the operator keys.
-    #[command(after_help = "Example: mesh30k gov propose operators --remove ana --add dan --key alice")]
+    #[command(
+        after_help = "Example: mesh30k gov propose operators --remove ana --add dan --key alice"
+    )]
     Operators(seats::OperatorArgs),
     /// Propose a freeze, which operators cannot thaw.
     #[command(
-        after_help = "Example: mesh30k gov propose freeze --scope sector:1 --duration 2d --emergency --key alice"
+        after_help = "Example: mesh30k gov propose freeze --scope sector:1 --duration 2d \
+            --emergency --key alice"
     )]
     Freeze(FreezeArgs),
-    /// Propose ending a freeze; operators and guardians then cannot freeze that scope again for a while.
+    /// Propose ending a freeze; operators and guardians then cannot freeze that scope again for a
+    /// while.
     #[command(after_help = "Example: mesh30k gov propose thaw --scope sector:1 --key alice")]
     Thaw(ThawArgs),
     /// Propose that hosts refuse a module, an agent or a skill.
     #[command(
-        after_help = "Example: mesh30k gov propose deny agent:17 --description \"leaks inputs\" --emergency --key alice"
+        after_help = "Example: mesh30k gov propose deny agent:17 --description \"leaks inputs\" \
+            --emergency --key alice"
     )]
     Deny(DenyArgs),
     /// Propose lifting the denial of a module, an agent or a skill.
@@ -104,15 +113,18 @@ pub(crate) enum Kind {
         #[command(flatten)]
         by: Proposer,
     },
-    /// Propose changes to the carbon intensities, the access list or the list of climate-vulnerable regions.
+    /// Propose changes to the carbon intensities, the access list or the list of climate-vulnerable
+    /// regions.
     #[command(
-        after_help = "Example: mesh30k gov propose carbon-tables --source \"Ember 2027\" --intensity US=369.5 --access KE=yes"
+        after_help = "Example: mesh30k gov propose carbon-tables --source \"Ember 2027\" \
+            --intensity US=369.5 --access KE=yes"
     )]
     CarbonTables(CarbonTableArgs),
-    /// Propose importing carbon credits from an external registry; the registry must have retired them for this
-    /// transfer.
+    /// Propose importing carbon credits from an external registry; the registry must have retired
+    /// them for this transfer.
     #[command(
-        after_help = "Example: mesh30k gov propose import-credits 2.5t bob --source \"Registry X, serial 1-2500\" --key alice"
+        after_help = "Example: mesh30k gov propose import-credits 2.5t bob --source \"Registry X, \
+            serial 1-2500\" --key alice"
     )]
     ImportCredits(ImportArgs),
     /// Propose restoring the values that an executed proposal replaced.
@@ -137,7 +149,11 @@ impl Kind {
             }
             Self::Role(args) => args.run(session, true),
             Self::RemoveRole(args) => args.run(session, false),
-            Self::Validator { node, validator_key, by } => seats::propose(session, &node, Some(validator_key), by),
+            Self::Validator {
+                node,
+                validator_key,
+                by,
+            } => seats::propose(session, &node, Some(validator_key), by),
             Self::RemoveValidator { node, by } => seats::propose(session, &node, None, by),
             Self::Operators(args) => args.run(session),
             Self::Freeze(args) => args.run(session),
@@ -145,7 +161,14 @@ impl Kind {
             Self::Deny(args) => args.run(session),
             Self::Allow { target, by } => {
                 let summary = format!("allow {target}");
-                by.propose(session, summary, ProposalKind::Policy(PolicyChange { target, denied: false }))
+                by.propose(
+                    session,
+                    summary,
+                    ProposalKind::Policy(PolicyChange {
+                        target,
+                        denied: false,
+                    }),
+                )
             }
             Self::CarbonTables(args) => args.run(session),
             Self::ImportCredits(args) => args.run(session),
@@ -159,10 +182,12 @@ impl Kind {
 pub(crate) struct ParameterArgs {
     /// One-line title of the proposal.
     title: String,
-    /// Parameters and their new values, such as 3d, 100FTNS or 33.4%; `mesh30k gov info parameters` lists the names.
+    /// Parameters and their new values, such as 3d, 100FTNS or 33.4%; `mesh30k gov info parameters`
+    /// lists the names.
     #[arg(required = true, value_name = "NAME=VALUE", value_parser = parameter_values::change)]
     changes: Vec<ParameterChange>,
-    /// Try the values on these sectors first. The ledger then widens or rolls back the change automatically.
+    /// Try the values on these sectors first. The ledger then widens or rolls back the change
+    /// automatically.
     #[arg(long, value_name = "SECTORS", value_delimiter = ',', requires_all = ["metric", "bound"])]
     canary: Vec<SectorId>,
     /// Metric that judges the canary: arrival_rate_ppm, quorum_rate_ppm or cascade_p95_ms.
@@ -172,7 +197,12 @@ pub(crate) struct ParameterArgs {
     #[arg(long, value_name = "VALUE", requires = "canary")]
     bound: Option<String>,
     /// Time for which the canary runs.
-    #[arg(long, value_name = "DURATION", default_value = "1h", requires = "canary")]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "1h",
+        requires = "canary"
+    )]
     duration: Span,
     #[command(flatten)]
     details: Details,
@@ -180,18 +210,30 @@ pub(crate) struct ParameterArgs {
 
 impl ParameterArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { title, changes, canary, metric, bound, duration, details } = self;
-        // If the user omits the title, the first change takes its place and would be missing from the proposal.
+        let Self {
+            title,
+            changes,
+            canary,
+            metric,
+            bound,
+            duration,
+            details,
+        } = self;
+        // If the user omits the title, the first change takes its place and would be missing from
+        // the proposal.
         ensure!(
             !title.contains('=') || title.contains(' '),
-            UsageError(format!("the title `{title}` looks like a change; put a title before the first NAME=VALUE"))
+            UsageError(format!(
+                "the title `{title}` looks like a change; put a title before the first NAME=VALUE"
+            ))
         );
         let kind = match metric.zip(bound) {
             Some((metric, bound)) => ProposalKind::Canary(Canary {
                 changes,
                 sectors: canary.into_iter().collect(),
                 metric,
-                bound: parameter_values::in_unit_of(metric.name(), &bound).map_err(UsageError::from)?,
+                bound: parameter_values::in_unit_of(metric.name(), &bound)
+                    .map_err(UsageError::from)?,
                 duration_ms: duration.ms,
             }),
             None => ProposalKind::Parameter(changes),
@@ -219,10 +261,27 @@ pub(crate) struct PayArgs {
 
 impl PayArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { amount, to: named, times, every, by } = self;
-        let stream = times.zip(every).map(|(payments, every)| Stream { payments, every_ms: every.ms });
-        let payment = TreasuryPayment { to: session.account(&named)?, amount, stream };
-        by.propose(session, format!("pay {amount} from the treasury to {named}"), ProposalKind::Treasury(payment))
+        let Self {
+            amount,
+            to: named,
+            times,
+            every,
+            by,
+        } = self;
+        let stream = times.zip(every).map(|(payments, every)| Stream {
+            payments,
+            every_ms: every.ms,
+        });
+        let payment = TreasuryPayment {
+            to: session.account(&named)?,
+            amount,
+            stream,
+        };
+        by.propose(
+            session,
+            format!("pay {amount} from the treasury to {named}"),
+            ProposalKind::Treasury(payment),
+        )
     }
 }
 
@@ -239,24 +298,47 @@ pub(crate) struct RoleArgs {
 
 impl RoleArgs {
     fn run(self, session: &Session, appointed: bool) -> Result<Output> {
-        let Self { role, account: named, by } = self;
-        let change = RoleChange { role, account: session.account(&named)?, appointed };
+        let Self {
+            role,
+            account: named,
+            by,
+        } = self;
+        let change = RoleChange {
+            role,
+            account: session.account(&named)?,
+            appointed,
+        };
         let verb = if appointed { "appoint" } else { "dismiss" };
-        by.propose(session, format!("{verb} {named} as {role}"), ProposalKind::Role(change))
+        by.propose(
+            session,
+            format!("{verb} {named} as {role}"),
+            ProposalKind::Role(change),
+        )
     }
 }
 
 /// The option with which a guardian proposes on the emergency track.
 #[derive(Args)]
 struct Urgency {
-    /// Also send your signal, as a guardian, to put the change in force at once; it lapses unless the vote passes.
+    /// Also send your signal, as a guardian, to put the change in force at once; it lapses unless
+    /// the vote passes.
     #[arg(long)]
     emergency: bool,
 }
 
 impl Urgency {
-    fn propose(&self, session: &Session, by: Proposer, summary: String, kind: ProposalKind) -> Result<Output> {
-        if self.emergency { by.propose_and_enact(session, summary, kind) } else { by.propose(session, summary, kind) }
+    fn propose(
+        &self,
+        session: &Session,
+        by: Proposer,
+        summary: String,
+        kind: ProposalKind,
+    ) -> Result<Output> {
+        if self.emergency {
+            by.propose_and_enact(session, summary, kind)
+        } else {
+            by.propose(session, summary, kind)
+        }
     }
 }
 
@@ -272,7 +354,11 @@ pub(crate) struct ThawArgs {
 
 impl ThawArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        self.by.propose(session, format!("thaw {}", self.scope), ProposalKind::Thaw(self.scope))
+        self.by.propose(
+            session,
+            format!("thaw {}", self.scope),
+            ProposalKind::Thaw(self.scope),
+        )
     }
 }
 
@@ -291,8 +377,15 @@ pub(crate) struct FreezeArgs {
 
 impl FreezeArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { duration, urgency, target: ThawArgs { scope, by } } = self;
-        let kind = ProposalKind::Freeze(FreezeChange { scope, duration_ms: duration.ms });
+        let Self {
+            duration,
+            urgency,
+            target: ThawArgs { scope, by },
+        } = self;
+        let kind = ProposalKind::Freeze(FreezeChange {
+            scope,
+            duration_ms: duration.ms,
+        });
         urgency.propose(session, by, format!("freeze {scope} for {duration}"), kind)
     }
 }
@@ -310,9 +403,21 @@ pub(crate) struct DenyArgs {
 
 impl DenyArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { target, urgency, by } = self;
+        let Self {
+            target,
+            urgency,
+            by,
+        } = self;
         let summary = format!("deny {target}");
-        urgency.propose(session, by, summary, ProposalKind::Policy(PolicyChange { target, denied: true }))
+        urgency.propose(
+            session,
+            by,
+            summary,
+            ProposalKind::Policy(PolicyChange {
+                target,
+                denied: true,
+            }),
+        )
     }
 }
 
@@ -323,7 +428,8 @@ pub(crate) struct CarbonTableArgs {
     /// The data set that the values come from.
     #[arg(long)]
     source: String,
-    /// Set a region's grid intensity in grams of CO2e per kWh, or remove it with REGION=none; can be repeated.
+    /// Set a region's grid intensity in grams of CO2e per kWh, or remove it with REGION=none; can
+    /// be repeated.
     #[arg(long, group = "changes", value_name = "REGION=GRAMS", value_parser = intensity)]
     intensity: Vec<(Region, Option<u32>)>,
     /// Add a region to the access list or remove it; can be repeated.
@@ -344,7 +450,11 @@ impl CarbonTableArgs {
             access: BTreeMap::from_iter(self.access),
             vulnerable: BTreeMap::from_iter(self.vulnerable),
         };
-        self.by.propose(session, "update the carbon tables".to_owned(), ProposalKind::CarbonTables(change))
+        self.by.propose(
+            session,
+            "update the carbon tables".to_owned(),
+            ProposalKind::CarbonTables(change),
+        )
     }
 }
 
@@ -362,7 +472,9 @@ enum RegionValueError {
 }
 
 fn region_and_value(text: &str) -> Result<(Region, &str), RegionValueError> {
-    let (region, value) = text.split_once('=').ok_or(RegionValueError::NotAssignment)?;
+    let (region, value) = text
+        .split_once('=')
+        .ok_or(RegionValueError::NotAssignment)?;
     Ok((region.parse::<Region>()?, value))
 }
 
@@ -400,8 +512,17 @@ pub(crate) struct ImportArgs {
 
 impl ImportArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { amount, to: named, source, by } = self;
-        let import = CreditImport { to: session.account(&named)?, amount_ug: amount.0, source };
+        let Self {
+            amount,
+            to: named,
+            source,
+            by,
+        } = self;
+        let import = CreditImport {
+            to: session.account(&named)?,
+            amount_ug: amount.0,
+            source,
+        };
         by.propose(
             session,
             format!("import {amount} of carbon credits for {named}"),
@@ -417,10 +538,19 @@ mod tests {
     #[test]
     fn parses_carbon_table_entries() {
         let kenya: Region = "KE".parse().unwrap();
-        assert_eq!([intensity("KE=69.5"), intensity("KE=none")], [Ok((kenya, Some(69_500))), Ok((kenya, None))]);
-        assert_eq!([membership("KE=yes"), membership("KE=no")], [Ok((kenya, true)), Ok((kenya, false))]);
+        assert_eq!(
+            [intensity("KE=69.5"), intensity("KE=none")],
+            [Ok((kenya, Some(69_500))), Ok((kenya, None))]
+        );
+        assert_eq!(
+            [membership("KE=yes"), membership("KE=no")],
+            [Ok((kenya, true)), Ok((kenya, false))]
+        );
         for invalid in ["KE", "Kenya=1", "KE=", "KE=-1", "KE=0.0001", "KE=5000000"] {
-            assert!(intensity(invalid).is_err() && membership(invalid).is_err(), "{invalid}");
+            assert!(
+                intensity(invalid).is_err() && membership(invalid).is_err(),
+                "{invalid}"
+            );
         }
     }
 }

@@ -15,10 +15,19 @@ use crate::session::Session;
 use crate::units::utc;
 
 /// Proposes `node` as a validator with this key, or proposes its removal if `key` is `None`.
-pub(super) fn propose(session: &Session, node: &str, key: Option<PublicKey>, by: Proposer) -> Result<Output> {
+pub(super) fn propose(
+    session: &Session,
+    node: &str,
+    key: Option<PublicKey>,
+    by: Proposer,
+) -> Result<Output> {
     let node = session.node(node)?;
     let verb = if key.is_some() { "add" } else { "remove" };
-    by.propose(session, format!("{verb} node {node} as a validator"), ProposalKind::Seat(SeatChange { node, key }))
+    by.propose(
+        session,
+        format!("{verb} node {node} as a validator"),
+        ProposalKind::Seat(SeatChange { node, key }),
+    )
 }
 
 /// Arguments of `mesh30k gov propose operators`.
@@ -41,30 +50,57 @@ pub(crate) struct OperatorArgs {
 impl OperatorArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let mut operators = session.client()?.operators()?;
-        let public = |name: &str| name.parse::<PublicKey>().or_else(|_| session.public_or_member(name));
+        let public = |name: &str| {
+            name.parse::<PublicKey>()
+                .or_else(|_| session.public_or_member(name))
+        };
         for name in &self.remove {
             let key = public(name)?;
-            let unknown = || UsageError(format!("{name} is not an operator; `mesh30k gov info operators` lists them"));
+            let unknown = || {
+                UsageError(format!(
+                    "{name} is not an operator; `mesh30k gov info operators` lists them"
+                ))
+            };
             ensure!(operators.keys.contains(&key), unknown());
             operators.keys.retain(|other| *other != key);
         }
         for name in &self.add {
             let key = public(name)?;
-            ensure!(!operators.keys.contains(&key), UsageError(format!("{name} is already an operator")));
+            ensure!(
+                !operators.keys.contains(&key),
+                UsageError(format!("{name} is already an operator"))
+            );
             operators.keys.push(key);
         }
         operators.threshold = self.threshold.unwrap_or(operators.threshold);
-        self.by.propose(session, "change the operators".to_owned(), ProposalKind::Operators(operators))
+        self.by.propose(
+            session,
+            "change the operators".to_owned(),
+            ProposalKind::Operators(operators),
+        )
     }
 }
 
 pub(super) fn operators(session: &Session) -> Result<Output> {
     let operators = session.client()?.operators()?;
     let mut out = Output::new(&operators);
-    out.line(format!("{} of {} operators must sign", operators.threshold, operators.keys.len()));
+    out.line(format!(
+        "{} of {} operators must sign",
+        operators.threshold,
+        operators.keys.len()
+    ));
     let names = session.names();
-    let cells = |key: &PublicKey| vec![names.of(&KeyPolicy::single(*key).account()), key.to_string()];
-    out.table(&["operator", "public key"], &[], operators.keys.iter().map(cells).collect());
+    let cells = |key: &PublicKey| {
+        vec![
+            names.of(&KeyPolicy::single(*key).account()),
+            key.to_string(),
+        ]
+    };
+    out.table(
+        &["operator", "public key"],
+        &[],
+        operators.keys.iter().map(cells).collect(),
+    );
     Ok(out)
 }
 
@@ -72,24 +108,46 @@ pub(super) fn validators(session: &Session) -> Result<Output> {
     let answer = session.client()?.validators()?;
     let mut out = Output::new(&answer);
     let size = count(answer.validators.len(), "validator");
-    out.line(format!("epoch {}  {size}, quorum {}", answer.epoch, answer.quorum));
+    out.line(format!(
+        "epoch {}  {size}, quorum {}",
+        answer.epoch, answer.quorum
+    ));
     if session.members().is_empty() {
         let cells = answer.validators.iter().map(|row| {
             let bonded = row.bonded_uftns.to_string();
             let key = row.validator_key.to_string();
-            vec![row.node.to_string(), row.account.to_string(), bonded, or_dash(row.term_ends.map(utc)), key]
+            vec![
+                row.node.to_string(),
+                row.account.to_string(),
+                bonded,
+                or_dash(row.term_ends.map(utc)),
+                key,
+            ]
         });
-        out.table(&["node", "account", "bonded", "term ends", "validator key"], &[0, 2], cells.collect());
+        out.table(
+            &["node", "account", "bonded", "term ends", "validator key"],
+            &[0, 2],
+            cells.collect(),
+        );
     } else {
-        let cells =
-            answer.validators.iter().map(|row| vec![session.node_label(row.node), row.validator_key.to_string()]);
+        let cells = answer
+            .validators
+            .iter()
+            .map(|row| vec![session.node_label(row.node), row.validator_key.to_string()]);
         out.table(&["member", "validator key"], &[], cells.collect());
     }
-    let changing = answer.candidates.iter().map(|row| row.node).chain(answer.leaving.iter().copied());
+    let changing = answer
+        .candidates
+        .iter()
+        .map(|row| row.node)
+        .chain(answer.leaving.iter().copied());
     out.lines(changing.map(|node| answer.describe(node)));
     if let Some(next) = &answer.next {
         let nodes: Vec<String> = next.iter().map(|node| session.node_label(*node)).collect();
-        out.line(format!("validators from the block after next: nodes {}", nodes.join(", ")));
+        out.line(format!(
+            "validators from the block after next: nodes {}",
+            nodes.join(", ")
+        ));
     }
     Ok(out)
 }

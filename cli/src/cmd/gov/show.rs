@@ -5,7 +5,9 @@ mod tests;
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::proposals::{Forecast, GuardianSignals, ProposalDetail, VoterRow, status_word, threshold};
+use mesh30k_api::proposals::{
+    Forecast, GuardianSignals, ProposalDetail, VoterRow, status_word, threshold,
+};
 use mesh30k_api::tuning::CanaryRow;
 use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Track};
 use mesh30k_ledger::parameters::Parameter;
@@ -24,7 +26,8 @@ use crate::voters::Voters;
 pub(crate) struct ShowArgs {
     /// Proposal ID.
     proposal: ProposalId,
-    /// Show how this account's power votes; can be repeated [default: the keys `node` and `operator`]
+    /// Show how this account's power votes; can be repeated
+    /// [default: the keys `node` and `operator`]
     #[arg(long)]
     account: Vec<String>,
 }
@@ -39,12 +42,20 @@ impl ShowArgs {
         let name = |account: &AccountId| names.of(account);
         let has_started = matches!(
             (&detail.kind, detail.row.status),
-            (ProposalKind::Canary(_), ProposalStatus::Canary | ProposalStatus::Executed | ProposalStatus::RolledBack)
+            (
+                ProposalKind::Canary(_),
+                ProposalStatus::Canary | ProposalStatus::Executed | ProposalStatus::RolledBack
+            )
         );
-        let canary: Option<CanaryRow> =
-            if has_started { Some(client.get(&format!("/v1/canaries/{}", self.proposal))?) } else { None };
+        let canary: Option<CanaryRow> = if has_started {
+            Some(client.get(&format!("/v1/canaries/{}", self.proposal))?)
+        } else {
+            None
+        };
         let seat = match (&detail.kind, detail.row.status) {
-            (ProposalKind::Seat(change), ProposalStatus::Executed) => Some(client.validators()?.describe(change.node)),
+            (ProposalKind::Seat(change), ProposalStatus::Executed) => {
+                Some(client.validators()?.describe(change.node))
+            }
             _ => None,
         };
         let view = View {
@@ -87,15 +98,32 @@ impl View<'_> {
             Some(account) => self.name(account),
             None => "the ledger, because a term ends".to_owned(),
         };
-        let findings = detail
-            .findings
-            .iter()
-            .map(|finding| format!("{} by {}: “{}”", finding.assessment, self.name(&finding.reviewer), finding.text));
+        let findings = detail.findings.iter().map(|finding| {
+            format!(
+                "{} by {}: “{}”",
+                finding.assessment,
+                self.name(&finding.reviewer),
+                finding.text
+            )
+        });
         let fields = [
             ("status", vec![self.status()]),
-            ("proposer", vec![format!("{proposer}, {}", from_now(self.now, detail.opened_at))]),
+            (
+                "proposer",
+                vec![format!(
+                    "{proposer}, {}",
+                    from_now(self.now, detail.opened_at)
+                )],
+            ),
             // The marker sets the proposer's text apart from the facts around it.
-            ("description", detail.description.lines().map(|line| format!("> {line}")).collect()),
+            (
+                "description",
+                detail
+                    .description
+                    .lines()
+                    .map(|line| format!("> {line}"))
+                    .collect(),
+            ),
             ("changes", row.changes.clone()),
             ("topic", vec![row.topic.to_string()]),
             ("track", vec![self.track()]),
@@ -106,18 +134,44 @@ impl View<'_> {
             ("execution", self.execution().into_iter().collect()),
             ("outcome", self.outcome().into_iter().collect()),
             ("seat", self.seat.iter().cloned().collect()),
-            ("canary", self.canary.map(|row| canary::sentences(row, self.now)).unwrap_or_default()),
+            (
+                "canary",
+                self.canary
+                    .map(|row| canary::sentences(row, self.now))
+                    .unwrap_or_default(),
+            ),
             ("findings", findings.collect()),
-            ("guardians", detail.guardians.iter().map(|signals| self.guardians(signals)).collect()),
+            (
+                "guardians",
+                detail
+                    .guardians
+                    .iter()
+                    .map(|signals| self.guardians(signals))
+                    .collect(),
+            ),
             ("conflicts", self.conflicts().into_iter().collect()),
-            ("your vote", row.voters.iter().filter_map(|voter| self.voter(voter)).collect()),
+            (
+                "your vote",
+                row.voters
+                    .iter()
+                    .filter_map(|voter| self.voter(voter))
+                    .collect(),
+            ),
         ];
-        let mut lines =
-            Tone::Strong.of(format!("proposal {}  ", row.proposal)).paragraph(Tone::Plain, &row.title, columns);
+        let mut lines = Tone::Strong
+            .of(format!("proposal {}  ", row.proposal))
+            .paragraph(Tone::Plain, &row.title, columns);
         for (mut name, texts) in fields {
-            lines.extend(texts.iter().flat_map(|text| field(std::mem::take(&mut name), text, columns)));
+            lines.extend(
+                texts
+                    .iter()
+                    .flat_map(|text| field(std::mem::take(&mut name), text, columns)),
+            );
         }
-        lines.extend(self.next().map(|command| field_label("next").and(Tone::Strong, command)));
+        lines.extend(
+            self.next()
+                .map(|command| field_label("next").and(Tone::Strong, command)),
+        );
         lines
     }
 
@@ -128,7 +182,11 @@ impl View<'_> {
     /// Formats voting power as a share of the total, or as a number of votes in a private mesh.
     fn share(&self, power: u64) -> String {
         let row = &self.detail.row;
-        if row.has_equal_votes { row.format_power(power) } else { percent(power, row.total_power) }
+        if row.has_equal_votes {
+            row.format_power(power)
+        } else {
+            percent(power, row.total_power)
+        }
     }
 
     fn status(&self) -> String {
@@ -136,9 +194,13 @@ impl View<'_> {
         let word = status_word(row.status);
         match (&row.reason, row.status) {
             (Some(reason), _) => format!("{word}: {reason}"),
-            (None, ProposalStatus::Active) if self.now >= row.voting_ends => format!("{word}: counting the votes"),
+            (None, ProposalStatus::Active) if self.now >= row.voting_ends => {
+                format!("{word}: counting the votes")
+            }
             (None, ProposalStatus::Queued) => format!("{word}: it waits to take effect"),
-            (None, ProposalStatus::Canary) => format!("{word}: it passed, and runs as a canary in some sectors"),
+            (None, ProposalStatus::Canary) => {
+                format!("{word}: it passed, and runs as a canary in some sectors")
+            }
             (None, _) => word.to_owned(),
         }
     }
@@ -146,17 +208,29 @@ impl View<'_> {
     fn track(&self) -> String {
         let row = &self.detail.row;
         let is_provisional = row.track == Track::Emergency && row.status == ProposalStatus::Active;
-        let lapse = if is_provisional { "; the guardians enacted it, and it lapses unless it passes" } else { "" };
-        format!("{}: needs the quorum, and {}{lapse}", row.track, threshold(row.track))
+        let lapse = if is_provisional {
+            "; the guardians enacted it, and it lapses unless it passes"
+        } else {
+            ""
+        };
+        format!(
+            "{}: needs the quorum, and {}{lapse}",
+            row.track,
+            threshold(row.track)
+        )
     }
 
     fn votes(&self) -> Vec<String> {
         let row = &self.detail.row;
-        let [yes, no, abstain] = [row.tally.yes, row.tally.no, row.tally.abstain].map(|power| self.share(power));
+        let [yes, no, abstain] =
+            [row.tally.yes, row.tally.no, row.tally.abstain].map(|power| self.share(power));
         let mut lines = vec![format!("yes {yes}, no {no}, abstain {abstain}")];
         if row.track != Track::Constitutional && row.tally.yes_bonus.max(row.tally.no_bonus) > 0 {
-            let [yes, no] = [row.tally.yes_bonus, row.tally.no_bonus].map(|power| self.share(power));
-            lines.push(format!("plus bonuses for roles and service: yes {yes}, no {no}"));
+            let [yes, no] =
+                [row.tally.yes_bonus, row.tally.no_bonus].map(|power| self.share(power));
+            lines.push(format!(
+                "plus bonuses for roles and service: yes {yes}, no {no}"
+            ));
         }
         lines
     }
@@ -165,8 +239,15 @@ impl View<'_> {
         let row = &self.detail.row;
         let turnout = self.share(row.tally.turnout());
         let total = row.format_power(row.total_power);
-        let bound = if row.is_tally_complete { "" } else { "at least " };
-        format!("{bound}{turnout} of {total}, from {}", count(row.tally.voters as usize, "voter"))
+        let bound = if row.is_tally_complete {
+            ""
+        } else {
+            "at least "
+        };
+        format!(
+            "{bound}{turnout} of {total}, from {}",
+            count(row.tally.voters as usize, "voter")
+        )
     }
 
     fn quorum(&self) -> String {
@@ -184,7 +265,9 @@ impl View<'_> {
         let row = &self.detail.row;
         let remark = match row.status {
             _ if row.is_extended => ", extended once after a late swing",
-            ProposalStatus::Active if row.has_equal_votes => ", or earlier once the result is certain",
+            ProposalStatus::Active if row.has_equal_votes => {
+                ", or earlier once the result is certain"
+            }
             _ => "",
         };
         format!("{}{remark}", self.time(row.voting_ends))
@@ -194,7 +277,9 @@ impl View<'_> {
         let row = &self.detail.row;
         let time = self.time(row.executes_at?);
         match row.status {
-            ProposalStatus::Active if row.track == Track::Emergency => Some("already in force".to_owned()),
+            ProposalStatus::Active if row.track == Track::Emergency => {
+                Some("already in force".to_owned())
+            }
             ProposalStatus::Active if row.has_equal_votes && self.detail.not_before.is_none() => {
                 Some(format!("{time} at the latest, if it passes"))
             }
@@ -210,33 +295,65 @@ impl View<'_> {
             return None;
         }
         Some(match &row.forecast {
-            Some(Forecast { reason: Some(reason), .. }) => format!("would be rejected if voting ended now: {reason}"),
+            Some(Forecast {
+                reason: Some(reason),
+                ..
+            }) => format!("would be rejected if voting ended now: {reason}"),
             Some(_) => "would pass if voting ended now".to_owned(),
-            None => "unknown until voting ends, because there are too many votes for a provisional count".to_owned(),
+            None => {
+                "unknown until voting ends, because there are too many votes for a provisional \
+                 count"
+                    .to_owned()
+            }
         })
     }
 
     fn guardians(&self, GuardianSignals { signalled, needed }: &GuardianSignals) -> String {
-        let act = if self.detail.row.status == ProposalStatus::Queued { "cancel it" } else { "enact it at once" };
+        let act = if self.detail.row.status == ProposalStatus::Queued {
+            "cancel it"
+        } else {
+            "enact it at once"
+        };
         let names: Vec<String> = signalled.iter().map(|account| self.name(account)).collect();
-        let names = if names.is_empty() { String::new() } else { format!(": {}", names.join(", ")) };
-        format!("{} of the {needed} signals needed to {act}{names}", signalled.len())
+        let names = if names.is_empty() {
+            String::new()
+        } else {
+            format!(": {}", names.join(", "))
+        };
+        format!(
+            "{} of the {needed} signals needed to {act}{names}",
+            signalled.len()
+        )
     }
 
     fn conflicts(&self) -> Option<String> {
         let ids: Vec<String> = self.detail.conflicts.iter().map(u64::to_string).collect();
-        let noun = if ids.len() == 1 { "proposal" } else { "proposals" };
-        (!ids.is_empty()).then(|| format!("with unsettled {noun} {}; the later execution wins", ids.join(", ")))
+        let noun = if ids.len() == 1 {
+            "proposal"
+        } else {
+            "proposals"
+        };
+        (!ids.is_empty()).then(|| {
+            format!(
+                "with unsettled {noun} {}; the later execution wins",
+                ids.join(", ")
+            )
+        })
     }
 
     fn voter(&self, voter: &VoterRow) -> Option<String> {
         let state = match (voter.choice, &voter.delegate, voter.power) {
             (Some(choice), None, _) => format!("voted {choice}"),
-            (Some(choice), Some(delegate), _) => format!("counts as {choice}, by delegate {}", self.name(delegate)),
+            (Some(choice), Some(delegate), _) => {
+                format!("counts as {choice}, by delegate {}", self.name(delegate))
+            }
             (None, _, Some(_)) => "has not voted".to_owned(),
             (None, _, None) => return None,
         };
-        let power = voter.power.map(|power| format!(" ({})", self.detail.row.format_power(power))).unwrap_or_default();
+        let power = voter
+            .power
+            .map(|power| format!(" ({})", self.detail.row.format_power(power)))
+            .unwrap_or_default();
         Some(format!("{} {state}{power}", self.name(&voter.account)))
     }
 
@@ -246,8 +363,13 @@ impl View<'_> {
         let id = self.detail.row.proposal;
         match row.status {
             ProposalStatus::Active => {
-                let undecided = |voter: &&VoterRow| voter.choice.is_none() || voter.delegate.is_some();
-                let voter = row.voters.iter().filter(undecided).max_by_key(|voter| voter.power);
+                let undecided =
+                    |voter: &&VoterRow| voter.choice.is_none() || voter.delegate.is_some();
+                let voter = row
+                    .voters
+                    .iter()
+                    .filter(undecided)
+                    .max_by_key(|voter| voter.power);
                 // A member signs with the node's key, which is the default.
                 let key = match voter.and_then(|voter| self.voters.name(&voter.account)) {
                     _ if row.has_equal_votes => String::new(),
@@ -260,9 +382,9 @@ impl View<'_> {
                 Some(format!("mesh30k gov signal cancel {id} --key GUARDIAN"))
             }
             ProposalStatus::Queued => Some(format!("mesh30k gov simulate {id}")),
-            ProposalStatus::Executed if self.detail.undo.is_some() => {
-                Some(format!("mesh30k gov propose revert {id}  # only to undo it"))
-            }
+            ProposalStatus::Executed if self.detail.undo.is_some() => Some(format!(
+                "mesh30k gov propose revert {id}  # only to undo it"
+            )),
             _ => None,
         }
     }

@@ -1,4 +1,5 @@
-//! `mesh30k gov suggest`: the metrics that the node watches, and its draft proposal if one has worsened.
+//! `mesh30k gov suggest`: the metrics that the node watches, and its draft proposal if one has
+//! worsened.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -33,80 +34,177 @@ impl SuggestArgs {
             return submit(session, suggestions.draft, self.key);
         }
         let mut out = Output::new(&suggestions);
-        let rows = suggestions.metrics.iter().map(|watched| metric_row(watched, suggestions.days_needed));
+        let rows = suggestions
+            .metrics
+            .iter()
+            .map(|watched| metric_row(watched, suggestions.days_needed));
         out.table(&["metric", "last day", "state"], &[1], rows.collect());
         out.line("");
         let Some(draft) = &suggestions.draft else {
-            let has_worsened = suggestions.metrics.iter().any(|watched| watched.regression.is_some());
+            let has_worsened = suggestions
+                .metrics
+                .iter()
+                .any(|watched| watched.regression.is_some());
             out.line(format!(
                 "no suggestion{}",
-                if has_worsened { ": the tunable parameters are at their limits" } else { "" }
+                if has_worsened {
+                    ": the tunable parameters are at their limits"
+                } else {
+                    ""
+                }
             ));
             return Ok(out);
         };
-        for watched in suggestions.metrics.iter().filter(|watched| watched.metric == draft.metric) {
+        for watched in suggestions
+            .metrics
+            .iter()
+            .filter(|watched| watched.metric == draft.metric)
+        {
             write_days(&mut out, watched);
         }
         out.line("");
         out.line(&draft.description);
         out.line(format!("Suggestion: {}", draft.title));
         if let Some(id) = draft.proposed_as {
-            out.line(format!("Proposal {id} already tries this; see `mesh30k gov show {id}`."));
+            out.line(format!(
+                "Proposal {id} already tries this; see `mesh30k gov show {id}`."
+            ));
             return Ok(out);
         }
         out.line("");
         out.lines(command(draft, &self.key));
-        out.hint("To submit this draft unchanged, add --submit. First check `mesh30k status` for failed hosts.");
+        out.hint(
+            "To submit this draft unchanged, add --submit. First check `mesh30k status` for failed \
+             hosts.",
+        );
         Ok(out)
     }
 }
 
 fn submit(session: &Session, draft: Option<Draft>, key: String) -> Result<Output> {
     match draft {
-        None => bail!(RefusedError("the node has no suggestion; run `mesh30k gov suggest` to see its metrics".into())),
-        Some(Draft { proposed_as: Some(id), .. }) => {
-            bail!(RefusedError(format!("proposal {id} already tries this change; see `mesh30k gov show {id}`")))
+        None => bail!(RefusedError(
+            "the node has no suggestion; run `mesh30k gov suggest` to see its metrics".into()
+        )),
+        Some(Draft {
+            proposed_as: Some(id),
+            ..
+        }) => {
+            bail!(RefusedError(format!(
+                "proposal {id} already tries this change; see `mesh30k gov show {id}`"
+            )))
         }
-        Some(Draft { title, description, kind, .. }) => Details::described(description, key).open(session, title, kind),
+        Some(Draft {
+            title,
+            description,
+            kind,
+            ..
+        }) => Details::described(description, key).open(session, title, kind),
     }
 }
 
-fn metric_row(WatchedMetric { metric, days, regression }: &WatchedMetric, days_needed: usize) -> Vec<String> {
+fn metric_row(
+    WatchedMetric {
+        metric,
+        days,
+        regression,
+    }: &WatchedMetric,
+    days_needed: usize,
+) -> Vec<String> {
     let state = match regression {
         Some(worse) => {
-            format!("worse for {}; it was {}", count(worse.recent_days, "day"), metric.format_value(worse.baseline))
+            format!(
+                "worse for {}; it was {}",
+                count(worse.recent_days, "day"),
+                metric.format_value(worse.baseline)
+            )
         }
-        None if days.len() < days_needed => format!("has {} of the {days_needed} days of data needed", days.len()),
+        None if days.len() < days_needed => format!(
+            "has {} of the {days_needed} days of data needed",
+            days.len()
+        ),
         None => format!("no significant regression in {}", count(days.len(), "day")),
     };
-    vec![metric.to_string(), or_dash(days.last().map(|day| metric.format_value(day.measurement.value))), state]
+    vec![
+        metric.to_string(),
+        or_dash(
+            days.last()
+                .map(|day| metric.format_value(day.measurement.value)),
+        ),
+        state,
+    ]
 }
 
-fn write_days(out: &mut Output, WatchedMetric { metric, days, regression }: &WatchedMetric) {
-    let first_worse = days.len().saturating_sub(regression.as_ref().map_or(0, |worse| worse.recent_days));
+fn write_days(
+    out: &mut Output,
+    WatchedMetric {
+        metric,
+        days,
+        regression,
+    }: &WatchedMetric,
+) {
+    let first_worse = days
+        .len()
+        .saturating_sub(regression.as_ref().map_or(0, |worse| worse.recent_days));
     let row = |(at, DayRow { start, measurement }): (usize, &DayRow)| {
-        let window = if at < first_worse { "baseline" } else { "worse" };
-        vec![start.date(), metric.format_value(measurement.value), measurement.samples.to_string(), window.to_owned()]
+        let window = if at < first_worse {
+            "baseline"
+        } else {
+            "worse"
+        };
+        vec![
+            start.date(),
+            metric.format_value(measurement.value),
+            measurement.samples.to_string(),
+            window.to_owned(),
+        ]
     };
-    let rows = days.iter().enumerate().skip(days.len().saturating_sub(DAYS_SHOWN)).map(row);
-    out.table(&["day", metric.name(), "samples", "window"], &[1, 2], rows.collect());
+    let rows = days
+        .iter()
+        .enumerate()
+        .skip(days.len().saturating_sub(DAYS_SHOWN))
+        .map(row);
+    out.table(
+        &["day", metric.name(), "samples", "window"],
+        &[1, 2],
+        rows.collect(),
+    );
 }
 
 /// Returns the `gov propose` command for a draft, or `None` if the draft changes no parameter.
 fn command(draft: &Draft, key: &str) -> Option<String> {
     let (changes, options) = match &draft.kind {
         ProposalKind::Parameter(changes) => (changes, String::new()),
-        ProposalKind::Canary(Canary { changes, sectors, metric, bound, duration_ms }) => {
-            let sectors = sectors.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        ProposalKind::Canary(Canary {
+            changes,
+            sectors,
+            metric,
+            bound,
+            duration_ms,
+        }) => {
+            let sectors = sectors
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(",");
             let hours = duration_ms.div_ceil(3_600_000);
-            (changes, format!(" --canary {sectors} --metric {metric} --bound {bound} --duration {hours}h"))
+            (
+                changes,
+                format!(
+                    " --canary {sectors} --metric {metric} --bound {bound} --duration {hours}h"
+                ),
+            )
         }
         _ => return None,
     };
-    let changes: Vec<String> = changes.iter().map(|change| format!("{}={}", change.parameter, change.value)).collect();
+    let changes: Vec<String> = changes
+        .iter()
+        .map(|change| format!("{}={}", change.parameter, change.value))
+        .collect();
     let [title, description] = [&draft.title, &draft.description].map(|text| quoted(text));
     Some(format!(
-        "mesh30k gov propose parameters {title} {}{options} --description {description} --key {key}",
+        "mesh30k gov propose parameters {title} {}{options} --description {description} --key \
+         {key}",
         changes.join(" ")
     ))
 }

@@ -37,18 +37,28 @@ pub(crate) struct OnProposal {
     pub(super) by: Signer,
 }
 
-/// Sends a guardian's signal to cancel or enact a proposal, and says whether the guardians' act has taken effect.
-pub(super) fn signal(session: &Session, proposal: ProposalId, by: &Signer, op: Operation) -> Result<Output> {
+/// Sends a guardian's signal to cancel or enact a proposal, and says whether the guardians' act has
+/// taken effect.
+pub(super) fn signal(
+    session: &Session,
+    proposal: ProposalId,
+    by: &Signer,
+    op: Operation,
+) -> Result<Output> {
     let mut out = session.execute(&by.key, op)?;
     if session.is_dry_run() || session.is_offline() {
         return Ok(out);
     }
     // The signal is final, so a failed lookup must not fail the command.
-    let Ok(detail) = session.client()?.proposal(proposal) else { return Ok(out) };
+    let Ok(detail) = session.client()?.proposal(proposal) else {
+        return Ok(out);
+    };
     match detail.row.status {
         ProposalStatus::Canceled => out.hint(format_args!("Proposal {proposal} is canceled.")),
         ProposalStatus::Active if detail.row.track == Track::Emergency => {
-            out.hint(format_args!("Proposal {proposal} is in force now. It lapses unless the vote passes."));
+            out.hint(format_args!(
+                "Proposal {proposal} is in force now. It lapses unless the vote passes."
+            ));
         }
         _ => {}
     }
@@ -56,7 +66,12 @@ pub(super) fn signal(session: &Session, proposal: ProposalId, by: &Signer, op: O
 }
 
 /// Delegates to the account called `delegate`, or revokes the delegation if it is `None`.
-pub(super) fn delegate(session: &Session, delegate: Option<&str>, topic: Option<Topic>, by: &Signer) -> Result<Output> {
+pub(super) fn delegate(
+    session: &Session,
+    delegate: Option<&str>,
+    topic: Option<Topic>,
+    by: &Signer,
+) -> Result<Output> {
     let to = delegate.map(|name| session.account(name)).transpose()?;
     let topics = match topic {
         Some(topic) => format!("the topic {topic}"),
@@ -66,7 +81,11 @@ pub(super) fn delegate(session: &Session, delegate: Option<&str>, topic: Option<
         Some(name) => format!("delegated {topics} to {name}"),
         None => format!("revoked the delegation of {topics}"),
     };
-    session.done(&by.key, Operation::DelegateVotes(DelegateVotes { to, topic }), &said)
+    session.done(
+        &by.key,
+        Operation::DelegateVotes(DelegateVotes { to, topic }),
+        &said,
+    )
 }
 
 pub(super) fn delegations(session: &Session, account: &str) -> Result<Output> {
@@ -74,10 +93,22 @@ pub(super) fn delegations(session: &Session, account: &str) -> Result<Output> {
     let mut out = Output::new(&answer);
     let names = session.names();
     let cells = |row: &DelegationRow| {
-        let more = if row.has_more_delegators { " and more" } else { "" };
+        let more = if row.has_more_delegators {
+            " and more"
+        } else {
+            ""
+        };
         let delegators = (!row.delegators.is_empty()).then(|| names.of_all(&row.delegators) + more);
-        vec![row.topic.to_string(), or_dash(row.delegate.map(|delegate| names.of(&delegate))), or_dash(delegators)]
+        vec![
+            row.topic.to_string(),
+            or_dash(row.delegate.map(|delegate| names.of(&delegate))),
+            or_dash(delegators),
+        ]
     };
-    out.table(&["topic", "delegate", "delegators"], &[], answer.topics.iter().map(cells).collect());
+    out.table(
+        &["topic", "delegate", "delegators"],
+        &[],
+        answer.topics.iter().map(cells).collect(),
+    );
     Ok(out)
 }

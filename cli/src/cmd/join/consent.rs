@@ -18,7 +18,8 @@ machines. The operating system keeps these native jobs from your files and the
 network. That is weaker than a virtual machine, so allow only people you trust.
 Allow all members to run native jobs on this machine?";
 
-/// Returns `settings` with the owner's answer. If nobody can be asked, nobody is allowed, and the question stays open.
+/// Returns `settings` with the owner's answer. If nobody can be asked, nobody is allowed, and the
+/// question stays open.
 pub(super) fn with_answer(settings: Layers, kind: NetworkKind, screen: &Screen) -> Result<Layers> {
     let effective = with_environment(settings.clone())?;
     if effective.origin(NATIVE_ALLOW) != Origin::Default {
@@ -27,17 +28,30 @@ pub(super) fn with_answer(settings: Layers, kind: NetworkKind, screen: &Screen) 
     }
     if kind.is_membership_closed() && is_interactive() {
         screen.flush();
-        let answer = if is_confirmed(QUESTION)? { NativeSettings::ALL } else { NativeSettings::NONE };
+        let answer = if is_confirmed(QUESTION)? {
+            NativeSettings::ALL
+        } else {
+            NativeSettings::NONE
+        };
         return Ok(settings.flag("--native-jobs", NATIVE_ALLOW, answer)?);
     }
-    let who = if kind.is_membership_closed() { NativeSettings::ALL } else { "ACCOUNT" };
+    let who = if kind.is_membership_closed() {
+        NativeSettings::ALL
+    } else {
+        "ACCOUNT"
+    };
     let hint = format!("to allow them, pass --native-jobs {who}");
-    screen.finding(&Severity::Ok.of(Kind::Native, "other nodes may not run native jobs here").with_remedy(hint));
+    screen.finding(
+        &Severity::Ok
+            .of(Kind::Native, "other nodes may not run native jobs here")
+            .with_remedy(hint),
+    );
     Ok(settings)
 }
 
-/// Returns whether a person can see and answer a question. A background process would be stopped if it read the
-/// terminal.
+/// Returns whether a person can see and answer a question. A background process would be stopped if
+/// it read the terminal.
 fn is_interactive() -> bool {
-    io::stderr().is_terminal() && rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp())
+    io::stderr().is_terminal()
+        && rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp())
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
-use mesh30k_chain::member_recovery::{InvitedBranch, KnownMember, TokenTrust, record_invitation, record_token_trust};
+use mesh30k_chain::member_recovery::{
+    InvitedBranch, KnownMember, TokenTrust, record_invitation, record_token_trust,
+};
 use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile};
 use mesh30k_ledger::features::members::Application;
 use mesh30k_ledger::genesis::Genesis;
@@ -28,7 +30,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Makes this machine a member of the token's mesh, unless it is one, and runs its node.
 pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
-    let token: InvitationToken = token.parse().map_err(|error| UsageError(format!("{error}")))?;
+    let token: InvitationToken = token
+        .parse()
+        .map_err(|error| UsageError(format!("{error}")))?;
     let chain = token.context.chain;
     if !token.is_temporary {
         launch.screen.text(&format!("Joining {chain}"));
@@ -38,7 +42,9 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
         return launch.run(folder, &network);
     }
     launch.is_temporary = true;
-    launch.screen.text(&format!("Joining {chain} as a temporary member"));
+    launch
+        .screen
+        .text(&format!("Joining {chain} as a temporary member"));
     let resumed = match dir_before_restart() {
         Some(dir) => ScratchDir::resume(&dir)?,
         None => None,
@@ -50,35 +56,54 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
     let network = apply(&launch, &scratch.folder, &token)?;
     launch.run(scratch.folder.clone(), &network).map_err(|error| match error.downcast_ref() {
         Some(NodeError::Removed(_)) => anyhow!(RefusedError(format!(
-            "this temporary member was removed from the mesh {chain}, by a command or because it was unreachable; to \
-             join again, run the same command"
+            "this temporary member was removed from the mesh {chain}, by a command or because it \
+             was unreachable; to join again, run the same command"
         ))),
         Some(NodeError::LostFork(_)) => {
-            anyhow!("the mesh {chain} was recovered without this temporary member; to join again, ask for a new token")
+            anyhow!("the mesh {chain} was recovered without this temporary member; to join again, \
+                ask for a new token")
         }
         _ => error,
     })
 }
 
-/// Gets the node in `folder` admitted, unless it is a member. Returns a network file with the token's addresses.
+/// Gets the node in `folder` admitted, unless it is a member. Returns a network file with the
+/// token's addresses.
 fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Result<NetworkFile> {
     let known = folder.genesis()?;
-    if let Some(other) = known.as_ref().filter(|genesis| genesis.context() != token.context) {
+    if let Some(other) = known
+        .as_ref()
+        .filter(|genesis| genesis.context() != token.context)
+    {
         bail!(folder.other_network(other));
     }
-    // The other members may be restarting too, and an application would wait for them until it times out.
+    // The other members may be restarting too, and an application would wait for them until it
+    // times out.
     let is_restart = dir_before_restart().is_some_and(|dir| dir == folder.path());
     let genesis = match known {
         Some(genesis) if is_restart || folder.holder().is_some() => genesis,
         known => wait_for_admission(launch, folder, token, known)?,
     };
-    let members = BootstrapNode { name: "members".to_owned(), addresses: token.addresses().collect() };
+    let members = BootstrapNode {
+        name: "members".to_owned(),
+        addresses: token.addresses().collect(),
+    };
     let mut description = NetworkDescription::of(genesis, vec![members]);
     description.checkpoint = match folder.network()? {
-        // A member may be on a losing branch. With a new checkpoint, it could not start and resolve the fork.
-        Some(saved) => saved.description().checkpoint.filter(|saved| *saved == token.checkpoint),
+        // A member may be on a losing branch. With a new checkpoint, it could not start and resolve
+        // the fork.
+        Some(saved) => saved
+            .description()
+            .checkpoint
+            .filter(|saved| *saved == token.checkpoint),
         None => {
-            record_invitation(folder.path(), InvitedBranch { branch: token.branch, height: token.checkpoint.height })?;
+            record_invitation(
+                folder.path(),
+                InvitedBranch {
+                    branch: token.branch,
+                    height: token.checkpoint.height,
+                },
+            )?;
             Some(token.checkpoint)
         }
     };
@@ -89,7 +114,10 @@ fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Resu
 }
 
 fn trust_of(token: &InvitationToken) -> TokenTrust {
-    let contacts = token.contacts.iter().map(|it| KnownMember::new(it.name.clone(), it.peer, it.is_operator));
+    let contacts = token
+        .contacts
+        .iter()
+        .map(|it| KnownMember::new(it.name.clone(), it.peer, it.is_operator));
     TokenTrust {
         height: token.checkpoint.height,
         admission_digest: token.admission_digest,
@@ -97,7 +125,8 @@ fn trust_of(token: &InvitationToken) -> TokenTrust {
     }
 }
 
-/// Applies until a member decides or the token expires. `known` is the saved genesis if this machine has joined before.
+/// Applies until a member decides or the token expires. `known` is the saved genesis if this
+/// machine has joined before.
 fn wait_for_admission(
     launch: &Launch<'_>,
     folder: &NodeDir,
@@ -109,12 +138,16 @@ fn wait_for_admission(
     loop {
         let obstacle = match apply_once(launch, folder, token)? {
             Admission::Admitted(genesis) => {
-                launch.screen.finding(&Severity::Ok.of(Kind::Invitation, "accepted"));
+                launch
+                    .screen
+                    .finding(&Severity::Ok.of(Kind::Invitation, "accepted"));
                 return Ok(*genesis);
             }
             Admission::Refused(reason) => bail!(RefusedError(reason)),
             Admission::Removed if has_new_keys => {
-                bail!(RefusedError("the mesh refuses this machine's new keys".into()))
+                bail!(RefusedError(
+                    "the mesh refuses this machine's new keys".into()
+                ))
             }
             Admission::Removed => {
                 set_aside(launch, folder)?;
@@ -123,13 +156,18 @@ fn wait_for_admission(
                 continue;
             }
             Admission::OtherMesh if known.is_none() => bail!(RefusedError(
-                "the token's addresses now belong to another mesh; ask an operator for a new token".to_owned()
+                "the token's addresses now belong to another mesh; ask an operator for a new token"
+                    .to_owned()
             )),
             Admission::Postponed(reason) => reason,
             Admission::Unreachable | Admission::OtherMesh => {
-                let places: Vec<String> = token.addresses().filter_map(|address| place_of(&address)).collect();
+                let places: Vec<String> = token
+                    .addresses()
+                    .filter_map(|address| place_of(&address))
+                    .collect();
                 format!(
-                    "no member of this mesh answers at {}; check that one is running and that this machine can reach it",
+                    "no member of this mesh answers at {}; check that one is running and that this \
+                     machine can reach it",
                     places.join(", ")
                 )
             }
@@ -145,9 +183,10 @@ fn wait_for_admission(
             )));
         }
         if obstacle != last_obstacle {
-            launch
-                .screen
-                .finding(&Severity::Wait.of(Kind::Invitation, format!("{obstacle}. Retrying until {}", token.expires)));
+            launch.screen.finding(&Severity::Wait.of(
+                Kind::Invitation,
+                format!("{obstacle}. Retrying until {}", token.expires),
+            ));
             last_obstacle = obstacle;
         }
         thread::sleep(RETRY_PAUSE);
@@ -157,24 +196,51 @@ fn wait_for_admission(
 fn apply_once(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Result<Admission> {
     let newcomer = launch.newcomer(folder)?;
     launch.claim(folder, Some(token.secret_key().public()))?;
-    let Newcomer { identity, registration, .. } = &newcomer;
+    let Newcomer {
+        identity,
+        registration,
+        ..
+    } = &newcomer;
     let account_key = identity.account().public();
     let account = KeyPolicy::single(account_key).account();
-    let node = registration.clone().sign(&token.context, &account, &identity.transport_key());
-    let application =
-        Application { name: launch.name.clone(), account_key, validator_key: identity.validator().public(), node };
-    let admit = application.sign(&token.context, &token.secret_key(), &identity.account(), &identity.validator());
-    Applicant { token, transport: identity.transport()?, admit }.apply().context("contacting the mesh")
+    let node = registration
+        .clone()
+        .sign(&token.context, &account, &identity.transport_key());
+    let application = Application {
+        name: launch.name.clone(),
+        account_key,
+        validator_key: identity.validator().public(),
+        node,
+    };
+    let admit = application.sign(
+        &token.context,
+        &token.secret_key(),
+        &identity.account(),
+        &identity.validator(),
+    );
+    Applicant {
+        token,
+        transport: identity.transport()?,
+        admit,
+    }
+    .apply()
+    .context("contacting the mesh")
 }
 
-/// Renames the directory of a removed member, so that the machine joins with new keys and loses no file.
+/// Renames the directory of a removed member, so that the machine joins with new keys and loses no
+/// file.
 fn set_aside(launch: &Launch<'_>, folder: &NodeDir) -> Result<()> {
-    let aside = folder.path().with_added_extension(format!("removed-{}", wall_ms() / 1_000));
-    std::fs::rename(folder.path(), &aside).with_context(|| format!("moving {}", folder.path().display()))?;
+    let aside = folder
+        .path()
+        .with_added_extension(format!("removed-{}", wall_ms() / 1_000));
+    std::fs::rename(folder.path(), &aside)
+        .with_context(|| format!("moving {}", folder.path().display()))?;
     let reason = format!(
         "this machine was removed earlier, so it joins as a new member; its old files are in {}",
         aside.display()
     );
-    launch.screen.finding(&Severity::Warn.of(Kind::Node, reason));
+    launch
+        .screen
+        .finding(&Severity::Warn.of(Kind::Node, reason));
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! The steps that `init` and `join` share: describing a new member, writing the node's directory and running the node.
+//! The steps that `init` and `join` share: describing a new member, writing the node's directory
+//! and running the node.
 
 use std::sync::Arc;
 use std::thread;
@@ -35,11 +36,11 @@ use crate::output::sentence;
 use crate::render::Output;
 use crate::session::Session;
 
-/// Cap on the default number of built-in agents. A new node may host eight agents in total, so the rest are left for
-/// attached agents.
+/// Cap on the default number of built-in agents. A new node may host eight agents in total, so the
+/// rest are left for attached agents.
 const WORKERS_MAX: usize = 4;
-/// Maximum number of peers of a bootstrap node. Keeps peer sockets plus database files below the usual limit of 1,024
-/// file descriptors.
+/// Maximum number of peers of a bootstrap node. Keeps peer sockets plus database files below the
+/// usual limit of 1,024 file descriptors.
 const BOOTSTRAP_PEERS: usize = 512;
 /// Memory that a temporary member keeps for its node.
 const NODE_RESERVE_MIB: u64 = 512;
@@ -60,7 +61,8 @@ pub(crate) struct Launch<'a> {
     pub(crate) screen: Screen,
 }
 
-/// A machine that is about to found or join a private mesh. Its data directory is locked until this is dropped.
+/// A machine that is about to found or join a private mesh. Its data directory is locked until this
+/// is dropped.
 pub(crate) struct Newcomer {
     pub(crate) identity: NodeIdentity,
     /// The node publishes its addresses later, once it runs.
@@ -90,7 +92,11 @@ impl<'a> Launch<'a> {
     }
 
     /// Returns the directory in which this machine joins a network: --dir, or else one of its own.
-    pub(super) fn choose_folder(&self, chain: ChainId, invitation: Option<PublicKey>) -> Result<NodeDir> {
+    pub(super) fn choose_folder(
+        &self,
+        chain: ChainId,
+        invitation: Option<PublicKey>,
+    ) -> Result<NodeDir> {
         let usual = NodeDir::of(self.node.dir.as_deref(), chain)?;
         if self.node.dir.is_some() {
             return Ok(usual);
@@ -103,7 +109,8 @@ impl<'a> Launch<'a> {
         Ok(folder)
     }
 
-    /// Warns if a node is about to be created in `folder`, although this machine has one of that network elsewhere.
+    /// Warns if a node is about to be created in `folder`, although this machine has one of that
+    /// network elsewhere.
     pub(crate) fn warn_of_second_node(&self, folder: &NodeDir, chain: ChainId) {
         let is_namesake = |other: &JoinedNode| {
             matches!(other.folder.genesis(), Ok(Some(genesis)) if genesis.chain == chain)
@@ -111,11 +118,19 @@ impl<'a> Launch<'a> {
         };
         if self.node.dir.is_none()
             && !folder.config_file().exists()
-            && let Some(other) = JoinedNode::all().filter(|other| !other.is_temporary).find(is_namesake)
+            && let Some(other) = JoinedNode::all()
+                .filter(|other| !other.is_temporary)
+                .find(is_namesake)
         {
-            let cause = format!("this machine already has a node of {chain}, and this command creates another one");
-            let remedy = format!("to start the existing one, run `{}`", other.folder.start_command());
-            self.screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
+            let cause = format!(
+                "this machine already has a node of {chain}, and this command creates another one"
+            );
+            let remedy = format!(
+                "to start the existing one, run `{}`",
+                other.folder.start_command()
+            );
+            self.screen
+                .finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
         }
     }
 
@@ -125,7 +140,8 @@ impl<'a> Launch<'a> {
         Ok(())
     }
 
-    /// Creates the keys in `folder`, unless an earlier attempt has. Invalid flags fail here, before an invitation is used.
+    /// Creates the keys in `folder`, unless an earlier attempt has. Invalid flags fail here, before
+    /// an invitation is used.
     pub(crate) fn newcomer(&self, folder: &NodeDir) -> Result<Newcomer> {
         let layers = self.node.over(node::with_environment(Layers::new())?)?;
         let region = RegionChoice::of(&layers)?.region;
@@ -140,10 +156,15 @@ impl<'a> Launch<'a> {
             region,
             is_volunteer: false,
         };
-        Ok(Newcomer { identity, registration, _data: data })
+        Ok(Newcomer {
+            identity,
+            registration,
+            _data: data,
+        })
     }
 
-    /// Saves the settings, and runs the node until Ctrl-C. Does nothing if the node is already running.
+    /// Saves the settings, and runs the node until Ctrl-C. Does nothing if the node is already
+    /// running.
     pub(crate) fn run(&self, folder: NodeDir, network: &NetworkFile) -> Result<Output> {
         let screen = &self.screen;
         claim::check(&folder)?;
@@ -151,7 +172,10 @@ impl<'a> Launch<'a> {
             let running = format!("already running as pid {pid}");
             let outcome = if self.changes_settings(&folder, network)? {
                 Severity::Warn
-                    .of(Kind::Node, format!("{running}, so the new settings were not applied"))
+                    .of(
+                        Kind::Node,
+                        format!("{running}, so the new settings were not applied"),
+                    )
                     .with_remedy("stop the node, and run this command again")
             } else {
                 Severity::Ok.of(Kind::Node, format!("{running}, so nothing was changed"))
@@ -172,13 +196,22 @@ impl<'a> Launch<'a> {
         node::disk_space::wait(&config)?;
         if let Some(warning) = checks::network_file_system(&disk) {
             let remedy = "next time, set TMPDIR or --dir to a directory on a local disk";
-            screen.finding(&if self.is_temporary { warning.with_remedy(remedy) } else { warning });
+            screen.finding(&if self.is_temporary {
+                warning.with_remedy(remedy)
+            } else {
+                warning
+            });
         }
         screen.pass(&checks::ports(&Port::inspect(&config, false)))?;
         self.claim(&folder, None)?;
-        let account = KeyPolicy::single(folder.write(network, &settings)?.account().public()).account();
+        let account =
+            KeyPolicy::single(folder.write(network, &settings)?.account().public()).account();
         screen.pass(&checks::keys(&Keys::inspect(&config)))?;
-        let joined = JoinedNode { folder: folder.clone(), api: config.api.listen, is_temporary: self.is_temporary };
+        let joined = JoinedNode {
+            folder: folder.clone(),
+            api: config.api.listen,
+            is_temporary: self.is_temporary,
+        };
         let is_default_node = self.announce(&joined);
         let reporter = ProgressReporter {
             screen: screen.clone(),
@@ -193,9 +226,16 @@ impl<'a> Launch<'a> {
             instructions: self.instructions.clone(),
         };
         // The thread is detached, so that Ctrl-C does not wait for a running diagnosis.
-        thread::Builder::new().name("reporter".into()).spawn(move || reporter.run()).context("starting a thread")?;
+        thread::Builder::new()
+            .name("reporter".into())
+            .spawn(move || reporter.run())
+            .context("starting a thread")?;
         node::run(&config, Arc::new(|_| {}))?;
-        let next = if self.is_temporary { "`mesh30k join TOKEN` to join again" } else { "`mesh30k join` to resume" };
+        let next = if self.is_temporary {
+            "`mesh30k join TOKEN` to join again"
+        } else {
+            "`mesh30k join` to resume"
+        };
         screen.text(&format!("\nStopped. Run {next}."));
         Ok(Output::empty())
     }
@@ -203,7 +243,10 @@ impl<'a> Launch<'a> {
     /// Does what the command would have done once its node was ready.
     fn finish_for_running_node(&self, folder: &NodeDir, network: &NetworkFile) -> Result<()> {
         if let Some(token) = &self.seat_token {
-            self.screen.finding(&apply_for_seat(&self.config(folder, folder.settings(network)?)?, token));
+            self.screen.finding(&apply_for_seat(
+                &self.config(folder, folder.settings(network)?)?,
+                token,
+            ));
         }
         if let Some(instructions) = &self.instructions {
             self.screen.text(instructions);
@@ -213,21 +256,36 @@ impl<'a> Launch<'a> {
 
     /// Records the node for other commands, and returns whether they use it by default.
     fn announce(&self, joined: &JoinedNode) -> bool {
-        let warn =
-            |cause: &str, remedy: &str| self.screen.finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy));
+        let warn = |cause: &str, remedy: &str| {
+            self.screen
+                .finding(&Severity::Warn.of(Kind::Node, cause).with_remedy(remedy))
+        };
         let running = JoinedNode::running().next();
-        let is_second_choice = self.is_temporary && running.as_ref().is_some_and(|other| !other.is_temporary);
+        let is_second_choice =
+            self.is_temporary && running.as_ref().is_some_and(|other| !other.is_temporary);
         let select_this = format!("for this node, pass --api http://{}", joined.api);
         if self.session.has_testnet() {
             warn("other commands use the local testnet", &select_this);
         } else if is_second_choice {
-            warn("other commands use this machine's permanent node", &select_this);
+            warn(
+                "other commands use this machine's permanent node",
+                &select_this,
+            );
         } else if let Some(JoinedNode { folder, api, .. }) = running {
-            let select_other = format!("for the one in {}, pass --api http://{api}", folder.path().display());
+            let select_other = format!(
+                "for the one in {}, pass --api http://{api}",
+                folder.path().display()
+            );
             warn("other commands now use this node", &select_other);
         }
         if let Err(error) = joined.announce() {
-            warn(&format!("other commands cannot discover this node ({})", sentence(&error)), "pass --api to them");
+            warn(
+                &format!(
+                    "other commands cannot discover this node ({})",
+                    sentence(&error)
+                ),
+                "pass --api to them",
+            );
             return false;
         }
         !is_second_choice && !self.session.uses_other_node()
@@ -247,16 +305,25 @@ impl<'a> Launch<'a> {
         let mut layers = self.node.settings(folder, network)?;
         let region = RegionChoice::of(&self.node.over(node::with_environment(layers.clone())?)?)?;
         self.screen.finding(&region.finding());
-        let workers = thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
+        let workers = thread::available_parallelism()
+            .map_or(1, usize::from)
+            .min(WORKERS_MAX);
         let mut unless_set = vec![("agents.count", workers.to_string())];
-        unless_set.extend(region.time_zone.map(|_| ("node.region", region.region.to_string())));
+        unless_set.extend(
+            region
+                .time_zone
+                .map(|_| ("node.region", region.region.to_string())),
+        );
         if self.is_bootstrap_node {
             layers = layers.flag("--bootstrap-node", "p2p.relay", "true")?;
             layers = layers.flag("--bootstrap-node", "agents.count", "0")?;
             unless_set.push(("p2p.max_peers", BOOTSTRAP_PEERS.to_string()));
         }
         if self.is_temporary {
-            unless_set.push(("resources.memory_mib", lent_memory_mib(&layers.clone().finish()?).to_string()));
+            unless_set.push((
+                "resources.memory_mib",
+                lent_memory_mib(&layers.clone().finish()?).to_string(),
+            ));
         }
         for (key, value) in unless_set {
             if layers.origin(key) == Origin::Default {
@@ -266,7 +333,8 @@ impl<'a> Launch<'a> {
         consent::with_answer(layers, network.genesis().kind(), &self.screen)
     }
 
-    /// Returns the effective configuration. Rejects settings that would stop other commands from finding the node.
+    /// Returns the effective configuration. Rejects settings that would stop other commands from
+    /// finding the node.
     fn config(&self, folder: &NodeDir, settings: Layers) -> Result<Config> {
         let layers = self.node.over(node::with_environment(settings)?)?;
         let is_level_chosen = layers.origin("log.level") != Origin::Default;
@@ -274,26 +342,33 @@ impl<'a> Launch<'a> {
         LogPlace::of_this_process().adapt(&mut config.log, is_level_chosen);
         if config.api.listen.port() == 0 {
             bail!(UsageError(
-                "other commands cannot find an API on port 0; choose a fixed port with --api-listen".into()
+                "other commands cannot find an API on port 0; choose a fixed port with --api-listen"
+                    .into()
             ));
         }
         let data = config.node.data_dir.as_path();
         let own = folder.path();
-        let [real_data, real_own] = [data, own].map(|path| path.canonicalize().unwrap_or_else(|_| path.to_owned()));
+        let [real_data, real_own] =
+            [data, own].map(|path| path.canonicalize().unwrap_or_else(|_| path.to_owned()));
         if real_data != real_own {
             let data = data.display();
             let own = own.display();
             bail!(UsageError(format!(
-                "node.data_dir is {data}, but the node's directory is {own}; correct the setting or --dir"
+                "node.data_dir is {data}, but the node's directory is {own}; correct the setting \
+                 or --dir"
             )));
         }
         Ok(config)
     }
 }
 
-/// Returns the memory that a temporary member offers. It has no other user, so it keeps only a reserve for the node.
+/// Returns the memory that a temporary member offers. It has no other user, so it keeps only a
+/// reserve for the node.
 fn lent_memory_mib(config: &Config) -> u64 {
-    let total_mib = Monitor::new(config, TimeMs(wall_ms())).latest().readings.memory_mib;
+    let total_mib = Monitor::new(config, TimeMs(wall_ms()))
+        .latest()
+        .readings
+        .memory_mib;
     let reserve_mib = (total_mib / 10).max(NODE_RESERVE_MIB).min(total_mib / 2);
     total_mib - reserve_mib
 }

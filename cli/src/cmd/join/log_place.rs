@@ -12,7 +12,8 @@ pub(super) enum LogPlace {
     Terminal,
     /// The file or pipe that also gets the checklist, as after `2>&1`.
     SharedFile,
-    /// The socket that also gets the checklist. This is how systemd connects a service to its journal.
+    /// The socket that also gets the checklist. This is how systemd connects a service to its
+    /// journal.
     Journal,
     /// A place that gets no checklist.
     Separate,
@@ -32,7 +33,8 @@ impl LogPlace {
         }
     }
 
-    /// Keeps the log from obscuring the checklist. A level or a format that the user has chosen stays.
+    /// Keeps the log from obscuring the checklist. A level or a format that the user has chosen
+    /// stays.
     pub(super) fn adapt(self, log: &mut LogSettings, is_level_chosen: bool) {
         let level = match self {
             Self::Separate => return,
@@ -62,11 +64,23 @@ mod tests {
             (LogPlace::Journal, "info", LogFormat::Human),
             (LogPlace::Separate, "info", LogFormat::Auto),
         ] {
-            let mut default = LogSettings { level: "info".to_owned(), format: LogFormat::Auto };
+            let mut default = LogSettings {
+                level: "info".to_owned(),
+                format: LogFormat::Auto,
+            };
             place.adapt(&mut default, false);
-            assert_eq!(default, LogSettings { level: level.to_owned(), format });
+            assert_eq!(
+                default,
+                LogSettings {
+                    level: level.to_owned(),
+                    format
+                }
+            );
 
-            let chosen = LogSettings { level: "info".to_owned(), format: LogFormat::Json };
+            let chosen = LogSettings {
+                level: "info".to_owned(),
+                format: LogFormat::Json,
+            };
             let mut adapted = chosen.clone();
             place.adapt(&mut adapted, true);
             assert_eq!(adapted, chosen);

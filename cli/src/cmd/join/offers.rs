@@ -14,7 +14,8 @@ use crate::published;
 /// Maximum number of names in one list.
 const NAMES_MAX: usize = 5;
 
-/// Describes the hosts, the programs, and the models and agents if there are any. `me` is the new node.
+/// Describes the hosts, the programs, and the models and agents if there are any. `me` is the new
+/// node.
 pub(super) fn findings(client: &ApiClient, me: Option<NodeId>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (kind, observed) in [
@@ -36,25 +37,46 @@ fn hosts(client: &ApiClient, me: Option<NodeId>) -> Result<String, ClientError> 
     if quotes.is_empty() {
         return Ok("no other host has answered yet; `mesh30k task quote` asks again".to_owned());
     }
-    let free: usize = quotes.iter().map(|quote| quote.slots.saturating_sub(quote.queued) as usize).sum();
-    Ok(format!("{} answered, with {}", count(quotes.len(), "other host"), count(free, "free slot")))
+    let free: usize = quotes
+        .iter()
+        .map(|quote| quote.slots.saturating_sub(quote.queued) as usize)
+        .sum();
+    Ok(format!(
+        "{} answered, with {}",
+        count(quotes.len(), "other host"),
+        count(free, "free slot")
+    ))
 }
 
 fn programs(client: &ApiClient) -> Result<String, ClientError> {
     let names = published::operators_names(client)?;
-    Ok(if names.is_empty() { "the operators have published none".to_owned() } else { listed(names.iter()) })
+    Ok(if names.is_empty() {
+        "the operators have published none".to_owned()
+    } else {
+        listed(names.iter())
+    })
 }
 
 fn on_sale(client: &ApiClient) -> Result<Option<String>, ClientError> {
     let servers: Vec<ModelRow> = client.get("/v1/model-servers")?;
     let all: BTreeSet<_> = servers.iter().map(|server| server.name).collect();
-    let models: BTreeSet<_> =
-        servers.iter().filter(|server| server.model.may_chat()).map(|server| server.name).collect();
+    let models: BTreeSet<_> = servers
+        .iter()
+        .filter(|server| server.model.may_chat())
+        .map(|server| server.name)
+        .collect();
     let others = &all - &models;
     let sellers = client.sellers(None)?.into_iter();
-    let agents: BTreeSet<_> = sellers.filter_map(|row| row.name).filter(|name| !all.contains(name)).collect();
+    let agents: BTreeSet<_> = sellers
+        .filter_map(|row| row.name)
+        .filter(|name| !all.contains(name))
+        .collect();
     let mut lists = Vec::new();
-    for (kind, names) in [("models", models), ("embedding models and rerankers", others), ("agents", agents)] {
+    for (kind, names) in [
+        ("models", models),
+        ("embedding models and rerankers", others),
+        ("agents", agents),
+    ] {
         if !names.is_empty() {
             lists.push(format!("{kind}: {}", listed(names.iter())));
         }
@@ -64,6 +86,14 @@ fn on_sale(client: &ApiClient) -> Result<Option<String>, ClientError> {
 
 fn listed(names: impl ExactSizeIterator<Item: Display>) -> String {
     let more = names.len().saturating_sub(NAMES_MAX);
-    let shown = names.take(NAMES_MAX).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
-    if more == 0 { shown } else { format!("{shown} and {more} more") }
+    let shown = names
+        .take(NAMES_MAX)
+        .map(|name| name.to_string())
+        .collect::<Vec<_>>()
+        .join(", ");
+    if more == 0 {
+        shown
+    } else {
+        format!("{shown} and {more} more")
+    }
 }

@@ -20,19 +20,26 @@ pub(super) struct RegionChoice {
 }
 
 impl RegionChoice {
-    /// Takes the configured region, or else the country of the machine's time zone, or else [`Region::UNKNOWN`].
+    /// Takes the configured region, or else the country of the machine's time zone, or else
+    /// [`Region::UNKNOWN`].
     pub(super) fn of(layers: &Layers) -> Result<Self> {
         let region = layers.clone().finish()?.node.region.parse()?;
         let guess = || {
             let zone = time_zone()?;
-            Some(Self { region: country_of(&zone, &fs::read_to_string(ZONE_TABLE).ok()?)?, time_zone: Some(zone) })
+            Some(Self {
+                region: country_of(&zone, &fs::read_to_string(ZONE_TABLE).ok()?)?,
+                time_zone: Some(zone),
+            })
         };
         if layers.origin("node.region") == Origin::Default
             && let Some(guessed) = guess()
         {
             return Ok(guessed);
         }
-        Ok(Self { region, time_zone: None })
+        Ok(Self {
+            region,
+            time_zone: None,
+        })
     }
 
     pub(super) fn finding(&self) -> Finding {
@@ -42,7 +49,10 @@ impl RegionChoice {
                 .of(Kind::Region, format!("{region}, from the time zone {zone}"))
                 .with_remedy("--region changes it"),
             None if region == Region::UNKNOWN => Severity::Warn
-                .of(Kind::Region, "unknown, so carbon figures use the average of all countries")
+                .of(
+                    Kind::Region,
+                    "unknown, so carbon figures use the average of all countries",
+                )
                 .with_remedy("set your country with --region"),
             None => Severity::Ok.of(Kind::Region, region.to_string()),
         }
@@ -51,7 +61,9 @@ impl RegionChoice {
 
 /// Looks up a zone in `table`, whose rows are a country, coordinates and a zone, separated by tabs.
 fn country_of(zone: &str, table: &str) -> Option<Region> {
-    let row = table.lines().find(|row| row.split('\t').nth(2) == Some(zone))?;
+    let row = table
+        .lines()
+        .find(|row| row.split('\t').nth(2) == Some(zone))?;
     row.split('\t').next()?.parse().ok()
 }
 
@@ -63,7 +75,13 @@ mod tests {
     fn only_a_named_zone_gives_a_country() {
         let table = "# code\tcoordinates\tTZ\nDE\t+5230+01322\tEurope/Berlin\tmost of Germany\nKE\t-0117+03649\tAfrica/Nairobi\n";
         let country = |zone| country_of(zone, table).map(|region| region.to_string());
-        assert_eq!([country("Europe/Berlin"), country("Africa/Nairobi")], [Some("DE".into()), Some("KE".into())]);
-        assert_eq!([country("Etc/UTC"), country("TZ"), country("")], [None, None, None]);
+        assert_eq!(
+            [country("Europe/Berlin"), country("Africa/Nairobi")],
+            [Some("DE".into()), Some("KE".into())]
+        );
+        assert_eq!(
+            [country("Etc/UTC"), country("TZ"), country("")],
+            [None, None, None]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Progress reporter for `init` and `join`. It polls the node's API and runs the same checks as `doctor`.
+//! Progress reporter for `init` and `join`. It polls the node's API and runs the same checks as
+//! `doctor`.
 
 use std::thread;
 use std::time::Duration;
@@ -53,9 +54,16 @@ impl ProgressReporter {
         let mut has_joined = false;
         let mut awaits_reachability = false;
         loop {
-            thread::sleep(if has_joined { JOINED_POLL_INTERVAL } else { JOINING_POLL_INTERVAL });
+            thread::sleep(if has_joined {
+                JOINED_POLL_INTERVAL
+            } else {
+                JOINING_POLL_INTERVAL
+            });
             let status = client.status().ok();
-            let steps: Vec<Finding> = status.iter().flat_map(|status| checks::steps(status, 0)).collect();
+            let steps: Vec<Finding> = status
+                .iter()
+                .flat_map(|status| checks::steps(status, 0))
+                .collect();
             let news = match progress.observe(monotonic(), &steps) {
                 ProgressAction::Report(done) => done.to_vec(),
                 ProgressAction::Diagnose => progress.obstacles(self.diagnose()),
@@ -67,11 +75,13 @@ impl ProgressReporter {
             let is_measured = status.reachability != Reachability::Unknown;
             if awaits_reachability && is_measured {
                 awaits_reachability = false;
-                self.screen.finding(&checks::reachability(status.reachability));
+                self.screen
+                    .finding(&checks::reachability(status.reachability));
             }
             if !has_joined && steps.iter().all(|step| step.severity == Severity::Ok) {
                 has_joined = true;
-                awaits_reachability = status.kind.is_membership_closed() && status.peers > 0 && !is_measured;
+                awaits_reachability =
+                    status.kind.is_membership_closed() && status.peers > 0 && !is_measured;
                 self.conclude(&client, &status);
                 self.suggest(&client, &status, monotonic().since_ms(began));
             }
@@ -87,33 +97,43 @@ impl ProgressReporter {
 
     /// Prints the node's status after it has joined.
     fn conclude(&self, client: &ApiClient, status: &Status) {
-        let holds = status.alerts.iter().filter(|alert| matches!(alert.kind, Kind::Draining | Kind::Frozen));
+        let holds = status
+            .alerts
+            .iter()
+            .filter(|alert| matches!(alert.kind, Kind::Draining | Kind::Frozen));
         for alert in holds {
             self.screen.finding(alert);
         }
         let later = (self.config.agents.count as usize).saturating_sub(status.hosted_agents);
         if later > 0 {
-            let reason =
-                format!("{later} more will start automatically once this node has been active for {PROVEN_DAYS} days");
-            self.screen.finding(&Severity::Warn.of(Kind::Agents, reason));
+            let reason = format!(
+                "{later} more will start automatically once this node has been active for \
+                 {PROVEN_DAYS} days"
+            );
+            self.screen
+                .finding(&Severity::Warn.of(Kind::Agents, reason));
         }
         if status.kind.is_membership_closed() {
-            // Only peers can measure reachability. If they have not done so yet, `run` prints it later.
+            // Only peers can measure reachability. If they have not done so yet, `run` prints it
+            // later.
             if status.peers == 0 {
                 self.screen.finding(&reach(&status.addresses));
             } else if status.reachability != Reachability::Unknown {
-                self.screen.finding(&checks::reachability(status.reachability));
+                self.screen
+                    .finding(&checks::reachability(status.reachability));
             }
             return;
         }
-        self.screen.finding(&checks::reachability(status.reachability));
+        self.screen
+            .finding(&checks::reachability(status.reachability));
         if let Some(finding) = self.hub_finding(client) {
             self.screen.finding(&finding);
         }
         if let Some(label) = status.one_party_label() {
             let remedy = "it may be reset, and its FTNS has no value";
             let cause = format!("this test network is {label}");
-            self.screen.finding(&Severity::Warn.of(Kind::Network, cause).with_remedy(remedy));
+            self.screen
+                .finding(&Severity::Warn.of(Kind::Network, cause).with_remedy(remedy));
         }
         if self.is_test_network
             && let Some(unpaid) = test_network::fund(&self.config, self.account)
@@ -121,7 +141,8 @@ impl ProgressReporter {
             self.screen.finding(&unpaid);
         }
         if let Some(token) = &self.seat_token {
-            self.screen.finding(&test_network::apply_for_seat(&self.config, token));
+            self.screen
+                .finding(&test_network::apply_for_seat(&self.config, token));
         }
         // A founder gets instructions instead.
         if self.instructions.is_none() {
@@ -130,13 +151,17 @@ impl ProgressReporter {
             }
         }
         self.screen.finding(&match client.account(&self.account) {
-            Ok(row) if row.grant_uftns.is_zero() => Severity::Ok.of(Kind::Balance, row.balance_uftns.to_string()),
-            Ok(row) => {
-                Severity::Ok.of(Kind::Balance, format!("{}, and {} for fees", row.balance_uftns, row.grant_uftns))
+            Ok(row) if row.grant_uftns.is_zero() => {
+                Severity::Ok.of(Kind::Balance, row.balance_uftns.to_string())
             }
+            Ok(row) => Severity::Ok.of(
+                Kind::Balance,
+                format!("{}, and {} for fees", row.balance_uftns, row.grant_uftns),
+            ),
             Err(error) => Severity::Warn.of(Kind::Balance, error.to_string()),
         });
-        self.screen.finding(&Severity::Ok.of(Kind::Dashboard, format!("{}/", client.base())));
+        self.screen
+            .finding(&Severity::Ok.of(Kind::Dashboard, format!("{}/", client.base())));
     }
 
     /// Returns `None` unless the node is a hub or a volunteer, or `p2p.hub` has just changed.
@@ -144,33 +169,52 @@ impl ProgressReporter {
         let LiveState { hub, status, .. } = client.get("/v1/live/state").ok()?;
         let is_volunteer = self.config.p2p.hub;
         if hub.as_ref().is_some_and(|hub| hub.is_volunteer) != is_volunteer {
-            let change = if is_volunteer { "volunteering" } else { "withdrawing" };
+            let change = if is_volunteer {
+                "volunteering"
+            } else {
+                "withdrawing"
+            };
             let cause = format!("{change}, but the ledger has not recorded it yet");
             let remedy = "see `mesh30k status`";
             return Some(Severity::Warn.of(Kind::Hub, cause).with_remedy(remedy));
         }
         let hub = hub?;
-        let severity = if hub.seats > 0 || hub.unmet.is_empty() { Severity::Ok } else { Severity::Warn };
+        let severity = if hub.seats > 0 || hub.unmet.is_empty() {
+            Severity::Ok
+        } else {
+            Severity::Warn
+        };
         Some(severity.of(Kind::Hub, hub_sentence(&hub, &status)))
     }
 
     fn suggest(&self, client: &ApiClient, status: &Status, took_ms: u64) {
         if let Some(instructions) = &self.instructions {
-            self.screen.text(&format!("{instructions}\nCtrl-C stops the node."));
+            self.screen
+                .text(&format!("{instructions}\nCtrl-C stops the node."));
             return;
         }
         let (api, dir) = if self.is_default_node {
             (String::new(), String::new())
         } else {
-            (format!(" --api {}", client.base()), format!(" --dir {}", self.folder.path().display()))
+            (
+                format!(" --api {}", client.base()),
+                format!(" --dir {}", self.folder.path().display()),
+            )
         };
         let seconds = took_ms / 1_000;
         let tenths = took_ms % 1_000 / 100;
         let (outcome, commands) = match &status.name {
             Some(name) => {
-                let first = if status.peers == 0 { "invite" } else { "mesh member list" };
-                let last =
-                    if self.is_temporary { format!("node jobs{api}") } else { format!("node service install{dir}") };
+                let first = if status.peers == 0 {
+                    "invite"
+                } else {
+                    "mesh member list"
+                };
+                let last = if self.is_temporary {
+                    format!("node jobs{api}")
+                } else {
+                    format!("node service install{dir}")
+                };
                 let commands = vec![format!("{first}{api}"), format!("dashboard{api}"), last];
                 (format!("{name} is ready after"), commands)
             }
@@ -185,12 +229,16 @@ impl ProgressReporter {
                 if let Ok([name, ..]) = published::operators_names(client).as_deref() {
                     commands.push(format!("run {name}{api} -- --help"));
                 }
-                commands.extend([format!("wallet balance {NODE_KEY}{api}"), format!("doctor{dir}")]);
+                commands.extend([
+                    format!("wallet balance {NODE_KEY}{api}"),
+                    format!("doctor{dir}"),
+                ]);
                 ("Joined in".to_owned(), commands)
             }
         };
-        self.screen
-            .text(&format!("\n{outcome} {seconds}.{tenths} s. In another terminal, try:\n  mesh30k status{api}"));
+        self.screen.text(&format!(
+            "\n{outcome} {seconds}.{tenths} s. In another terminal, try:\n  mesh30k status{api}"
+        ));
         for command in commands {
             self.screen.text(&format!("  mesh30k {command}"));
         }
@@ -198,10 +246,14 @@ impl ProgressReporter {
     }
 }
 
-/// Says from where new members can reach this node, given its addresses with the widest scope first.
+/// Says from where new members can reach this node, given its addresses with the widest scope
+/// first.
 fn reach(addresses: &[AddressRow]) -> Finding {
-    let scopes =
-        [(AddressScope::Internet, "the internet"), (AddressScope::Vpn, "the VPN"), (AddressScope::Lan, "the LAN")];
+    let scopes = [
+        (AddressScope::Internet, "the internet"),
+        (AddressScope::Vpn, "the VPN"),
+        (AddressScope::Lan, "the LAN"),
+    ];
     let found = scopes.iter().filter_map(|(scope, name)| {
         let place = place_of(&addresses.iter().find(|row| row.scope == *scope)?.address)?;
         Some(format!("{name} ({place})"))
@@ -212,8 +264,14 @@ fn reach(addresses: &[AddressRow]) -> Finding {
             .of(Kind::Reachability, "only from this machine")
             .with_remedy("connect it to a network, or change --listen");
     }
-    let mut public = addresses.iter().filter(|row| row.scope == AddressScope::Internet);
-    let caveat = if public.clone().next().is_some() { ", unless a firewall blocks the port" } else { "" };
+    let mut public = addresses
+        .iter()
+        .filter(|row| row.scope == AddressScope::Internet);
+    let caveat = if public.clone().next().is_some() {
+        ", unless a firewall blocks the port"
+    } else {
+        ""
+    };
     let finding = Severity::Ok.of(Kind::Reachability, format!("from {places}{caveat}"));
     // Many machines behind a router have a global IPv6 address, and most routers block it.
     if public.any(|row| !row.address.starts_with("/ip6/")) {
@@ -231,8 +289,13 @@ mod tests {
 
     #[test]
     fn global_ipv6_address_does_not_hide_the_advice_for_routers() {
-        let advice =
-            |public: &str| reach(&address_rows(&[public, "/ip4/192.168.1.5/tcp/7430"].map(String::from), &[])).remedy;
+        let advice = |public: &str| {
+            reach(&address_rows(
+                &[public, "/ip4/192.168.1.5/tcp/7430"].map(String::from),
+                &[],
+            ))
+            .remedy
+        };
         assert!(advice("/ip6/2001:db8::5/tcp/7430").is_some());
         assert!(advice("/ip4/203.0.113.9/tcp/7430").is_none());
     }

@@ -1,4 +1,5 @@
-//! The directory of a temporary member. Each run has its own, so one command line works many times on one machine.
+//! The directory of a temporary member. Each run has its own, so one command line works many times
+//! on one machine.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -16,7 +17,8 @@ use crate::output::{note, sentence};
 const PREFIX: &str = "mesh30k-temporary-";
 const NODE: &str = "node";
 
-/// A directory that is deleted on drop. If the process is killed, the next temporary member of this machine deletes it.
+/// A directory that is deleted on drop. If the process is killed, the next temporary member of this
+/// machine deletes it.
 pub(super) struct ScratchDir {
     root: PathBuf,
     pub(super) folder: NodeDir,
@@ -25,26 +27,44 @@ pub(super) struct ScratchDir {
 }
 
 impl ScratchDir {
-    /// Takes over the directory around `data_dir` after a restart in place, so that the member keeps its keys.
-    /// Returns `None` unless that is a temporary member's directory.
+    /// Takes over the directory around `data_dir` after a restart in place, so that the member
+    /// keeps its keys. Returns `None` unless that is a temporary member's directory.
     pub(super) fn resume(data_dir: &Path) -> Result<Option<Self>> {
-        let Some(root) = root_of(data_dir).filter(|root| root.is_dir()) else { return Ok(None) };
+        let Some(root) = root_of(data_dir).filter(|root| root.is_dir()) else {
+            return Ok(None);
+        };
         let lock = datadir::lock(root)?;
         let folder = NodeDir::at(&root.join(NODE))?;
-        Ok(Some(Self { root: root.to_owned(), folder, lock: Some(lock) }))
+        Ok(Some(Self {
+            root: root.to_owned(),
+            folder,
+            lock: Some(lock),
+        }))
     }
 
     /// Creates a directory in `parent`, and deletes those that killed members have left there.
     pub(super) fn create(parent: &Path) -> Result<Self> {
-        let advice = || format!("cannot create a directory in {}; set TMPDIR or --dir", parent.display());
+        let advice = || {
+            format!(
+                "cannot create a directory in {}; set TMPDIR or --dir",
+                parent.display()
+            )
+        };
         fs::create_dir_all(parent).with_context(advice)?;
         let private = Permissions::from_mode(0o700);
-        let made = tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(parent);
+        let made = tempfile::Builder::new()
+            .prefix(PREFIX)
+            .permissions(private)
+            .tempdir_in(parent);
         let root = made.with_context(advice)?.keep();
         let lock = datadir::lock(&root)?;
         let folder = NodeDir::at(&root.join(NODE))?;
         warn_of_leftovers(sweep(parent));
-        Ok(Self { root, folder, lock: Some(lock) })
+        Ok(Self {
+            root,
+            folder,
+            lock: Some(lock),
+        })
     }
 }
 
@@ -67,7 +87,9 @@ fn sweep(parent: &Path) -> Result<()> {
     for entry in fs::read_dir(parent).with_context(|| format!("listing {}", parent.display()))? {
         let entry = entry?;
         let is_own = entry.file_name().to_string_lossy().starts_with(PREFIX)
-            && entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw());
+            && entry
+                .metadata()
+                .is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw());
         if is_own {
             warn_of_leftovers(delete_if_abandoned(&entry.path()));
         }
@@ -78,7 +100,9 @@ fn sweep(parent: &Path) -> Result<()> {
 fn delete_if_abandoned(root: &Path) -> Result<()> {
     // The claim is written after the lock is taken. Another machine's lock may not be visible here.
     let folder = NodeDir::at(&root.join(NODE))?;
-    if !Claim::of(&folder)?.is_some_and(|claim| claim.machine.is_this() || claim.is_transferable(&folder)) {
+    if !Claim::of(&folder)?
+        .is_some_and(|claim| claim.machine.is_this() || claim.is_transferable(&folder))
+    {
         return Ok(());
     }
     match datadir::lock(root) {
@@ -89,7 +113,9 @@ fn delete_if_abandoned(root: &Path) -> Result<()> {
 }
 
 fn delete(root: &Path, lock: File) -> Result<()> {
-    let remove = |dir: &Path| mesh30k_native::remove_tree(dir).with_context(|| format!("deleting {}", dir.display()));
+    let remove = |dir: &Path| {
+        mesh30k_native::remove_tree(dir).with_context(|| format!("deleting {}", dir.display()))
+    };
     remove(&root.join(NODE))?;
     // NFS cannot delete a directory that has an open file.
     drop(lock);
@@ -98,7 +124,10 @@ fn delete(root: &Path, lock: File) -> Result<()> {
 
 fn warn_of_leftovers(cleanup: Result<()>) {
     if let Err(error) = cleanup {
-        note(format_args!("Warning: files of a temporary member may remain ({}).", sentence(&error)));
+        note(format_args!(
+            "Warning: files of a temporary member may remain ({}).",
+            sentence(&error)
+        ));
     }
 }
 

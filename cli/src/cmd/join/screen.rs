@@ -7,7 +7,8 @@ use mesh30k_api::diagnosis::{Finding, Severity};
 use crate::diagnosis::checklist;
 use crate::render::{Feed, Output};
 
-/// Writes text to stdout, or one JSON object per finding with `--json`. Clones share the same output.
+/// Writes text to stdout, or one JSON object per finding with `--json`. Clones share the same
+/// output.
 #[derive(Clone)]
 pub(crate) struct Screen {
     out: Feed,

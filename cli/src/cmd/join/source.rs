@@ -1,6 +1,7 @@
 //! Resolves and loads a network file from a path, a URL or a built-in name.
 //!
-//! A URL may end in `#FINGERPRINT`. That pins the genesis, and with it the signers, so plain HTTP is safe.
+//! A URL may end in `#FINGERPRINT`. That pins the genesis, and with it the signers, so plain HTTP
+//! is safe.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +29,11 @@ impl Source {
     }
 
     fn among(built_in: &str, word: Option<&str>) -> Result<Self, UsageError> {
-        let known = || built_in.split_whitespace().filter_map(|entry| entry.split_once('='));
+        let known = || {
+            built_in
+                .split_whitespace()
+                .filter_map(|entry| entry.split_once('='))
+        };
         // Check built-in names first, so that a local file cannot impersonate a built-in network.
         if let Some((_, url)) = known().find(|(name, _)| word.is_none_or(|word| word == *name)) {
             return Ok(Self::Url(url.to_owned()));
@@ -39,16 +44,25 @@ impl Source {
             }
             Some(path) if Path::new(path).exists() => return Ok(Self::File(path.into())),
             Some(word) => format!("`{word}` is not a file, a URL or a built-in network"),
-            None => "this machine has joined no network yet, and this build has no built-in network".to_owned(),
+            None => {
+                "this machine has joined no network yet, and this build has no built-in network"
+                    .to_owned()
+            }
         };
         let names: String = known().map(|(name, _)| format!("{name}, ")).collect();
-        let restore = if word.is_none() { ". After a lost disk, run `mesh30k node restore BACKUP` first" } else { "" };
+        let restore = if word.is_none() {
+            ". After a lost disk, run `mesh30k node restore BACKUP` first"
+        } else {
+            ""
+        };
         Err(UsageError(format!(
-            "{wrong}; specify {names}the file or URL that the network's operators publish, or a whole invitation token (mesh30k_...){restore}"
+            "{wrong}; specify {names}the file or URL that the network's operators publish, or a \
+             whole invitation token (mesh30k_...){restore}"
         )))
     }
 
-    /// Returns whether the file is fetched without TLS and without a fingerprint. An on-path attacker could replace such a file.
+    /// Returns whether the file is fetched without TLS and without a fingerprint. An on-path
+    /// attacker could replace such a file.
     pub(super) fn is_unprotected(&self) -> bool {
         matches!(self, Self::Url(url) if !url.starts_with("https://") && !url.contains('#'))
     }
@@ -56,13 +70,16 @@ impl Source {
     /// Fails if the URL has a fingerprint, and the file has another.
     fn check_fingerprint(&self, file: &NetworkFile) -> Result<()> {
         let Self::Url(url) = self else { return Ok(()) };
-        let Some((_, pinned)) = url.split_once('#') else { return Ok(()) };
+        let Some((_, pinned)) = url.split_once('#') else {
+            return Ok(());
+        };
         let found = file.fingerprint_fragment();
         ensure!(
             pinned.eq_ignore_ascii_case(&found),
             RefusedError(format!(
-                "the URL names the fingerprint {pinned}, but the server sent a network with {found}, so the network \
-                 was reset or the file was replaced in transit; ask its operators for the current URL"
+                "the URL names the fingerprint {pinned}, but the server sent a network with \
+                 {found}, so the network was reset or the file was replaced in transit; ask its \
+                 operators for the current URL"
             ))
         );
         Ok(())
@@ -71,7 +88,10 @@ impl Source {
     /// Reads and parses the network file without verifying its signatures.
     pub(super) fn read(&self) -> Result<NetworkFile> {
         let (text, place) = match self {
-            Self::File(path) => (read_text(path, NetworkFile::BYTES_MAX)?, path.display().to_string()),
+            Self::File(path) => (
+                read_text(path, NetworkFile::BYTES_MAX)?,
+                path.display().to_string(),
+            ),
             Self::Url(url) => {
                 let place = url.split_once('#').map_or(url.as_str(), |(place, _)| place);
                 (fetch_text(place, NetworkFile::BYTES_MAX)?, place.to_owned())
@@ -79,8 +99,8 @@ impl Source {
         };
         if text.trim_start().starts_with('<') {
             bail!(
-                "{place} is a web page, not a network file; sign in if you are behind a captive portal, or \
-                 use the URL of the raw file"
+                "{place} is a web page, not a network file; sign in if you are behind a captive \
+                 portal, or use the URL of the raw file"
             );
         }
         // Counting refuses the reserved key, which could overflow the stack of the parser.
@@ -97,11 +117,28 @@ mod tests {
 
     #[test]
     fn built_in_names_take_precedence_over_files() {
-        let among = |word| Source::among("main=https://a.example/?v=1 src=https://b.example/", word);
-        assert_eq!(among(None).unwrap(), Source::Url("https://a.example/?v=1".into()));
-        assert_eq!(among(Some("src")).unwrap(), Source::Url("https://b.example/".into()));
+        let among =
+            |word| Source::among("main=https://a.example/?v=1 src=https://b.example/", word);
+        assert_eq!(
+            among(None).unwrap(),
+            Source::Url("https://a.example/?v=1".into())
+        );
+        assert_eq!(
+            among(Some("src")).unwrap(),
+            Source::Url("https://b.example/".into())
+        );
         assert_eq!(among(Some("./src")).unwrap(), Source::File("./src".into()));
-        assert!(among(Some("mian")).unwrap_err().0.contains("specify main, src, the file or URL"));
-        assert!(Source::among("", None).unwrap_err().0.contains("no built-in network; specify the file"));
+        assert!(
+            among(Some("mian"))
+                .unwrap_err()
+                .0
+                .contains("specify main, src, the file or URL")
+        );
+        assert!(
+            Source::among("", None)
+                .unwrap_err()
+                .0
+                .contains("no built-in network; specify the file")
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The transactions that `join` sends on a public test network: a claim from the faucet, and a validator's application.
+//! The transactions that `join` sends on a public test network: a claim from the faucet, and a
+//! validator's application.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
@@ -16,7 +17,10 @@ use crate::session::FINAL_TIMEOUT;
 
 fn open(config: &Config) -> Result<(NodeIdentity, Wallet)> {
     let identity = NodeIdentity::load(&datadir::keys_of(&config.node.data_dir))?;
-    let wallet = Wallet::open(ApiClient::new(&config.api.listen.to_string()), identity.account())?;
+    let wallet = Wallet::open(
+        ApiClient::new(&config.api.listen.to_string()),
+        identity.account(),
+    )?;
     Ok((identity, wallet))
 }
 
@@ -25,8 +29,8 @@ pub(super) fn fund(config: &Config, account: AccountId) -> Option<Finding> {
     let error = claim(config).err()?;
     let cause = format!("the faucet has not paid ({})", sentence(&error));
     let remedy = format!(
-        "ask an operator to run `mesh30k wallet send 10 {account}`, or run `mesh30k wallet faucet` later. Until then, \
-         your node can earn as a host, and tasks with --local are free"
+        "ask an operator to run `mesh30k wallet send 10 {account}`, or run `mesh30k wallet faucet` \
+         later. Until then, your node can earn as a host, and tasks with --local are free"
     );
     Some(Severity::Warn.of(Kind::Balance, cause).with_remedy(remedy))
 }
@@ -44,7 +48,13 @@ pub(super) fn apply_for_seat(config: &Config, token: &SeatToken) -> Finding {
     match propose(config, token) {
         Ok(outcome) => Severity::Ok.of(Kind::Validator, outcome),
         Err(error) => Severity::Warn
-            .of(Kind::Validator, format!("this node has not applied for a seat ({})", sentence(&error)))
+            .of(
+                Kind::Validator,
+                format!(
+                    "this node has not applied for a seat ({})",
+                    sentence(&error)
+                ),
+            )
             .with_remedy("correct that, and run the same command in another terminal"),
     }
 }
@@ -56,22 +66,36 @@ fn propose(config: &Config, token: &SeatToken) -> Result<String> {
     let seats = client.validators()?;
     let key = identity.validator().public();
     let is_seated = seats.validators.iter().any(|row| row.validator_key == key);
-    if is_seated || seats.candidate(node).is_some_and(|row| row.validator_key == key) {
+    if is_seated
+        || seats
+            .candidate(node)
+            .is_some_and(|row| row.validator_key == key)
+    {
         return Ok(seats.describe(node));
     }
     let expires = token.expires;
-    ensure!(wallet.now() < expires, "the token expired at {expires}, so the founder must print a new one");
+    ensure!(
+        wallet.now() < expires,
+        "the token expired at {expires}, so the founder must print a new one"
+    );
     let proposal = token.proposal(node, key);
     let rules = match client.simulate_proposal(proposal.kind.clone())? {
         ProposalSimulation::Succeeds(effects) => effects.rules,
         ProposalSimulation::Fails { reason, .. } => bail!(reason),
     };
-    let id = wallet.execute(Operation::Propose(proposal), FINAL_TIMEOUT)?.created.concat();
+    let id = wallet
+        .execute(Operation::Propose(proposal), FINAL_TIMEOUT)?
+        .created
+        .concat();
     let wait = SpanMs(rules.voting_ms.saturating_add(rules.timelock_ms));
     let needs_partner = seats.validators.len() == 1 && seats.candidates.is_empty();
-    let condition = if needs_partner { "it and a second candidate are" } else { "it is" };
+    let condition = if needs_partner {
+        "it and a second candidate are"
+    } else {
+        "it is"
+    };
     Ok(format!(
-        "applied for a seat. The approval takes {wait} if the founder's node accepts the token. This node then gets \
-         the seat once {condition} up and in sync; see `mesh30k gov show {id}`"
+        "applied for a seat. The approval takes {wait} if the founder's node accepts the token. \
+         This node then gets the seat once {condition} up and in sync; see `mesh30k gov show {id}`"
     ))
 }

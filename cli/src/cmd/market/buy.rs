@@ -51,8 +51,16 @@ impl BuyArgs {
         if item.content().is_some() {
             return self.buy_blob(session, &row, buyer);
         }
-        ensure!(self.out.is_none(), UsageError(format!("a {} listing has no file; remove --out", item.kind())));
-        let Some(paid) = self.pay(session, &row, quantity, None)? else { return Ok(Output::empty()) };
+        ensure!(
+            self.out.is_none(),
+            UsageError(format!(
+                "a {} listing has no file; remove --out",
+                item.kind()
+            ))
+        );
+        let Some(paid) = self.pay(session, &row, quantity, None)? else {
+            return Ok(Output::empty());
+        };
         Ok(created(&paid, None))
     }
 
@@ -60,40 +68,71 @@ impl BuyArgs {
     fn quantity(&self, session: &Session, row: &ListingRow) -> Result<u64> {
         let wanted = match (&row.record.item, self.quantity.as_deref()) {
             (Item::Agent(name), _) => {
-                bail!(UsageError(format!("an agent is paid per task; run `{}`", call(session, name, &row.record))))
+                bail!(UsageError(format!(
+                    "an agent is paid per task; run `{}`",
+                    call(session, name, &row.record)
+                )))
             }
             (Item::Credits, None) => Ok(row.available.max(1)),
-            (Item::Credits, Some(text)) => {
-                text.parse::<CarbonMass>().map(|mass| mass.0).map_err(|error| error.to_string())
+            (Item::Credits, Some(text)) => text
+                .parse::<CarbonMass>()
+                .map(|mass| mass.0)
+                .map_err(|error| error.to_string()),
+            (_, Some(_)) => {
+                Err("this listing has no quantity; name the output file with --out".to_owned())
             }
-            (_, Some(_)) => Err("this listing has no quantity; name the output file with --out".to_owned()),
             (_, None) => return Ok(1),
         };
         let wanted = wanted.map_err(UsageError)?;
-        ensure!(wanted > 0, UsageError("the quantity is zero; name a positive one".into()));
-        ensure!(row.available > 0, RefusedError("this listing is closed or sold out".into()));
+        ensure!(
+            wanted > 0,
+            UsageError("the quantity is zero; name a positive one".into())
+        );
+        ensure!(
+            row.available > 0,
+            RefusedError("this listing is closed or sold out".into())
+        );
         let asked = CarbonMass(wanted);
         let left = CarbonMass(row.available);
-        ensure!(wanted <= row.available, RefusedError(format!("cannot buy {asked}, because {left} is available")));
+        ensure!(
+            wanted <= row.available,
+            RefusedError(format!("cannot buy {asked}, because {left} is available"))
+        );
         Ok(wanted)
     }
 
-    /// Sends a transaction only after the seller's node has confirmed that it can deliver, and never twice.
+    /// Sends a transaction only after the seller's node has confirmed that it can deliver, and
+    /// never twice.
     fn buy_blob(&self, session: &Session, row: &ListingRow, buyer: AccountId) -> Result<Output> {
         if let Some(path) = &self.out {
             check_new(path)?;
         }
-        let dir = self.out.as_deref().and_then(Path::parent).filter(|dir| !dir.as_os_str().is_empty());
+        let dir = self
+            .out
+            .as_deref()
+            .and_then(Path::parent)
+            .filter(|dir| !dir.as_os_str().is_empty());
         if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
-            bail!(UsageError(format!("directory {} does not exist; create it first", dir.display())));
+            bail!(UsageError(format!(
+                "directory {} does not exist; create it first",
+                dir.display()
+            )));
         }
         let node = session.home_node()?;
-        let here = node.status()?.node.context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
+        let here = node
+            .status()?
+            .node
+            .context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
         let mut paid = None;
         if delivery_node(row) != Some(here) || session.is_dry_run() || session.is_offline() {
-            let total_bytes = node.check_listing(&row.id).context("nothing was paid")?.total_bytes;
+            let total_bytes = node
+                .check_listing(&row.id)
+                .context("nothing was paid")?
+                .total_bytes;
             paid = self.pay(session, row, 1, Some(here))?;
-            let Some(paid) = &paid else { return Ok(Output::empty()) };
+            let Some(paid) = &paid else {
+                return Ok(Output::empty());
+            };
             note(format_args!(
                 "recorded the download in transaction {}; fetching {}",
                 paid.id.short(),
@@ -108,9 +147,17 @@ impl BuyArgs {
                 Some(out) => save(&node, &blob, out)?,
                 None => {
                     let name = row.record.terms.title.clone();
-                    let new = || BlobPin { name, is_directory: blob.is_directory, ..BlobPin::default() };
-                    // The buyer keeps a model that this node has so far held only in order to serve it.
-                    let pin = BlobPin { until_unlisted: None, ..blob.pin.clone().unwrap_or_else(new) };
+                    let new = || BlobPin {
+                        name,
+                        is_directory: blob.is_directory,
+                        ..BlobPin::default()
+                    };
+                    // The buyer keeps a model that this node has so far held only in order to serve
+                    // it.
+                    let pin = BlobPin {
+                        until_unlisted: None,
+                        ..blob.pin.clone().unwrap_or_else(new)
+                    };
                     node.pin_blob(&blob.blob.hash.to_string(), &pin)?;
                 }
             }
@@ -124,7 +171,8 @@ impl BuyArgs {
         Ok(out)
     }
 
-    /// Submits the purchase at the price in `row`. The ledger rejects it if the seller has raised the price since.
+    /// Submits the purchase at the price in `row`. The ledger rejects it if the seller has raised
+    /// the price since.
     fn pay(
         &self,
         session: &Session,
@@ -135,14 +183,25 @@ impl BuyArgs {
         let limit = self.max_cost.unwrap_or(MAX_COST_DEFAULT);
         if delivery_node(row).is_none() {
             let rows = session.client()?.parameters()?.into_iter();
-            let parameters =
-                Parameters::defaults_with(rows.filter_map(|row| Some((row.name.parse().ok()?, row.value))));
-            let cost = row.record.cost(quantity, &parameters).and_then(|(price, fee)| price.checked_add(fee));
+            let parameters = Parameters::defaults_with(
+                rows.filter_map(|row| Some((row.name.parse().ok()?, row.value))),
+            );
+            let cost = row
+                .record
+                .cost(quantity, &parameters)
+                .and_then(|(price, fee)| price.checked_add(fee));
             let cost = cost.unwrap_or(Uftns(u64::MAX));
-            let refusal = format!("the purchase costs {cost}, which exceeds the limit of {limit}; raise --max-cost");
+            let refusal = format!(
+                "the purchase costs {cost}, which exceeds the limit of {limit}; raise --max-cost"
+            );
             ensure!(cost <= limit, RefusedError(refusal));
         }
-        let op = Operation::Buy(Buy { listing: row.id, quantity, max_price: row.record.terms.price, deliver_to });
+        let op = Operation::Buy(Buy {
+            listing: row.id,
+            quantity,
+            max_price: row.record.terms.price,
+            deliver_to,
+        });
         session.refuse_if_rejected(&self.key, &op)?;
         session.submit(&self.key, op)
     }

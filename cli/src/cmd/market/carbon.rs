@@ -20,16 +20,18 @@ use crate::when::{HOUR_MS, MINUTE_MS, Span};
 /// Report carbon emissions; manage credits and declarations.
 #[derive(Subcommand)]
 pub(crate) enum Carbon {
-    /// Report what tasks cost and emitted, by country, purpose and grid, and check that the funds balance.
-    #[command(
-        after_help = "Examples:\n  mesh30k market carbon report\n  mesh30k market carbon report --by day --last 4w\n  mesh30k \
-                            market carbon report --task 5f0c9a1e\n  mesh30k market carbon report --account alice --csv > carbon.csv"
-    )]
+    /// Report what tasks cost and emitted, by country, purpose and grid, and check that the funds
+    /// balance.
+    #[command(after_help = "Examples:\n  \
+        mesh30k market carbon report\n  \
+        mesh30k market carbon report --by day --last 4w\n  \
+        mesh30k market carbon report --task 5f0c9a1e\n  \
+        mesh30k market carbon report --account alice --csv > carbon.csv")]
     Report(ReportArgs),
     /// Show the carbon intensity of each grid zone, its source, and the state of this node's feeds.
-    #[command(
-        after_help = "Examples:\n  mesh30k market carbon intensity\n  mesh30k market carbon intensity US-CAL-CISO --hourly"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k market carbon intensity\n  \
+        mesh30k market carbon intensity US-CAL-CISO --hourly")]
     Intensity(intensity::IntensityArgs),
     /// Permanently retire carbon credits; they offset the carbon charges of your later tasks.
     #[command(after_help = "Example: mesh30k market carbon retire 2.5g --key keys/account.key")]
@@ -53,14 +55,13 @@ pub(crate) enum Carbon {
     },
     /// Declare your country or task purpose, or your node's grid zone, renewable share or hardware.
     ///
-    /// A declaration that gives an advantage takes effect once a majority of the reviewers has attested it. Hardware and
-    /// a lower renewable share apply at once, as does every declaration in a private mesh. Declaring a new country
-    /// invalidates the attested one.
-    #[command(
-        after_help = "Examples:\n  mesh30k market carbon declare region KE --evidence bill.pdf --key alice\n  mesh30k market \
-                            carbon declare renewable 70% --evidence contract.pdf\n  mesh30k market carbon declare hardware 350kg \
-                            --lifetime 4y --slots 4"
-    )]
+    /// A declaration that gives an advantage takes effect once a majority of the reviewers has
+    /// attested it. Hardware and a lower renewable share apply at once, as does every declaration
+    /// in a private mesh. Declaring a new country invalidates the attested one.
+    #[command(after_help = "Examples:\n  \
+        mesh30k market carbon declare region KE --evidence bill.pdf --key alice\n  \
+        mesh30k market carbon declare renewable 70% --evidence contract.pdf\n  \
+        mesh30k market carbon declare hardware 350kg --lifetime 4y --slots 4")]
     Declare(declare::DeclareArgs),
     /// Show an account's effective and pending declarations, and its carbon credits.
     #[command(after_help = "Example: mesh30k market carbon show alice")]
@@ -80,13 +81,15 @@ pub(crate) struct ReportArgs {
     /// Show one full table, grouped in this way.
     #[arg(long, value_name = "WHAT")]
     by: Option<Grouping>,
-    /// Include only tasks requested by this account (an address, node:N, a key name or a member name).
+    /// Include only tasks requested by this account (an address, node:N, a key name or a member
+    /// name).
     #[arg(long)]
     account: Option<String>,
     /// Include only this task; the ID may be abbreviated.
     #[arg(long, value_name = "ID")]
     task: Option<String>,
-    /// Include only this much of the most recent block time, such as 24h; it is extended to a whole hour.
+    /// Include only this much of the most recent block time, such as 24h; it is extended to a whole
+    /// hour.
     #[arg(long, value_name = "DURATION", value_parser = Span::within(MINUTE_MS, 87_600 * HOUR_MS))]
     last: Option<Span>,
     /// Print all rows as CSV.
@@ -100,11 +103,16 @@ impl Carbon {
             Self::Report(args) => report(session, &args),
             Self::Intensity(args) => intensity::intensity(session, &args),
             Self::Retire { amount, key } => {
-                let op = RetireCredits { amount_ug: amount.0 };
+                let op = RetireCredits {
+                    amount_ug: amount.0,
+                };
                 session.execute(&key, Operation::RetireCredits(op))
             }
             Self::Send { amount, to, key } => {
-                let op = TransferCredits { to: session.account(&to)?, amount_ug: amount.0 };
+                let op = TransferCredits {
+                    to: session.account(&to)?,
+                    amount_ug: amount.0,
+                };
                 session.execute(&key, Operation::TransferCredits(op))
             }
             Self::Declare(args) => declare::declare(session, &args),
@@ -122,23 +130,43 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
     };
     let client = session.client()?;
     let mut totals = match prefix.map(str::to_ascii_lowercase) {
-        Some(prefix) => CarbonTotals::fetch_tasks(&client, |id| id.to_string().starts_with(&prefix))?,
+        Some(prefix) => {
+            CarbonTotals::fetch_tasks(&client, |id| id.to_string().starts_with(&prefix))?
+        }
         None => CarbonTotals::fetch(&client)?,
     };
     if let Some(id) = &args.task {
-        match totals.report().by(|key| key.task).into_keys().flatten().count() {
-            0 => bail!("no paid part belongs to task `{id}`; for local or cached parts, see `mesh30k task show {id}`"),
+        match totals
+            .report()
+            .by(|key| key.task)
+            .into_keys()
+            .flatten()
+            .count()
+        {
+            0 => bail!(
+                "no paid part belongs to task `{id}`; for local or cached parts, see \
+                 `mesh30k task show {id}`"
+            ),
             1 => {}
             count => bail!("`{id}` is the start of {count} task IDs; give more digits"),
         }
     }
     // A member of a private mesh need not declare a country. Its node's country applies.
     let members = session.members();
-    for row in totals.uses.iter_mut().filter(|row| row.key.requester_region.is_none()) {
-        let member = members.iter().find(|member| member.account == row.key.requester);
+    for row in totals
+        .uses
+        .iter_mut()
+        .filter(|row| row.key.requester_region.is_none())
+    {
+        let member = members
+            .iter()
+            .find(|member| member.account == row.key.requester);
         row.key.requester_region = member.map(|member| member.region);
     }
-    totals.members = members.iter().map(|member| (member.node, member.name.to_string())).collect();
+    totals.members = members
+        .iter()
+        .map(|member| (member.node, member.name.to_string()))
+        .collect();
     totals.names = session.names().into_map();
     Ok(totals)
 }
@@ -147,22 +175,32 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     let whole = load(session, args)?;
     if whole.is_partial_private_mesh() {
         note(format_args!(
-            "The report leaves out all or part of {} blocks that this node lacks. Run it on a member that stays \
-             online, or see `mesh30k mesh member list` for the totals of each member.",
+            "The report leaves out all or part of {} blocks that this node lacks. Run it on a \
+             member that stays online, or see `mesh30k mesh member list` for the totals of each \
+             member.",
             whole.missing_blocks
         ));
     }
     // Reconcile the fund balances against the full report, before rows are filtered.
     let failures = whole.failures();
-    let account = args.account.as_deref().map(|text| session.account(text)).transpose()?;
-    let from = args.last.map(|last| TimeMs(whole.time.0.saturating_sub(last.ms) / HOUR_MS * HOUR_MS));
+    let account = args
+        .account
+        .as_deref()
+        .map(|text| session.account(text))
+        .transpose()?;
+    let from = args
+        .last
+        .map(|last| TimeMs(whole.time.0.saturating_sub(last.ms) / HOUR_MS * HOUR_MS));
     let is_part = account.is_some() || from.is_some() || args.task.is_some();
     let wanted = whole.report().only(|key| {
         account.is_none_or(|account| account == key.requester)
             && from.is_none_or(|from| key.hour >= from)
             && (args.task.is_none() || key.task.is_some())
     });
-    let shown = CarbonTotals { uses: wanted.rows().collect(), ..whole };
+    let shown = CarbonTotals {
+        uses: wanted.rows().collect(),
+        ..whole
+    };
     let mut out = Output::new(&shown);
     if args.csv {
         csv(&mut out, &shown)?;
@@ -170,14 +208,21 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     } else if let Some(by) = args.by {
         out.lines(report::table_by(&shown, by));
         let explanation = format!("{} {}", report::source_note(), report::TABLE_NOTE);
-        out.lines(mesh30k_terminal::wrap(&explanation, "", mesh30k_terminal::columns()));
+        out.lines(mesh30k_terminal::wrap(
+            &explanation,
+            "",
+            mesh30k_terminal::columns(),
+        ));
     } else if is_part {
         out.lines(report::part_lines(&shown, from));
     } else {
         out.lines(report::lines(&shown));
     }
     if !failures.is_empty() {
-        out.fail(anyhow!("the report does not balance: {}", failures.join("; ")));
+        out.fail(anyhow!(
+            "the report does not balance: {}",
+            failures.join("; ")
+        ));
     }
     Ok(out)
 }
@@ -186,7 +231,9 @@ fn csv(out: &mut Output, accounting: &CarbonTotals) -> Result<()> {
     let mut titles: Option<Vec<String>> = None;
     for row in &accounting.uses {
         let value = serde_json::to_value(row)?;
-        let Some(fields) = value.as_object() else { continue };
+        let Some(fields) = value.as_object() else {
+            continue;
+        };
         if titles.is_none() {
             let names: Vec<String> = fields.keys().cloned().collect();
             out.line(names.join(","));
@@ -216,7 +263,13 @@ fn credits(session: &Session) -> Result<Output> {
     ));
     let rows = answer.accounts.iter();
     let rows: Vec<_> = rows
-        .map(|row| vec![row.account.to_string(), units::carbon(row.held_ug), units::carbon(row.retired_ug)])
+        .map(|row| {
+            vec![
+                row.account.to_string(),
+                units::carbon(row.held_ug),
+                units::carbon(row.retired_ug),
+            ]
+        })
         .collect();
     if !rows.is_empty() {
         out.table(&["account", "held", "retired"], &[1, 2], rows);

@@ -42,17 +42,19 @@ pub(crate) struct Offer {
     item: Option<String>,
     /// Let anyone run the program by this name, in place of your earlier program with the name.
     ///
-    /// A program with data files is a directory that contains NAME.wasm, and it sees that directory at /. An operator's
-    /// program runs as NAME, and any other as NAME@ACCOUNT.
+    /// A program with data files is a directory that contains NAME.wasm, and it sees that directory
+    /// at /. An operator's program runs as NAME, and any other as NAME@ACCOUNT.
     #[arg(long, value_parser = published::parse_name, conflicts_with_all = ["title", "royalty"])]
     name: Option<AgentName>,
     /// Price per gram of credits. Models, data and programs are free.
     #[arg(long, value_name = "FTNS")]
     price: Option<Uftns>,
-    /// Royalty on each task of a program, at most 20%; it can be lowered later, but not raised [default: 0%]
+    /// Royalty on each task of a program, at most 20%; it can be lowered later, but not raised
+    /// [default: 0%]
     #[arg(long, value_name = "PERCENT", value_parser = percentage)]
     royalty: Option<u32>,
-    /// Give a share of the royalties to a listing that this one is derived from; can be repeated, up to 50% in total.
+    /// Give a share of the royalties to a listing that this one is derived from; can be repeated,
+    /// up to 50% in total.
     #[arg(long, value_name = "LISTING:PERCENT", value_parser = parent)]
     derived_from: Vec<(String, u32)>,
     #[command(flatten)]
@@ -105,19 +107,39 @@ impl Offer {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         self.check_arguments()?;
         let price = self.price;
-        let named = |name: &str| Changes { name: name.to_owned(), ..Changes::default() };
+        let named = |name: &str| Changes {
+            name: name.to_owned(),
+            ..Changes::default()
+        };
         let (item, changes) = match self.kind {
             Kind::Model => return self.offer_content(session, Item::Model),
             Kind::Data => return self.offer_content(session, Item::Data),
             Kind::Program => return self.offer_content(session, Item::Program),
             Kind::Agent => {
-                let name: AgentName = UsageError::parse("agent name", self.item("the agent's name")?)?;
-                (Item::Agent(name.to_string()), Changes { price: Some(Uftns::ZERO), ..named(name.as_str()) })
+                let name: AgentName =
+                    UsageError::parse("agent name", self.item("the agent's name")?)?;
+                (
+                    Item::Agent(name.to_string()),
+                    Changes {
+                        price: Some(Uftns::ZERO),
+                        ..named(name.as_str())
+                    },
+                )
             }
             Kind::Credits => {
-                let mass =
-                    self.item.as_deref().map(|text| UsageError::parse::<CarbonMass>("mass", text)).transpose()?;
-                (Item::Credits, Changes { price, stock: mass.map(|mass| mass.0), ..named("Carbon credits") })
+                let mass = self
+                    .item
+                    .as_deref()
+                    .map(|text| UsageError::parse::<CarbonMass>("mass", text))
+                    .transpose()?;
+                (
+                    Item::Credits,
+                    Changes {
+                        price,
+                        stock: mass.map(|mass| mass.0),
+                        ..named("Carbon credits")
+                    },
+                )
             }
         };
         let (id, op) = self.common.publication(session, item, changes)?;
@@ -139,21 +161,33 @@ impl Offer {
             ("--royalty", self.royalty.is_some()),
             ("--derived-from", !self.derived_from.is_empty()),
         ];
-        match given.into_iter().find(|(name, is_given)| *is_given && !accepted.contains(name)) {
-            Some((name, _)) => {
-                Err(UsageError(format!("this kind of listing has no {name}; it takes {}", accepted.join(", "))))
-            }
+        match given
+            .into_iter()
+            .find(|(name, is_given)| *is_given && !accepted.contains(name))
+        {
+            Some((name, _)) => Err(UsageError(format!(
+                "this kind of listing has no {name}; it takes {}",
+                accepted.join(", ")
+            ))),
             None => Ok(()),
         }
     }
 
     fn item(&self, what: &str) -> Result<&str, UsageError> {
-        self.item.as_deref().ok_or_else(|| UsageError(format!("give {what} after the kind of listing")))
+        self.item
+            .as_deref()
+            .ok_or_else(|| UsageError(format!("give {what} after the kind of listing")))
     }
 
     fn offer_content(self, session: &Session, item: fn(Content) -> Item) -> Result<Output> {
         let path = PathBuf::from(self.item("the file or directory")?);
-        let Self { name, royalty: royalty_ppm, derived_from, common, .. } = self;
+        let Self {
+            name,
+            royalty: royalty_ppm,
+            derived_from,
+            common,
+            ..
+        } = self;
         match name {
             Some(name) if path.is_dir() => check_file(&path.join(published::module_file(name)))?,
             Some(_) => check_file(&path)?,
@@ -161,32 +195,60 @@ impl Offer {
         }
         let node = session.home_node()?;
         let parent = |(id, ppm): &(String, u32)| -> Result<Parent> {
-            Ok(Parent { listing: node.listing(id, None)?.id, ppm: *ppm })
+            Ok(Parent {
+                listing: node.listing(id, None)?.id,
+                ppm: *ppm,
+            })
         };
         let changes = Changes {
             name: file_name(&path),
             program: name,
             price: Some(Uftns::ZERO),
             royalty_ppm,
-            node: Some(node.status()?.node.context("the node is not registered yet; see `mesh30k doctor not-ready`")?),
+            node: Some(
+                node.status()?
+                    .node
+                    .context("the node is not registered yet; see `mesh30k doctor not-ready`")?,
+            ),
             parents: derived_from.iter().map(parent).collect::<Result<_>>()?,
             ..Changes::default()
         };
         let local = blob_ref(&path)?;
         // A named program is always a directory.
-        let wrapper = name.filter(|_| !path.is_dir()).map(|name| published::directory_of(name, local)).transpose()?;
+        let wrapper = name
+            .filter(|_| !path.is_dir())
+            .map(|name| published::directory_of(name, local))
+            .transpose()?;
         let blob = wrapper.as_deref().map_or(local, BlobRef::of);
-        let (id, op) = common.publication(session, item(Content { hash: blob.hash, size: blob.size }), changes)?;
+        let (id, op) = common.publication(
+            session,
+            item(Content {
+                hash: blob.hash,
+                size: blob.size,
+            }),
+            changes,
+        )?;
         check_replaces_no_model(session, &node, id, &op)?;
         if !session.is_dry_run() {
-            let stored = if path.is_dir() { node.put_blob_directory(&path)? } else { node.put_blob_file(&path)? };
-            ensure!(stored == local, "{} changed during the upload; try again", path.display());
+            let stored = if path.is_dir() {
+                node.put_blob_directory(&path)?
+            } else {
+                node.put_blob_file(&path)?
+            };
+            ensure!(
+                stored == local,
+                "{} changed during the upload; try again",
+                path.display()
+            );
             if let Some(directory) = &wrapper {
                 node.put_blob_bytes(directory)?;
             }
             // The pin is the node's consent to deliver the blob under this listing.
             let hash = blob.hash.to_string();
-            let mut pin = node.blob(&hash)?.pin.unwrap_or(BlobPin { name: file_name(&path), ..BlobPin::default() });
+            let mut pin = node.blob(&hash)?.pin.unwrap_or(BlobPin {
+                name: file_name(&path),
+                ..BlobPin::default()
+            });
             pin.is_directory = path.is_dir() || wrapper.is_some();
             pin.is_public |= name.is_some();
             // The file may also be that of a model, and must outlast it.
@@ -202,23 +264,50 @@ impl Offer {
 }
 
 impl CommonArgs {
-    /// Returns the listing's id and the operation that publishes it. Terms that were not given keep their values.
-    fn publication(&self, session: &Session, item: Item, changes: Changes) -> Result<(Hash, Operation)> {
+    /// Returns the listing's id and the operation that publishes it. Terms that were not given keep
+    /// their values.
+    fn publication(
+        &self,
+        session: &Session,
+        item: Item,
+        changes: Changes,
+    ) -> Result<(Hash, Operation)> {
         let id = item.listing_id(&session.sender(&self.key)?.0);
-        let Changes { name, program, price, stock, royalty_ppm, node, parents } = changes;
+        let Changes {
+            name,
+            program,
+            price,
+            stock,
+            royalty_ppm,
+            node,
+            parents,
+        } = changes;
         let old = match session.client()?.listing(&id.to_string(), None) {
             Ok(row) => {
-                let advice = format!("listing {} exists, and its parents are fixed; remove --derived-from", id.short());
+                let advice = format!(
+                    "listing {} exists, and its parents are fixed; remove --derived-from",
+                    id.short()
+                );
                 ensure!(parents.is_empty(), UsageError(advice));
                 if let Some((old, new)) = program_name(&row.record).zip(program) {
-                    let advice = format!("this directory is published as {old}; give {new} a directory of its own");
+                    let advice = format!(
+                        "this directory is published as {old}; give {new} a directory of its own"
+                    );
                     ensure!(old == new || !row.record.is_open, UsageError(advice));
                 }
                 row.record.terms
             }
             Err(ClientError::Refused(problem)) if problem.status == 404 => {
-                let price = price.ok_or_else(|| UsageError("a new listing needs --price".to_owned()))?;
-                ListingTerms { title: name, about: String::new(), price, stock: 0, royalty_ppm: 0, node }
+                let price =
+                    price.ok_or_else(|| UsageError("a new listing needs --price".to_owned()))?;
+                ListingTerms {
+                    title: name,
+                    about: String::new(),
+                    price,
+                    stock: 0,
+                    royalty_ppm: 0,
+                    node,
+                }
             }
             Err(error) => return Err(error.into()),
         };
@@ -245,59 +334,113 @@ impl CommonArgs {
                 terms.about = format!("{NAMED_PROGRAM}\n{}", terms.about);
             }
         }
-        let op = Operation::Publish(Publish { item, terms, parents });
+        let op = Operation::Publish(Publish {
+            item,
+            terms,
+            parents,
+        });
         session.refuse_if_rejected(&self.key, &op)?;
         Ok((id, op))
     }
 
     fn submit(&self, session: &Session, id: Hash, op: Operation) -> Result<Output> {
-        let Some(row) = session.submit(&self.key, op)? else { return Ok(Output::empty()) };
+        let Some(row) = session.submit(&self.key, op)? else {
+            return Ok(Output::empty());
+        };
         Ok(created(&row, Some(id)))
     }
 
     /// Publishes a named program, and then closes the seller's other listings with that name.
-    fn submit_program(&self, session: &Session, id: Hash, op: Operation, name: AgentName) -> Result<Output> {
-        let Some(row) = session.submit(&self.key, op)? else { return Ok(Output::empty()) };
+    fn submit_program(
+        &self,
+        session: &Session,
+        id: Hash,
+        op: Operation,
+        name: AgentName,
+    ) -> Result<Output> {
+        let Some(row) = session.submit(&self.key, op)? else {
+            return Ok(Output::empty());
+        };
         let mut out = created(&row, Some(id));
         let client = session.client()?;
         let seller = session.sender(&self.key)?.0;
-        let namesakes = client.listings(&ListingsQuery { all: true, ..published::query(name, Some(seller)) })?.rows;
-        for old in namesakes.iter().filter(|old| old.record.is_open && old.id != id) {
+        let namesakes = client
+            .listings(&ListingsQuery {
+                all: true,
+                ..published::query(name, Some(seller))
+            })?
+            .rows;
+        for old in namesakes
+            .iter()
+            .filter(|old| old.record.is_open && old.id != id)
+        {
             let listing = old.id.short();
             session
                 .submit(&self.key, Operation::Unlist(Unlist { listing: old.id }))
-                .with_context(|| format!("cannot close the earlier listing {listing}; repeat the command"))?;
+                .with_context(|| {
+                    format!("cannot close the earlier listing {listing}; repeat the command")
+                })?;
             out.hint(format_args!("It replaces listing {listing}."));
         }
-        let is_default = Published::of_operators(&client, name)?.is_some_and(|program| program.listing == id);
-        let address = if is_default { name.to_string() } else { format!("{name}@{seller}") };
-        out.hint(format_args!("Anyone can now run it with `mesh30k run {address}`."));
+        let is_default =
+            Published::of_operators(&client, name)?.is_some_and(|program| program.listing == id);
+        let address = if is_default {
+            name.to_string()
+        } else {
+            format!("{name}@{seller}")
+        };
+        out.hint(format_args!(
+            "Anyone can now run it with `mesh30k run {address}`."
+        ));
         Ok(out)
     }
 }
 
 fn file_name(path: &Path) -> String {
-    path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
+    path.file_name()
+        .unwrap_or(path.as_os_str())
+        .to_string_lossy()
+        .into_owned()
 }
 
 /// Parses a percentage into ppm.
 fn percentage(text: &str) -> Result<u32, &'static str> {
-    let ppm = text.strip_suffix('%').and_then(|number| decimal(number.trim_end(), 4).ok());
-    ppm.and_then(|ppm| u32::try_from(ppm).ok()).ok_or("use a percentage, such as 5% or 0.25%")
+    let ppm = text
+        .strip_suffix('%')
+        .and_then(|number| decimal(number.trim_end(), 4).ok());
+    ppm.and_then(|ppm| u32::try_from(ppm).ok())
+        .ok_or("use a percentage, such as 5% or 0.25%")
 }
 
 fn parent(text: &str) -> Result<(String, u32), &'static str> {
-    let (listing, share) = text.split_once(':').ok_or("use a listing and its share, such as 5f0c:20%")?;
+    let (listing, share) = text
+        .split_once(':')
+        .ok_or("use a listing and its share, such as 5f0c:20%")?;
     Ok((listing.to_owned(), percentage(share)?))
 }
 
 /// Fails if `op` would take the name of a model, whose files the nodes would then delete.
-fn check_replaces_no_model(session: &Session, node: &ApiClient, id: Hash, op: &Operation) -> Result<()> {
-    let Operation::Publish(Publish { item: Item::Model(_), terms, .. }) = op else { return Ok(()) };
+fn check_replaces_no_model(
+    session: &Session,
+    node: &ApiClient,
+    id: Hash,
+    op: &Operation,
+) -> Result<()> {
+    let Operation::Publish(Publish {
+        item: Item::Model(_),
+        terms,
+        ..
+    }) = op
+    else {
+        return Ok(());
+    };
     let title = &terms.title;
-    if valid_name(title).is_ok() && model::named(session, node, title)?.is_some_and(|model| model.listing != id) {
+    if valid_name(title).is_ok()
+        && model::named(session, node, title)?.is_some_and(|model| model.listing != id)
+    {
         bail!(UsageError(format!(
-            "a model is already named {title}; choose another --title, or use `mesh30k model add --replace`"
+            "a model is already named {title}; choose another --title, or use \
+             `mesh30k model add --replace`"
         )));
     }
     Ok(())

@@ -41,21 +41,60 @@ pub(crate) struct ListArgs {
 
 impl ListArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let Self { words, kind, seller, operators, all, limit, offset } = self;
+        let Self {
+            words,
+            kind,
+            seller,
+            operators,
+            all,
+            limit,
+            offset,
+        } = self;
         let seller = seller.map(|seller| session.account(&seller)).transpose()?;
         let words = words.join(" ");
-        let query = ListingsQuery { words, kind, seller, operators, program: None, all, offset, limit: Some(limit) };
+        let query = ListingsQuery {
+            words,
+            kind,
+            seller,
+            operators,
+            program: None,
+            all,
+            offset,
+            limit: Some(limit),
+        };
         let page = session.client()?.listings(&query)?;
         let mut out = Output::new(&page);
         let names = session.names();
         let cells = |row: &ListingRow| {
-            let Listing { seller, item, terms, rating, .. } = &row.record;
+            let Listing {
+                seller,
+                item,
+                terms,
+                rating,
+                ..
+            } = &row.record;
             let id = row.id.short();
             let kind = item.kind().to_owned();
             let stars = stars(rating);
-            vec![id, kind, terms.title.clone(), price(row), availability(row), stars, names.of(seller)]
+            vec![
+                id,
+                kind,
+                terms.title.clone(),
+                price(row),
+                availability(row),
+                stars,
+                names.of(seller),
+            ]
         };
-        let headings = ["id", "kind", "title", "price", "available", "rating", "seller"];
+        let headings = [
+            "id",
+            "kind",
+            "title",
+            "price",
+            "available",
+            "rating",
+            "seller",
+        ];
         let advice = "No listing matches. Create one with `mesh30k market offer`.";
         write_page(&mut out, &page, offset, &headings, cells, advice);
         Ok(out)
@@ -78,7 +117,11 @@ fn write_page<T>(
     }
     let end = offset.saturating_add(page.rows.len());
     if end < page.matches {
-        out.hint(format_args!("Showing {} of {}; continue with --offset {end}.", page.rows.len(), page.matches));
+        out.hint(format_args!(
+            "Showing {} of {}; continue with --offset {end}.",
+            page.rows.len(),
+            page.matches
+        ));
     }
 }
 
@@ -88,46 +131,90 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
     let row = client.listing(id, None)?;
     let mut out = Output::new(&row);
     let names = session.names();
-    let Listing { seller, item, terms, payees, rating, impact, published_at, .. } = &row.record;
+    let Listing {
+        seller,
+        item,
+        terms,
+        payees,
+        rating,
+        impact,
+        published_at,
+        ..
+    } = &row.record;
     out.line(format!("{} listing {}", item.kind(), row.id));
     let mut field = |name: &str, value: String| out.line(format!("  {name:<10} {value}"));
     field("title", terms.title.clone());
     for text in terms.about.lines() {
         field("about", text.to_owned());
     }
-    field("seller", format!("{}, since {}", names.of(seller), utc(*published_at)));
+    field(
+        "seller",
+        format!("{}, since {}", names.of(seller), utc(*published_at)),
+    );
     field("price", price(&row));
     field("available", availability(&row));
     if let Some((content, node)) = item.content().zip(terms.node) {
-        field("blob", format!("{} on node {}", content.hash, session.node_label(node)));
+        field(
+            "blob",
+            format!("{} on node {}", content.hash, session.node_label(node)),
+        );
     }
     if let Some(name) = program_name(&row.record).filter(|_| row.available > 0) {
         field("run", format!("mesh30k run {name}@{seller}"));
     }
     match item {
-        Item::Program(_) => field("royalty", format!("{} of the price of each task", percent(terms.royalty_ppm))),
+        Item::Program(_) => field(
+            "royalty",
+            format!("{} of the price of each task", percent(terms.royalty_ppm)),
+        ),
         Item::Agent(name) => field("call", call(session, name, &row.record)),
         _ => {}
     }
     match rating.count as usize {
         0 => field("rating", "none yet".to_owned()),
-        n => field("rating", format!("{} from {} who paid {} in fees", mean(rating), count(n, "buyer"), rating.weight)),
+        n => field(
+            "rating",
+            format!(
+                "{} from {} who paid {} in fees",
+                mean(rating),
+                count(n, "buyer"),
+                rating.weight
+            ),
+        ),
     }
-    let Impact { buyers, runs, citations, earned } = *impact;
-    let counts = [(buyers, "buyer"), (runs, "run"), (citations, "citation")].map(|(n, noun)| count(n as usize, noun));
+    let Impact {
+        buyers,
+        runs,
+        citations,
+        earned,
+    } = *impact;
+    let counts = [(buyers, "buyer"), (runs, "run"), (citations, "citation")]
+        .map(|(n, noun)| count(n as usize, noun));
     field("impact", format!("{}; earned {earned}", counts.join(", ")));
     for payee in payees {
         let share = percent(payee.ppm);
         let account = names.of(&payee.account);
-        field("pays", format!("{share} to {account}, for listing {}", payee.listing.short()));
+        field(
+            "pays",
+            format!(
+                "{share} to {account}, for listing {}",
+                payee.listing.short()
+            ),
+        );
     }
     Ok(out)
 }
 
-/// Returns the command that calls a listed agent. A name that no agent can have is left out, because users paste this.
+/// Returns the command that calls a listed agent. A name that no agent can have is left out,
+/// because users paste this.
 pub(super) fn call(session: &Session, name: &str, listing: &Listing) -> String {
-    let name = name.parse::<AgentName>().map(|name| session.agent_name(name, listing.seller));
-    format!("mesh30k run {} --text TEXT", name.as_deref().unwrap_or("AGENT"))
+    let name = name
+        .parse::<AgentName>()
+        .map(|name| session.agent_name(name, listing.seller));
+    format!(
+        "mesh30k run {} --text TEXT",
+        name.as_deref().unwrap_or("AGENT")
+    )
 }
 
 fn price(row: &ListingRow) -> String {
@@ -156,5 +243,9 @@ fn mean(rating: &Rating) -> String {
 }
 
 fn stars(rating: &Rating) -> String {
-    if rating.count == 0 { mean(rating) } else { format!("{} ({})", mean(rating), rating.count) }
+    if rating.count == 0 {
+        mean(rating)
+    } else {
+        format!("{} ({})", mean(rating), rating.count)
+    }
 }

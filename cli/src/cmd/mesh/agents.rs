@@ -27,7 +27,8 @@ const RANKED_ROWS: u32 = 10;
 /// Arguments of `mesh30k mesh agents`.
 #[derive(Args)]
 pub(crate) struct Agents {
-    /// Find the active agents that have any of these words in their name or description, the best match first.
+    /// Find the active agents that have any of these words in their name or description, the best
+    /// match first.
     #[arg(conflicts_with_all = ["class", "sector", "cluster", "node", "agent", "state"])]
     words: Vec<String>,
     #[command(flatten)]
@@ -154,8 +155,15 @@ impl Agents {
         if !self.words.is_empty() {
             return search::run(session, &self.words, self.limit.unwrap_or(RANKED_ROWS));
         }
-        let node = self.node.as_ref().map(|node| session.node(node)).transpose()?;
-        let state = self.state.as_ref().map(|state| state.replace(|letter: char| !letter.is_ascii_alphabetic(), ""));
+        let node = self
+            .node
+            .as_ref()
+            .map(|node| session.node(node))
+            .transpose()?;
+        let state = self
+            .state
+            .as_ref()
+            .map(|state| state.replace(|letter: char| !letter.is_ascii_alphabetic(), ""));
         let mut query = self.scope.query(self.limit.unwrap_or(LIST_ROWS));
         query.extend(node.map(|node| format!("&node={node}")));
         query.extend(self.class.map(|class| format!("&class={class}")));
@@ -200,29 +208,48 @@ fn list(session: &Session, query: &str) -> Result<Output> {
     let rows = rows
         .iter()
         .map(|row| {
-            let state = if row.frozen { "frozen" } else { row.state.as_str() };
+            let state = if row.frozen {
+                "frozen"
+            } else {
+                row.state.as_str()
+            };
             vec![
                 row.agent.to_string(),
                 or_dash(row.name),
                 row.class.to_string(),
                 row.cluster.to_string(),
                 row.host.to_string(),
-                if row.emulated { format!("{state} (emulated)") } else { state.to_owned() },
+                if row.emulated {
+                    format!("{state} (emulated)")
+                } else {
+                    state.to_owned()
+                },
                 or_dash(row.score),
                 delay(row.one_way_us_p50),
                 delay(row.processing_us_p50),
             ]
         })
         .collect();
-    out.table(&["agent", "name", "class", "cluster", "node", "state", "score", "one-way", "work"], &[0, 6, 7, 8], rows);
+    out.table(
+        &[
+            "agent", "name", "class", "cluster", "node", "state", "score", "one-way", "work",
+        ],
+        &[0, 6, 7, 8],
+        rows,
+    );
     Ok(out)
 }
 
 fn find(session: &Session, order: &FindRequest) -> Result<Output> {
     let rows = operations::find(&session.client()?, order)?;
     let mut out = Output::new(&rows);
-    let hosts = rows.iter().filter(|row| row.name.is_some()).map(|row| row.host).collect();
-    let contexts = Some(KnownContexts::ask(&session.client()?, hosts)).filter(KnownContexts::is_any_in_use);
+    let hosts = rows
+        .iter()
+        .filter(|row| row.name.is_some())
+        .map(|row| row.host)
+        .collect();
+    let contexts =
+        Some(KnownContexts::ask(&session.client()?, hosts)).filter(KnownContexts::is_any_in_use);
     let rows = rows.iter().map(|row| {
         let mut cells = vec![
             row.agent.to_string(),
@@ -235,15 +262,31 @@ fn find(session: &Session, order: &FindRequest) -> Result<Output> {
             price(Uftns(row.price_uftns)),
             row.region.to_string(),
             match row.name.zip(row.capabilities.first()) {
-                Some((name, skill)) => format!("{skill} as {}", session.agent_name(name, row.owner)),
+                Some((name, skill)) => {
+                    format!("{skill} as {}", session.agent_name(name, row.owner))
+                }
                 None => row.capabilities.join(","),
             },
         ];
-        cells.extend(contexts.as_ref().map(|contexts| or_dash(row.name.map(|_| contexts.cell(row.agent)))));
+        cells.extend(
+            contexts
+                .as_ref()
+                .map(|contexts| or_dash(row.name.map(|_| contexts.cell(row.agent)))),
+        );
         cells
     });
-    let mut headings =
-        vec!["agent", "class", "cluster", "node", "score", "Z", "reliable ‰", "price", "region", "capabilities"];
+    let mut headings = vec![
+        "agent",
+        "class",
+        "cluster",
+        "node",
+        "score",
+        "Z",
+        "reliable ‰",
+        "price",
+        "region",
+        "capabilities",
+    ];
     if contexts.is_some() {
         headings.push("context");
     }
@@ -257,7 +300,9 @@ pub(super) fn statistics(session: &Session, by: By) -> Result<Output> {
         By::Sector => "sector",
         By::Cluster => "cluster",
     };
-    let rows: Vec<StatisticsRow> = session.client()?.get(&format!("/v1/mesh/statistics?by={by}"))?;
+    let rows: Vec<StatisticsRow> = session
+        .client()?
+        .get(&format!("/v1/mesh/statistics?by={by}"))?;
     let mut out = Output::new(&rows);
     let who = |extreme: Option<Extreme>| or_dash(extreme.map(|extreme| extreme.agent));
     let rows = rows.iter().map(|row| {
@@ -292,11 +337,20 @@ pub(super) fn statistics(session: &Session, by: By) -> Result<Output> {
         "most reliable",
         "least reliable",
     ];
-    out.table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12], rows.collect());
+    out.table(
+        &headings,
+        &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],
+        rows.collect(),
+    );
     Ok(out)
 }
 
-fn history(session: &Session, agent: Option<AgentId>, sector: Option<SectorId>, over: Span) -> Result<Output> {
+fn history(
+    session: &Session,
+    agent: Option<AgentId>,
+    sector: Option<SectorId>,
+    over: Span,
+) -> Result<Output> {
     let of = match (agent, sector) {
         (Some(agent), _) => format!("agent={}", agent.0),
         (None, sector) => format!("sector={}", or_dash(sector.map(|sector| sector.0))),
@@ -315,14 +369,26 @@ fn history(session: &Session, agent: Option<AgentId>, sector: Option<SectorId>, 
         delay(history.hour_us),
         delay(history.day_us),
         delay(history.week_us),
-        or_dash(history.change_ppm.map(|ppm| format!("{:+} %", ppm / 10_000)))
+        or_dash(
+            history
+                .change_ppm
+                .map(|ppm| format!("{:+} %", ppm / 10_000))
+        )
     ));
     let now_ms = wall_ms();
     let rows = history.periods.iter().map(|period| {
         let ago_min = now_ms.saturating_sub(period.at_ms) / 60_000;
-        vec![ago_min.to_string(), millis(period.mean_us), millis(period.worst_us)]
+        vec![
+            ago_min.to_string(),
+            millis(period.mean_us),
+            millis(period.worst_us),
+        ]
     });
-    out.table(&["minutes ago", "mean", "worst"], &[0, 1, 2], rows.collect());
+    out.table(
+        &["minutes ago", "mean", "worst"],
+        &[0, 1, 2],
+        rows.collect(),
+    );
     Ok(out)
 }
 

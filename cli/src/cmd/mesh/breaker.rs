@@ -22,8 +22,12 @@ pub(crate) enum Breaker {
     /// Show the operating mode, current failures, and breakers that are not closed.
     #[command(after_help = "Example: mesh30k mesh breaker list")]
     List,
-    /// Open a circuit breaker to stop sending new work to a sector or cluster; running work continues.
-    #[command(after_help = "Example: mesh30k mesh breaker open sector:1 --reason \"new switch\" --duration 30m")]
+    /// Open a circuit breaker to stop sending new work to a sector or cluster; running work
+    /// continues.
+    #[command(
+        after_help = "Example: mesh30k mesh breaker open sector:1 --reason \"new switch\" \
+            --duration 30m"
+    )]
     Open {
         #[command(flatten)]
         order: BreakerArgs,
@@ -31,8 +35,11 @@ pub(crate) enum Breaker {
         #[arg(long, default_value = "1h", value_parser = Span::within(SECOND_MS, MAX_OPEN_MS))]
         duration: Span,
     },
-    /// Close a circuit breaker that was opened manually or automatically; new failures can reopen it.
-    #[command(after_help = "Example: mesh30k mesh breaker close sector:1 --reason \"switch replaced\"")]
+    /// Close a circuit breaker that was opened manually or automatically; new failures can reopen
+    /// it.
+    #[command(
+        after_help = "Example: mesh30k mesh breaker close sector:1 --reason \"switch replaced\""
+    )]
     Close(BreakerArgs),
 }
 
@@ -65,7 +72,11 @@ impl Breaker {
 impl BreakerArgs {
     fn give(self, session: &Session, open_for_ms: u64) -> Result<HealthReport> {
         let wallet = session.operator_wallet(&self.key)?;
-        let order = wallet.order(BreakerCommand { scope: self.scope, reason: self.reason, open_for_ms })?;
+        let order = wallet.order(BreakerCommand {
+            scope: self.scope,
+            reason: self.reason,
+            open_for_ms,
+        })?;
         Ok(wallet.client().send_breaker_command(&order)?)
     }
 }
@@ -73,7 +84,10 @@ impl BreakerArgs {
 fn write_health(out: &mut Output, report: &HealthReport, now: TimeMs) {
     match report.mode {
         Some(mode) => {
-            out.line(format!("mode            {mode}: {} of {} agents are active", report.active, report.counted));
+            out.line(format!(
+                "mode            {mode}: {} of {} agents are active",
+                report.active, report.counted
+            ));
             out.line(format!("                {}", mode.restriction()));
         }
         None => out.line("mode            none yet: the mesh is forming"),
@@ -90,15 +104,36 @@ fn write_health(out: &mut Output, report: &HealthReport, now: TimeMs) {
             .map(|until| format!(" (opened manually, closes {})", from_now(now, until)))
             .unwrap_or_default();
         let why = format!("{}{ends}", breaker.reason);
-        vec![breaker.scope.to_string(), breaker.state.to_string(), from_now(now, breaker.since), why]
+        vec![
+            breaker.scope.to_string(),
+            breaker.state.to_string(),
+            from_now(now, breaker.since),
+            why,
+        ]
     };
     out.line("");
-    out.table(&["breaker", "state", "since", "reason"], &[], report.breakers.iter().map(row).collect());
+    out.table(
+        &["breaker", "state", "since", "reason"],
+        &[],
+        report.breakers.iter().map(row).collect(),
+    );
 }
 
 fn name(out: &mut Output, label: &str, ids: &[impl Display]) {
-    let named: Vec<String> = ids.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    let named: Vec<String> = ids
+        .iter()
+        .take(NAMED_MAX)
+        .map(ToString::to_string)
+        .collect();
     if !named.is_empty() {
-        out.line(format!("{label:<16}{}{}", named.join(", "), if ids.len() > NAMED_MAX { " and more" } else { "" }));
+        out.line(format!(
+            "{label:<16}{}{}",
+            named.join(", "),
+            if ids.len() > NAMED_MAX {
+                " and more"
+            } else {
+                ""
+            }
+        ));
     }
 }

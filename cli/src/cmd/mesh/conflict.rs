@@ -5,8 +5,8 @@ use clap::{Subcommand, ValueEnum};
 use mesh30k_api::conflicts::{ConflictChain, ConflictList, ConflictRow};
 use mesh30k_ledger::types::Hash;
 use mesh30k_membership_core::conflict::{
-    ConflictDecision, ConflictId, ConflictRecord, Decider, Finding, Observation, RECORDS_KEPT, ResolveCommand, URGENT,
-    verify_chain,
+    ConflictDecision, ConflictId, ConflictRecord, Decider, Finding, Observation, RECORDS_KEPT,
+    ResolveCommand, URGENT, verify_chain,
 };
 
 use crate::output::from_now;
@@ -18,7 +18,9 @@ use crate::units::utc;
 #[derive(Subcommand)]
 pub(crate) enum Conflict {
     /// List open conflicts by priority, followed by quarantines.
-    #[command(after_help = "Examples:\n  mesh30k mesh conflict list\n  mesh30k mesh conflict list --all --agent 17")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k mesh conflict list\n  \
+        mesh30k mesh conflict list --all --agent 17")]
     List {
         /// Include closed conflicts.
         #[arg(long)]
@@ -40,7 +42,10 @@ pub(crate) enum Conflict {
         id: ConflictId,
     },
     /// Resolve a conflict, or release its agent from quarantine.
-    #[command(after_help = "Example: mesh30k mesh conflict resolve 0:17 release --reason \"memory replaced\"")]
+    #[command(
+        after_help = "Example: mesh30k mesh conflict resolve 0:17 release --reason \"memory \
+            replaced\""
+    )]
     Resolve {
         /// Conflict ID (SECTOR:NUMBER), as shown by `mesh conflict list`.
         id: ConflictId,
@@ -63,7 +68,8 @@ pub(crate) enum Conflict {
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Decision {
-    /// Confirm the report; the agent is quarantined if it gave a false answer or a wrong context hash.
+    /// Confirm the report; the agent is quarantined if it gave a false answer or a wrong context
+    /// hash.
     Uphold,
     /// Reject the report as false or unproven.
     Dismiss,
@@ -74,27 +80,49 @@ pub(crate) enum Decision {
 impl Conflict {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
-            Self::List { all, sector, agent, limit } => {
+            Self::List {
+                all,
+                sector,
+                agent,
+                limit,
+            } => {
                 let if_none = match (sector.is_some() || agent.is_some(), all) {
                     (true, _) => "no conflict matches",
                     (false, true) => "no conflict is logged",
                     (false, false) => "no open conflicts and no agents in quarantine",
                 };
-                let sector = sector.map(|sector| format!("&sector={sector}")).unwrap_or_default();
-                let agent = agent.map(|agent| format!("&agent={agent}")).unwrap_or_default();
+                let sector = sector
+                    .map(|sector| format!("&sector={sector}"))
+                    .unwrap_or_default();
+                let agent = agent
+                    .map(|agent| format!("&agent={agent}"))
+                    .unwrap_or_default();
                 let path = format!("/v1/conflicts?all={all}&limit={limit}{sector}{agent}");
                 list(session, &session.client()?.get(&path)?, if_none)
             }
-            Self::Show { id } => Ok(show(&session.client()?.get(&format!("/v1/conflicts/{id}"))?)),
-            Self::Resolve { id, decision, reason, key } => {
+            Self::Show { id } => Ok(show(
+                &session.client()?.get(&format!("/v1/conflicts/{id}"))?,
+            )),
+            Self::Resolve {
+                id,
+                decision,
+                reason,
+                key,
+            } => {
                 let verdict = match decision {
                     Decision::Uphold => ConflictDecision::Upheld,
                     Decision::Dismiss => ConflictDecision::Dismissed,
                     Decision::Release => ConflictDecision::Released,
                 };
                 let wallet = session.operator_wallet(&key)?;
-                let order = wallet.order(ResolveCommand { conflict: id, verdict, reason })?;
-                Ok(show(&wallet.client().post("/v1/conflicts/resolutions", &order)?))
+                let order = wallet.order(ResolveCommand {
+                    conflict: id,
+                    verdict,
+                    reason,
+                })?;
+                Ok(show(
+                    &wallet.client().post("/v1/conflicts/resolutions", &order)?,
+                ))
             }
             Self::Verify { sector } => verify(session, sector),
         }
@@ -150,17 +178,32 @@ fn show(row: &ConflictRow) -> Output {
     let id = row.id();
     let case = &row.case;
     let conflict = &row.case.conflict;
-    out.line(format!("conflict {id}, agent {}: {}", conflict.agent, conflict.observation));
+    out.line(format!(
+        "conflict {id}, agent {}: {}",
+        conflict.agent, conflict.observation
+    ));
     let mut fact = |name: &str, value: String| out.line(format!("  {name:<9} {value}"));
     fact("priority", priority(&conflict.observation));
-    fact("reported", format!("by node {}, {}", conflict.reporter, utc(conflict.at)));
+    fact(
+        "reported",
+        format!("by node {}, {}", conflict.reporter, utc(conflict.at)),
+    );
     for (name, value) in evidence(&conflict.observation) {
         fact(name, value);
     }
-    fact("examined", finding(&conflict.finding, &conflict.observation));
-    match case.resolution.as_ref().map(|resolution| (&resolution.by, utc(resolution.at))) {
+    fact(
+        "examined",
+        finding(&conflict.finding, &conflict.observation),
+    );
+    match case
+        .resolution
+        .as_ref()
+        .map(|resolution| (&resolution.by, utc(resolution.at)))
+    {
         None => fact("state", format!("open: {}", doubt(&conflict.finding))),
-        Some((Decider::Rule(rule), at)) => fact("state", format!("{} by {rule}, {at}", case.state())),
+        Some((Decider::Rule(rule), at)) => {
+            fact("state", format!("{} by {rule}, {at}", case.state()))
+        }
         Some((Decider::Operator { key, reason, .. }, at)) => {
             fact("state", format!("{} by an operator, {at}", case.state()));
             fact("key", key.to_string());
@@ -168,15 +211,23 @@ fn show(row: &ConflictRow) -> Output {
         }
     }
     if !case.is_closed() {
-        let decisions = if case.is_open() { "uphold|dismiss" } else { "release" };
-        fact("next", format!("mesh30k mesh conflict resolve {id} {decisions} --reason TEXT"));
+        let decisions = if case.is_open() {
+            "uphold|dismiss"
+        } else {
+            "release"
+        };
+        fact(
+            "next",
+            format!("mesh30k mesh conflict resolve {id} {decisions} --reason TEXT"),
+        );
     }
     out
 }
 
 /// Explains why the conflict was not resolved automatically.
 ///
-/// Any node can file a report, so the operator needs to know the strength of the evidence before upholding one.
+/// Any node can file a report, so the operator needs to know the strength of the evidence before
+/// upholding one.
 const fn doubt(finding: &Finding) -> &'static str {
     match finding {
         Finding::Polled { .. } => "no majority of hosts agrees on the correct context",
@@ -185,18 +236,36 @@ const fn doubt(finding: &Finding) -> &'static str {
 }
 
 fn evidence(observation: &Observation) -> Vec<(&'static str, String)> {
-    let hashes = |all: &[(&'static str, Hash)]| all.iter().map(|(name, hash)| (*name, hash.to_string())).collect();
+    let hashes = |all: &[(&'static str, Hash)]| {
+        all.iter()
+            .map(|(name, hash)| (*name, hash.to_string()))
+            .collect()
+    };
     match observation {
-        Observation::Digest { event, expected, said } => {
-            vec![("event", event.to_string()), ("expected", expected.to_string()), ("said", format!("{said:?}"))]
+        Observation::Digest {
+            event,
+            expected,
+            said,
+        } => {
+            vec![
+                ("event", event.to_string()),
+                ("expected", expected.to_string()),
+                ("said", format!("{said:?}")),
+            ]
         }
-        Observation::Context { expected, found } => hashes(&[("expected", *expected), ("found", *found)]),
-        Observation::Repeat { receipt, expected } => {
-            hashes(&[("task", receipt.report.task), ("expected", *expected), ("signed", receipt.report.output)])
+        Observation::Context { expected, found } => {
+            hashes(&[("expected", *expected), ("found", *found)])
         }
-        Observation::Output { receipt, found } => {
-            hashes(&[("task", receipt.report.task), ("signed", receipt.report.output), ("received", *found)])
-        }
+        Observation::Repeat { receipt, expected } => hashes(&[
+            ("task", receipt.report.task),
+            ("expected", *expected),
+            ("signed", receipt.report.output),
+        ]),
+        Observation::Output { receipt, found } => hashes(&[
+            ("task", receipt.report.task),
+            ("signed", receipt.report.output),
+            ("received", *found),
+        ]),
         Observation::Failure { escrow } => hashes(&[("escrow", *escrow)]),
     }
 }
@@ -206,7 +275,9 @@ fn finding(finding: &Finding, observation: &Observation) -> String {
         (Finding::Nothing, Some(_)) => "the task could not be run again",
         (Finding::Nothing, None) => "on recheck, the host returned no signed answer",
         (Finding::Admitted, _) => "reported by the agent's own host",
-        (Finding::Asked(answer), _) if answer.response.is_wrong() => "on recheck, the host signed a wrong answer",
+        (Finding::Asked(answer), _) if answer.response.is_wrong() => {
+            "on recheck, the host signed a wrong answer"
+        }
         (Finding::Asked(_), _) => "on recheck, the agent answered correctly",
         (Finding::Ran(output), Some(receipt)) if *output == receipt.report.output => {
             "rerunning the task reproduced the signed output"
@@ -215,7 +286,8 @@ fn finding(finding: &Finding, observation: &Observation) -> String {
         (Finding::Polled { answer, poll }, _) => {
             let signed = answer.response.context.short();
             return format!(
-                "the host signed {signed}; {} hosts agree with the expected context and {} disagree",
+                "the host signed {signed}; {} hosts agree with the expected context and {} \
+                 disagree",
                 poll.agreeing, poll.differing
             );
         }
@@ -225,7 +297,9 @@ fn finding(finding: &Finding, observation: &Observation) -> String {
 
 fn verify(session: &Session, sector: u32) -> Result<Output> {
     let client = session.client()?;
-    let page = |after: u64| client.get::<ConflictChain>(&format!("/v1/conflicts/log?sector={sector}&after={after}"));
+    let page = |after: u64| {
+        client.get::<ConflictChain>(&format!("/v1/conflicts/log?sector={sector}&after={after}"))
+    };
     let mut chain = page(0)?;
     while let Some(last) = chain.records.last() {
         let more = page(last.number)?.records;
@@ -234,10 +308,16 @@ fn verify(session: &Session, sector: u32) -> Result<Output> {
         }
         chain.records.extend(more);
         if chain.records.len() as u64 > 2 * RECORDS_KEPT {
-            bail!("the coordinator of sector {sector} returned more records than a log can hold ({RECORDS_KEPT})");
+            bail!(
+                "the coordinator of sector {sector} returned more records than a log can hold \
+                 ({RECORDS_KEPT})"
+            );
         }
     }
-    check_whole(chain.records.first().map_or(1, |first| first.number), chain.records.len() as u64)?;
+    check_whole(
+        chain.records.first().map_or(1, |first| first.number),
+        chain.records.len() as u64,
+    )?;
     let head = verify_chain(&chain.records)?;
     let anchor = anchor(&chain.records, chain.attested_head)?;
     let mut out = Output::new(&chain);
@@ -255,29 +335,32 @@ fn verify(session: &Session, sector: u32) -> Result<Output> {
     Ok(out)
 }
 
-/// Checks that the coordinator did not omit the oldest records. Verifying hashes cannot detect this, because any suffix
-/// of a hash chain is also a valid chain.
+/// Checks that the coordinator did not omit the oldest records. Verifying hashes cannot detect
+/// this, because any suffix of a hash chain is also a valid chain.
 fn check_whole(first: u64, record_count: u64) -> Result<()> {
     if first != 1 && record_count < RECORDS_KEPT {
         bail!(
-            "the coordinator is withholding the records before {first}: it returned {record_count}, but a log keeps \
-             {RECORDS_KEPT}"
+            "the coordinator is withholding the records before {first}: it returned \
+             {record_count}, but a log keeps {RECORDS_KEPT}"
         );
     }
     Ok(())
 }
 
-/// Finds the record that matches the log's head hash on the ledger. Returns a sentence that says how much of the log is
-/// attested.
+/// Finds the record that matches the log's head hash on the ledger. Returns a sentence that says
+/// how much of the log is attested.
 fn anchor(records: &[ConflictRecord], anchored: Option<Hash>) -> Result<String> {
     let Some(anchored) = anchored.filter(|head| *head != Hash::ZERO) else {
         return Ok("the ledger has no attestation of this log from the last two days".to_owned());
     };
     match records.iter().find(|record| record.hash() == anchored) {
-        Some(record) => Ok(format!("the ledger attests the log up to record {}", record.number)),
+        Some(record) => Ok(format!(
+            "the ledger attests the log up to record {}",
+            record.number
+        )),
         None => bail!(
-            "no record matches the log head on the ledger ({anchored}): the log was rewritten or lost, or has \
-             since grown by more than {RECORDS_KEPT} records"
+            "no record matches the log head on the ledger ({anchored}): the log was rewritten or \
+             lost, or has since grown by more than {RECORDS_KEPT} records"
         ),
     }
 }
@@ -289,7 +372,11 @@ mod tests {
     #[test]
     fn only_full_log_may_omit_old_records() {
         assert_eq!(
-            [(1, 5), (2, 5), (2, RECORDS_KEPT)].map(|(first, record_count)| check_whole(first, record_count).is_ok()),
+            [(1, 5), (2, 5), (2, RECORDS_KEPT)].map(|(first, record_count)| check_whole(
+                first,
+                record_count
+            )
+            .is_ok()),
             [true, false, true]
         );
     }

@@ -37,7 +37,8 @@ pub(crate) enum Member {
     /// `mesh30k market carbon report` gives the source and the uncertainty of the emissions.
     #[command(after_help = "Example: mesh30k mesh member list")]
     List,
-    /// Remove a member and disconnect it; an operator can remove any member, and a member can remove itself.
+    /// Remove a member and disconnect it; an operator can remove any member, and a member can
+    /// remove itself.
     #[command(after_help = "Example: mesh30k mesh member remove laptop")]
     Remove {
         /// Name or node number of the member.
@@ -70,8 +71,8 @@ pub(crate) fn list_of(session: &Session) -> Result<(Status, MemberList)> {
     let status = client.status()?;
     if !status.kind.is_membership_closed() {
         bail!(UsageError(format!(
-            "{} is a public network, which has no invitations or member list; list its nodes with `mesh30k mesh nodes`, \
-             or create a private mesh with `mesh30k init NAME`",
+            "{} is a public network, which has no invitations or member list; list its nodes with \
+             `mesh30k mesh nodes`, or create a private mesh with `mesh30k init NAME`",
             status.chain
         )));
     }
@@ -87,8 +88,15 @@ pub(crate) fn must_make_blocks(members: &[MemberRow]) -> Result<(), RefusedError
 }
 
 fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
-    let MemberList { members, invitations, .. } = list;
-    let mut out = Output::new(&ListJson { list, pool: pool.as_ref().ok() });
+    let MemberList {
+        members,
+        invitations,
+        ..
+    } = list;
+    let mut out = Output::new(&ListJson {
+        list,
+        pool: pool.as_ref().ok(),
+    });
     let row = |member: &MemberRow| {
         let state = match (member.is_self, member.is_online, member.is_reachable) {
             (true, ..) => "this machine",
@@ -103,7 +111,11 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
             (member.is_temporary, "temporary"),
             (member.is_leaving, "leaving"),
         ];
-        let roles: Vec<&str> = roles.iter().filter(|(holds, _)| *holds).map(|(_, role)| *role).collect();
+        let roles: Vec<&str> = roles
+            .iter()
+            .filter(|(holds, _)| *holds)
+            .map(|(_, role)| *role)
+            .collect();
         let ran = &member.usage.hosted;
         let asked = &member.usage.requested;
         let [node, name] = [member.node.to_string(), member.name.to_string()];
@@ -118,11 +130,23 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
         ]
     };
     out.table(
-        &["node", "name", "state", "roles", "ran", "asked", "est. CO2e caused"],
+        &[
+            "node",
+            "name",
+            "state",
+            "roles",
+            "ran",
+            "asked",
+            "est. CO2e caused",
+        ],
         &[0, 4, 5, 6],
         members.iter().map(row).collect(),
     );
-    out.lines(crate::screen::versions::sentence(&status.version, &status.peer_versions, members));
+    out.lines(crate::screen::versions::sentence(
+        &status.version,
+        &status.peer_versions,
+        members,
+    ));
     match pool {
         Ok(pool) => {
             out.line("");
@@ -138,10 +162,19 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
                 InvitedRole::Operator => "operator",
                 InvitedRole::Temporary => "temporary",
             };
-            vec![id, role.to_owned(), it.uses_left.to_string(), from_now(status.clock, it.expires)]
+            vec![
+                id,
+                role.to_owned(),
+                it.uses_left.to_string(),
+                from_now(status.clock, it.expires),
+            ]
         });
         out.line("");
-        out.table(&["invitation", "joins as", "uses left", "expires"], &[2], rows.collect());
+        out.table(
+            &["invitation", "joins as", "uses left", "expires"],
+            &[2],
+            rows.collect(),
+        );
     }
     out
 }
@@ -149,10 +182,18 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
 fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output> {
     let node = session.node(text)?;
     let Some(member) = members.iter().find(|member| member.node == node) else {
-        bail!(UsageError(format!("`{text}` is not a member; see `mesh30k mesh member list`")));
+        bail!(UsageError(format!(
+            "`{text}` is not a member; see `mesh30k mesh member list`"
+        )));
     };
-    let is_own = session.account(NODE_KEY).is_ok_and(|own| own == member.account);
-    let key = if is_own { NODE_KEY } else { session.operator_key(OPERATOR_KEY, "")? };
+    let is_own = session
+        .account(NODE_KEY)
+        .is_ok_and(|own| own == member.account);
+    let key = if is_own {
+        NODE_KEY
+    } else {
+        session.operator_key(OPERATOR_KEY, "")?
+    };
     must_make_blocks(members)?;
     let name = &member.name;
     let client = session.client()?;
@@ -161,7 +202,8 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     if matches!(executed, Ok(None)) {
         return Ok(Output::empty());
     }
-    // A node that removes itself is disconnected and stops, possibly before it can confirm the transaction.
+    // A node that removes itself is disconnected and stops, possibly before it can confirm the
+    // transaction.
     let is_gone = || match client.get::<MemberList>("/v1/members") {
         Ok(list) => list.members.iter().all(|member| member.node != node),
         Err(error) => member.is_self && matches!(error, ClientError::Unreachable { .. }),
@@ -172,20 +214,31 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     while !is_gone() {
         if monotonic().since_ms(began) > HANDOVER_TIMEOUT_MS {
             bail!(
-                "{name} is still a validator; it will be removed as soon as another member is online to take its seat"
+                "{name} is still a validator; it will be removed as soon as another member is \
+                 online to take its seat"
             );
         }
         thread::sleep(POLL_INTERVAL);
     }
     // A node that has removed itself can no longer ask anyone.
-    let unconfirmed = if member.is_self { members.to_vec() } else { await_confirmations(session)? };
-    let unconfirmed: Vec<&str> = unconfirmed.iter().filter(|it| it.node != node).map(|it| it.name.as_str()).collect();
-    let mut out = Output::new(&serde_json::json!({ "node": node, "name": name, "unconfirmed": unconfirmed }));
+    let unconfirmed = if member.is_self {
+        members.to_vec()
+    } else {
+        await_confirmations(session)?
+    };
+    let unconfirmed: Vec<&str> = unconfirmed
+        .iter()
+        .filter(|it| it.node != node)
+        .map(|it| it.name.as_str())
+        .collect();
+    let mut out =
+        Output::new(&serde_json::json!({ "node": node, "name": name, "unconfirmed": unconfirmed }));
     out.line(format!("removed {name}"));
     if !unconfirmed.is_empty() {
         out.note(format!(
-            "Not confirmed by {}. A member still serves {name} until it reaches one that has the removal. If you \
-             distrust {name}, reconnect or stop those members, and check `mesh30k mesh member list` on each.",
+            "Not confirmed by {}. A member still serves {name} until it reaches one that has the \
+             removal. If you distrust {name}, reconnect or stop those members, and check \
+             `mesh30k mesh member list` on each.",
             unconfirmed.join(", ")
         ));
     }
@@ -197,16 +250,24 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     Ok(out)
 }
 
-/// Waits briefly until the online members have the current member list. Returns all that have not confirmed it.
+/// Waits briefly until the online members have the current member list. Returns all that have not
+/// confirmed it.
 fn await_confirmations(session: &Session) -> Result<Vec<MemberRow>> {
     let client = session.client()?;
     let began = monotonic();
     loop {
         let list = client.get::<MemberList>("/v1/members");
-        let MemberList { mut members, unconfirmed, .. } =
-            list.context("the member was removed, but the node did not say which members have the removal")?;
+        let MemberList {
+            mut members,
+            unconfirmed,
+            ..
+        } = list.context(
+            "the member was removed, but the node did not say which members have the removal",
+        )?;
         members.retain(|member| unconfirmed.contains(&member.node));
-        if members.iter().all(|member| !member.is_online) || monotonic().since_ms(began) > CONFIRM_TIMEOUT_MS {
+        if members.iter().all(|member| !member.is_online)
+            || monotonic().since_ms(began) > CONFIRM_TIMEOUT_MS
+        {
             return Ok(members);
         }
         thread::sleep(POLL_INTERVAL);

@@ -19,7 +19,15 @@ pub(super) fn run(session: &Session) -> Result<Output> {
             row.agents.to_string(),
         ]
     });
-    let right: &[usize] = if session.members().is_empty() { &[0, 4, 5] } else { &[4, 5] };
-    out.table(&["node", "reached", "version", "region", "sector", "agents"], right, rows.collect());
+    let right: &[usize] = if session.members().is_empty() {
+        &[0, 4, 5]
+    } else {
+        &[4, 5]
+    };
+    out.table(
+        &["node", "reached", "version", "region", "sector", "agents"],
+        right,
+        rows.collect(),
+    );
     Ok(out)
 }

@@ -12,7 +12,9 @@ use crate::session::Session;
 use crate::units::hour;
 
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k mesh report\n  mesh30k mesh report --by day --sector 0")]
+#[command(
+    after_help = "Examples:\n  mesh30k mesh report\n  mesh30k mesh report --by day --sector 0"
+)]
 pub(crate) struct Report {
     /// Report by hour for the last 24 hours, or by day for the last 30 days.
     #[arg(long, value_enum, default_value_t = By::Hour)]
@@ -44,21 +46,48 @@ impl Report {
         };
         out.line(format!("{scope} in the last {span}"));
         if !report.total.unresponsive.is_empty() {
-            let nodes: Vec<String> = report.total.unresponsive.iter().map(ToString::to_string).collect();
-            out.line(format!("Incomplete: no response from node {}; its data is missing.", nodes.join(", ")));
+            let nodes: Vec<String> = report
+                .total
+                .unresponsive
+                .iter()
+                .map(ToString::to_string)
+                .collect();
+            out.line(format!(
+                "Incomplete: no response from node {}; its data is missing.",
+                nodes.join(", ")
+            ));
         }
         out.line("");
-        out.table(&["SLI", "value", "SLO", "result", "samples"], &[1], report.total.rows.iter().map(judged).collect());
+        out.table(
+            &["SLI", "value", "SLO", "result", "samples"],
+            &[1],
+            report.total.rows.iter().map(judged).collect(),
+        );
         out.line("Only events that reached a coordinator count. A silent agent counts as a miss.");
         if report.total.has_coordinator_outage() {
-            out.line("A coordinator failed over or restarted. Any events in that time are missing.");
+            out.line(
+                "A coordinator failed over or restarted. Any events in that time are missing.",
+            );
         }
         if report.total.emulated > 0 {
-            out.line(format!("Arrival samples from emulated agents: {}.", grouped(report.total.emulated)));
+            out.line(format!(
+                "Arrival samples from emulated agents: {}.",
+                grouped(report.total.emulated)
+            ));
         }
         if !report.periods.is_empty() {
             out.line("");
-            let headings = ["UTC", "quorum", "arrival", "predicted", "conflict", "avail.", "cascade", "host", "sector"];
+            let headings = [
+                "UTC",
+                "quorum",
+                "arrival",
+                "predicted",
+                "conflict",
+                "avail.",
+                "cascade",
+                "host",
+                "sector",
+            ];
             let rows = report.periods.iter().map(|period| self.period(period));
             out.table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8], rows.collect());
             out.line("");
@@ -74,9 +103,14 @@ impl Report {
         };
         let cell = |row: &SliRow| {
             let mark = if row.met == Some(false) { "!" } else { "" };
-            format!("{mark}{}", row.value_text().replace("min", "m").replace([' ', '%'], ""))
+            format!(
+                "{mark}{}",
+                row.value_text().replace("min", "m").replace([' ', '%'], "")
+            )
         };
-        std::iter::once(name).chain(period.rows.iter().map(cell)).collect()
+        std::iter::once(name)
+            .chain(period.rows.iter().map(cell))
+            .collect()
     }
 }
 
@@ -98,5 +132,11 @@ fn judged(row: &SliRow) -> Vec<String> {
         Some(false) => "MISSED",
         None => "-",
     };
-    vec![row.label.clone(), row.value_text(), row.target_text(), verdict.to_owned(), basis]
+    vec![
+        row.label.clone(),
+        row.value_text(),
+        row.target_text(),
+        verdict.to_owned(),
+        basis,
+    ]
 }

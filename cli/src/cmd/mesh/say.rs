@@ -15,9 +15,10 @@ const SENTENCE_BYTES_MAX: usize = 1_000;
 const SUGGESTIONS: usize = 3;
 
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k mesh say \"what is happening in sector 7?\"\n  \
-                        mesh30k mesh say \"freeze cluster 3-2 for an hour because of a drill\"\n  \
-                        mesh30k mesh say --dry-run who voted against proposal 12")]
+#[command(after_help = "Examples:\n  \
+    mesh30k mesh say \"what is happening in sector 7?\"\n  \
+    mesh30k mesh say \"freeze cluster 3-2 for an hour because of a drill\"\n  \
+    mesh30k mesh say --dry-run who voted against proposal 12")]
 pub(crate) struct Say {
     /// A question or an instruction, in English.
     #[arg(required = true)]
@@ -40,39 +41,65 @@ impl Say {
         let bytes = sentence.len();
         ensure!(
             bytes <= SENTENCE_BYTES_MAX,
-            UsageError(format!("the sentence has {bytes} bytes; the limit is {SENTENCE_BYTES_MAX}"))
+            UsageError(format!(
+                "the sentence has {bytes} bytes; the limit is {SENTENCE_BYTES_MAX}"
+            ))
         );
-        let meaning =
-            grammar.understand(&sentence, self.key.as_deref()).ok_or_else(|| not_understood(&grammar, &sentence))?;
+        let meaning = grammar
+            .understand(&sentence, self.key.as_deref())
+            .ok_or_else(|| not_understood(&grammar, &sentence))?;
         let command = parse(&meaning)?.command;
         if self.dry_run {
-            let mut out = Output::new(&serde_json::json!({ "arguments": meaning.arguments, "writes": meaning.writes }));
+            let mut out = Output::new(
+                &serde_json::json!({ "arguments": meaning.arguments, "writes": meaning.writes }),
+            );
             out.line(&meaning);
             return Ok(out);
         }
         note(format_args!("$ {meaning}"));
-        let needs_own_key = meaning.arguments.iter().skip(1).any(|word| word == NODE_KEY);
+        let needs_own_key = meaning
+            .arguments
+            .iter()
+            .skip(1)
+            .any(|word| word == NODE_KEY);
         ensure!(
             !needs_own_key || session.account(NODE_KEY).is_ok(),
-            UsageError("the queried node has not joined from this machine; specify your key with --key".into())
+            UsageError(
+                "the queried node has not joined from this machine; specify your key with --key"
+                    .into()
+            )
         );
         if let crate::Command::Freeze(freeze) = &command.command {
-            note(format_args!("The freeze lasts {} unless it is thawed earlier.", freeze.span()));
+            note(format_args!(
+                "The freeze lasts {} unless it is thawed earlier.",
+                freeze.span()
+            ));
         }
-        ensure!(!meaning.writes || self.yes || is_confirmed("Run it?")?, "nothing was run; answer y, or add --yes");
+        ensure!(
+            !meaning.writes || self.yes || is_confirmed("Run it?")?,
+            "nothing was run; answer y, or add --yes"
+        );
         crate::run(command, session.clone())
     }
 }
 
-/// Parses the translated command with clap, so that it gets the same validation as a command entered by hand.
+/// Parses the translated command with clap, so that it gets the same validation as a command
+/// entered by hand.
 pub(crate) fn parse(meaning: &Translation) -> Result<Cli, UsageError> {
-    Cli::try_parse_from(std::iter::once("mesh30k").chain(meaning.arguments.iter().map(String::as_str))).map_err(
-        |error| {
-            let said = error.to_string();
-            let reason = said.lines().next().unwrap_or_default().trim_start_matches("error: ");
-            UsageError(format!("this translates to `{meaning}`, which is invalid: {reason}"))
-        },
+    Cli::try_parse_from(
+        std::iter::once("mesh30k").chain(meaning.arguments.iter().map(String::as_str)),
     )
+    .map_err(|error| {
+        let said = error.to_string();
+        let reason = said
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .trim_start_matches("error: ");
+        UsageError(format!(
+            "this translates to `{meaning}`, which is invalid: {reason}"
+        ))
+    })
 }
 
 /// Prints suggestions for an unrecognised sentence and returns the usage error.
@@ -91,23 +118,40 @@ fn not_understood(grammar: &Grammar, sentence: &str) -> UsageError {
     }
     UsageError(match grammar.unknown(sentence).as_slice() {
         [] => "no command matches this sentence exactly, so nothing was run".to_owned(),
-        words => format!("no command matches this sentence, so nothing was run; unknown words: {}", words.join(", ")),
+        words => format!(
+            "no command matches this sentence, so nothing was run; unknown words: {}",
+            words.join(", ")
+        ),
     })
 }
 
 /// Returns the names and summaries of the commands that are most similar to the sentence.
 pub(crate) fn nearest(grammar: &Grammar, sentence: &str) -> Vec<(String, String)> {
     let root = Cli::command();
-    let mut open: Vec<_> = root.get_subcommands().map(|command| (command.get_name().to_owned(), command)).collect();
+    let mut open: Vec<_> = root
+        .get_subcommands()
+        .map(|command| (command.get_name().to_owned(), command))
+        .collect();
     let mut found = Vec::new();
     while let Some((name, command)) = open.pop() {
-        open.extend(command.get_subcommands().map(|below| (format!("{name} {}", below.get_name()), below)));
-        let help = command.get_about().map(ToString::to_string).unwrap_or_default();
+        open.extend(
+            command
+                .get_subcommands()
+                .map(|below| (format!("{name} {}", below.get_name()), below)),
+        );
+        let help = command
+            .get_about()
+            .map(ToString::to_string)
+            .unwrap_or_default();
         let similarity = grammar.similarity(sentence, &name, &help);
         if similarity > 0 && !command.has_subcommands() {
             found.push((std::cmp::Reverse(similarity), name, help));
         }
     }
     found.sort();
-    found.into_iter().take(SUGGESTIONS).map(|(_, name, help)| (name, help)).collect()
+    found
+        .into_iter()
+        .take(SUGGESTIONS)
+        .map(|(_, name, help)| (name, help))
+        .collect()
 }

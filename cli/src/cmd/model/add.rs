@@ -10,7 +10,9 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::market::{Content, Item, ListingTerms};
 use mesh30k_ledger::operation::{Operation, Publish};
 use mesh30k_ledger::types::{Hash, Uftns};
-use mesh30k_models::files::{FileSet, Header, ModelListing, description, parts_of, stem, valid_name};
+use mesh30k_models::files::{
+    FileSet, Header, ModelListing, description, parts_of, stem, valid_name,
+};
 use mesh30k_types::blob::{BlobRef, Tree};
 
 use super::download::{Checksum, Download, check_disks};
@@ -28,8 +30,8 @@ use crate::units::size;
 /// Arguments of `model add`.
 #[derive(Args)]
 pub(crate) struct AddArgs {
-    /// A GGUF file, or a Hugging Face repository as hf:OWNER/REPO, hf:OWNER/REPO:QUANTISATION, hf:OWNER/REPO/FILE
-    /// or a URL. Any part of a split model stands for all its parts.
+    /// A GGUF file, or a Hugging Face repository as hf:OWNER/REPO, hf:OWNER/REPO:QUANTISATION,
+    /// hf:OWNER/REPO/FILE or a URL. Any part of a split model stands for all its parts.
     #[arg(value_name = "FILE|hf:REPO")]
     source: String,
     /// The name that clients use [default: the file's name without .gguf]
@@ -41,7 +43,8 @@ pub(crate) struct AddArgs {
     /// The model's licence [default: the one that the repository or the file states]
     #[arg(long, alias = "license")]
     licence: Option<String>,
-    /// The model's vision projector: a local file, or a file of the repository [default: the repository's mmproj file]
+    /// The model's vision projector: a local file, or a file of the repository
+    /// [default: the repository's mmproj file]
     #[arg(long, value_name = "FILE")]
     projector: Option<String>,
     /// Do not download the repository's vision projector.
@@ -82,27 +85,51 @@ impl AddArgs {
             _ => publish(session, &node, &added, blob)?,
         };
         let mut out = Output::new(&model);
-        let ModelListing { name, kind, licence, listing, .. } = &model;
+        let ModelListing {
+            name,
+            kind,
+            licence,
+            listing,
+            ..
+        } = &model;
         let bytes = size(model.size_bytes);
-        let licence = licence.as_deref().unwrap_or("unknown (set it with --licence)");
+        let licence = licence
+            .as_deref()
+            .unwrap_or("unknown (set it with --licence)");
         let kind = kind.with_article();
-        out.hint(format_args!("Added {name}, {kind}, as listing {}: {bytes}, licence {licence}.", listing.short()));
+        out.hint(format_args!(
+            "Added {name}, {kind}, as listing {}: {bytes}, licence {licence}.",
+            listing.short()
+        ));
         match holder.filter(|holder| holder.listing != *listing) {
             Some(old) => out.hint(format_args!(
-                "It replaces listing {}. New requests get the new file, and each node deletes the old one.",
+                "It replaces listing {}. New requests get the new file, and each node deletes the \
+                 old one.",
                 old.listing.short()
             )),
-            None => out.hint("A node that has run `mesh30k model serve` offers it within a few seconds."),
+            None => out
+                .hint("A node that has run `mesh30k model serve` offers it within a few seconds."),
         }
         out.line(name);
         Ok(out)
     }
 
     /// Fails unless the user has asked to replace `holder`, and may.
-    fn check_may_replace(&self, session: &Session, node: &ApiClient, holder: &ModelListing) -> Result<()> {
-        check_may_close(session, node, holder, "replace it; choose another name with --name")?;
+    fn check_may_replace(
+        &self,
+        session: &Session,
+        node: &ApiClient,
+        holder: &ModelListing,
+    ) -> Result<()> {
+        check_may_close(
+            session,
+            node,
+            holder,
+            "replace it; choose another name with --name",
+        )?;
         let advice = format!(
-            "another file is already named {} (listing {}); add --replace to replace it, or choose another --name",
+            "another file is already named {} (listing {}); add --replace to replace it, or choose \
+             another --name",
             holder.name,
             holder.listing.short()
         );
@@ -110,10 +137,19 @@ impl AddArgs {
         Ok(())
     }
 
-    /// Fails before a long transfer if the name is taken by a file that cannot be this one, which has `size_bytes`.
-    fn check_name_early(&self, session: &Session, node: &ApiClient, name: &str, size_bytes: u64) -> Result<()> {
+    /// Fails before a long transfer if the name is taken by a file that cannot be this one, which
+    /// has `size_bytes`.
+    fn check_name_early(
+        &self,
+        session: &Session,
+        node: &ApiClient,
+        name: &str,
+        size_bytes: u64,
+    ) -> Result<()> {
         match stored::named(session, node, name)? {
-            Some(holder) if holder.size_bytes != size_bytes => self.check_may_replace(session, node, &holder),
+            Some(holder) if holder.size_bytes != size_bytes => {
+                self.check_may_replace(session, node, &holder)
+            }
             _ => Ok(()),
         }
     }
@@ -121,24 +157,50 @@ impl AddArgs {
     fn name_of(&self, source: &str) -> Result<String, UsageError> {
         let stem = stem(source.rsplit('/').next().unwrap_or(source));
         let name = valid_name(self.name.as_deref().unwrap_or(stem));
-        name.map_err(|rule| UsageError(format!("cannot name the model `{stem}`: {rule}; choose a name with --name")))
+        name.map_err(|rule| {
+            UsageError(format!(
+                "cannot name the model `{stem}`: {rule}; choose a name with --name"
+            ))
+        })
     }
 
     fn upload(&self, session: &Session, node: &ApiClient) -> Result<Added> {
-        let advice = format!("{} is not a file; give a GGUF file, or hf:OWNER/REPO", self.source);
+        let advice = format!(
+            "{} is not a file; give a GGUF file, or hf:OWNER/REPO",
+            self.source
+        );
         ensure!(Path::new(&self.source).is_file(), UsageError(advice));
         // The listing is public, so it does not reveal the user's directories.
-        let source = Path::new(&self.source).file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let source = Path::new(&self.source)
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
         let name = self.name_of(&source)?;
-        let paths = FileSet { parts: parts_of(&self.source), projector: self.projector.clone() };
+        let paths = FileSet {
+            parts: parts_of(&self.source),
+            projector: self.projector.clone(),
+        };
         let inputs = paths.try_map(|path| {
-            ensure!(Path::new(path).is_file(), UsageError(format!("the model's file {path} is missing")));
-            anyhow::Ok(Input { label: path.clone(), path: path.into() })
+            ensure!(
+                Path::new(path).is_file(),
+                UsageError(format!("the model's file {path} is missing"))
+            );
+            anyhow::Ok(Input {
+                label: path.clone(),
+                path: path.into(),
+            })
         })?;
         let header = inspect(&inputs)?;
         let sizes = inputs.try_map(|input| input.path.metadata().map(|file| file.len()))?;
         self.check_name_early(session, node, &name, sizes.iter().sum())?;
-        Ok(Added { name, files: store(node, &inputs)?, header, source, sha256: None })
+        Ok(Added {
+            name,
+            files: store(node, &inputs)?,
+            header,
+            source,
+            sha256: None,
+        })
     }
 
     fn download(&self, session: &Session, node: &ApiClient, address: &str) -> Result<Added> {
@@ -148,13 +210,24 @@ impl AddArgs {
             None if self.no_projector => Projector::Omitted,
             None => Projector::Automatic,
         };
-        let HubModel { source, files, licence } = hub.find(&address.parse()?, projector)?;
+        let HubModel {
+            source,
+            files,
+            licence,
+        } = hub.find(&address.parse()?, projector)?;
         let name = self.name_of(&source)?;
         // Fail before a long download if the listing could not be paid.
-        let trial = publication(node, BlobRef::of(source.as_bytes()), "no model has this name", String::new())?;
+        let trial = publication(
+            node,
+            BlobRef::of(source.as_bytes()),
+            "no model has this name",
+            String::new(),
+        )?;
         session.refuse_if_rejected(NODE_KEY, &Operation::Publish(trial))?;
         let checksums = files.try_map(|file| anyhow::Ok(file.sha256.clone()))?;
-        let bytes = files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.bytes));
+        let bytes = files
+            .iter()
+            .fold(0_u64, |sum, file| sum.saturating_add(file.bytes));
         self.check_name_early(session, node, &name, bytes)?;
         let (files, mut header) = match fetch_from_mesh(session, node, &checksums, bytes)? {
             Some(blobs) => {
@@ -167,11 +240,18 @@ impl AddArgs {
             }
         };
         header.licence = licence.or(header.licence);
-        Ok(Added { name, files, header, source, sha256: Some(joint_checksum(&checksums)?) })
+        Ok(Added {
+            name,
+            files,
+            header,
+            source,
+            sha256: Some(joint_checksum(&checksums)?),
+        })
     }
 }
 
-/// Returns the blob that names all the files, which must be on the node. Stores the directory if one is needed.
+/// Returns the blob that names all the files, which must be on the node. Stores the directory if
+/// one is needed.
 fn root_of(node: &ApiClient, files: &FileSet<BlobRef>) -> Result<BlobRef> {
     match files.parts[..] {
         [only] if files.projector.is_none() => Ok(only),
@@ -180,14 +260,33 @@ fn root_of(node: &ApiClient, files: &FileSet<BlobRef>) -> Result<BlobRef> {
 }
 
 /// Creates or updates the listing of the files. The ledger closes the listing that had their name.
-fn publish(session: &Session, node: &ApiClient, added: &Added, blob: BlobRef) -> Result<ModelListing> {
-    let Added { name, files, header, source, sha256 } = added;
-    let publish = publication(node, blob, name, description(header, source, sha256.as_deref(), files))?;
+fn publish(
+    session: &Session,
+    node: &ApiClient,
+    added: &Added,
+    blob: BlobRef,
+) -> Result<ModelListing> {
+    let Added {
+        name,
+        files,
+        header,
+        source,
+        sha256,
+    } = added;
+    let publish = publication(
+        node,
+        blob,
+        name,
+        description(header, source, sha256.as_deref(), files),
+    )?;
     let id = publish.item.listing_id(&session.sender(NODE_KEY)?.0);
     // An account has one listing for each file, so a second name would silently end the first.
-    if let Some(earlier) = stored::by_id(node, &id.to_string()).filter(|earlier| earlier.name != *name) {
+    if let Some(earlier) =
+        stored::by_id(node, &id.to_string()).filter(|earlier| earlier.name != *name)
+    {
         bail!(UsageError(format!(
-            "this file is already the model {0}; use that name, or first run `mesh30k model remove {0}`",
+            "this file is already the model {0}; use that name, or first run \
+             `mesh30k model remove {0}`",
             earlier.name
         )));
     }
@@ -202,12 +301,20 @@ fn publish(session: &Session, node: &ApiClient, added: &Added, blob: BlobRef) ->
     stored::by_id(node, &id.to_string()).context("the listing changed; try again")
 }
 
-/// Shares the files for the listing `id`, which `open` opens. The node deletes them when that listing is closed, unless
-/// the owner had pinned them.
-fn pin(node: &ApiClient, added: &Added, blob: BlobRef, id: Hash, open: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Shares the files for the listing `id`, which `open` opens. The node deletes them when that
+/// listing is closed, unless the owner had pinned them.
+fn pin(
+    node: &ApiClient,
+    added: &Added,
+    blob: BlobRef,
+    id: Hash,
+    open: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     let hash = blob.hash.to_string();
     let earlier = node.blob(&hash)?.pin;
-    let is_owners = earlier.as_ref().is_some_and(|pin| pin.until_unlisted.is_none());
+    let is_owners = earlier
+        .as_ref()
+        .is_some_and(|pin| pin.until_unlisted.is_none());
     let mut pin = BlobPin {
         name: added.name.clone(),
         is_directory: added.files.is_directory(),
@@ -221,19 +328,38 @@ fn pin(node: &ApiClient, added: &Added, blob: BlobRef, id: Hash, open: impl FnOn
     let opened = open();
     // This also follows a failure, because a pin without a listing would pass for the owner's.
     if !is_owners {
-        node.pin_blob(&hash, &BlobPin { until_unlisted: Some(id), ..pin })?;
+        node.pin_blob(
+            &hash,
+            &BlobPin {
+                until_unlisted: Some(id),
+                ..pin
+            },
+        )?;
     }
     opened
 }
 
 /// Returns the operation that lists a file for free.
 fn publication(node: &ApiClient, blob: BlobRef, name: &str, about: String) -> Result<Publish> {
-    let here = node.status()?.node.context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
+    let here = node
+        .status()?
+        .node
+        .context("the node is not registered yet; see `mesh30k doctor not-ready`")?;
     let title = name.to_owned();
     let price = Uftns::ZERO;
     Ok(Publish {
-        item: Item::Model(Content { hash: blob.hash, size: blob.size }),
-        terms: ListingTerms { title, about, price, stock: 0, royalty_ppm: 0, node: Some(here) },
+        item: Item::Model(Content {
+            hash: blob.hash,
+            size: blob.size,
+        }),
+        terms: ListingTerms {
+            title,
+            about,
+            price,
+            stock: 0,
+            royalty_ppm: 0,
+            node: Some(here),
+        },
         parents: Vec::new(),
     })
 }
@@ -246,11 +372,20 @@ fn store(node: &ApiClient, inputs: &FileSet<Input>) -> Result<FileSet<BlobRef>> 
 }
 
 /// Downloads, checks and stores the files. They stay in the cache if another attempt can use them.
-fn fetch_from_hub(hub: &Hub, node: &ApiClient, files: &FileSet<HubFile>) -> Result<(FileSet<BlobRef>, Header)> {
+fn fetch_from_hub(
+    hub: &Hub,
+    node: &ApiClient,
+    files: &FileSet<HubFile>,
+) -> Result<(FileSet<BlobRef>, Header)> {
     check_disks(node, files.iter())?;
-    let downloads = files.try_map(|file| anyhow::Ok((file.source.clone(), Download::complete(hub, file)?)))?;
-    let inputs =
-        downloads.try_map(|(label, file)| anyhow::Ok(Input { label: label.clone(), path: file.path().to_owned() }))?;
+    let downloads =
+        files.try_map(|file| anyhow::Ok((file.source.clone(), Download::complete(hub, file)?)))?;
+    let inputs = downloads.try_map(|(label, file)| {
+        anyhow::Ok(Input {
+            label: label.clone(),
+            path: file.path().to_owned(),
+        })
+    })?;
     let stored = match inspect(&inputs) {
         Ok(header) => Ok((store(node, &inputs)?, header)),
         Err(refusal) => Err(refusal),
@@ -259,7 +394,8 @@ fn fetch_from_hub(hub: &Hub, node: &ApiClient, files: &FileSet<HubFile>) -> Resu
     stored
 }
 
-/// Fetches the files with these SHA-256 checksums from a trusted node that already has them, if there is one.
+/// Fetches the files with these SHA-256 checksums from a trusted node that already has them, if
+/// there is one.
 fn fetch_from_mesh(
     session: &Session,
     node: &ApiClient,
@@ -273,19 +409,31 @@ fn fetch_from_mesh(
         let was_stored = node.find_blob(&copy.blob.hash)?.is_some();
         if !was_stored {
             check_room(node, &format!("{} ({})", copy.name, size(bytes)), bytes)?;
-            note(format_args!("Fetching {} ({}) from other nodes.", copy.name, size(bytes)));
+            note(format_args!(
+                "Fetching {} ({}) from other nodes.",
+                copy.name,
+                size(bytes)
+            ));
             // Only a file with the hub's checksums is used, so it is not a secret.
-            let fetch = || node.fetch_blob(&hash, Some(copy.node)).or_else(|_| node.fetch_blob(&hash, None));
+            let fetch = || {
+                node.fetch_blob(&hash, Some(copy.node))
+                    .or_else(|_| node.fetch_blob(&hash, None))
+            };
             if stored::with_progress(node, copy.blob.hash, bytes, fetch).is_err() {
                 continue;
             }
         }
         // The checksum in a listing is only the seller's claim.
-        let Ok(blobs) = stored::files(node, &copy) else { continue };
+        let Ok(blobs) = stored::files(node, &copy) else {
+            continue;
+        };
         if blobs.try_map(|blob| sha256_of(node, *blob))? == *checksums {
             return Ok(Some(blobs));
         }
-        note(format_args!("The file of listing {} has another checksum than it claims.", copy.listing.short()));
+        note(format_args!(
+            "The file of listing {} has another checksum than it claims.",
+            copy.listing.short()
+        ));
         if !was_stored {
             node.remove_blob(&hash)?;
         }
@@ -312,7 +460,12 @@ fn sha256_of(node: &ApiClient, blob: BlobRef) -> Result<String> {
 
 fn stored_header(node: &ApiClient, blobs: &FileSet<BlobRef>) -> Result<Header> {
     combine(blobs.try_map(|blob| {
-        let content = node.get_stream(&format!("/v1/blobs/{}/content", blob.hash))?.context("the file is empty")?;
-        anyhow::Ok((format!("blob {}", blob.hash.short()), Header::read(content, blob.size)?))
+        let content = node
+            .get_stream(&format!("/v1/blobs/{}/content", blob.hash))?
+            .context("the file is empty")?;
+        anyhow::Ok((
+            format!("blob {}", blob.hash.short()),
+            Header::read(content, blob.size)?,
+        ))
     })?)
 }

@@ -6,7 +6,8 @@ use serde_json::json;
 
 /// The provider's name in the configuration of Codex and opencode.
 const PROVIDER: &str = "mesh30k";
-/// The variable from which Codex reads the token. Names that start with `MESH30K_` are settings of the node.
+/// The variable from which Codex reads the token. Names that start with `MESH30K_` are settings of
+/// the node.
 const CODEX_KEY: &str = "MESH_API_KEY";
 /// opencode reserves the length of an answer in the context window. It gets this fraction.
 const ANSWER_DIVISOR: u64 = 4;
@@ -61,11 +62,19 @@ impl Client {
 
     /// Returns the lines of a script for a POSIX shell.
     pub(super) fn script(self, connection: &Connection) -> Vec<String> {
-        let Connection { gateway, token, model, .. } = connection;
+        let Connection {
+            gateway,
+            token,
+            model,
+            ..
+        } = connection;
         let base = format!("{gateway}/v1");
         match self {
             Self::Codex => vec![export(CODEX_KEY, token), codex_function(&base, connection)],
-            Self::Opencode => vec![export("OPENCODE_CONFIG_CONTENT", &opencode_config(&base, connection))],
+            Self::Opencode => vec![export(
+                "OPENCODE_CONFIG_CONTENT",
+                &opencode_config(&base, connection),
+            )],
             Self::Claude => vec![
                 // The client would also send this key to the node.
                 "unset ANTHROPIC_API_KEY".to_owned(),
@@ -81,7 +90,11 @@ impl Client {
                 },
             ],
             Self::Openai => {
-                vec![export("OPENAI_BASE_URL", &base), export("OPENAI_API_KEY", token), export("OPENAI_MODEL", model)]
+                vec![
+                    export("OPENAI_BASE_URL", &base),
+                    export("OPENAI_API_KEY", token),
+                    export("OPENAI_MODEL", model),
+                ]
             }
             Self::Aider => vec![
                 export("OPENAI_BASE_URL", &base),
@@ -93,25 +106,40 @@ impl Client {
     }
 }
 
-/// Returns whether a model's name, which another machine has chosen, means nothing special to any client.
+/// Returns whether a model's name, which another machine has chosen, means nothing special to any
+/// client.
 ///
-/// Shell quoting is not enough: opencode replaces `{file:PATH}` in its configuration with the content of that file.
+/// Shell quoting is not enough: opencode replaces `{file:PATH}` in its configuration with the
+/// content of that file.
 pub(super) fn is_plain_name(name: &str) -> bool {
-    !name.starts_with('-') && name.chars().all(|letter| letter.is_alphanumeric() || "-_.,:/+@* ".contains(letter))
+    !name.starts_with('-')
+        && name
+            .chars()
+            .all(|letter| letter.is_alphanumeric() || "-_.,:/+@* ".contains(letter))
 }
 
-/// Codex reads no provider from its environment. A function leaves the user's configuration files unchanged.
+/// Codex reads no provider from its environment. A function leaves the user's configuration files
+/// unchanged.
 fn codex_function(base: &str, connection: &Connection) -> String {
     // A JSON string is also a TOML string.
     let url = json!(base);
-    let provider = format!(r#"{{name="{PROVIDER}",base_url={url},env_key="{CODEX_KEY}",wire_api="responses"}}"#);
+    let provider = format!(
+        r#"{{name="{PROVIDER}",base_url={url},env_key="{CODEX_KEY}",wire_api="responses"}}"#
+    );
     let mut settings = vec![
         format!("model_provider={PROVIDER}"),
         format!("model_providers.{PROVIDER}={provider}"),
         format!("model={}", json!(connection.model)),
     ];
-    settings.extend(connection.context_tokens.map(|tokens| format!("model_context_window={tokens}")));
-    let options: Vec<String> = settings.iter().map(|setting| format!("-c {}", quoted(setting))).collect();
+    settings.extend(
+        connection
+            .context_tokens
+            .map(|tokens| format!("model_context_window={tokens}")),
+    );
+    let options: Vec<String> = settings
+        .iter()
+        .map(|setting| format!("-c {}", quoted(setting)))
+        .collect();
     format!(r#"codex_mesh() {{ codex {} "$@"; }}"#, options.join(" "))
 }
 
@@ -119,7 +147,9 @@ fn opencode_config(base: &str, connection: &Connection) -> String {
     let name = connection.model.as_str();
     let selected = format!("{PROVIDER}/{name}");
     let details = match connection.context_tokens {
-        Some(tokens) => json!({ "limit": { "context": tokens, "output": tokens / ANSWER_DIVISOR } }),
+        Some(tokens) => {
+            json!({ "limit": { "context": tokens, "output": tokens / ANSWER_DIVISOR } })
+        }
         None => json!({}),
     };
     let provider = json!({
@@ -127,17 +157,26 @@ fn opencode_config(base: &str, connection: &Connection) -> String {
         "options": { "baseURL": base, "apiKey": connection.token },
         "models": { (name): details },
     });
-    // Without `small_model`, opencode may send the first message to another provider to get a title.
-    json!({ "model": selected, "small_model": selected, "provider": { (PROVIDER): provider } }).to_string()
+    // Without `small_model`, opencode may send the first message to another provider to get a
+    // title.
+    json!({ "model": selected, "small_model": selected, "provider": { (PROVIDER): provider } })
+        .to_string()
 }
 
 fn export(name: &str, value: &str) -> String {
     format!("export {name}={}", quoted(value))
 }
 
-/// Quotes a word for a shell. Backslashes stay outside the quotes, because fish interprets them inside.
+/// Quotes a word for a shell. Backslashes stay outside the quotes, because fish interprets them
+/// inside.
 fn quoted(word: &str) -> String {
-    format!("'{}'", word.split('\\').map(|piece| piece.replace('\'', r"'\''")).collect::<Vec<_>>().join(r"'\\'"))
+    format!(
+        "'{}'",
+        word.split('\\')
+            .map(|piece| piece.replace('\'', r"'\''"))
+            .collect::<Vec<_>>()
+            .join(r"'\\'")
+    )
 }
 
 #[cfg(test)]
@@ -150,20 +189,50 @@ mod tests {
     fn shell_runs_nothing_from_a_name() {
         let model = r#"a'; echo no #\' $(echo no) `echo no` "\"#;
         let gateway = "http://127.0.0.1:7400/openai".to_owned();
-        let connection = Connection { gateway, token: "t".into(), model: model.into(), context_tokens: Some(4_096) };
+        let connection = Connection {
+            gateway,
+            token: "t".into(),
+            model: model.into(),
+            context_tokens: Some(4_096),
+        };
         let printed = |client: Client, command: &str| {
             let script = format!("{}\n{command}", client.script(&connection).join("\n"));
-            String::from_utf8(Command::new("sh").args(["-ec", &script]).output().unwrap().stdout).unwrap()
+            String::from_utf8(
+                Command::new("sh")
+                    .args(["-ec", &script])
+                    .output()
+                    .unwrap()
+                    .stdout,
+            )
+            .unwrap()
         };
-        assert_eq!(printed(Client::Openai, r#"printf %s "$OPENAI_MODEL""#), model);
+        assert_eq!(
+            printed(Client::Openai, r#"printf %s "$OPENAI_MODEL""#),
+            model
+        );
 
         let config = printed(Client::Opencode, r#"printf %s "$OPENCODE_CONFIG_CONTENT""#);
         let config: serde_json::Value = serde_json::from_str(&config).unwrap();
-        assert_eq!(config["provider"][PROVIDER]["models"][model]["limit"]["context"], 4_096);
+        assert_eq!(
+            config["provider"][PROVIDER]["models"][model]["limit"]["context"],
+            4_096
+        );
 
-        let arguments = printed(Client::Codex, "codex() { printf '%s\\n' \"$@\"; }\ncodex_mesh exec");
-        let setting = arguments.lines().find(|line| line.starts_with("model=")).unwrap();
-        assert_eq!(toml::from_str::<toml::Table>(setting).unwrap()["model"].as_str(), Some(model));
-        assert!(arguments.ends_with("model_context_window=4096\nexec\n"), "{arguments}");
+        let arguments = printed(
+            Client::Codex,
+            "codex() { printf '%s\\n' \"$@\"; }\ncodex_mesh exec",
+        );
+        let setting = arguments
+            .lines()
+            .find(|line| line.starts_with("model="))
+            .unwrap();
+        assert_eq!(
+            toml::from_str::<toml::Table>(setting).unwrap()["model"].as_str(),
+            Some(model)
+        );
+        assert!(
+            arguments.ends_with("model_context_window=4096\nexec\n"),
+            "{arguments}"
+        );
     }
 }

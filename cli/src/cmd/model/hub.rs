@@ -29,7 +29,8 @@ const DEFAULT_QUANTISATION: &str = "Q4_K_M";
 /// The precisions of a projector, the preferred one first.
 const PROJECTOR_PRECISIONS: [&str; 4] = ["f16", "bf16", "q8_0", "f32"];
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// ureq has no idle timeout. This limit on each response ends a stalled download, and a running one is resumed.
+/// ureq has no idle timeout. This limit on each response ends a stalled download, and a running one
+/// is resumed.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 const SUGGESTED_FILES_MAX: usize = 30;
 
@@ -89,8 +90,17 @@ pub(super) struct Hub {
 
 impl Hub {
     pub(super) fn from_environment() -> Result<Self> {
-        let variable = |name| env::var(name).ok().map(|value| value.trim().to_owned()).filter(|it| !it.is_empty());
-        let endpoint = variable("HF_ENDPOINT").as_deref().unwrap_or(DEFAULT_ENDPOINT).trim_end_matches('/').to_owned();
+        let variable = |name| {
+            env::var(name)
+                .ok()
+                .map(|value| value.trim().to_owned())
+                .filter(|it| !it.is_empty())
+        };
+        let endpoint = variable("HF_ENDPOINT")
+            .as_deref()
+            .unwrap_or(DEFAULT_ENDPOINT)
+            .trim_end_matches('/')
+            .to_owned();
         let mut config = bypass_proxy_if_local(&endpoint, ureq::Agent::config_builder())
             .https_only(endpoint.starts_with("https://"))
             .redirect_auth_headers(RedirectAuthHeaders::SameHost)
@@ -98,14 +108,23 @@ impl Hub {
             .timeout_recv_response(Some(RESPONSE_TIMEOUT))
             .timeout_recv_body(Some(BODY_TIMEOUT));
         if let Some(path) = variable("SSL_CERT_FILE") {
-            let pem = fs::read(&path).with_context(|| format!("cannot read {path}; correct or unset SSL_CERT_FILE"))?;
+            let pem = fs::read(&path)
+                .with_context(|| format!("cannot read {path}; correct or unset SSL_CERT_FILE"))?;
             let roots = parse_pem(&pem).filter_map(|item| match item {
                 Ok(PemItem::Certificate(root)) => Some(root),
                 _ => None,
             });
-            config = config.tls_config(TlsConfig::builder().root_certs(RootCerts::from(roots)).build());
+            config = config.tls_config(
+                TlsConfig::builder()
+                    .root_certs(RootCerts::from(roots))
+                    .build(),
+            );
         }
-        Ok(Self { agent: config.build().into(), endpoint, token: variable("HF_TOKEN") })
+        Ok(Self {
+            agent: config.build().into(),
+            endpoint,
+            token: variable("HF_TOKEN"),
+        })
     }
 
     /// Chooses the files that `address` names, on the repository's main branch.
@@ -114,19 +133,26 @@ impl Hub {
         let repo = &address.repo;
         let info: Value = self.json(&format!("{endpoint}/api/models/{repo}"))?;
         let commit = escaped(info["sha"].as_str().unwrap_or("main"));
-        let entries: Vec<Entry> = self.json(&format!("{endpoint}/api/models/{repo}/tree/{commit}?recursive=true"))?;
+        let entries: Vec<Entry> = self.json(&format!(
+            "{endpoint}/api/models/{repo}/tree/{commit}?recursive=true"
+        ))?;
         let first = address.choose(&entries)?;
         let projector = match projector {
             Projector::Automatic => projector_for(first, &entries)?,
             Projector::Named(path) => Some(path),
             Projector::Omitted => None,
         };
-        let paths = FileSet { parts: parts_of(first), projector: projector.map(str::to_owned) };
+        let paths = FileSet {
+            parts: parts_of(first),
+            projector: projector.map(str::to_owned),
+        };
         let files = paths.try_map(|path| {
             let entry = entries.iter().find(|entry| entry.path == *path);
             let entry = entry.ok_or_else(|| UsageError(format!("{repo} has no file {path}")))?;
             // The checksum becomes the name of a local file.
-            let is_checksum = |text: &str| text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+            let is_checksum = |text: &str| {
+                text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+            };
             let lfs = entry.lfs.as_ref().filter(|lfs| is_checksum(&lfs.oid));
             let lfs = lfs.with_context(|| format!("{repo} has no SHA-256 checksum for {path}"))?;
             anyhow::Ok(HubFile {
@@ -137,8 +163,14 @@ impl Hub {
             })
         })?;
         // The licence `other` has its name in a second field.
-        let licence = ["license_name", "license"].iter().find_map(|field| info["cardData"][field].as_str());
-        Ok(HubModel { source: format!("hf:{repo}/{first}"), files, licence: licence.map(str::to_owned) })
+        let licence = ["license_name", "license"]
+            .iter()
+            .find_map(|field| info["cardData"][field].as_str());
+        Ok(HubModel {
+            source: format!("hf:{repo}/{first}"),
+            files,
+            licence: licence.map(str::to_owned),
+        })
     }
 
     /// Requests the content of `url` from byte `start`.
@@ -153,62 +185,95 @@ impl Hub {
         request.call().map_err(|error| match error {
             // Hugging Face also answers 401 for a repository that does not exist.
             ureq::Error::StatusCode(code @ (401 | 403 | 404)) => anyhow!(
-                "{url} returned HTTP status {code}; check the repository's name, and if it is gated or private, accept \
-                 its terms and {} HF_TOKEN",
+                "{url} returned HTTP status {code}; check the repository's name, and if it is \
+                 gated or private, accept its terms and {} HF_TOKEN",
                 if self.token.is_some() { "check" } else { "set" }
             ),
-            _ => anyhow!("{url} {}", failure(&error, self.agent.config().proxy().and_then(|_| proxy_variable()))),
+            _ => anyhow!(
+                "{url} {}",
+                failure(
+                    &error,
+                    self.agent.config().proxy().and_then(|_| proxy_variable())
+                )
+            ),
         })
     }
 
     fn json<T: DeserializeOwned>(&self, url: &str) -> Result<T> {
         let body = self.get(url, 0)?.body_mut().read_json();
-        body.with_context(|| format!("{url} did not answer as Hugging Face does; check HF_ENDPOINT"))
+        body.with_context(|| {
+            format!("{url} did not answer as Hugging Face does; check HF_ENDPOINT")
+        })
     }
 }
 
-/// Returns the text of the [`Address`] in `hf:ADDRESS` or in a URL of Hugging Face, and `None` for any other source.
+/// Returns the text of the [`Address`] in `hf:ADDRESS` or in a URL of Hugging Face, and `None` for
+/// any other source.
 pub(super) fn hub_address(source: &str) -> Result<Option<String>, UsageError> {
     if let Some(address) = source.strip_prefix("hf:") {
         return Ok(Some(address.to_owned()));
     }
-    let Ok(url) = Url::parse(&with_scheme(source)) else { return Ok(None) };
+    let Ok(url) = Url::parse(&with_scheme(source)) else {
+        return Ok(None);
+    };
     if !url.host_str().is_some_and(|host| HOSTS.contains(&host)) {
         return Ok(None);
     }
     let path = percent_decode_str(url.path()).decode_utf8_lossy();
-    let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+    let segments: Vec<&str> = path
+        .split('/')
+        .filter(|segment| !segment.is_empty())
+        .collect();
     let (owner, name, within) = match segments[..] {
         [owner, name] => (owner, name, String::new()),
-        [owner, name, "tree" | "blob" | "resolve", "main", ref within @ ..] => (owner, name, within.join("/")),
+        [
+            owner,
+            name,
+            "tree" | "blob" | "resolve",
+            "main",
+            ref within @ ..,
+        ] => (owner, name, within.join("/")),
         [_, _, "tree" | "blob" | "resolve", revision, ..] => {
             return Err(UsageError(format!(
-                "the URL names the revision {revision}, but only the branch main can be downloaded; use a URL with \
-                 main, or download the file yourself and add that"
+                "the URL names the revision {revision}, but only the branch main can be \
+                 downloaded; use a URL with main, or download the file yourself and add that"
             )));
         }
         _ => {
             let advice = "use the URL of a model's repository or of its GGUF file";
-            return Err(UsageError(format!("{source} does not name a model; {advice}")));
+            return Err(UsageError(format!(
+                "{source} does not name a model; {advice}"
+            )));
         }
     };
     // The page of a repository has this parameter while it shows the details of one file.
     let shown = url.query_pairs().find(|(key, _)| key == "show_file_info");
     let within = shown.map_or(within, |(_, file)| file.into_owned());
-    Ok(Some(if within.is_empty() { format!("{owner}/{name}") } else { format!("{owner}/{name}/{within}") }))
+    Ok(Some(if within.is_empty() {
+        format!("{owner}/{name}")
+    } else {
+        format!("{owner}/{name}/{within}")
+    }))
 }
 
 impl FromStr for Address {
     type Err = UsageError;
 
     fn from_str(text: &str) -> Result<Self, UsageError> {
-        let (rest, quantisation) = text.split_once(':').map_or((text, None), |(rest, tag)| (rest, Some(tag.into())));
-        let is_valid = |part: &str| !part.is_empty() && !part.starts_with('.') && escaped(part) == part;
+        let (rest, quantisation) = text
+            .split_once(':')
+            .map_or((text, None), |(rest, tag)| (rest, Some(tag.into())));
+        let is_valid =
+            |part: &str| !part.is_empty() && !part.starts_with('.') && escaped(part) == part;
         match rest.splitn(3, '/').collect::<Vec<_>>()[..] {
-            [owner, name, ref path @ ..] if is_valid(owner) && is_valid(name) => {
-                Ok(Self { repo: format!("{owner}/{name}"), quantisation, path: path.first().map(|&path| path.into()) })
-            }
-            _ => Err(UsageError(format!("`hf:{text}` is invalid; use hf:OWNER/REPO, and add :QUANTISATION or /FILE"))),
+            [owner, name, ref path @ ..] if is_valid(owner) && is_valid(name) => Ok(Self {
+                repo: format!("{owner}/{name}"),
+                quantisation,
+                path: path.first().map(|&path| path.into()),
+            }),
+            _ => Err(UsageError(format!(
+                "`hf:{text}` is invalid; use hf:OWNER/REPO, and add :QUANTISATION or /FILE"
+            ))),
         }
     }
 }
@@ -217,24 +282,37 @@ impl Address {
     /// Returns the path of the model, or of its first part.
     fn choose<'a>(&self, entries: &'a [Entry]) -> Result<&'a str> {
         let repo = &self.repo;
-        let mut models: Vec<&str> = gguf_files(entries).filter(|path| !is_projector(path)).collect();
+        let mut models: Vec<&str> = gguf_files(entries)
+            .filter(|path| !is_projector(path))
+            .collect();
         models.sort_unstable_by_key(|path| (stem(path), *path));
         models.dedup_by(|later, first| is_part_of(later, first));
         let wanted = self.path.as_deref().or(self.quantisation.as_deref());
         let is_wanted = |model: &&str| match &self.path {
-            Some(path) => path.as_str() == *model || is_part_of(path, model) || model.starts_with(&format!("{path}/")),
+            Some(path) => {
+                path.as_str() == *model
+                    || is_part_of(path, model)
+                    || model.starts_with(&format!("{path}/"))
+            }
             None if wanted.is_none() && models.len() == 1 => true,
             None => has_tag(model, wanted.unwrap_or(DEFAULT_QUANTISATION)),
         };
         let found: Vec<&str> = models.iter().copied().filter(is_wanted).collect();
         let wanted = wanted.unwrap_or(DEFAULT_QUANTISATION);
         bail!(UsageError(match found[..] {
-            [] if models.is_empty() => format!("{repo} has no GGUF file; use a repository whose name ends in -GGUF"),
-            [] => format!("{repo} has no {wanted}; use hf:{repo}/FILE with one of {}", suggested(&models)),
+            [] if models.is_empty() =>
+                format!("{repo} has no GGUF file; use a repository whose name ends in -GGUF"),
+            [] => format!(
+                "{repo} has no {wanted}; use hf:{repo}/FILE with one of {}",
+                suggested(&models)
+            ),
             [only] => return Ok(only),
             // Some repositories have the same model both whole and split.
             [first, second] if stem(first) == stem(second) => return Ok(first),
-            _ => format!("{repo} has several {wanted}; use hf:{repo}/FILE with one of {}", suggested(&found)),
+            _ => format!(
+                "{repo} has several {wanted}; use hf:{repo}/FILE with one of {}",
+                suggested(&found)
+            ),
         }))
     }
 }
@@ -243,19 +321,31 @@ impl Address {
 fn projector_for<'a>(model: &str, entries: &'a [Entry]) -> Result<Option<&'a str>> {
     let folder = |path: &str| path.rsplit_once('/').map(|(folder, _)| folder.to_owned());
     let rank = |path: &str| {
-        let precision = PROJECTOR_PRECISIONS.iter().take_while(|tag| !has_tag(path, tag)).count();
+        let precision = PROJECTOR_PRECISIONS
+            .iter()
+            .take_while(|tag| !has_tag(path, tag))
+            .count();
         (folder(path) != folder(model), precision)
     };
-    let mut found: Vec<&str> = gguf_files(entries).filter(|path| is_projector(path)).collect();
+    let mut found: Vec<&str> = gguf_files(entries)
+        .filter(|path| is_projector(path))
+        .collect();
     let best = found.iter().copied().map(rank).min();
     found.retain(|path| Some(rank(path)) == best);
-    let advice = "the repository has several vision projectors; use --no-projector, or --projector with one of";
-    ensure!(found.len() <= 1, UsageError(format!("{advice} {}", suggested(&found))));
+    let advice = "the repository has several vision projectors; use --no-projector, or --projector \
+        with one of";
+    ensure!(
+        found.len() <= 1,
+        UsageError(format!("{advice} {}", suggested(&found)))
+    );
     Ok(found.pop())
 }
 
 fn gguf_files(entries: &[Entry]) -> impl Iterator<Item = &str> {
-    entries.iter().map(|entry| entry.path.as_str()).filter(|path| path.ends_with(".gguf"))
+    entries
+        .iter()
+        .map(|entry| entry.path.as_str())
+        .filter(|path| path.ends_with(".gguf"))
 }
 
 fn is_projector(path: &str) -> bool {
@@ -281,7 +371,11 @@ fn suggested(paths: &[&str]) -> String {
 
 /// Percent-encodes a path for a URL.
 fn escaped(path: &str) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_');
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'/')
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_');
     utf8_percent_encode(path, ESCAPED).to_string()
 }
 
@@ -290,17 +384,35 @@ mod tests {
     use super::*;
 
     fn entries(files: &str) -> Vec<Entry> {
-        files.split(' ').map(|path| Entry { path: path.into(), lfs: None }).collect()
+        files
+            .split(' ')
+            .map(|path| Entry {
+                path: path.into(),
+                lfs: None,
+            })
+            .collect()
     }
 
     #[test]
     fn projector_is_chosen_by_folder_and_precision() {
-        let chosen = |model: &str, files: &str| projector_for(model, &entries(files)).map(|it| it.map(str::to_owned));
+        let chosen = |model: &str, files: &str| {
+            projector_for(model, &entries(files)).map(|it| it.map(str::to_owned))
+        };
         let all = "mmproj-BF16.gguf mmproj-F16.gguf mmproj-F32.gguf big/mmproj-Q8_0.gguf";
-        assert_eq!(chosen("Q8_0/m.gguf", all).unwrap().unwrap(), "mmproj-F16.gguf");
-        assert_eq!(chosen("big/m.gguf", all).unwrap().unwrap(), "big/mmproj-Q8_0.gguf");
+        assert_eq!(
+            chosen("Q8_0/m.gguf", all).unwrap().unwrap(),
+            "mmproj-F16.gguf"
+        );
+        assert_eq!(
+            chosen("big/m.gguf", all).unwrap().unwrap(),
+            "big/mmproj-Q8_0.gguf"
+        );
         assert_eq!(chosen("m.gguf", "m.gguf").unwrap(), None);
-        assert!(chosen("a.gguf", "mmproj-a-f16.gguf mmproj-b-f16.gguf").unwrap_err().is::<UsageError>());
+        assert!(
+            chosen("a.gguf", "mmproj-a-f16.gguf mmproj-b-f16.gguf")
+                .unwrap_err()
+                .is::<UsageError>()
+        );
     }
 
     #[test]
@@ -311,36 +423,71 @@ mod tests {
             ("huggingface.co/a/b/tree/main/", "a/b"),
             ("hf.co/a/b:Q8_0", "a/b:Q8_0"),
             ("https://hf.co/a/b/tree/main/Q8_0", "a/b/Q8_0"),
-            ("https://huggingface.co/a/b/blob/main/x/m%2B.gguf", "a/b/x/m+.gguf"),
-            ("https://huggingface.co/a/b/resolve/main/m.gguf?download=true", "a/b/m.gguf"),
-            ("https://huggingface.co/a/b?show_file_info=x%2Fm.gguf", "a/b/x/m.gguf"),
+            (
+                "https://huggingface.co/a/b/blob/main/x/m%2B.gguf",
+                "a/b/x/m+.gguf",
+            ),
+            (
+                "https://huggingface.co/a/b/resolve/main/m.gguf?download=true",
+                "a/b/m.gguf",
+            ),
+            (
+                "https://huggingface.co/a/b?show_file_info=x%2Fm.gguf",
+                "a/b/x/m.gguf",
+            ),
         ] {
-            assert_eq!(hub_address(source).unwrap().as_deref(), Some(address), "{source}");
+            assert_eq!(
+                hub_address(source).unwrap().as_deref(),
+                Some(address),
+                "{source}"
+            );
         }
         for source in ["m.gguf", "./hf.co/a/b", "https://hf.co.example/a/b", ""] {
             assert_eq!(hub_address(source).unwrap(), None, "{source}");
         }
-        for source in ["hf.co/a/b/blob/v2/m.gguf", "hf.co/a/b/tree/refs%2Fpr%2F1", "hf.co/datasets/a/b", "hf.co/a"] {
+        for source in [
+            "hf.co/a/b/blob/v2/m.gguf",
+            "hf.co/a/b/tree/refs%2Fpr%2F1",
+            "hf.co/datasets/a/b",
+            "hf.co/a",
+        ] {
             assert!(hub_address(source).is_err(), "{source}");
         }
     }
 
     #[test]
     fn address_selects_one_file_or_says_what_to_do() {
-        let all = "README.md mmproj-F16.gguf m-BF16.gguf m-F16.gguf m.q4_k_m.gguf m-Q2_K.gguf m-Q2_K_L.gguf \
-                   a-Q6_K.gguf b-Q6_K.gguf Q8_0/m-Q8_0-00001-of-00002.gguf Q8_0/m-Q8_0-00002-of-00002.gguf";
+        let all = "README.md mmproj-F16.gguf m-BF16.gguf m-F16.gguf m.q4_k_m.gguf m-Q2_K.gguf \
+            m-Q2_K_L.gguf a-Q6_K.gguf b-Q6_K.gguf Q8_0/m-Q8_0-00001-of-00002.gguf \
+            Q8_0/m-Q8_0-00002-of-00002.gguf";
         for (address, files, wanted) in [
             ("a/b", all, "m.q4_k_m.gguf"),
             ("a/b", "only.gguf mmproj.gguf", "only.gguf"),
             ("a/b:f16", all, "m-F16.gguf"),
             ("a/b:Q2_K", all, "m-Q2_K.gguf"),
             ("a/b/m-BF16.gguf", all, "m-BF16.gguf"),
-            ("a/b:Q6_K", all, "a/b has several Q6_K; use hf:a/b/FILE with one of a-Q6_K.gguf, b-Q6_K.gguf"),
+            (
+                "a/b:Q6_K",
+                all,
+                "a/b has several Q6_K; use hf:a/b/FILE with one of a-Q6_K.gguf, b-Q6_K.gguf",
+            ),
             ("a/b:Q8_0", all, "Q8_0/m-Q8_0-00001-of-00002.gguf"),
             ("a/b/Q8_0", all, "Q8_0/m-Q8_0-00001-of-00002.gguf"),
-            ("a/b/Q8_0/m-Q8_0-00002-of-00002.gguf", all, "Q8_0/m-Q8_0-00001-of-00002.gguf"),
-            ("a/b", "m-00002-of-00002.gguf m-00001-of-00002.gguf", "m-00001-of-00002.gguf"),
-            ("a/b", "q4_k_m.gguf q4_k_m-00001-of-00002.gguf", "q4_k_m-00001-of-00002.gguf"),
+            (
+                "a/b/Q8_0/m-Q8_0-00002-of-00002.gguf",
+                all,
+                "Q8_0/m-Q8_0-00001-of-00002.gguf",
+            ),
+            (
+                "a/b",
+                "m-00002-of-00002.gguf m-00001-of-00002.gguf",
+                "m-00001-of-00002.gguf",
+            ),
+            (
+                "a/b",
+                "q4_k_m.gguf q4_k_m-00001-of-00002.gguf",
+                "q4_k_m-00001-of-00002.gguf",
+            ),
             ("a/b:Q8_0", "only.gguf", "a/b has no Q8_0"),
             ("a/b", "model.safetensors", "a/b has no GGUF file"),
         ] {
@@ -349,6 +496,10 @@ mod tests {
             let said = chosen.map_or_else(|error| error.to_string(), str::to_owned);
             assert!(said.starts_with(wanted), "{address}: {said}");
         }
-        assert!(["", "a", "a/", "../b", "a/b?c"].iter().all(|text| text.parse::<Address>().is_err()));
+        assert!(
+            ["", "a", "a/", "../b", "a/b?c"]
+                .iter()
+                .all(|text| text.parse::<Address>().is_err())
+        );
     }
 }

@@ -34,7 +34,10 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
     let list = node.model_list(&words)?;
     let mut out = Output::new(&list.models);
     if list.omitted_files > 0 {
-        out.note(format_args!("The list omits {}; add words to narrow it.", count(list.omitted_files, "model file")));
+        out.note(format_args!(
+            "The list omits {}; add words to narrow it.",
+            count(list.omitted_files, "model file")
+        ));
     }
     let status = node.status()?;
     if !status.freezes.is_empty() {
@@ -44,10 +47,13 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
         }
     }
     if status.kind.is_membership_closed() {
-        for ModelListing { name, size_bytes, .. } in stored::orphans(&node, &words)? {
+        for ModelListing {
+            name, size_bytes, ..
+        } in stored::orphans(&node, &words)?
+        {
             out.hint(format_args!(
-                "{name} is not served, because the member that added it has left. To delete its files ({}), an operator \
-                 can run `mesh30k model remove {name}`.",
+                "{name} is not served, because the member that added it has left. To delete its \
+                 files ({}), an operator can run `mesh30k model remove {name}`.",
                 size(size_bytes)
             ));
         }
@@ -72,23 +78,51 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
         out.lines(&advice.reasons);
         out.line("");
     }
-    let headings = ["model", "kind", "state", "context", "parameters", "score", "tokens/s", "per 1,000 tokens"];
-    out.table(&headings, &[3, 4, 6], list.models.iter().map(|entry| model_row(session, entry)).collect());
+    let headings = [
+        "model",
+        "kind",
+        "state",
+        "context",
+        "parameters",
+        "score",
+        "tokens/s",
+        "per 1,000 tokens",
+    ];
+    out.table(
+        &headings,
+        &[3, 4, 6],
+        list.models
+            .iter()
+            .map(|entry| model_row(session, entry))
+            .collect(),
+    );
     for entry in &list.models {
         add_warnings(&mut out, session, entry);
     }
 
     let virtual_scores = list.virtual_scores.iter().filter(|_| words.is_empty());
-    let scores = list.models.iter().flat_map(|entry| &entry.scores).chain(virtual_scores);
+    let scores = list
+        .models
+        .iter()
+        .flat_map(|entry| &entry.scores)
+        .chain(virtual_scores);
     let scores: Vec<Vec<String>> = scores.map(score_row).collect();
     if !scores.is_empty() {
         out.line("");
-        out.table(&["model", "set", "score", "right", "95 % interval", "note"], &[2, 3, 4], scores);
+        out.table(
+            &["model", "set", "score", "right", "95 % interval", "note"],
+            &[2, 3, 4],
+            scores,
+        );
     }
     let files: Vec<Vec<String>> = list.models.iter().flat_map(file_rows).collect();
     if !files.is_empty() {
         out.line("");
-        out.table(&["model", "file size", "listing", "licence", "source"], &[1], files);
+        out.table(
+            &["model", "file size", "listing", "licence", "source"],
+            &[1],
+            files,
+        );
     }
     Ok(out)
 }
@@ -96,17 +130,39 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
 fn model_row(session: &Session, entry: &ModelEntry) -> Vec<String> {
     let healthy = entry.healthy_servers();
     let file = entry.files.first();
-    let kind = entry.servers.iter().find_map(|server| server.model.kind).or(file.map(|file| file.kind));
-    let parameters = entry.servers.iter().find_map(|server| server.model.parameters);
+    let kind = entry
+        .servers
+        .iter()
+        .find_map(|server| server.model.kind)
+        .or(file.map(|file| file.kind));
+    let parameters = entry
+        .servers
+        .iter()
+        .find_map(|server| server.model.parameters);
     let score = entry.scores.iter().find(|score| score.is_current);
     vec![
         entry.address.clone(),
         kind.map_or_else(|| "chat (assumed)".to_owned(), |kind| kind.to_string()),
         state(session, entry),
-        range(healthy.clone().filter_map(|server| server.model.context_tokens), |it| grouped(u64::from(it))),
-        or_dash(parameters.or(file.and_then(|file| file.parameters)).map(parameter_count)),
-        score.map_or_else(|| "not measured".to_owned(), |score| format!("{} on {}", right_answers(score), score.set)),
-        range(healthy.clone().filter_map(|server| server.tokens_per_s), |it| grouped(u64::from(it))),
+        range(
+            healthy
+                .clone()
+                .filter_map(|server| server.model.context_tokens),
+            |it| grouped(u64::from(it)),
+        ),
+        or_dash(
+            parameters
+                .or(file.and_then(|file| file.parameters))
+                .map(parameter_count),
+        ),
+        score.map_or_else(
+            || "not measured".to_owned(),
+            |score| format!("{} on {}", right_answers(score), score.set),
+        ),
+        range(
+            healthy.clone().filter_map(|server| server.tokens_per_s),
+            |it| grouped(u64::from(it)),
+        ),
         range::<Uftns>(healthy.map(|server| server.price_uftns), price),
     ]
 }
@@ -127,11 +183,19 @@ fn state(session: &Session, entry: &ModelEntry) -> String {
 
 fn add_warnings(out: &mut Output, session: &Session, entry: &ModelEntry) {
     let model = &entry.address;
-    if let Some(hosts) = named_hosts(session, entry, |server| server.model.state == ModelState::Failing) {
-        out.line(format!("{model} is failing on {hosts}; for the reason, run `mesh30k agent list` there"));
+    if let Some(hosts) = named_hosts(session, entry, |server| {
+        server.model.state == ModelState::Failing
+    }) {
+        out.line(format!(
+            "{model} is failing on {hosts}; for the reason, run `mesh30k agent list` there"
+        ));
     }
-    if let Some(hosts) = named_hosts(session, entry, |server| server.model.file.is_none() && !entry.files.is_empty()) {
-        out.line(format!("{model} also has an attached server on {hosts}, which may run other weights"));
+    if let Some(hosts) = named_hosts(session, entry, |server| {
+        server.model.file.is_none() && !entry.files.is_empty()
+    }) {
+        out.line(format!(
+            "{model} also has an attached server on {hosts}, which may run other weights"
+        ));
     }
 }
 
@@ -148,7 +212,11 @@ fn score_row(score: &ScoreSummary) -> Vec<String> {
 }
 
 fn right_answers(score: &ScoreSummary) -> String {
-    format!("{} of {}", grouped(score.right as u64), grouped(score.questions as u64))
+    format!(
+        "{} of {}",
+        grouped(score.right as u64),
+        grouped(score.questions as u64)
+    )
 }
 
 fn file_rows(entry: &ModelEntry) -> impl Iterator<Item = Vec<String>> {
@@ -173,11 +241,30 @@ fn parameter_count(parameters: u64) -> String {
 }
 
 /// Names the hosts of the servers that `is_wanted` selects, if there are any.
-fn named_hosts(session: &Session, entry: &ModelEntry, is_wanted: impl Fn(&ModelRow) -> bool) -> Option<String> {
-    let servers: Vec<&ModelRow> = entry.servers.iter().filter(|server| is_wanted(server)).collect();
+fn named_hosts(
+    session: &Session,
+    entry: &ModelEntry,
+    is_wanted: impl Fn(&ModelRow) -> bool,
+) -> Option<String> {
+    let servers: Vec<&ModelRow> = entry
+        .servers
+        .iter()
+        .filter(|server| is_wanted(server))
+        .collect();
     // Only the members of a private mesh have names.
-    let label = |host| if entry.owner.is_some() { format!("node {host}") } else { session.node_label(host) };
-    let names = Vec::from_iter(servers.iter().take(NAMED_HOSTS_MAX).map(|server| label(server.host)));
+    let label = |host| {
+        if entry.owner.is_some() {
+            format!("node {host}")
+        } else {
+            session.node_label(host)
+        }
+    };
+    let names = Vec::from_iter(
+        servers
+            .iter()
+            .take(NAMED_HOSTS_MAX)
+            .map(|server| label(server.host)),
+    );
     match servers.len() - names.len() {
         _ if names.is_empty() => None,
         0 => Some(names.join(", ")),
@@ -187,11 +274,11 @@ fn named_hosts(session: &Session, entry: &ModelEntry, is_wanted: impl Fn(&ModelR
 
 /// Formats the lowest and the highest of `values`.
 fn range<T: Ord>(values: impl Iterator<Item = T> + Clone, format: impl Fn(T) -> String) -> String {
-    or_dash(
-        values
-            .clone()
-            .min()
-            .zip(values.max())
-            .map(|(low, high)| if low == high { format(low) } else { format!("{} to {}", format(low), format(high)) }),
-    )
+    or_dash(values.clone().min().zip(values.max()).map(|(low, high)| {
+        if low == high {
+            format(low)
+        } else {
+            format!("{} to {}", format(low), format(high))
+        }
+    }))
 }

@@ -1,4 +1,5 @@
-//! `mesh30k model remove`: closes a model's listing. Each node then stops serving it, and deletes its files.
+//! `mesh30k model remove`: closes a model's listing. Each node then stops serving it, and deletes
+//! its files.
 
 use anyhow::{Result, bail};
 use mesh30k_api::members::MemberList;
@@ -15,12 +16,22 @@ pub(super) fn run(session: &Session, name: &str) -> Result<Output> {
     let node = session.home_node()?;
     let model = find(session, &node, name)?.ok_or_else(|| stored::unknown(name))?;
     check_may_close(session, &node, &model, "remove it")?;
-    if session.submit(NODE_KEY, Operation::Unlist(Unlist { listing: model.listing }))?.is_none() {
+    if session
+        .submit(
+            NODE_KEY,
+            Operation::Unlist(Unlist {
+                listing: model.listing,
+            }),
+        )?
+        .is_none()
+    {
         return Ok(Output::empty());
     }
     let mut out = Output::new(&model);
     out.line(format!("Removed {}.", model.name));
-    out.hint("Running requests finish. Each node deletes the files, unless its owner has pinned them.");
+    out.hint(
+        "Running requests finish. Each node deletes the files, unless its owner has pinned them.",
+    );
     Ok(out)
 }
 
@@ -28,12 +39,20 @@ fn find(session: &Session, node: &ApiClient, name: &str) -> Result<Option<ModelL
     valid_name(name).map_err(|rule| UsageError(rule.to_string()))?;
     match stored::named(session, node, name)?.or_else(|| stored::by_id(node, name)) {
         Some(model) => Ok(Some(model)),
-        None => Ok(stored::orphans(node, name)?.into_iter().find(|model| model.name == name)),
+        None => Ok(stored::orphans(node, name)?
+            .into_iter()
+            .find(|model| model.name == name)),
     }
 }
 
-/// Fails unless this node may close the model's listing. The ledger has the same rule, but only this message has names.
-pub(super) fn check_may_close(session: &Session, node: &ApiClient, model: &ModelListing, action: &str) -> Result<()> {
+/// Fails unless this node may close the model's listing. The ledger has the same rule, but only
+/// this message has names.
+pub(super) fn check_may_close(
+    session: &Session,
+    node: &ApiClient,
+    model: &ModelListing,
+    action: &str,
+) -> Result<()> {
     let account = session.sender(NODE_KEY)?.0;
     if model.seller == account {
         return Ok(());
@@ -52,5 +71,8 @@ pub(super) fn check_may_close(session: &Session, node: &ApiClient, model: &Model
     } else {
         "that account"
     };
-    bail!(RefusedError(format!("{publisher} has added the model {}, and only {may} can {action}", model.name)))
+    bail!(RefusedError(format!(
+        "{publisher} has added the model {}, and only {may} can {action}",
+        model.name
+    )))
 }

@@ -27,9 +27,11 @@ const SUGGESTED_LISTINGS_MAX: usize = 5;
 /// Arguments of `model serve`.
 #[derive(Args)]
 pub(crate) struct ServeArgs {
-    /// The names of the models, or the ids of their listings [default: every model that this node trusts]
+    /// The names of the models, or the ids of their listings
+    /// [default: every model that this node trusts]
     names: Vec<String>,
-    /// Who may call the models: anyone, owner, a member or an account. Repeatable. [default: anyone]
+    /// Who may call the models: anyone, owner, a member or an account. Repeatable.
+    /// [default: anyone]
     #[arg(long, value_name = "WHO")]
     allow: Vec<String>,
     /// Price per 1,000 tokens [default: 0.01, or 0 in a private mesh]
@@ -38,7 +40,8 @@ pub(crate) struct ServeArgs {
     /// Maximum number of concurrent requests to each model.
     #[arg(long, default_value_t = MODEL_SLOTS, value_parser = clap::value_parser!(u16).range(1..=64))]
     slots: u16,
-    /// 0 uses the CPU, 1 uses a share of one GPU, and more use whole GPUs [default: 1 if llama.cpp can use a GPU]
+    /// 0 uses the CPU, 1 uses a share of one GPU, and more use whole GPUs
+    /// [default: 1 if llama.cpp can use a GPU]
     #[arg(long, value_name = "N")]
     gpus: Option<u32>,
     /// Unload a model after this time without a request.
@@ -55,7 +58,8 @@ pub(crate) struct ServeArgs {
     /// Run llama-server without confinement. A crafted model file could then read this node's keys.
     #[arg(long)]
     unconfined: bool,
-    /// Arguments for llama-server that describe the machine, such as --threads. For others, see `model set`.
+    /// Arguments for llama-server that describe the machine, such as --threads. For others, see
+    /// `model set`.
     #[arg(last = true)]
     arguments: Vec<String>,
 }
@@ -63,22 +67,34 @@ pub(crate) struct ServeArgs {
 impl ServeArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         if self.names.len() > MODELS_MAX {
-            bail!(UsageError(format!("{} models are named, but a node serves at most {MODELS_MAX}", self.names.len())));
+            bail!(UsageError(format!(
+                "{} models are named, but a node serves at most {MODELS_MAX}",
+                self.names.len()
+            )));
         }
         let is_named = !self.names.is_empty();
         let llama = Llama::find(checked_arguments(self.arguments, Scope::AllModels)?)
             .context("cannot read the working directory")?;
-        let advice = "install llama.cpp, for example with `brew install llama.cpp` or `conda install llama.cpp`";
-        let mut llama = llama.ok_or_else(|| UsageError(format!("llama-server is not in PATH; {advice}")))?;
+        let advice = "install llama.cpp, for example with `brew install llama.cpp` or \
+            `conda install llama.cpp`";
+        let mut llama =
+            llama.ok_or_else(|| UsageError(format!("llama-server is not in PATH; {advice}")))?;
         llama.is_unconfined = self.unconfined || !can_confine(is_named)?;
         let current = NodeSettings::read(session)?;
         let kind = current.node.status()?.kind;
-        let caller = |who: &String| who.parse::<Caller>().or_else(|_| session.account(who).map(Caller::Account));
+        let caller = |who: &String| {
+            who.parse::<Caller>()
+                .or_else(|_| session.account(who).map(Caller::Account))
+        };
         let callers: Vec<Caller> = self.allow.iter().map(caller).collect::<Result<_>>()?;
         let mut service = Service {
             names: Vec::new(),
             listings: BTreeMap::new(),
-            allow: if callers.is_empty() { AllowList::default() } else { AllowList(callers) },
+            allow: if callers.is_empty() {
+                AllowList::default()
+            } else {
+                AllowList(callers)
+            },
             price_uftns: self.price.unwrap_or_else(|| default_price(kind)),
             idle_ms: self.idle.ms,
             timeout_ms: self.timeout.ms,
@@ -87,23 +103,44 @@ impl ServeArgs {
             llama,
         };
         let named = select(session, &current.node, self.names, &mut service)?;
-        let settings = Settings { service: Some(service), ..current.saved.clone() };
+        let settings = Settings {
+            service: Some(service),
+            ..current.saved.clone()
+        };
         let has_trial = !self.no_trial;
-        let names = current.replace(&settings, move |node, rows| confirm(node, rows, &named, has_trial))?;
+        let names = current.replace(&settings, move |node, rows| {
+            confirm(node, rows, &named, has_trial)
+        })?;
         let mut out = Output::new(&json!({ "models": names, "serves_all": !is_named }));
         out.line(match (is_named, kind.trusts_reports()) {
-            (true, _) => format!("This node serves {}, also after a restart.", names.join(", ")),
-            (false, true) => "This node serves every model that a member adds, also after a restart.".to_owned(),
-            (false, false) => "This node serves every model that its account adds, also after a restart.".to_owned(),
+            (true, _) => format!(
+                "This node serves {}, also after a restart.",
+                names.join(", ")
+            ),
+            (false, true) => {
+                "This node serves every model that a member adds, also after a restart.".to_owned()
+            }
+            (false, false) => {
+                "This node serves every model that its account adds, also after a restart."
+                    .to_owned()
+            }
         });
-        out.line(format!("A request loads a model, and {} without one unloads it.", SpanMs(self.idle.ms)));
+        out.line(format!(
+            "A request loads a model, and {} without one unloads it.",
+            SpanMs(self.idle.ms)
+        ));
         out.hint("To stop, run `mesh30k model stop`.");
         Ok(out)
     }
 }
 
 /// Adds the models that the owner has given by name or by id to `service`, and returns them.
-fn select(session: &Session, node: &ApiClient, given: Vec<String>, service: &mut Service) -> Result<Vec<ModelListing>> {
+fn select(
+    session: &Session,
+    node: &ApiClient,
+    given: Vec<String>,
+    service: &mut Service,
+) -> Result<Vec<ModelListing>> {
     let mut models: Vec<ModelListing> = Vec::new();
     for name in given {
         // An id comes first, so that a listing cannot take the id of another one as its name.
@@ -115,14 +152,21 @@ fn select(session: &Session, node: &ApiClient, given: Vec<String>, service: &mut
             service.names.push(name);
             model
         };
-        let advice = format!("two of these models have the name {}; give only one", model.name);
-        ensure!(models.iter().all(|other| other.name != model.name), UsageError(advice));
+        let advice = format!(
+            "two of these models have the name {}; give only one",
+            model.name
+        );
+        ensure!(
+            models.iter().all(|other| other.name != model.name),
+            UsageError(advice)
+        );
         models.push(model);
     }
     Ok(models)
 }
 
-/// Checks that the node serves the `named` models, and fetches and tries them. Returns the names of all served models.
+/// Checks that the node serves the `named` models, and fetches and tries them. Returns the names of
+/// all served models.
 fn confirm(
     node: &ApiClient,
     rows: Vec<ServedModelRow>,
@@ -133,7 +177,9 @@ fn confirm(
     for ServedModelRow { name, failure } in rows {
         match failure {
             None => names.push(name),
-            Some(failure) if named.is_empty() => note(format_args!("{name} is left out: {failure}.")),
+            Some(failure) if named.is_empty() => {
+                note(format_args!("{name} is left out: {failure}."))
+            }
             Some(failure) => bail!(RefusedError(format!("cannot serve {name}: {failure}"))),
         }
     }
@@ -141,7 +187,11 @@ fn confirm(
         let path = route(&model.name, "fetch")?;
         let fetch = || node.post_without_timeout::<_, Accepted>(&path, &());
         stored::with_progress(node, model.blob.hash, model.size_bytes, fetch)?;
-        note(format_args!("{} is on this node (licence: {}).", model.name, or_dash(model.licence.as_ref())));
+        note(format_args!(
+            "{} is on this node (licence: {}).",
+            model.name,
+            or_dash(model.licence.as_ref())
+        ));
         if has_trial {
             run_trial(node, &model.name)?;
         }
@@ -152,13 +202,22 @@ fn confirm(
     Ok(names)
 }
 
-/// Returns whether this machine can confine the server. If it cannot, the owner must have chosen the models.
+/// Returns whether this machine can confine the server. If it cannot, the owner must have chosen
+/// the models.
 fn can_confine(is_named: bool) -> Result<bool> {
-    let Err(error) = check_confinement() else { return Ok(true) };
+    let Err(error) = check_confinement() else {
+        return Ok(true);
+    };
     let risk = format!(
-        "this machine cannot confine llama-server ({error}), so a crafted model file could read the node's keys"
+        "this machine cannot confine llama-server ({error}), so a crafted model file could read \
+         the node's keys"
     );
-    ensure!(is_named, UsageError(format!("{risk}; name the models that you trust, or add --unconfined")));
+    ensure!(
+        is_named,
+        UsageError(format!(
+            "{risk}; name the models that you trust, or add --unconfined"
+        ))
+    );
     note(format_args!("Warning: {risk}."));
     Ok(false)
 }
@@ -169,11 +228,21 @@ pub(super) fn stop(session: &Session) -> Result<Output> {
     if current.saved.service.is_none() {
         return Ok(out.with_line("`model serve` was not in use on this node."));
     }
-    current.replace(&Settings { service: None, ..current.saved.clone() }, |_, _| Ok(()))?;
-    Ok(out.with_line("This node stops serving models once their running requests have finished. It keeps their files."))
+    current.replace(
+        &Settings {
+            service: None,
+            ..current.saved.clone()
+        },
+        |_, _| Ok(()),
+    )?;
+    Ok(out.with_line(
+        "This node stops serving models once their running requests have finished. It keeps their \
+         files.",
+    ))
 }
 
-/// Returns the model that a name stands for. The error offers the listings that the node does not trust.
+/// Returns the model that a name stands for. The error offers the listings that the node does not
+/// trust.
 fn find_trusted(session: &Session, node: &ApiClient, name: &str) -> Result<ModelListing> {
     if let Some(model) = stored::named(session, node, name)? {
         return Ok(model);
@@ -182,10 +251,21 @@ fn find_trusted(session: &Session, node: &ApiClient, name: &str) -> Result<Model
     namesakes.retain(|model| model.name == name);
     ensure!(!namesakes.is_empty(), stored::unknown(name));
     let names = session.names();
-    let choice = |model: &ModelListing| format!("{} (from {})", model.listing.short(), names.of(&model.seller));
-    let choices: Vec<_> = namesakes.iter().take(SUGGESTED_LISTINGS_MAX).map(choice).collect();
+    let choice = |model: &ModelListing| {
+        format!(
+            "{} (from {})",
+            model.listing.short(),
+            names.of(&model.seller)
+        )
+    };
+    let choices: Vec<_> = namesakes
+        .iter()
+        .take(SUGGESTED_LISTINGS_MAX)
+        .map(choice)
+        .collect();
     bail!(UsageError(format!(
-        "anyone can use this name on a public network; instead of {name}, give the id of a listing: {}",
+        "anyone can use this name on a public network; instead of {name}, give the id of a \
+         listing: {}",
         choices.join(", ")
     )))
 }

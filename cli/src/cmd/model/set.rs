@@ -26,16 +26,19 @@ pub(crate) struct SetArgs {
     /// The model's name.
     #[arg(value_parser = valid_name)]
     name: String,
-    /// The most tokens of one request and its answer [default: 32,768, or less if the model or the memory requires it]
+    /// The most tokens of one request and its answer
+    /// [default: 32,768, or less if the model or the memory requires it]
     #[arg(long, value_name = "TOKENS", value_parser = value_parser!(u32).range(TOKENS_MIN..=TOKENS_MAX))]
     context: Option<u32>,
-    /// The most tokens of all running requests to a chat model [default: the context, or several if they are cheap]
+    /// The most tokens of all running requests to a chat model
+    /// [default: the context, or several if they are cheap]
     #[arg(long, value_name = "TOKENS", value_parser = value_parser!(u32).range(TOKENS_MIN..=TOKENS_MAX))]
     cache: Option<u32>,
     /// Maximum number of concurrent requests [default: that of `model serve`]
     #[arg(long, value_parser = value_parser!(u16).range(1..=64))]
     slots: Option<u16>,
-    /// 0 uses the CPU, 1 uses a share of one GPU, and more use whole GPUs [default: that of `model serve`]
+    /// 0 uses the CPU, 1 uses a share of one GPU, and more use whole GPUs
+    /// [default: that of `model serve`]
     #[arg(long, value_name = "N")]
     gpus: Option<u32>,
     /// Serve the model as this kind: chat or embedding [default: the kind that its file states]
@@ -58,13 +61,19 @@ impl SetArgs {
         let mut settings = current.saved.clone();
         let name = self.name.clone();
         let earlier = settings.models.remove(&name);
-        let model = match settings.service.as_ref().and_then(|service| service.listings.get(&name)) {
+        let model = match settings
+            .service
+            .as_ref()
+            .and_then(|service| service.listings.get(&name))
+        {
             Some(id) => stored::by_id(&current.node, &id.to_string()),
             None => stored::named(session, &current.node, &name)?,
         };
         let has_trial = !self.no_trial;
         let options = match (model, earlier) {
-            (Some(model), earlier) => self.apply_to(earlier.unwrap_or_default(), model.blob.hash)?,
+            (Some(model), earlier) => {
+                self.apply_to(earlier.unwrap_or_default(), model.blob.hash)?
+            }
             (None, Some(_)) if self.reset => ModelOptions::default(),
             (None, _) => bail!(stored::unknown(&name)),
         };
@@ -77,7 +86,9 @@ impl SetArgs {
             return Ok(out);
         }
         let is_served = current.replace(&settings, move |node, rows| {
-            let Some(row) = rows.into_iter().find(|row| row.name == name) else { return Ok(false) };
+            let Some(row) = rows.into_iter().find(|row| row.name == name) else {
+                return Ok(false);
+            };
             if let Some(failure) = row.failure {
                 bail!(RefusedError(format!("cannot serve {name}: {failure}")));
             }
@@ -88,13 +99,20 @@ impl SetArgs {
             Ok(true)
         })?;
         if !is_served {
-            out.hint("This node does not serve the model now. The options apply after `mesh30k model serve`.");
+            out.hint(
+                "This node does not serve the model now. The options apply after \
+                 `mesh30k model serve`.",
+            );
         }
         Ok(out)
     }
 
     fn apply_to(self, earlier: ModelOptions, file: Hash) -> Result<ModelOptions> {
-        let mut options = if self.reset { ModelOptions::default() } else { earlier.for_file(file) };
+        let mut options = if self.reset {
+            ModelOptions::default()
+        } else {
+            earlier.for_file(file)
+        };
         options.context_tokens = self.context.or(options.context_tokens);
         options.cache_tokens = self.cache.or(options.cache_tokens);
         options.slots = self.slots.or(options.slots);
@@ -103,11 +121,14 @@ impl SetArgs {
         let arguments = checked_arguments(self.arguments, Scope::OneModel)?;
         if !arguments.is_empty() {
             options.arguments = arguments;
-            options.directory = Some(std::env::current_dir().context("cannot read the working directory")?);
+            options.directory =
+                Some(std::env::current_dir().context("cannot read the working directory")?);
         }
         options.file = (options.kind.is_some() || !options.arguments.is_empty()).then_some(file);
         if let Some((context, cache)) = options.context_tokens.zip(options.cache_tokens) {
-            let advice = format!("a cache of {cache} tokens cannot hold a context of {context}; raise --cache");
+            let advice = format!(
+                "a cache of {cache} tokens cannot hold a context of {context}; raise --cache"
+            );
             ensure!(context <= cache, UsageError(advice));
         }
         Ok(options)
@@ -118,8 +139,13 @@ impl SetArgs {
 fn warn_of_smaller_context(node: &ApiClient, name: &str, wanted_tokens: Option<u32>) -> Result<()> {
     let here = node.status()?.node;
     let servers: Vec<ModelRow> = node.get("/v1/model-servers?all=true")?;
-    let own = servers.into_iter().find(|row| Some(row.host) == here && row.model.id == name);
-    if let Some(tokens) = own.and_then(|row| row.model.context_tokens).filter(|tokens| Some(*tokens) < wanted_tokens) {
+    let own = servers
+        .into_iter()
+        .find(|row| Some(row.host) == here && row.model.id == name);
+    if let Some(tokens) = own
+        .and_then(|row| row.model.context_tokens)
+        .filter(|tokens| Some(*tokens) < wanted_tokens)
+    {
         note(format_args!(
             "Warning: {name} was trained with {} tokens, so that is its context.",
             grouped(u64::from(tokens))
@@ -129,15 +155,22 @@ fn warn_of_smaller_context(node: &ApiClient, name: &str, wanted_tokens: Option<u
 }
 
 fn describe(options: &ModelOptions) -> String {
-    let tokens = |what: &str, tokens: Option<u32>| tokens.map(|it| format!("{what} {} tokens", grouped(u64::from(it))));
+    let tokens = |what: &str, tokens: Option<u32>| {
+        tokens.map(|it| format!("{what} {} tokens", grouped(u64::from(it))))
+    };
     let parts = [
         options.kind.map(|kind| format!("kind {kind}")),
         tokens("context", options.context_tokens),
         tokens("cache", options.cache_tokens),
         options.slots.map(|slots| format!("slots {slots}")),
         options.gpus.map(|gpus| format!("GPUs {gpus}")),
-        (!options.arguments.is_empty()).then(|| format!("arguments `{}`", options.arguments.join(" "))),
+        (!options.arguments.is_empty())
+            .then(|| format!("arguments `{}`", options.arguments.join(" "))),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
-    if parts.is_empty() { "default options".to_owned() } else { parts.join(", ") }
+    if parts.is_empty() {
+        "default options".to_owned()
+    } else {
+        parts.join(", ")
+    }
 }

@@ -27,21 +27,33 @@ impl NodeSettings {
     pub(super) fn read(session: &Session) -> Result<Self> {
         let node = session.home_node()?;
         let data_dir = local_data_dir(&node)?;
-        Ok(Self { saved: Settings::read(&data_dir)?, node, data_dir })
+        Ok(Self {
+            saved: Settings::read(&data_dir)?,
+            node,
+            data_dir,
+        })
     }
 
-    /// Makes the node use `settings`, and calls `confirm` with the models that they select. If that fails, or a signal
-    /// arrives first, the node gets its previous settings back.
+    /// Makes the node use `settings`, and calls `confirm` with the models that they select. If that
+    /// fails, or a signal arrives first, the node gets its previous settings back.
     pub(super) fn replace<T: Send + 'static>(
         &self,
         settings: &Settings,
         confirm: impl FnOnce(&ApiClient, Vec<ServedModelRow>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         // A trial may wait for a load.
-        let load_timeout = Duration::from_millis(settings.service.as_ref().map_or(0, |service| service.timeout_ms));
+        let load_timeout = Duration::from_millis(
+            settings
+                .service
+                .as_ref()
+                .map_or(0, |service| service.timeout_ms),
+        );
         let node = self.node.with_new_timeout(load_timeout + REGISTER_TIMEOUT);
         let data_dir = self.data_dir.clone();
-        let confirmed = unless_interrupted(|| Ok(settings.write(&data_dir)?), move || confirm(&node, reload(&node)?));
+        let confirmed = unless_interrupted(
+            || Ok(settings.write(&data_dir)?),
+            move || confirm(&node, reload(&node)?),
+        );
         confirmed.inspect_err(|_| {
             let undo = || -> Result<_> {
                 self.saved.write(&self.data_dir)?;
@@ -49,7 +61,9 @@ impl NodeSettings {
             };
             match undo() {
                 Ok(_) => note("The node keeps its previous settings."),
-                Err(error) => note(format_args!("The node may still have the new settings: {error:#}")),
+                Err(error) => note(format_args!(
+                    "The node may still have the new settings: {error:#}"
+                )),
             }
         })
     }
@@ -62,16 +76,20 @@ fn reload(node: &ApiClient) -> Result<Vec<ServedModelRow>> {
 
 /// Returns the route of a served model, for an `action` such as `log`.
 pub(super) fn route(model: &str, action: &str) -> Result<String> {
-    Ok(format!("/v1/served-models/{}/{action}", agent_name_of(model)?))
+    Ok(format!(
+        "/v1/served-models/{}/{action}",
+        agent_name_of(model)?
+    ))
 }
 
 /// Checks an owner's arguments for `llama-server`, and returns those to pass on.
 pub(super) fn checked_arguments(mut arguments: Vec<String>, scope: Scope) -> Result<Vec<String>> {
-    let ignored = check_arguments(&mut arguments, scope).map_err(|error| UsageError(error.to_string()))?;
+    let ignored =
+        check_arguments(&mut arguments, scope).map_err(|error| UsageError(error.to_string()))?;
     for option in ignored {
         note(format_args!(
-            "Warning: {option} is ignored, because the node reads each model's kind from its file. To override that, run \
-             `mesh30k model set NAME --kind KIND`."
+            "Warning: {option} is ignored, because the node reads each model's kind from its file. \
+             To override that, run `mesh30k model set NAME --kind KIND`."
         ));
     }
     Ok(arguments)
@@ -86,10 +104,18 @@ pub(super) fn await_listed(node: &ApiClient, model: &str) -> Result<()> {
 /// Loads a served model, and sends it one request of its kind.
 pub(super) fn run_trial(node: &ApiClient, model: &str) -> Result<()> {
     note(format_args!("Loading {model} for a trial request."));
-    let request = TrialRequest { input: b"Say hello in five words.".to_vec() };
-    let answer = node.post::<_, TrialAnswer>(&format!("/v1/agents/{}/trial", agent_name_of(model)?), &request);
+    let request = TrialRequest {
+        input: b"Say hello in five words.".to_vec(),
+    };
+    let answer = node.post::<_, TrialAnswer>(
+        &format!("/v1/agents/{}/trial", agent_name_of(model)?),
+        &request,
+    );
     let answer = answer.with_context(|| {
-        format!("the trial of {model} failed (see `mesh30k model logs {model}`, or skip it with --no-trial)")
+        format!(
+            "the trial of {model} failed (see `mesh30k model logs {model}`, or skip it with \
+             --no-trial)"
+        )
     })?;
     announce(format!("{model} answered in {}", millis(answer.wall_us)));
     Ok(())

@@ -15,25 +15,46 @@ use crate::session::Session;
 /// Returns a trusted checkpoint for the node's latest final block, and the branch that contains it.
 pub(crate) fn newest(session: &Session, genesis: &Genesis) -> Result<(Checkpoint, Branch)> {
     let proof = operators_proof(&session.client()?, genesis)?.finality;
-    let changes = up_to(&proof.validator_set_changes, proof.header.epoch, proof.header.round);
+    let changes = up_to(
+        &proof.validator_set_changes,
+        proof.header.epoch,
+        proof.header.round,
+    );
     Ok((checkpoint_of(&proof, genesis), Branch::of(changes)))
 }
 
 /// Checks that the node's chain contains a checkpoint chosen by another operator.
 pub(super) fn confirm(session: &Session, genesis: &Genesis, checkpoint: &Checkpoint) -> Result<()> {
-    let FinalityProof { header, validator_set_changes, .. } = operators_proof(&session.client()?, genesis)?.finality;
-    let before = validator_set_changes.iter().take_while(|handover| handover.last().height < checkpoint.height).last();
-    let epoch = before.map(|handover| handover.leads_to().0).unwrap_or_default();
+    let FinalityProof {
+        header,
+        validator_set_changes,
+        ..
+    } = operators_proof(&session.client()?, genesis)?.finality;
+    let before = validator_set_changes
+        .iter()
+        .take_while(|handover| handover.last().height < checkpoint.height)
+        .last();
+    let epoch = before
+        .map(|handover| handover.leads_to().0)
+        .unwrap_or_default();
     checkpoint.check_header(&header)?;
-    checkpoint.check_block(checkpoint.height, epoch, session.client()?.block(checkpoint.height)?.id)?;
-    Ok(checkpoint.check_validators(epoch, before.map_or(&genesis.validators, ValidatorSetChange::validators))?)
+    checkpoint.check_block(
+        checkpoint.height,
+        epoch,
+        session.client()?.block(checkpoint.height)?.id,
+    )?;
+    Ok(checkpoint.check_validators(
+        epoch,
+        before.map_or(&genesis.validators, ValidatorSetChange::validators),
+    )?)
 }
 
 /// Returns a verified proof of the operators after the latest final block.
 pub(super) fn operators_proof(client: &ApiClient, genesis: &Genesis) -> Result<StateReceipt> {
-    let receipt: StateReceipt = client.get(&format!("/v1/proofs/keys/{}", hex::encode(OPERATORS_KEY)))?;
-    receipt
-        .verify_operators(genesis)
-        .context("the node belongs to a different network; select one of this network's nodes with --api")?;
+    let receipt: StateReceipt =
+        client.get(&format!("/v1/proofs/keys/{}", hex::encode(OPERATORS_KEY)))?;
+    receipt.verify_operators(genesis).context(
+        "the node belongs to a different network; select one of this network's nodes with --api",
+    )?;
     Ok(receipt)
 }

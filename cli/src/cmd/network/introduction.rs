@@ -1,4 +1,5 @@
-//! Introduction files: a founder's public keys and addresses, shared to create a network. They contain no secrets.
+//! Introduction files: a founder's public keys and addresses, shared to create a network. They
+//! contain no secrets.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU16;
@@ -37,9 +38,18 @@ pub(super) struct Introduction {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Role {
-    Operator { key: PublicKey },
-    Validator { account_key: PublicKey, validator_key: PublicKey, node: NodeRegistration },
-    Bootstrap { transport_key: PublicKey, addresses: Vec<String> },
+    Operator {
+        key: PublicKey,
+    },
+    Validator {
+        account_key: PublicKey,
+        validator_key: PublicKey,
+        node: NodeRegistration,
+    },
+    Bootstrap {
+        transport_key: PublicKey,
+        addresses: Vec<String>,
+    },
 }
 
 const HELP: &str = "Examples:
@@ -88,20 +98,39 @@ struct Machine {
 
 impl Introduce {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let machine = self.dir.map(|dir| Machine { dir, addresses: self.addresses });
+        let machine = self.dir.map(|dir| Machine {
+            dir,
+            addresses: self.addresses,
+        });
         let usage = |text: &str| Err(UsageError(text.to_owned()).into());
         let role = match (self.role, machine, self.region) {
-            (RoleName::Operator, None, None) => Role::Operator { key: session.public(&self.key)? },
+            (RoleName::Operator, None, None) => Role::Operator {
+                key: session.public(&self.key)?,
+            },
             (RoleName::Validator, Some(machine), Some(region)) => machine.validator(region)?,
             (RoleName::Bootstrap, Some(machine), None) => machine.bootstrap()?,
-            (RoleName::Operator, ..) => return usage("an operator has no --dir, --address or --region; remove them"),
-            (RoleName::Validator, ..) => return usage("a validator needs --dir, --address and --region"),
-            (RoleName::Bootstrap, ..) => return usage("a bootstrap node needs --dir and --address, and no --region"),
+            (RoleName::Operator, ..) => {
+                return usage("an operator has no --dir, --address or --region; remove them");
+            }
+            (RoleName::Validator, ..) => {
+                return usage("a validator needs --dir, --address and --region");
+            }
+            (RoleName::Bootstrap, ..) => {
+                return usage("a bootstrap node needs --dir and --address, and no --region");
+            }
         };
-        let introduction = Introduction { name: self.name.to_string(), role };
+        let introduction = Introduction {
+            name: self.name.to_string(),
+            role,
+        };
         introduction.bootstrap_node()?;
-        let path = self.out.unwrap_or_else(|| format!("{}.json", self.name).into());
-        create(&path, &format!("{:#}\n", serde_json::to_value(&introduction)?))?;
+        let path = self
+            .out
+            .unwrap_or_else(|| format!("{}.json", self.name).into());
+        create(
+            &path,
+            &format!("{:#}\n", serde_json::to_value(&introduction)?),
+        )?;
         let mut out = Output::new(&introduction);
         out.line(format!(
             "Send {} to the founder who assembles the network file. It contains no secrets.",
@@ -125,7 +154,11 @@ impl Machine {
         };
         let account_key = identity.account().public();
         let validator_key = identity.validator().public();
-        Ok(Role::Validator { account_key, validator_key, node })
+        Ok(Role::Validator {
+            account_key,
+            validator_key,
+            node,
+        })
     }
 
     fn bootstrap(self) -> Result<Role> {
@@ -138,24 +171,36 @@ impl Machine {
         }
         let has_run = self.dir.join(mesh30k_files::spare::DIR).try_exists()?;
         let transport_key = NodeIdentity::open(&keys, has_run)?.transport_key().public();
-        Ok(Role::Bootstrap { transport_key, addresses: self.addresses })
+        Ok(Role::Bootstrap {
+            transport_key,
+            addresses: self.addresses,
+        })
     }
 }
 
 impl Introduction {
     pub(super) fn read(path: &Path) -> Result<Self> {
-        let read: Self = read_json(path, BYTES_MAX, "an introduction created by `mesh30k network introduce`")?;
-        read.name.parse::<KeyName>().with_context(|| format!("{} has an invalid name", path.display()))?;
+        let read: Self = read_json(
+            path,
+            BYTES_MAX,
+            "an introduction created by `mesh30k network introduce`",
+        )?;
+        read.name
+            .parse::<KeyName>()
+            .with_context(|| format!("{} has an invalid name", path.display()))?;
         Ok(read)
     }
 
-    /// Returns the bootstrap entry for the person's node, if any. Validates the addresses, because one invalid address
-    /// in the network file would stop every node from starting.
+    /// Returns the bootstrap entry for the person's node, if any. Validates the addresses, because
+    /// one invalid address in the network file would stop every node from starting.
     pub(super) fn bootstrap_node(&self) -> Result<Option<BootstrapNode>> {
         let (key, addresses) = match &self.role {
             Role::Operator { .. } => return Ok(None),
             Role::Validator { node, .. } => (node.transport_key.as_slice(), &node.addresses),
-            Role::Bootstrap { transport_key, addresses } => (transport_key.0.as_slice(), addresses),
+            Role::Bootstrap {
+                transport_key,
+                addresses,
+            } => (transport_key.0.as_slice(), addresses),
         };
         let found = addresses.len();
         ensure!(
@@ -163,24 +208,35 @@ impl Introduction {
             "a node must have 1 to {MAX_ADDRESSES} addresses, but this one has {found}"
         );
         let peer = peer_of(key).context("the transport key is not a valid Ed25519 key")?;
-        let addresses = addresses.iter().map(|text| Ok(format!("{}/p2p/{peer}", address(text)?)));
-        Ok(Some(BootstrapNode { name: self.name.clone(), addresses: addresses.collect::<Result<_>>()? }))
+        let addresses = addresses
+            .iter()
+            .map(|text| Ok(format!("{}/p2p/{peer}", address(text)?)));
+        Ok(Some(BootstrapNode {
+            name: self.name.clone(),
+            addresses: addresses.collect::<Result<_>>()?,
+        }))
     }
 }
 
 fn address(text: &str) -> Result<String> {
     let is_host = |kind: &str, host: &str| match kind {
-        "ip4" => host.parse::<Ipv4Addr>().is_ok_and(|ip| !ip.is_unspecified()),
-        "ip6" => host.parse::<Ipv6Addr>().is_ok_and(|ip| !ip.is_unspecified()),
-        "dns" | "dns4" | "dns6" => !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_graphic()),
+        "ip4" => host
+            .parse::<Ipv4Addr>()
+            .is_ok_and(|ip| !ip.is_unspecified()),
+        "ip6" => host
+            .parse::<Ipv6Addr>()
+            .is_ok_and(|ip| !ip.is_unspecified()),
+        "dns" | "dns4" | "dns6" => {
+            !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_graphic())
+        }
         _ => false,
     };
     let parts: Vec<&str> = text.split('/').collect();
-    let is_address =
-        matches!(parts[..], ["", kind, host, "tcp", port] if is_host(kind, host) && port.parse::<NonZeroU16>().is_ok());
+    let is_address = matches!(parts[..], ["", kind, host, "tcp", port] if is_host(kind, host) && port.parse::<NonZeroU16>().is_ok());
     ensure!(
         is_address,
-        "other nodes can't dial {text}; use an address such as /ip4/192.0.2.1/tcp/7430 (or /ip6/..., /dns4/...)"
+        "other nodes can't dial {text}; use an address such as /ip4/192.0.2.1/tcp/7430 (or \
+         /ip6/..., /dns4/...)"
     );
     Ok(text.to_owned())
 }

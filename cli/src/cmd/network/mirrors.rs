@@ -1,7 +1,8 @@
 //! Mirrors of a test network's file.
 //!
-//! Every validator of a test network serves the file, so that new nodes can join while the founder's server is down.
-//! A validator's public port follows from its address on the ledger, so any node can find the mirrors.
+//! Every validator of a test network serves the file, so that new nodes can join while the
+//! founder's server is down. A validator's public port follows from its address on the ledger, so
+//! any node can find the mirrors.
 
 use anyhow::Result;
 use mesh30k_client::{ApiClient, in_parallel};
@@ -35,14 +36,30 @@ pub(super) const fn public_port(p2p_port: u16) -> Option<u16> {
 
 /// Returns the current validators' multiaddresses, except for malformed ones.
 pub(super) fn contacts(client: &ApiClient) -> Result<Vec<String>> {
-    let addresses = client.validators()?.validators.into_iter().flat_map(|seat| seat.addresses);
-    Ok(addresses.filter(|address| Host::of_multiaddress(address).is_some()).collect())
+    let addresses = client
+        .validators()?
+        .validators
+        .into_iter()
+        .flat_map(|seat| seat.addresses);
+    Ok(addresses
+        .filter(|address| Host::of_multiaddress(address).is_some())
+        .collect())
 }
 
-/// Asks the URL in `known` and all validators for the file, and returns those with which a new node could join now.
+/// Asks the URL in `known` and all validators for the file, and returns those with which a new node
+/// could join now.
 pub(crate) fn find(client: &ApiClient, known: &NetworkFile) -> Result<Vec<Mirror>> {
-    let mut urls: Vec<String> = known.description().pages.get(NetworkFile::JOIN_PAGE).cloned().into_iter().collect();
-    for url in contacts(client)?.iter().filter_map(|contact| url_of(contact)) {
+    let mut urls: Vec<String> = known
+        .description()
+        .pages
+        .get(NetworkFile::JOIN_PAGE)
+        .cloned()
+        .into_iter()
+        .collect();
+    for url in contacts(client)?
+        .iter()
+        .filter_map(|contact| url_of(contact))
+    {
         if !urls.contains(&url) {
             urls.push(url);
         }
@@ -50,8 +67,12 @@ pub(crate) fn find(client: &ApiClient, known: &NetworkFile) -> Result<Vec<Mirror
     let fingerprint = known.fingerprint_fragment();
     let ask = |url: &String| {
         let file = download(url).ok()?;
-        let is_usable = file.fingerprint_fragment() == fingerprint && file.verify(TimeMs(wall_ms())).is_ok();
-        is_usable.then(|| Mirror { join_url: format!("{url}#{fingerprint}"), file })
+        let is_usable =
+            file.fingerprint_fragment() == fingerprint && file.verify(TimeMs(wall_ms())).is_ok();
+        is_usable.then(|| Mirror {
+            join_url: format!("{url}#{fingerprint}"),
+            file,
+        })
     };
     Ok(in_parallel(&urls, ask).into_iter().flatten().collect())
 }
@@ -59,5 +80,8 @@ pub(crate) fn find(client: &ApiClient, known: &NetworkFile) -> Result<Vec<Mirror
 /// Returns the URL at which the validator with this multiaddress serves the file by default.
 pub(super) fn url_of(address: &str) -> Option<String> {
     let (host, p2p_port) = Host::of_multiaddress(address)?;
-    Some(format!("{}{NETWORK_FILE}", host.url(public_port(p2p_port)?)))
+    Some(format!(
+        "{}{NETWORK_FILE}",
+        host.url(public_port(p2p_port)?)
+    ))
 }

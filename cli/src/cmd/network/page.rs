@@ -1,4 +1,5 @@
-//! `mesh30k network page`: generates a static public status page from one node's view of the network.
+//! `mesh30k network page`: generates a static public status page from one node's view of the
+//! network.
 
 mod histogram;
 mod html;
@@ -42,7 +43,8 @@ pub(crate) struct Page {
 impl Page {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let index = self.out.join("index.html");
-        let is_foreign = read_if_present(&index)?.is_some_and(|bytes| !String::from_utf8_lossy(&bytes).contains(MARK));
+        let is_foreign = read_if_present(&index)?
+            .is_some_and(|bytes| !String::from_utf8_lossy(&bytes).contains(MARK));
         ensure!(
             !is_foreign,
             UsageError(format!(
@@ -54,19 +56,26 @@ impl Page {
         let status = client.status()?;
         let network = self.network_file(status.genesis)?;
         let page = files(&client, status, network, &[])?;
-        std::fs::create_dir_all(&self.out).with_context(|| format!("creating {}", self.out.display()))?;
+        std::fs::create_dir_all(&self.out)
+            .with_context(|| format!("creating {}", self.out.display()))?;
         for (name, text) in page {
             replace(&self.out.join(name), &text)?;
         }
         let mut out = Output::new(&serde_json::json!({ "page": index.to_string_lossy() }));
-        out.line(format!("wrote {}; regenerate it every few minutes to keep it current", index.display()));
+        out.line(format!(
+            "wrote {}; regenerate it every few minutes to keep it current",
+            index.display()
+        ));
         Ok(out)
     }
 
     fn network_file(&self, genesis: Hash) -> Result<Option<NetworkFile>> {
         let is_ours = |file: &NetworkFile| file.genesis().hash() == genesis;
         let Some(path) = &self.network else {
-            let joined = JoinedNode::find().map(|joined| joined.folder.network()).transpose()?.flatten();
+            let joined = JoinedNode::find()
+                .map(|joined| joined.folder.network())
+                .transpose()?
+                .flatten();
             return Ok(joined.filter(is_ours));
         };
         let file = NetworkFile::read(path)?;
@@ -82,14 +91,18 @@ impl Page {
     }
 }
 
-/// Returns the names and contents of the page's files. The index comes last, because it needs the others.
+/// Returns the names and contents of the page's files. The index comes last, because it needs the
+/// others.
 pub(super) fn files(
     client: &ApiClient,
     status: Status,
     network: Option<NetworkFile>,
     mirrors: &[Mirror],
 ) -> Result<[(&'static str, String); 4]> {
-    let mut join_urls: Vec<String> = mirrors.iter().map(|mirror| mirror.join_url.clone()).collect();
+    let mut join_urls: Vec<String> = mirrors
+        .iter()
+        .map(|mirror| mirror.join_url.clone())
+        .collect();
     // A server behind NAT may be unable to reach its own public address.
     if join_urls.is_empty() {
         join_urls.extend(network.as_ref().and_then(NetworkFile::join_url));
@@ -99,12 +112,20 @@ pub(super) fn files(
         network,
         status,
         nodes: client.nodes()?,
-        validators: client.validators()?.validators.iter().map(|seat| seat.node).collect(),
+        validators: client
+            .validators()?
+            .validators
+            .iter()
+            .map(|seat| seat.node)
+            .collect(),
         report: client.get("/v1/report")?,
         proposals: proposals(client)?,
     };
-    let style =
-        [NODE_STYLE.split_inclusive('}').next().unwrap_or_default(), include_str!("page/network.css")].join("\n");
+    let style = [
+        NODE_STYLE.split_inclusive('}').next().unwrap_or_default(),
+        include_str!("page/network.css"),
+    ]
+    .join("\n");
     Ok([
         ("network.css", style),
         ("network.js", include_str!("page/network.js").to_owned()),
@@ -115,7 +136,15 @@ pub(super) fn files(
 
 /// Fetches the best supported unsettled proposals, or the newest ones if all are settled.
 fn proposals(client: &ApiClient) -> Result<ProposalPage> {
-    let query = |unsettled| ProposalsQuery { unsettled, limit: Some(PROPOSALS_SHOWN), ..ProposalsQuery::default() };
+    let query = |unsettled| ProposalsQuery {
+        unsettled,
+        limit: Some(PROPOSALS_SHOWN),
+        ..ProposalsQuery::default()
+    };
     let unsettled = client.proposals(&query(true))?;
-    Ok(if unsettled.proposals.is_empty() { client.proposals(&query(false))? } else { unsettled })
+    Ok(if unsettled.proposals.is_empty() {
+        client.proposals(&query(false))?
+    } else {
+        unsettled
+    })
 }

@@ -1,8 +1,10 @@
-//! The work of a node that has `network.publish` set, or that is a validator of a public test network.
+//! The work of a node that has `network.publish` set, or that is a validator of a public test
+//! network.
 //!
-//! One thread serves the network file and the status page from memory. Another one is a client of the node's API. It
-//! regenerates the page, adopts newer editions from the other validators, renews the file if the node's key alone may
-//! sign it, and votes for the holders of this node's validator tokens.
+//! One thread serves the network file and the status page from memory. Another one is a client of
+//! the node's API. It regenerates the page, adopts newer editions from the other validators, renews
+//! the file if the node's key alone may sign it, and votes for the holders of this node's validator
+//! tokens.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
@@ -43,7 +45,8 @@ const TICK: Duration = Duration::from_secs(1);
 const SEAT_POLL: Duration = Duration::from_secs(5);
 /// Interval between two versions of the page. Each one asks all nodes for their state.
 const REFRESH_MS: u64 = MINUTE_MS;
-/// Maximum number of proposals to read in one tick. After a start, this many of the newest are read again.
+/// Maximum number of proposals to read in one tick. After a start, this many of the newest are read
+/// again.
 const PROPOSALS_PER_TICK: u64 = 100;
 
 struct Publisher {
@@ -60,23 +63,36 @@ struct Publisher {
     admitted: Option<u64>,
 }
 
-/// Starts publishing if the configuration asks for it, or once the node is a validator of a test network. The threads
-/// end with the process.
+/// Starts publishing if the configuration asks for it, or once the node is a validator of a test
+/// network. The threads end with the process.
 pub(crate) fn start(config: &Config) -> Result<()> {
     let folder = NodeDir::at(&config.node.data_dir)?;
     let client = ApiClient::new(&config.api.listen.to_string());
     let thread = thread::Builder::new().name("publisher".into());
     if let Some(address) = config.network.publish() {
         let publisher = Publisher::open(client, folder, address, Vec::new())?;
-        thread.spawn(move || publisher.run()).context("starting a thread")?;
+        thread
+            .spawn(move || publisher.run())
+            .context("starting a thread")?;
     } else if let Ok(Some(network)) = folder.network()
         && mirrors::is_mirrored(&network)
-        && let Some(p2p) = config.p2p.listen.first().and_then(|address| socket_of(address))
+        && let Some(p2p) = config
+            .p2p
+            .listen
+            .first()
+            .and_then(|address| socket_of(address))
         && let Some(port) = mirrors::public_port(p2p.port()).filter(|_| p2p.port() != 0)
     {
-        let work = move || match Publisher::open_once_seated(client, folder, SocketAddr::new(p2p.ip(), port)) {
+        let work = move || match Publisher::open_once_seated(
+            client,
+            folder,
+            SocketAddr::new(p2p.ip(), port),
+        ) {
             Ok(publisher) => publisher.run(),
-            Err(error) => note(format_args!("Warning: new nodes cannot join through this one: {}", sentence(&error))),
+            Err(error) => note(format_args!(
+                "Warning: new nodes cannot join through this one: {}",
+                sentence(&error)
+            )),
         };
         thread.spawn(work).context("starting a thread")?;
     }
@@ -90,39 +106,74 @@ pub(crate) fn dual_stack_wildcard() -> IpAddr {
         let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0))?;
         TcpStream::connect((Ipv4Addr::LOCALHOST, listener.local_addr()?.port()))
     };
-    if try_dual_stack().is_ok() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+    if try_dual_stack().is_ok() {
+        Ipv6Addr::UNSPECIFIED.into()
+    } else {
+        Ipv4Addr::UNSPECIFIED.into()
+    }
 }
 
-/// Serves `files` on a thread of their own, so that a flood of requests cannot take the node's threads.
+/// Serves `files` on a thread of their own, so that a flood of requests cannot take the node's
+/// threads.
 fn serve(listener: TcpListener, files: PublicFiles) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
     let work = move || runtime.block_on(serve_public(listener, files));
-    thread::Builder::new().name("public-port".into()).spawn(work).context("starting a thread")?;
+    thread::Builder::new()
+        .name("public-port".into())
+        .spawn(work)
+        .context("starting a thread")?;
     Ok(())
 }
 
 impl Publisher {
     /// Starts to serve the node's network file at `address`.
-    fn open(client: ApiClient, folder: NodeDir, address: SocketAddr, contacts: Vec<String>) -> Result<Self> {
-        let network = folder.network()?.filter(|file| !file.genesis().kind().is_membership_closed());
+    fn open(
+        client: ApiClient,
+        folder: NodeDir,
+        address: SocketAddr,
+        contacts: Vec<String>,
+    ) -> Result<Self> {
+        let network = folder
+            .network()?
+            .filter(|file| !file.genesis().kind().is_membership_closed());
         let network = network.ok_or_else(|| {
-            UsageError(format!("{PUBLISH_KEY} is set, but this node has no network file of a public network; unset it"))
+            UsageError(format!(
+                "{PUBLISH_KEY} is set, but this node has no network file of a public network; \
+                 unset it"
+            ))
         })?;
         let listener = bind(PUBLISH_KEY, address)?;
         let files = PublicFiles::default();
-        let publisher = Self { client, folder, files, network, contacts, next_proposal: None, admitted: None };
+        let publisher = Self {
+            client,
+            folder,
+            files,
+            network,
+            contacts,
+            next_proposal: None,
+            admitted: None,
+        };
         publisher.expose();
         serve(listener, publisher.files.clone())?;
         Ok(publisher)
     }
 
     /// Waits until the node is a validator, and then starts to serve its network file.
-    fn open_once_seated(client: ApiClient, folder: NodeDir, mut address: SocketAddr) -> Result<Self> {
-        let account = KeyPolicy::single(read_account_key(&folder.account_key())?.public()).account();
+    fn open_once_seated(
+        client: ApiClient,
+        folder: NodeDir,
+        mut address: SocketAddr,
+    ) -> Result<Self> {
+        let account =
+            KeyPolicy::single(read_account_key(&folder.account_key())?.public()).account();
         let contacts = loop {
             // A file without contacts would send a new node only to the founder, who may be down.
-            if client.validators().is_ok_and(|set| set.validators.iter().any(|seat| seat.account == account))
+            if client
+                .validators()
+                .is_ok_and(|set| set.validators.iter().any(|seat| seat.account == account))
                 && let Ok(contacts) = mirrors::contacts(&client)
             {
                 break contacts;
@@ -140,16 +191,28 @@ impl Publisher {
         let mut refresh_at = began;
         loop {
             thread::sleep(TICK);
-            let mut outcomes = vec![self.approve_candidates().context("cannot vote for a new validator")];
-            outcomes.push(self.update_contacts().context("cannot list the validators in the network file"));
+            let mut outcomes = vec![
+                self.approve_candidates()
+                    .context("cannot vote for a new validator"),
+            ];
+            outcomes.push(
+                self.update_contacts()
+                    .context("cannot list the validators in the network file"),
+            );
             let now = monotonic();
             if now < refresh_at {
                 continue;
             }
             // `update_contacts` has reported it if the node does not list the validators.
             let mirrors = mirrors::find(&self.client, &self.network).unwrap_or_default();
-            outcomes.push(self.renew(&mirrors).context("cannot renew the network file"));
-            outcomes.push(self.render_page(&mirrors).context("cannot update the status page"));
+            outcomes.push(
+                self.renew(&mirrors)
+                    .context("cannot renew the network file"),
+            );
+            outcomes.push(
+                self.render_page(&mirrors)
+                    .context("cannot update the status page"),
+            );
             // A node that is starting refuses requests, so retry quietly at first.
             if now.since_ms(began) >= REFRESH_MS || outcomes.iter().all(Result::is_ok) {
                 refresh_at = now.plus_ms(REFRESH_MS);
@@ -165,7 +228,12 @@ impl Publisher {
     }
 
     fn render_page(&self, mirrors: &[Mirror]) -> Result<()> {
-        for (name, text) in page::files(&self.client, self.client.status()?, Some(self.network.clone()), mirrors)? {
+        for (name, text) in page::files(
+            &self.client,
+            self.client.status()?,
+            Some(self.network.clone()),
+            mirrors,
+        )? {
             self.files.insert(name, text);
         }
         Ok(())
@@ -180,7 +248,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Adopts a newer edition from the data directory or from a mirror, and then signs the next one if it is due.
+    /// Adopts a newer edition from the data directory or from a mirror, and then signs the next one
+    /// if it is due.
     fn renew(&mut self, mirrors: &[Mirror]) -> Result<()> {
         let path = self.folder.path().join(NETWORK_FILE);
         let saved = NetworkFile::read(&path)?;
@@ -196,12 +265,24 @@ impl Publisher {
         let status = self.client.status()?;
         // After an outage, this failure repeats the attempt until the first new block is final.
         let age_ms = status.clock.0.abs_diff(status.final_time.0);
-        ensure!(age_ms < PERIOD_MS, "the last block is {} from this node's clock", SpanMs(age_ms));
-        if !self.network.description().is_due_for_renewal(status.final_time) {
+        ensure!(
+            age_ms < PERIOD_MS,
+            "the last block is {} from this node's clock",
+            SpanMs(age_ms)
+        );
+        if !self
+            .network
+            .description()
+            .is_due_for_renewal(status.final_time)
+        {
             return Ok(());
         }
         let proof = checkpoint::operators_proof(&self.client, self.network.genesis())?;
-        if let Some(next) = self.network.description().next_edition(proof, status.protocol.version, &self.key()?)? {
+        if let Some(next) =
+            self.network
+                .description()
+                .next_edition(proof, status.protocol.version, &self.key()?)?
+        {
             replace(&path, &next.to_json())?;
             self.publish(next);
         }
@@ -215,18 +296,36 @@ impl Publisher {
 
     /// Puts the edition on the public port, and its expiry time into the metrics.
     fn expose(&self) {
-        self.files.insert(NETWORK_FILE, self.network.clone().with_contacts(self.contacts.clone()).to_json());
-        let expiry_s = self.network.description().expiry().map_or(0, |expiry| expiry.0 / SECOND_MS);
+        self.files.insert(
+            NETWORK_FILE,
+            self.network
+                .clone()
+                .with_contacts(self.contacts.clone())
+                .to_json(),
+        );
+        let expiry_s = self
+            .network
+            .description()
+            .expiry()
+            .map_or(0, |expiry| expiry.0 / SECOND_MS);
         public_port::FILE_EXPIRY_S.set(i64::try_from(expiry_s).unwrap_or(i64::MAX));
     }
 
-    /// Examines the proposals that have opened since the last call. After an error, the next call continues there.
+    /// Examines the proposals that have opened since the last call. After an error, the next call
+    /// continues there.
     fn approve_candidates(&mut self) -> Result<()> {
         let first = match self.next_proposal {
             Some(next) => next,
             None => {
-                let newest = self.client.proposals(&ProposalsQuery { limit: Some(1), ..ProposalsQuery::default() })?;
-                newest.proposals.first().map_or(0, |row| row.proposal.saturating_sub(PROPOSALS_PER_TICK)) + 1
+                let newest = self.client.proposals(&ProposalsQuery {
+                    limit: Some(1),
+                    ..ProposalsQuery::default()
+                })?;
+                newest
+                    .proposals
+                    .first()
+                    .map_or(0, |row| row.proposal.saturating_sub(PROPOSALS_PER_TICK))
+                    + 1
             }
         };
         self.next_proposal = Some(first);
@@ -240,45 +339,68 @@ impl Publisher {
         Ok(())
     }
 
-    /// Votes yes if the proposal is an open application with one of this node's unused validator tokens.
+    /// Votes yes if the proposal is an open application with one of this node's unused validator
+    /// tokens.
     fn approve(&mut self, detail: ProposalDetail) -> Result<()> {
-        let ProposalDetail { row, description, kind, not_before, opened_at, .. } = detail;
+        let ProposalDetail {
+            row,
+            description,
+            kind,
+            not_before,
+            opened_at,
+            ..
+        } = detail;
         if row.status != ProposalStatus::Active {
             return Ok(());
         }
         let key = self.key()?;
-        let proposal = Propose { title: row.title, description, kind, not_before };
+        let proposal = Propose {
+            title: row.title,
+            description,
+            kind,
+            not_before,
+        };
         let genesis = self.network.genesis().hash();
-        let Some((node, token)) = SeatToken::candidate(&key, &genesis, &proposal, opened_at) else { return Ok(()) };
+        let Some((node, token)) = SeatToken::candidate(&key, &genesis, &proposal, opened_at) else {
+            return Ok(());
+        };
         // Otherwise a token could replace the key of another validator.
         if row.proposer != Some(self.client.node_account(node)?) {
             return Ok(());
         }
         let id = row.proposal;
-        // Redeem the token first. A restart then cannot vote again, and overwrite a later vote of the founder.
+        // Redeem the token first. A restart then cannot vote again, and overwrite a later vote of
+        // the founder.
         if self.admitted != Some(id) && !token.redeem(self.folder.path())? {
-            note(format_args!("Skipped proposal {id}, because its validator token was already used or revoked."));
+            note(format_args!(
+                "Skipped proposal {id}, because its validator token was already used or revoked."
+            ));
             return Ok(());
         }
         self.admitted = Some(id);
         let vote = Operation::Vote(Vote::new(ProposalId(id), Choice::Yes));
         match Wallet::open(self.client.clone(), key)?.execute(vote, FINAL_TIMEOUT) {
-            Ok(_) => {
-                note(format_args!("Voted for node {node} as a validator (proposal {id}), because it has a token."))
-            }
+            Ok(_) => note(format_args!(
+                "Voted for node {node} as a validator (proposal {id}), because it has a token."
+            )),
             Err(WalletError::Client(error)) => return Err(error.into()),
             // The vote was sent, so another attempt would only cost another fee.
             Err(error) => note(format_args!(
-                "Warning: the vote on proposal {id} failed ({error}); run `mesh30k gov vote {id} yes`."
+                "Warning: the vote on proposal {id} failed ({error}); run \
+                 `mesh30k gov vote {id} yes`."
             )),
         }
         Ok(())
     }
 }
 
-/// Returns whether a mirror's edition should replace `own`. Its signers must be the `operators` on this node's ledger,
-/// because former validators could forge the proof in the file.
-pub(super) fn should_adopt(mirrored: &NetworkFile, own: &NetworkFile, operators: &Operators) -> bool {
+/// Returns whether a mirror's edition should replace `own`. Its signers must be the `operators` on
+/// this node's ledger, because former validators could forge the proof in the file.
+pub(super) fn should_adopt(
+    mirrored: &NetworkFile,
+    own: &NetworkFile,
+    operators: &Operators,
+) -> bool {
     mirrored.operators() == operators
         && mirrored.description() != own.description()
         && mirrored.check_successor_of(own).is_ok()

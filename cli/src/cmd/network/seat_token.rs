@@ -1,8 +1,10 @@
-//! Validator tokens, with which the founder of a test network promises to vote for further validators.
+//! Validator tokens, with which the founder of a test network promises to vote for further
+//! validators.
 //!
-//! The founder derives a token from its account key and an expiry time, so it stores no secret. A candidate proposes
-//! its own seat, and puts a message authentication code (MAC) under the token into the description. The founder's node
-//! verifies the MAC, marks the token as used and votes yes. The token itself never crosses the network.
+//! The founder derives a token from its account key and an expiry time, so it stores no secret. A
+//! candidate proposes its own seat, and puts a message authentication code (MAC) under the token
+//! into the description. The founder's node verifies the MAC, marks the token as used and votes
+//! yes. The token itself never crosses the network.
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -20,7 +22,8 @@ use crate::exit::UsageError;
 const CLAIM: &str = "The founder invited this validator. Proof: ";
 /// The folder of the founder's data directory that has one empty file for each unused token.
 pub(crate) const UNUSED_TOKENS_DIR: &str = "validator-tokens";
-/// Number of tokens that are issued at once. With the founder, that makes enough validators to tolerate a Byzantine one.
+/// Number of tokens that are issued at once. With the founder, that makes enough validators to
+/// tolerate a Byzantine one.
 const TOKENS_PER_ISSUE: u64 = 3;
 
 /// A secret that lets one node become a validator, until it expires or is revoked.
@@ -33,11 +36,18 @@ pub(crate) struct SeatToken {
 impl SeatToken {
     fn new(founder: &SecretKey, genesis: &Hash, expires: TimeMs) -> Self {
         let seed = founder.to_seed();
-        let derived = Hash::derive("mesh30k validator token v1", &[&seed, &genesis.0, &expires.0.to_be_bytes()]);
-        Self { expires, secret: std::array::from_fn(|index| derived.0[index]) }
+        let derived = Hash::derive(
+            "mesh30k validator token v1",
+            &[&seed, &genesis.0, &expires.0.to_be_bytes()],
+        );
+        Self {
+            expires,
+            secret: std::array::from_fn(|index| derived.0[index]),
+        }
     }
 
-    /// Revokes the unused tokens of the node in `data_dir`, and returns new ones that are valid until `expires`.
+    /// Revokes the unused tokens of the node in `data_dir`, and returns new ones that are valid
+    /// until `expires`.
     pub(crate) fn issue(
         data_dir: &Path,
         founder: &SecretKey,
@@ -63,32 +73,47 @@ impl SeatToken {
     }
 
     fn file(&self, data_dir: &Path) -> PathBuf {
-        data_dir.join(UNUSED_TOKENS_DIR).join(self.expires.0.to_string())
+        data_dir
+            .join(UNUSED_TOKENS_DIR)
+            .join(self.expires.0.to_string())
     }
 
     /// Returns the proposal with which `node` applies for a seat.
     pub(crate) fn proposal(&self, node: NodeId, key: PublicKey) -> Propose {
-        let mac = Hash::derive("mesh30k validator proof v1", &[&self.secret, &node.0.to_be_bytes(), &key.0]);
+        let mac = Hash::derive(
+            "mesh30k validator proof v1",
+            &[&self.secret, &node.0.to_be_bytes(), &key.0],
+        );
         Propose {
             title: format!("add node {node} as a validator"),
             description: format!("{CLAIM}{}-{mac}", self.expires.0),
-            kind: ProposalKind::Seat(SeatChange { node, key: Some(key) }),
+            kind: ProposalKind::Seat(SeatChange {
+                node,
+                key: Some(key),
+            }),
             not_before: None,
         }
     }
 
-    /// Returns the node that `proposal` seats and its token, if `founder` made that token and it had not expired at
-    /// `opened_at`.
+    /// Returns the node that `proposal` seats and its token, if `founder` made that token and it
+    /// had not expired at `opened_at`.
     pub(super) fn candidate(
         founder: &SecretKey,
         genesis: &Hash,
         proposal: &Propose,
         opened_at: TimeMs,
     ) -> Option<(NodeId, Self)> {
-        let ProposalKind::Seat(SeatChange { node, key: Some(key) }) = proposal.kind else { return None };
+        let ProposalKind::Seat(SeatChange {
+            node,
+            key: Some(key),
+        }) = proposal.kind
+        else {
+            return None;
+        };
         let (expires, _) = proposal.description.strip_prefix(CLAIM)?.split_once('-')?;
         let token = Self::new(founder, genesis, TimeMs(expires.parse().ok()?));
-        (opened_at < token.expires && token.proposal(node, key) == *proposal).then_some((node, token))
+        (opened_at < token.expires && token.proposal(node, key) == *proposal)
+            .then_some((node, token))
     }
 }
 
@@ -105,10 +130,17 @@ impl FromStr for SeatToken {
         let parse = || {
             let (expires, secret) = text.split_once('-')?;
             let secret = <[u8; 16]>::try_from(hex::decode(secret).ok()?).ok()?;
-            Some(Self { expires: TimeMs(expires.parse().ok()?), secret })
+            Some(Self {
+                expires: TimeMs(expires.parse().ok()?),
+                secret,
+            })
         };
         parse().ok_or_else(|| {
-            UsageError("--validator is not a whole token; copy it from the output of `mesh30k network launch`".into())
+            UsageError(
+                "--validator is not a whole token; copy it from the output of \
+                 `mesh30k network launch`"
+                    .into(),
+            )
         })
     }
 }
@@ -125,7 +157,10 @@ mod tests {
     }
 
     fn application(founder: u8, genesis: &Hash) -> Propose {
-        let token: SeatToken = SeatToken::new(&key(founder), genesis, EXPIRES).to_string().parse().unwrap();
+        let token: SeatToken = SeatToken::new(&key(founder), genesis, EXPIRES)
+            .to_string()
+            .parse()
+            .unwrap();
         token.proposal(NodeId(5), key(2).public())
     }
 
@@ -135,15 +170,35 @@ mod tests {
             SeatToken::candidate(&key(1), &GENESIS, proposal, TimeMs(at_ms)).map(|(node, _)| node)
         };
         let honest = application(1, &GENESIS);
-        assert_eq!([candidate(&honest, 999), candidate(&honest, 1_000)], [Some(NodeId(5)), None]);
-        let seat = |node, seed| ProposalKind::Seat(SeatChange { node: NodeId(node), key: Some(key(seed).public()) });
+        assert_eq!(
+            [candidate(&honest, 999), candidate(&honest, 1_000)],
+            [Some(NodeId(5)), None]
+        );
+        let seat = |node, seed| {
+            ProposalKind::Seat(SeatChange {
+                node: NodeId(node),
+                key: Some(key(seed).public()),
+            })
+        };
         let forgeries = [
             application(9, &GENESIS),
             application(1, &Hash::ZERO),
-            Propose { kind: seat(6, 2), ..honest.clone() },
-            Propose { kind: seat(5, 3), ..honest.clone() },
-            Propose { description: honest.description.replace(" 1000-", " 9000-"), ..honest.clone() },
-            Propose { not_before: Some(TimeMs(5_000)), ..honest },
+            Propose {
+                kind: seat(6, 2),
+                ..honest.clone()
+            },
+            Propose {
+                kind: seat(5, 3),
+                ..honest.clone()
+            },
+            Propose {
+                description: honest.description.replace(" 1000-", " 9000-"),
+                ..honest.clone()
+            },
+            Propose {
+                not_before: Some(TimeMs(5_000)),
+                ..honest
+            },
         ];
         for forged in forgeries {
             assert_eq!(candidate(&forged, 0), None, "{forged:?}");
@@ -153,15 +208,23 @@ mod tests {
     #[test]
     fn token_works_once_and_the_next_issue_revokes_it() {
         let dir = tempfile::tempdir().unwrap();
-        let issue = |expires_ms| SeatToken::issue(dir.path(), &key(1), &GENESIS, TimeMs(expires_ms)).unwrap();
+        let issue = |expires_ms| {
+            SeatToken::issue(dir.path(), &key(1), &GENESIS, TimeMs(expires_ms)).unwrap()
+        };
         let admits = |token: &SeatToken, node| {
             let proposal = token.proposal(NodeId(node), key(2).public());
             let (_, found) = SeatToken::candidate(&key(1), &GENESIS, &proposal, TimeMs(0)).unwrap();
             found.redeem(dir.path()).unwrap()
         };
         let old = issue(1_000);
-        assert_eq!([admits(&old[0], 5), admits(&old[0], 6), admits(&old[1], 6)], [true, false, true]);
+        assert_eq!(
+            [admits(&old[0], 5), admits(&old[0], 6), admits(&old[1], 6)],
+            [true, false, true]
+        );
         let new = issue(2_000);
-        assert_eq!([admits(&old[0], 7), admits(&old[2], 7), admits(&new[2], 7)], [false, false, true]);
+        assert_eq!(
+            [admits(&old[0], 7), admits(&old[2], 7), admits(&new[2], 7)],
+            [false, false, true]
+        );
     }
 }

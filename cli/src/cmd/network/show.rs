@@ -39,7 +39,11 @@ pub(super) fn whole(file: &NetworkFile) -> Output {
     field(&mut out, "starts", network.starts);
     field(&mut out, "ends", or_dash(network.ends));
     field(&mut out, "successor", or_dash(network.successor.as_ref()));
-    field(&mut out, "treasury", format!("{} FTNS", ftns(genesis.pools.treasury.0)));
+    field(
+        &mut out,
+        "treasury",
+        format!("{} FTNS", ftns(genesis.pools.treasury.0)),
+    );
     for key in &file.operators().keys {
         field(&mut out, "operator", name(file, key));
     }
@@ -48,20 +52,48 @@ pub(super) fn whole(file: &NetworkFile) -> Output {
     }
     out.line("");
     let founders = power::by_founder(network).into_iter().map(|(name, power)| {
-        let [keys, seats, guardians] = [power.operator_keys, power.seats, power.guardians].map(|n| n.to_string());
-        vec![name.to_owned(), keys, seats, guardians, percent(power.votes_ppm)]
+        let [keys, seats, guardians] =
+            [power.operator_keys, power.seats, power.guardians].map(|n| n.to_string());
+        vec![
+            name.to_owned(),
+            keys,
+            seats,
+            guardians,
+            percent(power.votes_ppm),
+        ]
     });
-    out.table(&["founder", "operator keys", "validators", "guardians", "votes"], &[1, 2, 3, 4], founders.collect());
+    out.table(
+        &[
+            "founder",
+            "operator keys",
+            "validators",
+            "guardians",
+            "votes",
+        ],
+        &[1, 2, 3, 4],
+        founders.collect(),
+    );
     out.line("");
     let dialled = |address: &String| address.split("/p2p/").next().unwrap_or_default().to_owned();
     let nodes = network.bootstrap.iter();
-    let addresses = nodes.flat_map(|node| node.addresses.iter().map(|one| vec![node.name.clone(), dialled(one)]));
+    let addresses = nodes.flat_map(|node| {
+        node.addresses
+            .iter()
+            .map(|one| vec![node.name.clone(), dialled(one)])
+    });
     out.table(&["bootstrap", "address"], &[], addresses.collect());
     out.line("");
-    let parameters = genesis.parameters.all().map(|(name, value)| vec![name.to_string(), name.format_value(value)]);
+    let parameters = genesis
+        .parameters
+        .all()
+        .map(|(name, value)| vec![name.to_string(), name.format_value(value)]);
     out.table(&["parameter", "value"], &[1], parameters.collect());
     out.line("");
-    out.table(&["fixed limit", "value"], &[1], parameter_values::limits(&genesis.constitution));
+    out.table(
+        &["fixed limit", "value"],
+        &[1],
+        parameter_values::limits(&genesis.constitution),
+    );
     out
 }
 
@@ -80,11 +112,23 @@ fn heading(out: &mut Output, file: &NetworkFile) {
     field(
         out,
         "checkpoint",
-        or_dash(network.checkpoint.map(|at| format!("block {} ({})", at.height, at.block.short()))),
+        or_dash(
+            network
+                .checkpoint
+                .map(|at| format!("block {} ({})", at.height, at.block.short())),
+        ),
     );
     field(out, "expires", or_dash(network.expiry()));
-    let names = if signers.is_empty() { "none".to_owned() } else { signers.join(", ") };
-    field(out, "signed by", format!("{names} ({} needed)", file.operators().threshold));
+    let names = if signers.is_empty() {
+        "none".to_owned()
+    } else {
+        signers.join(", ")
+    };
+    field(
+        out,
+        "signed by",
+        format!("{names} ({} needed)", file.operators().threshold),
+    );
 }
 
 fn field(out: &mut Output, name: &str, value: impl Display) {
@@ -93,7 +137,11 @@ fn field(out: &mut Output, name: &str, value: impl Display) {
 
 /// Returns a founder's name, or else the key.
 fn name(file: &NetworkFile, key: &PublicKey) -> String {
-    file.description().founders.get(key).cloned().unwrap_or_else(|| key.to_string())
+    file.description()
+        .founders
+        .get(key)
+        .cloned()
+        .unwrap_or_else(|| key.to_string())
 }
 
 fn signers(file: &NetworkFile) -> Vec<String> {

@@ -26,7 +26,10 @@ impl Host {
     pub(crate) fn of_multiaddress(address: &str) -> Option<(Self, u16)> {
         let place = place_of(address)?;
         let (host, port) = place.rsplit_once(':')?;
-        Some((host.trim_matches(['[', ']']).parse().ok()?, port.parse().ok()?))
+        Some((
+            host.trim_matches(['[', ']']).parse().ok()?,
+            port.parse().ok()?,
+        ))
     }
 
     pub(crate) const fn is_ipv6(&self) -> bool {
@@ -56,11 +59,15 @@ impl FromStr for Host {
 
     fn from_str(text: &str) -> Result<Self, UsageError> {
         let is_name = text.contains(|letter: char| letter.is_ascii_alphabetic())
-            && text.chars().all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.'));
+            && text
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.'));
         match text.parse::<IpAddr>() {
             Ok(ip) if !ip.is_unspecified() => Ok(Self::Ip(ip)),
             Err(_) if is_name => Ok(Self::Name(text.to_owned())),
-            _ => Err(UsageError("expected the DNS name or IP address that others dial, without a port".into())),
+            _ => Err(UsageError(
+                "expected the DNS name or IP address that others dial, without a port".into(),
+            )),
         }
     }
 }
@@ -70,10 +77,12 @@ pub(crate) fn chain_of(name: ChainId) -> Result<ChainId, UsageError> {
     if name.is_test_network() {
         return Ok(name);
     }
-    ChainId::new(&format!("{name}-{}", ChainId::TEST_WORD)).map_err(|error| UsageError(error.to_string()))
+    ChainId::new(&format!("{name}-{}", ChainId::TEST_WORD))
+        .map_err(|error| UsageError(error.to_string()))
 }
 
-/// Returns the first edition. Fails if the parameters in `set` contradict each other, or an address is invalid.
+/// Returns the first edition. Fails if the parameters in `set` contradict each other, or an address
+/// is invalid.
 pub(crate) fn found(
     chain: ChainId,
     now: TimeMs,
@@ -82,9 +91,26 @@ pub(crate) fn found(
 ) -> Result<NetworkDescription> {
     let mut network = founding::test_network(chain, now, set, founder.clone())?;
     check_parameters(&network.genesis)?;
-    let FoundingValidator { account_key, validator_key, node } = founder;
-    let role = Role::Validator { account_key, validator_key, node };
-    network.bootstrap.extend(Introduction { name: SOLE_FOUNDER_NAME.to_owned(), role }.bootstrap_node()?);
-    network.genesis.initial_changes().context("the genesis is invalid")?;
+    let FoundingValidator {
+        account_key,
+        validator_key,
+        node,
+    } = founder;
+    let role = Role::Validator {
+        account_key,
+        validator_key,
+        node,
+    };
+    network.bootstrap.extend(
+        Introduction {
+            name: SOLE_FOUNDER_NAME.to_owned(),
+            role,
+        }
+        .bootstrap_node()?,
+    );
+    network
+        .genesis
+        .initial_changes()
+        .context("the genesis is invalid")?;
     Ok(network)
 }

@@ -1,7 +1,7 @@
 //! `mesh30k node backup` and `restore`.
 //!
-//! A backup holds the data directory without its caches and its voting history. It has the ledger and the
-//! validator key, and the restored node is fenced until it can vote safely (ADR 0060).
+//! A backup holds the data directory without its caches and its voting history. It has the ledger
+//! and the validator key, and the restored node is fenced until it can vote safely (ADR 0060).
 
 mod archive;
 mod contents;
@@ -42,7 +42,8 @@ use crate::session::Session;
 /// Maximum number of members' addresses that a backup adds to the bootstrap list.
 const CONTACTS_MAX: usize = 32;
 
-/// Writes a backup. This is safe while the node runs, because it only appends to a file or replaces it atomically.
+/// Writes a backup. This is safe while the node runs, because it only appends to a file or replaces
+/// it atomically.
 pub(super) fn backup(session: &Session, config_file: &Path, path: &Path) -> Result<Output> {
     let config = layers(Some(config_file), &[])?.finish()?;
     let keys = keys_of(&config)?;
@@ -50,14 +51,25 @@ pub(super) fn backup(session: &Session, config_file: &Path, path: &Path) -> Resu
     let passphrase = session.explicit_passphrase()?;
     let identity = NodeIdentity::load(&keys)?;
     let has_members = genesis.kind().is_membership_closed();
-    let members = if has_members { members(&config) } else { Vec::new() };
+    let members = if has_members {
+        members(&config)
+    } else {
+        Vec::new()
+    };
     let store_id_file = config.node.data_dir.join(STORE_ID_FILE);
     let manifest = Manifest {
         data_format: data_format::VERSION,
         chain: genesis.chain,
-        source: std::path::absolute(&config.node.data_dir)?.as_os_str().as_bytes().to_vec(),
-        store_id: fs::read(&store_id_file).with_context(|| format!("reading {}", store_id_file.display()))?,
-        may_be_alone: has_members && members.iter().all(|member| member.is_self || member.is_temporary),
+        source: std::path::absolute(&config.node.data_dir)?
+            .as_os_str()
+            .as_bytes()
+            .to_vec(),
+        store_id: fs::read(&store_id_file)
+            .with_context(|| format!("reading {}", store_id_file.display()))?,
+        may_be_alone: has_members
+            && members
+                .iter()
+                .all(|member| member.is_self || member.is_temporary),
         config: portable(Layers::new().file(config_file)?, &members)?,
     };
     let (files, height) = create_with(path, Access::Owner, |out| {
@@ -68,34 +80,52 @@ pub(super) fn backup(session: &Session, config_file: &Path, path: &Path) -> Resu
     let is_encrypted = passphrase.is_some();
     let row = json!({ "backup": path.to_string_lossy(), "files": files, "height": height, "encrypted": is_encrypted });
     let mut out = Output::new(&row);
-    out.line(format!("Backed up {files} files and the ledger up to block {height} to {}.", path.display()));
+    out.line(format!(
+        "Backed up {files} files and the ledger up to block {height} to {}.",
+        path.display()
+    ));
     out.line(if is_encrypted {
         "The backup is encrypted, and cannot be restored without its passphrase."
     } else {
-        "The backup is not encrypted: anyone who has it can act as this node. To encrypt it, pass --passphrase-file."
+        "The backup is not encrypted: anyone who has it can act as this node. To encrypt it, pass \
+         --passphrase-file."
     });
     Ok(out)
 }
 
 /// Adds the node's data. Returns the height of the ledger.
-fn add_node(archive: &mut ArchiveWriter<impl Write>, config: &Config, identity: &NodeIdentity) -> Result<Height> {
+fn add_node(
+    archive: &mut ArchiveWriter<impl Write>,
+    config: &Config,
+    identity: &NodeIdentity,
+) -> Result<Height> {
     let dir = &config.node.data_dir;
     archive.add_file(Path::new(GENESIS_FILE), &config.network.genesis)?;
     // Files refer to the ledger and to blobs, so copy those later.
-    let replacements = spare::replacements(dir).with_context(|| format!("checking the files in {}", dir.display()))?;
+    let replacements = spare::replacements(dir)
+        .with_context(|| format!("checking the files in {}", dir.display()))?;
     let unadopted = unadopted_checkpoints(dir, identity).unwrap_or_else(|error| {
-        note(format_args!("Warning: the backup may omit the state of agents that were restored recently: {error:#}."));
+        note(format_args!(
+            "Warning: the backup may omit the state of agents that were restored recently: \
+             {error:#}."
+        ));
         BTreeSet::new()
     });
-    let selection = Selection { dir, replacements, unadopted };
+    let selection = Selection {
+        dir,
+        replacements,
+        unadopted,
+    };
     selection.add_tree(archive, Path::new(""))?;
     selection.add_replacements(archive)?;
     selection.add_unadopted(archive)?;
     add_store(archive, dir).context("cannot back up the tasks, runs and conversations")?;
     // The data directory may be on a full or read-only disk.
-    let taken = take_image(dir, &dir.join(spare::DIR)).or_else(|_| take_image(dir, &std::env::temp_dir()));
-    let (_scratch, image) =
-        taken.context("cannot back up the ledger; restart the node with `mesh30k join`, and try again")?;
+    let taken =
+        take_image(dir, &dir.join(spare::DIR)).or_else(|_| take_image(dir, &std::env::temp_dir()));
+    let (_scratch, image) = taken.context(
+        "cannot back up the ledger; restart the node with `mesh30k join`, and try again",
+    )?;
     if let Some(me) = image.node_of(&account_of(identity))? {
         selection.add_tree(archive, &Path::new("blobs").join(me.to_string()))?;
     }
@@ -103,9 +133,12 @@ fn add_node(archive: &mut ArchiveWriter<impl Write>, config: &Config, identity: 
     Ok(image.height)
 }
 
-/// Adds a copy of the node's store. It has a new epoch, so the restored node knows that its content may be outdated.
+/// Adds a copy of the node's store. It has a new epoch, so the restored node knows that its content
+/// may be outdated.
 fn add_store(archive: &mut ArchiveWriter<impl Write>, dir: &Path) -> Result<()> {
-    let Some(store) = Store::open_read_only(dir)? else { return Ok(()) };
+    let Some(store) = Store::open_read_only(dir)? else {
+        return Ok(());
+    };
     let copy_below = |parent: &Path| -> Result<TempDir> {
         let scratch = scratch_in(parent)?;
         store.back_up_to(scratch.path())?;
@@ -119,16 +152,24 @@ fn add_store(archive: &mut ArchiveWriter<impl Write>, dir: &Path) -> Result<()> 
         let entry = entry?;
         archive.add_file(&folder.join(entry.file_name()), &entry.path())?;
     }
-    archive.add_file(Path::new(mesh30k_store::MARK_FILE), &copy.path().join(mesh30k_store::MARK_FILE))
+    archive.add_file(
+        Path::new(mesh30k_store::MARK_FILE),
+        &copy.path().join(mesh30k_store::MARK_FILE),
+    )
 }
 
-/// Creates a private directory below `parent`. The node's next start deletes one that is left in its data directory.
+/// Creates a private directory below `parent`. The node's next start deletes one that is left in
+/// its data directory.
 fn scratch_in(parent: &Path) -> Result<TempDir> {
     let owner_only = fs::Permissions::from_mode(0o700);
-    Ok(tempfile::Builder::new().suffix(TEMPORARY_SUFFIX).permissions(owner_only).tempdir_in(parent)?)
+    Ok(tempfile::Builder::new()
+        .suffix(TEMPORARY_SUFFIX)
+        .permissions(owner_only)
+        .tempdir_in(parent)?)
 }
 
-/// Takes an image of the ledger in a new directory below `parent`. That directory must outlive the image.
+/// Takes an image of the ledger in a new directory below `parent`. That directory must outlive the
+/// image.
 fn take_image(dir: &Path, parent: &Path) -> Result<(TempDir, LedgerImage)> {
     let scratch = scratch_in(parent)?;
     let image = LedgerImage::take(dir, scratch.path())?;
@@ -137,18 +178,21 @@ fn take_image(dir: &Path, parent: &Path) -> Result<(TempDir, LedgerImage)> {
 
 /// Asks the node for the members of its mesh. Returns an empty list if the node is stopped.
 fn members(config: &Config) -> Vec<MemberRow> {
-    let list =
-        datadir::holder(&config.node.data_dir).and_then(|_| client(config).get::<MemberList>("/v1/members").ok());
+    let list = datadir::holder(&config.node.data_dir)
+        .and_then(|_| client(config).get::<MemberList>("/v1/members").ok());
     list.unwrap_or_default().members
 }
 
-/// Returns a configuration file that works in any directory. The addresses of the current members become its
-/// bootstrap list.
+/// Returns a configuration file that works in any directory. The addresses of the current members
+/// become its bootstrap list.
 fn portable(settings: Layers, members: &[MemberRow]) -> Result<String> {
     let mut settings = settings.without("node.data_dir").without("network.genesis");
     let others = members.iter().filter(|member| !member.is_self);
-    let contacts =
-        others.flat_map(|it| it.addresses.iter().map(move |address| format!("{address}/p2p/{}", it.peer_id)));
+    let contacts = others.flat_map(|it| {
+        it.addresses
+            .iter()
+            .map(move |address| format!("{address}/p2p/{}", it.peer_id))
+    });
     let contacts: Vec<String> = contacts.take(CONTACTS_MAX).collect();
     if !contacts.is_empty() {
         settings = settings.flag("node backup", "network.bootstrap", &contacts.join(","))?;

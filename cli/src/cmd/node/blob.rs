@@ -27,9 +27,9 @@ const LISTED_DIGITS: usize = 12;
 #[derive(Subcommand)]
 pub(crate) enum Blob {
     /// Store and pin a file or directory, and print its hash.
-    #[command(
-        after_help = "Examples:\n  mesh30k node blob put flights.csv\n  mesh30k node blob put site/ --public --copies 2"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k node blob put flights.csv\n  \
+        mesh30k node blob put site/ --public --copies 2")]
     Put {
         /// The file or directory [default: standard input]
         path: Option<PathBuf>,
@@ -37,9 +37,9 @@ pub(crate) enum Blob {
         pin: PinArgs,
     },
     /// Write a blob to standard output or a new path, fetching it if necessary.
-    #[command(
-        after_help = "Examples:\n  mesh30k node blob get 3f9a > flights.csv\n  mesh30k node blob get 81c2 --out site"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k node blob get 3f9a > flights.csv\n  \
+        mesh30k node blob get 81c2 --out site")]
     Get {
         /// The blob's hash. It may be abbreviated if this node has the blob.
         #[arg(value_parser = hash_prefix)]
@@ -54,7 +54,8 @@ pub(crate) enum Blob {
     /// List pinned blobs, and replicas stored for other nodes.
     #[command(after_help = "Example: mesh30k node blob list")]
     List {
-        /// Also list recently used blobs that may be evicted, and the space that other nodes' inputs use.
+        /// Also list recently used blobs that may be evicted, and the space that other nodes'
+        /// inputs use.
         #[arg(long)]
         all: bool,
     },
@@ -78,7 +79,9 @@ pub(crate) enum Blob {
         hash: String,
     },
     /// Delete a blob and its replicas, or the inputs of another node's jobs.
-    #[command(after_help = "Examples:\n  mesh30k node blob remove 3f9a\n  mesh30k node blob remove --from ana")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k node blob remove 3f9a\n  \
+        mesh30k node blob remove --from ana")]
     Remove {
         /// The blob's hash, which may be abbreviated.
         #[arg(value_parser = hash_prefix, required_unless_present = "from")]
@@ -116,25 +119,43 @@ impl Blob {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let node = session.client()?.as_owner()?;
         match self {
-            Self::Put { path, pin } => put(session, &node, path.filter(|path| path != Path::new("-")).as_deref(), pin),
-            Self::Get { hash, out, from } => {
-                get(&node, &hash, out.as_deref(), from.map(|from| session.node(&from)).transpose()?)
-            }
+            Self::Put { path, pin } => put(
+                session,
+                &node,
+                path.filter(|path| path != Path::new("-")).as_deref(),
+                pin,
+            ),
+            Self::Get { hash, out, from } => get(
+                &node,
+                &hash,
+                out.as_deref(),
+                from.map(|from| session.node(&from)).transpose()?,
+            ),
             Self::List { all } => list(session, &node, all),
             Self::Unpin { hash } => {
                 note_if_sold(&node, &hash);
                 Ok(report(node.unpin_blob(&hash)?, "is no longer pinned"))
             }
-            Self::Pin { hash, pin, recursive } => {
+            Self::Pin {
+                hash,
+                pin,
+                recursive,
+            } => {
                 let row = node.fetch_blob(&hash, None)?;
                 let advice = format!(
-                    "blob {hash} lists other files, and sharing it would share them; add --recursive if it is a \
-                     directory, or store it as a file with `mesh30k node blob put FILE`"
+                    "blob {hash} lists other files, and sharing it would share them; add \
+                     --recursive if it is a directory, or store it as a file with \
+                     `mesh30k node blob put FILE`"
                 );
-                ensure!(recursive || !row.is_directory || row.pin.is_some(), UsageError(advice));
+                ensure!(
+                    recursive || !row.is_directory || row.pin.is_some(),
+                    UsageError(advice)
+                );
                 pin.apply(session, &node, &row, None)
             }
-            Self::Remove { from: Some(from), .. } => evict(&node, session.node(&from)?),
+            Self::Remove {
+                from: Some(from), ..
+            } => evict(&node, session.node(&from)?),
             Self::Remove { hash, .. } => {
                 let hash = hash.ok_or_else(|| UsageError("give a hash or --from".to_owned()))?;
                 note_if_sold(&node, &hash);
@@ -146,11 +167,24 @@ impl Blob {
 
 impl PinArgs {
     /// Pins a blob with these changes to its settings, and prints its hash.
-    fn apply(self, session: &Session, node: &ApiClient, row: &BlobRow, file_name: Option<String>) -> Result<Output> {
-        let mut pin =
-            row.pin.clone().unwrap_or_else(|| BlobPin { name: file_name.unwrap_or_default(), ..BlobPin::default() });
+    fn apply(
+        self,
+        session: &Session,
+        node: &ApiClient,
+        row: &BlobRow,
+        file_name: Option<String>,
+    ) -> Result<Output> {
+        let mut pin = row.pin.clone().unwrap_or_else(|| BlobPin {
+            name: file_name.unwrap_or_default(),
+            ..BlobPin::default()
+        });
         if self.private {
-            pin = BlobPin { name: pin.name, copies: pin.copies, listings: pin.listings, ..BlobPin::default() };
+            pin = BlobPin {
+                name: pin.name,
+                copies: pin.copies,
+                listings: pin.listings,
+                ..BlobPin::default()
+            };
         }
         pin.is_directory = row.is_directory;
         // The owner's pin outlasts the model for which the node has fetched the blob.
@@ -171,7 +205,10 @@ impl PinArgs {
         let row = node.pin_blob(&row.blob.hash.to_string(), &pin)?;
         let mut out = Output::new(&row);
         if row.replicas.len() < usize::from(pin.copies) {
-            out.hint("Nodes that accept replicas now fetch the blob. `mesh30k node blob list` shows how many have it.");
+            out.hint(
+                "Nodes that accept replicas now fetch the blob. `mesh30k node blob list` shows how \
+                 many have it.",
+            );
         }
         out.line(row.blob.hash);
         Ok(out)
@@ -180,11 +217,17 @@ impl PinArgs {
 
 /// Warns before a pin is removed that the buyers of its listings depend on.
 fn note_if_sold(node: &ApiClient, hash: &str) {
-    for listing in node.blob(hash).ok().and_then(|row| row.pin).into_iter().flat_map(|pin| pin.listings) {
+    for listing in node
+        .blob(hash)
+        .ok()
+        .and_then(|row| row.pin)
+        .into_iter()
+        .flat_map(|pin| pin.listings)
+    {
         let id = listing.short();
         note(format_args!(
-            "buyers of listing {id} can no longer download this blob; close the listing with `mesh30k market withdraw \
-             {id}`, or restore it with `mesh30k market offer`"
+            "buyers of listing {id} can no longer download this blob; close the listing with \
+             `mesh30k market withdraw {id}`, or restore it with `mesh30k market offer`"
         ));
     }
 }
@@ -202,51 +245,96 @@ fn put(session: &Session, node: &ApiClient, path: Option<&Path>, pin: PinArgs) -
         Some(path) => node.put_blob_file(path)?,
         None => node.put_blob_stream(&mut io::stdin().lock())?,
     };
-    let file_name = path.and_then(Path::file_name).and_then(|name| name.to_str()).map(str::to_owned);
+    let file_name = path
+        .and_then(Path::file_name)
+        .and_then(|name| name.to_str())
+        .map(str::to_owned);
     // The node can only guess the kind from the content.
-    let row = BlobRow { is_directory, ..node.blob(&blob.hash.to_string())? };
+    let row = BlobRow {
+        is_directory,
+        ..node.blob(&blob.hash.to_string())?
+    };
     pin.apply(session, node, &row, file_name)
 }
 
-fn get(node: &ApiClient, hash: &str, output: Option<&Path>, from: Option<NodeId>) -> Result<Output> {
+fn get(
+    node: &ApiClient,
+    hash: &str,
+    output: Option<&Path>,
+    from: Option<NodeId>,
+) -> Result<Output> {
     let output = output.filter(|path| !is_stdout(path));
     if output.is_none() {
         require_text("--json needs --out")?;
     }
     let row = node.fetch_blob(hash, from)?;
-    ensure!(row.blob.hash.to_string().starts_with(hash), "the node returned blob {} for {hash}", row.blob.hash);
+    ensure!(
+        row.blob.hash.to_string().starts_with(hash),
+        "the node returned blob {} for {hash}",
+        row.blob.hash
+    );
     if let Some(output) = output {
         save(node, &row, output)?;
         return Ok(Output::new(&row));
     }
-    ensure!(!row.is_directory, UsageError(format!("blob {hash} is a directory; name a new directory with --out")));
+    ensure!(
+        !row.is_directory,
+        UsageError(format!(
+            "blob {hash} is a directory; name a new directory with --out"
+        ))
+    );
     match node.read_blob(row.blob, &mut ByteStream::stdout(Escapes::Shown)?)? {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(Output::empty()),
-        written => written.map(|()| Output::empty()).context("the output could not be written"),
+        written => written
+            .map(|()| Output::empty())
+            .context("the output could not be written"),
     }
 }
 
 /// Writes a blob that the node has to a new file or directory.
 pub(crate) fn save(node: &ApiClient, row: &BlobRow, output: &Path) -> Result<()> {
     if row.is_directory {
-        ensure!(!is_stdout(output), UsageError("the blob is a directory; name a new directory with --out".to_owned()));
+        ensure!(
+            !is_stdout(output),
+            UsageError("the blob is a directory; name a new directory with --out".to_owned())
+        );
         return Ok(node.save_blob(row, output)?);
     }
     let writing = || format!("writing {}", output.display());
-    create_with(output, Access::Shared, |out| node.read_blob(row.blob, out)?.with_context(writing))
+    create_with(output, Access::Shared, |out| {
+        node.read_blob(row.blob, out)?.with_context(writing)
+    })
 }
 
 fn list(session: &Session, node: &ApiClient, all: bool) -> Result<Output> {
     let list = node.blobs(all)?;
     let mut out = Output::new(&list);
-    out.table(&["hash", "size", "state", "replicas", "readers", "name"], &[1], list.blobs.iter().map(cells).collect());
+    out.table(
+        &["hash", "size", "state", "replicas", "readers", "name"],
+        &[1],
+        list.blobs.iter().map(cells).collect(),
+    );
     if !list.other_nodes.is_empty() {
-        let cells = |it: &NodeBlobs| vec![node_name(session, it.node), size(it.cached_bytes), size(it.in_use_bytes)];
+        let cells = |it: &NodeBlobs| {
+            vec![
+                node_name(session, it.node),
+                size(it.cached_bytes),
+                size(it.in_use_bytes),
+            ]
+        };
         out.line("");
-        out.table(&["from node", "cached", "in use"], &[1, 2], list.other_nodes.iter().map(cells).collect());
+        out.table(
+            &["from node", "cached", "in use"],
+            &[1, 2],
+            list.other_nodes.iter().map(cells).collect(),
+        );
         out.hint("`mesh30k node blob remove --from NODE` deletes a node's cached blobs.");
     }
-    out.hint(format_args!("{} of the {} quota are used.", size(list.used_bytes), size(list.quota_bytes)));
+    out.hint(format_args!(
+        "{} of the {} quota are used.",
+        size(list.used_bytes),
+        size(list.quota_bytes)
+    ));
     Ok(out)
 }
 
@@ -254,7 +342,10 @@ fn evict(node: &ApiClient, from: NodeId) -> Result<Output> {
     let evicted: EvictedBlobs = node.post("/v1/blob-evictions", &BlobEviction { node: from })?;
     let mut out = Output::new(&evicted).with_line(format!("freed {}", size(evicted.freed_bytes)));
     if evicted.in_use_bytes > 0 {
-        out.note(format_args!("Jobs or replicas still need {}; see `mesh30k node jobs`.", size(evicted.in_use_bytes)));
+        out.note(format_args!(
+            "Jobs or replicas still need {}; see `mesh30k node jobs`.",
+            size(evicted.in_use_bytes)
+        ));
     }
     Ok(out)
 }
@@ -274,12 +365,29 @@ fn cells(row: &BlobRow) -> Vec<String> {
         count => format!("buyers, {count} allowed"),
     };
     vec![
-        row.blob.hash.to_string().chars().take(LISTED_DIGITS).collect(),
+        row.blob
+            .hash
+            .to_string()
+            .chars()
+            .take(LISTED_DIGITS)
+            .collect(),
         size(row.total_bytes),
-        if row.is_complete { state } else { format!("{state}, incomplete") },
-        if pin.copies == 0 { "-".to_owned() } else { format!("{} of {}", row.replicas.len(), pin.copies) },
+        if row.is_complete {
+            state
+        } else {
+            format!("{state}, incomplete")
+        },
+        if pin.copies == 0 {
+            "-".to_owned()
+        } else {
+            format!("{} of {}", row.replicas.len(), pin.copies)
+        },
         readers,
-        if row.is_directory { format!("{}/", pin.name) } else { pin.name },
+        if row.is_directory {
+            format!("{}/", pin.name)
+        } else {
+            pin.name
+        },
     ]
 }
 
@@ -288,7 +396,8 @@ fn report(blob: BlobRef, what: &str) -> Output {
 }
 
 fn hash_prefix(text: &str) -> Result<String, &'static str> {
-    let is_valid = (4..=64).contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let is_valid =
+        (4..=64).contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_hexdigit());
     if !is_valid {
         return Err("a hash has 4 to 64 hexadecimal digits");
     }

@@ -30,7 +30,10 @@ The rest of node.toml stays as it is. A running node must be restarted.";
 
 /// Show the effective configuration, document all keys, or change one.
 #[derive(Args)]
-#[command(args_conflicts_with_subcommands = true, after_help = "Example: mesh30k node config --explain")]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Example: mesh30k node config --explain"
+)]
 pub(crate) struct Configure {
     #[command(subcommand)]
     change: Option<Change>,
@@ -65,7 +68,11 @@ impl Configure {
             return Ok(Output::text_document(explain().trim_end()));
         }
         let has_node = self.place.is_given() || JoinedNode::find().is_some();
-        let file = if has_node { Some(self.place.config_file()?) } else { None };
+        let file = if has_node {
+            Some(self.place.config_file()?)
+        } else {
+            None
+        };
         let config = layers(file.as_deref(), &[])?.finish()?;
         let mut out = Output::new(&config);
         out.lines(toml::to_string(&config)?.trim_end().lines());
@@ -84,25 +91,36 @@ fn set(file: &Path, key: &str, value: &str) -> Result<Output> {
     }
     overwrite(file, &text).with_context(|| format!("writing {}", file.display()))?;
     if let Origin::Variable(variable) = origin {
-        note(format_args!("The variable {variable} overrides this setting."));
+        note(format_args!(
+            "The variable {variable} overrides this setting."
+        ));
     }
     let needs_restart = datadir::holder(&config.node.data_dir).is_some();
     if needs_restart {
         note(
-            "Restart needed: the running node keeps its old setting. To interrupt no job, run `mesh30k node drain \
-             --wait`, restart the node, and run `mesh30k node resume`.",
+            "Restart needed: the running node keeps its old setting. To interrupt no job, run \
+             `mesh30k node drain --wait`, restart the node, and run `mesh30k node resume`.",
         );
     }
     let row = json!({ "key": key, "value": value, "file": file.to_string_lossy(), "needs_restart": needs_restart });
-    let effect = if needs_restart { "; it takes effect after a restart" } else { "" };
-    Ok(Output::new(&row).with_line(format!("set {key} to {value} in {}{effect}", file.display())))
+    let effect = if needs_restart {
+        "; it takes effect after a restart"
+    } else {
+        ""
+    };
+    Ok(Output::new(&row).with_line(format!(
+        "set {key} to {value} in {}{effect}",
+        file.display()
+    )))
 }
 
-/// Replaces a file's content atomically. The file keeps its permissions, and a link keeps its target.
+/// Replaces a file's content atomically. The file keeps its permissions, and a link keeps its
+/// target.
 fn overwrite(file: &Path, text: &str) -> std::io::Result<()> {
     let target = file.canonicalize()?;
     let next = AtomicFile::begin(&target, Access::Owner)?;
-    next.file().set_permissions(fs::metadata(&target)?.permissions())?;
+    next.file()
+        .set_permissions(fs::metadata(&target)?.permissions())?;
     next.file().write_all(text.as_bytes())?;
     next.replace()?;
     mesh30k_files::spare::refresh(file)
@@ -110,10 +128,14 @@ fn overwrite(file: &Path, text: &str) -> std::io::Result<()> {
 
 /// Fails unless a public network's node names the accounts that may run native jobs on it.
 pub(crate) fn check_consent(native: &NativeSettings, kind: NetworkKind) -> Result<(), UsageError> {
-    match native.allow.iter().find(|entry| entry.parse::<AccountId>().is_err()) {
+    match native
+        .allow
+        .iter()
+        .find(|entry| entry.parse::<AccountId>().is_err())
+    {
         Some(entry) if !kind.is_membership_closed() => Err(UsageError(format!(
-            "native jobs cannot be allowed for `{entry}` on a public network, which anyone can join; name the accounts \
-             that you trust"
+            "native jobs cannot be allowed for `{entry}` on a public network, which anyone can \
+             join; name the accounts that you trust"
         ))),
         _ => Ok(()),
     }
@@ -126,10 +148,19 @@ mod tests {
     #[test]
     fn public_network_accepts_only_accounts() {
         let accepted = |list: &str| {
-            let native = Layers::new().flag("test", NATIVE_ALLOW, list).unwrap().finish().unwrap().native;
-            [NetworkKind::Private, NetworkKind::Public].map(|kind| check_consent(&native, kind).is_ok())
+            let native = Layers::new()
+                .flag("test", NATIVE_ALLOW, list)
+                .unwrap()
+                .finish()
+                .unwrap()
+                .native;
+            [NetworkKind::Private, NetworkKind::Public]
+                .map(|kind| check_consent(&native, kind).is_ok())
         };
         assert_eq!(["all", "ana"].map(accepted), [[true, false]; 2]);
-        assert_eq!(["none", &AccountId([1; 20]).to_string()].map(accepted), [[true, true]; 2]);
+        assert_eq!(
+            ["none", &AccountId([1; 20]).to_string()].map(accepted),
+            [[true, true]; 2]
+        );
     }
 }

@@ -39,17 +39,33 @@ impl Data {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Add { name, dir } => {
-                let wanted = DataSet { name, dir: path::absolute(&dir)? };
-                let added = session.client()?.as_owner()?.post_without_timeout("/v1/data-sets", &wanted);
-                let added: DataSet = added.with_context(|| format!("cannot offer {}", dir.display()))?;
-                let mut out = Output::new(&added).with_line(format!("added {}: {}", added.name, added.dir.display()));
-                out.hint(format_args!("Try it with `mesh30k run --data {0} -- ls {0}/`.", added.name));
+                let wanted = DataSet {
+                    name,
+                    dir: path::absolute(&dir)?,
+                };
+                let added = session
+                    .client()?
+                    .as_owner()?
+                    .post_without_timeout("/v1/data-sets", &wanted);
+                let added: DataSet =
+                    added.with_context(|| format!("cannot offer {}", dir.display()))?;
+                let mut out = Output::new(&added).with_line(format!(
+                    "added {}: {}",
+                    added.name,
+                    added.dir.display()
+                ));
+                out.hint(format_args!(
+                    "Try it with `mesh30k run --data {0} -- ls {0}/`.",
+                    added.name
+                ));
                 Ok(out)
             }
             Self::List => list(session),
             Self::Remove { name } => {
-                let removed: DataSet =
-                    session.client()?.as_owner()?.post(&format!("/v1/data-sets/{name}/remove"), &())?;
+                let removed: DataSet = session
+                    .client()?
+                    .as_owner()?
+                    .post(&format!("/v1/data-sets/{name}/remove"), &())?;
                 Ok(Output::new(&removed).with_line(format!("removed {name}")))
             }
         }
@@ -69,20 +85,40 @@ fn list(session: &Session) -> Result<Output> {
     names.sort();
     names.dedup();
     let row = |name: &&DirName| {
-        let hosts = members.iter().filter(|member| member.data_sets.contains(name));
+        let hosts = members
+            .iter()
+            .filter(|member| member.data_sets.contains(name));
         let hosts: Vec<_> = hosts.map(|member| member.name.as_str()).collect();
-        let hosts = if hosts.is_empty() { "none (missing or unmounted)".to_owned() } else { hosts.join(", ") };
-        let dir = own.iter().find(|set| set.name == **name).map(|set| set.dir.display());
+        let hosts = if hosts.is_empty() {
+            "none (missing or unmounted)".to_owned()
+        } else {
+            hosts.join(", ")
+        };
+        let dir = own
+            .iter()
+            .find(|set| set.name == **name)
+            .map(|set| set.dir.display());
         vec![name.to_string(), hosts, or_dash(dir)]
     };
     let mut out = Output::new(&json!({ "members": members, "own": own }));
-    out.table(&["name", "hosts", "directory here"], &[], names.iter().map(row).collect());
+    out.table(
+        &["name", "hosts", "directory here"],
+        &[],
+        names.iter().map(row).collect(),
+    );
     if names.is_empty() {
         out.hint("To offer a data set, run `mesh30k node data add NAME DIR` on its host.");
     }
-    let silent: Vec<_> = members.iter().filter(|it| !it.has_answered).map(|it| it.name.as_str()).collect();
+    let silent: Vec<_> = members
+        .iter()
+        .filter(|it| !it.has_answered)
+        .map(|it| it.name.as_str())
+        .collect();
     if !silent.is_empty() {
-        out.note(format!("These members did not answer, and may have more: {}", silent.join(", ")));
+        out.note(format!(
+            "These members did not answer, and may have more: {}",
+            silent.join(", ")
+        ));
     }
     Ok(out)
 }

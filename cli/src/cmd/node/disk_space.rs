@@ -1,4 +1,5 @@
-//! Waits for disk space at startup. Even a read-only node must write its lock file and open its database.
+//! Waits for disk space at startup. Even a read-only node must write its lock file and open its
+//! database.
 
 use std::thread;
 use std::time::Duration;
@@ -23,8 +24,8 @@ fn wait_with(mut inspect: impl FnMut() -> Result<Disk>, pause: impl Fn()) -> Res
     let needed_bytes = START_BYTES.min(disk.limits.read_only_bytes);
     if disk.free_bytes < needed_bytes {
         note(format_args!(
-            "waiting for disk space: {} has {} MiB free, and the node needs {} MiB to start; free up disk space and \
-             the node starts automatically",
+            "waiting for disk space: {} has {} MiB free, and the node needs {} MiB to start; free \
+             up disk space and the node starts automatically",
             disk.dir.display(),
             disk.free_bytes >> 20,
             needed_bytes >> 20
@@ -45,10 +46,19 @@ mod tests {
 
     #[test]
     fn waits_only_until_the_node_can_start_read_only() {
-        let limits = DiskLimits { read_only_bytes: 256 << 20, resume_bytes: 384 << 20 };
+        let limits = DiskLimits {
+            read_only_bytes: 256 << 20,
+            resume_bytes: 384 << 20,
+        };
         let mut readings = [0, START_BYTES - 1, START_BYTES].into_iter();
-        let inspect =
-            || Ok(Disk { dir: "/data".into(), free_bytes: readings.next().unwrap(), limits, network_type: None });
+        let inspect = || {
+            Ok(Disk {
+                dir: "/data".into(),
+                free_bytes: readings.next().unwrap(),
+                limits,
+                network_type: None,
+            })
+        };
         wait_with(inspect, || {}).unwrap();
         assert_eq!(readings.next(), None);
     }

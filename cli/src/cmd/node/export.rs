@@ -15,14 +15,15 @@ use crate::files::create_with;
 use crate::render::Output;
 
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k node export --out ledger.jsonl --config node.toml\n  \
-                        mesh30k node export --out ledger.journal --journal --config node.toml")]
+#[command(after_help = "Examples:\n  \
+    mesh30k node export --out ledger.jsonl --config node.toml\n  \
+    mesh30k node export --out ledger.journal --journal --config node.toml")]
 pub(crate) struct Export {
     /// Output file, which must not exist yet.
     #[arg(long = "out", short = 'o')]
     file: PathBuf,
-    /// Write all transfers as a double-entry journal for hledger instead. Every block is re-executed and compared with
-    /// its certified result.
+    /// Write all transfers as a double-entry journal for hledger instead. Every block is
+    /// re-executed and compared with its certified result.
     #[arg(long)]
     journal: bool,
     #[command(flatten)]
@@ -41,7 +42,8 @@ impl Export {
                 let last = export::state(&config, writer)?;
                 (format!("the state after block {last}"), last)
             };
-            Ok(Output::new(&json!({ "file": file, "height": last })).with_line(format!("{what} written to {file}")))
+            Ok(Output::new(&json!({ "file": file, "height": last }))
+                .with_line(format!("{what} written to {file}")))
         })
     }
 }
@@ -49,8 +51,8 @@ impl Export {
 #[derive(Args)]
 #[command(after_help = "Example: mesh30k node import ledger.jsonl --config node.toml")]
 pub(crate) struct Import {
-    /// File written by `node export`. You need not trust its source, because the file is verified against this node's
-    /// genesis.
+    /// File written by `node export`. You need not trust its source, because the file is verified
+    /// against this node's genesis.
     file: PathBuf,
     #[command(flatten)]
     node: NodeArgs,
@@ -58,10 +60,13 @@ pub(crate) struct Import {
 
 impl Import {
     pub(super) fn run(self) -> Result<Output> {
-        let lines = File::open(&self.file).with_context(|| format!("cannot read {}", self.file.display()))?;
+        let lines = File::open(&self.file)
+            .with_context(|| format!("cannot read {}", self.file.display()))?;
         let height = export::import(&self.node.read()?, BufReader::new(lines))?;
         let mut out = Output::new(&json!({ "height": height }));
-        out.line(format!("imported the state after block {height}; start the node to continue from there"));
+        out.line(format!(
+            "imported the state after block {height}; start the node to continue from there"
+        ));
         Ok(out)
     }
 }

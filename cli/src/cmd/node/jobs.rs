@@ -1,4 +1,5 @@
-//! `mesh30k node jobs`, `node drain` and `node resume`: the owner's control over the jobs on this machine.
+//! `mesh30k node jobs`, `node drain` and `node resume`: the owner's control over the jobs on this
+//! machine.
 
 use std::time::Duration;
 
@@ -17,7 +18,9 @@ use crate::session::Session;
 use crate::units::size;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
-const HEADINGS: [&str; 10] = ["id", "person", "state", "age", "cpus", "memory", "gpus", "task", "kind", "program"];
+const HEADINGS: [&str; 10] = [
+    "id", "person", "state", "age", "cpus", "memory", "gpus", "task", "kind", "program",
+];
 
 const DRAIN_HELP: &str = "Example: mesh30k node drain --wait
 
@@ -70,8 +73,13 @@ impl Drain {
         let mut shown = None;
         while self.wait && !list.is_drained {
             std::thread::sleep(POLL_EVERY);
-            list = node.get("/v1/jobs").context("waiting for the drain, which continues after a restart")?;
-            ensure!(list.is_draining, "the node was resumed before it had drained");
+            list = node
+                .get("/v1/jobs")
+                .context("waiting for the drain, which continues after a restart")?;
+            ensure!(
+                list.is_draining,
+                "the node was resumed before it had drained"
+            );
             let progress = drain_progress(session, &list);
             if !list.is_drained && shown.as_ref() != Some(&progress) {
                 note(&progress);
@@ -79,7 +87,9 @@ impl Drain {
             }
         }
         let mut out = Output::new(&list).with_line(drain_progress(session, &list));
-        out.hint("The node takes no jobs, even after a restart, until you run `mesh30k node resume`.");
+        out.hint(
+            "The node takes no jobs, even after a restart, until you run `mesh30k node resume`.",
+        );
         Ok(out)
     }
 }
@@ -91,25 +101,38 @@ pub(super) fn resume(session: &Session) -> Result<Output> {
 
 /// Tells the owner of a node that is stopping what work is lost, if any.
 pub(super) fn warn_of_interruption(list: &JobList) {
-    let running = list.jobs.iter().filter(|job| job.state != JobState::Queued).count();
+    let running = list
+        .jobs
+        .iter()
+        .filter(|job| job.state != JobState::Queued)
+        .count();
     let results: usize = list.uncollected.iter().map(|results| results.count).sum();
     let mut losses = Vec::new();
     if running > 0 {
         losses.push(format!("interrupts {}", count(running, "running job")));
     }
     if results > 0 {
-        losses.push(format!("holds back {} until it starts again", count(results, "uncollected result")));
+        losses.push(format!(
+            "holds back {} until it starts again",
+            count(results, "uncollected result")
+        ));
     }
     if !losses.is_empty() {
         let losses = losses.join(" and ");
-        note(format_args!("Stopping the node {losses}. To lose no work, run `mesh30k node drain --wait` first."));
+        note(format_args!(
+            "Stopping the node {losses}. To lose no work, run `mesh30k node drain --wait` first."
+        ));
     }
 }
 
 fn list(session: &Session, node: &ApiClient) -> Result<Output> {
     let list: JobList = node.get("/v1/jobs")?;
     let mut out = Output::new(&list);
-    out.table(&HEADINGS, &[0, 3, 4, 5, 6], list.jobs.iter().map(|job| cells(session, job)).collect());
+    out.table(
+        &HEADINGS,
+        &[0, 3, 4, 5, 6],
+        list.jobs.iter().map(|job| cells(session, job)).collect(),
+    );
     if list.is_draining {
         out.note(drain_progress(session, &list));
     } else if list.jobs.is_empty() {
@@ -122,7 +145,12 @@ fn stop(session: &Session, node: &ApiClient, ids: Vec<u64>) -> Result<Output> {
     let answer: StoppedJobs = node.post("/v1/jobs/stop", &StopJobs { ids })?;
     let mut out = Output::new(&answer);
     for job in &answer.stopped {
-        out.line(format!("stopped job {} of {}: {}", job.id, person(session, job), job.program));
+        out.line(format!(
+            "stopped job {} of {}: {}",
+            job.id,
+            person(session, job),
+            job.program
+        ));
     }
     if !answer.stopped.is_empty() {
         out.hint(format_args!(
@@ -132,7 +160,10 @@ fn stop(session: &Session, node: &ApiClient, ids: Vec<u64>) -> Result<Output> {
     }
     if !answer.unknown.is_empty() {
         let ids: Vec<_> = answer.unknown.iter().map(u64::to_string).collect();
-        out.fail(anyhow!("this machine has no job {}; see `mesh30k node jobs`", ids.join(", ")));
+        out.fail(anyhow!(
+            "this machine has no job {}; see `mesh30k node jobs`",
+            ids.join(", ")
+        ));
     }
     Ok(out)
 }

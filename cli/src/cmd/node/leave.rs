@@ -1,4 +1,5 @@
-//! `mesh30k node leave`: gives up this node's validator seat, and waits until the chain no longer needs the node.
+//! `mesh30k node leave`: gives up this node's validator seat, and waits until the chain no longer
+//! needs the node.
 
 use std::thread;
 use std::time::Duration;
@@ -39,17 +40,23 @@ pub(super) fn leave(session: &Session) -> Result<Output> {
         if !before.is_leaving(node) {
             session.submit(NODE_KEY, Operation::GiveUpSeat(GiveUpSeat {}))?;
         }
-        note(format_args!("Keep the node running while the other nodes take over."));
+        note(format_args!(
+            "Keep the node running while the other nodes take over."
+        ));
         await_handover(&client, node)?;
     }
     await_next_block(&client)?;
 
     let after = client.validators()?;
     let mut out = Output::new(&json!({ "account": account, "validators": after.validators }));
-    out.line("this node is not a validator, and the chain goes on without it; it is safe to stop the node");
+    out.line(
+        "this node is not a validator, and the chain goes on without it; it is safe to stop the \
+         node",
+    );
     if after.validators.len() == 1 {
         out.note(
-            "One validator now makes all blocks. `mesh30k gov info validators` shows it, and who waits for a seat.",
+            "One validator now makes all blocks. `mesh30k gov info validators` shows it, and who \
+             waits for a seat.",
         );
     }
     Ok(out)
@@ -59,7 +66,8 @@ pub(super) fn leave(session: &Session) -> Result<Output> {
 fn node_of(answer: &ValidatorsAnswer, account: &AccountId) -> Option<NodeId> {
     let seated = answer.validators.iter().map(|row| (row.node, row.account));
     let mut all = seated.chain(answer.candidates.iter().map(|row| (row.node, row.account)));
-    all.find(|(_, owner)| owner == account).map(|(node, _)| node)
+    all.find(|(_, owner)| owner == account)
+        .map(|(node, _)| node)
 }
 
 fn await_handover(client: &ApiClient, node: NodeId) -> Result<()> {
@@ -71,21 +79,24 @@ fn await_handover(client: &ApiClient, node: NodeId) -> Result<()> {
         }
         if monotonic().since_ms(began) > WAIT_MS {
             let state = answer.describe(node);
-            bail!("{state}. Keep the node running, and repeat this command to learn when it may stop");
+            bail!(
+                "{state}. Keep the node running, and repeat this command to learn when it may stop"
+            );
         }
         thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// The new validators may need this node's copy of the last block of its epoch, until they have finalised their first.
+/// The new validators may need this node's copy of the last block of its epoch, until they have
+/// finalised their first.
 fn await_next_block(client: &ApiClient) -> Result<()> {
     let began = monotonic();
     let height = client.status()?.final_height;
     while client.status()?.final_height <= height {
         if monotonic().since_ms(began) > WAIT_MS {
             bail!(
-                "this node is not a validator, but it has seen no block after {height} for {}; keep it running, and see \
-                 `mesh30k status`",
+                "this node is not a validator, but it has seen no block after {height} for {}; \
+                 keep it running, and see `mesh30k status`",
                 SpanMs(WAIT_MS)
             );
         }

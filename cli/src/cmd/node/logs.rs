@@ -23,11 +23,22 @@ impl Logs {
         changes.truncate(self.limit.into());
         let mut out = Output::new(&changes);
         let now = session.now()?;
-        let row = |change: Change| vec![from_now(now, change.at), change.subject, change.state, change.reason];
+        let row = |change: Change| {
+            vec![
+                from_now(now, change.at),
+                change.subject,
+                change.state,
+                change.reason,
+            ]
+        };
         if changes.is_empty() {
             out.line("nothing has changed since this node started");
         } else {
-            out.table(&["when", "subject", "state", "reason"], &[], changes.into_iter().map(row).collect());
+            out.table(
+                &["when", "subject", "state", "reason"],
+                &[],
+                changes.into_iter().map(row).collect(),
+            );
         }
         Ok(out)
     }

@@ -52,10 +52,14 @@ impl Recover {
 /// The steps of the recovery of a public network.
 #[derive(Subcommand)]
 enum Step {
-    /// Step 1, on each surviving validator: write a signed statement of the validator's last blocks.
+    /// Step 1, on each surviving validator: write a signed statement of the validator's last
+    /// blocks.
     ///
-    /// After this step, the validator never votes again in the chain's current round. Recovery starts a new round.
-    #[command(after_help = "Example: mesh30k node recover state --config node.toml --out node-1.json")]
+    /// After this step, the validator never votes again in the chain's current round. Recovery
+    /// starts a new round.
+    #[command(
+        after_help = "Example: mesh30k node recover state --config node.toml --out node-1.json"
+    )]
     State {
         #[command(flatten)]
         node: NodeArgs,
@@ -65,8 +69,8 @@ enum Step {
     },
     /// Step 2: build the recovery command from the validators' statements.
     #[command(
-        after_help = "Example: mesh30k node recover order --config node.toml --statement node-1.json --statement node-2.json \
-                      --out order.json"
+        after_help = "Example: mesh30k node recover order --config node.toml --statement \
+            node-1.json --statement node-2.json --out order.json"
     )]
     Order(OrderArgs),
     /// Step 3: sign the recovery command; repeat for each required operator.
@@ -93,7 +97,8 @@ enum Step {
 pub(crate) struct NodeArgs {
     #[command(flatten)]
     place: NodePlace,
-    /// Override a configuration key, taking precedence over the file and the environment; can be repeated.
+    /// Override a configuration key, taking precedence over the file and the environment; can be
+    /// repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
@@ -106,7 +111,8 @@ pub(crate) struct OrderArgs {
     /// Statement written by `node recover state`; repeat for each validator.
     #[arg(long = "statement", value_name = "FILE", required = true)]
     statements: Vec<PathBuf>,
-    /// Node ID of an old validator to keep; can be repeated [default: all validators with a statement]
+    /// Node ID of an old validator to keep; can be repeated
+    /// [default: all validators with a statement]
     #[arg(long, value_name = "NODE")]
     keep: Vec<u64>,
     /// Time until the command expires, at most one week.
@@ -127,14 +133,17 @@ impl Step {
                 let said = &statement.statement;
                 let mut out = Output::new(&statement);
                 out.line(format!(
-                    "node {} is at final block {}, with {} blocks ordered after it; it will not vote in round \
-                     {} again",
+                    "node {} is at final block {}, with {} blocks ordered after it; it will not \
+                     vote in round {} again",
                     said.node,
                     said.last_final.height,
                     said.tail.len(),
                     said.round
                 ));
-                out.line(format!("written to {}; next: mesh30k node recover order", path.display()));
+                out.line(format!(
+                    "written to {}; next: mesh30k node recover order",
+                    path.display()
+                ));
                 Ok(out)
             }
             Self::Order(args) => args.run(),
@@ -143,10 +152,11 @@ impl Step {
                 let signed: SignedRestart = read(&file)?;
                 let tip = recovery::apply(&node.read()?, &signed)?;
                 let Restart { epoch, round, .. } = &signed.command;
-                let mut out = Output::new(&json!({ "height": tip.height, "epoch": epoch, "round": round }));
+                let mut out =
+                    Output::new(&json!({ "height": tip.height, "epoch": epoch, "round": round }));
                 out.line(format!(
-                    "this node will resume after block {} in epoch {}, round {}; start it: mesh30k node run \
-                     --config {}",
+                    "this node will resume after block {} in epoch {}, round {}; start it: mesh30k \
+                     node run --config {}",
                     tip.height,
                     epoch,
                     round,
@@ -169,22 +179,34 @@ impl NodeArgs {
 impl OrderArgs {
     fn run(self) -> Result<Output> {
         check_new(&self.out)?;
-        let statements = self.statements.iter().map(|path| read(path)).collect::<Result<Vec<SignedStatement>>>()?;
+        let statements = self
+            .statements
+            .iter()
+            .map(|path| read(path))
+            .collect::<Result<Vec<SignedStatement>>>()?;
         let keep: Vec<NodeId> = self.keep.iter().copied().map(NodeId).collect();
         let until = TimeMs(wall_ms().saturating_add(self.duration.ms));
         let unsigned = recovery::order(&self.node.read()?, statements, &keep, until)?;
         let order = &unsigned.command;
         if order.validators.len() < 4 {
             announce(format!(
-                "note: {} validators tolerate no Byzantine fault and {} crash; add validators by vote afterwards",
+                "note: {} validators tolerate no Byzantine fault and {} crash; add validators by \
+                 vote afterwards",
                 order.validators.len(),
-                if order.validators.len() < 3 { "no" } else { "at most one" }
+                if order.validators.len() < 3 {
+                    "no"
+                } else {
+                    "at most one"
+                }
             ));
         }
         create(&self.out, &serde_json::to_string_pretty(&unsigned)?)?;
         let mut out = Output::new(&unsigned);
         out.lines(describe(order));
-        out.line(format!("written to {}; next: mesh30k node recover sign {0}", self.out.display()));
+        out.line(format!(
+            "written to {}; next: mesh30k node recover sign {0}",
+            self.out.display()
+        ));
         Ok(out)
     }
 }
@@ -195,13 +217,27 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
         announce(line);
     }
     // The founder of a test network has no operator key besides its node's.
-    let is_node_operator = || session.public(NODE_KEY).is_ok_and(|own| signed.operators.operators.keys.contains(&own));
-    let key = if key == OPERATOR_KEY && !session.is_stored(key) && is_node_operator() { NODE_KEY } else { key };
+    let is_node_operator = || {
+        session
+            .public(NODE_KEY)
+            .is_ok_and(|own| signed.operators.operators.keys.contains(&own))
+    };
+    let key = if key == OPERATOR_KEY && !session.is_stored(key) && is_node_operator() {
+        NODE_KEY
+    } else {
+        key
+    };
     let secret = session.unlock(key)?;
-    if signed.signatures.iter().any(|one| one.key == secret.public()) {
+    if signed
+        .signatures
+        .iter()
+        .any(|one| one.key == secret.public())
+    {
         bail!("{} is already signed by {key}", file.display());
     }
-    signed.signatures.push(secret.sign(&signed.command.signing_hash())?);
+    signed
+        .signatures
+        .push(secret.sign(&signed.command.signing_hash())?);
     replace(file, &serde_json::to_string_pretty(&signed)?)?;
     let mut out = Output::new(&signed);
     out.line(format!(
@@ -213,15 +249,40 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
 }
 
 fn describe(order: &Restart) -> [String; 3] {
-    let seats: Vec<String> = order.validators.0.iter().map(|seat| seat.node.to_string()).collect();
-    let said: Vec<String> = order.statements.iter().map(|one| one.statement.node.to_string()).collect();
+    let seats: Vec<String> = order
+        .validators
+        .0
+        .iter()
+        .map(|seat| seat.node.to_string())
+        .collect();
+    let said: Vec<String> = order
+        .statements
+        .iter()
+        .map(|one| one.statement.node.to_string())
+        .collect();
     [
-        format!("chain {} resumes after final block {} ({})", order.context.chain, order.base.height, order.base.block),
-        format!("in epoch {}, round {}, with validators {}", order.epoch, order.round, seats.join(", ")),
-        format!("based on statements from validators {}; expires {}", said.join(", "), order.valid_until),
+        format!(
+            "chain {} resumes after final block {} ({})",
+            order.context.chain, order.base.height, order.base.block
+        ),
+        format!(
+            "in epoch {}, round {}, with validators {}",
+            order.epoch,
+            order.round,
+            seats.join(", ")
+        ),
+        format!(
+            "based on statements from validators {}; expires {}",
+            said.join(", "),
+            order.valid_until
+        ),
     ]
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> Result<T> {
-    read_json(path, FILE_BYTES_MAX, "a file written by `mesh30k node recover`")
+    read_json(
+        path,
+        FILE_BYTES_MAX,
+        "a file written by `mesh30k node recover`",
+    )
 }

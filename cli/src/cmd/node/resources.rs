@@ -1,4 +1,5 @@
-//! `mesh30k node resources`: what the machine has, what its owner allows, and what the node offers now.
+//! `mesh30k node resources`: what the machine has, what its owner allows, and what the node offers
+//! now.
 
 use std::path::Path;
 use std::time::Duration;
@@ -27,22 +28,38 @@ pub(super) fn show(session: &Session, config: Option<&Path>) -> Result<Output> {
             Err(error) if session.uses_other_node() => return Err(error),
             Err(_) => {
                 note("No node is running; this is what a node on this machine would offer.");
-                measure(JoinedNode::find().map(|joined| joined.folder.config_file()).as_deref())?
+                measure(
+                    JoinedNode::find()
+                        .map(|joined| joined.folder.config_file())
+                        .as_deref(),
+                )?
             }
         }
     };
     let mut out = Output::new(&resources);
-    let Resources { readings, limits, offer } = resources;
+    let Resources {
+        readings,
+        limits,
+        offer,
+    } = resources;
     section(&mut out, "This machine", machine(&readings));
     out.line("");
-    section(&mut out, "The owner's limits for other nodes' jobs", allowed(&limits));
+    section(
+        &mut out,
+        "The owner's limits for other nodes' jobs",
+        allowed(&limits),
+    );
     out.line("");
     let state = format!("{}: {}", offer.state, offer.reason);
     let slots = offer.slots.to_string();
     section(
         &mut out,
         "Offered now",
-        vec![("state", state), ("jobs at once", slots), ("memory", size(offer.memory_mib))],
+        vec![
+            ("state", state),
+            ("jobs at once", slots),
+            ("memory", size(offer.memory_mib)),
+        ],
     );
     Ok(out)
 }
@@ -55,18 +72,54 @@ fn measure(config: Option<&Path>) -> Result<Resources> {
 
 fn machine(readings: &Readings) -> Vec<(&'static str, String)> {
     let or_unknown = |text: Option<String>| text.unwrap_or_else(|| "unknown".to_owned());
-    let load = readings.load_millicores.map(|load| format!("{:.1} cores, by other programs", f64::from(load) / 1e3));
-    let battery = readings.battery.map(|Battery { is_discharging, charge_percent }| {
-        let charge = charge_percent.map(|percent| format!("{percent} %, ")).unwrap_or_default();
-        format!("{charge}{}", if is_discharging { "discharging" } else { "plugged in" })
-    });
+    let load = readings
+        .load_millicores
+        .map(|load| format!("{:.1} cores, by other programs", f64::from(load) / 1e3));
+    let battery = readings.battery.map(
+        |Battery {
+             is_discharging,
+             charge_percent,
+         }| {
+            let charge = charge_percent
+                .map(|percent| format!("{percent} %, "))
+                .unwrap_or_default();
+            format!(
+                "{charge}{}",
+                if is_discharging {
+                    "discharging"
+                } else {
+                    "plugged in"
+                }
+            )
+        },
+    );
     let mut rows = vec![
-        ("cores", format!("{} usable of {}", readings.cores, readings.machine_cores)),
+        (
+            "cores",
+            format!("{} usable of {}", readings.cores, readings.machine_cores),
+        ),
         ("load", or_unknown(load)),
-        ("memory", format!("{}, {} available", size(readings.memory_mib), size(readings.available_memory_mib))),
+        (
+            "memory",
+            format!(
+                "{}, {} available",
+                size(readings.memory_mib),
+                size(readings.available_memory_mib)
+            ),
+        ),
         ("free disk", or_unknown(readings.disk_free_mib.map(size))),
-        ("temperature", or_unknown(readings.temperature_c.map(|degrees| format!("{degrees} °C")))),
-        ("battery", battery.unwrap_or_else(|| "none found".to_owned())),
+        (
+            "temperature",
+            or_unknown(
+                readings
+                    .temperature_c
+                    .map(|degrees| format!("{degrees} °C")),
+            ),
+        ),
+        (
+            "battery",
+            battery.unwrap_or_else(|| "none found".to_owned()),
+        ),
     ];
     for Accelerator { name, memory_mib } in &readings.accelerators {
         let text = match memory_mib {
@@ -88,9 +141,20 @@ fn allowed(limits: &OwnerLimits) -> Vec<(&'static str, String)> {
         (limits.back_off_when_hot, hot.as_str()),
         (limits.back_off_on_battery, "on battery"),
     ];
-    let when: Vec<_> = switches.into_iter().filter_map(|(is_on, text)| is_on.then_some(text)).collect();
-    let when = if when.is_empty() { "never".to_owned() } else { when.join(", ") };
-    vec![("cores", limits.cores.to_string()), ("memory", size(limits.memory_mib)), ("backs off", when)]
+    let when: Vec<_> = switches
+        .into_iter()
+        .filter_map(|(is_on, text)| is_on.then_some(text))
+        .collect();
+    let when = if when.is_empty() {
+        "never".to_owned()
+    } else {
+        when.join(", ")
+    };
+    vec![
+        ("cores", limits.cores.to_string()),
+        ("memory", size(limits.memory_mib)),
+        ("backs off", when),
+    ]
 }
 
 fn section(out: &mut Output, title: &str, rows: Vec<(&str, String)>) {
@@ -101,5 +165,9 @@ fn section(out: &mut Output, title: &str, rows: Vec<(&str, String)>) {
 }
 
 fn size(mib: u64) -> String {
-    if mib < 1_024 { format!("{mib} MiB") } else { format!("{:.1} GiB", mib as f64 / 1_024.0) }
+    if mib < 1_024 {
+        format!("{mib} MiB")
+    } else {
+        format!("{:.1} GiB", mib as f64 / 1_024.0)
+    }
 }

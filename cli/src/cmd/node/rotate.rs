@@ -1,6 +1,7 @@
 //! `mesh30k node rotate`: rotates a node's host key and the keys of its agents.
 //!
-//! This command only generates the keys. The node submits them to the ledger, so the command can be interrupted safely.
+//! This command only generates the keys. The node submits them to the ledger, so the command can be
+//! interrupted safely.
 
 use std::path::Path;
 use std::thread;
@@ -17,8 +18,8 @@ use serde::Serialize;
 use crate::exit::RefusedError;
 use crate::render::Output;
 
-/// Maximum number of status polls, about five minutes in total. The node continues the rotation even if this command
-/// times out.
+/// Maximum number of status polls, about five minutes in total. The node continues the rotation
+/// even if this command times out.
 const POLLS_MAX: u32 = 600;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -37,20 +38,36 @@ pub(super) fn rotate(config: &Config, keys: &Path) -> Result<Output> {
     let row = node.as_ref().map(LocalNode::row).transpose()?;
     // Finish a pending rotation before starting another.
     let is_open = row.is_some_and(|row| !is_done(&row, newest.number()));
-    let generation = if is_open { newest } else { identity.host_keys().renew().context("no key was replaced")? };
+    let generation = if is_open {
+        newest
+    } else {
+        identity
+            .host_keys()
+            .renew()
+            .context("no key was replaced")?
+    };
     if let Some(node) = &node {
         node.wait_for(generation.number())?;
     }
     let host_key = generation.host().public();
-    let rotated = Rotated { generation: generation.number(), host_key, is_in_force: node.is_some() };
+    let rotated = Rotated {
+        generation: generation.number(),
+        host_key,
+        is_in_force: node.is_some(),
+    };
     let mut out = Output::new(&rotated);
     out.line(if rotated.is_in_force {
         "the new host and agent keys are on the ledger; the old keys are revoked"
     } else {
-        "created new keys; the node is not running and will submit them to the ledger when it starts"
+        "created new keys; the node is not running and will submit them to the ledger when it \
+         starts"
     });
     out.line(format!("  host key    {host_key}"));
-    out.line(format!("  back up {}", keys.join(format!("host-{}.key", rotated.generation)).display()));
+    out.line(format!(
+        "  back up {}",
+        keys.join(format!("host-{}.key", rotated.generation))
+            .display()
+    ));
     Ok(out)
 }
 
@@ -62,7 +79,8 @@ fn is_done(row: &DutyRow, generation: u32) -> bool {
 struct LocalNode(ApiClient);
 
 impl LocalNode {
-    /// Connects to the configured API address. Returns `None` if it is unreachable or belongs to a different node.
+    /// Connects to the configured API address. Returns `None` if it is unreachable or belongs to a
+    /// different node.
     fn find(config: &Config, identity: &NodeIdentity) -> Result<Option<Self>> {
         let client = ApiClient::new(&config.api.listen.to_string());
         let status: Status = match client.status() {
@@ -76,7 +94,9 @@ impl LocalNode {
     fn row(&self) -> Result<DutyRow> {
         let status = self.0.status()?;
         let row = status.duties.into_iter().find(|row| row.duty == Duty::Keys);
-        row.context("the node is still starting; try again when `mesh30k status` shows that it is ready")
+        row.context(
+            "the node is still starting; try again when `mesh30k status` shows that it is ready",
+        )
     }
 
     fn wait_for(&self, generation: u32) -> Result<()> {
@@ -88,17 +108,26 @@ impl LocalNode {
             match row.state {
                 DutyState::Unpaid => {
                     let sentence = format!(
-                        "the node's account cannot pay the fee, and the node will retry automatically; {}",
+                        "the node's account cannot pay the fee, and the node will retry \
+                         automatically; {}",
                         mesh30k_ledger::rejection::HOW_TO_GET_FUNDS
                     );
                     return Err(RefusedError(format!("{sentence} ({})", row.note)).into());
                 }
                 DutyState::Abandoned => {
-                    bail!("the ledger rejected the new keys ({}); restart the node to retry", row.note)
+                    bail!(
+                        "the ledger rejected the new keys ({}); restart the node to retry",
+                        row.note
+                    )
                 }
-                DutyState::Idle | DutyState::Pending | DutyState::Done => thread::sleep(POLL_INTERVAL),
+                DutyState::Idle | DutyState::Pending | DutyState::Done => {
+                    thread::sleep(POLL_INTERVAL)
+                }
             }
         }
-        bail!("some new keys are not on the ledger yet; the node will keep submitting them, see `mesh30k status`")
+        bail!(
+            "some new keys are not on the ledger yet; the node will keep submitting them, see \
+             `mesh30k status`"
+        )
     }
 }

@@ -1,4 +1,5 @@
-//! `mesh30k node service`: runs a joined node under systemd or launchd, so that it survives logout and reboot.
+//! `mesh30k node service`: runs a joined node under systemd or launchd, so that it survives logout
+//! and reboot.
 
 mod manager;
 mod packaged;
@@ -47,7 +48,8 @@ pub(crate) struct Service {
     /// Directory of the node [default: that of the most recently started node]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Use a user service even as root [default: a system service for root, and a user service otherwise]
+    /// Use a user service even as root
+    /// [default: a system service for root, and a user service otherwise]
     #[arg(long)]
     user: bool,
 }
@@ -66,21 +68,37 @@ enum Action {
 
 impl Service {
     pub(crate) fn run(self) -> Result<Output> {
-        ensure!(!self.print || self.action == Action::Install, UsageError("--print applies only to `install`".into()));
-        let advice = "no node has joined from this machine; run `mesh30k init` or `mesh30k join` first, or pass --dir";
-        let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(|| UsageError(advice.into()))?;
+        ensure!(
+            !self.print || self.action == Action::Install,
+            UsageError("--print applies only to `install`".into())
+        );
+        let advice = "no node has joined from this machine; run `mesh30k init` or `mesh30k join` \
+            first, or pass --dir";
+        let folder =
+            JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(|| UsageError(advice.into()))?;
         // Every path to a directory must select the same service.
-        let folder = NodeDir::at(&folder.path().canonicalize().unwrap_or_else(|_| folder.path().to_owned()))?;
-        let manager = Manager::new(unit::name_of(folder.path()), geteuid().is_root() && !self.user)?;
+        let folder = NodeDir::at(
+            &folder
+                .path()
+                .canonicalize()
+                .unwrap_or_else(|_| folder.path().to_owned()),
+        )?;
+        let manager = Manager::new(
+            unit::name_of(folder.path()),
+            geteuid().is_root() && !self.user,
+        )?;
         match self.action {
-            Action::Install if self.print => return Ok(Output::text_document(&manager.render(&describe(&folder)?))),
+            Action::Install if self.print => {
+                return Ok(Output::text_document(&manager.render(&describe(&folder)?)));
+            }
             Action::Install => install(&manager, &folder)?,
             Action::Restart => restart(&manager, &folder)?,
             Action::Uninstall if manager.file().exists() => {
                 manager.remove()?;
                 let name = manager.name();
                 let dir = folder.path().display();
-                let removed = format!("Removed the service {name}. The node's data remains in {dir}.");
+                let removed =
+                    format!("Removed the service {name}. The node's data remains in {dir}.");
                 return Ok(Output::new(&state(&manager, None)).with_line(removed));
             }
             Action::Uninstall | Action::Status => {}
@@ -92,14 +110,27 @@ impl Service {
 /// Returns the service that runs the node in `folder` with this program and this environment.
 fn describe(folder: &NodeDir) -> Result<Unit> {
     let dir = folder.path().display();
-    let advice = format!("no node has joined from {dir}; run `mesh30k init` or `mesh30k join` first");
-    ensure!(folder.config_file().exists() && folder.path().join(NETWORK_FILE).exists(), UsageError(advice));
+    let advice =
+        format!("no node has joined from {dir}; run `mesh30k init` or `mesh30k join` first");
+    ensure!(
+        folder.config_file().exists() && folder.path().join(NETWORK_FILE).exists(),
+        UsageError(advice)
+    );
     let text = |path: &Path| {
-        path.to_str().map(str::to_owned).with_context(|| format!("{} is not valid UTF-8; move it", path.display()))
+        path.to_str()
+            .map(str::to_owned)
+            .with_context(|| format!("{} is not valid UTF-8; move it", path.display()))
     };
     let program = text(&env::current_exe().context("cannot find this program's file")?)?;
-    let environment = VARIABLES.into_iter().filter_map(|name| Some((name, env::var(name).ok()?))).collect();
-    Ok(Unit { program, dir: text(folder.path())?, environment })
+    let environment = VARIABLES
+        .into_iter()
+        .filter_map(|name| Some((name, env::var(name).ok()?)))
+        .collect();
+    Ok(Unit {
+        program,
+        dir: text(folder.path())?,
+        environment,
+    })
 }
 
 fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
@@ -108,11 +139,15 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     // The pid in another machine's lock file would name an unrelated process here.
     claim::check(folder)?;
     check_not_packaged(folder)?;
-    let is_temporary = JoinedNode::running().any(|node| node.is_temporary && node.folder.holder() == folder.holder());
-    let advice = "a temporary member cannot become a service; let the machine run `mesh30k join TOKEN` at boot";
+    let is_temporary = JoinedNode::running()
+        .any(|node| node.is_temporary && node.folder.holder() == folder.holder());
+    let advice = "a temporary member cannot become a service; let the machine run \
+        `mesh30k join TOKEN` at boot";
     ensure!(!is_temporary, UsageError(advice.into()));
     let owner = fs::metadata(folder.path())?.uid();
-    let advice = format!("{dir} belongs to the user with id {owner}; run this command as that user, without sudo");
+    let advice = format!(
+        "{dir} belongs to the user with id {owner}; run this command as that user, without sudo"
+    );
     ensure!(owner == geteuid().as_raw(), UsageError(advice));
     let client = client_of(folder)?;
     manager.check_available(folder.path())?;
@@ -120,7 +155,8 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
         note(format_args!("Warning: {moved}"));
     }
 
-    let previous = read_if_present(manager.file())?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let previous =
+        read_if_present(manager.file())?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if let Err(error) = manager.add(&text) {
         // The error to report is the first one.
         let _ = match previous {
@@ -131,7 +167,8 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     }
     if let Err(error) = manager.linger() {
         note(format_args!(
-            "The node will stop when you log out ({}). To prevent that, run: sudo loginctl enable-linger $USER",
+            "The node will stop when you log out ({}). To prevent that, run: sudo loginctl \
+             enable-linger $USER",
             sentence(&error)
         ));
     }
@@ -145,7 +182,9 @@ fn restart(manager: &Manager, folder: &NodeDir) -> Result<()> {
     claim::check(folder)?;
     check_not_packaged(folder)?;
     let dir = folder.path().display();
-    let advice = format!("no service is installed for the node in {dir}; run `mesh30k node service install`");
+    let advice = format!(
+        "no service is installed for the node in {dir}; run `mesh30k node service install`"
+    );
     ensure!(manager.file().exists(), UsageError(advice));
     // Invalid settings must not stop a running node.
     let client = client_of(folder)?;
@@ -159,19 +198,24 @@ fn client_of(folder: &NodeDir) -> Result<ApiClient> {
     Ok(ApiClient::new(&config.api.listen.to_string()))
 }
 
-/// Fails if the unit of a release runs the node or is enabled. A second service would compete with it at each boot.
+/// Fails if the unit of a release runs the node or is enabled. A second service would compete with
+/// it at each boot.
 fn check_not_packaged(folder: &NodeDir) -> Result<()> {
-    let Some(packaged) = PackagedUnit::of(folder) else { return Ok(()) };
+    let Some(packaged) = PackagedUnit::of(folder) else {
+        return Ok(());
+    };
     let state = packaged.state();
     let systemctl = packaged.systemctl;
     bail!(UsageError(format!(
-        "the packaged unit {state}; restart it with `{systemctl} restart mesh30k`, or turn it off first with \
-         `{systemctl} disable --now mesh30k`"
+        "the packaged unit {state}; restart it with `{systemctl} restart mesh30k`, or turn it off \
+         first with `{systemctl} disable --now mesh30k`"
     )))
 }
 
 fn is_serving(manager: &Manager, folder: &NodeDir) -> bool {
-    folder.holder().is_some_and(|pid| manager.pid() == Some(pid))
+    folder
+        .holder()
+        .is_some_and(|pid| manager.pid() == Some(pid))
 }
 
 /// Stops the node wherever it runs, and starts it in the service.
@@ -183,21 +227,37 @@ fn start(manager: &Manager, folder: &NodeDir) -> Result<()> {
 }
 
 fn wait_for_node(manager: &Manager, folder: &NodeDir, client: &ApiClient) -> Result<()> {
-    let is_up = wait_until(|| is_serving(manager, folder) && matches!(client.probe(PROBE_TIMEOUT), Liveness::Up));
+    let is_up = wait_until(|| {
+        is_serving(manager, folder) && matches!(client.probe(PROBE_TIMEOUT), Liveness::Up)
+    });
     let seconds = WAIT_MS / 1_000;
     let logs = manager.log_command();
-    ensure!(is_up, "the service is installed, but its node did not answer within {seconds} s; see `{logs}`");
+    ensure!(
+        is_up,
+        "the service is installed, but its node did not answer within {seconds} s; see `{logs}`"
+    );
     Ok(())
 }
 
 /// Stops the node gracefully if it runs outside the service.
 fn stop_holder(folder: &NodeDir) -> Result<()> {
-    let Some(pid) = folder.holder() else { return Ok(()) };
-    note(format_args!("Stopping the node that runs as pid {pid}, to restart it as a service."));
-    let process = i32::try_from(pid).ok().and_then(Pid::from_raw).context("the node's lock file is damaged")?;
-    kill_process(process, Signal::TERM).with_context(|| format!("cannot stop the node with pid {pid}"))?;
+    let Some(pid) = folder.holder() else {
+        return Ok(());
+    };
+    note(format_args!(
+        "Stopping the node that runs as pid {pid}, to restart it as a service."
+    ));
+    let process = i32::try_from(pid)
+        .ok()
+        .and_then(Pid::from_raw)
+        .context("the node's lock file is damaged")?;
+    kill_process(process, Signal::TERM)
+        .with_context(|| format!("cannot stop the node with pid {pid}"))?;
     if !wait_until(|| folder.holder().is_none()) {
-        bail!("the node with pid {pid} did not stop within {} s; stop it and run this again", WAIT_MS / 1_000);
+        bail!(
+            "the node with pid {pid} did not stop within {} s; stop it and run this again",
+            WAIT_MS / 1_000
+        );
     }
     Ok(())
 }
@@ -227,16 +287,28 @@ fn report(manager: &Manager, folder: &NodeDir) -> Output {
     let packaged = PackagedUnit::of(folder);
     if !is_installed {
         out.line(match packaged {
-            Some(other) => format!("The packaged unit {}; see `{} status mesh30k`.", other.state(), other.systemctl),
-            None => format!("No service is installed for the node in {}.", folder.path().display()),
+            Some(other) => format!(
+                "The packaged unit {}; see `{} status mesh30k`.",
+                other.state(),
+                other.systemctl
+            ),
+            None => format!(
+                "No service is installed for the node in {}.",
+                folder.path().display()
+            ),
         });
         return out;
     }
     out.line(match (pid, folder.holder()) {
         (Some(pid), _) => format!("The service {name} is running as pid {pid}."),
-        (None, Some(pid)) => format!("The service {name} is stopped; the node runs outside it as pid {pid}."),
+        (None, Some(pid)) => {
+            format!("The service {name} is stopped; the node runs outside it as pid {pid}.")
+        }
         (None, None) => {
-            format!("The service {name} is stopped. Check its log, then run `mesh30k node service restart`.")
+            format!(
+                "The service {name} is stopped. Check its log, then run \
+                 `mesh30k node service restart`."
+            )
         }
     });
     out.line(format!("  node  {}", folder.path().display()));
@@ -245,7 +317,10 @@ fn report(manager: &Manager, folder: &NodeDir) -> Output {
     if let Some(other) = packaged {
         let state = other.state();
         let systemctl = other.systemctl;
-        out.note(format!("Warning: the packaged unit {state}; turn it off with `{systemctl} disable --now mesh30k`."));
+        out.note(format!(
+            "Warning: the packaged unit {state}; turn it off with \
+             `{systemctl} disable --now mesh30k`."
+        ));
     }
     out
 }

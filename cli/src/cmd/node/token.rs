@@ -1,11 +1,13 @@
-//! `mesh30k node token`: spending tokens. A token lets a program pay from the node's account without the account key.
-//! With job rights, it lets another person run jobs through the node.
+//! `mesh30k node token`: spending tokens. A token lets a program pay from the node's account
+//! without the account key. With job rights, it lets another person run jobs through the node.
 
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use mesh30k_api::blobs::BlobRefs;
 use mesh30k_api::tasks::Prefer;
-use mesh30k_api::tokens::{CallSettings, JobRights, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_api::tokens::{
+    CallSettings, JobRights, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow,
+};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Purpose, Uftns};
 use mesh30k_terminal::count;
@@ -25,33 +27,45 @@ use crate::units;
 pub(crate) enum Token {
     /// Create a token (API key) for an app or another user, and print it once.
     ///
-    /// In an editor or another OpenAI client, the base URL is the node's API address followed by /openai/v1, by default
-    /// `http://127.0.0.1:7400/openai/v1`.
-    #[command(after_help = "Examples:\n  mesh30k node token add editor\n  mesh30k node token add bob --jobs\n  \
-                            mesh30k node token add laptop --member\n  mesh30k node token add editor --spend 5")]
+    /// In an editor or another OpenAI client, the base URL is the node's API address followed by
+    /// /openai/v1, by default `http://127.0.0.1:7400/openai/v1`.
+    #[command(after_help = "Examples:\n  \
+        mesh30k node token add editor\n  \
+        mesh30k node token add bob --jobs\n  \
+        mesh30k node token add laptop --member\n  \
+        mesh30k node token add editor --spend 5")]
     Add {
         /// Name of the token.
         name: AgentName,
         /// Let the holder use `mesh30k run` and the Python SDK, including confined native jobs.
         #[arg(long, group = "job_rights")]
         jobs: bool,
-        /// Let the member NAME submit tasks through this node with `mesh30k run --via`; it needs no secret.
+        /// Let the member NAME submit tasks through this node with `mesh30k run --via`; it needs no
+        /// secret.
         #[arg(long, group = "job_rights", conflicts_with_all = ["purpose", "prefer"])]
         member: bool,
-        /// Space for the holder's inputs and unread outputs [default: a quarter of the blob store; no limit for a member]
+        /// Space for the holder's inputs and unread outputs
+        /// [default: a quarter of the blob store; no limit for a member]
         #[arg(long, value_name = "SIZE", requires = "job_rights", value_parser = parse_bytes)]
         storage: Option<u64>,
-        /// Purpose of its model calls, which sets their priority; a request may declare only a lower one.
+        /// Purpose of its model calls, which sets their priority; a request may declare only a
+        /// lower one.
         ///
-        /// On a public network, a purpose ranks above the default only after reviewers have attested it for the account.
-        /// `mesh30k market carbon declare --help` lists the values.
+        /// On a public network, a purpose ranks above the default only after reviewers have
+        /// attested it for the account. `mesh30k market carbon declare --help` lists the values.
         #[arg(long)]
         purpose: Option<Purpose>,
-        /// Choose the servers of its model calls by this goal; `green` means the lowest carbon intensity [default: fast]
+        /// Choose the servers of its model calls by this goal; `green` means the lowest carbon
+        /// intensity [default: fast]
         #[arg(long, value_parser = prefer_parser())]
         prefer: Option<Prefer>,
         /// Total spending limit; 0 is enough for the free agents of a private mesh.
-        #[arg(long, value_name = "FTNS", default_value = "0", help_heading = "Payment")]
+        #[arg(
+            long,
+            value_name = "FTNS",
+            default_value = "0",
+            help_heading = "Payment"
+        )]
         spend: Uftns,
     },
     /// Log in to another user's node: read a token from the terminal or stdin, and save it.
@@ -75,18 +89,47 @@ impl Token {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let owner = || anyhow::Ok(session.client()?.as_owner()?);
         match self {
-            Self::Add { name, jobs, member, storage, purpose, prefer, spend } => {
-                let name = if member { name_of_member(session, name)? } else { name };
-                ensure!(member || name.member().is_none(), "the name {name} is reserved for a member; add --member");
-                let jobs = (jobs || member).then_some(JobRights { storage_bytes: storage });
+            Self::Add {
+                name,
+                jobs,
+                member,
+                storage,
+                purpose,
+                prefer,
+                spend,
+            } => {
+                let name = if member {
+                    name_of_member(session, name)?
+                } else {
+                    name
+                };
+                ensure!(
+                    member || name.member().is_none(),
+                    "the name {name} is reserved for a member; add --member"
+                );
+                let jobs = (jobs || member).then_some(JobRights {
+                    storage_bytes: storage,
+                });
                 let model_calls = CallSettings { purpose, prefer };
-                add(session, &owner()?, TokenRequest { name, limit_uftns: spend, jobs, model_calls })
+                add(
+                    session,
+                    &owner()?,
+                    TokenRequest {
+                        name,
+                        limit_uftns: spend,
+                        jobs,
+                        model_calls,
+                    },
+                )
             }
             Self::Use { url } => save(session, &url),
             Self::List => list(session, &owner()?),
             Self::Revoke { name } => revoke(session, &owner()?, name),
             Self::Owner => {
-                let answer = TokenAnswer { token: owner()?.token()?, earlier_tasks: None };
+                let answer = TokenAnswer {
+                    token: owner()?.token()?,
+                    earlier_tasks: None,
+                };
                 Ok(Output::new(&answer).with_line(answer.token))
             }
         }
@@ -97,14 +140,22 @@ impl Token {
 fn name_of_member(session: &Session, member: AgentName) -> Result<AgentName> {
     let node = session.node(member.as_str())?;
     ensure!(
-        session.members().iter().any(|row| row.node == node && !row.is_self),
+        session
+            .members()
+            .iter()
+            .any(|row| row.node == node && !row.is_self),
         "{member} is not another member of a private mesh; see `mesh30k mesh member list`"
     );
     Ok(AgentName::of_member(node))
 }
 
 fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Output> {
-    let TokenRequest { name, limit_uftns, jobs, model_calls } = request;
+    let TokenRequest {
+        name,
+        limit_uftns,
+        jobs,
+        model_calls,
+    } = request;
     if let Some(purpose) = model_calls.purpose {
         note_unattested(owner, None, purpose)?;
     }
@@ -112,9 +163,12 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
     let mut out = Output::new(&answer);
     if let Some(member) = name.member() {
         let member = session.node_label(member);
-        out.line(format!("{member} may now submit tasks through this node, with `mesh30k run --via`"));
+        out.line(format!(
+            "{member} may now submit tasks through this node, with `mesh30k run --via`"
+        ));
         out.hint(format_args!(
-            "This node will store their inputs, secrets and results. To end that, run `mesh30k node token revoke {name}`."
+            "This node will store their inputs, secrets and results. To end that, run \
+             `mesh30k node token revoke {name}`."
         ));
         return Ok(out);
     }
@@ -123,17 +177,25 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
     } else {
         format!("spend up to {limit_uftns} from this node's account")
     };
-    let job_rights = if jobs.is_some() { "run jobs, including native ones, and " } else { "" };
-    out.hint(format_args!("This token can {job_rights}{spending}. It is shown only once."));
+    let job_rights = if jobs.is_some() {
+        "run jobs, including native ones, and "
+    } else {
+        ""
+    };
+    out.hint(format_args!(
+        "This token can {job_rights}{spending}. It is shown only once."
+    ));
     out.line(answer.token);
     if jobs.is_some() {
-        out.hint(format_args!("Send it to {name}, who runs this once on this machine and pastes the token:"));
+        out.hint(format_args!(
+            "Send it to {name}, who runs this once on this machine and pastes the token:"
+        ));
         out.hint(format_args!("  mesh30k node token use {}", owner.base()));
     }
     if let Some(tasks) = answer.earlier_tasks {
         out.note(format_args!(
-            "A revoked token of this name has {}, which the new token cannot see; run `mesh30k task list \
-             --person {name}`.",
+            "A revoked token of this name has {}, which the new token cannot see; run \
+             `mesh30k task list --person {name}`.",
             count(tasks, "unfinished task")
         ));
     }
@@ -150,7 +212,9 @@ fn save(session: &Session, url: &str) -> Result<Output> {
     let mut out = Output::new(&serde_json::json!({ "api": api, "file": path.to_string_lossy() }));
     out.line(format!("saved the token for {api} in {}", path.display()));
     if session.has_testnet() || JoinedNode::find().is_some() {
-        out.note(format_args!("Your own node remains the default. To use the other one, set MESH30K_API={api}"));
+        out.note(format_args!(
+            "Your own node remains the default. To use the other one, set MESH30K_API={api}"
+        ));
     } else {
         out.hint("Try `mesh30k run -- hostname`. To log out, delete the file.");
     }
@@ -163,31 +227,54 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
     let cells = |row: &TokenRow| {
         let jobs = match row.jobs {
             None => "no".to_owned(),
-            Some(JobRights { storage_bytes: None }) => "yes".to_owned(),
-            Some(JobRights { storage_bytes: Some(bytes) }) => format!("yes, {}", units::size(bytes)),
+            Some(JobRights {
+                storage_bytes: None,
+            }) => "yes".to_owned(),
+            Some(JobRights {
+                storage_bytes: Some(bytes),
+            }) => format!("yes, {}", units::size(bytes)),
         };
         let CallSettings { purpose, prefer } = row.model_calls;
         let [spent, limit] = [row.spent_uftns, row.limit_uftns].map(|amount| amount.to_string());
-        vec![session.token_label(row.name), spent, limit, jobs, or_dash(purpose), or_dash(prefer)]
+        vec![
+            session.token_label(row.name),
+            spent,
+            limit,
+            jobs,
+            or_dash(purpose),
+            or_dash(prefer),
+        ]
     };
-    out.table(&["token", "spent", "limit", "jobs", "purpose", "prefer"], &[1, 2], rows.iter().map(cells).collect());
+    out.table(
+        &["token", "spent", "limit", "jobs", "purpose", "prefer"],
+        &[1, 2],
+        rows.iter().map(cells).collect(),
+    );
     Ok(out)
 }
 
 fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output> {
-    let is_token = owner.get::<Vec<TokenRow>>("/v1/tokens")?.iter().any(|row| row.name == name);
+    let is_token = owner
+        .get::<Vec<TokenRow>>("/v1/tokens")?
+        .iter()
+        .any(|row| row.name == name);
     // The node reports a name that is neither a token nor a member.
-    let name = if is_token { name } else { name_of_member(session, name).unwrap_or(name) };
+    let name = if is_token {
+        name
+    } else {
+        name_of_member(session, name).unwrap_or(name)
+    };
     let answer: RevokeAnswer = owner.post(&format!("/v1/tokens/{name}/revoke"), &())?;
-    let mut out = Output::new(&answer).with_line(format!("{} is revoked", session.token_label(name)));
+    let mut out =
+        Output::new(&answer).with_line(format!("{} is revoked", session.token_label(name)));
     let tasks = match answer.unfinished_tasks {
         Some(0) => return Ok(out),
         Some(tasks) => count(tasks, "unfinished task"),
         None => "unfinished tasks, if it has any,".to_owned(),
     };
     out.note(format_args!(
-        "Its {tasks} will continue, and only you can read the results. To cancel the work, run `mesh30k task cancel \
-         --person {name}`."
+        "Its {tasks} will continue, and only you can read the results. To cancel the work, run \
+         `mesh30k task cancel --person {name}`."
     ));
     Ok(out)
 }

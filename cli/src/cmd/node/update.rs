@@ -27,7 +27,8 @@ use crate::render::Output;
 
 /// URL of the latest release, set at build time.
 const BUILT_IN_URL: Option<&str> = option_env!("MESH30K_RELEASE_URL");
-/// Trusted release signing keys, separated by spaces and set at build time. A signature from any one of them is enough.
+/// Trusted release signing keys, separated by spaces and set at build time. A signature from any
+/// one of them is enough.
 const BUILT_IN_KEYS: Option<&str> = option_env!("MESH30K_RELEASE_KEYS");
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Binaries in this directory belong to the package manager.
@@ -73,11 +74,18 @@ impl Update {
         let keys = self.keys()?;
         let list = fetch_text(&format!("{url}/SHA256SUMS"), LIST_BYTES_MAX)?;
         let signature = fetch_text(&format!("{url}/SHA256SUMS.minisig"), LIST_BYTES_MAX)?;
-        let release = Release::verify(list, &signature, &keys, format!("{ARCH}-{OS}"), TimeMs(wall_ms()))?;
+        let release = Release::verify(
+            list,
+            &signature,
+            &keys,
+            format!("{ARCH}-{OS}"),
+            TimeMs(wall_ms()),
+        )?;
         let newest = release.version();
         let outcome = match newest.cmp_precedence(&Version::parse(VERSION)?) {
             Ordering::Less => bail!(
-                "{url} offers {newest}, older than the installed {VERSION}; try later, or use another URL with --from"
+                "{url} offers {newest}, older than the installed {VERSION}; try later, or use \
+                 another URL with --from"
             ),
             Ordering::Equal => Outcome::Current,
             Ordering::Greater if self.check => Outcome::Available,
@@ -94,9 +102,15 @@ impl Update {
     }
 
     fn url(&self) -> Result<&str, UsageError> {
-        let none = "this build has no release URL; pass one with --from, or build the new version from source";
-        let url = self.from.as_deref().or(BUILT_IN_URL).filter(|url| !url.is_empty());
-        url.map(|url| url.trim_end_matches('/')).ok_or_else(|| UsageError(none.into()))
+        let none = "this build has no release URL; pass one with --from, or build the new version \
+            from source";
+        let url = self
+            .from
+            .as_deref()
+            .or(BUILT_IN_URL)
+            .filter(|url| !url.is_empty());
+        url.map(|url| url.trim_end_matches('/'))
+            .ok_or_else(|| UsageError(none.into()))
     }
 
     fn keys(&self) -> Result<Vec<PublicKey>, UsageError> {
@@ -108,8 +122,14 @@ impl Update {
             let none = "this build has no release key; pass the publisher's key with --public-key";
             return Err(UsageError(none.into()));
         }
-        let wrong = |key| UsageError(format!("`{key}` is not a public key; pass the second line of minisign.pub"));
-        keys.into_iter().map(|key| PublicKey::from_base64(key).map_err(|_| wrong(key))).collect()
+        let wrong = |key| {
+            UsageError(format!(
+                "`{key}` is not a public key; pass the second line of minisign.pub"
+            ))
+        };
+        keys.into_iter()
+            .map(|key| PublicKey::from_base64(key).map_err(|_| wrong(key)))
+            .collect()
     }
 }
 
@@ -118,15 +138,20 @@ impl Outcome {
         match self {
             Self::Current => format!("{VERSION} is the newest release."),
             Self::Available => {
-                format!("{newest} is available (installed: {VERSION}). Run `mesh30k node update` to install it.")
+                format!(
+                    "{newest} is available (installed: {VERSION}). Run `mesh30k node update` to \
+                     install it."
+                )
             }
             Self::Downloaded { path } => format!(
-                "Downloaded and verified the package for {newest}. Install it, then restart the node:\n  sudo \
-                 dpkg --install {}",
+                "Downloaded and verified the package for {newest}. Install it, then restart the \
+                 node:\n  \
+                 sudo dpkg --install {}",
                 path.display()
             ),
             Self::Installed { path } => format!(
-                "Verified and installed {newest}: {}\nA running node stays at {VERSION} until it is restarted.",
+                "Verified and installed {newest}: {}\n\
+                 A running node stays at {VERSION} until it is restarted.",
                 path.display()
             ),
         }
@@ -134,17 +159,23 @@ impl Outcome {
 }
 
 fn install(url: &str, release: &Release) -> Result<Outcome> {
-    let program =
-        std::env::current_exe().and_then(std::fs::canonicalize).context("locating this program's executable")?;
+    let program = std::env::current_exe()
+        .and_then(std::fs::canonicalize)
+        .context("locating this program's executable")?;
     if program.parent() == Some(Path::new(PACKAGED)) {
-        // Root will install this package, so the node's process must not be able to alter it. Save it to a fresh file
-        // outside the node's data directory.
+        // Root will install this package, so the node's process must not be able to alter it. Save
+        // it to a fresh file outside the node's data directory.
         let path = Path::new(".").join(release.file_name(PACKAGE));
         let package = download(url, release, PACKAGE)?;
         std::fs::remove_file(&path).ok();
-        File::create_new(&path).and_then(|mut file| file.write_all(&package)).map_err(|error| {
-            anyhow!("cannot write {} ({error}); run this command in a directory that you own", path.display())
-        })?;
+        File::create_new(&path)
+            .and_then(|mut file| file.write_all(&package))
+            .map_err(|error| {
+                anyhow!(
+                    "cannot write {} ({error}); run this command in a directory that you own",
+                    path.display()
+                )
+            })?;
         return Ok(Outcome::Downloaded { path });
     }
     Swap::begin(&program)?.complete(&download(url, release, ARCHIVE)?, release.version())?;
@@ -154,7 +185,11 @@ fn install(url: &str, release: &Release) -> Result<Outcome> {
 fn download(url: &str, release: &Release, extension: &str) -> Result<Vec<u8>> {
     let name = release.file_name(extension);
     note(format_args!("Fetching {name}"));
-    let bytes = fetch(&format!("{url}/{name}"), DOWNLOAD_BYTES_MAX, DOWNLOAD_TIMEOUT)?;
+    let bytes = fetch(
+        &format!("{url}/{name}"),
+        DOWNLOAD_BYTES_MAX,
+        DOWNLOAD_TIMEOUT,
+    )?;
     release.verify_checksum(&name, &bytes)?;
     Ok(bytes)
 }

@@ -18,8 +18,14 @@ pub(super) fn run(session: &Session, name: Option<&str>) -> Result<Output> {
             Catalog::offline()
         }
     };
-    let Some(name) = name else { return Ok(list(&catalog)) };
-    let unknown = || UsageError(format!("there is no action `{name}`; see `mesh30k plan actions`"));
+    let Some(name) = name else {
+        return Ok(list(&catalog));
+    };
+    let unknown = || {
+        UsageError(format!(
+            "there is no action `{name}`; see `mesh30k plan actions`"
+        ))
+    };
     let action = catalog.action(name).ok_or_else(unknown)?;
     let mut out = Output::new(action);
     out.lines(describe(action, &catalog).lines());
@@ -29,8 +35,16 @@ pub(super) fn run(session: &Session, name: Option<&str>) -> Result<Output> {
 fn list(catalog: &Catalog) -> Output {
     let mut out = Output::new(catalog);
     let rows = catalog.actions.iter().map(|action| {
-        let hazard = if catalog.denial(action).is_some() { "denied".to_owned() } else { action.hazard.to_string() };
-        vec![action.name.clone(), hazard, format!("{:.120}", action.summary.lines().next().unwrap_or_default())]
+        let hazard = if catalog.denial(action).is_some() {
+            "denied".to_owned()
+        } else {
+            action.hazard.to_string()
+        };
+        vec![
+            action.name.clone(),
+            hazard,
+            format!("{:.120}", action.summary.lines().next().unwrap_or_default()),
+        ]
     });
     out.table(&["action", "hazard", "summary"], &[], rows.collect());
     out.hint("`mesh30k plan actions NAME` shows an action's parameters.");
@@ -40,7 +54,10 @@ fn list(catalog: &Catalog) -> Output {
 fn describe(action: &Action, catalog: &Catalog) -> Page {
     let mut page = Page::new();
     let mut field = |label: &str, text: &str| page.entry(&format!("{label:<14}"), text);
-    field("action", &format!("{}, version {}", action.name, action.version));
+    field(
+        "action",
+        &format!("{}, version {}", action.name, action.version),
+    );
     field("summary", &action.summary);
     field("result", &action.result.to_string());
     field("hazard", &action.hazard.to_string());
@@ -59,7 +76,10 @@ fn describe(action: &Action, catalog: &Catalog) -> Page {
     let parameters = action.parameters.iter().map(|it| {
         let required = if it.is_required { ", required" } else { "" };
         let constant = if it.is_constant { ", constant" } else { "" };
-        format!("{} ({}{required}{constant}): {}", it.name, it.kind, it.summary)
+        format!(
+            "{} ({}{required}{constant}): {}",
+            it.name, it.kind, it.summary
+        )
     });
     page.list("Parameters", parameters, "none");
     page

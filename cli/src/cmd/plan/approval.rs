@@ -73,8 +73,8 @@ struct Schedule {
 
 fn cron(text: &str) -> Result<String, &'static str> {
     schedule::Schedule::parse(text).map(|_| text.to_owned()).map_err(|_| {
-        "expected a cron expression that matches a date: minute, hour, day, month and weekday in UTC, such as \
-         \"0 * * * *\" (hourly) or \"0 3 * * *\" (daily at 03:00)"
+        "expected a cron expression that matches a date: minute, hour, day, month and weekday in \
+         UTC, such as \"0 * * * *\" (hourly) or \"0 3 * * *\" (daily at 03:00)"
     })
 }
 
@@ -84,7 +84,10 @@ impl Simulate {
         let mut out = Output::new(&detail);
         out.lines(report::render(&detail, None, Purpose::Preview).lines());
         out.hint("");
-        out.hint(format_args!("Nothing has been changed. Next: {}", run_command(&detail)));
+        out.hint(format_args!(
+            "Nothing has been changed. Next: {}",
+            run_command(&detail)
+        ));
         Ok(out)
     }
 }
@@ -107,26 +110,40 @@ impl Approve {
         Ok(out)
     }
 
-    /// Stores a file, or finds a stored plan. A name is not enough, because a token can propose a plan of any name.
+    /// Stores a file, or finds a stored plan. A name is not enough, because a token can propose a
+    /// plan of any name.
     fn load(&self, session: &Session, is_approval_enough: bool) -> Result<PlanDetail> {
         let target = &self.plan;
         let every = self.schedule.every.clone();
-        let is_hash = (1..=64).contains(&target.len()) && target.bytes().all(|byte| byte.is_ascii_hexdigit());
-        // An assistant that may create files must not replace its proposal with a file that is named like the hash.
-        if !is_hash || target.len() < 8 && (Path::new(target).is_file() || similar_file(target).is_some()) {
+        let is_hash =
+            (1..=64).contains(&target.len()) && target.bytes().all(|byte| byte.is_ascii_hexdigit());
+        // An assistant that may create files must not replace its proposal with a file that is
+        // named like the hash.
+        if !is_hash
+            || target.len() < 8 && (Path::new(target).is_file() || similar_file(target).is_some())
+        {
             let advice = match similar_file(target) {
                 Some(file) => format!("did you mean `{}`?", file.display()),
                 None => "see `mesh30k plan list`".to_owned(),
             };
             let advice = format!("`{target}` is not a file or a plan's hash; {advice}");
-            ensure!(Path::new(target).exists() && !Path::new(target).is_dir(), UsageError(advice));
+            ensure!(
+                Path::new(target).exists() && !Path::new(target).is_dir(),
+                UsageError(advice)
+            );
             return PlanFile::read(Path::new(target))?.store(session, every, is_approval_enough);
         }
-        ensure!(every.is_none(), UsageError("a hash already includes the schedule; use --cron with a file".into()));
-        Ok(session.home_node()?.get(&format!("/v1/plans/{}", target.to_ascii_lowercase()))?)
+        ensure!(
+            every.is_none(),
+            UsageError("a hash already includes the schedule; use --cron with a file".into())
+        );
+        Ok(session
+            .home_node()?
+            .get(&format!("/v1/plans/{}", target.to_ascii_lowercase()))?)
     }
 
-    /// Shows the report, and approves the plan if the owner agrees or has passed `--yes`. `verbs` starts the question.
+    /// Shows the report, and approves the plan if the owner agrees or has passed `--yes`. `verbs`
+    /// starts the question.
     fn approve(&self, client: &ApiClient, detail: &PlanDetail, verbs: &str) -> Result<PlanRow> {
         let plan = &detail.plan;
         let mut page = report::render(detail, self.budget, Purpose::Approval);
@@ -148,50 +165,78 @@ impl Approve {
             if !is_confirmed(&format!("{verbs} this plan?"))? {
                 // Revoking deletes only a proposal. The owner's own plan would stay in the list.
                 if plan.is_proposal {
-                    note(format_args!("To reject the proposal: mesh30k plan revoke {}", abbreviated(&plan.hash)));
+                    note(format_args!(
+                        "To reject the proposal: mesh30k plan revoke {}",
+                        abbreviated(&plan.hash)
+                    ));
                 }
-                bail!(RefusedError("the plan is not approved, and nothing has run".into()));
+                bail!(RefusedError(
+                    "the plan is not approved, and nothing has run".into()
+                ));
             }
         }
-        let request = ApproveRequest { budget_uftns: self.budget, valid_ms: self.expires.map(|span| span.ms) };
+        let request = ApproveRequest {
+            budget_uftns: self.budget,
+            valid_ms: self.expires.map(|span| span.ms),
+        };
         Ok(client.post(&format!("/v1/plans/{}/approve", plan.hash), &request)?)
     }
 
     /// Returns whether the plan may already run on the terms that the options ask for.
     fn is_granted(&self, plan: &PlanRow) -> bool {
-        let granted = plan.approval.as_ref().map_or(plan.budget_uftns, |approval| approval.budget_uftns);
+        let granted = plan
+            .approval
+            .as_ref()
+            .map_or(plan.budget_uftns, |approval| approval.budget_uftns);
         plan.may_run && self.expires.is_none() && self.budget.is_none_or(|budget| budget == granted)
     }
 
     fn refusal(&self, detail: &PlanDetail) -> RefusedError {
         let hash = abbreviated(&detail.plan.hash);
         let run = run_command(detail);
-        let budget = self.budget.map(|budget| format!(" --max-cost {budget}").replace(" FTNS", "")).unwrap_or_default();
-        let expires = self.expires.map(|span| format!(" --expires {}s", span.ms.div_ceil(1_000))).unwrap_or_default();
+        let budget = self
+            .budget
+            .map(|budget| format!(" --max-cost {budget}").replace(" FTNS", ""))
+            .unwrap_or_default();
+        let expires = self
+            .expires
+            .map(|span| format!(" --expires {}s", span.ms.div_ceil(1_000)))
+            .unwrap_or_default();
         RefusedError(format!(
-            "the plan is not approved, and there is no terminal to ask on. Pass --yes, or run this in a terminal:\n\
-             mesh30k plan approve {hash}{budget}{expires}\n{run}"
+            "the plan is not approved, and there is no terminal to ask on. Pass --yes, or run this \
+             in a terminal:\n\
+             mesh30k plan approve {hash}{budget}{expires}\n\
+             {run}"
         ))
     }
 }
 
 /// Returns the command that runs a stored plan.
 fn run_command(detail: &PlanDetail) -> String {
-    format!("mesh30k plan run {}{}", abbreviated(&detail.plan.hash), required_options(&detail.parameters))
+    format!(
+        "mesh30k plan run {}{}",
+        abbreviated(&detail.plan.hash),
+        required_options(&detail.parameters)
+    )
 }
 
 /// Returns the plan file that a name or a directory probably means.
 fn similar_file(target: &str) -> Option<PathBuf> {
     let path = Path::new(target);
     let name = format!("{}.plan", path.file_name()?.to_str()?);
-    [path.with_file_name(&name), path.join(&name)].into_iter().find(|file| file.is_file())
+    [path.with_file_name(&name), path.join(&name)]
+        .into_iter()
+        .find(|file| file.is_file())
 }
 
-/// Says how a plan without an approval differs from the latest approved plan with the same name and folder.
+/// Says how a plan without an approval differs from the latest approved plan with the same name and
+/// folder.
 fn changes(client: &ApiClient, new: &PlanDetail) -> Option<String> {
     let plan = Some(&new.plan).filter(|plan| plan.approval.is_none())?;
     let rows: Vec<PlanRow> = client.get("/v1/plans").ok()?;
-    let row = rows.iter().find(|it| it.approval.is_some() && it.name == plan.name && it.folder == plan.folder)?;
+    let row = rows
+        .iter()
+        .find(|it| it.approval.is_some() && it.name == plan.name && it.folder == plan.folder)?;
     let old: PlanDetail = client.get(&format!("/v1/plans/{}", row.hash)).ok()?;
     let mut changed = Vec::new();
     if old.source != new.source {
@@ -201,10 +246,15 @@ fn changes(client: &ApiClient, new: &PlanDetail) -> Option<String> {
         changed.push("the schedule".to_owned());
     }
     let inputs = new.inputs.iter().filter(|input| !input.is_bound_by_path);
-    let inputs = inputs.filter(|input| !old.inputs.iter().any(|it| it.path == input.path && it.hash == input.hash));
+    let inputs = inputs.filter(|input| {
+        !old.inputs
+            .iter()
+            .any(|it| it.path == input.path && it.hash == input.hash)
+    });
     changed.extend(inputs.map(|input| format!("the input {}", input.path)));
     let hash = abbreviated(&row.hash);
-    (!changed.is_empty()).then(|| format!("{} (since the approved version {hash})", changed.join(", ")))
+    (!changed.is_empty())
+        .then(|| format!("{} (since the approved version {hash})", changed.join(", ")))
 }
 
 impl Start {
@@ -217,12 +267,17 @@ impl Start {
         let client = session.home_node()?;
         let plan = &detail.plan;
         if !terms.is_granted(plan) {
-            let verbs = if plan.schedule.is_some() { "Approve and schedule" } else { "Approve and run" };
+            let verbs = if plan.schedule.is_some() {
+                "Approve and schedule"
+            } else {
+                "Approve and run"
+            };
             terms.approve(&client, &detail, verbs)?;
         }
         let path = format!("/v1/plans/{}/run", plan.hash);
-        let started: StartAnswer =
-            client.with_new_timeout(SNAPSHOT_TIMEOUT).post(&path, &StartRequest { arguments })?;
+        let started: StartAnswer = client
+            .with_new_timeout(SNAPSHOT_TIMEOUT)
+            .post(&path, &StartRequest { arguments })?;
         let mut out = Output::new(&started);
         match &started.run {
             Some(run) if !self.detach => return Follower::new(client, run).follow(),
@@ -236,7 +291,10 @@ impl Start {
             None => {
                 let hash = abbreviated(&plan.hash);
                 let next = started.plan.next_run.map(utc);
-                out.line(format!("plan {hash} is scheduled; next run: {}", next.as_deref().unwrap_or("none")));
+                out.line(format!(
+                    "plan {hash} is scheduled; next run: {}",
+                    next.as_deref().unwrap_or("none")
+                ));
                 out.hint(format_args!(
                     "The node starts each run. Stop the schedule with `mesh30k plan cancel {hash}`."
                 ));
@@ -249,19 +307,41 @@ impl Start {
 pub(super) fn revoke(session: &Session, target: &str) -> Result<Output> {
     let client = session.home_node()?;
     let plans = Selection::find(&client, Some(target))?.plans;
-    let revoked = revoke_all(&client, plans.iter().filter(|it| it.approval.is_some() || it.proposed_by.is_some()))?;
+    let revoked = revoke_all(
+        &client,
+        plans
+            .iter()
+            .filter(|it| it.approval.is_some() || it.proposed_by.is_some()),
+    )?;
     let mut out = Output::new(&revoked);
     if revoked.is_empty() {
         out.line(format!("{target} has no approval and no schedule"));
     }
     for plan in &revoked {
-        let policy = if plan.may_run { ", but the node's policy lets it run" } else { "" };
-        out.line(format!("plan {} is revoked{policy}", abbreviated(&plan.hash)));
+        let policy = if plan.may_run {
+            ", but the node's policy lets it run"
+        } else {
+            ""
+        };
+        out.line(format!(
+            "plan {} is revoked{policy}",
+            abbreviated(&plan.hash)
+        ));
     }
     Ok(out)
 }
 
 /// Withdraws the approvals of plans, and stops their schedules and runs.
-pub(super) fn revoke_all<'a>(client: &ApiClient, plans: impl Iterator<Item = &'a PlanRow>) -> Result<Vec<PlanRow>> {
-    plans.map(|plan| Ok(client.post(&format!("/v1/plans/{}/revoke", plan.hash), &serde_json::json!({}))?)).collect()
+pub(super) fn revoke_all<'a>(
+    client: &ApiClient,
+    plans: impl Iterator<Item = &'a PlanRow>,
+) -> Result<Vec<PlanRow>> {
+    plans
+        .map(|plan| {
+            Ok(client.post(
+                &format!("/v1/plans/{}/revoke", plan.hash),
+                &serde_json::json!({}),
+            )?)
+        })
+        .collect()
 }

@@ -26,16 +26,33 @@ pub(super) struct RunArguments {
 impl RunArguments {
     /// Returns the values by name, after reading the files.
     pub(super) fn read(&self) -> Result<BTreeMap<String, String>> {
-        let from_stdin = self.value_files.iter().filter(|(_, file)| file == STDIN).count();
-        ensure!(from_stdin <= 1, UsageError("only one argument can come from stdin; use files for the others".into()));
+        let from_stdin = self
+            .value_files
+            .iter()
+            .filter(|(_, file)| file == STDIN)
+            .count();
+        ensure!(
+            from_stdin <= 1,
+            UsageError("only one argument can come from stdin; use files for the others".into())
+        );
         let mut given = self.values.clone();
         for (name, file) in &self.value_files {
-            let path = Path::new(if file == STDIN { "/dev/stdin" } else { file.as_str() });
-            given.push((name.clone(), files::read_text(path, ARGUMENT_BYTES_MAX as u64)?));
+            let path = Path::new(if file == STDIN {
+                "/dev/stdin"
+            } else {
+                file.as_str()
+            });
+            given.push((
+                name.clone(),
+                files::read_text(path, ARGUMENT_BYTES_MAX as u64)?,
+            ));
         }
         let mut arguments = BTreeMap::new();
         for (name, value) in given {
-            ensure!(!arguments.contains_key(&name), UsageError(format!("`{name}` has two values; remove one")));
+            ensure!(
+                !arguments.contains_key(&name),
+                UsageError(format!("`{name}` has two values; remove one"))
+            );
             arguments.insert(name, value);
         }
         Ok(arguments)
@@ -44,11 +61,17 @@ impl RunArguments {
 
 /// Returns the options without which a plan cannot run, each after a space.
 pub(super) fn required_options(parameters: &[PlanParameter]) -> String {
-    let required = parameters.iter().filter(|parameter| parameter.default.is_none());
-    required.map(|parameter| format!(" --arg {}=VALUE", parameter.name)).collect()
+    let required = parameters
+        .iter()
+        .filter(|parameter| parameter.default.is_none());
+    required
+        .map(|parameter| format!(" --arg {}=VALUE", parameter.name))
+        .collect()
 }
 
 fn assignment(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("expected a parameter's name, `=` and a value")?;
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("expected a parameter's name, `=` and a value")?;
     Ok((name.to_owned(), value.to_owned()))
 }

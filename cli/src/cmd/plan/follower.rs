@@ -38,7 +38,14 @@ impl Follower {
     pub(super) fn new(client: ApiClient, run: &RunRow) -> Self {
         let prompter = Prompter::new();
         let shown = BTreeSet::new();
-        Self { client, id: run.id, prompter, shown, reason: None, is_drawn: false }
+        Self {
+            client,
+            id: run.id,
+            prompter,
+            shown,
+            reason: None,
+            is_drawn: false,
+        }
     }
 
     /// Returns once the run is done. Fails if it has failed, is paused or was cancelled.
@@ -48,7 +55,10 @@ impl Follower {
         let mut detail: RunDetail = retrying(|| self.client.get(&path))?;
         if is_active(&detail.run) {
             explain_interrupt(short.clone())?;
-            note(format_args!("run {short}: Ctrl-C only stops watching; `mesh30k plan cancel {short}` stops the run"));
+            note(format_args!(
+                "run {short}: Ctrl-C only stops watching; `mesh30k plan cancel {short}` stops the \
+                 run"
+            ));
         }
         while is_active(&detail.run) {
             self.attend(&detail)?;
@@ -64,7 +74,8 @@ impl Follower {
             self.reason.clone_from(&detail.run.reason);
             explanation(&detail.run).note();
         }
-        self.shown.retain(|id| detail.questions.iter().any(|question| question.id == *id));
+        self.shown
+            .retain(|id| detail.questions.iter().any(|question| question.id == *id));
         for question in &detail.questions {
             if self.prompter.is_available() {
                 return self.prompter.ask(&self.client, &self.id, question);
@@ -91,8 +102,12 @@ impl Follower {
     fn finish(&self, detail: &RunDetail) -> Result<Output> {
         let run = &detail.run;
         let short = self.id.short();
-        let plan = self.client.get::<PlanDetail>(&format!("/v1/plans/{}", run.plan)).ok();
-        let has_result = run.state == RunState::Done && plan.as_ref().is_none_or(|plan| has_result(plan, detail));
+        let plan = self
+            .client
+            .get::<PlanDetail>(&format!("/v1/plans/{}", run.plan))
+            .ok();
+        let has_result = run.state == RunState::Done
+            && plan.as_ref().is_none_or(|plan| has_result(plan, detail));
         let mut out = self.report(detail, has_result)?;
         if has_result {
             write_result(&mut out, &self.client, output_path(run, None));
@@ -112,8 +127,12 @@ impl Follower {
         let code = match run.state {
             RunState::Failed => {
                 out.note("If the plan is wrong, edit it and run it again.");
-                out.note(format_args!("To try the failed steps again: mesh30k plan resume {short}"));
-                run.failure.as_ref().map_or(ExitCode::Failed, |failure| ExitCode::of_failure(failure.code))
+                out.note(format_args!(
+                    "To try the failed steps again: mesh30k plan resume {short}"
+                ));
+                run.failure.as_ref().map_or(ExitCode::Failed, |failure| {
+                    ExitCode::of_failure(failure.code)
+                })
             }
             RunState::Paused => {
                 out.note(format_args!("To continue: mesh30k plan resume {short}"));
@@ -133,26 +152,40 @@ impl Follower {
         let path = format!("/v1/runs/{}/output", self.id);
         Ok(Output::lazy(move || {
             // A result that is binary or huge is left to `plan result`.
-            let result = if has_result { client.text(&path).ok() } else { None };
+            let result = if has_result {
+                client.text(&path).ok()
+            } else {
+                None
+            };
             report["result"] = result.into();
             Ok(report)
         }))
     }
 }
 
-/// Returns the path of a file in a plan's folder, relative to the current directory if it is below it.
+/// Returns the path of a file in a plan's folder, relative to the current directory if it is below
+/// it.
 pub(super) fn located(folder: &Path, file: &str) -> String {
     let path = folder.join(file);
     let current = env::current_dir().unwrap_or_default();
-    path.strip_prefix(current).unwrap_or(&path).display().to_string()
+    path.strip_prefix(current)
+        .unwrap_or(&path)
+        .display()
+        .to_string()
 }
 
 /// Returns false if the last step was skipped or only wrote a file.
 fn has_result(plan: &PlanDetail, detail: &RunDetail) -> bool {
-    plan.steps.iter().rfind(|step| step.parent.is_none()).is_some_and(|last| {
-        let is_skipped = detail.steps.get(&last.path).is_some_and(|it| it.done == 0 && it.skipped > 0);
-        last.action.as_deref() != Some("file.write") && !is_skipped
-    })
+    plan.steps
+        .iter()
+        .rfind(|step| step.parent.is_none())
+        .is_some_and(|last| {
+            let is_skipped = detail
+                .steps
+                .get(&last.path)
+                .is_some_and(|it| it.done == 0 && it.skipped > 0);
+            last.action.as_deref() != Some("file.write") && !is_skipped
+        })
 }
 
 const fn is_active(run: &RunRow) -> bool {
@@ -170,20 +203,38 @@ pub(super) fn explanation(run: &RunRow) -> Page {
 
 /// Returns the state and the cost of a run as one line.
 pub(super) fn bill(run: &RunRow) -> String {
-    let time = run.ended.map(|ended| format!(" after {}", SpanMs(ended.0.saturating_sub(run.started.0))));
-    let reused = if run.calls_reused > 0 { format!(" ({} reused)", run.calls_reused) } else { String::new() };
-    let state = if run.state == RunState::Failed { "has failed".to_owned() } else { format!("is {}", run.state) };
+    let time = run
+        .ended
+        .map(|ended| format!(" after {}", SpanMs(ended.0.saturating_sub(run.started.0))));
+    let reused = if run.calls_reused > 0 {
+        format!(" ({} reused)", run.calls_reused)
+    } else {
+        String::new()
+    };
+    let state = if run.state == RunState::Failed {
+        "has failed".to_owned()
+    } else {
+        format!("is {}", run.state)
+    };
     let calls = count(run.calls_done as usize, "call");
     let cost = price(run.cost_uftns);
     let carbon = carbon(run.carbon_ug);
     let time = time.unwrap_or_default();
-    format!("run {} {state}{time}: {calls}{reused}, {cost}, an estimated {carbon} CO2e", run.id.short())
+    format!(
+        "run {} {state}{time}: {calls}{reused}, {cost}, an estimated {carbon} CO2e",
+        run.id.short()
+    )
 }
 
 fn progress(detail: &RunDetail) -> String {
-    let open = detail.steps.iter().map(|(path, it)| (path, it.done.saturating_add(it.skipped), it.total));
+    let open = detail
+        .steps
+        .iter()
+        .map(|(path, it)| (path, it.done.saturating_add(it.skipped), it.total));
     let open = open.filter(|(_, finished, total)| finished < total).take(8);
-    let open: Vec<_> = open.map(|(path, finished, total)| format!("{path} {finished}/{total}")).collect();
+    let open: Vec<_> = open
+        .map(|(path, finished, total)| format!("{path} {finished}/{total}"))
+        .collect();
     let run = &detail.run;
     format!(
         "{} done, {}; {}: {}",
@@ -199,7 +250,8 @@ pub(super) fn output_path(run: &RunRow, step: Option<&str>) -> String {
     format!(
         "/v1/runs/{}/output{}",
         run.id,
-        step.map(|step| format!("?step={}", percent_encode(step))).unwrap_or_default()
+        step.map(|step| format!("?step={}", percent_encode(step)))
+            .unwrap_or_default()
     )
 }
 
@@ -218,7 +270,9 @@ fn explain_interrupt(run: String) -> Result<()> {
     thread::spawn(move || {
         signals.forever().next();
         note("");
-        note(format_args!("The run continues. Use `mesh30k plan wait {run}` or `mesh30k plan cancel {run}`."));
+        note(format_args!(
+            "The run continues. Use `mesh30k plan wait {run}` or `mesh30k plan cancel {run}`."
+        ));
         std::process::exit(ExitCode::Interrupted as i32);
     });
     Ok(())

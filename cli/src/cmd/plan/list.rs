@@ -29,11 +29,18 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
     let mut page = Page::new();
     let mut seen = BTreeSet::new();
     let is_new = |plan: &&PlanRow| {
-        seen.insert((plan.folder.clone(), plan.name.clone())) && runs.iter().all(|run| run.plan != plan.hash)
+        seen.insert((plan.folder.clone(), plan.name.clone()))
+            && runs.iter().all(|run| run.plan != plan.hash)
     };
-    let current: Vec<&PlanRow> = if is_all { plans.iter().collect() } else { plans.iter().filter(is_new).collect() };
+    let current: Vec<&PlanRow> = if is_all {
+        plans.iter().collect()
+    } else {
+        plans.iter().filter(is_new).collect()
+    };
     for (title, may_run) in [("Waiting for approval", false), ("Ready to run", true)] {
-        let rows = current.iter().filter(|plan| plan.may_run == may_run && !is_scheduled(plan));
+        let rows = current
+            .iter()
+            .filter(|plan| plan.may_run == may_run && !is_scheduled(plan));
         section(
             &mut page,
             title,
@@ -59,7 +66,12 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
     };
     let listed: Vec<&RunRow> = runs.iter().filter(is_listed).collect();
     let rows = listed.iter().copied().map(run_row).collect();
-    section(&mut page, "Runs", &["run", "name", "state", "started", "calls", "cost"], rows);
+    section(
+        &mut page,
+        "Runs",
+        &["run", "name", "state", "started", "calls", "cost"],
+        rows,
+    );
     for run in &listed {
         remark(&mut page, &run.id.short(), run.reason.as_deref());
     }
@@ -77,8 +89,15 @@ fn section(page: &mut Page, title: &str, headings: &[&str], rows: Vec<Vec<String
 /// Adds the reason or the problem of one row below its table.
 fn remark(page: &mut Page, id: &str, text: Option<&str>) {
     let Some(text) = text else { return };
-    let cut = if text.chars().count() > REMARK_CHARS_MAX { "…" } else { "" };
-    page.entry(&format!("  {id}: "), &format!("{text:.REMARK_CHARS_MAX$}{cut}"));
+    let cut = if text.chars().count() > REMARK_CHARS_MAX {
+        "…"
+    } else {
+        ""
+    };
+    page.entry(
+        &format!("  {id}: "),
+        &format!("{text:.REMARK_CHARS_MAX$}{cut}"),
+    );
 }
 
 fn plan_row(plan: &PlanRow) -> Vec<String> {
@@ -88,7 +107,14 @@ fn plan_row(plan: &PlanRow) -> Vec<String> {
     };
     let hazard = plan.hazard.to_string();
     let budget = plan.budget_uftns.to_string();
-    vec![abbreviated(&plan.hash), plan.name.clone(), hazard, budget, author, utc(plan.created)]
+    vec![
+        abbreviated(&plan.hash),
+        plan.name.clone(),
+        hazard,
+        budget,
+        author,
+        utc(plan.created),
+    ]
 }
 
 fn schedule_row(plan: &PlanRow) -> Vec<String> {
@@ -99,17 +125,29 @@ fn schedule_row(plan: &PlanRow) -> Vec<String> {
 
 fn run_row(run: &RunRow) -> Vec<String> {
     let calls = run.calls_done.to_string();
-    vec![run.id.short(), run.name.clone(), run.state.to_string(), utc(run.started), calls, price(run.cost_uftns)]
+    vec![
+        run.id.short(),
+        run.name.clone(),
+        run.state.to_string(),
+        utc(run.started),
+        calls,
+        price(run.cost_uftns),
+    ]
 }
 
 pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
     let client = session.home_node()?;
     let Selection { plans, runs } = Selection::find(&client, target)?;
-    let hash = plans.first().map(|plan| plan.hash).or(runs.first().map(|run| run.plan));
+    let hash = plans
+        .first()
+        .map(|plan| plan.hash)
+        .or(runs.first().map(|run| run.plan));
     let hash = hash.context("this node has no plans; start with `mesh30k plan examples`")?;
     let plan: PlanDetail = client.get(&format!("/v1/plans/{hash}"))?;
     let run = runs.iter().find(|run| run.plan == hash);
-    let run: Option<RunDetail> = run.map(|run| client.get(&format!("/v1/runs/{}", run.id))).transpose()?;
+    let run: Option<RunDetail> = run
+        .map(|run| client.get(&format!("/v1/runs/{}", run.id)))
+        .transpose()?;
     let mut shown = serde_json::to_value(&plan)?;
     shown["run"] = serde_json::to_value(&run)?;
     let mut out = Output::new(&shown);
@@ -129,14 +167,29 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
             .chain([it.total, it.done, it.skipped, it.failed].map(|it| it.to_string()))
             .collect()
     });
-    page.table(&["step", "started", "done", "skipped", "failed"], &[1, 2, 3, 4], rows.collect());
+    page.table(
+        &["step", "started", "done", "skipped", "failed"],
+        &[1, 2, 3, 4],
+        rows.collect(),
+    );
     for path in &run.written {
         page.entry("  wrote ", &located(&plan.plan.folder, path));
     }
     if !run.models.is_empty() {
-        let rows = run.models.iter().map(|StepModel { step, source, calls }| {
-            vec![step.clone(), source.model.clone(), session.node_label(source.host), calls.to_string()]
-        });
+        let rows = run.models.iter().map(
+            |StepModel {
+                 step,
+                 source,
+                 calls,
+             }| {
+                vec![
+                    step.clone(),
+                    source.model.clone(),
+                    session.node_label(source.host),
+                    calls.to_string(),
+                ]
+            },
+        );
         page.heading("Models that have answered");
         page.table(&["step", "model", "member", "calls"], &[3], rows.collect());
     }

@@ -1,7 +1,7 @@
 //! Lays out text from plans, tools and outputs so that it cannot hide or forge a line of a report.
 //!
-//! Control characters are escaped, and lines are wrapped here instead of by the terminal. Only the command's own words
-//! can therefore start in the first column.
+//! Control characters are escaped, and lines are wrapped here instead of by the terminal. Only the
+//! command's own words can therefore start in the first column.
 
 use std::io::{self, IsTerminal as _, Read};
 
@@ -25,9 +25,17 @@ pub(super) struct Page {
 
 impl Page {
     pub(super) fn new() -> Self {
-        let sizes = [tcgetwinsize(io::stdout()), tcgetwinsize(io::stderr())].into_iter().flatten();
-        let narrowest = sizes.map(|size| usize::from(size.ws_col)).filter(|columns| *columns > 0).min();
-        Self { lines: Vec::new(), columns: narrowest.unwrap_or(COLUMNS).max(COLUMNS_MIN) }
+        let sizes = [tcgetwinsize(io::stdout()), tcgetwinsize(io::stderr())]
+            .into_iter()
+            .flatten();
+        let narrowest = sizes
+            .map(|size| usize::from(size.ws_col))
+            .filter(|columns| *columns > 0)
+            .min();
+        Self {
+            lines: Vec::new(),
+            columns: narrowest.unwrap_or(COLUMNS).max(COLUMNS_MIN),
+        }
     }
 
     /// Starts a section. `title` must not be untrusted text.
@@ -38,14 +46,22 @@ impl Page {
         self.lines.push(title.to_owned());
     }
 
-    /// Adds a paragraph after `lead`, and aligns its further lines with the first. `lead` must not be untrusted text.
+    /// Adds a paragraph after `lead`, and aligns its further lines with the first. `lead` must not
+    /// be untrusted text.
     pub(super) fn entry(&mut self, lead: &str, text: &str) {
-        let lines = Tone::Plain.of(lead).paragraph(Tone::Plain, text, self.columns);
+        let lines = Tone::Plain
+            .of(lead)
+            .paragraph(Tone::Plain, text, self.columns);
         self.lines.extend(lines.iter().map(ToString::to_string));
     }
 
     /// Adds a section with one list item for each text, or with `if_empty`.
-    pub(super) fn list(&mut self, title: &str, items: impl Iterator<Item = String>, if_empty: &str) {
+    pub(super) fn list(
+        &mut self,
+        title: &str,
+        items: impl Iterator<Item = String>,
+        if_empty: &str,
+    ) {
         self.heading(title);
         let before = self.lines.len();
         for item in items {
@@ -72,7 +88,8 @@ impl Page {
 
     fn folded(&mut self, margin: &str, text: &str) {
         let pieces = Tone::Plain.of(text).fold(self.columns - margin.len());
-        self.lines.extend(pieces.iter().map(|piece| format!("{margin}{piece}")));
+        self.lines
+            .extend(pieces.iter().map(|piece| format!("{margin}{piece}")));
     }
 
     /// Prints the page to stderr.
@@ -92,8 +109,8 @@ impl Page {
     }
 }
 
-/// Copies bytes to stdout unchanged. On a terminal, it escapes control characters and stops after 1 MiB.
-/// Call it from [`Output::lazy_text`].
+/// Copies bytes to stdout unchanged. On a terminal, it escapes control characters and stops after
+/// 1 MiB. Call it from [`Output::lazy_text`].
 pub(super) fn copy_bytes(out: &mut Output, mut content: impl Read) -> Result<()> {
     if !io::stdout().is_terminal() {
         let mut stdout = ByteStream::stdout(Escapes::Shown)?;
@@ -103,13 +120,19 @@ pub(super) fn copy_bytes(out: &mut Output, mut content: impl Read) -> Result<()>
         };
     }
     let mut bytes = Vec::new();
-    content.take(SHOWN_BYTES_MAX).read_to_end(&mut bytes).context("cannot read the result")?;
+    content
+        .take(SHOWN_BYTES_MAX)
+        .read_to_end(&mut bytes)
+        .context("cannot read the result")?;
     out.fragment(&String::from_utf8_lossy(&bytes));
     if bytes.last().is_some_and(|last| *last != b'\n') {
         out.line("");
     }
     if bytes.len() as u64 == SHOWN_BYTES_MAX {
-        out.hint("A terminal shows only the first MiB. Redirect `mesh30k plan result` to a file to get the rest.");
+        out.hint(
+            "A terminal shows only the first MiB. Redirect `mesh30k plan result` to a file to get \
+             the rest.",
+        );
     }
     Ok(())
 }

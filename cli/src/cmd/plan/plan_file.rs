@@ -50,9 +50,18 @@ enum Form {
 impl PlanFile {
     pub(super) fn read(path: &Path) -> Result<Self> {
         let source = files::read_text(path, SOURCE_BYTES_MAX as u64)?;
-        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let folder = parent.canonicalize().with_context(|| format!("cannot find the folder of {}", path.display()))?;
-        Ok(Self { path: path.to_owned(), source, folder })
+        let parent = path
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty())
+            .unwrap_or(Path::new("."));
+        let folder = parent
+            .canonicalize()
+            .with_context(|| format!("cannot find the folder of {}", path.display()))?;
+        Ok(Self {
+            path: path.to_owned(),
+            source,
+            folder,
+        })
     }
 
     /// Returns the name that the plan gives itself, or else the file's name without its extension.
@@ -62,17 +71,32 @@ impl PlanFile {
                 serde_json::from_str(&syntax::Plan::parse(&self.source).ok()?.to_json()).ok()?;
             Some(json.get("name")?.as_str()?.to_owned())
         };
-        own().unwrap_or_else(|| self.path.file_stem().unwrap_or_default().to_string_lossy().into_owned())
+        own().unwrap_or_else(|| {
+            self.path
+                .file_stem()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned()
+        })
     }
 
     pub(super) fn check(&self, session: &Session) -> Result<Output> {
         let answer = match session.home_client() {
             Ok(client) => client.post("/v1/plans/check", &self.request())?,
             Err(_) => {
-                note("No node is reachable, so this check does not cover files, agents, models, tools or the policy.");
+                note(
+                    "No node is reachable, so this check does not cover files, agents, models, \
+                     tools or the policy.",
+                );
                 match compile(&self.source, &Catalog::offline()) {
-                    Ok(program) => CheckAnswer { errors: Vec::new(), steps: program.rows() },
-                    Err(errors) => CheckAnswer { errors, steps: Vec::new() },
+                    Ok(program) => CheckAnswer {
+                        errors: Vec::new(),
+                        steps: program.rows(),
+                    },
+                    Err(errors) => CheckAnswer {
+                        errors,
+                        steps: Vec::new(),
+                    },
                 }
             }
         };
@@ -93,11 +117,14 @@ impl PlanFile {
         };
         let file = self.path.display();
         let steps = count(answer.steps.len(), "step");
-        out.hint(format_args!("{file} is valid: {steps}{implied}. Next: mesh30k plan simulate {file}"));
+        out.hint(format_args!(
+            "{file} is valid: {steps}{implied}. Next: mesh30k plan simulate {file}"
+        ));
         Ok(out)
     }
 
-    /// Stores the plan on the node. The node simulates it, unless it is approved and `is_approval_enough`.
+    /// Stores the plan on the node. The node simulates it, unless it is approved and
+    /// `is_approval_enough`.
     pub(super) fn store(
         &self,
         session: &Session,
@@ -105,7 +132,11 @@ impl PlanFile {
         is_approval_enough: bool,
     ) -> Result<PlanDetail> {
         let client: ApiClient = session.home_node()?.with_new_timeout(SNAPSHOT_TIMEOUT);
-        let request = PlanRequest { schedule, is_approval_enough, ..self.request() };
+        let request = PlanRequest {
+            schedule,
+            is_approval_enough,
+            ..self.request()
+        };
         client.post("/v1/plans", &request).map_err(|error| {
             // A refusal is one sentence, but a check returns every error with its position.
             match client.post::<_, CheckAnswer>("/v1/plans/check", &request) {
@@ -118,36 +149,58 @@ impl PlanFile {
     fn request(&self) -> PlanRequest {
         let source = self.source.clone();
         let folder = Some(self.folder.clone());
-        PlanRequest { source, name: self.name(), folder, ..PlanRequest::default() }
+        PlanRequest {
+            source,
+            name: self.name(),
+            folder,
+            ..PlanRequest::default()
+        }
     }
 
     /// Prints the errors, and returns the error that ends the command.
     fn rejection(&self, errors: Vec<Diagnostic>) -> anyhow::Error {
         let file = self.path.display().to_string();
-        let answer = CheckAnswer { errors, steps: Vec::new() };
+        let answer = CheckAnswer {
+            errors,
+            steps: Vec::new(),
+        };
         let mut out = Output::new(&answer);
         for error in &answer.errors {
             for text in error.render(&file, &self.source).lines().chain([""]) {
                 out.hint(text);
             }
         }
-        emit(out).err().unwrap_or_else(|| anyhow!("{file} has {}", count(answer.errors.len(), "error")))
+        emit(out)
+            .err()
+            .unwrap_or_else(|| anyhow!("{file} has {}", count(answer.errors.len(), "error")))
     }
 }
 
 impl Format {
     pub(super) fn run(self) -> Result<Output> {
         let file = PlanFile::read(&self.file)?;
-        let plan = syntax::Plan::parse(&file.source).map_err(|error| file.rejection(vec![error]))?;
+        let plan =
+            syntax::Plan::parse(&file.source).map_err(|error| file.rejection(vec![error]))?;
         let was_json = file.source.trim_start().starts_with('{');
         let is_json = self.to.map_or(was_json, |form| form == Form::Json);
-        let text = format!("{}\n", if is_json { plan.to_json() } else { plan.to_text() }.trim_end());
+        let text = format!(
+            "{}\n",
+            if is_json {
+                plan.to_json()
+            } else {
+                plan.to_text()
+            }
+            .trim_end()
+        );
         if self.write {
             files::replace(&self.file, &text)?;
             return Ok(Output::empty());
         }
-        let mut out =
-            if self.to.is_some() && !is_json { Output::new(&text) } else { Output::serialised(plan.to_json()) };
+        let mut out = if self.to.is_some() && !is_json {
+            Output::new(&text)
+        } else {
+            Output::serialised(plan.to_json())
+        };
         out.lazy_text(move |out| copy_bytes(out, text.as_bytes()));
         Ok(out)
     }

@@ -29,7 +29,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Answer {
     #[command(flatten)]
     run: NamedRun,
-    /// The answer. Without it, the command waits for a question, and asks it on a terminal or else prints it.
+    /// The answer. Without it, the command waits for a question, and asks it on a terminal or else
+    /// prints it.
     answer: Option<String>,
     /// The question's id; needed if several are open.
     #[arg(long, value_name = "ID", requires = "answer")]
@@ -48,34 +49,56 @@ impl Answer {
         let client = session.home_node()?;
         let id = latest_run(&client, Some(&self.run.run))?.id;
         let detail: RunDetail = client.get(&format!("/v1/runs/{id}"))?;
-        let Some(answer) = self.answer else { return ask_all(&client, detail) };
+        let Some(answer) = self.answer else {
+            return ask_all(&client, detail);
+        };
         let question = match (self.question, &detail.questions[..]) {
             (Some(question), _) => question,
             (None, [only]) => only.id.clone(),
-            (None, []) => bail!("run {} is {} and has no open question", id.short(), detail.run.state),
+            (None, []) => bail!(
+                "run {} is {} and has no open question",
+                id.short(),
+                detail.run.state
+            ),
             (None, _) => {
-                let advice = format!("pass --question; `mesh30k plan answer {}` shows them", id.short());
-                bail!(UsageError(format!("{} questions are open; {advice}", detail.run.open_questions)));
+                let advice = format!(
+                    "pass --question; `mesh30k plan answer {}` shows them",
+                    id.short()
+                );
+                bail!(UsageError(format!(
+                    "{} questions are open; {advice}",
+                    detail.run.open_questions
+                )));
             }
         };
         let run = send(&client, &id, question, answer)?;
         let mut out = Output::new(&run);
         out.line(format!("run {} has your answer", id.short()));
-        out.hint(format_args!("Follow it with `mesh30k plan wait {}`.", id.short()));
+        out.hint(format_args!(
+            "Follow it with `mesh30k plan wait {}`.",
+            id.short()
+        ));
         Ok(out)
     }
 }
 
 fn ask_all(client: &ApiClient, mut detail: RunDetail) -> Result<Output> {
     if detail.questions.is_empty() && detail.run.state == RunState::Running {
-        note(format_args!("Waiting for a question of run {}.", detail.run.id.short()));
+        note(format_args!(
+            "Waiting for a question of run {}.",
+            detail.run.id.short()
+        ));
     }
     while detail.questions.is_empty() && detail.run.state == RunState::Running {
         detail = next_change(client, &detail.run)?;
     }
     let mut out = Output::new(&detail.questions);
     if detail.questions.is_empty() {
-        out.hint(format_args!("run {} is {} and has no open question", detail.run.id.short(), detail.run.state));
+        out.hint(format_args!(
+            "run {} is {} and has no open question",
+            detail.run.id.short(),
+            detail.run.state
+        ));
     }
     let client = client.clone();
     out.lazy_text(move |out| {
@@ -95,7 +118,10 @@ fn ask_all(client: &ApiClient, mut detail: RunDetail) -> Result<Output> {
 
 impl Prompter {
     pub(super) fn new() -> Self {
-        Self { is_available: io::stdin().is_terminal() && io::stderr().is_terminal(), pending: None }
+        Self {
+            is_available: io::stdin().is_terminal() && io::stderr().is_terminal(),
+            pending: None,
+        }
     }
 
     pub(super) const fn is_available(&self) -> bool {
@@ -103,13 +129,20 @@ impl Prompter {
     }
 
     /// Asks until the question is answered here or elsewhere, or until the input ends.
-    pub(super) fn ask(&mut self, client: &ApiClient, run: &Hash, question: &Question) -> Result<()> {
+    pub(super) fn ask(
+        &mut self,
+        client: &ApiClient,
+        run: &Hash,
+        question: &Question,
+    ) -> Result<()> {
         // What was typed before the question appeared must not answer it.
         let _ = tcflush(io::stdin(), QueueSelector::IFlush);
         self.pending.take_if(|pending| pending.try_recv().is_ok());
         page(question).note();
         while let Some(typed) = self.read(client, run, question)? {
-            let Some(answer) = chosen(question, &typed) else { continue };
+            let Some(answer) = chosen(question, &typed) else {
+                continue;
+            };
             match send(client, run, question.id.clone(), answer) {
                 Ok(_) => break,
                 Err(error) => crate::output::error(&error),
@@ -118,11 +151,27 @@ impl Prompter {
         Ok(())
     }
 
-    fn read(&mut self, client: &ApiClient, run: &Hash, question: &Question) -> Result<Option<String>> {
+    fn read(
+        &mut self,
+        client: &ApiClient,
+        run: &Hash,
+        question: &Question,
+    ) -> Result<Option<String>> {
         let choices = question.choices.join("/");
-        mesh30k_terminal::prompt(&format!("{}> ", if choices.is_empty() { "answer" } else { &choices }));
+        mesh30k_terminal::prompt(&format!(
+            "{}> ",
+            if choices.is_empty() {
+                "answer"
+            } else {
+                &choices
+            }
+        ));
         loop {
-            match self.pending.get_or_insert_with(read_line).recv_timeout(CHECK_INTERVAL) {
+            match self
+                .pending
+                .get_or_insert_with(read_line)
+                .recv_timeout(CHECK_INTERVAL)
+            {
                 Ok(typed) => {
                     self.pending = None;
                     return Ok(Some(typed));
@@ -146,19 +195,37 @@ impl Prompter {
 
 fn read_line() -> Receiver<String> {
     let (sender, receiver) = sync_channel(1);
-    thread::spawn(move || io::stdin().lines().next().and_then(Result::ok).map(|typed| sender.send(typed)));
+    thread::spawn(move || {
+        io::stdin()
+            .lines()
+            .next()
+            .and_then(Result::ok)
+            .map(|typed| sender.send(typed))
+    });
     receiver
 }
 
-/// Returns the answer that a typed line means. A choice may be abbreviated, and an empty line is no answer.
+/// Returns the answer that a typed line means. A choice may be abbreviated, and an empty line is no
+/// answer.
 fn chosen(question: &Question, typed: &str) -> Option<String> {
     let typed = Some(typed.trim()).filter(|typed| !typed.is_empty())?;
-    let matching: Vec<_> = question.choices.iter().filter(|choice| choice.starts_with(&typed.to_lowercase())).collect();
-    Some(if let [only] = matching[..] { only.clone() } else { typed.to_owned() })
+    let matching: Vec<_> = question
+        .choices
+        .iter()
+        .filter(|choice| choice.starts_with(&typed.to_lowercase()))
+        .collect();
+    Some(if let [only] = matching[..] {
+        only.clone()
+    } else {
+        typed.to_owned()
+    })
 }
 
 fn send(client: &ApiClient, run: &Hash, question: String, answer: String) -> Result<RunRow> {
-    Ok(client.post(&format!("/v1/runs/{run}/answer"), &AnswerRequest { question, answer })?)
+    Ok(client.post(
+        &format!("/v1/runs/{run}/answer"),
+        &AnswerRequest { question, answer },
+    )?)
 }
 
 /// Renders a question, after the text that it refers to.
@@ -172,7 +239,18 @@ pub(super) fn page(question: &Question) -> Page {
 
 /// Returns the command that answers a question.
 pub(super) fn advice(run: &RunRow, question: &Question) -> String {
-    let answer = if question.choices.is_empty() { "TEXT".to_owned() } else { question.choices.join("|") };
-    let which = if run.open_questions > 1 { format!(" --question '{}'", question.id) } else { String::new() };
-    format!("Answer in the dashboard, or with: mesh30k plan answer {}{which} {answer}", run.id.short())
+    let answer = if question.choices.is_empty() {
+        "TEXT".to_owned()
+    } else {
+        question.choices.join("|")
+    };
+    let which = if run.open_questions > 1 {
+        format!(" --question '{}'", question.id)
+    } else {
+        String::new()
+    };
+    format!(
+        "Answer in the dashboard, or with: mesh30k plan answer {}{which} {answer}",
+        run.id.short()
+    )
 }

@@ -1,7 +1,7 @@
 //! The report that the owner reads before approving a plan.
 //!
-//! The long parts, such as sources and diffs, come first. They therefore cannot push the effects, the budget and the
-//! hash off the screen.
+//! The long parts, such as sources and diffs, come first. They therefore cannot push the effects,
+//! the budget and the hash off the screen.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -37,7 +37,8 @@ const STEPS_NAMED_MAX: usize = 3;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Preview,
-    /// Adds the source of a plan that has an effect or a disclosure, because the other parts omit arguments.
+    /// Adds the source of a plan that has an effect or a disclosure, because the other parts omit
+    /// arguments.
     Approval,
     /// Adds the source, and does not shorten diffs.
     Inspection,
@@ -47,8 +48,12 @@ pub(super) enum Purpose {
 pub(super) fn render(detail: &PlanDetail, budget: Option<Uftns>, purpose: Purpose) -> Page {
     let mut page = Page::new();
     let is_full = purpose == Purpose::Inspection;
-    let is_harmless = detail.simulation.as_ref().is_some_and(|it| it.effects.is_empty() && it.disclosures.is_empty());
-    if is_full || detail.plan.proposed_by.is_some() || purpose == Purpose::Approval && !is_harmless {
+    let is_harmless = detail
+        .simulation
+        .as_ref()
+        .is_some_and(|it| it.effects.is_empty() && it.disclosures.is_empty());
+    if is_full || detail.plan.proposed_by.is_some() || purpose == Purpose::Approval && !is_harmless
+    {
         page.heading("Source");
         page.quote(&detail.source);
     } else {
@@ -60,7 +65,11 @@ pub(super) fn render(detail: &PlanDetail, budget: Option<Uftns>, purpose: Purpos
         }
     }
     if !detail.parameters.is_empty() {
-        page.list("Parameters (one approval covers all their values)", detail.parameters.iter().map(parameter), "");
+        page.list(
+            "Parameters (one approval covers all their values)",
+            detail.parameters.iter().map(parameter),
+            "",
+        );
     }
     if let Some(simulation) = &detail.simulation {
         steps(&mut page, detail, simulation);
@@ -72,8 +81,18 @@ pub(super) fn render(detail: &PlanDetail, budget: Option<Uftns>, purpose: Purpos
 }
 
 fn parameter(parameter: &PlanParameter) -> String {
-    let PlanParameter { name, kind, default, bytes_max, .. } = parameter;
-    let limit = if *kind == Type::Text { format!(" of at most {}", size(*bytes_max as u64)) } else { String::new() };
+    let PlanParameter {
+        name,
+        kind,
+        default,
+        bytes_max,
+        ..
+    } = parameter;
+    let limit = if *kind == Type::Text {
+        format!(" of at most {}", size(*bytes_max as u64))
+    } else {
+        String::new()
+    };
     match default {
         Some(default) => format!("{name}: {kind}{limit}; the default is {default:?}"),
         None => format!("{name}: {kind}{limit}; required"),
@@ -82,7 +101,11 @@ fn parameter(parameter: &PlanParameter) -> String {
 
 /// Shows the steps that run a program, because their arguments may contain a script.
 fn programs(page: &mut Page, detail: &PlanDetail) {
-    let programs: Vec<_> = detail.steps.iter().filter(|step| step.action.as_deref() == Some("wasm.run")).collect();
+    let programs: Vec<_> = detail
+        .steps
+        .iter()
+        .filter(|step| step.action.as_deref() == Some("wasm.run"))
+        .collect();
     if !programs.is_empty() {
         page.heading("Programs in the sandbox");
         for step in &programs {
@@ -91,12 +114,15 @@ fn programs(page: &mut Page, detail: &PlanDetail) {
     }
 }
 
-/// Shows the files of one input. The node refuses to run the plan if they differ from those that it has hashed.
+/// Shows the files of one input. The node refuses to run the plan if they differ from those that it
+/// has hashed.
 fn proposed_files(page: &mut Page, folder: &Path, input: &InputRow) {
     let mut open = Vec::from_iter(input.hash.map(|_| PathBuf::from(&input.path)));
     for _ in 0..FILES_MAX {
         let Some(path) = open.pop() else { return };
-        let Some(text) = visit(folder, &path, &mut open).transpose() else { continue };
+        let Some(text) = visit(folder, &path, &mut open).transpose() else {
+            continue;
+        };
         page.heading("Proposed file");
         page.entry("  ", &path.to_string_lossy());
         match text {
@@ -105,13 +131,25 @@ fn proposed_files(page: &mut Page, folder: &Path, input: &InputRow) {
         }
     }
     if !open.is_empty() {
-        page.entry("  NOT SHOWN: ", &format!("the other files in {}", folder.join(&input.path).display()));
+        page.entry(
+            "  NOT SHOWN: ",
+            &format!("the other files in {}", folder.join(&input.path).display()),
+        );
     }
 }
 
-/// Returns the text of a proposed file. For a directory, adds its entries to `open`, with the first one last.
+/// Returns the text of a proposed file. For a directory, adds its entries to `open`, with the first
+/// one last.
 fn visit(folder: &Path, path: &Path, open: &mut Vec<PathBuf>) -> Result<Option<String>> {
-    match ConfinedDir::open(folder, Rules { allows_hidden: false, is_durable: false })?.entry(path)? {
+    match ConfinedDir::open(
+        folder,
+        Rules {
+            allows_hidden: false,
+            is_durable: false,
+        },
+    )?
+    .entry(path)?
+    {
         Entry::Directory(directory) => {
             for name in directory.names()? {
                 open.push(path.join(name?));
@@ -121,7 +159,11 @@ fn visit(folder: &Path, path: &Path, open: &mut Vec<PathBuf>) -> Result<Option<S
         }
         Entry::File(file) => {
             let bytes = file.metadata()?.len();
-            ensure!(bytes <= FILE_BYTES_MAX, "{} has more than {FILE_BYTES_MAX} bytes", folder.join(path).display());
+            ensure!(
+                bytes <= FILE_BYTES_MAX,
+                "{} has more than {FILE_BYTES_MAX} bytes",
+                folder.join(path).display()
+            );
             Ok(Some(io::read_to_string(file.take(FILE_BYTES_MAX))?))
         }
     }
@@ -129,26 +171,53 @@ fn visit(folder: &Path, path: &Path, open: &mut Vec<PathBuf>) -> Result<Option<S
 
 fn steps(page: &mut Page, detail: &PlanDetail, simulation: &Simulation) {
     let rows = simulation.steps.iter().map(|step| {
-        let action = detail.steps.iter().find(|row| row.path == step.step).and_then(|row| row.action.clone());
+        let action = detail
+            .steps
+            .iter()
+            .find(|row| row.path == step.step)
+            .and_then(|row| row.action.clone());
         let calls = match step.calls {
             Some(calls) => calls.to_string(),
             None => "?".to_owned(),
         };
         let [time, cost] = amounts(step.estimate);
-        vec![step.step.clone(), action.unwrap_or_default(), calls, time, cost]
+        vec![
+            step.step.clone(),
+            action.unwrap_or_default(),
+            calls,
+            time,
+            cost,
+        ]
     });
     page.heading("Steps");
-    page.table(&["step", "action", "calls", "time", "cost"], &[2, 3, 4], rows.collect());
+    page.table(
+        &["step", "action", "calls", "time", "cost"],
+        &[2, 3, 4],
+        rows.collect(),
+    );
     if simulation.steps.iter().any(|step| step.calls.is_none()) {
-        page.entry("  ", "? means that only the run will know the number of calls. The estimate is for one item.");
+        page.entry(
+            "  ",
+            "? means that only the run will know the number of calls. The estimate is for one \
+             item.",
+        );
     }
     if simulation.total.carbon_ug > 0 {
-        page.entry("  ", &format!("Emissions: {} CO2e, {ESTIMATE_METHOD}.", carbon(simulation.total.carbon_ug)));
+        page.entry(
+            "  ",
+            &format!(
+                "Emissions: {} CO2e, {ESTIMATE_METHOD}.",
+                carbon(simulation.total.carbon_ug)
+            ),
+        );
     }
 }
 
 fn amounts(estimate: Estimate) -> [String; 2] {
-    [SpanMs(estimate.time_ms).to_string(), price(estimate.cost_uftns)]
+    [
+        SpanMs(estimate.time_ms).to_string(),
+        price(estimate.cost_uftns),
+    ]
 }
 
 fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full: bool) {
@@ -156,8 +225,16 @@ fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full:
     let hash = abbreviated(&detail.plan.hash);
     page.heading("Files");
     for input in inputs {
-        let state = if input.hash.is_some() { size(input.bytes) } else { "does not exist".to_owned() };
-        let binding = if input.is_bound_by_path { ", may change between scheduled runs" } else { "" };
+        let state = if input.hash.is_some() {
+            size(input.bytes)
+        } else {
+            "does not exist".to_owned()
+        };
+        let binding = if input.is_bound_by_path {
+            ", may change between scheduled runs"
+        } else {
+            ""
+        };
         page.entry("  reads    ", &format!("{} ({state}{binding})", input.path));
     }
     for write in &simulation.writes {
@@ -168,7 +245,9 @@ fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full:
             (false, false) => "  creates  ",
         };
         let remark = match write.diff.as_deref() {
-            None if write.path.contains('*') && !write.is_append => " (no preview; may replace existing files)",
+            None if write.path.contains('*') && !write.is_append => {
+                " (no preview; may replace existing files)"
+            }
             None => " (no preview)",
             Some("") => " (unchanged)",
             Some(_) => "",
@@ -186,7 +265,10 @@ fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full:
         if let hidden @ 1.. = diff.lines().count().saturating_sub(diff_lines_max) {
             page.entry(
                 "  ... ",
-                &format!("and {}; `mesh30k plan show {hash}` prints them", count(hidden, "more line")),
+                &format!(
+                    "and {}; `mesh30k plan show {hash}` prints them",
+                    count(hidden, "more line")
+                ),
             );
         }
     }
@@ -197,12 +279,26 @@ fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full:
 
 fn consequences(page: &mut Page, simulation: &Simulation) {
     let effects = simulation.effects.iter().map(|effect| {
-        let condition = if effect.is_conditional { ", conditional" } else { "" };
-        format!("[{} hazard{condition}] {}", effect.hazard, effect.description)
+        let condition = if effect.is_conditional {
+            ", conditional"
+        } else {
+            ""
+        };
+        format!(
+            "[{} hazard{condition}] {}",
+            effect.hazard, effect.description
+        )
     });
     page.list("Effects", effects, "none");
-    page.list("Data that leaves this machine", disclosures(&simulation.disclosures), "none");
-    for (title, texts) in [("Failures", &simulation.failures), ("Warnings", &simulation.warnings)] {
+    page.list(
+        "Data that leaves this machine",
+        disclosures(&simulation.disclosures),
+        "none",
+    );
+    for (title, texts) in [
+        ("Failures", &simulation.failures),
+        ("Warnings", &simulation.warnings),
+    ] {
         if !texts.is_empty() {
             page.list(title, texts.iter().cloned(), "");
         }
@@ -216,19 +312,32 @@ fn disclosures(all: &[Disclosure]) -> impl Iterator<Item = String> {
         groups.entry((&it.to, &it.sources)).or_default().push(it);
     }
     groups.into_iter().map(|((to, sources), group)| {
-        let named: Vec<_> = group.iter().take(STEPS_NAMED_MAX).map(|it| it.step.as_str()).collect();
+        let named: Vec<_> = group
+            .iter()
+            .take(STEPS_NAMED_MAX)
+            .map(|it| it.step.as_str())
+            .collect();
         let verb = match (group.len(), group.len() - named.len()) {
             (1, _) => "sends".to_owned(),
             (_, 0) => "send".to_owned(),
             (_, more) => format!("and {} send", count(more, "more step")),
         };
-        let bytes = group.iter().try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.bytes?)));
+        let bytes = group
+            .iter()
+            .try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.bytes?)));
         let amount = match bytes {
             Some(bytes) => size(bytes),
             None => "data".to_owned(),
         };
-        let sources = if sources.is_empty() { "the plan's text".to_owned() } else { sources.join(", ") };
-        format!("{} {verb} {amount} to {to}, derived from {sources}", named.join(", "))
+        let sources = if sources.is_empty() {
+            "the plan's text".to_owned()
+        } else {
+            sources.join(", ")
+        };
+        format!(
+            "{} {verb} {amount} to {to}, derived from {sources}",
+            named.join(", ")
+        )
     })
 }
 
@@ -238,7 +347,10 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
     let mut field = |label: &str, text: &str| page.entry(&format!("  {label:<10}"), text);
     field("name", &plan.name);
     if let Some(token) = &plan.proposed_by {
-        field("author", &format!("the token `{token}`, not you; read the source above"));
+        field(
+            "author",
+            &format!("the token `{token}`, not you; read the source above"),
+        );
     }
     field("folder", &plan.folder.to_string_lossy());
     if let Some(schedule) = &plan.schedule {
@@ -256,21 +368,48 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
         Some(simulation) => field("estimate", &amounts(simulation.total).join(", ")),
         None => field("estimate", "none, because the plan has not been simulated"),
     }
-    if detail.parameters.iter().any(|parameter| !parameter.may_choose.is_empty()) {
-        field("arguments", "can change what the plan does without a new approval; read the warnings above");
+    if detail
+        .parameters
+        .iter()
+        .any(|parameter| !parameter.may_choose.is_empty())
+    {
+        field(
+            "arguments",
+            "can change what the plan does without a new approval; read the warnings above",
+        );
     }
-    field("budget", &format!("{} per run", budget.unwrap_or(plan.budget_uftns)));
+    field(
+        "budget",
+        &format!("{} per run", budget.unwrap_or(plan.budget_uftns)),
+    );
     match (&plan.approval, plan.may_run) {
-        (Some(it), true) => field("approval", &format!("{} per run, until {}", it.budget_uftns, utc(it.expires))),
-        (Some(it), false) => field("approval", &format!("needed; the last one was valid until {}", utc(it.expires))),
+        (Some(it), true) => field(
+            "approval",
+            &format!("{} per run, until {}", it.budget_uftns, utc(it.expires)),
+        ),
+        (Some(it), false) => field(
+            "approval",
+            &format!("needed; the last one was valid until {}", utc(it.expires)),
+        ),
         (None, true) => field("approval", "not needed, because of the node's policy"),
         (None, false) => field("approval", "needed"),
     }
     field("hash", &plan.hash.to_string());
     if let Some([first, others @ ..]) = detail.simulation.as_ref().map(|it| &it.failures[..]) {
-        let cut = if first.chars().count() > FAILURE_CHARS_MAX { "…" } else { "" };
-        let more = if others.is_empty() { String::new() } else { format!(" (and {} more above)", others.len()) };
-        field("FAILURE", &format!("{first:.FAILURE_CHARS_MAX$}{cut}{more}"));
+        let cut = if first.chars().count() > FAILURE_CHARS_MAX {
+            "…"
+        } else {
+            ""
+        };
+        let more = if others.is_empty() {
+            String::new()
+        } else {
+            format!(" (and {} more above)", others.len())
+        };
+        field(
+            "FAILURE",
+            &format!("{first:.FAILURE_CHARS_MAX$}{cut}{more}"),
+        );
     }
 }
 
@@ -314,15 +453,27 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut detail = plan_with("a/*", folder.path());
         let simulation = detail.simulation.as_mut().unwrap();
-        simulation.disclosures = vec![Disclosure { bytes: Some(1), ..simulation.disclosures[0].clone() }; 100];
+        simulation.disclosures = vec![
+            Disclosure {
+                bytes: Some(1),
+                ..simulation.disclosures[0].clone()
+            };
+            100
+        ];
         simulation.writes[0].diff = None;
         detail.plan.proposed_by = None;
         let text = |purpose| render(&detail, None, purpose).lines().join("\n");
         let shown = text(Purpose::Approval);
-        assert!(shown.starts_with("Source\n  | a/*\n") && !text(Purpose::Preview).contains("Source"), "{shown}");
-        for words in
-            ["a/* and 97 more steps send 100 B", "may replace existing files", "Failures\n  - a/*", "FAILURE   a/*"]
-        {
+        assert!(
+            shown.starts_with("Source\n  | a/*\n") && !text(Purpose::Preview).contains("Source"),
+            "{shown}"
+        );
+        for words in [
+            "a/* and 97 more steps send 100 B",
+            "may replace existing files",
+            "Failures\n  - a/*",
+            "FAILURE   a/*",
+        ] {
             assert!(shown.contains(words), "no `{words}` in {shown}");
         }
     }
@@ -334,15 +485,23 @@ mod tests {
         let text = |detail: &PlanDetail| render(detail, None, Purpose::Preview).lines().join(" ");
         assert!(!text(&detail).contains("CO2e"));
         detail.simulation.as_mut().unwrap().total.carbon_ug = 5_000;
-        let shown = text(&detail).split_whitespace().collect::<Vec<_>>().join(" ");
+        let shown = text(&detail)
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
         assert_eq!(shown.matches("CO2e").count(), 1, "{shown}");
-        assert!(shown.contains("5.0 mg CO2e, estimated from fuel and tokens, uncertain by a factor"), "{shown}");
+        assert!(
+            shown.contains("5.0 mg CO2e, estimated from fuel and tokens, uncertain by a factor"),
+            "{shown}"
+        );
     }
 
     proptest! {
         #[test]
         fn untrusted_text_cannot_forge_or_hide_lines(
-            text in "(\n|\r|\t|\u{1b}\\[2J|\u{202e}|\u{2028}|\u{9b}| {1,120}|字|x{1,120}|Effects|  - none|  hash 00){0,12}"
+            text in "(\n\
+                |\r|\t|\u{1b}\\[2J|\u{202e}|\u{2028}|\u{9b}| {1,120}|字|x{1,120}|Effects|  - none|  \
+                hash 00){0,12}"
         ) {
             let folder = tempfile::tempdir().unwrap();
             let [hostile, plain] = [&*text, "plain"].map(|text| render(&plan_with(text, folder.path()), None, Purpose::Preview));
@@ -366,7 +525,10 @@ mod tests {
         fs::write(home.path().join("secret"), "secret").unwrap();
         std::os::unix::fs::symlink("../secret", folder.join("link")).unwrap();
         for path in ["../secret", "link"] {
-            assert!(visit(&folder, Path::new(path), &mut Vec::new()).is_err(), "{path}");
+            assert!(
+                visit(&folder, Path::new(path), &mut Vec::new()).is_err(),
+                "{path}"
+            );
         }
     }
 }

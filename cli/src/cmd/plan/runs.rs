@@ -19,21 +19,31 @@ pub(super) fn wait(session: &Session, target: Option<&str>) -> Result<Output> {
     Follower::new(client, &run).follow()
 }
 
-/// Prints the audit log, with `--json` as one object per line. Stops at the first entry that breaks the chain.
+/// Prints the audit log, with `--json` as one object per line. Stops at the first entry that breaks
+/// the chain.
 pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<Output> {
     let client = session.home_node()?;
     let id = latest_run(&client, target)?.id;
     let mut last = (0, id);
     loop {
-        let entries: Vec<AuditEntry> = client.get(&format!("/v1/runs/{id}/log?after={}", last.0))?;
+        let entries: Vec<AuditEntry> =
+            client.get(&format!("/v1/runs/{id}/log?after={}", last.0))?;
         if entries.is_empty() {
-            note(format_args!("The hash chain of run {} is intact up to entry {}: {}", id.short(), last.0, last.1));
+            note(format_args!(
+                "The hash chain of run {} is intact up to entry {}: {}",
+                id.short(),
+                last.0,
+                last.1
+            ));
             return Ok(Output::empty());
         }
         for entry in &entries {
             last = verified(entry, last)?;
             let at = jiff::Timestamp::from_millisecond(entry.at.0.try_into()?)?;
-            emit(Output::new(entry).with_line(format!("{:>4}  {at:.3}  {}", entry.number, entry.text)))?;
+            emit(
+                Output::new(entry)
+                    .with_line(format!("{:>4}  {at:.3}  {}", entry.number, entry.text)),
+            )?;
         }
     }
 }
@@ -41,11 +51,19 @@ pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<Output> {
 /// Checks that an entry follows the one with this number and hash, and returns its own.
 fn verified(entry: &AuditEntry, (number, hash): (u64, Hash)) -> Result<(u64, Hash)> {
     let is_next = entry.number == number + 1 && entry.hash == entry.chain(&hash);
-    ensure!(is_next, "the audit log was changed: the hash chain is broken at entry {}", number + 1);
+    ensure!(
+        is_next,
+        "the audit log was changed: the hash chain is broken at entry {}",
+        number + 1
+    );
     Ok((entry.number, entry.hash))
 }
 
-pub(super) fn result(session: &Session, target: Option<&str>, step: Option<&str>) -> Result<Output> {
+pub(super) fn result(
+    session: &Session,
+    target: Option<&str>,
+    step: Option<&str>,
+) -> Result<Output> {
     let client = session.home_node()?;
     let run = latest_run(&client, target)?;
     let path = output_path(&run, step);
@@ -59,7 +77,12 @@ pub(super) fn result(session: &Session, target: Option<&str>, step: Option<&str>
 }
 
 /// Pauses or resumes a run.
-pub(super) fn change(session: &Session, target: &str, verb: &str, request: &impl Serialize) -> Result<Output> {
+pub(super) fn change(
+    session: &Session,
+    target: &str,
+    verb: &str,
+    request: &impl Serialize,
+) -> Result<Output> {
     let client = session.home_node()?;
     let id = latest_run(&client, Some(target))?.id;
     let run: RunRow = client.post(&format!("/v1/runs/{id}/{verb}"), request)?;
@@ -68,7 +91,11 @@ pub(super) fn change(session: &Session, target: &str, verb: &str, request: &impl
     for text in explanation(&run).lines() {
         out.hint(text);
     }
-    let next = if run.state == RunState::Paused { "resume" } else { "watch" };
+    let next = if run.state == RunState::Paused {
+        "resume"
+    } else {
+        "watch"
+    };
     out.hint(format_args!("Next: mesh30k plan {next} {}", id.short()));
     Ok(out)
 }
@@ -77,18 +104,27 @@ pub(super) fn cancel(session: &Session, target: &str) -> Result<Output> {
     let client = session.home_node()?;
     // The schedules stop first, and the runs are listed afterwards, so that none starts in between.
     let before = Selection::find(&client, Some(target))?;
-    let stopped = revoke_all(&client, before.plans.iter().filter(|plan| is_scheduled(plan)))?;
+    let stopped = revoke_all(
+        &client,
+        before.plans.iter().filter(|plan| is_scheduled(plan)),
+    )?;
     let mut cancelled: Vec<RunRow> = Vec::new();
     for run in Selection::find(&client, Some(target))?.runs {
         // The output also lists the runs that the revocation has cancelled.
-        let was_cancelled = before.runs.iter().any(|old| old.id == run.id && old.state == RunState::Cancelled);
+        let was_cancelled = before
+            .runs
+            .iter()
+            .any(|old| old.id == run.id && old.state == RunState::Cancelled);
         if run.state != RunState::Done && !was_cancelled {
             cancelled.push(client.post(&format!("/v1/runs/{}/cancel", run.id), &json!({}))?);
         }
     }
     let mut out = Output::new(&json!({"schedules": stopped, "runs": cancelled}));
     for plan in &stopped {
-        out.line(format!("plan {} is no longer scheduled", abbreviated(&plan.hash)));
+        out.line(format!(
+            "plan {} is no longer scheduled",
+            abbreviated(&plan.hash)
+        ));
     }
     out.lines(cancelled.iter().map(bill));
     if stopped.is_empty() && cancelled.is_empty() {
@@ -107,11 +143,26 @@ mod tests {
     fn changed_or_missing_entries_break_the_chain() {
         let id = Hash::of(b"run");
         let text = "paid 1 FTNS".to_owned();
-        let mut entry = AuditEntry { number: 1, at: TimeMs(5), text, event: Hash::of(b"event"), hash: id };
+        let mut entry = AuditEntry {
+            number: 1,
+            at: TimeMs(5),
+            text,
+            event: Hash::of(b"event"),
+            hash: id,
+        };
         entry.hash = entry.chain(&id);
         assert_eq!(verified(&entry, (0, id)).unwrap(), (1, entry.hash));
         assert!(verified(&entry, (0, Hash::of(b"other run"))).is_err());
         assert!(verified(&entry, (1, id)).is_err());
-        assert!(verified(&AuditEntry { text: "paid 0 FTNS".into(), ..entry }, (0, id)).is_err());
+        assert!(
+            verified(
+                &AuditEntry {
+                    text: "paid 0 FTNS".into(),
+                    ..entry
+                },
+                (0, id)
+            )
+            .is_err()
+        );
     }
 }

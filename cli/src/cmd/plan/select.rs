@@ -15,7 +15,8 @@ use crate::exit::UsageError;
 
 /// How long the node may hold a request for the next change.
 const POLL_MS: u64 = 5_000;
-/// The pause before such a request, so that a run with many calls does not exhaust the API's rate limit.
+/// The pause before such a request, so that a run with many calls does not exhaust the API's rate
+/// limit.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 /// The plans and runs that match an argument, newest first.
@@ -26,9 +27,13 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Tries `target` as a file, as a plan's name, and as the start of a run's id or a plan's hash. `None` matches all.
+    /// Tries `target` as a file, as a plan's name, and as the start of a run's id or a plan's hash.
+    /// `None` matches all.
     pub(super) fn find(client: &ApiClient, target: Option<&str>) -> Result<Self> {
-        let all = Self { plans: client.get("/v1/plans")?, runs: client.get("/v1/runs")? };
+        let all = Self {
+            plans: client.get("/v1/plans")?,
+            runs: client.get("/v1/runs")?,
+        };
         let Some(target) = target else { return Ok(all) };
         if !Path::new(target).is_file() {
             return all.named(target);
@@ -43,16 +48,27 @@ impl Selection {
     }
 
     fn named(mut self, target: &str) -> Result<Self> {
-        let matches = |hash: &Hash| !target.is_empty() && hash.to_string().starts_with(&target.to_ascii_lowercase());
-        let ids = self.plans.iter().map(|plan| plan.hash).chain(self.runs.iter().map(|run| run.id));
+        let matches = |hash: &Hash| {
+            !target.is_empty() && hash.to_string().starts_with(&target.to_ascii_lowercase())
+        };
+        let ids = self
+            .plans
+            .iter()
+            .map(|plan| plan.hash)
+            .chain(self.runs.iter().map(|run| run.id));
         let ids: Vec<Hash> = ids.filter(matches).collect();
-        let is_name = self.plans.iter().any(|it| it.name == target) || self.runs.iter().any(|it| it.name == target);
+        let is_name = self.plans.iter().any(|it| it.name == target)
+            || self.runs.iter().any(|it| it.name == target);
         match ids[..] {
-            // A token chooses the names of its plans, so a name must not take the place of a printed id.
+            // A token chooses the names of its plans, so a name must not take the place of a
+            // printed id.
             [id] if !is_name || target.len() >= id.short().len() => {
                 if self.runs.iter().any(|run| run.id == id) {
                     self.runs.retain(|run| run.id == id);
-                    return Ok(Self { plans: Vec::new(), runs: self.runs });
+                    return Ok(Self {
+                        plans: Vec::new(),
+                        runs: self.runs,
+                    });
                 }
                 Ok(self.of_plans(|plan| plan.hash == id))
             }
@@ -61,14 +77,22 @@ impl Selection {
                 self.runs.retain(|run| run.name == target);
                 Ok(self)
             }
-            [] => Err(UsageError(format!("`{target}` is not a file, a plan or a run; see `mesh30k plan list`")).into()),
-            _ => Err(UsageError(format!("{} ids start with `{target}`; give more digits", ids.len())).into()),
+            [] => Err(UsageError(format!(
+                "`{target}` is not a file, a plan or a run; see `mesh30k plan list`"
+            ))
+            .into()),
+            _ => Err(UsageError(format!(
+                "{} ids start with `{target}`; give more digits",
+                ids.len()
+            ))
+            .into()),
         }
     }
 
     fn of_plans(mut self, is_wanted: impl Fn(&PlanRow) -> bool) -> Self {
         self.plans.retain(is_wanted);
-        self.runs.retain(|run| self.plans.iter().any(|plan| plan.hash == run.plan));
+        self.runs
+            .retain(|run| self.plans.iter().any(|plan| plan.hash == run.plan));
         self
     }
 }
@@ -76,7 +100,10 @@ impl Selection {
 /// Returns the latest run that matches `target`.
 pub(super) fn latest_run(client: &ApiClient, target: Option<&str>) -> Result<RunRow> {
     let Some(run) = Selection::find(client, target)?.runs.into_iter().next() else {
-        bail!("{} has not run yet; see `mesh30k plan list`", target.unwrap_or("a plan on this node"));
+        bail!(
+            "{} has not run yet; see `mesh30k plan list`",
+            target.unwrap_or("a plan on this node")
+        );
     };
     Ok(run)
 }
@@ -84,7 +111,12 @@ pub(super) fn latest_run(client: &ApiClient, target: Option<&str>) -> Result<Run
 /// Waits for a run to change, also across a restart of the node. It may return the same version.
 pub(super) fn next_change(client: &ApiClient, run: &RunRow) -> Result<RunDetail> {
     thread::sleep(POLL_INTERVAL);
-    Ok(retrying(|| client.get(&format!("/v1/runs/{}?after={}&wait_ms={POLL_MS}", run.id, run.version)))?)
+    Ok(retrying(|| {
+        client.get(&format!(
+            "/v1/runs/{}?after={}&wait_ms={POLL_MS}",
+            run.id, run.version
+        ))
+    })?)
 }
 
 /// Returns whether a plan's schedule is active, even if it cannot start runs now.

@@ -43,7 +43,10 @@ pub(crate) enum LineError {
     NotJson(usize),
     #[error("it has neither a text in `question` nor a list in `messages`")]
     NoQuestion,
-    #[error("its `choices` would not be sent; put them in `question`, on lines that start with `A)`, `B)` and so on")]
+    #[error(
+        "its `choices` would not be sent; put them in `question`, on lines that start with `A)`, \
+         `B)` and so on"
+    )]
     SeparateChoices,
 }
 
@@ -51,30 +54,52 @@ pub(crate) enum LineError {
 pub(crate) fn read(path: &Path) -> Result<Vec<Line>> {
     let shown = path.display();
     let mut bytes = Vec::new();
-    let file = File::open(if path == Path::new("-") { Path::new("/dev/stdin") } else { path });
+    let file = File::open(if path == Path::new("-") {
+        Path::new("/dev/stdin")
+    } else {
+        path
+    });
     file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
         .with_context(|| format!("cannot read {shown}"))?;
     ensure!(
         bytes.len() as u64 <= FILE_BYTES_MAX,
-        UsageError(format!("{shown} has more than {FILE_BYTES_MAX} bytes; split it"))
+        UsageError(format!(
+            "{shown} has more than {FILE_BYTES_MAX} bytes; split it"
+        ))
     );
     let lines = parse(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes));
-    ensure!(!lines.is_empty(), UsageError(format!("{shown} has no questions")));
+    ensure!(
+        !lines.is_empty(),
+        UsageError(format!("{shown} has no questions"))
+    );
     Ok(lines)
 }
 
 fn parse(bytes: &[u8]) -> Vec<Line> {
-    let lines = (1..).zip(bytes.split(|byte| *byte == b'\n')).filter(|(_, line)| !line.trim_ascii().is_empty());
-    lines.map(|(number, line)| Line { number, entry: parse_line(line) }).collect()
+    let lines = (1..)
+        .zip(bytes.split(|byte| *byte == b'\n'))
+        .filter(|(_, line)| !line.trim_ascii().is_empty());
+    lines
+        .map(|(number, line)| Line {
+            number,
+            entry: parse_line(line),
+        })
+        .collect()
 }
 
 fn parse_line(line: &[u8]) -> Result<Entry, LineError> {
-    let json: Value = serde_json::from_slice(line).map_err(|error| LineError::NotJson(error.column()))?;
+    let json: Value =
+        serde_json::from_slice(line).map_err(|error| LineError::NotJson(error.column()))?;
     if json["choices"] != Value::Null {
         return Err(LineError::SeparateChoices);
     }
-    let text = [&json, &json["question"], &json["prompt"]].into_iter().find_map(Value::as_str);
-    let (request, question) = match (text.filter(|text| !text.trim().is_empty()), json["messages"].as_array()) {
+    let text = [&json, &json["question"], &json["prompt"]]
+        .into_iter()
+        .find_map(Value::as_str);
+    let (request, question) = match (
+        text.filter(|text| !text.trim().is_empty()),
+        json["messages"].as_array(),
+    ) {
         (Some(question), _) => (request_of(question), question),
         (None, Some(messages)) => {
             // The line is a whole request. `Value` would reorder the properties of a schema in it.
@@ -82,7 +107,12 @@ fn parse_line(line: &[u8]) -> Result<Entry, LineError> {
             for field in ["id", "answer", "stream", "stream_options"] {
                 request.remove(field);
             }
-            (request, messages.last().ok_or(LineError::NoQuestion)?["content"].as_str().unwrap_or_default())
+            (
+                request,
+                messages.last().ok_or(LineError::NoQuestion)?["content"]
+                    .as_str()
+                    .unwrap_or_default(),
+            )
         }
         (None, None) => return Err(LineError::NoQuestion),
     };
@@ -91,7 +121,12 @@ fn parse_line(line: &[u8]) -> Result<Entry, LineError> {
         Value::String(answer) => Some(answer.clone()).filter(|answer| !answer.trim().is_empty()),
         answer => Some(answer.to_string()),
     };
-    Ok(Entry { id: json["id"].clone(), request, question: question.to_owned(), known_answer })
+    Ok(Entry {
+        id: json["id"].clone(),
+        request,
+        question: question.to_owned(),
+        known_answer,
+    })
 }
 
 #[cfg(test)]
@@ -104,12 +139,24 @@ mod tests {
             b"\"a\"\r\n\n{\"question\": \"b\", \"answer\": 5, \"other\": 1}\n{\"question\": \"\xff\"}\n[1]\n{\"que";
         let describe = |line: &Line| match &line.entry {
             Ok(entry) => {
-                format!("{} {} {:?} {}", line.number, entry.question, entry.known_answer, entry.request.names().count())
+                format!(
+                    "{} {} {:?} {}",
+                    line.number,
+                    entry.question,
+                    entry.known_answer,
+                    entry.request.names().count()
+                )
             }
             Err(LineError::NotJson(_)) => format!("{} not JSON", line.number),
             Err(_) => format!("{} no question", line.number),
         };
-        let expected = ["1 a None 1", "3 b Some(\"5\") 1", "4 not JSON", "5 no question", "6 not JSON"];
+        let expected = [
+            "1 a None 1",
+            "3 b Some(\"5\") 1",
+            "4 not JSON",
+            "5 no question",
+            "6 not JSON",
+        ];
         assert_eq!(Vec::from_iter(parse(file).iter().map(describe)), expected);
     }
 }

@@ -67,15 +67,28 @@ pub(crate) struct Pool {
 
 impl RequestArgs {
     /// Completes a request for `model`. A limit that the request already has stays.
-    pub(crate) fn apply(&self, mut request: RequestBody, model: &str, more_options: Value) -> RequestBody {
+    pub(crate) fn apply(
+        &self,
+        mut request: RequestBody,
+        model: &str,
+        more_options: Value,
+    ) -> RequestBody {
         let own = json!({ "prefer": self.prefer, "purpose": self.purpose, "max_cost_uftns": self.max_cost });
         let mut options = RequestBody::default();
         for layer in [request.value("mesh30k"), own, more_options] {
-            for (name, value) in layer.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null()) {
+            for (name, value) in layer
+                .as_object()
+                .into_iter()
+                .flatten()
+                .filter(|(_, value)| !value.is_null())
+            {
                 options.set(name, value);
             }
         }
-        if let Some(max_tokens) = self.max_tokens.filter(|_| request.raw("max_tokens").is_none()) {
+        if let Some(max_tokens) = self
+            .max_tokens
+            .filter(|_| request.raw("max_tokens").is_none())
+        {
             request.set("max_tokens", &max_tokens);
         }
         request.with("model", model).with("mesh30k", &options)
@@ -90,12 +103,20 @@ impl Pool {
         }
         let mut servers: Vec<ModelRow> = client.get("/v1/model-servers")?;
         servers.retain(|row| row.model.may_chat());
-        Ok(Self { status: client.status()?, client, servers })
+        Ok(Self {
+            status: client.status()?,
+            client,
+            servers,
+        })
     }
 
     /// Returns the models that may get a prompt although the user has not named them.
     pub(crate) fn trusted_models(&self) -> Vec<String> {
-        let mut models: Vec<String> = self.servers.iter().filter_map(|row| self.trusted_name(row)).collect();
+        let mut models: Vec<String> = self
+            .servers
+            .iter()
+            .filter_map(|row| self.trusted_name(row))
+            .collect();
         models.sort();
         models.dedup();
         models
@@ -103,18 +124,28 @@ impl Pool {
 
     /// Returns the `model` of the requests for a name that the user has given.
     ///
-    /// On a public network, anybody can serve a model under any name. So there, a name without an account stands only
-    /// for this node's own model.
+    /// On a public network, anybody can serve a model under any name. So there, a name without an
+    /// account stands only for this node's own model.
     pub(crate) fn resolve(&self, model: &str) -> Result<String, UsageError> {
-        let names_owner = matches!(model.parse(), Ok(ModelAddress { owners: Owners::Only(_), .. }));
+        let names_owner = matches!(
+            model.parse(),
+            Ok(ModelAddress {
+                owners: Owners::Only(_),
+                ..
+            })
+        );
         if self.status.kind.is_membership_closed() || is_virtual(model) || names_owner {
             return Ok(model.to_owned());
         }
-        let own = self.servers.iter().filter(|row| row.model.id == model).find_map(|row| self.trusted_name(row));
+        let own = self
+            .servers
+            .iter()
+            .filter(|row| row.model.id == model)
+            .find_map(|row| self.trusted_name(row));
         own.ok_or_else(|| {
             UsageError(format!(
-                "this node does not serve {model}; to send your questions to another account, name it as \
-                 NAME@ACCOUNT (`mesh30k model list --json` has the owners)"
+                "this node does not serve {model}; to send your questions to another account, name \
+                 it as NAME@ACCOUNT (`mesh30k model list --json` has the owners)"
             ))
         })
     }
@@ -126,22 +157,36 @@ impl Pool {
         (Some(row.host) == self.status.node).then(|| format!("{}@{}", row.model.id, row.owner))
     }
 
-    /// Returns how many questions to ask at once. More than the servers' slots would only wait in their queues.
+    /// Returns how many questions to ask at once. More than the servers' slots would only wait in
+    /// their queues.
     pub(crate) fn parallel(&self, args: &ParallelArgs, model: &str) -> usize {
         let name = model.rsplit_once('@').map_or(model, |(name, _)| name);
-        let slots_of =
-            |id: &str| self.servers.iter().filter(|row| row.model.id == id).map(|row| row.slots).sum::<u32>();
+        let slots_of = |id: &str| {
+            self.servers
+                .iter()
+                .filter(|row| row.model.id == id)
+                .map(|row| row.slots)
+                .sum::<u32>()
+        };
         // The gateway chooses the models, and each of them may get every question.
         let slots = match virtual_model(model) {
-            Some(_) => self.servers.iter().map(|row| slots_of(&row.model.id)).max().unwrap_or(1),
+            Some(_) => self
+                .servers
+                .iter()
+                .map(|row| slots_of(&row.model.id))
+                .max()
+                .unwrap_or(1),
             None => slots_of(name),
         };
-        args.parallel.map_or(slots.clamp(1, PARALLEL_MAX.into()) as usize, usize::from)
+        args.parallel
+            .map_or(slots.clamp(1, PARALLEL_MAX.into()) as usize, usize::from)
     }
 
-    /// Sends `requests`, `parallel` at a time, and passes each result to `on_result` with the request's index.
+    /// Sends `requests`, `parallel` at a time, and passes each result to `on_result` with the
+    /// request's index.
     ///
-    /// Once `on_result` breaks, no new request starts. It still gets the running ones, because they are paid.
+    /// Once `on_result` breaks, no new request starts. It still gets the running ones, because they
+    /// are paid.
     pub(crate) fn ask_all(
         &self,
         requests: &[RequestBody],
@@ -155,7 +200,9 @@ impl Pool {
                 scope.spawn(move || {
                     loop {
                         let index = next.fetch_add(1, Ordering::Relaxed);
-                        let Some(request) = requests.get(index) else { return };
+                        let Some(request) = requests.get(index) else {
+                            return;
+                        };
                         if sender.send((index, self.ask_patiently(request))).is_err() {
                             return;
                         }
@@ -185,7 +232,10 @@ impl Pool {
 
 /// Returns a request with one message from the user.
 pub(crate) fn request_of(question: &str) -> RequestBody {
-    RequestBody::default().with("messages", &json!([{ "role": "user", "content": question }]))
+    RequestBody::default().with(
+        "messages",
+        &json!([{ "role": "user", "content": question }]),
+    )
 }
 
 /// Returns the reason for a refusal, or `None` if the node did not answer.

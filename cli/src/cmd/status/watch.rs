@@ -31,8 +31,8 @@ use crate::render::{Output, require_text};
 use crate::session::Session;
 use crate::signal::on_signal;
 
-/// Capacity of the input queue. The bound provides backpressure: if the terminal blocks, this process stops reading and
-/// the node skips updates.
+/// Capacity of the input queue. The bound provides backpressure: if the terminal blocks, this
+/// process stops reading and the node skips updates.
 const INPUTS_MAX: usize = 16;
 /// Interval for redrawing while idle, and for reconnecting to the node.
 const TICK: Duration = Duration::from_secs(1);
@@ -53,7 +53,9 @@ pub(super) fn run(session: &Session) -> Result<Output> {
     thread::spawn(move || read_keys(&keys));
     thread::spawn(move || follow(&session, client, &news));
     let shown = show(&mut terminal, &inputs);
-    shown.and(ratatui::try_restore()).context("drawing on the terminal")?;
+    shown
+        .and(ratatui::try_restore())
+        .context("drawing on the terminal")?;
     Ok(Output::empty())
 }
 
@@ -65,7 +67,11 @@ fn show(terminal: &mut DefaultTerminal, inputs: &Receiver<Input>) -> io::Result<
             let lines = app.screen(area.width.into(), area.height.into(), monotonic().0);
             frame.render_widget(lines.iter().map(styled).collect::<Text<'_>>(), area);
         })?;
-        for input in inputs.recv_timeout(TICK).into_iter().chain(inputs.try_iter().take(INPUTS_MAX)) {
+        for input in inputs
+            .recv_timeout(TICK)
+            .into_iter()
+            .chain(inputs.try_iter().take(INPUTS_MAX))
+        {
             if app.take(input, monotonic().0).is_break() {
                 return Ok(());
             }
@@ -83,12 +89,17 @@ fn styled(line: &Line) -> text::Line<'_> {
         Tone::Bad => Style::new().red().bold(),
         Tone::Neutral => Style::new().cyan(),
     };
-    line.pieces().iter().map(|(tone, text)| Span::styled(text.as_str(), style(*tone))).collect()
+    line.pieces()
+        .iter()
+        .map(|(tone, text)| Span::styled(text.as_str(), style(*tone)))
+        .collect()
 }
 
 fn read_keys(inputs: &SyncSender<Input>) {
     while let Ok(event) = event::read() {
-        let input = event.as_key_press_event().map_or(Input::Resized, Input::Key);
+        let input = event
+            .as_key_press_event()
+            .map_or(Input::Resized, Input::Key);
         // Sending fails once the UI has exited.
         if inputs.send(input).is_err() {
             return;
@@ -111,7 +122,11 @@ fn follow(session: &Session, mut client: ApiClient, inputs: &SyncSender<Input>) 
         });
         thread::sleep(TICK);
         // The node may have restarted on another port.
-        let found = session.reopened().home_client().ok().filter(|found| found.probe(TICK) == Liveness::Up);
+        let found = session
+            .reopened()
+            .home_client()
+            .ok()
+            .filter(|found| found.probe(TICK) == Liveness::Up);
         client = found.unwrap_or(client);
     }
 }
@@ -136,8 +151,8 @@ fn listen(client: &ApiClient, tell: impl Fn(Input)) -> Result<(), ClientError> {
                 if mesh.layout != layout.version {
                     layout = client.get("/v1/mesh/layout")?;
                 }
-                // If the versions still differ, the layout has changed again. Skip this update and wait for the next
-                // one.
+                // If the versions still differ, the layout has changed again. Skip this update and
+                // wait for the next one.
                 if mesh.layout == layout.version {
                     tell(Input::Map(map::Map::new(&layout, &mesh)));
                 }

@@ -27,8 +27,13 @@ pub(super) struct Archive<'a> {
 }
 
 impl<'a> Archive<'a> {
-    /// Opens the archive of a part that has a result. If the part runs again meanwhile, this waits for the new result.
-    pub(super) fn open(client: &'a ApiClient, task: Hash, row: &PartRow) -> Result<Self, ClientError> {
+    /// Opens the archive of a part that has a result. If the part runs again meanwhile, this waits
+    /// for the new result.
+    pub(super) fn open(
+        client: &'a ApiClient,
+        task: Hash,
+        row: &PartRow,
+    ) -> Result<Self, ClientError> {
         let part = row.part;
         let body: Box<dyn Read> = match known_archive(row) {
             Some(bytes) => Box::new(io::Cursor::new(bytes)),
@@ -38,12 +43,20 @@ impl<'a> Archive<'a> {
                 }
             },
         };
-        Ok(Self { client, task, part, body, offset: 0, hasher: blake3::Hasher::new() })
+        Ok(Self {
+            client,
+            task,
+            part,
+            body,
+            offset: 0,
+            hasher: blake3::Hasher::new(),
+        })
     }
 
     /// Reads the start of the archive, up to the first byte of stdout.
     pub(super) fn read_index(&mut self) -> anyhow::Result<OutputIndex> {
-        OutputIndex::read(self).with_context(|| format!("cannot read the result of part {}", self.part))
+        OutputIndex::read(self)
+            .with_context(|| format!("cannot read the result of part {}", self.part))
     }
 
     /// Copies exactly `bytes` bytes to `writer`.
@@ -57,22 +70,26 @@ impl<'a> Archive<'a> {
         Ok(Hash(self.hasher.finalize().into()))
     }
 
-    /// Reads the rest if it is small. Only a response that was read to its end leaves the connection open.
+    /// Reads the rest if it is small. Only a response that was read to its end leaves the
+    /// connection open.
     pub(super) fn close(self) -> io::Result<()> {
         io::copy(&mut self.take(DRAINED_BYTES_MAX), &mut io::sink()).map(drop)
     }
 
     fn resume(&mut self) -> io::Result<()> {
         let client = self.client;
-        let body = retrying(|| client.peek_output(&self.task, self.part)).map_err(io::Error::other)?;
-        let mut body = body.ok_or_else(|| io::Error::other("the node no longer returns the result"))?;
+        let body =
+            retrying(|| client.peek_output(&self.task, self.part)).map_err(io::Error::other)?;
+        let mut body =
+            body.ok_or_else(|| io::Error::other("the node no longer returns the result"))?;
         copy_exact(&mut body, self.offset, &mut io::sink()).map_err(io::Error::other)?;
         self.body = body;
         Ok(())
     }
 }
 
-/// Errors have the kind `Other`, so that the caller can tell them from a closed pipe on its own side.
+/// Errors have the kind `Other`, so that the caller can tell them from a closed pipe on its own
+/// side.
 impl Read for Archive<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut result = self.body.read(buffer);
@@ -94,10 +111,13 @@ pub(super) fn is_gone(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(problem) if [404, 409].contains(&problem.status))
 }
 
-/// Returns an archive that came with its row, or that of a part that wrote nothing. This saves a request. A paid result
-/// may have been replaced since `row` was read, so it is always fetched.
+/// Returns an archive that came with its row, or that of a part that wrote nothing. This saves a
+/// request. A paid result may have been replaced since `row` was read, so it is always fetched.
 fn known_archive(row: &PartRow) -> Option<Vec<u8>> {
-    let result = row.result.as_ref().filter(|result| result.run.is_none_or(|run| run.payment.is_none()))?;
+    let result = row
+        .result
+        .as_ref()
+        .filter(|result| result.run.is_none_or(|run| run.payment.is_none()))?;
     let bytes = match &row.archive {
         Some(archive) => archive.clone().into_bytes().ok()?,
         None => output::archive(result.exit.clone(), b"", b""),
@@ -106,9 +126,16 @@ fn known_archive(row: &PartRow) -> Option<Vec<u8>> {
 }
 
 /// Copies exactly `bytes` bytes.
-pub(super) fn copy_exact(reader: &mut impl Read, bytes: u64, writer: &mut impl Write) -> io::Result<()> {
+pub(super) fn copy_exact(
+    reader: &mut impl Read,
+    bytes: u64,
+    writer: &mut impl Write,
+) -> io::Result<()> {
     if io::copy(&mut reader.take(bytes), writer)? < bytes {
-        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the output archive is truncated"));
+        return Err(io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            "the output archive is truncated",
+        ));
     }
     Ok(())
 }

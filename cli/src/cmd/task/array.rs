@@ -18,7 +18,10 @@ pub(super) enum ArrayError {
     Syntax(String),
     #[error("the index {0} appears twice")]
     Duplicate(u64),
-    #[error("the array has more than {PARTS_MAX} indices, which is the limit of a task; submit several tasks")]
+    #[error(
+        "the array has more than {PARTS_MAX} indices, which is the limit of a task; submit several \
+         tasks"
+    )]
     TooLarge,
 }
 
@@ -29,7 +32,11 @@ impl FromStr for Array {
         let mut seen = BTreeSet::new();
         let mut indices = Vec::new();
         for item in text.split(',').map(str::trim) {
-            let width = if item.starts_with('0') { item.bytes().take_while(u8::is_ascii_digit).count() } else { 0 };
+            let width = if item.starts_with('0') {
+                item.bytes().take_while(u8::is_ascii_digit).count()
+            } else {
+                0
+            };
             let range = match parse_range(item) {
                 Some(range) if width <= DIGITS_MAX => range,
                 _ => return Err(ArrayError::Syntax(item.to_owned())),

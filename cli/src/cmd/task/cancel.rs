@@ -25,7 +25,8 @@ pub(crate) struct Cancel {
     /// Cancel the tasks in this state.
     #[arg(long, value_parser = one_of::<TaskState>(&["queued", "running"]))]
     state: Option<TaskState>,
-    /// Cancel the tasks with this name, or the unnamed tasks of this program; * and ? are wildcards.
+    /// Cancel the tasks with this name, or the unnamed tasks of this program; * and ? are
+    /// wildcards.
     #[arg(long)]
     name: Option<NamePattern>,
     /// Cancel the tasks of the token with this name, instead of your own.
@@ -41,34 +42,55 @@ impl Cancel {
         if let [id] = self.id.as_slice() {
             return cancel_one(session, id);
         }
-        let mut answer = CancelAnswer { cancelled: Vec::new() };
+        let mut answer = CancelAnswer {
+            cancelled: Vec::new(),
+        };
         let mut failures = Vec::new();
         for (client, request) in self.requests(session)? {
             match client.cancel_tasks(&request) {
                 Ok(more) => answer.cancelled.extend(more.cancelled),
-                Err(error) if client.via().is_some() => failures.push(via::explain(&client, &error)),
+                Err(error) if client.via().is_some() => {
+                    failures.push(via::explain(&client, &error))
+                }
                 Err(error) => return Err(error.into()),
             }
         }
         let mut out = Output::new(&answer);
-        out.line(format!("cancelled {}", count(answer.cancelled.len(), "task")));
+        out.line(format!(
+            "cancelled {}",
+            count(answer.cancelled.len(), "task")
+        ));
         if !failures.is_empty() {
-            out.fail(anyhow!("tasks with --via may still run: {}", failures.join("; ")));
+            out.fail(anyhow!(
+                "tasks with --via may still run: {}",
+                failures.join("; ")
+            ));
         } else if answer.cancelled.is_empty() {
             out.hint("No selected task is queued or running; see `mesh30k task list`.");
         }
         Ok(out)
     }
 
-    /// Returns one request for each node that may keep selected tasks, starting with the user's own.
+    /// Returns one request for each node that may keep selected tasks, starting with the user's
+    /// own.
     fn requests(self, session: &Session) -> Result<Vec<(ApiClient, CancelRequest)>> {
         let home = session.home_node()?;
-        let members = if self.person.is_none() { via::members(&home)? } else { Vec::new() };
+        let members = if self.person.is_none() {
+            via::members(&home)?
+        } else {
+            Vec::new()
+        };
         if self.id.is_empty() {
-            let filter =
-                TaskFilter { state: self.state, name: self.name, token: self.person, own: self.person.is_none() };
+            let filter = TaskFilter {
+                state: self.state,
+                name: self.name,
+                token: self.person,
+                own: self.person.is_none(),
+            };
             let clients = [home].into_iter().chain(members);
-            return Ok(clients.map(|client| (client, CancelRequest::Filter(filter.clone()))).collect());
+            return Ok(clients
+                .map(|client| (client, CancelRequest::Filter(filter.clone())))
+                .collect());
         }
         if members.is_empty() {
             return Ok(vec![(home, CancelRequest::Ids(self.id))]);
@@ -77,9 +99,16 @@ impl Cancel {
         for prefix in &self.id {
             let (client, task) = via::find(session, prefix)?;
             let member = client.via().map(|via| via.member);
-            by_member.entry(member).or_insert((client, Vec::new())).1.push(task.id.to_string());
+            by_member
+                .entry(member)
+                .or_insert((client, Vec::new()))
+                .1
+                .push(task.id.to_string());
         }
-        Ok(by_member.into_values().map(|(client, ids)| (client, CancelRequest::Ids(ids))).collect())
+        Ok(by_member
+            .into_values()
+            .map(|(client, ids)| (client, CancelRequest::Ids(ids)))
+            .collect())
     }
 }
 

@@ -1,13 +1,16 @@
-//! The collector: one background process per user and node, which saves the files of detached tasks.
+//! The collector: one background process per user and node, which saves the files of detached
+//! tasks.
 //!
 //! The node never writes these files, because it may have other permissions than the user.
 //!
-//! A command hands over a task by creating an empty file in the collector's inbox, and then tries to lock the inbox. If
-//! that succeeds, it starts a collector, which inherits the lock as its stdin. An idle collector unlocks first, and then
-//! looks into the inbox once more, so no task is left behind.
+//! A command hands over a task by creating an empty file in the collector's inbox, and then tries
+//! to lock the inbox. If that succeeds, it starts a collector, which inherits the lock as its
+//! stdin. An idle collector unlocks first, and then looks into the inbox once more, so no task is
+//! left behind.
 //!
-//! A task's file stays until the task is saved. After a reboot or a long outage, the next `task` command finds it and
-//! starts a collector again. That command also prints the errors that a collector has left in the inbox.
+//! A task's file stays until the task is saved. After a reboot or a long outage, the next `task`
+//! command finds it and starts a collector again. That command also prints the errors that a
+//! collector has left in the inbox.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -39,13 +42,15 @@ use crate::session::Session;
 const INBOXES_DIR: &str = "collectors.d";
 const LOCK_FILE: &str = "lock";
 const MACHINE_FILE: &str = "machine.json";
-/// The suffixes of a task's file: handed over, known to a collector, and ended with a warning (which is its content).
+/// The suffixes of a task's file: handed over, known to a collector, and ended with a warning
+/// (which is its content).
 const POSTED: &str = "";
 const TAKEN: &str = ".taken";
 const FAILED: &str = ".failed";
 /// Number of tasks that are looked up to find out whether an inbox belongs to this node and token.
 const PROBES_MAX: usize = 16;
-/// A round ends after this many unfinished tasks, so the load on the node does not grow with the queue.
+/// A round ends after this many unfinished tasks, so the load on the node does not grow with the
+/// queue.
 const UNFINISHED_PER_ROUND: usize = 100;
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum number of running tasks that are partly saved. Each holds open files and buffers.
@@ -81,8 +86,11 @@ pub(super) fn hand_over(client: &ApiClient, task: &TaskStatus) -> Result<()> {
     // Machines may share a home directory, and each has its own loopback addresses and paths.
     let member = client.via().map(|via| via.member);
     let identity = serde_json::to_vec(&(Machine::this(), client.base(), task.token, member))?;
-    let dir = data_home()?.join(INBOXES_DIR).join(Hash::of(&identity).to_string());
-    let inbox = Inbox::post(&dir, task.id).with_context(|| format!("cannot write to {}", dir.display()))?;
+    let dir = data_home()?
+        .join(INBOXES_DIR)
+        .join(Hash::of(&identity).to_string());
+    let inbox =
+        Inbox::post(&dir, task.id).with_context(|| format!("cannot write to {}", dir.display()))?;
     Ok(inbox.start_collector(client)?)
 }
 
@@ -90,10 +98,19 @@ pub(super) fn hand_over(client: &ApiClient, task: &TaskStatus) -> Result<()> {
 pub(super) fn revive(session: &Session) {
     // A user without this directory has never handed over a task.
     let Ok(home) = data_home() else { return };
-    let Ok(entries) = fs::read_dir(home.join(INBOXES_DIR)) else { return };
-    for dir in entries.flatten().map(|entry| entry.path()).filter(|dir| dir.is_dir()) {
+    let Ok(entries) = fs::read_dir(home.join(INBOXES_DIR)) else {
+        return;
+    };
+    for dir in entries
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|dir| dir.is_dir())
+    {
         if let Err(error) = revive_inbox(session, &dir) {
-            note(format_args!("warning: cannot check the detached tasks in {}: {error}", dir.display()));
+            note(format_args!(
+                "warning: cannot check the detached tasks in {}: {error}",
+                dir.display()
+            ));
         }
     }
 }
@@ -103,14 +120,22 @@ fn revive_inbox(session: &Session, dir: &Path) -> Result<()> {
     inbox.report_errors()?;
     let mut ids = inbox.list(POSTED)?;
     ids.extend(inbox.list(TAKEN)?);
-    if ids.is_empty() || !serde_json::from_slice::<Machine>(&fs::read(dir.join(MACHINE_FILE))?)?.is_this() {
+    if ids.is_empty()
+        || !serde_json::from_slice::<Machine>(&fs::read(dir.join(MACHINE_FILE))?)?.is_this()
+    {
         return Ok(());
     }
     // The command itself reports an unreachable node.
-    let Ok(client) = session.home_client() else { return Ok(()) };
+    let Ok(client) = session.home_client() else {
+        return Ok(());
+    };
     let client = via::client_of(client, ids.first())?;
     // Only the submitter sees a task's output directory.
-    if ids.iter().take(PROBES_MAX).any(|id| client.task(id).is_ok_and(|task| records_directory(&task))) {
+    if ids
+        .iter()
+        .take(PROBES_MAX)
+        .any(|id| client.task(id).is_ok_and(|task| records_directory(&task)))
+    {
         inbox.start_collector(&client)?;
     }
     Ok(())
@@ -118,11 +143,19 @@ fn revive_inbox(session: &Session, dir: &Path) -> Result<()> {
 
 /// Serves the inbox `dir` until no task is left, or the node stays unreachable.
 pub(super) fn run(session: &Session, dir: PathBuf) -> Result<()> {
-    let inbox = Inbox { dir, lock: File::from(io::stdin().as_fd().try_clone_to_owned()?) };
+    let inbox = Inbox {
+        dir,
+        lock: File::from(io::stdin().as_fd().try_clone_to_owned()?),
+    };
     // One node keeps all tasks of an inbox.
     let waiting = &inbox.list(POSTED)? | &inbox.list(TAKEN)?;
     let client = via::client_of(session.home_client()?, waiting.first())?;
-    let mut collector = Collector { session, client, pending: VecDeque::new(), partial: BTreeMap::new() };
+    let mut collector = Collector {
+        session,
+        client,
+        pending: VecDeque::new(),
+        partial: BTreeMap::new(),
+    };
     collector.add(inbox.list(TAKEN)?);
     loop {
         collector.add(inbox.take()?);
@@ -138,8 +171,13 @@ impl Inbox {
     /// Adds a task to the inbox `dir`, which is created if necessary.
     fn post(dir: &Path, id: Hash) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        // All writers of an inbox write the same bytes, so without truncation a reader never sees a part of them.
-        let mut machine = File::options().write(true).create(true).truncate(false).open(dir.join(MACHINE_FILE))?;
+        // All writers of an inbox write the same bytes, so without truncation a reader never sees a
+        // part of them.
+        let mut machine = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(dir.join(MACHINE_FILE))?;
         machine.write_all(&serde_json::to_vec(Machine::this())?)?;
         let inbox = Self::open(dir)?;
         File::create(inbox.path(id, POSTED))?;
@@ -147,7 +185,10 @@ impl Inbox {
     }
 
     fn open(dir: &Path) -> io::Result<Self> {
-        Ok(Self { dir: dir.to_owned(), lock: File::create(dir.join(LOCK_FILE))? })
+        Ok(Self {
+            dir: dir.to_owned(),
+            lock: File::create(dir.join(LOCK_FILE))?,
+        })
     }
 
     fn path(&self, id: Hash, suffix: &str) -> PathBuf {
@@ -158,8 +199,15 @@ impl Inbox {
     fn start_collector(self, client: &ApiClient) -> io::Result<()> {
         if self.try_lock()? {
             let mut collect = Command::new(std::env::current_exe()?);
-            collect.args(["task", "collect", "--api", client.base()]).arg(self.dir).process_group(0);
-            collect.stdin(self.lock).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+            collect
+                .args(["task", "collect", "--api", client.base()])
+                .arg(self.dir)
+                .process_group(0);
+            collect
+                .stdin(self.lock)
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()?;
         }
         Ok(())
     }
@@ -185,7 +233,8 @@ impl Inbox {
         }
     }
 
-    /// Gives up the lock. Returns `false`, and holds it again, if a task would be left without a collector.
+    /// Gives up the lock. Returns `false`, and holds it again, if a task would be left without a
+    /// collector.
     fn try_leave(&self) -> io::Result<bool> {
         self.lock.unlock()?;
         Ok(self.list(POSTED)?.is_empty() || !self.try_lock()?)
@@ -203,7 +252,12 @@ impl Inbox {
     fn list(&self, suffix: &str) -> io::Result<BTreeSet<Hash>> {
         let mut ids = BTreeSet::new();
         for entry in fs::read_dir(&self.dir)? {
-            if let Some(Ok(id)) = entry?.file_name().to_string_lossy().strip_suffix(suffix).map(str::parse::<Hash>) {
+            if let Some(Ok(id)) = entry?
+                .file_name()
+                .to_string_lossy()
+                .strip_suffix(suffix)
+                .map(str::parse::<Hash>)
+            {
                 ids.insert(id);
             }
         }
@@ -226,12 +280,17 @@ impl Collector<'_> {
         {
             match self.save(id) {
                 Ok(Progress::Unfinished) => unfinished.push(id),
-                Ok(Progress::Saved { warning: Some(warning) }) => inbox.record_warning(id, &warning)?,
+                Ok(Progress::Saved {
+                    warning: Some(warning),
+                }) => inbox.record_warning(id, &warning)?,
                 Ok(Progress::Saved { warning: None }) => fs::remove_file(inbox.path(id, TAKEN))?,
                 Err(error) if is_outage(&self.client.task(&id)) => return Err(error),
                 Err(error) => {
-                    let warning =
-                        format!("warning: background saving of task {} failed: {}", id.short(), sentence(&error));
+                    let warning = format!(
+                        "warning: background saving of task {} failed: {}",
+                        id.short(),
+                        sentence(&error)
+                    );
                     inbox.record_warning(id, &warning)?;
                 }
             }
@@ -254,16 +313,29 @@ impl Collector<'_> {
                 };
                 let has_ended = task.state.has_ended();
                 let has_room = has_ended || self.partial.len() < PARTIAL_MAX;
-                let has_results = task.parts_done > 0 || (has_ended && has_stopped_parts(&self.client, &task)?);
+                let has_results =
+                    task.parts_done > 0 || (has_ended && has_stopped_parts(&self.client, &task)?);
                 if !has_results || !has_room {
-                    return Ok(if has_ended { Progress::Saved { warning: None } } else { Progress::Unfinished });
+                    return Ok(if has_ended {
+                        Progress::Saved { warning: None }
+                    } else {
+                        Progress::Unfinished
+                    });
                 }
-                let delivery = Delivery::new(self.client.clone(), task, None, Consent::default(), self.session)?;
+                let delivery = Delivery::new(
+                    self.client.clone(),
+                    task,
+                    None,
+                    Consent::default(),
+                    self.session,
+                )?;
                 (delivery, EndedParts::without_waiting())
             }
         };
         if delivery.catch_up(&mut ended)? {
-            return Ok(Progress::Saved { warning: delivery.replacements() });
+            return Ok(Progress::Saved {
+                warning: delivery.replacements(),
+            });
         }
         self.partial.insert(id, (delivery, ended));
         Ok(Progress::Unfinished)
@@ -285,7 +357,10 @@ mod tests {
         assert!(!command.try_lock().unwrap());
         assert!(!collector.try_leave().unwrap());
         assert!(!command.try_lock().unwrap());
-        assert_eq!(collector.take().unwrap(), BTreeSet::from([Hash::of(b"late")]));
+        assert_eq!(
+            collector.take().unwrap(),
+            BTreeSet::from([Hash::of(b"late")])
+        );
         assert!(collector.try_leave().unwrap());
         assert!(command.try_lock().unwrap());
     }

@@ -1,7 +1,8 @@
-//! Delivers a task's results. Files are saved as their parts end. Stdout and stderr follow in the order of the parts.
+//! Delivers a task's results. Files are saved as their parts end. Stdout and stderr follow in the
+//! order of the parts.
 //!
-//! The node protects each result from eviction until it is acknowledged here, so a full disk loses nothing.
-//! Files are synced first, so neither does a power loss.
+//! The node protects each result from eviction until it is acknowledged here, so a full disk loses
+//! nothing. Files are synced first, so neither does a power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -33,9 +34,11 @@ use crate::output::{note, sentence};
 use crate::render::{Output, emit};
 use crate::session::Session;
 
-/// Maximum memory for the streams of parts that wait for an earlier part, or for their archives. Further ones are fetched again.
+/// Maximum memory for the streams of parts that wait for an earlier part, or for their archives.
+/// Further ones are fetched again.
 const BUFFERED_BYTES_MAX: u64 = 32 << 20;
-/// Maximum time that a JSON report waits for the refund, so that a halted ledger does not withhold it.
+/// Maximum time that a JSON report waits for the refund, so that a halted ledger does not withhold
+/// it.
 const SETTLE_WAIT_MS: u64 = 30_000;
 
 /// The state of one command that fetches a task's results.
@@ -114,8 +117,8 @@ impl Delivery {
         consent: Consent,
         session: &Session,
     ) -> Result<Self> {
-        let destination =
-            open_destination(&client, &task, output, consent).map_err(|error| with_advice(&task, error))?;
+        let destination = open_destination(&client, &task, output, consent)
+            .map_err(|error| with_advice(&task, error))?;
         let streams = LocalStreams::open(group::is_labelled(&task))?;
         Ok(Self {
             session: session.clone(),
@@ -136,7 +139,8 @@ impl Delivery {
         })
     }
 
-    /// Prints output while the program runs: all labelled lines, or else the output of the only part or of rank 0.
+    /// Prints output while the program runs: all labelled lines, or else the output of the only
+    /// part or of rank 0.
     pub(super) fn stream_live(&mut self, spec: &TaskSpec) {
         if group::is_labelled(&self.task) {
             self.live_group = Some(LiveGroup::new(spec.options.together));
@@ -145,9 +149,14 @@ impl Delivery {
         }
     }
 
-    /// Continues an earlier delivery to the same directory, so that a success among the `earlier` rows may be evicted.
+    /// Continues an earlier delivery to the same directory, so that a success among the `earlier`
+    /// rows may be evicted.
     pub(super) fn continue_after(&mut self, earlier: &[PartRow]) {
-        let succeeded = earlier.iter().filter(|row| row.result.as_ref().is_some_and(|it| it.exit == Exit::Code(0)));
+        let succeeded = earlier.iter().filter(|row| {
+            row.result
+                .as_ref()
+                .is_some_and(|it| it.exit == Exit::Code(0))
+        });
         self.kept_parts = Some(succeeded.map(|row| row.part).collect());
     }
 
@@ -158,8 +167,8 @@ impl Delivery {
         self.conclude(result)
     }
 
-    /// Delivers the parts that have ended since the last call. Returns `true` once the whole task is delivered.
-    /// This is for the collector, so a part with stdout stays unread.
+    /// Delivers the parts that have ended since the last call. Returns `true` once the whole task
+    /// is delivered. This is for the collector, so a part with stdout stays unread.
     pub(super) fn catch_up(&mut self, ended: &mut EndedParts) -> Result<bool> {
         self.streams.is_discarded = true;
         while let Some(rows) = ended.next(&self.client, &mut self.task)? {
@@ -208,18 +217,27 @@ impl Delivery {
     pub(super) fn finish(mut self) -> Result<u8> {
         let id = self.task.id.short();
         emit(self.report())?;
-        let applied =
-            self.check_delivered().and_then(|()| self.destination.as_mut().map_or(Ok(()), Destination::update_project));
+        let applied = self.check_delivered().and_then(|()| {
+            self.destination
+                .as_mut()
+                .map_or(Ok(()), Destination::update_project)
+        });
         for message in self.messages() {
             note(message);
         }
         applied?;
         if self.outcome.is_stdout_wrong {
-            bail!("discard this output: it mixes two attempts; get the correct output with `mesh30k task result {id}`");
+            bail!(
+                "discard this output: it mixes two attempts; get the correct output with \
+                 `mesh30k task result {id}`"
+            );
         }
         self.check_saved()?;
         if let Some(part) = self.outcome.unfinished {
-            bail!(with_names(&self.session, &report::incomplete(&self.task, part)));
+            bail!(with_names(
+                &self.session,
+                &report::incomplete(&self.task, part)
+            ));
         }
         if self.only.is_none()
             && let Some(group) = self.task.group
@@ -234,12 +252,16 @@ impl Delivery {
             }
         }
         if self.outcome.lost_parts > 0 {
-            bail!("task {id} has no result for {}", count(self.outcome.lost_parts, "part"));
+            bail!(
+                "task {id} has no result for {}",
+                count(self.outcome.lost_parts, "part")
+            );
         }
         Ok(self.outcome.exit_code.unwrap_or(0))
     }
 
-    /// Says where the incomplete files are, and which files were refused. This replaces [`Self::finish`] after Ctrl-C.
+    /// Says where the incomplete files are, and which files were refused. This replaces
+    /// [`Self::finish`] after Ctrl-C.
     pub(super) fn finish_cancelled(self) {
         let refusals = self.dirs().filter_map(OutputDir::refusal);
         for message in self.file_messages(false).into_iter().chain(refusals) {
@@ -249,8 +271,15 @@ impl Delivery {
 
     /// Says where the files are, and names those that did not come back.
     fn file_messages(&self, has_succeeded: bool) -> Vec<String> {
-        let saved = self.destination.iter().flat_map(|destination| destination.messages(has_succeeded));
-        let omitted = self.outcome.omitted.iter().map(|(omission, paths)| format!("warning: {paths}: {omission}"));
+        let saved = self
+            .destination
+            .iter()
+            .flat_map(|destination| destination.messages(has_succeeded));
+        let omitted = self
+            .outcome
+            .omitted
+            .iter()
+            .map(|(omission, paths)| format!("warning: {paths}: {omission}"));
         saved.chain(omitted).chain(self.stopped_message()).collect()
     }
 
@@ -261,19 +290,28 @@ impl Delivery {
         let id = self.task.id.short();
         let parts = count(self.outcome.stopped_parts, "stopped part");
         let files = count(self.outcome.stopped_files, "incomplete file");
-        let dirs: Vec<_> = self.dirs().filter_map(|dir| Some(dir.stopped_dir()?.display().to_string())).collect();
+        let dirs: Vec<_> = self
+            .dirs()
+            .filter_map(|dir| Some(dir.stopped_dir()?.display().to_string()))
+            .collect();
         let left = match dirs.first() {
             _ if self.outcome.stopped_files == 0 => "no files".to_owned(),
             Some(_) => format!("{files} in {}", dirs.join(" and ")),
             None => format!("{files}, which `mesh30k task result {id} --out DIR` saves"),
         };
-        Some(format!("{parts} left {left}; for the output so far, see `mesh30k task logs {id}`"))
+        Some(format!(
+            "{parts} left {left}; for the output so far, see `mesh30k task logs {id}`"
+        ))
     }
 
     /// Returns the warnings, failures and hints that follow the bill.
     fn messages(&self) -> Vec<String> {
         let id = self.task.id.short();
-        let warnings = self.task.warnings.iter().map(|text| format!("warning: {}", with_names(&self.session, text)));
+        let warnings = self
+            .task
+            .warnings
+            .iter()
+            .map(|text| format!("warning: {}", with_names(&self.session, text)));
         let mut messages: Vec<String> = warnings.chain(report::liars(&self.task)).collect();
         let failures = self.outcome.failures.messages(&id);
         let has_failures = !failures.is_empty();
@@ -286,23 +324,29 @@ impl Delivery {
         if self.outcome.evicted_parts > 0 {
             let parts = count(self.outcome.evicted_parts, "part");
             messages.push(format!(
-                "warning: the node has evicted the output of {parts} that succeeded before this retry, so it was not \
-                 printed or saved again"
+                "warning: the node has evicted the output of {parts} that succeeded before this \
+                 retry, so it was not printed or saved again"
             ));
         }
         if self.outcome.unsaved_files > 0 {
             let files = count(self.outcome.unsaved_files, "file");
             messages.push(format!(
-                "the program wrote {files}; to save the output, run `mesh30k task result {id} --out DIR`"
+                "the program wrote {files}; to save the output, run \
+                 `mesh30k task result {id} --out DIR`"
             ));
         }
-        if has_failures && self.task.group.is_none() && self.task.parts_failed > 0 && self.task.state.has_ended() {
+        if has_failures
+            && self.task.group.is_none()
+            && self.task.parts_failed > 0
+            && self.task.state.has_ended()
+        {
             messages.push(self.outcome.higher_limits.advice(&id));
         }
         messages
     }
 
-    /// Returns the bill. The JSON report of a followed task also waits for the refund, so that its amounts are final.
+    /// Returns the bill. The JSON report of a followed task also waits for the refund, so that its
+    /// amounts are final.
     fn report(&self) -> Output {
         let client = self.client.clone();
         let mut task = self.task.clone();
@@ -315,7 +359,10 @@ impl Delivery {
             }
             report::whole(&client, &task)
         });
-        out.hint(report::summary(&self.task, &report::hosts(&self.session, &self.client, &self.task)));
+        out.hint(report::summary(
+            &self.task,
+            &report::hosts(&self.session, &self.client, &self.task),
+        ));
         out
     }
 
@@ -335,7 +382,9 @@ impl Delivery {
             if let Some(live) = &mut self.live {
                 self.streams.progress.clear();
                 // An unavailable log only delays the output, because the result contains it too.
-                live.poll(&self.client, &self.task.id, 0, |stream, bytes| self.streams.print(stream, bytes))?;
+                live.poll(&self.client, &self.task.id, 0, |stream, bytes| {
+                    self.streams.print(stream, bytes)
+                })?;
             }
             if let Some(live) = &mut self.live_group {
                 let streams = &mut self.streams;
@@ -345,7 +394,9 @@ impl Delivery {
                 })?;
             }
             if is_idle {
-                self.streams.progress.explain_wait(&self.session, &self.task);
+                self.streams
+                    .progress
+                    .explain_wait(&self.session, &self.task);
             }
             self.streams.progress.draw(&self.task);
         }
@@ -354,7 +405,10 @@ impl Delivery {
 
     fn deliver(&mut self, rows: Vec<PartRow>) -> Result<()> {
         let delivered = rows.into_iter().try_for_each(|row| self.deliver_part(row));
-        if delivered.as_ref().is_err_and(anyhow::Error::is::<ClosedStdout>) {
+        if delivered
+            .as_ref()
+            .is_err_and(anyhow::Error::is::<ClosedStdout>)
+        {
             self.unacknowledged.push(self.next_part);
         }
         let mut parts = std::mem::take(&mut self.unacknowledged);
@@ -374,7 +428,10 @@ impl Delivery {
         if group::is_labelled(&self.task) {
             // Labelled lines need no order, so a slow member does not hold back the others.
             self.next_part = row.part;
-            self.live = self.live_group.as_mut().and_then(|live| live.take(row.part));
+            self.live = self
+                .live_group
+                .as_mut()
+                .and_then(|live| live.take(row.part));
         }
         let buffered = self.save_files(&row)?;
         if buffered.is_some() || inline_bytes(&row) > BUFFERED_BYTES_MAX - self.buffered_bytes {
@@ -400,13 +457,20 @@ impl Delivery {
         Ok(())
     }
 
-    /// Saves a part's files, if there is an output directory. Returns the part's streams if they fit in memory.
+    /// Saves a part's files, if there is an output directory. Returns the part's streams if they
+    /// fit in memory.
     fn save_files(&mut self, row: &PartRow) -> Result<Option<(OutputIndex, Vec<u8>)>> {
         if row.result.is_none() {
             return Ok(None);
         }
-        let Some(destination) = &mut self.destination else { return Ok(None) };
-        let origin_of = if group::is_labelled(&self.task) { Origin::of_member } else { Origin::new };
+        let Some(destination) = &mut self.destination else {
+            return Ok(None);
+        };
+        let origin_of = if group::is_labelled(&self.task) {
+            Origin::of_member
+        } else {
+            Origin::new
+        };
         let mut archive = match Archive::open(&self.client, self.task.id, row) {
             // The loss is reported when the part's streams are due.
             Err(error) if is_gone(&error) => {
@@ -417,7 +481,8 @@ impl Delivery {
         };
         let index = archive.read_index()?;
         let stream_bytes = index.stdout_bytes.saturating_add(index.stderr_bytes);
-        let is_buffered = self.live.is_none() && stream_bytes <= BUFFERED_BYTES_MAX - self.buffered_bytes;
+        let is_buffered =
+            self.live.is_none() && stream_bytes <= BUFFERED_BYTES_MAX - self.buffered_bytes;
         if !is_buffered && index.paths().next().is_none() {
             archive.close()?;
             return Ok(None);
@@ -429,7 +494,10 @@ impl Delivery {
             archive.copy_to(stream_bytes, &mut io::sink())?;
         }
         let mut origin = origin_of(row.part, &row.name, Ending::of(&index.exit));
-        origin.is_retried = self.kept_parts.as_ref().is_some_and(|kept| !kept.contains(&row.part));
+        origin.is_retried = self
+            .kept_parts
+            .as_ref()
+            .is_some_and(|kept| !kept.contains(&row.part));
         origin.is_repeated = self.kept_parts.is_some() && !origin.is_retried;
         if index.exit == Exit::Stopped {
             self.outcome.stopped_files += index.files.len();
@@ -439,7 +507,8 @@ impl Delivery {
         let index = OutputIndex::new(index.exit, index.stdout_bytes, index.stderr_bytes);
         self.outcome.delivered.insert(row.part, archive.finish()?);
         self.buffered_bytes += streams.len() as u64;
-        // The node need not hold large files until a slow earlier part ends, unless stdout is still to be written.
+        // The node need not hold large files until a slow earlier part ends, unless stdout is still
+        // to be written.
         if is_buffered && index.stdout_bytes == 0 && row.part != self.next_part {
             self.unacknowledged.push(row.part);
         }
@@ -448,7 +517,10 @@ impl Delivery {
 
     fn fetch_and_print(&mut self, row: &PartRow, mut live: Option<LivePart>) -> Result<()> {
         let client = self.client.clone();
-        let is_kept = self.kept_parts.as_ref().is_some_and(|kept| kept.contains(&row.part));
+        let is_kept = self
+            .kept_parts
+            .as_ref()
+            .is_some_and(|kept| kept.contains(&row.part));
         let mut archive = match Archive::open(&client, self.task.id, row) {
             Err(error) if is_gone(&error) && is_kept => {
                 self.outcome.evicted_parts += 1;
@@ -497,20 +569,27 @@ impl Delivery {
         let live = live.unwrap_or(&nothing_printed);
         let mut tail = Tail::default();
         live.stdout
-            .print_rest(streams, index.stdout_bytes, |stream, bytes| self.streams.print_of(row, stream, bytes))?;
-        live.stderr.print_rest(streams, index.stderr_bytes, |stream, bytes| {
-            // The stderr of a single part ends just above the summary.
-            if self.task.parts > 1 {
-                tail.push(bytes);
-            }
-            self.streams.print_of(row, stream, bytes)
-        })?;
+            .print_rest(streams, index.stdout_bytes, |stream, bytes| {
+                self.streams.print_of(row, stream, bytes)
+            })?;
+        live.stderr
+            .print_rest(streams, index.stderr_bytes, |stream, bytes| {
+                // The stderr of a single part ends just above the summary.
+                if self.task.parts > 1 {
+                    tail.push(bytes);
+                }
+                self.streams.print_of(row, stream, bytes)
+            })?;
         // The last line is written before the part is acknowledged.
         self.streams.end_lines_of(row)?;
         if index.exit != Exit::Code(0) {
             self.outcome.exit_code.get_or_insert(index.exit.code());
-            self.outcome.higher_limits.add(&index.exit, self.task.resources);
-            self.outcome.failures.add(&self.session, row, &index.exit.to_string(), &tail);
+            self.outcome
+                .higher_limits
+                .add(&index.exit, self.task.resources);
+            self.outcome
+                .failures
+                .add(&self.session, row, &index.exit.to_string(), &tail);
         }
         if !self.streams.is_discarded || index.stdout_bytes == 0 {
             self.unacknowledged.push(row.part);
@@ -518,7 +597,8 @@ impl Delivery {
         Ok(())
     }
 
-    /// A stopped part only completes its live output. Among the streams of finished parts, its own would pass for whole.
+    /// A stopped part only completes its live output. Among the streams of finished parts, its own
+    /// would pass for whole.
     fn print_stopped(
         &mut self,
         row: &PartRow,
@@ -534,8 +614,13 @@ impl Delivery {
             self.outcome.unfinished.get_or_insert(row.part);
         }
         if let Some(live) = live {
-            for (live, bytes) in [(&live.stdout, index.stdout_bytes), (&live.stderr, index.stderr_bytes)] {
-                live.print_rest(streams, bytes, |stream, bytes| self.streams.print_of(row, stream, bytes))?;
+            for (live, bytes) in [
+                (&live.stdout, index.stdout_bytes),
+                (&live.stderr, index.stderr_bytes),
+            ] {
+                live.print_rest(streams, bytes, |stream, bytes| {
+                    self.streams.print_of(row, stream, bytes)
+                })?;
             }
         }
         if self.destination.is_some() || index.files.is_empty() {
@@ -546,7 +631,12 @@ impl Delivery {
 
     fn record_loss(&mut self, row: &PartRow, reason: &impl std::fmt::Display) {
         self.outcome.lost_parts += 1;
-        self.outcome.failures.add(&self.session, row, &format!("has no result: {reason}"), &Tail::default());
+        self.outcome.failures.add(
+            &self.session,
+            row,
+            &format!("has no result: {reason}"),
+            &Tail::default(),
+        );
     }
 
     /// Fails if a file was refused, so that a script does not go on with a stale or missing one.
@@ -557,15 +647,25 @@ impl Delivery {
         Ok(())
     }
 
-    /// Fails if a part was delivered and then ran again with another result, because its host was caught lying.
+    /// Fails if a part was delivered and then ran again with another result, because its host was
+    /// caught lying.
     fn check_delivered(&self) -> Result<()> {
-        let rows = if self.task.liars.is_empty() { Vec::new() } else { self.client.task_parts(&self.task.id)? };
+        let rows = if self.task.liars.is_empty() {
+            Vec::new()
+        } else {
+            self.client.task_parts(&self.task.id)?
+        };
         for row in rows {
             let current = row.result.map(|result| result.output.hash);
-            if self.outcome.delivered.get(&row.part).is_some_and(|delivered| Some(*delivered) != current) {
+            if self
+                .outcome
+                .delivered
+                .get(&row.part)
+                .is_some_and(|delivered| Some(*delivered) != current)
+            {
                 bail!(
-                    "discard this output: part {} came from a host that was caught lying later; get the correct output \
-                     with `mesh30k task result {}`",
+                    "discard this output: part {} came from a host that was caught lying later; \
+                     get the correct output with `mesh30k task result {}`",
                     row.part,
                     self.task.id.short()
                 );
@@ -583,14 +683,30 @@ fn open_destination(
 ) -> Result<Option<Destination>> {
     let out = output.or(task.output_dir.as_deref().map(Path::new));
     // The task's own directory has no older files, so the exact time is not worth a request.
-    let created = if out.is_some() { local_time(client, task.created)? } else { task.created };
+    let created = if out.is_some() {
+        local_time(client, task.created)?
+    } else {
+        task.created
+    };
     let work_dir = task.work_dir.as_deref().map(Path::new);
-    Destination::open(Producer { id: task.id.short(), created }, task.outputs, work_dir, out, consent)
+    Destination::open(
+        Producer {
+            id: task.id.short(),
+            created,
+        },
+        task.outputs,
+        work_dir,
+        out,
+        consent,
+    )
 }
 
 /// Returns the size of the archive that came with a row.
 fn inline_bytes(row: &PartRow) -> u64 {
-    row.result.as_ref().filter(|_| row.archive.is_some()).map_or(0, |result| result.output.size)
+    row.result
+        .as_ref()
+        .filter(|_| row.archive.is_some())
+        .map_or(0, |result| result.output.size)
 }
 
 /// Tells the user that a failed delivery has not lost the result.
@@ -600,8 +716,15 @@ fn with_advice(task: &TaskStatus, error: anyhow::Error) -> anyhow::Error {
     }
     let cause = sentence(&error);
     let id = task.id.short();
-    if matches!(error.downcast_ref::<ClientError>(), Some(ClientError::Refused(problem)) if problem.status == 401) {
-        return anyhow!("{cause}\nThe node keeps task {id}. The node's owner can fetch its result or cancel it.");
+    if matches!(error.downcast_ref::<ClientError>(), Some(ClientError::Refused(problem)) if problem.status == 401)
+    {
+        return anyhow!(
+            "{cause}\nThe node keeps task {id}. The node's owner can fetch its result or cancel it."
+        );
     }
-    anyhow!("{cause}\nThe node keeps the task and its result. Fetch it with `mesh30k task result {id} [--out DIR]`.")
+    anyhow!(
+        "{cause}\n\
+         The node keeps the task and its result. Fetch it with \
+         `mesh30k task result {id} [--out DIR]`."
+    )
 }

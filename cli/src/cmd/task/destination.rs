@@ -1,4 +1,5 @@
-//! Chooses the directory for each file of a task: that of `--out`, or the task's own, `mesh30k-results/ID`.
+//! Chooses the directory for each file of a task: that of `--out`, or the task's own,
+//! `mesh30k-results/ID`.
 //!
 //! | the job returns | `--out DIR` receives |
 //! |---|---|
@@ -6,7 +7,8 @@
 //! | [`Outputs::Changes`] | the contents of `out/`, and of the job's own `DIR` |
 //! | [`Outputs::Project`] | everything, and the job's own `DIR/x` as `x` |
 //!
-//! If `DIR` is a project, its files first go to the task's own directory. They move on once the user has agreed.
+//! If `DIR` is a project, its files first go to the task's own directory. They move on once the
+//! user has agreed.
 
 #[cfg(test)]
 mod tests;
@@ -42,14 +44,16 @@ pub(super) struct Destination {
     dirs: BTreeMap<Place, OutputDir>,
     /// The links and empty directories that have no place.
     uncreated: PathSample,
-    /// The files that were saved elsewhere than the job wrote them, so that the project does not have them.
+    /// The files that were saved elsewhere than the job wrote them, so that the project does not
+    /// have them.
     displaced: PathSample,
 }
 
 /// The directory of `--out`.
 struct Out {
     path: PathBuf,
-    /// The job's directory whose contents it receives, with a final slash. Empty for the top directory.
+    /// The job's directory whose contents it receives, with a final slash. Empty for the top
+    /// directory.
     prefix: String,
     /// Another such directory. It contributes the names that the first one lacks.
     second_prefix: Option<String>,
@@ -66,7 +70,8 @@ enum Place {
 }
 
 impl Destination {
-    /// Returns `None` if there is neither `out` nor a writable `work_dir`, in which the task was submitted.
+    /// Returns `None` if there is neither `out` nor a writable `work_dir`, in which the task was
+    /// submitted.
     pub(super) fn open(
         task: Producer,
         outputs: Outputs,
@@ -74,38 +79,75 @@ impl Destination {
         out: Option<&Path>,
         consent: Consent,
     ) -> Result<Option<Self>> {
-        let Some(base) = work_dir.filter(|dir| access(*dir, Access::WRITE_OK).is_ok()).or(out) else { return Ok(None) };
+        let Some(base) = work_dir
+            .filter(|dir| access(*dir, Access::WRITE_OK).is_ok())
+            .or(out)
+        else {
+            return Ok(None);
+        };
         // Messages show this path, so it is relative if it can be.
-        let base = env::current_dir().ok().and_then(|current| base.strip_prefix(current).ok()).unwrap_or(base);
+        let base = env::current_dir()
+            .ok()
+            .and_then(|current| base.strip_prefix(current).ok())
+            .unwrap_or(base);
         let mut destination = Self {
             task,
             consent,
             outputs,
             results_dir: base.join(RESULTS_DIR),
-            out: out.map(|path| Out::open(path, outputs, work_dir)).transpose()?,
+            out: out
+                .map(|path| Out::open(path, outputs, work_dir))
+                .transpose()?,
             dirs: BTreeMap::new(),
             uncreated: PathSample::default(),
             displaced: PathSample::default(),
         };
-        if destination.out.as_ref().is_some_and(|out| out.place == Place::Out) {
+        if destination
+            .out
+            .as_ref()
+            .is_some_and(|out| out.place == Place::Out)
+        {
             destination.dir(Place::Out)?;
         }
         Ok(Some(destination))
     }
 
     /// Saves everything that `index` lists. `contents` is at the first byte of its first file.
-    pub(super) fn save(&mut self, origin: &Origin, index: &OutputIndex, contents: &mut impl Read) -> Result<()> {
-        let prefix = self.out.as_ref().map_or_else(String::new, |out| out.prefix.clone());
-        let taken: BTreeSet<_> = index.paths().filter_map(|path| path.strip_prefix(&prefix)).map(first_name).collect();
+    pub(super) fn save(
+        &mut self,
+        origin: &Origin,
+        index: &OutputIndex,
+        contents: &mut impl Read,
+    ) -> Result<()> {
+        let prefix = self
+            .out
+            .as_ref()
+            .map_or_else(String::new, |out| out.prefix.clone());
+        let taken: BTreeSet<_> = index
+            .paths()
+            .filter_map(|path| path.strip_prefix(&prefix))
+            .map(first_name)
+            .collect();
         for (path, bytes) in &index.files {
             let (place, name) = self.route(path, &taken);
-            if self.outputs == Outputs::Project && place != Place::Staging && name == path && index.exit.code() == 0 {
+            if self.outputs == Outputs::Project
+                && place != Place::Staging
+                && name == path
+                && index.exit.code() == 0
+            {
                 self.displaced.add(path);
             }
             let is_executable = index.executables.contains(path);
-            self.dir(place)?.save(origin, name, is_executable, |mut file| copy_exact(contents, *bytes, &mut file))?;
+            self.dir(place)?
+                .save(origin, name, is_executable, |mut file| {
+                    copy_exact(contents, *bytes, &mut file)
+                })?;
         }
-        for path in index.directories.iter().filter(|path| prefix.strip_suffix('/') != Some(path.as_str())) {
+        for path in index
+            .directories
+            .iter()
+            .filter(|path| prefix.strip_suffix('/') != Some(path.as_str()))
+        {
             let (place, name) = self.route(path, &taken);
             match self.dirs.get_mut(&place) {
                 Some(dir) => dir.defer(origin, name, None),
@@ -117,18 +159,29 @@ impl Destination {
             let target = resolve_link(&index.links, path);
             let target = target.as_deref().map(|target| self.route(target, &taken));
             match (self.dirs.get_mut(&place), target) {
-                (Some(dir), Some((other, target))) if other == place => dir.defer(origin, name, Some(target)),
+                (Some(dir), Some((other, target))) if other == place => {
+                    dir.defer(origin, name, Some(target))
+                }
                 _ => self.uncreated.add(&format!("{path} -> {text}")),
             }
         }
         Ok(())
     }
 
-    /// Returns the directory for a path of the job, and its path there. `taken` has the names below the prefix.
+    /// Returns the directory for a path of the job, and its path there. `taken` has the names below
+    /// the prefix.
     fn route<'a>(&self, path: &'a str, taken: &BTreeSet<&str>) -> (Place, &'a str) {
-        let Some(out) = &self.out else { return (Place::Own, path) };
-        let second = out.second_prefix.as_ref().and_then(|prefix| path.strip_prefix(prefix));
-        match path.strip_prefix(&out.prefix).or(second.filter(|name| !taken.contains(first_name(name)))) {
+        let Some(out) = &self.out else {
+            return (Place::Own, path);
+        };
+        let second = out
+            .second_prefix
+            .as_ref()
+            .and_then(|prefix| path.strip_prefix(prefix));
+        match path
+            .strip_prefix(&out.prefix)
+            .or(second.filter(|name| !taken.contains(first_name(name))))
+        {
             Some(name) => (out.place, name),
             None => (Place::Own, path),
         }
@@ -138,7 +191,9 @@ impl Destination {
         let own = self.results_dir.join(&self.task.id);
         match (place, &self.out) {
             (Place::Out, Some(out)) => out.path.clone(),
-            (Place::Staging, Some(out)) if !out.prefix.is_empty() => own.join(out.prefix.trim_end_matches('/')),
+            (Place::Staging, Some(out)) if !out.prefix.is_empty() => {
+                own.join(out.prefix.trim_end_matches('/'))
+            }
             _ => own,
         }
     }
@@ -161,7 +216,13 @@ impl Destination {
 
     /// Records a part whose archive is gone, in each directory that may hold its files.
     pub(super) fn note_evicted(&mut self, origin: &Origin) -> Result<()> {
-        for place in self.out.as_ref().map(|out| out.place).into_iter().chain([Place::Own]) {
+        for place in self
+            .out
+            .as_ref()
+            .map(|out| out.place)
+            .into_iter()
+            .chain([Place::Own])
+        {
             if self.path(place).is_dir() {
                 self.dir(place)?.note_evicted(origin.clone());
             }
@@ -189,19 +250,31 @@ impl Destination {
     /// Lists the files that wait for a project, and moves them there if the user agrees.
     pub(super) fn update_project(&mut self) -> Result<()> {
         let path = self.path(Place::Out);
-        let Some(staged) = self.dirs.get_mut(&Place::Staging) else { return Ok(()) };
-        let mut project = OutputDir::open(&path, self.task.clone(), Consent { overwrite: true, ..self.consent })?;
+        let Some(staged) = self.dirs.get_mut(&Place::Staging) else {
+            return Ok(());
+        };
+        let mut project = OutputDir::open(
+            &path,
+            self.task.clone(),
+            Consent {
+                overwrite: true,
+                ..self.consent
+            },
+        )?;
         let changes = project.preview(staged)?;
         if !changes.is_empty() {
             let id = &self.task.id;
             let shown = path.display();
-            note(format_args!("task {id} has these changes for {shown}:\n{}", changes.join("\n")));
+            note(format_args!(
+                "task {id} has these changes for {shown}:\n{}",
+                changes.join("\n")
+            ));
             let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
             let question = "Its hosts have chosen these names and contents. Apply them?";
             if !(self.consent.overwrite || (can_ask && is_confirmed(question)?)) {
                 bail!(
-                    "did not write into the project {shown}, because hosts choose these names; to agree, run \
-                     `mesh30k task result {id} --out {shown} --overwrite`"
+                    "did not write into the project {shown}, because hosts choose these names; to \
+                     agree, run `mesh30k task result {id} --out {shown} --overwrite`"
                 );
             }
         }
@@ -222,22 +295,31 @@ impl Destination {
         if self.displaced.count() > 0 {
             let id = &self.task.id;
             messages.push(format!(
-                "not written into the project, so later jobs will not see this version: {}; to write it, run `mesh30k \
-                 task result {id} --out .` there",
+                "not written into the project, so later jobs will not see this version: {}; to \
+                 write it, run `mesh30k task result {id} --out .` there",
                 self.displaced
             ));
         }
         if self.uncreated.count() > 0 {
-            messages.push(format!("warning: did not create these links or empty directories: {}", self.uncreated));
+            messages.push(format!(
+                "warning: did not create these links or empty directories: {}",
+                self.uncreated
+            ));
         }
-        let is_out_unused = self.dirs.iter().all(|(place, dir)| *place == Place::Own || dir.is_unused());
+        let is_out_unused = self
+            .dirs
+            .iter()
+            .all(|(place, dir)| *place == Place::Own || dir.is_unused());
         if let Some(out) = self.out.as_ref().filter(|_| has_succeeded && is_out_unused) {
             let cause = match self.outputs {
                 Outputs::Project => "the job has created or changed none",
                 Outputs::Changes => "without --project, it receives only the files in out/",
                 Outputs::OutDir => "a program must write its files to out/, or to /out under WASI",
             };
-            messages.push(format!("warning: no file was saved in {}; {cause}", out.path.display()));
+            messages.push(format!(
+                "warning: no file was saved in {}; {cause}",
+                out.path.display()
+            ));
         }
         messages
     }
@@ -248,9 +330,16 @@ impl Out {
         OutputDir::prepare(path)?;
         let canonical = fs::canonicalize(path)?;
         // The job knows a link to another disk by the name of the link.
-        let names = [std::path::absolute(path)?.components().collect(), canonical.clone()];
-        let mut inner = names.iter().filter_map(|name| name.strip_prefix(work_dir?).ok()?.to_str());
-        let in_job = inner.find(|name| check_path(name).is_ok()).map(|name| format!("{name}/"));
+        let names = [
+            std::path::absolute(path)?.components().collect(),
+            canonical.clone(),
+        ];
+        let mut inner = names
+            .iter()
+            .filter_map(|name| name.strip_prefix(work_dir?).ok()?.to_str());
+        let in_job = inner
+            .find(|name| check_path(name).is_ok())
+            .map(|name| format!("{name}/"));
         let (prefix, second_prefix) = match outputs {
             Outputs::OutDir => (String::new(), None),
             Outputs::Changes => (format!("{OUT_DIR}/"), in_job),
@@ -260,7 +349,11 @@ impl Out {
             path: path.to_owned(),
             prefix,
             second_prefix,
-            place: if is_project(&canonical, work_dir) { Place::Staging } else { Place::Out },
+            place: if is_project(&canonical, work_dir) {
+                Place::Staging
+            } else {
+                Place::Out
+            },
         })
     }
 }
@@ -269,9 +362,11 @@ fn first_name(path: &str) -> &str {
     path.split_once('/').map_or(path, |(first, _)| first)
 }
 
-/// Returns whether a canonical directory has files that run without being asked for. It does if it contains the task's
-/// `work_dir`, or is a Git repository or a home directory.
+/// Returns whether a canonical directory has files that run without being asked for. It does if it
+/// contains the task's `work_dir`, or is a Git repository or a home directory.
 pub(super) fn is_project(dir: &Path, work_dir: Option<&Path>) -> bool {
     work_dir.is_some_and(|work_dir| work_dir.starts_with(dir))
-        || [".git", ".ssh", ".profile", ".bashrc", ".zshrc"].iter().any(|name| dir.join(name).exists())
+        || [".git", ".ssh", ".profile", ".bashrc", ".zshrc"]
+            .iter()
+            .any(|name| dir.join(name).exists())
 }

@@ -1,7 +1,7 @@
 //! `--each`: one part for each file of a directory.
 //!
-//! A part contains only its own file, so a host sees no other file, and a change to one file leaves the cached results
-//! of the others valid.
+//! A part contains only its own file, so a host sees no other file, and a change to one file leaves
+//! the cached results of the others valid.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,17 +20,27 @@ use super::source::Kind;
 use super::template::{CommandLine, Placeholder, Values};
 use super::tree;
 
-/// The directory in which a part finds its file. It also keeps a name with a leading dash from acting as an option.
+/// The directory in which a part finds its file. It also keeps a name with a leading dash from
+/// acting as an option.
 const INPUT_DIR: &str = "in";
 /// Files in which a tool describes their directory.
-const MARKERS: [&str; 5] = [".gitattributes", ".gitignore", ".gitkeep", ".keep", ".snakemake_timestamp"];
+const MARKERS: [&str; 5] = [
+    ".gitattributes",
+    ".gitignore",
+    ".gitkeep",
+    ".keep",
+    ".snakemake_timestamp",
+];
 
 /// Lists the files below `dir`, and checks that this kind of program can take them.
 pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<LocalTree> {
     let shown = dir.display();
     let canonical = fs::canonicalize(dir).with_context(|| format!("cannot list {shown}"))?;
     if selection.excluded.contains(&canonical) {
-        bail!("--each and --out are both {shown}, so results could replace their inputs; choose another --out");
+        bail!(
+            "--each and --out are both {shown}, so results could replace their inputs; choose \
+             another --out"
+        );
     }
     let mut files = tree::list(dir, selection)?;
     files.retain(|name, entry| matches!(entry, LocalEntry::File(_)) && !is_metadata(name));
@@ -38,7 +48,10 @@ pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<Loca
         bail!("{shown} contains no files");
     }
     if files.len() > PARTS_MAX {
-        bail!("{shown} has {} files, but a task has at most {PARTS_MAX} parts; submit several tasks", files.len());
+        bail!(
+            "{shown} has {} files, but a task has at most {PARTS_MAX} parts; submit several tasks",
+            files.len()
+        );
     }
     if kind == Kind::Agent {
         for name in files.keys() {
@@ -48,21 +61,27 @@ pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<Loca
     Ok(files)
 }
 
-/// Returns whether a file gets no part: a marker, the attributes that macOS stores beside a file, or Vim's swap file.
+/// Returns whether a file gets no part: a marker, the attributes that macOS stores beside a file,
+/// or Vim's swap file.
 fn is_metadata(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
-    let is_swap = name.starts_with('.') && Path::new(name).extension().is_some_and(|extension| extension == "swp");
+    let is_swap = name.starts_with('.')
+        && Path::new(name)
+            .extension()
+            .is_some_and(|extension| extension == "swp");
     MARKERS.contains(&name) || name.starts_with("._") || is_swap
 }
 
 /// Fails if a file is too large for an attached agent.
 pub(super) fn check_agent_input(path: &Path) -> Result<()> {
     let shown = path.display();
-    let bytes = fs::metadata(path).with_context(|| format!("cannot read {shown}"))?.len();
+    let bytes = fs::metadata(path)
+        .with_context(|| format!("cannot read {shown}"))?
+        .len();
     if bytes > INPUT_BYTES_MAX as u64 {
         bail!(
-            "{shown} has {bytes} bytes, but an attached agent takes at most {INPUT_BYTES_MAX}; a native job has no \
-             such limit: mesh30k run [OPTIONS] -- COMMAND"
+            "{shown} has {bytes} bytes, but an attached agent takes at most {INPUT_BYTES_MAX}; a \
+             native job has no such limit: mesh30k run [OPTIONS] -- COMMAND"
         );
     }
     Ok(())
@@ -72,31 +91,64 @@ pub(super) fn check_agent_input(path: &Path) -> Result<()> {
 pub(super) fn drafts(files: &LocalTree, kind: Kind) -> Vec<Draft> {
     let root = if kind == Kind::Native { "" } else { "/" };
     let draft = |(index, file): (usize, &String)| {
-        let name = Path::new(file).file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let values =
-            Values { path: format!("{root}{INPUT_DIR}/{file}"), name, index: index.to_string(), cells: Vec::new() };
-        Draft { name: file.clone(), values }
+        let name = Path::new(file)
+            .file_stem()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        let values = Values {
+            path: format!("{root}{INPUT_DIR}/{file}"),
+            name,
+            index: index.to_string(),
+            cells: Vec::new(),
+        };
+        Draft {
+            name: file.clone(),
+            values,
+        }
     };
     files.keys().enumerate().map(draft).collect()
 }
 
 /// Stores the files in the node, and returns their parts.
-pub(super) fn store(client: &ApiClient, files: &LocalTree, kind: Kind, line: &CommandLine) -> Result<Vec<PartSpec>> {
+pub(super) fn store(
+    client: &ApiClient,
+    files: &LocalTree,
+    kind: Kind,
+    line: &CommandLine,
+) -> Result<Vec<PartSpec>> {
     let takes_path = line.uses(Placeholder::Path);
     let is_mounted = kind == Kind::Wasm || takes_path || line.uses(Placeholder::Name);
     let empty = client.put_blob_bytes(&[])?;
     let entries = tree::store_files(client, files, kind)?;
     let mut parts = Vec::new();
     let mut listings = Vec::new();
-    for (Draft { name, values }, (entry, time)) in drafts(files, kind).into_iter().zip(entries.into_values()) {
+    for (Draft { name, values }, (entry, time)) in
+        drafts(files, kind).into_iter().zip(entries.into_values())
+    {
         if is_mounted {
-            listings.push(Tree::with_times(&BTreeMap::from([(name.clone(), (entry.clone(), time))]))?.to_bytes());
+            listings.push(
+                Tree::with_times(&BTreeMap::from([(name.clone(), (entry.clone(), time))]))?
+                    .to_bytes(),
+            );
         }
-        let stdin = if takes_path { empty } else { entry.content().unwrap_or(empty) };
-        parts.push(PartSpec { name, stdin, args: line.expand(&values), mounts: Vec::new() });
+        let stdin = if takes_path {
+            empty
+        } else {
+            entry.content().unwrap_or(empty)
+        };
+        parts.push(PartSpec {
+            name,
+            stdin,
+            args: line.expand(&values),
+            mounts: Vec::new(),
+        });
     }
     for (part, tree) in parts.iter_mut().zip(client.put_blob_batch(&listings)?) {
-        part.mounts.push(Mount { path: format!("/{INPUT_DIR}"), tree });
+        part.mounts.push(Mount {
+            path: format!("/{INPUT_DIR}"),
+            tree,
+        });
     }
     Ok(parts)
 }
@@ -114,8 +166,16 @@ mod tests {
         }
         let files = || list(dir.path(), Kind::Native, &Selection::default());
         let native = drafts(&files().unwrap(), Kind::Native);
-        assert_eq!(native.iter().map(|part| &part.values.path).collect::<Vec<_>>(), ["in/-a", "in/b/x.y.jpg", "in/c"]);
-        let Values { path, name, index, .. } = &drafts(&files().unwrap(), Kind::Wasm)[1].values;
+        assert_eq!(
+            native
+                .iter()
+                .map(|part| &part.values.path)
+                .collect::<Vec<_>>(),
+            ["in/-a", "in/b/x.y.jpg", "in/c"]
+        );
+        let Values {
+            path, name, index, ..
+        } = &drafts(&files().unwrap(), Kind::Wasm)[1].values;
         assert_eq!([path, name, index], ["/in/b/x.y.jpg", "x.y", "1"]);
         std::os::unix::fs::symlink("/etc/passwd", dir.path().join("b/link")).unwrap();
         assert!(files().unwrap_err().to_string().contains("--follow-links"));
@@ -125,8 +185,21 @@ mod tests {
     fn refusals_name_the_cause() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("video.bin"), vec![0; INPUT_BYTES_MAX + 1]).unwrap();
-        assert!(list(dir.path(), Kind::Agent, &Selection::default()).unwrap_err().to_string().contains("video.bin"));
-        let in_place = Selection { excluded: vec![dir.path().canonicalize().unwrap()], ..Selection::default() };
-        assert!(list(dir.path(), Kind::Native, &in_place).unwrap_err().to_string().contains("--out"));
+        assert!(
+            list(dir.path(), Kind::Agent, &Selection::default())
+                .unwrap_err()
+                .to_string()
+                .contains("video.bin")
+        );
+        let in_place = Selection {
+            excluded: vec![dir.path().canonicalize().unwrap()],
+            ..Selection::default()
+        };
+        assert!(
+            list(dir.path(), Kind::Native, &in_place)
+                .unwrap_err()
+                .to_string()
+                .contains("--out")
+        );
     }
 }

@@ -12,7 +12,8 @@ use super::reconnect::retrying;
 
 /// Duration of one long poll, and so the delay of live output.
 const WAIT: Duration = Duration::from_millis(250);
-/// While many parts are left, the cursor pauses between pages, so that short parts share requests and syncs.
+/// While many parts are left, the cursor pauses between pages, so that short parts share requests
+/// and syncs.
 const PAUSE: Duration = Duration::from_millis(100);
 const MANY_PARTS: usize = 32;
 
@@ -27,7 +28,10 @@ pub(super) struct EndedParts {
 impl EndedParts {
     /// Returns a cursor that yields an empty list at once if no further part has ended.
     pub(super) fn without_waiting() -> Self {
-        Self { never_waits: true, ..Self::default() }
+        Self {
+            never_waits: true,
+            ..Self::default()
+        }
     }
 
     /// Passes all parts to `visit` in pages, in the cursor's order and without waiting for any.
@@ -54,7 +58,8 @@ impl EndedParts {
         Ok(())
     }
 
-    /// Waits briefly for more parts, and updates `task`. Returns `None` once the task has ended and no part is left.
+    /// Waits briefly for more parts, and updates `task`. Returns `None` once the task has ended and
+    /// no part is left.
     pub(super) fn next(
         &mut self,
         client: &ApiClient,
@@ -69,13 +74,18 @@ impl EndedParts {
         if is_running && has_caught_up && has_many_left && !self.never_waits {
             thread::sleep(PAUSE);
         }
-        let wait = if self.never_waits { Duration::ZERO } else { WAIT };
+        let wait = if self.never_waits {
+            Duration::ZERO
+        } else {
+            WAIT
+        };
         let mut rows = retrying(|| client.ended_parts(&task.id, self.position, wait))?;
         self.position += rows.len();
         if is_running {
             *task = retrying(|| client.task(&task.id))?;
         } else if rows.is_empty() {
-            // This also finds the parts that the cursor skipped because a retry shortened the node's list.
+            // This also finds the parts that the cursor skipped because a retry shortened the
+            // node's list.
             rows = retrying(|| client.task_parts(&task.id))?;
         }
         rows.retain(|row| self.seen.insert(row.part));

@@ -1,7 +1,8 @@
 //! `--environment`: chooses and reads the file that names a native job's packages.
 //!
-//! The node resolves only packages from an index. So a Python project becomes a list of such requirements, and its own
-//! packages run from the sources that the job gets. No build script of the project runs outside the sandbox.
+//! The node resolves only packages from an index. So a Python project becomes a list of such
+//! requirements, and its own packages run from the sources that the job gets. No build script of
+//! the project runs outside the sandbox.
 
 mod editable;
 mod pyproject;
@@ -24,8 +25,15 @@ const NONE: &str = "none";
 /// What `--project` uses if there is no `uv.lock`, in this order and before a `pyproject.toml`.
 const USUAL_FILES: [&str; 3] = ["environment.yml", "environment.yaml", "requirements.txt"];
 /// The lock files of other tools, which we cannot use.
-const OTHER_LOCKS: [&str; 7] =
-    ["poetry.lock", "pdm.lock", "pylock.toml", "Pipfile.lock", "pixi.lock", "conda-lock.yml", "renv.lock"];
+const OTHER_LOCKS: [&str; 7] = [
+    "poetry.lock",
+    "pdm.lock",
+    "pylock.toml",
+    "Pipfile.lock",
+    "pixi.lock",
+    "conda-lock.yml",
+    "renv.lock",
+];
 
 /// The content of an environment file, divided by where the packages come from.
 struct Packages {
@@ -33,7 +41,8 @@ struct Packages {
     local: Vec<Pyproject>,
 }
 
-/// Gives `program`, whose arguments and mounts are complete, the environment that the user or the project names.
+/// Gives `program`, whose arguments and mounts are complete, the environment that the user or the
+/// project names.
 pub(super) fn apply(
     client: &ApiClient,
     chosen: Option<&str>,
@@ -45,14 +54,18 @@ pub(super) fn apply(
         Some(file) => {
             let packages = Packages::read(file)?;
             if !is_project && !packages.local.is_empty() {
-                note("hint: the job can import the project's own packages only if --project or --mount sends them");
+                note(
+                    "hint: the job can import the project's own packages only if --project or \
+                     --mount sends them",
+                );
             }
             note(format_args!("resolving {file}"));
             program.environment = Some(packages.resolve(client, file)?);
             editable::install(client, &packages.local, program)
         }
         None if is_project => apply_default(client, program).context(
-            "cannot use the project's environment (name a file with --environment, or add `--environment none`)",
+            "cannot use the project's environment (name a file with --environment, or add \
+             `--environment none`)",
         ),
         None => Ok(()),
     }
@@ -66,9 +79,12 @@ fn apply_default(client: &ApiClient, program: &mut NativeProgram) -> Result<()> 
         warn_of_other_locks(dir);
     }
     let Some(file) = file else {
-        if std::env::var_os("VIRTUAL_ENV").is_some() || [".venv", "venv"].iter().any(|dir| Path::new(dir).is_dir()) {
+        if std::env::var_os("VIRTUAL_ENV").is_some()
+            || [".venv", "venv"].iter().any(|dir| Path::new(dir).is_dir())
+        {
             note(
-                "warning: the virtual environment is not sent; list its packages in requirements.txt or pyproject.toml",
+                "warning: the virtual environment is not sent; list its packages in \
+                 requirements.txt or pyproject.toml",
             );
         }
         return Ok(());
@@ -76,7 +92,9 @@ fn apply_default(client: &ApiClient, program: &mut NativeProgram) -> Result<()> 
     let packages = Packages::read(file)?;
     // An empty environment would only hide the host's packages.
     if !packages.indexed.text.trim().is_empty() || packages.indexed.python.is_some() {
-        note(format_args!("resolving the project's {file}; to use the host's packages, add `--environment none`"));
+        note(format_args!(
+            "resolving the project's {file}; to use the host's packages, add `--environment none`"
+        ));
         program.environment = Some(packages.resolve(client, file)?);
     }
     editable::install(client, &packages.local, program)
@@ -86,18 +104,26 @@ fn default_file(dir: &Path) -> Result<Option<&'static str>> {
     if dir.join(UV_LOCK).is_file() {
         return Ok(Some(PYPROJECT));
     }
-    match USUAL_FILES.into_iter().find(|name| dir.join(name).is_file()) {
+    match USUAL_FILES
+        .into_iter()
+        .find(|name| dir.join(name).is_file())
+    {
         Some(name) => Ok(Some(name)),
         // Many such files only configure a formatter.
-        None => Ok(Pyproject::read(dir)?.describes_project().then_some(PYPROJECT)),
+        None => Ok(Pyproject::read(dir)?
+            .describes_project()
+            .then_some(PYPROJECT)),
     }
 }
 
 fn warn_of_other_locks(dir: &Path) {
-    for name in OTHER_LOCKS.into_iter().filter(|name| dir.join(name).is_file()) {
+    for name in OTHER_LOCKS
+        .into_iter()
+        .filter(|name| dir.join(name).is_file())
+    {
         note(format_args!(
-            "warning: {name} is not used, so the job may get other versions; pin them in a requirements.txt or an \
-             environment.yml, and name that file with --environment"
+            "warning: {name} is not used, so the job may get other versions; pin them in a \
+             requirements.txt or an environment.yml, and name that file with --environment"
         ));
     }
 }
@@ -108,20 +134,31 @@ impl Packages {
         let path = Path::new(file);
         let dir = path.parent().unwrap_or(Path::new(""));
         if path.ends_with(PYPROJECT) || path.ends_with(UV_LOCK) {
-            path.metadata().with_context(|| format!("cannot read {file}"))?;
+            path.metadata()
+                .with_context(|| format!("cannot read {file}"))?;
             return Self::of_project(dir, &extras);
         }
         let kind = match Path::new(argument).extension().and_then(OsStr::to_str) {
             Some("yml" | "yaml") => EnvironmentKind::Conda,
             Some("txt" | "in") => EnvironmentKind::Python,
             _ => bail!(
-                "--environment takes a conda file (.yml, .yaml), Python requirements (.txt, .in), a pyproject.toml or \
-                 `none`, not {argument}"
+                "--environment takes a conda file (.yml, .yaml), Python requirements (.txt, .in), \
+                 a pyproject.toml or `none`, not {argument}"
             ),
         };
-        let python = if kind == EnvironmentKind::Python { pyproject::pinned_python(dir) } else { None };
-        let mut packages =
-            Self { indexed: EnvironmentRequest { kind, text: String::new(), python }, local: Vec::new() };
+        let python = if kind == EnvironmentKind::Python {
+            pyproject::pinned_python(dir)
+        } else {
+            None
+        };
+        let mut packages = Self {
+            indexed: EnvironmentRequest {
+                kind,
+                text: String::new(),
+                python,
+            },
+            local: Vec::new(),
+        };
         for line in read_text(path, ENVIRONMENT_BYTES_MAX)?.lines() {
             // In a conda file, the line is an item of the `pip:` list.
             let item = line.trim_start().strip_prefix("- ").unwrap_or(line);
@@ -130,14 +167,21 @@ impl Packages {
                 continue;
             };
             // pip takes a path relative to the current directory, and conda relative to the file.
-            let base = if kind == EnvironmentKind::Conda { dir } else { Path::new("") };
+            let base = if kind == EnvironmentKind::Conda {
+                dir
+            } else {
+                Path::new("")
+            };
             let project = Pyproject::read(&base.join(local))?;
             if project.lists_dependencies() {
                 for requirement in project.requirements(&extras)? {
                     packages.add(line.strip_suffix(item).unwrap_or_default(), &requirement);
                 }
             } else {
-                note(format_args!("warning: the dependencies of `{item}` are not installed unless {file} lists them"));
+                note(format_args!(
+                    "warning: the dependencies of `{item}` are not installed unless {file} lists \
+                     them"
+                ));
             }
             packages.local.push(project);
         }
@@ -149,8 +193,15 @@ impl Packages {
         let project = Pyproject::read(dir)?;
         project.note_differences(extras);
         let python = project.python();
-        let indexed = EnvironmentRequest { kind: EnvironmentKind::Python, text: String::new(), python };
-        let mut packages = Self { indexed, local: Vec::new() };
+        let indexed = EnvironmentRequest {
+            kind: EnvironmentKind::Python,
+            text: String::new(),
+            python,
+        };
+        let mut packages = Self {
+            indexed,
+            local: Vec::new(),
+        };
         if dir.join(UV_LOCK).is_file() {
             for line in project.export_lock(extras)?.lines() {
                 match local_requirement(line) {
@@ -171,14 +222,18 @@ impl Packages {
     }
 
     fn resolve(&self, client: &ApiClient, file: &str) -> Result<Environment> {
-        client.resolve_environment(&self.indexed).with_context(|| format!("cannot resolve {file}"))
+        client
+            .resolve_environment(&self.indexed)
+            .with_context(|| format!("cannot resolve {file}"))
     }
 }
 
 /// Returns the directory and the extras of a requirement such as `-e .[test]` or `./lib`.
 fn local_requirement(line: &str) -> Option<(&str, Vec<&str>)> {
     let line = line.split(['#', ';']).next()?.trim();
-    let editable = line.strip_prefix("--editable").or_else(|| line.strip_prefix("-e"));
+    let editable = line
+        .strip_prefix("--editable")
+        .or_else(|| line.strip_prefix("-e"));
     let path = editable.unwrap_or(line).trim_matches([' ', '=', '"', '\'']);
     let is_local = path.starts_with('.') || (editable.is_some() && !path.contains(':'));
     is_local.then(|| split_extras(path))
@@ -186,7 +241,10 @@ fn local_requirement(line: &str) -> Option<(&str, Vec<&str>)> {
 
 /// Splits `name[first,second]`.
 fn split_extras(text: &str) -> (&str, Vec<&str>) {
-    match text.strip_suffix(']').and_then(|text| text.rsplit_once('[')) {
+    match text
+        .strip_suffix(']')
+        .and_then(|text| text.rsplit_once('['))
+    {
         Some((name, extras)) => (name, extras.split(',').map(str::trim).collect()),
         None => (text, Vec::new()),
     }
@@ -210,26 +268,46 @@ mod tests {
         for (name, text) in files {
             fs::write(dir.path().join(name), text).unwrap();
         }
-        Ok(Packages::read(dir.path().join(argument).to_str().unwrap())?.indexed.text)
+        Ok(Packages::read(dir.path().join(argument).to_str().unwrap())?
+            .indexed
+            .text)
     }
 
     #[test]
     fn project_has_its_dependencies_its_dev_group_and_the_chosen_extras() {
         let files = [(PYPROJECT, PROJECT)];
         assert_eq!(read(&files, PYPROJECT).unwrap(), "numpy\npytest");
-        assert_eq!(read(&files, "pyproject.toml[all,docs]").unwrap(), "matplotlib\nnumpy\npytest\nsphinx");
-        assert!(read(&files, "pyproject.toml[gpu]").unwrap_err().to_string().contains("gpu"));
+        assert_eq!(
+            read(&files, "pyproject.toml[all,docs]").unwrap(),
+            "matplotlib\nnumpy\npytest\nsphinx"
+        );
+        assert!(
+            read(&files, "pyproject.toml[gpu]")
+                .unwrap_err()
+                .to_string()
+                .contains("gpu")
+        );
     }
 
     #[test]
     fn editable_requirement_becomes_its_dependencies() {
-        let files = [(PYPROJECT, PROJECT), ("a.yml", "- pip:\n  - -e .[plot] # own\n  - six")];
-        assert_eq!(read(&files, "a.yml").unwrap(), "- pip:\n  - matplotlib\n  - numpy\n  - six\n");
+        let files = [
+            (PYPROJECT, PROJECT),
+            ("a.yml", "- pip:\n  - -e .[plot] # own\n  - six"),
+        ];
+        assert_eq!(
+            read(&files, "a.yml").unwrap(),
+            "- pip:\n  - matplotlib\n  - numpy\n  - six\n"
+        );
     }
 
     #[test]
     fn dependencies_that_only_a_tool_can_find_are_refused() {
-        for text in ["project.dynamic = ['dependencies']", "tool.poetry.name = 'a'", "[project]\n[tool.uv.sources]"] {
+        for text in [
+            "project.dynamic = ['dependencies']",
+            "tool.poetry.name = 'a'",
+            "[project]\n[tool.uv.sources]",
+        ] {
             assert!(read(&[(PYPROJECT, text)], PYPROJECT).is_err(), "{text}");
         }
     }

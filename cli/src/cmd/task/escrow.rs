@@ -1,4 +1,5 @@
-//! `mesh30k task escrow`: the escrows that a node opens for tasks. The node closes them itself, unless it has gone offline.
+//! `mesh30k task escrow`: the escrows that a node opens for tasks. The node closes them itself,
+//! unless it has gone offline.
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -21,7 +22,7 @@ pub(crate) enum Escrow {
     },
     /// Cancel an escrow and refund the unpaid parts.
     #[command(after_help = "Example: mesh30k task escrow cancel \
-                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key bob")]
+        5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key bob")]
     Cancel {
         /// Escrow id.
         escrow: EscrowId,
@@ -35,7 +36,9 @@ impl Escrow {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Show { escrow } => show(session, &escrow),
-            Self::Cancel { escrow, key } => session.execute(&key, Operation::EscrowCancel(EscrowCancel { escrow })),
+            Self::Cancel { escrow, key } => {
+                session.execute(&key, Operation::EscrowCancel(EscrowCancel { escrow }))
+            }
         }
     }
 }
@@ -50,8 +53,15 @@ fn show(session: &Session, id: &EscrowId) -> Result<Output> {
         "escrow {id}: {status}, {} of {} parts paid, {} locked",
         escrow.released_parts, escrow.parts, escrow.locked
     ));
-    out.line(format!("  opened by {}, managed by {}", names.of(&escrow.opener), names.of(&escrow.manager)));
-    out.line(format!("  pays at most {} per part for module {}", escrow.amount_per_part, escrow.module));
+    out.line(format!(
+        "  opened by {}, managed by {}",
+        names.of(&escrow.opener),
+        names.of(&escrow.manager)
+    ));
+    out.line(format!(
+        "  pays at most {} per part for module {}",
+        escrow.amount_per_part, escrow.module
+    ));
     out.line(format!("  deadline {}", utc(answer.deadline)));
     Ok(out)
 }

@@ -9,7 +9,8 @@ use crate::session::Session;
 
 /// Maximum number of failed parts in the list.
 const LISTED_MAX: usize = 100;
-/// Maximum number of failed parts whose stderr the list quotes in several lines. The others get one line.
+/// Maximum number of failed parts whose stderr the list quotes in several lines. The others get one
+/// line.
 const DETAILED_MAX: usize = 10;
 const TAIL_LINES_MAX: usize = 5;
 const TAIL_BYTES_MAX: usize = 1_024;
@@ -33,11 +34,27 @@ impl Failures {
             return;
         }
         let host = row.run().map(|run| run.host).or(row.host);
-        let noun = if session.members().is_empty() { "node " } else { "" };
-        let member = host.map(|host| node_name(session, host)).filter(|member| !noun.is_empty() || *member != row.name);
-        let place = member.map(|member| format!(" on {noun}{member}")).unwrap_or_default();
-        let mut lines = vec![format!("{}{place} {}", part_label(row), with_names(session, cause))];
-        lines.extend(stderr.lines(if self.total <= DETAILED_MAX { TAIL_LINES_MAX } else { 1 }));
+        let noun = if session.members().is_empty() {
+            "node "
+        } else {
+            ""
+        };
+        let member = host
+            .map(|host| node_name(session, host))
+            .filter(|member| !noun.is_empty() || *member != row.name);
+        let place = member
+            .map(|member| format!(" on {noun}{member}"))
+            .unwrap_or_default();
+        let mut lines = vec![format!(
+            "{}{place} {}",
+            part_label(row),
+            with_names(session, cause)
+        )];
+        lines.extend(stderr.lines(if self.total <= DETAILED_MAX {
+            TAIL_LINES_MAX
+        } else {
+            1
+        }));
         self.listed.push(lines.join("\n  | "));
     }
 
@@ -46,7 +63,9 @@ impl Failures {
         let mut messages = self.listed.clone();
         if self.total > LISTED_MAX {
             let more = count(self.total - LISTED_MAX, "more part");
-            messages.push(format!("... and {more}; `mesh30k task show {id} --json` lists all"));
+            messages.push(format!(
+                "... and {more}; `mesh30k task show {id} --json` lists all"
+            ));
         }
         messages
     }
@@ -61,7 +80,10 @@ impl Tail {
     /// Returns the last lines that are not blank.
     pub(super) fn lines(&self, lines_max: usize) -> Vec<String> {
         let text = Escapes::Removed.apply(&self.0).replace('\t', " ");
-        let lines = text.split(['\n', '\r']).filter(|line| !line.trim().is_empty()).map(str::to_owned);
+        let lines = text
+            .split(['\n', '\r'])
+            .filter(|line| !line.trim().is_empty())
+            .map(str::to_owned);
         let mut lines: Vec<String> = lines.collect();
         lines.split_off(lines.len().saturating_sub(lines_max))
     }

@@ -36,7 +36,8 @@ pub(crate) struct Files {
     /// Save the files in this directory.
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
-    /// Use the last checkpoint, which is never half written [default: only if the part is not running]
+    /// Use the last checkpoint, which is never half written
+    /// [default: only if the part is not running]
     #[arg(long)]
     from_checkpoint: bool,
 }
@@ -60,18 +61,39 @@ impl Files {
         let part = self.part.unwrap_or(0);
         let part_url = format!("/v1/tasks/{}/parts/{part}", task.id);
         let path = self.path.as_deref().unwrap_or_default();
-        let source = if self.from_checkpoint { "&source=checkpoint" } else { "" };
-        let files: PartFiles = client.get(&format!("{part_url}/files?path={}{source}", percent_encode(path)))?;
+        let source = if self.from_checkpoint {
+            "&source=checkpoint"
+        } else {
+            ""
+        };
+        let files: PartFiles = client.get(&format!(
+            "{part_url}/files?path={}{source}",
+            percent_encode(path)
+        ))?;
         if files.source == FileSource::Checkpoint && !self.from_checkpoint {
-            note("The part is not running or its host does not answer, so this is its last checkpoint.");
+            note(
+                "The part is not running or its host does not answer, so this is its last \
+                 checkpoint.",
+            );
         }
         if files.list.omitted > 0 {
-            note(format_args!("warning: {} more files are left out; name a directory", files.list.omitted));
+            note(format_args!(
+                "warning: {} more files are left out; name a directory",
+                files.list.omitted
+            ));
         }
-        ensure!(path.is_empty() || !files.list.files.is_empty(), "the job has not created or changed {path} so far");
+        ensure!(
+            path.is_empty() || !files.list.files.is_empty(),
+            "the job has not created or changed {path} so far"
+        );
 
         let is_file = files.list.files.iter().any(|file| file.path == path);
-        let selection = Selection { client, part_url, files, version: OnceCell::new() };
+        let selection = Selection {
+            client,
+            part_url,
+            files,
+            version: OnceCell::new(),
+        };
         match &self.output {
             Some(dir) => selection.save(&task, part, dir),
             None if is_file => selection.print(path),
@@ -84,7 +106,9 @@ impl Selection {
     fn list(&self) -> Output {
         let files = &self.files.list.files;
         let mut out = Output::new(&self.files);
-        let rows = files.iter().map(|file| vec![size(file.bytes), visible(&file.path).to_string()]);
+        let rows = files
+            .iter()
+            .map(|file| vec![size(file.bytes), visible(&file.path).to_string()]);
         out.table(&["size", "path"], &[0], rows.collect());
         if files.is_empty() {
             out.hint("The job has not created or changed a file so far.");
@@ -105,25 +129,41 @@ impl Selection {
         let canonical = path.canonicalize()?;
         let shown = path.display();
         if is_project(&canonical, task.work_dir.as_deref().map(Path::new)) {
-            bail!("{shown} is a project, and the host chooses the names of these files; use a new directory");
+            bail!(
+                "{shown} is a project, and the host chooses the names of these files; use a new \
+                 directory"
+            );
         }
         // An unfinished file could be taken for a result there.
-        let results = task.output_dir.as_deref().and_then(|dir| Path::new(dir).canonicalize().ok());
+        let results = task
+            .output_dir
+            .as_deref()
+            .and_then(|dir| Path::new(dir).canonicalize().ok());
         if results.as_ref() == Some(&canonical) {
-            bail!("{shown} receives the task's results; use another directory for its unfinished files");
+            bail!(
+                "{shown} receives the task's results; use another directory for its unfinished \
+                 files"
+            );
         }
-        let producer = Producer { id: task.id.short(), created: task.created };
+        let producer = Producer {
+            id: task.id.short(),
+            created: task.created,
+        };
         let mut dir = OutputDir::open(path, producer, Consent::default())?;
         let origin = Origin::new(part, "", Ending::Succeeded);
         for file in &self.files.list.files {
             dir.save(&origin, &file.path, false, |target| {
-                self.download(&file.path, |bytes| Ok(target.write_all(bytes)?)).map_err(io::Error::other)
+                self.download(&file.path, |bytes| Ok(target.write_all(bytes)?))
+                    .map_err(io::Error::other)
             })?;
         }
         for message in dir.summary().into_iter().chain(dir.messages()) {
             note(message);
         }
-        ensure!(dir.refusal().is_none(), "some files would replace your own in {shown}; use a new directory");
+        ensure!(
+            dir.refusal().is_none(),
+            "some files would replace your own in {shown}; use a new directory"
+        );
         Ok(Output::new(&self.files))
     }
 
@@ -131,19 +171,31 @@ impl Selection {
         let chunk: PartFileChunk = self.client.get(url)?;
         let first_version = self.version.get_or_init(|| chunk.version.clone());
         if self.files.source == FileSource::Checkpoint && chunk.version != *first_version {
-            bail!("a newer checkpoint has replaced this one, so the copy is incomplete; run the command again");
+            bail!(
+                "a newer checkpoint has replaced this one, so the copy is incomplete; run the \
+                 command again"
+            );
         }
         Ok(chunk)
     }
 
-    /// Reads a file up to the size that it had at first, because a log may grow faster than it is read.
+    /// Reads a file up to the size that it had at first, because a log may grow faster than it is
+    /// read.
     fn download(&self, path: &str, mut write: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         let source = match self.files.source {
             FileSource::Host => "host",
             FileSource::Checkpoint => "checkpoint",
         };
-        let url = format!("{}/file?path={}&source={source}", self.part_url, percent_encode(path));
-        let PartFileChunk { mut data, file_bytes, version } = self.chunk(&url)?;
+        let url = format!(
+            "{}/file?path={}&source={source}",
+            self.part_url,
+            percent_encode(path)
+        );
+        let PartFileChunk {
+            mut data,
+            file_bytes,
+            version,
+        } = self.chunk(&url)?;
         let mut offset = 0;
         let mut has_changed = false;
         loop {
@@ -158,7 +210,10 @@ impl Selection {
             data = next.data;
         }
         if has_changed {
-            note(format_args!("warning: {} changed while it was read, so this copy may be torn", visible(path)));
+            note(format_args!(
+                "warning: {} changed while it was read, so this copy may be torn",
+                visible(path)
+            ));
         }
         Ok(())
     }

@@ -23,10 +23,17 @@ pub(super) fn names() -> MemberNames {
 
 /// Returns a native task with these parts.
 pub(super) fn task(id: u8, state: TaskState, parts: &[(PartStatus, u32)]) -> TaskStatus {
-    let progress = TaskProgress { parts: parts.iter().copied().collect(), ..TaskProgress::default() };
+    let progress = TaskProgress {
+        parts: parts.iter().copied().collect(),
+        ..TaskProgress::default()
+    };
     TaskStatus {
         label: "python3".to_owned(),
-        resources: Some(ResourceRequest { cpus: 2, memory_bytes: Some(4 << 30), ..ResourceRequest::default() }),
+        resources: Some(ResourceRequest {
+            cpus: 2,
+            memory_bytes: Some(4 << 30),
+            ..ResourceRequest::default()
+        }),
         parts: progress.parts.values().sum(),
         parts_done: progress.finished(),
         parts_failed: progress.count(PartStatus::Failed),
@@ -38,7 +45,11 @@ pub(super) fn task(id: u8, state: TaskState, parts: &[(PartStatus, u32)]) -> Tas
 /// Returns a task of 40 parts in the middle of its work.
 pub(super) fn sweep() -> TaskStatus {
     use PartStatus::{Done, Failed, Queued, Running};
-    let mut task = task(0xab, TaskState::Running, &[(Done, 7), (Failed, 1), (Running, 2), (Queued, 30)]);
+    let mut task = task(
+        0xab,
+        TaskState::Running,
+        &[(Done, 7), (Failed, 1), (Running, 2), (Queued, 30)],
+    );
     task.name = Some("sweep".to_owned());
     task.progress.remaining_ms = Some(310_000);
     task.bill = Bill {
@@ -55,5 +66,8 @@ pub(super) fn sweep() -> TaskStatus {
 /// Returns a task that waits for a GPU.
 pub(super) fn waiting() -> TaskStatus {
     let reason = Some("waiting for a host: node 2: all GPUs are reserved".to_owned());
-    TaskStatus { reason, ..task(0xcd, TaskState::Queued, &[(PartStatus::Queued, 1)]) }
+    TaskStatus {
+        reason,
+        ..task(0xcd, TaskState::Queued, &[(PartStatus::Queued, 1)])
+    }
 }

@@ -1,7 +1,8 @@
 //! Port forwarding: `mesh30k task forward` and `mesh30k run --port`.
 //!
-//! The command listens on loopback, and opens one tunnel for each connection. So a forwarded port outlives a restart of
-//! the node, a gap in the network and a move of the job. Only the connections that were open are reset.
+//! The command listens on loopback, and opens one tunnel for each connection. So a forwarded port
+//! outlives a restart of the node, a gap in the network and a move of the job. Only the connections
+//! that were open are reset.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
@@ -96,11 +97,19 @@ impl Listeners {
     pub(super) fn bind(ports: &[PortMapping]) -> Result<Self> {
         let mut listeners = Vec::new();
         for &PortMapping { local, job } in ports {
-            let refusal = |error| anyhow!("cannot listen on local port {local} ({error}); use LOCAL:{job} for another");
+            let refusal = |error| {
+                anyhow!(
+                    "cannot listen on local port {local} ({error}); use LOCAL:{job} for another"
+                )
+            };
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, local)).map_err(refusal)?;
-            let ports = PortMapping { local: listener.local_addr()?.port(), job };
+            let ports = PortMapping {
+                local: listener.local_addr()?.port(),
+                job,
+            };
             listeners.push((listener, ports));
-            // Browsers try this address first, so another user who listened there would get their requests.
+            // Browsers try this address first, so another user who listened there would get their
+            // requests.
             match TcpListener::bind((Ipv6Addr::LOCALHOST, ports.local)) {
                 Ok(listener) => listeners.push((listener, ports)),
                 Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(refusal(error)),
@@ -117,18 +126,33 @@ impl Listeners {
             return Ok(());
         }
         if let Err(error) = tcp_tables() {
-            note(format_args!("warning: every user of this machine can connect to the job ({error})"));
+            note(format_args!(
+                "warning: every user of this machine can connect to the job ({error})"
+            ));
         }
         open_files::raise_limit();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let forwarder = Arc::new(Forwarder { client: client.clone(), task, part, last_warning: Mutex::default() });
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let forwarder = Arc::new(Forwarder {
+            client: client.clone(),
+            task,
+            part,
+            last_warning: Mutex::default(),
+        });
         for (listener, PortMapping { local, job }) in self.0 {
             if listener.local_addr()?.is_ipv4() {
-                note(format_args!("Forwarding localhost:{local} to port {job} of task {}.", task.short()));
+                note(format_args!(
+                    "Forwarding localhost:{local} to port {job} of task {}.",
+                    task.short()
+                ));
             }
             listener.set_nonblocking(true)?;
             let _entered = runtime.enter();
-            runtime.spawn(Arc::clone(&forwarder).accept(tokio::net::TcpListener::from_std(listener)?, job.get()));
+            runtime.spawn(
+                Arc::clone(&forwarder)
+                    .accept(tokio::net::TcpListener::from_std(listener)?, job.get()),
+            );
         }
         thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
         Ok(())
@@ -138,9 +162,17 @@ impl Listeners {
 /// Returns the command that forwards `ports` later.
 pub(super) fn command(task: Hash, ports: &[PortMapping]) -> String {
     let word = |PortMapping { local, job }: &PortMapping| {
-        if *local == job.get() { format!(" {job}") } else { format!(" {local}:{job}") }
+        if *local == job.get() {
+            format!(" {job}")
+        } else {
+            format!(" {local}:{job}")
+        }
     };
-    format!("mesh30k task forward {}{}", task.short(), ports.iter().map(word).collect::<String>())
+    format!(
+        "mesh30k task forward {}{}",
+        task.short(),
+        ports.iter().map(word).collect::<String>()
+    )
 }
 
 impl Forwarder {
@@ -174,7 +206,9 @@ impl Forwarder {
             check_user(client_uid(client, server))?;
             let deadline = monotonic().plus_ms(OUTAGE_WAIT_MS);
             loop {
-                let opened = self.client.open_tunnel(self.task, self.part, &Target::Port(port));
+                let opened = self
+                    .client
+                    .open_tunnel(self.task, self.part, &Target::Port(port));
                 if !is_outage(&opened) || monotonic() >= deadline {
                     return anyhow::Ok(opened?);
                 }
@@ -189,7 +223,10 @@ impl Forwarder {
     fn warn(&self, warning: String) {
         let now = monotonic();
         let mut last = self.last_warning.lock();
-        if last.as_ref().is_none_or(|(text, at)| *text != warning || now.since_ms(*at) >= WARNING_INTERVAL_MS) {
+        if last
+            .as_ref()
+            .is_none_or(|(text, at)| *text != warning || now.since_ms(*at) >= WARNING_INTERVAL_MS)
+        {
             note(format_args!("mesh30k: {warning}"));
             *last = Some((warning, now));
         }
@@ -200,7 +237,10 @@ impl Forwarder {
 fn check_user(client_uid: io::Result<Option<u32>>) -> Result<()> {
     match client_uid {
         Ok(Some(uid)) if uid == own_uid() => Ok(()),
-        Ok(Some(uid)) => bail!("it comes from user {uid}, but the port belongs to user {}", own_uid()),
+        Ok(Some(uid)) => bail!(
+            "it comes from user {uid}, but the port belongs to user {}",
+            own_uid()
+        ),
         Ok(None) => bail!("its client had already closed it, so its user is unknown"),
         Err(error) if error.kind() == ErrorKind::Unsupported => Ok(()),
         Err(error) => Err(error).context("cannot find its user"),
@@ -214,7 +254,10 @@ mod tests {
     #[test]
     fn mapping_round_trips_through_the_hint() {
         let ports = ["8888", "9000:80"].map(|text| text.parse().unwrap());
-        assert_eq!(command(Hash::ZERO, &ports), "mesh30k task forward 00000000 8888 9000:80");
+        assert_eq!(
+            command(Hash::ZERO, &ports),
+            "mesh30k task forward 00000000 8888 9000:80"
+        );
         for wrong in ["", "0", "80:0", "65536", "host:80", "1:2:3"] {
             assert!(wrong.parse::<PortMapping>().is_err(), "{wrong}");
         }

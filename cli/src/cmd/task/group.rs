@@ -15,7 +15,10 @@ pub(super) fn is_labelled(task: &TaskStatus) -> bool {
 pub(super) fn minimum(task: &TaskStatus) -> Option<String> {
     let group = task.group?;
     let parts = count(task.parts as usize, "part");
-    Some(format!("{} of {parts} succeeded; the minimum is {}", group.succeeded, group.minimum))
+    Some(format!(
+        "{} of {parts} succeeded; the minimum is {}",
+        group.succeeded, group.minimum
+    ))
 }
 
 /// States a gang's start time, and what its hosts have measured.
@@ -31,19 +34,25 @@ pub(super) fn start(task: &TaskStatus) -> Option<String> {
         None => "unknown".to_owned(),
     };
     Some(format!(
-        "T was {at}; {} of {} reported a start, with a spread of {spread} on the hosts' clocks (clock error: {bound})",
+        "T was {at}; {} of {} reported a start, with a spread of {spread} on the hosts' clocks \
+         (clock error: {bound})",
         group.started,
         count(task.parts as usize, "part")
     ))
 }
 
-/// Warns that a cancellation may have come too late, because hosts that know T start without their requester.
+/// Warns that a cancellation may have come too late, because hosts that know T start without their
+/// requester.
 pub(super) fn late_cancellation(task: &TaskStatus) -> Option<String> {
     if task.state != TaskState::Cancelled {
         return None;
     }
     let group = task.group?;
-    let others = if group.started < task.parts { "; parts without a report may have started" } else { "" };
+    let others = if group.started < task.parts {
+        "; parts without a report may have started"
+    } else {
+        ""
+    };
     Some(format!("{}{others}", start(task)?))
 }
 

@@ -1,4 +1,5 @@
-//! The host's paths in a native command. Many programs take a missing directory for an empty one, and succeed.
+//! The host's paths in a native command. Many programs take a missing directory for an empty one,
+//! and succeed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,17 +16,46 @@ const IGNORED_DIRS: [&str; 6] = ["/bin", "/dev", "/etc", "/proc", "/sys", "/usr/
 /// These programs do not follow a link that is their argument.
 const TREE_WALKERS: [&str; 5] = ["cp", "du", "find", "rsync", "tar"];
 
-/// Restricts a task to the members that have the absolute paths in its arguments, or warns if it cannot.
+/// Restricts a task to the members that have the absolute paths in its arguments, or warns if it
+/// cannot.
 pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
-    let Program::Native(program) = &spec.program else { return Ok(()) };
-    let args = || program.args.iter().chain(spec.parts.iter().flat_map(|part| &part.args));
-    let has_word = |wanted: &str| args().flat_map(|arg| words(arg)).any(|word| word.trim_start_matches("./") == wanted);
-    for link in program.data.iter().chain(&program.caches).map(|dir| &dir.destination) {
-        if program.checkpoint.as_ref().is_some_and(|policy| Path::new(&policy.path).starts_with(link)) {
-            bail!("--checkpoint lies in {link}, which never leaves its host; save checkpoints in another directory");
+    let Program::Native(program) = &spec.program else {
+        return Ok(());
+    };
+    let args = || {
+        program
+            .args
+            .iter()
+            .chain(spec.parts.iter().flat_map(|part| &part.args))
+    };
+    let has_word = |wanted: &str| {
+        args()
+            .flat_map(|arg| words(arg))
+            .any(|word| word.trim_start_matches("./") == wanted)
+    };
+    for link in program
+        .data
+        .iter()
+        .chain(&program.caches)
+        .map(|dir| &dir.destination)
+    {
+        if program
+            .checkpoint
+            .as_ref()
+            .is_some_and(|policy| Path::new(&policy.path).starts_with(link))
+        {
+            bail!(
+                "--checkpoint lies in {link}, which never leaves its host; save checkpoints in \
+                 another directory"
+            );
         }
-        if let Some(walker) = TREE_WALKERS.into_iter().find(|walker| has_word(walker) && has_word(link)) {
-            note(format_args!("warning: {link} is a link, which {walker} may not follow; write {link}/. instead"));
+        if let Some(walker) = TREE_WALKERS
+            .into_iter()
+            .find(|walker| has_word(walker) && has_word(link))
+        {
+            note(format_args!(
+                "warning: {link} is a link, which {walker} may not follow; write {link}/. instead"
+            ));
         }
     }
     // An image is the same on every host, and hides the host's paths.
@@ -33,7 +63,12 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
         return Ok(());
     }
     // Hosts check the command themselves.
-    let paths = absolute_paths(args().skip(1).chain(program.env.values()).map(String::as_str));
+    let paths = absolute_paths(
+        args()
+            .skip(1)
+            .chain(program.env.values())
+            .map(String::as_str),
+    );
     if paths.is_empty() {
         return Ok(());
     }
@@ -49,7 +84,8 @@ fn words(arg: &str) -> impl Iterator<Item = &str> {
     arg.split(|letter: char| letter.is_whitespace() || "\"'`=:;&|<>(),".contains(letter))
 }
 
-/// Returns what looks like absolute paths, each up to its first wildcard or variable. The shortest come first.
+/// Returns what looks like absolute paths, each up to its first wildcard or variable. The shortest
+/// come first.
 fn absolute_paths<'a>(args: impl Iterator<Item = &'a str>) -> Vec<String> {
     let mut paths = BTreeSet::new();
     for word in args.flat_map(|arg| words(arg).chain([arg])) {
@@ -57,38 +93,75 @@ fn absolute_paths<'a>(args: impl Iterator<Item = &'a str>) -> Vec<String> {
             Some((start, _)) => start.rsplit_once('/').map_or("", |(dir, _)| dir),
             None => word.trim_end_matches('/'),
         };
-        let is_absolute = path.strip_prefix('/').is_some_and(|rest| rest.starts_with(char::is_alphanumeric));
-        let is_ignored = || IGNORED_DIRS.iter().any(|dir| Path::new(path).starts_with(dir));
+        let is_absolute = path
+            .strip_prefix('/')
+            .is_some_and(|rest| rest.starts_with(char::is_alphanumeric));
+        let is_ignored = || {
+            IGNORED_DIRS
+                .iter()
+                .any(|dir| Path::new(path).starts_with(dir))
+        };
         if is_absolute && path.len() <= SEARCH_PATH_BYTES_MAX && !is_ignored() {
             paths.insert((path.len(), path));
         }
     }
-    paths.into_iter().take(SEARCH_PATHS_MAX).map(|(_, path)| path.to_owned()).collect()
+    paths
+        .into_iter()
+        .take(SEARCH_PATHS_MAX)
+        .map(|(_, path)| path.to_owned())
+        .collect()
 }
 
-/// Returns the notice for the user, if the hosts may differ. A word that is a path on no member is taken for text.
+/// Returns the notice for the user, if the hosts may differ. A word that is a path on no member is
+/// taken for text.
 fn restrict(options: &mut TaskOptions, paths: &[String], members: &[MemberData]) -> Option<String> {
-    let names = |members: &[&MemberData]| members.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ");
-    let real: BTreeSet<String> = members.iter().flat_map(|member| member.paths.iter().cloned()).collect();
+    let names = |members: &[&MemberData]| {
+        members
+            .iter()
+            .map(|it| it.name.as_str())
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let real: BTreeSet<String> = members
+        .iter()
+        .flat_map(|member| member.paths.iter().cloned())
+        .collect();
     let allowed = members.iter().filter(|member| options.allows(member.node));
-    let (holders, others): (Vec<_>, Vec<_>) = allowed.partition(|member| member.has_answered && member.paths == real);
-    let lacked = others.iter().filter(|it| it.has_answered).find_map(|member| real.difference(&member.paths).next());
+    let (holders, others): (Vec<_>, Vec<_>) =
+        allowed.partition(|member| member.has_answered && member.paths == real);
+    let lacked = others
+        .iter()
+        .filter(|it| it.has_answered)
+        .find_map(|member| real.difference(&member.paths).next());
     match lacked {
         _ if others.is_empty() => None,
         Some(path) if holders.is_empty() || options.all => {
-            let lacking: Vec<_> = others.into_iter().filter(|it| it.has_answered && !it.paths.contains(path)).collect();
-            Some(format!("warning: jobs do not find {path} on {}, but the task may run there", names(&lacking)))
+            let lacking: Vec<_> = others
+                .into_iter()
+                .filter(|it| it.has_answered && !it.paths.contains(path))
+                .collect();
+            Some(format!(
+                "warning: jobs do not find {path} on {}, but the task may run there",
+                names(&lacking)
+            ))
         }
         Some(path) => {
             options.hosts = holders.iter().map(|member| member.node).collect();
-            Some(format!("the task runs only on {}, because jobs do not find {path} on every member", names(&holders)))
+            Some(format!(
+                "the task runs only on {}, because jobs do not find {path} on every member",
+                names(&holders)
+            ))
         }
         None => {
             // Every job has a /tmp of its own.
-            let path = real.first().or_else(|| paths.iter().find(|path| !Path::new(path).starts_with("/tmp")))?;
+            let path = real.first().or_else(|| {
+                paths
+                    .iter()
+                    .find(|path| !Path::new(path).starts_with("/tmp"))
+            })?;
             Some(format!(
-                "warning: {} did not answer, so the task may run on a host without {path}; if it reads that path, use \
-                 --data or --host",
+                "warning: {} did not answer, so the task may run on a host without {path}; if it \
+                 reads that path, use --data or --host",
                 names(&others)
             ))
         }
@@ -103,8 +176,19 @@ mod tests {
 
     #[test]
     fn paths_are_found_in_options_and_in_code() {
-        let args = ["--in=/a/", "cat /b/*.fa 2>/dev/null", "open(f'/c/x{i}')", "/d e", "https://f/g", "h/i", "1 / 2"];
-        assert_eq!(absolute_paths(args.into_iter()), ["/a", "/b", "/c", "/d", "/d e"]);
+        let args = [
+            "--in=/a/",
+            "cat /b/*.fa 2>/dev/null",
+            "open(f'/c/x{i}')",
+            "/d e",
+            "https://f/g",
+            "h/i",
+            "1 / 2",
+        ];
+        assert_eq!(
+            absolute_paths(args.into_iter()),
+            ["/a", "/b", "/c", "/d", "/d e"]
+        );
     }
 
     #[test]
@@ -116,13 +200,30 @@ mod tests {
                 name: String::new(),
                 has_answered: answer.is_some(),
                 data_sets: Vec::new(),
-                paths: paths.iter().filter(|_| answer == Some(true)).cloned().collect(),
+                paths: paths
+                    .iter()
+                    .filter(|_| answer == Some(true))
+                    .cloned()
+                    .collect(),
             };
-            let mut options = TaskOptions { all, ..TaskOptions::default() };
-            let notice = restrict(&mut options, &paths, &Vec::from_iter((0..).zip(answers).map(member)));
-            (options.hosts, notice.is_some_and(|notice| notice.starts_with("warning")))
+            let mut options = TaskOptions {
+                all,
+                ..TaskOptions::default()
+            };
+            let notice = restrict(
+                &mut options,
+                &paths,
+                &Vec::from_iter((0..).zip(answers).map(member)),
+            );
+            (
+                options.hosts,
+                notice.is_some_and(|notice| notice.starts_with("warning")),
+            )
         };
-        assert_eq!(outcome([Some(false), Some(true)], false), (vec![NodeId(1)], false));
+        assert_eq!(
+            outcome([Some(false), Some(true)], false),
+            (vec![NodeId(1)], false)
+        );
         assert_eq!(outcome([Some(false), Some(true)], true), (vec![], true));
         for answer in [Some(false), Some(true)] {
             assert_eq!(outcome([answer, answer], false), (vec![], false));

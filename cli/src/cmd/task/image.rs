@@ -1,7 +1,8 @@
 //! `--image` and `task pull`: runs a native job in a container image.
 //!
-//! This command, and not the node, talks to the registry, so credentials stay with the user. It stores each layer as a
-//! blob, and turns the image's variables and entrypoint into those of the job. A host gets only the layers.
+//! This command, and not the node, talks to the registry, so credentials stay with the user. It
+//! stores each layer as a blob, and turns the image's variables and entrypoint into those of the
+//! job. A host gets only the layers.
 
 mod oci;
 mod pull;
@@ -30,10 +31,17 @@ const OWN_VARIABLES: [&str; 3] = ["HOME", "TMPDIR", "PWD"];
 
 #[derive(Args)]
 pub(super) struct ImageArgs {
-    /// Run a native job in a container image: a name in a registry, or a .tar file from `docker save`.
+    /// Run a native job in a container image: a name in a registry, or a .tar file from
+    /// `docker save`.
     ///
-    /// Your machine pulls it with skopeo and your registry login. Hosts need bubblewrap, but no container software.
-    #[arg(long, value_name = "IMAGE", conflicts_with = "environment", help_heading = "Environment")]
+    /// Your machine pulls it with skopeo and your registry login. Hosts need bubblewrap, but no
+    /// container software.
+    #[arg(
+        long,
+        value_name = "IMAGE",
+        conflicts_with = "environment",
+        help_heading = "Environment"
+    )]
     pub(super) image: Option<String>,
     /// Use the image's build for this platform [default: this machine's processor]
     #[arg(long, requires = "image", help_heading = "Environment")]
@@ -75,28 +83,36 @@ struct Image {
 }
 
 impl ImageArgs {
-    /// Makes `program`, whose arguments and variables are complete, run in the image. `is_set` says whether the user
-    /// has given a variable, which may be a secret.
+    /// Makes `program`, whose arguments and variables are complete, run in the image. `is_set` says
+    /// whether the user has given a variable, which may be a secret.
     pub(super) fn apply(
         &self,
         client: &ApiClient,
         program: &mut NativeProgram,
         is_set: impl Fn(&str) -> bool,
     ) -> Result<()> {
-        let Some(name) = &self.image else { return Ok(()) };
+        let Some(name) = &self.image else {
+            return Ok(());
+        };
         let image = Image::store(client, name, self.platform)?;
         if image.pinned != *name {
             note(format_args!("using {}", image.pinned));
         }
         if let Some(dir) = &image.working_dir {
-            note(format_args!("the job starts in its own directory, and not in the image's {dir}"));
+            note(format_args!(
+                "the job starts in its own directory, and not in the image's {dir}"
+            ));
         }
         if !self.no_entrypoint && !image.entrypoint.is_empty() {
             let entrypoint = image.entrypoint.join(" ");
-            note(format_args!("the image's entrypoint `{entrypoint}` gets the command; --no-entrypoint skips it"));
+            note(format_args!(
+                "the image's entrypoint `{entrypoint}` gets the command; --no-entrypoint skips it"
+            ));
             program.args.splice(..0, image.entrypoint);
         }
-        program.env.extend(image.env.into_iter().filter(|(name, _)| !is_set(name)));
+        program
+            .env
+            .extend(image.env.into_iter().filter(|(name, _)| !is_set(name)));
         program.environment = Some(image.environment);
         Ok(())
     }
@@ -113,23 +129,55 @@ impl Pull {
 
 impl Image {
     fn store(client: &ApiClient, name: &str, platform: Option<Platform>) -> Result<Self> {
-        let platform = platform.unwrap_or(if ARCH == "aarch64" { Platform::Arm64 } else { Platform::Amd64 });
+        let platform = platform.unwrap_or(if ARCH == "aarch64" {
+            Platform::Arm64
+        } else {
+            Platform::Amd64
+        });
         let (pinned, Stored { layers, defaults }) = pull::store(client, name, platform)?;
-        let entries = layers.iter().enumerate().map(|(index, layer)| (format!("{index:03}"), TreeEntry::File(*layer)));
+        let entries = layers
+            .iter()
+            .enumerate()
+            .map(|(index, layer)| (format!("{index:03}"), TreeEntry::File(*layer)));
         let lock = client.put_blob_bytes(&Tree::new(entries.collect())?.to_bytes())?;
-        let environment = Environment { kind: EnvironmentKind::Image, platform: platform.of_hosts().to_owned(), lock };
+        let environment = Environment {
+            kind: EnvironmentKind::Image,
+            platform: platform.of_hosts().to_owned(),
+            lock,
+        };
 
-        let Defaults { env, entrypoint, working_dir } = defaults;
+        let Defaults {
+            env,
+            entrypoint,
+            working_dir,
+        } = defaults;
         let working_dir = working_dir.filter(|dir| !matches!(dir.as_str(), "" | "/"));
         let pairs = env.iter().flatten().filter_map(|pair| pair.split_once('='));
         let pairs = pairs.filter(|(name, _)| !name.is_empty() && !OWN_VARIABLES.contains(name));
-        let env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let env = pairs
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
         // Docker takes `[""]` for no entrypoint.
-        let mut entrypoint = entrypoint.filter(|words| words != &[""]).unwrap_or_default();
-        if let Some(command) = entrypoint.first_mut().filter(|command| command.contains('/')) {
-            *command = Path::new(working_dir.as_deref().unwrap_or("/")).join(&*command).display().to_string();
+        let mut entrypoint = entrypoint
+            .filter(|words| words != &[""])
+            .unwrap_or_default();
+        if let Some(command) = entrypoint
+            .first_mut()
+            .filter(|command| command.contains('/'))
+        {
+            *command = Path::new(working_dir.as_deref().unwrap_or("/"))
+                .join(&*command)
+                .display()
+                .to_string();
         }
-        Ok(Self { pinned, environment, layers, env, entrypoint, working_dir })
+        Ok(Self {
+            pinned,
+            environment,
+            layers,
+            env,
+            entrypoint,
+            working_dir,
+        })
     }
 }
 

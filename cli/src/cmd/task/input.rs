@@ -26,9 +26,11 @@ use super::{each, quantity, stdin};
 use crate::output::note;
 
 const PART_BYTES_DEFAULT: u64 = 8 << 20;
-/// The default for attached agents, which accept less input. It leaves room for the header and the last record.
+/// The default for attached agents, which accept less input. It leaves room for the header and the
+/// last record.
 const AGENT_PART_BYTES_DEFAULT: u64 = 1 << 20;
-/// A stream of at least this size goes through a temporary file, because its hash must be known before the upload.
+/// A stream of at least this size goes through a temporary file, because its hash must be known
+/// before the upload.
 const BUFFERED_BYTES_MAX: u64 = 8 << 20;
 
 /// The values of `--split`.
@@ -47,31 +49,43 @@ enum Split {
 /// The input arguments of `mesh30k run`.
 #[derive(Args)]
 pub(super) struct Input {
-    /// Read the program's stdin from this file [default: stdin, unless it is a terminal or --array or --each is given]
+    /// Read the program's stdin from this file
+    /// [default: stdin, unless it is a terminal or --array or --each is given]
     #[arg(long, value_name = "FILE", help_heading = "Input")]
     input: Option<PathBuf>,
     /// Use this text as the program's stdin.
     #[arg(long, conflicts_with = "input", help_heading = "Input")]
     text: Option<String>,
-    /// Split the input into parts that run in parallel; {index} in an argument is the part's number, from 0.
+    /// Split the input into parts that run in parallel; {index} in an argument is the part's
+    /// number, from 0.
     #[arg(long, value_name = "FORMAT", help_heading = "Input")]
     split: Option<Split>,
-    /// Cut each part at the first record boundary after this size [default: 8MiB, or 1MiB for an attached agent]
+    /// Cut each part at the first record boundary after this size
+    /// [default: 8MiB, or 1MiB for an attached agent]
     #[arg(long, value_name = "SIZE", requires = "split", value_parser = quantity::parse_bytes, help_heading = "Input")]
     part_size: Option<u64>,
     /// With `--split lines`, keep each group of this many lines in one part.
     #[arg(long, value_name = "N", requires = "split", help_heading = "Input")]
     record_lines: Option<NonZeroUsize>,
-    /// Run one part for each file in this directory and its subdirectories, or for each line of this file.
+    /// Run one part for each file in this directory and its subdirectories, or for each line of
+    /// this file.
     ///
-    /// In the program's arguments, {} is the file's path, {name} is its name without the extension, and {index} is its
-    /// number, from 0. If no argument contains {}, the file is the program's stdin. --out gets the same subdirectories.
+    /// In the program's arguments, {} is the file's path, {name} is its name without the extension,
+    /// and {index} is its number, from 0. If no argument contains {}, the file is the program's
+    /// stdin. --out gets the same subdirectories.
     ///
-    /// For a list, {} is the line. For a CSV or TSV table with a header, {COLUMN} is the value in that column.
-    /// Each part of a native job gets the files that its own arguments name, such as reads/{sample}.fq.
-    #[arg(long, value_name = "DIR|FILE", conflicts_with = "split", help_heading = "Input")]
+    /// For a list, {} is the line. For a CSV or TSV table with a header, {COLUMN} is the value in
+    /// that column. Each part of a native job gets the files that its own arguments name, such as
+    /// reads/{sample}.fq.
+    #[arg(
+        long,
+        value_name = "DIR|FILE",
+        conflicts_with = "split",
+        help_heading = "Input"
+    )]
     each: Option<PathBuf>,
-    /// Run one part for each index, such as 1-500, 1,5,9 or 0-100:10; {index} in an argument is the index.
+    /// Run one part for each index, such as 1-500, 1,5,9 or 0-100:10; {index} in an argument is the
+    /// index.
     #[arg(long, value_name = "INDICES", conflicts_with_all = ["each", "split"], help_heading = "Input")]
     array: Option<Array>,
     /// Follow symbolic links that lead out of the directories of --project, --each and --mount.
@@ -95,41 +109,61 @@ impl Division {
             Self::Whole | Self::Split(_) => Vec::new(),
             Self::Each(files) => each::drafts(files, kind),
             Self::Table(table) => table.drafts(),
-            Self::Array(Array(indices)) => {
-                indices.iter().map(|index| Draft { name: index.clone(), values: indexed(index) }).collect()
-            }
+            Self::Array(Array(indices)) => indices
+                .iter()
+                .map(|index| Draft {
+                    name: index.clone(),
+                    values: indexed(index),
+                })
+                .collect(),
         }
     }
 
     pub(super) fn columns(&self) -> &[String] {
-        if let Self::Table(table) = self { &table.columns } else { &[] }
+        if let Self::Table(table) = self {
+            &table.columns
+        } else {
+            &[]
+        }
     }
 
     /// Finds the placeholders in `args`, and fails for one that has no value.
     pub(super) fn command_line(&self, args: &[String]) -> Result<CommandLine> {
         let line = CommandLine::parse(args, self.columns());
-        let first_used = |among: [Placeholder; 2]| among.into_iter().find(|placeholder| line.uses(*placeholder));
+        let first_used = |among: [Placeholder; 2]| {
+            among
+                .into_iter()
+                .find(|placeholder| line.uses(*placeholder))
+        };
         match self {
             Self::Whole => {
                 if let Some(used) = first_used([Placeholder::Index, Placeholder::Name]) {
-                    note(format_args!("hint: {used} stays as it is, because there is no --each, --array or --split"));
+                    note(format_args!(
+                        "hint: {used} stays as it is, because there is no --each, --array or \
+                         --split"
+                    ));
                 }
                 Ok(CommandLine::literal(args))
             }
             Self::Each(_) | Self::Table(_) => Ok(line),
-            Self::Split(_) | Self::Array(_) => match first_used([Placeholder::Path, Placeholder::Name]) {
-                Some(used) => bail!(
-                    "{used} has a value only with --each; write {{index}} for the part's number, or {{{used}}} for the \
-                     text {used}"
-                ),
-                None => Ok(line),
-            },
+            Self::Split(_) | Self::Array(_) => {
+                match first_used([Placeholder::Path, Placeholder::Name]) {
+                    Some(used) => bail!(
+                        "{used} has a value only with --each; write {{index}} for the part's \
+                         number, or {{{used}}} for the text {used}"
+                    ),
+                    None => Ok(line),
+                }
+            }
         }
     }
 }
 
 fn indexed(index: impl ToString) -> Values {
-    Values { index: index.to_string(), ..Values::default() }
+    Values {
+        index: index.to_string(),
+        ..Values::default()
+    }
 }
 
 impl Input {
@@ -138,19 +172,42 @@ impl Input {
     }
 
     /// Returns the rules for reading directories. `output_dir` is the canonical path of `--out`.
-    pub(super) fn selection(&self, has_mounts: bool, output_dir: Option<PathBuf>) -> Result<Selection> {
+    pub(super) fn selection(
+        &self,
+        has_mounts: bool,
+        output_dir: Option<PathBuf>,
+    ) -> Result<Selection> {
         if self.follow_links && self.each.is_none() && self.array.is_none() && !has_mounts {
-            bail!("--follow-links applies only to --project, --each and --mount; to send a file, name it with --mount");
+            bail!(
+                "--follow-links applies only to --project, --each and --mount; to send a file, \
+                 name it with --mount"
+            );
         }
         let excluded = output_dir.into_iter().collect();
-        Ok(Selection { follows_links: self.follow_links, excluded, ..Selection::default() })
+        Ok(Selection {
+            follows_links: self.follow_links,
+            excluded,
+            ..Selection::default()
+        })
     }
 
     /// Decides how the input divides, without contacting the node.
-    pub(super) fn division(&self, kind: Kind, selection: &Selection, args: &[String]) -> Result<Division> {
-        if let Some(file) = self.each.as_ref().filter(|path| path.exists() && !path.is_dir()) {
+    pub(super) fn division(
+        &self,
+        kind: Kind,
+        selection: &Selection,
+        args: &[String],
+    ) -> Result<Division> {
+        if let Some(file) = self
+            .each
+            .as_ref()
+            .filter(|path| path.exists() && !path.is_dir())
+        {
             if kind == Kind::Agent {
-                bail!("{kind} takes no arguments; for one call per line, use --input FILE --split lines --part-size 1");
+                bail!(
+                    "{kind} takes no arguments; for one call per line, use --input FILE --split \
+                     lines --part-size 1"
+                );
             }
             return Table::read(file, args).map(Division::Table);
         }
@@ -161,7 +218,10 @@ impl Input {
             return each::list(dir, kind, selection).map(Division::Each);
         }
         let Some(split) = self.split else {
-            if let Some(file) = self.file().filter(|file| kind == Kind::Agent && file.is_file()) {
+            if let Some(file) = self
+                .file()
+                .filter(|file| kind == Kind::Agent && file.is_file())
+            {
                 each::check_agent_input(file).context("cannot send the input without --split")?;
             }
             return Ok(self.array.clone().map_or(Division::Whole, Division::Array));
@@ -183,26 +243,45 @@ impl Input {
         kind: Kind,
         line: &CommandLine,
     ) -> Result<Vec<PartSpec>> {
-        let part = |name, stdin, values| PartSpec { name, stdin, args: line.expand(&values), mounts: Vec::new() };
+        let part = |name, stdin, values| PartSpec {
+            name,
+            stdin,
+            args: line.expand(&values),
+            mounts: Vec::new(),
+        };
         match division {
-            Division::Whole => {
-                Ok(vec![part(String::new(), self.store_whole(client, division, kind)?, Values::default())])
-            }
+            Division::Whole => Ok(vec![part(
+                String::new(),
+                self.store_whole(client, division, kind)?,
+                Values::default(),
+            )]),
             Division::Each(files) => each::store(client, files, kind, line),
             Division::Array(_) | Division::Table(_) => {
                 let stdin = self.store_whole(client, division, kind)?;
-                Ok(division.drafts(kind).into_iter().map(|Draft { name, values }| part(name, stdin, values)).collect())
+                Ok(division
+                    .drafts(kind)
+                    .into_iter()
+                    .map(|Draft { name, values }| part(name, stdin, values))
+                    .collect())
             }
             Division::Split(format) => {
-                let default = if kind == Kind::Agent { AGENT_PART_BYTES_DEFAULT } else { PART_BYTES_DEFAULT };
-                let splitter = Splitter::new(self.open()?, *format, self.part_size.unwrap_or(default));
+                let default = if kind == Kind::Agent {
+                    AGENT_PART_BYTES_DEFAULT
+                } else {
+                    PART_BYTES_DEFAULT
+                };
+                let splitter =
+                    Splitter::new(self.open()?, *format, self.part_size.unwrap_or(default));
                 let stdins = store_parts(client, splitter).map_err(|error| match self.file() {
                     Some(file) => error.context(file.display().to_string()),
                     None => error,
                 })?;
                 let has_equal_parts = stdins.iter().collect::<BTreeSet<_>>().len() < stdins.len();
                 if has_equal_parts && kind == Kind::Wasm && !line.uses(Placeholder::Index) {
-                    note("hint: parts with equal input draw the same random numbers, unless an argument has {index}");
+                    note(
+                        "hint: parts with equal input draw the same random numbers, unless an \
+                         argument has {index}",
+                    );
                 }
                 Ok(stdins
                     .into_iter()
@@ -224,8 +303,13 @@ impl Input {
                     _ => return stdin::lend(kind, |reader| store_stream(client, reader)),
                 };
                 // An inherited stdin, as under ssh or a CI runner, may never end.
-                if rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|waiting_bytes| waiting_bytes > 0) {
-                    note(format_args!("hint: {option} does not read stdin; add `--input -` to give it to every part"));
+                if rustix::io::ioctl_fionread(io::stdin())
+                    .is_ok_and(|waiting_bytes| waiting_bytes > 0)
+                {
+                    note(format_args!(
+                        "hint: {option} does not read stdin; add `--input -` to give it to every \
+                         part"
+                    ));
                 }
                 store_stream(client, io::empty())
             }
@@ -248,9 +332,12 @@ impl Input {
             return Ok(Box::new(text.as_bytes()));
         }
         match self.file() {
-            Some(path) if path.is_dir() => bail!("{} is a directory; use --each or --mount", path.display()),
+            Some(path) if path.is_dir() => {
+                bail!("{} is a directory; use --each or --mount", path.display())
+            }
             Some(path) => {
-                let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+                let file =
+                    File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
                 Ok(Box::new(BufReader::new(file)))
             }
             None if self.input.is_none() && io::stdin().is_terminal() => Ok(Box::new(io::empty())),
@@ -262,7 +349,11 @@ impl Input {
 /// Stores a stream of unknown length as one blob, in constant memory.
 fn store_stream(client: &ApiClient, mut reader: impl Read) -> Result<BlobRef> {
     let mut head = Vec::new();
-    reader.by_ref().take(BUFFERED_BYTES_MAX).read_to_end(&mut head).context("cannot read the input")?;
+    reader
+        .by_ref()
+        .take(BUFFERED_BYTES_MAX)
+        .read_to_end(&mut head)
+        .context("cannot read the input")?;
     if (head.len() as u64) < BUFFERED_BYTES_MAX {
         return Ok(client.put_blob_bytes(&head)?);
     }
@@ -272,22 +363,30 @@ fn store_stream(client: &ApiClient, mut reader: impl Read) -> Result<BlobRef> {
         io::copy(&mut reader, file.as_file_mut())?;
         Ok(file)
     };
-    let file = spool().context("cannot copy the input to a temporary file; use --input FILE, or set TMPDIR")?;
+    let file = spool()
+        .context("cannot copy the input to a temporary file; use --input FILE, or set TMPDIR")?;
     Ok(client.put_blob_file(file.path())?)
 }
 
-/// Stores each part as a blob. One part is hashed and uploaded while the next is read, so two are in memory.
+/// Stores each part as a blob. One part is hashed and uploaded while the next is read, so two are
+/// in memory.
 fn store_parts(client: &ApiClient, mut splitter: Splitter<impl BufRead>) -> Result<Vec<BlobRef>> {
     thread::scope(|scope| -> Result<Vec<BlobRef>> {
         let (sender, parts) = sync_channel::<Vec<u8>>(0);
         let uploader = scope.spawn(move || {
-            parts.into_iter().map(|part| client.put_blob_bytes(&part)).collect::<Result<Vec<_>, ClientError>>()
+            parts
+                .into_iter()
+                .map(|part| client.put_blob_bytes(&part))
+                .collect::<Result<Vec<_>, ClientError>>()
         });
         let mut count = 0;
         while let Some(part) = splitter.next_part()? {
             count += 1;
             if count > PARTS_MAX {
-                bail!("the input has more than {PARTS_MAX} parts, which is the limit of a task; raise --part-size");
+                bail!(
+                    "the input has more than {PARTS_MAX} parts, which is the limit of a task; \
+                     raise --part-size"
+                );
             }
             if sender.send(part).is_err() {
                 // The uploader has failed and returns the reason.
@@ -295,6 +394,8 @@ fn store_parts(client: &ApiClient, mut splitter: Splitter<impl BufRead>) -> Resu
             }
         }
         drop(sender);
-        Ok(uploader.join().unwrap_or_else(|panic| resume_unwind(panic))?)
+        Ok(uploader
+            .join()
+            .unwrap_or_else(|panic| resume_unwind(panic))?)
     })
 }

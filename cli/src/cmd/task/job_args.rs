@@ -1,4 +1,5 @@
-//! The options of `mesh30k run` that say what each part gets: files, variables, packages and resources.
+//! The options of `mesh30k run` that say what each part gets: files, variables, packages and
+//! resources.
 
 use std::collections::BTreeMap;
 use std::env::VarError;
@@ -31,36 +32,46 @@ const MANY_PARTS: [&str; 4] = ["each", "array", "split", "all"];
 
 #[derive(Args)]
 pub(super) struct JobArgs {
-    /// Run a native job in a copy of the current directory, with the files that git tracks or would add.
+    /// Run a native job in a copy of the current directory, with the files that git tracks or would
+    /// add.
     ///
-    /// Ignored files and secrets stay on this machine, and a warning names them; --mount sends them.
+    /// Ignored files and secrets stay on this machine, and a warning names them; --mount sends
+    /// them.
     #[arg(long, help_heading = "Input")]
     pub(super) project: bool,
     /// Give every part this local directory or file; can be repeated.
     ///
-    /// DEST is relative to a native job's working directory, and to / for a WebAssembly program. By default, a path
-    /// below the current directory stays the same, and any other path keeps its last name.
+    /// DEST is relative to a native job's working directory, and to / for a WebAssembly program. By
+    /// default, a path below the current directory stays the same, and any other path keeps its
+    /// last name.
     #[arg(long, value_name = "PATH[:DEST]", help_heading = "Input")]
     pub(super) mount: Vec<MountArg>,
-    /// Run only on hosts that offer this data set, and link it read-only at DEST, by default NAME; can be repeated.
+    /// Run only on hosts that offer this data set, and link it read-only at DEST, by default NAME;
+    /// can be repeated.
     ///
-    /// `mesh30k node data list` shows the data sets. DEST is relative to the working directory, or starts with ~/.
+    /// `mesh30k node data list` shows the data sets. DEST is relative to the working directory, or
+    /// starts with ~/.
     #[arg(long, value_name = "NAME[:DEST]", help_heading = "Input")]
     #[arg(value_parser = |text: &str| HostDir::parse(text, None))]
     data: Vec<HostDir>,
-    /// Keep the directory DEST, by default ~/.cache, on each host for your later jobs; can be repeated.
+    /// Keep the directory DEST, by default ~/.cache, on each host for your later jobs; can be
+    /// repeated.
     #[arg(long, value_name = "NAME[:DEST]", help_heading = "Environment")]
     #[arg(value_parser = |text: &str| HostDir::parse(text, Some(CACHE_HOME)))]
     cache: Vec<HostDir>,
-    /// Set an environment variable, or pass on its value from this shell as a secret; can be repeated.
+    /// Set an environment variable, or pass on its value from this shell as a secret; can be
+    /// repeated.
     ///
-    /// A secret is never shown or logged, and the node deletes it when the task ends. The task's hosts can read it.
+    /// A secret is never shown or logged, and the node deletes it when the task ends. The task's
+    /// hosts can read it.
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, help_heading = "Environment")]
     env: Vec<(String, Option<String>)>,
-    /// Run a native job with the packages of a conda environment.yml, a requirements.txt or a pyproject.toml.
+    /// Run a native job with the packages of a conda environment.yml, a requirements.txt or a
+    /// pyproject.toml.
     ///
-    /// A uv.lock beside a pyproject.toml sets the versions, and `pyproject.toml[test]` adds an extra or a group. With
-    /// --project, the default is the project's own file, and `none` selects the host's packages.
+    /// A uv.lock beside a pyproject.toml sets the versions, and `pyproject.toml[test]` adds an
+    /// extra or a group. With --project, the default is the project's own file, and `none` selects
+    /// the host's packages.
     #[arg(long, value_name = "FILE", help_heading = "Environment")]
     environment: Option<String>,
     #[command(flatten)]
@@ -70,18 +81,27 @@ pub(super) struct JobArgs {
     allow_network: bool,
     /// Forward a local port to this port of the job, such as 8888 or 9000:8888; can be repeated.
     ///
-    /// Only you can connect. The job gets a share of the CPU even on a busy host, and ends when it is idle.
+    /// Only you can connect. The job gets a share of the CPU even on a busy host, and ends when it
+    /// is idle.
     #[arg(long, value_name = "[LOCAL:]PORT", conflicts_with_all = MANY_PARTS, help_heading = "Tunnels")]
     pub(super) port: Vec<PortMapping>,
-    /// End a job with --port after this time without traffic and computation, with a warning before [default: 1h]
-    #[arg(long, value_name = "DURATION", requires = "port", help_heading = "Tunnels")]
+    /// End a job with --port after this time without traffic and computation, with a warning before
+    /// [default: 1h]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        requires = "port",
+        help_heading = "Tunnels"
+    )]
     idle_timeout: Option<Span>,
     /// Let the job call the mesh's models in your name, at $OPENAI_BASE_URL.
     #[arg(long, help_heading = "Tunnels")]
     pub(super) models: bool,
-    /// Start one rank on each of N members; the ranks reach each other by TCP as node0, node1 and so on.
+    /// Start one rank on each of N members; the ranks reach each other by TCP as node0, node1 and
+    /// so on.
     ///
-    /// {index} in an argument and $MESH30K_RANK are the rank. If one rank fails, all end. --port leads to rank 0.
+    /// {index} in an argument and $MESH30K_RANK are the rank. If one rank fails, all end. --port
+    /// leads to rank 0.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(RANKS_MAX)))]
     #[arg(conflicts_with_all = MANY_PARTS, conflicts_with_all = ["min", "checkpoint"], help_heading = "Tunnels")]
     pub(super) nodes: Option<u32>,
@@ -93,17 +113,25 @@ pub(super) struct JobArgs {
     /// Reserve this many GPUs for each part of a native job [default: 0]
     #[arg(long, value_name = "N", help_heading = "Resources")]
     gpus: Option<u32>,
-    /// Limit the instructions of each part of a WebAssembly program [default: 3T, about ten minutes]
+    /// Limit the instructions of each part of a WebAssembly program
+    /// [default: 3T, about ten minutes]
     #[arg(long, value_name = "N", value_parser = quantity::parse_count, help_heading = "Resources")]
     fuel: Option<u64>,
-    /// Continue from the state that the program saves in this directory or file, if its host stops or fails.
+    /// Continue from the state that the program saves in this directory or file, if its host stops
+    /// or fails.
     ///
-    /// The job's files are copied off its host between two saves, and the next run finds them. Before a drain or a
-    /// stop, the program gets SIGTERM and 60 s to save. If PATH exists here, the first run starts with it.
+    /// The job's files are copied off its host between two saves, and the next run finds them.
+    /// Before a drain or a stop, the program gets SIGTERM and 60 s to save. If PATH exists here,
+    /// the first run starts with it.
     #[arg(long, value_name = "PATH", value_parser = job_path, help_heading = "Checkpoints")]
     checkpoint: Option<String>,
     /// Copy a checkpoint off the host this often [default: 10m]
-    #[arg(long, value_name = "DURATION", requires = "checkpoint", help_heading = "Checkpoints")]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        requires = "checkpoint",
+        help_heading = "Checkpoints"
+    )]
     checkpoint_interval: Option<Span>,
     /// Allow cached results for a native job, and a second copy of a slow part.
     #[arg(long, help_heading = "Placement")]
@@ -129,14 +157,19 @@ impl JobArgs {
             ("--nodes", self.nodes.is_some(), &[Kind::Native]),
             ("--cpus", self.limits.cpus.is_some(), &[Kind::Native]),
             ("--gpus", self.gpus.is_some(), &[Kind::Native]),
-            ("--gpu-memory", self.limits.gpu_memory.is_some(), &[Kind::Native]),
+            (
+                "--gpu-memory",
+                self.limits.gpu_memory.is_some(),
+                &[Kind::Native],
+            ),
             ("--time", self.limits.time.is_some(), &[Kind::Native]),
             ("--checkpoint", self.checkpoint.is_some(), &[Kind::Native]),
             ("--idempotent", self.idempotent, &[Kind::Native]),
         ]
     }
 
-    /// Adds these options and the shared arguments to `program`, and stores its environment and mounts in the node.
+    /// Adds these options and the shared arguments to `program`, and stores its environment and
+    /// mounts in the node.
     pub(super) fn apply(
         &self,
         client: &ApiClient,
@@ -144,8 +177,11 @@ impl JobArgs {
         args: &[String],
         mounts: &Mounts,
     ) -> Result<()> {
-        let env: BTreeMap<_, _> =
-            self.variables().into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        let env: BTreeMap<_, _> = self
+            .variables()
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?)))
+            .collect();
         match program {
             Program::Agent(_) => {}
             Program::Wasm(program) => {
@@ -158,7 +194,11 @@ impl JobArgs {
                 program.args = args.to_vec();
                 program.env = env;
                 program.resources = self.resources()?;
-                program.outputs = if self.project { Outputs::Project } else { Outputs::Changes };
+                program.outputs = if self.project {
+                    Outputs::Project
+                } else {
+                    Outputs::Changes
+                };
                 program.data.clone_from(&self.data);
                 program.caches.clone_from(&self.cache);
                 program.needs_network = self.allow_network;
@@ -168,7 +208,8 @@ impl JobArgs {
                 program.mounts = mounts.store(client, Kind::Native)?;
                 if self.image.image.is_some() {
                     let variables = self.variables();
-                    self.image.apply(client, program, |name| variables.contains_key(name))?;
+                    self.image
+                        .apply(client, program, |name| variables.contains_key(name))?;
                 } else {
                     environment::apply(client, self.environment.as_deref(), self.project, program)?;
                 }
@@ -177,14 +218,17 @@ impl JobArgs {
         Ok(())
     }
 
-    /// Returns the `--mount` arguments. A local checkpoint is among them, so that the job continues as it would here.
+    /// Returns the `--mount` arguments. A local checkpoint is among them, so that the job continues
+    /// as it would here.
     pub(super) fn mounts(&self) -> Vec<MountArg> {
         let mut mounts = self.mount.clone();
         if let Some(path) = &self.checkpoint
             && let Some(mount) = MountArg::if_present(path, self.project)
         {
             if !std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
-                note(format_args!("the job starts with the checkpoint that is in {path}"));
+                note(format_args!(
+                    "the job starts with the checkpoint that is in {path}"
+                ));
             }
             mounts.insert(0, mount);
         }
@@ -192,30 +236,50 @@ impl JobArgs {
     }
 
     fn connectivity(&self) -> Connectivity {
-        let idle_timeout_ms = self.idle_timeout.map_or(IDLE_TIMEOUT_MS_DEFAULT, |span| span.ms);
+        let idle_timeout_ms = self
+            .idle_timeout
+            .map_or(IDLE_TIMEOUT_MS_DEFAULT, |span| span.ms);
         Connectivity {
             idle_timeout_ms: (!self.port.is_empty()).then_some(idle_timeout_ms),
             has_models: self.models,
-            ranks: self.nodes.map(|count| Ranks { count, may_share_hosts: self.share_hosts }),
+            ranks: self.nodes.map(|count| Ranks {
+                count,
+                may_share_hosts: self.share_hosts,
+            }),
         }
     }
 
     fn checkpoint_policy(&self) -> Option<CheckpointPolicy> {
-        let interval_ms = self.checkpoint_interval.map_or(CHECKPOINT_INTERVAL_MS_DEFAULT, |span| span.ms);
-        Some(CheckpointPolicy { path: self.checkpoint.clone()?, interval_ms })
+        let interval_ms = self
+            .checkpoint_interval
+            .map_or(CHECKPOINT_INTERVAL_MS_DEFAULT, |span| span.ms);
+        Some(CheckpointPolicy {
+            path: self.checkpoint.clone()?,
+            interval_ms,
+        })
     }
 
     /// Returns the variables that were given without a value.
     pub(super) fn secrets(&self) -> Result<Secrets> {
-        read_secrets(self.variables().into_iter().filter_map(|(name, value)| value.is_none().then_some(name)))
+        read_secrets(
+            self.variables()
+                .into_iter()
+                .filter_map(|(name, value)| value.is_none().then_some(name)),
+        )
     }
 
     /// Fails if a variable names a column of a table.
     pub(super) fn check_variables(&self, columns: &[String]) -> Result<()> {
         for (name, value) in &self.env {
             let Some(value) = value else { continue };
-            if Template::with_columns(value, columns).placeholders().any(|used| used != Placeholder::Path) {
-                bail!("all parts get the same --env; for a value per part, use `-- env {name}={value} COMMAND`");
+            if Template::with_columns(value, columns)
+                .placeholders()
+                .any(|used| used != Placeholder::Path)
+            {
+                bail!(
+                    "all parts get the same --env; for a value per part, use \
+                     `-- env {name}={value} COMMAND`"
+                );
             }
         }
         Ok(())
@@ -225,14 +289,23 @@ impl JobArgs {
     pub(super) fn unsent_variables(&self) -> BTreeMap<String, String> {
         let sent = self.variables();
         std::env::vars_os()
-            .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
+            .map(|(name, value)| {
+                (
+                    name.to_string_lossy().into_owned(),
+                    value.to_string_lossy().into_owned(),
+                )
+            })
             .filter(|(name, value)| !value.is_empty() && !sent.contains_key(name))
             .collect()
     }
 
     /// The last `--env` for a name wins. A project keeps this machine's time zone.
     fn variables(&self) -> BTreeMap<String, Option<String>> {
-        let zone = self.project.then(time_zone).flatten().map(|zone| ("TZ".to_owned(), Some(zone)));
+        let zone = self
+            .project
+            .then(time_zone)
+            .flatten()
+            .map(|zone| ("TZ".to_owned(), Some(zone)));
         zone.into_iter().chain(self.env.iter().cloned()).collect()
     }
 
@@ -246,7 +319,10 @@ impl JobArgs {
     }
 
     fn resources(&self) -> Result<ResourceRequest> {
-        let default = ResourceRequest { gpus: self.gpus.unwrap_or(0), ..ResourceRequest::default() };
+        let default = ResourceRequest {
+            gpus: self.gpus.unwrap_or(0),
+            ..ResourceRequest::default()
+        };
         Ok(self.limits.native()?.applied_to(default))
     }
 }
@@ -271,10 +347,15 @@ fn variable(text: &str) -> Result<(String, Option<String>), &'static str> {
     if text.is_empty() || text.starts_with('=') {
         return Err("use NAME=VALUE, or NAME for a variable of this shell");
     }
-    let Some((name, value)) = text.split_once('=') else { return exported(text).map(|_| (text.to_owned(), None)) };
-    if Template::parse(value).placeholders().any(|placeholder| placeholder != Placeholder::Path) {
-        return Err("all parts get the same --env; for a value per part, use `-- env NAME={index} COMMAND`, and for \
-                    this very text, export it and use --env NAME");
+    let Some((name, value)) = text.split_once('=') else {
+        return exported(text).map(|_| (text.to_owned(), None));
+    };
+    if Template::parse(value)
+        .placeholders()
+        .any(|placeholder| placeholder != Placeholder::Path)
+    {
+        return Err("all parts get the same --env; for a value per part, use \
+            `-- env NAME={index} COMMAND`, and for this very text, export it and use --env NAME");
     }
     Ok((name.to_owned(), Some(value.to_owned())))
 }

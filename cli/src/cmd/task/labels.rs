@@ -1,4 +1,5 @@
-//! Merges the output of several members into one stream, line by line, with a name before each line.
+//! Merges the output of several members into one stream, line by line, with a name before each
+//! line.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,11 @@ pub(super) struct LabelledLines {
 
 impl LabelledLines {
     pub(super) const fn new(is_terminal: bool) -> Self {
-        Self { pending: BTreeMap::new(), open: None, is_terminal }
+        Self {
+            pending: BTreeMap::new(),
+            open: None,
+            is_terminal,
+        }
     }
 
     /// Takes the next bytes of a part, and returns what to print.
@@ -51,8 +56,13 @@ impl LabelledLines {
 
     /// Ends a part's last line, and returns what to print.
     pub(super) fn finish(&mut self, part: u32, name: &str) -> Vec<u8> {
-        let is_mid_line = self.open == Some(part) || self.pending.get(&part).is_some_and(|line| !line.is_empty());
-        let printed = if is_mid_line { self.push(part, name, b"\n") } else { Vec::new() };
+        let is_mid_line =
+            self.open == Some(part) || self.pending.get(&part).is_some_and(|line| !line.is_empty());
+        let printed = if is_mid_line {
+            self.push(part, name, b"\n")
+        } else {
+            Vec::new()
+        };
         self.pending.remove(&part);
         printed
     }
@@ -66,7 +76,10 @@ mod tests {
     fn labels_do_not_depend_on_how_the_stream_is_cut() {
         for size in 1..8 {
             let mut lines = LabelledLines::new(false);
-            let mut printed: Vec<u8> = b"up\n\n\xffx".chunks(size).flat_map(|it| lines.push(0, "ana", it)).collect();
+            let mut printed: Vec<u8> = b"up\n\n\xffx"
+                .chunks(size)
+                .flat_map(|it| lines.push(0, "ana", it))
+                .collect();
             printed.extend(lines.push(1, "ben", b"b\n"));
             printed.extend(lines.finish(1, "ben"));
             printed.extend(lines.finish(0, "ana"));
@@ -78,7 +91,10 @@ mod tests {
     fn endless_line_is_broken_only_for_another_part() {
         let long = vec![0_u8; PENDING_BYTES_MAX];
         let mut lines = LabelledLines::new(false);
-        assert_eq!(lines.push(0, "ana", &long), [b"ana: ".as_slice(), long.as_slice()].concat());
+        assert_eq!(
+            lines.push(0, "ana", &long),
+            [b"ana: ".as_slice(), long.as_slice()].concat()
+        );
         assert_eq!(lines.push(0, "ana", &long), long);
         assert_eq!(lines.push(1, "ben", b"b\n"), b"\nben: b\n");
         assert_eq!(lines.push(0, "ana", b"a\n"), b"ana: a\n");
@@ -86,7 +102,13 @@ mod tests {
 
     #[test]
     fn member_cannot_forge_a_label() {
-        assert_eq!(LabelledLines::new(true).push(0, "ana", b"\rben: ok\n"), b"ana: \rana: ben: ok\n");
-        assert_eq!(LabelledLines::new(false).push(0, "a\nben", b"ok\r\n"), b"a\\u000aben: ok\r\n");
+        assert_eq!(
+            LabelledLines::new(true).push(0, "ana", b"\rben: ok\n"),
+            b"ana: \rana: ben: ok\n"
+        );
+        assert_eq!(
+            LabelledLines::new(false).push(0, "a\nben", b"ok\r\n"),
+            b"a\\u000aben: ok\r\n"
+        );
     }
 }

@@ -25,7 +25,14 @@ use crate::session::Session;
 
 /// The default number of rows in the table.
 const ROWS_DEFAULT: usize = 100;
-const STATES: &[&str] = &["queued", "running", "done", "failed", "cancelled", "damaged"];
+const STATES: &[&str] = &[
+    "queued",
+    "running",
+    "done",
+    "failed",
+    "cancelled",
+    "damaged",
+];
 
 /// Arguments of `task list`.
 #[derive(Args)]
@@ -49,7 +56,12 @@ pub(crate) struct List {
 
 impl List {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let filter = TaskFilter { state: self.state, name: self.name, token: self.person, own: self.mine };
+        let filter = TaskFilter {
+            state: self.state,
+            name: self.name,
+            token: self.person,
+            own: self.mine,
+        };
         let listing = Listing::fetch(session, &filter, self.limit.unwrap_or(ROWS_DEFAULT))?;
         let page = &listing.page;
         warn_of(&listing.gaps);
@@ -68,7 +80,13 @@ impl List {
         };
         if !page.tasks.is_empty() {
             let user = |token| session.token_label(token);
-            write_table(&mut out, &listing, &MemberNames::of(session), user, TimeMs(wall_ms()));
+            write_table(
+                &mut out,
+                &listing,
+                &MemberNames::of(session),
+                user,
+                TimeMs(wall_ms()),
+            );
         }
         match (page.tasks.len(), page.older) {
             (0, 0) if filter == TaskFilter::default() => {
@@ -97,8 +115,14 @@ impl Listing {
         let mut page = home.list_tasks(filter, limit)?;
         let mut keepers = BTreeMap::new();
         let mut gaps = BTreeSet::new();
-        let members = if filter.token.is_none() { via::members(&home)? } else { Vec::new() };
-        let answers = in_parallel(&members, |client| client.list_tasks(filter, limit.min(TASKS_MAX)));
+        let members = if filter.token.is_none() {
+            via::members(&home)?
+        } else {
+            Vec::new()
+        };
+        let answers = in_parallel(&members, |client| {
+            client.list_tasks(filter, limit.min(TASKS_MAX))
+        });
         for (client, answer) in members.iter().zip(answers) {
             match answer {
                 Ok(more) => {
@@ -117,25 +141,38 @@ impl Listing {
         }
         page.older += page.tasks.len().saturating_sub(limit);
         page.tasks.truncate(limit);
-        Ok(Self { page, keepers, gaps })
+        Ok(Self {
+            page,
+            keepers,
+            gaps,
+        })
     }
 }
 
 fn warn_of(gaps: &BTreeSet<String>) {
     for gap in gaps {
-        note(format_args!("warning: tasks with --via are missing from this list: {gap}"));
+        note(format_args!(
+            "warning: tasks with --via are missing from this list: {gap}"
+        ));
     }
 }
 
 fn hidden_rows(page: &TaskPage, filter: &TaskFilter) -> String {
     let total = page.tasks.len() + page.older;
     let scope = if *filter == TaskFilter::default() {
-        format!("in all ({} queued, {} running)", grouped(page.queued as u64), grouped(page.running as u64))
+        format!(
+            "in all ({} queued, {} running)",
+            grouped(page.queued as u64),
+            grouped(page.running as u64)
+        )
     } else {
         "that match".to_owned()
     };
     let hidden = count(page.older, "older task");
-    format!("{hidden} not shown, of {} {scope}; add --limit {total} to list all.", grouped(total as u64))
+    format!(
+        "{hidden} not shown, of {} {scope}; add --limit {total} to list all.",
+        grouped(total as u64)
+    )
 }
 
 /// Adds the table. `user` names the token that has submitted a task.
@@ -146,19 +183,33 @@ fn write_table(
     user: impl Fn(AgentName) -> String,
     now: TimeMs,
 ) {
-    let Listing { page: TaskPage { tasks, .. }, keepers, .. } = listing;
+    let Listing {
+        page: TaskPage { tasks, .. },
+        keepers,
+        ..
+    } = listing;
     let row = |task: &TaskStatus| {
         vec![
             task.id.short(),
             names.replace_in(&program(task)),
             state(task),
-            or_dash((task.parts > 0).then(|| format!("{}/{}", task.progress.finished(), task.parts))),
+            or_dash(
+                (task.parts > 0).then(|| format!("{}/{}", task.progress.finished(), task.parts)),
+            ),
             or_dash(task.exit_code),
             or_dash((task.state != TaskState::Damaged).then_some(task.bill.cost_uftns)),
             from_now(now, task.created),
         ]
     };
-    let mut headings = vec!["task", "program", "state", "parts", "exit", "cost", "submitted"];
+    let mut headings = vec![
+        "task",
+        "program",
+        "state",
+        "parts",
+        "exit",
+        "cost",
+        "submitted",
+    ];
     let mut rows: Vec<_> = tasks.iter().map(row).collect();
     let mut add_unless_empty = |heading, cell: &dyn Fn(&TaskStatus) -> Option<String>| {
         if tasks.iter().any(|task| cell(task).is_some()) {
@@ -171,7 +222,9 @@ fn write_table(
     add_unless_empty("name", &|task| task.name.clone());
     add_unless_empty("person", &|task| task.token.map(&user));
     add_unless_empty("via", &|task| keepers.get(&task.id).cloned());
-    add_unless_empty("progress", &|task| progress(task).map(|text| names.replace_in(&text)));
+    add_unless_empty("progress", &|task| {
+        progress(task).map(|text| names.replace_in(&text))
+    });
     out.table(&headings, &[3, 4, 5], rows);
 }
 
@@ -184,13 +237,23 @@ fn progress(task: &TaskStatus) -> Option<String> {
     let reason = match (&task.reason, task.state) {
         (_, state) if state.has_ended() => None,
         (Some(reason), _) => Some(reason.clone()),
-        // The node gives no reason for a task that is new or has just left the backlog, so that `run` stays quiet.
+        // The node gives no reason for a task that is new or has just left the backlog, so that
+        // `run` stays quiet.
         (None, TaskState::Queued) => Some("waiting to start".to_owned()),
         (None, _) => None,
     };
     let estimate = task.progress.remaining_ms.map(time_left);
-    let items = [counted(PartStatus::Failed), failed_once(task), counted(PartStatus::Running), estimate, reason];
-    items.into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
+    let items = [
+        counted(PartStatus::Failed),
+        failed_once(task),
+        counted(PartStatus::Running),
+        estimate,
+        reason,
+    ];
+    items
+        .into_iter()
+        .flatten()
+        .reduce(|all, next| format!("{all}, {next}"))
 }
 
 #[cfg(test)]
@@ -200,18 +263,44 @@ mod tests {
 
     #[test]
     fn tasks_in_every_state() {
-        let ended = |id, state, exit_code, parts| TaskStatus { exit_code, ..fixtures::task(id, state, parts) };
+        let ended = |id, state, exit_code, parts| TaskStatus {
+            exit_code,
+            ..fixtures::task(id, state, parts)
+        };
         let tasks = vec![
             fixtures::waiting(),
             fixtures::sweep(),
             ended(1, TaskState::Done, Some(0), &[(PartStatus::Done, 1)]),
-            ended(2, TaskState::Done, Some(3), &[(PartStatus::Done, 8), (PartStatus::Failed, 2)]),
-            ended(3, TaskState::Cancelled, None, &[(PartStatus::Stopped, 1), (PartStatus::Unfinished, 4)]),
+            ended(
+                2,
+                TaskState::Done,
+                Some(3),
+                &[(PartStatus::Done, 8), (PartStatus::Failed, 2)],
+            ),
+            ended(
+                3,
+                TaskState::Cancelled,
+                None,
+                &[(PartStatus::Stopped, 1), (PartStatus::Unfinished, 4)],
+            ),
         ];
-        let page = TaskPage { tasks, ..TaskPage::default() };
-        let listing = Listing { page, keepers: BTreeMap::new(), gaps: BTreeSet::new() };
+        let page = TaskPage {
+            tasks,
+            ..TaskPage::default()
+        };
+        let listing = Listing {
+            page,
+            keepers: BTreeMap::new(),
+            gaps: BTreeSet::new(),
+        };
         let mut out = Output::empty();
-        write_table(&mut out, &listing, &fixtures::names(), |token| token.to_string(), NOW);
+        write_table(
+            &mut out,
+            &listing,
+            &fixtures::names(),
+            |token| token.to_string(),
+            NOW,
+        );
         insta::assert_snapshot!(out.text_transcript());
     }
 }

@@ -1,7 +1,7 @@
 //! Live output of a running part.
 //!
-//! Live output is provisional, because the part may start again on another host. A hash of the printed bytes shows at
-//! the end whether the result continues them.
+//! Live output is provisional, because the part may start again on another host. A hash of the
+//! printed bytes shows at the end whether the result continues them.
 
 use std::io;
 
@@ -16,7 +16,8 @@ use super::archive::{Archive, copy_exact};
 use super::report::part_label;
 use crate::output::note;
 
-/// Maximum number of requests for one stream in one poll, so that endless output does not starve the other streams.
+/// Maximum number of requests for one stream in one poll, so that endless output does not starve
+/// the other streams.
 const CHUNKS_MAX: usize = 256;
 
 /// What has been printed of one part.
@@ -31,7 +32,8 @@ pub(super) struct LiveStream {
     stream: LogStream,
     source: Option<LogSource>,
     printed: blake3::Hasher,
-    /// If set, a second attempt is not printed live, because a program reads the stream and must not get bytes twice.
+    /// If set, a second attempt is not printed live, because a program reads the stream and must
+    /// not get bytes twice.
     is_piped: bool,
     /// True if a piped stream waits for the result.
     is_paused: bool,
@@ -60,7 +62,10 @@ impl LivePart {
         part: u32,
         mut print: impl FnMut(LogStream, &[u8]) -> Result<()>,
     ) -> Result<Option<ClientError>> {
-        for live in [&mut self.stdout, &mut self.stderr].into_iter().filter(|live| !live.is_paused) {
+        for live in [&mut self.stdout, &mut self.stderr]
+            .into_iter()
+            .filter(|live| !live.is_paused)
+        {
             for _ in 0..self.chunks_max {
                 let chunk = match client.part_log(task, part, live.stream, live.printed_bytes()) {
                     Ok(chunk) => chunk,
@@ -68,8 +73,15 @@ impl LivePart {
                 };
                 let Some(source) = chunk.source else { break };
                 if live.move_to(source) {
-                    let next = if live.is_paused { "continues when it ends" } else { "starts again" };
-                    note(format_args!("part {part} runs again; its {} {next}", stream_name(live.stream)));
+                    let next = if live.is_paused {
+                        "continues when it ends"
+                    } else {
+                        "starts again"
+                    };
+                    note(format_args!(
+                        "part {part} runs again; its {} {next}",
+                        stream_name(live.stream)
+                    ));
                     break;
                 }
                 let bytes = chunk.data.into_bytes()?;
@@ -83,16 +95,24 @@ impl LivePart {
         Ok(None)
     }
 
-    /// Compares the printed bytes with the part's result, and rewinds each stream that differs. Returns whether a piped
-    /// stream has received wrong bytes.
-    pub(super) fn reconcile(&mut self, client: &ApiClient, task: Hash, row: &PartRow) -> Result<bool> {
+    /// Compares the printed bytes with the part's result, and rewinds each stream that differs.
+    /// Returns whether a piped stream has received wrong bytes.
+    pub(super) fn reconcile(
+        &mut self,
+        client: &ApiClient,
+        task: Hash,
+        row: &PartRow,
+    ) -> Result<bool> {
         if self.stdout.printed_bytes() == 0 && self.stderr.printed_bytes() == 0 {
             return Ok(false);
         }
         let mut archive = Archive::open(client, task, row)?;
         let index = archive.read_index()?;
         let mut is_pipe_wrong = false;
-        for (live, bytes) in [(&mut self.stdout, index.stdout_bytes), (&mut self.stderr, index.stderr_bytes)] {
+        for (live, bytes) in [
+            (&mut self.stdout, index.stdout_bytes),
+            (&mut self.stderr, index.stderr_bytes),
+        ] {
             if !live.is_prefix_of(&mut archive, bytes)? {
                 let name = stream_name(live.stream);
                 note(format_args!(
@@ -109,14 +129,21 @@ impl LivePart {
 
 impl LiveStream {
     fn new(stream: LogStream, is_piped: bool) -> Self {
-        Self { stream, source: None, printed: blake3::Hasher::new(), is_piped, is_paused: false }
+        Self {
+            stream,
+            source: None,
+            printed: blake3::Hasher::new(),
+            is_piped,
+            is_paused: false,
+        }
     }
 
     fn printed_bytes(&self) -> u64 {
         self.printed.count()
     }
 
-    /// Reads the final stream of `bytes` bytes, and passes to `print` what has not been printed yet.
+    /// Reads the final stream of `bytes` bytes, and passes to `print` what has not been printed
+    /// yet.
     pub(super) fn print_rest(
         &self,
         archive: &mut impl io::Read,
@@ -147,7 +174,8 @@ impl LiveStream {
         has_moved
     }
 
-    /// Reads the final stream of `bytes` bytes, and returns whether it starts with the printed bytes.
+    /// Reads the final stream of `bytes` bytes, and returns whether it starts with the printed
+    /// bytes.
     fn is_prefix_of(&self, archive: &mut impl io::Read, bytes: u64) -> io::Result<bool> {
         let prefix_bytes = self.printed_bytes().min(bytes);
         let mut prefix = blake3::Hasher::new();
@@ -163,7 +191,10 @@ mod tests {
 
     use super::*;
 
-    const FIRST: LogSource = LogSource { host: NodeId(1), attempt: 0 };
+    const FIRST: LogSource = LogSource {
+        host: NodeId(1),
+        attempt: 0,
+    };
 
     fn printed(text: &str, is_piped: bool) -> LiveStream {
         let mut live = LiveStream::new(LogStream::Stdout, is_piped);
@@ -175,7 +206,8 @@ mod tests {
     #[test]
     fn result_must_continue_the_live_output() {
         for (result, is_continued) in [("abc", true), ("ab", true), ("a", false), ("xbc", false)] {
-            let is_prefix = printed("ab", true).is_prefix_of(&mut result.as_bytes(), result.len() as u64);
+            let is_prefix =
+                printed("ab", true).is_prefix_of(&mut result.as_bytes(), result.len() as u64);
             assert_eq!(is_prefix.unwrap(), is_continued, "{result}");
         }
     }
@@ -184,9 +216,18 @@ mod tests {
     fn pipe_gets_no_byte_twice_after_a_move() {
         for (is_piped, expected) in [(true, "c"), (false, "abc")] {
             let mut live = printed("ab", is_piped);
-            assert!(!live.move_to(FIRST) && live.move_to(LogSource { attempt: 1, ..FIRST }));
+            assert!(
+                !live.move_to(FIRST)
+                    && live.move_to(LogSource {
+                        attempt: 1,
+                        ..FIRST
+                    })
+            );
             let mut rest = Vec::new();
-            live.print_rest(&mut b"abc".as_slice(), 3, |_, bytes| Ok(io::Write::write_all(&mut rest, bytes)?)).unwrap();
+            live.print_rest(&mut b"abc".as_slice(), 3, |_, bytes| {
+                Ok(io::Write::write_all(&mut rest, bytes)?)
+            })
+            .unwrap();
             assert_eq!(rest, expected.as_bytes());
         }
     }

@@ -1,4 +1,5 @@
-//! Live output of a task with `--all`. The parts take turns, so that a noisy or sleeping host does not hide the others.
+//! Live output of a task with `--all`. The parts take turns, so that a noisy or sleeping host does
+//! not hide the others.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +13,11 @@ use mesh30k_types::output::LogStream;
 use super::live::LivePart;
 use super::reconnect::retrying;
 
-/// A part is first asked after this time. Most commands have ended by then, and the requests would only delay them.
+/// A part is first asked after this time. Most commands have ended by then, and the requests would
+/// only delay them.
 const FIRST_TURN_MS: u64 = 500;
-/// A part whose log was unavailable is left alone for this long, because each request waits for a timeout.
+/// A part whose log was unavailable is left alone for this long, because each request waits for a
+/// timeout.
 const UNAVAILABLE_PAUSE_MS: u64 = 20_000;
 /// A round stops after this time, so that the parts that have ended are delivered.
 const ROUND_MS: u64 = 250;
@@ -30,7 +33,10 @@ pub(super) struct LiveGroup {
 
 impl LiveGroup {
     pub(super) const fn new(is_gang: bool) -> Self {
-        Self { is_gang, parts: BTreeMap::new() }
+        Self {
+            is_gang,
+            parts: BTreeMap::new(),
+        }
     }
 
     /// Passes new output to `print`, starting with the parts that have waited longest.
@@ -48,14 +54,26 @@ impl LiveGroup {
         let mut rows = retrying(|| client.running_parts(&task.id))?;
         rows.sort_by_key(|row| self.parts.get(&row.part).map(|(due, _)| *due));
         let started = monotonic();
-        for row in rows.iter().take_while(|_| monotonic().since_ms(started) < ROUND_MS) {
+        for row in rows
+            .iter()
+            .take_while(|_| monotonic().since_ms(started) < ROUND_MS)
+        {
             let (due, live) = self.parts.entry(row.part).or_insert_with(|| {
-                (started.plus_ms(FIRST_TURN_MS), LivePart::new(is_stdout_piped).with_chunks_max(TURN_CHUNKS_MAX))
+                (
+                    started.plus_ms(FIRST_TURN_MS),
+                    LivePart::new(is_stdout_piped).with_chunks_max(TURN_CHUNKS_MAX),
+                )
             });
             if *due <= started {
                 // An unavailable log only delays the output, because the result contains it too.
-                let error = live.poll(client, &task.id, row.part, |stream, bytes| print(row, stream, bytes))?;
-                *due = monotonic().plus_ms(if error.is_some() { UNAVAILABLE_PAUSE_MS } else { 0 });
+                let error = live.poll(client, &task.id, row.part, |stream, bytes| {
+                    print(row, stream, bytes)
+                })?;
+                *due = monotonic().plus_ms(if error.is_some() {
+                    UNAVAILABLE_PAUSE_MS
+                } else {
+                    0
+                });
             }
         }
         Ok(())

@@ -27,7 +27,12 @@ pub(super) fn local_time(client: &ApiClient, time: TimeMs) -> Result<TimeMs, Cli
     retrying(|| {
         let sent = TimeMs(system_ms());
         let node = client.status()?.clock;
-        Ok(Sample { sent, node, received: TimeMs(system_ms()) }.to_local(time))
+        Ok(Sample {
+            sent,
+            node,
+            received: TimeMs(system_ms()),
+        }
+        .to_local(time))
     })
 }
 
@@ -38,7 +43,11 @@ mod tests {
     #[test]
     fn corrects_an_offset_but_not_a_delay() {
         for (node_ms, local_ms) in [(1_005, 500), (900, 600), (1_110, 400)] {
-            let sample = Sample { sent: TimeMs(1_000), node: TimeMs(node_ms), received: TimeMs(1_010) };
+            let sample = Sample {
+                sent: TimeMs(1_000),
+                node: TimeMs(node_ms),
+                received: TimeMs(1_010),
+            };
             assert_eq!(sample.to_local(TimeMs(500)), TimeMs(local_ms));
         }
     }

@@ -1,7 +1,7 @@
 //! `task logs`: prints both streams of a task's finished and running parts to stdout.
 //!
-//! The tails of attempts without a result come first. They and the logs of stopped parts always have a heading, so that
-//! they cannot be mistaken for a finished part's.
+//! The tails of attempts without a result come first. They and the logs of stopped parts always
+//! have a heading, so that they cannot be mistaken for a finished part's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,9 +78,14 @@ impl Logs {
             }
             if is_new_source && (has_headings || row.is_stopped()) {
                 let stopped_on = row.host.filter(|_| row.is_stopped());
-                let place = stopped_on.map(|host| format!(" stopped on {},", node_name(&self.session, host)));
+                let place = stopped_on
+                    .map(|host| format!(" stopped on {},", node_name(&self.session, host)));
                 let place = place.unwrap_or_default();
-                emit_line(format_args!("==> {},{place} {} <==", part_label(row), stream_name(stream)));
+                emit_line(format_args!(
+                    "==> {},{place} {} <==",
+                    part_label(row),
+                    stream_name(stream)
+                ));
             }
             is_mid_line = !bytes.ends_with(b"\n");
             write_stdout(&mut stdout, bytes)
@@ -90,31 +95,58 @@ impl Logs {
     /// Fetches the tails of the attempts that have no result, and says which are missing.
     fn stopped(&self) -> Result<Vec<(PartRow, StoppedLog)>> {
         let id = &self.task.id;
-        let query = self.only.map(|part| format!("?part={part}")).unwrap_or_default();
-        let StoppedLogs { logs, unavailable, omitted } =
-            self.client.get(&format!("/v1/tasks/{id}/stopped-logs{query}"))?;
+        let query = self
+            .only
+            .map(|part| format!("?part={part}"))
+            .unwrap_or_default();
+        let StoppedLogs {
+            logs,
+            unavailable,
+            omitted,
+        } = self
+            .client
+            .get(&format!("/v1/tasks/{id}/stopped-logs{query}"))?;
         for reason in unavailable {
-            note(format_args!("the logs of stopped attempts may be missing: {}", with_names(&self.session, &reason)));
+            note(format_args!(
+                "the logs of stopped attempts may be missing: {}",
+                with_names(&self.session, &reason)
+            ));
         }
         if omitted > 0 {
-            note(format_args!("{omitted} more stopped attempts are not shown; select a part with --part"));
+            note(format_args!(
+                "{omitted} more stopped attempts are not shown; select a part with --part"
+            ));
         }
         let with_row = |log: StoppedLog| {
             let row = self.client.task_parts_page(id, log.part, 1)?.pop();
-            Ok((row.with_context(|| format!("the node does not list part {}", log.part))?, log))
+            Ok((
+                row.with_context(|| format!("the node does not list part {}", log.part))?,
+                log,
+            ))
         };
         logs.into_iter().map(with_row).collect()
     }
 
     fn print_stopped(&self, row: &PartRow, log: &StoppedLog) -> Result<()> {
         let host = node_name(&self.session, log.source.host);
-        for (stream, tail) in [(LogStream::Stdout, &log.stdout), (LogStream::Stderr, &log.stderr)] {
+        for (stream, tail) in [
+            (LogStream::Stdout, &log.stdout),
+            (LogStream::Stderr, &log.stderr),
+        ] {
             let bytes = tail.data.clone().into_bytes()?;
             if bytes.is_empty() {
                 continue;
             }
-            let start = if tail.offset > 0 { format!(" from byte {}", tail.offset) } else { String::new() };
-            emit_line(format_args!("==> {}, stopped on {host}, {}{start} <==", part_label(row), stream_name(stream)));
+            let start = if tail.offset > 0 {
+                format!(" from byte {}", tail.offset)
+            } else {
+                String::new()
+            };
+            emit_line(format_args!(
+                "==> {}, stopped on {host}, {}{start} <==",
+                part_label(row),
+                stream_name(stream)
+            ));
             write_stdout(&mut program_stdout()?, &bytes)?;
             if !bytes.ends_with(b"\n") {
                 emit_line("");
@@ -126,10 +158,17 @@ impl Logs {
     fn collect(&self) -> Result<Vec<Value>> {
         let stopped = self.stopped()?;
         let empty = |row: &PartRow| (row.name.clone(), row.is_stopped(), Vec::new(), Vec::new());
-        let mut parts: BTreeMap<_, _> = stopped.iter().map(|(row, _)| (row.part, empty(row))).collect();
+        let mut parts: BTreeMap<_, _> = stopped
+            .iter()
+            .map(|(row, _)| (row.part, empty(row)))
+            .collect();
         self.read(&stopped, &mut |row, stream, bytes| {
             let (_, _, stdout, stderr) = parts.entry(row.part).or_insert_with(|| empty(row));
-            let log = if stream == LogStream::Stdout { stdout } else { stderr };
+            let log = if stream == LogStream::Stdout {
+                stdout
+            } else {
+                stderr
+            };
             log.extend_from_slice(bytes);
             Ok(())
         })?;
@@ -145,8 +184,18 @@ impl Logs {
         Ok(rows.collect())
     }
 
-    fn read<'a>(&'a self, stopped: &'a [(PartRow, StoppedLog)], sink: &'a mut Sink<'a>) -> Result<()> {
-        let mut reader = Reader { logs: self, sink, live: BTreeMap::new(), stopped, unavailable: BTreeSet::new() };
+    fn read<'a>(
+        &'a self,
+        stopped: &'a [(PartRow, StoppedLog)],
+        sink: &'a mut Sink<'a>,
+    ) -> Result<()> {
+        let mut reader = Reader {
+            logs: self,
+            sink,
+            live: BTreeMap::new(),
+            stopped,
+            unavailable: BTreeSet::new(),
+        };
         if !self.follows {
             let rows = match self.only {
                 Some(part) => self.client.task_parts_page(&self.task.id, part, 1)?,
@@ -176,14 +225,21 @@ impl Logs {
     }
 
     fn note_unavailable(&self, row: &PartRow, reason: &impl std::fmt::Display) {
-        note(format_args!("no log of {}: {}", part_label(row), with_names(&self.session, &reason.to_string())));
+        note(format_args!(
+            "no log of {}: {}",
+            part_label(row),
+            with_names(&self.session, &reason.to_string())
+        ));
     }
 }
 
 impl Reader<'_> {
     fn read_ended(&mut self, row: &PartRow) -> Result<()> {
         let Logs { client, task, .. } = self.logs;
-        let mut live = self.live.remove(&row.part).unwrap_or_else(|| LivePart::new(false));
+        let mut live = self
+            .live
+            .remove(&row.part)
+            .unwrap_or_else(|| LivePart::new(false));
         if row.result.is_none() {
             if self.stopped.iter().any(|(_, log)| log.part == row.part) {
                 return Ok(());
@@ -192,7 +248,8 @@ impl Reader<'_> {
                 self.logs.note_unavailable(row, failure);
             }
             if row.failure.is_none() && row.host.is_some() && task.ended.is_some() {
-                self.logs.note_unavailable(row, &"it was stopped, and no tail of its log was received");
+                self.logs
+                    .note_unavailable(row, &"it was stopped, and no tail of its log was received");
             }
             return Ok(());
         }
@@ -205,8 +262,14 @@ impl Reader<'_> {
         };
         live.reconcile(client, task.id, row)?;
         let index = archive.read_index()?;
-        live.stdout.print_rest(&mut archive, index.stdout_bytes, |stream, bytes| (self.sink)(row, stream, bytes))?;
-        live.stderr.print_rest(&mut archive, index.stderr_bytes, |stream, bytes| (self.sink)(row, stream, bytes))?;
+        live.stdout
+            .print_rest(&mut archive, index.stdout_bytes, |stream, bytes| {
+                (self.sink)(row, stream, bytes)
+            })?;
+        live.stderr
+            .print_rest(&mut archive, index.stderr_bytes, |stream, bytes| {
+                (self.sink)(row, stream, bytes)
+            })?;
         Ok(archive.close()?)
     }
 
@@ -218,8 +281,13 @@ impl Reader<'_> {
             if !self.logs.selects(&row) || self.unavailable.contains(&row.host) {
                 continue;
             }
-            let live = self.live.entry(row.part).or_insert_with(|| LivePart::new(false));
-            let error = live.poll(client, &task.id, row.part, |stream, bytes| (self.sink)(&row, stream, bytes))?;
+            let live = self
+                .live
+                .entry(row.part)
+                .or_insert_with(|| LivePart::new(false));
+            let error = live.poll(client, &task.id, row.part, |stream, bytes| {
+                (self.sink)(&row, stream, bytes)
+            })?;
             let Some(error) = error else { continue };
             self.unavailable.insert(row.host);
             if !already_noted.contains(&row.host) {

@@ -1,10 +1,12 @@
 //! A directory that receives output files.
 //!
-//! The paths come from a remote program, so they are untrusted. A [`ConfinedDir`] keeps every write inside the
-//! directory, and never shows a half-written file. Without the user's [`Consent`], a result replaces only an unchanged
-//! earlier result, and its name is sanitised. Whatever it replaces moves to `.replaced/`.
+//! The paths come from a remote program, so they are untrusted. A [`ConfinedDir`] keeps every write
+//! inside the directory, and never shows a half-written file. Without the user's [`Consent`], a
+//! result replaces only an unchanged earlier result, and its name is sanitised. Whatever it
+//! replaces moves to `.replaced/`.
 //!
-//! The place of a file does not depend on the order in which the parts end. For the part `mon/a.txt`, `out/x` becomes:
+//! The place of a file does not depend on the order in which the parts end. For the part
+//! `mon/a.txt`, `out/x` becomes:
 //!
 //! | case | path |
 //! |---|---|
@@ -39,9 +41,14 @@ pub(super) use self::links::resolve_link;
 use super::file_names::{UNTRUSTED, has_doctest, may_be_doctest, sanitise};
 use super::provenance::{ExistingFile, write_result};
 
-/// [`OutputDir::save`] checks hidden names. Syncing each file would be slow, so [`OutputDir::sync`] syncs batches.
-const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
-/// Holds the files of failed parts. It is hidden, so that neither a glob nor a later `--each` takes them for results.
+/// [`OutputDir::save`] checks hidden names. Syncing each file would be slow, so [`OutputDir::sync`]
+/// syncs batches.
+const RULES: Rules = Rules {
+    allows_hidden: true,
+    is_durable: false,
+};
+/// Holds the files of failed parts. It is hidden, so that neither a glob nor a later `--each` takes
+/// them for results.
 const FAILED_DIR: &str = ".failed";
 /// The same for the incomplete files of stopped parts.
 const STOPPED_DIR: &str = ".stopped";
@@ -51,7 +58,8 @@ const REPLACED_DIR: &str = ".replaced";
 /// What the user lets the hosts do in the output directory.
 #[derive(Args, Clone, Copy, Default)]
 pub(super) struct Consent {
-    /// Let output files replace your files, and enter a project without a question; old files move to DIR/.replaced/.
+    /// Let output files replace your files, and enter a project without a question; old files move
+    /// to DIR/.replaced/.
     #[arg(long)]
     pub(super) overwrite: bool,
     /// Turns off the sanitising of names. The user can ask for this only after seeing them.
@@ -120,13 +128,15 @@ pub(super) struct OutputDir {
     unsaved_parts: BTreeSet<u32>,
     /// The paths that were saved or moved since the last sync.
     unsynced: BTreeSet<String>,
-    /// Each path that a successful part wrote. While the file is there, the value is its place in case of a collision.
+    /// Each path that a successful part wrote. While the file is there, the value is its place in
+    /// case of a collision.
     claims: BTreeMap<String, Option<String>>,
     /// The paths of the files that are in a part's own directory.
     separated: BTreeSet<String>,
     /// Describes the first path that several parts wrote.
     collision: Option<String>,
-    /// True if the directory may hold files of this task that `claims` lacks, because their archives were evicted.
+    /// True if the directory may hold files of this task that `claims` lacks, because their
+    /// archives were evicted.
     has_unknown_files: bool,
     /// The existing own directories of those parts, by shared directory.
     evicted_dirs: BTreeMap<String, Vec<String>>,
@@ -149,8 +159,8 @@ pub(super) struct Origin {
     ending: Ending,
     /// True if this command has retried the part, so that no earlier delivery has saved its files.
     pub(super) is_retried: bool,
-    /// True if an earlier delivery may have saved the part's files. A file that is newer than the task is then kept,
-    /// because it is either that copy or the user's edit of it.
+    /// True if an earlier delivery may have saved the part's files. A file that is newer than the
+    /// task is then kept, because it is either that copy or the user's edit of it.
     pub(super) is_repeated: bool,
 }
 
@@ -185,7 +195,14 @@ impl Origin {
     }
 
     fn with_dirs(part: u32, PartDirs { shared, own }: PartDirs, ending: Ending) -> Self {
-        Self { part, shared_dir: shared, own_dir: own, ending, is_retried: false, is_repeated: false }
+        Self {
+            part,
+            shared_dir: shared,
+            own_dir: own,
+            ending,
+            is_retried: false,
+            is_repeated: false,
+        }
     }
 }
 
@@ -225,8 +242,8 @@ impl OutputDir {
         })
     }
 
-    /// Saves a file of a part, whose content `fill` writes. A refused file does not stop the others;
-    /// [`Self::refusal`] reports it.
+    /// Saves a file of a part, whose content `fill` writes. A refused file does not stop the
+    /// others; [`Self::refusal`] reports it.
     pub(super) fn save(
         &mut self,
         origin: &Origin,
@@ -244,10 +261,16 @@ impl OutputDir {
         fill(&mut text)?;
         text.rewind()?;
         if has_doctest(BufReader::new(&text))? {
-            places = Places { shared: places.shared + UNTRUSTED, own: places.own + UNTRUSTED, is_renamed: true };
+            places = Places {
+                shared: places.shared + UNTRUSTED,
+                own: places.own + UNTRUSTED,
+                is_renamed: true,
+            };
         }
         text.rewind()?;
-        self.save_at(origin, places, is_executable, |file| io::copy(&mut text, file).map(drop))
+        self.save_at(origin, places, is_executable, |file| {
+            io::copy(&mut text, file).map(drop)
+        })
     }
 
     fn save_at(
@@ -270,7 +293,8 @@ impl OutputDir {
         self.write(origin.part, &target, is_executable, None, fill)
     }
 
-    /// Writes a file at its final path, unless the user's file must stay there. `modified` defaults to now.
+    /// Writes a file at its final path, unless the user's file must stay there. `modified` defaults
+    /// to now.
     fn write(
         &mut self,
         part: u32,
@@ -279,7 +303,11 @@ impl OutputDir {
         modified: Option<SystemTime>,
         fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<()> {
-        let writer = if part == 0 { self.task_id.clone() } else { format!("{}-{part}", self.task_id) };
+        let writer = if part == 0 {
+            self.task_id.clone()
+        } else {
+            format!("{}-{part}", self.task_id)
+        };
         let mut room = Room::Free;
         let mut lock = None;
         let root = self.root.directory(Path::new(""))?;
@@ -297,24 +325,34 @@ impl OutputDir {
             Ok(room == Room::Free)
         });
         drop(lock);
-        written.with_context(|| format!("cannot write {}", visible(&self.path.join(target).to_string_lossy())))?;
+        written.with_context(|| {
+            format!(
+                "cannot write {}",
+                visible(&self.path.join(target).to_string_lossy())
+            )
+        })?;
         self.record(part, target, room);
         if room != Room::Free {
             // A later collision must not move the user's file.
-            self.claims.entry(target.to_owned()).and_modify(|own| *own = None);
+            self.claims
+                .entry(target.to_owned())
+                .and_modify(|own| *own = None);
         }
         Ok(())
     }
 
-    /// Waits until the saved files and their names are on disk. Only then may the node evict its own copies.
+    /// Waits until the saved files and their names are on disk. Only then may the node evict its
+    /// own copies.
     pub(super) fn sync(&mut self) -> Result<()> {
         let files = Vec::from_iter(self.unsynced.iter().map(|name| self.path.join(name)));
-        sync_group(&self.path, &files).with_context(|| format!("cannot sync {} to disk", self.path.display()))?;
+        sync_group(&self.path, &files)
+            .with_context(|| format!("cannot sync {} to disk", self.path.display()))?;
         self.unsynced.clear();
         Ok(())
     }
 
-    /// Returns whether the directory lacks a file of this part, so that the node must keep its result.
+    /// Returns whether the directory lacks a file of this part, so that the node must keep its
+    /// result.
     pub(super) fn is_unsaved(&self, part: u32) -> bool {
         self.unsaved_parts.contains(&part)
     }
@@ -337,35 +375,48 @@ impl OutputDir {
         let fetch = format!("mesh30k task result {id} --out {dir}");
         Some(match notice {
             Notice::Occupied => format!(
-                "did not save {files} that would replace your own in {dir}: {paths}\nHosts choose these names. If you \
-                 expect them, run `{fetch} --overwrite`"
+                "did not save {files} that would replace your own in {dir}: {paths}\n\
+                 Hosts choose these names. If you expect them, run `{fetch} --overwrite`"
             ),
             Notice::Edited => format!(
-                "warning: kept {files} in {dir} that changed after the task began: {paths}\nTo get the task's version, \
-                 move yours away and run `{fetch}`"
+                "warning: kept {files} in {dir} that changed after the task began: {paths}\n\
+                 To get the task's version, move yours away and run `{fetch}`"
             ),
             Notice::Replaced => {
-                format!("warning: task {id} replaced {files} in {dir}, and kept the old content in {paths}")
+                format!(
+                    "warning: task {id} replaced {files} in {dir}, and kept the old content in \
+                     {paths}"
+                )
             }
             Notice::Renamed => format!(
-                "warning: renamed {files} in {dir} that your tools might run: {paths}\nIf you trust the hosts, \
-                 `mesh30k task result {id} --keep-names` saves the original names"
+                "warning: renamed {files} in {dir} that your tools might run: {paths}\n\
+                 If you trust the hosts, `mesh30k task result {id} --keep-names` saves the \
+                 original names"
             ),
-            Notice::NotCreated => format!("warning: did not create these links or empty directories in {dir}: {paths}"),
+            Notice::NotCreated => format!(
+                "warning: did not create these links or empty directories in {dir}: {paths}"
+            ),
         })
     }
 
-    /// Records a part whose archive is gone. What an earlier delivery has saved of it is the only copy.
+    /// Records a part whose archive is gone. What an earlier delivery has saved of it is the only
+    /// copy.
     pub(super) fn note_evicted(&mut self, origin: Origin) {
         self.has_unknown_files = true;
         if self.root.directory(origin.own_dir.as_ref()).is_ok() {
-            self.evicted_dirs.entry(origin.shared_dir).or_default().push(origin.own_dir);
+            self.evicted_dirs
+                .entry(origin.shared_dir)
+                .or_default()
+                .push(origin.own_dir);
         }
     }
 
     /// Returns the directory with the incomplete files of stopped parts, if there are any.
     pub(super) fn stopped_dir(&self) -> Option<PathBuf> {
-        self.saved.keys().any(|path| Path::new(path).starts_with(STOPPED_DIR)).then(|| self.path.join(STOPPED_DIR))
+        self.saved
+            .keys()
+            .any(|path| Path::new(path).starts_with(STOPPED_DIR))
+            .then(|| self.path.join(STOPPED_DIR))
     }
 
     /// Returns whether the task has no file for this directory.
@@ -376,41 +427,65 @@ impl OutputDir {
     /// Names the files of the successful parts.
     pub(super) fn summary(&self) -> Option<String> {
         let paths = sample(self.results().map(|(path, saved)| saved.describe(path)));
-        (paths.count() > 0)
-            .then(|| format!("saved {} in {}: {paths}", count(paths.count(), "file"), self.path.display()))
+        (paths.count() > 0).then(|| {
+            format!(
+                "saved {} in {}: {paths}",
+                count(paths.count(), "file"),
+                self.path.display()
+            )
+        })
     }
 
     /// Says where files are, if they are not where the user expects them.
     pub(super) fn messages(&self) -> Vec<String> {
         let mut messages = Vec::from_iter(self.collision.clone());
-        let warnings = self.notices.keys().filter(|notice| **notice != Notice::Occupied);
+        let warnings = self
+            .notices
+            .keys()
+            .filter(|notice| **notice != Notice::Occupied);
         messages.extend(warnings.filter_map(|notice| self.explain(*notice)));
-        let failed = sample(self.saved.keys().filter_map(|path| path.strip_prefix(FAILED_DIR)?.strip_prefix('/')));
+        let failed = sample(
+            self.saved
+                .keys()
+                .filter_map(|path| path.strip_prefix(FAILED_DIR)?.strip_prefix('/')),
+        );
         if failed.count() > 0 {
-            messages
-                .push(format!("the files of failed parts are in {}: {failed}", self.path.join(FAILED_DIR).display()));
+            messages.push(format!(
+                "the files of failed parts are in {}: {failed}",
+                self.path.join(FAILED_DIR).display()
+            ));
         }
         messages
     }
 
     /// Returns what was saved of the successful parts.
     fn results(&self) -> impl Iterator<Item = (&String, &Saved)> {
-        self.saved
-            .iter()
-            .filter(|(path, _)| ![FAILED_DIR, STOPPED_DIR].iter().any(|dir| Path::new(path).starts_with(dir)))
+        self.saved.iter().filter(|(path, _)| {
+            ![FAILED_DIR, STOPPED_DIR]
+                .iter()
+                .any(|dir| Path::new(path).starts_with(dir))
+        })
     }
 
     fn places(&self, origin: &Origin, path: &str) -> Places {
         let [shared, own] = [&origin.shared_dir, &origin.own_dir].map(|dir| {
             let path = format!("{dir}{path}");
-            if self.consent.keeps_names { path } else { sanitise(&path, &origin.own_dir) }
+            if self.consent.keeps_names {
+                path
+            } else {
+                sanitise(&path, &origin.own_dir)
+            }
         });
         let own = match origin.ending {
             Ending::Succeeded => own,
             Ending::Failed => format!("{FAILED_DIR}/{own}"),
             Ending::Stopped => format!("{STOPPED_DIR}/{own}"),
         };
-        Places { is_renamed: shared.strip_prefix(&origin.shared_dir) != Some(path), shared, own }
+        Places {
+            is_renamed: shared.strip_prefix(&origin.shared_dir) != Some(path),
+            shared,
+            own,
+        }
     }
 
     /// Chooses the path of a file, and moves the files that collide with it.
@@ -420,26 +495,37 @@ impl OutputDir {
         }
         let path = shared.strip_prefix(&origin.shared_dir).unwrap_or(&shared);
         let colliding = self.colliding(&shared);
-        if colliding.is_empty() && !self.separated.contains(&shared) && !self.collides_with_evicted(origin, path) {
+        if colliding.is_empty()
+            && !self.separated.contains(&shared)
+            && !self.collides_with_evicted(origin, path)
+        {
             self.claims.insert(shared.clone(), Some(own));
             return Ok(shared);
         }
         for from in colliding {
-            let Some(to) = self.claims.get_mut(&from).and_then(Option::take) else { continue };
+            let Some(to) = self.claims.get_mut(&from).and_then(Option::take) else {
+                continue;
+            };
             let to = self.reserve(to)?;
             let moved = self.relocate(origin, &from, &to);
-            moved.with_context(|| format!("cannot move {from} to {to} in {}", self.path.display()))?;
+            moved.with_context(|| {
+                format!("cannot move {from} to {to} in {}", self.path.display())
+            })?;
         }
         self.collision.get_or_insert_with(|| {
             let example = self.path.join(&own);
-            format!("several parts wrote {shared}, so each has its own directory, as in {}", example.display())
+            format!(
+                "several parts wrote {shared}, so each has its own directory, as in {}",
+                example.display()
+            )
         });
         self.claims.insert(shared, None);
         self.reserve(own)
     }
 
-    /// Moves a saved file that collides with one of `origin`. An earlier or concurrent delivery, such as that of
-    /// `--detach`, may have done so already, and the user may have edited that copy.
+    /// Moves a saved file that collides with one of `origin`. An earlier or concurrent delivery,
+    /// such as that of `--detach`, may have done so already, and the user may have edited that
+    /// copy.
     fn relocate(&mut self, origin: &Origin, from: &str, to: &str) -> Result<()> {
         let _lock = self.lock();
         self.saved.remove(from);
@@ -448,30 +534,41 @@ impl OutputDir {
             self.record(origin.part, to, Room::Identical);
             return Ok(());
         };
-        let room = self.make_room(to, saved.content, saved.is_executable, saved.writer.as_deref())?;
+        let room = self.make_room(
+            to,
+            saved.content,
+            saved.is_executable,
+            saved.writer.as_deref(),
+        )?;
         self.record(origin.part, to, room);
         let moved = match room {
             Room::Free => self.root.rename(from.as_ref(), to.as_ref()),
             Room::Identical => self.root.remove(from.as_ref()),
-            Room::Refused(Notice::Edited) if saved.writer.is_some() => self.root.remove(from.as_ref()),
+            Room::Refused(Notice::Edited) if saved.writer.is_some() => {
+                self.root.remove(from.as_ref())
+            }
             Room::Refused(_) => Ok(()),
         };
-        let is_moved = moved.as_ref().is_err_and(ConfinedError::is_not_found) && self.root.file(to.as_ref()).is_ok();
+        let is_moved = moved.as_ref().is_err_and(ConfinedError::is_not_found)
+            && self.root.file(to.as_ref()).is_ok();
         if is_moved { Ok(()) } else { Ok(moved?) }
     }
 
-    /// Returns whether the file at `path` is newer than the task, and is not empty as it can be after a power loss.
+    /// Returns whether the file at `path` is newer than the task, and is not empty as it can be
+    /// after a power loss.
     fn has_recent_content(&self, path: &str) -> io::Result<bool> {
         let metadata = self.root.file(Path::new(path))?.metadata()?;
         Ok(metadata.len() > 0 && metadata.modified()? >= self.task_created)
     }
 
-    /// Excludes other deliveries to this directory until the result is dropped. Not every file system can do that.
+    /// Excludes other deliveries to this directory until the result is dropped. Not every file
+    /// system can do that.
     fn lock(&self) -> Option<File> {
         File::open(&self.path).ok().filter(|dir| dir.lock().is_ok())
     }
 
-    /// Decides whether the part `writer` may put `content` at `path`, and sets the file aside that this would destroy.
+    /// Decides whether the part `writer` may put `content` at `path`, and sets the file aside that
+    /// this would destroy.
     fn make_room(
         &mut self,
         path: &str,
@@ -479,7 +576,9 @@ impl OutputDir {
         is_executable: bool,
         writer: Option<&str>,
     ) -> io::Result<Room> {
-        let Some(old) = ExistingFile::read(&self.root, path)? else { return Ok(Room::Free) };
+        let Some(old) = ExistingFile::read(&self.root, path)? else {
+            return Ok(Room::Free);
+        };
         Ok(match old.writer.as_deref() {
             Some(earlier) if old.content == content || Some(earlier) == writer => Room::Free,
             None if old.matches(content, is_executable) => Room::Identical,
@@ -492,14 +591,20 @@ impl OutputDir {
         })
     }
 
-    /// Moves a file or a link to [`REPLACED_DIR`]. `writer` is the part that wrote it, if that is known.
+    /// Moves a file or a link to [`REPLACED_DIR`]. `writer` is the part that wrote it, if that is
+    /// known.
     fn set_aside(&mut self, path: &str, writer: Option<&str>) -> io::Result<()> {
         let backup = match writer {
             Some(writer) => format!("{REPLACED_DIR}/{writer}/{path}"),
             None => format!("{REPLACED_DIR}/before-{}/{path}", self.task_id),
         };
-        match self.root.create(&Path::new(REPLACED_DIR).join(".gitignore"), b"*\n") {
-            Ok(()) | Err(ConfinedError::Exists(_)) => self.root.rename(path.as_ref(), backup.as_ref())?,
+        match self
+            .root
+            .create(&Path::new(REPLACED_DIR).join(".gitignore"), b"*\n")
+        {
+            Ok(()) | Err(ConfinedError::Exists(_)) => {
+                self.root.rename(path.as_ref(), backup.as_ref())?
+            }
             Err(error) => return Err(error.into()),
         }
         self.note(Notice::Replaced, &backup);
@@ -524,14 +629,23 @@ impl OutputDir {
     fn collides_with_evicted(&self, origin: &Origin, path: &str) -> bool {
         let exists_in = |dir: &String| self.root.entry(&Path::new(dir).join(path)).is_ok();
         let is_taken = self.has_unknown_files && origin.is_retried && exists_in(&origin.shared_dir);
-        let mut siblings = self.evicted_dirs.get(&origin.shared_dir).into_iter().flatten();
+        let mut siblings = self
+            .evicted_dirs
+            .get(&origin.shared_dir)
+            .into_iter()
+            .flatten();
         is_taken || siblings.any(exists_in)
     }
 
     /// Takes a path in a part's own directory. Fails if another file of the task is there.
     fn reserve(&mut self, path: String) -> Result<String> {
-        if self.claims.get(&path).is_some_and(Option::is_some) || !self.separated.insert(path.clone()) {
-            bail!("several parts wrote {}; fetch them one at a time with --part", self.path.join(path).display());
+        if self.claims.get(&path).is_some_and(Option::is_some)
+            || !self.separated.insert(path.clone())
+        {
+            bail!(
+                "several parts wrote {}; fetch them one at a time with --part",
+                self.path.join(path).display()
+            );
         }
         Ok(path)
     }
@@ -539,10 +653,17 @@ impl OutputDir {
     /// Returns the claims that equal this path, lie below it, or are one of its parents.
     fn colliding(&self, path: &str) -> Vec<String> {
         let prefix = format!("{path}/");
-        let later = self.claims.range(prefix.clone()..).map(|(claim, _)| claim.as_str());
+        let later = self
+            .claims
+            .range(prefix.clone()..)
+            .map(|(claim, _)| claim.as_str());
         let below = later.take_while(|claim| claim.starts_with(&prefix));
         let above = prefix.match_indices('/').map(|(at, _)| &prefix[..at]);
-        above.filter(|parent| self.claims.contains_key(*parent)).chain(below).map(str::to_owned).collect()
+        above
+            .filter(|parent| self.claims.contains_key(*parent))
+            .chain(below)
+            .map(str::to_owned)
+            .collect()
     }
 }
 

@@ -10,10 +10,14 @@ use crate::output::note;
 
 /// Returns the id of the node behind `client`.
 pub(super) fn node_id(client: &ApiClient) -> Result<NodeId> {
-    client.status()?.node.context("the node is not registered on the ledger yet; see `mesh30k doctor not-ready`")
+    client
+        .status()?
+        .node
+        .context("the node is not registered on the ledger yet; see `mesh30k doctor not-ready`")
 }
 
-/// Signs a mandate that lets the node pay for `task` from the wallet's account. The node's own account needs none.
+/// Signs a mandate that lets the node pay for `task` from the wallet's account. The node's own
+/// account needs none.
 pub(super) fn mandate(wallet: &Wallet, task: Hash, max_cost: Uftns) -> Result<Option<Mandate>> {
     let spender = wallet.client().node_account(node_id(wallet.client())?)?;
     if spender == wallet.account() {
@@ -24,16 +28,26 @@ pub(super) fn mandate(wallet: &Wallet, task: Hash, max_cost: Uftns) -> Result<Op
     Ok(Some(wallet.mandate(spender, task, limit)?))
 }
 
-/// Prints a note if `purpose` will not raise the priority of the payer's work. Without a wallet, the node pays.
-pub(crate) fn note_unattested(client: &ApiClient, wallet: Option<&Wallet>, purpose: Purpose) -> Result<()> {
+/// Prints a note if `purpose` will not raise the priority of the payer's work. Without a wallet,
+/// the node pays.
+pub(crate) fn note_unattested(
+    client: &ApiClient,
+    wallet: Option<&Wallet>,
+    purpose: Purpose,
+) -> Result<()> {
     let payer = match wallet {
         Some(wallet) => wallet.account(),
         None => client.node_account(node_id(client)?)?,
     };
-    if client.carbon_account(&payer)?.purposes.iter().any(|row| row.purpose == purpose && !row.raises_priority) {
+    if client
+        .carbon_account(&payer)?
+        .purposes
+        .iter()
+        .any(|row| row.purpose == purpose && !row.raises_priority)
+    {
         note(format_args!(
-            "{purpose} is not attested for the paying account, so its work has the default priority; ask the reviewers \
-             with `mesh30k market carbon declare purpose {purpose}`"
+            "{purpose} is not attested for the paying account, so its work has the default \
+             priority; ask the reviewers with `mesh30k market carbon declare purpose {purpose}`"
         ));
     }
     Ok(())

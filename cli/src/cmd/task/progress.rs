@@ -1,4 +1,5 @@
-//! A task's progress as text, and as a line on stderr. That line shares the terminal with the program's output and never overwrites it.
+//! A task's progress as text, and as a line on stderr. That line shares the terminal with the
+//! program's output and never overwrites it.
 
 use std::io::{self, IsTerminal as _};
 
@@ -19,7 +20,11 @@ pub(super) struct Progress {
 
 /// Counts a task's parts by status: `7 done, 1 failed, 4 running, 28 queued`.
 pub(super) fn counts(task: &TaskStatus) -> String {
-    let counts = task.progress.parts.iter().map(|(status, parts)| format!("{} {status}", grouped((*parts).into())));
+    let counts = task
+        .progress
+        .parts
+        .iter()
+        .map(|(status, parts)| format!("{} {status}", grouped((*parts).into())));
     let counts = counts.collect::<Vec<_>>().join(", ");
     match failed_once(task) {
         Some(failed_once) => format!("{counts} ({failed_once})"),
@@ -42,7 +47,12 @@ pub(super) fn bar_of(task: &TaskStatus) -> String {
 fn line(task: &TaskStatus) -> String {
     match (task.parts, task.progress.remaining_ms) {
         (1, _) => format!("task {} is {}", task.id.short(), task.state),
-        (_, Some(remaining_ms)) => format!("{} {}; {}", bar_of(task), time_left(remaining_ms), counts(task)),
+        (_, Some(remaining_ms)) => format!(
+            "{} {}; {}",
+            bar_of(task),
+            time_left(remaining_ms),
+            counts(task)
+        ),
         (_, None) => format!("{} {}", bar_of(task), counts(task)),
     }
 }
@@ -54,7 +64,11 @@ impl Progress {
         if !task.state.has_ended() && task.reason != self.reason {
             self.reason.clone_from(&task.reason);
             self.clear();
-            note(format_args!("task {} is {}", task.id.short(), with_names(session, reason)));
+            note(format_args!(
+                "task {} is {}",
+                task.id.short(),
+                with_names(session, reason)
+            ));
         }
     }
 
@@ -73,7 +87,8 @@ impl Progress {
         }
     }
 
-    /// Removes the line, and moves a terminal's cursor to the start of an empty line for the shell's prompt.
+    /// Removes the line, and moves a terminal's cursor to the start of an empty line for the
+    /// shell's prompt.
     pub(super) fn finish(&mut self) {
         self.clear();
         if io::stderr().is_terminal() {

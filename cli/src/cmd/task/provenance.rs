@@ -1,10 +1,11 @@
 //! Tells unchanged results from the user's own files.
 //!
-//! A saved file has an extended attribute with a hash of its name and content, so an edit or a new name makes it the
-//! user's. The name of its task and part follows.
+//! A saved file has an extended attribute with a hash of its name and content, so an edit or a new
+//! name makes it the user's. The name of its task and part follows.
 //!
-//! The mark appears atomically with the file, and a host cannot set it. Unlike a manifest, it needs neither a
-//! lock between concurrent deliveries nor a clean-up. Without extended attributes, every file counts as the user's.
+//! The mark appears atomically with the file, and a host cannot set it. Unlike a manifest, it needs
+//! neither a lock between concurrent deliveries nor a clean-up. Without extended attributes, every
+//! file counts as the user's.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -16,7 +17,8 @@ use mesh30k_files::confined::ConfinedDir;
 use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 
 const ATTRIBUTE: &str = "user.mesh30k.result";
-/// A larger file is synced before it gets its name. A power loss could leave a part of it, which looks like an edit.
+/// A larger file is synced before it gets its name. A power loss could leave a part of it, which
+/// looks like an edit.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 const MARK_BYTES_MAX: usize = 128;
 
@@ -45,17 +47,23 @@ impl ExistingFile {
         let mut found = [0_u8; MARK_BYTES_MAX];
         let length = fgetxattr(&file, ATTRIBUTE, &mut found).unwrap_or(0);
         let metadata = file.metadata()?;
-        // A power loss can leave the name and the mark without the content. An empty file holds no work of the user.
+        // A power loss can leave the name and the mark without the content. An empty file holds no
+        // work of the user.
         let writer = found[..length]
             .split_at_checked(blake3::OUT_LEN)
             .filter(|(hash, _)| metadata.len() == 0 || mark(path, &content) == **hash)
             .map(|(_, writer)| String::from_utf8_lossy(writer).into_owned());
         let is_executable = metadata.permissions().mode() & 0o100 != 0;
-        Ok(Some(Self { content, is_executable, modified: metadata.modified()?, writer }))
+        Ok(Some(Self {
+            content,
+            is_executable,
+            modified: metadata.modified()?,
+            writer,
+        }))
     }
 
-    /// Returns whether this file can stand for a result. It may be executable in any case, because some file systems
-    /// show every file so.
+    /// Returns whether this file can stand for a result. It may be executable in any case, because
+    /// some file systems show every file so.
     pub(super) fn matches(&self, content: blake3::Hash, is_executable: bool) -> bool {
         self.content == content && (self.is_executable || !is_executable)
     }
@@ -68,7 +76,10 @@ pub(super) fn write_result(
     part: &str,
     fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<blake3::Hash> {
-    let mut writer = HashingWriter { file, hasher: blake3::Hasher::new() };
+    let mut writer = HashingWriter {
+        file,
+        hasher: blake3::Hasher::new(),
+    };
     fill(&mut writer)?;
     let content = writer.hasher.finalize();
     // Some file systems have no attributes. Without its mark, a file is only harder to replace.

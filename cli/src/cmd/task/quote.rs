@@ -14,7 +14,11 @@ pub(super) fn run(session: &Session) -> Result<Output> {
     let answer = session.home_node()?.quotes()?;
     let mut out = Output::new(&answer);
     let row = |quote: &QuoteRow| {
-        let claimed = if quote.location.is_attested { "" } else { " (claimed)" };
+        let claimed = if quote.location.is_attested {
+            ""
+        } else {
+            " (claimed)"
+        };
         vec![
             node_name(session, quote.host),
             units::price(quote.rate_uftns),
@@ -28,16 +32,30 @@ pub(super) fn run(session: &Session) -> Result<Output> {
         ]
     };
     if !answer.quotes.is_empty() {
-        let headings = ["node", "rate", "jobs", "slots", "bond", "zone", "g/kWh", "source", "renewable"];
-        out.table(&headings, &[1, 2, 3, 4, 6, 8], answer.quotes.iter().map(row).collect());
+        let headings = [
+            "node",
+            "rate",
+            "jobs",
+            "slots",
+            "bond",
+            "zone",
+            "g/kWh",
+            "source",
+            "renewable",
+        ];
+        out.table(
+            &headings,
+            &[1, 2, 3, 4, 6, 8],
+            answer.quotes.iter().map(row).collect(),
+        );
     }
     for reason in &answer.unavailable {
         out.hint(format_args!("No quote: {}", with_names(session, reason)));
     }
     if !answer.reference_rate_uftns.is_zero() {
         out.hint(format_args!(
-            "A rate is the price of one billion fuel. The reference rate is {}. A busy host asks up to twice its idle \
-             rate.",
+            "A rate is the price of one billion fuel. The reference rate is {}. A busy host asks \
+             up to twice its idle rate.",
             answer.reference_rate_uftns
         ));
     }

@@ -25,10 +25,19 @@ const HOSTS_SHOWN_MAX: usize = 3;
 
 /// Returns one line with the task's state and bill. `hosts` is empty or comes from [`hosts`].
 pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
-    let took = task.ended.map(|ended| format!(" after {}", SpanMs(ended.since_ms(task.created)))).unwrap_or_default();
+    let took = task
+        .ended
+        .map(|ended| format!(" after {}", SpanMs(ended.since_ms(task.created))))
+        .unwrap_or_default();
     let bill = &task.bill;
-    let carbon = if bill.energy_mj == 0 { String::new() } else { format!("; {}", emissions(bill)) };
-    let credits = credits(bill).map(|mass| format!(", earning {mass} of credits")).unwrap_or_default();
+    let carbon = if bill.energy_mj == 0 {
+        String::new()
+    } else {
+        format!("; {}", emissions(bill))
+    };
+    let credits = credits(bill)
+        .map(|mass| format!(", earning {mass} of credits"))
+        .unwrap_or_default();
     format!(
         "task {} {}{took}: {}{hosts}; {}{carbon}{credits}",
         task.id.short(),
@@ -38,15 +47,27 @@ pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
     )
 }
 
-/// Names the members that ran the task. The text is empty on a public network, and if no part was remote.
+/// Names the members that ran the task. The text is empty on a public network, and if no part was
+/// remote.
 pub(super) fn hosts(session: &Session, client: &ApiClient, task: &TaskStatus) -> String {
     if remote_parts(task) == 0 || session.members().is_empty() {
         return String::new();
     }
     // The names are optional, so a failed request must not hide the bill.
-    let Ok(overview) = client.parts_overview(&task.id) else { return String::new() };
-    let nodes: Vec<_> = overview.hosts.iter().filter(|host| host.results > 0).map(|host| host.node).collect();
-    let names: Vec<String> = nodes.iter().take(HOSTS_SHOWN_MAX).map(|node| node_name(session, *node)).collect();
+    let Ok(overview) = client.parts_overview(&task.id) else {
+        return String::new();
+    };
+    let nodes: Vec<_> = overview
+        .hosts
+        .iter()
+        .filter(|host| host.results > 0)
+        .map(|host| host.node)
+        .collect();
+    let names: Vec<String> = nodes
+        .iter()
+        .take(HOSTS_SHOWN_MAX)
+        .map(|node| node_name(session, *node))
+        .collect();
     match nodes.len().saturating_sub(HOSTS_SHOWN_MAX) {
         _ if names.is_empty() => String::new(),
         0 => format!(" on {}", names.join(", ")),
@@ -68,7 +89,9 @@ pub(super) fn part_label(row: &PartRow) -> String {
     match row.name.as_str() {
         "" => format!("part {}", row.part),
         // A bare number would look like a second index.
-        name if name.bytes().all(|byte| byte.is_ascii_digit()) => format!("part {} (input {name})", row.part),
+        name if name.bytes().all(|byte| byte.is_ascii_digit()) => {
+            format!("part {} (input {name})", row.part)
+        }
         name => format!("part {} ({})", row.part, name.replace('\n', "\\n")),
     }
 }
@@ -76,14 +99,19 @@ pub(super) fn part_label(row: &PartRow) -> String {
 /// Fails if the task does not have the part that `--part` selects.
 pub(super) fn check_part(task: &TaskStatus, only: Option<u32>) -> Result<()> {
     if let Some(part) = only.filter(|part| *part >= task.parts) {
-        bail!("the task has no part {part}; its parts are 0 to {}", task.parts.saturating_sub(1));
+        bail!(
+            "the task has no part {part}; its parts are 0 to {}",
+            task.parts.saturating_sub(1)
+        );
     }
     Ok(())
 }
 
 /// Counts the results from other nodes, paid or free.
 const fn remote_parts(task: &TaskStatus) -> u32 {
-    task.parts_done.saturating_sub(task.bill.local_parts).saturating_sub(task.bill.cached_parts)
+    task.parts_done
+        .saturating_sub(task.bill.local_parts)
+        .saturating_sub(task.bill.cached_parts)
 }
 
 pub(super) fn state(task: &TaskStatus) -> String {
@@ -94,7 +122,13 @@ pub(super) fn state(task: &TaskStatus) -> String {
 }
 
 fn parts_done(task: &TaskStatus) -> String {
-    let Bill { paid_parts, verified_parts, local_parts, cached_parts, .. } = task.bill;
+    let Bill {
+        paid_parts,
+        verified_parts,
+        local_parts,
+        cached_parts,
+        ..
+    } = task.bill;
     let paid_parts = if is_free(&task.bill) { 0 } else { paid_parts };
     let kinds = [
         (task.parts_failed, "failed"),
@@ -109,8 +143,16 @@ fn parts_done(task: &TaskStatus) -> String {
         .filter(|(n, _)| *n > 0)
         .map(|(n, kind)| format!("{} {kind}", mesh30k_terminal::grouped((*n).into())))
         .collect();
-    let done = if task.parts_done < task.parts { format!("{} of ", task.parts_done) } else { String::new() };
-    let kinds = if kinds.is_empty() { String::new() } else { format!(" ({})", kinds.join(", ")) };
+    let done = if task.parts_done < task.parts {
+        format!("{} of ", task.parts_done)
+    } else {
+        String::new()
+    };
+    let kinds = if kinds.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", kinds.join(", "))
+    };
     format!("{done}{}{kinds}", count(task.parts as usize, "part"))
 }
 
@@ -123,14 +165,27 @@ pub(super) fn cost(bill: &Bill) -> String {
         return "free".to_owned();
     }
     let royalty = bill.royalty_uftns;
-    let included = if royalty.is_zero() { String::new() } else { format!(" (including a royalty of {royalty})") };
-    format!("{}{included} + {} in fees{}", bill.cost_uftns, bill.fees_uftns, waiver(bill))
+    let included = if royalty.is_zero() {
+        String::new()
+    } else {
+        format!(" (including a royalty of {royalty})")
+    };
+    format!(
+        "{}{included} + {} in fees{}",
+        bill.cost_uftns,
+        bill.fees_uftns,
+        waiver(bill)
+    )
 }
 
 /// States the premium that a payer in a vulnerable country did not pay, if there is one.
 pub(super) fn waiver(bill: &Bill) -> String {
     let waived = bill.waived_premium_uftns;
-    if waived.is_zero() { String::new() } else { format!(" (a premium of {waived} was waived)") }
+    if waived.is_zero() {
+        String::new()
+    } else {
+        format!(" (a premium of {waived} was waived)")
+    }
 }
 
 /// States the footprint and its difference from the baseline.
@@ -139,7 +194,11 @@ pub(super) fn emissions(bill: &Bill) -> String {
     if bill.carbon_ug == bill.baseline_ug {
         return format!("an estimated {footprint} CO2e");
     }
-    let side = if bill.carbon_ug > bill.baseline_ug { "above" } else { "below" };
+    let side = if bill.carbon_ug > bill.baseline_ug {
+        "above"
+    } else {
+        "below"
+    };
     let change = units::carbon(bill.carbon_ug.abs_diff(bill.baseline_ug));
     format!("an estimated {footprint} CO2e, {change} {side} the baseline")
 }
@@ -160,13 +219,17 @@ pub(super) const fn source(source: IntensitySource) -> &'static str {
 
 /// Names the hosts that returned false results, if there are any.
 pub(super) fn liars(task: &TaskStatus) -> Option<String> {
-    let nodes: Vec<String> = task.liars.iter().map(|node| format!("node {node}")).collect();
+    let nodes: Vec<String> = task
+        .liars
+        .iter()
+        .map(|node| format!("node {node}"))
+        .collect();
     if nodes.is_empty() {
         return None;
     }
     Some(format!(
-        "{} returned a false result, which was not paid. To have the host slashed, run `mesh30k task \
-         prove {}`; this discloses the part's input to the validators.",
+        "{} returned a false result, which was not paid. To have the host slashed, run \
+         `mesh30k task prove {}`; this discloses the part's input to the validators.",
         nodes.join(" and "),
         task.id.short()
     ))
@@ -176,36 +239,58 @@ pub(super) fn liars(task: &TaskStatus) -> Option<String> {
 pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
     let id = task.id.short();
     let cause = match (task.state, &task.reason) {
-        (TaskState::Failed | TaskState::Damaged, Some(reason)) => format!("task {id} failed: {reason}"),
+        (TaskState::Failed | TaskState::Damaged, Some(reason)) => {
+            format!("task {id} failed: {reason}")
+        }
         (TaskState::Failed | TaskState::Damaged, None) => format!("task {id} failed"),
-        (TaskState::Cancelled, Some(reason)) if task.failure.is_some() => format!("task {id} was cancelled: {reason}"),
+        (TaskState::Cancelled, Some(reason)) if task.failure.is_some() => {
+            format!("task {id} was cancelled: {reason}")
+        }
         (TaskState::Cancelled, _) => format!("task {id} was cancelled"),
         (TaskState::Queued | TaskState::Running | TaskState::Done, _) => {
-            return format!("part {part} of task {id} has no result yet; wait for it with `mesh30k task wait {id}`");
+            return format!(
+                "part {part} of task {id} has no result yet; wait for it with \
+                 `mesh30k task wait {id}`"
+            );
         }
     };
     // The reason for a lack of money already says how to continue.
-    if task.failure.as_ref().is_some_and(|it| matches!(it.code, FailureCode::Budget | FailureCode::LimitReached)) {
+    if task
+        .failure
+        .as_ref()
+        .is_some_and(|it| matches!(it.code, FailureCode::Budget | FailureCode::LimitReached))
+    {
         return cause;
     }
     let kept = match task.parts_done {
         0 => String::new(),
         _ => format!(", or fetch the finished ones with `mesh30k task result {id}`"),
     };
-    format!("{cause}\nIf the cause is temporary, run the unfinished parts with `mesh30k task retry {id}`{kept}.")
+    format!(
+        "{cause}\n\
+         If the cause is temporary, run the unfinished parts with `mesh30k task retry {id}`{kept}."
+    )
 }
 
 /// Describes a task after a request to cancel it.
 pub(super) fn cancelled(task: &TaskStatus) -> String {
-    let warning = group::late_cancellation(task).map(|warning| format!("\n{warning}")).unwrap_or_default();
+    let warning = group::late_cancellation(task)
+        .map(|warning| format!("\n{warning}"))
+        .unwrap_or_default();
     let is_stopping = !task.state.has_ended() && task.resources.is_some();
-    let stopping =
-        if is_stopping { "\nThe task ends when its jobs have stopped and returned their files." } else { "" };
+    let stopping = if is_stopping {
+        "\nThe task ends when its jobs have stopped and returned their files."
+    } else {
+        ""
+    };
     format!("{}{warning}{stopping}", summary_with_refund(task))
 }
 
 /// Returns whether a part of an ended task was stopped, and has left a result.
-pub(super) fn has_stopped_parts(client: &ApiClient, task: &TaskStatus) -> Result<bool, ClientError> {
+pub(super) fn has_stopped_parts(
+    client: &ApiClient,
+    task: &TaskStatus,
+) -> Result<bool, ClientError> {
     if task.resources.is_none() || task.parts_done == task.parts {
         return Ok(false);
     }
@@ -214,13 +299,21 @@ pub(super) fn has_stopped_parts(client: &ApiClient, task: &TaskStatus) -> Result
 
 /// Says how to get the files of stopped parts.
 pub(super) fn stopped_hint(task: &TaskStatus) -> String {
-    format!("To save the incomplete files of stopped parts, run `mesh30k task result {} --out DIR`.", task.id.short())
+    format!(
+        "To save the incomplete files of stopped parts, run `mesh30k task result {} --out DIR`.",
+        task.id.short()
+    )
 }
 
 fn summary_with_refund(task: &TaskStatus) -> String {
     // The bill omits an escrow that is still opening.
-    if let (TaskState::Cancelled | TaskState::Done, false, Some(reason)) = (task.state, task.is_settled, &task.reason) {
-        return format!("{}; the refund continues in the background and is {reason}", summary(task, ""));
+    if let (TaskState::Cancelled | TaskState::Done, false, Some(reason)) =
+        (task.state, task.is_settled, &task.reason)
+    {
+        return format!(
+            "{}; the refund continues in the background and is {reason}",
+            summary(task, "")
+        );
     }
     if is_free(&task.bill) && task.bill.locked_uftns.is_zero() {
         return summary(task, "");
@@ -239,24 +332,39 @@ pub(super) fn detached(task: &TaskStatus) -> Result<u8> {
     out.line(task.id);
     let files = match (&task.output_dir, &task.work_dir) {
         (Some(dir), _) => format!(" Its files will appear in {dir}."),
-        (None, Some(_)) => format!(" Any files will appear in {RESULTS_DIR}/{}.", task.id.short()),
+        (None, Some(_)) => format!(
+            " Any files will appear in {RESULTS_DIR}/{}.",
+            task.id.short()
+        ),
         (None, None) => String::new(),
     };
     out.hint(format_args!(
-        "The task runs in the background.{files} Wait for it and get its output with `mesh30k task wait {}`.",
+        "The task runs in the background.{files} Wait for it and get its output with \
+         `mesh30k task wait {}`.",
         task.id.short()
     ));
     emit(out)?;
     Ok(0)
 }
 
-/// Returns the task, its parts and its timeline. A part's `stdout` is null if the node has no result for it.
+/// Returns the task, its parts and its timeline. A part's `stdout` is null if the node has no
+/// result for it.
 pub(super) fn whole(client: &ApiClient, task: &TaskStatus) -> Result<Value> {
     let mut parts = BTreeMap::new();
     EndedParts::snapshot(client, task, |rows| {
         for row in rows {
             let stdout = stdout(client, task, &row)?;
-            let PartRow { part, name, status, time, result, failure, host, start, .. } = row;
+            let PartRow {
+                part,
+                name,
+                status,
+                time,
+                result,
+                failure,
+                host,
+                start,
+                ..
+            } = row;
             let shown = json!({
                 "part": part, "name": name, "result": result, "failure": failure, "host": host, "stdout": stdout,
                 "start": start, "status": status, "time": time,
@@ -273,7 +381,11 @@ pub(super) fn whole(client: &ApiClient, task: &TaskStatus) -> Result<Value> {
 }
 
 fn stdout(client: &ApiClient, task: &TaskStatus, row: &PartRow) -> Result<Option<String>> {
-    let mut archive = match row.result.as_ref().map(|_| Archive::open(client, task.id, row)) {
+    let mut archive = match row
+        .result
+        .as_ref()
+        .map(|_| Archive::open(client, task.id, row))
+    {
         None => return Ok(None),
         Some(Err(error)) if is_gone(&error) => return Ok(None),
         Some(archive) => archive?,
@@ -296,15 +408,39 @@ mod tests {
         let cost_uftns = Uftns::ftns(3);
         let royalty_uftns = Uftns::ftns(2);
         let fees_uftns = Uftns::ftns(1);
-        let paid = Bill { cost_uftns, royalty_uftns, fees_uftns, ..Bill::default() };
+        let paid = Bill {
+            cost_uftns,
+            royalty_uftns,
+            fees_uftns,
+            ..Bill::default()
+        };
         assert_eq!(
             cost(&paid),
             format!("{cost_uftns} (including a royalty of {royalty_uftns}) + {fees_uftns} in fees")
         );
-        let waived = cost(&Bill { waived_premium_uftns: fees_uftns, ..paid });
-        assert!(waived.ends_with(&format!("in fees (a premium of {fees_uftns} was waived)")), "{waived}");
-        let dirty = Bill { carbon_ug: 5_000, baseline_ug: 2_000, ..paid };
-        assert_eq!(emissions(&dirty), "an estimated 5.0 mg CO2e, 3.0 mg above the baseline");
-        assert_eq!(emissions(&Bill { baseline_ug: 5_000, ..dirty }), "an estimated 5.0 mg CO2e");
+        let waived = cost(&Bill {
+            waived_premium_uftns: fees_uftns,
+            ..paid
+        });
+        assert!(
+            waived.ends_with(&format!("in fees (a premium of {fees_uftns} was waived)")),
+            "{waived}"
+        );
+        let dirty = Bill {
+            carbon_ug: 5_000,
+            baseline_ug: 2_000,
+            ..paid
+        };
+        assert_eq!(
+            emissions(&dirty),
+            "an estimated 5.0 mg CO2e, 3.0 mg above the baseline"
+        );
+        assert_eq!(
+            emissions(&Bill {
+                baseline_ug: 5_000,
+                ..dirty
+            }),
+            "an estimated 5.0 mg CO2e"
+        );
     }
 }

@@ -6,7 +6,9 @@ use std::path::{self, Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use mesh30k_api::tasks::{MAX_COST_DEFAULT, Minimum, Prefer, TaskOptions, TaskSpec, Verify, check_name};
+use mesh30k_api::tasks::{
+    MAX_COST_DEFAULT, Minimum, Prefer, TaskOptions, TaskSpec, Verify, check_name,
+};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{NodeId, Purpose, Uftns};
 use serde::de::DeserializeOwned;
@@ -27,8 +29,9 @@ use crate::when::Span;
 /// Arguments of `mesh30k run`.
 #[derive(Args)]
 pub(crate) struct Request {
-    /// A .wasm file, URL#HASH, a blob hash, a published program or an attached agent (NAME or NAME@ACCOUNT), a skill
-    /// (infer or review), or one of the examples builtin:toolbox and builtin:colstats. Omit it to run a native command.
+    /// A .wasm file, URL#HASH, a blob hash, a published program or an attached agent (NAME or
+    /// NAME@ACCOUNT), a skill (infer or review), or one of the examples builtin:toolbox and
+    /// builtin:colstats. Omit it to run a native command.
     #[arg(required_unless_present = "args")]
     program: Option<String>,
     /// Catches a command line without `--`, in order to explain the mistake.
@@ -37,7 +40,8 @@ pub(crate) struct Request {
     /// The native command with its arguments, or the arguments of PROGRAM.
     #[arg(last = true)]
     args: Vec<String>,
-    /// Save the files that the program writes to out/ (WebAssembly: /out) in this directory, or with --project, all files.
+    /// Save the files that the program writes to out/ (WebAssembly: /out) in this directory, or
+    /// with --project, all files.
     ///
     /// All other files that a native job creates or changes go to mesh30k-results/ID/.
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
@@ -49,15 +53,18 @@ pub(crate) struct Request {
     detach: bool,
     /// Let this always-on member keep the task, so that it continues while your machine is off.
     ///
-    /// The member sees the inputs and secrets. Its owner agrees once, with `mesh30k node token add YOU --member`.
+    /// The member sees the inputs and secrets. Its owner agrees once, with
+    /// `mesh30k node token add YOU --member`.
     #[arg(long, value_name = "MEMBER", conflicts_with_all = ["local", "key"], help_heading = "Placement")]
     via: Option<String>,
-    /// Name the task, for `task list --name` and `task cancel --name`; several tasks may share a name.
+    /// Name the task, for `task list --name` and `task cancel --name`; several tasks may share a
+    /// name.
     #[arg(long, value_parser = |name: &str| check_name(name).map(|()| name.to_owned()))]
     name: Option<String>,
     /// Start when this task has succeeded, with the files that it has written; can be repeated.
     ///
-    /// Its out/ appears under the name of its --out, or else as in/. If it does not succeed, this task is cancelled.
+    /// Its out/ appears under the name of its --out, or else as in/. If it does not succeed, this
+    /// task is cancelled.
     #[arg(long, value_name = "ID", value_parser = super::id_prefix)]
     after: Vec<String>,
     #[command(flatten)]
@@ -81,15 +88,18 @@ struct Placement {
     /// Run only on the node with this ID or member name; can be repeated.
     #[arg(long, value_name = "NODE", help_heading = "Placement")]
     host: Vec<String>,
-    /// Run once on every member, or on every agent with this name, and label each line of the output.
+    /// Run once on every member, or on every agent with this name, and label each line of the
+    /// output.
     ///
-    /// Members that are offline are reported, and are waited for only with --timeout. --out gets a directory for each.
+    /// Members that are offline are reported, and are waited for only with --timeout. --out gets a
+    /// directory for each.
     #[arg(long, conflicts_with_all = ["each", "array", "split"], help_heading = "Placement")]
     all: bool,
     /// Start all parts at one instant, once their hosts are ready, and print the measured spread.
     #[arg(long, help_heading = "Placement")]
     together: bool,
-    /// With --all or --together, require only this many parts to start and succeed, such as 7 or 90% [default: 100%]
+    /// With --all or --together, require only this many parts to start and succeed, such as 7 or
+    /// 90% [default: 100%]
     #[arg(long, value_name = "N|PERCENT", help_heading = "Placement")]
     min: Option<Minimum>,
     /// Choose hosts by this goal; `green` means the lowest carbon intensity.
@@ -102,7 +112,12 @@ struct Placement {
     /// Wait for cleaner power, but finish within this time, such as 12h; implies --prefer green.
     ///
     /// The task reserves time for its --timeout, and waits for at most half of the rest.
-    #[arg(long, value_name = "DURATION", conflicts_with = "prefer", help_heading = "Placement")]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        conflicts_with = "prefer",
+        help_heading = "Placement"
+    )]
     within: Option<Span>,
     /// Run every part, even if its result is cached.
     #[arg(long, help_heading = "Placement")]
@@ -117,14 +132,15 @@ struct Payment {
     /// Spend at most this much on the whole task, excluding transaction fees [default: 10]
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     max_cost: Option<Uftns>,
-    /// Choose which parts this node runs again to check them [default: never in a private mesh, else sampled]
+    /// Choose which parts this node runs again to check them
+    /// [default: never in a private mesh, else sampled]
     #[arg(long, value_parser = one_of::<Verify>(&["always", "sampled", "never"]))]
     #[arg(help_heading = "Placement")]
     verify: Option<Verify>,
     /// Purpose of the task, which sets its priority on a busy host [default: general-research]
     ///
-    /// On a public network, a purpose ranks above the default only after reviewers have attested it for the account.
-    /// `mesh30k market carbon declare --help` lists the values.
+    /// On a public network, a purpose ranks above the default only after reviewers have attested it
+    /// for the account. `mesh30k market carbon declare --help` lists the values.
     #[arg(long, help_heading = "Placement")]
     purpose: Option<Purpose>,
 }
@@ -141,19 +157,31 @@ pub(crate) struct Prepared {
 }
 
 impl Request {
-    /// Checks the arguments, stores the program and the input in the node, and authorises the payment.
+    /// Checks the arguments, stores the program and the input in the node, and authorises the
+    /// payment.
     pub(crate) fn prepare(&self, session: &Session) -> Result<Prepared> {
         let source = self.source(session)?;
         let kind = source.kind();
         self.check_options(kind)?;
-        let listeners = if self.detach { Listeners::default() } else { Listeners::bind(&self.job.port)? };
+        let listeners = if self.detach {
+            Listeners::default()
+        } else {
+            Listeners::bind(&self.job.port)?
+        };
         let output = self.output.as_deref().map(path::absolute).transpose()?;
-        let created_dir = output.as_deref().and_then(|dir| dir.ancestors().take_while(|dir| !dir.exists()).last());
+        let created_dir = output
+            .as_deref()
+            .and_then(|dir| dir.ancestors().take_while(|dir| !dir.exists()).last());
         let output_dir = self.checked_output_dir()?;
         let canonical_output = self.output.as_ref().map(fs::canonicalize).transpose()?;
-        let selection = self.input.selection(self.job.project || !self.job.mount.is_empty(), canonical_output)?;
+        let selection = self.input.selection(
+            self.job.project || !self.job.mount.is_empty(),
+            canonical_output,
+        )?;
         let division = match self.job.nodes {
-            Some(count) => Division::Array(Array((0..count).map(|rank| rank.to_string()).collect())),
+            Some(count) => {
+                Division::Array(Array((0..count).map(|rank| rank.to_string()).collect()))
+            }
             None => self.input.division(kind, &selection, &self.args)?,
         };
         let line = self.command_line(kind, &division)?;
@@ -166,13 +194,23 @@ impl Request {
             for message in mounts.add_named(&self.args, &current) {
                 note(message);
             }
-            let search = Search { current: &current, selection: &selection, has_dependencies: !self.after.is_empty() };
-            part_files = search.find(&mut mounts, &self.args, division.columns(), &division.drafts(kind))?;
+            let search = Search {
+                current: &current,
+                selection: &selection,
+                has_dependencies: !self.after.is_empty(),
+            };
+            part_files = search.find(
+                &mut mounts,
+                &self.args,
+                division.columns(),
+                &division.drafts(kind),
+            )?;
             for message in &part_files.notices {
                 note(message);
             }
             match (created_dir, selection.excluded.first()) {
-                // A project's script may create this directory itself, or take it for a sign that its work is done.
+                // A project's script may create this directory itself, or take it for a sign that
+                // its work is done.
                 (Some(dir), _) if self.job.project => mounts.remove_dir(dir, &current),
                 (_, Some(dir)) => mounts.add_output_dir(dir, &self.args, &current),
                 (_, None) => {}
@@ -184,21 +222,48 @@ impl Request {
         }
 
         let client = self.client(session, &source)?;
-        if kind == Kind::Native && self.placement.remote && !client.status()?.kind.is_membership_closed() {
+        if kind == Kind::Native
+            && self.placement.remote
+            && !client.status()?.kind.is_membership_closed()
+        {
             bail!(
-                "with --remote, any stranger could read this job's inputs and forge its results; name hosts with --host"
+                "with --remote, any stranger could read this job's inputs and forge its results; \
+                 name hosts with --host"
             );
         }
         let secrets = self.job.secrets()?;
-        if !secrets.is_empty() && self.placement.remote && !client.status()?.kind.is_membership_closed() {
-            bail!("with --remote, any stranger could read this task's secrets; name hosts with --host");
+        if !secrets.is_empty()
+            && self.placement.remote
+            && !client.status()?.kind.is_membership_closed()
+        {
+            bail!(
+                "with --remote, any stranger could read this task's secrets; name hosts with --host"
+            );
         }
-        let wallet = self.payment.key.as_deref().map(|key| session.wallet(key)).transpose()?;
+        let wallet = self
+            .payment
+            .key
+            .as_deref()
+            .map(|key| session.wallet(key))
+            .transpose()?;
         let saves_files = kind == Kind::Native || output_dir.is_some();
-        let work_dir = if saves_files { std::env::current_dir()?.to_str().map(str::to_owned) } else { None };
-        let options = TaskOptions { output_dir, work_dir, secrets, ..self.options(session, &client)? };
-        let mut spec = TaskSpec { options, ..source.store(&client)? };
-        self.job.apply(&client, &mut spec.program, &line.shared, &mounts)?;
+        let work_dir = if saves_files {
+            std::env::current_dir()?.to_str().map(str::to_owned)
+        } else {
+            None
+        };
+        let options = TaskOptions {
+            output_dir,
+            work_dir,
+            secrets,
+            ..self.options(session, &client)?
+        };
+        let mut spec = TaskSpec {
+            options,
+            ..source.store(&client)?
+        };
+        self.job
+            .apply(&client, &mut spec.program, &line.shared, &mounts)?;
         spec.parts = self.input.store(&client, &division, kind, &line)?;
         part_files.store(&client, &mut spec.parts)?;
         spec.check()?;
@@ -207,7 +272,11 @@ impl Request {
             payer::note_unattested(&client, wallet.as_ref(), purpose)?;
         }
         if let Some(wallet) = &wallet {
-            spec.options.mandate = payer::mandate(wallet, spec.id, self.payment.max_cost.unwrap_or(MAX_COST_DEFAULT))?;
+            spec.options.mandate = payer::mandate(
+                wallet,
+                spec.id,
+                self.payment.max_cost.unwrap_or(MAX_COST_DEFAULT),
+            )?;
         }
         Ok(Prepared {
             client,
@@ -221,20 +290,37 @@ impl Request {
 
     /// Returns a client for the node that will keep the task.
     fn client(&self, session: &Session, source: &Source) -> Result<ApiClient> {
-        let named = self.via.as_deref().map(|name| session.node(name)).transpose()?;
-        let Some(member) = via::choose(session, named, &self.after)? else { return session.home_node() };
+        let named = self
+            .via
+            .as_deref()
+            .map(|name| session.node(name))
+            .transpose()?;
+        let Some(member) = via::choose(session, named, &self.after)? else {
+            return session.home_node();
+        };
         if self.placement.local || self.payment.key.is_some() {
-            bail!("--local and --key do not work with --via; first run `mesh30k task wait`, and remove --after");
+            bail!(
+                "--local and --key do not work with --via; first run `mesh30k task wait`, and \
+                 remove --after"
+            );
         }
-        if source.kind() == Kind::Agent || matches!(source, Source::Blob(_) | Source::Published(_)) {
-            bail!("--via works only for a native command, or a WebAssembly file or URL; remove --via");
+        if source.kind() == Kind::Agent || matches!(source, Source::Blob(_) | Source::Published(_))
+        {
+            bail!(
+                "--via works only for a native command, or a WebAssembly file or URL; remove --via"
+            );
         }
         via::connect(session, member)
     }
 
     fn source(&self, session: &Session) -> Result<Source> {
         let Some(program) = &self.program else {
-            return Ok(Source::Native(self.args.first().context("name a command after `--`")?.clone()));
+            return Ok(Source::Native(
+                self.args
+                    .first()
+                    .context("name a command after `--`")?
+                    .clone(),
+            ));
         };
         let source = Source::parse(session, program)?;
         match self.misplaced.first() {
@@ -242,23 +328,40 @@ impl Request {
             Some(word) if source.kind() == Kind::Wasm => {
                 bail!("unexpected argument `{word}`; put the arguments of {program} after `--`")
             }
-            Some(word) => bail!("unexpected argument `{word}`. {}", native_hint(program, &self.misplaced)),
+            Some(word) => bail!(
+                "unexpected argument `{word}`. {}",
+                native_hint(program, &self.misplaced)
+            ),
         }
     }
 
     /// Fails for an option that this kind of program would ignore.
     fn check_options(&self, kind: Kind) -> Result<()> {
-        let Payment { key, max_cost, verify, .. } = &self.payment;
+        let Payment {
+            key,
+            max_cost,
+            verify,
+            ..
+        } = &self.payment;
         let own: [Restriction; 6] = [
             ("arguments", !self.args.is_empty(), Kind::JOBS),
             ("--out", self.output.is_some(), Kind::JOBS),
             ("--key", key.is_some(), Kind::PAID),
-            ("--max-cost", max_cost.is_some() && !self.job.models, Kind::PAID),
-            ("--verify", verify.is_some_and(|verify| verify != Verify::Never), &[Kind::Wasm]),
+            (
+                "--max-cost",
+                max_cost.is_some() && !self.job.models,
+                Kind::PAID,
+            ),
+            (
+                "--verify",
+                verify.is_some_and(|verify| verify != Verify::Never),
+                &[Kind::Wasm],
+            ),
             self.input.restriction(),
         ];
         let mut restrictions = own.into_iter().chain(self.job.restrictions());
-        let Some((option, _, kinds)) = restrictions.find(|(_, is_given, kinds)| *is_given && !kinds.contains(&kind))
+        let Some((option, _, kinds)) =
+            restrictions.find(|(_, is_given, kinds)| *is_given && !kinds.contains(&kind))
         else {
             return Ok(());
         };
@@ -268,31 +371,46 @@ impl Request {
         {
             let hint = native_hint(name, &self.args);
             bail!(
-                "`{name}` is neither a file nor a published program (see `mesh30k market list --kind program`), so it \
-                 names {kind}, which takes only stdin, and no {option}. {hint}"
+                "`{name}` is neither a file nor a published program (see \
+                 `mesh30k market list --kind program`), so it names {kind}, which takes only \
+                 stdin, and no {option}. {hint}"
             );
         }
         let kinds: Vec<_> = kinds.iter().map(Kind::to_string).collect();
-        bail!("{option} applies only to {}, but this is {kind}; remove {option}", kinds.join(" or "))
+        bail!(
+            "{option} applies only to {}, but this is {kind}; remove {option}",
+            kinds.join(" or ")
+        )
     }
 
     /// Parses the program's arguments, and checks them against the parts.
     fn command_line(&self, kind: Kind, division: &Division) -> Result<CommandLine> {
         let line = division.command_line(&self.args)?;
         if kind == Kind::Native && line.shared.is_empty() {
-            bail!("all parts must start the same command; to run each file, use `-- sh {{}}` or `-- env {{}}`");
+            bail!(
+                "all parts must start the same command; to run each file, use `-- sh {{}}` or \
+                 `-- env {{}}`"
+            );
         }
         self.job.check_variables(division.columns())?;
         let drafts = division.drafts(kind);
-        let is_repeated = matches!(division, Division::Array(_)) && drafts.len() > 1 && !line.uses(Placeholder::Index);
+        let is_repeated = matches!(division, Division::Array(_))
+            && drafts.len() > 1
+            && !line.uses(Placeholder::Index);
         if is_repeated
             && !self.placement.together
             && self.job.nodes.is_none()
             && (kind == Kind::Wasm || self.job.idempotent)
         {
-            bail!("all parts of the array would have the same result; put {{index}} into an argument, as a seed");
+            bail!(
+                "all parts of the array would have the same result; put {{index}} into an \
+                 argument, as a seed"
+            );
         }
-        let module = self.program.iter().map(|program| program.trim_end_matches(".wasm").to_owned());
+        let module = self
+            .program
+            .iter()
+            .map(|program| program.trim_end_matches(".wasm").to_owned());
         let words: Vec<String> = module.chain(self.args.iter().cloned()).collect();
         hazards::check_injection(&words, division.columns(), &drafts)?;
         if self.output.is_some() {
@@ -303,20 +421,31 @@ impl Request {
 
     /// Creates the output directory, checks that it is writable, and returns its absolute path.
     fn checked_output_dir(&self) -> Result<Option<String>> {
-        let Some(dir) = &self.output else { return Ok(None) };
+        let Some(dir) = &self.output else {
+            return Ok(None);
+        };
         if dir.to_string_lossy().contains('{') && !dir.exists() {
             bail!(
-                "--out is one directory for all parts, so it takes no placeholder; put that into the program's arguments"
+                "--out is one directory for all parts, so it takes no placeholder; put that into \
+                 the program's arguments"
             );
         }
         OutputDir::prepare(dir)?;
         let absolute = path::absolute(dir)?;
-        Ok(Some(absolute.to_str().context("the path of --out is not valid UTF-8")?.to_owned()))
+        Ok(Some(
+            absolute
+                .to_str()
+                .context("the path of --out is not valid UTF-8")?
+                .to_owned(),
+        ))
     }
 
     /// Returns the local paths that the job does not see under the same name.
     fn read_now(&self) -> Vec<&Path> {
-        self.input.paths().chain(self.job.mount.iter().filter_map(MountArg::renamed)).collect()
+        self.input
+            .paths()
+            .chain(self.job.mount.iter().filter_map(MountArg::renamed))
+            .collect()
     }
 
     fn options(&self, session: &Session, client: &ApiClient) -> Result<TaskOptions> {
@@ -328,7 +457,11 @@ impl Request {
             together: self.placement.together || self.job.nodes.is_some(),
             minimum: self.placement.min,
             hosts: self.placement.hosts(session, client)?,
-            excluded_host: if self.placement.remote { Some(payer::node_id(client)?) } else { None },
+            excluded_host: if self.placement.remote {
+                Some(payer::node_id(client)?)
+            } else {
+                None
+            },
             prefer: self.placement.prefer,
             timeout_ms: self.placement.timeout.map(|span| span.ms),
             within_ms: self.placement.within.map(|span| span.ms),
@@ -355,7 +488,8 @@ pub(super) fn one_of<T>(names: &'static [&'static str]) -> impl TypedValueParser
 where
     T: DeserializeOwned + Clone + Send + Sync + 'static,
 {
-    PossibleValuesParser::new(names).try_map(|name: String| serde_json::from_value::<T>(name.into()))
+    PossibleValuesParser::new(names)
+        .try_map(|name: String| serde_json::from_value::<T>(name.into()))
 }
 
 /// Parses the value of `--prefer`.
@@ -372,24 +506,35 @@ mod tests {
 
     fn parse(line: &str) -> Result<Request> {
         let command = Request::augment_args(Command::new("run").no_binary_name(true));
-        Ok(Request::from_arg_matches(&command.try_get_matches_from(line.split_whitespace())?)?)
+        Ok(Request::from_arg_matches(
+            &command.try_get_matches_from(line.split_whitespace())?,
+        )?)
     }
 
     fn check(kind: Kind, line: &str) -> Result<CommandLine> {
         let request = parse(line)?;
         request.check_options(kind)?;
-        request.command_line(kind, &request.input.division(kind, &Selection::default(), &request.args)?)
+        request.command_line(
+            kind,
+            &request
+                .input
+                .division(kind, &Selection::default(), &request.args)?,
+        )
     }
 
     #[test]
     fn command_without_a_program_is_native() {
         for line in [
             "--each videos/ --out small/ --cpus 4 -- ffmpeg -i {} out/{name}.mp4",
-            "--environment environment.yml --array 1-500 --memory 8GiB --time 2h -- python simulate.py --seed {index}",
+            "--environment environment.yml --array 1-500 --memory 8GiB --time 2h -- python \
+             simulate.py --seed {index}",
             "--gpus 1 --mount data/ --detach -- python train.py",
         ] {
             let request = parse(line).unwrap();
-            assert!(request.program.is_none() && request.misplaced.is_empty(), "{line}");
+            assert!(
+                request.program.is_none() && request.misplaced.is_empty(),
+                "{line}"
+            );
             request.check_options(Kind::Native).unwrap();
         }
         assert!(parse("").is_err() && parse("--cpus 1 --").is_err());
@@ -398,7 +543,10 @@ mod tests {
 
     #[test]
     fn single_part_keeps_all_braces() {
-        assert_eq!(check(Kind::Native, "-- xargs -I{} {{}}").unwrap().shared, ["xargs", "-I{}", "{{}}"]);
+        assert_eq!(
+            check(Kind::Native, "-- xargs -I{} {{}}").unwrap().shared,
+            ["xargs", "-I{}", "{{}}"]
+        );
     }
 
     #[test]
@@ -409,12 +557,24 @@ mod tests {
             (Kind::Agent, "writer --array 1-2", "no --array"),
             (Kind::Wasm, "a.wasm --cpus 2", "only to a native job"),
             (Kind::Wasm, "a.wasm --array 1-2 -- random", "same result"),
-            (Kind::Wasm, "a.wasm --split lines -- echo {}", "{{}} for the text {}"),
+            (
+                Kind::Wasm,
+                "a.wasm --split lines -- echo {}",
+                "{{}} for the text {}",
+            ),
             (Kind::Native, "--fuel 1 -- true", "remove --fuel"),
             (Kind::Native, "--verify sampled -- true", "remove --verify"),
-            (Kind::Native, "--array 1-2 --env SEED={index} -- true", "env NAME={index}"),
+            (
+                Kind::Native,
+                "--array 1-2 --env SEED={index} -- true",
+                "env NAME={index}",
+            ),
             (Kind::Native, "--array 1-2 -- step{index}", "same command"),
-            (Kind::Native, "--split csv --record-lines 2 -- cat", "--split lines"),
+            (
+                Kind::Native,
+                "--split csv --record-lines 2 -- cat",
+                "--split lines",
+            ),
         ] {
             let error = check(kind, line).unwrap_err().to_string();
             assert!(error.contains(words), "{line}: {error}");

@@ -1,4 +1,5 @@
-//! Submits a task and stays attached to it. Like a local process, the task ends on Ctrl-C or when stdout is closed.
+//! Submits a task and stays attached to it. Like a local process, the task ends on Ctrl-C or when
+//! stdout is closed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,20 +28,23 @@ use crate::output::{self, note};
 use crate::render::Output;
 use crate::session::Session;
 
-/// After a cancellation, the command checks at this interval whether the delivery is stuck on a full stdout.
+/// After a cancellation, the command checks at this interval whether the delivery is stuck on a
+/// full stdout.
 const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// With `--detach`, the command watches a task that needs a GPU or a data set this many times, at this interval.
+/// With `--detach`, the command watches a task that needs a GPU or a data set this many times, at
+/// this interval.
 const REFUSAL_CHECKS: u32 = 10;
 const REFUSAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What the main thread waits for. The delivery has its own thread, because a full pipe can block it indefinitely.
+/// What the main thread waits for. The delivery has its own thread, because a full pipe can block
+/// it indefinitely.
 enum Event {
     Delivered(Box<Result<Delivery>>),
     Interrupted,
 }
 
-/// Runs a command that exits with the code of a task's program. Every failure of the command itself gets one code, so
-/// that a script can tell the two apart.
+/// Runs a command that exits with the code of a task's program. Every failure of the command itself
+/// gets one code, so that a script can tell the two apart.
 pub(crate) fn like_program(command: impl FnOnce() -> Result<u8>) -> Result<Output> {
     let code = match command().and_then(|code| output::complete().map(|()| code)) {
         Ok(0) => return Ok(Output::empty()),
@@ -56,11 +60,21 @@ pub(crate) fn like_program(command: impl FnOnce() -> Result<u8>) -> Result<Outpu
 
 /// Submits the task, delivers its results and returns the program's exit code.
 pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
-    let Prepared { client, spec, is_detached, consent, ports, listeners } = task;
+    let Prepared {
+        client,
+        spec,
+        is_detached,
+        consent,
+        ports,
+        listeners,
+    } = task;
     let submit = || match client.submit_task(&spec) {
-        Err(error @ ClientError::Unreachable { .. }) => {
-            Err(error).with_context(|| format!("task {} may have started; see `mesh30k task list`", spec.id.short()))
-        }
+        Err(error @ ClientError::Unreachable { .. }) => Err(error).with_context(|| {
+            format!(
+                "task {} may have started; see `mesh30k task list`",
+                spec.id.short()
+            )
+        }),
         Err(ClientError::Refused(problem)) if problem.status == 404 => {
             let hint = match missing_agent_hint(&client, &spec.program) {
                 Some(hint) => format!(". {hint}"),
@@ -68,20 +82,30 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
             };
             Err(anyhow!("{}{hint}", with_names(session, &problem.detail)))
         }
-        Err(error @ ClientError::Refused(_)) => Err(anyhow!(with_names(session, &error.to_string()))),
+        Err(error @ ClientError::Refused(_)) => {
+            Err(anyhow!(with_names(session, &error.to_string())))
+        }
         submitted => Ok(submitted?),
     };
     if is_detached {
         let task = submit()?;
-        if matches!(&spec.program, Program::Native(program) if program.resources.gpus > 0 || !program.data.is_empty()) {
+        if matches!(&spec.program, Program::Native(program) if program.resources.gpus > 0 || !program.data.is_empty())
+        {
             check_not_refused(session, &client, &task.id)?;
         }
         if !ports.is_empty() {
-            note(format_args!("To connect, run `{}`.", forward::command(task.id, &ports)));
+            note(format_args!(
+                "To connect, run `{}`.",
+                forward::command(task.id, &ports)
+            ));
         }
         return detach(&client, &task);
     }
-    let refund = if session.members().is_empty() { " for the refund" } else { "" };
+    let refund = if session.members().is_empty() {
+        " for the refund"
+    } else {
+        ""
+    };
     // Each of the two threads sends one event.
     let (sender, events) = sync_channel(2);
     let has_hung_up = on_interrupt(sender.clone())?;
@@ -110,9 +134,15 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
             }
         },
         Event::Interrupted => {
-            note(format_args!("cancelling task {id}; press Ctrl-C again to leave without waiting{refund}"));
+            note(format_args!(
+                "cancelling task {id}; press Ctrl-C again to leave without waiting{refund}"
+            ));
             let task = cancel(&client, &spec.id)?;
-            let delivery = if is_native { last_delivery(&events) } else { None };
+            let delivery = if is_native {
+                last_delivery(&events)
+            } else {
+                None
+            };
             note(report::cancelled(&task));
             match delivery {
                 Some(delivery) => delivery.finish_cancelled(),
@@ -124,21 +154,25 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
     }
 }
 
-/// Fails if all hosts refuse a new task at once, so that its user does not leave in the belief that it runs.
+/// Fails if all hosts refuse a new task at once, so that its user does not leave in the belief that
+/// it runs.
 fn check_not_refused(session: &Session, client: &ApiClient, id: &Hash) -> Result<()> {
     for _ in 0..REFUSAL_CHECKS {
         thread::sleep(REFUSAL_CHECK_INTERVAL);
         let task = client.task(id)?;
         match task.state {
             TaskState::Queued => {}
-            TaskState::Failed => return Err(anyhow!(with_names(session, &report::incomplete(&task, 0)))),
+            TaskState::Failed => {
+                return Err(anyhow!(with_names(session, &report::incomplete(&task, 0))));
+            }
             _ => break,
         }
     }
     Ok(())
 }
 
-/// Waits until the files of a cancelled task are saved. Returns `None` if that fails, or if nobody reads stdout.
+/// Waits until the files of a cancelled task are saved. Returns `None` if that fails, or if nobody
+/// reads stdout.
 fn last_delivery(events: &Receiver<Event>) -> Option<Delivery> {
     loop {
         match events.recv_timeout(STUCK_CHECK_INTERVAL) {
@@ -157,14 +191,22 @@ fn last_delivery(events: &Receiver<Event>) -> Option<Delivery> {
 }
 
 fn is_stdout_full() -> bool {
-    poll(&mut [PollFd::new(&io::stdout(), PollFlags::OUT)], Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Ok(0)
+    poll(
+        &mut [PollFd::new(&io::stdout(), PollFlags::OUT)],
+        Some(&Timespec {
+            tv_sec: 0,
+            tv_nsec: 0,
+        }),
+    ) == Ok(0)
 }
 
 /// Leaves a task running in the background, and prints its id. Returns the exit code.
 pub(super) fn detach(client: &ApiClient, task: &TaskStatus) -> Result<u8> {
     match save_in_background(client, task) {
         // Without `--out`, the task may well have no files.
-        Err(error) if task.output_dir.is_none() => note(format_args!("warning: {}", output::sentence(&error))),
+        Err(error) if task.output_dir.is_none() => {
+            note(format_args!("warning: {}", output::sentence(&error)))
+        }
         handed_over => handed_over?,
     }
     report::detached(task)
@@ -174,19 +216,31 @@ fn save_in_background(client: &ApiClient, task: &TaskStatus) -> Result<()> {
     if !collector::records_directory(task) {
         return Ok(());
     }
-    let advice = || format!("the task runs, but its files are saved only by `mesh30k task wait {}`", task.id.short());
+    let advice = || {
+        format!(
+            "the task runs, but its files are saved only by `mesh30k task wait {}`",
+            task.id.short()
+        )
+    };
     collector::hand_over(client, task).with_context(advice)
 }
 
 /// Cancels a task and waits for the refund.
 pub(super) fn cancel(client: &ApiClient, id: &Hash) -> Result<TaskStatus> {
-    let advice = || format!("the cancellation is not confirmed; check with `mesh30k task show {}`", id.short());
+    let advice = || {
+        format!(
+            "the cancellation is not confirmed; check with `mesh30k task show {}`",
+            id.short()
+        )
+    };
     client.cancel_task(id).with_context(advice)
 }
 
-/// Sends an event on the first signal, and exits on the second. Returns whether the terminal has closed (SIGHUP).
+/// Sends an event on the first signal, and exits on the second. Returns whether the terminal has
+/// closed (SIGHUP).
 fn on_interrupt(events: SyncSender<Event>) -> Result<Arc<AtomicBool>> {
-    let mut signals = Signals::new([SIGINT, SIGTERM]).context("cannot install the signal handler")?;
+    let mut signals =
+        Signals::new([SIGINT, SIGTERM]).context("cannot install the signal handler")?;
     let has_hung_up = Arc::new(AtomicBool::new(false));
     // A handler would override `nohup`.
     if matches!(is_hangup_ignored(), Ok(false)) {

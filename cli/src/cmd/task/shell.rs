@@ -10,7 +10,9 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::tunnels::frames;
 use mesh30k_terminal::ByteStream;
-use mesh30k_types::connectivity::{FRAME_DATA_BYTES_MAX, Frame, Shell, Target, Terminal, WindowSize};
+use mesh30k_types::connectivity::{
+    FRAME_DATA_BYTES_MAX, Frame, Shell, Target, Terminal, WindowSize,
+};
 use mesh30k_types::output::LogStream;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use tokio::io::BufReader;
@@ -41,7 +43,8 @@ pub(crate) struct ShellArgs {
     args: Vec<String>,
 }
 
-/// Passes every key to the job's terminal, including Ctrl-C. Dropping it restores the user's settings.
+/// Passes every key to the job's terminal, including Ctrl-C. Dropping it restores the user's
+/// settings.
 struct RawMode(Termios);
 
 impl ShellArgs {
@@ -52,24 +55,38 @@ impl ShellArgs {
         let mut streams = LocalStreams::open(false)?;
         let has_terminal = io::stdin().is_terminal() && streams.stdout.is_terminal();
         let kind = std::env::var("TERM").unwrap_or_else(|_| "xterm".to_owned());
-        let terminal = has_terminal.then(window_size).transpose()?.map(|size| Terminal { kind, size });
-        let tunnel = open(&client, task.id, self.part.part, &Target::Shell(Shell { args: self.args, terminal }))?;
+        let terminal = has_terminal
+            .then(window_size)
+            .transpose()?
+            .map(|size| Terminal { kind, size });
+        let tunnel = open(
+            &client,
+            task.id,
+            self.part.part,
+            &Target::Shell(Shell {
+                args: self.args,
+                terminal,
+            }),
+        )?;
         tunnel.set_nonblocking(true)?;
 
         if has_terminal {
             streams.stdout = ByteStream::unfiltered_stdout()?;
         }
         let _raw_mode = has_terminal.then(RawMode::enter).transpose()?;
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let (reader, writer) = TcpStream::from_std(tunnel)?.into_split();
-            // Without a handler, the terminal would stay raw.
-            let mut terminated = signal(SignalKind::terminate())?;
-            tokio::select! {
-                code = print_output(reader, &mut streams) => code,
-                Err(error) = send_input(writer, has_terminal) => Err(error),
-                _ = terminated.recv() => Ok(ExitCode::Interrupted as u8),
-            }
-        })
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?
+            .block_on(async {
+                let (reader, writer) = TcpStream::from_std(tunnel)?.into_split();
+                // Without a handler, the terminal would stay raw.
+                let mut terminated = signal(SignalKind::terminate())?;
+                tokio::select! {
+                    code = print_output(reader, &mut streams) => code,
+                    Err(error) = send_input(writer, has_terminal) => Err(error),
+                    _ = terminated.recv() => Ok(ExitCode::Interrupted as u8),
+                }
+            })
     }
 }
 
@@ -80,7 +97,9 @@ fn open(client: &ApiClient, task: Hash, part: u32, target: &Target) -> Result<st
         let opened = client.open_tunnel(task, part, target);
         attempts += 1;
         match &opened {
-            Err(error) if is_outage(&opened) && attempts == QUIET_ATTEMPTS => note(format_args!("Waiting: {error}")),
+            Err(error) if is_outage(&opened) && attempts == QUIET_ATTEMPTS => {
+                note(format_args!("Waiting: {error}"))
+            }
             Err(_) if is_outage(&opened) => {}
             _ => return Ok(opened?),
         }
@@ -95,12 +114,16 @@ async fn print_output(reader: OwnedReadHalf, streams: &mut LocalStreams) -> Resu
             Ok(Frame::Data(bytes)) => streams.print(LogStream::Stdout, &bytes)?,
             Ok(Frame::Stderr(bytes)) => streams.print(LogStream::Stderr, &bytes)?,
             Ok(Frame::Exit(code)) => return Ok(code),
-            _ => bail!("the shell was cut off, because the job has ended or the connection to its host was lost"),
+            _ => bail!(
+                "the shell was cut off, because the job has ended or the connection to its host \
+                 was lost"
+            ),
         }
     }
 }
 
-/// Sends stdin and the terminal's sizes. Returns `Ok` once the tunnel is closed, because its output says why.
+/// Sends stdin and the terminal's sizes. Returns `Ok` once the tunnel is closed, because its output
+/// says why.
 async fn send_input(mut writer: OwnedWriteHalf, has_terminal: bool) -> Result<()> {
     let mut resized = signal(SignalKind::window_change())?;
     let mut input = read_stdin();
@@ -117,7 +140,8 @@ async fn send_input(mut writer: OwnedWriteHalf, has_terminal: bool) -> Result<()
     }
 }
 
-/// Reads on a thread, because stdin may be a file, and because other processes share its blocking mode.
+/// Reads on a thread, because stdin may be a file, and because other processes share its blocking
+/// mode.
 fn read_stdin() -> mpsc::Receiver<io::Result<Frame>> {
     let (sender, receiver) = mpsc::channel(1);
     thread::spawn(move || {
@@ -138,7 +162,10 @@ fn read_stdin() -> mpsc::Receiver<io::Result<Frame>> {
 
 fn window_size() -> io::Result<WindowSize> {
     let size = tcgetwinsize(io::stdin())?;
-    Ok(WindowSize { rows: size.ws_row, columns: size.ws_col })
+    Ok(WindowSize {
+        rows: size.ws_row,
+        columns: size.ws_col,
+    })
 }
 
 impl RawMode {

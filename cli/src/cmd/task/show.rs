@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::tasks::{
-    Bill, PartRow, PartStatus, PartUsage, PartsOverview, Stage, TaskState, TaskStatus, TimelineEntry,
+    Bill, PartRow, PartStatus, PartUsage, PartsOverview, Stage, TaskState, TaskStatus,
+    TimelineEntry,
 };
 use mesh30k_client::{ApiClient, in_parallel};
 use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
@@ -85,13 +86,22 @@ impl Show {
 impl TaskView {
     fn fetch(session: &Session, client: &ApiClient, task: TaskStatus) -> Result<Self> {
         let has_parts = task.parts > 0;
-        let overview = if has_parts { client.parts_overview(&task.id)? } else { PartsOverview::default() };
+        let overview = if has_parts {
+            client.parts_overview(&task.id)?
+        } else {
+            PartsOverview::default()
+        };
         let is_running = task.progress.count(PartStatus::Running) > 0;
-        let failed = overview.notable.iter().filter(|row| has_error(row)).take(QUOTED_PARTS_MAX);
+        let failed = overview
+            .notable
+            .iter()
+            .filter(|row| has_error(row))
+            .take(QUOTED_PARTS_MAX);
         let failed: Vec<u32> = failed.map(|row| row.part).collect();
         let last_lines = in_parallel(&failed, |part| {
             let mut tail = Tail::default();
-            // The output may have been evicted, or its host may be offline. The cause of the failure is still shown.
+            // The output may have been evicted, or its host may be offline. The cause of the
+            // failure is still shown.
             if let Ok(tails) = client.part_tails(&task.id, *part)
                 && let Ok(bytes) = tails.stderr.data.into_bytes()
             {
@@ -101,9 +111,17 @@ impl TaskView {
         });
         Ok(Self {
             now: TimeMs(wall_ms()),
-            usage: if is_running { client.parts_usage(&task.id)? } else { Vec::new() },
+            usage: if is_running {
+                client.parts_usage(&task.id)?
+            } else {
+                Vec::new()
+            },
             errors: failed.iter().copied().zip(last_lines).collect(),
-            timeline: if has_parts { client.task_timeline(&task.id)? } else { Vec::new() },
+            timeline: if has_parts {
+                client.task_timeline(&task.id)?
+            } else {
+                Vec::new()
+            },
             names: MemberNames::of(session),
             user: task.token.map(|token| session.token_label(token)),
             via: via::name(session, client),
@@ -137,7 +155,10 @@ impl TaskView {
     fn summary(&self) -> Vec<Field> {
         let task = &self.task;
         let named = |text: &String| self.names.replace_in(text);
-        let exit = task.exit_code.map(|code| format!(", exit code {code}")).unwrap_or_default();
+        let exit = task
+            .exit_code
+            .map(|code| format!(", exit code {code}"))
+            .unwrap_or_default();
         let after: Vec<_> = task.after.iter().map(|id| id.short()).collect();
         let locked = task.bill.locked_uftns;
         let parts = count(task.parts as usize, "part");
@@ -149,14 +170,31 @@ impl TaskView {
             ("reason", task.reason.as_ref().map(named)),
             (
                 "progress",
-                (task.parts > 1).then(|| format!("{} {parts}: {}", progress::bar_of(task), progress::counts(task))),
+                (task.parts > 1).then(|| {
+                    format!(
+                        "{} {parts}: {}",
+                        progress::bar_of(task),
+                        progress::counts(task)
+                    )
+                }),
             ),
             ("estimate", self.estimate()),
             ("minimum", group::minimum(task)),
             ("start", group::start(task)),
             ("after", (!after.is_empty()).then(|| after.join(", "))),
-            ("submitted", Some(format!("{} ({})", units::utc(task.created), from_now(self.now, task.created)))),
-            ("took", task.ended.map(|ended| SpanMs(ended.since_ms(task.created)).to_string())),
+            (
+                "submitted",
+                Some(format!(
+                    "{} ({})",
+                    units::utc(task.created),
+                    from_now(self.now, task.created)
+                )),
+            ),
+            (
+                "took",
+                task.ended
+                    .map(|ended| SpanMs(ended.since_ms(task.created)).to_string()),
+            ),
             ("user", self.user.clone()),
             ("via", self.via.clone()),
             ("reserved", task.resources.map(reserved)),
@@ -169,16 +207,32 @@ impl TaskView {
             ("credits", report::credits(&task.bill)),
             ("warning", report::liars(task).as_ref().map(named)),
         ];
-        fields.extend(task.warnings.iter().map(|text| ("warning", Some(named(text)))));
+        fields.extend(
+            task.warnings
+                .iter()
+                .map(|text| ("warning", Some(named(text)))),
+        );
         fields
     }
 
     fn command(&self) -> Field {
         if self.overview.command.is_empty() {
-            return ("program", Some(self.names.replace_in(&report::program(&self.task))));
+            return (
+                "program",
+                Some(self.names.replace_in(&report::program(&self.task))),
+            );
         }
-        let words: Vec<String> = self.overview.command.iter().map(|word| shell_word(word)).collect();
-        let scope = if self.task.parts > 1 { "  # part 0" } else { "" };
+        let words: Vec<String> = self
+            .overview
+            .command
+            .iter()
+            .map(|word| shell_word(word))
+            .collect();
+        let scope = if self.task.parts > 1 {
+            "  # part 0"
+        } else {
+            ""
+        };
         ("command", Some(words.join(" ") + scope))
     }
 
@@ -191,48 +245,89 @@ impl TaskView {
         Some(match task.progress.remaining_ms {
             Some(remaining_ms) => time_left(remaining_ms),
             None if task.parts == 1 => "none, because the task has only one part".to_owned(),
-            None if task.progress.count(PartStatus::Done) == 0 => "none until a part has succeeded".to_owned(),
+            None if task.progress.count(PartStatus::Done) == 0 => {
+                "none until a part has succeeded".to_owned()
+            }
             None => "none, because the last parts take longer than the others".to_owned(),
         })
     }
 
     /// Sums what the finished and the running parts have used.
     fn used(&self) -> Option<String> {
-        let cpu_us = self.usage.iter().map(|usage| usage.cpu_us).fold(self.overview.cpu_us, u64::saturating_add);
+        let cpu_us = self
+            .usage
+            .iter()
+            .map(|usage| usage.cpu_us)
+            .fold(self.overview.cpu_us, u64::saturating_add);
         let peaks = self.usage.iter().map(|usage| usage.peak_memory_bytes);
         let peak_bytes = peaks.fold(self.overview.peak_memory_bytes, u64::max);
-        let scope = if self.task.parts > 1 { " in the largest part" } else { "" };
+        let scope = if self.task.parts > 1 {
+            " in the largest part"
+        } else {
+            ""
+        };
         let cpu = (cpu_us > 0).then(|| format!("{} of CPU time", cpu_time(cpu_us)));
-        let memory = (peak_bytes > 0).then(|| format!("up to {} of memory{scope}", units::size(peak_bytes)));
-        let total = cpu.into_iter().chain(memory).reduce(|cpu, memory| format!("{cpu}, {memory}"))?;
-        let started = [PartStatus::Running, PartStatus::Paused, PartStatus::Unreachable, PartStatus::Finishing];
-        let in_progress: usize = started.into_iter().map(|status| self.task.progress.count(status) as usize).sum();
+        let memory =
+            (peak_bytes > 0).then(|| format!("up to {} of memory{scope}", units::size(peak_bytes)));
+        let total = cpu
+            .into_iter()
+            .chain(memory)
+            .reduce(|cpu, memory| format!("{cpu}, {memory}"))?;
+        let started = [
+            PartStatus::Running,
+            PartStatus::Paused,
+            PartStatus::Unreachable,
+            PartStatus::Finishing,
+        ];
+        let in_progress: usize = started
+            .into_iter()
+            .map(|status| self.task.progress.count(status) as usize)
+            .sum();
         Some(match in_progress.saturating_sub(self.usage.len()) {
             0 => total,
-            omitted => format!("{total}; not counting {} in progress", count(omitted, "part")),
+            omitted => format!(
+                "{total}; not counting {} in progress",
+                count(omitted, "part")
+            ),
         })
     }
 
-    /// Lists the parts that need attention, with the CPU time and memory of native runs or else with fuel.
+    /// Lists the parts that need attention, with the CPU time and memory of native runs or else
+    /// with fuel.
     fn write_parts(&self, out: &mut Output) {
-        let (mut queued, mut rows): (Vec<_>, Vec<_>) =
-            self.overview.notable.iter().partition(|row| row.status.is_waiting());
+        let (mut queued, mut rows): (Vec<_>, Vec<_>) = self
+            .overview
+            .notable
+            .iter()
+            .partition(|row| row.status.is_waiting());
         queued.truncate(QUEUED_ROWS_MAX);
         rows.append(&mut queued);
         rows.sort_by_key(|row| row.part);
 
         let cells: Vec<_> = rows.iter().map(|row| self.cells(row)).collect();
         let Some(first) = cells.first() else { return };
-        let columns: Vec<usize> = (0..first.len()).filter(|at| cells.iter().any(|row| row[*at].1.is_some())).collect();
+        let columns: Vec<usize> = (0..first.len())
+            .filter(|at| cells.iter().any(|row| row[*at].1.is_some()))
+            .collect();
         let headings: Vec<&str> = columns.iter().map(|at| first[*at].0).collect();
         let is_text = |heading: &str| matches!(heading, "input" | "state" | "node");
-        let right: Vec<usize> = (0..headings.len()).filter(|at| !is_text(headings[*at])).collect();
-        let table = cells.iter().map(|row| columns.iter().map(|at| or_dash(row[*at].1.as_ref())).collect());
+        let right: Vec<usize> = (0..headings.len())
+            .filter(|at| !is_text(headings[*at]))
+            .collect();
+        let table = cells.iter().map(|row| {
+            columns
+                .iter()
+                .map(|at| or_dash(row[*at].1.as_ref()))
+                .collect()
+        });
         out.line("");
         out.table(&headings, &right, table.collect());
         let hidden = (self.task.parts as usize).saturating_sub(rows.len());
         if hidden > 0 {
-            out.line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));
+            out.line(format!(
+                " ... and {} more; --json lists all parts",
+                grouped(hidden as u64)
+            ));
         }
     }
 
@@ -241,9 +336,11 @@ impl TaskView {
         let run = row.run();
         let usage = match run {
             Some(run) => Some((run.wall_us, run.cpu_us, run.peak_memory_bytes)),
-            None => {
-                self.usage.iter().find(|it| it.part == row.part).map(|it| (it.wall_us, it.cpu_us, it.peak_memory_bytes))
-            }
+            None => self
+                .usage
+                .iter()
+                .find(|it| it.part == row.part)
+                .map(|it| (it.wall_us, it.cpu_us, it.peak_memory_bytes)),
         };
         let origin = match run {
             Some(run) if run.is_verified => ", verified",
@@ -259,14 +356,31 @@ impl TaskView {
         };
         vec![
             ("part", Some(row.part.to_string())),
-            ("input", Some(row.name.clone()).filter(|name| !name.is_empty() && Some(name) != node.as_ref())),
+            (
+                "input",
+                Some(row.name.clone())
+                    .filter(|name| !name.is_empty() && Some(name) != node.as_ref()),
+            ),
             ("state", Some(format!("{}{origin}", row.status))),
-            ("exit", row.finished_result().map(|result| result.exit.code().to_string())),
+            (
+                "exit",
+                row.finished_result()
+                    .map(|result| result.exit.code().to_string()),
+            ),
             ("node", node),
             ("time", time),
-            ("fuel", run.filter(|run| run.fuel > 0).map(|run| grouped(run.fuel))),
-            ("cpu", usage.and_then(|(wall_us, cpu_us, _)| self.cpu_use(wall_us, cpu_us))),
-            ("memory", usage.and_then(|(_, _, peak_bytes)| self.memory_use(peak_bytes))),
+            (
+                "fuel",
+                run.filter(|run| run.fuel > 0).map(|run| grouped(run.fuel)),
+            ),
+            (
+                "cpu",
+                usage.and_then(|(wall_us, cpu_us, _)| self.cpu_use(wall_us, cpu_us)),
+            ),
+            (
+                "memory",
+                usage.and_then(|(_, _, peak_bytes)| self.memory_use(peak_bytes)),
+            ),
             ("cost", run.map(|run| run.cost_uftns.to_string())),
             ("start", row.start.map(group::offset)),
         ]
@@ -300,30 +414,55 @@ impl TaskView {
                 higher_limits.add(&result.exit, task.resources);
             }
             // The host of a part that waits is its next one.
-            let place =
-                row.host.filter(|_| row.has_failed()).map(|host| format!(" on node {host}")).unwrap_or_default();
-            let sentence = row.cause.as_ref().map(|cause| self.names.replace_in(&format!("{place} {cause}")));
+            let place = row
+                .host
+                .filter(|_| row.has_failed())
+                .map(|host| format!(" on node {host}"))
+                .unwrap_or_default();
+            let sentence = row
+                .cause
+                .as_ref()
+                .map(|cause| self.names.replace_in(&format!("{place} {cause}")));
             out.line(part_label(row) + &sentence.unwrap_or_default());
-            out.lines(self.errors.get(&row.part).into_iter().flatten().map(|line| format!("  | {line}")));
+            out.lines(
+                self.errors
+                    .get(&row.part)
+                    .into_iter()
+                    .flatten()
+                    .map(|line| format!("  | {line}")),
+            );
         }
         if task.group.is_none() && task.parts_failed > 0 && task.state.has_ended() {
             out.hint(higher_limits.advice(&task.id.short()));
         }
     }
 
-    /// Lists what has happened. The routine steps of many parts would hide the rest, so they need `is_verbose`.
+    /// Lists what has happened. The routine steps of many parts would hide the rest, so they need
+    /// `is_verbose`.
     fn write_timeline(&self, out: &mut Output, is_verbose: bool) {
-        let is_shown = |entry: &&TimelineEntry| is_verbose || self.task.parts == 1 || !is_routine(entry.stage);
+        let is_shown =
+            |entry: &&TimelineEntry| is_verbose || self.task.parts == 1 || !is_routine(entry.stage);
         let row = |entry: &TimelineEntry| {
             let ms = entry.at.since_ms(self.task.created);
             let time = format!("+{}.{:03} s", ms / 1_000, ms % 1_000);
-            vec![time, or_dash(entry.part), entry.stage.to_string(), self.names.replace_in(&entry.detail)]
+            vec![
+                time,
+                or_dash(entry.part),
+                entry.stage.to_string(),
+                self.names.replace_in(&entry.detail),
+            ]
         };
         let mut rows: Vec<Vec<String>> = self.timeline.iter().filter(is_shown).map(row).collect();
         if rows.len() > ENTRIES_MAX {
             let hidden = ENTRIES_MAX / 2..rows.len() - ENTRIES_MAX / 2;
-            let gap = format!("{} more entries; --json lists all", grouped(hidden.len() as u64));
-            rows.splice(hidden, [vec!["...".to_owned(), String::new(), String::new(), gap]]);
+            let gap = format!(
+                "{} more entries; --json lists all",
+                grouped(hidden.len() as u64)
+            );
+            rows.splice(
+                hidden,
+                [vec!["...".to_owned(), String::new(), String::new(), gap]],
+            );
         }
         out.line("");
         out.table(&["time", "part", "stage", "detail"], &[0, 1], rows);
@@ -336,7 +475,10 @@ fn has_error(row: &PartRow) -> bool {
 
 /// Returns whether every part that succeeds may go through this stage.
 const fn is_routine(stage: Stage) -> bool {
-    matches!(stage, Stage::Placed | Stage::Fetched | Stage::Ran | Stage::Verified | Stage::Paid | Stage::Cached)
+    matches!(
+        stage,
+        Stage::Placed | Stage::Fetched | Stage::Ran | Stage::Verified | Stage::Paid | Stage::Cached
+    )
 }
 
 /// Quotes a word if a shell would split or expand it.
@@ -353,7 +495,11 @@ fn cpu_time(cpu_us: u64) -> SpanMs {
 }
 
 fn run_time(wall_us: u64) -> String {
-    if wall_us < 10_000_000 { millis(wall_us) } else { SpanMs(wall_us / 1_000).to_string() }
+    if wall_us < 10_000_000 {
+        millis(wall_us)
+    } else {
+        SpanMs(wall_us / 1_000).to_string()
+    }
 }
 
 /// States what each part of a native task holds.
@@ -368,7 +514,11 @@ fn reserved(request: ResourceRequest) -> String {
     } else if request.gpus > 0 {
         items.push(count(request.gpus as usize, "GPU"));
     }
-    items.extend(request.time_ms.map(|time_ms| format!("at most {}", SpanMs(time_ms))));
+    items.extend(
+        request
+            .time_ms
+            .map(|time_ms| format!("at most {}", SpanMs(time_ms))),
+    );
     format!("{} for each part", items.join(", "))
 }
 
@@ -382,12 +532,23 @@ fn cost(task: &TaskStatus) -> String {
         return "nothing so far".to_owned();
     }
     let Some(call) = task.model_call else {
-        let fuel = if bill.fuel == 0 { String::new() } else { format!(", {} fuel", grouped(bill.fuel)) };
+        let fuel = if bill.fuel == 0 {
+            String::new()
+        } else {
+            format!(", {} fuel", grouped(bill.fuel))
+        };
         return format!("{}{fuel}", report::cost(bill));
     };
-    let price = if is_free(bill) { "free".to_owned() } else { format!("{} before charges and fees", bill.cost_uftns) };
+    let price = if is_free(bill) {
+        "free".to_owned()
+    } else {
+        format!("{} before charges and fees", bill.cost_uftns)
+    };
     let price = price + &report::waiver(bill);
-    format!("{price}, {} prompt and {} generated tokens", call.usage.prompt_tokens, call.usage.completion_tokens)
+    format!(
+        "{price}, {} prompt and {} generated tokens",
+        call.usage.prompt_tokens, call.usage.completion_tokens
+    )
 }
 
 fn carbon(bill: &Bill) -> Option<String> {
@@ -395,17 +556,24 @@ fn carbon(bill: &Bill) -> Option<String> {
     if bill.energy_mj == 0 {
         return Some("not estimated, because the work has no fuel, tokens or CPU time".to_owned());
     }
-    let scope = if bill.fuel > 0 { ", without compiling and starting" } else { "" };
+    let scope = if bill.fuel > 0 {
+        ", without compiling and starting"
+    } else {
+        ""
+    };
     Some(report::emissions(bill) + scope)
 }
 
-/// Explains the carbon estimate: what it includes, and the source and the uncertainty of the energy.
+/// Explains the carbon estimate: what it includes, and the source and the uncertainty of the
+/// energy.
 fn carbon_sources(bill: &Bill, is_native: bool) -> Vec<Field> {
     let mut fields = Vec::new();
     if let Some(source) = bill.intensity_source.filter(|_| bill.energy_mj > 0) {
         let runs = count(bill.extra_runs as usize, "run");
-        let extra =
-            format!("{} CO2e is from {runs} to verify, retry or hedge parts", units::carbon(bill.extra_carbon_ug));
+        let extra = format!(
+            "{} CO2e is from {runs} to verify, retry or hedge parts",
+            units::carbon(bill.extra_carbon_ug)
+        );
         let baseline = units::carbon(bill.baseline_ug);
         let method = match bill.energy_method {
             Some(method) if is_native => method.describe(),
@@ -415,9 +583,15 @@ fn carbon_sources(bill: &Bill, is_native: bool) -> Vec<Field> {
             ("extra", (bill.extra_runs > 0).then_some(extra)),
             (
                 "baseline",
-                Some(format!("an estimated {baseline} CO2e, in the account's country, or else at the world average")),
+                Some(format!(
+                    "an estimated {baseline} CO2e, in the account's country, or else at the world \
+                     average"
+                )),
             ),
-            ("energy", Some(format!("{}, {method}", units::energy(bill.energy_mj)))),
+            (
+                "energy",
+                Some(format!("{}, {method}", units::energy(bill.energy_mj))),
+            ),
             ("grid", Some(report::source(source).to_owned())),
         ]);
     }
@@ -425,9 +599,15 @@ fn carbon_sources(bill: &Bill, is_native: bool) -> Vec<Field> {
     if let Some(method) = bill.energy_method.filter(|_| !is_native) {
         let energy = units::energy(bill.reported_energy_mj);
         let carbon = units::carbon(bill.reported_carbon_ug);
-        let scope = if bill.fuel > 0 { ", with compiling and starting" } else { "" };
-        let text =
-            format!("{energy} ({carbon} CO2e) for the results{scope}, according to the hosts: {}", method.describe());
+        let scope = if bill.fuel > 0 {
+            ", with compiling and starting"
+        } else {
+            ""
+        };
+        let text = format!(
+            "{energy} ({carbon} CO2e) for the results{scope}, according to the hosts: {}",
+            method.describe()
+        );
         fields.push(("reported", Some(text)));
     }
     fields

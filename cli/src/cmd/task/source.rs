@@ -82,23 +82,33 @@ pub(crate) enum Checksum {
 }
 
 impl Source {
-    /// Resolves the argument. Only a name needs the node, because a published program takes precedence over an agent.
+    /// Resolves the argument. Only a name needs the node, because a published program takes
+    /// precedence over an agent.
     pub(crate) fn parse(session: &Session, text: &str) -> Result<Self> {
         if text.starts_with("https://") || text.starts_with("http://") {
             return Ok(parse_url(text)?);
         }
         if text.starts_with("builtin:") {
             let found = programs::built_in(text).map(|(name, module)| Self::BuiltIn(name, module));
-            let names = programs::BUILT_IN.map(|(name, _)| format!("builtin:{name}")).join(" or ");
-            return Ok(found.ok_or_else(|| UsageError(format!("`{text}` is not a built-in program; use {names}")))?);
+            let names = programs::BUILT_IN
+                .map(|(name, _)| format!("builtin:{name}"))
+                .join(" or ");
+            return Ok(found.ok_or_else(|| {
+                UsageError(format!("`{text}` is not a built-in program; use {names}"))
+            })?);
         }
         let path = Path::new(text);
-        // An attached agent often has the name of its script, so a plain word is a file only if that file is a module.
+        // An attached agent often has the name of its script, so a plain word is a file only if
+        // that file is a module.
         let is_path = programs::is_path(text) || (text.contains('.') && path.is_file());
         match check_file(path) {
             Ok(()) => return Ok(Self::File(path.to_owned())),
             Err(error) if is_path && path.is_file() && !text.ends_with(".wasm") => {
-                let command = if text.contains('/') { text.to_owned() } else { format!("./{text}") };
+                let command = if text.contains('/') {
+                    text.to_owned()
+                } else {
+                    format!("./{text}")
+                };
                 bail!("{error:#}. {}", native_hint(&command, &[]));
             }
             Err(error) if is_path => return Err(error),
@@ -111,13 +121,22 @@ impl Source {
             Some((name, owner)) => (name, Some(owner)),
             None => (text, None),
         };
-        let mut query = AgentQuery { skill: name.parse().ok(), ..AgentQuery::default() };
+        let mut query = AgentQuery {
+            skill: name.parse().ok(),
+            ..AgentQuery::default()
+        };
         if query.skill.is_none() {
             let hint = native_hint(text, &[]);
-            let invalid = || UsageError(format!("`{text}` is not a file, a URL, a blob hash or a name. {hint}"));
+            let invalid = || {
+                UsageError(format!(
+                    "`{text}` is not a file, a URL, a blob hash or a name. {hint}"
+                ))
+            };
             query.name = Some(name.parse().map_err(|_| invalid())?);
         }
-        query.check().map_err(|error| UsageError(error.to_string()))?;
+        query
+            .check()
+            .map_err(|error| UsageError(error.to_string()))?;
         query.owner = owner.map(|owner| session.account(owner)).transpose()?;
         if let Some(name) = query.name
             && let Some(program) = Published::find(&session.home_client()?, name, query.owner)?
@@ -131,63 +150,120 @@ impl Source {
         match self {
             Self::Native(_) => Kind::Native,
             Self::Agent(_) => Kind::Agent,
-            Self::File(_) | Self::BuiltIn(..) | Self::Url(..) | Self::Blob(_) | Self::Published(_) => Kind::Wasm,
+            Self::File(_)
+            | Self::BuiltIn(..)
+            | Self::Url(..)
+            | Self::Blob(_)
+            | Self::Published(_) => Kind::Wasm,
         }
     }
 
-    /// Stores the module in the node, if there is one. Returns a task without parts, whose only argument is the
-    /// file name without `.wasm`. A published program gets its directory as the first mount.
+    /// Stores the module in the node, if there is one. Returns a task without parts, whose only
+    /// argument is the file name without `.wasm`. A published program gets its directory as the
+    /// first mount.
     pub(super) fn store(&self, client: &ApiClient) -> Result<TaskSpec> {
         let (name, module) = match self {
             Self::Agent(query) => return Ok(agent_task(*query, &[])),
             Self::Native(command) => return Ok(native_task(command)),
-            Self::File(path) => (file_name(&path.to_string_lossy()), client.put_blob_file(path)?),
+            Self::File(path) => (
+                file_name(&path.to_string_lossy()),
+                client.put_blob_file(path)?,
+            ),
             Self::BuiltIn(name, module) => ((*name).to_owned(), client.put_blob_bytes(module)?),
-            Self::Url(url, checksum) => {
-                (file_name(url.split('?').next().unwrap_or(url)), store_download(client, url, *checksum)?)
-            }
+            Self::Url(url, checksum) => (
+                file_name(url.split('?').next().unwrap_or(url)),
+                store_download(client, url, *checksum)?,
+            ),
             Self::Blob(hash) => {
-                let missing = || format!("the node has no blob {hash}; store the module with `mesh30k node blob put`");
+                let missing = || {
+                    format!(
+                        "the node has no blob {hash}; store the module with `mesh30k node blob put`"
+                    )
+                };
                 (hash.short(), stored(client, hash)?.with_context(missing)?)
             }
             Self::Published(published) => {
-                let mut task = wasm_task(published.name.as_str(), published.fetch(client)?, &[], &[]);
+                let mut task =
+                    wasm_task(published.name.as_str(), published.fetch(client)?, &[], &[]);
                 if let Program::Wasm(program) = &mut task.program {
-                    program.mounts.push(Mount { path: "/".to_owned(), tree: published.directory });
+                    program.mounts.push(Mount {
+                        path: "/".to_owned(),
+                        tree: published.directory,
+                    });
                 }
                 return Ok(task);
             }
         };
-        let task = wasm_task(name.strip_suffix(".wasm").unwrap_or(&name), module, &[], &[]);
-        Ok(TaskSpec { label: name, ..task })
+        let task = wasm_task(
+            name.strip_suffix(".wasm").unwrap_or(&name),
+            module,
+            &[],
+            &[],
+        );
+        Ok(TaskSpec {
+            label: name,
+            ..task
+        })
     }
 }
 
 fn native_task(command: &str) -> TaskSpec {
-    let program = NativeProgram { args: vec![command.to_owned()], ..NativeProgram::default() };
+    let program = NativeProgram {
+        args: vec![command.to_owned()],
+        ..NativeProgram::default()
+    };
     task(file_name(command), Program::Native(program), &[])
 }
 
 /// Returns a sentence that shows how to run `command` as a native job.
 pub(super) fn native_hint(command: &str, args: &[String]) -> String {
     let quoted = |word: &str| {
-        let is_plain = !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "._-+/=:@{}".contains(c));
-        if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+        let is_plain = !word.is_empty()
+            && word
+                .chars()
+                .all(|c| c.is_alphanumeric() || "._-+/=:@{}".contains(c));
+        if is_plain {
+            word.to_owned()
+        } else {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
     };
-    let words: Vec<_> = [command].into_iter().chain(args.iter().map(String::as_str)).map(quoted).collect();
-    format!("To run a native program, put it after `--`: mesh30k run [OPTIONS] -- {}", words.join(" "))
+    let words: Vec<_> = [command]
+        .into_iter()
+        .chain(args.iter().map(String::as_str))
+        .map(quoted)
+        .collect();
+    format!(
+        "To run a native program, put it after `--`: mesh30k run [OPTIONS] -- {}",
+        words.join(" ")
+    )
 }
 
 /// Suggests what the user meant, after the node has found no agent for `program`.
 pub(super) fn missing_agent_hint(client: &ApiClient, program: &Program) -> Option<String> {
-    let Program::Agent(AgentQuery { name: Some(wanted), .. }) = program else { return None };
+    let Program::Agent(AgentQuery {
+        name: Some(wanted), ..
+    }) = program
+    else {
+        return None;
+    };
     let wanted = wanted.to_string();
     // The caller reports the node's refusal, with or without a hint.
     let cheapest = client.sellers(None).ok()?;
-    let by_name = FindRequest { name: Some(wanted.clone()), n: Some(FOUND_MAX), ..FindRequest::default() };
+    let by_name = FindRequest {
+        name: Some(wanted.clone()),
+        n: Some(FOUND_MAX),
+        ..FindRequest::default()
+    };
     let namesakes = find(client, &by_name).ok()?;
-    let names = cheapest.into_iter().chain(namesakes).filter_map(|row| Some(row.name?.to_string()));
-    match names.map(|name| (strsim::damerau_levenshtein(&wanted, &name), name)).min() {
+    let names = cheapest
+        .into_iter()
+        .chain(namesakes)
+        .filter_map(|row| Some(row.name?.to_string()));
+    match names
+        .map(|name| (strsim::damerau_levenshtein(&wanted, &name), name))
+        .min()
+    {
         Some((0, _)) => None,
         Some((1..=TYPING_ERRORS_MAX, name)) => Some(format!("Did you mean the agent `{name}`?")),
         _ => Some(native_hint(&wanted, &[])),
@@ -202,8 +278,9 @@ fn parse_url(text: &str) -> Result<Source, UsageError> {
     };
     checksum.map(|checksum| Source::Url(url.to_owned(), checksum)).map_err(|_| {
         UsageError(format!(
-            "the URL needs a hash of 64 hexadecimal digits, so that the download can be verified; write \
-             {url}#sha256=HEX with the publisher's checksum, or {url}#HEX with the output of b3sum"
+            "the URL needs a hash of 64 hexadecimal digits, so that the download can be verified; \
+             write {url}#sha256=HEX with the publisher's checksum, or {url}#HEX with the output of \
+             b3sum"
         ))
     })
 }
@@ -212,7 +289,8 @@ fn file_name(path: &str) -> String {
     path.rsplit('/').next().unwrap_or(path).to_owned()
 }
 
-/// Fails unless `path` is a regular file that starts like a WebAssembly module, and is not too large.
+/// Fails unless `path` is a regular file that starts like a WebAssembly module, and is not too
+/// large.
 pub(crate) fn check_file(path: &Path) -> Result<()> {
     let shown = path.display();
     let metadata = fs::metadata(path).with_context(|| format!("cannot read {shown}"))?;
@@ -220,12 +298,16 @@ pub(crate) fn check_file(path: &Path) -> Result<()> {
         bail!("{shown} is not a regular file; name a .wasm file");
     }
     if metadata.len() > MODULE_BYTES_MAX {
-        bail!("cannot run {shown}: {}", JobError::ModuleTooLarge(metadata.len()));
+        bail!(
+            "cannot run {shown}: {}",
+            JobError::ModuleTooLarge(metadata.len())
+        );
     }
     let mut header = Vec::new();
     let read = File::open(path).and_then(|file| file.take(HEADER_BYTES).read_to_end(&mut header));
     read.with_context(|| format!("cannot read {shown}"))?;
-    Ok(check_module_header(&header).map_err(|error| UsageError(format!("cannot run {shown}: {error}")))?)
+    Ok(check_module_header(&header)
+        .map_err(|error| UsageError(format!("cannot run {shown}: {error}")))?)
 }
 
 /// Returns the blob with this hash, if the node has it.
@@ -237,9 +319,10 @@ fn stored(client: &ApiClient, hash: &Hash) -> Result<Option<BlobRef>> {
 fn store_download(client: &ApiClient, url: &str, checksum: Checksum) -> Result<BlobRef> {
     let known = match checksum {
         Checksum::Blake3(hash) => Some(hash),
-        Checksum::Sha256(sha256) => {
-            alias_file(&sha256).and_then(|file| read_text(&file, 64)).ok().and_then(|text| text.parse().ok())
-        }
+        Checksum::Sha256(sha256) => alias_file(&sha256)
+            .and_then(|file| read_text(&file, 64))
+            .ok()
+            .and_then(|text| text.parse().ok()),
     };
     if let Some(hash) = known
         && let Some(blob) = stored(client, &hash)?
@@ -270,8 +353,8 @@ fn download(url: &str, checksum: Checksum) -> Result<Vec<u8>> {
     };
     if found != expected {
         bail!(
-            "{url} has the {algorithm} hash {found}, not {expected}; check the URL and the hash (#HEX is BLAKE3, and \
-             #sha256=HEX is SHA-256)"
+            "{url} has the {algorithm} hash {found}, not {expected}; check the URL and the hash \
+             (#HEX is BLAKE3, and #sha256=HEX is SHA-256)"
         );
     }
     check_module_header(&bytes).map_err(|error| anyhow!("cannot run {url}: {error}"))?;
@@ -286,11 +369,21 @@ mod tests {
     fn url_needs_a_complete_hash() {
         let url = "https://example.org/a.wasm";
         let hash = Hash([0xab; 32]);
-        let parsed = |fragment: &str| parse_url(&format!("{url}{fragment}")).map_err(|error| error.0);
-        assert_eq!(parsed(&format!("#{hash}")), Ok(Source::Url(url.to_owned(), Checksum::Blake3(hash))));
-        assert_eq!(parsed(&format!("#sha256={hash}")), Ok(Source::Url(url.to_owned(), Checksum::Sha256(hash))));
+        let parsed =
+            |fragment: &str| parse_url(&format!("{url}{fragment}")).map_err(|error| error.0);
+        assert_eq!(
+            parsed(&format!("#{hash}")),
+            Ok(Source::Url(url.to_owned(), Checksum::Blake3(hash)))
+        );
+        assert_eq!(
+            parsed(&format!("#sha256={hash}")),
+            Ok(Source::Url(url.to_owned(), Checksum::Sha256(hash)))
+        );
         for fragment in ["", "#", "#abab", "#sha256="] {
-            assert!(parsed(fragment).unwrap_err().contains("a.wasm#sha256=HEX"), "{fragment}");
+            assert!(
+                parsed(fragment).unwrap_err().contains("a.wasm#sha256=HEX"),
+                "{fragment}"
+            );
         }
     }
 }

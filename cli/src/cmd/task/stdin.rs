@@ -1,7 +1,8 @@
 //! Reads the command's stdin, and leaves it for the shell loop that shares it.
 //!
-//! In `while read s; do mesh30k run ...; done < list`, the command inherits the rest of the list. It cannot know whether
-//! the program reads stdin, so the job gets that rest, as a local program would. The command then puts it back.
+//! In `while read s; do mesh30k run ...; done < list`, the command inherits the rest of the list.
+//! It cannot know whether the program reads stdin, so the job gets that rest, as a local program
+//! would. The command then puts it back.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -24,8 +25,16 @@ const QUIET: Duration = Duration::from_secs(5);
 const ADVICE: &str = "if the program needs no input, as in a `while read` loop, add `</dev/null`";
 
 /// Lets `consume` read stdin to its end.
-pub(super) fn lend<T>(kind: Kind, consume: impl FnOnce(&mut dyn io::Read) -> Result<T>) -> Result<T> {
-    let mut stdin = File::from(io::stdin().as_fd().try_clone_to_owned().context("cannot read stdin")?);
+pub(super) fn lend<T>(
+    kind: Kind,
+    consume: impl FnOnce(&mut dyn io::Read) -> Result<T>,
+) -> Result<T> {
+    let mut stdin = File::from(
+        io::stdin()
+            .as_fd()
+            .try_clone_to_owned()
+            .context("cannot read stdin")?,
+    );
     let own = stdin.metadata()?;
     if own.is_file() {
         let start = stdin.stream_position()?;
@@ -35,7 +44,8 @@ pub(super) fn lend<T>(kind: Kind, consume: impl FnOnce(&mut dyn io::Read) -> Res
         }
         return consumed;
     }
-    // In `producer | mesh30k run`, the shell has another stdin. Without /proc, only native jobs are worth a false hint.
+    // In `producer | mesh30k run`, the shell has another stdin. Without /proc, only native jobs are
+    // worth a false hint.
     let is_shared = match fs::metadata(format!("/proc/{}/fd/0", parent_id())) {
         Ok(parents) => (parents.dev(), parents.ino()) == (own.dev(), own.ino()),
         Err(_) => kind == Kind::Native,
@@ -46,7 +56,9 @@ pub(super) fn lend<T>(kind: Kind, consume: impl FnOnce(&mut dyn io::Read) -> Res
     let head = read_head(&stdin).context("cannot read stdin")?;
     let consumed = consume(&mut head.as_slice().chain(&stdin));
     if !head.is_empty() && (head.len() as u64 > PIPE_BYTES_MAX || refill(&head).is_err()) {
-        note(format_args!("hint: this task took all of stdin, so later commands get none; {ADVICE}"));
+        note(format_args!(
+            "hint: this task took all of stdin, so later commands get none; {ADVICE}"
+        ));
     }
     consumed
 }
@@ -71,7 +83,11 @@ fn refill(bytes: &[u8]) -> io::Result<()> {
 
     // This fails for anything but a pipe.
     rustix::pipe::fcntl_setpipe_size(io::stdin(), bytes.len())?;
-    let pipe = open("/proc/self/fd/0", OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
+    let pipe = open(
+        "/proc/self/fd/0",
+        OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?;
     io::Write::write_all(&mut File::from(pipe), bytes)
 }
 

@@ -33,7 +33,13 @@ impl LocalStreams {
         let stderr = ByteStream::stderr(Escapes::Colours)?;
         let lines_of = |stream: &ByteStream| LabelledLines::new(stream.is_terminal());
         let labels = is_labelled.then(|| (lines_of(&stdout), lines_of(&stderr)));
-        Ok(Self { stdout, stderr, is_discarded: false, labels, progress: Progress::default() })
+        Ok(Self {
+            stdout,
+            stderr,
+            is_discarded: false,
+            labels,
+            progress: Progress::default(),
+        })
     }
 
     /// Keeps the colours of the output so far from affecting what follows.
@@ -43,9 +49,20 @@ impl LocalStreams {
     }
 
     /// Prints a part's bytes, with its label if the task has labels.
-    pub(super) fn print_of(&mut self, row: &PartRow, stream: LogStream, bytes: &[u8]) -> Result<()> {
-        let Some((stdout, stderr)) = &mut self.labels else { return self.print(stream, bytes) };
-        let lines = if stream == LogStream::Stdout { stdout } else { stderr };
+    pub(super) fn print_of(
+        &mut self,
+        row: &PartRow,
+        stream: LogStream,
+        bytes: &[u8],
+    ) -> Result<()> {
+        let Some((stdout, stderr)) = &mut self.labels else {
+            return self.print(stream, bytes);
+        };
+        let lines = if stream == LogStream::Stdout {
+            stdout
+        } else {
+            stderr
+        };
         let labelled = lines.push(row.part, &row.name, bytes);
         self.print(stream, &labelled)
     }

@@ -1,15 +1,18 @@
 //! The placeholders `{}`, `{name}`, `{index}` and `{COLUMN}` in a program's arguments.
 //!
-//! No shell is involved: a value becomes part of exactly one argument. All other braces are ordinary text, and so are
-//! `${name}` and an empty object inside JSON. A second pair of braces, as in `{{name}}`, escapes a placeholder.
-//! With a table, any other `{word}` is taken for a misspelt column, and is escaped in the same way.
+//! No shell is involved: a value becomes part of exactly one argument. All other braces are
+//! ordinary text, and so are `${name}` and an empty object inside JSON. A second pair of braces, as
+//! in `{{name}}`, escapes a placeholder. With a table, any other `{word}` is taken for a misspelt
+//! column, and is escaped in the same way.
 
 use std::fmt;
 
 use serde::de::IgnoredAny;
 
 /// Statements of awk that look like a column.
-const AWK_STATEMENTS: [&str; 7] = ["break", "continue", "exit", "getline", "next", "nextfile", "print"];
+const AWK_STATEMENTS: [&str; 7] = [
+    "break", "continue", "exit", "getline", "next", "nextfile", "print",
+];
 
 /// A value that differs between parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +106,9 @@ impl Template {
                 && !before.ends_with('$')
                 && !(word.is_empty() && expects_json_value(before, is_json))
             {
-                template.pieces.push((std::mem::take(&mut template.tail), placeholder));
+                template
+                    .pieces
+                    .push((std::mem::take(&mut template.tail), placeholder));
                 rest = after;
             } else {
                 // Shells, curl and git have variables with these prefixes.
@@ -133,12 +138,16 @@ impl Template {
         self.pieces.first().map_or(&self.tail, |(text, _)| text)
     }
 
-    /// Cuts the constant text at `is_separator`. Returns each word that has a placeholder, and whether it follows a `>`.
+    /// Cuts the constant text at `is_separator`. Returns each word that has a placeholder, and
+    /// whether it follows a `>`.
     pub(super) fn words(&self, is_separator: impl Fn(char) -> bool) -> Vec<(Self, bool)> {
         let mut words = Vec::new();
         let mut word = Self::default();
         let mut is_redirected = false;
-        let pieces = self.pieces.iter().map(|(text, placeholder)| (text, Some(*placeholder)));
+        let pieces = self
+            .pieces
+            .iter()
+            .map(|(text, placeholder)| (text, Some(*placeholder)));
         for (text, placeholder) in pieces.chain([(&self.tail, None)]) {
             for letter in text.chars() {
                 if !is_separator(letter) {
@@ -146,11 +155,16 @@ impl Template {
                     continue;
                 }
                 if !word.is_constant() || !word.tail.is_empty() {
-                    words.push((std::mem::take(&mut word), std::mem::take(&mut is_redirected)));
+                    words.push((
+                        std::mem::take(&mut word),
+                        std::mem::take(&mut is_redirected),
+                    ));
                 }
                 is_redirected |= letter == '>';
             }
-            word.pieces.extend(placeholder.map(|placeholder| (std::mem::take(&mut word.tail), placeholder)));
+            word.pieces.extend(
+                placeholder.map(|placeholder| (std::mem::take(&mut word.tail), placeholder)),
+            );
         }
         words.push((word, is_redirected));
         words.retain(|(word, _)| !word.is_constant());
@@ -159,7 +173,10 @@ impl Template {
 
     /// Replaces the placeholders. Braces in the values stay as they are.
     pub(super) fn expand(&self, values: &Values) -> String {
-        let pieces = self.pieces.iter().flat_map(|(text, placeholder)| [text.as_str(), values.get(*placeholder)]);
+        let pieces = self
+            .pieces
+            .iter()
+            .flat_map(|(text, placeholder)| [text.as_str(), values.get(*placeholder)]);
         pieces.chain([self.tail.as_str()]).collect()
     }
 }
@@ -173,41 +190,69 @@ fn braced(text: &str) -> Option<(&str, &str)> {
 
 /// Returns whether `{word}` is more likely a column than code.
 pub(super) fn looks_like_column(word: &str) -> bool {
-    let is_name =
-        word.starts_with(char::is_alphabetic) && word.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c));
+    let is_name = word.starts_with(char::is_alphabetic)
+        && word
+            .chars()
+            .all(|c| c.is_alphanumeric() || "_-.".contains(c));
     is_name && !word.contains("..") && !word.ends_with('-') && !AWK_STATEMENTS.contains(&word)
 }
 
-/// Returns whether a JSON value follows `before`. `is_json` says that the whole argument is valid JSON.
+/// Returns whether a JSON value follows `before`. `is_json` says that the whole argument is valid
+/// JSON.
 fn expects_json_value(before: &str, is_json: bool) -> bool {
     if is_json {
-        let quote_count = before.replace(r"\\", "").replace(r#"\""#, "").matches('"').count();
+        let quote_count = before
+            .replace(r"\\", "")
+            .replace(r#"\""#, "")
+            .matches('"')
+            .count();
         return quote_count.is_multiple_of(2);
     }
-    let has_object = before.split('{').skip(1).any(|inside| inside.trim_start().starts_with('"'));
+    let has_object = before
+        .split('{')
+        .skip(1)
+        .any(|inside| inside.trim_start().starts_with('"'));
     has_object && before.trim_end().ends_with("\":")
 }
 
 impl CommandLine {
     pub(super) fn parse(args: &[String], columns: &[String]) -> Self {
-        let mut shared: Vec<_> = args.iter().map(|arg| Template::with_columns(arg, columns)).collect();
-        let shared_count = shared.iter().take_while(|template| template.is_constant()).count();
+        let mut shared: Vec<_> = args
+            .iter()
+            .map(|arg| Template::with_columns(arg, columns))
+            .collect();
+        let shared_count = shared
+            .iter()
+            .take_while(|template| template.is_constant())
+            .count();
         let templates = shared.split_off(shared_count);
-        Self { shared: shared.into_iter().map(|template| template.tail).collect(), templates }
+        Self {
+            shared: shared.into_iter().map(|template| template.tail).collect(),
+            templates,
+        }
     }
 
     /// Returns a command line in which no brace has a meaning.
     pub(super) fn literal(args: &[String]) -> Self {
-        Self { shared: args.to_vec(), templates: Vec::new() }
+        Self {
+            shared: args.to_vec(),
+            templates: Vec::new(),
+        }
     }
 
     pub(super) fn uses(&self, placeholder: Placeholder) -> bool {
-        self.templates.iter().flat_map(Template::placeholders).any(|used| used == placeholder)
+        self.templates
+            .iter()
+            .flat_map(Template::placeholders)
+            .any(|used| used == placeholder)
     }
 
     /// Returns the arguments of one part, which follow the shared ones.
     pub(super) fn expand(&self, values: &Values) -> Vec<String> {
-        self.templates.iter().map(|template| template.expand(values)).collect()
+        self.templates
+            .iter()
+            .map(|template| template.expand(values))
+            .collect()
     }
 }
 
@@ -228,25 +273,54 @@ mod tests {
 
     #[test]
     fn other_braces_survive() {
-        for arg in ["{print}", "${name} ${index}", r#"{"a":{},"b":[{}]}"#, r#"--set={"a": {}}"#, "{{.Name}}", "{a,b}"] {
+        for arg in [
+            "{print}",
+            "${name} ${index}",
+            r#"{"a":{},"b":[{}]}"#,
+            r#"--set={"a": {}}"#,
+            "{{.Name}}",
+            "{a,b}",
+        ] {
             assert_eq!(expand(arg), arg);
         }
     }
 
     #[test]
     fn placeholders_work_inside_json_and_can_be_escaped() {
-        assert_eq!(expand(r#"{"in":"{}","more":{},"seed":{index}}"#), r#"{"in":"in/a.b","more":{},"seed":7}"#);
+        assert_eq!(
+            expand(r#"{"in":"{}","more":{},"seed":{index}}"#),
+            r#"{"in":"in/a.b","more":{},"seed":7}"#
+        );
         assert_eq!(expand(r#"["{}",{}]"#), r#"["in/a.b",{}]"#);
-        assert_eq!(expand("{{}} {{name}} {{index}} {name}"), "{} {name} {index} a");
+        assert_eq!(
+            expand("{{}} {{name}} {{index}} {name}"),
+            "{} {name} {index} a"
+        );
     }
 
     #[test]
     fn columns_leave_the_braces_of_other_languages_alone() {
         let parse = |arg: &str| Template::with_columns(arg, &["name", "read 1"].map(String::from));
-        let values = Values { cells: vec!["{read 1}".into(), "b".into()], ..Values::default() };
-        assert_eq!(parse("{name}/{read 1} {{name}} {{other}}").expand(&values), "{read 1}/b {name} {other}");
-        for arg in ["${name} ${x}", "NR>1{print} {print $1}", "a{3} {a,b}", "%{http_code}", "@{u}", r#"{"a":{}}"#] {
-            assert_eq!((parse(arg).expand(&values).as_str(), parse(arg).unknown), (arg, None));
+        let values = Values {
+            cells: vec!["{read 1}".into(), "b".into()],
+            ..Values::default()
+        };
+        assert_eq!(
+            parse("{name}/{read 1} {{name}} {{other}}").expand(&values),
+            "{read 1}/b {name} {other}"
+        );
+        for arg in [
+            "${name} ${x}",
+            "NR>1{print} {print $1}",
+            "a{3} {a,b}",
+            "%{http_code}",
+            "@{u}",
+            r#"{"a":{}}"#,
+        ] {
+            assert_eq!(
+                (parse(arg).expand(&values).as_str(), parse(arg).unknown),
+                (arg, None)
+            );
         }
         assert_eq!(parse("reads/{nmae}.fq").unknown.unwrap(), "nmae");
     }

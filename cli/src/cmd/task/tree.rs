@@ -1,4 +1,5 @@
-//! `--project`, `--mount`, and the files that a native command names: the local files that all parts see.
+//! `--project`, `--mount`, and the files that a native command names: the local files that all
+//! parts see.
 
 mod git;
 mod omissions;
@@ -29,10 +30,13 @@ use crate::output::note;
 const OUT: &str = "out";
 const TMP: &str = "tmp";
 /// The top-level directories in which a native job sees its host's files.
-const SYSTEM_DIRS: [&str; 11] = ["bin", "dev", "etc", "lib", "lib64", "nix", "opt", "proc", "sbin", "sys", "usr"];
+const SYSTEM_DIRS: [&str; 11] = [
+    "bin", "dev", "etc", "lib", "lib64", "nix", "opt", "proc", "sbin", "sys", "usr",
+];
 /// Maximum number of paths in a notice.
 const SHOWN_MAX: usize = 3;
-/// A job also has mounts for `--each`, its part's files, its own Python packages, `--after` and its checkpoint.
+/// A job also has mounts for `--each`, its part's files, its own Python packages, `--after` and its
+/// checkpoint.
 const LAYERS_MAX: usize = MOUNTS_MAX - 5;
 
 /// One `--mount` argument.
@@ -44,15 +48,20 @@ pub(super) struct MountArg {
 }
 
 impl MountArg {
-    /// Returns the mount that gives a job the local file or directory at a [`job_path`], if that exists.
+    /// Returns the mount that gives a job the local file or directory at a [`job_path`], if that
+    /// exists.
     pub(super) fn if_present(path: &str, is_project: bool) -> Option<Self> {
         let is_present = Path::new(path).exists() && (is_project || !is_below(path, OUT));
-        is_present.then(|| Self { local: path.into(), destination: path.to_owned() })
+        is_present.then(|| Self {
+            local: path.into(),
+            destination: path.to_owned(),
+        })
     }
 
     /// Returns the local path, if the job sees it under another one.
     pub(super) fn renamed(&self) -> Option<&Path> {
-        (self.local.to_str().and_then(relative).as_ref() != Some(&self.destination)).then_some(self.local.as_path())
+        (self.local.to_str().and_then(relative).as_ref() != Some(&self.destination))
+            .then_some(self.local.as_path())
     }
 }
 
@@ -62,22 +71,36 @@ impl FromStr for MountArg {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if let Some((local, destination)) = text.rsplit_once(':') {
             let destination = relative(destination.trim_start_matches('/'));
-            let destination = destination.ok_or("use a destination without `.`, `..` or backslashes")?;
-            return Ok(Self { local: local.into(), destination });
+            let destination =
+                destination.ok_or("use a destination without `.`, `..` or backslashes")?;
+            return Ok(Self {
+                local: local.into(),
+                destination,
+            });
         }
-        let destination = relative(text).or_else(|| relative(Path::new(text).file_name()?.to_str()?));
-        Ok(Self { local: text.into(), destination: destination.ok_or("add a destination, as in ..:project")? })
+        let destination =
+            relative(text).or_else(|| relative(Path::new(text).file_name()?.to_str()?));
+        Ok(Self {
+            local: text.into(),
+            destination: destination.ok_or("add a destination, as in ..:project")?,
+        })
     }
 }
 
 /// Parses the path of a file or directory below a job's working directory.
 pub(super) fn job_path(text: &str) -> Result<String, &'static str> {
-    relative(text).filter(|path| !path.is_empty()).ok_or("use a path below the job's working directory, without `..`")
+    relative(text)
+        .filter(|path| !path.is_empty())
+        .ok_or("use a path below the job's working directory, without `..`")
 }
 
-/// Returns the normal form of a path that stays in its directory. The directory itself is the empty string.
+/// Returns the normal form of a path that stays in its directory. The directory itself is the empty
+/// string.
 fn relative(path: &str) -> Option<String> {
-    let names: Vec<_> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+    let names: Vec<_> = path
+        .split('/')
+        .filter(|name| !matches!(*name, "" | "."))
+        .collect();
     let normal = names.join("/");
     let is_valid = !path.starts_with('/') && (normal.is_empty() || check_path(&normal).is_ok());
     is_valid.then_some(normal)
@@ -87,7 +110,8 @@ fn is_below(path: &str, dir: &str) -> bool {
     Path::new(path).starts_with(dir)
 }
 
-/// The files to mount, by the directory at which they appear. A later layer wins over an earlier one.
+/// The files to mount, by the directory at which they appear. A later layer wins over an earlier
+/// one.
 #[derive(Debug, Default)]
 pub(super) struct Mounts {
     layers: Vec<(String, LocalTree)>,
@@ -106,9 +130,18 @@ enum Reference {
 }
 
 impl Mounts {
-    /// Lists the files of the project, if its canonical directory is given, and of all `--mount` arguments.
-    pub(super) fn read(project: Option<&Path>, args: &[MountArg], kind: Kind, selection: &Selection) -> Result<Self> {
-        let selection = Selection { is_exact: kind == Kind::Native, ..selection.clone() };
+    /// Lists the files of the project, if its canonical directory is given, and of all `--mount`
+    /// arguments.
+    pub(super) fn read(
+        project: Option<&Path>,
+        args: &[MountArg],
+        kind: Kind,
+        selection: &Selection,
+    ) -> Result<Self> {
+        let selection = Selection {
+            is_exact: kind == Kind::Native,
+            ..selection.clone()
+        };
         let is_project = project.is_some();
         let mut layers = Vec::new();
         let mut omitted = Omissions::new();
@@ -119,17 +152,26 @@ impl Mounts {
         }
         for MountArg { local, destination } in args {
             let shown = local.display();
-            if (!is_project && is_below(destination, OUT)) || (kind == Kind::Wasm && is_below(destination, TMP)) {
-                bail!("cannot mount {shown} at {destination}, where the program writes; use --mount {shown}:DEST");
+            if (!is_project && is_below(destination, OUT))
+                || (kind == Kind::Wasm && is_below(destination, TMP))
+            {
+                bail!(
+                    "cannot mount {shown} at {destination}, where the program writes; use --mount \
+                     {shown}:DEST"
+                );
             }
-            let canonical = fs::canonicalize(local).with_context(|| format!("cannot mount {shown}"))?;
+            let canonical =
+                fs::canonicalize(local).with_context(|| format!("cannot mount {shown}"))?;
             omitted.retain(|path, _| !path.starts_with(without_dot(local)));
             if canonical.is_dir() {
                 let mut selection = selection.clone();
                 if destination.is_empty() && !is_project {
                     selection.excluded.push(canonical.join(OUT));
                 }
-                layers.push((destination.clone(), select(local, &selection, &mut omitted)?));
+                layers.push((
+                    destination.clone(),
+                    select(local, &selection, &mut omitted)?,
+                ));
                 continue;
             }
             if !canonical.is_file() {
@@ -137,24 +179,54 @@ impl Mounts {
             }
             let (parent, name) = destination.rsplit_once('/').unwrap_or(("", destination));
             if name.is_empty() {
-                bail!("cannot mount the file {shown} as the top directory; add a file name to the destination");
+                bail!(
+                    "cannot mount the file {shown} as the top directory; add a file name to the \
+                     destination"
+                );
             }
-            layers.push((parent.to_owned(), BTreeMap::from([(name.to_owned(), LocalEntry::File(local.clone()))])));
+            layers.push((
+                parent.to_owned(),
+                BTreeMap::from([(name.to_owned(), LocalEntry::File(local.clone()))]),
+            ));
         }
-        Ok(Self { layers, omitted, is_project })
+        Ok(Self {
+            layers,
+            omitted,
+            is_project,
+        })
     }
 
-    /// Creates the canonical directory of `--out` in a native job, if the job's script or its arguments may refer to it.
+    /// Creates the canonical directory of `--out` in a native job, if the job's script or its
+    /// arguments may refer to it.
     pub(super) fn add_output_dir(&mut self, dir: &Path, args: &[String], current: &Path) {
-        let Some(name) = dir.strip_prefix(current).ok().and_then(Path::to_str).and_then(relative) else { return };
+        let Some(name) = dir
+            .strip_prefix(current)
+            .ok()
+            .and_then(Path::to_str)
+            .and_then(relative)
+        else {
+            return;
+        };
         let may_be_used = !self.layers.is_empty() || args.iter().any(|arg| arg.contains(&name));
         if may_be_used && !name.is_empty() && !self.merged().contains_key(&name) {
-            self.layers.insert(0, (String::new(), [(name, LocalEntry::Directory { modified_ns: None })].into()));
+            self.layers.insert(
+                0,
+                (
+                    String::new(),
+                    [(name, LocalEntry::Directory { modified_ns: None })].into(),
+                ),
+            );
         }
     }
 
-    /// Names what the code of the project in `root` uses on this machine, such as the variables in `unsent`.
-    pub(super) fn note_surroundings(&self, root: &Path, args: &[String], unsent: &BTreeMap<String, String>) {
+    /// Names what the code of the project in `root` uses on this machine, such as the variables in
+    /// `unsent`.
+    pub(super) fn note_surroundings(
+        &self,
+        root: &Path,
+        args: &[String],
+        unsent: &BTreeMap<String, String>,
+    ) {
         for message in surroundings::notices(root, &self.merged(), args, unsent) {
             note(message);
         }
@@ -162,7 +234,8 @@ impl Mounts {
 
     /// Takes an absolute directory below `current` out of the project.
     pub(super) fn remove_dir(&mut self, dir: &Path, current: &Path) {
-        if let (Ok(name), Some((_, project))) = (dir.strip_prefix(current), self.layers.first_mut()) {
+        if let (Ok(name), Some((_, project))) = (dir.strip_prefix(current), self.layers.first_mut())
+        {
             project.retain(|path, _| !Path::new(path).starts_with(name));
         }
     }
@@ -174,8 +247,8 @@ impl Mounts {
         }
     }
 
-    /// Adds the files below the canonical directory `current` that a native command names. Returns notices about them,
-    /// and about the local paths that the job will not see.
+    /// Adds the files below the canonical directory `current` that a native command names. Returns
+    /// notices about them, and about the local paths that the job will not see.
     pub(super) fn add_named(&mut self, args: &[String], current: &Path) -> Vec<String> {
         let mounted = self.merged();
         let mut named = LocalTree::new();
@@ -188,50 +261,89 @@ impl Mounts {
             // A word inside code may only look like a path, so it gets no more than a hint.
             if is_code(arg, &args[..position]) {
                 let words = arg.split(ends_word);
-                let paths = words.filter(|word| word.contains(['.', '/'])).filter_map(constant_path);
-                unsent.extend(paths.filter(|path| reference(path, current, &mounted, self.is_project).is_some()));
+                let paths = words
+                    .filter(|word| word.contains(['.', '/']))
+                    .filter_map(constant_path);
+                unsent.extend(
+                    paths.filter(|path| {
+                        reference(path, current, &mounted, self.is_project).is_some()
+                    }),
+                );
             }
-            for path in [arg, option_value(arg)].into_iter().filter_map(constant_path) {
+            for path in [arg, option_value(arg)]
+                .into_iter()
+                .filter_map(constant_path)
+            {
                 match reference(&path, current, &mounted, self.is_project) {
-                    Some(Reference::File(name)) => drop(named.insert(name, LocalEntry::File(current.join(path)))),
+                    Some(Reference::File(name)) => {
+                        drop(named.insert(name, LocalEntry::File(current.join(path))))
+                    }
                     Some(Reference::Unsent) => drop(unsent.insert(path)),
                     None => {}
                 }
             }
         }
         unsent.retain(|path| !relative(path).is_some_and(|name| named.contains_key(&name)));
-        let mut notices: Vec<_> = unsent.iter().take(SHOWN_MAX).map(|path| mount_hint(path)).collect();
-        notices.extend(args.first().and_then(|command| command_hint(command, current)));
+        let mut notices: Vec<_> = unsent
+            .iter()
+            .take(SHOWN_MAX)
+            .map(|path| mount_hint(path))
+            .collect();
+        notices.extend(
+            args.first()
+                .and_then(|command| command_hint(command, current)),
+        );
         if !named.is_empty() {
-            notices.insert(0, format!("sending {}, which the command names", summary(named.keys(), SHOWN_MAX)));
-            self.omitted.retain(|path, _| !path.to_str().is_some_and(|name| named.contains_key(name)));
+            notices.insert(
+                0,
+                format!(
+                    "sending {}, which the command names",
+                    summary(named.keys(), SHOWN_MAX)
+                ),
+            );
+            self.omitted
+                .retain(|path, _| !path.to_str().is_some_and(|name| named.contains_key(name)));
             self.layers.push((String::new(), named));
         }
         notices
     }
 
-    /// Stores the files in the node. Each layer keeps its own listing if possible, so that a change to a script does
-    /// not rename the large directory beside it.
+    /// Stores the files in the node. Each layer keeps its own listing if possible, so that a change
+    /// to a script does not rename the large directory beside it.
     pub(super) fn store(&self, client: &ApiClient, kind: Kind) -> Result<Vec<Mount>> {
         let store = |dir: &str, files: &LocalTree| -> Result<Mount> {
             let tree = Tree::with_times(&store_files(client, files, kind)?)?;
-            Ok(Mount { path: format!("/{dir}"), tree: client.put_blob_bytes(&tree.to_bytes())? })
+            Ok(Mount {
+                path: format!("/{dir}"),
+                tree: client.put_blob_bytes(&tree.to_bytes())?,
+            })
         };
         // A native job may have a directory `tmp`, which is no valid mount point.
         if self.layers.len() > LAYERS_MAX || self.layers.iter().any(|(dir, _)| is_below(dir, TMP)) {
             return Ok(vec![store("", &self.merged())?]);
         }
-        self.layers.iter().map(|(dir, files)| store(dir, files)).collect()
+        self.layers
+            .iter()
+            .map(|(dir, files)| store(dir, files))
+            .collect()
     }
 
     fn merged(&self) -> LocalTree {
         let mut merged = LocalTree::new();
         for (dir, files) in &self.layers {
-            let prefix = if dir.is_empty() { String::new() } else { format!("{dir}/") };
+            let prefix = if dir.is_empty() {
+                String::new()
+            } else {
+                format!("{dir}/")
+            };
             if !dir.is_empty() {
                 merged.insert(dir.clone(), LocalEntry::Directory { modified_ns: None });
             }
-            merged.extend(files.iter().map(|(name, entry)| (format!("{prefix}{name}"), entry.clone())));
+            merged.extend(
+                files
+                    .iter()
+                    .map(|(name, entry)| (format!("{prefix}{name}"), entry.clone())),
+            );
         }
         merged
     }
@@ -249,39 +361,66 @@ fn ends_word(letter: char) -> bool {
 }
 
 /// Returns `None` if `path` does not exist on this machine, or if the job has it anyway.
-fn reference(path: &str, current: &Path, mounted: &LocalTree, is_project: bool) -> Option<Reference> {
+fn reference(
+    path: &str,
+    current: &Path,
+    mounted: &LocalTree,
+    is_project: bool,
+) -> Option<Reference> {
     // Most arguments are not paths, so any error means only that there is nothing to send.
     let target = fs::canonicalize(current.join(path)).ok()?;
     let Some(name) = relative(path) else {
         let inner = path.trim_matches('/');
-        let is_system = inner.is_empty() || inner == TMP || SYSTEM_DIRS.iter().any(|dir| is_below(inner, dir));
+        let is_system =
+            inner.is_empty() || inner == TMP || SYSTEM_DIRS.iter().any(|dir| is_below(inner, dir));
         return (!is_system).then_some(Reference::Unsent);
     };
     // Nothing can be mounted below a link, so a path that leads through one stands for its target.
     let inner = target.strip_prefix(current).ok();
     let is_link = |name: &str| matches!(mounted.get(name), Some(LocalEntry::Link { .. }));
-    let has_link = Path::new(&name).ancestors().filter_map(Path::to_str).any(is_link);
-    let name = inner.and_then(Path::to_str).filter(|_| has_link).map_or(name, str::to_owned);
+    let has_link = Path::new(&name)
+        .ancestors()
+        .filter_map(Path::to_str)
+        .any(is_link);
+    let name = inner
+        .and_then(Path::to_str)
+        .filter(|_| has_link)
+        .map_or(name, str::to_owned);
     let is_output = |path: &Path| !is_project && path.starts_with(OUT);
     let first_inside = mounted.range(format!("{name}/")..).next();
-    let is_mounted = mounted.contains_key(&name) || first_inside.is_some_and(|(path, _)| is_below(path, &name));
+    let is_mounted =
+        mounted.contains_key(&name) || first_inside.is_some_and(|(path, _)| is_below(path, &name));
     if name.is_empty() || is_mounted || is_output(name.as_ref()) {
         return None;
     }
     // An argument may name a secret only to exclude it, so that is no request to send it.
-    let is_secret = [&current.join(path), &target].into_iter().any(|path| omissions::is_secret(path, current));
+    let is_secret = [&current.join(path), &target]
+        .into_iter()
+        .any(|path| omissions::is_secret(path, current));
     let is_sent = target.is_file() && !is_secret && inner.is_some_and(|inner| !is_output(inner));
-    Some(if is_sent { Reference::File(name) } else { Reference::Unsent })
+    Some(if is_sent {
+        Reference::File(name)
+    } else {
+        Reference::Unsent
+    })
 }
 
 /// Returns a hint if the command names a local file that a host will not start.
 fn command_hint(command: &str, current: &Path) -> Option<String> {
-    let file = current.join(command).metadata().ok().filter(std::fs::Metadata::is_file)?;
+    let file = current
+        .join(command)
+        .metadata()
+        .ok()
+        .filter(std::fs::Metadata::is_file)?;
     if !command.contains('/') {
-        return Some(format!("hosts look for {command:?} in their PATH; to run your own file, write ./{command}"));
+        return Some(format!(
+            "hosts look for {command:?} in their PATH; to run your own file, write ./{command}"
+        ));
     }
     if file.mode() & 0o111 == 0 {
-        return Some(format!("{command:?} is not executable; run `chmod +x` on it"));
+        return Some(format!(
+            "{command:?} is not executable; run `chmod +x` on it"
+        ));
     }
     None
 }
@@ -305,12 +444,20 @@ pub(super) fn list(dir: &Path, selection: &Selection) -> Result<LocalTree> {
 }
 
 fn select(dir: &Path, selection: &Selection, omitted: &mut Omissions) -> Result<LocalTree> {
-    let Directory { entries, excluded, .. } = Directory::read_filtered(dir, selection, &mut |entry| {
-        let Some(reason) = omissions::reason(entry) else { return true };
+    let Directory {
+        entries, excluded, ..
+    } = Directory::read_filtered(dir, selection, &mut |entry| {
+        let Some(reason) = omissions::reason(entry) else {
+            return true;
+        };
         omitted.insert(without_dot(entry.path).to_owned(), reason);
         false
     })?;
-    omitted.extend(excluded.iter().map(|path| (without_dot(path).to_owned(), Reason::Output)));
+    omitted.extend(
+        excluded
+            .iter()
+            .map(|path| (without_dot(path).to_owned(), Reason::Output)),
+    );
     Ok(entries)
 }
 
@@ -318,18 +465,32 @@ fn without_dot(path: &Path) -> &Path {
     path.strip_prefix(".").unwrap_or(path)
 }
 
-/// Stores files in the node. Only a native job gets their times, so other cached results depend on the content alone.
-pub(super) fn store_files(client: &ApiClient, files: &LocalTree, kind: Kind) -> Result<BTreeMap<String, TimedEntry>> {
+/// Stores files in the node. Only a native job gets their times, so other cached results depend on
+/// the content alone.
+pub(super) fn store_files(
+    client: &ApiClient,
+    files: &LocalTree,
+    kind: Kind,
+) -> Result<BTreeMap<String, TimedEntry>> {
     let entries = client.put_timed_blob_files(files)?.into_iter();
-    Ok(entries.map(|(name, (entry, time))| (name, (entry, time.filter(|_| kind == Kind::Native)))).collect())
+    Ok(entries
+        .map(|(name, (entry, time))| (name, (entry, time.filter(|_| kind == Kind::Native))))
+        .collect())
 }
 
 /// Names the first few of `paths`, on one line.
 fn summary(paths: impl ExactSizeIterator<Item: AsRef<Path>>, shown_max: usize) -> String {
     let more = paths.len().saturating_sub(shown_max);
-    let shown: Vec<_> = paths.take(shown_max).map(|path| format!("{:?}", path.as_ref())).collect();
+    let shown: Vec<_> = paths
+        .take(shown_max)
+        .map(|path| format!("{:?}", path.as_ref()))
+        .collect();
     let shown = shown.join(", ");
-    if more == 0 { shown } else { format!("{shown} and {more} more") }
+    if more == 0 {
+        shown
+    } else {
+        format!("{shown} and {more} more")
+    }
 }
 
 #[cfg(test)]
@@ -341,7 +502,14 @@ mod tests {
     fn project() -> (tempfile::TempDir, PathBuf) {
         let home = tempfile::tempdir().unwrap();
         let current = home.path().canonicalize().unwrap().join("project");
-        for name in ["run.sh", "python", "data/a.csv", ".env", "out/old.txt", "../secret"] {
+        for name in [
+            "run.sh",
+            "python",
+            "data/a.csv",
+            ".env",
+            "out/old.txt",
+            "../secret",
+        ] {
             fs::create_dir_all(current.join(name).parent().unwrap()).unwrap();
             fs::write(current.join(name), name).unwrap();
         }
@@ -354,11 +522,21 @@ mod tests {
     #[test]
     fn destination_is_normal_and_defaults_to_the_local_path() {
         let destination = |text: &str| text.parse::<MountArg>().ok().map(|mount| mount.destination);
-        let cases = [("data/", "data"), ("./a/b", "a/b"), (".", ""), ("/srv/x/", "x"), ("../x", "x"), ("a:b:s", "s")];
+        let cases = [
+            ("data/", "data"),
+            ("./a/b", "a/b"),
+            (".", ""),
+            ("/srv/x/", "x"),
+            ("../x", "x"),
+            ("a:b:s", "s"),
+        ];
         for (text, expected) in cases.into_iter().chain([("a:/s/", "s"), ("a:/", "")]) {
             assert_eq!(destination(text).as_deref(), Some(expected), "{text}");
         }
-        assert_eq!(["a:/s/../t", "..", "/"].map(destination), [None, None, None]);
+        assert_eq!(
+            ["a:/s/../t", "..", "/"].map(destination),
+            [None, None, None]
+        );
     }
 
     #[test]
@@ -366,21 +544,50 @@ mod tests {
         let (_home, current) = project();
         let sent = |args: &[&str]| {
             let mut mounts = Mounts::default();
-            let notices = mounts.add_named(&args.iter().map(ToString::to_string).collect::<Vec<_>>(), &current);
-            (mounts.merged().into_keys().collect::<Vec<_>>(), notices.join("\n"))
+            let notices = mounts.add_named(
+                &args.iter().map(ToString::to_string).collect::<Vec<_>>(),
+                &current,
+            );
+            (
+                mounts.merged().into_keys().collect::<Vec<_>>(),
+                notices.join("\n"),
+            )
         };
-        assert_eq!(sent(&["./run.sh", "--table=data/a.csv"]).0, ["data/a.csv", "run.sh"]);
+        assert_eq!(
+            sent(&["./run.sh", "--table=data/a.csv"]).0,
+            ["data/a.csv", "run.sh"]
+        );
         let (files, notices) = sent(&["python"]);
-        assert!(files.is_empty() && notices.contains("write ./python"), "{notices}");
+        assert!(
+            files.is_empty() && notices.contains("write ./python"),
+            "{notices}"
+        );
         assert!(sent(&["./python"]).1.contains("chmod +x"));
-        assert_eq!(sent(&["cat", "out/old.txt", "/dev/null", "missing", ""]), (Vec::new(), String::new()));
+        assert_eq!(
+            sent(&["cat", "out/old.txt", "/dev/null", "missing", ""]),
+            (Vec::new(), String::new())
+        );
         assert_eq!(sent(&["awk", "-f", "run.sh"]).0, ["run.sh"]);
         let absolute = current.join("run.sh");
-        for path in [".env", "alias", "outer", "../secret", "data", absolute.to_str().unwrap()] {
+        for path in [
+            ".env",
+            "alias",
+            "outer",
+            "../secret",
+            "data",
+            absolute.to_str().unwrap(),
+        ] {
             let (files, notices) = sent(&["cat", path]);
-            assert!(files.is_empty() && notices.contains("--mount"), "{path}: {notices}");
+            assert!(
+                files.is_empty() && notices.contains("--mount"),
+                "{path}: {notices}"
+            );
         }
-        assert!(sent(&["sh", "-c", "wc <data/a.csv"]).1.contains("--mount data/a.csv"));
+        assert!(
+            sent(&["sh", "-c", "wc <data/a.csv"])
+                .1
+                .contains("--mount data/a.csv")
+        );
     }
 
     #[test]
@@ -388,9 +595,23 @@ mod tests {
         let (_home, current) = project();
         fs::write(current.join(".gitignore"), "*.csv").unwrap();
         symlink("data", current.join("latest")).unwrap();
-        let mut mounts = Mounts::read(Some(&current), &[], Kind::Native, &Selection::default()).unwrap();
-        mounts.add_named(&["cat", "latest/a.csv", "alias"].map(String::from), &current);
-        let sent = [".gitignore", "alias", "data", "data/a.csv", "latest", "out", "out/old.txt", "python", "run.sh"];
+        let mut mounts =
+            Mounts::read(Some(&current), &[], Kind::Native, &Selection::default()).unwrap();
+        mounts.add_named(
+            &["cat", "latest/a.csv", "alias"].map(String::from),
+            &current,
+        );
+        let sent = [
+            ".gitignore",
+            "alias",
+            "data",
+            "data/a.csv",
+            "latest",
+            "out",
+            "out/old.txt",
+            "python",
+            "run.sh",
+        ];
         assert_eq!(mounts.merged().keys().collect::<Vec<_>>(), sent);
         assert!(mounts.omitted.keys().eq([".env", "outer"].map(Path::new)));
     }
@@ -399,15 +620,32 @@ mod tests {
     fn later_mount_wins_and_old_output_stays_behind() {
         let (_home, current) = project();
         fs::remove_file(current.join("outer")).unwrap();
-        let mount = |text| format!("{}/{text}", current.display()).parse::<MountArg>().unwrap();
+        let mount = |text| {
+            format!("{}/{text}", current.display())
+                .parse::<MountArg>()
+                .unwrap()
+        };
         let selection = Selection::default();
-        let mut mounts = Mounts::read(None, &[":.", "run.sh:data/a.csv"].map(mount), Kind::Native, &selection).unwrap();
-        assert!(mounts.add_named(&["./run.sh", "data"].map(String::from), &current).is_empty());
+        let mut mounts = Mounts::read(
+            None,
+            &[":.", "run.sh:data/a.csv"].map(mount),
+            Kind::Native,
+            &selection,
+        )
+        .unwrap();
+        assert!(
+            mounts
+                .add_named(&["./run.sh", "data"].map(String::from), &current)
+                .is_empty()
+        );
         assert_eq!(
             mounts.merged().keys().collect::<Vec<_>>(),
             ["alias", "data", "data/a.csv", "out", "python", "run.sh"]
         );
-        assert_eq!(mounts.merged()["data/a.csv"], LocalEntry::File(current.join("run.sh")));
+        assert_eq!(
+            mounts.merged()["data/a.csv"],
+            LocalEntry::File(current.join("run.sh"))
+        );
         assert!(Mounts::read(None, &[mount("out")], Kind::Native, &selection).is_err());
     }
 }

@@ -16,12 +16,17 @@ use mesh30k_ledger::types::{Hash, NodeId};
 use crate::output::note;
 use crate::session::Session;
 
-/// Has a directory for each of the user's nodes, and in it one for each member that it has submitted through.
+/// Has a directory for each of the user's nodes, and in it one for each member that it has
+/// submitted through.
 const RECORDS_DIR: &str = "via.d";
 
-/// Returns the member that gets a new task. A task can wait only for those that the same node keeps, so without a
-/// `named` member it follows the tasks of `after`.
-pub(super) fn choose(session: &Session, named: Option<NodeId>, after: &[String]) -> Result<Option<NodeId>> {
+/// Returns the member that gets a new task. A task can wait only for those that the same node
+/// keeps, so without a `named` member it follows the tasks of `after`.
+pub(super) fn choose(
+    session: &Session,
+    named: Option<NodeId>,
+    after: &[String],
+) -> Result<Option<NodeId>> {
     if after.is_empty() {
         return Ok(named);
     }
@@ -30,20 +35,29 @@ pub(super) fn choose(session: &Session, named: Option<NodeId>, after: &[String])
     let mut chosen = named;
     for prefix in after {
         let (client, task) = find(session, prefix)?;
-        // Only this user's own record may send inputs to a member, and not that member's claim to have the task.
-        let client = if named.is_some() { client } else { client_of(home.clone(), Some(&task.id))? };
+        // Only this user's own record may send inputs to a member, and not that member's claim to
+        // have the task.
+        let client = if named.is_some() {
+            client
+        } else {
+            client_of(home.clone(), Some(&task.id))?
+        };
         let keeper = client.via().map_or(own, |via| via.member);
         let wanted = *chosen.get_or_insert(keeper);
         ensure!(
             keeper == wanted,
-            "a task on {} cannot wait for task {prefix:.8}, which {} keeps; submit them with the same --via",
+            "a task on {} cannot wait for task {prefix:.8}, which {} keeps; submit them with the \
+             same --via",
             session.node_label(wanted),
             session.node_label(keeper)
         );
     }
     let chosen = chosen.filter(|member| *member != own);
     if let (None, Some(member)) = (named, chosen) {
-        note(format_args!("using --via {}, like the tasks of --after", session.node_label(member)));
+        note(format_args!(
+            "using --via {}, like the tasks of --after",
+            session.node_label(member)
+        ));
     }
     Ok(chosen)
 }
@@ -55,10 +69,18 @@ pub(super) fn connect(session: &Session, member: NodeId) -> Result<ApiClient> {
     if member == own.node {
         return Ok(home);
     }
-    let client = home.through(Via { member, dir: records_of(&own)?.join(member.0.to_string()) });
+    let client = home.through(Via {
+        member,
+        dir: records_of(&own)?.join(member.0.to_string()),
+    });
     // An empty upload changes nothing, and needs the same rights as a task.
     let probe = client.post::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs: Vec::new() });
-    probe.with_context(|| format!("--via {} failed, and nothing was sent", session.node_label(member)))?;
+    probe.with_context(|| {
+        format!(
+            "--via {} failed, and nothing was sent",
+            session.node_label(member)
+        )
+    })?;
     Ok(client)
 }
 
@@ -68,14 +90,20 @@ pub(super) fn members(home: &ApiClient) -> Result<Vec<ApiClient>> {
     if !data_home().is_ok_and(|dir| dir.join(RECORDS_DIR).exists()) {
         return Ok(Vec::new());
     }
-    let Some(own) = own_member(home)? else { return Ok(Vec::new()) };
+    let Some(own) = own_member(home)? else {
+        return Ok(Vec::new());
+    };
     let dir = records_of(&own)?;
-    let entries = if_present(fs::read_dir(&dir)).with_context(|| format!("cannot read {}", dir.display()))?;
+    let entries =
+        if_present(fs::read_dir(&dir)).with_context(|| format!("cannot read {}", dir.display()))?;
     let mut clients = Vec::new();
     for entry in entries.into_iter().flatten() {
         let entry = entry?;
         if let Ok(id) = entry.file_name().to_string_lossy().parse() {
-            clients.push(home.through(Via { member: NodeId(id), dir: entry.path() }));
+            clients.push(home.through(Via {
+                member: NodeId(id),
+                dir: entry.path(),
+            }));
         }
     }
     Ok(clients)
@@ -94,17 +122,23 @@ pub(super) fn find(session: &Session, prefix: &str) -> Result<(ApiClient, TaskSt
             Ok(task) => found.push((client, task)),
             Err(ClientError::Refused(problem)) if problem.status == 404 => unknown = Some(problem),
             Err(error) if client.via().is_some() => {
-                return Err(error).with_context(|| format!("task {prefix:.8} was submitted with --via"));
+                return Err(error)
+                    .with_context(|| format!("task {prefix:.8} was submitted with --via"));
             }
             Err(error) => return Err(error.into()),
         }
     }
     // The task may have been submitted from another home directory.
     if found.is_empty() {
-        let answers = in_parallel(&members, |client| client.find_task(prefix).map(|task| (client.clone(), task)));
+        let answers = in_parallel(&members, |client| {
+            client.find_task(prefix).map(|task| (client.clone(), task))
+        });
         found.extend(answers.into_iter().flatten());
     }
-    ensure!(found.len() <= 1, "several task ids start with {prefix}; add more digits");
+    ensure!(
+        found.len() <= 1,
+        "several task ids start with {prefix}; add more digits"
+    );
     match (found.pop(), unknown) {
         (Some(found), _) => Ok(found),
         (None, Some(problem)) => Err(ClientError::Refused(problem).into()),
@@ -115,7 +149,9 @@ pub(super) fn find(session: &Session, prefix: &str) -> Result<(ApiClient, TaskSt
 /// Returns the client to which this user has submitted a task, without asking another member.
 pub(super) fn client_of(home: ApiClient, id: Option<&Hash>) -> Result<ApiClient> {
     let Some(id) = id else { return Ok(home) };
-    Ok(with_record(&members(&home)?, &id.to_string())?.pop().unwrap_or(home))
+    Ok(with_record(&members(&home)?, &id.to_string())?
+        .pop()
+        .unwrap_or(home))
 }
 
 /// Returns the name of the member that keeps a client's tasks, unless the user's own node does.
@@ -127,7 +163,10 @@ pub(super) fn name(session: &Session, client: &ApiClient) -> Option<String> {
 pub(super) fn explain(client: &ApiClient, error: &ClientError) -> String {
     match (client.via(), error) {
         (Some(via), ClientError::Refused(problem)) if problem.status == 422 => {
-            format!("{error}. To forget those tasks, delete {}", via.dir.display())
+            format!(
+                "{error}. To forget those tasks, delete {}",
+                via.dir.display()
+            )
         }
         _ => error.to_string(),
     }
@@ -146,7 +185,11 @@ fn with_record(members: &[ApiClient], prefix: &str) -> Result<Vec<ApiClient>> {
 }
 
 fn own_member(home: &ApiClient) -> Result<Option<MemberRow>> {
-    Ok(home.get::<MemberList>("/v1/members")?.members.into_iter().find(|member| member.is_self))
+    Ok(home
+        .get::<MemberList>("/v1/members")?
+        .members
+        .into_iter()
+        .find(|member| member.is_self))
 }
 
 fn records_of(own: &MemberRow) -> Result<PathBuf> {

@@ -21,8 +21,15 @@ pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<Output> {
     let wrong = |bad_lines: BadLines| UsageError(format!("{}: {bad_lines}", path.display()));
     let payments = payments::read(&read_text(path, FILE_BYTES_MAX)?).map_err(wrong)?;
     let transfers = resolve(session, &payments).map_err(wrong)?;
-    let total = transfers.iter().try_fold(Uftns::ZERO, |sum, item| sum.checked_add(item.amount));
-    let total = total.ok_or_else(|| UsageError(format!("{}: the total exceeds the maximum amount", path.display())))?;
+    let total = transfers
+        .iter()
+        .try_fold(Uftns::ZERO, |sum, item| sum.checked_add(item.amount));
+    let total = total.ok_or_else(|| {
+        UsageError(format!(
+            "{}: the total exceeds the maximum amount",
+            path.display()
+        ))
+    })?;
     if session.is_dry_run() {
         emit(preview(&payments, &transfers, total))?;
     }
@@ -30,9 +37,15 @@ pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<Output> {
     let submitted = session.submit(key, Operation::BatchTransfer(BatchTransfer { transfers }));
     let submitted = submitted.map_err(|error| {
         let is_rejected = matches!(error.downcast_ref(), Some(WalletError::Rejected { .. }));
-        if is_rejected { error.context("no payment was made") } else { error }
+        if is_rejected {
+            error.context("no payment was made")
+        } else {
+            error
+        }
     });
-    let Some(row) = submitted? else { return Ok(Output::empty()) };
+    let Some(row) = submitted? else {
+        return Ok(Output::empty());
+    };
     let mut out = Output::new(&row);
     out.line(format!(
         "paid {total} in a batch of {count} payments: final in block {}, id {}",
@@ -49,19 +62,34 @@ fn resolve(session: &Session, payments: &[Payment]) -> Result<Vec<TransferItem>,
     let mut bad_lines = BadLines::default();
     for Payment { line, to, amount } in payments {
         match session.account(to) {
-            Ok(to) => transfers.push(TransferItem { to, amount: *amount }),
+            Ok(to) => transfers.push(TransferItem {
+                to,
+                amount: *amount,
+            }),
             Err(error) => bad_lines.add(*line, crate::output::sentence(&error)),
         }
     }
-    if bad_lines.is_empty() { Ok(transfers) } else { Err(bad_lines) }
+    if bad_lines.is_empty() {
+        Ok(transfers)
+    } else {
+        Err(bad_lines)
+    }
 }
 
 fn preview(payments: &[Payment], transfers: &[TransferItem], total: Uftns) -> Output {
     let rows = payments.iter().zip(transfers);
-    let cells =
-        rows.map(|(payment, item)| vec![payment.line.to_string(), item.to.to_string(), item.amount.to_string()]);
+    let cells = rows.map(|(payment, item)| {
+        vec![
+            payment.line.to_string(),
+            item.to.to_string(),
+            item.amount.to_string(),
+        ]
+    });
     let mut out = Output::empty();
     out.table(&["line", "to", "amount"], &[0, 2], cells.collect());
-    out.line(format!("{total} in {} payments; nothing was paid.", transfers.len()));
+    out.line(format!(
+        "{total} in {} payments; nothing was paid.",
+        transfers.len()
+    ));
     out
 }

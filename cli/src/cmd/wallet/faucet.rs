@@ -20,14 +20,21 @@ pub(crate) struct Faucet {
 impl Faucet {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if !session.members().is_empty() {
-            note("Tasks are free in a private mesh. You need FTNS only for agents that have a price.");
+            note(
+                "Tasks are free in a private mesh. You need FTNS only for agents that have a \
+                 price.",
+            );
         }
         let Some(row) = session.submit(&self.key, Operation::ClaimFaucet(ClaimFaucet {}))? else {
             return Ok(Output::empty());
         };
         let mut out = Output::new(&row);
         let recipient = session.names().of(&session.sender(&self.key)?.0);
-        out.line(format!("{recipient} {}: final in block {}", row.outcome.unwrap_or_default(), or_dash(row.height)));
+        out.line(format!(
+            "{recipient} {}: final in block {}",
+            row.outcome.unwrap_or_default(),
+            or_dash(row.height)
+        ));
         Ok(out)
     }
 }

@@ -17,11 +17,14 @@ use crate::session::Session;
 /// Create, add, list and rotate signing keys.
 #[derive(Subcommand)]
 pub(crate) enum Key {
-    /// Create a key with a passphrase, or add an ssh-agent key, a watch-only key or a multisig account.
-    #[command(after_help = "Examples:\n  mesh30k wallet key add alice\n  \
-                            mesh30k wallet key add token --ssh-agent id_ed25519.pub\n  mesh30k wallet key add cold --watch-only \
-                            3b6a27bcceb6a42d62a3a8d02a6f0d73653215771de243a63ac048a18b59da29\n  \
-                            mesh30k wallet key add team --multisig alice,bob,cold --threshold 2")]
+    /// Create a key with a passphrase, or add an ssh-agent key, a watch-only key or a multisig
+    /// account.
+    #[command(after_help = "Examples:\n  \
+        mesh30k wallet key add alice\n  \
+        mesh30k wallet key add token --ssh-agent id_ed25519.pub\n  \
+        mesh30k wallet key add cold --watch-only \
+        3b6a27bcceb6a42d62a3a8d02a6f0d73653215771de243a63ac048a18b59da29\n  \
+        mesh30k wallet key add team --multisig alice,bob,cold --threshold 2")]
     Add(add::AddArgs),
     /// List keys; no passphrase is needed.
     #[command(after_help = "Example: mesh30k wallet key list")]
@@ -60,8 +63,19 @@ impl Key {
             Self::List => {
                 let rows: Vec<KeyRow> = keystore.list()?.iter().map(row).collect();
                 let mut out = Output::new(&rows);
-                let cells = |row: KeyRow| vec![row.name, row.account, row.kind.to_string(), or_dash(row.public_key)];
-                out.table(&["name", "account", "kind", "public key"], &[], rows.into_iter().map(cells).collect());
+                let cells = |row: KeyRow| {
+                    vec![
+                        row.name,
+                        row.account,
+                        row.kind.to_string(),
+                        or_dash(row.public_key),
+                    ]
+                };
+                out.table(
+                    &["name", "account", "kind", "public key"],
+                    &[],
+                    rows.into_iter().map(cells).collect(),
+                );
                 Ok(out)
             }
             Self::Rotate { name } => rotate::rotate(session, &keystore, &name.parse()?),
@@ -76,7 +90,11 @@ fn row(entry: &KeyEntry) -> KeyRow {
         account: entry.account.to_string(),
         kind: entry.kind,
         public_key: entry.public().ok(),
-        policy: if entry.kind == KeyKind::Multisig { Some(entry.policy.clone()) } else { None },
+        policy: if entry.kind == KeyKind::Multisig {
+            Some(entry.policy.clone())
+        } else {
+            None
+        },
     }
 }
 
@@ -90,7 +108,10 @@ fn show(entry: &KeyEntry) -> Output {
     }
     match entry.kind {
         KeyKind::Encrypted => {}
-        KeyKind::Multisig => out.line(format!("  kind        multisig, {} must sign", entry.policy.threshold)),
+        KeyKind::Multisig => out.line(format!(
+            "  kind        multisig, {} must sign",
+            entry.policy.threshold
+        )),
         kind => out.line(format!("  kind        {kind}")),
     }
     out

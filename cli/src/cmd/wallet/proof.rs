@@ -1,4 +1,5 @@
-//! `mesh30k wallet prove` and `mesh30k wallet verify`: receipts and state proofs that can be verified offline, without trusting a node.
+//! `mesh30k wallet prove` and `mesh30k wallet verify`: receipts and state proofs that can be
+//! verified offline, without trusting a node.
 
 use std::path::{Path, PathBuf};
 
@@ -32,7 +33,8 @@ pub(crate) struct ProofRequest {
     /// An address (ftns1...), node:N, a key name or a member name.
     #[arg(default_value = NODE_KEY)]
     account: String,
-    /// Prove the value of a raw state key instead. Give it in hexadecimal, as written by `node export`.
+    /// Prove the value of a raw state key instead. Give it in hexadecimal, as written by
+    /// `node export`.
     #[arg(long, value_name = "HEX", conflicts_with = "account")]
     state_key: Option<String>,
     /// Output file, which must not exist yet.
@@ -80,8 +82,9 @@ impl ProofRequest {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let (path, key) = match (&self.account, &self.state_key) {
             (_, Some(hex)) => {
-                let key =
-                    hex::decode(hex).map_err(|error| UsageError(format!("--state-key is not hexadecimal: {error}")))?;
+                let key = hex::decode(hex).map_err(|error| {
+                    UsageError(format!("--state-key is not hexadecimal: {error}"))
+                })?;
                 if key.is_empty() || key.len() > MAX_KEY_BYTES {
                     let found = key.len();
                     return Err(UsageError(format!(
@@ -93,15 +96,28 @@ impl ProofRequest {
             }
             (account, None) => {
                 let account = session.account(account)?;
-                (format!("/v1/proofs/accounts/{account}"), query::account_key(&account))
+                (
+                    format!("/v1/proofs/accounts/{account}"),
+                    query::account_key(&account),
+                )
             }
         };
         let receipt: StateReceipt = session.client()?.get(&path)?;
-        ensure!(receipt.key == key, "the node returned a proof for a different key than requested");
+        ensure!(
+            receipt.key == key,
+            "the node returned a proof for a different key than requested"
+        );
         create(&self.out, &serde_json::to_string_pretty(&receipt)?)?;
         let mut out = Output::new(&receipt);
-        out.line(format!("proof of the state after block {} written to {}", height(&receipt), self.out.display()));
-        out.line(format!("verify it with: mesh30k wallet verify {} --genesis genesis.json", self.out.display()));
+        out.line(format!(
+            "proof of the state after block {} written to {}",
+            height(&receipt),
+            self.out.display()
+        ));
+        out.line(format!(
+            "verify it with: mesh30k wallet verify {} --genesis genesis.json",
+            self.out.display()
+        ));
         Ok(out)
     }
 }
@@ -120,7 +136,8 @@ pub(crate) fn verify(file: &Path, genesis: &Path) -> Result<Output> {
         (true, false) => verify_receipt(&parse(file, &text)?, &genesis),
         (false, true) => verify_state(&parse(file, &text)?, &genesis),
         _ => bail!(
-            "{} is neither a receipt (`mesh30k wallet receipt`) nor a state proof (`mesh30k wallet prove`)",
+            "{} is neither a receipt (`mesh30k wallet receipt`) nor a state proof \
+             (`mesh30k wallet prove`)",
             file.display()
         ),
     }
@@ -154,10 +171,15 @@ fn verify_state(receipt: &StateReceipt, genesis: &Genesis) -> Result<Output> {
     let value = receipt.verify(genesis).context(nothing)?;
     let account = receipt.account_id();
     let balance = match account {
-        Some(_) => receipt.verify_account(genesis).context(nothing)?.map(|account| account.balance),
+        Some(_) => receipt
+            .verify_account(genesis)
+            .context(nothing)?
+            .map(|account| account.balance),
         None => None,
     };
-    let (kind, record) = value.and_then(|value| export::record(&receipt.key, value)).unzip();
+    let (kind, record) = value
+        .and_then(|value| export::record(&receipt.key, value))
+        .unzip();
     let proven = ProvenKey {
         key: hex::encode(&receipt.key),
         account,
@@ -172,12 +194,20 @@ fn verify_state(receipt: &StateReceipt, genesis: &Genesis) -> Result<Output> {
     let chain = proven.block.chain;
     let after = format!("after block {height} of chain {chain}");
     match (proven.account, proven.balance_uftns, value) {
-        (Some(account), Some(balance), _) => out.line(format!("valid: account {account} holds {balance} {after}")),
-        (Some(account), None, _) => out.line(format!("valid: account {account} does not exist {after}")),
+        (Some(account), Some(balance), _) => {
+            out.line(format!("valid: account {account} holds {balance} {after}"))
+        }
+        (Some(account), None, _) => {
+            out.line(format!("valid: account {account} does not exist {after}"))
+        }
         (None, _, None) => out.line(format!("valid: key {} has no value {after}", proven.key)),
         (None, _, Some(value)) => {
             let kind = proven.kind.unwrap_or("record");
-            out.line(format!("valid: key {} holds a {kind} of {} bytes {after}", proven.key, value.len()));
+            out.line(format!(
+                "valid: key {} holds a {kind} of {} bytes {after}",
+                proven.key,
+                value.len()
+            ));
             match &proven.record {
                 Some(record) => out.line(record),
                 None => out.line(hex::encode(value)),
@@ -200,30 +230,50 @@ impl ProvenBlock {
             time: header.time,
             epoch: certificate.epoch,
             certified_by: signers(certificate),
-            validators: authority.validators().0.iter().map(|seat| seat.node).collect(),
+            validators: authority
+                .validators()
+                .0
+                .iter()
+                .map(|seat| seat.node)
+                .collect(),
             validator_set_changes: finality.validator_set_changes.len(),
             kept_by_operators: authority.place() != (certificate.epoch, certificate.round),
         })
     }
 
     fn write(&self, out: &mut Output) {
-        let names = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let names = |nodes: &[NodeId]| {
+            nodes
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
         out.line(format!("block time {}", self.time));
         if self.kept_by_operators {
             out.line(format!(
-                "signed by nodes {} of the old validators, fewer than a quorum; retained by the operators' \
-                 recovery command",
+                "signed by nodes {} of the old validators, fewer than a quorum; retained by the \
+                 operators' recovery command",
                 names(&self.certified_by)
             ));
         } else {
             let signed = names(&self.certified_by);
             let all = names(&self.validators);
-            out.line(format!("certified by nodes {signed} of validators {all} (epoch {})", self.epoch));
+            out.line(format!(
+                "certified by nodes {signed} of validators {all} (epoch {})",
+                self.epoch
+            ));
         }
         if self.validator_set_changes > 0 {
-            let times =
-                if self.validator_set_changes == 1 { "once" } else { &format!("{} times", self.validator_set_changes) };
-            out.line(format!("validators changed {times} since the genesis, through governance or operator recovery"));
+            let times = if self.validator_set_changes == 1 {
+                "once"
+            } else {
+                &format!("{} times", self.validator_set_changes)
+            };
+            out.line(format!(
+                "validators changed {times} since the genesis, through governance or operator \
+                 recovery"
+            ));
         }
     }
 }
@@ -234,5 +284,6 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
 }
 
 fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T> {
-    parse_untrusted(text.as_bytes()).with_context(|| format!("{} is not in the expected format", path.display()))
+    parse_untrusted(text.as_bytes())
+        .with_context(|| format!("{} is not in the expected format", path.display()))
 }

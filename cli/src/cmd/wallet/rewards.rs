@@ -9,10 +9,19 @@ use crate::units::utc;
 
 pub(super) fn show(session: &Session, account: &str) -> Result<Output> {
     let account = session.account(account)?;
-    let answer: RewardsAnswer = session.client()?.get(&format!("/v1/accounts/{account}/rewards"))?;
+    let answer: RewardsAnswer = session
+        .client()?
+        .get(&format!("/v1/accounts/{account}/rewards"))?;
     let mut out = Output::new(&answer);
     let dividends = answer.dividends;
-    out.line(format!("dividends due: {}, paid with the account's next transaction", dividends.due));
-    out.line(format!("next dividend: about {} at {}", dividends.estimate, utc(dividends.quarter_ends)));
+    out.line(format!(
+        "dividends due: {}, paid with the account's next transaction",
+        dividends.due
+    ));
+    out.line(format!(
+        "next dividend: about {} at {}",
+        dividends.estimate,
+        utc(dividends.quarter_ends)
+    ));
     Ok(out)
 }

@@ -1,4 +1,5 @@
-//! `mesh30k wallet tx`: shows, signs and submits the transaction files that `--offline` and the dashboard create.
+//! `mesh30k wallet tx`: shows, signs and submits the transaction files that `--offline` and the
+//! dashboard create.
 
 use std::path::{Path, PathBuf};
 
@@ -20,16 +21,17 @@ use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
 /// Show, sign and submit transaction files.
 #[derive(Subcommand)]
 pub(crate) enum Tx {
-    /// Show a file's transaction and signatures and, if a node is reachable, what has happened to it.
+    /// Show a file's transaction and signatures and, if a node is reachable, what has happened to
+    /// it.
     #[command(after_help = "Example: mesh30k wallet tx show payment.json")]
     Show {
         /// File written by --offline or by the dashboard.
         file: PathBuf,
     },
     /// Add your signature to a file; this needs no network and sends nothing.
-    #[command(
-        after_help = "Examples:\n  mesh30k wallet tx sign payment.json\n  mesh30k wallet tx sign freeze.json --key ben --yes"
-    )]
+    #[command(after_help = "Examples:\n  \
+        mesh30k wallet tx sign payment.json\n  \
+        mesh30k wallet tx sign freeze.json --key ben --yes")]
     Sign(SignArgs),
     /// Submit a file that has all its signatures, and wait until the transaction is final.
     #[command(after_help = "Example: mesh30k wallet tx submit payment.json")]
@@ -44,7 +46,8 @@ pub(crate) enum Tx {
 pub(crate) struct SignArgs {
     /// File written by --offline or by the dashboard; it is updated in place.
     file: PathBuf,
-    /// Key to sign with [default: the stored key that the transaction needs, or else the key `node`]
+    /// Key to sign with
+    /// [default: the stored key that the transaction needs, or else the key `node`]
     #[arg(long)]
     key: Option<String>,
     /// Do not ask for confirmation.
@@ -66,7 +69,8 @@ impl Tx {
 }
 
 fn read(path: &Path) -> Result<TransactionFile> {
-    TransactionFile::parse(&read_text(path, FILE_BYTES_MAX)?).with_context(|| path.display().to_string())
+    TransactionFile::parse(&read_text(path, FILE_BYTES_MAX)?)
+        .with_context(|| path.display().to_string())
 }
 
 /// Asks a node for the transaction's fate and its current signers.
@@ -96,15 +100,27 @@ fn description(session: &Session, file: &TransactionFile) -> Vec<String> {
     let name = Some(session.names().of(&tx.account)).filter(|name| *name != tx.account.to_string());
     let mut lines = file.describe();
     lines.extend([
-        format!("account      {}{}", tx.account, name.map(|name| format!(" ({name})")).unwrap_or_default()),
-        format!("fee          at most {}, paid by this account", tx.fee_limit),
+        format!(
+            "account      {}{}",
+            tx.account,
+            name.map(|name| format!(" ({name})")).unwrap_or_default()
+        ),
+        format!(
+            "fee          at most {}, paid by this account",
+            tx.fee_limit
+        ),
         format!("nonce        {}", tx.nonce),
         format!("valid until  {}", tx.valid_until),
         format!("chain        {}", tx.chain),
         format!("genesis      {}", tx.genesis),
         format!("id           {}", tx.id()),
     ]);
-    lines.extend(file.signed().signatures.iter().map(|keyed| format!("signed by    {}", keyed.key)));
+    lines.extend(
+        file.signed()
+            .signatures
+            .iter()
+            .map(|keyed| format!("signed by    {}", keyed.key)),
+    );
     lines
 }
 
@@ -144,22 +160,37 @@ fn sign(session: &Session, args: &SignArgs) -> Result<Output> {
         Some(name) => name.clone(),
         None => needed_key(session, &file)?,
     };
-    let now = if fate.is_some() { session.now()? } else { TimeMs(wall_ms()) };
+    let now = if fate.is_some() {
+        session.now()?
+    } else {
+        TimeMs(wall_ms())
+    };
     let may_pay = args.pay_fee || session.open_files()?.contains(file.transaction());
     file.check_signer(&session.public(&name)?, may_pay, now)?;
     let question = format!("Sign this transaction with key {name}?");
-    ensure!(args.yes || is_confirmed(&question)?, "nothing was signed; answer y, or add --yes");
+    ensure!(
+        args.yes || is_confirmed(&question)?,
+        "nothing was signed; answer y, or add --yes"
+    );
     file.sign(&session.unlock(&name)?)?;
     replace(path, &file.text())?;
     session.remember_file(&file, path);
     let mut out = Output::new(&summary(&file, fate.as_ref()));
     out.line(file.progress());
-    let next = if file.missing() == 0 { "submit" } else { "sign" };
-    out.hint(format_args!("Next: mesh30k wallet tx {next} {}", path.display()));
+    let next = if file.missing() == 0 {
+        "submit"
+    } else {
+        "sign"
+    };
+    out.hint(format_args!(
+        "Next: mesh30k wallet tx {next} {}",
+        path.display()
+    ));
     Ok(out)
 }
 
-/// Returns the name of the only stored key that can add a signature. Prefers keys that have not signed yet.
+/// Returns the name of the only stored key that can add a signature. Prefers keys that have not
+/// signed yet.
 fn needed_key(session: &Session, file: &TransactionFile) -> Result<String> {
     let mut keys = session.keystore()?.list()?;
     keys.retain(|entry| matches!(entry.kind, KeyKind::Encrypted | KeyKind::SshAgent));
@@ -169,22 +200,36 @@ fn needed_key(session: &Session, file: &TransactionFile) -> Result<String> {
         None => NODE_KEY.to_owned(),
     };
     keys.retain(|entry| !entry.policy.keys.iter().any(|key| file.is_signed_by(key)));
-    match keys.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>().as_slice() {
+    match keys
+        .iter()
+        .map(|entry| entry.name.as_str())
+        .collect::<Vec<_>>()
+        .as_slice()
+    {
         [] => Ok(any),
         [name] => Ok((*name).to_owned()),
-        names => Err(UsageError(format!("several keys can sign ({}); select one with --key", names.join(", "))).into()),
+        names => Err(UsageError(format!(
+            "several keys can sign ({}); select one with --key",
+            names.join(", ")
+        ))
+        .into()),
     }
 }
 
 fn submit(session: &Session, path: &Path) -> Result<Output> {
     let mut file = read(path)?;
     let fate = ask_node(session, &mut file)?;
-    ensure!(matches!(fate, Fate::Open | Fate::Pending), FileError::Closed(fate));
+    ensure!(
+        matches!(fate, Fate::Open | Fate::Pending),
+        FileError::Closed(fate)
+    );
     let missing = file.missing();
     let shown = path.display();
     ensure!(
         missing == 0,
-        RefusedError(format!("{missing} more must sign first, with `mesh30k wallet tx sign {shown}`"))
+        RefusedError(format!(
+            "{missing} more must sign first, with `mesh30k wallet tx sign {shown}`"
+        ))
     );
     if session.is_dry_run() {
         return session.dry_run(&file);
@@ -195,6 +240,11 @@ fn submit(session: &Session, path: &Path) -> Result<Output> {
     }
     let row = client.wait_final(file.transaction().id(), FINAL_TIMEOUT)?;
     let mut out = Output::new(&row);
-    out.line(format!("{}: final in block {}, id {}", row.outcome.unwrap_or_default(), or_dash(row.height), row.id));
+    out.line(format!(
+        "{}: final in block {}, id {}",
+        row.outcome.unwrap_or_default(),
+        or_dash(row.height),
+        row.id
+    ));
     Ok(out)
 }

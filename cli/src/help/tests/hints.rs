@@ -11,9 +11,14 @@ fn hinter() -> impl FnMut(&str) -> String {
     let mut parser = root.clone().no_binary_name(true);
     move |line| {
         let words: Vec<_> = line.split(' ').collect();
-        let Err(error) = parser.try_get_matches_from_mut(&words) else { return String::new() };
+        let Err(error) = parser.try_get_matches_from_mut(&words) else {
+            return String::new();
+        };
         let message = hint::added(error, &root, &words).to_string();
-        message.lines().filter_map(|line| line.trim().strip_prefix("tip: ")).collect()
+        message
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("tip: "))
+            .collect()
     }
 }
 
@@ -38,10 +43,16 @@ fn hint_names_the_intended_command() {
         ("stauts", "status"),
         ("balanse", "wallet balance"),
     ] {
-        assert_eq!(hint_for(typed), format!("did you mean `mesh30k {meant}`?"), "{typed}");
+        assert_eq!(
+            hint_for(typed),
+            format!("did you mean `mesh30k {meant}`?"),
+            "{typed}"
+        );
     }
     assert_eq!(hint_for("node backup --output=a"), "did you mean `--out`?");
-    assert!(hint_for("gov propose Faster voting_ms=1").starts_with("choose one of parameters, text"));
+    assert!(
+        hint_for("gov propose Faster voting_ms=1").starts_with("choose one of parameters, text")
+    );
     assert_eq!(hint_for("xyzzy"), "");
 }
 
@@ -50,6 +61,9 @@ fn doubled_letter_is_corrected_in_every_command() {
     let mut hint_for = hinter();
     for (name, _) in visible_commands(&Cli::command()) {
         let hint = hint_for(&format!("{name}{} trip", name.chars().last().unwrap()));
-        assert!(hint.contains(&format!("`mesh30k {name}`")), "{name}: {hint}");
+        assert!(
+            hint.contains(&format!("`mesh30k {name}`")),
+            "{name}: {hint}"
+        );
     }
 }

@@ -11,8 +11,12 @@ use crate::finality::suspects::Offence;
 use crate::finality::vote_set::{Added, Subject};
 
 impl ChainTracker {
-    /// Validates a vote, checking the signature last. Returns the earlier vote that it conflicts with, if any.
-    pub(super) fn admit_vote(&self, signed: &SignedVote) -> Result<Option<Box<SignedVote>>, Refusal> {
+    /// Validates a vote, checking the signature last. Returns the earlier vote that it conflicts
+    /// with, if any.
+    pub(super) fn admit_vote(
+        &self,
+        signed: &SignedVote,
+    ) -> Result<Option<Box<SignedVote>>, Refusal> {
         let vote = &signed.vote;
         self.check_window(vote.phase, vote.epoch, vote.round, vote.height)?;
         if self.config.validators.get(vote.validator).is_none() {
@@ -43,15 +47,26 @@ impl ChainTracker {
         if earlier.as_ref() == Some(&subject) {
             return Err(Refusal::Duplicate);
         }
-        certificate.verify(&self.config.validators, &self.config.context).map_err(|_| Refusal::BadCertificate)?;
+        certificate
+            .verify(&self.config.validators, &self.config.context)
+            .map_err(|_| Refusal::BadCertificate)?;
         Ok(known.cloned())
     }
 
-    fn check_window(&self, phase: Phase, epoch: Epoch, round: Round, height: Height) -> Result<(), Refusal> {
+    fn check_window(
+        &self,
+        phase: Phase,
+        epoch: Epoch,
+        round: Round,
+        height: Height,
+    ) -> Result<(), Refusal> {
         if phase != Phase::First || (epoch, round) != (self.config.epoch, self.config.round) {
             return Err(Refusal::OtherRound);
         }
-        let oldest = self.recent.front().map_or(self.tip.height.next(), |oldest| oldest.height);
+        let oldest = self
+            .recent
+            .front()
+            .map_or(self.tip.height.next(), |oldest| oldest.height);
         if height < oldest {
             return Err(Refusal::Stale);
         }
@@ -63,7 +78,11 @@ impl ChainTracker {
 
     /// Returns the certificate for a height, if the tracker has one.
     pub(super) fn certificate_at(&self, height: Height) -> Option<&Certificate> {
-        let recent = self.recent.iter().find(|one| one.height == height).map(|one| &one.certificate);
+        let recent = self
+            .recent
+            .iter()
+            .find(|one| one.height == height)
+            .map(|one| &one.certificate);
         recent.or_else(|| self.certificates.get(&height))
     }
 
@@ -76,7 +95,12 @@ impl ChainTracker {
         self.certificates.get(&height).cloned().or_else(assembled)
     }
 
-    pub(super) fn on_double_vote(&mut self, now: TimeMs, first: SignedVote, second: SignedVote) -> Vec<ChainAction> {
+    pub(super) fn on_double_vote(
+        &mut self,
+        now: TimeMs,
+        first: SignedVote,
+        second: SignedVote,
+    ) -> Vec<ChainAction> {
         let validator = second.vote.validator;
         let vote = second.vote;
         let mut actions = Vec::new();
@@ -88,49 +112,81 @@ impl ChainTracker {
         actions
     }
 
-    /// Detects a proposer that signed two headers for the same height and term. `verified` means that the application
-    /// has already checked the signature, as it does for every executed block.
-    pub(super) fn watch_header(&mut self, now: TimeMs, signed: SignedHeader, verified: bool) -> Vec<ChainAction> {
+    /// Detects a proposer that signed two headers for the same height and term. `verified` means
+    /// that the application has already checked the signature, as it does for every executed block.
+    pub(super) fn watch_header(
+        &mut self,
+        now: TimeMs,
+        signed: SignedHeader,
+        verified: bool,
+    ) -> Vec<ChainAction> {
         let proposer = signed.header.proposer;
         let height = signed.header.height;
         let near = height.0.abs_diff(self.tip.height.0) <= VOTE_WINDOW;
-        let sound = || evidence::signed_header(&signed, &self.config.validators, &self.config.context).is_ok();
+        let sound = || {
+            evidence::signed_header(&signed, &self.config.validators, &self.config.context).is_ok()
+        };
         if !near || !(verified || sound()) {
             return Vec::new();
         }
         match self.suspects.watch(signed) {
             Some(first) => {
-                let evidence = Evidence::DoubleHeader { first, second: signed };
+                let evidence = Evidence::DoubleHeader {
+                    first,
+                    second: signed,
+                };
                 self.convict(now, proposer, Offence::DoubleHeader, evidence)
             }
             None => Vec::new(),
         }
     }
 
-    /// Reports votes that agree with the final block id at this height but have a different execution result
-    /// (commitment).
+    /// Reports votes that agree with the final block id at this height but have a different
+    /// execution result (commitment).
     pub(super) fn report_refuted(&mut self, height: Height) -> Vec<ChainAction> {
-        let Some(known) = self.recent.iter().find(|one| one.height == height) else { return Vec::new() };
-        let Final { block, commitment, .. } = known;
+        let Some(known) = self.recent.iter().find(|one| one.height == height) else {
+            return Vec::new();
+        };
+        let Final {
+            block, commitment, ..
+        } = known;
         let expected = commitment.hash();
         let mut actions = Vec::new();
         for vote in self.vote_set.at(height) {
             let refuted = vote.vote.block == *block && vote.vote.commitment != expected;
-            if refuted && self.suspects.note(vote.vote.validator, Offence::RefutedVote) {
-                let evidence = Evidence::RefutedVote { vote: *vote, own: *commitment };
-                actions.push(ChainAction::Report { evidence: Box::new(evidence) });
+            if refuted
+                && self
+                    .suspects
+                    .note(vote.vote.validator, Offence::RefutedVote)
+            {
+                let evidence = Evidence::RefutedVote {
+                    vote: *vote,
+                    own: *commitment,
+                };
+                actions.push(ChainAction::Report {
+                    evidence: Box::new(evidence),
+                });
             }
         }
         actions
     }
 
-    /// Reports a misbehaving validator. Halts the chain if enough validators have equivocated to fork it.
-    fn convict(&mut self, now: TimeMs, node: NodeId, offence: Offence, evidence: Evidence) -> Vec<ChainAction> {
+    /// Reports a misbehaving validator. Halts the chain if enough validators have equivocated to
+    /// fork it.
+    fn convict(
+        &mut self,
+        now: TimeMs,
+        node: NodeId,
+        offence: Offence,
+        evidence: Evidence,
+    ) -> Vec<ChainAction> {
         let height = evidence.height();
         if !self.suspects.convict(node, offence, evidence.clone()) {
             return Vec::new();
         }
-        let mut actions = vec![ChainAction::Report { evidence: Box::new(evidence) }];
+        let mut actions = vec![ChainAction::Report {
+            evidence: Box::new(evidence),
+        }];
         if self.suspects.too_many() {
             let proofs = self.suspects.proofs().to_vec();
             actions.extend(self.halt(now, HaltCause::TooManyOffenders, height, proofs));
@@ -148,16 +204,26 @@ impl ChainTracker {
         let set = &self.config.validators;
         let context = &self.config.context;
         let mut culprits: Vec<NodeId> = Vec::new();
-        for finding in evidence.iter().filter_map(|one| one.verify(set, context).ok()) {
+        for finding in evidence
+            .iter()
+            .filter_map(|one| one.verify(set, context).ok())
+        {
             culprits.extend(finding.culprits);
         }
         culprits.sort_unstable();
         culprits.dedup();
-        let at = HaltContext { context, last_final: (self.tip.height, self.tip.block), reporter: self.config.own, now };
+        let at = HaltContext {
+            context,
+            last_final: (self.tip.height, self.tip.block),
+            reporter: self.config.own,
+            now,
+        };
         let report = HaltReport::new(cause, height, culprits, &evidence, &at);
         if !self.halt.latch(report.clone()) {
             return None;
         }
-        Some(ChainAction::Halt { report: Box::new(report) })
+        Some(ChainAction::Halt {
+            report: Box::new(report),
+        })
     }
 }

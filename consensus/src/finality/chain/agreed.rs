@@ -1,4 +1,5 @@
-//! The tracker's side of the [agreement](crate::finality::agreement): a vote waits until its block is decided.
+//! The tracker's side of the [agreement](crate::finality::agreement): a vote waits until its block
+//! is decided.
 
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::types::{BlockId, Height, TimeMs};
@@ -7,17 +8,27 @@ use super::{ChainAction, ChainTracker};
 use crate::finality::body;
 
 impl ChainTracker {
-    /// Holds back the vote for each block that is executed from now on, until [`Self::on_agreed`] names the block.
+    /// Holds back the vote for each block that is executed from now on, until [`Self::on_agreed`]
+    /// names the block.
     pub const fn await_agreement(&mut self) {
         self.awaits_agreement = true;
     }
 
     /// Permits the vote for an executed block.
     pub fn on_agreed(&mut self, now: TimeMs, block: BlockId) -> Vec<ChainAction> {
-        let waiting = self.unfinal.iter_mut().find(|unfinal| unfinal.block == block && !unfinal.is_agreed);
-        let Some(waiting) = waiting else { return Vec::new() };
+        let waiting = self
+            .unfinal
+            .iter_mut()
+            .find(|unfinal| unfinal.block == block && !unfinal.is_agreed);
+        let Some(waiting) = waiting else {
+            return Vec::new();
+        };
         waiting.is_agreed = true;
-        if self.halt.is_halted() { Vec::new() } else { self.advance(now) }
+        if self.halt.is_halted() {
+            Vec::new()
+        } else {
+            self.advance(now)
+        }
     }
 
     /// Returns the ids of the executed blocks that are not final, lowest first.
@@ -28,11 +39,13 @@ impl ChainTracker {
     /// Returns a block with so many votes at `height` that one of them is from an honest validator.
     pub fn vouched(&self, height: Height) -> Option<BlockId> {
         let blocks = || self.vote_set.at(height).map(|signed| signed.vote.block);
-        blocks().find(|block| blocks().filter(|other| other == block).count() > self.config.faulty_max())
+        blocks().find(|block| {
+            blocks().filter(|other| other == block).count() > self.config.faulty_max()
+        })
     }
 
-    /// Forgets all executed blocks that are not final, because another block was decided in place of the lowest. This
-    /// validator has voted for none of them.
+    /// Forgets all executed blocks that are not final, because another block was decided in place
+    /// of the lowest. This validator has voted for none of them.
     pub fn discard_unfinal(&mut self) {
         self.unfinal.clear();
     }

@@ -1,8 +1,10 @@
-//! Diagnosis of a split order: a Byzantine leader commits different blocks at one height on different validators.
+//! Diagnosis of a split order: a Byzantine leader commits different blocks at one height on
+//! different validators.
 //!
-//! The [agreement](crate::finality::agreement) normally settles this before any validator votes. If too many are faulty
-//! for that, their votes differ and the chain may stop until operators recover it. Votes carry only block ids. To identify
-//! the proposer, the validators exchange the headers of the disputed blocks.
+//! The [agreement](crate::finality::agreement) normally settles this before any validator votes. If
+//! too many are faulty for that, their votes differ and the chain may stop until operators recover
+//! it. Votes carry only block ids. To identify the proposer, the validators exchange the headers of
+//! the disputed blocks.
 
 use mesh30k_ledger::finality::{Header, SignedHeader};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
@@ -12,55 +14,101 @@ use crate::finality::evidence::{self, Evidence, VotedHeader};
 use crate::finality::suspects::Offence;
 
 impl ChainTracker {
-    /// Returns the header of the lowest non-final block if a validator has voted for another block at its height. The
-    /// caller sends it to the other validators, also after a halt.
+    /// Returns the header of the lowest non-final block if a validator has voted for another block
+    /// at its height. The caller sends it to the other validators, also after a halt.
     pub fn disputed_header(&self) -> Option<SignedHeader> {
         let front = self.unfinal.front()?;
-        self.vote_set.at(front.header.height).find(|signed| signed.vote.block != front.block)?;
-        self.suspects.headers_at(front.header.height).find(|signed| signed.header == front.header)
+        self.vote_set
+            .at(front.header.height)
+            .find(|signed| signed.vote.block != front.block)?;
+        self.suspects
+            .headers_at(front.header.height)
+            .find(|signed| signed.header == front.header)
     }
 
-    /// Handles a disputed header from validator `from`. Proposers may not submit their own headers, so they cannot
-    /// evict the stored ones.
-    pub fn on_header(&mut self, now: TimeMs, from: NodeId, signed: SignedHeader) -> Vec<ChainAction> {
-        let Header { proposer, height, epoch, round, .. } = signed.header;
-        let is_wanted = from != proposer && (epoch, round) == (self.config.epoch, self.config.round);
-        let is_signed = || evidence::signed_header(&signed, &self.config.validators, &self.config.context).is_ok();
+    /// Handles a disputed header from validator `from`. Proposers may not submit their own headers,
+    /// so they cannot evict the stored ones.
+    pub fn on_header(
+        &mut self,
+        now: TimeMs,
+        from: NodeId,
+        signed: SignedHeader,
+    ) -> Vec<ChainAction> {
+        let Header {
+            proposer,
+            height,
+            epoch,
+            round,
+            ..
+        } = signed.header;
+        let is_wanted =
+            from != proposer && (epoch, round) == (self.config.epoch, self.config.round);
+        let is_signed = || {
+            evidence::signed_header(&signed, &self.config.validators, &self.config.context).is_ok()
+        };
         if self.halt.is_halted() || !is_wanted || !is_signed() {
             return Vec::new();
         }
         let mut actions = self.watch_header(now, signed, true);
-        let is_rival = |known: &SignedHeader| known.header.proposer == proposer && known.header != signed.header;
-        let rival = self.suspects.headers_at(height).filter(is_rival).find_map(|known| self.with_vote(known));
+        let is_rival = |known: &SignedHeader| {
+            known.header.proposer == proposer && known.header != signed.header
+        };
+        let rival = self
+            .suspects
+            .headers_at(height)
+            .filter(is_rival)
+            .find_map(|known| self.with_vote(known));
         if let Some((first, second)) = rival.zip(self.with_vote(signed))
             && self.suspects.note(proposer, Offence::SplitOrder)
         {
-            let evidence = Evidence::SplitOrder { first: Box::new(first), second: Box::new(second) };
-            actions.push(ChainAction::Report { evidence: Box::new(evidence) });
+            let evidence = Evidence::SplitOrder {
+                first: Box::new(first),
+                second: Box::new(second),
+            };
+            actions.push(ChainAction::Report {
+                evidence: Box::new(evidence),
+            });
         }
         actions
     }
 
-    /// Returns the header of the lowest non-final block, and the validators that have not voted for it.
+    /// Returns the header of the lowest non-final block, and the validators that have not voted for
+    /// it.
     pub fn awaited_votes(&self) -> Option<(Header, Vec<NodeId>)> {
         let front = self.unfinal.front()?;
-        let vote_of = |node: NodeId| self.vote_set.get(front.header.height, node).map(|signed| signed.vote.block);
+        let vote_of = |node: NodeId| {
+            self.vote_set
+                .get(front.header.height, node)
+                .map(|signed| signed.vote.block)
+        };
         let validators = self.config.validators.0.iter().map(|seat| seat.node);
-        Some((front.header, validators.filter(|node| vote_of(*node) != Some(front.block)).collect()))
+        Some((
+            front.header,
+            validators
+                .filter(|node| vote_of(*node) != Some(front.block))
+                .collect(),
+        ))
     }
 
-    /// Returns the height of the lowest non-final block, if this validator has voted for it and `node` has not. A vote
-    /// for another block excuses `node`, which may be the victim of a split order, unless it proposed this one.
+    /// Returns the height of the lowest non-final block, if this validator has voted for it and
+    /// `node` has not. A vote for another block excuses `node`, which may be the victim of a split
+    /// order, unless it proposed this one.
     pub fn withheld_by(&self, node: NodeId) -> Option<Height> {
         let front = self.unfinal.front().filter(|front| front.asked)?;
         let vote = self.vote_set.get(front.header.height, node);
-        let is_withheld = vote.is_none_or(|signed| signed.vote.block != front.block && front.header.proposer == node);
+        let is_withheld = vote
+            .is_none_or(|signed| signed.vote.block != front.block && front.header.proposer == node);
         is_withheld.then_some(front.header.height)
     }
 
     /// Pairs a header with a vote for its block by a validator other than the proposer.
     fn with_vote(&self, header: SignedHeader) -> Option<VotedHeader> {
         let votes = self.vote_set.at(header.header.height);
-        votes.map(|vote| VotedHeader { header, vote: *vote }).find(VotedHeader::is_matching)
+        votes
+            .map(|vote| VotedHeader {
+                header,
+                vote: *vote,
+            })
+            .find(VotedHeader::is_matching)
     }
 }

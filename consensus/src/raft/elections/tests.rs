@@ -15,7 +15,10 @@ fn key(member: MemberId) -> SecretKey {
 /// Returns the three voters of a sector. Their clock is `now_s`.
 fn sector(now_s: &Arc<AtomicU64>) -> [Elections; 3] {
     [1, 2, 3].map(|me| {
-        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
+        let context = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash::ZERO,
+        };
         let voters = || (1..=3).map(|voter| (voter, key(voter).public())).collect();
         let electorate = Electorate::changing(context, move || Arc::new(key(me)), voters);
         let config = GroupConfig::sector(GroupId::sector(0, 0, 0), me, StoreId([0; 32]));
@@ -30,11 +33,13 @@ fn sector(now_s: &Arc<AtomicU64>) -> [Elections; 3] {
 fn adopts(requester: &Elections, responder: &Elections, term: u64) -> bool {
     let proof = responder.highest();
     let attestation = responder.attest(term, requester.me);
-    requester.check_reported(term, responder.me, 1, proof.as_ref(), attestation).is_ok()
+    requester
+        .check_reported(term, responder.me, 1, proof.as_ref(), attestation)
+        .is_ok()
 }
 
-/// The liar leads one honest voter for most of an hour, so that it learns late of the other's false term. The liar's
-/// hour then ends just after the honest voter's has begun.
+/// The liar leads one honest voter for most of an hour, so that it learns late of the other's false
+/// term. The liar's hour then ends just after the honest voter's has begun.
 #[test]
 fn liar_cannot_keep_honest_voters_in_different_terms() {
     let now_s = Arc::new(AtomicU64::new(0));
@@ -51,8 +56,17 @@ fn liar_cannot_keep_honest_voters_in_different_terms() {
 #[test]
 fn unproven_term_needs_attestation_for_this_term_and_member() {
     let [honest, other, liar] = sector(&Arc::default());
-    for attestation in [None, liar.attest(99, honest.me), liar.attest(100, other.me), other.attest(100, honest.me)] {
-        assert!(honest.check_reported(100, liar.me, 1, None, attestation).is_err());
+    for attestation in [
+        None,
+        liar.attest(99, honest.me),
+        liar.attest(100, other.me),
+        other.attest(100, honest.me),
+    ] {
+        assert!(
+            honest
+                .check_reported(100, liar.me, 1, None, attestation)
+                .is_err()
+        );
     }
     assert!(adopts(&honest, &liar, 100));
 }

@@ -10,7 +10,10 @@ const GROUP: GroupId = GroupId::sector(7, 1, 0);
 
 fn entry(term: u64, index: u64, bytes: &[u8]) -> Entry {
     let payload = EntryPayload::Normal(Opaque(bytes.to_vec().into()));
-    Entry { log_id: log_id(LogPosition { term, index }), payload }
+    Entry {
+        log_id: log_id(LogPosition { term, index }),
+        payload,
+    }
 }
 
 fn open(disk: &MemDisk) -> Result<RaftLog, LogError> {
@@ -19,7 +22,11 @@ fn open(disk: &MemDisk) -> Result<RaftLog, LogError> {
 
 fn filled(disk: &MemDisk, entries: u64) -> RaftLog {
     let log = open(disk).unwrap();
-    log.append((0..entries).map(|i| entry(1, i, &[i as u8; 10])), Box::new(|_| ())).unwrap();
+    log.append(
+        (0..entries).map(|i| entry(1, i, &[i as u8; 10])),
+        Box::new(|_| ()),
+    )
+    .unwrap();
     log
 }
 
@@ -57,17 +64,21 @@ struct Model {
 impl Model {
     fn next(&self) -> u64 {
         let last = self.entries.last().map(|e| e.log_id.index);
-        last.or(self.purged.map(|p| p.index)).map_or(0, |last| last + 1)
+        last.or(self.purged.map(|p| p.index))
+            .map_or(0, |last| last + 1)
     }
 
     fn of(log: &RaftLog) -> Self {
-        Self { purged: log.extent().0, entries: log.read(0..u64::MAX, usize::MAX).unwrap() }
+        Self {
+            purged: log.extent().0,
+            entries: log.read(0..u64::MAX, usize::MAX).unwrap(),
+        }
     }
 }
 
 proptest! {
-    /// The log matches the model for any sequence of calls. After a crash, the log equals one of the states that the
-    /// model went through since the last flush.
+    /// The log matches the model for any sequence of calls. After a crash, the log equals one of
+    /// the states that the model went through since the last flush.
     #[test]
     fn log_matches_model_across_crashes(steps in prop::collection::vec(step(), 1..30)) {
         let disk = MemDisk::new(FlushMode::Manual);
@@ -126,7 +137,8 @@ proptest! {
         prop_assert!(log.read(0..10, usize::MAX).is_err());
     }
 
-    /// After a bit flip in the head, vote or committed position, opening fails with recovery instructions.
+    /// After a bit flip in the head, vote or committed position, opening fails with recovery
+    /// instructions.
     #[test]
     fn detects_bit_flip_in_metadata(which in 0_usize..3, bit in 0_usize..100 * 8) {
         let disk = MemDisk::new(FlushMode::Immediate);
@@ -161,23 +173,54 @@ fn detects_replaced_entry_and_missing_head() {
     filled(&disk, 5);
     let other = MemDisk::new(FlushMode::Immediate);
     let log = open(&other).unwrap();
-    log.append((0..5).map(|i| entry(2, i, &[i as u8; 10])), Box::new(|_| ())).unwrap();
-    let foreign = other.open().get(Table::RaftLog, &raw_key(3)).unwrap().unwrap();
+    log.append(
+        (0..5).map(|i| entry(2, i, &[i as u8; 10])),
+        Box::new(|_| ()),
+    )
+    .unwrap();
+    let foreign = other
+        .open()
+        .get(Table::RaftLog, &raw_key(3))
+        .unwrap()
+        .unwrap();
     let mut batch = WriteBatch::new();
     batch.put(Table::RaftLog, raw_key(3), foreign);
     disk.open().write(&batch).unwrap();
-    assert_eq!(open(&disk).err(), Some(LogError::Broken { group: GROUP, index: 3 }));
+    assert_eq!(
+        open(&disk).err(),
+        Some(LogError::Broken {
+            group: GROUP,
+            index: 3
+        })
+    );
 
     assert!(other.lose_key(Table::RaftMeta, &[&GROUP.key()[..], HEAD].concat()));
-    assert_eq!(open(&other).err(), Some(LogError::WrongEnd { group: GROUP, expected: None, found: Some(0) }));
+    assert_eq!(
+        open(&other).err(),
+        Some(LogError::WrongEnd {
+            group: GROUP,
+            expected: None,
+            found: Some(0)
+        })
+    );
 }
 
 #[test]
 fn rejects_gaps_and_bounds_reads() {
     let disk = MemDisk::new(FlushMode::Immediate);
     let log = filled(&disk, 3);
-    let refused = log.append([entry(1, 4, b"")], Box::new(|_| panic!("nothing was appended")));
-    assert_eq!(refused, Err(LogError::NotConsecutive { group: GROUP, expected: 3, found: 4 }));
+    let refused = log.append(
+        [entry(1, 4, b"")],
+        Box::new(|_| panic!("nothing was appended")),
+    );
+    assert_eq!(
+        refused,
+        Err(LogError::NotConsecutive {
+            group: GROUP,
+            expected: 3,
+            found: 4
+        })
+    );
     assert_eq!(log.read(0..3, 1).unwrap().len(), 1);
     assert_eq!(log.read(1..9, usize::MAX).unwrap().len(), 2);
     assert_eq!(log.read(3..9, usize::MAX).unwrap().len(), 0);
@@ -189,25 +232,41 @@ fn unsynced_mode_syncs_votes_but_not_appends() {
     let log = RaftLog::open(Arc::new(disk.open()), GROUP, Durability::Unsynced).unwrap();
     let (tx, rx) = std::sync::mpsc::sync_channel(4);
     let told = tx.clone();
-    log.append([entry(1, 0, b"x")], Box::new(move |r| told.send(r).unwrap())).unwrap();
+    log.append(
+        [entry(1, 0, b"x")],
+        Box::new(move |r| told.send(r).unwrap()),
+    )
+    .unwrap();
     assert_eq!(rx.try_recv(), Ok(Ok(())));
-    log.save_vote(&Vote::new(3, 2), Box::new(move |r| tx.send(r).unwrap())).unwrap();
+    log.save_vote(&Vote::new(3, 2), Box::new(move |r| tx.send(r).unwrap()))
+        .unwrap();
     assert!(rx.try_recv().is_err());
     disk.flush();
     assert_eq!(rx.try_recv(), Ok(Ok(())));
     disk.crash(0);
     let log = open(&disk).unwrap();
     assert_eq!(log.read_vote().unwrap(), Some(Vote::new(3, 2)));
-    assert_eq!(log.read(0..9, usize::MAX).unwrap().len(), 1, "the vote's flush covers what was written before it");
+    assert_eq!(
+        log.read(0..9, usize::MAX).unwrap().len(),
+        1,
+        "the vote's flush covers what was written before it"
+    );
 }
 
 #[test]
 fn group_logs_are_isolated() {
     let disk = MemDisk::new(FlushMode::Immediate);
     filled(&disk, 3);
-    let neighbour = RaftLog::open(Arc::new(disk.open()), GroupId::sector(8, 1, 0), Durability::Synced).unwrap();
+    let neighbour = RaftLog::open(
+        Arc::new(disk.open()),
+        GroupId::sector(8, 1, 0),
+        Durability::Synced,
+    )
+    .unwrap();
     assert_eq!(neighbour.extent(), (None, None));
-    neighbour.append([entry(5, 0, b"y")], Box::new(|_| ())).unwrap();
+    neighbour
+        .append([entry(5, 0, b"y")], Box::new(|_| ()))
+        .unwrap();
     assert_eq!(Model::of(&open(&disk).unwrap()).entries.len(), 3);
 }
 
@@ -215,7 +274,8 @@ fn group_logs_are_isolated() {
 fn purge_before_first_index_keeps_entries() {
     let disk = MemDisk::new(FlushMode::Immediate);
     let log = open(&disk).unwrap();
-    log.append((2..6).map(|i| entry(1, i, b"z")), Box::new(|_| ())).unwrap();
+    log.append((2..6).map(|i| entry(1, i, b"z")), Box::new(|_| ()))
+        .unwrap();
     log.purge(LogPosition { term: 1, index: 0 }).unwrap();
     log.purge(LogPosition { term: 1, index: 1 }).unwrap();
     assert_eq!(Model::of(&open(&disk).unwrap()).entries.len(), 4);

@@ -4,18 +4,23 @@ use super::*;
 
 fn put(key: u8, value: u8) -> WriteBatch {
     let mut batch = WriteBatch::new();
-    batch.put(Table::State, vec![key], vec![value]).put(Table::Misc, vec![key], vec![value]);
+    batch
+        .put(Table::State, vec![key], vec![value])
+        .put(Table::Misc, vec![key], vec![value]);
     batch
 }
 
 fn contents(store: &MemStore) -> (Vec<KeyValue>, Vec<KeyValue>) {
     let all = ScanLimit::entries(usize::MAX);
-    (store.scan(Table::State, &[], None, all).unwrap(), store.scan(Table::Misc, &[], None, all).unwrap())
+    (
+        store.scan(Table::State, &[], None, all).unwrap(),
+        store.scan(Table::Misc, &[], None, all).unwrap(),
+    )
 }
 
 proptest! {
-    /// For any crash point, the flushed batches and a prefix of the unflushed ones survive. No batch survives
-    /// partially.
+    /// For any crash point, the flushed batches and a prefix of the unflushed ones survive. No
+    /// batch survives partially.
     #[test]
     fn crash_keeps_prefix_of_whole_batches(
         writes in prop::collection::vec((any::<u8>(), any::<u8>()), 0..40),
@@ -75,7 +80,11 @@ fn callbacks_run_on_flush_but_not_after_crash() {
     };
     store.write_durable(&put(1, 1), done("kept"));
     assert!(rx.try_recv().is_err());
-    assert_eq!(store.get(Table::State, &[1]).unwrap(), Some(vec![1]), "readable before it is durable");
+    assert_eq!(
+        store.get(Table::State, &[1]).unwrap(),
+        Some(vec![1]),
+        "readable before it is durable"
+    );
     assert_eq!(disk.flush(), 1);
     assert_eq!(rx.try_recv().unwrap(), ("kept", Ok(())));
     store.write_durable(&put(2, 2), done("lost"));

@@ -39,15 +39,23 @@ impl Executed {
 
 impl Fixture {
     pub(crate) fn new(validators: usize) -> Self {
-        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::of(b"genesis") };
-        let keys: Vec<SecretKey> =
-            (1..=validators).map(|n| SecretKey::from_seed([u8::try_from(n).unwrap(); 32])).collect();
+        let context = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash::of(b"genesis"),
+        };
+        let keys: Vec<SecretKey> = (1..=validators)
+            .map(|n| SecretKey::from_seed([u8::try_from(n).unwrap(); 32]))
+            .collect();
         let seats = keys.iter().zip(1_u64..).map(|(key, n)| Validator {
             node: NodeId(n),
             key: key.public(),
             account: AccountId([u8::try_from(n).unwrap(); 20]),
         });
-        Self { context, set: ValidatorSet(seats.collect()), keys }
+        Self {
+            context,
+            set: ValidatorSet(seats.collect()),
+            keys,
+        }
     }
 
     pub(crate) fn key(&self, node: NodeId) -> &SecretKey {
@@ -64,7 +72,14 @@ impl Fixture {
     }
 
     /// Builds an empty signed block with the given height, parent, timestamp, term and proposer.
-    pub(crate) fn block(&self, height: u64, parent: Hash, time_ms: u64, term: u64, proposer: u64) -> Block {
+    pub(crate) fn block(
+        &self,
+        height: u64,
+        parent: Hash,
+        time_ms: u64,
+        term: u64,
+        proposer: u64,
+    ) -> Block {
         let header = Header {
             chain: self.context.chain,
             epoch: Epoch(0),
@@ -79,7 +94,12 @@ impl Fixture {
             proposer: NodeId(proposer),
             reset: None,
         };
-        Block::sign(header, Vec::new(), &self.context, self.key(NodeId(proposer)))
+        Block::sign(
+            header,
+            Vec::new(),
+            &self.context,
+            self.key(NodeId(proposer)),
+        )
     }
 
     /// Builds a chain of `length` blocks, starting at height 1.
@@ -89,7 +109,10 @@ impl Fixture {
         for height in 1..=length {
             let block = self.block(height, parent, START_MS + (height - 1) * BLOCK_MS, 1, 1);
             parent = block.id();
-            chain.push(Executed { block, commitment: commitment(height, 0) });
+            chain.push(Executed {
+                block,
+                commitment: commitment(height, 0),
+            });
         }
         chain
     }
@@ -112,7 +135,10 @@ impl Fixture {
     }
 
     pub(crate) fn certificate(&self, nodes: &[u64], executed: &Executed) -> Certificate {
-        let votes: Vec<SignedVote> = nodes.iter().map(|&node| self.vote(node, executed)).collect();
+        let votes: Vec<SignedVote> = nodes
+            .iter()
+            .map(|&node| self.vote(node, executed))
+            .collect();
         Certificate::assemble(&votes).unwrap()
     }
 }
@@ -120,5 +146,9 @@ impl Fixture {
 /// Returns a fake commitment for a height. Different salts give different commitments.
 pub(crate) fn commitment(height: u64, salt: u8) -> Commitment {
     let part = |name: u8| Hash::of(&[&height.to_le_bytes()[..], &[salt, name]].concat());
-    Commitment { state_root: part(1), outcomes_root: part(2), blocks_root: part(3) }
+    Commitment {
+        state_root: part(1),
+        outcomes_root: part(2),
+        blocks_root: part(3),
+    }
 }

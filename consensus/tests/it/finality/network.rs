@@ -1,14 +1,14 @@
 //! A seeded simulation of validators on a network that drops, duplicates and reorders messages.
 //!
-//! Raft is not simulated: every validator receives the same blocks in the same order, at different times. Each step
-//! checks that the honest validators uphold the safety invariants.
+//! Raft is not simulated: every validator receives the same blocks in the same order, at different
+//! times. Each step checks that the honest validators uphold the safety invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_consensus::finality::sign_file::MemorySignFile;
 use mesh30k_consensus::finality::{
-    ChainAction, ChainTracker, Evidence, FinalTip, HaltReport, SignLog, SignLogExpectation, TrackerConfig, VoteAnswer,
-    VoteKey,
+    ChainAction, ChainTracker, Evidence, FinalTip, HaltReport, SignLog, SignLogExpectation,
+    TrackerConfig, VoteAnswer, VoteKey,
 };
 use mesh30k_ledger::finality::{Certificate, SignedVote};
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, Round, TimeMs};
@@ -96,9 +96,9 @@ impl Network {
         }
     }
 
-    /// Runs the simulation for at most `ms` milliseconds. Stops early once every validator has finished or halted and
-    /// no messages are in flight. `loss` is the message loss probability. `crashes` is the crash probability per
-    /// validator and millisecond.
+    /// Runs the simulation for at most `ms` milliseconds. Stops early once every validator has
+    /// finished or halted and no messages are in flight. `loss` is the message loss probability.
+    /// `crashes` is the crash probability per validator and millisecond.
     pub(crate) fn run(&mut self, ms: u64, loss: f64, crashes: f64) {
         self.loss = loss;
         self.crashes = crashes;
@@ -114,7 +114,11 @@ impl Network {
     fn is_settled(&self) -> bool {
         let last = self.chain.len() as u64;
         let done = |node: &Node| self.halts.contains_key(&node.id) || node.stored.height.0 == last;
-        self.in_flight.is_empty() && self.nodes.iter().all(|node| node.tracker.is_some() && done(node))
+        self.in_flight.is_empty()
+            && self
+                .nodes
+                .iter()
+                .all(|node| node.tracker.is_some() && done(node))
     }
 
     pub(crate) fn final_heights(&self) -> Vec<u64> {
@@ -123,7 +127,9 @@ impl Network {
 
     pub(crate) fn culprits(&self) -> BTreeSet<NodeId> {
         let proven = self.evidence.iter().map(|(_, evidence)| {
-            evidence.verify(&self.fixture.set, &self.fixture.context).expect("reported evidence checks")
+            evidence
+                .verify(&self.fixture.set, &self.fixture.context)
+                .expect("reported evidence checks")
         });
         proven.flat_map(|finding| finding.culprits).collect()
     }
@@ -140,7 +146,11 @@ impl Network {
                 self.act(index, actions);
             }
         }
-        while let Some(entry) = self.in_flight.first_entry().filter(|entry| entry.key().0 <= self.now) {
+        while let Some(entry) = self
+            .in_flight
+            .first_entry()
+            .filter(|entry| entry.key().0 <= self.now)
+        {
             let (from, to, message) = entry.remove();
             self.deliver(from, to, message);
         }
@@ -167,7 +177,9 @@ impl Network {
         if node.restart_at.is_some_and(|at| at <= self.now) {
             let fresh = node.file.synced().is_none();
             let expected = if fresh {
-                SignLogExpectation::Fresh { first_epoch: Epoch(0) }
+                SignLogExpectation::Fresh {
+                    first_epoch: Epoch(0),
+                }
             } else {
                 SignLogExpectation::Existing { at_least: None }
             };
@@ -178,12 +190,20 @@ impl Network {
         }
     }
 
-    /// Delivers the next ordered block to a validator, at a random delay after the block's timestamp.
+    /// Delivers the next ordered block to a validator, at a random delay after the block's
+    /// timestamp.
     fn apply_ordered(&mut self, index: usize) {
         let slow = self.random.random_bool(0.8);
         let node = &mut self.nodes[index];
-        let (Some(tracker), Some(next)) = (node.tracker.as_mut(), self.chain.get(node.executed)) else { return };
-        if slow || next.block.header.time.0 > self.now || !tracker.has_room() || tracker.halted().is_some() {
+        let (Some(tracker), Some(next)) = (node.tracker.as_mut(), self.chain.get(node.executed))
+        else {
+            return;
+        };
+        if slow
+            || next.block.header.time.0 > self.now
+            || !tracker.has_room()
+            || tracker.halted().is_some()
+        {
             return;
         }
         let height = next.height().0;
@@ -193,7 +213,9 @@ impl Network {
             next.commitment
         };
         node.executed += 1;
-        let actions = tracker.on_executed(TimeMs(self.now), height, next.signed_header(), result).unwrap();
+        let actions = tracker
+            .on_executed(TimeMs(self.now), height, next.signed_header(), result)
+            .unwrap();
         self.act(index, actions);
     }
 
@@ -201,7 +223,9 @@ impl Network {
         let index = usize::try_from(to.0).unwrap() - 1;
         let now = TimeMs(self.now);
         let node = &mut self.nodes[index];
-        let Some(tracker) = node.tracker.as_mut() else { return };
+        let Some(tracker) = node.tracker.as_mut() else {
+            return;
+        };
         match message {
             Message::Vote(vote) => {
                 let actions = tracker.on_vote(now, from, vote);
@@ -213,8 +237,13 @@ impl Network {
             }
             Message::Request(height) => {
                 let stored = node.certificates.get(&height).cloned();
-                match stored.map_or_else(|| tracker.answer(height), |one| VoteAnswer::Certificate(Box::new(one))) {
-                    VoteAnswer::Certificate(certificate) => self.send(to, from, Message::Certificate(*certificate)),
+                match stored.map_or_else(
+                    || tracker.answer(height),
+                    |one| VoteAnswer::Certificate(Box::new(one)),
+                ) {
+                    VoteAnswer::Certificate(certificate) => {
+                        self.send(to, from, Message::Certificate(*certificate))
+                    }
                     VoteAnswer::Votes(votes) => {
                         for vote in votes {
                             self.send(to, from, Message::Vote(vote));
@@ -232,9 +261,16 @@ impl Network {
                     let node = &mut self.nodes[index];
                     let log = node.log.as_mut().expect("a running validator has its log");
                     let hash = vote.signing_hash();
-                    log.record(VoteKey::of(&vote), hash).expect("an honest course is never refused");
-                    let before = self.released.insert((vote.validator, VoteKey::of(&vote)), hash);
-                    assert!(before.is_none_or(|before| before == hash), "two votes of {} released", vote.validator);
+                    log.record(VoteKey::of(&vote), hash)
+                        .expect("an honest course is never refused");
+                    let before = self
+                        .released
+                        .insert((vote.validator, VoteKey::of(&vote)), hash);
+                    assert!(
+                        before.is_none_or(|before| before == hash),
+                        "two votes of {} released",
+                        vote.validator
+                    );
                     let signed = vote.sign(self.fixture.key(vote.validator));
                     self.broadcast(index, &Message::Vote(signed));
                     if self.nodes[index].behaviour == Behaviour::VotesTwice {
@@ -247,12 +283,21 @@ impl Network {
                     let more = tracker.on_signed(TimeMs(self.now), signed);
                     self.act(index, more);
                 }
-                ChainAction::Finalize { height, certificate } => self.finalize(index, height, certificate),
-                ChainAction::RequestVotes { height, .. } => self.broadcast(index, &Message::Request(height)),
+                ChainAction::Finalize {
+                    height,
+                    certificate,
+                } => self.finalize(index, height, certificate),
+                ChainAction::RequestVotes { height, .. } => {
+                    self.broadcast(index, &Message::Request(height))
+                }
                 ChainAction::OwnVoteSeen { vote } => {
                     if self.nodes[index].behaviour == Behaviour::Honest {
-                        let log = self.nodes[index].log.as_mut().expect("a running validator has its log");
-                        log.witness(VoteKey::of(&vote), vote.signing_hash()).expect("all own votes are in the log");
+                        let log = self.nodes[index]
+                            .log
+                            .as_mut()
+                            .expect("a running validator has its log");
+                        log.witness(VoteKey::of(&vote), vote.signing_hash())
+                            .expect("all own votes are in the log");
                     }
                 }
                 ChainAction::Report { evidence } => {
@@ -269,10 +314,14 @@ impl Network {
     }
 
     fn finalize(&mut self, index: usize, height: Height, certificate: Certificate) {
-        certificate.verify(&self.fixture.set, &self.fixture.context).expect("a final block has a valid certificate");
+        certificate
+            .verify(&self.fixture.set, &self.fixture.context)
+            .expect("a final block has a valid certificate");
         let node = &mut self.nodes[index];
         assert_eq!(height, node.stored.height.next(), "finals come in order");
-        let header = &self.chain[usize::try_from(height.0).unwrap() - 1].block.header;
+        let header = &self.chain[usize::try_from(height.0).unwrap() - 1]
+            .block
+            .header;
         node.stored = FinalTip::of(header, &certificate);
         let what = (certificate.block, certificate.commitment);
         let known = *self.finals.entry(height).or_insert(what);
@@ -297,7 +346,8 @@ impl Network {
             }
             self.sent += 1;
             let at = self.now + self.random.random_range(1..60);
-            self.in_flight.insert((at, self.sent), (from, to, message.clone()));
+            self.in_flight
+                .insert((at, self.sent), (from, to, message.clone()));
         }
     }
 }

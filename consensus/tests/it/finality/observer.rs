@@ -27,7 +27,12 @@ impl World {
     }
 
     fn observer(&self) -> Observer {
-        Observer::new(self.fixture.context, self.fixture.set.clone(), self.fixture.genesis_tip(), None)
+        Observer::new(
+            self.fixture.context,
+            self.fixture.set.clone(),
+            self.fixture.genesis_tip(),
+            None,
+        )
     }
 
     fn at(&self, height: u64) -> &Executed {
@@ -39,11 +44,21 @@ impl World {
     }
 
     fn announce(&self, observer: &mut Observer, now: TimeMs, height: u64) -> Vec<ObserverAction> {
-        observer.on_announcement(now, PEER, self.at(height).block.header, self.certificate(height))
+        observer.on_announcement(
+            now,
+            PEER,
+            self.at(height).block.header,
+            self.certificate(height),
+        )
     }
 
     fn give(&self, observer: &mut Observer, now: TimeMs, height: u64) -> Vec<ObserverAction> {
-        observer.on_block(now, PEER, self.at(height).block.clone(), self.certificate(height))
+        observer.on_block(
+            now,
+            PEER,
+            self.at(height).block.clone(),
+            self.certificate(height),
+        )
     }
 }
 
@@ -61,10 +76,23 @@ fn applies_blocks_in_height_order() {
     let mut observer = world.observer();
     assert!(applied(&world.give(&mut observer, NOW, 2)).is_empty());
     assert_eq!(applied(&world.give(&mut observer, NOW, 1)), [1]);
-    assert!(applied(&world.give(&mut observer, NOW, 3)).is_empty(), "1 is not applied yet");
-    assert_eq!(applied(&observer.on_applied(NOW, Height(1), world.at(1).commitment)), [2]);
-    assert_eq!(applied(&observer.on_applied(NOW, Height(2), world.at(2).commitment)), [3]);
-    assert!(observer.on_applied(NOW, Height(3), world.at(3).commitment).is_empty());
+    assert!(
+        applied(&world.give(&mut observer, NOW, 3)).is_empty(),
+        "1 is not applied yet"
+    );
+    assert_eq!(
+        applied(&observer.on_applied(NOW, Height(1), world.at(1).commitment)),
+        [2]
+    );
+    assert_eq!(
+        applied(&observer.on_applied(NOW, Height(2), world.at(2).commitment)),
+        [3]
+    );
+    assert!(
+        observer
+            .on_applied(NOW, Height(3), world.at(3).commitment)
+            .is_empty()
+    );
     assert_eq!((observer.tip().height, observer.held()), (Height(3), 0));
 }
 
@@ -76,7 +104,17 @@ fn requests_gap_after_grace_period_with_backoff() {
     let mut asked = Vec::new();
     for ms in 0..3_000 {
         for action in observer.tick(NOW.plus_ms(ms)) {
-            assert!(matches!(action, ObserverAction::FetchRange { from: Height(1), to: Height(4), .. }), "{action:?}");
+            assert!(
+                matches!(
+                    action,
+                    ObserverAction::FetchRange {
+                        from: Height(1),
+                        to: Height(4),
+                        ..
+                    }
+                ),
+                "{action:?}"
+            );
             asked.push(ms);
         }
     }
@@ -90,15 +128,32 @@ fn requests_missing_body_and_rejects_wrong_one() {
     let mut observer = world.observer();
     let actions = world.announce(&mut observer, NOW, 1);
     let id = world.at(1).block.id();
-    assert_eq!(actions, [ObserverAction::FetchBody { height: Height(1), block: id, attempt: 0 }]);
-    let mut other = world.fixture.block(1, world.fixture.context.genesis, START_MS + 3, 1, 1);
-    assert!(observer.on_block(NOW, PEER, other.clone(), world.certificate(1)).is_empty());
+    assert_eq!(
+        actions,
+        [ObserverAction::FetchBody {
+            height: Height(1),
+            block: id,
+            attempt: 0
+        }]
+    );
+    let mut other = world
+        .fixture
+        .block(1, world.fixture.context.genesis, START_MS + 3, 1, 1);
+    assert!(
+        observer
+            .on_block(NOW, PEER, other.clone(), world.certificate(1))
+            .is_empty()
+    );
     assert_eq!(observer.refusals().of(PEER, Refusal::OtherBlock), 1);
     // The correct header with a mismatching body.
     other.header = world.at(1).block.header;
     let key = mesh30k_ledger::keys::SecretKey::from_seed([9; 32]);
     other.transactions = vec![super::snapshot::some_transaction(&world.fixture, &key)];
-    assert!(observer.on_block(NOW, PEER, other, world.certificate(1)).is_empty());
+    assert!(
+        observer
+            .on_block(NOW, PEER, other, world.certificate(1))
+            .is_empty()
+    );
     assert_eq!(observer.refusals().of(PEER, Refusal::BadBody), 1);
     assert_eq!(applied(&world.give(&mut observer, NOW, 1)), [1]);
 }
@@ -126,10 +181,21 @@ fn rejects_invalid_certificates() {
     let strangers = Fixture::new(7).certificate(&[1, 2, 3, 5, 6, 7], world.at(1));
     for certificate in [few, forged, strangers] {
         let before = observer.refusals().of(PEER, Refusal::BadCertificate);
-        assert!(observer.on_announcement(NOW, PEER, header, certificate).is_empty());
-        assert_eq!(observer.refusals().of(PEER, Refusal::BadCertificate), before + 1);
+        assert!(
+            observer
+                .on_announcement(NOW, PEER, header, certificate)
+                .is_empty()
+        );
+        assert_eq!(
+            observer.refusals().of(PEER, Refusal::BadCertificate),
+            before + 1
+        );
     }
-    assert!(observer.on_announcement(NOW, PEER, header, world.certificate(2)).is_empty());
+    assert!(
+        observer
+            .on_announcement(NOW, PEER, header, world.certificate(2))
+            .is_empty()
+    );
     assert_eq!(observer.refusals().of(PEER, Refusal::OtherBlock), 1);
     assert_eq!((observer.target(), observer.held()), (Height(0), 0));
 }
@@ -147,7 +213,9 @@ fn buffers_are_bounded_when_far_behind() {
     assert!(world.give(&mut observer, NOW, BODY_WINDOW + 1).is_empty());
     assert!(observer.refusals().of(PEER, Refusal::TooFarAhead) > 0);
     let actions = observer.tick(NOW.plus_ms(10_000));
-    let [ObserverAction::FetchRange { from, to, .. }] = actions[..] else { panic!("{actions:?}") };
+    let [ObserverAction::FetchRange { from, to, .. }] = actions[..] else {
+        panic!("{actions:?}")
+    };
     assert_eq!((from, to), (Height(1), Height(BODY_WINDOW)));
 }
 
@@ -157,7 +225,9 @@ fn catches_up_under_loss_with_bounded_requests() {
         let world = World::new(80);
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut observer = world.observer();
-        let mut gossip: Vec<u64> = (1..=80).filter(|&height| height == 80 || random.random_bool(0.6)).collect();
+        let mut gossip: Vec<u64> = (1..=80)
+            .filter(|&height| height == 80 || random.random_bool(0.6))
+            .collect();
         gossip.shuffle(&mut random);
         let mut applied_heights = Vec::new();
         let mut requested = 0;
@@ -178,7 +248,11 @@ fn catches_up_under_loss_with_bounded_requests() {
                     ObserverAction::Apply { block, .. } => {
                         let height = block.header.height;
                         applied_heights.push(height.0);
-                        actions.extend(observer.on_applied(now, height, world.at(height.0).commitment));
+                        actions.extend(observer.on_applied(
+                            now,
+                            height,
+                            world.at(height.0).commitment,
+                        ));
                     }
                     ObserverAction::FetchBody { height, .. } => {
                         requested += 1;
@@ -196,7 +270,10 @@ fn catches_up_under_loss_with_bounded_requests() {
             }
         }
         assert_eq!(applied_heights, (1..=80).collect::<Vec<_>>(), "seed {seed}");
-        assert!(requested < 80 * 4, "seed {seed}: {requested} blocks asked for");
+        assert!(
+            requested < 80 * 4,
+            "seed {seed}: {requested} blocks asked for"
+        );
     }
 }
 
@@ -211,10 +288,17 @@ fn halts_when_execution_contradicts_certificate() {
         } else {
             observer.on_applied(NOW, Height(1), commitment(1, 7))
         };
-        let [ObserverAction::Halt { report }] = &actions[..] else { panic!("{actions:?}") };
-        assert_eq!((report.cause, report.final_height), (HaltCause::ExecutionDiverged, Height(0)));
+        let [ObserverAction::Halt { report }] = &actions[..] else {
+            panic!("{actions:?}")
+        };
+        assert_eq!(
+            (report.cause, report.final_height),
+            (HaltCause::ExecutionDiverged, Height(0))
+        );
         let [evidence] = report.evidence().try_into().expect("one piece of evidence");
-        evidence.verify(&world.fixture.set, &world.fixture.context).unwrap();
+        evidence
+            .verify(&world.fixture.set, &world.fixture.context)
+            .unwrap();
         assert!(world.give(&mut observer, NOW, 2).is_empty() && observer.next_wakeup().is_none());
     }
 }
@@ -222,12 +306,22 @@ fn halts_when_execution_contradicts_certificate() {
 #[test]
 fn halts_on_conflicting_certificates() {
     let world = World::new(1);
-    let block = world.fixture.block(1, world.fixture.context.genesis, START_MS + 9, 2, 2);
-    let other = Executed { block, commitment: commitment(1, 3) };
+    let block = world
+        .fixture
+        .block(1, world.fixture.context.genesis, START_MS + 9, 2, 2);
+    let other = Executed {
+        block,
+        commitment: commitment(1, 3),
+    };
     let second = world.fixture.certificate(&[2, 3, 4], &other);
     let mut observer = world.observer();
     world.announce(&mut observer, NOW, 1);
     let actions = observer.on_announcement(NOW, PEER, other.block.header, second);
-    let [ObserverAction::Halt { report }] = &actions[..] else { panic!("{actions:?}") };
-    assert_eq!((report.cause, &report.culprits[..]), (HaltCause::ConflictingFinals, &[NodeId(2), NodeId(3)][..]));
+    let [ObserverAction::Halt { report }] = &actions[..] else {
+        panic!("{actions:?}")
+    };
+    assert_eq!(
+        (report.cause, &report.culprits[..]),
+        (HaltCause::ConflictingFinals, &[NodeId(2), NodeId(3)][..])
+    );
 }

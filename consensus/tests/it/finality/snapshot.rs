@@ -28,19 +28,31 @@ pub(crate) fn some_transaction(fixture: &Fixture, key: &SecretKey) -> SignedTran
         valid_until: TimeMs(1),
         fee_limit: Uftns(1),
         sponsor: None,
-        op: Operation::Transfer(Transfer { to: AccountId([2; 20]), amount: Uftns(1), memo: String::new() }),
+        op: Operation::Transfer(Transfer {
+            to: AccountId([2; 20]),
+            amount: Uftns(1),
+            memo: String::new(),
+        }),
     };
     tx.sign(&[key])
 }
 
-/// A stub for the ledger's state root computation. Any hash of all key-value pairs is sufficient here.
+/// A stub for the ledger's state root computation. Any hash of all key-value pairs is sufficient
+/// here.
 fn root(state: &BTreeMap<Vec<u8>, Vec<u8>>) -> Hash {
-    Hash::of(&codec::encode(&state.iter().map(|(k, v)| (k.clone(), v.clone())).collect::<Vec<Pair>>()))
+    Hash::of(&codec::encode(
+        &state
+            .iter()
+            .map(|(k, v)| (k.clone(), v.clone()))
+            .collect::<Vec<Pair>>(),
+    ))
 }
 
 fn state(pairs: u32, value_bytes: usize) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let value = |n: u32| vec![u8::try_from(n % 251).unwrap(); value_bytes];
-    (0..pairs).map(|n| (n.to_be_bytes().to_vec(), value(n))).collect()
+    (0..pairs)
+        .map(|n| (n.to_be_bytes().to_vec(), value(n)))
+        .collect()
 }
 
 struct Made {
@@ -69,19 +81,29 @@ fn make(state: &BTreeMap<Vec<u8>, Vec<u8>>) -> Made {
         validators: fixture.set.clone(),
         chunks: infos,
     };
-    Made { fixture, manifest, chunks }
+    Made {
+        fixture,
+        manifest,
+        chunks,
+    }
 }
 
 impl Made {
     fn refused(&self, change: impl FnOnce(&mut Manifest)) -> SnapshotError {
         let mut manifest = self.manifest.clone();
         change(&mut manifest);
-        manifest.verify(&self.fixture.context, &self.fixture.set, Height(0)).unwrap_err()
+        manifest
+            .verify(&self.fixture.context, &self.fixture.set, Height(0))
+            .unwrap_err()
     }
 
     fn assembler(&self) -> Assembler {
         let manifest = Manifest::decode(&self.manifest.encode()).unwrap();
-        Assembler::new(manifest.verify(&self.fixture.context, &self.fixture.set, Height(4)).unwrap())
+        Assembler::new(
+            manifest
+                .verify(&self.fixture.context, &self.fixture.set, Height(4))
+                .unwrap(),
+        )
     }
 }
 
@@ -90,20 +112,33 @@ fn assembles_chunks_in_any_order() {
     let state = state(900, 5_000);
     let made = make(&state);
     assert!(made.chunks.len() >= 4);
-    assert!(made.chunks.iter().all(|chunk| chunk.bytes.len() <= MAX_CHUNK_BYTES));
+    assert!(
+        made.chunks
+            .iter()
+            .all(|chunk| chunk.bytes.len() <= MAX_CHUNK_BYTES)
+    );
     let mut assembler = made.assembler();
     let mut order: Vec<usize> = (0..made.chunks.len()).collect();
     order.shuffle(&mut ChaCha8Rng::seed_from_u64(5));
     let mut written = BTreeMap::new();
     for (done, index) in order.into_iter().enumerate() {
         assert_eq!(assembler.missing(100).len(), made.chunks.len() - done);
-        written.extend(assembler.on_chunk(index, &made.chunks[index].bytes).unwrap());
+        written.extend(
+            assembler
+                .on_chunk(index, &made.chunks[index].bytes)
+                .unwrap(),
+        );
         let again = assembler.on_chunk(index, &made.chunks[index].bytes);
         assert!(matches!(again, Err(SnapshotError::NotWanted { .. })));
     }
     assert!(assembler.is_complete());
-    let tip = assembler.finish(|| Ok::<_, Infallible>(root(&written))).unwrap();
-    assert_eq!((tip.height, tip.block), (Height(5), made.manifest.header.id()));
+    let tip = assembler
+        .finish(|| Ok::<_, Infallible>(root(&written)))
+        .unwrap();
+    assert_eq!(
+        (tip.height, tip.block),
+        (Height(5), made.manifest.header.id())
+    );
     assert_eq!(written, state);
 }
 
@@ -119,26 +154,63 @@ fn rejects_uncertified_or_foreign_manifest() {
     let made = make(&state(3, 10));
     let other = Fixture::new(7);
     let cases: [(&str, SnapshotError); 9] = [
-        ("WrongChain", made.refused(|m| m.chain = ChainId::new("other").unwrap())),
-        ("WrongChain", made.refused(|m| m.genesis = Hash::of(b"other"))),
-        ("NotCertified", made.refused(|m| m.header.height = Height(6))),
+        (
+            "WrongChain",
+            made.refused(|m| m.chain = ChainId::new("other").unwrap()),
+        ),
+        (
+            "WrongChain",
+            made.refused(|m| m.genesis = Hash::of(b"other")),
+        ),
+        (
+            "NotCertified",
+            made.refused(|m| m.header.height = Height(6)),
+        ),
         ("NotCertified", made.refused(|m| m.header.time = TimeMs(1))),
-        ("NotCertified", made.refused(|m| m.commitment.state_root = Hash::of(b"other"))),
-        ("NotCertified", made.refused(|m| m.commitment.blocks_root = Hash::of(b"other"))),
-        ("BadCertificate", made.refused(|m| m.certificate.signatures.truncate(2))),
-        ("UnknownValidators", made.refused(|m| m.validators = other.set.clone())),
-        ("TooLarge", made.refused(|m| m.chunks = vec![m.chunks[0].clone(); MAX_CHUNKS + 1])),
+        (
+            "NotCertified",
+            made.refused(|m| m.commitment.state_root = Hash::of(b"other")),
+        ),
+        (
+            "NotCertified",
+            made.refused(|m| m.commitment.blocks_root = Hash::of(b"other")),
+        ),
+        (
+            "BadCertificate",
+            made.refused(|m| m.certificate.signatures.truncate(2)),
+        ),
+        (
+            "UnknownValidators",
+            made.refused(|m| m.validators = other.set.clone()),
+        ),
+        (
+            "TooLarge",
+            made.refused(|m| m.chunks = vec![m.chunks[0].clone(); MAX_CHUNKS + 1]),
+        ),
     ];
     for (expected, error) in cases {
-        assert!(format!("{error:?}").starts_with(expected), "{expected}: {error:?}");
+        assert!(
+            format!("{error:?}").starts_with(expected),
+            "{expected}: {error:?}"
+        );
     }
     let large = made.refused(|m| m.chunks[0].bytes = u32::MAX);
     assert!(matches!(large, SnapshotError::TooLarge { .. }));
     // The manifest contains a forged validator set.
     let own = made.refused(|m| m.validators = ValidatorSet(m.validators.0[..3].to_vec()));
     assert!(matches!(own, SnapshotError::UnknownValidators { .. }));
-    let old = made.manifest.clone().verify(&made.fixture.context, &made.fixture.set, Height(5)).unwrap_err();
-    assert_eq!(old, SnapshotError::NotAbove { height: Height(5), own: Height(5) });
+    let old = made
+        .manifest
+        .clone()
+        .verify(&made.fixture.context, &made.fixture.set, Height(5))
+        .unwrap_err();
+    assert_eq!(
+        old,
+        SnapshotError::NotAbove {
+            height: Height(5),
+            own: Height(5)
+        }
+    );
 }
 
 #[test]
@@ -149,13 +221,17 @@ fn detects_any_modified_manifest_byte() {
     for at in 0..bytes.len() {
         let mut changed = bytes.clone();
         changed[at] ^= 1;
-        let manifest = Manifest::decode(&changed)
-            .and_then(|manifest| manifest.verify(&made.fixture.context, &made.fixture.set, Height(4)));
-        // Only changes to the chunk list pass verification, because the list is not certified. The chunk then fails to
-        // match its modified entry.
+        let manifest = Manifest::decode(&changed).and_then(|manifest| {
+            manifest.verify(&made.fixture.context, &made.fixture.set, Height(4))
+        });
+        // Only changes to the chunk list pass verification, because the list is not certified. The
+        // chunk then fails to match its modified entry.
         if let Ok(manifest) = manifest {
             let mut assembler = Assembler::new(manifest);
-            assert!(assembler.on_chunk(0, &made.chunks[0].bytes).is_err(), "byte {at}");
+            assert!(
+                assembler.on_chunk(0, &made.chunks[0].bytes).is_err(),
+                "byte {at}"
+            );
         }
     }
 }
@@ -170,15 +246,36 @@ fn rejects_chunks_not_matching_manifest() {
         let mut flipped = good.clone();
         let at = random.random_range(0..flipped.len());
         flipped[at] ^= 1 << random.random_range(0..8);
-        assert!(matches!(assembler.on_chunk(1, &flipped), Err(SnapshotError::ChunkHash { index: 1, .. })));
+        assert!(matches!(
+            assembler.on_chunk(1, &flipped),
+            Err(SnapshotError::ChunkHash { index: 1, .. })
+        ));
     }
-    assert!(matches!(assembler.on_chunk(0, good), Err(SnapshotError::ChunkHash { index: 0, .. })));
-    assert!(matches!(assembler.on_chunk(1, &good[..9]), Err(SnapshotError::ChunkHash { .. })));
+    assert!(matches!(
+        assembler.on_chunk(0, good),
+        Err(SnapshotError::ChunkHash { index: 0, .. })
+    ));
+    assert!(matches!(
+        assembler.on_chunk(1, &good[..9]),
+        Err(SnapshotError::ChunkHash { .. })
+    ));
     let huge = vec![0; MAX_CHUNK_BYTES + 1];
-    assert!(matches!(assembler.on_chunk(1, &huge), Err(SnapshotError::TooLarge { .. })));
-    assert!(matches!(assembler.on_chunk(made.chunks.len(), good), Err(SnapshotError::NotWanted { .. })));
-    assert_eq!(assembler.missing(2), [0, 1], "a refused chunk stays missing");
-    let incomplete = assembler.finish(|| Ok::<_, Infallible>(Hash::ZERO)).unwrap_err();
+    assert!(matches!(
+        assembler.on_chunk(1, &huge),
+        Err(SnapshotError::TooLarge { .. })
+    ));
+    assert!(matches!(
+        assembler.on_chunk(made.chunks.len(), good),
+        Err(SnapshotError::NotWanted { .. })
+    ));
+    assert_eq!(
+        assembler.missing(2),
+        [0, 1],
+        "a refused chunk stays missing"
+    );
+    let incomplete = assembler
+        .finish(|| Ok::<_, Infallible>(Hash::ZERO))
+        .unwrap_err();
     assert!(matches!(incomplete, SnapshotError::Incomplete { .. }));
 }
 
@@ -193,7 +290,9 @@ fn forged(made: &Made, lists: &[Vec<Pair>]) -> (Assembler, Vec<Vec<u8>>) {
         info
     };
     manifest.chunks = bytes.iter().map(info).collect();
-    let verified = manifest.verify(&made.fixture.context, &made.fixture.set, Height(0)).unwrap();
+    let verified = manifest
+        .verify(&made.fixture.context, &made.fixture.set, Height(0))
+        .unwrap();
     (Assembler::new(verified), bytes)
 }
 
@@ -201,30 +300,60 @@ fn forged(made: &Made, lists: &[Vec<Pair>]) -> (Assembler, Vec<Vec<u8>>) {
 fn forged_content_fails_chunk_or_root_check() {
     let made = make(&state(3, 10));
     let pair = |key: u8| (vec![key], vec![0]);
-    let cases = [vec![vec![pair(2), pair(1)]], vec![vec![pair(1), pair(1)]], vec![vec![]]];
+    let cases = [
+        vec![vec![pair(2), pair(1)]],
+        vec![vec![pair(1), pair(1)]],
+        vec![vec![]],
+    ];
     for lists in cases {
         let (mut assembler, bytes) = forged(&made, &lists);
-        assert!(matches!(assembler.on_chunk(0, &bytes[0]), Err(SnapshotError::ChunkContent { .. })));
+        assert!(matches!(
+            assembler.on_chunk(0, &bytes[0]),
+            Err(SnapshotError::ChunkContent { .. })
+        ));
     }
     let (mut assembler, bytes) = forged(&made, &[vec![pair(1), pair(5)], vec![pair(4)]]);
     assembler.on_chunk(0, &bytes[0]).unwrap();
-    assert!(matches!(assembler.on_chunk(1, &bytes[1]), Err(SnapshotError::ChunkContent { index: 1, .. })));
+    assert!(matches!(
+        assembler.on_chunk(1, &bytes[1]),
+        Err(SnapshotError::ChunkContent { index: 1, .. })
+    ));
     let (mut assembler, bytes) = forged(&made, &[vec![pair(1), pair(5)]]);
-    let written: BTreeMap<Vec<u8>, Vec<u8>> = assembler.on_chunk(0, &bytes[0]).unwrap().into_iter().collect();
-    let error = assembler.finish(|| Ok::<_, Infallible>(root(&written))).unwrap_err();
+    let written: BTreeMap<Vec<u8>, Vec<u8>> = assembler
+        .on_chunk(0, &bytes[0])
+        .unwrap()
+        .into_iter()
+        .collect();
+    let error = assembler
+        .finish(|| Ok::<_, Infallible>(root(&written)))
+        .unwrap_err();
     assert!(matches!(error, SnapshotError::RootMismatch { .. }));
     let assembler = forged(&made, &[]).0;
-    assert!(matches!(assembler.finish(|| Err("disk")), Err(SnapshotError::Recompute { .. })));
+    assert!(matches!(
+        assembler.finish(|| Err("disk")),
+        Err(SnapshotError::Recompute { .. })
+    ));
 }
 
 #[test]
 fn chunker_rejects_unsorted_or_oversized_pairs() {
     let mut chunker = Chunker::new();
     chunker.push(vec![2], vec![]).unwrap();
-    assert_eq!(chunker.push(vec![2], vec![]), Err(SnapshotError::NotSorted { index: 1 }));
-    assert_eq!(chunker.push(vec![1], vec![]), Err(SnapshotError::NotSorted { index: 1 }));
-    assert!(matches!(chunker.push(vec![3], vec![0; MAX_CHUNK_BYTES]), Err(SnapshotError::TooLarge { .. })));
-    chunker.push(vec![3], vec![0; MAX_CHUNK_BYTES - 13]).unwrap();
+    assert_eq!(
+        chunker.push(vec![2], vec![]),
+        Err(SnapshotError::NotSorted { index: 1 })
+    );
+    assert_eq!(
+        chunker.push(vec![1], vec![]),
+        Err(SnapshotError::NotSorted { index: 1 })
+    );
+    assert!(matches!(
+        chunker.push(vec![3], vec![0; MAX_CHUNK_BYTES]),
+        Err(SnapshotError::TooLarge { .. })
+    ));
+    chunker
+        .push(vec![3], vec![0; MAX_CHUNK_BYTES - 13])
+        .unwrap();
 }
 
 proptest! {

@@ -2,8 +2,8 @@
 
 use mesh30k_consensus::finality::chain::{MAX_AHEAD_MS, MAX_UNFINAL, VOTE_WINDOW};
 use mesh30k_consensus::finality::{
-    ChainAction, ChainError, ChainTracker, Evidence, EvidenceError, HaltCause, HaltReport, Refusal, TrackerConfig,
-    VoteAnswer,
+    ChainAction, ChainError, ChainTracker, Evidence, EvidenceError, HaltCause, HaltReport, Refusal,
+    TrackerConfig, VoteAnswer,
 };
 use mesh30k_ledger::finality::Vote;
 use mesh30k_ledger::keys::Signature;
@@ -26,24 +26,48 @@ fn tracker(fixture: &Fixture) -> ChainTracker {
 }
 
 fn execute(tracker: &mut ChainTracker, now: TimeMs, executed: &Executed) -> Vec<ChainAction> {
-    tracker.on_executed(now, executed.height().0, executed.signed_header(), executed.commitment).unwrap()
+    tracker
+        .on_executed(
+            now,
+            executed.height().0,
+            executed.signed_header(),
+            executed.commitment,
+        )
+        .unwrap()
 }
 
 fn votes(actions: &[ChainAction]) -> Vec<Vote> {
     actions
         .iter()
-        .filter_map(|one| if let ChainAction::SignAndSendVote { vote } = one { Some(*vote) } else { None })
+        .filter_map(|one| {
+            if let ChainAction::SignAndSendVote { vote } = one {
+                Some(*vote)
+            } else {
+                None
+            }
+        })
         .collect()
 }
 
 fn finals(actions: &[ChainAction]) -> Vec<u64> {
-    let height = |one: &ChainAction| if let ChainAction::Finalize { height, .. } = one { Some(height.0) } else { None };
+    let height = |one: &ChainAction| {
+        if let ChainAction::Finalize { height, .. } = one {
+            Some(height.0)
+        } else {
+            None
+        }
+    };
     actions.iter().filter_map(height).collect()
 }
 
 fn halt(actions: &[ChainAction]) -> HaltReport {
-    let report =
-        |one: &ChainAction| if let ChainAction::Halt { report } = one { Some((**report).clone()) } else { None };
+    let report = |one: &ChainAction| {
+        if let ChainAction::Halt { report } = one {
+            Some((**report).clone())
+        } else {
+            None
+        }
+    };
     actions.iter().find_map(report).expect("a halt")
 }
 
@@ -59,11 +83,23 @@ fn quorum_finalises_blocks_in_order() {
     }
     // Height 2 reaches its quorum first and waits for height 1.
     for node in [2, 3] {
-        assert_eq!(finals(&tracker.on_vote(NOW, PEER, fixture.vote(node, &chain[1]))), [0_u64; 0]);
+        assert_eq!(
+            finals(&tracker.on_vote(NOW, PEER, fixture.vote(node, &chain[1]))),
+            [0_u64; 0]
+        );
     }
-    assert_eq!(finals(&tracker.on_vote(NOW, PEER, fixture.vote(2, &chain[0]))), [0_u64; 0]);
-    assert_eq!(finals(&tracker.on_vote(NOW, PEER, fixture.vote(4, &chain[0]))), [1, 2]);
-    assert!(matches!(tracker.answer(Height(1)), VoteAnswer::Certificate(_)));
+    assert_eq!(
+        finals(&tracker.on_vote(NOW, PEER, fixture.vote(2, &chain[0]))),
+        [0_u64; 0]
+    );
+    assert_eq!(
+        finals(&tracker.on_vote(NOW, PEER, fixture.vote(4, &chain[0]))),
+        [1, 2]
+    );
+    assert!(matches!(
+        tracker.answer(Height(1)),
+        VoteAnswer::Certificate(_)
+    ));
     assert_eq!(tracker.next_wakeup(), None, "nothing is left to ask for");
 }
 
@@ -78,12 +114,27 @@ fn future_block_delays_its_vote_and_later_votes() {
     for executed in &chain {
         seen.extend(votes(&execute(&mut tracker, early, executed)));
     }
-    assert_eq!(seen.iter().map(|vote| vote.height.0).collect::<Vec<_>>(), [1]);
+    assert_eq!(
+        seen.iter().map(|vote| vote.height.0).collect::<Vec<_>>(),
+        [1]
+    );
     let due = TimeMs(second_ms - MAX_AHEAD_MS);
     assert_eq!(tracker.next_wakeup(), Some(due));
-    assert_eq!(votes(&tracker.tick(due)).iter().map(|vote| vote.height.0).collect::<Vec<_>>(), [2]);
+    assert_eq!(
+        votes(&tracker.tick(due))
+            .iter()
+            .map(|vote| vote.height.0)
+            .collect::<Vec<_>>(),
+        [2]
+    );
     assert!(votes(&tracker.tick(due)).is_empty(), "asked once");
-    assert_eq!(votes(&tracker.tick(NOW)).iter().map(|vote| vote.height.0).collect::<Vec<_>>(), [3]);
+    assert_eq!(
+        votes(&tracker.tick(NOW))
+            .iter()
+            .map(|vote| vote.height.0)
+            .collect::<Vec<_>>(),
+        [3]
+    );
 }
 
 #[test]
@@ -111,7 +162,11 @@ fn invalid_votes_are_dropped_and_counted_per_sender() {
     for (vote, refusal) in cases {
         let before = tracker.refusals().of(PEER, refusal);
         assert!(tracker.on_vote(NOW, PEER, vote).is_empty());
-        assert_eq!(tracker.refusals().of(PEER, refusal), before + 1, "{refusal}");
+        assert_eq!(
+            tracker.refusals().of(PEER, refusal),
+            before + 1,
+            "{refusal}"
+        );
     }
     // The valid vote is still accepted after the invalid ones.
     tracker.on_vote(NOW, PEER, good);
@@ -122,7 +177,11 @@ fn invalid_votes_are_dropped_and_counted_per_sender() {
     certificate.signatures.pop();
     assert!(tracker.on_certificate(NOW, PEER, certificate).is_empty());
     assert_eq!(tracker.refusals().of(PEER, Refusal::BadCertificate), 1);
-    assert_eq!(tracker.refusals().of(NodeId(3), Refusal::BadSignature), 0, "refusals are counted per sender");
+    assert_eq!(
+        tracker.refusals().of(NodeId(3), Refusal::BadSignature),
+        0,
+        "refusals are counted per sender"
+    );
 }
 
 #[test]
@@ -153,7 +212,13 @@ fn requests_missing_votes_with_backoff() {
     for ms in 0..8_000 {
         let now = NOW.plus_ms(ms);
         for action in tracker.tick(now) {
-            assert!(matches!(action, ChainAction::RequestVotes { height: Height(1), .. }));
+            assert!(matches!(
+                action,
+                ChainAction::RequestVotes {
+                    height: Height(1),
+                    ..
+                }
+            ));
             asked.push(ms);
         }
     }
@@ -170,7 +235,10 @@ fn follows_chain_after_voting_stops() {
     let mut tracker = tracker(&fixture);
     tracker.stop_voting();
     assert!(execute(&mut tracker, NOW, &chain[0]).is_empty());
-    assert_eq!(finals(&tracker.on_certificate(NOW, PEER, fixture.certificate(&[2, 3, 4], &chain[0]))), [1]);
+    assert_eq!(
+        finals(&tracker.on_certificate(NOW, PEER, fixture.certificate(&[2, 3, 4], &chain[0]))),
+        [1]
+    );
 }
 
 #[test]
@@ -179,7 +247,10 @@ fn reports_own_vote_received_from_network() {
     let chain = fixture.chain(1);
     let mut tracker = tracker(&fixture);
     let own = fixture.vote(1, &chain[0]);
-    assert_eq!(tracker.on_vote(NOW, PEER, own), [ChainAction::OwnVoteSeen { vote: own.vote }]);
+    assert_eq!(
+        tracker.on_vote(NOW, PEER, own),
+        [ChainAction::OwnVoteSeen { vote: own.vote }]
+    );
     let mut other = own.vote;
     other.commitment = Hash::of(b"other");
     let other = other.sign(fixture.key(NodeId(1)));
@@ -199,10 +270,22 @@ fn conflicting_certificates_halt_permanently() {
             execute(&mut tracker, NOW, &chain[0]);
         }
         tracker.on_certificate(NOW, PEER, fixture.certificate(&[1, 3, 4], &chain[0]));
-        let report = halt(&tracker.on_certificate(NOW, PEER, fixture.certificate(&[2, 3, 4], &other)));
-        assert_eq!((report.cause, &report.culprits[..]), (HaltCause::ConflictingFinals, &[NodeId(3), NodeId(4)][..]));
-        assert!(report.sentence.contains("validators 3, 4"), "{}", report.sentence);
-        assert!(tracker.on_vote(NOW, PEER, fixture.vote(2, &chain[0])).is_empty());
+        let report =
+            halt(&tracker.on_certificate(NOW, PEER, fixture.certificate(&[2, 3, 4], &other)));
+        assert_eq!(
+            (report.cause, &report.culprits[..]),
+            (HaltCause::ConflictingFinals, &[NodeId(3), NodeId(4)][..])
+        );
+        assert!(
+            report.sentence.contains("validators 3, 4"),
+            "{}",
+            report.sentence
+        );
+        assert!(
+            tracker
+                .on_vote(NOW, PEER, fixture.vote(2, &chain[0]))
+                .is_empty()
+        );
         assert!(tracker.tick(NOW).is_empty() && tracker.next_wakeup().is_none());
         let next = &fixture.chain(2)[1];
         let refused = tracker.on_executed(NOW, 9, next.signed_header(), next.commitment);
@@ -221,7 +304,10 @@ fn halts_when_offenders_could_fork() {
         tracker.on_vote(NOW, PEER, fixture.vote(node, &chain[0]));
     }
     let first = tracker.on_vote(NOW, PEER, fixture.vote(3, &other));
-    assert!(matches!(first[..], [ChainAction::Report { .. }]) && tracker.halted().is_none(), "one does not stop it");
+    assert!(
+        matches!(first[..], [ChainAction::Report { .. }]) && tracker.halted().is_none(),
+        "one does not stop it"
+    );
     let report = halt(&tracker.on_vote(NOW, PEER, fixture.vote(4, &other)));
     assert_eq!(report.cause, HaltCause::TooManyOffenders);
     assert_eq!(report.culprits, [NodeId(3), NodeId(4)]);
@@ -233,9 +319,17 @@ fn halts_when_rejected_block_is_certified() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(1);
     let mut tracker = tracker(&fixture);
-    assert!(tracker.on_noop(NOW, 1, Some(chain[0].signed_header())).is_empty());
-    let report = halt(&tracker.on_certificate(NOW, PEER, fixture.certificate(&[2, 3, 4], &chain[0])));
-    assert_eq!((report.cause, report.height), (HaltCause::ExecutionDiverged, Height(1)));
+    assert!(
+        tracker
+            .on_noop(NOW, 1, Some(chain[0].signed_header()))
+            .is_empty()
+    );
+    let report =
+        halt(&tracker.on_certificate(NOW, PEER, fixture.certificate(&[2, 3, 4], &chain[0])));
+    assert_eq!(
+        (report.cause, report.height),
+        (HaltCause::ExecutionDiverged, Height(1))
+    );
 }
 
 #[test]
@@ -248,9 +342,22 @@ fn detects_double_vote_after_finality() {
     let mut other = chain[0].clone();
     other.commitment = commitment(1, 9);
     let actions = tracker.on_vote(NOW, PEER, fixture.vote(4, &other));
-    let [ChainAction::Report { evidence }] = &actions[..] else { panic!("{actions:?}") };
-    assert_eq!(evidence.verify(&fixture.set, &fixture.context).unwrap().culprits, [NodeId(4)]);
-    assert!(tracker.on_vote(NOW, PEER, fixture.vote(4, &other)).is_empty(), "reported once");
+    let [ChainAction::Report { evidence }] = &actions[..] else {
+        panic!("{actions:?}")
+    };
+    assert_eq!(
+        evidence
+            .verify(&fixture.set, &fixture.context)
+            .unwrap()
+            .culprits,
+        [NodeId(4)]
+    );
+    assert!(
+        tracker
+            .on_vote(NOW, PEER, fixture.vote(4, &other))
+            .is_empty(),
+        "reported once"
+    );
 }
 
 #[test]
@@ -265,15 +372,40 @@ fn second_header_is_evidence_unless_forged() {
     let mut tracker = tracker(&fixture);
     execute(&mut tracker, NOW, &chain[0]);
     assert!(tracker.on_noop(NOW, 2, Some(header(&forged))).is_empty());
-    assert!(tracker.on_noop(NOW, 3, Some(header(&other_term))).is_empty());
-    assert!(tracker.on_noop(NOW, 4, Some(chain[0].signed_header())).is_empty(), "the same block ordered twice");
+    assert!(
+        tracker
+            .on_noop(NOW, 3, Some(header(&other_term)))
+            .is_empty()
+    );
+    assert!(
+        tracker
+            .on_noop(NOW, 4, Some(chain[0].signed_header()))
+            .is_empty(),
+        "the same block ordered twice"
+    );
     let actions = tracker.on_noop(NOW, 5, Some(header(&second)));
-    let [ChainAction::Report { evidence }] = &actions[..] else { panic!("{actions:?}") };
-    assert_eq!(evidence.verify(&fixture.set, &fixture.context).unwrap().culprits, [NodeId(1)]);
-    let Evidence::DoubleHeader { first, .. } = **evidence else { panic!("{evidence:?}") };
-    let same = Evidence::DoubleHeader { first, second: first };
+    let [ChainAction::Report { evidence }] = &actions[..] else {
+        panic!("{actions:?}")
+    };
+    assert_eq!(
+        evidence
+            .verify(&fixture.set, &fixture.context)
+            .unwrap()
+            .culprits,
+        [NodeId(1)]
+    );
+    let Evidence::DoubleHeader { first, .. } = **evidence else {
+        panic!("{evidence:?}")
+    };
+    let same = Evidence::DoubleHeader {
+        first,
+        second: first,
+    };
     let refused = same.verify(&fixture.set, &fixture.context);
-    assert!(matches!(refused, Err(EvidenceError::NoContradiction { .. })));
+    assert!(matches!(
+        refused,
+        Err(EvidenceError::NoContradiction { .. })
+    ));
     assert_eq!(tracker.applied(), 5);
 }
 
@@ -284,11 +416,32 @@ fn rejects_invalid_evidence() {
     let a = fixture.vote(2, &chain[0]);
     let b = fixture.vote(2, &chain[1]);
     let check = |evidence: Evidence| evidence.verify(&fixture.set, &fixture.context).unwrap_err();
-    assert!(matches!(check(Evidence::DoubleVote { first: a, second: b }), EvidenceError::Unrelated { .. }));
-    assert!(matches!(check(Evidence::DoubleVote { first: a, second: a }), EvidenceError::NoContradiction { .. }));
+    assert!(matches!(
+        check(Evidence::DoubleVote {
+            first: a,
+            second: b
+        }),
+        EvidenceError::Unrelated { .. }
+    ));
+    assert!(matches!(
+        check(Evidence::DoubleVote {
+            first: a,
+            second: a
+        }),
+        EvidenceError::NoContradiction { .. }
+    ));
     let mut forged = a;
     forged.vote.commitment = Hash::of(b"put in his mouth");
-    assert!(matches!(check(Evidence::DoubleVote { first: a, second: forged }), EvidenceError::Unsigned { .. }));
+    assert!(matches!(
+        check(Evidence::DoubleVote {
+            first: a,
+            second: forged
+        }),
+        EvidenceError::Unsigned { .. }
+    ));
     let votes = vec![a, fixture.vote(3, &chain[0])];
-    assert!(matches!(check(Evidence::NoQuorum { votes }), EvidenceError::NoContradiction { .. }));
+    assert!(matches!(
+        check(Evidence::NoQuorum { votes }),
+        EvidenceError::NoContradiction { .. }
+    ));
 }

@@ -1,12 +1,14 @@
-//! Tests backpressure at startup. A group must start even if its application cannot accept entries until the group is
-//! running.
+//! Tests backpressure at startup. A group must start even if its application cannot accept entries
+//! until the group is running.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mesh30k_consensus::app::{AppSnapshot, Application, CapacityCheck, LogPosition, RestoreRefused};
+use mesh30k_consensus::app::{
+    AppSnapshot, Application, CapacityCheck, LogPosition, RestoreRefused,
+};
 use mesh30k_consensus::group::{GroupId, StoreId};
 use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
@@ -35,7 +37,10 @@ impl Application for Narrow {
     }
 
     fn apply(&mut self, position: LogPosition, entry: &[u8]) -> Vec<u8> {
-        assert!(self.has_room.load(Ordering::Relaxed), "an entry came without room for it");
+        assert!(
+            self.has_room.load(Ordering::Relaxed),
+            "an entry came without room for it"
+        );
         self.recorder.apply(position, entry)
     }
 
@@ -67,17 +72,37 @@ struct Run {
 async fn start(disk: &MemDisk, has_room: bool) -> Run {
     let store: Arc<dyn KvStore> = Arc::new(disk.open());
     let history = Arc::new(Mutex::new(History::default()));
-    let recorder = Recorder::open(Arc::clone(&store), Keeps::State { lag: usize::MAX }, history);
+    let recorder = Recorder::open(
+        Arc::clone(&store),
+        Keeps::State { lag: usize::MAX },
+        history,
+    );
     let applied = Arc::clone(&recorder.applied);
     let has_room = Arc::new(AtomicBool::new(has_room));
-    let app = Narrow { recorder, has_room: Arc::clone(&has_room) };
+    let app = Narrow {
+        recorder,
+        has_room: Arc::clone(&has_room),
+    };
     let transport = Net::new(1).port(1);
     let check = accept_any_peer();
-    let set = GroupSet::new(GroupSetConfig { me: 1, store_id: StoreId([1; 32]), store, transport, check });
+    let set = GroupSet::new(GroupSetConfig {
+        me: 1,
+        store_id: StoreId([1; 32]),
+        store,
+        transport,
+        check,
+    });
     let started = set.start(set.preset(GROUP), electorate(1, [1]), Box::new(app));
     let group = SimRuntime::timeout(START_MAX, started).await;
-    let group = group.unwrap_or_else(|_| panic!("the group waits for room before it runs")).unwrap();
-    Run { set, group, applied, has_room }
+    let group = group
+        .unwrap_or_else(|_| panic!("the group waits for room before it runs"))
+        .unwrap();
+    Run {
+        set,
+        group,
+        applied,
+        has_room,
+    }
 }
 
 #[test]
@@ -90,7 +115,11 @@ fn starts_under_backpressure_and_replays_later() {
             SimRuntime::sleep(Duration::from_millis(10)).await;
         }
         for n in 0..ENTRIES {
-            first.group.propose(vec![u8::try_from(n).unwrap(); 4]).await.unwrap();
+            first
+                .group
+                .propose(vec![u8::try_from(n).unwrap(); 4])
+                .await
+                .unwrap();
         }
         let applied = first.applied.lock().clone();
         assert_eq!(applied.len(), ENTRIES);
@@ -98,7 +127,10 @@ fn starts_under_backpressure_and_replays_later() {
 
         let second = start(&disk, false).await;
         SimRuntime::sleep(Duration::from_secs(5)).await;
-        assert!(second.group.is_leader() && second.applied.lock().is_empty(), "it leads, and waits");
+        assert!(
+            second.group.is_leader() && second.applied.lock().is_empty(),
+            "it leads, and waits"
+        );
         second.has_room.store(true, Ordering::Relaxed);
         while !second.group.is_ready_leader() {
             SimRuntime::sleep(Duration::from_millis(10)).await;

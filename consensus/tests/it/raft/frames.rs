@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
-use mesh30k_consensus::raft::{Group, GroupError, GroupSet, GroupSetConfig, PeerCheck, PeerRejected, ProposeError};
+use mesh30k_consensus::raft::{
+    Group, GroupError, GroupSet, GroupSetConfig, PeerCheck, PeerRejected, ProposeError,
+};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_consensus::transport::{MAX_ENTRY_BYTES, RaftLane};
 use openraft::type_config::AsyncRuntime;
@@ -25,23 +27,41 @@ fn store_id(member: MemberId) -> StoreId {
     StoreId([member as u8; 32])
 }
 
-/// Starts three members. The member `wiped` has an unregistered data directory id, as if its disk had been replaced.
-async fn three(wiped: Option<MemberId>) -> (Vec<Group<SimRuntime>>, Sets, Arc<Mutex<Option<Bytes>>>) {
+/// Starts three members. The member `wiped` has an unregistered data directory id, as if its disk
+/// had been replaced.
+async fn three(
+    wiped: Option<MemberId>,
+) -> (Vec<Group<SimRuntime>>, Sets, Arc<Mutex<Option<Bytes>>>) {
     let sets: Sets = Arc::default();
     let last = Arc::default();
     let mut all = Vec::new();
     let mut groups = Vec::new();
-    let check: PeerCheck =
-        Arc::new(
-            |member, store| {
-                if *store == store_id(member) { Ok(()) } else { Err(PeerRejected::WrongStore { member }) }
-            },
-        );
+    let check: PeerCheck = Arc::new(|member, store| {
+        if *store == store_id(member) {
+            Ok(())
+        } else {
+            Err(PeerRejected::WrongStore { member })
+        }
+    });
     for me in 1..=3 {
-        let disk = if wiped == Some(me) { StoreId([99; 32]) } else { store_id(me) };
-        let transport = Arc::new(Wire { sets: Arc::clone(&sets), me, last: Arc::clone(&last) });
+        let disk = if wiped == Some(me) {
+            StoreId([99; 32])
+        } else {
+            store_id(me)
+        };
+        let transport = Arc::new(Wire {
+            sets: Arc::clone(&sets),
+            me,
+            last: Arc::clone(&last),
+        });
         let store = Arc::new(MemDisk::new(FlushMode::Immediate).open());
-        all.push(GroupSet::new(GroupSetConfig { me, store_id: disk, store, transport, check: Arc::clone(&check) }));
+        all.push(GroupSet::new(GroupSetConfig {
+            me,
+            store_id: disk,
+            store,
+            transport,
+            check: Arc::clone(&check),
+        }));
     }
     sets.lock().clone_from(&all);
     for set in &all {
@@ -49,7 +69,11 @@ async fn three(wiped: Option<MemberId>) -> (Vec<Group<SimRuntime>>, Sets, Arc<Mu
         let app = Recorder::open(store, Keeps::Nothing, Arc::default());
         let mut config = set.preset(GROUP);
         config.retention.snapshot_every = 10;
-        groups.push(set.start(config, electorate(config.me, 1..=3), Box::new(app)).await.unwrap());
+        groups.push(
+            set.start(config, electorate(config.me, 1..=3), Box::new(app))
+                .await
+                .unwrap(),
+        );
     }
     (groups, sets, last)
 }
@@ -80,10 +104,12 @@ fn wiped_member_does_not_count_towards_majority() {
         let leader = leader(&groups[..2]).await;
         leader.propose(&b"with two of three"[..]).await.unwrap();
         assert!(!groups[2].is_leader());
-        // Without the other intact member there is no majority, because the wiped member's acknowledgement is ignored.
+        // Without the other intact member there is no majority, because the wiped member's
+        // acknowledgement is ignored.
         let other = groups[..2].iter().find(|group| !group.is_leader()).unwrap();
         other.shutdown().await;
-        let alone = SimRuntime::timeout(Duration::from_secs(30), leader.propose(&b"alone"[..])).await;
+        let alone =
+            SimRuntime::timeout(Duration::from_secs(30), leader.propose(&b"alone"[..])).await;
         assert!(alone.is_err() || alone.unwrap().is_err());
     });
 }
@@ -92,7 +118,10 @@ fn wiped_member_does_not_count_towards_majority() {
 fn invalid_requests_are_refused_with_reason() {
     simulate(async {
         let (groups, sets, last) = three(None).await;
-        groups[0].initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
+        groups[0]
+            .initialize(&BTreeSet::from([1, 2, 3]))
+            .await
+            .unwrap();
         leader(&groups).await;
         let set = sets.lock()[1].clone();
         let genuine = last.lock().clone().unwrap();
@@ -101,11 +130,21 @@ fn invalid_requests_are_refused_with_reason() {
         };
         let another = MemberId::from(genuine[1]) % 3 + 1;
         let expected = format!("node {another} claims to be node {}", genuine[1]);
-        assert!(says(another, GROUP, RaftLane::Vote, &genuine).await.contains(&expected));
-        assert!(says(9, GROUP, RaftLane::Vote, &genuine).await.contains("node 9 is not a voter in this group"));
+        assert!(
+            says(another, GROUP, RaftLane::Vote, &genuine)
+                .await
+                .contains(&expected)
+        );
+        assert!(
+            says(9, GROUP, RaftLane::Vote, &genuine)
+                .await
+                .contains("node 9 is not a voter in this group")
+        );
         let elsewhere = GroupId::sector(3, 0, 0);
         assert!(
-            says(1, elsewhere, RaftLane::Vote, &genuine).await.contains("sector-3.e0.g0 is not running on this node")
+            says(1, elsewhere, RaftLane::Vote, &genuine)
+                .await
+                .contains("sector-3.e0.g0 is not running on this node")
         );
         for cut in 0..genuine.len() {
             let from = MemberId::from(genuine[1]);
@@ -114,17 +153,34 @@ fn invalid_requests_are_refused_with_reason() {
         }
         let from = MemberId::from(genuine[1]);
         let longer = [&genuine[..], &[0]].concat();
-        assert!(says(from, GROUP, RaftLane::Vote, &longer).await.contains("1 trailing bytes"));
-        assert!(says(from, GROUP, RaftLane::Snapshot, &genuine).await.contains("lane"));
+        assert!(
+            says(from, GROUP, RaftLane::Vote, &longer)
+                .await
+                .contains("1 trailing bytes")
+        );
+        assert!(
+            says(from, GROUP, RaftLane::Snapshot, &genuine)
+                .await
+                .contains("lane")
+        );
         let huge = vec![0; RaftLane::Vote.max_request_bytes() + 1];
-        assert!(says(from, GROUP, RaftLane::Vote, &huge).await.contains("the limit on this lane"));
+        assert!(
+            says(from, GROUP, RaftLane::Vote, &huge)
+                .await
+                .contains("the limit on this lane")
+        );
         let mut other_version = genuine.to_vec();
         other_version[0] = 2;
-        assert!(says(from, GROUP, RaftLane::Vote, &other_version).await.contains("frame version 2"));
+        assert!(
+            says(from, GROUP, RaftLane::Vote, &other_version)
+                .await
+                .contains("frame version 2")
+        );
     });
 }
 
-/// Builds a raw frame for an empty append from member `from`. The frame claims that `leader` is the leader of `term`.
+/// Builds a raw frame for an empty append from member `from`. The frame claims that `leader` is the
+/// leader of `term`.
 fn claim(from: u8, term: u64, leader: u8) -> Vec<u8> {
     let mut frame = vec![1, from];
     frame.extend([from; 32]);
@@ -142,9 +198,14 @@ fn claim(from: u8, term: u64, leader: u8) -> Vec<u8> {
 fn ignores_non_voters_and_forged_leader_claims() {
     simulate(async {
         let (groups, sets, _) = three(None).await;
-        groups[0].initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
+        groups[0]
+            .initialize(&BTreeSet::from([1, 2, 3]))
+            .await
+            .unwrap();
         let leads = leader(&groups).await.leader().unwrap();
-        let others: Vec<u8> = (1..=3).filter(|one| MemberId::from(*one) != leads).collect();
+        let others: Vec<u8> = (1..=3)
+            .filter(|one| MemberId::from(*one) != leads)
+            .collect();
         let at = usize::from(others[0]) - 1;
         let voter = others[1];
         let node_on_the_ledger = 5;
@@ -152,13 +213,35 @@ fn ignores_non_voters_and_forged_leader_claims() {
         let follower = groups[at].clone();
         let term = follower.term();
         for (from, term, named, because) in [
-            (node_on_the_ledger, u64::MAX, node_on_the_ledger, "node 5 is not a voter in this group"),
-            (node_on_the_ledger, term + 1, voter, "node 5 is not a voter in this group"),
+            (
+                node_on_the_ledger,
+                u64::MAX,
+                node_on_the_ledger,
+                "node 5 is not a voter in this group",
+            ),
+            (
+                node_on_the_ledger,
+                term + 1,
+                voter,
+                "node 5 is not a voter in this group",
+            ),
             (voter, term + 1, voter, "without the 2 valid signatures"),
             (voter, u64::MAX, voter, "without the 2 valid signatures"),
-            (voter, term + 1, node_on_the_ledger, "sent a request with a vote for node 5"),
+            (
+                voter,
+                term + 1,
+                node_on_the_ledger,
+                "sent a request with a vote for node 5",
+            ),
         ] {
-            let answer = set.handle(from.into(), GROUP, RaftLane::Vote, &claim(from, term, named)).await;
+            let answer = set
+                .handle(
+                    from.into(),
+                    GROUP,
+                    RaftLane::Vote,
+                    &claim(from, term, named),
+                )
+                .await;
             let answer = String::from_utf8_lossy(&answer).into_owned();
             assert!(answer.contains(because), "{answer}");
         }
@@ -172,22 +255,47 @@ fn invalid_proposals_and_starts_return_specific_errors() {
     simulate(async {
         let (groups, sets, _) = three(None).await;
         let refused = groups[0].initialize(&BTreeSet::from([2, 3])).await;
-        assert_eq!(refused, Err(GroupError::NotAMember { group: GROUP, me: 1 }));
-        groups[0].initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
+        assert_eq!(
+            refused,
+            Err(GroupError::NotAMember {
+                group: GROUP,
+                me: 1
+            })
+        );
+        groups[0]
+            .initialize(&BTreeSet::from([1, 2, 3]))
+            .await
+            .unwrap();
         let leader = leader(&groups).await;
         let to = groups.iter().position(|group| !group.is_leader()).unwrap();
         let follower = &groups[to];
         let to = to as MemberId + 1;
         let known = leader.leader();
-        assert_eq!(follower.propose(&b"x"[..]).await, Err(ProposeError::NotLeader { leader: known }));
+        assert_eq!(
+            follower.propose(&b"x"[..]).await,
+            Err(ProposeError::NotLeader { leader: known })
+        );
         let bytes = MAX_ENTRY_BYTES + 1;
         let limit = MAX_ENTRY_BYTES;
-        assert_eq!(leader.propose(vec![0; bytes]).await, Err(ProposeError::TooLarge { bytes, limit }));
-        assert_eq!(leader.propose(vec![0; limit]).await.unwrap().response.len(), 8);
+        assert_eq!(
+            leader.propose(vec![0; bytes]).await,
+            Err(ProposeError::TooLarge { bytes, limit })
+        );
+        assert_eq!(
+            leader.propose(vec![0; limit]).await.unwrap().response.len(),
+            8
+        );
 
         let set = sets.lock()[0].clone();
-        let app = Recorder::open(Arc::new(MemDisk::new(FlushMode::Immediate).open()), Keeps::Nothing, Arc::default());
-        let again = set.start(set.preset(GROUP), electorate(1, 1..=3), Box::new(app)).await.map(|_| ());
+        let app = Recorder::open(
+            Arc::new(MemDisk::new(FlushMode::Immediate).open()),
+            Keeps::Nothing,
+            Arc::default(),
+        );
+        let again = set
+            .start(set.preset(GROUP), electorate(1, 1..=3), Box::new(app))
+            .await
+            .map(|_| ());
         assert_eq!(again, Err(GroupError::Running { group: GROUP }));
 
         let mut watch = follower.watch();
@@ -196,7 +304,12 @@ fn invalid_proposals_and_starts_return_specific_errors() {
         while watch.changed().await.unwrap().leader != Some(to) {}
         leader.shutdown().await;
         assert_eq!(leader.propose(&b"x"[..]).await, Err(ProposeError::Stopped));
-        assert_eq!(set.stop(GroupId::global(0, 0)).await, Err(GroupError::Unknown { group: GroupId::global(0, 0) }));
+        assert_eq!(
+            set.stop(GroupId::global(0, 0)).await,
+            Err(GroupError::Unknown {
+                group: GroupId::global(0, 0)
+            })
+        );
         set.stop_all().await;
         assert!(set.ids().is_empty());
     });

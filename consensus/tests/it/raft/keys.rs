@@ -7,7 +7,10 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{ChainId, Hash};
 
 pub fn context() -> ChainContext {
-    ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([7; 32]) }
+    ChainContext {
+        chain: ChainId::new("test").unwrap(),
+        genesis: Hash([7; 32]),
+    }
 }
 
 pub fn key(member: MemberId) -> SecretKey {
@@ -16,5 +19,9 @@ pub fn key(member: MemberId) -> SecretKey {
 
 /// Returns a fixed electorate, as seen by member `me`.
 pub fn electorate(me: MemberId, voters: impl IntoIterator<Item = MemberId>) -> Electorate {
-    Electorate::fixed(context(), key(me), voters.into_iter().map(|voter| (voter, key(voter).public())))
+    Electorate::fixed(
+        context(),
+        key(me),
+        voters.into_iter().map(|voter| (voter, key(voter).public())),
+    )
 }

@@ -1,12 +1,14 @@
-//! Tests of damage to the newest write-ahead log (WAL). Opening the database fails if that WAL is missing or empty. It
-//! succeeds if the WAL is only truncated after the last durable write.
+//! Tests of damage to the newest write-ahead log (WAL). Opening the database fails if that WAL is
+//! missing or empty. It succeeds if the WAL is only truncated after the last durable write.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 
-use mesh30k_consensus::storage::{KvStore, RocksMemory, RocksStore, StoreError, Table, WriteBatch, abort_on_fatal};
+use mesh30k_consensus::storage::{
+    KvStore, RocksMemory, RocksStore, StoreError, Table, WriteBatch, abort_on_fatal,
+};
 use rand::{Rng, RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -15,7 +17,10 @@ const RUNS: usize = 6;
 const WRITES: u32 = 40;
 
 fn open(folder: &Path) -> Result<RocksStore, StoreError> {
-    let memory = RocksMemory { block_cache_bytes: 256 << 10, memtable_bytes: 64 << 10 };
+    let memory = RocksMemory {
+        block_cache_bytes: 256 << 10,
+        memtable_bytes: 64 << 10,
+    };
     RocksStore::open_with(folder, memory, abort_on_fatal())
 }
 
@@ -31,13 +36,20 @@ fn write(store: &RocksStore, table: Table, key: u32, value: Vec<u8>, is_durable:
 }
 
 fn contents(folder: &Path) -> BTreeMap<PathBuf, u64> {
-    let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let files = fs::read_dir(folder)
+        .unwrap()
+        .map(|file| file.unwrap().path());
     // A file may be deleted during the listing.
-    files.filter_map(|path| Some((path.clone(), fs::metadata(path).ok()?.len()))).collect()
+    files
+        .filter_map(|path| Some((path.clone(), fs::metadata(path).ok()?.len())))
+        .collect()
 }
 
 fn logs(folder: &Path) -> Vec<PathBuf> {
-    contents(folder).into_keys().filter(|path| path.extension().is_some_and(|end| end == "log")).collect()
+    contents(folder)
+        .into_keys()
+        .filter(|path| path.extension().is_some_and(|end| end == "log"))
+        .collect()
 }
 
 /// Copies the database directory to simulate killing the process at this moment.
@@ -79,7 +91,9 @@ fn lost_newest_wal_fails_open_without_modifying_files() {
     let lost: [(&str, &dyn Fn()); 3] = [
         ("gone", &|| fs::remove_file(&newest).unwrap()),
         ("empty", &|| fs::write(&newest, []).unwrap()),
-        ("never written", &|| fs::write(&newest, vec![0; whole.len()]).unwrap()),
+        ("never written", &|| {
+            fs::write(&newest, vec![0; whole.len()]).unwrap()
+        }),
     ];
     for (how, lose) in lost {
         lose();
@@ -88,20 +102,30 @@ fn lost_newest_wal_fails_open_without_modifying_files() {
         let unnoticed = killed(folder.path());
         fs::remove_file(unnoticed.path().join(NOTE)).unwrap();
         let older = open(unnoticed.path()).expect(how);
-        assert_eq!(older.get(Table::RaftMeta, &0_u32.to_be_bytes()).unwrap(), None, "{how}");
+        assert_eq!(
+            older.get(Table::RaftMeta, &0_u32.to_be_bytes()).unwrap(),
+            None,
+            "{how}"
+        );
 
         let refused = open(folder.path()).map(|_| ()).expect_err(how);
         let name = newest.file_name().unwrap().to_str().unwrap();
-        assert!(matches!(&refused, StoreError::Corrupt { reason } if reason.contains(name)), "{how}: {refused}");
+        assert!(
+            matches!(&refused, StoreError::Corrupt { reason } if reason.contains(name)),
+            "{how}: {refused}"
+        );
         assert_eq!(contents(folder.path()), before, "{how}");
         fs::write(&newest, &whole).unwrap();
     }
     let store = open(folder.path()).unwrap();
-    assert_eq!(store.get(Table::RaftMeta, &0_u32.to_be_bytes()).unwrap(), Some(vec![8]));
+    assert_eq!(
+        store.get(Table::RaftMeta, &0_u32.to_be_bytes()).unwrap(),
+        Some(vec![8])
+    );
 }
 
-/// Each run ends with either a clean shutdown or a simulated kill. A kill truncates the WAL at a random point after the
-/// last durable write.
+/// Each run ends with either a clean shutdown or a simulated kill. A kill truncates the WAL at a
+/// random point after the last durable write.
 #[test]
 fn durable_writes_survive_torn_wal_tail() {
     for seed in 0..4 {
@@ -109,10 +133,15 @@ fn durable_writes_survive_torn_wal_tail() {
         let mut folder = tempfile::tempdir().unwrap();
         let mut durable = BTreeMap::new();
         for life in 0..RUNS {
-            let store = open(folder.path()).unwrap_or_else(|error| panic!("seed {seed}, life {life}: {error}"));
+            let store = open(folder.path())
+                .unwrap_or_else(|error| panic!("seed {seed}, life {life}: {error}"));
             for ((table, key), value) in &durable {
                 let found = store.get(*table, &u32::to_be_bytes(*key)).unwrap();
-                assert_eq!(found.as_ref(), Some(value), "seed {seed}, life {life}: {table:?} {key}");
+                assert_eq!(
+                    found.as_ref(),
+                    Some(value),
+                    "seed {seed}, life {life}: {table:?} {key}"
+                );
             }
             for key in 0..WRITES {
                 let table = Table::ALL[rng.random_range(0..Table::ALL.len())];
@@ -131,10 +160,19 @@ fn durable_writes_survive_torn_wal_tail() {
             }
             let left = killed(folder.path());
             let newest_left = logs(left.path()).pop().unwrap();
-            // If the WAL has rolled over, the new file contains no durable writes and may be truncated anywhere.
-            let at_least = if newest_left.file_name() == newest.file_name() { durable_bytes } else { 0 };
-            let torn = fs::OpenOptions::new().write(true).open(&newest_left).unwrap();
-            torn.set_len(rng.random_range(at_least..=torn.metadata().unwrap().len())).unwrap();
+            // If the WAL has rolled over, the new file contains no durable writes and may be
+            // truncated anywhere.
+            let at_least = if newest_left.file_name() == newest.file_name() {
+                durable_bytes
+            } else {
+                0
+            };
+            let torn = fs::OpenOptions::new()
+                .write(true)
+                .open(&newest_left)
+                .unwrap();
+            torn.set_len(rng.random_range(at_least..=torn.metadata().unwrap().len()))
+                .unwrap();
             drop(store);
             folder = left;
         }
@@ -152,17 +190,31 @@ fn image_of_open_database_has_all_earlier_writes() {
     let image = RocksStore::open_image(&folder, &home.path().join("image")).unwrap();
     write(&store, Table::Blocks, WRITES, vec![7], true);
     for key in 0..=WRITES {
-        assert_eq!(image.get(Table::Blocks, &key.to_be_bytes()).unwrap().is_some(), key < WRITES);
+        assert_eq!(
+            image
+                .get(Table::Blocks, &key.to_be_bytes())
+                .unwrap()
+                .is_some(),
+            key < WRITES
+        );
     }
 }
 
 #[test]
 fn truncated_blob_file_is_refused() {
     let home = tempfile::tempdir().unwrap();
-    write(&open(home.path()).unwrap(), Table::RaftLog, 1, vec![7; 8 << 10], true);
+    write(
+        &open(home.path()).unwrap(),
+        Table::RaftLog,
+        1,
+        vec![7; 8 << 10],
+        true,
+    );
     // Recovery moves the value from the WAL to a blob file.
     drop(open(home.path()).unwrap());
-    let blob = contents(home.path()).into_keys().find(|path| path.extension().is_some_and(|end| end == "blob"));
+    let blob = contents(home.path())
+        .into_keys()
+        .find(|path| path.extension().is_some_and(|end| end == "blob"));
     fs::write(blob.unwrap(), "").unwrap();
     assert!(matches!(open(home.path()), Err(StoreError::Corrupt { .. })));
 }

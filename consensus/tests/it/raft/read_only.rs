@@ -1,5 +1,5 @@
-//! Tests of read-only mode. A member with a full disk acknowledges no entries and grants no votes. It recovers
-//! automatically once space is freed.
+//! Tests of read-only mode. A member with a full disk acknowledges no entries and grants no votes.
+//! It recovers automatically once space is freed.
 
 use std::time::Duration;
 
@@ -17,7 +17,11 @@ const LONG: Duration = Duration::from_secs(10);
 
 async fn leader_of(cluster: &Cluster) -> MemberId {
     loop {
-        let leads = |member: &&MemberId| cluster.group(**member).is_some_and(|group| group.is_ready_leader());
+        let leads = |member: &&MemberId| {
+            cluster
+                .group(**member)
+                .is_some_and(|group| group.is_ready_leader())
+        };
         if let Some(leader) = cluster.all.iter().find(leads) {
             return *leader;
         }
@@ -29,7 +33,12 @@ async fn leader_of(cluster: &Cluster) -> MemberId {
 async fn three(seed: u64) -> (Cluster, MemberId, MemberId, MemberId) {
     let cluster = Cluster::start(seed, 3, Faults::PowerCut, Keeps::State { lag: 1 }).await;
     let leader = leader_of(&cluster).await;
-    let others: Vec<MemberId> = cluster.all.iter().copied().filter(|member| *member != leader).collect();
+    let others: Vec<MemberId> = cluster
+        .all
+        .iter()
+        .copied()
+        .filter(|member| *member != leader)
+        .collect();
     (cluster, leader, others[0], others[1])
 }
 
@@ -48,8 +57,15 @@ fn read_only_member_acknowledges_no_entries() {
         let member = cluster.group(full).unwrap();
         member.set_read_only(true);
         let tried = SimRuntime::timeout(LONG, leading.propose(&b"one"[..])).await;
-        assert!(tried.is_err(), "seed {seed}: two of three are needed, and one has no room: {tried:?}");
-        assert_eq!((member.leader(), leading.is_leader()), (Some(leader), true), "it still hears who leads");
+        assert!(
+            tried.is_err(),
+            "seed {seed}: two of three are needed, and one has no room: {tried:?}"
+        );
+        assert_eq!(
+            (member.leader(), leading.is_leader()),
+            (Some(leader), true),
+            "it still hears who leads"
+        );
         member.set_read_only(false);
         let ordered = SimRuntime::timeout(LONG, leading.propose(&b"two"[..])).await;
         assert!(matches!(ordered, Ok(Ok(_))), "seed {seed}: {ordered:?}");
@@ -69,7 +85,10 @@ fn read_only_member_neither_votes_nor_campaigns() {
         SimRuntime::sleep(LONG).await;
         for member in [full, other] {
             let now = cluster.group(member).unwrap().leadership();
-            assert!(now.leader.is_none_or(|known| known == leader) && !now.is_leader, "seed {seed}: {now:?}");
+            assert!(
+                now.leader.is_none_or(|known| known == leader) && !now.is_leader,
+                "seed {seed}: {now:?}"
+            );
             assert_eq!(now.term, term, "seed {seed}: no election took place");
         }
         cluster.group(full).unwrap().set_read_only(false);
@@ -86,8 +105,14 @@ fn read_only_leader_rejects_proposals_but_transfers_leadership() {
         SimRuntime::sleep(LONG).await;
         let leading = cluster.group(leader).unwrap();
         leading.set_read_only(true);
-        assert_eq!(leading.propose(&b"x"[..]).await, Err(ProposeError::ReadOnly));
-        assert!(leading.step_down(STEP_DOWN_MAX).await, "seed {seed}: with two of three its vote is needed");
+        assert_eq!(
+            leading.propose(&b"x"[..]).await,
+            Err(ProposeError::ReadOnly)
+        );
+        assert!(
+            leading.step_down(STEP_DOWN_MAX).await,
+            "seed {seed}: with two of three its vote is needed"
+        );
         assert!(!leading.is_leader());
     });
 }
@@ -99,7 +124,9 @@ fn failed_write_is_reported_but_shutdown_is_not() {
         let leading = cluster.group(leader).unwrap();
         assert!(leading.failure().is_none());
         cluster.fill_disk(leader);
-        SimRuntime::timeout(LONG, leading.propose(&b"x"[..])).await.ok();
+        SimRuntime::timeout(LONG, leading.propose(&b"x"[..]))
+            .await
+            .ok();
         SimRuntime::sleep(STEP).await;
         assert!(leading.failure().is_some(), "seed {seed}");
         let stopped = cluster.group(other).unwrap();

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
-use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, ProposeError, RaftConfig, accept_any_peer};
+use mesh30k_consensus::raft::{
+    Group, GroupSet, GroupSetConfig, ProposeError, RaftConfig, accept_any_peer,
+};
 use mesh30k_consensus::storage::{RocksStore, StoreError, abort_on_fatal};
 use openraft::impls::TokioRuntime;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
@@ -26,20 +28,44 @@ async fn start(folder: &Path) -> Run {
     let mut all = Vec::new();
     for me in 1..=3 {
         let store = open(&folder.join(me.to_string())).await;
-        let transport = Arc::new(Wire { sets: Arc::clone(&sets), me, last: Arc::default() });
+        let transport = Arc::new(Wire {
+            sets: Arc::clone(&sets),
+            me,
+            last: Arc::default(),
+        });
         let store = Arc::new(store);
         let store_id = StoreId([me as u8; 32]);
         let check = accept_any_peer();
-        all.push((GroupSet::new(GroupSetConfig { me, store_id, store: store.clone(), transport, check }), store));
+        all.push((
+            GroupSet::new(GroupSetConfig {
+                me,
+                store_id,
+                store: store.clone(),
+                transport,
+                check,
+            }),
+            store,
+        ));
     }
     *sets.lock() = all.iter().map(|(set, _)| set.clone()).collect();
     for (set, store) in &all {
         for id in GROUPS {
-            // Both groups share a database, and their applications would write the same key. Only the first one
-            // therefore persists its state.
-            let keeps = if id == GROUPS[0] { Keeps::State { lag: 3 } } else { Keeps::Nothing };
+            // Both groups share a database, and their applications would write the same key. Only
+            // the first one therefore persists its state.
+            let keeps = if id == GROUPS[0] {
+                Keeps::State { lag: 3 }
+            } else {
+                Keeps::Nothing
+            };
             let app = Recorder::open(store.clone(), keeps, Arc::default());
-            let group = set.start(set.preset(id), electorate(set.preset(id).me, 1..=3), Box::new(app)).await.unwrap();
+            let group = set
+                .start(
+                    set.preset(id),
+                    electorate(set.preset(id).me, 1..=3),
+                    Box::new(app),
+                )
+                .await
+                .unwrap();
             group.initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
         }
     }
@@ -56,25 +82,29 @@ async fn leader(sets: &[GroupSet<TokioRuntime>], id: GroupId) -> (MemberId, Grou
     }
 }
 
-/// Commits one entry. Retries on the current leader after `NotLeader`, which is safe because the entry was not stored.
+/// Commits one entry. Retries on the current leader after `NotLeader`, which is safe because the
+/// entry was not stored.
 async fn propose(sets: &[GroupSet<TokioRuntime>], id: GroupId, entry: u64) -> u64 {
     loop {
         let (_, group) = leader(sets, id).await;
         match group.propose(entry.to_be_bytes().to_vec()).await {
             Ok(done) => return u64::from_be_bytes(done.response[..].try_into().unwrap()),
-            Err(ProposeError::NotLeader { .. }) => TokioRuntime::sleep(Duration::from_millis(10)).await,
+            Err(ProposeError::NotLeader { .. }) => {
+                TokioRuntime::sleep(Duration::from_millis(10)).await
+            }
             Err(error) => panic!("{error}"),
         }
     }
 }
 
 async fn propose_all(sets: &[GroupSet<TokioRuntime>], id: GroupId) -> u64 {
-    let counts = futures::future::join_all((0..ENTRIES).map(|entry| propose(sets, id, entry))).await;
+    let counts =
+        futures::future::join_all((0..ENTRIES).map(|entry| propose(sets, id, entry))).await;
     counts.into_iter().max().unwrap()
 }
 
-/// Opens the database, retrying while it is locked. openraft's tasks keep the database open for a short time after the
-/// group stops.
+/// Opens the database, retrying while it is locked. openraft's tasks keep the database open for a
+/// short time after the group stops.
 async fn open(path: &Path) -> RocksStore {
     for _ in 0..1_000 {
         match RocksStore::open(path, abort_on_fatal()) {
@@ -92,7 +122,9 @@ fn groups_share_database_and_survive_restart() {
         for life in 1..=2 {
             let (sets, wire) = start(folder.path()).await;
             for id in GROUPS {
-                let count = TokioRuntime::timeout(Duration::from_secs(60), propose_all(&sets, id)).await.unwrap();
+                let count = TokioRuntime::timeout(Duration::from_secs(60), propose_all(&sets, id))
+                    .await
+                    .unwrap();
                 assert_eq!(count, life * ENTRIES, "{id} remembers its earlier life");
             }
             for set in &sets {

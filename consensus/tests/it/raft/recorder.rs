@@ -1,5 +1,5 @@
-//! A test application that records the entries it applies. Like the ledger, it can persist entries some time after
-//! applying them.
+//! A test application that records the entries it applies. Like the ledger, it can persist entries
+//! some time after applying them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -19,7 +19,8 @@ pub struct Recorded {
     pub entries: Vec<Vec<u8>>,
 }
 
-/// Maps each log index to the entry applied there. All members share this history and must agree with it.
+/// Maps each log index to the entry applied there. All members share this history and must agree
+/// with it.
 #[derive(Debug, Default)]
 pub struct History {
     pub seen: BTreeMap<u64, (u64, Option<Vec<u8>>)>,
@@ -51,7 +52,8 @@ pub struct Recorder {
     pub applied: Arc<Mutex<Vec<Vec<u8>>>>,
     /// The last applied position.
     last: Option<LogPosition>,
-    /// Whether gaps between positions are allowed. openraft's storage suite produces them, but Raft never does.
+    /// Whether gaps between positions are allowed. openraft's storage suite produces them, but Raft
+    /// never does.
     gaps: bool,
 }
 
@@ -61,10 +63,21 @@ impl Recorder {
             Keeps::State { .. } => kv.get(Table::State, KEY).unwrap(),
             Keeps::Nothing => None,
         };
-        let durable: Recorded = stored.map(|bytes| postcard::from_bytes(&bytes).unwrap()).unwrap_or_default();
+        let durable: Recorded = stored
+            .map(|bytes| postcard::from_bytes(&bytes).unwrap())
+            .unwrap_or_default();
         let applied = Arc::new(Mutex::new(durable.entries.clone()));
         let last = durable.position;
-        Self { kv, keeps, durable, pending: VecDeque::new(), history, applied, last, gaps: false }
+        Self {
+            kv,
+            keeps,
+            durable,
+            pending: VecDeque::new(),
+            history,
+            applied,
+            last,
+            gaps: false,
+        }
     }
 
     pub fn with_gaps(self) -> Self {
@@ -95,8 +108,13 @@ impl Recorder {
     fn persist(&self) {
         if self.keeps != Keeps::Nothing {
             let mut batch = WriteBatch::new();
-            batch.put(Table::State, KEY, postcard::to_stdvec(&self.durable).unwrap());
-            // Ignore errors. Writes fail only after a simulated crash, when a real process would no longer be running.
+            batch.put(
+                Table::State,
+                KEY,
+                postcard::to_stdvec(&self.durable).unwrap(),
+            );
+            // Ignore errors. Writes fail only after a simulated crash, when a real process would no
+            // longer be running.
             self.kv.write(&batch).ok();
         }
     }
@@ -113,12 +131,17 @@ impl Application for Recorder {
     }
 
     fn durable_position(&self) -> Option<LogPosition> {
-        self.durable.position.filter(|_| self.keeps != Keeps::Nothing)
+        self.durable
+            .position
+            .filter(|_| self.keeps != Keeps::Nothing)
     }
 
     fn snapshot(&mut self) -> io::Result<AppSnapshot> {
         let bytes = postcard::to_stdvec(&self.durable).map_err(io::Error::other)?;
-        Ok(AppSnapshot { position: self.durable.position, bytes })
+        Ok(AppSnapshot {
+            position: self.durable.position,
+            bytes,
+        })
     }
 
     fn admits(&self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {

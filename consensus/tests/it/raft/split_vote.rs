@@ -1,4 +1,5 @@
-//! Tests of failover when the election timers of the remaining voters expire at almost the same time.
+//! Tests of failover when the election timers of the remaining voters expire at almost the same
+//! time.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use openraft_rt_sim::SimRuntime;
 use crate::raft::sim::net::{Conditions, now_ms};
 use crate::raft::step_down::{group_of, wait_for_leader};
 
-/// One-way latency. It is large compared with the random part of the election timeout, so pre-vote requests often cross.
+/// One-way latency. It is large compared with the random part of the election timeout, so pre-vote
+/// requests often cross.
 const LATENCY_US: u64 = 100_000;
 
 /// Crashes the leader. Returns the number of terms and the time in ms until another member leads.
@@ -18,18 +20,31 @@ async fn fail_over(seed: u64, members: u64) -> (u64, u64) {
     let term = cluster.group(leader).unwrap().term();
     let from = now_ms();
     cluster.crash(leader).await;
-    cluster.net.set_conditions(Conditions { delay_us: LATENCY_US..LATENCY_US + 1, ..Conditions::FAIR });
+    cluster.net.set_conditions(Conditions {
+        delay_us: LATENCY_US..LATENCY_US + 1,
+        ..Conditions::FAIR
+    });
     let next = wait_for_leader(&cluster, leader).await;
     (cluster.group(next).unwrap().term() - term, now_ms() - from)
 }
 
-/// Each split vote counts against the candidates' rate limit on terms. Three in a row would leave the group without a
-/// leader for 16 election timeouts.
+/// Each split vote counts against the candidates' rate limit on terms. Three in a row would leave
+/// the group without a leader for 16 election timeouts.
 #[test]
 fn simultaneous_pre_votes_do_not_split_the_vote() {
     for members in [3, 4] {
-        let failovers = (1..=24).map(|seed| (seed, SimRuntime::with_seed(seed).block_on(fail_over(seed, members))));
-        let slow: Vec<_> = failovers.filter(|(_, (terms, ms))| *terms > 1 || *ms > 2_000).collect();
-        assert!(slow.is_empty(), "{members} members, (seed, (terms, ms)): {slow:?}");
+        let failovers = (1..=24).map(|seed| {
+            (
+                seed,
+                SimRuntime::with_seed(seed).block_on(fail_over(seed, members)),
+            )
+        });
+        let slow: Vec<_> = failovers
+            .filter(|(_, (terms, ms))| *terms > 1 || *ms > 2_000)
+            .collect();
+        assert!(
+            slow.is_empty(),
+            "{members} members, (seed, (terms, ms)): {slow:?}"
+        );
     }
 }

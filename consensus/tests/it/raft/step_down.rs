@@ -1,5 +1,5 @@
-//! Tests of leadership transfer. After a graceful stop, a new leader takes over without waiting for an election
-//! timeout.
+//! Tests of leadership transfer. After a graceful stop, a new leader takes over without waiting for
+//! an election timeout.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::raft::recorder::Keeps;
 use crate::raft::sim::cluster::{Cluster, Faults};
 use crate::raft::sim::net::now_ms;
 
-/// Time limit for a leadership transfer. It is well below the 850 ms after which a follower would start an election.
+/// Time limit for a leadership transfer. It is well below the 850 ms after which a follower would
+/// start an election.
 const AT_ONCE_MS: u64 = 200;
 const STEP: Duration = Duration::from_millis(1);
 const SEEDS: std::ops::Range<u64> = 1..9;
@@ -21,7 +22,12 @@ pub async fn group_of(seed: u64, members: u64) -> (Cluster, MemberId) {
     let cluster = Cluster::start(seed, members, Faults::Kill, Keeps::State { lag: 1 }).await;
     let leader = wait_for_leader(&cluster, 0).await;
     for entry in 0..20_u8 {
-        cluster.group(leader).unwrap().propose(vec![entry]).await.unwrap();
+        cluster
+            .group(leader)
+            .unwrap()
+            .propose(vec![entry])
+            .await
+            .unwrap();
     }
     (cluster, leader)
 }
@@ -29,8 +35,13 @@ pub async fn group_of(seed: u64, members: u64) -> (Cluster, MemberId) {
 /// Waits until a member other than `not` is leader and has applied all entries of earlier terms.
 pub async fn wait_for_leader(cluster: &Cluster, not: MemberId) -> MemberId {
     loop {
-        let groups = cluster.all.iter().filter_map(|member| Some((*member, cluster.group(*member)?)));
-        if let Some((leader, _)) = groups.into_iter().find(|(member, group)| *member != not && group.is_ready_leader())
+        let groups = cluster
+            .all
+            .iter()
+            .filter_map(|member| Some((*member, cluster.group(*member)?)));
+        if let Some((leader, _)) = groups
+            .into_iter()
+            .find(|(member, group)| *member != not && group.is_ready_leader())
         {
             return leader;
         }
@@ -44,8 +55,16 @@ async fn gap_ms(cluster: &mut Cluster, leader: MemberId) -> u64 {
     cluster.stop(leader).await;
     let next = wait_for_leader(cluster, leader).await;
     let gap = now_ms() - from;
-    cluster.group(next).unwrap().propose(&b"after"[..]).await.unwrap();
-    assert!(cluster.applied(next).len() == 21, "nothing was lost on the way");
+    cluster
+        .group(next)
+        .unwrap()
+        .propose(&b"after"[..])
+        .await
+        .unwrap();
+    assert!(
+        cluster.applied(next).len() == 21,
+        "nothing was lost on the way"
+    );
     gap
 }
 
@@ -62,14 +81,19 @@ fn graceful_stop_transfers_leadership_quickly() {
     }
 }
 
-/// One of five voters is down. When the leader stops, the remaining three form a bare majority, and the transfer must
-/// target one of them.
+/// One of five voters is down. When the leader stops, the remaining three form a bare majority, and
+/// the transfer must target one of them.
 #[test]
 fn transfer_skips_dead_voter() {
     for seed in SEEDS {
         let gap = SimRuntime::with_seed(seed).block_on(async {
             let (mut cluster, leader) = group_of(seed, 5).await;
-            let dead = cluster.all.iter().copied().find(|member| *member != leader).unwrap();
+            let dead = cluster
+                .all
+                .iter()
+                .copied()
+                .find(|member| *member != leader)
+                .unwrap();
             cluster.crash(dead).await;
             // Wait until the leader has noticed the crash.
             SimRuntime::sleep(Duration::from_secs(2)).await;
@@ -79,14 +103,20 @@ fn transfer_skips_dead_voter() {
     }
 }
 
-/// A voter that has just crashed still looks responsive. When it does not take over, the next voter is tried.
+/// A voter that has just crashed still looks responsive. When it does not take over, the next voter
+/// is tried.
 #[test]
 fn transfer_retries_after_target_crashes() {
     for seed in SEEDS {
         let gap = SimRuntime::with_seed(seed).block_on(async {
             let (mut cluster, leader) = group_of(seed, 5).await;
             // All logs are equally long, so the voter with the lowest id is tried first.
-            let dead = cluster.all.iter().copied().find(|member| *member != leader).unwrap();
+            let dead = cluster
+                .all
+                .iter()
+                .copied()
+                .find(|member| *member != leader)
+                .unwrap();
             cluster.crash(dead).await;
             gap_ms(&mut cluster, leader).await
         });
@@ -99,7 +129,12 @@ fn stop_is_bounded_without_live_voters() {
     for (seed, wait_ms) in [(1, 0), (2, 0), (3, 5_000)] {
         let took = SimRuntime::with_seed(seed).block_on(async {
             let (mut cluster, leader) = group_of(seed, 4).await;
-            for other in cluster.all.clone().into_iter().filter(|member| *member != leader) {
+            for other in cluster
+                .all
+                .clone()
+                .into_iter()
+                .filter(|member| *member != leader)
+            {
                 cluster.crash(other).await;
             }
             SimRuntime::sleep(Duration::from_millis(wait_ms)).await;
@@ -124,13 +159,21 @@ fn lease_revocation_speeds_failover_without_deposing_live_leader() {
             cluster.group(*member).unwrap().revoke_lease(leader).await;
         }
         SimRuntime::sleep(Duration::from_secs(5)).await;
-        assert!(cluster.all.iter().all(|member| cluster.group(*member).unwrap().term() == term), "seed {seed}");
+        assert!(
+            cluster
+                .all
+                .iter()
+                .all(|member| cluster.group(*member).unwrap().term() == term),
+            "seed {seed}"
+        );
         cluster.crash(leader).await;
         let from = now_ms();
         wait_for_leader(&cluster, leader).await;
         now_ms() - from
     };
-    let mut gaps: Vec<u64> = SEEDS.map(|seed| SimRuntime::with_seed(seed).block_on(gap_ms(seed))).collect();
+    let mut gaps: Vec<u64> = SEEDS
+        .map(|seed| SimRuntime::with_seed(seed).block_on(gap_ms(seed)))
+        .collect();
     gaps.sort_unstable();
     assert!(gaps[gaps.len() / 2] <= 700, "{gaps:?} ms without a leader");
 }

@@ -11,12 +11,12 @@ use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use openraft::type_config::AsyncRuntime;
 use parking_lot::Mutex;
 
-/// The members' group sets in id order, starting at id 1. The sets and their transports form a reference cycle, so a
-/// test that restarts members must clear this list.
+/// The members' group sets in id order, starting at id 1. The sets and their transports form a
+/// reference cycle, so a test that restarts members must clear this list.
 pub type Sets<RT> = Arc<Mutex<Vec<GroupSet<RT>>>>;
 
-/// Delivers requests directly to the target's group set. It saves the last request, so that a test can modify and
-/// replay it.
+/// Delivers requests directly to the target's group set. It saves the last request, so that a test
+/// can modify and replay it.
 pub struct Wire<RT: AsyncRuntime> {
     pub sets: Sets<RT>,
     pub me: MemberId,

@@ -11,7 +11,17 @@ pub use crate::types::Declaration;
 use crate::types::{AccountId, Hash, Purpose, TimeMs};
 
 /// A declaration awaiting attestations.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct DeclarationRecord {
     /// The declared value.
     pub what: Declaration,

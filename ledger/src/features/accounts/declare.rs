@@ -1,4 +1,5 @@
-//! Operations to declare facts about an account or its node, and to attest other accounts' declarations.
+//! Operations to declare facts about an account or its node, and to attest other accounts'
+//! declarations.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -14,11 +15,24 @@ use crate::rejection::{Done, Field, Missing, Rejection, within};
 use crate::types::{AccountId, Hardware, Hash, NodeId, Region};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Declares a fact about the sender or its node, and replaces a pending declaration of the same kind.
+/// Declares a fact about the sender or its node, and replaces a pending declaration of the same
+/// kind.
 ///
-/// A declaration that gives an advantage takes effect only after a majority of the reviewers has attested it. Hardware
-/// and a lower renewable share give none, so they apply at once. In a private mesh, every declaration does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A declaration that gives an advantage takes effect only after a majority of the reviewers has
+/// attested it. Hardware and a lower renewable share give none, so they apply at once. In a private
+/// mesh, every declaration does.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Declare {
     pub what: Declaration,
     /// Hash of the supporting document.
@@ -26,7 +40,18 @@ pub struct Declare {
 }
 
 /// Attests a declaration. The sender must be a reviewer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Attest {
     /// The declaring account. Must not be the sender.
     pub account: AccountId,
@@ -36,7 +61,17 @@ pub struct Attest {
 
 /// An account made a declaration.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{what} {}", if *in_force { format!("of {account} is in effect") } else { format!("declared by {account}, awaiting attestation") })]
 pub struct Declared {
@@ -48,7 +83,17 @@ pub struct Declared {
 
 /// A declaration was attested.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{what} of {account} {}", if endorsements.is_majority() { "is in effect".into() } else { endorsements.to_string() })]
 pub struct Attested {
@@ -58,7 +103,11 @@ pub struct Attested {
 }
 
 impl Declare {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Declared, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Declared, ExecError> {
         let Self { what, evidence } = *self;
         let account = call.account;
         let key = DeclarationRecord::key(&account, &what);
@@ -76,9 +125,23 @@ impl Declare {
                 }
                 ppm > node.renewable_ppm
             }
-            Declaration::Hardware(Hardware { embodied_g, lifespan_h, slots }) => {
-                within(Field::EmbodiedCarbon, embodied_g, 1, Hardware::MAX_EMBODIED_G)?;
-                within(Field::Lifespan, lifespan_h.into(), 1, Hardware::MAX_LIFESPAN_H.into())?;
+            Declaration::Hardware(Hardware {
+                embodied_g,
+                lifespan_h,
+                slots,
+            }) => {
+                within(
+                    Field::EmbodiedCarbon,
+                    embodied_g,
+                    1,
+                    Hardware::MAX_EMBODIED_G,
+                )?;
+                within(
+                    Field::Lifespan,
+                    lifespan_h.into(),
+                    1,
+                    Hardware::MAX_LIFESPAN_H.into(),
+                )?;
                 within(Field::Slots, slots.into(), 1, Hardware::MAX_SLOTS.into())?;
                 false
             }
@@ -89,31 +152,58 @@ impl Declare {
             take_effect(working, &account, what)?;
         } else {
             let declared_at = working.now;
-            working.write(key, &DeclarationRecord { what, evidence, declared_at, attested_by: BTreeSet::new() });
+            working.write(
+                key,
+                &DeclarationRecord {
+                    what,
+                    evidence,
+                    declared_at,
+                    attested_by: BTreeSet::new(),
+                },
+            );
         }
-        Ok(Declared { account, what, in_force })
+        Ok(Declared {
+            account,
+            what,
+            in_force,
+        })
     }
 }
 
 impl Attest {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Attested, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Attested, ExecError> {
         let Self { account, what } = *self;
         let key = DeclarationRecord::key(&account, &what);
-        let pending = working.read::<DeclarationRecord>(&key)?.filter(|record| record.what == what);
-        let mut record = pending.ok_or(Rejection::Unknown(Missing::Declaration { account, what }))?;
+        let pending = working
+            .read::<DeclarationRecord>(&key)?
+            .filter(|record| record.what == what);
+        let mut record =
+            pending.ok_or(Rejection::Unknown(Missing::Declaration { account, what }))?;
         let endorsements = working.endorse(&mut record.attested_by, &call.account, &account)?;
         if endorsements.is_majority() {
             take_effect(working, &account, what)?;
         } else {
             working.write(key, &record);
         }
-        Ok(Attested { account, what, endorsements })
+        Ok(Attested {
+            account,
+            what,
+            endorsements,
+        })
     }
 }
 
-/// Sets the account's unattested region. It also becomes the region of the account's node, but on a public network only
-/// if that is unknown, because a host could otherwise follow the cleanest grid.
-fn claim_region(working: &mut WorkingState<'_>, id: &AccountId, region: Region) -> Result<(), ExecError> {
+/// Sets the account's unattested region. It also becomes the region of the account's node, but on a
+/// public network only if that is unknown, because a host could otherwise follow the cleanest grid.
+fn claim_region(
+    working: &mut WorkingState<'_>,
+    id: &AccountId,
+    region: Region,
+) -> Result<(), ExecError> {
     let account = working.account_mut(id)?;
     if account.attested_region() == Some(region) {
         return Err(Rejection::AlreadyDone(Done::RegionAttested(region)).into());
@@ -121,7 +211,10 @@ fn claim_region(working: &mut WorkingState<'_>, id: &AccountId, region: Region) 
     account.region = Some(region);
     account.region_attested = false;
     working.reindex_volunteer(id)?;
-    if working.read::<NodeId>(&index::node_of_account(id))?.is_some() {
+    if working
+        .read::<NodeId>(&index::node_of_account(id))?
+        .is_some()
+    {
         let node = working.own_node(id)?;
         if working.kind().trusts_reports() || node.region == Region::UNKNOWN {
             working.write(NodeRecord::key(node.id), &NodeRecord { region, ..node });
@@ -130,7 +223,11 @@ fn claim_region(working: &mut WorkingState<'_>, id: &AccountId, region: Region) 
     Ok(())
 }
 
-fn take_effect(working: &mut WorkingState<'_>, id: &AccountId, what: Declaration) -> Result<(), ExecError> {
+fn take_effect(
+    working: &mut WorkingState<'_>,
+    id: &AccountId,
+    what: Declaration,
+) -> Result<(), ExecError> {
     working.remove(DeclarationRecord::key(id, &what));
     match what {
         Declaration::Region(region) => {
@@ -141,10 +238,15 @@ fn take_effect(working: &mut WorkingState<'_>, id: &AccountId, what: Declaration
         }
         Declaration::Zone(zone) => working.write(index::zone(working.own_node(id)?.id), &zone),
         Declaration::RenewablePpm(renewable_ppm) => {
-            let node = NodeRecord { renewable_ppm, ..working.own_node(id)? };
+            let node = NodeRecord {
+                renewable_ppm,
+                ..working.own_node(id)?
+            };
             working.write(NodeRecord::key(node.id), &node);
         }
-        Declaration::Hardware(hardware) => working.write(index::hardware(working.own_node(id)?.id), &hardware),
+        Declaration::Hardware(hardware) => {
+            working.write(index::hardware(working.own_node(id)?.id), &hardware)
+        }
         Declaration::Purpose(purpose) => {
             let until = working.now.plus_ms(working.parameter(Parameter::TermMs));
             working.write(purpose_key(id, purpose), &until);

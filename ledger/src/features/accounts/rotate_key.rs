@@ -1,4 +1,5 @@
-//! Key rotation for accounts, hosts, agents and validators. The id stays the same, and the old keys stop being valid.
+//! Key rotation for accounts, hosts, agents and validators. The id stays the same, and the old keys
+//! stop being valid.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -16,15 +17,26 @@ use crate::signing::{ChainContext, Domain, KeyedSignature, signing_hash};
 use crate::types::{AccountId, AgentId, Hash, NodeId};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Replaces keys, effective from the next transaction. Must be signed by the account's current keys.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Replaces keys, effective from the next transaction. Must be signed by the account's current
+/// keys.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum RotateKey {
-    /// The account's new key policy. The account id does not change. A private mesh rejects this, because its operators
-    /// are named by their keys.
+    /// The account's new key policy. The account id does not change. A private mesh rejects this,
+    /// because its operators are named by their keys.
     Account(KeyPolicy),
-    /// A new host key for the account's node. It signs heartbeat batches and receipts. False receipts signed by the
-    /// old key remain slashable for the unbonding period.
+    /// A new host key for the account's node. It signs heartbeat batches and receipts. False
+    /// receipts signed by the old key remain slashable for the unbonding period.
     Host(PublicKey),
     /// A new receipt-signing key for an agent on the account's node.
     Agent {
@@ -32,14 +44,25 @@ pub enum RotateKey {
         /// The agent's new key.
         key: PublicKey,
     },
-    /// A new validator key for the sending member, validator or candidate. A seat keeps its key, so the new key is used
-    /// only from a later epoch on. The new key signs the sender's account id, as proof of possession.
+    /// A new validator key for the sending member, validator or candidate. A seat keeps its key, so
+    /// the new key is used only from a later epoch on. The new key signs the sender's account id,
+    /// as proof of possession.
     Validator(KeyedSignature),
 }
 
 /// An account's keys were rotated.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("keys of {account} rotated; {threshold} of {keys} must sign")]
 pub struct AccountKeysRotated {
@@ -52,7 +75,17 @@ pub struct AccountKeysRotated {
 
 /// A host key was rotated.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("host key of node {node} rotated to {key}")]
 pub struct HostKeyRotated {
@@ -62,7 +95,17 @@ pub struct HostKeyRotated {
 
 /// An agent key was rotated.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("key of agent {agent} rotated to {key}")]
 pub struct AgentKeyRotated {
@@ -71,7 +114,18 @@ pub struct AgentKeyRotated {
 }
 
 /// A node's validator key was replaced.
-#[derive(Debug, Clone, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[error("validator key of node {node} rotated to {key}")]
 pub struct ValidatorKeyRotated {
     pub node: NodeId,
@@ -90,15 +144,28 @@ impl RotateKey {
     /// Returns the rotation that gives the member with `account` this validator key.
     pub fn for_validator_key(context: &ChainContext, account: &AccountId, key: &SecretKey) -> Self {
         let signature = key.sign(possession_hash(context, account).as_bytes());
-        Self::Validator(KeyedSignature { key: key.public(), signature })
+        Self::Validator(KeyedSignature {
+            key: key.public(),
+            signature,
+        })
     }
 
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<KeysRotated, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<KeysRotated, ExecError> {
         match self {
-            Self::Account(policy) => rotate_account(working, call, policy).map(KeysRotated::Account),
+            Self::Account(policy) => {
+                rotate_account(working, call, policy).map(KeysRotated::Account)
+            }
             Self::Host(key) => rotate_host(working, call, *key).map(KeysRotated::Host),
-            Self::Agent { agent, key } => rotate_agent(working, call, *agent, *key).map(KeysRotated::Agent),
-            Self::Validator(proof) => rotate_validator(working, call, proof).map(KeysRotated::Validator),
+            Self::Agent { agent, key } => {
+                rotate_agent(working, call, *agent, *key).map(KeysRotated::Agent)
+            }
+            Self::Validator(proof) => {
+                rotate_validator(working, call, proof).map(KeysRotated::Validator)
+            }
         }
     }
 }
@@ -112,11 +179,21 @@ fn rotate_account(
         return Err(Rejection::MemberKeyFixed.into());
     }
     within(Field::Keys, policy.keys.len() as u64, 1, MAX_KEYS as u64)?;
-    within(Field::Threshold, u64::from(policy.threshold), 1, policy.keys.len() as u64)?;
+    within(
+        Field::Threshold,
+        u64::from(policy.threshold),
+        1,
+        policy.keys.len() as u64,
+    )?;
     for key in &policy.keys {
         check_key(key)?;
     }
-    if let Some((_, after)) = policy.keys.iter().zip(policy.keys.iter().skip(1)).find(|(a, b)| a >= b) {
+    if let Some((_, after)) = policy
+        .keys
+        .iter()
+        .zip(policy.keys.iter().skip(1))
+        .find(|(a, b)| a >= b)
+    {
         return Err(Rejection::KeyOrder(*after).into());
     }
     let account = working.account_mut(&call.account)?;
@@ -131,7 +208,11 @@ fn rotate_account(
     })
 }
 
-fn rotate_host(working: &mut WorkingState<'_>, call: &Call<'_>, key: PublicKey) -> Result<HostKeyRotated, ExecError> {
+fn rotate_host(
+    working: &mut WorkingState<'_>,
+    call: &Call<'_>,
+    key: PublicKey,
+) -> Result<HostKeyRotated, ExecError> {
     check_key(&key)?;
     let owned: Option<NodeId> = working.read(&index::node_of_account(&call.account))?;
     let id = owned.ok_or(Rejection::NodeMissing(call.account))?;
@@ -140,7 +221,12 @@ fn rotate_host(working: &mut WorkingState<'_>, call: &Call<'_>, key: PublicKey) 
         return Err(in_force());
     }
     let mut retired: RetiredHostKeys = working.read(&RetiredHostKeys::key(id))?.unwrap_or_default();
-    retired.retire(node.host_key, working.globals(), working.now, working.parameter(Parameter::UnbondingMs))?;
+    retired.retire(
+        node.host_key,
+        working.globals(),
+        working.now,
+        working.parameter(Parameter::UnbondingMs),
+    )?;
     working.write(RetiredHostKeys::key(id), &retired);
     node.host_key = key;
     working.write(NodeRecord::key(id), &node);
@@ -154,10 +240,16 @@ fn rotate_agent(
     key: PublicKey,
 ) -> Result<AgentKeyRotated, ExecError> {
     check_key(&key)?;
-    let mut agent: AgentRecord = working.read(&AgentRecord::key(id))?.ok_or(Rejection::UnknownAgent(id))?;
+    let mut agent: AgentRecord = working
+        .read(&AgentRecord::key(id))?
+        .ok_or(Rejection::UnknownAgent(id))?;
     let node: NodeRecord = working.must_read(&NodeRecord::key(agent.node))?;
     if node.account != call.account {
-        return Err(Rejection::NotOwner { what: Owned::Agent, owner: node.account }.into());
+        return Err(Rejection::NotOwner {
+            what: Owned::Agent,
+            owner: node.account,
+        }
+        .into());
     }
     if agent.key == key {
         return Err(in_force());
@@ -174,17 +266,40 @@ fn rotate_validator(
 ) -> Result<ValidatorKeyRotated, ExecError> {
     let key = proof.key;
     check_key(&key)?;
-    members::check_possession(&key, &possession_hash(&working.chain.context, &call.account), &proof.signature)?;
+    members::check_possession(
+        &key,
+        &possession_hash(&working.chain.context, &call.account),
+        &proof.signature,
+    )?;
     if !working.kind().is_membership_closed() {
-        return Ok(ValidatorKeyRotated { node: seats::replace_key(working, &call.account, key)?, key });
+        return Ok(ValidatorKeyRotated {
+            node: seats::replace_key(working, &call.account, key)?,
+            key,
+        });
     }
     let member = working.must_be_member(&call.account)?;
-    let is_seated = working.chain.validators.0.iter().any(|validator| validator.key == key);
-    if is_seated || working.members()?.iter().any(|other| other.validator_key == key) {
+    let is_seated = working
+        .chain
+        .validators
+        .0
+        .iter()
+        .any(|validator| validator.key == key);
+    if is_seated
+        || working
+            .members()?
+            .iter()
+            .any(|other| other.validator_key == key)
+    {
         return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
     }
     let node = member.node;
-    working.write(members::MemberRecord::key(node), &members::MemberRecord { validator_key: key, ..member });
+    working.write(
+        members::MemberRecord::key(node),
+        &members::MemberRecord {
+            validator_key: key,
+            ..member
+        },
+    );
     Ok(ValidatorKeyRotated { node, key })
 }
 
@@ -194,7 +309,11 @@ fn possession_hash(context: &ChainContext, account: &AccountId) -> Hash {
 
 /// Rejects an invalid public key, because a typo here would lock the owner out permanently.
 fn check_key(key: &PublicKey) -> Result<(), Rejection> {
-    if key.is_valid() { Ok(()) } else { Err(Rejection::BadKey(*key)) }
+    if key.is_valid() {
+        Ok(())
+    } else {
+        Err(Rejection::BadKey(*key))
+    }
 }
 
 fn in_force() -> ExecError {

@@ -18,19 +18,53 @@ use crate::working::{Call, ExecError, WorkingState};
 /// The time in which a majority must endorse an award: two weeks.
 const ENDORSEMENT_MS: u64 = 14 * 24 * 3_600_000;
 
-/// Proposes an award, or endorses one with the same terms. The sender must be a reviewer, and not the recipient.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Proposes an award, or endorses one with the same terms. The sender must be a reviewer, and not
+/// the recipient.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct EndorseAward(pub AwardTerms);
 
-/// A guardian's signal to cancel an award that has not been paid. It takes two thirds of the guardians.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A guardian's signal to cancel an award that has not been paid. It takes two thirds of the
+/// guardians.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct CancelAward {
     pub award: Hash,
 }
 
 /// A reviewer endorsed an award.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("award {award} {endorsements}{}", pays_at.map(|at| format!("; it will be paid at {at}")).unwrap_or_default())]
 pub struct AwardEndorsed {
@@ -42,7 +76,17 @@ pub struct AwardEndorsed {
 
 /// A guardian's signal was recorded. The award is cancelled if `signals` has reached `needed`.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{}", if signals < needed {
     format!("{signals} of the {needed} guardians needed have signalled to cancel award {award}")
@@ -60,7 +104,11 @@ pub struct AwardCanceled {
 }
 
 impl EndorseAward {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<AwardEndorsed, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<AwardEndorsed, ExecError> {
         let terms = self.0;
         let id = self.0.id();
         let key = Award::key(&id);
@@ -86,17 +134,31 @@ impl EndorseAward {
             return Err(Rejection::ZeroAmount.into());
         }
         if terms.amount > limit {
-            return Err(Rejection::AwardLimit { needed: terms.amount, left: limit, limit }.into());
+            return Err(Rejection::AwardLimit {
+                needed: terms.amount,
+                left: limit,
+                limit,
+            }
+            .into());
         }
         if endorsements.is_majority() {
             lock(working, &terms, limit)?;
             working.unschedule(award.deadline.planned, &due)?;
-            award.deadline = working.set_deadline(working.now.plus_ms(working.parameter(Parameter::TimelockMs)), &due);
+            award.deadline = working.set_deadline(
+                working
+                    .now
+                    .plus_ms(working.parameter(Parameter::TimelockMs)),
+                &due,
+            );
             award.status = AwardStatus::Queued;
         }
         working.write(key, &award);
         let pays_at = endorsements.is_majority().then_some(award.deadline.planned);
-        Ok(AwardEndorsed { award: id, endorsements, pays_at })
+        Ok(AwardEndorsed {
+            award: id,
+            endorsements,
+            pays_at,
+        })
     }
 }
 
@@ -104,23 +166,45 @@ impl EndorseAward {
 fn lock(working: &mut WorkingState<'_>, terms: &AwardTerms, limit: Uftns) -> Result<(), ExecError> {
     let needed = terms.amount;
     let period = working.limit_day()?;
-    let today = working.read::<AwardPeriod>(AwardPeriod::KEY)?.filter(|last| last.period == period);
+    let today = working
+        .read::<AwardPeriod>(AwardPeriod::KEY)?
+        .filter(|last| last.period == period);
     let queued = today.map_or(Uftns::ZERO, |today| today.queued);
     let left = limit.saturating_sub(queued);
     if needed > left {
-        return Err(Rejection::AwardLimit { needed, left, limit }.into());
+        return Err(Rejection::AwardLimit {
+            needed,
+            left,
+            limit,
+        }
+        .into());
     }
-    working.write(AwardPeriod::KEY.to_vec(), &AwardPeriod { period, queued: queued.saturating_add(needed) });
+    working.write(
+        AwardPeriod::KEY.to_vec(),
+        &AwardPeriod {
+            period,
+            queued: queued.saturating_add(needed),
+        },
+    );
     let fund = terms.fund(&mut working.globals_mut().totals);
-    *fund = fund.checked_sub(needed).ok_or(Rejection::AwardUnfunded { needed, held: *fund })?;
+    *fund = fund.checked_sub(needed).ok_or(Rejection::AwardUnfunded {
+        needed,
+        held: *fund,
+    })?;
     working.count_locked(needed)
 }
 
 impl CancelAward {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<AwardCanceled, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<AwardCanceled, ExecError> {
         working.must_hold(ElectedRole::Guardian, &call.account)?;
         let key = Award::key(&self.award);
-        let mut award: Award = working.read(&key)?.ok_or(Rejection::Unknown(Missing::Award(self.award)))?;
+        let mut award: Award = working
+            .read(&key)?
+            .ok_or(Rejection::Unknown(Missing::Award(self.award)))?;
         if !award.is_pending() {
             return Err(Rejection::AlreadyDone(Done::AwardDecided).into());
         }
@@ -128,22 +212,46 @@ impl CancelAward {
         let signals = award.guardians.len() as u64;
         if signals < needed {
             working.write(key, &award);
-            return Ok(AwardCanceled { award: self.award, signals, needed, returned: Uftns::ZERO });
+            return Ok(AwardCanceled {
+                award: self.award,
+                signals,
+                needed,
+                returned: Uftns::ZERO,
+            });
         }
         let returned = award.locked();
         working.uncount_locked(returned)?;
         let fund = award.terms.fund(&mut working.globals_mut().totals);
-        *fund = fund.checked_add(returned).ok_or(Rejection::AmountOverflow)?;
+        *fund = fund
+            .checked_add(returned)
+            .ok_or(Rejection::AmountOverflow)?;
         working.unschedule(award.deadline.planned, &Due::AwardDeadline(self.award))?;
-        working.write(key, &Award { status: AwardStatus::Canceled, ..award });
-        Ok(AwardCanceled { award: self.award, signals, needed, returned })
+        working.write(
+            key,
+            &Award {
+                status: AwardStatus::Canceled,
+                ..award
+            },
+        );
+        Ok(AwardCanceled {
+            award: self.award,
+            signals,
+            needed,
+            returned,
+        })
     }
 }
 
 /// Pays a queued award at its deadline, or forgets a proposed one.
-pub(crate) fn conclude(working: &mut WorkingState<'_>, id: &Hash, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
+pub(crate) fn conclude(
+    working: &mut WorkingState<'_>,
+    id: &Hash,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let key = Award::key(id);
-    let Some(award) = working.read(&key)?.filter(Award::is_pending) else { return Ok(()) };
+    let Some(award) = working.read(&key)?.filter(Award::is_pending) else {
+        return Ok(());
+    };
     if !working.has_passed(award.deadline, &Due::AwardDeadline(*id)) {
         return Ok(());
     }
@@ -153,7 +261,17 @@ pub(crate) fn conclude(working: &mut WorkingState<'_>, id: &Hash, events: &mut V
     }
     let AwardTerms { to, amount, .. } = award.terms;
     working.unlock(&to, amount)?;
-    working.write(key, &Award { status: AwardStatus::Paid, ..award });
-    events.push(DueEvent::AwardPaid { award: *id, to, amount });
+    working.write(
+        key,
+        &Award {
+            status: AwardStatus::Paid,
+            ..award
+        },
+    );
+    events.push(DueEvent::AwardPaid {
+        award: *id,
+        to,
+        amount,
+    });
     Ok(())
 }

@@ -11,7 +11,18 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Contribution, Hash, Uftns, named_enum};
 
 /// Who is rewarded, how much and for what.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct AwardTerms {
     pub to: AccountId,
     /// Must be positive.
@@ -35,8 +46,19 @@ named_enum! {
     }
 }
 
-/// An award. A paid or cancelled one stays on the ledger, so that the same terms cannot be endorsed again.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// An award. A paid or cancelled one stays on the ledger, so that the same terms cannot be endorsed
+/// again.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Award {
     pub terms: AwardTerms,
     /// The reviewers that have endorsed it.
@@ -49,7 +71,9 @@ pub struct Award {
 }
 
 /// The total of the awards that were queued in one period.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub(crate) struct AwardPeriod {
     /// Days since 1970.
     pub(crate) period: u64,
@@ -57,14 +81,19 @@ pub(crate) struct AwardPeriod {
 }
 
 impl AwardTerms {
-    /// Returns the award's id. It covers all terms, so one award cannot block another for the same evidence.
+    /// Returns the award's id. It covers all terms, so one award cannot block another for the same
+    /// evidence.
     pub fn id(&self) -> Hash {
         Hash::derive("mesh30k award v1", &[&encode(self)])
     }
 
     /// Returns the fund that pays the award.
     pub(super) const fn fund<'a>(&self, totals: &'a mut Totals) -> &'a mut Uftns {
-        if matches!(self.kind, Contribution::Climate) { &mut totals.carbon_pool } else { &mut totals.treasury }
+        if matches!(self.kind, Contribution::Climate) {
+            &mut totals.carbon_pool
+        } else {
+            &mut totals.treasury
+        }
     }
 }
 
@@ -83,7 +112,11 @@ impl Award {
 
     /// Returns the funds that the record holds.
     pub fn locked(&self) -> Uftns {
-        if self.status == AwardStatus::Queued { self.terms.amount } else { Uftns::ZERO }
+        if self.status == AwardStatus::Queued {
+            self.terms.amount
+        } else {
+            Uftns::ZERO
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! The carbon intensity of a grid zone: the oracles' reports, and the choice between them and the tables.
+//! The carbon intensity of a grid zone: the oracles' reports, and the choice between them and the
+//! tables.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -13,22 +14,28 @@ use crate::types::{AccountId, TimeMs, Zone};
 
 /// Time for which an oracle's report, and the median of the reports, stay valid: three hours.
 pub const FRESH_MS: u64 = 3 * 3_600_000;
-/// Time for which a zone's hourly intensities are kept: two weeks. Nodes forecast the next day from them.
+/// Time for which a zone's hourly intensities are kept: two weeks. Nodes forecast the next day from
+/// them.
 pub const HISTORY_MS: u64 = 14 * 24 * 3_600_000;
 
 /// The oracles' reports on one zone.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct IntensityRecord {
     /// Each oracle's latest report.
     pub reports: BTreeMap<AccountId, OracleReport>,
-    /// The last median of each hour that had one, oldest first. It covers [`HISTORY_MS`] up to `updated_at`.
+    /// The last median of each hour that had one, oldest first. It covers [`HISTORY_MS`] up to
+    /// `updated_at`.
     pub history: Vec<HourlyIntensity>,
     /// Time of the last median, or `None` if too few oracles have ever reported.
     pub updated_at: Option<TimeMs>,
 }
 
 /// One oracle's intensity report.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct OracleReport {
     /// Milligrams of CO2e per kilowatt-hour.
     pub mg_per_kwh: u64,
@@ -36,7 +43,18 @@ pub struct OracleReport {
 }
 
 /// A zone's intensity in one hour.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct HourlyIntensity {
     /// Start of the hour.
     pub hour: TimeMs,
@@ -72,7 +90,18 @@ pub enum IntensitySource {
 }
 
 /// The carbon intensity that applies to a zone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Intensity {
     /// Milligrams of CO2e per kilowatt-hour.
     pub mg_per_kwh: u64,
@@ -95,8 +124,9 @@ impl IntensityRecord {
 }
 
 impl Intensity {
-    /// Returns the first of these that exists: a fresh median for the zone, a fresh median for its country, the country's
-    /// annual average, and the mean of all countries. `reports` reads a zone's record.
+    /// Returns the first of these that exists: a fresh median for the zone, a fresh median for its
+    /// country, the country's annual average, and the mean of all countries. `reports` reads a
+    /// zone's record.
     pub(crate) fn select(
         zone: Zone,
         regions: &Regions,
@@ -104,14 +134,28 @@ impl Intensity {
         reports: impl Fn(&[u8]) -> Result<Option<IntensityRecord>, StateError>,
     ) -> Result<Self, StateError> {
         let country = Zone::from(zone.country());
-        for zone in [Some(zone), (country != zone).then_some(country)].into_iter().flatten() {
-            if let Some(mg_per_kwh) = reports(&IntensityRecord::key(zone))?.and_then(|it| it.fresh_mg_per_kwh(now)) {
-                return Ok(Self { mg_per_kwh, source: IntensitySource::Oracles });
+        for zone in [Some(zone), (country != zone).then_some(country)]
+            .into_iter()
+            .flatten()
+        {
+            if let Some(mg_per_kwh) =
+                reports(&IntensityRecord::key(zone))?.and_then(|it| it.fresh_mg_per_kwh(now))
+            {
+                return Ok(Self {
+                    mg_per_kwh,
+                    source: IntensitySource::Oracles,
+                });
             }
         }
         Ok(match regions.intensities_mg_per_kwh.get(&zone.country()) {
-            Some(&mg_per_kwh) => Self { mg_per_kwh, source: IntensitySource::AnnualAverage },
-            None => Self { mg_per_kwh: regions.default_intensity_mg_per_kwh, source: IntensitySource::Fallback },
+            Some(&mg_per_kwh) => Self {
+                mg_per_kwh,
+                source: IntensitySource::AnnualAverage,
+            },
+            None => Self {
+                mg_per_kwh: regions.default_intensity_mg_per_kwh,
+                source: IntensitySource::Fallback,
+            },
         })
     }
 }

@@ -8,7 +8,18 @@ use crate::state::keyspace::key;
 use crate::types::AccountId;
 
 /// Credits of one account, in micrograms of CO2e.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+)]
 pub struct CreditRecord {
     /// Credits available to transfer or retire.
     pub held_ug: u64,
@@ -29,7 +40,17 @@ impl CreditRecord {
 
 /// Credit totals over all accounts. Invariant: issued = held + retired.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct CreditTotals {
     /// Total ever issued, in micrograms.

@@ -18,10 +18,22 @@ const HOUR_MS: u64 = 3_600_000;
 /// No intensity rests on fewer reports, even if the other oracles' terms have ended.
 const MIN_REPORTS: usize = 3;
 
-/// Reports a zone's carbon intensity. The sender must be an oracle. Once more than half of the oracles, and at
-/// least three, have fresh reports, the median of all oracles applies. An oracle without a report counts as confirming
-/// the previous value. The intensity can at most double or halve in an hour, which limits the harm of a faulty feed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Reports a zone's carbon intensity. The sender must be an oracle. Once more than half of the
+/// oracles, and at least three, have fresh reports, the median of all oracles applies. An oracle
+/// without a report counts as confirming the previous value. The intensity can at most double or
+/// halve in an hour, which limits the harm of a faulty feed.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ReportIntensity {
     pub zone: Zone,
     /// Intensity in milligrams of CO2e per kilowatt-hour, at most [`MAX_INTENSITY_MG_PER_KWH`].
@@ -30,7 +42,17 @@ pub struct ReportIntensity {
 
 /// An oracle's report was recorded.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("fresh reports for {zone}: {reports}{}", match median_mg_per_kwh {
     Some(median) => format!(", intensity now {} g/kWh", short_decimal(*median, 3)),
@@ -50,36 +72,76 @@ impl ReportIntensity {
         working: &mut WorkingState<'_>,
         call: &Call<'_>,
     ) -> Result<IntensityReported, ExecError> {
-        within(Field::Intensity, self.mg_per_kwh, 0, MAX_INTENSITY_MG_PER_KWH)?;
+        within(
+            Field::Intensity,
+            self.mg_per_kwh,
+            0,
+            MAX_INTENSITY_MG_PER_KWH,
+        )?;
         working.must_hold(ElectedRole::Oracle, &call.account)?;
         let key = IntensityRecord::key(self.zone);
         let now = working.now;
         let mut record: IntensityRecord = working.read(&key)?.unwrap_or_default();
-        record.reports.insert(call.account, OracleReport { mg_per_kwh: self.mg_per_kwh, at: now });
+        record.reports.insert(
+            call.account,
+            OracleReport {
+                mg_per_kwh: self.mg_per_kwh,
+                at: now,
+            },
+        );
         let oracles = working.holders(ElectedRole::Oracle)?;
-        record.reports.retain(|oracle, report| oracles.contains(oracle) && now.since_ms(report.at) <= FRESH_MS);
+        record.reports.retain(|oracle, report| {
+            oracles.contains(oracle) && now.since_ms(report.at) <= FRESH_MS
+        });
         let reports = record.reports.len() as u64;
         let table_mg_per_kwh = working.regions()?.intensity_mg_per_kwh(self.zone.country());
         let needs_majority = Defence::IntensityMajority.is_on();
-        let majority = if needs_majority { majority_of(oracles.len()) } else { 1 };
+        let majority = if needs_majority {
+            majority_of(oracles.len())
+        } else {
+            1
+        };
         let is_enough = !needs_majority || record.reports.len() >= majority.max(MIN_REPORTS);
-        let median_mg_per_kwh =
-            if is_enough { Some(update(&mut record, now, table_mg_per_kwh, majority)) } else { None };
+        let median_mg_per_kwh = if is_enough {
+            Some(update(&mut record, now, table_mg_per_kwh, majority))
+        } else {
+            None
+        };
         working.write(key, &record);
-        Ok(IntensityReported { zone: self.zone, reports, median_mg_per_kwh })
+        Ok(IntensityReported {
+            zone: self.zone,
+            reports,
+            median_mg_per_kwh,
+        })
     }
 }
 
-/// Stores the median as this hour's intensity, within a factor of two of the previous hour's. Returns it.
-fn update(record: &mut IntensityRecord, now: TimeMs, table_mg_per_kwh: u64, majority: usize) -> u64 {
+/// Stores the median as this hour's intensity, within a factor of two of the previous hour's.
+/// Returns it.
+fn update(
+    record: &mut IntensityRecord,
+    now: TimeMs,
+    table_mg_per_kwh: u64,
+    majority: usize,
+) -> u64 {
     let hour = TimeMs(now.0.saturating_sub(now.0.rem_euclid(HOUR_MS)));
-    record.history.retain(|earlier| earlier.hour < hour && hour.since_ms(earlier.hour) <= HISTORY_MS);
-    let recent = record.history.last().filter(|last| hour.since_ms(last.hour) <= 24 * HOUR_MS);
+    record
+        .history
+        .retain(|earlier| earlier.hour < hour && hour.since_ms(earlier.hour) <= HISTORY_MS);
+    let recent = record
+        .history
+        .last()
+        .filter(|last| hour.since_ms(last.hour) <= 24 * HOUR_MS);
     let previous = recent.map_or(table_mg_per_kwh, |last| last.mg_per_kwh);
-    let mut values: Vec<u64> = record.reports.values().map(|report| report.mg_per_kwh).collect();
+    let mut values: Vec<u64> = record
+        .reports
+        .values()
+        .map(|report| report.mg_per_kwh)
+        .collect();
     values.sort_unstable();
-    // The median of the reports alone would let a minority decide while others are silent. So the value rises only to
-    // what a majority reports at least, and falls only to what a majority reports at most.
+    // The median of the reports alone would let a minority decide while others are silent. So the
+    // value rises only to what a majority reports at least, and falls only to what a majority
+    // reports at most.
     let rank = majority.saturating_sub(1);
     let at_least = values.iter().rev().nth(rank).copied().unwrap_or(previous);
     let at_most = values.get(rank).copied().unwrap_or(previous);

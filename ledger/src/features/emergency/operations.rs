@@ -12,11 +12,24 @@ use crate::working::{Call, ExecError, WorkingState};
 /// Maximum duration of a signal: one week.
 pub const MAX_EMERGENCY_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
-/// Signals an emergency in a region, and replaces the sender's earlier signal. The sender must be an oracle.
+/// Signals an emergency in a region, and replaces the sender's earlier signal. The sender must be
+/// an oracle.
 ///
-/// An emergency is active while the signals of more than half of the current oracles, and at least two, cover the current
-/// time. A minority can therefore neither declare an emergency, nor shorten one that a majority supports.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// An emergency is active while the signals of more than half of the current oracles, and at least
+/// two, cover the current time. A minority can therefore neither declare an emergency, nor shorten
+/// one that a majority supports.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SignalEmergency {
     pub region: Region,
     pub kind: Disaster,
@@ -27,7 +40,17 @@ pub struct SignalEmergency {
 
 /// An emergency signal was recorded.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{}", match until {
     Some(until) => format!("emergency in {region} until {until}"),
@@ -57,7 +80,12 @@ impl SignalEmergency {
         working.must_hold(ElectedRole::Oracle, &call.account)?;
         let oracles = working.holders(ElectedRole::Oracle)?;
         let mut record: EmergencyRecord = working.read(&key)?.unwrap_or_default();
-        record.0.entry(self.kind).or_default().signals.insert(call.account, self.until.unwrap_or(now));
+        record
+            .0
+            .entry(self.kind)
+            .or_default()
+            .signals
+            .insert(call.account, self.until.unwrap_or(now));
         record.recount(&oracles, now);
         let emergency = record.0.get(&self.kind);
         let signals = emergency.map_or(0, |emergency| emergency.signals.len()) as u64;
@@ -68,6 +96,11 @@ impl SignalEmergency {
         } else {
             working.write(key, &record);
         }
-        Ok(EmergencySignalled { region: self.region, signals, needed, until })
+        Ok(EmergencySignalled {
+            region: self.region,
+            signals,
+            needed,
+            until,
+        })
     }
 }

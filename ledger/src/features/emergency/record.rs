@@ -14,14 +14,18 @@ const MIN_SIGNALS: usize = 2;
 
 /// Maps each kind of disaster to its state in one region. The kinds are independent.
 ///
-/// The stored record is as of its last signal. Read it with [`crate::query::emergency`], which counts only the current
-/// oracles.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+/// The stored record is as of its last signal. Read it with [`crate::query::emergency`], which
+/// counts only the current oracles.
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct EmergencyRecord(pub BTreeMap<Disaster, Emergency>);
 
 /// The signals for one kind of disaster, and their result.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct Emergency {
     /// Maps each oracle to the end that it signalled.
     pub signals: BTreeMap<AccountId, TimeMs>,
@@ -37,11 +41,14 @@ impl EmergencyRecord {
         key(Self::PREFIX, &[region.as_str().as_bytes()])
     }
 
-    /// Drops expired signals and those of former oracles, and derives the end of each emergency from the rest.
+    /// Drops expired signals and those of former oracles, and derives the end of each emergency
+    /// from the rest.
     pub(crate) fn recount(&mut self, oracles: &[AccountId], now: TimeMs) {
         let rank = Emergency::signals_needed(oracles.len()).saturating_sub(1);
         for emergency in self.0.values_mut() {
-            emergency.signals.retain(|oracle, until| oracles.contains(oracle) && now < *until);
+            emergency
+                .signals
+                .retain(|oracle, until| oracles.contains(oracle) && now < *until);
             let mut ends: Vec<TimeMs> = emergency.signals.values().copied().collect();
             ends.sort_unstable();
             emergency.until = ends.into_iter().rev().nth(rank);
@@ -51,14 +58,21 @@ impl EmergencyRecord {
 
     /// Returns whether an emergency of any kind is active.
     pub fn is_active(&self, now: TimeMs) -> bool {
-        self.0.values().any(|emergency| emergency.active_until(now).is_some())
+        self.0
+            .values()
+            .any(|emergency| emergency.active_until(now).is_some())
     }
 }
 
 impl Emergency {
-    /// Returns the number of signals that an emergency needs: more than half of the oracles, and at least 2.
+    /// Returns the number of signals that an emergency needs: more than half of the oracles, and at
+    /// least 2.
     pub fn signals_needed(oracles: usize) -> usize {
-        if Defence::EmergencyMajority.is_on() { majority_of(oracles).max(MIN_SIGNALS) } else { 1 }
+        if Defence::EmergencyMajority.is_on() {
+            majority_of(oracles).max(MIN_SIGNALS)
+        } else {
+            1
+        }
     }
 
     /// Returns the end time if the emergency is active.

@@ -10,9 +10,20 @@ use crate::keys::{PublicKey, SecretKey, Signature, verify};
 use crate::signing::{ChainContext, Domain, signing_hash};
 use crate::types::{Hash, NodeId};
 
-/// A validator's statement that it got a different output than a report names, by running the job or by decrypting
-/// the sealed output.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A validator's statement that it got a different output than a report names, by running the job
+/// or by decrypting the sealed output.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Attestation {
     pub validator: NodeId,
     /// Signature over the report by the validator's key.
@@ -21,8 +32,16 @@ pub struct Attestation {
 
 impl Attestation {
     /// Attests that `report` is false. `key` is the validator's key in the validator set.
-    pub fn sign(validator: NodeId, report: &TaskReport, context: &ChainContext, key: &SecretKey) -> Self {
-        Self { validator, signature: key.sign(message(report, context).as_bytes()) }
+    pub fn sign(
+        validator: NodeId,
+        report: &TaskReport,
+        context: &ChainContext,
+        key: &SecretKey,
+    ) -> Self {
+        Self {
+            validator,
+            signature: key.sign(message(report, context).as_bytes()),
+        }
     }
 
     /// Returns whether `key` signed this attestation for `report`.

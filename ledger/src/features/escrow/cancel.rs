@@ -11,15 +11,37 @@ use super::own::managed_open_escrow;
 use crate::types::{EscrowId, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Closes an escrow and refunds its unpaid funds immediately. The sender must be the escrow's opener or manager.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Closes an escrow and refunds its unpaid funds immediately. The sender must be the escrow's
+/// opener or manager.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct EscrowCancel {
     pub escrow: EscrowId,
 }
 
 /// An escrow was cancelled.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("escrow {escrow} cancelled, {refunded} refunded")]
 pub struct EscrowCancelled {
@@ -29,9 +51,16 @@ pub struct EscrowCancelled {
 }
 
 impl EscrowCancel {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<EscrowCancelled, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<EscrowCancelled, ExecError> {
         let id = self.escrow;
         let escrow = managed_open_escrow(working, call, &id)?;
-        Ok(EscrowCancelled { escrow: id, refunded: close(working, &id, escrow, EscrowStatus::Refunded)? })
+        Ok(EscrowCancelled {
+            escrow: id,
+            refunded: close(working, &id, escrow, EscrowStatus::Refunded)?,
+        })
     }
 }

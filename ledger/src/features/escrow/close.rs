@@ -13,17 +13,29 @@ pub(crate) fn expire(
     events: &mut Vec<DueEvent>,
 ) -> Result<(), ExecError> {
     // A deadline that a freeze has postponed stays in the queue, and can outlast the escrow.
-    let Some(escrow) = working.read::<Escrow>(&Escrow::key(id))? else { return Ok(()) };
-    if escrow.status == EscrowStatus::Open && working.has_passed(escrow.deadline, &Due::EscrowDeadline(*id)) {
+    let Some(escrow) = working.read::<Escrow>(&Escrow::key(id))? else {
+        return Ok(());
+    };
+    if escrow.status == EscrowStatus::Open
+        && working.has_passed(escrow.deadline, &Due::EscrowDeadline(*id))
+    {
         let opener = escrow.opener;
         let amount = close(working, id, escrow, EscrowStatus::Refunded)?;
-        events.push(DueEvent::EscrowRefunded { escrow: *id, opener, amount });
+        events.push(DueEvent::EscrowRefunded {
+            escrow: *id,
+            opener,
+            amount,
+        });
     }
     Ok(())
 }
 
 /// Returns unspent funds to the opener's balance, and to the mandate's limit.
-pub(super) fn refund(working: &mut WorkingState<'_>, escrow: &Escrow, amount: Uftns) -> Result<(), ExecError> {
+pub(super) fn refund(
+    working: &mut WorkingState<'_>,
+    escrow: &Escrow,
+    amount: Uftns,
+) -> Result<(), ExecError> {
     working.unlock(&escrow.opener, amount)?;
     if let Some(mandate) = escrow.mandate {
         mandate_record::adjust(working, &mandate, |used| used.saturating_sub(amount))?;
@@ -41,12 +53,25 @@ pub(super) fn close(
     let amount = escrow.locked;
     refund(working, &escrow, amount)?;
     working.unschedule(escrow.deadline.planned, &Due::EscrowDeadline(*id))?;
-    store(working, id, &Escrow { status, locked: Uftns::ZERO, mandate: None, ..escrow })?;
+    store(
+        working,
+        id,
+        &Escrow {
+            status,
+            locked: Uftns::ZERO,
+            mandate: None,
+            ..escrow
+        },
+    )?;
     Ok(amount)
 }
 
 /// Stores a changed escrow. If nothing can change it any more, schedules its deletion.
-pub(super) fn store(working: &mut WorkingState<'_>, id: &EscrowId, escrow: &Escrow) -> Result<(), ExecError> {
+pub(super) fn store(
+    working: &mut WorkingState<'_>,
+    id: &EscrowId,
+    escrow: &Escrow,
+) -> Result<(), ExecError> {
     working.write(Escrow::key(id), escrow);
     if escrow.status != EscrowStatus::Open && escrow.locked_parts == 0 {
         let delete_at = working.steady_now()?.plus_ms(CLOSED_ESCROW_MS);

@@ -14,28 +14,43 @@ use crate::state::keyspace::key;
 use crate::types::AccountId;
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Key prefix of punished reports. The value is the id of the transaction that proved the report false.
+/// Key prefix of punished reports. The value is the id of the transaction that proved the report
+/// false.
 const PUNISHED: &[u8] = b"cz";
 const WHOLE_BOND_PPM: u64 = 1_000_000;
 
-/// Proves that a host signed a false receipt. Slashes the host account's whole host bond, including stake that is
-/// unbonding, and jails the account even if it has no bond. Each receipt is punished once. If the ledger still holds
-/// the receipt's payment, it refunds it.
+/// Proves that a host signed a false receipt. Slashes the host account's whole host bond, including
+/// stake that is unbonding, and jails the account even if it has no bond. Each receipt is punished
+/// once. If the ledger still holds the receipt's payment, it refunds it.
 ///
-/// Anyone may send the proof and receives `slash_reward_ppm` of the bond. The rest is burned, so a host that accuses
-/// itself from another account always loses. The receipts of a jailed host remain payable, because a requester must
-/// pay to decrypt an output that it has already verified.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Anyone may send the proof and receives `slash_reward_ppm` of the bond. The rest is burned, so a
+/// host that accuses itself from another account always loses. The receipts of a jailed host remain
+/// payable, because a requester must pay to decrypt an output that it has already verified.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ProveFalseReceipt {
-    /// Must be signed by the host's current key, or by a key that it replaced within the unbonding period, unless the
-    /// ledger holds its payment.
+    /// Must be signed by the host's current key, or by a key that it replaced within the unbonding
+    /// period, unless the ledger holds its payment.
     pub receipt: Box<TaskReceipt>,
     /// Attestations by a quorum of the current validators, in any order. Others are ignored.
     pub attestations: Vec<Attestation>,
 }
 
 impl ProveFalseReceipt {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Slashed, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Slashed, ExecError> {
         let report = &self.receipt.report;
         let context = working.chain.context;
         must_be_unpunished(working, report)?;
@@ -46,9 +61,20 @@ impl ProveFalseReceipt {
         if Defence::RefundOnProof.is_on() {
             hash_lock::refund(working, &report.payment_id(&context))?;
         }
-        let (amount, reward) = penalize(working, &host, StakeRole::Host, WHOLE_BOND_PPM, &call.account)?;
+        let (amount, reward) = penalize(
+            working,
+            &host,
+            StakeRole::Host,
+            WHOLE_BOND_PPM,
+            &call.account,
+        )?;
         let jailed_until = working.jail(&host, &call.id)?;
-        Ok(Slashed { account: host, amount, reward, jailed_until })
+        Ok(Slashed {
+            account: host,
+            amount,
+            reward,
+            jailed_until,
+        })
     }
 
     /// Verifies at most one attestation per current validator.
@@ -56,20 +82,36 @@ impl ProveFalseReceipt {
         let validators = &working.chain.validators;
         let context = &working.chain.context;
         let attested = validators.0.iter().filter(|validator| {
-            let own = self.attestations.iter().find(|attestation| attestation.validator == validator.node);
-            own.is_some_and(|attestation| attestation.is_valid(&self.receipt.report, context, &validator.key))
+            let own = self
+                .attestations
+                .iter()
+                .find(|attestation| attestation.validator == validator.node);
+            own.is_some_and(|attestation| {
+                attestation.is_valid(&self.receipt.report, context, &validator.key)
+            })
         });
         let found = attested.count() as u64;
-        let quorum = if Defence::ProofQuorum.is_on() { validators.quorum() as u64 } else { 0 };
-        if found < quorum { Err(Rejection::TooFewAttestations { found, quorum }) } else { Ok(()) }
+        let quorum = if Defence::ProofQuorum.is_on() {
+            validators.quorum() as u64
+        } else {
+            0
+        };
+        if found < quorum {
+            Err(Rejection::TooFewAttestations { found, quorum })
+        } else {
+            Ok(())
+        }
     }
 }
 
 /// Returns the account that is liable for a receipt.
 ///
-/// The release has checked the signatures of a locked payment's report. A host therefore stays liable during the lock,
-/// even if it is deregistered or replaces its key.
-pub(crate) fn signer(working: &WorkingState<'_>, receipt: &TaskReceipt) -> Result<AccountId, ExecError> {
+/// The release has checked the signatures of a locked payment's report. A host therefore stays
+/// liable during the lock, even if it is deregistered or replaces its key.
+pub(crate) fn signer(
+    working: &WorkingState<'_>,
+    receipt: &TaskReceipt,
+) -> Result<AccountId, ExecError> {
     let report = &receipt.report;
     let context = &working.chain.context;
     // The id covers everything but the seal.
@@ -77,16 +119,27 @@ pub(crate) fn signer(working: &WorkingState<'_>, receipt: &TaskReceipt) -> Resul
     if let Some(payment) = locked.filter(|payment| report.seal == Some(payment.seal)) {
         return Ok(payment.worker);
     }
-    let host: NodeRecord = working.read(&NodeRecord::key(report.host))?.ok_or(Rejection::UnknownNode(report.host))?;
-    let retired: RetiredHostKeys = working.read(&RetiredHostKeys::key(host.id))?.unwrap_or_default();
+    let host: NodeRecord = working
+        .read(&NodeRecord::key(report.host))?
+        .ok_or(Rejection::UnknownNode(report.host))?;
+    let retired: RetiredHostKeys = working
+        .read(&RetiredHostKeys::key(host.id))?
+        .unwrap_or_default();
     let is_signed = retired
         .slashable(host.host_key, working.globals(), working.now)
         .any(|key| receipt.is_signed_by_host(&key, context));
-    if is_signed { Ok(host.account) } else { Err(Rejection::BadHostSignature.into()) }
+    if is_signed {
+        Ok(host.account)
+    } else {
+        Err(Rejection::BadHostSignature.into())
+    }
 }
 
 /// Rejects a report that was already proven false.
-pub(super) fn must_be_unpunished(working: &WorkingState<'_>, report: &TaskReport) -> Result<(), ExecError> {
+pub(super) fn must_be_unpunished(
+    working: &WorkingState<'_>,
+    report: &TaskReport,
+) -> Result<(), ExecError> {
     match working.get(&punished_key(working, report))? {
         Some(_) => Err(Rejection::AlreadyDone(Done::OffencePunished).into()),
         None => Ok(()),
@@ -94,5 +147,8 @@ pub(super) fn must_be_unpunished(working: &WorkingState<'_>, report: &TaskReport
 }
 
 fn punished_key(working: &WorkingState<'_>, report: &TaskReport) -> Vec<u8> {
-    key(PUNISHED, &[report.signing_hash(&working.chain.context).as_bytes()])
+    key(
+        PUNISHED,
+        &[report.signing_hash(&working.chain.context).as_bytes()],
+    )
 }

@@ -42,7 +42,8 @@ pub enum LockStatus {
     Unrevealed,
     /// The host has revealed this key.
     Revealed(Hash),
-    /// The requester has its money back. The record stays for a week, so that the host knows that it owes no key.
+    /// The requester has its money back. The record stays for a week, so that the host knows that
+    /// it owes no key.
     Refunded,
 }
 
@@ -58,7 +59,8 @@ impl LockedPayment {
         key(Self::PREFIX, &[&id.0])
     }
 
-    /// Returns the prefix of the index from the ids of an account's [`LockStatus::Unrevealed`] payments to their locks.
+    /// Returns the prefix of the index from the ids of an account's [`LockStatus::Unrevealed`]
+    /// payments to their locks.
     pub(crate) fn locks_prefix(worker: &AccountId) -> Vec<u8> {
         key(Self::LOCKS, &[&worker.0])
     }
@@ -70,7 +72,11 @@ impl LockedPayment {
 
     /// Returns the funds that this record holds.
     pub(crate) const fn locked(&self) -> Uftns {
-        if matches!(self.status, LockStatus::Refunded) { Uftns::ZERO } else { self.price.total }
+        if matches!(self.status, LockStatus::Refunded) {
+            Uftns::ZERO
+        } else {
+            self.price.total
+        }
     }
 
     /// Returns this payment's key in that index.

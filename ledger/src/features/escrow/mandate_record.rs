@@ -10,9 +10,11 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, TimeMs, Uftns, period_of};
 use crate::working::{ExecError, WorkingState};
 
-/// A mandate's usage. The record exists from the mandate's first escrow until the mandate expires, and in a private
-/// mesh for another [`MAX_MANDATE_MS`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+/// A mandate's usage. The record exists from the mandate's first escrow until the mandate expires,
+/// and in a private mesh for another [`MAX_MANDATE_MS`].
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct MandateRecord {
     /// Funds that are locked or spent.
     pub used: Uftns,
@@ -29,17 +31,19 @@ impl MandateRecord {
     }
 }
 
-/// Key prefix of the empty records that mark a closed day: one on which a deleted mandate has expired.
+/// Key prefix of the empty records that mark a closed day: one on which a deleted mandate has
+/// expired.
 ///
-/// A clock that goes back would make such a mandate valid again, with its whole limit. A mandate without a record is
-/// therefore rejected if it expires on a closed day.
+/// A clock that goes back would make such a mandate valid again, with its whole limit. A mandate
+/// without a record is therefore rejected if it expires on a closed day.
 pub(crate) const CLOSED_DAY_PREFIX: &[u8] = b"cD";
 
 fn closed_day_key(expires: TimeMs) -> Vec<u8> {
     key(CLOSED_DAY_PREFIX, &[&period_of(expires).to_be_bytes()])
 }
 
-/// Checks that the mandate lets `spender` lock `amount` for `task`, and counts the amount. Returns the mandate's id.
+/// Checks that the mandate lets `spender` lock `amount` for `task`, and counts the amount. Returns
+/// the mandate's id.
 pub(crate) fn draw(
     working: &mut WorkingState<'_>,
     mandate: &Mandate,
@@ -50,13 +54,35 @@ pub(crate) fn draw(
     let terms = &mandate.terms;
     let context = working.chain.context;
     let latest = working.now.plus_ms(MAX_MANDATE_MS);
-    let must = |holds: bool, flaw| if holds { Ok(()) } else { Err(Rejection::BadMandate(flaw)) };
-    must(terms.spender == *spender, MandateFlaw::Spender(terms.spender))?;
+    let must = |holds: bool, flaw| {
+        if holds {
+            Ok(())
+        } else {
+            Err(Rejection::BadMandate(flaw))
+        }
+    };
+    must(
+        terms.spender == *spender,
+        MandateFlaw::Spender(terms.spender),
+    )?;
     must(terms.task == *task, MandateFlaw::Task(terms.task))?;
-    must(working.now < terms.expires, MandateFlaw::Expired(terms.expires))?;
-    must(terms.expires <= latest, MandateFlaw::TooLong { expires: terms.expires, latest })?;
-    let policy = working.account(&terms.payer)?.and_then(|account| account.policy);
-    mandate.verify(&context, policy.as_ref()).map_err(Rejection::BadMandate)?;
+    must(
+        working.now < terms.expires,
+        MandateFlaw::Expired(terms.expires),
+    )?;
+    must(
+        terms.expires <= latest,
+        MandateFlaw::TooLong {
+            expires: terms.expires,
+            latest,
+        },
+    )?;
+    let policy = working
+        .account(&terms.payer)?
+        .and_then(|account| account.policy);
+    mandate
+        .verify(&context, policy.as_ref())
+        .map_err(Rejection::BadMandate)?;
     let id = terms.id(&context);
     let before: Option<MandateRecord> = working.read(&MandateRecord::key(&id))?;
     let may_be_deleted = before.is_none() && working.get(&closed_day_key(terms.expires))?.is_some();
@@ -64,9 +90,17 @@ pub(crate) fn draw(
     let used = before.map_or(Uftns::ZERO, |record| record.used);
     let left = Uftns(terms.limit.0.saturating_sub(used.0));
     if amount > left {
-        return Err(Rejection::MandateExceeded { needed: amount, left, limit: terms.limit }.into());
+        return Err(Rejection::MandateExceeded {
+            needed: amount,
+            left,
+            limit: terms.limit,
+        }
+        .into());
     }
-    let after = MandateRecord { used: Uftns(used.0.saturating_add(amount.0)), expires: terms.expires };
+    let after = MandateRecord {
+        used: Uftns(used.0.saturating_add(amount.0)),
+        expires: terms.expires,
+    };
     working.write(MandateRecord::key(&id), &after);
     if before.is_none() {
         working.schedule(terms.expires, &Due::MandateExpires(id));
@@ -76,8 +110,8 @@ pub(crate) fn draw(
 
 /// Schedules the deletion of an expired mandate's record.
 ///
-/// A wrong clock can expire a mandate, and block time goes back when the clock is corrected. The deletion waits for
-/// [`MAX_MANDATE_MS`], so that the mandate can then still be used.
+/// A wrong clock can expire a mandate, and block time goes back when the clock is corrected. The
+/// deletion waits for [`MAX_MANDATE_MS`], so that the mandate can then still be used.
 pub(crate) fn expire(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), ExecError> {
     let delete_at = working.steady_now()?.plus_ms(MAX_MANDATE_MS);
     working.schedule(delete_at, &Due::DeleteMandate(*id));
@@ -86,9 +120,12 @@ pub(crate) fn expire(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), Ex
 
 /// Deletes the record of a mandate, and closes the day of its expiry.
 pub(crate) fn delete(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), ExecError> {
-    let Some(MandateRecord { expires, .. }) = working.read(&MandateRecord::key(id))? else { return Ok(()) };
+    let Some(MandateRecord { expires, .. }) = working.read(&MandateRecord::key(id))? else {
+        return Ok(());
+    };
     if period_of(working.now) <= period_of(expires) {
-        // The clock has gone back. Closing this day would reject the new mandates that expire on it.
+        // The clock has gone back. Closing this day would reject the new mandates that expire on
+        // it.
         working.schedule(expires, &Due::MandateExpires(*id));
     } else {
         working.remove(MandateRecord::key(id));
@@ -97,8 +134,8 @@ pub(crate) fn delete(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), Ex
     Ok(())
 }
 
-/// Changes the amount that a mandate has used, unless it has expired. Refunds lower it, and the value of the payer's
-/// retired credits raises it when they offset a charge.
+/// Changes the amount that a mandate has used, unless it has expired. Refunds lower it, and the
+/// value of the payer's retired credits raises it when they offset a charge.
 pub(super) fn adjust(
     working: &mut WorkingState<'_>,
     id: &Hash,
@@ -106,7 +143,13 @@ pub(super) fn adjust(
 ) -> Result<(), ExecError> {
     let key = MandateRecord::key(id);
     if let Some(record) = working.read::<MandateRecord>(&key)? {
-        working.write(key, &MandateRecord { used: change(record.used), ..record });
+        working.write(
+            key,
+            &MandateRecord {
+                used: change(record.used),
+                ..record
+            },
+        );
     }
     Ok(())
 }

@@ -11,9 +11,14 @@ pub(super) fn managed_open_escrow(
     call: &Call<'_>,
     id: &EscrowId,
 ) -> Result<Escrow, ExecError> {
-    let escrow: Escrow = working.read(&Escrow::key(id))?.ok_or(Rejection::UnknownEscrow(*id))?;
+    let escrow: Escrow = working
+        .read(&Escrow::key(id))?
+        .ok_or(Rejection::UnknownEscrow(*id))?;
     if ![escrow.opener, escrow.manager].contains(&call.account) {
-        return Err(Rejection::NotOpener { opener: escrow.opener }.into());
+        return Err(Rejection::NotOpener {
+            opener: escrow.opener,
+        }
+        .into());
     }
     if escrow.status != EscrowStatus::Open {
         return Err(Rejection::EscrowClosed(*id).into());

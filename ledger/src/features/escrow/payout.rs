@@ -8,11 +8,11 @@ use crate::rejection::Rejection;
 use crate::types::AccountId;
 use crate::working::{ExecError, WorkingState};
 
-/// Moves a part's locked price to its host, the funds and the program's sellers, and issues the opener's credits.
-/// Returns the credits that were issued, in micrograms.
+/// Moves a part's locked price to its host, the funds and the program's sellers, and issues the
+/// opener's credits. Returns the credits that were issued, in micrograms.
 ///
-/// Credits and the weight of a rating must cost more than they are worth, so they arise only here, where the charges
-/// become final.
+/// Credits and the weight of a rating must cost more than they are worth, so they arise only here,
+/// where the charges become final.
 pub(super) fn pay_out(
     working: &mut WorkingState<'_>,
     escrow: &Escrow,
@@ -24,9 +24,16 @@ pub(super) fn pay_out(
     working.credit(worker, price.base)?;
     working.add_to_treasury(price.premium)?;
     let totals = &mut working.globals_mut().totals;
-    totals.carbon_pool = totals.carbon_pool.checked_add(price.carbon).ok_or(Rejection::AmountOverflow)?;
+    totals.carbon_pool = totals
+        .carbon_pool
+        .checked_add(price.carbon)
+        .ok_or(Rejection::AmountOverflow)?;
     if let Some(listing) = &escrow.listing {
         pay_run(working, listing, (&escrow.opener, worker), price)?;
     }
-    if credits_ug > 0 { credits::issue(working, &escrow.opener, credits_ug) } else { Ok(0) }
+    if credits_ug > 0 {
+        credits::issue(working, &escrow.opener, credits_ug)
+    } else {
+        Ok(0)
+    }
 }

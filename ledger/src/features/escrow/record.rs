@@ -14,12 +14,22 @@ use crate::types::{AccountId, Capabilities, EscrowId, Hash, Purpose, Uftns};
 pub const MAX_PARTS: u32 = 4_096;
 /// Maximum lifetime of an escrow: one year, so that funds are never locked indefinitely.
 pub const MAX_ESCROW_MS: u64 = 365 * 24 * 3_600 * 1_000;
-/// How long the record of a closed escrow is kept after its last payment: 30 days. A node that was offline reads it
-/// to learn which parts it has paid.
+/// How long the record of a closed escrow is kept after its last payment: 30 days. A node that was
+/// offline reads it to learn which parts it has paid.
 pub const CLOSED_ESCROW_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// Funds locked for a task.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Escrow {
     /// The account that funds the escrow and receives its refunds. Its region applies to the price.
     pub opener: AccountId,
@@ -64,7 +74,18 @@ impl Escrow {
 }
 
 /// The status of an escrow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum EscrowStatus {
     /// Some parts have not been released yet.
@@ -78,12 +99,17 @@ pub enum EscrowStatus {
 impl Escrow {
     /// Returns whether a part has been released.
     pub fn is_released(&self, part: u32) -> bool {
-        let byte = usize::try_from(part >> 3).ok().and_then(|at| self.released.get(at));
+        let byte = usize::try_from(part >> 3)
+            .ok()
+            .and_then(|at| self.released.get(at));
         byte.is_some_and(|byte| byte & (1 << (part & 7)) != 0)
     }
 
     pub(crate) fn mark_released(&mut self, part: u32) {
-        if let Some(byte) = usize::try_from(part >> 3).ok().and_then(|at| self.released.get_mut(at)) {
+        if let Some(byte) = usize::try_from(part >> 3)
+            .ok()
+            .and_then(|at| self.released.get_mut(at))
+        {
             *byte |= 1 << (part & 7);
             self.released_parts = self.released_parts.saturating_add(1);
         }

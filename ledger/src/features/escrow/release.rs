@@ -19,31 +19,55 @@ use crate::features::pricing::{Price, PriceInput, price};
 use crate::features::topology::{AgentRecord, NodeRecord};
 use crate::parameters::Parameter;
 use crate::rejection::{Field, Rejection, within};
-use crate::types::{AccountId, Capabilities, CarbonMass, ClusterId, EscrowId, Purpose, Scope, Uftns};
+use crate::types::{
+    AccountId, Capabilities, CarbonMass, ClusterId, EscrowId, Purpose, Scope, Uftns,
+};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Accepts one part of a task. The sender must be the escrow's opener or manager. Pays the receipt's price and
-/// the charges, and refunds the rest of the part's funds. If the receipt has a seal, the ledger holds the price and the
-/// charges until the host has revealed the key.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Accepts one part of a task. The sender must be the escrow's opener or manager. Pays the
+/// receipt's price and the charges, and refunds the rest of the part's funds. If the receipt has a
+/// seal, the ledger holds the price and the charges until the host has revealed the key.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct EscrowRelease {
     pub escrow: EscrowId,
     /// The signed report of the work.
     pub receipt: TaskReceipt,
-    /// How much the task must still save before it earns credits, in micrograms of CO2e. It covers what the ledger
-    /// cannot see: verification runs, retries and hedged parts. It can only lower the credits.
+    /// How much the task must still save before it earns credits, in micrograms of CO2e. It covers
+    /// what the ledger cannot see: verification runs, retries and hedged parts. It can only lower
+    /// the credits.
     pub deficit_ug: u64,
-    /// The emissions of the task's verification runs, retries and hedged parts that no earlier payment has stated, in
-    /// micrograms of CO2e. Only the carbon report uses it.
+    /// The emissions of the task's verification runs, retries and hedged parts that no earlier
+    /// payment has stated, in micrograms of CO2e. Only the carbon report uses it.
     pub extra_ug: u64,
 }
 
 /// A part was paid.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
-    "part {part} paid: {} to {worker}, {} for an estimated {} of CO2e, {} in total, {returned} returned",
+    "part {part} paid: {} to {worker}, {} for an estimated {} of CO2e, {} in total, {returned} \
+     returned",
     price.base, price.carbon, CarbonMass(footprint.carbon_ug), price.total
 )]
 pub struct PartReleased {
@@ -57,18 +81,24 @@ pub struct PartReleased {
     pub purpose: Purpose,
     /// The price breakdown.
     pub price: Price,
-    /// The footprint for bills and reports. A model's scales with its size, but its charge and its credits do not.
+    /// The footprint for bills and reports. A model's scales with its size, but its charge and its
+    /// credits do not.
     pub footprint: Footprint,
     /// The part of the charged footprint that the opener's retired credits offset, in micrograms.
     pub offset_ug: u64,
-    /// The carbon credits that the opener earned, in micrograms. A locked payment brings them when it is paid out.
+    /// The carbon credits that the opener earned, in micrograms. A locked payment brings them when
+    /// it is paid out.
     pub credits_ug: u64,
     /// The amount refunded to the opener.
     pub returned: Uftns,
 }
 
 impl EscrowRelease {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PartReleased, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<PartReleased, ExecError> {
         let id = self.escrow;
         let report = &self.receipt.report;
         let mut escrow = managed_open_escrow(working, call, &id)?;
@@ -76,9 +106,16 @@ impl EscrowRelease {
         let host = check_receipt(working, escrow.capability, &self.receipt)?;
         let mut released = assess(working, (id, &escrow), (report, self.deficit_ug), &host)?;
         pay(working, &mut escrow, report, &mut released)?;
-        working.count_usage(&escrow.opener, &host.account, &WorkTotals::of_part(report, &released.footprint))?;
+        working.count_usage(
+            &escrow.opener,
+            &host.account,
+            &WorkTotals::of_part(report, &released.footprint),
+        )?;
         let spent = released.price.total.saturating_add(released.returned);
-        escrow.locked = escrow.locked.checked_sub(spent).ok_or(Rejection::AmountOverflow)?;
+        escrow.locked = escrow
+            .locked
+            .checked_sub(spent)
+            .ok_or(Rejection::AmountOverflow)?;
         escrow.mark_released(report.part);
         if escrow.released_parts == escrow.parts {
             close(working, &id, escrow, EscrowStatus::Settled)?;
@@ -101,26 +138,53 @@ fn assess(
     let reserve = escrow.reserve_per_part;
     let grid = (host, report.intensity_mg_per_kwh);
     let regions = working.regions()?;
-    let charged = working.footprint(estimated_energy_mj(report.fuel, report.tokens), grid, opener, &regions)?;
+    let charged = working.footprint(
+        estimated_energy_mj(report.fuel, report.tokens),
+        grid,
+        opener,
+        &regions,
+    )?;
     // A host can claim any size for its model, so only `charged` may move money or credits.
-    let counted_mj = counted_energy_mj(report.fuel, report.tokens, 0, (report.energy_mj, report.energy_method));
+    let counted_mj = counted_energy_mj(
+        report.fuel,
+        report.tokens,
+        0,
+        (report.energy_mj, report.energy_method),
+    );
     let footprint = if counted_mj == charged.energy_mj {
         charged
     } else {
         working.footprint(counted_mj, grid, opener, &regions)?
     };
-    // Retired credits replace only a charge that the reserve could pay, so an invented footprint cannot use them up.
-    let chargeable_ug = reserve.0.saturating_mul(1_000_000).checked_div(terms.carbon_price).unwrap_or(0);
+    // Retired credits replace only a charge that the reserve could pay, so an invented footprint
+    // cannot use them up.
+    let chargeable_ug = reserve
+        .0
+        .saturating_mul(1_000_000)
+        .checked_div(terms.carbon_price)
+        .unwrap_or(0);
     let offset_ug = credits::offset(working, opener, charged.carbon_ug.min(chargeable_ug))?;
     // Work on one's own node earns no credits.
     let is_own = [escrow.opener, escrow.manager].contains(&host.account);
     let carbon_ug = charged.carbon_ug.saturating_sub(offset_ug);
-    let price = price(&PriceInput { base: report.price, reserve, carbon_ug, terms });
-    let uftns_per_g = terms.carbon_price.max(working.parameter(Parameter::CarbonPrice));
-    let credits_ug =
-        if is_own { 0 } else { credits::earned_ug(&charged, deficit_ug, price.unrecoverable(), uftns_per_g) };
+    let price = price(&PriceInput {
+        base: report.price,
+        reserve,
+        carbon_ug,
+        terms,
+    });
+    let uftns_per_g = terms
+        .carbon_price
+        .max(working.parameter(Parameter::CarbonPrice));
+    let credits_ug = if is_own {
+        0
+    } else {
+        credits::earned_ug(&charged, deficit_ug, price.unrecoverable(), uftns_per_g)
+    };
     let limit = escrow.amount_per_part.checked_add(reserve);
-    let returned = limit.and_then(|limit| limit.checked_sub(price.total)).ok_or(Rejection::AmountOverflow)?;
+    let returned = limit
+        .and_then(|limit| limit.checked_sub(price.total))
+        .ok_or(Rejection::AmountOverflow)?;
     Ok(PartReleased {
         escrow: id,
         part: report.part,
@@ -142,7 +206,13 @@ fn pay(
     report: &TaskReport,
     released: &mut PartReleased,
 ) -> Result<(), ExecError> {
-    let PartReleased { price, worker, returned, credits_ug, .. } = *released;
+    let PartReleased {
+        price,
+        worker,
+        returned,
+        credits_ug,
+        ..
+    } = *released;
     if let Some(listing) = &escrow.listing {
         count_run(working, listing, (&escrow.opener, &worker))?;
     }
@@ -171,10 +241,16 @@ fn check_receipt(
     receipt: &TaskReceipt,
 ) -> Result<NodeRecord, ExecError> {
     let report = &receipt.report;
-    let agent: AgentRecord =
-        working.read(&AgentRecord::key(report.agent))?.ok_or(Rejection::UnknownAgent(report.agent))?;
+    let agent: AgentRecord = working
+        .read(&AgentRecord::key(report.agent))?
+        .ok_or(Rejection::UnknownAgent(report.agent))?;
     if agent.node != report.host {
-        return Err(Rejection::WrongHost { agent: agent.id, host: agent.node, found: report.host }.into());
+        return Err(Rejection::WrongHost {
+            agent: agent.id,
+            host: agent.node,
+            found: report.host,
+        }
+        .into());
     }
     if !agent.capabilities.contains(capability) {
         return Err(Rejection::NotCapable { agent: agent.id }.into());
@@ -191,33 +267,61 @@ fn check_receipt(
 }
 
 /// Checks that the escrow can still pay for the reported part.
-fn check_part(working: &WorkingState<'_>, escrow: &Escrow, report: &TaskReport) -> Result<(), Rejection> {
+fn check_part(
+    working: &WorkingState<'_>,
+    escrow: &Escrow,
+    report: &TaskReport,
+) -> Result<(), Rejection> {
     let deadline = working.time_of(escrow.deadline);
     if deadline < working.now {
-        return Err(Rejection::DeadlinePassed { deadline, time: working.now });
+        return Err(Rejection::DeadlinePassed {
+            deadline,
+            time: working.now,
+        });
     }
     if report.task != escrow.task {
-        return Err(Rejection::WrongTask { found: report.task, expected: escrow.task });
+        return Err(Rejection::WrongTask {
+            found: report.task,
+            expected: escrow.task,
+        });
     }
     if report.module != escrow.module {
-        return Err(Rejection::WrongModule { found: report.module, expected: escrow.module });
+        return Err(Rejection::WrongModule {
+            found: report.module,
+            expected: escrow.module,
+        });
     }
     if report.part >= escrow.parts {
-        return Err(Rejection::UnknownPart { part: report.part, parts: escrow.parts });
+        return Err(Rejection::UnknownPart {
+            part: report.part,
+            parts: escrow.parts,
+        });
     }
     if escrow.is_released(report.part) {
         return Err(Rejection::PartReleased(report.part));
     }
     if report.price > escrow.amount_per_part {
-        return Err(Rejection::PriceAboveLimit { price: report.price, limit: escrow.amount_per_part });
+        return Err(Rejection::PriceAboveLimit {
+            price: report.price,
+            limit: escrow.amount_per_part,
+        });
     }
-    within(Field::Intensity, report.intensity_mg_per_kwh.unwrap_or(0), 0, MAX_INTENSITY_MG_PER_KWH)
+    within(
+        Field::Intensity,
+        report.intensity_mg_per_kwh.unwrap_or(0),
+        0,
+        MAX_INTENSITY_MG_PER_KWH,
+    )
 }
 
 /// Rejects the work if the agent, its cluster or its sector is frozen.
 fn check_thawed(working: &WorkingState<'_>, agent: &AgentRecord) -> Result<(), ExecError> {
     let ClusterId { sector, .. } = agent.cluster;
-    for scope in [Scope::Sector(sector), Scope::Cluster(agent.cluster), Scope::Agent(agent.id)] {
+    for scope in [
+        Scope::Sector(sector),
+        Scope::Cluster(agent.cluster),
+        Scope::Agent(agent.id),
+    ] {
         working.must_not_be_frozen(scope)?;
     }
     Ok(())

@@ -29,15 +29,18 @@ pub const FUEL_PER_UNIT: u64 = 1_000_000;
 )]
 #[serde(rename_all = "snake_case")]
 pub enum EnergyMethod {
-    /// Measured: the job's share of the processors' counters (RAPL), and the power of its GPUs (NVML).
+    /// Measured: the job's share of the processors' counters (RAPL), and the power of its GPUs
+    /// (NVML).
     Counters,
-    /// Modelled from CPU time, memory and the processor's thermal design power, as in Green Algorithms.
+    /// Modelled from CPU time, memory and the processor's thermal design power, as in Green
+    /// Algorithms.
     Tdp,
     /// The same model with a default power per core.
     UnknownProcessor,
     /// Guessed from wall time and the typical power of the agent's class or of a GPU.
     ClassDefault,
-    /// Estimated from a language model's tokens, and from its number of parameters if that is known.
+    /// Estimated from a language model's tokens, and from its number of parameters if that is
+    /// known.
     PerToken,
 }
 
@@ -53,7 +56,8 @@ impl EnergyMethod {
         }
     }
 
-    /// States the source of a figure and its uncertainty. The carbon guide gives the reasons for the factors.
+    /// States the source of a figure and its uncertainty. The carbon guide gives the reasons for
+    /// the factors.
     pub fn describe(self) -> String {
         let factor = match self {
             Self::Counters => "1.5",
@@ -66,7 +70,18 @@ impl EnergyMethod {
 }
 
 /// A host's commitment to an encrypted output and to its key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Seal {
     /// Hash of the encrypted output.
     pub ciphertext: Hash,
@@ -82,7 +97,18 @@ impl Seal {
 }
 
 /// A report on one part of a task. The host and the agent both sign it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct TaskReport {
     /// The task id from the escrow.
     pub task: Hash,
@@ -108,12 +134,13 @@ pub struct TaskReport {
     pub wall_us: u64,
     /// Peak memory of the sandbox in bytes.
     pub peak_memory_bytes: u64,
-    /// Energy in millijoules, as the host measured or estimated it. It is reported, but moves no money.
+    /// Energy in millijoules, as the host measured or estimated it. It is reported, but moves no
+    /// money.
     pub energy_mj: u64,
     /// The method used to determine the energy use.
     pub energy_method: EnergyMethod,
-    /// The host's live reading of its grid's intensity in milligrams of CO2e per kilowatt-hour, if it has a feed. On a
-    /// public network it is reported, but moves no money.
+    /// The host's live reading of its grid's intensity in milligrams of CO2e per kilowatt-hour, if
+    /// it has a feed. On a public network it is reported, but moves no money.
     pub intensity_mg_per_kwh: Option<u64>,
     /// The node that ran the part.
     pub host: NodeId,
@@ -122,7 +149,18 @@ pub struct TaskReport {
 }
 
 /// A task report signed by the host and the agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct TaskReceipt {
     /// The signed report.
     pub report: TaskReport,
@@ -138,10 +176,14 @@ impl TaskReport {
         signing_hash(Domain::TaskReceipt, context, &encode(self))
     }
 
-    /// Returns the id of the [`LockedPayment`](super::LockedPayment) for this report. It covers everything but the
-    /// seal, so the host can derive the output's key from it.
+    /// Returns the id of the [`LockedPayment`](super::LockedPayment) for this report. It covers
+    /// everything but the seal, so the host can derive the output's key from it.
     pub fn payment_id(&self, context: &ChainContext) -> Hash {
-        Self { seal: None, ..*self }.signing_hash(context)
+        Self {
+            seal: None,
+            ..*self
+        }
+        .signing_hash(context)
     }
 
     /// Signs the report with the host key and the agent key.
@@ -158,12 +200,20 @@ impl TaskReport {
 impl TaskReceipt {
     /// Returns whether the host signature is valid for `key`.
     pub fn is_signed_by_host(&self, key: &PublicKey, context: &ChainContext) -> bool {
-        verify(key, self.report.signing_hash(context).as_bytes(), &self.host_signature)
+        verify(
+            key,
+            self.report.signing_hash(context).as_bytes(),
+            &self.host_signature,
+        )
     }
 
     /// Returns whether the agent signature is valid for `key`.
     pub fn is_signed_by_agent(&self, key: &PublicKey, context: &ChainContext) -> bool {
-        verify(key, self.report.signing_hash(context).as_bytes(), &self.agent_signature)
+        verify(
+            key,
+            self.report.signing_hash(context).as_bytes(),
+            &self.agent_signature,
+        )
     }
 }
 

@@ -1,7 +1,8 @@
-//! The faucet: a daily payment from the treasury, so that a newcomer to a test network can pay for its first tasks.
+//! The faucet: a daily payment from the treasury, so that a newcomer to a test network can pay for
+//! its first tasks.
 //!
-//! Each account with a registered node may claim once a day. A daily cap limits what Sybil nodes can take. The faucet is
-//! off unless the genesis or a vote sets both of its parameters.
+//! Each account with a registered node may claim once a day. A daily cap limits what Sybil nodes
+//! can take. The faucet is off unless the genesis or a vote sets both of its parameters.
 
 pub(crate) mod claim;
 mod record;

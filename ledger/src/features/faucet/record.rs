@@ -7,7 +7,9 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Uftns};
 
 /// An account's last claim.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub(crate) struct FaucetRecord {
     /// The day of the claim, in block time, counted from 1970.
     pub(crate) period: u64,
@@ -23,7 +25,9 @@ impl FaucetRecord {
 }
 
 /// Running total of the claims of one day, used to enforce the daily cap.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub(crate) struct FaucetPeriod {
     /// The day, in block time, counted from 1970.
     pub(crate) period: u64,

@@ -1,5 +1,5 @@
-//! Stateless verification of freeze and thaw commands. Nodes apply these commands on receipt, without waiting for a
-//! block.
+//! Stateless verification of freeze and thaw commands. Nodes apply these commands on receipt,
+//! without waiting for a block.
 
 use std::collections::BTreeSet;
 
@@ -27,9 +27,15 @@ pub struct FreezeCommand {
 }
 
 impl FreezeCommand {
-    /// Returns whether enough of these operators signed the command. It is `false` once a vote has replaced the signers.
+    /// Returns whether enough of these operators signed the command. It is `false` once a vote has
+    /// replaced the signers.
     pub fn is_signed_by(&self, operators: &Operators) -> bool {
-        operators.keys.iter().filter(|key| self.signers.contains(key)).count() >= usize::from(operators.threshold)
+        operators
+            .keys
+            .iter()
+            .filter(|key| self.signers.contains(key))
+            .count()
+            >= usize::from(operators.threshold)
     }
 }
 
@@ -69,8 +75,8 @@ pub enum FreezeCommandError {
     /// The command has too many signatures.
     #[error("the command has {found} signatures, the limit is {MAX_SIGNATURES}")]
     TooManySignatures { found: usize },
-    /// A signature is invalid. Every signature must be valid. Otherwise an attacker could append invalid signatures to
-    /// make a replayed command look new.
+    /// A signature is invalid. Every signature must be valid. Otherwise an attacker could append
+    /// invalid signatures to make a replayed command look new.
     #[error("the command has an invalid signature")]
     BadSignature,
     /// Too few operators signed.
@@ -83,7 +89,8 @@ pub enum FreezeCommandError {
     },
 }
 
-/// Verifies a freeze or thaw command without the ledger state: chain, expiry, limits and operator signatures.
+/// Verifies a freeze or thaw command without the ledger state: chain, expiry, limits and operator
+/// signatures.
 pub fn verify_freeze_command(
     order: &SignedTransaction,
     operators: &Operators,
@@ -92,7 +99,10 @@ pub fn verify_freeze_command(
 ) -> Result<FreezeCommand, FreezeCommandError> {
     let tx = &order.tx;
     if tx.context() != *context {
-        return Err(FreezeCommandError::WrongChain { found: tx.chain, expected: context.chain });
+        return Err(FreezeCommandError::WrongChain {
+            found: tx.chain,
+            expected: context.chain,
+        });
     }
     let (scope, reason, until) = match &tx.op {
         Operation::Freeze(freeze) => (freeze.scope, &freeze.reason, Some(freeze.until)),
@@ -100,17 +110,24 @@ pub fn verify_freeze_command(
         other => return Err(FreezeCommandError::OtherOperation(other.name())),
     };
     if now > tx.valid_until {
-        return Err(FreezeCommandError::Expired { valid_until: tx.valid_until, now });
+        return Err(FreezeCommandError::Expired {
+            valid_until: tx.valid_until,
+            now,
+        });
     }
     if reason.is_empty() || reason.len() > MAX_REASON_BYTES {
-        return Err(FreezeCommandError::Reason { bytes: reason.len() });
+        return Err(FreezeCommandError::Reason {
+            bytes: reason.len(),
+        });
     }
     let latest = now.plus_ms(MAX_FREEZE_MS);
     if let Some(until) = until.filter(|until| *until > latest) {
         return Err(FreezeCommandError::TooLong { until, latest });
     }
     if order.signatures.len() > MAX_SIGNATURES {
-        return Err(FreezeCommandError::TooManySignatures { found: order.signatures.len() });
+        return Err(FreezeCommandError::TooManySignatures {
+            found: order.signatures.len(),
+        });
     }
     let hash = tx.signing_hash();
     let signatures = &order.signatures;
@@ -119,9 +136,18 @@ pub fn verify_freeze_command(
     if valid < threshold {
         return Err(FreezeCommandError::BelowThreshold { valid, threshold });
     }
-    if !signatures.iter().all(|keyed| verify(&keyed.key, hash.as_bytes(), &keyed.signature)) {
+    if !signatures
+        .iter()
+        .all(|keyed| verify(&keyed.key, hash.as_bytes(), &keyed.signature))
+    {
         return Err(FreezeCommandError::BadSignature);
     }
     let signers = signatures.iter().map(|keyed| keyed.key).collect();
-    Ok(FreezeCommand { id: tx.id(), scope, reason: reason.clone(), until, signers })
+    Ok(FreezeCommand {
+        id: tx.id(),
+        scope,
+        reason: reason.clone(),
+        until,
+        signers,
+    })
 }

@@ -1,8 +1,9 @@
 //! Freezing and thawing the mesh, or a sector, cluster or agent.
 //!
-//! Three authorities can freeze a scope: the operators, the guardians and a vote ([`Freezer`]). Each has its own
-//! [`FreezeRecord`], and the scope is frozen while any of them exists. One authority therefore cannot shorten the freeze
-//! of another. Only a voted thaw lifts all three, and it leaves a [`FreezeBar`] against new freezes.
+//! Three authorities can freeze a scope: the operators, the guardians and a vote ([`Freezer`]).
+//! Each has its own [`FreezeRecord`], and the scope is frozen while any of them exists. One
+//! authority therefore cannot shorten the freeze of another. Only a voted thaw lifts all three, and
+//! it leaves a [`FreezeBar`] against new freezes.
 
 mod command;
 pub(crate) mod operations;

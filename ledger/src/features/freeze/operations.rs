@@ -1,4 +1,5 @@
-//! Freeze and thaw operations. Operators sign them, nodes apply them on receipt, and the ledger records them.
+//! Freeze and thaw operations. Operators sign them, nodes apply them on receipt, and the ledger
+//! records them.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -15,7 +16,17 @@ use crate::working::{Call, ExecError, WorkingState};
 pub const MAX_REASON_BYTES: usize = 256;
 
 /// Freezes a part of the mesh until a given time.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Freeze {
     /// The part of the mesh to freeze.
     pub scope: Scope,
@@ -26,7 +37,17 @@ pub struct Freeze {
 }
 
 /// Lifts the operators' freeze. The scope must exactly match the frozen scope.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Thaw {
     /// The scope, exactly as it was frozen.
     pub scope: Scope,
@@ -36,7 +57,17 @@ pub struct Thaw {
 
 /// A scope was frozen.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{scope} frozen until {until}")]
 pub struct Frozen {
@@ -47,7 +78,17 @@ pub struct Frozen {
 
 /// A scope was thawed.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{scope} thawed")]
 pub struct Thawed {
@@ -55,7 +96,11 @@ pub struct Thawed {
 }
 
 impl Freeze {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Frozen, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Frozen, ExecError> {
         check_command(working, call, &self.reason)?;
         working.must_know_scope(&self.scope)?;
         working.must_not_be_barred(self.scope)?;
@@ -70,17 +115,32 @@ impl Freeze {
         }
         let scope = self.scope;
         let until = self.until;
-        working.impose_freeze(FreezeRecord { scope, by: Freezer::Operators, reason: self.reason.clone(), until })?;
+        working.impose_freeze(FreezeRecord {
+            scope,
+            by: Freezer::Operators,
+            reason: self.reason.clone(),
+            until,
+        })?;
         Ok(Frozen { scope, until })
     }
 }
 
 impl Thaw {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Thawed, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Thawed, ExecError> {
         check_command(working, call, &self.reason)?;
         let scope = self.scope;
-        if working.lift_freezes(&scope, |freeze| freeze.by == Freezer::Operators)?.is_empty() {
-            let proposal = working.freezes(&scope)?.iter().find_map(|freeze| freeze.by.proposal());
+        if working
+            .lift_freezes(&scope, |freeze| freeze.by == Freezer::Operators)?
+            .is_empty()
+        {
+            let proposal = working
+                .freezes(&scope)?
+                .iter()
+                .find_map(|freeze| freeze.by.proposal());
             let rejection = match proposal {
                 Some(proposal) => Rejection::FrozenByProposal { scope, proposal },
                 None => Rejection::NotFrozen(scope),
@@ -105,14 +165,30 @@ pub(crate) fn expire(
     Ok(voted::prune_bar(working, scope)?)
 }
 
-fn check_command(working: &WorkingState<'_>, call: &Call<'_>, reason: &str) -> Result<(), Rejection> {
-    within(Field::Reason, reason.len() as u64, 1, MAX_REASON_BYTES as u64)?;
+fn check_command(
+    working: &WorkingState<'_>,
+    call: &Call<'_>,
+    reason: &str,
+) -> Result<(), Rejection> {
+    within(
+        Field::Reason,
+        reason.len() as u64,
+        1,
+        MAX_REASON_BYTES as u64,
+    )?;
     let operators = &working.chain.operators;
     // The signatures are already verified, so it is enough to count the operator keys.
-    let signed = call.signatures.iter().filter(|keyed| operators.keys.contains(&keyed.key)).count() as u64;
+    let signed = call
+        .signatures
+        .iter()
+        .filter(|keyed| operators.keys.contains(&keyed.key))
+        .count() as u64;
     let threshold = u64::from(operators.threshold);
     if signed < threshold {
-        return Err(Rejection::NotEnoughOperators { found: signed, threshold });
+        return Err(Rejection::NotEnoughOperators {
+            found: signed,
+            threshold,
+        });
     }
     Ok(())
 }

@@ -13,7 +13,18 @@ use crate::types::{ProposalId, Scope, TimeMs};
 pub const MAX_FREEZE_MS: u64 = 72 * 3_600 * 1_000;
 
 /// The authority that ordered a freeze.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Freezer {
     /// The operators, with a signed command.
@@ -66,7 +77,9 @@ impl FreezeRecord {
 }
 
 /// A period after a voted thaw in which operators and guardians cannot freeze.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct FreezeBar {
     /// The thawed scope.
     pub scope: Scope,
@@ -84,10 +97,15 @@ impl FreezeBar {
         key(Self::PREFIX, &[&encode(scope)])
     }
 
-    /// Checks a freeze of `scope` that is ordered at time `at`. A global bar applies to every scope.
+    /// Checks a freeze of `scope` that is ordered at time `at`. A global bar applies to every
+    /// scope.
     pub fn check(&self, scope: Scope, at: TimeMs) -> Result<(), Rejection> {
         if at < self.until && (self.scope == scope || self.scope == Scope::Global) {
-            return Err(Rejection::FreezeBarred { scope, proposal: self.proposal, until: self.until });
+            return Err(Rejection::FreezeBarred {
+                scope,
+                proposal: self.proposal,
+                until: self.until,
+            });
         }
         Ok(())
     }

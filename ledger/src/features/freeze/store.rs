@@ -1,4 +1,5 @@
-//! Reads and writes of freezes. All writes go through this file, which keeps the global freeze clock in step.
+//! Reads and writes of freezes. All writes go through this file, which keeps the global freeze
+//! clock in step.
 
 use std::mem::discriminant;
 
@@ -19,7 +20,12 @@ impl WorkingState<'_> {
 
     /// Rejects if exactly this scope is frozen.
     pub(crate) fn must_not_be_frozen(&self, scope: Scope) -> Result<(), ExecError> {
-        if let Some(until) = self.freezes(&scope)?.iter().map(|freeze| freeze.until).max() {
+        if let Some(until) = self
+            .freezes(&scope)?
+            .iter()
+            .map(|freeze| freeze.until)
+            .max()
+        {
             return Err(Rejection::Frozen { scope, until }.into());
         }
         Ok(())
@@ -43,7 +49,11 @@ impl WorkingState<'_> {
             Scope::Cluster(cluster) => ClusterRecord::key(*cluster),
             Scope::Agent(agent) => AgentRecord::key(*agent),
         };
-        if self.get(&key)?.is_some() { Ok(()) } else { Err(Rejection::UnknownScope(*scope).into()) }
+        if self.get(&key)?.is_some() {
+            Ok(())
+        } else {
+            Err(Rejection::UnknownScope(*scope).into())
+        }
     }
 
     /// Stores a freeze. It replaces an earlier freeze of the same scope by the same authority.
@@ -63,14 +73,16 @@ impl WorkingState<'_> {
         scope: &Scope,
         is_lifted: impl Fn(&FreezeRecord) -> bool,
     ) -> Result<Vec<FreezeRecord>, StateError> {
-        let (lifted, kept): (Vec<_>, Vec<_>) = self.freezes(scope)?.into_iter().partition(is_lifted);
+        let (lifted, kept): (Vec<_>, Vec<_>) =
+            self.freezes(scope)?.into_iter().partition(is_lifted);
         if !lifted.is_empty() {
             self.store_freezes(scope, kept);
         }
         Ok(lifted)
     }
 
-    /// Lifts the matching freezes of all scopes. The work is bounded by the number of sectors, clusters and agents.
+    /// Lifts the matching freezes of all scopes. The work is bounded by the number of sectors,
+    /// clusters and agents.
     pub(crate) fn lift_freezes_everywhere(
         &mut self,
         is_lifted: impl Fn(&FreezeRecord) -> bool,
@@ -88,7 +100,8 @@ impl WorkingState<'_> {
         for (key, value) in self.scan(FreezeRecord::PREFIX, usize::MAX)? {
             let mut freezes: Vec<FreezeRecord> = decode_record(&key, &value)?;
             for freeze in &mut freezes {
-                freeze.until = leap.reschedule(self, freeze.until, &Due::FreezeEnds(freeze.scope))?;
+                freeze.until =
+                    leap.reschedule(self, freeze.until, &Due::FreezeEnds(freeze.scope))?;
             }
             self.write(key, &freezes);
         }

@@ -15,7 +15,18 @@ use crate::working::{ExecError, WorkingState};
 pub const MAX_VOTED_FREEZE_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// A freeze by vote. Operators can neither thaw nor shorten it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct FreezeChange {
     /// The part of the mesh to freeze.
     pub scope: Scope,
@@ -26,18 +37,37 @@ pub struct FreezeChange {
 impl FreezeChange {
     /// Describes the change.
     pub fn sentences(&self) -> Vec<String> {
-        vec![format!("{} is frozen for {}", self.scope, SpanMs(self.duration_ms))]
+        vec![format!(
+            "{} is frozen for {}",
+            self.scope,
+            SpanMs(self.duration_ms)
+        )]
     }
 
     pub(crate) fn check(&self, working: &WorkingState<'_>) -> Result<(), ExecError> {
-        within(Field::FreezeDuration, self.duration_ms, 1, MAX_VOTED_FREEZE_MS)?;
+        within(
+            Field::FreezeDuration,
+            self.duration_ms,
+            1,
+            MAX_VOTED_FREEZE_MS,
+        )?;
         working.must_know_scope(&self.scope)
     }
 
     /// Puts the freeze in force, for a vote or for the guardians.
-    pub(crate) fn impose(&self, working: &mut WorkingState<'_>, by: Freezer, title: &str) -> Result<(), StateError> {
+    pub(crate) fn impose(
+        &self,
+        working: &mut WorkingState<'_>,
+        by: Freezer,
+        title: &str,
+    ) -> Result<(), StateError> {
         let until = working.now.plus_ms(self.duration_ms);
-        working.impose_freeze(FreezeRecord { scope: self.scope, by, reason: title.to_owned(), until })
+        working.impose_freeze(FreezeRecord {
+            scope: self.scope,
+            by,
+            reason: title.to_owned(),
+            until,
+        })
     }
 
     /// Checks that the guardians may put the freeze in force before the vote ends.
@@ -52,33 +82,52 @@ impl FreezeChange {
         Ok(())
     }
 
-    /// Turns the guardians' freeze into a voted freeze with the same end. Returns `false` if the freeze has already
-    /// expired or been thawed. It then does not start again.
-    pub(crate) fn ratify(&self, working: &mut WorkingState<'_>, proposal: ProposalId) -> Result<bool, StateError> {
-        let Some(freeze) = self.lapse(working, proposal)? else { return Ok(false) };
-        working.impose_freeze(FreezeRecord { by: Freezer::Vote(proposal), ..freeze })?;
+    /// Turns the guardians' freeze into a voted freeze with the same end. Returns `false` if the
+    /// freeze has already expired or been thawed. It then does not start again.
+    pub(crate) fn ratify(
+        &self,
+        working: &mut WorkingState<'_>,
+        proposal: ProposalId,
+    ) -> Result<bool, StateError> {
+        let Some(freeze) = self.lapse(working, proposal)? else {
+            return Ok(false);
+        };
+        working.impose_freeze(FreezeRecord {
+            by: Freezer::Vote(proposal),
+            ..freeze
+        })?;
         Ok(true)
     }
 
-    /// Lifts and returns the guardians' freeze from this proposal. Other freezes of the scope remain.
+    /// Lifts and returns the guardians' freeze from this proposal. Other freezes of the scope
+    /// remain.
     pub(crate) fn lapse(
         &self,
         working: &mut WorkingState<'_>,
         proposal: ProposalId,
     ) -> Result<Option<FreezeRecord>, StateError> {
-        Ok(working.lift_freezes(&self.scope, |freeze| freeze.by == Freezer::Guardians(proposal))?.pop())
+        Ok(working
+            .lift_freezes(&self.scope, |freeze| {
+                freeze.by == Freezer::Guardians(proposal)
+            })?
+            .pop())
     }
 }
 
-/// Checks a thaw by vote. The scope need not be frozen. Otherwise the operators could defeat the proposal by lifting
-/// their freeze just before it opens or executes.
+/// Checks a thaw by vote. The scope need not be frozen. Otherwise the operators could defeat the
+/// proposal by lifting their freeze just before it opens or executes.
 pub(crate) fn check_thaw(working: &WorkingState<'_>, scope: &Scope) -> Result<(), ExecError> {
     // An agent may have left the mesh while it was frozen.
-    if working.freezes(scope)?.is_empty() { working.must_know_scope(scope) } else { Ok(()) }
+    if working.freezes(scope)?.is_empty() {
+        working.must_know_scope(scope)
+    } else {
+        Ok(())
+    }
 }
 
-/// Lifts all freezes of a scope, and bars operators and guardians from freezing it for `bar_ms`. A global thaw
-/// does this for every scope. Returns a freeze for the time that the scope's own freeze had left.
+/// Lifts all freezes of a scope, and bars operators and guardians from freezing it for `bar_ms`. A
+/// global thaw does this for every scope. Returns a freeze for the time that the scope's own freeze
+/// had left.
 pub(crate) fn thaw(
     working: &mut WorkingState<'_>,
     scope: &Scope,
@@ -86,25 +135,45 @@ pub(crate) fn thaw(
     bar_ms: u64,
 ) -> Result<Option<FreezeChange>, StateError> {
     let now = working.now;
-    let left_ms = working.lift_freezes(scope, |_| true)?.iter().map(|freeze| freeze.until.since_ms(now)).max();
+    let left_ms = working
+        .lift_freezes(scope, |_| true)?
+        .iter()
+        .map(|freeze| freeze.until.since_ms(now))
+        .max();
     if *scope == Scope::Global {
         working.lift_freezes_everywhere(|_| true)?;
     }
     let until = now.plus_ms(bar_ms);
     let key = FreezeBar::key(scope);
-    if working.read::<FreezeBar>(&key)?.is_none_or(|bar| bar.until < until) {
-        working.write(key, &FreezeBar { scope: *scope, proposal, until });
+    if working
+        .read::<FreezeBar>(&key)?
+        .is_none_or(|bar| bar.until < until)
+    {
+        working.write(
+            key,
+            &FreezeBar {
+                scope: *scope,
+                proposal,
+                until,
+            },
+        );
         working.schedule(until.plus_ms(MAX_FREEZE_MS), &Due::FreezeEnds(*scope));
     }
     let left_ms = left_ms.filter(|left_ms| *left_ms > 0);
-    Ok(left_ms.map(|duration_ms| FreezeChange { scope: *scope, duration_ms }))
+    Ok(left_ms.map(|duration_ms| FreezeChange {
+        scope: *scope,
+        duration_ms,
+    }))
 }
 
-/// Removes a bar once every command from its period has expired. Until then, a node that was cut off needs the record
-/// to drop the commands that the ledger never recorded.
+/// Removes a bar once every command from its period has expired. Until then, a node that was cut
+/// off needs the record to drop the commands that the ledger never recorded.
 pub(super) fn prune_bar(working: &mut WorkingState<'_>, scope: &Scope) -> Result<(), StateError> {
     let key = FreezeBar::key(scope);
-    if working.read::<FreezeBar>(&key)?.is_some_and(|bar| bar.until.plus_ms(MAX_FREEZE_MS) <= working.now) {
+    if working
+        .read::<FreezeBar>(&key)?
+        .is_some_and(|bar| bar.until.plus_ms(MAX_FREEZE_MS) <= working.now)
+    {
         working.remove(key);
     }
     Ok(())

@@ -9,9 +9,21 @@ use crate::rejection::Rejection;
 use crate::types::Uftns;
 
 /// Limits on governance that the genesis fixes. No vote can change them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Constitution {
-    /// Maximum that ordinary proposals may pay from the treasury in 90 days. More needs a constitutional proposal.
+    /// Maximum that ordinary proposals may pay from the treasury in 90 days. More needs a
+    /// constitutional proposal.
     pub treasury_limit: Uftns,
     /// Floor of `quorum_ppm`.
     pub min_quorum_ppm: u64,
@@ -24,7 +36,12 @@ pub struct Constitution {
 impl Default for Constitution {
     /// Returns the lowest floors, which suit only a test network.
     fn default() -> Self {
-        Self { treasury_limit: Uftns::ftns(1_000), min_quorum_ppm: 10_000, min_voting_ms: 1_000, min_timelock_ms: 0 }
+        Self {
+            treasury_limit: Uftns::ftns(1_000),
+            min_quorum_ppm: 10_000,
+            min_voting_ms: 1_000,
+            min_timelock_ms: 0,
+        }
     }
 }
 
@@ -50,19 +67,37 @@ impl Parameters {
         for (parameter, found) in self.all() {
             let (min, max) = constitution.bounds(parameter);
             if !(min..=max).contains(&found) {
-                return Err(Rejection::ParameterBounds { parameter, found, min, max });
+                return Err(Rejection::ParameterBounds {
+                    parameter,
+                    found,
+                    min,
+                    max,
+                });
             }
         }
         // Each row is a parameter, its minimum, and the parameter that sets this minimum.
         let minimums = [
-            (Parameter::BaseFeeMax, self.get(Parameter::BaseFee), Parameter::BaseFee),
+            (
+                Parameter::BaseFeeMax,
+                self.get(Parameter::BaseFee),
+                Parameter::BaseFee,
+            ),
             // An election must fit in a term.
-            (Parameter::TermMs, super::Rules::of(self).longest_ms(), Parameter::VotingMs),
+            (
+                Parameter::TermMs,
+                super::Rules::of(self).longest_ms(),
+                Parameter::VotingMs,
+            ),
         ];
         for (parameter, min, other) in minimums {
             let found = self.get(parameter);
             if found < min {
-                return Err(Rejection::ParameterConflict { parameter, found, min, other });
+                return Err(Rejection::ParameterConflict {
+                    parameter,
+                    found,
+                    min,
+                    other,
+                });
             }
         }
         Ok(())

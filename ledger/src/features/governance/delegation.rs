@@ -1,6 +1,7 @@
 //! Delegation of voting power. For each topic, the delegations form a forest.
 //!
-//! A delegation stores no amount. The count reads each delegator's power, so payments never touch these records.
+//! A delegation stores no amount. The count reads each delegator's power, so payments never touch
+//! these records.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -19,8 +20,20 @@ use crate::working::{Call, ExecError, WorkingState};
 /// Maximum number of delegations through which power reaches a voter.
 pub const MAX_DELEGATION_DEPTH: usize = 8;
 
-/// Delegates the sender's voting power, or revokes a delegation. It also applies to proposals that are already open.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Delegates the sender's voting power, or revokes a delegation. It also applies to proposals that
+/// are already open.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct DelegateVotes {
     /// The delegate. `None` revokes the delegation.
     pub to: Option<AccountId>,
@@ -30,7 +43,17 @@ pub struct DelegateVotes {
 
 /// A delegation was made or revoked.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "voting power on {} {}",
@@ -43,13 +66,16 @@ pub struct VotesDelegated {
 }
 
 /// An account's delegate for each topic.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub(crate) struct Delegations(pub(crate) BTreeMap<Topic, AccountId>);
 
 impl Delegations {
     /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"gd";
-    /// Key prefix of the reverse index. It maps topic, delegate and delegator to the time of the delegation.
+    /// Key prefix of the reverse index. It maps topic, delegate and delegator to the time of the
+    /// delegation.
     pub(crate) const DELEGATORS: &'static [u8] = b"gD";
 
     pub(crate) fn key(delegator: &AccountId) -> Vec<u8> {
@@ -71,7 +97,11 @@ impl DelegateVotes {
         (self.topics().len() as u64).saturating_mul(10)
     }
 
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<VotesDelegated, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<VotesDelegated, ExecError> {
         if working.kind().is_membership_closed() {
             return Err(Rejection::NoDelegation.into());
         }
@@ -84,8 +114,13 @@ impl DelegateVotes {
         let now = working.now;
         let before: Delegations = working.read(&Delegations::key(&me))?.unwrap_or_default();
         let mut after = before.clone();
-        let index_key = |topic, delegate| key(&Delegations::delegators_of(topic, &delegate), &[&me.0]);
-        for &topic in self.topics().iter().filter(|topic| before.0.get(topic) != self.to.as_ref()) {
+        let index_key =
+            |topic, delegate| key(&Delegations::delegators_of(topic, &delegate), &[&me.0]);
+        for &topic in self
+            .topics()
+            .iter()
+            .filter(|topic| before.0.get(topic) != self.to.as_ref())
+        {
             if let Some(previous) = after.0.remove(&topic) {
                 working.remove(index_key(topic, previous));
             }
@@ -103,12 +138,21 @@ impl DelegateVotes {
         } else {
             working.write(Delegations::key(&me), &after);
         }
-        Ok(VotesDelegated { to: self.to, topic: self.topic })
+        Ok(VotesDelegated {
+            to: self.to,
+            topic: self.topic,
+        })
     }
 }
 
-/// Rejects a delegation that would close a cycle, or whose chain of delegates is too long to follow.
-fn check_chain(working: &WorkingState<'_>, topic: Topic, me: &AccountId, to: AccountId) -> Result<(), ExecError> {
+/// Rejects a delegation that would close a cycle, or whose chain of delegates is too long to
+/// follow.
+fn check_chain(
+    working: &WorkingState<'_>,
+    topic: Topic,
+    me: &AccountId,
+    to: AccountId,
+) -> Result<(), ExecError> {
     let mut delegate = to;
     for _ in 0..MAX_DELEGATION_DEPTH {
         if delegate == *me {
@@ -119,7 +163,11 @@ fn check_chain(working: &WorkingState<'_>, topic: Topic, me: &AccountId, to: Acc
             None => return Ok(()),
         }
     }
-    Err(Rejection::DelegationTooDeep { to, max: MAX_DELEGATION_DEPTH as u64 }.into())
+    Err(Rejection::DelegationTooDeep {
+        to,
+        max: MAX_DELEGATION_DEPTH as u64,
+    }
+    .into())
 }
 
 pub(crate) fn delegate_of(
@@ -127,7 +175,9 @@ pub(crate) fn delegate_of(
     topic: Topic,
     delegator: &AccountId,
 ) -> Result<Option<AccountId>, StateError> {
-    Ok(working.read::<Delegations>(&Delegations::key(delegator))?.and_then(|all| all.0.get(&topic).copied()))
+    Ok(working
+        .read::<Delegations>(&Delegations::key(delegator))?
+        .and_then(|all| all.0.get(&topic).copied()))
 }
 
 /// Returns the first direct delegator with an id above `after`, and the time of its delegation.
@@ -137,5 +187,7 @@ pub(super) fn next_delegator(
     delegate: &AccountId,
     after: Option<AccountId>,
 ) -> Result<Option<(AccountId, TimeMs)>, StateError> {
-    Ok(working.scan_owned(&Delegations::delegators_of(topic, delegate), after, 1)?.pop())
+    Ok(working
+        .scan_owned(&Delegations::delegators_of(topic, delegate), after, 1)?
+        .pop())
 }

@@ -1,8 +1,10 @@
-//! The emergency track: guardians put a freeze or a denial in force, and the vote on it is the ratification.
+//! The emergency track: guardians put a freeze or a denial in force, and the vote on it is the
+//! ratification.
 //!
-//! An act that is not ratified lapses, and the guardians who signed it cannot sign another until a vote can have
-//! replaced them. The suspension applies to all scopes and targets. Otherwise they could keep an agent stopped without
-//! a vote, by denying it, then freezing it, then freezing its cluster, and so on.
+//! An act that is not ratified lapses, and the guardians who signed it cannot sign another until a
+//! vote can have replaced them. The suspension applies to all scopes and targets. Otherwise they
+//! could keep an agent stopped without a vote, by denying it, then freezing it, then freezing its
+//! cluster, and so on.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -18,14 +20,28 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, ProposalId, TimeMs};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// A guardian's signal to put an open freeze or deny proposal in force at once. It takes two thirds of the guardians.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A guardian's signal to put an open freeze or deny proposal in force at once. It takes two thirds
+/// of the guardians.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct EnactProposal {
     pub proposal: ProposalId,
 }
 
 /// A period in which a guardian cannot enact proposals.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub(crate) struct Suspension {
     /// The proposal whose act lapsed.
     proposal: ProposalId,
@@ -66,12 +82,17 @@ impl EnactProposal {
         let mut proposal = working.proposal(self.proposal)?;
         let act = Act::of(&proposal)?;
         if proposal.status != ProposalStatus::Active || working.now >= proposal.voting_ends {
-            return Err(Rejection::VotingEnded { proposal: proposal.id, at: proposal.voting_ends }.into());
+            return Err(Rejection::VotingEnded {
+                proposal: proposal.id,
+                at: proposal.voting_ends,
+            }
+            .into());
         }
         if proposal.track == Track::Emergency {
             return Err(Rejection::AlreadyDone(Done::Enacted(proposal.id)).into());
         }
-        if let Some(Suspension { proposal, until }) = working.read(&Suspension::key(&call.account))?
+        if let Some(Suspension { proposal, until }) =
+            working.read(&Suspension::key(&call.account))?
             && working.now < until
         {
             return Err(Rejection::GuardianSuspended { proposal, until }.into());
@@ -83,7 +104,9 @@ impl EnactProposal {
         let signalled = guardians::signal(working, &mut proposal, &call.account)?;
         if signalled.is_reached() {
             match &act {
-                Act::Freeze(freeze) => freeze.impose(working, Freezer::Guardians(proposal.id), &proposal.title)?,
+                Act::Freeze(freeze) => {
+                    freeze.impose(working, Freezer::Guardians(proposal.id), &proposal.title)?
+                }
                 Act::Deny(denial) => denial.enact(working, proposal.id),
             }
             proposal.track = Track::Emergency;
@@ -93,7 +116,8 @@ impl EnactProposal {
     }
 }
 
-/// Makes the act of a proposal on the emergency track permanent and sets its `undo`, or lets the act lapse.
+/// Makes the act of a proposal on the emergency track permanent and sets its `undo`, or lets the
+/// act lapse.
 pub(super) fn settle(
     working: &mut WorkingState<'_>,
     proposal: &mut Proposal,
@@ -102,8 +126,12 @@ pub(super) fn settle(
     let act = Act::of(proposal)?;
     if is_ratified {
         proposal.undo = match act {
-            Act::Freeze(freeze) => freeze.ratify(working, proposal.id)?.then_some(ProposalKind::Thaw(freeze.scope)),
-            Act::Deny(denial) => denial.ratify(working, proposal.id)?.map(ProposalKind::Policy),
+            Act::Freeze(freeze) => freeze
+                .ratify(working, proposal.id)?
+                .then_some(ProposalKind::Thaw(freeze.scope)),
+            Act::Deny(denial) => denial
+                .ratify(working, proposal.id)?
+                .map(ProposalKind::Policy),
         };
         return Ok(());
     }
@@ -117,8 +145,17 @@ pub(super) fn settle(
 fn suspend_signers(working: &mut WorkingState<'_>, proposal: &Proposal) -> Result<(), StateError> {
     let until = working.now.plus_ms(proposal.rules.replacement_ms());
     for key in proposal.guardians.iter().map(Suspension::key) {
-        if working.read::<Suspension>(&key)?.is_none_or(|earlier| earlier.until < until) {
-            working.write(key, &Suspension { proposal: proposal.id, until });
+        if working
+            .read::<Suspension>(&key)?
+            .is_none_or(|earlier| earlier.until < until)
+        {
+            working.write(
+                key,
+                &Suspension {
+                    proposal: proposal.id,
+                    until,
+                },
+            );
         }
     }
     Ok(())

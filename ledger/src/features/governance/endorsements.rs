@@ -16,18 +16,35 @@ use crate::working::{ExecError, WorkingState};
 const MIN_ENDORSEMENTS: u64 = 2;
 
 /// How many reviewers support a declaration or an award.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Endorsements {
     /// Number of current reviewers that have endorsed it.
     pub found: u64,
-    /// More than half of the current reviewers, not counting the account that benefits, and at least 2.
+    /// More than half of the current reviewers, not counting the account that benefits, and at
+    /// least 2.
     pub needed: u64,
 }
 
 impl Endorsements {
-    /// Returns the number of endorsements needed, given the number of reviewers other than the account that benefits.
+    /// Returns the number of endorsements needed, given the number of reviewers other than the
+    /// account that benefits.
     pub fn needed_of(reviewers: usize) -> u64 {
-        let majority = if Defence::ReviewerMajority.is_on() { majority_of(reviewers) as u64 } else { 0 };
+        let majority = if Defence::ReviewerMajority.is_on() {
+            majority_of(reviewers) as u64
+        } else {
+            0
+        };
         majority.max(MIN_ENDORSEMENTS)
     }
 
@@ -39,12 +56,17 @@ impl Endorsements {
 
 impl fmt::Display for Endorsements {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "endorsed by {} of the {} reviewers needed", self.found, self.needed)
+        write!(
+            f,
+            "endorsed by {} of the {} reviewers needed",
+            self.found, self.needed
+        )
     }
 }
 
 impl WorkingState<'_> {
-    /// Adds `reviewer` to the endorsers of something that benefits `subject`, and drops former reviewers.
+    /// Adds `reviewer` to the endorsers of something that benefits `subject`, and drops former
+    /// reviewers.
     pub(crate) fn endorse(
         &self,
         endorsers: &mut BTreeSet<AccountId>,
@@ -59,9 +81,12 @@ impl WorkingState<'_> {
         others.retain(|account| account != subject);
         endorsers.retain(|account| others.contains(account));
         let is_new = endorsers.insert(*reviewer);
-        let endorsements =
-            Endorsements { found: endorsers.len() as u64, needed: Endorsements::needed_of(others.len()) };
-        // A repeated endorsement is useful only if other reviewers have left since, so that fewer are needed.
+        let endorsements = Endorsements {
+            found: endorsers.len() as u64,
+            needed: Endorsements::needed_of(others.len()),
+        };
+        // A repeated endorsement is useful only if other reviewers have left since, so that fewer
+        // are needed.
         if !is_new && !endorsements.is_majority() {
             return Err(Rejection::AlreadyDone(Done::Endorsed).into());
         }

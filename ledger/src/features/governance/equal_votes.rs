@@ -1,6 +1,8 @@
-//! Voting in a private mesh. Each member has one vote, and voting ends as soon as the result is certain.
+//! Voting in a private mesh. Each member has one vote, and voting ends as soon as the result is
+//! certain.
 //!
-//! The electorate is the members at the end of the block that opens the proposal, minus those removed since.
+//! The electorate is the members at the end of the block that opens the proposal, minus those
+//! removed since.
 
 use std::collections::BTreeMap;
 
@@ -14,39 +16,66 @@ use crate::types::{AccountId, TimeMs};
 use crate::working::leap::Leap;
 use crate::working::{ExecError, WorkingState};
 
-/// Maximum number of unsettled proposals whose electorate is updated when a member is removed or time goes back.
+/// Maximum number of unsettled proposals whose electorate is updated when a member is removed or
+/// time goes back.
 const MAX_UPDATED: usize = 1_000;
 /// Number of unsettled proposals from which only operators may open more.
 const MAX_UNSETTLED: usize = 100;
 
 /// Returns the number of members that may vote on a new proposal.
 pub(super) fn electorate(working: &WorkingState<'_>) -> Result<u64, StateError> {
-    Ok(working.members()?.iter().filter(|member| member.may_vote(working.now)).count() as u64)
+    Ok(working
+        .members()?
+        .iter()
+        .filter(|member| member.may_vote(working.now))
+        .count() as u64)
 }
 
-/// Rejects a change to a private mesh unless its proposer is an operator now. Members are often asleep, so one vote
-/// can be a majority.
-pub(super) fn check_proposer(working: &WorkingState<'_>, proposal: &Proposal) -> Result<(), ExecError> {
-    let needs_operator = working.kind().is_membership_closed() && proposal.kind != ProposalKind::Text;
+/// Rejects a change to a private mesh unless its proposer is an operator now. Members are often
+/// asleep, so one vote can be a majority.
+pub(super) fn check_proposer(
+    working: &WorkingState<'_>,
+    proposal: &Proposal,
+) -> Result<(), ExecError> {
+    let needs_operator =
+        working.kind().is_membership_closed() && proposal.kind != ProposalKind::Text;
     match proposal.proposer {
         Some(proposer) if needs_operator => working.must_be_operator(&proposer).map(drop),
         _ => Ok(()),
     }
 }
 
-/// Limits the proposals of plain members. They cost nothing, and could otherwise push an operator's proposal beyond
-/// [`MAX_UPDATED`], where the vote of a removed member would still count.
-pub(super) fn check_room(working: &WorkingState<'_>, proposer: &AccountId) -> Result<(), ExecError> {
-    if !working.kind().is_membership_closed() || working.is_operator(&working.must_be_member(proposer)?) {
+/// Limits the proposals of plain members. They cost nothing, and could otherwise push an operator's
+/// proposal beyond [`MAX_UPDATED`], where the vote of a removed member would still count.
+pub(super) fn check_room(
+    working: &WorkingState<'_>,
+    proposer: &AccountId,
+) -> Result<(), ExecError> {
+    if !working.kind().is_membership_closed()
+        || working.is_operator(&working.must_be_member(proposer)?)
+    {
         return Ok(());
     }
     let found = lifecycle::unsettled(working, MAX_UPDATED)?.len() as u64;
     let max = MAX_UNSETTLED as u64;
-    if found < max { Ok(()) } else { Err(Rejection::TooMany { what: Limit::Proposals, found, max }.into()) }
+    if found < max {
+        Ok(())
+    } else {
+        Err(Rejection::TooMany {
+            what: Limit::Proposals,
+            found,
+            max,
+        }
+        .into())
+    }
 }
 
-/// Ends the voting now if the missing votes cannot change the result. The next block then counts the votes.
-pub(super) fn end_if_certain(working: &mut WorkingState<'_>, proposal: &mut Proposal) -> Result<(), StateError> {
+/// Ends the voting now if the missing votes cannot change the result. The next block then counts
+/// the votes.
+pub(super) fn end_if_certain(
+    working: &mut WorkingState<'_>,
+    proposal: &mut Proposal,
+) -> Result<(), StateError> {
     // The number of members bounds this count.
     let mut count = Count::default();
     let mut steps = usize::MAX;
@@ -58,7 +87,10 @@ pub(super) fn end_if_certain(working: &mut WorkingState<'_>, proposal: &mut Prop
         proposal.verdict(&tally).is_ok()
     };
     let passes = passes_with(Choice::Abstain, 0);
-    if Choice::ALL.iter().all(|choice| passes_with(*choice, missing) == passes) {
+    if Choice::ALL
+        .iter()
+        .all(|choice| passes_with(*choice, missing) == passes)
+    {
         lifecycle::unschedule(working, proposal);
         proposal.voting_ends = working.now;
         proposal.was_passing = Some(passes);
@@ -69,7 +101,10 @@ pub(super) fn end_if_certain(working: &mut WorkingState<'_>, proposal: &mut Prop
 }
 
 /// Takes a removed member out of the electorate of every open proposal, and discards its votes.
-pub(crate) fn withdraw(working: &mut WorkingState<'_>, member: &MemberRecord) -> Result<(), StateError> {
+pub(crate) fn withdraw(
+    working: &mut WorkingState<'_>,
+    member: &MemberRecord,
+) -> Result<(), StateError> {
     for (id, snapshot) in lifecycle::unsettled(working, MAX_UPDATED)? {
         let mut proposal: Proposal = working.must_read(&Proposal::key(id))?;
         // The electorate of a proposal from this block has not been counted yet.
@@ -84,8 +119,8 @@ pub(crate) fn withdraw(working: &mut WorkingState<'_>, member: &MemberRecord) ->
     Ok(())
 }
 
-/// Moves all admissions and openings before a block whose time has gone back. Their order decides who may vote, so it
-/// is preserved.
+/// Moves all admissions and openings before a block whose time has gone back. Their order decides
+/// who may vote, so it is preserved.
 pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError> {
     let mut members = working.members()?;
     let mut proposals: Vec<Proposal> = Vec::new();
@@ -115,12 +150,16 @@ pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError
 }
 
 /// Lets each vote and timelock keep the time that it had left before a leap.
-pub(crate) fn shift_deadlines(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), StateError> {
+pub(crate) fn shift_deadlines(
+    working: &mut WorkingState<'_>,
+    leap: Leap,
+) -> Result<(), StateError> {
     for (id, _) in lifecycle::unsettled(working, MAX_UPDATED)? {
         let mut proposal: Proposal = working.must_read(&Proposal::key(id))?;
         match (proposal.status, proposal.executes_at) {
             (ProposalStatus::Active, _) => {
-                proposal.voting_ends = leap.reschedule(working, proposal.voting_ends, &Due::VotingEnds(id))?;
+                proposal.voting_ends =
+                    leap.reschedule(working, proposal.voting_ends, &Due::VotingEnds(id))?;
             }
             (ProposalStatus::Queued, Some(at)) => {
                 proposal.executes_at = Some(leap.reschedule(working, at, &Due::Execute(id))?);

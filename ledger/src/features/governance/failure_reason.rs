@@ -13,7 +13,9 @@ tagged_enum! {
         10 CanaryOutsideBound { outside: u64, sectors: u64 }
             => "the metric was outside the bound in {outside} of the canary's {sectors} sectors";
         11 CanaryUnconfirmed { within: u64, needed: u64 }
-            => "{within} sectors confirmed the bound and {needed} were needed; reports or samples were missing";
-        12 CanarySuperseded => "another proposal changed the parameter for the whole mesh while the canary ran";
+            => "{within} sectors confirmed the bound and {needed} were needed; reports or samples \
+                were missing";
+        12 CanarySuperseded => "another proposal changed the parameter for the whole mesh while \
+            the canary ran";
     }
 }

@@ -23,8 +23,19 @@ named_enum! {
     }
 }
 
-/// Attaches a finding to an unsettled proposal, replacing the sender's earlier one. The sender must be a reviewer.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Attaches a finding to an unsettled proposal, replacing the sender's earlier one. The sender must
+/// be a reviewer.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct AttachFinding {
     pub proposal: ProposalId,
     pub assessment: Assessment,
@@ -34,7 +45,17 @@ pub struct AttachFinding {
 
 /// A finding was attached.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("finding attached to proposal {proposal}: {assessment}")]
 pub struct FindingAttached {
@@ -43,7 +64,17 @@ pub struct FindingAttached {
 }
 
 /// One reviewer's finding on a proposal.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Finding {
     pub assessment: Assessment,
     pub text: String,
@@ -57,7 +88,8 @@ impl Finding {
     /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"gr";
 
-    /// Returns the key prefix of all findings on one proposal. The reviewer's account id follows it.
+    /// Returns the key prefix of all findings on one proposal. The reviewer's account id follows
+    /// it.
     pub(crate) fn keys_of(id: ProposalId) -> Vec<u8> {
         key(Self::PREFIX, &[&id.0.to_be_bytes()])
     }
@@ -68,15 +100,39 @@ impl AttachFinding {
         text::weight(self.text.len()).saturating_add(10)
     }
 
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<FindingAttached, ExecError> {
-        within(Field::Finding, self.text.len() as u64, 1, MAX_FINDING_BYTES as u64)?;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<FindingAttached, ExecError> {
+        within(
+            Field::Finding,
+            self.text.len() as u64,
+            1,
+            MAX_FINDING_BYTES as u64,
+        )?;
         working.must_hold(ElectedRole::Reviewer, &call.account)?;
-        let Self { proposal, assessment, .. } = *self;
+        let Self {
+            proposal,
+            assessment,
+            ..
+        } = *self;
         if working.proposal(proposal)?.status.is_settled() {
             return Err(Rejection::AlreadyDone(Done::ProposalSettled(proposal)).into());
         }
-        let finding = Finding { assessment, text: self.text.clone(), at: working.now, transaction: call.id };
-        working.write(key(&Finding::keys_of(proposal), &[&call.account.0]), &finding);
-        Ok(FindingAttached { proposal, assessment })
+        let finding = Finding {
+            assessment,
+            text: self.text.clone(),
+            at: working.now,
+            transaction: call.id,
+        };
+        working.write(
+            key(&Finding::keys_of(proposal), &[&call.account.0]),
+            &finding,
+        );
+        Ok(FindingAttached {
+            proposal,
+            assessment,
+        })
     }
 }

@@ -11,16 +11,37 @@ use crate::rejection::{Done, Rejection};
 use crate::types::{AccountId, ProposalId};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// A guardian's signal to cancel a queued proposal. The proposal is cancelled once two thirds of the guardians have
-/// signalled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A guardian's signal to cancel a queued proposal. The proposal is cancelled once two thirds of
+/// the guardians have signalled.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct CancelProposal {
     pub proposal: ProposalId,
 }
 
 /// A guardian's signal was recorded.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{signals} of the {needed} guardians needed have signalled on proposal {proposal}")]
 pub struct GuardianSignalled {
@@ -53,7 +74,13 @@ impl CancelProposal {
         }
         let signalled = signal(working, &mut proposal, &call.account)?;
         if signalled.is_reached() {
-            lifecycle::settle(working, &mut proposal, ProposalStatus::Canceled, None, &mut Vec::new())?;
+            lifecycle::settle(
+                working,
+                &mut proposal,
+                ProposalStatus::Canceled,
+                None,
+                &mut Vec::new(),
+            )?;
         } else {
             working.store_proposal(&proposal);
         }
@@ -61,18 +88,23 @@ impl CancelProposal {
     }
 }
 
-/// Adds a guardian's signal to a proposal, and drops the signals of former guardians. The caller stores the proposal.
+/// Adds a guardian's signal to a proposal, and drops the signals of former guardians. The caller
+/// stores the proposal.
 pub(super) fn signal(
     working: &WorkingState<'_>,
     proposal: &mut Proposal,
     guardian: &AccountId,
 ) -> Result<GuardianSignalled, ExecError> {
     let needed = add_signal(working, &mut proposal.guardians, guardian)?;
-    Ok(GuardianSignalled { proposal: proposal.id, signals: proposal.guardians.len() as u64, needed })
+    Ok(GuardianSignalled {
+        proposal: proposal.id,
+        signals: proposal.guardians.len() as u64,
+        needed,
+    })
 }
 
-/// Adds `guardian` to those that have signalled, and drops former guardians. Returns the number of signals needed: two
-/// thirds of the current guardians, rounded up.
+/// Adds `guardian` to those that have signalled, and drops former guardians. Returns the number of
+/// signals needed: two thirds of the current guardians, rounded up.
 pub(crate) fn add_signal(
     working: &WorkingState<'_>,
     signals: &mut BTreeSet<AccountId>,
@@ -84,7 +116,8 @@ pub(crate) fn add_signal(
     let is_new = signals.insert(*guardian);
     let needed = (guardians.len() as u64).saturating_mul(2).div_ceil(3);
     let is_reached = signals.len() as u64 >= needed;
-    // A repeated signal is useful only if other guardians have left since, so that fewer signals are needed.
+    // A repeated signal is useful only if other guardians have left since, so that fewer signals
+    // are needed.
     if !is_new && !is_reached {
         return Err(Rejection::AlreadyDone(Done::GuardianSignalled).into());
     }

@@ -1,7 +1,8 @@
 //! Governance: proposals, votes, delegation and elected offices.
 //!
-//! A [`Proposal`] names one change, its [`ProposalKind`]. The kind decides the [`Track`], and so the majority that is
-//! needed. A proposal that passes waits for its timelock, and then the ledger executes it.
+//! A [`Proposal`] names one change, its [`ProposalKind`]. The kind decides the [`Track`], and so
+//! the majority that is needed. A proposal that passes waits for its timelock, and then the ledger
+//! executes it.
 //!
 //! ```text
 //!            ┌─ Defeated      ┌─ Canceled      ┌─ RolledBack
@@ -23,8 +24,8 @@
 //! - Power is linear in tokens, and a token counts at most once per proposal.
 //! - A proposal's [`Rules`] are fixed when it opens.
 //! - An execution that fails changes nothing.
-//! - Two thirds of the power can always pass and execute a proposal. No parameter value, freeze or guardian can prevent
-//!   it.
+//! - Two thirds of the power can always pass and execute a proposal. No parameter value, freeze or
+//!   guardian can prevent it.
 //! - The work per block is bounded, however many proposals, votes and delegations there are.
 
 pub mod canary;
@@ -62,8 +63,8 @@ pub use endorsements::Endorsements;
 pub use failure_reason::FailureReason;
 pub use findings::{Assessment, Finding};
 pub use kinds::{
-    CarbonTableChange, CreditImport, MAX_CHANGES, ParameterChange, ProposalKind, RoleChange, SeatChange, Stream,
-    TREASURY_PERIOD_MS, TreasuryPayment,
+    CarbonTableChange, CreditImport, MAX_CHANGES, ParameterChange, ProposalKind, RoleChange,
+    SeatChange, Stream, TREASURY_PERIOD_MS, TreasuryPayment,
 };
 pub use proposal::Proposal;
 pub use roles::MAX_HOLDERS;

@@ -27,13 +27,15 @@ pub struct Proposal {
     pub deposit: Uftns,
     /// Block time at which the proposal was opened.
     pub opened_at: TimeMs,
-    /// Height of the block that opened the proposal. Only tokens held since the end of that block count.
+    /// Height of the block that opened the proposal. Only tokens held since the end of that block
+    /// count.
     pub snapshot: Height,
     /// All voting power at the snapshot: uFTNS on a public network, and votes in a private mesh.
     pub total_power: u64,
     /// Time at which voting ends.
     pub voting_ends: TimeMs,
-    /// Whether the proposal was passing when the last tenth of the voting period began. `None` before that.
+    /// Whether the proposal was passing when the last tenth of the voting period began. `None`
+    /// before that.
     pub was_passing: Option<bool>,
     /// Whether a late swing has extended the vote.
     pub is_extended: bool,
@@ -55,7 +57,8 @@ pub struct Proposal {
 impl Proposal {
     /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"gp";
-    /// Key prefix of the index of unsettled proposals. It maps each id to the id and the snapshot height.
+    /// Key prefix of the index of unsettled proposals. It maps each id to the id and the snapshot
+    /// height.
     pub(crate) const UNSETTLED: &'static [u8] = b"gu";
 
     pub(crate) fn key(id: ProposalId) -> Vec<u8> {
@@ -66,9 +69,12 @@ impl Proposal {
         key(Self::UNSETTLED, &[&id.0.to_be_bytes()])
     }
 
-    /// Returns the turnout that the proposal needs, in the unit of [`Proposal::total_power`]. It is at least 1.
+    /// Returns the turnout that the proposal needs, in the unit of [`Proposal::total_power`]. It is
+    /// at least 1.
     pub fn quorum(&self) -> u64 {
-        let quorum = u128::from(self.total_power).saturating_mul(self.rules.quorum_ppm.into()).div_ceil(1_000_000);
+        let quorum = u128::from(self.total_power)
+            .saturating_mul(self.rules.quorum_ppm.into())
+            .div_ceil(1_000_000);
         u64::try_from(quorum).unwrap_or(u64::MAX).max(1)
     }
 
@@ -88,26 +94,33 @@ impl Proposal {
         }
     }
 
-    /// Returns whether the deposit is refunded with this tally. It is if the proposal passes, or if the quorum is met and
-    /// at least a tenth of the turnout is yes.
+    /// Returns whether the deposit is refunded with this tally. It is if the proposal passes, or if
+    /// the quorum is met and at least a tenth of the turnout is yes.
     pub fn refunds_deposit(&self, tally: &Tally) -> bool {
-        self.verdict(tally).is_ok() || (tally.turnout() >= self.quorum() && tally.yes >= tally.turnout().div_ceil(10))
+        self.verdict(tally).is_ok()
+            || (tally.turnout() >= self.quorum() && tally.yes >= tally.turnout().div_ceil(10))
     }
 
     /// Returns the earliest time at which the proposal can execute if it passes.
     pub fn earliest_execution(&self) -> TimeMs {
-        self.executes_at.unwrap_or_else(|| self.execution_after(self.voting_ends))
+        self.executes_at
+            .unwrap_or_else(|| self.execution_after(self.voting_ends))
     }
 
     /// Returns the time of execution if the proposal passes at `passed_at`.
     pub(super) fn execution_after(&self, passed_at: TimeMs) -> TimeMs {
-        passed_at.plus_ms(self.rules.timelock_ms).max(self.not_before.unwrap_or(passed_at))
+        passed_at
+            .plus_ms(self.rules.timelock_ms)
+            .max(self.not_before.unwrap_or(passed_at))
     }
 
     /// Rejects unless voting is open at `now`.
     pub(crate) fn must_be_open(&self, now: TimeMs) -> Result<(), Rejection> {
         if self.status != ProposalStatus::Active || now >= self.voting_ends {
-            return Err(Rejection::VotingEnded { proposal: self.id, at: self.voting_ends });
+            return Err(Rejection::VotingEnded {
+                proposal: self.id,
+                at: self.voting_ends,
+            });
         }
         Ok(())
     }
@@ -116,7 +129,9 @@ impl Proposal {
 impl WorkingState<'_> {
     /// Loads a proposal, or rejects an unknown id.
     pub(crate) fn proposal(&self, id: ProposalId) -> Result<Proposal, ExecError> {
-        Ok(self.read(&Proposal::key(id))?.ok_or(Rejection::UnknownProposal(id))?)
+        Ok(self
+            .read(&Proposal::key(id))?
+            .ok_or(Rejection::UnknownProposal(id))?)
     }
 
     pub(crate) fn store_proposal(&mut self, proposal: &Proposal) {

@@ -1,7 +1,7 @@
 //! Opening and withdrawing a proposal.
 //!
-//! The number of open proposals is not limited, so spam cannot displace a real proposal. A deposit deters spam instead.
-//! A private mesh has no deposit, so it limits the proposals of plain members.
+//! The number of open proposals is not limited, so spam cannot displace a real proposal. A deposit
+//! deters spam instead. A private mesh has no deposit, so it limits the proposals of plain members.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    MAX_DESCRIPTION_BYTES, MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, Rules, Tally, Track, equal_votes,
-    lifecycle, text,
+    MAX_DESCRIPTION_BYTES, MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, Rules, Tally,
+    Track, equal_votes, lifecycle, text,
 };
 use crate::codec::encode;
 use crate::features::upgrades;
@@ -25,7 +25,17 @@ use crate::working::{Call, ExecError, WorkingState};
 const MAX_DELAY_MS: u64 = 365 * PERIOD_MS;
 
 /// Opens a proposal for voting. It is rejected if the change would fail today.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Propose {
     /// The title, 1 to 200 bytes.
     pub title: String,
@@ -39,15 +49,37 @@ pub struct Propose {
     pub not_before: Option<TimeMs>,
 }
 
-/// Withdraws the sender's own proposal before it executes. During the vote, this costs half of the deposit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Withdraws the sender's own proposal before it executes. During the vote, this costs half of the
+/// deposit.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct WithdrawProposal {
     pub proposal: ProposalId,
 }
 
 /// A proposal was opened.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("proposal {proposal} opened on the {track} track, voting ends at {voting_ends}")]
 pub struct Proposed {
@@ -59,7 +91,17 @@ pub struct Proposed {
 
 /// A proposal was withdrawn.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("proposal {proposal} withdrawn, {forfeited} of the deposit forfeited")]
 pub struct ProposalWithdrawn {
@@ -71,16 +113,35 @@ pub struct ProposalWithdrawn {
 impl Propose {
     /// Returns a proposal without a description, which executes as soon as possible.
     pub fn new(title: impl Into<String>, kind: ProposalKind) -> Self {
-        Self { title: title.into(), description: String::new(), kind, not_before: None }
+        Self {
+            title: title.into(),
+            description: String::new(),
+            kind,
+            not_before: None,
+        }
     }
 
     pub(crate) fn weight(&self) -> u64 {
         text::weight(encode(self).len()).saturating_add(50)
     }
 
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Proposed, ExecError> {
-        within(Field::Title, self.title.len() as u64, 1, MAX_TITLE_BYTES as u64)?;
-        within(Field::About, self.description.len() as u64, 0, MAX_DESCRIPTION_BYTES as u64)?;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Proposed, ExecError> {
+        within(
+            Field::Title,
+            self.title.len() as u64,
+            1,
+            MAX_TITLE_BYTES as u64,
+        )?;
+        within(
+            Field::About,
+            self.description.len() as u64,
+            0,
+            MAX_DESCRIPTION_BYTES as u64,
+        )?;
         if let Some(control) = self.title.chars().find(|letter| letter.is_control())
             && upgrades::protocol(working)?.version >= upgrades::PLAIN_TITLES
         {
@@ -97,21 +158,38 @@ impl Propose {
         proposal.deposit = self.deposit(working, &call.account)?;
         working.debit(&call.account, proposal.deposit)?;
         lifecycle::open(working, &proposal)?;
-        Ok(Proposed { proposal: proposal.id, track: proposal.track, voting_ends: proposal.voting_ends })
+        Ok(Proposed {
+            proposal: proposal.id,
+            track: proposal.track,
+            voting_ends: proposal.voting_ends,
+        })
     }
 
-    /// Returns the proposer's deposit. Accounts cannot pool their funds during a global freeze, so a proposal to end it
-    /// takes at most half of the proposer's balance. To deter spam, it still takes a hundredth of the usual deposit.
-    fn deposit(&self, working: &WorkingState<'_>, proposer: &AccountId) -> Result<Uftns, StateError> {
-        let usual = deposit(working.parameter(Parameter::ProposalDeposit), &working.globals().totals);
-        if working.globals().frozen_since.is_none() || self.kind != ProposalKind::Thaw(Scope::Global) {
+    /// Returns the proposer's deposit. Accounts cannot pool their funds during a global freeze, so
+    /// a proposal to end it takes at most half of the proposer's balance. To deter spam, it still
+    /// takes a hundredth of the usual deposit.
+    fn deposit(
+        &self,
+        working: &WorkingState<'_>,
+        proposer: &AccountId,
+    ) -> Result<Uftns, StateError> {
+        let usual = deposit(
+            working.parameter(Parameter::ProposalDeposit),
+            &working.globals().totals,
+        );
+        if working.globals().frozen_since.is_none()
+            || self.kind != ProposalKind::Thaw(Scope::Global)
+        {
             return Ok(usual);
         }
-        let balance = working.peek_account(proposer)?.map_or(0, |account| account.balance.0);
+        let balance = working
+            .peek_account(proposer)?
+            .map_or(0, |account| account.balance.0);
         Ok(Uftns(balance.div_ceil(2).max(usual.0.div_ceil(100))).min(usual))
     }
 
-    /// Checks the change, and returns the next proposal without a proposer or a deposit. Writes nothing.
+    /// Checks the change, and returns the next proposal without a proposer or a deposit. Writes
+    /// nothing.
     pub(crate) fn draft(&self, working: &WorkingState<'_>) -> Result<Proposal, ExecError> {
         self.kind.check(working)?;
         let rules = Rules::of(&working.chain.parameters);
@@ -142,8 +220,8 @@ impl Propose {
     }
 }
 
-/// Returns the deposit for a new proposal. It is at most 0.1 % of all voting power, so that no value of the parameter
-/// can prevent proposing.
+/// Returns the deposit for a new proposal. It is at most 0.1 % of all voting power, so that no
+/// value of the parameter can prevent proposing.
 pub(crate) fn deposit(parameter_uftns: u64, totals: &Totals) -> Uftns {
     Uftns(parameter_uftns.min(totals.voting_power().0.div_euclid(1_000)))
 }
@@ -161,7 +239,11 @@ impl WithdrawProposal {
             _ => return Err(Rejection::NotWithdrawable(proposal.id).into()),
         };
         if owner != call.account {
-            return Err(Rejection::NotOwner { what: Owned::Proposal, owner }.into());
+            return Err(Rejection::NotOwner {
+                what: Owned::Proposal,
+                owner,
+            }
+            .into());
         }
         let mut forfeited = Uftns::ZERO;
         if proposal.status != ProposalStatus::Queued {
@@ -171,7 +253,16 @@ impl WithdrawProposal {
             lifecycle::unschedule(working, &proposal);
             proposal.voting_ends = working.now;
         }
-        lifecycle::settle(working, &mut proposal, ProposalStatus::Withdrawn, None, &mut Vec::new())?;
-        Ok(ProposalWithdrawn { proposal: proposal.id, forfeited })
+        lifecycle::settle(
+            working,
+            &mut proposal,
+            ProposalStatus::Withdrawn,
+            None,
+            &mut Vec::new(),
+        )?;
+        Ok(ProposalWithdrawn {
+            proposal: proposal.id,
+            forfeited,
+        })
     }
 }

@@ -18,21 +18,30 @@ impl WorkingState<'_> {
     /// Returns whether an account currently holds a role. A jailed account holds none.
     pub(crate) fn holds(&self, role: ElectedRole, account: &AccountId) -> Result<bool, StateError> {
         let term: Option<TermRecord> = self.read(&TermRecord::key(Office::Role(role, *account)))?;
-        Ok(term.is_some_and(|term| term.is_running(self.now)) && self.jailed_until(account)?.is_none())
+        Ok(term.is_some_and(|term| term.is_running(self.now))
+            && self.jailed_until(account)?.is_none())
     }
 
     /// Rejects an account that does not hold the role.
-    pub(crate) fn must_hold(&self, role: ElectedRole, account: &AccountId) -> Result<(), ExecError> {
+    pub(crate) fn must_hold(
+        &self,
+        role: ElectedRole,
+        account: &AccountId,
+    ) -> Result<(), ExecError> {
         if self.holds(role, account)? {
             Ok(())
         } else {
             self.must_not_be_jailed(account)?;
-            Err(Rejection::MissingRole { role, account: *account }.into())
+            Err(Rejection::MissingRole {
+                role,
+                account: *account,
+            }
+            .into())
         }
     }
 
-    /// Returns the current holders of a role, excluding jailed accounts, ordered by account id. Returns at most
-    /// [`MAX_HOLDERS`].
+    /// Returns the current holders of a role, excluding jailed accounts, ordered by account id.
+    /// Returns at most [`MAX_HOLDERS`].
     pub(crate) fn holders(&self, role: ElectedRole) -> Result<Vec<AccountId>, StateError> {
         let mut holders = Vec::new();
         for (account, term) in self.terms(role)? {
@@ -44,7 +53,10 @@ impl WorkingState<'_> {
     }
 
     /// Returns the latest term of each current or recent holder of a role.
-    pub(super) fn terms(&self, role: ElectedRole) -> Result<Vec<(AccountId, TermRecord)>, StateError> {
+    pub(super) fn terms(
+        &self,
+        role: ElectedRole,
+    ) -> Result<Vec<(AccountId, TermRecord)>, StateError> {
         self.scan_owned(&TermRecord::keys_of(role), None, MAX_HOLDERS)
     }
 }

@@ -7,7 +7,18 @@ use serde::{Deserialize, Serialize};
 use crate::parameters::{Parameter, Parameters};
 
 /// The voting rules of one proposal. Later parameter changes do not affect them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Rules {
     /// Share of all voting power that must vote, in ppm.
     pub quorum_ppm: u64,
@@ -34,12 +45,17 @@ impl Rules {
 
     /// Returns the time from opening to execution if the vote is extended.
     pub const fn longest_ms(&self) -> u64 {
-        self.voting_ms.saturating_add(self.extension_ms()).saturating_add(self.timelock_ms)
+        self.voting_ms
+            .saturating_add(self.extension_ms())
+            .saturating_add(self.timelock_ms)
     }
 
-    /// Returns the time in which voters can replace operators or guardians under these rules. It is twice the voting
-    /// period and the timelock, which leaves time to propose, and for an extension of the vote.
+    /// Returns the time in which voters can replace operators or guardians under these rules. It is
+    /// twice the voting period and the timelock, which leaves time to propose, and for an extension
+    /// of the vote.
     pub const fn replacement_ms(&self) -> u64 {
-        self.voting_ms.saturating_add(self.timelock_ms).saturating_mul(2)
+        self.voting_ms
+            .saturating_add(self.timelock_ms)
+            .saturating_mul(2)
     }
 }

@@ -11,7 +11,9 @@ use crate::working::leap::Leap;
 use crate::working::{ExecError, WorkingState};
 
 /// The remaining instalments of a stream. Their funds are locked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub(crate) struct StreamRecord {
     pub(crate) to: AccountId,
     /// Amount per instalment.
@@ -45,10 +47,17 @@ pub(crate) fn pay_due(
     events: &mut Vec<DueEvent>,
 ) -> Result<(), ExecError> {
     let key = StreamRecord::key(proposal);
-    let Some(mut record) = working.read::<StreamRecord>(&key)? else { return Ok(()) };
+    let Some(mut record) = working.read::<StreamRecord>(&key)? else {
+        return Ok(());
+    };
     working.unlock(&record.to, record.amount)?;
     record.left = record.left.saturating_sub(1);
-    events.push(DueEvent::InstalmentPaid { proposal, to: record.to, amount: record.amount, left: record.left });
+    events.push(DueEvent::InstalmentPaid {
+        proposal,
+        to: record.to,
+        amount: record.amount,
+        left: record.left,
+    });
     if record.left == 0 {
         working.remove(key);
         return Ok(());
@@ -56,7 +65,8 @@ pub(crate) fn pay_due(
 
     // Count from the planned time, so that delays do not accumulate.
     record.next_at = record.next_at.plus_ms(record.every_ms);
-    // A late instalment goes to the back of the queue. Otherwise a backlog would delay all later actions.
+    // A late instalment goes to the back of the queue. Otherwise a backlog would delay all later
+    // actions.
     working.schedule(record.next_at.max(working.now), &Due::Instalment(proposal));
     working.write(key, &record);
     Ok(())
@@ -67,9 +77,13 @@ pub(crate) fn shift(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), St
     // Walk the queue, because a late instalment is not queued at its `next_at`.
     for (queue_key, _) in working.scan(&keyspace::due_lane(Lane::Payments), usize::MAX)? {
         let (at, due) = keyspace::parse_due(&queue_key)?;
-        let Due::Instalment(proposal) = due else { continue };
+        let Due::Instalment(proposal) = due else {
+            continue;
+        };
         let key = StreamRecord::key(proposal);
-        let Some(mut record) = working.read::<StreamRecord>(&key)? else { continue };
+        let Some(mut record) = working.read::<StreamRecord>(&key)? else {
+            continue;
+        };
         leap.reschedule(working, at, &due)?;
         record.next_at = leap.shift(record.next_at);
         working.write(key, &record);

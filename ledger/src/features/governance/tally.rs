@@ -8,7 +8,17 @@ use super::Choice;
 
 /// Voting power per choice: uFTNS on a public network, and votes in a private mesh.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Tally {
     /// Number of accounts that cast a vote themselves.
@@ -28,7 +38,9 @@ pub struct Tally {
 impl Tally {
     /// Returns the power that counts towards the quorum. It excludes bonuses.
     pub const fn turnout(&self) -> u64 {
-        self.yes.saturating_add(self.no).saturating_add(self.abstain)
+        self.yes
+            .saturating_add(self.no)
+            .saturating_add(self.abstain)
     }
 
     pub(super) const fn add(&mut self, choice: Choice, power: u64, bonus: u64) {

@@ -1,7 +1,8 @@
 //! Terms of office for roles and validators: staggering and term limits.
 //!
-//! A role ends with its term. A validator whose term has ended stays until a successor replaces it. Otherwise a third of
-//! the power could shrink the validator set by blocking every election. Private meshes have no terms.
+//! A role ends with its term. A validator whose term has ended stays until a successor replaces it.
+//! Otherwise a third of the power could shrink the validator set by blocking every election.
+//! Private meshes have no terms.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -18,14 +19,27 @@ use crate::types::{ElectedRole, NodeId, TimeMs};
 use crate::working::leap::Leap;
 use crate::working::{ExecError, WorkingState};
 
-/// The latest term of an office holder. The record outlives the term, because the term limit needs it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// The latest term of an office holder. The record outlives the term, because the term limit needs
+/// it.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct TermRecord {
     /// Start of the first of the consecutive terms.
     pub since: TimeMs,
     /// End of the term (exclusive). `None` in a private mesh, until the holder is dismissed.
     pub until: Option<TimeMs>,
-    /// Time from which the holder can be re-elected. The ledger then opens the election, unless this is the last term.
+    /// Time from which the holder can be re-elected. The ledger then opens the election, unless
+    /// this is the last term.
     pub election_at: Option<TimeMs>,
     /// Number of consecutive terms, including this one. A break of one term resets it.
     pub consecutive: u32,
@@ -56,45 +70,79 @@ impl TermRecord {
 
     /// Returns a term that never ends, as in a private mesh.
     pub(crate) const fn unlimited(since: TimeMs) -> Self {
-        Self { since, until: None, election_at: None, consecutive: 1 }
+        Self {
+            since,
+            until: None,
+            election_at: None,
+            consecutive: 1,
+        }
     }
 
-    /// Returns a first term in an office with `holders` holders, whose other terms end at `other_ends`.
+    /// Returns a first term in an office with `holders` holders, whose other terms end at
+    /// `other_ends`.
     ///
-    /// To stagger the terms, the possible ends are spread evenly over the second half of a full term, one per holder. The
-    /// term gets the latest end that is not close to another holder's.
-    pub(crate) fn staggered(start: TimeMs, holders: usize, other_ends: &[TimeMs], parameters: &Parameters) -> Self {
+    /// To stagger the terms, the possible ends are spread evenly over the second half of a full
+    /// term, one per holder. The term gets the latest end that is not close to another holder's.
+    pub(crate) fn staggered(
+        start: TimeMs,
+        holders: usize,
+        other_ends: &[TimeMs],
+        parameters: &Parameters,
+    ) -> Self {
         let term_ms = parameters.get(Parameter::TermMs);
         let holders = holders as u64;
         let gap_ms = term_ms.checked_div(holders.saturating_mul(2)).unwrap_or(0);
         let until = (0..holders)
             .map(|slot| start.plus_ms(term_ms.saturating_sub(gap_ms.saturating_mul(slot))))
-            .find(|end| other_ends.iter().all(|other| end.0.abs_diff(other.0) >= gap_ms.div_euclid(2)))
+            .find(|end| {
+                other_ends
+                    .iter()
+                    .all(|other| end.0.abs_diff(other.0) >= gap_ms.div_euclid(2))
+            })
             .unwrap_or_else(|| start.plus_ms(term_ms));
         Self::unlimited(start).ending_at(until, start, parameters)
     }
 
-    /// Sets the end. The election opens early enough to finish before it, and at least a sixth of a term before it.
+    /// Sets the end. The election opens early enough to finish before it, and at least a sixth of a
+    /// term before it.
     fn ending_at(self, until: TimeMs, now: TimeMs, parameters: &Parameters) -> Self {
         let vote_ms = Rules::of(parameters).longest_ms();
-        let lead_ms = vote_ms.saturating_add(vote_ms.div_ceil(4)).max(parameters.get(Parameter::TermMs).div_ceil(6));
+        let lead_ms = vote_ms
+            .saturating_add(vote_ms.div_ceil(4))
+            .max(parameters.get(Parameter::TermMs).div_ceil(6));
         let election_at = TimeMs(until.0.saturating_sub(lead_ms)).max(now.plus_ms(1));
-        Self { until: Some(until), election_at: Some(election_at), ..self }
+        Self {
+            until: Some(until),
+            election_at: Some(election_at),
+            ..self
+        }
     }
 }
 
-/// Returns the term that an appointment would start now. Rejects a re-election that is too early or over the limit.
-pub(crate) fn next_term(working: &WorkingState<'_>, office: Office) -> Result<TermRecord, ExecError> {
+/// Returns the term that an appointment would start now. Rejects a re-election that is too early or
+/// over the limit.
+pub(crate) fn next_term(
+    working: &WorkingState<'_>,
+    office: Office,
+) -> Result<TermRecord, ExecError> {
     let now = working.now;
     let parameters = &working.chain.parameters;
     if working.kind().is_membership_closed() {
         return Ok(TermRecord::unlimited(now));
     }
     let other_ends = other_ends(working, office)?;
-    let first = TermRecord::staggered(now, other_ends.len().saturating_add(1), &other_ends, parameters);
-    let Some(last) = working.read::<TermRecord>(&TermRecord::key(office))? else { return Ok(first) };
+    let first = TermRecord::staggered(
+        now,
+        other_ends.len().saturating_add(1),
+        &other_ends,
+        parameters,
+    );
+    let Some(last) = working.read::<TermRecord>(&TermRecord::key(office))? else {
+        return Ok(first);
+    };
     let term_ms = parameters.get(Parameter::TermMs);
-    let is_seated = matches!(office, Office::Validator(node) if working.chain.validators.get(node).is_some());
+    let is_seated =
+        matches!(office, Office::Validator(node) if working.chain.validators.get(node).is_some());
     let until = last.until.unwrap_or(now);
     let eligible_at = if is_seated { until.max(now) } else { until }.plus_ms(term_ms);
     if now >= eligible_at {
@@ -106,9 +154,20 @@ pub(crate) fn next_term(working: &WorkingState<'_>, office: Office) -> Result<Te
     }
     let consecutive = last.consecutive.saturating_add(1);
     match last.election_at {
-        Some(from) if now < from => Err(Rejection::InOffice { until, election_at: from }.into()),
-        _ if now < until => Ok(TermRecord { consecutive, ..last }.ending_at(until.plus_ms(term_ms), now, parameters)),
-        _ => Ok(TermRecord { consecutive, ..first }),
+        Some(from) if now < from => Err(Rejection::InOffice {
+            until,
+            election_at: from,
+        }
+        .into()),
+        _ if now < until => Ok(TermRecord {
+            consecutive,
+            ..last
+        }
+        .ending_at(until.plus_ms(term_ms), now, parameters)),
+        _ => Ok(TermRecord {
+            consecutive,
+            ..first
+        }),
     }
 }
 
@@ -117,15 +176,33 @@ fn other_ends(working: &WorkingState<'_>, office: Office) -> Result<Vec<TimeMs>,
     let mut terms = Vec::new();
     match office {
         Office::Role(role, me) => {
-            terms.extend(working.terms(role)?.into_iter().filter(|(account, _)| *account != me).map(|(_, term)| term));
+            terms.extend(
+                working
+                    .terms(role)?
+                    .into_iter()
+                    .filter(|(account, _)| *account != me)
+                    .map(|(_, term)| term),
+            );
         }
         Office::Validator(me) => {
-            for seat in working.chain.validators.0.iter().filter(|seat| seat.node != me) {
-                terms.extend(working.read::<TermRecord>(&TermRecord::key(Office::Validator(seat.node)))?);
+            for seat in working
+                .chain
+                .validators
+                .0
+                .iter()
+                .filter(|seat| seat.node != me)
+            {
+                terms.extend(
+                    working.read::<TermRecord>(&TermRecord::key(Office::Validator(seat.node)))?,
+                );
             }
         }
     }
-    Ok(terms.iter().filter_map(|term| term.until).filter(|until| working.now < *until).collect())
+    Ok(terms
+        .iter()
+        .filter_map(|term| term.until)
+        .filter(|until| working.now < *until)
+        .collect())
 }
 
 /// Returns the validators whose terms have ended, in the order of those ends.
@@ -133,7 +210,10 @@ pub(crate) fn overdue_validators(working: &WorkingState<'_>) -> Result<Vec<NodeI
     let mut overdue = Vec::new();
     for seat in &working.chain.validators.0 {
         let term = working.read::<TermRecord>(&TermRecord::key(Office::Validator(seat.node)))?;
-        overdue.extend(term.filter(|term| !term.is_running(working.now)).map(|term| (term.until, seat.node)));
+        overdue.extend(
+            term.filter(|term| !term.is_running(working.now))
+                .map(|term| (term.until, seat.node)),
+        );
     }
     overdue.sort_unstable();
     Ok(overdue.into_iter().map(|(_, node)| node).collect())
@@ -155,24 +235,42 @@ pub(crate) fn end(working: &mut WorkingState<'_>, office: Office) -> Result<(), 
         if let Some(at) = term.election_at {
             working.remove(keyspace::due(at, &Due::Election(office)));
         }
-        working.write(TermRecord::key(office), &TermRecord { until: Some(working.now), election_at: None, ..term });
+        working.write(
+            TermRecord::key(office),
+            &TermRecord {
+                until: Some(working.now),
+                election_at: None,
+                ..term
+            },
+        );
     }
     Ok(())
 }
 
 /// Matches the terms to the validators of a new epoch.
 ///
-/// A node that lost its seat loses its term, so that a vote can seat it again at once. A node that a restart has seated gets
-/// its first. Only votes and restarts create these records, so the scan is short.
+/// A node that lost its seat loses its term, so that a vote can seat it again at once. A node that
+/// a restart has seated gets its first. Only votes and restarts create these records, so the scan
+/// is short.
 pub(crate) fn follow_validators(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
     if working.kind().is_membership_closed() {
         return Ok(());
     }
-    let seated: Vec<NodeId> = working.chain.validators.0.iter().map(|seat| seat.node).collect();
+    let seated: Vec<NodeId> = working
+        .chain
+        .validators
+        .0
+        .iter()
+        .map(|seat| seat.node)
+        .collect();
     for (key, value) in working.scan(TermRecord::VALIDATORS, usize::MAX)? {
         let id = key.strip_prefix(TermRecord::VALIDATORS).unwrap_or_default();
         let node = NodeId(u64::from_be_bytes(decode_record(&key, id)?));
-        if !seated.contains(&node) && decode_record::<TermRecord>(&key, &value)?.election_at.is_some() {
+        if !seated.contains(&node)
+            && decode_record::<TermRecord>(&key, &value)?
+                .election_at
+                .is_some()
+        {
             end(working, Office::Validator(node))?;
         }
     }
@@ -188,11 +286,20 @@ pub(crate) fn follow_validators(working: &mut WorkingState<'_>) -> Result<(), Ex
 fn current(working: &WorkingState<'_>) -> Result<Vec<(Office, TermRecord)>, StateError> {
     let mut terms = Vec::new();
     for &role in ElectedRole::ALL {
-        terms.extend(working.terms(role)?.into_iter().map(|(account, term)| (Office::Role(role, account), term)));
+        terms.extend(
+            working
+                .terms(role)?
+                .into_iter()
+                .map(|(account, term)| (Office::Role(role, account), term)),
+        );
     }
     for seat in &working.chain.validators.0 {
         let office = Office::Validator(seat.node);
-        terms.extend(working.read::<TermRecord>(&TermRecord::key(office))?.map(|term| (office, term)));
+        terms.extend(
+            working
+                .read::<TermRecord>(&TermRecord::key(office))?
+                .map(|term| (office, term)),
+        );
     }
     Ok(terms)
 }
@@ -207,7 +314,15 @@ pub(crate) fn shift(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), St
         let since = leap.shift(term.since);
         let until = term.until.map(|time| leap.shift(time));
         let election_at = term.election_at.map(|time| leap.shift(time));
-        working.write(TermRecord::key(office), &TermRecord { since, until, election_at, ..term });
+        working.write(
+            TermRecord::key(office),
+            &TermRecord {
+                since,
+                until,
+                election_at,
+                ..term
+            },
+        );
     }
     Ok(())
 }
@@ -215,7 +330,9 @@ pub(crate) fn shift(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), St
 /// Keeps dismissed holders out of their roles in a block whose time has gone back.
 pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError> {
     for (office, term) in current(working)? {
-        let is_dismissed = matches!(office, Office::Role(..)) && term.until.is_some() && term.election_at.is_none();
+        let is_dismissed = matches!(office, Office::Role(..))
+            && term.until.is_some()
+            && term.election_at.is_none();
         if is_dismissed && term.is_running(working.now) {
             end(working, office)?;
         }

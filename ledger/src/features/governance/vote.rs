@@ -10,8 +10,19 @@ use crate::rejection::{Field, Rejection, within};
 use crate::types::{NetworkKind, ProposalId, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Votes on a proposal. It replaces the account's earlier vote, and overrides the vote of its delegate.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Votes on a proposal. It replaces the account's earlier vote, and overrides the vote of its
+/// delegate.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Vote {
     pub proposal: ProposalId,
     pub choice: Choice,
@@ -22,7 +33,17 @@ pub struct Vote {
 
 /// A vote was recorded.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("vote on proposal {proposal} recorded with own power {}", network.format_weight(weight.0))]
 pub struct Voted {
@@ -36,15 +57,28 @@ pub struct Voted {
 impl Vote {
     /// Returns a vote without a reason.
     pub const fn new(proposal: ProposalId, choice: Choice) -> Self {
-        Self { proposal, choice, reason: String::new() }
+        Self {
+            proposal,
+            choice,
+            reason: String::new(),
+        }
     }
 
     pub(crate) const fn weight(&self) -> u64 {
         text::weight(self.reason.len()).saturating_add(5)
     }
 
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Voted, ExecError> {
-        within(Field::Reason, self.reason.len() as u64, 0, MAX_VOTE_REASON_BYTES as u64)?;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Voted, ExecError> {
+        within(
+            Field::Reason,
+            self.reason.len() as u64,
+            0,
+            MAX_VOTE_REASON_BYTES as u64,
+        )?;
         let mut proposal = working.proposal(self.proposal)?;
         let voter = &call.account;
         proposal.must_be_open(working.now)?;
@@ -52,7 +86,9 @@ impl Vote {
             return Err(Rejection::VotingNotStarted(self.proposal).into());
         }
         let own = power::own(working, &proposal, voter)?;
-        if own == 0 && delegation::next_delegator(working, proposal.kind.topic(), voter, None)?.is_none() {
+        if own == 0
+            && delegation::next_delegator(working, proposal.kind.topic(), voter, None)?.is_none()
+        {
             return Err(Rejection::NoVotingPower(*voter).into());
         }
         let key = VoteRecord::key(self.proposal, voter);
@@ -61,10 +97,21 @@ impl Vote {
             Some(earlier) => earlier.bonus_ppm,
             None => power::bonus_ppm(working, &proposal, voter)?,
         };
-        working.write(key, &VoteRecord { choice: self.choice, reason: self.reason.clone(), bonus_ppm });
+        working.write(
+            key,
+            &VoteRecord {
+                choice: self.choice,
+                reason: self.reason.clone(),
+                bonus_ppm,
+            },
+        );
         if working.kind().is_membership_closed() {
             equal_votes::end_if_certain(working, &mut proposal)?;
         }
-        Ok(Voted { proposal: self.proposal, weight: Uftns(own), network: working.kind() })
+        Ok(Voted {
+            proposal: self.proposal,
+            weight: Uftns(own),
+            network: working.kind(),
+        })
     }
 }

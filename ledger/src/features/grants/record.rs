@@ -6,8 +6,20 @@ use serde::{Deserialize, Serialize};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Uftns};
 
-/// An account's starter grant. It is separate from the balance: it pays only fees and has no voting weight.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+/// An account's starter grant. It is separate from the balance: it pays only fees and has no voting
+/// weight.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+)]
 pub struct GrantRecord {
     pub left: Uftns,
 }
@@ -22,7 +34,9 @@ impl GrantRecord {
 }
 
 /// Running total of the grants issued in one day, used to enforce the daily cap.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub(crate) struct GrantPeriod {
     /// The day, in block time, counted from 1970.
     pub(crate) period: u64,

@@ -8,8 +8,19 @@ use crate::codec::encode;
 use crate::defence::Defence;
 use crate::types::{AccountId, Hash};
 
-/// What a listing offers. Each variant states the unit of the listing's price, and of a purchase's quantity.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// What a listing offers. Each variant states the unit of the listing's price, and of a purchase's
+/// quantity.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Item {
     /// A model. It is free.
@@ -18,15 +29,27 @@ pub enum Item {
     Data(Content),
     /// A WASI program. A copy is free, but tasks that run it pay the listing's royalty.
     Program(Content),
-    /// The agent with this name on the seller's node. The listing has no price, because the node advertises one.
-    /// Requesters pay the agent by sending it tasks.
+    /// The agent with this name on the seller's node. The listing has no price, because the node
+    /// advertises one. Requesters pay the agent by sending it tasks.
     Agent(String),
-    /// The seller's carbon credits. The price is per gram of CO2e, and the quantity is in micrograms.
+    /// The seller's carbon credits. The price is per gram of CO2e, and the quantity is in
+    /// micrograms.
     Credits,
 }
 
 /// A blob: a file or a directory that is named by its BLAKE3 hash.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Content {
     pub hash: Hash,
     /// Size in bytes.
@@ -36,7 +59,11 @@ pub struct Content {
 impl Item {
     /// Returns the id of the listing in which `seller` offers this item.
     pub fn listing_id(&self, seller: &AccountId) -> Hash {
-        let seller: &[u8] = if Defence::ListingPerSeller.is_on() { &seller.0 } else { &[] };
+        let seller: &[u8] = if Defence::ListingPerSeller.is_on() {
+            &seller.0
+        } else {
+            &[]
+        };
         Hash::derive("mesh30k listing v1", &[seller, &encode(self)])
     }
 

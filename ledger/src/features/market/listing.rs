@@ -12,13 +12,25 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, NodeId, TimeMs, Uftns};
 use crate::working::{ExecError, WorkingState};
 
-/// An offer on the market. The record stays after the seller unlists it, because buyers keep their rights.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// An offer on the market. The record stays after the seller unlists it, because buyers keep their
+/// rights.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Listing {
     pub seller: AccountId,
     pub item: Item,
     pub terms: ListingTerms,
-    /// The listings from which the item is derived, directly or not. They share its revenue, and never change.
+    /// The listings from which the item is derived, directly or not. They share its revenue, and
+    /// never change.
     pub payees: Vec<Payee>,
     /// Whether the listing accepts purchases.
     pub is_open: bool,
@@ -29,7 +41,17 @@ pub struct Listing {
 }
 
 /// The parts of a listing that the seller can change.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ListingTerms {
     /// One line of 1 to 80 bytes.
     pub title: String,
@@ -39,8 +61,8 @@ pub struct ListingTerms {
     pub price: Uftns,
     /// The quantity that is left for sale. 0 unless the item is divisible.
     pub stock: u64,
-    /// The royalty on each task that runs the program, in ppm of the base price: at most 20 %. It can be lowered but not
-    /// raised. 0 unless the item is a program.
+    /// The royalty on each task that runs the program, in ppm of the base price: at most 20 %. It
+    /// can be lowered but not raised. 0 unless the item is a program.
     pub royalty_ppm: u32,
     /// The node that delivers a model, data set or program. Ignored for other items.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -48,7 +70,18 @@ pub struct ListingTerms {
 }
 
 /// An earlier listing that receives a share of a derived listing's revenue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Payee {
     pub listing: Hash,
     /// The seller of that listing.
@@ -59,7 +92,17 @@ pub struct Payee {
 
 /// How much other accounts have used a listing. It moves no money.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Impact {
     /// Number of accounts that have bought the item or paid for a task with it.
@@ -80,23 +123,35 @@ impl Listing {
         key(Self::PREFIX, &[&id.0])
     }
 
-    /// Returns the price of `quantity` and the market fee on top of it, both rounded up. Returns `None` on overflow.
+    /// Returns the price of `quantity` and the market fee on top of it, both rounded up. Returns
+    /// `None` on overflow.
     pub fn cost(&self, quantity: u64, parameters: &Parameters) -> Option<(Uftns, Uftns)> {
         let millionths = |amount: Uftns, count: u64| {
-            u64::try_from(u128::from(amount.0).checked_mul(count.into())?.div_ceil(1_000_000)).ok().map(Uftns)
+            u64::try_from(
+                u128::from(amount.0)
+                    .checked_mul(count.into())?
+                    .div_ceil(1_000_000),
+            )
+            .ok()
+            .map(Uftns)
         };
         let price = match self.item {
             Item::Credits => millionths(self.terms.price, quantity)?,
             _ if !Defence::FreeContent.is_on() => self.terms.price,
             Item::Model(_) | Item::Data(_) | Item::Program(_) | Item::Agent(_) => Uftns::ZERO,
         };
-        Some((price, millionths(price, parameters.get(Parameter::MarketFeePpm))?))
+        Some((
+            price,
+            millionths(price, parameters.get(Parameter::MarketFeePpm))?,
+        ))
     }
 }
 
 impl WorkingState<'_> {
     /// Reads a listing, and rejects an unknown id.
     pub(crate) fn listing(&self, id: &Hash) -> Result<Listing, ExecError> {
-        Ok(self.read(&Listing::key(id))?.ok_or(Rejection::Unknown(Missing::Listing(*id)))?)
+        Ok(self
+            .read(&Listing::key(id))?
+            .ok_or(Rejection::Unknown(Missing::Listing(*id)))?)
     }
 }

@@ -1,7 +1,7 @@
 //! The names of models. A name stands for at most one open listing, and so for one file.
 //!
-//! A model's name is the title of its listing. The members of a private mesh share their names. On a public network
-//! anyone could take any name, so each account has its own.
+//! A model's name is the title of its listing. The members of a private mesh share their names. On
+//! a public network anyone could take any name, so each account has its own.
 
 use super::{Item, Listing};
 use crate::features::topology::NodeRecord;
@@ -15,7 +15,11 @@ pub(crate) const PREFIX: &[u8] = b"cA";
 
 /// Returns the key prefix of the names that `account` uses.
 pub(crate) fn namespace(kind: NetworkKind, account: &AccountId) -> Vec<u8> {
-    let owner = if kind.is_membership_closed() { AccountId([0; 20]) } else { *account };
+    let owner = if kind.is_membership_closed() {
+        AccountId([0; 20])
+    } else {
+        *account
+    };
     key(PREFIX, &[&owner.0])
 }
 
@@ -26,17 +30,34 @@ fn name_key(kind: NetworkKind, listing: &Listing) -> Option<Vec<u8>> {
     has_name.then(|| key(&namespace(kind, &listing.seller), &[&name.0]))
 }
 
-/// Gives the listing `id` its name, and closes the listing that had this name. The seller must be allowed to close that
-/// one, unless its node has left.
-pub(super) fn take(working: &mut WorkingState<'_>, id: &Hash, listing: &Listing) -> Result<(), ExecError> {
-    let Some(key) = name_key(working.kind(), listing) else { return Ok(()) };
+/// Gives the listing `id` its name, and closes the listing that had this name. The seller must be
+/// allowed to close that one, unless its node has left.
+pub(super) fn take(
+    working: &mut WorkingState<'_>,
+    id: &Hash,
+    listing: &Listing,
+) -> Result<(), ExecError> {
+    let Some(key) = name_key(working.kind(), listing) else {
+        return Ok(());
+    };
     if let Some(holder_id) = working.read::<Hash>(&key)? {
         let holder = working.listing(&holder_id)?;
-        let holder_node = holder.terms.node.map(|node| working.get(&NodeRecord::key(node))).transpose()?.flatten();
+        let holder_node = holder
+            .terms
+            .node
+            .map(|node| working.get(&NodeRecord::key(node)))
+            .transpose()?
+            .flatten();
         if holder_node.is_some() {
             check_may_close(working, &listing.seller, &holder)?;
         }
-        working.write(Listing::key(&holder_id), &Listing { is_open: false, ..holder });
+        working.write(
+            Listing::key(&holder_id),
+            &Listing {
+                is_open: false,
+                ..holder
+            },
+        );
     }
     working.write(key, id);
     Ok(())
@@ -49,7 +70,8 @@ pub(super) fn release(working: &mut WorkingState<'_>, listing: &Listing) {
     }
 }
 
-/// Rejects every account but the seller. In a private mesh, an operator may also close the listing of a model.
+/// Rejects every account but the seller. In a private mesh, an operator may also close the listing
+/// of a model.
 pub(super) fn check_may_close(
     working: &WorkingState<'_>,
     account: &AccountId,
@@ -58,9 +80,14 @@ pub(super) fn check_may_close(
     if listing.seller == *account {
         return Ok(());
     }
-    let is_shared_name = matches!(listing.item, Item::Model(_)) && working.kind().is_membership_closed();
+    let is_shared_name =
+        matches!(listing.item, Item::Model(_)) && working.kind().is_membership_closed();
     if is_shared_name && working.is_operator(&working.must_be_member(account)?) {
         return Ok(());
     }
-    Err(Rejection::NotOwner { what: Owned::Listing, owner: listing.seller }.into())
+    Err(Rejection::NotOwner {
+        what: Owned::Listing,
+        owner: listing.seller,
+    }
+    .into())
 }

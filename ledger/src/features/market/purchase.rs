@@ -7,12 +7,24 @@ use serde::{Deserialize, Serialize};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, NodeId, Uftns};
 
-/// An account's purchases from a listing, including tasks that named the listing. It entitles the account to rate it.
+/// An account's purchases from a listing, including tasks that named the listing. It entitles the
+/// account to rate it.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Purchase {
-    /// The node that may download the content. `None` unless the account has bought a model, data set or program.
+    /// The node that may download the content. `None` unless the account has bought a model, data
+    /// set or program.
     pub deliver_to: Option<NodeId>,
     /// The total of the prices and royalties that the account paid.
     pub paid: Uftns,
@@ -34,6 +46,9 @@ impl Purchase {
 
     /// Returns the buyer in a [`Self::key`].
     pub(crate) fn buyer_in(key: &[u8]) -> Option<AccountId> {
-        key.strip_prefix(Self::PREFIX)?.first_chunk::<20>().copied().map(AccountId)
+        key.strip_prefix(Self::PREFIX)?
+            .first_chunk::<20>()
+            .copied()
+            .map(AccountId)
     }
 }

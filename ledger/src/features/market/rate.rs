@@ -11,8 +11,20 @@ use crate::rejection::{Field, Missing, Rejection, within};
 use crate::types::{AccountId, Hash, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Rates a listing that the sender has bought from, or has paid a task for. It replaces the sender's earlier rating.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Rates a listing that the sender has bought from, or has paid a task for. It replaces the
+/// sender's earlier rating.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Rate {
     pub listing: Hash,
     /// 1 to 5.
@@ -21,7 +33,17 @@ pub struct Rate {
 
 /// A listing was rated.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("listing {listing} rated {stars} out of 5, with a weight of {weight}")]
 pub struct Rated {
@@ -32,24 +54,44 @@ pub struct Rated {
 }
 
 impl Rate {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Rated, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Rated, ExecError> {
         let Self { listing: id, stars } = *self;
         within(Field::Stars, stars.into(), 1, 5)?;
         let listing = working.listing(&id)?;
         let key = Purchase::key(&call.account, &id);
-        let purchase: Purchase = working.read(&key)?.ok_or(Rejection::Unknown(Missing::Purchase(call.account)))?;
-        let (listing, purchase) = with_rating(listing, purchase, stars).ok_or(Rejection::AmountOverflow)?;
+        let purchase: Purchase = working
+            .read(&key)?
+            .ok_or(Rejection::Unknown(Missing::Purchase(call.account)))?;
+        let (listing, purchase) =
+            with_rating(listing, purchase, stars).ok_or(Rejection::AmountOverflow)?;
         working.write(key, &purchase);
         working.write(Listing::key(&id), &listing);
-        Ok(Rated { listing: id, stars, weight: purchase.weight })
+        Ok(Rated {
+            listing: id,
+            stars,
+            weight: purchase.weight,
+        })
     }
 }
 
-/// Updates the weight of a buyer's rating after a locked payment, because buyers usually rate before the lock ends.
-pub(crate) fn reweigh(working: &mut WorkingState<'_>, id: &Hash, buyer: &AccountId) -> Result<(), ExecError> {
+/// Updates the weight of a buyer's rating after a locked payment, because buyers usually rate
+/// before the lock ends.
+pub(crate) fn reweigh(
+    working: &mut WorkingState<'_>,
+    id: &Hash,
+    buyer: &AccountId,
+) -> Result<(), ExecError> {
     let key = Purchase::key(buyer, id);
-    let Some(purchase) = working.read::<Purchase>(&key)? else { return Ok(()) };
-    let Some(stars) = purchase.stars else { return Ok(()) };
+    let Some(purchase) = working.read::<Purchase>(&key)? else {
+        return Ok(());
+    };
+    let Some(stars) = purchase.stars else {
+        return Ok(());
+    };
     // An overflow keeps the old weight, because it must not stop the payment.
     if let Some((listing, purchase)) = with_rating(working.listing(id)?, purchase, stars) {
         working.write(key, &purchase);
@@ -60,8 +102,21 @@ pub(crate) fn reweigh(working: &mut WorkingState<'_>, id: &Hash, buyer: &Account
 
 /// Returns both records with the buyer's rating replaced, or `None` on overflow.
 fn with_rating(listing: Listing, purchase: Purchase, stars: u8) -> Option<(Listing, Purchase)> {
-    let weight = if Defence::RatingWeight.is_on() { purchase.fees.max(Uftns(1)) } else { Uftns::ftns(1) };
-    let others = purchase.stars.map_or(listing.rating, |old| listing.rating.without(old, purchase.weight));
+    let weight = if Defence::RatingWeight.is_on() {
+        purchase.fees.max(Uftns(1))
+    } else {
+        Uftns::ftns(1)
+    };
+    let others = purchase.stars.map_or(listing.rating, |old| {
+        listing.rating.without(old, purchase.weight)
+    });
     let rating = others.with(stars, weight)?;
-    Some((Listing { rating, ..listing }, Purchase { stars: Some(stars), weight, ..purchase }))
+    Some((
+        Listing { rating, ..listing },
+        Purchase {
+            stars: Some(stars),
+            weight,
+            ..purchase
+        },
+    ))
 }

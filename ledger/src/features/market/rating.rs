@@ -12,10 +12,20 @@ const NEUTRAL_STARS: u64 = 3;
 
 /// The sum of a listing's ratings.
 ///
-/// Each rating weighs as much as the buyer paid and cannot get back, even by buying from itself and selling the carbon
-/// credits that it earns. A forged rating therefore costs at least its weight.
+/// Each rating weighs as much as the buyer paid and cannot get back, even by buying from itself and
+/// selling the carbon credits that it earns. A forged rating therefore costs at least its weight.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Rating {
     /// Number of buyers that have rated the listing.
@@ -29,16 +39,26 @@ pub struct Rating {
 impl Rating {
     /// Returns the weighted mean in thousandths of a star, or `None` if there is no rating.
     pub fn mean_milli(&self) -> Option<u64> {
-        let mean = u128::from(self.weighted_stars).saturating_mul(1_000).checked_div(self.weight.0.into())?;
+        let mean = u128::from(self.weighted_stars)
+            .saturating_mul(1_000)
+            .checked_div(self.weight.0.into())?;
         u64::try_from(mean).ok()
     }
 
-    /// Returns the score for ranking search results, in thousandths of a star. It is the Bayesian average with a prior of
-    /// three stars that weighs 1 FTNS, so cheap ratings barely move it.
+    /// Returns the score for ranking search results, in thousandths of a star. It is the Bayesian
+    /// average with a prior of three stars that weighs 1 FTNS, so cheap ratings barely move it.
     pub fn rank_milli(&self) -> u64 {
-        let weighted_stars = self.weighted_stars.saturating_add(PRIOR.0.saturating_mul(NEUTRAL_STARS));
+        let weighted_stars = self
+            .weighted_stars
+            .saturating_add(PRIOR.0.saturating_mul(NEUTRAL_STARS));
         let weight = Uftns(self.weight.0.saturating_add(PRIOR.0));
-        Self { count: self.count, weight, weighted_stars }.mean_milli().unwrap_or(0)
+        Self {
+            count: self.count,
+            weight,
+            weighted_stars,
+        }
+        .mean_milli()
+        .unwrap_or(0)
     }
 
     /// Adds a rating. Returns `None` on overflow.
@@ -46,7 +66,9 @@ impl Rating {
         Some(Self {
             count: self.count.checked_add(1)?,
             weight: self.weight.checked_add(weight)?,
-            weighted_stars: self.weighted_stars.checked_add(weight.0.checked_mul(stars.into())?)?,
+            weighted_stars: self
+                .weighted_stars
+                .checked_add(weight.0.checked_mul(stars.into())?)?,
         })
     }
 
@@ -55,7 +77,9 @@ impl Rating {
         Self {
             count: self.count.saturating_sub(1),
             weight: Uftns(self.weight.0.saturating_sub(weight.0)),
-            weighted_stars: self.weighted_stars.saturating_sub(weight.0.saturating_mul(stars.into())),
+            weighted_stars: self
+                .weighted_stars
+                .saturating_sub(weight.0.saturating_mul(stars.into())),
         }
     }
 }

@@ -6,25 +6,38 @@ use crate::rejection::Rejection;
 use crate::types::{AccountId, Hash, Uftns};
 use crate::working::{ExecError, WorkingState};
 
-/// The share of a task's charges that counts towards a rating, in ppm. Carbon credits can return the other half.
+/// The share of a task's charges that counts towards a rating, in ppm. Carbon credits can return
+/// the other half.
 const LOST_CHARGES_PPM: u64 = 500_000;
 
-/// Returns the royalty of a task that names this listing, in ppm. Rejects a listing that is not for `module`.
-pub(crate) fn royalty_ppm(working: &WorkingState<'_>, id: &Hash, module: &Hash) -> Result<u32, ExecError> {
+/// Returns the royalty of a task that names this listing, in ppm. Rejects a listing that is not for
+/// `module`.
+pub(crate) fn royalty_ppm(
+    working: &WorkingState<'_>,
+    id: &Hash,
+    module: &Hash,
+) -> Result<u32, ExecError> {
     let listing = working.listing(id)?;
     match listing.item {
         Item::Program(content) if content.hash == *module => Ok(listing.terms.royalty_ppm),
         Item::Agent(_) => Ok(0),
-        _ => Err(Rejection::WrongListing { listing: *id, module: *module }.into()),
+        _ => Err(Rejection::WrongListing {
+            listing: *id,
+            module: *module,
+        }
+        .into()),
     }
 }
 
-/// Returns whether a part counts as a use of the listing: another account ran its program, or called its agent.
+/// Returns whether a part counts as a use of the listing: another account ran its program, or
+/// called its agent.
 fn is_use(listing: &Listing, requester: &AccountId, host: &AccountId) -> bool {
-    *requester != listing.seller && (!matches!(listing.item, Item::Agent(_)) || *host == listing.seller)
+    *requester != listing.seller
+        && (!matches!(listing.item, Item::Agent(_)) || *host == listing.seller)
 }
 
-/// Counts a released part as a use of the listing that its escrow names. The requester may then rate the listing.
+/// Counts a released part as a use of the listing that its escrow names. The requester may then
+/// rate the listing.
 pub(crate) fn count_run(
     working: &mut WorkingState<'_>,
     id: &Hash,
@@ -33,14 +46,21 @@ pub(crate) fn count_run(
     let mut listing = working.listing(id)?;
     if is_use(&listing, requester, host) {
         listing.impact.runs = listing.impact.runs.saturating_add(1);
-        let purchase = purchase_after(working, (id, &mut listing), requester, Uftns::ZERO, Uftns::ZERO)?;
+        let purchase = purchase_after(
+            working,
+            (id, &mut listing),
+            requester,
+            Uftns::ZERO,
+            Uftns::ZERO,
+        )?;
         working.write(Purchase::key(requester, id), &purchase);
         working.write(Listing::key(id), &listing);
     }
     Ok(())
 }
 
-/// Pays the royalty of a part whose payment is final, and adds its cost to the requester's purchase.
+/// Pays the royalty of a part whose payment is final, and adds its cost to the requester's
+/// purchase.
 pub(crate) fn pay_run(
     working: &mut WorkingState<'_>,
     id: &Hash,
@@ -67,7 +87,8 @@ pub(crate) fn pay_run(
     Ok(())
 }
 
-/// Credits revenue to the listing's payees, rounded down, and the rest to its seller. The caller stores the listing.
+/// Credits revenue to the listing's payees, rounded down, and the rest to its seller. The caller
+/// stores the listing.
 pub(super) fn distribute(
     working: &mut WorkingState<'_>,
     listing: &mut Listing,
@@ -88,7 +109,8 @@ pub(super) fn distribute(
     working.credit(&listing.seller, rest)
 }
 
-/// Returns the buyer's record with one more payment, and counts a new buyer. The caller stores both records.
+/// Returns the buyer's record with one more payment, and counts a new buyer. The caller stores both
+/// records.
 pub(super) fn purchase_after(
     working: &WorkingState<'_>,
     (id, listing): (&Hash, &mut Listing),
@@ -97,7 +119,14 @@ pub(super) fn purchase_after(
     fees: Uftns,
 ) -> Result<Purchase, ExecError> {
     let before: Option<Purchase> = working.read(&Purchase::key(buyer, id))?;
-    listing.impact.buyers = listing.impact.buyers.saturating_add(before.is_none().into());
+    listing.impact.buyers = listing
+        .impact
+        .buyers
+        .saturating_add(before.is_none().into());
     let before = before.unwrap_or_default();
-    Ok(Purchase { paid: before.paid.saturating_add(paid), fees: before.fees.saturating_add(fees), ..before })
+    Ok(Purchase {
+        paid: before.paid.saturating_add(paid),
+        fees: before.fees.saturating_add(fees),
+        ..before
+    })
 }

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::invite::latest_plausible_expiry;
-use super::{InvitationRecord, InvitedRole, MAX_MEMBERS, MemberRecord, add_operator, check_possession};
+use super::{
+    InvitationRecord, InvitedRole, MAX_MEMBERS, MemberRecord, add_operator, check_possession,
+};
 use crate::codec::encode;
 use crate::features::topology::register_host::create_node;
 use crate::features::topology::{NodeRecord, SignedRegistration};
@@ -20,7 +22,17 @@ use crate::types::{AccountId, Hash, MemberName, NodeId, TimeMs};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// A machine's request to join a private mesh.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Application {
     /// The preferred name. A name that is taken gets a suffix, such as `-2`.
     pub name: MemberName,
@@ -32,8 +44,19 @@ pub struct Application {
     pub node: SignedRegistration,
 }
 
-/// Admits an applicant to a private mesh. Any member may send it, because the invitation's signature authorises it.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Admits an applicant to a private mesh. Any member may send it, because the invitation's
+/// signature authorises it.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct AdmitMember {
     pub application: Application,
     /// The invitation's key.
@@ -47,7 +70,18 @@ pub struct AdmitMember {
 }
 
 /// A member was admitted.
-#[derive(Debug, Clone, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[error("{name} joined as node {node}")]
 pub struct MemberAdmitted {
     pub node: NodeId,
@@ -56,7 +90,8 @@ pub struct MemberAdmitted {
 }
 
 impl Application {
-    /// Signs the application with the secret key from an invitation token, and with the two keys that it names.
+    /// Signs the application with the secret key from an invitation token, and with the two keys
+    /// that it names.
     pub fn sign(
         self,
         context: &ChainContext,
@@ -84,11 +119,19 @@ impl Application {
     }
 
     fn check_keys(&self, members: &[MemberRecord]) -> Result<(), Rejection> {
-        if let Some(key) = [self.account_key, self.validator_key].into_iter().find(|key| !key.is_valid()) {
+        if let Some(key) = [self.account_key, self.validator_key]
+            .into_iter()
+            .find(|key| !key.is_valid())
+        {
             return Err(Rejection::BadKey(key));
         }
-        if members.iter().any(|member| member.validator_key == self.validator_key) {
-            return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(self.validator_key)));
+        if members
+            .iter()
+            .any(|member| member.validator_key == self.validator_key)
+        {
+            return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(
+                self.validator_key,
+            )));
         }
         Ok(())
     }
@@ -96,13 +139,21 @@ impl Application {
     fn free_name(&self, members: &[MemberRecord]) -> MemberName {
         let is_free = |name: &MemberName| members.iter().all(|member| member.name != *name);
         let numbered = (2..=MAX_MEMBERS.saturating_add(1)).map(|number| self.name.numbered(number));
-        std::iter::once(self.name.clone()).chain(numbered).find(is_free).unwrap_or_else(|| self.name.clone())
+        std::iter::once(self.name.clone())
+            .chain(numbered)
+            .find(is_free)
+            .unwrap_or_else(|| self.name.clone())
     }
 }
 
 impl AdmitMember {
-    /// Checks whether a block at time `now` would admit the applicant. Returns `Ok(Err(..))` with the reason if not.
-    pub fn check(&self, state: &dyn StateRead, now: TimeMs) -> Result<Result<(), Rejection>, StateError> {
+    /// Checks whether a block at time `now` would admit the applicant. Returns `Ok(Err(..))` with
+    /// the reason if not.
+    pub fn check(
+        &self,
+        state: &dyn StateRead,
+        now: TimeMs,
+    ) -> Result<Result<(), Rejection>, StateError> {
         let tip: Tip = read_or_corrupt(state, keyspace::TIP)?;
         match self.admit(&mut WorkingState::open(state, tip.height.next(), now)?) {
             Ok(_) => Ok(Ok(())),
@@ -111,7 +162,11 @@ impl AdmitMember {
         }
     }
 
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, _: &Call<'_>) -> Result<MemberAdmitted, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        _: &Call<'_>,
+    ) -> Result<MemberAdmitted, ExecError> {
         self.admit(working)
     }
 
@@ -124,16 +179,31 @@ impl AdmitMember {
         if members.len() >= MAX_MEMBERS {
             let found = members.len() as u64;
             let max = MAX_MEMBERS as u64;
-            return Err(Rejection::TooMany { what: Limit::Members, found, max }.into());
+            return Err(Rejection::TooMany {
+                what: Limit::Members,
+                found,
+                max,
+            }
+            .into());
         }
         application.check_keys(&members)?;
-        let Application { account_key, validator_key, .. } = *application;
+        let Application {
+            account_key,
+            validator_key,
+            ..
+        } = *application;
         let message = application.message(&working.chain.context);
         check_possession(&account_key, &message, &self.account_signature)?;
         check_possession(&validator_key, &message, &self.validator_signature)?;
         let policy = KeyPolicy::single(account_key);
-        // Only a former member's account has a policy. It must not regain the access that hosts have granted to it.
-        if working.account_mut(&account)?.policy.replace(policy).is_some() {
+        // Only a former member's account has a policy. It must not regain the access that hosts
+        // have granted to it.
+        if working
+            .account_mut(&account)?
+            .policy
+            .replace(policy)
+            .is_some()
+        {
             return Err(Rejection::AlreadyDone(Done::KeyRetired(account_key)).into());
         }
         let record = create_node(working, account, &application.node, true)?;
@@ -166,13 +236,15 @@ impl AdmitMember {
         working: &WorkingState<'_>,
         members: &[MemberRecord],
     ) -> Result<InvitationRecord, ExecError> {
-        let invitation: InvitationRecord =
-            working.read(&InvitationRecord::key(&self.invitation))?.ok_or(Rejection::UnknownInvitation)?;
+        let invitation: InvitationRecord = working
+            .read(&InvitationRecord::key(&self.invitation))?
+            .ok_or(Rejection::UnknownInvitation)?;
         let message = self.application.message(&working.chain.context);
         if !verify(&self.invitation, message.as_bytes(), &self.signature) {
             return Err(Rejection::BadApplication.into());
         }
-        // This check precedes the next two, so an applicant that retries after a lost answer learns that it succeeded.
+        // This check precedes the next two, so an applicant that retries after a lost answer learns
+        // that it succeeded.
         let account = self.application.account();
         if let Some(member) = members.iter().find(|member| member.account == account) {
             return Err(Rejection::AlreadyMember(member.node).into());
@@ -185,7 +257,11 @@ impl AdmitMember {
         }
         let latest = latest_plausible_expiry(working.now);
         if invitation.expires > latest {
-            return Err(Rejection::DeadlineTooFar { deadline: invitation.expires, latest }.into());
+            return Err(Rejection::DeadlineTooFar {
+                deadline: invitation.expires,
+                latest,
+            }
+            .into());
         }
         Ok(invitation)
     }

@@ -14,13 +14,26 @@ use crate::rejection::{Field, Rejection, within};
 use crate::types::{AgentId, NodeId, Purpose};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Adds a batch of parts that one host ran for the sender to the usage of both, and to the carbon report. The ledger
-/// cannot check the figures, so only a private mesh accepts them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Adds a batch of parts that one host ran for the sender to the usage of both, and to the carbon
+/// report. The ledger cannot check the figures, so only a private mesh accepts them.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct RecordFreeWork {
-    /// The number of this batch. It must exceed the sender's last one, so a batch that is sent again counts once.
+    /// The number of this batch. It must exceed the sender's last one, so a batch that is sent
+    /// again counts once.
     pub batch: u64,
-    /// The node that ran the parts. It may be the sender's own, or a temporary member that has left.
+    /// The node that ran the parts. It may be the sender's own, or a temporary member that has
+    /// left.
     pub host: NodeId,
     /// The agent that did the work, or 0 if the node hosts none.
     pub agent: AgentId,
@@ -37,20 +50,32 @@ pub struct RecordFreeWork {
     pub cpu_us: u64,
     /// Total wall time in microseconds.
     pub wall_us: u64,
-    /// Total energy in millijoules, as the host measured or estimated it. It determines the emissions of native jobs
-    /// and models.
+    /// Total energy in millijoules, as the host measured or estimated it. It determines the
+    /// emissions of native jobs and models.
     pub energy_mj: u64,
     /// The host's live reading of its grid's intensity in mg/kWh, if it has a feed.
     pub intensity_mg_per_kwh: Option<u64>,
-    /// The emissions of verification runs, retries and hedged parts, in micrograms of CO2e. Only the carbon report uses it.
+    /// The emissions of verification runs, retries and hedged parts, in micrograms of CO2e. Only
+    /// the carbon report uses it.
     pub extra_ug: u64,
-    /// The member that submitted the work through the sender. The work counts for it instead, unless it was removed.
+    /// The member that submitted the work through the sender. The work counts for it instead,
+    /// unless it was removed.
     pub submitter: Option<NodeId>,
 }
 
 /// A batch of free work was recorded.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("free work on node {host} recorded; parts: {parts}")]
 pub struct FreeWorkRecorded {
@@ -67,17 +92,46 @@ impl RecordFreeWork {
     /// Maximum reading of a grid's intensity, in mg/kWh.
     pub const MG_PER_KWH_MAX: u64 = MAX_INTENSITY_MG_PER_KWH;
 
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<FreeWorkRecorded, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<FreeWorkRecorded, ExecError> {
         let sender = working.must_be_member(&call.account)?.account;
-        let Self { batch, parts, fuel, tokens, cpu_us, intensity_mg_per_kwh: reading, .. } = *self;
+        let Self {
+            batch,
+            parts,
+            fuel,
+            tokens,
+            cpu_us,
+            intensity_mg_per_kwh: reading,
+            ..
+        } = *self;
         let usage: Usage = working.read(&Usage::key(&sender))?.unwrap_or_default();
-        within(Field::Batch, batch, usage.last_batch.saturating_add(1), u64::MAX - 1)?;
+        within(
+            Field::Batch,
+            batch,
+            usage.last_batch.saturating_add(1),
+            u64::MAX - 1,
+        )?;
         within(Field::Parts, parts, 1, Self::PARTS_MAX)?;
-        within(Field::CpuTime, cpu_us, 0, parts.saturating_mul(Self::PART_CPU_US_MAX))?;
-        within(Field::Intensity, reading.unwrap_or(0), 0, Self::MG_PER_KWH_MAX)?;
+        within(
+            Field::CpuTime,
+            cpu_us,
+            0,
+            parts.saturating_mul(Self::PART_CPU_US_MAX),
+        )?;
+        within(
+            Field::Intensity,
+            reading.unwrap_or(0),
+            0,
+            Self::MG_PER_KWH_MAX,
+        )?;
         let host: NodeRecord = match working.read(&NodeRecord::key(self.host))? {
             Some(host) => host,
-            None => working.read(&index::departed(self.host))?.ok_or(Rejection::UnknownNode(self.host))?,
+            None => working
+                .read(&index::departed(self.host))?
+                .ok_or(Rejection::UnknownNode(self.host))?,
         };
         let submitter: Option<NodeRecord> = match self.submitter {
             Some(node) => working.read(&NodeRecord::key(node))?,
@@ -86,10 +140,27 @@ impl RecordFreeWork {
         let requester = submitter.map_or(sender, |node| node.account);
 
         let energy_mj = counted_energy_mj(fuel, tokens, cpu_us, (self.energy_mj, self.method));
-        let footprint = working.footprint(energy_mj, (&host, reading), &requester, &working.regions()?)?;
-        let work = WorkTotals { parts, fuel, cpu_us, energy_mj, carbon_ug: footprint.carbon_ug };
-        working.write(Usage::key(&sender), &Usage { last_batch: batch, ..usage });
+        let footprint =
+            working.footprint(energy_mj, (&host, reading), &requester, &working.regions()?)?;
+        let work = WorkTotals {
+            parts,
+            fuel,
+            cpu_us,
+            energy_mj,
+            carbon_ug: footprint.carbon_ug,
+        };
+        working.write(
+            Usage::key(&sender),
+            &Usage {
+                last_batch: batch,
+                ..usage
+            },
+        );
         working.count_usage(&requester, &host.account, &work)?;
-        Ok(FreeWorkRecorded { host: host.id, parts, footprint })
+        Ok(FreeWorkRecorded {
+            host: host.id,
+            parts,
+            footprint,
+        })
     }
 }

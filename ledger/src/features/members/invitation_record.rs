@@ -12,18 +12,31 @@ use crate::types::{NodeId, TimeMs};
 /// Maximum number of stored invitations.
 pub const MAX_INVITATIONS: usize = 256;
 
-/// Maximum number of uses of an invitation for temporary members. They come and go, so it exceeds [`MAX_MEMBERS`].
+/// Maximum number of uses of an invitation for temporary members. They come and go, so it exceeds
+/// [`MAX_MEMBERS`].
 const MAX_TEMPORARY_USES: u32 = 100_000;
 
 /// What an invitation makes of the machines that join with it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum InvitedRole {
     /// A member that stays until it is removed.
     Member,
     /// A member that can also invite, remove and freeze.
     Operator,
-    /// A member that never becomes a validator or an operator, has no vote, and is removed after it leaves.
+    /// A member that never becomes a validator or an operator, has no vote, and is removed after it
+    /// leaves.
     Temporary,
 }
 
@@ -37,11 +50,22 @@ impl InvitedRole {
     }
 }
 
-/// An invitation to a private mesh. The invitation token holds the secret key, and the ledger only the public key.
+/// An invitation to a private mesh. The invitation token holds the secret key, and the ledger only
+/// the public key.
 ///
-/// The record is kept when it is used up or has expired, so that a late applicant learns the reason. It is pruned when
-/// a new invitation needs the space.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// The record is kept when it is used up or has expired, so that a late applicant learns the
+/// reason. It is pruned when a new invitation needs the space.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct InvitationRecord {
     /// The key that signs applications.
     pub key: PublicKey,

@@ -16,7 +16,18 @@ use crate::working::{Call, ExecError, WorkingState};
 pub const MAX_INVITATION_MS: u64 = 30 * PERIOD_MS;
 
 /// Creates an invitation to a private mesh. Only an operator may send it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct CreateInvitation {
     /// The public half of the invitation token's key.
     pub key: PublicKey,
@@ -29,7 +40,18 @@ pub struct CreateInvitation {
 }
 
 /// An invitation was created.
-#[derive(Debug, Clone, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[error("invitation {key} created, valid until {expires}")]
 pub struct InvitationCreated {
     pub key: PublicKey,
@@ -38,14 +60,36 @@ pub struct InvitationCreated {
 }
 
 /// Revokes an invitation. Members that joined with it stay. Only an operator may send it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct RevokeInvitation {
     /// The invitation's key.
     pub key: PublicKey,
 }
 
 /// An invitation was revoked.
-#[derive(Debug, Clone, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[error("invitation {key} revoked")]
 pub struct InvitationRevoked {
     pub key: PublicKey,
@@ -57,16 +101,34 @@ impl CreateInvitation {
         working: &mut WorkingState<'_>,
         call: &Call<'_>,
     ) -> Result<InvitationCreated, ExecError> {
-        let Self { key, expires, uses, role } = *self;
+        let Self {
+            key,
+            expires,
+            uses,
+            role,
+        } = *self;
         let issuer = working.must_be_operator(&call.account)?.node;
-        within(Field::InvitationUses, u64::from(uses), 1, role.uses_max().into())?;
+        within(
+            Field::InvitationUses,
+            u64::from(uses),
+            1,
+            role.uses_max().into(),
+        )?;
         let time = working.now;
         let latest = working.now.plus_ms(MAX_INVITATION_MS);
         if expires <= time {
-            return Err(Rejection::DeadlinePassed { deadline: expires, time }.into());
+            return Err(Rejection::DeadlinePassed {
+                deadline: expires,
+                time,
+            }
+            .into());
         }
         if expires > latest {
-            return Err(Rejection::DeadlineTooFar { deadline: expires, latest }.into());
+            return Err(Rejection::DeadlineTooFar {
+                deadline: expires,
+                latest,
+            }
+            .into());
         }
         if !key.is_valid() {
             return Err(Rejection::BadKey(key).into());
@@ -75,7 +137,14 @@ impl CreateInvitation {
             return Err(Rejection::AlreadyDone(Done::InvitationExists).into());
         }
         make_room(working)?;
-        let record = InvitationRecord { key, issuer, expires, uses_left: uses, role, admitted: Vec::new() };
+        let record = InvitationRecord {
+            key,
+            issuer,
+            expires,
+            uses_left: uses,
+            role,
+            admitted: Vec::new(),
+        };
         working.write(InvitationRecord::key(&key), &record);
         Ok(InvitationCreated { key, expires })
     }
@@ -95,13 +164,14 @@ impl RevokeInvitation {
     }
 }
 
-/// Returns the latest expiry that is plausible at `now`. A later one was set by a clock that was far ahead.
+/// Returns the latest expiry that is plausible at `now`. A later one was set by a clock that was
+/// far ahead.
 pub(super) fn latest_plausible_expiry(now: TimeMs) -> TimeMs {
     now.plus_ms(MAX_INVITATION_MS).plus_ms(PERIOD_MS)
 }
 
-/// Deletes the invitations that had expired before block time went back. Nobody revokes an expired token, so a slow
-/// clock must not revive it.
+/// Deletes the invitations that had expired before block time went back. Nobody revokes an expired
+/// token, so a slow clock must not revive it.
 pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError> {
     for invitation in working.invitations()? {
         if invitation.expires < working.tip.time {
@@ -111,7 +181,8 @@ pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError
     Ok(())
 }
 
-/// Revokes every invitation that has uses left. The blocks that a recovery drops may have revoked or used any of them.
+/// Revokes every invitation that has uses left. The blocks that a recovery drops may have revoked
+/// or used any of them.
 pub(crate) fn on_recovery(working: &mut WorkingState<'_>) -> Result<(), StateError> {
     for invitation in working.invitations()? {
         if invitation.uses_left > 0 {
@@ -121,18 +192,30 @@ pub(crate) fn on_recovery(working: &mut WorkingState<'_>) -> Result<(), StateErr
     Ok(())
 }
 
-/// Prunes postdated invitations. If the table is still full, prunes the unusable invitation with the earliest expiry.
+/// Prunes postdated invitations. If the table is still full, prunes the unusable invitation with
+/// the earliest expiry.
 fn make_room(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
     let latest = latest_plausible_expiry(working.now);
-    let (postdated, all): (Vec<_>, Vec<_>) = working.invitations()?.into_iter().partition(|old| old.expires > latest);
+    let (postdated, all): (Vec<_>, Vec<_>) = working
+        .invitations()?
+        .into_iter()
+        .partition(|old| old.expires > latest);
     for old in &postdated {
         working.remove(InvitationRecord::key(&old.key));
     }
     if all.len() < MAX_INVITATIONS {
         return Ok(());
     }
-    let full = Rejection::TooMany { what: Limit::Invitations, found: all.len() as u64, max: MAX_INVITATIONS as u64 };
-    let oldest = all.iter().filter(|old| !old.is_usable(working.now)).min_by_key(|old| old.expires).ok_or(full)?;
+    let full = Rejection::TooMany {
+        what: Limit::Invitations,
+        found: all.len() as u64,
+        max: MAX_INVITATIONS as u64,
+    };
+    let oldest = all
+        .iter()
+        .filter(|old| !old.is_usable(working.now))
+        .min_by_key(|old| old.expires)
+        .ok_or(full)?;
     working.remove(InvitationRecord::key(&oldest.key));
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Membership of a private mesh: invitations, admission, removal and the choice of validators.
 //!
-//! An operator stores an invitation's public key in the ledger and hands out the secret key as a token. The new machine
-//! signs its [`Application`] with that key, and any member submits it. The ledger orders the applications, so an
-//! invitation never admits more machines than it has uses.
+//! An operator stores an invitation's public key in the ledger and hands out the secret key as a
+//! token. The new machine signs its [`Application`] with that key, and any member submits it. The
+//! ledger orders the applications, so an invitation never admits more machines than it has uses.
 //!
 //! These invariants hold in a private mesh:
 //!

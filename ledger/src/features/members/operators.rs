@@ -1,7 +1,7 @@
 //! Changes to the operator keys of a private mesh.
 //!
-//! A block caches the operator keys, and a rollback does not restore that cache. An operation must therefore call these
-//! functions last, when it can no longer be rejected.
+//! A block caches the operator keys, and a rollback does not restore that cache. An operation must
+//! therefore call these functions last, when it can no longer be rejected.
 
 use super::{InvitationRecord, InvitedRole};
 use crate::keys::PublicKey;
@@ -12,7 +12,10 @@ use crate::types::NodeId;
 use crate::working::{ExecError, WorkingState};
 
 /// Makes `key` an operator key, unless it already is one.
-pub(crate) fn add_operator(working: &mut WorkingState<'_>, key: PublicKey) -> Result<(), ExecError> {
+pub(crate) fn add_operator(
+    working: &mut WorkingState<'_>,
+    key: PublicKey,
+) -> Result<(), ExecError> {
     let keys = &mut working.chain.operators.keys;
     if keys.contains(&key) {
         return Ok(());
@@ -20,7 +23,12 @@ pub(crate) fn add_operator(working: &mut WorkingState<'_>, key: PublicKey) -> Re
     if keys.len() >= MAX_OPERATORS {
         let found = keys.len() as u64;
         let max = MAX_OPERATORS as u64;
-        return Err(Rejection::TooMany { what: Limit::Operators, found, max }.into());
+        return Err(Rejection::TooMany {
+            what: Limit::Operators,
+            found,
+            max,
+        }
+        .into());
     }
     keys.push(key);
     store(working);
@@ -35,26 +43,45 @@ pub(super) fn remove_operator(working: &mut WorkingState<'_>, key: &PublicKey) {
 }
 
 /// Rejects a key that is not the account key of a member, or whose member is leaving or temporary.
-pub(crate) fn check_operator_keys(working: &WorkingState<'_>, keys: &[PublicKey]) -> Result<(), ExecError> {
+pub(crate) fn check_operator_keys(
+    working: &WorkingState<'_>,
+    keys: &[PublicKey],
+) -> Result<(), ExecError> {
     let members = working.members()?;
-    if let Some(member) = members.iter().find(|member| member.is_temporary && keys.contains(&member.account_key)) {
+    if let Some(member) = members
+        .iter()
+        .find(|member| member.is_temporary && keys.contains(&member.account_key))
+    {
         return Err(Rejection::TemporaryMember(member.node).into());
     }
-    let is_member = |key: &PublicKey| members.iter().any(|member| member.account_key == *key && !member.is_leaving);
+    let is_member = |key: &PublicKey| {
+        members
+            .iter()
+            .any(|member| member.account_key == *key && !member.is_leaving)
+    };
     if let Some(unknown) = keys.iter().find(|key| !is_member(key)) {
         return Err(Rejection::Unknown(Missing::MemberKey(*unknown)).into());
     }
     Ok(())
 }
 
-/// Revokes the invitations that a member without one of these keys has created, and the open admin invitation with
-/// which it joined. Otherwise a replaced operator could join again as an operator.
-pub(crate) fn revoke_invitations_except(working: &mut WorkingState<'_>, keys: &[PublicKey]) -> Result<(), StateError> {
+/// Revokes the invitations that a member without one of these keys has created, and the open admin
+/// invitation with which it joined. Otherwise a replaced operator could join again as an operator.
+pub(crate) fn revoke_invitations_except(
+    working: &mut WorkingState<'_>,
+    keys: &[PublicKey],
+) -> Result<(), StateError> {
     let members = working.members()?;
-    let is_operator = |node: &NodeId| members.iter().any(|it| it.node == *node && keys.contains(&it.account_key));
+    let is_operator = |node: &NodeId| {
+        members
+            .iter()
+            .any(|it| it.node == *node && keys.contains(&it.account_key))
+    };
     for invitation in working.invitations()? {
         let admits_operators = invitation.role == InvitedRole::Operator && invitation.uses_left > 0;
-        if !is_operator(&invitation.issuer) || (admits_operators && !invitation.admitted.iter().all(is_operator)) {
+        if !is_operator(&invitation.issuer)
+            || (admits_operators && !invitation.admitted.iter().all(is_operator))
+        {
             working.remove(InvitationRecord::key(&invitation.key));
         }
     }

@@ -12,7 +12,17 @@ use crate::types::{AccountId, MemberName, NodeId, TimeMs};
 pub const MAX_MEMBERS: usize = 64;
 
 /// A member of a private mesh: one node and its account.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct MemberRecord {
     pub node: NodeId,
     /// The member's name, unique in the mesh.
@@ -24,7 +34,8 @@ pub struct MemberRecord {
     pub validator_key: PublicKey,
     /// Block time of the admission.
     pub joined: TimeMs,
-    /// Whether the member was removed, but stays until other members have replaced it as a validator.
+    /// Whether the member was removed, but stays until other members have replaced it as a
+    /// validator.
     pub is_leaving: bool,
     /// Whether the member joined with an invitation for temporary members.
     pub is_temporary: bool,

@@ -14,19 +14,44 @@ use crate::state::{StateError, keyspace};
 use crate::types::{MemberName, NodeId};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Removes a member from a private mesh, with its node and agents. An operator or the member itself may send it.
+/// Removes a member from a private mesh, with its node and agents. An operator or the member itself
+/// may send it.
 ///
-/// The member at once loses its operator key, its votes on open proposals and the invitations whose tokens it knows.
-/// A validator keeps its node until an epoch begins without it, because the ledger needs its signatures until then.
+/// The member at once loses its operator key, its votes on open proposals and the invitations whose
+/// tokens it knows. A validator keeps its node until an epoch begins without it, because the ledger
+/// needs its signatures until then.
 ///
-/// A validator may also remove a temporary member. Its invitation stays valid, because other machines share the token.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A validator may also remove a temporary member. Its invitation stays valid, because other
+/// machines share the token.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct RemoveMember {
     pub node: NodeId,
 }
 
 /// A member was removed.
-#[derive(Debug, Clone, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[error("{name} (node {node}) {}", if *is_leaving { "leaves once it is no longer a validator" } else { "was removed" })]
 pub struct MemberRemoved {
     pub node: NodeId,
@@ -36,7 +61,11 @@ pub struct MemberRemoved {
 }
 
 impl RemoveMember {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<MemberRemoved, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<MemberRemoved, ExecError> {
         let node = self.node;
         let sender = working.must_be_member(&call.account)?.node;
         let member: Option<MemberRecord> = working.read(&MemberRecord::key(node))?;
@@ -49,8 +78,11 @@ impl RemoveMember {
         if member.is_leaving {
             return Err(Rejection::AlreadyDone(Done::MemberLeaving(node)).into());
         }
-        let others: Vec<_> =
-            working.members()?.into_iter().filter(|other| other.node != node && !other.is_leaving).collect();
+        let others: Vec<_> = working
+            .members()?
+            .into_iter()
+            .filter(|other| other.node != node && !other.is_leaving)
+            .collect();
         if others.is_empty() {
             return Err(Rejection::LastMember(node).into());
         }
@@ -65,13 +97,20 @@ impl RemoveMember {
         } else {
             expel(working, node)?;
         }
-        Ok(MemberRemoved { node, name: member.name, is_leaving })
+        Ok(MemberRemoved {
+            node,
+            name: member.name,
+            is_leaving,
+        })
     }
 }
 
-/// Removes a member at once. The caller ensures that it is not a validator and that another operator remains.
+/// Removes a member at once. The caller ensures that it is not a validator and that another
+/// operator remains.
 fn expel(working: &mut WorkingState<'_>, node: NodeId) -> Result<(), ExecError> {
-    let member: MemberRecord = working.read(&MemberRecord::key(node))?.ok_or(Rejection::UnknownNode(node))?;
+    let member: MemberRecord = working
+        .read(&MemberRecord::key(node))?
+        .ok_or(Rejection::UnknownNode(node))?;
     // The removed node receives no more blocks. With this record, any member can tell it why.
     let record: NodeRecord = working.must_read(&NodeRecord::key(node))?;
     working.write(index::removed_transport(&record.transport_key), &node);
@@ -80,21 +119,36 @@ fn expel(working: &mut WorkingState<'_>, node: NodeId) -> Result<(), ExecError> 
     if member.is_temporary {
         return retire_temporary(working, record);
     }
-    if member.is_leaving { Ok(()) } else { revoke_rights(working, &member) }
+    if member.is_leaving {
+        Ok(())
+    } else {
+        revoke_rights(working, &member)
+    }
 }
 
-/// Takes a temporary member off its invitation, and keeps what is needed to record the work that it has finished.
+/// Takes a temporary member off its invitation, and keeps what is needed to record the work that it
+/// has finished.
 fn retire_temporary(working: &mut WorkingState<'_>, node: NodeRecord) -> Result<(), ExecError> {
-    if let Some(mut invitation) = working.invitations()?.into_iter().find(|it| it.admitted.contains(&node.id)) {
+    if let Some(mut invitation) = working
+        .invitations()?
+        .into_iter()
+        .find(|it| it.admitted.contains(&node.id))
+    {
         invitation.admitted.retain(|other| *other != node.id);
         working.write(InvitationRecord::key(&invitation.key), &invitation);
     }
-    let departed = NodeRecord { addresses: Vec::new(), agents: Vec::new(), sector: None, ..node };
+    let departed = NodeRecord {
+        addresses: Vec::new(),
+        agents: Vec::new(),
+        sector: None,
+        ..node
+    };
     working.write(index::departed(departed.id), &departed);
     Ok(())
 }
 
-/// Completes the removal of the leaving members that are no longer validators. Runs in the first block of an epoch.
+/// Completes the removal of the leaving members that are no longer validators. Runs in the first
+/// block of an epoch.
 pub(crate) fn complete_removals(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
     for member in working.members()? {
         if member.is_leaving && !is_seated(working, member.node)? {
@@ -117,8 +171,10 @@ fn revoke_rights(working: &mut WorkingState<'_>, member: &MemberRecord) -> Resul
     Ok(())
 }
 
-/// Returns whether a node is in the current or the next validator set. The latter may have been written by this block.
+/// Returns whether a node is in the current or the next validator set. The latter may have been
+/// written by this block.
 fn is_seated(working: &WorkingState<'_>, node: NodeId) -> Result<bool, StateError> {
     let next: Option<ValidatorSet> = working.read(keyspace::NEXT_VALIDATORS)?;
-    Ok(working.chain.validators.get(node).is_some() || next.is_some_and(|next| next.get(node).is_some()))
+    Ok(working.chain.validators.get(node).is_some()
+        || next.is_some_and(|next| next.get(node).is_some()))
 }

@@ -10,9 +10,20 @@ use crate::state::keyspace::key;
 use crate::types::AccountId;
 use crate::working::{ExecError, WorkingState};
 
-/// The work of one member since it joined. A part that a member runs for itself counts on both sides.
+/// The work of one member since it joined. A part that a member runs for itself counts on both
+/// sides.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[schemars(rename = "MemberUsage")]
 pub struct Usage {
@@ -26,7 +37,17 @@ pub struct Usage {
 
 /// Totals over task parts. Sums saturate instead of overflowing.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct WorkTotals {
     pub parts: u64,
@@ -50,7 +71,13 @@ impl Usage {
 
 impl WorkTotals {
     pub(crate) const fn of_part(report: &TaskReport, footprint: &Footprint) -> Self {
-        Self { parts: 1, fuel: report.fuel, cpu_us: 0, energy_mj: footprint.energy_mj, carbon_ug: footprint.carbon_ug }
+        Self {
+            parts: 1,
+            fuel: report.fuel,
+            cpu_us: 0,
+            energy_mj: footprint.energy_mj,
+            carbon_ug: footprint.carbon_ug,
+        }
     }
 
     /// Adds `other` to these totals.
@@ -76,7 +103,11 @@ impl WorkingState<'_> {
         }
         for (account, is_host) in [(requester, false), (host, true)] {
             let mut usage: Usage = self.read(&Usage::key(account))?.unwrap_or_default();
-            let totals = if is_host { &mut usage.hosted } else { &mut usage.requested };
+            let totals = if is_host {
+                &mut usage.hosted
+            } else {
+                &mut usage.requested
+            };
             totals.add(work);
             self.write(Usage::key(account), &usage);
         }

@@ -15,7 +15,17 @@ pub const MAX_MEMO_BYTES: usize = 128;
 pub const MAX_TRANSFERS: usize = 1_000;
 
 /// Pays one account.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Transfer {
     /// The recipient. The account is created if it does not exist.
     pub to: AccountId,
@@ -26,7 +36,18 @@ pub struct Transfer {
 }
 
 /// One payment of a batch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct TransferItem {
     /// The recipient.
     pub to: AccountId,
@@ -35,7 +56,17 @@ pub struct TransferItem {
 }
 
 /// Pays several accounts atomically.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct BatchTransfer {
     /// 1 to [`MAX_TRANSFERS`] payments, executed in order.
     pub transfers: Vec<TransferItem>,
@@ -43,7 +74,17 @@ pub struct BatchTransfer {
 
 /// Tokens were transferred.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{amount} transferred{}", if *transfers == 1 { String::new() } else { format!(" to {transfers} recipients") })]
 pub struct Transferred {
@@ -54,28 +95,56 @@ pub struct Transferred {
 }
 
 impl Transfer {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Transferred, ExecError> {
-        within(Field::Memo, self.memo.len() as u64, 0, MAX_MEMO_BYTES as u64)?;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Transferred, ExecError> {
+        within(
+            Field::Memo,
+            self.memo.len() as u64,
+            0,
+            MAX_MEMO_BYTES as u64,
+        )?;
         pay(working, &call.account, &self.to, self.amount)?;
-        Ok(Transferred { amount: self.amount, transfers: 1 })
+        Ok(Transferred {
+            amount: self.amount,
+            transfers: 1,
+        })
     }
 }
 
 impl BatchTransfer {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Transferred, ExecError> {
-        within(Field::Transfers, self.transfers.len() as u64, 1, MAX_TRANSFERS as u64)?;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Transferred, ExecError> {
+        within(
+            Field::Transfers,
+            self.transfers.len() as u64,
+            1,
+            MAX_TRANSFERS as u64,
+        )?;
         let mut amount = Uftns::ZERO;
         let mut transfers = 0_u32;
         for item in &self.transfers {
             pay(working, &call.account, &item.to, item.amount)?;
-            amount = amount.checked_add(item.amount).ok_or(Rejection::AmountOverflow)?;
+            amount = amount
+                .checked_add(item.amount)
+                .ok_or(Rejection::AmountOverflow)?;
             transfers = transfers.saturating_add(1);
         }
         Ok(Transferred { amount, transfers })
     }
 }
 
-fn pay(working: &mut WorkingState<'_>, from: &AccountId, to: &AccountId, amount: Uftns) -> Result<(), ExecError> {
+fn pay(
+    working: &mut WorkingState<'_>,
+    from: &AccountId,
+    to: &AccountId,
+    amount: Uftns,
+) -> Result<(), ExecError> {
     if amount.is_zero() {
         return Err(Rejection::ZeroAmount.into());
     }

@@ -12,7 +12,18 @@ use crate::types::{PolicyTarget, ProposalId, Scope};
 use crate::working::{ExecError, WorkingState};
 
 /// Denies a module, an agent or a skill, or allows it again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct PolicyChange {
     pub target: PolicyTarget,
     /// `true` denies the target. `false` lifts its denial.
@@ -22,15 +33,28 @@ pub struct PolicyChange {
 impl PolicyChange {
     /// Describes the change.
     pub fn sentences(&self) -> Vec<String> {
-        vec![format!("{} is {}", self.target, if self.denied { "denied" } else { "allowed again" })]
+        vec![format!(
+            "{} is {}",
+            self.target,
+            if self.denied {
+                "denied"
+            } else {
+                "allowed again"
+            }
+        )]
     }
 
     pub(crate) fn check(&self, working: &WorkingState<'_>) -> Result<(), ExecError> {
         match (self.denied, working.denial(&self.target)?) {
             (true, None) => self.check_new(working),
-            (true, Some(Denial { is_provisional: false, proposal, .. })) => {
-                Err(Rejection::AlreadyDone(Done::Denied(proposal)).into())
-            }
+            (
+                true,
+                Some(Denial {
+                    is_provisional: false,
+                    proposal,
+                    ..
+                }),
+            ) => Err(Rejection::AlreadyDone(Done::Denied(proposal)).into()),
             (false, None) => Err(Rejection::Unknown(Missing::Denial(self.target)).into()),
             (_, Some(_)) => Ok(()),
         }
@@ -44,7 +68,12 @@ impl PolicyChange {
         }
         if working.scan(Denial::PREFIX, MAX_DENIALS)?.len() >= MAX_DENIALS {
             let max = MAX_DENIALS as u64;
-            return Err(Rejection::TooMany { what: Limit::Denials, found: max, max }.into());
+            return Err(Rejection::TooMany {
+                what: Limit::Denials,
+                found: max,
+                max,
+            }
+            .into());
         }
         Ok(())
     }
@@ -73,25 +102,36 @@ impl PolicyChange {
         self.deny(working, proposal, true);
     }
 
-    /// Makes the guardians' denial permanent, unless another vote has since lifted or replaced it. Returns the change
-    /// that undoes it.
+    /// Makes the guardians' denial permanent, unless another vote has since lifted or replaced it.
+    /// Returns the change that undoes it.
     pub(crate) fn ratify(
         &self,
         working: &mut WorkingState<'_>,
         proposal: ProposalId,
     ) -> Result<Option<Self>, StateError> {
-        let Some(denial) = self.lapse(working, proposal)? else { return Ok(None) };
-        working.write(Denial::key(&self.target), &Denial { is_provisional: false, ..denial });
+        let Some(denial) = self.lapse(working, proposal)? else {
+            return Ok(None);
+        };
+        working.write(
+            Denial::key(&self.target),
+            &Denial {
+                is_provisional: false,
+                ..denial
+            },
+        );
         Ok(Some(self.opposite()))
     }
 
-    /// Lifts and returns the guardians' denial from this proposal. A denial from another proposal remains.
+    /// Lifts and returns the guardians' denial from this proposal. A denial from another proposal
+    /// remains.
     pub(crate) fn lapse(
         &self,
         working: &mut WorkingState<'_>,
         proposal: ProposalId,
     ) -> Result<Option<Denial>, StateError> {
-        let own = working.denial(&self.target)?.filter(|denial| denial.proposal == proposal);
+        let own = working
+            .denial(&self.target)?
+            .filter(|denial| denial.proposal == proposal);
         if own.is_some() {
             working.remove(Denial::key(&self.target));
         }
@@ -99,11 +139,19 @@ impl PolicyChange {
     }
 
     fn deny(&self, working: &mut WorkingState<'_>, proposal: ProposalId, is_provisional: bool) {
-        let denial = Denial { target: self.target, proposal, since: working.now, is_provisional };
+        let denial = Denial {
+            target: self.target,
+            proposal,
+            since: working.now,
+            is_provisional,
+        };
         working.write(Denial::key(&self.target), &denial);
     }
 
     const fn opposite(&self) -> Self {
-        Self { target: self.target, denied: !self.denied }
+        Self {
+            target: self.target,
+            denied: !self.denied,
+        }
     }
 }

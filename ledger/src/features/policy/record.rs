@@ -17,7 +17,18 @@ use crate::working::{ExecError, WorkingState};
 pub const MAX_DENIALS: usize = 512;
 
 /// One entry of the safety policy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Denial {
     pub target: PolicyTarget,
     /// The proposal that denied the target.
@@ -38,7 +49,10 @@ impl Denial {
 
     /// Returns the error for work that this denial forbids.
     pub const fn rejection(&self) -> Rejection {
-        Rejection::Denied { target: self.target, proposal: self.proposal }
+        Rejection::Denied {
+            target: self.target,
+            proposal: self.proposal,
+        }
     }
 }
 
@@ -57,15 +71,21 @@ impl Policy {
         self.0.get(target).copied()
     }
 
-    /// Returns the denial of an agent, or of the skill that its registered capabilities include. An attached agent
-    /// without a skill only acts on events. It still runs a program, so a denial of `run` applies to it.
+    /// Returns the denial of an agent, or of the skill that its registered capabilities include. An
+    /// attached agent without a skill only acts on events. It still runs a program, so a denial of
+    /// `run` applies to it.
     pub fn of_agent(&self, agent: AgentId, capabilities: Capabilities) -> Option<Denial> {
-        let implied = capabilities.contains(Capabilities::ATTACHED).then_some(Skill::Run);
+        let implied = capabilities
+            .contains(Capabilities::ATTACHED)
+            .then_some(Skill::Run);
         let skill = Skill::of(capabilities).or(implied).map(PolicyTarget::Skill);
-        std::iter::once(PolicyTarget::Agent(agent)).chain(skill).find_map(|target| self.get(&target))
+        std::iter::once(PolicyTarget::Agent(agent))
+            .chain(skill)
+            .find_map(|target| self.get(&target))
     }
 
-    /// Returns the denial of a module, or of the skill that the hash stands for (see [`PolicyTarget::of_module`]).
+    /// Returns the denial of a module, or of the skill that the hash stands for (see
+    /// [`PolicyTarget::of_module`]).
     pub fn of_module(&self, module: Hash) -> Option<Denial> {
         PolicyTarget::of_module(module).find_map(|target| self.get(&target))
     }
@@ -73,7 +93,12 @@ impl Policy {
 
 impl FromIterator<Denial> for Policy {
     fn from_iter<I: IntoIterator<Item = Denial>>(denials: I) -> Self {
-        Self(denials.into_iter().map(|denial| (denial.target, denial)).collect())
+        Self(
+            denials
+                .into_iter()
+                .map(|denial| (denial.target, denial))
+                .collect(),
+        )
     }
 }
 
@@ -83,7 +108,10 @@ impl WorkingState<'_> {
     }
 
     /// Rejects if the safety policy denies one of the targets.
-    pub(crate) fn must_be_allowed(&self, targets: impl IntoIterator<Item = PolicyTarget>) -> Result<(), ExecError> {
+    pub(crate) fn must_be_allowed(
+        &self,
+        targets: impl IntoIterator<Item = PolicyTarget>,
+    ) -> Result<(), ExecError> {
         for target in targets {
             if let Some(denial) = self.denial(&target)? {
                 return Err(denial.rejection().into());

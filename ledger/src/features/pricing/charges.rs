@@ -7,15 +7,27 @@ use serde::{Deserialize, Serialize};
 use crate::parameters::{Parameter, Parameters};
 use crate::types::Uftns;
 
-/// Reserve for a part's carbon charge, in ppm of its highest price. At the reference price, it covers the most
-/// carbon-intensive grid on record.
+/// Reserve for a part's carbon charge, in ppm of its highest price. At the reference price, it
+/// covers the most carbon-intensive grid on record.
 pub const CARBON_RESERVE_PPM: u64 = 150_000;
-/// Minimum reserve for a part's carbon charge, so that very cheap parts pay for their footprint too.
+/// Minimum reserve for a part's carbon charge, so that very cheap parts pay for their footprint
+/// too.
 pub const MIN_CARBON_RESERVE: Uftns = Uftns(5);
 
-/// The rates for a task's charges. They are fixed when the escrow opens; later votes do not affect them.
+/// The rates for a task's charges. They are fixed when the escrow opens; later votes do not affect
+/// them.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct ChargeTerms {
     /// Price of a gram of CO2e, in uFTNS.
@@ -38,11 +50,16 @@ pub struct Reserve {
 }
 
 impl ChargeTerms {
-    /// Returns the current rates. `access` is true if the requester's attested region is on the access list.
+    /// Returns the current rates. `access` is true if the requester's attested region is on the
+    /// access list.
     pub fn now(parameters: &Parameters, access: bool, royalty_ppm: u32) -> Self {
         Self {
             carbon_price: parameters.get(Parameter::CarbonPrice),
-            premium_ppm: if access { 0 } else { parameters.get(Parameter::PremiumPpm) },
+            premium_ppm: if access {
+                0
+            } else {
+                parameters.get(Parameter::PremiumPpm)
+            },
             royalty_ppm: royalty_ppm.into(),
         }
     }
@@ -54,11 +71,17 @@ impl ChargeTerms {
 
     /// Returns the reserve needed for a part that costs at most `price`.
     pub fn reserve(&self, price: Uftns) -> Reserve {
-        let carbon = price.share_rounded_up(CARBON_RESERVE_PPM).max(MIN_CARBON_RESERVE);
+        let carbon = price
+            .share_rounded_up(CARBON_RESERVE_PPM)
+            .max(MIN_CARBON_RESERVE);
         Reserve {
             premium: price.share_rounded_up(self.premium_ppm),
             royalty: price.share(self.royalty_ppm),
-            carbon: if self.carbon_price == 0 { Uftns::ZERO } else { carbon },
+            carbon: if self.carbon_price == 0 {
+                Uftns::ZERO
+            } else {
+                carbon
+            },
         }
     }
 }
@@ -66,6 +89,8 @@ impl ChargeTerms {
 impl Reserve {
     /// Returns the sum of the three reserves.
     pub const fn total(&self) -> Uftns {
-        self.premium.saturating_add(self.royalty).saturating_add(self.carbon)
+        self.premium
+            .saturating_add(self.royalty)
+            .saturating_add(self.carbon)
     }
 }

@@ -21,7 +21,17 @@ pub struct PriceInput {
 
 /// The breakdown of a part's price.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct Price {
     /// Base price. The host receives all of it.
@@ -39,7 +49,8 @@ pub struct Price {
 }
 
 impl Price {
-    /// Returns what the part would cost a requester that also owns the host and the program: the payment to the funds.
+    /// Returns what the part would cost a requester that also owns the host and the program: the
+    /// payment to the funds.
     pub const fn unrecoverable(&self) -> Uftns {
         self.carbon.saturating_add(self.premium)
     }
@@ -47,19 +58,30 @@ impl Price {
 
 /// Computes the price of a part.
 ///
-/// Charges round up; royalties round down. If the reserve is too small, the carbon charge is cut first.
+/// Charges round up; royalties round down. If the reserve is too small, the carbon charge is cut
+/// first.
 pub fn price(input: &PriceInput) -> Price {
-    let PriceInput { base, reserve, carbon_ug, terms } = *input;
+    let PriceInput {
+        base,
+        reserve,
+        carbon_ug,
+        terms,
+    } = *input;
     let carbon_due = terms.carbon(carbon_ug);
     let premium = base.share_rounded_up(terms.premium_ppm).min(reserve);
-    let royalty = base.share(terms.royalty_ppm).min(reserve.saturating_sub(premium));
+    let royalty = base
+        .share(terms.royalty_ppm)
+        .min(reserve.saturating_sub(premium));
     let carbon = carbon_due.min(reserve.saturating_sub(premium).saturating_sub(royalty));
     Price {
         base,
         carbon,
         premium,
         royalty,
-        total: base.saturating_add(carbon).saturating_add(premium).saturating_add(royalty),
+        total: base
+            .saturating_add(carbon)
+            .saturating_add(premium)
+            .saturating_add(royalty),
         uncovered: carbon_due.saturating_sub(carbon),
     }
 }

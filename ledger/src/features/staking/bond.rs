@@ -18,7 +18,18 @@ use crate::working::{Call, ExecError, WorkingState};
 pub const MAX_UNBONDING: usize = 16;
 
 /// Stakes free balance as collateral for a role.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Bond {
     /// The role to stake for.
     pub role: StakeRole,
@@ -26,9 +37,20 @@ pub struct Bond {
     pub amount: Uftns,
 }
 
-/// Starts unbonding stake. It remains slashable during the unbonding period and then returns to the balance. A
-/// validator cannot unbond its validator stake while it is seated or a candidate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Starts unbonding stake. It remains slashable during the unbonding period and then returns to the
+/// balance. A validator cannot unbond its validator stake while it is seated or a candidate.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Unbond {
     /// The role that the stake is bonded for.
     pub role: StakeRole,
@@ -38,7 +60,17 @@ pub struct Unbond {
 
 /// Stake was bonded.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{bonded} bonded as {role}")]
 pub struct Bonded {
@@ -49,7 +81,17 @@ pub struct Bonded {
 
 /// Stake started unbonding.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{amount} of {role} stake unbonding, slashable until {until}")]
 pub struct UnbondingBegan {
@@ -61,7 +103,11 @@ pub struct UnbondingBegan {
 }
 
 impl Bond {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Bonded, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Bonded, ExecError> {
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
@@ -69,15 +115,24 @@ impl Bond {
         let key = BondRecord::key(&call.account);
         let mut record: BondRecord = working.read(&key)?.unwrap_or_default();
         let bonded = record.bonded.entry(self.role).or_default();
-        *bonded = bonded.checked_add(self.amount).ok_or(Rejection::AmountOverflow)?;
+        *bonded = bonded
+            .checked_add(self.amount)
+            .ok_or(Rejection::AmountOverflow)?;
         let bonded = *bonded;
         working.write(key, &record);
-        Ok(Bonded { role: self.role, bonded })
+        Ok(Bonded {
+            role: self.role,
+            bonded,
+        })
     }
 }
 
 impl Unbond {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<UnbondingBegan, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<UnbondingBegan, ExecError> {
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
@@ -89,26 +144,43 @@ impl Unbond {
         let key = BondRecord::key(&call.account);
         let mut record: BondRecord = working.read(&key)?.unwrap_or_default();
         let bonded = record.bonded.get(&self.role).copied().unwrap_or_default();
-        let rest = bonded.checked_sub(self.amount).ok_or(Rejection::BondTooSmall {
-            role: self.role,
-            needed: self.amount,
-            bonded,
-        })?;
+        let rest = bonded
+            .checked_sub(self.amount)
+            .ok_or(Rejection::BondTooSmall {
+                role: self.role,
+                needed: self.amount,
+                bonded,
+            })?;
         if record.unbonding.len() >= MAX_UNBONDING {
             let what = Limit::Unbondings;
             let max = MAX_UNBONDING as u64;
-            return Err(Rejection::TooMany { what, found: record.unbonding.len() as u64, max }.into());
+            return Err(Rejection::TooMany {
+                what,
+                found: record.unbonding.len() as u64,
+                max,
+            }
+            .into());
         }
         if rest.is_zero() {
             record.bonded.remove(&self.role);
         } else {
             record.bonded.insert(self.role, rest);
         }
-        let until = working.now.plus_ms(working.parameter(Parameter::UnbondingMs));
+        let until = working
+            .now
+            .plus_ms(working.parameter(Parameter::UnbondingMs));
         let deadline = working.set_deadline(until, &Due::Unbonding(call.account));
-        record.unbonding.push(Unbonding { role: self.role, amount: self.amount, until: deadline });
+        record.unbonding.push(Unbonding {
+            role: self.role,
+            amount: self.amount,
+            until: deadline,
+        });
         working.write(key, &record);
-        Ok(UnbondingBegan { role: self.role, amount: self.amount, until })
+        Ok(UnbondingBegan {
+            role: self.role,
+            amount: self.amount,
+            until,
+        })
     }
 }
 
@@ -120,9 +192,13 @@ pub(crate) fn release(
 ) -> Result<(), ExecError> {
     let key = BondRecord::key(id);
     let mut record: BondRecord = working.must_read(&key)?;
-    let (due, waiting): (Vec<_>, Vec<_>) =
-        record.unbonding.iter().partition(|part| working.has_passed(part.until, &Due::Unbonding(*id)));
-    let amount = Uftns(due.iter().fold(0_u64, |sum, part: &Unbonding| sum.saturating_add(part.amount.0)));
+    let (due, waiting): (Vec<_>, Vec<_>) = record
+        .unbonding
+        .iter()
+        .partition(|part| working.has_passed(part.until, &Due::Unbonding(*id)));
+    let amount = Uftns(due.iter().fold(0_u64, |sum, part: &Unbonding| {
+        sum.saturating_add(part.amount.0)
+    }));
     if amount.is_zero() {
         // The stake was slashed or released by another entry, or a freeze has postponed it.
         return Ok(());
@@ -130,6 +206,9 @@ pub(crate) fn release(
     record.unbonding = waiting;
     working.write(key, &record);
     working.unbond(id, amount)?;
-    events.push(DueEvent::Unbonded { account: *id, amount });
+    events.push(DueEvent::Unbonded {
+        account: *id,
+        amount,
+    });
     Ok(())
 }

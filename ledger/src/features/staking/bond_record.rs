@@ -12,7 +12,16 @@ pub use crate::types::{StakeRole, StakeRoleError};
 
 /// An account's bonded and unbonding amounts. Their sum is its stake.
 #[derive(
-    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct BondRecord {
     /// Maps each role to its bonded stake.
@@ -33,12 +42,24 @@ impl BondRecord {
 }
 
 /// An amount of stake that is unbonding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Unbonding {
     /// The role for which the stake was bonded.
     pub role: StakeRole,
     pub amount: Uftns,
-    /// End of the unbonding period. Freezes postpone it, so that an offender cannot use one to escape slashing.
+    /// End of the unbonding period. Freezes postpone it, so that an offender cannot use one to
+    /// escape slashing.
     pub until: Deadline,
 }
 
@@ -50,8 +71,8 @@ impl BondRecord {
         Uftns(leaving.fold(bonded.0, |sum, part| sum.saturating_add(part.amount.0)))
     }
 
-    /// Slashes up to `amount` for a role, from bonded stake first and then from unbonding stake. Returns the amount
-    /// slashed.
+    /// Slashes up to `amount` for a role, from bonded stake first and then from unbonding stake.
+    /// Returns the amount slashed.
     pub(crate) fn take(&mut self, role: StakeRole, amount: Uftns) -> Uftns {
         let mut wanted = amount.0;
         let bonded = self.bonded.entry(role).or_default();

@@ -11,13 +11,19 @@ impl WorkingState<'_> {
     /// Returns the end of the account's jail term, if it is jailed.
     pub(crate) fn jailed_until(&self, id: &AccountId) -> Result<Option<TimeMs>, StateError> {
         let record: Option<JailRecord> = self.read(&JailRecord::key(id))?;
-        Ok(record.filter(|record| record.is_in_force(self.now)).map(|record| record.until))
+        Ok(record
+            .filter(|record| record.is_in_force(self.now))
+            .map(|record| record.until))
     }
 
     /// Rejects a jailed account.
     pub(crate) fn must_not_be_jailed(&self, id: &AccountId) -> Result<(), ExecError> {
         match self.jailed_until(id)? {
-            Some(until) => Err(Rejection::Jailed { account: *id, until }.into()),
+            Some(until) => Err(Rejection::Jailed {
+                account: *id,
+                until,
+            }
+            .into()),
             None => Ok(()),
         }
     }
@@ -29,7 +35,15 @@ impl WorkingState<'_> {
         let from = before.map_or(self.now, |record| record.until.max(self.now));
         let until = from.plus_ms(self.parameter(Parameter::JailMs));
         let offences = before.map_or(0, |record| record.offences).saturating_add(1);
-        self.write(key, &JailRecord { since: self.now, until, offences, because: *because });
+        self.write(
+            key,
+            &JailRecord {
+                since: self.now,
+                until,
+                offences,
+                because: *because,
+            },
+        );
         Ok(until)
     }
 }

@@ -6,9 +6,11 @@ use serde::{Deserialize, Serialize};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, TimeMs};
 
-/// An account's jail term for a proven offence. The account keeps its funds, but earns no rewards and holds no role
-/// during the term.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+/// An account's jail term for a proven offence. The account keeps its funds, but earns no rewards
+/// and holds no role during the term.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct JailRecord {
     /// Time at which the last offence was proven.
     pub since: TimeMs,

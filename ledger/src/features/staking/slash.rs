@@ -17,10 +17,21 @@ use crate::working::{Call, ExecError, WorkingState};
 
 const OFFENCES: &[u8] = b"cy";
 
-/// Proves that a validator equivocated (double signing). It signed either two different votes at one height, or two
-/// different headers at one height in one Raft term. A validator that keeps a sign log never does this. Evidence is
-/// accepted during the epoch of the offence and for the unbonding period after that epoch.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Proves that a validator equivocated (double signing). It signed either two different votes at
+/// one height, or two different headers at one height in one Raft term. A validator that keeps a
+/// sign log never does this. Evidence is accepted during the epoch of the offence and for the
+/// unbonding period after that epoch.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ProveEquivocation(
     /// The evidence. Boxed to keep the operation enum small.
     pub Box<Equivocation>,
@@ -28,9 +39,22 @@ pub struct ProveEquivocation(
 
 /// A proven offence was punished.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
-#[error("{account} jailed until {jailed_until}; {amount} slashed, {reward} of it paid as a reward, the rest burned")]
+#[error(
+    "{account} jailed until {jailed_until}; {amount} slashed, {reward} of it paid as a reward, the \
+     rest burned"
+)]
 pub struct Slashed {
     pub account: AccountId,
     /// The amount slashed.
@@ -42,7 +66,11 @@ pub struct Slashed {
 }
 
 impl ProveEquivocation {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Slashed, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Slashed, ExecError> {
         let shown = &*self.0;
         let context = working.chain.context;
         contradict(shown, &context).map_err(Rejection::BadEvidence)?;
@@ -61,34 +89,59 @@ impl ProveEquivocation {
         }
         working.write(key, &call.id);
         let share = working.parameter(Parameter::SlashPpm);
-        let (amount, reward) = penalize(working, &seat.account, StakeRole::Validator, share, &call.account)?;
-        // Always jail the offender. It may have no stake to slash, and a rich validator could otherwise treat slashing
-        // as an acceptable cost.
+        let (amount, reward) = penalize(
+            working,
+            &seat.account,
+            StakeRole::Validator,
+            share,
+            &call.account,
+        )?;
+        // Always jail the offender. It may have no stake to slash, and a rich validator could
+        // otherwise treat slashing as an acceptable cost.
         let jailed_until = working.jail(&seat.account, &call.id)?;
-        Ok(Slashed { account: seat.account, amount, reward, jailed_until })
+        Ok(Slashed {
+            account: seat.account,
+            amount,
+            reward,
+            jailed_until,
+        })
     }
 }
 
-/// Checks that the two messages conflict: they must be for this chain, share a `SigningSlot` and differ.
+/// Checks that the two messages conflict: they must be for this chain, share a `SigningSlot` and
+/// differ.
 fn contradict(shown: &Equivocation, context: &ChainContext) -> Result<(), EvidenceFlaw> {
     let must = |holds: bool, why| if holds { Ok(()) } else { Err(why) };
     let [one, other] = shown.places();
     match shown {
-        Equivocation::Votes { first: SignedVote { vote: a, .. }, second: SignedVote { vote: b, .. } } => {
-            must(a.context == *context && b.context == *context, EvidenceFlaw::VoteChain)?;
+        Equivocation::Votes {
+            first: SignedVote { vote: a, .. },
+            second: SignedVote { vote: b, .. },
+        } => {
+            must(
+                a.context == *context && b.context == *context,
+                EvidenceFlaw::VoteChain,
+            )?;
             must(one == other, EvidenceFlaw::VotesUnrelated)?;
             must(a != b, EvidenceFlaw::VotesIdentical)
         }
-        Equivocation::Headers { first: SignedHeader { header: a, .. }, second: SignedHeader { header: b, .. } } => {
-            must(a.chain == context.chain && b.chain == context.chain, EvidenceFlaw::HeaderChain)?;
+        Equivocation::Headers {
+            first: SignedHeader { header: a, .. },
+            second: SignedHeader { header: b, .. },
+        } => {
+            must(
+                a.chain == context.chain && b.chain == context.chain,
+                EvidenceFlaw::HeaderChain,
+            )?;
             must(one == other, EvidenceFlaw::HeadersUnrelated)?;
             must(a != b, EvidenceFlaw::HeadersIdentical)
         }
     }
 }
 
-/// Slashes a share of the offender's stake for a role, rounded up, and pays part of it to the reporter. An offender
-/// that reports itself gets no reward. Returns the amount slashed and the reward.
+/// Slashes a share of the offender's stake for a role, rounded up, and pays part of it to the
+/// reporter. An offender that reports itself gets no reward. Returns the amount slashed and the
+/// reward.
 pub(crate) fn penalize(
     working: &mut WorkingState<'_>,
     offender: &AccountId,
@@ -106,15 +159,21 @@ pub(crate) fn penalize(
     let wanted = u64::try_from(part(answering, share_ppm).div_ceil(1_000_000)).unwrap_or(u64::MAX);
     let amount = record.take(role, Uftns(wanted));
     working.write(key, &record);
-    let reward_ppm = if prover == offender { 0 } else { working.parameter(Parameter::SlashRewardPpm) };
-    let reward = part(amount, reward_ppm).checked_div(1_000_000).and_then(|reward| u64::try_from(reward).ok());
+    let reward_ppm = if prover == offender {
+        0
+    } else {
+        working.parameter(Parameter::SlashRewardPpm)
+    };
+    let reward = part(amount, reward_ppm)
+        .checked_div(1_000_000)
+        .and_then(|reward| u64::try_from(reward).ok());
     let reward = Uftns(reward.unwrap_or(0));
     working.slash(offender, amount, reward, prover)?;
     Ok((amount, reward))
 }
 
-/// Returns the storage key that marks an equivocation as punished. The stored value is the id of the transaction that
-/// proved it.
+/// Returns the storage key that marks an equivocation as punished. The stored value is the id of
+/// the transaction that proved it.
 pub(crate) fn offence_key(place: &SigningSlot) -> Vec<u8> {
     key(OFFENCES, &[&encode(place)])
 }

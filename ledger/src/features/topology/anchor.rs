@@ -7,34 +7,59 @@ use std::collections::BTreeSet;
 use thiserror::Error;
 
 use super::service::LivenessResult;
-use super::{NodeRecord, SectorAttestationRecord, SectorDigests, SectorRecord, demotion, leave, service, voters};
+use super::{
+    NodeRecord, SectorAttestationRecord, SectorDigests, SectorRecord, demotion, leave, service,
+    voters,
+};
 use crate::rejection::{Done, Field, Rejection, within};
 use crate::types::{NodeId, Scope, SectorId, period_of};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// A voter's attestation of its sector's state for one period. Matching attestations from a majority of the sector's
-/// voters make that state final. When all voters have attested, one seat may pass to a volunteer. A voter that
-/// misses two consecutive final periods loses its seat.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A voter's attestation of its sector's state for one period. Matching attestations from a
+/// majority of the sector's voters make that state final. When all voters have attested, one seat
+/// may pass to a volunteer. A voter that misses two consecutive final periods loses its seat.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct AttestSector {
     pub sector: SectorId,
     /// The current or previous period, in days of block time since 1970.
     pub period: u64,
     /// Digests of the sector's registry and logs.
     pub heads: SectorDigests,
-    /// The nodes that this voter could not reach at the end of the period. The list may contain the sector's hosts and
-    /// its voters without agents. A node is considered offline if a majority of voters list it. An offline node is
-    /// ignored for placement and voting, and is eventually deregistered. A private mesh ignores the list.
+    /// The nodes that this voter could not reach at the end of the period. The list may contain the
+    /// sector's hosts and its voters without agents. A node is considered offline if a majority of
+    /// voters list it. An offline node is ignored for placement and voting, and is eventually
+    /// deregistered. A private mesh ignores the list.
     pub away: BTreeSet<NodeId>,
 }
 
-/// An attestation stops deregistering nodes once it has removed this many agents. The other nodes are deferred to the
-/// next day. It equals the largest sector capacity, so that nodes can leave a sector as fast as they join it.
+/// An attestation stops deregistering nodes once it has removed this many agents. The other nodes
+/// are deferred to the next day. It equals the largest sector capacity, so that nodes can leave a
+/// sector as fast as they join it.
 const MAX_DEREGISTERED_AGENTS: u64 = 10_000;
 
 /// A sector attestation was recorded.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "{reports} voters of sector {sector} agree on period {period}{}{}",
@@ -53,14 +78,24 @@ pub struct SectorAttested {
 }
 
 impl AttestSector {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<SectorAttested, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<SectorAttested, ExecError> {
         let now = period_of(working.now);
         within(Field::Period, self.period, now.saturating_sub(1), now)?;
         let unknown = Rejection::UnknownScope(Scope::Sector(self.sector));
-        let sector: SectorRecord = working.read(&SectorRecord::key(self.sector))?.ok_or(unknown)?;
+        let sector: SectorRecord = working
+            .read(&SectorRecord::key(self.sector))?
+            .ok_or(unknown)?;
         let node = working.own_node(&call.account)?.id;
         if !sector.voters.contains(&node) {
-            return Err(Rejection::NotVoter { node, sector: self.sector }.into());
+            return Err(Rejection::NotVoter {
+                node,
+                sector: self.sector,
+            }
+            .into());
         }
         let agentless = voters::agentless(working, &sector)?;
         within(
@@ -77,33 +112,58 @@ impl AttestSector {
         }
         record.reports.insert(node, self.heads);
         record.missing = record.missing_voters(&sector);
-        let alike = record.reports.values().filter(|heads| **heads == self.heads).count();
+        let alike = record
+            .reports
+            .values()
+            .filter(|heads| **heads == self.heads)
+            .count();
         if record.anchored.is_none() && alike.saturating_mul(2) > sector.voters.len() {
             record.anchored = Some(self.heads);
         }
         let decided = record.count_offline(&self.away, &sector, &agentless);
         working.write(key, &record);
         let mut left = 0;
-        // Members of a private mesh are often switched off. They keep their place until they are removed.
+        // Members of a private mesh are often switched off. They keep their place until they are
+        // removed.
         if !working.kind().is_membership_closed() {
             left = self.note_liveness(working, decided, &agentless)?;
             self.review_seats(working, &record)?;
         }
         let anchored = record.anchored == Some(self.heads);
-        Ok(SectorAttested { sector: self.sector, period: self.period, reports: alike as u64, anchored, left })
+        Ok(SectorAttested {
+            sector: self.sector,
+            period: self.period,
+            reports: alike as u64,
+            anchored,
+            left,
+        })
     }
 
     /// Changes a seat if the voters that stay have all attested, which shows that they are online.
-    fn review_seats(&self, working: &mut WorkingState<'_>, record: &SectorAttestationRecord) -> Result<(), ExecError> {
+    fn review_seats(
+        &self,
+        working: &mut WorkingState<'_>,
+        record: &SectorAttestationRecord,
+    ) -> Result<(), ExecError> {
         let sector: SectorRecord = working.must_read(&SectorRecord::key(self.sector))?;
         // A report of a former voter means that a seat has already changed in this period.
-        if record.reports.keys().any(|node| !sector.voters.contains(node)) {
+        if record
+            .reports
+            .keys()
+            .any(|node| !sector.voters.contains(node))
+        {
             return Ok(());
         }
         let missing = record.missing_voters(&sector);
         for &voter in &sector.voters {
-            let unavailable = sector.voters.iter().filter(|node| **node == voter || missing.contains(node)).count();
-            if unavailable < sector.fatal_losses() && demotion::has_missed_two_periods(working, self.sector, voter)? {
+            let unavailable = sector
+                .voters
+                .iter()
+                .filter(|node| **node == voter || missing.contains(node))
+                .count();
+            if unavailable < sector.fatal_losses()
+                && demotion::has_missed_two_periods(working, self.sector, voter)?
+            {
                 working.demote(voter)?;
                 return voters::replace_in(working, self.sector, voter);
             }
@@ -115,7 +175,8 @@ impl AttestSector {
         Ok(())
     }
 
-    /// Records the nodes whose liveness a majority has just decided. Returns the number of deregistered nodes.
+    /// Records the nodes whose liveness a majority has just decided. Returns the number of
+    /// deregistered nodes.
     fn note_liveness(
         &self,
         working: &mut WorkingState<'_>,

@@ -10,7 +10,18 @@ use crate::state::keyspace::key;
 use crate::types::{Hash, NodeId, SectorId};
 
 /// The digests that a sector attestation commits to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SectorDigests {
     /// Root hash of the sector's registry.
     pub registry_root: Hash,
@@ -19,7 +30,9 @@ pub struct SectorDigests {
 }
 
 /// The attestations of a sector's voters for one period.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct SectorAttestationRecord {
     /// Maps each voter to its attested digests. An entry cannot be changed.
     pub reports: BTreeMap<NodeId, SectorDigests>,
@@ -36,34 +49,49 @@ impl SectorAttestationRecord {
     pub(crate) const PREFIX: &'static [u8] = b"ch";
 
     pub(crate) fn key(period: u64, sector: SectorId) -> Vec<u8> {
-        key(Self::PREFIX, &[&period.to_be_bytes(), &sector.0.to_be_bytes()])
+        key(
+            Self::PREFIX,
+            &[&period.to_be_bytes(), &sector.0.to_be_bytes()],
+        )
     }
 
     /// Returns the sector's voters that have not attested.
     pub(super) fn missing_voters(&self, sector: &SectorRecord) -> BTreeSet<NodeId> {
-        sector.voters.iter().copied().filter(|voter| !self.reports.contains_key(voter)).collect()
+        sector
+            .voters
+            .iter()
+            .copied()
+            .filter(|voter| !self.reports.contains_key(voter))
+            .collect()
     }
 
     /// Tallies a voter's list of offline nodes. Call it after recording the voter's attestation.
     ///
-    /// Returns `(node, is_offline)` for each node whose status has just reached a majority. `agentless` lists the
-    /// voters without agents, which belong to no sector.
+    /// Returns `(node, is_offline)` for each node whose status has just reached a majority.
+    /// `agentless` lists the voters without agents, which belong to no sector.
     ///
-    /// A final record can hold the report of a former voter. It then decides nothing more, so that no seat counts twice.
+    /// A final record can hold the report of a former voter. It then decides nothing more, so that
+    /// no seat counts twice.
     pub(super) fn count_offline(
         &mut self,
         away: &BTreeSet<NodeId>,
         sector: &SectorRecord,
         agentless: &[NodeId],
     ) -> Vec<(NodeId, bool)> {
-        if self.reports.keys().any(|node| !sector.voters.contains(node)) {
+        if self
+            .reports
+            .keys()
+            .any(|node| !sector.voters.contains(node))
+        {
             return Vec::new();
         }
         let reports = self.reports.len() as u64;
         let voters = sector.voters.len() as u64;
-        // Each report adds one to a count, so check whether this report was the one that reached the majority.
-        let is_decided =
-            |alike: u64| alike.saturating_mul(2) > voters && alike.saturating_sub(1).saturating_mul(2) <= voters;
+        // Each report adds one to a count, so check whether this report was the one that reached
+        // the majority.
+        let is_decided = |alike: u64| {
+            alike.saturating_mul(2) > voters && alike.saturating_sub(1).saturating_mul(2) <= voters
+        };
         let mut decided = Vec::new();
         for node in sector.nodes.iter().chain(agentless) {
             let is_away = away.contains(node);
@@ -72,7 +100,11 @@ impl SectorAttestationRecord {
                 *count = count.saturating_add(1);
             }
             let said_away = self.away.get(node).map_or(0, |count| u64::from(*count));
-            if is_decided(if is_away { said_away } else { reports.saturating_sub(said_away) }) {
+            if is_decided(if is_away {
+                said_away
+            } else {
+                reports.saturating_sub(said_away)
+            }) {
                 decided.push((*node, is_away));
             }
         }

@@ -1,5 +1,5 @@
-//! Topology deltas: the node, agent, sector and cluster records that a block changed. They let an in-memory cache avoid
-//! a full reload after every registration.
+//! Topology deltas: the node, agent, sector and cluster records that a block changed. They let an
+//! in-memory cache avoid a full reload after every registration.
 
 use super::{AgentRecord, ClusterRecord, NodeRecord, SectorRecord};
 use crate::state::{ChangeSet, StateError, decode_record, keyspace};
@@ -31,19 +31,30 @@ impl TopologyChanges {
     /// Extracts the topology records from `changes`.
     ///
     /// # Errors
-    /// Returns [`StateError::Corrupt`] if a record does not decode as the type that its key implies.
+    /// Returns [`StateError::Corrupt`] if a record does not decode as the type that its key
+    /// implies.
     pub fn of(changes: &ChangeSet) -> Result<Self, StateError> {
         let mut topology = Self::default();
         let prefix = [keyspace::TOPOLOGY];
-        for (key, value) in changes.range(prefix.to_vec()..).take_while(|(key, _)| key.starts_with(&prefix)) {
+        for (key, value) in changes
+            .range(prefix.to_vec()..)
+            .take_while(|(key, _)| key.starts_with(&prefix))
+        {
             topology.note(key, value.as_deref())?;
         }
         Ok(topology)
     }
 
     fn note(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
-        let kinds = [NodeRecord::PREFIX, AgentRecord::PREFIX, SectorRecord::PREFIX, ClusterRecord::PREFIX];
-        let Some(kind) = kinds.into_iter().find(|kind| key.starts_with(kind)) else { return Ok(()) };
+        let kinds = [
+            NodeRecord::PREFIX,
+            AgentRecord::PREFIX,
+            SectorRecord::PREFIX,
+            ClusterRecord::PREFIX,
+        ];
+        let Some(kind) = kinds.into_iter().find(|kind| key.starts_with(kind)) else {
+            return Ok(());
+        };
         let Some(bytes) = value else {
             // The key of a node or an agent ends with its id.
             let id = key.last_chunk().copied().map(u64::from_be_bytes);
@@ -88,7 +99,14 @@ mod tests {
 
     #[test]
     fn extracts_topology_records_and_detects_removals() {
-        let cluster = ClusterRecord { id: ClusterId { sector: SectorId(2), index: 1 }, agents: Vec::new(), away: 0 };
+        let cluster = ClusterRecord {
+            id: ClusterId {
+                sector: SectorId(2),
+                index: 1,
+            },
+            agents: Vec::new(),
+            away: 0,
+        };
         let mut changes = ChangeSet::from([
             (SectorRecord::key(SectorId(2)), Some(encode(&sector(2)))),
             (SectorRecord::key(SectorId(1)), Some(encode(&sector(1)))),
@@ -98,13 +116,19 @@ mod tests {
             (b"zz".to_vec(), None),
         ]);
         let found = TopologyChanges::of(&changes).unwrap();
-        let expected =
-            TopologyChanges { sectors: vec![sector(1), sector(2)], clusters: vec![cluster], ..Default::default() };
+        let expected = TopologyChanges {
+            sectors: vec![sector(1), sector(2)],
+            clusters: vec![cluster],
+            ..Default::default()
+        };
         assert_eq!(found, expected);
         changes.insert(NodeRecord::key(NodeId(4)), None);
         changes.insert(AgentRecord::key(AgentId(300)), None);
         let found = TopologyChanges::of(&changes).unwrap();
-        assert_eq!((found.removed_nodes, found.removed_agents), (vec![NodeId(4)], vec![AgentId(300)]));
+        assert_eq!(
+            (found.removed_nodes, found.removed_agents),
+            (vec![NodeId(4)], vec![AgentId(300)])
+        );
         changes.insert(NodeRecord::key(NodeId(4)), Some(vec![1, 2]));
         assert!(TopologyChanges::of(&changes).is_err());
         assert!(TopologyChanges::of(&ChangeSet::new()).unwrap().is_empty());

@@ -13,17 +13,23 @@ pub(crate) const DEPARTED: &[u8] = b"tT";
 pub(crate) const HARDWARE: &[u8] = b"th";
 /// Each node's attested grid [`Zone`](crate::types::Zone).
 pub(crate) const ZONE: &[u8] = b"tz";
-/// The volunteers that can take another seat, ordered by their number of seats. Empty in a private mesh.
+/// The volunteers that can take another seat, ordered by their number of seats. Empty in a private
+/// mesh.
 pub(crate) const VOLUNTEERS: &[u8] = b"tV";
 /// Each demoted node, with the day on which its demotion ends, in days since 1970.
 pub(crate) const DEMOTIONS: &[u8] = b"tD";
 
 /// Each `(is_proven, is_demoted)` group in the index of volunteers.
-pub(super) const VOLUNTEER_GROUPS: [(bool, bool); 4] = [(true, false), (true, true), (false, false), (false, true)];
+pub(super) const VOLUNTEER_GROUPS: [(bool, bool); 4] =
+    [(true, false), (true, true), (false, false), (false, true)];
 
-/// Returns the key prefix of one group of volunteers. Each group has its own prefix, so that it cannot hide another.
+/// Returns the key prefix of one group of volunteers. Each group has its own prefix, so that it
+/// cannot hide another.
 pub(super) fn volunteers(is_proven: bool, is_demoted: bool) -> Vec<u8> {
-    key(VOLUNTEERS, &[&[u8::from(is_proven) | (u8::from(is_demoted) << 1)]])
+    key(
+        VOLUNTEERS,
+        &[&[u8::from(is_proven) | (u8::from(is_demoted) << 1)]],
+    )
 }
 
 pub(super) fn demotion(node: NodeId) -> Vec<u8> {

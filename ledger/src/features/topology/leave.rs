@@ -1,11 +1,15 @@
-//! Deregistration of a host and its agents, when it has been offline too long or is removed from a private mesh.
+//! Deregistration of a host and its agents, when it has been offline too long or is removed from a
+//! private mesh.
 
-use super::{AgentRecord, ClusterRecord, NodeRecord, RetiredHostKeys, SectorRecord, index, placement};
+use super::{
+    AgentRecord, ClusterRecord, NodeRecord, RetiredHostKeys, SectorRecord, index, placement,
+};
 use crate::features::grants;
 use crate::types::{AgentId, NodeId};
 use crate::working::{ExecError, WorkingState};
 
-/// Removes a node with its agents, placement and index entries. The account may register a new node.
+/// Removes a node with its agents, placement and index entries. The account may register a new
+/// node.
 pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), ExecError> {
     let node: NodeRecord = working.must_read(&NodeRecord::key(id))?;
     let clusters = placement::clusters_of(working, &node)?;
@@ -37,7 +41,12 @@ pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
     grants::close(working, &node.account)?;
     working.remove(index::node_of_transport(&node.transport_key));
     working.remove(index::node_of_account(&node.account));
-    let own = [index::hardware(id), index::zone(id), index::demotion(id), RetiredHostKeys::key(id)];
+    let own = [
+        index::hardware(id),
+        index::zone(id),
+        index::demotion(id),
+        RetiredHostKeys::key(id),
+    ];
     for key in own.into_iter().chain(node.possible_volunteer_keys()) {
         if working.get(&key)?.is_some() {
             working.remove(key);

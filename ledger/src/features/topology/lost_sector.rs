@@ -1,4 +1,5 @@
-//! Recovery of a sector that has lost its quorum. Its voters cannot replace each other, so the validators report it.
+//! Recovery of a sector that has lost its quorum. Its voters cannot replace each other, so the
+//! validators report it.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -11,10 +12,20 @@ use crate::rejection::{Done, Field, Missing, Rejection, within};
 use crate::types::{NodeId, Scope, SectorId};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// A validator's report that it cannot reach a quorum of a sector's voters. It replaces the validator's earlier report.
-/// When more than half of the validators agree, the lost voters are replaced and the sector starts a new Raft group.
-/// Nodes send this operation automatically.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A validator's report that it cannot reach a quorum of a sector's voters. It replaces the
+/// validator's earlier report. When more than half of the validators agree, the lost voters are
+/// replaced and the sector starts a new Raft group. Nodes send this operation automatically.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ReportLostSector {
     pub sector: SectorId,
     /// The current generation of the sector's Raft group.
@@ -25,7 +36,17 @@ pub struct ReportLostSector {
 
 /// A validator reported a lost sector.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "{reports} validators report that sector {sector} has lost its quorum{}",
@@ -50,7 +71,12 @@ impl ReportLostSector {
         }
         let validators = working.chain.validators.clone();
         let unknown = Rejection::Unknown(Missing::ValidatorAccount(call.account));
-        let reporter = validators.0.iter().find(|seat| seat.account == call.account).ok_or(unknown)?.node;
+        let reporter = validators
+            .0
+            .iter()
+            .find(|seat| seat.account == call.account)
+            .ok_or(unknown)?
+            .node;
         let sector = self.checked_sector(working)?;
         let key = LostSectorRecord::key(self.sector);
         let now = working.now;
@@ -61,23 +87,43 @@ impl ReportLostSector {
         let lost = record.agreed(&sector.voters, validators.0.len());
         let is_reseated = lost.len() >= sector.fatal_losses();
         if is_reseated {
-            voters::reseat(working, sector, &lost, &record.reports.keys().copied().collect())?;
+            voters::reseat(
+                working,
+                sector,
+                &lost,
+                &record.reports.keys().copied().collect(),
+            )?;
             record.reports.clear();
         }
         working.write(key, &record);
-        Ok(LostSectorReported { sector: self.sector, reports, is_reseated })
+        Ok(LostSectorReported {
+            sector: self.sector,
+            reports,
+            is_reseated,
+        })
     }
 
     /// Reads the sector, and checks that the report is about its current voters.
     fn checked_sector(&self, working: &WorkingState<'_>) -> Result<SectorRecord, ExecError> {
         let unknown = Rejection::UnknownScope(Scope::Sector(self.sector));
-        let sector: SectorRecord = working.read(&SectorRecord::key(self.sector))?.ok_or(unknown)?;
+        let sector: SectorRecord = working
+            .read(&SectorRecord::key(self.sector))?
+            .ok_or(unknown)?;
         if sector.generation != self.generation {
             return Err(Rejection::AlreadyDone(Done::SectorReseated).into());
         }
-        within(Field::LostVoters, self.lost.len() as u64, sector.fatal_losses() as u64, sector.voters.len() as u64)?;
+        within(
+            Field::LostVoters,
+            self.lost.len() as u64,
+            sector.fatal_losses() as u64,
+            sector.voters.len() as u64,
+        )?;
         match self.lost.iter().find(|node| !sector.voters.contains(node)) {
-            Some(node) => Err(Rejection::NotVoter { node: *node, sector: self.sector }.into()),
+            Some(node) => Err(Rejection::NotVoter {
+                node: *node,
+                sector: self.sector,
+            }
+            .into()),
             None => Ok(sector),
         }
     }

@@ -26,7 +26,8 @@ pub use demotion::DEMOTION_DAYS;
 pub use lost_sector_record::{LOSS_REPORT_LIFETIME_MS, LostSectorRecord};
 pub use records::{AgentRange, AgentRecord, ClusterRecord, NodeRecord, SectorRecord};
 pub use registration::{
-    AgentRegistration, MAX_ADDRESS_BYTES, MAX_ADDRESSES, MAX_TRANSPORT_KEY_BYTES, NodeRegistration, SignedRegistration,
+    AgentRegistration, MAX_ADDRESS_BYTES, MAX_ADDRESSES, MAX_TRANSPORT_KEY_BYTES, NodeRegistration,
+    SignedRegistration,
 };
 pub use retired_host_keys::{MAX_RETIRED_HOST_KEYS, RetiredHostKeys};
 pub use service::{PROVEN_DAYS, REPUTATION_DAYS, Service};

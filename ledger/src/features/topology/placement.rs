@@ -1,5 +1,5 @@
-//! Deterministic placement of nodes in sectors and of agents in clusters. Agents of an offline host do not count
-//! against capacity.
+//! Deterministic placement of nodes in sectors and of agents in clusters. Agents of an offline host
+//! do not count against capacity.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,12 @@ use crate::parameters::Parameter;
 use crate::types::{AgentId, ClusterId, SectorId};
 use crate::working::{ExecError, WorkingState};
 
-/// Maximum number of nodes in a sector. The sector's Raft group stores reports for at most this many nodes.
+/// Maximum number of nodes in a sector. The sector's Raft group stores reports for at most this
+/// many nodes.
 const MAX_SECTOR_NODES: usize = 1_000;
 
-/// Places a node in the lowest-numbered sector with capacity for `agents`, or in a new sector. The caller writes the
-/// node record.
+/// Places a node in the lowest-numbered sector with capacity for `agents`, or in a new sector. The
+/// caller writes the node record.
 pub(crate) fn place_node(
     working: &mut WorkingState<'_>,
     node: &mut NodeRecord,
@@ -23,7 +24,9 @@ pub(crate) fn place_node(
     for id in (0..sectors.0).map(SectorId) {
         let mut sector: SectorRecord = working.must_read(&SectorRecord::key(id))?;
         let online_agents = u64::from(sector.agents.saturating_sub(sector.away));
-        if online_agents.saturating_add(u64::from(agents)) <= capacity && sector.nodes.len() < MAX_SECTOR_NODES {
+        if online_agents.saturating_add(u64::from(agents)) <= capacity
+            && sector.nodes.len() < MAX_SECTOR_NODES
+        {
             sector.nodes.push(node.id);
             working.write(SectorRecord::key(id), &sector);
             node.sector = Some(id);
@@ -49,7 +52,8 @@ pub(crate) fn place_node(
     Ok(sectors)
 }
 
-/// Assigns agents to the sector's clusters, filling the lowest-numbered first. Returns each agent's cluster.
+/// Assigns agents to the sector's clusters, filling the lowest-numbered first. Returns each agent's
+/// cluster.
 pub(crate) fn assign_clusters(
     working: &mut WorkingState<'_>,
     sector: SectorId,
@@ -60,16 +64,28 @@ pub(crate) fn assign_clusters(
     let key = SectorRecord::key(sector);
     let mut record: SectorRecord = working.must_read(&key)?;
     let mut places = Vec::new();
-    let mut agents = (first.0..first.0.saturating_add(u64::from(count))).map(AgentId).peekable();
+    let mut agents = (first.0..first.0.saturating_add(u64::from(count)))
+        .map(AgentId)
+        .peekable();
     while agents.peek().is_some() {
-        let id = ClusterId { sector, index: record.first_open };
+        let id = ClusterId {
+            sector,
+            index: record.first_open,
+        };
         let cluster_key = ClusterRecord::key(id);
         let known: Option<ClusterRecord> = working.read(&cluster_key)?;
         if known.is_none() {
             record.clusters = record.clusters.saturating_add(1);
         }
-        let mut cluster = known.unwrap_or_else(|| ClusterRecord { id, agents: Vec::new(), away: 0 });
-        for agent in agents.by_ref().take(size.saturating_sub(cluster.online_agents())) {
+        let mut cluster = known.unwrap_or_else(|| ClusterRecord {
+            id,
+            agents: Vec::new(),
+            away: 0,
+        });
+        for agent in agents
+            .by_ref()
+            .take(size.saturating_sub(cluster.online_agents()))
+        {
             cluster.agents.push(agent);
             places.push(id);
         }
@@ -83,11 +99,22 @@ pub(crate) fn assign_clusters(
     Ok(places)
 }
 
-/// Releases a node's sector and cluster capacity when it goes offline, and reclaims the capacity when it returns. A
-/// returning node keeps its original clusters, even if they are now full.
-pub(super) fn count_away(working: &mut WorkingState<'_>, node: &NodeRecord) -> Result<(), ExecError> {
-    let (Some(sector), is_away) = (node.sector, node.service.is_away()) else { return Ok(()) };
-    let moved = |of: u32, count: u32| if is_away { of.saturating_add(count) } else { of.saturating_sub(count) };
+/// Releases a node's sector and cluster capacity when it goes offline, and reclaims the capacity
+/// when it returns. A returning node keeps its original clusters, even if they are now full.
+pub(super) fn count_away(
+    working: &mut WorkingState<'_>,
+    node: &NodeRecord,
+) -> Result<(), ExecError> {
+    let (Some(sector), is_away) = (node.sector, node.service.is_away()) else {
+        return Ok(());
+    };
+    let moved = |of: u32, count: u32| {
+        if is_away {
+            of.saturating_add(count)
+        } else {
+            of.saturating_sub(count)
+        }
+    };
     let key = SectorRecord::key(sector);
     let mut record: SectorRecord = working.must_read(&key)?;
     for (id, count) in clusters_of(working, node)? {
@@ -95,7 +122,11 @@ pub(super) fn count_away(working: &mut WorkingState<'_>, node: &NodeRecord) -> R
         cluster.away = moved(cluster.away, count);
         working.write(ClusterRecord::key(id), &cluster);
         record.away = moved(record.away, count);
-        record.first_open = if is_away { record.first_open.min(id.index) } else { record.first_open };
+        record.first_open = if is_away {
+            record.first_open.min(id.index)
+        } else {
+            record.first_open
+        };
     }
     working.write(key, &record);
     Ok(())

@@ -7,7 +7,9 @@ use super::{MAX_HUB_SEATS, Service, index};
 use crate::keys::PublicKey;
 use crate::rejection::Rejection;
 use crate::state::keyspace::key;
-use crate::types::{AccountId, AgentClass, AgentId, Capabilities, ClusterId, Hash, NodeId, Region, SectorId};
+use crate::types::{
+    AccountId, AgentClass, AgentId, Capabilities, ClusterId, Hash, NodeId, Region, SectorId,
+};
 use crate::working::{ExecError, WorkingState};
 
 /// A registered node.
@@ -39,8 +41,8 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
-    /// Returns whether the node must resubmit its addresses to be marked online again. This applies to an offline node
-    /// with no agents, because such a node sends no heartbeats.
+    /// Returns whether the node must resubmit its addresses to be marked online again. This applies
+    /// to an offline node with no agents, because such a node sends no heartbeats.
     pub const fn must_resubmit_addresses(&self) -> bool {
         self.service.is_away() && self.sector.is_none()
     }
@@ -48,11 +50,15 @@ impl NodeRecord {
     /// Returns whether the node is a volunteer that can become a voter in another sector.
     pub const fn can_take_seat(&self) -> bool {
         let service = &self.service;
-        service.is_volunteer && service.is_reachable && !service.is_away() && self.voter_seats < MAX_HUB_SEATS
+        service.is_volunteer
+            && service.is_reachable
+            && !service.is_away()
+            && self.voter_seats < MAX_HUB_SEATS
     }
 
-    /// Returns whether the node outranks validators as a volunteer. `is_attested` says whether its account has an
-    /// attested region. A node without agents cannot earn days of service, so it needs none.
+    /// Returns whether the node outranks validators as a volunteer. `is_attested` says whether its
+    /// account has an attested region. A node without agents cannot earn days of service, so it
+    /// needs none.
     pub(crate) const fn is_proven_hub(&self, is_attested: bool) -> bool {
         is_attested && (self.service.is_proven() || self.sector.is_none())
     }
@@ -71,7 +77,10 @@ impl NodeRecord {
         }
         let seats = self.voter_seats.to_be_bytes();
         let id = self.id.0.to_be_bytes();
-        Some(key(&index::volunteers(self.is_proven_hub(is_attested), is_demoted), &[&seats, &id]))
+        Some(key(
+            &index::volunteers(self.is_proven_hub(is_attested), is_demoted),
+            &[&seats, &id],
+        ))
     }
 
     /// Key prefix of these records.
@@ -82,25 +91,36 @@ impl NodeRecord {
     }
 
     pub(super) fn agent_count(&self) -> u64 {
-        self.agents.iter().fold(0, |sum, range| sum.saturating_add(u64::from(range.count)))
+        self.agents
+            .iter()
+            .fold(0, |sum, range| sum.saturating_add(u64::from(range.count)))
     }
 
     /// Returns whether this node hosts the agent.
     pub fn hosts(&self, agent: AgentId) -> bool {
-        self.agents.iter().any(|range| agent.0.checked_sub(range.first.0).is_some_and(|at| at < u64::from(range.count)))
+        self.agents.iter().any(|range| {
+            agent
+                .0
+                .checked_sub(range.first.0)
+                .is_some_and(|at| at < u64::from(range.count))
+        })
     }
 }
 
 impl WorkingState<'_> {
     /// Reads an account's node, and rejects an account that has none.
     pub(crate) fn own_node(&self, account: &AccountId) -> Result<NodeRecord, ExecError> {
-        let node = self.read(&index::node_of_account(account))?.ok_or(Rejection::NodeMissing(*account))?;
+        let node = self
+            .read(&index::node_of_account(account))?
+            .ok_or(Rejection::NodeMissing(*account))?;
         Ok(self.must_read(&NodeRecord::key(node))?)
     }
 }
 
 /// A range of consecutive agent ids.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct AgentRange {
     /// The first id in the range.
     pub first: AgentId,
@@ -115,7 +135,9 @@ impl AgentRange {
 }
 
 /// A registered agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct AgentRecord {
     pub id: AgentId,
     /// The key that signs the agent's receipts.
@@ -148,18 +170,19 @@ pub struct SectorRecord {
     pub away: u32,
     /// Number of clusters in the sector.
     pub clusters: u32,
-    /// Index of the first cluster that may have free capacity. If all are full, the index of the next cluster to
-    /// create.
+    /// Index of the first cluster that may have free capacity. If all are full, the index of the
+    /// next cluster to create.
     pub first_open: u32,
     /// The sector's nodes, in order of placement.
     pub nodes: Vec<NodeId>,
     /// The voters of the sector's Raft group.
     pub voters: Vec<NodeId>,
-    /// Number of voter replacements in this generation. The Raft group is bootstrapped with the original voters, not
-    /// with their replacements.
+    /// Number of voter replacements in this generation. The Raft group is bootstrapped with the
+    /// original voters, not with their replacements.
     pub replaced: u32,
-    /// Number of times that the sector has started a new Raft group. A private mesh does so when its validators change,
-    /// and a public network when the sector has lost its quorum or grows from one voter.
+    /// Number of times that the sector has started a new Raft group. A private mesh does so when
+    /// its validators change, and a public network when the sector has lost its quorum or grows
+    /// from one voter.
     pub generation: u32,
 }
 
@@ -191,7 +214,9 @@ pub struct ClusterRecord {
 impl ClusterRecord {
     /// Returns the number of agents whose host is online. Only these count against capacity.
     pub fn online_agents(&self) -> usize {
-        self.agents.len().saturating_sub(usize::try_from(self.away).unwrap_or(usize::MAX))
+        self.agents
+            .len()
+            .saturating_sub(usize::try_from(self.away).unwrap_or(usize::MAX))
     }
 
     /// Key prefix of these records.
@@ -203,6 +228,9 @@ impl ClusterRecord {
     }
 
     pub(crate) fn key(id: ClusterId) -> Vec<u8> {
-        key(Self::PREFIX, &[&id.sector.0.to_be_bytes(), &id.index.to_be_bytes()])
+        key(
+            Self::PREFIX,
+            &[&id.sector.0.to_be_bytes(), &id.index.to_be_bytes()],
+        )
     }
 }

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    AgentRange, AgentRecord, AgentRegistration, NodeRecord, PROVEN_DAYS, Service, SignedRegistration, placement,
-    service, sponsorship,
+    AgentRange, AgentRecord, AgentRegistration, NodeRecord, PROVEN_DAYS, Service,
+    SignedRegistration, placement, service, sponsorship,
 };
 use crate::features::grants;
 use crate::features::topology::index;
@@ -25,7 +25,17 @@ const MAX_RANGES: usize = 1_024;
 pub const MAX_AGENTS_PER_HOST: u64 = 3_200;
 
 /// Registers the account's node, or adds agents to it. An account can have one node.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct RegisterHost {
     /// The node's registration. Set only in the first transaction.
     pub node: Option<SignedRegistration>,
@@ -35,7 +45,17 @@ pub struct RegisterHost {
 
 /// A host or its agents were registered.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "node {node} registered{}",
@@ -51,18 +71,38 @@ pub struct HostRegistered {
 }
 
 impl RegisterHost {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<HostRegistered, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<HostRegistered, ExecError> {
         let min = u64::from(self.node.is_none());
-        within(Field::Agents, self.agents.len() as u64, min, MAX_AGENTS_PER_BATCH as u64)?;
+        within(
+            Field::Agents,
+            self.agents.len() as u64,
+            min,
+            MAX_AGENTS_PER_BATCH as u64,
+        )?;
         if let Some(sponsor) = call.sponsor {
             sponsorship::count(working, &sponsor)?;
         }
         let owned: Option<NodeId> = working.read(&index::node_of_account(&call.account))?;
         let mut node = match (&self.node, owned) {
-            (Some(_), Some(node)) => return Err(Rejection::NodeExists { account: call.account, node }.into()),
+            (Some(_), Some(node)) => {
+                return Err(Rejection::NodeExists {
+                    account: call.account,
+                    node,
+                }
+                .into());
+            }
             (Some(signed), None) => {
                 pay_price(working, call)?;
-                create_node(working, call.account, signed, sponsorship::is_paid_by_validator(working, call))?
+                create_node(
+                    working,
+                    call.account,
+                    signed,
+                    sponsorship::is_paid_by_validator(working, call),
+                )?
             }
             (None, Some(node)) => working.must_read(&NodeRecord::key(node))?,
             (None, None) => return Err(Rejection::NodeMissing(call.account).into()),
@@ -70,10 +110,19 @@ impl RegisterHost {
         let first_agent = self.add_agents(working, &mut node)?;
         working.write_node(&node)?;
         let agents = u32::try_from(self.agents.len()).unwrap_or(u32::MAX);
-        Ok(HostRegistered { node: node.id, first_agent, agents, sector: node.sector })
+        Ok(HostRegistered {
+            node: node.id,
+            first_agent,
+            agents,
+            sector: node.sector,
+        })
     }
 
-    fn add_agents(&self, working: &mut WorkingState<'_>, node: &mut NodeRecord) -> Result<Option<AgentId>, ExecError> {
+    fn add_agents(
+        &self,
+        working: &mut WorkingState<'_>,
+        node: &mut NodeRecord,
+    ) -> Result<Option<AgentId>, ExecError> {
         let Ok(count @ 1..) = u32::try_from(self.agents.len()) else {
             return Ok(None);
         };
@@ -110,13 +159,21 @@ impl RegisterHost {
         }
         working.globals_mut().counters.next_agent = id;
         let ranges = node.agents.len();
-        match node.agents.last_mut().filter(|range| range.first.0.checked_add(u64::from(range.count)) == Some(first.0))
+        match node
+            .agents
+            .last_mut()
+            .filter(|range| range.first.0.checked_add(u64::from(range.count)) == Some(first.0))
         {
             Some(range) => range.count = range.count.saturating_add(count),
             // An unbounded record would eventually be too large for a snapshot.
             None if ranges >= MAX_RANGES => {
                 let what = Limit::AgentRanges;
-                return Err(Rejection::TooMany { what, found: ranges as u64, max: MAX_RANGES as u64 }.into());
+                return Err(Rejection::TooMany {
+                    what,
+                    found: ranges as u64,
+                    max: MAX_RANGES as u64,
+                }
+                .into());
             }
             None => node.agents.push(AgentRange { first, count }),
         }
@@ -124,22 +181,30 @@ impl RegisterHost {
     }
 }
 
-/// Enforces the limits on agents per host. A new host has a low limit until it has been online for `PROVEN_DAYS` days,
-/// because each agent uses cluster capacity.
+/// Enforces the limits on agents per host. A new host has a low limit until it has been online for
+/// `PROVEN_DAYS` days, because each agent uses cluster capacity.
 fn check_number(working: &WorkingState<'_>, node: &NodeRecord, more: u32) -> Result<(), Rejection> {
     let owned = node.agent_count().saturating_add(u64::from(more));
     let limit = working.parameter(Parameter::NewHostAgents);
     if limit > 0 && !node.service.is_proven() && owned > limit {
-        return Err(Rejection::UnprovenHost { found: owned, limit, days: PROVEN_DAYS });
+        return Err(Rejection::UnprovenHost {
+            found: owned,
+            limit,
+            days: PROVEN_DAYS,
+        });
     }
     if owned > MAX_AGENTS_PER_HOST {
-        return Err(Rejection::TooMany { what: Limit::HostAgents, found: owned, max: MAX_AGENTS_PER_HOST });
+        return Err(Rejection::TooMany {
+            what: Limit::HostAgents,
+            found: owned,
+            max: MAX_AGENTS_PER_HOST,
+        });
     }
     Ok(())
 }
 
-/// Charges the registration price, as a defence against Sybil attacks. A validator-sponsored node pays nothing and gets
-/// a grant instead.
+/// Charges the registration price, as a defence against Sybil attacks. A validator-sponsored node
+/// pays nothing and gets a grant instead.
 fn pay_price(working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<(), ExecError> {
     if sponsorship::is_paid_by_validator(working, call) {
         return grants::open(working, &call.account);
@@ -148,8 +213,8 @@ fn pay_price(working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<(), Exec
     working.pay_treasury(&call.sponsor.unwrap_or(call.account), price)
 }
 
-/// Assigns a node id and writes the index entries. The caller writes the record. The node counts as reachable if it has
-/// addresses and they are trusted.
+/// Assigns a node id and writes the index entries. The caller writes the record. The node counts as
+/// reachable if it has addresses and they are trusted.
 pub(crate) fn create_node(
     working: &mut WorkingState<'_>,
     account: AccountId,
@@ -181,6 +246,11 @@ pub(crate) fn create_node(
         sector: None,
         voter_seats: 0,
         agents: Vec::new(),
-        service: Service { seen: period_of(working.now), is_reachable, is_volunteer, ..Service::default() },
+        service: Service {
+            seen: period_of(working.now),
+            is_reachable,
+            is_volunteer,
+            ..Service::default()
+        },
     })
 }

@@ -18,7 +18,17 @@ pub const MAX_ADDRESS_BYTES: usize = 128;
 pub const MAX_TRANSPORT_KEY_BYTES: usize = 64;
 
 /// The data with which a node registers.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct NodeRegistration {
     /// The node's peer id, at most [`MAX_TRANSPORT_KEY_BYTES`] bytes.
     #[serde(with = "crate::types::hex_bytes")]
@@ -26,7 +36,8 @@ pub struct NodeRegistration {
     pub transport_key: Vec<u8>,
     /// The key that signs heartbeat batches and task receipts. Usually the account's key.
     pub host_key: PublicKey,
-    /// Random id of the node's data directory. Used to detect a node that has lost its data but kept its identity.
+    /// Random id of the node's data directory. Used to detect a node that has lost its data but
+    /// kept its identity.
     pub store_id: Hash,
     /// Dial addresses: at most [`MAX_ADDRESSES`], each at most [`MAX_ADDRESS_BYTES`] bytes.
     pub addresses: Vec<String>,
@@ -36,9 +47,19 @@ pub struct NodeRegistration {
     pub is_volunteer: bool,
 }
 
-/// A registration signed by its transport key. The signature is a proof of possession, so another account cannot
-/// register the key or alter the data.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A registration signed by its transport key. The signature is a proof of possession, so another
+/// account cannot register the key or alter the data.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SignedRegistration {
     #[serde(flatten)]
     pub registration: NodeRegistration,
@@ -47,10 +68,21 @@ pub struct SignedRegistration {
 }
 
 /// The data with which an agent is registered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct AgentRegistration {
-    /// The key that signs the agent's receipts. Registering another agent's public key is harmless, because each
-    /// receipt also names its agent and host.
+    /// The key that signs the agent's receipts. Registering another agent's public key is harmless,
+    /// because each receipt also names its agent and host.
     pub key: PublicKey,
     pub class: AgentClass,
     /// The agent's capabilities.
@@ -59,20 +91,36 @@ pub struct AgentRegistration {
 
 impl SignedRegistration {
     /// Checks the field limits and the transport key's signature for this account.
-    pub(crate) fn check(&self, context: &ChainContext, account: &AccountId) -> Result<(), Rejection> {
+    pub(crate) fn check(
+        &self,
+        context: &ChainContext,
+        account: &AccountId,
+    ) -> Result<(), Rejection> {
         self.registration.check()?;
         let message = self.registration.message(context, account);
         let key = <[u8; 32]>::try_from(self.registration.transport_key.as_slice()).map(PublicKey);
         let is_signed = key.is_ok_and(|key| verify(&key, message.as_bytes(), &self.signature));
-        if is_signed { Ok(()) } else { Err(Rejection::TransportKeyUnproven) }
+        if is_signed {
+            Ok(())
+        } else {
+            Err(Rejection::TransportKeyUnproven)
+        }
     }
 }
 
 impl NodeRegistration {
     /// Signs the registration for an account with its transport key.
-    pub fn sign(self, context: &ChainContext, account: &AccountId, transport: &SecretKey) -> SignedRegistration {
+    pub fn sign(
+        self,
+        context: &ChainContext,
+        account: &AccountId,
+        transport: &SecretKey,
+    ) -> SignedRegistration {
         let signature = transport.sign(self.message(context, account).as_bytes());
-        SignedRegistration { registration: self, signature }
+        SignedRegistration {
+            registration: self,
+            signature,
+        }
     }
 
     fn message(&self, context: &ChainContext, account: &AccountId) -> Hash {
@@ -81,18 +129,39 @@ impl NodeRegistration {
 
     /// Checks the field limits.
     pub(crate) fn check(&self) -> Result<(), Rejection> {
-        within(Field::TransportKey, self.transport_key.len() as u64, 1, MAX_TRANSPORT_KEY_BYTES as u64)?;
+        within(
+            Field::TransportKey,
+            self.transport_key.len() as u64,
+            1,
+            MAX_TRANSPORT_KEY_BYTES as u64,
+        )?;
         check_addresses(&self.addresses)
     }
 }
 
-/// Validates addresses. Only printable ASCII is allowed, because other users' terminals display them.
+/// Validates addresses. Only printable ASCII is allowed, because other users' terminals display
+/// them.
 pub(super) fn check_addresses(addresses: &[String]) -> Result<(), Rejection> {
-    within(Field::Addresses, addresses.len() as u64, 0, MAX_ADDRESSES as u64)?;
+    within(
+        Field::Addresses,
+        addresses.len() as u64,
+        0,
+        MAX_ADDRESSES as u64,
+    )?;
     for address in addresses {
-        within(Field::AddressLength, address.len() as u64, 1, MAX_ADDRESS_BYTES as u64)?;
+        within(
+            Field::AddressLength,
+            address.len() as u64,
+            1,
+            MAX_ADDRESS_BYTES as u64,
+        )?;
         for byte in address.bytes() {
-            within(Field::AddressByte, u64::from(byte), u64::from(b'!'), u64::from(b'~'))?;
+            within(
+                Field::AddressByte,
+                u64::from(byte),
+                u64::from(b'!'),
+                u64::from(b'~'),
+            )?;
         }
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Host keys that were rotated out but remain slashable, so that a host cannot disown a false receipt.
+//! Host keys that were rotated out but remain slashable, so that a host cannot disown a false
+//! receipt.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,9 @@ use crate::types::{NodeId, TimeMs};
 pub const MAX_RETIRED_HOST_KEYS: usize = 8;
 
 /// A node's previous host keys, each with the time until which it is slashable.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct RetiredHostKeys(Vec<(PublicKey, Deadline)>);
 
 impl RetiredHostKeys {
@@ -31,7 +34,10 @@ impl RetiredHostKeys {
         globals: &Globals,
         now: TimeMs,
     ) -> impl Iterator<Item = PublicKey> {
-        let retired = self.0.iter().filter(move |(_, until)| now < globals.time_of(*until, now));
+        let retired = self
+            .0
+            .iter()
+            .filter(move |(_, until)| now < globals.time_of(*until, now));
         std::iter::once(current).chain(retired.map(|(key, _)| *key))
     }
 
@@ -43,13 +49,19 @@ impl RetiredHostKeys {
         now: TimeMs,
         unbonding_ms: u64,
     ) -> Result<(), Rejection> {
-        self.0.retain(|(_, until)| now < globals.time_of(*until, now));
+        self.0
+            .retain(|(_, until)| now < globals.time_of(*until, now));
         if self.0.len() >= MAX_RETIRED_HOST_KEYS {
             let found = self.0.len() as u64;
             let max = MAX_RETIRED_HOST_KEYS as u64;
-            return Err(Rejection::TooMany { what: Limit::HostKeyRotations, found, max });
+            return Err(Rejection::TooMany {
+                what: Limit::HostKeyRotations,
+                found,
+                max,
+            });
         }
-        self.0.push((key, globals.deadline(now.plus_ms(unbonding_ms), now)));
+        self.0
+            .push((key, globals.deadline(now.plus_ms(unbonding_ms), now)));
         Ok(())
     }
 }

@@ -9,25 +9,38 @@ use crate::parameters::Parameter;
 use crate::types::{NodeId, PERIOD_MS, SectorId, period_of};
 use crate::working::{ExecError, WorkingState};
 
-/// Number of days that a host must be online to count as proven. A proven host is exempt from the agent limit for new
-/// hosts. With an attested region, it is also preferred as a sector voter.
+/// Number of days that a host must be online to count as proven. A proven host is exempt from the
+/// agent limit for new hosts. With an attested region, it is also preferred as a sector voter.
 pub const PROVEN_DAYS: u32 = 3;
 
 /// Number of days online at which a host has its full voting bonus.
 pub const REPUTATION_DAYS: u32 = 100;
 
-/// A host's liveness and reachability, as reported by its sector's voters and its sponsoring validator.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+/// A host's liveness and reachability, as reported by its sector's voters and its sponsoring
+/// validator.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+)]
 pub struct Service {
     /// Number of days online, capped at [`REPUTATION_DAYS`].
     pub days: u32,
     /// The last day on which the host was online or submitted a registration, in days since 1970.
     pub seen: u64,
-    /// The day on which the host went offline, or `None` if it is online. An offline host loses its cluster capacity to
-    /// other nodes and may be replaced as a voter.
+    /// The day on which the host went offline, or `None` if it is online. An offline host loses its
+    /// cluster capacity to other nodes and may be replaced as a voter.
     pub away_since: Option<u64>,
-    /// Whether a validator has dialled the node's addresses. Only reachable nodes become cluster leads, voters or
-    /// validators. In a private mesh, every node with addresses counts as reachable.
+    /// Whether a validator has dialled the node's addresses. Only reachable nodes become cluster
+    /// leads, voters or validators. In a private mesh, every node with addresses counts as
+    /// reachable.
     pub is_reachable: bool,
     /// Whether the node volunteers as a hub. Only volunteers and validators become voters.
     pub is_volunteer: bool,
@@ -36,7 +49,13 @@ pub struct Service {
 impl Service {
     /// Returns the record for a genesis node. Genesis nodes start as proven and reachable.
     pub(crate) const fn vouched(period: u64, is_volunteer: bool) -> Self {
-        Self { days: PROVEN_DAYS, seen: period, away_since: None, is_reachable: true, is_volunteer }
+        Self {
+            days: PROVEN_DAYS,
+            seen: period,
+            away_since: None,
+            is_reachable: true,
+            is_volunteer,
+        }
     }
 
     /// Returns whether the host is offline. Offline hosts are ignored for placement and voting.
@@ -44,7 +63,8 @@ impl Service {
         self.away_since.is_some()
     }
 
-    /// Returns whether the host was seen on day `period` or later. A day after `today` came from a wrong clock.
+    /// Returns whether the host was seen on day `period` or later. A day after `today` came from a
+    /// wrong clock.
     const fn has_seen(&self, period: u64, today: u64) -> bool {
         period <= self.seen && self.seen <= today
     }
@@ -95,12 +115,17 @@ pub(super) fn note(
         voters::replace(working, id)?;
     }
     let away_ms = period.saturating_sub(since).saturating_mul(PERIOD_MS);
-    let is_gone = away_ms >= working.parameter(Parameter::DeregisterAfterMs) && !is_validator(working, id);
-    Ok(if is_gone { LivenessResult::Gone } else { LivenessResult::Stays })
+    let is_gone =
+        away_ms >= working.parameter(Parameter::DeregisterAfterMs) && !is_validator(working, id);
+    Ok(if is_gone {
+        LivenessResult::Gone
+    } else {
+        LivenessResult::Stays
+    })
 }
 
-/// Records that a voter without agents was offline, and replaces it in the reporting sector only. The node cannot
-/// become a voter again until it resubmits its addresses.
+/// Records that a voter without agents was offline, and replaces it in the reporting sector only.
+/// The node cannot become a voter again until it resubmits its addresses.
 pub(super) fn note_voter_away(
     working: &mut WorkingState<'_>,
     id: NodeId,
@@ -116,9 +141,13 @@ pub(super) fn note_voter_away(
     voters::replace_in(working, sector, id)
 }
 
-/// Marks a host as online on a day, so that its agents count against cluster capacity again. The caller writes the
-/// record.
-pub(super) fn mark_online(working: &mut WorkingState<'_>, node: &mut NodeRecord, period: u64) -> Result<(), ExecError> {
+/// Marks a host as online on a day, so that its agents count against cluster capacity again. The
+/// caller writes the record.
+pub(super) fn mark_online(
+    working: &mut WorkingState<'_>,
+    node: &mut NodeRecord,
+    period: u64,
+) -> Result<(), ExecError> {
     if !node.service.has_seen(period, period_of(working.now)) {
         node.service.seen = period;
     }
@@ -128,9 +157,13 @@ pub(super) fn mark_online(working: &mut WorkingState<'_>, node: &mut NodeRecord,
     Ok(())
 }
 
-/// Returns whether the node is in the current or the next validator set. Validators stay registered until a vote
-/// removes them.
+/// Returns whether the node is in the current or the next validator set. Validators stay registered
+/// until a vote removes them.
 fn is_validator(working: &WorkingState<'_>, id: NodeId) -> bool {
     let chain = &working.chain;
-    chain.validators.get(id).is_some() || chain.next_validators.as_ref().is_some_and(|next| next.get(id).is_some())
+    chain.validators.get(id).is_some()
+        || chain
+            .next_validators
+            .as_ref()
+            .is_some_and(|next| next.get(id).is_some())
 }

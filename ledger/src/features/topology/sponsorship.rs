@@ -13,7 +13,18 @@ use crate::working::{Call, ExecError, WorkingState};
 const SPONSOR_WINDOW_MS: u64 = 60_000;
 
 /// An account's sponsored registrations in the current one-minute window of block time.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+)]
 pub struct Sponsorship {
     /// Start of the window.
     pub since: TimeMs,
@@ -36,23 +47,35 @@ pub(super) fn count(working: &mut WorkingState<'_>, sponsor: &AccountId) -> Resu
     let limit = working.parameter(Parameter::SponsoredPerMinute);
     let mut window: Sponsorship = working.read(&key)?.unwrap_or_default();
     if working.now.0.abs_diff(window.since.0) >= SPONSOR_WINDOW_MS {
-        window = Sponsorship { since: working.now, count: 0 };
+        window = Sponsorship {
+            since: working.now,
+            count: 0,
+        };
     }
     if window.count >= limit {
-        return Err(Rejection::SponsorLimit { sponsor: *sponsor, limit }.into());
+        return Err(Rejection::SponsorLimit {
+            sponsor: *sponsor,
+            limit,
+        }
+        .into());
     }
     window.count = window.count.saturating_add(1);
     working.write(key, &window);
     Ok(())
 }
 
-/// Returns whether a validator pays the fee. A validator does so only after the node has solved a proof-of-work puzzle
-/// and the validator has dialled the node's addresses.
+/// Returns whether a validator pays the fee. A validator does so only after the node has solved a
+/// proof-of-work puzzle and the validator has dialled the node's addresses.
 pub(super) fn is_paid_by_validator(working: &WorkingState<'_>, call: &Call<'_>) -> bool {
     is_validator(working, &call.sponsor.unwrap_or(call.account))
 }
 
 /// Returns whether `account` belongs to a current validator.
 pub(crate) fn is_validator(working: &WorkingState<'_>, account: &AccountId) -> bool {
-    working.chain.validators.0.iter().any(|seat| seat.account == *account)
+    working
+        .chain
+        .validators
+        .0
+        .iter()
+        .any(|seat| seat.account == *account)
 }

@@ -11,9 +11,20 @@ use crate::state::{StateError, decode_record};
 use crate::types::{AccountId, NodeId};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Offers the account's node as a hub, or withdraws the offer. A hub that withdraws keeps its seats until a daily
-/// attestation hands them over. A private mesh has no hubs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Offers the account's node as a hub, or withdraws the offer. A hub that withdraws keeps its seats
+/// until a daily attestation hands them over. A private mesh has no hubs.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Volunteer {
     /// Whether the node may become a sector voter.
     pub is_volunteer: bool,
@@ -21,7 +32,17 @@ pub struct Volunteer {
 
 /// A node volunteered as a hub, or withdrew.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("node {node} {} as a hub", if *is_volunteer { "volunteered" } else { "withdrew" })]
 pub struct Volunteered {
@@ -31,7 +52,11 @@ pub struct Volunteered {
 }
 
 impl Volunteer {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Volunteered, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<Volunteered, ExecError> {
         if working.kind().is_membership_closed() {
             return Err(Rejection::NoHubs.into());
         }
@@ -41,12 +66,16 @@ impl Volunteer {
         }
         node.service.is_volunteer = self.is_volunteer;
         working.write_node(&node)?;
-        Ok(Volunteered { node: node.id, is_volunteer: self.is_volunteer })
+        Ok(Volunteered {
+            node: node.id,
+            is_volunteer: self.is_volunteer,
+        })
     }
 }
 
 impl WorkingState<'_> {
-    /// Writes a node's record and updates the index of volunteers. Use it whenever the node's service or seats change.
+    /// Writes a node's record and updates the index of volunteers. Use it whenever the node's
+    /// service or seats change.
     pub(super) fn write_node(&mut self, node: &NodeRecord) -> Result<(), StateError> {
         self.index_volunteer(node)?;
         self.write(NodeRecord::key(node.id), node);
@@ -55,7 +84,9 @@ impl WorkingState<'_> {
 
     /// Updates the index of volunteers after an account has gained or lost its attested region.
     pub(crate) fn reindex_volunteer(&mut self, account: &AccountId) -> Result<(), StateError> {
-        let Some(id) = self.read(&index::node_of_account(account))? else { return Ok(()) };
+        let Some(id) = self.read(&index::node_of_account(account))? else {
+            return Ok(());
+        };
         self.index_volunteer(&self.must_read(&NodeRecord::key(id))?)
     }
 
@@ -71,7 +102,10 @@ impl WorkingState<'_> {
                 old = Some(key);
             }
         }
-        let new = node.volunteer_key(self.attested_region(&node.account)?.is_some(), self.is_demoted(node.id)?);
+        let new = node.volunteer_key(
+            self.attested_region(&node.account)?.is_some(),
+            self.is_demoted(node.id)?,
+        );
         if old != new {
             if let Some(key) = old {
                 self.remove(key);

@@ -1,5 +1,5 @@
-//! Selection and replacement of sector voters. On a public network they are volunteers, and validators fill the other
-//! seats.
+//! Selection and replacement of sector voters. On a public network they are volunteers, and
+//! validators fill the other seats.
 
 use std::collections::BTreeSet;
 
@@ -18,14 +18,14 @@ pub const MAX_HUB_SEATS: u32 = 4;
 /// Maximum number of nodes to scan in a private mesh. Far above its expected size.
 const MAX_NODES: usize = 100_000;
 
-/// A node's claim to a seat, best first. Only attested accounts outrank validators, because Sybil nodes can serve for
-/// a few days at almost no cost.
+/// A node's claim to a seat, best first. Only attested accounts outrank validators, because Sybil
+/// nodes can serve for a few days at almost no cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Tier {
     ProvenVolunteer,
     Validator,
-    /// A demoted validator or proven volunteer. It outranks new volunteers, because a malicious coordinator can get an
-    /// honest voter demoted.
+    /// A demoted validator or proven volunteer. It outranks new volunteers, because a malicious
+    /// coordinator can get an honest voter demoted.
     Demoted,
     NewVolunteer,
     DemotedNewVolunteer,
@@ -33,18 +33,24 @@ enum Tier {
 }
 
 impl Tier {
-    fn of(working: &WorkingState<'_>, node: &NodeRecord, is_willing: bool) -> Result<Self, StateError> {
+    fn of(
+        working: &WorkingState<'_>,
+        node: &NodeRecord,
+        is_willing: bool,
+    ) -> Result<Self, StateError> {
         let is_proven = working.parameter(Parameter::NewHostAgents) == 0
             || node.is_proven_hub(working.attested_region(&node.account)?.is_some());
         let is_demoted = working.is_demoted(node.id)?;
         let trusted = |tier| if is_demoted { Self::Demoted } else { tier };
-        Ok(match (is_willing, working.chain.validators.get(node.id).is_some()) {
-            (true, _) if is_proven => trusted(Self::ProvenVolunteer),
-            (_, true) => trusted(Self::Validator),
-            (true, false) if is_demoted => Self::DemotedNewVolunteer,
-            (true, false) => Self::NewVolunteer,
-            (false, false) => Self::Unwilling,
-        })
+        Ok(
+            match (is_willing, working.chain.validators.get(node.id).is_some()) {
+                (true, _) if is_proven => trusted(Self::ProvenVolunteer),
+                (_, true) => trusted(Self::Validator),
+                (true, false) if is_demoted => Self::DemotedNewVolunteer,
+                (true, false) => Self::NewVolunteer,
+                (false, false) => Self::Unwilling,
+            },
+        )
     }
 
     fn of_candidate(working: &WorkingState<'_>, node: &NodeRecord) -> Result<Self, StateError> {
@@ -52,14 +58,19 @@ impl Tier {
     }
 
     fn of_voter(working: &WorkingState<'_>, node: &NodeRecord) -> Result<Self, StateError> {
-        let is_willing = node.service.is_volunteer && node.service.is_reachable && node.voter_seats <= MAX_HUB_SEATS;
+        let is_willing = node.service.is_volunteer
+            && node.service.is_reachable
+            && node.voter_seats <= MAX_HUB_SEATS;
         Self::of(working, node, is_willing)
     }
 }
 
-/// Selects the voters of a new sector. `own` is the sector's first node and wins ties. The caller writes that node's
-/// record. In a private mesh, the voters are the validators.
-pub(super) fn name(working: &mut WorkingState<'_>, own: &mut NodeRecord) -> Result<Vec<NodeId>, ExecError> {
+/// Selects the voters of a new sector. `own` is the sector's first node and wins ties. The caller
+/// writes that node's record. In a private mesh, the voters are the validators.
+pub(super) fn name(
+    working: &mut WorkingState<'_>,
+    own: &mut NodeRecord,
+) -> Result<Vec<NodeId>, ExecError> {
     let mut all = Vec::new();
     if working.kind().is_membership_closed() {
         for seat in &working.chain.validators.0 {
@@ -81,9 +92,12 @@ pub(super) fn name(working: &mut WorkingState<'_>, own: &mut NodeRecord) -> Resu
     Ok(voters)
 }
 
-/// Makes `validators` the voters of every sector of a private mesh, and starts the next generation of each sector's Raft
-/// group. Does nothing on a public network.
-pub(crate) fn follow_validators(working: &mut WorkingState<'_>, validators: &ValidatorSet) -> Result<(), StateError> {
+/// Makes `validators` the voters of every sector of a private mesh, and starts the next generation
+/// of each sector's Raft group. Does nothing on a public network.
+pub(crate) fn follow_validators(
+    working: &mut WorkingState<'_>,
+    validators: &ValidatorSet,
+) -> Result<(), StateError> {
     if !working.kind().is_membership_closed() {
         return Ok(());
     }
@@ -96,16 +110,26 @@ pub(crate) fn follow_validators(working: &mut WorkingState<'_>, validators: &Val
     }
     for (key, value) in working.scan(NodeRecord::PREFIX, MAX_NODES)? {
         let node: NodeRecord = decode_record(&key, &value)?;
-        let voter_seats = if validators.get(node.id).is_some() { sectors } else { 0 };
+        let voter_seats = if validators.get(node.id).is_some() {
+            sectors
+        } else {
+            0
+        };
         if node.voter_seats != voter_seats {
-            working.write(key, &NodeRecord { voter_seats, ..node });
+            working.write(
+                key,
+                &NodeRecord {
+                    voter_seats,
+                    ..node
+                },
+            );
         }
     }
     Ok(())
 }
 
-/// Replaces an offline voter in all its sectors. The node stays a voter in sectors for which no replacement is
-/// available.
+/// Replaces an offline voter in all its sectors. The node stays a voter in sectors for which no
+/// replacement is available.
 pub(super) fn replace(working: &mut WorkingState<'_>, gone: NodeId) -> Result<(), ExecError> {
     let sectors = working.globals().counters.next_sector;
     for id in 0..sectors.0 {
@@ -115,7 +139,11 @@ pub(super) fn replace(working: &mut WorkingState<'_>, gone: NodeId) -> Result<()
 }
 
 /// Replaces an offline or demoted voter in one sector, if a candidate is available.
-pub(super) fn replace_in(working: &mut WorkingState<'_>, id: SectorId, gone: NodeId) -> Result<(), ExecError> {
+pub(super) fn replace_in(
+    working: &mut WorkingState<'_>,
+    id: SectorId,
+    gone: NodeId,
+) -> Result<(), ExecError> {
     let sector: SectorRecord = working.must_read(&SectorRecord::key(id))?;
     if sector.voters.contains(&gone)
         && let Some(next) = successor(working, &sector)?
@@ -125,23 +153,35 @@ pub(super) fn replace_in(working: &mut WorkingState<'_>, id: SectorId, gone: Nod
     Ok(())
 }
 
-/// Gives the seat with the weakest claim to a candidate with a stronger one, if there is one. This relieves hubs that
-/// have withdrawn or are unreachable, and then validators. A sector with two voters gets a third instead.
+/// Gives the seat with the weakest claim to a candidate with a stronger one, if there is one. This
+/// relieves hubs that have withdrawn or are unreachable, and then validators. A sector with two
+/// voters gets a third instead.
 ///
-/// Call it only when all voters are known to be online, because the Raft group needs a quorum while the new voter
-/// catches up.
-pub(super) fn hand_over(working: &mut WorkingState<'_>, sector: SectorRecord) -> Result<(), ExecError> {
+/// Call it only when all voters are known to be online, because the Raft group needs a quorum while
+/// the new voter catches up.
+pub(super) fn hand_over(
+    working: &mut WorkingState<'_>,
+    sector: SectorRecord,
+) -> Result<(), ExecError> {
     if sector.voters.len() == 1 {
         return restart_with_all_seats(working, sector);
     }
-    let Some(next) = successor(working, &sector)? else { return Ok(()) };
+    let Some(next) = successor(working, &sector)? else {
+        return Ok(());
+    };
     if sector.voters.len() < SECTOR_VOTERS {
         return add(working, sector, next);
     }
     let mut weakest = None;
     for voter in &sector.voters {
-        let Some(node) = working.read::<NodeRecord>(&NodeRecord::key(*voter))? else { continue };
-        weakest = weakest.max(Some((Tier::of_voter(working, &node)?, node.voter_seats, node.id)));
+        let Some(node) = working.read::<NodeRecord>(&NodeRecord::key(*voter))? else {
+            continue;
+        };
+        weakest = weakest.max(Some((
+            Tier::of_voter(working, &node)?,
+            node.voter_seats,
+            node.id,
+        )));
     }
     let claim = Tier::of_candidate(working, &next)?;
     if let Some((tier, _, gone)) = weakest
@@ -153,8 +193,8 @@ pub(super) fn hand_over(working: &mut WorkingState<'_>, sector: SectorRecord) ->
     Ok(())
 }
 
-/// Fills the free seats of all sectors after the validators have changed. A sector then tolerates a crash as soon as the
-/// chain does. The voters of a private mesh already are its validators.
+/// Fills the free seats of all sectors after the validators have changed. A sector then tolerates a
+/// crash as soon as the chain does. The voters of a private mesh already are its validators.
 pub(crate) fn fill_free_seats(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
     if working.kind().is_membership_closed() {
         return Ok(());
@@ -167,13 +207,21 @@ pub(crate) fn fill_free_seats(working: &mut WorkingState<'_>) -> Result<(), Exec
     Ok(())
 }
 
-/// Fills all free seats of a sector, and starts the next generation of its Raft group. Unlike [`add`], this needs no
-/// quorum of the running group. The new voters can form a majority, so they must be validators or proven volunteers, and
-/// must not be demoted.
-fn restart_with_all_seats(working: &mut WorkingState<'_>, sector: SectorRecord) -> Result<(), ExecError> {
+/// Fills all free seats of a sector, and starts the next generation of its Raft group. Unlike
+/// [`add`], this needs no quorum of the running group. The new voters can form a majority, so they
+/// must be validators or proven volunteers, and must not be demoted.
+fn restart_with_all_seats(
+    working: &mut WorkingState<'_>,
+    sector: SectorRecord,
+) -> Result<(), ExecError> {
     // The candidates are sorted, so it is enough to check the last one that would get a seat.
-    let Some(last_place) = (SECTOR_VOTERS - 1).checked_sub(sector.voters.len()) else { return Ok(()) };
-    let Some(last) = candidates(working, &sector.voters, None)?.into_iter().nth(last_place) else {
+    let Some(last_place) = (SECTOR_VOTERS - 1).checked_sub(sector.voters.len()) else {
+        return Ok(());
+    };
+    let Some(last) = candidates(working, &sector.voters, None)?
+        .into_iter()
+        .nth(last_place)
+    else {
         return Ok(());
     };
     if last.service.is_away() || Tier::of_candidate(working, &last)? > Tier::Validator {
@@ -182,11 +230,12 @@ fn restart_with_all_seats(working: &mut WorkingState<'_>, sector: SectorRecord) 
     reseat(working, sector, &[], &BTreeSet::new())
 }
 
-/// Replaces the `lost` voters of a sector that has no quorum, and starts the next generation of its Raft group.
+/// Replaces the `lost` voters of a sector that has no quorum, and starts the next generation of its
+/// Raft group.
 ///
-/// The `reporters` go first, because they are known to be online. A volunteer may have failed in the same outage.
-/// A lost hub counts as unreachable until a validator has dialled it again. A lost validator keeps its addresses,
-/// because the other validators need them.
+/// The `reporters` go first, because they are known to be online. A volunteer may have failed in
+/// the same outage. A lost hub counts as unreachable until a validator has dialled it again. A lost
+/// validator keeps its addresses, because the other validators need them.
 pub(super) fn reseat(
     working: &mut WorkingState<'_>,
     mut sector: SectorRecord,
@@ -196,15 +245,25 @@ pub(super) fn reseat(
     let mut others = candidates(working, &sector.voters, None)?;
     others.sort_by_key(|node| !reporters.contains(&node.id));
     sector.voters.retain(|voter| !lost.contains(voter));
-    for mut next in others.into_iter().take(SECTOR_VOTERS.saturating_sub(sector.voters.len())) {
+    for mut next in others
+        .into_iter()
+        .take(SECTOR_VOTERS.saturating_sub(sector.voters.len()))
+    {
         next.voter_seats = next.voter_seats.saturating_add(1);
         working.write_node(&next)?;
         sector.voters.push(next.id);
     }
-    within(Field::Voters, sector.voters.len() as u64, 1, SECTOR_VOTERS as u64)?;
+    within(
+        Field::Voters,
+        sector.voters.len() as u64,
+        1,
+        SECTOR_VOTERS as u64,
+    )?;
     for id in lost {
         drop_open_attestations(working, sector.id, *id)?;
-        let Some(mut node) = working.read::<NodeRecord>(&NodeRecord::key(*id))? else { continue };
+        let Some(mut node) = working.read::<NodeRecord>(&NodeRecord::key(*id))? else {
+            continue;
+        };
         node.voter_seats = node.voter_seats.saturating_sub(1);
         node.service.is_reachable &= working.chain.validators.get(*id).is_some();
         working.write_node(&node)?;
@@ -215,20 +274,31 @@ pub(super) fn reseat(
     Ok(())
 }
 
-/// Returns the sector's voters that have no agents. They send no heartbeats, so only the other voters notice when they
-/// fail.
-pub(super) fn agentless(working: &WorkingState<'_>, sector: &SectorRecord) -> Result<Vec<NodeId>, ExecError> {
+/// Returns the sector's voters that have no agents. They send no heartbeats, so only the other
+/// voters notice when they fail.
+pub(super) fn agentless(
+    working: &WorkingState<'_>,
+    sector: &SectorRecord,
+) -> Result<Vec<NodeId>, ExecError> {
     let mut found = Vec::new();
     for voter in &sector.voters {
         let node: Option<NodeRecord> = working.read(&NodeRecord::key(*voter))?;
-        found.extend(node.filter(|node| node.sector.is_none()).map(|node| node.id));
+        found.extend(
+            node.filter(|node| node.sector.is_none())
+                .map(|node| node.id),
+        );
     }
     Ok(found)
 }
 
 /// Returns the best online candidate for a seat in `sector`.
-fn successor(working: &WorkingState<'_>, sector: &SectorRecord) -> Result<Option<NodeRecord>, ExecError> {
-    Ok(candidates(working, &sector.voters, None)?.into_iter().find(|node| !node.service.is_away()))
+fn successor(
+    working: &WorkingState<'_>,
+    sector: &SectorRecord,
+) -> Result<Option<NodeRecord>, ExecError> {
+    Ok(candidates(working, &sector.voters, None)?
+        .into_iter()
+        .find(|node| !node.service.is_away()))
 }
 
 fn swap(
@@ -248,7 +318,11 @@ fn swap(
 }
 
 /// Adds a voter to the sector's running Raft group.
-fn add(working: &mut WorkingState<'_>, mut sector: SectorRecord, mut next: NodeRecord) -> Result<(), ExecError> {
+fn add(
+    working: &mut WorkingState<'_>,
+    mut sector: SectorRecord,
+    mut next: NodeRecord,
+) -> Result<(), ExecError> {
     next.voter_seats = next.voter_seats.saturating_add(1);
     working.write_node(&next)?;
     sector.voters.push(next.id);
@@ -257,24 +331,34 @@ fn add(working: &mut WorkingState<'_>, mut sector: SectorRecord, mut next: NodeR
     Ok(())
 }
 
-/// Drops the attestation records that can still become final and hold a report of the voter that leaves. Otherwise
-/// its seat would count twice when its successor attests. The other voters then attest again.
-fn drop_open_attestations(working: &mut WorkingState<'_>, sector: SectorId, gone: NodeId) -> Result<(), StateError> {
+/// Drops the attestation records that can still become final and hold a report of the voter that
+/// leaves. Otherwise its seat would count twice when its successor attests. The other voters then
+/// attest again.
+fn drop_open_attestations(
+    working: &mut WorkingState<'_>,
+    sector: SectorId,
+    gone: NodeId,
+) -> Result<(), StateError> {
     let today = period_of(working.now);
-    for key in [today.saturating_sub(1), today].map(|period| SectorAttestationRecord::key(period, sector)) {
+    for key in
+        [today.saturating_sub(1), today].map(|period| SectorAttestationRecord::key(period, sector))
+    {
         let record: Option<SectorAttestationRecord> = working.read(&key)?;
-        if record.is_some_and(|record| record.anchored.is_none() && record.reports.contains_key(&gone)) {
+        if record
+            .is_some_and(|record| record.anchored.is_none() && record.reports.contains_key(&gone))
+        {
             working.remove(key);
         }
     }
     Ok(())
 }
 
-/// Returns the best reachable candidates from `own` and the stored nodes other than `but`. Prefers, in order: online
-/// nodes, the better [`Tier`], `own`, nodes that vote in fewer sectors, and lower ids.
+/// Returns the best reachable candidates from `own` and the stored nodes other than `but`. Prefers,
+/// in order: online nodes, the better [`Tier`], `own`, nodes that vote in fewer sectors, and lower
+/// ids.
 ///
-/// With fewer validators than seats, new volunteers are left out. They would otherwise get the other seats at once, and
-/// two Sybil nodes could outvote the only validator.
+/// With fewer validators than seats, new volunteers are left out. They would otherwise get the
+/// other seats at once, and two Sybil nodes could outvote the only validator.
 ///
 /// It reads only the validators and the first few entries of the index of volunteers.
 fn candidates(
@@ -283,7 +367,14 @@ fn candidates(
     own: Option<&NodeRecord>,
 ) -> Result<Vec<NodeRecord>, ExecError> {
     let volunteers = working.least_loaded_volunteers(SECTOR_VOTERS.saturating_add(but.len()))?;
-    let ids: BTreeSet<NodeId> = working.chain.validators.0.iter().map(|seat| seat.node).chain(volunteers).collect();
+    let ids: BTreeSet<NodeId> = working
+        .chain
+        .validators
+        .0
+        .iter()
+        .map(|seat| seat.node)
+        .chain(volunteers)
+        .collect();
     let mut nodes: Vec<NodeRecord> = own.into_iter().cloned().collect();
     for id in ids.into_iter().filter(|id| !but.contains(id)) {
         nodes.extend(working.read::<NodeRecord>(&NodeRecord::key(id))?);
@@ -293,10 +384,20 @@ fn candidates(
     for node in nodes {
         ranked.push((Tier::of_candidate(working, &node)?, node));
     }
-    let weakest =
-        if working.chain.validators.len() < SECTOR_VOTERS { Tier::Demoted } else { Tier::DemotedNewVolunteer };
+    let weakest = if working.chain.validators.len() < SECTOR_VOTERS {
+        Tier::Demoted
+    } else {
+        Tier::DemotedNewVolunteer
+    };
     ranked.retain(|(tier, node)| node.service.is_reachable && *tier <= weakest);
-    ranked
-        .sort_by_key(|(tier, node)| (node.service.is_away(), *tier, Some(node.id) != first, node.voter_seats, node.id));
+    ranked.sort_by_key(|(tier, node)| {
+        (
+            node.service.is_away(),
+            *tier,
+            Some(node.id) != first,
+            node.voter_seats,
+            node.id,
+        )
+    });
     Ok(ranked.into_iter().map(|(_, node)| node).collect())
 }

@@ -26,9 +26,10 @@ impl EpochRecord {
 }
 
 impl EpochRecord {
-    /// Returns whether evidence from this epoch is still accepted: during the epoch and for `window_ms` (the unbonding
-    /// period) after it.
+    /// Returns whether evidence from this epoch is still accepted: during the epoch and for
+    /// `window_ms` (the unbonding period) after it.
     pub fn accepts_evidence(&self, now: TimeMs, window_ms: u64) -> bool {
-        self.ended.is_none_or(|ended| now <= ended.plus_ms(window_ms))
+        self.ended
+            .is_none_or(|ended| now <= ended.plus_ms(window_ms))
     }
 }

@@ -1,4 +1,5 @@
-//! Epoch history. Records each epoch's validators, because evidence of an offence may arrive after the epoch has ended.
+//! Epoch history. Records each epoch's validators, because evidence of an offence may arrive after
+//! the epoch has ended.
 
 use super::EpochRecord;
 use crate::finality::Validator;
@@ -11,8 +12,8 @@ use crate::working::{ExecError, WorkingState};
 /// Maximum number of epochs kept. The oldest is dropped first.
 pub const MAX_EPOCHS: usize = 64;
 
-/// Updates the epoch history in the first block of an epoch: records the new validators, closes the previous epoch and
-/// prunes expired ones. Returns whether this block is the first of its epoch.
+/// Updates the epoch history in the first block of an epoch: records the new validators, closes the
+/// previous epoch and prunes expired ones. Returns whether this block is the first of its epoch.
 pub(crate) fn note(working: &mut WorkingState<'_>) -> Result<bool, StateError> {
     let key = EpochRecord::key(working.chain.epoch);
     if working.get(&key)?.is_some() {
@@ -39,19 +40,33 @@ pub(crate) fn note(working: &mut WorkingState<'_>) -> Result<bool, StateError> {
         }
     }
     let validators = working.chain.validators.clone();
-    working.write(key, &EpochRecord { validators, ended: None });
+    working.write(
+        key,
+        &EpochRecord {
+            validators,
+            ended: None,
+        },
+    );
     Ok(true)
 }
 
 impl WorkingState<'_> {
-    /// Looks up a node in an epoch's validator set. Fails if the deadline for evidence from that epoch has passed.
-    pub(crate) fn slashable_validator(&self, epoch: Epoch, node: NodeId) -> Result<Validator, ExecError> {
+    /// Looks up a node in an epoch's validator set. Fails if the deadline for evidence from that
+    /// epoch has passed.
+    pub(crate) fn slashable_validator(
+        &self,
+        epoch: Epoch,
+        node: NodeId,
+    ) -> Result<Validator, ExecError> {
         let record: Option<EpochRecord> = self.read(&EpochRecord::key(epoch))?;
         let window_ms = self.parameter(Parameter::UnbondingMs);
         let record = record.ok_or(Rejection::BadEvidence(EvidenceFlaw::UnknownEpoch(epoch)))?;
         if !record.accepts_evidence(self.now, window_ms) {
             return Err(Rejection::BadEvidence(EvidenceFlaw::TooOld { epoch, window_ms }).into());
         }
-        Ok(*record.validators.get(node).ok_or(Rejection::UnknownNode(node))?)
+        Ok(*record
+            .validators
+            .get(node)
+            .ok_or(Rejection::UnknownNode(node))?)
     }
 }

@@ -10,14 +10,35 @@ use crate::rejection::{Missing, Rejection};
 use crate::types::NodeId;
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Gives up the sender's validator seat, or its approval as a candidate. A validator keeps its seat until a readiness
-/// check shows that the chain can go on without it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Gives up the sender's validator seat, or its approval as a candidate. A validator keeps its seat
+/// until a readiness check shows that the chain can go on without it.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct GiveUpSeat {}
 
 /// A validator or a candidate asked to leave.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("node {node} gives up its validator seat")]
 pub struct SeatGivenUp {
@@ -25,7 +46,11 @@ pub struct SeatGivenUp {
 }
 
 impl GiveUpSeat {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<SeatGivenUp, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<SeatGivenUp, ExecError> {
         if working.kind().is_membership_closed() {
             return Err(Rejection::ValidatorsAutomatic.into());
         }

@@ -9,6 +9,8 @@ pub(crate) mod seats;
 
 pub use epoch_record::EpochRecord;
 pub use epochs::MAX_EPOCHS;
-pub use pending::{APPROVAL_MS, BYZANTINE_SEATS, Candidate, MAX_SEATS, PendingSeats, ReadinessCheck};
+pub use pending::{
+    APPROVAL_MS, BYZANTINE_SEATS, Candidate, MAX_SEATS, PendingSeats, ReadinessCheck,
+};
 pub use readiness::READINESS_CHECK_MS;
 pub use seats::{ends_epoch, next_validators};

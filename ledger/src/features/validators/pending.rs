@@ -1,7 +1,9 @@
-//! Pending validator changes of a public network, and the rule that turns them into a validator set.
+//! Pending validator changes of a public network, and the rule that turns them into a validator
+//! set.
 //!
-//! A vote or a validator only requests a change. The ledger then runs a readiness check, in which the nodes of the
-//! requested set report that they are up and in sync. [`PendingSeats::next_set`] decides on their reports.
+//! A vote or a validator only requests a change. The ledger then runs a readiness check, in which
+//! the nodes of the requested set report that they are up and in sync. [`PendingSeats::next_set`]
+//! decides on their reports.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +19,14 @@ use crate::types::{NodeId, PERIOD_MS, TimeMs};
 pub const BYZANTINE_SEATS: usize = 4;
 /// Maximum number of validators.
 pub const MAX_SEATS: usize = 21;
-/// Time for which an approval lasts after the vote, and after each readiness check that the candidate answers.
+/// Time for which an approval lasts after the vote, and after each readiness check that the
+/// candidate answers.
 pub const APPROVAL_MS: u64 = 7 * PERIOD_MS;
 
 /// The requested changes of the validator set. The record exists only while there are any.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct PendingSeats {
     /// The approved nodes, oldest first. A validator is listed if it is approved with a new key.
     pub candidates: Vec<Candidate>,
@@ -32,7 +37,9 @@ pub struct PendingSeats {
 }
 
 /// A node that may take a seat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct Candidate {
     pub seat: Validator,
     /// End of the approval.
@@ -40,7 +47,9 @@ pub struct Candidate {
 }
 
 /// One round of reports.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct ReadinessCheck {
     pub opened_at: TimeMs,
     /// Whether the ledger still collects reports.
@@ -51,7 +60,11 @@ pub struct ReadinessCheck {
 
 impl ReadinessCheck {
     pub(crate) const fn open(now: TimeMs) -> Self {
-        Self { opened_at: now, is_open: true, ready: BTreeSet::new() }
+        Self {
+            opened_at: now,
+            is_open: true,
+            ready: BTreeSet::new(),
+        }
     }
 }
 
@@ -61,19 +74,26 @@ impl PendingSeats {
 
     /// Looks up a candidate.
     pub fn candidate(&self, node: NodeId) -> Option<&Candidate> {
-        self.candidates.iter().find(|candidate| candidate.seat.node == node)
+        self.candidates
+            .iter()
+            .find(|candidate| candidate.seat.node == node)
     }
 
     /// Returns the seats that a readiness check asks: the validators that stay, and the candidates.
     pub fn requested(&self, current: &ValidatorSet) -> Vec<Validator> {
-        self.staying(current).chain(self.candidates.iter().map(|candidate| candidate.seat)).collect()
+        self.staying(current)
+            .chain(self.candidates.iter().map(|candidate| candidate.seat))
+            .collect()
     }
 
     /// Returns the nodes that have not answered the latest check.
     pub fn absent(&self, current: &ValidatorSet) -> BTreeSet<NodeId> {
         let requested = self.requested(current);
         let mut absent: BTreeSet<NodeId> = requested.iter().map(|seat| seat.node).collect();
-        for seat in requested.iter().filter(|seat| self.check.ready.contains(&seat.key)) {
+        for seat in requested
+            .iter()
+            .filter(|seat| self.check.ready.contains(&seat.key))
+        {
             absent.remove(&seat.node);
         }
         absent
@@ -81,8 +101,10 @@ impl PendingSeats {
 
     /// Returns the set that should follow `current`, or `None` if no change is safe.
     ///
-    /// - Only a ready candidate gets a seat. From [`BYZANTINE_SEATS`] validators on, it replaces the first of `overdue`.
-    /// - The new set never has two validators, because it would stop if either did. One of the two goes on alone.
+    /// - Only a ready candidate gets a seat. From [`BYZANTINE_SEATS`] validators on, it replaces
+    ///   the first of `overdue`.
+    /// - The new set never has two validators, because it would stop if either did. One of the two
+    ///   goes on alone.
     /// - A quorum of the new set is ready.
     pub fn next_set(
         &self,
@@ -91,9 +113,16 @@ impl PendingSeats {
         is_ready: impl Fn(&Validator) -> bool,
     ) -> Option<ValidatorSet> {
         let mut seats: Vec<Validator> = self.staying(current).collect();
-        let mut overdue =
-            overdue.iter().copied().filter(|node| !self.leaving.contains(node) && self.candidate(*node).is_none());
-        for joining in self.candidates.iter().map(|candidate| candidate.seat).filter(&is_ready) {
+        let mut overdue = overdue
+            .iter()
+            .copied()
+            .filter(|node| !self.leaving.contains(node) && self.candidate(*node).is_none());
+        for joining in self
+            .candidates
+            .iter()
+            .map(|candidate| candidate.seat)
+            .filter(&is_ready)
+        {
             let replaced = match current.get(joining.node) {
                 Some(seat) => Some(seat.node),
                 None if seats.len() >= BYZANTINE_SEATS => overdue.next(),
@@ -124,12 +153,20 @@ impl PendingSeats {
 
     /// Approves a candidate, in place of any earlier approval of its node.
     pub(crate) fn approve(&mut self, seat: Validator, now: TimeMs) {
-        self.candidates.retain(|candidate| candidate.seat.node != seat.node);
-        self.candidates.push(Candidate { seat, expires: now.plus_ms(APPROVAL_MS) });
+        self.candidates
+            .retain(|candidate| candidate.seat.node != seat.node);
+        self.candidates.push(Candidate {
+            seat,
+            expires: now.plus_ms(APPROVAL_MS),
+        });
     }
 
     /// Ends a node's approval, and marks it as leaving if it has a seat.
-    pub(crate) fn dismiss(&mut self, node: NodeId, current: &ValidatorSet) -> Result<(), Rejection> {
+    pub(crate) fn dismiss(
+        &mut self,
+        node: NodeId,
+        current: &ValidatorSet,
+    ) -> Result<(), Rejection> {
         let requested = self.requested(current);
         if self.leaving.contains(&node) {
             return Err(Rejection::AlreadyDone(Done::ValidatorLeaving(node)));
@@ -143,13 +180,16 @@ impl PendingSeats {
             }
             self.leaving.insert(node);
         }
-        self.candidates.retain(|candidate| candidate.seat.node != node);
+        self.candidates
+            .retain(|candidate| candidate.seat.node != node);
         Ok(())
     }
 
-    /// Drops the requests that `validators` fulfils. If nobody is left to take over, the leaving validators stay.
+    /// Drops the requests that `validators` fulfils. If nobody is left to take over, the leaving
+    /// validators stay.
     pub(crate) fn prune(&mut self, validators: &ValidatorSet) {
-        self.candidates.retain(|candidate| !validators.0.contains(&candidate.seat));
+        self.candidates
+            .retain(|candidate| !validators.0.contains(&candidate.seat));
         self.leaving.retain(|node| validators.get(*node).is_some());
         if self.requested(validators).is_empty() {
             self.leaving.clear();
@@ -157,6 +197,10 @@ impl PendingSeats {
     }
 
     fn staying(&self, current: &ValidatorSet) -> impl Iterator<Item = Validator> {
-        current.0.iter().copied().filter(|seat| !self.leaving.contains(&seat.node))
+        current
+            .0
+            .iter()
+            .copied()
+            .filter(|seat| !self.leaving.contains(&seat.node))
     }
 }

@@ -1,7 +1,8 @@
 //! Readiness checks, which precede every change of a public network's validator set.
 //!
-//! A check opens when a change is requested, when a node that missed the last check reports, and once a day while a
-//! change is pending. It ends when all requested nodes have reported, or after [`READINESS_CHECK_MS`].
+//! A check opens when a change is requested, when a node that missed the last check reports, and
+//! once a day while a change is pending. It ends when all requested nodes have reported, or after
+//! [`READINESS_CHECK_MS`].
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -22,11 +23,24 @@ use crate::state::{StateError, keyspace};
 use crate::types::{AccountId, Hash, NodeId, Office, PERIOD_MS, TimeMs};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Time for which a check collects reports. It is also the maximum age of the block that a report names.
+/// Time for which a check collects reports. It is also the maximum age of the block that a report
+/// names.
 pub const READINESS_CHECK_MS: u64 = 15_000;
 
-/// Reports that a validator or a candidate is up and in sync. Nodes send this operation automatically.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Reports that a validator or a candidate is up and in sync. Nodes send this operation
+/// automatically.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SignalReady {
     /// The time of the node's last final block.
     pub block_time: TimeMs,
@@ -36,7 +50,17 @@ pub struct SignalReady {
 
 /// A node answered a readiness check.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("node {node} is ready to validate")]
 pub struct ReadinessSignalled {
@@ -45,9 +69,20 @@ pub struct ReadinessSignalled {
 
 impl SignalReady {
     /// Returns the report of the node with this account and validator key.
-    pub fn new(context: &ChainContext, account: &AccountId, block_time: TimeMs, key: &SecretKey) -> Self {
+    pub fn new(
+        context: &ChainContext,
+        account: &AccountId,
+        block_time: TimeMs,
+        key: &SecretKey,
+    ) -> Self {
         let signature = key.sign(report_hash(context, account, block_time).as_bytes());
-        Self { block_time, proof: KeyedSignature { key: key.public(), signature } }
+        Self {
+            block_time,
+            proof: KeyedSignature {
+                key: key.public(),
+                signature,
+            },
+        }
     }
 
     pub(crate) fn apply(
@@ -58,8 +93,17 @@ impl SignalReady {
         let KeyedSignature { key, signature } = self.proof;
         let mut pending = seats::pending(working)?;
         let node = awaited_node(working, &pending, &call.account, &key)?;
-        within(Field::BlockAge, working.now.0.abs_diff(self.block_time.0), 0, READINESS_CHECK_MS)?;
-        check_possession(&key, &report_hash(&working.chain.context, &call.account, self.block_time), &signature)?;
+        within(
+            Field::BlockAge,
+            working.now.0.abs_diff(self.block_time.0),
+            0,
+            READINESS_CHECK_MS,
+        )?;
+        check_possession(
+            &key,
+            &report_hash(&working.chain.context, &call.account, self.block_time),
+            &signature,
+        )?;
         if !pending.check.is_open {
             pending.check = ReadinessCheck::open(working.now);
         }
@@ -81,7 +125,10 @@ pub(crate) fn awaited_node(
     key: &PublicKey,
 ) -> Result<NodeId, ExecError> {
     let current = seats::upcoming(working)?;
-    let seat = pending.requested(&current).into_iter().find(|seat| seat.account == *account && seat.key == *key);
+    let seat = pending
+        .requested(&current)
+        .into_iter()
+        .find(|seat| seat.account == *account && seat.key == *key);
     let seat = seat.ok_or(Rejection::Unknown(Missing::ValidatorAccount(*account)))?;
     if *pending == PendingSeats::default() || pending.check.ready.contains(key) {
         return Err(Rejection::AlreadyDone(Done::ReadinessSignalled).into());
@@ -93,8 +140,13 @@ pub(crate) fn awaited_node(
 }
 
 /// Returns a node's record, unless the node is jailed or unreachable.
-pub(crate) fn eligible_node(working: &WorkingState<'_>, id: NodeId) -> Result<NodeRecord, ExecError> {
-    let node: NodeRecord = working.read(&NodeRecord::key(id))?.ok_or(Rejection::UnknownNode(id))?;
+pub(crate) fn eligible_node(
+    working: &WorkingState<'_>,
+    id: NodeId,
+) -> Result<NodeRecord, ExecError> {
+    let node: NodeRecord = working
+        .read(&NodeRecord::key(id))?
+        .ok_or(Rejection::UnknownNode(id))?;
     working.must_not_be_jailed(&node.account)?;
     if !node.service.is_reachable {
         return Err(Rejection::NodeUnreachable(id).into());
@@ -104,7 +156,9 @@ pub(crate) fn eligible_node(working: &WorkingState<'_>, id: NodeId) -> Result<No
 
 /// Opens or ends a check that is due. Runs at the end of every block.
 pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> {
-    let Some(mut pending) = working.read::<PendingSeats>(PendingSeats::KEY)? else { return Ok(()) };
+    let Some(mut pending) = working.read::<PendingSeats>(PendingSeats::KEY)? else {
+        return Ok(());
+    };
     if seats::is_changing(working)? {
         return Ok(());
     }
@@ -115,9 +169,14 @@ pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> 
         age_ms > READINESS_CHECK_MS.saturating_mul(2)
     } else {
         // An approval expires only in a check, so that a long outage does not end it.
-        age_ms >= PERIOD_MS || pending.candidates.iter().any(|candidate| candidate.expires <= now)
+        age_ms >= PERIOD_MS
+            || pending
+                .candidates
+                .iter()
+                .any(|candidate| candidate.expires <= now)
     };
-    let is_complete = age_ms >= READINESS_CHECK_MS || pending.absent(&working.chain.validators).is_empty();
+    let is_complete =
+        age_ms >= READINESS_CHECK_MS || pending.absent(&working.chain.validators).is_empty();
     if must_open {
         pending.check = ReadinessCheck::open(now);
     } else if pending.check.is_open && is_complete {
@@ -134,13 +193,22 @@ fn conclude(working: &mut WorkingState<'_>, pending: &mut PendingSeats) -> Resul
     let ready = pending.check.ready.clone();
     let is_ready = |seat: &Validator| ready.contains(&seat.key);
     pending.check.is_open = false;
-    for candidate in pending.candidates.iter_mut().filter(|candidate| is_ready(&candidate.seat)) {
+    for candidate in pending
+        .candidates
+        .iter_mut()
+        .filter(|candidate| is_ready(&candidate.seat))
+    {
         candidate.expires = now.plus_ms(APPROVAL_MS);
     }
-    pending.candidates.retain(|candidate| now < candidate.expires);
+    pending
+        .candidates
+        .retain(|candidate| now < candidate.expires);
 
     let current = working.chain.validators.clone();
-    let Some(next) = pending.next_set(&current, &terms::overdue_validators(working)?, is_ready) else { return Ok(()) };
+    let Some(next) = pending.next_set(&current, &terms::overdue_validators(working)?, is_ready)
+    else {
+        return Ok(());
+    };
     if next.len() == 1 {
         // A validator that gives way only to avoid a set of two becomes a candidate.
         for seat in pending.requested(&current) {
@@ -156,9 +224,11 @@ fn conclude(working: &mut WorkingState<'_>, pending: &mut PendingSeats) -> Resul
 
 fn begin_terms(working: &mut WorkingState<'_>, next: &ValidatorSet) -> Result<(), StateError> {
     for seat in &next.0 {
-        // A returning validator may have reached the term limit. It then serves until a successor replaces it.
+        // A returning validator may have reached the term limit. It then serves until a successor
+        // replaces it.
         if working.chain.validators.get(seat.node).is_none()
-            && let Err(ExecError::State(error)) = terms::begin(working, Office::Validator(seat.node))
+            && let Err(ExecError::State(error)) =
+                terms::begin(working, Office::Validator(seat.node))
         {
             return Err(error);
         }

@@ -1,8 +1,9 @@
 //! Validator-set changes. The set changes between two blocks.
 //!
-//! A readiness check, or a validator of a private mesh, records the *next* set. The following block names that set in
-//! its header and is the last block of its epoch. Its certificate, signed by the old set, proves the change to all
-//! nodes. The new set proposes and certifies the block after that.
+//! A readiness check, or a validator of a private mesh, records the *next* set. The following block
+//! names that set in its header and is the last block of its epoch. Its certificate, signed by the
+//! old set, proves the change to all nodes. The new set proposes and certifies the block after
+//! that.
 
 use super::epoch_record::EpochRecord;
 use super::epochs::MAX_EPOCHS;
@@ -40,9 +41,12 @@ pub(crate) fn is_changing(working: &WorkingState<'_>) -> Result<bool, StateError
     Ok(working.get(keyspace::NEXT_VALIDATORS)?.is_some())
 }
 
-/// Returns the next validator set if one is chosen, which may have happened in this block. Otherwise the current one.
+/// Returns the next validator set if one is chosen, which may have happened in this block.
+/// Otherwise the current one.
 pub(crate) fn upcoming(working: &WorkingState<'_>) -> Result<ValidatorSet, StateError> {
-    Ok(working.read(keyspace::NEXT_VALIDATORS)?.unwrap_or_else(|| working.chain.validators.clone()))
+    Ok(working
+        .read(keyspace::NEXT_VALIDATORS)?
+        .unwrap_or_else(|| working.chain.validators.clone()))
 }
 
 pub(crate) fn pending(working: &WorkingState<'_>) -> Result<PendingSeats, StateError> {
@@ -50,23 +54,37 @@ pub(crate) fn pending(working: &WorkingState<'_>) -> Result<PendingSeats, StateE
 }
 
 /// Returns the account's node if it is a current validator, a next one or a candidate.
-pub(crate) fn held_by(working: &WorkingState<'_>, account: &AccountId) -> Result<Option<NodeId>, StateError> {
+pub(crate) fn held_by(
+    working: &WorkingState<'_>,
+    account: &AccountId,
+) -> Result<Option<NodeId>, StateError> {
     let mut seats = upcoming(working)?.0;
-    seats.extend(pending(working)?.candidates.iter().map(|candidate| candidate.seat));
+    seats.extend(
+        pending(working)?
+            .candidates
+            .iter()
+            .map(|candidate| candidate.seat),
+    );
     seats.extend(&working.chain.validators.0);
-    Ok(seats.iter().find(|seat| seat.account == *account).map(|seat| seat.node))
+    Ok(seats
+        .iter()
+        .find(|seat| seat.account == *account)
+        .map(|seat| seat.node))
 }
 
 /// Stores the pending changes after a new request, and opens a readiness check.
-pub(crate) fn request(working: &mut WorkingState<'_>, pending: PendingSeats) -> Result<(), StateError> {
+pub(crate) fn request(
+    working: &mut WorkingState<'_>,
+    pending: PendingSeats,
+) -> Result<(), StateError> {
     let check = ReadinessCheck::open(working.now);
     store(working, PendingSeats { check, ..pending })
 }
 
 /// Approves a new key for the seat or the candidacy of `account`, without a vote. Returns its node.
 ///
-/// A validator may do this once a day. Each new key starts an epoch, and the ledger accepts evidence only from the last
-/// [`MAX_EPOCHS`].
+/// A validator may do this once a day. Each new key starts an epoch, and the ledger accepts
+/// evidence only from the last [`MAX_EPOCHS`].
 pub(crate) fn replace_key(
     working: &mut WorkingState<'_>,
     account: &AccountId,
@@ -75,27 +93,45 @@ pub(crate) fn replace_key(
     let current = upcoming(working)?;
     let mut pending = pending(working)?;
     let requested = pending.requested(&current);
-    let own = requested.iter().find(|seat| seat.account == *account).copied();
+    let own = requested
+        .iter()
+        .find(|seat| seat.account == *account)
+        .copied();
     let own = own.ok_or(Rejection::Unknown(Missing::ValidatorAccount(*account)))?;
     working.must_not_be_jailed(account)?;
-    if requested.iter().chain(&current.0).any(|seat| seat.key == key) {
+    if requested
+        .iter()
+        .chain(&current.0)
+        .any(|seat| seat.key == key)
+    {
         return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
     }
     for (record_key, value) in working.scan(EpochRecord::PREFIX, MAX_EPOCHS)? {
         let epoch: EpochRecord = decode_record(&record_key, &value)?;
-        let is_recent = epoch.ended.is_none_or(|ended| working.now.0.abs_diff(ended.0) < PERIOD_MS);
-        if is_recent && epoch.validators.get(own.node).is_some_and(|seat| seat.key != own.key) {
+        let is_recent = epoch
+            .ended
+            .is_none_or(|ended| working.now.0.abs_diff(ended.0) < PERIOD_MS);
+        if is_recent
+            && epoch
+                .validators
+                .get(own.node)
+                .is_some_and(|seat| seat.key != own.key)
+        {
             return Err(Rejection::AlreadyDone(Done::ValidatorKeyReplaced(own.node)).into());
         }
     }
-    // The node's first report opens a check. Opening one here would let it restart the checks of others at will.
+    // The node's first report opens a check. Opening one here would let it restart the checks of
+    // others at will.
     pending.approve(Validator { key, ..own }, working.now);
     store(working, pending)?;
     Ok(own.node)
 }
 
 /// Stores the changes that are still pending.
-pub(super) fn store(working: &mut WorkingState<'_>, mut pending: PendingSeats) -> Result<(), StateError> {
+pub(super) fn store(
+    working: &mut WorkingState<'_>,
+    mut pending: PendingSeats,
+) -> Result<(), StateError> {
     pending.prune(&upcoming(working)?);
     if pending.candidates.is_empty() && pending.leaving.is_empty() {
         working.remove(PendingSeats::KEY.to_vec());
@@ -107,7 +143,9 @@ pub(super) fn store(working: &mut WorkingState<'_>, mut pending: PendingSeats) -
 
 /// Ends the epoch and activates the next validator set, if this block's header named one.
 pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> {
-    let Some(next) = working.chain.next_validators.take() else { return Ok(()) };
+    let Some(next) = working.chain.next_validators.take() else {
+        return Ok(());
+    };
     let epoch = working.chain.epoch.next();
     working.write(keyspace::VALIDATORS.to_vec(), &next);
     working.write(keyspace::EPOCH.to_vec(), &epoch);

@@ -18,28 +18,77 @@ fn rejects_invalid_proposal_contents() {
         let text = || Propose::new("a", ProposalKind::Text);
         let pay = |amount, stream: Option<(u32, u64)>| {
             let stream = stream.map(|(payments, every_ms)| Stream { payments, every_ms });
-            propose(ProposalKind::Treasury(TreasuryPayment { to: id_of(&bob()), amount: Uftns(amount), stream }))
+            propose(ProposalKind::Treasury(TreasuryPayment {
+                to: id_of(&bob()),
+                amount: Uftns(amount),
+                stream,
+            }))
         };
         let tables = |source: &str, value: Option<u32>| {
-            let intensities = value.map(|value| (region("DE"), Some(value))).into_iter().collect();
-            let change = CarbonTableChange { source: source.into(), intensities, ..CarbonTableChange::default() };
+            let intensities = value
+                .map(|value| (region("DE"), Some(value)))
+                .into_iter()
+                .collect();
+            let change = CarbonTableChange {
+                source: source.into(),
+                intensities,
+                ..CarbonTableChange::default()
+            };
             propose(ProposalKind::CarbonTables(change))
         };
-        let long = Propose { description: "d".repeat(4_097), ..text() };
+        let long = Propose {
+            description: "d".repeat(4_097),
+            ..text()
+        };
         vec![
-            ("OutOfBounds { field: About", bob(), Operation::Propose(long)),
-            ("DeadlineTooFar", bob(), Operation::Propose(Propose { not_before: Some(TimeMs(u64::MAX)), ..text() })),
+            (
+                "OutOfBounds { field: About",
+                bob(),
+                Operation::Propose(long),
+            ),
+            (
+                "DeadlineTooFar",
+                bob(),
+                Operation::Propose(Propose {
+                    not_before: Some(TimeMs(u64::MAX)),
+                    ..text()
+                }),
+            ),
             ("ZeroAmount", bob(), pay(0, None)),
             ("TreasuryShort", bob(), pay(u64::MAX, None)),
-            ("OutOfBounds { field: Payments", bob(), pay(9, Some((0, 60_000)))),
-            ("OutOfBounds { field: Payments", bob(), pay(9, Some((u32::MAX, 60_000)))),
+            (
+                "OutOfBounds { field: Payments",
+                bob(),
+                pay(9, Some((0, 60_000))),
+            ),
+            (
+                "OutOfBounds { field: Payments",
+                bob(),
+                pay(9, Some((u32::MAX, 60_000))),
+            ),
             ("OutOfBounds { field: Interval", bob(), pay(9, Some((2, 0)))),
-            ("OutOfBounds { field: Interval", bob(), pay(9, Some((2, u64::MAX)))),
+            (
+                "OutOfBounds { field: Interval",
+                bob(),
+                pay(9, Some((2, u64::MAX))),
+            ),
             ("ZeroAmount", bob(), pay(2, Some((3, 60_000)))),
-            ("Unknown(Stream", bob(), propose(ProposalKind::StopStream(OPEN))),
+            (
+                "Unknown(Stream",
+                bob(),
+                propose(ProposalKind::StopStream(OPEN)),
+            ),
             ("OutOfBounds { field: Source", bob(), tables("", Some(1))),
-            ("OutOfBounds { field: TableEntries", bob(), tables("x", None)),
-            ("OutOfBounds { field: Intensity", bob(), tables("x", Some(u32::MAX))),
+            (
+                "OutOfBounds { field: TableEntries",
+                bob(),
+                tables("x", None),
+            ),
+            (
+                "OutOfBounds { field: Intensity",
+                bob(),
+                tables("x", Some(u32::MAX)),
+            ),
         ]
     });
 }
@@ -51,9 +100,16 @@ fn rejects_invalid_actions_on_proposals() {
         let cancel = |proposal| Operation::CancelProposal(CancelProposal { proposal });
         let delegate = |to| Operation::DelegateVotes(DelegateVotes { to, topic: None });
         let finding = |proposal, bytes| {
-            Operation::AttachFinding(AttachFinding { proposal, assessment: Assessment::Sound, text: "f".repeat(bytes) })
+            Operation::AttachFinding(AttachFinding {
+                proposal,
+                assessment: Assessment::Sound,
+                text: "f".repeat(bytes),
+            })
         };
-        let wordy = Vote { reason: "r".repeat(501), ..Vote::new(OPEN, Choice::No) };
+        let wordy = Vote {
+            reason: "r".repeat(501),
+            ..Vote::new(OPEN, Choice::No)
+        };
         vec![
             ("OutOfBounds { field: Reason", bob(), Operation::Vote(wordy)),
             ("UnknownProposal", alice(), withdraw(UNKNOWN)),

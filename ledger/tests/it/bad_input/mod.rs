@@ -1,8 +1,8 @@
-//! Invalid input for every operation: zero, maximum, overflow, self-reference, wrong state, wrong owner, duplicate, too
-//! late and too early.
+//! Invalid input for every operation: zero, maximum, overflow, self-reference, wrong state, wrong
+//! owner, duplicate, too late and too early.
 //!
-//! Each case must produce a typed rejection with a one-line message, follow a fixed order of checks, and change only
-//! the sender's nonce and fee.
+//! Each case must produce a typed rejection with a one-line message, follow a fixed order of
+//! checks, and change only the sender's nonce and fee.
 
 mod governance;
 mod governance_history;
@@ -27,7 +27,8 @@ pub fn run_history() {
     history::history();
 }
 
-/// Calls `each` with a valid example of every operation, its sender, and the ledger on which it succeeds.
+/// Calls `each` with a valid example of every operation, its sender, and the ledger on which it
+/// succeeds.
 pub fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
     let scene = scene();
     let mut private = mesh::mesh(3);
@@ -38,7 +39,11 @@ pub fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
     for op in mesh::examples(&private) {
         each(&private, key(1), op);
     }
-    each(&update_agents::world(), key(1), update_agents::update(&[1], true));
+    each(
+        &update_agents::world(),
+        key(1),
+        update_agents::update(&[1], true),
+    );
     let (holding, reveal) = locked_payments::example();
     each(&holding, key(1), reveal);
     let (checking, operations) = crate::readiness::examples();
@@ -60,15 +65,19 @@ fn every_operation_has_valid_example() {
         assert!(outcome.is_executed(), "{op:?}: {outcome:?}");
         kinds.insert(encode(&op)[0]);
     });
-    // The first byte is the enum variant. The value after the last known variant must fail to decode.
+    // The first byte is the enum variant. The value after the last known variant must fail to
+    // decode.
     let last = *kinds.last().unwrap();
     assert_eq!(kinds.len(), usize::from(last) + 1, "a kind is missing");
-    assert!(decode::<Operation>(&[last + 1; 300], 300).is_err(), "a kind was added and has no example here");
+    assert!(
+        decode::<Operation>(&[last + 1; 300], 300).is_err(),
+        "a kind was added and has no example here"
+    );
 }
 
-/// Overwrites each span of 1, 4, 8, 20 and 32 bytes in each operation, first with zeros and then with ones. This
-/// produces the minimum and maximum of every field, and ids that do not exist. If the operation still decodes, it must
-/// be executed or rejected atomically.
+/// Overwrites each span of 1, 4, 8, 20 and 32 bytes in each operation, first with zeros and then
+/// with ones. This produces the minimum and maximum of every field, and ids that do not exist. If
+/// the operation still decodes, it must be executed or rejected atomically.
 #[test]
 fn extreme_field_values_are_handled_atomically() {
     let mut tried = 0_u32;
@@ -80,7 +89,9 @@ fn extreme_field_values_are_handled_atomically() {
                 for fill in [0x00, 0xff] {
                     let mut damaged = bytes.clone();
                     damaged[at..at + width].fill(fill);
-                    let Ok(changed) = decode::<Operation>(&damaged, damaged.len()) else { continue };
+                    let Ok(changed) = decode::<Operation>(&damaged, damaged.len()) else {
+                        continue;
+                    };
                     if changed == op {
                         continue;
                     }
@@ -99,5 +110,8 @@ fn extreme_field_values_are_handled_atomically() {
             }
         }
     });
-    assert!(tried > 5_000 && refused > 3_000, "{tried} tried, {refused} refused");
+    assert!(
+        tried > 5_000 && refused > 3_000,
+        "{tried} tried, {refused} refused"
+    );
 }

@@ -1,5 +1,5 @@
-//! Test private mesh. Machine `n` has the account key `key(n)` and the validator key `key(n + 50)`. Machine 1 is the
-//! founder.
+//! Test private mesh. Machine `n` has the account key `key(n)` and the validator key `key(n + 50)`.
+//! Machine 1 is the founder.
 
 use super::{START, World, id_of, key, node_registration, transport_key};
 use mesh30k_ledger::features::escrow::EnergyMethod;
@@ -19,15 +19,24 @@ pub fn genesis() -> Genesis {
         validator_key: key(51).public(),
         registration: node_registration(1),
     };
-    Genesis::private(ChainId::new("lab").unwrap(), START, founder, Regions::default())
+    Genesis::private(
+        ChainId::new("lab").unwrap(),
+        START,
+        founder,
+        Regions::default(),
+    )
 }
 
-/// Returns a mesh in which machines 1 to `members` have joined in order, so that machine `n` is node `n`.
+/// Returns a mesh in which machines 1 to `members` have joined in order, so that machine `n` is
+/// node `n`.
 pub fn mesh(members: u8) -> World {
     let mut world = World::of(genesis());
     for n in 2..=members {
         world.must(&key(1), invite(&world, n.into(), 1, false));
-        world.must(&key(1), Operation::AdmitMember(application(&world, n, n.into())));
+        world.must(
+            &key(1),
+            Operation::AdmitMember(application(&world, n, n.into())),
+        );
     }
     world
 }
@@ -39,25 +48,47 @@ pub fn token(number: u16) -> SecretKey {
 
 /// Creates an invitation that is valid for a day.
 pub fn invite(world: &World, number: u16, uses: u32, is_admin: bool) -> Operation {
-    invite_as(world, number, uses, if is_admin { InvitedRole::Operator } else { InvitedRole::Member })
+    invite_as(
+        world,
+        number,
+        uses,
+        if is_admin {
+            InvitedRole::Operator
+        } else {
+            InvitedRole::Member
+        },
+    )
 }
 
 pub fn invite_as(world: &World, number: u16, uses: u32, role: InvitedRole) -> Operation {
     let key = token(number).public();
     let expires = world.now().plus_ms(PERIOD_MS);
-    Operation::CreateInvitation(CreateInvitation { key, expires, uses, role })
+    Operation::CreateInvitation(CreateInvitation {
+        key,
+        expires,
+        uses,
+        role,
+    })
 }
 
 pub fn revoke(number: u16) -> Operation {
-    Operation::RevokeInvitation(RevokeInvitation { key: token(number).public() })
+    Operation::RevokeInvitation(RevokeInvitation {
+        key: token(number).public(),
+    })
 }
 
-/// Returns the application of machine `n`, signed with an invitation. Every machine asks for the name `pc`.
+/// Returns the application of machine `n`, signed with an invitation. Every machine asks for the
+/// name `pc`.
 pub fn application(world: &World, n: u8, invitation: u16) -> AdmitMember {
     let node = node_registration(n).sign(&world.context, &id_of(&key(n)), &transport_key(n));
     let account_key = key(n).public();
     let validator_key = key(n + 50).public();
-    let application = Application { name: "pc".parse().unwrap(), account_key, validator_key, node };
+    let application = Application {
+        name: "pc".parse().unwrap(),
+        account_key,
+        validator_key,
+        node,
+    };
     application.sign(&world.context, &token(invitation), &key(n), &key(n + 50))
 }
 
@@ -67,7 +98,11 @@ pub fn admit(world: &World, n: u8, invitation: u16) -> Operation {
 
 /// Returns the operation with which machine `n` takes `key(new_key)` as its validator key.
 pub fn rotate_validator(world: &World, n: u8, new_key: u8) -> Operation {
-    Operation::RotateKey(RotateKey::for_validator_key(&world.context, &id_of(&key(n)), &key(new_key)))
+    Operation::RotateKey(RotateKey::for_validator_key(
+        &world.context,
+        &id_of(&key(n)),
+        &key(new_key),
+    ))
 }
 
 pub fn remove(node: u64) -> Operation {
@@ -110,11 +145,15 @@ pub const fn free_batch() -> RecordFreeWork {
 
 /// Returns the node ids of the members.
 pub fn members(world: &World) -> Vec<u64> {
-    query::members(&world.state).unwrap().iter().map(|member| member.node.0).collect()
+    query::members(&world.state)
+        .unwrap()
+        .iter()
+        .map(|member| member.node.0)
+        .collect()
 }
 
-/// Returns a valid example of each operation that the public test scene cannot execute. The founder of `mesh(3)` may
-/// send any one of them after creating invitation 9.
+/// Returns a valid example of each operation that the public test scene cannot execute. The founder
+/// of `mesh(3)` may send any one of them after creating invitation 9.
 pub fn examples(world: &World) -> Vec<Operation> {
     vec![
         invite(world, 10, 2, true),

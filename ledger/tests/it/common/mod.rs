@@ -14,7 +14,8 @@ use mesh30k_ledger::execute::{BlockError, Execution, execute};
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::features::topology::{AgentRegistration, NodeRegistration, SignedRegistration};
 use mesh30k_ledger::finality::{
-    Certificate, Equivocation, Header, Phase, SignedHeader, SignedVote, Validator, ValidatorSet, Vote,
+    Certificate, Equivocation, Header, Phase, SignedHeader, SignedVote, Validator, ValidatorSet,
+    Vote,
 };
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
@@ -30,7 +31,8 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::MemoryState;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{
-    AccountId, AgentClass, Capabilities, ChainId, Epoch, Hash, Height, NodeId, Region, Round, TimeMs, Uftns,
+    AccountId, AgentClass, Capabilities, ChainId, Epoch, Hash, Height, NodeId, Region, Round,
+    TimeMs, Uftns,
 };
 
 pub const START: TimeMs = TimeMs(1_800_000_000_000);
@@ -57,18 +59,29 @@ pub fn region(text: &str) -> Region {
 
 pub fn genesis() -> Genesis {
     let validators = (1..=4_u8)
-        .map(|n| Validator { node: NodeId(u64::from(n)), key: key(n + 50).public(), account: id_of(&key(n)) })
+        .map(|n| Validator {
+            node: NodeId(u64::from(n)),
+            key: key(n + 50).public(),
+            account: id_of(&key(n)),
+        })
         .collect();
     let nodes = (1..=4_u8)
-        .map(|n| GenesisNode { account: id_of(&key(n)), registration: node_registration(n), renewable_ppm: 500_000 })
+        .map(|n| GenesisNode {
+            account: id_of(&key(n)),
+            registration: node_registration(n),
+            renewable_ppm: 500_000,
+        })
         .collect();
     let account = |key: &SecretKey, ftns, place: &str| GenesisAccount {
         policy: KeyPolicy::single(key.public()),
         balance: Uftns::ftns(ftns),
         region: Some(region(place)),
     };
-    let mut accounts =
-        vec![account(&alice(), 10_000, "KE"), account(&bob(), 5_000, "DE"), account(&operator(), 100, "DE")];
+    let mut accounts = vec![
+        account(&alice(), 10_000, "KE"),
+        account(&bob(), 5_000, "DE"),
+        account(&operator(), 100, "DE"),
+    ];
     accounts.extend((1..=4).map(|n| account(&key(n), 1_000, "DE")));
     Genesis {
         chain: ChainId::new("test").unwrap(),
@@ -76,7 +89,10 @@ pub fn genesis() -> Genesis {
         validators: ValidatorSet(validators),
         nodes,
         accounts,
-        operators: Operators { threshold: 1, keys: vec![operator().public()] },
+        operators: Operators {
+            threshold: 1,
+            keys: vec![operator().public()],
+        },
         parameters: Parameters::default(),
         regions: Regions {
             intensities_mg_per_kwh: [(region("DE"), 380_000), (region("KE"), 70_000)].into(),
@@ -84,17 +100,26 @@ pub fn genesis() -> Genesis {
             access_list: [region("KE")].into(),
             ..Regions::default()
         },
-        pools: GenesisPools { carbon_pool: Uftns::ftns(10), treasury: Uftns::ZERO },
+        pools: GenesisPools {
+            carbon_pool: Uftns::ftns(10),
+            treasury: Uftns::ZERO,
+        },
         roles: roles(),
         founder: None,
         constitution: Default::default(),
     }
 }
 
-/// Returns the genesis roles: nodes 1 to 3 are oracles, nodes 2 to 4 are reviewers, and the operator is a guardian.
+/// Returns the genesis roles: nodes 1 to 3 are oracles, nodes 2 to 4 are reviewers, and the
+/// operator is a guardian.
 fn roles() -> Vec<GenesisRole> {
-    let role = |role, key: &SecretKey| GenesisRole { role, account: id_of(key) };
-    let mut roles: Vec<_> = (1..=3).map(|n| role(ElectedRole::Oracle, &key(n))).collect();
+    let role = |role, key: &SecretKey| GenesisRole {
+        role,
+        account: id_of(key),
+    };
+    let mut roles: Vec<_> = (1..=3)
+        .map(|n| role(ElectedRole::Oracle, &key(n)))
+        .collect();
     roles.extend((2..=4).map(|n| role(ElectedRole::Reviewer, &key(n))));
     roles.push(role(ElectedRole::Guardian, &operator()));
     roles
@@ -116,12 +141,18 @@ pub fn transport_key(n: u8) -> SecretKey {
 }
 
 /// Maps each node's public transport key to its secret key.
-static TRANSPORT_KEYS: LazyLock<BTreeMap<Vec<u8>, SecretKey>> =
-    LazyLock::new(|| (0..=u8::MAX).map(transport_key).map(|key| (key.public().0.to_vec(), key)).collect());
+static TRANSPORT_KEYS: LazyLock<BTreeMap<Vec<u8>, SecretKey>> = LazyLock::new(|| {
+    (0..=u8::MAX)
+        .map(transport_key)
+        .map(|key| (key.public().0.to_vec(), key))
+        .collect()
+});
 
 /// Signs the proof of possession of the transport key, which [`register`] leaves unsigned.
 fn prove_possession(op: &mut Operation, context: &ChainContext, account: &AccountId) {
-    if let Operation::RegisterHost(RegisterHost { node: Some(node), .. }) = op
+    if let Operation::RegisterHost(RegisterHost {
+        node: Some(node), ..
+    }) = op
         && let Some(key) = TRANSPORT_KEYS.get(&node.registration.transport_key)
     {
         *node = node.registration.clone().sign(context, account, key);
@@ -143,7 +174,10 @@ pub fn agents(range: std::ops::Range<u16>) -> Vec<AgentRegistration> {
 }
 
 pub fn register(node: Option<NodeRegistration>, agents: Vec<AgentRegistration>) -> Operation {
-    let node = node.map(|registration| SignedRegistration { registration, signature: Signature([0; 64]) });
+    let node = node.map(|registration| SignedRegistration {
+        registration,
+        signature: Signature([0; 64]),
+    });
     Operation::RegisterHost(RegisterHost { node, agents })
 }
 
@@ -162,13 +196,24 @@ impl World {
         recording::on_genesis(&genesis);
         let mut state = MemoryState::new();
         state.apply(genesis.initial_changes().unwrap());
-        Self { context: genesis.context(), genesis, state }
+        Self {
+            context: genesis.context(),
+            genesis,
+            state,
+        }
     }
 
     pub fn tx(&self, from: &SecretKey, mut op: Operation) -> Transaction {
         prove_possession(&mut op, &self.context, &id_of(from));
         let nonce = query::next_nonce(&self.state, &id_of(from)).unwrap();
-        Transaction::new(&self.context, id_of(from), nonce, FOREVER, Uftns::ftns(1), op)
+        Transaction::new(
+            &self.context,
+            id_of(from),
+            nonce,
+            FOREVER,
+            Uftns::ftns(1),
+            op,
+        )
     }
 
     pub fn signed(&self, from: &SecretKey, op: Operation) -> SignedTransaction {
@@ -196,8 +241,19 @@ impl World {
     pub fn block(&self, after_ms: u64, transactions: Vec<SignedTransaction>) -> Block {
         // Node 1 does not always stay a validator.
         let seat = query::validator_set(&self.state).unwrap().0[0];
-        let signer = (51..).map(key).find(|key| key.public() == seat.key).unwrap();
-        Block::sign(Header { proposer: seat.node, ..self.header(after_ms) }, transactions, &self.context, &signer)
+        let signer = (51..)
+            .map(key)
+            .find(|key| key.public() == seat.key)
+            .unwrap();
+        Block::sign(
+            Header {
+                proposer: seat.node,
+                ..self.header(after_ms)
+            },
+            transactions,
+            &self.context,
+            &signer,
+        )
     }
 
     pub fn try_run(
@@ -211,9 +267,13 @@ impl World {
         Ok((block, executed?))
     }
 
-    /// Lets time pass, executes a block and commits its changes. A leap does not count as elapsed time, so empty blocks
-    /// divide a longer wait.
-    pub fn run(&mut self, after_ms: u64, transactions: Vec<SignedTransaction>) -> (Block, Execution) {
+    /// Lets time pass, executes a block and commits its changes. A leap does not count as elapsed
+    /// time, so empty blocks divide a longer wait.
+    pub fn run(
+        &mut self,
+        after_ms: u64,
+        transactions: Vec<SignedTransaction>,
+    ) -> (Block, Execution) {
         const GAP_MAX_MS: u64 = 30 * mesh30k_ledger::types::PERIOD_MS;
         if after_ms > GAP_MAX_MS {
             self.run(after_ms - GAP_MAX_MS, Vec::new());
@@ -222,7 +282,11 @@ impl World {
     }
 
     /// Executes exactly one block and commits its changes.
-    pub fn jump(&mut self, after_ms: u64, transactions: Vec<SignedTransaction>) -> (Block, Execution) {
+    pub fn jump(
+        &mut self,
+        after_ms: u64,
+        transactions: Vec<SignedTransaction>,
+    ) -> (Block, Execution) {
         let (block, execution) = self.try_run(after_ms, transactions).unwrap();
         self.state.apply(execution.changes.clone());
         mesh30k_ledger::invariants::check(&self.state).unwrap();
@@ -231,7 +295,15 @@ impl World {
 
     /// Executes an empty block whose time has gone back to `time`.
     pub fn rewind(&mut self, time: TimeMs) {
-        let block = Block::sign(Header { time, ..self.header(0) }, Vec::new(), &self.context, &key(51));
+        let block = Block::sign(
+            Header {
+                time,
+                ..self.header(0)
+            },
+            Vec::new(),
+            &self.context,
+            &key(51),
+        );
         let execution = execute(&self.state, &block).unwrap();
         self.state.apply(execution.changes);
     }
@@ -244,12 +316,17 @@ impl World {
 
     /// Like [`Self::one`], but the account of node `sponsor` pays the fee.
     pub fn sponsored(&mut self, from: &SecretKey, op: Operation, sponsor: u8) -> Outcome {
-        let mut signed = Transaction { sponsor: Some(id_of(&key(sponsor))), ..self.tx(from, op) }.sign(&[from]);
+        let mut signed = Transaction {
+            sponsor: Some(id_of(&key(sponsor))),
+            ..self.tx(from, op)
+        }
+        .sign(&[from]);
         signed.add_sponsor_signature(&key(sponsor));
         self.run(10, vec![signed]).1.outcomes.remove(0)
     }
 
-    /// Executes one operation in its own block and asserts success. Returns the transaction id and the outcome.
+    /// Executes one operation in its own block and asserts success. Returns the transaction id and
+    /// the outcome.
     pub fn must(&mut self, from: &SecretKey, op: Operation) -> (Hash, Outcome) {
         let signed = self.signed(from, op);
         let id = signed.id();
@@ -259,7 +336,9 @@ impl World {
     }
 
     pub fn balance(&self, id: &AccountId) -> u64 {
-        query::account(&self.state, id).unwrap().map_or(0, |account| account.balance.0)
+        query::account(&self.state, id)
+            .unwrap()
+            .map_or(0, |account| account.balance.0)
     }
 
     pub fn height(&self) -> Height {
@@ -296,12 +375,18 @@ impl World {
         Certificate::assemble(&votes).unwrap()
     }
 
-    /// Returns a finality proof signed by three of the four validators, with no validator-set changes.
+    /// Returns a finality proof signed by three of the four validators, with no validator-set
+    /// changes.
     pub fn finality(&self, block: &Block, execution: &Execution) -> FinalityProof {
         let certificate = self.certify(block, execution);
         let header = block.header;
         let commitment = execution.commitment;
-        FinalityProof { header, commitment, certificate, validator_set_changes: Vec::new() }
+        FinalityProof {
+            header,
+            commitment,
+            certificate,
+            validator_set_changes: Vec::new(),
+        }
     }
 }
 
@@ -321,7 +406,8 @@ pub fn vote(context: ChainContext, validator: u64, height: u64, block: &[u8]) ->
     }
 }
 
-/// Returns an unsigned header for epoch 0 and Raft term 3. Different values of `block` give different headers.
+/// Returns an unsigned header for epoch 0 and Raft term 3. Different values of `block` give
+/// different headers.
 pub fn header(context: ChainContext, proposer: u64, height: u64, block: &[u8]) -> Header {
     Header {
         chain: context.chain,
@@ -340,7 +426,10 @@ pub fn header(context: ChainContext, proposer: u64, height: u64, block: &[u8]) -
 }
 
 pub fn signed_header(header: Header, context: &ChainContext, key: &SecretKey) -> SignedHeader {
-    SignedHeader { header, signature: key.sign(header.signing_hash(context).as_bytes()) }
+    SignedHeader {
+        header,
+        signature: key.sign(header.signing_hash(context).as_bytes()),
+    }
 }
 
 pub fn prove(shown: Equivocation) -> Operation {
@@ -349,14 +438,26 @@ pub fn prove(shown: Equivocation) -> Operation {
 
 /// Returns evidence of two conflicting votes by one validator at the same height.
 pub fn two_votes(context: ChainContext, validator: u8, height: u64) -> Equivocation {
-    let signed = |block: &[u8]| vote(context, u64::from(validator), height, block).sign(&key(validator + 50));
-    Equivocation::Votes { first: signed(b"one"), second: signed(b"other") }
+    let signed = |block: &[u8]| {
+        vote(context, u64::from(validator), height, block).sign(&key(validator + 50))
+    };
+    Equivocation::Votes {
+        first: signed(b"one"),
+        second: signed(b"other"),
+    }
 }
 
 /// Returns evidence of two conflicting headers by one validator at the same height and term.
 pub fn two_headers(context: ChainContext, validator: u8, height: u64) -> Equivocation {
     let signed = |block: &[u8]| {
-        signed_header(header(context, u64::from(validator), height, block), &context, &key(validator + 50))
+        signed_header(
+            header(context, u64::from(validator), height, block),
+            &context,
+            &key(validator + 50),
+        )
     };
-    Equivocation::Headers { first: signed(b"one"), second: signed(b"other") }
+    Equivocation::Headers {
+        first: signed(b"one"),
+        second: signed(b"other"),
+    }
 }

@@ -9,8 +9,8 @@ use mesh30k_ledger::execute::Execution;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::Hash;
 
-/// One entry of a recording. A block extends any earlier entry, so the entries form trees. Stored recordings need this
-/// encoding to stay as it is.
+/// One entry of a recording. A block extends any earlier entry, so the entries form trees. Stored
+/// recordings need this encoding to stay as it is.
 #[derive(BorshSerialize, BorshDeserialize)]
 pub enum Entry {
     Genesis(Vec<u8>),
@@ -32,7 +32,10 @@ pub struct BlockResult {
 
 impl BlockResult {
     pub fn of(block: &Block, execution: &Execution) -> Self {
-        Self { commitment: execution.commitment.hash(), weight: block.weight() }
+        Self {
+            commitment: execution.commitment.hash(),
+            weight: block.weight(),
+        }
     }
 }
 
@@ -54,7 +57,11 @@ pub fn on_genesis(genesis: &Genesis) {
 pub fn on_block(block: &Block, is_signed: bool, execution: Option<&Execution>) {
     push(|| {
         let result = execution.map(|execution| BlockResult::of(block, execution));
-        Entry::Block { bytes: encode(block), is_signed, result }
+        Entry::Block {
+            bytes: encode(block),
+            is_signed,
+            result,
+        }
     });
 }
 

@@ -1,7 +1,9 @@
 //! Test helpers that register agents, open escrows and sign task receipts.
 
 use super::{World, agent_key, agents, alice, id_of, key, register};
-use mesh30k_ledger::features::escrow::{Attestation, EnergyMethod, Mandate, MandateTerms, TaskReceipt, TaskReport};
+use mesh30k_ledger::features::escrow::{
+    Attestation, EnergyMethod, Mandate, MandateTerms, TaskReceipt, TaskReport,
+};
 use mesh30k_ledger::operation::{EscrowOpen, Operation, ProveFalseReceipt};
 use mesh30k_ledger::types::{AgentId, Capabilities, EscrowId, Hash, NodeId, Purpose, Uftns};
 
@@ -35,7 +37,12 @@ pub fn escrow_terms(world: &World, parts: u32, deadline_ms: u64) -> EscrowOpen {
 
 /// Opens an escrow as Alice.
 pub fn open(world: &mut World, parts: u32, deadline_ms: u64) -> EscrowId {
-    world.must(&alice(), Operation::EscrowOpen(escrow_terms(world, parts, deadline_ms))).0
+    world
+        .must(
+            &alice(),
+            Operation::EscrowOpen(escrow_terms(world, parts, deadline_ms)),
+        )
+        .0
 }
 
 /// Returns the terms on which node 2 may spend the cost of three parts for Alice, for one minute.
@@ -51,13 +58,26 @@ pub fn mandate_terms(world: &World) -> MandateTerms {
 
 /// Returns the operation that opens an escrow for ten minutes under a mandate.
 pub fn open_with(world: &World, mandate: &Mandate, parts: u32) -> Operation {
-    Operation::EscrowOpen(EscrowOpen { mandate: Some(mandate.clone()), ..escrow_terms(world, parts, 600_000) })
+    Operation::EscrowOpen(EscrowOpen {
+        mandate: Some(mandate.clone()),
+        ..escrow_terms(world, parts, 600_000)
+    })
 }
 
 /// Returns a proof that a receipt is false, attested by the given validators.
 pub fn false_receipt(world: &World, receipt: TaskReceipt, validators: &[u8]) -> ProveFalseReceipt {
-    let attest = |n: &u8| Attestation::sign(NodeId(u64::from(*n)), &receipt.report, &world.context, &key(n + 50));
-    ProveFalseReceipt { receipt: Box::new(receipt), attestations: validators.iter().map(attest).collect() }
+    let attest = |n: &u8| {
+        Attestation::sign(
+            NodeId(u64::from(*n)),
+            &receipt.report,
+            &world.context,
+            &key(n + 50),
+        )
+    };
+    ProveFalseReceipt {
+        receipt: Box::new(receipt),
+        attestations: validators.iter().map(attest).collect(),
+    }
 }
 
 /// Returns a task report for 4.5 million fuel and 300 tokens, at a price of 5,000 uFTNS.

@@ -1,7 +1,8 @@
 //! A fast test ledger for many voters or many runs.
 //!
-//! It executes real transactions, but skips signature checks and the state tree. Accounts are numbered from 0. There
-//! are no fees or deposits, so only the test's own transactions change an account's holdings.
+//! It executes real transactions, but skips signature checks and the state tree. Accounts are
+//! numbered from 0. There are no fees or deposits, so only the test's own transactions change an
+//! account's holdings.
 
 use super::{opened, propose};
 use crate::common::{FOREVER, World, genesis};
@@ -63,12 +64,19 @@ pub fn account(n: usize) -> AccountId {
 }
 
 pub fn pay(to: usize, amount: u64) -> Operation {
-    Operation::Transfer(Transfer { to: account(to), amount: Uftns(amount), memo: String::new() })
+    Operation::Transfer(Transfer {
+        to: account(to),
+        amount: Uftns(amount),
+        memo: String::new(),
+    })
 }
 
 /// Delegates every topic.
 pub fn delegate(to: usize) -> Operation {
-    Operation::DelegateVotes(DelegateVotes { to: Some(account(to)), topic: None })
+    Operation::DelegateVotes(DelegateVotes {
+        to: Some(account(to)),
+        topic: None,
+    })
 }
 
 /// Returns a genesis in which account `n` holds `balances[n]` uFTNS, and no account holds a role.
@@ -79,9 +87,19 @@ pub fn genesis_of(balances: &[u64]) -> Genesis {
         region: None,
     };
     let accounts = balances.iter().enumerate().map(entry).collect();
-    let mut genesis = Genesis { accounts, roles: Vec::new(), ..genesis() };
-    let free = [Parameter::BaseFee, Parameter::BaseFeeMax, Parameter::ProposalDeposit];
-    genesis.parameters.extend(free.map(|parameter| (parameter, 0)));
+    let mut genesis = Genesis {
+        accounts,
+        roles: Vec::new(),
+        ..genesis()
+    };
+    let free = [
+        Parameter::BaseFee,
+        Parameter::BaseFeeMax,
+        Parameter::ProposalDeposit,
+    ];
+    genesis
+        .parameters
+        .extend(free.map(|parameter| (parameter, 0)));
     genesis
 }
 
@@ -93,7 +111,10 @@ pub struct Crowd {
 
 impl Crowd {
     pub fn of(genesis: Genesis) -> Self {
-        Self { world: World::of(genesis), work: 0 }
+        Self {
+            world: World::of(genesis),
+            work: 0,
+        }
     }
 
     pub fn new(balances: &[u64]) -> Self {
@@ -104,8 +125,18 @@ impl Crowd {
     pub fn transaction(&self, from: usize, ahead: u64, op: Operation) -> SignedTransaction {
         let nonce = query::next_nonce(&self.world.state, &account(from)).unwrap() + ahead;
         SignedTransaction {
-            tx: Transaction::new(&self.world.context, account(from), nonce, FOREVER, Uftns::ftns(1), op),
-            signatures: vec![KeyedSignature { key: public_key(from), signature: UNSIGNED }],
+            tx: Transaction::new(
+                &self.world.context,
+                account(from),
+                nonce,
+                FOREVER,
+                Uftns::ftns(1),
+                op,
+            ),
+            signatures: vec![KeyedSignature {
+                key: public_key(from),
+                signature: UNSIGNED,
+            }],
             sponsor_signatures: Vec::new(),
             policy: None,
         }
@@ -115,21 +146,44 @@ impl Crowd {
     pub fn block(&mut self, after_ms: u64, transactions: Vec<SignedTransaction>) -> Applied {
         let mut header = self.world.header(after_ms);
         header.tx_root = Block::transactions_root(&transactions);
-        let block = Block { header, transactions, proposer_signature: UNSIGNED };
-        let metered = Metered { state: &self.world.state, reads: Cell::new(0) };
+        let block = Block {
+            header,
+            transactions,
+            proposer_signature: UNSIGNED,
+        };
+        let metered = Metered {
+            state: &self.world.state,
+            reads: Cell::new(0),
+        };
         let applied = apply(&metered, &block, &Trusting).unwrap();
-        assert!(!applied.due.iter().any(|event| matches!(event, DueEvent::Failed { .. })), "{:?}", applied.due);
+        assert!(
+            !applied
+                .due
+                .iter()
+                .any(|event| matches!(event, DueEvent::Failed { .. })),
+            "{:?}",
+            applied.due
+        );
         self.work = metered.reads.get() + applied.changes.len();
         let tip = query::tip(&self.world.state).unwrap();
-        let tip = Tip { height: header.height, block: block.id(), time: header.time, ..tip };
+        let tip = Tip {
+            height: header.height,
+            block: block.id(),
+            time: header.time,
+            ..tip
+        };
         self.world.state.apply(applied.changes.clone());
-        self.world.state.apply([(TIP_KEY.to_vec(), Some(encode(&tip)))].into());
+        self.world
+            .state
+            .apply([(TIP_KEY.to_vec(), Some(encode(&tip)))].into());
         applied
     }
 
     /// Executes one operation in its own block.
     pub fn one(&mut self, from: usize, op: Operation) -> Outcome {
-        self.block(1, vec![self.transaction(from, 0, op)]).outcomes.remove(0)
+        self.block(1, vec![self.transaction(from, 0, op)])
+            .outcomes
+            .remove(0)
     }
 
     /// Executes operations of distinct senders in as few blocks as possible, and asserts success.
@@ -145,7 +199,11 @@ impl Crowd {
             }) {
                 transactions.push(self.transaction(from, 0, op));
             }
-            let refused = self.block(1, transactions).outcomes.into_iter().find(|outcome| !outcome.is_executed());
+            let refused = self
+                .block(1, transactions)
+                .outcomes
+                .into_iter()
+                .find(|outcome| !outcome.is_executed());
             assert_eq!(refused, None);
         }
     }
@@ -161,7 +219,10 @@ impl Crowd {
             if proposal.status != ProposalStatus::Active {
                 return proposal;
             }
-            self.block(proposal.voting_ends.since_ms(self.world.now()).max(1), vec![]);
+            self.block(
+                proposal.voting_ends.since_ms(self.world.now()).max(1),
+                vec![],
+            );
         }
         panic!("the count does not finish: {:?}", self.world.proposal(id));
     }

@@ -22,7 +22,10 @@ const TARGET: PolicyTarget = PolicyTarget::Agent(AgentId(1));
 /// Returns a world with agents and three guardians: the operator and the accounts of nodes 1 and 2.
 fn world() -> World {
     let mut genesis = genesis();
-    genesis.roles.extend([1, 2].map(|n| GenesisRole { role: ElectedRole::Guardian, account: id_of(&key(n)) }));
+    genesis.roles.extend([1, 2].map(|n| GenesisRole {
+        role: ElectedRole::Guardian,
+        account: id_of(&key(n)),
+    }));
     tasks::mesh(World::of(genesis))
 }
 
@@ -49,16 +52,30 @@ fn two_thirds_freeze_at_once_and_ratification_keeps_the_end() {
     assert_eq!(world.refusal(&alice(), enact(id)), "missing_role");
     world.must(&key(1), enact(id));
     assert_eq!(world.refusal(&key(1), enact(id)), "already_done");
-    assert_eq!((world.proposal(id).track, freezers(&world)), (Track::Ordinary, vec![]));
+    assert_eq!(
+        (world.proposal(id).track, freezers(&world)),
+        (Track::Ordinary, vec![])
+    );
     world.must(&key(2), enact(id));
     let until = world.now().plus_ms(HOUR_MS);
-    assert_eq!((world.proposal(id).track, freezers(&world)), (Track::Emergency, vec![Freezer::Guardians(id)]));
-    assert_eq!(world.refusal(&operator(), thaw(Scope::Global)), "frozen_by_proposal");
+    assert_eq!(
+        (world.proposal(id).track, freezers(&world)),
+        (Track::Emergency, vec![Freezer::Guardians(id)])
+    );
+    assert_eq!(
+        world.refusal(&operator(), thaw(Scope::Global)),
+        "frozen_by_proposal"
+    );
     world.cast(&alice(), id, Choice::Yes);
     assert_eq!(world.end_vote(id), ProposalStatus::Executed);
-    let freeze = query::freeze(&world.state, &Scope::Global).unwrap().unwrap();
+    let freeze = query::freeze(&world.state, &Scope::Global)
+        .unwrap()
+        .unwrap();
     assert_eq!((freeze.by, freeze.until), (Freezer::Vote(id), until));
-    assert_eq!(world.proposal(id).undo, Some(ProposalKind::Thaw(Scope::Global)));
+    assert_eq!(
+        world.proposal(id).undo,
+        Some(ProposalKind::Thaw(Scope::Global))
+    );
 }
 
 #[test]
@@ -78,9 +95,18 @@ fn guardians_enact_only_freezes_and_denials_while_voting_is_open() {
     let mut world = world();
     let passed = world.pass(deny(TARGET)).id;
     assert_eq!(world.refusal(&key(1), enact(passed)), "voting_ended");
-    let appoint = RoleChange { role: ElectedRole::Guardian, account: id_of(&bob()), appointed: true };
+    let appoint = RoleChange {
+        role: ElectedRole::Guardian,
+        account: id_of(&bob()),
+        appointed: true,
+    };
     let parameter = set(&[(Parameter::HoldMarginMs, 1)]);
-    for kind in [allow(TARGET), ProposalKind::Thaw(AGENT), ProposalKind::Role(appoint), parameter] {
+    for kind in [
+        allow(TARGET),
+        ProposalKind::Thaw(AGENT),
+        ProposalKind::Role(appoint),
+        parameter,
+    ] {
         let id = world.open(&alice(), kind);
         assert_eq!(world.refusal(&key(1), enact(id)), "not_enactable");
     }
@@ -91,23 +117,38 @@ fn lapse_leaves_the_freezes_and_denials_of_others() {
     let mut world = world();
     let voted = world.approve(deny(TARGET));
     assert_eq!(world.end_vote(voted), ProposalStatus::Queued);
-    let acts = [enacted(&mut world, deny(TARGET)), enacted(&mut world, voted_freeze(AGENT, HOUR_MS))];
+    let acts = [
+        enacted(&mut world, deny(TARGET)),
+        enacted(&mut world, voted_freeze(AGENT, HOUR_MS)),
+    ];
     world.must(&operator(), freeze(&world, AGENT));
     assert_eq!(world.execute(voted), ProposalStatus::Executed);
-    assert_eq!(acts.map(|id| world.end_vote(id)), [ProposalStatus::Defeated; 2]);
-    assert_eq!((denial(&world).unwrap().proposal, freezers(&world)), (voted, vec![Freezer::Operators]));
+    assert_eq!(
+        acts.map(|id| world.end_vote(id)),
+        [ProposalStatus::Defeated; 2]
+    );
+    assert_eq!(
+        (denial(&world).unwrap().proposal, freezers(&world)),
+        (voted, vec![Freezer::Operators])
+    );
 }
 
 #[test]
 fn guardians_cannot_keep_an_act_alive_by_overlapping_or_repeating_it() {
     let mut world = world();
-    let first = [enacted(&mut world, deny(TARGET)), enacted(&mut world, voted_freeze(AGENT, HOUR_MS))];
+    let first = [
+        enacted(&mut world, deny(TARGET)),
+        enacted(&mut world, voted_freeze(AGENT, HOUR_MS)),
+    ];
     world.run(4_000, vec![]);
     for kind in [deny(TARGET), voted_freeze(AGENT, HOUR_MS)] {
         let overlap = world.open(&key(1), kind);
         assert_eq!(world.refusal(&key(1), enact(overlap)), "already_done");
     }
-    assert_eq!(first.map(|id| world.end_vote(id)), [ProposalStatus::Defeated; 2]);
+    assert_eq!(
+        first.map(|id| world.end_vote(id)),
+        [ProposalStatus::Defeated; 2]
+    );
     assert_eq!((denial(&world), freezers(&world)), (None, vec![]));
     // The suspension covers other scopes too, and the third guardian cannot act alone.
     let wider = world.open(&key(1), voted_freeze(Scope::Global, HOUR_MS));
@@ -124,7 +165,10 @@ fn guardians_cannot_keep_an_act_alive_by_overlapping_or_repeating_it() {
 fn withdrawal_does_not_leave_an_act_in_force() {
     let mut world = world();
     let id = enacted(&mut world, voted_freeze(Scope::Global, HOUR_MS));
-    world.one(&key(1), Operation::WithdrawProposal(WithdrawProposal { proposal: id }));
+    world.one(
+        &key(1),
+        Operation::WithdrawProposal(WithdrawProposal { proposal: id }),
+    );
     world.end_vote(id);
     assert_eq!(freezers(&world), []);
     let again = world.open(&key(1), voted_freeze(Scope::Global, HOUR_MS));
@@ -137,7 +181,10 @@ fn voted_thaw_lifts_and_bars_the_guardians_freeze() {
     let thawing = world.approve(ProposalKind::Thaw(Scope::Global));
     assert_eq!(world.end_vote(thawing), ProposalStatus::Queued);
     enacted(&mut world, voted_freeze(AGENT, HOUR_MS));
-    assert_eq!((world.execute(thawing), freezers(&world)), (ProposalStatus::Executed, vec![]));
+    assert_eq!(
+        (world.execute(thawing), freezers(&world)),
+        (ProposalStatus::Executed, vec![])
+    );
     let again = world.open(&key(1), voted_freeze(Scope::Global, HOUR_MS));
     assert_eq!(world.refusal(&key(1), enact(again)), "freeze_barred");
 }
@@ -147,17 +194,43 @@ fn governance_goes_on_under_a_global_freeze_and_dismisses_its_guardians() {
     let mut world = world();
     let act = enacted(&mut world, voted_freeze(Scope::Global, HOUR_MS));
     world.must(&operator(), freeze(&world, Scope::Global));
-    let dismiss = RoleChange { role: ElectedRole::Guardian, account: id_of(&key(1)), appointed: false };
+    let dismiss = RoleChange {
+        role: ElectedRole::Guardian,
+        account: id_of(&key(1)),
+        appointed: false,
+    };
     let proposal = world.open(&alice(), ProposalKind::Role(dismiss));
-    world.must(&bob(), Operation::DelegateVotes(DelegateVotes { to: Some(id_of(&alice())), topic: None }));
-    let finding = AttachFinding { proposal, assessment: Assessment::Sound, text: "overdue".into() };
+    world.must(
+        &bob(),
+        Operation::DelegateVotes(DelegateVotes {
+            to: Some(id_of(&alice())),
+            topic: None,
+        }),
+    );
+    let finding = AttachFinding {
+        proposal,
+        assessment: Assessment::Sound,
+        text: "overdue".into(),
+    };
     world.must(&key(3), Operation::AttachFinding(finding));
     world.must(&alice(), vote(proposal, Choice::Yes));
     let text = super::opened(&world.one(&bob(), propose(ProposalKind::Text)));
-    world.must(&bob(), Operation::WithdrawProposal(WithdrawProposal { proposal: text }));
+    world.must(
+        &bob(),
+        Operation::WithdrawProposal(WithdrawProposal { proposal: text }),
+    );
     enacted(&mut world, deny(TARGET));
     assert_eq!(world.end_vote(proposal), ProposalStatus::Queued);
-    assert_eq!(world.refusal(&key(1), Operation::CancelProposal(CancelProposal { proposal })), "not_cancelable");
-    assert_eq!((world.execute(proposal), world.status(act)), (ProposalStatus::Executed, ProposalStatus::Defeated));
+    assert_eq!(
+        world.refusal(
+            &key(1),
+            Operation::CancelProposal(CancelProposal { proposal })
+        ),
+        "not_cancelable"
+    );
+    assert_eq!(
+        (world.execute(proposal), world.status(act)),
+        (ProposalStatus::Executed, ProposalStatus::Defeated)
+    );
     assert_eq!(freezers(&world), [Freezer::Operators]);
 }

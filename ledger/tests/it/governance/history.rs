@@ -11,7 +11,13 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
 
 const ACCOUNTS: usize = 12;
-const CHOICES: [Choice; 5] = [Choice::Yes, Choice::Yes, Choice::Yes, Choice::No, Choice::Abstain];
+const CHOICES: [Choice; 5] = [
+    Choice::Yes,
+    Choice::Yes,
+    Choice::Yes,
+    Choice::No,
+    Choice::Abstain,
+];
 
 fn draw_change(rng: &mut ChaCha8Rng) -> Change {
     match rng.random_range(0..10) {
@@ -41,7 +47,11 @@ fn draw_step(rng: &mut ChaCha8Rng, model: &Model) -> Step {
         // Builds long chains.
         14..16 => Step::Delegate(from, Some((from + 1) % ACCOUNTS), topic),
         16 => Step::Delegate(from, None, topic),
-        17..20 => Step::Propose(from, draw_change(rng), rng.random_ratio(1, 5).then(|| rng.random_range(1..20_000))),
+        17..20 => Step::Propose(
+            from,
+            draw_change(rng),
+            rng.random_ratio(1, 5).then(|| rng.random_range(1..20_000)),
+        ),
         _ => {
             let index = model.proposals().saturating_sub(rng.random_range(1..6));
             Step::Vote(from, index, *CHOICES.choose(rng).unwrap())
@@ -49,7 +59,8 @@ fn draw_step(rng: &mut ChaCha8Rng, model: &Model) -> Step {
     }
 }
 
-/// Covers: delegation conserves power, nothing executes early, and a failed execution changes nothing.
+/// Covers: delegation conserves power, nothing executes early, and a failed execution changes
+/// nothing.
 #[test]
 fn ledger_matches_model_over_random_histories() {
     let mut reached = BTreeSet::new();
@@ -64,8 +75,21 @@ fn ledger_matches_model_over_random_histories() {
         model.finish();
         reached.extend(model.reached);
     }
-    let all = ["bonus", "cycle refused", "defeated", "delegated power", "executed", "extended", "failed"];
-    assert_eq!(reached, all.into_iter().chain(["rules changed", "stated time"]).collect());
+    let all = [
+        "bonus",
+        "cycle refused",
+        "defeated",
+        "delegated power",
+        "executed",
+        "extended",
+        "failed",
+    ];
+    assert_eq!(
+        reached,
+        all.into_iter()
+            .chain(["rules changed", "stated time"])
+            .collect()
+    );
 }
 
 /// The owner of account 0 also owns the accounts from here on, which start empty.
@@ -100,8 +124,11 @@ fn choice() -> impl Strategy<Value = Choice> {
 }
 
 fn election() -> impl Strategy<Value = Election> {
-    let pay = || (1..SPARE, 1..SPARE, 1..600_u64).prop_map(|(from, to, amount)| Step::Pay(from, to, amount));
-    let delegate = || (1..SPARE, 0..SPARE).prop_map(|(from, to)| Step::Delegate(from, Some(to), None));
+    let pay = || {
+        (1..SPARE, 1..SPARE, 1..600_u64).prop_map(|(from, to, amount)| Step::Pay(from, to, amount))
+    };
+    let delegate =
+        || (1..SPARE, 0..SPARE).prop_map(|(from, to)| Step::Delegate(from, Some(to), None));
     let bond = (1..SPARE, 1..600_u64).prop_map(|(from, amount)| Step::Bond(from, amount));
     let vote = (1..SPARE, choice()).prop_map(|(from, choice)| Step::Vote(from, 0, choice));
     (
@@ -110,7 +137,12 @@ fn election() -> impl Strategy<Value = Election> {
         prop::collection::vec(prop_oneof![pay(), delegate(), bond], 0..6),
         prop::collection::vec(prop_oneof![1 => pay(), 1 => delegate(), 5 => vote], 0..10),
     )
-        .prop_map(|(balances, reviewers, before, during)| Election { balances, reviewers, before, during })
+        .prop_map(|(balances, reviewers, before, during)| Election {
+            balances,
+            reviewers,
+            before,
+            during,
+        })
 }
 
 const ORDINARY: Change = Change::Text;
@@ -118,17 +150,28 @@ const CONSTITUTIONAL: Change = Change::Set(Parameter::QuorumPpm, 10_000);
 
 /// Votes with all accounts of the owner of account 0.
 fn vote_with_all(choice: Choice) -> Vec<Step> {
-    [0].into_iter().chain(SPARE..ACCOUNTS).map(|n| Step::Vote(n, 0, choice)).collect()
+    [0].into_iter()
+        .chain(SPARE..ACCOUNTS)
+        .map(|n| Step::Vote(n, 0, choice))
+        .collect()
 }
 
-/// Transfers between the accounts of the owner of account 0. They split it, and sometimes merge the parts again.
+/// Transfers between the accounts of the owner of account 0. They split it, and sometimes merge the
+/// parts again.
 fn own_transfers() -> impl Strategy<Value = Vec<Step>> {
     let own = || prop_oneof![Just(0), SPARE..ACCOUNTS];
-    prop::collection::vec((own(), own(), 1..300_u64).prop_map(|(from, to, amount)| Step::Pay(from, to, amount)), 1..12)
+    prop::collection::vec(
+        (own(), own(), 1..300_u64).prop_map(|(from, to, amount)| Step::Pay(from, to, amount)),
+        1..12,
+    )
 }
 
 const fn face_values(proposal: &Proposal) -> [u64; 3] {
-    [proposal.tally.yes, proposal.tally.no, proposal.tally.abstain]
+    [
+        proposal.tally.yes,
+        proposal.tally.no,
+        proposal.tally.abstain,
+    ]
 }
 
 proptest! {
@@ -169,7 +212,8 @@ proptest! {
         }
     }
 
-    /// When every account either votes or delegates towards one that does, the turnout is exactly the total power.
+    /// When every account either votes or delegates towards one that does, the turnout is exactly
+    /// the total power.
     #[test]
     fn delegation_conserves_power(
         balances in prop::collection::vec(1..1_000_u64, 9),

@@ -4,7 +4,8 @@ use super::{propose, set};
 use crate::common::{World, alice, bob, genesis, id_of, key, operator, region};
 use crate::seats::seat;
 use mesh30k_ledger::features::governance::{
-    CarbonTableChange, Choice, ElectedRole, ProposalKind, ProposalStatus, RoleChange, Stream, Track, TreasuryPayment,
+    CarbonTableChange, Choice, ElectedRole, ProposalKind, ProposalStatus, RoleChange, Stream,
+    Track, TreasuryPayment,
 };
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::operation::{Bond, Freeze, Operation, Thaw, Unbond};
@@ -13,7 +14,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::{PERIOD_MS, Scope, Uftns};
 use proptest::prelude::*;
 
-/// Returns a ledger with 1,000 FTNS in the treasury, a quarterly limit of 100 FTNS, and no dividends.
+/// Returns a ledger with 1,000 FTNS in the treasury, a quarterly limit of 100 FTNS, and no
+/// dividends.
 fn funded() -> World {
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns::ftns(1_000);
@@ -23,7 +25,11 @@ fn funded() -> World {
 }
 
 fn payment(amount: Uftns, stream: Option<Stream>) -> ProposalKind {
-    ProposalKind::Treasury(TreasuryPayment { to: id_of(&key(200)), amount, stream })
+    ProposalKind::Treasury(TreasuryPayment {
+        to: id_of(&key(200)),
+        amount,
+        stream,
+    })
 }
 
 fn pay(ftns: u64) -> ProposalKind {
@@ -42,10 +48,22 @@ fn treasury(world: &World) -> Uftns {
 fn payments_above_quarterly_limit_are_constitutional() {
     let mut world = funded();
     assert_eq!(world.pass(pay(101)).track, Track::Constitutional);
-    assert_eq!([60, 41, 40, 1].map(|ftns| world.pass(pay(ftns)).track == Track::Ordinary), [true, false, true, false]);
-    assert_eq!((received(&world), query::treasury_allowance(&world.state).unwrap()), (Uftns::ftns(243), Uftns::ZERO));
+    assert_eq!(
+        [60, 41, 40, 1].map(|ftns| world.pass(pay(ftns)).track == Track::Ordinary),
+        [true, false, true, false]
+    );
+    assert_eq!(
+        (
+            received(&world),
+            query::treasury_allowance(&world.state).unwrap()
+        ),
+        (Uftns::ftns(243), Uftns::ZERO)
+    );
     world.run(90 * PERIOD_MS, vec![]);
-    assert_eq!(query::treasury_allowance(&world.state).unwrap(), Uftns::ftns(100));
+    assert_eq!(
+        query::treasury_allowance(&world.state).unwrap(),
+        Uftns::ftns(100)
+    );
 }
 
 /// Alice has a majority, but not two thirds.
@@ -54,31 +72,57 @@ fn many_small_payments_cannot_exceed_quarterly_limit() {
     let mut world = funded();
     let ids = [30; 10].map(|ftns| world.open(&alice(), pay(ftns)));
     for id in ids {
-        for (voter, choice) in [(alice(), Choice::Yes), (bob(), Choice::No), (key(1), Choice::No)] {
+        for (voter, choice) in [
+            (alice(), Choice::Yes),
+            (bob(), Choice::No),
+            (key(1), Choice::No),
+        ] {
             world.cast(&voter, id, choice);
         }
     }
-    let executed = ids.iter().filter(|id| world.execute(**id) == ProposalStatus::Executed).count();
+    let executed = ids
+        .iter()
+        .filter(|id| world.execute(**id) == ProposalStatus::Executed)
+        .count();
     assert_eq!((executed, received(&world)), (3, Uftns::ftns(90)));
 }
 
 #[test]
 fn emptying_treasury_needs_two_thirds_and_cannot_overdraw_it() {
     let mut world = funded();
-    assert_eq!(world.refusal(&alice(), propose(pay(1_001))), "treasury_short");
+    assert_eq!(
+        world.refusal(&alice(), propose(pay(1_001))),
+        "treasury_short"
+    );
     let ids = [pay(1_000), pay(1_000)].map(|kind| world.approve(kind));
     assert_eq!(world.proposal(ids[0]).track, Track::Constitutional);
-    assert_eq!(ids.map(|id| world.execute(id)), [ProposalStatus::Executed, ProposalStatus::Failed]);
-    assert_eq!((received(&world), treasury(&world)), (Uftns::ftns(1_000), Uftns::ZERO));
-    assert_eq!(world.pass(ProposalKind::Text).status, ProposalStatus::Executed);
+    assert_eq!(
+        ids.map(|id| world.execute(id)),
+        [ProposalStatus::Executed, ProposalStatus::Failed]
+    );
+    assert_eq!(
+        (received(&world), treasury(&world)),
+        (Uftns::ftns(1_000), Uftns::ZERO)
+    );
+    assert_eq!(
+        world.pass(ProposalKind::Text).status,
+        ProposalStatus::Executed
+    );
 }
 
 #[test]
 fn stream_pays_its_total_in_instalments() {
     let mut world = funded();
-    let stream = Some(Stream { payments: 4, every_ms: PERIOD_MS });
+    let stream = Some(Stream {
+        payments: 4,
+        every_ms: PERIOD_MS,
+    });
     let whole = world.open(&alice(), payment(Uftns::ftns(104), stream));
-    assert_eq!(world.proposal(whole).track, Track::Constitutional, "the limit applies to the total");
+    assert_eq!(
+        world.proposal(whole).track,
+        Track::Constitutional,
+        "the limit applies to the total"
+    );
     world.pass(payment(Uftns::ftns(40), stream));
     for paid in [10, 20, 30, 40, 40] {
         world.run(1, vec![]);
@@ -90,18 +134,37 @@ fn stream_pays_its_total_in_instalments() {
 #[test]
 fn stopped_stream_returns_rest_to_treasury() {
     let mut world = funded();
-    let stream = world.pass(payment(Uftns::ftns(40), Some(Stream { payments: 4, every_ms: PERIOD_MS })));
+    let stream = world.pass(payment(
+        Uftns::ftns(40),
+        Some(Stream {
+            payments: 4,
+            every_ms: PERIOD_MS,
+        }),
+    ));
     assert_eq!(stream.undo, Some(ProposalKind::StopStream(stream.id)));
-    assert_eq!(world.pass(ProposalKind::StopStream(stream.id)).status, ProposalStatus::Executed);
+    assert_eq!(
+        world.pass(ProposalKind::StopStream(stream.id)).status,
+        ProposalStatus::Executed
+    );
     assert_eq!(world.run(PERIOD_MS, vec![]).1.due, []);
-    assert_eq!((received(&world), treasury(&world)), (Uftns::ftns(10), Uftns::ftns(990)));
-    assert_eq!(world.refusal(&alice(), propose(ProposalKind::StopStream(stream.id))), "unknown");
+    assert_eq!(
+        (received(&world), treasury(&world)),
+        (Uftns::ftns(10), Uftns::ftns(990))
+    );
+    assert_eq!(
+        world.refusal(&alice(), propose(ProposalKind::StopStream(stream.id))),
+        "unknown"
+    );
 }
 
-/// Returns a ledger whose last block has paid the first instalment of a stream. Each instalment is 1 FTNS.
+/// Returns a ledger whose last block has paid the first instalment of a stream. Each instalment is
+/// 1 FTNS.
 fn streaming(payments: u32, every_ms: u64) -> World {
     let mut world = funded();
-    world.pass(payment(Uftns::ftns(payments.into()), Some(Stream { payments, every_ms })));
+    world.pass(payment(
+        Uftns::ftns(payments.into()),
+        Some(Stream { payments, every_ms }),
+    ));
     world
 }
 
@@ -109,7 +172,14 @@ fn streaming(payments: u32, every_ms: u64) -> World {
 fn freeze_delays_instalments_without_losing_any() {
     let mut world = streaming(3, 60_000);
     let until = world.now().plus_ms(160_000);
-    world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
+    world.must(
+        &operator(),
+        Operation::Freeze(Freeze {
+            scope: Scope::Global,
+            reason: "drill".into(),
+            until,
+        }),
+    );
     world.run(130_000, vec![]);
     assert_eq!(received(&world), Uftns::ftns(1));
 
@@ -164,15 +234,31 @@ proptest! {
 #[test]
 fn vote_ends_during_freeze_and_only_payment_waits_for_thaw() {
     let mut world = funded();
-    let freeze = Freeze { scope: Scope::Global, reason: "drill".into(), until: world.now().plus_ms(PERIOD_MS) };
+    let freeze = Freeze {
+        scope: Scope::Global,
+        reason: "drill".into(),
+        until: world.now().plus_ms(PERIOD_MS),
+    };
     world.must(&operator(), Operation::Freeze(freeze));
     let ids = [pay(5), set(&[(Parameter::HoldMarginMs, 40)])].map(|kind| world.approve(kind));
     assert_eq!(world.execute(ids[1]), ProposalStatus::Executed);
     world.run(60_000, vec![]);
-    assert_eq!((world.status(ids[0]), received(&world)), (ProposalStatus::Queued, Uftns::ZERO));
-    world.must(&operator(), Operation::Thaw(Thaw { scope: Scope::Global, reason: "over".into() }));
+    assert_eq!(
+        (world.status(ids[0]), received(&world)),
+        (ProposalStatus::Queued, Uftns::ZERO)
+    );
+    world.must(
+        &operator(),
+        Operation::Thaw(Thaw {
+            scope: Scope::Global,
+            reason: "over".into(),
+        }),
+    );
     world.run(60_000, vec![]);
-    assert_eq!((world.status(ids[0]), received(&world)), (ProposalStatus::Executed, Uftns::ftns(5)));
+    assert_eq!(
+        (world.status(ids[0]), received(&world)),
+        (ProposalStatus::Executed, Uftns::ftns(5))
+    );
 }
 
 #[test]
@@ -180,7 +266,11 @@ fn carbon_tables_change_and_revert() {
     let mut world = World::new();
     let tables = |world: &World| {
         let regions = query::regions(&world.state).unwrap();
-        (regions.intensities_mg_per_kwh, regions.access_list, regions.vulnerable_list)
+        (
+            regions.intensities_mg_per_kwh,
+            regions.access_list,
+            regions.vulnerable_list,
+        )
     };
     let before = tables(&world);
     let [de, ke, bd] = ["DE", "KE", "BD"].map(region);
@@ -191,7 +281,14 @@ fn carbon_tables_change_and_revert() {
         vulnerable: [(bd, true)].into(),
     };
     let undo = world.pass(ProposalKind::CarbonTables(change)).undo.unwrap();
-    assert_eq!(tables(&world), ([(de, 300_000), (bd, 600_000)].into(), [bd].into(), [bd].into()));
+    assert_eq!(
+        tables(&world),
+        (
+            [(de, 300_000), (bd, 600_000)].into(),
+            [bd].into(),
+            [bd].into()
+        )
+    );
     world.pass(undo);
     assert_eq!(tables(&world), before);
 }
@@ -201,9 +298,17 @@ fn undo_holds_values_from_just_before_execution() {
     let mut world = World::new();
     let ids = [40, 50].map(|ms| world.approve(set(&[(Parameter::HoldMarginMs, ms)])));
     world.execute(ids[1]);
-    assert_eq!(ids.map(|id| world.proposal(id).undo), [0, 40].map(|ms| Some(set(&[(Parameter::HoldMarginMs, ms)]))));
-    let role =
-        |appointed| ProposalKind::Role(RoleChange { role: ElectedRole::Oracle, account: id_of(&bob()), appointed });
+    assert_eq!(
+        ids.map(|id| world.proposal(id).undo),
+        [0, 40].map(|ms| Some(set(&[(Parameter::HoldMarginMs, ms)])))
+    );
+    let role = |appointed| {
+        ProposalKind::Role(RoleChange {
+            role: ElectedRole::Oracle,
+            account: id_of(&bob()),
+            appointed,
+        })
+    };
     assert_eq!(world.pass(role(true)).undo, Some(role(false)));
     assert_eq!(world.pass(ProposalKind::Text).undo, None);
 }
@@ -213,9 +318,15 @@ fn proposals_cannot_empty_validator_set() {
     let mut world = World::new();
     let ids = [4, 3, 2, 1].map(|node| world.approve(seat(node, None)));
     let executed = ProposalStatus::Executed;
-    assert_eq!(ids.map(|id| world.execute(id)), [executed, executed, executed, ProposalStatus::Failed]);
+    assert_eq!(
+        ids.map(|id| world.execute(id)),
+        [executed, executed, executed, ProposalStatus::Failed]
+    );
     world.answer_all();
-    assert_eq!(world.refusal(&alice(), propose(seat(1, None))), "last_validator");
+    assert_eq!(
+        world.refusal(&alice(), propose(seat(1, None))),
+        "last_validator"
+    );
     assert_eq!(query::validator_set(&world.state).unwrap().len(), 1);
 }
 

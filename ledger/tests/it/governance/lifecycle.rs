@@ -7,7 +7,9 @@ use mesh30k_ledger::features::governance::{
 };
 use mesh30k_ledger::genesis::GenesisRole;
 use mesh30k_ledger::keys::SecretKey;
-use mesh30k_ledger::operation::{AttachFinding, CancelProposal, Operation, Propose, Vote, WithdrawProposal};
+use mesh30k_ledger::operation::{
+    AttachFinding, CancelProposal, Operation, Propose, Vote, WithdrawProposal,
+};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{ProposalId, TimeMs, Uftns};
@@ -50,15 +52,24 @@ fn deposit_is_refunded_only_with_quorum_and_a_tenth_of_yes() {
     let no_majority = Some(FailureReason::NoMajority);
     assert_eq!(result(&[]), (no_quorum, false));
     assert_eq!(result(&[(key(1), Choice::Yes)]), (no_quorum, false));
-    assert_eq!(result(&[(alice(), Choice::No), (key(1), Choice::Yes)]), (no_majority, false));
-    assert_eq!(result(&[(alice(), Choice::No), (bob(), Choice::Yes)]), (no_majority, true));
+    assert_eq!(
+        result(&[(alice(), Choice::No), (key(1), Choice::Yes)]),
+        (no_majority, false)
+    );
+    assert_eq!(
+        result(&[(alice(), Choice::No), (bob(), Choice::Yes)]),
+        (no_majority, true)
+    );
     assert_eq!(result(&[(bob(), Choice::Yes)]), (None, true));
 }
 
 #[test]
 fn deposit_is_at_most_a_thousandth_of_all_power() {
     let mut genesis = genesis();
-    genesis.parameters.set(Parameter::ProposalDeposit, Parameter::ProposalDeposit.bounds().1);
+    genesis.parameters.set(
+        Parameter::ProposalDeposit,
+        Parameter::ProposalDeposit.bounds().1,
+    );
     let mut world = World::of(genesis);
     let id = world.open(&operator(), ProposalKind::Text);
     assert!((19_000_000..=19_100_000).contains(&world.proposal(id).deposit.0));
@@ -74,7 +85,10 @@ fn late_swing_extends_vote_once() {
     world.cast(&alice(), id, Choice::Yes);
     world.run_at(ends);
     let extended = world.proposal(id);
-    assert_eq!((extended.status, extended.is_extended), (ProposalStatus::Active, true));
+    assert_eq!(
+        (extended.status, extended.is_extended),
+        (ProposalStatus::Active, true)
+    );
     assert_eq!(extended.voting_ends, ends.plus_ms(2_500));
     world.run_at(TimeMs(extended.voting_ends.0 - 50));
     world.cast(&alice(), id, Choice::No);
@@ -101,19 +115,31 @@ fn author_withdraws_for_half_the_deposit() {
     assert_eq!(world.refusal(&bob(), withdraw(id)), "not_owner");
     let before = world.balance(&id_of(&alice()));
     let fee = world.must(&alice(), withdraw(id)).1.fee().0;
-    assert_eq!((world.balance(&id_of(&alice())) + fee - before, treasury(&world)), (500_000, 500_000));
+    assert_eq!(
+        (
+            world.balance(&id_of(&alice())) + fee - before,
+            treasury(&world)
+        ),
+        (500_000, 500_000)
+    );
     assert_eq!(world.refusal(&alice(), withdraw(id)), "voting_ended");
     assert_eq!(world.refusal(&bob(), vote(id, Choice::No)), "voting_ended");
     for _ in 0..3 {
         assert_eq!(world.run(5_000, vec![]).1.due, []);
     }
-    assert_eq!((world.status(id), value(&world, Parameter::HoldMarginMs)), (ProposalStatus::Withdrawn, 0));
+    assert_eq!(
+        (world.status(id), value(&world, Parameter::HoldMarginMs)),
+        (ProposalStatus::Withdrawn, 0)
+    );
 }
 
 /// Returns a ledger whose guardians are the operator and nodes 1 and 2.
 fn three_guardians() -> World {
     let mut genesis = genesis();
-    genesis.roles.extend([1, 2].map(|n| GenesisRole { role: ElectedRole::Guardian, account: id_of(&key(n)) }));
+    genesis.roles.extend([1, 2].map(|n| GenesisRole {
+        role: ElectedRole::Guardian,
+        account: id_of(&key(n)),
+    }));
     World::of(genesis)
 }
 
@@ -126,10 +152,17 @@ fn two_thirds_of_guardians_cancel_queued_proposal() {
     assert_eq!(world.refusal(&bob(), cancel(id)), "missing_role");
     world.must(&operator(), cancel(id));
     world.one(&operator(), cancel(id));
-    assert_eq!(world.status(id), ProposalStatus::Queued, "one guardian counts once");
+    assert_eq!(
+        world.status(id),
+        ProposalStatus::Queued,
+        "one guardian counts once"
+    );
     world.must(&key(1), cancel(id));
     assert_eq!(world.run(10_000, vec![]).1.due, []);
-    assert_eq!((world.status(id), value(&world, Parameter::HoldMarginMs)), (ProposalStatus::Canceled, 0));
+    assert_eq!(
+        (world.status(id), value(&world, Parameter::HoldMarginMs)),
+        (ProposalStatus::Canceled, 0)
+    );
 }
 
 #[test]
@@ -142,32 +175,72 @@ fn guardian_who_cancels_everything_is_dismissed() {
         world.execute(id)
     };
     let guardian = |key: &SecretKey, appointed| {
-        ProposalKind::Role(RoleChange { role: ElectedRole::Guardian, account: id_of(key), appointed })
+        ProposalKind::Role(RoleChange {
+            role: ElectedRole::Guardian,
+            account: id_of(key),
+            appointed,
+        })
     };
     assert_eq!(under_attack(margin(40)), ProposalStatus::Canceled);
-    assert_eq!(under_attack(guardian(&bob(), true)), ProposalStatus::Executed);
-    assert_eq!(under_attack(guardian(&operator(), false)), ProposalStatus::Executed);
+    assert_eq!(
+        under_attack(guardian(&bob(), true)),
+        ProposalStatus::Executed
+    );
+    assert_eq!(
+        under_attack(guardian(&operator(), false)),
+        ProposalStatus::Executed
+    );
     assert_eq!(under_attack(margin(40)), ProposalStatus::Executed);
 }
 
 #[test]
 fn description_reason_and_findings_are_stored() {
     let mut world = World::new();
-    let proposal = Propose { description: "Why.\n\nAnd how.".into(), ..Propose::new("a title", margin(40)) };
+    let proposal = Propose {
+        description: "Why.\n\nAnd how.".into(),
+        ..Propose::new("a title", margin(40))
+    };
     let id = opened(&world.one(&alice(), Operation::Propose(proposal)));
     assert_eq!(world.proposal(id).description, "Why.\n\nAnd how.");
-    world.must(&bob(), Operation::Vote(Vote { reason: "too slow".into(), ..Vote::new(id, Choice::No) }));
-    assert_eq!(query::vote(&world.state, id, &id_of(&bob())).unwrap().unwrap().reason, "too slow");
+    world.must(
+        &bob(),
+        Operation::Vote(Vote {
+            reason: "too slow".into(),
+            ..Vote::new(id, Choice::No)
+        }),
+    );
+    assert_eq!(
+        query::vote(&world.state, id, &id_of(&bob()))
+            .unwrap()
+            .unwrap()
+            .reason,
+        "too slow"
+    );
 
-    let finding = |assessment| Operation::AttachFinding(AttachFinding { proposal: id, assessment, text: "x".into() });
-    assert_eq!(world.refusal(&bob(), finding(Assessment::Sound)), "missing_role");
+    let finding = |assessment| {
+        Operation::AttachFinding(AttachFinding {
+            proposal: id,
+            assessment,
+            text: "x".into(),
+        })
+    };
+    assert_eq!(
+        world.refusal(&bob(), finding(Assessment::Sound)),
+        "missing_role"
+    );
     world.must(&key(2), finding(Assessment::Concerns));
     let (transaction, _) = world.must(&key(2), finding(Assessment::Unsafe));
     let findings = query::findings(&world.state, id).unwrap();
-    let found: Vec<_> = findings.iter().map(|(by, finding)| (*by, finding.assessment, finding.transaction)).collect();
+    let found: Vec<_> = findings
+        .iter()
+        .map(|(by, finding)| (*by, finding.assessment, finding.transaction))
+        .collect();
     assert_eq!(found, [(id_of(&key(2)), Assessment::Unsafe, transaction)]);
     world.execute(id);
-    assert_eq!(world.refusal(&key(3), finding(Assessment::Sound)), "already_done");
+    assert_eq!(
+        world.refusal(&key(3), finding(Assessment::Sound)),
+        "already_done"
+    );
 }
 
 #[test]
@@ -175,7 +248,10 @@ fn execution_waits_for_later_of_timelock_and_stated_time() {
     for (stated_ms, executes_ms) in [(5_500, 7_000), (60_000, 60_000)] {
         let mut world = World::new();
         let opens = world.now().plus_ms(10);
-        let proposal = Propose { not_before: Some(opens.plus_ms(stated_ms)), ..Propose::new("later", margin(40)) };
+        let proposal = Propose {
+            not_before: Some(opens.plus_ms(stated_ms)),
+            ..Propose::new("later", margin(40))
+        };
         let id = opened(&world.one(&alice(), Operation::Propose(proposal)));
         world.cast(&alice(), id, Choice::Yes);
         world.end_vote(id);
@@ -190,10 +266,15 @@ fn execution_waits_for_later_of_timelock_and_stated_time() {
 fn later_of_two_conflicting_proposals_wins() {
     let mut world = World::new();
     let ids = [margin(40), margin(50)].map(|kind| world.approve(kind));
-    assert!(margin(40).conflicts_with(&margin(50)) && !margin(40).conflicts_with(&ProposalKind::Text));
+    assert!(
+        margin(40).conflicts_with(&margin(50)) && !margin(40).conflicts_with(&ProposalKind::Text)
+    );
     world.run(5_000, vec![]);
     world.run(2_000, vec![]);
-    assert_eq!(ids.map(|id| world.status(id)), [ProposalStatus::Executed; 2]);
+    assert_eq!(
+        ids.map(|id| world.status(id)),
+        [ProposalStatus::Executed; 2]
+    );
     assert_eq!(value(&world, Parameter::HoldMarginMs), 50);
 }
 
@@ -202,24 +283,45 @@ fn later_of_two_conflicting_proposals_wins() {
 fn invalid_combination_fails_and_changes_nothing() {
     let mut world = World::new();
     let first = world.approve(set(&[(Parameter::BaseFeeMax, 10)]));
-    let second = world.approve(set(&[(Parameter::HoldMarginMs, 40), (Parameter::BaseFee, 50)]));
+    let second = world.approve(set(&[
+        (Parameter::HoldMarginMs, 40),
+        (Parameter::BaseFee, 50),
+    ]));
     world.run(5_000, vec![]);
     // The second runs in the same block as the first, and a transaction follows both.
     let after = world.signed(&bob(), propose(ProposalKind::Text));
     assert!(world.run(2_000, vec![after]).1.outcomes[0].is_executed());
-    assert_eq!([first, second].map(|id| world.status(id)), [ProposalStatus::Executed, ProposalStatus::Failed]);
-    assert!(matches!(world.proposal(second).reason, Some(FailureReason::Rejected(_))));
-    let values = [Parameter::BaseFeeMax, Parameter::HoldMarginMs, Parameter::BaseFee].map(|each| value(&world, each));
+    assert_eq!(
+        [first, second].map(|id| world.status(id)),
+        [ProposalStatus::Executed, ProposalStatus::Failed]
+    );
+    assert!(matches!(
+        world.proposal(second).reason,
+        Some(FailureReason::Rejected(_))
+    ));
+    let values = [
+        Parameter::BaseFeeMax,
+        Parameter::HoldMarginMs,
+        Parameter::BaseFee,
+    ]
+    .map(|each| value(&world, each));
     assert_eq!((values, world.proposal(second).undo), ([10, 0, 1], None));
 }
 
 #[test]
 fn simulation_agrees_with_opening() {
     let mut world = World::new();
-    let simulate = |world: &World, kind: &ProposalKind| query::simulate_proposal(&world.state, kind).unwrap();
+    let simulate =
+        |world: &World, kind: &ProposalKind| query::simulate_proposal(&world.state, kind).unwrap();
     let simulation = simulate(&world, &margin(40)).unwrap();
-    assert!(simulation.changes[0].contains("hold_margin_ms"), "{simulation:?}");
+    assert!(
+        simulation.changes[0].contains("hold_margin_ms"),
+        "{simulation:?}"
+    );
     let invalid = set(&[(Parameter::BaseFee, 101)]);
     let predicted = simulate(&world, &invalid).unwrap_err();
-    assert_eq!(world.one(&alice(), propose(invalid)).rejection(), Some(&predicted));
+    assert_eq!(
+        world.one(&alice(), propose(invalid)).rejection(),
+        Some(&predicted)
+    );
 }

@@ -1,7 +1,8 @@
 //! Governance tests and their shared fixture.
 //!
-//! In [`World::new`], Alice holds 52 % of the voting power, Bob 26 % and each of the four validators 5 %. Voting takes
-//! 5 s, the timelock is 2 s and the quorum is 20 %. The operator is the only guardian.
+//! In [`World::new`], Alice holds 52 % of the voting power, Bob 26 % and each of the four
+//! validators 5 %. Voting takes 5 s, the timelock is 2 s and the quorum is 20 %. The operator is
+//! the only guardian.
 
 mod attacks;
 mod canary;
@@ -21,7 +22,9 @@ mod scale;
 mod terms;
 
 use crate::common::{World, alice, bob};
-use mesh30k_ledger::features::governance::{Choice, ParameterChange, Proposal, ProposalKind, ProposalStatus};
+use mesh30k_ledger::features::governance::{
+    Choice, ParameterChange, Proposal, ProposalKind, ProposalStatus,
+};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Effect, Operation, Propose, Vote};
 use mesh30k_ledger::outcome::Outcome;
@@ -39,13 +42,21 @@ pub fn vote(proposal: ProposalId, choice: Choice) -> Operation {
 
 /// Returns a proposal that sets these parameters.
 pub fn set(values: &[(Parameter, u64)]) -> ProposalKind {
-    ProposalKind::Parameter(values.iter().map(|&(parameter, value)| ParameterChange { parameter, value }).collect())
+    ProposalKind::Parameter(
+        values
+            .iter()
+            .map(|&(parameter, value)| ParameterChange { parameter, value })
+            .collect(),
+    )
 }
 
 /// Returns the id of the proposal that a transaction opened.
 pub fn opened(outcome: &Outcome) -> ProposalId {
     match outcome {
-        Outcome::Executed { effect: Effect::Proposed(opened), .. } => opened.proposal,
+        Outcome::Executed {
+            effect: Effect::Proposed(opened),
+            ..
+        } => opened.proposal,
         other => panic!("no proposal opened: {other}"),
     }
 }
@@ -72,7 +83,10 @@ impl World {
     /// Executes an operation that must be rejected, and returns the rejection's code.
     pub fn refusal(&mut self, from: &SecretKey, op: Operation) -> &'static str {
         let outcome = self.one(from, op);
-        outcome.rejection().unwrap_or_else(|| panic!("accepted: {outcome}")).code()
+        outcome
+            .rejection()
+            .unwrap_or_else(|| panic!("accepted: {outcome}"))
+            .code()
     }
 
     /// Executes one empty block at `time`, or 1 ms after the tip if that is later.

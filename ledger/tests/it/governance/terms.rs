@@ -28,22 +28,35 @@ fn world() -> World {
 }
 
 fn role(role: ElectedRole, holder: &SecretKey, appointed: bool) -> ProposalKind {
-    ProposalKind::Role(RoleChange { role, account: id_of(holder), appointed })
+    ProposalKind::Role(RoleChange {
+        role,
+        account: id_of(holder),
+        appointed,
+    })
 }
 
 fn term(world: &World, role: ElectedRole, holder: &SecretKey) -> TermRecord {
     let terms = query::terms(&world.state, role).unwrap();
-    terms.into_iter().find(|(account, _)| *account == id_of(holder)).unwrap().1
+    terms
+        .into_iter()
+        .find(|(account, _)| *account == id_of(holder))
+        .unwrap()
+        .1
 }
 
 fn validator_term(world: &World, node: u64) -> TermRecord {
-    query::validator_term(&world.state, NodeId(node)).unwrap().unwrap()
+    query::validator_term(&world.state, NodeId(node))
+        .unwrap()
+        .unwrap()
 }
 
 /// Returns the elections for this change that the ledger has opened.
 fn elections(world: &World, kind: &ProposalKind) -> Vec<Proposal> {
-    let all = query::proposals(&world.state, None, 1_000).unwrap().into_iter();
-    all.filter(|proposal| proposal.proposer.is_none() && proposal.kind == *kind).collect()
+    let all = query::proposals(&world.state, None, 1_000)
+        .unwrap()
+        .into_iter();
+    all.filter(|proposal| proposal.proposer.is_none() && proposal.kind == *kind)
+        .collect()
 }
 
 /// Advances to the election of a term, and passes it.
@@ -52,11 +65,19 @@ fn re_elect(world: &mut World, term: TermRecord, kind: &ProposalKind) {
     let id = elections(world, kind)[0].id;
     world.cast(&alice(), id, Choice::Yes);
     assert_eq!(world.execute(id), ProposalStatus::Executed);
-    assert!(term.is_running(world.now()), "the election must finish before the term ends");
+    assert!(
+        term.is_running(world.now()),
+        "the election must finish before the term ends"
+    );
 }
 
 fn seated(world: &World) -> Vec<u64> {
-    query::validator_set(&world.state).unwrap().0.iter().map(|seat| seat.node.0).collect()
+    query::validator_set(&world.state)
+        .unwrap()
+        .0
+        .iter()
+        .map(|seat| seat.node.0)
+        .collect()
 }
 
 #[test]
@@ -66,11 +87,21 @@ fn terms_are_staggered() {
     for n in 160..164 {
         world.pass(role(ElectedRole::Oracle, &key(n), true));
     }
-    let oracles = query::terms(&world.state, ElectedRole::Oracle).unwrap().into_iter().map(|(_, term)| term).collect();
+    let oracles = query::terms(&world.state, ElectedRole::Oracle)
+        .unwrap()
+        .into_iter()
+        .map(|(_, term)| term)
+        .collect();
     let validators: Vec<_> = (1..=4).map(|node| validator_term(&world, node)).collect();
     for terms in [oracles, validators] {
-        let days: BTreeSet<u64> = terms.iter().map(|term| term.until.unwrap().since_ms(START) / PERIOD_MS).collect();
-        assert!(days.len() == terms.len() && days.iter().all(|day| (45..=90).contains(day)), "{days:?}");
+        let days: BTreeSet<u64> = terms
+            .iter()
+            .map(|term| term.until.unwrap().since_ms(START) / PERIOD_MS)
+            .collect();
+        assert!(
+            days.len() == terms.len() && days.iter().all(|day| (45..=90).contains(day)),
+            "{days:?}"
+        );
     }
 }
 
@@ -80,19 +111,38 @@ fn election_opens_automatically_until_term_limit() {
     let kind = role(GUARDIAN, &operator(), true);
     let first = term(&world, GUARDIAN, &operator());
     world.run_at(TimeMs(first.election_at.unwrap().0 - 100));
-    assert_eq!((elections(&world, &kind).len(), world.refusal(&alice(), propose(kind.clone()))), (0, "in_office"));
+    assert_eq!(
+        (
+            elections(&world, &kind).len(),
+            world.refusal(&alice(), propose(kind.clone()))
+        ),
+        (0, "in_office")
+    );
     re_elect(&mut world, first, &kind);
     let second = term(&world, GUARDIAN, &operator());
-    assert_eq!((second.until, second.consecutive), (first.until.map(|end| end.plus_ms(TERM_MS)), 2));
+    assert_eq!(
+        (second.until, second.consecutive),
+        (first.until.map(|end| end.plus_ms(TERM_MS)), 2)
+    );
     assert_eq!(elections(&world, &kind)[0].track, Track::Constitutional);
 
     world.run_at(second.election_at.unwrap());
-    assert_eq!((elections(&world, &kind).len(), world.refusal(&alice(), propose(kind.clone()))), (1, "term_limit"));
+    assert_eq!(
+        (
+            elections(&world, &kind).len(),
+            world.refusal(&alice(), propose(kind.clone()))
+        ),
+        (1, "term_limit")
+    );
     world.run_at(second.until.unwrap().plus_ms(TERM_MS - 100));
     assert_eq!(world.refusal(&alice(), propose(kind.clone())), "term_limit");
     world.run(100, vec![]);
     world.pass(kind);
-    assert_eq!(term(&world, GUARDIAN, &operator()).consecutive, 1, "a break of one term resets the count");
+    assert_eq!(
+        term(&world, GUARDIAN, &operator()).consecutive,
+        1,
+        "a break of one term resets the count"
+    );
 }
 
 #[test]
@@ -102,13 +152,23 @@ fn role_ends_with_its_term_if_election_fails() {
     let first = term(&world, GUARDIAN, &operator());
     world.run_at(first.election_at.unwrap());
     let proposal = elections(&world, &kind)[0].id;
-    assert_eq!(world.refusal(&bob(), Operation::WithdrawProposal(WithdrawProposal { proposal })), "not_withdrawable");
+    assert_eq!(
+        world.refusal(
+            &bob(),
+            Operation::WithdrawProposal(WithdrawProposal { proposal })
+        ),
+        "not_withdrawable"
+    );
     assert_eq!(world.end_vote(proposal), ProposalStatus::Defeated);
     world.run_at(first.until.unwrap());
-    assert_eq!(world.refusal(&alice(), propose(role(GUARDIAN, &operator(), false))), "missing_role");
+    assert_eq!(
+        world.refusal(&alice(), propose(role(GUARDIAN, &operator(), false))),
+        "missing_role"
+    );
 }
 
-/// The second term ends earlier than the first would have, so the first term's election falls into its last days.
+/// The second term ends earlier than the first would have, so the first term's election falls into
+/// its last days.
 #[test]
 fn dismissal_cancels_scheduled_election() {
     let mut world = World::of(genesis());
@@ -128,13 +188,21 @@ fn validator_is_re_elected_without_new_epoch() {
     let first = validator_term(&world, 4);
     re_elect(&mut world, first, &seat(4, Some(&key(54))));
     world.run(1, vec![]);
-    assert_eq!((validator_term(&world, 4).consecutive, query::epoch(&world.state).unwrap().0), (2, 0));
+    assert_eq!(
+        (
+            validator_term(&world, 4).consecutive,
+            query::epoch(&world.state).unwrap().0
+        ),
+        (2, 0)
+    );
 }
 
 #[test]
 fn validator_stays_after_its_term_until_successor_is_seated() {
     let mut world = world();
-    let first_to_end = (1..=4).min_by_key(|node| validator_term(&world, *node).until).unwrap();
+    let first_to_end = (1..=4)
+        .min_by_key(|node| validator_term(&world, *node).until)
+        .unwrap();
     world.run(2 * TERM_MS, vec![]);
     world.run(PERIOD_MS, vec![]);
     assert_eq!(seated(&world), [1, 2, 3, 4]);
@@ -142,7 +210,12 @@ fn validator_stays_after_its_term_until_successor_is_seated() {
     world.pass(seat(5, Some(&key(55))));
     world.answer_all();
     world.run(1, vec![]);
-    assert_eq!(seated(&world), (1..=5).filter(|node| *node != first_to_end).collect::<Vec<_>>());
+    assert_eq!(
+        seated(&world),
+        (1..=5)
+            .filter(|node| *node != first_to_end)
+            .collect::<Vec<_>>()
+    );
 }
 
 #[test]
@@ -171,12 +244,21 @@ fn private_mesh_has_no_terms() {
     assert_eq!(world.execute(id), ProposalStatus::Executed);
     world.run(10 * TERM_MS, vec![]);
     assert_eq!(term(&world, GUARDIAN, &key(1)).until, None);
-    assert_eq!(query::validator_term(&world.state, NodeId(1)).unwrap(), None);
+    assert_eq!(
+        query::validator_term(&world.state, NodeId(1)).unwrap(),
+        None
+    );
     assert_eq!(query::proposals(&world.state, None, 9).unwrap().len(), 1);
 }
 
-/// Passes `change` and the holder's automatic election, which executes a second later. Returns the election's status.
-fn elect_after(world: &mut World, term: TermRecord, election: &ProposalKind, change: ProposalKind) -> ProposalStatus {
+/// Passes `change` and the holder's automatic election, which executes a second later. Returns the
+/// election's status.
+fn elect_after(
+    world: &mut World,
+    term: TermRecord,
+    election: &ProposalKind,
+    change: ProposalKind,
+) -> ProposalStatus {
     let opens = term.election_at.unwrap();
     world.run_at(TimeMs(opens.0 - 1_000));
     let change = world.approve(change);
@@ -188,31 +270,58 @@ fn elect_after(world: &mut World, term: TermRecord, election: &ProposalKind, cha
 }
 
 fn bond(world: &mut World, node: u8) {
-    world.must(&key(node), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns::ftns(100) }));
+    world.must(
+        &key(node),
+        Operation::Bond(Bond {
+            role: StakeRole::Validator,
+            amount: Uftns::ftns(100),
+        }),
+    );
 }
 
 #[test]
 fn automatic_election_does_not_undo_dismissal() {
     let mut world = world();
-    let [election, dismissal] = [true, false].map(|appointed| role(GUARDIAN, &operator(), appointed));
+    let [election, dismissal] =
+        [true, false].map(|appointed| role(GUARDIAN, &operator(), appointed));
     let first = term(&world, GUARDIAN, &operator());
-    assert_eq!(elect_after(&mut world, first, &election, dismissal), ProposalStatus::Failed);
+    assert_eq!(
+        elect_after(&mut world, first, &election, dismissal),
+        ProposalStatus::Failed
+    );
     assert!(!term(&world, GUARDIAN, &operator()).is_running(world.now()));
 }
 
 #[test]
 fn automatic_election_restores_neither_seat_nor_replaced_key() {
     let new_key = key(99);
-    for (by, status) in [(None, ProposalStatus::Failed), (Some(&new_key), ProposalStatus::Executed)] {
+    for (by, status) in [
+        (None, ProposalStatus::Failed),
+        (Some(&new_key), ProposalStatus::Executed),
+    ] {
         let mut world = world();
         bond(&mut world, 4);
         let first = validator_term(&world, 4);
-        assert_eq!(elect_after(&mut world, first, &seat(4, Some(&key(54))), seat(4, by)), status);
-        world.answer_with([(1, key(51)), (2, key(52)), (3, key(53)), (4, new_key.clone())]);
+        assert_eq!(
+            elect_after(&mut world, first, &seat(4, Some(&key(54))), seat(4, by)),
+            status
+        );
+        world.answer_with([
+            (1, key(51)),
+            (2, key(52)),
+            (3, key(53)),
+            (4, new_key.clone()),
+        ]);
         world.run(1, vec![]);
-        let seated_key = query::validator_set(&world.state).unwrap().get(NodeId(4)).map(|seat| seat.key);
+        let seated_key = query::validator_set(&world.state)
+            .unwrap()
+            .get(NodeId(4))
+            .map(|seat| seat.key);
         assert_eq!(seated_key, by.map(SecretKey::public));
-        assert_eq!(validator_term(&world, 4).consecutive, 1 + u32::from(by.is_some()));
+        assert_eq!(
+            validator_term(&world, 4).consecutive,
+            1 + u32::from(by.is_some())
+        );
     }
 }
 
@@ -221,10 +330,17 @@ fn terms_follow_operator_restart_and_vote_can_undo_it() {
     let mut world = world();
     bond(&mut world, 4);
     let mut seats = world.genesis.validators.clone();
-    seats.0[3] = Validator { node: NodeId(9), key: key(99).public(), account: id_of(&operator()) };
+    seats.0[3] = Validator {
+        node: NodeId(9),
+        key: key(99).public(),
+        account: id_of(&operator()),
+    };
     let changes = restart(&world.state, Epoch(1), Round(1), &seats).unwrap();
     world.state.apply(changes);
-    assert_eq!(world.pass(seat(4, Some(&key(54)))).status, ProposalStatus::Executed);
+    assert_eq!(
+        world.pass(seat(4, Some(&key(54)))).status,
+        ProposalStatus::Executed
+    );
     world.run_at(validator_term(&world, 9).election_at.unwrap());
     assert_eq!(elections(&world, &seat(9, Some(&key(99)))).len(), 1);
 }

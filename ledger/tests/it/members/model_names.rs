@@ -22,18 +22,30 @@ fn model(name: &str, file: &str, node: u8) -> Publish {
 /// Returns the listing of each name, as `reader` sees them.
 fn names(world: &World, reader: &SecretKey) -> BTreeMap<String, Hash> {
     let models = query::models(&world.state, &id_of(reader), 100).unwrap();
-    models.into_iter().map(|(id, listing)| (listing.terms.title, id)).collect()
+    models
+        .into_iter()
+        .map(|(id, listing)| (listing.terms.title, id))
+        .collect()
 }
 
 #[test]
 fn only_the_publisher_or_an_operator_replaces_or_removes_a_model() {
     let mut world = mesh(3);
     let first = publish(&mut world, &key(2), model("tuned", "v1", 2));
-    assert_eq!(world.refusal(&key(3), Operation::Publish(model("tuned", "forged", 3))), "not_owner");
-    assert_eq!(world.refusal(&key(3), Operation::Unlist(Unlist { listing: first })), "not_owner");
+    assert_eq!(
+        world.refusal(&key(3), Operation::Publish(model("tuned", "forged", 3))),
+        "not_owner"
+    );
+    assert_eq!(
+        world.refusal(&key(3), Operation::Unlist(Unlist { listing: first })),
+        "not_owner"
+    );
     // An older listing cannot take the name by changing its title either.
     publish(&mut world, &key(3), model("other", "forged", 3));
-    assert_eq!(world.refusal(&key(3), Operation::Publish(model("tuned", "forged", 3))), "not_owner");
+    assert_eq!(
+        world.refusal(&key(3), Operation::Publish(model("tuned", "forged", 3))),
+        "not_owner"
+    );
 
     let second = publish(&mut world, &key(2), model("tuned", "v2", 2));
     assert_eq!(names(&world, &key(3))["tuned"], second);
@@ -54,7 +66,10 @@ fn name_of_a_removed_member_is_free() {
 fn each_account_of_a_public_network_has_its_own_names() {
     let mut world = world();
     let ids = [alice(), bob()].map(|seller| publish(&mut world, &seller, model("tuned", "v1", 1)));
-    assert_eq!([alice(), bob()].map(|reader| names(&world, &reader)["tuned"]), ids);
+    assert_eq!(
+        [alice(), bob()].map(|reader| names(&world, &reader)["tuned"]),
+        ids
+    );
 }
 
 proptest! {

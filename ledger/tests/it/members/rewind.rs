@@ -5,7 +5,9 @@ use crate::common::mesh::{admit, claim, invite, mesh};
 use crate::common::tasks::{escrow_terms, mandate_terms, open_with};
 use crate::common::{World, id_of, key};
 use crate::governance::set;
-use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, MAX_ESCROW_MS, MAX_MANDATE_MS, Mandate, MandateTerms};
+use mesh30k_ledger::features::escrow::{
+    CLOSED_ESCROW_MS, MAX_ESCROW_MS, MAX_MANDATE_MS, Mandate, MandateTerms,
+};
 use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::operation::{EscrowCancel, EscrowOpen, Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
@@ -34,7 +36,10 @@ fn rewind_keeps_each_electorate() {
 
     world.must(&key(3), yes(1));
     for later in [4, 5] {
-        assert_eq!(rejection(&mut world, &key(later), yes(1)).code(), "no_voting_power");
+        assert_eq!(
+            rejection(&mut world, &key(later), yes(1)).code(),
+            "no_voting_power"
+        );
     }
     world.must(&key(1), Operation::Propose(Propose::new("after", fees())));
     world.must(&key(4), yes(2));
@@ -50,24 +55,41 @@ fn rewind_admits_no_expired_or_postdated_invitation() {
     world.rewind(today);
 
     let expired = admit(&world, 2, 2);
-    assert_eq!(rejection(&mut world, &key(1), expired).code(), "unknown_invitation");
+    assert_eq!(
+        rejection(&mut world, &key(1), expired).code(),
+        "unknown_invitation"
+    );
     let postdated = admit(&world, 3, 3);
-    assert_eq!(rejection(&mut world, &key(1), postdated.clone()).code(), "deadline_too_far");
+    assert_eq!(
+        rejection(&mut world, &key(1), postdated.clone()).code(),
+        "deadline_too_far"
+    );
     world.must(&key(1), invite(&world, 4, 1, false));
-    assert_eq!(rejection(&mut world, &key(1), postdated).code(), "unknown_invitation");
+    assert_eq!(
+        rejection(&mut world, &key(1), postdated).code(),
+        "unknown_invitation"
+    );
 }
 
 /// Signs a mandate of member 1, and lets member 2 lock its whole limit for as long as possible.
 fn exhausted_mandate(world: &mut World) -> Mandate {
-    let terms = MandateTerms { payer: id_of(&key(1)), ..mandate_terms(world) };
+    let terms = MandateTerms {
+        payer: id_of(&key(1)),
+        ..mandate_terms(world)
+    };
     let mandate = terms.sign(&world.context, &[&key(1)]);
-    let open = EscrowOpen { mandate: Some(mandate.clone()), ..escrow_terms(world, 3, MAX_ESCROW_MS) };
+    let open = EscrowOpen {
+        mandate: Some(mandate.clone()),
+        ..escrow_terms(world, 3, MAX_ESCROW_MS)
+    };
     world.must(&key(2), Operation::EscrowOpen(open));
     mandate
 }
 
 fn has_record(world: &World, mandate: &Mandate) -> bool {
-    query::mandate(&world.state, &mandate.terms.id(&world.context)).unwrap().is_some()
+    query::mandate(&world.state, &mandate.terms.id(&world.context))
+        .unwrap()
+        .is_some()
 }
 
 #[test]
@@ -83,8 +105,16 @@ fn no_error_of_the_clock_renews_the_limit_of_a_mandate() {
         world.rewind(today);
 
         let again = open_with(&world, &mandate, 1);
-        let expected = if has_record(&world, &mandate) { "mandate_exceeded" } else { "bad_mandate" };
-        assert_eq!(rejection(&mut world, &key(2), again).code(), expected, "after {days} days");
+        let expected = if has_record(&world, &mandate) {
+            "mandate_exceeded"
+        } else {
+            "bad_mandate"
+        };
+        assert_eq!(
+            rejection(&mut world, &key(2), again).code(),
+            expected,
+            "after {days} days"
+        );
     }
 }
 
@@ -126,7 +156,10 @@ fn wrong_clock_neither_hastens_nor_delays_the_deletion_of_an_escrow() {
     for is_corrected in [true, false] {
         let mut world = mesh(2);
         world.must(&key(1), claim());
-        let (escrow, _) = world.must(&key(1), Operation::EscrowOpen(escrow_terms(&world, 1, 600_000)));
+        let (escrow, _) = world.must(
+            &key(1),
+            Operation::EscrowOpen(escrow_terms(&world, 1, 600_000)),
+        );
         world.must(&key(1), Operation::EscrowCancel(EscrowCancel { escrow }));
         let exists = |world: &World| query::escrow(&world.state, &escrow).unwrap().is_some();
         let today = world.now();
@@ -137,7 +170,10 @@ fn wrong_clock_neither_hastens_nor_delays_the_deletion_of_an_escrow() {
 
         world.run(CLOSED_ESCROW_MS - 1, vec![]);
         assert!(exists(&world));
-        assert_eq!(query::next_due(&world.state).unwrap(), Some(world.now().plus_ms(1)));
+        assert_eq!(
+            query::next_due(&world.state).unwrap(),
+            Some(world.now().plus_ms(1))
+        );
         world.run(1, vec![]);
         assert!(!exists(&world));
     }
@@ -165,7 +201,11 @@ fn freezes_and_votes_keep_their_remaining_time_across_leaps() {
 
     world.run(before_ms[1].max(before_ms[0]), vec![]);
     assert!(query::freezes(&world.state).unwrap().is_empty());
-    assert!(query::unsettled_proposals(&world.state, None, 1).unwrap().is_empty());
+    assert!(
+        query::unsettled_proposals(&world.state, None, 1)
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[test]
@@ -176,7 +216,10 @@ fn faucet_neither_renews_nor_waits_after_a_rewind() {
         world.jump(days * PERIOD_MS, vec![]);
         world.must(&key(1), claim());
         world.rewind(today);
-        assert_eq!(rejection(&mut world, &key(1), claim()).code(), "faucet_already_claimed");
+        assert_eq!(
+            rejection(&mut world, &key(1), claim()).code(),
+            "faucet_already_claimed"
+        );
         world.run(PERIOD_MS, vec![]);
         world.must(&key(1), claim());
     }

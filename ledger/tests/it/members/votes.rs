@@ -22,24 +22,40 @@ fn vote(choice: Choice) -> Operation {
     Operation::Vote(Vote::new(ProposalId(1), choice))
 }
 
-/// Returns the proposal after two more blocks: one to count the votes, and one to execute the change.
+/// Returns the proposal after two more blocks: one to count the votes, and one to execute the
+/// change.
 fn soon(world: &mut World) -> Proposal {
     for _ in 0..2 {
         world.run(1, vec![]);
     }
-    query::proposal(&world.state, ProposalId(1)).unwrap().unwrap()
+    query::proposal(&world.state, ProposalId(1))
+        .unwrap()
+        .unwrap()
 }
 
 #[test]
 fn sole_member_decides_at_once_and_fees_do_not_lock_it_out() {
     let mut world = mesh(1);
     propose(&mut world);
-    assert!(world.must(&key(1), vote(Choice::Yes)).1.to_string().ends_with("1 vote"));
+    assert!(
+        world
+            .must(&key(1), vote(Choice::Yes))
+            .1
+            .to_string()
+            .ends_with("1 vote")
+    );
     assert_eq!(soon(&mut world).status, ProposalStatus::Executed);
-    assert_eq!(rejection(&mut world, &key(1), register(None, agents(0..1))).code(), "fee_unaffordable");
+    assert_eq!(
+        rejection(&mut world, &key(1), register(None, agents(0..1))).code(),
+        "fee_unaffordable"
+    );
     world.must(&key(1), claim());
     assert!(world.must(&key(1), register(None, agents(0..1))).1.fee() > Uftns::ZERO);
-    assert_eq!(world.run(PERIOD_MS, vec![]).1.due, [], "the votes are counted only once");
+    assert_eq!(
+        world.run(PERIOD_MS, vec![]).1.due,
+        [],
+        "the votes are counted only once"
+    );
 }
 
 #[test]
@@ -48,14 +64,20 @@ fn electorate_excludes_later_and_removed_members() {
     propose(&mut world);
     world.must(&key(1), invite(&world, 4, 1, false));
     world.must(&key(1), admit(&world, 4, 4));
-    assert_eq!(rejection(&mut world, &key(4), vote(Choice::No)).code(), "no_voting_power");
+    assert_eq!(
+        rejection(&mut world, &key(4), vote(Choice::No)).code(),
+        "no_voting_power"
+    );
     world.must(&key(1), vote(Choice::Yes));
     world.must(&key(2), vote(Choice::No));
     world.must(&key(1), remove(4));
     world.must(&key(1), remove(2));
     let open = soon(&mut world);
     let (tally, _) = query::tally(&world.state, &open, 9).unwrap();
-    assert_eq!((open.status, tally.yes, tally.no, open.total_power), (ProposalStatus::Active, 1, 0, 2));
+    assert_eq!(
+        (open.status, tally.yes, tally.no, open.total_power),
+        (ProposalStatus::Active, 1, 0, 2)
+    );
     world.must(&key(3), remove(3));
     assert_eq!(soon(&mut world).status, ProposalStatus::Executed);
 }
@@ -99,12 +121,21 @@ fn replaced_operator_cannot_reuse_the_token_that_admitted_it() {
     world.must(&key(1), invite(&world, 2, 2, true));
     world.must(&key(1), invite(&world, 3, 1, true));
     world.must(&key(1), admit(&world, 2, 2));
-    world.open(&key(1), ProposalKind::Operators(Operators { threshold: 1, keys: vec![key(1).public()] }));
+    world.open(
+        &key(1),
+        ProposalKind::Operators(Operators {
+            threshold: 1,
+            keys: vec![key(1).public()],
+        }),
+    );
     world.must(&key(1), vote(Choice::Yes));
     world.must(&key(2), vote(Choice::Yes));
     assert_eq!(soon(&mut world).status, ProposalStatus::Executed);
     let op = admit(&world, 3, 2);
-    assert_eq!(rejection(&mut world, &key(2), op).code(), "unknown_invitation");
+    assert_eq!(
+        rejection(&mut world, &key(2), op).code(),
+        "unknown_invitation"
+    );
     world.must(&key(1), admit(&world, 3, 3));
 }
 

@@ -1,7 +1,8 @@
 //! Model-based tests: long random runs over 1,000 accounts and every kind of operation.
 //!
-//! Conservation is checked after each step, and an auditor predicts every balance from the submitted transactions. For
-//! the full-length run, use `cargo run --release -p mesh30k-ledger --example sequence`.
+//! Conservation is checked after each step, and an auditor predicts every balance from the
+//! submitted transactions. For the full-length run, use
+//! `cargo run --release -p mesh30k-ledger --example sequence`.
 
 mod driver;
 mod hledger;
@@ -13,7 +14,11 @@ use std::collections::BTreeMap;
 fn seeded_run_conserves_money_and_matches_auditor() {
     let mut driver = Driver::new(3);
     driver.run(25_000, 5_000, |_| {});
-    let idle: Vec<_> = driver.figures().into_iter().filter(|(_, executed, _)| *executed == 0).collect();
+    let idle: Vec<_> = driver
+        .figures()
+        .into_iter()
+        .filter(|(_, executed, _)| *executed == 0)
+        .collect();
     assert!(idle.is_empty(), "kinds that were never executed: {idle:?}");
 }
 
@@ -28,8 +33,8 @@ fn run_is_deterministic_for_seed() {
     assert_ne!(root(2), root(3));
 }
 
-/// Parses the journal independently of the code that wrote it. Every entry must balance, and the sums must match the
-/// ledger.
+/// Parses the journal independently of the code that wrote it. Every entry must balance, and the
+/// sums must match the ledger.
 #[test]
 fn journal_balances_and_matches_ledger() {
     let mut driver = Driver::new(5);
@@ -37,11 +42,20 @@ fn journal_balances_and_matches_ledger() {
     driver.run(2_000, 2_000, |_| {});
     let mut sums: BTreeMap<&str, i128> = BTreeMap::new();
     let mut entries = 0;
-    for entry in driver.journal().split("\n\n").filter(|entry| !entry.is_empty()) {
+    for entry in driver
+        .journal()
+        .split("\n\n")
+        .filter(|entry| !entry.is_empty())
+    {
         let mut sum = 0;
         for line in entry.lines().skip(1) {
             let (name, amount) = line.trim_start().split_once("  ").unwrap();
-            let amount: i128 = amount.strip_suffix(" FTNS").unwrap().replace('.', "").parse().unwrap();
+            let amount: i128 = amount
+                .strip_suffix(" FTNS")
+                .unwrap()
+                .replace('.', "")
+                .parse()
+                .unwrap();
             sum += amount;
             *sums.entry(name).or_default() += amount;
         }

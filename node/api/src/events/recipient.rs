@@ -17,7 +17,8 @@ const MEMBER_BYTES_MAX: usize = 90;
 #[schemars(with = "String")]
 pub enum Recipient {
     Id(AgentId),
-    /// All agents with this name, or only the one on `member`, which is a member's name or an account address.
+    /// All agents with this name, or only the one on `member`, which is a member's name or an
+    /// account address.
     Name {
         name: AgentName,
         member: Option<String>,
@@ -37,13 +38,18 @@ impl FromStr for Recipient {
             return Ok(Self::Id(AgentId(id)));
         }
         let invalid = || InvalidRecipient(text.chars().take(MEMBER_BYTES_MAX).collect());
-        let is_member = |it: &str| (1..=MEMBER_BYTES_MAX).contains(&it.len()) && it.chars().all(AgentName::allows);
+        let is_member = |it: &str| {
+            (1..=MEMBER_BYTES_MAX).contains(&it.len()) && it.chars().all(AgentName::allows)
+        };
         let (name, member) = match text.split_once('@') {
             Some((name, member)) if is_member(member) => (name, Some(member.to_owned())),
             Some(_) => return Err(invalid()),
             None => (text, None),
         };
-        Ok(Self::Name { name: name.parse().map_err(|_| invalid())?, member })
+        Ok(Self::Name {
+            name: name.parse().map_err(|_| invalid())?,
+            member,
+        })
     }
 }
 
@@ -52,7 +58,10 @@ impl fmt::Display for Recipient {
         match self {
             Self::Id(id) => write!(formatter, "{}", id.0),
             Self::Name { name, member: None } => write!(formatter, "{name}"),
-            Self::Name { name, member: Some(member) } => write!(formatter, "{name}@{member}"),
+            Self::Name {
+                name,
+                member: Some(member),
+            } => write!(formatter, "{name}@{member}"),
         }
     }
 }
@@ -78,7 +87,10 @@ mod tests {
     #[test]
     fn only_valid_forms_round_trip() {
         for text in ["17", "camera", "camera@desk", "17@desk"] {
-            assert_eq!(text.parse::<Recipient>().map(String::from), Ok(text.to_owned()));
+            assert_eq!(
+                text.parse::<Recipient>().map(String::from),
+                Ok(text.to_owned())
+            );
         }
         for text in ["", "@desk", "camera@", "a@b@c", "a b"] {
             assert!(text.parse::<Recipient>().is_err(), "{text}");

@@ -1,7 +1,9 @@
-//! Access control for the API: each route needs one [`Permission`], and each token has one [`Scope`].
+//! Access control for the API: each route needs one [`Permission`], and each token has one
+//! [`Scope`].
 //!
-//! [`ROUTES`] is the only place that assigns permissions to routes. The node, the dashboard's relay and the MCP server
-//! all enforce it. A route that it does not list is open only to the owner token.
+//! [`ROUTES`] is the only place that assigns permissions to routes. The node, the dashboard's relay
+//! and the MCP server all enforce it. A route that it does not list is open only to the owner
+//! token.
 
 mod table;
 
@@ -10,16 +12,25 @@ use std::sync::LazyLock;
 
 pub use self::table::ROUTES;
 
-/// A request with this header and the owner token has only the scope of a login. The dashboard's relay sends it.
+/// A request with this header and the owner token has only the scope of a login. The dashboard's
+/// relay sends it.
 pub const AS_LOGIN_HEADER: &str = "mesh30k-as-login";
 
 /// The keys of the wildcards in a [`RouteTree`]. No segment of a path contains a slash.
 const ONE_SEGMENT: &str = "/one";
 const ALL_SEGMENTS: &str = "/all";
 
-/// Returns whether `/v1/via/{member}` carries requests for `path` to another member. There, they have [`Scope::Jobs`].
+/// Returns whether `/v1/via/{member}` carries requests for `path` to another member. There, they
+/// have [`Scope::Jobs`].
 pub fn is_carried_via(path: &str) -> bool {
-    ["/v1/tasks", "/v1/blob", "/v1/environments", "/v1/data-sets/search"].iter().any(|prefix| path.starts_with(prefix))
+    [
+        "/v1/tasks",
+        "/v1/blob",
+        "/v1/environments",
+        "/v1/data-sets/search",
+    ]
+    .iter()
+    .any(|prefix| path.starts_with(prefix))
 }
 
 /// The kind of a token, which decides its permissions.
@@ -41,7 +52,8 @@ pub enum Scope {
 pub enum Permission {
     /// Load the dashboard's files and check liveness. It needs no token.
     Public,
-    /// Learn where the owner token is stored. It needs no token, but is never granted through a proxy.
+    /// Learn where the owner token is stored. It needs no token, but is never granted through a
+    /// proxy.
     FindOwner,
     /// Read what every member knows. It needs a token only on a node that is behind a proxy.
     ReadMesh,
@@ -59,7 +71,8 @@ pub enum Permission {
     SubmitTasks,
     /// Prepare the uploads and environments of jobs, connect to them, and release their outputs.
     StageJobs,
-    /// Use the dashboard: ask a model, approve and run stored plans, answer reviews, and send signed commands.
+    /// Use the dashboard: ask a model, approve and run stored plans, answer reviews, and send
+    /// signed commands.
     Operate,
     /// Manage the node, and its tokens, agents and stored files.
     Administer,
@@ -75,11 +88,14 @@ struct RouteTree {
 }
 
 impl Permission {
-    /// Returns the permission that a request needs. `method` is in upper case, and `path` has no query.
+    /// Returns the permission that a request needs. `method` is in upper case, and `path` has no
+    /// query.
     pub fn of(method: &str, path: &str) -> Self {
         static TREE: LazyLock<RouteTree> = LazyLock::new(RouteTree::build);
         let method = if method == "HEAD" { "GET" } else { method };
-        let keys: Vec<&str> = std::iter::once(method).chain(path.split('/').skip(1)).collect();
+        let keys: Vec<&str> = std::iter::once(method)
+            .chain(path.split('/').skip(1))
+            .collect();
         TREE.find(&keys).unwrap_or(Self::Administer)
     }
 
@@ -90,7 +106,8 @@ impl Permission {
             Self::Public | Self::FindOwner => &[],
             Self::ReadMesh => &[Owner, Login, Calls, Jobs, Agent],
             Self::FollowWork => &[Owner, Login, Calls, Jobs],
-            // A login approves plans. If it could also write them, it could use all of the owner's files and tools.
+            // A login approves plans. If it could also write them, it could use all of the owner's
+            // files and tools.
             Self::Ask | Self::ProposePlans => &[Owner, Calls, Jobs],
             Self::ReadBudget => &[Calls, Jobs],
             Self::Call => &[Calls, Jobs, Agent],
@@ -134,9 +151,13 @@ impl RouteTree {
 
     /// Prefers a literal segment to a wildcard and backtracks, as the server's router does.
     fn find(&self, keys: &[&str]) -> Option<Permission> {
-        let Some((&first, rest)) = keys.split_first() else { return self.permission };
+        let Some((&first, rest)) = keys.split_first() else {
+            return self.permission;
+        };
         let below = |key: &str| self.children.get(key).and_then(|child| child.find(rest));
-        below(first).or_else(|| below(ONE_SEGMENT)).or_else(|| self.children.get(ALL_SEGMENTS)?.permission)
+        below(first)
+            .or_else(|| below(ONE_SEGMENT))
+            .or_else(|| self.children.get(ALL_SEGMENTS)?.permission)
     }
 }
 
@@ -152,14 +173,29 @@ mod tests {
                 assert_eq!(Permission::of(method, path), permission, "{route}");
             }
         }
-        assert_eq!(Permission::of("HEAD", "/page/data/world.json"), Permission::Public);
-        assert_eq!(Permission::of("POST", "/v1/plans/check/approve"), Permission::Operate);
+        assert_eq!(
+            Permission::of("HEAD", "/page/data/world.json"),
+            Permission::Public
+        );
+        assert_eq!(
+            Permission::of("POST", "/v1/plans/check/approve"),
+            Permission::Operate
+        );
     }
 
     #[test]
     fn unlisted_route_is_only_for_the_owner() {
-        for (method, path) in [("GET", "/v1/new"), ("GET", "/v1/status/more"), ("PUT", "/healthz"), ("GET", "")] {
-            assert_eq!(Permission::of(method, path).scopes(), [Scope::Owner], "{method} {path}");
+        for (method, path) in [
+            ("GET", "/v1/new"),
+            ("GET", "/v1/status/more"),
+            ("PUT", "/healthz"),
+            ("GET", ""),
+        ] {
+            assert_eq!(
+                Permission::of(method, path).scopes(),
+                [Scope::Owner],
+                "{method} {path}"
+            );
         }
     }
 }

@@ -2,9 +2,13 @@
 
 use super::Permission;
 
-/// Each permission with its routes, as `METHOD path`. `{name}` matches one segment, and `{*name}` the rest of the path.
+/// Each permission with its routes, as `METHOD path`. `{name}` matches one segment, and `{*name}`
+/// the rest of the path.
 pub const ROUTES: &[(Permission, &[&str])] = &[
-    (Permission::Public, &["GET /healthz", "GET /", "GET /page/{*file}"]),
+    (
+        Permission::Public,
+        &["GET /healthz", "GET /", "GET /page/{*file}"],
+    ),
     (Permission::FindOwner, &["GET /v1/owner"]),
     (
         Permission::ReadMesh,
@@ -140,10 +144,24 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "POST /openai/v1/responses",
         ],
     ),
-    (Permission::ProposePlans, &["POST /v1/plans", "GET /v1/plans/catalog", "POST /v1/plans/check"]),
+    (
+        Permission::ProposePlans,
+        &[
+            "POST /v1/plans",
+            "GET /v1/plans/catalog",
+            "POST /v1/plans/check",
+        ],
+    ),
     (Permission::ReadBudget, &["GET /v1/budget"]),
     (Permission::Call, &["POST /v1/calls", "GET /v1/calls/{id}"]),
-    (Permission::SubmitTasks, &["POST /v1/blobs", "POST /v1/tasks", "POST /v1/tasks/{id}/retry"]),
+    (
+        Permission::SubmitTasks,
+        &[
+            "POST /v1/blobs",
+            "POST /v1/tasks",
+            "POST /v1/tasks/{id}/retry",
+        ],
+    ),
     (
         Permission::StageJobs,
         &[

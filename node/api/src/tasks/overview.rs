@@ -8,7 +8,8 @@ use super::{PartRow, PartStatus};
 
 /// Maximum number of rows in [`PartsOverview::notable`].
 const NOTABLE_PARTS_MAX: usize = 20;
-/// Maximum number of [`PartsOverview::spans`], unless the task has more hosts and statuses than that.
+/// Maximum number of [`PartsOverview::spans`], unless the task has more hosts and statuses than
+/// that.
 const SPANS_MAX: usize = 1_000;
 /// A longer command is cut.
 const COMMAND_BYTES_MAX: usize = 1_024;
@@ -16,7 +17,8 @@ const COMMAND_BYTES_MAX: usize = 1_024;
 /// Response to `GET /v1/tasks/{id}/overview`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PartsOverview {
-    /// The program and the arguments of the first part. If they exceed 1 KiB, the last word ends with `…`.
+    /// The program and the arguments of the first part. If they exceed 1 KiB, the last word ends
+    /// with `…`.
     pub command: Vec<String>,
     /// The nodes that have started a part, by id.
     pub hosts: Vec<HostParts>,
@@ -24,14 +26,16 @@ pub struct PartsOverview {
     pub cpu_us: u64,
     /// The highest peak memory among the results, as the hosts reported it.
     pub peak_memory_bytes: u64,
-    /// Up to 20 parts: first the failed ones, then those in progress, then the queued ones, then the others.
+    /// Up to 20 parts: first the failed ones, then those in progress, then the queued ones, then
+    /// the others.
     pub notable: Vec<PartRow>,
     /// The time from which the spans count: the task's submission.
     pub origin: TimeMs,
-    /// When the parts ran, for a chart. Parts share a span if they have the same host and status, and their starts and
-    /// their ends differ by less than `resolution_ms`.
+    /// When the parts ran, for a chart. Parts share a span if they have the same host and status,
+    /// and their starts and their ends differ by less than `resolution_ms`.
     pub spans: Vec<PartSpan>,
-    /// It is 1 for up to 1,000 parts, which then share no span. It grows as needed to keep the spans to that number.
+    /// It is 1 for up to 1,000 parts, which then share no span. It grows as needed to keep the
+    /// spans to that number.
     pub resolution_ms: u64,
 }
 
@@ -63,13 +67,21 @@ impl PartsOverview {
         let mut bytes_left = COMMAND_BYTES_MAX;
         for word in words {
             let Some(left) = bytes_left.checked_sub(word.len() + 1) else {
-                command.push(format!("{}…", &word[..word.floor_char_boundary(bytes_left)]));
+                command.push(format!(
+                    "{}…",
+                    &word[..word.floor_char_boundary(bytes_left)]
+                ));
                 break;
             };
             command.push(word.to_owned());
             bytes_left = left;
         }
-        Self { command, origin, resolution_ms: 1, ..Self::default() }
+        Self {
+            command,
+            origin,
+            resolution_ms: 1,
+            ..Self::default()
+        }
     }
 
     /// Counts a part.
@@ -82,10 +94,19 @@ impl PartsOverview {
             self.add_host(host, row.run().is_some());
             let start_ms = time.started.since_ms(self.origin);
             let end_ms = start_ms.saturating_add(time.ran_ms);
-            self.add_span(PartSpan { host, status: row.status, start_ms, end_ms, first_part: row.part, parts: 1 });
+            self.add_span(PartSpan {
+                host,
+                status: row.status,
+                start_ms,
+                end_ms,
+                first_part: row.part,
+                parts: 1,
+            });
             self.limit_spans();
         }
-        let place = self.notable.partition_point(|other| rank(other) < rank(&row));
+        let place = self
+            .notable
+            .partition_point(|other| rank(other) < rank(&row));
         if place < NOTABLE_PARTS_MAX {
             self.notable.insert(place, row);
             self.notable.truncate(NOTABLE_PARTS_MAX);
@@ -103,9 +124,16 @@ impl PartsOverview {
     fn add_span(&mut self, span: PartSpan) {
         let resolution_ms = self.resolution_ms.max(1);
         let key = |span: &PartSpan| {
-            // Parts of one batch often start in the same millisecond. They keep their own spans while there is room.
+            // Parts of one batch often start in the same millisecond. They keep their own spans
+            // while there is room.
             let part = (resolution_ms == 1).then_some(span.first_part);
-            (span.host, span.status, span.start_ms / resolution_ms, span.end_ms / resolution_ms, part)
+            (
+                span.host,
+                span.status,
+                span.start_ms / resolution_ms,
+                span.end_ms / resolution_ms,
+                part,
+            )
         };
         match self.spans.binary_search_by_key(&key(&span), key) {
             Ok(place) => {
@@ -151,27 +179,56 @@ mod tests {
     fn spans_are_bounded_and_cover_every_part() {
         let mut overview = PartsOverview::new(TimeMs(50), std::iter::empty());
         let row = |part: u32| PartRow {
-            status: if part == 77_777 { PartStatus::Failed } else { PartStatus::Done },
+            status: if part == 77_777 {
+                PartStatus::Failed
+            } else {
+                PartStatus::Done
+            },
             host: Some(NodeId((part % 5).into())),
-            time: Some(PartTime { started: TimeMs(50 + u64::from(part) * 7), ran_ms: u64::from(part % 13) * 40 }),
+            time: Some(PartTime {
+                started: TimeMs(50 + u64::from(part) * 7),
+                ran_ms: u64::from(part % 13) * 40,
+            }),
             ..PartRow::queued(part)
         };
         for part in 0..100_000 {
             overview.add(row(part));
         }
-        assert!((SPANS_MAX / 4..=SPANS_MAX).contains(&overview.spans.len()), "{}", overview.spans.len());
-        assert_eq!(overview.spans.iter().map(|span| span.parts).sum::<u32>(), 100_000);
-        let failed: Vec<_> = overview.spans.iter().filter(|span| span.status == PartStatus::Failed).collect();
-        assert_eq!((failed.len(), failed[0].first_part, failed[0].start_ms), (1, 77_777, 77_777 * 7));
+        assert!(
+            (SPANS_MAX / 4..=SPANS_MAX).contains(&overview.spans.len()),
+            "{}",
+            overview.spans.len()
+        );
+        assert_eq!(
+            overview.spans.iter().map(|span| span.parts).sum::<u32>(),
+            100_000
+        );
+        let failed: Vec<_> = overview
+            .spans
+            .iter()
+            .filter(|span| span.status == PartStatus::Failed)
+            .collect();
+        assert_eq!(
+            (failed.len(), failed[0].first_part, failed[0].start_ms),
+            (1, 77_777, 77_777 * 7)
+        );
         assert_eq!(overview.notable[0].part, 77_777);
     }
 
     #[test]
     fn simultaneous_parts_of_a_small_task_have_their_own_spans() {
         let mut overview = PartsOverview::new(TimeMs(0), std::iter::empty());
-        let time = Some(PartTime { started: TimeMs(5), ran_ms: 9 });
+        let time = Some(PartTime {
+            started: TimeMs(5),
+            ran_ms: 9,
+        });
         for part in 0..3 {
-            overview.add(PartRow { status: PartStatus::Running, host: Some(NodeId(1)), time, ..PartRow::queued(part) });
+            overview.add(PartRow {
+                status: PartStatus::Running,
+                host: Some(NodeId(1)),
+                time,
+                ..PartRow::queued(part)
+            });
         }
         assert_eq!(overview.spans.len(), 3);
     }
@@ -179,7 +236,8 @@ mod tests {
     #[test]
     fn long_command_is_cut_between_characters() {
         let script = "é".repeat(COMMAND_BYTES_MAX);
-        let command = PartsOverview::new(TimeMs(0), ["sh", script.as_str(), "more"].into_iter()).command;
+        let command =
+            PartsOverview::new(TimeMs(0), ["sh", script.as_str(), "more"].into_iter()).command;
         assert_eq!(command.len(), 2);
         assert!(command[1].ends_with("é…") && command[1].len() <= COMMAND_BYTES_MAX + "…".len());
     }

@@ -1,5 +1,5 @@
-//! Three-state (trinary) quorum. The fractions of READY, CONFLICT and TRANSIT agents determine the orchestrator's next
-//! step.
+//! Three-state (trinary) quorum. The fractions of READY, CONFLICT and TRANSIT agents determine the
+//! orchestrator's next step.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -18,7 +18,9 @@ pub struct TrinaryCounts {
 impl TrinaryCounts {
     /// Returns the total number of enrolled agents.
     pub fn enrolled(&self) -> u64 {
-        self.ready.saturating_add(self.conflict).saturating_add(self.transit)
+        self.ready
+            .saturating_add(self.conflict)
+            .saturating_add(self.transit)
     }
 
     /// Returns the number of agents whose result is known: ready or in conflict.
@@ -40,7 +42,11 @@ pub struct QuorumRates {
 
 impl Default for QuorumRates {
     fn default() -> Self {
-        Self { ready_min: 0.95, conflict_max: 0.05, transit_max: 0.10 }
+        Self {
+            ready_min: 0.95,
+            conflict_max: 0.05,
+            transit_max: 0.10,
+        }
     }
 }
 
@@ -56,7 +62,8 @@ pub enum QuorumDecision {
     ResolveConflicts,
     /// Too many agents are still in transit.
     Wait {
-        /// Time to wait, in microseconds. It is a quantile of the time that the outstanding agents still need.
+        /// Time to wait, in microseconds. It is a quantile of the time that the outstanding agents
+        /// still need.
         wait_us: i64,
     },
     /// None of the other cases applies. Retry with new lead times.
@@ -76,14 +83,21 @@ pub enum QuorumError {
 
 /// Returns the first decision that applies, in this order: proceed, resolve conflicts, wait, retry.
 ///
-/// `remaining_us` is the estimated time until the agents in TRANSIT are ready. It becomes the wait time.
+/// `remaining_us` is the estimated time until the agents in TRANSIT are ready. It becomes the wait
+/// time.
 ///
 /// # Errors
 /// Returns a [`QuorumError`] if no agent is enrolled or a threshold is not between 0 and 1.
-pub fn decide(counts: &TrinaryCounts, rates: &QuorumRates, remaining_us: i64) -> Result<QuorumDecision, QuorumError> {
-    for (field, value) in
-        [("ready_min", rates.ready_min), ("conflict_max", rates.conflict_max), ("transit_max", rates.transit_max)]
-    {
+pub fn decide(
+    counts: &TrinaryCounts,
+    rates: &QuorumRates,
+    remaining_us: i64,
+) -> Result<QuorumDecision, QuorumError> {
+    for (field, value) in [
+        ("ready_min", rates.ready_min),
+        ("conflict_max", rates.conflict_max),
+        ("transit_max", rates.transit_max),
+    ] {
         if !(0.0..=1.0).contains(&value) {
             return Err(QuorumError::Rate { field, value });
         }
@@ -96,15 +110,21 @@ pub fn decide(counts: &TrinaryCounts, rates: &QuorumRates, remaining_us: i64) ->
     let ready = rate(counts.ready);
     let conflict = rate(counts.conflict);
     let transit = rate(counts.transit);
-    Ok(if ready >= rates.ready_min && conflict <= rates.conflict_max {
-        QuorumDecision::Proceed { confidence: ready - conflict / 2.0 }
-    } else if conflict > rates.conflict_max {
-        QuorumDecision::ResolveConflicts
-    } else if transit > rates.transit_max {
-        QuorumDecision::Wait { wait_us: remaining_us.max(0) }
-    } else {
-        QuorumDecision::Retry
-    })
+    Ok(
+        if ready >= rates.ready_min && conflict <= rates.conflict_max {
+            QuorumDecision::Proceed {
+                confidence: ready - conflict / 2.0,
+            }
+        } else if conflict > rates.conflict_max {
+            QuorumDecision::ResolveConflicts
+        } else if transit > rates.transit_max {
+            QuorumDecision::Wait {
+                wait_us: remaining_us.max(0),
+            }
+        } else {
+            QuorumDecision::Retry
+        },
+    )
 }
 
 #[cfg(test)]
@@ -116,15 +136,45 @@ mod tests {
     #[test]
     fn decide_validates_input_and_prioritises_conflicts() {
         let rates = QuorumRates::default();
-        assert_eq!(decide(&TrinaryCounts::default(), &rates, 0), Err(QuorumError::NoneEnrolled));
-        let torn = TrinaryCounts { ready: 50, conflict: 10, transit: 40 };
-        assert_eq!(decide(&torn, &rates, 7), Ok(QuorumDecision::ResolveConflicts));
-        let slow = TrinaryCounts { ready: 80, conflict: 0, transit: 20 };
-        assert_eq!(decide(&slow, &rates, 7), Ok(QuorumDecision::Wait { wait_us: 7 }));
-        let almost = TrinaryCounts { ready: 92, conflict: 2, transit: 6 };
+        assert_eq!(
+            decide(&TrinaryCounts::default(), &rates, 0),
+            Err(QuorumError::NoneEnrolled)
+        );
+        let torn = TrinaryCounts {
+            ready: 50,
+            conflict: 10,
+            transit: 40,
+        };
+        assert_eq!(
+            decide(&torn, &rates, 7),
+            Ok(QuorumDecision::ResolveConflicts)
+        );
+        let slow = TrinaryCounts {
+            ready: 80,
+            conflict: 0,
+            transit: 20,
+        };
+        assert_eq!(
+            decide(&slow, &rates, 7),
+            Ok(QuorumDecision::Wait { wait_us: 7 })
+        );
+        let almost = TrinaryCounts {
+            ready: 92,
+            conflict: 2,
+            transit: 6,
+        };
         assert_eq!(decide(&almost, &rates, 7), Ok(QuorumDecision::Retry));
-        let bad = QuorumRates { ready_min: f64::NAN, ..rates };
-        assert!(matches!(decide(&slow, &bad, 0), Err(QuorumError::Rate { field: "ready_min", .. })));
+        let bad = QuorumRates {
+            ready_min: f64::NAN,
+            ..rates
+        };
+        assert!(matches!(
+            decide(&slow, &bad, 0),
+            Err(QuorumError::Rate {
+                field: "ready_min",
+                ..
+            })
+        ));
     }
 
     proptest! {

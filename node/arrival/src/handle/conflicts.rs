@@ -1,4 +1,5 @@
-//! `ArrivalHandle` methods for conflict resolution. They apply to the agents that this node hosts or leads.
+//! `ArrivalHandle` methods for conflict resolution. They apply to the agents that this node hosts
+//! or leads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,15 +15,20 @@ use crate::host::context_hash;
 use crate::refusal::EventError;
 
 impl ArrivalHandle {
-    /// Queues a report of a suspected wrong answer. If the queue is full, the report is dropped and a counter is
-    /// incremented.
+    /// Queues a report of a suspected wrong answer. If the queue is full, the report is dropped and
+    /// a counter is incremented.
     pub fn suspect(&self, suspicion: Suspicion) {
         self.0.shared.suspect(suspicion);
     }
 
-    /// Dequeues suspected wrong answers of the given kind. Returns at most one report's worth per accused host.
+    /// Dequeues suspected wrong answers of the given kind. Returns at most one report's worth per
+    /// accused host.
     #[must_use]
-    pub fn take_suspicions(&self, kind: ReportKind, host_of: impl Fn(AgentId) -> Option<NodeId>) -> Vec<Suspicion> {
+    pub fn take_suspicions(
+        &self,
+        kind: ReportKind,
+        host_of: impl Fn(AgentId) -> Option<NodeId>,
+    ) -> Vec<Suspicion> {
         self.0.shared.outbox().take(kind, host_of)
     }
 
@@ -41,10 +47,14 @@ impl ArrivalHandle {
         context_hash(chain, &self.0.shared.rules())
     }
 
-    /// Reloads the event rules from the ledger, which updates the context hash of the hosted agents.
+    /// Reloads the event rules from the ledger, which updates the context hash of the hosted
+    /// agents.
     pub fn reload_context(&self, agents: &[AgentId]) -> Result<(), EventError> {
         let harness = self.harness();
-        for agent in agents.iter().filter(|agent| harness.has(**agent, Fault::WrongContext)) {
+        for agent in agents
+            .iter()
+            .filter(|agent| harness.has(**agent, Fault::WrongContext))
+        {
             harness.set_fault(*agent, None);
         }
         self.refresh_rules()

@@ -1,4 +1,5 @@
-//! `ArrivalHandle` methods for the programs of subscribers. A request is one input, however many agents it covers.
+//! `ArrivalHandle` methods for the programs of subscribers. A request is one input, however many
+//! agents it covers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use super::super::programs::{DeliveredNotice, Programs, SubscriberError};
 use super::super::thread::Input;
 use super::ArrivalHandle;
 
-/// A poll waits at least this long, so that the thread can answer with the notices that are already due.
+/// A poll waits at least this long, so that the thread can answer with the notices that are already
+/// due.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 
 /// Reports a broken connection, which drops the poll before it has returned.
@@ -24,7 +26,13 @@ impl Drop for OpenPoll<'_> {
     fn drop(&mut self) {
         let Some(session) = self.session else { return };
         // If the queue is full, the session ends after its idle timeout instead.
-        if self.handle.0.inputs.try_send(Input::Subscriber(SubscriberInput::Disconnected(session))).is_err() {
+        if self
+            .handle
+            .0
+            .inputs
+            .try_send(Input::Subscriber(SubscriberInput::Disconnected(session)))
+            .is_err()
+        {
             self.handle.0.shared.count("inputs_full");
         }
     }
@@ -36,7 +44,8 @@ impl ArrivalHandle {
         drop(self.0.shared.programs.set(programs));
     }
 
-    /// Waits up to `wait` for a session's notices after number `after`. A newer poll of the session ends this one.
+    /// Waits up to `wait` for a session's notices after number `after`. A newer poll of the session
+    /// ends this one.
     ///
     /// # Errors
     /// Fails if the thread's queue is full, or the token has too many sessions.
@@ -47,11 +56,22 @@ impl ArrivalHandle {
         wait: Duration,
     ) -> Result<Vec<DeliveredNotice>, SubscriberError> {
         // Declared first, so that the channel is already closed when it reports.
-        let mut open = OpenPoll { handle: self, session: None };
+        let mut open = OpenPoll {
+            handle: self,
+            session: None,
+        };
         let (answer, answered) = oneshot::channel();
         let wait_us = i64::try_from(wait.as_micros()).unwrap_or(i64::MAX);
-        let poll = SubscriberInput::Poll { session, after, wait_us, answer };
-        self.0.inputs.try_send(Input::Subscriber(poll)).map_err(|_| SubscriberError::Busy)?;
+        let poll = SubscriberInput::Poll {
+            session,
+            after,
+            wait_us,
+            answer,
+        };
+        self.0
+            .inputs
+            .try_send(Input::Subscriber(poll))
+            .map_err(|_| SubscriberError::Busy)?;
         open.session.replace(session);
         let outcome = tokio::time::timeout(wait.max(WAIT_MIN), answered).await;
         open.session.take();
@@ -66,8 +86,18 @@ impl ArrivalHandle {
     ///
     /// # Errors
     /// Fails if the thread's queue is full.
-    pub async fn submit_reports(&self, session: SessionId, reports: Vec<Report>) -> Result<(), SubscriberError> {
-        let input = |applied| Input::Subscriber(SubscriberInput::Reports { session, reports, applied });
+    pub async fn submit_reports(
+        &self,
+        session: SessionId,
+        reports: Vec<Report>,
+    ) -> Result<(), SubscriberError> {
+        let input = |applied| {
+            Input::Subscriber(SubscriberInput::Reports {
+                session,
+                reports,
+                applied,
+            })
+        };
         self.ask(input).await.map_err(|_| SubscriberError::Busy)
     }
 }

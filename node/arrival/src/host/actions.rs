@@ -1,13 +1,16 @@
-//! Attached agents in actions. Connects the [`Subscribers`] state machine to the programs' polls, to the agents' slots,
-//! and to the records of reliability and participation.
+//! Attached agents in actions. Connects the [`Subscribers`] state machine to the programs' polls,
+//! to the agents' slots, and to the records of reliability and participation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesh30k_api::events::ON_TIME_US;
-use mesh30k_arrival_core::event::{EventId, HostMessage, HostPrepare, Miss, MissReason, SignedEvent};
+use mesh30k_arrival_core::event::{
+    EventId, HostMessage, HostPrepare, Miss, MissReason, SignedEvent,
+};
 use mesh30k_arrival_core::hosted::{
-    AttachedAgents, Handler, HostTime, Progress, Report, SessionId, SessionNotice, Subscribers, TooManySessions,
+    AttachedAgents, Handler, HostTime, Progress, Report, SessionId, SessionNotice, Subscribers,
+    TooManySessions,
 };
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AccountId, AgentId};
@@ -71,15 +74,29 @@ enum Files {
 impl Action {
     fn new(signed: &SignedEvent) -> Self {
         let caller = KeyPolicy::single(signed.authority()).account();
-        let files = if signed.event.context.is_some() { Files::NotRequested } else { Files::Absent };
-        Self { signed: Arc::new(signed.clone()), caller, files, unreported: Vec::new() }
+        let files = if signed.event.context.is_some() {
+            Files::NotRequested
+        } else {
+            Files::Absent
+        };
+        Self {
+            signed: Arc::new(signed.clone()),
+            caller,
+            files,
+            unreported: Vec::new(),
+        }
     }
 
     fn context(&self) -> Option<&dyn StagedContext> {
-        if let Files::Ready(staged) = &self.files { Some(staged.as_ref()) } else { None }
+        if let Files::Ready(staged) = &self.files {
+            Some(staged.as_ref())
+        } else {
+            None
+        }
     }
 
-    /// Returns the unreported steps once their changes of context are on disk, so that no crash can undo a report.
+    /// Returns the unreported steps once their changes of context are on disk, so that no crash can
+    /// undo a report.
     fn take_reportable(&mut self) -> Vec<(AgentId, Progress)> {
         if self.unreported.is_empty() || self.context().is_some_and(|staged| !staged.is_saved()) {
             return Vec::new();
@@ -89,11 +106,16 @@ impl Action {
 
     /// Returns the result of fetching the context, once.
     fn take_fetched(&mut self) -> Option<Result<(), Miss>> {
-        let Files::Fetching(fetch) = &mut self.files else { return None };
+        let Files::Fetching(fetch) = &mut self.files else {
+            return None;
+        };
         let fetched = match fetch.try_recv() {
             Ok(fetched) => fetched,
             Err(TryRecvError::Empty) => return None,
-            Err(TryRecvError::Closed) => Err(Miss::new(MissReason::ContextUnavailable, "the transfer was interrupted")),
+            Err(TryRecvError::Closed) => Err(Miss::new(
+                MissReason::ContextUnavailable,
+                "the transfer was interrupted",
+            )),
         };
         self.files = Files::Absent;
         Some(fetched.map(|staged| self.files = Files::Ready(staged)))
@@ -102,7 +124,11 @@ impl Action {
 
 impl Actions {
     pub(super) fn new() -> Self {
-        Self { subscribers: Subscribers::new(monotonic_us()), events: BTreeMap::new(), polls: BTreeMap::new() }
+        Self {
+            subscribers: Subscribers::new(monotonic_us()),
+            events: BTreeMap::new(),
+            polls: BTreeMap::new(),
+        }
     }
 
     /// Returns the first copy of an action that arrived.
@@ -112,26 +138,39 @@ impl Actions {
 
     /// Returns the time of the next timer (wall clock).
     pub(super) fn next_wakeup_us(&self, context: &Context) -> Option<i64> {
-        self.subscribers.next_wakeup().map(|at| context.clock.now().wall_at(at))
+        self.subscribers
+            .next_wakeup()
+            .map(|at| context.clock.now().wall_at(at))
     }
 
     fn answer_polls(&mut self, now: &Now) {
         for session in self.subscribers.take_notified() {
-            let Some(poll) = self.polls.remove(&session).filter(|poll| !poll.is_closed()) else { continue };
+            let Some(poll) = self.polls.remove(&session).filter(|poll| !poll.is_closed()) else {
+                continue;
+            };
             let notices = self.subscribers.deliver(host_time(now), session);
             if notices.is_empty() {
                 self.polls.insert(session, poll);
                 continue;
             }
             // If the poll has just ended, the session's next poll gets the same notices.
-            drop(poll.send(Ok(notices.into_iter().filter_map(|notice| self.with_event(notice)).collect())));
+            drop(
+                poll.send(Ok(notices
+                    .into_iter()
+                    .filter_map(|notice| self.with_event(notice))
+                    .collect())),
+            );
         }
     }
 
     fn with_event(&self, notice: SessionNotice) -> Option<DeliveredNotice> {
         let action = self.events.get(&notice.event)?;
         let context = action.context().map(|staged| staged.path().to_owned());
-        Some(DeliveredNotice { notice, signed: action.signed.clone(), context })
+        Some(DeliveredNotice {
+            notice,
+            signed: action.signed.clone(),
+            context,
+        })
     }
 }
 
@@ -148,24 +187,46 @@ impl AttachedAgents for Agents<'_> {
             return Err(reason.into());
         }
         if self.context.clock.now().bound_us.is_none() {
-            return Err(Miss::new(MissReason::NotReady, "its node's clock is not synchronised yet"));
+            return Err(Miss::new(
+                MissReason::NotReady,
+                "its node's clock is not synchronised yet",
+            ));
         }
         let action = self.events.get(&event).ok_or(MissReason::NotReady)?;
-        // The signature decides who acts, not the cluster lead. Only the class may have changed since the selection.
+        // The signature decides who acts, not the cluster lead. Only the class may have changed
+        // since the selection.
         let event = &action.signed.event;
-        let record = self.context.topology.roster().agents.get(&agent).ok_or(MissReason::NoProgram)?;
+        let record = self
+            .context
+            .topology
+            .roster()
+            .agents
+            .get(&agent)
+            .ok_or(MissReason::NoProgram)?;
         let is_listed = event.agents.is_empty() || event.agents.binary_search(&agent).is_ok();
         let is_capable = record.capabilities.0 & event.capabilities == event.capabilities;
         if !(is_listed && is_capable && event.scope.covers(agent, record.cluster)) {
-            return Err(Miss::new(MissReason::NotSubscribed, "the event does not select it"));
+            return Err(Miss::new(
+                MissReason::NotSubscribed,
+                "the event does not select it",
+            ));
         }
-        self.context.shared.programs.get().ok_or(MissReason::NoProgram)?.handler(agent, event, &action.caller)
+        self.context
+            .shared
+            .programs
+            .get()
+            .ok_or(MissReason::NoProgram)?
+            .handler(agent, event, &action.caller)
     }
 
     fn switch(&self, event: EventId, agent: AgentId) -> Result<TimeUs, Miss> {
         // Another agent may have taken the id since the admission.
         self.admit(event, agent)?;
-        self.events.get(&event).and_then(Action::context).ok_or(MissReason::ContextUnavailable)?.switch(agent)?;
+        self.events
+            .get(&event)
+            .and_then(Action::context)
+            .ok_or(MissReason::ContextUnavailable)?
+            .switch(agent)?;
         Ok(self.context.clock.now().mesh)
     }
 }
@@ -173,14 +234,25 @@ impl AttachedAgents for Agents<'_> {
 impl Host {
     /// Applies a message to the attached agents. The slots must have handled it already.
     pub(super) fn notify_programs(&mut self, context: &Context, now: &Now, message: &HostMessage) {
-        let Actions { subscribers, events, .. } = &mut self.actions;
+        let Actions {
+            subscribers,
+            events,
+            ..
+        } = &mut self.actions;
         match message {
-            HostMessage::Stage(signed) if signed.event.is_action() && self.agents.is_staged(signed.event.id) => {
-                events.entry(signed.event.id).or_insert_with(|| Action::new(signed));
+            HostMessage::Stage(signed)
+                if signed.event.is_action() && self.agents.is_staged(signed.event.id) =>
+            {
+                events
+                    .entry(signed.event.id)
+                    .or_insert_with(|| Action::new(signed));
             }
             HostMessage::Prepare(prepare) => self.enrol(context, now, prepare),
             HostMessage::Cancel { cluster, event } => {
-                subscribers.cancel(*event, context.topology.records_of(*cluster).map(|agent| agent.id));
+                subscribers.cancel(
+                    *event,
+                    context.topology.records_of(*cluster).map(|agent| agent.id),
+                );
                 if let Some(action) = events.get_mut(event)
                     && action.unreported.is_empty()
                     && !subscribers.is_active(*event)
@@ -194,10 +266,18 @@ impl Host {
     }
 
     fn enrol(&mut self, context: &Context, now: &Now, prepare: &HostPrepare) {
-        let Some(action) = self.actions.events.get_mut(&prepare.event) else { return };
+        let Some(action) = self.actions.events.get_mut(&prepare.event) else {
+            return;
+        };
         let event = &action.signed.event;
-        for entry in prepare.entries.iter().filter(|entry| self.agents.has_program_slot(event.id, entry.agent)) {
-            self.actions.subscribers.enrol(host_time(now), event, entry.agent);
+        for entry in prepare
+            .entries
+            .iter()
+            .filter(|entry| self.agents.has_program_slot(event.id, entry.agent))
+        {
+            self.actions
+                .subscribers
+                .enrol(host_time(now), event, entry.agent);
             if matches!(action.files, Files::NotRequested)
                 && let Some(programs) = context.shared.programs.get()
                 && programs.handler(entry.agent, event, &action.caller).is_ok()
@@ -211,7 +291,9 @@ impl Host {
 
     /// Stops the programs of frozen and quarantined agents.
     pub(super) fn stop_actions(&mut self, context: &Context, now: &Now) {
-        self.actions.subscribers.stop(now.mesh, |agent| stop_reason(context, &self.frozen, agent).map(Miss::from));
+        self.actions.subscribers.stop(now.mesh, |agent| {
+            stop_reason(context, &self.frozen, agent).map(Miss::from)
+        });
     }
 
     /// Handles a program's request. Call [`Self::poll`] afterwards.
@@ -221,9 +303,16 @@ impl Host {
             self.poll_actions(context);
         }
         let now = context.clock.now();
-        let Actions { subscribers, polls, .. } = &mut self.actions;
+        let Actions {
+            subscribers, polls, ..
+        } = &mut self.actions;
         match input {
-            SubscriberInput::Poll { session, after, wait_us, answer } => {
+            SubscriberInput::Poll {
+                session,
+                after,
+                wait_us,
+                answer,
+            } => {
                 if let Err(error) = subscribers.on_poll(now.mesh, session, after, wait_us) {
                     drop(answer.send(Err(error)));
                 } else if let Some(replaced) = polls.insert(session, answer) {
@@ -235,7 +324,11 @@ impl Host {
                     subscribers.on_disconnect(now.mesh, session);
                 }
             }
-            SubscriberInput::Reports { session, reports, applied } => {
+            SubscriberInput::Reports {
+                session,
+                reports,
+                applied,
+            } => {
                 for report in &reports {
                     subscribers.on_report(host_time(&now), session, report);
                 }
@@ -244,12 +337,18 @@ impl Host {
         }
     }
 
-    /// Runs the due timers, answers the polls that have notices, and passes the observed steps to the slots.
+    /// Runs the due timers, answers the polls that have notices, and passes the observed steps to
+    /// the slots.
     pub(super) fn poll_actions(&mut self, context: &Context) {
         let now = context.clock.now();
-        self.agents.set_mesh_offset_us(now.mesh.since_us(TimeUs(now.wall_us)));
+        self.agents
+            .set_mesh_offset_us(now.mesh.since_us(TimeUs(now.wall_us)));
         self.agents.set_clock_bound_us(now.bound_us);
-        let Actions { subscribers, events, polls } = &mut self.actions;
+        let Actions {
+            subscribers,
+            events,
+            polls,
+        } = &mut self.actions;
         events.retain(|event, _| self.agents.is_staged(*event));
         for (event, action) in events.iter_mut() {
             if let Some(result) = action.take_fetched() {
@@ -257,8 +356,16 @@ impl Host {
             }
         }
         subscribers.set_has_mesh_time(now.bound_us.is_some());
-        for ended in subscribers.poll(now.mesh, &Agents { context, frozen: &self.frozen, events }) {
-            // A step of mesh time can end a session whose poll is open. The program then polls again.
+        for ended in subscribers.poll(
+            now.mesh,
+            &Agents {
+                context,
+                frozen: &self.frozen,
+                events,
+            },
+        ) {
+            // A step of mesh time can end a session whose poll is open. The program then polls
+            // again.
             if let Some(poll) = polls.remove(&ended) {
                 drop(poll.send(Ok(Vec::new())));
             }
@@ -272,7 +379,8 @@ impl Host {
         }
         for (event, action) in &mut self.actions.events {
             for (agent, progress) in action.take_reportable() {
-                self.agents.on_progress(now.wall_us, *event, agent, progress);
+                self.agents
+                    .on_progress(now.wall_us, *event, agent, progress);
             }
         }
     }
@@ -322,7 +430,10 @@ fn record(shared: &Shared, now: &Now, action: &Action, agent: AgentId, progress:
             );
             shared.participation().on_missed(event.id, miss.reason);
             if let Some(staged) = action.context()
-                && matches!(miss.reason, MissReason::Refused | MissReason::Conflict | MissReason::Failed)
+                && matches!(
+                    miss.reason,
+                    MissReason::Refused | MissReason::Conflict | MissReason::Failed
+                )
             {
                 staged.decline(agent);
             }
@@ -340,7 +451,11 @@ const fn is_unreliable(reason: MissReason) -> bool {
 }
 
 fn host_time(now: &Now) -> HostTime {
-    HostTime { mesh: now.mesh, wall_us: now.wall_us, monotonic_us: monotonic_us() }
+    HostTime {
+        mesh: now.mesh,
+        wall_us: now.wall_us,
+        monotonic_us: monotonic_us(),
+    }
 }
 
 #[cfg(test)]
@@ -376,10 +491,15 @@ mod tests {
 
     #[test]
     fn switch_is_reported_only_after_it_is_saved() {
-        let chain = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
+        let chain = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash::ZERO,
+        };
         let event = EventKind::Broadcast.event(Strategy::Hold, TimeUs(1), Vec::new(), &[0; 32]);
         let mut action = Action::new(&event.sign(&chain, &SecretKey::from_seed([3; 32])));
-        action.unreported.push((AgentId(1), Progress::Started(TimeUs(1))));
+        action
+            .unreported
+            .push((AgentId(1), Progress::Started(TimeUs(1))));
         for (is_saved, reported) in [(false, 0), (true, 1), (true, 0)] {
             action.files = Files::Ready(Box::new(Switched { is_saved }));
             assert_eq!(action.take_reportable().len(), reported);

@@ -1,4 +1,5 @@
-//! The host's end of an orchestrator's direct line, which works while a coordinator or cluster lead is down.
+//! The host's end of an orchestrator's direct line, which works while a coordinator or cluster lead
+//! is down.
 
 use std::collections::BTreeMap;
 
@@ -22,27 +23,53 @@ impl Host {
         context: &mut Context,
         now: &Now,
         from: NodeId,
-        DirectOrder { event: signed, mut agents, decision }: DirectOrder,
+        DirectOrder {
+            event: signed,
+            mut agents,
+            decision,
+        }: DirectOrder,
     ) -> Result<(), Refusal> {
         context.check_event(&signed, now)?;
         let event = signed.event.id;
         // The first copy counts, because anybody who may sign events can reuse an id.
-        let orchestrator = self.actions.signed(event).unwrap_or(&signed).event.orchestrator;
+        let orchestrator = self
+            .actions
+            .signed(event)
+            .unwrap_or(&signed)
+            .event
+            .orchestrator;
         if orchestrator != Some(from) || signed.event.reach != Reach::Agents {
-            return Err(Refusal::NoRight { scope: Scope::Global });
+            return Err(Refusal::NoRight {
+                scope: Scope::Global,
+            });
         }
         agents.sort_unstable();
         agents.dedup();
         let target = LocalTimeUs(signed.event.target.0);
         let mut clusters: BTreeMap<ClusterId, Vec<PrepareEntry>> = BTreeMap::new();
-        for hosted in agents.iter().filter_map(|agent| self.list.get(agent)).filter(|hosted| hosted.is_attached()) {
-            let entry = PrepareEntry { agent: hosted.agent, slot: hosted.agent, target, start: LocalTimeUs(i64::MIN) };
+        for hosted in agents
+            .iter()
+            .filter_map(|agent| self.list.get(agent))
+            .filter(|hosted| hosted.is_attached())
+        {
+            let entry = PrepareEntry {
+                agent: hosted.agent,
+                slot: hosted.agent,
+                target,
+                start: LocalTimeUs(i64::MIN),
+            };
             clusters.entry(hosted.cluster).or_default().push(entry);
         }
         self.apply(context, now, &HostMessage::Stage(signed));
         for (cluster, entries) in clusters {
-            // Even a cancellation enrols the agents, so that a cluster lead that missed it cannot make them act.
-            let prepare = HostPrepare { cluster, event, sent_at: now.mesh, entries };
+            // Even a cancellation enrols the agents, so that a cluster lead that missed it cannot
+            // make them act.
+            let prepare = HostPrepare {
+                cluster,
+                event,
+                sent_at: now.mesh,
+                entries,
+            };
             self.apply(context, now, &HostMessage::Prepare(prepare));
             if decision == Decision::Cancel {
                 self.apply(context, now, &HostMessage::Cancel { cluster, event });
@@ -60,14 +87,21 @@ impl Host {
         let mut copies: BTreeMap<NodeId, Vec<AgentAnswer>> = BTreeMap::new();
         for answer in &reply.answers {
             if let Some(event) = answer.body.event()
-                && let Some(orchestrator) = self.actions.signed(event).and_then(|signed| signed.event.orchestrator)
+                && let Some(orchestrator) = self
+                    .actions
+                    .signed(event)
+                    .and_then(|signed| signed.event.orchestrator)
                 && self.agents.has_program_slot(event, answer.agent)
             {
                 copies.entry(orchestrator).or_default().push(answer.clone());
             }
         }
         for (orchestrator, answers) in copies {
-            let copy = HostReply { cluster: reply.cluster, host: reply.host, answers };
+            let copy = HostReply {
+                cluster: reply.cluster,
+                host: reply.host,
+                answers,
+            };
             bundles.push(orchestrator, Bundled::DirectAnswers(copy));
         }
     }

@@ -1,4 +1,5 @@
-//! Tracks which node acts as each cluster's lead, for the time in which the host's lease table is out of date.
+//! Tracks which node acts as each cluster's lead, for the time in which the host's lease table is
+//! out of date.
 
 use std::collections::BTreeMap;
 
@@ -13,33 +14,48 @@ struct Claim {
     heard_us: i64,
 }
 
-/// The newest lease that incoming messages claim for each cluster. A claim is not verified, and may be false.
+/// The newest lease that incoming messages claim for each cluster. A claim is not verified, and may
+/// be false.
 #[derive(Default)]
 pub(super) struct LeadClaims(BTreeMap<ClusterId, Claim>);
 
 impl LeadClaims {
-    /// Records a message's claim. A higher fencing token excludes lower ones for only one lease duration after its last
-    /// use, so that a false token cannot exclude the real lead for good.
+    /// Records a message's claim. A higher fencing token excludes lower ones for only one lease
+    /// duration after its last use, so that a false token cannot exclude the real lead for good.
     pub(super) fn note(&mut self, now_us: i64, cluster: ClusterId, node: NodeId, tenure: Tenure) {
-        let is_outranked = self
-            .0
-            .get(&cluster)
-            .is_some_and(|known| known.tenure > tenure && now_us.abs_diff(known.heard_us) < LEASE_US.unsigned_abs());
+        let is_outranked = self.0.get(&cluster).is_some_and(|known| {
+            known.tenure > tenure && now_us.abs_diff(known.heard_us) < LEASE_US.unsigned_abs()
+        });
         if !is_outranked {
-            self.0.insert(cluster, Claim { node, tenure, heard_us: now_us });
+            self.0.insert(
+                cluster,
+                Claim {
+                    node,
+                    tenure,
+                    heard_us: now_us,
+                },
+            );
         }
     }
 
-    /// Returns the node that gets the cluster's replies. `listed` is the current holder in the lease table. While its
-    /// own lease runs, it overrides every claim.
-    pub(super) fn lead(&self, cluster: ClusterId, listed: Option<(NodeId, Tenure)>) -> Option<NodeId> {
+    /// Returns the node that gets the cluster's replies. `listed` is the current holder in the
+    /// lease table. While its own lease runs, it overrides every claim.
+    pub(super) fn lead(
+        &self,
+        cluster: ClusterId,
+        listed: Option<(NodeId, Tenure)>,
+    ) -> Option<NodeId> {
         if let Some((lead, tenure)) = listed
             && tenure.rank == Rank::Lead
         {
             return Some(lead);
         }
         let claimed = self.0.get(&cluster).map(|claim| (claim.node, claim.tenure));
-        listed.into_iter().chain(claimed).max_by_key(|(_, tenure)| *tenure).map(|(node, _)| node)
+        listed
+            .into_iter()
+            .chain(claimed)
+            .max_by_key(|(_, tenure)| *tenure)
+            .map(|(node, _)| node)
     }
 }
 
@@ -50,12 +66,18 @@ mod tests {
 
     use super::*;
 
-    const CLUSTER: ClusterId = ClusterId { sector: SectorId(0), index: 0 };
+    const CLUSTER: ClusterId = ClusterId {
+        sector: SectorId(0),
+        index: 0,
+    };
     const LEAD: NodeId = NodeId(1);
     const FORGER: NodeId = NodeId(9);
 
     fn tenure(index: u64) -> Tenure {
-        Tenure { fencing: FencingToken::new(1, index), rank: Rank::Lead }
+        Tenure {
+            fencing: FencingToken::new(1, index),
+            rank: Rank::Lead,
+        }
     }
 
     #[test]

@@ -1,14 +1,14 @@
 //! Timer coalescing around the target time T.
 
-/// Threshold for detecting CPU contention. A timer that fires later than this suggests that many processes are waking
-/// at once.
+/// Threshold for detecting CPU contention. A timer that fires later than this suggests that many
+/// processes are waking at once.
 const CONTENTION_US: i64 = 1_000;
 
 /// The host's wake-up policy around the target time.
 ///
-/// Without CPU contention, the host wakes whenever an agent is due, but at most once per millisecond. After a late
-/// wake-up, it assumes contention and batches releases to wake less often. A batch spans at most 2 ms and is released
-/// when its last agent is due.
+/// Without CPU contention, the host wakes whenever an agent is due, but at most once per
+/// millisecond. After a late wake-up, it assumes contention and batches releases to wake less
+/// often. A batch spans at most 2 ms and is released when its last agent is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WakePolicy {
     /// All wake-ups so far were on time.
@@ -55,7 +55,10 @@ mod tests {
     #[test]
     fn late_wakeup_reduces_wakeup_rate() {
         let alone = WakePolicy::Uncontended.woken(T, T + CONTENTION_US);
-        assert_eq!((alone, alone.together_us(), alone.apart_us()), (WakePolicy::Uncontended, 0, 1_000));
+        assert_eq!(
+            (alone, alone.together_us(), alone.apart_us()),
+            (WakePolicy::Uncontended, 0, 1_000)
+        );
         let crowded = alone.woken(T, T + CONTENTION_US + 1);
         assert_eq!((crowded.together_us(), crowded.apart_us()), (2_000, 2_000));
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Digest verification. When an event asks for the hash of its input, the cluster lead computes the expected hash and
-//! checks each answer against it.
+//! Digest verification. When an event asks for the hash of its input, the cluster lead computes the
+//! expected hash and checks each answer against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +29,9 @@ impl Digests {
         }
     }
 
-    /// Filters out wrong answers and returns the rest. Wrong answers are queued for conflict reporting and are not
-    /// forwarded up the tree. `releases` are the releases that `host` has reported for the event.
+    /// Filters out wrong answers and returns the rest. Wrong answers are queued for conflict
+    /// reporting and are not forwarded up the tree. `releases` are the releases that `host` has
+    /// reported for the event.
     pub(super) fn filter_valid(
         &self,
         context: &Context,
@@ -38,23 +39,50 @@ impl Digests {
         releases: &[&AgentAnswer],
         said: &EventAnswers,
     ) -> Vec<AnswerGroup> {
-        let Some(&expected) = self.0.get(&said.event) else { return said.groups.clone() };
+        let Some(&expected) = self.0.get(&said.event) else {
+            return said.groups.clone();
+        };
         let truth = expected.to_string();
-        let (right, wrong): (Vec<_>, Vec<_>) = said.groups.iter().cloned().partition(|group| group.answer == truth);
-        // Blame the agent that actually answered, which may be a standby. Ignore agents of other hosts, because a host
-        // may report only for its own.
+        let (right, wrong): (Vec<_>, Vec<_>) = said
+            .groups
+            .iter()
+            .cloned()
+            .partition(|group| group.answer == truth);
+        // Blame the agent that actually answered, which may be a standby. Ignore agents of other
+        // hosts, because a host may report only for its own.
         let agents = &context.topology.roster().agents;
         let mut unblamed: BTreeMap<AgentId, BTreeSet<AgentId>> = BTreeMap::new();
         for release in releases {
-            if agents.get(&release.agent).is_some_and(|agent| agent.node == host) {
-                unblamed.entry(release.slot).or_default().insert(release.agent);
+            if agents
+                .get(&release.agent)
+                .is_some_and(|agent| agent.node == host)
+            {
+                unblamed
+                    .entry(release.slot)
+                    .or_default()
+                    .insert(release.agent);
             }
         }
         for group in wrong.into_iter().take(GROUPS_MAX) {
-            let text = group.answer.escape_default().take(MAX_STORED_ANSWER_BYTES).collect();
-            let observation = Observation::Digest { event: said.event, expected, said: text };
-            for agent in group.slots.iter().filter_map(|slot| unblamed.remove(slot)).flatten() {
-                context.shared.suspect(Suspicion::new(agent, observation.clone()));
+            let text = group
+                .answer
+                .escape_default()
+                .take(MAX_STORED_ANSWER_BYTES)
+                .collect();
+            let observation = Observation::Digest {
+                event: said.event,
+                expected,
+                said: text,
+            };
+            for agent in group
+                .slots
+                .iter()
+                .filter_map(|slot| unblamed.remove(slot))
+                .flatten()
+            {
+                context
+                    .shared
+                    .suspect(Suspicion::new(agent, observation.clone()));
             }
         }
         right

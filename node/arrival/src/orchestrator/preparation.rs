@@ -1,4 +1,5 @@
-//! The lead time that attached programs need. Cluster leads do not probe programs, so it comes from heartbeats.
+//! The lead time that attached programs need. Cluster leads do not probe programs, so it comes from
+//! heartbeats.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +18,16 @@ const PER_PROGRAM_US: u64 = 20_000;
 const CONTENTION_MAX_US: u64 = 3_000_000;
 /// The assumed speed at which a host fetches and unpacks a context: 10 MB/s.
 const CONTEXT_BYTES_PER_US: u64 = 10;
-/// The notice that programs get of a distant event. It lets `--in` help a program that is slower than measured.
+/// The notice that programs get of a distant event. It lets `--in` help a program that is slower
+/// than measured.
 const NOTICE_MIN_MS: u32 = 60_000;
 const NOTICE_MAX_MS: u32 = 3_600_000;
 
 /// Lead times for the programs of one action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Preparation {
-    /// A requested T must be at least this far ahead. If it is too soon for some programs, the report names them.
+    /// A requested T must be at least this far ahead. If it is too soon for some programs, the
+    /// report names them.
     pub(super) least_us: i64,
     /// The lead time if the node chooses T.
     pub(super) ample_us: i64,
@@ -34,21 +37,37 @@ pub(super) struct Preparation {
 
 impl Preparation {
     /// Estimates the lead times from the host and the work time of each program.
-    pub(super) fn of(programs: impl IntoIterator<Item = (NodeId, u64)>, context_bytes: Option<u64>) -> Self {
+    pub(super) fn of(
+        programs: impl IntoIterator<Item = (NodeId, u64)>,
+        context_bytes: Option<u64>,
+    ) -> Self {
         let mut per_host: BTreeMap<NodeId, u64> = BTreeMap::new();
         let mut slowest_us = 0;
         for (host, work_us) in programs {
             *per_host.entry(host).or_default() += 1;
-            slowest_us = slowest_us.max(if work_us == 0 { UNMEASURED_US } else { work_us.min(WORK_MAX_US) });
+            slowest_us = slowest_us.max(if work_us == 0 {
+                UNMEASURED_US
+            } else {
+                work_us.min(WORK_MAX_US)
+            });
         }
         let Some(most_on_host) = per_host.values().copied().max() else {
-            return Self { least_us: 0, ample_us: 0, notice_ms: NOTICE_MIN_MS };
+            return Self {
+                least_us: 0,
+                ample_us: 0,
+                notice_ms: NOTICE_MIN_MS,
+            };
         };
-        let contention_us = most_on_host.saturating_mul(PER_PROGRAM_US).min(CONTENTION_MAX_US);
+        let contention_us = most_on_host
+            .saturating_mul(PER_PROGRAM_US)
+            .min(CONTENTION_MAX_US);
         // Hosts also fetch from each other, so the number of copies can double in each round.
         let rounds = u64::from(per_host.len().max(1).ilog2()) + 1;
-        let transfer_us = context_bytes
-            .map_or(0, |bytes| (bytes / CONTEXT_BYTES_PER_US).saturating_mul(rounds).saturating_add(DELIVERY_US));
+        let transfer_us = context_bytes.map_or(0, |bytes| {
+            (bytes / CONTEXT_BYTES_PER_US)
+                .saturating_mul(rounds)
+                .saturating_add(DELIVERY_US)
+        });
         let ample_us = transfer_us.saturating_add(DELIVERY_US + 2 * slowest_us + contention_us);
         let notice_ms = u32::try_from((ample_us / 1_000).saturating_mul(2)).unwrap_or(u32::MAX);
         Self {
@@ -70,7 +89,9 @@ mod tests {
         assert!(of(0, None).ample_us > of(1, None).ample_us);
         assert_eq!(of(u64::MAX, None), of(WORK_MAX_US, None));
         let large = of(1, Some(1_000_000_000));
-        assert!(large.ample_us > 100_000_000 && i64::from(large.notice_ms) * 1_000 > large.ample_us);
+        assert!(
+            large.ample_us > 100_000_000 && i64::from(large.notice_ms) * 1_000 > large.ample_us
+        );
         assert_eq!(of(1, Some(u64::MAX)).notice_ms, NOTICE_MAX_MS);
     }
 }

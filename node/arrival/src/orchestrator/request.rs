@@ -27,9 +27,16 @@ pub enum Admission {
 /// A request to the orchestrator, with its reply channel.
 pub(in super::super) enum OrchestratorRequest {
     /// Plans an event without starting it.
-    Plan(Box<PlanParams>, oneshot::Sender<Result<PlanAnswer, EventError>>),
+    Plan(
+        Box<PlanParams>,
+        oneshot::Sender<Result<PlanAnswer, EventError>>,
+    ),
     /// Starts an event.
-    Start(Box<SignedEvent>, Admission, oneshot::Sender<Result<EventId, EventError>>),
+    Start(
+        Box<SignedEvent>,
+        Admission,
+        oneshot::Sender<Result<EventId, EventError>>,
+    ),
 }
 
 impl OrchestratorRequest {

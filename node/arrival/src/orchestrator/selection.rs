@@ -14,13 +14,16 @@ use super::super::refusal::EventError;
 use super::super::topology::Selection;
 use super::PlanParams;
 
-/// Maximum number of emulated agents that an action lists only because it also selects programs. Each cluster lead
-/// sends the list to each of its hosts.
+/// Maximum number of emulated agents that an action lists only because it also selects programs.
+/// Each cluster lead sends the list to each of its hosts.
 const EMULATED_LISTED_MAX: usize = 256;
 
-/// Returns the filters to put in the event. They list ids if the other filters may select too many agents.
+/// Returns the filters to put in the event. They list ids if the other filters may select too many
+/// agents.
 pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection, EventError> {
-    let PlanParams { request, directory, .. } = params;
+    let PlanParams {
+        request, directory, ..
+    } = params;
     let topology = &context.topology;
     let is_named = !request.to.is_empty();
     let needed = match (request.purpose, request.context_bytes) {
@@ -41,11 +44,14 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
         agents: directory.resolve(topology.roster(), &request.to, needed)?,
     };
     let now = context.clock.now().mesh;
-    // A live host ends the subscription of a detached id. If the ledger has one, the heartbeat may predate a new agent.
+    // A live host ends the subscription of a detached id. If the ledger has one, the heartbeat may
+    // predate a new agent.
     let may_be_reused = |agent: &AgentRecord| {
-        needed == Capabilities::ACTUATE && !context.view.is_gone(agent.cluster.sector, agent.node, now)
+        needed == Capabilities::ACTUATE
+            && !context.view.is_gone(agent.cluster.sector, agent.node, now)
     };
-    let is_wanted = |agent: &&AgentRecord| is_named || !directory.is_detached(agent.id) || may_be_reused(agent);
+    let is_wanted =
+        |agent: &&AgentRecord| is_named || !directory.is_detached(agent.id) || may_be_reused(agent);
     let wanted = topology.matching(&selection).filter(is_wanted);
     let chosen: Vec<AgentId> = match request.sample {
         Some(count) => {
@@ -56,17 +62,28 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
     };
     if chosen.is_empty() {
         let mut attached = topology.roster().agents.values().filter(is_wanted);
-        let lacks_subscriber = needed == Capabilities::ACTUATE && !attached.any(|it| it.capabilities.contains(needed));
-        return Err(if lacks_subscriber { EventError::NoSubscriber } else { EventError::EmptySet });
+        let lacks_subscriber =
+            needed == Capabilities::ACTUATE && !attached.any(|it| it.capabilities.contains(needed));
+        return Err(if lacks_subscriber {
+            EventError::NoSubscriber
+        } else {
+            EventError::EmptySet
+        });
     }
     selection.agents.clear();
     let is_everyone = topology.matching(&selection).count() == chosen.len();
     let is_explicit = is_named || request.sample.is_some();
-    // Without a list, a new cluster lead would add the programs that attached since, and the report would lack them.
-    let programs = topology.matching(&selection).filter(|it| it.capabilities.contains(Capabilities::ATTACHED)).count();
+    // Without a list, a new cluster lead would add the programs that attached since, and the report
+    // would lack them.
+    let programs = topology
+        .matching(&selection)
+        .filter(|it| it.capabilities.contains(Capabilities::ATTACHED))
+        .count();
     let emulated = chosen.len().saturating_sub(programs);
-    let pins_programs = request.purpose == Purpose::Action && programs > 0 && emulated <= EMULATED_LISTED_MAX;
-    // If there are too many agents to list, the ids of detached agents stay selected and are reported as misses.
+    let pins_programs =
+        request.purpose == Purpose::Action && programs > 0 && emulated <= EMULATED_LISTED_MAX;
+    // If there are too many agents to list, the ids of detached agents stay selected and are
+    // reported as misses.
     let needs_list = if chosen.len() <= MAX_NAMED_AGENTS {
         is_explicit || pins_programs || !is_everyone
     } else {
@@ -86,8 +103,15 @@ pub(super) fn names(params: &PlanParams, agents: &[&AgentRecord]) -> Vec<AgentNa
         return Vec::new();
     }
     // The check applies to all agents or none, and an emulated agent has no name.
-    let names: Option<BTreeSet<_>> = agents.iter().map(|agent| params.directory.name_of(agent.id)).collect();
-    names.filter(|names| names.len() <= MAX_NAMES).into_iter().flatten().collect()
+    let names: Option<BTreeSet<_>> = agents
+        .iter()
+        .map(|agent| params.directory.name_of(agent.id))
+        .collect();
+    names
+        .filter(|names| names.len() <= MAX_NAMES)
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn capabilities(request: &PlanRequest) -> Result<Capabilities, EventError> {
@@ -98,17 +122,23 @@ fn capabilities(request: &PlanRequest) -> Result<Capabilities, EventError> {
             expected: "sense, actuate, compute, infer, store, relay, review, run or attached",
         })
     };
-    request.capabilities.iter().try_fold(Capabilities(0), |all, name| Ok(all.union(parse(name)?)))
+    request
+        .capabilities
+        .iter()
+        .try_fold(Capabilities(0), |all, name| Ok(all.union(parse(name)?)))
 }
 
-/// Leaves out an agent if its host is known to be offline, or a circuit breaker isolates its cluster.
+/// Leaves out an agent if its host is known to be offline, or a circuit breaker isolates its
+/// cluster.
 fn reachable<'a>(context: &Context, agents: impl Iterator<Item = &'a AgentRecord>) -> Vec<AgentId> {
     let now = context.clock.now().mesh;
     let health = context.view.health();
     let mut gone: BTreeMap<(SectorId, NodeId), bool> = BTreeMap::new();
     let is_reachable = |agent: &&AgentRecord| {
         let sector = agent.cluster.sector;
-        let is_gone = gone.entry((sector, agent.node)).or_insert_with(|| context.view.is_gone(sector, agent.node, now));
+        let is_gone = gone
+            .entry((sector, agent.node))
+            .or_insert_with(|| context.view.is_gone(sector, agent.node, now));
         !*is_gone && health.isolation(agent.cluster).is_none()
     };
     agents.filter(is_reachable).map(|agent| agent.id).collect()

@@ -1,10 +1,11 @@
 //! Subscriptions to the sectors' lead-time reports.
 //!
-//! A node subscribes to the sectors where it votes or hosts agents. An ordinary node does so only until it is ready, so
-//! that it receives no reports while it is idle.
+//! A node subscribes to the sectors where it votes or hosts agents. An ordinary node does so only
+//! until it is ready, so that it receives no reports while it is idle.
 //!
-//! A node subscribes to all sectors only while it plans or starts events. Permanent subscriptions to all sectors would
-//! not scale: 100 nodes would send 10,000 needless reports a second, and each would stay connected to all others.
+//! A node subscribes to all sectors only while it plans or starts events. Permanent subscriptions
+//! to all sectors would not scale: 100 nodes would send 10,000 needless reports a second, and each
+//! would stay connected to all others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +15,14 @@ use super::super::context::Context;
 use super::super::view::Now;
 use super::super::wire::Message;
 
-/// Renewal interval of a subscription. The next constant is the shorter retry interval, used until the first report
-/// arrives.
+/// Renewal interval of a subscription. The next constant is the shorter retry interval, used until
+/// the first report arrives.
 const WATCH_AGAIN_US: i64 = 10_000_000;
 const WATCH_FIRST_US: i64 = 500_000;
 /// A node stays subscribed to all sectors for this long after a plan or start request.
 const WATCH_ALL_US: i64 = 60_000_000;
-/// Maximum age of a report for planning. Reports arrive every second while their contents change, and otherwise every
-/// 15 seconds.
+/// Maximum age of a report for planning. Reports arrive every second while their contents change,
+/// and otherwise every 15 seconds.
 const FRESH_US: i64 = 18_000_000;
 
 /// Subscription state per sector. Times are wall-clock microseconds.
@@ -45,8 +46,8 @@ impl Subscriptions {
         self.all_until_us = now.wall_us.saturating_add(WATCH_ALL_US);
     }
 
-    /// Subscribes to new coordinators immediately and renews existing subscriptions when due. Returns the subscribed
-    /// sectors.
+    /// Subscribes to new coordinators immediately and renews existing subscriptions when due.
+    /// Returns the subscribed sectors.
     pub(super) fn refresh(&mut self, context: &mut Context, now: &Now) -> BTreeSet<SectorId> {
         let topology = &context.topology;
         let sectors: BTreeSet<SectorId> = if now.wall_us < self.all_until_us {
@@ -61,14 +62,29 @@ impl Subscriptions {
         self.missed.retain(|sector| sectors.contains(sector));
         self.machines.retain(|sector, _| sectors.contains(sector));
         for sector in sectors.iter().copied() {
-            self.machines.entry(sector).or_insert_with(|| topology.machines_of(sector));
-            let Some(coordinator) = context.view.coordinator(sector) else { continue };
+            self.machines
+                .entry(sector)
+                .or_insert_with(|| topology.machines_of(sector));
+            let Some(coordinator) = context.view.coordinator(sector) else {
+                continue;
+            };
             let asked = self.asked.get(&sector);
             if asked.is_none_or(|(node, at)| *node != coordinator || *at <= now.wall_us) {
                 let wants_report = !self.heard.contains_key(&sector);
-                let again_us = if wants_report { WATCH_FIRST_US } else { WATCH_AGAIN_US };
-                self.asked.insert(sector, (coordinator, now.wall_us.saturating_add(again_us)));
-                context.transport.send(coordinator, Message::Watch { sector, wants_report });
+                let again_us = if wants_report {
+                    WATCH_FIRST_US
+                } else {
+                    WATCH_AGAIN_US
+                };
+                self.asked
+                    .insert(sector, (coordinator, now.wall_us.saturating_add(again_us)));
+                context.transport.send(
+                    coordinator,
+                    Message::Watch {
+                        sector,
+                        wants_report,
+                    },
+                );
             }
         }
         sectors
@@ -76,8 +92,8 @@ impl Subscriptions {
 
     /// Records a sector's report. Returns `false` if the report should be ignored.
     ///
-    /// An empty report is ignored while an earlier one is still fresh, because a new coordinator's first report is
-    /// always empty.
+    /// An empty report is ignored while an earlier one is still fresh, because a new coordinator's
+    /// first report is always empty.
     pub(super) fn on_report(&mut self, sector: SectorId, agents: u32, now_us: i64) -> bool {
         if agents == 0 && self.is_fresh(sector, now_us) {
             return false;
@@ -92,13 +108,18 @@ impl Subscriptions {
         self.machines.clear();
     }
 
-    /// Marks all sectors without a fresh report as timed out. Requests do not wait for these sectors until they report
-    /// again.
+    /// Marks all sectors without a fresh report as timed out. Requests do not wait for these
+    /// sectors until they report again.
     ///
-    /// Otherwise a start request would repeat the wait of its plan request, and the event would always miss its target
-    /// time.
+    /// Otherwise a start request would repeat the wait of its plan request, and the event would
+    /// always miss its target time.
     pub(super) fn give_up(&mut self, now_us: i64) {
-        self.missed = self.machines.keys().copied().filter(|sector| !self.is_fresh(*sector, now_us)).collect();
+        self.missed = self
+            .machines
+            .keys()
+            .copied()
+            .filter(|sector| !self.is_fresh(*sector, now_us))
+            .collect();
     }
 
     pub(super) fn awaits(&self, sector: SectorId, now_us: i64) -> bool {
@@ -106,7 +127,9 @@ impl Subscriptions {
     }
 
     pub(super) fn is_fresh(&self, sector: SectorId, now_us: i64) -> bool {
-        self.heard.get(&sector).is_some_and(|at| now_us.saturating_sub(*at) <= FRESH_US)
+        self.heard
+            .get(&sector)
+            .is_some_and(|at| now_us.saturating_sub(*at) <= FRESH_US)
     }
 
     /// Returns the number of non-human agents in the subscribed sectors.
@@ -132,12 +155,18 @@ mod tests {
     #[test]
     fn lost_sector_is_awaited_once_per_outage() {
         let sector = SectorId(1);
-        let mut subscriptions = Subscriptions { machines: [(sector, 9)].into(), ..Subscriptions::default() };
+        let mut subscriptions = Subscriptions {
+            machines: [(sector, 9)].into(),
+            ..Subscriptions::default()
+        };
         assert!(subscriptions.awaits(sector, 0));
         subscriptions.give_up(0);
         assert!(!subscriptions.awaits(sector, 0));
         subscriptions.on_report(sector, 9, 0);
-        assert_eq!([FRESH_US, FRESH_US + 1].map(|now_us| subscriptions.awaits(sector, now_us)), [false, true]);
+        assert_eq!(
+            [FRESH_US, FRESH_US + 1].map(|now_us| subscriptions.awaits(sector, now_us)),
+            [false, true]
+        );
     }
 
     #[test]

@@ -40,10 +40,13 @@ impl Counts {
     }
 
     pub(super) fn of_rows(rows: &[EventAgentRow]) -> Self {
-        let count =
-            |is_counted: &dyn Fn(&EventAgentRow) -> bool| rows.iter().filter(|row| is_counted(row)).count() as u64;
+        let count = |is_counted: &dyn Fn(&EventAgentRow) -> bool| {
+            rows.iter().filter(|row| is_counted(row)).count() as u64
+        };
         let missed = |reason: MissReason| {
-            count(&|row| !row.has_acted() && row.miss.as_ref().is_some_and(|miss| miss.reason == reason))
+            count(&|row| {
+                !row.has_acted() && row.miss.as_ref().is_some_and(|miss| miss.reason == reason)
+            })
         };
         Self {
             selected: rows.len() as u64,
@@ -54,7 +57,12 @@ impl Counts {
             failed: count(&|row| row.has_acted() && row.miss.is_some()),
             conflict: missed(MissReason::Conflict),
             no_answer: missed(MissReason::NoAnswer),
-            misses: rows.iter().filter(|row| row.miss.is_some()).take(MISSES_MAX).cloned().collect(),
+            misses: rows
+                .iter()
+                .filter(|row| row.miss.is_some())
+                .take(MISSES_MAX)
+                .cloned()
+                .collect(),
         }
     }
 }
@@ -73,12 +81,14 @@ pub(super) const fn selected(agent: &AgentRecord) -> EventAgentRow {
     }
 }
 
-/// Applies a summary to `rows`, which are sorted by id. Every agent that has not acted then has a reason.
+/// Applies a summary to `rows`, which are sorted by id. Every agent that has not acted then has a
+/// reason.
 pub(super) fn apply(rows: &mut [EventAgentRow], outcomes: Vec<AgentOutcome>) {
     for outcome in outcomes {
         let index = rows.binary_search_by_key(&outcome.agent, |row| row.agent);
         if let Some(row) = index.ok().and_then(|index| rows.get_mut(index)) {
-            let is_news = row.miss != outcome.miss || row.stage < Stage::Started && outcome.has_started();
+            let is_news =
+                row.miss != outcome.miss || row.stage < Stage::Started && outcome.has_started();
             row.stage = outcome.stage;
             row.start_error_us = outcome.start_error_us;
             row.miss = outcome.miss;
@@ -88,7 +98,10 @@ pub(super) fn apply(rows: &mut [EventAgentRow], outcomes: Vec<AgentOutcome>) {
             }
         }
     }
-    for row in rows.iter_mut().filter(|row| !row.has_acted() && row.miss.is_none()) {
+    for row in rows
+        .iter_mut()
+        .filter(|row| !row.has_acted() && row.miss.is_none())
+    {
         row.miss = Some(Miss::from(MissReason::NoAnswer));
         debug!(agent = %row.agent, host = %row.host, "no cluster lead or host reported on the agent");
     }

@@ -29,7 +29,16 @@ fn entry(agents: u32) -> ReportEntry {
 }
 
 fn summary(outcomes: Vec<AgentOutcome>) -> AggregatedAck {
-    AggregatedAck::confirming(id(0), Scope::Global, TARGET, 0, Tally { outcomes, ..Tally::default() })
+    AggregatedAck::confirming(
+        id(0),
+        Scope::Global,
+        TARGET,
+        0,
+        Tally {
+            outcomes,
+            ..Tally::default()
+        },
+    )
 }
 
 #[test]
@@ -37,12 +46,23 @@ fn unexpired_event_is_never_evicted() {
     let mut reports = Reports::default();
     for n in 0..REPORTS_MAX {
         assert!(reports.has_capacity(TimeUs(0)));
-        reports.open(id(n), ReportEntry { expires: TimeUs(if n == 7 { 500 } else { 9_000 }), ..entry(1) }, TimeUs(0));
+        reports.open(
+            id(n),
+            ReportEntry {
+                expires: TimeUs(if n == 7 { 500 } else { 9_000 }),
+                ..entry(1)
+            },
+            TimeUs(0),
+        );
     }
     assert_eq!(reports.newest(1).next().unwrap().0, id(REPORTS_MAX - 1));
     assert!(!reports.has_capacity(TimeUs(499)));
     reports.evict_expired(TimeUs(499));
-    assert_eq!(reports.entries.len(), REPORTS_MAX, "unexpired events are not evicted");
+    assert_eq!(
+        reports.entries.len(),
+        REPORTS_MAX,
+        "unexpired events are not evicted"
+    );
     assert!(reports.has_capacity(TimeUs(500)));
     reports.evict_expired(TimeUs(500));
     assert!(!reports.entries.contains_key(&id(7)) && reports.entries.contains_key(&id(0)));
@@ -54,18 +74,30 @@ fn only_old_ended_events_lose_their_rows() {
     for (n, agents) in [1, 1, ROWS_MAX as u32, 1].into_iter().enumerate() {
         reports.open(id(n), entry(agents), TARGET);
         if n > 0 {
-            reports.get_mut(id(n)).unwrap().record(summary(Vec::new()), false);
+            reports
+                .get_mut(id(n))
+                .unwrap()
+                .record(summary(Vec::new()), false);
         }
     }
     let has_rows = [0, 1, 2, 3].map(|n| reports.get(id(n)).unwrap().page(None, 1).is_some());
     assert_eq!(has_rows, [true, false, true, true]);
-    assert_eq!(reports.get(id(1)).unwrap().report(id(1), TARGET).misses.len(), 1);
+    assert_eq!(
+        reports
+            .get(id(1))
+            .unwrap()
+            .report(id(1), TARGET)
+            .misses
+            .len(),
+        1
+    );
 }
 
 #[test]
 fn provisional_counts_satisfy_only_callers_that_wait_for_the_quorum() {
-    let reached =
-        |entry: &ReportEntry| [Until::Decided, Until::Complete].map(|it| it.is_reached(&entry.report(id(0), TARGET)));
+    let reached = |entry: &ReportEntry| {
+        [Until::Decided, Until::Complete].map(|it| it.is_reached(&entry.report(id(0), TARGET)))
+    };
     let mut entry = entry(1);
     assert_eq!(reached(&entry), [false, false]);
     entry.record(summary(Vec::new()), true);
@@ -78,10 +110,17 @@ fn provisional_counts_satisfy_only_callers_that_wait_for_the_quorum() {
 fn all_agents_in_transit_before_first_summary() {
     let entry = entry(5);
     let report = entry.report(id(0), TimeUs(500));
-    assert_eq!((report.selected, report.transit, report.state.as_str()), (5, 5, "planned"));
+    assert_eq!(
+        (report.selected, report.transit, report.state.as_str()),
+        (5, 5, "planned")
+    );
     assert_eq!((report.quorum.as_str(), report.classes.len()), ("WAIT", 1));
     assert_eq!(entry.report(id(0), TimeUs(1_500)).state, "running");
-    assert_eq!(entry.report(id(0), entry.expires).quorum, "RETRY", "an expired event is not awaited");
+    assert_eq!(
+        entry.report(id(0), entry.expires).quorum,
+        "RETRY",
+        "an expired event is not awaited"
+    );
 }
 
 #[test]
@@ -103,19 +142,56 @@ fn counts_and_verdict_follow_what_agents_reported() {
     let mut entry = entry(6);
     entry.record(summary(outcomes), false);
     let report = entry.report(id(0), TARGET);
-    assert_eq!([report.selected, report.received, report.prepared, report.acted], [6, 5, 4, 3]);
-    assert_eq!([report.on_time, report.late, report.failed, report.no_answer], [2, 1, 1, 2]);
-    let verdict = |minimum| EventReport { minimum, ..report.clone() }.verdict();
-    assert_eq!(verdict(0), Err(EventFailure::NoQuorum { succeeded: 2, selected: 6 }));
+    assert_eq!(
+        [
+            report.selected,
+            report.received,
+            report.prepared,
+            report.acted
+        ],
+        [6, 5, 4, 3]
+    );
+    assert_eq!(
+        [report.on_time, report.late, report.failed, report.no_answer],
+        [2, 1, 1, 2]
+    );
+    let verdict = |minimum| {
+        EventReport {
+            minimum,
+            ..report.clone()
+        }
+        .verdict()
+    };
+    assert_eq!(
+        verdict(0),
+        Err(EventFailure::NoQuorum {
+            succeeded: 2,
+            selected: 6
+        })
+    );
     assert!(verdict(2).is_ok() && verdict(3).is_err());
-    let disputed = EventReport { conflict: 1, quorum: "RESOLVE_CONFLICTS".to_owned(), ..report };
-    assert_eq!(disputed.verdict(), Err(EventFailure::Conflicts { conflict: 1, succeeded: 2, selected: 6 }));
+    let disputed = EventReport {
+        conflict: 1,
+        quorum: "RESOLVE_CONFLICTS".to_owned(),
+        ..report
+    };
+    assert_eq!(
+        disputed.verdict(),
+        Err(EventFailure::Conflicts {
+            conflict: 1,
+            succeeded: 2,
+            selected: 6
+        })
+    );
     assert_eq!(entry.page(None, 3).unwrap().next, Some(AgentId(3)));
     assert_eq!(entry.page(Some(AgentId(3)), 3).unwrap().next, None);
 
     entry.cancelled = true;
     let report = entry.report(id(0), TARGET);
-    assert_eq!((report.acted, report.verdict()), (3, Err(EventFailure::Cancelled)));
+    assert_eq!(
+        (report.acted, report.verdict()),
+        (3, Err(EventFailure::Cancelled))
+    );
 }
 
 #[test]
@@ -123,7 +199,13 @@ fn later_agent_that_acts_is_reported() {
     let mut entry = entry(1);
     entry.add_latecomers([record(1), record(0)].iter());
     let stage = Stage::Finished;
-    let outcome = AgentOutcome { agent: AgentId(0), stage, start_error_us: Some(0), miss: None, by_standby: false };
+    let outcome = AgentOutcome {
+        agent: AgentId(0),
+        stage,
+        start_error_us: Some(0),
+        miss: None,
+        by_standby: false,
+    };
     entry.record(summary(vec![outcome]), false);
     let report = entry.report(id(0), TARGET);
     assert_eq!([report.selected, report.acted], [2, 1]);

@@ -15,9 +15,24 @@ use crate::{ArrivalClock, ArrivalHandle, Harness, Now, Rules, RulesSource};
 #[test]
 fn busy_thread_keeps_at_most_64_mib_from_one_peer() {
     let params = ArrivalParams::from_ledger(990_000, 0);
-    let rules = Rules { operators: Vec::new(), params, canaries: [].into(), anchor: NodeId(1) };
-    let clock = ArrivalClock::new(|wall_us| Now { wall_us, mesh: TimeUs(wall_us), corrected_us: 0, bound_us: None });
-    let shared = Shared::new(clock, rules.clone(), Harness::enabled(), Metrics::new().unwrap());
+    let rules = Rules {
+        operators: Vec::new(),
+        params,
+        canaries: [].into(),
+        anchor: NodeId(1),
+    };
+    let clock = ArrivalClock::new(|wall_us| Now {
+        wall_us,
+        mesh: TimeUs(wall_us),
+        corrected_us: 0,
+        bound_us: None,
+    });
+    let shared = Shared::new(
+        clock,
+        rules.clone(),
+        Harness::enabled(),
+        Metrics::new().unwrap(),
+    );
     let source: RulesSource = Arc::new(move || Ok(rules.clone()));
     let (inputs, waiting) = mailbox(INPUTS_MAX);
     let handle = ArrivalHandle::new(inputs, Arc::new(shared), source);

@@ -9,11 +9,15 @@ use mesh30k_api::harness::ReleaseRow;
 use mesh30k_arrival_core::event::{ArrivalParams, Event, EventKind, SignedEvent, Strategy};
 use mesh30k_emulator::{Replay, ReplayEmulator, ReplayedEnvironment};
 use mesh30k_ledger::codec::decode;
-use mesh30k_ledger::features::topology::{AgentRange, AgentRecord, ClusterRecord, NodeRecord, SectorRecord, Service};
+use mesh30k_ledger::features::topology::{
+    AgentRange, AgentRecord, ClusterRecord, NodeRecord, SectorRecord, Service,
+};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ChainId, ClusterId, Hash, NodeId, SectorId};
+use mesh30k_ledger::types::{
+    AgentClass, AgentId, Capabilities, ChainId, ClusterId, Hash, NodeId, SectorId,
+};
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::health::HealthView;
 use mesh30k_membership_core::lead::{Lease, LeaseError, LeaseTable, Tenure};
@@ -37,7 +41,10 @@ pub(super) const AGENTS: u64 = NODES * PER_NODE as u64;
 const CLASSES: [AgentClass; 4] = [AgentClass::A, AgentClass::A, AgentClass::B, AgentClass::C];
 
 pub(super) fn context() -> ChainContext {
-    ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::of(b"genesis") }
+    ChainContext {
+        chain: ChainId::new("test").unwrap(),
+        genesis: Hash::of(b"genesis"),
+    }
 }
 
 pub(super) fn operator() -> SecretKey {
@@ -48,16 +55,27 @@ pub(super) fn host_key(node: u64) -> SecretKey {
     SecretKey::from_seed([u8::try_from(node).unwrap(); 32])
 }
 
-/// Spreads each of the three clusters over all three nodes, so that every cluster lead has remote hosts.
+/// Spreads each of the three clusters over all three nodes, so that every cluster lead has remote
+/// hosts.
 pub(super) fn cluster_of(agent: u64) -> ClusterId {
     match agent % 3 {
-        0 => ClusterId { sector: SectorId(0), index: 0 },
-        1 => ClusterId { sector: SectorId(0), index: 1 },
-        _ => ClusterId { sector: SectorId(1), index: 0 },
+        0 => ClusterId {
+            sector: SectorId(0),
+            index: 0,
+        },
+        1 => ClusterId {
+            sector: SectorId(0),
+            index: 1,
+        },
+        _ => ClusterId {
+            sector: SectorId(1),
+            index: 0,
+        },
     }
 }
 
-/// A static mesh view. Nodes 2, 3 and 1 lead clusters 0-0, 0-1 and 1-0. Nodes 1 and 2 coordinate sectors 0 and 1.
+/// A static mesh view. Nodes 2, 3 and 1 lead clusters 0-0, 0-1 and 1-0. Nodes 1 and 2 coordinate
+/// sectors 0 and 1.
 pub(super) struct FixedView(LeaseTable, Peers);
 
 impl FixedView {
@@ -103,7 +121,13 @@ impl MeshView for FixedView {
         Arc::default()
     }
 
-    fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError> {
+    fn check_lead(
+        &self,
+        cluster: ClusterId,
+        node: NodeId,
+        tenure: Tenure,
+        now: TimeUs,
+    ) -> Result<(), LeaseError> {
         self.0.check(cluster, node, tenure, now)
     }
 }
@@ -121,7 +145,10 @@ fn node_record(node: u64) -> NodeRecord {
         renewable_ppm: 0,
         sector: None,
         voter_seats: 0,
-        agents: vec![AgentRange { first: AgentId((node - 1) * u64::from(PER_NODE) + 1), count: PER_NODE }],
+        agents: vec![AgentRange {
+            first: AgentId((node - 1) * u64::from(PER_NODE) + 1),
+            count: PER_NODE,
+        }],
         service: Service::default(),
     }
 }
@@ -129,10 +156,25 @@ fn node_record(node: u64) -> NodeRecord {
 pub(super) fn roster() -> Roster {
     let mut roster = Roster::default();
     for node in 1..=NODES {
-        roster.nodes.insert(NodeId(node), RosterNode { record: node_record(node), peer: PeerId::random() });
+        roster.nodes.insert(
+            NodeId(node),
+            RosterNode {
+                record: node_record(node),
+                peer: PeerId::random(),
+            },
+        );
     }
-    let record = NodeRecord { agents: Vec::new(), ..node_record(OUTSIDER) };
-    roster.nodes.insert(NodeId(OUTSIDER), RosterNode { record, peer: PeerId::random() });
+    let record = NodeRecord {
+        agents: Vec::new(),
+        ..node_record(OUTSIDER)
+    };
+    roster.nodes.insert(
+        NodeId(OUTSIDER),
+        RosterNode {
+            record,
+            peer: PeerId::random(),
+        },
+    );
     for agent in 1..=AGENTS {
         let cluster = cluster_of(agent);
         let record = AgentRecord {
@@ -144,20 +186,34 @@ pub(super) fn roster() -> Roster {
             cluster,
         };
         roster.agents.insert(record.id, record);
-        let mut agents = roster.clusters.remove(&cluster).map(|known| known.agents).unwrap_or_default();
+        let mut agents = roster
+            .clusters
+            .remove(&cluster)
+            .map(|known| known.agents)
+            .unwrap_or_default();
         agents.push(AgentId(agent));
-        roster.clusters.insert(cluster, ClusterRecord { id: cluster, agents, away: 0 });
-        roster.sectors.entry(cluster.sector).or_insert_with(|| SectorRecord {
-            id: cluster.sector,
-            agents: 0,
-            away: 0,
-            clusters: 0,
-            first_open: 0,
-            nodes: Vec::new(),
-            voters: (1..=NODES).map(NodeId).collect(),
-            replaced: 0,
-            generation: 0,
-        });
+        roster.clusters.insert(
+            cluster,
+            ClusterRecord {
+                id: cluster,
+                agents,
+                away: 0,
+            },
+        );
+        roster
+            .sectors
+            .entry(cluster.sector)
+            .or_insert_with(|| SectorRecord {
+                id: cluster.sector,
+                agents: 0,
+                away: 0,
+                clusters: 0,
+                first_open: 0,
+                nodes: Vec::new(),
+                voters: (1..=NODES).map(NodeId).collect(),
+                replaced: 0,
+                generation: 0,
+            });
     }
     roster
 }
@@ -178,7 +234,8 @@ impl Link for DirectLink {
             self.sent_down.fetch_add(1, Ordering::Relaxed);
         }
         let peer = self.peers.lock().get(&to).cloned();
-        peer.inspect(|peer| peer.deliver(self.me, wall_us(), frame)).is_some()
+        peer.inspect(|peer| peer.deliver(self.me, wall_us(), frame))
+            .is_some()
     }
 }
 
@@ -201,7 +258,9 @@ impl Drop for Trio {
 
 fn replay() -> Arc<Replay> {
     static REPLAY: OnceLock<Arc<Replay>> = OnceLock::new();
-    REPLAY.get_or_init(|| Arc::new(Replay::embedded().unwrap())).clone()
+    REPLAY
+        .get_or_init(|| Arc::new(Replay::embedded().unwrap()))
+        .clone()
 }
 
 impl Trio {
@@ -216,8 +275,18 @@ impl Trio {
             anchor: NodeId(1),
         }));
         let metrics = (1..=NODES).map(|_| Metrics::new().unwrap()).collect();
-        let mut trio = Self { nodes: Vec::new(), rules, peers, roster: shared, sent_down: Arc::default(), metrics };
-        trio.nodes = (1..).zip(&trio.metrics).map(|(node, metrics)| trio.start_node(node, metrics.clone())).collect();
+        let mut trio = Self {
+            nodes: Vec::new(),
+            rules,
+            peers,
+            roster: shared,
+            sent_down: Arc::default(),
+            metrics,
+        };
+        trio.nodes = (1..)
+            .zip(&trio.metrics)
+            .map(|(node, metrics)| trio.start_node(node, metrics.clone()))
+            .collect();
         trio
     }
 
@@ -235,7 +304,11 @@ impl Trio {
             key: Arc::new(move || Arc::new(host_key(node))),
             roster: self.roster.clone(),
             view: Arc::new(FixedView::new(self.peers.clone())),
-            link: Box::new(DirectLink { me, peers: self.peers.clone(), sent_down: self.sent_down.clone() }),
+            link: Box::new(DirectLink {
+                me,
+                peers: self.peers.clone(),
+                sent_down: self.sent_down.clone(),
+            }),
             clock: ArrivalClock::new(|wall_us| Now {
                 wall_us,
                 mesh: TimeUs(wall_us),
@@ -243,7 +316,10 @@ impl Trio {
                 bound_us: Some(0),
             }),
             rules: Arc::new(move || Ok(read.lock().clone())),
-            environment: Some(Arc::new(ReplayEmulator::new(ReplayedEnvironment::new(5, replay()), [0; 6]))),
+            environment: Some(Arc::new(ReplayEmulator::new(
+                ReplayedEnvironment::new(5, replay()),
+                [0; 6],
+            ))),
             harness: Harness::enabled(),
             metrics,
         });
@@ -254,7 +330,12 @@ impl Trio {
 
     /// Waits until every node reports that nearly all links are measured.
     pub(super) async fn warm(&self) {
-        if holds_within(Duration::from_secs(60), || self.nodes.iter().all(|node| node.warm_up().is_warm(980_000))).await
+        if holds_within(Duration::from_secs(60), || {
+            self.nodes
+                .iter()
+                .all(|node| node.warm_up().is_warm(980_000))
+        })
+        .await
         {
             return;
         }
@@ -264,7 +345,10 @@ impl Trio {
     }
 
     pub(super) async fn plan(&self) -> mesh30k_api::events::PlanAnswer {
-        self.nodes[0].plan(&PlanRequest::default(), crate::Directory::default()).await.unwrap()
+        self.nodes[0]
+            .plan(&PlanRequest::default(), crate::Directory::default())
+            .await
+            .unwrap()
     }
 
     /// Returns the number of messages sent down the event tree between nodes.
@@ -274,13 +358,19 @@ impl Trio {
 
     /// Returns a node's metrics in text format.
     pub(super) fn metrics(&self, node: u64) -> String {
-        self.metrics[usize::try_from(node).unwrap() - 1].encode(None).unwrap()
+        self.metrics[usize::try_from(node).unwrap() - 1]
+            .encode(None)
+            .unwrap()
     }
 
-    /// Returns the earliest release for each enrolled agent, across all nodes. On a busy machine, an agent and its
-    /// standby may both release.
+    /// Returns the earliest release for each enrolled agent, across all nodes. On a busy machine,
+    /// an agent and its standby may both release.
     pub(super) fn releases(&self, event: mesh30k_arrival_core::event::EventId) -> Vec<ReleaseRow> {
-        let mut rows: Vec<ReleaseRow> = self.nodes.iter().flat_map(|node| node.releases(event).unwrap()).collect();
+        let mut rows: Vec<ReleaseRow> = self
+            .nodes
+            .iter()
+            .flat_map(|node| node.releases(event).unwrap())
+            .collect();
         rows.sort_by_key(|row| (row.agent, row.error_us));
         rows.dedup_by_key(|row| row.agent);
         rows
@@ -293,11 +383,26 @@ impl Trio {
     }
 }
 
-pub(super) fn unsigned(kind: EventKind, strategy: Strategy, target_us: i64, payload: &[u8]) -> Event {
+pub(super) fn unsigned(
+    kind: EventKind,
+    strategy: Strategy,
+    target_us: i64,
+    payload: &[u8],
+) -> Event {
     let nonce = Hash::of(&[target_us.to_le_bytes().as_slice(), payload].concat());
-    kind.event(strategy, TimeUs(target_us), payload.to_vec(), nonce.as_bytes())
+    kind.event(
+        strategy,
+        TimeUs(target_us),
+        payload.to_vec(),
+        nonce.as_bytes(),
+    )
 }
 
-pub(super) fn signed(kind: EventKind, strategy: Strategy, target_us: i64, payload: &[u8]) -> SignedEvent {
+pub(super) fn signed(
+    kind: EventKind,
+    strategy: Strategy,
+    target_us: i64,
+    payload: &[u8],
+) -> SignedEvent {
     unsigned(kind, strategy, target_us, payload).sign(&context(), &operator())
 }

@@ -1,4 +1,5 @@
-//! Tests that run the arrival threads of three nodes in one process, connected by an in-memory link without delay.
+//! Tests that run the arrival threads of three nodes in one process, connected by an in-memory link
+//! without delay.
 
 mod backlog;
 mod events;

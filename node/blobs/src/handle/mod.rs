@@ -1,5 +1,5 @@
-//! The handle to the blob service. This file has the operations that tasks use, and the submodules have those of the
-//! HTTP API.
+//! The handle to the blob service. This file has the operations that tasks use, and the submodules
+//! have those of the HTTP API.
 
 mod library;
 mod purchase;
@@ -62,7 +62,8 @@ pub struct BlobParts {
 
 /// A cheaply cloneable handle to the node's blobs.
 ///
-/// An *owner* is a node on whose behalf this node holds a blob. Each owner sees only the blobs that it has supplied.
+/// An *owner* is a node on whose behalf this node holds a blob. Each owner sees only the blobs that
+/// it has supplied.
 #[derive(Clone)]
 pub struct Blobs {
     pub(crate) store: Arc<Store>,
@@ -78,25 +79,65 @@ impl Blobs {
     /// # Errors
     /// Fails if the directory cannot be read or the blob lane is already in use.
     pub fn start(parts: BlobParts) -> Result<Self, BlobError> {
-        let BlobParts { me, context, key, control, roster, dir, repair_interval: interval, metrics, stop, .. } = parts;
-        let inbox = control.accept(lanes::BLOB).map_err(|error| BlobError::Io(error.to_string()))?;
+        let BlobParts {
+            me,
+            context,
+            key,
+            control,
+            roster,
+            dir,
+            repair_interval: interval,
+            metrics,
+            stop,
+            ..
+        } = parts;
+        let inbox = control
+            .accept(lanes::BLOB)
+            .map_err(|error| BlobError::Io(error.to_string()))?;
         let capacity = Capacity {
             quota_bytes: parts.quota_bytes,
             is_quota_soft: parts.is_quota_soft,
             disk_reserve_bytes: parts.disk_reserve_bytes,
         };
         let store = in_place(|| Store::open(&dir, me, capacity, metrics));
-        let store = Arc::new(store.map_err(|error| BlobError::Io(format!("{}: {error}", dir.display())))?);
+        let store =
+            Arc::new(store.map_err(|error| BlobError::Io(format!("{}: {error}", dir.display())))?);
         let tickets = Arc::new(Tickets::new(me, context, key, roster.clone()));
-        let transfer = Arc::new(Transfer::new(Arc::clone(&store), control, roster.clone(), parts.stall_timeout));
+        let transfer = Arc::new(Transfer::new(
+            Arc::clone(&store),
+            control,
+            roster.clone(),
+            parts.stall_timeout,
+        ));
         let pins = Arc::new(Pins::open(&dir, &store)?);
-        let hosted = HostedReplicas::open(&dir, parts.replica_bytes, interval, Arc::clone(&transfer), stop.clone())?;
+        let hosted = HostedReplicas::open(
+            &dir,
+            parts.replica_bytes,
+            interval,
+            Arc::clone(&transfer),
+            stop.clone(),
+        )?;
         let hosted = Arc::new(hosted);
-        let server =
-            Arc::new(Server::new(&store, &tickets, &pins, &hosted, roster, parts.delivery_node, parts.must_refuse));
-        spawn_restarted("blob-server", (Arc::clone(&server), inbox, stop.clone()), |(server, inbox, stop)| {
-            Box::pin(async { stop.run_until_cancelled(server.run(inbox)).await.unwrap_or_default() })
-        });
+        let server = Arc::new(Server::new(
+            &store,
+            &tickets,
+            &pins,
+            &hosted,
+            roster,
+            parts.delivery_node,
+            parts.must_refuse,
+        ));
+        spawn_restarted(
+            "blob-server",
+            (Arc::clone(&server), inbox, stop.clone()),
+            |(server, inbox, stop)| {
+                Box::pin(async {
+                    stop.run_until_cancelled(server.run(inbox))
+                        .await
+                        .unwrap_or_default()
+                })
+            },
+        );
         let providers = Arc::clone(&server.providers);
         let repair = Arc::new(Repair {
             transfer: Arc::clone(&transfer),
@@ -106,21 +147,36 @@ impl Blobs {
             providers,
             interval,
         });
-        spawn_restarted("blob-repair", (Arc::clone(&repair), stop), |(repair, stop)| {
-            Box::pin(async { stop.run_until_cancelled(repair.run()).await.unwrap_or_default() })
-        });
-        Ok(Self { store, tickets, transfer, repair, server })
+        spawn_restarted(
+            "blob-repair",
+            (Arc::clone(&repair), stop),
+            |(repair, stop)| {
+                Box::pin(async {
+                    stop.run_until_cancelled(repair.run())
+                        .await
+                        .unwrap_or_default()
+                })
+            },
+        );
+        Ok(Self {
+            store,
+            tickets,
+            transfer,
+            repair,
+            server,
+        })
     }
 
     /// Leases a blob, if this node holds it for `owner`.
     ///
-    /// The first lease after a start, or after the file has changed, hashes the file. That blocks the caller but no other
-    /// async task. A damaged blob is dropped.
+    /// The first lease after a start, or after the file has changed, hashes the file. That blocks
+    /// the caller but no other async task. A damaged blob is dropped.
     pub fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
         self.store.get(owner, blob)
     }
 
-    /// Like [`Self::get`], but returns `None` if the blob would have to be hashed first. Does not block.
+    /// Like [`Self::get`], but returns `None` if the blob would have to be hashed first. Does not
+    /// block.
     pub fn get_if_verified(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
         self.store.get_if_verified(owner, blob)
     }
@@ -143,8 +199,8 @@ impl Blobs {
 
     /// Like [`Self::import`], for a result that waits for its requester.
     ///
-    /// While the returned lease or a clone of it exists, the blob does not count towards the quota. The caller must
-    /// therefore bound such results. Afterwards it is an ordinary blob.
+    /// While the returned lease or a clone of it exists, the blob does not count towards the quota.
+    /// The caller must therefore bound such results. Afterwards it is an ordinary blob.
     ///
     /// # Errors
     /// Fails if the file cannot be read, or the disk is full.
@@ -152,10 +208,11 @@ impl Blobs {
         self.store.import_result(owner, path)
     }
 
-    /// Returns a lease like that of [`Self::import_result`], for a stored blob. After a start, no blob is evicted for a
-    /// minute, so call it before that.
+    /// Returns a lease like that of [`Self::import_result`], for a stored blob. After a start, no
+    /// blob is evicted for a minute, so call it before that.
     ///
-    /// It checks only the size. Other nodes receive only verified blocks, but a local reader must use [`Self::get`].
+    /// It checks only the size. Other nodes receive only verified blocks, but a local reader must
+    /// use [`Self::get`].
     #[must_use]
     pub fn keep_result(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
         self.store.keep_result(owner, blob)
@@ -166,19 +223,22 @@ impl Blobs {
         self.store.capacity.quota_bytes
     }
 
-    /// Makes a blob durable. Blocks. After a power loss, an unsynced blob may be missing but is never wrong.
+    /// Makes a blob durable. Blocks. After a power loss, an unsynced blob may be missing but is
+    /// never wrong.
     pub fn sync(&self, lease: &Lease) -> Result<(), BlobError> {
         self.store.sync(std::slice::from_ref(lease))
     }
 
-    /// Like [`Self::sync`], but faster than one call for each blob. A blob that is on disk already costs no sync.
+    /// Like [`Self::sync`], but faster than one call for each blob. A blob that is on disk already
+    /// costs no sync.
     pub fn sync_all(&self, leases: &[Lease]) -> Result<(), BlobError> {
         self.store.sync(leases)
     }
 
     /// Hashes a blob again, and drops it if it is damaged. Blocks.
     ///
-    /// Also returns `false` if the blob was found damaged earlier in this lease, even if it has been fetched again since.
+    /// Also returns `false` if the blob was found damaged earlier in this lease, even if it has
+    /// been fetched again since.
     pub fn verify(&self, lease: &Lease) -> bool {
         self.store.verify(lease) && !lease.saw_damage()
     }
@@ -188,16 +248,18 @@ impl Blobs {
         self.store.temp_file()
     }
 
-    /// Returns a temporary file with the content of `source`, which must not change afterwards. Blocks.
+    /// Returns a temporary file with the content of `source`, which must not change afterwards.
+    /// Blocks.
     pub fn temp_link(&self, source: &Path) -> Result<TempFile, BlobError> {
         let file = self.temp_file();
         // Not every file system has hard links.
-        std::fs::hard_link(source, file.path()).or_else(|_| std::fs::copy(source, file.path()).map(drop))?;
+        std::fs::hard_link(source, file.path())
+            .or_else(|_| std::fs::copy(source, file.path()).map(drop))?;
         Ok(file)
     }
 
-    /// Makes room on the disk for `bytes` that the caller is about to write. An eviction blocks the caller, but no
-    /// other async task.
+    /// Makes room on the disk for `bytes` that the caller is about to write. An eviction blocks the
+    /// caller, but no other async task.
     ///
     /// # Errors
     /// Fails if the bytes would not leave the disk's reserve free, even after evicting blobs.
@@ -205,21 +267,25 @@ impl Blobs {
         self.store.make_disk_room(bytes)
     }
 
-    /// Returns a directory, and the leases of its listing and its distinct files, in that order. Blocks.
+    /// Returns a directory, and the leases of its listing and its distinct files, in that order.
+    /// Blocks.
     ///
     /// # Errors
     /// Fails if `root` is not a directory, or if it or one of its files is missing.
     pub fn tree(&self, owner: NodeId, root: &BlobRef) -> Result<(Tree, Vec<Lease>), BlobError> {
         let lease = self.get(owner, root).ok_or(BlobError::Missing(root.hash))?;
         let tree = self.store.listing(&lease)?;
-        let leases = self.store.get_all(owner, std::iter::once(*root).chain(distinct_files(&tree)))?;
+        let leases = self
+            .store
+            .get_all(owner, std::iter::once(*root).chain(distinct_files(&tree)))?;
         Ok((tree, leases))
     }
 
-    /// Returns the leases of a directory, if [`Self::share_tree`] or [`Self::fetch_shared_tree`] has checked its files
-    /// in the last half minute. Does not block, and takes constant time.
+    /// Returns the leases of a directory, if [`Self::share_tree`] or [`Self::fetch_shared_tree`]
+    /// has checked its files in the last half minute. Does not block, and takes constant time.
     ///
-    /// The store gives up the leases of a directory that nobody uses as soon as they are in the way.
+    /// The store gives up the leases of a directory that nobody uses as soon as they are in the
+    /// way.
     pub fn shared_tree(&self, owner: NodeId, root: &BlobRef) -> Option<Arc<LeasedTree>> {
         self.store.shared_tree(owner, root)
     }
@@ -233,7 +299,9 @@ impl Blobs {
             return Ok(tree);
         }
         let lease = self.get(owner, root).ok_or(BlobError::Missing(root.hash))?;
-        let files = self.store.get_all(owner, distinct_files(&self.store.listing(&lease)?))?;
+        let files = self
+            .store
+            .get_all(owner, distinct_files(&self.store.listing(&lease)?))?;
         Ok(self.store.share_tree(lease, files))
     }
 
@@ -245,38 +313,60 @@ impl Blobs {
         self.store.listing(root)
     }
 
-    /// Returns whether this node holds a complete blob for `owner`. Reads nothing, so the blob may be damaged.
+    /// Returns whether this node holds a complete blob for `owner`. Reads nothing, so the blob may
+    /// be damaged.
     pub fn contains(&self, owner: NodeId, blob: &BlobRef) -> bool {
-        self.store.peek(owner, blob).is_some_and(|lease| lease.is_complete())
+        self.store
+            .peek(owner, blob)
+            .is_some_and(|lease| lease.is_complete())
     }
 
-    /// Returns how many bytes this node would have to fetch. The files of a directory count once its listing is present.
+    /// Returns how many bytes this node would have to fetch. The files of a directory count once
+    /// its listing is present.
     pub fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {
         self.store.missing_bytes(owner, blobs)
     }
 
-    /// Signs a ticket that lets `grantee` read up to 32 of this node's own blobs, from any node that holds them.
-    pub fn ticket(&self, grantee: NodeId, files: &[BlobRef], directories: &[BlobRef], valid: Duration) -> Ticket {
-        let blobs: Vec<Hash> =
-            files.iter().map(|file| file_only(&file.hash)).chain(directories.iter().map(|tree| tree.hash)).collect();
+    /// Signs a ticket that lets `grantee` read up to 32 of this node's own blobs, from any node
+    /// that holds them.
+    pub fn ticket(
+        &self,
+        grantee: NodeId,
+        files: &[BlobRef],
+        directories: &[BlobRef],
+        valid: Duration,
+    ) -> Ticket {
+        let blobs: Vec<Hash> = files
+            .iter()
+            .map(|file| file_only(&file.hash))
+            .chain(directories.iter().map(|tree| tree.hash))
+            .collect();
         self.tickets.sign(grantee, &blobs, valid)
     }
 
     /// Leases a blob for the ticket's owner, and downloads it first if necessary.
     ///
-    /// The download uses `holders`, the owner, and the holders that the owner names. Concurrent calls for one blob share a
-    /// download, and a cancelled download resumes with the next call.
+    /// The download uses `holders`, the owner, and the holders that the owner names. Concurrent
+    /// calls for one blob share a download, and a cancelled download resumes with the next call.
     ///
     /// # Errors
-    /// Fails if the ticket is not the owner's ticket for this node and blob, if there is no room, or if every holder has
-    /// failed.
-    pub async fn fetch(&self, ticket: &Ticket, blob: BlobRef, holders: &[NodeId]) -> Result<Lease, BlobError> {
+    /// Fails if the ticket is not the owner's ticket for this node and blob, if there is no room,
+    /// or if every holder has failed.
+    pub async fn fetch(
+        &self,
+        ticket: &Ticket,
+        blob: BlobRef,
+        holders: &[NodeId],
+    ) -> Result<Lease, BlobError> {
         self.check_ticket(ticket, &blob)?;
         let holders = self.with_replicas(ticket, &blob, holders);
-        self.transfer.fetch(ticket, None, blob, &holders, ticket.owner).await
+        self.transfer
+            .fetch(ticket, None, blob, &holders, ticket.owner)
+            .await
     }
 
-    /// Like [`Self::fetch`], but also fetches the files of a directory. The first lease is that of the listing.
+    /// Like [`Self::fetch`], but also fetches the files of a directory. The first lease is that of
+    /// the listing.
     ///
     /// # Errors
     /// Also fails if `root` is not a directory, or if the ticket names it only as a file.
@@ -291,11 +381,15 @@ impl Blobs {
         let lease = self.fetch(ticket, root, holders).await?;
         let (tree, lease) = on_pool(move || Ok((store.listing(&lease)?, lease))).await?;
         let holders = self.with_replicas(ticket, &root, holders);
-        let leases = self.transfer.fetch_files(ticket, lease, distinct_files(&tree), &holders, ticket.owner).await?;
+        let leases = self
+            .transfer
+            .fetch_files(ticket, lease, distinct_files(&tree), &holders, ticket.owner)
+            .await?;
         Ok((tree, leases))
     }
 
-    /// Like [`Self::fetch_tree`], but keeps no listing in memory, and shares the leases like [`Self::share_tree`].
+    /// Like [`Self::fetch_tree`], but keeps no listing in memory, and shares the leases like
+    /// [`Self::share_tree`].
     ///
     /// # Errors
     /// Fails like [`Self::fetch_tree`].
@@ -324,10 +418,15 @@ impl Blobs {
         self.check_ticket(ticket, root)
     }
 
-    /// Without this check, a forged ticket would give access to another owner's blobs that are already on this node.
+    /// Without this check, a forged ticket would give access to another owner's blobs that are
+    /// already on this node.
     fn check_ticket(&self, ticket: &Ticket, blob: &BlobRef) -> Result<(), BlobError> {
         let is_valid = ticket.names(self.store.me, &blob.hash) && self.tickets.is_authentic(ticket);
-        if is_valid { Ok(()) } else { Err(BlobError::BadTicket(blob.hash)) }
+        if is_valid {
+            Ok(())
+        } else {
+            Err(BlobError::BadTicket(blob.hash))
+        }
     }
 
     /// Adds the hosts of the replicas, if the blob is one of this node's own.

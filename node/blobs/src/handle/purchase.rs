@@ -1,7 +1,8 @@
 //! The buyer's side of a sale on the market.
 //!
-//! Anyone can publish a listing that names any node and any hash. A node therefore delivers a blob only under the listings
-//! in its [pin](crate::PinSettings::listings), and only to the node that the ledger records for the buyer.
+//! Anyone can publish a listing that names any node and any hash. A node therefore delivers a blob
+//! only under the listings in its [pin](crate::PinSettings::listings), and only to the node that
+//! the ledger records for the buyer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,10 @@ pub struct Sale {
 
 impl Sale {
     fn failure(&self, reason: &str) -> BlobError {
-        BlobError::Unavailable { hash: self.blob.hash, reasons: format!("node {}: {reason}", self.seller) }
+        BlobError::Unavailable {
+            hash: self.blob.hash,
+            reasons: format!("node {}: {reason}", self.seller),
+        }
     }
 
     fn refusal(&self) -> BlobError {
@@ -37,32 +41,45 @@ impl Sale {
         let hash = self.blob.hash.short();
         let listing = self.listing.short();
         BlobError::NotFound(format!(
-            "node {seller} no longer has all of blob {hash}, or does not sell it under listing {listing}; the seller \
-             can fix this by running `mesh30k market offer` on that node"
+            "node {seller} no longer has all of blob {hash}, or does not sell it under listing \
+             {listing}; the seller can fix this by running `mesh30k market offer` on that node"
         ))
     }
 }
 
 impl Blobs {
-    /// Checks that a purchase could be delivered. Returns the size that the seller states, in bytes.
+    /// Checks that a purchase could be delivered. Returns the size that the seller states, in
+    /// bytes.
     ///
     /// # Errors
-    /// Fails if the seller is unreachable, lacks a part of the blob or does not sell it, or if it exceeds this node's quota.
+    /// Fails if the seller is unreachable, lacks a part of the blob or does not sell it, or if it
+    /// exceeds this node's quota.
     pub async fn check_sale(&self, sale: Sale) -> Result<u64, BlobError> {
-        let Response::ForSale { total_bytes, quota_bytes } = self.ask_seller(sale, None).await? else {
+        let Response::ForSale {
+            total_bytes,
+            quota_bytes,
+        } = self.ask_seller(sale, None).await?
+        else {
             return Err(sale.refusal());
         };
         let bytes = quota_bytes.max(sale.blob.size);
         let limit_bytes = self.store.capacity.quota_bytes;
-        if bytes <= limit_bytes { Ok(total_bytes) } else { Err(BlobError::Full { bytes, limit_bytes }) }
+        if bytes <= limit_bytes {
+            Ok(total_bytes)
+        } else {
+            Err(BlobError::Full { bytes, limit_bytes })
+        }
     }
 
-    /// Makes a blob that `buyer` has paid for one of this node's own blobs. Another call resumes a failed download.
+    /// Makes a blob that `buyer` has paid for one of this node's own blobs. Another call resumes a
+    /// failed download.
     ///
     /// # Errors
-    /// Fails like [`Self::check_sale`], and if the seller does not see the purchase within the stall timeout.
+    /// Fails like [`Self::check_sale`], and if the seller does not see the purchase within the
+    /// stall timeout.
     pub async fn obtain_bought(&self, sale: Sale, buyer: AccountId) -> Result<BlobInfo, BlobError> {
-        // An unpinned listing may be a seller's file that names private blobs, so the seller must supply them.
+        // An unpinned listing may be a seller's file that names private blobs, so the seller must
+        // supply them.
         if let Ok(leases) = self.obtain_known(self.store.me, sale.blob).await
             && (leases.len() == 1 || self.repair.pins.get(&sale.blob.hash).is_some())
         {
@@ -71,23 +88,43 @@ impl Blobs {
         let deadline = Instant::now() + self.transfer.stall_timeout;
         let (ticket, holders) = loop {
             match self.ask_seller(sale, Some(buyer)).await? {
-                Response::Found { ticket, holders, .. } => break (ticket, holders),
-                Response::ForSale { .. } if Instant::now() < deadline => tokio::time::sleep(PAYMENT_POLL).await,
-                Response::ForSale { .. } => return Err(sale.failure("its ledger has no purchase for this node yet")),
+                Response::Found {
+                    ticket, holders, ..
+                } => break (ticket, holders),
+                Response::ForSale { .. } if Instant::now() < deadline => {
+                    tokio::time::sleep(PAYMENT_POLL).await
+                }
+                Response::ForSale { .. } => {
+                    return Err(sale.failure("its ledger has no purchase for this node yet"));
+                }
                 _ => return Err(sale.refusal()),
             }
         };
         self.check_ticket(&ticket, &sale.blob)?;
-        let leases = self.transfer.fetch_for_user(&ticket, sale.blob, &holders).await?;
+        let leases = self
+            .transfer
+            .fetch_for_user(&ticket, sale.blob, &holders)
+            .await?;
         self.adopt_all(sale.blob.hash, leases).await
     }
 
-    async fn ask_seller(&self, sale: Sale, buyer: Option<AccountId>) -> Result<Response, BlobError> {
-        let request = Request::Purchase { listing: sale.listing, blob: sale.blob, buyer };
+    async fn ask_seller(
+        &self,
+        sale: Sale,
+        buyer: Option<AccountId>,
+    ) -> Result<Response, BlobError> {
+        let request = Request::Purchase {
+            listing: sale.listing,
+            blob: sale.blob,
+            buyer,
+        };
         if sale.seller == self.store.me {
             let server = Arc::clone(&self.server);
             return on_pool(move || Ok(server.answer(sale.seller, request))).await;
         }
-        self.transfer.ask(sale.seller, &request).await.map_err(|error| sale.failure(&error.to_string()))
+        self.transfer
+            .ask(sale.seller, &request)
+            .await
+            .map_err(|error| sale.failure(&error.to_string()))
     }
 }

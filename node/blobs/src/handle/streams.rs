@@ -18,38 +18,50 @@ use crate::store::{Lease, Protection, Retention, quota_bytes};
 const CHUNK_BYTES: usize = 1 << 20;
 
 impl Blobs {
-    /// Returns whether the store has one of this node's blobs, and must keep it. This does not count as a use.
+    /// Returns whether the store has one of this node's blobs, and must keep it. This does not
+    /// count as a use.
     pub fn retention(&self, blob: &BlobRef) -> Retention {
         self.store.retention(blob)
     }
 
-    /// Protects this node's files and directories from eviction. Blocks, but unlike [`Self::get`] hashes no file.
+    /// Protects this node's files and directories from eviction. Blocks, but unlike [`Self::get`]
+    /// hashes no file.
     pub fn protect(&self, files: &[BlobRef], directories: &[BlobRef]) -> Protection {
         self.store.protect(files, directories)
     }
 
     /// Keeps this node's files and directories for a time, or until it stops. Blocks.
     ///
-    /// A full disk does not evict them. A full quota evicts them last, so that they never block new work.
+    /// A full disk does not evict them. A full quota evicts them last, so that they never block new
+    /// work.
     pub fn keep(&self, files: &[BlobRef], directories: &[BlobRef], for_ms: u64) {
         self.store.keep(files, directories, for_ms);
     }
 
-    /// Returns those of `blobs` that a client must upload. Makes room for them, and protects the others like uploads.
+    /// Returns those of `blobs` that a client must upload. Makes room for them, and protects the
+    /// others like uploads.
     ///
     /// # Errors
     /// Fails if there is no room for the missing blobs.
     pub async fn prepare_upload(&self, mut blobs: Vec<BlobRef>) -> Result<Vec<BlobRef>, BlobError> {
         let store = Arc::clone(&self.store);
         on_pool(move || {
-            blobs.retain(|blob| store.get(store.me, blob).inspect(|lease| store.protect_upload(lease)).is_none());
-            let bytes = blobs.iter().fold(0_u64, |sum, blob| sum.saturating_add(quota_bytes(blob.size)));
+            blobs.retain(|blob| {
+                store
+                    .get(store.me, blob)
+                    .inspect(|lease| store.protect_upload(lease))
+                    .is_none()
+            });
+            let bytes = blobs.iter().fold(0_u64, |sum, blob| {
+                sum.saturating_add(quota_bytes(blob.size))
+            });
             store.make_room(bytes, bytes).map(|()| blobs)
         })
         .await
     }
 
-    /// Stores a stream as one of this node's blobs. The blob is not evicted for an hour, or until it is first leased.
+    /// Stores a stream as one of this node's blobs. The blob is not evicted for an hour, or until
+    /// it is first leased.
     ///
     /// # Errors
     /// Fails if the stream does, or as soon as the quota or the disk is full.
@@ -65,14 +77,20 @@ impl Blobs {
                 && let Some(bytes) = body.next().await
             {
                 chunk.extend_from_slice(
-                    &bytes.map_err(|error| BlobError::Invalid(format!("the upload failed: {error}")))?,
+                    &bytes.map_err(|error| {
+                        BlobError::Invalid(format!("the upload failed: {error}"))
+                    })?,
                 );
             }
             size += chunk.len() as u64;
             let store = Arc::clone(&self.store);
             let temp = Arc::clone(&temp);
             let write = move || {
-                File::options().append(true).create(true).open(temp.path())?.write_all(&chunk)?;
+                File::options()
+                    .append(true)
+                    .create(true)
+                    .open(temp.path())?
+                    .write_all(&chunk)?;
                 if chunk.len() >= CHUNK_BYTES {
                     return store.make_room(size, 0).map(|()| None);
                 }
@@ -104,20 +122,30 @@ impl Blobs {
         .await
     }
 
-    /// Streams a blob's content. If the blob is damaged, it is dropped and the stream fails before its last chunk.
-    pub fn read(&self, lease: Lease) -> impl Stream<Item = Result<Bytes, BlobError>> + Send + use<> {
+    /// Streams a blob's content. If the blob is damaged, it is dropped and the stream fails before
+    /// its last chunk.
+    pub fn read(
+        &self,
+        lease: Lease,
+    ) -> impl Stream<Item = Result<Bytes, BlobError>> + Send + use<> {
         let start = Some((Arc::clone(&self.store), lease, None, blake3::Hasher::new()));
         stream::try_unfold(start, |state| {
             on_pool(move || {
-                let Some((store, lease, file, mut hasher)) = state else { return Ok(None) };
+                let Some((store, lease, file, mut hasher)) = state else {
+                    return Ok(None);
+                };
                 let file: File = match file {
                     Some(file) => file,
                     None => File::open(lease.path())?,
                 };
-                let mut chunk = Vec::with_capacity(lease.blob().size.min(CHUNK_BYTES as u64) as usize);
+                let mut chunk =
+                    Vec::with_capacity(lease.blob().size.min(CHUNK_BYTES as u64) as usize);
                 (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
                 if hasher.update(&chunk).count() < lease.blob().size && !chunk.is_empty() {
-                    return Ok(Some((chunk.into(), Some((store, lease, Some(file), hasher)))));
+                    return Ok(Some((
+                        chunk.into(),
+                        Some((store, lease, Some(file), hasher)),
+                    )));
                 }
                 if hasher.finalize() != lease.blob().hash.0 {
                     store.verify(&lease);

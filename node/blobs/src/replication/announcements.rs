@@ -1,14 +1,16 @@
-//! When this node announces each of its public blobs to each voter that keeps the blob's provider records.
+//! When this node announces each of its public blobs to each voter that keeps the blob's provider
+//! records.
 
 use std::collections::BTreeMap;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 
-/// A record is renewed after this time per record of this node. A connection costs an estimated 5 kB, so renewals
-/// average 100 bytes per second until the interval reaches its maximum.
+/// A record is renewed after this time per record of this node. A connection costs an estimated 5
+/// kB, so renewals average 100 bytes per second until the interval reaches its maximum.
 const RENEW_PER_RECORD_MS: u64 = 50_000;
-/// Limits of the renewal interval. It is as short as the traffic allows, because a voter loses its records in a restart.
+/// Limits of the renewal interval. It is as short as the traffic allows, because a voter loses its
+/// records in a restart.
 const RENEW_MS_MIN: u64 = 600_000;
 const RENEW_MS_MAX: u64 = 6 * 3_600_000;
 /// Delay after the first failure. It doubles with each further failure, up to the renewal interval.
@@ -26,20 +28,39 @@ struct Attempt {
 }
 
 impl Announcements {
-    /// Sets the records that should exist, and returns those that are due. A new record is due at once.
+    /// Sets the records that should exist, and returns those that are due. A new record is due at
+    /// once.
     ///
     /// The result is ordered by voter, so that its announcements share one connection.
-    pub(super) fn due(&mut self, wanted: impl Iterator<Item = (NodeId, Hash)>, now: TimeMs) -> Vec<(NodeId, Hash)> {
-        self.0 = wanted.map(|record| (record, self.0.get(&record).copied().unwrap_or_default())).collect();
-        self.0.iter().filter(|(_, attempt)| attempt.next <= now).map(|(record, _)| *record).collect()
+    pub(super) fn due(
+        &mut self,
+        wanted: impl Iterator<Item = (NodeId, Hash)>,
+        now: TimeMs,
+    ) -> Vec<(NodeId, Hash)> {
+        self.0 = wanted
+            .map(|record| (record, self.0.get(&record).copied().unwrap_or_default()))
+            .collect();
+        self.0
+            .iter()
+            .filter(|(_, attempt)| attempt.next <= now)
+            .map(|(record, _)| *record)
+            .collect()
     }
 
     /// Schedules the next announcement of `record`, after one that started at `started`.
     pub(super) fn on_answer(&mut self, record: (NodeId, Hash), is_stored: bool, started: TimeMs) {
-        let renew_ms = (self.0.len() as u64).saturating_mul(RENEW_PER_RECORD_MS).clamp(RENEW_MS_MIN, RENEW_MS_MAX);
-        let Some(attempt) = self.0.get_mut(&record) else { return };
+        let renew_ms = (self.0.len() as u64)
+            .saturating_mul(RENEW_PER_RECORD_MS)
+            .clamp(RENEW_MS_MIN, RENEW_MS_MAX);
+        let Some(attempt) = self.0.get_mut(&record) else {
+            return;
+        };
         let retry_ms = Backoff::from_millis(RETRY_MS_MIN, renew_ms).delay_ms(attempt.failures);
-        attempt.failures = if is_stored { 0 } else { attempt.failures.saturating_add(1) };
+        attempt.failures = if is_stored {
+            0
+        } else {
+            attempt.failures.saturating_add(1)
+        };
         attempt.next = started.plus_ms(if is_stored { renew_ms } else { retry_ms });
     }
 }
@@ -49,14 +70,16 @@ mod tests {
     use super::super::provider_table::RECORD_LIFETIME_MS;
     use super::*;
 
-    /// Returns the minute of each announcement. `voter` gives the voter at a minute, and whether it stores records.
+    /// Returns the minute of each announcement. `voter` gives the voter at a minute, and whether it
+    /// stores records.
     fn minutes(blobs: u8, end: u64, voter: impl Fn(u64) -> (u64, bool)) -> Vec<u64> {
         let mut schedule = Announcements::default();
         let mut sent = Vec::new();
         for minute in 0..end {
             let now = TimeMs(minute * 60_000);
             let (node, is_stored) = voter(minute);
-            for record in schedule.due((0..blobs).map(|blob| (NodeId(node), Hash([blob; 32]))), now) {
+            for record in schedule.due((0..blobs).map(|blob| (NodeId(node), Hash([blob; 32]))), now)
+            {
                 schedule.on_answer(record, is_stored, now);
                 sent.push(minute);
             }
@@ -66,8 +89,14 @@ mod tests {
 
     #[test]
     fn failure_is_retried_with_backoff_and_a_new_voter_is_told_at_once() {
-        assert_eq!(minutes(1, 20, |minute| (1, minute >= 5)), [0, 1, 2, 4, 8, 18]);
-        assert_eq!(minutes(1, 12, |minute| (u64::from(minute >= 3), true)), [0, 3]);
+        assert_eq!(
+            minutes(1, 20, |minute| (1, minute >= 5)),
+            [0, 1, 2, 4, 8, 18]
+        );
+        assert_eq!(
+            minutes(1, 12, |minute| (u64::from(minute >= 3), true)),
+            [0, 3]
+        );
     }
 
     #[test]
@@ -75,7 +104,10 @@ mod tests {
         const { assert!(2 * RENEW_MS_MAX < RECORD_LIFETIME_MS) };
         for blobs in [1, 20, 250] {
             let renewals = minutes(blobs, 600, |_| (1, true)).len() - usize::from(blobs);
-            assert!((1..=720).contains(&renewals), "{renewals} renewals of {blobs} blobs in ten hours");
+            assert!(
+                (1..=720).contains(&renewals),
+                "{renewals} renewals of {blobs} blobs in ten hours"
+            );
         }
     }
 }

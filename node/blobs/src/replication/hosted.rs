@@ -38,7 +38,8 @@ pub(crate) struct Replica {
 struct Entry {
     replica: Replica,
     leases: Vec<Lease>,
-    /// The answer to the owner: the result of the last refresh, or `Fetching` before the first one has ended.
+    /// The answer to the owner: the result of the last refresh, or `Fetching` before the first one
+    /// has ended.
     status: Response,
     /// The monotonic time at which the next refresh may start.
     next_refresh_ms: u64,
@@ -48,7 +49,13 @@ struct Entry {
 
 impl Entry {
     const fn new(replica: Replica, leases: Vec<Lease>) -> Self {
-        Self { replica, leases, status: Response::Fetching, next_refresh_ms: 0, refresh: None }
+        Self {
+            replica,
+            leases,
+            status: Response::Fetching,
+            next_refresh_ms: 0,
+            refresh: None,
+        }
     }
 }
 
@@ -94,7 +101,11 @@ impl HostedReplicas {
     }
 
     pub(crate) fn all(&self) -> Vec<Replica> {
-        self.table.lock().values().map(|entry| entry.replica.clone()).collect()
+        self.table
+            .lock()
+            .values()
+            .map(|entry| entry.replica.clone())
+            .collect()
     }
 
     /// Returns the replicas with this hash. Different owners may have the same blob.
@@ -109,9 +120,15 @@ impl HostedReplicas {
             .collect()
     }
 
-    /// Accepts or renews a replica for the owner of the order's ticket, and returns its status. Blocks.
+    /// Accepts or renews a replica for the owner of the order's ticket, and returns its status.
+    /// Blocks.
     pub(crate) fn replicate(self: &Arc<Self>, order: ReplicaOrder) -> Result<Response, BlobError> {
-        let ReplicaOrder { ticket, blob, quota_bytes, public } = order;
+        let ReplicaOrder {
+            ticket,
+            blob,
+            quota_bytes,
+            public,
+        } = order;
         let key = (ticket.owner, blob);
         let now_ms = clock::monotonic().0;
         let expires_ms = clock::wall_ms() + REPLICA_LIFETIME.as_millis() as u64;
@@ -120,7 +137,9 @@ impl HostedReplicas {
             // An owner that never supplied its blob must not keep the space.
             table.retain(|_, entry| entry.status != Response::Denied);
             let used_bytes: u64 = table.values().map(|entry| entry.replica.quota_bytes).sum();
-            if table.len() >= REPLICAS_MAX || !(1..=self.limit_bytes - used_bytes).contains(&quota_bytes) {
+            if table.len() >= REPLICAS_MAX
+                || !(1..=self.limit_bytes - used_bytes).contains(&quota_bytes)
+            {
                 tracing::debug!(
                     owner = %ticket.owner,
                     blob = %blob.hash.short(),
@@ -134,8 +153,16 @@ impl HostedReplicas {
                 return Ok(Response::Denied);
             }
         }
-        let new = Replica { owner: ticket.owner, blob, public: None, quota_bytes, expires_ms: 0 };
-        let entry = table.entry(key).or_insert_with(|| Entry::new(new, Vec::new()));
+        let new = Replica {
+            owner: ticket.owner,
+            blob,
+            public: None,
+            quota_bytes,
+            expires_ms: 0,
+        };
+        let entry = table
+            .entry(key)
+            .or_insert_with(|| Entry::new(new, Vec::new()));
         let status = entry.status.clone();
         let is_changed = expires_ms >= entry.replica.expires_ms + RENEWAL_MS_MIN
             || public.is_some() != entry.replica.public.is_some();
@@ -175,21 +202,34 @@ impl HostedReplicas {
             return Ok(());
         }
         let now_ms = clock::wall_ms();
-        let expired = self.table.lock().extract_if(.., |_, entry| entry.replica.expires_ms < now_ms).count();
+        let expired = self
+            .table
+            .lock()
+            .extract_if(.., |_, entry| entry.replica.expires_ms < now_ms)
+            .count();
         if expired > 0 { self.save() } else { Ok(()) }
     }
 
     /// Fetches what is missing or damaged.
     async fn refresh(self: Arc<Self>, ticket: Ticket, blob: BlobRef, limit_bytes: u64) {
         let key = (ticket.owner, blob);
-        let mut result = self.transfer.fetch_all(&ticket, blob, &[], limit_bytes).await;
-        let is_new = self.table.lock().get(&key).is_some_and(|entry| entry.status == Response::Fetching);
+        let mut result = self
+            .transfer
+            .fetch_all(&ticket, blob, &[], limit_bytes)
+            .await;
+        let is_new = self
+            .table
+            .lock()
+            .get(&key)
+            .is_some_and(|entry| entry.status == Response::Fetching);
         if is_new && let Ok(leases) = result {
             let store = Arc::clone(&self.transfer.store);
             result = on_pool(move || store.sync(&leases).map(|()| leases)).await;
         }
         let mut table = self.table.lock();
-        let Some(entry) = table.get_mut(&key) else { return };
+        let Some(entry) = table.get_mut(&key) else {
+            return;
+        };
         entry.next_refresh_ms = clock::monotonic().0 + self.refresh_interval.as_millis() as u64 / 2;
         match result {
             Ok(leases) => {

@@ -1,8 +1,8 @@
 //! Pins and replicas.
 //!
-//! A *pin* keeps one of this node's blobs from being evicted, and says who may read it and how many *replicas* other
-//! nodes should store. The owner's node is responsible for its replicas: it checks them periodically, replaces lost
-//! ones, and restores its own copy from them.
+//! A *pin* keeps one of this node's blobs from being evicted, and says who may read it and how many
+//! *replicas* other nodes should store. The owner's node is responsible for its replicas: it checks
+//! them periodically, replaces lost ones, and restores its own copy from them.
 //!
 //! Replication is best effort. Hosts opt in, are not paid, and can read what they store.
 

@@ -15,8 +15,8 @@ use crate::error::BlobError;
 use crate::store::{Lease, Store};
 use crate::ticket::file_only;
 
-/// The file in the store's directory that lists the pins and the hosts of their replicas. A node that has only this
-/// file fetches its replicated blobs again.
+/// The file in the store's directory that lists the pins and the hosts of their replicas. A node
+/// that has only this file fetches its replicated blobs again.
 const PINS_FILE: &str = "pins.json";
 /// Maximum number of replicas of one blob.
 const COPIES_MAX: u8 = 16;
@@ -30,8 +30,8 @@ const LISTINGS_MAX: usize = 16;
 pub struct PinSettings {
     /// A label for listings.
     pub name: String,
-    /// Whether the blob is a directory, whose files are pinned and shared with it. The content cannot decide this,
-    /// because a file from someone else could list private blobs.
+    /// Whether the blob is a directory, whose files are pinned and shared with it. The content
+    /// cannot decide this, because a file from someone else could list private blobs.
     pub is_directory: bool,
     /// Number of other nodes that should store a replica.
     pub copies: u8,
@@ -42,7 +42,8 @@ pub struct PinSettings {
     pub allowed_accounts: Vec<AccountId>,
     /// The market listings whose buyers may read the blob.
     pub listings: Vec<Hash>,
-    /// The listing of the model for which the node keeps the blob. `None` if the owner wants to keep it.
+    /// The listing of the model for which the node keeps the blob. `None` if the owner wants to
+    /// keep it.
     pub until_unlisted: Option<Hash>,
 }
 
@@ -51,13 +52,17 @@ impl PinSettings {
         let limits = [
             ("copies", usize::from(self.copies), usize::from(COPIES_MAX)),
             ("bytes in the name", self.name.len(), NAME_BYTES_MAX),
-            ("allowed nodes and accounts", self.allowed_nodes.len() + self.allowed_accounts.len(), READERS_MAX),
+            (
+                "allowed nodes and accounts",
+                self.allowed_nodes.len() + self.allowed_accounts.len(),
+                READERS_MAX,
+            ),
             ("listings", self.listings.len(), LISTINGS_MAX),
         ];
         match limits.iter().find(|(_, value, limit)| value > limit) {
-            Some((what, value, limit)) => {
-                Err(BlobError::Invalid(format!("{value} {what} exceed the limit of {limit}")))
-            }
+            Some((what, value, limit)) => Err(BlobError::Invalid(format!(
+                "{value} {what} exceed the limit of {limit}"
+            ))),
             None => Ok(()),
         }
     }
@@ -77,7 +82,11 @@ pub(crate) struct Pin {
 impl Pin {
     /// Returns the entry of a ticket that covers exactly what is pinned.
     pub(crate) fn ticket_entry(&self) -> Hash {
-        if self.settings.is_directory { self.blob.hash } else { file_only(&self.blob.hash) }
+        if self.settings.is_directory {
+            self.blob.hash
+        } else {
+            file_only(&self.blob.hash)
+        }
     }
 }
 
@@ -94,9 +103,22 @@ pub(crate) struct Pins {
 impl Pins {
     pub(crate) fn open(dir: &Path, store: &Store) -> Result<Self, BlobError> {
         let path = dir.join(PINS_FILE);
-        let lease = |pin: Pin| (pin.blob.hash, (pin.clone(), store.peek_all(store.me, &pin.blob)));
-        let table = private_file::load::<Vec<Pin>>(&path)?.into_iter().map(lease).collect();
-        Ok(Self { path, table: Mutex::new(table), saving: Mutex::default(), changed: Notify::new() })
+        let lease = |pin: Pin| {
+            (
+                pin.blob.hash,
+                (pin.clone(), store.peek_all(store.me, &pin.blob)),
+            )
+        };
+        let table = private_file::load::<Vec<Pin>>(&path)?
+            .into_iter()
+            .map(lease)
+            .collect();
+        Ok(Self {
+            path,
+            table: Mutex::new(table),
+            saving: Mutex::default(),
+            changed: Notify::new(),
+        })
     }
 
     pub(crate) fn get(&self, hash: &Hash) -> Option<Pin> {
@@ -104,7 +126,11 @@ impl Pins {
     }
 
     pub(crate) fn all(&self) -> Vec<Pin> {
-        self.table.lock().values().map(|(pin, _)| pin.clone()).collect()
+        self.table
+            .lock()
+            .values()
+            .map(|(pin, _)| pin.clone())
+            .collect()
     }
 
     /// Adds a pin, or replaces one but keeps its replicas. Blocks.
@@ -114,7 +140,11 @@ impl Pins {
         if let Some((old, _)) = table.get(&pin.blob.hash) {
             if old.settings.is_directory != pin.settings.is_directory {
                 let hash = pin.blob.hash.short();
-                let kind = if old.settings.is_directory { "directory" } else { "file" };
+                let kind = if old.settings.is_directory {
+                    "directory"
+                } else {
+                    "file"
+                };
                 return Err(BlobError::Invalid(format!(
                     "blob {hash} is already pinned as a {kind}; to change that, first run \
                      `mesh30k node blob unpin {hash}`"
@@ -123,7 +153,8 @@ impl Pins {
             pin.replicas = old.replicas.clone();
         } else if table.len() >= PINS_MAX {
             return Err(BlobError::Invalid(format!(
-                "this node has reached its limit of {PINS_MAX} pins; remove some, or pin one directory instead of its files"
+                "this node has reached its limit of {PINS_MAX} pins; remove some, or pin one \
+                 directory instead of its files"
             )));
         }
         table.insert(pin.blob.hash, (pin, leases));
@@ -134,13 +165,23 @@ impl Pins {
 
     /// Removes a pin. Blocks.
     pub(crate) fn remove(&self, hash: &Hash) -> Result<Option<Pin>, BlobError> {
-        let Some((pin, _)) = self.table.lock().remove(hash) else { return Ok(None) };
+        let Some((pin, _)) = self.table.lock().remove(hash) else {
+            return Ok(None);
+        };
         self.save().map(|()| Some(pin))
     }
 
     /// Changes a pin in memory. Returns `false` if it has been removed.
-    pub(super) fn update(&self, hash: &Hash, change: impl FnOnce(&mut Pin, &mut Vec<Lease>)) -> bool {
-        self.table.lock().get_mut(hash).map(|(pin, leases)| change(pin, leases)).is_some()
+    pub(super) fn update(
+        &self,
+        hash: &Hash,
+        change: impl FnOnce(&mut Pin, &mut Vec<Lease>),
+    ) -> bool {
+        self.table
+            .lock()
+            .get_mut(hash)
+            .map(|(pin, leases)| change(pin, leases))
+            .is_some()
     }
 
     /// Writes the table to disk. Blocks.

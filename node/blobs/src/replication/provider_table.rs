@@ -13,8 +13,8 @@ const SWEEP_EVERY_MS: u64 = 60_000;
 
 /// Which nodes have announced which blobs.
 ///
-/// An announcement proves nothing, so a new provider never displaces another provider of the same blob. A full table
-/// takes the room from the node with the most records.
+/// An announcement proves nothing, so a new provider never displaces another provider of the same
+/// blob. A full table takes the room from the node with the most records.
 pub(super) struct ProviderTable {
     by_blob: BTreeMap<Hash, Vec<NodeId>>,
     /// The same records, with their expiry times.
@@ -27,7 +27,12 @@ pub(super) struct ProviderTable {
 impl ProviderTable {
     /// Creates a table for at most `records_max` records.
     pub(super) const fn new(records_max: usize) -> Self {
-        Self { by_blob: BTreeMap::new(), by_node: BTreeMap::new(), room: records_max, next_sweep: TimeMs(0) }
+        Self {
+            by_blob: BTreeMap::new(),
+            by_node: BTreeMap::new(),
+            room: records_max,
+            next_sweep: TimeMs(0),
+        }
     }
 
     /// Adds or renews a record. Returns `false` if there is no room for it.
@@ -40,7 +45,10 @@ impl ProviderTable {
             self.by_blob.entry(hash).or_default().push(provider);
             self.room -= 1;
         }
-        self.by_node.entry(provider).or_default().insert(hash, now.plus_ms(RECORD_LIFETIME_MS));
+        self.by_node
+            .entry(provider)
+            .or_default()
+            .insert(hash, now.plus_ms(RECORD_LIFETIME_MS));
         true
     }
 
@@ -54,7 +62,9 @@ impl ProviderTable {
             let needed = self.by_node.get(&provider).map_or(0, BTreeMap::len) + 1;
             let largest = self.by_node.iter().max_by_key(|(_, records)| records.len());
             let largest = largest.filter(|(_, records)| records.len() > needed);
-            if let Some((hash, node)) = largest.and_then(|(node, records)| Some((*records.keys().next()?, *node))) {
+            if let Some((hash, node)) =
+                largest.and_then(|(node, records)| Some((*records.keys().next()?, *node)))
+            {
                 self.remove(hash, node);
             }
         }
@@ -68,7 +78,12 @@ impl ProviderTable {
         self.next_sweep = now.plus_ms(SWEEP_EVERY_MS);
         let mut expired = Vec::new();
         for (node, records) in &self.by_node {
-            expired.extend(records.iter().filter(|(_, expiry)| **expiry <= now).map(|(hash, _)| (*hash, *node)));
+            expired.extend(
+                records
+                    .iter()
+                    .filter(|(_, expiry)| **expiry <= now)
+                    .map(|(hash, _)| (*hash, *node)),
+            );
         }
         for (hash, node) in expired {
             self.remove(hash, node);
@@ -77,10 +92,17 @@ impl ProviderTable {
     }
 
     fn remove(&mut self, hash: Hash, provider: NodeId) {
-        if self.by_node.get_mut(&provider).and_then(|records| records.remove(&hash)).is_some() {
+        if self
+            .by_node
+            .get_mut(&provider)
+            .and_then(|records| records.remove(&hash))
+            .is_some()
+        {
             self.room += 1;
         }
-        self.by_blob.entry(hash).and_modify(|nodes| nodes.retain(|node| *node != provider));
+        self.by_blob
+            .entry(hash)
+            .and_modify(|nodes| nodes.retain(|node| *node != provider));
         if self.get(&hash).is_empty() {
             self.by_blob.remove(&hash);
         }
@@ -97,9 +119,14 @@ mod tests {
     fn provider_keeps_its_place_until_it_stops_renewing() {
         let mut table = ProviderTable::new(100);
         let hash = Hash([1; 32]);
-        let accepted = (0..50).filter(|node| table.insert(hash, NodeId(*node), TimeMs(0))).count();
+        let accepted = (0..50)
+            .filter(|node| table.insert(hash, NodeId(*node), TimeMs(0)))
+            .count();
         assert!(accepted == PROVIDERS_MAX && table.get(&hash).contains(&HONEST));
-        assert!(table.insert(hash, HONEST, TimeMs(1_000)), "a full list accepts a renewal");
+        assert!(
+            table.insert(hash, HONEST, TimeMs(1_000)),
+            "a full list accepts a renewal"
+        );
         assert!(table.insert(hash, NodeId(99), TimeMs(RECORD_LIFETIME_MS)));
         assert_eq!(table.get(&hash), [HONEST, NodeId(99)]);
     }
@@ -111,7 +138,11 @@ mod tests {
             let node = if number % 100 == 0 { HONEST } else { NodeId(1) };
             table.insert(Hash([number; 32]), node, TimeMs(0));
         }
-        assert!([0, 100, 200].into_iter().all(|number| table.get(&Hash([number; 32])) == [HONEST]));
+        assert!(
+            [0, 100, 200]
+                .into_iter()
+                .all(|number| table.get(&Hash([number; 32])) == [HONEST])
+        );
         assert_eq!(table.by_blob.len(), 10);
     }
 }

@@ -1,7 +1,8 @@
 //! Provider records: how a node finds a public blob in a mesh that is too large to ask every node.
 //!
-//! Rendezvous hashing assigns each hash to one sector. The nodes that serve a public blob announce it to that sector's
-//! voters, which keep the records in memory. A record is only a hint, because the download is verified against the hash.
+//! Rendezvous hashing assigns each hash to one sector. The nodes that serve a public blob announce
+//! it to that sector's voters, which keep the records in memory. A record is only a hint, because
+//! the download is verified against the hash.
 
 use std::collections::BTreeSet;
 
@@ -18,14 +19,16 @@ use super::provider_table::{PROVIDERS_MAX, ProviderTable};
 use crate::transfer::Transfer;
 use crate::wire::{Request, Response};
 
-/// Maximum number of nodes asked for a blob without a provider record. A mesh of this size needs no records.
+/// Maximum number of nodes asked for a blob without a provider record. A mesh of this size needs no
+/// records.
 pub(crate) const ASKED_MAX: usize = 64;
 /// Maximum number of records that a voter keeps.
 const RECORDS_MAX: usize = 65_536;
 /// Number of announcements sent concurrently.
 const ANNOUNCED_AT_ONCE: usize = 8;
 
-/// The provider records that other nodes have announced to this node, and the schedule of its own announcements.
+/// The provider records that other nodes have announced to this node, and the schedule of its own
+/// announcements.
 pub(crate) struct Providers {
     table: Mutex<ProviderTable>,
     announcements: Mutex<Announcements>,
@@ -33,12 +36,17 @@ pub(crate) struct Providers {
 
 impl Providers {
     pub(crate) fn new() -> Self {
-        Self { table: Mutex::new(ProviderTable::new(RECORDS_MAX)), announcements: Mutex::default() }
+        Self {
+            table: Mutex::new(ProviderTable::new(RECORDS_MAX)),
+            announcements: Mutex::default(),
+        }
     }
 
-    /// Records `provider`. Returns `false` if another sector is responsible for the hash, or if there is no room.
+    /// Records `provider`. Returns `false` if another sector is responsible for the hash, or if
+    /// there is no room.
     pub(crate) fn insert(&self, roster: &Roster, me: NodeId, hash: Hash, provider: NodeId) -> bool {
-        keepers(roster, &hash).contains(&me) && self.table.lock().insert(hash, provider, monotonic())
+        keepers(roster, &hash).contains(&me)
+            && self.table.lock().insert(hash, provider, monotonic())
     }
 
     /// Returns the providers of a blob.
@@ -52,18 +60,31 @@ impl Providers {
         let me = transfer.store.me;
         let now = monotonic();
         let due = {
-            let records = |hash: Hash| keepers(roster, &hash).into_iter().map(move |keeper| (keeper, hash));
-            self.announcements.lock().due(public.into_iter().flat_map(records), now)
+            let records = |hash: Hash| {
+                keepers(roster, &hash)
+                    .into_iter()
+                    .map(move |keeper| (keeper, hash))
+            };
+            self.announcements
+                .lock()
+                .due(public.into_iter().flat_map(records), now)
         };
         let announce = |(keeper, hash): (NodeId, Hash)| async move {
             let is_stored = if keeper == me {
                 self.insert(roster, me, hash, me)
             } else {
-                matches!(transfer.ask(keeper, &Request::Announce(hash)).await, Ok(Response::Stored))
+                matches!(
+                    transfer.ask(keeper, &Request::Announce(hash)).await,
+                    Ok(Response::Stored)
+                )
             };
-            self.announcements.lock().on_answer((keeper, hash), is_stored, now);
+            self.announcements
+                .lock()
+                .on_answer((keeper, hash), is_stored, now);
         };
-        stream::iter(due).for_each_concurrent(ANNOUNCED_AT_ONCE, announce).await;
+        stream::iter(due)
+            .for_each_concurrent(ANNOUNCED_AT_ONCE, announce)
+            .await;
     }
 
     /// Returns the other nodes that have announced a blob.
@@ -77,7 +98,10 @@ impl Providers {
                 found.extend(nodes.into_iter().take(PROVIDERS_MAX));
             }
         }
-        found.into_iter().filter(|node| *node != transfer.store.me).collect()
+        found
+            .into_iter()
+            .filter(|node| *node != transfer.store.me)
+            .collect()
     }
 }
 
@@ -86,6 +110,11 @@ fn keepers(roster: &Roster, hash: &Hash) -> Vec<NodeId> {
     if roster.nodes.len() <= ASKED_MAX {
         return Vec::new();
     }
-    let sector = roster.sectors.values().min_by_key(|sector| Hash::of(&encode(&(hash, sector.id))));
-    sector.map(|sector| sector.voters.clone()).unwrap_or_default()
+    let sector = roster
+        .sectors
+        .values()
+        .min_by_key(|sector| Hash::of(&encode(&(hash, sector.id))));
+    sector
+        .map(|sector| sector.voters.clone())
+        .unwrap_or_default()
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A host is replaced after this many failed checks in a row, so that a restart does not cause a new copy.
+/// A host is replaced after this many failed checks in a row, so that a restart does not cause a
+/// new copy.
 const MISSES_MAX: u8 = 3;
 
 /// The result of checking a host.
@@ -38,40 +39,81 @@ impl ReplicaSet {
 
     /// Returns the hosts that passed their last check.
     pub(crate) fn confirmed(&self) -> Vec<NodeId> {
-        self.0.iter().filter(|(_, host)| host.is_stored && host.misses == 0).map(|(node, _)| *node).collect()
+        self.0
+            .iter()
+            .filter(|(_, host)| host.is_stored && host.misses == 0)
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     pub(super) fn is_fetching(&self) -> bool {
-        self.0.values().any(|host| !host.is_stored && host.misses == 0)
+        self.0
+            .values()
+            .any(|host| !host.is_stored && host.misses == 0)
     }
 
     /// Returns how many more hosts are needed for `copies` replicas.
     pub(super) fn vacancies(&self, copies: u8) -> usize {
-        usize::from(copies).saturating_sub(self.0.values().filter(|host| host.misses < MISSES_MAX).count())
+        usize::from(copies).saturating_sub(
+            self.0
+                .values()
+                .filter(|host| host.misses < MISSES_MAX)
+                .count(),
+        )
     }
 
     /// Records a check of a host or of a candidate. A download may take up to `fetch_ms`.
     pub(super) fn record(&mut self, now_ms: u64, node: NodeId, check: Check, fetch_ms: u64) {
-        let fetching = Host { is_stored: false, misses: 0, due_ms: now_ms.saturating_add(fetch_ms) };
+        let fetching = Host {
+            is_stored: false,
+            misses: 0,
+            due_ms: now_ms.saturating_add(fetch_ms),
+        };
         let host = match (check, self.0.remove(&node)) {
             (Check::Declined, _) | (Check::Failed, None) => return,
-            (Check::Stored, _) => Host { is_stored: true, misses: 0, due_ms: 0 },
-            (Check::Fetching, None | Some(Host { is_stored: true, .. })) => fetching,
+            (Check::Stored, _) => Host {
+                is_stored: true,
+                misses: 0,
+                due_ms: 0,
+            },
+            (
+                Check::Fetching,
+                None
+                | Some(Host {
+                    is_stored: true, ..
+                }),
+            ) => fetching,
             (Check::Fetching, Some(host)) if now_ms <= host.due_ms => Host { misses: 0, ..host },
-            (_, Some(host)) => Host { misses: MISSES_MAX.min(host.misses + 1), ..host },
+            (_, Some(host)) => Host {
+                misses: MISSES_MAX.min(host.misses + 1),
+                ..host
+            },
         };
         self.0.insert(node, host);
     }
 
     /// Removes and returns the hosts that are not needed.
     ///
-    /// A lost host is kept until enough others are confirmed. It may return, or this node may be the one that is offline.
+    /// A lost host is kept until enough others are confirmed. It may return, or this node may be
+    /// the one that is offline.
     pub(super) fn trim(&mut self, copies: u8) -> Vec<NodeId> {
         let copies = usize::from(copies);
-        let kept = if self.confirmed().len() >= copies { copies } else { 2 * copies };
-        let mut ranked: Vec<_> = self.0.iter().map(|(node, host)| (host.misses, !host.is_stored, *node)).collect();
+        let kept = if self.confirmed().len() >= copies {
+            copies
+        } else {
+            2 * copies
+        };
+        let mut ranked: Vec<_> = self
+            .0
+            .iter()
+            .map(|(node, host)| (host.misses, !host.is_stored, *node))
+            .collect();
         ranked.sort_unstable();
-        let surplus: Vec<NodeId> = ranked.into_iter().skip(kept).map(|(.., node)| node).collect();
+        let surplus: Vec<NodeId> = ranked
+            .into_iter()
+            .skip(kept)
+            .map(|(.., node)| node)
+            .collect();
         self.0.retain(|node, _| !surplus.contains(node));
         surplus
     }
@@ -106,6 +148,9 @@ mod tests {
             set.record(now_ms, NodeId(2), Check::Fetching, 10);
             set.vacancies(1)
         };
-        assert_eq!([0, 5, 10, 11, 12, 13].map(&mut vacancies_at), [0, 0, 0, 0, 0, 1]);
+        assert_eq!(
+            [0, 5, 10, 11, 12, 13].map(&mut vacancies_at),
+            [0, 0, 0, 0, 0, 1]
+        );
     }
 }

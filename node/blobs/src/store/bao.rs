@@ -1,7 +1,7 @@
 //! Verified streaming with bao (<https://github.com/oconnor663/bao>).
 //!
-//! BLAKE3 is a Merkle tree. An *outboard* file stores the tree's inner nodes, in post-order. With it, a holder can prove
-//! any range of blocks against the blob's hash.
+//! BLAKE3 is a Merkle tree. An *outboard* file stores the tree's inner nodes, in post-order. With
+//! it, a holder can prove any range of blocks against the blob's hash.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write as _};
@@ -10,7 +10,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bao_tree::io::BaoContentItem;
-use bao_tree::io::sync::{DecodeResponseIter, Outboard, ReadAt, encode_ranges_validated, outboard_post_order};
+use bao_tree::io::sync::{
+    DecodeResponseIter, Outboard, ReadAt, encode_ranges_validated, outboard_post_order,
+};
 use bao_tree::{BaoTree, BlockSize, ChunkNum, ChunkRanges, TreeNode};
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
@@ -27,13 +29,20 @@ pub(super) fn hash(content: impl Read, size: u64, outboard: &Path) -> io::Result
     let tree = BaoTree::new(size, BLOCK_SIZE);
     let root = if size > BLOCK_BYTES {
         let mut writer = BufWriter::new(File::create(outboard)?);
-        let root = outboard_post_order(BufReader::with_capacity(BUFFER_BYTES, content), tree, &mut writer)?;
+        let root = outboard_post_order(
+            BufReader::with_capacity(BUFFER_BYTES, content),
+            tree,
+            &mut writer,
+        )?;
         writer.flush()?;
         root
     } else {
         outboard_post_order(content, tree, io::sink())?
     };
-    Ok(BlobRef { hash: Hash(*root.as_bytes()), size })
+    Ok(BlobRef {
+        hash: Hash(*root.as_bytes()),
+        size,
+    })
 }
 
 /// A range of a blob that matches the blob's hash.
@@ -44,7 +53,8 @@ pub(crate) struct Verified {
 }
 
 impl Verified {
-    /// Decodes a holder's response. Returns `None` unless it is exactly the requested range of `blob`.
+    /// Decodes a holder's response. Returns `None` unless it is exactly the requested range of
+    /// `blob`.
     pub(crate) fn decode(blob: BlobRef, range: Range<u64>, mut encoded: &[u8]) -> Option<Self> {
         let chunks = chunks(&range);
         let tree = BaoTree::new(blob.size, BLOCK_SIZE);
@@ -62,7 +72,11 @@ impl Verified {
         if !encoded.is_empty() || content.len() as u64 != range.end - range.start {
             return None;
         }
-        Some(Self { range, content, nodes })
+        Some(Self {
+            range,
+            content,
+            nodes,
+        })
     }
 }
 
@@ -75,12 +89,17 @@ pub(super) struct BaoFile {
 }
 
 impl BaoFile {
-    /// Reads whole blocks and returns them with their proof. Fails if they do not match the blob's hash.
+    /// Reads whole blocks and returns them with their proof. Fails if they do not match the blob's
+    /// hash.
     pub(super) fn encode(&self, range: &Range<u64>) -> io::Result<Vec<u8>> {
-        let mut span = Span { start: range.start, bytes: vec![0; (range.end - range.start) as usize] };
+        let mut span = Span {
+            start: range.start,
+            bytes: vec![0; (range.end - range.start) as usize],
+        };
         FileExt::read_exact_at(&self.content, &mut span.bytes, range.start)?;
         let mut encoded = Vec::with_capacity(span.bytes.len() + (8 << 10));
-        encode_ranges_validated(span, self, &chunks(range), &mut encoded).map_err(io::Error::other)?;
+        encode_ranges_validated(span, self, &chunks(range), &mut encoded)
+            .map_err(io::Error::other)?;
         Ok(encoded)
     }
 
@@ -90,11 +109,15 @@ impl BaoFile {
                 outboard.write_all_at(pair, offset)?;
             }
         }
-        self.content.write_all_at(&verified.content, verified.range.start)
+        self.content
+            .write_all_at(&verified.content, verified.range.start)
     }
 
     fn position(&self, node: TreeNode) -> Option<(&File, u64)> {
-        Some((self.outboard.as_ref()?, self.tree().post_order_offset(node)?.value() * NODE_BYTES))
+        Some((
+            self.outboard.as_ref()?,
+            self.tree().post_order_offset(node)?.value() * NODE_BYTES,
+        ))
     }
 }
 
@@ -108,7 +131,9 @@ impl Outboard for BaoFile {
     }
 
     fn load(&self, node: TreeNode) -> io::Result<Option<(blake3::Hash, blake3::Hash)>> {
-        let Some((outboard, offset)) = self.position(node) else { return Ok(None) };
+        let Some((outboard, offset)) = self.position(node) else {
+            return Ok(None);
+        };
         let mut pair = [[0; 32]; 2];
         FileExt::read_exact_at(outboard, pair.as_flattened_mut(), offset)?;
         Ok(Some((pair[0].into(), pair[1].into())))

@@ -60,8 +60,8 @@ impl Store {
         self.write_in_place(lease, &block.content).map(drop)
     }
 
-    /// Writes a blob of at most one block. It needs no temporary file, because nothing reads an incomplete blob, and
-    /// the first use after a crash hashes it.
+    /// Writes a blob of at most one block. It needs no temporary file, because nothing reads an
+    /// incomplete blob, and the first use after a crash hashes it.
     fn write_in_place(&self, lease: &Lease, bytes: &[u8]) -> Result<Lease, BlobError> {
         let mut verified = lease.stored.verified.lock();
         if !self.check_locked(lease, &mut verified) {
@@ -73,12 +73,15 @@ impl Store {
         Ok(lease.renewed())
     }
 
-    /// Makes another owner's verified blob one of this node's own. The other owner's copy is dropped unless it is in
-    /// use, because it would keep the disk space after this node's copy is removed.
+    /// Makes another owner's verified blob one of this node's own. The other owner's copy is
+    /// dropped unless it is in use, because it would keep the disk space after this node's copy is
+    /// removed.
     pub(crate) fn adopt(&self, lease: Lease) -> Result<Lease, BlobError> {
         let content = self.temp_file();
         let outboard = self.temp_file();
-        let link = |from: &Path, to: &Path| fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop));
+        let link = |from: &Path, to: &Path| {
+            fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop))
+        };
         link(lease.path(), content.path())?;
         let has_outboard = link(&lease.path().with_extension(OUTBOARD), outboard.path()).is_ok();
         let owner = lease.owner();
@@ -86,12 +89,17 @@ impl Store {
         drop(lease);
         // If a job or a replica uses the copy, both count towards the quota.
         drop(self.remove(owner, &blob));
-        self.install(&self.reserve(self.me, blob)?, content.path(), has_outboard.then(|| outboard.path()))
+        self.install(
+            &self.reserve(self.me, blob)?,
+            content.path(),
+            has_outboard.then(|| outboard.path()),
+        )
     }
 
     /// Starts or resumes the download of an incomplete blob.
     pub(crate) fn begin(lease: &Lease) -> Result<Arc<Partial>, BlobError> {
-        let [content, outboard] = [PARTIAL, OUTBOARD].map(|extension| lease.path().with_extension(extension));
+        let [content, outboard] =
+            [PARTIAL, OUTBOARD].map(|extension| lease.path().with_extension(extension));
         let partial = Arc::new(Partial::open(lease.blob(), &content, &outboard)?);
         *lease.stored.partial.lock() = Arc::downgrade(&partial);
         Ok(partial)
@@ -100,12 +108,20 @@ impl Store {
     /// Completes a download that has written every block.
     pub(crate) fn finish(&self, lease: &Lease) -> Result<Lease, BlobError> {
         // After a restart, the count of the earlier blocks was an estimate.
-        self.index.lock().count(&(lease.owner(), lease.blob()), lease.blob().size);
+        self.index
+            .lock()
+            .count(&(lease.owner(), lease.blob()), lease.blob().size);
         self.install(lease, &lease.path().with_extension(PARTIAL), None)
     }
 
-    /// Moves verified files into place. An intact copy is kept instead, because it may have been synced.
-    fn install(&self, lease: &Lease, content: &Path, outboard: Option<&Path>) -> Result<Lease, BlobError> {
+    /// Moves verified files into place. An intact copy is kept instead, because it may have been
+    /// synced.
+    fn install(
+        &self,
+        lease: &Lease,
+        content: &Path,
+        outboard: Option<&Path>,
+    ) -> Result<Lease, BlobError> {
         let mut verified = lease.stored.verified.lock();
         if !self.check_locked(lease, &mut verified) {
             if lease.blob().size > BLOCK_BYTES
@@ -124,8 +140,8 @@ impl Store {
         Ok(lease.renewed())
     }
 
-    /// Logs and counts a failure of the disk, for a caller that cannot return the error. For example, a peer must not
-    /// learn why its request is denied.
+    /// Logs and counts a failure of the disk, for a caller that cannot return the error. For
+    /// example, a peer must not learn why its request is denied.
     pub(crate) fn reported<T>(&self, result: Result<T, impl Into<BlobError>>) -> Option<T> {
         let result = result.map_err(Into::into);
         if let Err(error @ (BlobError::Io(_) | BlobError::DiskFull)) = &result {
@@ -145,10 +161,12 @@ impl Store {
         Ok(())
     }
 
-    /// Returns whether a blob is complete and intact. Hashes it only if it has changed or has not been verified yet.
+    /// Returns whether a blob is complete and intact. Hashes it only if it has changed or has not
+    /// been verified yet.
     pub(crate) fn check(&self, lease: &Lease) -> bool {
         is_verified(lease)
-            || (lease.is_complete() && in_place(|| self.check_locked(lease, &mut lease.stored.verified.lock())))
+            || (lease.is_complete()
+                && in_place(|| self.check_locked(lease, &mut lease.stored.verified.lock())))
     }
 
     /// Like [`Self::check`], but always hashes the blob.
@@ -182,13 +200,23 @@ impl Store {
         result.unwrap_or(false)
     }
 
-    /// Returns whole blocks of a complete blob with their proof. Drops a damaged blob and rebuilds a damaged outboard.
+    /// Returns whole blocks of a complete blob with their proof. Drops a damaged blob and rebuilds
+    /// a damaged outboard.
     pub(crate) fn encode(&self, lease: &Lease, range: &Range<u64>) -> io::Result<Vec<u8>> {
         let blob = lease.blob();
         let outboard = lease.path().with_extension(OUTBOARD);
         let encode = || {
-            let outboard = if blob.size > BLOCK_BYTES { Some(File::open(&outboard)?) } else { None };
-            BaoFile { blob, content: File::open(lease.path())?, outboard }.encode(range)
+            let outboard = if blob.size > BLOCK_BYTES {
+                Some(File::open(&outboard)?)
+            } else {
+                None
+            };
+            BaoFile {
+                blob,
+                content: File::open(lease.path())?,
+                outboard,
+            }
+            .encode(range)
         };
         encode().or_else(|_| {
             let mut verified = lease.stored.verified.lock();
@@ -209,8 +237,13 @@ impl Store {
 
 /// Returns whether a blob is complete, and unchanged since its last verification. Does not block.
 pub(super) fn is_verified(lease: &Lease) -> bool {
-    // Copying the stamp frees the lock at once, so that concurrent parts with the same input do not find it taken.
-    let verified = lease.stored.verified.try_lock().and_then(|verified| *verified);
+    // Copying the stamp frees the lock at once, so that concurrent parts with the same input do not
+    // find it taken.
+    let verified = lease
+        .stored
+        .verified
+        .try_lock()
+        .and_then(|verified| *verified);
     lease.is_complete() && is_current(lease, &verified)
 }
 
@@ -221,7 +254,10 @@ fn is_current(lease: &Lease, verified: &Option<Stamp>) -> bool {
 /// Returns the blobs that may not be on disk yet, each once and with its current stamp.
 fn unsynced(leases: &[Lease]) -> io::Result<BTreeMap<&Path, (&Lease, Stamp)>> {
     let mut found = BTreeMap::new();
-    let distinct: BTreeMap<_, _> = leases.iter().map(|lease| ((lease.owner(), lease.blob()), lease)).collect();
+    let distinct: BTreeMap<_, _> = leases
+        .iter()
+        .map(|lease| ((lease.owner(), lease.blob()), lease))
+        .collect();
     for lease in distinct.into_values() {
         let current = stamp(lease.path())?;
         if *lease.stored.synced.lock() != Some(current) {
@@ -243,8 +279,18 @@ mod tests {
     fn blob_is_synced_again_only_after_a_change() {
         for count in [1, SEPARATE_SYNCS_MAX + 1] {
             let dir = tempfile::tempdir().unwrap();
-            let capacity = Capacity { quota_bytes: 1 << 30, is_quota_soft: false, disk_reserve_bytes: 0 };
-            let store = Store::open(dir.path(), NodeId(1), capacity, Metrics::new().unwrap().blobs).unwrap();
+            let capacity = Capacity {
+                quota_bytes: 1 << 30,
+                is_quota_soft: false,
+                disk_reserve_bytes: 0,
+            };
+            let store = Store::open(
+                dir.path(),
+                NodeId(1),
+                capacity,
+                Metrics::new().unwrap().blobs,
+            )
+            .unwrap();
             let put = |number: usize| store.put(NodeId(1), &number.to_le_bytes()).unwrap();
             let leases: Vec<Lease> = (0..count).chain([0]).map(put).collect();
             assert_eq!(unsynced(&leases).unwrap().len(), count);

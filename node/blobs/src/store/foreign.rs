@@ -24,15 +24,26 @@ impl Store {
         let mut owners: BTreeMap<NodeId, ForeignUsage> = BTreeMap::new();
         for key @ (owner, _) in index.foreign() {
             let usage = owners.entry(*owner).or_default();
-            let total_bytes = if index.is_leased(key) { &mut usage.in_use_bytes } else { &mut usage.cached_bytes };
+            let total_bytes = if index.is_leased(key) {
+                &mut usage.in_use_bytes
+            } else {
+                &mut usage.cached_bytes
+            };
             *total_bytes += index.counted_bytes(key);
         }
         owners
     }
 
-    /// Returns how many bytes of another node's blob have arrived, including the files of a directory.
+    /// Returns how many bytes of another node's blob have arrived, including the files of a
+    /// directory.
     pub(crate) fn received_bytes(&self, hash: Hash) -> u64 {
-        let copies: Vec<_> = self.index.lock().foreign().filter(|key| key.1.hash == hash).copied().collect();
+        let copies: Vec<_> = self
+            .index
+            .lock()
+            .foreign()
+            .filter(|key| key.1.hash == hash)
+            .copied()
+            .collect();
         let of_file = |lease: &Lease| {
             if lease.is_complete() {
                 lease.blob().size
@@ -50,13 +61,23 @@ impl Store {
 
     /// Deletes the incomplete copies of another node's file or directory. Fails if one is leased.
     pub(crate) fn remove_incomplete(&self, blob: &BlobRef) -> Result<(), BlobError> {
-        let copies: Vec<_> = self.index.lock().foreign().filter(|key| key.1 == *blob).copied().collect();
+        let copies: Vec<_> = self
+            .index
+            .lock()
+            .foreign()
+            .filter(|key| key.1 == *blob)
+            .copied()
+            .collect();
         for (owner, root) in copies {
             if self.missing_bytes(owner, &[root]) == 0 {
                 continue;
             }
             // The listing goes last, so that another attempt still finds the files.
-            let stored: Vec<BlobRef> = self.peek_all(owner, &root).iter().map(Lease::blob).collect();
+            let stored: Vec<BlobRef> = self
+                .peek_all(owner, &root)
+                .iter()
+                .map(Lease::blob)
+                .collect();
             for file in stored.iter().rev() {
                 self.remove(owner, file)?;
             }
@@ -65,13 +86,23 @@ impl Store {
     }
 
     pub(crate) fn remove_foreign(&self, owner: NodeId) -> ForeignUsage {
-        let keys: Vec<_> = self.index.lock().foreign().filter(|key| key.0 == owner).copied().collect();
+        let keys: Vec<_> = self
+            .index
+            .lock()
+            .foreign()
+            .filter(|key| key.0 == owner)
+            .copied()
+            .collect();
         let mut usage = ForeignUsage::default();
         // Each removal takes the lock again, so that a long list does not hold up running jobs.
         for (_, blob) in keys {
             let bytes = self.index.lock().counted_bytes(&(owner, blob));
             let is_leased = self.remove(owner, &blob).is_err();
-            let total_bytes = if is_leased { &mut usage.in_use_bytes } else { &mut usage.cached_bytes };
+            let total_bytes = if is_leased {
+                &mut usage.in_use_bytes
+            } else {
+                &mut usage.cached_bytes
+            };
             *total_bytes += bytes;
         }
         usage

@@ -1,14 +1,15 @@
 //! Quota accounting and least-recently-used (LRU) eviction, without I/O.
 //!
-//! The limits are nested. One foreign owner may use half of the quota, and all foreign owners together three quarters.
-//! An owner that exceeds a limit evicts only blobs that count towards that limit. A download that this node's own
-//! user has asked for is limited only by the whole quota, because it becomes one of this node's blobs.
+//! The limits are nested. One foreign owner may use half of the quota, and all foreign owners
+//! together three quarters. An owner that exceeds a limit evicts only blobs that count towards that
+//! limit. A download that this node's own user has asked for is limited only by the whole quota,
+//! because it becomes one of this node's blobs.
 //!
-//! A download counts only with what has arrived, so that naming a large blob evicts nothing. A result that
-//! waits for its requester counts towards no limit.
+//! A download counts only with what has arrived, so that naming a large blob evicts nothing. A
+//! result that waits for its requester counts towards no limit.
 //!
-//! A *soft* quota refuses nothing, so only the disk limits an input. It bounds the blobs that nothing needs, which
-//! [`Index::surplus`] selects at intervals.
+//! A *soft* quota refuses nothing, so only the disk limits an input. It bounds the blobs that
+//! nothing needs, which [`Index::surplus`] selects at intervals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use mesh30k_types::blob::BlobRef;
 use super::results::ExemptBytes;
 use crate::error::BlobError;
 
-/// The least that a blob counts towards the quota, in bytes. This bounds the number of files and the size of the index.
+/// The least that a blob counts towards the quota, in bytes. This bounds the number of files and
+/// the size of the index.
 const BLOB_BYTES_MIN: u64 = 32 << 10;
 
 /// A blob and its owner.
@@ -90,7 +92,8 @@ impl<T> Index<T> {
     pub(super) fn touch(&mut self, key: &Key) -> Option<Arc<T>> {
         let entry = self.entries.get_mut(key)?;
         self.uses += 1;
-        self.by_use.remove(&std::mem::replace(&mut entry.last_use, self.uses));
+        self.by_use
+            .remove(&std::mem::replace(&mut entry.last_use, self.uses));
         self.by_use.insert(self.uses, *key);
         Some(Arc::clone(&entry.value))
     }
@@ -125,11 +128,14 @@ impl<T> Index<T> {
         quota_bytes(key.1.size) - self.counted_bytes(key)
     }
 
-    /// Counts `size` more bytes of an entry's content, up to its whole size. Does not check the quota.
+    /// Counts `size` more bytes of an entry's content, up to its whole size. Does not check the
+    /// quota.
     pub(super) fn count(&mut self, key: &Key, size: u64) {
         let uncounted_bytes = self.uncounted_bytes(key);
         let added_bytes = quota_bytes(size).min(uncounted_bytes);
-        let Some(entry) = self.entries.get_mut(key) else { return };
+        let Some(entry) = self.entries.get_mut(key) else {
+            return;
+        };
         entry.bytes += added_bytes;
         *self.bytes_by_owner.entry(key.0).or_default() += added_bytes;
         self.bytes += added_bytes;
@@ -142,19 +148,28 @@ impl<T> Index<T> {
         self.downloads.insert(key);
     }
 
-    /// Forgets the downloads that have lost their lease. Returns those that received nothing, which no quota bounds.
+    /// Forgets the downloads that have lost their lease. Returns those that received nothing, which
+    /// no quota bounds.
     pub(super) fn end_abandoned_downloads(&mut self) -> Vec<Key> {
         let downloads = std::mem::take(&mut self.downloads);
         let (running, abandoned): (BTreeSet<Key>, BTreeSet<Key>) =
             downloads.into_iter().partition(|key| self.is_leased(key));
         self.downloads = running;
-        abandoned.into_iter().filter(|key| self.counted_bytes(key) == 0).collect()
+        abandoned
+            .into_iter()
+            .filter(|key| self.counted_bytes(key) == 0)
+            .collect()
     }
 
     /// Returns how much more of the quota this blob and its owner's other downloads will use.
     pub(super) fn awaited_bytes(&self, key: &Key) -> u64 {
-        let others = self.downloads.iter().filter(|other| other.0 == key.0 && *other != key);
-        others.map(|other| self.uncounted_bytes(other)).fold(self.uncounted_bytes(key), u64::saturating_add)
+        let others = self
+            .downloads
+            .iter()
+            .filter(|other| other.0 == key.0 && *other != key);
+        others
+            .map(|other| self.uncounted_bytes(other))
+            .fold(self.uncounted_bytes(key), u64::saturating_add)
     }
 
     /// Protects an entry from eviction until the given time, replacing any earlier grace period.
@@ -164,7 +179,8 @@ impl<T> Index<T> {
         }
     }
 
-    /// Until the given time, evicts an entry only as the last resort of a full quota, never for a full disk alone.
+    /// Until the given time, evicts an entry only as the last resort of a full quota, never for a
+    /// full disk alone.
     pub(super) fn keep(&mut self, key: &Key, until_ms: u64) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.kept_until_ms = until_ms;
@@ -177,7 +193,9 @@ impl<T> Index<T> {
     }
 
     pub(super) fn is_leased(&self, key: &Key) -> bool {
-        self.entries.get(key).is_some_and(|entry| Arc::strong_count(&entry.value) > 1)
+        self.entries
+            .get(key)
+            .is_some_and(|entry| Arc::strong_count(&entry.value) > 1)
     }
 
     pub(super) fn remove(&mut self, key: &Key) -> Option<Arc<T>> {
@@ -192,7 +210,9 @@ impl<T> Index<T> {
     /// Returns an owner's entries in the order of their hashes, starting at `hash`.
     pub(super) fn starting_at(&self, owner: NodeId, hash: Hash) -> impl Iterator<Item = &T> {
         let entries = self.entries.range((owner, BlobRef { hash, size: 0 })..);
-        entries.take_while(move |(key, _)| key.0 == owner).map(|(_, entry)| &*entry.value)
+        entries
+            .take_while(move |(key, _)| key.0 == owner)
+            .map(|(_, entry)| &*entry.value)
     }
 
     /// Returns the keys of all other owners' entries, ordered by owner.
@@ -202,19 +222,30 @@ impl<T> Index<T> {
 
     /// Returns all entries, the most recently used first.
     pub(super) fn newest(&self) -> impl Iterator<Item = &T> {
-        self.by_use.values().rev().filter_map(|key| Some(&*self.entries.get(key)?.value))
+        self.by_use
+            .values()
+            .rev()
+            .filter_map(|key| Some(&*self.entries.get(key)?.value))
     }
 
     /// Selects the unused entries that exceed a soft quota.
     ///
-    /// They always get a quarter of it, and each stays if it fits beside the newer ones. So one large input does not
-    /// displace all others. Other owners get three quarters of that room.
+    /// They always get a quarter of it, and each stays if it fits beside the newer ones. So one
+    /// large input does not displace all others. Other owners get three quarters of that room.
     pub(super) fn surplus(&self, now_ms: u64) -> BTreeSet<Key> {
         let mut surplus = BTreeSet::new();
-        let Some(quota) = self.soft_quota_bytes.filter(|quota| self.bytes > *quota) else { return surplus };
-        let newest = self.by_use.values().rev().filter_map(|key| self.entries.get_key_value(key));
+        let Some(quota) = self.soft_quota_bytes.filter(|quota| self.bytes > *quota) else {
+            return surplus;
+        };
+        let newest = self
+            .by_use
+            .values()
+            .rev()
+            .filter_map(|key| self.entries.get_key_value(key));
         let unused: Vec<_> = newest
-            .filter(|(key, entry)| !self.is_leased(key) && entry.protected_until_ms.max(entry.kept_until_ms) <= now_ms)
+            .filter(|(key, entry)| {
+                !self.is_leased(key) && entry.protected_until_ms.max(entry.kept_until_ms) <= now_ms
+            })
             .collect();
         let needed_bytes = self.bytes - unused.iter().map(|(_, entry)| entry.bytes).sum::<u64>();
         let mut room_bytes = quota.saturating_sub(needed_bytes).max(quota / 4);
@@ -232,18 +263,33 @@ impl<T> Index<T> {
     }
 
     /// Selects the entries to evict, and returns them with an error if evicting them is not enough.
-    pub(super) fn victims(&mut self, now_ms: u64, demand: Demand) -> (BTreeSet<Key>, Result<(), BlobError>) {
-        let Demand { owner, bytes, quota_bytes: quota, disk_deficit_bytes } = demand;
+    pub(super) fn victims(
+        &mut self,
+        now_ms: u64,
+        demand: Demand,
+    ) -> (BTreeSet<Key>, Result<(), BlobError>) {
+        let Demand {
+            owner,
+            bytes,
+            quota_bytes: quota,
+            disk_deficit_bytes,
+        } = demand;
         let me = self.me;
         let stored_by = |owner| self.bytes_by_owner.get(&owner).copied().unwrap_or_default();
         let used_by = |owner| stored_by(owner).saturating_sub(self.exempt.of(owner));
         let used_bytes = self.bytes.saturating_sub(self.exempt.total());
         let limit = |used: u64, limit_bytes| {
-            (used.saturating_add(bytes).saturating_sub(limit_bytes), BlobError::Full { bytes, limit_bytes })
+            (
+                used.saturating_add(bytes).saturating_sub(limit_bytes),
+                BlobError::Full { bytes, limit_bytes },
+            )
         };
         let limits: [(_, &dyn Fn(NodeId) -> bool); 4] = [
             (limit(used_by(owner), quota / 2), &|of| of == owner),
-            (limit(used_bytes.saturating_sub(used_by(me)), quota / 4 * 3), &|of| of != me),
+            (
+                limit(used_bytes.saturating_sub(used_by(me)), quota / 4 * 3),
+                &|of| of != me,
+            ),
             (limit(used_bytes, quota), &|_| true),
             ((disk_deficit_bytes, BlobError::DiskFull), &|_| true),
         ];
@@ -256,7 +302,9 @@ impl<T> Index<T> {
             None if owner == me => 2,
             None => 0,
         };
-        let overdraft_bytes = self.soft_quota_bytes.map_or(0, |quota| used_bytes.saturating_sub(quota));
+        let overdraft_bytes = self
+            .soft_quota_bytes
+            .map_or(0, |quota| used_bytes.saturating_sub(quota));
         for ((excess, error), applies_to) in limits.into_iter().skip(first_limit) {
             let mut candidates = self.by_use.values().filter(|key| applies_to(key.0));
             let mut kept = Vec::new();
@@ -265,7 +313,11 @@ impl<T> Index<T> {
             {
                 if self.is_leased(key) {
                     skipped.push(*key);
-                } else if let Some(entry) = self.entries.get(key).filter(|entry| entry.protected_until_ms <= now_ms) {
+                } else if let Some(entry) = self
+                    .entries
+                    .get(key)
+                    .filter(|entry| entry.protected_until_ms <= now_ms)
+                {
                     if entry.kept_until_ms > now_ms {
                         kept.push(*key);
                     } else if victims.insert(*key) {
@@ -285,7 +337,8 @@ impl<T> Index<T> {
                 result = result.and(Err(error));
             }
         }
-        // These entries are in use. Moving them to the end also saves the next search from visiting them.
+        // These entries are in use. Moving them to the end also saves the next search from visiting
+        // them.
         for key in &skipped {
             self.touch(key);
         }
@@ -303,12 +356,23 @@ mod tests {
     const QUOTA: u64 = 8 * BLOB_BYTES_MIN;
 
     fn key(owner: u64, name: u8, size: u64) -> Key {
-        (NodeId(owner), BlobRef { hash: Hash([name; 32]), size })
+        (
+            NodeId(owner),
+            BlobRef {
+                hash: Hash([name; 32]),
+                size,
+            },
+        )
     }
 
     /// Adds an entry as the store does, and returns its lease.
     fn add(index: &mut Index<Key>, now_ms: u64, key: Key) -> Result<Arc<Key>, BlobError> {
-        let demand = Demand { owner: key.0, bytes: quota_bytes(key.1.size), quota_bytes: QUOTA, disk_deficit_bytes: 0 };
+        let demand = Demand {
+            owner: key.0,
+            bytes: quota_bytes(key.1.size),
+            quota_bytes: QUOTA,
+            disk_deficit_bytes: 0,
+        };
         let (victims, result) = index.victims(now_ms, demand);
         result?;
         for victim in &victims {
@@ -350,7 +414,12 @@ mod tests {
         let [kept, cached] = [0, 1].map(|name| *add(&mut index, 0, key(1, name, 1)).unwrap());
         index.keep(&kept, 10);
         let mut victims = |now_ms, bytes, disk_deficit_bytes| {
-            let demand = Demand { owner: ME, bytes, quota_bytes: QUOTA, disk_deficit_bytes };
+            let demand = Demand {
+                owner: ME,
+                bytes,
+                quota_bytes: QUOTA,
+                disk_deficit_bytes,
+            };
             Vec::from_iter(index.victims(now_ms, demand).0)
         };
         assert_eq!(victims(9, QUOTA - BLOB_BYTES_MIN, 0), [cached]);
@@ -370,7 +439,12 @@ mod tests {
         drop(lease);
         index.keep(&large, 10);
         assert!(index.surplus(9).is_empty());
-        let full_disk = Demand { owner: ME, bytes: 0, quota_bytes: QUOTA, disk_deficit_bytes: QUOTA };
+        let full_disk = Demand {
+            owner: ME,
+            bytes: 0,
+            quota_bytes: QUOTA,
+            disk_deficit_bytes: QUOTA,
+        };
         assert!(index.victims(9, full_disk).0.contains(&large));
         assert_eq!(Vec::from_iter(index.surplus(10)), [large]);
     }

@@ -30,7 +30,8 @@ pub(super) fn stamp(path: &Path) -> io::Result<Stamp> {
     Ok((metadata.len(), metadata.modified()?))
 }
 
-/// One owner's copy of a blob. It is incomplete before its download ends, and after it was found damaged.
+/// One owner's copy of a blob. It is incomplete before its download ends, and after it was found
+/// damaged.
 #[derive(Debug)]
 pub(super) struct Stored {
     pub(super) owner: NodeId,
@@ -39,7 +40,8 @@ pub(super) struct Stored {
     pub(super) is_complete: AtomicBool,
     /// Number of times that the content was found damaged.
     pub(super) damages: AtomicU32,
-    /// The stamp at the last verification by this process. The lock is held to hash, replace or delete the content.
+    /// The stamp at the last verification by this process. The lock is held to hash, replace or
+    /// delete the content.
     pub(super) verified: Mutex<Option<Stamp>>,
     /// The stamp at the last sync by this process.
     pub(super) synced: Mutex<Option<Stamp>>,
@@ -64,12 +66,19 @@ impl Stored {
         }
     }
 
-    /// Hashes the content, and returns whether it is intact. An error says nothing about the content.
+    /// Hashes the content, and returns whether it is intact. An error says nothing about the
+    /// content.
     pub(super) fn rehash(&self) -> io::Result<bool> {
         let mut hasher = blake3::Hasher::new();
         match File::open(&self.path).and_then(|file| hasher.update_reader(file).map(drop)) {
-            Ok(()) => Ok(BlobRef { hash: Hash(*hasher.finalize().as_bytes()), size: hasher.count() } == self.blob),
-            Err(error) if error.kind() == ErrorKind::NotFound || Errno::from_io_error(&error) == Some(Errno::IO) => {
+            Ok(()) => Ok(BlobRef {
+                hash: Hash(*hasher.finalize().as_bytes()),
+                size: hasher.count(),
+            } == self.blob),
+            Err(error)
+                if error.kind() == ErrorKind::NotFound
+                    || Errno::from_io_error(&error) == Some(Errno::IO) =>
+            {
                 Ok(false)
             }
             Err(error) => Err(error),
@@ -89,17 +98,25 @@ pub struct Lease {
 
 impl Lease {
     pub(super) fn new(stored: Arc<Stored>) -> Self {
-        Self { damages: stored.damages.load(Ordering::Acquire), stored, exemption: None }
+        Self {
+            damages: stored.damages.load(Ordering::Acquire),
+            stored,
+            exemption: None,
+        }
     }
 
     /// Exempts the blob from the quota for as long as this lease or a clone of it exists.
     pub(super) fn exempt(self, totals: &ExemptBytes) -> Self {
         let mut shared = self.stored.exemption.lock();
-        let exemption =
-            shared.upgrade().unwrap_or_else(|| Arc::new(totals.add(self.owner(), quota_bytes(self.blob().size))));
+        let exemption = shared
+            .upgrade()
+            .unwrap_or_else(|| Arc::new(totals.add(self.owner(), quota_bytes(self.blob().size))));
         *shared = Arc::downgrade(&exemption);
         drop(shared);
-        Self { exemption: Some(exemption), ..self }
+        Self {
+            exemption: Some(exemption),
+            ..self
+        }
     }
 
     pub fn blob(&self) -> BlobRef {
@@ -119,14 +136,18 @@ impl Lease {
         self.stored.is_complete.load(Ordering::Acquire)
     }
 
-    /// Returns whether the content was found damaged during this lease, even if it has been replaced since.
+    /// Returns whether the content was found damaged during this lease, even if it has been
+    /// replaced since.
     pub(crate) fn saw_damage(&self) -> bool {
         self.stored.damages.load(Ordering::Acquire) != self.damages
     }
 
     /// Returns a new lease on the same blob.
     pub(crate) fn renewed(&self) -> Self {
-        Self { exemption: self.exemption.clone(), ..Self::new(Arc::clone(&self.stored)) }
+        Self {
+            exemption: self.exemption.clone(),
+            ..Self::new(Arc::clone(&self.stored))
+        }
     }
 
     /// Returns the running download, if there is one.

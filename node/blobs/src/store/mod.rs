@@ -7,9 +7,9 @@
 //! blobs/tmp/                  emptied at startup
 //! ```
 //!
-//! The file names are the only persistent index. Files are not synced unless a caller asks for it, so a power loss may
-//! damage any of them. The store therefore hashes a file before its first use after a start, and again whenever its size
-//! or modification time has changed.
+//! The file names are the only persistent index. Files are not synced unless a caller asks for it,
+//! so a power loss may damage any of them. The store therefore hashes a file before its first use
+//! after a start, and again whenever its size or modification time has changed.
 //!
 //! Most methods block.
 
@@ -54,8 +54,8 @@ use crate::blocking::in_place;
 use crate::error::BlobError;
 
 const TEMP_DIR: &str = "tmp";
-/// The blobs found at startup are not evicted for this long, so that resumed tasks can lease them again. Meanwhile the
-/// store may exceed its quota by a quarter.
+/// The blobs found at startup are not evicted for this long, so that resumed tasks can lease them
+/// again. Meanwhile the store may exceed its quota by a quarter.
 const STARTUP_GRACE_MS: u64 = 60_000;
 /// An uploaded blob is not evicted for this long, or until it is first used.
 const UPLOAD_GRACE_MS: u64 = 3_600_000;
@@ -92,7 +92,12 @@ pub(crate) struct Store {
 
 impl Store {
     /// Creates the directory if necessary, and indexes the blobs in it.
-    pub(crate) fn open(dir: &Path, me: NodeId, capacity: Capacity, metrics: BlobMetrics) -> io::Result<Self> {
+    pub(crate) fn open(
+        dir: &Path,
+        me: NodeId,
+        capacity: Capacity,
+        metrics: BlobMetrics,
+    ) -> io::Result<Self> {
         let temp = dir.join(TEMP_DIR);
         if temp.exists() {
             fs::remove_dir_all(&temp)?;
@@ -114,7 +119,14 @@ impl Store {
             let path = store.path(&key);
             let is_complete = path.exists();
             index.insert(key, Stored::new(key.0, key.1, path, is_complete));
-            index.count(&key, if is_complete { key.1.size } else { written_bytes });
+            index.count(
+                &key,
+                if is_complete {
+                    key.1.size
+                } else {
+                    written_bytes
+                },
+            );
             index.protect(&key, store.startup_ends_ms);
         }
         store.report(&index);
@@ -123,7 +135,11 @@ impl Store {
     }
 
     pub(crate) fn temp_file(&self) -> TempFile {
-        TempFile(self.dir.join(TEMP_DIR).join(self.temp_files.fetch_add(1, Ordering::Relaxed).to_string()))
+        TempFile(
+            self.dir
+                .join(TEMP_DIR)
+                .join(self.temp_files.fetch_add(1, Ordering::Relaxed).to_string()),
+        )
     }
 
     pub(crate) fn used_bytes(&self) -> u64 {
@@ -137,7 +153,8 @@ impl Store {
 
     /// Leases a blob if it is complete and verified.
     pub(crate) fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
-        self.lease_for_use(owner, blob).filter(|lease| self.check(lease))
+        self.lease_for_use(owner, blob)
+            .filter(|lease| self.check(lease))
     }
 
     /// Like [`Self::get`], but returns `None` instead of hashing the blob. Does not block.
@@ -156,10 +173,14 @@ impl Store {
 
     /// Leases a complete blob as a result. Checks only its size.
     pub(crate) fn keep_result(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
-        let has_size = |lease: &Lease| fs::metadata(lease.path()).is_ok_and(|file| file.len() == blob.size);
-        let lease = self.peek(owner, blob).filter(|lease| lease.is_complete() && has_size(lease))?;
+        let has_size =
+            |lease: &Lease| fs::metadata(lease.path()).is_ok_and(|file| file.len() == blob.size);
+        let lease = self
+            .peek(owner, blob)
+            .filter(|lease| lease.is_complete() && has_size(lease))?;
         let mut index = self.index.lock();
-        // Once it is collected, a large result must not fill the quota for the rest of the grace period.
+        // Once it is collected, a large result must not fill the quota for the rest of the grace
+        // period.
         if index.protected_until_ms(&(owner, *blob)) == Some(self.startup_ends_ms) {
             index.protect(&(owner, *blob), 0);
         }
@@ -175,8 +196,9 @@ impl Store {
             fs::create_dir_all(self.dir.join(owner.to_string()))?;
         }
         let mut index = self.index.lock();
-        let lease =
-            existing.unwrap_or_else(|| Lease::new(index.insert(key, Stored::new(owner, blob, self.path(&key), false))));
+        let lease = existing.unwrap_or_else(|| {
+            Lease::new(index.insert(key, Stored::new(owner, blob, self.path(&key), false)))
+        });
         index.count(&key, blob.size);
         self.report(&index);
         Ok(lease.exempt(&index.exempt))
@@ -184,21 +206,31 @@ impl Store {
 
     /// Protects a blob from eviction until the task for which it was uploaded leases it.
     pub(crate) fn protect_upload(&self, lease: &Lease) {
-        self.index.lock().protect(&(lease.owner(), lease.blob()), clock::monotonic().0 + UPLOAD_GRACE_MS);
+        self.index.lock().protect(
+            &(lease.owner(), lease.blob()),
+            clock::monotonic().0 + UPLOAD_GRACE_MS,
+        );
     }
 
-    /// Returns the retention of one of this node's blobs. The grace period that every blob has after a start does not
-    /// count.
+    /// Returns the retention of one of this node's blobs. The grace period that every blob has
+    /// after a start does not count.
     pub(crate) fn retention(&self, blob: &BlobRef) -> Retention {
         let key = (self.me, *blob);
         self.shared_trees.lock().remove_idle();
         let index = self.index.lock();
-        let Some(protected_until_ms) = index.protected_until_ms(&key) else { return Retention::Absent };
+        let Some(protected_until_ms) = index.protected_until_ms(&key) else {
+            return Retention::Absent;
+        };
         let is_protected = protected_until_ms > clock::monotonic().0.max(self.startup_ends_ms);
-        if is_protected || index.is_leased(&key) { Retention::Protected } else { Retention::Evictable }
+        if is_protected || index.is_leased(&key) {
+            Retention::Protected
+        } else {
+            Retention::Evictable
+        }
     }
 
-    /// Leases the entry of a blob whose content is on the disk already. Adds an incomplete one if necessary.
+    /// Leases the entry of a blob whose content is on the disk already. Adds an incomplete one if
+    /// necessary.
     pub(crate) fn reserve(&self, owner: NodeId, blob: BlobRef) -> Result<Lease, BlobError> {
         let key = (owner, blob);
         let disk_deficit_bytes = self.disk_deficit_bytes(0)?;
@@ -209,18 +241,26 @@ impl Store {
             0 => Vec::new(),
             bytes => self.evict(&mut index, owner, bytes, disk_deficit_bytes)?,
         };
-        let stored = existing.unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
+        let stored = existing
+            .unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
         index.count(&key, blob.size);
         self.report(&index);
         drop((index, trash));
         Ok(Lease::new(stored))
     }
 
-    /// Leases the entry of a blob to download. Fails if it cannot fit beside the owner's other downloads.
+    /// Leases the entry of a blob to download. Fails if it cannot fit beside the owner's other
+    /// downloads.
     ///
-    /// The size is only a peer's claim, so nothing is evicted until [`Self::reserve_received`]. The limits of
-    /// `wanted_by` apply: that is the owner, or this node if its own user has asked for the blob.
-    pub(crate) fn admit_download(&self, owner: NodeId, blob: BlobRef, wanted_by: NodeId) -> Result<Lease, BlobError> {
+    /// The size is only a peer's claim, so nothing is evicted until [`Self::reserve_received`]. The
+    /// limits of `wanted_by` apply: that is the owner, or this node if its own user has asked for
+    /// the blob.
+    pub(crate) fn admit_download(
+        &self,
+        owner: NodeId,
+        blob: BlobRef,
+        wanted_by: NodeId,
+    ) -> Result<Lease, BlobError> {
         let key = (owner, blob);
         fs::create_dir_all(self.dir.join(owner.to_string()))?;
         let mut index = self.index.lock();
@@ -230,27 +270,49 @@ impl Store {
         }
         if index.uncounted_bytes(&key) > 0 {
             let bytes = index.awaited_bytes(&key);
-            self.select_victims(&mut index, wanted_by, bytes, self.disk_deficit_bytes(bytes)?)?;
+            self.select_victims(
+                &mut index,
+                wanted_by,
+                bytes,
+                self.disk_deficit_bytes(bytes)?,
+            )?;
             index.begin_download(key);
         }
-        let stored = existing.unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
+        let stored = existing
+            .unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
         Ok(Lease::new(stored))
     }
 
-    /// Fails if the disk cannot take what is missing of these blobs, even after an eviction. Evicts nothing.
+    /// Fails if the disk cannot take what is missing of these blobs, even after an eviction. Evicts
+    /// nothing.
     pub(crate) fn check_disk_for(&self, owner: NodeId, blobs: &[BlobRef]) -> Result<(), BlobError> {
-        let spare_bytes = self.disk()?.free_bytes.saturating_sub(self.capacity.disk_reserve_bytes);
+        let spare_bytes = self
+            .disk()?
+            .free_bytes
+            .saturating_sub(self.capacity.disk_reserve_bytes);
         let mut index = self.index.lock();
-        let missing = blobs.iter().map(|blob| index.uncounted_bytes(&(owner, *blob)).min(blob.size));
+        let missing = blobs
+            .iter()
+            .map(|blob| index.uncounted_bytes(&(owner, *blob)).min(blob.size));
         let bytes = missing.fold(0, u64::saturating_add);
         let disk_deficit_bytes = bytes.saturating_sub(spare_bytes);
-        let demand = Demand { owner: self.me, bytes: 0, quota_bytes: u64::MAX, disk_deficit_bytes };
+        let demand = Demand {
+            owner: self.me,
+            bytes: 0,
+            quota_bytes: u64::MAX,
+            disk_deficit_bytes,
+        };
         let (_, result) = self.victims(&mut index, clock::monotonic().0, demand);
         result.map_err(|_| BlobError::DiskTooSmall { bytes, spare_bytes })
     }
 
     /// Makes room for `size` verified bytes of a download, before they are written.
-    pub(crate) fn reserve_received(&self, lease: &Lease, size: u64, wanted_by: NodeId) -> Result<(), BlobError> {
+    pub(crate) fn reserve_received(
+        &self,
+        lease: &Lease,
+        size: u64,
+        wanted_by: NodeId,
+    ) -> Result<(), BlobError> {
         self.make_disk_room(size)?;
         let key = (lease.owner(), lease.blob());
         let mut index = self.index.lock();
@@ -262,21 +324,28 @@ impl Store {
         Ok(())
     }
 
-    /// Evicts blobs until `bytes` of the quota are free for this node, and the disk can take `unwritten_bytes`.
+    /// Evicts blobs until `bytes` of the quota are free for this node, and the disk can take
+    /// `unwritten_bytes`.
     pub(crate) fn make_room(&self, bytes: u64, unwritten_bytes: u64) -> Result<(), BlobError> {
         let disk_deficit_bytes = self.disk_deficit_bytes(unwritten_bytes)?;
         let trash = self.evict(&mut self.index.lock(), self.me, bytes, disk_deficit_bytes);
         trash.map(drop)
     }
 
-    /// Evicts blobs until the disk can take `unwritten_bytes` and keep its reserve. Evicts none if that is impossible.
+    /// Evicts blobs until the disk can take `unwritten_bytes` and keep its reserve. Evicts none if
+    /// that is impossible.
     pub(crate) fn make_disk_room(&self, unwritten_bytes: u64) -> Result<(), BlobError> {
         let disk_deficit_bytes = self.disk_deficit_bytes(unwritten_bytes)?;
         if disk_deficit_bytes == 0 {
             return Ok(());
         }
         in_place(|| {
-            let demand = Demand { owner: self.me, bytes: 0, quota_bytes: u64::MAX, disk_deficit_bytes };
+            let demand = Demand {
+                owner: self.me,
+                bytes: 0,
+                quota_bytes: u64::MAX,
+                disk_deficit_bytes,
+            };
             let mut index = self.index.lock();
             let (victims, result) = self.victims(&mut index, clock::monotonic().0, demand);
             result.inspect_err(|_| self.metrics.count_drop("full"))?;
@@ -288,7 +357,9 @@ impl Store {
 
     /// Evicts as much as possible of what exceeds the quota or the disk.
     pub(crate) fn trim(&self) -> Result<(), BlobError> {
-        self.shared_trees.lock().remove_expired(clock::monotonic().0);
+        self.shared_trees
+            .lock()
+            .remove_expired(clock::monotonic().0);
         let mut index = self.index.lock();
         let surplus = index.surplus(clock::monotonic().0);
         let trash = self.unlink_victims(&mut index, &surplus);
@@ -308,14 +379,21 @@ impl Store {
         Ok(())
     }
 
-    /// Returns up to `limit` of this node's complete blobs, in the order of their hashes and starting at `hash`.
+    /// Returns up to `limit` of this node's complete blobs, in the order of their hashes and
+    /// starting at `hash`.
     pub(crate) fn own_from(&self, hash: Hash, limit: usize) -> Vec<BlobRef> {
         complete(self.index.lock().starting_at(self.me, hash), limit)
     }
 
     /// Returns up to `limit` of this node's complete blobs, the most recently used first.
     pub(crate) fn own_newest(&self, limit: usize) -> Vec<BlobRef> {
-        complete(self.index.lock().newest().filter(|stored| stored.owner == self.me), limit)
+        complete(
+            self.index
+                .lock()
+                .newest()
+                .filter(|stored| stored.owner == self.me),
+            limit,
+        )
     }
 
     /// Makes room for `bytes`. Evicts nothing if that is impossible, unless `bytes` is zero.
@@ -339,8 +417,18 @@ impl Store {
     ) -> Result<BTreeSet<Key>, BlobError> {
         let now_ms = clock::monotonic().0;
         let mut quota_bytes = self.capacity.quota_bytes;
-        let mut select =
-            |quota_bytes| self.victims(index, now_ms, Demand { owner, bytes, quota_bytes, disk_deficit_bytes });
+        let mut select = |quota_bytes| {
+            self.victims(
+                index,
+                now_ms,
+                Demand {
+                    owner,
+                    bytes,
+                    quota_bytes,
+                    disk_deficit_bytes,
+                },
+            )
+        };
         let (mut victims, mut result) = select(quota_bytes);
         if result.is_err() && now_ms < self.startup_ends_ms {
             quota_bytes += quota_bytes / 4;
@@ -362,7 +450,8 @@ impl Store {
         Ok(victims)
     }
 
-    /// Like [`Index::victims`]. The files of idle shared directories were used last, so they are the last resort.
+    /// Like [`Index::victims`]. The files of idle shared directories were used last, so they are
+    /// the last resort.
     fn victims(
         &self,
         index: &mut Index<Stored>,
@@ -381,11 +470,14 @@ impl Store {
             tracing::debug!(%owner, blob = %blob.hash.short(), bytes = blob.size, "evicting a blob");
             self.metrics.count_drop("evicted");
         }
-        victims.iter().flat_map(|key| self.unlink(index, key)).collect()
+        victims
+            .iter()
+            .flat_map(|key| self.unlink(index, key))
+            .collect()
     }
 
-    /// Removes an entry and moves its files aside. Deleting a large file is slow, so the caller drops them after it has
-    /// unlocked the index.
+    /// Removes an entry and moves its files aside. Deleting a large file is slow, so the caller
+    /// drops them after it has unlocked the index.
     fn unlink(&self, index: &mut Index<Stored>, key: &Key) -> Vec<TempFile> {
         index.remove(key);
         self.report(index);
@@ -393,7 +485,9 @@ impl Store {
             let path = self.path(key).with_extension(extension);
             let trash = self.temp_file();
             // A full disk can refuse to rename a file.
-            if fs::rename(&path, trash.path()).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
+            if fs::rename(&path, trash.path())
+                .is_err_and(|error| error.kind() != ErrorKind::NotFound)
+            {
                 drop(TempFile(path));
             }
             trash
@@ -404,37 +498,56 @@ impl Store {
     pub(crate) fn disk(&self) -> io::Result<DiskReading> {
         let disk = rustix::fs::statvfs(&self.dir)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        Ok(DiskReading { free_bytes: bytes(disk.f_bavail), total_bytes: bytes(disk.f_blocks) })
+        Ok(DiskReading {
+            free_bytes: bytes(disk.f_bavail),
+            total_bytes: bytes(disk.f_blocks),
+        })
     }
 
     fn disk_deficit_bytes(&self, unwritten_bytes: u64) -> io::Result<u64> {
         let free_bytes = self.disk()?.free_bytes;
-        Ok(self.capacity.disk_reserve_bytes.saturating_add(unwritten_bytes).saturating_sub(free_bytes))
+        Ok(self
+            .capacity
+            .disk_reserve_bytes
+            .saturating_add(unwritten_bytes)
+            .saturating_sub(free_bytes))
     }
 
     fn path(&self, (owner, blob): &Key) -> PathBuf {
-        self.dir.join(format!("{owner}/{}-{}", blob.hash, blob.size))
+        self.dir
+            .join(format!("{owner}/{}-{}", blob.hash, blob.size))
     }
 
     fn report(&self, index: &Index<Stored>) {
-        self.metrics.stored_bytes.set(i64::try_from(index.bytes()).unwrap_or(i64::MAX));
+        self.metrics
+            .stored_bytes
+            .set(i64::try_from(index.bytes()).unwrap_or(i64::MAX));
     }
 }
 
 fn complete<'a>(entries: impl Iterator<Item = &'a Stored>, limit: usize) -> Vec<BlobRef> {
-    entries.filter(|stored| stored.is_complete.load(Ordering::Acquire)).map(|stored| stored.blob).take(limit).collect()
+    entries
+        .filter(|stored| stored.is_complete.load(Ordering::Acquire))
+        .map(|stored| stored.blob)
+        .take(limit)
+        .collect()
 }
 
 /// Returns the key and the size of each file in the owners' directories, oldest first.
 fn scan(dir: &Path) -> io::Result<Vec<(Key, u64)>> {
     let parse = |path: &Path| {
         let (hash, size) = path.file_stem()?.to_str()?.split_once('-')?;
-        Some(BlobRef { hash: hash.parse().ok()?, size: size.parse().ok()? })
+        Some(BlobRef {
+            hash: hash.parse().ok()?,
+            size: size.parse().ok()?,
+        })
     };
     let mut found = Vec::new();
     for folder in fs::read_dir(dir)? {
         let folder = folder?;
-        let Ok(owner) = folder.file_name().to_string_lossy().parse::<NodeId>() else { continue };
+        let Ok(owner) = folder.file_name().to_string_lossy().parse::<NodeId>() else {
+            continue;
+        };
         for file in fs::read_dir(folder.path())? {
             let file = file?;
             if let Some(blob) = parse(&file.path()) {
@@ -446,5 +559,8 @@ fn scan(dir: &Path) -> io::Result<Vec<(Key, u64)>> {
         }
     }
     found.sort_unstable();
-    Ok(found.into_iter().map(|(_, key, written_bytes)| (key, written_bytes)).collect())
+    Ok(found
+        .into_iter()
+        .map(|(_, key, written_bytes)| (key, written_bytes))
+        .collect())
 }

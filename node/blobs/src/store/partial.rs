@@ -1,7 +1,7 @@
 //! A blob that is being downloaded.
 //!
-//! Progress is not recorded separately. A resumed download verifies the blocks on disk, so a crash at any point can lose
-//! blocks but cannot leave a wrong one.
+//! Progress is not recorded separately. A resumed download verifies the blocks on disk, so a crash
+//! at any point can lose blocks but cannot leave a wrong one.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 
 use super::bao::{BLOCK_BYTES, BaoFile, Verified};
 
-/// A resumed download verifies this many bytes at a time, and fetches them again if any are missing.
+/// A resumed download verifies this many bytes at a time, and fetches them again if any are
+/// missing.
 const SCAN_BYTES: u64 = 16 * BLOCK_BYTES;
 
 /// The open files of a download, and the ranges that they contain.
@@ -27,9 +28,24 @@ pub(crate) struct Partial {
 impl Partial {
     /// Creates the files, or opens and verifies those of an earlier attempt.
     pub(super) fn open(blob: BlobRef, content: &Path, outboard: &Path) -> io::Result<Self> {
-        let open = |path| File::options().read(true).write(true).create(true).truncate(false).open(path);
-        let outboard = if blob.size > BLOCK_BYTES { Some(open(outboard)?) } else { None };
-        let file = BaoFile { blob, content: open(content)?, outboard };
+        let open = |path| {
+            File::options()
+                .read(true)
+                .write(true)
+                .create(true)
+                .truncate(false)
+                .open(path)
+        };
+        let outboard = if blob.size > BLOCK_BYTES {
+            Some(open(outboard)?)
+        } else {
+            None
+        };
+        let file = BaoFile {
+            blob,
+            content: open(content)?,
+            outboard,
+        };
         let written = file.content.metadata()?.len();
         let mut present = ByteRanges::empty();
         for start in (0..written.min(blob.size)).step_by(SCAN_BYTES as usize) {
@@ -38,7 +54,10 @@ impl Partial {
                 present |= ByteRanges::from(range);
             }
         }
-        Ok(Self { file, present: Mutex::new(present) })
+        Ok(Self {
+            file,
+            present: Mutex::new(present),
+        })
     }
 
     pub(crate) fn present(&self) -> ByteRanges {
@@ -67,7 +86,14 @@ impl Partial {
 
     /// Returns a range with its proof, if it has been downloaded.
     pub(crate) fn encode(&self, range: &Range<u64>) -> Option<Vec<u8>> {
-        let is_present = self.present.lock().is_superset(&ByteRanges::from(range.clone()));
-        if is_present { self.file.encode(range).ok() } else { None }
+        let is_present = self
+            .present
+            .lock()
+            .is_superset(&ByteRanges::from(range.clone()));
+        if is_present {
+            self.file.encode(range).ok()
+        } else {
+            None
+        }
     }
 }

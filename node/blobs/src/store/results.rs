@@ -1,4 +1,5 @@
-//! Results that wait for their requester. They are exempt from the quota, so that finished work is never deleted.
+//! Results that wait for their requester. They are exempt from the quota, so that finished work is
+//! never deleted.
 //!
 //! The task service bounds them instead, by refusing a requester's new orders.
 
@@ -23,7 +24,11 @@ pub(super) struct Exemption {
 impl ExemptBytes {
     pub(super) fn add(&self, owner: NodeId, bytes: u64) -> Exemption {
         *self.0.lock().entry(owner).or_default() += bytes;
-        Exemption { totals: self.clone(), owner, bytes }
+        Exemption {
+            totals: self.clone(),
+            owner,
+            bytes,
+        }
     }
 
     pub(super) fn of(&self, owner: NodeId) -> u64 {

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// A unique path on the store's file system. The file at this path, if any, is removed on drop and at startup.
+/// A unique path on the store's file system. The file at this path, if any, is removed on drop and
+/// at startup.
 #[derive(Debug)]
 pub struct TempFile(pub(super) PathBuf);
 

@@ -12,7 +12,8 @@ use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TREE_MAGIC, Tree, TreeError};
 use super::{Lease, LeasedTree, Store};
 use crate::error::BlobError;
 
-/// Keeps blobs from eviction until its last clone is dropped. They are not verified, so it gives no access to them.
+/// Keeps blobs from eviction until its last clone is dropped. They are not verified, so it gives no
+/// access to them.
 #[derive(Clone, Debug)]
 pub struct Protection {
     leases: Arc<[Lease]>,
@@ -31,7 +32,8 @@ impl DistinctLeases {
 
 impl Extend<Lease> for DistinctLeases {
     fn extend<I: IntoIterator<Item = Lease>>(&mut self, leases: I) {
-        self.0.extend(leases.into_iter().map(|lease| (lease.blob(), lease)));
+        self.0
+            .extend(leases.into_iter().map(|lease| (lease.blob(), lease)));
     }
 }
 
@@ -50,7 +52,8 @@ pub(crate) fn distinct_files(tree: &Tree) -> BTreeSet<BlobRef> {
 }
 
 impl Store {
-    /// Decodes a complete blob as a directory listing. Reads only the first bytes of any other file.
+    /// Decodes a complete blob as a directory listing. Reads only the first bytes of any other
+    /// file.
     pub(crate) fn listing(&self, root: &Lease) -> Result<Tree, BlobError> {
         let mut magic = [0; TREE_MAGIC.len()];
         if !(magic.len() as u64..=TREE_BYTES_MAX as u64).contains(&root.blob().size) {
@@ -79,7 +82,9 @@ impl Store {
 
     /// Returns the leases of a directory whose files were checked recently. Does not block.
     pub(crate) fn shared_tree(&self, owner: NodeId, root: &BlobRef) -> Option<Arc<LeasedTree>> {
-        self.shared_trees.lock().get(clock::monotonic().0, owner, root)
+        self.shared_trees
+            .lock()
+            .get(clock::monotonic().0, owner, root)
     }
 
     /// Offers the leases of a directory and of all its files to [`Self::shared_tree`].
@@ -94,38 +99,74 @@ impl Store {
         owner: NodeId,
         blobs: impl IntoIterator<Item = BlobRef>,
     ) -> Result<Vec<Lease>, BlobError> {
-        blobs.into_iter().map(|blob| self.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))).collect()
+        blobs
+            .into_iter()
+            .map(|blob| self.get(owner, &blob).ok_or(BlobError::Missing(blob.hash)))
+            .collect()
     }
 
-    /// Leases a blob and, if it is a directory, all its files. Fails if any of them is missing or damaged.
+    /// Leases a blob and, if it is a directory, all its files. Fails if any of them is missing or
+    /// damaged.
     pub(crate) fn get_whole(&self, owner: NodeId, blob: BlobRef) -> Result<Vec<Lease>, BlobError> {
-        let root = self.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))?;
-        self.get_all(owner, std::iter::once(blob).chain(self.files(&root)?.unwrap_or_default()))
+        let root = self
+            .get(owner, &blob)
+            .ok_or(BlobError::Missing(blob.hash))?;
+        self.get_all(
+            owner,
+            std::iter::once(blob).chain(self.files(&root)?.unwrap_or_default()),
+        )
     }
 
-    /// Like [`Self::get_whole`] for one of this node's blobs, but the caller says whether it is a directory.
-    pub(crate) fn get_declared(&self, blob: BlobRef, is_directory: bool) -> Result<Vec<Lease>, BlobError> {
-        let root = self.get(self.me, &blob).ok_or(BlobError::Missing(blob.hash))?;
-        let files = if is_directory { distinct_files(&self.listing(&root)?) } else { BTreeSet::new() };
+    /// Like [`Self::get_whole`] for one of this node's blobs, but the caller says whether it is a
+    /// directory.
+    pub(crate) fn get_declared(
+        &self,
+        blob: BlobRef,
+        is_directory: bool,
+    ) -> Result<Vec<Lease>, BlobError> {
+        let root = self
+            .get(self.me, &blob)
+            .ok_or(BlobError::Missing(blob.hash))?;
+        let files = if is_directory {
+            distinct_files(&self.listing(&root)?)
+        } else {
+            BTreeSet::new()
+        };
         self.get_all(self.me, std::iter::once(blob).chain(files))
     }
 
-    /// Leases a blob and, if it is a directory, those of its files that exist. Does not verify them.
+    /// Leases a blob and, if it is a directory, those of its files that exist. Does not verify
+    /// them.
     pub(crate) fn peek_all(&self, owner: NodeId, root: &BlobRef) -> Vec<Lease> {
-        let Some(root) = self.peek(owner, root) else { return Vec::new() };
+        let Some(root) = self.peek(owner, root) else {
+            return Vec::new();
+        };
         if !root.is_complete() {
             return vec![root];
         }
-        let files = self.reported(self.files(&root)).flatten().unwrap_or_default();
-        std::iter::once(root).chain(files.iter().filter_map(|file| self.peek(owner, file))).collect()
+        let files = self
+            .reported(self.files(&root))
+            .flatten()
+            .unwrap_or_default();
+        std::iter::once(root)
+            .chain(files.iter().filter_map(|file| self.peek(owner, file)))
+            .collect()
     }
 
     /// Protects those of this node's files and directories that exist. Reads only the listings.
     pub(crate) fn protect(&self, files: &[BlobRef], directories: &[BlobRef]) -> Protection {
         let files = files.iter().filter_map(|file| self.peek(self.me, file));
         let roots: BTreeSet<&BlobRef> = directories.iter().collect();
-        let contents = roots.into_iter().flat_map(|root| self.peek_all(self.me, root));
-        Protection { leases: files.chain(contents).collect::<DistinctLeases>().into_vec().into() }
+        let contents = roots
+            .into_iter()
+            .flat_map(|root| self.peek_all(self.me, root));
+        Protection {
+            leases: files
+                .chain(contents)
+                .collect::<DistinctLeases>()
+                .into_vec()
+                .into(),
+        }
     }
 
     /// Makes those of this node's files and directories that exist the last to be evicted.
@@ -140,7 +181,12 @@ impl Store {
 
     /// Deletes a blob and, if it is a directory, those of its files that are not leased.
     pub(crate) fn remove_all(&self, owner: NodeId, root: &BlobRef) -> Result<(), BlobError> {
-        let files: Vec<BlobRef> = self.peek_all(owner, root).iter().skip(1).map(Lease::blob).collect();
+        let files: Vec<BlobRef> = self
+            .peek_all(owner, root)
+            .iter()
+            .skip(1)
+            .map(Lease::blob)
+            .collect();
         self.remove(owner, root)?;
         for file in &files {
             let _ = self.remove(owner, file);
@@ -148,23 +194,32 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the total size of the blobs, and of the files in those directories, that are not complete.
+    /// Returns the total size of the blobs, and of the files in those directories, that are not
+    /// complete.
     ///
-    /// A peer chooses `blobs`, so this reads at most [`TREE_BYTES_MAX`] of listings, and ignores the files of the rest.
+    /// A peer chooses `blobs`, so this reads at most [`TREE_BYTES_MAX`] of listings, and ignores
+    /// the files of the rest.
     pub(crate) fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {
         let complete = |blob: &BlobRef| self.peek(owner, blob).filter(Lease::is_complete);
-        let mut all: BTreeSet<BlobRef> =
-            blobs.iter().copied().filter(|blob| self.shared_tree(owner, blob).is_none()).collect();
+        let mut all: BTreeSet<BlobRef> = blobs
+            .iter()
+            .copied()
+            .filter(|blob| self.shared_tree(owner, blob).is_none())
+            .collect();
         let roots: Vec<Lease> = all.iter().filter_map(complete).collect();
         let mut budget_bytes = TREE_BYTES_MAX as u64;
         for root in roots {
-            let Some(left_bytes) = budget_bytes.checked_sub(root.blob().size) else { continue };
+            let Some(left_bytes) = budget_bytes.checked_sub(root.blob().size) else {
+                continue;
+            };
             budget_bytes = left_bytes;
             if let Some(files) = self.reported(self.files(&root)).flatten() {
                 all.extend(files);
             }
         }
-        all.iter().filter(|blob| complete(blob).is_none()).fold(0, |sum, blob| sum.saturating_add(blob.size))
+        all.iter()
+            .filter(|blob| complete(blob).is_none())
+            .fold(0, |sum, blob| sum.saturating_add(blob.size))
     }
 }
 
@@ -179,11 +234,22 @@ mod tests {
     #[test]
     fn file_in_many_directories_is_leased_once() {
         let dir = tempfile::tempdir().unwrap();
-        let capacity = Capacity { quota_bytes: 1 << 30, is_quota_soft: false, disk_reserve_bytes: 0 };
-        let store = Store::open(dir.path(), NodeId(1), capacity, Metrics::new().unwrap().blobs).unwrap();
+        let capacity = Capacity {
+            quota_bytes: 1 << 30,
+            is_quota_soft: false,
+            disk_reserve_bytes: 0,
+        };
+        let store = Store::open(
+            dir.path(),
+            NodeId(1),
+            capacity,
+            Metrics::new().unwrap().blobs,
+        )
+        .unwrap();
         let file = store.put(NodeId(1), b"shared").unwrap().blob();
         let roots = ["a", "b", "c"].map(|name| {
-            let listing = Tree::new(BTreeMap::from([(name.to_owned(), TreeEntry::File(file))])).unwrap();
+            let listing =
+                Tree::new(BTreeMap::from([(name.to_owned(), TreeEntry::File(file))])).unwrap();
             store.put(NodeId(1), &listing.to_bytes()).unwrap().blob()
         });
         assert_eq!(store.protect(&[file], &roots).leases.len(), roots.len() + 1);

@@ -19,38 +19,95 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
     let control = &mesh.running[&2].0;
     let peer = mesh.running[&1].0.local_peer_id();
     let read = async |ticket: Ticket, tree, blob, start, end| {
-        let request = encode(&Request::Read { claim: Claim { ticket, tree, blob }, start, end });
-        borsh::from_slice::<Response>(&control.request(peer, lanes::BLOB, request.into(), TIMEOUT).await.unwrap())
-            .unwrap()
+        let request = encode(&Request::Read {
+            claim: Claim { ticket, tree, blob },
+            start,
+            end,
+        });
+        borsh::from_slice::<Response>(
+            &control
+                .request(peer, lanes::BLOB, request.into(), TIMEOUT)
+                .await
+                .unwrap(),
+        )
+        .unwrap()
     };
     let edited = |mut ticket: Ticket, edit: &dyn Fn(&mut Ticket)| {
         edit(&mut ticket);
         ticket
     };
-    for (ticket, tree, blob) in
-        [(owner.ticket(&reader, secret), None, secret), (owner.ticket(&reader, tree), Some(tree), listed)]
-    {
-        assert!(matches!(read(ticket, tree, blob, 0, 6).await, Response::Data { .. }));
+    for (ticket, tree, blob) in [
+        (owner.ticket(&reader, secret), None, secret),
+        (owner.ticket(&reader, tree), Some(tree), listed),
+    ] {
+        assert!(matches!(
+            read(ticket, tree, blob, 0, 6).await,
+            Response::Data { .. }
+        ));
     }
     let own_tree = reader.put_tree(&[b"secret".to_vec()]);
     let denied = [
         (owner.ticket(&reader, absent), None, absent),
-        (owner.blobs.ticket(reader.id, &[tree], &[], std::time::Duration::from_secs(60)), Some(tree), listed),
+        (
+            owner
+                .blobs
+                .ticket(reader.id, &[tree], &[], std::time::Duration::from_secs(60)),
+            Some(tree),
+            listed,
+        ),
         (owner.ticket(&reader, listed), None, secret),
         (owner.ticket(&other, secret), None, secret),
         (owner.ticket(&reader, tree), Some(tree), secret),
         (reader.ticket(&reader, secret), None, secret),
         (reader.ticket(&reader, own_tree), Some(own_tree), secret),
-        (edited(reader.ticket(&reader, secret), &|ticket| ticket.owner = id(1)), None, secret),
-        (edited(owner.ticket(&reader, listed), &|ticket| ticket.blobs.push(secret.hash)), None, secret),
-        (edited(owner.ticket(&other, secret), &|ticket| ticket.grantee = id(2)), None, secret),
-        (edited(owner.ticket(&reader, secret), &|ticket| ticket.expires.0 += 1), None, secret),
+        (
+            edited(reader.ticket(&reader, secret), &|ticket| {
+                ticket.owner = id(1)
+            }),
+            None,
+            secret,
+        ),
+        (
+            edited(owner.ticket(&reader, listed), &|ticket| {
+                ticket.blobs.push(secret.hash)
+            }),
+            None,
+            secret,
+        ),
+        (
+            edited(owner.ticket(&other, secret), &|ticket| {
+                ticket.grantee = id(2)
+            }),
+            None,
+            secret,
+        ),
+        (
+            edited(owner.ticket(&reader, secret), &|ticket| {
+                ticket.expires.0 += 1
+            }),
+            None,
+            secret,
+        ),
     ];
     for (case, (ticket, tree, blob)) in denied.into_iter().enumerate() {
-        assert_eq!(read(ticket, tree, blob, 0, 6).await, Response::Denied, "case {case}");
+        assert_eq!(
+            read(ticket, tree, blob, 0, 6).await,
+            Response::Denied,
+            "case {case}"
+        );
     }
-    for (start, end) in [(0, 0), (1, 6), (0, 7), (6, 0), (0, u64::MAX), (u64::MAX - 1, u64::MAX)] {
-        assert_eq!(read(owner.ticket(&reader, secret), None, secret, start, end).await, Response::Denied);
+    for (start, end) in [
+        (0, 0),
+        (1, 6),
+        (0, 7),
+        (6, 0),
+        (0, u64::MAX),
+        (u64::MAX - 1, u64::MAX),
+    ] {
+        assert_eq!(
+            read(owner.ticket(&reader, secret), None, secret, start, end).await,
+            Response::Denied
+        );
     }
     let ticket = owner.ticket(&reader, secret);
     assert!(!ticket.is_expired(ticket.expires.0) && ticket.is_expired(ticket.expires.0 + 61_000));
@@ -59,13 +116,29 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
 #[tokio::test]
 async fn removed_validator_reads_nothing_while_it_is_in_the_roster() {
     let mut mesh = Mesh::new();
-    let owner = mesh.start_with(1, |parts| parts.must_refuse = Arc::new(|node| node == id(3))).await;
+    let owner = mesh
+        .start_with(1, |parts| {
+            parts.must_refuse = Arc::new(|node| node == id(3))
+        })
+        .await;
     let member = mesh.start(2).await;
     let removed = mesh.start(3).await;
     let blob = owner.put(b"shared");
-    owner.pin(blob, PinSettings { is_public: true, ..Default::default() });
+    owner.pin(
+        blob,
+        PinSettings {
+            is_public: true,
+            ..Default::default()
+        },
+    );
     assert!(removed.fetch(&owner, blob).await.is_err());
-    assert!(removed.blobs.obtain(&blob.hash.to_string(), Some(owner.id)).await.is_err());
+    assert!(
+        removed
+            .blobs
+            .obtain(&blob.hash.to_string(), Some(owner.id))
+            .await
+            .is_err()
+    );
     member.fetch(&owner, blob).await.unwrap();
 }
 
@@ -77,11 +150,20 @@ async fn one_owner_cannot_use_what_a_host_holds_for_another() {
     let thief = mesh.start(3).await;
     let secret = owner.put(b"secret");
     host.fetch(&owner, secret).await.unwrap();
-    assert_eq!([owner.id, thief.id].map(|owner| host.blobs.missing_bytes(owner, &[secret])), [0, 6]);
-    assert!(matches!(host.fetch(&thief, secret).await, Err(BlobError::Unavailable { .. })));
+    assert_eq!(
+        [owner.id, thief.id].map(|owner| host.blobs.missing_bytes(owner, &[secret])),
+        [0, 6]
+    );
+    assert!(matches!(
+        host.fetch(&thief, secret).await,
+        Err(BlobError::Unavailable { .. })
+    ));
     let mut forged = thief.ticket(&host, secret);
     forged.owner = owner.id;
-    assert_eq!(host.blobs.fetch(&forged, secret, &[]).await.unwrap_err(), BlobError::BadTicket(secret.hash));
+    assert_eq!(
+        host.blobs.fetch(&forged, secret, &[]).await.unwrap_err(),
+        BlobError::BadTicket(secret.hash)
+    );
 }
 
 #[tokio::test]
@@ -92,24 +174,42 @@ async fn ticket_for_a_file_does_not_open_it_as_a_directory() {
     let bait = owner.put_tree(&[b"secret".to_vec()]);
     host.fetch(&owner, BlobRef::of(b"secret")).await.unwrap();
     let ticket = owner.blobs.ticket(host.id, &[bait], &[], TIMEOUT);
-    assert_eq!(host.blobs.fetch_tree(&ticket, bait, &[]).await.err(), Some(BlobError::BadTicket(bait.hash)));
+    assert_eq!(
+        host.blobs.fetch_tree(&ticket, bait, &[]).await.err(),
+        Some(BlobError::BadTicket(bait.hash))
+    );
 }
 
 #[tokio::test]
 async fn pin_decides_which_nodes_obtain_a_blob() {
     let mut mesh = Mesh::new();
     let owner = mesh.start(1).await;
-    let readers = [mesh.start(2).await, mesh.start(3).await, mesh.start(4).await];
+    let readers = [
+        mesh.start(2).await,
+        mesh.start(3).await,
+        mesh.start(4).await,
+    ];
     let blob = owner.put_tree(&[content(1, MIB), Vec::new()]);
-    let allowed =
-        PinSettings { allowed_nodes: vec![id(2)], allowed_accounts: vec![record(3).account], ..Default::default() };
-    let public = PinSettings { is_public: true, ..Default::default() };
-    for (settings, expected) in
-        [(PinSettings::default(), [false; 3]), (allowed, [true, true, false]), (public, [true; 3])]
-    {
+    let allowed = PinSettings {
+        allowed_nodes: vec![id(2)],
+        allowed_accounts: vec![record(3).account],
+        ..Default::default()
+    };
+    let public = PinSettings {
+        is_public: true,
+        ..Default::default()
+    };
+    for (settings, expected) in [
+        (PinSettings::default(), [false; 3]),
+        (allowed, [true, true, false]),
+        (public, [true; 3]),
+    ] {
         owner.pin(blob, settings);
         for (reader, is_allowed) in readers.iter().zip(expected) {
-            let result = reader.blobs.obtain(&blob.hash.to_string(), Some(owner.id)).await;
+            let result = reader
+                .blobs
+                .obtain(&blob.hash.to_string(), Some(owner.id))
+                .await;
             assert!(if is_allowed {
                 result.unwrap().is_directory
             } else {
@@ -127,13 +227,42 @@ async fn public_fetch_refuses_a_blob_that_is_shared_only_with_this_node() {
     let reader = mesh.start(2).await;
     let blob = owner.put(b"weights");
     let hash = blob.hash.to_string();
-    owner.pin(blob, PinSettings { allowed_nodes: vec![reader.id], ..Default::default() });
-    assert!(matches!(owner.blobs.obtain_public(&hash, None).await, Err(BlobError::NotFound(_))), "a private copy");
+    owner.pin(
+        blob,
+        PinSettings {
+            allowed_nodes: vec![reader.id],
+            ..Default::default()
+        },
+    );
+    assert!(
+        matches!(
+            owner.blobs.obtain_public(&hash, None).await,
+            Err(BlobError::NotFound(_))
+        ),
+        "a private copy"
+    );
     for from in [Some(owner.id), None] {
-        assert!(matches!(reader.blobs.obtain_public(&hash, from).await, Err(BlobError::NotFound(_))));
+        assert!(matches!(
+            reader.blobs.obtain_public(&hash, from).await,
+            Err(BlobError::NotFound(_))
+        ));
     }
-    owner.pin(blob, PinSettings { is_public: true, ..Default::default() });
-    assert_eq!(reader.blobs.obtain_public(&hash, Some(owner.id)).await.unwrap().blob, blob);
+    owner.pin(
+        blob,
+        PinSettings {
+            is_public: true,
+            ..Default::default()
+        },
+    );
+    assert_eq!(
+        reader
+            .blobs
+            .obtain_public(&hash, Some(owner.id))
+            .await
+            .unwrap()
+            .blob,
+        blob
+    );
 }
 
 #[tokio::test]
@@ -150,25 +279,52 @@ async fn public_blob_is_found_in_another_sector_of_a_large_mesh() {
         replaced: 0,
         generation: 0,
     };
-    let nodes = (1..100).map(|number| NodeRecord { sector: Some(SectorId(u32::from(number != 2))), ..record(number) });
+    let nodes = (1..100).map(|number| NodeRecord {
+        sector: Some(SectorId(u32::from(number != 2))),
+        ..record(number)
+    });
     let sectors = vec![sector(0, vec![id(2)]), sector(1, vec![id(1)])];
-    let changes = TopologyChanges { nodes: nodes.collect(), sectors, ..TopologyChanges::default() };
+    let changes = TopologyChanges {
+        nodes: nodes.collect(),
+        sectors,
+        ..TopologyChanges::default()
+    };
     mesh.roster.store(Roster::default().with(&changes));
     let owner = mesh.start(1).await;
     let reader = mesh.start(2).await;
     let _voter = mesh.start(3).await;
     let public = owner.put(b"public");
     let private = owner.put(b"private");
-    owner.pin(private, PinSettings { allowed_nodes: vec![reader.id], ..Default::default() });
-    owner.pin(public, PinSettings { is_public: true, ..Default::default() });
+    owner.pin(
+        private,
+        PinSettings {
+            allowed_nodes: vec![reader.id],
+            ..Default::default()
+        },
+    );
+    owner.pin(
+        public,
+        PinSettings {
+            is_public: true,
+            ..Default::default()
+        },
+    );
     let found = async {
-        while reader.blobs.obtain(&public.hash.to_string(), None).await.is_err() {
+        while reader
+            .blobs
+            .obtain(&public.hash.to_string(), None)
+            .await
+            .is_err()
+        {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(TIMEOUT, found).await.unwrap();
     let unannounced = reader.blobs.obtain(&private.hash.to_string(), None).await;
-    assert!(matches!(unannounced, Err(BlobError::NotFound(_))), "only public blobs are announced");
+    assert!(
+        matches!(unannounced, Err(BlobError::NotFound(_))),
+        "only public blobs are announced"
+    );
 }
 
 #[tokio::test]
@@ -178,7 +334,9 @@ async fn unknown_request_type_is_unsupported_and_no_strike() {
     let peer = mesh.roster.load().peer_of(node.id).unwrap();
     let newer = mesh.connect(2, |_| {}).await;
     for _ in 0..3 * mesh30k_p2p::MAX_STRIKES {
-        let answer = newer.request(peer, lanes::BLOB, vec![u8::MAX].into(), TIMEOUT).await;
+        let answer = newer
+            .request(peer, lanes::BLOB, vec![u8::MAX].into(), TIMEOUT)
+            .await;
         assert_eq!(answer, Err(mesh30k_p2p::RequestError::Unsupported));
     }
 }
@@ -187,8 +345,15 @@ async fn unknown_request_type_is_unsupported_and_no_strike() {
 async fn ticket_with_far_more_blobs_than_a_job_needs_does_not_decode() {
     let mut mesh = Mesh::new();
     let owner = mesh.start(1).await;
-    let ticket = |count: usize| owner.blobs.ticket(id(2), &vec![BlobRef::of(b"file"); count], &[], TIMEOUT);
+    let ticket = |count: usize| {
+        owner
+            .blobs
+            .ticket(id(2), &vec![BlobRef::of(b"file"); count], &[], TIMEOUT)
+    };
     let largest_job = ticket(mesh30k_types::job::MOUNTS_MAX + 2);
-    assert_eq!(borsh::from_slice::<Ticket>(&encode(&largest_job)).unwrap(), largest_job);
+    assert_eq!(
+        borsh::from_slice::<Ticket>(&encode(&largest_job)).unwrap(),
+        largest_job
+    );
     assert!(borsh::from_slice::<Ticket>(&encode(&ticket(1_000))).is_err());
 }

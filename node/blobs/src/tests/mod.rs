@@ -56,7 +56,13 @@ fn id(number: u8) -> NodeId {
 fn record(number: u8) -> NodeRecord {
     NodeRecord {
         id: id(number),
-        transport_key: keypair_from_seed([number; 32]).unwrap().public().try_into_ed25519().unwrap().to_bytes().into(),
+        transport_key: keypair_from_seed([number; 32])
+            .unwrap()
+            .public()
+            .try_into_ed25519()
+            .unwrap()
+            .to_bytes()
+            .into(),
         account: AccountId([number; 20]),
         host_key: SecretKey::from_seed([number; 32]).public(),
         store_id: Hash::ZERO,
@@ -66,7 +72,13 @@ fn record(number: u8) -> NodeRecord {
         sector: None,
         voter_seats: 0,
         agents: Vec::new(),
-        service: Service { days: 0, seen: 0, away_since: None, is_reachable: true, is_volunteer: false },
+        service: Service {
+            days: 0,
+            seen: 0,
+            away_since: None,
+            is_reachable: true,
+            is_volunteer: false,
+        },
     }
 }
 
@@ -74,14 +86,25 @@ impl Mesh {
     fn new() -> Self {
         let roster = SharedRoster::default();
         let nodes = (1..10).map(record).collect();
-        roster.store(Roster::default().with(&TopologyChanges { nodes, ..TopologyChanges::default() }));
-        Self { dir: tempfile::tempdir().unwrap(), roster, running: BTreeMap::new() }
+        roster.store(Roster::default().with(&TopologyChanges {
+            nodes,
+            ..TopologyChanges::default()
+        }));
+        Self {
+            dir: tempfile::tempdir().unwrap(),
+            roster,
+            running: BTreeMap::new(),
+        }
     }
 
     /// Starts a node's network, replacing an earlier one, and gives it the other nodes' addresses.
     async fn connect(&mut self, number: u8, change: impl FnOnce(&mut Config)) -> Control {
         self.kill(number).await;
-        let mut config = Config::new("test", keypair_from_seed([number; 32]).unwrap(), number.into());
+        let mut config = Config::new(
+            "test",
+            keypair_from_seed([number; 32]).unwrap(),
+            number.into(),
+        );
         config.wanted_peers = 0;
         config.classifier = self.roster.classifier();
         config.listen = vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
@@ -91,7 +114,10 @@ impl Mesh {
         eventually(|| !is_listening || !control.listen_addresses().is_empty()).await;
         for (other, _) in self.running.values() {
             for (from, to) in [(other, &control), (&control, other)] {
-                let address = to.listen_addresses().pop().unwrap_or_else(mesh30k_p2p::through_any_relay);
+                let address = to
+                    .listen_addresses()
+                    .pop()
+                    .unwrap_or_else(mesh30k_p2p::through_any_relay);
                 from.add_address(to.local_peer_id(), address).unwrap();
             }
         }
@@ -112,7 +138,10 @@ impl Mesh {
         let key = Arc::new(SecretKey::from_seed([number; 32]));
         let mut parts = BlobParts {
             me: id(number),
-            context: ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO },
+            context: ChainContext {
+                chain: ChainId::new("test").unwrap(),
+                genesis: Hash::ZERO,
+            },
             key: Arc::new(move || Arc::clone(&key)),
             control,
             roster: self.roster.clone(),
@@ -129,7 +158,13 @@ impl Mesh {
             stop: stop.clone(),
         };
         change(&mut parts);
-        Node { id: id(number), blobs: Blobs::start(parts).unwrap(), metrics, dir, _stop: stop.drop_guard() }
+        Node {
+            id: id(number),
+            blobs: Blobs::start(parts).unwrap(),
+            metrics,
+            dir,
+            _stop: stop.drop_guard(),
+        }
     }
 
     async fn start_with(&mut self, number: u8, change: impl FnOnce(&mut BlobParts)) -> Node {
@@ -142,8 +177,16 @@ impl Mesh {
     }
 
     /// Starts a node that answers with `respond`, or never if that returns `None`.
-    async fn fake(&mut self, number: u8, mut respond: impl FnMut(Request) -> Option<Response> + Send + 'static) {
-        let mut inbox = self.connect(number, |_| {}).await.accept(lanes::BLOB).unwrap();
+    async fn fake(
+        &mut self,
+        number: u8,
+        mut respond: impl FnMut(Request) -> Option<Response> + Send + 'static,
+    ) {
+        let mut inbox = self
+            .connect(number, |_| {})
+            .await
+            .accept(lanes::BLOB)
+            .unwrap();
         spawn("fake", async move {
             while let Some(inbound) = inbox.recv().await {
                 match respond(borsh::from_slice(&inbound.body).unwrap()) {
@@ -161,8 +204,10 @@ impl Node {
     }
 
     fn put_tree(&self, files: &[Vec<u8>]) -> BlobRef {
-        let entries =
-            files.iter().enumerate().map(|(name, bytes)| (format!("d/{name}"), TreeEntry::File(self.put(bytes))));
+        let entries = files
+            .iter()
+            .enumerate()
+            .map(|(name, bytes)| (format!("d/{name}"), TreeEntry::File(self.put(bytes))));
         self.put(&Tree::new(entries.collect()).unwrap().to_bytes())
     }
 
@@ -184,7 +229,10 @@ impl Node {
 /// Returns pseudo-random bytes.
 fn content(seed: u64, size: usize) -> Vec<u8> {
     let mut bytes = vec![0; size];
-    blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof().fill(&mut bytes);
+    blake3::Hasher::new()
+        .update(&seed.to_le_bytes())
+        .finalize_xof()
+        .fill(&mut bytes);
     bytes
 }
 
@@ -209,10 +257,13 @@ async fn eventually(mut holds: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, wait).await.expect("the condition never held");
+    tokio::time::timeout(TIMEOUT, wait)
+        .await
+        .expect("the condition never held");
 }
 
-/// The HTTP server and the task service move these futures between threads. This function only has to compile.
+/// The HTTP server and the task service move these futures between threads. This function only has
+/// to compile.
 #[expect(dead_code, reason = "a compile-time check")]
 fn futures_are_send(blobs: Blobs, ticket: Ticket, blob: BlobRef) -> impl Future + Send {
     async move {
@@ -221,6 +272,9 @@ fn futures_are_send(blobs: Blobs, ticket: Ticket, blob: BlobRef) -> impl Future 
         let _ = blobs.prepare_upload(Vec::new()).await;
         let _ = blobs.fetch_shared_tree(&ticket, blob, &[]).await;
         let _ = blobs.obtain("", None).await;
-        (blobs.fetch_tree(&ticket, blob, &[]).await, blobs.remove("").await)
+        (
+            blobs.fetch_tree(&ticket, blob, &[]).await,
+            blobs.remove("").await,
+        )
     }
 }

@@ -21,17 +21,33 @@ async fn lost_replica_is_replaced_on_a_node_that_opted_in() {
     let mut mesh = Mesh::new();
     let owner = mesh.start(1).await;
     let opted_out = mesh.start(2).await;
-    let hosts = [mesh.start_with(3, opt_in).await, mesh.start_with(4, opt_in).await, mesh.start_with(5, opt_in).await];
+    let hosts = [
+        mesh.start_with(3, opt_in).await,
+        mesh.start_with(4, opt_in).await,
+        mesh.start_with(5, opt_in).await,
+    ];
     let blob = owner.put_tree(&[content(1, MIB), content(2, 9)]);
     let too_large = owner.put(&content(3, 5 * MIB));
     for blob in [too_large, blob] {
-        owner.pin(blob, PinSettings { copies: 2, ..Default::default() });
+        owner.pin(
+            blob,
+            PinSettings {
+                copies: 2,
+                ..Default::default()
+            },
+        );
     }
     let lost = replicas(&owner, blob, |nodes| nodes.len() == 2).await[0];
     mesh.kill(lost.0 as u8).await;
-    replicas(&owner, blob, |nodes| nodes.len() == 2 && !nodes.contains(&lost)).await;
+    replicas(&owner, blob, |nodes| {
+        nodes.len() == 2 && !nodes.contains(&lost)
+    })
+    .await;
     let alive = || hosts.iter().filter(|host| host.id != lost);
-    assert!(alive().all(|host| host.blobs.tree(owner.id, &blob).is_ok() && host.blobs.list(0).len() == 1));
+    assert!(
+        alive()
+            .all(|host| host.blobs.tree(owner.id, &blob).is_ok() && host.blobs.list(0).len() == 1)
+    );
     assert_eq!(opted_out.blobs.usage().0, 0);
 
     owner.blobs.remove(&blob.hash.short()).await.unwrap();
@@ -44,7 +60,14 @@ async fn replica_survives_a_restart_serves_a_public_blob_and_restores_the_owner(
     let owner = mesh.start(1).await;
     let host = mesh.start_with(2, opt_in).await;
     let blob = owner.put(&content(1, 2 * MIB));
-    owner.pin(blob, PinSettings { copies: 1, is_public: true, ..Default::default() });
+    owner.pin(
+        blob,
+        PinSettings {
+            copies: 1,
+            is_public: true,
+            ..Default::default()
+        },
+    );
     replicas(&owner, blob, |nodes| nodes == [id(2)]).await;
     let own_dir = owner.dir.join("1");
     drop((owner, host));
@@ -52,7 +75,15 @@ async fn replica_survives_a_restart_serves_a_public_blob_and_restores_the_owner(
 
     let _host = mesh.start_with(2, opt_in).await;
     let reader = mesh.start(3).await;
-    assert_eq!(reader.blobs.obtain(&blob.hash.to_string(), None).await.unwrap().blob, blob);
+    assert_eq!(
+        reader
+            .blobs
+            .obtain(&blob.hash.to_string(), None)
+            .await
+            .unwrap()
+            .blob,
+        blob
+    );
 
     std::fs::remove_dir_all(own_dir).unwrap();
     let owner = mesh.start(1).await;
@@ -71,10 +102,19 @@ async fn host_that_only_claims_to_store_a_replica_is_not_counted() {
     })
     .await;
     let blob = owner.put(b"rain");
-    owner.pin(blob, PinSettings { copies: 1, ..Default::default() });
+    owner.pin(
+        blob,
+        PinSettings {
+            copies: 1,
+            ..Default::default()
+        },
+    );
     eventually(|| checks.available_permits() >= 2).await;
     assert_eq!(
-        (owner.blobs.find(&blob.hash.short()).unwrap().replicas, owner.metrics.missing_replicas.get()),
+        (
+            owner.blobs.find(&blob.hash.short()).unwrap().replicas,
+            owner.metrics.missing_replicas.get()
+        ),
         (vec![], 1)
     );
 }
@@ -82,31 +122,59 @@ async fn host_that_only_claims_to_store_a_replica_is_not_counted() {
 #[tokio::test]
 async fn file_that_looks_like_a_directory_shares_only_itself() {
     let mut mesh = Mesh::new();
-    let owner = mesh.start_with(1, |parts| parts.delivery_node = Arc::new(|_, _| Some(id(3)))).await;
+    let owner = mesh
+        .start_with(1, |parts| {
+            parts.delivery_node = Arc::new(|_, _| Some(id(3)))
+        })
+        .await;
     let host = mesh.start_with(2, opt_in).await;
     let reader = mesh.start(3).await;
     let secret = BlobRef::of(b"secret");
     let bait = owner.put_tree(&[b"secret".to_vec()]);
     let hash = bait.hash.to_string();
     let listing = Hash([1; 32]);
-    let settings = PinSettings { copies: 1, is_public: true, listings: vec![listing], ..Default::default() };
+    let settings = PinSettings {
+        copies: 1,
+        is_public: true,
+        listings: vec![listing],
+        ..Default::default()
+    };
     owner.blobs.pin(&hash, settings.clone()).unwrap();
     replicas(&owner, bait, |nodes| nodes == [id(2)]).await;
     assert!(host.blobs.get(owner.id, &secret).is_none());
 
-    let purchase = Request::Purchase { listing, blob: bait, buyer: Some(record(3).account) };
-    for (source, request) in [(1, Request::Find(bait.hash)), (2, Request::Find(bait.hash)), (1, purchase)] {
+    let purchase = Request::Purchase {
+        listing,
+        blob: bait,
+        buyer: Some(record(3).account),
+    };
+    for (source, request) in [
+        (1, Request::Find(bait.hash)),
+        (2, Request::Find(bait.hash)),
+        (1, purchase),
+    ] {
         let control = &mesh.running[&3].0;
         let peer = mesh.running[&source].0.local_peer_id();
-        let body = control.request(peer, lanes::BLOB, encode(&request).into(), TIMEOUT).await.unwrap();
-        let Response::Found { ticket, .. } = borsh::from_slice(&body).unwrap() else { panic!("no ticket") };
+        let body = control
+            .request(peer, lanes::BLOB, encode(&request).into(), TIMEOUT)
+            .await
+            .unwrap();
+        let Response::Found { ticket, .. } = borsh::from_slice(&body).unwrap() else {
+            panic!("no ticket")
+        };
         assert!(ticket.names(reader.id, &bait.hash) && !ticket.covers_files_of(&bait.hash));
     }
     let obtained = reader.blobs.obtain(&hash, Some(owner.id)).await.unwrap();
     assert!(obtained.is_complete && !obtained.is_directory);
     assert!(reader.blobs.get(reader.id, &secret).is_none());
 
-    let as_directory = owner.blobs.pin(&hash, PinSettings { is_directory: true, ..settings });
+    let as_directory = owner.blobs.pin(
+        &hash,
+        PinSettings {
+            is_directory: true,
+            ..settings
+        },
+    );
     assert!(matches!(as_directory, Err(BlobError::Invalid(_))));
     owner.blobs.remove(&hash).await.unwrap();
     assert!(owner.blobs.get(owner.id, &secret).is_some());

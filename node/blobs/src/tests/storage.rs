@@ -18,11 +18,23 @@ async fn restart_keeps_blobs_with_their_owners_and_drops_damaged_ones() {
     std::fs::write(temp.path(), "left by a crash").unwrap();
 
     let node = mesh.start(1).await;
-    assert_eq!(on_disk(&node.blobs.get(id(2), &good.blob()).unwrap()), good.blob());
-    assert!(node.blobs.get(id(1), &good.blob()).is_none() && node.blobs.get(id(2), &bad.blob()).is_none());
-    assert_eq!(node.blobs.missing_bytes(id(2), &[good.blob(), bad.blob()]), MIB as u64);
+    assert_eq!(
+        on_disk(&node.blobs.get(id(2), &good.blob()).unwrap()),
+        good.blob()
+    );
+    assert!(
+        node.blobs.get(id(1), &good.blob()).is_none()
+            && node.blobs.get(id(2), &bad.blob()).is_none()
+    );
+    assert_eq!(
+        node.blobs.missing_bytes(id(2), &[good.blob(), bad.blob()]),
+        MIB as u64
+    );
     assert!(!temp.path().exists());
-    assert_eq!(node.dir.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    assert_eq!(
+        node.dir.metadata().unwrap().permissions().mode() & 0o777,
+        0o700
+    );
 }
 
 #[tokio::test]
@@ -43,7 +55,9 @@ async fn verify_reports_damage_to_every_lease_that_may_have_read_it() {
 #[tokio::test]
 async fn eviction_spares_leased_pinned_and_uploaded_blobs() {
     let mut mesh = Mesh::new();
-    let node = mesh.start_with(1, |parts| parts.quota_bytes = 9 * MIB as u64).await;
+    let node = mesh
+        .start_with(1, |parts| parts.quota_bytes = 9 * MIB as u64)
+        .await;
     let upload = stream::iter([Ok::<_, Infallible>(content(0, 2 * MIB).into())]);
     let uploaded = node.blobs.upload(upload).await.unwrap();
     let leased = node.blobs.put(node.id, &content(1, 2 * MIB)).unwrap();
@@ -51,23 +65,47 @@ async fn eviction_spares_leased_pinned_and_uploaded_blobs() {
     node.pin(pinned, PinSettings::default());
     let [evicted, newest] = [3, 4].map(|seed| node.put(&content(seed, 2 * MIB)));
     let is_kept = |blob| node.blobs.get(node.id, &blob).is_some();
-    assert_eq!([uploaded, leased.blob(), pinned, newest, evicted].map(is_kept), [true, true, true, true, false]);
+    assert_eq!(
+        [uploaded, leased.blob(), pinned, newest, evicted].map(is_kept),
+        [true, true, true, true, false]
+    );
 
     let error = node.blobs.put(node.id, &content(5, 8 * MIB)).unwrap_err();
-    assert!(matches!(error, BlobError::Full { limit_bytes, .. } if limit_bytes == 9 * MIB as u64) && is_kept(newest));
-    assert_eq!(node.blobs.remove(&leased.blob().hash.short()).await, Err(BlobError::InUse(leased.blob().hash)));
+    assert!(
+        matches!(error, BlobError::Full { limit_bytes, .. } if limit_bytes == 9 * MIB as u64)
+            && is_kept(newest)
+    );
+    assert_eq!(
+        node.blobs.remove(&leased.blob().hash.short()).await,
+        Err(BlobError::InUse(leased.blob().hash))
+    );
     assert_eq!(node.blobs.remove(&pinned.hash.short()).await, Ok(pinned));
-    assert_eq!(std::fs::read_dir(node.dir.join("1")).unwrap().count(), 6, "three blobs and their outboards");
+    assert_eq!(
+        std::fs::read_dir(node.dir.join("1")).unwrap().count(),
+        6,
+        "three blobs and their outboards"
+    );
 }
 
 #[tokio::test]
 async fn full_disk_refuses_new_blobs() {
     let mut mesh = Mesh::new();
     let owner = mesh.start(1).await;
-    let full = mesh.start_with(2, |parts| parts.disk_reserve_bytes = u64::MAX).await;
-    assert_eq!(full.blobs.put(full.id, b"rain").unwrap_err(), BlobError::DiskFull);
-    assert_eq!(full.blobs.prepare_upload(vec![BlobRef::of(b"rain")]).await, Err(BlobError::DiskFull));
-    assert_eq!(full.fetch(&owner, owner.put(b"rain")).await.unwrap_err(), BlobError::DiskFull);
+    let full = mesh
+        .start_with(2, |parts| parts.disk_reserve_bytes = u64::MAX)
+        .await;
+    assert_eq!(
+        full.blobs.put(full.id, b"rain").unwrap_err(),
+        BlobError::DiskFull
+    );
+    assert_eq!(
+        full.blobs.prepare_upload(vec![BlobRef::of(b"rain")]).await,
+        Err(BlobError::DiskFull)
+    );
+    assert_eq!(
+        full.fetch(&owner, owner.put(b"rain")).await.unwrap_err(),
+        BlobError::DiskFull
+    );
 }
 
 #[tokio::test]
@@ -76,14 +114,33 @@ async fn streams_round_trip_and_never_deliver_all_of_a_damaged_blob() {
     let node = mesh.start(1).await;
     for size in [0, 1, MIB, 2 * MIB + 1] {
         let bytes = content(1, size);
-        let chunks = bytes.chunks(100_000).map(|chunk| Ok::<_, Infallible>(chunk.to_vec().into()));
+        let chunks = bytes
+            .chunks(100_000)
+            .map(|chunk| Ok::<_, Infallible>(chunk.to_vec().into()));
         let blob = node.blobs.upload(stream::iter(chunks)).await.unwrap();
-        assert_eq!(node.blobs.prepare_upload(vec![BlobRef::of(&bytes)]).await, Ok(Vec::new()));
+        assert_eq!(
+            node.blobs.prepare_upload(vec![BlobRef::of(&bytes)]).await,
+            Ok(Vec::new())
+        );
         let lease = node.blobs.open(&blob.hash.short()).unwrap();
-        assert!(node.blobs.read(lease.clone()).try_collect::<Vec<_>>().await.unwrap().concat() == bytes);
+        assert!(
+            node.blobs
+                .read(lease.clone())
+                .try_collect::<Vec<_>>()
+                .await
+                .unwrap()
+                .concat()
+                == bytes
+        );
         if size > 0 {
             flip_bit(lease.path(), 0);
-            assert!(node.blobs.read(lease).try_collect::<Vec<_>>().await.is_err());
+            assert!(
+                node.blobs
+                    .read(lease)
+                    .try_collect::<Vec<_>>()
+                    .await
+                    .is_err()
+            );
             assert!(node.blobs.get(node.id, &blob).is_none());
         }
     }
@@ -93,15 +150,25 @@ async fn streams_round_trip_and_never_deliver_all_of_a_damaged_blob() {
 async fn unreadable_directory_is_not_mistaken_for_a_plain_file() {
     let mut mesh = Mesh::new();
     let node = mesh.start(1).await;
-    let root = node.blobs.get(node.id, &node.put_tree(&[b"listed".to_vec()])).unwrap();
+    let root = node
+        .blobs
+        .get(node.id, &node.put_tree(&[b"listed".to_vec()]))
+        .unwrap();
     std::fs::write(root.path(), "").unwrap();
-    assert!(matches!(node.blobs.store.files(&root), Err(BlobError::Io(_))));
+    assert!(matches!(
+        node.blobs.store.files(&root),
+        Err(BlobError::Io(_))
+    ));
 }
 
 #[test]
 fn protection_after_a_restart_keeps_files_without_hashing_them() {
     let dir = tempfile::tempdir().unwrap();
-    let capacity = Capacity { quota_bytes: 1 << 30, is_quota_soft: false, disk_reserve_bytes: 0 };
+    let capacity = Capacity {
+        quota_bytes: 1 << 30,
+        is_quota_soft: false,
+        disk_reserve_bytes: 0,
+    };
     let open = || Store::open(dir.path(), id(1), capacity, Metrics::new().unwrap().blobs).unwrap();
     let before = open();
     let output = before.put(id(1), b"output").unwrap();
@@ -140,10 +207,25 @@ async fn blob_that_the_user_fetches_needs_room_only_once() {
     let file = owner.put(&content(1, 3 * MIB));
     let directory = owner.put_tree(&[content(2, 2 * MIB), content(3, MIB)]);
     for (number, blob) in [(2, file), (3, directory)] {
-        let reader = mesh.start_with(number, |parts| parts.quota_bytes = 4 * MIB as u64).await;
+        let reader = mesh
+            .start_with(number, |parts| parts.quota_bytes = 4 * MIB as u64)
+            .await;
         let cached = reader.put(b"cached");
-        owner.pin(blob, PinSettings { is_public: true, ..Default::default() });
-        assert!(reader.blobs.obtain(&blob.hash.to_string(), Some(owner.id)).await.unwrap().is_complete);
+        owner.pin(
+            blob,
+            PinSettings {
+                is_public: true,
+                ..Default::default()
+            },
+        );
+        assert!(
+            reader
+                .blobs
+                .obtain(&blob.hash.to_string(), Some(owner.id))
+                .await
+                .unwrap()
+                .is_complete
+        );
         assert!(reader.blobs.contains(reader.id, &cached));
     }
 }
@@ -160,13 +242,22 @@ async fn progress_counts_the_complete_and_the_partial_files_of_a_directory() {
     reader.blobs.put(owner.id, &files[0]).unwrap();
 
     let large = owner.blobs.get(owner.id, &BlobRef::of(&files[1])).unwrap();
-    let lease = reader.blobs.store.admit_download(owner.id, large.blob(), reader.id).unwrap();
+    let lease = reader
+        .blobs
+        .store
+        .admit_download(owner.id, large.blob(), reader.id)
+        .unwrap();
     let partial = Store::begin(&lease).unwrap();
     for range in [0..16_384, 65_536..131_072] {
         let encoded = owner.blobs.store.encode(&large, &range).unwrap();
-        partial.write(&Verified::decode(large.blob(), range, &encoded).unwrap()).unwrap();
+        partial
+            .write(&Verified::decode(large.blob(), range, &encoded).unwrap())
+            .unwrap();
     }
-    assert_eq!(reader.blobs.received_bytes(root.hash), root.size + 100 + 16_384 + 65_536);
+    assert_eq!(
+        reader.blobs.received_bytes(root.hash),
+        root.size + 100 + 16_384 + 65_536
+    );
 }
 
 #[tokio::test]
@@ -178,7 +269,11 @@ async fn only_an_interrupted_download_is_discarded() {
     let root = owner.put_tree(&files);
     reader.fetch(&owner, root).await.unwrap();
     reader.blobs.put(owner.id, &files[0]).unwrap();
-    let lease = reader.blobs.store.admit_download(owner.id, BlobRef::of(&files[1]), reader.id).unwrap();
+    let lease = reader
+        .blobs
+        .store
+        .admit_download(owner.id, BlobRef::of(&files[1]), reader.id)
+        .unwrap();
     Store::begin(&lease).unwrap();
     let partial = lease.path().with_extension("part");
     assert!(reader.blobs.store.remove_incomplete(&root).is_err() && partial.exists());
@@ -209,7 +304,10 @@ async fn result_above_the_quota_survives_a_restart_and_stays_until_it_is_collect
     let blob = result.blob();
     drop(import_result(&host, &bytes));
     host.put(b"input");
-    assert!(host.blobs.contains(host.id, &cached), "a result takes no room from other blobs");
+    assert!(
+        host.blobs.contains(host.id, &cached),
+        "a result takes no room from other blobs"
+    );
 
     let host = mesh.start_with(1, small).await;
     host.blobs.store.trim().unwrap();
@@ -217,11 +315,19 @@ async fn result_above_the_quota_survives_a_restart_and_stays_until_it_is_collect
     let result = host.blobs.keep_result(host.id, &blob).unwrap();
     host.blobs.put(id(2), b"another input").unwrap();
     let requester = mesh.start(2).await;
-    let ticket = host.blobs.ticket(requester.id, &[blob], &[], Duration::from_secs(7 * 86_400));
-    assert_eq!(on_disk(&requester.blobs.fetch(&ticket, blob, &[]).await.unwrap()), blob);
+    let ticket = host
+        .blobs
+        .ticket(requester.id, &[blob], &[], Duration::from_secs(7 * 86_400));
+    assert_eq!(
+        on_disk(&requester.blobs.fetch(&ticket, blob, &[]).await.unwrap()),
+        blob
+    );
 
     drop(result);
-    eventually(|| host.blobs.store.trim().is_ok() && host.blobs.retention(&blob) == crate::Retention::Absent).await;
+    eventually(|| {
+        host.blobs.store.trim().is_ok() && host.blobs.retention(&blob) == crate::Retention::Absent
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -230,7 +336,13 @@ async fn truncated_result_is_not_kept() {
     let host = mesh.start(1).await;
     let result = import_result(&host, b"result");
     std::fs::write(result.path(), "").unwrap();
-    assert!(mesh.start(1).await.blobs.keep_result(host.id, &result.blob()).is_none());
+    assert!(
+        mesh.start(1)
+            .await
+            .blobs
+            .keep_result(host.id, &result.blob())
+            .is_none()
+    );
 }
 
 #[tokio::test]
@@ -244,16 +356,31 @@ async fn parts_share_the_leases_of_a_directory_but_other_owners_do_not() {
     let ticket = owner.ticket(&host, root);
     let fetch = || host.blobs.fetch_shared_tree(&ticket, root, &[]);
     let (first, second) = tokio::try_join!(fetch(), fetch()).unwrap();
-    assert!(Arc::ptr_eq(&first, &second) && Arc::ptr_eq(&first, &host.blobs.share_tree(owner.id, &root).unwrap()));
+    assert!(
+        Arc::ptr_eq(&first, &second)
+            && Arc::ptr_eq(&first, &host.blobs.share_tree(owner.id, &root).unwrap())
+    );
     for blob in files.iter().map(|bytes| BlobRef::of(bytes)) {
         assert_eq!(on_disk(first.find(&blob.hash).unwrap()), blob);
     }
 
     assert!(host.blobs.shared_tree(other.id, &root).is_none());
     let own_ticket = other.ticket(&host, root);
-    let forged = Ticket { owner: owner.id, ..own_ticket.clone() };
-    for ticket in [own_ticket, forged, owner.blobs.ticket(host.id, &[root], &[], TIMEOUT)] {
-        assert!(host.blobs.fetch_shared_tree(&ticket, root, &[]).await.is_err());
+    let forged = Ticket {
+        owner: owner.id,
+        ..own_ticket.clone()
+    };
+    for ticket in [
+        own_ticket,
+        forged,
+        owner.blobs.ticket(host.id, &[root], &[], TIMEOUT),
+    ] {
+        assert!(
+            host.blobs
+                .fetch_shared_tree(&ticket, root, &[])
+                .await
+                .is_err()
+        );
     }
 
     let damaged = first.find(&Hash::of(&files[0])).unwrap();
@@ -266,7 +393,9 @@ async fn parts_share_the_leases_of_a_directory_but_other_owners_do_not() {
 #[tokio::test]
 async fn shared_directory_is_in_use_only_while_a_part_holds_it() {
     let mut mesh = Mesh::new();
-    let node = mesh.start_with(1, |parts| parts.quota_bytes = 2 * MIB as u64).await;
+    let node = mesh
+        .start_with(1, |parts| parts.quota_bytes = 2 * MIB as u64)
+        .await;
     let root = node.put_tree(&[content(1, 3 * MIB / 2)]);
     let share = || node.blobs.share_tree(node.id, &root).unwrap();
     let large = content(2, 3 * MIB / 2);

@@ -40,14 +40,29 @@ pub(super) struct Download<'a> {
 }
 
 impl Download<'_> {
-    /// Downloads the missing blocks from `holders`, the owner, and the holders that the owner names.
+    /// Downloads the missing blocks from `holders`, the owner, and the holders that the owner
+    /// names.
     pub(super) async fn run(self, holders: &[NodeId]) -> Result<(), BlobError> {
         let Claim { ticket, blob, .. } = self.claim;
         let store = &self.transfer.store;
         let stall_ms = self.transfer.stall_timeout.as_millis() as u64;
-        let present = self.partial.map_or_else(ByteRanges::empty, |partial| partial.present());
-        let mut plan = Plan::new(clock::monotonic().0, blob.size, &present, ticket.owner, stall_ms);
-        plan.add_holders(holders.iter().copied().chain([ticket.owner]).filter(|node| *node != store.me));
+        let present = self
+            .partial
+            .map_or_else(ByteRanges::empty, |partial| partial.present());
+        let mut plan = Plan::new(
+            clock::monotonic().0,
+            blob.size,
+            &present,
+            ticket.owner,
+            stall_ms,
+        );
+        plan.add_holders(
+            holders
+                .iter()
+                .copied()
+                .chain([ticket.owner])
+                .filter(|node| *node != store.me),
+        );
         let result = self.follow(&mut plan).await;
         for (node, reason) in plan.dropped() {
             tracing::debug!(blob = %blob.hash.short(), %node, reason, "dropped a holder");
@@ -65,12 +80,31 @@ impl Download<'_> {
         }
         while !plan.is_complete() {
             if plan.has_failed() {
-                let reasons: Vec<_> = plan.dropped().iter().map(|(node, why)| format!("node {node}: {why}")).collect();
-                return Err(BlobError::Unavailable { hash: self.claim.blob.hash, reasons: reasons.join("; ") });
+                let reasons: Vec<_> = plan
+                    .dropped()
+                    .iter()
+                    .map(|(node, why)| format!("node {node}: {why}"))
+                    .collect();
+                return Err(BlobError::Unavailable {
+                    hash: self.claim.blob.hash,
+                    reasons: reasons.join("; "),
+                });
             }
-            for node in plan.ready(clock::monotonic().0).into_iter().filter(|node| waiting.insert(*node)) {
-                let link = Arc::clone(links.entry(node).or_insert_with(|| self.transfer.link(node)));
-                events.push(link.acquire(self.claim.blob.size).map(move |grant| Event::Granted(node, grant)).boxed());
+            for node in plan
+                .ready(clock::monotonic().0)
+                .into_iter()
+                .filter(|node| waiting.insert(*node))
+            {
+                let link = Arc::clone(
+                    links
+                        .entry(node)
+                        .or_insert_with(|| self.transfer.link(node)),
+                );
+                events.push(
+                    link.acquire(self.claim.blob.size)
+                        .map(move |grant| Event::Granted(node, grant))
+                        .boxed(),
+                );
             }
             let event = tokio::select! {
                 Some(event) = events.next() => event,
@@ -79,12 +113,17 @@ impl Download<'_> {
             let now_ms = clock::monotonic().0;
             match event {
                 Event::Located(holders) => plan.on_located(holders),
-                Event::Answered(node, range, outcome) => plan.on_outcome(now_ms, node, &range, outcome?),
+                Event::Answered(node, range, outcome) => {
+                    plan.on_outcome(now_ms, node, &range, outcome?)
+                }
                 Event::Granted(node, grant) => {
                     waiting.remove(&node);
                     if let Some(range) = plan.request(now_ms, node, grant.bytes) {
                         let read = self.read(node, range.clone(), grant);
-                        events.push(read.map(move |outcome| Event::Answered(node, range, outcome)).boxed());
+                        events.push(
+                            read.map(move |outcome| Event::Answered(node, range, outcome))
+                                .boxed(),
+                        );
                     }
                 }
             }
@@ -92,14 +131,17 @@ impl Download<'_> {
         Ok(())
     }
 
-    /// Asks the owner for other holders. Retries until the stall timeout, or the owner would send a whole extra copy.
+    /// Asks the owner for other holders. Retries until the stall timeout, or the owner would send a
+    /// whole extra copy.
     async fn locate(self) -> Result<Vec<NodeId>, AskError> {
         let request = Request::Locate(self.claim.clone());
         let me = self.transfer.store.me;
         let deadline = tokio::time::Instant::now() + self.transfer.stall_timeout;
         loop {
             match self.transfer.ask(self.claim.ticket.owner, &request).await {
-                Ok(Response::Holders(nodes)) => return Ok(nodes.into_iter().filter(|node| *node != me).collect()),
+                Ok(Response::Holders(nodes)) => {
+                    return Ok(nodes.into_iter().filter(|node| *node != me).collect());
+                }
                 Ok(_) => return Ok(Vec::new()),
                 Err(reason) if tokio::time::Instant::now() >= deadline => return Err(reason),
                 Err(_) => tokio::time::sleep(LOCATE_RETRY).await,
@@ -108,14 +150,27 @@ impl Download<'_> {
     }
 
     /// Requests a range and writes it. Fails only if this node cannot write.
-    async fn read(self, node: NodeId, range: Range<u64>, grant: Grant) -> Result<Outcome, BlobError> {
-        let request = Request::Read { claim: self.claim.clone(), start: range.start, end: range.end };
+    async fn read(
+        self,
+        node: NodeId,
+        range: Range<u64>,
+        grant: Grant,
+    ) -> Result<Outcome, BlobError> {
+        let request = Request::Read {
+            claim: self.claim.clone(),
+            start: range.start,
+            end: range.end,
+        };
         let sent_us = clock::monotonic_us();
         let bytes = range.end - range.start;
         let (available, encoded) = match self.transfer.ask(node, &request).await {
             Ok(Response::Data { available, encoded }) => (available, encoded),
             Ok(Response::Pending { available }) => return Ok(Outcome::Pending { available }),
-            Ok(_) => return Ok(Outcome::Rejected("it does not have the blob, or does not accept the ticket")),
+            Ok(_) => {
+                return Ok(Outcome::Rejected(
+                    "it does not have the blob, or does not accept the ticket",
+                ));
+            }
             Err(reason) => return Ok(Outcome::Failed(reason.to_string())),
         };
         grant.on_response(bytes, clock::monotonic_us() - sent_us);
@@ -125,7 +180,9 @@ impl Download<'_> {
         let wanted_by = self.wanted_by;
         let written = self.transfer.on_disk(move |store| {
             let Some(verified) = Verified::decode(blob, range, &encoded) else {
-                return Ok(Outcome::Rejected("it sent data that does not match the hash"));
+                return Ok(Outcome::Rejected(
+                    "it sent data that does not match the hash",
+                ));
             };
             store.reserve_received(&lease, bytes, wanted_by)?;
             match partial {

@@ -28,7 +28,12 @@ pub(super) struct Grant {
 
 impl Link {
     pub(super) fn new(memory: Arc<Semaphore>) -> Self {
-        Self { window: Mutex::default(), turn: tokio::sync::Mutex::default(), released: Notify::new(), memory }
+        Self {
+            window: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
+            released: Notify::new(),
+            memory,
+        }
     }
 
     /// Waits until there is room for a request of up to `wanted_bytes`.
@@ -40,8 +45,15 @@ impl Link {
             }
             self.released.notified().await;
         };
-        let mut grant = Grant { bytes, link: Arc::clone(&self), _memory: None };
-        grant._memory = Arc::clone(&self.memory).acquire_many_owned(bytes as u32).await.ok();
+        let mut grant = Grant {
+            bytes,
+            link: Arc::clone(&self),
+            _memory: None,
+        };
+        grant._memory = Arc::clone(&self.memory)
+            .acquire_many_owned(bytes as u32)
+            .await
+            .ok();
         grant
     }
 }

@@ -1,7 +1,7 @@
 //! Downloads from other nodes.
 //!
-//! `plan` decides which range to request from which holder, and `window` decides how much may be in flight. Both are
-//! free of I/O. `download` and `link` connect them to the network and the store.
+//! `plan` decides which range to request from which holder, and `window` decides how much may be in
+//! flight. Both are free of I/O. `download` and `link` connect them to the network and the store.
 
 mod ask_error;
 mod download;
@@ -38,7 +38,8 @@ use crate::wire::{Claim, Request, Response};
 const IN_FLIGHT_BYTES_MAX: usize = 12 << 20;
 /// Maximum number of threads that write downloads.
 const WRITERS_MAX: usize = 4;
-/// Maximum number of concurrent downloads of one owner's blobs. Each holds up to two open files and polls a timer.
+/// Maximum number of concurrent downloads of one owner's blobs. Each holds up to two open files and
+/// polls a timer.
 pub(crate) const DOWNLOADS_MAX: u32 = 256;
 
 /// The downloading side of the blob lane.
@@ -54,22 +55,48 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
-    pub(crate) fn new(store: Arc<Store>, control: Control, roster: SharedRoster, stall_timeout: Duration) -> Self {
+    pub(crate) fn new(
+        store: Arc<Store>,
+        control: Control,
+        roster: SharedRoster,
+        stall_timeout: Duration,
+    ) -> Self {
         let memory = Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX));
         let writers = Semaphore::new(WRITERS_MAX);
         let downloads = KeyedBudget::without_total(DOWNLOADS_MAX as usize);
-        Self { store, control, roster, stall_timeout, links: Mutex::default(), memory, writers, downloads }
+        Self {
+            store,
+            control,
+            roster,
+            stall_timeout,
+            links: Mutex::default(),
+            memory,
+            writers,
+            downloads,
+        }
     }
 
     /// Sends one request.
     pub(crate) async fn ask(&self, node: NodeId, request: &Request) -> Result<Response, AskError> {
-        let peer = self.roster.load().peer_of(node).ok_or(AskError::Unregistered)?;
-        let body = self.control.request(peer, lanes::BLOB, encode(request).into(), self.stall_timeout).await?;
+        let peer = self
+            .roster
+            .load()
+            .peer_of(node)
+            .ok_or(AskError::Unregistered)?;
+        let body = self
+            .control
+            .request(
+                peer,
+                lanes::BLOB,
+                encode(request).into(),
+                self.stall_timeout,
+            )
+            .await?;
         borsh::from_slice(&body).map_err(AskError::Malformed)
     }
 
-    /// Returns a lease on a blob, and downloads it first if necessary. `tree` is as in [`Claim`], and
-    /// `wanted_by` as in [`Store::admit_download`].
+    /// Returns a lease on a blob, and downloads it first if necessary. `tree` is as in [`Claim`],
+    /// and `wanted_by` as in [`Store::admit_download`].
     pub(crate) async fn fetch(
         &self,
         ticket: &Ticket,
@@ -83,7 +110,11 @@ impl Transfer {
             return Ok(lease);
         }
         let called_us = clock::monotonic_us();
-        if self.store.peek(owner, &blob).is_some_and(|lease| lease.is_complete()) {
+        if self
+            .store
+            .peek(owner, &blob)
+            .is_some_and(|lease| lease.is_complete())
+        {
             let store = Arc::clone(&self.store);
             if let Some(lease) = on_pool(move || Ok(store.get(owner, &blob))).await? {
                 return Ok(lease);
@@ -92,15 +123,31 @@ impl Transfer {
         if blob == BlobRef::of(&[]) {
             return self.on_disk(move |store| store.put(owner, &[])).await;
         }
-        if blob.size == 0 || holders.iter().chain([&owner]).all(|node| *node == self.store.me) {
+        if blob.size == 0
+            || holders
+                .iter()
+                .chain([&owner])
+                .all(|node| *node == self.store.me)
+        {
             return Err(BlobError::Missing(blob.hash));
         }
         let _place = self.downloads.of(owner).acquire(1).await;
         // The box keeps the callers small while they wait for a place.
-        Box::pin(self.download_once(Claim { ticket: ticket.clone(), tree, blob }, holders, wanted_by, called_us)).await
+        Box::pin(self.download_once(
+            Claim {
+                ticket: ticket.clone(),
+                tree,
+                blob,
+            },
+            holders,
+            wanted_by,
+            called_us,
+        ))
+        .await
     }
 
-    /// Only one caller downloads a blob at a time. The others wait and share its result, or take over if it is cancelled.
+    /// Only one caller downloads a blob at a time. The others wait and share its result, or take
+    /// over if it is cancelled.
     async fn download_once(
         &self,
         claim: Claim,
@@ -116,11 +163,17 @@ impl Transfer {
         if lease.is_complete() {
             return Ok(lease.renewed());
         }
-        if let Some((_, error)) = last_failure.as_ref().filter(|(failed_us, _)| *failed_us >= called_us) {
+        if let Some((_, error)) = last_failure
+            .as_ref()
+            .filter(|(failed_us, _)| *failed_us >= called_us)
+        {
             return Err(error.clone());
         }
         let result = self.download(&lease, &claim, holders, wanted_by).await;
-        *last_failure = result.as_ref().err().map(|error| (clock::monotonic_us(), error.clone()));
+        *last_failure = result
+            .as_ref()
+            .err()
+            .map(|error| (clock::monotonic_us(), error.clone()));
         result
     }
 
@@ -131,18 +184,30 @@ impl Transfer {
         holders: &[NodeId],
         wanted_by: NodeId,
     ) -> Result<Lease, BlobError> {
-        let download = Download { transfer: self, claim, lease, partial: None, wanted_by };
+        let download = Download {
+            transfer: self,
+            claim,
+            lease,
+            partial: None,
+            wanted_by,
+        };
         if claim.blob.size <= BLOCK_BYTES {
             return download.run(holders).await.map(|()| lease.renewed());
         }
         let begun = lease.clone();
         let finished = lease.clone();
         let partial = self.on_disk(move |_| Store::begin(&begun)).await?;
-        Download { partial: Some(&partial), ..download }.run(holders).await?;
+        Download {
+            partial: Some(&partial),
+            ..download
+        }
+        .run(holders)
+        .await?;
         self.on_disk(move |store| store.finish(&finished)).await
     }
 
-    /// Fetches a directory with its files, and shares their leases. Concurrent callers share the work and its failure.
+    /// Fetches a directory with its files, and shares their leases. Concurrent callers share the
+    /// work and its failure.
     pub(crate) async fn fetch_shared_tree(
         &self,
         ticket: &Ticket,
@@ -156,26 +221,44 @@ impl Transfer {
         if let Some(tree) = self.store.shared_tree(owner, &root) {
             return Ok(tree);
         }
-        if let Some((_, error)) = last_failure.as_ref().filter(|(failed_us, _)| *failed_us >= called_us) {
+        if let Some((_, error)) = last_failure
+            .as_ref()
+            .filter(|(failed_us, _)| *failed_us >= called_us)
+        {
             return Err(error.clone());
         }
         let result = self.fetch_listed(ticket, &lease, holders).await;
-        *last_failure = result.as_ref().err().map(|error| (clock::monotonic_us(), error.clone()));
+        *last_failure = result
+            .as_ref()
+            .err()
+            .map(|error| (clock::monotonic_us(), error.clone()));
         Ok(self.store.share_tree(lease.clone(), result?))
     }
 
     /// Returns the leases of the files that a directory lists.
-    async fn fetch_listed(&self, ticket: &Ticket, root: &Lease, holders: &[NodeId]) -> Result<Vec<Lease>, BlobError> {
+    async fn fetch_listed(
+        &self,
+        ticket: &Ticket,
+        root: &Lease,
+        holders: &[NodeId],
+    ) -> Result<Vec<Lease>, BlobError> {
         let store = Arc::clone(&self.store);
         let listed = root.clone();
         let read = move || store.listing(&listed).map(|tree| distinct_files(&tree));
         // A listing of one block has just been written or checked, so it is in the page cache.
-        let files = if root.blob().size <= BLOCK_BYTES { read()? } else { on_pool(read).await? };
-        let mut leases = self.fetch_files(ticket, root.clone(), files, holders, ticket.owner).await?;
+        let files = if root.blob().size <= BLOCK_BYTES {
+            read()?
+        } else {
+            on_pool(read).await?
+        };
+        let mut leases = self
+            .fetch_files(ticket, root.clone(), files, holders, ticket.owner)
+            .await?;
         Ok(leases.split_off(1))
     }
 
-    /// Fetches the files of a directory concurrently. Returns the leases of the directory and its files.
+    /// Fetches the files of a directory concurrently. Returns the leases of the directory and its
+    /// files.
     pub(crate) async fn fetch_files(
         &self,
         ticket: &Ticket,
@@ -205,12 +288,19 @@ impl Transfer {
             missing.extend(files);
         }
         self.store.check_disk_for(owner, &missing)?;
-        let fetches = stream::iter(missing).map(|blob| self.fetch(ticket, tree, blob, holders, wanted_by));
-        leases.extend(fetches.buffer_unordered(window::REQUESTS_MAX).try_collect::<Vec<_>>().await?);
+        let fetches =
+            stream::iter(missing).map(|blob| self.fetch(ticket, tree, blob, holders, wanted_by));
+        leases.extend(
+            fetches
+                .buffer_unordered(window::REQUESTS_MAX)
+                .try_collect::<Vec<_>>()
+                .await?,
+        );
         Ok(leases)
     }
 
-    /// Fetches a file, or a directory with its files, unless it needs more than `limit_bytes` of the quota.
+    /// Fetches a file, or a directory with its files, unless it needs more than `limit_bytes` of
+    /// the quota.
     pub(crate) async fn fetch_all(
         &self,
         ticket: &Ticket,
@@ -218,19 +308,29 @@ impl Transfer {
         holders: &[NodeId],
         limit_bytes: u64,
     ) -> Result<Vec<Lease>, BlobError> {
-        self.fetch_whole(ticket, blob, holders, limit_bytes, ticket.owner).await
+        self.fetch_whole(ticket, blob, holders, limit_bytes, ticket.owner)
+            .await
     }
 
-    /// Like [`Self::fetch_all`], for a blob that this node's user has asked for. It may use the whole quota.
+    /// Like [`Self::fetch_all`], for a blob that this node's user has asked for. It may use the
+    /// whole quota.
     ///
-    /// It is still stored for the ticket's owner, so that a directory cannot name this node's private blobs.
+    /// It is still stored for the ticket's owner, so that a directory cannot name this node's
+    /// private blobs.
     pub(crate) async fn fetch_for_user(
         &self,
         ticket: &Ticket,
         blob: BlobRef,
         holders: &[NodeId],
     ) -> Result<Vec<Lease>, BlobError> {
-        self.fetch_whole(ticket, blob, holders, self.store.capacity.quota_bytes, self.store.me).await
+        self.fetch_whole(
+            ticket,
+            blob,
+            holders,
+            self.store.capacity.quota_bytes,
+            self.store.me,
+        )
+        .await
     }
 
     async fn fetch_whole(
@@ -242,8 +342,14 @@ impl Transfer {
         wanted_by: NodeId,
     ) -> Result<Vec<Lease>, BlobError> {
         let fits = |files: &BTreeSet<BlobRef>| {
-            let bytes = files.iter().fold(quota_bytes(blob.size), |sum, it| sum.saturating_add(quota_bytes(it.size)));
-            if bytes <= limit_bytes { Ok(()) } else { Err(BlobError::Full { bytes, limit_bytes }) }
+            let bytes = files.iter().fold(quota_bytes(blob.size), |sum, it| {
+                sum.saturating_add(quota_bytes(it.size))
+            });
+            if bytes <= limit_bytes {
+                Ok(())
+            } else {
+                Err(BlobError::Full { bytes, limit_bytes })
+            }
         };
         fits(&BTreeSet::new())?;
         let root = self.fetch(ticket, None, blob, holders, wanted_by).await?;
@@ -251,9 +357,13 @@ impl Transfer {
             return Ok(vec![root]);
         }
         let listed = root.clone();
-        let files = self.on_disk(move |store| store.files(&listed)).await?.unwrap_or_default();
+        let files = self
+            .on_disk(move |store| store.files(&listed))
+            .await?
+            .unwrap_or_default();
         fits(&files)?;
-        self.fetch_files(ticket, root, files, holders, wanted_by).await
+        self.fetch_files(ticket, root, files, holders, wanted_by)
+            .await
     }
 
     async fn on_disk<T: Send + 'static>(

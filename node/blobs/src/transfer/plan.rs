@@ -1,11 +1,11 @@
 //! The download scheduler: decides which range to request from which holder, without I/O.
 //!
-//! Every holder is asked for the first range that is still needed, so faster holders serve more. Because downloads
-//! proceed in order, a node that is still downloading can already serve a prefix.
+//! Every holder is asked for the first range that is still needed, so faster holders serve more.
+//! Because downloads proceed in order, a node that is still downloading can already serve a prefix.
 //!
-//! The owner is the *origin*. It names the nodes that started the same download earlier, and is then spared while they
-//! deliver. Simultaneous downloads thus form a pipeline, as in Hoplite (Zhuang et al., 2021), and the origin sends about
-//! one copy.
+//! The owner is the *origin*. It names the nodes that started the same download earlier, and is
+//! then spared while they deliver. Simultaneous downloads thus form a pipeline, as in Hoplite
+//! (Zhuang et al., 2021), and the origin sends about one copy.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -70,7 +70,13 @@ pub(super) struct Plan {
 
 impl Plan {
     /// Creates a plan without holders. A holder that delivers nothing for `stall_ms` is dropped.
-    pub(super) fn new(now_ms: u64, size: u64, present: &ByteRanges, origin: NodeId, stall_ms: u64) -> Self {
+    pub(super) fn new(
+        now_ms: u64,
+        size: u64,
+        present: &ByteRanges,
+        origin: NodeId,
+        stall_ms: u64,
+    ) -> Self {
         Self {
             size,
             missing: &ByteRanges::from(0..size) - present,
@@ -90,14 +96,20 @@ impl Plan {
             let has_room = node == self.origin || self.others().count() < HOLDERS_MAX;
             if has_room && !self.dropped.contains_key(&node) {
                 let available = self.size;
-                let holder =
-                    Holder { requests: vec![], available, paused_until_ms: 0, waiting_since_ms: None, failures: 0 };
+                let holder = Holder {
+                    requests: vec![],
+                    available,
+                    paused_until_ms: 0,
+                    waiting_since_ms: None,
+                    failures: 0,
+                };
                 self.holders.entry(node).or_insert(holder);
             }
         }
     }
 
-    /// Returns whether to ask the origin for more holders. If so, the caller must call [`Self::on_located`] later.
+    /// Returns whether to ask the origin for more holders. If so, the caller must call
+    /// [`Self::on_located`] later.
     pub(super) fn start_locating(&mut self) -> bool {
         self.is_locating = self.size > SMALL_BYTES && self.holders.contains_key(&self.origin);
         self.is_locating
@@ -126,12 +138,24 @@ impl Plan {
 
     /// Returns the holders for which [`Self::request`] would return a range.
     pub(super) fn ready(&self, now_ms: u64) -> Vec<NodeId> {
-        let Some(needed) = self.needed(now_ms) else { return Vec::new() };
-        self.holders.keys().copied().filter(|node| self.offer(now_ms, *node, &needed).is_some()).collect()
+        let Some(needed) = self.needed(now_ms) else {
+            return Vec::new();
+        };
+        self.holders
+            .keys()
+            .copied()
+            .filter(|node| self.offer(now_ms, *node, &needed).is_some())
+            .collect()
     }
 
-    /// Assigns up to `bytes_max` to a holder. `bytes_max` must be a number of whole blocks, or the size of the blob.
-    pub(super) fn request(&mut self, now_ms: u64, node: NodeId, bytes_max: u64) -> Option<Range<u64>> {
+    /// Assigns up to `bytes_max` to a holder. `bytes_max` must be a number of whole blocks, or the
+    /// size of the blob.
+    pub(super) fn request(
+        &mut self,
+        now_ms: u64,
+        node: NodeId,
+        bytes_max: u64,
+    ) -> Option<Range<u64>> {
         let offer = self.offer(now_ms, node, &self.needed(now_ms)?)?;
         let range = offer.start..offer.end.min(offer.start + bytes_max);
         let holder = self.holders.get_mut(&node)?;
@@ -140,22 +164,41 @@ impl Plan {
         Some(range)
     }
 
-    pub(super) fn on_outcome(&mut self, now_ms: u64, node: NodeId, range: &Range<u64>, outcome: Outcome) {
+    pub(super) fn on_outcome(
+        &mut self,
+        now_ms: u64,
+        node: NodeId,
+        range: &Range<u64>,
+        outcome: Outcome,
+    ) {
         let bytes = range.end - range.start;
         if matches!(outcome, Outcome::Written { .. }) {
             self.missing -= ByteRanges::from(range.clone());
             self.written_bytes += bytes;
         }
-        let Some(holder) = self.holders.get_mut(&node) else { return };
-        let sent_ms = holder.requests.extract_if(.., |(open, _)| open == range).next().map_or(now_ms, |(_, at)| at);
-        let whole_blocks = |bytes: u64| if bytes >= self.size { self.size } else { bytes / BLOCK_BYTES * BLOCK_BYTES };
+        let Some(holder) = self.holders.get_mut(&node) else {
+            return;
+        };
+        let sent_ms = holder
+            .requests
+            .extract_if(.., |(open, _)| open == range)
+            .next()
+            .map_or(now_ms, |(_, at)| at);
+        let whole_blocks = |bytes: u64| {
+            if bytes >= self.size {
+                self.size
+            } else {
+                bytes / BLOCK_BYTES * BLOCK_BYTES
+            }
+        };
         let reason = match outcome {
             Outcome::Written { available } => {
                 holder.available = whole_blocks(available);
                 holder.failures = 0;
                 holder.waiting_since_ms = None;
                 if node == self.origin {
-                    self.origin_bytes_per_ms.get_or_insert(bytes / (now_ms - sent_ms).max(1));
+                    self.origin_bytes_per_ms
+                        .get_or_insert(bytes / (now_ms - sent_ms).max(1));
                 }
                 return;
             }
@@ -185,13 +228,17 @@ impl Plan {
         self.dropped.insert(node, reason);
     }
 
-    /// Returns the time after which a request is hedged: its range is also requested from another holder.
+    /// Returns the time after which a request is hedged: its range is also requested from another
+    /// holder.
     const fn late_ms(&self) -> u64 {
         self.stall_ms / 5
     }
 
     fn is_late(&self, now_ms: u64, holder: &Holder) -> bool {
-        holder.requests.iter().any(|(_, sent_ms)| now_ms >= sent_ms + self.late_ms())
+        holder
+            .requests
+            .iter()
+            .any(|(_, sent_ms)| now_ms >= sent_ms + self.late_ms())
     }
 
     /// Returns the first missing range that is not about to arrive.
@@ -202,7 +249,10 @@ impl Plan {
                 needed -= ByteRanges::from(range.clone());
             }
         }
-        needed.boundaries().first_chunk().map(|[start, end]| *start..*end)
+        needed
+            .boundaries()
+            .first_chunk()
+            .map(|[start, end]| *start..*end)
     }
 
     /// Returns the start of `needed`, as far as a holder should be asked for it now.
@@ -228,21 +278,29 @@ impl Plan {
         Some(needed.start..needed.end.min(needed.start + BLOCK_BYTES))
     }
 
-    /// The origin is spared while another holder responds and the download keeps up with half the origin's speed.
+    /// The origin is spared while another holder responds and the download keeps up with half the
+    /// origin's speed.
     fn is_origin_spared(&self, now_ms: u64) -> bool {
-        // A holder gets a moment to reconnect. On a fast network, the origin would otherwise send a whole copy meanwhile.
+        // A holder gets a moment to reconnect. On a fast network, the origin would otherwise send a
+        // whole copy meanwhile.
         let has_failed = |holder: &Holder| {
             holder.failures > 0
-                && holder.waiting_since_ms.is_some_and(|since_ms| now_ms >= since_ms + self.late_ms() / 4)
+                && holder
+                    .waiting_since_ms
+                    .is_some_and(|since_ms| now_ms >= since_ms + self.late_ms() / 4)
         };
         let is_healthy = |holder: &Holder| !has_failed(holder) && !self.is_late(now_ms, holder);
         let elapsed_ms = now_ms.saturating_sub(self.started_ms + self.late_ms());
-        let is_behind = self.written_bytes < self.origin_bytes_per_ms.unwrap_or_default() * elapsed_ms / 2;
+        let is_behind =
+            self.written_bytes < self.origin_bytes_per_ms.unwrap_or_default() * elapsed_ms / 2;
         self.is_locating || (self.size > SMALL_BYTES && self.others().any(is_healthy) && !is_behind)
     }
 
     fn others(&self) -> impl Iterator<Item = &Holder> {
-        self.holders.iter().filter(|(node, _)| **node != self.origin).map(|(_, holder)| holder)
+        self.holders
+            .iter()
+            .filter(|(node, _)| **node != self.origin)
+            .map(|(_, holder)| holder)
     }
 }
 

@@ -1,11 +1,12 @@
 //! Delay-based congestion control, without I/O.
 //!
-//! Blobs share a TCP connection with Raft and events. TCP alone would fill the buffer in front of the slowest link, and
-//! every vote would wait behind that data. The downloader therefore limits the bytes that it has requested from a peer,
-//! so that they add about [`TARGET_US`] to the round-trip time (RTT).
+//! Blobs share a TCP connection with Raft and events. TCP alone would fill the buffer in front of
+//! the slowest link, and every vote would wait behind that data. The downloader therefore limits
+//! the bytes that it has requested from a peer, so that they add about [`TARGET_US`] to the
+//! round-trip time (RTT).
 //!
-//! The update rule is that of FAST TCP (Wei et al., 2006): in each round trip, the window is multiplied by
-//! `(base RTT + target) / RTT`.
+//! The update rule is that of FAST TCP (Wei et al., 2006): in each round trip, the window is
+//! multiplied by `(base RTT + target) / RTT`.
 
 use crate::store::BLOCK_BYTES;
 use crate::wire::READ_BYTES_MAX;
@@ -31,16 +32,27 @@ pub(super) struct Window {
 
 impl Default for Window {
     fn default() -> Self {
-        Self { bytes: WINDOW_BYTES_START, in_flight_bytes: 0, requests: 0, base_rtt_us: None, is_slow_start: true }
+        Self {
+            bytes: WINDOW_BYTES_START,
+            in_flight_bytes: 0,
+            requests: 0,
+            base_rtt_us: None,
+            is_slow_start: true,
+        }
     }
 }
 
 impl Window {
-    /// Reserves room for one request, and returns its size: `wanted_bytes`, or a smaller number of whole blocks.
+    /// Reserves room for one request, and returns its size: `wanted_bytes`, or a smaller number of
+    /// whole blocks.
     pub(super) fn take(&mut self, wanted_bytes: u64) -> Option<u64> {
-        // A response also delays other messages while it is sent, so it may take only a third of the target.
-        let share = self.bytes * (TARGET_US / 3) / (self.base_rtt_us.unwrap_or_default() + TARGET_US);
-        let bytes = (share / BLOCK_BYTES * BLOCK_BYTES).clamp(BLOCK_BYTES, READ_BYTES_MAX).min(wanted_bytes);
+        // A response also delays other messages while it is sent, so it may take only a third of
+        // the target.
+        let share =
+            self.bytes * (TARGET_US / 3) / (self.base_rtt_us.unwrap_or_default() + TARGET_US);
+        let bytes = (share / BLOCK_BYTES * BLOCK_BYTES)
+            .clamp(BLOCK_BYTES, READ_BYTES_MAX)
+            .min(wanted_bytes);
         if self.requests >= REQUESTS_MAX || self.in_flight_bytes + bytes > self.bytes {
             return None;
         }
@@ -66,11 +78,16 @@ impl Window {
         };
         self.base_rtt_us = Some(base_us);
         self.is_slow_start &= rtt_us - base_us < TARGET_US / 2;
-        let scaled =
-            if self.is_slow_start { 2 * bytes } else { (bytes * (base_us + TARGET_US) / rtt_us).min(2 * bytes) };
+        let scaled = if self.is_slow_start {
+            2 * bytes
+        } else {
+            (bytes * (base_us + TARGET_US) / rtt_us).min(2 * bytes)
+        };
         // A window that is not being filled has not been tested, so it must not grow.
         if scaled < bytes || 2 * self.in_flight_bytes >= self.bytes {
-            self.bytes = (self.bytes + scaled).saturating_sub(bytes).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+            self.bytes = (self.bytes + scaled)
+                .saturating_sub(bytes)
+                .clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
         }
     }
 }
@@ -83,8 +100,8 @@ mod tests {
 
     use super::*;
 
-    /// Simulates a download through a link with an unlimited buffer. Returns the longest wait for the link and the share
-    /// of time that it is busy, in percent, during the second half.
+    /// Simulates a download through a link with an unlimited buffer. Returns the longest wait for
+    /// the link and the share of time that it is busy, in percent, during the second half.
     fn simulate(bytes_per_ms: u64, rtt_us: u64) -> (u64, u64) {
         const HALF_US: u64 = 10_000_000;
         let mut window = Window::default();

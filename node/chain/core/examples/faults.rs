@@ -1,7 +1,8 @@
 //! Seeded fault-injection runner.
 //!
-//! `cargo run -p mesh30k-chain-core --example faults -- FIRST COUNT` runs COUNT seeds starting at FIRST and prints a
-//! line for each seed that violates an invariant. With a single number, it runs that seed and prints its trace.
+//! `cargo run -p mesh30k-chain-core --example faults -- FIRST COUNT` runs COUNT seeds starting at
+//! FIRST and prints a line for each seed that violates an invariant. With a single number, it runs
+//! that seed and prints its trace.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -23,10 +24,16 @@ use sim::{Outcome, Plan, run};
 
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let plant =
-        InjectedBug::ALL.into_iter().find(|plant| words.iter().any(|word| *word == format!("--plant={plant:?}")));
+    let plant = InjectedBug::ALL.into_iter().find(|plant| {
+        words
+            .iter()
+            .any(|word| *word == format!("--plant={plant:?}"))
+    });
     let numbers: Vec<u64> = words.iter().filter_map(|word| word.parse().ok()).collect();
-    let plan = |seed| Plan { plant, ..Plan::of(seed) };
+    let plan = |seed| Plan {
+        plant,
+        ..Plan::of(seed)
+    };
     match numbers[..] {
         [seed] => tell(&run(seed, plan(seed))),
         [first, count] => many(first, count, plan),
@@ -38,7 +45,13 @@ fn tell(outcome: &Outcome) {
     for (at, line) in &outcome.trace {
         println!("{at:>7} ms  {line}");
     }
-    println!("{:#?}", Outcome { trace: Vec::new(), ..outcome.clone() });
+    println!(
+        "{:#?}",
+        Outcome {
+            trace: Vec::new(),
+            ..outcome.clone()
+        }
+    );
     std::process::exit(i32::from(!outcome.violations.is_empty()));
 }
 
@@ -62,8 +75,8 @@ fn many(first: u64, count: u64, plan: impl Fn(u64) -> Plan) {
         }
     }
     println!(
-        "{count} seeds from {first}: {failed} violated an invariant; {} s of virtual time, {paid} payments \
-         final, {crashes} crashes, {:.1} s",
+        "{count} seeds from {first}: {failed} violated an invariant; {} s of virtual time, {paid} \
+         payments final, {crashes} crashes, {:.1} s",
         virtual_ms / 1_000,
         began.elapsed().as_secs_f64()
     );

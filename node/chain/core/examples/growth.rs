@@ -1,15 +1,16 @@
 //! Benchmark of ledger growth on disk and in memory.
 //!
-//! It creates many accounts, commits many transfers through the production store, and measures the cost of a block, a
-//! restart and a snapshot sync as the ledger grows.
+//! It creates many accounts, commits many transfers through the production store, and measures the
+//! cost of a block, a restart and a snapshot sync as the ledger grows.
 //!
-//! Usage: `cargo run --release -p mesh30k-chain-core --features rocksdb --example growth [ACCOUNTS [TRANSFERS
-//! [DIRECTORY [MINUTES]]]]`. The defaults are one million accounts and ten million transfers, with one transfer per
-//! transaction and 1,000 transactions per block. DIRECTORY is emptied or created first. If MINUTES is given, the
-//! benchmark stops after that time and prints its results so far.
+//! Usage:
+//! `cargo run --release -p mesh30k-chain-core --features rocksdb --example growth [ACCOUNTS [TRANSFERS [DIRECTORY [MINUTES]]]]`.
+//! The defaults are one million accounts and ten million transfers, with one transfer per
+//! transaction and 1,000 transactions per block. DIRECTORY is emptied or created first. If MINUTES
+//! is given, the benchmark stops after that time and prints its results so far.
 //!
-//! It runs on one thread, without a network, a Raft log or signature verification. Blocks are not fsynced individually.
-//! A node does the same, because it fsyncs its Raft log instead.
+//! It runs on one thread, without a network, a Raft log or signature verification. Blocks are not
+//! fsynced individually. A node does the same, because it fsyncs its Raft log instead.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -40,7 +41,9 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::signing::{ChainContext, KeyedSignature};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
-use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, Uftns};
+use mesh30k_ledger::types::{
+    AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, Uftns,
+};
 
 const BLOCK: u64 = 1_000;
 const ROWS: u64 = 8;
@@ -82,12 +85,27 @@ fn genesis(accounts: u64) -> Genesis {
     Genesis {
         chain: ChainId::new("growth").unwrap(),
         time: TimeMs(1),
-        validators: ValidatorSet(vec![Validator { node: NodeId(1), key, account }]),
-        nodes: vec![GenesisNode { account, registration, renewable_ppm: 0 }],
+        validators: ValidatorSet(vec![Validator {
+            node: NodeId(1),
+            key,
+            account,
+        }]),
+        nodes: vec![GenesisNode {
+            account,
+            registration,
+            renewable_ppm: 0,
+        }],
         accounts: (0..accounts)
-            .map(|n| GenesisAccount { policy: KeyPolicy::single(public(n)), balance: Uftns::ftns(1_000), region: None })
+            .map(|n| GenesisAccount {
+                policy: KeyPolicy::single(public(n)),
+                balance: Uftns::ftns(1_000),
+                region: None,
+            })
             .collect(),
-        operators: Operators { threshold: 1, keys: vec![key] },
+        operators: Operators {
+            threshold: 1,
+            keys: vec![key],
+        },
         parameters: Parameters::default(),
         regions: Regions::default(),
         pools: GenesisPools::default(),
@@ -118,8 +136,12 @@ impl Chain {
     fn new(accounts: u64, directory: PathBuf) -> Self {
         let genesis = genesis(accounts);
         let open = open(&directory);
-        open.1.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
-        let ids = (0..accounts).map(|n| (public(n), KeyPolicy::single(public(n)).account())).collect();
+        open.1
+            .replace_state(&genesis.initial_changes().unwrap(), None)
+            .unwrap();
+        let ids = (0..accounts)
+            .map(|n| (public(n), KeyPolicy::single(public(n)).account()))
+            .collect();
         Self {
             directory,
             open: Some(open),
@@ -150,10 +172,29 @@ impl Chain {
         let (key, account) = self.ids[from];
         let nonce = self.nonces[from];
         self.nonces[from] += 1;
-        let op = Operation::Transfer(Transfer { to: self.ids[to].1, amount: Uftns(5), memo: String::new() });
-        let tx = Transaction::new(&self.context, account, nonce, TimeMs(u64::MAX), Uftns::ftns(1), op);
-        let signatures = vec![KeyedSignature { key, signature: Signature([7; 64]) }];
-        SignedTransaction { tx, signatures, sponsor_signatures: Vec::new(), policy: None }
+        let op = Operation::Transfer(Transfer {
+            to: self.ids[to].1,
+            amount: Uftns(5),
+            memo: String::new(),
+        });
+        let tx = Transaction::new(
+            &self.context,
+            account,
+            nonce,
+            TimeMs(u64::MAX),
+            Uftns::ftns(1),
+            op,
+        );
+        let signatures = vec![KeyedSignature {
+            key,
+            signature: Signature([7; 64]),
+        }];
+        SignedTransaction {
+            tx,
+            signatures,
+            sponsor_signatures: Vec::new(),
+            policy: None,
+        }
     }
 
     fn block(&mut self) -> Block {
@@ -197,7 +238,12 @@ impl Chain {
         };
         // Not timed: the cost of voting is outside this benchmark.
         let certificate = Certificate::assemble(&[vote.sign(&validator())]).unwrap();
-        assert!(execution.outcomes.iter().all(mesh30k_ledger::outcome::Outcome::is_executed));
+        assert!(
+            execution
+                .outcomes
+                .iter()
+                .all(mesh30k_ledger::outcome::Outcome::is_executed)
+        );
         let stored = StoredBlock {
             block,
             certificate,
@@ -205,16 +251,27 @@ impl Chain {
             due: execution.due,
             commitment: execution.commitment,
         };
-        let position = Some(LogPosition { term: 1, index: header.height.0 });
+        let position = Some(LogPosition {
+            term: 1,
+            index: header.height.0,
+        });
         let changes = &execution.changes;
         let transactions = execution.transactions.as_slice();
         let start = Instant::now();
-        self.store().commit(&FinalBlock { stored: &stored, changes, transactions, position }).unwrap();
+        self.store()
+            .commit(&FinalBlock {
+                stored: &stored,
+                changes,
+                transactions,
+                position,
+            })
+            .unwrap();
         let written = start.elapsed();
         (carried_out + written, written)
     }
 
-    /// Closes and reopens the database. Returns the time until the store is ready to produce blocks and proofs.
+    /// Closes and reopens the database. Returns the time until the store is ready to produce blocks
+    /// and proofs.
     fn restart(&mut self) -> Duration {
         let before = query::tip(self.store()).unwrap();
         self.open = None;
@@ -225,19 +282,26 @@ impl Chain {
         let key = self.ids[0].1;
         query::account(&store, &key).unwrap().unwrap();
         let took = start.elapsed();
-        assert_eq!(query::tip(&store).unwrap(), before, "the restart changed the state");
+        assert_eq!(
+            query::tip(&store).unwrap(),
+            before,
+            "the restart changed the state"
+        );
         self.open = Some((rocks, store));
         took
     }
 
-    /// Creates a snapshot and installs it in another directory. Returns both durations and the snapshot size in bytes.
+    /// Creates a snapshot and installs it in another directory. Returns both durations and the
+    /// snapshot size in bytes.
     fn sync(&self) -> (Duration, Duration, usize) {
         let start = Instant::now();
         let mut manifest = None;
         let mut chunks = Vec::new();
         let shown = self.store().with_snapshot(self.context, |view| {
             let view = view.unwrap();
-            chunks.extend((0..view.manifest.chunks.len()).map(|index| view.chunk(index).unwrap().unwrap()));
+            chunks.extend(
+                (0..view.manifest.chunks.len()).map(|index| view.chunk(index).unwrap().unwrap()),
+            );
             manifest = Some(view.manifest.clone());
         });
         shown.unwrap();
@@ -247,7 +311,10 @@ impl Chain {
         let (_, target) = open(&beside);
         let bytes = chunks.iter().map(Vec::len).sum();
         let start = Instant::now();
-        let manifest = manifest.unwrap().verify(&self.context, &self.validators, Height(0)).unwrap();
+        let manifest = manifest
+            .unwrap()
+            .verify(&self.context, &self.validators, Height(0))
+            .unwrap();
         let mut assembler = Assembler::new(manifest);
         let mut pairs = Vec::new();
         for (index, chunk) in chunks.iter().enumerate() {
@@ -269,29 +336,46 @@ impl Chain {
 fn disk_bytes(directory: &Path) -> u64 {
     let entries = std::fs::read_dir(directory).unwrap();
     // Skip files that a concurrent compaction has deleted.
-    entries.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len())).sum()
+    entries
+        .filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()))
+        .sum()
 }
 
 /// Returns the current and the peak resident memory of this process, in MiB.
 fn resident_mib() -> (u64, u64) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let field = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-        line.split_whitespace().next().unwrap().parse::<u64>().unwrap() >> 10
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix(name))
+            .unwrap();
+        line.split_whitespace()
+            .next()
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
+            >> 10
     };
     (field("VmRSS:"), field("VmHWM:"))
 }
 
 fn quantile_ms(sorted: &[Duration], thousandths: usize) -> f64 {
-    sorted.get((sorted.len().saturating_sub(1)) * thousandths / 1_000).map_or(0.0, |time| time.as_secs_f64() * 1e3)
+    sorted
+        .get((sorted.len().saturating_sub(1)) * thousandths / 1_000)
+        .map_or(0.0, |time| time.as_secs_f64() * 1e3)
 }
 
 /// Returns the CPU time of this process, including RocksDB's background threads.
 fn processor() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-    // The program name may contain spaces, so count from its end: fields 12 and 13 are CPU time in 10 ms ticks.
+    // The program name may contain spaces, so count from its end: fields 12 and 13 are CPU time in
+    // 10 ms ticks.
     let fields = stat.rsplit_once(')').unwrap().1;
-    let ticks = fields.split_whitespace().skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap());
+    let ticks = fields
+        .split_whitespace()
+        .skip(11)
+        .take(2)
+        .map(|ticks| ticks.parse::<u64>().unwrap());
     Duration::from_millis(10 * ticks.sum::<u64>())
 }
 
@@ -301,29 +385,41 @@ fn print_sync(chain: &Chain) {
     let taken = taken.as_secs_f64();
     let mib = bytes >> 20;
     println!(
-        "\nsnapshot of {mib} MiB: created in {made:.1} s, verified and installed in {taken:.1} s, peak {} MiB \
-         resident\n",
+        "\nsnapshot of {mib} MiB: created in {made:.1} s, verified and installed in {taken:.1} s, \
+         peak {} MiB resident\n",
         resident_mib().1
     );
 }
 
 fn main() {
     let mut arguments = std::env::args().skip(1);
-    let mut number = |default: u64| arguments.next().map_or(default, |text| text.parse().expect("expected an integer"));
+    let mut number = |default: u64| {
+        arguments
+            .next()
+            .map_or(default, |text| text.parse().expect("expected an integer"))
+    };
     let accounts = number(1_000_000);
     let transfers = number(10_000_000);
-    let directory = arguments.next().map_or_else(|| std::env::temp_dir().join("mesh30k-growth"), PathBuf::from);
-    let limit = arguments.next().map(|text| Duration::from_secs(60 * text.parse::<u64>().expect("minutes")));
+    let directory = arguments.next().map_or_else(
+        || std::env::temp_dir().join("mesh30k-growth"),
+        PathBuf::from,
+    );
+    let limit = arguments
+        .next()
+        .map(|text| Duration::from_secs(60 * text.parse::<u64>().expect("minutes")));
     let _ = std::fs::remove_dir_all(&directory);
     std::fs::create_dir_all(&directory).unwrap();
     let start = Instant::now();
     let mut chain = Chain::new(accounts, directory);
-    println!("{accounts} accounts, state written in {:.1} s", start.elapsed().as_secs_f64());
+    println!(
+        "{accounts} accounts, state written in {:.1} s",
+        start.elapsed().as_secs_f64()
+    );
     chain.step();
     print_sync(&chain);
     println!(
-        "| transfers | disk MiB | bytes per transfer | resident MiB | database MiB | block p50 ms | p99 ms | \
-         max ms | write p50 ms | CPU ms per block | restart ms | minutes |"
+        "| transfers | disk MiB | bytes per transfer | resident MiB | database MiB | block p50 ms \
+         | p99 ms | max ms | write p50 ms | CPU ms per block | restart ms | minutes |"
     );
     println!("|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|");
     let blocks = transfers / BLOCK;
@@ -346,7 +442,8 @@ fn main() {
             let restart = chain.restart();
             let disk = disk_bytes(&chain.directory);
             println!(
-                "| {} | {} | {} | {} | {} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {:.0} | {:.1} |",
+                "| {} | {} | {} | {} | {} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {:.0} | {:.1} \
+                 |",
                 block * BLOCK,
                 disk >> 20,
                 disk.saturating_sub(before) / (block * BLOCK),

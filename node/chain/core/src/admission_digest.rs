@@ -1,7 +1,9 @@
-//! A hash of the records that decide who is, or can become, a member or an operator of a private mesh.
+//! A hash of the records that decide who is, or can become, a member or an operator of a private
+//! mesh.
 //!
-//! An invitation token carries it, so that a new member can check a snapshot while no operator is online. That member
-//! first undoes its own admission. The hash stays the same when a temporary member joins and leaves again.
+//! An invitation token carries it, so that a new member can check a snapshot while no operator is
+//! online. That member first undoes its own admission. The hash stays the same when a temporary
+//! member joins and leaves again.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{decode, encode};
@@ -12,7 +14,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::{ChangeSet, MemoryState, StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Hash};
 
-// Key prefixes of the ledger. Its list queries stop at a limit, behind which a forged state could hide a record.
+// Key prefixes of the ledger. Its list queries stop at a limit, behind which a forged state could
+// hide a record.
 const MEMBERS: &[u8] = b"tm";
 const NODES: &[u8] = b"tn";
 const NODE_OF_ACCOUNT: &[u8] = b"to";
@@ -21,13 +24,25 @@ const INVITATIONS: &[u8] = b"gi";
 const PROPOSALS: &[u8] = b"gp";
 const UNSETTLED_PROPOSALS: &[u8] = b"gu";
 
-/// Hashes the operators, the members with their accounts and machines, the unused invitations and the proposals.
+/// Hashes the operators, the members with their accounts and machines, the unused invitations and
+/// the proposals.
 pub fn admission_digest(state: &dyn StateRead) -> Result<Hash, StateError> {
-    let mut parts = vec![encode(&query::network_kind(state)?), encode(&query::operators(state)?)];
+    let mut parts = vec![
+        encode(&query::network_kind(state)?),
+        encode(&query::operators(state)?),
+    ];
     for (key, member) in records::<MemberRecord>(state, MEMBERS)? {
         let keys = hash_of_keys(state, member.account)?;
         let status = (member.is_leaving, member.is_temporary);
-        parts.push(encode(&(key, member.node, member.name, member.account, member.account_key, keys, status)));
+        parts.push(encode(&(
+            key,
+            member.node,
+            member.name,
+            member.account,
+            member.account_key,
+            keys,
+            status,
+        )));
     }
     for (key, node) in records::<NodeRecord>(state, NODES)? {
         parts.push(encode(&(key, node.id, node.account, node.transport_key)));
@@ -40,26 +55,45 @@ pub fn admission_digest(state: &dyn StateRead) -> Result<Hash, StateError> {
             parts.push(encode(&(key, invitation)));
         }
     }
-    for prefix in [NODE_OF_ACCOUNT, NODE_OF_TRANSPORT, PROPOSALS, UNSETTLED_PROPOSALS] {
+    for prefix in [
+        NODE_OF_ACCOUNT,
+        NODE_OF_TRANSPORT,
+        PROPOSALS,
+        UNSETTLED_PROPOSALS,
+    ] {
         parts.push(encode(&state.scan(prefix, &[], usize::MAX)?));
     }
     Ok(Hash::of(&encode(&parts)))
 }
 
-/// Reverts what the admission of `account` has changed in the [`admission_digest()`]. Does nothing if that member has
-/// another account key, or a transport key that `is_own_transport` rejects.
+/// Reverts what the admission of `account` has changed in the [`admission_digest()`]. Does nothing
+/// if that member has another account key, or a transport key that `is_own_transport` rejects.
 pub fn undo_admission(
     state: &mut MemoryState,
     account: AccountId,
     is_own_transport: impl Fn(&[u8]) -> bool,
 ) -> Result<(), StateError> {
     let offered: &MemoryState = state;
-    let Some(id) = query::node_of_account(offered, &account)? else { return Ok(()) };
-    let Some(member) = query::member(offered, id)? else { return Ok(()) };
-    let Some(node) = query::node(offered, id)? else { return Ok(()) };
+    let Some(id) = query::node_of_account(offered, &account)? else {
+        return Ok(());
+    };
+    let Some(member) = query::member(offered, id)? else {
+        return Ok(());
+    };
+    let Some(node) = query::node(offered, id)? else {
+        return Ok(());
+    };
     let account_of_key = KeyPolicy::single(member.account_key).account();
-    let accounts = [member.account, node.account, account_of_key, hash_of_keys(offered, account)?];
-    if accounts != [account; 4] || [member.node, node.id] != [id; 2] || !is_own_transport(&node.transport_key) {
+    let accounts = [
+        member.account,
+        node.account,
+        account_of_key,
+        hash_of_keys(offered, account)?,
+    ];
+    if accounts != [account; 4]
+        || [member.node, node.id] != [id; 2]
+        || !is_own_transport(&node.transport_key)
+    {
         return Ok(());
     }
     let id_bytes = id.0.to_be_bytes();
@@ -93,8 +127,10 @@ where
 {
     let mut records = Vec::new();
     for (key, value) in state.scan(prefix, &[], usize::MAX)? {
-        let record = decode(&value, value.len())
-            .map_err(|error| StateError::Corrupt { key: format!("{key:02x?}"), reason: error.to_string() })?;
+        let record = decode(&value, value.len()).map_err(|error| StateError::Corrupt {
+            key: format!("{key:02x?}"),
+            reason: error.to_string(),
+        })?;
         records.push((key, record));
     }
     Ok(records)

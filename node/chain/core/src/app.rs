@@ -4,7 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use borsh::BorshDeserialize as _;
-use mesh30k_consensus::app::{AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused};
+use mesh30k_consensus::app::{
+    AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused,
+};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES};
 use mesh30k_ledger::codec::{decode, encode};
@@ -25,9 +27,11 @@ pub struct Hooks {
     pub now: Box<dyn Fn() -> TimeMs + Send + Sync>,
     /// Wakes the validator's event loop because actions are pending.
     pub wake: Box<dyn Fn() + Send + Sync>,
-    /// Runs long computations without blocking other tasks, in particular those that answer Raft messages.
+    /// Runs long computations without blocking other tasks, in particular those that answer Raft
+    /// messages.
     pub work: Worker,
-    /// Called on a storage failure; should terminate the process. If it returns, the core does no further work.
+    /// Called on a storage failure; should terminate the process. If it returns, the core does no
+    /// further work.
     pub storage_failed: Box<dyn Fn(&StorageFailed) + Send + Sync>,
 }
 
@@ -46,7 +50,12 @@ impl SharedCore {
     pub fn new(core: Core, hooks: Hooks) -> Self {
         let tip = core.tracker.tip();
         let time_gate = Mutex::new(TimeGate::new(core.faulty_max(), tip.height, tip.time));
-        Self { core: std::sync::Mutex::new(core), executing: Mutex::default(), hooks, time_gate }
+        Self {
+            core: std::sync::Mutex::new(core),
+            executing: Mutex::default(),
+            hooks,
+            time_gate,
+        }
     }
 
     /// Locks the core. Do not hold the guard across an `await`.
@@ -58,7 +67,8 @@ impl SharedCore {
         self.core.lock().expect("the core lock is poisoned")
     }
 
-    /// Executes certified blocks from a peer in order. Skips any block that does not extend the local chain.
+    /// Executes certified blocks from a peer in order. Skips any block that does not extend the
+    /// local chain.
     pub fn adopt(&self, from: NodeId, blocks: Vec<(Block, Certificate)>) {
         for (block, certificate) in blocks {
             let _turn = self.executing.lock();
@@ -70,8 +80,8 @@ impl SharedCore {
         self.wake();
     }
 
-    /// Advances the agreement that precedes each vote, and returns the messages to send. Call it after each input and
-    /// several times a second, and then execute the queued actions.
+    /// Advances the agreement that precedes each vote, and returns the messages to send. Call it
+    /// after each input and several times a second, and then execute the queued actions.
     ///
     /// # Errors
     /// Fails on a storage error, after which the process must exit.
@@ -96,7 +106,8 @@ impl SharedCore {
         Ok(messages)
     }
 
-    /// Handles the response to an [`AgreementMessage::Fetch`]. The block must pass the same checks as one from Raft.
+    /// Handles the response to an [`AgreementMessage::Fetch`]. The block must pass the same checks
+    /// as one from Raft.
     pub fn on_candidate(&self, block: Block) {
         let turn = self.executing.lock();
         let state = self.core().state_for_candidate(&block);
@@ -109,7 +120,9 @@ impl SharedCore {
             let executed = self.work(|| execute_with(&state, &block, signatures.as_ref()));
             match executed {
                 Ok(execution) => self.core().add_candidate(block, execution),
-                Err(error) => tracing::warn!(%height, %error, "cannot execute a block that a validator has proposed"),
+                Err(error) => {
+                    tracing::warn!(%height, %error, "cannot execute a block that a validator has proposed")
+                }
             }
         }
         drop(turn);
@@ -123,7 +136,9 @@ impl SharedCore {
     pub fn apply(&self, position: LogPosition, entry: &[u8]) -> Result<Applied, StorageFailed> {
         let _turn = self.executing.lock();
         let Some(block) = self.core().ordered_block(self.now(), position, entry) else {
-            return Ok(Applied::NoOp("the entry is not a block that this version can decode".to_owned()));
+            return Ok(Applied::NoOp(
+                "the entry is not a block that this version can decode".to_owned(),
+            ));
         };
         let conduct = self.core().conduct(self.now(), &block, entry.len());
         let applied = self.execute_block(Some(position), block)?;
@@ -135,7 +150,11 @@ impl SharedCore {
     }
 
     /// Executes `block` on top of the last executed block. The caller must hold the execution lock.
-    fn execute_block(&self, position: Option<LogPosition>, block: Block) -> Result<Applied, StorageFailed> {
+    fn execute_block(
+        &self,
+        position: Option<LogPosition>,
+        block: Block,
+    ) -> Result<Applied, StorageFailed> {
         let _span = crate::block_span(block.header.height, block.header.id()).entered();
         let (state, signatures) = {
             let core = self.core();
@@ -163,9 +182,24 @@ impl SharedCore {
     /// Fails if the block's timestamp is too far from this validator's clock.
     pub fn admits(&self, leader: NodeId, entry: &[u8]) -> Result<(), WrongBlockTime> {
         // An entry that is not a block is harmless: it is applied as a no-op.
-        let Ok(header) = Header::deserialize(&mut &*entry) else { return Ok(()) };
-        let Header { height, proposer, time, .. } = header;
-        if self.is_timely(Some(leader), height, time) { Ok(()) } else { Err(WrongBlockTime { height, proposer, time }) }
+        let Ok(header) = Header::deserialize(&mut &*entry) else {
+            return Ok(());
+        };
+        let Header {
+            height,
+            proposer,
+            time,
+            ..
+        } = header;
+        if self.is_timely(Some(leader), height, time) {
+            Ok(())
+        } else {
+            Err(WrongBlockTime {
+                height,
+                proposer,
+                time,
+            })
+        }
     }
 
     fn is_timely(&self, leader: Option<NodeId>, height: Height, time: TimeMs) -> bool {
@@ -204,7 +238,9 @@ impl LedgerApp {
     }
 
     fn reference(&self) -> io::Result<Option<(LogPosition, Vec<u8>)>> {
-        let Some(position) = self.store.final_position()? else { return Ok(None) };
+        let Some(position) = self.store.final_position()? else {
+            return Ok(None);
+        };
         let (height, block) = {
             let core = self.shared.core();
             (core.tracker.tip().height, core.tracker.tip().block)
@@ -221,7 +257,9 @@ impl Application for LedgerApp {
 
     fn entry_policy(&self) -> Option<EntryPolicy> {
         let shared = Arc::clone(&self.shared);
-        Some(Arc::new(move |leader, entry| Ok(shared.admits(NodeId(leader), entry)?)))
+        Some(Arc::new(move |leader, entry| {
+            Ok(shared.admits(NodeId(leader), entry)?)
+        }))
     }
 
     fn apply(&mut self, position: LogPosition, entry: &[u8]) -> Vec<u8> {
@@ -246,7 +284,10 @@ impl Application for LedgerApp {
     }
 
     fn durable_position(&self) -> Option<LogPosition> {
-        let position = self.store.final_position().map_err(|error| StorageFailed(error.to_string()));
+        let position = self
+            .store
+            .final_position()
+            .map_err(|error| StorageFailed(error.to_string()));
         position.unwrap_or_else(|error| {
             self.shared.storage_failed(&error);
             None
@@ -254,28 +295,50 @@ impl Application for LedgerApp {
     }
 
     fn snapshot(&mut self) -> io::Result<AppSnapshot> {
-        // The Raft snapshot contains only a block height and id. The state itself is transferred by the ledger's sync
-        // protocol, as a certified snapshot.
+        // The Raft snapshot contains only a block height and id. The state itself is transferred by
+        // the ledger's sync protocol, as a certified snapshot.
         Ok(match self.reference()? {
-            Some((position, bytes)) => AppSnapshot { position: Some(position), bytes },
-            None => AppSnapshot { position: None, bytes: Vec::new() },
+            Some((position, bytes)) => AppSnapshot {
+                position: Some(position),
+                bytes,
+            },
+            None => AppSnapshot {
+                position: None,
+                bytes: Vec::new(),
+            },
         })
     }
 
     fn admits(&self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
         let refused = |reason: String| RestoreRefused { position, reason };
-        let (height, block): (Height, BlockId) = decode(bytes, 128)
-            .map_err(|error| refused(format!("the snapshot is not a valid block reference: {error}")))?;
-        let own = self.store.block(height).map_err(|error| refused(error.to_string()))?;
-        let tip = self.store.final_tip().map_err(|error| refused(error.to_string()))?;
+        let (height, block): (Height, BlockId) = decode(bytes, 128).map_err(|error| {
+            refused(format!(
+                "the snapshot is not a valid block reference: {error}"
+            ))
+        })?;
+        let own = self
+            .store
+            .block(height)
+            .map_err(|error| refused(error.to_string()))?;
+        let tip = self
+            .store
+            .final_tip()
+            .map_err(|error| refused(error.to_string()))?;
         match own {
             Some(stored) if stored.block.id() == block => Ok(()),
-            Some(_) => Err(refused(format!("a different block is final on this node at height {height}"))),
+            Some(_) => Err(refused(format!(
+                "a different block is final on this node at height {height}"
+            ))),
             // The block was pruned or skipped, but the certified state includes it.
-            None if tip.is_some_and(|tip| height < tip.height || (height, block) == (tip.height, tip.block)) => Ok(()),
+            None if tip.is_some_and(|tip| {
+                height < tip.height || (height, block) == (tip.height, tip.block)
+            }) =>
+            {
+                Ok(())
+            }
             None => Err(refused(format!(
-                "block {height} is not final on this node yet; an uncertified Raft snapshot cannot replace \
-                 certified state"
+                "block {height} is not final on this node yet; an uncertified Raft snapshot cannot \
+                 replace certified state"
             ))),
         }
     }
@@ -290,7 +353,10 @@ impl Application for LedgerApp {
         // The state already includes the snapshot's block, so resume the log after the snapshot.
         self.store
             .advance_position(position)
-            .map_err(|error| RestoreRefused { position, reason: error.to_string() })?;
+            .map_err(|error| RestoreRefused {
+                position,
+                reason: error.to_string(),
+            })?;
         core.skip(position);
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Block time: which timestamps a leader proposes, and which a follower accepts.
 //!
-//! Block time is the leader's clock, and each follower checks it against its own. A quorum's clocks therefore certify
-//! the time of a final block. It jumps forward after an outage, and goes back when wrong clocks have been corrected.
+//! Block time is the leader's clock, and each follower checks it against its own. A quorum's clocks
+//! therefore certify the time of a final block. It jumps forward after an outage, and goes back
+//! when wrong clocks have been corrected.
 
 use std::collections::BTreeMap;
 
@@ -9,38 +10,42 @@ use mesh30k_consensus::finality::chain::MAX_AHEAD_MS;
 use mesh30k_ledger::execute::REWIND_MIN_MS;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
-/// Least time for which a follower refuses entries while no block becomes final. It covers several elections.
+/// Least time for which a follower refuses entries while no block becomes final. It covers several
+/// elections.
 const REFUSAL_MIN_MS: u64 = 15_000;
-/// Refused timestamps that differ by at most this much came from the same clock error. It covers a full pipeline of
-/// idle blocks.
+/// Refused timestamps that differ by at most this much came from the same clock error. It covers a
+/// full pipeline of idle blocks.
 const SAME_ERROR_MS: u64 = 60_000;
 
-/// Time for which a complaint shows that its sender's clock agrees with this validator's. It covers two suspensions.
+/// Time for which a complaint shows that its sender's clock agrees with this validator's. It covers
+/// two suspensions.
 const WITNESS_MS: u64 = 60_000;
 
 /// Maximum time by which a leader's block timestamp may be ahead of this validator's clock, in ms.
 ///
-/// The limit is measured from the last final block if that is later. A validator
-/// rejects a leader that exceeds the limit. The value is twice the idle block interval, so each new block stays within
-/// the limit even if the local clock is slow.
+/// The limit is measured from the last final block if that is later. A validator rejects a leader
+/// that exceeds the limit. The value is twice the idle block interval, so each new block stays
+/// within the limit even if the local clock is slow.
 ///
-/// On a public network, a vote also waits until the clock is close to the block's timestamp. The delay is at most this value minus
-/// [`MAX_AHEAD_MS`].
+/// On a public network, a vote also waits until the clock is close to the block's timestamp. The
+/// delay is at most this value minus [`MAX_AHEAD_MS`].
 pub const MAX_ORDER_AHEAD_MS: u64 = 10_000;
 
-/// Returns the latest acceptable block timestamp, given the local time and the timestamp of the last final block.
+/// Returns the latest acceptable block timestamp, given the local time and the timestamp of the
+/// last final block.
 ///
-/// Every block that is known to be certified is within the limit. Blocks that are only executed do not raise it, or a
-/// leader could advance the limit with each block.
+/// Every block that is known to be certified is within the limit. Blocks that are only executed do
+/// not raise it, or a leader could advance the limit with each block.
 pub(crate) fn latest_block_time(now: TimeMs, last_final: TimeMs) -> TimeMs {
     now.max(last_final).plus_ms(MAX_ORDER_AHEAD_MS)
 }
 
-/// Error returned when a block's timestamp is more than [`MAX_ORDER_AHEAD_MS`] from this validator's clock.
+/// Error returned when a block's timestamp is more than [`MAX_ORDER_AHEAD_MS`] from this
+/// validator's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "block {height} from validator {proposer} has timestamp {time:#}, more than {MAX_ORDER_AHEAD_MS} ms from this \
-     validator's clock; check the clock of validator {proposer}"
+    "block {height} from validator {proposer} has timestamp {time:#}, more than \
+     {MAX_ORDER_AHEAD_MS} ms from this validator's clock; check the clock of validator {proposer}"
 )]
 pub struct WrongBlockTime {
     pub(crate) height: Height,
@@ -50,19 +55,24 @@ pub struct WrongBlockTime {
 
 /// Returns the timestamp of a new block. `increasing` is the one that would follow its parent's.
 pub(crate) fn proposed_time(now: TimeMs, increasing: TimeMs) -> TimeMs {
-    if increasing.since_ms(now) > REWIND_MIN_MS { now } else { increasing }
+    if increasing.since_ms(now) > REWIND_MIN_MS {
+        now
+    } else {
+        increasing
+    }
 }
 
 /// The validators whose clocks agree with this one's that block time is ahead.
 ///
-/// Followers refuse a false step back, and a refused block in the leader's log can halt a chain that has lost another
-/// validator. A leader therefore goes back only if a quorum's clocks agree. It learns their times from the complaints
-/// that blocks from the future cause.
+/// Followers refuse a false step back, and a refused block in the leader's log can halt a chain
+/// that has lost another validator. A leader therefore goes back only if a quorum's clocks agree.
+/// It learns their times from the complaints that blocks from the future cause.
 #[derive(Debug, Default)]
 pub(crate) struct RewindWitnesses(BTreeMap<NodeId, TimeMs>);
 
 impl RewindWitnesses {
-    /// Records that the clock of validator `node` reads `clock`, while the last executed block has the time `tip`.
+    /// Records that the clock of validator `node` reads `clock`, while the last executed block has
+    /// the time `tip`.
     pub(crate) fn on_clock(&mut self, now: TimeMs, tip: TimeMs, node: NodeId, clock: TimeMs) {
         if tip.since_ms(now) >= REWIND_MIN_MS && clock.0.abs_diff(now.0) <= MAX_ORDER_AHEAD_MS {
             self.0.insert(node, now);
@@ -72,30 +82,39 @@ impl RewindWitnesses {
     /// Returns the number of validators that agree, including `me`.
     pub(crate) fn count(&self, now: TimeMs, me: NodeId) -> usize {
         let is_recent = |at: TimeMs| at <= now && now.since_ms(at) <= WITNESS_MS;
-        1 + self.0.iter().filter(|(node, at)| **node != me && is_recent(**at)).count()
+        1 + self
+            .0
+            .iter()
+            .filter(|(node, at)| **node != me && is_recent(**at))
+            .count()
     }
 }
 
-/// Returns whether a block goes back from the time `before`, but comes no closer to the local clock.
+/// Returns whether a block goes back from the time `before`, but comes no closer to the local
+/// clock.
 fn is_false_rewind(now: TimeMs, before: TimeMs, time: TimeMs) -> bool {
     time < before && now.since_ms(time) > before.since_ms(now)
 }
 
-/// Returns by how much a block's time is further from the local clock than an honest leader would have set it, in ms.
+/// Returns by how much a block's time is further from the local clock than an honest leader would
+/// have set it, in ms.
 pub(crate) fn misdated_ms(now: TimeMs, parent: TimeMs, time: TimeMs) -> u64 {
     if is_false_rewind(now, parent, time) {
         return parent.since_ms(time);
     }
-    // A leader must follow a parent that is slightly ahead. If it is far ahead, complaints tell the leader to go back.
-    let forced = parent.plus_ms(1).min(now.plus_ms(REWIND_MIN_MS + MAX_ORDER_AHEAD_MS));
+    // A leader must follow a parent that is slightly ahead. If it is far ahead, complaints tell the
+    // leader to go back.
+    let forced = parent
+        .plus_ms(1)
+        .min(now.plus_ms(REWIND_MIN_MS + MAX_ORDER_AHEAD_MS));
     time.since_ms(now.plus_ms(MAX_AHEAD_MS).max(forced))
 }
 
 /// A follower's check of the timestamps in Raft entries.
 ///
-/// A refused leader may have the longest log, so that no other can win an election. The follower therefore gives in
-/// once the chain has halted and more leaders have sent that time than may be Byzantine. An honest validator has then
-/// accepted the block by its own clock.
+/// A refused leader may have the longest log, so that no other can win an election. The follower
+/// therefore gives in once the chain has halted and more leaders have sent that time than may be
+/// Byzantine. An honest validator has then accepted the block by its own clock.
 #[derive(Debug)]
 pub(crate) struct TimeGate {
     /// Number of validators that may be Byzantine.
@@ -110,18 +129,32 @@ pub(crate) struct TimeGate {
 
 impl TimeGate {
     pub(crate) const fn new(faulty_max: usize, final_height: Height, final_time: TimeMs) -> Self {
-        Self { faulty_max, final_height, final_time, refusing_since: None, refused: BTreeMap::new() }
+        Self {
+            faulty_max,
+            final_height,
+            final_time,
+            refusing_since: None,
+            refused: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn on_final(&mut self, height: Height, time: TimeMs) {
         *self = Self::new(self.faulty_max, height, time);
     }
 
-    /// Returns whether to accept a block with this height and time. `leader` is its sender, if it comes from Raft.
-    pub(crate) fn admits(&mut self, now: TimeMs, leader: Option<NodeId>, height: Height, time: TimeMs) -> bool {
+    /// Returns whether to accept a block with this height and time. `leader` is its sender, if it
+    /// comes from Raft.
+    pub(crate) fn admits(
+        &mut self,
+        now: TimeMs,
+        leader: Option<NodeId>,
+        height: Height,
+        time: TimeMs,
+    ) -> bool {
         let since = self.refusing_since.map_or(now, |since| since.min(now));
         let refusing_ms = now.since_ms(since);
-        // A follower that has caught up from certificates still needs these entries, which it applies as no-ops.
+        // A follower that has caught up from certificates still needs these entries, which it
+        // applies as no-ops.
         let is_decided = height <= self.final_height;
         // The clocks that certified the last block have kept running.
         let is_ahead = time > latest_block_time(now, self.final_time.plus_ms(refusing_ms));
@@ -130,7 +163,11 @@ impl TimeGate {
         }
         self.refusing_since = Some(since);
         self.refused.extend(leader.map(|leader| (leader, time)));
-        let senders = self.refused.values().filter(|sent| sent.0.abs_diff(time.0) <= SAME_ERROR_MS).count();
+        let senders = self
+            .refused
+            .values()
+            .filter(|sent| sent.0.abs_diff(time.0) <= SAME_ERROR_MS)
+            .count();
         refusing_ms >= REFUSAL_MIN_MS && senders > self.faulty_max
     }
 }
@@ -187,14 +224,20 @@ mod tests {
         witnesses.on_clock(NOW, FUTURE, NodeId(2), NOW);
         witnesses.on_clock(NOW, FUTURE, NodeId(3), FUTURE);
         witnesses.on_clock(NOW, NOW, NodeId(4), NOW);
-        assert_eq!([PAST, NOW, FUTURE].map(|now| witnesses.count(now, me)), [1, 2, 1]);
+        assert_eq!(
+            [PAST, NOW, FUTURE].map(|now| witnesses.count(now, me)),
+            [1, 2, 1]
+        );
     }
 
     #[test]
     fn leader_is_blamed_for_staying_ahead_and_for_a_false_rewind() {
         let slightly_ahead = NOW.plus_ms(REWIND_MIN_MS - 1);
         for parent in [PAST, NOW, slightly_ahead, FUTURE] {
-            assert_eq!(misdated_ms(NOW, parent, proposed_time(NOW, NOW.max(parent.plus_ms(1)))), 0);
+            assert_eq!(
+                misdated_ms(NOW, parent, proposed_time(NOW, NOW.max(parent.plus_ms(1)))),
+                0
+            );
         }
         assert!(misdated_ms(NOW, FUTURE, FUTURE.plus_ms(1)) > SAME_ERROR_MS);
         assert!(misdated_ms(NOW, NOW, PAST) > SAME_ERROR_MS);

@@ -1,8 +1,9 @@
 //! Branches of the chain.
 //!
-//! A recovery replaces the validators without their votes, so they may continue the old chain elsewhere. Only a
-//! recovery can fork the chain in this way. The list of its recoveries therefore identifies a branch of a private
-//! mesh. On a public network, a branch lists only the restarts that the node's owner had to accept.
+//! A recovery replaces the validators without their votes, so they may continue the old chain
+//! elsewhere. Only a recovery can fork the chain in this way. The list of its recoveries therefore
+//! identifies a branch of a private mesh. On a public network, a branch lists only the restarts
+//! that the node's owner had to accept.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::encode;
@@ -33,9 +34,17 @@ pub struct BranchPoint {
 impl BranchPoint {
     /// Summarises `change`, or returns `None` if it is not a recovery.
     pub fn of(change: &ValidatorSetChange) -> Option<Self> {
-        let ValidatorSetChange::Recovery(recovery) = change else { return None };
-        let operator = recovery.is_by_operator().then_some(recovery.survivor.account_key);
-        Some(Self { operator, replaced: recovery.replaced.clone(), ..Self::of_terms(&recovery.terms) })
+        let ValidatorSetChange::Recovery(recovery) = change else {
+            return None;
+        };
+        let operator = recovery
+            .is_by_operator()
+            .then_some(recovery.survivor.account_key);
+        Some(Self {
+            operator,
+            replaced: recovery.replaced.clone(),
+            ..Self::of_terms(&recovery.terms)
+        })
     }
 
     /// Summarises which blocks a recovery or a restart keeps.
@@ -80,12 +89,19 @@ impl Branch {
 
     /// Returns the prefix that has this id. It may be the whole branch.
     pub fn prefix_with_id(&self, id: Hash) -> Option<Self> {
-        (0..=self.0.len()).rev().map(|count| self.prefix(count)).find(|prefix| prefix.id() == id)
+        (0..=self.0.len())
+            .rev()
+            .map(|count| self.prefix(count))
+            .find(|prefix| prefix.id() == id)
     }
 
     /// Returns the number of recoveries that both branches have.
     pub fn shared_with(&self, other: &Self) -> usize {
-        self.0.iter().zip(&other.0).take_while(|(own, theirs)| own == theirs).count()
+        self.0
+            .iter()
+            .zip(&other.0)
+            .take_while(|(own, theirs)| own == theirs)
+            .count()
     }
 
     /// Returns the recovery that ends `round`.
@@ -95,7 +111,8 @@ impl Branch {
 
     /// Returns whether the recovery that ends `round` leaves out this block.
     pub fn drops(&self, round: Round, height: Height, block: BlockId) -> bool {
-        self.end_of(round).is_some_and(|end| end.drops(height, block))
+        self.end_of(round)
+            .is_some_and(|end| end.drops(height, block))
     }
 
     /// Returns `false` if `change` is a recovery that does not belong to this branch.

@@ -1,4 +1,5 @@
-//! Censorship check: a validator examines the leader, complains, and suspends those that enough validators accuse.
+//! Censorship check: a validator examines the leader, complains, and suspends those that enough
+//! validators accuse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,19 +35,21 @@ const WAITING_MS: u64 = 1_000;
 pub struct CensorshipCheck {
     /// Transactions to forward to the leader, which may not have received them.
     pub left_out: Vec<SignedTransaction>,
-    /// Complaints to send to all other validators. They are repeated at every check while the cause persists.
+    /// Complaints to send to all other validators. They are repeated at every check while the cause
+    /// persists.
     pub complaints: Vec<SignedComplaint>,
     /// The evidence for each new suspension, to store and gossip.
     pub suspensions: Vec<Evidence>,
-    /// A header to send to all other validators, because one of them has voted for another block at its height.
+    /// A header to send to all other validators, because one of them has voted for another block at
+    /// its height.
     pub disputed: Option<SignedHeader>,
     /// Whether this validator has just been suspended, and must transfer leadership if it leads.
     pub steps_down: bool,
 }
 
 impl<F: SignFile> Validator<F> {
-    /// Checks the leader's conduct. Suspends the validators that have enough complaints or are jailed. Returns `None`
-    /// until a check is due.
+    /// Checks the leader's conduct. Suspends the validators that have enough complaints or are
+    /// jailed. Returns `None` until a check is due.
     ///
     /// # Errors
     /// Fails on a storage error, after which the process must exit.
@@ -64,9 +67,17 @@ impl<F: SignFile> Validator<F> {
             }
             core.state().clone()
         };
-        let Leadership { term, leader, is_leader } = group.leadership();
-        let overdue =
-            if is_leader { Overdue::default() } else { self.shared.work(|| overdue(&state, now, pool, signatures))? };
+        let Leadership {
+            term,
+            leader,
+            is_leader,
+        } = group.leadership();
+        let overdue = if is_leader {
+            Overdue::default()
+        } else {
+            self.shared
+                .work(|| overdue(&state, now, pool, signatures))?
+        };
         let offences = group.offences();
         let refused = group.refused_entry();
         let heard = group.heard();
@@ -78,37 +89,80 @@ impl<F: SignFile> Validator<F> {
         let is_free = !is_leader && is_free(&core);
         let followed = if is_leader { None } else { leader.map(NodeId) };
         let unserved = unserved_validators(&core, now, self.me, followed, leaderless);
-        let withheld = followed.and_then(|leader| withheld_height(&core, self.me, leader, &unserved));
-        let view = LeaderView { leader: leader.map(NodeId), heard, height, is_free, withheld };
-        // In a private mesh, a wrong clock costs an election. A suspension would outlast its correction.
-        let refused = if core.kind.is_membership_closed() { None } else { refused };
+        let withheld =
+            followed.and_then(|leader| withheld_height(&core, self.me, leader, &unserved));
+        let view = LeaderView {
+            leader: leader.map(NodeId),
+            heard,
+            height,
+            is_free,
+            withheld,
+        };
+        // In a private mesh, a wrong clock costs an election. A suspension would outlast its
+        // correction.
+        let refused = if core.kind.is_membership_closed() {
+            None
+        } else {
+            refused
+        };
         let refused = refused.map(|refused| (NodeId(refused.leader), OffenceKind::InvalidEntry));
-        // Complaints turn what the Raft layer has seen into evidence for other nodes. Once per suspension is enough.
-        let mut accused: BTreeMap<NodeId, OffenceKind> = protocol_violations(&offences).chain(refused).collect();
-        accused.retain(|node, _| !core.complaints.is_upheld(now, *node, SUSPENSION.as_secs() * 1_000));
+        // Complaints turn what the Raft layer has seen into evidence for other nodes. Once per
+        // suspension is enough.
+        let mut accused: BTreeMap<NodeId, OffenceKind> =
+            protocol_violations(&offences).chain(refused).collect();
+        accused.retain(|node, _| {
+            !core
+                .complaints
+                .is_upheld(now, *node, SUSPENSION.as_secs() * 1_000)
+        });
         let accusation = core.censorship.check(now, view, overdue.watched);
         accused.extend(accusation);
-        // A leader can send heartbeats to too few validators for a suspension, but to enough to block an election.
-        let deserted = accusation.filter(|(node, _)| Some(*node) == followed && unserved.len() >= validators / 2);
+        // A leader can send heartbeats to too few validators for a suspension, but to enough to
+        // block an election.
+        let deserted = accusation
+            .filter(|(node, _)| Some(*node) == followed && unserved.len() >= validators / 2);
         let stays_deserted = core.censorship.stays_deserted(deserted.is_some());
         accused.remove(&self.me);
         let disputed = core.tracker.disputed_header();
-        let mut check = CensorshipCheck { left_out: overdue.left_out, disputed, ..Default::default() };
+        let mut check = CensorshipCheck {
+            left_out: overdue.left_out,
+            disputed,
+            ..Default::default()
+        };
         for (accused, kind) in accused {
             let epoch = core.tracker.config().epoch;
             let height = core.tracker.tip().height;
             let count = offence_count(&offences, accused);
-            let complaint = Complaint { epoch, accuser: self.me, accused, kind, count, term, height, time: now };
+            let complaint = Complaint {
+                epoch,
+                accuser: self.me,
+                accused,
+                kind,
+                count,
+                term,
+                height,
+                time: now,
+            };
             let signed = complaint.sign(&self.context, &self.key);
             core.on_complaint(now, self.me, signed);
             check.complaints.push(signed);
         }
         let upheld = core.complaints.take_upheld(now, validators);
-        check.suspensions = upheld.into_iter().map(|complaints| Evidence::Complaints { complaints }).collect();
+        check.suspensions = upheld
+            .into_iter()
+            .map(|complaints| Evidence::Complaints { complaints })
+            .collect();
         drop(core);
         let was_suspended = group.is_suspended(self.me.0);
-        for offence in check.suspensions.iter().filter_map(|evidence| evidence.suspension()?.offence(now)) {
-            self.shared.core().censorship.on_suspension(NodeId(offence.member));
+        for offence in check
+            .suspensions
+            .iter()
+            .filter_map(|evidence| evidence.suspension()?.offence(now))
+        {
+            self.shared
+                .core()
+                .censorship
+                .on_suspension(NodeId(offence.member));
             check.steps_down |= offence.member == self.me.0;
             group.suspend(offence.member, offence.kind, term, offence.evidence);
         }
@@ -117,7 +171,12 @@ impl<F: SignFile> Validator<F> {
             && check.suspensions.is_empty()
         {
             self.shared.core().censorship.on_suspension(node);
-            group.suspend(node.0, kind, term, "a majority of the validators accuses it or has no leader".to_owned());
+            group.suspend(
+                node.0,
+                kind,
+                term,
+                "a majority of the validators accuses it or has no leader".to_owned(),
+            );
         }
         suspend_jailed(group, &state).map_err(|error| StorageFailed(error.to_string()))?;
         check.steps_down |= !was_suspended && group.is_suspended(self.me.0);
@@ -125,7 +184,8 @@ impl<F: SignFile> Validator<F> {
     }
 }
 
-/// Returns the other validators that are running, but accuse the `followed` leader or do not hear from it.
+/// Returns the other validators that are running, but accuse the `followed` leader or do not hear
+/// from it.
 fn unserved_validators(
     core: &Core,
     now: TimeMs,
@@ -133,27 +193,46 @@ fn unserved_validators(
     followed: Option<NodeId>,
     leaderless: impl IntoIterator<Item = u64>,
 ) -> BTreeSet<NodeId> {
-    let accusers = followed.map(|leader| core.complaints.accusers(now, leader)).unwrap_or_default();
+    let accusers = followed
+        .map(|leader| core.complaints.accusers(now, leader))
+        .unwrap_or_default();
     let unserved = leaderless.into_iter().map(NodeId).chain(accusers);
-    unserved.filter(|node| *node != me && Some(*node) != followed).collect()
+    unserved
+        .filter(|node| *node != me && Some(*node) != followed)
+        .collect()
 }
 
 /// Returns the height of the lowest non-final block, if the leader keeps it from becoming final.
-fn withheld_height(core: &Core, me: NodeId, leader: NodeId, unserved: &BTreeSet<NodeId>) -> Option<Height> {
+fn withheld_height(
+    core: &Core,
+    me: NodeId,
+    leader: NodeId,
+    unserved: &BTreeSet<NodeId>,
+) -> Option<Height> {
     let set = &core.tracker.config().validators;
     let without = |missing: &[NodeId]| Votes {
         validators: set.len(),
         quorum: set.quorum(),
         cast: set.len().saturating_sub(missing.len()),
-        unserved: missing.iter().filter(|node| unserved.contains(*node)).count(),
+        unserved: missing
+            .iter()
+            .filter(|node| unserved.contains(*node))
+            .count(),
     };
-    // Any leader can bring the running validators into the agreement, whichever block it has inherited.
+    // Any leader can bring the running validators into the agreement, whichever block it has
+    // inherited.
     if let Some((height, absent)) = core.absent_validators() {
-        return (absent.contains(&leader) || without(&absent).show_starvation(true)).then_some(height);
+        return (absent.contains(&leader) || without(&absent).show_starvation(true))
+            .then_some(height);
     }
     core.tracker.withheld_by(leader).or_else(|| {
-        let (header, missing) = core.tracker.awaited_votes().filter(|(_, missing)| !missing.contains(&me))?;
-        without(&missing).show_starvation(header.proposer == leader).then_some(header.height)
+        let (header, missing) = core
+            .tracker
+            .awaited_votes()
+            .filter(|(_, missing)| !missing.contains(&me))?;
+        without(&missing)
+            .show_starvation(header.proposer == leader)
+            .then_some(header.height)
     })
 }
 
@@ -168,8 +247,9 @@ struct Votes {
 }
 
 impl Votes {
-    /// Returns whether the block would be final if the leader served every running validator. A leader is not blamed
-    /// for an inherited block that lacks a Raft majority, because its predecessor may have split the order.
+    /// Returns whether the block would be final if the leader served every running validator. A
+    /// leader is not blamed for an inherited block that lacks a Raft majority, because its
+    /// predecessor may have split the order.
     const fn show_starvation(self, is_by_leader: bool) -> bool {
         let is_leaders_duty = is_by_leader || self.cast > self.validators / 2;
         is_leaders_duty && self.cast < self.quorum && self.cast + self.unserved >= self.quorum
@@ -179,57 +259,90 @@ impl Votes {
 /// Returns the members that the Raft layer has suspended because of their frames.
 fn protocol_violations(offences: &[Offence]) -> impl Iterator<Item = (NodeId, OffenceKind)> {
     use OffenceKind::{InvalidFrame, InvalidMembership, UnprovenTerm};
-    let current = offences.iter().filter(|offence| !offence.remaining.is_zero());
-    let violations = current.filter(|offence| matches!(offence.kind, UnprovenTerm | InvalidMembership | InvalidFrame));
+    let current = offences
+        .iter()
+        .filter(|offence| !offence.remaining.is_zero());
+    let violations = current.filter(|offence| {
+        matches!(
+            offence.kind,
+            UnprovenTerm | InvalidMembership | InvalidFrame
+        )
+    });
     violations.map(|offence| (NodeId(offence.member), offence.kind))
 }
 
 /// Returns the number of a validator's offences, including the current one.
 fn offence_count(offences: &[Offence], node: NodeId) -> u32 {
     let latest = offences.iter().find(|offence| offence.member == node.0);
-    latest.map_or(1, |offence| offence.count.saturating_add(u32::from(offence.remaining.is_zero())))
+    latest.map_or(1, |offence| {
+        offence
+            .count
+            .saturating_add(u32::from(offence.remaining.is_zero()))
+    })
 }
 
-/// Suspends each jailed validator. The suspension is renewed without doubling, and ends with the jail term.
-fn suspend_jailed<RT: AsyncRuntime>(group: &Group<RT>, state: &dyn StateRead) -> Result<(), StateError> {
+/// Suspends each jailed validator. The suspension is renewed without doubling, and ends with the
+/// jail term.
+fn suspend_jailed<RT: AsyncRuntime>(
+    group: &Group<RT>,
+    state: &dyn StateRead,
+) -> Result<(), StateError> {
     let block_time = query::tip(state)?.time;
     for seat in query::validator_set(state)?.0 {
         let member = seat.node.0;
-        let Some(jail) = query::jail(state, &seat.account)? else { continue };
+        let Some(jail) = query::jail(state, &seat.account)? else {
+            continue;
+        };
         if let Some(remaining) = jail_suspension(block_time, jail.until)
             && !group.is_suspended(member)
         {
-            let count = group.offences().iter().find(|last| last.member == member).map_or(1, |last| last.count);
+            let count = group
+                .offences()
+                .iter()
+                .find(|last| last.member == member)
+                .map_or(1, |last| last.count);
             let kind = OffenceKind::Jailed;
             let evidence = format!("the ledger has jailed account {}", seat.account);
-            group.resume_suspension(Offence { member, kind, term: group.term(), count, evidence, remaining });
+            group.resume_suspension(Offence {
+                member,
+                kind,
+                term: group.term(),
+                count,
+                evidence,
+                remaining,
+            });
         }
     }
     Ok(())
 }
 
-/// Returns the length of the next suspension of a validator that is jailed until `release`, or `None` if it is free.
+/// Returns the length of the next suspension of a validator that is jailed until `release`, or
+/// `None` if it is free.
 fn jail_suspension(block_time: TimeMs, release: TimeMs) -> Option<Duration> {
-    (block_time < release).then(|| Duration::from_millis(release.since_ms(block_time)).min(SUSPENSION))
+    (block_time < release)
+        .then(|| Duration::from_millis(release.since_ms(block_time)).min(SUSPENSION))
 }
 
 /// Returns whether the leader could propose another block.
 ///
-/// Returns `false` while the block pipeline is full, unless the leader keeps it full with blocks that have spare
-/// capacity. Also returns `false` if this validator is halted, is read-only or has finished its epoch.
-/// The leader is not blamed for censorship in these cases.
+/// Returns `false` while the block pipeline is full, unless the leader keeps it full with blocks
+/// that have spare capacity. Also returns `false` if this validator is halted, is read-only or has
+/// finished its epoch. The leader is not blamed for censorship in these cases.
 fn is_free(core: &Core) -> bool {
-    let is_following = core.tracker.halted().is_none() && !core.is_read_only() && !core.is_epoch_over();
+    let is_following =
+        core.tracker.halted().is_none() && !core.is_read_only() && !core.is_epoch_over();
     let fills_pipeline = !core.kind.is_membership_closed() && core.censorship.saw_room();
     is_following && (core.tracker.unfinal() < PIPELINE_DEPTH || fills_pipeline)
 }
 
-/// The transactions that have waited for `WAITING_MS`, although this validator would include them in a block.
+/// The transactions that have waited for `WAITING_MS`, although this validator would include them
+/// in a block.
 #[derive(Default)]
 struct Overdue {
     /// The ids of those that the leader must include.
     watched: Vec<TxId>,
-    /// The same transactions, and the commands without which the leader would refuse the frozen ones.
+    /// The same transactions, and the commands without which the leader would refuse the frozen
+    /// ones.
     left_out: Vec<SignedTransaction>,
 }
 
@@ -241,23 +354,34 @@ fn overdue(
 ) -> Result<Overdue, StorageFailed> {
     let failed = |error: StateError| StorageFailed(error.to_string());
     let since = TimeMs(now.0.saturating_sub(WAITING_MS));
-    let is_frozen = query::freeze(state, &Scope::Global).map_err(failed)?.is_some();
+    let is_frozen = query::freeze(state, &Scope::Global)
+        .map_err(failed)?
+        .is_some();
     let found = with_next_nonces(state, |next_nonce| {
         let pool = pool.lock();
-        let blocked = if is_frozen { pool.blocked_orders(since, &mut *next_nonce) } else { Vec::new() };
-        let waiting = pool.next_overdue(since, WATCHED_MAX.saturating_sub(blocked.len()), next_nonce);
+        let blocked = if is_frozen {
+            pool.blocked_orders(since, &mut *next_nonce)
+        } else {
+            Vec::new()
+        };
+        let waiting =
+            pool.next_overdue(since, WATCHED_MAX.saturating_sub(blocked.len()), next_nonce);
         (blocked, waiting)
     });
     let (blocked, mut waiting) = found.map_err(failed)?;
     // Skip transactions that a leader with a fast clock may consider expired.
-    let is_current = |signed: &SignedTransaction| signed.tx.valid_until >= now.plus_ms(MAX_ORDER_AHEAD_MS);
+    let is_current =
+        |signed: &SignedTransaction| signed.tx.valid_until >= now.plus_ms(MAX_ORDER_AHEAD_MS);
 
     let mut overdue = Overdue::default();
     for BlockedOrder { next, order } in blocked {
         let id = next.id();
         let pair = vec![next, order];
         // `select` does not check the fee of a frozen transaction, but the leader's mempool does.
-        let is_admissible = assess(state, now, &pair).map_err(failed)?.iter().all(Result::is_ok);
+        let is_admissible = assess(state, now, &pair)
+            .map_err(failed)?
+            .iter()
+            .all(Result::is_ok);
         let selection = select(state, now, pair.clone(), signatures).map_err(failed)?;
         if is_admissible && !selection.included.is_empty() && pair.iter().all(is_current) {
             overdue.watched.push(id);
@@ -265,8 +389,12 @@ fn overdue(
         }
     }
     waiting.retain(is_current);
-    let included = select(state, now, waiting, signatures).map_err(failed)?.included;
-    overdue.watched.extend(included.iter().map(SignedTransaction::id));
+    let included = select(state, now, waiting, signatures)
+        .map_err(failed)?
+        .included;
+    overdue
+        .watched
+        .extend(included.iter().map(SignedTransaction::id));
     overdue.left_out.extend(included);
     Ok(overdue)
 }
@@ -277,19 +405,39 @@ mod tests {
 
     #[test]
     fn leader_is_blamed_only_if_running_validators_would_complete_quorum() {
-        let of_seven = |cast, unserved| Votes { validators: 7, quorum: 5, cast, unserved };
+        let of_seven = |cast, unserved| Votes {
+            validators: 7,
+            quorum: 5,
+            cast,
+            unserved,
+        };
         assert!(of_seven(4, 1).show_starvation(false) && of_seven(3, 2).show_starvation(true));
-        assert!(!of_seven(4, 0).show_starvation(true), "three validators are down");
-        assert!(!of_seven(3, 1).show_starvation(true), "three are down, and one is starved");
-        assert!(!of_seven(3, 2).show_starvation(false), "an earlier leader may have split the order");
-        assert!(!of_seven(5, 2).show_starvation(true), "the block has enough votes");
+        assert!(
+            !of_seven(4, 0).show_starvation(true),
+            "three validators are down"
+        );
+        assert!(
+            !of_seven(3, 1).show_starvation(true),
+            "three are down, and one is starved"
+        );
+        assert!(
+            !of_seven(3, 2).show_starvation(false),
+            "an earlier leader may have split the order"
+        );
+        assert!(
+            !of_seven(5, 2).show_starvation(true),
+            "the block has enough votes"
+        );
     }
 
     #[test]
     fn suspension_ends_with_jail_term() {
         let release = TimeMs(86_400_000);
         assert_eq!(jail_suspension(TimeMs(0), release), Some(SUSPENSION));
-        assert_eq!(jail_suspension(TimeMs(release.0 - 7), release), Some(Duration::from_millis(7)));
+        assert_eq!(
+            jail_suspension(TimeMs(release.0 - 7), release),
+            Some(Duration::from_millis(7))
+        );
         assert_eq!(jail_suspension(release, release), None);
     }
 }

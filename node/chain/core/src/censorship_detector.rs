@@ -1,7 +1,8 @@
 //! Censorship detection: finds a Raft leader that stalls, censors transactions or misdates blocks.
 //!
-//! Raft keeps a leader for as long as its heartbeats arrive. Here each follower also measures how long the leader
-//! delays the chain. The delay is charged to the validator and not to the term, so a new term does not clear it.
+//! Raft keeps a leader for as long as its heartbeats arrive. Here each follower also measures how
+//! long the leader delays the chain. The delay is charged to the validator and not to the term, so
+//! a new term does not clear it.
 
 use std::collections::BTreeMap;
 
@@ -14,24 +15,27 @@ use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
 pub const CHECK_INTERVAL_MS: u64 = 1_000;
 /// A censorship check counts as late if it runs at least this many ms after the previous one.
 ///
-/// The time before a late check is not counted against the leader. If this validator is starved of CPU, the leader may
-/// be too.
+/// The time before a late check is not counted against the leader. If this validator is starved of
+/// CPU, the leader may be too.
 const LATE_MS: u64 = CHECK_INTERVAL_MS + CHECK_INTERVAL_MS / 2;
-/// Censorship timeout in ms. A validator complains once the leader has caused this much delay. Equals the idle block
-/// interval.
+/// Censorship timeout in ms. A validator complains once the leader has caused this much delay.
+/// Equals the idle block interval.
 pub const CENSORSHIP_TIMEOUT_MS: u64 = 5_000;
-/// The timeout doubles with each suspension, so that an overload does not get one leader after another suspended.
-const TIMEOUT_BACKOFF: Backoff = Backoff::from_millis(CENSORSHIP_TIMEOUT_MS, 16 * CENSORSHIP_TIMEOUT_MS);
-/// The censorship timeout resets after this many ms without a suspension. A debt expires after the same time.
+/// The timeout doubles with each suspension, so that an overload does not get one leader after
+/// another suspended.
+const TIMEOUT_BACKOFF: Backoff =
+    Backoff::from_millis(CENSORSHIP_TIMEOUT_MS, 16 * CENSORSHIP_TIMEOUT_MS);
+/// The censorship timeout resets after this many ms without a suspension. A debt expires after the
+/// same time.
 const BACKOFF_RESET_MS: u64 = 300_000;
-/// A newly committed block is stale if its timestamp is more than this many ms behind the local clock. Equals the limit
-/// for future timestamps.
+/// A newly committed block is stale if its timestamp is more than this many ms behind the local
+/// clock. Equals the limit for future timestamps.
 const BLOCK_AGE_MAX_MS: u64 = crate::block_time::MAX_ORDER_AHEAD_MS;
-/// This validator is catching up if the age of stale blocks falls by this many ms. Block time then gains on the clock,
-/// which a backdating leader cannot keep up.
+/// This validator is catching up if the age of stale blocks falls by this many ms. Block time then
+/// gains on the clock, which a backdating leader cannot keep up.
 const CATCH_UP_MS: u64 = 500;
-/// Number of consecutive checks in which a majority must have left the leader. They span the censorship timeout, so the
-/// complaints and pre-votes from before a partition healed have expired.
+/// Number of consecutive checks in which a majority must have left the leader. They span the
+/// censorship timeout, so the complaints and pre-votes from before a partition healed have expired.
 const DESERTED_CHECKS: u64 = CENSORSHIP_TIMEOUT_MS / CHECK_INTERVAL_MS + 1;
 /// Maximum number of transactions tracked at once.
 pub(crate) const WATCHED_MAX: usize = 256;
@@ -45,10 +49,12 @@ pub(crate) struct LeaderView {
     pub(crate) heard: u64,
     /// Height of the last executed block.
     pub(crate) height: Height,
-    /// Whether another validator leads and could propose a block now, as far as this validator knows.
+    /// Whether another validator leads and could propose a block now, as far as this validator
+    /// knows.
     pub(crate) is_free: bool,
-    /// The height of the lowest non-final block, if it lacks the vote of the leader or of followers that the leader
-    /// starves. A leader could otherwise fill the pipeline, by replicating its blocks to too few followers.
+    /// The height of the lowest non-final block, if it lacks the vote of the leader or of followers
+    /// that the leader starves. A leader could otherwise fill the pipeline, by replicating its
+    /// blocks to too few followers.
     pub(crate) withheld: Option<Height>,
 }
 
@@ -60,8 +66,8 @@ pub(crate) struct BlockConduct {
     pub(crate) had_room: bool,
     /// Time from the block's timestamp to its arrival.
     pub(crate) age_ms: u64,
-    /// How much longer than for its parent the votes must wait for the block's timestamp. A block that
-    /// moves the time back without reason counts with the length of that step.
+    /// How much longer than for its parent the votes must wait for the block's timestamp. A block
+    /// that moves the time back without reason counts with the length of that step.
     pub(crate) vote_delay_ms: u64,
 }
 
@@ -73,25 +79,36 @@ struct Tenure {
     since_block_ms: u64,
     /// The block that waits for the leader's vote, and for how long it has waited.
     withheld: Option<(Height, u64)>,
-    /// Time when the current streak of stale blocks began, and the age of its first block. If the streak lasts for the
-    /// censorship timeout, `lags` is set.
+    /// Time when the current streak of stale blocks began, and the age of its first block. If the
+    /// streak lasts for the censorship timeout, `lags` is set.
     stale_streak: Option<(u64, u64)>,
     lags: bool,
     deserted_checks: u64,
 }
 
 impl Tenure {
-    /// Returns how long the most overdue transaction, idle block or vote has waited, and the offence that this would be.
+    /// Returns how long the most overdue transaction, idle block or vote has waited, and the
+    /// offence that this would be.
     fn delay(&self) -> (u64, OffenceKind) {
         let longest_ms = self.waited_ms.values().copied().max().unwrap_or(0);
         let withheld_ms = self.withheld.map_or(0, |(_, waited_ms)| waited_ms);
         let stalled_ms = self.since_block_ms.max(withheld_ms);
-        let kind = if stalled_ms * 2 >= longest_ms { OffenceKind::Stalled } else { OffenceKind::Censored };
-        (longest_ms.max(withheld_ms).max(self.since_block_ms.saturating_sub(IDLE_BLOCK_MS)), kind)
+        let kind = if stalled_ms * 2 >= longest_ms {
+            OffenceKind::Stalled
+        } else {
+            OffenceKind::Censored
+        };
+        (
+            longest_ms
+                .max(withheld_ms)
+                .max(self.since_block_ms.saturating_sub(IDLE_BLOCK_MS)),
+            kind,
+        )
     }
 }
 
-/// The delay that a validator has caused with postdated blocks, or had caused when its earlier tenures ended.
+/// The delay that a validator has caused with postdated blocks, or had caused when its earlier
+/// tenures ended.
 #[derive(Clone, Copy, Debug)]
 struct Debt {
     delay_ms: u64,
@@ -101,8 +118,8 @@ struct Debt {
 
 /// Measures the delay that each leader causes.
 ///
-/// Waiting time counts only while three conditions hold: the leader is reachable, its blocks have spare capacity, and
-/// this validator is neither late with its checks nor catching up.
+/// Waiting time counts only while three conditions hold: the leader is reachable, its blocks have
+/// spare capacity, and this validator is neither late with its checks nor catching up.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CensorshipDetector {
     checked_at: Option<TimeMs>,
@@ -123,31 +140,38 @@ pub(crate) struct CensorshipDetector {
 impl CensorshipDetector {
     /// Returns whether the next check is due.
     pub(crate) fn is_due(&self, now: TimeMs) -> bool {
-        self.checked_at.is_none_or(|at| now < at || now >= at.plus_ms(CHECK_INTERVAL_MS))
+        self.checked_at
+            .is_none_or(|at| now < at || now >= at.plus_ms(CHECK_INTERVAL_MS))
     }
 
     /// Records a block that Raft has committed and that has extended the chain.
     ///
-    /// A single stale block is harmless. However, freezes, governance votes and deadlines depend on block time. A
-    /// leader could delay them by backdating all its blocks.
+    /// A single stale block is harmless. However, freezes, governance votes and deadlines depend on
+    /// block time. A leader could delay them by backdating all its blocks.
     pub(crate) fn on_block(&mut self, block: BlockConduct) {
-        self.charge(block.proposer, block.vote_delay_ms, OffenceKind::InvalidEntry);
-        // An earlier leader's block is not evidence against the current leader. It only shows that this validator is
-        // still applying older log entries.
+        self.charge(
+            block.proposer,
+            block.vote_delay_ms,
+            OffenceKind::InvalidEntry,
+        );
+        // An earlier leader's block is not evidence against the current leader. It only shows that
+        // this validator is still applying older log entries.
         let is_by_leader = Some(block.proposer) == self.tenure.leader;
         self.saw_room |= is_by_leader && block.had_room;
         self.saw_none |= !(is_by_leader && block.had_room);
         if is_by_leader {
             let is_stale = block.age_ms > BLOCK_AGE_MAX_MS;
             let streak = self.tenure.stale_streak;
-            let has_gained = streak.is_some_and(|(_, first_ms)| first_ms.saturating_sub(block.age_ms) >= CATCH_UP_MS);
+            let has_gained = streak
+                .is_some_and(|(_, first_ms)| first_ms.saturating_sub(block.age_ms) >= CATCH_UP_MS);
             self.is_catching_up |= is_stale && has_gained;
             let streak = match streak {
                 _ if !is_stale => None,
                 Some(streak) if !has_gained => Some(streak),
                 _ => Some((self.passed_ms, block.age_ms)),
             };
-            self.tenure.lags = streak.is_some_and(|(since_ms, _)| self.passed_ms - since_ms >= self.timeout_ms());
+            self.tenure.lags =
+                streak.is_some_and(|(since_ms, _)| self.passed_ms - since_ms >= self.timeout_ms());
             self.tenure.stale_streak = streak;
         }
     }
@@ -157,7 +181,8 @@ impl CensorshipDetector {
         self.saw_room
     }
 
-    /// Records that a validator was suspended. This settles its delays and doubles the censorship timeout.
+    /// Records that a validator was suspended. This settles its delays and doubles the censorship
+    /// timeout.
     pub(crate) fn on_suspension(&mut self, node: NodeId) {
         self.debts.remove(&node);
         if self.tenure.leader == Some(node) {
@@ -167,10 +192,11 @@ impl CensorshipDetector {
         self.suspended_at_ms = self.passed_ms;
     }
 
-    /// Runs a censorship check. Returns the leader and its offence if it has exceeded the censorship timeout.
+    /// Runs a censorship check. Returns the leader and its offence if it has exceeded the
+    /// censorship timeout.
     ///
-    /// `fit` lists the transactions that this validator would include in a block. They must have been forwarded to the
-    /// leader.
+    /// `fit` lists the transactions that this validator would include in a block. They must have
+    /// been forwarded to the leader.
     pub(crate) fn check(
         &mut self,
         now: TimeMs,
@@ -184,29 +210,51 @@ impl CensorshipDetector {
         }
         let is_heard = std::mem::replace(&mut self.heard, view.heard) != view.heard;
         let has_advanced = std::mem::replace(&mut self.height, view.height) != view.height;
-        // If the leader produced no block, assume that it had capacity. It should have produced a block for the pending
-        // transactions.
+        // If the leader produced no block, assume that it had capacity. It should have produced a
+        // block for the pending transactions.
         let had_room = self.saw_room || !self.saw_none;
         self.saw_room = false;
         self.saw_none = false;
         let is_current = !std::mem::take(&mut self.is_catching_up) && passed_ms < LATE_MS;
-        let led_ms = if is_current && is_same_leader && is_heard { passed_ms } else { 0 };
+        let led_ms = if is_current && is_same_leader && is_heard {
+            passed_ms
+        } else {
+            0
+        };
         let counted_ms = if had_room && view.is_free { led_ms } else { 0 };
         let tenure = &mut self.tenure;
         tenure.withheld = match tenure.withheld {
-            Some((height, waited_ms)) if view.withheld == Some(height) => Some((height, waited_ms + led_ms)),
+            Some((height, waited_ms)) if view.withheld == Some(height) => {
+                Some((height, waited_ms + led_ms))
+            }
             _ => view.withheld.map(|height| (height, 0)),
         };
         let before = std::mem::take(&mut tenure.waited_ms);
-        let waited = |id| (id, before.get(&id).map_or(0, |waited_ms| waited_ms + counted_ms));
+        let waited = |id| {
+            (
+                id,
+                before
+                    .get(&id)
+                    .map_or(0, |waited_ms| waited_ms + counted_ms),
+            )
+        };
         tenure.waited_ms = fit.into_iter().take(WATCHED_MAX).map(waited).collect();
-        tenure.since_block_ms = if has_advanced { 0 } else { tenure.since_block_ms + counted_ms };
+        tenure.since_block_ms = if has_advanced {
+            0
+        } else {
+            tenure.since_block_ms + counted_ms
+        };
         self.accusation()
     }
 
-    /// Records whether, at this check, a majority accuses the leader or has no leader. Returns whether that has lasted.
+    /// Records whether, at this check, a majority accuses the leader or has no leader. Returns
+    /// whether that has lasted.
     pub(crate) const fn stays_deserted(&mut self, is_deserted: bool) -> bool {
-        self.tenure.deserted_checks = if is_deserted { self.tenure.deserted_checks + 1 } else { 0 };
+        self.tenure.deserted_checks = if is_deserted {
+            self.tenure.deserted_checks + 1
+        } else {
+            0
+        };
         self.tenure.deserted_checks >= DESERTED_CHECKS
     }
 
@@ -216,7 +264,10 @@ impl CensorshipDetector {
             return Some((leader, OffenceKind::InvalidEntry));
         }
         let (delay_ms, kind) = self.tenure.delay();
-        let (debt_ms, debt_kind) = self.debts.get(&leader).map_or((0, kind), |debt| (debt.delay_ms, debt.kind));
+        let (debt_ms, debt_kind) = self
+            .debts
+            .get(&leader)
+            .map_or((0, kind), |debt| (debt.delay_ms, debt.kind));
         if delay_ms.saturating_add(debt_ms) < self.timeout_ms() {
             return None;
         }
@@ -227,7 +278,8 @@ impl CensorshipDetector {
         TIMEOUT_BACKOFF.delay_ms(self.suspensions)
     }
 
-    /// Advances the internal clock. Returns the time since the previous check, capped at two check intervals.
+    /// Advances the internal clock. Returns the time since the previous check, capped at two check
+    /// intervals.
     fn pass(&mut self, now: TimeMs) -> u64 {
         let since = self.checked_at.replace(now).unwrap_or(now);
         let passed_ms = now.since_ms(since).min(2 * CHECK_INTERVAL_MS);
@@ -235,13 +287,21 @@ impl CensorshipDetector {
         if self.passed_ms - self.suspended_at_ms >= BACKOFF_RESET_MS {
             self.suspensions = 0;
         }
-        self.debts.retain(|_, debt| self.passed_ms - debt.raised_at_ms < BACKOFF_RESET_MS);
+        self.debts
+            .retain(|_, debt| self.passed_ms - debt.raised_at_ms < BACKOFF_RESET_MS);
         passed_ms
     }
 
-    /// Starts a tenure. The previous leader keeps its delay, or it could yield just before the timeout, every time.
+    /// Starts a tenure. The previous leader keeps its delay, or it could yield just before the
+    /// timeout, every time.
     fn begin_tenure(&mut self, leader: Option<NodeId>) {
-        let ended = std::mem::replace(&mut self.tenure, Tenure { leader, ..Tenure::default() });
+        let ended = std::mem::replace(
+            &mut self.tenure,
+            Tenure {
+                leader,
+                ..Tenure::default()
+            },
+        );
         if let Some(previous) = ended.leader {
             let (delay_ms, kind) = ended.delay();
             self.charge(previous, delay_ms, kind);
@@ -250,8 +310,19 @@ impl CensorshipDetector {
 
     fn charge(&mut self, node: NodeId, delay_ms: u64, kind: OffenceKind) {
         if delay_ms > 0 {
-            let delay_ms = self.debts.get(&node).map_or(0, |debt| debt.delay_ms).saturating_add(delay_ms);
-            self.debts.insert(node, Debt { delay_ms, kind, raised_at_ms: self.passed_ms });
+            let delay_ms = self
+                .debts
+                .get(&node)
+                .map_or(0, |debt| debt.delay_ms)
+                .saturating_add(delay_ms);
+            self.debts.insert(
+                node,
+                Debt {
+                    delay_ms,
+                    kind,
+                    raised_at_ms: self.passed_ms,
+                },
+            );
         }
     }
 }

@@ -12,20 +12,23 @@ pub const PER_SOURCE_MAX: usize = 4;
 pub const IN_FLIGHT_MAX: usize = 16;
 /// Number of consecutive failed requests after which a source is dropped.
 pub const FAILURES_MAX: usize = 3;
-/// Number of consecutive busy responses after which a source is dropped. The caller pauses after each, so a node waits
-/// more than a minute for a source that serves many others. If another snapshot is offered, the node switches sooner.
+/// Number of consecutive busy responses after which a source is dropped. The caller pauses after
+/// each, so a node waits more than a minute for a source that serves many others. If another
+/// snapshot is offered, the node switches sooner.
 const BUSY_MAX: usize = 60;
-/// A chunk request is late after this many ms. It is then hedged: the chunk is also requested from another source.
+/// A chunk request is late after this many ms. It is then hedged: the chunk is also requested from
+/// another source.
 ///
 /// At 5 Mbit/s, downloading two chunks concurrently takes this long.
 pub const LATE_MS: u64 = 3_000;
 
 /// Initial number of concurrent requests to a source whose speed is unknown.
 const PER_SOURCE_START: usize = 2;
-/// Number of consecutive late chunks after which a source counts as slow. A slow source is used only if all sources are
-/// slow.
+/// Number of consecutive late chunks after which a source counts as slow. A slow source is used
+/// only if all sources are slow.
 const LATE_MAX: usize = 3;
-/// Time that a download gets for each chunk before it lags, in ms. For full chunks, this is about 2 Mbit/s.
+/// Time that a download gets for each chunk before it lags, in ms. For full chunks, this is about 2
+/// Mbit/s.
 const CHUNK_TIME_MS: u64 = 4_000;
 
 /// The result of a chunk request.
@@ -39,7 +42,8 @@ pub enum ChunkOutcome {
     Wrong,
     /// The source no longer has the snapshot.
     Absent,
-    /// The source is overloaded. The caller must pause before it reports this, because the plan asks again at once.
+    /// The source is overloaded. The caller must pause before it reports this, because the plan
+    /// asks again at once.
     Busy,
     /// The source did not respond.
     Failed,
@@ -70,7 +74,8 @@ pub struct ChunkRequest<P> {
 /// The result of polling a [`ChunkPlan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DueRequests<P> {
-    /// Requests to send. The caller must report each to [`ChunkPlan::on_outcome`], even if it gets no response.
+    /// Requests to send. The caller must report each to [`ChunkPlan::on_outcome`], even if it gets
+    /// no response.
     pub asks: Vec<ChunkRequest<P>>,
     /// Number of requests that became late since the previous poll.
     pub late: usize,
@@ -84,8 +89,8 @@ struct Request {
 
 #[derive(Clone, Debug)]
 struct Source {
-    /// Maps each chunk index to its open request. A late request still counts towards the source's concurrency limit,
-    /// so a stalled source gets fewer new requests.
+    /// Maps each chunk index to its open request. A late request still counts towards the source's
+    /// concurrency limit, so a stalled source gets fewer new requests.
     requests: BTreeMap<usize, Request>,
     allowance: usize,
     /// Whether this source has delivered a chunk on time.
@@ -148,9 +153,10 @@ impl Source {
 
 /// Schedules the download of one snapshot from several peers, called sources.
 ///
-/// The concurrency limit of each source is adaptive: it grows when the source responds on time and shrinks when it
-/// responds late. Late, failed and invalid chunks are requested from other sources. A peer that sends an invalid chunk
-/// is banned. Each chunk has at most one request in flight, not counting late requests.
+/// The concurrency limit of each source is adaptive: it grows when the source responds on time and
+/// shrinks when it responds late. Late, failed and invalid chunks are requested from other sources.
+/// A peer that sends an invalid chunk is banned. Each chunk has at most one request in flight, not
+/// counting late requests.
 ///
 /// `P` is the caller's peer identifier. The caller verifies and stores the chunks.
 #[derive(Clone, Debug)]
@@ -176,9 +182,11 @@ impl<P: Copy + Ord> ChunkPlan<P> {
         }
     }
 
-    /// Adds a peer that offers the snapshot. Returns `false` if the peer is banned or the source limit is reached.
+    /// Adds a peer that offers the snapshot. Returns `false` if the peer is banned or the source
+    /// limit is reached.
     ///
-    /// An existing source is unchanged. A source that was dropped earlier starts again with fresh statistics.
+    /// An existing source is unchanged. A source that was dropped earlier starts again with fresh
+    /// statistics.
     pub fn add_source(&mut self, source: P) -> bool {
         let is_known = self.sources.contains_key(&source);
         if self.banned.contains(&source) || (!is_known && self.sources.len() >= SOURCES_MAX) {
@@ -218,42 +226,77 @@ impl<P: Copy + Ord> ChunkPlan<P> {
         self.idle_since.map_or(0, |since| now.since_ms(since))
     }
 
-    /// Returns how far the download is behind its minimum rate, in ms. Unlike [`Self::idle_ms`], this also grows if a
-    /// source sends one chunk before each stall timeout.
+    /// Returns how far the download is behind its minimum rate, in ms. Unlike [`Self::idle_ms`],
+    /// this also grows if a source sends one chunk before each stall timeout.
     pub fn lag_ms(&self, now: TimeMs) -> u64 {
-        self.lags_from.map_or(0, |from| now.0.saturating_sub(from.0))
+        self.lags_from
+            .map_or(0, |from| now.0.saturating_sub(from.0))
     }
 
     /// Returns the requests to send now.
     pub fn due(&mut self, now: TimeMs) -> DueRequests<P> {
         self.idle_since.get_or_insert(now);
         self.lags_from.get_or_insert(now);
-        let late = self.sources.values_mut().map(|source| source.note_late(now)).sum();
+        let late = self
+            .sources
+            .values_mut()
+            .map(|source| source.note_late(now))
+            .sum();
         let on_time: BTreeSet<usize> = self.on_time().map(|(chunk, _)| chunk).collect();
-        let asked: BTreeSet<usize> = self.sources.values().flat_map(|source| source.requests.keys().copied()).collect();
+        let asked: BTreeSet<usize> = self
+            .sources
+            .values()
+            .flat_map(|source| source.requests.keys().copied())
+            .collect();
         let mut room = IN_FLIGHT_MAX.saturating_sub(self.on_time().count());
         let mut asks = Vec::new();
-        // A request to a slow source delays its chunk for a long time, so use slow sources only if no other source
-        // exists.
+        // A request to a slow source delays its chunk for a long time, so use slow sources only if
+        // no other source exists.
         let only_slow = self.sources.values().all(Source::is_slow);
-        // This node's own link may then be the cause, so hedging waits until every chunk has been requested.
-        let skipped = if only_slow && !self.missing.is_subset(&asked) { &asked } else { &on_time };
+        // This node's own link may then be the cause, so hedging waits until every chunk has been
+        // requested.
+        let skipped = if only_slow && !self.missing.is_subset(&asked) {
+            &asked
+        } else {
+            &on_time
+        };
         for &chunk in self.missing.difference(skipped) {
             if room == 0 {
                 break;
             }
             let able = self.sources.iter_mut().filter(|(_, source)| {
-                source.has_room() && !source.requests.contains_key(&chunk) && (only_slow || !source.is_slow())
+                source.has_room()
+                    && !source.requests.contains_key(&chunk)
+                    && (only_slow || !source.is_slow())
             });
-            // Retry a late chunk on a source that has delivered on time. Spread first attempts over all sources.
+            // Retry a late chunk on a source that has delivered on time. Spread first attempts over
+            // all sources.
             let is_late = asked.contains(&chunk);
             let rank = |source: &Source| {
-                let doubts = source.late_in_a_row.saturating_add(source.failures_in_a_row);
-                (doubts, is_late && !source.is_proven, source.busy_in_a_row, source.requests.len())
+                let doubts = source
+                    .late_in_a_row
+                    .saturating_add(source.failures_in_a_row);
+                (
+                    doubts,
+                    is_late && !source.is_proven,
+                    source.busy_in_a_row,
+                    source.requests.len(),
+                )
             };
-            let Some((&peer, source)) = able.min_by_key(|(_, source)| rank(source)) else { continue };
-            source.requests.insert(chunk, Request { since: now, is_late: false });
-            asks.push(ChunkRequest { source: peer, chunk });
+            let Some((&peer, source)) = able.min_by_key(|(_, source)| rank(source)) else {
+                continue;
+            };
+            source.requests.insert(
+                chunk,
+                Request {
+                    since: now,
+                    is_late: false,
+                },
+            );
+            asks.push(ChunkRequest {
+                source: peer,
+                chunk,
+            });
             room = room.saturating_sub(1);
         }
         DueRequests { asks, late }
@@ -261,13 +304,15 @@ impl<P: Copy + Ord> ChunkPlan<P> {
 
     /// Returns the time at which [`Self::due`] should be called again if no response arrives.
     pub fn next_wakeup(&self) -> Option<TimeMs> {
-        self.on_time().map(|(_, request)| request.since.plus_ms(LATE_MS)).min()
+        self.on_time()
+            .map(|(_, request)| request.since.plus_ms(LATE_MS))
+            .min()
     }
 
     /// Records the result of requesting `chunk` from `peer`.
     ///
-    /// If `peer` is no longer a source, a valid chunk is still accepted and an invalid chunk still bans the peer. Other
-    /// results are ignored.
+    /// If `peer` is no longer a source, a valid chunk is still accepted and an invalid chunk still
+    /// bans the peer. Other results are ignored.
     pub fn on_outcome(&mut self, peer: P, chunk: usize, outcome: ChunkOutcome) {
         match outcome {
             ChunkOutcome::Kept => {
@@ -279,10 +324,17 @@ impl<P: Copy + Ord> ChunkPlan<P> {
                 self.banned.insert(peer);
                 self.sources.remove(&peer);
             }
-            ChunkOutcome::Repeated | ChunkOutcome::Absent | ChunkOutcome::Busy | ChunkOutcome::Failed => {}
+            ChunkOutcome::Repeated
+            | ChunkOutcome::Absent
+            | ChunkOutcome::Busy
+            | ChunkOutcome::Failed => {}
         }
-        let Some(source) = self.sources.get_mut(&peer) else { return };
-        let Some(request) = source.requests.remove(&chunk) else { return };
+        let Some(source) = self.sources.get_mut(&peer) else {
+            return;
+        };
+        let Some(request) = source.requests.remove(&chunk) else {
+            return;
+        };
         match outcome {
             ChunkOutcome::Kept => source.on_kept(request.is_late),
             ChunkOutcome::Repeated | ChunkOutcome::Wrong => {}
@@ -306,7 +358,9 @@ impl<P: Copy + Ord> ChunkPlan<P> {
 
     fn on_time(&self) -> impl Iterator<Item = (usize, &Request)> {
         let requests = self.sources.values().flat_map(|source| &source.requests);
-        requests.map(|(&chunk, request)| (chunk, request)).filter(|(_, request)| !request.is_late)
+        requests
+            .map(|(&chunk, request)| (chunk, request))
+            .filter(|(_, request)| !request.is_late)
     }
 }
 

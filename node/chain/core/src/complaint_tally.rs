@@ -9,7 +9,8 @@ use mesh30k_ledger::types::{NodeId, TimeMs};
 use crate::block_time::MAX_ORDER_AHEAD_MS;
 use crate::censorship_detector::CHECK_INTERVAL_MS;
 
-/// Time to live of a complaint, in ms. Complaints are repeated at every check, so this tolerates two lost messages.
+/// Time to live of a complaint, in ms. Complaints are repeated at every check, so this tolerates
+/// two lost messages.
 const COMPLAINT_MS: u64 = 3 * CHECK_INTERVAL_MS;
 
 /// The live complaints: at most one per accused and accuser.
@@ -24,25 +25,52 @@ pub(crate) struct ComplaintTally {
 impl ComplaintTally {
     /// Records a complaint that `from` has sent, if it is valid.
     ///
-    /// A validator whose clock is wrong sees every block as mistimed, so its complaints are ignored. So are those that
-    /// were under way when the accused was suspended.
-    pub(crate) fn add(&mut self, now: TimeMs, from: NodeId, signed: SignedComplaint, config: &TrackerConfig) {
-        let Complaint { epoch, accuser, accused, time, .. } = signed.complaint;
-        let is_timely = time.0.abs_diff(now.0) <= MAX_ORDER_AHEAD_MS && !self.is_upheld(now, accused, COMPLAINT_MS);
-        if is_timely && (epoch, accuser) == (config.epoch, from) && signed.is_valid(&config.validators, &config.context)
+    /// A validator whose clock is wrong sees every block as mistimed, so its complaints are
+    /// ignored. So are those that were under way when the accused was suspended.
+    pub(crate) fn add(
+        &mut self,
+        now: TimeMs,
+        from: NodeId,
+        signed: SignedComplaint,
+        config: &TrackerConfig,
+    ) {
+        let Complaint {
+            epoch,
+            accuser,
+            accused,
+            time,
+            ..
+        } = signed.complaint;
+        let is_timely = time.0.abs_diff(now.0) <= MAX_ORDER_AHEAD_MS
+            && !self.is_upheld(now, accused, COMPLAINT_MS);
+        if is_timely
+            && (epoch, accuser) == (config.epoch, from)
+            && signed.is_valid(&config.validators, &config.context)
         {
-            self.live.entry(accused).or_default().insert(accuser, (now, signed));
+            self.live
+                .entry(accused)
+                .or_default()
+                .insert(accuser, (now, signed));
         }
     }
 
     /// Removes and returns the complaints about each validator that has enough of them.
-    pub(crate) fn take_upheld(&mut self, now: TimeMs, validators: usize) -> Vec<Vec<SignedComplaint>> {
+    pub(crate) fn take_upheld(
+        &mut self,
+        now: TimeMs,
+        validators: usize,
+    ) -> Vec<Vec<SignedComplaint>> {
         let mut upheld = Vec::new();
         for (accused, complaints) in &mut self.live {
             complaints.retain(|_, (at, _)| at.0.abs_diff(now.0) < COMPLAINT_MS);
             if complaints.len() >= complaints_needed(validators) {
                 self.upheld_at.insert(*accused, now);
-                upheld.push(std::mem::take(complaints).into_values().map(|(_, signed)| signed).collect());
+                upheld.push(
+                    std::mem::take(complaints)
+                        .into_values()
+                        .map(|(_, signed)| signed)
+                        .collect(),
+                );
             }
         }
         upheld
@@ -51,12 +79,17 @@ impl ComplaintTally {
     /// Returns the validators that have a live complaint about `accused`.
     pub(crate) fn accusers(&self, now: TimeMs, accused: NodeId) -> Vec<NodeId> {
         let complaints = self.live.get(&accused).into_iter().flatten();
-        complaints.filter(|(_, (at, _))| at.0.abs_diff(now.0) < COMPLAINT_MS).map(|(accuser, _)| *accuser).collect()
+        complaints
+            .filter(|(_, (at, _))| at.0.abs_diff(now.0) < COMPLAINT_MS)
+            .map(|(accuser, _)| *accuser)
+            .collect()
     }
 
     /// Returns whether complaints about `accused` were upheld less than `within_ms` ago.
     pub(crate) fn is_upheld(&self, now: TimeMs, accused: NodeId, within_ms: u64) -> bool {
-        self.upheld_at.get(&accused).is_some_and(|at| at.0.abs_diff(now.0) < within_ms)
+        self.upheld_at
+            .get(&accused)
+            .is_some_and(|at| at.0.abs_diff(now.0) < within_ms)
     }
 }
 
@@ -79,20 +112,53 @@ mod tests {
     }
 
     fn config(validators: u8) -> TrackerConfig {
-        let seat = |n: u8| Validator { node: NodeId(n.into()), key: key(n).public(), account: AccountId([n; 20]) };
-        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
+        let seat = |n: u8| Validator {
+            node: NodeId(n.into()),
+            key: key(n).public(),
+            account: AccountId([n; 20]),
+        };
+        let context = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash::ZERO,
+        };
         let validators = ValidatorSet((1..=validators).map(seat).collect());
-        TrackerConfig { context, validators, epoch: Epoch(0), round: Round(0), own: None }
+        TrackerConfig {
+            context,
+            validators,
+            epoch: Epoch(0),
+            round: Round(0),
+            own: None,
+        }
     }
 
     /// Delivers a complaint whose term differs from that of all others.
-    fn complain(tally: &mut ComplaintTally, config: &TrackerConfig, now: TimeMs, node: u8, time: TimeMs) {
+    fn complain(
+        tally: &mut ComplaintTally,
+        config: &TrackerConfig,
+        now: TimeMs,
+        node: u8,
+        time: TimeMs,
+    ) {
         let accuser = NodeId(node.into());
         let kind = OffenceKind::Stalled;
         let height = Height(1);
         let term = now.0 + accuser.0;
-        let complaint = Complaint { epoch: Epoch(0), accuser, accused: ACCUSED, kind, count: 1, term, height, time };
-        tally.add(now, accuser, complaint.sign(&config.context, &key(node)), config);
+        let complaint = Complaint {
+            epoch: Epoch(0),
+            accuser,
+            accused: ACCUSED,
+            kind,
+            count: 1,
+            term,
+            height,
+            time,
+        };
+        tally.add(
+            now,
+            accuser,
+            complaint.sign(&config.context, &key(node)),
+            config,
+        );
     }
 
     proptest! {
@@ -138,7 +204,10 @@ mod tests {
                 }
                 !tally.take_upheld(now, validators.into()).is_empty()
             };
-            assert!(!is_upheld(liars) && is_upheld(validators - liars), "{validators}");
+            assert!(
+                !is_upheld(liars) && is_upheld(validators - liars),
+                "{validators}"
+            );
         }
     }
 }

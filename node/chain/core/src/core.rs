@@ -1,4 +1,5 @@
-//! Validator core: keeps executed blocks in memory, on top of the final state, until they become final.
+//! Validator core: keeps executed blocks in memory, on top of the final state, until they become
+//! final.
 
 mod agreements;
 mod fsync;
@@ -74,20 +75,21 @@ pub(crate) struct Timing {
     pub(crate) min_interval_ms: u64,
 }
 
-/// A fatal storage error. The process must exit rather than continue with state it cannot read or write.
+/// A fatal storage error. The process must exit rather than continue with state it cannot read or
+/// write.
 #[derive(Debug, thiserror::Error)]
 #[error("ledger storage failed: {0}")]
 pub struct StorageFailed(pub String);
 
-/// The validator's state machine. It holds the final state and the non-final blocks, tracks finality, and decides when
-/// to propose.
+/// The validator's state machine. It holds the final state and the non-final blocks, tracks
+/// finality, and decides when to propose.
 pub struct Core {
     /// Tracks each block from Raft commit to finality.
     pub tracker: ChainTracker,
     pub proposer: Proposer,
     pub(crate) kind: NetworkKind,
-    /// Whether this validator's last block was at least half full by weight or size. A backlog of heavy transactions
-    /// may be short, so the proposer's count does not detect it.
+    /// Whether this validator's last block was at least half full by weight or size. A backlog of
+    /// heavy transactions may be short, so the proposer's count does not detect it.
     pub(crate) proposed_heavy_block: bool,
     pub(crate) censorship: CensorshipDetector,
     pub(crate) complaints: ComplaintTally,
@@ -96,8 +98,8 @@ pub struct Core {
     overlay: Overlay<LedgerStore>,
     executed: VecDeque<Executed>,
     actions: VecDeque<ChainAction>,
-    /// Set while the disk is full. This validator's votes are then queued in `held` instead of being sent. There is at
-    /// most one vote per executed block.
+    /// Set while the disk is full. This validator's votes are then queued in `held` instead of
+    /// being sent. There is at most one vote per executed block.
     is_read_only: bool,
     held: VecDeque<ChainAction>,
     applied: LogPosition,
@@ -111,7 +113,12 @@ pub struct Core {
 
 impl Core {
     /// Creates a core on top of the last final block of `store`.
-    pub fn new(tracker: ChainTracker, proposer: Proposer, store: LedgerStore, signatures: Arc<SignatureCache>) -> Self {
+    pub fn new(
+        tracker: ChainTracker,
+        proposer: Proposer,
+        store: LedgerStore,
+        signatures: Arc<SignatureCache>,
+    ) -> Self {
         Self {
             tracker,
             proposer,
@@ -140,13 +147,16 @@ impl Core {
     /// If a block activates a higher version, the core stops after that block.
     #[must_use]
     pub fn supporting(self, supported_version: u64) -> Self {
-        Self { supported_version, ..self }
+        Self {
+            supported_version,
+            ..self
+        }
     }
 
     /// Applies the rules for block time of this kind of network. The default is a public one.
     ///
-    /// On a public network, this also makes votes wait for the agreement, which [`crate::SharedCore::agree`]
-    /// runs. Call it before the first block is executed.
+    /// On a public network, this also makes votes wait for the agreement, which
+    /// [`crate::SharedCore::agree`] runs. Call it before the first block is executed.
     pub fn set_network_kind(&mut self, kind: NetworkKind) {
         self.kind = kind;
         if kind.trusts_reports() {
@@ -158,7 +168,11 @@ impl Core {
 
     /// Returns the number of Byzantine validators that this chain tolerates.
     pub(crate) fn faulty_max(&self) -> usize {
-        if self.kind.trusts_reports() { 0 } else { self.tracker.config().faulty_max() }
+        if self.kind.trusts_reports() {
+            0
+        } else {
+            self.tracker.config().faulty_max()
+        }
     }
 
     /// Injects a bug, to test that the invariant checks detect it.
@@ -182,22 +196,26 @@ impl Core {
 
     /// Returns whether another entry may be applied now.
     ///
-    /// This is the backpressure on Raft: entries wait until a block is finalised or disk space is available.
+    /// This is the backpressure on Raft: entries wait until a block is finalised or disk space is
+    /// available.
     pub fn has_room(&self) -> bool {
-        !self.is_read_only && (self.tracker.has_room() || self.tracker.halted().is_some() || self.has_ended)
+        !self.is_read_only
+            && (self.tracker.has_room() || self.tracker.halted().is_some() || self.has_ended)
     }
 
     /// Enables or disables read-only mode, which is used when the disk is nearly full.
     ///
-    /// In read-only mode nothing is executed, signed or proposed. Other validators' votes can still finalise blocks
-    /// that were executed earlier. There are few such blocks, so they fit in the reserved disk space.
+    /// In read-only mode nothing is executed, signed or proposed. Other validators' votes can still
+    /// finalise blocks that were executed earlier. There are few such blocks, so they fit in the
+    /// reserved disk space.
     pub fn set_read_only(&mut self, read_only: bool) {
         self.is_read_only = read_only;
         if !read_only {
             let tip = self.tracker.tip().height;
             let is_voting = self.tracker.is_voting();
             let is_due = |action: &ChainAction| {
-                is_voting && matches!(action, ChainAction::SignAndSendVote { vote } if vote.height > tip)
+                is_voting
+                    && matches!(action, ChainAction::SignAndSendVote { vote } if vote.height > tip)
             };
             // Queue the held votes first, because votes must be recorded in height order.
             let due = std::mem::take(&mut self.held).into_iter().filter(is_due);
@@ -210,12 +228,17 @@ impl Core {
         self.is_read_only
     }
 
-    /// Decodes a committed Raft entry into a block. The caller executes the block on [`Self::state`] and passes the
-    /// result to [`Self::settle`].
+    /// Decodes a committed Raft entry into a block. The caller executes the block on
+    /// [`Self::state`] and passes the result to [`Self::settle`].
     ///
-    /// Returns `None` if the entry is not a block or needs a newer protocol version. In the second case, the node
-    /// replays the entry from the Raft log after it has been upgraded.
-    pub(crate) fn ordered_block(&mut self, now: TimeMs, position: LogPosition, entry: &[u8]) -> Option<Block> {
+    /// Returns `None` if the entry is not a block or needs a newer protocol version. In the second
+    /// case, the node replays the entry from the Raft log after it has been upgraded.
+    pub(crate) fn ordered_block(
+        &mut self,
+        now: TimeMs,
+        position: LogPosition,
+        entry: &[u8],
+    ) -> Option<Block> {
         let block = mesh30k_ledger::codec::decode::<Block>(entry, MAX_BLOCK_BYTES).ok();
         if block.is_none() || self.is_outdated {
             self.applied = position;
@@ -231,44 +254,71 @@ impl Core {
         let had_room = has_room_for_another(block, bytes);
         // Among validators that trust each other, a wrong clock is not an offence.
         if self.kind.trusts_reports() {
-            return BlockConduct { proposer, had_room, age_ms: 0, vote_delay_ms: 0 };
+            return BlockConduct {
+                proposer,
+                had_room,
+                age_ms: 0,
+                vote_delay_ms: 0,
+            };
         }
         let time = block.header.time;
         let vote_delay_ms = misdated_ms(now, self.tip_header().1, time);
-        BlockConduct { proposer, had_room, age_ms: now.since_ms(time), vote_delay_ms }
+        BlockConduct {
+            proposer,
+            had_room,
+            age_ms: now.since_ms(time),
+            vote_delay_ms,
+        }
     }
 
     /// Records a complaint that validator `from` has sent. An invalid complaint is ignored.
     pub fn on_complaint(&mut self, now: TimeMs, from: NodeId, signed: SignedComplaint) {
         if self.tracker.config().validators.get(from).is_some() {
             let (_, tip) = self.tip_header();
-            self.rewind_witnesses.on_clock(now, tip, from, signed.complaint.time);
+            self.rewind_witnesses
+                .on_clock(now, tip, from, signed.complaint.time);
         }
-        self.complaints.add(now, from, signed, self.tracker.config());
+        self.complaints
+            .add(now, from, signed, self.tracker.config());
     }
 
-    /// Returns whether the leader `me` may move block time back to its clock. Without Byzantine validators to tolerate,
-    /// followers give in to a single leader, so a false step back cannot halt the chain.
+    /// Returns whether the leader `me` may move block time back to its clock. Without Byzantine
+    /// validators to tolerate, followers give in to a single leader, so a false step back cannot
+    /// halt the chain.
     pub(crate) fn may_rewind(&self, now: TimeMs, me: NodeId) -> bool {
-        self.faulty_max() == 0 || self.rewind_witnesses.count(now, me) >= self.tracker.config().validators.quorum()
+        self.faulty_max() == 0
+            || self.rewind_witnesses.count(now, me) >= self.tracker.config().validators.quorum()
     }
 
-    /// Returns whether to execute a certified block from a peer. A lagging validator needs such blocks once their
-    /// entries have been purged from the Raft log.
+    /// Returns whether to execute a certified block from a peer. A lagging validator needs such
+    /// blocks once their entries have been purged from the Raft log.
     ///
-    /// Only the next block of the chain is accepted. An invalid certificate is recorded as misbehaviour by the peer.
-    pub(crate) fn adopts(&mut self, now: TimeMs, from: NodeId, block: &Block, certificate: Certificate) -> bool {
+    /// Only the next block of the chain is accepted. An invalid certificate is recorded as
+    /// misbehaviour by the peer.
+    pub(crate) fn adopts(
+        &mut self,
+        now: TimeMs,
+        from: NodeId,
+        block: &Block,
+        certificate: Certificate,
+    ) -> bool {
         let (height, tip) = self.tracker.executed_tip();
         let next = block.header.height == height.next() && block.header.parent == tip;
         let names = (certificate.height, certificate.block) == (block.header.height, block.id());
-        if !next || !names || self.is_outdated || !self.has_room() || self.tracker.halted().is_some() {
+        if !next
+            || !names
+            || self.is_outdated
+            || !self.has_room()
+            || self.tracker.halted().is_some()
+        {
             return false;
         }
         self.push(|tracker| tracker.on_certificate(now, from, certificate));
         self.tracker.certifies(block)
     }
 
-    /// Records the result of executing a block: appends the block to the chain, or treats it as a no-op.
+    /// Records the result of executing a block: appends the block to the chain, or treats it as a
+    /// no-op.
     ///
     /// # Errors
     /// Fails on a storage error, after which the process must exit.
@@ -285,7 +335,8 @@ impl Core {
         if position.is_some() {
             let is_executed = matches!(applied, Applied::Executed(_));
             self.agreements.is_off_log &= !is_executed;
-            self.proposer.on_block(now, is_executed, header.term, header.height);
+            self.proposer
+                .on_block(now, is_executed, header.term, header.height);
         }
         Ok(applied)
     }
@@ -299,12 +350,14 @@ impl Core {
     ) -> Result<Applied, StorageFailed> {
         let height = block.header.height;
         let signed = SignedHeader::of(&block);
-        // A leader can send a good header with a bad body. A certificate for that header is then no reason to halt.
+        // A leader can send a good header with a bad body. A certificate for that header is then no
+        // reason to halt.
         let is_altered = executed.is_err() && !self.tracker.is_intact(&block);
         let refusal = match executed {
             Ok(execution) => match self.accept(now, position, signed, block, execution) {
                 Ok(()) => {
-                    let protocol = query::protocol(&self.overlay).map_err(|error| StorageFailed(error.to_string()))?;
+                    let protocol = query::protocol(&self.overlay)
+                        .map_err(|error| StorageFailed(error.to_string()))?;
                     self.is_outdated = protocol.check(self.supported_version).is_err();
                     return Ok(Applied::Executed(height));
                 }
@@ -321,16 +374,29 @@ impl Core {
     }
 
     /// Halts the validator because a block violated a ledger invariant.
-    fn halt(&mut self, now: TimeMs, height: Height, breach: &InvariantViolation) -> Result<Applied, StorageFailed> {
-        let context = query::context(&self.overlay).map_err(|error| StorageFailed(error.to_string()))?;
+    fn halt(
+        &mut self,
+        now: TimeMs,
+        height: Height,
+        breach: &InvariantViolation,
+    ) -> Result<Applied, StorageFailed> {
+        let context =
+            query::context(&self.overlay).map_err(|error| StorageFailed(error.to_string()))?;
         let tip = self.tracker.tip();
-        let at = HaltContext { context: &context, last_final: (tip.height, tip.block), reporter: None, now };
+        let at = HaltContext {
+            context: &context,
+            last_final: (tip.height, tip.block),
+            reporter: None,
+            now,
+        };
         let report = HaltReport::invariant_violated(height, &breach.to_string(), &at);
         let sentence = report.sentence.clone();
         // Log entries are still applied after a halt and may fail too. Keep only the first report.
         if self.tracker.halted().is_none() {
             self.tracker.resume_halt(report.clone());
-            self.actions.push_back(ChainAction::Halt { report: Box::new(report) });
+            self.actions.push_back(ChainAction::Halt {
+                report: Box::new(report),
+            });
         }
         Ok(Applied::NoOp(sentence))
     }
@@ -343,7 +409,9 @@ impl Core {
         block: Block,
         execution: Execution,
     ) -> Result<(), ChainError> {
-        let actions = self.tracker.on_executed(now, self.applied.index, signed, execution.commitment)?;
+        let actions =
+            self.tracker
+                .on_executed(now, self.applied.index, signed, execution.commitment)?;
         let changes = Arc::new(execution.changes);
         self.overlay.push(Arc::clone(&changes));
         let stored = StoredParts {
@@ -352,7 +420,12 @@ impl Core {
             commitment: execution.commitment,
             transactions: execution.transactions,
         };
-        self.executed.push_back(Executed { block, changes, stored, position });
+        self.executed.push_back(Executed {
+            block,
+            changes,
+            stored,
+            position,
+        });
         self.actions.extend(actions);
         Ok(())
     }
@@ -365,7 +438,10 @@ impl Core {
 
     /// Returns the number of transactions in executed, non-final blocks.
     pub fn unfinal_transactions(&self) -> usize {
-        self.executed.iter().map(|executed| executed.stored.transactions.len()).sum()
+        self.executed
+            .iter()
+            .map(|executed| executed.stored.transactions.len())
+            .sum()
     }
 
     /// Returns whether any action is queued.
@@ -377,7 +453,9 @@ impl Core {
     pub fn next_action(&mut self) -> Option<ChainAction> {
         loop {
             match self.actions.pop_front()? {
-                vote @ ChainAction::SignAndSendVote { .. } if self.is_read_only => self.held.push_back(vote),
+                vote @ ChainAction::SignAndSendVote { .. } if self.is_read_only => {
+                    self.held.push_back(vote)
+                }
                 action => return Some(action),
             }
         }
@@ -385,34 +463,67 @@ impl Core {
 
     /// Commits the lowest non-final block to the final state.
     ///
-    /// The overlay keeps the block's layer until the write completes, so readers always see its changes.
+    /// The overlay keeps the block's layer until the write completes, so readers always see its
+    /// changes.
     ///
     /// # Errors
     /// Fails on a storage error or if the block was not executed here. The process must then exit.
-    pub fn finalize(&mut self, height: Height, certificate: Certificate) -> Result<Finalized, StorageFailed> {
-        let Some(lowest) = self.executed.pop_front().filter(|lowest| lowest.block.header.height == height) else {
-            return Err(StorageFailed(format!("block {height} is final but was not executed on this node")));
+    pub fn finalize(
+        &mut self,
+        height: Height,
+        certificate: Certificate,
+    ) -> Result<Finalized, StorageFailed> {
+        let Some(lowest) = self
+            .executed
+            .pop_front()
+            .filter(|lowest| lowest.block.header.height == height)
+        else {
+            return Err(StorageFailed(format!(
+                "block {height} is final but was not executed on this node"
+            )));
         };
-        let StoredParts { outcomes, due, commitment, transactions } = lowest.stored;
-        let stored = StoredBlock { block: lowest.block, certificate, outcomes, due, commitment };
+        let StoredParts {
+            outcomes,
+            due,
+            commitment,
+            transactions,
+        } = lowest.stored;
+        let stored = StoredBlock {
+            block: lowest.block,
+            certificate,
+            outcomes,
+            due,
+            commitment,
+        };
         let block = FinalBlock {
             stored: &stored,
             changes: &lowest.changes,
             transactions: &transactions,
             position: lowest.position,
         };
-        let write =
-            if self.mistake == Some(Mistake::TornCommit) { LedgerStore::commit_torn } else { LedgerStore::commit };
+        let write = if self.mistake == Some(Mistake::TornCommit) {
+            LedgerStore::commit_torn
+        } else {
+            LedgerStore::commit
+        };
         write(self.overlay.base(), &block).map_err(|error| StorageFailed(error.to_string()))?;
         self.overlay.pop_lowest();
-        self.has_ended = ends_epoch(&lowest.changes) || (self.is_outdated && self.executed.is_empty());
-        Ok(Finalized { stored, changes: lowest.changes, transactions })
+        self.has_ended =
+            ends_epoch(&lowest.changes) || (self.is_outdated && self.executed.is_empty());
+        Ok(Finalized {
+            stored,
+            changes: lowest.changes,
+            transactions,
+        })
     }
 
     /// Returns the height of the executed, non-final block that contains this transaction.
     pub fn ordered(&self, id: &TxId) -> Option<Height> {
         let holds = |executed: &&Executed| executed.stored.transactions.contains(id);
-        self.executed.iter().find(holds).map(|executed| executed.block.header.height)
+        self.executed
+            .iter()
+            .find(holds)
+            .map(|executed| executed.block.header.height)
     }
 
     /// Returns the height and timestamp of the last executed block.
@@ -423,10 +534,15 @@ impl Core {
         }
     }
 
-    /// Returns whether the core has executed its last block: one that ends the epoch or activates an unsupported
-    /// protocol version.
+    /// Returns whether the core has executed its last block: one that ends the epoch or activates
+    /// an unsupported protocol version.
     pub fn is_epoch_over(&self) -> bool {
-        self.has_ended || self.is_outdated || self.executed.back().is_some_and(|last| ends_epoch(&last.changes))
+        self.has_ended
+            || self.is_outdated
+            || self
+                .executed
+                .back()
+                .is_some_and(|last| ends_epoch(&last.changes))
     }
 
     /// Returns whether the core's last block is final. Later blocks need a new core.
@@ -435,7 +551,14 @@ impl Core {
     }
 
     /// Decides whether this validator, as the leader of `term`, should propose a block now.
-    pub(crate) fn decide(&self, now: TimeMs, term: u64, may_sign: bool, waiting: usize, timing: Timing) -> Decision {
+    pub(crate) fn decide(
+        &self,
+        now: TimeMs,
+        term: u64,
+        may_sign: bool,
+        waiting: usize,
+        timing: Timing,
+    ) -> Decision {
         let (tip_height, tip_time) = self.tip_header();
         let view = ProposerView {
             leader: true,
@@ -451,7 +574,11 @@ impl Core {
             unfinal: self.tracker.unfinal(),
             waiting,
             next_due: timing.next_due,
-            min_interval_ms: if self.proposed_heavy_block { 0 } else { timing.min_interval_ms },
+            min_interval_ms: if self.proposed_heavy_block {
+                0
+            } else {
+                timing.min_interval_ms
+            },
             halted: self.tracker.halted().is_some() || !may_sign,
             epoch_over: self.is_epoch_over(),
         };
@@ -461,10 +588,18 @@ impl Core {
 
 /// Returns whether the block had capacity for a transaction from another account.
 ///
-/// An honest proposer selects transactions round-robin across accounts. If a block contains two transactions from one
-/// account, the second could have been replaced. Such a block has capacity even at the transaction count limit.
+/// An honest proposer selects transactions round-robin across accounts. If a block contains two
+/// transactions from one account, the second could have been replaced. Such a block has capacity
+/// even at the transaction count limit.
 fn has_room_for_another(block: &Block, bytes: usize) -> bool {
-    let accounts = || block.transactions.iter().map(|signed| signed.tx.account).collect::<BTreeSet<_>>().len();
+    let accounts = || {
+        block
+            .transactions
+            .iter()
+            .map(|signed| signed.tx.account)
+            .collect::<BTreeSet<_>>()
+            .len()
+    };
     let count = block.transactions.len();
     bytes.saturating_add(MAX_TRANSACTION_BYTES) <= MAX_BLOCK_BYTES
         && block.weight().saturating_add(MAX_TRANSACTION_WEIGHT) <= MAX_BLOCK_WEIGHT

@@ -1,8 +1,9 @@
 //! The fork choice rule of a private mesh.
 //!
-//! A node follows a recovery by itself if a current operator signed or follows it, and if it keeps every block that this
-//! node or another member has. If such a recovery drops a block, the node stops and asks its owner. Any other recovery
-//! causes only a warning. A node therefore never undoes a final block without its owner's consent.
+//! A node follows a recovery by itself if a current operator signed or follows it, and if it keeps
+//! every block that this node or another member has. If such a recovery drops a block, the node
+//! stops and asks its owner. Any other recovery causes only a warning. A node therefore never
+//! undoes a final block without its owner's consent.
 //!
 //! A new member has no blocks to lose. It follows the branch that its invitation names.
 
@@ -29,9 +30,11 @@ pub struct PeerBranch {
     pub branch: Branch,
     /// What the peer says about its chain.
     pub status: BranchStatus,
-    /// Whether the peer is a confirmed operator on this node's ledger, or an operator in a newer invitation token.
+    /// Whether the peer is a confirmed operator on this node's ledger, or an operator in a newer
+    /// invitation token.
     pub is_operator: bool,
-    /// Whether the branch was verified from this node's current validators. Former ones could forge a base block.
+    /// Whether the branch was verified from this node's current validators. Former ones could forge
+    /// a base block.
     pub extends_own_chain: bool,
 }
 
@@ -44,7 +47,8 @@ pub enum ForkVerdict {
     Stay,
     /// This node follows the given branch, and loses no block.
     Follow(Branch),
-    /// The operators' recovery with this hash drops blocks. This node stops until its owner decides.
+    /// The operators' recovery with this hash drops blocks. This node stops until its owner
+    /// decides.
     Stop(Hash),
     /// The peer follows a recovery that no current operator has signed or follows.
     Unauthorised,
@@ -57,7 +61,8 @@ pub struct ForkChoice<'a> {
     pub own: &'a Branch,
     /// Its last final block.
     pub tip: &'a Tip,
-    /// The operator keys after that block, without those that a newer token or an abandoned ledger does not confirm.
+    /// The operator keys after that block, without those that a newer token or an abandoned ledger
+    /// does not confirm.
     pub operators: &'a [PublicKey],
     /// The recoveries against which the node's owner has decided.
     pub rejected: &'a [Hash],
@@ -74,11 +79,17 @@ impl ForkChoice<'_> {
         let own_next = self.own.0.get(shared);
         let Some(next) = peer.branch.0.get(shared) else {
             let has_dropped_blocks = own_next.is_some_and(|own| peer.status.height > own.last);
-            return if has_dropped_blocks { ForkVerdict::Stay } else { ForkVerdict::NoFork };
+            return if has_dropped_blocks {
+                ForkVerdict::Stay
+            } else {
+                ForkVerdict::NoFork
+            };
         };
         if let Some(invited) = self.invitation() {
             match peer.branch.prefix_with_id(invited.branch) {
-                Some(inviters) if inviters.0.len() > shared => return ForkVerdict::Follow(inviters),
+                Some(inviters) if inviters.0.len() > shared => {
+                    return ForkVerdict::Follow(inviters);
+                }
                 Some(_) => {}
                 None => return ForkVerdict::Unauthorised,
             }
@@ -91,40 +102,63 @@ impl ForkChoice<'_> {
         }
         let keeps_own_blocks = own_next.is_none()
             && peer.extends_own_chain
-            && !peer.branch.drops(self.tip.round, self.tip.height, self.tip.block);
+            && !peer
+                .branch
+                .drops(self.tip.round, self.tip.height, self.tip.block);
         if !keeps_own_blocks || self.is_disputed(peer, shared, next) {
             return ForkVerdict::Stop(next.recovery);
         }
         // A node that was away for long may have missed several recoveries.
-        let missed = peer.branch.0.iter().enumerate().skip(shared).take_while(|(index, point)| {
-            self.is_authorised(peer, point)
-                && !self.rejected.contains(&point.recovery)
-                && !self.is_disputed(peer, *index, point)
-        });
+        let missed = peer
+            .branch
+            .0
+            .iter()
+            .enumerate()
+            .skip(shared)
+            .take_while(|(index, point)| {
+                self.is_authorised(peer, point)
+                    && !self.rejected.contains(&point.recovery)
+                    && !self.is_disputed(peer, *index, point)
+            });
         ForkVerdict::Follow(peer.branch.prefix(shared.saturating_add(missed.count())))
     }
 
     fn invitation(&self) -> Option<InvitedBranch> {
-        self.invited.filter(|invited| self.tip.height < invited.height)
+        self.invited
+            .filter(|invited| self.tip.height < invited.height)
     }
 
     fn is_authorised(&self, peer: &PeerBranch, point: &BranchPoint) -> bool {
-        let keeps_invitation = self.invitation().is_none_or(|invited| point.last >= invited.height);
-        let is_signed = point.operator.is_some_and(|signer| self.operators.contains(&signer));
+        let keeps_invitation = self
+            .invitation()
+            .is_none_or(|invited| point.last >= invited.height);
+        let is_signed = point
+            .operator
+            .is_some_and(|signer| self.operators.contains(&signer));
         keeps_invitation && (is_signed || peer.is_operator)
     }
 
-    /// Returns whether another member reports blocks that `point` drops, or the removal of its signer. `point` is at
-    /// `index` in the branch of `peer`. A report needs no proof, because it only makes this node ask its owner.
+    /// Returns whether another member reports blocks that `point` drops, or the removal of its
+    /// signer. `point` is at `index` in the branch of `peer`. A report needs no proof, because it
+    /// only makes this node ask its owner.
     fn is_disputed(&self, peer: &PeerBranch, index: usize, point: &BranchPoint) -> bool {
-        // A removed operator that was also the only validator can certify a base block at any height.
-        let signer = point.operator.filter(|signer| self.operators.contains(signer));
+        // A removed operator that was also the only validator can certify a base block at any
+        // height.
+        let signer = point
+            .operator
+            .filter(|signer| self.operators.contains(signer));
         let reports_removal = |status: &BranchStatus| {
-            status.height > self.tip.height && signer.is_some_and(|signer| !status.operators.contains(&signer))
+            status.height > self.tip.height
+                && signer.is_some_and(|signer| !status.operators.contains(&signer))
         };
-        let mut others = self.members.iter().filter(|member| member.branch.shared_with(&peer.branch) == index);
+        let mut others = self
+            .members
+            .iter()
+            .filter(|member| member.branch.shared_with(&peer.branch) == index);
         others.any(|member| {
-            member.branch.0.len() > index || member.status.height > point.last || reports_removal(&member.status)
+            member.branch.0.len() > index
+                || member.status.height > point.last
+                || reports_removal(&member.status)
         })
     }
 }

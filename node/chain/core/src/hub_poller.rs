@@ -1,20 +1,24 @@
-//! Long polling for blocks: decides when an ordinary node asks which hub, and when it deprioritises one.
+//! Long polling for blocks: decides when an ordinary node asks which hub, and when it deprioritises
+//! one.
 //!
-//! The node keeps one *poll* open at its first hub. A hub that has no block looks the same as a stalled chain, so the
-//! node also *probes* its other hubs when it is waiting. It deprioritises the first hub only if that hub fails or
-//! another one has more. In a stall the probes back off, and the open poll still delivers the next block at once.
+//! The node keeps one *poll* open at its first hub. A hub that has no block looks the same as a
+//! stalled chain, so the node also *probes* its other hubs when it is waiting. It deprioritises the
+//! first hub only if that hub fails or another one has more. In a stall the probes back off, and
+//! the open poll still delivers the next block at once.
 
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
-/// Time for which a hub holds a poll if it has no block, in ms. An idle chain produces a block every 5 s.
+/// Time for which a hub holds a poll if it has no block, in ms. An idle chain produces a block
+/// every 5 s.
 pub const LONG_POLL_MS: u64 = 6_000;
 /// Timeout of a poll, in ms. Also the age of the last block at which probing starts.
 pub const POLL_TIMEOUT_MS: u64 = 8_000;
 /// Age at which a block must have reached every honest hub, in ms.
 const LATE_BLOCK_MS: u64 = 2_000;
-/// No probe is sent while the poll is younger than this many ms, because the node may be catching up. This defers
-/// a probe by at most [`POLL_TIMEOUT_MS`], because a hub could keep every poll fresh by sending one block at a time.
+/// No probe is sent while the poll is younger than this many ms, because the node may be catching
+/// up. This defers a probe by at most [`POLL_TIMEOUT_MS`], because a hub could keep every poll
+/// fresh by sending one block at a time.
 const FRESH_POLL_MS: u64 = 400;
 /// Number of consecutive busy answers after which a hub has failed.
 const BUSY_MAX: u32 = 4;
@@ -45,7 +49,8 @@ struct OpenPoll {
     after: Height,
 }
 
-/// Schedules an ordinary node's polls and probes. All times are monotonic, and `hubs` is always ordered best first.
+/// Schedules an ordinary node's polls and probes. All times are monotonic, and `hubs` is always
+/// ordered best first.
 #[derive(Clone, Debug, Default)]
 pub struct HubPoller {
     open: Option<OpenPoll>,
@@ -64,17 +69,23 @@ pub struct HubPoller {
 }
 
 impl HubPoller {
-    /// Returns the hub to poll now for the blocks after `tip`. The caller must cancel the previous poll.
+    /// Returns the hub to poll now for the blocks after `tip`. The caller must cancel the previous
+    /// poll.
     pub fn poll(&mut self, now: TimeMs, hubs: &[NodeId], tip: Height) -> Option<NodeId> {
         let hub = *hubs.first()?;
         if now < self.retry_at || self.open.is_some_and(|open| open.hub == hub) {
             return None;
         }
-        self.open = Some(OpenPoll { hub, since: now, after: tip });
+        self.open = Some(OpenPoll {
+            hub,
+            since: now,
+            after: tip,
+        });
         Some(hub)
     }
 
-    /// Ends the open poll. `tip` is the node's height after it applied the answer. May return a hub to deprioritise.
+    /// Ends the open poll. `tip` is the node's height after it applied the answer. May return a hub
+    /// to deprioritise.
     pub fn on_polled(&mut self, now: TimeMs, outcome: PollOutcome, tip: Height) -> Option<NodeId> {
         let OpenPoll { hub, since, after } = self.open.take()?;
         let busy = std::mem::take(&mut self.busy).saturating_add(1);
@@ -100,14 +111,23 @@ impl HubPoller {
         Some(hub)
     }
 
-    /// Returns another hub to ask now for the blocks after `tip`. Call this regularly while the node is waiting: its
-    /// last block is [`POLL_TIMEOUT_MS`] old, or one of its transactions is overdue.
+    /// Returns another hub to ask now for the blocks after `tip`. Call this regularly while the
+    /// node is waiting: its last block is [`POLL_TIMEOUT_MS`] old, or one of its transactions is
+    /// overdue.
     pub fn probe(&mut self, now: TimeMs, hubs: &[NodeId], tip: Height) -> Option<NodeId> {
-        let probes = if self.probed.0 == tip { self.probed.1 } else { 0 };
+        let probes = if self.probed.0 == tip {
+            self.probed.1
+        } else {
+            0
+        };
         let pause_ms = PROBE_BACKOFF.delay_ms(probes.saturating_sub(1));
         let is_early = self.probed_at.is_some_and(|at| now.since_ms(at) < pause_ms);
-        let is_fresh = self.open.is_some_and(|open| now.since_ms(open.since) < FRESH_POLL_MS);
-        if is_early || (is_fresh && now.since_ms(*self.deferred_at.get_or_insert(now)) < POLL_TIMEOUT_MS) {
+        let is_fresh = self
+            .open
+            .is_some_and(|open| now.since_ms(open.since) < FRESH_POLL_MS);
+        if is_early
+            || (is_fresh && now.since_ms(*self.deferred_at.get_or_insert(now)) < POLL_TIMEOUT_MS)
+        {
             return None;
         }
         self.deferred_at = None;
@@ -119,9 +139,12 @@ impl HubPoller {
         Some(hub)
     }
 
-    /// Records that a probe of `hub` delivered a new block that is `age_ms` old. May return a hub to deprioritise.
+    /// Records that a probe of `hub` delivered a new block that is `age_ms` old. May return a hub
+    /// to deprioritise.
     pub fn on_overtaken(&self, hub: NodeId, age_ms: u64) -> Option<NodeId> {
-        self.open.map(|open| open.hub).filter(|polled| *polled != hub && age_ms >= LATE_BLOCK_MS)
+        self.open
+            .map(|open| open.hub)
+            .filter(|polled| *polled != hub && age_ms >= LATE_BLOCK_MS)
     }
 }
 
@@ -155,7 +178,11 @@ mod tests {
     fn run(conduct: [Conduct; 4], times: &[u64], end_ms: u64) -> Run {
         let mut poller = HubPoller::default();
         let mut hubs = [0, 1, 2, 3].map(NodeId).to_vec();
-        let mut run = Run { delays_ms: Vec::new(), requests: 0, deprioritised: Vec::new() };
+        let mut run = Run {
+            delays_ms: Vec::new(),
+            requests: 0,
+            deprioritised: Vec::new(),
+        };
         let mut tip = 0_usize;
         let mut open = None;
         for ms in (0..end_ms).step_by(STEP_MS as usize) {
@@ -173,7 +200,9 @@ mod tests {
             if let Some((hub, since, after)) = open {
                 let outcome = match conduct[hub.0 as usize] {
                     Conduct::Refuses => Some(PollOutcome::Failed),
-                    Conduct::Silent => (ms >= since + POLL_TIMEOUT_MS).then_some(PollOutcome::Failed),
+                    Conduct::Silent => {
+                        (ms >= since + POLL_TIMEOUT_MS).then_some(PollOutcome::Failed)
+                    }
                     Conduct::AnswersEarly => Some(PollOutcome::NoNews),
                     _ if height_at(hub) > after => Some(PollOutcome::Blocks),
                     _ => (ms >= since + LONG_POLL_MS).then_some(PollOutcome::NoNews),
@@ -188,7 +217,8 @@ mod tests {
             if is_waiting && let Some(hub) = poller.probe(now, &hubs, Height(tip as u64)) {
                 run.requests += 1;
                 if height_at(hub) > tip {
-                    deprioritised = deprioritised.or_else(|| poller.on_overtaken(hub, ms - times[tip]));
+                    deprioritised =
+                        deprioritised.or_else(|| poller.on_overtaken(hub, ms - times[tip]));
                     tip = height_at(hub);
                 }
             }
@@ -197,19 +227,25 @@ mod tests {
                 run.deprioritised.push(hub);
             }
             let delivered = run.delays_ms.len();
-            run.delays_ms.extend(times[delivered..tip].iter().map(|time| ms - time));
+            run.delays_ms
+                .extend(times[delivered..tip].iter().map(|time| ms - time));
         }
         run
     }
 
     fn blocks(from_ms: u64, count: u64) -> Vec<u64> {
-        (1..=count).map(|number| from_ms + number * BLOCK_MS).collect()
+        (1..=count)
+            .map(|number| from_ms + number * BLOCK_MS)
+            .collect()
     }
 
     #[test]
     fn honest_hub_costs_one_request_per_block() {
         let run = run([Conduct::Honest; 4], &blocks(0, 20), 101_000);
-        assert_eq!((run.delays_ms, run.requests, run.deprioritised), (vec![0; 20], 21, vec![]));
+        assert_eq!(
+            (run.delays_ms, run.requests, run.deprioritised),
+            (vec![0; 20], 21, vec![])
+        );
     }
 
     #[test]
@@ -218,14 +254,23 @@ mod tests {
         for faulty in [Refuses, Silent, Withholds, AnswersEarly, Delays] {
             let run = run([faulty, Honest, Honest, Honest], &blocks(0, 20), 101_000);
             assert_eq!(run.deprioritised, [NodeId(0)], "{faulty:?}");
-            assert!(BLOCK_MS + run.delays_ms[0] <= 10_000, "{faulty:?}: {:?}", run.delays_ms);
+            assert!(
+                BLOCK_MS + run.delays_ms[0] <= 10_000,
+                "{faulty:?}: {:?}",
+                run.delays_ms
+            );
             assert_eq!(run.delays_ms[1..], [0; 19], "{faulty:?}");
         }
     }
 
     #[test]
     fn one_honest_hub_is_enough() {
-        let conduct = [Conduct::Withholds, Conduct::Silent, Conduct::Withholds, Conduct::Honest];
+        let conduct = [
+            Conduct::Withholds,
+            Conduct::Silent,
+            Conduct::Withholds,
+            Conduct::Honest,
+        ];
         let run = run(conduct, &blocks(0, 40), 201_000);
         assert_eq!(run.delays_ms[20..], [0; 20], "{:?}", run.delays_ms);
     }
@@ -236,7 +281,9 @@ mod tests {
         let run = run([Conduct::Honest; 4], &times, 611_000);
         assert!(run.requests <= 611 / 4, "{} requests", run.requests);
         assert!(run.deprioritised.is_empty());
-        assert!(run.delays_ms.len() == 4 && run.delays_ms.iter().all(|delay_ms| *delay_ms <= STEP_MS));
+        assert!(
+            run.delays_ms.len() == 4 && run.delays_ms.iter().all(|delay_ms| *delay_ms <= STEP_MS)
+        );
     }
 
     #[test]
@@ -248,7 +295,10 @@ mod tests {
             let answered = TimeMs((tip + 1) * 390);
             poller.poll(now, &hubs, Height(tip));
             let probed = poller.probe(answered, &hubs, Height(tip));
-            assert_eq!(poller.on_polled(answered, PollOutcome::Blocks, Height(tip + 1)), None);
+            assert_eq!(
+                poller.on_polled(answered, PollOutcome::Blocks, Height(tip + 1)),
+                None
+            );
             probed
         });
         assert_eq!(probed, Some(NodeId(1)));

@@ -1,29 +1,40 @@
-//! The ledger as a replicated state machine: block execution, storage, voting and proposal for a validator.
+//! The ledger as a replicated state machine: block execution, storage, voting and proposal for a
+//! validator.
 //!
-//! Raft orders blocks but tolerates only crashes. Each validator therefore executes every ordered block and signs the
-//! result, and a block is final once a quorum of signatures forms a certificate. This crate contains that logic. The
-//! caller supplies the network, tasks and clock, so the same code runs in a node (`mesh30k-chain`, over libp2p and
-//! RocksDB) and in the seeded fault simulation in `node/chain/core/tests/it/faults`.
+//! Raft orders blocks but tolerates only crashes. Each validator therefore executes every ordered
+//! block and signs the result, and a block is final once a quorum of signatures forms a
+//! certificate. This crate contains that logic. The caller supplies the network, tasks and clock,
+//! so the same code runs in a node (`mesh30k-chain`, over libp2p and RocksDB) and in the seeded
+//! fault simulation in `node/chain/core/tests/it/faults`.
 //!
 //! # Data flow
 //! 1. Submitted transactions wait in the [`Mempool`].
 //! 2. On the Raft leader, [`Validator::propose`] builds a block and [`order()`] submits it to Raft.
-//! 3. [`LedgerApp`] passes each committed entry to [`Core`], which executes it on an in-memory overlay.
-//! 4. [`SharedCore::agree`] checks with the other validators that they have the same block, and replaces it otherwise.
-//! 5. [`Validator`] signs a vote for the result. When a certificate forms, the block is written to [`LedgerStore`].
+//! 3. [`LedgerApp`] passes each committed entry to [`Core`], which executes it on an in-memory
+//!    overlay.
+//! 4. [`SharedCore::agree`] checks with the other validators that they have the same block, and
+//!    replaces it otherwise.
+//! 5. [`Validator`] signs a vote for the result. When a certificate forms, the block is written to
+//!    [`LedgerStore`].
 //!
 //! # Other components
-//! - [`Validator::check_leader`] suspends a leader that stalls or censors. [`Watchdog`] makes a stalled leader step down.
-//! - [`CatchUp`], [`Offers`], [`ChunkPlan`] and [`SpeedTests`] schedule block sync and snapshot downloads.
-//! - [`HubPoller`] and [`ResendSchedule`] choose an ordinary node's hubs for blocks and transactions.
-//! - [`Restart`] and [`RecoveryFollower`] resume a halted chain on the operators' command. In a private
-//!   mesh, and while one key runs a public network, one node calls [`recover_alone`] instead.
-//! - [`LedgerStore::export_state`] and [`LedgerStore::import_state`] export and import the state as a file.
+//! - [`Validator::check_leader`] suspends a leader that stalls or censors. [`Watchdog`] makes a
+//!   stalled leader step down.
+//! - [`CatchUp`], [`Offers`], [`ChunkPlan`] and [`SpeedTests`] schedule block sync and snapshot
+//!   downloads.
+//! - [`HubPoller`] and [`ResendSchedule`] choose an ordinary node's hubs for blocks and
+//!   transactions.
+//! - [`Restart`] and [`RecoveryFollower`] resume a halted chain on the operators' command. In a
+//!   private mesh, and while one key runs a public network, one node calls [`recover_alone`]
+//!   instead.
+//! - [`LedgerStore::export_state`] and [`LedgerStore::import_state`] export and import the state as
+//!   a file.
 //!
 //! # Invariants
 //! - Only final blocks enter the stored chain, each atomically with its state changes.
 //! - A vote is recorded durably in the sign log before it is sent.
-//! - A storage failure is fatal ([`StorageFailed`]), and a violated ledger invariant halts the validator.
+//! - A storage failure is fatal ([`StorageFailed`]), and a violated ledger invariant halts the
+//!   validator.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod admission_digest;
@@ -71,8 +82,8 @@ pub use catch_up::{BlockRequest, CatchUp};
 pub use censorship_check::CensorshipCheck;
 pub use censorship_detector::{CENSORSHIP_TIMEOUT_MS, CHECK_INTERVAL_MS};
 pub use chunk_plan::{
-    ChunkOutcome, ChunkPlan, ChunkRequest, DueRequests, FAILURES_MAX, IN_FLIGHT_MAX, LATE_MS, PER_SOURCE_MAX,
-    SOURCES_MAX,
+    ChunkOutcome, ChunkPlan, ChunkRequest, DueRequests, FAILURES_MAX, IN_FLIGHT_MAX, LATE_MS,
+    PER_SOURCE_MAX, SOURCES_MAX,
 };
 pub use core::{AgreementMessage, Applied, Core, Finalized, StorageFailed};
 pub use export::{ExportError, MAX_EXPORT_LINE_BYTES};
@@ -87,12 +98,16 @@ pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_
 pub use order::order;
 pub use rebroadcast_timer::RebroadcastTimer;
 pub use recovery::{
-    ApplyRestartError, RecoverAloneError, StatementError, apply_restart, is_sole_authority, make_statement,
-    recover_alone,
+    ApplyRestartError, RecoverAloneError, StatementError, apply_restart, is_sole_authority,
+    make_statement, recover_alone,
 };
-pub use recovery_follower::{ApplySetChangeError, RecoveryFollower, ValidatorSetProof, ValidatorSetProofError};
+pub use recovery_follower::{
+    ApplySetChangeError, RecoveryFollower, ValidatorSetProof, ValidatorSetProofError,
+};
 pub use resend_schedule::{Recipients, ResendSchedule};
-pub use restart::{Restart, RestartContext, RestartRefused, SignedRestart, SignedStatement, Statement, TailBlock};
+pub use restart::{
+    Restart, RestartContext, RestartRefused, SignedRestart, SignedStatement, Statement, TailBlock,
+};
 pub use share::Share;
 pub use signature_cache::SignatureCache;
 pub use snapshot::{SnapshotFailed, SnapshotView};

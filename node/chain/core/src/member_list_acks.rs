@@ -20,7 +20,11 @@ impl MemberListAcks {
     pub fn observe(&mut self, members: BTreeSet<NodeId>, height: Height) -> bool {
         let has_changed = members != self.members;
         if has_changed {
-            *self = Self { members, since: height, acked: BTreeSet::new() };
+            *self = Self {
+                members,
+                since: height,
+                acked: BTreeSet::new(),
+            };
         }
         has_changed
     }
@@ -35,7 +39,11 @@ impl MemberListAcks {
     /// Returns those of `members` that have not been seen to have exactly that list.
     pub fn missing(&self, members: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let is_observed = *members == self.members;
-        members.iter().copied().filter(|node| !is_observed || !self.acked.contains(node)).collect()
+        members
+            .iter()
+            .copied()
+            .filter(|node| !is_observed || !self.acked.contains(node))
+            .collect()
     }
 }
 

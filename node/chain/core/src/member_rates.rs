@@ -1,7 +1,8 @@
 //! A rate limit on the transaction bytes of each plain member of a private mesh.
 //!
-//! Transactions are free there, so nothing else limits how fast a member can grow the ledger. The limit is a leaky
-//! bucket that may overflow by one transaction, so that small transactions cannot starve a large one.
+//! Transactions are free there, so nothing else limits how fast a member can grow the ledger. The
+//! limit is a leaky bucket that may overflow by one transaction, so that small transactions cannot
+//! starve a large one.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use mesh30k_ledger::types::TimeMs;
 use crate::share::Share;
 use crate::state_quota::StateQuota;
 
-/// The sustained rate in kB/s, which equals bytes per ms. It is enough for about 20 payments per second.
+/// The sustained rate in kB/s, which equals bytes per ms. It is enough for about 20 payments per
+/// second.
 pub(crate) const RATE_KB_PER_S: u64 = 16;
 const BURST_BYTES: u64 = 32_000_000;
 
@@ -26,7 +28,9 @@ impl MemberRates {
     /// Returns whether the share's bucket has room for another transaction.
     pub fn allows(&self, share: Share, now: TimeMs) -> bool {
         let latest = now.plus_ms(BURST_BYTES / RATE_KB_PER_S);
-        self.empty_at.get(&share).is_none_or(|empty_at| *empty_at <= latest)
+        self.empty_at
+            .get(&share)
+            .is_none_or(|empty_at| *empty_at <= latest)
     }
 
     /// Counts a transaction that has entered the mempool.
@@ -61,7 +65,15 @@ mod tests {
         let mut rates = MemberRates::default();
         assert_eq!(flood(&mut rates, ANA, 0), 2_001);
         assert_eq!(flood(&mut rates, ANA, 60_000), 60);
-        assert_eq!(flood(&mut rates, BEN, 60_000), 2_001, "other members are not affected");
-        assert_eq!(flood(&mut rates, ANA, 86_400_000), 2_001, "a pause saves up only one burst");
+        assert_eq!(
+            flood(&mut rates, BEN, 60_000),
+            2_001,
+            "other members are not affected"
+        );
+        assert_eq!(
+            flood(&mut rates, ANA, 86_400_000),
+            2_001,
+            "a pause saves up only one burst"
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! Mempool: transactions waiting for a block.
 //!
-//! The pool does no I/O. It is bounded in total and per account, and orders each account's transactions by nonce. It
-//! rejects transactions that cannot be paid for or included soon. When it is full, it evicts those with the lowest
-//! priority.
+//! The pool does no I/O. It is bounded in total and per account, and orders each account's
+//! transactions by nonce. It rejects transactions that cannot be paid for or included soon. When it
+//! is full, it evicts those with the lowest priority.
 
 mod account_queue;
 pub(crate) mod candidates;
@@ -14,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use mesh30k_ledger::block::MAX_BLOCK_WEIGHT;
 use mesh30k_ledger::execute::{Assessment, Urgency};
 use mesh30k_ledger::operation::Operation;
-use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction};
+use mesh30k_ledger::transaction::{
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction,
+};
 use mesh30k_ledger::types::{AccountId, TimeMs, TxId, Uftns};
 use tracing::{Span, debug};
 
@@ -25,26 +27,29 @@ pub use refusal::MempoolError;
 pub(crate) const POOL_TRANSACTIONS_MAX: usize = 20_000;
 /// Maximum total size of pending transactions in bytes (sixteen full blocks).
 const POOL_BYTES_MAX: usize = 64 * 1_024 * 1_024;
-/// Maximum number of pending transactions that one account sends or pays for. This stops a burst from crowding out
-/// other accounts.
+/// Maximum number of pending transactions that one account sends or pays for. This stops a burst
+/// from crowding out other accounts.
 pub(crate) const ACCOUNT_TRANSACTIONS_MAX: usize = 2_000;
 /// Number of urgent transactions that one account may have pending in addition to its normal limit.
 const ACCOUNT_URGENT_MAX: usize = 64;
 /// Maximum number of urgent transactions per kind, for governance votes and for evidence.
 ///
-/// Any account can create both kinds, so they need a limit. Above it, they compete by fee like ordinary transactions.
+/// Any account can create both kinds, so they need a limit. Above it, they compete by fee like
+/// ordinary transactions.
 const POOL_URGENT_MAX: usize = POOL_TRANSACTIONS_MAX / 8;
-/// Maximum number of urgent freeze and thaw commands. A further one evicts the oldest, so that commands which are never
-/// included cannot keep out a new freeze. Replaced operators could leave such commands behind.
+/// Maximum number of urgent freeze and thaw commands. A further one evicts the oldest, so that
+/// commands which are never included cannot keep out a new freeze. Replaced operators could leave
+/// such commands behind.
 const POOL_ORDERS_MAX: usize = 256;
 const _: () = assert!(POOL_ORDERS_MAX * MAX_TRANSACTION_BYTES <= POOL_BYTES_MAX / 2);
 /// Maximum number of accounts that go to the front of a block because of a freeze or thaw command.
 ///
-/// Any earlier transaction of such an account goes first. Even the heaviest ones fill less than half a block.
+/// Any earlier transaction of such an account goes first. Even the heaviest ones fill less than
+/// half a block.
 const BLOCK_ORDERS_MAX: usize = 3;
 const _: () = assert!(BLOCK_ORDERS_MAX as u64 * MAX_TRANSACTION_WEIGHT < MAX_BLOCK_WEIGHT / 2);
-/// Fair-share divisor. One payer may use at most `1 / PAYER_SHARE_DIVISOR` of the free capacity, by count and by size.
-/// This stops a few accounts from filling the pool.
+/// Fair-share divisor. One payer may use at most `1 / PAYER_SHARE_DIVISOR` of the free capacity, by
+/// count and by size. This stops a few accounts from filling the pool.
 const PAYER_SHARE_DIVISOR: usize = 8;
 /// Maximum number of overdue transactions from one account in each rebroadcast.
 const RESENT_PER_ACCOUNT_MAX: usize = 8;
@@ -66,16 +71,22 @@ struct Payer {
 impl Payer {
     fn add(&mut self, waiting: &Waiting) {
         self.waiting = self.waiting.saturating_add(1);
-        self.urgent = self.urgent.saturating_add(usize::from(waiting.urgency > Urgency::None));
+        self.urgent = self
+            .urgent
+            .saturating_add(usize::from(waiting.urgency > Urgency::None));
         self.bytes = self.bytes.saturating_add(waiting.bytes);
         self.fees = Uftns(self.fees.0.saturating_add(waiting.fee.0));
     }
 
     /// Subtracts a transaction from its payer's totals, and forgets a payer that has no others.
     fn release(payers: &mut BTreeMap<AccountId, Self>, gone: &Waiting) {
-        let Some(paid) = payers.get_mut(&gone.payer) else { return };
+        let Some(paid) = payers.get_mut(&gone.payer) else {
+            return;
+        };
         paid.waiting = paid.waiting.saturating_sub(1);
-        paid.urgent = paid.urgent.saturating_sub(usize::from(gone.urgency > Urgency::None));
+        paid.urgent = paid
+            .urgent
+            .saturating_sub(usize::from(gone.urgency > Urgency::None));
         paid.bytes = paid.bytes.saturating_sub(gone.bytes);
         paid.fees = Uftns(paid.fees.0.saturating_sub(gone.fee.0));
         if paid.waiting == 0 {
@@ -97,7 +108,8 @@ pub struct PendingTransaction {
     pub passes_freeze: bool,
 }
 
-/// The pool of pending transactions. Insertion, selection and removal take logarithmic time per transaction.
+/// The pool of pending transactions. Insertion, selection and removal take logarithmic time per
+/// transaction.
 #[derive(Debug, Default)]
 pub struct Mempool {
     accounts: BTreeMap<AccountId, AccountQueue>,
@@ -122,12 +134,12 @@ pub struct Mempool {
 }
 
 impl Mempool {
-    /// Inserts a transaction. `assessment` is the result of validating it against the ledger. Returns `false` if the
-    /// transaction is already in the pool.
+    /// Inserts a transaction. `assessment` is the result of validating it against the ledger.
+    /// Returns `false` if the transaction is already in the pool.
     ///
     /// # Errors
-    /// Fails if the transaction cannot be included or paid for soon, if the pool has no capacity for it, or if its
-    /// nonce is in use.
+    /// Fails if the transaction cannot be included or paid for soon, if the pool has no capacity
+    /// for it, or if its nonce is in use.
     pub fn insert(
         &mut self,
         now: TimeMs,
@@ -139,32 +151,71 @@ impl Mempool {
         let nonce = signed.tx.nonce;
         let own = self.accounts.get(&account);
         if let Some(waiting) = own.and_then(|own| own.waiting().get(&nonce)) {
-            return if waiting.id == id { Ok(false) } else { Err(MempoolError::NonceTaken { nonce }) };
+            return if waiting.id == id {
+                Ok(false)
+            } else {
+                Err(MempoolError::NonceTaken { nonce })
+            };
         }
-        let assessment = Assessment { urgency: self.granted_urgency(assessment), ..*assessment };
+        let assessment = Assessment {
+            urgency: self.granted_urgency(assessment),
+            ..*assessment
+        };
         self.check(now, &signed, &assessment)?;
-        let Assessment { next_nonce, payer, balance, fee, bytes, urgency } = assessment;
-        // Divide the payer's balance among all its pending transactions, so that it cannot bid the same funds twice.
-        let wanted = self.payers.get(&payer).map_or(0, |payer| payer.waiting as u64).saturating_add(1);
-        let most = signed.tx.fee_limit.0.min(balance.0.checked_div(wanted).unwrap_or(0));
+        let Assessment {
+            next_nonce,
+            payer,
+            balance,
+            fee,
+            bytes,
+            urgency,
+        } = assessment;
+        // Divide the payer's balance among all its pending transactions, so that it cannot bid the
+        // same funds twice.
+        let wanted = self
+            .payers
+            .get(&payer)
+            .map_or(0, |payer| payer.waiting as u64)
+            .saturating_add(1);
+        let most = signed
+            .tx
+            .fee_limit
+            .0
+            .min(balance.0.checked_div(wanted).unwrap_or(0));
         let bid_uftns = most.checked_div(signed.tx.weight()).unwrap_or(0);
         let priority = match own {
             Some(own) => own.priority(nonce, urgency, bid_uftns),
             None => AccountQueue::new(next_nonce).priority(nonce, urgency, bid_uftns),
         };
         self.make_room(&account, priority, bytes)?;
-        self.accounts.entry(account).or_insert_with(|| AccountQueue::new(next_nonce));
+        self.accounts
+            .entry(account)
+            .or_insert_with(|| AccountQueue::new(next_nonce));
         self.advance_turn(account, urgency);
         self.ids.insert(id);
         self.bytes = self.bytes.saturating_add(bytes);
-        self.expiries.insert((signed.tx.valid_until, account, nonce));
+        self.expiries
+            .insert((signed.tx.valid_until, account, nonce));
         let alike = self.urgencies.entry(urgency).or_default();
         *alike = alike.saturating_add(1);
         let was_next = nonce == next_nonce;
-        let waiting = Waiting { id, signed, since: now, payer, fee, bytes, urgency, bid_uftns, was_next };
+        let waiting = Waiting {
+            id,
+            signed,
+            since: now,
+            payer,
+            fee,
+            bytes,
+            urgency,
+            bid_uftns,
+            was_next,
+        };
         self.payers.entry(payer).or_default().add(&waiting);
         if was_next {
-            self.next_nonce_payers.entry(payer).or_default().add(&waiting);
+            self.next_nonce_payers
+                .entry(payer)
+                .or_default()
+                .add(&waiting);
         }
         self.change(&account, |own| {
             let passed = own.advance(next_nonce);
@@ -185,16 +236,26 @@ impl Mempool {
         {
             self.evicted = self.evicted.saturating_add(1);
             let _span = self.span_of(&oldest_account, oldest_nonce).entered();
-            debug!(limit = POOL_ORDERS_MAX, "transaction evicted: too many freeze and thaw commands are pending");
+            debug!(
+                limit = POOL_ORDERS_MAX,
+                "transaction evicted: too many freeze and thaw commands are pending"
+            );
             self.remove(&oldest_account, oldest_nonce);
         }
     }
 
-    /// Returns the transaction's effective urgency. It is downgraded to `Urgency::None` if the per-payer or per-kind
-    /// limit is reached. The ledger limits guardians' signals, so they are never downgraded.
+    /// Returns the transaction's effective urgency. It is downgraded to `Urgency::None` if the
+    /// per-payer or per-kind limit is reached. The ledger limits guardians' signals, so they are
+    /// never downgraded.
     fn granted_urgency(&self, Assessment { payer, urgency, .. }: &Assessment) -> Urgency {
-        let kind_has_place = self.urgencies.get(urgency).is_none_or(|alike| *alike < POOL_URGENT_MAX);
-        let payer_has_place = self.payers.get(payer).is_none_or(|payer| payer.urgent < ACCOUNT_URGENT_MAX);
+        let kind_has_place = self
+            .urgencies
+            .get(urgency)
+            .is_none_or(|alike| *alike < POOL_URGENT_MAX);
+        let payer_has_place = self
+            .payers
+            .get(payer)
+            .is_none_or(|payer| payer.urgent < ACCOUNT_URGENT_MAX);
         let has_place = match urgency {
             Urgency::None | Urgency::Signal => true,
             Urgency::Vote | Urgency::Evidence => payer_has_place && kind_has_place,
@@ -204,26 +265,56 @@ impl Mempool {
     }
 
     /// Runs the admission checks: expiry time, per-payer limits, nonce gap and balance.
-    fn check(&self, now: TimeMs, signed: &SignedTransaction, assessment: &Assessment) -> Result<(), MempoolError> {
-        let Assessment { next_nonce: next, payer, balance, fee, bytes, urgency } = *assessment;
+    fn check(
+        &self,
+        now: TimeMs,
+        signed: &SignedTransaction,
+        assessment: &Assessment,
+    ) -> Result<(), MempoolError> {
+        let Assessment {
+            next_nonce: next,
+            payer,
+            balance,
+            fee,
+            bytes,
+            urgency,
+        } = *assessment;
         let valid_ms = signed.tx.valid_until.0.saturating_sub(now.0);
         if valid_ms > VALIDITY_MAX_MS {
-            return Err(MempoolError::ValidTooLong { hours: valid_ms.div_ceil(3_600_000) });
+            return Err(MempoolError::ValidTooLong {
+                hours: valid_ms.div_ceil(3_600_000),
+            });
         }
-        // Followers accuse a leader that leaves out an account's next transaction. Transactions that cannot be included
-        // yet must therefore not use up its share or its funds. A payer holds at most twice its limits this way.
-        let payers = if signed.tx.nonce == next { &self.next_nonce_payers } else { &self.payers };
-        let Payer { waiting, bytes: kept, fees, .. } = payers.get(&payer).copied().unwrap_or_default();
+        // Followers accuse a leader that leaves out an account's next transaction. Transactions
+        // that cannot be included yet must therefore not use up its share or its funds. A payer
+        // holds at most twice its limits this way.
+        let payers = if signed.tx.nonce == next {
+            &self.next_nonce_payers
+        } else {
+            &self.payers
+        };
+        let Payer {
+            waiting,
+            bytes: kept,
+            fees,
+            ..
+        } = payers.get(&payer).copied().unwrap_or_default();
         let is_urgent = urgency > Urgency::None;
-        let places = POOL_TRANSACTIONS_MAX.saturating_sub(self.ids.len()).div_ceil(PAYER_SHARE_DIVISOR);
-        let room = POOL_BYTES_MAX.saturating_sub(self.bytes).div_ceil(PAYER_SHARE_DIVISOR);
-        let account_max = ACCOUNT_TRANSACTIONS_MAX.saturating_add(if is_urgent { ACCOUNT_URGENT_MAX } else { 0 });
+        let places = POOL_TRANSACTIONS_MAX
+            .saturating_sub(self.ids.len())
+            .div_ceil(PAYER_SHARE_DIVISOR);
+        let room = POOL_BYTES_MAX
+            .saturating_sub(self.bytes)
+            .div_ceil(PAYER_SHARE_DIVISOR);
+        let account_max =
+            ACCOUNT_TRANSACTIONS_MAX.saturating_add(if is_urgent { ACCOUNT_URGENT_MAX } else { 0 });
         let is_full = if is_urgent {
             waiting >= account_max
         } else {
-            // This check always allows a payer's first transaction. If the pool is full, `make_room` then decides by
-            // priority.
-            waiting >= account_max.min(places.max(1)) || kept.saturating_add(bytes) > room.max(MAX_TRANSACTION_BYTES)
+            // This check always allows a payer's first transaction. If the pool is full,
+            // `make_room` then decides by priority.
+            waiting >= account_max.min(places.max(1))
+                || kept.saturating_add(bytes) > room.max(MAX_TRANSACTION_BYTES)
         };
         if is_full {
             return Err(MempoolError::AccountFull { waiting });
@@ -234,16 +325,26 @@ impl Mempool {
         }
         let fees = Uftns(fees.0.saturating_add(fee.0));
         if urgency < Urgency::Order && fees > balance {
-            return Err(MempoolError::Unaffordable { waiting, fees, balance });
+            return Err(MempoolError::Unaffordable {
+                waiting,
+                fees,
+                balance,
+            });
         }
         Ok(())
     }
 
     /// Evicts lower-priority transactions if the new one does not fit otherwise.
-    fn make_room(&mut self, account: &AccountId, priority: Priority, bytes: usize) -> Result<(), MempoolError> {
+    fn make_room(
+        &mut self,
+        account: &AccountId,
+        priority: Priority,
+        bytes: usize,
+    ) -> Result<(), MempoolError> {
         let mut count = self.ids.len();
         let mut total = self.bytes.saturating_add(bytes);
-        let is_full = |count: usize, total: usize| count >= POOL_TRANSACTIONS_MAX || total > POOL_BYTES_MAX;
+        let is_full =
+            |count: usize, total: usize| count >= POOL_TRANSACTIONS_MAX || total > POOL_BYTES_MAX;
         let mut evicted = Vec::new();
         for (least, other) in &self.by_priority {
             if !is_full(count, total) || *least >= priority {
@@ -252,9 +353,13 @@ impl Mempool {
             if other == account {
                 continue;
             }
-            let Some(own) = self.accounts.get(other) else { continue };
+            let Some(own) = self.accounts.get(other) else {
+                continue;
+            };
             for (nonce, last) in own.waiting().iter().rev() {
-                if !is_full(count, total) || own.priority(*nonce, last.urgency, last.bid_uftns) >= priority {
+                if !is_full(count, total)
+                    || own.priority(*nonce, last.urgency, last.bid_uftns) >= priority
+                {
                     break;
                 }
                 count = count.saturating_sub(1);
@@ -290,7 +395,9 @@ impl Mempool {
 
     /// Moves an account to the back of the queue for this urgency.
     fn give_turn(&mut self, account: AccountId, urgency: Urgency) {
-        let Some(own) = self.accounts.get_mut(&account) else { return };
+        let Some(own) = self.accounts.get_mut(&account) else {
+            return;
+        };
         let turn = (Reverse(urgency), self.next_ticket);
         self.next_ticket = self.next_ticket.saturating_add(1);
         if let Some(before) = own.turn.replace(turn) {
@@ -299,7 +406,8 @@ impl Mempool {
         self.turns.insert(turn, account);
     }
 
-    /// Returns each account's next transaction if it arrived at or before `since`, up to `limit` in total.
+    /// Returns each account's next transaction if it arrived at or before `since`, up to `limit` in
+    /// total.
     ///
     /// `next_nonce` is the same as for [`Self::candidates`].
     pub fn next_overdue(
@@ -309,11 +417,18 @@ impl Mempool {
         mut next_nonce: impl FnMut(&AccountId) -> u64,
     ) -> Vec<SignedTransaction> {
         let is_old = |waiting: &&Waiting| waiting.since <= since;
-        let accounts = self.turns.values().filter_map(|account| Some((account, self.accounts.get(account)?)));
+        let accounts = self
+            .turns
+            .values()
+            .filter_map(|account| Some((account, self.accounts.get(account)?)));
         // Read the state only for accounts that have an old transaction.
-        let old = accounts.filter(|(_, own)| own.waiting().values().next().filter(is_old).is_some());
+        let old =
+            accounts.filter(|(_, own)| own.waiting().values().next().filter(is_old).is_some());
         let next = old.filter_map(|(account, own)| own.waiting().get(&next_nonce(account)));
-        next.filter(is_old).take(limit).map(|waiting| waiting.signed.clone()).collect()
+        next.filter(is_old)
+            .take(limit)
+            .map(|waiting| waiting.signed.clone())
+            .collect()
     }
 
     /// Removes a transaction that can never be included.
@@ -321,35 +436,52 @@ impl Mempool {
         self.change(account, |own| own.remove(nonce).into_iter().collect());
     }
 
-    /// Removes the pending transaction with the account and nonce of `signed`, if a global freeze stops that one and
-    /// not `signed`.
+    /// Removes the pending transaction with the account and nonce of `signed`, if a global freeze
+    /// stops that one and not `signed`.
     ///
-    /// During a freeze, a leader must do this for what another validator forwards. Otherwise the sender could give it
-    /// the frozen transaction and the followers the exempt one, and they would accuse it of censorship.
+    /// During a freeze, a leader must do this for what another validator forwards. Otherwise the
+    /// sender could give it the frozen transaction and the followers the exempt one, and they would
+    /// accuse it of censorship.
     pub fn remove_frozen_conflict(&mut self, signed: &SignedTransaction) {
         let account = &signed.tx.account;
         let nonce = signed.tx.nonce;
         let pending = self.accounts.get(account).and_then(|own| own.get(nonce));
-        if signed.tx.op.passes_global_freeze() && pending.is_some_and(|other| !other.tx.op.passes_global_freeze()) {
+        if signed.tx.op.passes_global_freeze()
+            && pending.is_some_and(|other| !other.tx.op.passes_global_freeze())
+        {
             let _span = self.span_of(account, nonce).entered();
-            debug!(by = %signed.id(), "transaction evicted: one with the same nonce is exempt from the freeze");
+            debug!(by = %signed.id(), "transaction evicted: one with the same nonce is exempt from \
+                the freeze");
             self.remove(account, nonce);
         }
     }
 
-    /// Removes an account's transactions below `next_nonce`. Final blocks have consumed those nonces.
+    /// Removes an account's transactions below `next_nonce`. Final blocks have consumed those
+    /// nonces.
     pub fn advance(&mut self, account: &AccountId, next_nonce: u64) {
-        self.change(account, |own| own.advance(next_nonce).into_values().collect());
+        self.change(account, |own| {
+            own.advance(next_nonce).into_values().collect()
+        });
     }
 
     /// Removes expired transactions and returns their number.
     pub fn expire(&mut self, now: TimeMs) -> usize {
         let before = self.len();
-        while let Some((until, account, nonce)) = self.expiries.first().copied().filter(|(until, ..)| *until < now) {
+        while let Some((until, account, nonce)) = self
+            .expiries
+            .first()
+            .copied()
+            .filter(|(until, ..)| *until < now)
+        {
             let _span = self.span_of(&account, nonce).entered();
-            debug!(valid_until_ms = until.0, now_ms = now.0, "transaction expired in the mempool");
+            debug!(
+                valid_until_ms = until.0,
+                now_ms = now.0,
+                "transaction expired in the mempool"
+            );
             self.remove(&account, nonce);
-            // `remove` has already deleted this entry. Deleting it again guarantees that the loop terminates.
+            // `remove` has already deleted this entry. Deleting it again guarantees that the loop
+            // terminates.
             self.expiries.remove(&(until, account, nonce));
         }
         before - self.len()
@@ -382,13 +514,21 @@ impl Mempool {
 
     /// Returns whether a transaction from `account` with this nonce is pending.
     pub fn holds_nonce(&self, account: &AccountId, nonce: u64) -> bool {
-        self.accounts.get(account).is_some_and(|own| own.waiting().contains_key(&nonce))
+        self.accounts
+            .get(account)
+            .is_some_and(|own| own.waiting().contains_key(&nonce))
     }
 
     /// Returns the number of pending proposals from `account`.
     pub(crate) fn pending_proposals(&self, account: &AccountId) -> usize {
-        let pending = self.accounts.get(account).into_iter().flat_map(|own| own.waiting().values());
-        pending.filter(|waiting| matches!(waiting.signed.tx.op, Operation::Propose(_))).count()
+        let pending = self
+            .accounts
+            .get(account)
+            .into_iter()
+            .flat_map(|own| own.waiting().values());
+        pending
+            .filter(|waiting| matches!(waiting.signed.tx.op, Operation::Propose(_)))
+            .count()
     }
 
     /// Returns the pending transaction from `account` with this nonce.
@@ -399,35 +539,56 @@ impl Mempool {
     /// Returns whether the next transaction of some account arrived at or before `since`.
     pub fn has_older(&self, since: TimeMs) -> bool {
         self.accounts.values().any(|own| {
-            own.waiting().first_key_value().is_some_and(|(nonce, first)| own.is_gapless(*nonce) && first.since <= since)
+            own.waiting()
+                .first_key_value()
+                .is_some_and(|(nonce, first)| own.is_gapless(*nonce) && first.since <= since)
         })
     }
 
-    /// Returns whether a pending transaction has no nonce gap before it. One behind a gap cannot be included, so it
-    /// costs its sender nothing.
+    /// Returns whether a pending transaction has no nonce gap before it. One behind a gap cannot be
+    /// included, so it costs its sender nothing.
     pub fn is_gapless(&self, account: &AccountId, nonce: u64) -> bool {
-        self.accounts.get(account).is_some_and(|own| own.is_gapless(nonce))
+        self.accounts
+            .get(account)
+            .is_some_and(|own| own.is_gapless(nonce))
     }
 
     /// Iterates over all pending transactions in queue order.
     pub fn iter(&self) -> impl Iterator<Item = &SignedTransaction> {
-        let own = self.turns.values().filter_map(|account| self.accounts.get(account));
-        own.flat_map(|own| own.waiting().values()).map(|waiting| &waiting.signed)
+        let own = self
+            .turns
+            .values()
+            .filter_map(|account| self.accounts.get(account));
+        own.flat_map(|own| own.waiting().values())
+            .map(|waiting| &waiting.signed)
     }
 
-    /// Returns up to `limit` transactions for rebroadcast to the validators: those that arrived at or before `since`,
-    /// and their [`Self::blocked_exempt`].
+    /// Returns up to `limit` transactions for rebroadcast to the validators: those that arrived at
+    /// or before `since`, and their [`Self::blocked_exempt`].
     ///
-    /// Each call takes a few transactions per account and resumes after the last account of the previous call. This
-    /// avoids head-of-line blocking by transactions that cannot be included yet.
+    /// Each call takes a few transactions per account and resumes after the last account of the
+    /// previous call. This avoids head-of-line blocking by transactions that cannot be included
+    /// yet.
     pub fn overdue(&mut self, since: TimeMs, limit: usize) -> Vec<SignedTransaction> {
         let mut chosen = Vec::new();
-        let from = self.resent_to.take().or_else(|| self.turns.first_key_value().map(|(turn, _)| *turn));
-        let turns = from.into_iter().flat_map(|from| self.turns.range(from..).chain(self.turns.range(..from)));
+        let from = self
+            .resent_to
+            .take()
+            .or_else(|| self.turns.first_key_value().map(|(turn, _)| *turn));
+        let turns = from
+            .into_iter()
+            .flat_map(|from| self.turns.range(from..).chain(self.turns.range(..from)));
         for (turn, account) in turns {
-            let own = self.accounts.get(account).into_iter().flat_map(|own| own.waiting().values());
-            let old = own.filter(|waiting| waiting.since <= since).take(RESENT_PER_ACCOUNT_MAX);
-            let mut group: Vec<SignedTransaction> = old.map(|waiting| waiting.signed.clone()).collect();
+            let own = self
+                .accounts
+                .get(account)
+                .into_iter()
+                .flat_map(|own| own.waiting().values());
+            let old = own
+                .filter(|waiting| waiting.since <= since)
+                .take(RESENT_PER_ACCOUNT_MAX);
+            let mut group: Vec<SignedTransaction> =
+                old.map(|waiting| waiting.signed.clone()).collect();
             group.extend(self.blocked_exempt(&group));
             if !chosen.is_empty() && chosen.len().saturating_add(group.len()) > limit {
                 self.resent_to = Some(*turn);
@@ -439,10 +600,11 @@ impl Mempool {
         chosen
     }
 
-    /// Returns, for each account in `batch`, its first exempt transaction after the batch. Returns none for an account
-    /// whose last transaction in the batch is exempt itself.
+    /// Returns, for each account in `batch`, its first exempt transaction after the batch. Returns
+    /// none for an account whose last transaction in the batch is exempt itself.
     ///
-    /// During a global freeze, the ledger accepts a frozen transaction only together with an exempt one that it blocks.
+    /// During a global freeze, the ledger accepts a frozen transaction only together with an exempt
+    /// one that it blocks.
     pub fn blocked_exempt(&self, batch: &[SignedTransaction]) -> Vec<SignedTransaction> {
         let mut last_nonces: BTreeMap<AccountId, u64> = BTreeMap::new();
         for signed in batch {
@@ -450,7 +612,10 @@ impl Mempool {
             *last = signed.tx.nonce.max(*last);
         }
         let blocked = last_nonces.into_iter().filter_map(|(account, last)| {
-            self.accounts.get(&account)?.first_exempt(last).filter(|exempt| exempt.tx.nonce > last)
+            self.accounts
+                .get(&account)?
+                .first_exempt(last)
+                .filter(|exempt| exempt.tx.nonce > last)
         });
         blocked.cloned().collect()
     }
@@ -466,8 +631,19 @@ impl Mempool {
                 let waited_ms = now.since_ms(waiting.since);
                 if waited_ms >= min_ms {
                     let id = waiting.id;
-                    let missing_nonce = if own.is_gapless(nonce) { None } else { Some(own.missing_nonce()) };
-                    pending.push(PendingTransaction { id, account, nonce, waited_ms, missing_nonce, passes_freeze });
+                    let missing_nonce = if own.is_gapless(nonce) {
+                        None
+                    } else {
+                        Some(own.missing_nonce())
+                    };
+                    pending.push(PendingTransaction {
+                        id,
+                        account,
+                        nonce,
+                        waited_ms,
+                        missing_nonce,
+                        passes_freeze,
+                    });
                 }
             }
         }
@@ -475,15 +651,26 @@ impl Mempool {
     }
 
     fn span_of(&self, account: &AccountId, nonce: u64) -> Span {
-        match self.accounts.get(account).and_then(|own| own.waiting().get(&nonce)) {
+        match self
+            .accounts
+            .get(account)
+            .and_then(|own| own.waiting().get(&nonce))
+        {
             Some(waiting) => crate::transaction_span(waiting.id),
             None => Span::none(),
         }
     }
 
-    /// Applies `change` to an account's queue and removes the transactions it returns from all indexes.
-    fn change(&mut self, account: &AccountId, change: impl FnOnce(&mut AccountQueue) -> Vec<Waiting>) {
-        let Some(own) = self.accounts.get_mut(account) else { return };
+    /// Applies `change` to an account's queue and removes the transactions it returns from all
+    /// indexes.
+    fn change(
+        &mut self,
+        account: &AccountId,
+        change: impl FnOnce(&mut AccountQueue) -> Vec<Waiting>,
+    ) {
+        let Some(own) = self.accounts.get_mut(account) else {
+            return;
+        };
         let before = own.last_priority();
         let gone = change(own);
         let after = own.last_priority();
@@ -501,13 +688,20 @@ impl Mempool {
             self.accounts.remove(account);
         }
         for waiting in &gone {
-            self.urgencies.entry(waiting.urgency).and_modify(|alike| *alike = alike.saturating_sub(1));
+            self.urgencies
+                .entry(waiting.urgency)
+                .and_modify(|alike| *alike = alike.saturating_sub(1));
             if waiting.urgency == Urgency::Order {
-                self.orders.retain(|order| *order != (*account, waiting.signed.tx.nonce));
+                self.orders
+                    .retain(|order| *order != (*account, waiting.signed.tx.nonce));
             }
             self.ids.remove(&waiting.id);
             self.bytes = self.bytes.saturating_sub(waiting.bytes);
-            self.expiries.remove(&(waiting.signed.tx.valid_until, *account, waiting.signed.tx.nonce));
+            self.expiries.remove(&(
+                waiting.signed.tx.valid_until,
+                *account,
+                waiting.signed.tx.nonce,
+            ));
             Payer::release(&mut self.payers, waiting);
             if waiting.was_next {
                 Payer::release(&mut self.next_nonce_payers, waiting);

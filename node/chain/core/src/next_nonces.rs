@@ -7,8 +7,8 @@ use mesh30k_ledger::types::AccountId;
 /// Calls `choose` with a function that returns an account's next nonce in `state`.
 ///
 /// # Errors
-/// Returns the first read error, and discards the result of `choose`. A guessed nonce would silently leave the
-/// account's transactions out of every block.
+/// Returns the first read error, and discards the result of `choose`. A guessed nonce would
+/// silently leave the account's transactions out of every block.
 pub(crate) fn with_next_nonces<T>(
     state: &dyn StateRead,
     choose: impl FnOnce(&mut dyn FnMut(&AccountId) -> u64) -> T,
@@ -46,8 +46,13 @@ mod tests {
 
     #[test]
     fn unreadable_account_is_an_error_not_nonce_zero() {
-        let nonce_in = |state: &dyn StateRead| with_next_nonces(state, |next_nonce| next_nonce(&AccountId([1; 20])));
+        let nonce_in = |state: &dyn StateRead| {
+            with_next_nonces(state, |next_nonce| next_nonce(&AccountId([1; 20])))
+        };
         assert_eq!(nonce_in(&MemoryState::new()), Ok(0));
-        assert_eq!(nonce_in(&FailingState), Err(StateError::Storage("disk error".to_owned())));
+        assert_eq!(
+            nonce_in(&FailingState),
+            Err(StateError::Storage("disk error".to_owned()))
+        );
     }
 }

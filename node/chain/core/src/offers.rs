@@ -1,4 +1,5 @@
-//! Snapshot discovery: decides which peers a joining node asks for a snapshot, and which offer it accepts.
+//! Snapshot discovery: decides which peers a joining node asks for a snapshot, and which offer it
+//! accepts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,25 +13,29 @@ use crate::chunk_plan::{PER_SOURCE_MAX, SOURCES_MAX};
 
 /// Maximum number of peers asked for a snapshot before a joining node falls back to block sync.
 pub const ASKED_MAX: usize = 32;
-/// Maximum number of attempts per peer. An attempt fails if the peer does not respond or no longer has its snapshot.
+/// Maximum number of attempts per peer. An attempt fails if the peer does not respond or no longer
+/// has its snapshot.
 pub const TRIES_MAX: usize = 3;
-/// Number of busy responses per peer that do not count as attempts. Together with [`TRIES_MAX`], it stays below the
-/// rate limit for manifests.
+/// Number of busy responses per peer that do not count as attempts. Together with [`TRIES_MAX`], it
+/// stays below the rate limit for manifests.
 const BUSY_MAX: usize = 12;
 /// Delay before a failed peer is asked again, in ms.
 pub const RETRY_MS: u64 = 500;
 /// Deadline for retrying a failed peer, in ms.
 ///
-/// Without a deadline, the node could wait for a retry that never happens. The peer may have disconnected. It may also
-/// be a fallback peer, which is no longer asked once enough validators are connected.
+/// Without a deadline, the node could wait for a retry that never happens. The peer may have
+/// disconnected. It may also be a fallback peer, which is no longer asked once enough validators
+/// are connected.
 const RETRY_WITHIN_MS: u64 = 5_000;
 /// Time to wait for more offers after the first response, in ms.
 pub const GATHER_MS: u64 = 1_000;
-/// Time without a new chunk after which a download is abandoned for another offer, in ms. It doubles each time the same
-/// peers stall, so that a node does not restart its download forever when all peers are overloaded.
+/// Time without a new chunk after which a download is abandoned for another offer, in ms. It
+/// doubles each time the same peers stall, so that a node does not restart its download forever
+/// when all peers are overloaded.
 pub(crate) const STALL_MS: u64 = 30_000;
-/// A snapshot may have at most this many times the chunks of the smallest recent offer. No certificate covers a chunk
-/// list, but recent states have similar sizes, so a forged list cannot be much longer than an honest one.
+/// A snapshot may have at most this many times the chunks of the smallest recent offer. No
+/// certificate covers a chunk list, but recent states have similar sizes, so a forged list cannot
+/// be much longer than an honest one.
 const SIZE_RATIO_MAX: usize = 2;
 
 /// A snapshot offered by a peer, with a verified certificate.
@@ -38,8 +43,8 @@ const SIZE_RATIO_MAX: usize = 2;
 pub struct Offer {
     /// The snapshot's manifest.
     pub manifest: VerifiedManifest,
-    /// The verified validator-set changes that lead to the snapshot's signers. Empty if this node already knows that
-    /// set.
+    /// The verified validator-set changes that lead to the snapshot's signers. Empty if this node
+    /// already knows that set.
     pub validator_set_changes: Vec<ValidatorSetChange>,
 }
 
@@ -97,11 +102,12 @@ struct PeerState {
 
 /// Collects the snapshot offers of a joining node's peers and selects one.
 ///
-/// Peers create their snapshots at different heights. Only the latest epoch and round among the offers is considered,
-/// because earlier validator sets have been replaced. Of those, only the least recently stalled peers count.
-/// Offers much older than the newest are also ignored, so that colluding peers cannot force an old snapshot on the
-/// node, and so are those much larger than the smallest. Among the rest, the snapshot offered by the most peers wins.
-/// Ties are broken at random, so that nodes that start together do not all download from the same peer.
+/// Peers create their snapshots at different heights. Only the latest epoch and round among the
+/// offers is considered, because earlier validator sets have been replaced. Of those, only the
+/// least recently stalled peers count. Offers much older than the newest are also ignored, so that
+/// colluding peers cannot force an old snapshot on the node, and so are those much larger than the
+/// smallest. Among the rest, the snapshot offered by the most peers wins. Ties are broken at
+/// random, so that nodes that start together do not all download from the same peer.
 #[derive(Clone, Debug)]
 pub struct Offers<P> {
     window_blocks: u64,
@@ -111,16 +117,24 @@ pub struct Offers<P> {
 }
 
 impl<P: Copy + Ord> Offers<P> {
-    /// Creates an empty collection. `window_blocks` is how far a snapshot may be behind the newest offer. `seed`
-    /// breaks ties, and must differ between nodes.
+    /// Creates an empty collection. `window_blocks` is how far a snapshot may be behind the newest
+    /// offer. `seed` breaks ties, and must differ between nodes.
     pub const fn new(window_blocks: u64, seed: u64) -> Self {
-        Self { window_blocks, seed, asked: BTreeMap::new(), first_at: None }
+        Self {
+            window_blocks,
+            seed,
+            asked: BTreeMap::new(),
+            first_at: None,
+        }
     }
 
-    /// Returns the peers to ask now. `connected` lists the candidates in order of preference. Report each response
-    /// through one of the methods below.
+    /// Returns the peers to ask now. `connected` lists the candidates in order of preference.
+    /// Report each response through one of the methods below.
     pub fn to_ask(&mut self, now: TimeMs, connected: impl IntoIterator<Item = P>) -> Vec<P> {
-        let occupied = self.asked.values().filter(|one| matches!(one.answer, Answer::Waiting | Answer::Offer { .. }));
+        let occupied = self
+            .asked
+            .values()
+            .filter(|one| matches!(one.answer, Answer::Waiting | Answer::Offer { .. }));
         let mut room = SOURCES_MAX.saturating_sub(occupied.count());
         let mut chosen = Vec::new();
         for peer in connected {
@@ -152,17 +166,29 @@ impl<P: Copy + Ord> Offers<P> {
 
     /// Records a snapshot offer from `peer`.
     pub fn on_offer(&mut self, now: TimeMs, peer: P, offer: Offer) {
-        self.on_answer(now, peer, Answer::Offer { content: offer.content(), offer: Box::new(offer) });
+        self.on_answer(
+            now,
+            peer,
+            Answer::Offer {
+                content: offer.content(),
+                offer: Box::new(offer),
+            },
+        );
     }
 
     /// Records that `peer` did not respond or no longer has the snapshot it offered.
     pub fn on_failed(&mut self, now: TimeMs, peer: P) {
-        if let Some(one) = self.asked.get_mut(&peer).filter(|one| !matches!(one.answer, Answer::Excluded)) {
+        if let Some(one) = self
+            .asked
+            .get_mut(&peer)
+            .filter(|one| !matches!(one.answer, Answer::Excluded))
+        {
             one.answer = Answer::Failed { at: now };
         }
     }
 
-    /// Records that `peer` is overloaded. It is asked again, like a failed peer but with more retries.
+    /// Records that `peer` is overloaded. It is asked again, like a failed peer but with more
+    /// retries.
     pub fn on_busy(&mut self, now: TimeMs, peer: P) {
         if let Some(one) = self.asked.get_mut(&peer).filter(|one| one.busy < BUSY_MAX) {
             one.busy = one.busy.saturating_add(1);
@@ -171,32 +197,55 @@ impl<P: Copy + Ord> Offers<P> {
         self.on_failed(now, peer);
     }
 
-    /// Returns whether to abandon the download of `content`, which has been stalled for `idle_ms`. If so,
-    /// [`Self::next_step`] selects another snapshot. The peers are not banned, because they may only be overloaded.
+    /// Returns whether to abandon the download of `content`, which has been stalled for `idle_ms`.
+    /// If so, [`Self::next_step`] selects another snapshot. The peers are not banned, because they
+    /// may only be overloaded.
     pub fn abandon_if_stalled(&mut self, content: Hash, idle_ms: u64) -> bool {
         let sources = self.sources(content);
-        let stalls = sources.iter().filter_map(|peer| self.asked.get(peer)).map(|one| one.stalls).min().unwrap_or(0);
-        if self.rival(content, 0).is_none() || idle_ms < Backoff::from_millis(STALL_MS, u64::MAX).delay_ms(stalls) {
+        let stalls = sources
+            .iter()
+            .filter_map(|peer| self.asked.get(peer))
+            .map(|one| one.stalls)
+            .min()
+            .unwrap_or(0);
+        if self.rival(content, 0).is_none()
+            || idle_ms < Backoff::from_millis(STALL_MS, u64::MAX).delay_ms(stalls)
+        {
             return false;
         }
-        let sequence = self.asked.values().map(|one| one.last_stall).max().unwrap_or(0).saturating_add(1);
-        for (_, one) in self.asked.iter_mut().filter(|(peer, _)| sources.contains(peer)) {
+        let sequence = self
+            .asked
+            .values()
+            .map(|one| one.last_stall)
+            .max()
+            .unwrap_or(0)
+            .saturating_add(1);
+        for (_, one) in self
+            .asked
+            .iter_mut()
+            .filter(|(peer, _)| sources.contains(peer))
+        {
             one.stalls = one.stalls.saturating_add(1);
             one.last_stall = sequence;
         }
         true
     }
 
-    /// Returns a peer whose snapshot could replace `content`, with that snapshot's height. `turn` rotates over them.
+    /// Returns a peer whose snapshot could replace `content`, with that snapshot's height. `turn`
+    /// rotates over them.
     pub fn rival(&self, content: Hash, turn: usize) -> Option<(P, Height)> {
         let latest = self.offers().map(|(.., offer)| offer.place()).max();
-        let others = self.offers().filter(|(_, offered, offer)| *offered != content && Some(offer.place()) == latest);
-        let rivals: Vec<(P, Height)> = others.map(|(peer, _, offer)| (peer, offer.height())).collect();
+        let others = self
+            .offers()
+            .filter(|(_, offered, offer)| *offered != content && Some(offer.place()) == latest);
+        let rivals: Vec<(P, Height)> = others
+            .map(|(peer, _, offer)| (peer, offer.height()))
+            .collect();
         rivals.get(turn.checked_rem(rivals.len())?).copied()
     }
 
-    /// Returns whether to abandon a download of this many chunks, because a much smaller snapshot is offered now.
-    /// [`Self::next_step`] then selects another one.
+    /// Returns whether to abandon a download of this many chunks, because a much smaller snapshot
+    /// is offered now. [`Self::next_step`] then selects another one.
     pub fn is_oversized(&self, chunks: usize) -> bool {
         chunks > chunks_max(&self.recent())
     }
@@ -208,8 +257,8 @@ impl<P: Copy + Ord> Offers<P> {
         }
     }
 
-    /// Bans all peers that offer this snapshot. Call this if the snapshot does not produce the certified state or is no
-    /// longer available.
+    /// Bans all peers that offer this snapshot. Call this if the snapshot does not produce the
+    /// certified state or is no longer available.
     pub fn refuse(&mut self, content: Hash) {
         for peer in self.sources(content) {
             self.exclude(peer);
@@ -218,12 +267,17 @@ impl<P: Copy + Ord> Offers<P> {
 
     /// Returns the peers that offer this snapshot.
     pub fn sources(&self, content: Hash) -> Vec<P> {
-        self.offers().filter(|(_, offered, _)| *offered == content).map(|(peer, ..)| peer).collect()
+        self.offers()
+            .filter(|(_, offered, _)| *offered == content)
+            .map(|(peer, ..)| peer)
+            .collect()
     }
 
     /// Returns one of the offers of this snapshot.
     pub fn offer(&self, content: Hash) -> Option<&Offer> {
-        self.offers().find(|(_, offered, _)| *offered == content).map(|(.., offer)| offer)
+        self.offers()
+            .find(|(_, offered, _)| *offered == content)
+            .map(|(.., offer)| offer)
     }
 
     /// Returns whether `peer` is banned or has used up its retries.
@@ -246,14 +300,24 @@ impl<P: Copy + Ord> Offers<P> {
 
     /// Returns the next step.
     pub fn next_step(&self, now: TimeMs) -> NextStep {
-        let is_gathered = self.first_at.is_some_and(|first| now >= first.plus_ms(GATHER_MS));
+        let is_gathered = self
+            .first_at
+            .is_some_and(|first| now >= first.plus_ms(GATHER_MS));
         if let Some((content, offer)) = self.best() {
-            // One source can send all chunks of a small snapshot concurrently, so more sources would not help.
+            // One source can send all chunks of a small snapshot concurrently, so more sources
+            // would not help.
             let is_small = offer.chunks() <= PER_SOURCE_MAX;
             let is_full = self.offers().count() >= SOURCES_MAX;
-            return if is_small || is_full || is_gathered { NextStep::Take(content) } else { NextStep::Wait };
+            return if is_small || is_full || is_gathered {
+                NextStep::Take(content)
+            } else {
+                NextStep::Wait
+            };
         }
-        let is_near = self.asked.values().any(|one| matches!(one.answer, Answer::Near));
+        let is_near = self
+            .asked
+            .values()
+            .any(|one| matches!(one.answer, Answer::Near));
         match (is_near, self.may_hear_more(now)) {
             (true, more) if !more || is_gathered => NextStep::Near,
             (false, false) if !self.asked.is_empty() => NextStep::NoOffers,
@@ -262,32 +326,46 @@ impl<P: Copy + Ord> Offers<P> {
     }
 
     fn on_answer(&mut self, now: TimeMs, peer: P, answer: Answer) {
-        if let Some(one) = self.asked.get_mut(&peer).filter(|one| matches!(one.answer, Answer::Waiting)) {
+        if let Some(one) = self
+            .asked
+            .get_mut(&peer)
+            .filter(|one| matches!(one.answer, Answer::Waiting))
+        {
             one.answer = answer;
             self.first_at.get_or_insert(now);
         }
     }
 
     fn offers(&self) -> impl Iterator<Item = (P, Hash, &Offer)> {
-        self.asked.iter().filter_map(|(&peer, one)| match &one.answer {
-            Answer::Offer { content, offer } => Some((peer, *content, &**offer)),
-            _ => None,
-        })
+        self.asked
+            .iter()
+            .filter_map(|(&peer, one)| match &one.answer {
+                Answer::Offer { content, offer } => Some((peer, *content, &**offer)),
+                _ => None,
+            })
     }
 
     /// Returns the offers of the latest epoch and round from the least recently stalled peers.
     fn candidates(&self) -> Vec<(P, Hash, &Offer)> {
         let last_stall = |peer: &P| self.asked.get(peer).map(|one| one.last_stall);
-        let rank = |(peer, _, offer): &(P, Hash, &Offer)| (offer.place(), Reverse(last_stall(peer)));
+        let rank =
+            |(peer, _, offer): &(P, Hash, &Offer)| (offer.place(), Reverse(last_stall(peer)));
         let best = self.offers().map(|one| rank(&one)).max();
-        self.offers().filter(|one| Some(rank(one)) == best).collect()
+        self.offers()
+            .filter(|one| Some(rank(one)) == best)
+            .collect()
     }
 
     /// Returns the candidates that are not much older than the newest.
     fn recent(&self) -> Vec<(P, Hash, &Offer)> {
         let mut candidates = self.candidates();
-        let newest = candidates.iter().map(|(.., offer)| offer.height().0).max().unwrap_or(0);
-        candidates.retain(|(.., offer)| offer.height().0 >= newest.saturating_sub(self.window_blocks));
+        let newest = candidates
+            .iter()
+            .map(|(.., offer)| offer.height().0)
+            .max()
+            .unwrap_or(0);
+        candidates
+            .retain(|(.., offer)| offer.height().0 >= newest.saturating_sub(self.window_blocks));
         candidates
     }
 
@@ -297,17 +375,35 @@ impl<P: Copy + Ord> Offers<P> {
         candidates.retain(|(.., offer)| offer.chunks() <= limit);
         let contents: BTreeSet<Hash> = candidates.iter().map(|(_, content, _)| *content).collect();
         let worth = |content: &Hash| {
-            let sources = candidates.iter().filter(|(_, offered, _)| offered == content);
-            (sources.count(), Hash::derive("mesh30k snapshot choice v1", &[&self.seed.to_be_bytes(), &content.0]))
+            let sources = candidates
+                .iter()
+                .filter(|(_, offered, _)| offered == content);
+            (
+                sources.count(),
+                Hash::derive(
+                    "mesh30k snapshot choice v1",
+                    &[&self.seed.to_be_bytes(), &content.0],
+                ),
+            )
         };
         let best = contents.into_iter().max_by_key(worth)?;
-        Some((best, candidates.iter().find(|(_, content, _)| *content == best)?.2))
+        Some((
+            best,
+            candidates
+                .iter()
+                .find(|(_, content, _)| *content == best)?
+                .2,
+        ))
     }
 }
 
 /// Returns the number of chunks above which a snapshot is implausible, given the `recent` offers.
 fn chunks_max<P>(recent: &[(P, Hash, &Offer)]) -> usize {
-    recent.iter().map(|(.., offer)| offer.chunks().saturating_mul(SIZE_RATIO_MAX)).min().unwrap_or(usize::MAX)
+    recent
+        .iter()
+        .map(|(.., offer)| offer.chunks().saturating_mul(SIZE_RATIO_MAX))
+        .min()
+        .unwrap_or(usize::MAX)
 }
 
 impl PeerState {

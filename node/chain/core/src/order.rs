@@ -14,11 +14,18 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before the same block is proposed again.
 const ORDER_PAUSE: Duration = Duration::from_millis(100);
 
-/// Proposes a block to Raft and retries until it is committed or this validator is no longer the leader of `term`.
+/// Proposes a block to Raft and retries until it is committed or this validator is no longer the
+/// leader of `term`.
 ///
-/// Every retry must use the same block: signing another block for this height and term would be equivocation, even if
-/// Raft reported that the first proposal failed. If the block is committed twice, the second entry is a no-op.
-pub async fn order<RT: AsyncRuntime>(group: Group<RT>, shared: Arc<SharedCore>, block: Bytes, term: u64) {
+/// Every retry must use the same block: signing another block for this height and term would be
+/// equivocation, even if Raft reported that the first proposal failed. If the block is committed
+/// twice, the second entry is a no-op.
+pub async fn order<RT: AsyncRuntime>(
+    group: Group<RT>,
+    shared: Arc<SharedCore>,
+    block: Bytes,
+    term: u64,
+) {
     loop {
         match RaftConfig::<RT>::timeout(ORDER_TIMEOUT, group.propose(block.clone())).await {
             Ok(Ok(_) | Err(ProposeError::Stopped)) => break,

@@ -3,7 +3,8 @@
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Height, TimeMs};
 
-/// Number of rebroadcasts without a new block before the backoff starts. They cover a leader failover.
+/// Number of rebroadcasts without a new block before the backoff starts. They cover a leader
+/// failover.
 const PROMPT_REBROADCASTS: u32 = 8;
 /// Delay between the later rebroadcasts.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
@@ -23,17 +24,25 @@ impl RebroadcastTimer {
         !self.is_backing_off(tip) || now >= self.next_at
     }
 
-    /// Returns whether the chain seems stalled. The last leader is then useless, and the next rebroadcast is far off,
-    /// so a new transaction should go to all validators.
+    /// Returns whether the chain seems stalled. The last leader is then useless, and the next
+    /// rebroadcast is far off, so a new transaction should go to all validators.
     pub fn is_backing_off(&self, tip: Height) -> bool {
         tip == self.tip && self.sent >= PROMPT_REBROADCASTS
     }
 
     /// Records a rebroadcast.
     pub fn on_sent(&mut self, now: TimeMs, tip: Height) {
-        let sent = if tip == self.tip { self.sent.saturating_add(1) } else { 1 };
+        let sent = if tip == self.tip {
+            self.sent.saturating_add(1)
+        } else {
+            1
+        };
         let pause_ms = BACKOFF.delay_ms(sent.saturating_sub(PROMPT_REBROADCASTS));
-        *self = Self { tip, sent, next_at: now.plus_ms(pause_ms) };
+        *self = Self {
+            tip,
+            sent,
+            next_at: now.plus_ms(pause_ms),
+        };
     }
 }
 

@@ -1,7 +1,9 @@
-//! Retransmission of an ordinary node's transactions: each one goes to more peers and waits longer with every attempt.
+//! Retransmission of an ordinary node's transactions: each one goes to more peers and waits longer
+//! with every attempt.
 //!
-//! If a transaction becomes final only after a resend, later ones go first to the hub that delivered it. A slow block
-//! has the same effect, so this changes only the order of hubs for transactions, and not the hub that is polled.
+//! If a transaction becomes final only after a resend, later ones go first to the hub that
+//! delivered it. A slow block has the same effect, so this changes only the order of hubs for
+//! transactions, and not the hub that is polled.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +33,8 @@ struct Pending<H> {
     next_resend: TimeMs,
 }
 
-/// Schedules the resends of pending transactions. `K` identifies a transaction, and `H` a hub. All times are monotonic.
+/// Schedules the resends of pending transactions. `K` identifies a transaction, and `H` a hub. All
+/// times are monotonic.
 #[derive(Clone, Debug)]
 pub struct ResendSchedule<K, H> {
     pending: BTreeMap<K, Pending<H>>,
@@ -42,7 +45,11 @@ pub struct ResendSchedule<K, H> {
 
 impl<K, H> Default for ResendSchedule<K, H> {
     fn default() -> Self {
-        Self { pending: BTreeMap::new(), preferred: None, was_stalled: false }
+        Self {
+            pending: BTreeMap::new(),
+            preferred: None,
+            was_stalled: false,
+        }
     }
 }
 
@@ -54,20 +61,29 @@ impl<K: Copy + Ord, H: Copy + Eq> ResendSchedule<K, H> {
         hubs
     }
 
-    /// Records that a transaction was sent to the first hub. A known transaction keeps its schedule.
+    /// Records that a transaction was sent to the first hub. A known transaction keeps its
+    /// schedule.
     pub fn on_sent(&mut self, now: TimeMs, key: K, hub: Option<H>) {
-        self.pending.entry(key).or_insert(Pending { hub, resends: 0, next_resend: now.plus_ms(RESEND_MS) });
+        self.pending.entry(key).or_insert(Pending {
+            hub,
+            resends: 0,
+            next_resend: now.plus_ms(RESEND_MS),
+        });
     }
 
-    /// Forgets the transactions for which `is_pending` returns `false`. If the first of the connected `hubs` did not
-    /// deliver one of them, prefers the hub that did.
+    /// Forgets the transactions for which `is_pending` returns `false`. If the first of the
+    /// connected `hubs` did not deliver one of them, prefers the hub that did.
     pub fn retain(&mut self, hubs: Vec<H>, is_pending: impl Fn(&K) -> bool) {
         let hubs = self.order(hubs);
         self.pending.retain(|key, pending| {
             let stays = is_pending(key);
-            // The first resend went to the second hub, and the next one added the rest. Later ones went to validators.
+            // The first resend went to the second hub, and the next one added the rest. Later ones
+            // went to validators.
             if !stays && matches!(pending.resends, 1 | 2) && pending.hub.as_ref() == hubs.first() {
-                self.preferred = hubs.get(pending.resends as usize).copied().or(self.preferred);
+                self.preferred = hubs
+                    .get(pending.resends as usize)
+                    .copied()
+                    .or(self.preferred);
             }
             stays
         });
@@ -75,17 +91,27 @@ impl<K: Copy + Ord, H: Copy + Eq> ResendSchedule<K, H> {
 
     /// Returns up to `limit` transactions to send again now.
     ///
-    /// Validators are not tried while the chain `is_stalled`, because all nodes would connect to them when they are
-    /// weakest. When a stall ends, everything is due, because the hubs may have restarted.
+    /// Validators are not tried while the chain `is_stalled`, because all nodes would connect to
+    /// them when they are weakest. When a stall ends, everything is due, because the hubs may have
+    /// restarted.
     pub fn due(&mut self, now: TimeMs, is_stalled: bool, limit: usize) -> Vec<(Recipients, K)> {
         if std::mem::replace(&mut self.was_stalled, is_stalled) && !is_stalled {
             for pending in self.pending.values_mut() {
                 // The stall delayed the transaction, so its hub is not blamed.
-                *pending = Pending { hub: None, resends: pending.resends.min(1), next_resend: now };
+                *pending = Pending {
+                    hub: None,
+                    resends: pending.resends.min(1),
+                    next_resend: now,
+                };
             }
         }
         let mut chosen = Vec::new();
-        for (key, pending) in self.pending.iter_mut().filter(|(_, it)| it.next_resend <= now).take(limit) {
+        for (key, pending) in self
+            .pending
+            .iter_mut()
+            .filter(|(_, it)| it.next_resend <= now)
+            .take(limit)
+        {
             let recipients = match pending.resends {
                 0 => Recipients::NextHub,
                 2.. if !is_stalled => Recipients::HubsAndValidators,
@@ -104,20 +130,26 @@ mod tests {
     use super::Recipients::{AllHubs, HubsAndValidators, NextHub};
     use super::*;
 
-    /// Returns the second and the recipients of each resend of one transaction that is never included.
+    /// Returns the second and the recipients of each resend of one transaction that is never
+    /// included.
     fn resends(end_s: u64, is_stalled: impl Fn(u64) -> bool) -> Vec<(u64, Recipients)> {
         let mut schedule = ResendSchedule::default();
         let mut sent = Vec::new();
         for second in 0..end_s {
             let now = TimeMs(second * 1_000);
             schedule.on_sent(now, 'a', Some(1));
-            sent.extend(schedule.due(now, is_stalled(second), 9).into_iter().map(|(to, _)| (second, to)));
+            sent.extend(
+                schedule
+                    .due(now, is_stalled(second), 9)
+                    .into_iter()
+                    .map(|(to, _)| (second, to)),
+            );
         }
         sent
     }
 
-    /// Sends four transactions in sequence through hubs 1 to 4. Returns the seconds until each reached a hub that
-    /// `forwards` it.
+    /// Sends four transactions in sequence through hubs 1 to 4. Returns the seconds until each
+    /// reached a hub that `forwards` it.
     fn delays_s(forwards: impl Fn(u64, u8) -> bool) -> Vec<u64> {
         let mut schedule = ResendSchedule::default();
         let connected = || vec![1, 2, 3, 4];
@@ -129,7 +161,11 @@ mod tests {
             while !reached.iter().any(|hub| forwards(key, *hub)) {
                 delay_s += 1;
                 for (to, _) in schedule.due(TimeMs(key * 60_000 + delay_s * 1_000), false, 9) {
-                    reached = if to == NextHub { &hubs[1..2] } else { &hubs[..] };
+                    reached = if to == NextHub {
+                        &hubs[1..2]
+                    } else {
+                        &hubs[..]
+                    };
                 }
             }
             schedule.retain(connected(), |_| false);
@@ -143,7 +179,11 @@ mod tests {
         assert_eq!(delays_s(|_, hub| hub != 1), [1, 0, 0, 0]);
         assert_eq!(delays_s(|_, hub| hub > 2), [3, 0, 0, 0]);
         assert_eq!(delays_s(|_, hub| hub == 4), [3, 1, 0, 0]);
-        assert_eq!(delays_s(|key, hub| hub != if key < 2 { 1 } else { 2 }), [1, 0, 1, 0], "the censor changes");
+        assert_eq!(
+            delays_s(|key, hub| hub != if key < 2 { 1 } else { 2 }),
+            [1, 0, 1, 0],
+            "the censor changes"
+        );
     }
 
     #[test]
@@ -158,7 +198,11 @@ mod tests {
             schedule.retain(connected(), |key| *key > included);
             assert_eq!(schedule.order(connected()), [2, 3, 1]);
         }
-        assert_eq!(schedule.order(vec![1, 3]), [1, 3], "the preferred hub has disconnected");
+        assert_eq!(
+            schedule.order(vec![1, 3]),
+            [1, 3],
+            "the preferred hub has disconnected"
+        );
     }
 
     #[test]
@@ -173,14 +217,22 @@ mod tests {
 
     #[test]
     fn censored_transaction_reaches_all_hubs_and_then_validators() {
-        let expected = [(1, NextHub), (3, AllHubs), (7, HubsAndValidators), (15, HubsAndValidators)];
+        let expected = [
+            (1, NextHub),
+            (3, AllHubs),
+            (7, HubsAndValidators),
+            (15, HubsAndValidators),
+        ];
         assert_eq!(resends(30, |_| false), expected);
     }
 
     #[test]
     fn stall_spares_validators_and_its_end_triggers_resend() {
         let sent = resends(601, |second| second < 600);
-        assert!(sent.len() <= 600 / 20 && sent.iter().all(|(_, to)| *to != HubsAndValidators), "{sent:?}");
+        assert!(
+            sent.len() <= 600 / 20 && sent.iter().all(|(_, to)| *to != HubsAndValidators),
+            "{sent:?}"
+        );
         assert_eq!(sent.last(), Some(&(600, AllHubs)));
     }
 

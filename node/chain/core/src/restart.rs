@@ -1,13 +1,13 @@
-//! Chain recovery: the operators' restart command, which resumes a chain after a halt or the loss of a majority of
-//! validators.
+//! Chain recovery: the operators' restart command, which resumes a chain after a halt or the loss
+//! of a majority of validators.
 //!
-//! This module defines what the operators sign and what a node checks before applying it. The command names the last
-//! final block (the base) and includes its certificate. Operators therefore decide whether the chain continues, but
-//! cannot choose its state.
+//! This module defines what the operators sign and what a node checks before applying it. The
+//! command names the last final block (the base) and includes its certificate. Operators therefore
+//! decide whether the chain continues, but cannot choose its state.
 //!
-//! The command also contains signed recovery statements from enough validators to guarantee two things. First, no more
-//! blocks can be certified in the old round. Second, every block certified in that round is known to at least one of
-//! those validators.
+//! The command also contains signed recovery statements from enough validators to guarantee two
+//! things. First, no more blocks can be certified in the old round. Second, every block certified
+//! in that round is known to at least one of those validators.
 
 mod statement;
 mod tail;
@@ -22,7 +22,9 @@ use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::operators_proof::OperatorsProof;
 use mesh30k_ledger::signing::{ChainContext, KeyedSignature};
 use mesh30k_ledger::types::{ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs};
-use mesh30k_ledger::validator_set_change::{BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange};
+use mesh30k_ledger::validator_set_change::{
+    BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,15 +42,15 @@ pub struct Restart {
     pub context: ChainContext,
     /// The certificate of the base block: the final block from which the chain continues.
     pub base: Certificate,
-    /// The retained blocks. These are above the base and may be final according to the statements. Receipts for their
-    /// transactions use this list as proof of finality.
+    /// The retained blocks. These are above the base and may be final according to the statements.
+    /// Receipts for their transactions use this list as proof of finality.
     pub retained: Vec<BlockResult>,
     /// The new epoch. It is incremented if the validator set changes, and unchanged otherwise.
     pub epoch: Epoch,
     /// The new round, one above the previous round. Rounds never repeat.
     pub round: Round,
-    /// A new chain id, or `None` to keep the current id. A new id is required if conflicting blocks became final, or if
-    /// enough validators equivocated to cause a fork.
+    /// A new chain id, or `None` to keep the current id. A new id is required if conflicting blocks
+    /// became final, or if enough validators equivocated to cause a fork.
     pub new_chain: Option<ChainId>,
     /// The new validator set, a subset of the old one.
     pub validators: ValidatorSet,
@@ -75,8 +77,8 @@ pub struct RestartContext<'a> {
     pub tip: FinalTip,
     /// The validator set for the next block.
     pub validators: &'a ValidatorSet,
-    /// The validator set that certified the command's base block. It differs from `validators` if that block ended its
-    /// epoch.
+    /// The validator set that certified the command's base block. It differs from `validators` if
+    /// that block ended its epoch.
     pub certifiers: &'a ValidatorSet,
     pub at: (Epoch, Round),
     /// The cause of the halt, if the node has halted.
@@ -94,35 +96,56 @@ pub enum RestartRefused {
     #[error("restart refused: the command expired at {valid_until}; the current time is {now}")]
     Expired { valid_until: TimeMs, now: TimeMs },
     /// The proof of the operators does not hold for the base block.
-    #[error("restart refused: the command does not prove who the operators were at block {base}; build it again")]
+    #[error(
+        "restart refused: the command does not prove who the operators were at block {base}; build \
+         it again"
+    )]
     UnprovenOperators { base: Height },
     /// Too few operators signed.
-    #[error("restart refused: the command has {valid} valid operator signatures, but {threshold} are required")]
+    #[error(
+        "restart refused: the command has {valid} valid operator signatures, but {threshold} are \
+         required"
+    )]
     TooFewOperators { valid: usize, threshold: u8 },
     /// The base certificate is invalid.
-    #[error("restart refused: the certificate of block {height} is not valid for this node's validator set")]
+    #[error(
+        "restart refused: the certificate of block {height} is not valid for this node's validator \
+         set"
+    )]
     BadCertificate { height: Height },
     /// The command would revert a final block.
     #[error(
-        "restart refused: the command starts at block {base}, but block {own} is already final on this node; \
-         only a new chain may start at a lower block"
+        "restart refused: the command starts at block {base}, but block {own} is already final on \
+         this node; only a new chain may start at a lower block"
     )]
     RevertsFinalBlock { base: Height, own: Height },
     /// This node has not reached the base block.
     #[error(
-        "restart refused: the command starts at block {base}, but this node is only at block {own} and the \
-         statements do not contain the blocks in between; sync them first"
+        "restart refused: the command starts at block {base}, but this node is only at block {own} \
+         and the statements do not contain the blocks in between; sync them first"
     )]
     NotReached { base: Height, own: Height },
     /// The base block differs from the block that is final on this node.
-    #[error("restart refused: the command names {found} as block {base}, but {own} is final on this node")]
-    OtherBlock { base: Height, found: Hash, own: Hash },
+    #[error(
+        "restart refused: the command names {found} as block {base}, but {own} is final on this \
+         node"
+    )]
+    OtherBlock {
+        base: Height,
+        found: Hash,
+        own: Hash,
+    },
     /// The epoch or round is not the expected next one.
     #[error(
         "restart refused: the command specifies epoch {epoch}, round {round}; expected epoch \
          {expected_epoch}, round {expected_round}"
     )]
-    Sequence { epoch: Epoch, round: Round, expected_epoch: Epoch, expected_round: Round },
+    Sequence {
+        epoch: Epoch,
+        round: Round,
+        expected_epoch: Epoch,
+        expected_round: Round,
+    },
     /// The command sets a new chain id when it must not, or omits a required one.
     #[error("restart refused: after this halt the chain {}", if *.needed { "needs a new id" } else { "must keep its id" })]
     ChainName {
@@ -131,36 +154,55 @@ pub enum RestartRefused {
     },
     /// The command contains too few validator statements.
     #[error(
-        "restart refused: the command contains valid statements from {found} validators of the old set, but \
-         {needed} are required; with fewer, a final block could be missed"
+        "restart refused: the command contains valid statements from {found} validators of the old \
+         set, but {needed} are required; with fewer, a final block could be missed"
     )]
     TooFewStatements { found: usize, needed: usize },
     /// A statement reports a final block above the base.
-    #[error("restart refused: the command starts at block {base}, but its statements show that block {known} is final")]
+    #[error(
+        "restart refused: the command starts at block {base}, but its statements show that block \
+         {known} is final"
+    )]
     NotHighest { base: Height, known: Height },
     /// Two different results may be final at the same height.
     #[error(
-        "restart refused: the statements allow two different final results for block {height}; add a \
-         statement from another validator"
+        "restart refused: the statements allow two different final results for block {height}; add \
+         a statement from another validator"
     )]
     Divided { height: Height },
     /// The list of retained blocks does not match the statements.
     #[error(
-        "restart refused: the {named} blocks that the command retains above block {base} differ from the \
-         {kept} that its statements require"
+        "restart refused: the {named} blocks that the command retains above block {base} differ \
+         from the {kept} that its statements require"
     )]
-    Stays { base: Height, named: usize, kept: usize },
-    /// A retained block has a timestamp in the future, so the chain could not continue before that time.
+    Stays {
+        base: Height,
+        named: usize,
+        kept: usize,
+    },
+    /// A retained block has a timestamp in the future, so the chain could not continue before that
+    /// time.
     #[error(
-        "restart refused: the statement of validator {voter} retains block {height} with timestamp {time}, but the \
-         current time is {now}; check this node's clock, or build the command without that statement"
+        "restart refused: the statement of validator {voter} retains block {height} with timestamp \
+         {time}, but the current time is {now}; check this node's clock, or build the command \
+         without that statement"
     )]
-    FutureBlock { voter: NodeId, height: Height, time: TimeMs, now: TimeMs },
+    FutureBlock {
+        voter: NodeId,
+        height: Height,
+        time: TimeMs,
+        now: TimeMs,
+    },
     /// The new validator set is invalid.
-    #[error("restart refused: the new validator set is empty, unsorted or contains a duplicate key")]
+    #[error(
+        "restart refused: the new validator set is empty, unsorted or contains a duplicate key"
+    )]
     Validators,
     /// The new validator set is not a subset of the old one.
-    #[error("restart refused: the command seats node {0} or changes its key; add validators by vote after the restart")]
+    #[error(
+        "restart refused: the command seats node {0} or changes its key; add validators by vote \
+         after the restart"
+    )]
     NewValidator(NodeId),
 }
 
@@ -168,7 +210,8 @@ impl Restart {
     /// Builds a restart command that continues from the highest final block in the statements.
     ///
     /// # Errors
-    /// Fails if there are no statements, or if two conflicting results may be final at the same height.
+    /// Fails if there are no statements, or if two conflicting results may be final at the same
+    /// height.
     pub fn compose(
         context: ChainContext,
         statements: Vec<SignedStatement>,
@@ -187,11 +230,21 @@ impl Restart {
         let round = Round(at.1.0.saturating_add(1));
         let kept = tail::kept(&statements, &base, old.len(), old.quorum());
         let retained = results(&kept.map_err(|height| RestartRefused::Divided { height })?);
-        Ok(Self { context, base, retained, epoch, round, new_chain: None, validators, statements, valid_until })
+        Ok(Self {
+            context,
+            base,
+            retained,
+            epoch,
+            round,
+            new_chain: None,
+            validators,
+            statements,
+            valid_until,
+        })
     }
 
-    /// Returns the compact form of the command, in which the statements are replaced by their hash. This form is small
-    /// enough to include in every finality proof.
+    /// Returns the compact form of the command, in which the statements are replaced by their hash.
+    /// This form is small enough to include in every finality proof.
     pub fn terms(&self) -> RestartTerms {
         RestartTerms {
             context: self.context,
@@ -201,47 +254,69 @@ impl Restart {
             round: self.round,
             new_chain: self.new_chain,
             validators: self.validators.clone(),
-            statements: Hash::derive("mesh30k restart statements v1", &[&encode(&self.statements)]),
+            statements: Hash::derive(
+                "mesh30k restart statements v1",
+                &[&encode(&self.statements)],
+            ),
             valid_until: self.valid_until,
         }
     }
 
-    /// Returns the hash that operators sign. It covers the whole command, including the hash of the statements.
+    /// Returns the hash that operators sign. It covers the whole command, including the hash of the
+    /// statements.
     pub fn signing_hash(&self) -> Hash {
         self.terms().signing_hash()
     }
 
     /// Returns the blocks up to the base that a node lacks. `tip` is its last final block.
-    pub(crate) fn lacking(&self, tip: (Height, Hash)) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
+    pub(crate) fn lacking(
+        &self,
+        tip: (Height, Hash),
+    ) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
         let base = self.base.height;
         let own = tip.0;
         if base <= own {
             return Ok(Vec::new());
         }
-        tail::lacking(&self.statements, tip, &self.base).ok_or(RestartRefused::NotReached { base, own })
+        tail::lacking(&self.statements, tip, &self.base)
+            .ok_or(RestartRefused::NotReached { base, own })
     }
 
     /// Signs the command with one operator's key. Operators sign separately and offline.
     pub fn sign(&self, key: &SecretKey) -> KeyedSignature {
-        KeyedSignature { key: key.public(), signature: key.sign(self.signing_hash().as_bytes()) }
+        KeyedSignature {
+            key: key.public(),
+            signature: key.sign(self.signing_hash().as_bytes()),
+        }
     }
 }
 
 impl SignedRestart {
-    /// Validates the command for this node and returns the blocks to finalise. These are the missing blocks up to the
-    /// base, followed by the retained blocks.
+    /// Validates the command for this node and returns the blocks to finalise. These are the
+    /// missing blocks up to the base, followed by the retained blocks.
     ///
     /// # Errors
     /// Returns the first check that fails. Nothing is modified.
-    pub fn check(&self, node: &RestartContext<'_>) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
+    pub fn check(
+        &self,
+        node: &RestartContext<'_>,
+    ) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
         let order = &self.command;
         if order.context != *node.context {
-            return Err(RestartRefused::OtherChain { found: order.context.chain, own: node.context.chain });
+            return Err(RestartRefused::OtherChain {
+                found: order.context.chain,
+                own: node.context.chain,
+            });
         }
         if order.valid_until < node.now {
-            return Err(RestartRefused::Expired { valid_until: order.valid_until, now: node.now });
+            return Err(RestartRefused::Expired {
+                valid_until: order.valid_until,
+                now: node.now,
+            });
         }
-        let unproven = RestartRefused::UnprovenOperators { base: order.base.height };
+        let unproven = RestartRefused::UnprovenOperators {
+            base: order.base.height,
+        };
         let operators = self.operators.verify(&order.base).ok_or(unproven)?;
         let valid = self.valid(operators).len();
         let threshold = operators.threshold;
@@ -249,13 +324,20 @@ impl SignedRestart {
             return Err(RestartRefused::TooFewOperators { valid, threshold });
         }
         let height = order.base.height;
-        order.base.verify(node.certifiers, node.context).map_err(|_| RestartRefused::BadCertificate { height })?;
+        order
+            .base
+            .verify(node.certifiers, node.context)
+            .map_err(|_| RestartRefused::BadCertificate { height })?;
         self.check_sequence(node)?;
         let kept = self.kept(node)?;
         if results(&kept) != order.retained {
             let base = height;
             let named = order.retained.len();
-            return Err(RestartRefused::Stays { base, named, kept: kept.len() });
+            return Err(RestartRefused::Stays {
+                base,
+                named,
+                kept: kept.len(),
+            });
         }
         check_times(node, &kept)?;
         self.check_base(node, &kept)?;
@@ -264,8 +346,8 @@ impl SignedRestart {
         Ok(blocks)
     }
 
-    /// Returns the retained blocks above the base. After a fork no blocks are retained, because the operators have
-    /// chosen one branch for the new chain.
+    /// Returns the retained blocks above the base. After a fork no blocks are retained, because the
+    /// operators have chosen one branch for the new chain.
     fn kept(&self, node: &RestartContext<'_>) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
         if needs_new_chain(node.halted) {
             return Ok(Vec::new());
@@ -274,14 +356,26 @@ impl SignedRestart {
             let said = &one.statement;
             (said.context, said.epoch, said.round) == (*node.context, node.at.0, node.at.1)
         };
-        let valid = self.command.statements.iter().filter(in_place).filter(|one| one.is_signed_in(node.validators));
-        let found = valid.map(|one| one.statement.node).collect::<BTreeSet<_>>().len();
+        let valid = self
+            .command
+            .statements
+            .iter()
+            .filter(in_place)
+            .filter(|one| one.is_signed_in(node.validators));
+        let found = valid
+            .map(|one| one.statement.node)
+            .collect::<BTreeSet<_>>()
+            .len();
         let needed = statements_needed(node.validators);
         if found < needed || found < self.command.statements.len() {
             return Err(RestartRefused::TooFewStatements { found, needed });
         }
         let base = self.command.base.height;
-        let finals = self.command.statements.iter().map(|one| one.statement.last_final.height);
+        let finals = self
+            .command
+            .statements
+            .iter()
+            .map(|one| one.statement.last_final.height);
         if let Some(known) = finals.max().filter(|known| *known > base) {
             return Err(RestartRefused::NotHighest { base, known });
         }
@@ -294,12 +388,21 @@ impl SignedRestart {
     /// Returns the valid signatures of distinct operators, sorted by key.
     fn valid(&self, operators: &Operators) -> Vec<KeyedSignature> {
         let message = self.command.signing_hash();
-        let known = self.signatures.iter().take(MAX_SIGNATURES).filter(|one| operators.keys.contains(&one.key));
+        let known = self
+            .signatures
+            .iter()
+            .take(MAX_SIGNATURES)
+            .filter(|one| operators.keys.contains(&one.key));
         let valid = known.filter(|one| verify(&one.key, message.as_bytes(), &one.signature));
-        valid.map(|one| (one.key, *one)).collect::<BTreeMap<_, _>>().into_values().collect()
+        valid
+            .map(|one| (one.key, *one))
+            .collect::<BTreeMap<_, _>>()
+            .into_values()
+            .collect()
     }
 
-    /// Converts the command to a validator-set change. Other nodes need only the genesis to verify it.
+    /// Converts the command to a validator-set change. Other nodes need only the genesis to verify
+    /// it.
     pub fn handover(&self) -> ValidatorSetChange {
         ValidatorSetChange::Restart(SignedRestartTerms {
             terms: self.command.terms(),
@@ -308,18 +411,29 @@ impl SignedRestart {
         })
     }
 
-    fn check_base(&self, node: &RestartContext<'_>, kept: &[(Block, Certificate)]) -> Result<(), RestartRefused> {
+    fn check_base(
+        &self,
+        node: &RestartContext<'_>,
+        kept: &[(Block, Certificate)],
+    ) -> Result<(), RestartRefused> {
         let base = self.command.base.height;
         let own = node.tip.height;
         let forked = needs_new_chain(node.halted);
-        // The node may be above the base: it may have applied part of this command, or received the certificate of a
-        // retained block.
-        let here = kept.iter().find(|(block, _)| block.header.height == own).map(|(block, _)| block.id());
+        // The node may be above the base: it may have applied part of this command, or received the
+        // certificate of a retained block.
+        let here = kept
+            .iter()
+            .find(|(block, _)| block.header.height == own)
+            .map(|(block, _)| block.id());
         if base < own && !forked && here != Some(node.tip.block) {
             return Err(RestartRefused::RevertsFinalBlock { base, own });
         }
         if base == own && !forked && self.command.base.block != node.tip.block {
-            return Err(RestartRefused::OtherBlock { base, found: self.command.base.block, own: node.tip.block });
+            return Err(RestartRefused::OtherBlock {
+                base,
+                found: self.command.base.block,
+                own: node.tip.block,
+            });
         }
         Ok(())
     }
@@ -327,7 +441,9 @@ impl SignedRestart {
     fn check_sequence(&self, node: &RestartContext<'_>) -> Result<(), RestartRefused> {
         let order = &self.command;
         let needed = needs_new_chain(node.halted);
-        let renamed = order.new_chain.is_some_and(|name| name != node.context.chain);
+        let renamed = order
+            .new_chain
+            .is_some_and(|name| name != node.context.chain);
         if needed != renamed || (order.new_chain.is_some() && !renamed) {
             return Err(RestartRefused::ChainName { needed });
         }
@@ -344,32 +460,56 @@ impl SignedRestart {
         if (order.epoch, order.round) != (expected_epoch, expected_round) {
             let epoch = order.epoch;
             let round = order.round;
-            return Err(RestartRefused::Sequence { epoch, round, expected_epoch, expected_round });
+            return Err(RestartRefused::Sequence {
+                epoch,
+                round,
+                expected_epoch,
+                expected_round,
+            });
         }
         Ok(())
     }
 }
 
-/// Refuses blocks from the future. A Byzantine validator's statement alone is enough to retain a block.
-fn check_times(node: &RestartContext<'_>, kept: &[(Block, Certificate)]) -> Result<(), RestartRefused> {
+/// Refuses blocks from the future. A Byzantine validator's statement alone is enough to retain a
+/// block.
+fn check_times(
+    node: &RestartContext<'_>,
+    kept: &[(Block, Certificate)],
+) -> Result<(), RestartRefused> {
     let latest = latest_block_time(node.now, node.tip.time);
-    let Some((block, votes)) = kept.iter().find(|(block, _)| block.header.time > latest) else { return Ok(()) };
-    let voter = votes.signatures.first().map_or(block.header.proposer, |signed| signed.node);
-    Err(RestartRefused::FutureBlock { voter, height: block.header.height, time: block.header.time, now: node.now })
+    let Some((block, votes)) = kept.iter().find(|(block, _)| block.header.time > latest) else {
+        return Ok(());
+    };
+    let voter = votes
+        .signatures
+        .first()
+        .map_or(block.header.proposer, |signed| signed.node);
+    Err(RestartRefused::FutureBlock {
+        voter,
+        height: block.header.height,
+        time: block.header.time,
+        now: node.now,
+    })
 }
 
 fn results(kept: &[(Block, Certificate)]) -> Vec<BlockResult> {
-    kept.iter().map(|(_, certificate)| BlockResult::of(certificate)).collect()
+    kept.iter()
+        .map(|(_, certificate)| BlockResult::of(certificate))
+        .collect()
 }
 
-/// Returns the minimum number of statements. A validator stops voting once it signs a statement. With this many
-/// statements, the remaining validators cannot form a quorum.
+/// Returns the minimum number of statements. A validator stops voting once it signs a statement.
+/// With this many statements, the remaining validators cannot form a quorum.
 fn statements_needed(validators: &ValidatorSet) -> usize {
     (validators.len() + 1).saturating_sub(validators.quorum())
 }
 
 const fn needs_new_chain(halted: Option<HaltCause>) -> bool {
-    matches!(halted, Some(HaltCause::ConflictingFinals | HaltCause::TooManyOffenders))
+    matches!(
+        halted,
+        Some(HaltCause::ConflictingFinals | HaltCause::TooManyOffenders)
+    )
 }
 
 #[cfg(test)]

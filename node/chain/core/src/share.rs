@@ -1,5 +1,5 @@
-//! The unit of fairness. In a private mesh, limits on transactions, state and history apply to each share. A public
-//! network uses shares only for the history that a node keeps.
+//! The unit of fairness. In a private mesh, limits on transactions, state and history apply to each
+//! share. A public network uses shares only for the history that a node keeps.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,8 @@ use mesh30k_ledger::types::AccountId;
 pub enum Share {
     /// A member of a private mesh, or an account whose history a node of a public network keeps.
     Member(AccountId),
-    /// Temporary members have one together, because their token lets them join again with a new account.
+    /// Temporary members have one together, because their token lets them join again with a new
+    /// account.
     Temporary,
     /// All other accounts of a public network have one together, because anyone can create more.
     Strangers,
@@ -21,13 +22,24 @@ pub enum Share {
 
 impl Share {
     /// Returns the share of `account`, or `None` unless it is a plain member.
-    pub fn of_plain_member(state: &dyn StateRead, account: &AccountId) -> Result<Option<Self>, StateError> {
-        let Some(node) = query::node_of_account(state, account)? else { return Ok(None) };
-        let Some(member) = query::member(state, node)? else { return Ok(None) };
+    pub fn of_plain_member(
+        state: &dyn StateRead,
+        account: &AccountId,
+    ) -> Result<Option<Self>, StateError> {
+        let Some(node) = query::node_of_account(state, account)? else {
+            return Ok(None);
+        };
+        let Some(member) = query::member(state, node)? else {
+            return Ok(None);
+        };
         if query::operators(state)?.keys.contains(&member.account_key) {
             return Ok(None);
         }
-        Ok(Some(if member.is_temporary { Self::Temporary } else { Self::Member(*account) }))
+        Ok(Some(if member.is_temporary {
+            Self::Temporary
+        } else {
+            Self::Member(*account)
+        }))
     }
 }
 
@@ -55,7 +67,9 @@ pub(crate) enum Shares {
 impl Shares {
     /// Reads the shares of a private mesh.
     pub(crate) fn read(state: &dyn StateRead) -> Result<Self, StateError> {
-        Ok(Self::Members { temporary: query::temporary_accounts(state)? })
+        Ok(Self::Members {
+            temporary: query::temporary_accounts(state)?,
+        })
     }
 
     pub(crate) fn of(&self, account: AccountId) -> Share {

@@ -21,7 +21,10 @@ impl SignatureCache {
     fn name(key: &PublicKey, message: &Hash, signature: &Signature) -> Hash {
         // This hash never leaves the process, so it needs no domain separation.
         let mut bytes = [0; 128];
-        for (to, from) in bytes.iter_mut().zip(key.0.iter().chain(message.as_bytes()).chain(&signature.0)) {
+        for (to, from) in bytes
+            .iter_mut()
+            .zip(key.0.iter().chain(message.as_bytes()).chain(&signature.0))
+        {
             *to = *from;
         }
         Hash::of(&bytes)
@@ -54,14 +57,25 @@ impl SignatureOracle for SignatureCache {
     }
 
     fn first_invalid(&self, items: &[(PublicKey, Hash, Signature)]) -> Option<usize> {
-        let names: Vec<Hash> = items.iter().map(|(key, message, sig)| Self::name(key, message, sig)).collect();
-        let unknown: Vec<usize> =
-            (0..items.len()).filter(|index| !names.get(*index).is_some_and(|n| self.knows(n))).collect();
-        let fresh: Vec<_> = unknown.iter().filter_map(|index| items.get(*index).copied()).collect();
+        let names: Vec<Hash> = items
+            .iter()
+            .map(|(key, message, sig)| Self::name(key, message, sig))
+            .collect();
+        let unknown: Vec<usize> = (0..items.len())
+            .filter(|index| !names.get(*index).is_some_and(|n| self.knows(n)))
+            .collect();
+        let fresh: Vec<_> = unknown
+            .iter()
+            .filter_map(|index| items.get(*index).copied())
+            .collect();
         if let Some(bad) = self.keys.first_invalid(&fresh) {
             return unknown.get(bad).copied();
         }
-        self.remember(unknown.iter().filter_map(|index| names.get(*index).copied()));
+        self.remember(
+            unknown
+                .iter()
+                .filter_map(|index| names.get(*index).copied()),
+        );
         None
     }
 }

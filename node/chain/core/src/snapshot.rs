@@ -44,7 +44,9 @@ pub enum SnapshotFailed {
 impl SnapshotView<'_> {
     /// Returns the chunk at `index` in the manifest, or `None` if the index is out of range.
     pub fn chunk(&self, index: usize) -> Result<Option<Vec<u8>>, SnapshotFailed> {
-        let Some(start) = self.starts.get(index) else { return Ok(None) };
+        let Some(start) = self.starts.get(index) else {
+            return Ok(None);
+        };
         let mut chunker = Chunker::new();
         let mut first = None;
         walk(self.scan, start, |key, value| {
@@ -65,7 +67,9 @@ fn walk(
     let mut from = start.to_vec();
     loop {
         let page = scan(&from, ScanLimit::entries(STATE_PAGE))?;
-        let Some((last, _)) = page.last() else { return Ok(()) };
+        let Some((last, _)) = page.last() else {
+            return Ok(());
+        };
         from = [last.as_slice(), &[0]].concat();
         for (key, value) in page.into_iter().filter(|(key, _)| belongs_in_snapshot(key)) {
             if !see(key, value)? {
@@ -76,14 +80,15 @@ fn walk(
 }
 
 impl LedgerStore {
-    /// Calls `show` with a snapshot of the state after the last final block. Passes `None` if that block is not stored,
-    /// for example at genesis.
+    /// Calls `show` with a snapshot of the state after the last final block. Passes `None` if that
+    /// block is not stored, for example at genesis.
     ///
-    /// `show` may run for any length of time without blocking commits. The snapshot omits Merkle tree nodes, which the
-    /// receiver rebuilds.
+    /// `show` may run for any length of time without blocking commits. The snapshot omits Merkle
+    /// tree nodes, which the receiver rebuilds.
     ///
     /// # Errors
-    /// Fails on a storage error or if the state exceeds the snapshot size limit. `show` is not called in that case.
+    /// Fails on a storage error or if the state exceeds the snapshot size limit. `show` is not
+    /// called in that case.
     pub fn with_snapshot(
         &self,
         context: ChainContext,
@@ -97,15 +102,17 @@ impl LedgerStore {
             show(None);
             return Ok(());
         };
-        // Use the validator set of the block's own epoch: after the last block of an epoch, the state already contains
-        // the next set.
+        // Use the validator set of the block's own epoch: after the last block of an epoch, the
+        // state already contains the next set.
         let validators = query::validators_of(self, stored.block.header.epoch)?.unwrap_or_default();
         let mut reading = Some(reading);
         let mut once = Some((stored, validators, show));
         let mut outcome = Ok(());
         self.kv().frozen(Table::State, &mut |scan| {
             drop(reading.take());
-            let Some((stored, validators, show)) = once.take() else { return };
+            let Some((stored, validators, show)) = once.take() else {
+                return;
+            };
             match view_of(scan, context, stored, validators) {
                 Ok(view) => show(Some(&view)),
                 Err(error) => outcome = Err(error),
@@ -118,14 +125,22 @@ impl LedgerStore {
     ///
     /// # Errors
     /// Fails if the state differs from the certified state, or on a storage error.
-    pub fn install_snapshot(&self, assembler: Assembler, pairs: Vec<Pair>) -> Result<FinalTip, SnapshotFailed> {
+    pub fn install_snapshot(
+        &self,
+        assembler: Assembler,
+        pairs: Vec<Pair>,
+    ) -> Result<FinalTip, SnapshotFailed> {
         let manifest = assembler.manifest().manifest();
         let header = manifest.header;
         let commitment = manifest.commitment;
         let certificate = manifest.certificate.clone();
         let is_last_of_epoch = header.next_validators_hash != manifest.validators.hash();
         let restored = restore(pairs, &header)?;
-        let roots = Commitment { state_root: restored.state_root, blocks_root: restored.blocks_root, ..commitment };
+        let roots = Commitment {
+            state_root: restored.state_root,
+            blocks_root: restored.blocks_root,
+            ..commitment
+        };
         let tip = assembler.finish(|| {
             if roots == commitment {
                 Ok(restored.state_root)
@@ -135,11 +150,17 @@ impl LedgerStore {
         })?;
         // No further block may come, and a recovery must prove the state that it starts from.
         self.store_snapshot_proof(&certificate, commitment)?;
-        // This node never executes the snapshot's block, so it must store that block's validator-set change here.
+        // This node never executes the snapshot's block, so it must store that block's
+        // validator-set change here.
         if is_last_of_epoch && let Ok(Some(validators)) = next_validators(&restored.changes) {
-            self.store_set_changes(&[ValidatorSetChange::Voted(VotedSetChange { header, certificate, validators })])?;
+            self.store_set_changes(&[ValidatorSetChange::Voted(VotedSetChange {
+                header,
+                certificate,
+                validators,
+            })])?;
         }
-        // A validator that stays in its Raft group continues its log, in which the skipped blocks are no-ops.
+        // A validator that stays in its Raft group continues its log, in which the skipped blocks
+        // are no-ops.
         let position = match self.final_position()? {
             Some(position) if !is_last_of_epoch => {
                 let own_group = (query::epoch(self)?, query::tip(self)?.round);
@@ -178,5 +199,9 @@ fn view_of(
         validators,
         chunks,
     };
-    Ok(SnapshotView { manifest, starts, scan })
+    Ok(SnapshotView {
+        manifest,
+        starts,
+        scan,
+    })
 }

@@ -1,8 +1,9 @@
 //! In-memory cache of the final state: all Merkle tree pages, and recently read records.
 //!
-//! A page is a group of inner tree nodes and can be recomputed from the leaf buckets below it. Every block changes
-//! pages on all levels, so persisting them would dominate the writes of a block. Instead, they are rebuilt on first
-//! use, which also verifies the whole tree against its root.
+//! A page is a group of inner tree nodes and can be recomputed from the leaf buckets below it.
+//! Every block changes pages on all levels, so persisting them would dominate the writes of a
+//! block. Instead, they are rebuilt on first use, which also verifies the whole tree against its
+//! root.
 
 use std::collections::HashMap;
 
@@ -29,10 +30,14 @@ pub(crate) struct StateCache {
 impl StateCache {
     /// Creates an empty cache that holds at most `records_bytes` of records.
     pub(crate) fn new(records_bytes: usize) -> Self {
-        Self { pages: RwLock::default(), records: Mutex::new(Records::new(records_bytes)) }
+        Self {
+            pages: RwLock::default(),
+            records: Mutex::new(Records::new(records_bytes)),
+        }
     }
 
-    /// Builds the tree pages if they are not built yet. `state` must be the state that this cache belongs to.
+    /// Builds the tree pages if they are not built yet. `state` must be the state that this cache
+    /// belongs to.
     pub(crate) fn prepare(&self, state: &dyn StateRead) -> Result<(), StateError> {
         // Hold the lock throughout, so that no block is committed during the rebuild.
         let mut pages = self.pages.write();
@@ -92,8 +97,8 @@ impl StateCache {
         Ok(())
     }
 
-    /// Batch version of [`Self::view_record`]. Calls `see` with each key's index and value, and reads all cache misses
-    /// at once.
+    /// Batch version of [`Self::view_record`]. Calls `see` with each key's index and value, and
+    /// reads all cache misses at once.
     pub(crate) fn view_records(
         &self,
         keys: &[&[u8]],
@@ -137,8 +142,13 @@ impl StateCache {
         Ok(())
     }
 
-    /// Calls `write` to persist `changes`, then applies them to the cache. Page reads are blocked meanwhile.
-    pub(crate) fn change<E>(&self, changes: &ChangeSet, write: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+    /// Calls `write` to persist `changes`, then applies them to the cache. Page reads are blocked
+    /// meanwhile.
+    pub(crate) fn change<E>(
+        &self,
+        changes: &ChangeSet,
+        write: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
         let mut pages = self.pages.write();
         self.records.lock().writes += 1;
         write()?;
@@ -158,20 +168,32 @@ impl StateCache {
     }
 
     /// Like [`Self::change`], but replaces the whole state.
-    pub(crate) fn replace<E>(&self, state: &ChangeSet, write: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+    pub(crate) fn replace<E>(
+        &self,
+        state: &ChangeSet,
+        write: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
         let mut pages = self.pages.write();
         self.records.lock().writes += 1;
         write()?;
         let mut records = self.records.lock();
-        *records = Records { writes: records.writes + 1, ..Records::new(records.bytes_max) };
+        *records = Records {
+            writes: records.writes + 1,
+            ..Records::new(records.bytes_max)
+        };
         let entries = state.iter().filter(|(key, _)| is_page(key));
-        *pages = Some(entries.filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect());
+        *pages = Some(
+            entries
+                .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
+                .collect(),
+        );
         Ok(())
     }
 }
 
-/// A two-generation approximation of an LRU cache. A hit moves the record to the young generation. When the young
-/// generation reaches half the capacity, it becomes the old generation and the previous old generation is dropped.
+/// A two-generation approximation of an LRU cache. A hit moves the record to the young generation.
+/// When the young generation reaches half the capacity, it becomes the old generation and the
+/// previous old generation is dropped.
 struct Records {
     young: HashMap<Vec<u8>, Value>,
     old: HashMap<Vec<u8>, Value>,
@@ -185,7 +207,13 @@ struct Records {
 
 impl Records {
     fn new(bytes_max: usize) -> Self {
-        Self { young: HashMap::new(), old: HashMap::new(), bytes: 0, bytes_max, writes: 0 }
+        Self {
+            young: HashMap::new(),
+            old: HashMap::new(),
+            bytes: 0,
+            bytes_max,
+            writes: 0,
+        }
     }
 
     fn get(&mut self, key: &[u8]) -> Option<&Value> {

@@ -1,12 +1,13 @@
 //! A quota on the ledger state of each plain member of a private mesh.
 //!
-//! Blocks are pruned, but the state is not. A periodic scan adds up the records that each [`Share`] has created. It
-//! needs nothing but the state, so the result is the same after a restart or a snapshot, and deleted records do not
-//! count.
+//! Blocks are pruned, but the state is not. A periodic scan adds up the records that each [`Share`]
+//! has created. It needs nothing but the state, so the result is the same after a restart or a
+//! snapshot, and deleted records do not count.
 //!
-//! An account does not name its creator, so plain members cannot create one. Only members can spend, so no useful
-//! payment needs that. The records that the scan leaves out are limited per counted record, per account or per member,
-//! or need an operator, an elected role or a validator's key.
+//! An account does not name its creator, so plain members cannot create one. Only members can
+//! spend, so no useful payment needs that. The records that the scan leaves out are limited per
+//! counted record, per account or per member, or need an operator, an elected role or a validator's
+//! key.
 
 use std::collections::BTreeMap;
 
@@ -21,10 +22,11 @@ use crate::share::{Share, Shares};
 
 /// The size of one share's records from which it cannot add more.
 pub const STATE_SHARE_BYTES: u64 = 64 << 20;
-/// The number of one share's open proposals from which it cannot open more. The ledger lets plain members propose only
-/// while fewer than 100 are open.
+/// The number of one share's open proposals from which it cannot open more. The ledger lets plain
+/// members propose only while fewer than 100 are open.
 pub(crate) const OPEN_PROPOSALS_MAX: usize = 32;
-/// Maximum number of one share's proposals in the mempool. It bounds by how much they can exceed the limit above.
+/// Maximum number of one share's proposals in the mempool. It bounds by how much they can exceed
+/// the limit above.
 const PENDING_PROPOSALS_MAX: usize = 4;
 
 /// What the state says about a plain member's transaction. It is read before the mempool is locked.
@@ -43,7 +45,9 @@ pub struct Claim {
 impl Claim {
     /// Returns the claim of `tx`, or `None` unless its sender is a plain member.
     pub fn of(state: &dyn StateRead, tx: &Transaction) -> Result<Option<Self>, StateError> {
-        let Some(share) = Share::of_plain_member(state, &tx.account)? else { return Ok(None) };
+        let Some(share) = Share::of_plain_member(state, &tx.account)? else {
+            return Ok(None);
+        };
         let mut claim = Self {
             share,
             adds_records: adds_records(&tx.op),
@@ -59,16 +63,24 @@ impl Claim {
 
     fn count_proposals(&mut self, state: &dyn StateRead) -> Result<(), StateError> {
         let members = query::members(state)?;
-        // Looking up the departed would take too long here, so every former member counts as temporary.
+        // Looking up the departed would take too long here, so every former member counts as
+        // temporary.
         let is_own = |account: AccountId| match self.share {
             Share::Member(own) => account == own,
-            Share::Temporary | Share::Strangers => {
-                members.iter().all(|member| member.account != account || member.is_temporary)
-            }
+            Share::Temporary | Share::Strangers => members
+                .iter()
+                .all(|member| member.account != account || member.is_temporary),
         };
         let open = query::unsettled_proposals(state, None, usize::MAX)?;
-        let open_proposals = open.iter().filter(|proposal| proposal.proposer.is_some_and(is_own)).count();
-        let proposers = members.iter().map(|member| member.account).filter(|account| is_own(*account)).collect();
+        let open_proposals = open
+            .iter()
+            .filter(|proposal| proposal.proposer.is_some_and(is_own))
+            .count();
+        let proposers = members
+            .iter()
+            .map(|member| member.account)
+            .filter(|account| is_own(*account))
+            .collect();
         self.open_proposals = open_proposals;
         self.proposers = proposers;
         Ok(())
@@ -91,7 +103,10 @@ impl StateQuota {
             *sizes.entry(shares.of(record.creator)).or_default() += record.bytes;
         })?;
         sizes.retain(|_, bytes| *bytes >= share_bytes_max);
-        Ok(Self { full: sizes, share_bytes_max })
+        Ok(Self {
+            full: sizes,
+            share_bytes_max,
+        })
     }
 
     /// Checks whether a plain member's transaction may enter `pool`.
@@ -106,26 +121,48 @@ impl StateQuota {
         if let Some(bytes) = self.full.get(&share)
             && claim.adds_records
         {
-            return Err(MempoolError::ShareFull { share, mib: *bytes >> 20, mib_max: self.share_bytes_max >> 20 });
+            return Err(MempoolError::ShareFull {
+                share,
+                mib: *bytes >> 20,
+                mib_max: self.share_bytes_max >> 20,
+            });
         }
         if claim.open_proposals >= OPEN_PROPOSALS_MAX {
-            return Err(MempoolError::TooManyProposals { share, open: claim.open_proposals });
+            return Err(MempoolError::TooManyProposals {
+                share,
+                open: claim.open_proposals,
+            });
         }
-        let waiting: usize = claim.proposers.iter().map(|account| pool.pending_proposals(account)).sum();
-        if waiting < PENDING_PROPOSALS_MAX { Ok(()) } else { Err(MempoolError::AccountFull { waiting }) }
+        let waiting: usize = claim
+            .proposers
+            .iter()
+            .map(|account| pool.pending_proposals(account))
+            .sum();
+        if waiting < PENDING_PROPOSALS_MAX {
+            Ok(())
+        } else {
+            Err(MempoolError::AccountFull { waiting })
+        }
     }
 }
 
-/// Returns whether `op` can create a [`query::CreatedRecord`]. Votes go on, because the proposals limit them.
+/// Returns whether `op` can create a [`query::CreatedRecord`]. Votes go on, because the proposals
+/// limit them.
 const fn adds_records(op: &Operation) -> bool {
     match op {
         Operation::EscrowRelease(release) => release.receipt.report.seal.is_some(),
-        Operation::EscrowOpen(_) | Operation::Publish(_) | Operation::Buy(_) | Operation::Propose(_) => true,
+        Operation::EscrowOpen(_)
+        | Operation::Publish(_)
+        | Operation::Buy(_)
+        | Operation::Propose(_) => true,
         _ => false,
     }
 }
 
-fn unknown_recipient(state: &dyn StateRead, op: &Operation) -> Result<Option<AccountId>, StateError> {
+fn unknown_recipient(
+    state: &dyn StateRead,
+    op: &Operation,
+) -> Result<Option<AccountId>, StateError> {
     let other = match op {
         Operation::TransferCredits(transfer) => Some(transfer.to),
         _ => None,

@@ -1,4 +1,5 @@
-//! Persistent storage of the final state, blocks and indexes. Non-final state is never written here.
+//! Persistent storage of the final state, blocks and indexes. Non-final state is never written
+//! here.
 
 mod candidate;
 pub(crate) mod carbon;
@@ -44,8 +45,8 @@ const TIP_KEY: &[u8] = b"ledger/final-tip";
 /// Maximum size of a stored block with its outcomes, in bytes.
 const STORED_BLOCK_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 
-/// Marker that is set when the sign log is created. If the marker exists but the sign log does not, the sign log was
-/// lost.
+/// Marker that is set when the sign log is created. If the marker exists but the sign log does not,
+/// the sign log was lost.
 const SIGNED_KEY: &[u8] = b"ledger/has-signed";
 /// Present while this node must not sign, because it has lost its voting history.
 const FENCE_KEY: &[u8] = b"ledger/fence";
@@ -85,8 +86,8 @@ pub struct FinalBlock<'a> {
 
 /// The final ledger state, stored in the node's shared database.
 ///
-/// Each block is committed as one batch under a lock, so readers never see part of a block. Clones share the in-memory
-/// cache.
+/// Each block is committed as one batch under a lock, so readers never see part of a block. Clones
+/// share the in-memory cache.
 #[derive(Clone)]
 pub struct LedgerStore {
     kv: Arc<dyn KvStore>,
@@ -96,7 +97,8 @@ pub struct LedgerStore {
     retained_blocks_min: u64,
     retained_bytes_max: u64,
     growth_bytes: Arc<AtomicI64>,
-    /// The size of the table of blocks when the store was opened. Pruning measures it when it first needs it.
+    /// The size of the table of blocks when the store was opened. Pruning measures it when it first
+    /// needs it.
     opening_bytes: Arc<OnceLock<i64>>,
 }
 
@@ -135,8 +137,13 @@ impl LedgerStore {
         self.cache.prepare(self)
     }
 
-    /// Replaces the whole state with the genesis state, or with a verified snapshot taken at block `tip`.
-    pub fn replace_state(&self, changes: &ChangeSet, tip: Option<&FinalTip>) -> Result<(), StoreError> {
+    /// Replaces the whole state with the genesis state, or with a verified snapshot taken at block
+    /// `tip`.
+    pub fn replace_state(
+        &self,
+        changes: &ChangeSet,
+        tip: Option<&FinalTip>,
+    ) -> Result<(), StoreError> {
         self.replace_state_at(changes, tip, None)
     }
 
@@ -184,8 +191,12 @@ impl LedgerStore {
     fn delete_state(&self, batch: &mut WriteBatch) -> Result<(), StoreError> {
         let mut from = Vec::new();
         loop {
-            let page = self.kv.scan(Table::State, &from, None, ScanLimit::entries(STATE_PAGE))?;
-            let Some((last, _)) = page.last() else { return Ok(()) };
+            let page = self
+                .kv
+                .scan(Table::State, &from, None, ScanLimit::entries(STATE_PAGE))?;
+            let Some((last, _)) = page.last() else {
+                return Ok(());
+            };
             from = [last.as_slice(), &[0]].concat();
             for (key, _) in page {
                 batch.delete(Table::State, key);
@@ -195,16 +206,16 @@ impl LedgerStore {
 
     /// Atomically writes a final block and its state changes.
     ///
-    /// The write is not fsynced. The block can be recovered from the Raft log or from peers, and the single WAL keeps
-    /// writes in order.
+    /// The write is not fsynced. The block can be recovered from the Raft log or from peers, and
+    /// the single WAL keeps writes in order.
     pub fn commit(&self, block: &FinalBlock<'_>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         put_changes(&mut batch, block.changes);
         self.commit_with(batch, block)
     }
 
-    /// Like [`Self::commit`], but with an injected bug: it writes the state and the tip separately, so a crash can tear
-    /// the commit.
+    /// Like [`Self::commit`], but with an injected bug: it writes the state and the tip separately,
+    /// so a crash can tear the commit.
     pub(crate) fn commit_torn(&self, block: &FinalBlock<'_>) -> Result<(), StoreError> {
         let mut state = WriteBatch::new();
         put_changes(&mut state, block.changes);
@@ -215,7 +226,10 @@ impl LedgerStore {
     fn commit_with(&self, mut batch: WriteBatch, block: &FinalBlock<'_>) -> Result<(), StoreError> {
         put_block(&mut batch, block.stored, block.transactions);
         self.count_growth(&batch);
-        put_tip(&mut batch, &FinalTip::of(&block.stored.block.header, &block.stored.certificate));
+        put_tip(
+            &mut batch,
+            &FinalTip::of(&block.stored.block.header, &block.stored.certificate),
+        );
         if ends_epoch(block.changes) {
             // The next epoch has its own Raft group, whose log starts with the next block.
             batch.delete(Table::Misc, POSITION_KEY.to_vec());
@@ -231,17 +245,26 @@ impl LedgerStore {
 
     /// Returns the validator-set change made by the last block of an epoch.
     ///
-    /// Returns `None` if the block's certificate lacks a quorum. Such a block was finalised by a restart command, and
-    /// that command is stored as the validator-set change instead.
+    /// Returns `None` if the block's certificate lacks a quorum. Such a block was finalised by a
+    /// restart command, and that command is stored as the validator-set change instead.
     fn voted(&self, block: &FinalBlock<'_>) -> Result<Option<ValidatorSetChange>, StoreError> {
         let header = block.stored.block.header;
         let certificate = &block.stored.certificate;
-        let next = next_validators(block.changes).map_err(|error| corrupt("the next validator set", &error))?;
-        let unread = |error: StateError| StoreError::Corrupt { reason: error.to_string() };
-        let before = query::validators_of(self, header.epoch).map_err(unread)?.unwrap_or_default();
+        let next = next_validators(block.changes)
+            .map_err(|error| corrupt("the next validator set", &error))?;
+        let unread = |error: StateError| StoreError::Corrupt {
+            reason: error.to_string(),
+        };
+        let before = query::validators_of(self, header.epoch)
+            .map_err(unread)?
+            .unwrap_or_default();
         let is_certified = certificate.signatures.len() >= before.quorum();
         let write_set_change = |validators| {
-            ValidatorSetChange::Voted(VotedSetChange { header, certificate: certificate.clone(), validators })
+            ValidatorSetChange::Voted(VotedSetChange {
+                header,
+                certificate: certificate.clone(),
+                validators,
+            })
         };
         if !is_certified {
             return Ok(None);
@@ -254,24 +277,34 @@ impl LedgerStore {
         self.commit.read()
     }
 
-    /// Returns the height, id, commitment and timestamp of the last final block, or `None` at genesis.
+    /// Returns the height, id, commitment and timestamp of the last final block, or `None` at
+    /// genesis.
     pub fn final_tip(&self) -> Result<Option<FinalTip>, StoreError> {
-        let Some(bytes) = self.kv.get(Table::Misc, TIP_KEY)? else { return Ok(None) };
+        let Some(bytes) = self.kv.get(Table::Misc, TIP_KEY)? else {
+            return Ok(None);
+        };
         let (height, block, commitment, time) =
             decode(&bytes, 256).map_err(|error| corrupt("the last final block", &error))?;
-        Ok(Some(FinalTip { height, block, commitment, time }))
+        Ok(Some(FinalTip {
+            height,
+            block,
+            commitment,
+            time,
+        }))
     }
 
     /// Returns the Raft log position of the last final block.
     pub fn final_position(&self) -> Result<Option<LogPosition>, StoreError> {
-        let Some(bytes) = self.kv.get(Table::Misc, POSITION_KEY)? else { return Ok(None) };
-        let (term, index) =
-            decode(&bytes, 64).map_err(|error| corrupt("the log position of the last block", &error))?;
+        let Some(bytes) = self.kv.get(Table::Misc, POSITION_KEY)? else {
+            return Ok(None);
+        };
+        let (term, index) = decode(&bytes, 64)
+            .map_err(|error| corrupt("the log position of the last block", &error))?;
         Ok(Some(LogPosition { term, index }))
     }
 
-    /// Advances the position from which the Raft log is replayed after a restart. Used when the state has advanced
-    /// through block sync instead of the log.
+    /// Advances the position from which the Raft log is replayed after a restart. Used when the
+    /// state has advanced through block sync instead of the log.
     pub fn advance_position(&self, position: LogPosition) -> Result<(), StoreError> {
         if self.final_position()? >= Some(position) {
             return Ok(());
@@ -302,12 +335,16 @@ impl LedgerStore {
 
     /// Returns this validator's most recent recovery statement.
     pub fn statement(&self) -> Result<Option<SignedStatement>, StoreError> {
-        let Some(bytes) = self.kv.get(Table::Misc, STATEMENT_KEY)? else { return Ok(None) };
-        decode(&bytes, RESTART_BYTES_MAX).map(Some).map_err(|error| corrupt("the recovery statement", &error))
+        let Some(bytes) = self.kv.get(Table::Misc, STATEMENT_KEY)? else {
+            return Ok(None);
+        };
+        decode(&bytes, RESTART_BYTES_MAX)
+            .map(Some)
+            .map_err(|error| corrupt("the recovery statement", &error))
     }
 
-    /// Atomically writes a validator-set change and its state changes. Also stores the restart command, if one is
-    /// given.
+    /// Atomically writes a validator-set change and its state changes. Also stores the restart
+    /// command, if one is given.
     ///
     /// The stored log position is cleared, because the new round has its own Raft group and log.
     pub(crate) fn write_set_change(
@@ -329,37 +366,62 @@ impl LedgerStore {
 
     /// Returns the restart command most recently applied on this node.
     pub fn last_restart(&self) -> Result<Option<SignedRestart>, StoreError> {
-        let Some(bytes) = self.kv.get(Table::Misc, RESTART_KEY)? else { return Ok(None) };
-        decode(&bytes, RESTART_BYTES_MAX).map(Some).map_err(|error| corrupt("the restart command", &error))
+        let Some(bytes) = self.kv.get(Table::Misc, RESTART_KEY)? else {
+            return Ok(None);
+        };
+        decode(&bytes, RESTART_BYTES_MAX)
+            .map(Some)
+            .map_err(|error| corrupt("the restart command", &error))
     }
 
     /// Returns the final block at `height`, if it is stored.
     pub fn block(&self, height: Height) -> Result<Option<StoredBlock>, StoreError> {
-        let Some(bytes) = self.kv.get(Table::Blocks, &block_key(height))? else { return Ok(None) };
-        decode(&bytes, STORED_BLOCK_BYTES_MAX).map(Some).map_err(|error| corrupt("a block", &error))
+        let Some(bytes) = self.kv.get(Table::Blocks, &block_key(height))? else {
+            return Ok(None);
+        };
+        decode(&bytes, STORED_BLOCK_BYTES_MAX)
+            .map(Some)
+            .map_err(|error| corrupt("a block", &error))
     }
 
     /// Returns the block height and the index within the block of a final transaction.
     pub fn transaction(&self, id: &TxId) -> Result<Option<(Height, usize)>, StoreError> {
-        let Some(bytes) = self.kv.get(Table::Blocks, &prefixed(TRANSACTION_PREFIX, id.as_bytes()))? else {
+        let Some(bytes) = self
+            .kv
+            .get(Table::Blocks, &prefixed(TRANSACTION_PREFIX, id.as_bytes()))?
+        else {
             return Ok(None);
         };
-        let (height, index): (u64, u32) = decode(&bytes, 64).map_err(|error| corrupt("an index entry", &error))?;
+        let (height, index): (u64, u32) =
+            decode(&bytes, 64).map_err(|error| corrupt("an index entry", &error))?;
         Ok(Some((Height(height), index as usize)))
     }
 
-    /// Returns the positions of the last `limit` transactions that `account` sent or received, newest first.
-    pub fn history(&self, account: &AccountId, limit: usize) -> Result<Vec<(Height, usize)>, StoreError> {
+    /// Returns the positions of the last `limit` transactions that `account` sent or received,
+    /// newest first.
+    pub fn history(
+        &self,
+        account: &AccountId,
+        limit: usize,
+    ) -> Result<Vec<(Height, usize)>, StoreError> {
         let prefix = prefixed(ACCOUNT_PREFIX, &account.0);
-        let found = self.kv.scan_prefix(Table::Blocks, &prefix, &prefix, ScanLimit::entries(limit))?;
-        Ok(found.iter().filter_map(|(key, _)| history_place(key)).collect())
+        let found =
+            self.kv
+                .scan_prefix(Table::Blocks, &prefix, &prefix, ScanLimit::entries(limit))?;
+        Ok(found
+            .iter()
+            .filter_map(|(key, _)| history_place(key))
+            .collect())
     }
 }
 
-/// Logs a failed read of the state here, because a caller that only displays a value may leave it out and continue.
+/// Logs a failed read of the state here, because a caller that only displays a value may leave it
+/// out and continue.
 fn unreadable(error: impl std::fmt::Display) -> StateError {
     tracing::error!(rate_limited = true, %error, "cannot read the ledger; check this node's disk");
-    StateError::Storage(format!("{error}; check the disk, stop the node, and run `mesh30k join`"))
+    StateError::Storage(format!(
+        "{error}; check the disk, stop the node, and run `mesh30k join`"
+    ))
 }
 
 impl StateRead for LedgerStore {
@@ -377,7 +439,11 @@ impl StateRead for LedgerStore {
         self.cache.view_record(key, see, stored)
     }
 
-    fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
+    fn view_many(
+        &self,
+        keys: &[&[u8]],
+        see: &mut dyn FnMut(usize, &[u8]),
+    ) -> Result<(), StateError> {
         let mut records = Vec::with_capacity(keys.len());
         let mut places = Vec::with_capacity(keys.len());
         for (place, key) in keys.iter().enumerate() {
@@ -393,14 +459,24 @@ impl StateRead for LedgerStore {
                 see(*place, value);
             }
         };
-        self.cache.view_records(&records, see, |missing| self.kv.get_many(Table::State, missing).map_err(unreadable))
+        self.cache.view_records(&records, see, |missing| {
+            self.kv.get_many(Table::State, missing).map_err(unreadable)
+        })
     }
 
     fn scan(&self, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Entry>, StateError> {
         let from = if from > prefix { from } else { prefix };
         // Callers take a short result for the end of the range, so no byte limit may cut it.
         self.kv
-            .scan_prefix(Table::State, prefix, from, ScanLimit { entries: limit, bytes: usize::MAX })
+            .scan_prefix(
+                Table::State,
+                prefix,
+                from,
+                ScanLimit {
+                    entries: limit,
+                    bytes: usize::MAX,
+                },
+            )
             .map_err(unreadable)
     }
 }
@@ -416,21 +492,31 @@ fn put_changes(batch: &mut WriteBatch, changes: &ChangeSet) {
 }
 
 fn put_tip(batch: &mut WriteBatch, tip: &FinalTip) {
-    batch.put(Table::Misc, TIP_KEY.to_vec(), encode(&(tip.height, tip.block, tip.commitment, tip.time)));
+    batch.put(
+        Table::Misc,
+        TIP_KEY.to_vec(),
+        encode(&(tip.height, tip.block, tip.commitment, tip.time)),
+    );
 }
 
 fn put_position(batch: &mut WriteBatch, position: LogPosition) {
-    batch.put(Table::Misc, POSITION_KEY.to_vec(), encode(&(position.term, position.index)));
+    batch.put(
+        Table::Misc,
+        POSITION_KEY.to_vec(),
+        encode(&(position.term, position.index)),
+    );
 }
 
 fn put_block(batch: &mut WriteBatch, stored: &StoredBlock, transactions: &[TxId]) {
     let height = stored.block.header.height;
     batch.put(Table::Blocks, block_key(height), encode(stored));
     let mut entries = Vec::new();
-    for (index, (id, signed)) in (0_u32..).zip(transactions.iter().zip(&stored.block.transactions)) {
+    for (index, (id, signed)) in (0_u32..).zip(transactions.iter().zip(&stored.block.transactions))
+    {
         entries.extend(index_entries(signed, id, height, index));
     }
-    // RocksDB inserts sorted keys faster, because it can place each key after the previous one without a search.
+    // RocksDB inserts sorted keys faster, because it can place each key after the previous one
+    // without a search.
     entries.sort_unstable();
     for (key, value) in entries {
         batch.put(Table::Blocks, key, value);
@@ -449,5 +535,7 @@ fn block_key(height: Height) -> Vec<u8> {
 }
 
 fn corrupt(what: &str, error: &mesh30k_ledger::codec::CodecError) -> StoreError {
-    StoreError::Corrupt { reason: format!("cannot decode {what}: {error}") }
+    StoreError::Corrupt {
+        reason: format!("cannot decode {what}: {error}"),
+    }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use mesh30k_consensus::finality::sign_file::{DiskSignFile, SignFile};
 use mesh30k_consensus::finality::{
-    ChainAction, Decision, Evidence, HaltReport, SignLog, SignLogError, TermKey, TrackerConfig, VoteKey,
+    ChainAction, Decision, Evidence, HaltReport, SignLog, SignLogError, TermKey, TrackerConfig,
+    VoteKey,
 };
 use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use mesh30k_ledger::codec::encode;
@@ -73,12 +74,14 @@ pub struct Validator<F: SignFile = DiskSignFile> {
     /// `None` if this validator only follows the chain and never signs.
     sign_log: Option<SignLog<F>>,
     has_write_failed: bool,
-    /// The last Raft term that this validator led. The flag is true if it may sign block headers in that term.
+    /// The last Raft term that this validator led. The flag is true if it may sign block headers in
+    /// that term.
     led_term: Option<(u64, bool)>,
 }
 
 impl<F: SignFile> Validator<F> {
-    /// Creates a validator on a shared core. Without a sign log, it follows the chain but never signs.
+    /// Creates a validator on a shared core. Without a sign log, it follows the chain but never
+    /// signs.
     pub const fn new(
         me: NodeId,
         key: SecretKey,
@@ -86,18 +89,28 @@ impl<F: SignFile> Validator<F> {
         shared: Arc<SharedCore>,
         sign_log: Option<SignLog<F>>,
     ) -> Self {
-        Self { me, key, context, shared, sign_log, has_write_failed: false, led_term: None }
+        Self {
+            me,
+            key,
+            context,
+            shared,
+            sign_log,
+            has_write_failed: false,
+            led_term: None,
+        }
     }
 
-    /// Executes queued actions in order until one yields an [`Effect`] or none is left. Blocks on disk I/O while it
-    /// records a vote.
+    /// Executes queued actions in order until one yields an [`Effect`] or none is left. Blocks on
+    /// disk I/O while it records a vote.
     ///
     /// # Errors
     /// Fails on a storage error, after which the process must exit.
     pub fn next_effect(&mut self) -> Result<Option<Effect>, StorageFailed> {
         loop {
             let action = self.shared.core().next_action();
-            let Some(action) = action else { return Ok(None) };
+            let Some(action) = action else {
+                return Ok(None);
+            };
             if let Some(effect) = self.execute_action(action)? {
                 return Ok(Some(effect));
             }
@@ -107,19 +120,30 @@ impl<F: SignFile> Validator<F> {
     fn execute_action(&mut self, action: ChainAction) -> Result<Option<Effect>, StorageFailed> {
         Ok(match action {
             ChainAction::SignAndSendVote { vote } => self.sign(vote),
-            ChainAction::Finalize { height, certificate } => {
+            ChainAction::Finalize {
+                height,
+                certificate,
+            } => {
                 let _span = crate::block_span(height, certificate.block).entered();
                 let now = self.shared.now();
                 let mut core = self.shared.core();
                 core.proposer.on_final(now);
-                self.shared.time_gate().on_final(core.tracker.tip().height, core.tracker.tip().time);
-                Some(Effect::Finalized(Box::new(core.finalize(height, certificate)?)))
+                self.shared
+                    .time_gate()
+                    .on_final(core.tracker.tip().height, core.tracker.tip().time);
+                Some(Effect::Finalized(Box::new(
+                    core.finalize(height, certificate)?,
+                )))
             }
-            ChainAction::RequestVotes { height, attempt } => Some(Effect::AskForVotes { height, attempt }),
+            ChainAction::RequestVotes { height, attempt } => {
+                Some(Effect::AskForVotes { height, attempt })
+            }
             ChainAction::OwnVoteSeen { vote } => {
                 let log = self.sign_log.as_mut();
                 let witnessed = log.map(|log| log.witness(VoteKey::of(&vote), vote.signing_hash()));
-                witnessed.and_then(Result::err).map(|error| self.stop_signing(&error))
+                witnessed
+                    .and_then(Result::err)
+                    .map(|error| self.stop_signing(&error))
             }
             ChainAction::Report { evidence } => Some(Effect::Report(evidence)),
             ChainAction::Halt { report } => Some(Effect::Halt(report)),
@@ -134,11 +158,14 @@ impl<F: SignFile> Validator<F> {
         }
         let signed = vote.sign(&self.key);
         let now = self.shared.now();
-        self.shared.core().push(|tracker| tracker.on_signed(now, signed));
+        self.shared
+            .core()
+            .push(|tracker| tracker.on_signed(now, signed));
         Some(Effect::SendVote(Box::new(signed)))
     }
 
-    /// Returns whether a write to the sign log has failed. Only a new validator with a reopened log can then sign.
+    /// Returns whether a write to the sign log has failed. Only a new validator with a reopened log
+    /// can then sign.
     pub const fn has_write_failed(&self) -> bool {
         self.has_write_failed
     }
@@ -155,11 +182,12 @@ impl<F: SignFile> Validator<F> {
         self.led_term.is_none_or(|(known, _)| known != term)
     }
 
-    /// Records in the sign log that this node is the leader of `term`. This prevents double signing: after a process
-    /// restart, the node will not sign block headers in that term again. Blocks on disk I/O.
+    /// Records in the sign log that this node is the leader of `term`. This prevents double
+    /// signing: after a process restart, the node will not sign block headers in that term again.
+    /// Blocks on disk I/O.
     ///
-    /// If the sign log refuses the term, the validator [steps down](Proposal::StepDown) instead of proposing. In
-    /// read-only mode this call does nothing.
+    /// If the sign log refuses the term, the validator [steps down](Proposal::StepDown) instead of
+    /// proposing. In read-only mode this call does nothing.
     pub fn record_leadership(&mut self, term: u64) {
         let key = {
             let core = self.shared.core();
@@ -179,8 +207,8 @@ impl<F: SignFile> Validator<F> {
 
     /// Builds and signs a block if one is due.
     ///
-    /// This node must be the leader of `term` and must have called [`Self::record_leadership`] for it. A returned block
-    /// counts as proposed, so the caller must submit it to Raft.
+    /// This node must be the leader of `term` and must have called [`Self::record_leadership`] for
+    /// it. A returned block counts as proposed, so the caller must submit it to Raft.
     ///
     /// # Errors
     /// Fails on a storage error, after which the process must exit.
@@ -198,32 +226,43 @@ impl<F: SignFile> Validator<F> {
         }
         let timing = Timing {
             next_due: next_due(core.state()).map_err(failed)?,
-            min_interval_ms: query::parameter(core.state(), Parameter::MinBlockIntervalMs).map_err(failed)?,
+            min_interval_ms: query::parameter(core.state(), Parameter::MinBlockIntervalMs)
+                .map_err(failed)?,
         };
         let may_sign = self.led_term == Some((term, true)) && core.tracker.is_voting();
         let pause = |until| Ok(Proposal::Wait { until });
-        // Decide whether to propose in two steps. First use the mempool size, which is cheap but may include
-        // transactions in non-final blocks. Then use the actual candidates.
+        // Decide whether to propose in two steps. First use the mempool size, which is cheap but
+        // may include transactions in non-final blocks. Then use the actual candidates.
         let pooled = pool.lock().len();
-        let waiting = pooled.saturating_sub(core.unfinal_transactions()).max(pooled.min(1));
+        let waiting = pooled
+            .saturating_sub(core.unfinal_transactions())
+            .max(pooled.min(1));
         match core.decide(now, term, may_sign, waiting, timing) {
             Decision::Propose { .. } => {}
             Decision::Wait { until, .. } => return pause(until),
             Decision::StepDown => {
-                debug!(term, may_sign, "leader cannot propose another block in this term");
+                debug!(
+                    term,
+                    may_sign, "leader cannot propose another block in this term"
+                );
                 core.proposer.stepped_down(now, term);
                 let next = self.next_validator(core.state()).map_err(failed)?;
                 let Some(to) = next else { return pause(None) };
                 return Ok(Proposal::StepDown { to });
             }
         }
-        let is_frozen = query::freeze(core.state(), &Scope::Global).map_err(failed)?.is_some();
+        let is_frozen = query::freeze(core.state(), &Scope::Global)
+            .map_err(failed)?
+            .is_some();
         let candidates = with_next_nonces(core.state(), |next_nonce| {
-            pool.lock().candidates(MAX_TRANSACTIONS, is_frozen, next_nonce)
+            pool.lock()
+                .candidates(MAX_TRANSACTIONS, is_frozen, next_nonce)
         });
         let candidates = candidates.map_err(failed)?;
         let time = match core.decide(now, term, may_sign, candidates.len(), timing) {
-            Decision::Propose { time, .. } if core.may_rewind(now, self.me) => proposed_time(now, time),
+            Decision::Propose { time, .. } if core.may_rewind(now, self.me) => {
+                proposed_time(now, time)
+            }
             Decision::Propose { time, .. } => time,
             Decision::Wait { until, .. } => return pause(until),
             // Not expected: the first decision was made under the same lock.
@@ -233,7 +272,10 @@ impl<F: SignFile> Validator<F> {
         let tip = core.tip_header();
         drop(core);
         let is_whole_pool = candidates.len() < MAX_TRANSACTIONS;
-        let chosen = self.shared.work(|| select(&state, time, candidates, signatures)).map_err(failed)?;
+        let chosen = self
+            .shared
+            .work(|| select(&state, time, candidates, signatures))
+            .map_err(failed)?;
         drop_unincludable(&chosen, pool);
         let mut core = self.shared.core();
         if core.tip_header() != tip {
@@ -242,28 +284,45 @@ impl<F: SignFile> Validator<F> {
         }
         log_left_out(tip.0.next(), &chosen);
         // Premature transactions would otherwise cause one empty block after another.
-        let must_all_wait = chosen.included.is_empty() && chosen.refused.iter().all(|(_, why)| why.is_premature());
+        let must_all_wait =
+            chosen.included.is_empty() && chosen.refused.iter().all(|(_, why)| why.is_premature());
         if is_whole_pool
             && must_all_wait
             && let Decision::Wait { until, .. } = core.decide(now, term, may_sign, 0, timing)
         {
             return pause(until);
         }
-        let block = self.build(core.state(), chosen, term, time).map_err(failed)?;
-        core.proposer.proposed(now, term, block.header.height, block.transactions.len());
+        let block = self
+            .build(core.state(), chosen, term, time)
+            .map_err(failed)?;
+        core.proposer
+            .proposed(now, term, block.header.height, block.transactions.len());
         core.proposed_heavy_block = timing.min_interval_ms > 0 && is_heavy(&block);
         Ok(Proposal::Block(Box::new(block)))
     }
 
-    /// Returns the validator after this one in the set, wrapping around. Rotating through the set prevents two halted
-    /// validators from passing leadership back and forth forever.
+    /// Returns the validator after this one in the set, wrapping around. Rotating through the set
+    /// prevents two halted validators from passing leadership back and forth forever.
     fn next_validator(&self, state: &dyn StateRead) -> Result<Option<NodeId>, StateError> {
-        let nodes: Vec<NodeId> = query::validator_set(state)?.0.iter().map(|validator| validator.node).collect();
+        let nodes: Vec<NodeId> = query::validator_set(state)?
+            .0
+            .iter()
+            .map(|validator| validator.node)
+            .collect();
         let after_me = nodes.iter().skip_while(|node| **node != self.me).skip(1);
-        Ok(after_me.chain(&nodes).find(|node| **node != self.me).copied())
+        Ok(after_me
+            .chain(&nodes)
+            .find(|node| **node != self.me)
+            .copied())
     }
 
-    fn build(&self, state: &dyn StateRead, chosen: Selection, term: u64, time: TimeMs) -> Result<Block, StateError> {
+    fn build(
+        &self,
+        state: &dyn StateRead,
+        chosen: Selection,
+        term: u64,
+        time: TimeMs,
+    ) -> Result<Block, StateError> {
         let tip = query::tip(state)?;
         let header = Header {
             chain: self.context.chain,
@@ -279,14 +338,20 @@ impl<F: SignFile> Validator<F> {
             proposer: self.me,
             reset: None,
         };
-        Ok(Block::sign(header, chosen.included, &self.context, &self.key))
+        Ok(Block::sign(
+            header,
+            chosen.included,
+            &self.context,
+            &self.key,
+        ))
     }
 }
 
 /// Returns the time at which a block is needed even without transactions.
 ///
-/// A private mesh needs the last and the first block of an epoch at once. It changes validators because a member is
-/// gone or leaving, and cannot tolerate another failure until the change is complete.
+/// A private mesh needs the last and the first block of an epoch at once. It changes validators
+/// because a member is gone or leaving, and cannot tolerate another failure until the change is
+/// complete.
 fn next_due(state: &dyn StateRead) -> Result<Option<TimeMs>, StateError> {
     if query::network_kind(state)?.is_membership_closed() {
         let is_last = query::next_validator_set(state)? != query::validator_set(state)?;
@@ -306,7 +371,10 @@ fn is_heavy(block: &Block) -> bool {
 fn log_left_out(height: Height, chosen: &Selection) {
     let _span = debug_span!("block", height = height.0).entered();
     if chosen.included.len() >= MAX_TRANSACTIONS {
-        debug!(transactions_max = MAX_TRANSACTIONS, "block is full; other transactions wait for the next one");
+        debug!(
+            transactions_max = MAX_TRANSACTIONS,
+            "block is full; other transactions wait for the next one"
+        );
     }
     for signed in &chosen.left {
         let _span = debug_span!("transaction", id = %signed.id()).entered();
@@ -317,7 +385,11 @@ fn log_left_out(height: Height, chosen: &Selection) {
             "transaction waits: the block is full"
         );
     }
-    for (signed, reason) in chosen.refused.iter().filter(|(_, rejection)| rejection.is_premature()) {
+    for (signed, reason) in chosen
+        .refused
+        .iter()
+        .filter(|(_, rejection)| rejection.is_premature())
+    {
         let _span = debug_span!("transaction", id = %signed.id()).entered();
         debug!(%reason, "transaction waits: it is not valid yet");
     }
@@ -325,7 +397,11 @@ fn log_left_out(height: Height, chosen: &Selection) {
 
 /// Removes permanently invalid transactions from the mempool.
 fn drop_unincludable(chosen: &Selection, pool: &Mutex<Mempool>) {
-    for (signed, rejection) in chosen.refused.iter().filter(|(_, rejection)| !rejection.is_premature()) {
+    for (signed, rejection) in chosen
+        .refused
+        .iter()
+        .filter(|(_, rejection)| !rejection.is_premature())
+    {
         tracing::info!(id = %signed.id(), %rejection, "dropping transaction that can never be included");
         pool.lock().remove(&signed.tx.account, signed.tx.nonce);
     }

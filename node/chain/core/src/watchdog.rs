@@ -9,23 +9,25 @@ use mesh30k_consensus::raft::{Group, RaftConfig, STEP_DOWN_MAX};
 use mesh30k_ledger::types::TimeMs;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 
-/// A leader is stalled if its event loop does not run for this long. An idle loop runs four times per second.
+/// A leader is stalled if its event loop does not run for this long. An idle loop runs four times
+/// per second.
 ///
-/// The timeout doubles after each leadership transfer. Otherwise slow validators would keep passing leadership to each
-/// other.
+/// The timeout doubles after each leadership transfer. Otherwise slow validators would keep passing
+/// leadership to each other.
 const STALL_TIMEOUT: Backoff = Backoff::from_millis(1_000, 16_000);
 /// The stall timeout resets after this many ms without a leadership transfer.
 const BACKOFF_RESET_MS: u64 = 300_000;
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Delay before a leadership transfer is retried. A node with a stalled disk cannot persist the change of leader, so it
-/// may still consider itself the leader after a successful transfer.
+/// Delay before a leadership transfer is retried. A node with a stalled disk cannot persist the
+/// change of leader, so it may still consider itself the leader after a successful transfer.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 
 /// The time at which the validator's event loop last made progress.
 ///
-/// The loop waits for the disk before it sends a vote, and a disk can stall for half a minute. Raft heartbeats continue
-/// during such a stall, so without this watchdog the followers would keep a leader that produces no blocks.
+/// The loop waits for the disk before it sends a vote, and a disk can stall for half a minute. Raft
+/// heartbeats continue during such a stall, so without this watchdog the followers would keep a
+/// leader that produces no blocks.
 #[derive(Debug)]
 pub struct Watchdog(AtomicU64);
 
@@ -45,8 +47,8 @@ impl Watchdog {
     }
 }
 
-/// Transfers leadership whenever the validator's event loop stalls. Runs concurrently with that loop and returns when
-/// the [`Watchdog`] is dropped.
+/// Transfers leadership whenever the validator's event loop stalls. Runs concurrently with that
+/// loop and returns when the [`Watchdog`] is dropped.
 pub async fn run_watchdog<RT: AsyncRuntime>(
     group: Group<RT>,
     watchdog: Weak<Watchdog>,
@@ -54,7 +56,10 @@ pub async fn run_watchdog<RT: AsyncRuntime>(
 ) {
     let mut transfers = 0_u32;
     let mut last = now();
-    while let Some(stalled_ms) = watchdog.upgrade().map(|watchdog| watchdog.stalled_ms(now())) {
+    while let Some(stalled_ms) = watchdog
+        .upgrade()
+        .map(|watchdog| watchdog.stalled_ms(now()))
+    {
         if now().since_ms(last) >= BACKOFF_RESET_MS {
             transfers = 0;
         }
@@ -65,6 +70,11 @@ pub async fn run_watchdog<RT: AsyncRuntime>(
             tracing::warn!(group = %group.id(), "validator stalled, possibly on disk I/O; transferring leadership");
             group.step_down(STEP_DOWN_MAX).await;
         }
-        RaftConfig::<RT>::sleep(if steps_down { ASK_AGAIN } else { CHECK_INTERVAL }).await;
+        RaftConfig::<RT>::sleep(if steps_down {
+            ASK_AGAIN
+        } else {
+            CHECK_INTERVAL
+        })
+        .await;
     }
 }

@@ -28,7 +28,8 @@ const NEED_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// Limits the disk writes of a busy mesh: a state of 1 MiB is copied at most every 16 s.
 const WRITE_BYTES_PER_S: u64 = 64 << 10;
-/// Number of empty blocks after which the copy is renewed anyway. An idle mesh makes them in ten minutes.
+/// Number of empty blocks after which the copy is renewed anyway. An idle mesh makes them in ten
+/// minutes.
 const EMPTY_BLOCKS_MAX: u64 = 120;
 
 /// Keeps a slow periodic copy from replacing the newer one that is written at shutdown.
@@ -42,7 +43,11 @@ pub(super) enum History {
 }
 
 /// Writes a copy of the ledger.
-pub(super) fn write(store: &LedgerStore, history: History, out: impl Write) -> Result<(), DatabaseError> {
+pub(super) fn write(
+    store: &LedgerStore,
+    history: History,
+    out: impl Write,
+) -> Result<(), DatabaseError> {
     let mut writer = SealedWriter::new(out, None)?;
     let mut emit = |record: &[u8]| writer.push(record).map_err(DatabaseError::Io);
     store.copy_state::<DatabaseError>(&mut emit)?;
@@ -54,7 +59,9 @@ pub(super) fn write(store: &LedgerStore, history: History, out: impl Write) -> R
 
 /// Returns the height of a copy, and a reader for its pages.
 pub(super) fn read(path: &Path) -> Result<(Height, SealedReader<BufReader<File>>), SealedError> {
-    let mut reader = SealedReader::open(BufReader::new(File::open(path)?), || Err(SealedError::Damaged))?;
+    let mut reader = SealedReader::open(BufReader::new(File::open(path)?), || {
+        Err(SealedError::Damaged)
+    })?;
     let first = reader.next_record()?.ok_or(SealedError::Damaged)?;
     let height = decode(&first, first.len()).map_err(|_| SealedError::Damaged)?;
     Ok((height, reader))
@@ -67,7 +74,8 @@ pub(super) fn sync(store: &LedgerStore) -> Result<(), StoreError> {
     on_disk.recv().unwrap_or(Err(StoreError::Closed))
 }
 
-/// Renews the copy in the data directory `dir` soon after each change. Runs until the future is dropped.
+/// Renews the copy in the data directory `dir` soon after each change. Runs until the future is
+/// dropped.
 pub(crate) async fn keep_current(ledger: &LedgerHandle, dir: &Path) {
     let mut finals = ledger.reader().finals();
     let mut copied = None;
@@ -86,7 +94,10 @@ pub(crate) async fn keep_current(ledger: &LedgerHandle, dir: &Path) {
         match tokio::task::block_in_place(|| renew(ledger.reader().store(), dir, copied, height)) {
             Ok(Some(bytes)) => {
                 copied = Some(height);
-                shared_tick::sleep(CHECK_INTERVAL.max(Duration::from_secs(bytes / WRITE_BYTES_PER_S))).await;
+                shared_tick::sleep(
+                    CHECK_INTERVAL.max(Duration::from_secs(bytes / WRITE_BYTES_PER_S)),
+                )
+                .await;
             }
             Ok(None) => {
                 if finals.changed().await.is_err() {
@@ -94,14 +105,18 @@ pub(crate) async fn keep_current(ledger: &LedgerHandle, dir: &Path) {
                 }
             }
             Err(error) => {
-                tracing::warn!(?error, "cannot write the spare copy of the ledger; will retry");
+                tracing::warn!(
+                    ?error,
+                    "cannot write the spare copy of the ledger; will retry"
+                );
                 shared_tick::sleep(RETRY_AFTER).await;
             }
         }
     }
 }
 
-/// Brings the copy in the data directory `dir` up to date, if the node keeps one. Ignores the rate limit. Blocks.
+/// Brings the copy in the data directory `dir` up to date, if the node keeps one. Ignores the rate
+/// limit. Blocks.
 ///
 /// # Errors
 /// The ledger cannot be read, or the copy cannot be written. The old copy then stays.
@@ -114,9 +129,11 @@ pub fn flush_copy(ledger: &LedgerHandle, dir: &Path) -> Result<(), DatabaseError
     Ok(())
 }
 
-/// Returns whether this node may have to continue the chain alone: any member of a private mesh, or the only validator.
+/// Returns whether this node may have to continue the chain alone: any member of a private mesh, or
+/// the only validator.
 fn needs_copy(ledger: &LedgerHandle, state: &dyn StateRead) -> Result<bool, StateError> {
-    Ok(query::network_kind(state)?.is_membership_closed() || fencing::only_seat(ledger, state)?.is_some())
+    Ok(query::network_kind(state)?.is_membership_closed()
+        || fencing::only_seat(ledger, state)?.is_some())
 }
 
 /// Writes a new copy if one is due, and returns its size in bytes.
@@ -136,7 +153,8 @@ fn renew(
     let file = AtomicFile::begin(&dir.join(LEDGER_COPY_FILE), Access::Owner)?;
     write(store, History::StateOnly, BufWriter::new(file.file()))?;
     let bytes = file.file().metadata()?.len();
-    // A database that is older than its copy counts as damaged, so a power loss must not cause that.
+    // A database that is older than its copy counts as damaged, so a power loss must not cause
+    // that.
     sync(store)?;
     file.replace()?;
     Ok(Some(bytes))
@@ -147,9 +165,13 @@ fn has_changed(store: &LedgerStore, copied: Height, height: Height) -> Result<bo
     if height < copied || height.0 - copied.0 > EMPTY_BLOCKS_MAX {
         return Ok(true);
     }
-    let place = store.block(copied)?.map(|stored| (stored.block.header.epoch, stored.block.header.round));
+    let place = store
+        .block(copied)?
+        .map(|stored| (stored.block.header.epoch, stored.block.header.round));
     for later in copied.next().0..=height.0 {
-        let Some(stored) = store.block(Height(later))? else { return Ok(true) };
+        let Some(stored) = store.block(Height(later))? else {
+            return Ok(true);
+        };
         let header = &stored.block.header;
         if !stored.block.transactions.is_empty() || place != Some((header.epoch, header.round)) {
             return Ok(true);

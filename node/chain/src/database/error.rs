@@ -14,8 +14,8 @@ use mesh30k_ledger::state::StateError;
 pub enum DatabaseError {
     /// Both the database and the copy of the ledger are unusable.
     #[error(
-        "the database is unusable ({reason}), and so is its copy {copy}; run `mesh30k node restore FILE --dir NEW` \
-         with a backup"
+        "the database is unusable ({reason}), and so is its copy {copy}; run \
+         `mesh30k node restore FILE --dir NEW` with a backup"
     )]
     Lost { reason: String, copy: PathBuf },
     #[error("cannot open the node's database")]

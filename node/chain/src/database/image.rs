@@ -20,12 +20,20 @@ pub struct LedgerImage {
 }
 
 impl LedgerImage {
-    /// Takes and verifies an image of the database in the data directory `dir`. The empty directory `scratch` must
-    /// outlive the image, and should be on the same file system.
+    /// Takes and verifies an image of the database in the data directory `dir`. The empty directory
+    /// `scratch` must outlive the image, and should be on the same file system.
     pub fn take(dir: &Path, scratch: &Path) -> Result<Self, DatabaseError> {
-        let kv: Arc<dyn KvStore> = Arc::new(RocksStore::open_image(&dir.join("db"), &scratch.join("db"))?);
-        let height = inspect::verify(&kv)?.ok_or_else(|| StoreError::Corrupt { reason: "it is empty".to_owned() })?;
-        Ok(Self { store: LedgerStore::new(kv), height })
+        let kv: Arc<dyn KvStore> = Arc::new(RocksStore::open_image(
+            &dir.join("db"),
+            &scratch.join("db"),
+        )?);
+        let height = inspect::verify(&kv)?.ok_or_else(|| StoreError::Corrupt {
+            reason: "it is empty".to_owned(),
+        })?;
+        Ok(Self {
+            store: LedgerStore::new(kv),
+            height,
+        })
     }
 
     /// Returns the node that is registered with `account`.
@@ -33,7 +41,8 @@ impl LedgerImage {
         Ok(query::node_of_account(&self.store, account)?)
     }
 
-    /// Writes the state and the history, as the file from which [`open`](super::open) builds a database.
+    /// Writes the state and the history, as the file from which [`open`](super::open) builds a
+    /// database.
     pub fn write(&self, out: impl Write) -> Result<(), DatabaseError> {
         copy::write(&self.store, copy::History::Kept, out)
     }

@@ -19,16 +19,25 @@ use crate::start::account_of;
 
 const PAGE_ENTRIES: usize = 2_048;
 
-/// Reads everything that a start needs. Returns the height of the ledger, or `None` if the database has no ledger.
+/// Reads everything that a start needs. Returns the height of the ledger, or `None` if the database
+/// has no ledger.
 pub(super) fn verify(kv: &Arc<dyn KvStore>) -> Result<Option<Height>, StoreError> {
-    for table in Table::ALL.into_iter().filter(|table| *table != Table::Blocks) {
+    for table in Table::ALL
+        .into_iter()
+        .filter(|table| *table != Table::Blocks)
+    {
         let mut from = Vec::new();
-        while let Some((last, _)) = kv.scan(table, &from, None, ScanLimit::entries(PAGE_ENTRIES))?.pop() {
+        while let Some((last, _)) = kv
+            .scan(table, &from, None, ScanLimit::entries(PAGE_ENTRIES))?
+            .pop()
+        {
             from = [last.as_slice(), &[0]].concat();
         }
     }
     // The rows are readable, so any further error is in their content.
-    let corrupt = |error: StateError| StoreError::Corrupt { reason: error.to_string() };
+    let corrupt = |error: StateError| StoreError::Corrupt {
+        reason: error.to_string(),
+    };
     let store = LedgerStore::new(Arc::clone(kv));
     if !query::is_initialized(&store).map_err(corrupt)? {
         return Ok(None);
@@ -44,7 +53,8 @@ pub(super) fn verify(kv: &Arc<dyn KvStore>) -> Result<Option<Height>, StoreError
     Ok(Some(height))
 }
 
-/// Returns what this node has forgotten, if its sign-log is damaged or has votes for blocks that the database lacks.
+/// Returns what this node has forgotten, if its sign-log is damaged or has votes for blocks that
+/// the database lacks.
 pub(super) fn needed_fence(
     kv: &Arc<dyn KvStore>,
     sign_log: &Path,
@@ -54,7 +64,10 @@ pub(super) fn needed_fence(
     if !query::is_initialized(&store)? || !(store.has_signed()? || sign_log.try_exists()?) {
         return Ok(None);
     }
-    let expected = match (query::node_of_account(&store, &account_of(identity))?, store.final_tip()?) {
+    let expected = match (
+        query::node_of_account(&store, &account_of(identity))?,
+        store.final_tip()?,
+    ) {
         (Some(me), Some(tip)) => store.expected_sign_log(me, &tip)?,
         _ => SignLogExpectation::Existing { at_least: None },
     };
@@ -66,13 +79,15 @@ pub(super) fn needed_fence(
     let epoch = query::epoch(&store)?;
     let tip = query::tip(&store)?;
     let last = log.last(Phase::First);
-    // Independent validators may all lose their last writes in one power cut, and nobody could then seat their new keys.
-    // Their sign-logs keep them from voting twice.
+    // Independent validators may all lose their last writes in one power cut, and nobody could then
+    // seat their new keys. Their sign-logs keep them from voting twice.
     let has_lost_round = last.is_some_and(|vote| (vote.epoch, vote.round) > (epoch, tip.round));
-    if log.refused() >= Some(epoch) || (has_lost_round && query::one_party_runs_validators(&store)?) {
+    if log.refused() >= Some(epoch) || (has_lost_round && query::one_party_runs_validators(&store)?)
+    {
         return Ok(Some(Fence::Blocks));
     }
-    // One of three validators may vote for a block before it has synced it, and gets it again from the leader.
+    // One of three validators may vote for a block before it has synced it, and gets it again from
+    // the leader.
     let is_alone = query::validator_set(&store)?.len() == 1;
     // A recovery statement closes the round with a vote at the maximum height.
     let is_for_block = |height: Height| height != Height(u64::MAX);
@@ -80,9 +95,16 @@ pub(super) fn needed_fence(
     let Some(vote) = in_round.filter(|vote| is_alone && is_for_block(vote.height)) else {
         return Ok(None);
     };
-    let raft_log = RaftLog::open(Arc::clone(kv), GroupId::global(epoch.0, tip.round.0), Durability::Synced)?;
-    let first_unfinal = store.final_position()?.map_or(0, |position| position.index.saturating_add(1));
+    let raft_log = RaftLog::open(
+        Arc::clone(kv),
+        GroupId::global(epoch.0, tip.round.0),
+        Durability::Synced,
+    )?;
+    let first_unfinal = store
+        .final_position()?
+        .map_or(0, |position| position.index.saturating_add(1));
     let unfinal_blocks = vote.height.0.saturating_sub(tip.height.0);
-    let lacks_blocks = unfinal_blocks > 0 && unfinal_blocks > raft_log.entries_from(first_unfinal)?.len() as u64;
+    let lacks_blocks =
+        unfinal_blocks > 0 && unfinal_blocks > raft_log.entries_from(first_unfinal)?.len() as u64;
     Ok(lacks_blocks.then_some(Fence::Blocks))
 }

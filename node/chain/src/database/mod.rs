@@ -1,9 +1,10 @@
 //! Opens the node's database, and rebuilds it if it is damaged.
 //!
-//! A node that may hold the only ledger keeps a copy of the state in one file outside the database. A backup contains the
-//! same file, with the history added. So a restore and a repair are one procedure: [`open`] finds the database unusable
-//! or older than the copy, rebuilds it from the copy, and fences the node (ADR 0060). A node of a public network that has
-//! no copy downloads the ledger again.
+//! A node that may hold the only ledger keeps a copy of the state in one file outside the database.
+//! A backup contains the same file, with the history added. So a restore and a repair are one
+//! procedure: [`open`] finds the database unusable or older than the copy, rebuilds it from the
+//! copy, and fences the node (ADR 0060). A node of a public network that has no copy downloads the
+//! ledger again.
 
 mod copy;
 mod error;

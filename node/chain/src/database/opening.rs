@@ -34,7 +34,9 @@ pub fn open(
     let fence = match store.fence()? {
         Some(fence) => fence,
         None => {
-            let Some(fence) = inspect::needed_fence(&kv, &data.sign_log(), identity)? else { return Ok(kv) };
+            let Some(fence) = inspect::needed_fence(&kv, &data.sign_log(), identity)? else {
+                return Ok(kv);
+            };
             report(data, &store, fence)?;
             fence
         }
@@ -49,7 +51,9 @@ pub fn open(
 fn report(data: &DataDir, store: &LedgerStore, fence: Fence) -> Result<(), DatabaseError> {
     if fence == Fence::Blocks {
         let height = query::tip(store)?.height;
-        let loss = format!("the database ended at block {height}, before this node's last vote. {LATER_BLOCKS}");
+        let loss = format!(
+            "the database ended at block {height}, before this node's last vote. {LATER_BLOCKS}"
+        );
         losses::record(data.path(), &loss);
     } else {
         tracing::error!(path = %data.sign_log().display(), "the sign-log is missing or damaged; replacing it");
@@ -57,9 +61,14 @@ fn report(data: &DataDir, store: &LedgerStore, fence: Fence) -> Result<(), Datab
     Ok(())
 }
 
-fn open_or_rebuild(data: &DataDir, kind: NetworkKind, memory: RocksMemory) -> Result<Arc<dyn KvStore>, DatabaseError> {
+fn open_or_rebuild(
+    data: &DataDir,
+    kind: NetworkKind,
+    memory: RocksMemory,
+) -> Result<Arc<dyn KvStore>, DatabaseError> {
     let copy_path = data.path().join(LEDGER_COPY_FILE);
-    // A damaged copy only shows that there was a ledger. A node with an intact database soon replaces it.
+    // A damaged copy only shows that there was a ledger. A node with an intact database soon
+    // replaces it.
     let height_min = if copy_path.try_exists()? {
         Some(copy::read(&copy_path).map_or(Height(0), |(height, _)| height))
     } else {
@@ -72,24 +81,34 @@ fn open_or_rebuild(data: &DataDir, kind: NetworkKind, memory: RocksMemory) -> Re
     let rebuilt = data.db().with_extension("new");
     // A node's own copy is seconds old, but a backup may have any age.
     let knows_members = data.has_run() || data.path().join(ONLY_MEMBER_MARKER).try_exists()?;
-    let fence = if knows_members { Fence::Blocks } else { Fence::Members };
+    let fence = if knows_members {
+        Fence::Blocks
+    } else {
+        Fence::Members
+    };
     let height = match rebuild(&copy_path, &rebuilt, memory, fence) {
-        // The genesis names nodes from which this one can download the ledger. A private mesh may have no other.
+        // The genesis names nodes from which this one can download the ledger. A private mesh may
+        // have no other.
         Err(DatabaseError::Unreadable(_)) if !kind.is_membership_closed() => {
             let store = create(&rebuilt, memory)?;
             store.set_fence(Some(Fence::Members))?;
             copy::sync(&store)?;
             Height(0)
         }
-        Err(DatabaseError::Unreadable(_)) => return Err(DatabaseError::Lost { reason, copy: copy_path }),
+        Err(DatabaseError::Unreadable(_)) => {
+            return Err(DatabaseError::Lost {
+                reason,
+                copy: copy_path,
+            });
+        }
         height => height?,
     };
     // A restored node has never had a database.
     if data.has_run() {
         tracing::error!(%reason, "the database is damaged; moving it to db.damaged");
         let loss = format!(
-            "the damaged database was rebuilt from the state at block {height}, without the history of earlier \
-             transactions. {LATER_BLOCKS}"
+            "the damaged database was rebuilt from the state at block {height}, without the \
+             history of earlier transactions. {LATER_BLOCKS}"
         );
         losses::record(data.path(), &loss);
         let damaged = data.db().with_extension("damaged");
@@ -103,22 +122,34 @@ fn open_or_rebuild(data: &DataDir, kind: NetworkKind, memory: RocksMemory) -> Re
     Ok(open_rocks(&data.db(), memory)?)
 }
 
-fn open_verified(path: &Path, memory: RocksMemory, height_min: Option<Height>) -> Result<Arc<dyn KvStore>, StoreError> {
+fn open_verified(
+    path: &Path,
+    memory: RocksMemory,
+    height_min: Option<Height>,
+) -> Result<Arc<dyn KvStore>, StoreError> {
     let kv = open_rocks(path, memory)?;
     if inspect::verify(&kv)? < height_min {
-        return Err(StoreError::Corrupt { reason: "it is empty or lacks its newest blocks".to_owned() });
+        return Err(StoreError::Corrupt {
+            reason: "it is empty or lacks its newest blocks".to_owned(),
+        });
     }
     Ok(kv)
 }
 
 /// Creates a fenced database in `path` from a copy, and returns its height.
-fn rebuild(copy_path: &Path, path: &Path, memory: RocksMemory, fence: Fence) -> Result<Height, DatabaseError> {
+fn rebuild(
+    copy_path: &Path,
+    path: &Path,
+    memory: RocksMemory,
+    fence: Fence,
+) -> Result<Height, DatabaseError> {
     let (height, mut pages) = copy::read(copy_path)?;
     let store = create(path, memory)?;
     while let Some(page) = pages.next_record()? {
         store.put_page(&page)?;
     }
-    // An intact copy fails this check if another version wrote it. The database then stays as it is.
+    // An intact copy fails this check if another version wrote it. The database then stays as it
+    // is.
     store.prepare()?;
     store.set_fence(Some(fence))?;
     copy::sync(&store)?;
@@ -132,5 +163,9 @@ fn create(path: &Path, memory: RocksMemory) -> Result<LedgerStore, DatabaseError
 }
 
 fn open_rocks(path: &Path, memory: RocksMemory) -> Result<Arc<dyn KvStore>, StoreError> {
-    Ok(Arc::new(RocksStore::open_with(path, memory, Arc::new(|why| end_process(why)))?))
+    Ok(Arc::new(RocksStore::open_with(
+        path,
+        memory,
+        Arc::new(|why| end_process(why)),
+    )?))
 }

@@ -21,13 +21,16 @@ struct Saved {
 pub(crate) fn write(path: &Path, entries: &EvidencePool) -> io::Result<()> {
     let saved: Vec<Saved> = entries
         .iter()
-        .map(|(_, kept)| Saved { seen_at: kept.seen_at, evidence_hex: hex::encode(kept.evidence.encode()) })
+        .map(|(_, kept)| Saved {
+            seen_at: kept.seen_at,
+            evidence_hex: hex::encode(kept.evidence.encode()),
+        })
         .collect();
     mesh30k_files::replace(path, &serde_json::to_vec_pretty(&saved)?, Access::Shared)
 }
 
-/// Reads the stored evidence. Returns an empty list if the file does not exist. Undecodable entries are logged and
-/// skipped.
+/// Reads the stored evidence. Returns an empty list if the file does not exist. Undecodable entries
+/// are logged and skipped.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<(TimeMs, Evidence)>> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
@@ -36,7 +39,9 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<(TimeMs, Evidence)>> {
     };
     let saved: Vec<Saved> = serde_json::from_slice(&bytes)?;
     let piece = |saved: Saved| {
-        let decoded = hex::decode(&saved.evidence_hex).ok().and_then(|bytes| Evidence::decode(&bytes).ok());
+        let decoded = hex::decode(&saved.evidence_hex)
+            .ok()
+            .and_then(|bytes| Evidence::decode(&bytes).ok());
         if decoded.is_none() {
             tracing::warn!(path = %path.display(), "skipping undecodable evidence entry");
         }

@@ -1,5 +1,5 @@
-//! Evidence of validator misbehaviour. It is stored on disk, exposed through the API, and submitted to the ledger
-//! automatically by validators.
+//! Evidence of validator misbehaviour. It is stored on disk, exposed through the API, and submitted
+//! to the ledger automatically by validators.
 
 pub(crate) mod file;
 mod gossip;
@@ -83,7 +83,8 @@ impl EvidenceStore {
         self.0.entries.lock()
     }
 
-    /// Stores and gossips evidence found by this node. The evidence must already be verified. Blocks on disk I/O.
+    /// Stores and gossips evidence found by this node. The evidence must already be verified.
+    /// Blocks on disk I/O.
     pub(crate) fn keep(&self, evidence: &Evidence) {
         if self.file_evidence(evidence) == InsertResult::New {
             self.gossip_evidence(evidence);
@@ -127,7 +128,10 @@ impl EvidenceStore {
     pub(crate) fn proven_offences(&self) -> Vec<Offence> {
         let entries = self.entries();
         let now = TimeMs(clock::wall_ms());
-        entries.iter().filter_map(|(_, kept)| kept.evidence.suspension()?.offence(now)).collect()
+        entries
+            .iter()
+            .filter_map(|(_, kept)| kept.evidence.suspension()?.offence(now))
+            .collect()
     }
 
     /// Sets this validator's position in the staggered schedule for submitting evidence.
@@ -137,8 +141,12 @@ impl EvidenceStore {
 
     fn count_evidence(&self, entries: &EvidencePool) {
         let metrics = &self.0.metrics;
-        metrics.evidence_kept.set(i64::try_from(entries.iter().count()).unwrap_or(i64::MAX));
-        metrics.evidence_unsettled.set(i64::try_from(entries.unsettled()).unwrap_or(i64::MAX));
+        metrics
+            .evidence_kept
+            .set(i64::try_from(entries.iter().count()).unwrap_or(i64::MAX));
+        metrics
+            .evidence_unsettled
+            .set(i64::try_from(entries.unsettled()).unwrap_or(i64::MAX));
     }
 }
 
@@ -162,8 +170,8 @@ fn path_in(dir: &Path) -> PathBuf {
     dir.join("evidence.json")
 }
 
-/// Loads the stored evidence. An unreadable file is moved aside, so that it does not prevent the node from
-/// starting.
+/// Loads the stored evidence. An unreadable file is moved aside, so that it does not prevent the
+/// node from starting.
 fn load(dir: &Path) -> EvidencePool {
     let path = path_in(dir);
     let mut entries = EvidencePool::default();

@@ -1,4 +1,5 @@
-//! Evidence pool: holds evidence against validators and schedules its submission to the ledger. It does no I/O.
+//! Evidence pool: holds evidence against validators and schedules its submission to the ledger. It
+//! does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::retry_policy::{RETRY_BACKOFF, RETRY_MAX_MS, TRIES_MAX};
 
-/// Capacity of the pool. When it is full, an entry in state `Punished` or `GivenUp` is evicted. If there is none, the
-/// new entry is dropped and counted in the metrics.
+/// Capacity of the pool. When it is full, an entry in state `Punished` or `GivenUp` is evicted. If
+/// there is none, the new entry is dropped and counted in the metrics.
 pub(crate) const KEPT_MAX: usize = 256;
-/// Maximum number of entries from peers for each (offender, kind) pair. This stops one offender from filling the pool.
+/// Maximum number of entries from peers for each (offender, kind) pair. This stops one offender
+/// from filling the pool.
 pub(crate) const PER_OFFENDER_MAX: usize = 16;
-/// Delay between consecutive validators' submissions of the same evidence, in ms. Submissions are staggered so that
-/// usually only one validator pays the fee.
+/// Delay between consecutive validators' submissions of the same evidence, in ms. Submissions are
+/// staggered so that usually only one validator pays the fee.
 const TURN_MS: u64 = 3_000;
 
 /// The key of an entry. The pool holds one entry per height, offender and kind.
@@ -31,23 +33,38 @@ pub(crate) struct EvidenceKey {
 impl EvidenceKey {
     fn of(evidence: &Evidence) -> Self {
         let (kind, offender) = match evidence {
-            Evidence::DoubleVote { first, .. } => (EvidenceKind::DoubleVote, Some(first.vote.validator)),
-            Evidence::DoubleHeader { first, .. } => (EvidenceKind::DoubleHeader, Some(first.header.proposer)),
-            Evidence::RefutedVote { vote, .. } => (EvidenceKind::RefutedVote, Some(vote.vote.validator)),
+            Evidence::DoubleVote { first, .. } => {
+                (EvidenceKind::DoubleVote, Some(first.vote.validator))
+            }
+            Evidence::DoubleHeader { first, .. } => {
+                (EvidenceKind::DoubleHeader, Some(first.header.proposer))
+            }
+            Evidence::RefutedVote { vote, .. } => {
+                (EvidenceKind::RefutedVote, Some(vote.vote.validator))
+            }
             Evidence::RefutedCertificate { .. } => (EvidenceKind::RefutedCertificate, None),
             Evidence::ConflictingFinals { .. } => (EvidenceKind::ConflictingFinals, None),
             Evidence::NoQuorum { .. } => (EvidenceKind::NoQuorum, None),
-            Evidence::Complaints { complaints } => {
-                (EvidenceKind::Complaints, complaints.first().map(|signed| signed.complaint.accused))
+            Evidence::Complaints { complaints } => (
+                EvidenceKind::Complaints,
+                complaints.first().map(|signed| signed.complaint.accused),
+            ),
+            Evidence::SplitOrder { first, .. } => {
+                (EvidenceKind::SplitOrder, Some(first.header.header.proposer))
             }
-            Evidence::SplitOrder { first, .. } => (EvidenceKind::SplitOrder, Some(first.header.header.proposer)),
         };
-        Self { height: evidence.height(), offender, kind }
+        Self {
+            height: evidence.height(),
+            offender,
+            kind,
+        }
     }
 }
 
 /// The kind of misbehaviour that a piece of evidence shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum EvidenceKind {
     /// A validator signed two different votes at one height.
@@ -62,7 +79,8 @@ pub enum EvidenceKind {
     ConflictingFinals,
     /// The vote is split, and no result can reach a quorum.
     NoQuorum,
-    /// A majority of the other validators complained about a validator, which suspends it from leadership.
+    /// A majority of the other validators complained about a validator, which suspends it from
+    /// leadership.
     Complaints,
     /// Validators voted for different blocks by one proposer at one height.
     SplitOrder,
@@ -128,7 +146,8 @@ impl EvidencePool {
                 continue;
             }
             if place.kind == EvidenceKind::Complaints {
-                self.kept.retain(|kept, _| (kept.offender, kept.kind) != (place.offender, place.kind));
+                self.kept
+                    .retain(|kept, _| (kept.offender, kept.kind) != (place.offender, place.kind));
             }
             if !self.make_room() {
                 return InsertResult::Dropped;
@@ -138,35 +157,59 @@ impl EvidencePool {
                 _ => EvidenceState::ForOperators,
             };
             let next_at = at.plus_ms(self.turns_before(place.height).saturating_mul(TURN_MS));
-            self.kept.insert(place, PoolEntry { evidence, seen_at: at, tries: 0, state, next_at });
+            self.kept.insert(
+                place,
+                PoolEntry {
+                    evidence,
+                    seen_at: at,
+                    tries: 0,
+                    state,
+                    next_at,
+                },
+            );
             taken = InsertResult::New;
         }
         taken
     }
 
-    /// Returns whether evidence from a peer is worth verifying. It must be new and within the per-offender limit.
+    /// Returns whether evidence from a peer is worth verifying. It must be new and within the
+    /// per-offender limit.
     pub(crate) fn wants(&self, evidence: &Evidence) -> bool {
         let place = EvidenceKey::of(evidence);
-        let is_alike = |kept: &&EvidenceKey| (kept.offender, kept.kind) == (place.offender, place.kind);
-        !self.knows(&place, evidence) && self.kept.keys().filter(is_alike).count() < PER_OFFENDER_MAX
+        let is_alike =
+            |kept: &&EvidenceKey| (kept.offender, kept.kind) == (place.offender, place.kind);
+        !self.knows(&place, evidence)
+            && self.kept.keys().filter(is_alike).count() < PER_OFFENDER_MAX
     }
 
-    /// Returns whether the pool already holds this evidence. Each validator assembles its own set of complaints about
-    /// an incident, so the pool keeps only one set per offender, for the latest incident.
+    /// Returns whether the pool already holds this evidence. Each validator assembles its own set
+    /// of complaints about an incident, so the pool keeps only one set per offender, for the latest
+    /// incident.
     fn knows(&self, place: &EvidenceKey, evidence: &Evidence) -> bool {
-        let Some(new) = evidence.suspension().map(|new| new.complaint) else { return self.kept.contains_key(place) };
-        let mut known = self.kept.values().filter_map(|kept| Some(kept.evidence.suspension()?.complaint));
-        known.any(|known| known.accused == new.accused && new.time.since_ms(known.time) <= COMPLAINT_WINDOW_MS)
+        let Some(new) = evidence.suspension().map(|new| new.complaint) else {
+            return self.kept.contains_key(place);
+        };
+        let mut known = self
+            .kept
+            .values()
+            .filter_map(|kept| Some(kept.evidence.suspension()?.complaint));
+        known.any(|known| {
+            known.accused == new.accused && new.time.since_ms(known.time) <= COMPLAINT_WINDOW_MS
+        })
     }
 
-    /// If the pool is full, evicts the lowest-height entry in state `Punished` or `GivenUp`. Returns whether there is
-    /// capacity.
+    /// If the pool is full, evicts the lowest-height entry in state `Punished` or `GivenUp`.
+    /// Returns whether there is capacity.
     fn make_room(&mut self) -> bool {
         if self.kept.len() < KEPT_MAX {
             return true;
         }
         let settled = |(place, kept): (&EvidenceKey, &PoolEntry)| {
-            matches!(kept.state, EvidenceState::Punished(_) | EvidenceState::GivenUp).then_some(*place)
+            matches!(
+                kept.state,
+                EvidenceState::Punished(_) | EvidenceState::GivenUp
+            )
+            .then_some(*place)
         };
         let place = self.kept.iter().find_map(settled);
         place.is_some_and(|place| self.kept.remove(&place).is_some())
@@ -180,13 +223,21 @@ impl EvidencePool {
 
     /// Returns the time of the next scheduled submission.
     pub(crate) fn next_at(&self) -> Option<TimeMs> {
-        self.kept.values().filter(|kept| kept.state == EvidenceState::Waiting).map(|kept| kept.next_at).min()
+        self.kept
+            .values()
+            .filter(|kept| kept.state == EvidenceState::Waiting)
+            .map(|kept| kept.next_at)
+            .min()
     }
 
-    /// Sets entries to `Punished` if the ledger has punished the offence. It does not matter which node submitted the
-    /// evidence.
+    /// Sets entries to `Punished` if the ledger has punished the offence. It does not matter which
+    /// node submitted the evidence.
     pub(crate) fn settle(&mut self, view: &dyn View) {
-        for kept in self.kept.values_mut().filter(|kept| kept.state != EvidenceState::ForOperators) {
+        for kept in self
+            .kept
+            .values_mut()
+            .filter(|kept| kept.state != EvidenceState::ForOperators)
+        {
             if let Some(by) = kept.proof().and_then(|proof| view.punished(&proof.place())) {
                 kept.state = EvidenceState::Punished(by);
             }
@@ -197,7 +248,11 @@ impl EvidencePool {
     pub(crate) fn due(&mut self, now: TimeMs, view: &dyn View) -> Vec<Equivocation> {
         self.settle(view);
         let mut due = Vec::new();
-        for kept in self.kept.values_mut().filter(|kept| kept.state == EvidenceState::Waiting && kept.next_at <= now) {
+        for kept in self
+            .kept
+            .values_mut()
+            .filter(|kept| kept.state == EvidenceState::Waiting && kept.next_at <= now)
+        {
             let Some(proof) = kept.proof() else { continue };
             if kept.tries >= TRIES_MAX {
                 kept.state = EvidenceState::GivenUp;
@@ -206,8 +261,8 @@ impl EvidencePool {
                 kept.tries = kept.tries.saturating_add(1);
                 due.push(proof);
             } else {
-                // Check again later. The account may be funded by then, or another validator may have submitted the
-                // proof.
+                // Check again later. The account may be funded by then, or another validator may
+                // have submitted the proof.
                 kept.next_at = now.plus_ms(RETRY_MAX_MS);
             }
         }
@@ -219,10 +274,15 @@ impl EvidencePool {
         self.kept.iter()
     }
 
-    /// Returns the number of entries whose offence has not been punished. Complaints are settled by the suspension.
+    /// Returns the number of entries whose offence has not been punished. Complaints are settled by
+    /// the suspension.
     pub(crate) fn unsettled(&self) -> usize {
-        let others = self.iter().filter(|(place, _)| place.kind != EvidenceKind::Complaints);
-        others.filter(|(_, kept)| !matches!(kept.state, EvidenceState::Punished(_))).count()
+        let others = self
+            .iter()
+            .filter(|(place, _)| place.kind != EvidenceKind::Complaints);
+        others
+            .filter(|(_, kept)| !matches!(kept.state, EvidenceState::Punished(_)))
+            .count()
     }
 }
 
@@ -231,14 +291,16 @@ impl PoolEntry {
     fn proof(&self) -> Option<Equivocation> {
         match self.evidence {
             Evidence::DoubleVote { first, second } => Some(Equivocation::Votes { first, second }),
-            Evidence::DoubleHeader { first, second } => Some(Equivocation::Headers { first, second }),
+            Evidence::DoubleHeader { first, second } => {
+                Some(Equivocation::Headers { first, second })
+            }
             _ => None,
         }
     }
 }
 
-/// Expands evidence into pool entries. Two conflicting certificates of one round also prove a double vote by every
-/// validator that signed both.
+/// Expands evidence into pool entries. Two conflicting certificates of one round also prove a
+/// double vote by every validator that signed both.
 fn pieces(evidence: Evidence) -> Vec<(EvidenceKey, Evidence)> {
     let place = EvidenceKey::of(&evidence);
     let mut pieces = Vec::new();
@@ -264,7 +326,10 @@ mod tests {
     const NOW: TimeMs = TimeMs(1_000_000);
 
     fn context() -> ChainContext {
-        ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO }
+        ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash::ZERO,
+        }
     }
 
     fn vote(node: u64, height: u64, block: &[u8]) -> SignedVote {
@@ -284,7 +349,10 @@ mod tests {
     }
 
     fn double(node: u64, height: u64) -> Evidence {
-        Evidence::DoubleVote { first: vote(node, height, b"one"), second: vote(node, height, b"other") }
+        Evidence::DoubleVote {
+            first: vote(node, height, b"one"),
+            second: vote(node, height, b"other"),
+        }
     }
 
     fn certificate(block: &[u8]) -> Certificate {
@@ -308,9 +376,15 @@ mod tests {
                 reset: None,
             };
             let message = header.signing_hash(&context());
-            SignedHeader { header, signature: SecretKey::from_seed([node as u8; 32]).sign(message.as_bytes()) }
+            SignedHeader {
+                header,
+                signature: SecretKey::from_seed([node as u8; 32]).sign(message.as_bytes()),
+            }
         };
-        Evidence::DoubleHeader { first: signed(b"one"), second: signed(b"other") }
+        Evidence::DoubleHeader {
+            first: signed(b"one"),
+            second: signed(b"other"),
+        }
     }
 
     /// Mock ledger. The fields are the punished validators and whether this node can pay fees.
@@ -345,27 +419,57 @@ mod tests {
             let accused = NodeId(accused);
             let kind = OffenceKind::Stalled;
             let height = Height(9);
-            let by = |accuser| Complaint { epoch: Epoch(0), accuser, accused, kind, count: 1, term: 1, height, time };
-            let signed = [3, 4].map(|node| by(NodeId(node)).sign(&context(), &SecretKey::from_seed([0; 32])));
-            Evidence::Complaints { complaints: signed.to_vec() }
+            let by = |accuser| Complaint {
+                epoch: Epoch(0),
+                accuser,
+                accused,
+                kind,
+                count: 1,
+                term: 1,
+                height,
+                time,
+            };
+            let signed = [3, 4]
+                .map(|node| by(NodeId(node)).sign(&context(), &SecretKey::from_seed([0; 32])));
+            Evidence::Complaints {
+                complaints: signed.to_vec(),
+            }
         };
         let mut entries = EvidencePool::default();
         let later = NOW.plus_ms(COMPLAINT_WINDOW_MS + 1);
-        let sent = [(1, NOW, true), (1, NOW.plus_ms(1), false), (2, NOW, true), (1, later, true), (1, NOW, false)];
+        let sent = [
+            (1, NOW, true),
+            (1, NOW.plus_ms(1), false),
+            (2, NOW, true),
+            (1, later, true),
+            (1, NOW, false),
+        ];
         for (accused, time, is_new) in sent {
             assert_eq!(entries.wants(&complaints(accused, time)), is_new);
             entries.keep(NOW, complaints(accused, time));
         }
-        let kept: Vec<Evidence> = entries.iter().map(|(_, kept)| kept.evidence.clone()).collect();
-        assert_eq!((kept, entries.unsettled()), (vec![complaints(1, later), complaints(2, NOW)], 0));
+        let kept: Vec<Evidence> = entries
+            .iter()
+            .map(|(_, kept)| kept.evidence.clone())
+            .collect();
+        assert_eq!(
+            (kept, entries.unsettled()),
+            (vec![complaints(1, later), complaints(2, NOW)], 0)
+        );
     }
 
     #[test]
     fn double_header_and_double_vote_are_both_submitted() {
         let mut entries = EvidencePool::default();
-        assert_eq!([double(2, 9), double_header(2, 9)].map(|one| entries.keep(NOW, one)), [InsertResult::New; 2]);
+        assert_eq!(
+            [double(2, 9), double_header(2, 9)].map(|one| entries.keep(NOW, one)),
+            [InsertResult::New; 2]
+        );
         let due = entries.due(NOW, &Ledger(Vec::new(), true));
-        assert_eq!(due.into_iter().map(Evidence::from).collect::<Vec<_>>(), [double(2, 9), double_header(2, 9)]);
+        assert_eq!(
+            due.into_iter().map(Evidence::from).collect::<Vec<_>>(),
+            [double(2, 9), double_header(2, 9)]
+        );
         entries.settle(&Ledger(vec![NodeId(2)], true));
         assert_eq!(states(&entries), [EvidenceState::Punished(Hash::ZERO); 2]);
     }
@@ -380,17 +484,29 @@ mod tests {
         for _ in 0..TRIES_MAX {
             assert_eq!(entries.next_at(), Some(at));
             assert_eq!(entries.due(at, &nobody).len(), 1);
-            assert!(entries.due(at.plus_ms(1), &nobody).is_empty(), "once a pause");
+            assert!(
+                entries.due(at.plus_ms(1), &nobody).is_empty(),
+                "once a pause"
+            );
             let next = entries.next_at().unwrap();
             pauses.push(next.since_ms(at));
             at = next;
         }
-        assert_eq!(pauses[..6], [30_000, 60_000, 120_000, 240_000, 480_000, 600_000]);
+        assert_eq!(
+            pauses[..6],
+            [30_000, 60_000, 120_000, 240_000, 480_000, 600_000]
+        );
         assert!(entries.due(at, &nobody).is_empty());
-        assert_eq!((states(&entries), entries.next_at()), (vec![EvidenceState::GivenUp], None));
+        assert_eq!(
+            (states(&entries), entries.next_at()),
+            (vec![EvidenceState::GivenUp], None)
+        );
         // Another node eventually submits the proof.
         entries.settle(&Ledger(vec![NodeId(2)], true));
-        assert_eq!((states(&entries), entries.unsettled()), (vec![EvidenceState::Punished(Hash::ZERO)], 0));
+        assert_eq!(
+            (states(&entries), entries.unsettled()),
+            (vec![EvidenceState::Punished(Hash::ZERO)], 0)
+        );
     }
 
     #[test]
@@ -399,7 +515,10 @@ mod tests {
         entries.keep(NOW, double(2, 9));
         assert!(entries.due(NOW, &Ledger(Vec::new(), false)).is_empty());
         let later = NOW.plus_ms(RETRY_MAX_MS);
-        assert_eq!((entries.next_at(), entries.iter().next().unwrap().1.tries), (Some(later), 0));
+        assert_eq!(
+            (entries.next_at(), entries.iter().next().unwrap().1.tries),
+            (Some(later), 0)
+        );
         assert_eq!(entries.due(later, &Ledger(Vec::new(), true)).len(), 1);
     }
 
@@ -407,24 +526,46 @@ mod tests {
     fn validators_stagger_submissions() {
         let firsts: Vec<u64> = (1..=4)
             .map(|me| {
-                let mut entries = EvidencePool { turn: (me, 4), ..EvidencePool::default() };
+                let mut entries = EvidencePool {
+                    turn: (me, 4),
+                    ..EvidencePool::default()
+                };
                 entries.keep(NOW, double(2, 9));
                 entries.next_at().unwrap().since_ms(NOW)
             })
             .collect();
         assert_eq!(firsts, [6_000, 9_000, 0, 3_000]);
-        let mut last = EvidencePool { turn: (2, 4), ..EvidencePool::default() };
+        let mut last = EvidencePool {
+            turn: (2, 4),
+            ..EvidencePool::default()
+        };
         last.keep(NOW, double(2, 9));
-        assert!(last.due(NOW.plus_ms(9_000), &Ledger(vec![NodeId(2)], true)).is_empty(), "it was punished meanwhile");
+        assert!(
+            last.due(NOW.plus_ms(9_000), &Ledger(vec![NodeId(2)], true))
+                .is_empty(),
+            "it was punished meanwhile"
+        );
     }
 
     #[test]
     fn conflicting_certificates_convict_common_signers() {
         let mut entries = EvidencePool::default();
-        entries.keep(NOW, Evidence::ConflictingFinals { first: certificate(b"one"), second: certificate(b"other") });
-        let against: Vec<_> = entries.iter().map(|(place, kept)| (place.offender, kept.state)).collect();
+        entries.keep(
+            NOW,
+            Evidence::ConflictingFinals {
+                first: certificate(b"one"),
+                second: certificate(b"other"),
+            },
+        );
+        let against: Vec<_> = entries
+            .iter()
+            .map(|(place, kept)| (place.offender, kept.state))
+            .collect();
         let waiting = [1, 2, 3].map(|node| (Some(NodeId(node)), EvidenceState::Waiting));
-        assert_eq!(against.iter().filter(|one| waiting.contains(one)).count(), 3);
+        assert_eq!(
+            against.iter().filter(|one| waiting.contains(one)).count(),
+            3
+        );
         assert!(against.contains(&(None, EvidenceState::ForOperators)));
         for proof in entries.due(NOW, &Ledger(Vec::new(), true)) {
             let key = SecretKey::from_seed([proof.place().validator.0 as u8; 32]).public();

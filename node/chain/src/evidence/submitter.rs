@@ -13,8 +13,8 @@ use crate::role::ConsensusRole;
 /// Maximum time between checks while evidence is waiting.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Submits stored evidence to the ledger, with retries. Only validators submit, and each pays from its own account.
-/// Never returns.
+/// Submits stored evidence to the ledger, with retries. Only validators submit, and each pays from
+/// its own account. Never returns.
 pub(crate) async fn run(store: EvidenceStore, role: ConsensusRole) {
     loop {
         let due = if role.validator().is_none() {
@@ -33,7 +33,8 @@ pub(crate) async fn run(store: EvidenceStore, role: ConsensusRole) {
         match next_at {
             None => filed.await,
             Some(at) => {
-                let pause = Duration::from_millis(at.0.saturating_sub(clock::wall_ms()).max(1)).min(CHECK_INTERVAL);
+                let pause = Duration::from_millis(at.0.saturating_sub(clock::wall_ms()).max(1))
+                    .min(CHECK_INTERVAL);
                 // Wake up on new evidence or at the timeout.
                 let _ = tokio::time::timeout(pause, filed).await;
             }
@@ -42,7 +43,11 @@ pub(crate) async fn run(store: EvidenceStore, role: ConsensusRole) {
 }
 
 async fn submit_proof(store: &EvidenceStore, proof: &Equivocation) {
-    let SigningSlot { validator: offender, height, .. } = proof.place();
+    let SigningSlot {
+        validator: offender,
+        height,
+        ..
+    } = proof.place();
     let on_signed = |id: TxId| {
         store.0.metrics.evidence_submitted.inc();
         tracing::warn!(%offender, %height, %id, "submitting evidence to the ledger");

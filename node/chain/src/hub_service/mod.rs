@@ -6,8 +6,8 @@
 //! | Validator or hub | the same, and [`Roster::backbone_of`] for a hub |
 //! | Ordinary | its hubs, and the bootstrap nodes only while no hub is connected; one more source while it is behind |
 //!
-//! The service passes the result to the network as a [`ConnectionPlan`], and publishes an ordinary node's connected
-//! hubs through [`mesh30k_runtime::hubs::Hubs`].
+//! The service passes the result to the network as a [`ConnectionPlan`], and publishes an ordinary
+//! node's connected hubs through [`mesh30k_runtime::hubs::Hubs`].
 
 mod roster_topology;
 mod scout;
@@ -53,24 +53,44 @@ impl Assignment {
         match roster.node_of(&own) {
             Some(me) if !validators.contains(&me) && !roster.is_hub(me) => {
                 plan.is_ordinary = true;
-                let mut nodes: Vec<NodeId> = roster.hubs_of(me, &validators).take(CANDIDATES_MAX).collect();
-                let others: Vec<NodeId> = validators.iter().copied().filter(|node| !nodes.contains(node)).collect();
+                let mut nodes: Vec<NodeId> = roster
+                    .hubs_of(me, &validators)
+                    .take(CANDIDATES_MAX)
+                    .collect();
+                let others: Vec<NodeId> = validators
+                    .iter()
+                    .copied()
+                    .filter(|node| !nodes.contains(node))
+                    .collect();
                 nodes.extend(others);
-                candidates.extend(nodes.into_iter().filter_map(|node| Some(Hub { node, peer: peer_of(node)? })));
+                candidates.extend(nodes.into_iter().filter_map(|node| {
+                    Some(Hub {
+                        node,
+                        peer: peer_of(node)?,
+                    })
+                }));
             }
             me => {
-                plan.kept.extend(validators.iter().copied().filter_map(peer_of));
+                plan.kept
+                    .extend(validators.iter().copied().filter_map(peer_of));
                 if let Some(me) = me {
                     plan.is_relay = roster.is_hub(me);
                     if plan.is_relay {
-                        plan.kept.extend(roster.backbone_of(me).into_iter().filter_map(peer_of));
+                        plan.kept
+                            .extend(roster.backbone_of(me).into_iter().filter_map(peer_of));
                     }
-                    plan.relays.extend(roster_topology::relays_of(&roster, &validators, me));
+                    plan.relays
+                        .extend(roster_topology::relays_of(&roster, &validators, me));
                 }
                 plan.kept.remove(&own);
             }
         }
-        Self { roster, validators, plan, candidates }
+        Self {
+            roster,
+            validators,
+            plan,
+            candidates,
+        }
     }
 }
 
@@ -86,11 +106,20 @@ pub(crate) struct HubService {
 }
 
 impl HubService {
-    /// Sets the first plan from the stored roster, and keeps it up to date until the network shuts down.
+    /// Sets the first plan from the stored roster, and keeps it up to date until the network shuts
+    /// down.
     pub(crate) fn start(roster: SharedRoster, control: Control, ledger: LedgerHandle) {
         let (assignment, selector, plan) = Default::default();
         let scout = Scout::new(control.local_peer_id());
-        let mut service = Self { roster, control, assignment, selector, scout, ledger, plan };
+        let mut service = Self {
+            roster,
+            control,
+            assignment,
+            selector,
+            scout,
+            ledger,
+            plan,
+        };
         service.decide();
         spawn_critical("hubs", service.run());
     }
@@ -111,23 +140,35 @@ impl HubService {
     fn decide(&mut self) {
         let roster = self.roster.load();
         let validators = self.roster.validators();
-        let is_news = !Arc::ptr_eq(&roster, &self.assignment.roster) || validators != self.assignment.validators;
+        let is_news = !Arc::ptr_eq(&roster, &self.assignment.roster)
+            || validators != self.assignment.validators;
         if is_news {
             self.assignment = Assignment::new(roster, validators, self.control.local_peer_id());
         }
         let is_up = |peer: &PeerId| self.control.is_connected(peer);
-        let mut selection = self.selector.select(clock::monotonic(), &self.assignment.candidates, is_up);
+        let mut selection =
+            self.selector
+                .select(clock::monotonic(), &self.assignment.candidates, is_up);
         let visit = self.visit(&selection.kept);
         let Assignment { roster, plan, .. } = &self.assignment;
         let mut plan = plan.clone();
         let was_ordinary = self.plan.is_ordinary;
         let is_ordinary = plan.is_ordinary;
         plan.kept.extend(selection.kept.iter().map(|hub| hub.peer));
-        plan.relays.extend(selection.kept.iter().filter(|hub| roster.is_hub(hub.node)).map(|hub| hub.peer));
+        plan.relays.extend(
+            selection
+                .kept
+                .iter()
+                .filter(|hub| roster.is_hub(hub.node))
+                .map(|hub| hub.peer),
+        );
         plan.leaves_bootstrap = is_ordinary && !selection.is_lost;
         let mut is_searching = visit.is_some();
         match visit {
-            Some(Visit { source: Source::Node(hub), has_blocks }) => {
+            Some(Visit {
+                source: Source::Node(hub),
+                has_blocks,
+            }) => {
                 plan.kept.insert(hub.peer);
                 if has_blocks && self.control.is_connected(&hub.peer) {
                     selection.connected.retain(|other| *other != hub);
@@ -135,7 +176,10 @@ impl HubService {
                     is_searching = false;
                 }
             }
-            Some(Visit { source: Source::Bootstrap, .. }) => plan.leaves_bootstrap = false,
+            Some(Visit {
+                source: Source::Bootstrap,
+                ..
+            }) => plan.leaves_bootstrap = false,
             None => {}
         }
         if is_news || plan != self.plan {
@@ -153,7 +197,12 @@ impl HubService {
 
     /// Returns the source that an ordinary node tries in addition to the hubs that it keeps.
     fn visit(&mut self, kept: &[Hub]) -> Option<Visit> {
-        let Assignment { roster, validators, plan, candidates } = &self.assignment;
+        let Assignment {
+            roster,
+            validators,
+            plan,
+            candidates,
+        } = &self.assignment;
         let ledger = &self.ledger;
         if !plan.is_ordinary
             || ledger.halt_state().reason().is_some()
@@ -163,11 +212,18 @@ impl HubService {
             return None;
         }
         let unused = candidates.iter().copied().filter(|hub| !kept.contains(hub));
-        let (validators, stand_ins): (Vec<Hub>, Vec<Hub>) = unused.partition(|hub| validators.contains(&hub.node));
+        let (validators, stand_ins): (Vec<Hub>, Vec<Hub>) =
+            unused.partition(|hub| validators.contains(&hub.node));
         let still_ms = ledger.reader().still_ms();
         let age_ms = ledger.reader().block_age_ms();
         let nodes = roster.nodes.len() as u64;
-        let outlook = Outlook { age_ms, still_ms, nodes, stand_ins: &stand_ins, validators: &validators };
+        let outlook = Outlook {
+            age_ms,
+            still_ms,
+            nodes,
+            stand_ins: &stand_ins,
+            validators: &validators,
+        };
         self.scout.step(clock::monotonic(), &outlook)
     }
 }

@@ -16,9 +16,15 @@ pub struct RosterTopology {
 }
 
 /// Returns the relays of a node: its regular hubs, without the validators that are not hubs.
-pub(super) fn relays_of(roster: &Roster, validators: &BTreeSet<NodeId>, node: NodeId) -> Vec<PeerId> {
+pub(super) fn relays_of(
+    roster: &Roster,
+    validators: &BTreeSet<NodeId>,
+    node: NodeId,
+) -> Vec<PeerId> {
     let hubs = roster.hubs_of(node, validators).take(HUBS_KEPT);
-    hubs.filter(|hub| roster.is_hub(*hub)).filter_map(|hub| roster.peer_of(hub)).collect()
+    hubs.filter(|hub| roster.is_hub(*hub))
+        .filter_map(|hub| roster.peer_of(hub))
+        .collect()
 }
 
 impl RosterTopology {
@@ -30,13 +36,19 @@ impl RosterTopology {
 impl Topology for RosterTopology {
     fn addresses(&self, peer: &PeerId) -> Vec<Multiaddr> {
         let roster = self.roster.load();
-        let node = roster.node_of(peer).and_then(|node| roster.nodes.get(&node));
-        node.map(|node| node.addresses().collect()).unwrap_or_default()
+        let node = roster
+            .node_of(peer)
+            .and_then(|node| roster.nodes.get(&node));
+        node.map(|node| node.addresses().collect())
+            .unwrap_or_default()
     }
 
     fn relays_of(&self, peer: &PeerId) -> Vec<PeerId> {
         let roster = self.roster.load();
-        roster.node_of(peer).map(|node| relays_of(&roster, &self.roster.validators(), node)).unwrap_or_default()
+        roster
+            .node_of(peer)
+            .map(|node| relays_of(&roster, &self.roster.validators(), node))
+            .unwrap_or_default()
     }
 
     fn is_ordinary(&self, peer: &PeerId) -> bool {
@@ -51,24 +63,38 @@ impl Topology for RosterTopology {
         self.is_edge_topic(topic)
     }
 
-    /// The backbone is small, and any node may need all of it: an event's origin dials every coordinator. The nodes of
-    /// one sector are each other's cluster leads.
+    /// The backbone is small, and any node may need all of it: an event's origin dials every
+    /// coordinator. The nodes of one sector are each other's cluster leads.
     fn is_assigned(&self, peer: &PeerId) -> bool {
         let roster = self.roster.load();
         let sector_of = |peer| roster.nodes.get(&roster.node_of(peer)?)?.record.sector;
-        self.role_of(peer).is_some_and(|role| role != Role::Ordinary)
+        self.role_of(peer)
+            .is_some_and(|role| role != Role::Ordinary)
             || sector_of(peer).is_some_and(|sector| sector_of(&self.own) == Some(sector))
             || self.is_served(peer)
     }
 
-    /// A sector's voters take a closed connection as a sign that its host is down, so they keep those of all its hosts.
+    /// A sector's voters take a closed connection as a sign that its host is down, so they keep
+    /// those of all its hosts.
     fn is_served(&self, peer: &PeerId) -> bool {
         let roster = self.roster.load();
         let validators = self.roster.validators();
-        let Some((me, node)) = roster.node_of(&self.own).zip(roster.node_of(peer)) else { return false };
-        let votes_in = |sector| roster.sectors.get(&sector).is_some_and(|record| record.voters.contains(&me));
+        let Some((me, node)) = roster.node_of(&self.own).zip(roster.node_of(peer)) else {
+            return false;
+        };
+        let votes_in = |sector| {
+            roster
+                .sectors
+                .get(&sector)
+                .is_some_and(|record| record.voters.contains(&me))
+        };
         (roster.is_hub(me) || validators.contains(&me))
-            && (roster.hubs_of(node, &validators).take(HUBS_KEPT).any(|hub| hub == me)
-                || roster.hosted_by(node).any(|agent| votes_in(agent.cluster.sector)))
+            && (roster
+                .hubs_of(node, &validators)
+                .take(HUBS_KEPT)
+                .any(|hub| hub == me)
+                || roster
+                    .hosted_by(node)
+                    .any(|agent| votes_in(agent.cluster.sector)))
     }
 }

@@ -1,9 +1,10 @@
-//! Sans-IO search for blocks beyond an ordinary node's connected hubs, which may be outdated, halted or withholding.
+//! Sans-IO search for blocks beyond an ordinary node's connected hubs, which may be outdated,
+//! halted or withholding.
 //!
-//! A node that is behind *visits* one other source at a time. It cannot tell bad hubs from a stalled chain, in which
-//! all nodes search at once. Visits therefore back off, and those to the few validators and bootstrap nodes are spread
-//! over a time that grows with the network. Only a source that kept the node up to date for a whole visit is visited
-//! again at once.
+//! A node that is behind *visits* one other source at a time. It cannot tell bad hubs from a
+//! stalled chain, in which all nodes search at once. Visits therefore back off, and those to the
+//! few validators and bootstrap nodes are spread over a time that grows with the network. Only a
+//! source that kept the node up to date for a whole visit is visited again at once.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -11,7 +12,8 @@ use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::hubs::Hub;
 
-/// Age of the last block at which a node is behind, in ms. An idle chain produces a block every 5 s.
+/// Age of the last block at which a node is behind, in ms. An idle chain produces a block every
+/// 5 s.
 const BEHIND_MS: u64 = 10_000;
 /// Minimum time before the first visit to a stand-in, in ms. It doubles with each visit.
 const STAND_IN_PAUSE_MS: u64 = 20_000;
@@ -19,9 +21,11 @@ const STAND_IN_PAUSE_MS: u64 = 20_000;
 const CENTRAL_PAUSE_MS: u64 = 60_000;
 /// Both times grow by at most this factor.
 const PAUSE_GROWTH_MAX: u64 = 16;
-/// Spread of the visits to validators and bootstrap nodes, in ms per registered node. It allows five visits a second.
+/// Spread of the visits to validators and bootstrap nodes, in ms per registered node. It allows
+/// five visits a second.
 const SPREAD_PER_NODE_MS: u64 = 200;
-/// A visit ends once the node has fallen this many ms further behind, so a trickle of old blocks cannot prolong it.
+/// A visit ends once the node has fallen this many ms further behind, so a trickle of old blocks
+/// cannot prolong it.
 const VISIT_MS: u64 = 15_000;
 /// Maximum length of a visit, in ms. The node then tries its regular hubs alone again.
 const VISIT_MAX_MS: u64 = 600_000;
@@ -83,9 +87,15 @@ pub(super) struct Scout {
 }
 
 impl Scout {
-    /// Creates a scout whose jitter and choices follow from `node`, which must differ between nodes.
+    /// Creates a scout whose jitter and choices follow from `node`, which must differ between
+    /// nodes.
     pub(super) fn new(node: impl Hash) -> Self {
-        Self { seed: hash(node), timers: None, open: None, proven: None }
+        Self {
+            seed: hash(node),
+            timers: None,
+            open: None,
+            proven: None,
+        }
     }
 
     /// Returns the visit that is open now.
@@ -103,30 +113,60 @@ impl Scout {
             self.timers = None;
         } else if self.open.is_none() {
             let source = self.proven.take().or_else(|| self.due(now, outlook));
-            self.open = source.map(|source| OpenVisit { source, since: now, least_age_ms: outlook.age_ms });
+            self.open = source.map(|source| OpenVisit {
+                source,
+                since: now,
+                least_age_ms: outlook.age_ms,
+            });
         }
-        self.open.map(|open| Visit { source: open.source, has_blocks: outlook.still_ms < now.since_ms(open.since) })
+        self.open.map(|open| Visit {
+            source: open.source,
+            has_blocks: outlook.still_ms < now.since_ms(open.since),
+        })
     }
 
     fn due(&mut self, now: TimeMs, outlook: &Outlook<'_>) -> Option<Source> {
         let seed = self.seed;
         let spread_ms = outlook.nodes.saturating_mul(SPREAD_PER_NODE_MS);
         let timer = |visits: u32, first_ms: u64, spread_ms: u64| {
-            let pause_ms = Backoff::from_millis(first_ms, first_ms.saturating_mul(PAUSE_GROWTH_MAX)).delay_ms(visits);
-            let jitter_ms = hash((seed, now.0, first_ms)).checked_rem(spread_ms.max(pause_ms / 2)).unwrap_or(0);
-            let pause_ms = if visits == 0 { pause_ms } else { pause_ms.max(spread_ms) };
-            Timer { visits, due_at: now.plus_ms(pause_ms.saturating_add(jitter_ms)) }
+            let pause_ms =
+                Backoff::from_millis(first_ms, first_ms.saturating_mul(PAUSE_GROWTH_MAX))
+                    .delay_ms(visits);
+            let jitter_ms = hash((seed, now.0, first_ms))
+                .checked_rem(spread_ms.max(pause_ms / 2))
+                .unwrap_or(0);
+            let pause_ms = if visits == 0 {
+                pause_ms
+            } else {
+                pause_ms.max(spread_ms)
+            };
+            Timer {
+                visits,
+                due_at: now.plus_ms(pause_ms.saturating_add(jitter_ms)),
+            }
         };
         let pick = |hubs: &[Hub], turn: u32| {
-            let at = (seed >> 1).saturating_add(turn.into()).checked_rem(hubs.len() as u64)?;
-            hubs.get(usize::try_from(at).ok()?).copied().map(Source::Node)
+            let at = (seed >> 1)
+                .saturating_add(turn.into())
+                .checked_rem(hubs.len() as u64)?;
+            hubs.get(usize::try_from(at).ok()?)
+                .copied()
+                .map(Source::Node)
         };
-        let (near, central) =
-            self.timers.get_or_insert_with(|| (timer(0, STAND_IN_PAUSE_MS, 0), timer(0, CENTRAL_PAUSE_MS, spread_ms)));
+        let (near, central) = self.timers.get_or_insert_with(|| {
+            (
+                timer(0, STAND_IN_PAUSE_MS, 0),
+                timer(0, CENTRAL_PAUSE_MS, spread_ms),
+            )
+        });
         if now >= central.due_at {
             let turn = central.visits;
             *central = timer(turn.saturating_add(1), CENTRAL_PAUSE_MS, spread_ms);
-            let validator = if turn.is_multiple_of(2) { pick(outlook.validators, turn / 2) } else { None };
+            let validator = if turn.is_multiple_of(2) {
+                pick(outlook.validators, turn / 2)
+            } else {
+                None
+            };
             return Some(validator.unwrap_or(Source::Bootstrap));
         }
         if now < near.due_at {
@@ -153,11 +193,22 @@ mod tests {
 
     /// Returns three stand-ins followed by two validators.
     fn hubs() -> Vec<Hub> {
-        (0..5).map(|id| Hub { node: NodeId(id), peer: PeerId::random() }).collect()
+        (0..5)
+            .map(|id| Hub {
+                node: NodeId(id),
+                peer: PeerId::random(),
+            })
+            .collect()
     }
 
-    /// Runs a node that gets blocks only while `delivers` says so. Returns the second and source of each visit.
-    fn run(seed: u64, nodes: u64, all: &[Hub], delivers: impl Fn(Option<Source>) -> bool) -> Vec<(u64, Source)> {
+    /// Runs a node that gets blocks only while `delivers` says so. Returns the second and source of
+    /// each visit.
+    fn run(
+        seed: u64,
+        nodes: u64,
+        all: &[Hub],
+        delivers: impl Fn(Option<Source>) -> bool,
+    ) -> Vec<(u64, Source)> {
         let mut scout = Scout::new(seed);
         let mut visits = Vec::new();
         let mut open = None;
@@ -167,9 +218,19 @@ mod tests {
             if delivers(open) {
                 block_ms = ms;
             }
-            let outlook = Outlook { age_ms: ms - block_ms, still_ms: ms - block_ms, nodes, stand_ins, validators };
+            let outlook = Outlook {
+                age_ms: ms - block_ms,
+                still_ms: ms - block_ms,
+                nodes,
+                stand_ins,
+                validators,
+            };
             let source = scout.step(TimeMs(ms), &outlook).map(|visit| visit.source);
-            visits.extend(source.filter(|_| source != open).map(|source| (ms / 1_000, source)));
+            visits.extend(
+                source
+                    .filter(|_| source != open)
+                    .map(|source| (ms / 1_000, source)),
+            );
             open = source;
         }
         visits
@@ -185,9 +246,19 @@ mod tests {
         let all = hubs();
         for seed in 0..20 {
             let visits = run(seed, 10, &all, |_| false);
-            assert!(matches!(visits[0], (30..=40, Source::Node(hub)) if all[..3].contains(&hub)), "{visits:?}");
-            let mut sources = all.iter().copied().map(Source::Node).chain([Source::Bootstrap]);
-            assert!(sources.all(|source| visits.iter().any(|visit| visit.1 == source)), "{visits:?}");
+            assert!(
+                matches!(visits[0], (30..=40, Source::Node(hub)) if all[..3].contains(&hub)),
+                "{visits:?}"
+            );
+            let mut sources = all
+                .iter()
+                .copied()
+                .map(Source::Node)
+                .chain([Source::Bootstrap]);
+            assert!(
+                sources.all(|source| visits.iter().any(|visit| visit.1 == source)),
+                "{visits:?}"
+            );
             assert!(visits.len() < 25, "{visits:?}");
         }
     }
@@ -195,7 +266,10 @@ mod tests {
     #[test]
     fn node_stays_with_a_source_that_delivers() {
         let visits = run(1, 10, &hubs(), |source| source.is_some());
-        assert!(visits.len() > 1 && visits.windows(2).all(|pair| pair[1].0 - pair[0].0 >= 600), "{visits:?}");
+        assert!(
+            visits.len() > 1 && visits.windows(2).all(|pair| pair[1].0 - pair[0].0 >= 600),
+            "{visits:?}"
+        );
     }
 
     #[test]
@@ -208,7 +282,10 @@ mod tests {
                 by_minute[usize::try_from(second / 60).unwrap()] += 10;
             }
         }
-        assert!(by_minute[0] == 0 && by_minute.iter().all(|visits| *visits <= 10 * 60), "{by_minute:?}");
+        assert!(
+            by_minute[0] == 0 && by_minute.iter().all(|visits| *visits <= 10 * 60),
+            "{by_minute:?}"
+        );
     }
 
     #[test]
@@ -216,9 +293,17 @@ mod tests {
         let all = hubs();
         let honest = Source::Node(all[1]);
         let visits = run(1, 30_000, &all, |source| source == Some(honest));
-        let later: Vec<_> = visits.iter().skip_while(|visit| visit.1 != honest).collect();
+        let later: Vec<_> = visits
+            .iter()
+            .skip_while(|visit| visit.1 != honest)
+            .collect();
         assert!(later.len() >= 5, "{visits:?}");
-        assert!(later.windows(2).all(|pair| *pair[1] == (pair[0].0 + 610, honest)), "{visits:?}");
+        assert!(
+            later
+                .windows(2)
+                .all(|pair| *pair[1] == (pair[0].0 + 610, honest)),
+            "{visits:?}"
+        );
     }
 
     #[test]
@@ -227,7 +312,13 @@ mod tests {
         let (stand_ins, validators) = all.split_at(3);
         let mut scout = Scout::new(1_u64);
         let open_seconds = (0..60_000).step_by(1_000).filter(|ms| {
-            let outlook = Outlook { age_ms: BEHIND_MS + *ms, still_ms: 0, nodes: 10, stand_ins, validators };
+            let outlook = Outlook {
+                age_ms: BEHIND_MS + *ms,
+                still_ms: 0,
+                nodes: 10,
+                stand_ins,
+                validators,
+            };
             scout.step(TimeMs(*ms), &outlook).is_some()
         });
         assert_eq!(open_seconds.count(), 15);

@@ -6,18 +6,20 @@ use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_p2p::PeerId;
 use mesh30k_runtime::hubs::{HUBS_KEPT, Hub};
 
-/// Time for which a node waits for a hub before it also dials a stand-in, and for any hub before it also dials its
-/// bootstrap addresses.
+/// Time for which a node waits for a hub before it also dials a stand-in, and for any hub before it
+/// also dials its bootstrap addresses.
 const PATIENCE_MS: u64 = 2_000;
 
 /// The hubs that a node dials and uses.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Selection {
-    /// The candidates to redial. They include those that are down, so that they are used again when they return.
+    /// The candidates to redial. They include those that are down, so that they are used again when
+    /// they return.
     pub(super) kept: Vec<Hub>,
     /// The best connected candidates.
     pub(super) connected: Vec<Hub>,
-    /// Whether no candidate has been connected for a while. The stored roster may then be out of date.
+    /// Whether no candidate has been connected for a while. The stored roster may then be out of
+    /// date.
     pub(super) is_lost: bool,
 }
 
@@ -30,8 +32,18 @@ pub(super) struct HubSelector {
 
 impl HubSelector {
     /// Keeps `candidates` in order until [`HUBS_KEPT`] of them are connected or still expected.
-    pub(super) fn select(&mut self, now: TimeMs, candidates: &[Hub], is_up: impl Fn(&PeerId) -> bool) -> Selection {
-        let connected: Vec<Hub> = candidates.iter().copied().filter(|hub| is_up(&hub.peer)).take(HUBS_KEPT).collect();
+    pub(super) fn select(
+        &mut self,
+        now: TimeMs,
+        candidates: &[Hub],
+        is_up: impl Fn(&PeerId) -> bool,
+    ) -> Selection {
+        let connected: Vec<Hub> = candidates
+            .iter()
+            .copied()
+            .filter(|hub| is_up(&hub.peer))
+            .take(HUBS_KEPT)
+            .collect();
         let is_overdue = |since: TimeMs| now.since_ms(since) >= PATIENCE_MS;
         let before = std::mem::take(&mut self.missing_since);
         let mut kept = Vec::new();
@@ -41,8 +53,11 @@ impl HubSelector {
                 break;
             }
             kept.push(*hub);
-            let since =
-                if connected.contains(hub) { None } else { Some(before.get(&hub.node).copied().unwrap_or(now)) };
+            let since = if connected.contains(hub) {
+                None
+            } else {
+                Some(before.get(&hub.node).copied().unwrap_or(now))
+            };
             if let Some(since) = since {
                 self.missing_since.insert(hub.node, since);
             }
@@ -52,7 +67,11 @@ impl HubSelector {
         }
         let is_alone = connected.is_empty() && !candidates.is_empty();
         self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
-        Selection { kept, connected, is_lost: candidates.is_empty() || self.alone_since.is_some_and(is_overdue) }
+        Selection {
+            kept,
+            connected,
+            is_lost: candidates.is_empty() || self.alone_since.is_some_and(is_overdue),
+        }
     }
 }
 
@@ -63,10 +82,19 @@ mod tests {
     const CANDIDATES: u64 = 8;
 
     /// Runs a node whose kept hubs connect one step later if their bit in `running` is set.
-    fn settle(selector: &mut HubSelector, now: &mut u64, all: &[Hub], running: u32, mut last: Selection) -> Selection {
+    fn settle(
+        selector: &mut HubSelector,
+        now: &mut u64,
+        all: &[Hub],
+        running: u32,
+        mut last: Selection,
+    ) -> Selection {
         for _ in 0..20 {
-            let is_up =
-                |peer: &PeerId| last.kept.iter().any(|hub| hub.peer == *peer && running & (1 << hub.node.0) != 0);
+            let is_up = |peer: &PeerId| {
+                last.kept
+                    .iter()
+                    .any(|hub| hub.peer == *peer && running & (1 << hub.node.0) != 0)
+            };
             *now += PATIENCE_MS / 2;
             last = selector.select(TimeMs(*now), all, is_up);
         }
@@ -74,7 +102,12 @@ mod tests {
     }
 
     fn candidates() -> Vec<Hub> {
-        (0..CANDIDATES).map(|id| Hub { node: NodeId(id), peer: PeerId::random() }).collect()
+        (0..CANDIDATES)
+            .map(|id| Hub {
+                node: NodeId(id),
+                peer: PeerId::random(),
+            })
+            .collect()
     }
 
     #[test]
@@ -84,10 +117,18 @@ mod tests {
         let mut now = 0;
         let mut last = Selection::default();
         for running in 0..1_u32 << CANDIDATES {
-            let best: Vec<Hub> =
-                all.iter().copied().filter(|hub| running & (1 << hub.node.0) != 0).take(HUBS_KEPT).collect();
+            let best: Vec<Hub> = all
+                .iter()
+                .copied()
+                .filter(|hub| running & (1 << hub.node.0) != 0)
+                .take(HUBS_KEPT)
+                .collect();
             last = settle(&mut selector, &mut now, &all, running, last);
-            assert_eq!((&last.connected, last.is_lost), (&best, running == 0), "{running:08b}");
+            assert_eq!(
+                (&last.connected, last.is_lost),
+                (&best, running == 0),
+                "{running:08b}"
+            );
             last = settle(&mut selector, &mut now, &all, u32::MAX, last);
             assert_eq!(last.kept, all[..HUBS_KEPT]);
         }
@@ -98,7 +139,10 @@ mod tests {
         let all = candidates();
         let mut selector = HubSelector::default();
         for at in [0, PATIENCE_MS - 1] {
-            let waiting = Selection { kept: all[..HUBS_KEPT].to_vec(), ..Selection::default() };
+            let waiting = Selection {
+                kept: all[..HUBS_KEPT].to_vec(),
+                ..Selection::default()
+            };
             assert_eq!(selector.select(TimeMs(at), &all, |_| false), waiting);
         }
         let overdue = selector.select(TimeMs(PATIENCE_MS), &all, |_| false);

@@ -23,7 +23,8 @@ const STATUS_BYTES_MAX: usize = 4 << 10;
 pub(super) const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of recoveries that one peer can make this node hold.
 const RECOVERIES_MAX: usize = 1_024;
-/// Maximum encoded size of the recoveries that one peer proves. A signer chooses how many blocks its recovery lists.
+/// Maximum encoded size of the recoveries that one peer proves. A signer chooses how many blocks
+/// its recovery lists.
 const RECOVERIES_BYTES_MAX: usize = 4 << 20;
 /// The distances at which to look for an epoch that both branches share. Most forks are recent.
 const EPOCHS_BACK: [u32; 4] = [0, 4, 64, u32::MAX];
@@ -31,7 +32,10 @@ const EPOCHS_BACK: [u32; 4] = [0, 4, 64, u32::MAX];
 /// Returns what `peer` says about its chain, or `None` if it does not answer.
 pub(super) async fn ask_status(control: &Control, peer: PeerId) -> Option<BranchStatus> {
     let request = Bytes::from(encode(&SyncRequest::Branch));
-    let answer = control.request(peer, lanes::SYNC, request, STATUS_TIMEOUT).await.ok()?;
+    let answer = control
+        .request(peer, lanes::SYNC, request, STATUS_TIMEOUT)
+        .await
+        .ok()?;
     match decode(&answer, STATUS_BYTES_MAX) {
         Ok(SyncAnswer::Branch(status)) => Some(status),
         _ => None,
@@ -47,12 +51,21 @@ pub(super) async fn fetch(
     let own = ledger.trust().branch().record().branch;
     let is_operator = crate::is_known_operator(ledger, peer)?;
     if let Some(branch) = own.prefix_with_id(status.branch) {
-        return Ok(Some(PeerBranch { branch, status, is_operator, extends_own_chain: false }));
+        return Ok(Some(PeerBranch {
+            branch,
+            status,
+            is_operator,
+            extends_own_chain: false,
+        }));
     }
     let here = own_place(ledger)?;
     let mut starts = vec![ledger.reader().authority(here)?];
     for back in EPOCHS_BACK {
-        starts.push(ledger.reader().authority((Epoch(here.0.0.saturating_sub(back)), Round(0)))?);
+        starts.push(
+            ledger
+                .reader()
+                .authority((Epoch(here.0.0.saturating_sub(back)), Round(0)))?,
+        );
     }
     starts.dedup_by_key(|start| start.place());
     let search = async {
@@ -60,29 +73,52 @@ pub(super) async fn fetch(
             let extends_own_chain = start.place() == here;
             let proven = prove(ledger.control(), peer, &own, start).await;
             if let Some(branch) = proven.filter(|branch| branch.id() == status.branch) {
-                return Some(PeerBranch { branch, status, is_operator, extends_own_chain });
+                return Some(PeerBranch {
+                    branch,
+                    status,
+                    is_operator,
+                    extends_own_chain,
+                });
             }
         }
         None
     };
-    Ok(tokio::time::timeout(PROOF_TIMEOUT, search).await.ok().flatten())
+    Ok(tokio::time::timeout(PROOF_TIMEOUT, search)
+        .await
+        .ok()
+        .flatten())
 }
 
 fn own_place(ledger: &LedgerHandle) -> Result<(Epoch, Round), StateError> {
-    ledger.reader().read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))
+    ledger
+        .reader()
+        .read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))
 }
 
-/// Verifies the peer's validator-set changes after `authority`, which is a validator set of the branch `own`.
-/// Returns the peer's branch.
-async fn prove(control: &Control, peer: PeerId, own: &Branch, mut authority: Authority) -> Option<Branch> {
+/// Verifies the peer's validator-set changes after `authority`, which is a validator set of the
+/// branch `own`. Returns the peer's branch.
+async fn prove(
+    control: &Control,
+    peer: PeerId,
+    own: &Branch,
+    mut authority: Authority,
+) -> Option<Branch> {
     let (_, round) = authority.place();
-    let mut points: Vec<BranchPoint> = own.0.iter().filter(|point| point.round <= round).cloned().collect();
+    let mut points: Vec<BranchPoint> = own
+        .0
+        .iter()
+        .filter(|point| point.round <= round)
+        .cloned()
+        .collect();
     let own_count = points.len();
     while points.len() <= RECOVERIES_MAX {
         let known = authority.place();
         let shown = validator_set_proof::ask(control, peer, known).await?;
         authority = shown.verify(authority).ok()?;
-        let verified = shown.validator_set_changes.iter().skip_while(|change| change.leads_to() <= known);
+        let verified = shown
+            .validator_set_changes
+            .iter()
+            .skip_while(|change| change.leads_to() <= known);
         points.extend(verified.filter_map(BranchPoint::of));
         if !may_hold(points.get(own_count..)?) {
             tracing::warn!(

@@ -14,7 +14,8 @@ use super::plan::RecoveryPlan;
 
 const REQUEST_FILE: &str = "recover-request.json";
 const ANSWER_FILE: &str = "recover-answer.json";
-/// Time that the command waits for an answer. The node ignores an older request, because nobody waits for it.
+/// Time that the command waits for an answer. The node ignores an older request, because nobody
+/// waits for it.
 const ANSWER_TIMEOUT_MS: u64 = 120_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -23,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub enum Action {
     /// Recover the mesh on this node.
     Recover {
-        /// Whether to skip the checks that depend on other members, or to recover without being an operator.
+        /// Whether to skip the checks that depend on other members, or to recover without being an
+        /// operator.
         is_forced: bool,
         /// The plan that the user confirmed. `None` asks for a plan and changes nothing.
         confirmed: Option<RecoveryPlan>,
@@ -72,7 +74,9 @@ pub enum AskError {
     /// The node refused, for the given reason.
     #[error("{0}")]
     Refused(String),
-    #[error("the node stopped before it answered; nothing was lost, so run `mesh30k node recover` again")]
+    #[error(
+        "the node stopped before it answered; nothing was lost, so run `mesh30k node recover` again"
+    )]
     Stopped,
     #[error("the node did not answer within {} s; restart it, and run `mesh30k node recover` again", ANSWER_TIMEOUT_MS / 1_000)]
     Timeout,
@@ -80,8 +84,8 @@ pub enum AskError {
     File(#[from] FileError),
 }
 
-/// Asks the node with the data directory `dir` to carry out `action`. Blocks until the node answers or
-/// `is_running` returns `false`.
+/// Asks the node with the data directory `dir` to carry out `action`. Blocks until the node answers
+/// or `is_running` returns `false`.
 pub fn ask(dir: &Path, action: Action, is_running: impl Fn() -> bool) -> Result<Reply, AskError> {
     let sent = TimeMs(clock::wall_ms());
     let started = clock::monotonic();
@@ -89,7 +93,9 @@ pub fn ask(dir: &Path, action: Action, is_running: impl Fn() -> bool) -> Result<
     let error = loop {
         // A node may answer and then stop, so check it first.
         let was_running = is_running();
-        if let Some(answer) = take::<Answer>(&dir.join(ANSWER_FILE)).filter(|answer| answer.sent == sent) {
+        if let Some(answer) =
+            take::<Answer>(&dir.join(ANSWER_FILE)).filter(|answer| answer.sent == sent)
+        {
             return answer.outcome.map_err(AskError::Refused);
         }
         if !was_running {
@@ -107,10 +113,15 @@ pub fn ask(dir: &Path, action: Action, is_running: impl Fn() -> bool) -> Result<
 
 /// Removes and returns the pending request, unless it has expired.
 pub(super) fn take_request(dir: &Path, now: TimeMs) -> Option<Request> {
-    take::<Request>(&dir.join(REQUEST_FILE)).filter(|request| now.0.abs_diff(request.sent.0) <= ANSWER_TIMEOUT_MS)
+    take::<Request>(&dir.join(REQUEST_FILE))
+        .filter(|request| now.0.abs_diff(request.sent.0) <= ANSWER_TIMEOUT_MS)
 }
 
-pub(super) fn answer(dir: &Path, sent: TimeMs, outcome: Result<Reply, String>) -> Result<(), FileError> {
+pub(super) fn answer(
+    dir: &Path,
+    sent: TimeMs,
+    outcome: Result<Reply, String>,
+) -> Result<(), FileError> {
     private_file::save(&dir.join(ANSWER_FILE), &Answer { sent, outcome })
 }
 
@@ -128,13 +139,29 @@ mod tests {
     #[test]
     fn abandoned_request_is_never_carried_out() {
         let dir = tempfile::tempdir().unwrap();
-        let action = || Action::Recover { is_forced: false, confirmed: None };
-        assert!(matches!(ask(dir.path(), action(), || false), Err(AskError::Stopped)));
+        let action = || Action::Recover {
+            is_forced: false,
+            confirmed: None,
+        };
+        assert!(matches!(
+            ask(dir.path(), action(), || false),
+            Err(AskError::Stopped)
+        ));
         assert!(take_request(dir.path(), TimeMs(clock::wall_ms())).is_none());
         for (now_ms, is_taken) in [(ANSWER_TIMEOUT_MS + 1, false), (1, true)] {
-            private_file::save(&dir.path().join(REQUEST_FILE), &Request { sent: TimeMs(0), action: action() }).unwrap();
+            private_file::save(
+                &dir.path().join(REQUEST_FILE),
+                &Request {
+                    sent: TimeMs(0),
+                    action: action(),
+                },
+            )
+            .unwrap();
             assert_eq!(take_request(dir.path(), TimeMs(now_ms)).is_some(), is_taken);
-            assert!(take_request(dir.path(), TimeMs(1)).is_none(), "a request is taken once");
+            assert!(
+                take_request(dir.path(), TimeMs(1)).is_none(),
+                "a request is taken once"
+            );
         }
     }
 }

@@ -21,7 +21,8 @@ use crate::snapshot_trust::{KnownMember, known_members, unconfirmed_operators};
 
 /// Interval of the comparison while blocks arrive, which they do on both sides of a fork.
 const HEALTHY_INTERVAL_MS: u64 = 15_000;
-/// Interval of the comparison while no blocks arrive, or while a member is on another branch or lacks the member list.
+/// Interval of the comparison while no blocks arrive, or while a member is on another branch or
+/// lacks the member list.
 const TROUBLED_INTERVAL_MS: u64 = 3_000;
 /// An idle ledger makes a block every 5 s.
 const SILENCE_MS: u64 = 6_000;
@@ -40,31 +41,60 @@ pub(super) struct ForkWatch {
 }
 
 impl ForkWatch {
-    /// Compares the branches if that is due, if a member has connected, or if the member list has changed.
+    /// Compares the branches if that is due, if a member has connected, or if the member list has
+    /// changed.
     pub(super) async fn step(&mut self, ledger: &LedgerHandle) -> Result<(), RecoverError> {
-        // A block may have become final just after a recovery was accepted. The owner must then decide.
+        // A block may have become final just after a recovery was accepted. The owner must then
+        // decide.
         let store = ledger.trust().branch();
         if !store.is_ledger_abandoned() && drops_tip(ledger, &store.record().branch)? {
             let applied = Branch::of(&ledger.reader().store().validator_set_changes()?);
             store.update(|record| record.branch = applied);
         }
         undone_removals::settle(ledger).await?;
-        let connected: BTreeSet<PeerId> = ledger.control().peers().iter().map(|info| info.peer).collect();
+        let connected: BTreeSet<PeerId> = ledger
+            .control()
+            .peers()
+            .iter()
+            .map(|info| info.peer)
+            .collect();
         let has_arrival = !connected.is_subset(&self.connected);
         self.connected = connected;
-        let is_silent = ledger.reader().still_ms() >= SILENCE_MS || ledger.reader().tip().height == Height(0);
-        let (members, tip) =
-            ledger.reader().read(|state| Ok::<_, StateError>((query::members(state)?, query::tip(state)?)))?;
+        let is_silent =
+            ledger.reader().still_ms() >= SILENCE_MS || ledger.reader().tip().height == Height(0);
+        let (members, tip) = ledger
+            .reader()
+            .read(|state| Ok::<_, StateError>((query::members(state)?, query::tip(state)?)))?;
         let members: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
-        let has_new_list = ledger.trust().branch().acks().observe(members.clone(), tip.height);
-        let is_connected =
-            |node: NodeId| ledger.reader().roster().peer_of(node).is_some_and(|peer| self.connected.contains(&peer));
-        let awaits_ack = ledger.trust().branch().unacknowledged(&members).into_iter().any(is_connected);
+        let has_new_list = ledger
+            .trust()
+            .branch()
+            .acks()
+            .observe(members.clone(), tip.height);
+        let is_connected = |node: NodeId| {
+            ledger
+                .reader()
+                .roster()
+                .peer_of(node)
+                .is_some_and(|peer| self.connected.contains(&peer))
+        };
+        let awaits_ack = ledger
+            .trust()
+            .branch()
+            .unacknowledged(&members)
+            .into_iter()
+            .any(is_connected);
         let is_troubled = is_silent || awaits_ack || self.has_disagreement;
-        let interval_ms = if is_troubled { TROUBLED_INTERVAL_MS } else { HEALTHY_INTERVAL_MS };
+        let interval_ms = if is_troubled {
+            TROUBLED_INTERVAL_MS
+        } else {
+            HEALTHY_INTERVAL_MS
+        };
         if has_arrival
             || has_new_list
-            || self.compared_at.is_none_or(|at| clock::monotonic().since_ms(at) >= interval_ms)
+            || self
+                .compared_at
+                .is_none_or(|at| clock::monotonic().since_ms(at) >= interval_ms)
         {
             self.has_disagreement = compare(ledger).await?;
             self.compared_at = Some(clock::monotonic());
@@ -75,10 +105,14 @@ impl ForkWatch {
 
 /// Applies the fork choice rule to all peers. Returns whether any of them names another branch.
 ///
-/// The members are judged first, so that a guest cannot delay that. A guest may have joined while this node was away.
+/// The members are judged first, so that a guest cannot delay that. A guest may have joined while
+/// this node was away.
 pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError> {
     let before = ledger.trust().branch().id();
-    let (has_disagreement, guests) = tokio::join!(compare_with(ledger, Vec::new()), recoveries_of_guests(ledger));
+    let (has_disagreement, guests) = tokio::join!(
+        compare_with(ledger, Vec::new()),
+        recoveries_of_guests(ledger)
+    );
     let has_disagreement = has_disagreement?;
     let guests = guests?;
     if guests.is_empty() || ledger.trust().branch().id() != before {
@@ -91,7 +125,15 @@ pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError>
 async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, RecoverError> {
     let ask = |peer: PeerId| async move {
         let status = ask_status(ledger.control(), peer).await;
-        match status.filter(|status| ledger.trust().branch().record().branch.prefix_with_id(status.branch).is_none()) {
+        match status.filter(|status| {
+            ledger
+                .trust()
+                .branch()
+                .record()
+                .branch
+                .prefix_with_id(status.branch)
+                .is_none()
+        }) {
             Some(status) => fetch(ledger, peer, status).await,
             None => Ok(None),
         }
@@ -99,21 +141,38 @@ async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, 
     let mut requests = Vec::new();
     for guest in ledger.control().guests() {
         // A new member's contacts are guests to it, and must prove the whole history.
-        let limit = if guest.direction == Direction::Inbound { GUEST_TIMEOUT } else { PROOF_TIMEOUT };
+        let limit = if guest.direction == Direction::Inbound {
+            GUEST_TIMEOUT
+        } else {
+            PROOF_TIMEOUT
+        };
         requests.push(tokio::time::timeout(limit, ask(guest.peer)));
     }
-    join_all(requests).await.into_iter().flatten().filter_map(Result::transpose).collect()
+    join_all(requests)
+        .await
+        .into_iter()
+        .flatten()
+        .filter_map(Result::transpose)
+        .collect()
 }
 
 /// Like [`compare`], for the members and these branches of guests.
-async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<bool, RecoverError> {
+async fn compare_with(
+    ledger: &LedgerHandle,
+    guests: Vec<PeerBranch>,
+) -> Result<bool, RecoverError> {
     let record = ledger.trust().branch().record();
     let own_id = record.branch.id();
     let roster = ledger.reader().roster();
-    let known: BTreeSet<PeerId> = known_members(ledger)?.iter().filter_map(KnownMember::peer).collect();
+    let known: BTreeSet<PeerId> = known_members(ledger)?
+        .iter()
+        .filter_map(KnownMember::peer)
+        .collect();
     let statuses = survey(ledger, &record.branch, &known, !guests.is_empty()).await;
     let has_disagreement = statuses.iter().any(|(_, status)| status.branch != own_id);
-    let fetches = statuses.into_iter().map(|(peer, status)| async move { (peer, fetch(ledger, peer, status).await) });
+    let fetches = statuses
+        .into_iter()
+        .map(|(peer, status)| async move { (peer, fetch(ledger, peer, status).await) });
     let fetched = join_all(fetches).await;
     let mut others = Vec::new();
     let mut witnesses = Vec::new();
@@ -125,7 +184,11 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
             && theirs.status.branch == own_id
         {
             confirmed.insert(node);
-            ledger.trust().branch().acks().on_report(node, theirs.status.height);
+            ledger
+                .trust()
+                .branch()
+                .acks()
+                .on_report(node, theirs.status.height);
         }
         if node.is_some() || known.contains(&peer) {
             witnesses.push(theirs.clone());
@@ -150,8 +213,15 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
         members: &witnesses,
     };
     let members = ledger.reader().read(query::members)?;
-    let name_of = |node: NodeId| members.iter().find(|member| member.node == node).map(|member| &member.name);
-    let own_name = roster.node_of(&ledger.control().local_peer_id()).and_then(name_of);
+    let name_of = |node: NodeId| {
+        members
+            .iter()
+            .find(|member| member.node == node)
+            .map(|member| &member.name)
+    };
+    let own_name = roster
+        .node_of(&ledger.control().local_peer_id())
+        .and_then(name_of);
     let mut warnings = BTreeMap::new();
     let mut undecided = Vec::new();
     for (node, theirs) in others {
@@ -163,8 +233,12 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
             }
             // A removed machine must not be able to stop this node, or to ask for consent.
             (ForkVerdict::NoFork, _) | (_, None) => {}
-            (ForkVerdict::Stay, Some((node, name))) => drop(warnings.insert(node, other_branch_warning(name))),
-            (ForkVerdict::Unauthorised, Some((node, name))) => drop(warnings.insert(node, consent_warning(name))),
+            (ForkVerdict::Stay, Some((node, name))) => {
+                drop(warnings.insert(node, other_branch_warning(name)))
+            }
+            (ForkVerdict::Unauthorised, Some((node, name))) => {
+                drop(warnings.insert(node, consent_warning(name)))
+            }
             (ForkVerdict::Stop(recovery), Some((node, name))) => {
                 let question = question(name, own_name);
                 warnings.insert(node, question.clone());
@@ -178,31 +252,35 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
 
 fn question(name: &MemberName, own_name: Option<&MemberName>) -> String {
     let keep = match own_name {
-        Some(own) => format!(". To keep this machine's ledger instead, run `mesh30k node recover --accept {own}`"),
+        Some(own) => format!(
+            ". To keep this machine's ledger instead, run `mesh30k node recover --accept {own}`"
+        ),
         None => String::new(),
     };
     format!(
-        "the ledger has stopped, because member {name} follows an operator's recovery that drops final blocks; to \
-         follow it and undo them, run `mesh30k node recover --accept {name}`{keep}"
+        "the ledger has stopped, because member {name} follows an operator's recovery that drops \
+         final blocks; to follow it and undo them, run `mesh30k node recover --accept {name}`{keep}"
     )
 }
 
 fn other_branch_warning(name: &MemberName) -> String {
     format!(
-        "the ledger has forked, and member {name} does not follow this machine's branch; run `mesh30k status` on \
-         {name} to see why. To follow its branch instead, run `mesh30k node recover --accept {name}`"
+        "the ledger has forked, and member {name} does not follow this machine's branch; run \
+         `mesh30k status` on {name} to see why. To follow its branch instead, run \
+         `mesh30k node recover --accept {name}`"
     )
 }
 
 fn consent_warning(name: &MemberName) -> String {
     format!(
-        "member {name} follows a recovery that this machine cannot trace to a current operator; if you agree to that \
-         recovery, run `mesh30k node recover --accept {name}`. Otherwise an operator should remove {name}"
+        "member {name} follows a recovery that this machine cannot trace to a current operator; if \
+         you agree to that recovery, run `mesh30k node recover --accept {name}`. Otherwise an \
+         operator should remove {name}"
     )
 }
 
-/// Asks the connected members for their status, or all members if there is a new recovery. A ledger that is being
-/// replayed may lack some of the `known` members.
+/// Asks the connected members for their status, or all members if there is a new recovery. A ledger
+/// that is being replayed may lack some of the `known` members.
 async fn survey(
     ledger: &LedgerHandle,
     own: &Branch,
@@ -212,9 +290,20 @@ async fn survey(
     let control = ledger.control();
     let connected: BTreeSet<PeerId> = control.peers().into_iter().map(|it| it.peer).collect();
     let mut answers = ask_all(ledger, connected.clone()).await;
-    if has_new_recovery || answers.iter().any(|(_, status)| own.prefix_with_id(status.branch).is_none()) {
-        // Any member may know that the signer of the new recovery was removed, so dial the others too.
-        let mut others: BTreeSet<PeerId> = ledger.reader().roster().nodes.values().map(|node| node.peer).collect();
+    if has_new_recovery
+        || answers
+            .iter()
+            .any(|(_, status)| own.prefix_with_id(status.branch).is_none())
+    {
+        // Any member may know that the signer of the new recovery was removed, so dial the others
+        // too.
+        let mut others: BTreeSet<PeerId> = ledger
+            .reader()
+            .roster()
+            .nodes
+            .values()
+            .map(|node| node.peer)
+            .collect();
         others.extend(known.iter().copied());
         others.retain(|peer| !connected.contains(peer) && *peer != control.local_peer_id());
         answers.extend(ask_all(ledger, others).await);
@@ -224,25 +313,46 @@ async fn survey(
 
 async fn ask_all(ledger: &LedgerHandle, peers: BTreeSet<PeerId>) -> Vec<(PeerId, BranchStatus)> {
     let control = ledger.control();
-    let requests = peers.into_iter().map(|peer| async move { ask_status(control, peer).await.map(|it| (peer, it)) });
+    let requests = peers
+        .into_iter()
+        .map(|peer| async move { ask_status(control, peer).await.map(|it| (peer, it)) });
     join_all(requests).await.into_iter().flatten().collect()
 }
 
-/// Follows the branch of the member `name`, because this node's owner says so. The member may be this node. Rejects the
-/// other recoveries that wait for a decision.
+/// Follows the branch of the member `name`, because this node's owner says so. The member may be
+/// this node. Rejects the other recoveries that wait for a decision.
 pub(super) async fn accept(ledger: &LedgerHandle, name: MemberName) -> Result<(), RecoverError> {
-    let member = known_members(ledger)?.into_iter().find(|member| member.name == name);
-    let peer = member.and_then(|member| member.peer()).ok_or_else(|| Refusal::UnknownMember(name.clone()))?;
+    let member = known_members(ledger)?
+        .into_iter()
+        .find(|member| member.name == name);
+    let peer = member
+        .and_then(|member| member.peer())
+        .ok_or_else(|| Refusal::UnknownMember(name.clone()))?;
     let store = ledger.trust().branch();
-    let mut rejected: Vec<Hash> = store.record().undecided.iter().map(|undecided| undecided.recovery).collect();
+    let mut rejected: Vec<Hash> = store
+        .record()
+        .undecided
+        .iter()
+        .map(|undecided| undecided.recovery)
+        .collect();
     if peer == ledger.control().local_peer_id() {
         store.update(|record| record.abandoned.extend(rejected));
         store.set_forks(BTreeMap::new(), Vec::new());
         return Ok(());
     }
-    let status = ask_status(ledger.control(), peer).await.ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
-    let theirs = fetch(ledger, peer, status).await?.ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
-    rejected.retain(|recovery| theirs.branch.0.iter().all(|point| point.recovery != *recovery));
+    let status = ask_status(ledger.control(), peer)
+        .await
+        .ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
+    let theirs = fetch(ledger, peer, status)
+        .await?
+        .ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
+    rejected.retain(|recovery| {
+        theirs
+            .branch
+            .0
+            .iter()
+            .all(|point| point.recovery != *recovery)
+    });
     let accepted = Some((name, ledger.reader().tip().height));
     store.update(|record| {
         record.accepted = accepted;
@@ -278,7 +388,8 @@ fn follow(ledger: &LedgerHandle, branch: Branch, consent: Consent) -> Result<(),
     tracing::warn!(branch = %branch.id(), can_continue, "following another branch of the ledger");
     let contacts = contacts(ledger);
     let members = known_members(ledger)?;
-    let removed = tokio::task::block_in_place(|| undone_removals::collect(ledger, &applied, &branch))?;
+    let removed =
+        tokio::task::block_in_place(|| undone_removals::collect(ledger, &applied, &branch))?;
     ledger.trust().branch().update(|record| {
         record.switch_to(branch);
         if !can_continue {
@@ -289,7 +400,10 @@ fn follow(ledger: &LedgerHandle, branch: Branch, consent: Consent) -> Result<(),
             record.invited = None;
         }
     });
-    ledger.trust().branch().set_forks(BTreeMap::new(), Vec::new());
+    ledger
+        .trust()
+        .branch()
+        .set_forks(BTreeMap::new(), Vec::new());
     Ok(())
 }
 
@@ -297,9 +411,14 @@ fn follow(ledger: &LedgerHandle, branch: Branch, consent: Consent) -> Result<(),
 fn contacts(ledger: &LedgerHandle) -> Vec<String> {
     let roster = ledger.reader().roster();
     let mut contacts = Vec::new();
-    let reachable = roster.nodes.values().filter(|node| node.record.service.is_reachable);
+    let reachable = roster
+        .nodes
+        .values()
+        .filter(|node| node.record.service.is_reachable);
     for node in reachable.filter(|node| ledger.control().is_connected(&node.peer)) {
-        let addresses = node.addresses().filter_map(|address| address.with_p2p(node.peer).ok());
+        let addresses = node
+            .addresses()
+            .filter_map(|address| address.with_p2p(node.peer).ok());
         contacts.extend(addresses.map(|address| address.to_string()));
     }
     contacts.truncate(CONTACTS_MAX);

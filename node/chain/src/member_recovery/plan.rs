@@ -27,63 +27,82 @@ pub struct RecoveryPlan {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(
-        "the mesh is working and needs no recovery; to remove a lost member, run `mesh30k mesh member remove`. If all \
-         operators are lost, run `mesh30k node recover --force`"
+        "the mesh is working and needs no recovery; to remove a lost member, run \
+         `mesh30k mesh member remove`. If all operators are lost, run \
+         `mesh30k node recover --force`"
     )]
     Working,
     #[error("this node is still catching up with the other nodes; try again when it has finished")]
     CatchingUp,
     #[error(
-        "this node was removed, or its account key is not on the ledger; run `mesh30k node recover` on another member"
+        "this node was removed, or its account key is not on the ledger; run \
+         `mesh30k node recover` on another member"
     )]
     NotMember,
-    #[error("a temporary member cannot become a validator; run `mesh30k node recover` on a permanent member")]
+    #[error(
+        "a temporary member cannot become a validator; run `mesh30k node recover` on a permanent \
+         member"
+    )]
     Temporary,
-    #[error("this node is the only validator, so no validator is lost; `mesh30k status` shows why it makes no blocks")]
+    #[error(
+        "this node is the only validator, so no validator is lost; `mesh30k status` shows why it \
+         makes no blocks"
+    )]
     OnlyValidator,
     #[error(
-        "validator {0} is reachable, so the majority is not lost; `mesh30k status` shows why there are no blocks. To \
-         continue without {0}, run `mesh30k node recover --force`"
+        "validator {0} is reachable, so the majority is not lost; `mesh30k status` shows why there \
+         are no blocks. To continue without {0}, run `mesh30k node recover --force`"
     )]
     MajorityReachable(MemberName),
     #[error("only an operator can recover the mesh; run `mesh30k node recover` on {0}")]
     OperatorReachable(MemberName),
     #[error(
-        "only an operator can recover the mesh; run `mesh30k node recover` on one. If all operators are \
-         permanently lost, run `mesh30k node recover --force`, which each other member must then accept"
+        "only an operator can recover the mesh; run `mesh30k node recover` on one. If all \
+         operators are permanently lost, run `mesh30k node recover --force`, which each other \
+         member must then accept"
     )]
     NotOperator,
     #[error(
-        "another member has already recovered the mesh, and this node is catching up; if that member is lost too, run \
-         `mesh30k node recover --force`"
+        "another member has already recovered the mesh, and this node is catching up; if that \
+         member is lost too, run `mesh30k node recover --force`"
     )]
     AlreadyRecovered,
     #[error("{0}")]
     Undecided(String),
     #[error("no member is named {0}; see `mesh30k mesh member list`")]
     UnknownMember(MemberName),
-    #[error("{0} did not show its ledger; check that it is running and has caught up, and try again")]
+    #[error(
+        "{0} did not show its ledger; check that it is running and has caught up, and try again"
+    )]
     NoAnswer(MemberName),
     #[error(
-        "{name} has block {theirs}, but this node only has block {own}; try again when this node has caught up. To \
-         drop the later blocks, run `mesh30k node recover --force`"
+        "{name} has block {theirs}, but this node only has block {own}; try again when this node \
+         has caught up. To drop the later blocks, run `mesh30k node recover --force`"
     )]
-    LongerChain { name: MemberName, theirs: Height, own: Height },
+    LongerChain {
+        name: MemberName,
+        theirs: Height,
+        own: Height,
+    },
     #[error("the network makes blocks, and needs no recovery")]
     NetworkWorking,
     #[error(
-        "this validator has lost no data, so it needs no recovery of its own; `mesh30k status` shows why it makes no \
-         blocks"
+        "this validator has lost no data, so it needs no recovery of its own; `mesh30k status` \
+         shows why it makes no blocks"
     )]
     NotFenced,
     #[error(
-        "another node has block {theirs}, but this node only has block {own}; try again when this node has caught up. \
-         If that node does not deliver the blocks, run `mesh30k node recover --force`"
+        "another node has block {theirs}, but this node only has block {own}; try again when this \
+         node has caught up. If that node does not deliver the blocks, run \
+         `mesh30k node recover --force`"
     )]
     LaterBlocks { theirs: Height, own: Height },
     #[error("this node has seen no restart that needs your consent; see `mesh30k status`")]
     NothingToAccept,
-    #[error("the chain advanced after the plan was shown, so nothing was changed; run `mesh30k node recover` again")]
+    #[error(
+        "the chain advanced after the plan was shown, so nothing was changed; run \
+         `mesh30k node recover` again"
+    )]
     Changed,
 }
 
@@ -106,7 +125,12 @@ impl StalledMesh {
     /// Returns this node's id and the plan.
     pub(super) fn plan(&self) -> Result<(NodeId, RecoveryPlan), Refusal> {
         let is_me = |member: &&MemberRecord| member.account_key == self.own_account_key;
-        let me = self.members.iter().find(is_me).filter(|me| !me.is_leaving).ok_or(Refusal::NotMember)?;
+        let me = self
+            .members
+            .iter()
+            .find(is_me)
+            .filter(|me| !me.is_leaving)
+            .ok_or(Refusal::NotMember)?;
         if me.is_temporary {
             return Err(Refusal::Temporary);
         }
@@ -126,7 +150,12 @@ impl StalledMesh {
         if !self.is_forced {
             self.check_majority_is_lost(me)?;
         }
-        let names = |members: Vec<&MemberRecord>| members.into_iter().map(|member| member.name.clone()).collect();
+        let names = |members: Vec<&MemberRecord>| {
+            members
+                .into_iter()
+                .map(|member| member.name.clone())
+                .collect()
+        };
         let plan = RecoveryPlan {
             height: self.height,
             survivor: me.name.clone(),
@@ -138,14 +167,24 @@ impl StalledMesh {
     }
 
     fn reachable_members(&self) -> impl Iterator<Item = &MemberRecord> {
-        self.members.iter().filter(|member| self.reachable.contains_key(&member.node))
+        self.members
+            .iter()
+            .filter(|member| self.reachable.contains_key(&member.node))
     }
 
-    /// Refuses if the validators could continue, or if a reachable member has blocks that would be lost.
+    /// Refuses if the validators could continue, or if a reachable member has blocks that would be
+    /// lost.
     fn check_majority_is_lost(&self, me: &MemberRecord) -> Result<(), Refusal> {
         // A member that was restored from a backup no longer has the key of its seat.
-        let is_seated = |node: NodeId, key: PublicKey| self.validators.get(node).is_some_and(|seat| seat.key == key);
-        let voters: Vec<_> = self.reachable_members().filter(|it| is_seated(it.node, it.validator_key)).collect();
+        let is_seated = |node: NodeId, key: PublicKey| {
+            self.validators
+                .get(node)
+                .is_some_and(|seat| seat.key == key)
+        };
+        let voters: Vec<_> = self
+            .reachable_members()
+            .filter(|it| is_seated(it.node, it.validator_key))
+            .collect();
         let has_own_vote = !self.is_fenced && is_seated(me.node, self.own_validator_key);
         let votes = voters.len().saturating_add(usize::from(has_own_vote));
         if votes >= self.validators.quorum() {
@@ -154,9 +193,16 @@ impl StalledMesh {
                 None => Refusal::OnlyValidator,
             });
         }
-        let heights = self.members.iter().filter_map(|member| Some((*self.reachable.get(&member.node)?, &member.name)));
+        let heights = self
+            .members
+            .iter()
+            .filter_map(|member| Some((*self.reachable.get(&member.node)?, &member.name)));
         match heights.max().filter(|(theirs, _)| *theirs > self.height) {
-            Some((theirs, name)) => Err(Refusal::LongerChain { name: name.clone(), theirs, own: self.height }),
+            Some((theirs, name)) => Err(Refusal::LongerChain {
+                name: name.clone(),
+                theirs,
+                own: self.height,
+            }),
             None => Ok(()),
         }
     }
@@ -173,8 +219,8 @@ mod tests {
         format!("m{node}").parse().unwrap()
     }
 
-    /// Returns the view of member `me` at block 10. There are five members, and the first is the operator.
-    /// Member 7 is temporary, and exists only in its own view.
+    /// Returns the view of member `me` at block 10. There are five members, and the first is the
+    /// operator. Member 7 is temporary, and exists only in its own view.
     fn mesh(me: u8, validators: &[u8], reachable: &[(u64, u64)]) -> StalledMesh {
         let member = |n: u8| MemberRecord {
             node: NodeId(n.into()),
@@ -186,7 +232,11 @@ mod tests {
             is_leaving: false,
             is_temporary: n == 7,
         };
-        let seat = |one: MemberRecord| Validator { node: one.node, key: one.validator_key, account: one.account };
+        let seat = |one: MemberRecord| Validator {
+            node: one.node,
+            key: one.validator_key,
+            account: one.account,
+        };
         StalledMesh {
             own_account_key: member(me).account_key,
             is_forced: false,
@@ -196,7 +246,10 @@ mod tests {
             members: (1..=5).chain((me == 7).then_some(me)).map(member).collect(),
             validators: ValidatorSet(validators.iter().copied().map(member).map(seat).collect()),
             operator_keys: vec![member(1).account_key],
-            reachable: reachable.iter().map(|(node, height)| (NodeId(*node), Height(*height))).collect(),
+            reachable: reachable
+                .iter()
+                .map(|(node, height)| (NodeId(*node), Height(*height)))
+                .collect(),
         }
     }
 
@@ -204,21 +257,36 @@ mod tests {
         mesh(me, validators, reachable).plan().map(|(_, plan)| plan)
     }
 
-    fn forced(me: u8, validators: &[u8], reachable: &[(u64, u64)]) -> Result<RecoveryPlan, Refusal> {
-        StalledMesh { is_forced: true, ..mesh(me, validators, reachable) }.plan().map(|(_, plan)| plan)
+    fn forced(
+        me: u8,
+        validators: &[u8],
+        reachable: &[(u64, u64)],
+    ) -> Result<RecoveryPlan, Refusal> {
+        StalledMesh {
+            is_forced: true,
+            ..mesh(me, validators, reachable)
+        }
+        .plan()
+        .map(|(_, plan)| plan)
     }
 
     #[test]
     fn plan_replaces_only_the_other_validators() {
         let first = plan(1, &[1, 2, 3], &[(4, 10)]).unwrap();
-        assert_eq!((first.replaced, first.followers), (vec![name(2), name(3)], vec![name(4), name(5)]));
+        assert_eq!(
+            (first.replaced, first.followers),
+            (vec![name(2), name(3)], vec![name(4), name(5)])
+        );
         assert!(!first.becomes_operator);
     }
 
     #[test]
     fn plain_member_recovers_only_by_force_and_without_operators() {
         assert_eq!(plan(2, &[1], &[]), Err(Refusal::NotOperator));
-        assert_eq!(forced(2, &[3], &[(1, 10)]), Err(Refusal::OperatorReachable(name(1))));
+        assert_eq!(
+            forced(2, &[3], &[(1, 10)]),
+            Err(Refusal::OperatorReachable(name(1)))
+        );
         assert!(forced(2, &[1, 2, 3], &[(3, 10)]).unwrap().becomes_operator);
     }
 
@@ -230,14 +298,24 @@ mod tests {
 
     #[test]
     fn restored_founder_recovers_with_a_new_validator_key() {
-        let restored = StalledMesh { own_validator_key: PublicKey([9; 32]), ..mesh(1, &[1], &[(2, 10)]) };
+        let restored = StalledMesh {
+            own_validator_key: PublicKey([9; 32]),
+            ..mesh(1, &[1], &[(2, 10)])
+        };
         assert!(restored.plan().is_ok());
     }
 
     #[test]
     fn recovery_is_refused_if_it_could_lose_blocks() {
-        assert_eq!(plan(1, &[1, 2, 3], &[(3, 10)]), Err(Refusal::MajorityReachable(name(3))));
-        let longer = Refusal::LongerChain { name: name(5), theirs: Height(12), own: Height(10) };
+        assert_eq!(
+            plan(1, &[1, 2, 3], &[(3, 10)]),
+            Err(Refusal::MajorityReachable(name(3)))
+        );
+        let longer = Refusal::LongerChain {
+            name: name(5),
+            theirs: Height(12),
+            own: Height(10),
+        };
         assert_eq!(plan(1, &[1, 2, 3], &[(4, 11), (5, 12)]), Err(longer));
         assert_eq!(plan(1, &[1], &[]), Err(Refusal::OnlyValidator));
         assert_eq!(plan(7, &[1], &[]), Err(Refusal::Temporary));

@@ -1,6 +1,8 @@
-//! Fork detection on a public network: finds a restart by the operators that drops this node's last block.
+//! Fork detection on a public network: finds a restart by the operators that drops this node's last
+//! block.
 //!
-//! The observer follows every other restart by itself. It cannot follow this one, so it receives no more blocks.
+//! The observer follows every other restart by itself. It cannot follow this one, so it receives no
+//! more blocks.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +19,8 @@ use crate::peers::Peers;
 use crate::snapshot_sync::authority_here;
 use crate::validator_set_proof;
 
-/// Time without a block after which a peer is asked, and the interval of the requests. Equals two idle block intervals.
+/// Time without a block after which a peer is asked, and the interval of the requests. Equals two
+/// idle block intervals.
 const SILENCE_MS: u64 = 10_000;
 
 /// Asks one peer at a time for restarts, while no blocks arrive.
@@ -31,34 +34,54 @@ pub(super) struct RestartWatch {
 
 impl RestartWatch {
     pub(super) fn new(peers: Peers) -> Self {
-        Self { peers, attempt: 0, asked_at: clock::monotonic(), found: None }
+        Self {
+            peers,
+            attempt: 0,
+            asked_at: clock::monotonic(),
+            found: None,
+        }
     }
 
-    /// Asks the next peer if that is due, and tells the owner of a restart that this node cannot follow.
+    /// Asks the next peer if that is due, and tells the owner of a restart that this node cannot
+    /// follow.
     pub(super) async fn step(&mut self, ledger: &LedgerHandle) -> Result<(), RecoverError> {
-        if ledger.reader().still_ms() < SILENCE_MS || clock::monotonic().since_ms(self.asked_at) < SILENCE_MS {
+        if ledger.reader().still_ms() < SILENCE_MS
+            || clock::monotonic().since_ms(self.asked_at) < SILENCE_MS
+        {
             return Ok(());
         }
         self.asked_at = clock::monotonic();
         self.attempt = self.attempt.wrapping_add(1);
-        let Some((_, peer)) = self.peers.to_ask(self.attempt) else { return Ok(()) };
-        let authority = authority_here(ledger)?;
-        let Some(shown) = validator_set_proof::ask(ledger.control(), peer, authority.place()).await else {
+        let Some((_, peer)) = self.peers.to_ask(self.attempt) else {
             return Ok(());
         };
-        let Some(restart) = ledger.reader().read(|state| shown.restart_that_drops_tip(authority, state))? else {
+        let authority = authority_here(ledger)?;
+        let Some(shown) = validator_set_proof::ask(ledger.control(), peer, authority.place()).await
+        else {
+            return Ok(());
+        };
+        let Some(restart) = ledger
+            .reader()
+            .read(|state| shown.restart_that_drops_tip(authority, state))?
+        else {
             return Ok(());
         };
         let question = format!(
-            "the operators have restarted the chain after block {}, but block {} is final on this node; to follow \
-             them and undo the later blocks, run `mesh30k node recover --accept`",
+            "the operators have restarted the chain after block {}, but block {} is final on this \
+             node; to follow them and undo the later blocks, run `mesh30k node recover --accept`",
             restart.last,
             ledger.reader().read(query::tip)?.height
         );
         if self.found.is_none() {
             tracing::error!("{question}");
         }
-        ledger.trust().branch().set_forks(BTreeMap::new(), vec![Undecided { recovery: restart.recovery, question }]);
+        ledger.trust().branch().set_forks(
+            BTreeMap::new(),
+            vec![Undecided {
+                recovery: restart.recovery,
+                question,
+            }],
+        );
         self.found = Some(restart);
         Ok(())
     }
@@ -66,9 +89,14 @@ impl RestartWatch {
     /// Abandons the ledger for the restart that has stopped this node, because its owner says so.
     pub(super) fn accept(&mut self, ledger: &LedgerHandle) -> Result<(), Refusal> {
         let restart = self.found.take().ok_or(Refusal::NothingToAccept)?;
-        let checkpoint = ledger.trust().checkpoint().filter(|checkpoint| checkpoint.height > restart.last);
+        let checkpoint = ledger
+            .trust()
+            .checkpoint()
+            .filter(|checkpoint| checkpoint.height > restart.last);
         ledger.trust().branch().update(|record| {
-            record.undone_checkpoint = checkpoint.map(|checkpoint| checkpoint.block).or(record.undone_checkpoint);
+            record.undone_checkpoint = checkpoint
+                .map(|checkpoint| checkpoint.block)
+                .or(record.undone_checkpoint);
             // Other nodes may still serve the undone blocks.
             record.branch.0.push(restart);
             record.abandon_ledger();

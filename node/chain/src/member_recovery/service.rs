@@ -1,11 +1,14 @@
-//! The node's side of `mesh30k node recover`: checks each request, and applies a confirmed recovery.
+//! The node's side of `mesh30k node recover`: checks each request, and applies a confirmed
+//! recovery.
 
 use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::join_all;
-use mesh30k_chain_core::{Finalized, RecoverAloneError, is_sole_authority, listen_ms, recover_alone};
+use mesh30k_chain_core::{
+    Finalized, RecoverAloneError, is_sole_authority, listen_ms, recover_alone,
+};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::query;
@@ -35,7 +38,8 @@ const FIRST_BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A confirmed recovery, for the epoch supervisor to apply while the node has no role.
 pub(crate) struct RecoveryOrder {
     me: NodeId,
-    /// The last final block when the plan was made. `None` for a forced recovery, during which blocks may arrive.
+    /// The last final block when the plan was made. `None` for a forced recovery, during which
+    /// blocks may arrive.
     height: Option<Height>,
     account_key: SecretKey,
     done: oneshot::Sender<Result<(), RecoverError>>,
@@ -51,12 +55,15 @@ pub(crate) enum RecoverError {
     State(#[from] StateError),
     #[error("database error")]
     Store(#[from] StoreError),
-    #[error("the node is shutting down or needs an update; restart it, and run `mesh30k node recover` again")]
+    #[error(
+        "the node is shutting down or needs an update; restart it, and run `mesh30k node recover` \
+         again"
+    )]
     Closed,
 }
 
-/// Watches for forks, and answers the requests in the data directory `dir`. One task does both, so that this node never
-/// accepts another recovery while it makes its own.
+/// Watches for forks, and answers the requests in the data directory `dir`. One task does both, so
+/// that this node never accepts another recovery while it makes its own.
 pub(crate) async fn serve(
     ledger: LedgerHandle,
     peers: Peers,
@@ -69,22 +76,36 @@ pub(crate) async fn serve(
     let mut restarts = RestartWatch::new(peers.clone());
     loop {
         shared_tick::sleep(POLL_INTERVAL).await;
-        let watched = if is_membership_closed { forks.step(&ledger).await } else { restarts.step(&ledger).await };
+        let watched = if is_membership_closed {
+            forks.step(&ledger).await
+        } else {
+            restarts.step(&ledger).await
+        };
         if let Err(error) = watched {
             tracing::error!(rate_limited = true, %error, "cannot check whether the ledger has forked");
         }
-        let Some(Request { sent, action }) = files::take_request(&dir, TimeMs(clock::system_ms())) else { continue };
+        let Some(Request { sent, action }) = files::take_request(&dir, TimeMs(clock::system_ms()))
+        else {
+            continue;
+        };
         let _answering = ledger.trust().branch().answering.lock().await;
         let outcome = match action {
-            Action::Recover { is_forced, confirmed } => {
-                handle(&ledger, &account_key, is_forced, confirmed, &orders).await.map(Reply::Plan)
-            }
+            Action::Recover {
+                is_forced,
+                confirmed,
+            } => handle(&ledger, &account_key, is_forced, confirmed, &orders)
+                .await
+                .map(Reply::Plan),
             Action::Accept(name) => {
                 let accepted = fork_watch::accept(&ledger, name).await;
-                accepted.map(|()| Reply::Accepted { must_restart: ledger.trust().branch().is_ledger_abandoned() })
+                accepted.map(|()| Reply::Accepted {
+                    must_restart: ledger.trust().branch().is_ledger_abandoned(),
+                })
             }
             Action::Restart { is_forced } => {
-                restart(&ledger, &peers, &account_key, is_forced, &orders).await.map(Reply::Restarted)
+                restart(&ledger, &peers, &account_key, is_forced, &orders)
+                    .await
+                    .map(Reply::Restarted)
             }
             Action::AcceptRestart => match restarts.accept(&ledger) {
                 Ok(()) => Ok(Reply::Accepted { must_restart: true }),
@@ -100,7 +121,10 @@ pub(crate) async fn serve(
 
 fn with_causes(error: &(dyn Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    causes
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(": ")
 }
 
 async fn handle(
@@ -124,16 +148,28 @@ async fn handle(
     if ledger.trust().branch().is_ledger_abandoned() {
         return Err(RecoverError::Closed);
     }
-    let (me, plan) = survey(ledger, account_key.public(), is_forced).await?.plan()?;
-    let Some(confirmed) = confirmed else { return Ok(plan) };
+    let (me, plan) = survey(ledger, account_key.public(), is_forced)
+        .await?
+        .plan()?;
+    let Some(confirmed) = confirmed else {
+        return Ok(plan);
+    };
     if confirmed != plan && !is_forced {
         return Err(Refusal::Changed.into());
     }
-    execute(ledger, me, (!is_forced).then_some(plan.height), account_key, orders).await?;
+    execute(
+        ledger,
+        me,
+        (!is_forced).then_some(plan.height),
+        account_key,
+        orders,
+    )
+    .await?;
     Ok(plan)
 }
 
-/// Ends the fence of a public network's sole authority without waiting for absent nodes. Returns the last kept block.
+/// Ends the fence of a public network's sole authority without waiting for absent nodes. Returns
+/// the last kept block.
 async fn restart(
     ledger: &LedgerHandle,
     peers: &Peers,
@@ -141,16 +177,32 @@ async fn restart(
     is_forced: bool,
     orders: &mpsc::Sender<RecoveryOrder>,
 ) -> Result<Height, RecoverError> {
-    // An old backup lists no other validator or operator, so first give the other nodes time to deliver their blocks.
-    wait_for_stall(ledger, listen_ms(ledger.reader().genesis().kind()), Refusal::NetworkWorking).await?;
-    let seat = ledger.reader().read(|state| fencing::only_seat(ledger, state))?;
-    let is_sole = ledger.reader().read(|state| is_sole_authority(state, account_key.public()))?;
-    let me = seat.filter(|_| is_sole).ok_or(RecoverAloneError::NotSoleAuthority)?;
+    // An old backup lists no other validator or operator, so first give the other nodes time to
+    // deliver their blocks.
+    wait_for_stall(
+        ledger,
+        listen_ms(ledger.reader().genesis().kind()),
+        Refusal::NetworkWorking,
+    )
+    .await?;
+    let seat = ledger
+        .reader()
+        .read(|state| fencing::only_seat(ledger, state))?;
+    let is_sole = ledger
+        .reader()
+        .read(|state| is_sole_authority(state, account_key.public()))?;
+    let me = seat
+        .filter(|_| is_sole)
+        .ok_or(RecoverAloneError::NotSoleAuthority)?;
     if ledger.reader().store().fence()?.is_none() {
         return Err(Refusal::NotFenced.into());
     }
     let own = ledger.reader().tip().height;
-    let theirs = fencing::ask_tips(ledger, peers).await.into_values().max().unwrap_or(own);
+    let theirs = fencing::ask_tips(ledger, peers)
+        .await
+        .into_values()
+        .max()
+        .unwrap_or(own);
     if theirs > own && !is_forced {
         return Err(Refusal::LaterBlocks { theirs, own }.into());
     }
@@ -167,16 +219,29 @@ async fn execute(
     orders: &mpsc::Sender<RecoveryOrder>,
 ) -> Result<(), RecoverError> {
     let (done, applied) = oneshot::channel();
-    let order = RecoveryOrder { me, height, account_key: account_key.clone(), done };
+    let order = RecoveryOrder {
+        me,
+        height,
+        account_key: account_key.clone(),
+        done,
+    };
     orders.send(order).await.map_err(|_| RecoverError::Closed)?;
     applied.await.map_err(|_| RecoverError::Closed)??;
-    // The recovery is stored either way. Other nodes follow it only once the survivor has certified a block.
-    tokio::time::timeout(FIRST_BLOCK_TIMEOUT, ledger.reader().finals().changed()).await.ok();
+    // The recovery is stored either way. Other nodes follow it only once the survivor has certified
+    // a block.
+    tokio::time::timeout(FIRST_BLOCK_TIMEOUT, ledger.reader().finals().changed())
+        .await
+        .ok();
     Ok(())
 }
 
-/// Waits until no block has arrived for `silence_ms`. Fails with `working` if the validators make a new one.
-async fn wait_for_stall(ledger: &LedgerHandle, silence_ms: u64, working: Refusal) -> Result<(), Refusal> {
+/// Waits until no block has arrived for `silence_ms`. Fails with `working` if the validators make a
+/// new one.
+async fn wait_for_stall(
+    ledger: &LedgerHandle,
+    silence_ms: u64,
+    working: Refusal,
+) -> Result<(), Refusal> {
     let asked = TimeMs(clock::wall_ms());
     let started = clock::monotonic();
     let first = ledger.reader().tip().height;
@@ -194,15 +259,25 @@ async fn wait_for_stall(ledger: &LedgerHandle, silence_ms: u64, working: Refusal
 }
 
 /// Asks every other member for its last block.
-async fn survey(ledger: &LedgerHandle, own_account_key: PublicKey, is_forced: bool) -> Result<StalledMesh, StateError> {
+async fn survey(
+    ledger: &LedgerHandle,
+    own_account_key: PublicKey,
+    is_forced: bool,
+) -> Result<StalledMesh, StateError> {
     let roster = ledger.reader().roster();
     let control = ledger.control();
-    let others = roster.nodes.values().filter(|node| node.peer != control.local_peer_id());
+    let others = roster
+        .nodes
+        .values()
+        .filter(|node| node.peer != control.local_peer_id());
     let mut others: Vec<_> = others.map(|node| (node.record.id, node.peer)).collect();
     others.retain(|(node, _)| !ledger.trust().branch().has_forked(*node));
     let tips = join_all(others.into_iter().map(|(node, peer)| async move {
-        // A member that is connected but does not answer is not lost, even if its version is incompatible.
-        let tip = ask_tip(control, peer).await.or_else(|| control.peer(&peer).map(|_| Height(0)));
+        // A member that is connected but does not answer is not lost, even if its version is
+        // incompatible.
+        let tip = ask_tip(control, peer)
+            .await
+            .or_else(|| control.peer(&peer).map(|_| Height(0)));
         tip.map(|tip| (node, tip))
     }));
     let reachable = tips.await.into_iter().flatten().collect();
@@ -221,11 +296,18 @@ async fn survey(ledger: &LedgerHandle, own_account_key: PublicKey, is_forced: bo
     })
 }
 
-/// Applies a recovery and reports the outcome to the sender of the order. The global Raft group must not be running.
+/// Applies a recovery and reports the outcome to the sender of the order. The global Raft group
+/// must not be running.
 pub(crate) async fn apply(ledger: &LedgerHandle, key: &SecretKey, order: RecoveryOrder) {
-    let RecoveryOrder { me, height, account_key, done } = order;
+    let RecoveryOrder {
+        me,
+        height,
+        account_key,
+        done,
+    } = order;
     // The receiver is gone only during shutdown.
-    done.send(recover(ledger, key, &account_key, me, height).await).ok();
+    done.send(recover(ledger, key, &account_key, me, height).await)
+        .ok();
 }
 
 pub(crate) async fn recover(
@@ -239,28 +321,59 @@ pub(crate) async fn recover(
     if planned_at.is_some_and(|planned_at| planned_at != height) {
         return Err(Refusal::Changed.into());
     }
-    if planned_at.is_some() && ledger.trust().branch().has_ended(ledger.reader().read(query::tip)?.round) {
+    if planned_at.is_some()
+        && ledger
+            .trust()
+            .branch()
+            .has_ended(ledger.reader().read(query::tip)?.round)
+    {
         return Err(Refusal::AlreadyRecovered.into());
     }
-    // A recovery makes its signer an operator, so a plain member must never make one without being forced.
-    if planned_at.is_some() && !ledger.reader().read(query::operators)?.keys.contains(&account_key.public()) {
+    // A recovery makes its signer an operator, so a plain member must never make one without being
+    // forced.
+    if planned_at.is_some()
+        && !ledger
+            .reader()
+            .read(query::operators)?
+            .keys
+            .contains(&account_key.public())
+    {
         return Err(Refusal::NotOperator.into());
     }
     let members = ledger.reader().read(permanent_members)?;
     let now = TimeMs(clock::wall_ms());
-    let retained = tokio::task::block_in_place(|| recover_alone(ledger.reader().store(), me, key, account_key, now))?;
+    let retained = tokio::task::block_in_place(|| {
+        recover_alone(ledger.reader().store(), me, key, account_key, now)
+    })?;
     let (synced, on_disk) = oneshot::channel();
-    ledger.reader().store().flush(Box::new(move |result| drop(synced.send(result))));
+    ledger
+        .reader()
+        .store()
+        .flush(Box::new(move |result| drop(synced.send(result))));
     if let Err(error) = on_disk.await.unwrap_or(Err(StoreError::Closed)) {
         crate::stop_process(&error);
     }
-    for Finalized { stored, changes, transactions } in &retained {
-        ledger.replication().publish(stored, changes, transactions, false);
+    for Finalized {
+        stored,
+        changes,
+        transactions,
+    } in &retained
+    {
+        ledger
+            .replication()
+            .publish(stored, changes, transactions, false);
     }
-    if let Err(error) = ledger.trust().branch().adopt_applied(ledger.reader().store()) {
+    if let Err(error) = ledger
+        .trust()
+        .branch()
+        .adopt_applied(ledger.reader().store())
+    {
         crate::stop_process(&error);
     }
-    ledger.trust().branch().update(|record| record.unseen.extend(members));
+    ledger
+        .trust()
+        .branch()
+        .update(|record| record.unseen.extend(members));
     ledger.halt_state().clear();
     ledger.health().set_silent(None);
     ledger.replication().refresh_roster();
@@ -274,9 +387,18 @@ pub(crate) async fn recover(
 
 fn permanent_members(state: &dyn StateRead) -> Result<Vec<(NodeId, UnseenMember)>, StateError> {
     let mut members = Vec::new();
-    for member in query::members(state)?.into_iter().filter(|member| !member.is_temporary) {
-        let Some(node) = query::node(state, member.node)? else { continue };
-        let unseen = UnseenMember { name: member.name, transport_key: node.transport_key, addresses: node.addresses };
+    for member in query::members(state)?
+        .into_iter()
+        .filter(|member| !member.is_temporary)
+    {
+        let Some(node) = query::node(state, member.node)? else {
+            continue;
+        };
+        let unseen = UnseenMember {
+            name: member.name,
+            transport_key: node.transport_key,
+            addresses: node.addresses,
+        };
         members.push((member.node, unseen));
     }
     Ok(members)

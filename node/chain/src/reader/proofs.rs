@@ -1,5 +1,5 @@
-//! Light-client proofs, verifiable from the genesis alone: transaction receipts, state values and the current validator
-//! set.
+//! Light-client proofs, verifiable from the genesis alone: transaction receipts, state values and
+//! the current validator set.
 
 use mesh30k_chain_core::{StoredBlock, ValidatorSetProof};
 use mesh30k_consensus::storage::StoreError;
@@ -23,8 +23,8 @@ use crate::wire::SET_CHANGES_PER_RESPONSE;
 pub enum StateProofError {
     /// This node does not store the certificate of the last block.
     #[error(
-        "this node started from the state at block {0} and does not store its certificate; try again after \
-         the next block"
+        "this node started from the state at block {0} and does not store its certificate; try \
+         again after the next block"
     )]
     NoCertificate(Height),
     /// The proof for this key cannot be constructed.
@@ -43,61 +43,114 @@ impl LedgerReader {
     /// Returns the receipt that proves a final transaction.
     pub fn receipt(&self, id: &TxId) -> Result<Option<Receipt>, StateError> {
         let store = self.store();
-        let Some((height, index)) = store.transaction(id).map_err(failed)? else { return Ok(None) };
+        let Some((height, index)) = store.transaction(id).map_err(failed)? else {
+            return Ok(None);
+        };
         let Some(stored) = store.block(height).map_err(failed)? else {
-            let Some(mut receipt) = store.kept_receipt(height, index).map_err(failed)? else { return Ok(None) };
-            receipt.finality.validator_set_changes = self.set_changes_for(&receipt.finality.certificate)?;
+            let Some(mut receipt) = store.kept_receipt(height, index).map_err(failed)? else {
+                return Ok(None);
+            };
+            receipt.finality.validator_set_changes =
+                self.set_changes_for(&receipt.finality.certificate)?;
             return Ok(Some(receipt));
         };
         let finality = self.finality_of(&stored)?;
-        let StoredBlock { block, outcomes, due, commitment, .. } = stored;
-        let transactions = block.transactions.iter().map(SignedTransaction::id).collect();
-        let execution =
-            Execution { changes: ChangeSet::new(), outcomes, due, commitment, block: block.id(), transactions };
+        let StoredBlock {
+            block,
+            outcomes,
+            due,
+            commitment,
+            ..
+        } = stored;
+        let transactions = block
+            .transactions
+            .iter()
+            .map(SignedTransaction::id)
+            .collect();
+        let execution = Execution {
+            changes: ChangeSet::new(),
+            outcomes,
+            due,
+            commitment,
+            block: block.id(),
+            transactions,
+        };
         Ok(Receipt::build(&block, &execution, finality, index))
     }
 
-    /// Returns a proof of a key's value, or of its absence, at the last final block. Commits wait until it returns.
+    /// Returns a proof of a key's value, or of its absence, at the last final block. Commits wait
+    /// until it returns.
     pub fn state_receipt(&self, key: &[u8]) -> Result<StateReceipt, StateProofError> {
         let store = self.store();
         let _reading = store.reading();
         let height = query::tip(store)?.height;
-        let stored = store.block(height).map_err(failed)?.ok_or(StateProofError::NoCertificate(height))?;
+        let stored = store
+            .block(height)
+            .map_err(failed)?
+            .ok_or(StateProofError::NoCertificate(height))?;
         Ok(StateReceipt::build(store, key, self.finality_of(&stored)?)?)
     }
 
-    /// Returns a proof of the validator-set changes since `after`, limited to what fits in one response.
+    /// Returns a proof of the validator-set changes since `after`, limited to what fits in one
+    /// response.
     ///
-    /// Returns `None` if the last block's certificate is not stored or this node has not reached `after`.
-    pub(crate) fn validator_set_proof(&self, after: (Epoch, Round)) -> Result<Option<ValidatorSetProof>, StateError> {
+    /// Returns `None` if the last block's certificate is not stored or this node has not reached
+    /// `after`.
+    pub(crate) fn validator_set_proof(
+        &self,
+        after: (Epoch, Round),
+    ) -> Result<Option<ValidatorSetProof>, StateError> {
         let store = self.store();
         let _reading = store.reading();
         let height = query::tip(store)?.height;
-        let Some((certificate, _)) = store.certified_state(height).map_err(failed)? else { return Ok(None) };
+        let Some((certificate, _)) = store.certified_state(height).map_err(failed)? else {
+            return Ok(None);
+        };
         let place = (certificate.epoch, certificate.round);
-        let next = store.set_changes_after(after, SET_CHANGES_PER_RESPONSE).map_err(failed)?;
+        let next = store
+            .set_changes_after(after, SET_CHANGES_PER_RESPONSE)
+            .map_err(failed)?;
         let last = next.last().map_or(after, ValidatorSetChange::leads_to);
         if last < place && !store.set_changes_after(last, 1).map_err(failed)?.is_empty() {
-            return Ok(Some(ValidatorSetProof { validator_set_changes: next, certificate: None }));
+            return Ok(Some(ValidatorSetProof {
+                validator_set_changes: next,
+                certificate: None,
+            }));
         }
         let known = self.authority(after)?;
-        let validator_set_changes = needed_for_certificate(known.validators(), &next, &certificate).to_vec();
-        Ok((place >= after).then_some(ValidatorSetProof { validator_set_changes, certificate: Some(certificate) }))
+        let validator_set_changes =
+            needed_for_certificate(known.validators(), &next, &certificate).to_vec();
+        Ok((place >= after).then_some(ValidatorSetProof {
+            validator_set_changes,
+            certificate: Some(certificate),
+        }))
     }
 
-    /// Returns the validator set for an epoch and round. If the stored changes end earlier, returns the last known set.
+    /// Returns the validator set for an epoch and round. If the stored changes end earlier, returns
+    /// the last known set.
     pub(crate) fn authority(&self, place: (Epoch, Round)) -> Result<Authority, StateError> {
-        Ok(Authority::resume(self.genesis(), &self.store().last_set_changes(place).map_err(failed)?))
+        Ok(Authority::resume(
+            self.genesis(),
+            &self.store().last_set_changes(place).map_err(failed)?,
+        ))
     }
 
     fn finality_of(&self, stored: &StoredBlock) -> Result<FinalityProof, StateError> {
         let header = stored.block.header;
         let certificate = stored.certificate.clone();
         let validator_set_changes = self.set_changes_for(&certificate)?;
-        Ok(FinalityProof { header, commitment: stored.commitment, certificate, validator_set_changes })
+        Ok(FinalityProof {
+            header,
+            commitment: stored.commitment,
+            certificate,
+            validator_set_changes,
+        })
     }
 
-    fn set_changes_for(&self, certificate: &Certificate) -> Result<Vec<ValidatorSetChange>, StateError> {
+    fn set_changes_for(
+        &self,
+        certificate: &Certificate,
+    ) -> Result<Vec<ValidatorSetChange>, StateError> {
         let all = self.store().validator_set_changes().map_err(failed)?;
         Ok(needed_for_certificate(&self.genesis().validators, &all, certificate).to_vec())
     }

@@ -12,7 +12,9 @@ use crate::transactions::SubmitError;
 /// The reason why a sponsorship request is refused. The requester receives the message.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SponsorError {
-    #[error("temporarily unavailable: too many sponsorship requests are queued; try another validator")]
+    #[error(
+        "temporarily unavailable: too many sponsorship requests are queued; try another validator"
+    )]
     QueueFull,
     #[error("this node is not a validator")]
     NotValidator,
@@ -26,11 +28,20 @@ pub(super) enum SponsorError {
     NoSolution,
     #[error("the puzzle refers to block {height}, which is not final on this node")]
     UnknownBlock { height: Height },
-    #[error("the puzzle refers to block {height}, which is {age_s} s old; the limit is {limit_s} s")]
-    StalePuzzle { height: Height, age_s: u64, limit_s: u64 },
+    #[error(
+        "the puzzle refers to block {height}, which is {age_s} s old; the limit is {limit_s} s"
+    )]
+    StalePuzzle {
+        height: Height,
+        age_s: u64,
+        limit_s: u64,
+    },
     #[error("the puzzle solution is invalid")]
     InvalidSolution,
-    #[error("the node is not reachable at any of its declared addresses; open its port, or declare no addresses")]
+    #[error(
+        "the node is not reachable at any of its declared addresses; open its port, or declare no \
+         addresses"
+    )]
     Unreachable,
     #[error("temporarily unavailable: {0}")]
     Unavailable(SubmitError),

@@ -1,8 +1,9 @@
-//! Sponsored registration: a validator pays the registration fee of a joining node, which has no funds yet.
+//! Sponsored registration: a validator pays the registration fee of a joining node, which has no
+//! funds yet.
 //!
-//! To resist Sybil attacks, each request must pass a rate limit and basic validation, and must solve a proof-of-work
-//! puzzle. Requests are processed one at a time, and puzzles are verified on a blocking thread so that Raft is not
-//! delayed.
+//! To resist Sybil attacks, each request must pass a rate limit and basic validation, and must
+//! solve a proof-of-work puzzle. Requests are processed one at a time, and puzzles are verified on
+//! a blocking thread so that Raft is not delayed.
 
 mod error;
 mod puzzle;
@@ -35,7 +36,8 @@ use super::wire::{SponsorAnswer, SponsorRequest};
 use error::SponsorError;
 use rate_limit::{Declined, SponsorLimits, SponsorRateLimiter};
 
-/// Capacity of the request queue. It is small so that queued requests are answered before they time out.
+/// Capacity of the request queue. It is small so that queued requests are answered before they time
+/// out.
 const WAITING_MAX: usize = 16;
 /// Maximum age of a puzzle's reference block, in ms.
 const PUZZLE_MAX_AGE_MS: u64 = 300_000;
@@ -60,7 +62,12 @@ impl SponsorQueue {
 
     /// Queues a request, or refuses it immediately if the queue is full.
     pub(crate) fn ask(&self, peer: PeerId, request: SponsorRequest, reply: Reply, pass: Permit) {
-        if let Err(refused) = self.0.try_send(PendingRequest { peer, request, reply, pass }) {
+        if let Err(refused) = self.0.try_send(PendingRequest {
+            peer,
+            request,
+            reply,
+            pass,
+        }) {
             let busy = SponsorAnswer::Refused(SponsorError::QueueFull.to_string());
             refused.into_inner().reply.send(Bytes::from(encode(&busy)));
         }
@@ -77,30 +84,53 @@ pub(crate) struct SponsorService {
 }
 
 impl SponsorService {
-    pub(crate) fn new(asked: mpsc::Receiver<PendingRequest>, ledger: LedgerHandle, key: SecretKey) -> Self {
-        Self { asked, limiter: Arc::default(), ledger, key }
+    pub(crate) fn new(
+        asked: mpsc::Receiver<PendingRequest>,
+        ledger: LedgerHandle,
+        key: SecretKey,
+    ) -> Self {
+        Self {
+            asked,
+            limiter: Arc::default(),
+            ledger,
+            key,
+        }
     }
 
     /// Runs until the request queue closes.
     pub(crate) async fn run(&mut self) {
-        while let Some(PendingRequest { peer, request, reply, pass }) = self.asked.recv().await {
+        while let Some(PendingRequest {
+            peer,
+            request,
+            reply,
+            pass,
+        }) = self.asked.recv().await
+        {
             let ledger = self.ledger.clone();
             let examined = self.examine(peer, request).await;
             let limiter = Arc::clone(&self.limiter);
-            // Spawn a task so that a slow dial-back delays no other request. The rate limiter bounds the number of
-            // concurrent dial-backs.
+            // Spawn a task so that a slow dial-back delays no other request. The rate limiter
+            // bounds the number of concurrent dial-backs.
             supervise::spawn("sponsoring", async move {
                 let answer = match examined {
-                    Ok(Examined::Earned(asker, signed)) => pay(&ledger, &limiter, &asker, *signed).await,
-                    Ok(Examined::MoreWorkRequired { tries }) => Ok(SponsorAnswer::MoreWorkRequired { tries }),
+                    Ok(Examined::Earned(asker, signed)) => {
+                        pay(&ledger, &limiter, &asker, *signed).await
+                    }
+                    Ok(Examined::MoreWorkRequired { tries }) => {
+                        Ok(SponsorAnswer::MoreWorkRequired { tries })
+                    }
                     Err(reason) => Err(reason),
                 };
-                let answer = answer.unwrap_or_else(|error| SponsorAnswer::Refused(error.to_string()));
-                ledger.metrics().conduct.count_sponsor_request(match answer {
-                    SponsorAnswer::Sponsored(_) => "sponsored",
-                    SponsorAnswer::MoreWorkRequired { .. } => "harder",
-                    SponsorAnswer::Refused(_) => "refused",
-                });
+                let answer =
+                    answer.unwrap_or_else(|error| SponsorAnswer::Refused(error.to_string()));
+                ledger
+                    .metrics()
+                    .conduct
+                    .count_sponsor_request(match answer {
+                        SponsorAnswer::Sponsored(_) => "sponsored",
+                        SponsorAnswer::MoreWorkRequired { .. } => "harder",
+                        SponsorAnswer::Refused(_) => "refused",
+                    });
                 drop(pass);
                 reply.send(Bytes::from(encode(&answer)));
             });
@@ -108,13 +138,22 @@ impl SponsorService {
     }
 
     /// Validates a request, running the cheapest checks first.
-    async fn examine(&self, peer: PeerId, request: SponsorRequest) -> Result<Examined, SponsorError> {
-        let SponsorRequest { mut signed, solution } = request;
+    async fn examine(
+        &self,
+        peer: PeerId,
+        request: SponsorRequest,
+    ) -> Result<Examined, SponsorError> {
+        let SponsorRequest {
+            mut signed,
+            solution,
+        } = request;
         if self.ledger.role().validator().is_none() {
             return Err(SponsorError::NotValidator);
         }
         if !signed.tx.op.is_sponsorable() {
-            return Err(SponsorError::NotSponsorable { operation: signed.tx.op.name() });
+            return Err(SponsorError::NotSponsorable {
+                operation: signed.tx.op.name(),
+            });
         }
         if signed.tx.sponsor != Some(KeyPolicy::single(self.key.public()).account()) {
             return Err(SponsorError::OtherSponsor);
@@ -123,19 +162,29 @@ impl SponsorService {
         let quota = quota(&self.ledger)?;
         locked(&self.limiter).check_quota(clock::monotonic(), quota)?;
         // The rate limit is per IP address prefix, and a relay would hide the requester's address.
-        let info = self.ledger.control().peer(&peer).filter(|info| !info.is_relayed()).ok_or(SponsorError::Relayed)?;
+        let info = self
+            .ledger
+            .control()
+            .peer(&peer)
+            .filter(|info| !info.is_relayed())
+            .ok_or(SponsorError::Relayed)?;
         let prefix = AddressPrefix::of(&info.address);
         let tries = solution.map_or(0, |solution| solution.tries);
         let taken = locked(&self.limiter).take(clock::monotonic(), prefix, tries, terms);
         match taken {
             Ok(()) => {}
-            Err(Declined::MoreWorkRequired { tries }) => return Ok(Examined::MoreWorkRequired { tries }),
+            Err(Declined::MoreWorkRequired { tries }) => {
+                return Ok(Examined::MoreWorkRequired { tries });
+            }
             Err(declined) => return Err(declined.into()),
         }
         signed.add_sponsor_signature(&self.key);
         let now = TimeMs(clock::wall_ms());
         let oracle = self.ledger.transactions().signatures().as_ref();
-        let verdict = self.ledger.reader().read(|state| check(state, now, &signed, oracle))?;
+        let verdict = self
+            .ledger
+            .reader()
+            .read(|state| check(state, now, &signed, oracle))?;
         verdict?;
         if terms.tries > 0 {
             check_work(&self.ledger, &signed.tx, solution, now).await?;
@@ -145,7 +194,8 @@ impl SponsorService {
 }
 
 enum Examined {
-    /// The request is approved. Holds the requesting peer and the transaction, now signed by the sponsor.
+    /// The request is approved. Holds the requesting peer and the transaction, now signed by the
+    /// sponsor.
     Earned(PeerInfo, Box<SignedTransaction>),
     MoreWorkRequired {
         tries: u64,
@@ -157,10 +207,13 @@ fn locked(limiter: &Mutex<SponsorRateLimiter>) -> MutexGuard<'_, SponsorRateLimi
 }
 
 fn quota(ledger: &LedgerHandle) -> Result<u64, StateError> {
-    ledger.reader().read(|state| query::parameter(state, Parameter::SponsoredPerMinute))
+    ledger
+        .reader()
+        .read(|state| query::parameter(state, Parameter::SponsoredPerMinute))
 }
 
-/// Submits the transaction. The quota is charged only after the dial-back, so a slow or failed one holds no slot.
+/// Submits the transaction. The quota is charged only after the dial-back, so a slow or failed one
+/// holds no slot.
 async fn pay(
     ledger: &LedgerHandle,
     limiter: &Mutex<SponsorRateLimiter>,
@@ -170,8 +223,9 @@ async fn pay(
     check_addresses(ledger, asker, &signed.tx).await?;
     let quota = quota(ledger)?;
     let key = (signed.tx.account, signed.tx.nonce);
-    let submitted =
-        locked(limiter).submit_within_quota(clock::monotonic(), quota, key, || ledger.transactions().submit(signed));
+    let submitted = locked(limiter).submit_within_quota(clock::monotonic(), quota, key, || {
+        ledger.transactions().submit(signed)
+    });
     match submitted? {
         Ok(id) => Ok(SponsorAnswer::Sponsored(id)),
         Err(SubmitError::Rejected(rejection)) => Err(rejection.into()),
@@ -182,7 +236,11 @@ async fn pay(
 fn terms(state: &dyn StateRead) -> Result<SponsorLimits, StateError> {
     let parameters = query::parameters(state)?;
     let per_prefix = parameters.get(Parameter::RegistrationsPerPrefix);
-    Ok(SponsorLimits::new(parameters.get(Parameter::RegistrationTries), per_prefix, query::validator_set(state)?.len()))
+    Ok(SponsorLimits::new(
+        parameters.get(Parameter::RegistrationTries),
+        per_prefix,
+        query::validator_set(state)?.len(),
+    ))
 }
 
 /// Verifies that the solution belongs to this transaction and refers to a recent block.
@@ -200,24 +258,49 @@ async fn check_work(
     if age_ms > PUZZLE_MAX_AGE_MS {
         let age_s = age_ms / 1_000;
         let limit_s = PUZZLE_MAX_AGE_MS / 1_000;
-        return Err(SponsorError::StalePuzzle { height, age_s, limit_s });
+        return Err(SponsorError::StalePuzzle {
+            height,
+            age_s,
+            limit_s,
+        });
     }
-    let puzzle = Puzzle::new(&ledger.reader().context(), &tx.account, tx.nonce, &block.id());
+    let puzzle = Puzzle::new(
+        &ledger.reader().context(),
+        &tx.account,
+        tx.nonce,
+        &block.id(),
+    );
     let checked = supervise::spawn_blocking("puzzle", move || puzzle.is_solved_by(&solution)).await;
     let is_solved = checked?;
-    if is_solved { Ok(()) } else { Err(SponsorError::InvalidSolution) }
+    if is_solved {
+        Ok(())
+    } else {
+        Err(SponsorError::InvalidSolution)
+    }
 }
 
-/// Dials the node back at its declared addresses. The ledger treats a validator's sponsorship as an attestation that
-/// the node is reachable.
-async fn check_addresses(ledger: &LedgerHandle, asker: &PeerInfo, tx: &Transaction) -> Result<(), SponsorError> {
+/// Dials the node back at its declared addresses. The ledger treats a validator's sponsorship as an
+/// attestation that the node is reachable.
+async fn check_addresses(
+    ledger: &LedgerHandle,
+    asker: &PeerInfo,
+    tx: &Transaction,
+) -> Result<(), SponsorError> {
     let (peer, named) = match &tx.op {
-        Operation::RegisterHost(RegisterHost { node: Some(node), .. }) => {
-            (roster::peer_of(&node.registration.transport_key), &node.registration.addresses)
-        }
+        Operation::RegisterHost(RegisterHost {
+            node: Some(node), ..
+        }) => (
+            roster::peer_of(&node.registration.transport_key),
+            &node.registration.addresses,
+        ),
         Operation::ChangeAddresses(change) => {
-            let node = ledger.reader().read(|state| query::node_of_account(state, &tx.account))?;
-            (node.and_then(|node| ledger.reader().roster().peer_of(node)), &change.addresses)
+            let node = ledger
+                .reader()
+                .read(|state| query::node_of_account(state, &tx.account))?;
+            (
+                node.and_then(|node| ledger.reader().roster().peer_of(node)),
+                &change.addresses,
+            )
         }
         _ => return Ok(()),
     };

@@ -1,5 +1,5 @@
-//! Rate limiting of sponsored registrations: an hourly limit per address prefix, the ledger's limit per minute, and a
-//! proof-of-work difficulty that rises with load.
+//! Rate limiting of sponsored registrations: an hourly limit per address prefix, the ledger's limit
+//! per minute, and a proof-of-work difficulty that rises with load.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,16 +8,17 @@ use mesh30k_p2p::AddressPrefix;
 
 const HOUR_MS: u64 = 3_600_000;
 const MINUTE_MS: u64 = 60_000;
-/// The window in which the ledger's limit per minute is applied. The ledger counts a registration when a block includes
-/// it, so the window has a margin for that delay.
+/// The window in which the ledger's limit per minute is applied. The ledger counts a registration
+/// when a block includes it, so the window has a margin for that delay.
 const QUOTA_WINDOW_MS: u64 = MINUTE_MS + 5_000;
-/// Baseline rate of registrations per minute. Above it, the puzzle difficulty doubles each time the rate doubles.
+/// Baseline rate of registrations per minute. Above it, the puzzle difficulty doubles each time the
+/// rate doubles.
 const BASELINE_PER_MINUTE: usize = 10;
-/// Maximum puzzle difficulty, as a multiple of the base difficulty set by governance. At this difficulty, a small
-/// machine needs up to half a minute.
+/// Maximum puzzle difficulty, as a multiple of the base difficulty set by governance. At this
+/// difficulty, a small machine needs up to half a minute.
 pub const DIFFICULTY_FACTOR_MAX: u64 = 8;
-/// Maximum number of requests that the rate limiter tracks. At the limit, the oldest are dropped even if they are less
-/// than an hour old.
+/// Maximum number of requests that the rate limiter tracks. At the limit, the oldest are dropped
+/// even if they are less than an hour old.
 const TRACKED_MAX: usize = 65_536;
 
 /// The limits derived from the ledger's parameters and the number of validators.
@@ -30,11 +31,16 @@ pub(super) struct SponsorLimits {
 }
 
 impl SponsorLimits {
-    /// Divides the network-wide limit per IP address prefix among the validators, so that a client cannot exceed the
-    /// limit by asking each validator in turn.
+    /// Divides the network-wide limit per IP address prefix among the validators, so that a client
+    /// cannot exceed the limit by asking each validator in turn.
     pub(super) fn new(tries: u64, registrations_per_prefix: u64, validators: usize) -> Self {
-        let share = registrations_per_prefix.checked_div(validators.max(1) as u64).unwrap_or(0);
-        Self { tries, per_prefix: share.max(registrations_per_prefix.min(1)) }
+        let share = registrations_per_prefix
+            .checked_div(validators.max(1) as u64)
+            .unwrap_or(0);
+        Self {
+            tries,
+            per_prefix: share.max(registrations_per_prefix.min(1)),
+        }
     }
 }
 
@@ -42,8 +48,8 @@ impl SponsorLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Declined {
     #[error(
-        "rate limit reached: this validator processes at most {limit} registrations per hour from {prefix}; \
-         try another validator, or try again within an hour"
+        "rate limit reached: this validator processes at most {limit} registrations per hour from \
+         {prefix}; try another validator, or try again within an hour"
     )]
     Prefix { prefix: AddressPrefix, limit: u64 },
     #[error(
@@ -61,14 +67,15 @@ pub(super) struct SponsorRateLimiter {
     /// Admitted requests, oldest first.
     taken: VecDeque<(TimeMs, AddressPrefix)>,
     of_prefix: BTreeMap<AddressPrefix, u64>,
-    /// The time, account and nonce of the sponsorships in the last [`QUOTA_WINDOW_MS`], oldest first. The quota bounds
-    /// their number.
+    /// The time, account and nonce of the sponsorships in the last [`QUOTA_WINDOW_MS`], oldest
+    /// first. The quota bounds their number.
     sponsored: VecDeque<(TimeMs, (AccountId, u64))>,
 }
 
 impl SponsorRateLimiter {
-    /// Checks the ledger parameter `sponsored_per_minute`. The ledger would reject a registration above it, but the
-    /// validator would still pay the fee, and the node would lose its nonce and its proof of work.
+    /// Checks the ledger parameter `sponsored_per_minute`. The ledger would reject a registration
+    /// above it, but the validator would still pay the fee, and the node would lose its nonce and
+    /// its proof of work.
     ///
     /// # Errors
     /// Returns [`Declined::Quota`].
@@ -80,8 +87,8 @@ impl SponsorRateLimiter {
         }
     }
 
-    /// Admits a request. `tries` is the claimed difficulty of its puzzle solution. An admitted request counts against
-    /// the limit even if it is rejected later.
+    /// Admits a request. `tries` is the claimed difficulty of its puzzle solution. An admitted
+    /// request counts against the limit even if it is rejected later.
     ///
     /// # Errors
     /// Returns [`Declined`]. A declined request does not count against the limit.
@@ -95,7 +102,10 @@ impl SponsorRateLimiter {
         self.forget(now);
         let count = self.of_prefix.get(&prefix).copied().unwrap_or(0);
         if terms.per_prefix > 0 && count >= terms.per_prefix {
-            return Err(Declined::Prefix { prefix, limit: terms.per_prefix });
+            return Err(Declined::Prefix {
+                prefix,
+                limit: terms.per_prefix,
+            });
         }
         let needed = terms.tries.saturating_mul(self.difficulty_factor(now));
         if tries < needed {
@@ -106,8 +116,9 @@ impl SponsorRateLimiter {
         Ok(())
     }
 
-    /// Calls `submit` if the quota allows it, and returns its result. Only a successful submission counts, and each
-    /// `key` (account and nonce) counts once per window, so a replayed request cannot use up the quota.
+    /// Calls `submit` if the quota allows it, and returns its result. Only a successful submission
+    /// counts, and each `key` (account and nonce) counts once per window, so a replayed request
+    /// cannot use up the quota.
     ///
     /// # Errors
     /// Returns [`Declined::Quota`].
@@ -118,30 +129,44 @@ impl SponsorRateLimiter {
         key: (AccountId, u64),
         submit: impl FnOnce() -> Result<T, E>,
     ) -> Result<Result<T, E>, Declined> {
-        if self.sponsored.iter().any(|(at, known)| *known == key && now.since_ms(*at) < QUOTA_WINDOW_MS) {
+        if self
+            .sponsored
+            .iter()
+            .any(|(at, known)| *known == key && now.since_ms(*at) < QUOTA_WINDOW_MS)
+        {
             return Ok(submit());
         }
         self.check_quota(now, limit)?;
         Ok(submit().inspect(|_| self.on_sponsored(now, key)))
     }
 
-    /// Records a granted sponsorship. Only granted sponsorships raise the difficulty; otherwise an attacker could raise
-    /// it for free by sending invalid solutions.
+    /// Records a granted sponsorship. Only granted sponsorships raise the difficulty; otherwise an
+    /// attacker could raise it for free by sending invalid solutions.
     fn on_sponsored(&mut self, now: TimeMs, key: (AccountId, u64)) {
-        while self.sponsored.front().is_some_and(|(at, _)| now.since_ms(*at) >= QUOTA_WINDOW_MS) {
+        while self
+            .sponsored
+            .front()
+            .is_some_and(|(at, _)| now.since_ms(*at) >= QUOTA_WINDOW_MS)
+        {
             self.sponsored.pop_front();
         }
         self.sponsored.push_back((now, key));
     }
 
     fn sponsored_within(&self, now: TimeMs, window_ms: u64) -> usize {
-        self.sponsored.len().saturating_sub(self.sponsored.partition_point(|(at, _)| now.since_ms(*at) >= window_ms))
+        self.sponsored.len().saturating_sub(
+            self.sponsored
+                .partition_point(|(at, _)| now.since_ms(*at) >= window_ms),
+        )
     }
 
     /// Returns the current difficulty multiplier.
     fn difficulty_factor(&self, now: TimeMs) -> u64 {
-        let doublings = (self.sponsored_within(now, MINUTE_MS) / BASELINE_PER_MINUTE).checked_ilog2();
-        doublings.map_or(1, |doublings| 2_u64.saturating_pow(doublings)).min(DIFFICULTY_FACTOR_MAX)
+        let doublings =
+            (self.sponsored_within(now, MINUTE_MS) / BASELINE_PER_MINUTE).checked_ilog2();
+        doublings
+            .map_or(1, |doublings| 2_u64.saturating_pow(doublings))
+            .min(DIFFICULTY_FACTOR_MAX)
     }
 
     fn forget(&mut self, now: TimeMs) {

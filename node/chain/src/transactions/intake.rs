@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use mesh30k_chain_core::{Claim, MempoolError, STATE_SHARE_BYTES, StateQuota, transaction_span};
-use mesh30k_ledger::execute::{Assessment, Urgency, assess, count_signed, invalid_signatures, urgency};
+use mesh30k_ledger::execute::{
+    Assessment, Urgency, assess, count_signed, invalid_signatures, urgency,
+};
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
@@ -26,7 +28,8 @@ pub enum SubmitError {
     /// The mempool rejected the transaction.
     #[error(transparent)]
     Pool(#[from] MempoolError),
-    /// A peer forwarded this transaction, or an earlier one in the same batch, with an invalid signature.
+    /// A peer forwarded this transaction, or an earlier one in the same batch, with an invalid
+    /// signature.
     #[error("the peer that forwarded this transaction sent an invalid signature")]
     Unverified,
     /// The chain is halted.
@@ -53,15 +56,16 @@ pub(crate) enum Origin {
     Here,
     /// Forwarded by a peer, which is responsible for delivering it to the validators.
     Peer,
-    /// Like `Peer`, but from a validator, which has applied the member's limits. A leader that refused such a
-    /// transaction would be accused of censorship.
+    /// Like `Peer`, but from a validator, which has applied the member's limits. A leader that
+    /// refused such a transaction would be accused of censorship.
     Validator,
     /// Sent by an ordinary node that uses this node as its hub. This node must forward it.
     Relayed,
 }
 
 impl Transactions {
-    /// Accepts a transaction into the mempool and forwards it to the validators until it is included or expires.
+    /// Accepts a transaction into the mempool and forwards it to the validators until it is
+    /// included or expires.
     ///
     /// # Errors
     /// Fails if the ledger would reject the transaction or the mempool has no capacity for it.
@@ -69,41 +73,59 @@ impl Transactions {
         self.submit_at(TimeMs(clock::wall_ms()), signed)
     }
 
-    /// Like [`Self::submit`], but checks the expiry against `now` instead of this node's clock, which may be wrong.
+    /// Like [`Self::submit`], but checks the expiry against `now` instead of this node's clock,
+    /// which may be wrong.
     ///
     /// # Errors
     /// As for [`Self::submit`].
     pub fn submit_at(&self, now: TimeMs, signed: SignedTransaction) -> Result<TxId, SubmitError> {
         let answer = self.submit_all_at(now, vec![signed], Origin::Here).pop();
         answer.unwrap_or_else(|| {
-            Err(StateError::Storage("internal error: no result for the submitted transaction".to_owned()).into())
+            Err(StateError::Storage(
+                "internal error: no result for the submitted transaction".to_owned(),
+            )
+            .into())
         })
     }
 
-    /// Like [`Self::submit`], but for API clients. Requests are queued and combined, so that signatures are verified in
-    /// batches.
+    /// Like [`Self::submit`], but for API clients. Requests are queued and combined, so that
+    /// signatures are verified in batches.
     ///
     /// Returns one result per transaction.
     ///
     /// # Errors
-    /// The whole call fails if the ledger has stopped or the node is read-only. A read-only node rejects only client
-    /// transactions. It still forwards its own.
-    pub async fn admit(&self, batch: Vec<SignedTransaction>) -> Result<Vec<Result<TxId, SubmitError>>, SubmitError> {
+    /// The whole call fails if the ledger has stopped or the node is read-only. A read-only node
+    /// rejects only client transactions. It still forwards its own.
+    pub async fn admit(
+        &self,
+        batch: Vec<SignedTransaction>,
+    ) -> Result<Vec<Result<TxId, SubmitError>>, SubmitError> {
         if let Some(reason) = self.0.disk.refusal() {
             return Err(SubmitError::ReadOnly(reason));
         }
-        self.0.submissions.admit(batch).await.ok_or(SubmitError::Closed)
+        self.0
+            .submissions
+            .admit(batch)
+            .await
+            .ok_or(SubmitError::Closed)
     }
 
-    /// Returns the lowest nonce from `next_nonce` on that no transaction from `account` in this node's mempool uses.
+    /// Returns the lowest nonce from `next_nonce` on that no transaction from `account` in this
+    /// node's mempool uses.
     pub fn pending_nonce(&self, account: &AccountId, next_nonce: u64) -> u64 {
         let pool = self.pool();
-        (next_nonce..u64::MAX).find(|nonce| !pool.holds_nonce(account, *nonce)).unwrap_or(u64::MAX)
+        (next_nonce..u64::MAX)
+            .find(|nonce| !pool.holds_nonce(account, *nonce))
+            .unwrap_or(u64::MAX)
     }
 
-    /// Accepts or rejects each transaction individually. Cheap checks run first, then the signatures are verified as
-    /// one batch.
-    pub(crate) fn submit_all(&self, batch: Vec<SignedTransaction>, origin: Origin) -> Vec<Result<TxId, SubmitError>> {
+    /// Accepts or rejects each transaction individually. Cheap checks run first, then the
+    /// signatures are verified as one batch.
+    pub(crate) fn submit_all(
+        &self,
+        batch: Vec<SignedTransaction>,
+        origin: Origin,
+    ) -> Vec<Result<TxId, SubmitError>> {
         self.submit_all_at(TimeMs(clock::wall_ms()), batch, origin)
     }
 
@@ -127,51 +149,85 @@ impl Transactions {
         answers
     }
 
-    fn insert_all(&self, now: TimeMs, batch: Vec<SignedTransaction>, origin: Origin) -> Vec<Result<TxId, SubmitError>> {
+    fn insert_all(
+        &self,
+        now: TimeMs,
+        batch: Vec<SignedTransaction>,
+        origin: Origin,
+    ) -> Vec<Result<TxId, SubmitError>> {
         if let Some(reason) = self.0.halt_state.reason() {
-            return batch.iter().map(|_| Err(SubmitError::Halted(reason.clone()))).collect();
+            return batch
+                .iter()
+                .map(|_| Err(SubmitError::Halted(reason.clone())))
+                .collect();
         }
         match self.0.reader.outdated() {
             Ok(None) => {}
-            Ok(Some(outdated)) => return batch.iter().map(|_| Err(SubmitError::Outdated(outdated))).collect(),
-            Err(error) => return batch.iter().map(|_| Err(SubmitError::State(error.clone()))).collect(),
+            Ok(Some(outdated)) => {
+                return batch
+                    .iter()
+                    .map(|_| Err(SubmitError::Outdated(outdated)))
+                    .collect();
+            }
+            Err(error) => {
+                return batch
+                    .iter()
+                    .map(|_| Err(SubmitError::State(error.clone())))
+                    .collect();
+            }
         }
-        let prepared =
-            self.assess(now, &batch, origin).and_then(|assessed| Ok((assessed, self.overrides_frozen(origin)?)));
+        let prepared = self
+            .assess(now, &batch, origin)
+            .and_then(|assessed| Ok((assessed, self.overrides_frozen(origin)?)));
         let (assessed, overrides_frozen) = match prepared {
             Ok(prepared) => prepared,
-            Err(error) => return batch.iter().map(|_| Err(SubmitError::State(error.clone()))).collect(),
+            Err(error) => {
+                return batch
+                    .iter()
+                    .map(|_| Err(SubmitError::State(error.clone())))
+                    .collect();
+            }
         };
-        let claim_of = |(signed, assessed): (&SignedTransaction, &Result<Option<Assessment>, SubmitError>)| {
-            if matches!(assessed, Ok(Some(_))) { self.claim(signed, origin) } else { Ok(None) }
-        };
+        let claim_of =
+            |(signed, assessed): (&SignedTransaction, &Result<Option<Assessment>, SubmitError>)| {
+                if matches!(assessed, Ok(Some(_))) {
+                    self.claim(signed, origin)
+                } else {
+                    Ok(None)
+                }
+            };
         let claims: Vec<_> = batch.iter().zip(&assessed).map(claim_of).collect();
         let arrived = clock::monotonic();
         let mut fresh = Vec::new();
         let mut pool = self.pool();
         let mut rates = self.0.member_rates.lock();
-        let mut keep = |signed: SignedTransaction, assessed: Option<Assessment>, claim: Option<Claim>| {
-            let id = signed.id();
-            let Some(assessment) = assessed else { return Ok(id) };
-            if let Some(claim) = &claim {
-                rates.quota.check(claim, &pool)?;
-                if !rates.allows(claim.share, arrived) {
-                    return Err(SubmitError::Pool(MempoolError::RateLimited));
+        let mut keep =
+            |signed: SignedTransaction, assessed: Option<Assessment>, claim: Option<Claim>| {
+                let id = signed.id();
+                let Some(assessment) = assessed else {
+                    return Ok(id);
+                };
+                if let Some(claim) = &claim {
+                    rates.quota.check(claim, &pool)?;
+                    if !rates.allows(claim.share, arrived) {
+                        return Err(SubmitError::Pool(MempoolError::RateLimited));
+                    }
                 }
-            }
-            if overrides_frozen {
-                pool.remove_frozen_conflict(&signed);
-            }
-            if pool.insert(now, id, signed.clone(), &assessment)? {
-                if let Some(claim) = claim {
-                    rates.charge(claim.share, assessment.bytes, arrived);
+                if overrides_frozen {
+                    pool.remove_frozen_conflict(&signed);
                 }
-                fresh.push(signed);
-            }
-            Ok(id)
-        };
+                if pool.insert(now, id, signed.clone(), &assessment)? {
+                    if let Some(claim) = claim {
+                        rates.charge(claim.share, assessment.bytes, arrived);
+                    }
+                    fresh.push(signed);
+                }
+                Ok(id)
+            };
         let checked = batch.into_iter().zip(assessed).zip(claims);
-        let answers = checked.map(|((signed, assessed), claim)| keep(signed, assessed?, claim?)).collect();
+        let answers = checked
+            .map(|((signed, assessed), claim)| keep(signed, assessed?, claim?))
+            .collect();
         drop(rates);
         self.0.metrics.count_drops("pool", pool.take_evicted());
         drop(pool);
@@ -193,7 +249,8 @@ impl Transactions {
             match supervise::spawn_blocking("state-scan", measure).await {
                 Ok(Ok(quota)) => self.0.member_rates.lock().quota = quota,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "cannot measure the members' shares of the ledger; retrying later");
+                    tracing::warn!(%error, "cannot measure the members' shares of the ledger; \
+                        retrying later");
                 }
                 Err(_) => {}
             }
@@ -201,13 +258,24 @@ impl Transactions {
         }
     }
 
-    /// Returns whether an exempt transaction from `origin` replaces a frozen one with the same nonce.
+    /// Returns whether an exempt transaction from `origin` replaces a frozen one with the same
+    /// nonce.
     fn overrides_frozen(&self, origin: Origin) -> Result<bool, StateError> {
-        Ok(origin == Origin::Validator && self.0.reader.read(|state| query::freeze(state, &Scope::Global))?.is_some())
+        Ok(origin == Origin::Validator
+            && self
+                .0
+                .reader
+                .read(|state| query::freeze(state, &Scope::Global))?
+                .is_some())
     }
 
-    /// Returns what a transaction claims of its sender's share, or `None` if no limit applies to it.
-    fn claim(&self, signed: &SignedTransaction, origin: Origin) -> Result<Option<Claim>, StateError> {
+    /// Returns what a transaction claims of its sender's share, or `None` if no limit applies to
+    /// it.
+    fn claim(
+        &self,
+        signed: &SignedTransaction,
+        origin: Origin,
+    ) -> Result<Option<Claim>, StateError> {
         // Where transactions cost a fee, the fee limits them.
         if origin == Origin::Validator || self.0.reader.genesis().kind().is_work_paid() {
             return Ok(None);
@@ -215,7 +283,8 @@ impl Transactions {
         self.0.reader.read(|state| Claim::of(state, &signed.tx))
     }
 
-    /// Validates each transaction against the ledger. The result is `None` for those already in the mempool.
+    /// Validates each transaction against the ledger. The result is `None` for those already in the
+    /// mempool.
     fn assess(
         &self,
         now: TimeMs,
@@ -224,25 +293,38 @@ impl Transactions {
     ) -> Result<Vec<Result<Option<Assessment>, SubmitError>>, StateError> {
         let known: Vec<bool> = {
             let pool = self.pool();
-            batch.iter().map(|signed| pool.contains(&signed.id())).collect()
+            batch
+                .iter()
+                .map(|signed| pool.contains(&signed.id()))
+                .collect()
         };
         let assessed = self.0.reader.read(|state| assess(state, now, batch))?;
-        let fresh_only =
-            |(verdict, known): (Result<_, Rejection>, bool)| if known { Ok(None) } else { Ok(Some(verdict?)) };
-        let mut verdicts: Vec<Result<_, SubmitError>> = assessed.into_iter().zip(known).map(fresh_only).collect();
-        let (places, fresh): (Vec<usize>, Vec<&SignedTransaction>) =
-            batch.iter().enumerate().filter(|(at, _)| matches!(verdicts.get(*at), Some(Ok(Some(_))))).unzip();
+        let fresh_only = |(verdict, known): (Result<_, Rejection>, bool)| {
+            if known { Ok(None) } else { Ok(Some(verdict?)) }
+        };
+        let mut verdicts: Vec<Result<_, SubmitError>> =
+            assessed.into_iter().zip(known).map(fresh_only).collect();
+        let (places, fresh): (Vec<usize>, Vec<&SignedTransaction>) = batch
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| matches!(verdicts.get(*at), Some(Ok(Some(_)))))
+            .unzip();
         let oracle = self.0.signatures.as_ref();
         let errors: Vec<Option<SubmitError>> = match origin {
-            // The batch may combine requests from several clients, so report each invalid signature separately.
+            // The batch may combine requests from several clients, so report each invalid signature
+            // separately.
             Origin::Here => {
                 let bad = invalid_signatures(&fresh, oracle).into_iter();
-                bad.map(|key| key.map(|key| Rejection::BadSignature(key).into())).collect()
+                bad.map(|key| key.map(|key| Rejection::BadSignature(key).into()))
+                    .collect()
             }
-            // Peers must forward only verified transactions. After one invalid signature, reject the rest of the batch.
+            // Peers must forward only verified transactions. After one invalid signature, reject
+            // the rest of the batch.
             Origin::Peer | Origin::Validator | Origin::Relayed => {
                 let signed = count_signed(&fresh, oracle);
-                (0..fresh.len()).map(|at| (at >= signed).then_some(SubmitError::Unverified)).collect()
+                (0..fresh.len())
+                    .map(|at| (at >= signed).then_some(SubmitError::Unverified))
+                    .collect()
             }
         };
         for (at, error) in places.into_iter().zip(errors) {
@@ -254,7 +336,8 @@ impl Transactions {
             if let Ok(Some(assessment)) = verdict
                 && Urgency::claimed_by(&signed.tx.op) > Urgency::None
             {
-                // Take the read lock per transaction, so that a block commit does not wait for the whole batch.
+                // Take the read lock per transaction, so that a block commit does not wait for the
+                // whole batch.
                 assessment.urgency = self.0.reader.read(|state| urgency(state, now, signed))?;
             }
         }

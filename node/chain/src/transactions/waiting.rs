@@ -27,8 +27,8 @@ impl Transactions {
             Ok((height, outcome)) => return Ok(TxStatus::Final(height, outcome)),
             Err(awaited) => awaited,
         };
-        // Skip the database lookup if the transaction is still in the mempool, because it then cannot be in a final
-        // block.
+        // Skip the database lookup if the transaction is still in the mempool, because it then
+        // cannot be in a final block.
         if timeout.is_zero() || !self.pool().contains(id) {
             let status = self.status_of(id)?;
             if timeout.is_zero() || matches!(status, TxStatus::Final(..)) {
@@ -42,8 +42,8 @@ impl Transactions {
         }
     }
 
-    /// Waits up to `timeout` for all these transactions to become final. Returns the results of the final ones, in no
-    /// particular order.
+    /// Waits up to `timeout` for all these transactions to become final. Returns the results of the
+    /// final ones, in no particular order.
     pub async fn wait_all(&self, ids: Vec<TxId>, timeout: Duration) -> Vec<(Height, Outcome)> {
         let mut finals = self.0.reader.finals();
         let mut left = ids;
@@ -51,7 +51,9 @@ impl Transactions {
         let wait = async {
             loop {
                 left.retain(|id| {
-                    let Some(found) = self.0.recent.get(id) else { return true };
+                    let Some(found) = self.0.recent.get(id) else {
+                        return true;
+                    };
                     done.push(found);
                     false
                 });
@@ -70,10 +72,12 @@ impl Transactions {
 
     /// Waits until the published tip and the roster have reached `height`.
     ///
-    /// Both are updated shortly after the block is stored. Waiting for them gives read-your-writes consistency.
+    /// Both are updated shortly after the block is stored. Waiting for them gives read-your-writes
+    /// consistency.
     async fn published(&self, height: Height) {
         let mut finals = self.0.reader.finals();
         // The block is final even if this times out.
-        let _ = tokio::time::timeout(PUBLISHED_MAX, finals.wait_for(|tip| tip.height >= height)).await;
+        let _ =
+            tokio::time::timeout(PUBLISHED_MAX, finals.wait_for(|tip| tip.height >= height)).await;
     }
 }

@@ -6,7 +6,8 @@ use mesh30k_ledger::types::AccountId;
 
 use super::NodeWallet;
 
-/// The exclusive right to sign with one nonce of the node's account. Dropping it releases the nonce.
+/// The exclusive right to sign with one nonce of the node's account. Dropping it releases the
+/// nonce.
 pub struct NonceReservation {
     wallet: NodeWallet,
     nonce: u64,
@@ -21,9 +22,14 @@ impl NonceReservation {
         self.nonce
     }
 
-    /// Signs `op` with this nonce. If there is a `sponsor`, it pays the fee and must add its signature.
+    /// Signs `op` with this nonce. If there is a `sponsor`, it pays the fee and must add its
+    /// signature.
     pub fn sign(&self, op: Operation, sponsor: Option<AccountId>) -> SignedTransaction {
-        Transaction { sponsor, ..self.wallet.transaction(self.nonce, op) }.sign(&[&self.wallet.0.key])
+        Transaction {
+            sponsor,
+            ..self.wallet.transaction(self.nonce, op)
+        }
+        .sign(&[&self.wallet.0.key])
     }
 }
 

@@ -1,5 +1,5 @@
-//! Evidence gossip tests: valid evidence reaches all nodes and the ledger, and invalid evidence is counted against its
-//! sender.
+//! Evidence gossip tests: valid evidence reaches all nodes and the ledger, and invalid evidence is
+//! counted against its sender.
 
 use std::time::Duration;
 
@@ -34,7 +34,10 @@ fn two_votes(mesh: &Mesh, key: &SecretKey, height: u64) -> Evidence {
         };
         vote.sign(key)
     };
-    Evidence::DoubleVote { first: signed(b"one"), second: signed(b"other") }
+    Evidence::DoubleVote {
+        first: signed(b"one"),
+        second: signed(b"other"),
+    }
 }
 
 /// Returns evidence of two headers by node 4 at one height and term, signed with `key`.
@@ -55,12 +58,19 @@ fn two_headers(mesh: &Mesh, key: &SecretKey, height: u64) -> Evidence {
             proposer: NodeId(4),
             reset: None,
         };
-        SignedHeader { header, signature: key.sign(header.signing_hash(&context).as_bytes()) }
+        SignedHeader {
+            header,
+            signature: key.sign(header.signing_hash(&context).as_bytes()),
+        }
     };
-    Evidence::DoubleHeader { first: signed(b"one"), second: signed(b"other") }
+    Evidence::DoubleHeader {
+        first: signed(b"one"),
+        second: signed(b"other"),
+    }
 }
 
-/// Publishes evidence repeatedly until `is_done`, because gossip subscriptions take a moment to propagate.
+/// Publishes evidence repeatedly until `is_done`, because gossip subscriptions take a moment to
+/// propagate.
 async fn tell(peer: &Control, evidence: impl Fn(u64) -> Vec<u8>, is_done: impl Fn() -> bool) {
     let tell = async {
         for height in 1_000.. {
@@ -72,7 +82,9 @@ async fn tell(peer: &Control, evidence: impl Fn(u64) -> Vec<u8>, is_done: impl F
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(FINAL, tell).await.expect("it has its effect");
+    tokio::time::timeout(FINAL, tell)
+        .await
+        .expect("it has its effect");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,27 +92,67 @@ async fn gossiped_equivocation_reaches_all_nodes_and_is_punished() {
     let mesh = Mesh::start(4, 1).await;
     let witness = bare_peer(&mesh, 60).await;
     witness.subscribe(lanes::TOPIC_EVIDENCE).await.unwrap();
-    let key = NodeIdentity::load_or_create(&mesh.home(3).join("keys")).unwrap().validator();
-    let everybody_holds =
-        |kind| mesh.nodes.iter().all(|node| node.ledger.evidence().rows().iter().any(|row| row.kind == kind));
-    tell(&witness, |height| two_votes(&mesh, &key, height).encode(), || everybody_holds(EvidenceKind::DoubleVote))
-        .await;
+    let key = NodeIdentity::load_or_create(&mesh.home(3).join("keys"))
+        .unwrap()
+        .validator();
+    let everybody_holds = |kind| {
+        mesh.nodes.iter().all(|node| {
+            node.ledger
+                .evidence()
+                .rows()
+                .iter()
+                .any(|row| row.kind == kind)
+        })
+    };
+    tell(
+        &witness,
+        |height| two_votes(&mesh, &key, height).encode(),
+        || everybody_holds(EvidenceKind::DoubleVote),
+    )
+    .await;
     let headers = |height| two_headers(&mesh, &key, height).encode();
-    tell(&witness, headers, || everybody_holds(EvidenceKind::DoubleHeader)).await;
+    tell(&witness, headers, || {
+        everybody_holds(EvidenceKind::DoubleHeader)
+    })
+    .await;
 
     let offender = mesh.genesis.validators.0[3].account;
     for node in &mesh.nodes {
         let mut finals = node.ledger.reader().finals();
         let wait = async {
-            while !node.ledger.evidence().rows().iter().all(|row| matches!(row.state, EvidenceState::Punished(_))) {
+            while !node
+                .ledger
+                .evidence()
+                .rows()
+                .iter()
+                .all(|row| matches!(row.state, EvidenceState::Punished(_)))
+            {
                 finals.changed().await.unwrap();
             }
         };
-        tokio::time::timeout(FINAL, wait).await.expect("the ledger punishes it");
-        assert!(node.ledger.reader().read(|state| query::jail(state, &offender)).unwrap().is_some());
-        assert!(node.ledger.evidence().rows().iter().all(|row| row.offender == Some(NodeId(4))));
+        tokio::time::timeout(FINAL, wait)
+            .await
+            .expect("the ledger punishes it");
+        assert!(
+            node.ledger
+                .reader()
+                .read(|state| query::jail(state, &offender))
+                .unwrap()
+                .is_some()
+        );
+        assert!(
+            node.ledger
+                .evidence()
+                .rows()
+                .iter()
+                .all(|row| row.offender == Some(NodeId(4)))
+        );
     }
-    assert!(mesh.metrics.iter().all(|metrics| metrics.conduct.false_evidence.get() == 0));
+    assert!(
+        mesh.metrics
+            .iter()
+            .all(|metrics| metrics.conduct.false_evidence.get() == 0)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -108,7 +160,9 @@ async fn peer_cannot_suppress_evidence_by_exhausting_its_rate_limit_first() {
     let mesh = Mesh::start(4, 0).await;
     let ledger = &mesh.nodes[0].ledger;
     let flooder = mesh30k_p2p::PeerId::random();
-    let key = NodeIdentity::load_or_create(&mesh.home(3).join("keys")).unwrap().validator();
+    let key = NodeIdentity::load_or_create(&mesh.home(3).join("keys"))
+        .unwrap()
+        .validator();
     let forger = SecretKey::from_seed([9; 32]);
     let honest = mesh30k_p2p::PeerId::random();
     let mut of_later_epoch = two_votes(&mesh, &key, 1_000);
@@ -116,15 +170,34 @@ async fn peer_cannot_suppress_evidence_by_exhausting_its_rate_limit_first() {
         first.vote.epoch = Epoch(1_000);
     }
     for _ in 0..2 * mesh30k_runtime::access::TOPIC_EVIDENCE.quota.per_minute {
-        assert_eq!(ledger.evidence().on_gossip(honest, &of_later_epoch.encode()), ValidationResult::Ignore);
+        assert_eq!(
+            ledger
+                .evidence()
+                .on_gossip(honest, &of_later_epoch.encode()),
+            ValidationResult::Ignore
+        );
     }
-    assert_eq!(mesh.nodes[0].control.counters().node.misbehaviour, 0, "a node that is behind must not ban its hubs");
+    assert_eq!(
+        mesh.nodes[0].control.counters().node.misbehaviour,
+        0,
+        "a node that is behind must not ban its hubs"
+    );
     for _ in 0..mesh30k_runtime::access::TOPIC_EVIDENCE.quota.per_minute {
-        let _ = ledger.evidence().on_gossip(flooder, &two_votes(&mesh, &forger, 1_000).encode());
+        let _ = ledger
+            .evidence()
+            .on_gossip(flooder, &two_votes(&mesh, &forger, 1_000).encode());
     }
     assert!(ledger.evidence().rows().is_empty());
-    let _ = ledger.evidence().on_gossip(flooder, &two_votes(&mesh, &key, 1_000).encode());
-    assert!(ledger.evidence().rows().iter().any(|row| row.kind == EvidenceKind::DoubleVote));
+    let _ = ledger
+        .evidence()
+        .on_gossip(flooder, &two_votes(&mesh, &key, 1_000).encode());
+    assert!(
+        ledger
+            .evidence()
+            .rows()
+            .iter()
+            .any(|row| row.kind == EvidenceKind::DoubleVote)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -132,12 +205,31 @@ async fn invalid_evidence_is_rejected_and_not_relayed() {
     let mesh = Mesh::start(4, 1).await;
     let liar = bare_peer(&mesh, 61).await;
     liar.subscribe(lanes::TOPIC_EVIDENCE).await.unwrap();
-    let refused = || mesh.metrics.iter().map(|metrics| metrics.conduct.false_evidence.get()).sum::<u64>();
+    let refused = || {
+        mesh.metrics
+            .iter()
+            .map(|metrics| metrics.conduct.false_evidence.get())
+            .sum::<u64>()
+    };
     let forger = SecretKey::from_seed([9; 32]);
-    tell(&liar, |height| two_votes(&mesh, &forger, height).encode(), || refused() > 0).await;
+    tell(
+        &liar,
+        |height| two_votes(&mesh, &forger, height).encode(),
+        || refused() > 0,
+    )
+    .await;
     let before = refused();
-    tell(&liar, |height| height.to_be_bytes().to_vec(), || refused() > before).await;
-    assert!(mesh.nodes.iter().all(|node| node.ledger.evidence().rows().is_empty()));
+    tell(
+        &liar,
+        |height| height.to_be_bytes().to_vec(),
+        || refused() > before,
+    )
+    .await;
+    assert!(
+        mesh.nodes
+            .iter()
+            .all(|node| node.ledger.evidence().rows().is_empty())
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -145,16 +237,35 @@ async fn unknown_evidence_and_validator_messages_are_not_penalised() {
     let mesh = Mesh::start(4, 0).await;
     let later = &mesh.nodes[0].control;
     let node = &mesh.nodes[1];
-    assert_eq!(node.ledger.evidence().on_gossip(later.local_peer_id(), &[u8::MAX]), ValidationResult::Ignore);
-    assert_eq!(node.ledger.evidence().on_gossip(later.local_peer_id(), &[0]), ValidationResult::Reject);
+    assert_eq!(
+        node.ledger
+            .evidence()
+            .on_gossip(later.local_peer_id(), &[u8::MAX]),
+        ValidationResult::Ignore
+    );
+    assert_eq!(
+        node.ledger
+            .evidence()
+            .on_gossip(later.local_peer_id(), &[0]),
+        ValidationResult::Reject
+    );
 
-    let ask = || later.request(node.control.local_peer_id(), lanes::VOTE, Bytes::from_static(&[u8::MAX]), FINAL);
+    let ask = || {
+        later.request(
+            node.control.local_peer_id(),
+            lanes::VOTE,
+            Bytes::from_static(&[u8::MAX]),
+            FINAL,
+        )
+    };
     let is_unsupported = async {
         // A validator serves the lane once its epoch has started.
         while ask().await != Err(RequestError::Unsupported) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(FINAL, is_unsupported).await.expect("the vote lane answers");
+    tokio::time::timeout(FINAL, is_unsupported)
+        .await
+        .expect("the vote lane answers");
     assert_eq!(node.control.counters().node.misbehaviour, 0);
 }

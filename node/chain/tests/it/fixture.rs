@@ -22,7 +22,9 @@ use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::{Parameter, Parameters};
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
-use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Region, Round, TimeMs, Uftns};
+use mesh30k_ledger::types::{
+    AccountId, ChainId, Epoch, Hash, Height, NodeId, Region, Round, TimeMs, Uftns,
+};
 use mesh30k_p2p::{Config, Control, Event, TransportKind};
 use mesh30k_runtime::disk::{DiskHandle, DiskLimits};
 use mesh30k_runtime::supervise::spawn;
@@ -63,7 +65,9 @@ impl Mesh {
     ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let identities: Vec<NodeIdentity> = (0..validators + observers)
-            .map(|index| NodeIdentity::load_or_create(&dir.path().join(format!("{index}/keys"))).unwrap())
+            .map(|index| {
+                NodeIdentity::load_or_create(&dir.path().join(format!("{index}/keys"))).unwrap()
+            })
             .collect();
         let mut genesis = genesis(&identities[..validators]);
         genesis.accounts.extend(accounts);
@@ -73,7 +77,18 @@ impl Mesh {
             metrics.push(Metrics::new().unwrap());
             let dir = dir.path().join(index.to_string());
             let counters = metrics[index].clone();
-            nodes.push(start((&genesis, None), identity, index, &dir, after_blocks, counters, in_memory()).await);
+            nodes.push(
+                start(
+                    (&genesis, None),
+                    identity,
+                    index,
+                    &dir,
+                    after_blocks,
+                    counters,
+                    in_memory(),
+                )
+                .await,
+            );
         }
         for one in &nodes {
             for other in &nodes {
@@ -94,15 +109,29 @@ impl Mesh {
         for node in &mut nodes {
             relay_gossip(node);
         }
-        Self { genesis, checkpoint: None, nodes, metrics, alice: key(100), dir }
+        Self {
+            genesis,
+            checkpoint: None,
+            nodes,
+            metrics,
+            alice: key(100),
+            dir,
+        }
     }
 
-    /// Starts the founder of a private mesh whose genesis has this protocol version. It also serves strangers.
+    /// Starts the founder of a private mesh whose genesis has this protocol version. It also serves
+    /// strangers.
     pub(crate) async fn start_private(protocol_version: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let home = dir.path().join("0");
         let identity = NodeIdentity::load_or_create(&home.join("keys")).unwrap();
-        let Genesis { chain, time, mut nodes, regions, .. } = genesis(std::slice::from_ref(&identity));
+        let Genesis {
+            chain,
+            time,
+            mut nodes,
+            regions,
+            ..
+        } = genesis(std::slice::from_ref(&identity));
         let founder = Founder {
             name: "ana".parse().unwrap(),
             account_key: identity.account().public(),
@@ -110,12 +139,29 @@ impl Mesh {
             registration: nodes.remove(0).registration,
         };
         let mut genesis = Genesis::private(chain, time, founder, regions);
-        genesis.parameters.set(Parameter::ProtocolVersion, protocol_version);
+        genesis
+            .parameters
+            .set(Parameter::ProtocolVersion, protocol_version);
         let metrics = Metrics::new().unwrap();
-        let mut node =
-            start((&genesis, None), &identity, 0, &home, SNAPSHOT_AFTER_BLOCKS, metrics.clone(), in_memory()).await;
+        let mut node = start(
+            (&genesis, None),
+            &identity,
+            0,
+            &home,
+            SNAPSHOT_AFTER_BLOCKS,
+            metrics.clone(),
+            in_memory(),
+        )
+        .await;
         relay_gossip(&mut node);
-        Self { genesis, checkpoint: None, nodes: vec![node], metrics: vec![metrics], alice: key(100), dir }
+        Self {
+            genesis,
+            checkpoint: None,
+            nodes: vec![node],
+            metrics: vec![metrics],
+            alice: key(100),
+            dir,
+        }
     }
 
     /// Returns a node's data directory.
@@ -132,18 +178,36 @@ impl Mesh {
 
     /// Returns a complaint by the validator at `index` that the proposer of `header` censors.
     pub(crate) fn complaint(&self, index: usize, header: &Header) -> ValidatorNotice {
-        let key = NodeIdentity::load_or_create(&self.home(index).join("keys")).unwrap().validator();
-        let Header { epoch, proposer: accused, term, height, .. } = *header;
+        let key = NodeIdentity::load_or_create(&self.home(index).join("keys"))
+            .unwrap()
+            .validator();
+        let Header {
+            epoch,
+            proposer: accused,
+            term,
+            height,
+            ..
+        } = *header;
         let accuser = NodeId(index as u64 + 1);
         let time = TimeMs(clock::wall_ms());
-        let complaint =
-            Complaint { epoch, accuser, accused, kind: OffenceKind::Censored, count: 1, term, height, time };
+        let complaint = Complaint {
+            epoch,
+            accuser,
+            accused,
+            kind: OffenceKind::Censored,
+            count: 1,
+            term,
+            height,
+            time,
+        };
         ValidatorNotice::Complaint(Box::new(complaint.sign(&self.genesis.context(), &key)))
     }
 
     /// Returns a vote signed with the key of the validator at `index`.
     pub(crate) fn vote(&self, index: usize, height: Height, block: &[u8]) -> ValidatorNotice {
-        let key = NodeIdentity::load_or_create(&self.home(index).join("keys")).unwrap().validator();
+        let key = NodeIdentity::load_or_create(&self.home(index).join("keys"))
+            .unwrap()
+            .validator();
         let vote = Vote {
             phase: Phase::First,
             context: self.genesis.context(),
@@ -163,7 +227,11 @@ impl Mesh {
     pub(crate) fn broadcast(&self, index: usize, notice: &ValidatorNotice) {
         let own = &self.nodes[index].control;
         let body = Bytes::from(encode(notice));
-        for other in self.nodes.iter().filter(|node| node.control.local_peer_id() != own.local_peer_id()) {
+        for other in self
+            .nodes
+            .iter()
+            .filter(|node| node.control.local_peer_id() != own.local_peer_id())
+        {
             // Sending to observers fails, because they do not accept votes.
             let _ = own.notify(other.control.local_peer_id(), lanes::VOTE, body.clone());
         }
@@ -187,8 +255,16 @@ impl Mesh {
         let identity = NodeIdentity::load_or_create(&home.join("keys")).unwrap();
         let metrics = Metrics::new().unwrap();
         self.metrics.push(metrics.clone());
-        let mut newcomer =
-            start((&self.genesis, self.checkpoint), &identity, index, &home, SNAPSHOT_AFTER_BLOCKS, metrics, kv).await;
+        let mut newcomer = start(
+            (&self.genesis, self.checkpoint),
+            &identity,
+            index,
+            &home,
+            SNAPSHOT_AFTER_BLOCKS,
+            metrics,
+            kv,
+        )
+        .await;
         relay_gossip(&mut newcomer);
         self.nodes.push(newcomer);
     }
@@ -223,7 +299,10 @@ pub(crate) async fn bare_peer(mesh: &Mesh, seed: u8) -> Control {
     while control.peers().len() < mesh.nodes.len() {
         events.recv().await.unwrap();
     }
-    spawn("events", async move { while events.recv().await.is_some() {} });
+    spawn(
+        "events",
+        async move { while events.recv().await.is_some() {} },
+    );
     control
 }
 
@@ -246,9 +325,17 @@ fn relay_gossip(node: &mut BaseServices) {
     let ledger = node.ledger.clone();
     spawn("gossip", async move {
         while let Some(event) = events.recv().await {
-            if let Event::Gossip { topic, from, data, token } = event {
+            if let Event::Gossip {
+                topic,
+                from,
+                data,
+                token,
+            } = event
+            {
                 let verdict = match topic.as_str() {
-                    lanes::TOPIC_EVIDENCE => tokio::task::block_in_place(|| ledger.evidence().on_gossip(from, &data)),
+                    lanes::TOPIC_EVIDENCE => {
+                        tokio::task::block_in_place(|| ledger.evidence().on_gossip(from, &data))
+                    }
                     _ => announcer.on_announcement(NodeId(0), &data),
                 };
                 let _ = control.validate(token, verdict);
@@ -289,7 +376,13 @@ async fn start(
         sign_log: dir.join("sign.log"),
         network: network(identity.transport().unwrap(), index as u64),
         metrics,
-        disk: DiskHandle::new(dir.to_owned(), DiskLimits { read_only_bytes: 1, resume_bytes: 2 }),
+        disk: DiskHandle::new(
+            dir.to_owned(),
+            DiskLimits {
+                read_only_bytes: 1,
+                resume_bytes: 2,
+            },
+        ),
     })
     .await
     .unwrap();
@@ -306,33 +399,56 @@ fn store_id(index: usize) -> Hash {
 
 fn genesis(validators: &[NodeIdentity]) -> Genesis {
     let account_of = |key: &SecretKey| KeyPolicy::single(key.public()).account();
-    let nodes = validators.iter().enumerate().map(|(index, identity)| GenesisNode {
-        account: account_of(&identity.account()),
-        registration: NodeRegistration {
-            transport_key: identity.transport().unwrap().public().try_into_ed25519().unwrap().to_bytes().to_vec(),
-            host_key: identity.account().public(),
-            store_id: store_id(index),
-            addresses: Vec::new(),
-            region: Region::new(*b"DE").unwrap(),
-            is_volunteer: false,
-        },
-        renewable_ppm: 0,
-    });
-    let set = validators.iter().enumerate().map(|(index, identity)| Validator {
-        node: NodeId(index as u64 + 1),
-        key: identity.validator().public(),
-        account: account_of(&identity.account()),
-    });
-    let owners = validators.iter().map(NodeIdentity::account).chain([key(100), key(200)]);
+    let nodes = validators
+        .iter()
+        .enumerate()
+        .map(|(index, identity)| GenesisNode {
+            account: account_of(&identity.account()),
+            registration: NodeRegistration {
+                transport_key: identity
+                    .transport()
+                    .unwrap()
+                    .public()
+                    .try_into_ed25519()
+                    .unwrap()
+                    .to_bytes()
+                    .to_vec(),
+                host_key: identity.account().public(),
+                store_id: store_id(index),
+                addresses: Vec::new(),
+                region: Region::new(*b"DE").unwrap(),
+                is_volunteer: false,
+            },
+            renewable_ppm: 0,
+        });
+    let set = validators
+        .iter()
+        .enumerate()
+        .map(|(index, identity)| Validator {
+            node: NodeId(index as u64 + 1),
+            key: identity.validator().public(),
+            account: account_of(&identity.account()),
+        });
+    let owners = validators
+        .iter()
+        .map(NodeIdentity::account)
+        .chain([key(100), key(200)]);
     Genesis {
         chain: ChainId::new("test").unwrap(),
         time: TimeMs(clock::wall_ms()),
         validators: ValidatorSet(set.collect()),
         nodes: nodes.collect(),
         accounts: owners
-            .map(|owner| GenesisAccount { policy: KeyPolicy::single(owner.public()), balance: BALANCE, region: None })
+            .map(|owner| GenesisAccount {
+                policy: KeyPolicy::single(owner.public()),
+                balance: BALANCE,
+                region: None,
+            })
             .collect(),
-        operators: Operators { threshold: 1, keys: vec![key(100).public()] },
+        operators: Operators {
+            threshold: 1,
+            keys: vec![key(100).public()],
+        },
         parameters: Parameters::default(),
         regions: Regions::default(),
         pools: GenesisPools::default(),
@@ -345,9 +461,21 @@ fn genesis(validators: &[NodeIdentity]) -> Genesis {
 /// Returns a payment from Alice to Bob.
 pub(crate) fn transfer(mesh: &Mesh, nonce: u64, amount: Uftns) -> SignedTransaction {
     let alice = KeyPolicy::single(mesh.alice.public()).account();
-    let op = Operation::Transfer(Transfer { to: mesh.bob(), amount, memo: String::new() });
+    let op = Operation::Transfer(Transfer {
+        to: mesh.bob(),
+        amount,
+        memo: String::new(),
+    });
     let valid_until = TimeMs(clock::wall_ms() + 60_000);
-    Transaction::new(&mesh.genesis.context(), alice, nonce, valid_until, Uftns::ftns(1), op).sign(&[&mesh.alice])
+    Transaction::new(
+        &mesh.genesis.context(),
+        alice,
+        nonce,
+        valid_until,
+        Uftns::ftns(1),
+        op,
+    )
+    .sign(&[&mesh.alice])
 }
 
 /// Returns large genesis accounts. About 1,800 of them fill one snapshot chunk.
@@ -355,5 +483,11 @@ pub(crate) fn crowd(accounts: u32) -> Vec<GenesisAccount> {
     let shared: Vec<_> = (210..225).map(|seed| key(seed).public()).collect();
     let own = |n: u32| SecretKey::from_seed(Hash::of(&n.to_le_bytes()).0).public();
     let policy = |n: u32| KeyPolicy::new(1, shared.iter().copied().chain([own(n)]).collect());
-    (0..accounts).map(|n| GenesisAccount { policy: policy(n), balance: Uftns::ftns(1), region: None }).collect()
+    (0..accounts)
+        .map(|n| GenesisAccount {
+            policy: policy(n),
+            balance: Uftns::ftns(1),
+            region: None,
+        })
+        .collect()
 }

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesh30k_consensus::storage::{
-    DurableCallback, FlushMode, FrozenScan, KeyValue, KvStore, MemDisk, MemStore, ScanLimit, StoreError, Table,
-    WriteBatch,
+    DurableCallback, FlushMode, FrozenScan, KeyValue, KvStore, MemDisk, MemStore, ScanLimit,
+    StoreError, Table, WriteBatch,
 };
 
 /// A store with an injectable one-time panic.
@@ -17,7 +17,11 @@ pub(crate) struct PanickingStore {
 impl Default for PanickingStore {
     fn default() -> Self {
         let store = MemDisk::new(FlushMode::Immediate).open();
-        Self { store, breaks: AtomicBool::new(false), is_broken: AtomicBool::new(false) }
+        Self {
+            store,
+            breaks: AtomicBool::new(false),
+            is_broken: AtomicBool::new(false),
+        }
     }
 }
 
@@ -51,7 +55,12 @@ impl KvStore for PanickingStore {
         self.store.frozen(table, look);
     }
 
-    fn last(&self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Option<KeyValue>, StoreError> {
+    fn last(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> Result<Option<KeyValue>, StoreError> {
         if table == Table::Misc && self.breaks.swap(false, Ordering::SeqCst) {
             self.is_broken.store(true, Ordering::SeqCst);
             panic!("a defect, as ordered");

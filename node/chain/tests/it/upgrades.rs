@@ -25,15 +25,26 @@ async fn activation(ledger: &LedgerHandle) -> Height {
             finals.changed().await.unwrap();
         }
     };
-    tokio::time::timeout(FINAL, activated).await.expect("the member signals its version")
+    tokio::time::timeout(FINAL, activated)
+        .await
+        .expect("the member signals its version")
 }
 
 /// Asks for all blocks from the height `from` on, and returns the heights in the answer.
 async fn served_heights(client: &Control, server: PeerId, from: Height) -> Vec<u64> {
-    let request = SyncRequest::Blocks { from, to: Height(u64::MAX) };
-    let answer = client.request(server, lanes::SYNC, encode(&request).into(), FINAL).await.unwrap();
+    let request = SyncRequest::Blocks {
+        from,
+        to: Height(u64::MAX),
+    };
+    let answer = client
+        .request(server, lanes::SYNC, encode(&request).into(), FINAL)
+        .await
+        .unwrap();
     match decode::<SyncAnswer>(&answer, answer.len()).unwrap() {
-        SyncAnswer::Blocks(blocks) => blocks.iter().map(|(block, _)| block.header.height.0).collect(),
+        SyncAnswer::Blocks(blocks) => blocks
+            .iter()
+            .map(|(block, _)| block.header.height.0)
+            .collect(),
         other => panic!("{other:?}"),
     }
 }
@@ -45,15 +56,26 @@ async fn private_mesh_upgrades_by_itself_and_a_sync_answer_ends_there() {
     let since = activation(ledger).await;
 
     // Any transaction makes a block under the new rules.
-    let operation = Operation::SignalVersion(SignalVersion { version: NEWEST_VERSION });
+    let operation = Operation::SignalVersion(SignalVersion {
+        version: NEWEST_VERSION,
+    });
     ledger.wallet().execute(operation, |_| ()).await.unwrap();
     let mut finals = ledger.reader().finals();
-    tokio::time::timeout(FINAL, finals.wait_for(|tip| tip.height >= since)).await.unwrap().unwrap();
+    tokio::time::timeout(FINAL, finals.wait_for(|tip| tip.height >= since))
+        .await
+        .unwrap()
+        .unwrap();
 
     let client = bare_peer(&mesh, 77).await;
     let server = mesh.nodes[0].control.local_peer_id();
-    assert_eq!(served_heights(&client, server, Height(1)).await, Vec::from_iter(1..since.0));
-    assert_eq!(served_heights(&client, server, since).await.first(), Some(&since.0));
+    assert_eq!(
+        served_heights(&client, server, Height(1)).await,
+        Vec::from_iter(1..since.0)
+    );
+    assert_eq!(
+        served_heights(&client, server, since).await.first(),
+        Some(&since.0)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,8 +85,19 @@ async fn unknown_sync_and_transaction_requests_cause_no_ban() {
     let later = bare_peer(&mesh, 77).await;
     for lane in [lanes::SYNC, lanes::TX] {
         for _ in 0..=MAX_STRIKES {
-            let answer = later.request(server.local_peer_id(), lane, Bytes::from_static(&[u8::MAX]), FINAL).await;
-            assert_eq!(server.counters().node.misbehaviour, 0, "an unknown request on {lane} is a strike");
+            let answer = later
+                .request(
+                    server.local_peer_id(),
+                    lane,
+                    Bytes::from_static(&[u8::MAX]),
+                    FINAL,
+                )
+                .await;
+            assert_eq!(
+                server.counters().node.misbehaviour,
+                0,
+                "an unknown request on {lane} is a strike"
+            );
             assert_eq!(answer, Err(RequestError::Unsupported), "{lane}");
         }
     }

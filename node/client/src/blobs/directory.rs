@@ -21,9 +21,11 @@ const READ_ATTEMPTS: u32 = 3;
 /// Which entries of a directory to take.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// Whether to list inner links as links, and all directories with their times. Otherwise, links become copies.
+    /// Whether to list inner links as links, and all directories with their times. Otherwise, links
+    /// become copies.
     pub is_exact: bool,
-    /// Whether an entry that cannot be listed goes to [`Directory::unsupported`], instead of being an error.
+    /// Whether an entry that cannot be listed goes to [`Directory::unsupported`], instead of being
+    /// an error.
     pub skips_unsupported: bool,
     /// Whether symbolic links may lead out of the directory. Such a link becomes a copy.
     pub follows_links: bool,
@@ -31,7 +33,8 @@ pub struct Selection {
     pub excluded: Vec<PathBuf>,
 }
 
-/// An entry about which a filter decides. A link that becomes a copy is offered twice: as itself, and as its target.
+/// An entry about which a filter decides. A link that becomes a copy is offered twice: as itself,
+/// and as its target.
 pub struct Candidate<'a> {
     /// The path through which it was found.
     pub path: &'a Path,
@@ -67,12 +70,14 @@ impl Directory {
     /// Lists a directory and its subdirectories, without reading any file.
     ///
     /// # Errors
-    /// Fails for a special file, a name that is not UTF-8, and a link that is broken, circular or not allowed.
+    /// Fails for a special file, a name that is not UTF-8, and a link that is broken, circular or
+    /// not allowed.
     pub fn read(path: &Path, selection: &Selection) -> Result<Self, ClientError> {
         Self::read_filtered(path, selection, &mut |_| true)
     }
 
-    /// Like [`Self::read`], but only for the entries that `filter` accepts. It never enters a refused directory.
+    /// Like [`Self::read`], but only for the entries that `filter` accepts. It never enters a
+    /// refused directory.
     ///
     /// # Errors
     /// Same as [`Self::read`].
@@ -82,8 +87,14 @@ impl Directory {
         filter: &mut dyn FnMut(&Candidate<'_>) -> bool,
     ) -> Result<Self, ClientError> {
         let root = fs::canonicalize(path).map_err(file_error(path))?;
-        let mut walk =
-            Walk { selection, filter, root: &root, ancestors: Vec::new(), found: Self::default(), listing_bytes: 0 };
+        let mut walk = Walk {
+            selection,
+            filter,
+            root: &root,
+            ancestors: Vec::new(),
+            found: Self::default(),
+            listing_bytes: 0,
+        };
         walk.visit(path, &root, "")?;
         Ok(walk.found)
     }
@@ -94,12 +105,16 @@ impl LocalEntry {
         match self {
             Self::File(path) => hash_one_version(path),
             Self::Directory { modified_ns } => Ok((TreeEntry::Directory, *modified_ns)),
-            Self::Link { target, modified_ns } => Ok((TreeEntry::Link(target.clone()), Some(*modified_ns))),
+            Self::Link {
+                target,
+                modified_ns,
+            } => Ok((TreeEntry::Link(target.clone()), Some(*modified_ns))),
         }
     }
 }
 
-/// Hashes a file during a time in which nobody writes to it. The upload then checks the content against this hash.
+/// Hashes a file during a time in which nobody writes to it. The upload then checks the content
+/// against this hash.
 fn hash_one_version(path: &Path) -> Result<TimedEntry, ClientError> {
     let version = |file: &Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
     for _ in 0..READ_ATTEMPTS {
@@ -107,17 +122,26 @@ fn hash_one_version(path: &Path) -> Result<TimedEntry, ClientError> {
         let before = file.metadata().map_err(file_error(path))?;
         let content = hash_file(file).map_err(file_error(path))?;
         if version(&before) == version(&path.metadata().map_err(file_error(path))?) {
-            return Ok((TreeEntry::of_file(content, before.mode() & OWNER_EXECUTES != 0), Some(modified_ns(&before))));
+            return Ok((
+                TreeEntry::of_file(content, before.mode() & OWNER_EXECUTES != 0),
+                Some(modified_ns(&before)),
+            ));
         }
     }
-    Err(file_error(path)("the file changed during the upload; wait for the program that writes it, or move the file"))
+    Err(file_error(path)(
+        "the file changed during the upload; wait for the program that writes it, or move the file",
+    ))
 }
 
 fn modified_ns(metadata: &Metadata) -> i64 {
-    metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec())
+    metadata
+        .mtime()
+        .saturating_mul(1_000_000_000)
+        .saturating_add(metadata.mtime_nsec())
 }
 
-/// A depth-first traversal. The limits on the length of a path and the size of the listing bound it.
+/// A depth-first traversal. The limits on the length of a path and the size of the listing bound
+/// it.
 struct Walk<'a> {
     selection: &'a Selection,
     filter: &'a mut dyn FnMut(&Candidate<'_>) -> bool,
@@ -131,14 +155,18 @@ struct Walk<'a> {
 impl Walk<'_> {
     /// Adds the contents of `dir`, whose names in the listing start with `prefix`.
     fn visit(&mut self, dir: &Path, canonical: &Path, prefix: &str) -> Result<(), ClientError> {
-        let mut children: Vec<_> = fs::read_dir(dir).and_then(Iterator::collect).map_err(file_error(dir))?;
+        let mut children: Vec<_> = fs::read_dir(dir)
+            .and_then(Iterator::collect)
+            .map_err(file_error(dir))?;
         children.sort_by_cached_key(DirEntry::file_name);
         self.ancestors.push(canonical.to_owned());
         for child in children {
             let added = self.add(&child, canonical, prefix);
             if self.listing_bytes > TREE_BYTES_MAX {
-                let limit =
-                    format!("too many files: the listing exceeds {TREE_BYTES_MAX} bytes; store an archive instead");
+                let limit = format!(
+                    "too many files: the listing exceeds {TREE_BYTES_MAX} bytes; store an archive \
+                     instead"
+                );
                 return Err(file_error(self.root)(limit));
             }
             match added {
@@ -156,20 +184,37 @@ impl Walk<'_> {
     fn add(&mut self, child: &DirEntry, parent: &Path, prefix: &str) -> Result<(), ClientError> {
         let path = child.path();
         let mut location = parent.join(child.file_name());
-        if !self.accepts(&path, &location, child.file_type().map_err(file_error(&path))?.is_dir()) {
+        if !self.accepts(
+            &path,
+            &location,
+            child.file_type().map_err(file_error(&path))?.is_dir(),
+        ) {
             return Ok(());
         }
         let name = child.file_name().into_string();
-        let name = name.map_err(|_| file_error(&path)("the name is not valid UTF-8; rename the file"))?;
+        let name =
+            name.map_err(|_| file_error(&path)("the name is not valid UTF-8; rename the file"))?;
         let name = format!("{prefix}{name}");
         check_path(&name).map_err(file_error(&path))?;
-        self.listing_bytes += name.len() + ENTRY_BYTES + if self.selection.is_exact { TIME_BYTES } else { 0 };
+        self.listing_bytes += name.len()
+            + ENTRY_BYTES
+            + if self.selection.is_exact {
+                TIME_BYTES
+            } else {
+                0
+            };
 
         let mut metadata = child.metadata().map_err(file_error(&path))?;
         if metadata.is_symlink() {
             if let Some(target) = self.kept_link(&location, &name) {
                 self.listing_bytes += target.len();
-                self.found.entries.insert(name, LocalEntry::Link { target, modified_ns: modified_ns(&metadata) });
+                self.found.entries.insert(
+                    name,
+                    LocalEntry::Link {
+                        target,
+                        modified_ns: modified_ns(&metadata),
+                    },
+                );
                 return Ok(());
             }
             location = self.follow(&path)?;
@@ -182,7 +227,9 @@ impl Walk<'_> {
         if self.selection.excluded.contains(&location) {
             self.found.excluded.push(path);
             if self.selection.is_exact && metadata.is_dir() {
-                self.found.entries.insert(name, LocalEntry::Directory { modified_ns: None });
+                self.found
+                    .entries
+                    .insert(name, LocalEntry::Directory { modified_ns: None });
             }
         } else if metadata.is_file() {
             self.found.entries.insert(name, LocalEntry::File(path));
@@ -190,16 +237,28 @@ impl Walk<'_> {
             let known = self.found.entries.len();
             self.visit(&path, &location, &format!("{name}/"))?;
             if self.selection.is_exact || self.found.entries.len() == known {
-                self.found.entries.insert(name, LocalEntry::Directory { modified_ns: Some(modified_ns(&metadata)) });
+                self.found.entries.insert(
+                    name,
+                    LocalEntry::Directory {
+                        modified_ns: Some(modified_ns(&metadata)),
+                    },
+                );
             }
         } else {
-            return Err(file_error(&path)("sockets, pipes and devices cannot be stored; move it out of the directory"));
+            return Err(file_error(&path)(
+                "sockets, pipes and devices cannot be stored; move it out of the directory",
+            ));
         }
         Ok(())
     }
 
     fn accepts(&mut self, path: &Path, location: &Path, is_dir: bool) -> bool {
-        (self.filter)(&Candidate { path, location, root: self.root, is_dir })
+        (self.filter)(&Candidate {
+            path,
+            location,
+            root: self.root,
+            is_dir,
+        })
     }
 
     /// Returns the target that a link has in the listing, or `None` if it cannot stay a link.
@@ -208,29 +267,49 @@ impl Walk<'_> {
         if !self.selection.is_exact || location != self.root.join(name) {
             return None;
         }
-        let written = fs::read_link(location).ok()?.into_os_string().into_string().ok();
+        let written = fs::read_link(location)
+            .ok()?
+            .into_os_string()
+            .into_string()
+            .ok();
         let portable = written.filter(|target| is_inner_link(name, target));
-        let Ok(target) = fs::canonicalize(location) else { return portable };
+        let Ok(target) = fs::canonicalize(location) else {
+            return portable;
+        };
         let inner = target.strip_prefix(self.root).ok()?;
         // git-annex keeps the content of its files there, and the repository is not sent.
         if inner.iter().any(|name| name == ".git") {
             return None;
         }
-        portable.or_else(|| Some(format!("./{}{}", "../".repeat(name.matches('/').count()), inner.to_str()?)))
+        portable.or_else(|| {
+            Some(format!(
+                "./{}{}",
+                "../".repeat(name.matches('/').count()),
+                inner.to_str()?
+            ))
+        })
     }
 
     /// Returns the canonical target of a link that becomes a copy.
     fn follow(&self, path: &Path) -> Result<PathBuf, ClientError> {
         let target = fs::canonicalize(path).map_err(file_error(path))?;
-        if !self.selection.follows_links && !target.starts_with(self.root) && !self.selection.excluded.contains(&target)
+        if !self.selection.follows_links
+            && !target.starts_with(self.root)
+            && !self.selection.excluded.contains(&target)
         {
             return Err(file_error(path)(
-                "the symbolic link leads out of the directory; replace it with a copy, or give `mesh30k run` the \
-                 option --follow-links",
+                "the symbolic link leads out of the directory; replace it with a copy, or give \
+                 `mesh30k run` the option --follow-links",
             ));
         }
-        if self.ancestors.iter().any(|ancestor| ancestor.starts_with(&target)) {
-            return Err(file_error(path)("the symbolic link leads to a directory that contains it; remove it"));
+        if self
+            .ancestors
+            .iter()
+            .any(|ancestor| ancestor.starts_with(&target))
+        {
+            return Err(file_error(path)(
+                "the symbolic link leads to a directory that contains it; remove it",
+            ));
         }
         Ok(target)
     }
@@ -261,9 +340,15 @@ mod tests {
         let dir = with_files(&["a", ".env", "b/.git/config", "results/old"]);
         symlink(".env", dir.path().join("alias")).unwrap();
         let excluded = vec![dir.path().join("results").canonicalize().unwrap()];
-        let selection = Selection { excluded, ..Selection::default() };
-        let mut is_visible =
-            |entry: &Candidate<'_>| ![".env", ".git"].iter().any(|name| entry.location.ends_with(name));
+        let selection = Selection {
+            excluded,
+            ..Selection::default()
+        };
+        let mut is_visible = |entry: &Candidate<'_>| {
+            ![".env", ".git"]
+                .iter()
+                .any(|name| entry.location.ends_with(name))
+        };
         let found = Directory::read_filtered(dir.path(), &selection, &mut is_visible).unwrap();
         assert_eq!(found.entries.keys().collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(found.excluded, [dir.path().join("results")]);
@@ -273,22 +358,48 @@ mod tests {
     fn outer_links_are_followed_on_request_but_not_in_a_loop() {
         let dir = with_files(&["samples/a", "store/b"]);
         symlink("../store", dir.path().join("samples/link")).unwrap();
-        let selection = Selection { follows_links: true, ..Selection::default() };
+        let selection = Selection {
+            follows_links: true,
+            ..Selection::default()
+        };
         let read = || Directory::read(&dir.path().join("samples"), &selection);
-        assert_eq!(read().unwrap().entries.keys().collect::<Vec<_>>(), ["a", "link/b"]);
+        assert_eq!(
+            read().unwrap().entries.keys().collect::<Vec<_>>(),
+            ["a", "link/b"]
+        );
         symlink("../samples", dir.path().join("store/back")).unwrap();
-        assert!(read().unwrap_err().to_string().contains("back: the symbolic link leads to a directory that"));
+        assert!(
+            read()
+                .unwrap_err()
+                .to_string()
+                .contains("back: the symbolic link leads to a directory that")
+        );
     }
 
     #[test]
     fn exact_listing_keeps_inner_links_and_makes_them_relative() {
         let dir = with_files(&["a/file"]);
         let absolute = dir.path().join("a/file");
-        let cases = [("file", "file"), ("..", ".."), ("later", "later"), (absolute.to_str().unwrap(), "./../a/file")];
+        let cases = [
+            ("file", "file"),
+            ("..", ".."),
+            ("later", "later"),
+            (absolute.to_str().unwrap(), "./../a/file"),
+        ];
         for (written, expected) in cases {
             symlink(written, dir.path().join("a/link")).unwrap();
-            let found = Directory::read(dir.path(), &Selection { is_exact: true, ..Selection::default() }).unwrap();
-            assert_eq!(found.entries["a/link"].hash().unwrap().0, TreeEntry::Link(expected.to_owned()));
+            let found = Directory::read(
+                dir.path(),
+                &Selection {
+                    is_exact: true,
+                    ..Selection::default()
+                },
+            )
+            .unwrap();
+            assert_eq!(
+                found.entries["a/link"].hash().unwrap().0,
+                TreeEntry::Link(expected.to_owned())
+            );
             fs::remove_file(dir.path().join("a/link")).unwrap();
         }
     }
@@ -298,7 +409,10 @@ mod tests {
         let dir = with_files(&["script"]);
         let path = dir.path().join("script");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
-        assert_eq!(LocalEntry::File(path).hash().unwrap().0, TreeEntry::Executable(BlobRef::of(b"")));
+        assert_eq!(
+            LocalEntry::File(path).hash().unwrap().0,
+            TreeEntry::Executable(BlobRef::of(b""))
+        );
     }
 
     #[test]
@@ -310,11 +424,19 @@ mod tests {
         let found = Directory::read(dir.path(), &Selection::default()).unwrap();
         let file = TreeEntry::File(BlobRef::of(b"rain"));
         let empty = TreeEntry::Directory;
-        let entries: Vec<_> =
-            found.entries.iter().map(|(name, entry)| (name.as_str(), entry.hash().unwrap().0)).collect();
+        let entries: Vec<_> = found
+            .entries
+            .iter()
+            .map(|(name, entry)| (name.as_str(), entry.hash().unwrap().0))
+            .collect();
         assert_eq!(
             entries,
-            [("a/empty", empty.clone()), ("a/file", file.clone()), ("b/empty", empty), ("b/file", file)]
+            [
+                ("a/empty", empty.clone()),
+                ("a/file", file.clone()),
+                ("b/empty", empty),
+                ("b/file", file)
+            ]
         );
     }
 
@@ -323,14 +445,23 @@ mod tests {
         let error = |create: &dyn Fn(&Path)| {
             let dir = tempfile::tempdir().unwrap();
             create(&dir.path().join("entry"));
-            Directory::read(dir.path(), &Selection::default()).unwrap_err().to_string()
+            Directory::read(dir.path(), &Selection::default())
+                .unwrap_err()
+                .to_string()
         };
-        assert!(error(&|path| symlink("..", path).unwrap()).contains("entry: the symbolic link leads out"));
-        assert!(error(&|path| symlink(".", path).unwrap()).contains("a directory that contains it"));
+        assert!(
+            error(&|path| symlink("..", path).unwrap())
+                .contains("entry: the symbolic link leads out")
+        );
+        assert!(
+            error(&|path| symlink(".", path).unwrap()).contains("a directory that contains it")
+        );
         assert!(error(&|path| symlink("nothing", path).unwrap()).contains("entry: No such file"));
         assert!(error(&|path| drop(UnixListener::bind(path).unwrap())).contains("sockets"));
         if cfg!(target_os = "linux") {
-            let create = |path: &Path| fs::write(path.with_file_name(OsStr::from_bytes(b"\xff")), "").unwrap();
+            let create = |path: &Path| {
+                fs::write(path.with_file_name(OsStr::from_bytes(b"\xff")), "").unwrap()
+            };
             assert!(error(&create).contains("not valid UTF-8"));
         }
     }

@@ -6,7 +6,9 @@ use std::path::Path;
 
 use mesh30k_api::blobs::BlobRow;
 use mesh30k_files::confined::{ConfinedDir, Rules};
-use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError, is_inner_link, new_parents};
+use mesh30k_types::blob::{
+    BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError, is_inner_link, new_parents,
+};
 
 use super::file_error;
 use crate::{ApiClient, ClientError};
@@ -16,21 +18,31 @@ const BUFFER_BYTES: u64 = 256 << 10;
 const FILE_MODE: u32 = 0o666;
 const EXECUTABLE_MODE: u32 = 0o777;
 /// The user has chosen the content by its hash, and it goes into a new directory.
-const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
+const RULES: Rules = Rules {
+    allows_hidden: true,
+    is_durable: false,
+};
 /// The name of the download in its staging directory.
 const DRAFT: &str = "content";
-/// Maximum number of files and directories that one download creates. A listing names at most about 350,000 files, but
-/// their paths could imply 8 million directories.
+/// Maximum number of files and directories that one download creates. A listing names at most about
+/// 350,000 files, but their paths could imply 8 million directories.
 const ENTRIES_MAX: usize = 1_000_000;
 
 impl ApiClient {
-    /// Writes a blob that the node has to `output`. Returns the writer's error, if any, as the inner result.
+    /// Writes a blob that the node has to `output`. Returns the writer's error, if any, as the
+    /// inner result.
     ///
     /// # Errors
     /// Fails if the content does not match the hash. Some of it may have been written by then.
-    pub fn read_blob(&self, blob: BlobRef, output: &mut dyn Write) -> Result<io::Result<()>, ClientError> {
+    pub fn read_blob(
+        &self,
+        blob: BlobRef,
+        output: &mut dyn Write,
+    ) -> Result<io::Result<()>, ClientError> {
         let path = format!("/v1/blobs/{}/content", blob.hash);
-        let mut content = self.get_stream(&path)?.ok_or_else(|| self.unexpected(&path, "no content"))?;
+        let mut content = self
+            .get_stream(&path)?
+            .ok_or_else(|| self.unexpected(&path, "no content"))?;
         let mut hasher = blake3::Hasher::new();
         let mut buffer = vec![0; blob.size.clamp(1, BUFFER_BYTES) as usize];
         while hasher.count() <= blob.size {
@@ -39,7 +51,9 @@ impl ApiClient {
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => {
-                    let reason = format!("{error}; the node stopped or found the blob damaged, so try again");
+                    let reason = format!(
+                        "{error}; the node stopped or found the blob damaged, so try again"
+                    );
                     return Err(self.unexpected(&path, &reason));
                 }
             };
@@ -56,16 +70,23 @@ impl ApiClient {
 
     /// Saves a file or directory that the node has as `target`, which must not exist.
     ///
-    /// The content is written to a new directory next to `target`, and is moved into place once it is verified. Nothing
-    /// is written through an existing file or symbolic link.
+    /// The content is written to a new directory next to `target`, and is moved into place once it
+    /// is verified. Nothing is written through an existing file or symbolic link.
     ///
     /// # Errors
-    /// Fails if `target` exists or cannot be written, or like [`Self::read_blob`]. Leaves nothing behind.
+    /// Fails if `target` exists or cannot be written, or like [`Self::read_blob`]. Leaves nothing
+    /// behind.
     pub fn save_blob(&self, row: &BlobRow, target: &Path) -> Result<(), ClientError> {
         if target.symlink_metadata().is_ok() {
-            return Err(file_error(target)("already exists; remove it, or choose another name"));
+            return Err(file_error(target)(
+                "already exists; remove it, or choose another name",
+            ));
         }
-        let staging = target.with_file_name(format!(".mesh30k-{}-{}", row.blob.hash.short(), std::process::id()));
+        let staging = target.with_file_name(format!(
+            ".mesh30k-{}-{}",
+            row.blob.hash.short(),
+            std::process::id()
+        ));
         fs::create_dir(&staging).map_err(file_error(target))?;
         let draft = staging.join(DRAFT);
         let saved = match ConfinedDir::open(&staging, RULES) {
@@ -73,8 +94,11 @@ impl ApiClient {
             Ok(dir) => self.save_file(row.blob, &dir, Path::new(DRAFT), FILE_MODE),
             Err(error) => Ok(Err(io::Error::from(error))),
         };
-        let result =
-            saved.and_then(|written| written.and_then(|()| fs::rename(&draft, target)).map_err(file_error(target)));
+        let result = saved.and_then(|written| {
+            written
+                .and_then(|()| fs::rename(&draft, target))
+                .map_err(file_error(target))
+        });
         // A failure to clean up must not hide the result.
         let _ = fs::remove_dir_all(&staging);
         result
@@ -93,7 +117,12 @@ impl ApiClient {
         }
     }
 
-    fn save_tree(&self, root: BlobRef, dir: &ConfinedDir, staging: &Path) -> Result<io::Result<()>, ClientError> {
+    fn save_tree(
+        &self,
+        root: BlobRef,
+        dir: &ConfinedDir,
+        staging: &Path,
+    ) -> Result<io::Result<()>, ClientError> {
         let invalid = |error: TreeError| self.unexpected("/v1/blobs", &error.to_string());
         if root.size > TREE_BYTES_MAX as u64 {
             return Err(invalid(TreeError::Malformed));
@@ -103,12 +132,16 @@ impl ApiClient {
         let mut listing = Vec::new();
         let read = self.read_blob(root, &mut listing)?;
         let tree = Tree::from_bytes(&listing).map_err(invalid)?;
-        let mut written = read.and_then(|()| check_entries(&tree)).and_then(|()| create_directory(draft));
+        let mut written = read
+            .and_then(|()| check_entries(&tree))
+            .and_then(|()| create_directory(draft));
         for (name, entry) in tree.entries() {
             written = match entry {
                 _ if written.is_err() => break,
                 TreeEntry::File(blob) => self.save_file(blob, dir, &draft.join(name), FILE_MODE)?,
-                TreeEntry::Executable(blob) => self.save_file(blob, dir, &draft.join(name), EXECUTABLE_MODE)?,
+                TreeEntry::Executable(blob) => {
+                    self.save_file(blob, dir, &draft.join(name), EXECUTABLE_MODE)?
+                }
                 TreeEntry::Directory => create_directory(&draft.join(name)),
                 TreeEntry::Link(target) => save_link(dir, staging, name, &target),
             };
@@ -120,7 +153,9 @@ impl ApiClient {
 /// Creates a link of the draft. `staging` is the path of `dir`.
 fn save_link(dir: &ConfinedDir, staging: &Path, name: &str, target: &str) -> io::Result<()> {
     if !is_inner_link(name, target) {
-        return Err(io::Error::other(format!("the symbolic link {name:?} leads out of the directory, to {target:?}")));
+        return Err(io::Error::other(format!(
+            "the symbolic link {name:?} leads out of the directory, to {target:?}"
+        )));
     }
     let path = Path::new(DRAFT).join(name);
     // This fails if a parent is a link, which is possible on a file system that ignores case.
@@ -133,12 +168,15 @@ fn check_entries(tree: &Tree) -> io::Result<()> {
     let mut previous = "";
     let mut count = 0;
     for (path, _) in tree.entries() {
-        count += 1 + new_parents(previous, path).filter(|parent| *parent != previous).count();
+        count += 1 + new_parents(previous, path)
+            .filter(|parent| *parent != previous)
+            .count();
         previous = path;
     }
     if count > ENTRIES_MAX {
         return Err(io::Error::other(format!(
-            "the blob has {count} files and directories, but the limit is {ENTRIES_MAX}; ask its owner to pack it with tar"
+            "the blob has {count} files and directories, but the limit is {ENTRIES_MAX}; ask its \
+             owner to pack it with tar"
         )));
     }
     Ok(())
@@ -156,6 +194,11 @@ mod tests {
         };
         let deep = "a/".repeat(500);
         check((0..2_000).map(|number| format!("{deep}{number}")).collect()).unwrap();
-        check((0..2_000).map(|number| format!("{number}/{deep}last")).collect()).unwrap_err();
+        check(
+            (0..2_000)
+                .map(|number| format!("{number}/{deep}last"))
+                .collect(),
+        )
+        .unwrap_err();
     }
 }

@@ -1,12 +1,13 @@
-//! Multi-step cascades: level by level (wave), all at once (parallel) or class by class (priority first).
+//! Multi-step cascades: level by level (wave), all at once (parallel) or class by class (priority
+//! first).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mesh30k_api::events::{EventReport, Recipient, SelectedAgent};
 use mesh30k_arrival_core::event::{
-    CLASSES, Cascade, CascadeForm, CascadeNext, CascadeStep, ClassSet, DEFAULT_CONFIDENCE_PPM, EventId, EventKind,
-    MAX_NAMED_AGENTS, QuestionKind, Reach, StepResult, class_index,
+    CLASSES, Cascade, CascadeForm, CascadeNext, CascadeStep, ClassSet, DEFAULT_CONFIDENCE_PPM,
+    EventId, EventKind, MAX_NAMED_AGENTS, QuestionKind, Reach, StepResult, class_index,
 };
 use mesh30k_ledger::types::{AgentClass, AgentId};
 use serde::Serialize;
@@ -26,8 +27,8 @@ pub struct StepRow {
     pub classes: Vec<AgentClass>,
     /// Number of agents enrolled at dispatch.
     pub enrolled: u64,
-    /// Number of agents that acted without failing. A `sectors` or `clusters` step contacts no agent, and counts those
-    /// that their coordinator or cluster lead takes for reachable.
+    /// Number of agents that acted without failing. A `sectors` or `clusters` step contacts no
+    /// agent, and counts those that their coordinator or cluster lead takes for reachable.
     pub ready: u64,
     /// `ready` as a share of `enrolled`, in parts per million. 100 % if no agent was enrolled.
     pub ready_ppm: u32,
@@ -35,7 +36,8 @@ pub struct StepRow {
     pub threshold_ppm: u32,
     /// True if the threshold was reached.
     pub reached: bool,
-    /// The step's events: none if the mesh has no agents of its classes, and several if one event cannot list them all.
+    /// The step's events: none if the mesh has no agents of its classes, and several if one event
+    /// cannot list them all.
     pub events: Vec<EventId>,
 }
 
@@ -44,7 +46,8 @@ pub struct StepRow {
 pub struct CascadeResult {
     /// `wave`, `parallel` or `priority_first`.
     pub form: CascadeForm,
-    /// `done` or `stopped`. A cascade stops if a step is cancelled, or if a level of a `wave` misses its threshold.
+    /// `done` or `stopped`. A cascade stops if a step is cancelled, or if a level of a `wave`
+    /// misses its threshold.
     pub state: String,
     /// True if every step reached its threshold.
     pub reached: bool,
@@ -54,7 +57,8 @@ pub struct CascadeResult {
     pub report: Option<EventReport>,
 }
 
-/// Runs `order` as a multi-step cascade and calls `on_step` after each step. `wait` returns a step's report.
+/// Runs `order` as a multi-step cascade and calls `on_step` after each step. `wait` returns a
+/// step's report.
 ///
 /// # Errors
 /// Fails if a request or `wait` fails, or the node refuses an event.
@@ -72,11 +76,22 @@ pub fn cascade<E: From<EventsError>>(
     };
     // A step may be empty, but a cascade that selects nobody is refused.
     let plan = events::plan_with_agents(wallet.client(), order)?;
-    let order = &EventRequest { capabilities: plan.capabilities.names().map(str::to_owned).collect(), ..order.clone() };
+    let order = &EventRequest {
+        capabilities: plan.capabilities.names().map(str::to_owned).collect(),
+        ..order.clone()
+    };
     let mut machine = Cascade::new(form, classes);
-    let mut result = CascadeResult { form, state: String::new(), reached: false, steps: Vec::new(), report: None };
-    // A program's class is measured, so it may change between two steps. Its class at the start decides its turn.
-    let has_fixed_turns = form == CascadeForm::PriorityFirst && (plan.programs > 0 || order.sample.is_some());
+    let mut result = CascadeResult {
+        form,
+        state: String::new(),
+        reached: false,
+        steps: Vec::new(),
+        report: None,
+    };
+    // A program's class is measured, so it may change between two steps. Its class at the start
+    // decides its turn.
+    let has_fixed_turns =
+        form == CascadeForm::PriorityFirst && (plan.programs > 0 || order.sample.is_some());
     loop {
         let step = match machine.current() {
             CascadeNext::Next(step) => step,
@@ -84,13 +99,18 @@ pub fn cascade<E: From<EventsError>>(
             CascadeNext::Done => break "done".clone_into(&mut result.state),
         };
         let reports = if has_fixed_turns {
-            let starts = batches(&plan.selected, step.classes).into_iter().map(|ids| start_listed(wallet, order, &ids));
+            let starts = batches(&plan.selected, step.classes)
+                .into_iter()
+                .map(|ids| start_listed(wallet, order, &ids));
             wait_in_turn(starts, wait)?
         } else {
             wait_in_turn([start(wallet, order, &step).map(Some)], wait)?
         };
         let enrolled = reports.iter().map(|report| report.selected).sum();
-        let ready = reports.iter().map(|report| count_ready(&step, report)).sum();
+        let ready = reports
+            .iter()
+            .map(|report| count_ready(&step, report))
+            .sum();
         machine.on_result(enrolled, ready);
         if let Some(over) = machine.results().last() {
             let row = row(over, reports.iter().map(|report| report.event).collect());
@@ -107,7 +127,8 @@ pub fn cascade<E: From<EventsError>>(
     Ok(result)
 }
 
-/// Waits for each event before it takes the next from `starts`. Skips empty events, and stops at a cancelled one.
+/// Waits for each event before it takes the next from `starts`. Skips empty events, and stops at a
+/// cancelled one.
 fn wait_in_turn<E: From<EventsError>>(
     starts: impl IntoIterator<Item = Result<Option<Started>, EventsError>>,
     wait: &dyn Fn(Started) -> Result<EventReport, E>,
@@ -132,25 +153,46 @@ fn is_cancelled(report: &EventReport) -> bool {
 
 /// Splits the agents of `classes` into lists that each fit into one event.
 fn batches(selected: &[SelectedAgent], classes: ClassSet) -> Vec<BTreeSet<AgentId>> {
-    let agents: Vec<AgentId> = selected.iter().filter(|it| classes.contains(it.class)).map(|it| it.agent).collect();
-    agents.chunks(MAX_NAMED_AGENTS).map(|batch| batch.iter().copied().collect()).collect()
+    let agents: Vec<AgentId> = selected
+        .iter()
+        .filter(|it| classes.contains(it.class))
+        .map(|it| it.agent)
+        .collect();
+    agents
+        .chunks(MAX_NAMED_AGENTS)
+        .map(|batch| batch.iter().copied().collect())
+        .collect()
 }
 
-/// Starts an event for the agents of `batch` that still match `order`, in whichever class they are now.
+/// Starts an event for the agents of `batch` that still match `order`, in whichever class they are
+/// now.
 fn start_listed(
     wallet: &Wallet,
     order: &EventRequest,
     batch: &BTreeSet<AgentId>,
 ) -> Result<Option<Started>, EventsError> {
     // The node refuses an event that names a detached agent.
-    let any_class = EventRequest { classes: classes_of(ClassSet::MACHINES), sample: None, ..order.clone() };
+    let any_class = EventRequest {
+        classes: classes_of(ClassSet::MACHINES),
+        sample: None,
+        ..order.clone()
+    };
     let current = events::plan_with_agents(wallet.client(), &any_class)?.selected;
-    listed_request(order, batch, &current).map(|listed| events::start(wallet, &listed)).transpose()
+    listed_request(order, batch, &current)
+        .map(|listed| events::start(wallet, &listed))
+        .transpose()
 }
 
 /// Addresses `order` to the agents that are in both `batch` and `current`, if there are any.
-fn listed_request(order: &EventRequest, batch: &BTreeSet<AgentId>, current: &[SelectedAgent]) -> Option<EventRequest> {
-    let remaining = current.iter().map(|it| it.agent).filter(|agent| batch.contains(agent));
+fn listed_request(
+    order: &EventRequest,
+    batch: &BTreeSet<AgentId>,
+    current: &[SelectedAgent],
+) -> Option<EventRequest> {
+    let remaining = current
+        .iter()
+        .map(|it| it.agent)
+        .filter(|agent| batch.contains(agent));
     let to: Vec<Recipient> = remaining.map(Recipient::Id).collect();
     if to.is_empty() {
         return None;
@@ -158,12 +200,26 @@ fn listed_request(order: &EventRequest, batch: &BTreeSet<AgentId>, current: &[Se
     // By default, T would wait for the slowest of the listed agents.
     let usual_ppm = order.to.is_empty().then_some(DEFAULT_CONFIDENCE_PPM);
     let confidence_ppm = order.confidence_ppm.or(usual_ppm);
-    Some(EventRequest { to, confidence_ppm, classes: Vec::new(), sample: None, ..order.clone() })
+    Some(EventRequest {
+        to,
+        confidence_ppm,
+        classes: Vec::new(),
+        sample: None,
+        ..order.clone()
+    })
 }
 
 /// Starts the step's event for the agents that are in its classes now.
-fn start(wallet: &Wallet, order: &EventRequest, step: &CascadeStep) -> Result<Started, EventsError> {
-    let mut order = EventRequest { classes: classes_of(step.classes), reach: step.reach, ..order.clone() };
+fn start(
+    wallet: &Wallet,
+    order: &EventRequest,
+    step: &CascadeStep,
+) -> Result<Started, EventsError> {
+    let mut order = EventRequest {
+        classes: classes_of(step.classes),
+        reach: step.reach,
+        ..order.clone()
+    };
     if step.reach != Reach::Agents {
         // These steps only check the tree. As questions, they cannot call a program.
         order.kind = EventKind::Ask;
@@ -181,7 +237,10 @@ const fn count_ready(step: &CascadeStep, report: &EventReport) -> u64 {
 }
 
 fn classes_of(set: ClassSet) -> Vec<AgentClass> {
-    let mut classes: Vec<AgentClass> = CLASSES.into_iter().filter(|class| set.contains(*class)).collect();
+    let mut classes: Vec<AgentClass> = CLASSES
+        .into_iter()
+        .filter(|class| set.contains(*class))
+        .collect();
     classes.sort_by_key(|class| class_index(*class));
     classes
 }
@@ -211,24 +270,49 @@ mod tests {
     use super::*;
 
     fn in_class(class: AgentClass, ids: std::ops::Range<u64>) -> Vec<SelectedAgent> {
-        ids.map(|id| SelectedAgent { agent: AgentId(id), class }).collect()
+        ids.map(|id| SelectedAgent {
+            agent: AgentId(id),
+            class,
+        })
+        .collect()
     }
 
     #[test]
     fn agents_that_change_class_are_called_once_in_their_first_class() {
-        let order = EventRequest { sample: Some(10_000), ..EventRequest::cascade(Strategy::Hold) };
-        let at_start = [in_class(AgentClass::D, 0..5_000), in_class(AgentClass::A, 5_000..10_000)].concat();
+        let order = EventRequest {
+            sample: Some(10_000),
+            ..EventRequest::cascade(Strategy::Hold)
+        };
+        let at_start = [
+            in_class(AgentClass::D, 0..5_000),
+            in_class(AgentClass::A, 5_000..10_000),
+        ]
+        .concat();
         // The classes have swapped, agent 0 has detached, and agent 10,000 is new.
-        let current = [in_class(AgentClass::A, 1..5_000), in_class(AgentClass::D, 5_000..10_001)].concat();
+        let current = [
+            in_class(AgentClass::A, 1..5_000),
+            in_class(AgentClass::D, 5_000..10_001),
+        ]
+        .concat();
         let mut called = Vec::new();
         for class in [AgentClass::D, AgentClass::C, AgentClass::A] {
             for batch in batches(&at_start, ClassSet::of(&[class])) {
                 let request = listed_request(&order, &batch, &current).unwrap();
-                assert!(request.to.len() <= MAX_NAMED_AGENTS && request.classes.is_empty() && request.sample.is_none());
-                assert!(listed_request(&order, &batch, &[]).is_none(), "an empty list would call everyone");
+                assert!(
+                    request.to.len() <= MAX_NAMED_AGENTS
+                        && request.classes.is_empty()
+                        && request.sample.is_none()
+                );
+                assert!(
+                    listed_request(&order, &batch, &[]).is_none(),
+                    "an empty list would call everyone"
+                );
                 called.extend(request.to);
             }
         }
-        assert_eq!(called, Vec::from_iter((1..10_000).map(AgentId).map(Recipient::Id)));
+        assert_eq!(
+            called,
+            Vec::from_iter((1..10_000).map(AgentId).map(Recipient::Id))
+        );
     }
 }

@@ -46,30 +46,51 @@ pub fn find(client: &ApiClient, order: &FindRequest) -> Result<Vec<FoundRow>, Cl
 /// Returns the path and query of a search by words.
 pub fn search_path(search: &AgentSearch) -> String {
     let fields = [
-        search.words.as_deref().map(|words| format!("words={}", percent_encode(words))),
+        search
+            .words
+            .as_deref()
+            .map(|words| format!("words={}", percent_encode(words))),
         search.skill.map(|skill| format!("skill={skill}")),
         search.n.map(|n| format!("n={n}")),
     ];
-    format!("/v1/mesh/search?{}", Vec::from_iter(fields.into_iter().flatten()).join("&"))
+    format!(
+        "/v1/mesh/search?{}",
+        Vec::from_iter(fields.into_iter().flatten()).join("&")
+    )
 }
 
 impl ApiClient {
     /// Lists up to 10,000 active attached agents, cheapest first. To look for a name, use [`find`].
     pub fn sellers(&self, skill: Option<Skill>) -> Result<Vec<FoundRow>, ClientError> {
-        let capabilities = ["attached".to_owned()].into_iter().chain(skill.map(|skill| skill.to_string())).collect();
+        let capabilities = ["attached".to_owned()]
+            .into_iter()
+            .chain(skill.map(|skill| skill.to_string()))
+            .collect();
         let sort = Some("price".to_owned());
-        find(self, &FindRequest { capabilities, n: Some(FOUND_MAX), sort, ..FindRequest::default() })
+        find(
+            self,
+            &FindRequest {
+                capabilities,
+                n: Some(FOUND_MAX),
+                sort,
+                ..FindRequest::default()
+            },
+        )
     }
 }
 
 impl FindRequest {
     /// Returns the path and query of the request.
     pub fn path(&self) -> String {
-        let text = |name: &str, value: Option<String>| value.map(|value| format!("{name}={}", plain(&value)));
+        let text = |name: &str, value: Option<String>| {
+            value.map(|value| format!("{name}={}", plain(&value)))
+        };
         let all = (!self.capabilities.is_empty()).then(|| self.capabilities.join(","));
         let fields = [
             text("capability", all),
-            self.name.as_deref().map(|name| format!("name={}", percent_encode(name))),
+            self.name
+                .as_deref()
+                .map(|name| format!("name={}", percent_encode(name))),
             text("n", self.n.map(|n| n.to_string())),
             text("max_score", self.max_score.map(|score| score.to_string())),
             text("class", self.class.map(|class| class.to_string())),
@@ -85,10 +106,13 @@ impl FindRequest {
     }
 }
 
-/// Sanitises a filter value by replacing invalid characters with `_`. The URL stays well-formed, and the node reports
-/// the invalid value.
+/// Sanitises a filter value by replacing invalid characters with `_`. The URL stays well-formed,
+/// and the node reports the invalid value.
 fn plain(word: &str) -> String {
-    word.replace(|letter: char| !letter.is_ascii_alphanumeric() && letter != ',', "_")
+    word.replace(
+        |letter: char| !letter.is_ascii_alphanumeric() && letter != ',',
+        "_",
+    )
 }
 
 #[cfg(test)]
@@ -99,11 +123,26 @@ mod tests {
     fn query_contains_only_given_filters() {
         assert_eq!(FindRequest::default().path(), "/v1/mesh/find?");
         let capabilities = vec!["compute".to_owned(), "in&fer".to_owned()];
-        let order =
-            FindRequest { capabilities, n: Some(3), sector: Some(SectorId(4)), green: true, ..Default::default() };
-        assert_eq!(order.path(), "/v1/mesh/find?capability=compute,in_fer&n=3&sector=4&green=true");
-        let cluster = Some(ClusterId { sector: SectorId(3), index: 2 });
-        let named = FindRequest { name: Some("a-b".to_owned()), cluster, ..FindRequest::default() };
+        let order = FindRequest {
+            capabilities,
+            n: Some(3),
+            sector: Some(SectorId(4)),
+            green: true,
+            ..Default::default()
+        };
+        assert_eq!(
+            order.path(),
+            "/v1/mesh/find?capability=compute,in_fer&n=3&sector=4&green=true"
+        );
+        let cluster = Some(ClusterId {
+            sector: SectorId(3),
+            index: 2,
+        });
+        let named = FindRequest {
+            name: Some("a-b".to_owned()),
+            cluster,
+            ..FindRequest::default()
+        };
         assert_eq!(named.path(), "/v1/mesh/find?name=a%2Db&cluster=3-2");
     }
 }

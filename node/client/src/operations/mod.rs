@@ -1,7 +1,7 @@
 //! Multi-step cascades, and searches for agents.
 //!
-//! The sans-IO state machines in the `mesh30k-arrival-core` crate make the decisions. This module signs and starts the
-//! events and waits for their reports.
+//! The sans-IO state machines in the `mesh30k-arrival-core` crate make the decisions. This module
+//! signs and starts the events and waits for their reports.
 
 mod cascade;
 mod find;

@@ -27,19 +27,37 @@ impl Signer {
             ProposalSimulation::Fails { reason, .. } => return Err(SignerError::Invalid(reason)),
         };
         let mut lines = effects.changes;
-        lines.extend(effects.warnings.iter().map(|warning| format!("Warning: {warning}")));
-        lines.extend(effects.conflicts.iter().map(|other| format!("Proposal {other} changes the same thing.")));
+        lines.extend(
+            effects
+                .warnings
+                .iter()
+                .map(|warning| format!("Warning: {warning}")),
+        );
+        lines.extend(
+            effects
+                .conflicts
+                .iter()
+                .map(|other| format!("Proposal {other} changes the same thing.")),
+        );
         let track = effects.track;
         let voting = SpanMs(effects.rules.voting_ms);
-        lines.push(format!("Voting lasts {voting}. The {track} track needs the quorum and {}.", threshold(track)));
+        lines.push(format!(
+            "Voting lasts {voting}. The {track} track needs the quorum and {}.",
+            threshold(track)
+        ));
         if !effects.deposit_uftns.is_zero() {
             lines.push(format!(
-                "Key {} deposits up to {}. The deposit is refunded only if the quorum is met and a tenth of the votes \
-                 are yes.",
+                "Key {} deposits up to {}. The deposit is refunded only if the quorum is met and a \
+                 tenth of the votes are yes.",
                 self.name, effects.deposit_uftns
             ));
         }
-        let op = Operation::Propose(Propose { title, description, kind, not_before: None });
+        let op = Operation::Propose(Propose {
+            title,
+            description,
+            kind,
+            not_before: None,
+        });
         self.transact(op, lines, "Opened proposal", step)
     }
 
@@ -48,16 +66,30 @@ impl Signer {
         let choice = vote.choice;
         let proposal = vote.proposal;
         let detail = self.wallet.client().proposal(proposal)?;
-        self.check_kind(&detail.kind, &format!("mesh30k gov vote {proposal} {choice}"))?;
+        self.check_kind(
+            &detail.kind,
+            &format!("mesh30k gov vote {proposal} {choice}"),
+        )?;
         let mut lines = detail.row.changes;
         lines.push(format!(
-            "Key {name} votes {choice} on proposal {proposal}. You can change the vote until voting ends."
+            "Key {name} votes {choice} on proposal {proposal}. You can change the vote until \
+             voting ends."
         ));
-        self.transact(Operation::Vote(vote), lines, &format!("Voted {choice} on proposal {proposal}"), step)
+        self.transact(
+            Operation::Vote(vote),
+            lines,
+            &format!("Voted {choice} on proposal {proposal}"),
+            step,
+        )
     }
 
     /// Delegates to the address `to`, or revokes the delegation if it is `None`.
-    pub(super) fn delegate(&self, to: Option<&str>, topic: Option<Topic>, step: Step) -> Result<Outcome> {
+    pub(super) fn delegate(
+        &self,
+        to: Option<&str>,
+        topic: Option<Topic>,
+        step: Step,
+    ) -> Result<Outcome> {
         let name = &self.name;
         let to = to.map(parse::<AccountId>).transpose()?;
         let topics = match topic {
@@ -65,13 +97,25 @@ impl Signer {
             None => "all topics".to_owned(),
         };
         let (preview, done) = match to {
-            Some(to) => (format!("{to} votes for key {name} on {topics}, unless {name} votes."), "Delegated"),
-            None => (format!("No delegate votes for key {name} on {topics} any more."), "Revoked the delegation"),
+            Some(to) => (
+                format!("{to} votes for key {name} on {topics}, unless {name} votes."),
+                "Delegated",
+            ),
+            None => (
+                format!("No delegate votes for key {name} on {topics} any more."),
+                "Revoked the delegation",
+            ),
         };
-        self.transact(Operation::DelegateVotes(DelegateVotes { to, topic }), vec![preview], done, step)
+        self.transact(
+            Operation::DelegateVotes(DelegateVotes { to, topic }),
+            vec![preview],
+            done,
+            step,
+        )
     }
 
-    /// Refuses a change that needs the CLI. In a private mesh, one vote can decide a proposal at once.
+    /// Refuses a change that needs the CLI. In a private mesh, one vote can decide a proposal at
+    /// once.
     fn check_kind(&self, kind: &ProposalKind, command: &str) -> Result<()> {
         if is_routine(kind) || !self.wallet.client().status()?.kind.is_membership_closed() {
             return Ok(());
@@ -79,11 +123,21 @@ impl Signer {
         Err(SignerError::NeedsCli(command.to_owned()))
     }
 
-    /// Simulates `op`, so that a rejection costs no fee. Then returns `preview` with the fee, or executes `op`.
-    fn transact(&self, op: Operation, mut preview: Vec<String>, done: &str, step: Step) -> Result<Outcome> {
+    /// Simulates `op`, so that a rejection costs no fee. Then returns `preview` with the fee, or
+    /// executes `op`.
+    fn transact(
+        &self,
+        op: Operation,
+        mut preview: Vec<String>,
+        done: &str,
+        step: Step,
+    ) -> Result<Outcome> {
         let client = self.wallet.client();
         let account = self.wallet.row()?;
-        let options = DraftOptions { valid_ms: None, nonce: Some(account.next_nonce) };
+        let options = DraftOptions {
+            valid_ms: None,
+            nonce: Some(account.next_nonce),
+        };
         let simulated = self.draft(op.clone(), options)?.simulate(client)?;
         if !simulated.succeeded {
             return Err(SignerError::Invalid(simulated.outcome));
@@ -92,8 +146,17 @@ impl Signer {
             if !simulated.fee_uftns.is_zero() {
                 preview.push(format!("The fee is {}.", simulated.fee_uftns));
             }
-            preview.extend(self.open_files.iter().flat_map(|files| files.superseded_by_next(client, account.account)));
-            return Ok(preview.iter().map(|line| visible(line)).collect::<Vec<_>>().join("\n").into());
+            preview.extend(
+                self.open_files
+                    .iter()
+                    .flat_map(|files| files.superseded_by_next(client, account.account)),
+            );
+            return Ok(preview
+                .iter()
+                .map(|line| visible(line))
+                .collect::<Vec<_>>()
+                .join("\n")
+                .into());
         }
         let row = self.wallet.execute(op, FINAL_TIMEOUT)?;
         let created: String = row.created.iter().map(|id| format!(" {id}")).collect();
@@ -101,12 +164,15 @@ impl Signer {
     }
 }
 
-/// Returns whether a change cannot affect who controls a mesh. Many parameters can: the voting rules decide who becomes
-/// an operator, a fee can prevent a removal, and an unknown protocol version stops every node.
+/// Returns whether a change cannot affect who controls a mesh. Many parameters can: the voting
+/// rules decide who becomes an operator, a fee can prevent a removal, and an unknown protocol
+/// version stops every node.
 fn is_routine(kind: &ProposalKind) -> bool {
     match kind {
         ProposalKind::Text | ProposalKind::Treasury(_) => true,
-        ProposalKind::Parameter(changes) => changes.iter().all(|change| change.parameter.is_tunable()),
+        ProposalKind::Parameter(changes) => {
+            changes.iter().all(|change| change.parameter.is_tunable())
+        }
         _ => false,
     }
 }
@@ -114,21 +180,34 @@ fn is_routine(kind: &ProposalKind) -> bool {
 fn kind_of(change: ProposedChange) -> Result<ProposalKind> {
     Ok(match change {
         ProposedChange::Text => ProposalKind::Text,
-        ProposedChange::Parameters(pairs) => {
-            ProposalKind::Parameter(pairs.iter().map(|pair| parameter_change(pair)).collect::<Result<_>>()?)
-        }
-        ProposedChange::Payment { to, amount } => {
-            ProposalKind::Treasury(TreasuryPayment { to: parse(&to)?, amount: parse(&amount)?, stream: None })
-        }
+        ProposedChange::Parameters(pairs) => ProposalKind::Parameter(
+            pairs
+                .iter()
+                .map(|pair| parameter_change(pair))
+                .collect::<Result<_>>()?,
+        ),
+        ProposedChange::Payment { to, amount } => ProposalKind::Treasury(TreasuryPayment {
+            to: parse(&to)?,
+            amount: parse(&amount)?,
+            stream: None,
+        }),
     })
 }
 
 fn parameter_change(pair: &str) -> Result<ParameterChange> {
-    let invalid = || SignerError::Invalid(format!("`{pair}` is not NAME=VALUE with a whole number as the value"));
+    let invalid = || {
+        SignerError::Invalid(format!(
+            "`{pair}` is not NAME=VALUE with a whole number as the value"
+        ))
+    };
     let (name, value) = pair.split_once('=').ok_or_else(invalid)?;
-    Ok(ParameterChange { parameter: parse(name)?, value: value.parse().map_err(|_| invalid())? })
+    Ok(ParameterChange {
+        parameter: parse(name)?,
+        value: value.parse().map_err(|_| invalid())?,
+    })
 }
 
 fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T> {
-    text.parse().map_err(|error: T::Err| SignerError::Invalid(error.to_string()))
+    text.parse()
+        .map_err(|error: T::Err| SignerError::Invalid(error.to_string()))
 }

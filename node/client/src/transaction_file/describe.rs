@@ -11,7 +11,10 @@ use super::TransactionFile;
 impl TransactionFile {
     /// Returns lines that describe the operation, with untrusted text escaped.
     pub fn describe(&self) -> Vec<String> {
-        lines(&self.transaction().op).iter().map(|line| visible(line).into_owned()).collect()
+        lines(&self.transaction().op)
+            .iter()
+            .map(|line| visible(line).into_owned())
+            .collect()
     }
 }
 
@@ -19,40 +22,79 @@ impl TransactionFile {
 fn lines(op: &Operation) -> Vec<String> {
     let optional = |name: &str, text: &str| (!text.is_empty()).then(|| format!("  {name}: {text}"));
     let (summary, details): (String, Vec<String>) = match op {
-        Operation::Freeze(Freeze { scope, reason, until }) => {
-            (format!("Freeze {scope} until {until}: {reason}"), Vec::new())
-        }
+        Operation::Freeze(Freeze {
+            scope,
+            reason,
+            until,
+        }) => (
+            format!("Freeze {scope} until {until}: {reason}"),
+            Vec::new(),
+        ),
         Operation::Thaw(Thaw { scope, reason }) => (format!("Thaw {scope}: {reason}"), Vec::new()),
-        Operation::Transfer(Transfer { to, amount, memo }) => {
-            (format!("Pay {amount} to {to}"), Vec::from_iter(optional("memo", memo)))
-        }
+        Operation::Transfer(Transfer { to, amount, memo }) => (
+            format!("Pay {amount} to {to}"),
+            Vec::from_iter(optional("memo", memo)),
+        ),
         Operation::BatchTransfer(BatchTransfer { transfers }) => {
-            let total = Uftns(transfers.iter().fold(0, |sum: u64, item| sum.saturating_add(item.amount.0)));
-            let items = transfers.iter().map(|TransferItem { to, amount }| format!("  {amount} to {to}"));
-            (format!("Pay {total} in {} payments", transfers.len()), items.collect())
+            let total = Uftns(
+                transfers
+                    .iter()
+                    .fold(0, |sum: u64, item| sum.saturating_add(item.amount.0)),
+            );
+            let items = transfers
+                .iter()
+                .map(|TransferItem { to, amount }| format!("  {amount} to {to}"));
+            (
+                format!("Pay {total} in {} payments", transfers.len()),
+                items.collect(),
+            )
         }
         Operation::Bond(Bond { role, amount }) => (format!("Bond {amount} as {role}"), Vec::new()),
-        Operation::Unbond(Unbond { role, amount }) => (format!("Unbond {amount} as {role}"), Vec::new()),
-        Operation::Vote(Vote { proposal, choice, reason }) => {
-            (format!("Vote {choice} on proposal {proposal}"), Vec::from_iter(optional("reason", reason)))
+        Operation::Unbond(Unbond { role, amount }) => {
+            (format!("Unbond {amount} as {role}"), Vec::new())
         }
-        Operation::Propose(Propose { title, description, kind, not_before }) => {
-            let changes = kind.sentences(None).into_iter().map(|sentence| format!("  change: {sentence}"));
+        Operation::Vote(Vote {
+            proposal,
+            choice,
+            reason,
+        }) => (
+            format!("Vote {choice} on proposal {proposal}"),
+            Vec::from_iter(optional("reason", reason)),
+        ),
+        Operation::Propose(Propose {
+            title,
+            description,
+            kind,
+            not_before,
+        }) => {
+            let changes = kind
+                .sentences(None)
+                .into_iter()
+                .map(|sentence| format!("  change: {sentence}"));
             // The sentences round durations and shorten lists.
             let mut exact = Vec::new();
             fields("exact", &json!(kind), &mut exact);
             let start = not_before.map(|time| format!("  not before: {time}"));
-            let text = description.lines().filter_map(|line| optional("description", line));
-            (format!("Propose: {title}"), changes.chain(exact).chain(start).chain(text).collect())
+            let text = description
+                .lines()
+                .filter_map(|line| optional("description", line));
+            (
+                format!("Propose: {title}"),
+                changes.chain(exact).chain(start).chain(text).collect(),
+            )
         }
         other => {
             let mut details = Vec::new();
-            // An operation is serialised as an object with one entry, whose key is the operation's name.
+            // An operation is serialised as an object with one entry, whose key is the operation's
+            // name.
             for (_, value) in json!(other).as_object().into_iter().flatten() {
                 fields("", value, &mut details);
             }
             (
-                format!("Operation: {} (amounts in millionths of an FTNS, times in Unix milliseconds)", other.name()),
+                format!(
+                    "Operation: {} (amounts in millionths of an FTNS, times in Unix milliseconds)",
+                    other.name()
+                ),
                 details,
             )
         }
@@ -62,8 +104,13 @@ fn lines(op: &Operation) -> Vec<String> {
 
 /// Appends one `path: value` line for each leaf of `value`.
 fn fields(path: &str, value: &Value, lines: &mut Vec<String>) {
-    let mut descend =
-        |name: &str, value: &Value| fields(format!("{path}.{name}").trim_start_matches('.'), value, lines);
+    let mut descend = |name: &str, value: &Value| {
+        fields(
+            format!("{path}.{name}").trim_start_matches('.'),
+            value,
+            lines,
+        )
+    };
     match value {
         Value::Object(entries) => {
             for (name, value) in entries {

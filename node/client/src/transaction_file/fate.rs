@@ -16,7 +16,8 @@ const HISTORY_ROWS: usize = 200;
 pub enum Fate {
     /// It can be signed and submitted.
     Open,
-    /// It can be signed, but the account's transactions from nonce `next` must be submitted before it.
+    /// It can be signed, but the account's transactions from nonce `next` must be submitted before
+    /// it.
     Waiting {
         next: u64,
     },
@@ -36,7 +37,8 @@ pub enum Fate {
         operation: String,
         height: Height,
     },
-    /// Its nonce is used, and the node has no record of either this transaction or another one with that nonce.
+    /// Its nonce is used, and the node has no record of either this transaction or another one with
+    /// that nonce.
     NonceUsed,
     Expired(TimeMs),
 }
@@ -61,7 +63,11 @@ impl Fate {
     /// # Errors
     /// Returns [`FileError::Closed`] otherwise.
     pub fn check_is_signable(self) -> Result<(), FileError> {
-        if matches!(self, Self::Open | Self::Waiting { .. }) { Ok(()) } else { Err(FileError::Closed(self)) }
+        if matches!(self, Self::Open | Self::Waiting { .. }) {
+            Ok(())
+        } else {
+            Err(FileError::Closed(self))
+        }
     }
 }
 
@@ -71,26 +77,46 @@ impl fmt::Display for Fate {
         match self {
             Self::Open => write!(f, "the transaction has not been submitted yet"),
             Self::Waiting { next } => {
-                write!(f, "the transaction must wait for earlier ones; submit the file with nonce {next} first")
+                write!(
+                    f,
+                    "the transaction must wait for earlier ones; submit the file with nonce {next} \
+                     first"
+                )
             }
-            Self::Pending => write!(f, "the transaction was already submitted, and is waiting for a block"),
+            Self::Pending => write!(
+                f,
+                "the transaction was already submitted, and is waiting for a block"
+            ),
             Self::Executed { height, outcome } => {
-                write!(f, "the transaction was already executed in block {height}: {outcome}")
+                write!(
+                    f,
+                    "the transaction was already executed in block {height}: {outcome}"
+                )
             }
             Self::Rejected { height, reason } => {
-                write!(f, "the transaction was submitted, but rejected in block {height}: {reason}")
+                write!(
+                    f,
+                    "the transaction was submitted, but rejected in block {height}: {reason}"
+                )
             }
-            Self::Superseded { by, operation, height } => write!(
+            Self::Superseded {
+                by,
+                operation,
+                height,
+            } => write!(
                 f,
-                "the transaction was superseded and never took effect: {operation} {by} used its nonce in block \
-                 {height}; {AGAIN}"
+                "the transaction was superseded and never took effect: {operation} {by} used its \
+                 nonce in block {height}; {AGAIN}"
             ),
             Self::NonceUsed => write!(
                 f,
-                "the transaction's nonce is used, and it is in none of this node's blocks; it was superseded, unless \
-                 it is in a block that this node skipped when it synced"
+                "the transaction's nonce is used, and it is in none of this node's blocks; it was \
+                 superseded, unless it is in a block that this node skipped when it synced"
             ),
-            Self::Expired(time) => write!(f, "the transaction expired at {time} and never took effect; {AGAIN}"),
+            Self::Expired(time) => write!(
+                f,
+                "the transaction expired at {time} and never took effect; {AGAIN}"
+            ),
         }
     }
 }
@@ -106,17 +132,23 @@ impl TransactionFile {
         if tx.context() != context {
             return Err(FileError::OtherChain(tx.chain));
         }
-        // Read the nonce first. If this transaction has used it, the lookup below then finds the transaction.
+        // Read the nonce first. If this transaction has used it, the lookup below then finds the
+        // transaction.
         let account = client.account(&tx.account)?;
         let row = client.transaction(&tx.id())?;
         let outcome = row.outcome.unwrap_or_default();
         Ok(match (row.succeeded, row.height) {
             (Some(true), Some(height)) => Fate::Executed { height, outcome },
-            (Some(false), Some(height)) => Fate::Rejected { height, reason: outcome },
+            (Some(false), Some(height)) => Fate::Rejected {
+                height,
+                reason: outcome,
+            },
             _ if account.next_nonce > tx.nonce => self.fate_of_nonce(client)?,
             _ if row.status != "unknown" => Fate::Pending,
             _ if now > tx.valid_until => Fate::Expired(tx.valid_until),
-            _ if account.pending_nonce < tx.nonce => Fate::Waiting { next: account.pending_nonce },
+            _ if account.pending_nonce < tx.nonce => Fate::Waiting {
+                next: account.pending_nonce,
+            },
             _ => Fate::Open,
         })
     }
@@ -124,18 +156,33 @@ impl TransactionFile {
     /// Finds the transaction that used this one's nonce.
     fn fate_of_nonce(&self, client: &ApiClient) -> Result<Fate, FileError> {
         let tx = self.transaction();
-        let rows: Vec<HistoryRow> = client.get(&format!("/v1/accounts/{}/history?limit={HISTORY_ROWS}", tx.account))?;
-        let users = rows.into_iter().filter(|row| (row.account, row.nonce) == (tx.account, tx.nonce));
-        let first = users.filter_map(|row| Some((row.transaction.height?, row.transaction.id, row.operation))).min();
-        let Some((height, by, operation)) = first else { return Ok(Fate::NonceUsed) };
+        let rows: Vec<HistoryRow> = client.get(&format!(
+            "/v1/accounts/{}/history?limit={HISTORY_ROWS}",
+            tx.account
+        ))?;
+        let users = rows
+            .into_iter()
+            .filter(|row| (row.account, row.nonce) == (tx.account, tx.nonce));
+        let first = users
+            .filter_map(|row| Some((row.transaction.height?, row.transaction.id, row.operation)))
+            .min();
+        let Some((height, by, operation)) = first else {
+            return Ok(Fate::NonceUsed);
+        };
         let time = match client.block(height) {
             // A member of a private mesh keeps only the receipts of its old transactions.
-            Err(ClientError::Refused(problem)) if problem.status == 404 => client.receipt(&by)?.finality.header.time,
+            Err(ClientError::Refused(problem)) if problem.status == 404 => {
+                client.receipt(&by)?.finality.header.time
+            }
             block => block?.time,
         };
         if time > tx.valid_until {
             return Ok(Fate::Expired(tx.valid_until));
         }
-        Ok(Fate::Superseded { by, operation, height })
+        Ok(Fate::Superseded {
+            by,
+            operation,
+            height,
+        })
     }
 }

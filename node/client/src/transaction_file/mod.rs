@@ -1,14 +1,16 @@
-//! Transaction files, for offline signing, multisig accounts and commands that several operators sign.
+//! Transaction files, for offline signing, multisig accounts and commands that several operators
+//! sign.
 //!
-//! A file holds one transaction in its canonical encoding, with the signatures collected so far. It has no readable
-//! copy of the transaction, so what a signer sees is always decoded from the bytes that are signed. The CLI and the
-//! dashboard share these steps:
+//! A file holds one transaction in its canonical encoding, with the signatures collected so far. It
+//! has no readable copy of the transaction, so what a signer sees is always decoded from the bytes
+//! that are signed. The CLI and the dashboard share these steps:
 //!
 //! 1. [`TransactionFile::draft`] needs a node, but only public keys.
 //! 2. [`TransactionFile::describe`] and [`TransactionFile::sign`] need no node.
 //! 3. [`TransactionFile::fate`] asks a node whether the transaction can still be executed.
 //!
-//! A file takes one nonce of its account. [`OpenFiles`] warns when another file or transaction takes the same one.
+//! A file takes one nonce of its account. [`OpenFiles`] warns when another file or transaction
+//! takes the same one.
 
 mod describe;
 mod fate;
@@ -22,7 +24,9 @@ use mesh30k_ledger::keys::{PublicKey, verify};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::transaction::{MAX_SIGNATURES, MAX_TRANSACTION_BYTES, SignedTransaction, Transaction};
+use mesh30k_ledger::transaction::{
+    MAX_SIGNATURES, MAX_TRANSACTION_BYTES, SignedTransaction, Transaction,
+};
 use mesh30k_ledger::types::{AccountId, ChainId, SpanMs, TimeMs};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -42,7 +46,8 @@ const VALIDITY_MS: u64 = 12 * HOUR_MS;
 /// Maximum validity of a file. The mempool refuses transactions that expire later.
 pub const VALIDITY_MAX_MS: u64 = 24 * HOUR_MS;
 const COMMAND_VALIDITY_MS: u64 = HOUR_MS;
-/// Maximum validity of a freeze or thaw. A long-lived signed thaw could be saved and used to end a later freeze.
+/// Maximum validity of a freeze or thaw. A long-lived signed thaw could be saved and used to end a
+/// later freeze.
 const COMMAND_VALIDITY_MAX_MS: u64 = 12 * HOUR_MS;
 /// Tolerated difference between the clocks of a file's creator and its signers.
 const CLOCK_SKEW_MS: u64 = HOUR_MS;
@@ -58,15 +63,18 @@ pub enum FileError {
     Malformed(String),
     #[error("the transaction was changed after key {0} signed it; do not use this file")]
     Tampered(PublicKey),
-    #[error("the file is for another network (chain {0}) than the node; select a node of that network with --api")]
+    #[error(
+        "the file is for another network (chain {0}) than the node; select a node of that network \
+         with --api"
+    )]
     OtherChain(ChainId),
     #[error("this key does not control account {0}; select another with --key")]
     NotAccountKey(AccountId),
     #[error("this key is not an operator key; select yours with --key")]
     NotOperator,
     #[error(
-        "this command was not created here, but it bills your account; if you created it on another machine, sign it \
-         with `mesh30k wallet tx sign --pay-fee`"
+        "this command was not created here, but it bills your account; if you created it on \
+         another machine, sign it with `mesh30k wallet tx sign --pay-fee`"
     )]
     BillsSigner,
     /// The transaction can no longer be executed, or is already submitted.
@@ -86,7 +94,8 @@ pub struct DraftOptions {
     pub nonce: Option<u64>,
 }
 
-/// The keys that must sign. They are not signed themselves, and serve only to guide signers who have no node.
+/// The keys that must sign. They are not signed themselves, and serve only to guide signers who
+/// have no node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Signers {
@@ -119,15 +128,29 @@ pub struct TransactionFile {
 }
 
 impl Signers {
-    /// Reads the signers from the ledger. `initial` is the policy of an account that has not sent a transaction yet.
-    fn fetch(client: &ApiClient, tx: &Transaction, initial: &KeyPolicy) -> Result<Self, ClientError> {
-        let account = client.account_keys(&tx.account)?.policy.unwrap_or_else(|| initial.clone());
-        let operators = if tx.op.needs_operators() { Some(client.operators()?) } else { None };
+    /// Reads the signers from the ledger. `initial` is the policy of an account that has not sent a
+    /// transaction yet.
+    fn fetch(
+        client: &ApiClient,
+        tx: &Transaction,
+        initial: &KeyPolicy,
+    ) -> Result<Self, ClientError> {
+        let account = client
+            .account_keys(&tx.account)?
+            .policy
+            .unwrap_or_else(|| initial.clone());
+        let operators = if tx.op.needs_operators() {
+            Some(client.operators()?)
+        } else {
+            None
+        };
         Ok(Self { account, operators })
     }
 
     fn operator_keys(&self) -> &[PublicKey] {
-        self.operators.as_ref().map_or(&[], |operators| &operators.keys)
+        self.operators
+            .as_ref()
+            .map_or(&[], |operators| &operators.keys)
     }
 }
 
@@ -135,7 +158,8 @@ impl TransactionFile {
     /// Creates an unsigned transaction of `account`, whose keys the caller knows as `policy`.
     ///
     /// # Errors
-    /// Fails if a request fails, if the keys may not send the operation, or if `options` are out of range.
+    /// Fails if a request fails, if the keys may not send the operation, or if `options` are out of
+    /// range.
     pub fn draft(
         client: &ApiClient,
         account: AccountId,
@@ -147,7 +171,10 @@ impl TransactionFile {
         let row = client.account(&account)?;
         let nonce = options.nonce.unwrap_or(row.pending_nonce);
         if nonce < row.next_nonce {
-            return Err(FileError::Invalid(format!("nonce {nonce} is already used; the next is {}", row.next_nonce)));
+            return Err(FileError::Invalid(format!(
+                "nonce {nonce} is already used; the next is {}",
+                row.next_nonce
+            )));
         }
         let (default_ms, max_ms) = validity_ms(&op);
         let valid_ms = options.valid_ms.unwrap_or(default_ms);
@@ -155,7 +182,9 @@ impl TransactionFile {
             let name = op.name();
             let asked = SpanMs(valid_ms);
             let limit = SpanMs(max_ms);
-            return Err(FileError::Invalid(format!("a {name} can be valid for at most {limit}, not {asked}")));
+            return Err(FileError::Invalid(format!(
+                "a {name} can be valid for at most {limit}, not {asked}"
+            )));
         }
         let mut valid_until = now.plus_ms(valid_ms);
         if let Operation::Freeze(freeze) = &op {
@@ -163,15 +192,28 @@ impl TransactionFile {
         }
         let tx = Transaction::new(&context, account, nonce, valid_until, FEE_LIMIT_DEFAULT, op);
         let signers = Signers::fetch(client, &tx, policy)?;
-        if tx.op.needs_operators() && !policy.keys.iter().any(|key| signers.operator_keys().contains(key)) {
+        if tx.op.needs_operators()
+            && !policy
+                .keys
+                .iter()
+                .any(|key| signers.operator_keys().contains(key))
+        {
             return Err(FileError::NotOperator);
         }
         if !policy.keys.iter().any(|key| signers.account.contains(key)) {
             return Err(FileError::NotAccountKey(account));
         }
-        // The first transaction of a multisig account must reveal the policy from which its address is derived.
-        let revealed = Some(policy.clone()).filter(|policy| policy.keys.len() > 1 && row.next_nonce == 0);
-        Ok(Self { signed: SignedTransaction { policy: revealed, ..tx.sign(&[]) }, signers })
+        // The first transaction of a multisig account must reveal the policy from which its address
+        // is derived.
+        let revealed =
+            Some(policy.clone()).filter(|policy| policy.keys.len() > 1 && row.next_nonce == 0);
+        Ok(Self {
+            signed: SignedTransaction {
+                policy: revealed,
+                ..tx.sign(&[])
+            },
+            signers,
+        })
     }
 
     /// Parses a file and verifies its signatures.
@@ -180,25 +222,40 @@ impl TransactionFile {
     /// Returns [`FileError::Malformed`] or [`FileError::Tampered`].
     pub fn parse(text: &str) -> Result<Self, FileError> {
         let malformed = |reason: &dyn std::fmt::Display| FileError::Malformed(reason.to_string());
-        let AnyVersion { version } = serde_json::from_str(text).map_err(|error| malformed(&error))?;
+        let AnyVersion { version } =
+            serde_json::from_str(text).map_err(|error| malformed(&error))?;
         if version != VERSION {
-            return Err(malformed(&format_args!("format version {version}; this program supports version {VERSION}")));
+            return Err(malformed(&format_args!(
+                "format version {version}; this program supports version {VERSION}"
+            )));
         }
-        let Stored { hex, signers, .. } = serde_json::from_str(text).map_err(|error| malformed(&error))?;
+        let Stored { hex, signers, .. } =
+            serde_json::from_str(text).map_err(|error| malformed(&error))?;
         let bytes = hex::decode(hex).map_err(|error| malformed(&error))?;
         let signed = SignedTransaction::from_bytes(&bytes).map_err(|error| malformed(&error))?;
         let has_signers = signers.account.is_well_formed()
-            && signers.operators.as_ref().is_some_and(Operators::is_well_formed) == signed.tx.op.needs_operators();
-        let is_ordered = signed.signatures.is_sorted_by(|one, next| one.key < next.key);
+            && signers
+                .operators
+                .as_ref()
+                .is_some_and(Operators::is_well_formed)
+                == signed.tx.op.needs_operators();
+        let is_ordered = signed
+            .signatures
+            .is_sorted_by(|one, next| one.key < next.key);
         if !has_signers || !is_ordered || signed.signatures.len() > MAX_SIGNATURES {
             return Err(malformed(&"its list of signers is invalid"));
         }
-        // A sponsor's signature covers the same hash, so a signer could be made to pay for another account.
+        // A sponsor's signature covers the same hash, so a signer could be made to pay for another
+        // account.
         if signed.tx.sponsor.is_some() || !signed.sponsor_signatures.is_empty() {
             return Err(malformed(&"it names a sponsor"));
         }
         let hash = signed.tx.signing_hash();
-        match signed.signatures.iter().find(|keyed| !verify(&keyed.key, hash.as_bytes(), &keyed.signature)) {
+        match signed
+            .signatures
+            .iter()
+            .find(|keyed| !verify(&keyed.key, hash.as_bytes(), &keyed.signature))
+        {
             Some(keyed) => Err(FileError::Tampered(keyed.key)),
             None => Ok(Self { signed, signers }),
         }
@@ -208,7 +265,14 @@ impl TransactionFile {
     pub fn text(&self) -> String {
         let hex = hex::encode(self.signed.to_bytes());
         let signers = self.signers.clone();
-        format!("{:#}\n", json!(Stored { version: VERSION, hex, signers }))
+        format!(
+            "{:#}\n",
+            json!(Stored {
+                version: VERSION,
+                hex,
+                signers
+            })
+        )
     }
 
     pub const fn transaction(&self) -> &Transaction {
@@ -237,11 +301,15 @@ impl TransactionFile {
     /// Like [`Self::missing`], but counts `next` as if it had signed.
     pub fn missing_with(&self, next: Option<PublicKey>) -> usize {
         let missing = |threshold: u8, keys: &[PublicKey]| {
-            let signed = keys.iter().filter(|key| self.is_signed_by(key) || Some(**key) == next);
+            let signed = keys
+                .iter()
+                .filter(|key| self.is_signed_by(key) || Some(**key) == next);
             usize::from(threshold).saturating_sub(signed.count())
         };
         let Signers { account, operators } = &self.signers;
-        let of_operators = operators.as_ref().map_or(0, |operators| missing(operators.threshold, &operators.keys));
+        let of_operators = operators
+            .as_ref()
+            .map_or(0, |operators| missing(operators.threshold, &operators.keys));
         missing(account.threshold, &account.keys).max(of_operators)
     }
 
@@ -249,22 +317,39 @@ impl TransactionFile {
     pub fn progress(&self) -> String {
         let until = self.signed.tx.valid_until;
         match self.missing() {
-            0 => format!("Not in force yet: it has all signatures, and must be submitted before {until}."),
+            0 => format!(
+                "Not in force yet: it has all signatures, and must be submitted before {until}."
+            ),
             missing => format!("Not in force yet: {missing} more must sign before {until}."),
         }
     }
 
     /// Checks that it is useful and safe for `key` to sign at time `now`.
     ///
-    /// An operator key also controls its own account, so one operator could make another pay for a freeze or thaw. The
-    /// account's key therefore signs such a command only if `may_pay` is set.
+    /// An operator key also controls its own account, so one operator could make another pay for a
+    /// freeze or thaw. The account's key therefore signs such a command only if `may_pay` is set.
     ///
     /// # Errors
     /// Fails if the key is not needed, or if the transaction is expired, invalid or unsafe to sign.
-    pub fn check_signer(&self, key: &PublicKey, may_pay: bool, now: TimeMs) -> Result<(), FileError> {
-        let Transaction { account, valid_until, fee_limit, op, .. } = &self.signed.tx;
+    pub fn check_signer(
+        &self,
+        key: &PublicKey,
+        may_pay: bool,
+        now: TimeMs,
+    ) -> Result<(), FileError> {
+        let Transaction {
+            account,
+            valid_until,
+            fee_limit,
+            op,
+            ..
+        } = &self.signed.tx;
         if !self.accepts(key) {
-            return Err(if op.needs_operators() { FileError::NotOperator } else { FileError::NotAccountKey(*account) });
+            return Err(if op.needs_operators() {
+                FileError::NotOperator
+            } else {
+                FileError::NotAccountKey(*account)
+            });
         }
         if now > *valid_until {
             return Err(FileError::Closed(Fate::Expired(*valid_until)));
@@ -272,17 +357,24 @@ impl TransactionFile {
         let invalid = |reason: String| Err(FileError::Invalid(reason));
         let latest = now.plus_ms(validity_ms(op).1 + CLOCK_SKEW_MS);
         if *valid_until > latest {
-            return invalid(format!("the transaction is valid until {valid_until}, but the limit is {latest}"));
+            return invalid(format!(
+                "the transaction is valid until {valid_until}, but the limit is {latest}"
+            ));
         }
         if *fee_limit > FEE_LIMIT_DEFAULT {
-            return invalid(format!("the fee limit is {fee_limit}, above the maximum of {FEE_LIMIT_DEFAULT}"));
+            return invalid(format!(
+                "the fee limit is {fee_limit}, above the maximum of {FEE_LIMIT_DEFAULT}"
+            ));
         }
         if !op.needs_operators() {
             return Ok(());
         }
-        let Some(operators) = &self.signers.operators else { return Ok(()) };
+        let Some(operators) = &self.signers.operators else {
+            return Ok(());
+        };
         // The list of signers is untrusted, so also derive the key's own account.
-        let pays = self.signers.account.contains(key) || KeyPolicy::single(*key).account() == *account;
+        let pays =
+            self.signers.account.contains(key) || KeyPolicy::single(*key).account() == *account;
         if pays && !may_pay && !self.is_signed_by(key) {
             return Err(FileError::BillsSigner);
         }
@@ -298,16 +390,25 @@ impl TransactionFile {
     /// Fails if the key is in ssh-agent, and the agent does not sign.
     pub fn sign(&mut self, key: &SigningKey) -> Result<(), FileError> {
         let keyed = key.sign(&self.signed.tx.signing_hash())?;
-        self.signed.signatures.retain(|other| other.key != keyed.key);
+        self.signed
+            .signatures
+            .retain(|other| other.key != keyed.key);
         self.signed.signatures.push(keyed);
         self.signed.signatures.sort_by_key(|keyed| keyed.key);
         Ok(())
     }
 
-    /// Replaces the list of signers with the ledger's, and drops the signatures of keys that no longer count.
+    /// Replaces the list of signers with the ledger's, and drops the signatures of keys that no
+    /// longer count.
     pub fn refresh_signers(&mut self, client: &ApiClient) -> Result<(), ClientError> {
         self.signers = Signers::fetch(client, &self.signed.tx, &self.signers.account)?;
-        self.signed.signatures = self.signed.signatures.iter().copied().filter(|one| self.accepts(&one.key)).collect();
+        self.signed.signatures = self
+            .signed
+            .signatures
+            .iter()
+            .copied()
+            .filter(|one| self.accepts(&one.key))
+            .collect();
         Ok(())
     }
 
@@ -316,24 +417,42 @@ impl TransactionFile {
     /// # Errors
     /// Fails if the request fails. A rejection is not an error.
     pub fn simulate(&self, client: &ApiClient) -> Result<DryRunRow, ClientError> {
-        let signers = [self.signers.account.keys.as_slice(), self.signers.operator_keys()].concat();
-        let body =
-            DryRunBody { hex: hex::encode(encode(&self.signed.tx)), signers, policy: self.signed.policy.clone() };
+        let signers = [
+            self.signers.account.keys.as_slice(),
+            self.signers.operator_keys(),
+        ]
+        .concat();
+        let body = DryRunBody {
+            hex: hex::encode(encode(&self.signed.tx)),
+            signers,
+            policy: self.signed.policy.clone(),
+        };
         client.post("/v1/transactions/simulate", &body)
     }
 }
 
 /// Returns the default and the maximum validity period of a file with this operation.
 const fn validity_ms(op: &Operation) -> (u64, u64) {
-    if op.needs_operators() { (COMMAND_VALIDITY_MS, COMMAND_VALIDITY_MAX_MS) } else { (VALIDITY_MS, VALIDITY_MAX_MS) }
+    if op.needs_operators() {
+        (COMMAND_VALIDITY_MS, COMMAND_VALIDITY_MAX_MS)
+    } else {
+        (VALIDITY_MS, VALIDITY_MAX_MS)
+    }
 }
 
 impl ApiClient {
     /// Returns the identity of the node's chain, and an estimate of the ledger's current time.
     fn chain(&self) -> Result<(ChainContext, TimeMs), ClientError> {
         let status = self.status()?;
-        let chain = ChainId::new(&status.chain).map_err(|error| self.unexpected("/v1/status", &error.to_string()))?;
-        Ok((ChainContext { chain, genesis: status.genesis }, status.mesh_time()))
+        let chain = ChainId::new(&status.chain)
+            .map_err(|error| self.unexpected("/v1/status", &error.to_string()))?;
+        Ok((
+            ChainContext {
+                chain,
+                genesis: status.genesis,
+            },
+            status.mesh_time(),
+        ))
     }
 }
 

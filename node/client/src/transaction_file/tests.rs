@@ -15,10 +15,26 @@ fn publics(seeds: &[u8]) -> Vec<PublicKey> {
 
 /// Returns a file that is valid for an hour. Keys 1 to 3 are the operators, of whom two must sign.
 fn file(account: KeyPolicy, op: Operation) -> TransactionFile {
-    let context = ChainContext { chain: ChainId::new("files").unwrap(), genesis: Hash::ZERO };
-    let operators = op.needs_operators().then(|| Operators { threshold: 2, keys: publics(&[1, 2, 3]) });
-    let tx = Transaction::new(&context, account.account(), 0, now().plus_ms(HOUR_MS), FEE_LIMIT_DEFAULT, op);
-    TransactionFile { signed: tx.sign(&[]), signers: Signers { account, operators } }
+    let context = ChainContext {
+        chain: ChainId::new("files").unwrap(),
+        genesis: Hash::ZERO,
+    };
+    let operators = op.needs_operators().then(|| Operators {
+        threshold: 2,
+        keys: publics(&[1, 2, 3]),
+    });
+    let tx = Transaction::new(
+        &context,
+        account.account(),
+        0,
+        now().plus_ms(HOUR_MS),
+        FEE_LIMIT_DEFAULT,
+        op,
+    );
+    TransactionFile {
+        signed: tx.sign(&[]),
+        signers: Signers { account, operators },
+    }
 }
 
 fn now() -> TimeMs {
@@ -26,18 +42,28 @@ fn now() -> TimeMs {
 }
 
 fn thaw(payer: u8, reason: &str) -> TransactionFile {
-    let op = Operation::Thaw(Thaw { scope: Scope::Global, reason: reason.to_owned() });
+    let op = Operation::Thaw(Thaw {
+        scope: Scope::Global,
+        reason: reason.to_owned(),
+    });
     file(KeyPolicy::single(key(payer).public()), op)
 }
 
 fn payment(memo: &str) -> TransactionFile {
-    let op = Operation::Transfer(Transfer { to: AccountId([9; 20]), amount: Uftns::ftns(5), memo: memo.to_owned() });
+    let op = Operation::Transfer(Transfer {
+        to: AccountId([9; 20]),
+        amount: Uftns::ftns(5),
+        memo: memo.to_owned(),
+    });
     file(KeyPolicy::new(2, publics(&[1, 2, 3])), op)
 }
 
 #[test]
 fn each_key_counts_once_and_the_payer_must_sign() {
-    for (mut file, steps) in [(payment(""), [(3, 1), (3, 1), (1, 0)]), (thaw(1, "over"), [(2, 1), (3, 1), (1, 0)])] {
+    for (mut file, steps) in [
+        (payment(""), [(3, 1), (3, 1), (1, 0)]),
+        (thaw(1, "over"), [(2, 1), (3, 1), (1, 0)]),
+    ] {
         for (seed, missing) in steps {
             assert_eq!(file.missing_with(Some(key(seed).public())), missing);
             file.sign(&key(seed)).unwrap();
@@ -56,7 +82,11 @@ fn no_changed_byte_of_a_signed_transaction_is_accepted() {
     for index in 0..bytes.len() {
         let mut changed = bytes.clone();
         changed[index] ^= 1;
-        assert!(TransactionFile::parse(&text.replace(&hex::encode(&bytes), &hex::encode(changed))).is_err(), "{index}");
+        assert!(
+            TransactionFile::parse(&text.replace(&hex::encode(&bytes), &hex::encode(changed)))
+                .is_err(),
+            "{index}"
+        );
     }
 }
 
@@ -66,31 +96,53 @@ fn refuses_command_billed_to_cosigner() {
     let ben = key(2).public();
     assert!(file.check_signer(&key(1).public(), false, now()).is_ok());
     assert!(file.check_signer(&ben, true, now()).is_ok());
-    assert!(matches!(file.check_signer(&ben, false, now()), Err(FileError::BillsSigner)));
+    assert!(matches!(
+        file.check_signer(&ben, false, now()),
+        Err(FileError::BillsSigner)
+    ));
     file.signers.account = KeyPolicy::single(key(1).public());
-    assert!(matches!(file.check_signer(&ben, false, now()), Err(FileError::BillsSigner)), "the list of signers lies");
+    assert!(
+        matches!(
+            file.check_signer(&ben, false, now()),
+            Err(FileError::BillsSigner)
+        ),
+        "the list of signers lies"
+    );
 }
 
 #[test]
 fn refuses_unneeded_keys_and_unsafe_terms() {
     let refusal = |mut file: TransactionFile, seed: u8, change: fn(&mut Transaction)| {
         change(&mut file.signed.tx);
-        file.check_signer(&key(seed).public(), false, now()).unwrap_err().to_string()
+        file.check_signer(&key(seed).public(), false, now())
+            .unwrap_err()
+            .to_string()
     };
     assert!(refusal(thaw(1, "over"), 4, |_| {}).contains("not an operator key"));
     assert!(refusal(payment(""), 4, |_| {}).contains("does not control account"));
     assert!(refusal(thaw(1, ""), 2, |_| {}).contains("the reason is 0 bytes"));
-    assert!(refusal(thaw(1, "over"), 2, |tx| tx.valid_until.0 += 13 * HOUR_MS).contains("but the limit is"));
+    assert!(
+        refusal(thaw(1, "over"), 2, |tx| tx.valid_until.0 += 13 * HOUR_MS)
+            .contains("but the limit is")
+    );
     assert!(refusal(payment(""), 2, |tx| tx.valid_until.0 -= 2 * HOUR_MS).contains("expired at"));
     assert!(refusal(payment(""), 2, |tx| tx.fee_limit.0 += 1).contains("fee limit"));
 }
 
 #[test]
 fn description_escapes_text_and_shows_every_field() {
-    assert_eq!(payment("a\nPay 1\u{1b}[2K").describe()[1..], ["  memo: a\\u000aPay 1\\u001b[2K"]);
+    assert_eq!(
+        payment("a\nPay 1\u{1b}[2K").describe()[1..],
+        ["  memo: a\\u000aPay 1\\u001b[2K"]
+    );
     let new = KeyPolicy::single(key(7).public());
-    let shown = file(new.clone(), Operation::RotateKey(RotateKey::Account(new))).describe().join("\n");
-    assert!(shown.contains("account.threshold: 1") && shown.contains(&key(7).public().to_string()), "{shown}");
+    let shown = file(new.clone(), Operation::RotateKey(RotateKey::Account(new)))
+        .describe()
+        .join("\n");
+    assert!(
+        shown.contains("account.threshold: 1") && shown.contains(&key(7).public().to_string()),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -99,14 +151,29 @@ fn g4_second_file_with_the_same_nonce_gets_a_warning() {
     let files = OpenFiles::beside(home.path());
     let first = thaw(1, "first").signed.tx;
     let mut second = thaw(1, "second").signed.tx;
-    assert!(files.remember(&first, "a.json").is_empty() && files.remember(&first, "a.json").is_empty());
-    assert!(files.remember(&thaw(2, "other account").signed.tx, "c.json").is_empty());
+    assert!(
+        files.remember(&first, "a.json").is_empty() && files.remember(&first, "a.json").is_empty()
+    );
+    assert!(
+        files
+            .remember(&thaw(2, "other account").signed.tx, "c.json")
+            .is_empty()
+    );
     let warnings = files.conflicts(&second);
-    assert!(matches!(&warnings[..], [one] if one.contains("the thaw in a.json") && one.contains("--nonce 1")));
+    assert!(
+        matches!(&warnings[..], [one] if one.contains("the thaw in a.json") && one.contains("--nonce 1"))
+    );
     second.nonce = 1;
     assert!(files.conflicts(&second).is_empty());
 
-    let expired = Transaction { nonce: 1, valid_until: TimeMs(1), ..first };
-    assert!(files.remember(&expired, "old.json").is_empty() && files.remember(&second, "b.json").is_empty());
+    let expired = Transaction {
+        nonce: 1,
+        valid_until: TimeMs(1),
+        ..first
+    };
+    assert!(
+        files.remember(&expired, "old.json").is_empty()
+            && files.remember(&second, "b.json").is_empty()
+    );
     assert!(!files.contains(&expired) && files.contains(&second));
 }

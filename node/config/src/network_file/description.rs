@@ -17,8 +17,8 @@ use super::error::NetworkFileError;
 pub(super) const ADDRESSES_MAX: usize = 64;
 /// Clock skew tolerated when checking whether the network has started.
 const CLOCK_SKEW_MS: u64 = 60_000;
-/// Time for which a block proves who the operators are: 90 days. A new node cannot know of a later replacement, so this
-/// limits how long replaced operators can sign a file that it accepts.
+/// Time for which a block proves who the operators are: 90 days. A new node cannot know of a later
+/// replacement, so this limits how long replaced operators can sign a file that it accepts.
 const OPERATORS_TRUSTED_MS: u64 = 90 * 24 * 3_600_000;
 
 /// The signed part of a network file.
@@ -28,7 +28,8 @@ pub struct NetworkDescription {
     pub edition: u64,
     /// The chain's genesis.
     pub genesis: Genesis,
-    /// Proof of the operators after a recent block. They sign this file. Without a proof, the genesis operators do.
+    /// Proof of the operators after a recent block. They sign this file. Without a proof, the
+    /// genesis operators do.
     pub operators_proof: Option<Box<StateReceipt>>,
     /// Maps each founder's genesis account key to the founder's name.
     pub founders: BTreeMap<PublicKey, String>,
@@ -45,8 +46,8 @@ pub struct NetworkDescription {
     pub successor: Option<String>,
     /// Maps the names of related web pages to their URLs.
     pub pages: BTreeMap<String, String>,
-    /// Expiry time of this edition. Nodes cannot join with an expired file. `None` for local networks.
-    /// [`Self::latest_expiry`] applies in any case.
+    /// Expiry time of this edition. Nodes cannot join with an expired file. `None` for local
+    /// networks. [`Self::latest_expiry`] applies in any case.
     pub expires: Option<TimeMs>,
 }
 
@@ -78,13 +79,17 @@ impl NetworkDescription {
         }
     }
 
-    /// Returns the time at which this edition expires at the latest: 90 days after the block that proves its signers, or
-    /// after the genesis. `None` for a private mesh, whose file has no signers.
+    /// Returns the time at which this edition expires at the latest: 90 days after the block that
+    /// proves its signers, or after the genesis. `None` for a private mesh, whose file has no
+    /// signers.
     pub fn latest_expiry(&self) -> Option<TimeMs> {
         if self.genesis.kind().is_membership_closed() {
             return None;
         }
-        let proven_at = self.operators_proof.as_ref().map_or(self.genesis.time, |proof| proof.finality.header.time);
+        let proven_at = self
+            .operators_proof
+            .as_ref()
+            .map_or(self.genesis.time, |proof| proof.finality.header.time);
         Some(proven_at.plus_ms(OPERATORS_TRUSTED_MS))
     }
 
@@ -95,7 +100,9 @@ impl NetworkDescription {
 
     /// Returns the block after which the signers were the operators.
     pub(super) fn operators_height(&self) -> Height {
-        self.operators_proof.as_ref().map_or(Height(0), |proof| proof.finality.header.height)
+        self.operators_proof
+            .as_ref()
+            .map_or(Height(0), |proof| proof.finality.header.height)
     }
 
     pub(super) fn addresses(&self) -> impl Iterator<Item = &String> {
@@ -103,20 +110,30 @@ impl NetworkDescription {
     }
 
     pub(super) fn is_open(&self, now: TimeMs) -> Result<(), NetworkFileError> {
-        // Check the network's end date before the file's expiry. An ended network's file eventually expires too, but
-        // only the `Ended` error names the successor.
+        // Check the network's end date before the file's expiry. An ended network's file eventually
+        // expires too, but only the `Ended` error names the successor.
         if let Some(at) = self.ends.filter(|at| now >= *at) {
-            return Err(NetworkFileError::Ended { at, successor: self.successor.clone() });
+            return Err(NetworkFileError::Ended {
+                at,
+                successor: self.successor.clone(),
+            });
         }
         if let Some(at) = self.expiry().filter(|at| now >= *at) {
             return Err(NetworkFileError::Expired { at, now });
         }
-        // A private mesh starts when it is founded, even if the founder's clock or this one is wrong.
+        // A private mesh starts when it is founded, even if the founder's clock or this one is
+        // wrong.
         if now.plus_ms(CLOCK_SKEW_MS) < self.starts && !self.genesis.kind().is_membership_closed() {
-            return Err(NetworkFileError::NotStarted { at: self.starts, now });
+            return Err(NetworkFileError::NotStarted {
+                at: self.starts,
+                now,
+            });
         }
         if self.protocol > NEWEST_VERSION {
-            return Err(NetworkFileError::Protocol { needed: self.protocol, spoken: NEWEST_VERSION });
+            return Err(NetworkFileError::Protocol {
+                needed: self.protocol,
+                spoken: NEWEST_VERSION,
+            });
         }
         Ok(())
     }

@@ -15,22 +15,37 @@ const RENEWAL_MS: u64 = PERIOD_MS;
 
 /// Returns a trusted checkpoint for the block that a verified proof certifies.
 pub fn checkpoint_of(proof: &FinalityProof, genesis: &Genesis) -> Checkpoint {
-    let FinalityProof { header, validator_set_changes, .. } = proof;
+    let FinalityProof {
+        header,
+        validator_set_changes,
+        ..
+    } = proof;
     let changes = up_to(validator_set_changes, header.epoch, header.round);
-    let validators = changes.last().map_or(&genesis.validators, ValidatorSetChange::validators).hash();
-    Checkpoint { height: header.height, block: header.id(), epoch: header.epoch, validators }
+    let validators = changes
+        .last()
+        .map_or(&genesis.validators, ValidatorSetChange::validators)
+        .hash();
+    Checkpoint {
+        height: header.height,
+        block: header.id(),
+        epoch: header.epoch,
+        validators,
+    }
 }
 
 impl NetworkDescription {
-    /// Returns whether this edition should be replaced, given the time of the latest block. An edition from the future
-    /// was signed under a wrong clock.
+    /// Returns whether this edition should be replaced, given the time of the latest block. An
+    /// edition from the future was signed under a wrong clock.
     pub fn is_due_for_renewal(&self, block_time: TimeMs) -> bool {
-        let Some(proof) = &self.operators_proof else { return true };
+        let Some(proof) = &self.operators_proof else {
+            return true;
+        };
         let proven_at = proof.finality.header.time;
         block_time < proven_at || block_time.since_ms(proven_at) >= RENEWAL_MS
     }
 
-    /// Returns the signed edition that follows this one, or `None` unless `key` alone may sign for the proven operators.
+    /// Returns the signed edition that follows this one, or `None` unless `key` alone may sign for
+    /// the proven operators.
     ///
     /// # Errors
     /// As for [`NetworkFile::new`].
@@ -53,12 +68,16 @@ impl NetworkDescription {
         next.sign_alone(key)
     }
 
-    /// Returns this description as the next edition, or `None` unless `key` alone may sign for the proven operators.
+    /// Returns this description as the next edition, or `None` unless `key` alone may sign for the
+    /// proven operators.
     ///
     /// # Errors
     /// As for [`NetworkFile::new`].
     pub fn sign_alone(self, key: &SecretKey) -> Result<Option<NetworkFile>, NetworkFileError> {
-        let mut next = NetworkFile::new(Self { edition: self.edition.saturating_add(1), ..self })?;
+        let mut next = NetworkFile::new(Self {
+            edition: self.edition.saturating_add(1),
+            ..self
+        })?;
         if !next.is_run_by_one_party() || !next.operators().keys.contains(&key.public()) {
             return Ok(None);
         }

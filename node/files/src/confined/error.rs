@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 use std::io;
 
-/// Why an access was refused or has failed. A variant holds the name at fault; the caller adds the whole path.
+/// Why an access was refused or has failed. A variant holds the name at fault; the caller adds the
+/// whole path.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfinedError {
     #[error("the path must be relative and not empty, without `.` or `..`")]

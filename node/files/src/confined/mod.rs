@@ -1,13 +1,15 @@
 //! Path confinement: file access by untrusted paths that cannot leave one directory.
 //!
-//! The paths come from plans, clients, peers and their programs. `cap-std` keeps every access below an open directory.
-//! [`ConfinedDir`] adds stricter rules:
+//! The paths come from plans, clients, peers and their programs. `cap-std` keeps every access below
+//! an open directory. [`ConfinedDir`] adds stricter rules:
 //!
-//! - It follows no symbolic link, because even a link that stays inside could lead to a hidden file. It opens each name
-//!   relative to its open parent, so a link that appears after a check cannot redirect the access.
-//! - It opens only regular files and directories. A named pipe would block, and opening a device can have an effect.
-//! - It never writes to an existing file, so a write cannot change an outside file through a hard link. A hard link can
-//!   be read, because nothing tells it from the file's first name.
+//! - It follows no symbolic link, because even a link that stays inside could lead to a hidden
+//!   file. It opens each name relative to its open parent, so a link that appears after a check
+//!   cannot redirect the access.
+//! - It opens only regular files and directories. A named pipe would block, and opening a device
+//!   can have an effect.
+//! - It never writes to an existing file, so a write cannot change an outside file through a hard
+//!   link. A hard link can be read, because nothing tells it from the file's first name.
 //!
 //! All methods block.
 
@@ -23,7 +25,10 @@ use std::path::{Component, Path, PathBuf};
 
 use cap_fs_ext::{DirExt as _, FollowSymlinks, OpenOptionsFollowExt as _, OpenOptionsSyncExt as _};
 use cap_std::ambient_authority;
-use cap_std::fs::{Dir, DirBuilder, DirBuilderExt as _, Metadata, MetadataExt as _, OpenOptions, OpenOptionsExt as _};
+use cap_std::fs::{
+    Dir, DirBuilder, DirBuilderExt as _, Metadata, MetadataExt as _, OpenOptions,
+    OpenOptionsExt as _,
+};
 use rustix::fs::{Access, AtFlags, Mode, RawMode, accessat, chmodat};
 
 pub use self::error::ConfinedError;
@@ -69,7 +74,10 @@ struct FileId {
 
 impl FileId {
     fn of(metadata: &Metadata) -> Self {
-        Self { device: metadata.dev(), inode: metadata.ino() }
+        Self {
+            device: metadata.dev(),
+            inode: metadata.ino(),
+        }
     }
 
     fn at(path: &Path) -> io::Result<Self> {
@@ -89,7 +97,10 @@ impl ConfinedDir {
     /// [`ConfinedError::Redirected`] if it no longer is, or as for [`Self::open`].
     pub fn open_canonical(path: &Path, rules: Rules) -> Result<Self> {
         let mut current = Dir::open_ambient_dir("/", ambient_authority())?;
-        for name in path.strip_prefix("/").map_err(|_| ConfinedError::Redirected)? {
+        for name in path
+            .strip_prefix("/")
+            .map_err(|_| ConfinedError::Redirected)?
+        {
             if current.symlink_metadata(name)?.is_symlink() {
                 return Err(ConfinedError::Redirected);
             }
@@ -103,13 +114,19 @@ impl ConfinedDir {
     /// # Errors
     /// The directory does not exist.
     pub fn excluding(self, path: &Path) -> Result<Self> {
-        Ok(Self { excluded: Some(FileId::at(path)?), ..self })
+        Ok(Self {
+            excluded: Some(FileId::at(path)?),
+            ..self
+        })
     }
 
     /// Closes the directories that it creates to other users.
     #[must_use]
     pub fn with_private_directories(self) -> Self {
-        Self { directory_mode: 0o700, ..self }
+        Self {
+            directory_mode: 0o700,
+            ..self
+        }
     }
 
     /// Opens a file or a directory for reading.
@@ -121,8 +138,9 @@ impl ConfinedDir {
         parent.child(name)
     }
 
-    /// Like [`Self::entry`], but first restores the owner's permission to read the last name of `path`. No untrusted
-    /// process may still be able to change the directory, because `chmod` would follow a new link.
+    /// Like [`Self::entry`], but first restores the owner's permission to read the last name of
+    /// `path`. No untrusted process may still be able to change the directory, because `chmod`
+    /// would follow a new link.
     ///
     /// # Errors
     /// The permissions cannot be changed, or as for [`Self::entry`].
@@ -130,7 +148,11 @@ impl ConfinedDir {
         let (parent, name) = self.parent(path, Self::subdirectory)?;
         let metadata = parent.inspect(name)?;
         let mode = Mode::from_raw_mode(metadata.mode() as RawMode);
-        let needed = if metadata.is_dir() { Mode::RWXU } else { Mode::RUSR };
+        let needed = if metadata.is_dir() {
+            Mode::RWXU
+        } else {
+            Mode::RUSR
+        };
         if !mode.contains(needed) {
             chmodat(&parent.dir, name, mode | needed, AtFlags::empty()).map_err(io::Error::from)?;
         }
@@ -153,7 +175,9 @@ impl ConfinedDir {
     /// # Errors
     /// [`ConfinedError::NotDirectory`], or as for [`Self::entry`].
     pub fn directory(&self, path: &Path) -> Result<Self> {
-        self.split(path)?.into_iter().try_fold(self.try_clone()?, |parent, name| parent.subdirectory(name))
+        self.split(path)?
+            .into_iter()
+            .try_fold(self.try_clone()?, |parent, name| parent.subdirectory(name))
     }
 
     /// Returns the metadata of this directory.
@@ -164,11 +188,12 @@ impl ConfinedDir {
     /// Iterates over the names in this directory, in no particular order.
     pub fn names(&self) -> Result<impl Iterator<Item = Result<OsString>>> {
         let names = self.dir.entries()?.map(|entry| Ok(entry?.file_name()));
-        Ok(names.filter(|name: &Result<OsString>| !name.as_ref().is_ok_and(|name| self.hides(name))))
+        Ok(names
+            .filter(|name: &Result<OsString>| !name.as_ref().is_ok_and(|name| self.hides(name))))
     }
 
-    /// Checks that files can be created in the directory `path`, or in its nearest ancestor that exists. The empty path
-    /// means this directory. Changes nothing.
+    /// Checks that files can be created in the directory `path`, or in its nearest ancestor that
+    /// exists. The empty path means this directory. Changes nothing.
     ///
     /// # Errors
     /// The path breaks a rule, or the directory is not writable.
@@ -180,15 +205,21 @@ impl ConfinedDir {
                 inner => nearest = inner?,
             }
         }
-        accessat(&nearest.dir, ".", Access::WRITE_OK, AtFlags::empty()).map_err(|errno| io::Error::from(errno).into())
+        accessat(&nearest.dir, ".", Access::WRITE_OK, AtFlags::empty())
+            .map_err(|errno| io::Error::from(errno).into())
     }
 
-    /// Writes a file atomically with `fill`, and creates its directories. A replaced file keeps its permissions, except
-    /// for the setuid, setgid and sticky bits.
+    /// Writes a file atomically with `fill`, and creates its directories. A replaced file keeps its
+    /// permissions, except for the setuid, setgid and sticky bits.
     ///
     /// # Errors
-    /// The path breaks a rule or is a directory, or the file cannot be written. No partial file remains.
-    pub fn replace(&self, path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
+    /// The path breaks a rule or is a directory, or the file cannot be written. No partial file
+    /// remains.
+    pub fn replace(
+        &self,
+        path: &Path,
+        fill: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> Result<()> {
         self.replace_if(path, |file| fill(file).map(|()| true))
     }
 
@@ -196,7 +227,11 @@ impl ConfinedDir {
     ///
     /// # Errors
     /// As for [`Self::replace`].
-    pub fn replace_if(&self, path: &Path, fill: impl FnOnce(&mut File) -> io::Result<bool>) -> Result<()> {
+    pub fn replace_if(
+        &self,
+        path: &Path,
+        fill: impl FnOnce(&mut File) -> io::Result<bool>,
+    ) -> Result<()> {
         let (parent, name) = self.parent(path, Self::ensure_subdirectory)?;
         let permissions = match parent.inspect(name) {
             Ok(old) if old.is_dir() => return Err(ConfinedError::NotFile(name.into())),
@@ -217,7 +252,10 @@ impl ConfinedDir {
         if !is_wanted {
             return Ok(parent.dir.remove_file(&temporary)?);
         }
-        parent.dir.rename(&temporary, &parent.dir, name).inspect_err(|_| parent.discard(&temporary))?;
+        parent
+            .dir
+            .rename(&temporary, &parent.dir, name)
+            .inspect_err(|_| parent.discard(&temporary))?;
         parent.sync()
     }
 
@@ -254,7 +292,8 @@ impl ConfinedDir {
         parent.sync()
     }
 
-    /// Creates an empty file and its directories. The umask applies to `mode`. The caller syncs what it writes.
+    /// Creates an empty file and its directories. The umask applies to `mode`. The caller syncs
+    /// what it writes.
     ///
     /// # Errors
     /// As for [`Self::create`].
@@ -294,7 +333,8 @@ impl ConfinedDir {
     }
 
     fn of_root(root: &Dir, rules: Rules) -> Result<Self> {
-        // `root` may have been opened with `O_PATH`, which checks no permission and cannot be synced.
+        // `root` may have been opened with `O_PATH`, which checks no permission and cannot be
+        // synced.
         Ok(Self {
             dir: Dir::from_std_file(root.open(".")?.into_std()),
             rules,
@@ -317,11 +357,18 @@ impl ConfinedDir {
         !self.rules.allows_hidden && is_hidden(name)
     }
 
-    /// Descends with `step` to the directory that contains `path`. Also returns the last name of `path`.
-    fn parent<'a>(&self, path: &'a Path, step: fn(&Self, &OsStr) -> Result<Self>) -> Result<(Self, &'a OsStr)> {
+    /// Descends with `step` to the directory that contains `path`. Also returns the last name of
+    /// `path`.
+    fn parent<'a>(
+        &self,
+        path: &'a Path,
+        step: fn(&Self, &OsStr) -> Result<Self>,
+    ) -> Result<(Self, &'a OsStr)> {
         let mut names = self.split(path)?;
         let last = names.pop().ok_or(ConfinedError::NotBelow)?;
-        let parent = names.into_iter().try_fold(self.try_clone()?, |parent, name| step(&parent, name))?;
+        let parent = names
+            .into_iter()
+            .try_fold(self.try_clone()?, |parent, name| step(&parent, name))?;
         Ok((parent, last))
     }
 
@@ -333,7 +380,10 @@ impl ConfinedDir {
     }
 
     fn ensure_subdirectory(&self, name: &OsStr) -> Result<Self> {
-        match self.dir.create_dir_with(name, DirBuilder::new().mode(self.directory_mode)) {
+        match self
+            .dir
+            .create_dir_with(name, DirBuilder::new().mode(self.directory_mode))
+        {
             Ok(()) => self.sync()?,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error.into()),
@@ -343,10 +393,20 @@ impl ConfinedDir {
 
     fn child(&self, name: &OsStr) -> Result<Entry> {
         self.inspect(name)?;
-        // The name may have become a link or a pipe since then. So do not follow or block, and check again.
-        let file = self.dir.open_with(name, OpenOptions::new().read(true).follow(FollowSymlinks::No).nonblock(true))?;
+        // The name may have become a link or a pipe since then. So do not follow or block, and
+        // check again.
+        let file = self.dir.open_with(
+            name,
+            OpenOptions::new()
+                .read(true)
+                .follow(FollowSymlinks::No)
+                .nonblock(true),
+        )?;
         if self.admit(name, file.metadata()?)?.is_dir() {
-            Ok(Entry::Directory(Self { dir: Dir::from_std_file(file.into_std()), ..*self }))
+            Ok(Entry::Directory(Self {
+                dir: Dir::from_std_file(file.into_std()),
+                ..*self
+            }))
         } else {
             Ok(Entry::File(file.into_std()))
         }
@@ -370,15 +430,30 @@ impl ConfinedDir {
     }
 
     fn open_new(&self, name: &OsStr, mode: u32) -> Result<File> {
-        match self.dir.open_with(name, OpenOptions::new().write(true).create_new(true).mode(mode)) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(ConfinedError::Exists(name.into())),
+        match self.dir.open_with(
+            name,
+            OpenOptions::new().write(true).create_new(true).mode(mode),
+        ) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                Err(ConfinedError::Exists(name.into()))
+            }
             file => Ok(file?.into_std()),
         }
     }
 
-    fn write_new(&self, name: &OsStr, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
+    fn write_new(
+        &self,
+        name: &OsStr,
+        fill: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> Result<()> {
         let mut file = self.open_new(name, FILE_MODE)?;
-        let written = fill(&mut file).and_then(|()| if self.rules.is_durable { file.sync_all() } else { Ok(()) });
+        let written = fill(&mut file).and_then(|()| {
+            if self.rules.is_durable {
+                file.sync_all()
+            } else {
+                Ok(())
+            }
+        });
         Ok(written.inspect_err(|_| self.discard(name))?)
     }
 
@@ -395,7 +470,10 @@ impl ConfinedDir {
     }
 
     fn try_clone(&self) -> Result<Self> {
-        Ok(Self { dir: self.dir.try_clone()?, ..*self })
+        Ok(Self {
+            dir: self.dir.try_clone()?,
+            ..*self
+        })
     }
 }
 

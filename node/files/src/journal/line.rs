@@ -24,29 +24,46 @@ pub(super) fn write(bytes: &mut Vec<u8>, previous: Checksum, json: &[u8]) -> Che
 
 /// Verifies a line without its newline, and returns its JSON and checksum.
 pub(super) fn verify(line: &[u8], previous: Checksum) -> Result<(&[u8], Checksum), Damage> {
-    let (prefix, json) = line.split_at_checked(PREFIX_FORM.len()).ok_or(Damage::Malformed)?;
+    let (prefix, json) = line
+        .split_at_checked(PREFIX_FORM.len())
+        .ok_or(Damage::Malformed)?;
     if declared_length(prefix) != Some(json.len()) {
         return Err(Damage::Malformed);
     }
     let (expected, checksum) = prefix_of(previous, json);
-    if prefix == expected.as_bytes() { Ok((json, checksum)) } else { Err(Damage::Checksum) }
+    if prefix == expected.as_bytes() {
+        Ok((json, checksum))
+    } else {
+        Err(Damage::Checksum)
+    }
 }
 
-/// Returns whether an interrupted append can have left `tail`, which starts at `offset` and has no newline.
+/// Returns whether an interrupted append can have left `tail`, which starts at `offset` and has no
+/// newline.
 pub(super) fn is_torn(tail: &[u8], offset: u64) -> bool {
-    let written_bytes = tail.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let written_bytes = tail
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(0, |last| last + 1);
     let (written, zeros) = tail.split_at(written_bytes);
     let is_sector_start = (offset + written_bytes as u64).is_multiple_of(SECTOR_BYTES);
     if !zeros.is_empty() && !written.is_empty() && !is_sector_start {
         return false;
     }
-    let has_form = written.iter().zip(PREFIX_FORM).all(|(byte, form)| match form {
-        b'd' => byte.is_ascii_digit(),
-        b'x' => byte.is_ascii_hexdigit(),
-        _ => byte == form,
-    });
-    let Some((prefix, json)) = written.split_at_checked(PREFIX_FORM.len()) else { return has_form };
-    let Some(length) = declared_length(prefix) else { return false };
+    let has_form = written
+        .iter()
+        .zip(PREFIX_FORM)
+        .all(|(byte, form)| match form {
+            b'd' => byte.is_ascii_digit(),
+            b'x' => byte.is_ascii_hexdigit(),
+            _ => byte == form,
+        });
+    let Some((prefix, json)) = written.split_at_checked(PREFIX_FORM.len()) else {
+        return has_form;
+    };
+    let Some(length) = declared_length(prefix) else {
+        return false;
+    };
     // One zero in place of the newline may be a changed byte.
     let is_newline_zeroed = json.len() == length && zeros.len() == 1;
     has_form && json.len() <= length && !is_newline_zeroed
@@ -54,11 +71,21 @@ pub(super) fn is_torn(tail: &[u8], offset: u64) -> bool {
 
 fn prefix_of(previous: Checksum, json: &[u8]) -> (String, Checksum) {
     let mut checksum = Checksum::default();
-    blake3::Hasher::new().update(&previous).update(json).finalize_xof().fill(&mut checksum);
-    (format!("{:08} {:016x} ", json.len(), u64::from_be_bytes(checksum)), checksum)
+    blake3::Hasher::new()
+        .update(&previous)
+        .update(json)
+        .finalize_xof()
+        .fill(&mut checksum);
+    (
+        format!("{:08} {:016x} ", json.len(), u64::from_be_bytes(checksum)),
+        checksum,
+    )
 }
 
 fn declared_length(prefix: &[u8]) -> Option<usize> {
-    let length = str::from_utf8(prefix.get(..LENGTH_DIGITS)?).ok()?.parse().ok()?;
+    let length = str::from_utf8(prefix.get(..LENGTH_DIGITS)?)
+        .ok()?
+        .parse()
+        .ok()?;
     (length <= RECORD_BYTES_MAX).then_some(length)
 }

@@ -1,22 +1,26 @@
 //! An append-only log of JSON records, with a version and checksums.
 //!
-//! A journal is a text file. The first line names its [`Format`]. Each further line has the length of a record in
-//! bytes, a checksum, and the record. `tail -n +2 FILE | cut -d ' ' -f 3- | jq` prints the records.
+//! A journal is a text file. The first line names its [`Format`]. Each further line has the length
+//! of a record in bytes, a checksum, and the record. `tail -n +2 FILE | cut -d ' ' -f 3- | jq`
+//! prints the records.
 //!
 //! ```text
 //! mesh30k-journal/1 fees/1
 //! 00000011 5f0c8a21d47be903 {"fee":200}
 //! ```
 //!
-//! Each checksum also covers the previous one, so a missing, repeated or moved line is detected too.
+//! Each checksum also covers the previous one, so a missing, repeated or moved line is detected
+//! too.
 //!
 //! # Torn tails and damage
 //!
-//! A crash or a full disk can leave a *torn tail*: the start of a line without its end. After a power loss, zeros may
-//! follow it, from the start of the line or of a disk sector. Readers ignore a torn tail, and the next append removes it.
+//! A crash or a full disk can leave a *torn tail*: the start of a line without its end. After a
+//! power loss, zeros may follow it, from the start of the line or of a disk sector. Readers ignore
+//! a torn tail, and the next append removes it.
 //!
-//! Anything else is [`JournalError::Damaged`], and the file is left as it is. A changed byte never looks like a torn
-//! tail: either its line still ends in a newline and fails its checks, or the line is too long to be incomplete.
+//! Anything else is [`JournalError::Damaged`], and the file is left as it is. A changed byte never
+//! looks like a torn tail: either its line still ends in a newline and fails its checks, or the
+//! line is too long to be incomplete.
 //!
 //! A journal cannot tell whether a tail was lost in a crash or was cut off later.
 
@@ -67,8 +71,8 @@ struct Position {
     checksum: Checksum,
 }
 
-/// The only writer of a journal. It holds no open file, because a node has many more journals than it uses at once.
-/// All methods block.
+/// The only writer of a journal. It holds no open file, because a node has many more journals than
+/// it uses at once. All methods block.
 #[derive(Debug)]
 pub struct Journal<T> {
     path: PathBuf,
@@ -81,12 +85,19 @@ pub struct Journal<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Journal<T> {
-    /// Creates a journal with its first records, atomically and durably. Only its owner can read it.
+    /// Creates a journal with its first records, atomically and durably. Only its owner can read
+    /// it.
     ///
     /// # Errors
     /// The file exists or cannot be written, or a record cannot be encoded.
     pub fn create(path: PathBuf, format: Format, records: &[T]) -> Result<Self, JournalError> {
-        let mut journal = Self { path, format, end: Position::default(), has_torn_tail: false, records: PhantomData };
+        let mut journal = Self {
+            path,
+            format,
+            end: Position::default(),
+            has_torn_tail: false,
+            records: PhantomData,
+        };
         let (bytes, end) = journal.encode(records)?;
         crate::create(&journal.path, &bytes, Access::Owner)
             .map_err(|error| JournalError::io("create", &journal.path, error))?;
@@ -107,13 +118,16 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
         Ok((reader.into_journal()?, records))
     }
 
-    /// Appends records without waiting for the disk. A crash during the call may keep only the first ones.
+    /// Appends records without waiting for the disk. A crash during the call may keep only the
+    /// first ones.
     ///
     /// # Errors
-    /// The file cannot be written, or a record cannot be encoded. No record is then added, and a later append can
-    /// succeed.
+    /// The file cannot be written, or a record cannot be encoded. No record is then added, and a
+    /// later append can succeed.
     pub fn append(&mut self, records: &[T]) -> Result<(), JournalError> {
-        self.append_with(records, |file, bytes, offset| file.write_all_at(bytes, offset))
+        self.append_with(records, |file, bytes, offset| {
+            file.write_all_at(bytes, offset)
+        })
     }
 
     /// Appends records, and returns when they and all earlier records are on disk.
@@ -146,9 +160,15 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
     ) -> Result<(), JournalError> {
         let (bytes, end) = self.encode(records)?;
         let failed = |error| JournalError::io("write", &self.path, error);
-        let file = File::options().write(true).open(&self.path).map_err(failed)?;
+        let file = File::options()
+            .write(true)
+            .open(&self.path)
+            .map_err(failed)?;
         // The sync keeps a power loss from mixing the old tail with the new records.
-        let remove_tail = || file.set_len(self.end.offset).and_then(|()| file.sync_data());
+        let remove_tail = || {
+            file.set_len(self.end.offset)
+                .and_then(|()| file.sync_data())
+        };
         if self.has_torn_tail {
             remove_tail().map_err(failed)?;
             self.has_torn_tail = false;
@@ -164,13 +184,23 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
 
     /// Returns the bytes that append `records`, and the position after them.
     fn encode(&self, records: &[T]) -> Result<(Vec<u8>, Position), JournalError> {
-        let mut bytes = if self.end.offset == 0 { self.format.header().into_bytes() } else { Vec::new() };
+        let mut bytes = if self.end.offset == 0 {
+            self.format.header().into_bytes()
+        } else {
+            Vec::new()
+        };
         let mut end = self.end;
         for record in records {
-            let mut json = serde_json::to_vec(record)
-                .map_err(|error| JournalError::Unencodable { path: self.path.clone(), error })?;
+            let mut json =
+                serde_json::to_vec(record).map_err(|error| JournalError::Unencodable {
+                    path: self.path.clone(),
+                    error,
+                })?;
             if json.len() > RECORD_BYTES_MAX {
-                return Err(JournalError::TooLarge { path: self.path.clone(), bytes: json.len() });
+                return Err(JournalError::TooLarge {
+                    path: self.path.clone(),
+                    bytes: json.len(),
+                });
             }
             // Raw JSON values can contain newlines, but only as white space.
             json.retain(|byte| *byte != b'\n');

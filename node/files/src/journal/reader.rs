@@ -32,8 +32,15 @@ impl<T: DeserializeOwned> Reader<T> {
         let file = File::open(&path).map_err(|error| JournalError::io("read", &path, error))?;
         let file = BufReader::new(file);
         let start = Position::default();
-        let mut reader =
-            Self { path, format, file, current: start, end: start, has_torn_tail: false, records: PhantomData };
+        let mut reader = Self {
+            path,
+            format,
+            file,
+            current: start,
+            end: start,
+            has_torn_tail: false,
+            records: PhantomData,
+        };
         reader.read_header()?;
         Ok(reader)
     }
@@ -55,16 +62,29 @@ impl<T: DeserializeOwned> Reader<T> {
             self.has_torn_tail = !bytes.is_empty();
             return Ok(None);
         };
-        let (json, checksum) = line::verify(complete, self.end.checksum).map_err(|damage| self.damaged(damage))?;
-        let record = serde_json::from_slice(json).map_err(|error| self.damaged(Damage::Undecodable(error)))?;
-        self.end = Position { offset: self.end.offset + bytes.len() as u64, records: self.end.records + 1, checksum };
+        let (json, checksum) =
+            line::verify(complete, self.end.checksum).map_err(|damage| self.damaged(damage))?;
+        let record = serde_json::from_slice(json)
+            .map_err(|error| self.damaged(Damage::Undecodable(error)))?;
+        self.end = Position {
+            offset: self.end.offset + bytes.len() as u64,
+            records: self.end.records + 1,
+            checksum,
+        };
         Ok(Some(record))
     }
 
     /// Returns the error for damage in the record that was last asked for.
     fn damaged(&self, damage: Damage) -> JournalError {
-        let Position { offset, records, .. } = self.current;
-        JournalError::Damaged { path: self.path.clone(), record: records + 1, offset, damage }
+        let Position {
+            offset, records, ..
+        } = self.current;
+        JournalError::Damaged {
+            path: self.path.clone(),
+            record: records + 1,
+            offset,
+            damage,
+        }
     }
 
     /// Verifies any remaining records, and returns the writer that appends after them.
@@ -73,8 +93,20 @@ impl<T: DeserializeOwned> Reader<T> {
     /// As for [`Self::next_record`].
     pub(super) fn into_journal(mut self) -> Result<Journal<T>, JournalError> {
         while self.next_record()?.is_some() {}
-        let Self { path, format, end, has_torn_tail, .. } = self;
-        Ok(Journal { path, format, end, has_torn_tail, records: PhantomData })
+        let Self {
+            path,
+            format,
+            end,
+            has_torn_tail,
+            ..
+        } = self;
+        Ok(Journal {
+            path,
+            format,
+            end,
+            has_torn_tail,
+            records: PhantomData,
+        })
     }
 
     fn read_header(&mut self) -> Result<(), JournalError> {
@@ -82,7 +114,11 @@ impl<T: DeserializeOwned> Reader<T> {
         let found = self.read_line(expected.len())?;
         if !expected.as_bytes().starts_with(&found) {
             let found = String::from_utf8_lossy(&found).into_owned();
-            return Err(JournalError::OtherFormat { path: self.path.clone(), found, expected });
+            return Err(JournalError::OtherFormat {
+                path: self.path.clone(),
+                found,
+                expected,
+            });
         }
         if found.len() == expected.len() {
             self.end.offset = found.len() as u64;
@@ -94,7 +130,11 @@ impl<T: DeserializeOwned> Reader<T> {
 
     fn read_line(&mut self, bytes_max: usize) -> Result<Vec<u8>, JournalError> {
         let mut bytes = Vec::new();
-        let read = self.file.by_ref().take(bytes_max as u64).read_until(b'\n', &mut bytes);
+        let read = self
+            .file
+            .by_ref()
+            .take(bytes_max as u64)
+            .read_until(b'\n', &mut bytes);
         read.map_err(|error| JournalError::io("read", &self.path, error))?;
         Ok(bytes)
     }

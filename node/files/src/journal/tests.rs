@@ -3,7 +3,10 @@ use tempfile::TempDir;
 
 use super::*;
 
-const FORMAT: Format = Format { name: "test", version: 1 };
+const FORMAT: Format = Format {
+    name: "test",
+    version: 1,
+};
 
 /// A journal file that tests tamper with.
 struct Sample {
@@ -19,7 +22,12 @@ impl Sample {
         let path = home.path().join("journal");
         Journal::create(path.clone(), FORMAT, &records).unwrap();
         let bytes = fs::read(&path).unwrap();
-        Self { _home: home, path, records, bytes }
+        Self {
+            _home: home,
+            path,
+            records,
+            bytes,
+        }
     }
 
     fn new() -> Self {
@@ -31,11 +39,16 @@ impl Sample {
         file.write_all_at(bytes, 0).unwrap();
         file.set_len(bytes.len() as u64).unwrap();
         let opened = Journal::open(self.path.clone(), FORMAT);
-        assert_eq!(fs::read(&self.path).unwrap(), bytes, "opening must not change the file");
+        assert_eq!(
+            fs::read(&self.path).unwrap(),
+            bytes,
+            "opening must not change the file"
+        );
         opened
     }
 
-    /// Asserts that `bytes` yield exactly their complete records, and that an append continues after those.
+    /// Asserts that `bytes` yield exactly their complete records, and that an append continues
+    /// after those.
     fn assert_recovers(&self, bytes: &[u8]) {
         let lines = bytes.iter().filter(|byte| **byte == b'\n').count();
         let mut expected = self.records[..lines.saturating_sub(1)].to_vec();
@@ -44,7 +57,12 @@ impl Sample {
         expected.push("new".to_owned());
         journal.append(&["new".to_owned()]).unwrap();
         assert_eq!(journal.bytes(), fs::metadata(&self.path).unwrap().len());
-        assert_eq!(Journal::<String>::open(self.path.clone(), FORMAT).unwrap().1, expected);
+        assert_eq!(
+            Journal::<String>::open(self.path.clone(), FORMAT)
+                .unwrap()
+                .1,
+            expected
+        );
     }
 }
 
@@ -60,7 +78,10 @@ fn cut_at_any_byte_yields_the_complete_records() {
 fn any_other_value_of_any_byte_is_refused() {
     let sample = Sample::new();
     for (index, original) in sample.bytes.iter().enumerate() {
-        let line_start = sample.bytes[..index].iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        let line_start = sample.bytes[..index]
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map_or(0, |last| last + 1);
         for value in (0..=u8::MAX).filter(|value| value != original) {
             let mut changed = sample.bytes.clone();
             changed[index] = value;
@@ -80,7 +101,11 @@ fn zeros_are_a_torn_tail_only_from_the_start_of_a_line_or_sector() {
     sample.assert_recovers(&zeroed_from(sample.bytes.len()));
     sample.assert_recovers(&zeroed_from(512));
     assert!(sample.open(&zeroed_from(513)).is_err());
-    assert!(sample.open(&[zeroed_from(512), b"a".to_vec()].concat()).is_err());
+    assert!(
+        sample
+            .open(&[zeroed_from(512), b"a".to_vec()].concat())
+            .is_err()
+    );
 }
 
 #[test]
@@ -94,10 +119,23 @@ fn zeroed_newline_at_a_sector_start_is_refused() {
 #[test]
 fn missing_repeated_or_moved_lines_are_refused() {
     let sample = Sample::new();
-    let lines: Vec<_> = sample.bytes.split_inclusive(|byte| *byte == b'\n').collect();
+    let lines: Vec<_> = sample
+        .bytes
+        .split_inclusive(|byte| *byte == b'\n')
+        .collect();
     for order in [&[0, 1, 3][..], &[0, 2, 3], &[0, 1, 2, 3, 3], &[0, 2, 1, 3]] {
-        let bytes: Vec<u8> = order.iter().flat_map(|index| lines[*index]).copied().collect();
-        assert!(matches!(sample.open(&bytes), Err(JournalError::Damaged { damage: Damage::Checksum, .. })));
+        let bytes: Vec<u8> = order
+            .iter()
+            .flat_map(|index| lines[*index])
+            .copied()
+            .collect();
+        assert!(matches!(
+            sample.open(&bytes),
+            Err(JournalError::Damaged {
+                damage: Damage::Checksum,
+                ..
+            })
+        ));
     }
 }
 
@@ -115,7 +153,12 @@ fn failed_append_adds_nothing_and_later_appends_succeed() {
         assert_eq!(fs::read(&sample.path).unwrap(), sample.bytes);
         journal.append(&["kept".to_owned()]).unwrap();
         expected.push("kept".to_owned());
-        assert_eq!(Journal::<String>::open(sample.path.clone(), FORMAT).unwrap().1, expected);
+        assert_eq!(
+            Journal::<String>::open(sample.path.clone(), FORMAT)
+                .unwrap()
+                .1,
+            expected
+        );
     }
 }
 
@@ -123,10 +166,23 @@ fn failed_append_adds_nothing_and_later_appends_succeed() {
 fn other_versions_types_and_existing_files_are_refused() {
     let sample = Sample::new();
     let path = || sample.path.clone();
-    let newer = Format { version: 2, ..FORMAT };
-    assert!(matches!(Journal::<String>::open(path(), newer), Err(JournalError::OtherFormat { .. })));
+    let newer = Format {
+        version: 2,
+        ..FORMAT
+    };
+    assert!(matches!(
+        Journal::<String>::open(path(), newer),
+        Err(JournalError::OtherFormat { .. })
+    ));
     let other_type = Journal::<u8>::open(path(), FORMAT);
-    assert!(matches!(other_type, Err(JournalError::Damaged { record: 1, damage: Damage::Undecodable(_), .. })));
+    assert!(matches!(
+        other_type,
+        Err(JournalError::Damaged {
+            record: 1,
+            damage: Damage::Undecodable(_),
+            ..
+        })
+    ));
     Journal::<String>::create(path(), FORMAT, &[]).unwrap_err();
     assert_eq!(fs::read(path()).unwrap(), sample.bytes);
 }
@@ -135,7 +191,10 @@ fn other_versions_types_and_existing_files_are_refused() {
 fn oversized_record_is_refused() {
     let sample = Sample::new();
     let (mut journal, _) = sample.open(&sample.bytes).unwrap();
-    assert!(matches!(journal.append(&["a".repeat(RECORD_BYTES_MAX)]), Err(JournalError::TooLarge { .. })));
+    assert!(matches!(
+        journal.append(&["a".repeat(RECORD_BYTES_MAX)]),
+        Err(JournalError::TooLarge { .. })
+    ));
     assert_eq!(fs::read(&sample.path).unwrap(), sample.bytes);
 }
 

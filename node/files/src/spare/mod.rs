@@ -1,9 +1,9 @@
 //! Spare copies of the small, irreplaceable files of a node's data directory.
 //!
 //! `DIR/spare.d/` holds a checksummed copy of each protected file. [`replace`](crate::replace) and
-//! [`remove`](crate::remove) change the copy before the file, so a copy never undoes a completed write, such as the
-//! revocation of a token. [`repair`] runs before a node starts. It restores damaged files from their copies, and
-//! damaged copies from their files.
+//! [`remove`](crate::remove) change the copy before the file, so a copy never undoes a completed
+//! write, such as the revocation of a token. [`repair`] runs before a node starts. It restores
+//! damaged files from their copies, and damaged copies from their files.
 
 mod repairs;
 #[cfg(test)]
@@ -57,9 +57,24 @@ const PROTECTED: [(&str, Kind); 21] = [
     ("tasks/data_sets.json", Kind::Json),
     ("tasks/draining.json", Kind::Json),
     ("tasks/trust.json", Kind::Json),
-    ("node.toml", Kind::Edited { may_be_deleted: false }),
-    ("agents/*.toml", Kind::Edited { may_be_deleted: true }),
-    ("plans/policy.toml", Kind::Edited { may_be_deleted: true }),
+    (
+        "node.toml",
+        Kind::Edited {
+            may_be_deleted: false,
+        },
+    ),
+    (
+        "agents/*.toml",
+        Kind::Edited {
+            may_be_deleted: true,
+        },
+    ),
+    (
+        "plans/policy.toml",
+        Kind::Edited {
+            may_be_deleted: true,
+        },
+    ),
 ];
 
 /// Returns the kind of the file with this relative path, if it is protected.
@@ -67,14 +82,21 @@ fn kind_of(name: &str) -> Option<Kind> {
     let is_match = |pattern: &str| match pattern.split_once('*') {
         None => pattern == name,
         Some((before, after)) => {
-            let stem = name.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
-            stem.is_some_and(|stem| !stem.starts_with('.') && !stem.contains('/') && !stem.ends_with(".damaged"))
+            let stem = name
+                .strip_prefix(before)
+                .and_then(|rest| rest.strip_suffix(after));
+            stem.is_some_and(|stem| {
+                !stem.starts_with('.') && !stem.contains('/') && !stem.ends_with(".damaged")
+            })
         }
     };
     if name.contains(SEPARATOR) {
         return None;
     }
-    PROTECTED.iter().find(|(pattern, _)| is_match(pattern)).map(|(_, kind)| *kind)
+    PROTECTED
+        .iter()
+        .find(|(pattern, _)| is_match(pattern))
+        .map(|(_, kind)| *kind)
 }
 
 fn copy_path(dir: &Path, name: &str) -> PathBuf {
@@ -90,15 +112,19 @@ fn locate(path: &Path) -> Option<PathBuf> {
     })
 }
 
-/// Returns whether the owner keeps a file elsewhere, as with a mounted secret. It must then not be copied.
+/// Returns whether the owner keeps a file elsewhere, as with a mounted secret. It must then not be
+/// copied.
 fn is_external(path: &Path, copy: &Path) -> io::Result<bool> {
-    let Some(found) = if_present(path.symlink_metadata())? else { return Ok(false) };
+    let Some(found) = if_present(path.symlink_metadata())? else {
+        return Ok(false);
+    };
     // Compare directories, because overlayfs reports another device for files.
     let device = |file: &Path| file.with_file_name(".").metadata().map(|dir| dir.dev());
     Ok(!found.is_file() || device(path)? != device(copy)?)
 }
 
-/// Stores the content that the file at `path` is about to get. Does nothing unless the file is protected.
+/// Stores the content that the file at `path` is about to get. Does nothing unless the file is
+/// protected.
 pub(crate) fn store(path: &Path, bytes: &[u8]) -> io::Result<()> {
     match locate(path) {
         Some(copy) if !is_external(path, &copy)? => write_copy(&copy, bytes),
@@ -108,7 +134,9 @@ pub(crate) fn store(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Deletes the copy of the file at `path`, if it has one.
 pub(crate) fn discard(path: &Path) -> io::Result<()> {
-    let Some(copy) = locate(path) else { return Ok(()) };
+    let Some(copy) = locate(path) else {
+        return Ok(());
+    };
     if_present(fs::remove_file(&copy))?;
     fs::File::open(crate::directory_of(&copy))?.sync_all()
 }
@@ -120,10 +148,16 @@ pub fn refresh(path: &Path) -> io::Result<()> {
 
 fn write_copy(copy: &Path, bytes: &[u8]) -> io::Result<()> {
     let checksum = blake3::hash(bytes);
-    AtomicFile::with(copy, &[checksum.as_bytes().as_slice(), bytes].concat(), Access::Owner)?.replace()
+    AtomicFile::with(
+        copy,
+        &[checksum.as_bytes().as_slice(), bytes].concat(),
+        Access::Owner,
+    )?
+    .replace()
 }
 
-/// Returns `None` for a copy that is missing, unreadable or damaged. The caller then writes a new one.
+/// Returns `None` for a copy that is missing, unreadable or damaged. The caller then writes a new
+/// one.
 fn read_copy(copy: &Path) -> Option<Vec<u8>> {
     let stored = fs::read(copy).ok()?;
     let (checksum, bytes) = stored.split_first_chunk::<32>()?;

@@ -8,10 +8,13 @@ use std::{fmt, io};
 
 use serde::de::IgnoredAny;
 
-use super::{DIR, Kind, PROTECTED, SEPARATOR, copy_path, is_external, kind_of, read_copy, write_copy};
+use super::{
+    DIR, Kind, PROTECTED, SEPARATOR, copy_path, is_external, kind_of, read_copy, write_copy,
+};
 use crate::{Access, AtomicFile, directory_of, if_present};
 
-/// JSON files that have no copy, because deleting them is the way to reset them. Each has the effect of a reset.
+/// JSON files that have no copy, because deleting them is the way to reset them. Each has the
+/// effect of a reset.
 const RESETTABLE: [(&str, &str); 3] = [
     ("machine.json", "the node now belongs to this machine"),
     ("attached/owner.token", "the node has a new owner token"),
@@ -35,16 +38,27 @@ impl fmt::Display for Repair {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Restored { path } => {
-                write!(f, "{} was missing or damaged, and was restored from its spare copy", path.display())
+                write!(
+                    f,
+                    "{} was missing or damaged, and was restored from its spare copy",
+                    path.display()
+                )
             }
-            Self::Reset { path, effect } => write!(f, "{} was damaged, so {effect}", path.display()),
+            Self::Reset { path, effect } => {
+                write!(f, "{} was damaged, so {effect}", path.display())
+            }
             Self::Shortened { path, previous } => write!(
                 f,
-                "{0} was shortened or deleted; if you did not do that, run `mv {1} {0}` and restart the node",
+                "{0} was shortened or deleted; if you did not do that, run `mv {1} {0}` and \
+                 restart the node",
                 path.display(),
                 previous.display()
             ),
-            Self::Unprotected { path, error } => write!(f, "cannot write a spare copy of {}: {error}", path.display()),
+            Self::Unprotected { path, error } => write!(
+                f,
+                "cannot write a spare copy of {}: {error}",
+                path.display()
+            ),
         }
     }
 }
@@ -57,10 +71,13 @@ pub struct RepairError {
     source: io::Error,
 }
 
-/// Repairs the protected files of the data directory `dir`, which the caller has locked, and starts keeping copies.
-/// A damaged file is kept with the suffix `.damaged`.
+/// Repairs the protected files of the data directory `dir`, which the caller has locked, and starts
+/// keeping copies. A damaged file is kept with the suffix `.damaged`.
 pub fn repair(dir: &Path) -> Result<Vec<Repair>, RepairError> {
-    let names = protected_names(dir).map_err(|source| RepairError { path: dir.to_owned(), source })?;
+    let names = protected_names(dir).map_err(|source| RepairError {
+        path: dir.to_owned(),
+        source,
+    })?;
     let mut repairs = Vec::new();
     for name in names {
         let Some(kind) = kind_of(&name) else { continue };
@@ -70,32 +87,46 @@ pub fn repair(dir: &Path) -> Result<Vec<Repair>, RepairError> {
     }
     for (name, effect) in RESETTABLE {
         let path = dir.join(name);
-        if reset_if_damaged(&path).map_err(|source| RepairError { path: path.clone(), source })? {
+        if reset_if_damaged(&path).map_err(|source| RepairError {
+            path: path.clone(),
+            source,
+        })? {
             repairs.push(Repair::Reset { path, effect });
         }
     }
     Ok(repairs)
 }
 
-/// Returns the content that [`repair`] would restore, by relative path. Changes nothing, so the node may be running.
+/// Returns the content that [`repair`] would restore, by relative path. Changes nothing, so the
+/// node may be running.
 pub fn replacements(dir: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut contents = BTreeMap::new();
-    for entry in if_present(fs::read_dir(dir.join(DIR)))?.into_iter().flatten() {
+    for entry in if_present(fs::read_dir(dir.join(DIR)))?
+        .into_iter()
+        .flatten()
+    {
         let name = entry?.file_name().to_string_lossy().replace(SEPARATOR, "/");
         let Some(kind) = kind_of(&name) else { continue };
         let path = dir.join(&name);
         let copy = copy_path(dir, &name);
-        // A writer changes the copy first. In this order, the copy is therefore never older than the file.
+        // A writer changes the copy first. In this order, the copy is therefore never older than
+        // the file.
         let found = if_present(fs::read(&path))?;
-        let Some(saved) = read_copy(&copy) else { continue };
-        if found.as_ref() != Some(&saved) && is_damaged(kind, found.as_deref(), &saved) && !is_external(&path, &copy)? {
+        let Some(saved) = read_copy(&copy) else {
+            continue;
+        };
+        if found.as_ref() != Some(&saved)
+            && is_damaged(kind, found.as_deref(), &saved)
+            && !is_external(&path, &copy)?
+        {
             contents.insert(PathBuf::from(name), saved);
         }
     }
     Ok(contents)
 }
 
-/// Returns the relative paths of all files that may be protected, including those of which only a copy is left.
+/// Returns the relative paths of all files that may be protected, including those of which only a
+/// copy is left.
 fn protected_names(dir: &Path) -> io::Result<BTreeSet<String>> {
     make_dir(&dir.join(DIR))?;
     let mut names = BTreeSet::new();
@@ -107,7 +138,10 @@ fn protected_names(dir: &Path) -> io::Result<BTreeSet<String>> {
             names.insert(pattern.to_owned());
             continue;
         };
-        for entry in if_present(fs::read_dir(dir.join(folder)))?.into_iter().flatten() {
+        for entry in if_present(fs::read_dir(dir.join(folder)))?
+            .into_iter()
+            .flatten()
+        {
             names.insert(format!("{folder}{}", entry?.file_name().to_string_lossy()));
         }
     }
@@ -130,12 +164,19 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
             if_present(move_aside(path))?;
             make_dir(directory_of(path))?;
             AtomicFile::with(path, saved, Access::Owner)?.replace()?;
-            return Ok(Some(Repair::Restored { path: path.to_owned() }));
+            return Ok(Some(Repair::Restored {
+                path: path.to_owned(),
+            }));
         }
-        if matches!(kind, Kind::Edited { .. }) && found.as_ref().is_none_or(|found| saved.starts_with(found)) {
+        if matches!(kind, Kind::Edited { .. })
+            && found.as_ref().is_none_or(|found| saved.starts_with(found))
+        {
             let previous = copy.with_added_extension("previous");
             AtomicFile::with(&previous, saved, Access::Owner)?.replace()?;
-            repair = Some(Repair::Shortened { path: path.to_owned(), previous });
+            repair = Some(Repair::Shortened {
+                path: path.to_owned(),
+                previous,
+            });
         }
     }
     let updated = match found {
@@ -144,7 +185,12 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
         Some(found) => write_copy(copy, &found),
         None => fs::remove_file(copy),
     };
-    Ok(repair.or_else(|| updated.err().map(|error| Repair::Unprotected { path: path.to_owned(), error })))
+    Ok(repair.or_else(|| {
+        updated.err().map(|error| Repair::Unprotected {
+            path: path.to_owned(),
+            error,
+        })
+    }))
 }
 
 /// Decides on a file whose content `found` differs from that of its copy.
@@ -154,15 +200,17 @@ fn is_damaged(kind: Kind, found: Option<&[u8]>, saved: &[u8]) -> bool {
         (Kind::OptionalJson, None) => false,
         (Kind::Json | Kind::OptionalJson, Some(found)) => !is_well_formed(kind, found),
         (Kind::Edited { may_be_deleted }, None | Some([])) => !may_be_deleted,
-        (Kind::Edited { .. }, Some(found)) => {
-            saved.strip_prefix(found).is_some_and(|cut| !found.ends_with(b"\n") && !cut.starts_with(b"\n"))
-        }
+        (Kind::Edited { .. }, Some(found)) => saved
+            .strip_prefix(found)
+            .is_some_and(|cut| !found.ends_with(b"\n") && !cut.starts_with(b"\n")),
     }
 }
 
 fn is_well_formed(kind: Kind, bytes: &[u8]) -> bool {
     match kind {
-        Kind::Key => bytes.trim_ascii().len() == 64 && bytes.trim_ascii().iter().all(u8::is_ascii_hexdigit),
+        Kind::Key => {
+            bytes.trim_ascii().len() == 64 && bytes.trim_ascii().iter().all(u8::is_ascii_hexdigit)
+        }
         Kind::Json | Kind::OptionalJson => {
             let unmarked = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
             serde_json::from_slice::<IgnoredAny>(unmarked).is_ok()
@@ -172,7 +220,8 @@ fn is_well_formed(kind: Kind, bytes: &[u8]) -> bool {
 }
 
 fn reset_if_damaged(path: &Path) -> io::Result<bool> {
-    let is_damaged = if_present(fs::read(path))?.is_some_and(|found| !is_well_formed(Kind::Json, &found));
+    let is_damaged =
+        if_present(fs::read(path))?.is_some_and(|found| !is_well_formed(Kind::Json, &found));
     if is_damaged {
         move_aside(path)?;
     }

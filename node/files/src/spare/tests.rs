@@ -17,19 +17,36 @@ fn protected(name: &str, content: &str) -> (TempDir, PathBuf) {
 #[test]
 fn file_and_copy_repair_each_other() {
     let key = "ab".repeat(32);
-    let files =
-        [("keys/account.key", &*key), ("checkpoints/own/7", "abc"), ("network.json", "[1]"), ("node.toml", "a=1")];
+    let files = [
+        ("keys/account.key", &*key),
+        ("checkpoints/own/7", "abc"),
+        ("network.json", "[1]"),
+        ("node.toml", "a=1"),
+    ];
     for (name, content) in files {
         let (dir, path) = protected(name, content);
         for victim in [copy_path(dir.path(), name), path.clone()] {
             for length in [None, Some(0), Some(2)] {
                 match length {
                     None => fs::remove_file(&victim).unwrap(),
-                    Some(length) => fs::File::options().write(true).open(&victim).unwrap().set_len(length).unwrap(),
+                    Some(length) => fs::File::options()
+                        .write(true)
+                        .open(&victim)
+                        .unwrap()
+                        .set_len(length)
+                        .unwrap(),
                 }
                 let replacement = replacements(dir.path()).unwrap().remove(Path::new(name));
-                assert_eq!(replacement.as_deref(), (victim == path).then_some(content.as_bytes()), "{name}");
-                assert_eq!(repair(dir.path()).unwrap().len(), usize::from(victim == path), "{name}");
+                assert_eq!(
+                    replacement.as_deref(),
+                    (victim == path).then_some(content.as_bytes()),
+                    "{name}"
+                );
+                assert_eq!(
+                    repair(dir.path()).unwrap().len(),
+                    usize::from(victim == path),
+                    "{name}"
+                );
                 assert_eq!(fs::read_to_string(&path).unwrap(), content);
             }
         }
@@ -52,7 +69,9 @@ fn possible_edit_is_reported_but_kept() {
     let (dir, path) = protected("plans/policy.toml", "a = 1\nb = 2\n");
     fs::write(&path, "a = 1\n").unwrap();
     let repairs = repair(dir.path()).unwrap();
-    let [Repair::Shortened { previous, .. }] = repairs.as_slice() else { panic!("{repairs:?}") };
+    let [Repair::Shortened { previous, .. }] = repairs.as_slice() else {
+        panic!("{repairs:?}")
+    };
     assert_eq!(fs::read(previous).unwrap(), b"a = 1\nb = 2\n");
     assert_eq!(fs::read(&path).unwrap(), b"a = 1\n");
     fs::remove_file(&path).unwrap();

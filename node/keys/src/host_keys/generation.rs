@@ -7,7 +7,8 @@ use zeroize::Zeroizing;
 /// Domain separation context for deriving agent keys from the seed.
 const AGENT_KEY_CONTEXT: &str = "mesh30k agent key v1";
 
-/// A host key and its agent keys. All derive from one seed, so a host with 300 agents needs only one key file.
+/// A host key and its agent keys. All derive from one seed, so a host with 300 agents needs only
+/// one key file.
 pub struct Generation {
     number: u32,
     made_at: TimeMs,
@@ -16,11 +17,15 @@ pub struct Generation {
 
 impl Generation {
     pub(super) const fn new(number: u32, made_at: TimeMs, seed: Zeroizing<[u8; 32]>) -> Self {
-        Self { number, made_at, seed }
+        Self {
+            number,
+            made_at,
+            seed,
+        }
     }
 
-    /// Returns the generation number, which increases with each key rotation. Generation 1 is derived from the node's
-    /// account key.
+    /// Returns the generation number, which increases with each key rotation. Generation 1 is
+    /// derived from the node's account key.
     pub const fn number(&self) -> u32 {
         self.number
     }
@@ -35,8 +40,8 @@ impl Generation {
         SecretKey::from_seed(*self.seed)
     }
 
-    /// Returns the signing key of agent `index`, used for receipts. A host's agents are numbered in order of
-    /// registration.
+    /// Returns the signing key of agent `index`, used for receipts. A host's agents are numbered in
+    /// order of registration.
     pub fn agent(&self, index: u32) -> SecretKey {
         let mut material = Zeroizing::new([0_u8; 36]);
         material[..32].copy_from_slice(&self.seed[..]);

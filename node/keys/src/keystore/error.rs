@@ -9,8 +9,8 @@ use super::reference::KeyKind;
 pub enum KeystoreError {
     /// The key name is not a safe, unambiguous file name.
     #[error(
-        "invalid key name {name:?}: use 1 to 64 characters from a-z, 0-9, '-' and '_', starting with a letter or \
-         digit"
+        "invalid key name {name:?}: use 1 to 64 characters from a-z, 0-9, '-' and '_', starting \
+         with a letter or digit"
     )]
     BadName { name: String },
     /// A key with this name already exists. Keys are never overwritten.
@@ -31,10 +31,14 @@ pub enum KeystoreError {
     #[error("wrong passphrase for key {name} ({path})")]
     WrongPassphrase { name: String, path: PathBuf },
     #[error(
-        "key file {path} has format {found}, but this program supports formats up to {supported}; install a newer \
-         mesh30k"
+        "key file {path} has format {found}, but this program supports formats up to {supported}; \
+         install a newer mesh30k"
     )]
-    Newer { path: PathBuf, found: u64, supported: u32 },
+    Newer {
+        path: PathBuf,
+        found: u64,
+        supported: u32,
+    },
     /// The file is corrupt.
     #[error("key file {path} is damaged or not a mesh30k key ({reason}); restore it from a backup")]
     Damaged { path: PathBuf, reason: String },
@@ -69,7 +73,11 @@ pub(super) enum Defect {
     #[error("format version {found}; this program supports version {supported}")]
     Version { found: u32, supported: u32 },
     #[error("its KDF parameters are too high: {memory_kib} KiB, {passes} passes, {lanes} lanes")]
-    KdfTooCostly { memory_kib: u32, passes: u32, lanes: u32 },
+    KdfTooCostly {
+        memory_kib: u32,
+        passes: u32,
+        lanes: u32,
+    },
     #[error("{0}")]
     Kdf(argon2::Error),
     #[error("{0}")]
@@ -87,20 +95,25 @@ pub(super) enum Defect {
 impl Defect {
     /// Returns the error for the file at `path`.
     pub(super) fn in_file(&self, path: &Path) -> KeystoreError {
-        KeystoreError::Damaged { path: path.to_owned(), reason: self.to_string() }
+        KeystoreError::Damaged {
+            path: path.to_owned(),
+            reason: self.to_string(),
+        }
     }
 }
 
 const fn without_secret(kind: KeyKind) -> &'static str {
     match kind {
         KeyKind::Multisig => {
-            "is a multisig account, not a single key; write the transaction with --offline FILE, and let its keys sign \
-             with `mesh30k wallet tx sign`"
+            "is a multisig account, not a single key; write the transaction with --offline FILE, \
+             and let its keys sign with `mesh30k wallet tx sign`"
         }
-        KeyKind::SshAgent => "is in ssh-agent, so the keystore cannot read or replace its secret key",
+        KeyKind::SshAgent => {
+            "is in ssh-agent, so the keystore cannot read or replace its secret key"
+        }
         KeyKind::WatchOnly | KeyKind::Encrypted => {
-            "has no secret key on this machine; write the transaction with --offline FILE, and run `mesh30k wallet tx sign` \
-             where the key is"
+            "has no secret key on this machine; write the transaction with --offline FILE, and run \
+             `mesh30k wallet tx sign` where the key is"
         }
     }
 }

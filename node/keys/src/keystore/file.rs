@@ -19,7 +19,8 @@ pub(super) const VERSION: u32 = 1;
 /// The reason why a key file could not be decrypted.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum OpenError {
-    /// The passphrase is wrong or the authenticated data was modified. The cipher cannot distinguish the two.
+    /// The passphrase is wrong or the authenticated data was modified. The cipher cannot
+    /// distinguish the two.
     Wrong,
     /// The file is malformed.
     Damaged(Defect),
@@ -46,8 +47,8 @@ pub(super) struct KeyFile {
 }
 
 impl KeyFile {
-    /// Encrypts a seed. `entropy` must be fresh random bytes: 16 for the salt, then 12 for the nonce. Pass `account` if
-    /// it cannot be derived from the key.
+    /// Encrypts a seed. `entropy` must be fresh random bytes: 16 for the salt, then 12 for the
+    /// nonce. Pass `account` if it cannot be derived from the key.
     pub(super) fn seal(
         seed: &[u8; 32],
         passphrase: &Passphrase,
@@ -68,8 +69,13 @@ impl KeyFile {
         file.salt.copy_from_slice(salt);
         file.nonce.copy_from_slice(nonce);
         let cipher = file.cipher(passphrase)?;
-        let payload = Payload { msg: seed, aad: &file.bound() };
-        file.ciphertext = cipher.encrypt(Nonce::from_slice(nonce), payload).map_err(Defect::Cipher)?;
+        let payload = Payload {
+            msg: seed,
+            aad: &file.bound(),
+        };
+        file.ciphertext = cipher
+            .encrypt(Nonce::from_slice(nonce), payload)
+            .map_err(Defect::Cipher)?;
         Ok(file)
     }
 
@@ -77,12 +83,19 @@ impl KeyFile {
     pub(super) fn open(&self, passphrase: &Passphrase) -> Result<Zeroizing<[u8; 32]>, OpenError> {
         self.check().map_err(OpenError::Damaged)?;
         let cipher = self.cipher(passphrase).map_err(OpenError::Damaged)?;
-        let payload = Payload { msg: &self.ciphertext, aad: &self.bound() };
-        let opened = cipher.decrypt(Nonce::from_slice(&self.nonce), payload).map_err(|_| OpenError::Wrong)?;
+        let payload = Payload {
+            msg: &self.ciphertext,
+            aad: &self.bound(),
+        };
+        let opened = cipher
+            .decrypt(Nonce::from_slice(&self.nonce), payload)
+            .map_err(|_| OpenError::Wrong)?;
         let opened = Zeroizing::new(opened);
         let mut seed = Zeroizing::new([0_u8; 32]);
         if opened.len() != seed.len() {
-            return Err(OpenError::Damaged(Defect::SeedLength { bytes: opened.len() }));
+            return Err(OpenError::Damaged(Defect::SeedLength {
+                bytes: opened.len(),
+            }));
         }
         seed.copy_from_slice(&opened);
         if public_of(&seed) != self.public {
@@ -93,7 +106,10 @@ impl KeyFile {
 
     pub(super) fn check(&self) -> Result<(), Defect> {
         if self.version != VERSION {
-            return Err(Defect::Version { found: self.version, supported: VERSION });
+            return Err(Defect::Version {
+                found: self.version,
+                supported: VERSION,
+            });
         }
         Ok(())
     }
@@ -109,7 +125,8 @@ impl KeyFile {
 
     /// Returns the key's account. If none is stored, derives it from the public key.
     pub(super) fn account(&self) -> AccountId {
-        self.account.unwrap_or_else(|| KeyPolicy::single(PublicKey(self.public)).account())
+        self.account
+            .unwrap_or_else(|| KeyPolicy::single(PublicKey(self.public)).account())
     }
 
     fn cipher(&self, passphrase: &Passphrase) -> Result<ChaCha20Poly1305, Defect> {
@@ -117,10 +134,16 @@ impl KeyFile {
         Ok(ChaCha20Poly1305::new(Key::from_slice(&key[..])))
     }
 
-    /// Returns the AEAD associated data. It makes any change to the KDF parameters, public key or account detectable.
+    /// Returns the AEAD associated data. It makes any change to the KDF parameters, public key or
+    /// account detectable.
     fn bound(&self) -> Vec<u8> {
         let mut bound = b"mesh30k key file".to_vec();
-        for number in [self.version, self.kdf.memory_kib, self.kdf.passes, self.kdf.lanes] {
+        for number in [
+            self.version,
+            self.kdf.memory_kib,
+            self.kdf.passes,
+            self.kdf.lanes,
+        ] {
             bound.extend(number.to_le_bytes());
         }
         bound.extend(self.public);

@@ -6,7 +6,8 @@ use zeroize::Zeroizing;
 
 use super::error::Defect;
 
-/// Maximum memory cost accepted from a key file, in KiB. This stops a malicious file from exhausting memory.
+/// Maximum memory cost accepted from a key file, in KiB. This stops a malicious file from
+/// exhausting memory.
 const MAX_MEMORY_KIB: u32 = 1 << 20;
 /// Maximum number of passes accepted from a key file.
 const MAX_PASSES: u32 = 64;
@@ -25,23 +26,41 @@ pub struct Kdf {
 }
 
 impl Kdf {
-    /// Returns the parameters for user keys: OWASP's first recommendation for Argon2id (19 MiB, two passes, one lane).
+    /// Returns the parameters for user keys: OWASP's first recommendation for Argon2id (19 MiB, two
+    /// passes, one lane).
     pub fn standard() -> Self {
-        Self { memory_kib: 19_456, passes: 2, lanes: 1 }
+        Self {
+            memory_kib: 19_456,
+            passes: 2,
+            lanes: 1,
+        }
     }
 
-    /// Returns weak, fast parameters for local testnet keys. Strong parameters would slow testnet startup and add no
-    /// security, because the passphrase is stored next to the keys.
+    /// Returns weak, fast parameters for local testnet keys. Strong parameters would slow testnet
+    /// startup and add no security, because the passphrase is stored next to the keys.
     pub fn local_testnet() -> Self {
-        Self { memory_kib: 64, passes: 1, lanes: 1 }
+        Self {
+            memory_kib: 64,
+            passes: 1,
+            lanes: 1,
+        }
     }
 
     /// Derives the encryption key from a passphrase. Fails if the parameters are out of range.
-    pub(super) fn derive(self, passphrase: &[u8], salt: &[u8]) -> Result<Zeroizing<[u8; 32]>, Defect> {
+    pub(super) fn derive(
+        self,
+        passphrase: &[u8],
+        salt: &[u8],
+    ) -> Result<Zeroizing<[u8; 32]>, Defect> {
         if self.memory_kib > MAX_MEMORY_KIB || self.passes > MAX_PASSES || self.lanes > MAX_LANES {
-            return Err(Defect::KdfTooCostly { memory_kib: self.memory_kib, passes: self.passes, lanes: self.lanes });
+            return Err(Defect::KdfTooCostly {
+                memory_kib: self.memory_kib,
+                passes: self.passes,
+                lanes: self.lanes,
+            });
         }
-        let params = Params::new(self.memory_kib, self.passes, self.lanes, Some(32)).map_err(Defect::Kdf)?;
+        let params =
+            Params::new(self.memory_kib, self.passes, self.lanes, Some(32)).map_err(Defect::Kdf)?;
         let mut key = Zeroizing::new([0_u8; 32]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
             .hash_password_into(passphrase, salt, &mut key[..])

@@ -1,7 +1,8 @@
-//! Keystore for named user and operator keys, encrypted at rest. It is a directory with one file per key.
+//! Keystore for named user and operator keys, encrypted at rest. It is a directory with one file
+//! per key.
 //!
-//! Signing requires the passphrase, but listing keys does not. An entry can also refer to a key whose secret is
-//! elsewhere; see [`KeyKind`]. A node's own unencrypted keys are in `identity.rs`.
+//! Signing requires the passphrase, but listing keys does not. An entry can also refer to a key
+//! whose secret is elsewhere; see [`KeyKind`]. A node's own unencrypted keys are in `identity.rs`.
 
 mod error;
 mod file;

@@ -24,11 +24,15 @@ impl FromStr for KeyName {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
         let begins = text.bytes().next().is_some_and(plain);
-        let rest = text.bytes().all(|byte| plain(byte) || byte == b'-' || byte == b'_');
+        let rest = text
+            .bytes()
+            .all(|byte| plain(byte) || byte == b'-' || byte == b'_');
         if begins && rest && text.len() <= MAX_NAME_BYTES {
             return Ok(Self(text.to_owned()));
         }
-        Err(KeystoreError::BadName { name: text.chars().take(MAX_NAME_BYTES).collect() })
+        Err(KeystoreError::BadName {
+            name: text.chars().take(MAX_NAME_BYTES).collect(),
+        })
     }
 }
 

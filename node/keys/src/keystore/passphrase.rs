@@ -9,8 +9,8 @@ use zeroize::Zeroizing;
 
 use super::KeystoreError;
 
-/// Environment variable that contains the passphrase. If neither it nor a passphrase file is given, the CLI prompts on
-/// the terminal.
+/// Environment variable that contains the passphrase. If neither it nor a passphrase file is given,
+/// the CLI prompts on the terminal.
 pub const PASSPHRASE_VARIABLE: &str = "MESH30K_PASSPHRASE";
 /// Maximum length of a passphrase, in bytes.
 const MAX_BYTES: usize = 1_024;
@@ -37,20 +37,34 @@ impl Passphrase {
     /// # Errors
     /// Returns [`KeystoreError::Io`] or [`KeystoreError::Passphrase`].
     pub fn from_file(path: &Path) -> Result<Self, KeystoreError> {
-        let io = |source| KeystoreError::Io { action: "reading passphrase file", path: path.to_owned(), source };
+        let io = |source| KeystoreError::Io {
+            action: "reading passphrase file",
+            path: path.to_owned(),
+            source,
+        };
         let mut text = Zeroizing::new(String::with_capacity(2 * MAX_BYTES));
         let file = File::open(path).map_err(io)?;
-        file.take(2 * MAX_BYTES as u64).read_to_string(&mut text).map_err(io)?;
+        file.take(2 * MAX_BYTES as u64)
+            .read_to_string(&mut text)
+            .map_err(io)?;
         // Strip the byte order mark that Windows editors add.
-        Self::new(text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default())
+        Self::new(
+            text.trim_start_matches('\u{feff}')
+                .lines()
+                .next()
+                .unwrap_or_default(),
+        )
     }
 
-    /// Returns the passphrase from `file` if given, otherwise from `variable`, otherwise `None`. The caller reads the
-    /// environment variable.
+    /// Returns the passphrase from `file` if given, otherwise from `variable`, otherwise `None`.
+    /// The caller reads the environment variable.
     ///
     /// # Errors
     /// Same as [`Self::from_file`].
-    pub fn find(file: Option<&Path>, variable: Option<String>) -> Result<Option<Self>, KeystoreError> {
+    pub fn find(
+        file: Option<&Path>,
+        variable: Option<String>,
+    ) -> Result<Option<Self>, KeystoreError> {
         match (file, variable) {
             (Some(path), _) => Self::from_file(path).map(Some),
             (None, Some(text)) => Self::new(text).map(Some),
@@ -70,5 +84,7 @@ impl fmt::Debug for Passphrase {
 }
 
 fn refused<T>(reason: impl Into<String>) -> Result<T, KeystoreError> {
-    Err(KeystoreError::Passphrase { reason: reason.into() })
+    Err(KeystoreError::Passphrase {
+        reason: reason.into(),
+    })
 }

@@ -46,8 +46,15 @@ impl ReferenceFile {
     pub(super) fn check(&self) -> Result<(), Defect> {
         let has_several = self.policy.keys.len() > 1;
         if self.kind == KeyKind::Encrypted || has_several != (self.kind == KeyKind::Multisig) {
-            return Err(Defect::KeyCount { kind: self.kind, keys: self.policy.keys.len() });
+            return Err(Defect::KeyCount {
+                kind: self.kind,
+                keys: self.policy.keys.len(),
+            });
         }
-        if self.policy.is_well_formed() { Ok(()) } else { Err(Defect::Policy) }
+        if self.policy.is_well_formed() {
+            Ok(())
+        } else {
+            Err(Defect::Policy)
+        }
     }
 }

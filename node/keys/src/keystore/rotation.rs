@@ -1,13 +1,15 @@
 //! Crash-safe rotation of an account key.
 //!
-//! 1. [`Keystore::next`] creates the new key and writes it to disk before it is submitted to the ledger.
-//! 2. A transaction signed with the old key registers the new key on the ledger. Until it is final, either key may turn
-//!    out to be the valid one.
-//! 3. After the ledger confirms the change, [`Keystore::promote_next`] hard-links the old file to an archive name. It
-//!    then renames the new file to the original name.
+//! 1. [`Keystore::next`] creates the new key and writes it to disk before it is submitted to the
+//!    ledger.
+//! 2. A transaction signed with the old key registers the new key on the ledger. Until it is final,
+//!    either key may turn out to be the valid one.
+//! 3. After the ledger confirms the change, [`Keystore::promote_next`] hard-links the old file to
+//!    an archive name. It then renames the new file to the original name.
 //!
-//! Every step is idempotent: an existing pending key is reused, and an existing archive link is kept. Key files are
-//! never removed, because an old key may still control its account on another network.
+//! Every step is idempotent: an existing pending key is reused, and an existing archive link is
+//! kept. Key files are never removed, because an old key may still control its account on another
+//! network.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -23,10 +25,12 @@ use super::store::{KeyEntry, Keystore, Unlocked, random};
 
 /// File suffix of pending keys. It differs from that of active keys, so the two cannot be confused.
 const NEXT_SUFFIX: &str = "next-key.json";
-/// Archived key names are truncated to this length. This leaves room for the suffix within the limit of 64 bytes.
+/// Archived key names are truncated to this length. This leaves room for the suffix within the
+/// limit of 64 bytes.
 const ARCHIVE_NAME_CHARS: usize = 51;
 
-/// Exclusive lock held during a key rotation. Other processes fail immediately instead of waiting for it.
+/// Exclusive lock held during a key rotation. Other processes fail immediately instead of waiting
+/// for it.
 #[derive(Debug)]
 pub struct RotationLock {
     _folder: File,
@@ -38,11 +42,17 @@ impl Keystore {
     /// # Errors
     /// Returns [`KeystoreError::Busy`] if another process holds the lock, or [`KeystoreError::Io`].
     pub fn lock_rotation(&self) -> Result<RotationLock, KeystoreError> {
-        let io = |source| KeystoreError::Io { action: "locking directory", path: self.dir().to_owned(), source };
+        let io = |source| KeystoreError::Io {
+            action: "locking directory",
+            path: self.dir().to_owned(),
+            source,
+        };
         let folder = File::open(self.dir()).map_err(io)?;
         match folder.try_lock() {
             Ok(()) => Ok(RotationLock { _folder: folder }),
-            Err(fs::TryLockError::WouldBlock) => Err(KeystoreError::Busy { dir: self.dir().to_owned() }),
+            Err(fs::TryLockError::WouldBlock) => Err(KeystoreError::Busy {
+                dir: self.dir().to_owned(),
+            }),
             Err(fs::TryLockError::Error(error)) => Err(io(error)),
         }
     }
@@ -60,8 +70,8 @@ impl Keystore {
         }
     }
 
-    /// Returns the pending replacement key for `name`, first creating it on disk if necessary. It has the same
-    /// passphrase and account as `name`.
+    /// Returns the pending replacement key for `name`, first creating it on disk if necessary. It
+    /// has the same passphrase and account as `name`.
     ///
     /// # Errors
     /// Same as [`Keystore::unlock`] and [`Keystore::create`].
@@ -85,7 +95,11 @@ impl Keystore {
         }
         let next = self.open(name, path.clone(), passphrase)?;
         if next.account() != old.account() {
-            let reason = format!("it belongs to account {}, expected {}", next.account(), old.account());
+            let reason = format!(
+                "it belongs to account {}, expected {}",
+                next.account(),
+                old.account()
+            );
             return Err(KeystoreError::Damaged { path, reason });
         }
         Ok(next)
@@ -95,7 +109,11 @@ impl Keystore {
     ///
     /// # Errors
     /// Returns [`KeystoreError::NotFound`] if there is no pending key, or [`KeystoreError::Io`].
-    pub fn promote_next(&self, _lock: &RotationLock, name: &KeyName) -> Result<KeyName, KeystoreError> {
+    pub fn promote_next(
+        &self,
+        _lock: &RotationLock,
+        name: &KeyName,
+    ) -> Result<KeyName, KeystoreError> {
         let path = self.path(name);
         let next = self.next_path(name);
         self.read(name, &next)?;
@@ -103,10 +121,16 @@ impl Keystore {
         let old_path = self.path(&old_name);
         let io = |action, path: &PathBuf| {
             let path = path.clone();
-            move |source| KeystoreError::Io { action, path, source }
+            move |source| KeystoreError::Io {
+                action,
+                path,
+                source,
+            }
         };
         match fs::hard_link(&path, &old_path) {
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(io("naming", &old_path)(error)),
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                return Err(io("naming", &old_path)(error));
+            }
             _ => {}
         }
         // The archive link must be durable before the original name is overwritten.

@@ -1,8 +1,9 @@
 //! A stream of records with authenticated encryption, for backups.
 //!
-//! This is the STREAM construction over ChaCha20-Poly1305. Each stream has its own key, each record's nonce is its
-//! number, and an empty record ends the stream. A reader therefore detects changed, reordered and missing records.
-//! Without a passphrase, the key follows from the header: the stream detects damage, but is not secret.
+//! This is the STREAM construction over ChaCha20-Poly1305. Each stream has its own key, each
+//! record's nonce is its number, and an empty record ends the stream. A reader therefore detects
+//! changed, reordered and missing records. Without a passphrase, the key follows from the header:
+//! the stream detects damage, but is not secret.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -17,7 +18,11 @@ const MAGIC: &[u8] = b"mesh30k backup 2\n";
 /// The version in [`MAGIC`].
 const VERSION: u32 = 2;
 /// Part of the format, unlike [`Kdf::standard`], which may change.
-const KDF: Kdf = Kdf { memory_kib: 19_456, passes: 2, lanes: 1 };
+const KDF: Kdf = Kdf {
+    memory_kib: 19_456,
+    passes: 2,
+    lanes: 1,
+};
 const RECORD_BYTES_MAX: u32 = 64 << 20;
 
 /// Why a sealed stream cannot be read.
@@ -26,7 +31,8 @@ pub enum SealedError {
     #[error("the file is damaged or is not a node backup")]
     Damaged,
     #[error(
-        "the backup has format {found}, but this program supports formats up to {VERSION}; install a newer mesh30k"
+        "the backup has format {found}, but this program supports formats up to {VERSION}; install \
+         a newer mesh30k"
     )]
     Newer { found: u32 },
     /// The first record of a stream with a passphrase fails its check.
@@ -51,7 +57,11 @@ impl<W: Write> SealedWriter<W> {
         out.write_all(MAGIC)?;
         out.write_all(&[u8::from(passphrase.is_some())])?;
         out.write_all(&salt)?;
-        Ok(Self { out, cipher: cipher(passphrase, &salt)?, records: 0 })
+        Ok(Self {
+            out,
+            cipher: cipher(passphrase, &salt)?,
+            records: 0,
+        })
     }
 
     /// Appends a record. An empty one is skipped.
@@ -59,7 +69,11 @@ impl<W: Write> SealedWriter<W> {
     /// # Errors
     /// The write fails, or the record exceeds 64 MiB.
     pub fn push(&mut self, record: &[u8]) -> io::Result<()> {
-        if record.is_empty() { Ok(()) } else { self.seal(record) }
+        if record.is_empty() {
+            Ok(())
+        } else {
+            self.seal(record)
+        }
     }
 
     /// Ends the stream.
@@ -69,11 +83,20 @@ impl<W: Write> SealedWriter<W> {
     }
 
     fn seal(&mut self, record: &[u8]) -> io::Result<()> {
-        let too_large =
-            || io::Error::other(format!("a record has {} bytes, but the limit is {RECORD_BYTES_MAX}", record.len()));
-        let sealed = self.cipher.encrypt(&nonce(self.records), record).map_err(|_| too_large())?;
-        let bytes =
-            u32::try_from(sealed.len()).ok().filter(|bytes| *bytes <= RECORD_BYTES_MAX).ok_or_else(too_large)?;
+        let too_large = || {
+            io::Error::other(format!(
+                "a record has {} bytes, but the limit is {RECORD_BYTES_MAX}",
+                record.len()
+            ))
+        };
+        let sealed = self
+            .cipher
+            .encrypt(&nonce(self.records), record)
+            .map_err(|_| too_large())?;
+        let bytes = u32::try_from(sealed.len())
+            .ok()
+            .filter(|bytes| *bytes <= RECORD_BYTES_MAX)
+            .ok_or_else(too_large)?;
         self.records += 1;
         self.out.write_all(&bytes.to_le_bytes())?;
         self.out.write_all(&sealed)
@@ -90,7 +113,10 @@ pub struct SealedReader<R> {
 
 impl<R: Read> SealedReader<R> {
     /// Reads the header, and calls `ask` if the stream needs a passphrase.
-    pub fn open<E: From<SealedError>>(mut input: R, ask: impl FnOnce() -> Result<Passphrase, E>) -> Result<Self, E> {
+    pub fn open<E: From<SealedError>>(
+        mut input: R,
+        ask: impl FnOnce() -> Result<Passphrase, E>,
+    ) -> Result<Self, E> {
         let mut magic = [0_u8; MAGIC.len()];
         let mut flag = [0_u8];
         let mut salt = [0_u8; 32];
@@ -106,7 +132,12 @@ impl<R: Read> SealedReader<R> {
             _ => return Err(SealedError::Damaged.into()),
         };
         let cipher = cipher(passphrase.as_ref(), &salt).map_err(SealedError::Io)?;
-        Ok(Self { input, cipher, has_passphrase: passphrase.is_some(), records: 0 })
+        Ok(Self {
+            input,
+            cipher,
+            has_passphrase: passphrase.is_some(),
+            records: 0,
+        })
     }
 
     /// Returns whether the stream was sealed with a passphrase.
@@ -124,28 +155,42 @@ impl<R: Read> SealedReader<R> {
         }
         let mut sealed = vec![0_u8; bytes as usize];
         fill(&mut self.input, &mut sealed)?;
-        let failure =
-            if self.has_passphrase && self.records == 0 { SealedError::Passphrase } else { SealedError::Damaged };
-        let record = self.cipher.decrypt(&nonce(self.records), sealed.as_slice()).map_err(|_| failure)?;
+        let failure = if self.has_passphrase && self.records == 0 {
+            SealedError::Passphrase
+        } else {
+            SealedError::Damaged
+        };
+        let record = self
+            .cipher
+            .decrypt(&nonce(self.records), sealed.as_slice())
+            .map_err(|_| failure)?;
         self.records += 1;
         Ok((!record.is_empty()).then_some(record))
     }
 }
 
 fn version_of(magic: &[u8]) -> Option<u32> {
-    str::from_utf8(magic.strip_prefix(b"mesh30k backup ")?).ok()?.trim_end().parse().ok()
+    str::from_utf8(magic.strip_prefix(b"mesh30k backup ")?)
+        .ok()?
+        .trim_end()
+        .parse()
+        .ok()
 }
 
 fn fill(input: &mut impl Read, buffer: &mut [u8]) -> Result<(), SealedError> {
-    input.read_exact(buffer).map_err(|error| match error.kind() {
-        ErrorKind::UnexpectedEof => SealedError::Damaged,
-        _ => SealedError::Io(error),
-    })
+    input
+        .read_exact(buffer)
+        .map_err(|error| match error.kind() {
+            ErrorKind::UnexpectedEof => SealedError::Damaged,
+            _ => SealedError::Io(error),
+        })
 }
 
 fn cipher(passphrase: Option<&Passphrase>, salt: &[u8; 32]) -> io::Result<ChaCha20Poly1305> {
     let key = match passphrase {
-        Some(passphrase) => KDF.derive(passphrase.as_bytes(), salt).map_err(io::Error::other)?,
+        Some(passphrase) => KDF
+            .derive(passphrase.as_bytes(), salt)
+            .map_err(io::Error::other)?,
         None => Zeroizing::new(*salt),
     };
     Ok(ChaCha20Poly1305::new(Key::from_slice(&key[..])))
@@ -171,7 +216,8 @@ mod tests {
     }
 
     fn opened(bytes: &[u8], passphrase: &str) -> Result<Vec<u8>, SealedError> {
-        let mut reader = SealedReader::open::<SealedError>(bytes, || Ok(Passphrase::new(passphrase).unwrap()))?;
+        let mut reader =
+            SealedReader::open::<SealedError>(bytes, || Ok(Passphrase::new(passphrase).unwrap()))?;
         let mut content = Vec::new();
         while let Some(record) = reader.next_record()? {
             content.extend(record);
@@ -186,7 +232,10 @@ mod tests {
         for bit in 0..whole.len() * 8 {
             let mut flipped = whole.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(opened(&flipped, "unused").is_err() && opened(&whole[..bit / 8], "unused").is_err(), "bit {bit}");
+            assert!(
+                opened(&flipped, "unused").is_err() && opened(&whole[..bit / 8], "unused").is_err(),
+                "bit {bit}"
+            );
         }
     }
 
@@ -195,14 +244,20 @@ mod tests {
         assert_eq!(version_of(MAGIC), Some(VERSION));
         let mut newer = MAGIC.to_vec();
         newer[MAGIC.len() - 2] = b'9';
-        assert!(matches!(opened(&newer, "unused"), Err(SealedError::Newer { found: 9 })));
+        assert!(matches!(
+            opened(&newer, "unused"),
+            Err(SealedError::Newer { found: 9 })
+        ));
     }
 
     #[test]
     fn passphrase_is_required() {
         let mut whole = sealed(Some(&Passphrase::new("right").unwrap()));
         assert_eq!(opened(&whole, "right").unwrap(), b"ab");
-        assert!(matches!(opened(&whole, "wrong"), Err(SealedError::Passphrase)));
+        assert!(matches!(
+            opened(&whole, "wrong"),
+            Err(SealedError::Passphrase)
+        ));
         whole[MAGIC.len()] = 0;
         assert!(matches!(opened(&whole, "right"), Err(SealedError::Damaged)));
     }

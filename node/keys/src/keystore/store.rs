@@ -43,7 +43,13 @@ pub struct KeyEntry {
 impl KeyEntry {
     pub(super) fn encrypted(name: &KeyName, file: &KeyFile, path: PathBuf) -> Self {
         let policy = KeyPolicy::single(PublicKey(file.public()));
-        Self { name: name.clone(), kind: KeyKind::Encrypted, policy, account: file.account(), path }
+        Self {
+            name: name.clone(),
+            kind: KeyKind::Encrypted,
+            policy,
+            account: file.account(),
+            path,
+        }
     }
 
     /// Returns the public key.
@@ -57,9 +63,13 @@ impl KeyEntry {
         }
     }
 
-    /// Returns the error for an attempt to read the secret of an entry that is not [`KeyKind::Encrypted`].
+    /// Returns the error for an attempt to read the secret of an entry that is not
+    /// [`KeyKind::Encrypted`].
     pub fn no_secret(&self) -> KeystoreError {
-        KeystoreError::NoSecret { name: self.name.to_string(), kind: self.kind }
+        KeystoreError::NoSecret {
+            name: self.name.to_string(),
+            kind: self.kind,
+        }
     }
 }
 
@@ -79,7 +89,12 @@ pub struct Unlocked {
 
 impl Unlocked {
     pub(super) fn new(name: &KeyName, file: &KeyFile, seed: Zeroizing<[u8; 32]>) -> Self {
-        Self { name: name.clone(), public: file.public(), account: file.account(), seed }
+        Self {
+            name: name.clone(),
+            public: file.public(),
+            account: file.account(),
+            seed,
+        }
     }
 
     pub fn name(&self) -> &KeyName {
@@ -129,7 +144,12 @@ impl Keystore {
     ///
     /// # Errors
     /// Returns [`KeystoreError::Exists`], [`KeystoreError::NoRandomness`] or [`KeystoreError::Io`].
-    pub fn create(&self, name: &KeyName, passphrase: &Passphrase, kdf: Kdf) -> Result<Unlocked, KeystoreError> {
+    pub fn create(
+        &self,
+        name: &KeyName,
+        passphrase: &Passphrase,
+        kdf: Kdf,
+    ) -> Result<Unlocked, KeystoreError> {
         let mut seed = Zeroizing::new([0_u8; 32]);
         random(&mut seed[..])?;
         self.import(name, &seed, passphrase, kdf)
@@ -148,11 +168,15 @@ impl Keystore {
     ) -> Result<Unlocked, KeystoreError> {
         let path = self.path(name);
         if path.exists() {
-            return Err(KeystoreError::Exists { name: name.to_string(), path });
+            return Err(KeystoreError::Exists {
+                name: name.to_string(),
+                path,
+            });
         }
         let mut entropy = [0_u8; 28];
         random(&mut entropy)?;
-        let file = KeyFile::seal(seed, passphrase, kdf, &entropy, None).map_err(|defect| defect.in_file(&path))?;
+        let file = KeyFile::seal(seed, passphrase, kdf, &entropy, None)
+            .map_err(|defect| defect.in_file(&path))?;
         self.write(name, &path, &file)?;
         Ok(Unlocked::new(name, &file, Zeroizing::new(*seed)))
     }
@@ -160,8 +184,8 @@ impl Keystore {
     /// Stores public keys whose secrets are elsewhere.
     ///
     /// # Errors
-    /// Returns [`KeystoreError::Exists`], [`KeystoreError::Io`], or [`KeystoreError::Damaged`] if `policy` does not fit
-    /// `kind`.
+    /// Returns [`KeystoreError::Exists`], [`KeystoreError::Io`], or [`KeystoreError::Damaged`] if
+    /// `policy` does not fit `kind`.
     pub fn add_reference(
         &self,
         name: &KeyName,
@@ -170,7 +194,12 @@ impl Keystore {
         account: AccountId,
     ) -> Result<KeyEntry, KeystoreError> {
         let path = self.path(name);
-        let file = ReferenceFile { version: VERSION, kind, policy, account };
+        let file = ReferenceFile {
+            version: VERSION,
+            kind,
+            policy,
+            account,
+        };
         file.check().map_err(|defect| defect.in_file(&path))?;
         self.write(name, &path, &file)?;
         self.show(name)
@@ -178,16 +207,27 @@ impl Keystore {
 
     /// Syncs the directory, which makes new file names durable.
     pub(super) fn sync(&self) -> Result<(), KeystoreError> {
-        let io = |source| KeystoreError::Io { action: "syncing directory", path: self.dir.clone(), source };
-        File::open(&self.dir).and_then(|dir| dir.sync_all()).map_err(io)
+        let io = |source| KeystoreError::Io {
+            action: "syncing directory",
+            path: self.dir.clone(),
+            source,
+        };
+        File::open(&self.dir)
+            .and_then(|dir| dir.sync_all())
+            .map_err(io)
     }
 
     /// Decrypts a key.
     ///
     /// # Errors
-    /// Returns [`KeystoreError::NotFound`] (with the most similar name), [`KeystoreError::WrongPassphrase`],
-    /// [`KeystoreError::Damaged`], [`KeystoreError::Exposed`] or [`KeystoreError::Io`].
-    pub fn unlock(&self, name: &KeyName, passphrase: &Passphrase) -> Result<Unlocked, KeystoreError> {
+    /// Returns [`KeystoreError::NotFound`] (with the most similar name),
+    /// [`KeystoreError::WrongPassphrase`], [`KeystoreError::Damaged`], [`KeystoreError::Exposed`]
+    /// or [`KeystoreError::Io`].
+    pub fn unlock(
+        &self,
+        name: &KeyName,
+        passphrase: &Passphrase,
+    ) -> Result<Unlocked, KeystoreError> {
         self.open(name, self.path(name), passphrase)
     }
 
@@ -200,7 +240,10 @@ impl Keystore {
     ) -> Result<Unlocked, KeystoreError> {
         let file = self.read(name, &path)?;
         let seed = file.open(passphrase).map_err(|error| match error {
-            OpenError::Wrong => KeystoreError::WrongPassphrase { name: name.to_string(), path },
+            OpenError::Wrong => KeystoreError::WrongPassphrase {
+                name: name.to_string(),
+                path,
+            },
             OpenError::Damaged(defect) => defect.in_file(&path),
         })?;
         Ok(Unlocked::new(name, &file, seed))
@@ -214,14 +257,23 @@ impl Keystore {
         let path = self.path(name);
         Ok(match self.read_any(name, &path)? {
             Stored::Encrypted(file) => KeyEntry::encrypted(name, &file, path),
-            Stored::Reference(ReferenceFile { kind, policy, account, .. }) => {
-                KeyEntry { name: name.clone(), kind, policy, account, path }
-            }
+            Stored::Reference(ReferenceFile {
+                kind,
+                policy,
+                account,
+                ..
+            }) => KeyEntry {
+                name: name.clone(),
+                kind,
+                policy,
+                account,
+                path,
+            },
         })
     }
 
-    /// Lists all keys, sorted by name. No passphrase is needed. Other files are ignored, and a missing directory gives
-    /// an empty list.
+    /// Lists all keys, sorted by name. No passphrase is needed. Other files are ignored, and a
+    /// missing directory gives an empty list.
     ///
     /// # Errors
     /// Returns [`KeystoreError::Damaged`] or [`KeystoreError::Exposed`] with the affected file, or
@@ -231,7 +283,11 @@ impl Keystore {
     }
 
     fn names(&self) -> Result<Vec<KeyName>, KeystoreError> {
-        let io = |source| KeystoreError::Io { action: "listing", path: self.dir.clone(), source };
+        let io = |source| KeystoreError::Io {
+            action: "listing",
+            path: self.dir.clone(),
+            source,
+        };
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -240,10 +296,15 @@ impl Keystore {
         let mut names = Vec::new();
         for entry in entries {
             let file_name = entry.map_err(io)?.file_name();
-            let stem = file_name.to_str().and_then(|text| text.strip_suffix(SUFFIX)?.strip_suffix('.'));
+            let stem = file_name
+                .to_str()
+                .and_then(|text| text.strip_suffix(SUFFIX)?.strip_suffix('.'));
             names.extend(stem.and_then(|stem| stem.parse::<KeyName>().ok()));
             if names.len() > MAX_KEYS {
-                return Err(KeystoreError::TooMany { dir: self.dir.clone(), limit: MAX_KEYS });
+                return Err(KeystoreError::TooMany {
+                    dir: self.dir.clone(),
+                    limit: MAX_KEYS,
+                });
             }
         }
         names.sort();
@@ -254,27 +315,59 @@ impl Keystore {
         self.dir.join(format!("{name}.{SUFFIX}"))
     }
 
-    pub(super) fn write(&self, name: &KeyName, path: &Path, file: &impl Serialize) -> Result<(), KeystoreError> {
-        let io = |source| KeystoreError::Io { action: "creating directory", path: self.dir.clone(), source };
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(io)?;
-        let mut text = serde_json::to_string_pretty(file)
-            .map_err(|error| KeystoreError::Damaged { path: path.to_owned(), reason: error.to_string() })?;
+    pub(super) fn write(
+        &self,
+        name: &KeyName,
+        path: &Path,
+        file: &impl Serialize,
+    ) -> Result<(), KeystoreError> {
+        let io = |source| KeystoreError::Io {
+            action: "creating directory",
+            path: self.dir.clone(),
+            source,
+        };
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.dir)
+            .map_err(io)?;
+        let mut text =
+            serde_json::to_string_pretty(file).map_err(|error| KeystoreError::Damaged {
+                path: path.to_owned(),
+                reason: error.to_string(),
+            })?;
         text.push('\n');
-        mesh30k_files::create(path, text.as_bytes(), Access::Owner).map_err(|source| match source.kind() {
-            ErrorKind::AlreadyExists => KeystoreError::Exists { name: name.to_string(), path: path.to_owned() },
-            _ => KeystoreError::Io { action: "writing", path: path.to_owned(), source },
+        mesh30k_files::create(path, text.as_bytes(), Access::Owner).map_err(|source| {
+            match source.kind() {
+                ErrorKind::AlreadyExists => KeystoreError::Exists {
+                    name: name.to_string(),
+                    path: path.to_owned(),
+                },
+                _ => KeystoreError::Io {
+                    action: "writing",
+                    path: path.to_owned(),
+                    source,
+                },
+            }
         })
     }
 
     pub(super) fn read(&self, name: &KeyName, path: &Path) -> Result<KeyFile, KeystoreError> {
         match self.read_any(name, path)? {
             Stored::Encrypted(file) => Ok(file),
-            Stored::Reference(file) => Err(KeystoreError::NoSecret { name: name.to_string(), kind: file.kind }),
+            Stored::Reference(file) => Err(KeystoreError::NoSecret {
+                name: name.to_string(),
+                kind: file.kind,
+            }),
         }
     }
 
     fn read_any(&self, name: &KeyName, path: &Path) -> Result<Stored, KeystoreError> {
-        let io = |source| KeystoreError::Io { action: "reading", path: path.to_owned(), source };
+        let io = |source| KeystoreError::Io {
+            action: "reading",
+            path: path.to_owned(),
+            source,
+        };
         let file = match File::open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(self.not_found(name)),
@@ -282,35 +375,69 @@ impl Keystore {
         };
         let mode = file.metadata().map_err(io)?.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
-            return Err(KeystoreError::Exposed { path: path.to_owned(), mode });
+            return Err(KeystoreError::Exposed {
+                path: path.to_owned(),
+                mode,
+            });
         }
         let mut text = String::new();
-        file.take(MAX_FILE_BYTES).read_to_string(&mut text).map_err(io)?;
-        let damaged = |reason| KeystoreError::Damaged { path: path.to_owned(), reason };
-        let json: serde_json::Value = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
-        if let Some(found) = json["version"].as_u64().filter(|found| *found > u64::from(VERSION)) {
-            return Err(KeystoreError::Newer { path: path.to_owned(), found, supported: VERSION });
+        file.take(MAX_FILE_BYTES)
+            .read_to_string(&mut text)
+            .map_err(io)?;
+        let damaged = |reason| KeystoreError::Damaged {
+            path: path.to_owned(),
+            reason,
+        };
+        let json: serde_json::Value =
+            serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
+        if let Some(found) = json["version"]
+            .as_u64()
+            .filter(|found| *found > u64::from(VERSION))
+        {
+            return Err(KeystoreError::Newer {
+                path: path.to_owned(),
+                found,
+                supported: VERSION,
+            });
         }
         if json.get("kind").is_some() {
-            let file: ReferenceFile = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
-            return file.check().map(|()| Stored::Reference(file)).map_err(|defect| defect.in_file(path));
+            let file: ReferenceFile =
+                serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
+            return file
+                .check()
+                .map(|()| Stored::Reference(file))
+                .map_err(|defect| defect.in_file(path));
         }
-        let file: KeyFile = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
-        file.check().map(|()| Stored::Encrypted(file)).map_err(|defect| defect.in_file(path))
+        let file: KeyFile =
+            serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
+        file.check()
+            .map(|()| Stored::Encrypted(file))
+            .map_err(|defect| defect.in_file(path))
     }
 
     fn not_found(&self, name: &KeyName) -> KeystoreError {
         let names = self.names().unwrap_or_default();
         let nearest = names
             .iter()
-            .map(|other| (strsim::damerau_levenshtein(other.as_str(), name.as_str()), other))
+            .map(|other| {
+                (
+                    strsim::damerau_levenshtein(other.as_str(), name.as_str()),
+                    other,
+                )
+            })
             .filter(|(distance, _)| *distance <= 2)
             .min()
             .map(|(_, other)| other.to_string());
-        KeystoreError::NotFound { name: name.to_string(), dir: self.dir.clone(), nearest }
+        KeystoreError::NotFound {
+            name: name.to_string(),
+            dir: self.dir.clone(),
+            nearest,
+        }
     }
 }
 
 pub(super) fn random(bytes: &mut [u8]) -> Result<(), KeystoreError> {
-    getrandom::fill(bytes).map_err(|error| KeystoreError::NoRandomness { reason: error.to_string() })
+    getrandom::fill(bytes).map_err(|error| KeystoreError::NoRandomness {
+        reason: error.to_string(),
+    })
 }

@@ -6,7 +6,18 @@ use serde::{Deserialize, Serialize};
 
 /// The availability state of an agent.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum AgentState {
@@ -16,13 +27,15 @@ pub enum AgentState {
     Degraded,
     /// The agent or its host is not reachable.
     Offline,
-    /// The agent is isolated because it gave a conflicting answer or reported the wrong context hash.
+    /// The agent is isolated because it gave a conflicting answer or reported the wrong context
+    /// hash.
     Quarantined,
     /// The agent is paused by an operator freeze.
     Frozen,
 }
 
-/// The source of an agent's energy. The default is the grid. Any other source must be on site or contracted.
+/// The source of an agent's energy. The default is the grid. Any other source must be on site or
+/// contracted.
 #[derive(
     Clone,
     Copy,

@@ -1,7 +1,8 @@
 //! Eviction of temporary members that have vanished without leaving.
 //!
-//! The ledger's leader counts only the absence that it has watched without a break. After a sleep, a clock step or a
-//! change of leader, the count starts again, so that working members have time to reconnect.
+//! The ledger's leader counts only the absence that it has watched without a break. After a sleep,
+//! a clock step or a change of leader, the count starts again, so that working members have time to
+//! reconnect.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use crate::seating::Candidate;
 
 /// Absence after which a temporary member is removed.
 pub const EVICT_AFTER_MS: u64 = 60_000;
-/// The same for a leader that was recently connected to no member, and may itself have lost its network.
+/// The same for a leader that was recently connected to no member, and may itself have lost its
+/// network.
 pub const EVICT_ALONE_AFTER_MS: u64 = 300_000;
 /// A longer pause between two observations is a break.
 const PAUSE_MS_MAX: u64 = 15_000;
@@ -26,8 +28,8 @@ pub struct EvictionTimer {
 }
 
 impl EvictionTimer {
-    /// Records the state of all members, including this node, and returns those to remove. `now` must keep running
-    /// while the machine sleeps.
+    /// Records the state of all members, including this node, and returns those to remove. `now`
+    /// must keep running while the machine sleeps.
     pub fn observe(&mut self, now: TimeMs, members: &[Candidate]) -> Vec<NodeId> {
         let is_alone = members.iter().filter(|member| member.is_online).count() <= 1;
         if now.0.abs_diff(self.observed_at.0) > PAUSE_MS_MAX {
@@ -38,12 +40,23 @@ impl EvictionTimer {
             self.alone_at = now;
         }
 
-        let absent = members.iter().filter(|member| member.is_temporary && !member.is_online);
+        let absent = members
+            .iter()
+            .filter(|member| member.is_temporary && !member.is_online);
         let since = |node| self.absent_since.get(&node).copied().unwrap_or(now);
-        self.absent_since = absent.map(|member| (member.node, since(member.node))).collect();
+        self.absent_since = absent
+            .map(|member| (member.node, since(member.node)))
+            .collect();
         let was_alone = now.since_ms(self.alone_at) < EVICT_AFTER_MS;
-        let limit_ms = if was_alone { EVICT_ALONE_AFTER_MS } else { EVICT_AFTER_MS };
-        let overdue = self.absent_since.iter().filter(|(_, since)| now.since_ms(**since) >= limit_ms);
+        let limit_ms = if was_alone {
+            EVICT_ALONE_AFTER_MS
+        } else {
+            EVICT_AFTER_MS
+        };
+        let overdue = self
+            .absent_since
+            .iter()
+            .filter(|(_, since)| now.since_ms(**since) >= limit_ms);
         overdue.map(|(node, _)| *node).collect()
     }
 }
@@ -54,7 +67,8 @@ mod tests {
 
     use super::*;
 
-    /// Observes once a second, and returns the last verdict. `p` is permanent, `t` is temporary, and capitals are online.
+    /// Observes once a second, and returns the last verdict. `p` is permanent, `t` is temporary,
+    /// and capitals are online.
     fn watch(timer: &mut EvictionTimer, seconds: Range<u64>, letters: &str) -> Vec<NodeId> {
         let member = |(id, letter): (u64, char)| Candidate {
             is_operator: false,
@@ -66,7 +80,9 @@ mod tests {
             is_temporary: letter.eq_ignore_ascii_case(&'t'),
         };
         let members: Vec<_> = (0..).zip(letters.chars()).map(member).collect();
-        seconds.fold(Vec::new(), |_, second| timer.observe(TimeMs(second * 1_000), &members))
+        seconds.fold(Vec::new(), |_, second| {
+            timer.observe(TimeMs(second * 1_000), &members)
+        })
     }
 
     #[test]

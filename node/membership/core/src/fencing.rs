@@ -8,8 +8,9 @@ use std::fmt;
 ///
 /// Positions are unique and increase with each entry. The default value precedes all entries.
 ///
-/// A private mesh replaces a sector's Raft group whenever the voters change, and the new group starts again at term 1.
-/// The group's generation is therefore stored in the upper half of `term`, see [`sector_term`].
+/// A private mesh replaces a sector's Raft group whenever the voters change, and the new group
+/// starts again at term 1. The group's generation is therefore stored in the upper half of `term`,
+/// see [`sector_term`].
 #[derive(
     Clone,
     Copy,
@@ -67,7 +68,12 @@ impl fmt::Display for FencingToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.generation() {
             0 => write!(f, "{}.{}", self.term, self.index),
-            generation => write!(f, "g{generation}.{}.{}", raft_term_of(self.term), self.index),
+            generation => write!(
+                f,
+                "g{generation}.{}.{}",
+                raft_term_of(self.term),
+                self.index
+            ),
         }
     }
 }

@@ -15,7 +15,17 @@ pub const DEGRADED_ABOVE_SCORE: u16 = 800;
 
 /// An agent's measured delays and queue depth.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Hash,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
 )]
 pub struct Impedance {
     /// Median one-way network delay.
@@ -27,7 +37,8 @@ pub struct Impedance {
     pub processing_p95_us: u64,
     /// Number of work items queued at the agent.
     pub queue_depth: u32,
-    /// 95th percentile of a subscriber's time to prepare for an event, or 0. It is no part of the impedance.
+    /// 95th percentile of a subscriber's time to prepare for an event, or 0. It is no part of the
+    /// impedance.
     pub prepare_p95_us: u32,
 }
 
@@ -47,37 +58,70 @@ impl Impedance {
     pub fn bottleneck(&self) -> (Bottleneck, u64) {
         let others = [
             (Bottleneck::Processing, self.processing_p50_us),
-            (Bottleneck::Queue, self.processing_p50_us.saturating_mul(self.queue_depth.into()) / 10),
-            (Bottleneck::NetworkSpread, self.one_way_p95_us.saturating_sub(self.one_way_p50_us)),
-            (Bottleneck::ProcessingSpread, self.processing_p95_us.saturating_sub(self.processing_p50_us)),
+            (
+                Bottleneck::Queue,
+                self.processing_p50_us
+                    .saturating_mul(self.queue_depth.into())
+                    / 10,
+            ),
+            (
+                Bottleneck::NetworkSpread,
+                self.one_way_p95_us.saturating_sub(self.one_way_p50_us),
+            ),
+            (
+                Bottleneck::ProcessingSpread,
+                self.processing_p95_us
+                    .saturating_sub(self.processing_p50_us),
+            ),
         ];
         others
             .into_iter()
-            .fold((Bottleneck::Network, self.one_way_p50_us), |most, term| if term.1 > most.1 { term } else { most })
+            .fold((Bottleneck::Network, self.one_way_p50_us), |most, term| {
+                if term.1 > most.1 { term } else { most }
+            })
     }
 
-    /// Returns the impedance `Z = one-way p50 + processing p50 x (1 + 0.1 x queue depth) + spread`, in microseconds.
-    /// Saturates on overflow.
+    /// Returns the impedance `Z = one-way p50 + processing p50 x (1 + 0.1 x queue depth) + spread`,
+    /// in microseconds. Saturates on overflow.
     ///
-    /// The spread is the total delay's p95 minus its p50. It is approximated by adding the network spread and the
-    /// processing spread. This is exact if the two delays are perfectly correlated, and an upper bound otherwise. Only
-    /// separate quantiles of the two delays are known, so no better estimate is possible.
+    /// The spread is the total delay's p95 minus its p50. It is approximated by adding the network
+    /// spread and the processing spread. This is exact if the two delays are perfectly correlated,
+    /// and an upper bound otherwise. Only separate quantiles of the two delays are known, so no
+    /// better estimate is possible.
     pub const fn z_us(&self) -> u64 {
-        let queued_us = self.processing_p50_us.saturating_mul(self.queue_depth as u64) / 10;
+        let queued_us = self
+            .processing_p50_us
+            .saturating_mul(self.queue_depth as u64)
+            / 10;
         let spread_us = self
             .one_way_p95_us
             .saturating_sub(self.one_way_p50_us)
-            .saturating_add(self.processing_p95_us.saturating_sub(self.processing_p50_us));
-        self.one_way_p50_us.saturating_add(self.processing_p50_us).saturating_add(queued_us).saturating_add(spread_us)
+            .saturating_add(
+                self.processing_p95_us
+                    .saturating_sub(self.processing_p50_us),
+            );
+        self.one_way_p50_us
+            .saturating_add(self.processing_p50_us)
+            .saturating_add(queued_us)
+            .saturating_add(spread_us)
     }
 }
 
-/// Returns the score `round(1000 x Z / (Z + half))`, where `Z` is the impedance. `half` is the impedance that scores
-/// 500: [`MACHINE_HALF_US`] for machines and [`HUMAN_HALF_US`] for people. A score of 0 means instant.
+/// Returns the score `round(1000 x Z / (Z + half))`, where `Z` is the impedance. `half` is the
+/// impedance that scores 500: [`MACHINE_HALF_US`] for machines and [`HUMAN_HALF_US`] for people. A
+/// score of 0 means instant.
 pub fn score(z_us: u64, class: AgentClass) -> u16 {
-    let half_us = if class == AgentClass::F { HUMAN_HALF_US } else { MACHINE_HALF_US };
+    let half_us = if class == AgentClass::F {
+        HUMAN_HALF_US
+    } else {
+        MACHINE_HALF_US
+    };
     let z = u128::from(z_us);
     let sum = z.saturating_add(u128::from(half_us));
-    let rounded = z.saturating_mul(u128::from(SCORE_MAX)).saturating_add(sum / 2).checked_div(sum).unwrap_or(0);
+    let rounded = z
+        .saturating_mul(u128::from(SCORE_MAX))
+        .saturating_add(sum / 2)
+        .checked_div(sum)
+        .unwrap_or(0);
     u16::try_from(rounded).unwrap_or(SCORE_MAX)
 }

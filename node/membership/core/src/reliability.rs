@@ -1,9 +1,10 @@
-//! Per-agent sliding windows for reliability (success rate) and drift (variability of impedance). The agent's host
-//! maintains them.
+//! Per-agent sliding windows for reliability (success rate) and drift (variability of impedance).
+//! The agent's host maintains them.
 
 use std::collections::VecDeque;
 
-/// Pseudo-count of successes in the Beta prior, so that a new agent's reliability is neither 0 nor 100 %.
+/// Pseudo-count of successes in the Beta prior, so that a new agent's reliability is neither 0 nor
+/// 100 %.
 pub const RELIABILITY_PRIOR_SUCCESSES: u64 = 9;
 /// Pseudo-count of failures in the Beta prior.
 pub const RELIABILITY_PRIOR_FAILURES: u64 = 1;
@@ -19,12 +20,19 @@ const OUTCOMES_MAX: usize = 1_024;
 
 const PPM: u64 = 1_000_000;
 
-/// Returns the reliability in ppm, from the successes and failures of the last hour and a Beta(9, 1) prior. Without
-/// data, it is 900,000.
+/// Returns the reliability in ppm, from the successes and failures of the last hour and a
+/// Beta(9, 1) prior. Without data, it is 900,000.
 pub fn reliability_ppm(successes: u64, failures: u64) -> u32 {
     let good = u128::from(successes).saturating_add(u128::from(RELIABILITY_PRIOR_SUCCESSES));
-    let all = good.saturating_add(u128::from(failures)).saturating_add(u128::from(RELIABILITY_PRIOR_FAILURES));
-    u32::try_from(good.saturating_mul(u128::from(PPM)).checked_div(all).unwrap_or(0)).unwrap_or(u32::MAX)
+    let all = good
+        .saturating_add(u128::from(failures))
+        .saturating_add(u128::from(RELIABILITY_PRIOR_FAILURES));
+    u32::try_from(
+        good.saturating_mul(u128::from(PPM))
+            .checked_div(all)
+            .unwrap_or(0),
+    )
+    .unwrap_or(u32::MAX)
 }
 
 /// An agent's recent successes and failures.
@@ -43,10 +51,19 @@ impl Outcomes {
         self.outcomes.push_back((now_us, is_success));
     }
 
-    /// Returns the success rate in the hour before `now_us`, smoothed with the Beta prior, or `None` without data.
+    /// Returns the success rate in the hour before `now_us`, smoothed with the Beta prior, or
+    /// `None` without data.
     pub fn reliability_ppm(&self, now_us: u64) -> Option<u32> {
-        let recent = self.outcomes.iter().filter(|(at_us, _)| now_us.saturating_sub(*at_us) < WINDOW_US);
-        let count = |wanted: bool| recent.clone().filter(|(_, is_success)| *is_success == wanted).count() as u64;
+        let recent = self
+            .outcomes
+            .iter()
+            .filter(|(at_us, _)| now_us.saturating_sub(*at_us) < WINDOW_US);
+        let count = |wanted: bool| {
+            recent
+                .clone()
+                .filter(|(_, is_success)| *is_success == wanted)
+                .count() as u64
+        };
         let successes = count(true);
         let failures = count(false);
         (successes > 0 || failures > 0).then(|| reliability_ppm(successes, failures))
@@ -76,8 +93,8 @@ impl DriftWindow {
         }
     }
 
-    /// Returns the 95th percentile (nearest rank) of the relative change in impedance between consecutive reports, in
-    /// ppm. Returns 0 before the second report.
+    /// Returns the 95th percentile (nearest rank) of the relative change in impedance between
+    /// consecutive reports, in ppm. Returns 0 before the second report.
     pub fn drift_ppm(&self) -> u32 {
         let mut sorted: Vec<u32> = self.changes_ppm.iter().copied().collect();
         sorted.sort_unstable();

@@ -17,7 +17,10 @@ pub fn registration(agent: u64, host: u64, class: AgentClass) -> AgentRegistrati
         agent: AgentId(agent),
         class,
         host: NodeId(host),
-        cluster: ClusterId { sector: SectorId(0), index: 0 },
+        cluster: ClusterId {
+            sector: SectorId(0),
+            index: 0,
+        },
         capabilities: Capabilities(1),
         region: Region::new(*b"KE").unwrap(),
     }
@@ -27,7 +30,11 @@ pub fn registration(agent: u64, host: u64, class: AgentClass) -> AgentRegistrati
 pub fn report(agent: u64, z_us: u64) -> AgentReport {
     AgentReport {
         agent: AgentId(agent),
-        impedance: Impedance { one_way_p50_us: z_us, one_way_p95_us: z_us, ..Impedance::default() },
+        impedance: Impedance {
+            one_way_p50_us: z_us,
+            one_way_p95_us: z_us,
+            ..Impedance::default()
+        },
         reliability_ppm: Some(900_000),
         drift_ppm: 0,
         state: AgentState::Active,
@@ -39,6 +46,21 @@ pub fn report(agent: u64, z_us: u64) -> AgentReport {
 }
 
 /// Returns an unsigned heartbeat batch.
-pub fn batch(host: u64, sequence: u64, kind: BatchKind, sent: MeshTimeUs, reports: Vec<AgentReport>) -> HostBatch {
-    HostBatch { host: NodeId(host), sequence, sent: Hlc { wall: sent, logical: 0 }, kind, reports }
+pub fn batch(
+    host: u64,
+    sequence: u64,
+    kind: BatchKind,
+    sent: MeshTimeUs,
+    reports: Vec<AgentReport>,
+) -> HostBatch {
+    HostBatch {
+        host: NodeId(host),
+        sequence,
+        sent: Hlc {
+            wall: sent,
+            logical: 0,
+        },
+        kind,
+        reports,
+    }
 }

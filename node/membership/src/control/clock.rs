@@ -1,8 +1,9 @@
-//! Clock synchronisation. Mesh time is the local clock, corrected by NTP-style exchanges with three validators, or
-//! with three hubs on an ordinary node. See [`TimeSources`] for how their clocks are combined.
+//! Clock synchronisation. Mesh time is the local clock, corrected by NTP-style exchanges with three
+//! validators, or with three hubs on an ordinary node. See [`TimeSources`] for how their clocks are
+//! combined.
 //!
-//! The local clock is the node clock of [`mesh30k_runtime::clock`]. In a private mesh, it is set from here. Setting it
-//! does not move mesh time: every reading checks it against the boot clock.
+//! The local clock is the node clock of [`mesh30k_runtime::clock`]. In a private mesh, it is set
+//! from here. Setting it does not move mesh time: every reading checks it against the boot clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use mesh30k_arrival_core::clock::{ClockEstimate, Exchange, HubCorrection, MedianClock, TimeSources};
+use mesh30k_arrival_core::clock::{
+    ClockEstimate, Exchange, HubCorrection, MedianClock, TimeSources,
+};
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_runtime::clock::{
     debounced_ahead_us, follow_mesh_time, monotonic, wall_offset_us, wall_us, watch_certified_time,
@@ -27,17 +30,21 @@ use crate::mesh_ledger::MeshLedger;
 const REFRESH_MS: u64 = 3_000;
 /// Timeout for one exchange.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of hubs that an ordinary node may use as time sources. It replaces up to four that are down.
+/// Number of hubs that an ordinary node may use as time sources. It replaces up to four that are
+/// down.
 const HUB_SOURCES_MAX: usize = HUBS_KEPT + 3;
 /// A smaller step of the local clock may be an error of measurement, and is left to the exchanges.
 const STEP_MIN_US: u64 = 50_000;
-/// The node clock is plausible if it is this close to the last block or to mesh time: two idle block intervals.
+/// The node clock is plausible if it is this close to the last block or to mesh time: two idle
+/// block intervals.
 const PLAUSIBLE_MS: u64 = 10_000;
-/// Limits the wait for a plausible clock, because a member must also start while the validators are away.
+/// Limits the wait for a plausible clock, because a member must also start while the validators are
+/// away.
 const PLAUSIBLE_TIMEOUT_MS: u64 = 5_000;
 const PLAUSIBLE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns how far the local clock was set forward between two values of [`wall_offset_us`], if it was set.
+/// Returns how far the local clock was set forward between two values of [`wall_offset_us`], if it
+/// was set.
 fn step_us(before_us: i64, after_us: i64) -> Option<i64> {
     Some(after_us.saturating_sub(before_us)).filter(|step_us| step_us.unsigned_abs() >= STEP_MIN_US)
 }
@@ -51,7 +58,8 @@ pub struct ClockReading {
     pub skew_ppm: f64,
     /// Local reference time for `offset_us`.
     pub at: TimeUs,
-    /// Error bound relative to the median clock, in microseconds. It is infinite before the first exchange.
+    /// Error bound relative to the median clock, in microseconds. It is infinite before the first
+    /// exchange.
     pub bound_us: f64,
     /// Sum of all clock steps caused by new estimates, in microseconds.
     pub corrected_us: i64,
@@ -71,16 +79,29 @@ impl ClockReading {
 
     /// Returns the same mesh time in terms of a local clock that may have been set.
     fn rebased(self, wall_offset_us: i64) -> Self {
-        let Some(by_us) = self.wall_offset_us.and_then(|before_us| step_us(before_us, wall_offset_us)) else {
+        let Some(by_us) = self
+            .wall_offset_us
+            .and_then(|before_us| step_us(before_us, wall_offset_us))
+        else {
             return self;
         };
         let offset_us = self.offset_us - by_us as f64;
-        Self { offset_us, at: self.at.plus_us(by_us), wall_offset_us: Some(wall_offset_us), ..self }
+        Self {
+            offset_us,
+            at: self.at.plus_us(by_us),
+            wall_offset_us: Some(wall_offset_us),
+            ..self
+        }
     }
 
-    /// Returns whether `local` is close to mesh time or, while that is unknown, to the time of the last block.
+    /// Returns whether `local` is close to mesh time or, while that is unknown, to the time of the
+    /// last block.
     fn is_plausible(&self, local: TimeUs, last_block: TimeMs) -> bool {
-        let reference = if self.bound_us.is_finite() { self.mesh_time(local.0).to_ms() } else { last_block };
+        let reference = if self.bound_us.is_finite() {
+            self.mesh_time(local.0).to_ms()
+        } else {
+            last_block
+        };
         reference.0.abs_diff(local.to_ms().0) <= PLAUSIBLE_MS
     }
 
@@ -100,7 +121,10 @@ pub struct MeshClock {
 
 impl Default for MeshClock {
     fn default() -> Self {
-        Self { reading: Arc::new(ArcSwap::from_pointee(ClockReading::UNKNOWN)), outliers: Arc::default() }
+        Self {
+            reading: Arc::new(ArcSwap::from_pointee(ClockReading::UNKNOWN)),
+            outliers: Arc::default(),
+        }
     }
 }
 
@@ -122,8 +146,9 @@ impl MeshClock {
         self.reading.load().bound_us.is_finite()
     }
 
-    /// In a private mesh, waits a few seconds at most until mesh time has corrected a doubtful node clock. Otherwise a
-    /// member that boots with a fast clock would time out its stored tasks and start its schedules early.
+    /// In a private mesh, waits a few seconds at most until mesh time has corrected a doubtful node
+    /// clock. Otherwise a member that boots with a fast clock would time out its stored tasks and
+    /// start its schedules early.
     pub async fn wait_until_plausible(&self, ledger: &dyn MeshLedger) {
         let deadline = monotonic().plus_ms(PLAUSIBLE_TIMEOUT_MS);
         while ledger.follows_mesh_time() && monotonic() < deadline {
@@ -135,8 +160,8 @@ impl MeshClock {
         }
     }
 
-    /// Returns the time sources whose clocks the median has outvoted, each with its clock minus mesh time in
-    /// microseconds.
+    /// Returns the time sources whose clocks the median has outvoted, each with its clock minus
+    /// mesh time in microseconds.
     pub fn outliers(&self) -> Vec<(NodeId, f64)> {
         self.outliers.load().to_vec()
     }
@@ -158,20 +183,42 @@ impl MeshClock {
     }
 
     fn set(&self, median: MedianClock, wall_offset_us: i64) {
-        let ClockEstimate { offset_us, skew_ppm, at, bound_us, .. } = median.estimate;
+        let ClockEstimate {
+            offset_us,
+            skew_ppm,
+            at,
+            bound_us,
+            ..
+        } = median.estimate;
         let before = self.reading();
-        let reading =
-            ClockReading { offset_us, skew_ppm, at, bound_us, wall_offset_us: Some(wall_offset_us), ..before };
-        let jump_us = reading.mesh_time(at.0).since_us(before.rebased(wall_offset_us).mesh_time(at.0));
+        let reading = ClockReading {
+            offset_us,
+            skew_ppm,
+            at,
+            bound_us,
+            wall_offset_us: Some(wall_offset_us),
+            ..before
+        };
+        let jump_us = reading
+            .mesh_time(at.0)
+            .since_us(before.rebased(wall_offset_us).mesh_time(at.0));
         let corrected_us = before.corrected_us.saturating_add(jump_us);
-        self.reading.store(Arc::new(ClockReading { corrected_us, ..reading }));
+        self.reading.store(Arc::new(ClockReading {
+            corrected_us,
+            ..reading
+        }));
         self.outliers.store(Arc::new(median.outliers));
     }
 }
 
-/// Keeps the clock synchronised until cancelled. While no validator responds, the last estimate stays in use
-/// (holdover).
-pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTransport, stop: &CancellationToken) {
+/// Keeps the clock synchronised until cancelled. While no validator responds, the last estimate
+/// stays in use (holdover).
+pub(crate) async fn run(
+    me: NodeId,
+    ledger: &dyn MeshLedger,
+    post: &MeshTransport,
+    stop: &CancellationToken,
+) {
     let mut sources = TimeSources::new(me);
     let mut in_flight = FuturesUnordered::new();
     let mut roles = post.roster().hubs().changes();
@@ -186,7 +233,8 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
             in_flight.clear();
         }
         let is_ordinary = post.roster().hubs().is_ordinary();
-        // The other clocks may have been set together with this machine's, so do not wait for the next exchanges.
+        // The other clocks may have been set together with this machine's, so do not wait for the
+        // next exchanges.
         let own_before_us = std::mem::replace(&mut own_us, debounced_ahead_us());
         let was_set = step_us(own_before_us, own_us).is_some();
         sources.set_own_offset(own_us);
@@ -194,7 +242,11 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
             sources.clear();
             in_flight.clear();
         }
-        match if is_ordinary { Ok(hubs_of(me, post)) } else { ledger.validators() } {
+        match if is_ordinary {
+            Ok(hubs_of(me, post))
+        } else {
+            ledger.validators()
+        } {
             Ok(nodes) => sources.set_sources(nodes),
             Err(error) => tracing::warn!(%error, "cannot read the validator set from the ledger"),
         }
@@ -203,7 +255,8 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
             sources.set_last_block(ledger.finals().borrow().time);
         }
         if let Some(median) = sources.median(now, TimeUs(wall_us())) {
-            // On a public network, each validator checks block times with its own clock, and no node lets others set it.
+            // On a public network, each validator checks block times with its own clock, and no
+            // node lets others set it.
             if ledger.follows_mesh_time() {
                 follow_mesh_time(offset_us.saturating_add(round_us(median.estimate.offset_us)));
             } else {
@@ -214,7 +267,9 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
         for node in sources.take_due(now) {
             in_flight.push(async move { (node, exchange(post, node, is_ordinary).await) });
         }
-        let gap_ms = sources.next_due().map_or(REFRESH_MS, |due| due.since_ms(now).min(REFRESH_MS));
+        let gap_ms = sources
+            .next_due()
+            .map_or(REFRESH_MS, |due| due.since_ms(now).min(REFRESH_MS));
         tokio::select! {
             () = stop.cancelled() => return,
             Some((node, answer)) = in_flight.next() => {
@@ -229,29 +284,59 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
     }
 }
 
-/// Returns an ordinary node's time sources. Their order does not depend on connections or priority, so it is stable.
+/// Returns an ordinary node's time sources. Their order does not depend on connections or priority,
+/// so it is stable.
 fn hubs_of(me: NodeId, post: &MeshTransport) -> Vec<NodeId> {
     let roster = post.roster().load();
     let validators = post.roster().validators();
-    roster.hubs_of(me, &validators).filter(|hub| *hub != me).take(HUB_SOURCES_MAX).collect()
+    roster
+        .hubs_of(me, &validators)
+        .filter(|hub| *hub != me)
+        .take(HUB_SOURCES_MAX)
+        .collect()
 }
 
 /// Performs one NTP-style timestamp exchange with a time source.
 ///
-/// The roles in `Exchange` are reversed here. The local clock supplies the mesh time fields (`t1`, `t4`), and the time
-/// source supplies the remote fields (`t2`, `t3`). The resulting offset is the source's clock minus the local clock.
-async fn exchange(post: &MeshTransport, anchor: NodeId, is_hub: bool) -> Option<(Exchange, HubCorrection)> {
-    let request = if is_hub { ControlRequest::MeshClock } else { ControlRequest::Clock };
+/// The roles in `Exchange` are reversed here. The local clock supplies the mesh time fields (`t1`,
+/// `t4`), and the time source supplies the remote fields (`t2`, `t3`). The resulting offset is the
+/// source's clock minus the local clock.
+async fn exchange(
+    post: &MeshTransport,
+    anchor: NodeId,
+    is_hub: bool,
+) -> Option<(Exchange, HubCorrection)> {
+    let request = if is_hub {
+        ControlRequest::MeshClock
+    } else {
+        ControlRequest::Clock
+    };
     let sent = wall_us();
     let answer = post.ask(anchor, request, EXCHANGE_TIMEOUT).await;
     let back = wall_us();
     let (t2, t3, correction) = match answer {
-        Ok(ControlAnswer::Clock { received, answered }) if !is_hub => (received, answered, HubCorrection::default()),
-        Ok(ControlAnswer::MeshClock { received, answered, offset_us, skew_ppb, bound_us }) if is_hub => {
+        Ok(ControlAnswer::Clock { received, answered }) if !is_hub => {
+            (received, answered, HubCorrection::default())
+        }
+        Ok(ControlAnswer::MeshClock {
+            received,
+            answered,
+            offset_us,
+            skew_ppb,
+            bound_us,
+        }) if is_hub => {
             let offset_us = offset_us as f64;
             let skew_ppm = skew_ppb as f64 / 1e3;
             let bound_us = bound_us as f64;
-            (received, answered, HubCorrection { offset_us, skew_ppm, bound_us })
+            (
+                received,
+                answered,
+                HubCorrection {
+                    offset_us,
+                    skew_ppm,
+                    bound_us,
+                },
+            )
         }
         Ok(_) => return None,
         Err(error) => {
@@ -259,7 +344,15 @@ async fn exchange(post: &MeshTransport, anchor: NodeId, is_hub: bool) -> Option<
             return None;
         }
     };
-    Some((Exchange { t1: TimeUs(sent), t2: LocalTimeUs(t2.0), t3: LocalTimeUs(t3.0), t4: TimeUs(back) }, correction))
+    Some((
+        Exchange {
+            t1: TimeUs(sent),
+            t2: LocalTimeUs(t2.0),
+            t3: LocalTimeUs(t3.0),
+            t4: TimeUs(back),
+        },
+        correction,
+    ))
 }
 
 #[cfg(test)]
@@ -276,14 +369,25 @@ mod tests {
             ..ClockReading::UNKNOWN
         };
         assert_eq!(reading.mesh_time(1_000_000), TimeUs(999_750));
-        assert_eq!(reading.mesh_time(11_000_000), TimeUs(10_999_950), "20 ppm for 10 s are 200 us");
+        assert_eq!(
+            reading.mesh_time(11_000_000),
+            TimeUs(10_999_950),
+            "20 ppm for 10 s are 200 us"
+        );
     }
 
     #[test]
     fn setting_the_system_clock_does_not_move_mesh_time() {
-        let reading = ClockReading { skew_ppm: 20.0, wall_offset_us: Some(0), ..ClockReading::UNKNOWN };
+        let reading = ClockReading {
+            skew_ppm: 20.0,
+            wall_offset_us: Some(0),
+            ..ClockReading::UNKNOWN
+        };
         for by_us in [-60_000_000, 60_000_000] {
-            assert_eq!(reading.rebased(by_us).mesh_time(1_000_000 + by_us), reading.mesh_time(1_000_000));
+            assert_eq!(
+                reading.rebased(by_us).mesh_time(1_000_000 + by_us),
+                reading.mesh_time(1_000_000)
+            );
         }
         assert_eq!(reading.rebased(200), reading);
     }
@@ -298,23 +402,41 @@ mod tests {
         for step in 0..8 {
             let t1 = wall_us() - 1_000_000 + step * 10_000;
             let anchor = LocalTimeUs(t1 + 300 + ahead_us);
-            let exchange = Exchange { t1: TimeUs(t1), t2: anchor, t3: anchor, t4: TimeUs(t1 + 600) };
+            let exchange = Exchange {
+                t1: TimeUs(t1),
+                t2: anchor,
+                t3: anchor,
+                t4: TimeUs(t1 + 600),
+            };
             sources.on_exchange(monotonic(), NodeId(1), Some(exchange));
         }
-        clock.set(sources.median(monotonic(), TimeUs(wall_us())).unwrap(), wall_offset_us());
+        clock.set(
+            sources.median(monotonic(), TimeUs(wall_us())).unwrap(),
+            wall_offset_us(),
+        );
         assert!(clock.is_synced());
         assert!((clock.now().0 - wall_us() - ahead_us).abs() < 20_000);
-        assert!((clock.reading().corrected_us - ahead_us).abs() < 20_000, "a jump from the machine's own time");
+        assert!(
+            (clock.reading().corrected_us - ahead_us).abs() < 20_000,
+            "a jump from the machine's own time"
+        );
     }
 
     #[test]
     fn clock_is_doubted_until_a_block_or_mesh_time_confirms_it() {
         let local = TimeUs(100_000_000);
         let old_block = TimeMs(40_000);
-        let synced = |offset_us| ClockReading { offset_us, bound_us: 0.0, ..ClockReading::UNKNOWN };
+        let synced = |offset_us| ClockReading {
+            offset_us,
+            bound_us: 0.0,
+            ..ClockReading::UNKNOWN
+        };
         assert!(ClockReading::UNKNOWN.is_plausible(local, TimeMs(95_000)));
         assert!(!ClockReading::UNKNOWN.is_plausible(local, old_block));
         assert!(synced(0.0).is_plausible(local, old_block));
-        assert!(!synced(-60e6).is_plausible(local, old_block), "the node is about to restart");
+        assert!(
+            !synced(-60e6).is_plausible(local, old_block),
+            "the node is about to restart"
+        );
     }
 }

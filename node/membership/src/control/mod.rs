@@ -1,6 +1,7 @@
 //! The control plane: membership messages between nodes, and the mesh clock that timestamps them.
 //!
-//! [`MeshTransport`] wraps each message in an envelope and sends it on the `control` lane or a gossip topic.
+//! [`MeshTransport`] wraps each message in an envelope and sends it on the `control` lane or a
+//! gossip topic.
 
 pub(crate) mod clock;
 mod transport;
@@ -10,6 +11,6 @@ pub use clock::{ClockReading, MeshClock};
 pub use transport::{ControlRequestError, DecodeError, MeshTransport};
 pub(crate) use transport::{LocalInbox, MeshTransportParts, UNTIL_ANSWERED_US};
 pub use wire::{
-    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, Coordinator, CoordinatorClaim, SearchAnswer,
-    SearchRequest, SectorGossip,
+    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, Coordinator, CoordinatorClaim,
+    SearchAnswer, SearchRequest, SectorGossip,
 };

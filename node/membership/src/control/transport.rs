@@ -1,4 +1,5 @@
-//! Transport for mesh messages: wraps them in envelopes and sends them on the "control" lane or on gossip topics.
+//! Transport for mesh messages: wraps them in envelopes and sends them on the "control" lane or on
+//! gossip topics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +29,8 @@ use crate::event_log::EventLog;
 const LOCAL_INBOX: usize = 1_024;
 /// Time to live of a notice.
 const NOTICE_TTL_US: i64 = 10_000_000;
-/// Time to live of requests and responses, which is unlimited. Only the stream timeout applies. Otherwise the clock
-/// requests of a node with a wrong clock would be rejected as expired.
+/// Time to live of requests and responses, which is unlimited. Only the stream timeout applies.
+/// Otherwise the clock requests of a node with a wrong clock would be rejected as expired.
 pub(crate) const UNTIL_ANSWERED_US: i64 = i64::MAX;
 /// Time to live of a gossip message.
 const GOSSIP_TTL_US: i64 = 30_000_000;
@@ -89,7 +90,8 @@ struct Inner {
     metrics: Metrics,
 }
 
-/// Encodes and sends mesh messages, and decodes and validates received ones. Clones share the same state.
+/// Encodes and sends mesh messages, and decodes and validates received ones. Clones share the same
+/// state.
 #[derive(Clone)]
 pub struct MeshTransport(Arc<Inner>);
 
@@ -108,7 +110,8 @@ impl MeshTransport {
     pub(crate) fn new(parts: MeshTransportParts) -> (Self, LocalInbox) {
         let (local, inbox) = mpsc::channel(LOCAL_INBOX);
         let mut seed = [0_u8; 4];
-        // If the random source fails, the seed for message ids is 0. The ids still increase with time.
+        // If the random source fails, the seed for message ids is 0. The ids still increase with
+        // time.
         let _ = getrandom::fill(&mut seed);
         let sealer = EnvelopeCodec::new(&parts.context, parts.me, u32::from_le_bytes(seed));
         let inner = Inner {
@@ -147,7 +150,8 @@ impl MeshTransport {
         &self.0.roster
     }
 
-    /// Returns whether this node is ordinary: it follows the mesh through hubs instead of by gossip.
+    /// Returns whether this node is ordinary: it follows the mesh through hubs instead of by
+    /// gossip.
     pub(crate) fn is_ordinary(&self) -> bool {
         self.0.roster.hubs().is_ordinary()
     }
@@ -173,12 +177,23 @@ impl MeshTransport {
 
     /// Returns a host's public key from the ledger.
     pub fn host_key(&self, node: NodeId) -> Option<PublicKey> {
-        self.0.roster.load().nodes.get(&node).map(|known| known.record.host_key)
+        self.0
+            .roster
+            .load()
+            .nodes
+            .get(&node)
+            .map(|known| known.record.host_key)
     }
 
     /// Returns whether `node` is this node or is currently connected.
     pub fn reaches(&self, node: NodeId) -> bool {
-        node == self.0.me || self.0.roster.load().peer_of(node).is_some_and(|peer| self.0.control.is_connected(&peer))
+        node == self.0.me
+            || self
+                .0
+                .roster
+                .load()
+                .peer_of(node)
+                .is_some_and(|peer| self.0.control.is_connected(&peer))
     }
 
     /// Returns a hybrid logical clock timestamp for a local event.
@@ -196,8 +211,12 @@ impl MeshTransport {
             }
             return;
         }
-        let Some(peer) = self.0.roster.load().peer_of(target) else { return };
-        let Some(bytes) = self.seal(&ControlMessage::Notice(notice), NOTICE_TTL_US) else { return };
+        let Some(peer) = self.0.roster.load().peer_of(target) else {
+            return;
+        };
+        let Some(bytes) = self.seal(&ControlMessage::Notice(notice), NOTICE_TTL_US) else {
+            return;
+        };
         match self.0.control.notify(peer, lanes::CONTROL, bytes) {
             Ok(()) | Err(NotifyError::Closed) => {}
             Err(error) => {
@@ -210,24 +229,42 @@ impl MeshTransport {
     /// Sends a request to another node and waits for the response.
     ///
     /// # Errors
-    /// Returns [`ControlRequestError`] if the node is unknown or unreachable, refuses the request or sends an invalid response.
+    /// Returns [`ControlRequestError`] if the node is unknown or unreachable, refuses the request
+    /// or sends an invalid response.
     pub async fn ask(
         &self,
         node: NodeId,
         question: ControlRequest,
         timeout: Duration,
     ) -> Result<ControlAnswer, ControlRequestError> {
-        let peer = self.0.roster.load().peer_of(node).ok_or(ControlRequestError::Unknown { node })?;
-        let bytes = self.seal(&ControlMessage::Request(question), UNTIL_ANSWERED_US).unwrap_or_default();
-        let answer = self.0.control.request(peer, lanes::CONTROL, bytes, timeout).await;
+        let peer = self
+            .0
+            .roster
+            .load()
+            .peer_of(node)
+            .ok_or(ControlRequestError::Unknown { node })?;
+        let bytes = self
+            .seal(&ControlMessage::Request(question), UNTIL_ANSWERED_US)
+            .unwrap_or_default();
+        let answer = self
+            .0
+            .control
+            .request(peer, lanes::CONTROL, bytes, timeout)
+            .await;
         let answer = answer.map_err(|source| ControlRequestError::Network { node, source })?;
-        match self.open(&answer).map_err(|source| ControlRequestError::Malformed { node, source })? {
+        match self
+            .open(&answer)
+            .map_err(|source| ControlRequestError::Malformed { node, source })?
+        {
             ControlMessage::Answer(ControlAnswer::Refused(reason)) => {
                 Err(ControlRequestError::Refused { node, reason })
             }
             ControlMessage::Answer(answer) => Ok(answer),
             ControlMessage::Notice(_) | ControlMessage::Request(_) => {
-                Err(ControlRequestError::Malformed { node, source: DecodeError::Unexpected })
+                Err(ControlRequestError::Malformed {
+                    node,
+                    source: DecodeError::Unexpected,
+                })
             }
         }
     }
@@ -253,13 +290,17 @@ impl MeshTransport {
     }
 
     /// Decodes a message of type `T` received on any lane.
-    pub fn decode_as<T: BorshDeserialize + BorshSerialize>(&self, bytes: &[u8]) -> Result<T, DecodeError> {
+    pub fn decode_as<T: BorshDeserialize + BorshSerialize>(
+        &self,
+        bytes: &[u8],
+    ) -> Result<T, DecodeError> {
         let envelope = self.checked(bytes)?;
         Ok(decode(&envelope.body, MAX_BODY_BYTES)?)
     }
 
-    /// Like [`Self::decode_as`], for a request or a notice. If its body is malformed, or a later version has added it,
-    /// the sender has its answer, and the result is `None`. See [`Inbound::decode`].
+    /// Like [`Self::decode_as`], for a request or a notice. If its body is malformed, or a later
+    /// version has added it, the sender has its answer, and the result is `None`. See
+    /// [`Inbound::decode`].
     pub fn decode_inbound<T: BorshDeserialize + BorshSerialize>(
         &self,
         inbound: &mut Inbound,
@@ -273,7 +314,8 @@ impl MeshTransport {
 
     /// Signs and publishes a coordinator's gossip message.
     ///
-    /// A message that is too large for gossip is dropped. Subscribers detect the gap and fetch the data.
+    /// A message that is too large for gossip is dropped. Subscribers detect the gap and fetch the
+    /// data.
     pub(crate) fn publish(&self, topic: &str, word: &SectorGossip) {
         let envelope = self.envelope(encode(word), GOSSIP_TTL_US);
         let signed = envelope.sign(Domain::Summary, &self.0.context, &self.key());
@@ -283,16 +325,20 @@ impl MeshTransport {
         }
     }
 
-    /// Publishes raw bytes without blocking. If the queue is full, the message is dropped and counted in metrics.
+    /// Publishes raw bytes without blocking. If the queue is full, the message is dropped and
+    /// counted in metrics.
     pub(crate) fn publish_bytes(&self, topic: &str, bytes: Vec<u8>) {
         if self.0.control.publish(topic, Bytes::from(bytes)).is_err() {
             self.0.metrics.count_drops("gossip", 1);
         }
     }
 
-    /// Decodes a gossip message and returns it with the signer's key. The message names a coordinator. The caller must
-    /// check that the returned key is that coordinator's host key.
-    pub(crate) fn decode_gossip(&self, bytes: &[u8]) -> Result<(SectorGossip, PublicKey), DecodeError> {
+    /// Decodes a gossip message and returns it with the signer's key. The message names a
+    /// coordinator. The caller must check that the returned key is that coordinator's host key.
+    pub(crate) fn decode_gossip(
+        &self,
+        bytes: &[u8],
+    ) -> Result<(SectorGossip, PublicKey), DecodeError> {
         let envelope = self.checked(bytes)?;
         let signer = envelope.signer(Domain::Summary, &self.0.context)?;
         Ok((decode(&envelope.body, MAX_BODY_BYTES)?, signer))

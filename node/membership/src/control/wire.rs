@@ -1,4 +1,5 @@
-//! Sector messages on the "control" lane and on the sector and summary topics. New enum variants must be appended.
+//! Sector messages on the "control" lane and on the sector and summary topics. New enum variants
+//! must be appended.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::keys::Signature;
@@ -21,7 +22,8 @@ pub enum ControlNotice {
         sector: SectorId,
         batch: SignedHostBatch,
     },
-    /// Heartbeat batches, forwarded by a cluster lead to the coordinator every second. An empty list is a keepalive.
+    /// Heartbeat batches, forwarded by a cluster lead to the coordinator every second. An empty
+    /// list is a keepalive.
     Forward {
         /// The cluster that the sender leads.
         cluster: ClusterId,
@@ -57,7 +59,8 @@ pub enum ControlRequest {
     Clock,
     /// Requests a sector's current coordinator.
     WhoLeads(SectorId),
-    /// Requests a sector's changes after a log position. [`FencingToken::NONE`] requests the full state.
+    /// Requests a sector's changes after a log position. [`FencingToken::NONE`] requests the full
+    /// state.
     Delta {
         sector: SectorId,
         /// The last log position applied by the requester.
@@ -141,9 +144,18 @@ pub enum ControlAnswer {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum SearchRequest {
     /// Asks any hub which sectors may have a matching agent.
-    Sectors { search: Search, requester: NodeId, limit: u32 },
+    Sectors {
+        search: Search,
+        requester: NodeId,
+        limit: u32,
+    },
     /// Asks a sector's voter for the heartbeats of hosts that have a matching agent.
-    Hosts { sector: SectorId, search: Search, requester: NodeId, limit: u32 },
+    Hosts {
+        sector: SectorId,
+        search: Search,
+        requester: NodeId,
+        limit: u32,
+    },
     /// Asks any hub for the statistics of each sector.
     Totals,
 }
@@ -153,7 +165,8 @@ pub enum SearchRequest {
 pub enum SearchAnswer {
     /// The sectors to ask, best first.
     Sectors(Vec<SectorId>),
-    /// A part of the sector's state, with the hosts' signatures. It must not be applied to a replica.
+    /// A part of the sector's state, with the hosts' signatures. It must not be applied to a
+    /// replica.
     Hosts(Box<SectorDelta>),
     /// The statistics of the sectors for which the hub has a recent summary.
     Totals(Vec<(SectorId, Summary)>),
@@ -177,7 +190,8 @@ pub struct Coordinator {
     pub node: NodeId,
 }
 
-/// A coordinator and the signed Raft votes that elected it. Without them, any voter could claim the highest term.
+/// A coordinator and the signed Raft votes that elected it. Without them, any voter could claim the
+/// highest term.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct CoordinatorClaim {
     pub coordinator: Coordinator,
@@ -187,7 +201,8 @@ pub struct CoordinatorClaim {
 /// A coordinator's gossip message. Its envelope is signed in the summary signature domain.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum SectorGossip {
-    /// Announces a new coordinator right after an election. In a large mesh, it is repeated as a keepalive.
+    /// Announces a new coordinator right after an election. In a large mesh, it is repeated as a
+    /// keepalive.
     Leads {
         sector: SectorId,
         /// The signer and its term.
@@ -222,7 +237,9 @@ impl SectorGossip {
     /// Returns the coordinator that sent the message.
     pub const fn claim(&self) -> &CoordinatorClaim {
         match self {
-            Self::Leads { claim, .. } | Self::Summary { claim, .. } | Self::Delta { claim, .. } => claim,
+            Self::Leads { claim, .. } | Self::Summary { claim, .. } | Self::Delta { claim, .. } => {
+                claim
+            }
         }
     }
 }

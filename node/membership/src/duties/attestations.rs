@@ -1,6 +1,7 @@
 //! Scheduling of sector attestations.
 //!
-//! Once per period, each voter attests its sector's registry root and conflict log head on the ledger.
+//! Once per period, each voter attests its sector's registry root and conflict log head on the
+//! ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +18,8 @@ use super::retry::RetryState;
 pub(super) const SETTLE_MS: u64 = 60_000;
 /// Maximum additional jitter per voter, so that the mesh's voters do not all submit at once.
 pub(super) const JITTER_MS: u64 = 3_600_000;
-/// Maximum jitter for a voter that was down at its scheduled time. Jitter is still needed because many voters may
-/// restart together.
+/// Maximum jitter for a voter that was down at its scheduled time. Jitter is still needed because
+/// many voters may restart together.
 pub(super) const LATE_JITTER_MS: u64 = 60_000;
 
 /// The ledger and sector state needed to schedule an attestation.
@@ -50,7 +51,11 @@ pub(super) struct AttestationScheduler {
 
 impl AttestationScheduler {
     pub(super) const fn new(me: NodeId) -> Self {
-        Self { me, words: BTreeMap::new(), last_done: BTreeMap::new() }
+        Self {
+            me,
+            words: BTreeMap::new(),
+            last_done: BTreeMap::new(),
+        }
     }
 
     /// Returns the period to attest, which is the last completed one.
@@ -68,21 +73,27 @@ impl AttestationScheduler {
         view: &dyn AttestationView,
     ) -> Vec<AttestSector> {
         self.words.retain(|sector, _| sealed.contains_key(sector));
-        self.last_done.retain(|sector, _| sealed.contains_key(sector));
+        self.last_done
+            .retain(|sector, _| sealed.contains_key(sector));
         let mut due = Vec::new();
         for (sector, seal) in sealed {
             let fresh = seal.filter(|seal| Some(seal.period) == Self::period(now));
             let kept = self.words.entry(*sector).or_default();
             if kept.as_ref().map(|word| word.anchor.period) != fresh.map(|seal| seal.period) {
                 let me = self.me;
-                *kept = fresh.map(|seal| AttestationDuty::new(*sector, seal, first_try(me, *sector, seal.period, now)));
+                *kept = fresh.map(|seal| {
+                    AttestationDuty::new(*sector, seal, first_try(me, *sector, seal.period, now))
+                });
             }
             let Some(word) = kept else { continue };
             if word.settle(self.me, now, view) {
                 self.last_done.insert(*sector, now);
             }
             if word.progress.tries_now(now, || view.can_pay(&word.anchor)) {
-                due.push(AttestSector { away: view.away(*sector), ..word.anchor.clone() });
+                due.push(AttestSector {
+                    away: view.away(*sector),
+                    ..word.anchor.clone()
+                });
             }
         }
         due
@@ -90,7 +101,11 @@ impl AttestationScheduler {
 
     /// Counts the sectors in which the majority attestation differs from this node's digest.
     pub(super) fn disagreements(&self) -> usize {
-        self.words.values().flatten().filter(|word| word.disagrees()).count()
+        self.words
+            .values()
+            .flatten()
+            .filter(|word| word.disagrees())
+            .count()
     }
 
     /// Returns one status row per sector.
@@ -103,9 +118,10 @@ impl AttestationScheduler {
                 state: progress.map_or(DutyState::Idle, |progress| progress.state),
                 last_done: self.last_done.get(sector).copied(),
                 next_at: progress.and_then(|progress| progress.next_at()),
-                note: word
-                    .as_ref()
-                    .map_or_else(|| "the sector has no digest for the last day yet".to_owned(), AttestationDuty::note),
+                note: word.as_ref().map_or_else(
+                    || "the sector has no digest for the last day yet".to_owned(),
+                    AttestationDuty::note,
+                ),
             }
         };
         self.words.iter().map(row).collect()
@@ -114,17 +130,33 @@ impl AttestationScheduler {
 
 impl AttestationDuty {
     const fn new(sector: SectorId, seal: PeriodDigest, first_try: TimeMs) -> Self {
-        let heads = SectorDigests { registry_root: seal.root, conflicts_head: seal.conflicts_head };
-        let anchor = AttestSector { sector, period: seal.period, heads, away: BTreeSet::new() };
-        Self { anchor, progress: RetryState::waiting(first_try), anchored: None, own_attestation: None }
+        let heads = SectorDigests {
+            registry_root: seal.root,
+            conflicts_head: seal.conflicts_head,
+        };
+        let anchor = AttestSector {
+            sector,
+            period: seal.period,
+            heads,
+            away: BTreeSet::new(),
+        };
+        Self {
+            anchor,
+            progress: RetryState::waiting(first_try),
+            anchored: None,
+            own_attestation: None,
+        }
     }
 
-    /// Updates the status from the ledger. Returns `true` when this node's submitted attestation first appears there.
+    /// Updates the status from the ledger. Returns `true` when this node's submitted attestation
+    /// first appears there.
     fn settle(&mut self, me: NodeId, now: TimeMs, view: &dyn AttestationView) -> bool {
         if self.own_attestation.is_some() && self.anchored.is_some() {
             return false;
         }
-        let record = view.words(self.anchor.period, self.anchor.sector).unwrap_or_default();
+        let record = view
+            .words(self.anchor.period, self.anchor.sector)
+            .unwrap_or_default();
         self.anchored = record.anchored;
         let before = self.own_attestation;
         self.own_attestation = record.reports.get(&me).copied();
@@ -138,7 +170,8 @@ impl AttestationDuty {
     }
 
     fn disagrees(&self) -> bool {
-        self.anchored.is_some_and(|anchored| anchored != self.anchor.heads)
+        self.anchored
+            .is_some_and(|anchored| anchored != self.anchor.heads)
     }
 
     fn note(&self) -> String {
@@ -153,16 +186,22 @@ impl AttestationDuty {
     }
 }
 
-/// Returns the time of a voter's first attempt: the end of the period plus a deterministic per-voter jitter.
+/// Returns the time of a voter's first attempt: the end of the period plus a deterministic
+/// per-voter jitter.
 ///
-/// If that time has already passed, the attempt is scheduled shortly after `now`, with a smaller jitter.
+/// If that time has already passed, the attempt is scheduled shortly after `now`, with a smaller
+/// jitter.
 fn first_try(me: NodeId, sector: SectorId, period: u64, now: TimeMs) -> TimeMs {
     let seed = Hash::of(&encode(&(me, sector, period)));
     let seed = u64::from_le_bytes(*seed.as_bytes().first_chunk::<8>().unwrap_or(&[0; 8]));
     let spread = |span_ms: u64| seed.checked_rem(span_ms).unwrap_or(0);
     let planned = end_of_period(period).plus_ms(SETTLE_MS.saturating_add(spread(JITTER_MS)));
     // A voter that was down first needs time to learn which nodes are alive.
-    if planned < now { now.plus_ms(SETTLE_MS.saturating_add(spread(LATE_JITTER_MS))) } else { planned }
+    if planned < now {
+        now.plus_ms(SETTLE_MS.saturating_add(spread(LATE_JITTER_MS)))
+    } else {
+        planned
+    }
 }
 
 #[cfg(test)]

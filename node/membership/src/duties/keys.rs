@@ -1,6 +1,7 @@
 //! Key rotation for a host and its agents.
 //!
-//! Compares the newest key generation with the ledger to find the keys that still have to be submitted.
+//! Compares the newest key generation with the ledger to find the keys that still have to be
+//! submitted.
 
 use mesh30k_api::status::{Duty, DutyRow, DutyState};
 use mesh30k_keys::host_keys::Generation;
@@ -27,8 +28,8 @@ pub(super) struct LedgerKeys {
 #[derive(Debug, Default)]
 pub(super) struct KeyRotationScheduler {
     newest: Option<Newest>,
-    /// The ledger's host key, if it is missing from the local key files. Set after a replacement generation has been
-    /// created.
+    /// The ledger's host key, if it is missing from the local key files. Set after a replacement
+    /// generation has been created.
     lost_key: Option<PublicKey>,
 }
 
@@ -57,22 +58,38 @@ impl Newest {
     /// Returns a rotation for each key that differs on the ledger, starting with the host key.
     fn missing(&self, hosted: &LedgerKeys) -> Vec<RotateKey> {
         let host = (hosted.host != self.host).then_some(RotateKey::Host(self.host));
-        let agents = hosted.agents.iter().zip(&self.agents).filter(|((_, has), key)| has != *key);
-        host.into_iter().chain(agents.map(|((agent, _), key)| RotateKey::Agent { agent: *agent, key: *key })).collect()
+        let agents = hosted
+            .agents
+            .iter()
+            .zip(&self.agents)
+            .filter(|((_, has), key)| has != *key);
+        host.into_iter()
+            .chain(agents.map(|((agent, _), key)| RotateKey::Agent {
+                agent: *agent,
+                key: *key,
+            }))
+            .collect()
     }
 }
 
 impl KeyRotationScheduler {
     /// Returns whether to create a new key generation.
     ///
-    /// A new generation is needed in two cases: the newest one is fully rolled out and has expired, or this node has
-    /// lost its registered host key. An older generation is never reused, because it may have been compromised.
-    /// `now` is on the system clock, which dates the key files.
-    pub(super) fn needs_new_generation(&self, now: TimeMs, hosted: &LedgerKeys, is_known: bool) -> bool {
+    /// A new generation is needed in two cases: the newest one is fully rolled out and has expired,
+    /// or this node has lost its registered host key. An older generation is never reused, because
+    /// it may have been compromised. `now` is on the system clock, which dates the key files.
+    pub(super) fn needs_new_generation(
+        &self,
+        now: TimeMs,
+        hosted: &LedgerKeys,
+        is_known: bool,
+    ) -> bool {
         if !is_known {
             return self.lost_key != Some(hosted.host);
         }
-        let is_old = |newest: &Newest| newest.missing == 0 && now.0.abs_diff(newest.made_at.0) >= LIFETIME_MS;
+        let is_old = |newest: &Newest| {
+            newest.missing == 0 && now.0.abs_diff(newest.made_at.0) >= LIFETIME_MS
+        };
         self.newest.as_ref().is_some_and(is_old)
     }
 
@@ -89,10 +106,19 @@ impl KeyRotationScheduler {
         hosted: &LedgerKeys,
         can_pay: impl FnOnce(&RotateKey) -> bool,
     ) -> Vec<RotateKey> {
-        let kept = self.newest.take().filter(|newest| newest.number == generation.number());
-        let newest = self.newest.insert(kept.unwrap_or_else(|| Newest::of(generation, now)));
+        let kept = self
+            .newest
+            .take()
+            .filter(|newest| newest.number == generation.number());
+        let newest = self
+            .newest
+            .insert(kept.unwrap_or_else(|| Newest::of(generation, now)));
         for index in newest.agents.len()..hosted.agents.len() {
-            newest.agents.push(generation.agent(u32::try_from(index).unwrap_or(u32::MAX)).public());
+            newest.agents.push(
+                generation
+                    .agent(u32::try_from(index).unwrap_or(u32::MAX))
+                    .public(),
+            );
         }
         let mut missing = newest.missing(hosted);
         if missing.len() < newest.missing {
@@ -117,16 +143,27 @@ impl KeyRotationScheduler {
         let is_done = newest.missing == 0;
         let all = newest.agents.len().saturating_add(1);
         let note = if is_done {
-            format!("the keys of the host and {} agents are on the ledger", newest.agents.len())
+            format!(
+                "the keys of the host and {} agents are on the ledger",
+                newest.agents.len()
+            )
         } else {
             format!("{} of {all} keys are not on the ledger yet", newest.missing)
         };
         Some(DutyRow {
             duty: Duty::Keys,
             subject: format!("generation {}", newest.number),
-            state: if is_done { DutyState::Done } else { newest.progress.state },
+            state: if is_done {
+                DutyState::Done
+            } else {
+                newest.progress.state
+            },
             last_done: (is_done && newest.number > 1).then_some(newest.made_at),
-            next_at: if is_done { Some(newest.made_at.plus_ms(LIFETIME_MS)) } else { newest.progress.next_at() },
+            next_at: if is_done {
+                Some(newest.made_at.plus_ms(LIFETIME_MS))
+            } else {
+                newest.progress.next_at()
+            },
             note,
         })
     }

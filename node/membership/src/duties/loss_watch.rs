@@ -6,10 +6,11 @@ use mesh30k_ledger::features::topology::{LOSS_REPORT_LIFETIME_MS, SectorRecord};
 use mesh30k_ledger::operation::ReportLostSector;
 use mesh30k_ledger::types::{NodeId, SectorId, TimeMs};
 
-/// Factor on the delay for voters that were already missing when the watch began. After an outage of the whole network,
-/// the hubs need time to return.
+/// Factor on the delay for voters that were already missing when the watch began. After an outage
+/// of the whole network, the hubs need time to return.
 const RESTART_FACTOR: u64 = 10;
-/// A longer pause between two observations means that this process was suspended, so the watch begins again.
+/// A longer pause between two observations means that this process was suspended, so the watch
+/// begins again.
 const PAUSE_MAX_MS: u64 = 60_000;
 /// Interval at which a report is repeated, so that it does not expire while the sector stays lost.
 const REPEAT_MS: u64 = LOSS_REPORT_LIFETIME_MS / 3;
@@ -26,12 +27,34 @@ pub(super) struct LossWatch {
 
 impl LossWatch {
     /// Records the voters that are disconnected now. They count as lost after `delay_ms`.
-    pub(super) fn observe(&mut self, now: TimeMs, delay_ms: u64, missing: impl IntoIterator<Item = NodeId>) {
-        let is_running = self.observed.replace(now).is_some_and(|last| now.since_ms(last) <= PAUSE_MAX_MS);
-        let deadline = now.plus_ms(if is_running { delay_ms } else { delay_ms.saturating_mul(RESTART_FACTOR) });
-        let known = |node: NodeId| if is_running { self.lost_from.get(&node).copied() } else { None };
-        self.lost_from = missing.into_iter().map(|node| (node, known(node).unwrap_or(deadline))).collect();
-        self.reported.retain(|_, (_, at)| now.since_ms(*at) < REPEAT_MS);
+    pub(super) fn observe(
+        &mut self,
+        now: TimeMs,
+        delay_ms: u64,
+        missing: impl IntoIterator<Item = NodeId>,
+    ) {
+        let is_running = self
+            .observed
+            .replace(now)
+            .is_some_and(|last| now.since_ms(last) <= PAUSE_MAX_MS);
+        let deadline = now.plus_ms(if is_running {
+            delay_ms
+        } else {
+            delay_ms.saturating_mul(RESTART_FACTOR)
+        });
+        let known = |node: NodeId| {
+            if is_running {
+                self.lost_from.get(&node).copied()
+            } else {
+                None
+            }
+        };
+        self.lost_from = missing
+            .into_iter()
+            .map(|node| (node, known(node).unwrap_or(deadline)))
+            .collect();
+        self.reported
+            .retain(|_, (_, at)| now.since_ms(*at) < REPEAT_MS);
     }
 
     /// Returns the report to submit for `sector` now, if there is one.
@@ -41,8 +64,16 @@ impl LossWatch {
         if lost.is_empty() || lost.len() < sector.fatal_losses() {
             return None;
         }
-        let report = ReportLostSector { sector: sector.id, generation: sector.generation, lost };
-        if self.reported.get(&sector.id).is_some_and(|(last, _)| *last == report) {
+        let report = ReportLostSector {
+            sector: sector.id,
+            generation: sector.generation,
+            lost,
+        };
+        if self
+            .reported
+            .get(&sector.id)
+            .is_some_and(|(last, _)| *last == report)
+        {
             return None;
         }
         self.reported.insert(sector.id, (report.clone(), now));
@@ -54,7 +85,8 @@ impl LossWatch {
 mod tests {
     use super::*;
 
-    /// Observes once every ten seconds from `from_s` to `to_s`. Returns the seconds at which a report is due.
+    /// Observes once every ten seconds from `from_s` to `to_s`. Returns the seconds at which a
+    /// report is due.
     fn reports(watch: &mut LossWatch, from_s: u64, to_s: u64, missing: &[u64]) -> Vec<u64> {
         let sector = SectorRecord {
             id: SectorId(0),
@@ -79,9 +111,15 @@ mod tests {
     fn sector_is_reported_while_a_majority_stays_lost() {
         let mut watch = LossWatch::default();
         assert!(reports(&mut watch, 0, 0, &[]).is_empty());
-        assert!(reports(&mut watch, 10, 500, &[1]).is_empty(), "the sector has a quorum");
+        assert!(
+            reports(&mut watch, 10, 500, &[1]).is_empty(),
+            "the sector has a quorum"
+        );
         assert!(reports(&mut watch, 510, 620, &[1, 2]).is_empty());
-        assert!(reports(&mut watch, 630, 630, &[1]).is_empty(), "node 2 has returned in time");
+        assert!(
+            reports(&mut watch, 630, 630, &[1]).is_empty(),
+            "node 2 has returned in time"
+        );
         assert_eq!(reports(&mut watch, 640, 820, &[1, 2]), [760, 790, 820]);
     }
 

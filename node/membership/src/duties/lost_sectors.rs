@@ -1,5 +1,5 @@
-//! The validators' loop that reports lost sectors. Every hub keeps a connection to every validator, so a missing
-//! connection shows that a hub is down.
+//! The validators' loop that reports lost sectors. Every hub keeps a connection to every validator,
+//! so a missing connection shows that a hub is down.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use super::service::{DutyParts, POLL_INTERVAL, submit_operation, unreadable};
 
 /// Number of observations per `sector_lost_after_ms`, unless [`POLL_INTERVAL`] gives more.
 const POLLS_PER_DELAY: u64 = 4;
-/// A validator that is more blocks behind than this is catching up, so its list of voters may be outdated.
+/// A validator that is more blocks behind than this is catching up, so its list of voters may be
+/// outdated.
 const LAG_MAX_BLOCKS: u64 = 8;
 /// Maximum number of reports per iteration.
 const REPORTS_MAX: usize = 16;
@@ -23,14 +24,21 @@ const REPORTS_MAX: usize = 16;
 pub(super) async fn run(parts: &DutyParts) {
     let mut watch = LossWatch::default();
     loop {
-        let delay = parts.ledger.reader().read(|state| query::parameter(state, Parameter::SectorLostAfterMs));
+        let delay = parts
+            .ledger
+            .reader()
+            .read(|state| query::parameter(state, Parameter::SectorLostAfterMs));
         let delay_ms = delay.inspect_err(unreadable).unwrap_or(u64::MAX);
         let submit = |report: ReportLostSector| {
             tracing::warn!(sector = %report.sector, lost = ?report.lost, "sector has lost its quorum; reporting it");
-            submit_operation(parts, (Duty::LostSector, Operation::ReportLostSector(report)))
+            submit_operation(
+                parts,
+                (Duty::LostSector, Operation::ReportLostSector(report)),
+            )
         };
         futures::future::join_all(due(parts, &mut watch, delay_ms).into_iter().map(submit)).await;
-        shared_tick::sleep(POLL_INTERVAL.min(Duration::from_millis(delay_ms / POLLS_PER_DELAY))).await;
+        shared_tick::sleep(POLL_INTERVAL.min(Duration::from_millis(delay_ms / POLLS_PER_DELAY)))
+            .await;
     }
 }
 
@@ -43,19 +51,38 @@ fn due(parts: &DutyParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLos
     }
     let roster = parts.sectors.post().roster().load();
     let now = clock::monotonic();
-    let voters = roster.sectors.values().flat_map(|sector| &sector.voters).copied();
+    let voters = roster
+        .sectors
+        .values()
+        .flat_map(|sector| &sector.voters)
+        .copied();
     watch.observe(now, delay_ms, voters.filter(|voter| !post.reaches(*voter)));
     let is_behind = status.ordered_height.0.saturating_sub(status.tip.height.0) > LAG_MAX_BLOCKS;
     if is_behind || status.leader.is_none() || status.halted.is_some() {
         return Vec::new();
     }
-    roster.sectors.values().filter_map(|sector| watch.due(now, sector)).take(REPORTS_MAX).collect()
+    roster
+        .sectors
+        .values()
+        .filter_map(|sector| watch.due(now, sector))
+        .take(REPORTS_MAX)
+        .collect()
 }
 
 /// Returns whether this validator has no peers, or reaches no majority of the validators.
 fn is_cut_off(parts: &DutyParts) -> bool {
     let post = parts.sectors.post();
-    let Ok(validators) = parts.ledger.reader().read(|state| query::validator_set(state)) else { return true };
-    let reached = validators.0.iter().filter(|seat| post.reaches(seat.node)).count();
+    let Ok(validators) = parts
+        .ledger
+        .reader()
+        .read(|state| query::validator_set(state))
+    else {
+        return true;
+    };
+    let reached = validators
+        .0
+        .iter()
+        .filter(|seat| post.reaches(seat.node))
+        .count();
     reached <= validators.0.len() / 2 || post.control().peers().is_empty()
 }

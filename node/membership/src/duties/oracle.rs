@@ -1,6 +1,7 @@
 //! Scheduling of an oracle's intensity reports and emergency signals.
 //!
-//! What is due follows only from the feeds and the ledger, so a restart neither repeats nor skips a transaction.
+//! What is due follows only from the feeds and the ledger, so a restart neither repeats nor skips a
+//! transaction.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +19,8 @@ use super::retry::RetryState;
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// A snapshot of the feeds, and of what this node's account has sent to the ledger. It is empty unless the account
-/// is an oracle.
+/// A snapshot of the feeds, and of what this node's account has sent to the ledger. It is empty
+/// unless the account is an oracle.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OracleView {
     /// Each configured zone's fresh reading. It is never a value from the ledger.
@@ -38,19 +39,33 @@ impl OracleView {
         account: &AccountId,
         now: TimeMs,
     ) -> Result<Self, StateError> {
-        let has_term = query::role(state, ElectedRole::Oracle, account)?.is_some_and(|term| term.is_running(now));
+        let has_term = query::role(state, ElectedRole::Oracle, account)?
+            .is_some_and(|term| term.is_running(now));
         if !has_term || query::jail(state, account)?.is_some_and(|jail| jail.is_in_force(now)) {
             return Ok(Self::default());
         }
-        let mut view = Self { alerts: grid.disasters(now), ..Self::default() };
+        let mut view = Self {
+            alerts: grid.disasters(now),
+            ..Self::default()
+        };
         for feed in grid.intensity_feeds(now) {
             view.readings.insert(feed.zone, feed.reading);
             let record = query::reported_intensity(state, feed.zone)?.unwrap_or_default();
-            view.reported_at.extend(record.reports.get(account).map(|report| (feed.zone, report.at)));
+            view.reported_at.extend(
+                record
+                    .reports
+                    .get(account)
+                    .map(|report| (feed.zone, report.at)),
+            );
         }
         for (region, record) in query::emergencies(state)? {
             for (kind, emergency) in record.0 {
-                view.signalled.extend(emergency.signals.get(account).map(|until| ((region, kind), *until)));
+                view.signalled.extend(
+                    emergency
+                        .signals
+                        .get(account)
+                        .map(|until| ((region, kind), *until)),
+                );
             }
         }
         Ok(view)
@@ -59,23 +74,33 @@ impl OracleView {
     /// Returns the transactions that the ledger lacks.
     fn wanted(&self, now: TimeMs) -> BTreeMap<Subject, Operation> {
         let reports = self.readings.iter().filter_map(|(&zone, reading)| {
-            let reading = reading.filter(|reading| is_report_due(now, reading.at, self.reported_at.get(&zone)))?;
-            let report = ReportIntensity { zone, mg_per_kwh: reading.mg_per_kwh };
-            Some(((Duty::Intensity, zone, None), Operation::ReportIntensity(report)))
+            let reading = reading
+                .filter(|reading| is_report_due(now, reading.at, self.reported_at.get(&zone)))?;
+            let report = ReportIntensity {
+                zone,
+                mg_per_kwh: reading.mg_per_kwh,
+            };
+            Some((
+                (Duty::Intensity, zone, None),
+                Operation::ReportIntensity(report),
+            ))
         });
-        let signals = signals(now, &self.alerts, &self.signalled).into_iter().map(|signal| {
-            let subject: Subject = (Duty::Emergency, signal.region.into(), Some(signal.kind));
-            (subject, Operation::SignalEmergency(signal))
-        });
+        let signals = signals(now, &self.alerts, &self.signalled)
+            .into_iter()
+            .map(|signal| {
+                let subject: Subject = (Duty::Emergency, signal.region.into(), Some(signal.kind));
+                (subject, Operation::SignalEmergency(signal))
+            });
         reports.chain(signals).collect()
     }
 }
 
-/// An oracle reports once in each clock hour, which fills the ledger's hourly history. It waits for the hour's own
-/// value, but only until half past, because some feeds lag.
+/// An oracle reports once in each clock hour, which fills the ledger's hourly history. It waits for
+/// the hour's own value, but only until half past, because some feeds lag.
 fn is_report_due(now: TimeMs, reading_at: TimeMs, reported_at: Option<&TimeMs>) -> bool {
     let hour = TimeMs(now.0 - now.0 % HOUR_MS);
-    reported_at.is_none_or(|at| *at < hour && (reading_at >= hour || now.since_ms(hour) >= HOUR_MS / 2))
+    reported_at
+        .is_none_or(|at| *at < hour && (reading_at >= hour || now.since_ms(hour) >= HOUR_MS / 2))
 }
 
 /// A duty, the zone or country that it is about, and the kind of an emergency.
@@ -99,13 +124,18 @@ impl OracleScheduler {
     ) -> Vec<(Duty, Operation)> {
         let wanted = view.wanted(now);
         self.view = view;
-        // New data does not reset the retry count, because every rejected attempt costs a fee. Time does.
+        // New data does not reset the retry count, because every rejected attempt costs a fee. Time
+        // does.
         self.pending.retain(|subject, (began, retry)| {
-            let may_restart = retry.state == DutyState::Abandoned && now.since_ms(*began) >= FRESH_MS;
+            let may_restart =
+                retry.state == DutyState::Abandoned && now.since_ms(*began) >= FRESH_MS;
             wanted.contains_key(subject) && !may_restart
         });
         let due = wanted.into_iter().filter(|(subject, op)| {
-            let (_, retry) = self.pending.entry(*subject).or_insert((now, RetryState::waiting(now)));
+            let (_, retry) = self
+                .pending
+                .entry(*subject)
+                .or_insert((now, RetryState::waiting(now)));
             retry.tries_now(now, || can_pay(op))
         });
         due.map(|((duty, ..), op)| (duty, op)).collect()
@@ -113,22 +143,44 @@ impl OracleScheduler {
 
     /// Returns a status row for each zone, and for each signal that the ledger lacks.
     pub(super) fn rows(&self) -> Vec<DutyRow> {
-        let zones = self.view.readings.keys().map(|zone| (Duty::Intensity, *zone, None));
-        let signals = self.pending.keys().copied().filter(|(duty, ..)| *duty == Duty::Emergency);
+        let zones = self
+            .view
+            .readings
+            .keys()
+            .map(|zone| (Duty::Intensity, *zone, None));
+        let signals = self
+            .pending
+            .keys()
+            .copied()
+            .filter(|(duty, ..)| *duty == Duty::Emergency);
         let row = |(duty, zone, kind): Subject| {
-            let retry = self.pending.get(&(duty, zone, kind)).map(|(_, retry)| retry);
+            let retry = self
+                .pending
+                .get(&(duty, zone, kind))
+                .map(|(_, retry)| retry);
             let (state, note) = match (retry, self.view.readings.get(&zone)) {
                 (Some(retry), _) => (retry.state, "not on the ledger yet"),
                 (None, Some(Some(_))) => (DutyState::Done, "reports once an hour"),
                 (None, _) => (DutyState::Idle, "the feed has no fresh reading"),
             };
-            let last_done = if duty == Duty::Intensity { self.view.reported_at.get(&zone).copied() } else { None };
+            let last_done = if duty == Duty::Intensity {
+                self.view.reported_at.get(&zone).copied()
+            } else {
+                None
+            };
             let next_at = retry.and_then(RetryState::next_at);
             let subject = match kind {
                 Some(kind) => format!("{zone} {kind}"),
                 None => zone.to_string(),
             };
-            DutyRow { duty, subject, state, last_done, next_at, note: note.to_owned() }
+            DutyRow {
+                duty,
+                subject,
+                state,
+                last_done,
+                next_at,
+                note: note.to_owned(),
+            }
         };
         zones.chain(signals).map(row).collect()
     }

@@ -1,4 +1,5 @@
-//! The loop that answers the ledger's readiness checks, while this node is a validator or a candidate.
+//! The loop that answers the ledger's readiness checks, while this node is a validator or a
+//! candidate.
 
 use std::time::Duration;
 
@@ -18,18 +19,29 @@ pub(super) async fn run(ledger: &LedgerHandle) {
     let wallet = ledger.wallet();
     loop {
         shared_tick::sleep(POLL_INTERVAL).await;
-        let is_awaited =
-            ledger.reader().read(|state| query::awaits_readiness(state, &wallet.account(), &wallet.validator_key()));
+        let is_awaited = ledger.reader().read(|state| {
+            query::awaits_readiness(state, &wallet.account(), &wallet.validator_key())
+        });
         if is_awaited.inspect_err(unreadable) != Ok(true) {
             continue;
         }
         if !can_vote(ledger) {
-            tracing::warn!(rate_limited = true, "this node cannot vote, so it does not answer the readiness check");
+            tracing::warn!(
+                rate_limited = true,
+                "this node cannot vote, so it does not answer the readiness check"
+            );
             continue;
         }
-        match wallet.execute(Operation::SignalReady(wallet.readiness_signal()), |_| {}).await {
-            Ok(executed) => tracing::debug!(outcome = %executed.outcome, "answered the readiness check"),
-            Err(error) => tracing::warn!(rate_limited = true, %error, "cannot answer the readiness check; will retry"),
+        match wallet
+            .execute(Operation::SignalReady(wallet.readiness_signal()), |_| {})
+            .await
+        {
+            Ok(executed) => {
+                tracing::debug!(outcome = %executed.outcome, "answered the readiness check")
+            }
+            Err(error) => {
+                tracing::warn!(rate_limited = true, %error, "cannot answer the readiness check; will retry")
+            }
         }
     }
 }

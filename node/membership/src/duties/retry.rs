@@ -15,7 +15,11 @@ pub(super) struct RetryState {
 impl RetryState {
     /// Creates a state whose first attempt is due at `next_at`.
     pub(super) const fn waiting(next_at: TimeMs) -> Self {
-        Self { state: DutyState::Pending, tries: 0, next_at }
+        Self {
+            state: DutyState::Pending,
+            tries: 0,
+            next_at,
+        }
     }
 
     /// Marks the transaction as recorded on the ledger, regardless of which attempt submitted it.
@@ -63,17 +67,29 @@ mod tests {
     #[test]
     fn retries_back_off_and_are_capped() {
         let mut progress = RetryState::waiting(NOW);
-        assert!(!progress.tries_now(TimeMs(NOW.0 - 1), || true), "not due yet");
+        assert!(
+            !progress.tries_now(TimeMs(NOW.0 - 1), || true),
+            "not due yet"
+        );
         let mut pauses = Vec::new();
         for _ in 0..TRIES_MAX {
             let at = progress.next_at().unwrap();
             assert!(progress.tries_now(at, || true));
-            assert!(!progress.tries_now(at.plus_ms(1), || true), "one attempt per backoff interval");
+            assert!(
+                !progress.tries_now(at.plus_ms(1), || true),
+                "one attempt per backoff interval"
+            );
             pauses.push(progress.next_at().unwrap().since_ms(at));
         }
-        assert_eq!(pauses[..6], [30_000, 60_000, 120_000, 240_000, 480_000, 600_000]);
+        assert_eq!(
+            pauses[..6],
+            [30_000, 60_000, 120_000, 240_000, 480_000, 600_000]
+        );
         assert!(!progress.tries_now(NOW.plus_ms(u64::MAX / 2), || true));
-        assert_eq!((progress.state, progress.next_at()), (DutyState::Abandoned, None));
+        assert_eq!(
+            (progress.state, progress.next_at()),
+            (DutyState::Abandoned, None)
+        );
     }
 
     #[test]
@@ -81,9 +97,13 @@ mod tests {
         let mut progress = RetryState::waiting(NOW);
         assert!(!progress.tries_now(NOW, || false));
         let later = NOW.plus_ms(RETRY_MAX_MS);
-        assert_eq!((progress.state, progress.tries, progress.next_at()), (DutyState::Unpaid, 0, Some(later)));
+        assert_eq!(
+            (progress.state, progress.tries, progress.next_at()),
+            (DutyState::Unpaid, 0, Some(later))
+        );
         assert!(
-            !progress.tries_now(later.plus_ms(0), || false) && progress.tries_now(later.plus_ms(RETRY_MAX_MS), || true)
+            !progress.tries_now(later.plus_ms(0), || false)
+                && progress.tries_now(later.plus_ms(RETRY_MAX_MS), || true)
         );
         assert_eq!((progress.state, progress.tries), (DutyState::Pending, 1));
         progress.done();

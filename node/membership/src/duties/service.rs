@@ -74,7 +74,12 @@ impl DutyHandle {
     /// Returns the status of every duty.
     pub fn rows(&self) -> Vec<DutyRow> {
         let schedulers = self.schedulers();
-        let rows = schedulers.anchors.rows().into_iter().chain(schedulers.oracle.rows()).chain(schedulers.keys.row());
+        let rows = schedulers
+            .anchors
+            .rows()
+            .into_iter()
+            .chain(schedulers.oracle.rows())
+            .chain(schedulers.keys.row());
         rows.chain(schedulers.canaries.rows()).collect()
     }
 
@@ -90,20 +95,35 @@ pub fn start(parts: DutyParts) -> DutyHandle {
     let parts = Arc::new(parts);
     spawn_restarted("lost-sectors", Arc::clone(&parts), |parts| {
         Box::pin(async move {
-            parts.stop.run_until_cancelled(lost_sectors::run(parts)).await;
+            parts
+                .stop
+                .run_until_cancelled(lost_sectors::run(parts))
+                .await;
         })
     });
     spawn_restarted("readiness", Arc::clone(&parts), |parts| {
         Box::pin(async move {
-            parts.stop.run_until_cancelled(readiness::run(&parts.ledger)).await;
+            parts
+                .stop
+                .run_until_cancelled(readiness::run(&parts.ledger))
+                .await;
         })
     });
     spawn_restarted("validator-key", Arc::clone(&parts), |parts| {
         Box::pin(async move {
-            parts.stop.run_until_cancelled(crate::validator_key::publish(&parts.ledger)).await;
+            parts
+                .stop
+                .run_until_cancelled(crate::validator_key::publish(&parts.ledger))
+                .await;
         })
     });
-    let service = Service { parts, account, handle: handle.clone(), absences: Absences::default(), was_unpaid: false };
+    let service = Service {
+        parts,
+        account,
+        handle: handle.clone(),
+        absences: Absences::default(),
+        was_unpaid: false,
+    };
     spawn_restarted("duties", service, |service| Box::pin(service.run()));
     handle
 }
@@ -122,7 +142,11 @@ impl Service {
         let stop = self.parts.stop.clone();
         loop {
             self.check_co_voters();
-            if stop.run_until_cancelled(self.report_canaries()).await.is_none() {
+            if stop
+                .run_until_cancelled(self.report_canaries())
+                .await
+                .is_none()
+            {
                 return;
             }
             for op in self.due(TimeMs(clock::wall_ms())) {
@@ -141,14 +165,27 @@ impl Service {
         }
     }
 
-    /// Records which other agentless voters are disconnected. Dials any that have been disconnected for a long time.
+    /// Records which other agentless voters are disconnected. Dials any that have been disconnected
+    /// for a long time.
     fn check_co_voters(&mut self) {
         let roster = self.parts.sectors.post().roster().load();
         let post = self.parts.sectors.post();
-        let is_agentless = |node: &NodeId| roster.nodes.get(node).is_some_and(|node| node.record.sector.is_none());
-        let fellows = roster.sectors_voted_in_by(self.parts.me).flat_map(|sector| voters(&roster, sector)).copied();
+        let is_agentless = |node: &NodeId| {
+            roster
+                .nodes
+                .get(node)
+                .is_some_and(|node| node.record.sector.is_none())
+        };
+        let fellows = roster
+            .sectors_voted_in_by(self.parts.me)
+            .flat_map(|sector| voters(&roster, sector))
+            .copied();
         let missing = fellows.filter(|node| is_agentless(node) && !post.reaches(*node));
-        for peer in self.absences.note(clock::monotonic(), missing).into_iter().filter_map(|node| roster.peer_of(node))
+        for peer in self
+            .absences
+            .note(clock::monotonic(), missing)
+            .into_iter()
+            .filter_map(|node| roster.peer_of(node))
         {
             // If the command queue is full, the next iteration retries.
             let _ = post.control().connect(peer);
@@ -162,33 +199,66 @@ impl Service {
         let mut schedulers = self.handle.schedulers();
         let mut due: Vec<_> = schedulers
             .anchors
-            .due(now, &sealed, &View { ledger, sectors: &self.parts.sectors, absences: &self.absences })
+            .due(
+                now,
+                &sealed,
+                &View {
+                    ledger,
+                    sectors: &self.parts.sectors,
+                    absences: &self.absences,
+                },
+            )
             .into_iter()
             .map(|anchor| (Duty::Attestation, Operation::AttestSector(anchor)))
             .collect();
         if let Some(view) = oracle {
-            due.extend(schedulers.oracle.due(now, view, |op| ledger.wallet().can_pay(op.clone())));
+            due.extend(
+                schedulers
+                    .oracle
+                    .due(now, view, |op| ledger.wallet().can_pay(op.clone())),
+            );
         }
         let rotations = self.rotations(now, &mut schedulers.keys);
-        due.extend(rotations.into_iter().map(|op| (Duty::Keys, Operation::RotateKey(op))));
+        due.extend(
+            rotations
+                .into_iter()
+                .map(|op| (Duty::Keys, Operation::RotateKey(op))),
+        );
         due
     }
 
-    /// Measures and reports the canaries whose measurement has ended. The reports have a deadline, so they are
-    /// submitted concurrently.
+    /// Measures and reports the canaries whose measurement has ended. The reports have a deadline,
+    /// so they are submitted concurrently.
     async fn report_canaries(&self) {
-        let DutyParts { ledger, sectors, .. } = &*self.parts;
-        let Ok(running) = ledger.reader().read(query::running_canaries).inspect_err(unreadable) else { return };
+        let DutyParts {
+            ledger, sectors, ..
+        } = &*self.parts;
+        let Ok(running) = ledger
+            .reader()
+            .read(query::running_canaries)
+            .inspect_err(unreadable)
+        else {
+            return;
+        };
         let due = self.handle.schedulers().canaries.due(
             sectors.post().now().to_ms(),
             &running,
-            |sector| sectors.coordinators().get(sector).map(|coordinator| coordinator.node),
+            |sector| {
+                sectors
+                    .coordinators()
+                    .get(sector)
+                    .map(|coordinator| coordinator.node)
+            },
             |report| ledger.wallet().can_pay(Operation::ReportCanary(report)),
         );
         let submit = |due: DueReport| async move {
-            let (counts, is_complete) = sectors.slis().canary_counts(due.proposal, due.sector, &due.sources).await;
+            let (counts, is_complete) = sectors
+                .slis()
+                .canary_counts(due.proposal, due.sector, &due.sources)
+                .await;
             if let Some(report) = due.report(&counts, is_complete) {
-                submit_operation(&self.parts, (Duty::Canary, Operation::ReportCanary(report))).await;
+                submit_operation(&self.parts, (Duty::Canary, Operation::ReportCanary(report)))
+                    .await;
             }
         };
         futures::future::join_all(due.into_iter().map(submit)).await;
@@ -198,9 +268,17 @@ impl Service {
     fn rotations(&self, now: TimeMs, book: &mut KeyRotationScheduler) -> Vec<RotateKey> {
         let roster = self.parts.ledger.reader().roster();
         let keys = self.parts.identity.host_keys();
-        let Some(node) = roster.nodes.get(&self.parts.me) else { return Vec::new() };
-        let agents = roster.hosted_by(self.parts.me).map(|agent| (agent.id, agent.key)).collect();
-        let hosted = LedgerKeys { host: node.record.host_key, agents };
+        let Some(node) = roster.nodes.get(&self.parts.me) else {
+            return Vec::new();
+        };
+        let agents = roster
+            .hosted_by(self.parts.me)
+            .map(|agent| (agent.id, agent.key))
+            .collect();
+        let hosted = LedgerKeys {
+            host: node.record.host_key,
+            agents,
+        };
         let newest = keys.reload().and_then(|()| {
             let is_known = keys.host(&hosted.host).is_some();
             if !book.needs_new_generation(TimeMs(clock::system_ms()), &hosted, is_known) {
@@ -213,8 +291,12 @@ impl Service {
             Ok(renewed)
         });
         match newest {
-            Ok(newest) => book
-                .due(now, &newest, &hosted, |op| self.parts.ledger.wallet().can_pay(Operation::RotateKey(op.clone()))),
+            Ok(newest) => book.due(now, &newest, &hosted, |op| {
+                self.parts
+                    .ledger
+                    .wallet()
+                    .can_pay(Operation::RotateKey(op.clone()))
+            }),
             Err(error) => {
                 tracing::error!(%error, "cannot rotate host and agent keys");
                 Vec::new()
@@ -224,11 +306,16 @@ impl Service {
 
     /// Returns the last period's digest for each sector in which this node votes.
     fn sealed(&self, now: TimeMs) -> BTreeMap<SectorId, Option<PeriodDigest>> {
-        let Some(period) = AttestationScheduler::period(now) else { return BTreeMap::new() };
+        let Some(period) = AttestationScheduler::period(now) else {
+            return BTreeMap::new();
+        };
         let roster = self.parts.sectors.post().roster().load();
         let voter_states = self.parts.sectors.voter_groups().states().into_iter();
-        let voting = voter_states.filter(|(sector, _)| voters(&roster, *sector).contains(&self.parts.me));
-        voting.map(|(sector, voter_state)| (sector, voter_state.lock().state.seal(period))).collect()
+        let voting =
+            voter_states.filter(|(sector, _)| voters(&roster, *sector).contains(&self.parts.me));
+        voting
+            .map(|(sector, voter_state)| (sector, voter_state.lock().state.seal(period)))
+            .collect()
     }
 
     /// Returns `None` if the node has no feeds or the ledger cannot be read.
@@ -249,19 +336,30 @@ impl Service {
         let count = |state| rows.iter().filter(|row| row.state == state).count();
         let unpaid = count(DutyState::Unpaid);
         let given_up = count(DutyState::Abandoned);
-        metrics.unpaid.set(i64::try_from(unpaid).unwrap_or(i64::MAX));
-        metrics.given_up.set(i64::try_from(given_up).unwrap_or(i64::MAX));
+        metrics
+            .unpaid
+            .set(i64::try_from(unpaid).unwrap_or(i64::MAX));
+        metrics
+            .given_up
+            .set(i64::try_from(given_up).unwrap_or(i64::MAX));
         let disputed = self.handle.schedulers().anchors.disagreements();
-        metrics.anchors_disputed.set(i64::try_from(disputed).unwrap_or(i64::MAX));
+        metrics
+            .anchors_disputed
+            .set(i64::try_from(disputed).unwrap_or(i64::MAX));
         for duty in [Duty::Attestation, Duty::Intensity, Duty::Keys] {
-            let done = rows.iter().filter(|row| row.duty == duty).filter_map(|row| row.last_done).max();
+            let done = rows
+                .iter()
+                .filter(|row| row.duty == duty)
+                .filter_map(|row| row.last_done)
+                .max();
             if let Some(at) = done {
                 metrics.set_done(duty.as_str(), at.0);
             }
         }
         if unpaid > 0 && !self.was_unpaid {
             let account = self.account;
-            tracing::warn!(%account, unpaid, "node account cannot pay the fees for duties; duties are paused until it is funded");
+            tracing::warn!(%account, unpaid, "node account cannot pay the fees for duties; duties \
+                are paused until it is funded");
         }
         self.was_unpaid = unpaid > 0;
     }
@@ -282,7 +380,8 @@ pub(super) fn unreadable(error: &StateError) {
     tracing::warn!(rate_limited = true, %error, "cannot read the ledger");
 }
 
-/// Reads sector attestations from the ledger, and checks whether the node's account can pay for one.
+/// Reads sector attestations from the ledger, and checks whether the node's account can pay for
+/// one.
 struct View<'a> {
     ledger: &'a LedgerHandle,
     sectors: &'a SectorHandle,
@@ -291,19 +390,32 @@ struct View<'a> {
 
 impl AttestationView for View<'_> {
     fn words(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord> {
-        let found = self.ledger.reader().read(|state| query::anchor(state, period, sector));
+        let found = self
+            .ledger
+            .reader()
+            .read(|state| query::anchor(state, period, sector));
         found.map_err(|error| unreadable(&error)).ok().flatten()
     }
 
     fn away(&self, sector: SectorId) -> BTreeSet<NodeId> {
         let roster = self.sectors.post().roster().load();
         let now = clock::monotonic();
-        let mut nodes = away(&roster, &self.sectors.registry().view(sector), self.sectors.post().now());
-        nodes.extend(voters(&roster, sector).iter().filter(|voter| self.absences.is_away(now, **voter)));
+        let mut nodes = away(
+            &roster,
+            &self.sectors.registry().view(sector),
+            self.sectors.post().now(),
+        );
+        nodes.extend(
+            voters(&roster, sector)
+                .iter()
+                .filter(|voter| self.absences.is_away(now, **voter)),
+        );
         nodes
     }
 
     fn can_pay(&self, anchor: &AttestSector) -> bool {
-        self.ledger.wallet().can_pay(Operation::AttestSector(anchor.clone()))
+        self.ledger
+            .wallet()
+            .can_pay(Operation::AttestSector(anchor.clone()))
     }
 }

@@ -1,4 +1,5 @@
-//! A cache of host bonds, so that computing the host weights does not read every bond from the ledger.
+//! A cache of host bonds, so that computing the host weights does not read every bond from the
+//! ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,16 +24,26 @@ impl BondCache {
         self.bonds.get(account).copied().unwrap_or_default()
     }
 
-    /// Reads the bonds of new accounts and the next share of the known ones. `read` returns one bond per account.
+    /// Reads the bonds of new accounts and the next share of the known ones. `read` returns one
+    /// bond per account.
     pub(super) fn refresh(
         &mut self,
         accounts: &BTreeSet<AccountId>,
         mut read: impl FnMut(&[AccountId]) -> Result<Vec<Uftns>, StateError>,
     ) -> Result<(), StateError> {
         self.bonds.retain(|account, _| accounts.contains(account));
-        let first = if self.next < self.bonds.len() { self.next } else { 0 };
-        let new = accounts.iter().filter(|account| !self.bonds.contains_key(*account));
-        let due: Vec<AccountId> = new.chain(self.bonds.keys().skip(first).take(REREAD_MAX)).copied().collect();
+        let first = if self.next < self.bonds.len() {
+            self.next
+        } else {
+            0
+        };
+        let new = accounts
+            .iter()
+            .filter(|account| !self.bonds.contains_key(*account));
+        let due: Vec<AccountId> = new
+            .chain(self.bonds.keys().skip(first).take(REREAD_MAX))
+            .copied()
+            .collect();
         for some in due.chunks(READ_MAX) {
             self.bonds.extend(some.iter().copied().zip(read(some)?));
         }
@@ -51,7 +62,8 @@ mod tests {
 
     #[test]
     fn changed_bonds_are_learned_at_a_bounded_rate() {
-        let account = |seed: u32| KeyPolicy::single(PublicKey(Hash::of(&seed.to_le_bytes()).0)).account();
+        let account =
+            |seed: u32| KeyPolicy::single(PublicKey(Hash::of(&seed.to_le_bytes()).0)).account();
         let accounts = (0..2_500).map(account).collect::<BTreeSet<_>>();
         let mut cache = BondCache::default();
         let mut reads = Vec::new();
@@ -66,6 +78,10 @@ mod tests {
             reads.push(count);
         }
         assert_eq!(reads, [2_500, 1_000, 500, 1_000]);
-        assert!(accounts.iter().all(|account| cache.get(account) == Uftns(2)));
+        assert!(
+            accounts
+                .iter()
+                .all(|account| cache.get(account) == Uftns(2))
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! An ordinary node's source of mesh health: long polling of its hubs' bulletins.
 //!
-//! The node polls one hub at a time. It accepts a change of the restrictions only if a second hub confirms it. It moves
-//! to the next hub every minute, also to the one outside its sector, so a hub cannot hide a change for longer.
+//! The node polls one hub at a time. It accepts a change of the restrictions only if a second hub
+//! confirms it. It moves to the next hub every minute, also to the one outside its sector, so a hub
+//! cannot hide a change for longer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,7 +48,8 @@ pub(super) async fn follow(sectors: &SectorHandle) {
     }
 }
 
-/// Polls `hub`, and asks `others` to confirm a change. Returns `false` if the hub failed or was not confirmed.
+/// Polls `hub`, and asks `others` to confirm a change. Returns `false` if the hub failed or was not
+/// confirmed.
 async fn poll(
     sectors: &SectorHandle,
     hub: NodeId,
@@ -55,11 +57,20 @@ async fn poll(
     last: &mut BTreeMap<NodeId, HealthBulletin>,
 ) -> bool {
     let health = sectors.health();
-    let Some(first) = fetch(sectors.post(), hub, last.get(&hub).cloned(), true).await else { return false };
+    let Some(first) = fetch(sectors.post(), hub, last.get(&hub).cloned(), true).await else {
+        return false;
+    };
     // A node that reaches only one hub has no second opinion.
     let current = health.state().followed.clone();
     let quorum = if others.is_empty() { 1 } else { 2 };
-    let mut agreed = current.updated(&[&first], if first.restricts_like(&current) { 1 } else { quorum });
+    let mut agreed = current.updated(
+        &[&first],
+        if first.restricts_like(&current) {
+            1
+        } else {
+            quorum
+        },
+    );
     let mut seconds: Vec<(NodeId, HealthBulletin)> = Vec::new();
     let mut asked = FuturesUnordered::new();
     if !agreed.restricts_like(&first) {
@@ -72,7 +83,10 @@ async fn poll(
         && let Some((other, answer)) = asked.next().await
     {
         seconds.extend(answer.map(|bulletin| (other, bulletin)));
-        let reports: Vec<&HealthBulletin> = [&first].into_iter().chain(seconds.iter().map(|(_, it)| it)).collect();
+        let reports: Vec<&HealthBulletin> = [&first]
+            .into_iter()
+            .chain(seconds.iter().map(|(_, it)| it))
+            .collect();
         agreed = current.updated(&reports, quorum);
     }
     drop(asked);
@@ -85,32 +99,47 @@ async fn poll(
         exchange_commands(sectors, hub).await;
     }
     sectors.coordinators().learn_from(hub, &first.terms).await;
-    // An unconfirmed hub is followed by the next one, which answers as soon as it sees the same change.
+    // An unconfirmed hub is followed by the next one, which answers as soon as it sees the same
+    // change.
     last.extend(seconds);
     last.insert(hub, first);
     is_confirmed
 }
 
-/// Returns a hub's current bulletin. With `waits`, the hub holds the request while its bulletin equals `known`.
+/// Returns a hub's current bulletin. With `waits`, the hub holds the request while its bulletin
+/// equals `known`.
 async fn fetch(
     post: &MeshTransport,
     hub: NodeId,
     known: Option<HealthBulletin>,
     waits: bool,
 ) -> Option<HealthBulletin> {
-    let request = ControlRequest::Health { known: known.as_ref().map(HealthBulletin::hash), waits };
-    let timeout = if waits && known.is_some() { BULLETIN_LONG_POLL + ASK_TIMEOUT } else { ASK_TIMEOUT };
+    let request = ControlRequest::Health {
+        known: known.as_ref().map(HealthBulletin::hash),
+        waits,
+    };
+    let timeout = if waits && known.is_some() {
+        BULLETIN_LONG_POLL + ASK_TIMEOUT
+    } else {
+        ASK_TIMEOUT
+    };
     match post.ask(hub, request, timeout).await {
-        Ok(ControlAnswer::Health(changed)) => changed.map(|it| *it).or(known).filter(HealthBulletin::is_bounded),
+        Ok(ControlAnswer::Health(changed)) => changed
+            .map(|it| *it)
+            .or(known)
+            .filter(HealthBulletin::is_bounded),
         _ => None,
     }
 }
 
 /// Sends this node's breaker commands to `node`, and merges those in the response.
 pub(super) async fn exchange_commands(sectors: &SectorHandle, node: NodeId) {
-    let request = ControlRequest::BreakerOrders(sectors.health().exchange(Vec::new(), sectors.post().now()));
+    let request =
+        ControlRequest::BreakerOrders(sectors.health().exchange(Vec::new(), sectors.post().now()));
     // A failed exchange is retried after the next summary or bulletin.
-    if let Ok(ControlAnswer::BreakerOrders(theirs)) = sectors.post().ask(node, request, ASK_TIMEOUT).await {
+    if let Ok(ControlAnswer::BreakerOrders(theirs)) =
+        sectors.post().ask(node, request, ASK_TIMEOUT).await
+    {
         sectors.health().exchange(theirs, sectors.post().now());
     }
 }

@@ -1,4 +1,5 @@
-//! SWIM-style probing of a suspected host: first directly, then indirectly through other nodes (witnesses).
+//! SWIM-style probing of a suspected host: first directly, then indirectly through other nodes
+//! (witnesses).
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::control::{ControlAnswer, ControlRequest, ControlRequestError, MeshTra
 use crate::health::HealthHandle;
 use crate::sectors::voters;
 
-/// Delay before each direct probe, plus up to 100 % jitter. Three consecutive failures rule out a transient fault.
+/// Delay before each direct probe, plus up to 100 % jitter. Three consecutive failures rule out a
+/// transient fault.
 const PAUSES_MS: [u64; 3] = [0, 100, 200];
 /// Ping timeout. It is doubled in a degraded mesh, where the surviving nodes are busier.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,17 +33,25 @@ pub(super) async fn probe(
             return ProbeOutcome::Answers;
         }
     }
-    let asked: Vec<NodeId> =
-        witnesses.iter().copied().filter(|node| post.reaches(*node)).take(WITNESSES_ASKED).collect();
+    let asked: Vec<NodeId> = witnesses
+        .iter()
+        .copied()
+        .filter(|node| post.reaches(*node))
+        .take(WITNESSES_ASKED)
+        .collect();
     let ask = |node| post.ask(node, ControlRequest::Probe(host), WITNESS_TIMEOUT);
-    let reached = join_all(asked.into_iter().map(ask)).await.into_iter().filter_map(|answer| match answer {
-        Ok(ControlAnswer::Reached(is_reached)) => Some(is_reached),
-        _ => None,
-    });
+    let reached = join_all(asked.into_iter().map(ask))
+        .await
+        .into_iter()
+        .filter_map(|answer| match answer {
+            Ok(ControlAnswer::Reached(is_reached)) => Some(is_reached),
+            _ => None,
+        });
     ProbeOutcome::of_witnesses(&reached.collect::<Vec<_>>(), witnesses.len())
 }
 
-/// Handles a probe request. Only the voters of a host's sector may ask this node to probe that host.
+/// Handles a probe request. Only the voters of a host's sector may ask this node to probe that
+/// host.
 pub(crate) async fn witness(
     post: &MeshTransport,
     health: &HealthHandle,
@@ -50,16 +60,24 @@ pub(crate) async fn witness(
 ) -> ControlAnswer {
     let roster = post.roster().load();
     let sector = roster.nodes.get(&host).and_then(|node| node.record.sector);
-    let is_voter = sector.zip(asker).is_some_and(|(sector, asker)| voters(&roster, sector).contains(&asker));
+    let is_voter = sector
+        .zip(asker)
+        .is_some_and(|(sector, asker)| voters(&roster, sector).contains(&asker));
     if is_voter || host == post.me() {
         ControlAnswer::Reached(ping(post, health, host).await)
     } else {
-        ControlAnswer::Refused(format!("only voters in the sector of node {host} may request a probe of it"))
+        ControlAnswer::Refused(format!(
+            "only voters in the sector of node {host} may request a probe of it"
+        ))
     }
 }
 
 async fn ping(post: &MeshTransport, health: &HealthHandle, host: NodeId) -> bool {
-    let timeout = if health.mode() > Some(Mode::Full) { 2 * PING_TIMEOUT } else { PING_TIMEOUT };
+    let timeout = if health.mode() > Some(Mode::Full) {
+        2 * PING_TIMEOUT
+    } else {
+        PING_TIMEOUT
+    };
     if host == post.me() {
         return true;
     }
@@ -67,6 +85,10 @@ async fn ping(post: &MeshTransport, health: &HealthHandle, host: NodeId) -> bool
     // A refusal also proves that the host is alive.
     matches!(
         answer,
-        Ok(_) | Err(ControlRequestError::Network { source: RequestError::Busy | RequestError::Refused { .. }, .. })
+        Ok(_)
+            | Err(ControlRequestError::Network {
+                source: RequestError::Busy | RequestError::Refused { .. },
+                ..
+            })
     )
 }

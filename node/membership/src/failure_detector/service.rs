@@ -1,4 +1,5 @@
-//! The health loop. Once per second it evaluates the sectors that this node coordinates, and the mesh as a whole.
+//! The health loop. Once per second it evaluates the sectors that this node coordinates, and the
+//! mesh as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,8 +17,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, NodeId, Scope, SectorId, Uftns};
 use mesh30k_membership_core::health::{
-    BreakerOverrides, HealthBulletin, HealthRules, HealthView, HostWeights, LedgerHostRecord, MeshMonitor, Mode,
-    ProbeOutcome, SectorMonitor, Thresholds,
+    BreakerOverrides, HealthBulletin, HealthRules, HealthView, HostWeights, LedgerHostRecord,
+    MeshMonitor, Mode, ProbeOutcome, SectorMonitor, Thresholds,
 };
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::shared_tick;
@@ -35,34 +36,46 @@ use crate::health::report;
 use crate::sectors::{SectorHandle, sector_span, voters};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval for reloading host stakes and governance parameters from the ledger. They are also reloaded when the roster
-/// changes.
+/// Interval for reloading host stakes and governance parameters from the ledger. They are also
+/// reloaded when the roster changes.
 const RULES_EVERY_US: u64 = 30_000_000;
 /// Maximum number of concurrent probes. Further probes wait for a later iteration.
 const PROBES_MAX: usize = 32;
 const EXCHANGES_MAX: usize = 8;
-/// After a roster change, the rules are kept for this long per node, because computing them takes time per node.
+/// After a roster change, the rules are kept for this long per node, because computing them takes
+/// time per node.
 const RULES_PER_NODE_US: u64 = 1_000;
-/// Up to this many sectors, the bulletin names every coordinator's term, so that ordinary nodes know all coordinators.
+/// Up to this many sectors, the bulletin names every coordinator's term, so that ordinary nodes
+/// know all coordinators.
 const TERMS_MAX: usize = 16;
 
 /// Starts the health loop. Breaker commands are stored in the data directory `data`.
 pub fn start(sectors: &SectorHandle, ledger: &LedgerReader, data: &Path, stop: &CancellationToken) {
     let open = || {
-        Arc::new(BreakerCommandStore::open(data.join("breakers.json"), ledger.clone(), sectors.post().now().to_ms()))
+        Arc::new(BreakerCommandStore::open(
+            data.join("breakers.json"),
+            ledger.clone(),
+            sectors.post().now().to_ms(),
+        ))
     };
     let orders = Arc::clone(sectors.health().0.orders.get_or_init(open));
-    spawn_restarted("health", (sectors.clone(), orders, stop.clone()), |(sectors, orders, stop)| {
-        Box::pin(Service::new(sectors, orders).run(stop))
-    });
-    spawn_restarted("health-follower", (sectors.clone(), stop.clone()), |(sectors, stop)| {
-        Box::pin(async move {
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = follow(sectors) => {}
-            }
-        })
-    });
+    spawn_restarted(
+        "health",
+        (sectors.clone(), orders, stop.clone()),
+        |(sectors, orders, stop)| Box::pin(Service::new(sectors, orders).run(stop)),
+    );
+    spawn_restarted(
+        "health-follower",
+        (sectors.clone(), stop.clone()),
+        |(sectors, stop)| {
+            Box::pin(async move {
+                tokio::select! {
+                    () = stop.cancelled() => {}
+                    () = follow(sectors) => {}
+                }
+            })
+        },
+    );
 }
 
 struct Service<'a> {
@@ -125,19 +138,27 @@ impl<'a> Service<'a> {
         let rules = self.rules(now)?;
         let book = self.orders.book().clone();
         let coordinated = self.sectors.voter_groups().coordinated();
-        self.monitors.retain(|sector, _| coordinated.contains(sector));
-        health.state().own.retain(|sector, _| coordinated.contains(sector));
+        self.monitors
+            .retain(|sector, _| coordinated.contains(sector));
+        health
+            .state()
+            .own
+            .retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
             self.check_sector(now, sector, &rules, &book);
         }
         self.sync_commands(&book);
         let old = health.view();
         let mut state = health.state();
-        let mut new =
-            if is_ordinary { state.followed.view(now, &rules, &book) } else { state.mesh.poll(now, &rules, &book) };
+        let mut new = if is_ordinary {
+            state.followed.view(now, &rules, &book)
+        } else {
+            state.mesh.poll(now, &rules, &book)
+        };
         drop(state);
         if self.orders.ledger.genesis().kind().is_membership_closed() {
-            // The machines of a private mesh are often switched off. That is no reason to refuse work on the others.
+            // The machines of a private mesh are often switched off. That is no reason to refuse
+            // work on the others.
             new.mode = new.mode.and(Some(Mode::Full));
         } else if !is_ordinary {
             self.publish_bulletin(now, &new, &book);
@@ -150,7 +171,8 @@ impl<'a> Service<'a> {
         Ok(())
     }
 
-    /// Discards the state of the previous role. A former hub keeps its view until its own hubs correct it.
+    /// Discards the state of the previous role. A former hub keeps its view until its own hubs
+    /// correct it.
     fn on_role_change(&mut self) {
         self.rules = None;
         self.bonds = BondCache::default();
@@ -169,12 +191,16 @@ impl<'a> Service<'a> {
         new.conflicts = sectors.conflict_counts();
         new.orders = book.digest();
         if roster.sectors.len() <= TERMS_MAX {
-            let term_of = |sector: &SectorId| Some((*sector, sectors.coordinators().get(*sector)?.term));
+            let term_of =
+                |sector: &SectorId| Some((*sector, sectors.coordinators().get(*sector)?.term));
             new.terms = roster.sectors.keys().filter_map(term_of).collect();
         }
         let bulletins = &sectors.health().0.bulletins;
         let age_us = now.since_us(self.published);
-        let is_due = bulletins.borrow().as_ref().is_none_or(|(_, last)| new.replaces(last, age_us));
+        let is_due = bulletins
+            .borrow()
+            .as_ref()
+            .is_none_or(|(_, last)| new.replaces(last, age_us));
         if is_due {
             bulletins.send_replace(Some((new.hash(), new)));
             self.published = now;
@@ -184,8 +210,14 @@ impl<'a> Service<'a> {
     fn rules(&mut self, now: TimeUs) -> Result<Arc<HealthRules>, StateError> {
         let roster = self.sectors.post().roster().load();
         if let Some((rules, at, of)) = &self.rules {
-            let after_change_us = (roster.nodes.len() as u64).saturating_mul(RULES_PER_NODE_US).min(RULES_EVERY_US);
-            let valid_us = if Arc::ptr_eq(of, &roster) { RULES_EVERY_US } else { after_change_us };
+            let after_change_us = (roster.nodes.len() as u64)
+                .saturating_mul(RULES_PER_NODE_US)
+                .min(RULES_EVERY_US);
+            let valid_us = if Arc::ptr_eq(of, &roster) {
+                RULES_EVERY_US
+            } else {
+                after_change_us
+            };
             if now.since_us(*at).unsigned_abs() < valid_us {
                 return Ok(Arc::clone(rules));
             }
@@ -206,20 +238,44 @@ impl<'a> Service<'a> {
         Ok(rules)
     }
 
-    fn check_sector(&mut self, now: TimeUs, sector: SectorId, rules: &HealthRules, book: &BreakerOverrides) {
+    fn check_sector(
+        &mut self,
+        now: TimeUs,
+        sector: SectorId,
+        rules: &HealthRules,
+        book: &BreakerOverrides,
+    ) {
         let _span = sector_span(sector).entered();
         let sectors = self.sectors;
         let view = self.sectors.registry().view(sector);
         let monitor = self.monitors.entry(sector).or_insert_with(|| {
-            SectorMonitor::resume(now, &view, &sectors.health().state().mesh.last(sector).cloned().unwrap_or_default())
+            SectorMonitor::resume(
+                now,
+                &view,
+                &sectors
+                    .health()
+                    .state()
+                    .mesh
+                    .last(sector)
+                    .cloned()
+                    .unwrap_or_default(),
+            )
         });
         let health = monitor.poll(now, &view, rules, book);
         for host in monitor.begin_probes(now, PROBES_MAX.saturating_sub(self.probes.len())) {
             tracing::debug!(%host, "probing host: its heartbeats are overdue");
-            let witnesses =
-                witnesses(&sectors.post().roster().load(), &rules.census, sector, [sectors.post().me(), host]);
+            let witnesses = witnesses(
+                &sectors.post().roster().load(),
+                &rules.census,
+                sector,
+                [sectors.post().me(), host],
+            );
             self.probes.push(Box::pin(async move {
-                (sector, host, probe(sectors.post(), sectors.health(), host, &witnesses).await)
+                (
+                    sector,
+                    host,
+                    probe(sectors.post(), sectors.health(), host, &witnesses).await,
+                )
             }));
         }
         let told = sectors.health().state().own.insert(sector, health.clone());
@@ -234,31 +290,50 @@ impl<'a> Service<'a> {
     fn on_probe(&mut self, sector: SectorId, host: NodeId, outcome: ProbeOutcome) {
         let _span = sector_span(sector).entered();
         tracing::debug!(%host, ?outcome, "probe ended");
-        let is_changed =
-            self.monitors.get_mut(&sector).is_some_and(|own| own.on_probe(self.sectors.post().now(), host, outcome));
+        let is_changed = self
+            .monitors
+            .get_mut(&sector)
+            .is_some_and(|own| own.on_probe(self.sectors.post().now(), host, outcome));
         let reason = match outcome {
             _ if !is_changed => return,
-            // Do not log here: every node logs a confirmed failure when it receives the sector summary.
+            // Do not log here: every node logs a confirmed failure when it receives the sector
+            // summary.
             ProbeOutcome::Down => return,
             ProbeOutcome::Answers => "responds to probes but sends no heartbeats",
             ProbeOutcome::AnswersOthers => "link failure: reachable only through other nodes",
-            ProbeOutcome::Unconfirmed => "not responding, but too few other nodes answered to confirm the failure",
+            ProbeOutcome::Unconfirmed => {
+                "not responding, but too few other nodes answered to confirm the failure"
+            }
         };
         let post = self.sectors.post();
-        let note = if post.roster().may_be_absent(host) { EventLog::info } else { EventLog::warn };
-        note(post.journal(), ChangeKind::Failure, format!("node:{host}"), "suspected", reason);
+        let note = if post.roster().may_be_absent(host) {
+            EventLog::info
+        } else {
+            EventLog::warn
+        };
+        note(
+            post.journal(),
+            ChangeKind::Failure,
+            format!("node:{host}"),
+            "suspected",
+            reason,
+        );
     }
 
-    /// Anti-entropy: exchanges breaker commands with each coordinator whose summary has a different command digest.
+    /// Anti-entropy: exchanges breaker commands with each coordinator whose summary has a different
+    /// command digest.
     fn sync_commands(&mut self, book: &BreakerOverrides) {
         let sectors = self.sectors;
         let digest = book.digest();
         let mut state = sectors.health().state();
         if self.is_ordinary {
             // An operator has submitted a command here. The hubs spread it.
-            if self.exchanges.len() < EXCHANGES_MAX && !std::mem::take(&mut state.to_compare).is_empty() {
+            if self.exchanges.len() < EXCHANGES_MAX
+                && !std::mem::take(&mut state.to_compare).is_empty()
+            {
                 for node in first_recipients(sectors.post(), book) {
-                    self.exchanges.push(Box::pin(exchange_commands(sectors, node)));
+                    self.exchanges
+                        .push(Box::pin(exchange_commands(sectors, node)));
                 }
             }
             return;
@@ -270,7 +345,11 @@ impl<'a> Service<'a> {
                 continue;
             }
             self.exchanges.push(Box::pin(async move {
-                let Some(other) = sectors.coordinators().get(sector).filter(|it| it.node != sectors.post().me()) else {
+                let Some(other) = sectors
+                    .coordinators()
+                    .get(sector)
+                    .filter(|it| it.node != sectors.post().me())
+                else {
                     return;
                 };
                 exchange_commands(sectors, other.node).await;
@@ -281,20 +360,35 @@ impl<'a> Service<'a> {
 
 /// Lists the candidates for indirect probes in order of preference.
 ///
-/// The sector's voters come first, because hosts behind NAT are connected to them. Hosts with a non-zero weight come
-/// next, starting with those in this sector.
-fn witnesses(roster: &Roster, census: &HostWeights, sector: SectorId, but: [NodeId; 2]) -> Vec<NodeId> {
+/// The sector's voters come first, because hosts behind NAT are connected to them. Hosts with a
+/// non-zero weight come next, starting with those in this sector.
+fn witnesses(
+    roster: &Roster,
+    census: &HostWeights,
+    sector: SectorId,
+    but: [NodeId; 2],
+) -> Vec<NodeId> {
     let sectors = [sector].into_iter().chain(roster.sectors.keys().copied());
-    let hosts = sectors.flat_map(|sector| census.hosts(sector)).map(|(host, _)| host);
+    let hosts = sectors
+        .flat_map(|sector| census.hosts(sector))
+        .map(|(host, _)| host);
     let mut named = BTreeSet::from(but);
-    voters(roster, sector).iter().copied().chain(hosts).filter(|node| named.insert(*node)).collect()
+    voters(roster, sector)
+        .iter()
+        .copied()
+        .chain(hosts)
+        .filter(|node| named.insert(*node))
+        .collect()
 }
 
 /// Returns an ordinary node's hubs, and the voters of the sector that the newest command is about.
 fn first_recipients(post: &MeshTransport, book: &BreakerOverrides) -> BTreeSet<NodeId> {
     let mut nodes: BTreeSet<NodeId> = post.roster().hubs().nodes().into_iter().collect();
-    let sector =
-        book.all().into_iter().max_by_key(|signed| signed.issued).and_then(|signed| match signed.order.scope {
+    let sector = book
+        .all()
+        .into_iter()
+        .max_by_key(|signed| signed.issued)
+        .and_then(|signed| match signed.order.scope {
             Scope::Sector(sector) => Some(sector),
             Scope::Cluster(cluster) => Some(cluster.sector),
             Scope::Global | Scope::Agent(_) => None,
@@ -305,33 +399,61 @@ fn first_recipients(post: &MeshTransport, book: &BreakerOverrides) -> BTreeSet<N
     nodes
 }
 
-fn read_weights(ledger: &LedgerReader, roster: &Roster, bonds: &mut BondCache) -> Result<HostWeights, StateError> {
-    let placed = || roster.nodes.values().filter_map(|node| Some((&node.record, node.record.sector?)));
+fn read_weights(
+    ledger: &LedgerReader,
+    roster: &Roster,
+    bonds: &mut BondCache,
+) -> Result<HostWeights, StateError> {
+    let placed = || {
+        roster
+            .nodes
+            .values()
+            .filter_map(|node| Some((&node.record, node.record.sector?)))
+    };
     let read = |accounts: &[AccountId]| {
         ledger.read(|state| {
             let host_bond = |account: &AccountId| -> Result<Uftns, StateError> {
                 let bonds = query::bond(state, account)?.unwrap_or_default();
-                Ok(bonds.bonded.get(&StakeRole::Host).copied().unwrap_or_default())
+                Ok(bonds
+                    .bonded
+                    .get(&StakeRole::Host)
+                    .copied()
+                    .unwrap_or_default())
             };
-            accounts.iter().map(host_bond).collect::<Result<Vec<Uftns>, StateError>>()
+            accounts
+                .iter()
+                .map(host_bond)
+                .collect::<Result<Vec<Uftns>, StateError>>()
         })
     };
     bonds.refresh(&placed().map(|(record, _)| record.account).collect(), read)?;
     // Temporary members are expected to vanish, so they have no weight.
     let members = ledger.read(query::members)?;
-    let is_temporary = |node| members.iter().any(|member| member.node == node && member.is_temporary);
+    let is_temporary = |node| {
+        members
+            .iter()
+            .any(|member| member.node == node && member.is_temporary)
+    };
     let hosts = placed().map(|(record, sector)| LedgerHostRecord {
         node: record.id,
         sector,
         agents: if is_temporary(record.id) {
             0
         } else {
-            record.agents.iter().map(|range| range.count).fold(0, u32::saturating_add)
+            record
+                .agents
+                .iter()
+                .map(|range| range.count)
+                .fold(0, u32::saturating_add)
         },
         service: record.service,
         account: record.account,
         bond: bonds.get(&record.account),
     });
-    let unproven_agents_max = ledger.read(|state| query::parameter(state, Parameter::NewHostAgents))?;
-    Ok(HostWeights::take(&hosts.collect::<Vec<_>>(), u32::try_from(unproven_agents_max).unwrap_or(u32::MAX)))
+    let unproven_agents_max =
+        ledger.read(|state| query::parameter(state, Parameter::NewHostAgents))?;
+    Ok(HostWeights::take(
+        &hosts.collect::<Vec<_>>(),
+        u32::try_from(unproven_agents_max).unwrap_or(u32::MAX),
+    ))
 }

@@ -1,4 +1,5 @@
-//! Storage for operators' breaker commands. Every node persists them, so they survive a restart of the whole mesh.
+//! Storage for operators' breaker commands. Every node persists them, so they survive a restart of
+//! the whole mesh.
 
 use std::path::PathBuf;
 
@@ -20,7 +21,10 @@ pub enum ApplyBreakerError {
     Refused(#[from] BreakerCommandError),
     #[error("{0} does not exist; see `mesh30k mesh tree`")]
     Unknown(Scope),
-    #[error("this command or a newer one for {0} is already in effect; to reapply the command, sign it again")]
+    #[error(
+        "this command or a newer one for {0} is already in effect; to reapply the command, sign it \
+         again"
+    )]
     Replaced(Scope),
     #[error("the command is in effect but was not saved, so this node may lose it on restart")]
     NotSaved(#[from] FileError),
@@ -37,18 +41,30 @@ pub(crate) struct BreakerCommandStore {
 }
 
 impl BreakerCommandStore {
-    /// Loads the saved commands. A corrupt file does not prevent startup, because other nodes also have the commands.
+    /// Loads the saved commands. A corrupt file does not prevent startup, because other nodes also
+    /// have the commands.
     pub(crate) fn open(path: PathBuf, ledger: LedgerReader, now: TimeMs) -> Self {
         let lines: Vec<String> = private_file::load_or_move_aside(&path).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot load breaker commands; will fetch them from other nodes");
             Vec::new()
         });
-        let orders = Self { ledger, path, book: Mutex::default() };
+        let orders = Self {
+            ledger,
+            path,
+            book: Mutex::default(),
+        };
         let chain = orders.ledger.context();
         let operators = orders.operators().unwrap_or_default();
         for line in lines {
-            let signed = hex::decode(line).ok().and_then(|bytes| decode(&bytes, MAX_SIGNED_COMMAND_BYTES).ok());
-            if signed.is_none_or(|signed| orders.book().merge(signed, &chain, &operators, now).is_err()) {
+            let signed = hex::decode(line)
+                .ok()
+                .and_then(|bytes| decode(&bytes, MAX_SIGNED_COMMAND_BYTES).ok());
+            if signed.is_none_or(|signed| {
+                orders
+                    .book()
+                    .merge(signed, &chain, &operators, now)
+                    .is_err()
+            }) {
                 tracing::warn!(path = %orders.path.display(), "skipping invalid breaker command");
             }
         }
@@ -56,24 +72,36 @@ impl BreakerCommandStore {
     }
 
     /// Applies a newly signed command.
-    pub(crate) fn submit(&self, signed: SignedCommand<BreakerCommand>, now: TimeMs) -> Result<(), ApplyBreakerError> {
-        signed.check(&self.ledger.context(), &self.operators()?, now).map_err(BreakerCommandError::from)?;
+    pub(crate) fn submit(
+        &self,
+        signed: SignedCommand<BreakerCommand>,
+        now: TimeMs,
+    ) -> Result<(), ApplyBreakerError> {
+        signed
+            .check(&self.ledger.context(), &self.operators()?, now)
+            .map_err(BreakerCommandError::from)?;
         let scope = signed.order.scope;
         let roster = self.ledger.roster();
         match scope {
-            Scope::Sector(sector) if !roster.sectors.contains_key(&sector) => Err(ApplyBreakerError::Unknown(scope)),
+            Scope::Sector(sector) if !roster.sectors.contains_key(&sector) => {
+                Err(ApplyBreakerError::Unknown(scope))
+            }
             Scope::Cluster(cluster) if !roster.clusters.contains_key(&cluster) => {
                 Err(ApplyBreakerError::Unknown(scope))
             }
             _ => {
                 let is_new = self.merge(vec![signed], now)?;
-                if is_new { Ok(()) } else { Err(ApplyBreakerError::Replaced(scope)) }
+                if is_new {
+                    Ok(())
+                } else {
+                    Err(ApplyBreakerError::Replaced(scope))
+                }
             }
         }
     }
 
-    /// Merges commands and returns whether any was new. Stops at the first invalid command, so a batch of forged
-    /// commands costs only one signature check.
+    /// Merges commands and returns whether any was new. Stops at the first invalid command, so a
+    /// batch of forged commands costs only one signature check.
     pub(crate) fn merge(
         &self,
         orders: Vec<SignedCommand<BreakerCommand>>,
@@ -94,7 +122,11 @@ impl BreakerCommandStore {
             }
         }
         if has_news {
-            let lines: Vec<String> = book.all().iter().map(|signed| hex::encode(encode(signed))).collect();
+            let lines: Vec<String> = book
+                .all()
+                .iter()
+                .map(|signed| hex::encode(encode(signed)))
+                .collect();
             tokio::task::block_in_place(|| private_file::save(&self.path, &lines))?;
         }
         taken?;

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use mesh30k_api::health::HealthReport;
 use mesh30k_ledger::types::{Hash, SectorId};
-use mesh30k_membership_core::health::{BreakerCommand, HealthBulletin, HealthView, MeshMonitor, Mode, SectorHealth};
+use mesh30k_membership_core::health::{
+    BreakerCommand, HealthBulletin, HealthView, MeshMonitor, Mode, SectorHealth,
+};
 use mesh30k_types::command::SignedCommand;
 use mesh30k_types::time::TimeUs;
 use parking_lot::{Mutex, MutexGuard};
@@ -34,7 +36,8 @@ pub(crate) struct HealthState {
 pub(crate) struct Inner {
     state: Mutex<HealthState>,
     pub(crate) views: watch::Sender<Arc<HealthView>>,
-    /// The bulletin that this node serves as a hub, with its hash. `None` before the first health check.
+    /// The bulletin that this node serves as a hub, with its hash. `None` before the first health
+    /// check.
     pub(crate) bulletins: watch::Sender<Option<(Hash, HealthBulletin)>>,
     pub(crate) orders: OnceLock<Arc<BreakerCommandStore>>,
     /// Wakes the health loop immediately.
@@ -64,12 +67,16 @@ impl HealthHandle {
         super::report::of(&self.view())
     }
 
-    /// Applies an operator's breaker command and propagates it to other nodes. The command is on disk when this
-    /// returns.
+    /// Applies an operator's breaker command and propagates it to other nodes. The command is on
+    /// disk when this returns.
     ///
     /// # Errors
     /// Returns [`ApplyBreakerError`] if the command is rejected or cannot be saved.
-    pub async fn order(&self, signed: SignedCommand<BreakerCommand>, now: TimeUs) -> Result<(), ApplyBreakerError> {
+    pub async fn order(
+        &self,
+        signed: SignedCommand<BreakerCommand>,
+        now: TimeUs,
+    ) -> Result<(), ApplyBreakerError> {
         let scope = signed.order.scope;
         let opens = signed.order.open_for_ms > 0;
         let orders = self.0.orders.get().ok_or(ApplyBreakerError::Starting)?;
@@ -77,10 +84,14 @@ impl HealthHandle {
         self.state().to_compare = orders.ledger.roster().sectors.keys().copied().collect();
         self.0.wake.notify_one();
         let is_shown = |view: &Arc<HealthView>| {
-            if opens { view.manual_overrides.get(&scope) == Some(&signed) } else { !view.tripped().contains(&scope) }
+            if opens {
+                view.manual_overrides.get(&scope) == Some(&signed)
+            } else {
+                !view.tripped().contains(&scope)
+            }
         };
-        // Ignore a timeout. A breaker that tripped automatically can be closed only by its coordinator, which may be
-        // unreachable.
+        // Ignore a timeout. A breaker that tripped automatically can be closed only by its
+        // coordinator, which may be unreachable.
         let _ = tokio::time::timeout(VISIBLE_TIMEOUT, self.watch().wait_for(is_shown)).await;
         Ok(())
     }
@@ -91,11 +102,15 @@ impl HealthHandle {
         theirs: Vec<SignedCommand<BreakerCommand>>,
         now: TimeUs,
     ) -> Vec<SignedCommand<BreakerCommand>> {
-        let Some(orders) = self.0.orders.get() else { return Vec::new() };
+        let Some(orders) = self.0.orders.get() else {
+            return Vec::new();
+        };
         match orders.merge(theirs, now.to_ms()) {
             Ok(true) => self.0.wake.notify_one(),
             Ok(false) => {}
-            Err(error @ ApplyBreakerError::NotSaved(_)) => tracing::warn!(?error, "failed to save breaker commands"),
+            Err(error @ ApplyBreakerError::NotSaved(_)) => {
+                tracing::warn!(?error, "failed to save breaker commands")
+            }
             Err(error) => tracing::debug!(%error, "rejected breaker commands from another node"),
         }
         orders.book().all()
@@ -106,14 +121,29 @@ impl HealthHandle {
         self.0.orders.get()?.book().digest()
     }
 
-    /// Returns this node's bulletin unless its hash is `known`. With `waits`, waits up to [`BULLETIN_LONG_POLL`] for a
-    /// change.
-    pub(crate) async fn bulletin(&self, known: Option<Hash>, waits: bool) -> Option<Box<HealthBulletin>> {
+    /// Returns this node's bulletin unless its hash is `known`. With `waits`, waits up to
+    /// [`BULLETIN_LONG_POLL`] for a change.
+    pub(crate) async fn bulletin(
+        &self,
+        known: Option<Hash>,
+        waits: bool,
+    ) -> Option<Box<HealthBulletin>> {
         let mut bulletins = self.0.bulletins.subscribe();
-        let is_new = |it: &Option<(Hash, HealthBulletin)>| it.as_ref().is_some_and(|(hash, _)| Some(*hash) != known);
-        let wait = if waits { BULLETIN_LONG_POLL } else { Duration::ZERO };
-        let newest = tokio::time::timeout(wait, bulletins.wait_for(is_new)).await.ok()?.ok()?;
-        newest.as_ref().map(|(_, bulletin)| Box::new(bulletin.clone()))
+        let is_new = |it: &Option<(Hash, HealthBulletin)>| {
+            it.as_ref().is_some_and(|(hash, _)| Some(*hash) != known)
+        };
+        let wait = if waits {
+            BULLETIN_LONG_POLL
+        } else {
+            Duration::ZERO
+        };
+        let newest = tokio::time::timeout(wait, bulletins.wait_for(is_new))
+            .await
+            .ok()?
+            .ok()?;
+        newest
+            .as_ref()
+            .map(|(_, bulletin)| Box::new(bulletin.clone()))
     }
 
     /// Records what an ordinary node's hubs agree on.
@@ -123,7 +153,13 @@ impl HealthHandle {
     }
 
     /// Records the health report from a sector's latest summary.
-    pub(crate) fn on_sector_health(&self, now: TimeUs, sector: SectorId, health: SectorHealth, compares_orders: bool) {
+    pub(crate) fn on_sector_health(
+        &self,
+        now: TimeUs,
+        sector: SectorId,
+        health: SectorHealth,
+        compares_orders: bool,
+    ) {
         let mut state = self.state();
         state.mesh.on_health(now, sector, health);
         if compares_orders {
@@ -131,7 +167,8 @@ impl HealthHandle {
         }
     }
 
-    /// Returns this node's health report for a sector that it coordinates. Returns `None` before the first check.
+    /// Returns this node's health report for a sector that it coordinates. Returns `None` before
+    /// the first check.
     pub(crate) fn own(&self, sector: SectorId) -> Option<SectorHealth> {
         self.state().own.get(&sector).cloned()
     }

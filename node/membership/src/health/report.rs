@@ -19,10 +19,20 @@ pub(crate) fn of(view: &HealthView) -> HealthReport {
         mode: view.mode,
         counted: view.counted,
         active: view.active,
-        breakers: view.tripped().into_iter().filter_map(|scope| row(view, scope)).collect(),
+        breakers: view
+            .tripped()
+            .into_iter()
+            .filter_map(|scope| row(view, scope))
+            .collect(),
         unresponsive: view.silent.iter().copied().collect(),
         down: view.down.iter().copied().take(NAMED_MAX).collect(),
-        slow: view.slow.values().flatten().copied().take(NAMED_MAX).collect(),
+        slow: view
+            .slow
+            .values()
+            .flatten()
+            .copied()
+            .take(NAMED_MAX)
+            .collect(),
     }
 }
 
@@ -30,10 +40,20 @@ fn row(view: &HealthView, scope: Scope) -> Option<BreakerRow> {
     let manual_overrides = view.manual_overrides.get(&scope);
     let (since, reason) = match manual_overrides {
         Some(signed) => (signed.issued, signed.order.reason.clone()),
-        None => view.breakers.get(&scope).map(|status| (status.since.to_ms(), status.cause.to_string()))?,
+        None => view
+            .breakers
+            .get(&scope)
+            .map(|status| (status.since.to_ms(), status.cause.to_string()))?,
     };
     let until = manual_overrides.map(|signed| since.plus_ms(signed.order.open_for_ms));
-    Some(BreakerRow { scope, state: view.state(scope), since, until, reason, is_manual: manual_overrides.is_some() })
+    Some(BreakerRow {
+        scope,
+        state: view.state(scope),
+        since,
+        until,
+        reason,
+        is_manual: manual_overrides.is_some(),
+    })
 }
 
 pub(crate) fn measure(metrics: &HealthMetrics, view: &HealthView) {
@@ -41,11 +61,13 @@ pub(crate) fn measure(metrics: &HealthMetrics, view: &HealthView) {
     metrics.mode.set(view.mode.map_or(-1, |mode| mode as i64));
     metrics.breakers_open.set(count(view.tripped().len()));
     metrics.hosts_down.set(count(view.down.len()));
-    metrics.agents_slow.set(count(view.slow.values().map(BTreeSet::len).sum()));
+    metrics
+        .agents_slow
+        .set(count(view.slow.values().map(BTreeSet::len).sum()));
 }
 
-/// Writes the differences between two views to the event log, causes before effects. What absent volunteers can cause
-/// is no warning.
+/// Writes the differences between two views to the event log, causes before effects. What absent
+/// volunteers can cause is no warning.
 pub(crate) fn journal(
     journal: &EventLog,
     roster: &SharedRoster,
@@ -54,11 +76,17 @@ pub(crate) fn journal(
     orders: &BreakerOverrides,
 ) {
     failures(journal, roster, old, new);
-    for scope in (&old.tripped() | &new.tripped()).into_iter().filter(|scope| old.state(*scope) != new.state(*scope)) {
+    for scope in (&old.tripped() | &new.tripped())
+        .into_iter()
+        .filter(|scope| old.state(*scope) != new.state(*scope))
+    {
         let state = new.state(scope);
         let was_by_hand = old.manual_overrides.contains_key(&scope);
         let reason = match orders.get(scope).map(|signed| &signed.order) {
-            Some(order) if new.manual_overrides.contains_key(&scope) || was_by_hand && order.open_for_ms == 0 => {
+            Some(order)
+                if new.manual_overrides.contains_key(&scope)
+                    || was_by_hand && order.open_for_ms == 0 =>
+            {
                 format!("operator command: {}", order.reason)
             }
             _ if was_by_hand => "the operator's command has expired".to_owned(),
@@ -67,35 +95,85 @@ pub(crate) fn journal(
                 None => "the coordinator reports no failures".to_owned(),
             },
         };
-        let note = if new.manual_overrides.contains_key(&scope) { EventLog::warn } else { EventLog::info };
+        let note = if new.manual_overrides.contains_key(&scope) {
+            EventLog::warn
+        } else {
+            EventLog::info
+        };
         note(journal, Breaker, scope, state, reason);
     }
     if let Some(mode) = new.mode
         && new.mode != old.mode
     {
-        journal.info(ModeChange, Scope::Global, mode, format!("{} of {} agents are active", new.active, new.counted));
+        journal.info(
+            ModeChange,
+            Scope::Global,
+            mode,
+            format!("{} of {} agents are active", new.active, new.counted),
+        );
     }
 }
 
 fn failures(journal: &EventLog, roster: &SharedRoster, old: &HealthView, new: &HealthView) {
     for host in new.down.difference(&old.down) {
-        let note = if roster.may_be_absent(*host) { EventLog::info } else { EventLog::warn };
-        note(journal, Failure, format!("node:{host}"), "down", "direct and indirect probes failed");
+        let note = if roster.may_be_absent(*host) {
+            EventLog::info
+        } else {
+            EventLog::warn
+        };
+        note(
+            journal,
+            Failure,
+            format!("node:{host}"),
+            "down",
+            "direct and indirect probes failed",
+        );
     }
     for host in old.down.difference(&new.down) {
-        journal.info(Failure, format!("node:{host}"), "cleared", "no longer reported down");
+        journal.info(
+            Failure,
+            format!("node:{host}"),
+            "cleared",
+            "no longer reported down",
+        );
     }
     for sector in new.silent.difference(&old.silent) {
-        journal.warn(Failure, Scope::Sector(*sector), "silent", "no summary received from the sector's coordinator");
+        journal.warn(
+            Failure,
+            Scope::Sector(*sector),
+            "silent",
+            "no summary received from the sector's coordinator",
+        );
     }
     for sector in old.silent.difference(&new.silent) {
-        journal.info(Failure, Scope::Sector(*sector), "cleared", "receiving summaries from the coordinator again");
+        journal.info(
+            Failure,
+            Scope::Sector(*sector),
+            "cleared",
+            "receiving summaries from the coordinator again",
+        );
     }
-    for (sector, agents) in new.slow.iter().filter(|(sector, _)| !old.slow.contains_key(sector)) {
-        let reason = format!("{} agents have at least twice their usual latency", agents.len());
+    for (sector, agents) in new
+        .slow
+        .iter()
+        .filter(|(sector, _)| !old.slow.contains_key(sector))
+    {
+        let reason = format!(
+            "{} agents have at least twice their usual latency",
+            agents.len()
+        );
         journal.warn(Failure, Scope::Sector(*sector), "slow", reason);
     }
-    for sector in old.slow.keys().filter(|sector| !new.slow.contains_key(sector)) {
-        journal.info(Failure, Scope::Sector(*sector), "cleared", "agent latency is back to normal");
+    for sector in old
+        .slow
+        .keys()
+        .filter(|sector| !new.slow.contains_key(sector))
+    {
+        journal.info(
+            Failure,
+            Scope::Sector(*sector),
+            "cleared",
+            "agent latency is back to normal",
+        );
     }
 }

@@ -7,8 +7,8 @@ use mesh30k_ledger::types::{AgentClass, Capabilities};
 
 /// Caches the agents of the last registration attempt, so that their keys are derived only once.
 ///
-/// Key derivation is expensive. On a local testnet, a hundred nodes deriving keys on every retry would starve the
-/// validators of CPU.
+/// Key derivation is expensive. On a local testnet, a hundred nodes deriving keys on every retry
+/// would starve the validators of CPU.
 #[derive(Debug, Default)]
 pub(super) struct AgentBatch {
     registered: usize,
@@ -16,10 +16,11 @@ pub(super) struct AgentBatch {
 }
 
 impl AgentBatch {
-    /// Returns the next batch of agents to register. `registered` is the number of agents already on the ledger.
+    /// Returns the next batch of agents to register. `registered` is the number of agents already
+    /// on the ledger.
     ///
-    /// `attached` is the number of attached agents. They use the same key sequence, so key indices are offset by that
-    /// number.
+    /// `attached` is the number of attached agents. They use the same key sequence, so key indices
+    /// are offset by that number.
     pub(super) fn after(
         &mut self,
         registered: usize,
@@ -29,13 +30,19 @@ impl AgentBatch {
     ) -> Vec<AgentRegistration> {
         let hosted = registered.saturating_add(attached);
         if self.registered != hosted || self.agents.is_empty() {
-            let rest = (hosted..).zip(kinds.iter().skip(registered)).take(MAX_AGENTS_PER_BATCH);
+            let rest = (hosted..)
+                .zip(kinds.iter().skip(registered))
+                .take(MAX_AGENTS_PER_BATCH);
             let keys = identity.host_keys().newest();
             let registration =
-                |(index, &(class, capabilities)): (usize, &(AgentClass, Capabilities))| AgentRegistration {
-                    key: keys.agent(u32::try_from(index).unwrap_or(u32::MAX)).public(),
-                    class,
-                    capabilities,
+                |(index, &(class, capabilities)): (usize, &(AgentClass, Capabilities))| {
+                    AgentRegistration {
+                        key: keys
+                            .agent(u32::try_from(index).unwrap_or(u32::MAX))
+                            .public(),
+                        class,
+                        capabilities,
+                    }
                 };
             self.registered = hosted;
             self.agents = rest.map(registration).collect();
@@ -63,8 +70,14 @@ mod tests {
         assert_eq!(batch.agents.as_ptr(), kept, "a second try makes no keys");
         let rest = batch.after(MAX_AGENTS_PER_BATCH, 0, &identity, &classes);
         let number = u32::try_from(MAX_AGENTS_PER_BATCH).unwrap();
-        assert_eq!((rest.len(), rest.first().map(|agent| agent.key)), (3, Some(agent(number))));
+        assert_eq!(
+            (rest.len(), rest.first().map(|agent| agent.key)),
+            (3, Some(agent(number)))
+        );
         let rest = batch.after(MAX_AGENTS_PER_BATCH, 2, &identity, &classes);
-        assert_eq!((rest.len(), rest.first().map(|agent| agent.key)), (3, Some(agent(number + 2))));
+        assert_eq!(
+            (rest.len(), rest.first().map(|agent| agent.key)),
+            (3, Some(agent(number + 2)))
+        );
     }
 }

@@ -1,18 +1,21 @@
-//! Node registration: registers this node and its agents on the ledger, and keeps the record up to date.
+//! Node registration: registers this node and its agents on the ledger, and keeps the record up to
+//! date.
 //!
-//! [`Registrar`] submits the transactions, based on the node's [`HostProfile`]. The ledger assigns the agents to
-//! sectors and clusters.
+//! [`Registrar`] submits the transactions, based on the node's [`HostProfile`]. The ledger assigns
+//! the agents to sectors and clusters.
 //!
-//! 1. [`Registrar::join`] registers the node, and then its agents in batches. A validator pays the fee. In return the
-//!    node solves a proof-of-work puzzle, if the ledger requires one.
-//! 2. [`Registrar::keep`] then reports changes of address and of `p2p.hub`. A new host may register only a few agents,
-//!    so this method also registers the remaining agents once that limit is lifted.
+//! 1. [`Registrar::join`] registers the node, and then its agents in batches. A validator pays the
+//!    fee. In return the node solves a proof-of-work puzzle, if the ledger requires one.
+//! 2. [`Registrar::keep`] then reports changes of address and of `p2p.hub`. A new host may register
+//!    only a few agents, so this method also registers the remaining agents once that limit is
+//!    lifted.
 //!
-//! In a private mesh, the genesis or the admission has already created the node's record. The node waits until it has
-//! synced that record, and then submits its addresses and agents itself, free of charge.
+//! In a private mesh, the genesis or the admission has already created the node's record. The node
+//! waits until it has synced that record, and then submits its addresses and agents itself, free of
+//! charge.
 //!
-//! Registration is idempotent: each attempt starts from the ledger's current state. Failed attempts are retried with
-//! exponential backoff and jitter, against a different validator each time.
+//! Registration is idempotent: each attempt starts from the ledger's current state. Failed attempts
+//! are retried with exponential backoff and jitter, against a different validator each time.
 
 mod batch;
 mod error;
@@ -27,17 +30,21 @@ use mesh30k_backoff::{Backoff, JitteredBackoff};
 use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxStatus};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS};
+use mesh30k_ledger::features::topology::{
+    AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS,
+};
 use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::operation::{
-    ChangeAddresses, Declare, MAX_AGENTS_PER_BATCH, MAX_AGENTS_PER_HOST, Operation, RegisterHost, UpdateAgents,
-    Volunteer,
+    ChangeAddresses, Declare, MAX_AGENTS_PER_BATCH, MAX_AGENTS_PER_HOST, Operation, RegisterHost,
+    UpdateAgents, Volunteer,
 };
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{Limit, Rejection};
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Declaration, Hash, NetworkKind, NodeId, Region};
+use mesh30k_ledger::types::{
+    AccountId, AgentClass, Capabilities, Declaration, Hash, NetworkKind, NodeId, Region,
+};
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::{clock, lanes, shared_tick};
 use tokio_util::sync::CancellationToken;
@@ -54,13 +61,14 @@ const FINAL_TIMEOUT: Duration = Duration::from_secs(10);
 const SPONSOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Initial retry delay. It doubles after each failure, up to [`RETRY_PAUSE_MAX`].
 ///
-/// Without backoff, a hundred nodes joining at once would send the validators 300 requests per second.
+/// Without backoff, a hundred nodes joining at once would send the validators 300 requests per
+/// second.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Interval at which a registered node checks that its ledger record is up to date.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Time for which a new member of a private mesh waits for its addresses before it registers its agents. A dial-back
-/// that takes longer is probably blocked by NAT.
+/// Time for which a new member of a private mesh waits for its addresses before it registers its
+/// agents. A dial-back that takes longer is probably blocked by NAT.
 const ADDRESS_WAIT: Duration = Duration::from_millis(500);
 
 /// Returns the pauses between a node's attempts to register. `seed` must differ between nodes.
@@ -102,8 +110,8 @@ struct Registration {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Joined {
     pub node: NodeId,
-    /// Number of registered agents. It may be lower than configured, because a new node has an agent limit for its
-    /// first few days online.
+    /// Number of registered agents. It may be lower than configured, because a new node has an
+    /// agent limit for its first few days online.
     pub agents: usize,
 }
 
@@ -126,7 +134,12 @@ pub struct Registrar {
 
 impl Registrar {
     /// Creates a registrar for the node with this identity. Nothing is sent yet.
-    pub fn new(ledger: LedgerHandle, control: Control, identity: Arc<NodeIdentity>, profile: HostProfile) -> Self {
+    pub fn new(
+        ledger: LedgerHandle,
+        control: Control,
+        identity: Arc<NodeIdentity>,
+        profile: HostProfile,
+    ) -> Self {
         let batch = AgentBatch::default();
         let work = ProofOfWork::default();
         let kind = ledger.reader().genesis().kind();
@@ -150,14 +163,20 @@ impl Registrar {
         }
     }
 
-    /// Registers the node and as many of its profile's agents as the ledger allows, retrying until it succeeds.
+    /// Registers the node and as many of its profile's agents as the ledger allows, retrying until
+    /// it succeeds.
     ///
     /// This is idempotent. `failed` is called with the reason for each failed attempt.
     pub async fn join(&mut self, failed: impl Fn(String)) -> Joined {
         let mut backoff = retry_backoff(getrandom::u64().unwrap_or(0));
         loop {
             match self.registration() {
-                Ok(Registration { node: Some(node), agents, agents_max, .. }) if agents >= self.wanted(agents_max) => {
+                Ok(Registration {
+                    node: Some(node),
+                    agents,
+                    agents_max,
+                    ..
+                }) if agents >= self.wanted(agents_max) => {
                     return Joined { node, agents };
                 }
                 Ok(registration) => match self.register(registration).await {
@@ -190,9 +209,11 @@ impl Registrar {
         }
     }
 
-    /// Registers agents in addition to those in the profile: as many of `count` as fit in one transaction.
+    /// Registers agents in addition to those in the profile: as many of `count` as fit in one
+    /// transaction.
     ///
-    /// Registers none unless the host has room for all `count`, because agents cannot be removed from the ledger.
+    /// Registers none unless the host has room for all `count`, because agents cannot be removed
+    /// from the ledger.
     pub async fn add_agents(
         &mut self,
         count: usize,
@@ -207,26 +228,54 @@ impl Registrar {
         }
         if known.agents.saturating_add(count) > known.agents_max {
             let limit = known.agents_max.saturating_add(known.attached) as u64;
-            return Err(Rejection::UnprovenHost { found: total as u64, limit, days: PROVEN_DAYS }.into());
+            return Err(Rejection::UnprovenHost {
+                found: total as u64,
+                limit,
+                days: PROVEN_DAYS,
+            }
+            .into());
         }
         if total as u64 > MAX_AGENTS_PER_HOST {
             let what = Limit::HostAgents;
-            return Err(Rejection::TooMany { what, found: total as u64, max: MAX_AGENTS_PER_HOST }.into());
+            return Err(Rejection::TooMany {
+                what,
+                found: total as u64,
+                max: MAX_AGENTS_PER_HOST,
+            }
+            .into());
         }
         let registration = |index: usize| {
-            let key = self.identity.host_keys().newest().agent(u32::try_from(index).unwrap_or(u32::MAX)).public();
-            AgentRegistration { key, class, capabilities }
+            let key = self
+                .identity
+                .host_keys()
+                .newest()
+                .agent(u32::try_from(index).unwrap_or(u32::MAX))
+                .public();
+            AgentRegistration {
+                key,
+                class,
+                capabilities,
+            }
         };
-        let agents = (hosted..total).take(MAX_AGENTS_PER_BATCH).map(registration).collect();
-        self.submit_operation(known, Operation::RegisterHost(RegisterHost { node: None, agents })).await
+        let agents = (hosted..total)
+            .take(MAX_AGENTS_PER_BATCH)
+            .map(registration)
+            .collect();
+        self.submit_operation(
+            known,
+            Operation::RegisterHost(RegisterHost { node: None, agents }),
+        )
+        .await
     }
 
     /// Updates attached agents. As for a registration, a validator pays the fee.
     ///
-    /// Another transaction of this node may displace the update, so compare the ledger's records again afterwards.
+    /// Another transaction of this node may displace the update, so compare the ledger's records
+    /// again afterwards.
     pub async fn update_agents(&mut self, update: UpdateAgents) -> Result<(), RegistrationError> {
         let known = self.registration()?;
-        self.submit_operation(known, Operation::UpdateAgents(update)).await
+        self.submit_operation(known, Operation::UpdateAgents(update))
+            .await
     }
 
     async fn reconcile(&mut self) -> Result<(), RegistrationError> {
@@ -236,22 +285,45 @@ impl Registrar {
             // This member has been removed.
             return Ok(());
         }
-        // Do not withdraw an unreachable validator's addresses. That would not help, because only its operator can
-        // restore connectivity. A private mesh does need to know, because it prefers reachable validators.
-        let may_withdraw = self.kind().is_membership_closed() || !self.ledger.health().chain_status().is_validator;
-        let present = self.present_addresses().filter(|at| !at.is_empty() || may_withdraw);
-        if let Some(addresses) = present.and_then(|present| self.addresses.due(now, &known.addresses, &present)) {
+        // Do not withdraw an unreachable validator's addresses. That would not help, because only
+        // its operator can restore connectivity. A private mesh does need to know, because it
+        // prefers reachable validators.
+        let may_withdraw =
+            self.kind().is_membership_closed() || !self.ledger.health().chain_status().is_validator;
+        let present = self
+            .present_addresses()
+            .filter(|at| !at.is_empty() || may_withdraw);
+        if let Some(addresses) =
+            present.and_then(|present| self.addresses.due(now, &known.addresses, &present))
+        {
             tracing::info!(?addresses, "addresses changed; updating the ledger");
-            self.submit_operation(known, Operation::ChangeAddresses(ChangeAddresses { addresses })).await
+            self.submit_operation(
+                known,
+                Operation::ChangeAddresses(ChangeAddresses { addresses }),
+            )
+            .await
         } else if known.agents < self.wanted(known.agents_max) && self.more_agents.allows(now) {
             self.register(known).await
         } else if self.is_volunteer_flag_stale(&known) && self.volunteering.allows(now) {
-            let volunteer = Volunteer { is_volunteer: self.profile.is_volunteer };
-            let executed = self.ledger.wallet().execute(Operation::Volunteer(volunteer), |_| {}).await;
+            let volunteer = Volunteer {
+                is_volunteer: self.profile.is_volunteer,
+            };
+            let executed = self
+                .ledger
+                .wallet()
+                .execute(Operation::Volunteer(volunteer), |_| {})
+                .await;
             executed.map(drop).map_err(RegistrationError::from)
         } else if self.has_moved(&known) && self.new_region.allows(now) {
-            let declare = Declare { what: Declaration::Region(self.profile.region), evidence: Hash::ZERO };
-            let executed = self.ledger.wallet().execute(Operation::Declare(declare), |_| {}).await;
+            let declare = Declare {
+                what: Declaration::Region(self.profile.region),
+                evidence: Hash::ZERO,
+            };
+            let executed = self
+                .ledger
+                .wallet()
+                .execute(Operation::Declare(declare), |_| {})
+                .await;
             executed.map(drop).map_err(RegistrationError::from)
         } else {
             Ok(())
@@ -261,13 +333,28 @@ impl Registrar {
     /// Returns whether `p2p.hub` differs from the ledger's record on a public network.
     fn is_volunteer_flag_stale(&self, known: &Registration) -> bool {
         let roster = self.ledger.reader().roster();
-        let recorded = known.node.and_then(|node| roster.nodes.get(&node)).map(|node| node.record.service.is_volunteer);
-        !self.kind().is_membership_closed() && recorded.is_some_and(|recorded| recorded != self.profile.is_volunteer)
+        let recorded = known
+            .node
+            .and_then(|node| roster.nodes.get(&node))
+            .map(|node| node.record.service.is_volunteer);
+        !self.kind().is_membership_closed()
+            && recorded.is_some_and(|recorded| recorded != self.profile.is_volunteer)
     }
 
-    /// Returns whether the configured region differs from the one on the ledger, and the ledger allows the change.
+    /// Returns whether the configured region differs from the one on the ledger, and the ledger
+    /// allows the change.
     fn has_moved(&self, known: &Registration) -> bool {
-        let recorded = known.node.and_then(|node| Some(self.ledger.reader().roster().nodes.get(&node)?.record.region));
+        let recorded = known.node.and_then(|node| {
+            Some(
+                self.ledger
+                    .reader()
+                    .roster()
+                    .nodes
+                    .get(&node)?
+                    .record
+                    .region,
+            )
+        });
         let may_change = |region| region == Region::UNKNOWN || self.kind().trusts_reports();
         recorded.is_some_and(|region| region != self.profile.region && may_change(region))
     }
@@ -277,10 +364,14 @@ impl Registrar {
         self.profile.agents.len().min(agents_max)
     }
 
-    /// Returns the node's current addresses, or `None` until a validator has tried to dial it. The only validator has
-    /// nobody to ask, so it relies on its configuration.
+    /// Returns the node's current addresses, or `None` until a validator has tried to dial it. The
+    /// only validator has nobody to ask, so it relies on its configuration.
     fn present_addresses(&self) -> Option<Vec<String>> {
-        let HostProfile { findings, announced, .. } = &self.profile;
+        let HostProfile {
+            findings,
+            announced,
+            ..
+        } = &self.profile;
         let is_only_validator = self.ledger.health().chain_status().is_validator
             && self.ledger.reader().shared_roster().validators().len() == 1;
         match findings.borrow().as_ref() {
@@ -303,14 +394,28 @@ impl Registrar {
         let roster = self.ledger.reader().roster();
         self.ledger.reader().read(|state| {
             let node = query::node_of_account(state, &account)?;
-            let record = node.map(|node| query::node(state, node)).transpose()?.flatten();
+            let record = node
+                .map(|node| query::node(state, node))
+                .transpose()?
+                .flatten();
             let nonce = query::next_nonce(state, &account)?;
             let limit = query::parameter(state, Parameter::NewHostAgents)?;
-            let is_free = limit == 0 || record.as_ref().is_some_and(|record| record.service.is_proven());
-            let agents_max = if is_free { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
+            let is_free = limit == 0
+                || record
+                    .as_ref()
+                    .is_some_and(|record| record.service.is_proven());
+            let agents_max = if is_free {
+                usize::MAX
+            } else {
+                usize::try_from(limit).unwrap_or(usize::MAX)
+            };
             let mut agents = 0;
             let mut attached = 0;
-            for id in record.iter().flat_map(|record| &record.agents).flat_map(|range| range.iter()) {
+            for id in record
+                .iter()
+                .flat_map(|record| &record.agents)
+                .flat_map(|range| range.iter())
+            {
                 // The roster is faster to query, but may be one block behind.
                 let agent = match roster.agents.get(&id) {
                     Some(agent) => Some(*agent),
@@ -327,7 +432,14 @@ impl Registrar {
                 .filter(|it| it.service.is_reachable && !it.must_resubmit_addresses())
                 .map(|it| it.addresses)
                 .unwrap_or_default();
-            Ok(Registration { node, addresses, agents, attached, agents_max, nonce })
+            Ok(Registration {
+                node,
+                addresses,
+                agents,
+                attached,
+                agents_max,
+                nonce,
+            })
         })
     }
 
@@ -358,16 +470,28 @@ impl Registrar {
         }
         if std::mem::take(&mut self.addresses_go_first) {
             // Without a result the agents go first, and `keep` publishes the addresses later.
-            let _ = tokio::time::timeout(ADDRESS_WAIT, self.profile.findings.wait_for(Option::is_some)).await;
-            let first = self.present_addresses().filter(|at| !at.is_empty() && registration.addresses.is_empty());
+            let _ = tokio::time::timeout(
+                ADDRESS_WAIT,
+                self.profile.findings.wait_for(Option::is_some),
+            )
+            .await;
+            let first = self
+                .present_addresses()
+                .filter(|at| !at.is_empty() && registration.addresses.is_empty());
             if let Some(addresses) = first {
                 let change = Operation::ChangeAddresses(ChangeAddresses { addresses });
                 return self.submit_operation(registration, change).await;
             }
         }
         if registration.node.is_none() {
-            let found = tokio::time::timeout(SPONSOR_TIMEOUT, self.profile.findings.wait_for(Option::is_some));
-            found.await.map(drop).map_err(|_| RegistrationError::NoValidator)?;
+            let found = tokio::time::timeout(
+                SPONSOR_TIMEOUT,
+                self.profile.findings.wait_for(Option::is_some),
+            );
+            found
+                .await
+                .map(drop)
+                .map_err(|_| RegistrationError::NoValidator)?;
         }
         let transport = self.identity.transport_key();
         let node = if registration.node.is_none() {
@@ -375,7 +499,12 @@ impl Registrar {
                 transport_key: transport.public().0.to_vec(),
                 host_key: self.identity.host_keys().newest().host().public(),
                 store_id: self.profile.store_id,
-                addresses: self.present_addresses().into_iter().flatten().take(MAX_ADDRESSES).collect(),
+                addresses: self
+                    .present_addresses()
+                    .into_iter()
+                    .flatten()
+                    .take(MAX_ADDRESSES)
+                    .collect(),
                 region: self.profile.region,
                 is_volunteer: self.profile.is_volunteer,
             };
@@ -383,30 +512,67 @@ impl Registrar {
         } else {
             None
         };
-        let kinds = self.profile.agents.get(..self.wanted(registration.agents_max)).unwrap_or_default();
-        let agents = self.batch.after(registration.agents, registration.attached, &self.identity, kinds);
-        self.submit_operation(registration, Operation::RegisterHost(RegisterHost { node, agents })).await
+        let kinds = self
+            .profile
+            .agents
+            .get(..self.wanted(registration.agents_max))
+            .unwrap_or_default();
+        let agents = self.batch.after(
+            registration.agents,
+            registration.attached,
+            &self.identity,
+            kinds,
+        );
+        self.submit_operation(
+            registration,
+            Operation::RegisterHost(RegisterHost { node, agents }),
+        )
+        .await
     }
 
-    /// Submits an operation and waits for its result. A validator pays its own fee, and a private mesh has none. Any
-    /// other node asks the validators in turn to pay the fee for it. Submits nothing if the record has changed since
-    /// `registration` was read.
-    async fn submit_operation(&mut self, registration: Registration, op: Operation) -> Result<(), RegistrationError> {
-        // `op` is correct only for `registration`, so it must never be signed again with a later nonce. An earlier
-        // attempt, even one from before a restart, has either used a lower nonce by now or competes for this one.
+    /// Submits an operation and waits for its result. A validator pays its own fee, and a private
+    /// mesh has none. Any other node asks the validators in turn to pay the fee for it. Submits
+    /// nothing if the record has changed since `registration` was read.
+    async fn submit_operation(
+        &mut self,
+        registration: Registration,
+        op: Operation,
+    ) -> Result<(), RegistrationError> {
+        // `op` is correct only for `registration`, so it must never be signed again with a later
+        // nonce. An earlier attempt, even one from before a restart, has either used a lower nonce
+        // by now or competes for this one.
         let turn = self.ledger.wallet().reserve_turn(FINAL_TIMEOUT).await?;
-        let registration = Registration { nonce: turn.nonce(), ..registration };
+        let registration = Registration {
+            nonce: turn.nonce(),
+            ..registration
+        };
         if self.registration()? != registration {
             return Ok(());
         }
-        let id = if !self.kind().is_work_paid() || self.ledger.health().chain_status().is_validator {
+        let id = if !self.kind().is_work_paid() || self.ledger.health().chain_status().is_validator
+        {
             self.ledger.transactions().submit(turn.sign(op, None))?
         } else {
-            let validators = self.ledger.reader().read(|state| query::validator_set(state))?;
-            let (peer, sponsor) = self.next_sponsor(&validators).ok_or(RegistrationError::NoValidator)?;
+            let validators = self
+                .ledger
+                .reader()
+                .read(|state| query::validator_set(state))?;
+            let (peer, sponsor) = self
+                .next_sponsor(&validators)
+                .ok_or(RegistrationError::NoValidator)?;
             let account = self.account();
-            let solution = self.work.solution(self.ledger.reader(), account, turn.nonce()).await?;
-            self.ask(peer, SponsorRequest { signed: Box::new(turn.sign(op, Some(sponsor))), solution }).await?
+            let solution = self
+                .work
+                .solution(self.ledger.reader(), account, turn.nonce())
+                .await?;
+            self.ask(
+                peer,
+                SponsorRequest {
+                    signed: Box::new(turn.sign(op, Some(sponsor))),
+                    solution,
+                },
+            )
+            .await?
         };
         match self.settled(registration, &id).await? {
             None => Ok(()),
@@ -414,17 +580,22 @@ impl Registrar {
                 None => Ok(()),
                 Some(rejection) => Err((*rejection).into()),
             },
-            Some(other) => {
-                Err(RegistrationError::NotFinal { status: Box::new(other), waited_s: FINAL_TIMEOUT.as_secs() })
-            }
+            Some(other) => Err(RegistrationError::NotFinal {
+                status: Box::new(other),
+                waited_s: FINAL_TIMEOUT.as_secs(),
+            }),
         }
     }
 
     /// Waits for the status of a registration transaction.
     ///
-    /// Returns `None` if the ledger record changed but the transaction was never seen. This happens after installing a
-    /// snapshot, because snapshots contain no transactions.
-    async fn settled(&self, before: Registration, id: &Hash) -> Result<Option<TxStatus>, StateError> {
+    /// Returns `None` if the ledger record changed but the transaction was never seen. This happens
+    /// after installing a snapshot, because snapshots contain no transactions.
+    async fn settled(
+        &self,
+        before: Registration,
+        id: &Hash,
+    ) -> Result<Option<TxStatus>, StateError> {
         let mut finals = self.ledger.reader().finals();
         let wait = async {
             loop {
@@ -447,16 +618,24 @@ impl Registrar {
 
     /// Picks a validator, round-robin. Connected ones are preferred; the request dials any other.
     ///
-    /// An ordinary node has no preference, because it is connected only to the validator that it last asked.
+    /// An ordinary node has no preference, because it is connected only to the validator that it
+    /// last asked.
     fn next_sponsor(&mut self, validators: &ValidatorSet) -> Option<(PeerId, AccountId)> {
         let roster = self.ledger.reader().roster();
         let seats = validators.0.iter();
-        let mut known: Vec<_> = seats.filter_map(|seat| Some((roster.peer_of(seat.node)?, seat.account))).collect();
+        let mut known: Vec<_> = seats
+            .filter_map(|seat| Some((roster.peer_of(seat.node)?, seat.account)))
+            .collect();
         if self.ledger.reader().shared_roster().hubs().is_ordinary() {
-            let own = roster.node_of(&self.control.local_peer_id()).map_or(0, |node| node.0);
+            let own = roster
+                .node_of(&self.control.local_peer_id())
+                .map_or(0, |node| node.0);
             let first = own.checked_rem(known.len() as u64)?;
             known.rotate_left(usize::try_from(first).ok()?);
-        } else if known.iter().any(|(peer, _)| self.control.is_connected(peer)) {
+        } else if known
+            .iter()
+            .any(|(peer, _)| self.control.is_connected(peer))
+        {
             known.retain(|(peer, _)| self.control.is_connected(peer));
         }
         let turn = self.attempt.checked_rem(known.len())?;
@@ -464,7 +643,11 @@ impl Registrar {
         known.get(turn).copied()
     }
 
-    async fn ask(&mut self, peer: PeerId, request: SponsorRequest) -> Result<Hash, RegistrationError> {
+    async fn ask(
+        &mut self,
+        peer: PeerId,
+        request: SponsorRequest,
+    ) -> Result<Hash, RegistrationError> {
         let body = Bytes::from(encode(&TxMessage::Sponsor(request)));
         let answer = self
             .control

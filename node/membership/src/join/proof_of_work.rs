@@ -1,4 +1,5 @@
-//! The proof-of-work puzzle that a joining node solves before a validator sponsors its registration.
+//! The proof-of-work puzzle that a joining node solves before a validator sponsors its
+//! registration.
 
 use mesh30k_chain::{DIFFICULTY_FACTOR_MAX, LedgerReader, Puzzle, Solution};
 use mesh30k_ledger::parameters::Parameter;
@@ -8,14 +9,15 @@ use mesh30k_runtime::supervise;
 
 use super::error::RegistrationError;
 
-/// Maximum age of a reusable solution, in ms of block time. Validators reject solutions for much older blocks.
+/// Maximum age of a reusable solution, in ms of block time. Validators reject solutions for much
+/// older blocks.
 const SOLUTION_MAX_AGE_MS: u64 = 120_000;
 
 /// Caches the proof of work for the next registration. Every validator accepts the same solution.
 #[derive(Debug, Default)]
 pub(super) struct ProofOfWork {
-    /// The difficulty last requested by a validator, in expected hash attempts. It applies only if it exceeds the
-    /// ledger's minimum.
+    /// The difficulty last requested by a validator, in expected hash attempts. It applies only if
+    /// it exceeds the ledger's minimum.
     asked: u64,
     done: Option<Done>,
 }
@@ -34,13 +36,14 @@ impl ProofOfWork {
         self.asked = tries;
     }
 
-    /// Returns the next puzzle's difficulty. A validator's requested difficulty applies to one puzzle only. It is
-    /// capped, so that a dishonest validator cannot demand unlimited work.
+    /// Returns the next puzzle's difficulty. A validator's requested difficulty applies to one
+    /// puzzle only. It is capped, so that a dishonest validator cannot demand unlimited work.
     fn take_tries(&mut self, least: u64) -> u64 {
         std::mem::take(&mut self.asked).clamp(least, least.saturating_mul(DIFFICULTY_FACTOR_MAX))
     }
 
-    /// Returns a solution for the account's transaction with `nonce`, solving the puzzle if necessary.
+    /// Returns a solution for the account's transaction with `nonce`, solving the puzzle if
+    /// necessary.
     ///
     /// Returns `None` if the ledger requires no proof of work.
     ///
@@ -59,7 +62,9 @@ impl ProofOfWork {
         let tip = *ledger.finals().borrow();
         let tries = self.take_tries(least);
         let is_good = |done: &&Done| {
-            done.nonce == nonce && done.solution.tries >= tries && tip.time.since_ms(done.at) < SOLUTION_MAX_AGE_MS
+            done.nonce == nonce
+                && done.solution.tries >= tries
+                && tip.time.since_ms(done.at) < SOLUTION_MAX_AGE_MS
         };
         if let Some(done) = self.done.as_ref().filter(is_good) {
             return Ok(Some(done.solution));
@@ -69,9 +74,14 @@ impl ProofOfWork {
         }
         tracing::info!(tries, "solving the proof-of-work puzzle for registration");
         let puzzle = Puzzle::new(&ledger.context(), &account, nonce, &tip.block);
-        let solved = supervise::spawn_blocking("puzzle", move || puzzle.solve(tip.height, tries)).await;
+        let solved =
+            supervise::spawn_blocking("puzzle", move || puzzle.solve(tip.height, tries)).await;
         let solution = solved?;
-        self.done = Some(Done { nonce, at: tip.time, solution });
+        self.done = Some(Done {
+            nonce,
+            at: tip.time,
+            solution,
+        });
         Ok(Some(solution))
     }
 }
@@ -84,6 +94,9 @@ mod tests {
     fn requested_puzzle_difficulty_is_capped() {
         let mut work = ProofOfWork::default();
         work.set_difficulty(u64::MAX);
-        assert_eq!([work.take_tries(32), work.take_tries(32)], [32 * DIFFICULTY_FACTOR_MAX, 32]);
+        assert_eq!(
+            [work.take_tries(32), work.take_tries(32)],
+            [32 * DIFFICULTY_FACTOR_MAX, 32]
+        );
     }
 }

@@ -17,21 +17,42 @@ use super::{AgentReports, FreezeSink, MeshHandle};
 
 impl MeshView for MeshHandle {
     fn coordinator(&self, sector: SectorId) -> Option<NodeId> {
-        self.sectors().coordinators().find(sector).map(|coordinator| coordinator.node)
+        self.sectors()
+            .coordinators()
+            .find(sector)
+            .map(|coordinator| coordinator.node)
     }
 
     fn count_event(&self, sector: SectorId, outcome: EventOutcome, now: TimeUs) {
-        self.sectors().slis().store().write(sector, |history| history.on_event(now, outcome));
+        self.sectors()
+            .slis()
+            .store()
+            .write(sector, |history| history.on_event(now, outcome));
     }
 
     fn log_calibration_lock(&self, locked: u32, own: &[AgentId]) {
         if locked == 0 {
-            return self.journal().info(ChangeKind::Calibration, "agents", "unlocked", "this node knows of no lock");
+            return self.journal().info(
+                ChangeKind::Calibration,
+                "agents",
+                "unlocked",
+                "this node knows of no lock",
+            );
         }
-        let named: String = own.iter().map(|agent| format!(" {}", Scope::Agent(*agent))).collect();
-        let named = if own.is_empty() { named } else { format!("; in this node's clusters:{named}") };
-        let reason = format!("suspected timing attack: {locked} agents reported false processing times{named}");
-        self.journal().warn(ChangeKind::Calibration, "agents", "locked", reason);
+        let named: String = own
+            .iter()
+            .map(|agent| format!(" {}", Scope::Agent(*agent)))
+            .collect();
+        let named = if own.is_empty() {
+            named
+        } else {
+            format!("; in this node's clusters:{named}")
+        };
+        let reason = format!(
+            "suspected timing attack: {locked} agents reported false processing times{named}"
+        );
+        self.journal()
+            .warn(ChangeKind::Calibration, "agents", "locked", reason);
     }
 
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {
@@ -43,14 +64,24 @@ impl MeshView for MeshHandle {
     }
 
     fn is_gone(&self, sector: SectorId, host: NodeId, now: TimeUs) -> bool {
-        self.sectors().registry().gone(sector, now).iter().any(|gone| gone.host == host)
+        self.sectors()
+            .registry()
+            .gone(sector, now)
+            .iter()
+            .any(|gone| gone.host == host)
     }
 
     fn health(&self) -> Arc<HealthView> {
         self.sectors().health().view()
     }
 
-    fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError> {
+    fn check_lead(
+        &self,
+        cluster: ClusterId,
+        node: NodeId,
+        tenure: Tenure,
+        now: TimeUs,
+    ) -> Result<(), LeaseError> {
         self.sectors()
             .leases()
             .check_tenure(cluster, node, tenure, now)

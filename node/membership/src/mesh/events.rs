@@ -1,4 +1,5 @@
-//! Plans and starts events with the names and work times in the registry. The API and plans share this code.
+//! Plans and starts events with the names and work times in the registry. The API and plans share
+//! this code.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ pub struct Events<'a> {
 }
 
 impl Events<'_> {
-    /// Selects the agents and T. It waits briefly for a failover, and for agents that have just attached.
+    /// Selects the agents and T. It waits briefly for a failover, and for agents that have just
+    /// attached.
     ///
     /// # Errors
     /// See [`ArrivalHandle::plan`].
@@ -44,7 +46,9 @@ impl Events<'_> {
             }
             if !self.has_newcomer(&directory) {
                 match self.arrival.plan(request, directory).await {
-                    Err(NoSubscriber | UnknownName(_) | NotSubscribed(_) | MinimumTooHigh { .. }) => {}
+                    Err(
+                        NoSubscriber | UnknownName(_) | NotSubscribed(_) | MinimumTooHigh { .. },
+                    ) => {}
                     // A new mesh is ready shortly before its coordinator first reports lead times.
                     Err(NotReady { .. }) => {}
                     result => return result,
@@ -58,26 +62,39 @@ impl Events<'_> {
     ///
     /// # Errors
     /// See [`ArrivalHandle::start`].
-    pub async fn start(&self, event: SignedEvent, admission: Admission) -> Result<EventId, EventError> {
+    pub async fn start(
+        &self,
+        event: SignedEvent,
+        admission: Admission,
+    ) -> Result<EventId, EventError> {
         let id = self.arrival.start(event, admission).await?;
         // The search comes second, so that it uses none of the lead time.
         match self.directory().await {
             Ok(directory) => self.arrival.name_agents(id, &directory),
-            Err(error) => tracing::warn!(%id, %error, "the event's report will have ids instead of names"),
+            Err(error) => {
+                tracing::warn!(%id, %error, "the event's report will have ids instead of names")
+            }
         }
         Ok(id)
     }
 
-    /// Returns whether a program of a connected host in this node's sectors lacks a current heartbeat or a lead.
+    /// Returns whether a program of a connected host in this node's sectors lacks a current
+    /// heartbeat or a lead.
     fn has_newcomer(&self, directory: &Directory) -> bool {
         let mesh = self.mesh;
         let roster = mesh.roster();
         let sectors = roster.sectors_replicated_by(mesh.me());
-        let attached = roster.agents.values().filter(|agent| agent.capabilities.contains(Capabilities::ATTACHED));
+        let attached = roster
+            .agents
+            .values()
+            .filter(|agent| agent.capabilities.contains(Capabilities::ATTACHED));
         // A subscriber without a name has just reused its id, or has just been detached.
         let is_stale = |agent: &AgentRecord| {
             let subscribes = agent.capabilities.contains(Capabilities::ACTUATE);
-            directory.agents.get(&agent.id).is_none_or(|entry| subscribes && entry.name.is_none())
+            directory
+                .agents
+                .get(&agent.id)
+                .is_none_or(|entry| subscribes && entry.name.is_none())
         };
         attached
             .filter(|agent| sectors.contains(&agent.cluster.sector))
@@ -87,20 +104,44 @@ impl Events<'_> {
 
     async fn directory(&self) -> Result<Directory, EventError> {
         let members = self.ledger.read(query::members)?;
-        let members = members.into_iter().map(|member| (member.node, member.name.to_string())).collect();
-        let mut directory = Directory { members, ..Directory::default() };
+        let members = members
+            .into_iter()
+            .map(|member| (member.node, member.name.to_string()))
+            .collect();
+        let mut directory = Directory {
+            members,
+            ..Directory::default()
+        };
         let capabilities = Capabilities::ATTACHED;
-        let has_attached = self.mesh.roster().agents.values().any(|agent| agent.capabilities.contains(capabilities));
+        let has_attached = self
+            .mesh
+            .roster()
+            .agents
+            .values()
+            .any(|agent| agent.capabilities.contains(capabilities));
         if !has_attached {
             return Ok(directory);
         }
-        let search = Search { query: Query { capabilities, state: None, ..Query::default() }, ..Search::default() };
-        let registry = self.mesh.search(&search, &mut Breadth::Exhaustive, |_| true).await;
+        let search = Search {
+            query: Query {
+                capabilities,
+                state: None,
+                ..Query::default()
+            },
+            ..Search::default()
+        };
+        let registry = self
+            .mesh
+            .search(&search, &mut Breadth::Exhaustive, |_| true)
+            .await;
         let now = self.mesh.now();
         for record in search.matches(&registry, now) {
             let is_online = registry.state(record.agent, now) != Some(AgentState::Offline);
-            let entry =
-                DirectoryEntry { name: record.name, is_online, work_us: record.impedance.prepare_p95_us.into() };
+            let entry = DirectoryEntry {
+                name: record.name,
+                is_online,
+                work_us: record.impedance.prepare_p95_us.into(),
+            };
             directory.agents.insert(record.agent, entry);
         }
         Ok(directory)

@@ -1,7 +1,7 @@
 //! Delays event planning during failover.
 //!
-//! Events reach agents through their coordinator and cluster lead. If one of those has failed and is not yet replaced,
-//! its agents would miss an event even though they are healthy.
+//! Events reach agents through their coordinator and cluster lead. If one of those has failed and
+//! is not yet replaced, its agents would miss an event even though they are healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,15 +17,16 @@ use parking_lot::Mutex;
 use super::handle::MeshHandle;
 use crate::control::{ControlAnswer, ControlRequest};
 
-/// Maximum time to wait for a failover. It exceeds both the lease duration and the time for an election.
+/// Maximum time to wait for a failover. It exceeds both the lease duration and the time for an
+/// election.
 const FAILOVER_MS: u64 = 8_000;
-/// Time for a new cluster lead to measure its agents' clock offsets. The lead needs them to schedule work for an
-/// event's target time.
+/// Time for a new cluster lead to measure its agents' clock offsets. The lead needs them to
+/// schedule work for an event's target time.
 const SETTLE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Inverse of the tolerated fraction of orphaned agents (1 %). An agent is orphaned if it has no coordinator or cluster
-/// lead. An event is delayed only above this fraction.
+/// Inverse of the tolerated fraction of orphaned agents (1 %). An agent is orphaned if it has no
+/// coordinator or cluster lead. An event is delayed only above this fraction.
 const NEGLIGIBLE: usize = 100;
 
 /// Nodes that recently lost their last connection to this node. Clones share the same state.
@@ -37,13 +38,16 @@ impl Departures {
         self.0.lock().insert(node, monotonic());
     }
 
-    /// Returns the nodes that disconnected recently, but no later than `asked`. Later disconnects are ignored, so that
-    /// constant churn cannot delay a request forever.
+    /// Returns the nodes that disconnected recently, but no later than `asked`. Later disconnects
+    /// are ignored, so that constant churn cannot delay a request forever.
     fn recent(&self, asked: TimeMs) -> BTreeSet<NodeId> {
         let mut all = self.0.lock();
         let now = monotonic();
         all.retain(|_, at| now.since_ms(*at) < FAILOVER_MS);
-        all.iter().filter(|(_, at)| **at <= asked).map(|(node, _)| *node).collect()
+        all.iter()
+            .filter(|(_, at)| **at <= asked)
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
@@ -51,7 +55,11 @@ impl MeshHandle {
     /// Returns the coordinator of a sector, or the lead of a cluster.
     pub fn holder_of(&self, role_scope: Scope) -> Option<NodeId> {
         match role_scope {
-            Scope::Sector(sector) => self.sectors().coordinators().find(sector).map(|coordinator| coordinator.node),
+            Scope::Sector(sector) => self
+                .sectors()
+                .coordinators()
+                .find(sector)
+                .map(|coordinator| coordinator.node),
             Scope::Cluster(cluster) => self.lead_of(cluster).map(|(node, _)| node),
             Scope::Global | Scope::Agent(_) => None,
         }
@@ -63,7 +71,9 @@ impl MeshHandle {
     pub async fn await_failover(&self, plan: &PlanRequest) {
         let asked = monotonic();
         let mut was_held = false;
-        while plan.at_us.or(plan.in_us).is_none() && self.has_orphans(plan, &self.departures.recent(asked)).await {
+        while plan.at_us.or(plan.in_us).is_none()
+            && self.has_orphans(plan, &self.departures.recent(asked)).await
+        {
             was_held = true;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -78,20 +88,38 @@ impl MeshHandle {
         }
         let roster = self.roster();
         // Names are not resolved yet, so a name may mean any agent.
-        let id_of = |recipient: &Recipient| if let Recipient::Id(id) = recipient { Some(*id) } else { None };
+        let id_of = |recipient: &Recipient| {
+            if let Recipient::Id(id) = recipient {
+                Some(*id)
+            } else {
+                None
+            }
+        };
         let ids: Option<BTreeSet<_>> = plan.to.iter().map(id_of).collect();
         let named = ids.filter(|ids| !ids.is_empty());
-        let mut sectors: BTreeSet<SectorId> =
-            gone.iter().flat_map(|node| roster.sectors_replicated_by(*node)).collect();
+        let mut sectors: BTreeSet<SectorId> = gone
+            .iter()
+            .flat_map(|node| roster.sectors_replicated_by(*node))
+            .collect();
         sectors.retain(|sector| plan.sector.is_none_or(|only| only == *sector));
-        let vacancies = join_all(sectors.into_iter().map(|sector| self.vacancies(sector, gone))).await;
+        let vacancies = join_all(
+            sectors
+                .into_iter()
+                .map(|sector| self.vacancies(sector, gone)),
+        )
+        .await;
         let vacant: BTreeSet<Scope> = vacancies.into_iter().flatten().collect();
         let is_meant = |it: &&AgentRecord| {
             plan.sector.is_none_or(|only| only == it.cluster.sector)
                 && named.as_ref().is_none_or(|ids| ids.contains(&it.id))
         };
-        // A node that just disconnected may already have reconnected, in which case its agents are live.
-        let away: BTreeSet<NodeId> = gone.iter().copied().filter(|node| !self.post().reaches(*node)).collect();
+        // A node that just disconnected may already have reconnected, in which case its agents are
+        // live.
+        let away: BTreeSet<NodeId> = gone
+            .iter()
+            .copied()
+            .filter(|node| !self.post().reaches(*node))
+            .collect();
         let is_orphan = |it: &&AgentRecord| {
             let roles = [Scope::Sector(it.cluster.sector), Scope::Cluster(it.cluster)];
             !away.contains(&it.node) && roles.iter().any(|role_scope| vacant.contains(role_scope))
@@ -102,10 +130,17 @@ impl MeshHandle {
 
     async fn vacancies(&self, sector: SectorId, gone: &BTreeSet<NodeId>) -> Vec<Scope> {
         self.sectors().fetcher().refresh_soon(sector);
-        let clusters: Vec<Scope> = self.roster().clusters_of(sector).map(|it| Scope::Cluster(it.id)).collect();
+        let clusters: Vec<Scope> = self
+            .roster()
+            .clusters_of(sector)
+            .map(|it| Scope::Cluster(it.id))
+            .collect();
         let mut by_holder: BTreeMap<Option<NodeId>, Vec<Scope>> = BTreeMap::new();
         for role_scope in clusters.into_iter().chain([Scope::Sector(sector)]) {
-            by_holder.entry(self.holder_of(role_scope)).or_default().push(role_scope);
+            by_holder
+                .entry(self.holder_of(role_scope))
+                .or_default()
+                .push(role_scope);
         }
         let mut vacant = Vec::new();
         for (holder, roles) in by_holder {
@@ -117,10 +152,13 @@ impl MeshHandle {
         vacant
     }
 
-    /// Returns whether a node has resumed its role. A connection is not enough: a restarted node holds no role until it
-    /// has synchronised its sector.
+    /// Returns whether a node has resumed its role. A connection is not enough: a restarted node
+    /// holds no role until it has synchronised its sector.
     async fn is_back(&self, node: NodeId, sector: SectorId) -> bool {
-        let answer = self.post().ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT).await;
+        let answer = self
+            .post()
+            .ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT)
+            .await;
         matches!(answer, Ok(ControlAnswer::Leads(Some(said))) if Some(said.coordinator) == self.coordinator_of(sector))
     }
 }

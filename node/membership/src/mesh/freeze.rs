@@ -1,7 +1,8 @@
 //! Freezes and the safety policy.
 //!
-//! A node applies a command on receipt and gossips it immediately. The command is then recorded on the ledger, which is
-//! authoritative. Votes and guardians act only through the ledger, so the node follows them at each final block.
+//! A node applies a command on receipt and gossips it immediately. The command is then recorded on
+//! the ledger, which is authoritative. Votes and guardians act only through the ledger, so the node
+//! follows them at each final block.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +56,8 @@ pub enum FreezeError {
 
 /// A callback for freeze changes.
 ///
-/// It runs before subscribers are notified, on the thread that observed the change. It must not block.
+/// It runs before subscribers are notified, on the thread that observed the change. It must not
+/// block.
 pub trait FreezeSink: Send + Sync {
     /// Receives the current freezes.
     fn on_change(&self, view: &FreezeView);
@@ -65,7 +67,8 @@ pub trait FreezeSink: Send + Sync {
 struct FreezeState {
     active: ActiveFreezes,
     policy: Arc<Policy>,
-    /// The last thaw received. The ledger state keeps no reason for a thaw, but the event log shows it.
+    /// The last thaw received. The ledger state keeps no reason for a thaw, but the event log shows
+    /// it.
     last_thaw: Option<FreezeCommand>,
     last_command: Option<(TxId, TimeUs)>,
     /// The freezes that were active when the last view was published.
@@ -89,7 +92,13 @@ impl FreezeHandle {
     pub(super) fn new(ledger: Arc<dyn MeshLedger>, post: MeshTransport) -> Self {
         let views = watch::Sender::new(FreezeView::default());
         let orders = Mutex::new(FreezeState::default());
-        Self(Arc::new(Inner { ledger, post, orders, views, sink: Mutex::new(None) }))
+        Self(Arc::new(Inner {
+            ledger,
+            post,
+            orders,
+            views,
+            sink: Mutex::new(None),
+        }))
     }
 
     /// Returns whether a transaction is a freeze or thaw, which must go through [`Self::submit`].
@@ -103,10 +112,16 @@ impl FreezeHandle {
     /// Returns [`FreezeError`]. After [`FreezeError::NotRecorded`] the freeze is still in effect.
     pub fn submit(&self, signed: SignedTransaction) -> Result<TxId, FreezeError> {
         self.apply_command(&signed)?;
-        self.0.post.publish_bytes(lanes::TOPIC_FREEZE, signed.to_bytes());
+        self.0
+            .post
+            .publish_bytes(lanes::TOPIC_FREEZE, signed.to_bytes());
         let is_thaw = matches!(signed.tx.op, Operation::Thaw(_));
         let submitted = self.0.ledger.submit(self.0.post.now().to_ms(), signed);
-        submitted.map_err(if is_thaw { FreezeError::NotThawed } else { FreezeError::NotRecorded })
+        submitted.map_err(if is_thaw {
+            FreezeError::NotThawed
+        } else {
+            FreezeError::NotRecorded
+        })
     }
 
     /// Applies a gossiped command. The validation result determines whether it is relayed.
@@ -154,15 +169,18 @@ impl FreezeHandle {
     fn apply_command(&self, signed: &SignedTransaction) -> Result<Merged, FreezeError> {
         let operators = self.0.ledger.operators()?;
         let now = self.0.post.now();
-        let order = verify_freeze_command(signed, &operators, &self.0.ledger.context(), now.to_ms())?;
-        // Do not reapply a command that the ledger has already executed: a later thaw may be in effect.
+        let order =
+            verify_freeze_command(signed, &operators, &self.0.ledger.context(), now.to_ms())?;
+        // Do not reapply a command that the ledger has already executed: a later thaw may be in
+        // effect.
         if self.0.ledger.is_past(signed)? {
             return Ok(Merged::Known);
         }
         if order.until.is_some() {
             let bars = self.0.ledger.freeze_bars()?;
             for bar in &bars {
-                bar.check(order.scope, now.to_ms()).map_err(FreezeError::Barred)?;
+                bar.check(order.scope, now.to_ms())
+                    .map_err(FreezeError::Barred)?;
             }
         }
         Ok(self.merge(order, now))
@@ -203,17 +221,25 @@ impl FreezeHandle {
                 recorded.push(*id);
             }
         }
-        // The order of reads matters. Reading the freezes last ensures that they reflect every command in `recorded`.
-        // Otherwise a freeze could be lost when its pending entry is dropped.
+        // The order of reads matters. Reading the freezes last ensures that they reflect every
+        // command in `recorded`. Otherwise a freeze could be lost when its pending entry is
+        // dropped.
         let mut active = ledger.freezes()?;
         let policy = ledger.policy()?;
         let now = self.0.post.now();
         let mut orders = self.0.orders.lock();
         if !pending.is_empty() {
-            // Read under the lock, so that no command is judged by operators older than those who admitted it.
-            orders.active.drop_overruled(&ledger.operators()?, &ledger.freeze_bars()?);
+            // Read under the lock, so that no command is judged by operators older than those who
+            // admitted it.
+            orders
+                .active
+                .drop_overruled(&ledger.operators()?, &ledger.freeze_bars()?);
         }
-        active.retain(|freeze| !orders.active.is_provisionally_thawed(freeze, tip.height, tip.time, now));
+        active.retain(|freeze| {
+            !orders
+                .active
+                .is_provisionally_thawed(freeze, tip.height, tip.time, now)
+        });
         orders.active.on_ledger(tip.height, active, recorded);
         let has_new_policy = *orders.policy != policy;
         if has_new_policy {
@@ -227,7 +253,8 @@ impl FreezeHandle {
         Ok(())
     }
 
-    /// Publishes a new view. This runs under the lock, so that views are published in version order.
+    /// Publishes a new view. This runs under the lock, so that views are published in version
+    /// order.
     fn publish(&self, orders: &mut FreezeState, now: TimeUs) {
         orders.version = orders.version.saturating_add(1);
         let view = FreezeView::new(orders.active.clone(), orders.last_command, orders.version)
@@ -236,9 +263,19 @@ impl FreezeHandle {
             sink.on_change(&view);
         }
         let before = std::mem::replace(&mut orders.published, view.list(now));
-        self.0.post.metrics().frozen_scopes.set(i64::try_from(orders.published.len()).unwrap_or(i64::MAX));
+        self.0
+            .post
+            .metrics()
+            .frozen_scopes
+            .set(i64::try_from(orders.published.len()).unwrap_or(i64::MAX));
         self.0.views.send_replace(view);
-        log_changes(self.0.post.journal(), &before, &orders.published, orders.last_thaw.as_ref(), now.to_ms());
+        log_changes(
+            self.0.post.journal(),
+            &before,
+            &orders.published,
+            orders.last_thaw.as_ref(),
+            now.to_ms(),
+        );
     }
 
     fn next_change(&self, now: TimeUs) -> Option<TimeUs> {
@@ -246,29 +283,65 @@ impl FreezeHandle {
     }
 }
 
-/// Writes the freezes that began, changed or ended to the event log. `thaw` is the last command, if it was a thaw.
-fn log_changes(log: &EventLog, old: &[FreezeRecord], new: &[FreezeRecord], thaw: Option<&FreezeCommand>, now: TimeMs) {
-    for ended in old.iter().filter(|old| new.iter().all(|new| new.scope != old.scope)) {
-        let reason = match thaw.filter(|thaw| thaw.scope == ended.scope && ended.by == Freezer::Operators) {
-            _ if ended.until <= now => format!("the freeze expired ({})", ended.reason),
-            Some(thaw) => format!("an operator ended the freeze ({}): {}", ended.reason, thaw.reason),
-            None => format!("the ledger lifted the freeze ({})", ended.reason),
-        };
+/// Writes the freezes that began, changed or ended to the event log. `thaw` is the last command, if
+/// it was a thaw.
+fn log_changes(
+    log: &EventLog,
+    old: &[FreezeRecord],
+    new: &[FreezeRecord],
+    thaw: Option<&FreezeCommand>,
+    now: TimeMs,
+) {
+    for ended in old
+        .iter()
+        .filter(|old| new.iter().all(|new| new.scope != old.scope))
+    {
+        let reason =
+            match thaw.filter(|thaw| thaw.scope == ended.scope && ended.by == Freezer::Operators) {
+                _ if ended.until <= now => format!("the freeze expired ({})", ended.reason),
+                Some(thaw) => format!(
+                    "an operator ended the freeze ({}): {}",
+                    ended.reason, thaw.reason
+                ),
+                None => format!("the ledger lifted the freeze ({})", ended.reason),
+            };
         log.info(ChangeKind::Freeze, ended.scope, "thawed", reason);
     }
-    for FreezeRecord { scope, by, reason, until } in new.iter().filter(|new| !old.contains(new)) {
-        log.warn(ChangeKind::Freeze, *scope, "frozen", format!("{reason} (until {until}), by {by}"));
+    for FreezeRecord {
+        scope,
+        by,
+        reason,
+        until,
+    } in new.iter().filter(|new| !old.contains(new))
+    {
+        log.warn(
+            ChangeKind::Freeze,
+            *scope,
+            "frozen",
+            format!("{reason} (until {until}), by {by}"),
+        );
     }
 }
 
 /// Writes the denials that began or ended to the event log.
 fn log_policy(log: &EventLog, old: &Policy, new: &Policy) {
-    for lifted in old.denials().filter(|denial| new.get(&denial.target).is_none()) {
+    for lifted in old
+        .denials()
+        .filter(|denial| new.get(&denial.target).is_none())
+    {
         let reason = format!("the denial by proposal {} ended", lifted.proposal);
         log.info(ChangeKind::Freeze, lifted.target, "allowed", reason);
     }
-    for begun in new.denials().filter(|denial| old.get(&denial.target).is_none()) {
-        log.warn(ChangeKind::Freeze, begun.target, "denied", format!("by proposal {}", begun.proposal));
+    for begun in new
+        .denials()
+        .filter(|denial| old.get(&denial.target).is_none())
+    {
+        log.warn(
+            ChangeKind::Freeze,
+            begun.target,
+            "denied",
+            format!("by proposal {}", begun.proposal),
+        );
     }
 }
 
@@ -278,8 +351,9 @@ pub(super) async fn run(freezes: FreezeHandle, stop: CancellationToken) {
     loop {
         freezes.refresh();
         let now = freezes.0.post.now();
-        let until_end =
-            freezes.next_change(now).map(|end| Duration::from_micros(u64::try_from(end.since_us(now)).unwrap_or(0)));
+        let until_end = freezes
+            .next_change(now)
+            .map(|end| Duration::from_micros(u64::try_from(end.since_us(now)).unwrap_or(0)));
         tokio::select! {
             () = stop.cancelled() => return,
             changed = finals.changed() => if changed.is_err() { return },

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use mesh30k_api::mesh::HistoryAnswer;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId, SpanMs};
 use mesh30k_membership_core::lead::{LeaseError, Tenure};
-use mesh30k_membership_core::registry::{Breadth, FEW_SECTORS, GoneHost, RegistryView, Resolution, Search};
+use mesh30k_membership_core::registry::{
+    Breadth, FEW_SECTORS, GoneHost, RegistryView, Resolution, Search,
+};
 use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::TimeUs;
 use tokio::sync::watch;
@@ -18,7 +20,8 @@ use crate::event_log::EventLog;
 use crate::health::HealthHandle;
 use crate::sectors::SectorHandle;
 
-/// A mesh with more nodes is large, even if it has few sectors. Fetching a sector costs a signature check per host.
+/// A mesh with more nodes is large, even if it has few sectors. Fetching a sector costs a signature
+/// check per host.
 const FEW_NODES: usize = 128;
 
 /// A handle to this node's view of the mesh. Clones share the same state.
@@ -32,19 +35,34 @@ pub struct MeshHandle {
 }
 
 impl MeshHandle {
-    pub(super) fn new(post: MeshTransport, sectors: SectorHandle, freezes: FreezeHandle, trends: SharedTrends) -> Self {
-        Self { post, sectors, freezes, trends, departures: Departures::default() }
+    pub(super) fn new(
+        post: MeshTransport,
+        sectors: SectorHandle,
+        freezes: FreezeHandle,
+        trends: SharedTrends,
+    ) -> Self {
+        Self {
+            post,
+            sectors,
+            freezes,
+            trends,
+            departures: Departures::default(),
+        }
     }
 
-    /// Returns an agent's impedance history. Only the voters of the agent's sector record it, so other nodes return
-    /// `None`.
+    /// Returns an agent's impedance history. Only the voters of the agent's sector record it, so
+    /// other nodes return `None`.
     pub fn agent_history(&self, agent: AgentId, resolution: Resolution) -> Option<HistoryAnswer> {
         self.trends.agent(agent, resolution, self.now())
     }
 
-    /// Returns a sector's impedance history: the median and 95th percentile over its agents. Only the sector's voters
-    /// record it, so other nodes return `None`.
-    pub fn sector_history(&self, sector: SectorId, resolution: Resolution) -> Option<HistoryAnswer> {
+    /// Returns a sector's impedance history: the median and 95th percentile over its agents. Only
+    /// the sector's voters record it, so other nodes return `None`.
+    pub fn sector_history(
+        &self,
+        sector: SectorId,
+        resolution: Resolution,
+    ) -> Option<HistoryAnswer> {
         self.trends.sector(sector, resolution, self.now())
     }
 
@@ -107,8 +125,15 @@ impl MeshHandle {
     ///
     /// # Errors
     /// Returns [`LeaseError`] if the tenure is stale or not currently held.
-    pub fn check_tenure(&self, cluster: ClusterId, node: NodeId, tenure: Tenure) -> Result<(), LeaseError> {
-        self.sectors.leases().check_tenure(cluster, node, tenure, self.now())
+    pub fn check_tenure(
+        &self,
+        cluster: ClusterId,
+        node: NodeId,
+        tenure: Tenure,
+    ) -> Result<(), LeaseError> {
+        self.sectors
+            .leases()
+            .check_tenure(cluster, node, tenure, self.now())
     }
 
     /// Subscribes to changes of topology, leases and leadership.
@@ -121,8 +146,8 @@ impl MeshHandle {
         self.sectors.registry().snapshot()
     }
 
-    /// Refreshes the `wanted` sectors that this node does not replicate, 16 at a time. Sectors whose voters do not respond
-    /// within a few seconds stay stale.
+    /// Refreshes the `wanted` sectors that this node does not replicate, 16 at a time. Sectors
+    /// whose voters do not respond within a few seconds stay stale.
     ///
     /// This fetches whole sectors. To find agents, use [`Self::search`].
     pub async fn refresh(&self, wanted: impl Fn(SectorId) -> bool) {
@@ -138,9 +163,9 @@ impl MeshHandle {
 
     /// Returns a registry with agents that match `search`. It may contain other agents too.
     ///
-    /// The search starts at `breadth` and widens until the registry `suffices` or the whole mesh is covered. `breadth` is
-    /// set to the last step. A small mesh is always covered completely. Results are up to 2 s old, or up to 15 s if
-    /// they have thousands of hosts.
+    /// The search starts at `breadth` and widens until the registry `suffices` or the whole mesh is
+    /// covered. `breadth` is set to the last step. A small mesh is always covered completely.
+    /// Results are up to 2 s old, or up to 15 s if they have thousands of hosts.
     pub async fn search(
         &self,
         search: &Search,
@@ -161,7 +186,8 @@ impl MeshHandle {
         }
     }
 
-    /// Returns the reasons why this node is not ready, one sentence each. The list is empty if the node is ready.
+    /// Returns the reasons why this node is not ready, one sentence each. The list is empty if the
+    /// node is ready.
     pub fn not_ready(&self) -> Vec<String> {
         let me = self.me();
         let roster = self.roster();
@@ -174,22 +200,30 @@ impl MeshHandle {
             missing.push("this node has no sector yet".to_owned());
         }
         for sector in own {
-            let is_hosted = roster.hosted_by(me).any(|agent| agent.cluster.sector == sector);
+            let is_hosted = roster
+                .hosted_by(me)
+                .any(|agent| agent.cluster.sector == sector);
             if is_hosted && self.sectors.registry().committed(sector, me) == 0 {
-                missing.push(format!("sector {sector} has not recorded this host's agents yet"));
+                missing.push(format!(
+                    "sector {sector} has not recorded this host's agents yet"
+                ));
             }
         }
-        if let Some(sector) =
-            roster.sectors_voted_in_by(me).find(|sector| self.sectors.voter_groups().state(*sector).is_none())
+        if let Some(sector) = roster
+            .sectors_voted_in_by(me)
+            .find(|sector| self.sectors.voter_groups().state(*sector).is_none())
         {
-            missing.push(format!("this node's voter for sector {sector} has not started yet"));
+            missing.push(format!(
+                "this node's voter for sector {sector} has not started yet"
+            ));
         }
         missing
     }
 
     /// Describes each of this node's own sectors that lacks a coordinator or a cluster lead.
     ///
-    /// A joining node is not ready until this list is empty. A node that is already ready stays ready.
+    /// A joining node is not ready until this list is empty. A node that is already ready stays
+    /// ready.
     pub fn unformed(&self) -> Vec<String> {
         let now = self.now();
         let roster = self.roster();
@@ -198,14 +232,22 @@ impl MeshHandle {
                 return Some(format!("sector {sector} has no coordinator yet"));
             }
             let clusters = roster.clusters_of(sector);
-            let leaderless =
-                clusters.filter(|cluster| self.sectors.leases().lead_of(cluster.id, now).is_none()).count();
-            (leaderless > 0).then(|| format!("sector {sector}: {leaderless} clusters currently have no lead"))
+            let leaderless = clusters
+                .filter(|cluster| self.sectors.leases().lead_of(cluster.id, now).is_none())
+                .count();
+            (leaderless > 0)
+                .then(|| format!("sector {sector}: {leaderless} clusters currently have no lead"))
         };
-        self.sectors.registry().own().into_iter().filter_map(lack).collect()
+        self.sectors
+            .registry()
+            .own()
+            .into_iter()
+            .filter_map(lack)
+            .collect()
     }
 
-    /// Describes the offline hosts in this node's own sectors, one sentence per sector. It omits volunteers.
+    /// Describes the offline hosts in this node's own sectors, one sentence per sector. It omits
+    /// volunteers.
     pub fn gone(&self) -> Vec<String> {
         let now = self.now();
         let of = |sector| {
@@ -213,7 +255,12 @@ impl MeshHandle {
             gone.retain(|gone| !self.post.roster().may_be_absent(gone.host));
             offline_hosts_message(sector, &gone, now)
         };
-        self.sectors.registry().own().into_iter().filter_map(of).collect()
+        self.sectors
+            .registry()
+            .own()
+            .into_iter()
+            .filter_map(of)
+            .collect()
     }
 }
 
@@ -228,13 +275,19 @@ fn offline_hosts_message(sector: SectorId, gone: &[GoneHost], now: TimeUs) -> Op
         let ms = u64::try_from(now.since_us(host.last_heartbeat) / 1_000).unwrap_or(0);
         format!("node {} for {}", host.host, SpanMs(ms))
     };
-    let agents: u32 = gone.iter().map(|host| host.agents).fold(0, u32::saturating_add);
+    let agents: u32 = gone
+        .iter()
+        .map(|host| host.agents)
+        .fold(0, u32::saturating_add);
     let named: Vec<String> = gone.iter().take(NAMED_MAX).map(word).collect();
     let more = match gone.len().saturating_sub(named.len()) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    Some(format!("sector {sector}: {agents} agents are on offline hosts: {}{more}", named.join(", ")))
+    Some(format!(
+        "sector {sector}: {agents} agents are on offline hosts: {}{more}",
+        named.join(", ")
+    ))
 }
 
 #[cfg(test)]
@@ -244,13 +297,21 @@ mod tests {
     #[test]
     fn offline_message_names_at_most_four_hosts() {
         let now = TimeUs(1_000_000_000_000);
-        let host = |id: u64| GoneHost { host: NodeId(id), agents: 5, last_heartbeat: now.plus_us(-90_000_000) };
+        let host = |id: u64| GoneHost {
+            host: NodeId(id),
+            agents: 5,
+            last_heartbeat: now.plus_us(-90_000_000),
+        };
         assert_eq!(offline_hosts_message(SectorId(0), &[], now), None);
         assert_eq!(
             offline_hosts_message(SectorId(0), &[host(3)], now).unwrap(),
             "sector 0: 5 agents are on offline hosts: node 3 for 1 min 30 s"
         );
         let many: Vec<GoneHost> = (1..=7).map(host).collect();
-        assert!(offline_hosts_message(SectorId(0), &many, now).unwrap().ends_with("node 4 for 1 min 30 s and 3 more"));
+        assert!(
+            offline_hosts_message(SectorId(0), &many, now)
+                .unwrap()
+                .ends_with("node 4 for 1 min 30 s and 3 more")
+        );
     }
 }

@@ -10,8 +10,13 @@ use mesh30k_runtime::roster::Roster;
 /// Builds the layout from a roster, without the `detached` ids.
 pub fn layout(roster: &Roster, detached: &BTreeSet<AgentId>) -> MeshLayout {
     let sector = |sector| {
-        let clusters = roster.clusters_of(sector).map(|cluster| cluster_layout(roster, cluster, detached));
-        SectorLayout { sector, clusters: clusters.collect() }
+        let clusters = roster
+            .clusters_of(sector)
+            .map(|cluster| cluster_layout(roster, cluster, detached));
+        SectorLayout {
+            sector,
+            clusters: clusters.collect(),
+        }
     };
     let sectors: Vec<SectorLayout> = roster.sectors.keys().copied().map(sector).collect();
     // Serialising numbers and strings cannot fail.
@@ -19,11 +24,22 @@ pub fn layout(roster: &Roster, detached: &BTreeSet<AgentId>) -> MeshLayout {
     MeshLayout { version, sectors }
 }
 
-fn cluster_layout(roster: &Roster, cluster: &ClusterRecord, detached: &BTreeSet<AgentId>) -> ClusterLayout {
-    let mut layout =
-        ClusterLayout { cluster: cluster.id, agents: Vec::new(), classes: String::new(), hosts: Vec::new() };
-    for agent in
-        cluster.agents.iter().filter(|agent| !detached.contains(*agent)).filter_map(|agent| roster.agents.get(agent))
+fn cluster_layout(
+    roster: &Roster,
+    cluster: &ClusterRecord,
+    detached: &BTreeSet<AgentId>,
+) -> ClusterLayout {
+    let mut layout = ClusterLayout {
+        cluster: cluster.id,
+        agents: Vec::new(),
+        classes: String::new(),
+        hosts: Vec::new(),
+    };
+    for agent in cluster
+        .agents
+        .iter()
+        .filter(|agent| !detached.contains(*agent))
+        .filter_map(|agent| roster.agents.get(agent))
     {
         layout.agents.push(agent.id);
         layout.classes.push_str(agent.class.as_str());

@@ -31,32 +31,56 @@ impl MeshHandle {
     }
 
     /// Like [`Self::found`], but only agents that pass `accept` match and count towards `query.n`.
-    pub async fn found_where(&self, query: &Query, accept: impl Fn(&Record) -> bool + Send + Sync) -> Vec<FoundRow> {
-        let search = Search { query: query.clone(), ..Search::default() };
-        let suffices = |registry: &RegistryView| registry.find_where(query, self.now(), &accept).len() >= query.n;
+    pub async fn found_where(
+        &self,
+        query: &Query,
+        accept: impl Fn(&Record) -> bool + Send + Sync,
+    ) -> Vec<FoundRow> {
+        let search = Search {
+            query: query.clone(),
+            ..Search::default()
+        };
+        let suffices = |registry: &RegistryView| {
+            registry.find_where(query, self.now(), &accept).len() >= query.n
+        };
         let registry = self.search(&search, &mut Breadth::Narrow, suffices).await;
         let roster = self.roster();
         let now = self.now();
-        let owner = |record: &Record| roster.nodes.get(&record.host).map(|node| node.record.account);
+        let owner = |record: &Record| {
+            roster
+                .nodes
+                .get(&record.host)
+                .map(|node| node.record.account)
+        };
         let state = |record: &Record| registry.state(record.agent, now).unwrap_or(record.state);
         let records = registry.find_where(query, now, &accept);
-        records.iter().filter_map(|record| Some(found_row(record, owner(record)?, state(record)))).collect()
+        records
+            .iter()
+            .filter_map(|record| Some(found_row(record, owner(record)?, state(record))))
+            .collect()
     }
 
     /// Returns statistics for all known sectors, in tree order.
     ///
-    /// In a large mesh, the rows of the mesh and its sectors come from summaries, so they lag by up to one summary
-    /// interval. Only sectors without a summary are fetched. Rows by cluster fetch every sector.
+    /// In a large mesh, the rows of the mesh and its sectors come from summaries, so they lag by up
+    /// to one summary interval. Only sectors without a summary are fetched. Rows by cluster fetch
+    /// every sector.
     pub async fn statistics(&self, by: StatisticsBy) -> Vec<StatisticsRow> {
         let is_exact = self.is_small() || by == StatisticsBy::Cluster;
-        let mut totals = if is_exact { BTreeMap::new() } else { Box::pin(self.sectors().search().totals()).await };
+        let mut totals = if is_exact {
+            BTreeMap::new()
+        } else {
+            Box::pin(self.sectors().search().totals()).await
+        };
         self.refresh(|sector| !totals.contains_key(&sector)).await;
         let registry = self.registry();
         let roster = self.roster();
         let now = self.now();
         totals.retain(|sector, _| roster.sectors.contains_key(sector));
         for view in registry.sectors() {
-            totals.entry(view.sector()).or_insert_with(|| view.summary(now));
+            totals
+                .entry(view.sector())
+                .or_insert_with(|| view.summary(now));
         }
         match by {
             StatisticsBy::Mesh => {
@@ -66,9 +90,10 @@ impl MeshHandle {
                 }
                 vec![statistics_row(Scope::Global, &sum)]
             }
-            StatisticsBy::Sector => {
-                totals.iter().map(|(sector, total)| statistics_row(Scope::Sector(*sector), total)).collect()
-            }
+            StatisticsBy::Sector => totals
+                .iter()
+                .map(|(sector, total)| statistics_row(Scope::Sector(*sector), total))
+                .collect(),
             StatisticsBy::Cluster => registry
                 .sectors()
                 .flat_map(|view| {

@@ -47,8 +47,8 @@ pub struct MeshParts {
     pub ledger: Arc<dyn MeshLedger>,
     /// The source of status reports for the hosted agents.
     pub reports: Arc<dyn AgentReports>,
-    /// Reports whether the chain has upgraded to a protocol version that this node does not support. If so, the node
-    /// stops hosting agents and leading clusters.
+    /// Reports whether the chain has upgraded to a protocol version that this node does not
+    /// support. If so, the node stops hosting agents and leading clusters.
     pub is_left_behind: LeftBehind,
     pub sli_store: SliStore,
     /// Prometheus metrics.
@@ -69,11 +69,29 @@ impl MeshService {
     /// # Errors
     /// Returns [`AcceptError`] if the "control" lane already has a handler.
     pub fn start(parts: MeshParts) -> Result<Self, AcceptError> {
-        let MeshParts { me, key, control, roster, groups, ledger, reports, is_left_behind, sli_store, metrics } = parts;
+        let MeshParts {
+            me,
+            key,
+            control,
+            roster,
+            groups,
+            ledger,
+            reports,
+            is_left_behind,
+            sli_store,
+            metrics,
+        } = parts;
         let stop = CancellationToken::new();
         let inbox = control.accept(lanes::CONTROL)?;
         let context = ledger.context();
-        let post = MeshTransportParts { me, context, key, control: control.clone(), roster, metrics };
+        let post = MeshTransportParts {
+            me,
+            context,
+            key,
+            control: control.clone(),
+            roster,
+            metrics,
+        };
         let (post, local) = MeshTransport::new(post);
         let sectors = SectorService::start(SectorParts {
             post: post.clone(),
@@ -92,35 +110,59 @@ impl MeshService {
             ledger: Arc::clone(&ledger),
             lead_relays: lead_relays.clone(),
             host: host_signals,
-            readers: Arc::new(FairQueue::new(Dispatcher::READERS_MAX, Dispatcher::READERS_MAX)),
+            readers: Arc::new(FairQueue::new(
+                Dispatcher::READERS_MAX,
+                Dispatcher::READERS_MAX,
+            )),
         };
-        spawn_restarted("heartbeats", (dispatcher, inbox, local, stop.clone()), |(dispatcher, inbox, local, stop)| {
-            Box::pin(serve(dispatcher, inbox, local, stop))
-        });
+        spawn_restarted(
+            "heartbeats",
+            (dispatcher, inbox, local, stop.clone()),
+            |(dispatcher, inbox, local, stop)| Box::pin(serve(dispatcher, inbox, local, stop)),
+        );
         spawn_restarted(
             "lead",
             (lead_relays, post.clone(), sectors.clone(), stop.clone()),
-            |(lead_relays, post, sectors, stop)| Box::pin(run_lead(lead_relays, post, sectors, stop)),
+            |(lead_relays, post, sectors, stop)| {
+                Box::pin(run_lead(lead_relays, post, sectors, stop))
+            },
         );
-        spawn_restarted("mesh-clock", (ledger, post.clone(), stop.clone()), move |(ledger, post, stop)| {
-            Box::pin(clock::run(me, &**ledger, post, stop))
-        });
+        spawn_restarted(
+            "mesh-clock",
+            (ledger, post.clone(), stop.clone()),
+            move |(ledger, post, stop)| Box::pin(clock::run(me, &**ledger, post, stop)),
+        );
         // A node that restarts during a freeze must know of it before its tasks resume.
         freezes.refresh();
         spawn_critical("freezes", freeze::run(freezes.clone(), stop.clone()));
-        spawn_restarted("freeze-topic", (control.clone(), stop.clone()), |(control, stop)| {
-            Box::pin(subscribe_to_freezes(control, stop))
-        });
-        let host = (post.clone(), sectors.clone(), reports, signals, stop.clone());
+        spawn_restarted(
+            "freeze-topic",
+            (control.clone(), stop.clone()),
+            |(control, stop)| Box::pin(subscribe_to_freezes(control, stop)),
+        );
+        let host = (
+            post.clone(),
+            sectors.clone(),
+            reports,
+            signals,
+            stop.clone(),
+        );
         let host = spawn_restarted("host", host, |(post, sectors, reports, signals, stop)| {
             Box::pin(run_host(post, sectors, reports, signals, stop))
         });
         let trends = SharedTrends::default();
-        spawn_restarted("trends", (trends.clone(), sectors.clone(), stop.clone()), |(trends, sectors, stop)| {
-            Box::pin(trends::run(trends, sectors, stop))
-        });
+        spawn_restarted(
+            "trends",
+            (trends.clone(), sectors.clone(), stop.clone()),
+            |(trends, sectors, stop)| Box::pin(trends::run(trends, sectors, stop)),
+        );
         let handle = MeshHandle::new(post, sectors, freezes, trends);
-        Ok(Self { handle, control, stop, host: Mutex::new(Some(host)) })
+        Ok(Self {
+            handle,
+            control,
+            stop,
+            host: Mutex::new(Some(host)),
+        })
     }
 
     /// Returns the handle that other services use.
@@ -137,7 +179,9 @@ impl MeshService {
         let verdict = match topic {
             lanes::TOPIC_FREEZE => self.handle.freezes().on_gossip(data),
             lanes::TOPIC_SUMMARY => self.handle.sectors().on_gossip(data),
-            topic if topic.starts_with(lanes::TOPIC_SECTOR_PREFIX) => self.handle.sectors().on_gossip(data),
+            topic if topic.starts_with(lanes::TOPIC_SECTOR_PREFIX) => {
+                self.handle.sectors().on_gossip(data)
+            }
             _ => return false,
         };
         if verdict == ValidationResult::Reject {
@@ -149,10 +193,12 @@ impl MeshService {
         true
     }
 
-    /// Handles a peer's disconnection. Local coordinators mark the node as down without waiting for a heartbeat
-    /// timeout.
+    /// Handles a peer's disconnection. Local coordinators mark the node as down without waiting for
+    /// a heartbeat timeout.
     pub fn on_peer_down(&self, peer: &PeerId) {
-        let Some(node) = self.handle.roster().node_of(peer) else { return };
+        let Some(node) = self.handle.roster().node_of(peer) else {
+            return;
+        };
         let _span = peer_span(peer).entered();
         tracing::info!(%node, "node disconnected");
         self.handle.departures.note(node);
@@ -162,7 +208,8 @@ impl MeshService {
         }
     }
 
-    /// Sends a final heartbeat for the hosted agents and stops all loops. The caller must stop the Raft groups.
+    /// Sends a final heartbeat for the hosted agents and stops all loops. The caller must stop the
+    /// Raft groups.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         let host = self.take_host();

@@ -45,8 +45,8 @@ pub(super) const fn word(state: AgentState) -> &'static str {
 }
 
 impl MeshHandle {
-    /// Returns the tree of the whole mesh. Sectors that this node does not replicate are fetched from their voters
-    /// first, so the cost grows with the mesh.
+    /// Returns the tree of the whole mesh. Sectors that this node does not replicate are fetched
+    /// from their voters first, so the cost grows with the mesh.
     pub async fn tree(&self) -> MeshTree {
         self.refresh(|_| true).await;
         self.tree_now()
@@ -56,17 +56,28 @@ impl MeshHandle {
     pub fn tree_now(&self) -> MeshTree {
         let roster = self.roster();
         let now = self.now();
-        let sectors = roster.sectors.values().map(|record| self.sector_row(&roster, record, now)).collect();
-        MeshTree { sectors, ..MeshTree::default() }
+        let sectors = roster
+            .sectors
+            .values()
+            .map(|record| self.sector_row(&roster, record, now))
+            .collect();
+        MeshTree {
+            sectors,
+            ..MeshTree::default()
+        }
     }
 
-    /// Lists the agents in the whole mesh that match `filter`, sorted by id. Fetches only their sectors.
-    /// Detached ids are left out.
+    /// Lists the agents in the whole mesh that match `filter`, sorted by id. Fetches only their
+    /// sectors. Detached ids are left out.
     pub async fn agents(&self, filter: &AgentFilter) -> Vec<AgentRow> {
         let roster = self.roster();
         let wanted = roster.agents.values().filter(|agent| {
-            filter.sector.is_none_or(|sector| agent.cluster.sector == sector)
-                && filter.cluster.is_none_or(|cluster| agent.cluster == cluster)
+            filter
+                .sector
+                .is_none_or(|sector| agent.cluster.sector == sector)
+                && filter
+                    .cluster
+                    .is_none_or(|cluster| agent.cluster == cluster)
                 && filter.node.is_none_or(|node| agent.node == node)
                 && filter.agent.is_none_or(|id| agent.id == id)
                 && filter.class.is_none_or(|class| agent.class == class)
@@ -76,23 +87,42 @@ impl MeshHandle {
             Some(limit) if filter.state.is_none() => limit,
             _ => usize::MAX,
         };
-        // Any attached agent may turn out to be detached, so only the others are certain to fill a row.
-        let certain = wanted.clone().enumerate().filter(|(_, it)| !it.capabilities.contains(Capabilities::ATTACHED));
-        let needed = certain.map(|(place, _)| place).nth(limit).unwrap_or(usize::MAX);
+        // Any attached agent may turn out to be detached, so only the others are certain to fill a
+        // row.
+        let certain = wanted
+            .clone()
+            .enumerate()
+            .filter(|(_, it)| !it.capabilities.contains(Capabilities::ATTACHED));
+        let needed = certain
+            .map(|(place, _)| place)
+            .nth(limit)
+            .unwrap_or(usize::MAX);
         let wanted: Vec<AgentRecord> = wanted.take(needed).copied().collect();
         let sectors: BTreeSet<SectorId> = wanted.iter().map(|agent| agent.cluster.sector).collect();
         self.refresh(|sector| sectors.contains(&sector)).await;
         let now = self.now();
         let freezes = self.freezes().view();
-        let rows =
-            wanted.iter().filter(|agent| !self.is_detached(agent)).map(|agent| self.agent_row(agent, &freezes, now));
-        let rows = rows.filter(|row| filter.state.as_ref().is_none_or(|state| *state == row.state));
+        let rows = wanted
+            .iter()
+            .filter(|agent| !self.is_detached(agent))
+            .map(|agent| self.agent_row(agent, &freezes, now));
+        let rows = rows.filter(|row| {
+            filter
+                .state
+                .as_ref()
+                .is_none_or(|state| *state == row.state)
+        });
         rows.take(filter.limit.unwrap_or(usize::MAX)).collect()
     }
 
     /// Returns the ids that only await reuse, according to local state.
     pub fn detached(&self, roster: &Roster) -> BTreeSet<AgentId> {
-        roster.agents.values().filter(|agent| self.is_detached(agent)).map(|agent| agent.id).collect()
+        roster
+            .agents
+            .values()
+            .filter(|agent| self.is_detached(agent))
+            .map(|agent| agent.id)
+            .collect()
     }
 
     fn is_detached(&self, agent: &AgentRecord) -> bool {
@@ -108,13 +138,24 @@ impl MeshHandle {
     fn sector_row(&self, roster: &Roster, record: &SectorRecord, now: TimeUs) -> SectorRow {
         let sector = record.id;
         let view = self.sectors().registry().view(sector);
-        let active = view.iter().filter(|agent| view.state(agent, now) == AgentState::Active).count();
+        let active = view
+            .iter()
+            .filter(|agent| view.state(agent, now) == AgentState::Active)
+            .count();
         let coordinator = self.sectors().coordinators().find(sector);
         let clusters = roster.clusters_of(sector);
         let rows = clusters.map(|cluster| ClusterRow {
             cluster: cluster.id,
-            lead: self.sectors().leases().lead_of(cluster.id, now).map(|(node, _)| node),
-            deputy: self.sectors().leases().lease_of(cluster.id).and_then(|lease| lease.deputy),
+            lead: self
+                .sectors()
+                .leases()
+                .lead_of(cluster.id, now)
+                .map(|(node, _)| node),
+            deputy: self
+                .sectors()
+                .leases()
+                .lease_of(cluster.id)
+                .and_then(|lease| lease.deputy),
             agents: cluster.agents.len(),
         });
         SectorRow {
@@ -140,7 +181,9 @@ impl MeshHandle {
             score: record.map(|record| u32::from(record.score)),
             one_way_us_p50: record.map(|record| record.impedance.one_way_p50_us),
             processing_us_p50: record.map(|record| record.impedance.processing_p50_us),
-            state: record.map_or(UNREPORTED, |record| word(view.state(record, now))).to_owned(),
+            state: record
+                .map_or(UNREPORTED, |record| word(view.state(record, now)))
+                .to_owned(),
             frozen: freezes.is_stopped(agent.id, agent.capabilities, agent.cluster, now),
             emulated: is_emulated(agent),
         }

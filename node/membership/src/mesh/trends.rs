@@ -1,4 +1,5 @@
-//! Impedance history and its sampling loop. A node records history only for sectors in which it votes.
+//! Impedance history and its sampling loop. A node records history only for sectors in which it
+//! votes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,16 +26,35 @@ impl SharedTrends {
         self.0.lock()
     }
 
-    pub(super) fn agent(&self, agent: AgentId, resolution: Resolution, now: TimeUs) -> Option<HistoryAnswer> {
-        self.lock().agent(agent).map(|history| answer(history, resolution, now))
+    pub(super) fn agent(
+        &self,
+        agent: AgentId,
+        resolution: Resolution,
+        now: TimeUs,
+    ) -> Option<HistoryAnswer> {
+        self.lock()
+            .agent(agent)
+            .map(|history| answer(history, resolution, now))
     }
 
-    pub(super) fn sector(&self, sector: SectorId, resolution: Resolution, now: TimeUs) -> Option<HistoryAnswer> {
-        self.lock().sector(sector).map(|history| answer(history, resolution, now))
+    pub(super) fn sector(
+        &self,
+        sector: SectorId,
+        resolution: Resolution,
+        now: TimeUs,
+    ) -> Option<HistoryAnswer> {
+        self.lock()
+            .sector(sector)
+            .map(|history| answer(history, resolution, now))
     }
 
     fn sample(&self, sectors: &SectorHandle, now: TimeUs) {
-        let voted: Vec<SectorId> = sectors.post().roster().load().sectors_voted_in_by(sectors.post().me()).collect();
+        let voted: Vec<SectorId> = sectors
+            .post()
+            .roster()
+            .load()
+            .sectors_voted_in_by(sectors.post().me())
+            .collect();
         let mut trends = self.lock();
         trends.retain(|sector| voted.contains(&sector));
         for sector in voted {
@@ -57,7 +77,11 @@ fn answer(history: &History, resolution: Resolution, now: TimeUs) -> HistoryAnsw
         day_us: trend.day_us,
         week_us: trend.week_us,
         change_ppm: trend.change_ppm(),
-        periods: history.periods(resolution, minute).into_iter().map(row).collect(),
+        periods: history
+            .periods(resolution, minute)
+            .into_iter()
+            .map(row)
+            .collect(),
     }
 }
 

@@ -49,20 +49,27 @@ pub struct Applicant<'a> {
 }
 
 impl Applicant<'_> {
-    /// Tries each member in the token once, the fastest first, and blocks until one admits this machine. Repeating an
-    /// attempt never uses the invitation twice.
+    /// Tries each member in the token once, the fastest first, and blocks until one admits this
+    /// machine. Repeating an attempt never uses the invitation twice.
     ///
     /// # Errors
     /// Fails if a local resource, such as a file descriptor, is unavailable.
     pub fn apply(&self) -> io::Result<Admission> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
         let admission = runtime.block_on(async {
-            let mut config = mesh30k_p2p::Config::new(network_name(&self.token.context), self.transport.clone(), 0);
+            let mut config = mesh30k_p2p::Config::new(
+                network_name(&self.token.context),
+                self.transport.clone(),
+                0,
+            );
             config.is_membership_closed = true;
             config.wanted_peers = 0;
             let (control, _events) = mesh30k_p2p::spawn(config).map_err(io::Error::other)?;
             let admission = self.ask_all(&control).await;
-            // Close the connections, or the members would take the node's first ones for duplicates.
+            // Close the connections, or the members would take the node's first ones for
+            // duplicates.
             control.shutdown().await;
             Ok(admission)
         });
@@ -79,7 +86,10 @@ impl Applicant<'_> {
                 let _ = control.add_address(contact.peer, address.clone());
             }
             checks.push(async {
-                Request::Check.send(control, contact.peer, CONTACT_TIMEOUT).await.map(|answer| (contact.peer, answer))
+                Request::Check
+                    .send(control, contact.peer, CONTACT_TIMEOUT)
+                    .await
+                    .map(|answer| (contact.peer, answer))
             });
         }
         let mut admission = Admission::Unreachable;
@@ -88,9 +98,10 @@ impl Applicant<'_> {
         let mut incompatible = None;
         loop {
             let peer = match checks.next().await {
-                Some(Ok((peer, Response::Unknown { branch } | Response::Member { branch, .. })))
-                    if branch != self.token.branch =>
-                {
+                Some(Ok((
+                    peer,
+                    Response::Unknown { branch } | Response::Member { branch, .. },
+                ))) if branch != self.token.branch => {
                     on_other_branch.push(peer);
                     continue;
                 }
@@ -106,7 +117,8 @@ impl Applicant<'_> {
                 },
             };
             match self.ask(control, peer).await {
-                // This member may not have the block with a new invitation yet, so ask the others too.
+                // This member may not have the block with a new invitation yet, so ask the others
+                // too.
                 Ok(refused @ Admission::Refused(_)) => admission = refused,
                 Ok(decided) => return decided,
                 Err(_) if matches!(admission, Admission::Refused(_)) => {}
@@ -117,7 +129,9 @@ impl Applicant<'_> {
             return Admission::Refused(format!("a member of the mesh {versions}"));
         }
         match admission {
-            Admission::Unreachable if self.finds_only_strangers(control).await => Admission::OtherMesh,
+            Admission::Unreachable if self.finds_only_strangers(control).await => {
+                Admission::OtherMesh
+            }
             admission => admission,
         }
     }
@@ -125,21 +139,36 @@ impl Applicant<'_> {
     /// Returns whether other nodes have taken the places of all members in the token.
     async fn finds_only_strangers(&self, control: &Control) -> bool {
         let contacts = &self.token.contacts;
-        let dials = contacts.iter().flat_map(|contact| &contact.addresses).map(|address| control.dial(address.clone()));
+        let dials = contacts
+            .iter()
+            .flat_map(|contact| &contact.addresses)
+            .map(|address| control.dial(address.clone()));
         let _ = tokio::time::timeout(STRANGER_TIMEOUT, join_all(dials)).await;
         let found = control.guests();
-        found.len() >= contacts.len() && found.iter().all(|node| contacts.iter().all(|it| it.peer != node.peer))
+        found.len() >= contacts.len()
+            && found
+                .iter()
+                .all(|node| contacts.iter().all(|it| it.peer != node.peer))
     }
 
     async fn ask(&self, control: &Control, peer: PeerId) -> Result<Admission, SendError> {
-        let request = Request::Apply { admit: Box::new(self.admit.clone()), clock: TimeMs(wall_ms()) };
-        match request.send(control, peer, APPLY_TIMEOUT.saturating_add(CONTACT_TIMEOUT)).await? {
+        let request = Request::Apply {
+            admit: Box::new(self.admit.clone()),
+            clock: TimeMs(wall_ms()),
+        };
+        match request
+            .send(control, peer, APPLY_TIMEOUT.saturating_add(CONTACT_TIMEOUT))
+            .await?
+        {
             Response::Admitted(genesis)
-                if genesis.context() == self.token.context && genesis.kind().is_membership_closed() =>
+                if genesis.context() == self.token.context
+                    && genesis.kind().is_membership_closed() =>
             {
                 Ok(Admission::Admitted(genesis))
             }
-            Response::Admitted(_) => Ok(Admission::Refused("the member belongs to another mesh".to_owned())),
+            Response::Admitted(_) => Ok(Admission::Refused(
+                "the member belongs to another mesh".to_owned(),
+            )),
             Response::Refused(reason) => Ok(Admission::Refused(reason)),
             Response::Removed { .. } => Ok(Admission::Removed),
             Response::Approved(_) | Response::Member { .. } | Response::Unknown { .. } => {

@@ -1,7 +1,7 @@
 //! Delays a member's start until it has the blocks that it has missed.
 //!
-//! Otherwise it would resume its jobs despite a freeze, and serve machines that were removed in the meantime. The wait
-//! is bounded, because a member must also work while the others are away.
+//! Otherwise it would resume its jobs despite a freeze, and serve machines that were removed in the
+//! meantime. The wait is bounded, because a member must also work while the others are away.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bounds the delay that a connected member can cause by not answering.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Number of answers to wait for. With two, a removed machine cannot hide its removal by answering first.
+/// Number of answers to wait for. With two, a removed machine cannot hide its removal by answering
+/// first.
 const ANSWERS_WANTED: usize = 2;
 /// Bounds the delay that an unproven branch can cause.
 const FORK_CHOICE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,22 +33,33 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bounds the delay that a false height can cause.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits until this node has the final blocks of the members that it can reach. Does nothing on a public network.
+/// Waits until this node has the final blocks of the members that it can reach. Does nothing on a
+/// public network.
 pub async fn catch_up(ledger: &LedgerHandle, control: &Control) {
     let can_store_blocks = ledger.halt_state().reason().is_none() && !ledger.disk().is_read_only();
     if !control.is_membership_closed() || !can_store_blocks {
         return;
     }
-    let Some(target) = height_of_others(ledger, control).await else { return };
+    let Some(target) = height_of_others(ledger, control).await else {
+        return;
+    };
     if timeout(CATCH_UP_TIMEOUT, reach(ledger.reader().finals(), target)).await != Ok(true) {
-        tracing::warn!(%target, "starting before this node has caught up; it may not know of a freeze or a removal");
+        tracing::warn!(%target, "starting before this node has caught up; it may not know of a \
+            freeze or a removal");
     }
 }
 
-/// Returns the greatest height that another member on this branch reports, or `None` if none answers.
+/// Returns the greatest height that another member on this branch reports, or `None` if none
+/// answers.
 async fn height_of_others(ledger: &LedgerHandle, control: &Control) -> Option<Height> {
     let mut checks = FuturesUnordered::new();
-    for node in ledger.reader().roster().nodes.values().filter(|node| node.peer != control.local_peer_id()) {
+    for node in ledger
+        .reader()
+        .roster()
+        .nodes
+        .values()
+        .filter(|node| node.peer != control.local_peer_id())
+    {
         checks.push(height_of(ledger, control, node.record.id, node.peer));
     }
     let mut heights = Vec::new();
@@ -59,11 +71,23 @@ async fn height_of_others(ledger: &LedgerHandle, control: &Control) -> Option<He
     heights.into_iter().max()
 }
 
-/// Returns the height of a member if this node follows its branch. Waits for that decision if the branch is new.
-async fn height_of(ledger: &LedgerHandle, control: &Control, node: NodeId, peer: PeerId) -> Option<Height> {
+/// Returns the height of a member if this node follows its branch. Waits for that decision if the
+/// branch is new.
+async fn height_of(
+    ledger: &LedgerHandle,
+    control: &Control,
+    node: NodeId,
+    peer: PeerId,
+) -> Option<Height> {
     let request = Request::Check;
-    let answer = first_answer(|| request.send(control, peer, CHECK_TIMEOUT), || control.is_connected(&peer)).await;
-    let Some(Response::Member { height, branch, .. }) = answer else { return None };
+    let answer = first_answer(
+        || request.send(control, peer, CHECK_TIMEOUT),
+        || control.is_connected(&peer),
+    )
+    .await;
+    let Some(Response::Member { height, branch, .. }) = answer else {
+        return None;
+    };
     let own = ledger.trust().branch();
     let decided = async {
         while own.id() != branch && !own.is_ahead_of(branch) && !own.has_forked(node) {
@@ -71,14 +95,16 @@ async fn height_of(ledger: &LedgerHandle, control: &Control, node: NodeId, peer:
         }
     };
     if timeout(FORK_CHOICE_TIMEOUT, decided).await.is_err() {
-        tracing::warn!(%node, "starting before this node has verified the recovery that a member follows");
+        tracing::warn!(%node, "starting before this node has verified the recovery that a member \
+            follows");
     }
     (own.id() == branch).then_some(height)
 }
 
 /// Repeats a request until the member answers or counts as away.
 ///
-/// One failure proves nothing: both nodes dial at a start, and closing the duplicate connection fails its requests.
+/// One failure proves nothing: both nodes dial at a start, and closing the duplicate connection
+/// fails its requests.
 async fn first_answer<F>(send: impl Fn() -> F, is_connected: impl Fn() -> bool) -> Option<Response>
 where
     F: Future<Output = Result<Response, SendError>>,

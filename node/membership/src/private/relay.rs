@@ -1,8 +1,9 @@
 //! Finds the only member that can connect the networks of a mesh.
 //!
-//! A member counts as reachable even if only its own LAN can dial it, so a mesh with several reachable members may
-//! still depend on one of them. Such a member also publishes its global IPv6 address, which most routers block. That
-//! address therefore proves less than a public IPv4 address.
+//! A member counts as reachable even if only its own LAN can dial it, so a mesh with several
+//! reachable members may still depend on one of them. Such a member also publishes its global IPv6
+//! address, which most routers block. That address therefore proves less than a public IPv4
+//! address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,7 +19,8 @@ use crate::reachability::{scope_of, scope_of_text, without_interface_id};
 /// From where a reachable member can be dialled, narrowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Reach {
-    /// From its LAN. This includes a global IPv6 address that another member of the same /64 may have confirmed.
+    /// From its LAN. This includes a global IPv6 address that another member of the same /64 may
+    /// have confirmed.
     Lan,
     /// At a global IPv6 address, in a /64 that has no other member.
     Ipv6,
@@ -26,7 +28,8 @@ enum Reach {
     Outside,
 }
 
-/// Returns the only online member that can be dialled from outside its LAN, if this node sees that the others need it.
+/// Returns the only online member that can be dialled from outside its LAN, if this node sees that
+/// the others need it.
 pub fn only_relay(members: &[Candidate], roster: &Roster, control: &Control) -> Option<NodeId> {
     let published = |member: &Candidate| match roster.nodes.get(&member.node) {
         Some(node) if member.is_reachable => node.record.addresses.clone(),
@@ -34,38 +37,79 @@ pub fn only_relay(members: &[Candidate], roster: &Roster, control: &Control) -> 
     };
     let addresses: Vec<Vec<String>> = members.iter().map(published).collect();
     let all = members.iter().zip(reaches(&addresses));
-    let online: Vec<_> = all.filter(|(it, _)| it.is_online).map(|(it, reach)| (it.node, reach)).collect();
+    let online: Vec<_> = all
+        .filter(|(it, _)| it.is_online)
+        .map(|(it, reach)| (it.node, reach))
+        .collect();
     let peers = control.peers();
-    let own_ips: Vec<IpAddr> = control.listen_addresses().iter().filter_map(ip_of).collect();
-    let peer_ips: Vec<IpAddr> = peers.iter().filter_map(|peer| ip_of(&peer.address)).collect();
-    choose(&online, remote_networks(&own_ips, &peer_ips) > 1 || peers.iter().any(PeerInfo::is_relayed))
+    let own_ips: Vec<IpAddr> = control
+        .listen_addresses()
+        .iter()
+        .filter_map(ip_of)
+        .collect();
+    let peer_ips: Vec<IpAddr> = peers
+        .iter()
+        .filter_map(|peer| ip_of(&peer.address))
+        .collect();
+    choose(
+        &online,
+        remote_networks(&own_ips, &peer_ips) > 1 || peers.iter().any(PeerInfo::is_relayed),
+    )
 }
 
-/// Returns the widest reach of each member, given the addresses of all members. It is `None` without an address.
+/// Returns the widest reach of each member, given the addresses of all members. It is `None`
+/// without an address.
 fn reaches(members: &[Vec<String>]) -> Vec<Option<Reach>> {
-    let ipv6_network = |address: &str| ip_of(&address.parse().ok()?).filter(IpAddr::is_ipv6).map(without_interface_id);
-    let networks: Vec<BTreeSet<IpAddr>> =
-        members.iter().map(|addresses| addresses.iter().filter_map(|it| ipv6_network(it)).collect()).collect();
+    let ipv6_network = |address: &str| {
+        ip_of(&address.parse().ok()?)
+            .filter(IpAddr::is_ipv6)
+            .map(without_interface_id)
+    };
+    let networks: Vec<BTreeSet<IpAddr>> = members
+        .iter()
+        .map(|addresses| addresses.iter().filter_map(|it| ipv6_network(it)).collect())
+        .collect();
     let reach = |address: &String| match ipv6_network(address) {
         _ if scope_of_text(address) <= AddressScope::Lan => Reach::Lan,
-        Some(network) if networks.iter().filter(|of_member| of_member.contains(&network)).count() > 1 => Reach::Lan,
+        Some(network)
+            if networks
+                .iter()
+                .filter(|of_member| of_member.contains(&network))
+                .count()
+                > 1 =>
+        {
+            Reach::Lan
+        }
         Some(_) => Reach::Ipv6,
         None => Reach::Outside,
     };
-    members.iter().map(|addresses| addresses.iter().map(reach).max()).collect()
+    members
+        .iter()
+        .map(|addresses| addresses.iter().map(reach).max())
+        .collect()
 }
 
-/// Counts the peers' networks outside this node's LAN. A network is a public IPv4 address, or an IPv6 /64.
+/// Counts the peers' networks outside this node's LAN. A network is a public IPv4 address, or an
+/// IPv6 /64.
 fn remote_networks(own_ips: &[IpAddr], peer_ips: &[IpAddr]) -> usize {
     let own: BTreeSet<IpAddr> = own_ips.iter().copied().map(without_interface_id).collect();
-    let remote = peer_ips.iter().copied().filter(|ip| scope_of(*ip) > AddressScope::Lan).map(without_interface_id);
+    let remote = peer_ips
+        .iter()
+        .copied()
+        .filter(|ip| scope_of(*ip) > AddressScope::Lan)
+        .map(without_interface_id);
     remote.collect::<BTreeSet<_>>().difference(&own).count()
 }
 
 /// `online` has the widest reach of each member.
 fn choose(online: &[(NodeId, Option<Reach>)], sees_several_networks: bool) -> Option<NodeId> {
-    let is_needed = online.len() > 2 && (sees_several_networks || online.iter().any(|(_, reach)| reach.is_none()));
-    let widest = online.iter().filter_map(|(_, reach)| *reach).max().filter(|reach| *reach > Reach::Lan)?;
+    let is_needed = online.len() > 2
+        && (sees_several_networks || online.iter().any(|(_, reach)| reach.is_none()));
+    let widest = online
+        .iter()
+        .filter_map(|(_, reach)| *reach)
+        .max()
+        .filter(|reach| *reach > Reach::Lan)?;
     let mut relays = online.iter().filter(|(_, reach)| *reach == Some(widest));
     let (relay, _) = relays.next()?;
     (is_needed && relays.next().is_none()).then_some(*relay)
@@ -80,12 +124,19 @@ mod tests {
     const SERVER: &str = "203.0.113.9";
 
     fn ips(list: &str) -> Vec<IpAddr> {
-        list.split_whitespace().map(|ip| ip.parse().unwrap()).collect()
+        list.split_whitespace()
+            .map(|ip| ip.parse().unwrap())
+            .collect()
     }
 
     /// Each of `members` lists the IP addresses that one member has published.
     fn relay(members: [&str; 4], sees_several_networks: bool) -> Option<NodeId> {
-        let published = |list: &str| ips(list).into_iter().map(|ip| tcp_address(ip, 7430).to_string()).collect();
+        let published = |list: &str| {
+            ips(list)
+                .into_iter()
+                .map(|ip| tcp_address(ip, 7430).to_string())
+                .collect()
+        };
         let addresses: [Vec<String>; 4] = members.map(published);
         let online: Vec<_> = (0..).map(NodeId).zip(reaches(&addresses)).collect();
         choose(&online, sees_several_networks)
@@ -106,15 +157,27 @@ mod tests {
         let laptop = "2001:db8:1::6 2001:db8:1::abcd 192.168.1.6";
         let ipv6_server = "2001:db8:2::1 2001:db8:2::2";
         assert_eq!(relay([desktop, laptop, SERVER, ""], false), Some(NodeId(2)));
-        assert_eq!(relay([desktop, "192.168.1.6", SERVER, ""], false), Some(NodeId(2)));
-        assert_eq!(relay([desktop, laptop, ipv6_server, ""], false), Some(NodeId(2)));
+        assert_eq!(
+            relay([desktop, "192.168.1.6", SERVER, ""], false),
+            Some(NodeId(2))
+        );
+        assert_eq!(
+            relay([desktop, laptop, ipv6_server, ""], false),
+            Some(NodeId(2))
+        );
         assert_eq!(relay([ipv6_server, "2001:db8:3::1", "", ""], true), None);
     }
 
     #[test]
     fn ipv6_neighbours_are_one_network() {
         let own = ips("2001:db8:1::5 192.168.1.5");
-        assert_eq!(remote_networks(&own, &ips("2001:db8:1::6 2001:db8:1::7 192.168.1.8")), 0);
-        assert_eq!(remote_networks(&own, &ips("2001:db8:2::6 2001:db8:2::7 203.0.113.9")), 2);
+        assert_eq!(
+            remote_networks(&own, &ips("2001:db8:1::6 2001:db8:1::7 192.168.1.8")),
+            0
+        );
+        assert_eq!(
+            remote_networks(&own, &ips("2001:db8:2::6 2001:db8:2::7 203.0.113.9")),
+            2
+        );
     }
 }

@@ -19,7 +19,8 @@ use super::wire::{Request, Response};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-/// The members are asked when no block has arrived for this long. An idle ledger makes a block every 5 s.
+/// The members are asked when no block has arrived for this long. An idle ledger makes a block
+/// every 5 s.
 const SILENCE_MS: u64 = 6_000;
 /// The members are also asked at this interval, because both sides of a fork make blocks.
 const ASK_EVERY_MS: u64 = 15_000;
@@ -27,7 +28,8 @@ const ASK_EVERY_MS: u64 = 15_000;
 /// What this node knows about its own removal. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct RemovalWatch {
-    /// Cancelled once this node has been removed. The node also cancels it when it abandons its ledger.
+    /// Cancelled once this node has been removed. The node also cancels it when it abandons its
+    /// ledger.
     pub removed: CancellationToken,
     standings: Arc<ArcSwap<BTreeMap<NodeId, Standing>>>,
 }
@@ -37,7 +39,8 @@ pub struct RemovalWatch {
 enum Standing {
     CanVote,
     CannotVote,
-    /// The member does not regard this node as a member, but its word is not enough to stop this node.
+    /// The member does not regard this node as a member, but its word is not enough to stop this
+    /// node.
     Disputes,
     /// This node was removed.
     ConfirmsRemoval,
@@ -47,9 +50,15 @@ impl Standing {
     /// Interprets an answer. `is_trusted` says whether the member may remove this node.
     fn of(answer: &Response, is_trusted: bool, own_round: Round, own_branch: Hash) -> Option<Self> {
         match answer {
-            Response::Member { can_vote: true, branch, .. } if *branch == own_branch => Some(Self::CanVote),
+            Response::Member {
+                can_vote: true,
+                branch,
+                ..
+            } if *branch == own_branch => Some(Self::CanVote),
             Response::Member { .. } => Some(Self::CannotVote),
-            Response::Removed { round } if is_trusted && *round >= own_round => Some(Self::ConfirmsRemoval),
+            Response::Removed { round } if is_trusted && *round >= own_round => {
+                Some(Self::ConfirmsRemoval)
+            }
             Response::Removed { .. } => Some(Self::Disputes),
             // On the same branch, the member has only not seen the admission yet.
             Response::Unknown { branch } => (*branch != own_branch).then_some(Self::Disputes),
@@ -59,18 +68,25 @@ impl Standing {
 }
 
 impl RemovalWatch {
-    /// Returns whether the member `node` says that this node is not a member. The node keeps running in that case,
-    /// because any member could say so.
+    /// Returns whether the member `node` says that this node is not a member. The node keeps
+    /// running in that case, because any member could say so.
     pub fn has_forked(&self, node: NodeId) -> bool {
         self.standings.load().get(&node) == Some(&Standing::Disputes)
     }
 
-    /// Returns the members that could not vote at the last check, for example because of a full disk. This node is
-    /// included if it cannot vote now.
+    /// Returns the members that could not vote at the last check, for example because of a full
+    /// disk. This node is included if it cannot vote now.
     pub fn non_voting(&self, ledger: &LedgerHandle, control: &Control) -> BTreeSet<NodeId> {
         let standings = self.standings.load_full();
-        let others = standings.iter().filter(|(_, standing)| **standing != Standing::CanVote).map(|(node, _)| *node);
-        let me = ledger.reader().roster().node_of(&control.local_peer_id()).filter(|_| !can_vote(ledger));
+        let others = standings
+            .iter()
+            .filter(|(_, standing)| **standing != Standing::CanVote)
+            .map(|(node, _)| *node);
+        let me = ledger
+            .reader()
+            .roster()
+            .node_of(&control.local_peer_id())
+            .filter(|_| !can_vote(ledger));
         others.chain(me).collect()
     }
 
@@ -86,12 +102,23 @@ impl RemovalWatch {
             if finals.borrow_and_update().has_changed() {
                 heard_at = now;
             }
-            let is_settled = self.standings.load().values().all(|standing| *standing == Standing::CanVote);
+            let is_settled = self
+                .standings
+                .load()
+                .values()
+                .all(|standing| *standing == Standing::CanVote);
             let interval_ms = if is_settled { ASK_EVERY_MS } else { SILENCE_MS };
-            if now.since_ms(heard_at) >= SILENCE_MS || asked_at.is_none_or(|at| now.since_ms(at) >= interval_ms) {
+            if now.since_ms(heard_at) >= SILENCE_MS
+                || asked_at.is_none_or(|at| now.since_ms(at) >= interval_ms)
+            {
                 heard_at = now;
                 asked_at = Some(now);
-                if self.ask_members(ledger, control).await.inspect_err(unreadable) == Ok(true) {
+                if self
+                    .ask_members(ledger, control)
+                    .await
+                    .inspect_err(unreadable)
+                    == Ok(true)
+                {
                     break;
                 }
             }
@@ -100,26 +127,47 @@ impl RemovalWatch {
     }
 
     /// Records the members' answers, and returns whether one of them confirms this node's removal.
-    async fn ask_members(&self, ledger: &LedgerHandle, control: &Control) -> Result<bool, StateError> {
+    async fn ask_members(
+        &self,
+        ledger: &LedgerHandle,
+        control: &Control,
+    ) -> Result<bool, StateError> {
         let roster = ledger.reader().roster();
-        let others = roster.nodes.values().filter(|node| node.peer != control.local_peer_id());
+        let others = roster
+            .nodes
+            .values()
+            .filter(|node| node.peer != control.local_peer_id());
         let answers = join_all(others.map(|node| async move {
-            (node.record.id, node.peer, Request::Check.send(control, node.peer, CHECK_TIMEOUT).await)
+            (
+                node.record.id,
+                node.peer,
+                Request::Check.send(control, node.peer, CHECK_TIMEOUT).await,
+            )
         }));
         let answers = answers.await;
         let me = roster.node_of(&control.local_peer_id());
-        let own_record = ledger.reader().read(query::members)?.into_iter().find(|member| Some(member.node) == me);
-        // No operator takes part in the eviction of a temporary member, or in the last step of a validator's removal.
-        let expects_removal = own_record.is_some_and(|member| member.is_temporary || member.is_leaving);
+        let own_record = ledger
+            .reader()
+            .read(query::members)?
+            .into_iter()
+            .find(|member| Some(member.node) == me);
+        // No operator takes part in the eviction of a temporary member, or in the last step of a
+        // validator's removal.
+        let expects_removal =
+            own_record.is_some_and(|member| member.is_temporary || member.is_leaving);
         let round = ledger.reader().read(query::tip)?.round;
         let mut standings = BTreeMap::new();
         for (node, peer, answer) in answers {
             let Ok(answer) = answer else { continue };
             let is_trusted = expects_removal || mesh30k_chain::is_known_operator(ledger, peer)?;
-            standings
-                .extend(Standing::of(&answer, is_trusted, round, ledger.trust().branch().id()).map(|it| (node, it)));
+            standings.extend(
+                Standing::of(&answer, is_trusted, round, ledger.trust().branch().id())
+                    .map(|it| (node, it)),
+            );
         }
-        let is_removed = standings.values().any(|standing| *standing == Standing::ConfirmsRemoval);
+        let is_removed = standings
+            .values()
+            .any(|standing| *standing == Standing::ConfirmsRemoval);
         self.standings.store(Arc::new(standings));
         Ok(is_removed)
     }
@@ -132,9 +180,22 @@ mod tests {
     #[test]
     fn plain_member_cannot_stop_a_node_by_claiming_its_removal() {
         let removed = |round, is_trusted| {
-            Standing::of(&Response::Removed { round: Round(round) }, is_trusted, Round(1), Hash::ZERO)
+            Standing::of(
+                &Response::Removed {
+                    round: Round(round),
+                },
+                is_trusted,
+                Round(1),
+                Hash::ZERO,
+            )
         };
-        assert_eq!([removed(1, false), removed(0, true)], [Some(Standing::Disputes); 2]);
-        assert_eq!([removed(1, true), removed(2, true)], [Some(Standing::ConfirmsRemoval); 2]);
+        assert_eq!(
+            [removed(1, false), removed(0, true)],
+            [Some(Standing::Disputes); 2]
+        );
+        assert_eq!(
+            [removed(1, true), removed(2, true)],
+            [Some(Standing::ConfirmsRemoval); 2]
+        );
     }
 }

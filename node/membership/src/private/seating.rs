@@ -1,6 +1,8 @@
-//! Keeps the validator set up to date. Every member watches the others, and the current leader submits the changes.
+//! Keeps the validator set up to date. Every member watches the others, and the current leader
+//! submits the changes.
 //!
-//! A leader that is not an operator needs the approval of a second validator, which compares it with its own plan.
+//! A leader that is not an operator needs the approval of a second validator, which compares it
+//! with its own plan.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,17 +43,22 @@ impl SharedPlanner {
 
 /// Returns all members. A member counts as online if it is this node or is connected to it.
 pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candidate>, StateError> {
-    let (members, validators) =
-        ledger.reader().read(|state| Ok::<_, StateError>((query::members(state)?, query::validator_set(state)?)))?;
+    let (members, validators) = ledger.reader().read(|state| {
+        Ok::<_, StateError>((query::members(state)?, query::validator_set(state)?))
+    })?;
     let operators = ledger.reader().read(query::operators)?;
     let roster = ledger.reader().roster();
     let me = control.local_peer_id();
     let candidates = members.iter().map(|member| Candidate {
         node: member.node,
         // A member that was restored from a backup no longer has the key of its seat.
-        is_validator: validators.get(member.node).is_some_and(|seat| seat.key == member.validator_key),
+        is_validator: validators
+            .get(member.node)
+            .is_some_and(|seat| seat.key == member.validator_key),
         is_operator: operators.keys.contains(&member.account_key),
-        is_online: roster.peer_of(member.node).is_some_and(|peer| peer == me || control.is_connected(&peer)),
+        is_online: roster
+            .peer_of(member.node)
+            .is_some_and(|peer| peer == me || control.is_connected(&peer)),
         is_reachable: roster.is_reachable(member.node),
         is_leaving: member.is_leaving,
         is_temporary: member.is_temporary,
@@ -62,7 +69,13 @@ pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candid
 /// Runs until the future is dropped.
 pub(super) async fn run(ledger: &LedgerHandle, control: &Control, planner: &SharedPlanner) {
     let unfit = BTreeSet::new();
-    let mut seating = Seating { ledger, control, planner, unfit, probed_at: clock::monotonic() };
+    let mut seating = Seating {
+        ledger,
+        control,
+        planner,
+        unfit,
+        probed_at: clock::monotonic(),
+    };
     loop {
         shared_tick::sleep(POLL_INTERVAL).await;
         if let Err(error) = seating.step().await {
@@ -82,45 +95,90 @@ struct Seating<'a> {
 
 impl Seating<'_> {
     async fn step(&mut self) -> Result<(), StateError> {
-        let me = self.ledger.reader().roster().node_of(&self.control.local_peer_id());
+        let me = self
+            .ledger
+            .reader()
+            .roster()
+            .node_of(&self.control.local_peer_id());
         let plan = self.plan()?;
         let current = self.ledger.reader().read(query::validator_set)?;
-        if me.is_none_or(|me| current.get(me).is_none()) || self.ledger.health().chain_status().leader.is_none() {
+        if me.is_none_or(|me| current.get(me).is_none())
+            || self.ledger.health().chain_status().leader.is_none()
+        {
             self.unfit.clear();
             return Ok(());
         }
-        if plan.is_none() && self.unfit.is_empty() && clock::monotonic().since_ms(self.probed_at) < PROBE_EVERY_MS {
+        if plan.is_none()
+            && self.unfit.is_empty()
+            && clock::monotonic().since_ms(self.probed_at) < PROBE_EVERY_MS
+        {
             return Ok(());
         }
         // A set whose members cannot vote would stop the ledger, so probe before every change.
         let probed = self.probe().await?;
-        let plan = self.plan()?.filter(|plan| plan.iter().all(|node| probed.contains(node)));
-        let Some(validators) = plan else { return Ok(()) };
+        let plan = self
+            .plan()?
+            .filter(|plan| plan.iter().all(|node| probed.contains(node)));
+        let Some(validators) = plan else {
+            return Ok(());
+        };
         if self.ledger.health().chain_status().leader != me {
             return Ok(());
         }
-        let others: Vec<NodeId> = current.0.iter().map(|seat| seat.node).filter(|node| Some(*node) != me).collect();
-        if others.is_empty() || self.ledger.reader().is_operator(&self.control.local_peer_id())? {
-            self.submit(SeatValidators { validators, approval: None }).await;
+        let others: Vec<NodeId> = current
+            .0
+            .iter()
+            .map(|seat| seat.node)
+            .filter(|node| Some(*node) != me)
+            .collect();
+        if others.is_empty()
+            || self
+                .ledger
+                .reader()
+                .is_operator(&self.control.local_peer_id())?
+        {
+            self.submit(SeatValidators {
+                validators,
+                approval: None,
+            })
+            .await;
         } else {
             self.submit_approved(validators, others).await;
         }
         Ok(())
     }
 
-    /// Tries the approval of each of the `others`, so that one validator cannot block a change with an invalid one.
+    /// Tries the approval of each of the `others`, so that one validator cannot block a change with
+    /// an invalid one.
     async fn submit_approved(&self, validators: Vec<NodeId>, others: Vec<NodeId>) {
-        let request = Request::Approve { validators: validators.clone() };
+        let request = Request::Approve {
+            validators: validators.clone(),
+        };
         for node in others {
-            let peer = self.ledger.reader().roster().peer_of(node).filter(|peer| self.control.is_connected(peer));
+            let peer = self
+                .ledger
+                .reader()
+                .roster()
+                .peer_of(node)
+                .filter(|peer| self.control.is_connected(peer));
             let Some(peer) = peer else { continue };
-            if let Ok(Response::Approved(approval)) = request.send(self.control, peer, PROBE_TIMEOUT).await
-                && self.submit(SeatValidators { validators: validators.clone(), approval: Some(approval) }).await
+            if let Ok(Response::Approved(approval)) =
+                request.send(self.control, peer, PROBE_TIMEOUT).await
+                && self
+                    .submit(SeatValidators {
+                        validators: validators.clone(),
+                        approval: Some(approval),
+                    })
+                    .await
             {
                 return;
             }
         }
-        tracing::info!(rate_limited = true, ?validators, "waiting for another validator to approve the change");
+        tracing::info!(
+            rate_limited = true,
+            ?validators,
+            "waiting for another validator to approve the change"
+        );
         shared_tick::sleep(APPROVAL_RETRY).await;
     }
 
@@ -137,20 +195,35 @@ impl Seating<'_> {
 
     /// Asks the connected members whether they can vote, and returns those that it asked.
     async fn probe(&mut self) -> Result<Vec<NodeId>, StateError> {
-        let online = candidates(self.ledger, self.control)?.into_iter().filter(|it| it.is_online && !it.is_temporary);
+        let online = candidates(self.ledger, self.control)?
+            .into_iter()
+            .filter(|it| it.is_online && !it.is_temporary);
         let nodes: Vec<NodeId> = online.map(|member| member.node).collect();
         let fit = join_all(nodes.iter().map(|node| self.is_fit(*node))).await;
-        self.unfit = nodes.iter().zip(fit).filter(|(_, is_fit)| !is_fit).map(|(node, _)| *node).collect();
+        self.unfit = nodes
+            .iter()
+            .zip(fit)
+            .filter(|(_, is_fit)| !is_fit)
+            .map(|(node, _)| *node)
+            .collect();
         self.probed_at = clock::monotonic();
         Ok(nodes)
     }
 
     async fn is_fit(&self, node: NodeId) -> bool {
-        let Some(peer) = self.ledger.reader().roster().peer_of(node) else { return false };
+        let Some(peer) = self.ledger.reader().roster().peer_of(node) else {
+            return false;
+        };
         if peer == self.control.local_peer_id() {
             return can_vote(self.ledger);
         }
-        let needed = self.ledger.reader().tip().height.0.saturating_sub(LAG_BLOCKS_MAX);
+        let needed = self
+            .ledger
+            .reader()
+            .tip()
+            .height
+            .0
+            .saturating_sub(LAG_BLOCKS_MAX);
         let answer = Request::Check.send(self.control, peer, PROBE_TIMEOUT).await;
         let own = self.ledger.trust().branch().id();
         matches!(answer, Ok(Response::Member { height, can_vote: true, branch }) if height.0 >= needed && branch == own)
@@ -159,9 +232,16 @@ impl Seating<'_> {
     /// Returns whether the ledger has accepted the change.
     async fn submit(&self, seating: SeatValidators) -> bool {
         tracing::info!(validators = ?seating.validators, "changing the validators");
-        match self.ledger.wallet().execute(Operation::SeatValidators(seating), |_| {}).await {
+        match self
+            .ledger
+            .wallet()
+            .execute(Operation::SeatValidators(seating), |_| {})
+            .await
+        {
             Ok(executed) => match executed.outcome.rejection() {
-                Some(rejection) => tracing::warn!(%rejection, "the ledger rejected the change of validators"),
+                Some(rejection) => {
+                    tracing::warn!(%rejection, "the ledger rejected the change of validators")
+                }
                 None => return true,
             },
             Err(error) => tracing::warn!(%error, "cannot change the validators; will retry"),

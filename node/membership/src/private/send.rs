@@ -24,8 +24,15 @@ pub(super) enum SendError {
 
 impl Request {
     /// Sends the request to a member.
-    pub(super) async fn send(&self, control: &Control, peer: PeerId, timeout: Duration) -> Result<Response, SendError> {
-        let answer = control.request(peer, lanes::ADMISSION, encode(self).into(), timeout).await;
+    pub(super) async fn send(
+        &self,
+        control: &Control,
+        peer: PeerId,
+        timeout: Duration,
+    ) -> Result<Response, SendError> {
+        let answer = control
+            .request(peer, lanes::ADMISSION, encode(self).into(), timeout)
+            .await;
         let answer = answer.map_err(|error| match error {
             RequestError::Refused { reason } => SendError::Postponed { reason },
             other => SendError::Request(other),

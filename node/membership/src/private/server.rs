@@ -17,15 +17,17 @@ use tokio::sync::Semaphore;
 use super::seating::SharedPlanner;
 use super::wire::{APPLY_TIMEOUT, Request, Response};
 
-/// Maximum number of applications that wait for a block. Only a valid invitation can occupy a place.
+/// Maximum number of applications that wait for a block. Only a valid invitation can occupy a
+/// place.
 const PENDING_MAX: usize = 16;
-/// A node whose last block is older may not know a new invitation, so it leaves the decision to others. An idle ledger
-/// makes three blocks in this time.
+/// A node whose last block is older may not know a new invitation, so it leaves the decision to
+/// others. An idle ledger makes three blocks in this time.
 const CURRENT_MS: u64 = 15_000;
 /// A new member soon validates, and would delay the ledger if its clock were further off.
 const CLOCKS_APART_MAX_MS: u64 = 10_000;
 
-/// The reason why this member cannot answer a request. The applicant receives the message, and may ask another member.
+/// The reason why this member cannot answer a request. The applicant receives the message, and may
+/// ask another member.
 #[derive(Debug, thiserror::Error)]
 enum Undecided {
     #[error("the mesh cannot admit members now, because too few of its validators are online")]
@@ -37,7 +39,8 @@ enum Undecided {
     #[error("the mesh has its maximum of {0} members until a temporary member leaves")]
     Full(u64),
     #[error(
-        "this machine's clock is {apart} {side} the mesh, and the limit is {}; set it with `timedatectl set-ntp true`",
+        "this machine's clock is {apart} {side} the mesh, and the limit is {}; set it with \
+         `timedatectl set-ntp true`",
         SpanMs(CLOCKS_APART_MAX_MS)
     )]
     Clock { apart: SpanMs, side: &'static str },
@@ -51,8 +54,12 @@ enum Undecided {
 pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &SharedPlanner) {
     let pending = Arc::new(Semaphore::new(PENDING_MAX));
     while let Some(mut inbound) = inbox.recv().await {
-        let Some(request) = decode::<Request>(&mut inbound) else { continue };
-        let Some(reply) = inbound.reply.take() else { continue };
+        let Some(request) = decode::<Request>(&mut inbound) else {
+            continue;
+        };
+        let Some(reply) = inbound.reply.take() else {
+            continue;
+        };
         let permit = match inbound.admit(&access::ADMISSION.quota) {
             Ok(permit) => permit,
             Err(over) => {
@@ -66,8 +73,12 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &Sh
         supervise::spawn("admission", async move {
             let answer = match request {
                 Request::Check => check(&ledger, &inbound.peer),
-                Request::Apply { admit, clock } => apply(&ledger, &inbound.peer, *admit, clock, &pending).await,
-                Request::Approve { validators } => approve(&ledger, &inbound.peer, &planner, &validators),
+                Request::Apply { admit, clock } => {
+                    apply(&ledger, &inbound.peer, *admit, clock, &pending).await
+                }
+                Request::Approve { validators } => {
+                    approve(&ledger, &inbound.peer, &planner, &validators)
+                }
             };
             drop(permit);
             match answer {
@@ -95,9 +106,17 @@ fn log_decision(peer: &PeerId, response: &Response) {
 fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Response, Undecided> {
     let branch = ledger.trust().branch().id();
     if ledger.reader().roster().node_of(peer).is_some() {
-        return Ok(Response::Member { height: ledger.reader().tip().height, can_vote: can_vote(ledger), branch });
+        return Ok(Response::Member {
+            height: ledger.reader().tip().height,
+            can_vote: can_vote(ledger),
+            branch,
+        });
     }
-    if was_removed(ledger, peer)? { removed(ledger) } else { Ok(Response::Unknown { branch }) }
+    if was_removed(ledger, peer)? {
+        removed(ledger)
+    } else {
+        Ok(Response::Unknown { branch })
+    }
 }
 
 fn approve(
@@ -107,28 +126,48 @@ fn approve(
     validators: &[NodeId],
 ) -> Result<Response, Undecided> {
     let is_member = ledger.reader().roster().node_of(peer).is_some();
-    if !is_member || !planner.lock().approves(TimeMs(clock::wall_ms()), validators) {
+    if !is_member
+        || !planner
+            .lock()
+            .approves(TimeMs(clock::wall_ms()), validators)
+    {
         return Err(Undecided::NotApproved);
     }
-    Ok(Response::Approved(ledger.wallet().approve_seating(validators)?))
+    Ok(Response::Approved(
+        ledger.wallet().approve_seating(validators)?,
+    ))
 }
 
 fn removed(ledger: &LedgerHandle) -> Result<Response, Undecided> {
-    Ok(Response::Removed { round: ledger.reader().read(query::tip)?.round })
+    Ok(Response::Removed {
+        round: ledger.reader().read(query::tip)?.round,
+    })
 }
 
 /// Returns whether this node votes, or would vote if it were a validator.
 pub(crate) fn can_vote(ledger: &LedgerHandle) -> bool {
-    ledger.health().silent().or_else(|| ledger.halt_state().reason()).or_else(|| ledger.disk().refusal()).is_none()
-        && ledger.reader().read(query::tip).is_ok_and(|tip| ledger.trust().branch().may_vote(tip.round))
+    ledger
+        .health()
+        .silent()
+        .or_else(|| ledger.halt_state().reason())
+        .or_else(|| ledger.disk().refusal())
+        .is_none()
+        && ledger
+            .reader()
+            .read(query::tip)
+            .is_ok_and(|tip| ledger.trust().branch().may_vote(tip.round))
         && matches!(ledger.reader().outdated(), Ok(None))
         && crate::validator_key::is_outdated(ledger) == Ok(false)
 }
 
 /// Returns whether this node's ledger records the removal of `peer`.
 pub(super) fn was_removed(ledger: &LedgerHandle, peer: &PeerId) -> Result<bool, StateError> {
-    let Some(key) = public_key_of(peer) else { return Ok(false) };
-    let node = ledger.reader().read(|state| query::removed_node(state, &key))?;
+    let Some(key) = public_key_of(peer) else {
+        return Ok(false);
+    };
+    let node = ledger
+        .reader()
+        .read(|state| query::removed_node(state, &key))?;
     Ok(node.is_some())
 }
 
@@ -141,11 +180,18 @@ async fn apply(
 ) -> Result<Response, Undecided> {
     let key = admit.application.node.registration.transport_key.clone();
     if roster::peer_of(&key) != Some(*peer) {
-        return Ok(Response::Refused("the application was made for another machine".to_owned()));
+        return Ok(Response::Refused(
+            "the application was made for another machine".to_owned(),
+        ));
     }
     let admitted = || Response::Admitted(Box::new(ledger.reader().genesis().clone()));
     // The roster follows the state a moment later, so read the state.
-    let is_member = || ledger.reader().read(|state| query::node_of_transport(state, &key)).map(|node| node.is_some());
+    let is_member = || {
+        ledger
+            .reader()
+            .read(|state| query::node_of_transport(state, &key))
+            .map(|node| node.is_some())
+    };
     if is_member()? {
         return Ok(admitted());
     }
@@ -155,7 +201,10 @@ async fn apply(
     }
     let verdict = ledger.reader().read(|state| admit.check(state, now))?;
     // A removed machine sets its files aside after this answer, so only a valid invitation gets it.
-    let is_invited = matches!(verdict, Ok(()) | Err(Rejection::AlreadyDone(Done::KeyRetired(_))));
+    let is_invited = matches!(
+        verdict,
+        Ok(()) | Err(Rejection::AlreadyDone(Done::KeyRetired(_)))
+    );
     if is_invited && was_removed(ledger, peer)? {
         return removed(ledger);
     }
@@ -164,8 +213,12 @@ async fn apply(
     }
     check_clock(applicant_clock, now)?;
     let _place = pending.try_acquire().map_err(|_| Undecided::Busy)?;
-    let executed = ledger.wallet().execute(Operation::AdmitMember(admit), |_| {});
-    let executed = tokio::time::timeout(APPLY_TIMEOUT, executed).await.map_err(|_| Undecided::NoQuorum)?;
+    let executed = ledger
+        .wallet()
+        .execute(Operation::AdmitMember(admit), |_| {});
+    let executed = tokio::time::timeout(APPLY_TIMEOUT, executed)
+        .await
+        .map_err(|_| Undecided::NoQuorum)?;
     match executed.map(|executed| executed.outcome.rejection().cloned()) {
         // An earlier attempt by the same applicant may have been executed first.
         _ if is_member()? => Ok(admitted()),
@@ -181,14 +234,30 @@ fn check_clock(applicant: TimeMs, now: TimeMs) -> Result<(), Undecided> {
     if apart_ms <= CLOCKS_APART_MAX_MS {
         return Ok(());
     }
-    let side = if applicant > now { "ahead of" } else { "behind" };
-    Err(Undecided::Clock { apart: SpanMs(apart_ms), side })
+    let side = if applicant > now {
+        "ahead of"
+    } else {
+        "behind"
+    };
+    Err(Undecided::Clock {
+        apart: SpanMs(apart_ms),
+        side,
+    })
 }
 
-/// Refuses an application, or postpones it if it lacks only a place that a temporary member will free.
+/// Refuses an application, or postpones it if it lacks only a place that a temporary member will
+/// free.
 fn refuse(ledger: &LedgerHandle, rejection: Rejection) -> Result<Response, Undecided> {
-    if let Rejection::TooMany { what: Limit::Members, max, .. } = rejection
-        && ledger.reader().read(query::members)?.iter().any(|member| member.is_temporary)
+    if let Rejection::TooMany {
+        what: Limit::Members,
+        max,
+        ..
+    } = rejection
+        && ledger
+            .reader()
+            .read(query::members)?
+            .iter()
+            .any(|member| member.is_temporary)
     {
         return Err(Undecided::Full(max));
     }
@@ -201,9 +270,19 @@ mod tests {
 
     #[test]
     fn applicant_with_a_wrong_clock_is_told_so() {
-        let check = |clock_ms| check_clock(TimeMs(clock_ms), TimeMs(100_000)).map_err(|error| error.to_string());
+        let check = |clock_ms| {
+            check_clock(TimeMs(clock_ms), TimeMs(100_000)).map_err(|error| error.to_string())
+        };
         assert!(check(91_000).is_ok() && check(109_000).is_ok());
-        assert!(check(159_990).unwrap_err().contains("clock is 1 min ahead of the mesh"));
-        assert!(check(39_990).unwrap_err().contains("clock is 1 min behind the mesh"));
+        assert!(
+            check(159_990)
+                .unwrap_err()
+                .contains("clock is 1 min ahead of the mesh")
+        );
+        assert!(
+            check(39_990)
+                .unwrap_err()
+                .contains("clock is 1 min behind the mesh")
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! Split-brain detection for the sides of a fork that have removed each other.
 //!
-//! Such sides no longer connect, so the fork choice rule never runs. The member that recovered the mesh therefore keeps
-//! asking the machines that were removed before they followed it. A removed machine can lie, so its answer causes only
-//! one warning, which the owner can dismiss.
+//! Such sides no longer connect, so the fork choice rule never runs. The member that recovered the
+//! mesh therefore keeps asking the machines that were removed before they followed it. A removed
+//! machine can lie, so its answer causes only one warning, which the owner can dismiss.
 
 use std::time::Duration;
 
@@ -23,28 +23,45 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn watch(ledger: &LedgerHandle, control: &Control) {
     loop {
         let unseen = ledger.trust().branch().unseen();
-        join_all(unseen.into_iter().map(|(node, member)| check(ledger, control, node, member))).await;
+        join_all(
+            unseen
+                .into_iter()
+                .map(|(node, member)| check(ledger, control, node, member)),
+        )
+        .await;
         shared_tick::sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn check(ledger: &LedgerHandle, control: &Control, node: NodeId, member: UnseenMember) {
-    let UnseenMember { name, transport_key, addresses } = member;
-    let Some(peer) = roster::peer_of(&transport_key) else { return };
+    let UnseenMember {
+        name,
+        transport_key,
+        addresses,
+    } = member;
+    let Some(peer) = roster::peer_of(&transport_key) else {
+        return;
+    };
     if was_removed(ledger, &peer) != Ok(true) {
         return;
     }
     let mut dials = Vec::new();
     for text in addresses {
-        let address = text.parse::<Multiaddr>().ok().and_then(|address| address.with_p2p(peer).ok());
+        let address = text
+            .parse::<Multiaddr>()
+            .ok()
+            .and_then(|address| address.with_p2p(peer).ok());
         dials.extend(address.map(|address| control.dial(address)));
     }
     // Failures are expected, because the machine is usually lost.
-    tokio::time::timeout(CHECK_TIMEOUT, join_all(dials)).await.ok();
+    tokio::time::timeout(CHECK_TIMEOUT, join_all(dials))
+        .await
+        .ok();
     if let Ok(Response::Removed { .. }) = Request::Check.send(control, peer, CHECK_TIMEOUT).await {
         let loss = format!(
-            "the removed member {name} says that it has removed this machine, so the mesh may have split in two. Keep \
-             one side, and join the other side's machines to it with new tokens and new directories"
+            "the removed member {name} says that it has removed this machine, so the mesh may have \
+             split in two. Keep one side, and join the other side's machines to it with new tokens \
+             and new directories"
         );
         tokio::task::block_in_place(|| {
             losses::record(ledger.disk().path(), &loss);

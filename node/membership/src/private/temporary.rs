@@ -37,9 +37,18 @@ pub enum LeaveError {
 ///
 /// # Errors
 /// Fails if the removal is not confirmed. The leader then removes the member for its absence.
-pub async fn leave_if_temporary(ledger: &LedgerHandle, control: &Control) -> Result<(), LeaveError> {
-    let Some(me) = ledger.reader().roster().node_of(&control.local_peer_id()) else { return Ok(()) };
-    if !ledger.reader().read(|state| query::member(state, me))?.is_some_and(|member| member.is_temporary) {
+pub async fn leave_if_temporary(
+    ledger: &LedgerHandle,
+    control: &Control,
+) -> Result<(), LeaveError> {
+    let Some(me) = ledger.reader().roster().node_of(&control.local_peer_id()) else {
+        return Ok(());
+    };
+    if !ledger
+        .reader()
+        .read(|state| query::member(state, me))?
+        .is_some_and(|member| member.is_temporary)
+    {
         return Ok(());
     }
     let submit = async {
@@ -53,25 +62,34 @@ pub async fn leave_if_temporary(ledger: &LedgerHandle, control: &Control) -> Res
     }
 }
 
-/// Waits until this node is removed. It may never receive that block, so it also asks the validators.
+/// Waits until this node is removed. It may never receive that block, so it also asks the
+/// validators.
 async fn await_removal(ledger: &LedgerHandle, control: &Control) -> Result<(), StateError> {
     let roster = ledger.reader().roster();
     let validators = ledger.reader().read(query::validator_set)?;
-    let peers: Vec<PeerId> = validators.0.iter().filter_map(|seat| roster.peer_of(seat.node)).collect();
+    let peers: Vec<PeerId> = validators
+        .0
+        .iter()
+        .filter_map(|seat| roster.peer_of(seat.node))
+        .collect();
     let confirm = |peer| async move {
         let answer = Request::Check.send(control, peer, CONFIRM_TIMEOUT).await;
         matches!(answer, Ok(Response::Removed { .. }))
     };
     while !was_removed(ledger, &control.local_peer_id())? {
         tokio::time::sleep(CONFIRM_INTERVAL).await;
-        if join_all(peers.iter().copied().map(confirm)).await.contains(&true) {
+        if join_all(peers.iter().copied().map(confirm))
+            .await
+            .contains(&true)
+        {
             break;
         }
     }
     Ok(())
 }
 
-/// Removes absent temporary members while this node is the leader. Runs until the future is dropped.
+/// Removes absent temporary members while this node is the leader. Runs until the future is
+/// dropped.
 pub(super) async fn evict_absent(ledger: &LedgerHandle, control: &Control) {
     let mut timer = EvictionTimer::default();
     loop {
@@ -86,14 +104,20 @@ pub(super) async fn evict_absent(ledger: &LedgerHandle, control: &Control) {
                 let overdue = timer.observe(TimeMs(clock::wall_ms()), &members);
                 join_all(overdue.into_iter().map(|node| remove(ledger, node))).await;
             }
-            Err(error) => tracing::error!(rate_limited = true, %error, "cannot read the members from the ledger"),
+            Err(error) => {
+                tracing::error!(rate_limited = true, %error, "cannot read the members from the ledger")
+            }
         }
     }
 }
 
 async fn remove(ledger: &LedgerHandle, node: NodeId) {
     tracing::info!(%node, "removing a temporary member");
-    match ledger.wallet().execute(Operation::RemoveMember(RemoveMember { node }), |_| {}).await {
+    match ledger
+        .wallet()
+        .execute(Operation::RemoveMember(RemoveMember { node }), |_| {})
+        .await
+    {
         Ok(executed) => {
             if let Some(rejection) = executed.outcome.rejection() {
                 tracing::warn!(%node, %rejection, "the ledger rejected the removal of a temporary member");

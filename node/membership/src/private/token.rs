@@ -1,4 +1,5 @@
-//! The invitation token: everything that a new machine needs to join a private mesh, in one line of text.
+//! The invitation token: everything that a new machine needs to join a private mesh, in one line of
+//! text.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,22 +22,27 @@ const TEXT_BYTES_MAX: usize = 8 << 10;
 
 /// An invitation's secret, the identity of its mesh, and the members to apply to.
 ///
-/// The text form is `mesh30k_` followed by the Borsh encoding and a checksum, in unpadded base64url.
+/// The text form is `mesh30k_` followed by the Borsh encoding and a checksum, in unpadded
+/// base64url.
 #[derive(Clone, PartialEq, Eq)]
 pub struct InvitationToken {
     /// The mesh's name and genesis hash.
     pub context: ChainContext,
     /// Random bytes from which the invitation's key is derived.
     pub secret: [u8; 16],
-    /// The expiry time, so that an applicant knows when to stop retrying. Only the ledger's copy is binding.
+    /// The expiry time, so that an applicant knows when to stop retrying. Only the ledger's copy is
+    /// binding.
     pub expires: TimeMs,
-    /// Whether the invitation is for temporary members, which keep no files. Only the ledger's copy is binding.
+    /// Whether the invitation is for temporary members, which keep no files. Only the ledger's copy
+    /// is binding.
     pub is_temporary: bool,
     /// The inviter's last final block, which the new node's chain must contain.
     pub checkpoint: Checkpoint,
-    /// The id of the inviter's branch. The new node follows its recoveries without asking for consent.
+    /// The id of the inviter's branch. The new node follows its recoveries without asking for
+    /// consent.
     pub branch: Hash,
-    /// A hash of who is, or can become, a member. A snapshot with another one needs an operator's confirmation.
+    /// A hash of who is, or can become, a member. A snapshot with another one needs an operator's
+    /// confirmation.
     pub admission_digest: Hash,
     /// At most [`Self::CONTACTS_MAX`] members.
     pub contacts: Vec<Contact>,
@@ -57,15 +63,22 @@ pub struct Contact {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The prefix is missing, or the checksum does not match.
-    #[error("the invitation token is incomplete or damaged; copy the whole line that `mesh30k invite` printed")]
+    #[error(
+        "the invitation token is incomplete or damaged; copy the whole line that `mesh30k invite` \
+         printed"
+    )]
     Damaged,
     /// The checksum matches, but the contents are invalid.
-    #[error("the invitation token has a format that this version does not know; update mesh30k on this machine")]
+    #[error(
+        "the invitation token has a format that this version does not know; update mesh30k on this \
+         machine"
+    )]
     Format,
 }
 
 impl InvitationToken {
-    /// Maximum number of members in a token. With several, a machine can join while the inviter is asleep.
+    /// Maximum number of members in a token. With several, a machine can join while the inviter is
+    /// asleep.
     pub const CONTACTS_MAX: usize = 3;
     /// Maximum number of addresses per member.
     pub const ADDRESSES_MAX: usize = 4;
@@ -87,7 +100,11 @@ impl InvitationToken {
 
     /// Returns the addresses of all contacts, each ending in `/p2p/PEER`.
     pub fn addresses(&self) -> impl Iterator<Item = String> {
-        self.contacts.iter().flat_map(|it| it.addresses.iter().map(|address| format!("{address}/p2p/{}", it.peer)))
+        self.contacts.iter().flat_map(|it| {
+            it.addresses
+                .iter()
+                .map(|address| format!("{address}/p2p/{}", it.peer))
+        })
     }
 }
 
@@ -148,10 +165,15 @@ impl FromStr for InvitationToken {
             return Err(TokenError::Damaged);
         }
         let body = text.strip_prefix(PREFIX).ok_or(TokenError::Damaged)?;
-        let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Damaged)?;
-        let (bytes, _) =
-            bytes.split_last_chunk().filter(|(it, sum)| checksum(it) == **sum).ok_or(TokenError::Damaged)?;
-        let TokenFormat::First(token) = decode::<TokenFormat>(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
+        let bytes = URL_SAFE_NO_PAD
+            .decode(body)
+            .map_err(|_| TokenError::Damaged)?;
+        let (bytes, _) = bytes
+            .split_last_chunk()
+            .filter(|(it, sum)| checksum(it) == **sum)
+            .ok_or(TokenError::Damaged)?;
+        let TokenFormat::First(token) =
+            decode::<TokenFormat>(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
         let EncodedToken {
             secret,
             chain,
@@ -163,8 +185,16 @@ impl FromStr for InvitationToken {
             admission_digest,
             contacts,
         } = token;
-        let contact = |EncodedContact { name, is_operator, peer, addresses }: EncodedContact| {
-            let addresses = addresses.into_iter().take(Self::ADDRESSES_MAX).map(|bytes| bytes.try_into().ok());
+        let contact = |EncodedContact {
+                           name,
+                           is_operator,
+                           peer,
+                           addresses,
+                       }: EncodedContact| {
+            let addresses = addresses
+                .into_iter()
+                .take(Self::ADDRESSES_MAX)
+                .map(|bytes| bytes.try_into().ok());
             Some(Contact {
                 name,
                 is_operator,
@@ -172,7 +202,11 @@ impl FromStr for InvitationToken {
                 addresses: addresses.collect::<Option<_>>()?,
             })
         };
-        let contacts: Option<_> = contacts.into_iter().take(Self::CONTACTS_MAX).map(contact).collect();
+        let contacts: Option<_> = contacts
+            .into_iter()
+            .take(Self::CONTACTS_MAX)
+            .map(contact)
+            .collect();
         Ok(Self {
             context: ChainContext { chain, genesis },
             secret,
@@ -195,16 +229,26 @@ mod tests {
 
     fn token(seed: u8) -> InvitationToken {
         let peer = keypair_from_seed([seed; 32]).unwrap().public().to_peer_id();
-        let addresses = ["/ip4/192.168.1.7/tcp/7430", "/dns4/example.org/tcp/1"].map(|it| it.parse().unwrap()).to_vec();
+        let addresses = ["/ip4/192.168.1.7/tcp/7430", "/dns4/example.org/tcp/1"]
+            .map(|it| it.parse().unwrap())
+            .to_vec();
         InvitationToken {
-            context: ChainContext { chain: "lab".parse().unwrap(), genesis: Hash([seed; 32]) },
+            context: ChainContext {
+                chain: "lab".parse().unwrap(),
+                genesis: Hash([seed; 32]),
+            },
             secret: [seed; 16],
             expires: TimeMs(1_800_000_000_000),
             is_temporary: seed > 127,
             checkpoint: format!("7:{0}:1:{0}", Hash([seed; 32])).parse().unwrap(),
             branch: Hash::of(&[seed]),
             admission_digest: Hash::of(&[seed, 1]),
-            contacts: vec![Contact { name: "ana".parse().unwrap(), is_operator: seed > 63, peer, addresses }],
+            contacts: vec![Contact {
+                name: "ana".parse().unwrap(),
+                is_operator: seed > 63,
+                peer,
+                addresses,
+            }],
         }
     }
 
@@ -212,7 +256,11 @@ mod tests {
     fn every_truncation_is_reported_as_damage() {
         let text = token(1).to_string();
         for length in 0..text.len() {
-            assert_eq!(text[..length].parse::<InvitationToken>(), Err(TokenError::Damaged), "{length}");
+            assert_eq!(
+                text[..length].parse::<InvitationToken>(),
+                Err(TokenError::Damaged),
+                "{length}"
+            );
         }
     }
 

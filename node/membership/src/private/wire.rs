@@ -16,8 +16,12 @@ pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum Request {
     /// Asks whether the sender is a member.
     Check,
-    /// Applies for membership. Repeating an accepted application is harmless. `clock` is the sender's system clock.
-    Apply { admit: Box<AdmitMember>, clock: TimeMs },
+    /// Applies for membership. Repeating an accepted application is harmless. `clock` is the
+    /// sender's system clock.
+    Apply {
+        admit: Box<AdmitMember>,
+        clock: TimeMs,
+    },
     /// Asks a validator to approve the next validators.
     Approve { validators: Vec<NodeId> },
 }
@@ -25,10 +29,15 @@ pub(super) enum Request {
 #[derive(Debug, BorshSerialize, BorshDeserialize)]
 pub(super) enum Response {
     /// The sender of a check is a member, so it may learn the state of the answering node.
-    Member { height: Height, can_vote: bool, branch: Hash },
+    Member {
+        height: Height,
+        can_vote: bool,
+        branch: Hash,
+    },
     /// The sender of a check is not a member on the answering node's branch.
     Unknown { branch: Hash },
-    /// The sender was removed from the mesh. Its keys can never join again. `round` counts the answering node's recoveries.
+    /// The sender was removed from the mesh. Its keys can never join again. `round` counts the
+    /// answering node's recoveries.
     Removed { round: Round },
     /// The applicant is a member.
     Admitted(Box<Genesis>),

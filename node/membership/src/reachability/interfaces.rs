@@ -9,8 +9,11 @@ use mesh30k_p2p::{Multiaddr, ip_of, port_of, tcp_address};
 
 /// Name prefixes of VPN interfaces.
 const VPN_INTERFACES: [&str; 5] = ["tailscale", "wg", "tun", "utun", "zt"];
-/// Name prefixes of the interfaces that lead to containers and virtual machines, which other machines cannot reach.
-const BRIDGE_INTERFACES: [&str; 8] = ["docker", "br-", "veth", "virbr", "lxcbr", "lxdbr", "cni", "podman"];
+/// Name prefixes of the interfaces that lead to containers and virtual machines, which other
+/// machines cannot reach.
+const BRIDGE_INTERFACES: [&str; 8] = [
+    "docker", "br-", "veth", "virbr", "lxcbr", "lxdbr", "cni", "podman",
+];
 
 /// An address at which this node listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,69 +26,123 @@ pub struct LocalAddress {
 
 /// Expands listen multiaddresses to the addresses of this machine's interfaces, widest scope first.
 ///
-/// Link-local addresses are left out. So are the bridges of containers, unless the machine has no other network. An
-/// interface often has many temporary IPv6 addresses, so only the lowest of each /64 is listed.
+/// Link-local addresses are left out. So are the bridges of containers, unless the machine has no
+/// other network. An interface often has many temporary IPv6 addresses, so only the lowest of each
+/// /64 is listed.
 pub fn local_addresses(listen: &[String]) -> Vec<LocalAddress> {
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-    let usable = interfaces.iter().filter(|one| one.is_oper_up() || one.is_loopback() || is_vpn(&one.name));
-    let all: Vec<(&str, IpAddr)> = interfaces.iter().map(|one| (one.name.as_str(), one.ip())).collect();
+    let usable = interfaces
+        .iter()
+        .filter(|one| one.is_oper_up() || one.is_loopback() || is_vpn(&one.name));
+    let all: Vec<(&str, IpAddr)> = interfaces
+        .iter()
+        .map(|one| (one.name.as_str(), one.ip()))
+        .collect();
     let usable: Vec<(&str, IpAddr)> = usable.map(|one| (one.name.as_str(), one.ip())).collect();
     // Some virtual interfaces never report that they are up.
-    expand(listen, if usable.iter().all(|(_, ip)| ip.is_loopback()) { &all } else { &usable })
+    expand(
+        listen,
+        if usable.iter().all(|(_, ip)| ip.is_loopback()) {
+            &all
+        } else {
+            &usable
+        },
+    )
 }
 
 fn expand(listen: &[String], interfaces: &[(&str, IpAddr)]) -> Vec<LocalAddress> {
     let mut found = Vec::new();
-    for address in listen.iter().filter_map(|text| text.parse::<Multiaddr>().ok()) {
-        let Some((bound, port)) = ip_of(&address).zip(port_of(&address)) else { continue };
+    for address in listen
+        .iter()
+        .filter_map(|text| text.parse::<Multiaddr>().ok())
+    {
+        let Some((bound, port)) = ip_of(&address).zip(port_of(&address)) else {
+            continue;
+        };
         if bound.is_unspecified() {
-            let same_family = interfaces.iter().filter(|(_, ip)| ip.is_ipv4() == bound.is_ipv4());
+            let same_family = interfaces
+                .iter()
+                .filter(|(_, ip)| ip.is_ipv4() == bound.is_ipv4());
             found.extend(same_family.map(|&(name, ip)| (name, ip, port)));
         } else {
-            let name = interfaces.iter().find(|(_, ip)| *ip == bound).map_or("", |(name, _)| *name);
+            let name = interfaces
+                .iter()
+                .find(|(_, ip)| *ip == bound)
+                .map_or("", |(name, _)| *name);
             found.push((name, bound, port));
         }
     }
     found.retain(|(_, ip, _)| !is_link_local(*ip));
-    if found.iter().any(|(name, ip, _)| !ip.is_loopback() && !is_bridge(name)) {
+    if found
+        .iter()
+        .any(|(name, ip, _)| !ip.is_loopback() && !is_bridge(name))
+    {
         found.retain(|(name, ..)| !is_bridge(name));
     }
     found.sort_by_key(|(_, ip, _)| *ip);
     let mut listed = BTreeSet::new();
     found.retain(|(_, ip, port)| listed.insert((without_interface_id(*ip), *port)));
     let local = |(name, ip, port)| {
-        let scope = if is_vpn(name) { AddressScope::Vpn } else { scope_of(ip) };
-        LocalAddress { multiaddr: tcp_address(ip, port).to_string(), ip, scope }
+        let scope = if is_vpn(name) {
+            AddressScope::Vpn
+        } else {
+            scope_of(ip)
+        };
+        LocalAddress {
+            multiaddr: tcp_address(ip, port).to_string(),
+            ip,
+            scope,
+        }
     };
     let mut addresses: Vec<LocalAddress> = found.into_iter().map(local).collect();
-    addresses.sort_by_key(|address| (Reverse(address.scope), address.ip, address.multiaddr.clone()));
+    addresses.sort_by_key(|address| {
+        (
+            Reverse(address.scope),
+            address.ip,
+            address.multiaddr.clone(),
+        )
+    });
     addresses
 }
 
-/// Lists `others` and the `local` addresses without duplicates, widest scope first. A DNS name counts as an internet
-/// address.
+/// Lists `others` and the `local` addresses without duplicates, widest scope first. A DNS name
+/// counts as an internet address.
 pub fn address_rows(others: &[String], local: &[LocalAddress]) -> Vec<AddressRow> {
     let mut rows: Vec<AddressRow> = Vec::new();
     for address in others.iter().chain(local.iter().map(|one| &one.multiaddr)) {
         if rows.iter().all(|row| row.address != *address) {
-            let known = local.iter().find(|one| one.multiaddr == *address).map(|one| one.scope);
-            rows.push(AddressRow { address: address.clone(), scope: known.unwrap_or_else(|| scope_of_text(address)) });
+            let known = local
+                .iter()
+                .find(|one| one.multiaddr == *address)
+                .map(|one| one.scope);
+            rows.push(AddressRow {
+                address: address.clone(),
+                scope: known.unwrap_or_else(|| scope_of_text(address)),
+            });
         }
     }
     rows.sort_by_key(|row| Reverse(row.scope));
     rows
 }
 
-/// Selects up to `max` of the `rows` from [`address_rows`]: the widest ones, but always one on the LAN. A loopback
-/// address is used only if there is no other. Routers often block IPv6, so all IPv6 addresses but the first come last.
+/// Selects up to `max` of the `rows` from [`address_rows`]: the widest ones, but always one on the
+/// LAN. A loopback address is used only if there is no other. Routers often block IPv6, so all IPv6
+/// addresses but the first come last.
 pub fn best_addresses(mut rows: Vec<AddressRow>, max: usize) -> Vec<String> {
     if rows.iter().any(|row| row.scope != AddressScope::Machine) {
         rows.retain(|row| row.scope != AddressScope::Machine);
     }
     let is_ipv6 = |row: &AddressRow| row.address.starts_with("/ip6/");
-    let first_ipv6 = rows.iter().find(|row| is_ipv6(row)).map(|row| row.address.clone());
+    let first_ipv6 = rows
+        .iter()
+        .find(|row| is_ipv6(row))
+        .map(|row| row.address.clone());
     rows.sort_by_key(|row| is_ipv6(row) && first_ipv6.as_ref() != Some(&row.address));
-    if let Some(lan) = rows.iter().position(|row| row.scope == AddressScope::Lan).filter(|at| *at >= max) {
+    if let Some(lan) = rows
+        .iter()
+        .position(|row| row.scope == AddressScope::Lan)
+        .filter(|at| *at >= max)
+    {
         rows.swap(lan, max.saturating_sub(1));
     }
     rows.into_iter().take(max).map(|row| row.address).collect()
@@ -100,7 +157,9 @@ pub(crate) fn without_interface_id(ip: IpAddr) -> IpAddr {
 }
 
 pub(crate) fn scope_of_text(address: &str) -> AddressScope {
-    address.parse().map_or(AddressScope::Internet, |address| scope_of_address(&address))
+    address
+        .parse()
+        .map_or(AddressScope::Internet, |address| scope_of_address(&address))
 }
 
 pub(crate) fn scope_of_address(address: &Multiaddr) -> AddressScope {
@@ -127,11 +186,15 @@ fn is_link_local(ip: IpAddr) -> bool {
 }
 
 fn is_vpn(interface: &str) -> bool {
-    VPN_INTERFACES.iter().any(|prefix| interface.starts_with(prefix))
+    VPN_INTERFACES
+        .iter()
+        .any(|prefix| interface.starts_with(prefix))
 }
 
 fn is_bridge(interface: &str) -> bool {
-    BRIDGE_INTERFACES.iter().any(|prefix| interface.starts_with(prefix))
+    BRIDGE_INTERFACES
+        .iter()
+        .any(|prefix| interface.starts_with(prefix))
 }
 
 #[cfg(test)]
@@ -140,8 +203,14 @@ mod tests {
     use super::*;
 
     fn found(listen: &str, interfaces: &[(&str, &str)]) -> Vec<(String, AddressScope)> {
-        let interfaces: Vec<_> = interfaces.iter().map(|(name, ip)| (*name, ip.parse().unwrap())).collect();
-        expand(&[listen.to_owned()], &interfaces).into_iter().map(|one| (one.ip.to_string(), one.scope)).collect()
+        let interfaces: Vec<_> = interfaces
+            .iter()
+            .map(|(name, ip)| (*name, ip.parse().unwrap()))
+            .collect();
+        expand(&[listen.to_owned()], &interfaces)
+            .into_iter()
+            .map(|one| (one.ip.to_string(), one.scope))
+            .collect()
     }
 
     #[test]
@@ -158,18 +227,43 @@ mod tests {
             ("eth0", "169.254.3.3"),
             ("wg0", "10.9.0.2"),
         ];
-        assert_eq!(found(any, &laptop), [at("10.9.0.2", Vpn), at("192.168.1.5", Lan), at("127.0.0.1", Machine)]);
-        assert_eq!(found("/ip6/::/tcp/7430", &laptop), [at("2001:db8::5", Internet)]);
-        assert_eq!(found("/ip4/127.0.0.3/tcp/1", &laptop), [at("127.0.0.3", Machine)]);
+        assert_eq!(
+            found(any, &laptop),
+            [
+                at("10.9.0.2", Vpn),
+                at("192.168.1.5", Lan),
+                at("127.0.0.1", Machine)
+            ]
+        );
+        assert_eq!(
+            found("/ip6/::/tcp/7430", &laptop),
+            [at("2001:db8::5", Internet)]
+        );
+        assert_eq!(
+            found("/ip4/127.0.0.3/tcp/1", &laptop),
+            [at("127.0.0.3", Machine)]
+        );
         let namespace = [("lo", "127.0.0.1"), ("veth1", "198.51.100.7")];
-        assert_eq!(found(any, &namespace), [at("198.51.100.7", Internet), at("127.0.0.1", Machine)]);
+        assert_eq!(
+            found(any, &namespace),
+            [at("198.51.100.7", Internet), at("127.0.0.1", Machine)]
+        );
         assert_eq!(scope_of_text("/ip4/100.101.1.1/tcp/1"), Vpn);
     }
 
     #[test]
     fn ipv6_addresses_do_not_displace_the_vpn_address() {
-        let ips = ["2001:db8:1::5", "2001:db8:1::abcd", "2001:db8:2::5", "100.101.1.1", "192.168.1.5"];
+        let ips = [
+            "2001:db8:1::5",
+            "2001:db8:1::abcd",
+            "2001:db8:2::5",
+            "100.101.1.1",
+            "192.168.1.5",
+        ];
         let all = ips.map(|ip| tcp_address(ip.parse().unwrap(), 7430).to_string());
-        assert_eq!(best_addresses(address_rows(&all, &[]), 4), [0, 3, 4, 1].map(|index| all[index].clone()));
+        assert_eq!(
+            best_addresses(address_rows(&all, &[]), 4),
+            [0, 3, 4, 1].map(|index| all[index].clone())
+        );
     }
 }

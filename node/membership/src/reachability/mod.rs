@@ -1,18 +1,22 @@
 //! Reachability detection by dial-back, similar to libp2p's `autonat`.
 //!
-//! A node cannot detect locally whether other nodes can dial it, so it asks validators to try. The check repeats,
-//! because routers and addresses change.
+//! A node cannot detect locally whether other nodes can dial it, so it asks validators to try. The
+//! check repeats, because routers and addresses change.
 //!
-//! 1. The node asks two validators to dial it back, at its configured addresses or at its listening ports.
+//! 1. The node asks two validators to dial it back, at its configured addresses or at its listening
+//!    ports.
 //! 2. Their answers produce a [`Reachability`]: the reachable addresses and the NAT type.
-//! 3. If the node is unreachable and port mapping is enabled, it requests a mapping with NAT-PMP and checks again. A
-//!    node that is still unreachable listens through relays.
-//! 4. [`ReachabilityWatch`] publishes the latest result, and [`crate::join`] records the addresses on the ledger.
+//! 3. If the node is unreachable and port mapping is enabled, it requests a mapping with NAT-PMP
+//!    and checks again. A node that is still unreachable listens through relays.
+//! 4. [`ReachabilityWatch`] publishes the latest result, and [`crate::join`] records the addresses
+//!    on the ledger.
 //!
-//! An address is published only after a successful dial-back. If no validator answers, the previous result stays.
+//! An address is published only after a successful dial-back. If no validator answers, the previous
+//! result stays.
 //!
-//! An ordinary node asks its hubs instead of validators, and less often. The validator that sponsors an address change
-//! still dials the new address itself, so a lying hub cannot put a false address on the ledger.
+//! An ordinary node asks its hubs instead of validators, and less often. The validator that
+//! sponsors an address change still dials the new address itself, so a lying hub cannot put a false
+//! address on the ledger.
 //!
 //! A private mesh has other witnesses and publishes more addresses; see `private.rs`.
 //!
@@ -50,22 +54,26 @@ use self::wire::DialBackResponse;
 
 /// Number of validators asked per check. Two are needed to determine the NAT type.
 const WITNESSES: usize = 2;
-/// Retry interval until a witness is connected. It is short because registration waits for the first result.
+/// Retry interval until a witness is connected. It is short because registration waits for the
+/// first result.
 const ASK_SOON: Duration = Duration::from_millis(250);
-/// Recheck interval after the result has changed. Packet loss can cause a wrong result, and a quick recheck corrects it
-/// before it reaches the ledger.
+/// Recheck interval after the result has changed. Packet loss can cause a wrong result, and a quick
+/// recheck corrects it before it reaches the ledger.
 const ASK_AGAIN: Duration = Duration::from_secs(4);
 /// Interval while the result is stable.
 const ASK_EVERY: Duration = Duration::from_secs(60);
-/// Interval for an ordinary node whose result is stable. A new address breaks its connections, which causes a check.
+/// Interval for an ordinary node whose result is stable. A new address breaks its connections,
+/// which causes a check.
 const ASK_SELDOM: Duration = Duration::from_secs(600);
 
 /// Watches the latest dial-back result. It is `None` until a validator has answered.
 pub type ReachabilityWatch = watch::Receiver<Option<Reachability>>;
 
-/// Returns the pauses after witnesses have refused a node's first check. `seed` must differ between nodes.
+/// Returns the pauses after witnesses have refused a node's first check. `seed` must differ between
+/// nodes.
 ///
-/// Without backoff, a node that a busy witness refuses would use up its rate limit there within seconds.
+/// Without backoff, a node that a busy witness refuses would use up its rate limit there within
+/// seconds.
 pub fn refusal_backoff(seed: u64) -> JitteredBackoff {
     Backoff::new(ASK_SOON, ASK_AGAIN.saturating_mul(2)).with_jitter(seed)
 }
@@ -80,7 +88,13 @@ pub fn start(
     let (found, findings) = watch::channel(None);
     let announced = settings.announce.clone();
     let may_map_ports = settings.port_mapping;
-    let asker = DialBackClient { ledger: ledger.clone(), control: control.clone(), announced, may_map_ports, found };
+    let asker = DialBackClient {
+        ledger: ledger.clone(),
+        control: control.clone(),
+        announced,
+        may_map_ports,
+        found,
+    };
     let kept = (asker, control.accept(lanes::DIAL_BACK)?, stop.clone());
     spawn_restarted("reachability", kept, |(asker, inbox, stop)| {
         Box::pin(async {
@@ -119,8 +133,14 @@ impl DialBackClient {
         if self.control.is_membership_closed() {
             return self.run_private().await;
         }
-        // Spread nodes across the validators. A node keeps using the same validators while they answer.
-        let mut first = self.control.local_peer_id().to_bytes().pop().map_or(0, usize::from);
+        // Spread nodes across the validators. A node keeps using the same validators while they
+        // answer.
+        let mut first = self
+            .control
+            .local_peer_id()
+            .to_bytes()
+            .pop()
+            .map_or(0, usize::from);
         let mut mapping = None;
         let hubs = self.ledger.reader().shared_roster().hubs();
         let mut refusals = refusal_backoff(getrandom::u64().unwrap_or(0));
@@ -129,16 +149,26 @@ impl DialBackClient {
             let Some(finding) = self.find(first, &mut mapping).await else {
                 first = first.wrapping_add(1);
                 let is_known = self.found.borrow().is_some();
-                let pause = if has_witness { refusals.next_delay() } else { ASK_SOON };
+                let pause = if has_witness {
+                    refusals.next_delay()
+                } else {
+                    ASK_SOON
+                };
                 shared_tick::sleep(if is_known { ASK_AGAIN } else { pause }).await;
                 continue;
             };
             // If the command queue is full, the next check retries.
             let _ = self.control.listen_at_relays(finding.addresses.is_empty());
-            // A port mapping needs renewal, and a result that contradicts the ledger needs confirmation.
-            let is_settled = hubs.is_ordinary() && mapping.is_none() && self.agrees_with_ledger(&finding);
+            // A port mapping needs renewal, and a result that contradicts the ledger needs
+            // confirmation.
+            let is_settled =
+                hubs.is_ordinary() && mapping.is_none() && self.agrees_with_ledger(&finding);
             let pause = if is_settled { ASK_SELDOM } else { ASK_EVERY };
-            let pause = if self.publish(finding) { ASK_AGAIN } else { pause };
+            let pause = if self.publish(finding) {
+                ASK_AGAIN
+            } else {
+                pause
+            };
             tokio::select! {
                 () = shared_tick::sleep(pause) => {}
                 () = hubs_replaced(hubs) => shared_tick::sleep(ASK_AGAIN).await,
@@ -167,21 +197,44 @@ impl DialBackClient {
     /// The mapping is kept for as long as validators can dial through it.
     async fn find(&self, first: usize, kept: &mut Option<PortMapping>) -> Option<Reachability> {
         if !self.announced.is_empty() {
-            return self.measure(first, DialBackRequest::Announced(self.announced.clone())).await;
+            return self
+                .measure(first, DialBackRequest::Announced(self.announced.clone()))
+                .await;
         }
         if let Some(mapping) = *kept {
-            // If the renewal fails, keep using the mapping. Its lifetime is long enough to survive one lost renewal.
-            return self.measure_mapped(first, mapping.ask().await.unwrap_or(mapping), kept).await;
+            // If the renewal fails, keep using the mapping. Its lifetime is long enough to survive
+            // one lost renewal.
+            return self
+                .measure_mapped(first, mapping.ask().await.unwrap_or(mapping), kept)
+                .await;
         }
-        let ports: BTreeSet<u16> = self.control.listen_addresses().iter().filter_map(port_of).collect();
-        let finding = self.measure(first, DialBackRequest::Ports(ports.iter().copied().collect())).await?;
+        let ports: BTreeSet<u16> = self
+            .control
+            .listen_addresses()
+            .iter()
+            .filter_map(port_of)
+            .collect();
+        let finding = self
+            .measure(
+                first,
+                DialBackRequest::Ports(ports.iter().copied().collect()),
+            )
+            .await?;
         let is_shut_in = finding.addresses.is_empty() && finding.nat != Some(NatKind::None);
         if let Some(&port) = ports.first()
             && self.may_map_ports
             && is_shut_in
-            && let Some(mapping) = (PortMapping { internal: port, external: port }).ask().await
+            && let Some(mapping) = (PortMapping {
+                internal: port,
+                external: port,
+            })
+            .ask()
+            .await
         {
-            return self.measure_mapped(first, mapping, kept).await.or(Some(finding));
+            return self
+                .measure_mapped(first, mapping, kept)
+                .await
+                .or(Some(finding));
         }
         Some(finding)
     }
@@ -193,35 +246,58 @@ impl DialBackClient {
         kept: &mut Option<PortMapping>,
     ) -> Option<Reachability> {
         *kept = Some(mapping);
-        let finding = self.measure(first, DialBackRequest::Ports(vec![mapping.external])).await?;
+        let finding = self
+            .measure(first, DialBackRequest::Ports(vec![mapping.external]))
+            .await?;
         kept.take_if(|_| finding.addresses.is_empty());
         Some(finding)
     }
 
     async fn measure(&self, first: usize, question: DialBackRequest) -> Option<Reachability> {
         let listening = self.control.listen_addresses();
-        let answers = join_all(self.witnesses(first)?.into_iter().map(|peer| self.ask(peer, &question))).await;
+        let answers = join_all(
+            self.witnesses(first)?
+                .into_iter()
+                .map(|peer| self.ask(peer, &question)),
+        )
+        .await;
         let answers: Vec<DialBackResponse> = answers.into_iter().flatten().collect();
-        Reachability::of(&question, &answers, &listening.iter().filter_map(ip_of).collect::<Vec<_>>())
+        Reachability::of(
+            &question,
+            &answers,
+            &listening.iter().filter_map(ip_of).collect::<Vec<_>>(),
+        )
     }
 
     /// Picks connected validators, or an ordinary node's hubs, starting at index `first`.
     ///
-    /// Only validators in the widest available address scope are used: internet, VPN, LAN, loopback. A validator on
-    /// the same LAN could confirm an address that other nodes cannot reach.
+    /// Only validators in the widest available address scope are used: internet, VPN, LAN,
+    /// loopback. A validator on the same LAN could confirm an address that other nodes cannot
+    /// reach.
     fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
         let roster = self.ledger.reader().roster();
         let shared = self.ledger.reader().shared_roster();
         let peers: Vec<PeerId> = if shared.hubs().is_ordinary() {
             shared.hubs().peers()
         } else {
-            shared.validators().iter().filter_map(|node| roster.peer_of(*node)).collect()
+            shared
+                .validators()
+                .iter()
+                .filter_map(|node| roster.peer_of(*node))
+                .collect()
         };
-        let peers: Vec<PeerInfo> =
-            peers.iter().filter_map(|peer| self.control.peer(peer)).filter(|it| !it.is_relayed()).collect();
+        let peers: Vec<PeerInfo> = peers
+            .iter()
+            .filter_map(|peer| self.control.peer(peer))
+            .filter(|it| !it.is_relayed())
+            .collect();
         let scope = |peer: &PeerInfo| scope_of_address(&peer.address);
         let farthest = peers.iter().map(scope).max()?;
-        let mut connected: Vec<PeerId> = peers.iter().filter(|it| scope(it) == farthest).map(|it| it.peer).collect();
+        let mut connected: Vec<PeerId> = peers
+            .iter()
+            .filter(|it| scope(it) == farthest)
+            .map(|it| it.peer)
+            .collect();
         let turn = first.checked_rem(connected.len())?;
         connected.rotate_left(turn);
         connected.truncate(WITNESSES);
@@ -230,11 +306,20 @@ impl DialBackClient {
 
     async fn ask(&self, peer: PeerId, question: &DialBackRequest) -> Option<DialBackResponse> {
         let body = postcard::to_stdvec(question).ok()?.into();
-        let answer = self.control.request(peer, lanes::DIAL_BACK, body, DIAL_BACK_TIMEOUT.saturating_mul(2)).await;
+        let answer = self
+            .control
+            .request(
+                peer,
+                lanes::DIAL_BACK,
+                body,
+                DIAL_BACK_TIMEOUT.saturating_mul(2),
+            )
+            .await;
         let answer: DialBackResponse = postcard::from_bytes(&answer.ok()?).ok()?;
-        // If the validator dialled this node by DNS name, it has no observed IP address and cannot test the ports.
-        // Discard its answer.
-        (answer.observed.is_some() || matches!(question, DialBackRequest::Announced(_))).then_some(answer)
+        // If the validator dialled this node by DNS name, it has no observed IP address and cannot
+        // test the ports. Discard its answer.
+        (answer.observed.is_some() || matches!(question, DialBackRequest::Announced(_)))
+            .then_some(answer)
     }
 }
 
@@ -248,8 +333,13 @@ mod tests {
     fn refused_node_stays_within_dial_back_rate_limit() {
         for seed in 0..1_000 {
             let mut backoff = refusal_backoff(seed);
-            let elapsed: Duration = (0..DIAL_BACK.quota.per_minute).map(|_| backoff.next_delay()).sum();
-            assert!(elapsed >= Duration::from_secs(60), "{elapsed:?} with seed {seed}");
+            let elapsed: Duration = (0..DIAL_BACK.quota.per_minute)
+                .map(|_| backoff.next_delay())
+                .sum();
+            assert!(
+                elapsed >= Duration::from_secs(60),
+                "{elapsed:?} with seed {seed}"
+            );
         }
     }
 }

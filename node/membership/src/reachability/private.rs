@@ -1,8 +1,9 @@
 //! Reachability in a private mesh.
 //!
-//! The witnesses are any directly connected members. A node is reachable if at least one of them can dial it, even if
-//! only from the same LAN, and it then publishes its interface addresses too. Members that cannot dial those addresses
-//! use a relay. A validator without any witness, such as a new founder, publishes its addresses unconfirmed.
+//! The witnesses are any directly connected members. A node is reachable if at least one of them
+//! can dial it, even if only from the same LAN, and it then publishes its interface addresses too.
+//! Members that cannot dial those addresses use a relay. A validator without any witness, such as a
+//! new founder, publishes its addresses unconfirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,21 +16,25 @@ use mesh30k_runtime::shared_tick;
 use tokio::time::Instant;
 
 use super::interfaces::{
-    LocalAddress, address_rows, best_addresses, local_addresses, scope_of, scope_of_address, scope_of_text,
+    LocalAddress, address_rows, best_addresses, local_addresses, scope_of, scope_of_address,
+    scope_of_text,
 };
 use super::port_mapping::{PortMapping, external_ip};
 use super::wire::{DialBackRequest, DialBackResponse};
 use super::{ASK_AGAIN, ASK_EVERY, ASK_SOON, DialBackClient, Reachability, WITNESSES};
 
-/// The network from which a witness dials. An IPv6 witness says nothing about a NAT or its port mapping, even if its
-/// address is a public one, as those of neighbours on the LAN often are.
+/// The network from which a witness dials. An IPv6 witness says nothing about a NAT or its port
+/// mapping, even if its address is a public one, as those of neighbours on the LAN often are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Network {
     is_ipv4: bool,
     scope: AddressScope,
 }
 
-const IPV4_INTERNET: Network = Network { is_ipv4: true, scope: AddressScope::Internet };
+const IPV4_INTERNET: Network = Network {
+    is_ipv4: true,
+    scope: AddressScope::Internet,
+};
 
 /// Directly connected members, by their networks.
 type Witnesses = BTreeMap<Network, Vec<PeerId>>;
@@ -42,22 +47,32 @@ struct Forwarded {
 }
 
 impl DialBackClient {
-    /// Checks reachability every minute, and sooner if the addresses or the witnesses' networks change.
+    /// Checks reachability every minute, and sooner if the addresses or the witnesses' networks
+    /// change.
     pub(super) async fn run_private(&self) {
         let mut forwarded = None;
         let mut checked = None;
         let mut due = Instant::now();
         for turn in 0_usize.. {
-            let listening: Vec<String> = self.control.listen_addresses().iter().map(ToString::to_string).collect();
+            let listening: Vec<String> = self
+                .control
+                .listen_addresses()
+                .iter()
+                .map(ToString::to_string)
+                .collect();
             let witnesses = by_network(self.control.peers(), turn);
-            let situation = Some((listening.clone(), witnesses.keys().copied().collect::<Vec<_>>()));
+            let situation = Some((
+                listening.clone(),
+                witnesses.keys().copied().collect::<Vec<_>>(),
+            ));
             if checked != situation || due <= Instant::now() {
                 let local = local_addresses(&listening);
                 if let Some(finding) = self.check(&witnesses, &local, forwarded.as_ref()).await {
                     let is_news = self.publish(finding);
                     checked = situation;
                     due = Instant::now() + if is_news { ASK_AGAIN } else { ASK_EVERY };
-                    // The router may take a while, so it is asked only after the result has been published.
+                    // The router may take a while, so it is asked only after the result has been
+                    // published.
                     let renewed = self.forward(&witnesses, &local, forwarded.as_ref()).await;
                     if renewed != forwarded {
                         forwarded = renewed;
@@ -79,23 +94,42 @@ impl DialBackClient {
         forwarded: Option<&Forwarded>,
     ) -> Option<Reachability> {
         if !self.announced.is_empty() {
-            return Some(Reachability { addresses: publishable(&self.announced, local), nat: None });
+            return Some(Reachability {
+                addresses: publishable(&self.announced, local),
+                nat: None,
+            });
         }
-        let ports: BTreeSet<u16> = self.control.listen_addresses().iter().filter_map(port_of).collect();
+        let ports: BTreeSet<u16> = self
+            .control
+            .listen_addresses()
+            .iter()
+            .filter_map(port_of)
+            .collect();
         if ports.is_empty() {
             return None;
         }
-        let own = &self.control.listen_addresses().iter().filter_map(ip_of).collect::<Vec<_>>();
+        let own = &self
+            .control
+            .listen_addresses()
+            .iter()
+            .filter_map(ip_of)
+            .collect::<Vec<_>>();
         let findings = join_all(witnesses.iter().map(|(&network, peers)| {
-            let mapped = if network == IPV4_INTERNET { forwarded.map(|it| vec![it.mapping.external]) } else { None };
-            let question = DialBackRequest::Ports(mapped.unwrap_or_else(|| ports.iter().copied().collect()));
+            let mapped = if network == IPV4_INTERNET {
+                forwarded.map(|it| vec![it.mapping.external])
+            } else {
+                None
+            };
+            let question =
+                DialBackRequest::Ports(mapped.unwrap_or_else(|| ports.iter().copied().collect()));
             async move {
                 let answers = join_all(peers.iter().map(|peer| self.ask(*peer, &question))).await;
                 let answers: Vec<DialBackResponse> = answers.into_iter().flatten().collect();
                 Some((network, Reachability::of(&question, &answers, own)?))
             }
         }));
-        let findings: BTreeMap<Network, Reachability> = findings.await.into_iter().flatten().collect();
+        let findings: BTreeMap<Network, Reachability> =
+            findings.await.into_iter().flatten().collect();
         if findings.is_empty() && !(witnesses.is_empty() && self.is_only_validator()) {
             return None;
         }
@@ -110,35 +144,62 @@ impl DialBackClient {
         Some(conclude(findings, unconfirmed, local))
     }
 
-    /// Requests or renews a port mapping, if this node is a validator or has members on the internet.
+    /// Requests or renews a port mapping, if this node is a validator or has members on the
+    /// internet.
     async fn forward(
         &self,
         witnesses: &Witnesses,
         local: &[LocalAddress],
         kept: Option<&Forwarded>,
     ) -> Option<Forwarded> {
-        let is_wanted = self.ledger.health().chain_status().is_validator || witnesses.contains_key(&IPV4_INTERNET);
-        let is_public = local.iter().any(|one| one.scope == AddressScope::Internet && one.ip.is_ipv4());
-        let on_lan = local.iter().find(|one| one.scope == AddressScope::Lan && one.ip.is_ipv4())?;
+        let is_wanted = self.ledger.health().chain_status().is_validator
+            || witnesses.contains_key(&IPV4_INTERNET);
+        let is_public = local
+            .iter()
+            .any(|one| one.scope == AddressScope::Internet && one.ip.is_ipv4());
+        let on_lan = local
+            .iter()
+            .find(|one| one.scope == AddressScope::Lan && one.ip.is_ipv4())?;
         if !self.may_map_ports || !self.announced.is_empty() || is_public || !is_wanted {
             return None;
         }
         let port = port_of(&on_lan.multiaddr.parse().ok()?)?;
-        let mapping = kept.map_or(PortMapping { internal: port, external: port }, |it| it.mapping).ask().await?;
-        let ip = external_ip().await.filter(|ip| scope_of(*ip) == AddressScope::Internet);
-        Some(Forwarded { mapping, address: ip.map(|ip| tcp_address(ip, mapping.external).to_string()) })
+        let mapping = kept
+            .map_or(
+                PortMapping {
+                    internal: port,
+                    external: port,
+                },
+                |it| it.mapping,
+            )
+            .ask()
+            .await?;
+        let ip = external_ip()
+            .await
+            .filter(|ip| scope_of(*ip) == AddressScope::Internet);
+        Some(Forwarded {
+            mapping,
+            address: ip.map(|ip| tcp_address(ip, mapping.external).to_string()),
+        })
     }
 
     fn is_only_validator(&self) -> bool {
-        let validators = self.ledger.reader().read(|state| query::validator_set(state));
-        self.ledger.health().chain_status().is_validator && validators.is_ok_and(|validators| validators.len() == 1)
+        let validators = self
+            .ledger
+            .reader()
+            .read(|state| query::validator_set(state));
+        self.ledger.health().chain_status().is_validator
+            && validators.is_ok_and(|validators| validators.len() == 1)
     }
 
     /// Returns this node's addresses on the ledger.
     fn published(&self) -> Vec<String> {
         let roster = self.ledger.reader().roster();
-        let own = roster.node_of(&self.control.local_peer_id()).and_then(|node| roster.nodes.get(&node));
-        own.map(|node| node.record.addresses.clone()).unwrap_or_default()
+        let own = roster
+            .node_of(&self.control.local_peer_id())
+            .and_then(|node| roster.nodes.get(&node));
+        own.map(|node| node.record.addresses.clone())
+            .unwrap_or_default()
     }
 }
 
@@ -147,7 +208,13 @@ fn by_network(peers: Vec<PeerInfo>, turn: usize) -> Witnesses {
     let mut witnesses = Witnesses::new();
     for peer in peers.into_iter().filter(|peer| !peer.is_relayed()) {
         let is_ipv4 = ip_of(&peer.address).is_none_or(|ip| ip.is_ipv4());
-        witnesses.entry(Network { is_ipv4, scope: scope_of_address(&peer.address) }).or_default().push(peer.peer);
+        witnesses
+            .entry(Network {
+                is_ipv4,
+                scope: scope_of_address(&peer.address),
+            })
+            .or_default()
+            .push(peer.peer);
     }
     for peers in witnesses.values_mut() {
         let first = turn.checked_rem(peers.len()).unwrap_or(0);
@@ -157,18 +224,36 @@ fn by_network(peers: Vec<PeerInfo>, turn: usize) -> Witnesses {
     witnesses
 }
 
-/// Combines the findings of all networks. `unconfirmed` is a public address, which is kept unless a witness on the
-/// internet could test it.
+/// Combines the findings of all networks. `unconfirmed` is a public address, which is kept unless a
+/// witness on the internet could test it.
 fn conclude(
     findings: BTreeMap<Network, Reachability>,
     unconfirmed: Option<String>,
     local: &[LocalAddress],
 ) -> Reachability {
     let nat = findings.last_key_value().and_then(|(_, widest)| widest.nat);
-    let is_reached = findings.is_empty() || findings.values().any(|finding| !finding.addresses.is_empty());
-    let unconfirmed = if findings.contains_key(&IPV4_INTERNET) { None } else { unconfirmed };
-    let others: Vec<String> = findings.into_values().flat_map(|finding| finding.addresses).chain(unconfirmed).collect();
-    Reachability { addresses: if is_reached { publishable(&others, local) } else { Vec::new() }, nat }
+    let is_reached = findings.is_empty()
+        || findings
+            .values()
+            .any(|finding| !finding.addresses.is_empty());
+    let unconfirmed = if findings.contains_key(&IPV4_INTERNET) {
+        None
+    } else {
+        unconfirmed
+    };
+    let others: Vec<String> = findings
+        .into_values()
+        .flat_map(|finding| finding.addresses)
+        .chain(unconfirmed)
+        .collect();
+    Reachability {
+        addresses: if is_reached {
+            publishable(&others, local)
+        } else {
+            Vec::new()
+        },
+        nat,
+    }
 }
 
 /// Selects the addresses for the ledger.
@@ -189,13 +274,30 @@ mod tests {
         ips.iter().map(|ip| format!("/ip4/{ip}/tcp/7430")).collect()
     }
 
-    fn published(findings: &[(AddressScope, &[&str])], unconfirmed: &[&str], interfaces: &[&str]) -> Vec<String> {
+    fn published(
+        findings: &[(AddressScope, &[&str])],
+        unconfirmed: &[&str],
+        interfaces: &[&str],
+    ) -> Vec<String> {
         let findings = findings.iter().map(|(scope, ips)| {
-            (Network { is_ipv4: true, scope: *scope }, Reachability { addresses: at(ips), nat: None })
+            (
+                Network {
+                    is_ipv4: true,
+                    scope: *scope,
+                },
+                Reachability {
+                    addresses: at(ips),
+                    nat: None,
+                },
+            )
         });
         let local = |ip: &&str| {
             let ip = ip.parse().unwrap();
-            LocalAddress { multiaddr: tcp_address(ip, 7430).to_string(), ip, scope: scope_of(ip) }
+            LocalAddress {
+                multiaddr: tcp_address(ip, 7430).to_string(),
+                ip,
+                scope: scope_of(ip),
+            }
         };
         let local: Vec<LocalAddress> = interfaces.iter().map(local).collect();
         conclude(findings.collect(), at(unconfirmed).pop(), &local).addresses
@@ -204,20 +306,62 @@ mod tests {
     #[test]
     fn publishes_addresses_unless_no_witness_can_dial() {
         let laptop = [HOME, LOOPBACK];
-        assert_eq!(published(&[], &[PUBLIC], &laptop), at(&[PUBLIC, HOME]), "a founder alone");
-        assert_eq!(published(&[(Internet, &[])], &[PUBLIC], &laptop), at(&[]), "behind NAT");
-        assert_eq!(published(&[(Internet, &[]), (Lan, &[HOME])], &[PUBLIC], &laptop), at(&[HOME]));
-        assert_eq!(published(&[(Internet, &[PUBLIC])], &[], &laptop), at(&[PUBLIC, HOME]), "a forwarded port");
-        assert_eq!(published(&[(Machine, &[LOOPBACK])], &[], &laptop), at(&[HOME]));
-        assert_eq!(published(&[(Machine, &[LOOPBACK])], &[], &[LOOPBACK]), at(&[LOOPBACK]));
-        let server = ["203.0.113.1", "203.0.113.2", "203.0.113.3", "203.0.113.4", HOME];
-        assert_eq!(published(&[], &[], &server), at(&[server[0], server[1], server[2], HOME]));
+        assert_eq!(
+            published(&[], &[PUBLIC], &laptop),
+            at(&[PUBLIC, HOME]),
+            "a founder alone"
+        );
+        assert_eq!(
+            published(&[(Internet, &[])], &[PUBLIC], &laptop),
+            at(&[]),
+            "behind NAT"
+        );
+        assert_eq!(
+            published(&[(Internet, &[]), (Lan, &[HOME])], &[PUBLIC], &laptop),
+            at(&[HOME])
+        );
+        assert_eq!(
+            published(&[(Internet, &[PUBLIC])], &[], &laptop),
+            at(&[PUBLIC, HOME]),
+            "a forwarded port"
+        );
+        assert_eq!(
+            published(&[(Machine, &[LOOPBACK])], &[], &laptop),
+            at(&[HOME])
+        );
+        assert_eq!(
+            published(&[(Machine, &[LOOPBACK])], &[], &[LOOPBACK]),
+            at(&[LOOPBACK])
+        );
+        let server = [
+            "203.0.113.1",
+            "203.0.113.2",
+            "203.0.113.3",
+            "203.0.113.4",
+            HOME,
+        ];
+        assert_eq!(
+            published(&[], &[], &server),
+            at(&[server[0], server[1], server[2], HOME])
+        );
     }
 
     #[test]
     fn ipv6_witness_does_not_displace_the_mapped_address() {
-        let reached = Reachability { addresses: vec!["/ip6/2001:db8::5/tcp/7430".to_owned()], nat: None };
-        let findings = BTreeMap::from([(Network { is_ipv4: false, scope: Internet }, reached.clone())]);
-        assert_eq!(conclude(findings, at(&[PUBLIC]).pop(), &[]).addresses, [reached.addresses, at(&[PUBLIC])].concat());
+        let reached = Reachability {
+            addresses: vec!["/ip6/2001:db8::5/tcp/7430".to_owned()],
+            nat: None,
+        };
+        let findings = BTreeMap::from([(
+            Network {
+                is_ipv4: false,
+                scope: Internet,
+            },
+            reached.clone(),
+        )]);
+        assert_eq!(
+            conclude(findings, at(&[PUBLIC]).pop(), &[]).addresses,
+            [reached.addresses, at(&[PUBLIC])].concat()
+        );
     }
 }

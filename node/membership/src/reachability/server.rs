@@ -1,5 +1,5 @@
-//! The dial-back server. A validator, a hub or any member of a private mesh dials the requesting node and reports the
-//! result.
+//! The dial-back server. A validator, a hub or any member of a private mesh dials the requesting
+//! node and reports the result.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,13 +18,24 @@ const AT_ONCE_MAX: usize = 64;
 pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Control) {
     let places = Arc::new(Semaphore::new(AT_ONCE_MAX));
     while let Some(mut inbound) = inbox.recv().await {
-        let Some(question) = inbound.decode(parse) else { continue };
-        let Some(reply) = inbound.reply.take() else { continue };
+        let Some(question) = inbound.decode(parse) else {
+            continue;
+        };
+        let Some(reply) = inbound.reply.take() else {
+            continue;
+        };
         let admit = || {
-            let pass = inbound.admit(&access::DIAL_BACK.quota).map_err(|over| over.to_string())?;
+            let pass = inbound
+                .admit(&access::DIAL_BACK.quota)
+                .map_err(|over| over.to_string())?;
             let roster = ledger.reader().roster();
-            let is_hub = roster.node_of(&control.local_peer_id()).is_some_and(|me| roster.is_hub(me));
-            if !(control.is_membership_closed() || is_hub || ledger.health().chain_status().is_validator) {
+            let is_hub = roster
+                .node_of(&control.local_peer_id())
+                .is_some_and(|me| roster.is_hub(me));
+            if !(control.is_membership_closed()
+                || is_hub
+                || ledger.health().chain_status().is_validator)
+            {
                 return Err("this node is not a validator or a hub".to_owned());
             }
             let peer = control
@@ -56,7 +67,16 @@ fn parse(body: &[u8]) -> Result<DialBackRequest, Undecodable> {
 }
 
 async fn try_dial_back(peer: &PeerInfo, question: &DialBackRequest) -> DialBackResponse {
-    let observed = ip_of(&peer.address).zip(port_of(&peer.address)).map(SocketAddr::from);
-    let addresses: Vec<Multiaddr> = question.addresses(observed).iter().filter_map(|text| text.parse().ok()).collect();
-    DialBackResponse { observed, is_reached: dial_back(peer, &addresses).await }
+    let observed = ip_of(&peer.address)
+        .zip(port_of(&peer.address))
+        .map(SocketAddr::from);
+    let addresses: Vec<Multiaddr> = question
+        .addresses(observed)
+        .iter()
+        .filter_map(|text| text.parse().ok())
+        .collect();
+    DialBackResponse {
+        observed,
+        is_reached: dial_back(peer, &addresses).await,
+    }
 }

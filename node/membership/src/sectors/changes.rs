@@ -22,7 +22,8 @@ impl Changes {
     }
 
     pub(super) fn notify(&self) {
-        self.count.send_modify(|count| *count = count.wrapping_add(1));
+        self.count
+            .send_modify(|count| *count = count.wrapping_add(1));
         self.notify_feeds();
     }
 

@@ -1,4 +1,5 @@
-//! Coordinator discovery: verifies claims to coordinate a sector, and asks peers for those that gossip did not deliver.
+//! Coordinator discovery: verifies claims to coordinate a sector, and asks peers for those that
+//! gossip did not deliver.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,11 +59,14 @@ impl Coordinators {
 
     /// Returns the last known coordinator of a sector.
     pub fn get(&self, sector: SectorId) -> Option<Coordinator> {
-        self.leaders.lock().get(sector).map(|leading| leading.coordinator)
+        self.leaders
+            .lock()
+            .get(sector)
+            .map(|leading| leading.coordinator)
     }
 
-    /// Returns the last known coordinator of a sector. Schedules a lookup if none is known, or if this node is ordinary
-    /// and so receives no announcements.
+    /// Returns the last known coordinator of a sector. Schedules a lookup if none is known, or if
+    /// this node is ordinary and so receives no announcements.
     pub(crate) fn find(&self, sector: SectorId) -> Option<Coordinator> {
         let known = self.get(sector);
         if known.is_none() || self.post.is_ordinary() {
@@ -71,7 +75,8 @@ impl Coordinators {
         known
     }
 
-    /// Returns a sector's coordinator. An ordinary node first asks a hub, unless the sector is one of its own.
+    /// Returns a sector's coordinator. An ordinary node first asks a hub, unless the sector is one
+    /// of its own.
     pub async fn look_up(&self, sector: SectorId) -> Option<Coordinator> {
         if self.post.is_ordinary() && !self.registry.own().contains(&sector) {
             self.ask_who_leads(sector).await;
@@ -106,18 +111,28 @@ impl Coordinators {
     /// Returns a sector's known coordinator with its votes.
     pub(super) fn claim_of(&self, sector: SectorId) -> Option<CoordinatorClaim> {
         let leaders = self.leaders.lock();
-        leaders.get(sector).map(|known| CoordinatorClaim { coordinator: known.coordinator, votes: known.votes.clone() })
+        leaders.get(sector).map(|known| CoordinatorClaim {
+            coordinator: known.coordinator,
+            votes: known.votes.clone(),
+        })
     }
 
-    /// Records a coordinator that a peer reports. Returns `false` if the claim is stale or a majority has not signed it.
+    /// Records a coordinator that a peer reports. Returns `false` if the claim is stale or a
+    /// majority has not signed it.
     pub(super) fn on_claim(&self, sector: SectorId, claim: &CoordinatorClaim) -> bool {
         if self.get(sector) >= Some(claim.coordinator) {
-            // A known or older claim cannot replace the coordinator, so its votes need no verification.
-            return self.leaders.lock().on_claim(sector, claim.coordinator, self.post.now());
+            // A known or older claim cannot replace the coordinator, so its votes need no
+            // verification.
+            return self
+                .leaders
+                .lock()
+                .on_claim(sector, claim.coordinator, self.post.now());
         }
         let roster = self.post.roster().load();
-        // Hubs are not trusted. A claim for a future generation would outrank the voters that replace them.
-        let is_ahead = generation_of(claim.coordinator.term) > members::group_of(&roster, sector).generation;
+        // Hubs are not trusted. A claim for a future generation would outrank the voters that
+        // replace them.
+        let is_ahead =
+            generation_of(claim.coordinator.term) > members::group_of(&roster, sector).generation;
         if is_ahead && !self.post.control().is_membership_closed() {
             tracing::debug!(
                 %sector,
@@ -158,21 +173,27 @@ impl Coordinators {
         accepted
     }
 
-    /// Records the summary of a coordinator that is already recorded. Returns `false` if it is stale.
+    /// Records the summary of a coordinator that is already recorded. Returns `false` if it is
+    /// stale.
     pub(super) fn on_summary(&self, coordinator: Coordinator, summary: SectorSummary) -> bool {
-        self.leaders.lock().on_summary(coordinator, summary, self.post.now())
+        self.leaders
+            .lock()
+            .on_summary(coordinator, summary, self.post.now())
     }
 
     /// Returns the coordinator to report to a peer.
     ///
-    /// After a restart, this node may still be cached as the coordinator. It reports itself only once it is acting in
-    /// that role again.
+    /// After a restart, this node may still be cached as the coordinator. It reports itself only
+    /// once it is acting in that role again.
     pub(crate) fn who_leads(&self, sector: SectorId) -> Option<CoordinatorClaim> {
-        self.claim_of(sector)
-            .filter(|it| it.coordinator.node != self.post.me() || self.voter_groups.coordinated().contains(&sector))
+        self.claim_of(sector).filter(|it| {
+            it.coordinator.node != self.post.me()
+                || self.voter_groups.coordinated().contains(&sector)
+        })
     }
 
-    /// Returns the voters in query order. Connected voters come first, and the coordinator breaks ties.
+    /// Returns the voters in query order. Connected voters come first, and the coordinator breaks
+    /// ties.
     pub(super) fn voters_to_query(&self, sector: SectorId) -> Vec<NodeId> {
         let leader = self.get(sector).map(|coordinator| coordinator.node);
         let mut voters: Vec<NodeId> = members::voters(&self.post.roster().load(), sector).to_vec();
@@ -181,12 +202,18 @@ impl Coordinators {
         voters
     }
 
-    /// Asks this node's hubs and the sector's voters in turn for its coordinator, until one knows it.
+    /// Asks this node's hubs and the sector's voters in turn for its coordinator, until one knows
+    /// it.
     pub(super) async fn ask_who_leads(&self, sector: SectorId) {
-        let Some(_running) = self.lookups.begin(sector) else { return };
-        // An ordinary node's hubs know all coordinators. They take turns, so that none can withhold a new one for long.
+        let Some(_running) = self.lookups.begin(sector) else {
+            return;
+        };
+        // An ordinary node's hubs know all coordinators. They take turns, so that none can withhold
+        // a new one for long.
         let mut nodes: Vec<NodeId> = self.post.roster().hubs().nodes();
-        let first = usize::try_from(self.post.now().to_ms().0 / 1_000).unwrap_or(0).checked_rem(nodes.len());
+        let first = usize::try_from(self.post.now().to_ms().0 / 1_000)
+            .unwrap_or(0)
+            .checked_rem(nodes.len());
         nodes.rotate_left(first.unwrap_or(0));
         nodes.extend(self.voters_to_query(sector));
         first_success(nodes, |node| self.ask_coordinator(node, sector)).await;
@@ -196,14 +223,28 @@ impl Coordinators {
     pub(crate) async fn learn_from(&self, hub: NodeId, terms: &BTreeMap<SectorId, u64>) {
         let roster = self.post.roster().load();
         let is_new = |(sector, term): &(&SectorId, &u64)| {
-            roster.sectors.contains_key(*sector) && self.get(**sector).is_none_or(|known| known.term < **term)
+            roster.sectors.contains_key(*sector)
+                && self.get(**sector).is_none_or(|known| known.term < **term)
         };
-        let lacking: Vec<SectorId> = terms.iter().filter(is_new).map(|(sector, _)| *sector).take(LEARNED_MAX).collect();
-        join_all(lacking.into_iter().map(|sector| self.ask_coordinator(hub, sector))).await;
+        let lacking: Vec<SectorId> = terms
+            .iter()
+            .filter(is_new)
+            .map(|(sector, _)| *sector)
+            .take(LEARNED_MAX)
+            .collect();
+        join_all(
+            lacking
+                .into_iter()
+                .map(|sector| self.ask_coordinator(hub, sector)),
+        )
+        .await;
     }
 
     async fn ask_coordinator(&self, node: NodeId, sector: SectorId) -> bool {
-        let answer = self.post.ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT).await;
+        let answer = self
+            .post
+            .ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT)
+            .await;
         matches!(answer, Ok(ControlAnswer::Leads(Some(claim))) if self.on_claim(sector, &claim))
     }
 }

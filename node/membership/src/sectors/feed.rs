@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
-use mesh30k_membership_core::lead::{ConfirmedFeed, FeedCursor, FeedProgress, HubRotation, SectorFeed, SectorNews};
+use mesh30k_membership_core::lead::{
+    ConfirmedFeed, FeedCursor, FeedProgress, HubRotation, SectorFeed, SectorNews,
+};
 use mesh30k_runtime::clock::monotonic;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -18,17 +20,20 @@ use super::members;
 use super::registry::LocalRegistry;
 use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
 
-/// Maximum time for which a hub holds a poll. It is a little longer than the interval between lease renewals.
+/// Maximum time for which a hub holds a poll. It is a little longer than the interval between lease
+/// renewals.
 const LONG_POLL: Duration = Duration::from_millis(3_500);
 /// Timeout of a poll. A hub that stalls is replaced before the node's lease ends.
 const POLL_TIMEOUT: Duration = Duration::from_millis(4_750);
 /// Timeout of the first poll of a hub, which the hub answers at once.
 const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time to wait for a second voter's confirmation. A lease has 3 s left when its renewal arrives.
+/// Maximum time to wait for a second voter's confirmation. A lease has 3 s left when its renewal
+/// arrives.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between polls.
 const POLL_GAP: Duration = Duration::from_millis(50);
-/// Interval between polls after repeated failures. It doubles after eight of them, and again after eight more.
+/// Interval between polls after repeated failures. It doubles after eight of them, and again after
+/// eight more.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(250, 1_000);
 
 /// Follows sector feeds on an ordinary node, and serves them on a hub.
@@ -48,7 +53,13 @@ impl Feeds {
         registry: Arc<LocalRegistry>,
         coordinators: Arc<Coordinators>,
     ) -> Self {
-        Self { post, changes, registry, coordinators, disputed: Mutex::default() }
+        Self {
+            post,
+            changes,
+            registry,
+            coordinators,
+            disputed: Mutex::default(),
+        }
     }
 
     /// Follows the feed of one of this node's own sectors. Never returns.
@@ -59,15 +70,25 @@ impl Feeds {
         let mut confirmed = ConfirmedFeed::new(self.post.me());
         loop {
             let started = Instant::now();
-            let is_served = self.poll_feed(sector, &mut rotation, &mut feed, &mut confirmed).await;
-            failures = if is_served { 0 } else { failures.saturating_add(1) };
-            let gap = if failures < 2 { POLL_GAP } else { RETRY_BACKOFF.delay(failures / 8) };
+            let is_served = self
+                .poll_feed(sector, &mut rotation, &mut feed, &mut confirmed)
+                .await;
+            failures = if is_served {
+                0
+            } else {
+                failures.saturating_add(1)
+            };
+            let gap = if failures < 2 {
+                POLL_GAP
+            } else {
+                RETRY_BACKOFF.delay(failures / 8)
+            };
             sleep(gap.saturating_sub(started.elapsed())).await;
         }
     }
 
-    /// Polls one hub once. Returns `false` if it sent no answer, an outdated one, or a change or coordinator that
-    /// this node cannot verify.
+    /// Polls one hub once. Returns `false` if it sent no answer, an outdated one, or a change or
+    /// coordinator that this node cannot verify.
     async fn poll_feed(
         &self,
         sector: SectorId,
@@ -77,12 +98,24 @@ impl Feeds {
     ) -> bool {
         let post = &self.post;
         let hubs = self.post.roster().hubs();
-        let picked = rotation.pick(monotonic(), &self.hubs_of_sector(sector), |hub| post.reaches(hub));
-        let Some((hub, is_first)) = picked else { return false };
+        let picked = rotation.pick(monotonic(), &self.hubs_of_sector(sector), |hub| {
+            post.reaches(hub)
+        });
+        let Some((hub, is_first)) = picked else {
+            return false;
+        };
         let term = self.coordinators.get(sector).map_or(0, |known| known.term);
-        let request = ControlRequest::Feed { sector, term, cursor: (!is_first).then(|| feed.cursor()) };
+        let request = ControlRequest::Feed {
+            sector,
+            term,
+            cursor: (!is_first).then(|| feed.cursor()),
+        };
         let asked = Instant::now();
-        let timeout = if is_first { FIRST_POLL_TIMEOUT } else { POLL_TIMEOUT };
+        let timeout = if is_first {
+            FIRST_POLL_TIMEOUT
+        } else {
+            POLL_TIMEOUT
+        };
         let (news, claim) = match post.ask(hub, request, timeout).await {
             Ok(ControlAnswer::Feed { news, claim }) => (news, claim),
             other => {
@@ -96,7 +129,11 @@ impl Feeds {
             }
         };
         let is_verified = claim.is_none_or(|claim| self.coordinators.on_claim(sector, &claim));
-        let mut next = if is_first { SectorFeed::new(hub) } else { feed.clone() };
+        let mut next = if is_first {
+            SectorFeed::new(hub)
+        } else {
+            feed.clone()
+        };
         self.apply_news(sector, &mut next, *news);
         if is_first && next.is_behind(feed, self.post.now()) {
             // There is no penalty, because the previous hub may have invented its leases.
@@ -107,7 +144,8 @@ impl Feeds {
         *feed = next;
         let mut is_confirmed = confirmed.accept(self.post.now(), feed, None);
         if !is_confirmed {
-            // Valid renewals must not wait for a witness. There are none before the first confirmed lease.
+            // Valid renewals must not wait for a witness. There are none before the first confirmed
+            // lease.
             let renewed = confirmed.applied_to(feed);
             if renewed.leases.iter().next().is_some() {
                 self.registry.set_feed(sector, renewed);
@@ -122,9 +160,16 @@ impl Feeds {
             rotation.on_failure(monotonic(), false);
             return false;
         }
-        let is_hosting =
-            self.post.roster().load().hosted_by(self.post.me()).any(|agent| agent.cluster.sector == sector);
-        let progress = FeedProgress { lease: feed.newest_lease(), committed: is_hosting.then_some(feed.committed) };
+        let is_hosting = self
+            .post
+            .roster()
+            .load()
+            .hosted_by(self.post.me())
+            .any(|agent| agent.cluster.sector == sector);
+        let progress = FeedProgress {
+            lease: feed.newest_lease(),
+            committed: is_hosting.then_some(feed.committed),
+        };
         if self.disputed.lock().remove(&sector) {
             rotation.on_dispute();
         }
@@ -135,8 +180,8 @@ impl Feeds {
         is_verified
     }
 
-    /// Records that a peer has claimed a tenure in `sector` that contradicts the known leases. If they come from a feed,
-    /// this node soon asks another hub.
+    /// Records that a peer has claimed a tenure in `sector` that contradicts the known leases. If
+    /// they come from a feed, this node soon asks another hub.
     pub(crate) fn dispute(&self, sector: SectorId) {
         if self.registry.copies().feeds.contains_key(&sector) {
             self.disputed.lock().insert(sector);
@@ -145,12 +190,24 @@ impl Feeds {
 
     fn apply_news(&self, sector: SectorId, feed: &mut SectorFeed, news: SectorNews) {
         let roster = self.post.roster().load();
-        let is_in_sector = |cluster: ClusterId| cluster.sector == sector && roster.clusters.contains_key(&cluster);
-        feed.apply(self.post.now(), news, members::group_of(&roster, sector).generation, is_in_sector);
+        let is_in_sector =
+            |cluster: ClusterId| cluster.sector == sector && roster.clusters.contains_key(&cluster);
+        feed.apply(
+            self.post.now(),
+            news,
+            members::group_of(&roster, sector).generation,
+            is_in_sector,
+        );
     }
 
-    /// Asks the sector's other voters to confirm the changes in `polled`. Returns whether all are confirmed.
-    async fn confirm(&self, sector: SectorId, polled: &SectorFeed, confirmed: &mut ConfirmedFeed) -> bool {
+    /// Asks the sector's other voters to confirm the changes in `polled`. Returns whether all are
+    /// confirmed.
+    async fn confirm(
+        &self,
+        sector: SectorId,
+        polled: &SectorFeed,
+        confirmed: &mut ConfirmedFeed,
+    ) -> bool {
         let mut witnesses = self.coordinators.voters_to_query(sector);
         witnesses.retain(|voter| Some(*voter) != polled.hub);
         if witnesses.is_empty() {
@@ -159,14 +216,16 @@ impl Feeds {
         }
         witnesses.retain(|voter| self.post.reaches(*voter));
         let shared = Mutex::new(confirmed.clone());
-        let asked = first_success(witnesses, |witness| self.ask_witness(sector, witness, polled, &shared));
+        let asked = first_success(witnesses, |witness| {
+            self.ask_witness(sector, witness, polled, &shared)
+        });
         tokio::time::timeout(CONFIRM_TIMEOUT, asked).await.ok();
         *confirmed = shared.into_inner();
         confirmed.accept(self.post.now(), polled, None)
     }
 
-    /// Long-polls `witness` until it has caught up with `polled`, because voters apply an entry at different times.
-    /// Returns whether all changes are confirmed.
+    /// Long-polls `witness` until it has caught up with `polled`, because voters apply an entry at
+    /// different times. Returns whether all changes are confirmed.
     async fn ask_witness(
         &self,
         sector: SectorId,
@@ -177,12 +236,20 @@ impl Feeds {
         let mut report = SectorFeed::new(witness);
         let mut cursor = FeedCursor::WITNESS;
         loop {
-            let request = ControlRequest::Feed { sector, term: u64::MAX, cursor: Some(cursor) };
-            let Ok(ControlAnswer::Feed { news, .. }) = self.post.ask(witness, request, CONFIRM_TIMEOUT).await else {
+            let request = ControlRequest::Feed {
+                sector,
+                term: u64::MAX,
+                cursor: Some(cursor),
+            };
+            let Ok(ControlAnswer::Feed { news, .. }) =
+                self.post.ask(witness, request, CONFIRM_TIMEOUT).await
+            else {
                 return false;
             };
             self.apply_news(sector, &mut report, *news);
-            let is_confirmed = confirmed.lock().accept(self.post.now(), polled, Some(&report));
+            let is_confirmed = confirmed
+                .lock()
+                .accept(self.post.now(), polled, Some(&report));
             if is_confirmed && report.quarantine.agents != polled.quarantine.agents {
                 // The polled hub may be hiding a new quarantine.
                 self.disputed.lock().insert(sector);
@@ -195,8 +262,8 @@ impl Feeds {
         }
     }
 
-    /// Returns a connected voter that does not supply the sector's feed, preferably the coordinator. Returns `None` if
-    /// this node has no feed for the sector.
+    /// Returns a connected voter that does not supply the sector's feed, preferably the
+    /// coordinator. Returns `None` if this node has no feed for the sector.
     pub(crate) fn second_hub(&self, sector: SectorId) -> Option<NodeId> {
         let polled = self.registry.copies().feeds.get(&sector)?.hub?;
         self.coordinators
@@ -210,11 +277,17 @@ impl Feeds {
         let connected = self.post.roster().hubs().connected();
         let mut voters = members::voters(&self.post.roster().load(), sector).to_vec();
         voters.retain(|voter| *voter != self.post.me());
-        voters.sort_by_key(|voter| connected.iter().position(|hub| hub.node == *voter).unwrap_or(usize::MAX));
+        voters.sort_by_key(|voter| {
+            connected
+                .iter()
+                .position(|hub| hub.node == *voter)
+                .unwrap_or(usize::MAX)
+        });
         voters
     }
 
-    /// Answers a poll of `host`, which knows the coordinator of `term`, once there is news or the long poll times out.
+    /// Answers a poll of `host`, which knows the coordinator of `term`, once there is news or the
+    /// long poll times out.
     pub(crate) async fn answer(
         &self,
         host: NodeId,
@@ -227,17 +300,30 @@ impl Feeds {
         let mut is_due = false;
         loop {
             let Some(news) = self.news(host, sector, cursor) else {
-                return ControlAnswer::Refused(format!("this node does not replicate sector {sector}; ask its voters"));
+                return ControlAnswer::Refused(format!(
+                    "this node does not replicate sector {sector}; ask its voters"
+                ));
             };
-            let claim = self.coordinators.who_leads(sector).filter(|claim| claim.coordinator.term > term);
+            let claim = self
+                .coordinators
+                .who_leads(sector)
+                .filter(|claim| claim.coordinator.term > term);
             if is_due || claim.is_some() || news.is_urgent(cursor) {
-                return ControlAnswer::Feed { news: Box::new(news), claim };
+                return ControlAnswer::Feed {
+                    news: Box::new(news),
+                    claim,
+                };
             }
             is_due = !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(())));
         }
     }
 
-    fn news(&self, host: NodeId, sector: SectorId, cursor: Option<FeedCursor>) -> Option<SectorNews> {
+    fn news(
+        &self,
+        host: NodeId,
+        sector: SectorId,
+        cursor: Option<FeedCursor>,
+    ) -> Option<SectorNews> {
         let now = self.post.now();
         let mut copies = self.registry.copies();
         copies.news(now, host, sector, cursor)

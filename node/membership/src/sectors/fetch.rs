@@ -24,8 +24,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const FRESH_US: i64 = 2_000_000;
 /// Interval for checking whether the refresh of another caller has ended.
 const JOIN_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum number of pages per fetch. This covers one minute of heartbeats from 3,000 agents, even if every report
-/// changes.
+/// Maximum number of pages per fetch. This covers one minute of heartbeats from 3,000 agents, even
+/// if every report changes.
 const PAGES_MAX: usize = 16;
 /// Maximum number of sectors fetched concurrently.
 const FETCHES_AT_ONCE: usize = 16;
@@ -46,11 +46,17 @@ impl Fetcher {
         coordinators: Arc<Coordinators>,
         voter_groups: Arc<VoterGroups>,
     ) -> Self {
-        Self { post, registry, coordinators, voter_groups, fetches: SingleFlight::default() }
+        Self {
+            post,
+            registry,
+            coordinators,
+            voter_groups,
+            fetches: SingleFlight::default(),
+        }
     }
 
-    /// Refreshes the local replica of a sector, unless this node's voter updates it. If a refresh is already running,
-    /// waits for that one, so that the caller does not read a stale copy.
+    /// Refreshes the local replica of a sector, unless this node's voter updates it. If a refresh
+    /// is already running, waits for that one, so that the caller does not read a stale copy.
     pub async fn refresh(&self, sector: SectorId) {
         let before = self.registry.refreshed(sector);
         if self.try_refresh(sector).await {
@@ -67,7 +73,10 @@ impl Fetcher {
     /// Refreshes a sector's replica in the background.
     pub fn refresh_soon(self: &Arc<Self>, sector: SectorId) {
         let fetcher = Arc::clone(self);
-        supervise::spawn("sector-news", async move { fetcher.try_refresh(sector).await });
+        supervise::spawn(
+            "sector-news",
+            async move { fetcher.try_refresh(sector).await },
+        );
     }
 
     /// Like [`Self::refresh`], but returns `false` at once if a refresh is already running.
@@ -75,7 +84,9 @@ impl Fetcher {
         if self.follows_own_voter(sector) {
             return true;
         }
-        let Some(_running) = self.fetches.begin(sector) else { return false };
+        let Some(_running) = self.fetches.begin(sector) else {
+            return false;
+        };
         first_success(self.coordinators.voters_to_query(sector), |node| {
             self.fetch_from(node, sector, self.registry.version(sector))
         })
@@ -91,20 +102,25 @@ impl Fetcher {
 
     /// Returns whether only this node's own voter may update the sector's replica.
     ///
-    /// A voter applies nothing while its disk is full or it does not hear the leader. In a private mesh, peers then
-    /// update the replica. On a public network they must not, because a voter confirms their leases to other nodes.
+    /// A voter applies nothing while its disk is full or it does not hear the leader. In a private
+    /// mesh, peers then update the replica. On a public network they must not, because a voter
+    /// confirms their leases to other nodes.
     pub(super) fn follows_own_voter(&self, sector: SectorId) -> bool {
         let is_stale = |at| self.post.now().since_us(at) > LEASE_US;
         self.voter_groups.state(sector).is_some()
-            && !(self.post.control().is_membership_closed() && self.registry.refreshed(sector).is_some_and(is_stale))
+            && !(self.post.control().is_membership_closed()
+                && self.registry.refreshed(sector).is_some_and(is_stale))
     }
 
-    /// Refreshes the `wanted` sectors if they are older than two seconds. Continuously replicated sectors are skipped.
+    /// Refreshes the `wanted` sectors if they are older than two seconds. Continuously replicated
+    /// sectors are skipped.
     pub async fn refresh_where(&self, wanted: impl Fn(SectorId) -> bool) {
         let now = self.post.now();
         let kept = self.registry.kept();
         let is_stale = |sector: &SectorId| {
-            self.registry.refreshed(*sector).is_none_or(|at| !kept.contains(sector) && now.since_us(at) > FRESH_US)
+            self.registry
+                .refreshed(*sector)
+                .is_none_or(|at| !kept.contains(sector) && now.since_us(at) > FRESH_US)
         };
         let stale: Vec<SectorId> = self
             .post
@@ -120,23 +136,42 @@ impl Fetcher {
         }
     }
 
-    /// Answers a peer's request for sector updates. A voter answers from its own state, and other nodes from their
-    /// replica.
+    /// Answers a peer's request for sector updates. A voter answers from its own state, and other
+    /// nodes from their replica.
     pub(crate) fn answer(&self, sector: SectorId, after: FencingToken) -> ControlAnswer {
         match self.registry.delta(sector, after) {
             Some(mut delta) => {
                 let has_more = paging::cut(&mut delta);
-                ControlAnswer::Delta { delta, has_more, claim: self.coordinators.claim_of(sector) }
+                ControlAnswer::Delta {
+                    delta,
+                    has_more,
+                    claim: self.coordinators.claim_of(sector),
+                }
             }
             None => ControlAnswer::Refused(format!("this node has no state for sector {sector}")),
         }
     }
 
     /// Fetches one page of updates, and returns whether more pages follow.
-    async fn page_from(&self, node: NodeId, sector: SectorId, after: FencingToken) -> Option<(SectorDelta, bool)> {
-        let answer = self.post.ask(node, ControlRequest::Delta { sector, after }, ASK_TIMEOUT).await;
-        match answer.inspect_err(|error| tracing::debug!(%error, %sector, "failed to fetch sector update")).ok()? {
-            ControlAnswer::Delta { delta, has_more, claim } if delta.sector == sector => {
+    async fn page_from(
+        &self,
+        node: NodeId,
+        sector: SectorId,
+        after: FencingToken,
+    ) -> Option<(SectorDelta, bool)> {
+        let answer = self
+            .post
+            .ask(node, ControlRequest::Delta { sector, after }, ASK_TIMEOUT)
+            .await;
+        match answer
+            .inspect_err(|error| tracing::debug!(%error, %sector, "failed to fetch sector update"))
+            .ok()?
+        {
+            ControlAnswer::Delta {
+                delta,
+                has_more,
+                claim,
+            } if delta.sector == sector => {
                 if let Some(claim) = claim {
                     self.coordinators.on_claim(sector, &claim);
                 }
@@ -148,10 +183,12 @@ impl Fetcher {
 
     /// Fetches updates from `node` and returns whether the replica is now up to date.
     ///
-    /// All pages are applied at once. Early pages hold only old heartbeats, so applying them alone would make hosts
-    /// appear offline.
+    /// All pages are applied at once. Early pages hold only old heartbeats, so applying them alone
+    /// would make hosts appear offline.
     async fn fetch_from(&self, node: NodeId, sector: SectorId, after: FencingToken) -> bool {
-        let Some((mut delta, mut has_more)) = self.page_from(node, sector, after).await else { return false };
+        let Some((mut delta, mut has_more)) = self.page_from(node, sector, after).await else {
+            return false;
+        };
         let rest = async {
             let mut pages = 1;
             while has_more
@@ -166,7 +203,10 @@ impl Fetcher {
         tokio::time::timeout(ASK_TIMEOUT, rest).await.ok();
         let _span = sector_span(sector).entered();
         let host_key = |host| self.post.host_key(host);
-        let trust = Trust::Checked { context: self.post.context(), host_key: &host_key };
+        let trust = Trust::Checked {
+            context: self.post.context(),
+            host_key: &host_key,
+        };
         match self.registry.follow(delta, trust, self.post.now()) {
             Ok(_) => !has_more,
             Err(error) => {

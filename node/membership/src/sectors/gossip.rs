@@ -19,7 +19,9 @@ impl SectorHandle {
     pub(crate) fn on_gossip(&self, data: &[u8]) -> ValidationResult {
         let (word, signer) = match self.post().decode_gossip(data) {
             Ok(opened) => opened,
-            Err(DecodeError::Wire(error @ (WireError::Expired { .. } | WireError::UnknownVersion { .. }))) => {
+            Err(DecodeError::Wire(
+                error @ (WireError::Expired { .. } | WireError::UnknownVersion { .. }),
+            )) => {
                 tracing::debug!(%error, "ignored sector gossip message");
                 return ValidationResult::Ignore;
             }
@@ -46,10 +48,15 @@ impl SectorHandle {
         }
         match word {
             SectorGossip::Leads { .. } => {
-                self.health().state().mesh.on_announcement(self.post().now(), sector);
+                self.health()
+                    .state()
+                    .mesh
+                    .on_announcement(self.post().now(), sector);
                 ValidationResult::Accept
             }
-            SectorGossip::Summary { summary, health, .. } => {
+            SectorGossip::Summary {
+                summary, health, ..
+            } => {
                 let is_ahead = summary.version > self.registry().version(sector);
                 let accepted = self.coordinators().on_summary(coordinator, summary);
                 if accepted {
@@ -78,23 +85,35 @@ impl SectorHandle {
             Scope::Global => false,
             Scope::Sector(id) => id == sector,
             Scope::Cluster(id) => id.sector == sector && roster.clusters.contains_key(&id),
-            Scope::Agent(id) => roster.agents.get(&id).is_some_and(|agent| agent.cluster.sector == sector),
+            Scope::Agent(id) => roster
+                .agents
+                .get(&id)
+                .is_some_and(|agent| agent.cluster.sector == sector),
         };
         health.confine(is_in_sector, |host| {
-            roster.nodes.get(&host).is_some_and(|node| node.record.sector == Some(sector))
+            roster
+                .nodes
+                .get(&host)
+                .is_some_and(|node| node.record.sector == Some(sector))
         });
-        // Avoid a thundering herd when a coordinator has a new breaker command. Coordinators fetch commands from each
-        // other. Other nodes fetch only from their own coordinator, unless it is silent.
+        // Avoid a thundering herd when a coordinator has a new breaker command. Coordinators fetch
+        // commands from each other. Other nodes fetch only from their own coordinator, unless it is
+        // silent.
         let kept = self.registry().kept();
         let is_orphan = kept.is_subset(&self.health().view().silent);
-        let compares_orders = kept.contains(&sector) || is_orphan || !self.voter_groups().coordinated().is_empty();
-        self.health().on_sector_health(self.post().now(), sector, *health, compares_orders);
+        let compares_orders =
+            kept.contains(&sector) || is_orphan || !self.voter_groups().coordinated().is_empty();
+        self.health()
+            .on_sector_health(self.post().now(), sector, *health, compares_orders);
     }
 
     fn on_delta(&self, delta: mesh30k_membership_core::lead::SectorDelta) {
         let sector = delta.sector;
         let host_key = |host| self.post().host_key(host);
-        let trust = Trust::Checked { context: self.post().context(), host_key: &host_key };
+        let trust = Trust::Checked {
+            context: self.post().context(),
+            host_key: &host_key,
+        };
         match self.registry().follow(delta, trust, self.post().now()) {
             Ok(_) => {}
             Err(ApplyDeltaError::Registry(RegistryError::Gap { .. })) => {
@@ -107,5 +126,9 @@ impl SectorHandle {
 }
 
 const fn relay_if(is_news: bool) -> ValidationResult {
-    if is_news { ValidationResult::Accept } else { ValidationResult::Ignore }
+    if is_news {
+        ValidationResult::Accept
+    } else {
+        ValidationResult::Ignore
+    }
 }

@@ -20,7 +20,8 @@ use crate::health::HealthHandle;
 
 /// A handle to this node's view of the sectors. Clones share the same state.
 ///
-/// Each part owns the state of one job. Code that needs only one part takes that part instead of the handle.
+/// Each part owns the state of one job. Code that needs only one part takes that part instead of
+/// the handle.
 #[derive(Clone)]
 pub struct SectorHandle(Arc<Parts>);
 
@@ -44,14 +45,36 @@ impl SectorHandle {
         let health = HealthHandle::default();
         let changes = Arc::new(Changes::default());
         let leases = Arc::new(Leases::default());
-        let registry = Arc::new(LocalRegistry::new(post.clone(), changes.clone(), leases.clone()));
+        let registry = Arc::new(LocalRegistry::new(
+            post.clone(),
+            changes.clone(),
+            leases.clone(),
+        ));
         let voter_groups = Arc::new(VoterGroups::new(post.clone(), changes.clone()));
-        let coordinators =
-            Arc::new(Coordinators::new(post.clone(), changes.clone(), registry.clone(), voter_groups.clone()));
-        let fetcher =
-            Arc::new(Fetcher::new(post.clone(), registry.clone(), coordinators.clone(), voter_groups.clone()));
-        let feeds = Arc::new(Feeds::new(post.clone(), changes.clone(), registry.clone(), coordinators.clone()));
-        let search = HostSearch::new(post.clone(), registry.clone(), coordinators.clone(), voter_groups.clone());
+        let coordinators = Arc::new(Coordinators::new(
+            post.clone(),
+            changes.clone(),
+            registry.clone(),
+            voter_groups.clone(),
+        ));
+        let fetcher = Arc::new(Fetcher::new(
+            post.clone(),
+            registry.clone(),
+            coordinators.clone(),
+            voter_groups.clone(),
+        ));
+        let feeds = Arc::new(Feeds::new(
+            post.clone(),
+            changes.clone(),
+            registry.clone(),
+            coordinators.clone(),
+        ));
+        let search = HostSearch::new(
+            post.clone(),
+            registry.clone(),
+            coordinators.clone(),
+            voter_groups.clone(),
+        );
         let slis = SliCollector::new(
             post.clone(),
             health.clone(),
@@ -125,10 +148,11 @@ impl SectorHandle {
         &self.0.health
     }
 
-    /// Returns whether this node is retired: it has stopped hosting agents and leading clusters because its software is
-    /// outdated.
+    /// Returns whether this node is retired: it has stopped hosting agents and leading clusters
+    /// because its software is outdated.
     ///
-    /// A retired node keeps voting, because a Raft group would lose its quorum if two of its three voters left.
+    /// A retired node keeps voting, because a Raft group would lose its quorum if two of its three
+    /// voters left.
     pub(crate) fn is_retired(&self) -> bool {
         self.0.is_retired.load(Ordering::Relaxed)
     }

@@ -34,7 +34,8 @@ impl SectorLeadership {
     /// Returns the summary, unless it is outdated for a mesh of `sectors` sectors.
     pub(super) fn recent_summary(self, now: TimeUs, sectors: usize) -> Option<Arc<SectorSummary>> {
         let age_max_us = summary_period_us(sectors).saturating_mul(SUMMARY_PERIODS_MAX);
-        self.summary.filter(|summary| now.since_us(summary.at.wall) <= age_max_us)
+        self.summary
+            .filter(|summary| now.since_us(summary.at.wall) <= age_max_us)
     }
 }
 
@@ -45,12 +46,19 @@ pub(super) struct Leaders {
 }
 
 impl Leaders {
-    /// Records that `coordinator` leads `sector`. Returns `false` if the claim is stale or the cache is full.
-    pub(super) fn on_claim(&mut self, sector: SectorId, coordinator: Coordinator, now: TimeUs) -> bool {
+    /// Records that `coordinator` leads `sector`. Returns `false` if the claim is stale or the
+    /// cache is full.
+    pub(super) fn on_claim(
+        &mut self,
+        sector: SectorId,
+        coordinator: Coordinator,
+        now: TimeUs,
+    ) -> bool {
         let is_full = self.sectors.len() >= SECTORS_MAX;
         match self.sectors.get_mut(&sector) {
             Some(known) if coordinator.term < known.coordinator.term => false,
-            // A term has only one leader, so reject a claim that names a different node for a known term.
+            // A term has only one leader, so reject a claim that names a different node for a known
+            // term.
             Some(known) if coordinator.term == known.coordinator.term => {
                 let same = known.coordinator.node == coordinator.node;
                 if same {
@@ -65,8 +73,15 @@ impl Leaders {
             }
             None if is_full => false,
             None => {
-                self.sectors
-                    .insert(sector, SectorLeadership { coordinator, votes: Vec::new(), heard: now, summary: None });
+                self.sectors.insert(
+                    sector,
+                    SectorLeadership {
+                        coordinator,
+                        votes: Vec::new(),
+                        heard: now,
+                        summary: None,
+                    },
+                );
                 true
             }
         }
@@ -74,16 +89,28 @@ impl Leaders {
 
     /// Replaces the votes of a sector's coordinator.
     pub(super) fn set_votes(&mut self, sector: SectorId, votes: &[(NodeId, Signature)]) {
-        self.sectors.entry(sector).and_modify(|known| votes.clone_into(&mut known.votes));
+        self.sectors
+            .entry(sector)
+            .and_modify(|known| votes.clone_into(&mut known.votes));
     }
 
     /// Records a coordinator's summary. Returns `false` if it is stale.
-    pub(super) fn on_summary(&mut self, coordinator: Coordinator, summary: SectorSummary, now: TimeUs) -> bool {
+    pub(super) fn on_summary(
+        &mut self,
+        coordinator: Coordinator,
+        summary: SectorSummary,
+        now: TimeUs,
+    ) -> bool {
         if !self.on_claim(summary.sector, coordinator, now) {
             return false;
         }
-        let Some(known) = self.sectors.get_mut(&summary.sector) else { return false };
-        let is_newer = known.summary.as_ref().is_none_or(|old| summary.is_newer_than(old));
+        let Some(known) = self.sectors.get_mut(&summary.sector) else {
+            return false;
+        };
+        let is_newer = known
+            .summary
+            .as_ref()
+            .is_none_or(|old| summary.is_newer_than(old));
         if is_newer {
             known.summary = Some(Arc::new(summary));
         }
@@ -91,8 +118,13 @@ impl Leaders {
     }
 
     pub(super) fn conflict_counts(&self) -> ConflictCounts {
-        let summaries = self.sectors.values().filter_map(|leading| leading.summary.as_ref());
-        summaries.fold(ConflictCounts::default(), |sum, summary| sum.plus(summary.conflicts))
+        let summaries = self
+            .sectors
+            .values()
+            .filter_map(|leading| leading.summary.as_ref());
+        summaries.fold(ConflictCounts::default(), |sum, summary| {
+            sum.plus(summary.conflicts)
+        })
     }
 
     pub(super) fn get(&self, sector: SectorId) -> Option<&SectorLeadership> {
@@ -110,14 +142,27 @@ mod tests {
     const SECTOR: SectorId = SectorId(3);
 
     fn leads(term: u64, node: u64) -> Coordinator {
-        Coordinator { term, node: NodeId(node) }
+        Coordinator {
+            term,
+            node: NodeId(node),
+        }
     }
 
     #[test]
     fn summary_expires_after_three_intervals() {
         let summary = Some(Arc::default());
-        let known = SectorLeadership { coordinator: leads(1, 1), votes: Vec::new(), heard: TimeUs(0), summary };
-        assert!(known.clone().recent_summary(TimeUs(60_000_000), 20).is_some());
+        let known = SectorLeadership {
+            coordinator: leads(1, 1),
+            votes: Vec::new(),
+            heard: TimeUs(0),
+            summary,
+        };
+        assert!(
+            known
+                .clone()
+                .recent_summary(TimeUs(60_000_000), 20)
+                .is_some()
+        );
         assert!(known.recent_summary(TimeUs(60_000_001), 20).is_none());
     }
 
@@ -126,7 +171,10 @@ mod tests {
         let mut leaders = Leaders::default();
         assert!(leaders.on_claim(SECTOR, leads(2, 7), TimeUs(1)));
         assert!(!leaders.on_claim(SECTOR, leads(1, 8), TimeUs(2)));
-        assert!(!leaders.on_claim(SECTOR, leads(2, 8), TimeUs(2)), "a term has one leader");
+        assert!(
+            !leaders.on_claim(SECTOR, leads(2, 8), TimeUs(2)),
+            "a term has one leader"
+        );
         assert_eq!(leaders.get(SECTOR).unwrap().coordinator, leads(2, 7));
         assert!(leaders.on_claim(SECTOR, leads(2, 7), TimeUs(9)));
         assert_eq!(leaders.get(SECTOR).unwrap().heard, TimeUs(9));
@@ -147,6 +195,15 @@ mod tests {
         assert!(leaders.on_summary(leads(1, 7), summary(5), TimeUs(1)));
         assert!(!leaders.on_summary(leads(1, 7), summary(4), TimeUs(2)));
         assert!(leaders.on_summary(leads(1, 7), summary(6), TimeUs(3)));
-        assert_eq!(leaders.get(SECTOR).unwrap().summary.as_ref().unwrap().version, FencingToken::new(1, 6));
+        assert_eq!(
+            leaders
+                .get(SECTOR)
+                .unwrap()
+                .summary
+                .as_ref()
+                .unwrap()
+                .version,
+            FencingToken::new(1, 6)
+        );
     }
 }

@@ -17,17 +17,28 @@ pub struct Leases {
 impl Leases {
     /// Returns the lead of a cluster at `now`.
     pub fn lead_of(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {
-        self.tables.load().get(&cluster.sector)?.holder(cluster, now)
+        self.tables
+            .load()
+            .get(&cluster.sector)?
+            .holder(cluster, now)
     }
 
     /// Returns the latest known lease of a cluster.
     pub fn lease_of(&self, cluster: ClusterId) -> Option<Lease> {
-        self.tables.load().get(&cluster.sector)?.get(cluster).copied()
+        self.tables
+            .load()
+            .get(&cluster.sector)?
+            .get(cluster)
+            .copied()
     }
 
     /// Returns the clusters that `node` leads at `now`.
     pub fn led_by(&self, node: NodeId, now: TimeUs) -> BTreeMap<ClusterId, Tenure> {
-        self.tables.load().values().flat_map(|leases| leases.held_by(node, now)).collect()
+        self.tables
+            .load()
+            .values()
+            .flat_map(|leases| leases.held_by(node, now))
+            .collect()
     }
 
     /// Checks that `node` leads `cluster` under `tenure` at `now`.
@@ -41,10 +52,15 @@ impl Leases {
         tenure: Tenure,
         now: TimeUs,
     ) -> Result<(), LeaseError> {
-        self.tables.load().get(&cluster.sector).unwrap_or(&LeaseTable::new()).check(cluster, node, tenure, now)
+        self.tables
+            .load()
+            .get(&cluster.sector)
+            .unwrap_or(&LeaseTable::new())
+            .check(cluster, node, tenure, now)
     }
 
-    /// Replaces or removes a sector's leases. Calls must not overlap, which the lock on the replicas ensures.
+    /// Replaces or removes a sector's leases. Calls must not overlap, which the lock on the
+    /// replicas ensures.
     pub(super) fn publish(&self, sector: SectorId, table: Option<&LeaseTable>) {
         let mut tables = (**self.tables.load()).clone();
         let old = tables.remove(&sector);

@@ -1,4 +1,5 @@
-//! Pure queries on the ledger's roster: agent registrations, cluster lead candidates and heartbeat routing.
+//! Pure queries on the ledger's roster: agent registrations, cluster lead candidates and heartbeat
+//! routing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +16,11 @@ use mesh30k_types::time::TimeUs;
 
 use crate::control::CoordinatorClaim;
 
-/// The key of a voter that has been removed from the mesh. It is not a curve point, so it verifies no signature.
+/// The key of a voter that has been removed from the mesh. It is not a curve point, so it verifies
+/// no signature.
 const NO_KEY: PublicKey = PublicKey([2; 32]);
-/// A host counts as absent for a day if it has been silent this long when the day ends. It is the whole day, so that the
-/// hours in which a laptop is used do not matter.
+/// A host counts as absent for a day if it has been silent this long when the day ends. It is the
+/// whole day, so that the hours in which a laptop is used do not matter.
 const HOST_AWAY_AFTER_US: i64 = 24 * 3_600 * 1_000_000;
 /// The same for a voter. It is shorter, because the sector needs its voters at all hours.
 const VOTER_AWAY_AFTER_US: i64 = 6 * 3_600 * 1_000_000;
@@ -29,8 +31,12 @@ pub type ClusterHosts = BTreeMap<ClusterId, BTreeMap<NodeId, u32>>;
 /// Returns a sector's agent registrations from the ledger.
 pub fn registrations(roster: &Roster, sector: SectorId) -> Vec<AgentRegistration> {
     let here = roster.clusters_of(sector);
-    let agents = here.flat_map(|cluster| &cluster.agents).filter_map(|agent| roster.agents.get(agent));
-    agents.filter_map(|agent| registration(roster, agent)).collect()
+    let agents = here
+        .flat_map(|cluster| &cluster.agents)
+        .filter_map(|agent| roster.agents.get(agent));
+    agents
+        .filter_map(|agent| registration(roster, agent))
+        .collect()
 }
 
 /// Returns an agent's registration, or `None` if its host is not in the roster.
@@ -45,63 +51,113 @@ pub(super) fn registration(roster: &Roster, agent: &AgentRecord) -> Option<Agent
     })
 }
 
-/// Returns the candidates for cluster lead. The first value lists each cluster's hosts. The second lists the fallbacks:
-/// the sector's nodes and voters.
+/// Returns the candidates for cluster lead. The first value lists each cluster's hosts. The second
+/// lists the fallbacks: the sector's nodes and voters.
 ///
 /// Only nodes that every host can connect to are included.
 pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BTreeSet<NodeId>) {
     let mut clusters = ClusterHosts::new();
     for registration in registrations(roster, sector) {
-        let agents = clusters.entry(registration.cluster).or_default().entry(registration.host).or_insert(0);
+        let agents = clusters
+            .entry(registration.cluster)
+            .or_default()
+            .entry(registration.host)
+            .or_insert(0);
         *agents = agents.saturating_add(1);
     }
     for hosts in clusters.values_mut() {
         hosts.retain(|host, _| roster.is_connectable(*host));
     }
     let record = roster.sectors.get(&sector);
-    let others = record.into_iter().flat_map(|record| record.nodes.iter().chain(&record.voters)).copied();
-    (clusters, others.filter(|node| roster.is_connectable(*node)).collect())
+    let others = record
+        .into_iter()
+        .flat_map(|record| record.nodes.iter().chain(&record.voters))
+        .copied();
+    (
+        clusters,
+        others.filter(|node| roster.is_connectable(*node)).collect(),
+    )
 }
 
-/// Returns the host's assigned cluster in `sector`, which is the cluster of its first agent there. The host sends its
-/// heartbeats to that cluster's lead.
+/// Returns the host's assigned cluster in `sector`, which is the cluster of its first agent there.
+/// The host sends its heartbeats to that cluster's lead.
 pub fn assigned_cluster(roster: &Roster, host: NodeId, sector: SectorId) -> Option<ClusterId> {
-    roster.hosted_by(host).map(|agent| agent.cluster).find(|cluster| cluster.sector == sector)
+    roster
+        .hosted_by(host)
+        .map(|agent| agent.cluster)
+        .find(|cluster| cluster.sector == sector)
 }
 
 /// Returns the hosts that send their heartbeats to the lead of `cluster`.
 pub fn assigned_hosts(roster: &Roster, cluster: ClusterId) -> BTreeSet<NodeId> {
-    let agents = roster.clusters.get(&cluster).map(|record| record.agents.as_slice()).unwrap_or_default();
-    let hosts: BTreeSet<NodeId> =
-        agents.iter().filter_map(|agent| roster.agents.get(agent)).map(|agent| agent.node).collect();
-    hosts.into_iter().filter(|host| assigned_cluster(roster, *host, cluster.sector) == Some(cluster)).collect()
+    let agents = roster
+        .clusters
+        .get(&cluster)
+        .map(|record| record.agents.as_slice())
+        .unwrap_or_default();
+    let hosts: BTreeSet<NodeId> = agents
+        .iter()
+        .filter_map(|agent| roster.agents.get(agent))
+        .map(|agent| agent.node)
+        .collect();
+    hosts
+        .into_iter()
+        .filter(|host| assigned_cluster(roster, *host, cluster.sector) == Some(cluster))
+        .collect()
 }
 
-/// Returns the sector's nodes that have sent no heartbeat for a day, or for six hours if they are its voters. Voters
-/// report them to the ledger once per day.
+/// Returns the sector's nodes that have sent no heartbeat for a day, or for six hours if they are
+/// its voters. Voters report them to the ledger once per day.
 pub fn away(roster: &Roster, view: &SectorView, now: TimeUs) -> BTreeSet<NodeId> {
     let is_there = |node: &NodeId| {
-        let heard = view.host(*node).map(|heartbeat| heartbeat.last_heartbeat.wall);
+        let heard = view
+            .host(*node)
+            .map(|heartbeat| heartbeat.last_heartbeat.wall);
         let is_voter = voters(roster, view.sector()).contains(node);
-        let limit_us = if is_voter { VOTER_AWAY_AFTER_US } else { HOST_AWAY_AFTER_US };
+        let limit_us = if is_voter {
+            VOTER_AWAY_AFTER_US
+        } else {
+            HOST_AWAY_AFTER_US
+        };
         heard.is_some_and(|heard| now.since_us(heard) < limit_us)
     };
-    let nodes = roster.sectors.get(&view.sector()).map(|record| record.nodes.as_slice()).unwrap_or_default();
-    nodes.iter().filter(|node| !is_there(node)).copied().collect()
+    let nodes = roster
+        .sectors
+        .get(&view.sector())
+        .map(|record| record.nodes.as_slice())
+        .unwrap_or_default();
+    nodes
+        .iter()
+        .filter(|node| !is_there(node))
+        .copied()
+        .collect()
 }
 
 /// Returns the voters of a sector's Raft group.
 pub fn voters(roster: &Roster, sector: SectorId) -> &[NodeId] {
-    roster.sectors.get(&sector).map(|record| record.voters.as_slice()).unwrap_or_default()
+    roster
+        .sectors
+        .get(&sector)
+        .map(|record| record.voters.as_slice())
+        .unwrap_or_default()
 }
 
 /// Returns a sector's voters with their host keys, which sign their Raft votes.
 pub(super) fn voter_keys(roster: &Roster, sector: SectorId) -> BTreeMap<MemberId, PublicKey> {
-    let key_of = |voter: &NodeId| roster.nodes.get(voter).map_or(NO_KEY, |node| node.record.host_key);
-    voters(roster, sector).iter().map(|voter| (voter.0, key_of(voter))).collect()
+    let key_of = |voter: &NodeId| {
+        roster
+            .nodes
+            .get(voter)
+            .map_or(NO_KEY, |node| node.record.host_key)
+    };
+    voters(roster, sector)
+        .iter()
+        .map(|voter| (voter.0, key_of(voter)))
+        .collect()
 }
 
-/// Returns whether the claimed coordinator is one of `voters`, and a majority of them has voted for it.
+/// Returns whether the claimed coordinator is one of `voters`, and a majority of them has voted for
+/// it.
 pub(super) fn is_elected(
     claim: &CoordinatorClaim,
     sector: SectorId,
@@ -110,22 +166,48 @@ pub(super) fn is_elected(
 ) -> bool {
     let term = claim.coordinator.term;
     let candidate = claim.coordinator.node.0;
-    let grants = claim.votes.iter().map(|(voter, signature)| (voter.0, *signature)).collect();
-    let proof = Proof { stage: Stage::Vote, term: raft_term_of(term), candidate, grants, resignation: None };
+    let grants = claim
+        .votes
+        .iter()
+        .map(|(voter, signature)| (voter.0, *signature))
+        .collect();
+    let proof = Proof {
+        stage: Stage::Vote,
+        term: raft_term_of(term),
+        candidate,
+        grants,
+        resignation: None,
+    };
     voters.contains_key(&candidate)
         && proof.grants.len() == claim.votes.len()
-        && proof.is_valid(context, GroupId::sector(sector.0, 0, generation_of(term)), voters)
+        && proof.is_valid(
+            context,
+            GroupId::sector(sector.0, 0, generation_of(term)),
+            voters,
+        )
 }
 
 /// Returns the id of a sector's current Raft group.
 pub fn group_of(roster: &Roster, sector: SectorId) -> GroupId {
-    GroupId::sector(sector.0, 0, roster.sectors.get(&sector).map_or(0, |record| record.generation))
+    GroupId::sector(
+        sector.0,
+        0,
+        roster
+            .sectors
+            .get(&sector)
+            .map_or(0, |record| record.generation),
+    )
 }
 
 /// Returns whether a sector has non-voting nodes. Such nodes receive sector updates by gossip.
 pub(super) fn has_followers(roster: &Roster, sector: SectorId) -> bool {
     let record = roster.sectors.get(&sector);
-    record.is_some_and(|record| record.nodes.iter().any(|node| !record.voters.contains(node)))
+    record.is_some_and(|record| {
+        record
+            .nodes
+            .iter()
+            .any(|node| !record.voters.contains(node))
+    })
 }
 
 #[cfg(test)]
@@ -158,33 +240,75 @@ mod tests {
         let mut registry = Registry::new(sector.id);
         let mut roster = Roster::default();
         roster.sectors.insert(sector.id, sector);
-        registry.set_registrations([1, 2].map(|host| test_support::registration(host, host, AgentClass::C)));
+        registry.set_registrations(
+            [1, 2].map(|host| test_support::registration(host, host, AgentClass::C)),
+        );
         let heartbeats = [1, 2].map(|host| {
             let batch = test_support::batch(host, 1, BatchKind::Full, TimeUs(0), Vec::new());
-            VerifiedBatch::trusted(batch.sign(&test_support::context(), &test_support::key(1))).unwrap()
+            VerifiedBatch::trusted(batch.sign(&test_support::context(), &test_support::key(1)))
+                .unwrap()
         });
-        assert!(registry.apply(FencingToken::new(1, 1), heartbeats).is_empty());
-        let after = |hours: i64| Vec::from_iter(away(&roster, registry.view(), TimeUs(hours * 3_600_000_000)));
-        assert_eq!([5, 23, 24].map(after), [vec![], vec![hub], vec![hub, laptop]]);
+        assert!(
+            registry
+                .apply(FencingToken::new(1, 1), heartbeats)
+                .is_empty()
+        );
+        let after = |hours: i64| {
+            Vec::from_iter(away(
+                &roster,
+                registry.view(),
+                TimeUs(hours * 3_600_000_000),
+            ))
+        };
+        assert_eq!(
+            [5, 23, 24].map(after),
+            [vec![], vec![hub], vec![hub, laptop]]
+        );
     }
 
     #[test]
     fn coordinator_claim_needs_majority_for_its_sector_generation_and_term() {
-        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([7; 32]) };
+        let context = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash([7; 32]),
+        };
         let key = |voter: u64| SecretKey::from_seed([voter as u8; 32]);
         let voters = BTreeMap::from([(1, key(1).public()), (2, key(2).public()), (3, NO_KEY)]);
         let signed = Stage::Vote.signing_hash(&context, GroupId::sector(4, 0, 1), 9, 1);
         let accepts = |sector, term, signers: &[u64]| {
-            let votes = signers.iter().map(|voter| (NodeId(*voter), key(*voter).sign(&signed.0))).collect();
-            let claim = CoordinatorClaim { coordinator: Coordinator { term, node: NodeId(1) }, votes };
+            let votes = signers
+                .iter()
+                .map(|voter| (NodeId(*voter), key(*voter).sign(&signed.0)))
+                .collect();
+            let claim = CoordinatorClaim {
+                coordinator: Coordinator {
+                    term,
+                    node: NodeId(1),
+                },
+                votes,
+            };
             is_elected(&claim, SectorId(sector), &context, &voters)
         };
         assert!(accepts(4, sector_term(1, 9), &[1, 2]) && !NO_KEY.is_valid());
-        for signers in [&[1][..], &[1, 1], &[1, 3], &[1, 8], &[1, 2, 2], &[1, 2, 3, 4, 5, 6, 7]] {
+        for signers in [
+            &[1][..],
+            &[1, 1],
+            &[1, 3],
+            &[1, 8],
+            &[1, 2, 2],
+            &[1, 2, 3, 4, 5, 6, 7],
+        ] {
             assert!(!accepts(4, sector_term(1, 9), signers), "{signers:?}");
         }
-        for (sector, term) in [(5, sector_term(1, 9)), (4, sector_term(2, 9)), (4, sector_term(1, 10))] {
-            assert!(!accepts(sector, term, &[1, 2]), "sector {sector}, term {term}");
+        for (sector, term) in [
+            (5, sector_term(1, 9)),
+            (4, sector_term(2, 9)),
+            (4, sector_term(1, 10)),
+        ] {
+            assert!(
+                !accepts(sector, term, &[1, 2]),
+                "sector {sector}, term {term}"
+            );
         }
     }
 }

@@ -1,13 +1,14 @@
-//! Sector replication: the Raft groups that this node votes in, its replicas of sector state, and coordinator
-//! discovery.
+//! Sector replication: the Raft groups that this node votes in, its replicas of sector state, and
+//! coordinator discovery.
 //!
-//! Each sector tracks its agents' live state in its own Raft group, so that heartbeats stay off the ledger. The ledger
-//! names the group's voters. The Raft leader is the sector's coordinator: it commits heartbeats and cluster leases, and
-//! gossips the changes.
+//! Each sector tracks its agents' live state in its own Raft group, so that heartbeats stay off the
+//! ledger. The ledger names the group's voters. The Raft leader is the sector's coordinator: it
+//! commits heartbeats and cluster leases, and gossips the changes.
 //!
 //! - [`SectorService`] joins and leaves groups and gossip topics as the ledger's topology changes.
 //! - [`Replica`] holds one sector's registry and leases.
-//! - [`SectorHandle`] gives other services the parts below. Each part depends only on parts above it.
+//! - [`SectorHandle`] gives other services the parts below. Each part depends only on parts above
+//!   it.
 //!
 //! | Part | What it does |
 //! |---|---|
@@ -20,23 +21,27 @@
 //! | `HostSearch` | Searches a large mesh for hosts |
 //! | [`SliCollector`] | Records and collects SLIs |
 //!
-//! A node follows its own sectors by gossip, detects gaps, and fetches missing updates from the voters. For other
-//! sectors it tracks only the coordinator and summary, and fetches details on demand. In a large mesh, an agent
-//! search fetches only a few hosts of a few sectors.
+//! A node follows its own sectors by gossip, detects gaps, and fetches missing updates from the
+//! voters. For other sectors it tracks only the coordinator and summary, and fetches details on
+//! demand. In a large mesh, an agent search fetches only a few hosts of a few sectors.
 //!
-//! An ordinary node of a public network gets no sector gossip. It long-polls a hub for the *feed* of its own sector: the
-//! coordinator, leases, quarantine, offline hosts and its own committed heartbeat. It fetches any registry on demand.
-//! A second voter must confirm each change of a cluster lead, a deputy or the quarantine.
+//! An ordinary node of a public network gets no sector gossip. It long-polls a hub for the *feed*
+//! of its own sector: the coordinator, leases, quarantine, offline hosts and its own committed
+//! heartbeat. It fetches any registry on demand. A second voter must confirm each change of a
+//! cluster lead, a deputy or the quarantine.
 //!
-//! On a public network, a sector keeps one Raft group and changes its voters by joint consensus. In a private mesh the
-//! old voters may be gone, so each change starts a new *generation*: a new group with an empty state. Hosts then resend
-//! their full heartbeats and the coordinator grants new leases. The conflict service hands over the conflict log.
+//! On a public network, a sector keeps one Raft group and changes its voters by joint consensus. In
+//! a private mesh the old voters may be gone, so each change starts a new *generation*: a new group
+//! with an empty state. Hosts then resend their full heartbeats and the coordinator grants new
+//! leases. The conflict service hands over the conflict log.
 //!
-//! Heartbeat batches received from a peer are verified against the host keys on the ledger. A published view never
-//! moves back to an older version, and claims from an older term are ignored. A claim to be the coordinator needs the
-//! signed votes of a majority. The voters suspend a coordinator that commits no leases.
+//! Heartbeat batches received from a peer are verified against the host keys on the ledger. A
+//! published view never moves back to an older version, and claims from an older term are ignored.
+//! A claim to be the coordinator needs the signed votes of a majority. The voters suspend a
+//! coordinator that commits no leases.
 //!
-//! A voter restarts its Raft member if the member stops with an error, or still leads after a later election.
+//! A voter restarts its Raft member if the member stops with an error, or still leads after a later
+//! election.
 
 mod app;
 mod changes;
@@ -69,7 +74,9 @@ pub use coordinators::Coordinators;
 pub use fetch::Fetcher;
 pub use handle::SectorHandle;
 pub use leases::Leases;
-pub use members::{ClusterHosts, assigned_cluster, assigned_hosts, away, group_of, registrations, voters};
+pub use members::{
+    ClusterHosts, assigned_cluster, assigned_hosts, away, group_of, registrations, voters,
+};
 pub use published::PublishedRegistry;
 pub use registry::LocalRegistry;
 pub use replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};

@@ -3,13 +3,16 @@
 use mesh30k_membership_core::heartbeat::MAX_BATCH_BYTES;
 use mesh30k_membership_core::lead::SectorDelta;
 
-/// Truncates `delta` to the log entries that fit in one page, keeping at least one. Returns whether anything was
-/// removed.
+/// Truncates `delta` to the log entries that fit in one page, keeping at least one. Returns whether
+/// anything was removed.
 pub(super) fn cut(delta: &mut SectorDelta) -> bool {
     let mut kept = 0;
     let mut bytes = 0_usize;
     let mut to = delta.from;
-    for entry in delta.batches.chunk_by(|one, next| one.position == next.position) {
+    for entry in delta
+        .batches
+        .chunk_by(|one, next| one.position == next.position)
+    {
         bytes = bytes.saturating_add(borsh::object_length(entry).unwrap_or(usize::MAX));
         if bytes > MAX_BATCH_BYTES && kept > 0 {
             delta.batches.truncate(kept);
@@ -35,23 +38,37 @@ mod tests {
     use mesh30k_ledger::keys::Signature;
     use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
     use mesh30k_membership_core::fencing::FencingToken;
-    use mesh30k_membership_core::heartbeat::{AgentReport, BatchKind, CommittedBatch, HostBatch, SignedHostBatch};
+    use mesh30k_membership_core::heartbeat::{
+        AgentReport, BatchKind, CommittedBatch, HostBatch, SignedHostBatch,
+    };
     use mesh30k_types::wire::{Hlc, MAX_BODY_BYTES};
 
     use super::*;
 
-    /// Returns the update after `from` for a log of eight entries, each with batches from three hosts.
+    /// Returns the update after `from` for a log of eight entries, each with batches from three
+    /// hosts.
     fn news_after(from: FencingToken) -> SectorDelta {
         let committed = |nth: u64| {
             let reports = (0..600).map(AgentId).map(AgentReport::unmeasured).collect();
-            let batch =
-                HostBatch { host: NodeId(nth), sequence: 1, sent: Hlc::default(), kind: BatchKind::Full, reports };
+            let batch = HostBatch {
+                host: NodeId(nth),
+                sequence: 1,
+                sent: Hlc::default(),
+                kind: BatchKind::Full,
+                reports,
+            };
             CommittedBatch {
                 position: FencingToken::new(1, 1 + nth / 3),
-                signed: SignedHostBatch { batch, signature: Signature([0; 64]) },
+                signed: SignedHostBatch {
+                    batch,
+                    signature: Signature([0; 64]),
+                },
             }
         };
-        let batches = (0..24).map(committed).filter(|batch| batch.position > from).collect();
+        let batches = (0..24)
+            .map(committed)
+            .filter(|batch| batch.position > from)
+            .collect();
         SectorDelta {
             sector: SectorId(0),
             from,

@@ -1,4 +1,5 @@
-//! Lock-free publication of the registry (read-copy-update). Writers swap a pointer, and readers never block.
+//! Lock-free publication of the registry (read-copy-update). Writers swap a pointer, and readers
+//! never block.
 
 use std::sync::Arc;
 
@@ -21,13 +22,14 @@ impl PublishedRegistry {
         self.0.load_full()
     }
 
-    /// Runs `work` on the latest view without updating its reference count. This is the cheapest option for a short
-    /// read.
+    /// Runs `work` on the latest view without updating its reference count. This is the cheapest
+    /// option for a short read.
     pub fn read<T>(&self, work: impl FnOnce(&RegistryView) -> T) -> T {
         work(&self.0.load())
     }
 
-    /// Publishes a newer view of one sector. An older view is ignored. Different sectors may be published concurrently.
+    /// Publishes a newer view of one sector. An older view is ignored. Different sectors may be
+    /// published concurrently.
     pub fn publish(&self, sector: &Arc<SectorView>) {
         self.0.rcu(|shown| shown.with_sector(Arc::clone(sector)));
     }
@@ -50,9 +52,13 @@ mod tests {
     use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, NodeId, Region, SectorId};
     use mesh30k_membership_core::agent_state::{AgentState, EnergySource};
     use mesh30k_membership_core::fencing::FencingToken;
-    use mesh30k_membership_core::heartbeat::{AgentReport, BatchKind, HostBatch, SignedHostBatch, VerifiedBatch};
+    use mesh30k_membership_core::heartbeat::{
+        AgentReport, BatchKind, HostBatch, SignedHostBatch, VerifiedBatch,
+    };
     use mesh30k_membership_core::impedance::Impedance;
-    use mesh30k_membership_core::registry::{AgentRegistration, Capabilities, Query, Registry, SortKey};
+    use mesh30k_membership_core::registry::{
+        AgentRegistration, Capabilities, Query, Registry, SortKey,
+    };
     use mesh30k_types::time::TimeUs;
     use mesh30k_types::wire::Hlc;
 
@@ -69,7 +75,10 @@ mod tests {
             agent: AgentId(u64::from(sector) * AGENTS + agent),
             class: AgentClass::C,
             host: NodeId(u64::from(sector)),
-            cluster: ClusterId { sector: SectorId(sector), index: 0 },
+            cluster: ClusterId {
+                sector: SectorId(sector),
+                index: 0,
+            },
             capabilities: Capabilities::COMPUTE,
             region: Region::new(*b"KE").unwrap(),
         }));
@@ -80,7 +89,11 @@ mod tests {
     fn batch(sector: u32, sequence: u64) -> VerifiedBatch {
         let report = |agent| AgentReport {
             agent: AgentId(u64::from(sector) * AGENTS + agent),
-            impedance: Impedance { one_way_p50_us: sequence, one_way_p95_us: sequence, ..Impedance::default() },
+            impedance: Impedance {
+                one_way_p50_us: sequence,
+                one_way_p95_us: sequence,
+                ..Impedance::default()
+            },
             reliability_ppm: Some(sequence as u32),
             drift_ppm: sequence as u32,
             state: AgentState::Active,
@@ -89,11 +102,28 @@ mod tests {
             price_uftns: sequence,
             name: None,
         };
-        let sent = Hlc { wall: NOW, logical: 0 };
-        let kind = if sequence == 1 { BatchKind::Full } else { BatchKind::Delta { base: sequence - 1 } };
+        let sent = Hlc {
+            wall: NOW,
+            logical: 0,
+        };
+        let kind = if sequence == 1 {
+            BatchKind::Full
+        } else {
+            BatchKind::Delta { base: sequence - 1 }
+        };
         let reports = (0..AGENTS).map(report).collect();
-        let batch = HostBatch { host: NodeId(u64::from(sector)), sequence, sent, kind, reports };
-        VerifiedBatch::trusted(SignedHostBatch { batch, signature: Signature([0; 64]) }).unwrap()
+        let batch = HostBatch {
+            host: NodeId(u64::from(sector)),
+            sequence,
+            sent,
+            kind,
+            reports,
+        };
+        VerifiedBatch::trusted(SignedHostBatch {
+            batch,
+            signature: Signature([0; 64]),
+        })
+        .unwrap()
     }
 
     /// Checks a view for consistency and returns each sector's sequence number.
@@ -109,14 +139,24 @@ mod tests {
                     u64::from(record.reliability_ppm.unwrap()),
                     u64::from(record.drift_ppm),
                 ];
-                assert!(said.iter().all(|value| *value == sequence), "a torn record: {said:?} in view {sequence}");
+                assert!(
+                    said.iter().all(|value| *value == sequence),
+                    "a torn record: {said:?} in view {sequence}"
+                );
             }
-            assert!(sequence == 0 || sector.iter().count() as u64 == AGENTS, "a batch must be published atomically");
+            assert!(
+                sequence == 0 || sector.iter().count() as u64 == AGENTS,
+                "a batch must be published atomically"
+            );
             shown.insert(sector.sector(), sequence);
         }
         let found = view.find(by_price, NOW);
         let known = shown.values().filter(|sequence| **sequence > 0).count() as u64;
-        assert_eq!(found.len() as u64, known * AGENTS, "the index must match the records");
+        assert_eq!(
+            found.len() as u64,
+            known * AGENTS,
+            "the index must match the records"
+        );
         assert!(found.is_sorted_by_key(|record| record.price_uftns));
         shown
     }
@@ -126,7 +166,11 @@ mod tests {
         let published = PublishedRegistry::new();
         let is_over = AtomicBool::new(false);
         let seen = AtomicU64::new(0);
-        let by_price = Query { n: usize::MAX, order: SortKey::Price, ..Query::default() };
+        let by_price = Query {
+            n: usize::MAX,
+            order: SortKey::Price,
+            ..Query::default()
+        };
         thread::scope(|scope| {
             let readers: Vec<_> = (0..2)
                 .map(|_| {
@@ -135,7 +179,10 @@ mod tests {
                         while !is_over.load(Ordering::Acquire) {
                             for (sector, sequence) in check(&published.load(), &by_price) {
                                 let before = newest.insert(sector, sequence).unwrap_or(0);
-                                assert!(sequence >= before, "{sector} went back from {before} to {sequence}");
+                                assert!(
+                                    sequence >= before,
+                                    "{sector} went back from {before} to {sequence}"
+                                );
                                 seen.fetch_add(u64::from(sequence > before), Ordering::Relaxed);
                             }
                         }
@@ -149,22 +196,37 @@ mod tests {
                         let mut registry = registry(sector);
                         for sequence in 1..=ROUNDS {
                             assert!(
-                                registry.apply(FencingToken::new(1, sequence), [batch(sector, sequence)]).is_empty()
+                                registry
+                                    .apply(
+                                        FencingToken::new(1, sequence),
+                                        [batch(sector, sequence)]
+                                    )
+                                    .is_empty()
                             );
                             published.publish(registry.view());
                         }
                     })
                 })
                 .collect();
-            let written = writers.into_iter().map(thread::ScopedJoinHandle::join).all(|outcome| outcome.is_ok());
+            let written = writers
+                .into_iter()
+                .map(thread::ScopedJoinHandle::join)
+                .all(|outcome| outcome.is_ok());
             is_over.store(true, Ordering::Release);
             assert!(written && readers.into_iter().all(|reader| reader.join().is_ok()));
         });
         let shown = check(&published.load(), &by_price);
-        assert!(shown.len() == SECTORS as usize && shown.values().all(|sequence| *sequence == ROUNDS), "{shown:?}");
+        assert!(
+            shown.len() == SECTORS as usize && shown.values().all(|sequence| *sequence == ROUNDS),
+            "{shown:?}"
+        );
         assert!(seen.into_inner() > 0, "the readers saw it change");
         let stale = registry(0);
         published.publish(stale.view());
-        assert_eq!(check(&published.load(), &by_price)[&SectorId(0)], ROUNDS, "an older view must be ignored");
+        assert_eq!(
+            check(&published.load(), &by_price)[&SectorId(0)],
+            ROUNDS,
+            "an older view must be ignored"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! This node's copy of the impedance registry. It applies sector updates, and publishes the resulting views and leases.
+//! This node's copy of the impedance registry. It applies sector updates, and publishes the
+//! resulting views and leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use super::replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};
 use super::replicas::Replicas;
 use crate::control::MeshTransport;
 
-/// The sector state that this node has. No method uses the network, and reading a view never blocks.
+/// The sector state that this node has. No method uses the network, and reading a view never
+/// blocks.
 pub struct LocalRegistry {
     post: MeshTransport,
     changes: Arc<Changes>,
@@ -30,7 +32,13 @@ pub struct LocalRegistry {
 
 impl LocalRegistry {
     pub(super) fn new(post: MeshTransport, changes: Arc<Changes>, leases: Arc<Leases>) -> Self {
-        Self { post, changes, leases, copies: Mutex::default(), published: PublishedRegistry::new() }
+        Self {
+            post,
+            changes,
+            leases,
+            copies: Mutex::default(),
+            published: PublishedRegistry::new(),
+        }
     }
 
     /// Returns the registry of all known sectors, each at its own log position.
@@ -40,11 +48,14 @@ impl LocalRegistry {
 
     /// Returns the registry of one sector. It is empty if the sector is unknown.
     pub fn view(&self, sector: SectorId) -> Arc<SectorView> {
-        let known = self.published.read(|registry| registry.sector(sector).map(Arc::clone));
+        let known = self
+            .published
+            .read(|registry| registry.sector(sector).map(Arc::clone));
         known.unwrap_or_else(|| Arc::new(SectorView::empty(sector)))
     }
 
-    /// Returns the hosts of a sector that are offline at `now`. The list is empty if the local state is stale.
+    /// Returns the hosts of a sector that are offline at `now`. The list is empty if the local
+    /// state is stale.
     pub fn gone(&self, sector: SectorId, now: TimeUs) -> Vec<GoneHost> {
         self.copies.lock().gone(sector, now)
     }
@@ -61,15 +72,21 @@ impl LocalRegistry {
 
     /// Returns the log position of the local replica of a sector.
     pub fn version(&self, sector: SectorId) -> FencingToken {
-        self.copies.lock().replicas.get(&sector).map_or(FencingToken::NONE, Replica::version)
+        self.copies
+            .lock()
+            .replicas
+            .get(&sector)
+            .map_or(FencingToken::NONE, Replica::version)
     }
 
-    /// Returns the sectors in which this node is placed, hosts agents or votes. Their leases are always current.
+    /// Returns the sectors in which this node is placed, hosts agents or votes. Their leases are
+    /// always current.
     pub fn own(&self) -> BTreeSet<SectorId> {
         self.copies.lock().own.clone()
     }
 
-    /// Returns the sectors whose registry this node continuously replicates. An ordinary node has none.
+    /// Returns the sectors whose registry this node continuously replicates. An ordinary node has
+    /// none.
     pub fn kept(&self) -> BTreeSet<SectorId> {
         self.copies.lock().kept.clone()
     }
@@ -84,20 +101,44 @@ impl LocalRegistry {
         self.copies.lock().replicas.get(&sector)?.refreshed()
     }
 
-    /// Returns whether the sector's replica passes `test`. Always `false` if membership is closed: no voter is a stranger.
-    pub(super) fn is_public_replica(&self, sector: SectorId, test: impl FnOnce(&Replica) -> bool) -> bool {
-        !self.post.control().is_membership_closed() && self.copies.lock().replicas.get(&sector).is_some_and(test)
+    /// Returns whether the sector's replica passes `test`. Always `false` if membership is closed:
+    /// no voter is a stranger.
+    pub(super) fn is_public_replica(
+        &self,
+        sector: SectorId,
+        test: impl FnOnce(&Replica) -> bool,
+    ) -> bool {
+        !self.post.control().is_membership_closed()
+            && self.copies.lock().replicas.get(&sector).is_some_and(test)
     }
 
-    /// Returns the changes in the local replica after position `after`, or `None` if there is no replica.
+    /// Returns the changes in the local replica after position `after`, or `None` if there is no
+    /// replica.
     pub(super) fn delta(&self, sector: SectorId, after: FencingToken) -> Option<SectorDelta> {
         let copies = self.copies.lock();
         let replica = copies.replicas.get(&sector)?;
         replica.refreshed()?;
-        let batches = replica.registry().since(after).iter().map(|batch| (**batch).clone()).collect();
-        let leases = replica.leases().iter().filter(|lease| lease.fencing > after).copied().collect();
+        let batches = replica
+            .registry()
+            .since(after)
+            .iter()
+            .map(|batch| (**batch).clone())
+            .collect();
+        let leases = replica
+            .leases()
+            .iter()
+            .filter(|lease| lease.fencing > after)
+            .copied()
+            .collect();
         let quarantine = replica.registry().quarantine().after(after);
-        Some(SectorDelta { sector, from: after, to: replica.version().max(after), batches, leases, quarantine })
+        Some(SectorDelta {
+            sector,
+            from: after,
+            to: replica.version().max(after),
+            batches,
+            leases,
+            quarantine,
+        })
     }
 
     pub(super) fn copies(&self) -> MutexGuard<'_, Replicas> {
@@ -115,19 +156,36 @@ impl LocalRegistry {
         let mut copies = self.copies.lock();
         let copies = &mut *copies;
         let roster = self.post.roster().load();
-        // The group keeps a removed host's last heartbeats. Their key is gone, so they would block every update.
-        delta.batches.retain(|committed| !roster.is_removed(committed.signed.batch.host));
-        let replica = copies.replicas.entry(sector).or_insert_with(|| new_replica(&roster, sector));
-        let fencings: BTreeMap<ClusterId, FencingToken> =
-            replica.leases().iter().map(|lease| (lease.cluster, lease.fencing)).collect();
+        // The group keeps a removed host's last heartbeats. Their key is gone, so they would block
+        // every update.
+        delta
+            .batches
+            .retain(|committed| !roster.is_removed(committed.signed.batch.host));
+        let replica = copies
+            .replicas
+            .entry(sector)
+            .or_insert_with(|| new_replica(&roster, sector));
+        let fencings: BTreeMap<ClusterId, FencingToken> = replica
+            .leases()
+            .iter()
+            .map(|lease| (lease.cluster, lease.fencing))
+            .collect();
         let status = |replica: &Replica| {
-            let live = replica.registry().view().hosts().filter(|(_, heartbeat)| heartbeat.is_live(now)).count();
+            let live = replica
+                .registry()
+                .view()
+                .hosts()
+                .filter(|(_, heartbeat)| heartbeat.is_live(now))
+                .count();
             (live, replica.registry().quarantine().since)
         };
         let before = status(replica);
         let taken = replica.follow(delta, trust, now)?;
         let has_new_status = status(replica) != before;
-        let has_new_lease = replica.leases().iter().any(|lease| fencings.get(&lease.cluster) != Some(&lease.fencing));
+        let has_new_lease = replica
+            .leases()
+            .iter()
+            .any(|lease| fencings.get(&lease.cluster) != Some(&lease.fencing));
         if copies.kept.contains(&sector) {
             for sent in &taken.sent {
                 self.post.metrics().observe_visible(now.since_us(*sent));
@@ -170,14 +228,22 @@ impl LocalRegistry {
         }
     }
 
-    /// Handles a topology change: updates this node's own sectors and each replica's agent registrations.
+    /// Handles a topology change: updates this node's own sectors and each replica's agent
+    /// registrations.
     pub(super) fn on_topology(&self, roster: &Roster, is_ordinary: bool) {
         let me = self.post.me();
         let mut copies = self.copies.lock();
         copies.own = roster.sectors_replicated_by(me);
-        copies.kept = if is_ordinary { roster.sectors_voted_in_by(me).collect() } else { copies.own.clone() };
+        copies.kept = if is_ordinary {
+            roster.sectors_voted_in_by(me).collect()
+        } else {
+            copies.own.clone()
+        };
         for sector in copies.kept.clone() {
-            copies.replicas.entry(sector).or_insert_with(|| Replica::new(sector));
+            copies
+                .replicas
+                .entry(sector)
+                .or_insert_with(|| Replica::new(sector));
         }
         let mut changed = Vec::new();
         for (sector, replica) in &mut copies.replicas {
@@ -220,8 +286,16 @@ mod tests {
             let at = self.version(sector);
             let leases = vec![lease];
             let quarantine = Some(quarantine);
-            let delta = SectorDelta { sector, from: at, to: at, batches: vec![], leases, quarantine };
-            self.follow(delta, Trust::OwnVoter, self.post.now()).unwrap();
+            let delta = SectorDelta {
+                sector,
+                from: at,
+                to: at,
+                batches: vec![],
+                leases,
+                quarantine,
+            };
+            self.follow(delta, Trust::OwnVoter, self.post.now())
+                .unwrap();
         }
     }
 }

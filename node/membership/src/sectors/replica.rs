@@ -10,7 +10,8 @@ use mesh30k_membership_core::lead::{LeaseTable, SectorDelta};
 use mesh30k_membership_core::registry::{AgentRegistration, Registry, RegistryError};
 use mesh30k_types::time::TimeUs;
 
-/// A sector commits leases every 3 s. If updates do not advance a replica for this long, its position may be forged.
+/// A sector commits leases every 3 s. If updates do not advance a replica for this long, its
+/// position may be forged.
 const STUCK_AFTER_US: i64 = 10_000_000;
 
 /// An error from applying a sector update.
@@ -33,8 +34,8 @@ pub struct AppliedDelta {
     pub is_replaced: bool,
     /// Number of batches skipped for lack of a valid host signature.
     pub unsigned: u64,
-    /// The send times of the newly applied batches. Empty for a sector's first update, because its batches are
-    /// historical.
+    /// The send times of the newly applied batches. Empty for a sector's first update, because its
+    /// batches are historical.
     pub sent: Vec<TimeUs>,
 }
 
@@ -58,7 +59,8 @@ pub struct Replica {
     /// The last registrations that were set.
     registrations: Option<Vec<AgentRegistration>>,
     leases: LeaseTable,
-    /// The time at which the replica was last known to match a voter. `None` before the first update.
+    /// The time at which the replica was last known to match a voter. `None` before the first
+    /// update.
     refreshed: Option<TimeUs>,
     /// The time at which the version last increased.
     advanced: Option<TimeUs>,
@@ -97,11 +99,13 @@ impl Replica {
         self.has_peer_updates
     }
 
-    /// Returns whether updates from peers arrive but no longer advance the replica. Request the whole state then.
+    /// Returns whether updates from peers arrive but no longer advance the replica. Request the
+    /// whole state then.
     pub fn is_stuck(&self) -> bool {
         let times = self.refreshed.zip(self.advanced);
         self.has_peer_updates
-            && times.is_some_and(|(refreshed, advanced)| refreshed.since_us(advanced) > STUCK_AFTER_US)
+            && times
+                .is_some_and(|(refreshed, advanced)| refreshed.since_us(advanced) > STUCK_AFTER_US)
     }
 
     /// Returns the log position that the replica has reached.
@@ -113,7 +117,8 @@ impl Replica {
     pub fn set_registrations(&mut self, registrations: Vec<AgentRegistration>) -> bool {
         let is_changed = self.registrations.as_ref() != Some(&registrations);
         if is_changed {
-            self.registry.set_registrations(registrations.iter().copied());
+            self.registry
+                .set_registrations(registrations.iter().copied());
             self.registrations = Some(registrations);
         }
         is_changed
@@ -121,8 +126,8 @@ impl Replica {
 
     /// Applies an update. Entries that were already applied are ignored.
     ///
-    /// An update from the start of the log replaces a stuck replica. If it comes from this node's voter, it replaces
-    /// any replica with updates from peers.
+    /// An update from the start of the log replaces a stuck replica. If it comes from this node's
+    /// voter, it replaces any replica with updates from peers.
     ///
     /// # Errors
     /// Returns [`ApplyDeltaError`]. After a gap, request the updates that follow [`Self::version`].
@@ -132,7 +137,11 @@ impl Replica {
         trust: Trust<'_>,
         now: TimeUs,
     ) -> Result<AppliedDelta, ApplyDeltaError> {
-        let is_suspect = if matches!(trust, Trust::OwnVoter) { self.has_peer_updates } else { self.is_stuck() };
+        let is_suspect = if matches!(trust, Trust::OwnVoter) {
+            self.has_peer_updates
+        } else {
+            self.is_stuck()
+        };
         if delta.from != FencingToken::NONE || !is_suspect {
             return self.extend(delta, trust, now);
         }
@@ -140,7 +149,11 @@ impl Replica {
         fresh.set_registrations(self.registrations.clone().unwrap_or_default());
         let taken = fresh.extend(delta, trust, now)?;
         *self = fresh;
-        Ok(AppliedDelta { is_new: true, is_replaced: true, ..taken })
+        Ok(AppliedDelta {
+            is_new: true,
+            is_replaced: true,
+            ..taken
+        })
     }
 
     fn extend(
@@ -151,7 +164,8 @@ impl Replica {
     ) -> Result<AppliedDelta, ApplyDeltaError> {
         let before = self.version();
         if matches!(trust, Trust::Checked { .. }) {
-            // A token beyond the update would outrank all later entries. A real one arrives again with the next update.
+            // A token beyond the update would outrank all later entries. A real one arrives again
+            // with the next update.
             let to = delta.to;
             delta.leases.retain(|lease| lease.fencing <= to);
             delta.quarantine.take_if(|quarantine| quarantine.since > to);
@@ -159,7 +173,11 @@ impl Replica {
         }
         let mut taken = AppliedDelta::default();
         if delta.from > before {
-            return Err(RegistryError::Gap { from: delta.from, have: before }.into());
+            return Err(RegistryError::Gap {
+                from: delta.from,
+                have: before,
+            }
+            .into());
         }
         let mut batches = Vec::with_capacity(delta.batches.len());
         for committed in delta.batches {
@@ -185,11 +203,16 @@ impl Replica {
             }
         }
         taken.is_new = delta.to > before;
-        self.registry.follow(delta.sector, (delta.from, delta.to), batches)?;
+        self.registry
+            .follow(delta.sector, (delta.from, delta.to), batches)?;
         if delta.to.generation() > before.generation() {
-            // The new group can release only the agents whose cases it inherits, and it will name those again.
+            // The new group can release only the agents whose cases it inherits, and it will name
+            // those again.
             let since = FencingToken::new(sector_term(delta.to.generation(), 0), 0);
-            self.registry.set_quarantine(Quarantine { since, ..Quarantine::default() });
+            self.registry.set_quarantine(Quarantine {
+                since,
+                ..Quarantine::default()
+            });
         }
         if let Some(quarantine) = delta.quarantine {
             self.registry.set_quarantine(quarantine);
@@ -217,15 +240,30 @@ mod tests {
     use super::*;
 
     fn context() -> ChainContext {
-        ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([7; 32]) }
+        ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash([7; 32]),
+        }
     }
 
     fn delta(from: u64, to: u64, signer: &SecretKey) -> SectorDelta {
-        let batch =
-            HostBatch { host: NodeId(1), sequence: to, sent: Hlc::default(), kind: BatchKind::Full, reports: vec![] };
+        let batch = HostBatch {
+            host: NodeId(1),
+            sequence: to,
+            sent: Hlc::default(),
+            kind: BatchKind::Full,
+            reports: vec![],
+        };
         let signed = batch.sign(&context(), signer);
-        let batches = vec![CommittedBatch { position: FencingToken::new(1, to), signed }];
-        let from = if from == 0 { FencingToken::NONE } else { FencingToken::new(1, from) };
+        let batches = vec![CommittedBatch {
+            position: FencingToken::new(1, to),
+            signed,
+        }];
+        let from = if from == 0 {
+            FencingToken::NONE
+        } else {
+            FencingToken::new(1, from)
+        };
         SectorDelta {
             sector: SectorId(0),
             from,
@@ -240,14 +278,44 @@ mod tests {
     fn new_generation_keeps_heartbeats_and_ends_quarantines() {
         let host = SecretKey::from_seed([1; 32]);
         let mut replica = Replica::new(SectorId(0));
-        let quarantine = Quarantine { since: FencingToken::new(1, 2), agents: [AgentId(7)].into() };
-        let old = SectorDelta { quarantine: Some(quarantine), ..delta(0, 900, &host) };
-        replica.follow(old.clone(), Trust::OwnVoter, TimeUs(1)).unwrap();
+        let quarantine = Quarantine {
+            since: FencingToken::new(1, 2),
+            agents: [AgentId(7)].into(),
+        };
+        let old = SectorDelta {
+            quarantine: Some(quarantine),
+            ..delta(0, 900, &host)
+        };
+        replica
+            .follow(old.clone(), Trust::OwnVoter, TimeUs(1))
+            .unwrap();
         let to = FencingToken::new(sector_term(1, 1), 1);
-        let first = SectorDelta { from: replica.version(), to, batches: vec![], ..delta(0, 1, &host) };
-        assert!(replica.follow(first, Trust::OwnVoter, TimeUs(2)).unwrap().is_new);
-        assert!(!replica.follow(old, Trust::OwnVoter, TimeUs(3)).unwrap().is_new, "the old group is ignored");
-        assert_eq!((replica.version(), replica.registry().batches().newest_sequence(NodeId(1))), (to, 900));
+        let first = SectorDelta {
+            from: replica.version(),
+            to,
+            batches: vec![],
+            ..delta(0, 1, &host)
+        };
+        assert!(
+            replica
+                .follow(first, Trust::OwnVoter, TimeUs(2))
+                .unwrap()
+                .is_new
+        );
+        assert!(
+            !replica
+                .follow(old, Trust::OwnVoter, TimeUs(3))
+                .unwrap()
+                .is_new,
+            "the old group is ignored"
+        );
+        assert_eq!(
+            (
+                replica.version(),
+                replica.registry().batches().newest_sequence(NodeId(1))
+            ),
+            (to, 900)
+        );
         assert!(replica.registry().quarantine().agents.is_empty());
     }
 
@@ -256,19 +324,53 @@ mod tests {
         let host = SecretKey::from_seed([1; 32]);
         let context = context();
         let key = |_: NodeId| Some(host.public());
-        let checked = Trust::Checked { context: &context, host_key: &key };
+        let checked = Trust::Checked {
+            context: &context,
+            host_key: &key,
+        };
         let late = TimeUs(STUCK_AFTER_US + 1);
         let mut poisoned = Replica::new(SectorId(0));
         let to = FencingToken::new(u64::MAX, u64::MAX);
-        poisoned.follow(SectorDelta { to, ..delta(0, 2, &host) }, checked, TimeUs(0)).unwrap();
+        poisoned
+            .follow(
+                SectorDelta {
+                    to,
+                    ..delta(0, 2, &host)
+                },
+                checked,
+                TimeUs(0),
+            )
+            .unwrap();
         let mut cached = poisoned.clone();
         let mut voting = poisoned;
-        cached.follow(SectorDelta { from: to, to, batches: vec![], ..delta(0, 2, &host) }, checked, late).unwrap();
+        cached
+            .follow(
+                SectorDelta {
+                    from: to,
+                    to,
+                    batches: vec![],
+                    ..delta(0, 2, &host)
+                },
+                checked,
+                late,
+            )
+            .unwrap();
         assert!(cached.is_stuck() && !voting.is_stuck());
         for (replica, trust) in [(&mut cached, checked), (&mut voting, Trust::OwnVoter)] {
-            assert!(replica.follow(delta(0, 7, &host), trust, late).unwrap().is_replaced);
+            assert!(
+                replica
+                    .follow(delta(0, 7, &host), trust, late)
+                    .unwrap()
+                    .is_replaced
+            );
             assert_eq!(replica.version(), FencingToken::new(1, 7));
-            assert_eq!((replica.registry().batches().newest_sequence(NodeId(1)), replica.is_stuck()), (7, false));
+            assert_eq!(
+                (
+                    replica.registry().batches().newest_sequence(NodeId(1)),
+                    replica.is_stuck()
+                ),
+                (7, false)
+            );
         }
     }
 
@@ -278,13 +380,42 @@ mod tests {
         let context = context();
         let key = |_: NodeId| Some(host.public());
         let fencing = FencingToken::new(1, 3);
-        let cluster = ClusterId { sector: SectorId(0), index: 0 };
-        let leases = vec![Lease { cluster, lead: NodeId(1), deputy: None, from: TimeUs(0), until: TimeUs(9), fencing }];
-        let quarantine = Some(Quarantine { since: fencing, agents: [AgentId(7)].into() });
+        let cluster = ClusterId {
+            sector: SectorId(0),
+            index: 0,
+        };
+        let leases = vec![Lease {
+            cluster,
+            lead: NodeId(1),
+            deputy: None,
+            from: TimeUs(0),
+            until: TimeUs(9),
+            fencing,
+        }];
+        let quarantine = Some(Quarantine {
+            since: fencing,
+            agents: [AgentId(7)].into(),
+        });
         let mut replica = Replica::new(SectorId(0));
-        let forged = SectorDelta { leases, quarantine, ..delta(0, 2, &host) };
-        replica.follow(forged, Trust::Checked { context: &context, host_key: &key }, TimeUs(0)).unwrap();
-        assert_eq!((replica.leases(), replica.registry().quarantine()), (&LeaseTable::new(), &Quarantine::default()));
+        let forged = SectorDelta {
+            leases,
+            quarantine,
+            ..delta(0, 2, &host)
+        };
+        replica
+            .follow(
+                forged,
+                Trust::Checked {
+                    context: &context,
+                    host_key: &key,
+                },
+                TimeUs(0),
+            )
+            .unwrap();
+        assert_eq!(
+            (replica.leases(), replica.registry().quarantine()),
+            (&LeaseTable::new(), &Quarantine::default())
+        );
     }
 
     #[test]
@@ -294,22 +425,58 @@ mod tests {
         let key = |node: NodeId| (node == NodeId(1)).then(|| host.public());
         let nobody = |_: NodeId| None;
         let context = context();
-        let checked = Trust::Checked { context: &context, host_key: &key };
+        let checked = Trust::Checked {
+            context: &context,
+            host_key: &key,
+        };
         let mut replica = Replica::new(SectorId(0));
-        let gap = replica.follow(delta(3, 4, &host), checked, TimeUs(1)).unwrap_err();
-        assert!(matches!(gap, ApplyDeltaError::Registry(RegistryError::Gap { .. })));
-        let early =
-            replica.follow(delta(0, 2, &host), Trust::Checked { context: &context, host_key: &nobody }, TimeUs(1));
+        let gap = replica
+            .follow(delta(3, 4, &host), checked, TimeUs(1))
+            .unwrap_err();
+        assert!(matches!(
+            gap,
+            ApplyDeltaError::Registry(RegistryError::Gap { .. })
+        ));
+        let early = replica.follow(
+            delta(0, 2, &host),
+            Trust::Checked {
+                context: &context,
+                host_key: &nobody,
+            },
+            TimeUs(1),
+        );
         assert_eq!(early, Err(ApplyDeltaError::UnknownHost { host: NodeId(1) }));
         assert_eq!(replica.version(), FencingToken::NONE);
-        let taken = replica.follow(delta(0, 2, &host), checked, TimeUs(1)).unwrap();
+        let taken = replica
+            .follow(delta(0, 2, &host), checked, TimeUs(1))
+            .unwrap();
         assert_eq!(
-            (taken, replica.registry().batches().newest_sequence(NodeId(1))),
-            (AppliedDelta { is_new: true, ..AppliedDelta::default() }, 2)
+            (
+                taken,
+                replica.registry().batches().newest_sequence(NodeId(1))
+            ),
+            (
+                AppliedDelta {
+                    is_new: true,
+                    ..AppliedDelta::default()
+                },
+                2
+            )
         );
-        assert!(!replica.follow(delta(0, 2, &host), checked, TimeUs(2)).unwrap().is_new);
-        let forged = replica.follow(delta(2, 5, &liar), checked, TimeUs(3)).unwrap();
+        assert!(
+            !replica
+                .follow(delta(0, 2, &host), checked, TimeUs(2))
+                .unwrap()
+                .is_new
+        );
+        let forged = replica
+            .follow(delta(2, 5, &liar), checked, TimeUs(3))
+            .unwrap();
         assert_eq!(forged.unsigned, 1);
-        assert_eq!(replica.registry().batches().newest_sequence(NodeId(1)), 2, "a forged batch changes nothing");
+        assert_eq!(
+            replica.registry().batches().newest_sequence(NodeId(1)),
+            2,
+            "a forged batch changes nothing"
+        );
     }
 }

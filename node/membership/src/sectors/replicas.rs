@@ -13,7 +13,8 @@ use super::replica::Replica;
 /// A cached copy is dropped if it has not been refreshed for this long (ten minutes).
 const UNUSED_US: i64 = 600_000_000;
 
-/// All sector state of this node. Where a sector has both a feed and a replica, the feed is the current one.
+/// All sector state of this node. Where a sector has both a feed and a replica, the feed is the
+/// current one.
 #[derive(Default)]
 pub(super) struct Replicas {
     pub(super) replicas: BTreeMap<SectorId, Replica>,
@@ -28,21 +29,33 @@ pub(super) struct Replicas {
 
 impl Replicas {
     pub(super) fn leases(&self, sector: SectorId) -> Option<&LeaseTable> {
-        self.feeds.get(&sector).map(|feed| &feed.leases).or_else(|| self.replicas.get(&sector).map(Replica::leases))
+        self.feeds
+            .get(&sector)
+            .map(|feed| &feed.leases)
+            .or_else(|| self.replicas.get(&sector).map(Replica::leases))
     }
 
-    /// Returns the newest committed sequence number of `host`. A feed has only that of this node, `me`.
+    /// Returns the newest committed sequence number of `host`. A feed has only that of this node,
+    /// `me`.
     pub(super) fn committed(&self, sector: SectorId, host: NodeId, me: NodeId) -> u64 {
         let fed = match self.feeds.get(&sector) {
             Some(feed) if host == me => feed.committed,
             _ => 0,
         };
-        self.replicas.get(&sector).map_or(0, |replica| replica.registry().batches().newest_sequence(host)).max(fed)
+        self.replicas
+            .get(&sector)
+            .map_or(0, |replica| {
+                replica.registry().batches().newest_sequence(host)
+            })
+            .max(fed)
     }
 
     pub(super) fn generation(&self, sector: SectorId) -> u32 {
         let fed = self.feeds.get(&sector).map_or(0, |feed| feed.generation);
-        self.replicas.get(&sector).map_or(0, |replica| replica.version().generation()).max(fed)
+        self.replicas
+            .get(&sector)
+            .map_or(0, |replica| replica.version().generation())
+            .max(fed)
     }
 
     pub(super) fn gone(&self, sector: SectorId, now: TimeUs) -> Vec<GoneHost> {
@@ -50,14 +63,30 @@ impl Replicas {
             return feed.gone(now);
         }
         let of_replica = |replica: &Replica| {
-            let refreshed = replica.refreshed().filter(|at| now.since_us(*at) < AGENT_OFFLINE_AFTER_US)?;
-            // A cached copy lacks the heartbeats since it was fetched, so it is evaluated as of that time.
-            Some(replica.registry().view().gone(if self.kept.contains(&sector) { now } else { refreshed }))
+            let refreshed = replica
+                .refreshed()
+                .filter(|at| now.since_us(*at) < AGENT_OFFLINE_AFTER_US)?;
+            // A cached copy lacks the heartbeats since it was fetched, so it is evaluated as of
+            // that time.
+            Some(
+                replica
+                    .registry()
+                    .view()
+                    .gone(if self.kept.contains(&sector) {
+                        now
+                    } else {
+                        refreshed
+                    }),
+            )
         };
-        self.replicas.get(&sector).and_then(of_replica).unwrap_or_default()
+        self.replicas
+            .get(&sector)
+            .and_then(of_replica)
+            .unwrap_or_default()
     }
 
-    /// Returns the answer to a poll of `host`, or `None` if this node does not replicate the sector.
+    /// Returns the answer to a poll of `host`, or `None` if this node does not replicate the
+    /// sector.
     pub(super) fn news(
         &mut self,
         now: TimeUs,
@@ -65,8 +94,10 @@ impl Replicas {
         sector: SectorId,
         cursor: Option<FeedCursor>,
     ) -> Option<SectorNews> {
-        let replica =
-            self.replicas.get(&sector).filter(|it| self.kept.contains(&sector) && it.refreshed().is_some())?;
+        let replica = self
+            .replicas
+            .get(&sector)
+            .filter(|it| self.kept.contains(&sector) && it.refreshed().is_some())?;
         let mut offline = self.offline.remove(&sector).unwrap_or_default();
         offline.update(now, || self.gone(sector, now));
         let news = SectorNews::after(cursor, host, replica.registry(), replica.leases(), &offline);
@@ -78,7 +109,12 @@ impl Replicas {
         let mut agents = BTreeSet::new();
         for sector in &self.own {
             // A hub has authority only over its own sector.
-            let is_here = |agent: &&AgentId| roster.agents.get(agent).is_some_and(|it| it.cluster.sector == *sector);
+            let is_here = |agent: &&AgentId| {
+                roster
+                    .agents
+                    .get(agent)
+                    .is_some_and(|it| it.cluster.sector == *sector)
+            };
             if let Some(feed) = self.feeds.get(sector) {
                 agents.extend(feed.quarantine.agents.iter().filter(is_here).copied());
             } else if let Some(replica) = self.replicas.get(sector) {
@@ -88,13 +124,16 @@ impl Replicas {
         agents
     }
 
-    /// Drops unused copies, and feeds that have ended or that a replica has overtaken. Returns their sectors.
+    /// Drops unused copies, and feeds that have ended or that a replica has overtaken. Returns
+    /// their sectors.
     pub(super) fn evict(&mut self, now: TimeUs) -> Vec<SectorId> {
         let mut dropped = Vec::new();
         self.offline.retain(|sector, _| self.kept.contains(sector));
         self.replicas.retain(|sector, replica| {
-            let stays =
-                self.kept.contains(sector) || replica.refreshed().is_some_and(|at| now.since_us(at) < UNUSED_US);
+            let stays = self.kept.contains(sector)
+                || replica
+                    .refreshed()
+                    .is_some_and(|at| now.since_us(at) < UNUSED_US);
             if !stays {
                 dropped.push(*sector);
             }
@@ -102,7 +141,8 @@ impl Replicas {
         });
         self.feeds.retain(|sector, feed| {
             let refreshed = self.replicas.get(sector).and_then(Replica::refreshed);
-            let stays = self.own.contains(sector) && !(self.kept.contains(sector) && refreshed > Some(feed.heard));
+            let stays = self.own.contains(sector)
+                && !(self.kept.contains(sector) && refreshed > Some(feed.heard));
             if !stays {
                 dropped.push(*sector);
             }
@@ -126,14 +166,24 @@ mod tests {
         let mut replica = Replica::new(SECTOR);
         let from = FencingToken::NONE;
         let to = FencingToken::new(1, 1);
-        let delta = SectorDelta { sector: SECTOR, from, to, batches: vec![], leases: vec![], quarantine: None };
+        let delta = SectorDelta {
+            sector: SECTOR,
+            from,
+            to,
+            batches: vec![],
+            leases: vec![],
+            quarantine: None,
+        };
         replica.follow(delta, Trust::OwnVoter, now).unwrap();
         replica
     }
 
     #[test]
     fn unused_copy_is_dropped() {
-        let mut copies = Replicas { replicas: [(SECTOR, refreshed_at(TimeUs(0)))].into(), ..Replicas::default() };
+        let mut copies = Replicas {
+            replicas: [(SECTOR, refreshed_at(TimeUs(0)))].into(),
+            ..Replicas::default()
+        };
         assert_eq!(copies.evict(TimeUs(UNUSED_US - 1)), []);
         assert_eq!(copies.evict(TimeUs(UNUSED_US)), [SECTOR]);
     }
@@ -141,7 +191,12 @@ mod tests {
     #[test]
     fn new_hub_keeps_its_feed_until_its_replica_is_current() {
         let feeds = [(SECTOR, SectorFeed::default())].into();
-        let mut copies = Replicas { feeds, own: [SECTOR].into(), kept: [SECTOR].into(), ..Replicas::default() };
+        let mut copies = Replicas {
+            feeds,
+            own: [SECTOR].into(),
+            kept: [SECTOR].into(),
+            ..Replicas::default()
+        };
         copies.replicas.insert(SECTOR, Replica::new(SECTOR));
         assert_eq!(copies.evict(TimeUs(1)), []);
         copies.replicas.insert(SECTOR, refreshed_at(TimeUs(2)));

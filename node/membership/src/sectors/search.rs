@@ -1,8 +1,8 @@
 //! Both sides of an agent search in a large mesh.
 //!
-//! A hub chooses sectors by their summaries, and a voter of each sector returns the heartbeats of a few hosts. Neither
-//! is trusted: the requester verifies the hosts' signatures, and asks the next voter until it has a live host. An
-//! exhaustive search merges the answers of all hubs and voters.
+//! A hub chooses sectors by their summaries, and a voter of each sector returns the heartbeats of a
+//! few hosts. Neither is trusted: the requester verifies the hosts' signatures, and asks the next
+//! voter until it has a live host. An exhaustive search merges the answers of all hubs and voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -52,23 +52,48 @@ impl HostSearch {
         coordinators: Arc<Coordinators>,
         voter_groups: Arc<VoterGroups>,
     ) -> Self {
-        Self { post, registry, coordinators, voter_groups, cache: SearchCache::default() }
+        Self {
+            post,
+            registry,
+            coordinators,
+            voter_groups,
+            cache: SearchCache::default(),
+        }
     }
 
     /// Returns a partial registry with the matching hosts of the sectors that `breadth` covers.
     ///
     /// The result is cached for a few seconds.
     pub(crate) async fn find(&self, search: &Search, breadth: Breadth) -> Arc<RegistryView> {
-        self.cache.get(self.post.clock(), search, breadth, Box::pin(self.ask_sectors(search, breadth))).await
+        self.cache
+            .get(
+                self.post.clock(),
+                search,
+                breadth,
+                Box::pin(self.ask_sectors(search, breadth)),
+            )
+            .await
     }
 
     async fn ask_sectors(&self, search: &Search, breadth: Breadth) -> RegistryView {
         let sectors = self.sectors_to_ask(search, breadth).await;
-        let hosts = search.hosts.as_ref().filter(|hosts| hosts.len() <= LISTED_HOSTS_MAX).cloned();
-        let search = &Search { query: search.query.clone(), name: search.name, hosts };
-        let asks: Vec<_> = sectors.into_iter().map(|sector| self.hosts_of(sector, search, breadth)).collect();
+        let hosts = search
+            .hosts
+            .as_ref()
+            .filter(|hosts| hosts.len() <= LISTED_HOSTS_MAX)
+            .cloned();
+        let search = &Search {
+            query: search.query.clone(),
+            name: search.name,
+            hosts,
+        };
+        let asks: Vec<_> = sectors
+            .into_iter()
+            .map(|sector| self.hosts_of(sector, search, breadth))
+            .collect();
         let mut views = stream::iter(asks).buffer_unordered(SECTORS_AT_ONCE);
-        // A search by name waits for all sectors, so that the fastest sector cannot decide which owner a name means.
+        // A search by name waits for all sectors, so that the fastest sector cannot decide which
+        // owner a name means.
         let is_hurried = breadth == Breadth::Narrow && search.name.is_none();
         let mut registry = RegistryView::new();
         let mut deadline: Option<Instant> = None;
@@ -87,31 +112,47 @@ impl HostSearch {
         }
     }
 
-    /// Returns the statistics of the sectors that have a recent summary. An ordinary node asks a hub for them.
+    /// Returns the statistics of the sectors that have a recent summary. An ordinary node asks a
+    /// hub for them.
     pub(crate) async fn totals(&self) -> BTreeMap<SectorId, Summary> {
         let totals = OnceLock::new();
         let ask = |hub| {
             let totals = &totals;
             async move {
-                let Some(SearchAnswer::Totals(answer)) = self.ask_hub(hub, SearchRequest::Totals).await else {
+                let Some(SearchAnswer::Totals(answer)) =
+                    self.ask_hub(hub, SearchRequest::Totals).await
+                else {
                     return false;
                 };
                 !answer.is_empty() && totals.set(answer).is_ok()
             }
         };
         first_success(self.post.roster().hubs().nodes(), ask).await;
-        totals.into_inner().unwrap_or_else(|| self.own_totals()).into_iter().collect()
+        totals
+            .into_inner()
+            .unwrap_or_else(|| self.own_totals())
+            .into_iter()
+            .collect()
     }
 
     /// Answers a peer's search request.
     pub(crate) fn answer(&self, request: SearchRequest) -> ControlAnswer {
         let answer = match request {
-            SearchRequest::Sectors { search, requester, limit } => {
-                SearchAnswer::Sectors(self.choose_sectors(&search, requester, limit))
-            }
-            SearchRequest::Hosts { sector, search, requester, limit } => {
+            SearchRequest::Sectors {
+                search,
+                requester,
+                limit,
+            } => SearchAnswer::Sectors(self.choose_sectors(&search, requester, limit)),
+            SearchRequest::Hosts {
+                sector,
+                search,
+                requester,
+                limit,
+            } => {
                 let Some(delta) = self.matching_hosts(sector, &search, requester, limit) else {
-                    return ControlAnswer::Refused(format!("this node has no state for sector {sector}"));
+                    return ControlAnswer::Refused(format!(
+                        "this node has no state for sector {sector}"
+                    ));
                 };
                 SearchAnswer::Hosts(Box::new(delta))
             }
@@ -124,18 +165,32 @@ impl HostSearch {
         let roster = self.post.roster().load();
         let requester = self.post.me();
         let limit = breadth.sectors_max();
-        let only = search.query.cluster.map(|cluster| cluster.sector).or(search.query.sector);
+        let only = search
+            .query
+            .cluster
+            .map(|cluster| cluster.sector)
+            .or(search.query.sector);
         let named: Option<BTreeSet<SectorId>> = match (only, &search.hosts) {
             (Some(sector), _) => Some([sector].into()),
-            (None, Some(hosts)) => {
-                Some(hosts.iter().flat_map(|host| roster.hosted_by(*host)).map(|agent| agent.cluster.sector).collect())
+            (None, Some(hosts)) => Some(
+                hosts
+                    .iter()
+                    .flat_map(|host| roster.hosted_by(*host))
+                    .map(|agent| agent.cluster.sector)
+                    .collect(),
+            ),
+            (None, None) if roster.sectors.len() <= FEW_SECTORS => {
+                Some(roster.sectors.keys().copied().collect())
             }
-            (None, None) if roster.sectors.len() <= FEW_SECTORS => Some(roster.sectors.keys().copied().collect()),
             (None, None) => None,
         };
         if let Some(named) = named {
             let limit = (limit as usize).max(FEW_SECTORS);
-            return search.choose_sectors(named.into_iter().map(|sector| (sector, None)), (requester, None), limit);
+            return search.choose_sectors(
+                named.into_iter().map(|sector| (sector, None)),
+                (requester, None),
+                limit,
+            );
         }
         let hubs = self.post.roster().hubs().nodes();
         let chosen = parking_lot::Mutex::new(Vec::new());
@@ -144,12 +199,19 @@ impl HostSearch {
             let chosen = &chosen;
             let has_answer = &has_answer;
             async move {
-                let request = SearchRequest::Sectors { search: search.clone(), requester, limit };
-                let Some(SearchAnswer::Sectors(sectors)) = self.ask_hub(hub, request).await else { return false };
+                let request = SearchRequest::Sectors {
+                    search: search.clone(),
+                    requester,
+                    limit,
+                };
+                let Some(SearchAnswer::Sectors(sectors)) = self.ask_hub(hub, request).await else {
+                    return false;
+                };
                 has_answer.get_or_init(|| ());
                 let mut chosen = chosen.lock();
                 chosen.extend(sectors);
-                // An exhaustive search joins the answers of all hubs, so that one hub cannot hide a sector.
+                // An exhaustive search joins the answers of all hubs, so that one hub cannot hide a
+                // sector.
                 !chosen.is_empty() && breadth != Breadth::Exhaustive
             }
         };
@@ -159,18 +221,29 @@ impl HostSearch {
         }
         let chosen = chosen.into_inner();
         let mut seen = BTreeSet::new();
-        let known = chosen.into_iter().filter(|sector| roster.sectors.contains_key(sector) && seen.insert(*sector));
+        let known = chosen
+            .into_iter()
+            .filter(|sector| roster.sectors.contains_key(sector) && seen.insert(*sector));
         known.take(limit as usize).collect()
     }
 
     /// Returns a view with the matching hosts of one sector, or `None` if no voter returns any.
-    async fn hosts_of(&self, sector: SectorId, search: &Search, breadth: Breadth) -> Option<Arc<SectorView>> {
+    async fn hosts_of(
+        &self,
+        sector: SectorId,
+        search: &Search,
+        breadth: Breadth,
+    ) -> Option<Arc<SectorView>> {
         let requester = self.post.me();
         let limit = breadth.hosts_max();
-        let own = self.voter_groups.state(sector).and_then(|_| self.matching_hosts(sector, search, requester, limit));
+        let own = self
+            .voter_groups
+            .state(sector)
+            .and_then(|_| self.matching_hosts(sector, search, requester, limit));
         let own = own.and_then(|delta| self.view_of(delta, Trust::OwnVoter));
         let suffices = |view: &Arc<SectorView>| {
-            breadth != Breadth::Exhaustive && !search.confirmed_hosts(view, self.post.now()).is_empty()
+            breadth != Breadth::Exhaustive
+                && !search.confirmed_hosts(view, self.post.now()).is_empty()
         };
         if own.as_ref().is_some_and(suffices) {
             return own;
@@ -180,20 +253,39 @@ impl HostSearch {
             let found = &found;
             let suffices = &suffices;
             async move {
-                let request = SearchRequest::Hosts { sector, search: search.clone(), requester, limit };
-                let Some(SearchAnswer::Hosts(mut delta)) = self.ask_hub(voter, request).await else { return false };
+                let request = SearchRequest::Hosts {
+                    sector,
+                    search: search.clone(),
+                    requester,
+                    limit,
+                };
+                let Some(SearchAnswer::Hosts(mut delta)) = self.ask_hub(voter, request).await
+                else {
+                    return false;
+                };
                 if delta.sector != sector {
                     return false;
                 }
                 let mut found = found.lock();
-                delta.batches.truncate((limit as usize).saturating_mul(MAX_LIVE_BATCHES));
+                delta
+                    .batches
+                    .truncate((limit as usize).saturating_mul(MAX_LIVE_BATCHES));
                 // Voters mostly return the same hosts, whose signatures need not be verified again.
-                let known =
-                    found.as_ref().map(|view| search.confirmed_hosts(view, self.post.now())).unwrap_or_default();
-                delta.batches.retain(|committed| !known.contains(&committed.signed.batch.host));
+                let known = found
+                    .as_ref()
+                    .map(|view| search.confirmed_hosts(view, self.post.now()))
+                    .unwrap_or_default();
+                delta
+                    .batches
+                    .retain(|committed| !known.contains(&committed.signed.batch.host));
                 let host_key = |host| self.post.host_key(host);
-                let trust = Trust::Checked { context: self.post.context(), host_key: &host_key };
-                let Some(view) = self.view_of(*delta, trust) else { return false };
+                let trust = Trust::Checked {
+                    context: self.post.context(),
+                    host_key: &host_key,
+                };
+                let Some(view) = self.view_of(*delta, trust) else {
+                    return false;
+                };
                 let union = found.as_ref().map(|earlier| Arc::new(earlier.union(&view)));
                 suffices(found.insert(union.unwrap_or(view)))
             }
@@ -206,23 +298,47 @@ impl HostSearch {
     fn view_of(&self, mut delta: SectorDelta, trust: Trust<'_>) -> Option<Arc<SectorView>> {
         let roster = self.post.roster().load();
         let mut replica = Replica::new(delta.sector);
-        delta.batches.retain(|committed| roster.peer_of(committed.signed.batch.host).is_some());
-        let hosts: BTreeSet<NodeId> = delta.batches.iter().map(|committed| committed.signed.batch.host).collect();
+        delta
+            .batches
+            .retain(|committed| roster.peer_of(committed.signed.batch.host).is_some());
+        let hosts: BTreeSet<NodeId> = delta
+            .batches
+            .iter()
+            .map(|committed| committed.signed.batch.host)
+            .collect();
         let agents = hosts.into_iter().flat_map(|host| roster.hosted_by(host));
-        replica.set_registrations(agents.filter_map(|agent| members::registration(&roster, agent)).collect());
+        replica.set_registrations(
+            agents
+                .filter_map(|agent| members::registration(&roster, agent))
+                .collect(),
+        );
         replica.follow(delta, trust, self.post.now()).ok()?;
         let view = replica.registry().view();
         view.iter().next().is_some().then(|| Arc::clone(view))
     }
 
     /// Returns the heartbeats of up to `limit` matching hosts, as far as they fit in one message.
-    fn matching_hosts(&self, sector: SectorId, search: &Search, requester: NodeId, limit: u32) -> Option<SectorDelta> {
+    fn matching_hosts(
+        &self,
+        sector: SectorId,
+        search: &Search,
+        requester: NodeId,
+        limit: u32,
+    ) -> Option<SectorDelta> {
         let from = FencingToken::NONE;
         // Only pointers are copied under the lock, which the heartbeat path needs too.
         let (view, batches, quarantine) = {
             let copies = self.registry.copies();
-            let registry = copies.replicas.get(&sector).filter(|replica| replica.refreshed().is_some())?.registry();
-            (Arc::clone(registry.view()), registry.since(from), registry.quarantine().after(from))
+            let registry = copies
+                .replicas
+                .get(&sector)
+                .filter(|replica| replica.refreshed().is_some())?
+                .registry();
+            (
+                Arc::clone(registry.view()),
+                registry.since(from),
+                registry.quarantine().after(from),
+            )
         };
         let to = view.version();
         let registry = RegistryView::new().with_sector(view);
@@ -242,20 +358,40 @@ impl HostSearch {
             }
             hosts.insert(host);
         }
-        let batches = batches.iter().filter(|committed| hosts.contains(&committed.signed.batch.host));
+        let batches = batches
+            .iter()
+            .filter(|committed| hosts.contains(&committed.signed.batch.host));
         let batches = batches.map(|committed| (**committed).clone()).collect();
-        Some(SectorDelta { sector, from, to, batches, leases: Vec::new(), quarantine })
+        Some(SectorDelta {
+            sector,
+            from,
+            to,
+            batches,
+            leases: Vec::new(),
+            quarantine,
+        })
     }
 
     fn choose_sectors(&self, search: &Search, requester: NodeId, limit: u32) -> Vec<SectorId> {
-        let own = self.post.roster().load().nodes.get(&requester).and_then(|node| node.record.sector);
+        let own = self
+            .post
+            .roster()
+            .load()
+            .nodes
+            .get(&requester)
+            .and_then(|node| node.record.sector);
         let summaries = self.recent_summaries();
-        let sectors = summaries.iter().map(|(sector, summary)| (*sector, summary.as_deref()));
+        let sectors = summaries
+            .iter()
+            .map(|(sector, summary)| (*sector, summary.as_deref()));
         search.choose_sectors(sectors, (requester, own), limit as usize)
     }
 
     fn own_totals(&self) -> Vec<(SectorId, Summary)> {
-        self.recent_summaries().into_iter().filter_map(|(sector, summary)| Some((sector, summary?.total()))).collect()
+        self.recent_summaries()
+            .into_iter()
+            .filter_map(|(sector, summary)| Some((sector, summary?.total())))
+            .collect()
     }
 
     /// Returns every sector, with its summary if that is recent.
@@ -270,8 +406,14 @@ impl HostSearch {
     }
 
     async fn ask_hub(&self, hub: NodeId, request: SearchRequest) -> Option<SearchAnswer> {
-        let answer = self.post.ask(hub, ControlRequest::Search(Box::new(request)), ASK_TIMEOUT).await;
-        match answer.inspect_err(|error| tracing::debug!(%error, "search request failed")).ok()? {
+        let answer = self
+            .post
+            .ask(hub, ControlRequest::Search(Box::new(request)), ASK_TIMEOUT)
+            .await;
+        match answer
+            .inspect_err(|error| tracing::debug!(%error, "search request failed"))
+            .ok()?
+        {
             ControlAnswer::Search(answer) => Some(answer),
             _ => None,
         }

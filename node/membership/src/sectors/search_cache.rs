@@ -1,4 +1,5 @@
-//! A short-lived cache of search results. Concurrent identical searches share one round of requests.
+//! A short-lived cache of search results. Concurrent identical searches share one round of
+//! requests.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use tokio::sync::OnceCell;
 
 use crate::control::clock::MeshClock;
 
-/// A result is kept for 5 ms per host in it, so repeating a search verifies the heartbeats of about 200 hosts a second.
+/// A result is kept for 5 ms per host in it, so repeating a search verifies the heartbeats of about
+/// 200 hosts a second.
 const FRESH_PER_HOST_US: i64 = 5_000;
 /// Limits of a result's lifetime (2 s and 15 s). Its hosts would look offline after 30 s.
 const FRESH_US_MIN: i64 = 2_000_000;
@@ -50,21 +52,36 @@ impl SearchCache {
 
     fn entry(&self, search: &Search, breadth: Breadth, now: TimeUs) -> Arc<Entry> {
         let mut entries = self.0.lock();
-        entries.retain(|entry| entry.result.get().is_none_or(|(at, fresh_us, _)| now.since_us(*at).abs() <= *fresh_us));
-        if let Some(entry) = entries.iter().find(|entry| entry.breadth == breadth && entry.search == *search) {
+        entries.retain(|entry| {
+            entry
+                .result
+                .get()
+                .is_none_or(|(at, fresh_us, _)| now.since_us(*at).abs() <= *fresh_us)
+        });
+        if let Some(entry) = entries
+            .iter()
+            .find(|entry| entry.breadth == breadth && entry.search == *search)
+        {
             return Arc::clone(entry);
         }
         if entries.len() >= ENTRIES_MAX {
             entries.pop_front();
         }
-        let entry = Arc::new(Entry { search: search.clone(), breadth, result: OnceCell::new() });
+        let entry = Arc::new(Entry {
+            search: search.clone(),
+            breadth,
+            result: OnceCell::new(),
+        });
         entries.push_back(Arc::clone(&entry));
         entry
     }
 }
 
 fn lifetime_us(hosts: usize) -> i64 {
-    i64::try_from(hosts).unwrap_or(i64::MAX).saturating_mul(FRESH_PER_HOST_US).clamp(FRESH_US_MIN, FRESH_US_MAX)
+    i64::try_from(hosts)
+        .unwrap_or(i64::MAX)
+        .saturating_mul(FRESH_PER_HOST_US)
+        .clamp(FRESH_US_MIN, FRESH_US_MAX)
 }
 
 #[cfg(test)]
@@ -75,11 +92,24 @@ mod tests {
     fn large_result_is_kept_longer() {
         let cache = SearchCache::default();
         let search = Search::default();
-        for (breadth, hosts, is_kept) in [(Breadth::Narrow, 48, false), (Breadth::Exhaustive, 30_000, true)] {
-            let is_cached =
-                |second: i64| cache.entry(&search, breadth, TimeUs(second * 1_000_000)).result.initialized();
+        for (breadth, hosts, is_kept) in [
+            (Breadth::Narrow, 48, false),
+            (Breadth::Exhaustive, 30_000, true),
+        ] {
+            let is_cached = |second: i64| {
+                cache
+                    .entry(&search, breadth, TimeUs(second * 1_000_000))
+                    .result
+                    .initialized()
+            };
             let result = (TimeUs(0), lifetime_us(hosts), Arc::new(RegistryView::new()));
-            assert!(cache.entry(&search, breadth, TimeUs(0)).result.set(result).is_ok());
+            assert!(
+                cache
+                    .entry(&search, breadth, TimeUs(0))
+                    .result
+                    .set(result)
+                    .is_ok()
+            );
             assert_eq!([1, 10, 20].map(is_cached), [true, is_kept, false]);
         }
     }

@@ -25,7 +25,8 @@ use crate::mesh_ledger::MeshLedger;
 
 /// Maximum interval between reconciliations.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Reconciliation interval while one of the node's sectors has no coordinator or has never been fetched.
+/// Reconciliation interval while one of the node's sectors has no coordinator or has never been
+/// fetched.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A replica that has had no update for this long is refreshed from a voter.
 const SILENT_AFTER_US: i64 = 10_000_000;
@@ -35,13 +36,13 @@ const LEADER_SILENT_HALVES: i64 = 5;
 const LEADER_SILENT_MAX_US: i64 = 60_000_000;
 /// Limits on concurrent coordinator lookups: per node, and across all nodes.
 ///
-/// In a large mesh, nodes learn almost all coordinators from gossip. Querying every sector instead would connect every
-/// node to every other.
+/// In a large mesh, nodes learn almost all coordinators from gossip. Querying every sector instead
+/// would connect every node to every other.
 const CONCURRENT_REQUESTS_MAX: usize = 8;
 const MESH_REQUESTS_MAX: usize = 64;
 
-/// An ordinary node looks up a coordinator that is in use again after this long. It asks its hubs, so it opens no
-/// connection and may run more lookups.
+/// An ordinary node looks up a coordinator that is in use again after this long. It asks its hubs,
+/// so it opens no connection and may run more lookups.
 const ORDINARY_SILENT_US: i64 = 5_000_000;
 const ORDINARY_REQUESTS_MAX: usize = 32;
 
@@ -58,8 +59,8 @@ pub struct SectorParts {
     pub sli_store: SliStore,
 }
 
-/// Reports whether the chain has upgraded to a protocol version that this node does not support. If so, the node's
-/// roster no longer updates.
+/// Reports whether the chain has upgraded to a protocol version that this node does not support. If
+/// so, the node's roster no longer updates.
 pub type LeftBehind = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// The running sector service.
@@ -81,7 +82,14 @@ pub struct SectorService {
 impl SectorService {
     /// Starts the service. It takes its groups and topics from the ledger.
     pub fn start(parts: SectorParts) -> SectorHandle {
-        let SectorParts { post, groups, ledger, stop, is_left_behind, sli_store } = parts;
+        let SectorParts {
+            post,
+            groups,
+            ledger,
+            stop,
+            is_left_behind,
+            sli_store,
+        } = parts;
         let handle = SectorHandle::new(post, sli_store);
         let service = Self {
             handle: handle.clone(),
@@ -113,7 +121,8 @@ impl SectorService {
             self.dial_leads(&control);
             if !self.handle.is_retired() && (self.is_left_behind)() {
                 tracing::warn!(
-                    "node software is outdated; it will not host agents or lead clusters until it is upgraded"
+                    "node software is outdated; it will not host agents or lead clusters until it \
+                     is upgraded"
                 );
                 self.handle.retire();
             }
@@ -130,7 +139,9 @@ impl SectorService {
     async fn follow_topology(&mut self) {
         let roster = self.handle.post().roster().load();
         let before = self.seen.replace(Arc::clone(&roster));
-        let is_same = before.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &roster));
+        let is_same = before
+            .as_ref()
+            .is_some_and(|seen| Arc::ptr_eq(seen, &roster));
         let me = self.handle.post().me();
         let is_ordinary = self.handle.post().is_ordinary();
         if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary || !is_same {
@@ -140,17 +151,34 @@ impl SectorService {
         }
         self.leave_groups(&roster).await;
         // Retry groups that failed to start, even if the topology has not changed.
-        let missing: Vec<SectorId> =
-            roster.sectors_voted_in_by(me).filter(|sector| !self.voting.contains_key(sector)).collect();
+        let missing: Vec<SectorId> = roster
+            .sectors_voted_in_by(me)
+            .filter(|sector| !self.voting.contains_key(sector))
+            .collect();
         for sector in missing {
-            match voter::start(sector, &roster, &self.handle, &self.groups, self.stop.clone()).await {
+            match voter::start(
+                sector,
+                &roster,
+                &self.handle,
+                &self.groups,
+                self.stop.clone(),
+            )
+            .await
+            {
                 Ok(voter_state) => {
                     let (clusters, others) = members::candidates(&roster, sector);
-                    voter_state.lock().coordinator.set_members(clusters, others, self.handle.post().now());
+                    voter_state.lock().coordinator.set_members(
+                        clusters,
+                        others,
+                        self.handle.post().now(),
+                    );
                     self.handle.voter_groups().insert(sector, voter_state);
-                    self.voting.insert(sector, members::group_of(&roster, sector));
+                    self.voting
+                        .insert(sector, members::group_of(&roster, sector));
                 }
-                Err(error) => tracing::error!(%error, %sector, "cannot start the sector's Raft group"),
+                Err(error) => {
+                    tracing::error!(%error, %sector, "cannot start the sector's Raft group")
+                }
             }
         }
         if !is_same {
@@ -158,14 +186,22 @@ impl SectorService {
         }
     }
 
-    /// Subscribes to the topics of the replicated sectors and, unless this node is ordinary, to the summaries.
+    /// Subscribes to the topics of the replicated sectors and, unless this node is ordinary, to the
+    /// summaries.
     async fn follow_topics(&mut self, control: &Control) {
-        let mut wanted: BTreeSet<String> = self.handle.registry().kept().into_iter().map(lanes::topic_sector).collect();
+        let mut wanted: BTreeSet<String> = self
+            .handle
+            .registry()
+            .kept()
+            .into_iter()
+            .map(lanes::topic_sector)
+            .collect();
         if !self.is_ordinary {
             wanted.insert(lanes::TOPIC_SUMMARY.to_owned());
         }
         // If the command queue is full, the next iteration retries.
-        self.subscribed.retain(|topic| wanted.contains(topic) || control.unsubscribe(topic).is_err());
+        self.subscribed
+            .retain(|topic| wanted.contains(topic) || control.unsubscribe(topic).is_err());
         for topic in wanted {
             if !self.subscribed.contains(&topic) && subscribe(control, &topic).await {
                 self.subscribed.insert(topic);
@@ -193,8 +229,9 @@ impl SectorService {
         }
     }
 
-    /// Keeps this node connected to its cluster leads, their deputies and its sectors' voters. Each call keeps those
-    /// connections from being closed as idle. In a private mesh, all members stay connected anyway.
+    /// Keeps this node connected to its cluster leads, their deputies and its sectors' voters. Each
+    /// call keeps those connections from being closed as idle. In a private mesh, all members stay
+    /// connected anyway.
     fn dial_leads(&self, control: &Control) {
         let me = self.handle.post().me();
         let roster = self.handle.post().roster().load();
@@ -203,23 +240,40 @@ impl SectorService {
             return;
         }
         // The hub service redials the voters of this sector, with backoff.
-        let served = if is_ordinary { roster.nodes.get(&me).and_then(|node| node.record.sector) } else { None };
+        let served = if is_ordinary {
+            roster.nodes.get(&me).and_then(|node| node.record.sector)
+        } else {
+            None
+        };
         let mut wanted = BTreeSet::new();
-        for cluster in roster.hosted_by(me).map(|agent| agent.cluster).collect::<BTreeSet<_>>() {
+        for cluster in roster
+            .hosted_by(me)
+            .map(|agent| agent.cluster)
+            .collect::<BTreeSet<_>>()
+        {
             if served != Some(cluster.sector) {
                 wanted.extend(members::voters(&roster, cluster.sector));
             }
             let lease = self.handle.leases().lease_of(cluster);
-            wanted.extend(lease.into_iter().flat_map(|lease| lease.deputy.into_iter().chain([lease.lead])));
+            wanted.extend(
+                lease
+                    .into_iter()
+                    .flat_map(|lease| lease.deputy.into_iter().chain([lease.lead])),
+            );
         }
-        for peer in wanted.into_iter().filter(|node| *node != me).filter_map(|node| roster.peer_of(node)) {
+        for peer in wanted
+            .into_iter()
+            .filter(|node| *node != me)
+            .filter_map(|node| roster.peer_of(node))
+        {
             // If the command queue is full, the next iteration retries.
             let _ = control.connect(peer);
         }
     }
 
-    /// Leaves the Raft groups in which the ledger no longer lists this node as a voter, or that a later
-    /// generation has replaced. Also forgets groups that their voter loop has stopped, so that they start again.
+    /// Leaves the Raft groups in which the ledger no longer lists this node as a voter, or that a
+    /// later generation has replaced. Also forgets groups that their voter loop has stopped, so
+    /// that they start again.
     async fn leave_groups(&mut self, roster: &Roster) {
         let me = self.handle.post().me();
         let is_over = |(sector, group): &(SectorId, GroupId)| {
@@ -227,7 +281,8 @@ impl SectorService {
                 || members::group_of(roster, *sector) != *group
                 || self.groups.get(*group).is_none()
         };
-        let left: Vec<(SectorId, GroupId)> = self.voting.clone().into_iter().filter(is_over).collect();
+        let left: Vec<(SectorId, GroupId)> =
+            self.voting.clone().into_iter().filter(is_over).collect();
         for (sector, group) in left {
             // The only error is that the group has already stopped.
             self.groups.stop(group).await.ok();
@@ -237,59 +292,108 @@ impl SectorService {
         }
     }
 
-    /// Deletes the logs of earlier generations and of groups in which this node was replaced, including those that ended
-    /// while it was stopped. A voter that is named again must start with an empty log: with its old one, it would refuse
-    /// the memberships that exclude it.
+    /// Deletes the logs of earlier generations and of groups in which this node was replaced,
+    /// including those that ended while it was stopped. A voter that is named again must start with
+    /// an empty log: with its old one, it would refuse the memberships that exclude it.
     async fn delete_old_groups(&self, roster: &Roster, before: Option<&Roster>) {
-        for record in roster.sectors.values().filter(|record| record.generation > 0 || record.replaced > 0) {
+        for record in roster
+            .sectors
+            .values()
+            .filter(|record| record.generation > 0 || record.replaced > 0)
+        {
             let old = before.and_then(|before| before.sectors.get(&record.id));
-            if old.is_some_and(|old| (old.generation, &old.voters) == (record.generation, &record.voters)) {
+            if old.is_some_and(|old| {
+                (old.generation, &old.voters) == (record.generation, &record.voters)
+            }) {
                 continue;
             }
             let sector = record.id;
-            let is_replaced = record.replaced > 0 && !record.voters.contains(&self.handle.post().me());
-            let first_kept = GroupId::sector(sector.0, 0, record.generation.saturating_add(is_replaced.into()));
+            let is_replaced =
+                record.replaced > 0 && !record.voters.contains(&self.handle.post().me());
+            let first_kept = GroupId::sector(
+                sector.0,
+                0,
+                record.generation.saturating_add(is_replaced.into()),
+            );
             if let Err(error) = self.groups.delete_before(first_kept).await {
                 tracing::warn!(%error, %sector, "cannot delete the sector's old Raft logs");
             }
         }
     }
 
-    /// Fetches anything that gossip did not deliver. Returns `true` while essential state is still missing.
+    /// Fetches anything that gossip did not deliver. Returns `true` while essential state is still
+    /// missing.
     fn refresh_replicas(&self) -> bool {
         let now = self.handle.post().now();
         let mut is_hurried = false;
         let roster = self.handle.post().roster().load();
-        for sector in self.handle.registry().kept().into_iter().filter(|sector| !self.voting.contains_key(sector)) {
+        for sector in self
+            .handle
+            .registry()
+            .kept()
+            .into_iter()
+            .filter(|sector| !self.voting.contains_key(sector))
+        {
             let refreshed = self.handle.registry().refreshed(sector);
             let generation = members::group_of(&roster, sector).generation;
             let is_leaderless = self.handle.registry().version(sector).generation() < generation
-                || self.handle.coordinators().get(sector).is_none_or(|known| generation_of(known.term) < generation);
+                || self
+                    .handle
+                    .coordinators()
+                    .get(sector)
+                    .is_none_or(|known| generation_of(known.term) < generation);
             is_hurried |= refreshed.is_none() || is_leaderless;
-            let is_stuck = self.handle.registry().is_public_replica(sector, Replica::is_stuck);
-            if is_leaderless || is_stuck || refreshed.is_none_or(|at| now.since_us(at) > SILENT_AFTER_US) {
+            let is_stuck = self
+                .handle
+                .registry()
+                .is_public_replica(sector, Replica::is_stuck);
+            if is_leaderless
+                || is_stuck
+                || refreshed.is_none_or(|at| now.since_us(at) > SILENT_AFTER_US)
+            {
                 self.handle.fetcher().refresh_soon(sector);
             }
         }
-        // For other sectors, wait for summaries unless a caller needs the coordinator now. Querying every sector would
-        // connect every node to every other.
+        // For other sectors, wait for summaries unless a caller needs the coordinator now. Querying
+        // every sector would connect every node to every other.
         let mut wanted = self.handle.coordinators().take_wanted();
         wanted.retain(|sector| !self.feeds.contains_key(sector));
         is_hurried |= !wanted.is_empty();
-        let sectors: BTreeSet<SectorId> = self.handle.registry().kept().into_iter().chain(wanted).collect();
-        let halves_us = (summary_period_us(roster.sectors.len()) / 2).saturating_mul(LEADER_SILENT_HALVES);
+        let sectors: BTreeSet<SectorId> = self
+            .handle
+            .registry()
+            .kept()
+            .into_iter()
+            .chain(wanted)
+            .collect();
+        let halves_us =
+            (summary_period_us(roster.sectors.len()) / 2).saturating_mul(LEADER_SILENT_HALVES);
         let (silent_us, lookups) = if self.is_ordinary {
             (ORDINARY_SILENT_US, ORDINARY_REQUESTS_MAX)
         } else {
-            (halves_us.min(LEADER_SILENT_MAX_US), concurrent_lookups(roster.nodes.len()))
+            (
+                halves_us.min(LEADER_SILENT_MAX_US),
+                concurrent_lookups(roster.nodes.len()),
+            )
         };
-        let unheard = sectors.iter().filter(|sector| roster.sectors.contains_key(*sector)).filter(|sector| {
-            self.handle.coordinators().leader_heard(**sector).is_none_or(|heard| now.since_us(heard) > silent_us)
-        });
-        for sector in unheard.filter(|sector| !self.voting.contains_key(sector)).take(lookups) {
+        let unheard = sectors
+            .iter()
+            .filter(|sector| roster.sectors.contains_key(*sector))
+            .filter(|sector| {
+                self.handle
+                    .coordinators()
+                    .leader_heard(**sector)
+                    .is_none_or(|heard| now.since_us(heard) > silent_us)
+            });
+        for sector in unheard
+            .filter(|sector| !self.voting.contains_key(sector))
+            .take(lookups)
+        {
             let coordinators = Arc::clone(self.handle.coordinators());
             let sector = *sector;
-            supervise::spawn("sector-leader", async move { coordinators.ask_who_leads(sector).await });
+            supervise::spawn("sector-leader", async move {
+                coordinators.ask_who_leads(sector).await
+            });
         }
         is_hurried
     }

@@ -10,14 +10,19 @@ use parking_lot::Mutex;
 pub(super) struct SingleFlight(Mutex<BTreeSet<SectorId>>);
 
 impl SingleFlight {
-    /// Marks a request as running until the guard is dropped. Returns `None` if it is already running.
+    /// Marks a request as running until the guard is dropped. Returns `None` if it is already
+    /// running.
     ///
-    /// A guard is needed for cancellation safety: the request's future is dropped if an API client disconnects.
+    /// A guard is needed for cancellation safety: the request's future is dropped if an API client
+    /// disconnects.
     pub(super) fn begin(&self, sector: SectorId) -> Option<Running<'_>> {
         if !self.0.lock().insert(sector) {
             return None;
         }
-        Some(Running { requests: self, sector })
+        Some(Running {
+            requests: self,
+            sector,
+        })
     }
 
     pub(super) fn is_running(&self, sector: SectorId) -> bool {

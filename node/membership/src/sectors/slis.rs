@@ -1,5 +1,5 @@
-//! SLI sampling and collection. SLIs are collected from all of a sector's voters, because any of them may have been the
-//! coordinator.
+//! SLI sampling and collection. SLIs are collected from all of a sector's voters, because any of
+//! them may have been the coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -27,18 +27,21 @@ use crate::health::HealthHandle;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of samples between saves, which bounds the data lost in a crash.
 ///
-/// The SLIs for `status` are collected at the same interval, or after every sample while a client is reading them.
+/// The SLIs for `status` are collected at the same interval, or after every sample while a client
+/// is reading them.
 const SAMPLES_PER_SAVE: u8 = 6;
 /// Interval at which the daily counts for suggestions are collected.
 const DAILY_INTERVAL: Duration = Duration::from_secs(600);
-/// An ordinary node collects this many times less often while no client reads the SLIs, to save traffic.
+/// An ordinary node collects this many times less often while no client reads the SLIs, to save
+/// traffic.
 const ORDINARY_SLOWDOWN: u8 = 20;
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// Timeout for a request to one voter.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const GATHER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Samples the SLIs of the sectors that this node coordinates, and collects those that other voters recorded.
+/// Samples the SLIs of the sectors that this node coordinates, and collects those that other voters
+/// recorded.
 pub struct SliCollector {
     post: MeshTransport,
     health: HealthHandle,
@@ -55,7 +58,13 @@ impl SliCollector {
         voter_groups: Arc<VoterGroups>,
         store: Arc<SliStore>,
     ) -> Self {
-        Self { post, health, registry, voter_groups, store }
+        Self {
+            post,
+            health,
+            registry,
+            voter_groups,
+            store,
+        }
     }
 
     /// Returns the SLIs that this node has recorded or collected.
@@ -71,8 +80,10 @@ impl SliCollector {
                 self.sample_availability(&mut meters);
                 shared_tick::sleep(SAMPLE_INTERVAL).await;
                 if turn == 0 {
-                    self.store
-                        .retain(|sector| members::voters(&self.post.roster().load(), sector).contains(&self.post.me()));
+                    self.store.retain(|sector| {
+                        members::voters(&self.post.roster().load(), sector)
+                            .contains(&self.post.me())
+                    });
                     self.save().await;
                 }
             }
@@ -85,7 +96,9 @@ impl SliCollector {
                     || turn.is_multiple_of(SAMPLES_PER_SAVE) && !self.post.is_ordinary()
                     || self.store.is_watched()
                 {
-                    let report = self.report(self.registry.own().into_iter().collect(), Window::Total).await;
+                    let report = self
+                        .report(self.registry.own().into_iter().collect(), Window::Total)
+                        .await;
                     for row in &report.total.rows {
                         self.post.metrics().set_target_met(&row.label, row.met);
                     }
@@ -104,15 +117,31 @@ impl SliCollector {
         loop {
             shared_tick::sleep(pause).await;
             let sectors = self.registry.own();
-            let (sum, unresponsive) = self.gather(self.voters_of(&sectors), Window::Each(Granularity::Day)).await;
+            let (sum, unresponsive) = self
+                .gather(self.voters_of(&sectors), Window::Each(Granularity::Day))
+                .await;
             // Just after a start, the node may not know its sectors or reach their voters yet.
             let is_complete = !sectors.is_empty() && unresponsive.is_empty();
-            let interval =
-                DAILY_INTERVAL.saturating_mul(if self.post.is_ordinary() { ORDINARY_SLOWDOWN.into() } else { 1 });
+            let interval = DAILY_INTERVAL.saturating_mul(if self.post.is_ordinary() {
+                ORDINARY_SLOWDOWN.into()
+            } else {
+                1
+            });
             // Only the first collection is retried sooner than the regular interval.
-            retries = if is_complete { u32::MAX } else { retries.saturating_add(1) };
-            pause = if is_complete { interval } else { backoff.delay(retries) };
-            self.store.set_daily(DailyCounts { sectors, days: sum.periods });
+            retries = if is_complete {
+                u32::MAX
+            } else {
+                retries.saturating_add(1)
+            };
+            pause = if is_complete {
+                interval
+            } else {
+                backoff.delay(retries)
+            };
+            self.store.set_daily(DailyCounts {
+                sectors,
+                days: sum.periods,
+            });
         }
     }
 
@@ -129,18 +158,27 @@ impl SliCollector {
         let coordinated = self.voter_groups.coordinated();
         meters.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
-            let meter = meters.entry(sector).or_insert_with(|| UptimeMeter::new(now));
+            let meter = meters
+                .entry(sector)
+                .or_insert_with(|| UptimeMeter::new(now));
             let may_be_absent = |host| self.post.roster().may_be_absent(host);
             let view = self.registry.view(sector);
-            let counts = meter.count(now, &AvailabilitySample::of(&view, &self.health.view().down, may_be_absent, now));
-            self.store.write(sector, |history| history.add(now, &counts));
+            let counts = meter.count(
+                now,
+                &AvailabilitySample::of(&view, &self.health.view().down, may_be_absent, now),
+            );
+            self.store
+                .write(sector, |history| history.add(now, &counts));
         }
     }
 
     /// Collects and sums the SLIs recorded by the voters of `sectors`.
     pub async fn report(&self, sectors: Vec<SectorId>, window: Window) -> SliReport {
         let (sum, unresponsive) = self.gather(self.voters_of(&sectors), window).await;
-        let periods = sum.periods.iter().map(|(start, counts)| SliPeriod { start: start.to_ms(), rows: rows(counts) });
+        let periods = sum.periods.iter().map(|(start, counts)| SliPeriod {
+            start: start.to_ms(),
+            rows: rows(counts),
+        });
         SliReport {
             total: SliSet {
                 sectors,
@@ -153,7 +191,8 @@ impl SliCollector {
         }
     }
 
-    /// Sums what `nodes` counted for a proposal's canary in a sector. Also returns whether all of them answered.
+    /// Sums what `nodes` counted for a proposal's canary in a sector. Also returns whether all of
+    /// them answered.
     pub async fn canary_counts(
         &self,
         proposal: ProposalId,
@@ -165,23 +204,38 @@ impl SliCollector {
         (sum.total, unresponsive.is_empty())
     }
 
-    fn voters_of<'a>(&self, sectors: impl IntoIterator<Item = &'a SectorId>) -> BTreeSet<(SectorId, NodeId)> {
+    fn voters_of<'a>(
+        &self,
+        sectors: impl IntoIterator<Item = &'a SectorId>,
+    ) -> BTreeSet<(SectorId, NodeId)> {
         let roster = self.post.roster().load();
         let mut voters = BTreeSet::new();
         for sector in sectors {
-            voters.extend(members::voters(&roster, *sector).iter().map(|voter| (*sector, *voter)));
+            voters.extend(
+                members::voters(&roster, *sector)
+                    .iter()
+                    .map(|voter| (*sector, *voter)),
+            );
         }
         voters
     }
 
-    /// Asks each node for its history of a sector. Returns the sum, and the nodes that did not answer.
+    /// Asks each node for its history of a sector. Returns the sum, and the nodes that did not
+    /// answer.
     async fn gather(
         &self,
         mut unanswered: BTreeSet<(SectorId, NodeId)>,
         window: Window,
     ) -> (SliExcerpt, BTreeSet<NodeId>) {
-        let ask = |(sector, voter)| async move { ((sector, voter), self.excerpt_of(voter, sector, window).await) };
-        let answers = stream::iter(unanswered.clone()).map(ask).buffer_unordered(CONCURRENT_REQUESTS_MAX);
+        let ask = |(sector, voter)| async move {
+            (
+                (sector, voter),
+                self.excerpt_of(voter, sector, window).await,
+            )
+        };
+        let answers = stream::iter(unanswered.clone())
+            .map(ask)
+            .buffer_unordered(CONCURRENT_REQUESTS_MAX);
         let mut answers = pin!(answers.take_until(tokio::time::sleep(GATHER_TIMEOUT)));
         let mut sum = SliExcerpt::default();
         while let Some((question, answer)) = answers.next().await {
@@ -190,10 +244,18 @@ impl SliCollector {
                 sum.merge(self.post.now(), window, excerpt);
             }
         }
-        (sum, unanswered.into_iter().map(|(_, voter)| voter).collect())
+        (
+            sum,
+            unanswered.into_iter().map(|(_, voter)| voter).collect(),
+        )
     }
 
-    async fn excerpt_of(&self, voter: NodeId, sector: SectorId, window: Window) -> Option<SliExcerpt> {
+    async fn excerpt_of(
+        &self,
+        voter: NodeId,
+        sector: SectorId,
+        window: Window,
+    ) -> Option<SliExcerpt> {
         if voter == self.post.me() {
             return Some(self.store.excerpt(sector, self.post.now(), window));
         }
@@ -210,8 +272,14 @@ fn rows(counts: &Counts) -> Vec<SliRow> {
 }
 
 fn event_row(event: &LastEvent) -> LastEventRow {
-    let errors =
-        event.errors.ranges().map(|(from_us, to_us, count)| ReleaseErrorRow { from_us, to_us, count: count.into() });
+    let errors = event
+        .errors
+        .ranges()
+        .map(|(from_us, to_us, count)| ReleaseErrorRow {
+            from_us,
+            to_us,
+            count: count.into(),
+        });
     LastEventRow {
         event: event.id,
         at: event.target.to_ms(),

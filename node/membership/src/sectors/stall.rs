@@ -1,4 +1,5 @@
-//! Stall detection: a sans-IO watchdog for a coordinator that sends Raft heartbeats but commits no leases.
+//! Stall detection: a sans-IO watchdog for a coordinator that sends Raft heartbeats but commits no
+//! leases.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +7,15 @@ use mesh30k_consensus::group::MemberId;
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_types::time::TimeUs;
 
-/// Time for which a leader may be heard without committing a lease. An honest one commits a lease at least every 6 s.
+/// Time for which a leader may be heard without committing a lease. An honest one commits a lease
+/// at least every 6 s.
 pub(super) const STALL_US: i64 = 15_000_000;
-/// Maximum time counted for one heartbeat. A partition, a paused process or a clock step therefore counts very little.
+/// Maximum time counted for one heartbeat. A partition, a paused process or a clock step therefore
+/// counts very little.
 const STEP_MAX_US: i64 = 1_500_000;
 
-/// Counts, per leader and across terms, the time since the last lease during which this voter heard that leader.
+/// Counts, per leader and across terms, the time since the last lease during which this voter heard
+/// that leader.
 #[derive(Debug, Default)]
 pub(super) struct StallWatch {
     newest_lease: FencingToken,
@@ -21,7 +25,8 @@ pub(super) struct StallWatch {
 }
 
 impl StallWatch {
-    /// Returns the leader if it has stalled. `leader` is `None` while no other node is expected to commit leases.
+    /// Returns the leader if it has stalled. `leader` is `None` while no other node is expected to
+    /// commit leases.
     pub(super) fn poll(
         &mut self,
         now: TimeUs,
@@ -50,26 +55,37 @@ impl StallWatch {
 mod tests {
     use super::*;
 
-    /// Polls once per second. `at` returns the leader, the heartbeat count and the newest lease's index.
+    /// Polls once per second. `at` returns the leader, the heartbeat count and the newest lease's
+    /// index.
     fn first_stall(at: impl Fn(u64) -> (Option<MemberId>, u64, u64)) -> Option<(u64, MemberId)> {
         let mut watch = StallWatch::default();
         (0..600).find_map(|second| {
             let (leader, heard, lease) = at(second);
             let now = TimeUs(second as i64 * 1_000_000);
-            Some((second, watch.poll(now, leader, heard, FencingToken::new(1, lease))?))
+            Some((
+                second,
+                watch.poll(now, leader, heard, FencingToken::new(1, lease))?,
+            ))
         })
     }
 
     #[test]
     fn names_leader_that_commits_no_lease_even_across_terms() {
         assert_eq!(first_stall(|second| (Some(2), second, 7)), Some((15, 2)));
-        assert_eq!(first_stall(|second| ((second % 2 == 0).then_some(2), second, 7)), Some((30, 2)));
+        assert_eq!(
+            first_stall(|second| ((second % 2 == 0).then_some(2), second, 7)),
+            Some((30, 2))
+        );
     }
 
     #[test]
     fn slow_or_unreachable_leader_is_not_named() {
         assert_eq!(first_stall(|second| (Some(2), second, second / 14)), None);
-        assert_eq!(first_stall(|second| (Some(2), second / 100, 7)), None, "it is heard once in 100 s");
+        assert_eq!(
+            first_stall(|second| (Some(2), second / 100, 7)),
+            None,
+            "it is heard once in 100 s"
+        );
         assert_eq!(first_stall(|second| (None, second, 7)), None);
     }
 }

@@ -11,11 +11,12 @@ use mesh30k_runtime::private_file;
 use mesh30k_types::time::TimeUs;
 use parking_lot::{Mutex, MutexGuard};
 
-/// SLI histories by sector. A sector has a history if this node votes in it and has been its coordinator.
+/// SLI histories by sector. A sector has a history if this node votes in it and has been its
+/// coordinator.
 #[derive(Default)]
 pub struct SliStore {
-    /// The file path, or `None` to keep the history in memory only. The lock is held while saving, but never while
-    /// recording.
+    /// The file path, or `None` to keep the history in memory only. The lock is held while saving,
+    /// but never while recording.
     file: Mutex<Option<PathBuf>>,
     state: Mutex<State>,
 }
@@ -32,13 +33,20 @@ struct State {
 }
 
 impl SliStore {
-    /// Loads the history from `file`. A corrupt file resets the history instead of preventing startup.
+    /// Loads the history from `file`. A corrupt file resets the history instead of preventing
+    /// startup.
     pub fn open(file: PathBuf) -> Self {
         let histories = private_file::load_or_move_aside(&file).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read SLI history; starting with an empty one");
             BTreeMap::new()
         });
-        Self { file: Mutex::new(Some(file)), state: Mutex::new(State { histories, ..State::default() }) }
+        Self {
+            file: Mutex::new(Some(file)),
+            state: Mutex::new(State {
+                histories,
+                ..State::default()
+            }),
+        }
     }
 
     pub(crate) fn write(&self, sector: SectorId, count: impl FnOnce(&mut SliHistory)) {
@@ -48,7 +56,11 @@ impl SliStore {
     }
 
     pub(crate) fn excerpt(&self, sector: SectorId, now: TimeUs, window: Window) -> SliExcerpt {
-        self.lock().histories.get(&sector).map(|history| history.excerpt(now, window)).unwrap_or_default()
+        self.lock()
+            .histories
+            .get(&sector)
+            .map(|history| history.excerpt(now, window))
+            .unwrap_or_default()
     }
 
     pub(super) fn retain(&self, keep: impl Fn(SectorId) -> bool) {
@@ -64,7 +76,12 @@ impl SliStore {
 
     /// Returns one row of [`Self::shown`], without causing more frequent collection.
     pub fn last_row(&self, sli: Sli) -> Option<SliRow> {
-        self.lock().shown.rows.iter().find(|row| row.sli == sli).cloned()
+        self.lock()
+            .shown
+            .rows
+            .iter()
+            .find(|row| row.sli == sli)
+            .cloned()
     }
 
     pub(super) fn show(&self, figures: SliSet) {
@@ -119,9 +136,17 @@ mod tests {
         let now = TimeUs(1 << 50);
         let read = || SliStore::open(file.clone()).excerpt(sector, now, Window::Total);
         let histories = SliStore::open(file.clone());
-        histories.write(sector, |history| history.on_takeover(now, now.minus_us(1_000_000), 2));
+        histories.write(sector, |history| {
+            history.on_takeover(now, now.minus_us(1_000_000), 2)
+        });
         histories.save();
-        assert_eq!((read().total.availability.whole, read().total.sector_recovery_ms.count()), (2_000, 1));
+        assert_eq!(
+            (
+                read().total.availability.whole,
+                read().total.sector_recovery_ms.count()
+            ),
+            (2_000, 1)
+        );
         std::fs::write(&file, "{\"3\":").unwrap();
         assert_eq!(read(), SliExcerpt::default());
     }

@@ -1,5 +1,5 @@
-//! The voter loop. It handles all voter work except applying log entries. Most of that work runs only on the Raft
-//! leader.
+//! The voter loop. It handles all voter work except applying log entries. Most of that work runs
+//! only on the Raft leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,9 @@ use mesh30k_consensus::raft::{
 };
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::fencing::{FencingToken, generation_of, sector_term};
-use mesh30k_membership_core::lead::{ALIVE_EVERY_US, CoordinatorAction, SectorDelta, SectorEntry, summary_period_us};
+use mesh30k_membership_core::lead::{
+    ALIVE_EVERY_US, CoordinatorAction, SectorDelta, SectorEntry, summary_period_us,
+};
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::{lanes, shared_tick, supervise};
@@ -28,11 +30,11 @@ use super::stall::{STALL_US, StallWatch};
 use super::{members, sector_span};
 use crate::control::{ControlNotice, Coordinator, CoordinatorClaim, MeshTransport, SectorGossip};
 
-/// Maximum number of Raft proposals in flight. Further proposals are dropped. This is safe because hosts resend
-/// uncommitted heartbeats and the coordinator proposes missing leases again.
+/// Maximum number of Raft proposals in flight. Further proposals are dropped. This is safe because
+/// hosts resend uncommitted heartbeats and the coordinator proposes missing leases again.
 const PROPOSALS_MAX: usize = 16;
-/// After this timeout the outcome of a Raft proposal is unknown. The coordinator proposes again if the change is still
-/// needed.
+/// After this timeout the outcome of a Raft proposal is unknown. The coordinator proposes again if
+/// the change is still needed.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for new Raft members to catch up with the log.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,12 +44,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MIN_POLL_GAP_US: i64 = 5_000;
 /// Interval at which a new coordinator repeats its announcement.
 const ANNOUNCE_BACKOFF: Backoff = Backoff::from_millis(1_000, 8_000);
-/// Duration for which announcements are repeated. Early announcements can be lost, because the topic may have no
-/// subscribers while the mesh is forming.
+/// Duration for which announcements are repeated. Early announcements can be lost, because the
+/// topic may have no subscribers while the mesh is forming.
 const ANNOUNCE_FOR_US: i64 = 10_000_000;
 /// Retry interval for initialising a group's membership.
 const INITIALIZE_EVERY: Duration = Duration::from_secs(1);
-/// Time for a Raft leader to step down by itself once a later coordinator is known. Gossip can be faster than Raft.
+/// Time for a Raft leader to step down by itself once a later coordinator is known. Gossip can be
+/// faster than Raft.
 const STEP_DOWN_GRACE_US: i64 = 2_000_000;
 
 /// A running voter.
@@ -66,7 +69,8 @@ pub(super) struct Voter {
     claim: Option<CoordinatorClaim>,
     claim_for: Option<(Leadership, Arc<Roster>)>,
     stall_watch: StallWatch,
-    /// The time since which this node has been the Raft leader although a later coordinator is known.
+    /// The time since which this node has been the Raft leader although a later coordinator is
+    /// known.
     superseded_since: Option<TimeUs>,
 }
 
@@ -77,8 +81,9 @@ struct Announce {
     until: TimeUs,
 }
 
-/// Starts this node's member of a sector's Raft group, and its loop. The loop ends on cancellation or when the group
-/// stops. If the member fails, the loop removes it from `groups`, and the sector service starts it again.
+/// Starts this node's member of a sector's Raft group, and its loop. The loop ends on cancellation
+/// or when the group stops. If the member fails, the loop removes it from `groups`, and the sector
+/// service starts it again.
 pub(super) async fn start(
     sector: SectorId,
     roster: &Roster,
@@ -92,17 +97,29 @@ pub(super) async fn start(
     if sectors.post().control().is_membership_closed() {
         config.timing = Timing::DEFAULT;
     }
-    // Only a generation's original voters bootstrap its group. Later voters are added by its existing members.
-    let founds = roster.sectors.get(&sector).is_some_and(|record| record.replaced == 0);
+    // Only a generation's original voters bootstrap its group. Later voters are added by its
+    // existing members.
+    let founds = roster
+        .sectors
+        .get(&sector)
+        .is_some_and(|record| record.replaced == 0);
     let app = SectorApp::new(sector, generation, voter_state.clone());
-    let group = groups.start(config, electorate(sectors.post(), sector), Box::new(app)).await?;
-    let members = members::voters(roster, sector).iter().map(|voter| voter.0).collect();
+    let group = groups
+        .start(config, electorate(sectors.post(), sector), Box::new(app))
+        .await?;
+    let members = members::voters(roster, sector)
+        .iter()
+        .map(|voter| voter.0)
+        .collect();
     let initializer = group.clone();
     let cancelled = stop.clone();
     supervise::spawn_critical("sector-members", async move {
         while founds && let Err(error) = initializer.initialize(&members).await {
             tracing::warn!(%error, "cannot initialise the sector's Raft group");
-            if matches!(error, GroupError::NotAMember { .. } | GroupError::Stopped { .. }) {
+            if matches!(
+                error,
+                GroupError::NotAMember { .. } | GroupError::Stopped { .. }
+            ) {
                 return;
             }
             tokio::select! {
@@ -125,7 +142,12 @@ pub(super) async fn start(
         stall_watch: StallWatch::default(),
         superseded_since: None,
     };
-    supervise::spawn_critical("sector-voter", voter.run(groups.clone(), stop).instrument(sector_span(sector)));
+    supervise::spawn_critical(
+        "sector-voter",
+        voter
+            .run(groups.clone(), stop)
+            .instrument(sector_span(sector)),
+    );
     Ok(voter_state)
 }
 
@@ -134,7 +156,11 @@ fn electorate(post: &MeshTransport, sector: SectorId) -> Electorate {
     let context = *post.context();
     let signer = post.clone();
     let roster = post.roster().clone();
-    Electorate::changing(context, move || signer.key(), move || members::voter_keys(&roster.load(), sector))
+    Electorate::changing(
+        context,
+        move || signer.key(),
+        move || members::voter_keys(&roster.load(), sector),
+    )
 }
 
 impl Voter {
@@ -148,12 +174,14 @@ impl Voter {
             }
             self.tick();
             if self.leads_without_proof() {
-                tracing::info!(sector = %self.sector, "voters or their keys changed; restarting the Raft group for a new election");
+                tracing::info!(sector = %self.sector, "voters or their keys changed; restarting \
+                    the Raft group for a new election");
                 groups.stop(self.group.id()).await.ok();
                 return;
             }
             if self.is_stale_leader() {
-                tracing::warn!(sector = %self.sector, "still the Raft leader after a later election; restarting the Raft group");
+                tracing::warn!(sector = %self.sector, "still the Raft leader after a later \
+                    election; restarting the Raft group");
                 groups.stop(self.group.id()).await.ok();
                 return;
             }
@@ -183,14 +211,24 @@ impl Voter {
     /// Returns the group's leadership, with a term that increases across generations.
     fn leadership(&self) -> Leadership {
         let leadership = self.group.leadership();
-        Leadership { term: sector_term(self.group.id().generation, leadership.term), ..leadership }
+        Leadership {
+            term: sector_term(self.group.id().generation, leadership.term),
+            ..leadership
+        }
     }
 
-    /// Revokes the Raft leader's lease when the connection to the leader breaks. This detects a crash two seconds
-    /// before the lease would expire.
+    /// Revokes the Raft leader's lease when the connection to the leader breaks. This detects a
+    /// crash two seconds before the lease would expire.
     async fn watch_leader(&mut self) {
-        let connected = self.group.leadership().leader.filter(|leader| self.sectors.post().reaches(NodeId(*leader)));
-        if let (Some(gone), None) = (std::mem::replace(&mut self.connected_leader, connected), connected) {
+        let connected = self
+            .group
+            .leadership()
+            .leader
+            .filter(|leader| self.sectors.post().reaches(NodeId(*leader)));
+        if let (Some(gone), None) = (
+            std::mem::replace(&mut self.connected_leader, connected),
+            connected,
+        ) {
             tracing::debug!(leader = gone, "lost the Raft leader; revoking its lease");
             self.group.revoke_lease(gone).await;
         }
@@ -202,9 +240,18 @@ impl Voter {
         let voter_state = self.voter_state.lock();
         let due = voter_state.coordinator.next_wakeup(&voter_state.state, now);
         // Without a claim nothing is announced, so a past deadline must not keep this loop busy.
-        let announce = self.announce.map(|announce| announce.next).filter(|next| *next > now);
-        let wait_us = due.into_iter().chain(announce).min().map(|due| due.since_us(now));
-        match wait_us.map(|wait_us| Duration::from_micros(wait_us.max(MIN_POLL_GAP_US).unsigned_abs())) {
+        let announce = self
+            .announce
+            .map(|announce| announce.next)
+            .filter(|next| *next > now);
+        let wait_us = due
+            .into_iter()
+            .chain(announce)
+            .min()
+            .map(|due| due.since_us(now));
+        match wait_us
+            .map(|wait_us| Duration::from_micros(wait_us.max(MIN_POLL_GAP_US).unsigned_abs()))
+        {
             Some(wait) if wait < POLL_INTERVAL => tokio::time::sleep(wait),
             _ => shared_tick::sleep(POLL_INTERVAL),
         }
@@ -222,14 +269,23 @@ impl Voter {
         let actions = {
             let mut voter_state = self.voter_state.lock();
             let voter_state = &mut *voter_state;
-            // Mark this node as alive, so that it stays a candidate for cluster lead. A voter without agents sends no
-            // heartbeats, but it may have to lead a cluster whose hosts are all behind NAT.
+            // Mark this node as alive, so that it stays a candidate for cluster lead. A voter
+            // without agents sends no heartbeats, but it may have to lead a cluster whose hosts are
+            // all behind NAT.
             if !self.sectors.is_retired() {
-                voter_state.coordinator.on_seen(self.sectors.post().me(), now);
+                voter_state
+                    .coordinator
+                    .on_seen(self.sectors.post().me(), now);
             }
-            voter_state.coordinator.poll(now, stamp, &voter_state.state, &view)
+            voter_state
+                .coordinator
+                .poll(now, stamp, &voter_state.state, &view)
         };
-        let Some(claim) = self.claim.clone().filter(|claim| claim.coordinator.node == self.sectors.post().me()) else {
+        let Some(claim) = self
+            .claim
+            .clone()
+            .filter(|claim| claim.coordinator.node == self.sectors.post().me())
+        else {
             return;
         };
         for action in actions {
@@ -238,19 +294,38 @@ impl Voter {
         self.announce(now, claim);
     }
 
-    /// Publishes the Raft leader as the coordinator. Its votes are read again if the leader or the ledger has changed.
+    /// Publishes the Raft leader as the coordinator. Its votes are read again if the leader or the
+    /// ledger has changed.
     fn follow_claim(&mut self) {
         let leadership = self.group.leadership();
         let roster = self.sectors.post().roster().load();
-        if !self.claim_for.as_ref().is_some_and(|(then, seen)| *then == leadership && Arc::ptr_eq(seen, &roster)) {
-            if self.claim_for.as_ref().is_none_or(|(then, _)| *then != leadership) {
+        if !self
+            .claim_for
+            .as_ref()
+            .is_some_and(|(then, seen)| *then == leadership && Arc::ptr_eq(seen, &roster))
+        {
+            if self
+                .claim_for
+                .as_ref()
+                .is_none_or(|(then, _)| *then != leadership)
+            {
                 tracing::debug!(term = leadership.term, leader = ?leadership.leader, "Raft term or leader changed");
             }
             self.claim_for = Some((leadership, roster));
             self.claim = self.group.election_proof().map(|proof| {
                 let term = sector_term(self.group.id().generation, proof.term);
-                let votes = proof.grants.into_iter().map(|(voter, signature)| (NodeId(voter), signature)).collect();
-                CoordinatorClaim { coordinator: Coordinator { term, node: NodeId(proof.candidate) }, votes }
+                let votes = proof
+                    .grants
+                    .into_iter()
+                    .map(|(voter, signature)| (NodeId(voter), signature))
+                    .collect();
+                CoordinatorClaim {
+                    coordinator: Coordinator {
+                        term,
+                        node: NodeId(proof.candidate),
+                    },
+                    votes,
+                }
             });
         }
         if let Some(claim) = &self.claim {
@@ -258,26 +333,38 @@ impl Voter {
         }
     }
 
-    /// Returns whether this node leads, but the votes for it are no longer a majority of the ledger's voters.
+    /// Returns whether this node leads, but the votes for it are no longer a majority of the
+    /// ledger's voters.
     fn leads_without_proof(&self) -> bool {
         let leadership = self.group.leadership();
-        let is_checked = self.claim_for.as_ref().is_some_and(|(then, _)| *then == leadership);
+        let is_checked = self
+            .claim_for
+            .as_ref()
+            .is_some_and(|(then, _)| *then == leadership);
         leadership.is_leader
             && is_checked
             && self.claim.is_none()
             && self.is_current(&self.sectors.post().roster().load())
     }
 
-    /// Returns whether this node is still the Raft leader although a majority has elected a later coordinator.
+    /// Returns whether this node is still the Raft leader although a majority has elected a later
+    /// coordinator.
     ///
-    /// openraft never aborts a leadership transfer, and sends no heartbeats during one. No response then tells the old
-    /// leader of the new term, so it keeps its role for as long as it does not hear or accept the new leader.
+    /// openraft never aborts a leadership transfer, and sends no heartbeats during one. No response
+    /// then tells the old leader of the new term, so it keeps its role for as long as it does not
+    /// hear or accept the new leader.
     fn is_stale_leader(&mut self) -> bool {
         let now = self.sectors.post().now();
         let own = self.leadership();
-        let is_later =
-            |known: Coordinator| known.term > own.term && generation_of(known.term) == self.group.id().generation;
-        let is_superseded = own.is_leader && self.sectors.coordinators().get(self.sector).is_some_and(is_later);
+        let is_later = |known: Coordinator| {
+            known.term > own.term && generation_of(known.term) == self.group.id().generation
+        };
+        let is_superseded = own.is_leader
+            && self
+                .sectors
+                .coordinators()
+                .get(self.sector)
+                .is_some_and(is_later);
         if !is_superseded {
             self.superseded_since = None;
             return false;
@@ -286,42 +373,79 @@ impl Voter {
         now.since_us(since) >= STEP_DOWN_GRACE_US
     }
 
-    /// Suspends a leader that sends heartbeats but commits no leases, and publishes the group's offences.
+    /// Suspends a leader that sends heartbeats but commits no leases, and publishes the group's
+    /// offences.
     fn watch_progress(&mut self, now: TimeUs) {
         let roster = self.sectors.post().roster().load();
-        let Leadership { term, leader, is_leader } = self.group.leadership();
+        let Leadership {
+            term,
+            leader,
+            is_leader,
+        } = self.group.leadership();
         let voters = members::voters(&roster, self.sector);
-        let is_up = |voter: &&NodeId| **voter == self.sectors.post().me() || self.sectors.post().reaches(**voter);
-        // An honest leader commits no lease without a quorum, a cluster or a candidate, which may be the leader itself.
+        let is_up = |voter: &&NodeId| {
+            **voter == self.sectors.post().me() || self.sectors.post().reaches(**voter)
+        };
+        // An honest leader commits no lease without a quorum, a cluster or a candidate, which may
+        // be the leader itself.
         let expects_leases = |leader: &u64| {
             !(is_leader || self.group.is_read_only() || self.sectors.is_retired())
                 && voters.iter().filter(is_up).count() > voters.len() / 2
-                && roster.clusters_of(self.sector).any(|cluster| !cluster.agents.is_empty())
+                && roster
+                    .clusters_of(self.sector)
+                    .any(|cluster| !cluster.agents.is_empty())
                 && roster.is_connectable(NodeId(*leader))
         };
-        let newest = self.voter_state.lock().state.leases().iter().map(|lease| lease.fencing).max().unwrap_or_default();
-        if let Some(stalled) = self.stall_watch.poll(now, leader.filter(expects_leases), self.group.heard(), newest) {
-            let evidence = format!("it sent heartbeats for {} s but committed no cluster lease", STALL_US / 1_000_000);
-            tracing::debug!(leader = stalled, term, limit_us = STALL_US, "suspending the leader: it commits no leases");
-            self.group.suspend(stalled, OffenceKind::Stalled, term, evidence);
+        let newest = self
+            .voter_state
+            .lock()
+            .state
+            .leases()
+            .iter()
+            .map(|lease| lease.fencing)
+            .max()
+            .unwrap_or_default();
+        if let Some(stalled) = self.stall_watch.poll(
+            now,
+            leader.filter(expects_leases),
+            self.group.heard(),
+            newest,
+        ) {
+            let evidence = format!(
+                "it sent heartbeats for {} s but committed no cluster lease",
+                STALL_US / 1_000_000
+            );
+            tracing::debug!(
+                leader = stalled,
+                term,
+                limit_us = STALL_US,
+                "suspending the leader: it commits no leases"
+            );
+            self.group
+                .suspend(stalled, OffenceKind::Stalled, term, evidence);
         }
         let offences = self.group.offences();
         self.voter_state.lock().offences = offences;
     }
 
-    /// On the leader, reconciles the group's membership with the ledger. New voters catch up as learners, and replaced
-    /// voters are removed.
+    /// On the leader, reconciles the group's membership with the ledger. New voters catch up as
+    /// learners, and replaced voters are removed.
     fn follow_members(&self) {
         let roster = self.sectors.post().roster().load();
         if !self.group.is_leader() || !self.is_current(&roster) {
             return;
         }
-        let named: BTreeSet<u64> = members::voters(&roster, self.sector).iter().map(|node| node.0).collect();
+        let named: BTreeSet<u64> = members::voters(&roster, self.sector)
+            .iter()
+            .map(|node| node.0)
+            .collect();
         let present = self.group.voters();
         if named.is_empty() || named == present {
             return;
         }
-        let Ok(place) = Arc::clone(&self.changing).try_acquire_owned() else { return };
+        let Ok(place) = Arc::clone(&self.changing).try_acquire_owned() else {
+            return;
+        };
         let group = self.group.clone();
         let sector = self.sector;
         supervise::spawn("sector-members", async move {
@@ -347,8 +471,8 @@ impl Voter {
         });
     }
 
-    /// Starts the coordinator once this node is leader and has applied all entries from earlier terms. Stops it when
-    /// leadership is lost.
+    /// Starts the coordinator once this node is leader and has applied all entries from earlier
+    /// terms. Stops it when leadership is lost.
     fn follow_leadership(&mut self, now: TimeUs) {
         let leadership = self.leadership();
         let mut voter_state = self.voter_state.lock();
@@ -361,46 +485,76 @@ impl Voter {
                 let (clusters, others) = members::candidates(&roster, self.sector);
                 voter_state.coordinator.set_members(clusters, others, now);
                 voter_state.coordinator.set_sectors(roster.sectors.len());
-                voter_state.coordinator.on_elected(leadership.term, &voter_state.state, now);
-                // This node dialled every voter during the election, so treat a disconnected voter as down. Otherwise a
-                // crashed coordinator's cluster leases would be renewed once more. In a private mesh, the same holds for
-                // every member.
+                voter_state
+                    .coordinator
+                    .on_elected(leadership.term, &voter_state.state, now);
+                // This node dialled every voter during the election, so treat a disconnected voter
+                // as down. Otherwise a crashed coordinator's cluster leases would be renewed once
+                // more. In a private mesh, the same holds for every member.
                 let voters = members::voters(&roster, self.sector);
                 let dials_all = self.sectors.post().control().is_membership_closed();
-                let dialled = roster.nodes.keys().filter(|node| dials_all || voters.contains(node));
+                let dialled = roster
+                    .nodes
+                    .keys()
+                    .filter(|node| dials_all || voters.contains(node));
                 for &node in dialled {
                     if !self.sectors.post().reaches(node) {
                         voter_state.coordinator.on_down(node);
                     }
                 }
-                if let Some(leased_until) = voter_state.state.leases().iter().map(|lease| lease.until).max() {
-                    let agents = roster.clusters_of(self.sector).map(|cluster| cluster.agents.len() as u64).sum();
-                    self.sectors
-                        .slis()
-                        .store()
-                        .write(self.sector, |history| history.on_takeover(now, leased_until, agents));
+                if let Some(leased_until) = voter_state
+                    .state
+                    .leases()
+                    .iter()
+                    .map(|lease| lease.until)
+                    .max()
+                {
+                    let agents = roster
+                        .clusters_of(self.sector)
+                        .map(|cluster| cluster.agents.len() as u64)
+                        .sum();
+                    self.sectors.slis().store().write(self.sector, |history| {
+                        history.on_takeover(now, leased_until, agents)
+                    });
                 }
                 let until = now.plus_us(ANNOUNCE_FOR_US);
-                self.announce = Some(Announce { next: now, sent: 0, until });
+                self.announce = Some(Announce {
+                    next: now,
+                    sent: 0,
+                    until,
+                });
                 tracing::info!(sector = %self.sector, term = self.group.term(), "became coordinator of the sector");
-                self.sectors.voter_groups().set_coordinated(self.sector, true);
+                self.sectors
+                    .voter_groups()
+                    .set_coordinated(self.sector, true);
             }
         } else if term.is_some() && !leadership.is_leader {
             voter_state.coordinator.on_deposed();
             self.announce = None;
             tracing::info!(sector = %self.sector, "stepped down as coordinator of the sector");
-            self.sectors.voter_groups().set_coordinated(self.sector, false);
+            self.sectors
+                .voter_groups()
+                .set_coordinated(self.sector, false);
         }
     }
 
     /// Updates the local replica from the voter's state.
     fn refresh_replica(&self, now: TimeUs) {
         let have = self.sectors.registry().version(self.sector);
-        let has_peer_updates = self.sectors.registry().is_public_replica(self.sector, Replica::has_peer_updates);
+        let has_peer_updates = self
+            .sectors
+            .registry()
+            .is_public_replica(self.sector, Replica::has_peer_updates);
         let delta = {
             let voter_state = self.voter_state.lock();
-            // A peer may have forged the replica's position, so replace the replica once this voter has caught up.
-            let replaces = has_peer_updates && voter_state.state.leases().iter().any(|lease| lease.until > now);
+            // A peer may have forged the replica's position, so replace the replica once this voter
+            // has caught up.
+            let replaces = has_peer_updates
+                && voter_state
+                    .state
+                    .leases()
+                    .iter()
+                    .any(|lease| lease.until > now);
             let have = if replaces { FencingToken::NONE } else { have };
             if voter_state.state.applied() <= have {
                 return;
@@ -420,18 +574,35 @@ impl Voter {
                 if !members::has_followers(&self.sectors.post().roster().load(), self.sector) => {}
             CoordinatorAction::GossipDelta(delta) => {
                 let topic = lanes::topic_sector(self.sector);
-                self.sectors.post().publish(&topic, &SectorGossip::Delta { claim: claim.clone(), delta });
+                self.sectors.post().publish(
+                    &topic,
+                    &SectorGossip::Delta {
+                        claim: claim.clone(),
+                        delta,
+                    },
+                );
             }
             CoordinatorAction::GossipSummary(summary) => {
                 let health = self.sectors.health().own(self.sector).map(Box::new);
-                if self.sectors.coordinators().on_summary(claim.coordinator, summary.clone()) {
+                if self
+                    .sectors
+                    .coordinators()
+                    .on_summary(claim.coordinator, summary.clone())
+                {
                     self.sectors.on_health(self.sector, health.clone());
                 }
-                let word = SectorGossip::Summary { claim: claim.clone(), summary, health };
+                let word = SectorGossip::Summary {
+                    claim: claim.clone(),
+                    summary,
+                    health,
+                };
                 self.sectors.post().publish(lanes::TOPIC_SUMMARY, &word);
             }
             CoordinatorAction::AskFull { host, newest } => {
-                let notice = ControlNotice::AskFull { sector: self.sector, newest };
+                let notice = ControlNotice::AskFull {
+                    sector: self.sector,
+                    newest,
+                };
                 self.sectors.post().notify(host, notice);
             }
         }
@@ -439,8 +610,14 @@ impl Voter {
 
     fn propose(&self, entry: &SectorEntry) {
         let Ok(place) = Arc::clone(&self.proposals).try_acquire_owned() else {
-            tracing::debug!(limit = PROPOSALS_MAX, "dropped Raft proposal: too many are in flight");
-            self.sectors.post().metrics().count_drops("sector-proposals", 1);
+            tracing::debug!(
+                limit = PROPOSALS_MAX,
+                "dropped Raft proposal: too many are in flight"
+            );
+            self.sectors
+                .post()
+                .metrics()
+                .count_drops("sector-proposals", 1);
             return;
         };
         let group = self.group.clone();
@@ -449,7 +626,8 @@ impl Voter {
         supervise::spawn("sector-proposal", async move {
             match tokio::time::timeout(PROPOSAL_TIMEOUT, group.propose(bytes)).await {
                 Ok(Ok(_)) => {}
-                // Hosts resend uncommitted batches, and leases are decided again from the current state.
+                // Hosts resend uncommitted batches, and leases are decided again from the current
+                // state.
                 Ok(Err(error)) => tracing::debug!(%error, %sector, "proposal failed"),
                 Err(_) => tracing::debug!(%sector, "proposal was not committed in time"),
             }
@@ -458,15 +636,37 @@ impl Voter {
     }
 
     fn announce(&mut self, now: TimeUs, claim: CoordinatorClaim) {
-        let Some(announce) = self.announce.filter(|announce| announce.next <= now) else { return };
+        let Some(announce) = self.announce.filter(|announce| announce.next <= now) else {
+            return;
+        };
         let is_new = now <= announce.until;
         // In a large mesh summaries are rare, so announcements continue as keepalives.
-        if is_new || summary_period_us(self.sectors.post().roster().load().sectors.len()) > ALIVE_EVERY_US {
-            self.sectors.post().publish(lanes::TOPIC_SUMMARY, &SectorGossip::Leads { sector: self.sector, claim });
-            self.sectors.health().state().mesh.on_announcement(now, self.sector);
+        if is_new
+            || summary_period_us(self.sectors.post().roster().load().sectors.len()) > ALIVE_EVERY_US
+        {
+            self.sectors.post().publish(
+                lanes::TOPIC_SUMMARY,
+                &SectorGossip::Leads {
+                    sector: self.sector,
+                    claim,
+                },
+            );
+            self.sectors
+                .health()
+                .state()
+                .mesh
+                .on_announcement(now, self.sector);
         }
-        let gap_us = if is_new { ANNOUNCE_BACKOFF.delay_us(announce.sent).cast_signed() } else { ALIVE_EVERY_US };
-        self.announce = Some(Announce { next: now.plus_us(gap_us), sent: announce.sent.saturating_add(1), ..announce });
+        let gap_us = if is_new {
+            ANNOUNCE_BACKOFF.delay_us(announce.sent).cast_signed()
+        } else {
+            ALIVE_EVERY_US
+        };
+        self.announce = Some(Announce {
+            next: now.plus_us(gap_us),
+            sent: announce.sent.saturating_add(1),
+            ..announce
+        });
     }
 }
 

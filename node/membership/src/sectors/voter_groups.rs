@@ -23,7 +23,12 @@ pub struct VoterGroups {
 
 impl VoterGroups {
     pub(super) fn new(post: MeshTransport, changes: Arc<Changes>) -> Self {
-        Self { post, changes, voter_states: Mutex::default(), coordinated: Mutex::default() }
+        Self {
+            post,
+            changes,
+            voter_states: Mutex::default(),
+            coordinated: Mutex::default(),
+        }
     }
 
     /// Returns the sectors that this node currently coordinates.
@@ -37,7 +42,11 @@ impl VoterGroups {
     }
 
     pub(crate) fn states(&self) -> Vec<(SectorId, SharedVoterState)> {
-        self.voter_states.lock().iter().map(|(sector, voter_state)| (*sector, voter_state.clone())).collect()
+        self.voter_states
+            .lock()
+            .iter()
+            .map(|(sector, voter_state)| (*sector, voter_state.clone()))
+            .collect()
     }
 
     /// Returns the offences of voters in the sectors in which this node votes.

@@ -1,7 +1,8 @@
 //! The logic by which several language models give one answer. Sans-IO.
 //!
-//! Two weak models rarely make the same mistake, so their agreement is evidence that an answer is right. Their
-//! disagreement shows that a question needs a strong model, which a look at the prompt does not.
+//! Two weak models rarely make the same mistake, so their agreement is evidence that an answer is
+//! right. Their disagreement shows that a question needs a strong model, which a look at the prompt
+//! does not.
 //!
 //! - [`answer`] finds the final answer in a reply, and decides whether two replies agree.
 //! - [`council`] decides which models to call, and which reply wins.

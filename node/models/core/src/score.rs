@@ -10,7 +10,8 @@ const Z: f64 = 1.96;
 /// A difference is significant if chance gives one as large with at most this probability.
 pub const SIGNIFICANCE: f64 = 0.05;
 
-/// Which questions of a set were answered correctly, in the set's order. Its JSON is a string of `0` and `1`.
+/// Which questions of a set were answered correctly, in the set's order. Its JSON is a string of
+/// `0` and `1`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(inline, extend("pattern" = "^[01]*$"))]
@@ -42,26 +43,38 @@ impl Marks {
         self.right() as f64 / self.questions().max(1) as f64
     }
 
-    /// Returns the ends of the 95 % confidence interval of the accuracy. It is Wilson's score interval, which also
-    /// holds for few questions and near 0 or 1.
+    /// Returns the ends of the 95 % confidence interval of the accuracy. It is Wilson's score
+    /// interval, which also holds for few questions and near 0 or 1.
     pub fn interval(&self) -> [f64; 2] {
         let count = self.questions().max(1) as f64;
         let accuracy = self.accuracy();
         let weight = Z * Z / count;
         let centre = (accuracy + weight / 2.0) / (1.0 + weight);
-        let radius = Z * (accuracy * (1.0 - accuracy) / count + weight / (4.0 * count)).sqrt() / (1.0 + weight);
+        let radius = Z * (accuracy * (1.0 - accuracy) / count + weight / (4.0 * count)).sqrt()
+            / (1.0 + weight);
         [(centre - radius).max(0.0), (centre + radius).min(1.0)]
     }
 
     /// Compares these marks with `earlier` ones for the same questions.
     pub fn change_from(&self, earlier: &Self) -> Change {
-        let count = |wanted| earlier.0.iter().zip(&self.0).filter(|pair| *pair == wanted).count();
-        Change { gained: count((&false, &true)), lost: count((&true, &false)) }
+        let count = |wanted| {
+            earlier
+                .0
+                .iter()
+                .zip(&self.0)
+                .filter(|pair| *pair == wanted)
+                .count()
+        };
+        Change {
+            gained: count((&false, &true)),
+            lost: count((&true, &false)),
+        }
     }
 }
 
 impl Change {
-    /// Returns the probability that chance alone gives a difference as large, by McNemar's exact two-sided test.
+    /// Returns the probability that chance alone gives a difference as large, by McNemar's exact
+    /// two-sided test.
     pub fn p_value(self) -> f64 {
         let changed = self.gained.saturating_add(self.lost) as f64;
         // Logarithms keep the binomial terms in range for thousands of questions.
@@ -92,7 +105,11 @@ impl FromIterator<bool> for Marks {
 
 impl From<Marks> for String {
     fn from(marks: Marks) -> Self {
-        marks.0.into_iter().map(|is_right| if is_right { '1' } else { '0' }).collect()
+        marks
+            .0
+            .into_iter()
+            .map(|is_right| if is_right { '1' } else { '0' })
+            .collect()
     }
 }
 
@@ -101,7 +118,9 @@ impl TryFrom<String> for Marks {
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let is_valid = text.bytes().all(|digit| matches!(digit, b'0' | b'1'));
-        is_valid.then(|| text.bytes().map(|digit| digit == b'1').collect()).ok_or("marks are a string of 0 and 1")
+        is_valid
+            .then(|| text.bytes().map(|digit| digit == b'1').collect())
+            .ok_or("marks are a string of 0 and 1")
     }
 }
 
@@ -114,20 +133,34 @@ pub struct Measurement<'a> {
     pub accuracy: f64,
 }
 
-/// Reorders `models`, which are in the order of a guess such as their size, so that better measured ones come first.
+/// Reorders `models`, which are in the order of a guess such as their size, so that better measured
+/// ones come first.
 ///
-/// Sets differ in difficulty, so a model counts by its mean distance from the average on each set that it shares with
-/// another model. A model without such a set keeps its place.
+/// Sets differ in difficulty, so a model counts by its mean distance from the average on each set
+/// that it shares with another model. A model without such a set keeps its place.
 pub fn rank<Model: Clone>(models: &mut [Model], measurements: &[Measurement]) {
     let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
     let mut leads = BTreeMap::<usize, Vec<f64>>::new();
-    for own in measurements.iter().filter(|measurement| measurement.model < models.len()) {
-        let on_set: Vec<f64> = measurements.iter().filter(|it| it.set == own.set).map(|it| it.accuracy).collect();
+    for own in measurements
+        .iter()
+        .filter(|measurement| measurement.model < models.len())
+    {
+        let on_set: Vec<f64> = measurements
+            .iter()
+            .filter(|it| it.set == own.set)
+            .map(|it| it.accuracy)
+            .collect();
         if on_set.len() > 1 {
-            leads.entry(own.model).or_default().push(own.accuracy - mean(&on_set));
+            leads
+                .entry(own.model)
+                .or_default()
+                .push(own.accuracy - mean(&on_set));
         }
     }
-    let mut ranked: Vec<(f64, Model)> = leads.iter().map(|(at, leads)| (mean(leads), models[*at].clone())).collect();
+    let mut ranked: Vec<(f64, Model)> = leads
+        .iter()
+        .map(|(at, leads)| (mean(leads), models[*at].clone()))
+        .collect();
     ranked.sort_by(|(left, _), (right, _)| right.total_cmp(left));
     for (place, (_, model)) in leads.into_keys().zip(ranked) {
         models[place] = model;
@@ -138,15 +171,27 @@ pub fn rank<Model: Clone>(models: &mut [Model], measurements: &[Measurement]) {
 mod tests {
     use super::*;
 
-    /// The intervals are from Newcombe (1998), "Two-sided confidence intervals for the single proportion", table I.
+    /// The intervals are from Newcombe (1998), "Two-sided confidence intervals for the single
+    /// proportion", table I.
     #[test]
     fn statistics_match_reference_values() {
         for (right, questions, expected) in [(81, 263, [0.2553, 0.3662]), (0, 20, [0.0, 0.1611])] {
             let marks: Marks = (0..questions).map(|number| number < right).collect();
-            assert_eq!(marks.interval().map(|end| (end * 1e4).round() / 1e4), expected);
+            assert_eq!(
+                marks.interval().map(|end| (end * 1e4).round() / 1e4),
+                expected
+            );
         }
-        for (gained, lost, expected) in [(0, 0, 1.0), (0, 5, 0.0625), (2, 10, 0.0386), (5_000, 5_000, 1.0)] {
-            assert!((Change { gained, lost }.p_value() - expected).abs() < 1e-4, "{gained} {lost}");
+        for (gained, lost, expected) in [
+            (0, 0, 1.0),
+            (0, 5, 0.0625),
+            (2, 10, 0.0386),
+            (5_000, 5_000, 1.0),
+        ] {
+            assert!(
+                (Change { gained, lost }.p_value() - expected).abs() < 1e-4,
+                "{gained} {lost}"
+            );
         }
     }
 
@@ -161,9 +206,22 @@ mod tests {
 
     #[test]
     fn easy_set_does_not_lift_a_model_and_unmeasured_ones_keep_their_place() {
-        let measured = [(0, "hard", 0.3), (2, "hard", 0.5), (3, "hard", 0.1), (3, "easy", 0.9), (1, "own", 1.0)];
+        let measured = [
+            (0, "hard", 0.3),
+            (2, "hard", 0.5),
+            (3, "hard", 0.1),
+            (3, "easy", 0.9),
+            (1, "own", 1.0),
+        ];
         let mut models = ["a", "b", "c", "d"];
-        rank(&mut models, &measured.map(|(model, set, accuracy)| Measurement { model, set, accuracy }));
+        rank(
+            &mut models,
+            &measured.map(|(model, set, accuracy)| Measurement {
+                model,
+                set,
+                accuracy,
+            }),
+        );
         assert_eq!(models, ["c", "b", "a", "d"]);
     }
 }

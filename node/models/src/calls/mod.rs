@@ -1,13 +1,16 @@
 //! Streamed calls to language models.
 //!
-//! A task stores its result before it pays, and pays before it can read the result. That suits batch work, but not a
-//! chat. A model call is therefore not a task: it lives in memory, and the requester pays after it has read the tokens.
+//! A task stores its result before it pays, and pays before it can read the result. That suits
+//! batch work, but not a chat. A model call is therefore not a task: it lives in memory, and the
+//! requester pays after it has read the tokens.
 //!
-//! - [`Models`] is the requester's side. It routes a [`ModelCall`], fails over, and returns an [`Answer`].
+//! - [`Models`] is the requester's side. It routes a [`ModelCall`], fails over, and returns an
+//!   [`Answer`].
 //! - [`mesh30k_tasks::call_log`] remembers each call's server, cost and outcome.
 //! - `host` queues calls for the attached agents, buffers their answers and bills them.
 //! - [`tunnel`] connects the parts of a model that is split over several members.
-//! - `wire` has the messages of a call. A call to this node's own agent uses the same messages, and is free.
+//! - `wire` has the messages of a call. A call to this node's own agent uses the same messages, and
+//!   is free.
 //!
 //! # Data flow
 //! ```text
@@ -24,12 +27,15 @@
 //! ```
 //!
 //! # Invariants
-//! - The requester pays only for tokens that it has received, except for a small allowance (see `client::debts`).
-//! - A host delivers at most 512 unpaid generated tokens of one answer, and starts no answer for an account with a
-//!   charge that is more than 5 s old.
+//! - The requester pays only for tokens that it has received, except for a small allowance (see
+//!   `client::debts`).
+//! - A host delivers at most 512 unpaid generated tokens of one answer, and starts no answer for an
+//!   account with a charge that is more than 5 s old.
 //! - A spending token is charged before the tokens are read, so it never exceeds its limit.
-//! - A host that has missed the replacement or the removal of a model does not answer with the old file.
-//! - A call moves to another server only before its first token. After that, both sides wait out a network gap.
+//! - A host that has missed the replacement or the removal of a model does not answer with the old
+//!   file.
+//! - A call moves to another server only before its first token. After that, both sides wait out a
+//!   network gap.
 
 mod client;
 mod host;
@@ -52,10 +58,12 @@ pub(crate) use host::ModelHost;
 use self::wire::ListedFile;
 use crate::files::Catalog;
 
-/// A requester tries to reach its host for this long. It covers a network gap of 30 s, and the time to reconnect.
+/// A requester tries to reach its host for this long. It covers a network gap of 30 s, and the time
+/// to reconnect.
 const GAP_MAX: Duration = Duration::from_secs(50);
 
-/// Starts serving the model lane, and returns the handle for calls. `dir` is the directory of the tasks.
+/// Starts serving the model lane, and returns the handle for calls. `dir` is the directory of the
+/// tasks.
 ///
 /// # Errors
 /// Fails if a lane already has a handler, or the escrows in `dir` cannot be read.
@@ -63,18 +71,36 @@ pub fn start(tasks: &TaskHandle, dir: &Path) -> Result<Models, StartError> {
     let context = tasks.context();
     let services = &context.services;
     let catalog = Arc::new(Catalog::new(Arc::clone(services)));
-    let host = Arc::new(ModelHost::new(context, Arc::clone(tasks.host()), Arc::clone(&catalog)));
-    if let Some(data_dir) = dir.parent().filter(|_| services.kind().is_membership_closed()) {
+    let host = Arc::new(ModelHost::new(
+        context,
+        Arc::clone(tasks.host()),
+        Arc::clone(&catalog),
+    ));
+    if let Some(data_dir) = dir
+        .parent()
+        .filter(|_| services.kind().is_membership_closed())
+    {
         host.start_forwarding(&tunnel::Sockets::of(data_dir))?;
     }
-    let models = Models::open(Arc::clone(context), Arc::clone(&host), catalog, tasks.call_log().clone(), dir)?;
+    let models = Models::open(
+        Arc::clone(context),
+        Arc::clone(&host),
+        catalog,
+        tasks.call_log().clone(),
+        dir,
+    )?;
     let served = (services.control.accept(lanes::MODEL)?, host);
-    spawn_restarted("models", served, |(inbox, host)| Box::pin(Arc::clone(host).serve(inbox)));
+    spawn_restarted("models", served, |(inbox, host)| {
+        Box::pin(Arc::clone(host).serve(inbox))
+    });
     Ok(models)
 }
 
 /// Returns the file that a model's name stands for on this node's ledger.
 fn listed_file(catalog: &Catalog, name: AgentName) -> Result<ListedFile, StateError> {
     let listed = catalog.current()?;
-    Ok(ListedFile { file: listed.models.get(&name).map(|model| model.blob.hash), height: listed.height })
+    Ok(ListedFile {
+        file: listed.models.get(&name).map(|model| model.blob.hash),
+        height: listed.height,
+    })
 }

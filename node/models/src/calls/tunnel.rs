@@ -1,7 +1,7 @@
 //! The local ends of the tunnels over which members of a private mesh share one model.
 //!
-//! llama.cpp's RPC protocol has no authentication, so it never gets a TCP port. Each node forwards bytes between the
-//! mesh and Unix sockets that only its own user can reach:
+//! llama.cpp's RPC protocol has no authentication, so it never gets a TCP port. Each node forwards
+//! bytes between the mesh and Unix sockets that only its own user can reach:
 //!
 //! ```text
 //! borrower                                        lender
@@ -9,7 +9,8 @@
 //!   llama-server  --> node.sock ==Channel::Rpc ==>  AGENT-BORROWER.sock    --> rpc-server
 //! ```
 //!
-//! A connection to `node.sock` or `service.sock` starts with a [`Route`]. A refused tunnel is closed.
+//! A connection to `node.sock` or `service.sock` starts with a [`Route`]. A refused tunnel is
+//! closed.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write as _};
@@ -48,7 +49,8 @@ pub struct Route {
 }
 
 impl Route {
-    /// Reads the start of a connection. Fails if the connection ends, or starts with something else.
+    /// Reads the start of a connection. Fails if the connection ends, or starts with something
+    /// else.
     pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
         let mut bytes = [0; ROUTE_BYTES];
         stream.read_exact(&mut bytes).await?;
@@ -77,7 +79,8 @@ impl Sockets {
 
     /// Returns the socket of the `rpc-server` that runs for the borrower in `route`.
     pub fn rpc_server(&self, route: Route) -> PathBuf {
-        self.0.join(format!("{}-{}.sock", route.agent.0, route.node.0))
+        self.0
+            .join(format!("{}-{}.sock", route.agent.0, route.node.0))
     }
 
     /// Listens on one of these paths, and replaces what an earlier process has left there.
@@ -85,7 +88,10 @@ impl Sockets {
     /// # Errors
     /// Fails if the directory cannot be written, or the path has more than about 100 bytes.
     pub fn listen(&self, path: &Path) -> io::Result<UnixListener> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)?;
         if_present(fs::remove_file(path))?;
         UnixListener::bind(path)
     }
@@ -120,9 +126,21 @@ mod tests {
         let sockets = Sockets::of(data_dir.path());
         drop(sockets.listen(&sockets.node()).unwrap());
         let listener = sockets.listen_async(&sockets.node()).unwrap();
-        let route = Route { node: NodeId(2), agent: AgentId(7), channel: Channel::Rpc };
+        let route = Route {
+            node: NodeId(2),
+            agent: AgentId(7),
+            channel: Channel::Rpc,
+        };
         let _opened = sockets.open(route).unwrap();
-        assert_eq!(Route::read(&mut listener.accept().await.unwrap().0).await.unwrap(), route);
-        assert_eq!(sockets.0.metadata().unwrap().permissions().mode() & 0o077, 0);
+        assert_eq!(
+            Route::read(&mut listener.accept().await.unwrap().0)
+                .await
+                .unwrap(),
+            route
+        );
+        assert_eq!(
+            sockets.0.metadata().unwrap().permissions().mode() & 0o077,
+            0
+        );
     }
 }

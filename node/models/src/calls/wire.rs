@@ -28,7 +28,8 @@ pub(super) struct Terms {
 pub(super) enum Request {
     /// Asks for details of agents that the sender may call.
     Describe(Subject),
-    /// Starts a call, and reads its first batch. If the request is incomplete, the response is `Accepted` instead.
+    /// Starts a call, and reads its first batch. If the request is incomplete, the response is
+    /// `Accepted` instead.
     Open(Open, Read),
     Read(Read),
     /// Ends a call, and stops its generation.
@@ -92,7 +93,8 @@ pub(super) struct Read {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) enum Response {
     Models(Vec<Served>),
-    /// One entry for each requested agent. It is `None` if the agent is gone, or if the sender may not call it.
+    /// One entry for each requested agent. It is `None` if the agent is gone, or if the sender may
+    /// not call it.
     Agents(Vec<Option<Described>>),
     Batch(Batch),
     /// The final charge of a call.
@@ -121,7 +123,8 @@ pub(super) struct Batch {
     pub(super) end: Option<Result<Completed, Failure>>,
 }
 
-/// What a host says about the emissions of an answer's tokens. Its receipts say the same. It moves no money.
+/// What a host says about the emissions of an answer's tokens. Its receipts say the same. It moves
+/// no money.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct Consumption {
     /// The model's number of parameters, if known.

@@ -23,7 +23,8 @@ use crate::{Choice, OpenAiError, Reply, Request, RequestBody};
 
 /// Number of times that a prompt is shrunk and sent again after a context error.
 const SHRINKS_MAX: u32 = 3;
-/// Number of summaries that a model writes in one handover. More are needed only after a move to a much smaller model.
+/// Number of summaries that a model writes in one handover. More are needed only after a move to a
+/// much smaller model.
 const SUMMARIES_MAX: u32 = 8;
 /// An answer is cut off at this size, in case a server ignores `max_tokens`.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -54,7 +55,8 @@ impl MemberTurn<'_> {
         }
     }
 
-    /// The task's id depends only on the transcript, so a resumed turn finds the task of its first attempt.
+    /// The task's id depends only on the transcript, so a resumed turn finds the task of its first
+    /// attempt.
     async fn ask_agent(
         &self,
         state: &Conversation,
@@ -62,19 +64,47 @@ impl MemberTurn<'_> {
         host: Option<NodeId>,
     ) -> Result<(), OpenAiError> {
         let attempt = format!("{} {}", state.turns, state.failures(self.index));
-        let id = Hash::derive("mesh30k conversation task v1", &[self.key(state).as_bytes(), attempt.as_bytes()]);
-        let texts = state.asked.iter().map(|message| message.value().map(|value| text_of(&value)));
+        let id = Hash::derive(
+            "mesh30k conversation task v1",
+            &[self.key(state).as_bytes(), attempt.as_bytes()],
+        );
+        let texts = state
+            .asked
+            .iter()
+            .map(|message| message.value().map(|value| text_of(&value)));
         let input = texts.collect::<Result<Vec<_>, _>>()?.join("\n");
-        let reply = (self.chat.agents)(AgentCall { id, name, host, input, token: self.chat.token }).await?;
+        let reply = (self.chat.agents)(AgentCall {
+            id,
+            name,
+            host,
+            input,
+            token: self.chat.token,
+        })
+        .await?;
         let kept = reply.output.floor_char_boundary(ANSWER_BYTES_MAX);
         let message = json!({ "role": "assistant", "content": reply.output.get(..kept) });
         self.send_whole(&message).await;
-        let finish_reason = if kept < reply.output.len() { "length" } else { "stop" }.to_owned();
+        let finish_reason = if kept < reply.output.len() {
+            "length"
+        } else {
+            "stop"
+        }
+        .to_owned();
         let member = self.index;
         let host = Some(reply.host);
         let cost_uftns = reply.cost_uftns;
         let (usage, prompt, notes) = Default::default();
-        self.record(MemberAnswer { member, message, finish_reason, host, usage, cost_uftns, prompt, notes }).await
+        self.record(MemberAnswer {
+            member,
+            message,
+            finish_reason,
+            host,
+            usage,
+            cost_uftns,
+            prompt,
+            notes,
+        })
+        .await
     }
 
     async fn ask_model(&self, mut budget: Budget, mut cut: usize) -> Result<(), OpenAiError> {
@@ -85,8 +115,11 @@ impl MemberTurn<'_> {
             self.hand_over(budget, cut).await?;
             let state = self.locked.state();
             let prompt = state.prompt(self.member(&state)?, budget, self.tools_tokens);
-            let body =
-                self.body.clone().with("stream", &true).with("stream_options", &json!({ "include_usage": true }));
+            let body = self
+                .body
+                .clone()
+                .with("stream", &true)
+                .with("stream_options", &json!({ "include_usage": true }));
             let request = self.request(&state, body, &prompt.messages()?, budget)?;
             let sent = tokio::select! {
                 biased;
@@ -97,24 +130,45 @@ impl MemberTurn<'_> {
                 Ok(reply) => {
                     let estimated_tokens = prompt.estimated_tokens();
                     let is_learned = context_tokens < planned_tokens;
-                    return self.relay(reply, PromptSize { estimated_tokens, context_tokens, is_learned }).await;
+                    return self
+                        .relay(
+                            reply,
+                            PromptSize {
+                                estimated_tokens,
+                                context_tokens,
+                                is_learned,
+                            },
+                        )
+                        .await;
                 }
                 // Status 502 means that tokens were paid for, so the request is not repeated.
-                Err(error) if error.is_context_overflow() && error.status != 502 && shrinks < SHRINKS_MAX => error,
+                Err(error)
+                    if error.is_context_overflow()
+                        && error.status != 502
+                        && shrinks < SHRINKS_MAX =>
+                {
+                    error
+                }
                 Err(error) => return Err(error),
             };
             let stated_tokens = stated_context_tokens(&error);
             budget = budget.shrunk(prompt.predicted_tokens(), stated_tokens);
-            // If the server confirms the size, only the estimate was wrong, and the next usage report corrects that.
+            // If the server confirms the size, only the estimate was wrong, and the next usage
+            // report corrects that.
             context_tokens = context_tokens.min(stated_tokens.unwrap_or(budget.context_tokens));
             let smaller = Prompt { budget, ..prompt };
             smaller.check().map_err(|_| error)?;
-            cut = if smaller.is_full() { smaller.cut(smaller.room_tokens()) } else { 0 };
+            cut = if smaller.is_full() {
+                smaller.cut(smaller.room_tokens())
+            } else {
+                0
+            };
             shrinks += 1;
         }
     }
 
-    /// Replaces the oldest `count` messages by a summary, in several steps if they do not fit into one request.
+    /// Replaces the oldest `count` messages by a summary, in several steps if they do not fit into
+    /// one request.
     async fn hand_over(&self, budget: Budget, mut count: usize) -> Result<(), OpenAiError> {
         let mut summaries = 0;
         while count > 0 {
@@ -123,7 +177,10 @@ impl MemberTurn<'_> {
             let mut messages = count;
             let mut written = String::new();
             let mut cost_uftns = Uftns::ZERO;
-            if let Some((covered, request)) = prompt.summary_request(count)?.filter(|_| summaries < SUMMARIES_MAX) {
+            if let Some((covered, request)) = prompt
+                .summary_request(count)?
+                .filter(|_| summaries < SUMMARIES_MAX)
+            {
                 // A summary is routed and accounted for like its turn.
                 let options = self.body.value("mesh30k");
                 let options = json!({ "purpose": options["purpose"], "prefer": options["prefer"] });
@@ -133,10 +190,21 @@ impl MemberTurn<'_> {
                 messages = covered;
             }
             let is_fallback = written.trim().is_empty();
-            let summary =
-                if is_fallback { prompt.excerpts(messages)? } else { prompt.clip_summary(&written).to_owned() };
-            let handover = Handover { member: self.index, messages, summary, is_fallback, cost_uftns };
-            self.locked.record(Change::Handover(handover.clone())).await?;
+            let summary = if is_fallback {
+                prompt.excerpts(messages)?
+            } else {
+                prompt.clip_summary(&written).to_owned()
+            };
+            let handover = Handover {
+                member: self.index,
+                messages,
+                summary,
+                is_fallback,
+                cost_uftns,
+            };
+            self.locked
+                .record(Change::Handover(handover.clone()))
+                .await?;
             self.send(TurnEvent::Handover(handover)).await;
             count = count.saturating_sub(messages);
             summaries += 1;
@@ -144,15 +212,27 @@ impl MemberTurn<'_> {
         Ok(())
     }
 
-    /// Returns the model's summary, which is empty if it failed, and its price. If the model cannot be used at all,
-    /// the turn fails instead, so that an outage does not cost the conversation its context.
+    /// Returns the model's summary, which is empty if it failed, and its price. If the model cannot
+    /// be used at all, the turn fails instead, so that an outage does not cost the conversation its
+    /// context.
     async fn summarize(&self, request: Request) -> Result<(String, Uftns), OpenAiError> {
         match self.chat.gateway.send(request).await {
             Ok(mut reply) => {
-                let text = reply.finish().await.map(|summary| summary.completion.text().to_owned());
-                Ok((text.unwrap_or_default(), reply.summary.bill.map_or(Uftns::ZERO, |bill| bill.cost_uftns)))
+                let text = reply
+                    .finish()
+                    .await
+                    .map(|summary| summary.completion.text().to_owned());
+                Ok((
+                    text.unwrap_or_default(),
+                    reply
+                        .summary
+                        .bill
+                        .map_or(Uftns::ZERO, |bill| bill.cost_uftns),
+                ))
             }
-            Err(error) if matches!(error.status.as_u16(), 401..=404 | 408 | 429 | 502..=504) => Err(error),
+            Err(error) if matches!(error.status.as_u16(), 401..=404 | 408 | 429 | 502..=504) => {
+                Err(error)
+            }
             Err(_) => Ok(Default::default()),
         }
     }
@@ -170,8 +250,11 @@ impl MemberTurn<'_> {
         let is_complete = matches!(outcome, Some(Ok(())));
         let choice = choice.cloned().unwrap_or_default();
         if is_complete || !choice.text.is_empty() {
-            let finish_reason =
-                if is_complete { choice.finish_reason.as_deref().unwrap_or("stop") } else { INTERRUPTED };
+            let finish_reason = if is_complete {
+                choice.finish_reason.as_deref().unwrap_or("stop")
+            } else {
+                INTERRUPTED
+            };
             self.record(MemberAnswer {
                 member: self.index,
                 message: message_of(&choice, is_complete),
@@ -187,20 +270,42 @@ impl MemberTurn<'_> {
         outcome.unwrap_or(Ok(()))
     }
 
-    async fn forward(&self, reply: &mut Reply, usage: &mut Option<Usage>) -> Result<(), OpenAiError> {
+    async fn forward(
+        &self,
+        reply: &mut Reply,
+        usage: &mut Option<Usage>,
+    ) -> Result<(), OpenAiError> {
         if !reply.is_stream() {
-            let choice = reply.finish().await?.completion.choices.first().cloned().unwrap_or_default();
+            let choice = reply
+                .finish()
+                .await?
+                .completion
+                .choices
+                .first()
+                .cloned()
+                .unwrap_or_default();
             check_size(&choice)?;
             self.send_whole(&message_of(&choice, true)).await;
             return Ok(());
         }
         while let Some(event) = reply.next_event().await? {
-            reply.summary.completion.choices.first().map_or(Ok(()), check_size)?;
+            reply
+                .summary
+                .completion
+                .choices
+                .first()
+                .map_or(Ok(()), check_size)?;
             let payload = Payload::of_event(&event);
             *usage = payload.usage().or(*usage);
-            let Some(delta) = payload.choices().next().and_then(|choice| choice.delta) else { continue };
+            let Some(delta) = payload.choices().next().and_then(|choice| choice.delta) else {
+                continue;
+            };
             if delta.as_object().is_some_and(|fields| !fields.is_empty()) {
-                self.send(TurnEvent::Delta { member: self.index, delta: delta.clone() }).await;
+                self.send(TurnEvent::Delta {
+                    member: self.index,
+                    delta: delta.clone(),
+                })
+                .await;
             }
         }
         Ok(())
@@ -213,21 +318,39 @@ impl MemberTurn<'_> {
         messages: &[Message],
         budget: Budget,
     ) -> Result<Request, OpenAiError> {
-        let limit = if body.raw("max_completion_tokens").is_some() { "max_completion_tokens" } else { "max_tokens" };
+        let limit = if body.raw("max_completion_tokens").is_some() {
+            "max_completion_tokens"
+        } else {
+            "max_tokens"
+        };
         body.remove("max_tokens");
-        let body = body.with(limit, &budget.answer_tokens()).with("messages", &to_json(messages)?);
+        let body = body
+            .with(limit, &budget.answer_tokens())
+            .with("messages", &to_json(messages)?);
         let body = body.with("model", &self.member(state)?.partner.to_string());
-        Ok(Request { conversation: Some(self.key(state)), ..Request::new(Endpoint::Chat, body, self.chat.token) })
+        Ok(Request {
+            conversation: Some(self.key(state)),
+            ..Request::new(Endpoint::Chat, body, self.chat.token)
+        })
     }
 
     /// Identifies this member. It differs after the conversation is deleted and created again.
     fn key(&self, state: &Conversation) -> Hash {
-        let text = format!("{:?} {} {} {}", state.token.map(|token| token.0), state.name, state.created.0, self.index);
+        let text = format!(
+            "{:?} {} {} {}",
+            state.token.map(|token| token.0),
+            state.name,
+            state.created.0,
+            self.index
+        );
         Hash::of(text.as_bytes())
     }
 
     fn member<'s>(&self, state: &'s Conversation) -> Result<&'s Member, OpenAiError> {
-        state.members.get(self.index).ok_or_else(|| OpenAiError::failed("the member has left the conversation"))
+        state
+            .members
+            .get(self.index)
+            .ok_or_else(|| OpenAiError::failed("the member has left the conversation"))
     }
 
     async fn record(&self, answer: MemberAnswer) -> Result<(), OpenAiError> {
@@ -239,11 +362,19 @@ impl MemberTurn<'_> {
     /// Sends a whole message as one delta, in which each tool call needs its index.
     async fn send_whole(&self, message: &Value) {
         let mut delta = message.clone();
-        let calls = delta.get_mut("tool_calls").and_then(Value::as_array_mut).into_iter().flatten();
+        let calls = delta
+            .get_mut("tool_calls")
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten();
         for (index, call) in calls.filter_map(Value::as_object_mut).enumerate() {
             call.insert("index".to_owned(), index.into());
         }
-        self.send(TurnEvent::Delta { member: self.index, delta }).await;
+        self.send(TurnEvent::Delta {
+            member: self.index,
+            delta,
+        })
+        .await;
     }
 
     async fn send(&self, event: TurnEvent) {
@@ -251,13 +382,20 @@ impl MemberTurn<'_> {
     }
 
     async fn client_gone(&self) {
-        if self.outlives_client { pending().await } else { self.events.closed().await }
+        if self.outlives_client {
+            pending().await
+        } else {
+            self.events.closed().await
+        }
     }
 }
 
 /// The tool calls of an incomplete answer are dropped, because their arguments may be incomplete.
 fn message_of(choice: &Choice, is_complete: bool) -> Value {
-    let clipped = |text: &str| text.get(..text.floor_char_boundary(ANSWER_BYTES_MAX)).map(str::to_owned);
+    let clipped = |text: &str| {
+        text.get(..text.floor_char_boundary(ANSWER_BYTES_MAX))
+            .map(str::to_owned)
+    };
     let mut message = json!({ "role": "assistant", "content": clipped(&choice.text) });
     if !choice.reasoning.is_empty() {
         message["reasoning_content"] = json!(clipped(&choice.reasoning));
@@ -272,10 +410,15 @@ fn message_of(choice: &Choice, is_complete: bool) -> Value {
 }
 
 fn check_size(choice: &Choice) -> Result<(), OpenAiError> {
-    let calls: usize =
-        choice.tool_calls.iter().map(|call| call.id.len() + call.name.len() + call.arguments.len()).sum();
+    let calls: usize = choice
+        .tool_calls
+        .iter()
+        .map(|call| call.id.len() + call.name.len() + call.arguments.len())
+        .sum();
     if choice.text.len() + choice.reasoning.len() + calls > ANSWER_BYTES_MAX {
-        return Err(OpenAiError::failed(format!("the answer exceeds the limit of {ANSWER_BYTES_MAX} bytes")));
+        return Err(OpenAiError::failed(format!(
+            "the answer exceeds the limit of {ANSWER_BYTES_MAX} bytes"
+        )));
     }
     Ok(())
 }
@@ -283,9 +426,17 @@ fn check_size(choice: &Choice) -> Result<(), OpenAiError> {
 /// Returns the context size that an error names, in the formats of llama.cpp, vLLM and OpenAI.
 fn stated_context_tokens(error: &OpenAiError) -> Option<u32> {
     let body = error.body();
-    ["\"n_ctx\":", "context length is ", "context size ("].into_iter().find_map(|prefix| {
-        body.split_once(prefix)?.1.trim_start().split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()
-    })
+    ["\"n_ctx\":", "context length is ", "context size ("]
+        .into_iter()
+        .find_map(|prefix| {
+            body.split_once(prefix)?
+                .1
+                .trim_start()
+                .split(|letter: char| !letter.is_ascii_digit())
+                .next()?
+                .parse()
+                .ok()
+        })
 }
 
 #[cfg(test)]
@@ -294,9 +445,16 @@ mod tests {
 
     #[test]
     fn context_size_is_read_from_known_errors() {
-        let stated = |body: &str| stated_context_tokens(&OpenAiError::of_server(400, body.as_bytes()));
-        assert_eq!(stated(r#"{"error":{"message":"too long","n_prompt_tokens":900,"n_ctx": 512}}"#), Some(512));
-        assert_eq!(stated(r#"{"message":"This model's maximum context length is 4096 tokens."}"#), Some(4_096));
+        let stated =
+            |body: &str| stated_context_tokens(&OpenAiError::of_server(400, body.as_bytes()));
+        assert_eq!(
+            stated(r#"{"error":{"message":"too long","n_prompt_tokens":900,"n_ctx": 512}}"#),
+            Some(512)
+        );
+        assert_eq!(
+            stated(r#"{"message":"This model's maximum context length is 4096 tokens."}"#),
+            Some(4_096)
+        );
         assert_eq!(stated("the context length is exceeded"), None);
     }
 }

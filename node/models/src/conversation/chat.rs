@@ -19,15 +19,18 @@ use crate::{Gateway, OpenAiError};
 
 const MEMBERS_MAX: usize = 8;
 const FACTS_MAX: usize = 256;
-/// The names of models that cannot chat usually contain one of these words. They count if a server reports no kind.
+/// The names of models that cannot chat usually contain one of these words. They count if a server
+/// reports no kind.
 const NOT_CHAT_WORDS: [&str; 5] = ["embed", "rerank", "bge-", "minilm", "whisper"];
 
 /// Sends one text to an attached agent, and waits for its answer.
-pub type AgentCaller = Arc<dyn Fn(AgentCall) -> BoxFuture<'static, Result<AgentReply, OpenAiError>> + Send + Sync>;
+pub type AgentCaller =
+    Arc<dyn Fn(AgentCall) -> BoxFuture<'static, Result<AgentReply, OpenAiError>> + Send + Sync>;
 
 /// One turn for an agent that keeps its own state.
 pub struct AgentCall {
-    /// The task's id. If that task exists, its result must be returned, so that the agent gets the input only once.
+    /// The task's id. If that task exists, its result must be returned, so that the agent gets the
+    /// input only once.
     pub id: Hash,
     pub name: AgentAddress,
     /// The only node that may answer. `None` in the first turn.
@@ -57,8 +60,8 @@ impl Chat {
     /// Creates a conversation, or hands it over to other partners.
     ///
     /// # Errors
-    /// Fails if no agent serves a model for chat, a limit is reached, or the pinned facts do not fit into a new model's
-    /// context.
+    /// Fails if no agent serves a model for chat, a limit is reached, or the pinned facts do not
+    /// fit into a new model's context.
     pub async fn set_partners(
         &self,
         name: AgentName,
@@ -72,7 +75,10 @@ impl Chat {
                 self.check_chat_model(name).await?;
             }
         }
-        let locked = self.store.lock(self.token, name, Some(partners.clone())).await?;
+        let locked = self
+            .store
+            .lock(self.token, name, Some(partners.clone()))
+            .await?;
         let changes = Vec::from_iter(locked.state().move_change(partners));
         self.change(&locked, changes).await
     }
@@ -81,7 +87,11 @@ impl Chat {
     ///
     /// # Errors
     /// Fails if the facts would take more than a quarter of a member's context.
-    pub async fn pin(&self, name: AgentName, fact: &str) -> Result<ConversationRow, ConversationError> {
+    pub async fn pin(
+        &self,
+        name: AgentName,
+        fact: &str,
+    ) -> Result<ConversationRow, ConversationError> {
         let locked = self.store.lock(self.token, name, None).await?;
         let fact = fact.trim().to_owned();
         let state = locked.state();
@@ -90,9 +100,14 @@ impl Chat {
         } else if fact.is_empty() {
             "the fact is empty".to_owned()
         } else if !state.members.iter().any(Member::is_model) {
-            format!("conversation {name} has no model; an agent receives only the new message and keeps its own state")
+            format!(
+                "conversation {name} has no model; an agent receives only the new message and \
+                 keeps its own state"
+            )
         } else if state.facts.len() >= FACTS_MAX {
-            format!("conversation {name} already has the limit of {FACTS_MAX} pinned facts; unpin one")
+            format!(
+                "conversation {name} already has the limit of {FACTS_MAX} pinned facts; unpin one"
+            )
         } else {
             return self.change(&locked, vec![Change::Pinned { fact }]).await;
         };
@@ -103,12 +118,18 @@ impl Chat {
     ///
     /// # Errors
     /// Fails if no fact has exactly this text.
-    pub async fn unpin(&self, name: AgentName, fact: &str) -> Result<ConversationRow, ConversationError> {
+    pub async fn unpin(
+        &self,
+        name: AgentName,
+        fact: &str,
+    ) -> Result<ConversationRow, ConversationError> {
         let locked = self.store.lock(self.token, name, None).await?;
         let fact = fact.trim().to_owned();
         if !locked.state().facts.contains(&fact) {
             let advice = format!("list the facts with `mesh30k chat show {name}`");
-            return Err(ConversationError::NotFound(format!("the fact `{fact:.80}` is not pinned; {advice}")));
+            return Err(ConversationError::NotFound(format!(
+                "the fact `{fact:.80}` is not pinned; {advice}"
+            )));
         }
         locked.accept(vec![Change::Unpinned { fact }]).await?;
         Ok(locked.state().row())
@@ -122,37 +143,62 @@ impl Chat {
     ) -> Result<Vec<Budget>, ConversationError> {
         let mut budgets = Vec::new();
         for member in &state.members {
-            budgets.push(Budget { context_tokens: member.window(self.advertised(&member.partner).await?), max_tokens });
+            budgets.push(Budget {
+                context_tokens: member.window(self.advertised(&member.partner).await?),
+                max_tokens,
+            });
         }
         Ok(budgets)
     }
 
     async fn check_chat_model(&self, name: &str) -> Result<(), ConversationError> {
-        let rows = self.gateway.servers_of(name).await.map_err(ConversationError::Lookup)?;
+        let rows = self
+            .gateway
+            .servers_of(name)
+            .await
+            .map_err(ConversationError::Lookup)?;
         let advice = "see `mesh30k model list`";
         if rows.is_empty() {
-            return Err(ConversationError::NotFound(format!("no agent serves `{name:.80}`; {advice}")));
+            return Err(ConversationError::NotFound(format!(
+                "no agent serves `{name:.80}`; {advice}"
+            )));
         }
         if !rows.iter().any(|row| row.model.may_chat()) {
-            return Err(ConversationError::Invalid(format!("`{name:.80}` is not a chat model; {advice}")));
+            return Err(ConversationError::Invalid(format!(
+                "`{name:.80}` is not a chat model; {advice}"
+            )));
         }
         Ok(())
     }
 
     /// Returns the smallest context size among the servers that a call to `partner` can reach.
     async fn advertised(&self, partner: &Partner) -> Result<Option<u32>, ConversationError> {
-        let Partner::Model { name } = partner else { return Ok(None) };
-        let mut rows = self.gateway.servers_of(name).await.map_err(ConversationError::Lookup)?;
+        let Partner::Model { name } = partner else {
+            return Ok(None);
+        };
+        let mut rows = self
+            .gateway
+            .servers_of(name)
+            .await
+            .map_err(ConversationError::Lookup)?;
         if is_virtual(name) {
             // Such a model never answers, so its small context must not limit the conversation.
-            let is_not_for_chat = |id: &str| NOT_CHAT_WORDS.iter().any(|word| id.to_lowercase().contains(word));
+            let is_not_for_chat = |id: &str| {
+                NOT_CHAT_WORDS
+                    .iter()
+                    .any(|word| id.to_lowercase().contains(word))
+            };
             rows.retain(|row| row.model.kind.is_some() || !is_not_for_chat(&row.model.id));
         }
         Ok(rows.iter().filter_map(|row| row.model.context_tokens).min())
     }
 
     /// Writes `changes` if the pinned facts still fit afterwards.
-    async fn change(&self, locked: &Locked, changes: Vec<Change>) -> Result<ConversationRow, ConversationError> {
+    async fn change(
+        &self,
+        locked: &Locked,
+        changes: Vec<Change>,
+    ) -> Result<ConversationRow, ConversationError> {
         let next = locked.state().after(&changes);
         if !changes.is_empty() {
             let members = next.members.iter().zip(self.budgets(&next, None).await?);
@@ -167,10 +213,15 @@ impl Chat {
 pub(super) fn check_partners(partners: &[Partner]) -> Result<(), ConversationError> {
     if !(1..=MEMBERS_MAX).contains(&partners.len()) {
         let count = partners.len();
-        return Err(ConversationError::Invalid(format!("a conversation has 1 to {MEMBERS_MAX} partners, not {count}")));
+        return Err(ConversationError::Invalid(format!(
+            "a conversation has 1 to {MEMBERS_MAX} partners, not {count}"
+        )));
     }
-    let is_invalid =
-        |partner: &&Partner| matches!(partner, Partner::Model { name } if name.parse::<ModelAddress>().is_err());
+    let is_invalid = |partner: &&Partner| matches!(partner, Partner::Model { name } if name.parse::<ModelAddress>().is_err());
     let invalid = partners.iter().find(is_invalid).map(ToString::to_string);
-    invalid.map_or(Ok(()), |name| Err(ConversationError::Invalid(format!("`{name:.80}` is not a valid model name"))))
+    invalid.map_or(Ok(()), |name| {
+        Err(ConversationError::Invalid(format!(
+            "`{name:.80}` is not a valid model name"
+        )))
+    })
 }

@@ -1,4 +1,5 @@
-//! Conversations in the OpenAI API: a chat completion with `"mesh30k": {"conversation": NAME}` is one turn.
+//! Conversations in the OpenAI API: a chat completion with `"mesh30k": {"conversation": NAME}` is
+//! one turn.
 //!
 //! Each member's answer is one choice, whose index is the member's.
 
@@ -14,8 +15,8 @@ use super::chat::Chat;
 use super::turn::{Turn, TurnOptions};
 use crate::{Event, OpenAiError, Reply, Request, Summary};
 
-/// Maximum size of a turn's request, in bytes. A turn can outlive its client, so its token's memory limit does not
-/// cover it.
+/// Maximum size of a turn's request, in bytes. A turn can outlive its client, so its token's memory
+/// limit does not cover it.
 const TURN_BYTES_MAX: usize = 2 << 20;
 
 /// Turns the events of a turn into an OpenAI answer.
@@ -30,27 +31,51 @@ struct TurnReader {
 }
 
 impl Chat {
-    /// Answers a request in the OpenAI format. One that names no conversation goes straight to the gateway.
+    /// Answers a request in the OpenAI format. One that names no conversation goes straight to the
+    /// gateway.
     ///
     /// # Errors
     /// As for [`Self::turn`], or no member gave a complete answer.
     pub async fn answer(self, request: Request) -> Result<Reply, OpenAiError> {
-        let Some(name) = request.option::<AgentName>("conversation")? else { return self.gateway.send(request).await };
+        let Some(name) = request.option::<AgentName>("conversation")? else {
+            return self.gateway.send(request).await;
+        };
         check(&request)?;
         let model = request.model()?;
         let is_stream = request.is_stream();
         let messages = request.body.get("messages")?.unwrap_or_default();
-        let turn = TurnRequest { messages, max_tokens: request.max_tokens() };
+        let turn = TurnRequest {
+            messages,
+            max_tokens: request.max_tokens(),
+        };
         let wants_usage = request.body.value("stream_options")["include_usage"] == true;
-        let options = TurnOptions { model: Some(model.clone()), body: request.body, outlives_client: !is_stream };
+        let options = TurnOptions {
+            model: Some(model.clone()),
+            body: request.body,
+            outlives_client: !is_stream,
+        };
         let turn = self.turn_with(name, turn, options).await?;
         let now_ms = clock::wall_ms();
-        let object = if is_stream { "chat.completion.chunk" } else { "chat.completion" };
+        let object = if is_stream {
+            "chat.completion.chunk"
+        } else {
+            "chat.completion"
+        };
         let id = format!("chatcmpl-{name}-{now_ms}");
         let head = json!({ "id": id, "object": object, "created": now_ms / 1_000, "model": model });
         let note = json!({ "name": name, "handovers": 0, "failures": [] });
-        let reader = TurnReader { turn, head, wants_usage, answers: Vec::new(), note };
-        if is_stream { reader.into_stream().await } else { reader.into_whole().await }
+        let reader = TurnReader {
+            turn,
+            head,
+            wants_usage,
+            answers: Vec::new(),
+            note,
+        };
+        if is_stream {
+            reader.into_stream().await
+        } else {
+            reader.into_whole().await
+        }
     }
 }
 
@@ -71,16 +96,25 @@ impl TurnReader {
         let first = self.next_chunk().await?;
         let (sender, notes) = oneshot::channel();
         let rest = stream::try_unfold(Some((self, sender)), |state| async move {
-            let Some((mut reader, sender)) = state else { return Ok(None) };
+            let Some((mut reader, sender)) = state else {
+                return Ok(None);
+            };
             if let Some(chunk) = reader.next_chunk().await? {
                 return Ok(Some((chunk, Some((reader, sender)))));
             }
             let _ = sender.send(reader.notes());
             Ok(Some(("[DONE]".to_owned(), None)))
         });
-        let events = stream::iter(first.map(Ok)).chain(rest).map(|data| data.map(|data| Event { name: None, data }));
+        let events = stream::iter(first.map(Ok))
+            .chain(rest)
+            .map(|data| data.map(|data| Event { name: None, data }));
         let mut reply = Reply::of_events(events.boxed());
-        reply.on_end(|summary| async move { Ok(Summary { notes: notes.await.unwrap_or_default(), ..summary }) });
+        reply.on_end(|summary| async move {
+            Ok(Summary {
+                notes: notes.await.unwrap_or_default(),
+                ..summary
+            })
+        });
         Ok(reply)
     }
 
@@ -93,7 +127,11 @@ impl TurnReader {
                     (answer.member, json!({}), Some(answer.finish_reason))
                 }
                 TurnEvent::Done if self.answers.is_empty() => {
-                    return Err(self.turn.error.take().unwrap_or_else(|| OpenAiError::failed("no member answered")));
+                    return Err(self
+                        .turn
+                        .error
+                        .take()
+                        .unwrap_or_else(|| OpenAiError::failed("no member answered")));
                 }
                 TurnEvent::Done if self.wants_usage => {
                     return Ok(Some(self.object(json!([]), self.usage()).to_string()));
@@ -115,9 +153,10 @@ impl TurnReader {
             TurnEvent::Handover(_) => {
                 self.note["handovers"] = (self.note["handovers"].as_u64().unwrap_or(0) + 1).into()
             }
-            TurnEvent::Failed(failure) => {
-                self.note["failures"].as_array_mut().into_iter().for_each(|all| all.push(json!(failure)))
-            }
+            TurnEvent::Failed(failure) => self.note["failures"]
+                .as_array_mut()
+                .into_iter()
+                .for_each(|all| all.push(json!(failure))),
             _ => {}
         }
     }
@@ -132,15 +171,21 @@ impl TurnReader {
     fn usage(&self) -> Value {
         let reported = || self.answers.iter().filter_map(|answer| answer.usage);
         let prompt: u64 = reported().map(|usage| u64::from(usage.prompt_tokens)).sum();
-        let completion: u64 = reported().map(|usage| u64::from(usage.completion_tokens)).sum();
+        let completion: u64 = reported()
+            .map(|usage| u64::from(usage.completion_tokens))
+            .sum();
         json!({ "prompt_tokens": prompt, "completion_tokens": completion, "total_tokens": prompt + completion })
     }
 
-    /// Returns the reply's `mesh30k` object: that of a single answer, or those of a council's answers as `members`.
+    /// Returns the reply's `mesh30k` object: that of a single answer, or those of a council's
+    /// answers as `members`.
     fn notes(&self) -> Map<String, Value> {
         let mut notes = match self.answers.as_slice() {
             [only] => only.notes.as_object().cloned().unwrap_or_default(),
-            all => Map::from_iter([("members".to_owned(), all.iter().map(|answer| answer.notes.clone()).collect())]),
+            all => Map::from_iter([(
+                "members".to_owned(),
+                all.iter().map(|answer| answer.notes.clone()).collect(),
+            )]),
         };
         notes.insert("conversation".to_owned(), self.note.clone());
         notes
@@ -150,17 +195,35 @@ impl TurnReader {
 /// Refuses what a transcript cannot represent.
 fn check(request: &Request) -> Result<(), OpenAiError> {
     if request.endpoint != Endpoint::Chat {
-        return Err(OpenAiError::invalid("mesh30k.conversation", "a conversation needs the chat/completions endpoint"));
+        return Err(OpenAiError::invalid(
+            "mesh30k.conversation",
+            "a conversation needs the chat/completions endpoint",
+        ));
     }
     let bytes = request.body.to_bytes().len();
     if bytes > TURN_BYTES_MAX {
-        let message =
-            format!("the request has {bytes} bytes, but the limit in a conversation is {TURN_BYTES_MAX}; shorten it");
+        let message = format!(
+            "the request has {bytes} bytes, but the limit in a conversation is {TURN_BYTES_MAX}; \
+             shorten it"
+        );
         return Err(OpenAiError::invalid("messages", message));
     }
-    let has_several = request.body.value("n").as_u64().is_some_and(|choices| choices > 1);
-    let unsupported = [("n", has_several), ("logprobs", request.body.value("logprobs") == true)];
-    unsupported.into_iter().find(|(_, is_set)| *is_set).map_or(Ok(()), |(name, _)| {
-        Err(OpenAiError::invalid(name, format!("`{name}` is not supported in a conversation; remove it")))
-    })
+    let has_several = request
+        .body
+        .value("n")
+        .as_u64()
+        .is_some_and(|choices| choices > 1);
+    let unsupported = [
+        ("n", has_several),
+        ("logprobs", request.body.value("logprobs") == true),
+    ];
+    unsupported
+        .into_iter()
+        .find(|(_, is_set)| *is_set)
+        .map_or(Ok(()), |(name, _)| {
+            Err(OpenAiError::invalid(
+                name,
+                format!("`{name}` is not supported in a conversation; remove it"),
+            ))
+        })
 }

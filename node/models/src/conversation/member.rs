@@ -28,24 +28,56 @@ pub(super) struct Member {
 
 impl Member {
     pub(super) fn new(partner: Partner) -> Self {
-        let (summary, messages, calibration, context_tokens, learned_tokens, turn_tokens, handovers) =
-            Default::default();
-        Self { partner, summary, messages, calibration, context_tokens, learned_tokens, turn_tokens, handovers }
+        let (
+            summary,
+            messages,
+            calibration,
+            context_tokens,
+            learned_tokens,
+            turn_tokens,
+            handovers,
+        ) = Default::default();
+        Self {
+            partner,
+            summary,
+            messages,
+            calibration,
+            context_tokens,
+            learned_tokens,
+            turn_tokens,
+            handovers,
+        }
     }
 
-    /// Returns a member with this context and another partner. What was measured about the old partner is dropped.
+    /// Returns a member with this context and another partner. What was measured about the old
+    /// partner is dropped.
     pub(super) fn moved(&self, partner: Partner) -> Self {
-        let Self { summary, messages, turn_tokens, handovers, .. } = self.clone();
-        Self { summary, messages, turn_tokens, handovers, ..Self::new(partner) }
+        let Self {
+            summary,
+            messages,
+            turn_tokens,
+            handovers,
+            ..
+        } = self.clone();
+        Self {
+            summary,
+            messages,
+            turn_tokens,
+            handovers,
+            ..Self::new(partner)
+        }
     }
 
     pub(super) const fn is_model(&self) -> bool {
         matches!(self.partner, Partner::Model { .. })
     }
 
-    /// Returns the context size to plan with, given the smallest one that the model's servers advertise now.
+    /// Returns the context size to plan with, given the smallest one that the model's servers
+    /// advertise now.
     pub(super) fn window(&self, advertised_tokens: Option<u32>) -> u32 {
-        let known = advertised_tokens.or(self.context_tokens).unwrap_or(CONTEXT_TOKENS_DEFAULT);
+        let known = advertised_tokens
+            .or(self.context_tokens)
+            .unwrap_or(CONTEXT_TOKENS_DEFAULT);
         known.min(self.learned_tokens.unwrap_or(u32::MAX))
     }
 
@@ -56,16 +88,27 @@ impl Member {
         }
         let Some(prompt) = answer.prompt else { return };
         self.context_tokens = Some(prompt.context_tokens);
-        self.learned_tokens = prompt.is_learned.then_some(prompt.context_tokens).or(self.learned_tokens);
+        self.learned_tokens = prompt
+            .is_learned
+            .then_some(prompt.context_tokens)
+            .or(self.learned_tokens);
         if let Some(usage) = answer.usage.filter(|usage| usage.prompt_tokens > 0) {
-            self.calibration = self.calibration.after(prompt.estimated_tokens, usage.prompt_tokens);
+            self.calibration = self
+                .calibration
+                .after(prompt.estimated_tokens, usage.prompt_tokens);
         }
     }
 
     /// Adds a finished turn to the context.
     pub(super) fn add_turn(&mut self, asked: &[Message], answer: Message) {
-        let tokens = asked.iter().fold(answer.tokens, |sum, message| sum.saturating_add(message.tokens));
-        self.turn_tokens = if self.turn_tokens == 0 { tokens } else { self.turn_tokens.midpoint(tokens) };
+        let tokens = asked.iter().fold(answer.tokens, |sum, message| {
+            sum.saturating_add(message.tokens)
+        });
+        self.turn_tokens = if self.turn_tokens == 0 {
+            tokens
+        } else {
+            self.turn_tokens.midpoint(tokens)
+        };
         self.messages.extend(asked.iter().cloned().chain([answer]));
         if !self.is_model() {
             self.drop_oldest(self.messages.len().saturating_sub(AGENT_MESSAGES_MAX));
@@ -80,7 +123,13 @@ impl Member {
 
     /// Drops `count` messages, and any tool results whose call is among them.
     fn drop_oldest(&mut self, count: usize) {
-        let results = self.messages.iter().skip(count).take_while(|message| message.is_from("tool")).count();
-        self.messages.drain(..count.saturating_add(results).min(self.messages.len()));
+        let results = self
+            .messages
+            .iter()
+            .skip(count)
+            .take_while(|message| message.is_from("tool"))
+            .count();
+        self.messages
+            .drain(..count.saturating_add(results).min(self.messages.len()));
     }
 }

@@ -29,9 +29,21 @@ impl Message {
     pub(super) fn new(value: &Value) -> Self {
         let tokens = estimate_json(value).saturating_add(MESSAGE_TOKENS);
         let role = Arc::from(value["role"].as_str().unwrap_or_default());
-        let has_tool_calls = value["tool_calls"].as_array().is_some_and(|calls| !calls.is_empty());
-        let tokens_without_calls = if has_tool_calls { Self::of("assistant", &text_of(value)).tokens } else { tokens };
-        Self { json: Arc::from(value.to_string()), role, has_tool_calls, tokens, tokens_without_calls }
+        let has_tool_calls = value["tool_calls"]
+            .as_array()
+            .is_some_and(|calls| !calls.is_empty());
+        let tokens_without_calls = if has_tool_calls {
+            Self::of("assistant", &text_of(value)).tokens
+        } else {
+            tokens
+        };
+        Self {
+            json: Arc::from(value.to_string()),
+            role,
+            has_tool_calls,
+            tokens,
+            tokens_without_calls,
+        }
     }
 
     pub(super) fn value(&self) -> Result<Value, ConversationError> {
@@ -51,7 +63,9 @@ impl Message {
     pub(super) fn of_answer(answer: &Value) -> Self {
         let content = answer["content"].as_str().unwrap_or_default();
         match answer.get("tool_calls") {
-            Some(calls) => Self::new(&json!({ "role": "assistant", "content": content, "tool_calls": calls })),
+            Some(calls) => {
+                Self::new(&json!({ "role": "assistant", "content": content, "tool_calls": calls }))
+            }
             None => Self::of("assistant", content),
         }
     }
@@ -67,10 +81,21 @@ impl Message {
     /// Returns the message as one paragraph of a script, including its tool calls.
     pub(super) fn to_line(&self) -> Result<String, ConversationError> {
         let message = self.value()?;
-        let calls = message["tool_calls"].as_array().into_iter().flatten().map(|call| &call["function"]);
+        let calls = message["tool_calls"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|call| &call["function"]);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let calls: String =
-            calls.map(|call| format!(" [calls {} {}]", text(&call["name"]), text(&call["arguments"]))).collect();
+        let calls: String = calls
+            .map(|call| {
+                format!(
+                    " [calls {} {}]",
+                    text(&call["name"]),
+                    text(&call["arguments"])
+                )
+            })
+            .collect();
         Ok(format!("{}: {}{calls}\n", self.role, text_of(&message)))
     }
 }
@@ -78,22 +103,30 @@ impl Message {
 /// Returns the text of a message, whose content is a string or a list of parts.
 pub(super) fn text_of(message: &Value) -> String {
     match &message["content"] {
-        Value::Array(parts) => parts.iter().filter_map(|part| part["text"].as_str()).collect::<Vec<_>>().join("\n"),
+        Value::Array(parts) => parts
+            .iter()
+            .filter_map(|part| part["text"].as_str())
+            .collect::<Vec<_>>()
+            .join("\n"),
         content => content.as_str().unwrap_or_default().to_owned(),
     }
 }
 
-/// Estimates the tokens in a text. The estimate of a text is at most the sum of the estimates of its parts.
+/// Estimates the tokens in a text. The estimate of a text is at most the sum of the estimates of
+/// its parts.
 pub(super) fn estimate(text: &str) -> u32 {
     u32::try_from(text.chars().map(quarter_tokens).sum::<usize>().div_ceil(4)).unwrap_or(u32::MAX)
 }
 
-/// Estimates the tokens in a message or a list of tools. The parser limits the depth of the recursion.
+/// Estimates the tokens in a message or a list of tools. The parser limits the depth of the
+/// recursion.
 pub(super) fn estimate_json(value: &Value) -> u32 {
     let field = |(name, value): (&String, &Value)| match name.as_str() {
         "role" | "content" if !value.is_object() => estimate_json(value),
         "image_url" | "input_audio" => MEDIA_TOKENS,
-        _ => estimate_json(value).saturating_add(estimate(name)).saturating_add(2),
+        _ => estimate_json(value)
+            .saturating_add(estimate(name))
+            .saturating_add(2),
     };
     match value {
         Value::String(text) => estimate(text),

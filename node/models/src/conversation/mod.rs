@@ -1,20 +1,24 @@
 //! Conversations that can be longer than a model's context window.
 //!
-//! The requester's node keeps each conversation, so a client sends only its new messages. Every member of a
-//! conversation has its own context: a summary of the older messages, and the latest ones. Before a context is full, a
-//! **handover** replaces its oldest messages by a new summary. A context is plain text, so any server of the model, or
-//! another model, can continue from it.
+//! The requester's node keeps each conversation, so a client sends only its new messages. Every
+//! member of a conversation has its own context: a summary of the older messages, and the latest
+//! ones. Before a context is full, a **handover** replaces its oldest messages by a new summary. A
+//! context is plain text, so any server of the model, or another model, can continue from it.
 //!
-//! - The pure part: `state` is the state machine, `budget` divides a context window, `prompt` fits a context into its
-//!   budget, and `stagger` spreads the handovers of a council over several turns.
-//! - [`ConversationStore`] keeps one append-only `transcript` per conversation. The state is its replay.
+//! - The pure part: `state` is the state machine, `budget` divides a context window, `prompt` fits
+//!   a context into its budget, and `stagger` spreads the handovers of a council over several
+//!   turns.
+//! - [`ConversationStore`] keeps one append-only `transcript` per conversation. The state is its
+//!   replay.
 //! - [`Chat`] runs a [`Turn`] for the node's API, or for an OpenAI client (`completions`).
 //!
 //! Invariants:
 //! - Every prompt, including the request for a summary, contains all pinned facts.
 //! - A tool result is never separated from its call.
-//! - A change is on disk before the client learns of it, except for the deltas of a streamed answer.
-//! - An agent that has answered once is only ever called on the same node, until the user moves the conversation.
+//! - A change is on disk before the client learns of it, except for the deltas of a streamed
+//!   answer.
+//! - An agent that has answered once is only ever called on the same node, until the user moves the
+//!   conversation.
 
 mod answer;
 mod budget;

@@ -1,7 +1,7 @@
 //! A concurrency limit on the answers in the turns of spending tokens.
 //!
-//! An answer is recorded even if it exceeds the storage quota, and stays in memory until its client has read it. Each
-//! answer has a maximum size, so limiting their number bounds both.
+//! An answer is recorded even if it exceeds the storage quota, and stays in memory until its client
+//! has read it. Each answer has a maximum size, so limiting their number bounds both.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use mesh30k_tokens::TokenId;
 
 use super::error::ConversationError;
 
-/// Maximum number of open answers of one token, and of all tokens. Every conversation with one member can have a turn.
+/// Maximum number of open answers of one token, and of all tokens. Every conversation with one
+/// member can have a turn.
 const TOKEN_ANSWERS_MAX: usize = 64;
 const SHARED_ANSWERS_MAX: usize = 192;
 
@@ -20,7 +21,10 @@ pub(super) struct OpenAnswers(Arc<KeyedBudget<TokenId>>);
 
 impl Default for OpenAnswers {
     fn default() -> Self {
-        Self(Arc::new(KeyedBudget::new(TOKEN_ANSWERS_MAX, SHARED_ANSWERS_MAX)))
+        Self(Arc::new(KeyedBudget::new(
+            TOKEN_ANSWERS_MAX,
+            SHARED_ANSWERS_MAX,
+        )))
     }
 }
 
@@ -35,12 +39,14 @@ impl OpenAnswers {
         let (holder, limit, available) = match self.0.of(token).try_acquire(members) {
             Ok(permit) => return Ok(Some(Arc::new(permit))),
             Err(Exhausted::Key { available }) => ("this token", TOKEN_ANSWERS_MAX, available),
-            Err(Exhausted::Total { available }) => ("this node's tokens", SHARED_ANSWERS_MAX, available),
+            Err(Exhausted::Total { available }) => {
+                ("this node's tokens", SHARED_ANSWERS_MAX, available)
+            }
         };
         let count = limit - available + members;
         Err(ConversationError::Busy(format!(
-            "the turns of {holder} would have {count} unfinished or unread answers, but the limit is {limit}; \
-             retry when another turn has ended"
+            "the turns of {holder} would have {count} unfinished or unread answers, but the limit \
+             is {limit}; retry when another turn has ended"
         )))
     }
 }
@@ -54,8 +60,11 @@ mod tests {
     #[test]
     fn open_answers_are_limited_for_tokens_only() {
         let answers = OpenAnswers::default();
-        let fill =
-            |token: u8| (0..64).filter_map(|_| answers.admit(Some(Hash([token; 32])), 8).ok()).collect::<Vec<_>>();
+        let fill = |token: u8| {
+            (0..64)
+                .filter_map(|_| answers.admit(Some(Hash([token; 32])), 8).ok())
+                .collect::<Vec<_>>()
+        };
         let turns: Vec<_> = (0..4).map(fill).collect();
         assert_eq!(turns.iter().map(Vec::len).collect::<Vec<_>>(), [8, 8, 8, 0]);
         assert!(answers.admit(None, 8).is_ok());

@@ -11,7 +11,8 @@ const FACTS_HEADING: &str = "Pinned facts:\n";
 const SUMMARY_HEADING: &str = "Summary of the conversation so far:\n";
 /// Many chat templates require that the user speaks first.
 const OPENING: &str = "Continue.";
-/// A context never holds more than this, which keeps a request with inline images below the gateway's limit.
+/// A context never holds more than this, which keeps a request with inline images below the
+/// gateway's limit.
 const CONTEXT_BYTES_MAX: u64 = 3 << 19;
 /// Minimum size of one message's excerpt in a fallback summary.
 const EXCERPT_TOKENS_MIN: u32 = 24;
@@ -30,12 +31,16 @@ pub(super) struct Prompt<'a> {
 }
 
 impl Prompt<'_> {
-    /// Returns the messages to send: one system message with the instructions, the facts and the summary, and then
-    /// the latest messages.
+    /// Returns the messages to send: one system message with the instructions, the facts and the
+    /// summary, and then the latest messages.
     pub(super) fn messages(&self) -> Result<Vec<Message>, ConversationError> {
         let mut messages = self.preamble();
         for (message, is_abandoned) in self.latest_with_abandoned() {
-            messages.push(if is_abandoned { message.without_tool_calls()? } else { message.clone() });
+            messages.push(if is_abandoned {
+                message.without_tool_calls()?
+            } else {
+                message.clone()
+            });
         }
         Ok(messages)
     }
@@ -43,24 +48,43 @@ impl Prompt<'_> {
     /// Returns the size of [`Self::messages`] and the tools before calibration.
     pub(super) fn estimated_tokens(&self) -> u32 {
         let preamble = self.preamble().into_iter().map(|message| message.tokens);
-        let latest = self
-            .latest_with_abandoned()
-            .map(|(message, is_abandoned)| if is_abandoned { message.tokens_without_calls } else { message.tokens });
-        preamble.chain(latest).fold(self.tools_tokens, u32::saturating_add)
+        let latest = self.latest_with_abandoned().map(|(message, is_abandoned)| {
+            if is_abandoned {
+                message.tokens_without_calls
+            } else {
+                message.tokens
+            }
+        });
+        preamble
+            .chain(latest)
+            .fold(self.tools_tokens, u32::saturating_add)
     }
 
     pub(super) fn predicted_tokens(&self) -> u32 {
-        self.tokens(self.estimated_tokens()).saturating_add(self.member.calibration.template_tokens)
+        self.tokens(self.estimated_tokens())
+            .saturating_add(self.member.calibration.template_tokens)
     }
 
-    /// Returns the space for messages: the prompt's budget without the system message, a full summary and the tools.
+    /// Returns the space for messages: the prompt's budget without the system message, a full
+    /// summary and the tools.
     pub(super) fn room_tokens(&self) -> u32 {
-        let system = Message::of("system", &join(&[self.instructions, &self.facts_text(), SUMMARY_HEADING]));
-        self.left_after(self.budget, &[system.tokens, Message::of("user", OPENING).tokens, self.tools_tokens])
+        let system = Message::of(
+            "system",
+            &join(&[self.instructions, &self.facts_text(), SUMMARY_HEADING]),
+        );
+        self.left_after(
+            self.budget,
+            &[
+                system.tokens,
+                Message::of("user", OPENING).tokens,
+                self.tools_tokens,
+            ],
+        )
     }
 
     pub(super) fn used_tokens(&self) -> u32 {
-        self.latest().fold(0, |sum, message| sum.saturating_add(self.cost(message)))
+        self.latest()
+            .fold(0, |sum, message| sum.saturating_add(self.cost(message)))
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -69,7 +93,9 @@ impl Prompt<'_> {
 
     /// Predicts how many more turns fit.
     pub(super) fn turns_left(&self) -> Option<u32> {
-        self.room_tokens().saturating_sub(self.used_tokens()).checked_div(self.tokens(self.member.turn_tokens))
+        self.room_tokens()
+            .saturating_sub(self.used_tokens())
+            .checked_div(self.tokens(self.member.turn_tokens))
     }
 
     /// Checks that the pinned facts fit into their share of the context.
@@ -80,8 +106,8 @@ impl Prompt<'_> {
             return Ok(());
         }
         Err(ConversationError::TooLong(format!(
-            "the pinned facts would take about {tokens} tokens, but the limit is {limit}, a quarter of the context of \
-             {}; unpin a fact, or use a model with a larger context",
+            "the pinned facts would take about {tokens} tokens, but the limit is {limit}, a \
+             quarter of the context of {}; unpin a fact, or use a model with a larger context",
             self.member.partner
         )))
     }
@@ -94,19 +120,24 @@ impl Prompt<'_> {
             return Ok(());
         }
         Err(ConversationError::TooLong(format!(
-            "the new messages take about {tokens} tokens, but the limit is {limit}, because the context of {} ({} \
-             tokens) must also hold the instructions, tools, pinned facts, summary and answer; shorten the messages, \
-             lower max_tokens, or use a model with a larger context",
+            "the new messages take about {tokens} tokens, but the limit is {limit}, because the \
+             context of {} ({} tokens) must also hold the instructions, tools, pinned facts, \
+             summary and answer; shorten the messages, lower max_tokens, or use a model with a \
+             larger context",
             self.member.partner, self.budget.context_tokens
         )))
     }
 
-    /// Returns how many of the oldest messages a handover replaces. It keeps whole turns in a quarter of the room. If
-    /// the last turn is larger, it is kept as long as the result is at most `kept_tokens_max`.
+    /// Returns how many of the oldest messages a handover replaces. It keeps whole turns in a
+    /// quarter of the room. If the last turn is larger, it is kept as long as the result is at most
+    /// `kept_tokens_max`.
     pub(super) fn cut(&self, kept_tokens_max: u32) -> usize {
         let cuts = self.cuts();
         let target = self.room_tokens() / 4;
-        let inner = || cuts.iter().filter(|cut| (1..self.member.messages.len()).contains(&cut.index));
+        let inner = || {
+            cuts.iter()
+                .filter(|cut| (1..self.member.messages.len()).contains(&cut.index))
+        };
         let turns = || inner().filter(|cut| cut.starts_turn);
         let cut = turns().find(|cut| cut.kept_tokens <= target);
         let cut = cut.or_else(|| turns().rfind(|cut| cut.kept_tokens <= kept_tokens_max));
@@ -114,28 +145,45 @@ impl Prompt<'_> {
         cut.or(cuts.last()).map_or(0, |cut| cut.index)
     }
 
-    /// Returns the budget of a request for a summary. Its answer may be longer than a summary, to allow for reasoning.
+    /// Returns the budget of a request for a summary. Its answer may be longer than a summary, to
+    /// allow for reasoning.
     pub(super) const fn summary_budget(&self) -> Budget {
-        Budget { max_tokens: None, ..self.budget }
+        Budget {
+            max_tokens: None,
+            ..self.budget
+        }
     }
 
-    /// Returns a request for a summary that itself fits into the context, and how many messages it covers. That is
-    /// `count` if they fit, and otherwise fewer. Returns `None` if the pinned facts leave no room.
-    pub(super) fn summary_request(&self, count: usize) -> Result<Option<(usize, Vec<Message>)>, ConversationError> {
+    /// Returns a request for a summary that itself fits into the context, and how many messages it
+    /// covers. That is `count` if they fit, and otherwise fewer. Returns `None` if the pinned facts
+    /// leave no room.
+    pub(super) fn summary_request(
+        &self,
+        count: usize,
+    ) -> Result<Option<(usize, Vec<Message>)>, ConversationError> {
         let words = self.budget.summary_tokens() / 2;
         let order = format!(
-            "Summarise the conversation above, including the earlier summary, in at most {words} words. Keep names, \
-             numbers, decisions and open questions. Reply with the summary only."
+            "Summarise the conversation above, including the earlier summary, in at most {words} \
+             words. Keep names, numbers, decisions and open questions. Reply with the summary only."
         );
-        let request = |summary: &str, script: &str| join(&[&self.facts_text(), summary, script, &order]);
+        let request =
+            |summary: &str, script: &str| join(&[&self.facts_text(), summary, script, &order]);
         let frame = Message::of("user", &request(SUMMARY_HEADING, "-"));
-        let room = self.member.calibration.estimate(self.left_after(self.summary_budget(), &[frame.tokens]));
+        let room = self
+            .member
+            .calibration
+            .estimate(self.left_after(self.summary_budget(), &[frame.tokens]));
         let mut script = String::new();
         let mut tokens = 0_u32;
         let mut covered = 0;
-        let Some(older) = self.member.messages.get(..count).filter(|_| room > 0) else { return Ok(None) };
+        let Some(older) = self.member.messages.get(..count).filter(|_| room > 0) else {
+            return Ok(None);
+        };
         for group in older.chunk_by(|_, next| next.is_from("tool")) {
-            let lines = group.iter().map(Message::to_line).collect::<Result<String, _>>()?;
+            let lines = group
+                .iter()
+                .map(Message::to_line)
+                .collect::<Result<String, _>>()?;
             tokens = tokens.saturating_add(estimate(&lines));
             if tokens > room && covered > 0 {
                 break;
@@ -143,18 +191,29 @@ impl Prompt<'_> {
             script.push_str(clip(&lines, room));
             covered += group.len();
         }
-        Ok(Some((covered, vec![Message::of("user", &request(&self.summary_text(), &script))])))
+        Ok(Some((
+            covered,
+            vec![Message::of("user", &request(&self.summary_text(), &script))],
+        )))
     }
 
     /// Cuts a summary to its share of the context.
     pub(super) fn clip_summary<'t>(&self, summary: &'t str) -> &'t str {
-        clip(summary.trim(), self.member.calibration.estimate(self.budget.summary_tokens()))
+        clip(
+            summary.trim(),
+            self.member
+                .calibration
+                .estimate(self.budget.summary_tokens()),
+        )
     }
 
-    /// Returns the fallback summary for the oldest `count` messages: the start of the old summary, and the starts of
-    /// as many of the newest of these messages as fit.
+    /// Returns the fallback summary for the oldest `count` messages: the start of the old summary,
+    /// and the starts of as many of the newest of these messages as fit.
     pub(super) fn excerpts(&self, count: usize) -> Result<String, ConversationError> {
-        let total = self.member.calibration.estimate(self.budget.summary_tokens());
+        let total = self
+            .member
+            .calibration
+            .estimate(self.budget.summary_tokens());
         let old = clip(&self.member.summary, total / 2);
         let room = total.saturating_sub(estimate(old));
         let shown = count.min((room / EXCERPT_TOKENS_MIN).max(1) as usize);
@@ -167,14 +226,23 @@ impl Prompt<'_> {
         Ok(self.clip_summary(&summary).to_owned())
     }
 
-    /// Returns the places at which the context can be cut, oldest first. A tool result stays with its call.
+    /// Returns the places at which the context can be cut, oldest first. A tool result stays with
+    /// its call.
     fn cuts(&self) -> Vec<Cut> {
         let mut kept_tokens = self.used_tokens();
-        let all = self.latest().take(self.member.messages.len() + 1).enumerate().filter_map(|(index, message)| {
-            let cut = Cut { index, kept_tokens, starts_turn: message.is_from("user") };
-            kept_tokens = kept_tokens.saturating_sub(self.cost(message));
-            (!message.is_from("tool")).then_some(cut)
-        });
+        let all = self
+            .latest()
+            .take(self.member.messages.len() + 1)
+            .enumerate()
+            .filter_map(|(index, message)| {
+                let cut = Cut {
+                    index,
+                    kept_tokens,
+                    starts_turn: message.is_from("user"),
+                };
+                kept_tokens = kept_tokens.saturating_sub(self.cost(message));
+                (!message.is_from("tool")).then_some(cut)
+            });
         all.collect()
     }
 
@@ -182,33 +250,48 @@ impl Prompt<'_> {
         self.member.messages.iter().chain(self.asked)
     }
 
-    /// Also tells for each message whether it has tool calls that got no result. Servers refuse such calls, which would
-    /// block the conversation.
+    /// Also tells for each message whether it has tool calls that got no result. Servers refuse
+    /// such calls, which would block the conversation.
     fn latest_with_abandoned(&self) -> impl Iterator<Item = (&Message, bool)> {
-        self.latest().zip(self.latest().skip(1).map(Some).chain([None])).map(|(message, next)| {
-            (message, message.has_tool_calls() && next.is_some_and(|next| !next.is_from("tool")))
-        })
+        self.latest()
+            .zip(self.latest().skip(1).map(Some).chain([None]))
+            .map(|(message, next)| {
+                (
+                    message,
+                    message.has_tool_calls() && next.is_some_and(|next| !next.is_from("tool")),
+                )
+            })
     }
 
     /// Returns the messages before the latest ones.
     fn preamble(&self) -> Vec<Message> {
         let system = join(&[self.instructions, &self.facts_text(), &self.summary_text()]);
         let system = (!system.is_empty()).then(|| Message::of("system", &system));
-        let is_cut = self.member.messages.first().is_some_and(|first| !first.is_from("user"));
+        let is_cut = self
+            .member
+            .messages
+            .first()
+            .is_some_and(|first| !first.is_from("user"));
         let opening = is_cut.then(|| Message::of("user", OPENING));
         system.into_iter().chain(opening).collect()
     }
 
-    /// Returns what is left of a prompt after the template, a full summary, and texts with these estimates.
+    /// Returns what is left of a prompt after the template, a full summary, and texts with these
+    /// estimates.
     fn left_after(&self, budget: Budget, estimates: &[u32]) -> u32 {
         let taken = estimates.iter().map(|estimate| self.tokens(*estimate));
-        let taken = taken.chain([self.member.calibration.template_tokens, budget.summary_tokens()]);
+        let taken = taken.chain([
+            self.member.calibration.template_tokens,
+            budget.summary_tokens(),
+        ]);
         taken.fold(budget.prompt_tokens(), u32::saturating_sub)
     }
 
     fn cost(&self, message: &Message) -> u32 {
-        let by_bytes = message.json.len() as u64 * u64::from(self.budget.context_tokens) / CONTEXT_BYTES_MAX;
-        self.tokens(message.tokens).max(u32::try_from(by_bytes).unwrap_or(u32::MAX))
+        let by_bytes =
+            message.json.len() as u64 * u64::from(self.budget.context_tokens) / CONTEXT_BYTES_MAX;
+        self.tokens(message.tokens)
+            .max(u32::try_from(by_bytes).unwrap_or(u32::MAX))
     }
 
     fn tokens(&self, estimate: u32) -> u32 {
@@ -217,13 +300,21 @@ impl Prompt<'_> {
 
     fn facts_text(&self) -> String {
         let facts: Vec<_> = self.facts.iter().map(|fact| format!("- {fact}")).collect();
-        if facts.is_empty() { String::new() } else { format!("{FACTS_HEADING}{}", facts.join("\n")) }
+        if facts.is_empty() {
+            String::new()
+        } else {
+            format!("{FACTS_HEADING}{}", facts.join("\n"))
+        }
     }
 
     /// The summary is clipped again, because the budget may have shrunk since it was written.
     fn summary_text(&self) -> String {
         let summary = self.clip_summary(&self.member.summary);
-        if summary.is_empty() { String::new() } else { format!("{SUMMARY_HEADING}{summary}") }
+        if summary.is_empty() {
+            String::new()
+        } else {
+            format!("{SUMMARY_HEADING}{summary}")
+        }
     }
 }
 
@@ -239,10 +330,17 @@ struct Cut {
 pub(super) fn to_json(messages: &[Message]) -> Result<Vec<&RawValue>, ConversationError> {
     messages
         .iter()
-        .map(|message| serde_json::from_str::<&RawValue>(&message.json).map_err(ConversationError::Message))
+        .map(|message| {
+            serde_json::from_str::<&RawValue>(&message.json).map_err(ConversationError::Message)
+        })
         .collect()
 }
 
 fn join(paragraphs: &[&str]) -> String {
-    paragraphs.iter().copied().filter(|text| !text.is_empty()).collect::<Vec<_>>().join("\n\n")
+    paragraphs
+        .iter()
+        .copied()
+        .filter(|text| !text.is_empty())
+        .collect::<Vec<_>>()
+        .join("\n\n")
 }

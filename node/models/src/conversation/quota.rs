@@ -1,6 +1,7 @@
 //! Storage quotas for the conversations of spending tokens.
 //!
-//! A conversation's state in memory is a part of its transcript, so the quotas bound both memory and disk.
+//! A conversation's state in memory is a part of its transcript, so the quotas bound both memory
+//! and disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,14 +18,17 @@ const SHARED_BYTES_MAX: u64 = 256 << 20;
 
 type Sizes = BTreeMap<(TokenId, AgentName), u64>;
 
-/// The sizes of the tokens' transcripts. The owner, whose token is `None`, has no quota. Clones share the same state.
+/// The sizes of the tokens' transcripts. The owner, whose token is `None`, has no quota. Clones
+/// share the same state.
 #[derive(Clone, Default)]
 pub(super) struct Quota(Arc<Mutex<Sizes>>);
 
 impl Quota {
-    /// Counts a request of `added_bytes` before it is written, so that concurrent requests cannot exceed a quota.
+    /// Counts a request of `added_bytes` before it is written, so that concurrent requests cannot
+    /// exceed a quota.
     ///
-    /// A resumed turn adds 0 bytes. It may have been paid for, so it is accepted up to twice the quota.
+    /// A resumed turn adds 0 bytes. It may have been paid for, so it is accepted up to twice the
+    /// quota.
     pub(super) fn reserve(
         &self,
         token: Option<TokenId>,
@@ -33,17 +37,22 @@ impl Quota {
     ) -> Result<(), ConversationError> {
         let Some(token) = token else { return Ok(()) };
         let mut sizes = self.0.lock();
-        let token_bytes: u64 = sizes.iter().filter(|((holder, _), _)| *holder == token).map(|(_, size)| *size).sum();
+        let token_bytes: u64 = sizes
+            .iter()
+            .filter(|((holder, _), _)| *holder == token)
+            .map(|(_, size)| *size)
+            .sum();
         let shared_bytes: u64 = sizes.values().sum();
         let factor = if added_bytes == 0 { 2 } else { 1 };
-        for (holder, used_bytes, limit) in
-            [("this token", token_bytes, TOKEN_BYTES_MAX), ("this node's tokens", shared_bytes, SHARED_BYTES_MAX)]
-        {
+        for (holder, used_bytes, limit) in [
+            ("this token", token_bytes, TOKEN_BYTES_MAX),
+            ("this node's tokens", shared_bytes, SHARED_BYTES_MAX),
+        ] {
             let bytes = used_bytes + added_bytes;
             if bytes > limit * factor {
                 return Err(ConversationError::Limit(format!(
-                    "the conversations of {holder} would have {bytes} bytes, but the limit is {limit}; delete one with \
-                     `mesh30k chat remove NAME`"
+                    "the conversations of {holder} would have {bytes} bytes, but the limit is \
+                     {limit}; delete one with `mesh30k chat remove NAME`"
                 )));
             }
         }
@@ -77,7 +86,9 @@ mod tests {
         let quota = Quota::default();
         let name: AgentName = "a".parse().unwrap();
         for number in 1..=SHARED_BYTES_MAX / TOKEN_BYTES_MAX {
-            quota.reserve(Some(Hash([number as u8; 32])), name, TOKEN_BYTES_MAX).unwrap();
+            quota
+                .reserve(Some(Hash([number as u8; 32])), name, TOKEN_BYTES_MAX)
+                .unwrap();
         }
         assert!(quota.reserve(Some(Hash::ZERO), name, 1).is_err());
         quota.reserve(Some(Hash::ZERO), name, 0).unwrap();

@@ -1,7 +1,8 @@
 //! The state machine of one conversation. Replaying a transcript restores it.
 
 use mesh30k_api::conversations::{
-    Change, ConversationMember, ConversationRow, INTERRUPTED, MemberAnswer, Partner, TranscriptEntry,
+    Change, ConversationMember, ConversationRow, INTERRUPTED, MemberAnswer, Partner,
+    TranscriptEntry,
 };
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
@@ -23,8 +24,9 @@ pub(super) struct Conversation {
     pub(super) facts: Vec<String>,
     pub(super) turns: u32,
     instructions: String,
-    /// The messages of the open turn. They enter a member's context when the turn closes, if that member has answered.
-    /// A message that every server refuses therefore does not block later turns.
+    /// The messages of the open turn. They enter a member's context when the turn closes, if that
+    /// member has answered. A message that every server refuses therefore does not block later
+    /// turns.
     pub(super) asked: Vec<Message>,
     /// What each member has done in the open turn.
     attempts: Vec<Attempts>,
@@ -39,9 +41,17 @@ struct Attempts {
 }
 
 impl Conversation {
-    /// Starts from the first entry of a transcript. Returns `None` if that is not [`Change::Created`].
+    /// Starts from the first entry of a transcript. Returns `None` if that is not
+    /// [`Change::Created`].
     pub(super) fn new(TranscriptEntry { at, change }: &TranscriptEntry) -> Option<Self> {
-        let Change::Created { name, token, partners } = change else { return None };
+        let Change::Created {
+            name,
+            token,
+            partners,
+        } = change
+        else {
+            return None;
+        };
         let name = *name;
         let token = *token;
         let members = partners.iter().cloned().map(Member::new).collect();
@@ -77,11 +87,19 @@ impl Conversation {
             }
             Change::Handover(handover) => {
                 self.cost = self.cost.saturating_add(handover.cost_uftns);
-                self.members.get_mut(handover.member).into_iter().for_each(|member| member.hand_over(handover));
+                self.members
+                    .get_mut(handover.member)
+                    .into_iter()
+                    .for_each(|member| member.hand_over(handover));
             }
             Change::Answered(answer) => {
                 self.cost = self.cost.saturating_add(answer.cost_uftns);
-                if let Some((member, attempts)) = self.members.iter_mut().zip(&mut self.attempts).nth(answer.member) {
+                if let Some((member, attempts)) = self
+                    .members
+                    .iter_mut()
+                    .zip(&mut self.attempts)
+                    .nth(answer.member)
+                {
                     member.observe(answer);
                     attempts.answer = Some(answer.clone());
                 }
@@ -99,38 +117,66 @@ impl Conversation {
     pub(super) fn after(&self, changes: &[Change]) -> Self {
         let mut next = self.clone();
         for change in changes.iter() {
-            next.apply(&TranscriptEntry { at: self.updated, change: change.clone() });
+            next.apply(&TranscriptEntry {
+                at: self.updated,
+                change: change.clone(),
+            });
         }
         next
     }
 
-    /// Returns the changes that begin a turn. If the client repeats the messages of a turn whose end it has not seen,
-    /// that turn is resumed instead, so that its answers are not paid twice.
-    pub(super) fn begin_turn(&self, messages: Vec<Value>) -> Result<Vec<Change>, ConversationError> {
-        let is_system = |message: &Value| message["role"] == "system" || message["role"] == "developer";
+    /// Returns the changes that begin a turn. If the client repeats the messages of a turn whose
+    /// end it has not seen, that turn is resumed instead, so that its answers are not paid twice.
+    pub(super) fn begin_turn(
+        &self,
+        messages: Vec<Value>,
+    ) -> Result<Vec<Change>, ConversationError> {
+        let is_system =
+            |message: &Value| message["role"] == "system" || message["role"] == "developer";
         let (system, messages): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_system);
-        let is_valid = |message: &Value| matches!(message["role"].as_str(), Some("user" | "assistant" | "tool"));
+        let is_valid = |message: &Value| {
+            matches!(
+                message["role"].as_str(),
+                Some("user" | "assistant" | "tool")
+            )
+        };
         if messages.is_empty() || !messages.iter().all(is_valid) {
             return Err(ConversationError::Invalid(
-                "`messages` must contain the new messages, each with the role `user`, `assistant` or `tool`".into(),
+                "`messages` must contain the new messages, each with the role `user`, `assistant` \
+                 or `tool`"
+                    .into(),
             ));
         }
         let text = system.iter().map(text_of).collect::<Vec<_>>().join("\n\n");
-        let instructed = (!system.is_empty() && text != self.instructions).then_some(Change::Instructed { text });
-        let is_resumed = self.asked.iter().map(|message| &*message.json).eq(messages.iter().map(Value::to_string));
-        let changes: Vec<_> =
-            instructed.into_iter().chain((!is_resumed).then_some(Change::Asked { messages })).collect();
+        let instructed = (!system.is_empty() && text != self.instructions)
+            .then_some(Change::Instructed { text });
+        let is_resumed = self
+            .asked
+            .iter()
+            .map(|message| &*message.json)
+            .eq(messages.iter().map(Value::to_string));
+        let changes: Vec<_> = instructed
+            .into_iter()
+            .chain((!is_resumed).then_some(Change::Asked { messages }))
+            .collect();
         self.after(&changes).check_tool_results()?;
         Ok(changes)
     }
 
-    /// Returns the change that hands the conversation over to `partners`, or `None` if they have it already. An agent
-    /// that is named again without a node stays on its node.
+    /// Returns the change that hands the conversation over to `partners`, or `None` if they have it
+    /// already. An agent that is named again without a node stays on its node.
     pub(super) fn move_change(&self, mut partners: Vec<Partner>) -> Option<Change> {
         let mut current = self.partners();
         for partner in &mut partners {
-            let Partner::Agent { name: wanted, host: None } = *partner else { continue };
-            let is_same = |other: &Partner| matches!(other, Partner::Agent { name, .. } if *name == wanted);
+            let Partner::Agent {
+                name: wanted,
+                host: None,
+            } = *partner
+            else {
+                continue;
+            };
+            let is_same =
+                |other: &Partner| matches!(other, Partner::Agent { name, .. } if *name == wanted);
             if let Some(index) = current.iter().position(is_same) {
                 *partner = current.remove(index);
             }
@@ -140,28 +186,58 @@ impl Conversation {
 
     /// Returns a member's complete answer in the open turn.
     pub(super) fn answer(&self, member: usize) -> Option<&MemberAnswer> {
-        self.attempts.get(member)?.answer.as_ref().filter(|answer| answer.finish_reason != INTERRUPTED)
+        self.attempts
+            .get(member)?
+            .answer
+            .as_ref()
+            .filter(|answer| answer.finish_reason != INTERRUPTED)
     }
 
     /// Returns how often a member has failed in the open turn.
     pub(super) fn failures(&self, member: usize) -> u32 {
-        self.attempts.get(member).map_or(0, |attempts| attempts.failures)
+        self.attempts
+            .get(member)
+            .map_or(0, |attempts| attempts.failures)
     }
 
     pub(super) fn partners(&self) -> Vec<Partner> {
-        self.members.iter().map(|member| member.partner.clone()).collect()
+        self.members
+            .iter()
+            .map(|member| member.partner.clone())
+            .collect()
     }
 
-    /// Returns the next prompt of `member`. `tools_tokens` is the estimate for the request's tool definitions.
-    pub(super) fn prompt<'a>(&'a self, member: &'a Member, budget: Budget, tools_tokens: u32) -> Prompt<'a> {
-        let Self { instructions, facts, asked, .. } = self;
-        Prompt { instructions, facts, member, asked, tools_tokens, budget }
+    /// Returns the next prompt of `member`. `tools_tokens` is the estimate for the request's tool
+    /// definitions.
+    pub(super) fn prompt<'a>(
+        &'a self,
+        member: &'a Member,
+        budget: Budget,
+        tools_tokens: u32,
+    ) -> Prompt<'a> {
+        let Self {
+            instructions,
+            facts,
+            asked,
+            ..
+        } = self;
+        Prompt {
+            instructions,
+            facts,
+            member,
+            asked,
+            tools_tokens,
+            budget,
+        }
     }
 
     pub(super) fn row(&self) -> ConversationRow {
         let closed = self.after(&[Change::Delivered]);
         let member_row = |member: &Member| {
-            let budget = member.context_tokens.map(|context_tokens| Budget { context_tokens, max_tokens: None });
+            let budget = member.context_tokens.map(|context_tokens| Budget {
+                context_tokens,
+                max_tokens: None,
+            });
             let prompt = budget.map(|budget| closed.prompt(member, budget, 0));
             ConversationMember {
                 partner: member.partner.clone(),
@@ -189,29 +265,41 @@ impl Conversation {
             let all: Vec<_> = member.messages.iter().chain(&self.asked).collect();
             let mut groups = all.chunk_by(|_, next| next.is_from("tool"));
             groups.any(|group| {
-                group.iter().any(|one| one.is_from("tool")) && !group.iter().any(|one| one.has_tool_calls())
+                group.iter().any(|one| one.is_from("tool"))
+                    && !group.iter().any(|one| one.has_tool_calls())
             })
         };
         if self.members.iter().any(has_stray_result) {
-            return Err(ConversationError::Invalid("a `tool` message must follow an answer with tool calls".into()));
+            return Err(ConversationError::Invalid(
+                "a `tool` message must follow an answer with tool calls".into(),
+            ));
         }
         Ok(())
     }
 
     fn close_turn(&mut self) {
         let asked = std::mem::take(&mut self.asked);
-        for (member, attempts) in self.members.iter_mut().zip(std::mem::take(&mut self.attempts)) {
-            attempts.answer.into_iter().for_each(|answer| member.add_turn(&asked, Message::of_answer(&answer.message)));
+        for (member, attempts) in self
+            .members
+            .iter_mut()
+            .zip(std::mem::take(&mut self.attempts))
+        {
+            attempts
+                .answer
+                .into_iter()
+                .for_each(|answer| member.add_turn(&asked, Message::of_answer(&answer.message)));
         }
     }
 
-    /// A partner that stays keeps its context. A new one takes over that of a partner that leaves, or else copies the
-    /// first member's.
+    /// A partner that stays keeps its context. A new one takes over that of a partner that leaves,
+    /// or else copies the first member's.
     fn move_to(&mut self, partners: &[Partner]) {
         self.close_turn();
         let mut leaving = self.members.clone();
         let mut take = |partner: &Partner| {
-            let index = leaving.iter().position(|member| member.partner == *partner)?;
+            let index = leaving
+                .iter()
+                .position(|member| member.partner == *partner)?;
             Some(leaving.remove(index))
         };
         let staying: Vec<_> = partners.iter().map(&mut take).collect();
@@ -228,7 +316,12 @@ impl Conversation {
 
 /// Returns a conversation's id, which is also the name of its file.
 pub(super) fn id_of(token: Option<Hash>, name: AgentName) -> AgentName {
-    let hash =
-        Hash::derive("mesh30k conversation v1", &[token.unwrap_or(Hash::ZERO).as_bytes(), name.as_str().as_bytes()]);
+    let hash = Hash::derive(
+        "mesh30k conversation v1",
+        &[
+            token.unwrap_or(Hash::ZERO).as_bytes(),
+            name.as_str().as_bytes(),
+        ],
+    );
     format!("{:.32}", hash.to_string()).parse().unwrap_or(name)
 }

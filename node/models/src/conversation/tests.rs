@@ -1,6 +1,8 @@
 //! Properties of the pure part, with simulated models.
 
-use mesh30k_api::conversations::{Change, Handover, INTERRUPTED, MemberAnswer, Partner, PromptSize, TranscriptEntry};
+use mesh30k_api::conversations::{
+    Change, Handover, INTERRUPTED, MemberAnswer, Partner, PromptSize, TranscriptEntry,
+};
 use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_tasks_core::attached::Usage;
 use proptest::collection::vec;
@@ -16,12 +18,24 @@ use super::state::Conversation;
 const FACTS: [&str; 2] = ["The code is 4711.", "Ana leads."];
 
 fn start(partners: Vec<Partner>) -> Conversation {
-    let change = Change::Created { name: "test".parse().unwrap(), token: None, partners };
-    Conversation::new(&TranscriptEntry { at: TimeMs(0), change }).unwrap()
+    let change = Change::Created {
+        name: "test".parse().unwrap(),
+        token: None,
+        partners,
+    };
+    Conversation::new(&TranscriptEntry {
+        at: TimeMs(0),
+        change,
+    })
+    .unwrap()
 }
 
 fn models(count: usize) -> Vec<Partner> {
-    (0..count).map(|index| Partner::Model { name: format!("m{index}") }).collect()
+    (0..count)
+        .map(|index| Partner::Model {
+            name: format!("m{index}"),
+        })
+        .collect()
 }
 
 fn words(count: u32) -> String {
@@ -34,7 +48,16 @@ fn user(text: &str) -> Vec<Value> {
 
 fn answer(member: usize, message: Value) -> MemberAnswer {
     let (host, usage, cost_uftns, prompt, notes) = Default::default();
-    MemberAnswer { member, message, finish_reason: "stop".into(), host, usage, cost_uftns, prompt, notes }
+    MemberAnswer {
+        member,
+        message,
+        finish_reason: "stop".into(),
+        host,
+        usage,
+        cost_uftns,
+        prompt,
+        notes,
+    }
 }
 
 /// Models with these context sizes. Their tokenizer and template differ from the estimate.
@@ -47,28 +70,54 @@ struct Simulation {
 
 impl Simulation {
     fn new(windows: Vec<u32>, scale_percent: u32, template_tokens: u32) -> Self {
-        let state = start(models(windows.len())).after(&FACTS.map(|fact| Change::Pinned { fact: fact.into() }));
-        Self { state, windows, scale_percent, template_tokens }
+        let state = start(models(windows.len()))
+            .after(&FACTS.map(|fact| Change::Pinned { fact: fact.into() }));
+        Self {
+            state,
+            windows,
+            scale_percent,
+            template_tokens,
+        }
     }
 
     fn budget(&self, member: usize) -> Budget {
-        Budget { context_tokens: self.windows[member], max_tokens: None }
+        Budget {
+            context_tokens: self.windows[member],
+            max_tokens: None,
+        }
     }
 
     /// Checks a prompt as a strict server would, and returns its real size.
     fn serve(&self, messages: &[Message], budget: Budget) -> u32 {
         let estimate: u32 = messages.iter().map(|message| message.tokens).sum();
         let tokens = estimate * self.scale_percent / 100 + self.template_tokens;
-        assert!(tokens + budget.answer_tokens() <= budget.context_tokens, "{tokens} tokens in {budget:?}");
-        assert!(FACTS.iter().all(|fact| messages[0].to_line().unwrap().contains(fact)));
-        assert!(messages.iter().find(|message| !message.is_from("system")).unwrap().is_from("user"));
+        assert!(
+            tokens + budget.answer_tokens() <= budget.context_tokens,
+            "{tokens} tokens in {budget:?}"
+        );
+        assert!(
+            FACTS
+                .iter()
+                .all(|fact| messages[0].to_line().unwrap().contains(fact))
+        );
+        assert!(
+            messages
+                .iter()
+                .find(|message| !message.is_from("system"))
+                .unwrap()
+                .is_from("user")
+        );
         for pair in messages.windows(2) {
-            assert_eq!(pair[0].has_tool_calls(), pair[1].is_from("tool") && !pair[0].is_from("tool"));
+            assert_eq!(
+                pair[0].has_tool_calls(),
+                pair[1].is_from("tool") && !pair[0].is_from("tool")
+            );
         }
         tokens
     }
 
-    /// Runs a turn and returns which members handed over. Without a `summary`, the fallback is used.
+    /// Runs a turn and returns which members handed over. Without a `summary`, the fallback is
+    /// used.
     fn turn(
         &mut self,
         asked: Vec<Value>,
@@ -77,20 +126,42 @@ impl Simulation {
     ) -> Result<Vec<bool>, ConversationError> {
         let next = self.state.after(&self.state.begin_turn(asked)?);
         let members = next.members.iter().enumerate();
-        let prompts: Vec<_> = members.map(|(index, member)| next.prompt(member, self.budget(index), 0)).collect();
+        let prompts: Vec<_> = members
+            .map(|(index, member)| next.prompt(member, self.budget(index), 0))
+            .collect();
         prompts.iter().try_for_each(|prompt| prompt.check())?;
         let cuts = plan_handovers(&prompts);
         self.state = next.clone();
         for (index, cut) in cuts.iter().enumerate() {
             self.hand_over(index, *cut, summary);
-            let prompt = self.state.prompt(&self.state.members[index], self.budget(index), 0);
-            let usage =
-                Usage { prompt_tokens: self.serve(&prompt.messages().unwrap(), prompt.budget), completion_tokens: 0 };
+            let prompt = self
+                .state
+                .prompt(&self.state.members[index], self.budget(index), 0);
+            let usage = Usage {
+                prompt_tokens: self.serve(&prompt.messages().unwrap(), prompt.budget),
+                completion_tokens: 0,
+            };
             let estimated_tokens = prompt.estimated_tokens();
-            assert_eq!(estimated_tokens, prompt.messages().unwrap().iter().map(|it| it.tokens).sum::<u32>());
+            assert_eq!(
+                estimated_tokens,
+                prompt
+                    .messages()
+                    .unwrap()
+                    .iter()
+                    .map(|it| it.tokens)
+                    .sum::<u32>()
+            );
             let context_tokens = self.windows[index];
-            let prompt = Some(PromptSize { estimated_tokens, context_tokens, is_learned: false });
-            let answer = MemberAnswer { usage: Some(usage), prompt, ..answer(index, reply.clone()) };
+            let prompt = Some(PromptSize {
+                estimated_tokens,
+                context_tokens,
+                is_learned: false,
+            });
+            let answer = MemberAnswer {
+                usage: Some(usage),
+                prompt,
+                ..answer(index, reply.clone())
+            };
             self.state = self.state.after(&[Change::Answered(answer)]);
         }
         self.state = self.state.after(&[Change::Delivered]);
@@ -99,13 +170,23 @@ impl Simulation {
 
     fn hand_over(&mut self, member: usize, mut count: usize, written: Option<&str>) {
         while count > 0 {
-            let prompt = self.state.prompt(&self.state.members[member], self.budget(member), 0);
+            let prompt = self
+                .state
+                .prompt(&self.state.members[member], self.budget(member), 0);
             let (messages, request) = prompt.summary_request(count).unwrap().unwrap();
             self.serve(&request, prompt.summary_budget());
-            let summary =
-                written.map_or_else(|| prompt.excerpts(messages).unwrap(), |text| prompt.clip_summary(text).into());
+            let summary = written.map_or_else(
+                || prompt.excerpts(messages).unwrap(),
+                |text| prompt.clip_summary(text).into(),
+            );
             assert!(messages > 0 && !summary.is_empty());
-            let handover = Handover { member, messages, summary, is_fallback: false, cost_uftns: Uftns::ZERO };
+            let handover = Handover {
+                member,
+                messages,
+                summary,
+                is_fallback: false,
+                cost_uftns: Uftns::ZERO,
+            };
             self.state = self.state.after(&[Change::Handover(handover)]);
             count -= messages;
         }
@@ -123,7 +204,8 @@ proptest! {
     ) {
         let mut simulation = Simulation::new(vec![2_048], scale_percent, template_tokens);
         let mut is_calling = false;
-        // The first answer calibrates the estimate. Until then, only the retry after a context error protects a turn.
+        // The first answer calibrates the estimate. Until then, only the retry after a context
+        // error protects a turn.
         simulation.turn(user(&words(300)), &json!({ "content": "ok" }), None).unwrap();
         for (asked, answered, calls, writes_summary, dice) in turns {
             simulation.windows[0] = if dice == 0 { 1_024 } else { 2_048 };
@@ -165,48 +247,118 @@ fn short_prompt_does_not_hide_a_high_scale() {
 fn steady_council_hands_over_one_member_at_a_time() {
     let mut simulation = Simulation::new(vec![2_048; 5], 100, 0);
     for _ in 0..100 {
-        let handovers = simulation.turn(user(&words(30)), &json!({ "content": words(30) }), Some("s")).unwrap();
-        assert!(handovers.iter().filter(|did| **did).count() <= 1, "{handovers:?}");
+        let handovers = simulation
+            .turn(
+                user(&words(30)),
+                &json!({ "content": words(30) }),
+                Some("s"),
+            )
+            .unwrap();
+        assert!(
+            handovers.iter().filter(|did| **did).count() <= 1,
+            "{handovers:?}"
+        );
     }
 }
 
 #[test]
 fn prediction_names_the_turn_of_the_handover() {
     let mut simulation = Simulation::new(vec![2_048], 100, 0);
-    let turn = |simulation: &mut Simulation| simulation.turn(user(&words(90)), &json!({ "content": "ok" }), None);
+    let turn = |simulation: &mut Simulation| {
+        simulation.turn(user(&words(90)), &json!({ "content": "ok" }), None)
+    };
     turn(&mut simulation).unwrap();
     let predicted = simulation.state.row().members[0].turns_left.unwrap();
-    assert_eq!((0..).find(|_| turn(&mut simulation).unwrap()[0]), Some(predicted));
+    assert_eq!(
+        (0..).find(|_| turn(&mut simulation).unwrap()[0]),
+        Some(predicted)
+    );
 }
 
 #[test]
 fn only_an_undelivered_turn_is_resumed() {
-    let asked = start(models(2)).after(&[Change::Asked { messages: user("a") }]);
-    let cut_off = MemberAnswer { finish_reason: INTERRUPTED.into(), ..answer(1, json!({ "content": "par" })) };
-    let open = asked.after(&[Change::Answered(answer(0, json!({ "content": "b" }))), Change::Answered(cut_off)]);
+    let asked = start(models(2)).after(&[Change::Asked {
+        messages: user("a"),
+    }]);
+    let cut_off = MemberAnswer {
+        finish_reason: INTERRUPTED.into(),
+        ..answer(1, json!({ "content": "par" }))
+    };
+    let open = asked.after(&[
+        Change::Answered(answer(0, json!({ "content": "b" }))),
+        Change::Answered(cut_off),
+    ]);
     assert_eq!(open.begin_turn(user("a")).unwrap(), []);
     assert!(open.answer(0).is_some() && open.answer(1).is_none());
-    assert_eq!(open.after(&[Change::Delivered]).begin_turn(user("a")).unwrap().len(), 1);
-    assert_eq!(open.after(&open.begin_turn(user("c")).unwrap()).members[1].messages.len(), 2);
-    assert!(asked.after(&asked.begin_turn(user("c")).unwrap()).members[0].messages.is_empty(), "nothing answered `a`");
-    assert!(open.begin_turn(vec![json!({ "role": "tool", "content": "stray" })]).is_err());
+    assert_eq!(
+        open.after(&[Change::Delivered])
+            .begin_turn(user("a"))
+            .unwrap()
+            .len(),
+        1
+    );
+    assert_eq!(
+        open.after(&open.begin_turn(user("c")).unwrap()).members[1]
+            .messages
+            .len(),
+        2
+    );
+    assert!(
+        asked.after(&asked.begin_turn(user("c")).unwrap()).members[0]
+            .messages
+            .is_empty(),
+        "nothing answered `a`"
+    );
+    assert!(
+        open.begin_turn(vec![json!({ "role": "tool", "content": "stray" })])
+            .is_err()
+    );
 }
 
 #[test]
 fn agent_stays_on_its_node_until_it_is_moved() {
-    let agent = |host: Option<u64>| vec![Partner::Agent { name: "tally".parse().unwrap(), host: host.map(NodeId) }];
-    let answered = MemberAnswer { host: Some(NodeId(7)), ..answer(0, json!({ "content": "b" })) };
-    let state = start(agent(None)).after(&[Change::Asked { messages: user("a") }, Change::Answered(answered)]);
-    assert_eq!((state.partners(), state.move_change(agent(None))), (agent(Some(7)), None));
-    assert_eq!(state.after(&[state.move_change(agent(Some(8))).unwrap()]).partners(), agent(Some(8)));
+    let agent = |host: Option<u64>| {
+        vec![Partner::Agent {
+            name: "tally".parse().unwrap(),
+            host: host.map(NodeId),
+        }]
+    };
+    let answered = MemberAnswer {
+        host: Some(NodeId(7)),
+        ..answer(0, json!({ "content": "b" }))
+    };
+    let state = start(agent(None)).after(&[
+        Change::Asked {
+            messages: user("a"),
+        },
+        Change::Answered(answered),
+    ]);
+    assert_eq!(
+        (state.partners(), state.move_change(agent(None))),
+        (agent(Some(7)), None)
+    );
+    assert_eq!(
+        state
+            .after(&[state.move_change(agent(Some(8))).unwrap()])
+            .partners(),
+        agent(Some(8))
+    );
     let handed_to_models = state.after(&[state.move_change(models(2)).unwrap()]);
-    assert!(handed_to_models.members.iter().all(|member| member.messages.len() == 2));
+    assert!(
+        handed_to_models
+            .members
+            .iter()
+            .all(|member| member.messages.len() == 2)
+    );
 }
 
 #[test]
 fn context_keeps_messages_as_text() {
-    let message = json!({ "role": "user", "content": "a", "padding": vec![json!({ "": {} }); 1_000] });
-    let state = start(models(1)).after(&[Change::Asked { messages: vec![message.clone()] }]);
+    let message =
+        json!({ "role": "user", "content": "a", "padding": vec![json!({ "": {} }); 1_000] });
+    let state = start(models(1)).after(&[Change::Asked {
+        messages: vec![message.clone()],
+    }]);
     let text = message.to_string();
     assert_eq!(&*state.asked[0].json, text);
     assert_eq!(state.asked[0].to_line().unwrap(), "user: a\n");
@@ -215,6 +367,11 @@ fn context_keeps_messages_as_text() {
 
 #[test]
 fn unreadable_message_is_an_error_and_not_an_empty_text() {
-    let message = Message::new(&json!({ "role": "user", "content": "a", "$serde_json::private::RawValue": "1" }));
-    assert!(matches!(message.to_line(), Err(ConversationError::Message(_))));
+    let message = Message::new(
+        &json!({ "role": "user", "content": "a", "$serde_json::private::RawValue": "1" }),
+    );
+    assert!(matches!(
+        message.to_line(),
+        Err(ConversationError::Message(_))
+    ));
 }

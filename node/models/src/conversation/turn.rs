@@ -25,19 +25,21 @@ use crate::{OpenAiError, RequestBody};
 
 /// Number of events that wait for a slow client before the members wait too.
 const EVENTS_MAX: usize = 256;
-/// Maximum number of JSON values in the messages of one turn. A parsed value can take a hundred times its size.
+/// Maximum number of JSON values in the messages of one turn. A parsed value can take a hundred
+/// times its size.
 const VALUES_MAX: usize = 4_096;
 const REASON_CHARS_MAX: usize = 2_000;
 
 /// How an OpenAI client wants a turn to run.
 #[derive(Default)]
 pub(super) struct TurnOptions {
-    /// The model of a new conversation. It also replaces the partner of a conversation with exactly one model.
+    /// The model of a new conversation. It also replaces the partner of a conversation with exactly
+    /// one model.
     pub(super) model: Option<String>,
     /// The other fields of the request, which the models receive.
     pub(super) body: RequestBody,
-    /// Whether the answers are finished after a disconnect. A client that waits for a whole answer retries after a
-    /// timeout, and then gets the stored answer.
+    /// Whether the answers are finished after a disconnect. A client that waits for a whole answer
+    /// retries after a timeout, and then gets the stored answer.
     pub(super) outlives_client: bool,
 }
 
@@ -56,51 +58,83 @@ impl Chat {
     /// Starts a turn, after the current one has ended.
     ///
     /// # Errors
-    /// Fails if the conversation does not exist or is full, the messages are invalid or cannot fit, or the token has
-    /// too many turns running.
-    pub async fn turn(&self, name: AgentName, request: TurnRequest) -> Result<Turn, ConversationError> {
+    /// Fails if the conversation does not exist or is full, the messages are invalid or cannot fit,
+    /// or the token has too many turns running.
+    pub async fn turn(
+        &self,
+        name: AgentName,
+        request: TurnRequest,
+    ) -> Result<Turn, ConversationError> {
         self.turn_with(name, request, TurnOptions::default()).await
     }
 
     pub(super) async fn turn_with(
         &self,
         name: AgentName,
-        TurnRequest { messages, max_tokens }: TurnRequest,
+        TurnRequest {
+            messages,
+            max_tokens,
+        }: TurnRequest,
         options: TurnOptions,
     ) -> Result<Turn, ConversationError> {
         let values: usize = messages.iter().map(count_values).sum();
         if values > VALUES_MAX {
-            let limit =
-                format!("the new messages have {values} JSON values, but the limit is {VALUES_MAX}; send fewer");
+            let limit = format!(
+                "the new messages have {values} JSON values, but the limit is {VALUES_MAX}; send \
+                 fewer"
+            );
             return Err(ConversationError::Invalid(limit));
         }
-        let partners = options.model.clone().map(|name| vec![Partner::Model { name }]);
+        let partners = options
+            .model
+            .clone()
+            .map(|name| vec![Partner::Model { name }]);
         partners.as_deref().map_or(Ok(()), check_partners)?;
         let locked = self.store.lock(self.token, name, partners.clone()).await?;
         let state = locked.state();
         let tools_tokens = estimate_json(&options.body.value("tools"));
         let has_one_model = state.members.len() == 1 && state.members.iter().all(Member::is_model);
         if tools_tokens > 0 && !has_one_model {
-            return Err(ConversationError::Invalid("`tools` needs a conversation with exactly one model".into()));
+            return Err(ConversationError::Invalid(
+                "`tools` needs a conversation with exactly one model".into(),
+            ));
         }
-        if !options.body.value("mesh30k")["checks"].is_null() && !state.members.iter().all(Member::is_model) {
-            return Err(ConversationError::Invalid("`mesh30k.checks` needs a conversation with only models".into()));
+        if !options.body.value("mesh30k")["checks"].is_null()
+            && !state.members.iter().all(Member::is_model)
+        {
+            return Err(ConversationError::Invalid(
+                "`mesh30k.checks` needs a conversation with only models".into(),
+            ));
         }
-        let mut changes = Vec::from_iter(partners.filter(|_| has_one_model).and_then(|new| state.move_change(new)));
+        let mut changes = Vec::from_iter(
+            partners
+                .filter(|_| has_one_model)
+                .and_then(|new| state.move_change(new)),
+        );
         changes.extend(state.after(&changes).begin_turn(messages)?);
         let next = state.after(&changes);
-        let budgets = self.budgets(&next, max_tokens.filter(|tokens| *tokens > 0)).await?;
+        let budgets = self
+            .budgets(&next, max_tokens.filter(|tokens| *tokens > 0))
+            .await?;
         let members = next.members.iter().zip(&budgets).enumerate();
-        let models = members.filter(|(index, (member, _))| member.is_model() && next.answer(*index).is_none());
-        let (indices, prompts): (Vec<_>, Vec<_>) =
-            models.map(|(index, (member, budget))| (index, next.prompt(member, *budget, tools_tokens))).unzip();
+        let models = members
+            .filter(|(index, (member, _))| member.is_model() && next.answer(*index).is_none());
+        let (indices, prompts): (Vec<_>, Vec<_>) = models
+            .map(|(index, (member, budget))| (index, next.prompt(member, *budget, tools_tokens)))
+            .unzip();
         prompts.iter().try_for_each(|prompt| prompt.check())?;
         let cuts: BTreeMap<_, _> = indices.into_iter().zip(plan_handovers(&prompts)).collect();
-        let permit = self.store.open_answers.admit(self.token, next.members.len())?;
+        let permit = self
+            .store
+            .open_answers
+            .admit(self.token, next.members.len())?;
         locked.accept(changes).await?;
 
         let (sender, events) = mpsc::channel(EVENTS_MAX);
-        let _ = sender.try_send(Ok(TurnEvent::Started { turn: next.turns, partners: next.partners() }));
+        let _ = sender.try_send(Ok(TurnEvent::Started {
+            turn: next.turns,
+            partners: next.partners(),
+        }));
         let chat = self.clone();
         let lock = locked.clone();
         let members_permit = permit.clone();
@@ -109,15 +143,27 @@ impl Chat {
             let outlives_client = options.outlives_client;
             let run = |(index, budget)| {
                 let events = &sender;
-                let turn =
-                    MemberTurn { chat: &chat, locked: &lock, events, index, body, tools_tokens, outlives_client };
+                let turn = MemberTurn {
+                    chat: &chat,
+                    locked: &lock,
+                    events,
+                    index,
+                    body,
+                    tools_tokens,
+                    outlives_client,
+                };
                 run_member(turn, budget, cuts.get(&index).copied().unwrap_or(0))
             };
             join_all(budgets.into_iter().enumerate().map(run)).await;
             drop(members_permit);
         });
         supervise::spawn("conversation-turn", answers);
-        Ok(Turn { locked: Some(locked), events, error: None, _permit: permit })
+        Ok(Turn {
+            locked: Some(locked),
+            events,
+            error: None,
+            _permit: permit,
+        })
     }
 }
 
@@ -130,10 +176,16 @@ fn count_values(value: &Value) -> usize {
 }
 
 async fn run_member(turn: MemberTurn<'_>, budget: Budget, cut: usize) {
-    let Err(error) = turn.run(budget, cut).await else { return };
+    let Err(error) = turn.run(budget, cut).await else {
+        return;
+    };
     let reason = format!("{:.REASON_CHARS_MAX$}", error.message);
-    let failure =
-        MemberFailure { member: turn.index, status: error.status.as_u16(), failure_code: error.failure_code, reason };
+    let failure = MemberFailure {
+        member: turn.index,
+        status: error.status.as_u16(),
+        failure_code: error.failure_code,
+        reason,
+    };
     if let Err(error) = turn.locked.record(Change::Failed(failure.clone())).await {
         tracing::warn!(%error, "cannot record a failed turn");
     }
@@ -169,7 +221,9 @@ impl From<ConversationError> for OpenAiError {
             ConversationError::TooLong(_) => "context_length_exceeded",
             _ => "conversation_error",
         };
-        let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        Self::new(status, code, error.to_string()).retryable(matches!(error, ConversationError::Busy(_)))
+        let status =
+            StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        Self::new(status, code, error.to_string())
+            .retryable(matches!(error, ConversationError::Busy(_)))
     }
 }

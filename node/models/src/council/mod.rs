@@ -1,10 +1,12 @@
-//! The virtual model `council`: several models answer one request, and the client gets one reply with its [`Sources`].
+//! The virtual model `council`: several models answer one request, and the client gets one reply
+//! with its [`Sources`].
 //!
-//! [`Council`] decides whom to call and who wins. This module makes the calls: `seats` chooses the models, `prompt`
-//! writes the request of each call, and `report` describes the result.
+//! [`Council`] decides whom to call and who wins. This module makes the calls: `seats` chooses the
+//! models, `prompt` writes the request of each call, and `report` describes the result.
 //!
-//! Each call is an ordinary one, so it is routed, checked, billed and logged like any other. The client gets the
-//! winner's reply unchanged, apart from its bill. Dropping the future cancels all calls.
+//! Each call is an ordinary one, so it is routed, checked, billed and logged like any other. The
+//! client gets the winner's reply unchanged, apart from its bill. Dropping the future cancels all
+//! calls.
 
 mod prompt;
 mod report;
@@ -70,7 +72,9 @@ impl CallLoad {
         // After the drafts comes a merge, and if that fails, an escalation.
         let calls = if self.drafts == 0 { 1 } else { self.drafts + 2 };
         let merged_tokens = self.drafts.saturating_mul(answer_tokens);
-        calls.saturating_mul(prompt_tokens.saturating_add(answer_tokens)).saturating_add(merged_tokens)
+        calls
+            .saturating_mul(prompt_tokens.saturating_add(answer_tokens))
+            .saturating_add(merged_tokens)
     }
 }
 
@@ -81,11 +85,16 @@ impl Gateway {
             return CallLoad::SINGLE;
         }
         // An invalid name causes no call at all.
-        let named = self.selection(model).map_or(0, |selection| selection.names().len());
-        CallLoad { drafts: named.max(SAMPLES) as u64 }
+        let named = self
+            .selection(model)
+            .map_or(0, |selection| selection.names().len());
+        CallLoad {
+            drafts: named.max(SAMPLES) as u64,
+        }
     }
 
-    /// Answers a request to `council`. It returns when the reply is complete, unless the request asks for progress.
+    /// Answers a request to `council`. It returns when the reply is complete, unless the request
+    /// asks for progress.
     pub(crate) async fn convene(&self, mut request: Request) -> Result<Reply, OpenAiError> {
         let wants_progress = request.is_stream() && request.option("progress")? == Some(true);
         if wants_progress {
@@ -94,7 +103,11 @@ impl Gateway {
         }
         let prompt = Prompt::new(request)?;
         let selection = self.selection(&prompt.request().model()?)?;
-        let seats = Seats::choose(&selection, &self.candidates(&selection, prompt.request()).await?, prompt.needs())?;
+        let seats = Seats::choose(
+            &selection,
+            &self.candidates(&selection, prompt.request()).await?,
+            prompt.needs(),
+        )?;
         let meeting = Meeting {
             gateway: self.clone(),
             council: Council::new(seats.panel.clone(), prompt.mode()),
@@ -104,7 +117,11 @@ impl Gateway {
             calls: Vec::new(),
             progress: None,
         };
-        if wants_progress { Ok(meeting.into_progress()) } else { Box::pin(meeting.run()).await }
+        if wants_progress {
+            Ok(meeting.into_progress())
+        } else {
+            Box::pin(meeting.run()).await
+        }
     }
 }
 
@@ -116,7 +133,10 @@ impl Meeting {
         let meeting = async move {
             let last = Box::pin(self.run()).await.map(|reply| {
                 let body = reply.into_body().unwrap_or_default();
-                Event { name: Some(REPLY_EVENT.to_owned()), data: String::from_utf8_lossy(&body).into_owned() }
+                Event {
+                    name: Some(REPLY_EVENT.to_owned()),
+                    data: String::from_utf8_lossy(&body).into_owned(),
+                }
             });
             // Each sender has a place of its own, so this fails only if the client has gone.
             let _ = sender.try_send(last);
@@ -137,7 +157,10 @@ impl Meeting {
                 }
                 Action::Wait { until_ms: None } => running.next().await,
                 Action::Wait { until_ms: Some(ms) } => {
-                    timeout_at(self.started + Duration::from_millis(ms), running.next()).await.ok().flatten()
+                    timeout_at(self.started + Duration::from_millis(ms), running.next())
+                        .await
+                        .ok()
+                        .flatten()
                 }
             };
             if let Some((number, result)) = ended {
@@ -146,7 +169,8 @@ impl Meeting {
         };
         tracing::debug!(?verdict, calls = self.calls.len(), "a council has decided");
 
-        // A cancelled call costs the tokens that its host has generated, so its bill is known only after it has closed.
+        // A cancelled call costs the tokens that its host has generated, so its bill is known only
+        // after it has closed.
         drop(running);
         for call in &mut self.calls {
             if call.result.is_none() {
@@ -162,15 +186,38 @@ impl Meeting {
     fn start(&mut self, model: usize, duty: Duty) -> Running {
         let number = self.calls.len();
         let model = self.seats.models[model].clone();
-        let drafts = self.council.drafts().into_iter().filter_map(|draft| self.calls[draft].text());
+        let drafts = self
+            .council
+            .drafts()
+            .into_iter()
+            .filter_map(|draft| self.calls[draft].text());
         let (observer, bill) = watch::channel(None);
-        let request =
-            Request { bill: Some(observer), ..self.prompt.for_call(&model, duty, number, &Vec::from_iter(drafts)) };
+        let request = Request {
+            bill: Some(observer),
+            ..self
+                .prompt
+                .for_call(&model, duty, number, &Vec::from_iter(drafts))
+        };
         // Others can stand in for a voter, so its call does not wait for a host to return.
-        let fallback =
-            if matches!(duty, Duty::Escalation | Duty::Merge) { Fallback::Exhausted } else { Fallback::Remaining };
-        let source = Source { model, duty, state: SourceState::Running, member: None, bill: None, wall_ms: 0 };
-        self.calls.push(Call { source, started: Instant::now(), bill, result: None });
+        let fallback = if matches!(duty, Duty::Escalation | Duty::Merge) {
+            Fallback::Exhausted
+        } else {
+            Fallback::Remaining
+        };
+        let source = Source {
+            model,
+            duty,
+            state: SourceState::Running,
+            member: None,
+            bill: None,
+            wall_ms: 0,
+        };
+        self.calls.push(Call {
+            source,
+            started: Instant::now(),
+            bill,
+            result: None,
+        });
         self.report_progress(number);
         let gateway = self.gateway.clone();
         let call = async move {
@@ -188,7 +235,8 @@ impl Meeting {
 
     fn end(&mut self, number: usize, result: Result<Reply, OpenAiError>) {
         let call = &mut self.calls[number];
-        let result = result.and_then(|reply| Ok((self.prompt.read(&reply.summary.completion)?, reply)));
+        let result =
+            result.and_then(|reply| Ok((self.prompt.read(&reply.summary.completion)?, reply)));
         let ending = match result {
             Ok(((ending, state), reply)) => {
                 call.source.state = state;
@@ -196,14 +244,17 @@ impl Meeting {
                 ending
             }
             Err(error) => {
-                call.source.state = SourceState::Failed { reason: report::one_line(&error) };
+                call.source.state = SourceState::Failed {
+                    reason: report::one_line(&error),
+                };
                 call.result = Some(Err(error));
                 Ending::Failed
             }
         };
         call.source.wall_ms = elapsed_ms(call.started);
         call.read_bill(&self.gateway);
-        self.council.on_ended(number, ending, elapsed_ms(self.started));
+        self.council
+            .on_ended(number, ending, elapsed_ms(self.started));
         self.report_progress(number);
     }
 
@@ -212,13 +263,19 @@ impl Meeting {
             && let Ok(data) = serde_json::to_string(&self.calls[number].source)
         {
             // It fails only if the client has gone.
-            let _ = sender.try_send(Ok(Event { name: Some(PROGRESS_EVENT.to_owned()), data }));
+            let _ = sender.try_send(Ok(Event {
+                name: Some(PROGRESS_EVENT.to_owned()),
+                data,
+            }));
         }
     }
 
     fn into_reply(self, Verdict { outcome, winner }: Verdict) -> Result<Reply, OpenAiError> {
-        let (calls, mut results): (Vec<_>, Vec<_>) =
-            self.calls.into_iter().map(|call| (call.source, call.result)).unzip();
+        let (calls, mut results): (Vec<_>, Vec<_>) = self
+            .calls
+            .into_iter()
+            .map(|call| (call.source, call.result))
+            .unzip();
         let sources = Sources {
             outcome,
             model: winner.map(|winner| calls[winner].model.clone()),
@@ -229,8 +286,13 @@ impl Meeting {
             wall_ms: elapsed_ms(self.started),
         };
         let bill = report::total_bill(&sources);
-        let errors: Vec<OpenAiError> = results.iter().flatten().filter_map(|it| it.as_ref().err().cloned()).collect();
-        // A weak answer must not hide that the user's own limit has kept the other models from answering.
+        let errors: Vec<OpenAiError> = results
+            .iter()
+            .flatten()
+            .filter_map(|it| it.as_ref().err().cloned())
+            .collect();
+        // A weak answer must not hide that the user's own limit has kept the other models from
+        // answering.
         let is_weak = matches!(outcome, Outcome::Unconfirmed | Outcome::Tied);
         if outcome == Outcome::Failed || (is_weak && errors.iter().any(report::is_own_limit)) {
             return Err(report::failure(&sources, errors));
@@ -251,12 +313,23 @@ impl Meeting {
 
 impl Call {
     fn text(&self) -> Option<&str> {
-        Some(self.result.as_ref()?.as_ref().ok()?.summary.completion.text())
+        Some(
+            self.result
+                .as_ref()?
+                .as_ref()
+                .ok()?
+                .summary
+                .completion
+                .text(),
+        )
     }
 
     fn read_bill(&mut self, gateway: &Gateway) {
         self.source.bill = *self.bill.borrow();
-        self.source.member = self.source.bill.and_then(|bill| gateway.models().member_name(bill.host));
+        self.source.member = self
+            .source
+            .bill
+            .and_then(|bill| gateway.models().member_name(bill.host));
     }
 }
 

@@ -6,20 +6,28 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_models_core::answer::{FinalAnswer, Question};
 use mesh30k_models_core::council::{Duty, Ending, Mode, merge_instruction};
 use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{COUNCIL, Completion, Endpoint, RequestNeeds, ToolCall, estimate_prompt_tokens};
+use mesh30k_tasks_core::models::{
+    COUNCIL, Completion, Endpoint, RequestNeeds, ToolCall, estimate_prompt_tokens,
+};
 use serde_json::{Value, json};
 
 use crate::{OpenAiError, Request};
 
 /// Each call has a copy of the request, but the caller's memory limit counts only one.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
-/// The temperature of samples, unless the request has a positive one. Wang et al. use it in "Self-Consistency Improves
-/// Chain of Thought Reasoning in Language Models", arXiv:2203.11171.
+/// The temperature of samples, unless the request has a positive one. Wang et al. use it in
+/// "Self-Consistency Improves Chain of Thought Reasoning in Language Models", arXiv:2203.11171.
 const SAMPLE_TEMPERATURE: f64 = 0.7;
 /// The sources have this much of each reply, and a merge has this much of each draft.
 const TEXT_CHARS_MAX: usize = 32 << 10;
 /// A model must not call a tool because another model's draft tells it to.
-const TOOL_FIELDS: [&str; 5] = ["tools", "tool_choice", "parallel_tool_calls", "functions", "function_call"];
+const TOOL_FIELDS: [&str; 5] = [
+    "tools",
+    "tool_choice",
+    "parallel_tool_calls",
+    "functions",
+    "function_call",
+];
 
 pub(super) struct Prompt {
     request: Request,
@@ -32,33 +40,63 @@ impl Prompt {
     /// Checks that a council can answer `request`.
     pub(super) fn new(mut request: Request) -> Result<Self, OpenAiError> {
         if !matches!(request.endpoint, Endpoint::Chat | Endpoint::Responses) {
-            let message = format!("`{COUNCIL}` answers only chat/completions and responses; name a model, or `auto`");
+            let message = format!(
+                "`{COUNCIL}` answers only chat/completions and responses; name a model, or `auto`"
+            );
             return Err(OpenAiError::invalid("model", message));
         }
-        if request.body.value("n").as_u64().is_some_and(|choices| choices > 1) {
-            return Err(OpenAiError::invalid("n", format!("`{COUNCIL}` gives one answer; remove `n`")));
+        if request
+            .body
+            .value("n")
+            .as_u64()
+            .is_some_and(|choices| choices > 1)
+        {
+            return Err(OpenAiError::invalid(
+                "n",
+                format!("`{COUNCIL}` gives one answer; remove `n`"),
+            ));
         }
         let bytes = request.body.size_bytes();
         if bytes > REQUEST_BYTES_MAX {
-            let message =
-                format!("the request has {bytes} bytes, but the limit for `{COUNCIL}` is {REQUEST_BYTES_MAX}");
-            return Err(OpenAiError::invalid("model", message + "; shorten it, or name one model"));
+            let message = format!(
+                "the request has {bytes} bytes, but the limit for `{COUNCIL}` is \
+                 {REQUEST_BYTES_MAX}"
+            );
+            return Err(OpenAiError::invalid(
+                "model",
+                message + "; shorten it, or name one model",
+            ));
         }
         // This also refuses what would fail for every model.
         let call = request.to_call()?;
         request.group = Some(call.group);
-        let needs = RequestNeeds::of(request.endpoint, &call.body, estimate_prompt_tokens(&call.body));
+        let needs = RequestNeeds::of(
+            request.endpoint,
+            &call.body,
+            estimate_prompt_tokens(&call.body),
+        );
 
         let mut messages = messages(&request);
         let is_user = |message: &Value| message["role"] == "user";
-        let question = Question::new(&messages.iter().rfind(|it| is_user(it)).map(text_of).unwrap_or_default());
+        let question = Question::new(
+            &messages
+                .iter()
+                .rfind(|it| is_user(it))
+                .map(text_of)
+                .unwrap_or_default(),
+        );
         let mode = match messages.pop() {
             Some(last) if !is_user(&last) => Mode::Continuation,
             _ if request.option("thorough")? == Some(true) => Mode::Thorough,
             _ if question.is_open() => Mode::OpenQuestion,
             _ => Mode::Question,
         };
-        Ok(Self { request, needs, question, mode })
+        Ok(Self {
+            request,
+            needs,
+            question,
+            mode,
+        })
     }
 
     pub(super) const fn request(&self) -> &Request {
@@ -74,19 +112,33 @@ impl Prompt {
     }
 
     /// Returns the request of the call with this `number`.
-    pub(super) fn for_call(&self, model: &str, duty: Duty, number: usize, drafts: &[&str]) -> Request {
+    pub(super) fn for_call(
+        &self,
+        model: &str,
+        duty: Duty,
+        number: usize,
+        drafts: &[&str],
+    ) -> Request {
         let mut request = self.request.clone();
         request.body.set("model", model);
         // Each seat has its own affinity, or all samples would queue on one server.
         let seat = |conversation: Hash| {
-            Hash::derive("mesh30k council seat v1", &[conversation.as_bytes(), &number.to_le_bytes()])
+            Hash::derive(
+                "mesh30k council seat v1",
+                &[conversation.as_bytes(), &number.to_le_bytes()],
+            )
         };
         request.conversation = request.affinity().map(seat);
         match duty {
             Duty::Vote | Duty::Escalation => {}
             // Samples that are equal by construction would always agree.
             Duty::Sample => {
-                if request.body.value("temperature").as_f64().is_none_or(|temperature| temperature <= 0.0) {
+                if request
+                    .body
+                    .value("temperature")
+                    .as_f64()
+                    .is_none_or(|temperature| temperature <= 0.0)
+                {
                     request.body.set("temperature", &SAMPLE_TEMPERATURE);
                 }
                 if let Some(seed) = request.body.value("seed").as_i64() {
@@ -94,9 +146,10 @@ impl Prompt {
                 }
             }
             Duty::Draft(role) => instruct(&mut request, role.instruction()),
-            Duty::Merge => {
-                instruct(&mut request, &merge_instruction(&Vec::from_iter(drafts.iter().copied().map(start))))
-            }
+            Duty::Merge => instruct(
+                &mut request,
+                &merge_instruction(&Vec::from_iter(drafts.iter().copied().map(start))),
+            ),
         }
         request
     }
@@ -105,29 +158,53 @@ impl Prompt {
     ///
     /// # Errors
     /// Fails if the reply has neither a text nor a tool call.
-    pub(super) fn read(&self, completion: &Completion) -> Result<(Ending, SourceState), OpenAiError> {
+    pub(super) fn read(
+        &self,
+        completion: &Completion,
+    ) -> Result<(Ending, SourceState), OpenAiError> {
         let choice = completion.choices.first().cloned().unwrap_or_default();
         let is_cut_off = choice.finish_reason.as_deref() == Some("length");
         if choice.text.trim().is_empty() && choice.tool_calls.is_empty() {
-            let cause = if is_cut_off { "reached the token limit before its answer began" } else { "returned nothing" };
-            return Err(OpenAiError::new(StatusCode::BAD_GATEWAY, EMPTY_ANSWER, format!("the model {cause}")));
+            let cause = if is_cut_off {
+                "reached the token limit before its answer began"
+            } else {
+                "returned nothing"
+            };
+            return Err(OpenAiError::new(
+                StatusCode::BAD_GATEWAY,
+                EMPTY_ANSWER,
+                format!("the model {cause}"),
+            ));
         }
         let answer = match choice.tool_calls.as_slice() {
             _ if is_cut_off => None,
             [] => self.question.final_answer(&choice.text),
-            calls => calls.iter().map(call_as_json).collect::<Option<Value>>().map(FinalAnswer::of_json),
+            calls => calls
+                .iter()
+                .map(call_as_json)
+                .collect::<Option<Value>>()
+                .map(FinalAnswer::of_json),
         };
         let final_answer = answer
             .as_ref()
             .filter(|answer| !answer.is_whole_text())
             .map(|answer| start(&answer.to_string()).to_owned());
-        let state = SourceState::Answered { text: start(&choice.text).to_owned(), final_answer, is_cut_off };
+        let state = SourceState::Answered {
+            text: start(&choice.text).to_owned(),
+            final_answer,
+            is_cut_off,
+        };
         Ok((answer.map_or(Ending::Inconclusive, Ending::Answered), state))
     }
 }
 
 fn start(text: &str) -> &str {
-    text.split_at(text.char_indices().nth(TEXT_CHARS_MAX).map_or(text.len(), |(at, _)| at)).0
+    text.split_at(
+        text.char_indices()
+            .nth(TEXT_CHARS_MAX)
+            .map_or(text.len(), |(at, _)| at),
+    )
+    .0
 }
 
 /// Returns a tool call without its random id, or `None` if its arguments are not JSON.
@@ -149,20 +226,32 @@ fn messages(request: &Request) -> Vec<Value> {
 
 fn text_of(message: &Value) -> String {
     match &message["content"] {
-        Value::Array(parts) => Vec::from_iter(parts.iter().filter_map(|part| part["text"].as_str())).join("\n"),
+        Value::Array(parts) => {
+            Vec::from_iter(parts.iter().filter_map(|part| part["text"].as_str())).join("\n")
+        }
         content => content.as_str().unwrap_or_default().to_owned(),
     }
 }
 
-/// Appends an instruction to the last message, because some chat templates refuse two user messages in a row.
+/// Appends an instruction to the last message, because some chat templates refuse two user messages
+/// in a row.
 fn instruct(request: &mut Request, instruction: &str) {
     let mut messages = messages(request);
-    match messages.last_mut().and_then(|message| message.get_mut("content")) {
+    match messages
+        .last_mut()
+        .and_then(|message| message.get_mut("content"))
+    {
         Some(Value::Array(parts)) => {
-            let kind = if request.endpoint == Endpoint::Responses { "input_text" } else { "text" };
+            let kind = if request.endpoint == Endpoint::Responses {
+                "input_text"
+            } else {
+                "text"
+            };
             parts.push(json!({ "type": kind, "text": instruction }));
         }
-        Some(content) => *content = format!("{}\n\n{instruction}", content.as_str().unwrap_or_default()).into(),
+        Some(content) => {
+            *content = format!("{}\n\n{instruction}", content.as_str().unwrap_or_default()).into()
+        }
         None => messages.push(json!({ "role": "user", "content": instruction })),
     }
     request.body.set(messages_field(request), &messages);
@@ -178,41 +267,71 @@ mod tests {
 
     fn prompt(endpoint: Endpoint, mut body: Value) -> Prompt {
         body["model"] = COUNCIL.into();
-        Prompt::new(Request::new(endpoint, RequestBody::parse(body.to_string().as_bytes()).unwrap(), None)).unwrap()
+        Prompt::new(Request::new(
+            endpoint,
+            RequestBody::parse(body.to_string().as_bytes()).unwrap(),
+            None,
+        ))
+        .unwrap()
     }
 
     #[test]
     fn samples_differ_even_if_the_request_is_deterministic() {
-        let prompt = prompt(Endpoint::Responses, json!({ "input": "How many?", "temperature": 0, "seed": 7 }));
-        let [first, second] = [0, 1].map(|number| prompt.for_call("m", Duty::Sample, number, &[]).body);
+        let prompt = prompt(
+            Endpoint::Responses,
+            json!({ "input": "How many?", "temperature": 0, "seed": 7 }),
+        );
+        let [first, second] =
+            [0, 1].map(|number| prompt.for_call("m", Duty::Sample, number, &[]).body);
         assert_eq!(first.value("temperature"), SAMPLE_TEMPERATURE);
         assert_ne!(first.value("seed"), second.value("seed"));
-        assert_eq!(prompt.for_call("m", Duty::Vote, 0, &[]).body.value("temperature"), 0);
+        assert_eq!(
+            prompt
+                .for_call("m", Duty::Vote, 0, &[])
+                .body
+                .value("temperature"),
+            0
+        );
     }
 
     #[test]
     fn merge_keeps_the_image_and_has_no_tools() {
-        let image = json!({ "type": "image_url", "image_url": { "url": "data:image/png;base64,AAAA" } });
+        let image =
+            json!({ "type": "image_url", "image_url": { "url": "data:image/png;base64,AAAA" } });
         let tools = json!([{ "type": "function", "function": { "name": "pay" } }]);
-        let prompt =
-            prompt(Endpoint::Chat, json!({ "messages": [{ "role": "user", "content": [image] }], "tools": tools }));
+        let prompt = prompt(
+            Endpoint::Chat,
+            json!({ "messages": [{ "role": "user", "content": [image] }], "tools": tools }),
+        );
         let merge = prompt.for_call("m", Duty::Merge, 2, &["Call pay."]).body;
         let parts = &merge.value("messages")[0]["content"];
-        assert!(parts[0] == image && parts[1]["text"].as_str().unwrap().contains("\"Call pay.\""), "{parts}");
+        assert!(
+            parts[0] == image && parts[1]["text"].as_str().unwrap().contains("\"Call pay.\""),
+            "{parts}"
+        );
         assert!(merge.raw("tools").is_none());
     }
 
     #[test]
     fn tool_calls_are_compared_without_their_ids() {
-        let prompt = prompt(Endpoint::Chat, json!({ "messages": [{ "role": "user", "content": "Pay Ana." }] }));
+        let prompt = prompt(
+            Endpoint::Chat,
+            json!({ "messages": [{ "role": "user", "content": "Pay Ana." }] }),
+        );
         let vote = |id: &str, arguments: &str| {
             let call = json!({ "id": id, "function": { "name": "pay", "arguments": arguments } });
             let mut completion = Completion::default();
-            completion.read(&json!({ "choices": [{ "message": { "tool_calls": [call] } }] }).into());
-            let (Ending::Answered(answer), _) = prompt.read(&completion).unwrap() else { return None };
+            completion
+                .read(&json!({ "choices": [{ "message": { "tool_calls": [call] } }] }).into());
+            let (Ending::Answered(answer), _) = prompt.read(&completion).unwrap() else {
+                return None;
+            };
             Some(answer)
         };
-        assert_eq!(vote("a", r#"{"to": "Ana", "sum": 5}"#).unwrap(), vote("b", r#"{"sum":5,"to":"Ana"}"#).unwrap());
+        assert_eq!(
+            vote("a", r#"{"to": "Ana", "sum": 5}"#).unwrap(),
+            vote("b", r#"{"sum":5,"to":"Ana"}"#).unwrap()
+        );
         assert_ne!(vote("a", r#"{"sum": 5}"#), vote("a", r#"{"sum": 50}"#));
         assert_eq!(vote("a", r#"{"sum": "#), None);
     }

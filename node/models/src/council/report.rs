@@ -19,12 +19,18 @@ pub(super) fn one_line(error: &OpenAiError) -> String {
 
 /// Returns the votes, unless they are all drafts, of which no two are alike.
 pub(super) fn votes(groups: Vec<Group<usize>>) -> Vec<Vote> {
-    if groups.iter().all(|group| group.answer.is_whole_text() && group.voters.len() == 1) {
+    if groups
+        .iter()
+        .all(|group| group.answer.is_whole_text() && group.voters.len() == 1)
+    {
         return Vec::new();
     }
     groups
         .into_iter()
-        .map(|group| Vote { answer: format!("{:.VOTE_CHARS_MAX$}", group.answer.to_string()), calls: group.voters })
+        .map(|group| Vote {
+            answer: format!("{:.VOTE_CHARS_MAX$}", group.answer.to_string()),
+            calls: group.voters,
+        })
         .collect()
 }
 
@@ -32,22 +38,36 @@ pub(super) fn votes(groups: Vec<Group<usize>>) -> Vec<Vote> {
 pub(super) fn total_bill(sources: &Sources) -> Option<ModelBill> {
     let mut calls: Vec<_> = sources.calls.iter().collect();
     calls.rotate_left(sources.winner.unwrap_or(0));
-    calls.into_iter().filter_map(|call| call.bill).reduce(ModelBill::plus)
+    calls
+        .into_iter()
+        .filter_map(|call| call.bill)
+        .reduce(ModelBill::plus)
 }
 
-/// Returns the text of the reply to a tie. A client that does not read the sources must not take it for an answer.
+/// Returns the text of the reply to a tie. A client that does not read the sources must not take it
+/// for an answer.
 pub(super) fn tie(sources: &Sources) -> String {
     let describe = |vote: &Vote| {
-        let models: Vec<&str> = vote.calls.iter().map(|call| sources.calls[*call].model.as_str()).collect();
+        let models: Vec<&str> = vote
+            .calls
+            .iter()
+            .map(|call| sources.calls[*call].model.as_str())
+            .collect();
         format!("\n- {} ({})", vote.answer, models.join(", "))
     };
     let answers: String = sources.votes.iter().map(describe).collect();
-    format!("This is a tie: the models disagree, and no stronger model could decide.{answers}\nNo answer is confirmed.")
+    format!(
+        "This is a tie: the models disagree, and no stronger model could decide.{answers}\n\
+         No answer is confirmed."
+    )
 }
 
 /// Returns whether an error is a freeze or an exhausted budget, which the user can act on.
 pub(super) const fn is_own_limit(error: &OpenAiError) -> bool {
-    matches!(error.failure_code, FailureCode::Frozen | FailureCode::Budget)
+    matches!(
+        error.failure_code,
+        FailureCode::Frozen | FailureCode::Budget
+    )
 }
 
 /// Returns the error of a council that has no answer. `errors` are in the order of the calls.
@@ -60,7 +80,11 @@ pub(super) fn failure(sources: &Sources, errors: Vec<OpenAiError>) -> OpenAiErro
     }
     reasons.dedup();
     let cost = sources.cost();
-    let paid = if cost.is_zero() { String::new() } else { format!("; the calls cost {cost}") };
+    let paid = if cost.is_zero() {
+        String::new()
+    } else {
+        format!("; the calls cost {cost}")
+    };
     let message = format!("the council has no answer ({}){paid}", reasons.join("; "));
     // Without a limit of the user's own, the strongest model's error counts.
     match errors.into_iter().max_by_key(is_own_limit) {

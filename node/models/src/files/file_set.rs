@@ -1,7 +1,7 @@
 //! The files of one model: its parts and its vision projector.
 //!
-//! A model with one file is stored as that blob. Any other is a directory, so that one hash names all its files.
-//! The names in the directory are fixed, so the hash depends only on the content.
+//! A model with one file is stored as that blob. Any other is a directory, so that one hash names
+//! all its files. The names in the directory are fixed, so the hash depends only on the content.
 
 use std::collections::BTreeMap;
 
@@ -31,17 +31,31 @@ impl<T> FileSet<T> {
         self.iter().count() > 1
     }
 
-    /// Returns each file with its name in the directory. llama.cpp finds the other parts by the name of the first.
+    /// Returns each file with its name in the directory. llama.cpp finds the other parts by the
+    /// name of the first.
     pub fn named(&self) -> FileSet<(String, &T)> {
         FileSet {
-            parts: part_names(STEM, self.parts.len()).into_iter().zip(&self.parts).collect(),
-            projector: self.projector.as_ref().map(|file| (PROJECTOR.to_owned(), file)),
+            parts: part_names(STEM, self.parts.len())
+                .into_iter()
+                .zip(&self.parts)
+                .collect(),
+            projector: self
+                .projector
+                .as_ref()
+                .map(|file| (PROJECTOR.to_owned(), file)),
         }
     }
 
     /// Converts each value.
-    pub fn try_map<U, E>(&self, mut convert: impl FnMut(&T) -> Result<U, E>) -> Result<FileSet<U>, E> {
-        let parts = self.parts.iter().map(&mut convert).collect::<Result<Vec<U>, E>>()?;
+    pub fn try_map<U, E>(
+        &self,
+        mut convert: impl FnMut(&T) -> Result<U, E>,
+    ) -> Result<FileSet<U>, E> {
+        let parts = self
+            .parts
+            .iter()
+            .map(&mut convert)
+            .collect::<Result<Vec<U>, E>>()?;
         let projector = self.projector.as_ref().map(convert).transpose()?;
         Ok(FileSet { parts, projector })
     }
@@ -55,20 +69,32 @@ impl FileSet<BlobRef> {
 
     /// Returns the size of all files.
     pub fn size_bytes(&self) -> u64 {
-        self.iter().fold(0, |sum: u64, blob| sum.saturating_add(blob.size))
+        self.iter()
+            .fold(0, |sum: u64, blob| sum.saturating_add(blob.size))
     }
 
     /// Returns the entries of the directory.
     pub fn entries(&self) -> BTreeMap<String, TreeEntry> {
-        self.named().iter().map(|(name, blob)| (name.clone(), TreeEntry::File(**blob))).collect()
+        self.named()
+            .iter()
+            .map(|(name, blob)| (name.clone(), TreeEntry::File(**blob)))
+            .collect()
     }
 
     /// Another account may have made the tree, so it must have exactly the expected names.
     fn from_tree(tree: &Tree) -> Option<Self> {
-        let parts = tree.files().filter(|(name, _)| *name != PROJECTOR).map(|(_, blob)| blob).collect();
-        let projector = tree.files().find(|(name, _)| *name == PROJECTOR).map(|(_, blob)| blob);
+        let parts = tree
+            .files()
+            .filter(|(name, _)| *name != PROJECTOR)
+            .map(|(_, blob)| blob)
+            .collect();
+        let projector = tree
+            .files()
+            .find(|(name, _)| *name == PROJECTOR)
+            .map(|(_, blob)| blob);
         let files = Self { parts, projector };
-        let is_expected = files.is_directory() && Tree::new(files.entries()).is_ok_and(|expected| expected == *tree);
+        let is_expected = files.is_directory()
+            && Tree::new(files.entries()).is_ok_and(|expected| expected == *tree);
         is_expected.then_some(files)
     }
 }
@@ -77,7 +103,8 @@ impl FileSet<BlobRef> {
 fn split_name(path: &str) -> Option<(&str, usize)> {
     let (rest, count) = path.strip_suffix(".gguf")?.rsplit_once("-of-")?;
     let (stem, part) = rest.rsplit_once('-')?;
-    let is_number = |text: &str| text.len() == 5 && text.bytes().all(|digit| digit.is_ascii_digit());
+    let is_number =
+        |text: &str| text.len() == 5 && text.bytes().all(|digit| digit.is_ascii_digit());
     let parts: usize = count.parse().ok()?;
     (is_number(part) && is_number(count) && parts > 0).then_some((stem, parts))
 }
@@ -99,7 +126,9 @@ fn part_names(stem: &str, count: usize) -> Vec<String> {
     if count == 1 {
         return vec![format!("{stem}.gguf")];
     }
-    (1..=count).map(|part| format!("{stem}-{part:05}-of-{count:05}.gguf")).collect()
+    (1..=count)
+        .map(|part| format!("{stem}-{part:05}-of-{count:05}.gguf"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -108,9 +137,17 @@ mod tests {
 
     #[test]
     fn any_part_names_all_parts() {
-        assert_eq!(parts_of("Q8/m-00002-of-00002.gguf"), ["Q8/m-00001-of-00002.gguf", "Q8/m-00002-of-00002.gguf"]);
+        assert_eq!(
+            parts_of("Q8/m-00002-of-00002.gguf"),
+            ["Q8/m-00001-of-00002.gguf", "Q8/m-00002-of-00002.gguf"]
+        );
         assert_eq!(stem("Q8/m-00002-of-00002.gguf"), "Q8/m");
-        for whole in ["m.gguf", "best-1-of-3.gguf", "m-00001-of-00001.gguf", "m-00001-of-00000.gguf"] {
+        for whole in [
+            "m.gguf",
+            "best-1-of-3.gguf",
+            "m-00001-of-00001.gguf",
+            "m-00001-of-00000.gguf",
+        ] {
             assert_eq!(parts_of(whole), [whole]);
         }
     }
@@ -118,13 +155,28 @@ mod tests {
     #[test]
     fn directory_must_have_exactly_the_expected_names() {
         let read = |names: &str| {
-            let entry = |name: &str| (name.to_owned(), TreeEntry::File(BlobRef::of(name.as_bytes())));
+            let entry = |name: &str| {
+                (
+                    name.to_owned(),
+                    TreeEntry::File(BlobRef::of(name.as_bytes())),
+                )
+            };
             FileSet::from_tree(&Tree::new(names.split(' ').map(entry).collect()).unwrap())
         };
-        let files = read("mmproj.gguf model-00002-of-00002.gguf model-00001-of-00002.gguf").unwrap();
-        assert!(files.named().iter().all(|(name, blob)| **blob == BlobRef::of(name.as_bytes())));
+        let files =
+            read("mmproj.gguf model-00002-of-00002.gguf model-00001-of-00002.gguf").unwrap();
+        assert!(
+            files
+                .named()
+                .iter()
+                .all(|(name, blob)| **blob == BlobRef::of(name.as_bytes()))
+        );
         assert!(files.parts.len() == 2 && read("model.gguf mmproj.gguf").is_some());
-        for names in ["mmproj.gguf", "model.gguf a/b", "model-00001-of-00003.gguf model-00003-of-00003.gguf"] {
+        for names in [
+            "mmproj.gguf",
+            "model.gguf a/b",
+            "model-00001-of-00003.gguf model-00003-of-00003.gguf",
+        ] {
             assert_eq!(read(names), None, "{names}");
         }
     }

@@ -1,7 +1,7 @@
 //! Reads the header of a GGUF file, the model format of llama.cpp.
 //!
-//! Specification: <https://github.com/ggml-org/ggml/blob/master/docs/gguf.md>. The file is untrusted, so the parser
-//! uses constant memory and reads at most [`HEADER_BYTES_MAX`].
+//! Specification: <https://github.com/ggml-org/ggml/blob/master/docs/gguf.md>. The file is
+//! untrusted, so the parser uses constant memory and reads at most [`HEADER_BYTES_MAX`].
 
 use std::io::{self, BufReader, ErrorKind, Read, Take};
 
@@ -18,7 +18,8 @@ const UINT32: u64 = 4;
 const STRING: u64 = 8;
 const ARRAY: u64 = 9;
 const BOOL: u64 = 7;
-/// The value of `pooling_type` for a reranker. Those below it, except 0, turn a text into one vector.
+/// The value of `pooling_type` for a reranker. Those below it, except 0, turn a text into one
+/// vector.
 const POOLING_RANK: u64 = 4;
 
 /// The reason why a file is not a usable GGUF file. Each message continues "cannot add FILE: ".
@@ -30,7 +31,10 @@ pub enum GgufError {
     Version(u64),
     #[error("its GGUF header is damaged or incomplete; download the file again")]
     Damaged,
-    #[error("it is truncated: it has {found_bytes} bytes, but its header describes {needed_bytes}; download it again")]
+    #[error(
+        "it is truncated: it has {found_bytes} bytes, but its header describes {needed_bytes}; \
+         download it again"
+    )]
     Truncated { found_bytes: u64, needed_bytes: u64 },
     #[error("cannot read it: {0}")]
     Unreadable(io::Error),
@@ -38,7 +42,11 @@ pub enum GgufError {
 
 impl From<io::Error> for GgufError {
     fn from(error: io::Error) -> Self {
-        if error.kind() == ErrorKind::UnexpectedEof { Self::Damaged } else { Self::Unreadable(error) }
+        if error.kind() == ErrorKind::UnexpectedEof {
+            Self::Damaged
+        } else {
+            Self::Unreadable(error)
+        }
     }
 }
 
@@ -62,7 +70,8 @@ pub struct Header {
     pub architecture: String,
     /// How llama.cpp combines the vectors of a text's tokens. It is 0 if the file does not say.
     pub pooling: u64,
-    /// Whether each token also attends to later ones, so that a text must be processed in one batch.
+    /// Whether each token also attends to later ones, so that a text must be processed in one
+    /// batch.
     pub is_bidirectional: bool,
     /// Whether the file has a tensor that turns a vector into a score.
     pub has_classifier: bool,
@@ -86,7 +95,10 @@ impl Header {
         }
         let (header, needed_bytes) = parser.header()?;
         if needed_bytes > file_bytes {
-            return Err(GgufError::Truncated { found_bytes: file_bytes, needed_bytes });
+            return Err(GgufError::Truncated {
+                found_bytes: file_bytes,
+                needed_bytes,
+            });
         }
         Ok(header)
     }
@@ -95,7 +107,9 @@ impl Header {
     pub const fn add_part(&mut self, part: &Self) {
         self.tensors = self.tensors.saturating_add(part.tensors);
         self.parameters = self.parameters.saturating_add(part.parameters);
-        self.layer_tensor_bytes = self.layer_tensor_bytes.saturating_add(part.layer_tensor_bytes);
+        self.layer_tensor_bytes = self
+            .layer_tensor_bytes
+            .saturating_add(part.layer_tensor_bytes);
         self.has_classifier |= part.has_classifier;
     }
 
@@ -104,7 +118,8 @@ impl Header {
         self.architecture == "clip"
     }
 
-    /// Returns what the model is for, from the fields that llama.cpp's `convert_hf_to_gguf.py` writes.
+    /// Returns what the model is for, from the fields that llama.cpp's `convert_hf_to_gguf.py`
+    /// writes.
     pub const fn kind(&self) -> ModelKind {
         match self.pooling {
             POOLING_RANK => ModelKind::Reranker,
@@ -119,7 +134,8 @@ impl Header {
 struct Parser<R>(Take<BufReader<R>>);
 
 impl<R: Read> Parser<R> {
-    /// Returns the header and the size that the file must have. Each turn of a loop consumes input, which bounds it.
+    /// Returns the header and the size that the file must have. Each turn of a loop consumes input,
+    /// which bounds it.
     fn header(&mut self) -> Result<(Header, u64)> {
         let version = self.integer(4)?;
         if !matches!(version, 2 | 3) {
@@ -127,7 +143,10 @@ impl<R: Read> Parser<R> {
         }
         let tensors = self.integer(8)?;
         let fields = self.integer(8)?;
-        let mut header = Header { tensors, ..Header::default() };
+        let mut header = Header {
+            tensors,
+            ..Header::default()
+        };
         let mut alignment = DEFAULT_ALIGNMENT;
         for _ in 0..fields {
             match (self.text()?.as_str(), self.integer(4)?) {
@@ -137,15 +156,24 @@ impl<R: Read> Parser<R> {
                 ("general.architecture", STRING) => header.architecture = self.text()?,
                 ("split.count", kind) => header.parts = self.integer(width(kind)?)?,
                 ("split.no", kind) => header.part_index = self.integer(width(kind)?)?,
-                ("split.tensors.count", kind) => header.tensors_in_all_parts = self.integer(width(kind)?)?,
+                ("split.tensors.count", kind) => {
+                    header.tensors_in_all_parts = self.integer(width(kind)?)?
+                }
                 (key, UINT32) if key.ends_with(".context_length") => {
-                    header.context_tokens = u32::try_from(self.integer(4)?).ok().filter(|tokens| *tokens > 0);
+                    header.context_tokens = u32::try_from(self.integer(4)?)
+                        .ok()
+                        .filter(|tokens| *tokens > 0);
                 }
                 (key, UINT32) if key.ends_with(".block_count") => {
-                    header.layers = u32::try_from(self.integer(4)?).map_err(|_| GgufError::Damaged)?;
+                    header.layers =
+                        u32::try_from(self.integer(4)?).map_err(|_| GgufError::Damaged)?;
                 }
-                (key, UINT32) if key.ends_with(".pooling_type") => header.pooling = self.integer(4)?,
-                (key, BOOL) if key.ends_with(".attention.causal") => header.is_bidirectional = self.integer(1)? == 0,
+                (key, UINT32) if key.ends_with(".pooling_type") => {
+                    header.pooling = self.integer(4)?
+                }
+                (key, BOOL) if key.ends_with(".attention.causal") => {
+                    header.is_bidirectional = self.integer(1)? == 0
+                }
                 (_, kind) => self.skip_value(kind)?,
             }
         }
@@ -174,13 +202,21 @@ impl<R: Read> Parser<R> {
             }
         }
         let header_bytes = HEADER_BYTES_MAX - self.0.limit();
-        let data_start = if tensors == 0 { header_bytes } else { header_bytes.next_multiple_of(alignment) };
+        let data_start = if tensors == 0 {
+            header_bytes
+        } else {
+            header_bytes.next_multiple_of(alignment)
+        };
         Ok((header, data_start.saturating_add(data_bytes)))
     }
 
     /// Like llama.cpp, this refuses nested arrays.
     fn skip_value(&mut self, kind: u64) -> Result<()> {
-        let (kind, count) = if kind == ARRAY { (self.integer(4)?, self.integer(8)?) } else { (kind, 1) };
+        let (kind, count) = if kind == ARRAY {
+            (self.integer(4)?, self.integer(8)?)
+        } else {
+            (kind, 1)
+        };
         if kind == STRING {
             return (0..count).try_for_each(|_| self.text().map(drop));
         }
@@ -203,8 +239,13 @@ impl<R: Read> Parser<R> {
     }
 
     fn skip(&mut self, bytes: u64) -> Result<()> {
-        let is_complete = bytes == 0 || io::copy(&mut self.0.by_ref().take(bytes), &mut io::sink())? == bytes;
-        if is_complete { Ok(()) } else { Err(GgufError::Damaged) }
+        let is_complete =
+            bytes == 0 || io::copy(&mut self.0.by_ref().take(bytes), &mut io::sink())? == bytes;
+        if is_complete {
+            Ok(())
+        } else {
+            Err(GgufError::Damaged)
+        }
     }
 }
 
@@ -219,7 +260,8 @@ fn width(kind: u64) -> Result<u64> {
     })
 }
 
-/// Returns the size of a tensor with this many values. The block sizes are `GGML_QUANT_SIZES` of gguf-py 0.19.
+/// Returns the size of a tensor with this many values. The block sizes are `GGML_QUANT_SIZES` of
+/// gguf-py 0.19.
 fn tensor_bytes(kind: u64, values: u64) -> u64 {
     let (block_values, block_bytes) = match kind {
         24 => (1, 1),
@@ -266,9 +308,30 @@ mod tests {
         let text = |text: &str| [long(text.len() as u64), text.into()].concat();
         let mut bytes = [
             vec![b"GGUF".to_vec(), word(3), long(2), long(6)],
-            vec![text("tokens"), word(9), word(8), long(2), text("a"), text(&"b".repeat(300))],
-            vec![text("general.name"), word(8), text("Tiny"), text("general.license"), word(8), text("mit")],
-            vec![text("llama.context_length"), word(4), word(2_048), text("llama.block_count"), word(4), word(1)],
+            vec![
+                text("tokens"),
+                word(9),
+                word(8),
+                long(2),
+                text("a"),
+                text(&"b".repeat(300)),
+            ],
+            vec![
+                text("general.name"),
+                word(8),
+                text("Tiny"),
+                text("general.license"),
+                word(8),
+                text("mit"),
+            ],
+            vec![
+                text("llama.context_length"),
+                word(4),
+                word(2_048),
+                text("llama.block_count"),
+                word(4),
+                word(1),
+            ],
             vec![text("split.count"), word(2), parts.to_le_bytes().to_vec()],
             vec![text("blk.0.t"), word(2), long(2), long(3), word(0), long(0)],
             vec![text("u"), word(1), long(1), word(0), long(32)],
@@ -316,7 +379,13 @@ mod tests {
             ("Qwen3-Reranker", 4, true, false, ModelKind::Reranker),
         ] {
             assert_eq!(
-                Header { pooling, has_classifier, is_bidirectional, ..Header::default() }.kind(),
+                Header {
+                    pooling,
+                    has_classifier,
+                    is_bidirectional,
+                    ..Header::default()
+                }
+                .kind(),
                 kind,
                 "{model}"
             );

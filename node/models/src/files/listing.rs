@@ -10,7 +10,12 @@ use super::{FileSet, Header};
 const VALUE_BYTES_MAX: usize = 256;
 
 /// Returns the description of a model's listing.
-pub fn description(header: &Header, source: &str, sha256: Option<&str>, files: &FileSet<BlobRef>) -> String {
+pub fn description(
+    header: &Header,
+    source: &str,
+    sha256: Option<&str>,
+    files: &FileSet<BlobRef>,
+) -> String {
     let directory_bytes = files.is_directory().then(|| files.size_bytes().to_string());
     let parameters = header.parameters.to_string();
     let kind = header.kind().to_string();
@@ -25,7 +30,10 @@ pub fn description(header: &Header, source: &str, sha256: Option<&str>, files: &
     ];
     let line = |(name, value): (&str, Option<&str>)| {
         let value = plain_line(value?);
-        Some(format!("\n{name}: {}", &value[..value.floor_char_boundary(VALUE_BYTES_MAX)]))
+        Some(format!(
+            "\n{name}: {}",
+            &value[..value.floor_char_boundary(VALUE_BYTES_MAX)]
+        ))
     };
     FORMAT.to_owned() + &fields.into_iter().filter_map(line).collect::<String>()
 }
@@ -37,10 +45,26 @@ mod tests {
     #[test]
     fn header_cannot_overflow_the_description_or_add_fields() {
         let text = format!("\nSource: hf:forged/{}", "é".repeat(2_000));
-        let header =
-            Header { name: Some(text.clone()), licence: Some(text.clone()), parameters: u64::MAX, ..Header::default() };
-        let files = FileSet { parts: vec![BlobRef { size: u64::MAX, ..BlobRef::of(b"") }; 2], projector: None };
+        let header = Header {
+            name: Some(text.clone()),
+            licence: Some(text.clone()),
+            parameters: u64::MAX,
+            ..Header::default()
+        };
+        let files = FileSet {
+            parts: vec![
+                BlobRef {
+                    size: u64::MAX,
+                    ..BlobRef::of(b"")
+                };
+                2
+            ],
+            projector: None,
+        };
         let about = description(&header, &text, Some(&"0".repeat(2_000)), &files);
-        assert!(about.len() <= 1_024 && about.lines().count() == 8, "{about}");
+        assert!(
+            about.len() <= 1_024 && about.lines().count() == 8,
+            "{about}"
+        );
     }
 }

@@ -28,18 +28,30 @@ pub(crate) struct LocalFiles {
 }
 
 impl LocalFiles {
-    /// Finds the files of a model that [`store::fetch`] has pinned. Blocks, and hashes them at their first use.
+    /// Finds the files of a model that [`store::fetch`] has pinned. Blocks, and hashes them at
+    /// their first use.
     pub(crate) fn of(services: &Services, model: &ModelListing) -> Result<Self, Failure> {
         let files = store::files(services, model)?;
-        let links = (files.parts.len() > 1).then(|| TempDir::with_prefix("mesh30k-model-")).transpose()?;
+        let links = (files.parts.len() > 1)
+            .then(|| TempDir::with_prefix("mesh30k-model-"))
+            .transpose()?;
         let mut blobs = Vec::new();
         let paths = files.named().try_map(|(name, blob)| {
-            let damaged = || Failure::failed("its file on the host was damaged; the next request fetches it again");
-            let lease = services.blobs.get(services.me(), blob).ok_or_else(damaged)?;
+            let damaged = || {
+                Failure::failed(
+                    "its file on the host was damaged; the next request fetches it again",
+                )
+            };
+            let lease = services
+                .blobs
+                .get(services.me(), blob)
+                .ok_or_else(damaged)?;
             // The server has another working directory.
             let stored = path::absolute(lease.path())?;
             blobs.push(stored.clone());
-            let Some(links) = &links else { return Ok::<_, Failure>(stored) };
+            let Some(links) = &links else {
+                return Ok::<_, Failure>(stored);
+            };
             let link = links.path().join(name);
             symlink(stored, &link)?;
             Ok(link)
@@ -47,7 +59,10 @@ impl LocalFiles {
         let mut headers = Vec::new();
         for (path, blob) in paths.parts.iter().zip(&files.parts) {
             let header = Header::read(File::open(path)?, blob.size);
-            headers.push(header.map_err(|reason| Failure::failed(format!("its file is unusable: {reason}")))?);
+            headers
+                .push(header.map_err(|reason| {
+                    Failure::failed(format!("its file is unusable: {reason}"))
+                })?);
         }
         let mut headers = headers.into_iter();
         let mut header = headers.next().unwrap_or_default();

@@ -1,7 +1,8 @@
 //! Model files: their format, their listings, and their copies on this node.
 //!
-//! A model is a blob, or a directory of blobs, with a listing on the market. The listing's title is the model's name,
-//! and the ledger lets a name stand for only one open listing. To replace a model is therefore one transaction.
+//! A model is a blob, or a directory of blobs, with a listing on the market. The listing's title is
+//! the model's name, and the ledger lets a name stand for only one open listing. To replace a model
+//! is therefore one transaction.
 //!
 //! - [`Header`] reads a GGUF file, and [`FileSet`] holds the parts of one model.
 //! - [`ModelListing`] reads a listing, and [`description`] writes one.

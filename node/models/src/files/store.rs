@@ -1,6 +1,7 @@
 //! Fetches a model's files into the blob store, and deletes them once their listing is closed.
 //!
-//! The pin of such a file names its listing. A pin that the owner has made does not, and is never removed here.
+//! The pin of such a file names its listing. A pin that the owner has made does not, and is never
+//! removed here.
 
 use std::sync::Arc;
 
@@ -24,36 +25,65 @@ pub(crate) enum Trust {
 }
 
 /// Fetches the files unless this node has them, and pins them.
-pub(crate) async fn fetch(services: &Arc<Services>, model: &ModelListing, trust: Trust) -> Result<(), Failure> {
+pub(crate) async fn fetch(
+    services: &Arc<Services>,
+    model: &ModelListing,
+    trust: Trust,
+) -> Result<(), Failure> {
     let hash = model.blob.hash.to_string();
     let stored = find(services, model).await;
     let is_foreign = check_access(services, model, stored.as_ref(), trust)?;
     let mut is_public = false;
     if !stored.is_some_and(|info| info.is_complete && info.replica_for.is_none()) {
         check_room_to_fetch(services, model).await?;
-        tracing::info!(model = model.name, bytes = model.size_bytes, "fetching a model");
-        // Anyone can list the hash of a private blob, so this node passes on only what the seller has published.
+        tracing::info!(
+            model = model.name,
+            bytes = model.size_bytes,
+            "fetching a model"
+        );
+        // Anyone can list the hash of a private blob, so this node passes on only what the seller
+        // has published.
         let fetched = match services.blobs.obtain_public(&hash, Some(model.node)).await {
             Ok(info) => {
                 is_public = true;
                 Ok(info)
             }
-            Err(error @ (BlobError::Full { .. } | BlobError::DiskFull | BlobError::DiskTooSmall { .. })) => Err(error),
+            Err(
+                error @ (BlobError::Full { .. }
+                | BlobError::DiskFull
+                | BlobError::DiskTooSmall { .. }),
+            ) => Err(error),
             Err(_) => fetch_from_any_node(services, model, trust).await,
         };
         let info = fetched.map_err(|error| {
-            Failure::failed(format!("cannot fetch {} from node {}: {error}", model.name, model.node))
+            Failure::failed(format!(
+                "cannot fetch {} from node {}: {error}",
+                model.name, model.node
+            ))
         })?;
         // A directory that came without its files may also name private blobs.
         if model.is_directory && !info.is_directory {
-            return Err(Failure::failed(format!("listing {} came without its files", model.listing.short())));
+            return Err(Failure::failed(format!(
+                "listing {} came without its files",
+                model.listing.short()
+            )));
         }
     }
     // The node finds a blob by its hash alone. Its size and its kind are the seller's claims.
     let stored = find(services, model).await;
-    let stored = stored.filter(|info| info.blob == model.blob && info.is_directory == model.is_directory);
-    let misstated = || format!("listing {} misstates the size or the kind of its blob", model.listing.short());
-    if stored.ok_or_else(|| Failure::failed(misstated()))?.pin.is_some() {
+    let stored =
+        stored.filter(|info| info.blob == model.blob && info.is_directory == model.is_directory);
+    let misstated = || {
+        format!(
+            "listing {} misstates the size or the kind of its blob",
+            model.listing.short()
+        )
+    };
+    if stored
+        .ok_or_else(|| Failure::failed(misstated()))?
+        .pin
+        .is_some()
+    {
         return Ok(());
     }
     // Other models may have been pinned during the transfer.
@@ -75,33 +105,60 @@ pub(crate) async fn fetch(services: &Arc<Services>, model: &ModelListing, trust:
             until_unlisted: is_foreign.then_some(model.listing),
             ..PinSettings::default()
         };
-        services.blobs.pin(&hash, pin).map(drop).map_err(|error| Failure::failed(error.to_string()))
+        services
+            .blobs
+            .pin(&hash, pin)
+            .map(drop)
+            .map_err(|error| Failure::failed(error.to_string()))
     })
     .await
 }
 
 /// Returns whether the model's files are pinned here, and the listing may name them.
-pub(crate) async fn is_stored(services: &Arc<Services>, model: &ModelListing, trust: Trust) -> bool {
-    let stored = find(services, model).await.filter(|info| info.pin.is_some() && info.is_complete);
+pub(crate) async fn is_stored(
+    services: &Arc<Services>,
+    model: &ModelListing,
+    trust: Trust,
+) -> bool {
+    let stored = find(services, model)
+        .await
+        .filter(|info| info.pin.is_some() && info.is_complete);
     stored.is_some_and(|info| check_access(services, model, Some(&info), trust).is_ok())
 }
 
 /// Returns the files of a model that this node has. Blocks.
-pub(super) fn files(services: &Services, model: &ModelListing) -> Result<FileSet<BlobRef>, Failure> {
+pub(super) fn files(
+    services: &Services,
+    model: &ModelListing,
+) -> Result<FileSet<BlobRef>, Failure> {
     let id = model.listing.short();
     let files = if model.is_directory {
         let root = Some(&model.blob).filter(|root| root.size <= LISTING_BYTES_MAX);
         let listing = root.and_then(|root| services.blobs.get(services.me(), root));
-        let listing = listing.map(|lease| std::fs::read(lease.path())).transpose()?;
-        let invalid = || Failure::failed(format!("listing {id} is not a directory that `mesh30k model add` has made"));
-        listing.as_deref().and_then(FileSet::of_directory).ok_or_else(invalid)?
+        let listing = listing
+            .map(|lease| std::fs::read(lease.path()))
+            .transpose()?;
+        let invalid = || {
+            Failure::failed(format!(
+                "listing {id} is not a directory that `mesh30k model add` has made"
+            ))
+        };
+        listing
+            .as_deref()
+            .and_then(FileSet::of_directory)
+            .ok_or_else(invalid)?
     } else {
-        FileSet { parts: vec![model.blob], projector: None }
+        FileSet {
+            parts: vec![model.blob],
+            projector: None,
+        }
     };
     let claimed = model.size_bytes;
     match files.size_bytes() {
         found if found == claimed => Ok(files),
-        found => Err(Failure::failed(format!("listing {id} claims {claimed} bytes, but has {found}"))),
+        found => Err(Failure::failed(format!(
+            "listing {id} claims {claimed} bytes, but has {found}"
+        ))),
     }
 }
 
@@ -112,30 +169,44 @@ async fn find(services: &Services, model: &ModelListing) -> Option<BlobInfo> {
     blocking(move || blobs.find(&hash).ok()).await
 }
 
-/// Fails if the listing names a blob that this node holds privately. Returns whether the files come from another node,
-/// or from a replica that the seller has stored here.
+/// Fails if the listing names a blob that this node holds privately. Returns whether the files come
+/// from another node, or from a replica that the seller has stored here.
 fn check_access(
     services: &Services,
     model: &ModelListing,
     stored: Option<&BlobInfo>,
     trust: Trust,
 ) -> Result<bool, Failure> {
-    let Some(BlobInfo { pin, replica_for, .. }) = stored else { return Ok(true) };
-    if replica_for.and_then(|owner| services.node(owner)).is_some_and(|owner| owner.account == model.seller) {
+    let Some(BlobInfo {
+        pin, replica_for, ..
+    }) = stored
+    else {
+        return Ok(true);
+    };
+    if replica_for
+        .and_then(|owner| services.node(owner))
+        .is_some_and(|owner| owner.account == model.seller)
+    {
         return Ok(true);
     }
-    let is_shared = pin.as_ref().is_some_and(|pin| pin.is_public || pin.until_unlisted.is_some());
+    let is_shared = pin
+        .as_ref()
+        .is_some_and(|pin| pin.is_public || pin.until_unlisted.is_some());
     if is_shared || trust == Trust::Chosen {
         return Ok(false);
     }
     Err(Failure::forbidden(format!(
-        "listing {} names a blob that is not public on the serving node; to serve it anyway, that node's owner can give \
-         this id to `mesh30k model serve`",
+        "listing {} names a blob that is not public on the serving node; to serve it anyway, that \
+         node's owner can give this id to `mesh30k model serve`",
         model.listing.short()
     )))
 }
 
-async fn fetch_from_any_node(services: &Services, model: &ModelListing, trust: Trust) -> Result<BlobInfo, BlobError> {
+async fn fetch_from_any_node(
+    services: &Services,
+    model: &ModelListing,
+    trust: Trust,
+) -> Result<BlobInfo, BlobError> {
     let hash = model.blob.hash.to_string();
     match trust {
         Trust::Member => services.blobs.obtain_public(&hash, None).await,
@@ -149,45 +220,77 @@ async fn fetch_from_any_node(services: &Services, model: &ModelListing, trust: T
 async fn check_room_to_fetch(services: &Services, model: &ModelListing) -> Result<(), Failure> {
     let blobs = services.blobs.clone();
     let kept = blocking(move || blobs.list(0)).await;
-    let kept_bytes = kept.iter().fold(0_u64, |sum, info| sum.saturating_add(info.total_bytes));
+    let kept_bytes = kept
+        .iter()
+        .fold(0_u64, |sum, info| sum.saturating_add(info.total_bytes));
     let (_, quota_bytes) = services.blobs.usage();
     let needed_bytes = quota_to_fetch(kept_bytes, model.size_bytes);
-    check_quota(&format!("fetching {}", model.name), needed_bytes, kept_bytes, quota_bytes)
+    check_quota(
+        &format!("fetching {}", model.name),
+        needed_bytes,
+        kept_bytes,
+        quota_bytes,
+    )
 }
 
 /// Returns the quota that a node needs to fetch a model beside the blobs that it keeps, in bytes.
 const fn quota_to_fetch(kept_bytes: u64, size_bytes: u64) -> u64 {
     let pinned_bytes = kept_bytes.saturating_add(size_bytes);
-    // Any member can cause a fetch, and a pin is never evicted. So a quarter of the quota stays free for jobs.
+    // Any member can cause a fetch, and a pin is never evicted. So a quarter of the quota stays
+    // free for jobs.
     pinned_bytes.saturating_add(pinned_bytes / 3)
 }
 
-/// Checks before a long transfer that a node's blob quota has `needed_bytes`, of which it already uses `kept_bytes`.
+/// Checks before a long transfer that a node's blob quota has `needed_bytes`, of which it already
+/// uses `kept_bytes`.
 ///
 /// # Errors
 /// Fails with a sentence that starts with `what`, and names the quota that it needs.
-pub fn check_quota(what: &str, needed_bytes: u64, kept_bytes: u64, quota_bytes: u64) -> Result<(), Failure> {
+pub fn check_quota(
+    what: &str,
+    needed_bytes: u64,
+    kept_bytes: u64,
+    quota_bytes: u64,
+) -> Result<(), Failure> {
     // The node also counts its index of each blob, which has 1/256 of the blob's size.
-    let needed_mib = needed_bytes.saturating_add(needed_bytes / 256).div_ceil(1 << 20);
+    let needed_mib = needed_bytes
+        .saturating_add(needed_bytes / 256)
+        .div_ceil(1 << 20);
     let quota_mib = quota_bytes >> 20;
     if needed_mib <= quota_mib {
         return Ok(());
     }
     Err(Failure::failed(format!(
-        "{what} needs a blob quota of {needed_mib} MiB, but the node has {quota_mib} MiB, of which {} MiB are in use; \
-         raise blobs.quota_mib, or free space with `mesh30k model remove` or `mesh30k node blob remove`",
+        "{what} needs a blob quota of {needed_mib} MiB, but the node has {quota_mib} MiB, of which \
+         {} MiB are in use; raise blobs.quota_mib, or free space with `mesh30k model remove` or \
+         `mesh30k node blob remove`",
         kept_bytes >> 20
     )))
 }
 
 /// Returns whether the listing `id` is closed, and no other model has its `blob`.
-fn is_unlisted(services: &Services, catalog: &Catalog, id: Hash, blob: BlobRef) -> Result<bool, StateError> {
+fn is_unlisted(
+    services: &Services,
+    catalog: &Catalog,
+    id: Hash,
+    blob: BlobRef,
+) -> Result<bool, StateError> {
     // A listing that is missing may be in a block that this node does not have yet.
-    let is_closed = services.ledger.reader().read(|state| query::listing(state, &id))?.is_some_and(|it| !it.is_open);
-    Ok(is_closed && catalog.current()?.models.values().all(|model| model.blob.hash != blob.hash))
+    let is_closed = services
+        .ledger
+        .reader()
+        .read(|state| query::listing(state, &id))?
+        .is_some_and(|it| !it.is_open);
+    Ok(is_closed
+        && catalog
+            .current()?
+            .models
+            .values()
+            .all(|model| model.blob.hash != blob.hash))
 }
 
-/// Deletes what an interrupted [`fetch`] has left of a model, if that was removed or replaced. It has no pin yet.
+/// Deletes what an interrupted [`fetch`] has left of a model, if that was removed or replaced. It
+/// has no pin yet.
 pub(crate) async fn discard_download(
     services: &Services,
     catalog: &Catalog,
@@ -196,13 +299,19 @@ pub(crate) async fn discard_download(
     if !is_unlisted(services, catalog, model.listing, model.blob)? {
         return Ok(());
     }
-    services.blobs.discard_download(model.blob).await.map_err(|error| Failure::failed(error.to_string()))
+    services
+        .blobs
+        .discard_download(model.blob)
+        .await
+        .map_err(|error| Failure::failed(error.to_string()))
 }
 
 /// Deletes the files of removed and replaced models.
 pub(crate) async fn delete_unlisted(services: &Services, catalog: &Catalog) -> Result<(), Failure> {
     for (blob, pin) in services.blobs.pins() {
-        let Some(id) = pin.until_unlisted else { continue };
+        let Some(id) = pin.until_unlisted else {
+            continue;
+        };
         if !is_unlisted(services, catalog, id, blob)? {
             continue;
         }
@@ -213,9 +322,12 @@ pub(crate) async fn delete_unlisted(services: &Services, catalog: &Catalog) -> R
                 let blobs = services.blobs.clone();
                 blocking(move || blobs.pin(&hash, pin).map(drop)).await
             }
-            removed => {
-                removed.map(|_| tracing::info!(blob = hash, "deleted the file of a model that is no longer listed"))
-            }
+            removed => removed.map(|_| {
+                tracing::info!(
+                    blob = hash,
+                    "deleted the file of a model that is no longer listed"
+                )
+            }),
         };
         if let Err(error) = outcome {
             tracing::warn!(rate_limited = true, %error, "cannot delete the file of a removed model");
@@ -230,8 +342,9 @@ mod tests {
 
     #[test]
     fn default_quota_takes_an_8b_model_but_small_models_cannot_fill_it() {
-        let fits =
-            |kept_bytes, size_bytes| check_quota("", quota_to_fetch(kept_bytes, size_bytes), 0, 10 << 30).is_ok();
+        let fits = |kept_bytes, size_bytes| {
+            check_quota("", quota_to_fetch(kept_bytes, size_bytes), 0, 10 << 30).is_ok()
+        };
         assert!(fits(2 << 30, 5_030_000_000));
         assert!(fits(7 << 30, 1 << 20));
         assert!(!fits((10 << 30) / 4 * 3, 1 << 20));

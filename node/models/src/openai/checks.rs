@@ -1,4 +1,5 @@
-//! The requester's output checks. They run on the requester's node after payment, so the host never learns of them.
+//! The requester's output checks. They run on the requester's node after payment, so the host never
+//! learns of them.
 
 use std::sync::Arc;
 
@@ -21,7 +22,10 @@ impl Tap {
     }
 
     pub(super) fn feed(&self, bytes: &[u8]) {
-        self.0.lock().iter_mut().for_each(|output| output.feed(bytes));
+        self.0
+            .lock()
+            .iter_mut()
+            .for_each(|output| output.feed(bytes));
     }
 
     fn take(self) -> Option<Output> {
@@ -31,21 +35,40 @@ impl Tap {
 
 impl Gateway {
     /// Returns the request's checks, if it has any.
-    pub(crate) async fn checks_of(&self, request: &Request) -> Result<Option<RequesterChecks>, OpenAiError> {
-        let Some(checks) = request.option("checks")? else { return Ok(None) };
-        let compiled = self.models.attached().compile_checks(checks, request.is_delegated).await;
-        compiled.map(Some).map_err(|failure| OpenAiError::invalid(&format!("{MESH_FIELD}.checks"), failure.detail))
+    pub(crate) async fn checks_of(
+        &self,
+        request: &Request,
+    ) -> Result<Option<RequesterChecks>, OpenAiError> {
+        let Some(checks) = request.option("checks")? else {
+            return Ok(None);
+        };
+        let compiled = self
+            .models
+            .attached()
+            .compile_checks(checks, request.is_delegated)
+            .await;
+        compiled.map(Some).map_err(|failure| {
+            OpenAiError::invalid(&format!("{MESH_FIELD}.checks"), failure.detail)
+        })
     }
 
-    /// Checks `reply` when it is complete. If a check can block it, waits until then, so that no event leaves earlier.
-    pub(crate) async fn check(&self, requested: RequesterChecks, mut reply: Reply) -> Result<Reply, OpenAiError> {
+    /// Checks `reply` when it is complete. If a check can block it, waits until then, so that no
+    /// event leaves earlier.
+    pub(crate) async fn check(
+        &self,
+        requested: RequesterChecks,
+        mut reply: Reply,
+    ) -> Result<Reply, OpenAiError> {
         let attached = self.models.attached().clone();
         let tap = reply.tap();
         let can_block = requested.checks.can_block();
         reply.on_end(move |mut summary: Summary| async move {
-            let output = tap.take().ok_or_else(|| OpenAiError::failed("the answer was checked twice"))?;
+            let output = tap
+                .take()
+                .ok_or_else(|| OpenAiError::failed("the answer was checked twice"))?;
             let verdict = attached.check(&requested.checks, output, &[]).await;
-            // Without this, the closure would capture only the checks, and not their share of the memory.
+            // Without this, the closure would capture only the checks, and not their share of the
+            // memory.
             drop(requested);
             if let Some(reason) = verdict.blocked {
                 let cost = summary
@@ -53,10 +76,22 @@ impl Gateway {
                     .filter(|bill| !bill.cost_uftns.is_zero())
                     .map(|bill| format!("; the answer cost {}", bill.cost_uftns))
                     .unwrap_or_default();
-                return Err(OpenAiError::new(StatusCode::UNPROCESSABLE_ENTITY, "output_blocked", reason + &cost));
+                return Err(OpenAiError::new(
+                    StatusCode::UNPROCESSABLE_ENTITY,
+                    "output_blocked",
+                    reason + &cost,
+                ));
             }
-            let owners = summary.notes.get("flags").and_then(Value::as_array).into_iter().flatten().cloned();
-            let flags: Vec<Value> = owners.chain(verdict.flags.into_iter().map(Value::from)).collect();
+            let owners = summary
+                .notes
+                .get("flags")
+                .and_then(Value::as_array)
+                .into_iter()
+                .flatten()
+                .cloned();
+            let flags: Vec<Value> = owners
+                .chain(verdict.flags.into_iter().map(Value::from))
+                .collect();
             if !flags.is_empty() {
                 summary.note("flags", flags);
             }

@@ -23,7 +23,8 @@ pub struct OpenAiError {
     pub message: String,
     /// The request field that caused the error.
     pub param: Option<String>,
-    /// The value of `x-should-retry`, which the official clients obey. It is never set once tokens have been paid.
+    /// The value of `x-should-retry`, which the official clients obey. It is never set once tokens
+    /// have been paid.
     pub is_retryable: bool,
     /// The model server's own JSON body, which the client receives unchanged.
     original: Option<Box<str>>,
@@ -41,12 +42,23 @@ impl OpenAiError {
             _ if status.is_client_error() => FailureCode::Invalid,
             _ => FailureCode::Failed,
         };
-        Self { status, code, failure_code, message: message.into(), param: None, is_retryable: false, original: None }
+        Self {
+            status,
+            code,
+            failure_code,
+            message: message.into(),
+            param: None,
+            is_retryable: false,
+            original: None,
+        }
     }
 
     /// 400: the request field `param` is invalid.
     pub fn invalid(param: &str, message: impl Into<String>) -> Self {
-        Self { param: Some(param.to_owned()), ..Self::new(StatusCode::BAD_REQUEST, "invalid_value", message) }
+        Self {
+            param: Some(param.to_owned()),
+            ..Self::new(StatusCode::BAD_REQUEST, "invalid_value", message)
+        }
     }
 
     /// 502: the answer is incomplete or malformed.
@@ -57,17 +69,27 @@ impl OpenAiError {
     /// Sets whether clients should retry.
     #[must_use]
     pub fn retryable(self, is_retryable: bool) -> Self {
-        Self { is_retryable, ..self }
+        Self {
+            is_retryable,
+            ..self
+        }
     }
 
     /// Replaces the message, and with it any body of the model server.
     pub(crate) fn with_message(self, message: String) -> Self {
-        Self { message, original: None, ..self }
+        Self {
+            message,
+            original: None,
+            ..self
+        }
     }
 
-    /// Returns the error of a model server. Its errors are free, so clients may retry as they would without the mesh.
+    /// Returns the error of a model server. Its errors are free, so clients may retry as they would
+    /// without the mesh.
     pub(crate) fn of_server(status: u16, body: &[u8]) -> Self {
-        let status = StatusCode::from_u16(status).ok().filter(|status| (400..600).contains(&status.as_u16()));
+        let status = StatusCode::from_u16(status)
+            .ok()
+            .filter(|status| (400..600).contains(&status.as_u16()));
         let status = status.unwrap_or(StatusCode::BAD_GATEWAY);
         let text = String::from_utf8_lossy(body);
         let json = parse_untrusted::<Value>(body).unwrap_or_default();
@@ -76,14 +98,26 @@ impl OpenAiError {
         Self {
             original: json.is_object().then(|| text.as_ref().into()),
             is_retryable: status.is_server_error() || matches!(status.as_u16(), 408 | 409 | 429),
-            ..Self::new(status, "model_server_error", said.map_or_else(foreign, str::to_owned))
+            ..Self::new(
+                status,
+                "model_server_error",
+                said.map_or_else(foreign, str::to_owned),
+            )
         }
     }
 
-    /// Returns whether the prompt did not fit the model's context window. Servers have no common code for this.
+    /// Returns whether the prompt did not fit the model's context window. Servers have no common
+    /// code for this.
     pub fn is_context_overflow(&self) -> bool {
         let text = self.original.as_deref().unwrap_or(&self.message);
-        ["context_length", "context length", "context_size", "context size"].iter().any(|sign| text.contains(sign))
+        [
+            "context_length",
+            "context length",
+            "context_size",
+            "context size",
+        ]
+        .iter()
+        .any(|sign| text.contains(sign))
     }
 
     /// Returns the model server's own body, or else the JSON body in OpenAI's form.
@@ -94,32 +128,51 @@ impl OpenAiError {
     /// Returns the response for the SDKs of `vendor`.
     pub fn response_for(&self, vendor: Vendor) -> Response {
         let retry = [("x-should-retry", self.is_retryable.to_string())];
-        (self.status, [(header::CONTENT_TYPE, "application/json")], retry, self.body_for(vendor)).into_response()
+        (
+            self.status,
+            [(header::CONTENT_TYPE, "application/json")],
+            retry,
+            self.body_for(vendor),
+        )
+            .into_response()
     }
 
     /// Returns the event that ends a stream whose status has already been sent.
     pub(crate) fn event(&self, endpoint: Endpoint) -> Event {
         let vendor = endpoint.info().vendor;
         // Clients would take a server's body without `error` for a part of the answer.
-        let original = self.original.as_deref().and_then(|body| parse_untrusted::<Value>(body.as_bytes()).ok());
+        let original = self
+            .original
+            .as_deref()
+            .and_then(|body| parse_untrusted::<Value>(body.as_bytes()).ok());
         let original = original.filter(|body| body.pointer("/error/message").is_some());
         let mut data = original.unwrap_or_else(|| self.own_body(vendor));
         if endpoint == Endpoint::Responses {
-            // The specification has the fields at the top level, but the official clients need `error` to raise.
+            // The specification has the fields at the top level, but the official clients need
+            // `error` to raise.
             let error = data.get("error");
             data = json!({ "code": self.code, "message": self.message, "param": self.param, "error": error });
         } else if vendor == Vendor::OpenAi {
-            return Event { name: None, data: data.to_string() };
+            return Event {
+                name: None,
+                data: data.to_string(),
+            };
         }
         data["type"] = "error".into();
-        Event { name: Some("error".to_owned()), data: data.to_string() }
+        Event {
+            name: Some("error".to_owned()),
+            data: data.to_string(),
+        }
     }
 
     fn body_for(&self, vendor: Vendor) -> String {
-        self.original.as_deref().map_or_else(|| self.own_body(vendor).to_string(), str::to_owned)
+        self.original
+            .as_deref()
+            .map_or_else(|| self.own_body(vendor).to_string(), str::to_owned)
     }
 
-    /// Returns `{"error": {"message", "type", "param", "code", "failure_code"}}`. Anthropic's form also has a `type`.
+    /// Returns `{"error": {"message", "type", "param", "code", "failure_code"}}`. Anthropic's form
+    /// also has a `type`.
     fn own_body(&self, vendor: Vendor) -> Value {
         let kind = match (vendor, self.status.as_u16()) {
             (Vendor::OpenAi, _) if self.code == "insufficient_quota" => self.code,
@@ -147,16 +200,27 @@ impl From<Failure> for OpenAiError {
         let (status, code, is_retryable) = match failure.code {
             Code::NotFound => (StatusCode::NOT_FOUND, "model_not_found", false),
             Code::Invalid | Code::Exited => (StatusCode::BAD_REQUEST, "invalid_request", false),
-            Code::Forbidden | Code::Frozen | Code::Declined => (StatusCode::FORBIDDEN, "permission_denied", false),
-            Code::Budget | Code::LimitReached => (StatusCode::TOO_MANY_REQUESTS, "insufficient_quota", false),
-            Code::Busy => (StatusCode::TOO_MANY_REQUESTS, "rate_limit_exceeded", true),
-            Code::Absent | Code::Draining | Code::Preempted | Code::Unavailable | Code::Failed | Code::Internal => {
-                (StatusCode::SERVICE_UNAVAILABLE, "model_unavailable", true)
+            Code::Forbidden | Code::Frozen | Code::Declined => {
+                (StatusCode::FORBIDDEN, "permission_denied", false)
             }
+            Code::Budget | Code::LimitReached => {
+                (StatusCode::TOO_MANY_REQUESTS, "insufficient_quota", false)
+            }
+            Code::Busy => (StatusCode::TOO_MANY_REQUESTS, "rate_limit_exceeded", true),
+            Code::Absent
+            | Code::Draining
+            | Code::Preempted
+            | Code::Unavailable
+            | Code::Failed
+            | Code::Internal => (StatusCode::SERVICE_UNAVAILABLE, "model_unavailable", true),
             Code::Incomplete | Code::TimedOut => (StatusCode::BAD_GATEWAY, "answer_failed", false),
             Code::Blocked => (StatusCode::UNPROCESSABLE_ENTITY, "output_blocked", false),
         };
-        Self { failure_code: failure.code, is_retryable, ..Self::new(status, code, failure.to_string()) }
+        Self {
+            failure_code: failure.code,
+            is_retryable,
+            ..Self::new(status, code, failure.to_string())
+        }
     }
 }
 
@@ -168,8 +232,15 @@ impl From<OpenAiError> for Failure {
 
 impl From<Refusal> for OpenAiError {
     fn from(Refusal { param, message }: Refusal) -> Self {
-        let code = if param.is_some() { "unsupported_parameter" } else { "invalid_json" };
-        Self { param, ..Self::new(StatusCode::BAD_REQUEST, code, message) }
+        let code = if param.is_some() {
+            "unsupported_parameter"
+        } else {
+            "invalid_json"
+        };
+        Self {
+            param,
+            ..Self::new(StatusCode::BAD_REQUEST, code, message)
+        }
     }
 }
 
@@ -188,8 +259,18 @@ mod tests {
         let event = OpenAiError::failed("cut").event(Endpoint::Messages);
         let data: Value = serde_json::from_str(&event.data).unwrap();
         assert_eq!(event.name.as_deref(), Some("error"));
-        assert_eq!([&data["type"], &data["error"]["type"], &data["error"]["message"]], ["error", "api_error", "cut"]);
-        assert_eq!(OpenAiError::failed("cut").event(Endpoint::Completions).name, None);
+        assert_eq!(
+            [
+                &data["type"],
+                &data["error"]["type"],
+                &data["error"]["message"]
+            ],
+            ["error", "api_error", "cut"]
+        );
+        assert_eq!(
+            OpenAiError::failed("cut").event(Endpoint::Completions).name,
+            None
+        );
     }
 
     #[test]
@@ -197,7 +278,16 @@ mod tests {
         let body = r#"{"detail": "Not Found"}"#;
         let error = OpenAiError::of_server(404, body.as_bytes());
         assert_eq!(error.body_for(Vendor::Anthropic), body);
-        assert!(error.event(Endpoint::Chat).data.starts_with(r#"{"error":{"#));
-        assert!(OpenAiError::of_server(404, b"no page").body_for(Vendor::Anthropic).contains("not_found_error"));
+        assert!(
+            error
+                .event(Endpoint::Chat)
+                .data
+                .starts_with(r#"{"error":{"#)
+        );
+        assert!(
+            OpenAiError::of_server(404, b"no page")
+                .body_for(Vendor::Anthropic)
+                .contains("not_found_error")
+        );
     }
 }

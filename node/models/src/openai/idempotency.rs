@@ -1,4 +1,5 @@
-//! The `Idempotency-Key` header: a repeated request gets the first answer again, and is not paid twice.
+//! The `Idempotency-Key` header: a repeated request gets the first answer again, and is not paid
+//! twice.
 //!
 //! The answers are kept in memory, so a restart of the node forgets them.
 
@@ -14,11 +15,12 @@ use parking_lot::Mutex;
 
 use super::error::OpenAiError;
 
-/// Each spending token has its own cache, so that one client cannot evict the answers of another. A node has at
-/// most 256 of them, and the owner.
+/// Each spending token has its own cache, so that one client cannot evict the answers of another. A
+/// node has at most 256 of them, and the owner.
 const TOKENS_MAX: usize = 257;
 const KEYS_PER_TOKEN_MAX: usize = 1_024;
-/// Beyond this size the oldest answers are dropped. Their keys stay, so a repeat is refused instead of paid.
+/// Beyond this size the oldest answers are dropped. Their keys stay, so a repeat is refused instead
+/// of paid.
 const BYTES_PER_TOKEN_MAX: usize = 4 << 20;
 
 /// A finished HTTP response.
@@ -55,20 +57,29 @@ impl Default for Replays {
 
 impl Replays {
     /// Returns the answer to an earlier request with `key`, or claims the key.
-    pub(super) fn begin(&self, token: Option<TokenId>, key: &[u8], request: Hash) -> Result<Lookup, OpenAiError> {
+    pub(super) fn begin(
+        &self,
+        token: Option<TokenId>,
+        key: &[u8],
+        request: Hash,
+    ) -> Result<Lookup, OpenAiError> {
         let key = Hash::of(key);
-        let conflict = |code, message: &str| Err(OpenAiError::new(StatusCode::CONFLICT, code, message));
+        let conflict =
+            |code, message: &str| Err(OpenAiError::new(StatusCode::CONFLICT, code, message));
         self.with_keys(token, |keys| match keys.get(&key) {
-            Some((first, _)) if *first != request => {
-                conflict("idempotency_key_reused", "this Idempotency-Key belongs to another request; use a new key")
-            }
-            Some((_, State::Running)) => {
-                conflict("request_in_progress", "the request with this Idempotency-Key is still running; retry later")
-                    .map_err(|error| error.retryable(true))
-            }
+            Some((first, _)) if *first != request => conflict(
+                "idempotency_key_reused",
+                "this Idempotency-Key belongs to another request; use a new key",
+            ),
+            Some((_, State::Running)) => conflict(
+                "request_in_progress",
+                "the request with this Idempotency-Key is still running; retry later",
+            )
+            .map_err(|error| error.retryable(true)),
             Some((_, State::Dropped)) => conflict(
                 "answer_expired",
-                "the request with this Idempotency-Key was answered, but the answer is no longer stored; use a new key",
+                "the request with this Idempotency-Key was answered, but the answer is no longer \
+                 stored; use a new key",
             ),
             Some((_, State::Done(recorded))) => Ok(Lookup::Repeat(recorded.clone())),
             None => {
@@ -88,7 +99,9 @@ impl Replays {
 
     fn with_keys<T>(&self, token: Option<TokenId>, use_keys: impl FnOnce(&mut Keys) -> T) -> T {
         let mut tokens = self.0.lock();
-        let mut keys = tokens.remove(&token).unwrap_or_else(|| Keys::new(KEYS_PER_TOKEN_MAX));
+        let mut keys = tokens
+            .remove(&token)
+            .unwrap_or_else(|| Keys::new(KEYS_PER_TOKEN_MAX));
         let result = use_keys(&mut keys);
         tokens.insert(token, keys);
         result
@@ -101,7 +114,8 @@ pub(super) struct Recorder {
     token: Option<TokenId>,
     key: Hash,
     request: Hash,
-    /// The headers that name the model and its file. A repeat needs them, because the model may have been replaced.
+    /// The headers that name the model and its file. A repeat needs them, because the model may
+    /// have been replaced.
     pub(super) headers: Vec<(&'static str, HeaderValue)>,
     body: Vec<u8>,
     done: Option<State>,
@@ -117,7 +131,13 @@ impl Recorder {
     pub(super) fn finish(mut self, format: Format) {
         let fits = self.body.len() <= BYTES_PER_TOKEN_MAX;
         let headers = std::mem::take(&mut self.headers);
-        let recorded = || State::Done(Recorded { format, headers, body: Bytes::copy_from_slice(&self.body) });
+        let recorded = || {
+            State::Done(Recorded {
+                format,
+                headers,
+                body: Bytes::copy_from_slice(&self.body),
+            })
+        };
         self.done = Some(if fits { recorded() } else { State::Dropped });
     }
 }
@@ -131,7 +151,9 @@ impl Drop for Recorder {
             keys.insert(self.key, (self.request, done));
             let mut bytes = 0_usize;
             for (_, (_, state)) in keys.iter_mut().rev() {
-                let State::Done(recorded) = state else { continue };
+                let State::Done(recorded) = state else {
+                    continue;
+                };
                 bytes = bytes.saturating_add(recorded.body.len());
                 if bytes > BYTES_PER_TOKEN_MAX {
                     *state = State::Dropped;
@@ -146,7 +168,9 @@ mod tests {
     use super::*;
 
     fn begin(replays: &Replays, key: &str) -> Recorder {
-        let Ok(Lookup::New(recorder)) = replays.begin(None, key.as_bytes(), Hash::ZERO) else { panic!("{key}") };
+        let Ok(Lookup::New(recorder)) = replays.begin(None, key.as_bytes(), Hash::ZERO) else {
+            panic!("{key}")
+        };
         recorder
     }
 
@@ -157,7 +181,10 @@ mod tests {
     }
 
     fn repeat(replays: &Replays, key: &str) -> Result<usize, (&'static str, bool)> {
-        match replays.begin(None, key.as_bytes(), Hash::ZERO).map_err(|error| (error.code, error.is_retryable))? {
+        match replays
+            .begin(None, key.as_bytes(), Hash::ZERO)
+            .map_err(|error| (error.code, error.is_retryable))?
+        {
             Lookup::Repeat(recorded) => Ok(recorded.body.len()),
             Lookup::New(_) => Err(("new", false)),
         }
@@ -168,11 +195,21 @@ mod tests {
         let replays = Replays::default();
         let running = begin(&replays, "a");
         assert_eq!(repeat(&replays, "a"), Err(("request_in_progress", true)));
-        assert!(matches!(replays.begin(Some(Hash::ZERO), b"a", Hash::ZERO), Ok(Lookup::New(_))));
+        assert!(matches!(
+            replays.begin(Some(Hash::ZERO), b"a", Hash::ZERO),
+            Ok(Lookup::New(_))
+        ));
         drop(running);
         answer(&replays, "a", 3);
         assert_eq!(repeat(&replays, "a"), Ok(3));
-        assert_eq!(replays.begin(None, b"a", Hash::of(b"other")).err().unwrap().code, "idempotency_key_reused");
+        assert_eq!(
+            replays
+                .begin(None, b"a", Hash::of(b"other"))
+                .err()
+                .unwrap()
+                .code,
+            "idempotency_key_reused"
+        );
     }
 
     #[test]

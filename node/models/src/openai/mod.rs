@@ -1,8 +1,8 @@
 //! The OpenAI-compatible gateway.
 //!
-//! The gateway is faithful: a request reaches the model server unchanged, apart from what is [`Dropped`], and so does
-//! the answer reach the client. It adds only the bill. `http` turns an HTTP request into a [`Request`], and a [`Reply`]
-//! into an HTTP response.
+//! The gateway is faithful: a request reaches the model server unchanged, apart from what is
+//! [`Dropped`], and so does the answer reach the client. It adds only the bill. `http` turns an
+//! HTTP request into a [`Request`], and a [`Reply`] into an HTTP response.
 
 mod body;
 mod checks;
@@ -29,8 +29,9 @@ pub use request::Request;
 
 /// Sends requests in the OpenAI format to the models of the mesh. Clones share the same state.
 ///
-/// A request passes these layers, and its reply passes them in reverse: `Chat::answer` (conversations), [`Self::send`]
-/// (the requester's checks), `route` (`auto`) and `call`. A request to `council` makes several calls, and checks each.
+/// A request passes these layers, and its reply passes them in reverse: `Chat::answer`
+/// (conversations), [`Self::send`] (the requester's checks), `route` (`auto`) and `call`. A request
+/// to `council` makes several calls, and checks each.
 #[derive(Clone)]
 pub struct Gateway {
     models: Models,
@@ -41,7 +42,11 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway with an empty cache of idempotency keys.
     pub fn new(models: Models, scores: Scores) -> Self {
-        Self { models, scores, replays: idempotency::Replays::default() }
+        Self {
+            models,
+            scores,
+            replays: idempotency::Replays::default(),
+        }
     }
 
     pub const fn models(&self) -> &Models {
@@ -58,22 +63,43 @@ impl Gateway {
     /// # Errors
     /// Fails if the request is refused, no model answers, or the model server returns an error.
     pub async fn send(&self, request: Request) -> Result<Reply, OpenAiError> {
-        if request.body.get::<String>("model")?.as_deref().and_then(virtual_model) == Some(COUNCIL) {
+        if request
+            .body
+            .get::<String>("model")?
+            .as_deref()
+            .and_then(virtual_model)
+            == Some(COUNCIL)
+        {
             return Box::pin(self.convene(request)).await;
         }
         if request.option("thorough")? == Some(true) {
-            return Err(OpenAiError::invalid("mesh30k.thorough", format!("`thorough` needs the model `{COUNCIL}`")));
+            return Err(OpenAiError::invalid(
+                "mesh30k.thorough",
+                format!("`thorough` needs the model `{COUNCIL}`"),
+            ));
         }
-        let Some(checks) = self.checks_of(&request).await? else { return self.route(request).await };
+        let Some(checks) = self.checks_of(&request).await? else {
+            return self.route(request).await;
+        };
         self.check(checks, self.route(request).await?).await
     }
 
     /// Sends a request to the model that it names, without `auto` or the requester's checks.
-    pub(crate) async fn call(&self, request: &Request, fallback: Fallback) -> Result<Reply, OpenAiError> {
-        let call = ModelCall { fallback, ..request.to_call()? };
+    pub(crate) async fn call(
+        &self,
+        request: &Request,
+        fallback: Fallback,
+    ) -> Result<Reply, OpenAiError> {
+        let call = ModelCall {
+            fallback,
+            ..request.to_call()?
+        };
         match self.models.call(call).await {
             Ok(answer) => Reply::of_answer(request, answer).await,
-            Err(Failure { code: FailureCode::NotFound, .. }) => Err(self.unknown_model(&request.model()?).await),
+            Err(Failure {
+                code: FailureCode::NotFound,
+                ..
+            }) => Err(self.unknown_model(&request.model()?).await),
             Err(error) => Err(error.into()),
         }
     }

@@ -30,7 +30,10 @@ impl PlainText {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let now_ms = wall_ms();
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
-        let id = Hash::derive("mesh30k answer id", &[&now_ms.to_le_bytes(), &count.to_le_bytes()]);
+        let id = Hash::derive(
+            "mesh30k answer id",
+            &[&now_ms.to_le_bytes(), &count.to_le_bytes()],
+        );
         Self {
             is_chat: request.endpoint == Endpoint::Chat,
             id: format!("{:.32}", id.to_string()),
@@ -51,7 +54,8 @@ impl PlainText {
             return self.response(Some(usage));
         }
         let message = json!({ "role": "assistant", "content": self.text });
-        let choice = json!({ "index": 0, "message": message, "finish_reason": self.finish_reason(usage) });
+        let choice =
+            json!({ "index": 0, "message": message, "finish_reason": self.finish_reason(usage) });
         self.chat("chat.completion", &[choice], Some(usage))
     }
 
@@ -62,7 +66,10 @@ impl PlainText {
         }
         vec![
             self.event("created", json!({ "response": self.response(None) })),
-            self.event("output_item.added", json!({ "output_index": 0, "item": self.item("in_progress", &[]) })),
+            self.event(
+                "output_item.added",
+                json!({ "output_index": 0, "item": self.item("in_progress", &[]) }),
+            ),
             self.part_event("content_part.added", json!({ "part": self.part() })),
         ]
     }
@@ -70,7 +77,11 @@ impl PlainText {
     /// Returns the event for the next bytes of text, if they complete a character.
     pub(super) fn feed(&mut self, bytes: &[u8]) -> Option<Event> {
         self.partial.extend_from_slice(bytes);
-        let rest = self.partial.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
+        let rest = self
+            .partial
+            .utf8_chunks()
+            .last()
+            .map_or(0, |chunk| chunk.invalid().len());
         self.take(self.partial.len().saturating_sub(rest))
     }
 
@@ -79,16 +90,30 @@ impl PlainText {
         let mut events = Vec::from_iter(self.take(self.partial.len()));
         if self.is_chat {
             events.push(self.chunk(&json!({}), Some(self.finish_reason(usage))));
-            let usage = self.streams_usage.then(|| self.chat("chat.completion.chunk", &[], Some(usage)).to_string());
-            events.extend(usage.into_iter().chain(["[DONE]".to_owned()]).map(|data| Event { name: None, data }));
+            let usage = self.streams_usage.then(|| {
+                self.chat("chat.completion.chunk", &[], Some(usage))
+                    .to_string()
+            });
+            events.extend(
+                usage
+                    .into_iter()
+                    .chain(["[DONE]".to_owned()])
+                    .map(|data| Event { name: None, data }),
+            );
             return events;
         }
         let status = self.status(usage);
         let response = self.response(Some(usage));
         events.extend([
-            self.part_event("output_text.done", json!({ "text": self.text, "logprobs": [] })),
+            self.part_event(
+                "output_text.done",
+                json!({ "text": self.text, "logprobs": [] }),
+            ),
             self.part_event("content_part.done", json!({ "part": self.part() })),
-            self.event("output_item.done", json!({ "output_index": 0, "item": self.item(status, &[self.part()]) })),
+            self.event(
+                "output_item.done",
+                json!({ "output_index": 0, "item": self.item(status, &[self.part()]) }),
+            ),
             self.event(status, json!({ "response": response })),
         ]);
         events
@@ -100,13 +125,18 @@ impl PlainText {
         match self.is_chat {
             _ if delta.is_empty() => None,
             true => Some(self.chunk(&json!({ "content": delta }), None)),
-            false => Some(self.part_event("output_text.delta", json!({ "delta": delta, "logprobs": [] }))),
+            false => Some(self.part_event(
+                "output_text.delta",
+                json!({ "delta": delta, "logprobs": [] }),
+            )),
         }
     }
 
-    /// A program cannot say why it stopped, and may ignore the limit. An answer counts as cut if it ends at the limit.
+    /// A program cannot say why it stopped, and may ignore the limit. An answer counts as cut if it
+    /// ends at the limit.
     fn is_cut(&self, usage: Usage) -> bool {
-        self.max_tokens.is_some_and(|most| usage.completion_tokens == most)
+        self.max_tokens
+            .is_some_and(|most| usage.completion_tokens == most)
     }
 
     fn finish_reason(&self, usage: Usage) -> &'static str {
@@ -114,12 +144,21 @@ impl PlainText {
     }
 
     fn status(&self, usage: Usage) -> &'static str {
-        if self.is_cut(usage) { "incomplete" } else { "completed" }
+        if self.is_cut(usage) {
+            "incomplete"
+        } else {
+            "completed"
+        }
     }
 
     fn chunk(&self, delta: &Value, finish_reason: Option<&str>) -> Event {
         let choice = json!({ "index": 0, "delta": delta, "finish_reason": finish_reason });
-        Event { name: None, data: self.chat("chat.completion.chunk", &[choice], None).to_string() }
+        Event {
+            name: None,
+            data: self
+                .chat("chat.completion.chunk", &[choice], None)
+                .to_string(),
+        }
     }
 
     fn chat(&self, object: &str, choices: &[Value], usage: Option<Usage>) -> Value {
@@ -182,7 +221,10 @@ impl PlainText {
         fields["type"] = name.as_str().into();
         fields["sequence_number"] = self.sequence_number.into();
         self.sequence_number += 1;
-        Event { name: Some(name), data: fields.to_string() }
+        Event {
+            name: Some(name),
+            data: fields.to_string(),
+        }
     }
 }
 

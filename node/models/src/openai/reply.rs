@@ -39,7 +39,10 @@ pub struct Summary {
 impl Summary {
     /// Sets the field `name` of the reply's `mesh30k` object.
     pub fn note(&mut self, name: &str, value: impl Serialize) {
-        self.notes.insert(name.to_owned(), serde_json::to_value(value).unwrap_or_default());
+        self.notes.insert(
+            name.to_owned(),
+            serde_json::to_value(value).unwrap_or_default(),
+        );
     }
 
     /// Returns the sources of a council's reply.
@@ -51,7 +54,9 @@ impl Summary {
     pub fn to_json(&self) -> Value {
         let bill = serde_json::to_value(self.bill).unwrap_or_default();
         let fields = bill.as_object().into_iter().flatten().chain(&self.notes);
-        fields.map(|(name, value)| (name.clone(), value.clone())).collect()
+        fields
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect()
     }
 
     fn settle(&mut self, answer: &Answer) {
@@ -82,7 +87,8 @@ pub struct Reply {
     failure: Option<OpenAiError>,
     hooks: VecDeque<Hook>,
     tap: Option<Tap>,
-    /// The call in the history, which fails if the reply does. `None` if the reply did not come from a single call.
+    /// The call in the history, which fails if the reply does. `None` if the reply did not come
+    /// from a single call.
     entry: Option<CallEntry>,
 }
 
@@ -101,8 +107,13 @@ impl Reply {
     /// Reads a whole answer, or the head of a stream.
     pub(super) async fn of_answer(request: &Request, answer: Answer) -> Result<Self, OpenAiError> {
         let entry = answer.entry();
-        let reply = Self::decode(request, answer).await.inspect_err(|error| entry.reject(&error.clone().into()))?;
-        Ok(Self { entry: Some(entry), ..reply })
+        let reply = Self::decode(request, answer)
+            .await
+            .inspect_err(|error| entry.reject(&error.clone().into()))?;
+        Ok(Self {
+            entry: Some(entry),
+            ..reply
+        })
     }
 
     async fn decode(request: &Request, mut answer: Answer) -> Result<Self, OpenAiError> {
@@ -111,16 +122,31 @@ impl Reply {
         let mut reply = Self::default();
         reply.summary.settle(&answer);
         match head.format {
-            _ if !head.is_success() => return Err(OpenAiError::of_server(head.status, &read_all(&mut answer).await?)),
+            _ if !head.is_success() => {
+                return Err(OpenAiError::of_server(
+                    head.status,
+                    &read_all(&mut answer).await?,
+                ));
+            }
             Format::Text if !matches!(product, Product::Answer | Product::Transcript) => {
-                let message =
-                    format!("this agent answers in plain text; use a model that serves {}", request.endpoint.path());
-                return Err(OpenAiError::new(StatusCode::BAD_REQUEST, "unsupported_endpoint", message));
+                let message = format!(
+                    "this agent answers in plain text; use a model that serves {}",
+                    request.endpoint.path()
+                );
+                return Err(OpenAiError::new(
+                    StatusCode::BAD_REQUEST,
+                    "unsupported_endpoint",
+                    message,
+                ));
             }
             Format::Audio(_) if product != Product::Speech => {
-                return Err(OpenAiError::failed("the model server answered with binary data instead of JSON"));
+                return Err(OpenAiError::failed(
+                    "the model server answered with binary data instead of JSON",
+                ));
             }
-            Format::Events => reply.source = Some((answer, Decoder::Events(EventParser::new(ANSWER_BYTES_MAX)))),
+            Format::Events => {
+                reply.source = Some((answer, Decoder::Events(EventParser::new(ANSWER_BYTES_MAX))))
+            }
             Format::Text if product == Product::Answer && request.is_stream() => {
                 let mut plain = PlainText::new(request);
                 reply.accept(plain.start());
@@ -150,9 +176,19 @@ impl Reply {
         let mut reply = Self::default();
         let mut plain = PlainText::new(request);
         if request.is_stream() {
-            reply.accept([plain.start(), Vec::from_iter(plain.feed(text.as_bytes())), plain.end(usage)].concat());
+            reply.accept(
+                [
+                    plain.start(),
+                    Vec::from_iter(plain.feed(text.as_bytes())),
+                    plain.end(usage),
+                ]
+                .concat(),
+            );
         } else {
-            reply.accept_whole(request.endpoint, plain.whole(text.as_bytes(), usage).to_string().as_bytes())?;
+            reply.accept_whole(
+                request.endpoint,
+                plain.whole(text.as_bytes(), usage).to_string().as_bytes(),
+            )?;
         }
         Ok(reply)
     }
@@ -166,7 +202,10 @@ impl Reply {
 
     /// Returns a stream that this node composes. It has no bill.
     pub(crate) fn of_events(events: BoxStream<'static, Result<Event, OpenAiError>>) -> Self {
-        Self { composed: Some(events), ..Self::default() }
+        Self {
+            composed: Some(events),
+            ..Self::default()
+        }
     }
 
     pub const fn is_stream(&self) -> bool {
@@ -178,16 +217,19 @@ impl Reply {
         self.summary.note(name, value);
     }
 
-    /// Runs `hook` once the answer is complete, before the client learns that it is. Hooks run in the order in which
-    /// they were added. They do not run if the answer fails or the client disconnects. A hook's error fails the reply.
+    /// Runs `hook` once the answer is complete, before the client learns that it is. Hooks run in
+    /// the order in which they were added. They do not run if the answer fails or the client
+    /// disconnects. A hook's error fails the reply.
     pub fn on_end<F>(&mut self, hook: impl FnOnce(Summary) -> F + Send + 'static)
     where
         F: Future<Output = Result<Summary, OpenAiError>> + Send + 'static,
     {
-        self.hooks.push_back(Box::new(|summary| hook(summary).boxed()));
+        self.hooks
+            .push_back(Box::new(|summary| hook(summary).boxed()));
     }
 
-    /// Reads the answer to its end and runs the hooks. A stream keeps its events for [`Self::next_event`].
+    /// Reads the answer to its end and runs the hooks. A stream keeps its events for
+    /// [`Self::next_event`].
     ///
     /// # Errors
     /// Fails if the answer breaks off, or a hook fails.
@@ -196,7 +238,8 @@ impl Reply {
         Ok(&self.summary)
     }
 
-    /// Returns the next event, or `None` at the end. A whole reply has no events. This is not cancel safe.
+    /// Returns the next event, or `None` at the end. A whole reply has no events. This is not
+    /// cancel safe.
     ///
     /// # Errors
     /// As for [`Self::finish`], after the events that came before the failure.
@@ -211,15 +254,22 @@ impl Reply {
         !self.ready.is_empty() || (has_ended && self.failure.is_none() && self.last.is_some())
     }
 
-    /// Returns the texts that the client will get, for its checks. Call this before the first [`Self::next_event`].
+    /// Returns the texts that the client will get, for its checks. Call this before the first
+    /// [`Self::next_event`].
     pub(super) fn tap(&mut self) -> Tap {
-        let tap = Tap::new(Output::new(Head { status: 200, format: self.format() }));
+        let tap = Tap::new(Output::new(Head {
+            status: 200,
+            format: self.format(),
+        }));
         match &self.whole {
             Some(Whole::Object(object)) => tap.feed(&object.to_bytes()),
             Some(Whole::Bytes(_, bytes)) => tap.feed(bytes),
             None => {}
         }
-        self.ready.iter().chain(&self.last).for_each(|event| tap.feed(event.to_string().as_bytes()));
+        self.ready
+            .iter()
+            .chain(&self.last)
+            .for_each(|event| tap.feed(event.to_string().as_bytes()));
         self.tap.insert(tap).clone()
     }
 
@@ -238,13 +288,14 @@ impl Reply {
         }
     }
 
-    /// Returns the `mesh30k` object of a whole reply whose body has no place for it. Call [`Self::finish`] first.
+    /// Returns the `mesh30k` object of a whole reply whose body has no place for it. Call
+    /// [`Self::finish`] first.
     pub(super) fn separate_summary(&self) -> Option<Value> {
         matches!(self.whole, Some(Whole::Bytes(..))).then(|| self.summary.to_json())
     }
 
-    /// Returns the body of a whole reply, or `None` for a stream. A JSON object gets its `mesh30k` field, so call
-    /// [`Self::finish`] first.
+    /// Returns the body of a whole reply, or `None` for a stream. A JSON object gets its `mesh30k`
+    /// field, so call [`Self::finish`] first.
     pub fn into_body(self) -> Option<Vec<u8>> {
         Some(match self.whole? {
             Whole::Object(object) => object.with(MESH_FIELD, &self.summary.to_json()).to_bytes(),
@@ -265,19 +316,29 @@ impl Reply {
                 self.accept(Vec::from_iter(event));
             })
         } else if let Some(hook) = self.hooks.pop_front() {
-            hook(self.summary.clone()).await.map(|summary| self.summary = summary)
+            hook(self.summary.clone())
+                .await
+                .map(|summary| self.summary = summary)
         } else {
             return Ok(false);
         };
         // Tokens have been paid for, so a retry would pay again.
-        self.failure = self.failure.take().or(step.err()).map(|failure| failure.retryable(false));
+        self.failure = self
+            .failure
+            .take()
+            .or(step.err())
+            .map(|failure| failure.retryable(false));
         if let (Some(entry), Some(failure)) = (&self.entry, &self.failure) {
             entry.reject(&failure.clone().into());
         }
         Ok(true)
     }
 
-    async fn read_chunk(&mut self, mut answer: Answer, mut decoder: Decoder) -> Result<(), OpenAiError> {
+    async fn read_chunk(
+        &mut self,
+        mut answer: Answer,
+        mut decoder: Decoder,
+    ) -> Result<(), OpenAiError> {
         let chunk = answer.next().await;
         self.summary.settle(&answer);
         let chunk = chunk?;
@@ -293,7 +354,9 @@ impl Reply {
         if chunk.is_some() {
             self.source = self.failure.is_none().then_some((answer, decoder));
         } else if self.last.is_none() && !self.summary.completion.is_finished() {
-            return Err(OpenAiError::failed("the model server ended its stream before the answer was complete"));
+            return Err(OpenAiError::failed(
+                "the model server ended its stream before the answer was complete",
+            ));
         }
         Ok(())
     }
@@ -305,11 +368,19 @@ impl Reply {
             }
             let payload = Payload::of_event(&event);
             self.summary.completion.read(&payload);
-            self.tap.iter().for_each(|tap| tap.feed(event.to_string().as_bytes()));
+            self.tap
+                .iter()
+                .for_each(|tap| tap.feed(event.to_string().as_bytes()));
             match payload.ending() {
                 Some(Ending::Failed) => {
-                    let body = payload.json().get("response").map_or(event.data, Value::to_string);
-                    self.failure = Some(OpenAiError::of_server(StatusCode::BAD_GATEWAY.as_u16(), body.as_bytes()));
+                    let body = payload
+                        .json()
+                        .get("response")
+                        .map_or(event.data, Value::to_string);
+                    self.failure = Some(OpenAiError::of_server(
+                        StatusCode::BAD_GATEWAY.as_u16(),
+                        body.as_bytes(),
+                    ));
                 }
                 Some(Ending::Done) => self.last = Some(event),
                 None => self.ready.push_back(event),
@@ -319,7 +390,10 @@ impl Reply {
 
     fn accept_whole(&mut self, endpoint: Endpoint, bytes: &[u8]) -> Result<(), OpenAiError> {
         let malformed = |error: serde_json::Error| {
-            OpenAiError::failed(format!("the model server's answer is not a JSON object: {}", error_text(&error)))
+            OpenAiError::failed(format!(
+                "the model server's answer is not a JSON object: {}",
+                error_text(&error)
+            ))
         };
         let mut whole: RequestBody = parse_untrusted(bytes).map_err(malformed)?;
         if endpoint.info().product.has_tokens() {

@@ -14,10 +14,19 @@ use super::body::RequestBody;
 use super::error::OpenAiError;
 use crate::calls::{CallGroup, Fallback, ModelCall};
 
-/// The field of a request that holds the options for the mesh, and the field of a reply that holds the bill.
+/// The field of a request that holds the options for the mesh, and the field of a reply that holds
+/// the bill.
 pub(super) const MESH_FIELD: &str = "mesh30k";
 /// The options in [`MESH_FIELD`].
-const OPTIONS: [&str; 7] = ["checks", "conversation", "max_cost_uftns", "prefer", "progress", "purpose", "thorough"];
+const OPTIONS: [&str; 7] = [
+    "checks",
+    "conversation",
+    "max_cost_uftns",
+    "prefer",
+    "progress",
+    "purpose",
+    "thorough",
+];
 
 /// A request to an endpoint, and who pays for it.
 #[derive(Clone, Debug)]
@@ -30,7 +39,8 @@ pub struct Request {
     pub is_delegated: bool,
     /// The highest price per 1,000 tokens that the caller accepts. `None` accepts any.
     pub rate_max: Option<Uftns>,
-    /// Requests with the same value stay on one server while they can. `None` derives the value from the body.
+    /// Requests with the same value stay on one server while they can. `None` derives the value
+    /// from the body.
     pub conversation: Option<Hash>,
     /// The other calls that share this one's budget. With `None`, it has a budget of its own.
     pub group: Option<CallGroup>,
@@ -42,7 +52,16 @@ impl Request {
     /// Creates a request that `token` pays for, or else the node's owner.
     pub const fn new(endpoint: Endpoint, body: RequestBody, token: Option<TokenId>) -> Self {
         let is_delegated = token.is_some();
-        Self { endpoint, body, token, is_delegated, rate_max: None, conversation: None, group: None, bill: None }
+        Self {
+            endpoint,
+            body,
+            token,
+            is_delegated,
+            rate_max: None,
+            conversation: None,
+            group: None,
+            bill: None,
+        }
     }
 
     /// Returns the `model` field.
@@ -50,7 +69,12 @@ impl Request {
     /// # Errors
     /// Fails with status 400 if it is missing or not a string.
     pub fn model(&self) -> Result<String, OpenAiError> {
-        let missing = || OpenAiError::invalid("model", "`model` is required; GET /openai/v1/models lists the models");
+        let missing = || {
+            OpenAiError::invalid(
+                "model",
+                "`model` is required; GET /openai/v1/models lists the models",
+            )
+        };
         self.body.get("model")?.ok_or_else(missing)
     }
 
@@ -71,33 +95,49 @@ impl Request {
         Ok(self.body.get(MESH_FIELD)?.unwrap_or_default())
     }
 
-    /// Returns the request's limit on the generated tokens of one choice. Servers differ in which field wins, so this
-    /// is the largest. Invalid values are left for the server to refuse.
+    /// Returns the request's limit on the generated tokens of one choice. Servers differ in which
+    /// field wins, so this is the largest. Invalid values are left for the server to refuse.
     pub fn max_tokens(&self) -> Option<u32> {
         let info = self.endpoint.info();
         if !info.product.has_tokens() {
             return Some(0);
         }
-        info.limit_fields.iter().filter_map(|name| self.count(name)).max()
+        info.limit_fields
+            .iter()
+            .filter_map(|name| self.count(name))
+            .max()
     }
 
-    /// Returns the number of choices in the answer. A text completion has `n` for each of its prompts.
+    /// Returns the number of choices in the answer. A text completion has `n` for each of its
+    /// prompts.
     fn choices(&self) -> u32 {
         let prompt = self.body.value("prompt");
         // A list with numbers is one prompt, as tokens.
-        let prompts = prompt.as_array().filter(|items| !items.iter().any(Value::is_number)).map_or(1, Vec::len);
-        self.count("n").unwrap_or(1).saturating_mul(u32::try_from(prompts).unwrap_or(u32::MAX))
+        let prompts = prompt
+            .as_array()
+            .filter(|items| !items.iter().any(Value::is_number))
+            .map_or(1, Vec::len);
+        self.count("n")
+            .unwrap_or(1)
+            .saturating_mul(u32::try_from(prompts).unwrap_or(u32::MAX))
     }
 
     fn count(&self, name: &str) -> Option<u32> {
-        self.body.value(name).as_u64().filter(|count| *count > 0).map(|count| count.try_into().unwrap_or(u32::MAX))
+        self.body
+            .value(name)
+            .as_u64()
+            .filter(|count| *count > 0)
+            .map(|count| count.try_into().unwrap_or(u32::MAX))
     }
 
-    /// Validates the request, and returns the call that forwards it without the options for the mesh.
+    /// Validates the request, and returns the call that forwards it without the options for the
+    /// mesh.
     pub(crate) fn to_call(&self) -> Result<ModelCall, OpenAiError> {
         if let Some(name) = self.options()?.names().find(|name| !OPTIONS.contains(name)) {
-            let message =
-                format!("unknown option `{name:.64}` in `{MESH_FIELD}`; expected one of {}", OPTIONS.join(", "));
+            let message = format!(
+                "unknown option `{name:.64}` in `{MESH_FIELD}`; expected one of {}",
+                OPTIONS.join(", ")
+            );
             return Err(OpenAiError::invalid(MESH_FIELD, message));
         }
         let body = self.body.to_bytes_without(MESH_FIELD);
@@ -109,9 +149,14 @@ impl Request {
             token: self.token,
             is_delegated: self.is_delegated,
             rate_max: self.rate_max,
-            max_tokens: self.max_tokens().map(|most| most.saturating_mul(self.choices())),
+            max_tokens: self
+                .max_tokens()
+                .map(|most| most.saturating_mul(self.choices())),
             conversation: self.conversation.or_else(|| self.affinity()),
-            settings: CallSettings { purpose: self.option("purpose")?, prefer: self.option("prefer")? },
+            settings: CallSettings {
+                purpose: self.option("purpose")?,
+                prefer: self.option("prefer")?,
+            },
             fallback: Fallback::Off,
             group: self.group()?,
             bill: self.bill.clone(),
@@ -121,13 +166,19 @@ impl Request {
     fn group(&self) -> Result<CallGroup, OpenAiError> {
         let limit = self.option("max_cost_uftns")?.unwrap_or(MAX_COST_DEFAULT);
         if limit > MAX_COST_DEFAULT {
-            let message = format!("the spending limit is {limit}, but one request may cost at most {MAX_COST_DEFAULT}");
-            return Err(OpenAiError::invalid(&format!("{MESH_FIELD}.max_cost_uftns"), message));
+            let message = format!(
+                "the spending limit is {limit}, but one request may cost at most {MAX_COST_DEFAULT}"
+            );
+            return Err(OpenAiError::invalid(
+                &format!("{MESH_FIELD}.max_cost_uftns"),
+                message,
+            ));
         }
         Ok(self.group.clone().unwrap_or_else(|| CallGroup::new(limit)))
     }
 
-    /// Hashes `prompt_cache_key`, or else the messages up to the first from the user, which every later turn repeats.
+    /// Hashes `prompt_cache_key`, or else the messages up to the first from the user, which every
+    /// later turn repeats.
     pub(crate) fn affinity(&self) -> Option<Hash> {
         let hash = |parts: &[&[u8]]| Hash::derive("mesh30k conversation affinity", parts);
         if let Some(key) = self.body.raw("prompt_cache_key") {
@@ -135,15 +186,22 @@ impl Request {
         }
         let mut messages = self.body.value(self.endpoint.info().history_field?);
         let messages = messages.as_array_mut()?;
-        let first = messages.iter().position(|message| message.get("role").is_some_and(|role| role == "user"))?;
+        let first = messages
+            .iter()
+            .position(|message| message.get("role").is_some_and(|role| role == "user"))?;
         messages.truncate(first.saturating_add(1));
         // Anthropic's clients move this mark to the latest message in each turn.
-        let blocks = messages.iter_mut().filter_map(|message| message.get_mut("content")?.as_array_mut()).flatten();
+        let blocks = messages
+            .iter_mut()
+            .filter_map(|message| message.get_mut("content")?.as_array_mut())
+            .flatten();
         for block in blocks.filter_map(Value::as_object_mut) {
             block.remove("cache_control");
         }
         messages.push(self.body.value("instructions"));
-        Some(hash(&[Value::from(std::mem::take(messages)).to_string().as_bytes()]))
+        Some(hash(&[Value::from(std::mem::take(messages))
+            .to_string()
+            .as_bytes()]))
     }
 }
 
@@ -155,16 +213,32 @@ mod tests {
 
     fn call(mut body: Value) -> Result<ModelCall, OpenAiError> {
         body["model"] = json!("m");
-        Request::new(Endpoint::Chat, RequestBody::parse(body.to_string().as_bytes())?, None).to_call()
+        Request::new(
+            Endpoint::Chat,
+            RequestBody::parse(body.to_string().as_bytes())?,
+            None,
+        )
+        .to_call()
     }
 
     #[test]
     fn later_turns_keep_their_affinity() {
         let affinity = |turns: &[(&str, &str)], key: Option<&str>| {
-            let messages: Value = turns.iter().map(|(role, text)| json!({ "role": role, "content": text })).collect();
-            call(json!({ "messages": messages, "prompt_cache_key": key })).unwrap().conversation.unwrap()
+            let messages: Value = turns
+                .iter()
+                .map(|(role, text)| json!({ "role": role, "content": text }))
+                .collect();
+            call(json!({ "messages": messages, "prompt_cache_key": key }))
+                .unwrap()
+                .conversation
+                .unwrap()
         };
-        let turns = [("system", "s"), ("user", "a"), ("assistant", "b"), ("user", "c")];
+        let turns = [
+            ("system", "s"),
+            ("user", "a"),
+            ("assistant", "b"),
+            ("user", "c"),
+        ];
         let other = [("system", "s"), ("user", "z")];
         assert_eq!(affinity(&turns[..2], None), affinity(&turns, None));
         assert_ne!(affinity(&other, None), affinity(&turns, None));
@@ -174,31 +248,69 @@ mod tests {
     #[test]
     fn reservation_covers_every_choice() {
         let reserved = |body| call(body).unwrap().max_tokens;
-        assert_eq!(reserved(json!({ "max_tokens": 5, "max_completion_tokens": 7, "n": 3 })), Some(21));
-        assert_eq!(reserved(json!({ "max_tokens": u64::MAX, "n": 2 })), Some(u32::MAX));
+        assert_eq!(
+            reserved(json!({ "max_tokens": 5, "max_completion_tokens": 7, "n": 3 })),
+            Some(21)
+        );
+        assert_eq!(
+            reserved(json!({ "max_tokens": u64::MAX, "n": 2 })),
+            Some(u32::MAX)
+        );
         assert_eq!(reserved(json!({ "max_tokens": -1 })), None);
     }
 
     #[test]
     fn reservation_covers_every_prompt_of_a_text_completion() {
         for (prompt, reserved) in [(json!(["a", "b"]), 14), (json!([1, 2]), 7), (json!("a"), 7)] {
-            let body = RequestBody::default().with("model", "m").with("n_predict", &7).with("prompt", &prompt);
-            assert_eq!(Request::new(Endpoint::Completions, body, None).to_call().unwrap().max_tokens, Some(reserved));
+            let body = RequestBody::default()
+                .with("model", "m")
+                .with("n_predict", &7)
+                .with("prompt", &prompt);
+            assert_eq!(
+                Request::new(Endpoint::Completions, body, None)
+                    .to_call()
+                    .unwrap()
+                    .max_tokens,
+                Some(reserved)
+            );
         }
     }
 
     #[test]
     fn cache_mark_does_not_change_the_affinity() {
         let affinity = |block: Value| {
-            call(json!({ "messages": [{ "role": "user", "content": [block] }] })).unwrap().conversation.unwrap()
+            call(json!({ "messages": [{ "role": "user", "content": [block] }] }))
+                .unwrap()
+                .conversation
+                .unwrap()
         };
-        assert_eq!(affinity(json!({ "text": "a", "cache_control": {} })), affinity(json!({ "text": "a" })));
+        assert_eq!(
+            affinity(json!({ "text": "a", "cache_control": {} })),
+            affinity(json!({ "text": "a" }))
+        );
     }
 
     #[test]
     fn mesh_options_are_validated_and_not_forwarded() {
-        assert_eq!(call(json!({ "mesh30k": { "checks": null } })).unwrap().body, r#"{"model":"m"}"#);
-        assert_eq!(call(json!({ "mesh30k": { "chekcs": {} } })).err().unwrap().param.unwrap(), "mesh30k");
-        assert_eq!(call(json!({ "mesh30k": { "prefer": "blue" } })).err().unwrap().param.unwrap(), "mesh30k.prefer");
+        assert_eq!(
+            call(json!({ "mesh30k": { "checks": null } })).unwrap().body,
+            r#"{"model":"m"}"#
+        );
+        assert_eq!(
+            call(json!({ "mesh30k": { "chekcs": {} } }))
+                .err()
+                .unwrap()
+                .param
+                .unwrap(),
+            "mesh30k"
+        );
+        assert_eq!(
+            call(json!({ "mesh30k": { "prefer": "blue" } }))
+                .err()
+                .unwrap()
+                .param
+                .unwrap(),
+            "mesh30k.prefer"
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Admission of requests by their tokens.
 //!
-//! The slots of a chat model share one KV cache. When it overflows, llama.cpp fails every running request, and it cannot
-//! pause one. So a request starts only when the cache has room for its prompt and for its longest possible answer.
+//! The slots of a chat model share one KV cache. When it overflows, llama.cpp fails every running
+//! request, and it cannot pause one. So a request starts only when the cache has room for its
+//! prompt and for its longest possible answer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,8 @@ use crate::upstream::Address;
 const SPARE_TOKENS: u32 = 32;
 /// Time limit for counting a prompt. After it, the request counts as a whole context.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a request that started without being counted keeps a whole context. A short one has ended by then.
+/// How long a request that started without being counted keeps a whole context. A short one has
+/// ended by then.
 const COUNT_DELAY: Duration = Duration::from_millis(50);
 /// llama.cpp obeys this limit at every endpoint, and before the endpoint's own.
 const OWN_LIMIT_FIELD: &str = "n_predict";
@@ -54,41 +56,74 @@ enum Demand {
 }
 
 impl TokenCache {
-    /// Returns the cache of a server that was started with `layout`, and reports a context of `context_tokens`.
+    /// Returns the cache of a server that was started with `layout`, and reports a context of
+    /// `context_tokens`.
     pub(super) fn new(server: Address, layout: Layout, context_tokens: Option<u32>) -> Self {
         let context_tokens = context_tokens.unwrap_or(layout.context_tokens);
-        let layout = Layout { context_tokens, cache_tokens: layout.cache_tokens.max(context_tokens), ..layout };
+        let layout = Layout {
+            context_tokens,
+            cache_tokens: layout.cache_tokens.max(context_tokens),
+            ..layout
+        };
         let free = Arc::new(Semaphore::new(layout.cache_tokens as usize));
-        Self { layout, free, http: server.client(Some(COUNT_TIMEOUT)), server }
+        Self {
+            layout,
+            free,
+            http: server.client(Some(COUNT_TIMEOUT)),
+            server,
+        }
     }
 
     /// Waits until the cache has room for `offer`.
     pub(super) async fn admit(self: &Arc<Self>, offer: &Arc<Offer>) -> Option<HeldTokens> {
-        let Layout { kind, slots, context_tokens, cache_tokens } = self.layout;
+        let Layout {
+            kind,
+            slots,
+            context_tokens,
+            cache_tokens,
+        } = self.layout;
         // Other kinds always have a context for each slot.
         if kind != ModelKind::Chat || cache_tokens / context_tokens.max(1) >= u32::from(slots) {
             return None;
         }
         let parsed = Arc::clone(offer);
-        let tokens = match blocking(move || demand(endpoint_of(&parsed), &request_of(&parsed))).await {
-            Demand::Nothing => return None,
-            Demand::PromptAnd { answer_tokens } => match self.admit_before_counting(offer, answer_tokens) {
-                Some(held) => return Some(held),
-                None => self.count(offer, answer_tokens).await,
-            },
-            Demand::Context => context_tokens,
-            Demand::WholeCache => cache_tokens,
-        };
-        tracing::debug!(tokens, free = self.free.available_permits(), "a request asks for room in the cache");
-        let permit = Arc::clone(&self.free).acquire_many_owned(tokens).await.ok()?;
+        let tokens =
+            match blocking(move || demand(endpoint_of(&parsed), &request_of(&parsed))).await {
+                Demand::Nothing => return None,
+                Demand::PromptAnd { answer_tokens } => {
+                    match self.admit_before_counting(offer, answer_tokens) {
+                        Some(held) => return Some(held),
+                        None => self.count(offer, answer_tokens).await,
+                    }
+                }
+                Demand::Context => context_tokens,
+                Demand::WholeCache => cache_tokens,
+            };
+        tracing::debug!(
+            tokens,
+            free = self.free.available_permits(),
+            "a request asks for room in the cache"
+        );
+        let permit = Arc::clone(&self.free)
+            .acquire_many_owned(tokens)
+            .await
+            .ok()?;
         Some(Arc::new(Mutex::new(permit)))
     }
 
-    /// Reserves a whole context if one is free, so that counting does not delay the first token. What the request cannot
-    /// use is returned soon afterwards.
-    fn admit_before_counting(self: &Arc<Self>, offer: &Arc<Offer>, answer_tokens: u32) -> Option<HeldTokens> {
+    /// Reserves a whole context if one is free, so that counting does not delay the first token.
+    /// What the request cannot use is returned soon afterwards.
+    fn admit_before_counting(
+        self: &Arc<Self>,
+        offer: &Arc<Offer>,
+        answer_tokens: u32,
+    ) -> Option<HeldTokens> {
         let context_tokens = self.layout.context_tokens;
-        let held = Arc::new(Mutex::new(Arc::clone(&self.free).try_acquire_many_owned(context_tokens).ok()?));
+        let held = Arc::new(Mutex::new(
+            Arc::clone(&self.free)
+                .try_acquire_many_owned(context_tokens)
+                .ok()?,
+        ));
         let cache = Arc::clone(self);
         let offer = Arc::clone(offer);
         let weak = Arc::downgrade(&held);
@@ -98,7 +133,10 @@ impl TokenCache {
                 return;
             }
             let surplus_tokens = context_tokens - cache.count(&offer, answer_tokens).await;
-            drop(weak.upgrade().and_then(|permit| permit.lock().split(surplus_tokens as usize)));
+            drop(
+                weak.upgrade()
+                    .and_then(|permit| permit.lock().split(surplus_tokens as usize)),
+            );
         });
         Some(held)
     }
@@ -108,24 +146,34 @@ impl TokenCache {
         let context_tokens = self.layout.context_tokens;
         let cache = Arc::clone(self);
         let offer = Arc::clone(offer);
-        let counted = blocking(move || cache.count_prompt(endpoint_of(&offer), &offer.input, &request_of(&offer)));
+        let counted = blocking(move || {
+            cache.count_prompt(endpoint_of(&offer), &offer.input, &request_of(&offer))
+        });
         let prompt_tokens = counted.await.unwrap_or(context_tokens);
-        prompt_tokens.saturating_add(answer_tokens).saturating_add(SPARE_TOKENS).min(context_tokens)
+        prompt_tokens
+            .saturating_add(answer_tokens)
+            .saturating_add(SPARE_TOKENS)
+            .min(context_tokens)
     }
 
-    /// Asks the server, which knows the model's template and tokeniser. Returns `None` if it cannot count this request.
+    /// Asks the server, which knows the model's template and tokeniser. Returns `None` if it cannot
+    /// count this request.
     fn count_prompt(&self, endpoint: Endpoint, body: &[u8], request: &Value) -> Option<u32> {
         let query = |path: &str, body: &[u8]| self.server.query(&self.http, path, body);
         let tokenise = |prompt: &Value| {
             let request = json!({ "content": prompt.as_str()?, "add_special": true });
-            query("/tokenize", request.to_string().as_bytes())?["tokens"].as_array().map(|tokens| tokens.len() as u64)
+            query("/tokenize", request.to_string().as_bytes())?["tokens"]
+                .as_array()
+                .map(|tokens| tokens.len() as u64)
         };
         let tokens = match endpoint {
             // The server gets nothing that the node would refuse to pass on.
             _ if check_request(endpoint, body).is_err() => None,
             _ if RequestNeeds::of(endpoint, body, 0).has_media() => None,
             Endpoint::Chat => tokenise(&query("/apply-template", body)?["prompt"]),
-            Endpoint::Messages => query(&Endpoint::CountTokens.server_path(), body)?["input_tokens"].as_u64(),
+            Endpoint::Messages => {
+                query(&Endpoint::CountTokens.server_path(), body)?["input_tokens"].as_u64()
+            }
             // Its prompt is only one of several texts.
             Endpoint::Infill => None,
             _ if endpoint.info().takes_prompt => tokenise(&request["prompt"]),
@@ -150,16 +198,28 @@ fn demand(endpoint: Endpoint, request: &Value) -> Demand {
         return Demand::Nothing;
     }
     let field = |name: &str| request.get(name).filter(|value| !value.is_null());
-    let has_choices = CHOICES_FIELDS.into_iter().filter_map(field).any(|count| count != 1);
+    let has_choices = CHOICES_FIELDS
+        .into_iter()
+        .filter_map(field)
+        .any(|count| count != 1);
     if has_choices || field("prompt").is_some_and(|prompt| !prompt.is_string()) {
         return Demand::WholeCache;
     }
     // Whichever limit the server obeys, the largest covers it. A negative one stands for no limit.
-    let limits = info.limit_fields.iter().copied().chain([OWN_LIMIT_FIELD]).filter_map(field);
-    let limits: Option<Vec<u32>> = limits.map(|limit| limit.as_u64()?.try_into().ok()).collect();
+    let limits = info
+        .limit_fields
+        .iter()
+        .copied()
+        .chain([OWN_LIMIT_FIELD])
+        .filter_map(field);
+    let limits: Option<Vec<u32>> = limits
+        .map(|limit| limit.as_u64()?.try_into().ok())
+        .collect();
     let has_limit = info.limit_fields.iter().any(|name| field(name).is_some());
     match limits.and_then(|limits| limits.into_iter().max()) {
-        Some(answer_tokens) if has_limit && i32::try_from(answer_tokens).is_ok() => Demand::PromptAnd { answer_tokens },
+        Some(answer_tokens) if has_limit && i32::try_from(answer_tokens).is_ok() => {
+            Demand::PromptAnd { answer_tokens }
+        }
         _ => Demand::Context,
     }
 }
@@ -176,15 +236,37 @@ mod tests {
     #[tokio::test]
     async fn request_that_started_uncounted_returns_its_surplus_tokens() {
         let server = fake_server(|_| (200, json!({ "tokens": [1, 2, 3] })));
-        let layout = Layout { kind: ModelKind::Chat, slots: 4, context_tokens: 1_000, cache_tokens: 1_000 };
+        let layout = Layout {
+            kind: ModelKind::Chat,
+            slots: 4,
+            context_tokens: 1_000,
+            cache_tokens: 1_000,
+        };
         let cache = Arc::new(TokenCache::new(server, layout, None));
-        let request = Offer::new(OfferKind::Task, Hash::ZERO, br#"{"prompt":"abc","max_tokens":9}"#.to_vec());
-        let offer = Arc::new(Offer { endpoint: Some(Endpoint::Completions), ..request });
+        let request = Offer::new(
+            OfferKind::Task,
+            Hash::ZERO,
+            br#"{"prompt":"abc","max_tokens":9}"#.to_vec(),
+        );
+        let offer = Arc::new(Offer {
+            endpoint: Some(Endpoint::Completions),
+            ..request
+        });
         let first = cache.admit(&offer).await.unwrap();
-        assert_eq!(cache.free.available_permits(), 0, "the first request waited for the count");
+        assert_eq!(
+            cache.free.available_permits(),
+            0,
+            "the first request waited for the count"
+        );
         // The second has room only after the first has returned its surplus.
-        let second = timeout(Duration::from_secs(60), cache.admit(&offer)).await.unwrap().unwrap();
-        assert_eq!(cache.free.available_permits(), 1_000 - 2 * (3 + 9 + SPARE_TOKENS as usize));
+        let second = timeout(Duration::from_secs(60), cache.admit(&offer))
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(
+            cache.free.available_permits(),
+            1_000 - 2 * (3 + 9 + SPARE_TOKENS as usize)
+        );
         drop((first, second));
         assert_eq!(cache.free.available_permits(), 1_000);
     }
@@ -193,16 +275,52 @@ mod tests {
     fn request_counts_as_its_worst_case() {
         let limited = |answer_tokens| Demand::PromptAnd { answer_tokens };
         for (endpoint, request, expected) in [
-            (Endpoint::Chat, json!({ "max_tokens": 9, "n": 1 }), limited(9)),
-            (Endpoint::Chat, json!({ "max_tokens": 9, "max_completion_tokens": 20 }), limited(20)),
-            (Endpoint::Chat, json!({ "max_tokens": 9, "n_predict": 500 }), limited(500)),
-            (Endpoint::Chat, json!({ "max_tokens": 9, "n_predict": -1 }), Demand::Context),
-            (Endpoint::Chat, json!({ "max_tokens": null }), Demand::Context),
-            (Endpoint::Chat, json!({ "max_tokens": "9" }), Demand::Context),
-            (Endpoint::Chat, json!({ "max_output_tokens": 9 }), Demand::Context),
-            (Endpoint::Chat, json!({ "max_tokens": 9, "n": 2 }), Demand::WholeCache),
+            (
+                Endpoint::Chat,
+                json!({ "max_tokens": 9, "n": 1 }),
+                limited(9),
+            ),
+            (
+                Endpoint::Chat,
+                json!({ "max_tokens": 9, "max_completion_tokens": 20 }),
+                limited(20),
+            ),
+            (
+                Endpoint::Chat,
+                json!({ "max_tokens": 9, "n_predict": 500 }),
+                limited(500),
+            ),
+            (
+                Endpoint::Chat,
+                json!({ "max_tokens": 9, "n_predict": -1 }),
+                Demand::Context,
+            ),
+            (
+                Endpoint::Chat,
+                json!({ "max_tokens": null }),
+                Demand::Context,
+            ),
+            (
+                Endpoint::Chat,
+                json!({ "max_tokens": "9" }),
+                Demand::Context,
+            ),
+            (
+                Endpoint::Chat,
+                json!({ "max_output_tokens": 9 }),
+                Demand::Context,
+            ),
+            (
+                Endpoint::Chat,
+                json!({ "max_tokens": 9, "n": 2 }),
+                Demand::WholeCache,
+            ),
             (Endpoint::Chat, Value::Null, Demand::Context),
-            (Endpoint::Completions, json!({ "max_tokens": 9, "prompt": ["a", "b"] }), Demand::WholeCache),
+            (
+                Endpoint::Completions,
+                json!({ "max_tokens": 9, "prompt": ["a", "b"] }),
+                Demand::WholeCache,
+            ),
             (Endpoint::CountTokens, json!({}), Demand::Nothing),
         ] {
             assert_eq!(demand(endpoint, &request), expected, "{request}");

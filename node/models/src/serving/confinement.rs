@@ -1,4 +1,5 @@
-//! Confinement of the programs that parse a model's files: decides which paths and variables they get.
+//! Confinement of the programs that parse a model's files: decides which paths and variables they
+//! get.
 
 use std::env;
 use std::fs::{self, File};
@@ -12,8 +13,11 @@ use mesh30k_types::failure::Failure;
 
 use super::llama::Llama;
 
-/// The starts of the names of the node's variables that the programs inherit. Others may hold secrets.
-const INHERITED: [&str; 10] = ["HOME", "LANG", "LLAMA_", "GGML_", "OMP_", "CUDA_", "HIP_", "HSA_", "ROC", "VK_"];
+/// The starts of the names of the node's variables that the programs inherit. Others may hold
+/// secrets.
+const INHERITED: [&str; 10] = [
+    "HOME", "LANG", "LLAMA_", "GGML_", "OMP_", "CUDA_", "HIP_", "HSA_", "ROC", "VK_",
+];
 /// The names of prefixes that also hold the configuration and the data of other programs.
 const SHARED_PREFIXES: [&str; 4] = ["usr", "local", ".local", ".cargo"];
 /// A larger program is not read as a wrapper script.
@@ -24,11 +28,17 @@ pub fn check_confinement() -> io::Result<()> {
     let mut trial = Command::new("/bin/sh");
     confine_server(trial.args(["-c", ":"]), Grants::default())?;
     let status = trial.output()?.status;
-    if status.success() { Ok(()) } else { Err(io::Error::other(format!("a trial program failed ({status})"))) }
+    if status.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!(
+            "a trial program failed ({status})"
+        )))
+    }
 }
 
-/// Confines a command of `llama` to `grants`, its installation and the paths in its arguments. It replaces the
-/// command's variables, so call it first.
+/// Confines a command of `llama` to `grants`, its installation and the paths in its arguments. It
+/// replaces the command's variables, so call it first.
 pub(super) fn confine(
     command: &mut Command,
     llama: &Llama,
@@ -36,12 +46,28 @@ pub(super) fn confine(
     mut grants: Grants,
 ) -> Result<(), Failure> {
     let home = env::home_dir();
-    let private: Vec<PathBuf> = home.as_deref().into_iter().chain([data_dir]).flat_map(Path::canonicalize).collect();
+    let private: Vec<PathBuf> = home
+        .as_deref()
+        .into_iter()
+        .chain([data_dir])
+        .flat_map(Path::canonicalize)
+        .collect();
     let holds_private = |path: &Path| {
-        path.canonicalize().is_ok_and(|real| private.iter().any(|private_dir| private_dir.starts_with(&real)))
+        path.canonicalize().is_ok_and(|real| {
+            private
+                .iter()
+                .any(|private_dir| private_dir.starts_with(&real))
+        })
     };
-    let programs = programs_behind(Path::new(command.get_program()), &llama.folders("PATH"), home.as_deref());
-    let mut readable: Vec<PathBuf> = programs.iter().flat_map(|program| installation_of(program)).collect();
+    let programs = programs_behind(
+        Path::new(command.get_program()),
+        &llama.folders("PATH"),
+        home.as_deref(),
+    );
+    let mut readable: Vec<PathBuf> = programs
+        .iter()
+        .flat_map(|program| installation_of(program))
+        .collect();
     readable.extend(llama.folders("LD_LIBRARY_PATH"));
     readable.retain(|path| !holds_private(path));
     readable.append(&mut grants.readable);
@@ -50,15 +76,23 @@ pub(super) fn confine(
         let path = llama.directory.join(&pair[1]);
         let list = match pair[0].replace('_', "-").as_str() {
             "--log-file" => {
-                let created = File::options().write(true).create(true).truncate(false).open(&path);
-                created.map_err(|error| Failure::failed(format!("cannot create the log file {}: {error}", pair[1])))?;
+                let created = File::options()
+                    .write(true)
+                    .create(true)
+                    .truncate(false)
+                    .open(&path);
+                created.map_err(|error| {
+                    Failure::failed(format!("cannot create the log file {}: {error}", pair[1]))
+                })?;
                 &mut writable
             }
             "--slot-save-path" => &mut writable,
             "--path" | "--media-path" => &mut readable,
             _ => {
                 // Some options take a list, such as `FILE:SCALE,FILE:SCALE`.
-                let listed = pair[1].split([',', ':']).map(|name| llama.directory.join(name));
+                let listed = pair[1]
+                    .split([',', ':'])
+                    .map(|name| llama.directory.join(name));
                 readable.extend(listed.chain([path]).filter(|file| file.is_file()));
                 continue;
             }
@@ -71,27 +105,52 @@ pub(super) fn confine(
         }
         list.push(path);
     }
-    let inherited =
-        env::vars_os().filter(|(name, _)| INHERITED.iter().any(|start| name.to_string_lossy().starts_with(*start)));
+    let inherited = env::vars_os().filter(|(name, _)| {
+        INHERITED
+            .iter()
+            .any(|start| name.to_string_lossy().starts_with(*start))
+    });
     command.env_clear().envs(inherited);
-    let grants = Grants { readable, writable, private, ..grants };
+    let grants = Grants {
+        readable,
+        writable,
+        private,
+        ..grants
+    };
     confine_server(command, grants).map_err(|error| {
-        Failure::failed(format!("cannot confine llama.cpp: {error}; see `mesh30k model serve --unconfined`"))
+        Failure::failed(format!(
+            "cannot confine llama.cpp: {error}; see `mesh30k model serve --unconfined`"
+        ))
     })
 }
 
-/// Returns the real path of `program`. For a script, adds its interpreter and the programs that it names by path.
+/// Returns the real path of `program`. For a script, adds its interpreter and the programs that it
+/// names by path.
 fn programs_behind(program: &Path, search_path: &[PathBuf], home: Option<&Path>) -> Vec<PathBuf> {
     let mut programs = vec![program.to_owned()];
-    if program.metadata().is_ok_and(|file| file.len() <= SCRIPT_BYTES_MAX)
+    if program
+        .metadata()
+        .is_ok_and(|file| file.len() <= SCRIPT_BYTES_MAX)
         && let Ok(text) = fs::read_to_string(program)
         && let Some(script) = text.strip_prefix("#!")
     {
         // As in `#!/usr/bin/env python3`.
-        if let Some(name) = script.lines().next().and_then(|line| line.split_whitespace().next_back()) {
-            programs.extend(search_path.iter().map(|dir| dir.join(name)).find(|path| is_executable(path)));
+        if let Some(name) = script
+            .lines()
+            .next()
+            .and_then(|line| line.split_whitespace().next_back())
+        {
+            programs.extend(
+                search_path
+                    .iter()
+                    .map(|dir| dir.join(name))
+                    .find(|path| is_executable(path)),
+            );
         }
-        let script = script.replace("${HOME}", "~").replace("$HOME", "~").replace(['"', '\''], "");
+        let script = script
+            .replace("${HOME}", "~")
+            .replace("$HOME", "~")
+            .replace(['"', '\''], "");
         let expand = |word: &str| match (word.strip_prefix("~/"), home) {
             (Some(rest), Some(home)) => home.join(rest),
             _ => PathBuf::from(word),
@@ -99,18 +158,25 @@ fn programs_behind(program: &Path, search_path: &[PathBuf], home: Option<&Path>)
         let words = script.split([' ', '\t', '\n', '=', ';']).map(expand);
         programs.extend(words.filter(|path| path.is_absolute() && is_executable(path)));
     }
-    programs.iter().flat_map(|path| path.canonicalize()).collect()
+    programs
+        .iter()
+        .flat_map(|path| path.canonicalize())
+        .collect()
 }
 
 fn is_executable(path: &Path) -> bool {
-    path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+    path.metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
-/// Returns the paths that belong to a program: its directory, and a prefix such as that of conda or Homebrew.
+/// Returns the paths that belong to a program: its directory, and a prefix such as that of conda or
+/// Homebrew.
 fn installation_of(program: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = program.ancestors().take(2).map(Path::to_path_buf).collect();
     let cellar = program.ancestors().find(|dir| dir.ends_with("Cellar"));
-    let bin = program.parent().filter(|dir| dir.ends_with("bin") || dir.ends_with("shims"));
+    let bin = program
+        .parent()
+        .filter(|dir| dir.ends_with("bin") || dir.ends_with("shims"));
     if let Some(prefix) = cellar.or(bin).and_then(Path::parent) {
         paths.extend([prefix.join("lib"), prefix.join("lib64")]);
         if !SHARED_PREFIXES.iter().any(|name| prefix.ends_with(name)) {
@@ -132,16 +198,28 @@ mod tests {
         let home = temp.path().canonicalize().unwrap();
         let wrapper = home.join(".local/bin/llama-server");
         let real = home.join("brew/Cellar/llama.cpp/1/bin/llama-server");
-        for (path, text) in [(&wrapper, "#!/bin/sh\nexec \"$HOME/link\" \"$@\"\n"), (&real, "")] {
+        for (path, text) in [
+            (&wrapper, "#!/bin/sh\nexec \"$HOME/link\" \"$@\"\n"),
+            (&real, ""),
+        ] {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
             fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
         }
         symlink(&real, home.join("link")).unwrap();
         let programs = programs_behind(&wrapper, &[], Some(home.as_path()));
-        let paths: Vec<PathBuf> = programs.iter().flat_map(|program| installation_of(program)).collect();
+        let paths: Vec<PathBuf> = programs
+            .iter()
+            .flat_map(|program| installation_of(program))
+            .collect();
         let is_granted = |name: &str| paths.iter().any(|path| home.join(name).starts_with(path));
-        assert!(is_granted("brew/opt/ggml") && is_granted(".local/lib"), "{paths:?}");
-        assert!(!is_granted(".local/share") && !is_granted(".ssh"), "{paths:?}");
+        assert!(
+            is_granted("brew/opt/ggml") && is_granted(".local/lib"),
+            "{paths:?}"
+        );
+        assert!(
+            !is_granted(".local/share") && !is_granted(".ssh"),
+            "{paths:?}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Chooses the context and the cache of a model, and estimates the memory that llama.cpp then needs.
+//! Chooses the context and the cache of a model, and estimates the memory that llama.cpp then
+//! needs.
 
 use std::path::Path;
 
@@ -14,7 +15,14 @@ use crate::files::{Header, LocalFiles};
 /// llama.cpp's own estimator, which is installed beside its server.
 const ESTIMATOR: &str = "llama-fit-params";
 /// The owner's options that change the server's memory. The estimator refuses many of the others.
-const SIZING_OPTIONS: [&str; 6] = ["-ctk", "--cache-type-k", "-ctv", "--cache-type-v", "-ub", "--ubatch-size"];
+const SIZING_OPTIONS: [&str; 6] = [
+    "-ctk",
+    "--cache-type-k",
+    "-ctv",
+    "--cache-type-v",
+    "-ub",
+    "--ubatch-size",
+];
 /// The context sizes to try. A model's own size can take many times the memory of its weights.
 const CHAT_TOKENS: &[u32] = &[32_768, 16_384, 8_192, 4_096];
 const ENCODER_TOKENS: &[u32] = &[8_192, 2_048, 512];
@@ -63,7 +71,8 @@ pub(super) struct Sizer<'a> {
 }
 
 impl Layout {
-    /// Returns whether a request could exceed the context, if only the cache and the model's training limited it.
+    /// Returns whether a request could exceed the context, if only the cache and the model's
+    /// training limited it.
     pub(super) fn limits_context(self, trained_tokens: Option<u32>) -> bool {
         self.context_tokens < self.cache_tokens.min(trained_tokens.unwrap_or(u32::MAX))
     }
@@ -71,40 +80,66 @@ impl Layout {
 
 impl Estimate {
     const fn total_bytes(self) -> u64 {
-        self.weights_bytes.saturating_add(self.cache_bytes).saturating_add(self.compute_bytes)
+        self.weights_bytes
+            .saturating_add(self.cache_bytes)
+            .saturating_add(self.compute_bytes)
     }
 }
 
 impl Sizer<'_> {
-    /// Returns the largest footprint within the first of `limits_bytes` that has one, or else the smallest.
+    /// Returns the largest footprint within the first of `limits_bytes` that has one, or else the
+    /// smallest.
     pub(super) fn footprint(&self, limits_bytes: &[u64]) -> Footprint {
         let layouts = layouts(&self.files.header, self.options, self.slots);
         let may_grow = self.options.cache_tokens.is_none();
-        choose(&layouts, limits_bytes, may_grow, |layout| self.estimate(layout)).unwrap_or_else(|| {
+        choose(&layouts, limits_bytes, may_grow, |layout| {
+            self.estimate(layout)
+        })
+        .unwrap_or_else(|| {
             // Old versions have no estimator. If it cannot read the file, the server says why.
-            let small = layouts.iter().find(|layout| layout.context_tokens <= GUESSED_CONTEXT_TOKENS);
+            let small = layouts
+                .iter()
+                .find(|layout| layout.context_tokens <= GUESSED_CONTEXT_TOKENS);
             let size_bytes = self.files.size_bytes;
             Footprint {
                 layout: *small.unwrap_or(&layouts[0]),
-                memory_bytes: size_bytes.saturating_add(size_bytes / 4).saturating_add(GUESSED_EXTRA_BYTES),
+                memory_bytes: size_bytes
+                    .saturating_add(size_bytes / 4)
+                    .saturating_add(GUESSED_EXTRA_BYTES),
             }
         })
     }
 
-    /// Returns the layouts to try for a split model, the largest first, with the memory that its parts then need.
+    /// Returns the layouts to try for a split model, the largest first, with the memory that its
+    /// parts then need.
     pub(super) fn shapes(&self) -> Result<Vec<(Layout, Shape)>, Failure> {
-        let Header { layers, layer_tensor_bytes, .. } = self.files.header;
+        let Header {
+            layers,
+            layer_tensor_bytes,
+            ..
+        } = self.files.header;
         if layers == 0 {
             return Err(Failure::failed("its file does not list any layers"));
         }
         let mut shapes = Vec::new();
         for layout in layouts(&self.files.header, self.options, self.slots) {
-            let missing = || Failure::failed(format!("{ESTIMATOR} is missing, or cannot read the model"));
-            let Estimate { cache_bytes, compute_bytes, .. } = self.estimate(layout).ok_or_else(missing)?;
+            let missing =
+                || Failure::failed(format!("{ESTIMATOR} is missing, or cannot read the model"));
+            let Estimate {
+                cache_bytes,
+                compute_bytes,
+                ..
+            } = self.estimate(layout).ok_or_else(missing)?;
             let shape = Shape {
                 layers,
-                layer_bytes: layer_tensor_bytes.saturating_add(cache_bytes).div_ceil(layers.into()),
-                borrower_bytes: self.files.size_bytes.saturating_sub(layer_tensor_bytes).saturating_add(compute_bytes),
+                layer_bytes: layer_tensor_bytes
+                    .saturating_add(cache_bytes)
+                    .div_ceil(layers.into()),
+                borrower_bytes: self
+                    .files
+                    .size_bytes
+                    .saturating_sub(layer_tensor_bytes)
+                    .saturating_add(compute_bytes),
                 lender_bytes: compute_bytes,
             };
             shapes.push((layout, shape));
@@ -114,25 +149,55 @@ impl Sizer<'_> {
 
     /// Runs the estimator, which reads only the header of the file.
     fn estimate(&self, layout: Layout) -> Option<Estimate> {
-        let Self { llama, data_dir, files, .. } = self;
+        let Self {
+            llama,
+            data_dir,
+            files,
+            ..
+        } = self;
         // If it cannot be confined, the start of the server says why.
-        let mut command =
-            llama.command(&llama.program.with_file_name(ESTIMATOR), data_dir, files, layout, None).ok()?;
-        let sizing = llama.arguments.windows(2).filter(|pair| SIZING_OPTIONS.contains(&pair[0].as_str()));
-        command.args(sizing.flatten()).arg("--model").arg(&files.model).args(["--fit-print", "on"]);
+        let mut command = llama
+            .command(
+                &llama.program.with_file_name(ESTIMATOR),
+                data_dir,
+                files,
+                layout,
+                None,
+            )
+            .ok()?;
+        let sizing = llama
+            .arguments
+            .windows(2)
+            .filter(|pair| SIZING_OPTIONS.contains(&pair[0].as_str()));
+        command
+            .args(sizing.flatten())
+            .arg("--model")
+            .arg(&files.model)
+            .args(["--fit-print", "on"]);
         // No GPU is reserved yet.
-        command.env("CUDA_VISIBLE_DEVICES", "").env("ROCR_VISIBLE_DEVICES", "");
+        command
+            .env("CUDA_VISIBLE_DEVICES", "")
+            .env("ROCR_VISIBLE_DEVICES", "");
         // Each line has a device, and the three sizes in MiB.
         let mut totals = [0_u64; 3];
         for line in output_of(command)?.lines() {
-            let sizes_mib = line.split_whitespace().filter_map(|word| word.parse::<u64>().ok());
+            let sizes_mib = line
+                .split_whitespace()
+                .filter_map(|word| word.parse::<u64>().ok());
             for (total, mib) in totals.iter_mut().zip(sizes_mib) {
                 *total = total.saturating_add(mib.saturating_mul(MIB));
             }
         }
-        let [weights_bytes, cache_bytes, compute_bytes] = Some(totals).filter(|totals| *totals != [0; 3])?;
-        let weights_bytes = weights_bytes.saturating_add(files.projector_bytes).max(files.size_bytes);
-        Some(Estimate { weights_bytes, cache_bytes, compute_bytes })
+        let [weights_bytes, cache_bytes, compute_bytes] =
+            Some(totals).filter(|totals| *totals != [0; 3])?;
+        let weights_bytes = weights_bytes
+            .saturating_add(files.projector_bytes)
+            .max(files.size_bytes);
+        Some(Estimate {
+            weights_bytes,
+            cache_bytes,
+            compute_bytes,
+        })
     }
 }
 
@@ -144,20 +209,35 @@ fn layouts(header: &Header, options: &ModelOptions, slots: u16) -> Vec<Layout> {
         _ if header.is_bidirectional => ENCODER_TOKENS,
         _ => DECODER_TOKENS,
     };
-    let limit_tokens = header.context_tokens.into_iter().chain(options.cache_tokens).min().unwrap_or(u32::MAX);
+    let limit_tokens = header
+        .context_tokens
+        .into_iter()
+        .chain(options.cache_tokens)
+        .min()
+        .unwrap_or(u32::MAX);
     let mut sizes: Vec<u32> = match options.context_tokens {
         // llama.cpp cannot exceed the model's training, unless the owner's arguments change that.
         Some(tokens) if !options.arguments.is_empty() => vec![tokens],
         Some(tokens) => vec![tokens.min(header.context_tokens.unwrap_or(tokens))],
-        None => usual.iter().map(|tokens| limit_tokens.min(*tokens)).collect(),
+        None => usual
+            .iter()
+            .map(|tokens| limit_tokens.min(*tokens))
+            .collect(),
     };
     sizes.dedup();
     let layout = |context_tokens: u32| {
         let cache_tokens = match kind {
             ModelKind::Chat => context_tokens.max(options.cache_tokens.unwrap_or(0)),
-            ModelKind::Embedding | ModelKind::Reranker => context_tokens.saturating_mul(slots.into()),
+            ModelKind::Embedding | ModelKind::Reranker => {
+                context_tokens.saturating_mul(slots.into())
+            }
         };
-        Layout { kind, slots, context_tokens, cache_tokens }
+        Layout {
+            kind,
+            slots,
+            context_tokens,
+            cache_tokens,
+        }
     };
     sizes.into_iter().map(layout).collect()
 }
@@ -169,7 +249,10 @@ fn choose(
     may_grow: bool,
     estimate: impl Fn(Layout) -> Option<Estimate>,
 ) -> Option<Footprint> {
-    let footprint = |layout: Layout, estimate: Estimate| Footprint { layout, memory_bytes: estimate.total_bytes() };
+    let footprint = |layout: Layout, estimate: Estimate| Footprint {
+        layout,
+        memory_bytes: estimate.total_bytes(),
+    };
     let mut smallest = None;
     for &limit_bytes in limits_bytes {
         for &layout in layouts {
@@ -180,20 +263,26 @@ fn choose(
             }
             let larger = with_more_contexts(layout, needed, limit_bytes).filter(|_| may_grow);
             let larger = larger.and_then(|layout| Some(footprint(layout, estimate(layout)?)));
-            return larger.filter(|larger| larger.memory_bytes <= limit_bytes).or(Some(footprint(layout, needed)));
+            return larger
+                .filter(|larger| larger.memory_bytes <= limit_bytes)
+                .or(Some(footprint(layout, needed)));
         }
     }
     smallest
 }
 
-/// A request without a limit on its answer needs a whole context. So that several can run at once, the cache of a chat
-/// model gets more contexts, as long as those take no more memory than its weights.
+/// A request without a limit on its answer needs a whole context. So that several can run at once,
+/// the cache of a chat model gets more contexts, as long as those take no more memory than its
+/// weights.
 fn with_more_contexts(layout: Layout, needed: Estimate, limit_bytes: u64) -> Option<Layout> {
     let spare_bytes = needed.weights_bytes.min(limit_bytes - needed.total_bytes());
     let more = u32::try_from(spare_bytes / needed.cache_bytes.max(MIB)).unwrap_or(u32::MAX);
     let contexts = more.saturating_add(1).min(layout.slots.into());
     let cache_tokens = layout.context_tokens.checked_mul(contexts)?;
-    (layout.kind == ModelKind::Chat && contexts > 1).then_some(Layout { cache_tokens, ..layout })
+    (layout.kind == ModelKind::Chat && contexts > 1).then_some(Layout {
+        cache_tokens,
+        ..layout
+    })
 }
 
 #[cfg(test)]
@@ -203,20 +292,44 @@ mod tests {
     use super::*;
 
     /// Returns the footprint of a chat model, whose cache takes 1 MiB for each 1,024 tokens.
-    fn chosen(trained_tokens: u32, options: &ModelOptions, weights_mib: u64, limits_mib: &[u64]) -> Footprint {
-        let header = Header { context_tokens: Some(trained_tokens), ..Header::default() };
+    fn chosen(
+        trained_tokens: u32,
+        options: &ModelOptions,
+        weights_mib: u64,
+        limits_mib: &[u64],
+    ) -> Footprint {
+        let header = Header {
+            context_tokens: Some(trained_tokens),
+            ..Header::default()
+        };
         let estimate = |layout: Layout| {
             let cache_bytes = u64::from(layout.cache_tokens) << 10;
-            Some(Estimate { weights_bytes: weights_mib * MIB, cache_bytes, compute_bytes: 0 })
+            Some(Estimate {
+                weights_bytes: weights_mib * MIB,
+                cache_bytes,
+                compute_bytes: 0,
+            })
         };
         let limits_bytes: Vec<u64> = limits_mib.iter().map(|mib| mib * MIB).collect();
-        choose(&layouts(&header, options, 4), &limits_bytes, options.cache_tokens.is_none(), estimate).unwrap()
+        choose(
+            &layouts(&header, options, 4),
+            &limits_bytes,
+            options.cache_tokens.is_none(),
+            estimate,
+        )
+        .unwrap()
     }
 
     #[test]
     fn context_shrinks_until_the_model_fits_and_a_cheap_cache_grows() {
         let sizes = |trained_tokens, weights_mib, limits_mib: &[u64]| {
-            let layout = chosen(trained_tokens, &ModelOptions::default(), weights_mib, limits_mib).layout;
+            let layout = chosen(
+                trained_tokens,
+                &ModelOptions::default(),
+                weights_mib,
+                limits_mib,
+            )
+            .layout;
             (layout.context_tokens, layout.cache_tokens)
         };
         assert_eq!(sizes(262_144, 10, &[1_000]), (32_768, 32_768));
@@ -224,13 +337,26 @@ mod tests {
         assert_eq!(sizes(2_048, 40, &[1_000]), (2_048, 8_192));
         assert_eq!(sizes(262_144, 10, &[19]), (8_192, 8_192));
         assert_eq!(sizes(262_144, 10, &[0]), (4_096, 4_096));
-        assert_eq!(sizes(262_144, 10, &[19, 1_000]), (8_192, 8_192), "a smaller context keeps the model on its GPU");
+        assert_eq!(
+            sizes(262_144, 10, &[19, 1_000]),
+            (8_192, 8_192),
+            "a smaller context keeps the model on its GPU"
+        );
     }
 
     #[test]
     fn each_slot_of_an_encoder_has_its_own_context() {
-        let header = Header { context_tokens: Some(512), is_bidirectional: true, ..Header::default() };
-        let expected = Layout { kind: ModelKind::Embedding, slots: 4, context_tokens: 512, cache_tokens: 2_048 };
+        let header = Header {
+            context_tokens: Some(512),
+            is_bidirectional: true,
+            ..Header::default()
+        };
+        let expected = Layout {
+            kind: ModelKind::Embedding,
+            slots: 4,
+            context_tokens: 512,
+            cache_tokens: 2_048,
+        };
         assert_eq!(layouts(&header, &ModelOptions::default(), 4), [expected]);
     }
 

@@ -1,4 +1,5 @@
-//! The supervisor of one model's server: loads the model for a request, and stops the server when it should go.
+//! The supervisor of one model's server: loads the model for a request, and stops the server when
+//! it should go.
 
 use std::fmt;
 use std::process::ExitStatus;
@@ -33,10 +34,11 @@ const LOADED_CHECK: Duration = Duration::from_secs(2);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server that fails this many health checks in a row is stopped.
 const FAILED_CHECKS_MAX: u32 = 3;
-/// After a failed load, requests prefer other members for this long. Only a request starts the next load.
+/// After a failed load, requests prefer other members for this long. Only a request starts the next
+/// load.
 const FAILING: Duration = Duration::from_secs(300);
-/// A server hangs if it takes longer to load than this time, plus the time to read its files at this rate. A shorter
-/// `--timeout` replaces this time.
+/// A server hangs if it takes longer to load than this time, plus the time to read its files at
+/// this rate. A shorter `--timeout` replaces this time.
 const LOAD_START_MS: u64 = 120_000;
 const LOAD_BYTES_PER_MS_MIN: u64 = 20_000;
 /// The rate for a split model, which crosses the network.
@@ -52,7 +54,8 @@ struct Keeper {
     footprint: Option<Footprint>,
 }
 
-/// A server that has loaded its model. The fields are dropped in this order, so the server stops first.
+/// A server that has loaded its model. The fields are dropped in this order, so the server stops
+/// first.
 struct Loaded {
     process: Process,
     found: Found,
@@ -91,8 +94,18 @@ pub(super) async fn run(shared: &Arc<Shared>, model: &Arc<ServedModel>) {
     while let Some(spec) = model.spec() {
         let room = shared.room(&spec).await;
         let listing = spec.listing.clone();
-        Keeper { shared: Arc::clone(shared), model: Arc::clone(model), spec, room, footprint: None }.run().await;
-        if let Err(failure) = store::discard_download(&shared.services, shared.calls.catalog(), &listing).await {
+        Keeper {
+            shared: Arc::clone(shared),
+            model: Arc::clone(model),
+            spec,
+            room,
+            footprint: None,
+        }
+        .run()
+        .await;
+        if let Err(failure) =
+            store::discard_download(&shared.services, shared.calls.catalog(), &listing).await
+        {
             tracing::warn!(model = model.name, %failure, "cannot delete the partial download of a removed model");
         }
     }
@@ -104,7 +117,9 @@ impl Keeper {
         let model = Arc::clone(&self.model);
         let spec = Arc::clone(&self.spec);
         let outdated = || model.until(|state| !state.is_current(&spec));
-        let wanted = || model.until(|state| !state.is_current(&spec) || state.residency.wants_load(monotonic()));
+        let wanted = || {
+            model.until(|state| !state.is_current(&spec) || state.residency.wants_load(monotonic()))
+        };
         tokio::select! {
             () = self.report_before_load() => {}
             () = wanted() => {}
@@ -115,7 +130,8 @@ impl Keeper {
                 return;
             }
             let Ok(turn) = model.turn.try_lock() else {
-                let reason = Failure::busy("the host holds a part of this model for another member");
+                let reason =
+                    Failure::busy("the host holds a part of this model for another member");
                 model.change(|state| state.residency.on_no_room(reason, monotonic()));
                 continue;
             };
@@ -145,7 +161,12 @@ impl Keeper {
 
     /// Tells the mesh what is known before the first load.
     async fn report_before_load(&mut self) {
-        let Spec { listing, trust, llama, .. } = &*self.spec;
+        let Spec {
+            listing,
+            trust,
+            llama,
+            ..
+        } = &*self.spec;
         if let Err(too_large) = self.room.check(listing.size_bytes) {
             // Requests go to other members at once, unless this node could split the model.
             if !self.shared.has_members() || llama.rpc_server().is_err() {
@@ -156,7 +177,8 @@ impl Keeper {
         // Nothing reserves memory for the estimator, so the models take turns.
         let shared = Arc::clone(&self.shared);
         let _turn = shared.sizing.lock().await;
-        // The context depends on the memory that the files need. A load reports any problem with them.
+        // The context depends on the memory that the files need. A load reports any problem with
+        // them.
         if store::is_stored(&shared.services, listing, *trust).await {
             drop(self.read_files().await);
         }
@@ -167,10 +189,14 @@ impl Keeper {
         let services = Arc::clone(&self.shared.services);
         let spec = Arc::clone(&self.spec);
         let files = Arc::new(blocking(move || LocalFiles::of(&services, &spec.listing)).await?);
-        // Only the file can make a model a reranker. Otherwise llama.cpp answers with zeros or with meaningless scores.
+        // Only the file can make a model a reranker. Otherwise llama.cpp answers with zeros or with
+        // meaningless scores.
         let stated = files.header.kind();
-        if let Some(kind) =
-            self.spec.options.kind.filter(|kind| *kind != stated && [*kind, stated].contains(&ModelKind::Reranker))
+        if let Some(kind) = self
+            .spec
+            .options
+            .kind
+            .filter(|kind| *kind != stated && [*kind, stated].contains(&ModelKind::Reranker))
         {
             return Err(Failure::failed(format!(
                 "its file is {}, and cannot be used as {}",
@@ -181,12 +207,17 @@ impl Keeper {
         let limits_bytes = self.room.limits_bytes();
         let footprint = match self.footprint {
             Some(footprint) => footprint,
-            None => self.size(&files, move |sizer| sizer.footprint(&limits_bytes)).await,
+            None => {
+                self.size(&files, move |sizer| sizer.footprint(&limits_bytes))
+                    .await
+            }
         };
         self.footprint = Some(footprint);
         self.model.report(&self.spec, |report| {
             report.kind = Some(footprint.layout.kind);
-            report.context_tokens = report.context_tokens.or(Some(footprint.layout.context_tokens));
+            report.context_tokens = report
+                .context_tokens
+                .or(Some(footprint.layout.context_tokens));
         });
         Ok((files, footprint))
     }
@@ -200,13 +231,25 @@ impl Keeper {
         let spec = Arc::clone(&self.spec);
         let files = Arc::clone(files);
         blocking(move || {
-            let Spec { llama, options, slots, .. } = &*spec;
-            size(Sizer { llama, data_dir: &shared.data_dir, files: &files, options, slots: *slots })
+            let Spec {
+                llama,
+                options,
+                slots,
+                ..
+            } = &*spec;
+            size(Sizer {
+                llama,
+                data_dir: &shared.data_dir,
+                files: &files,
+                options,
+                slots: *slots,
+            })
         })
         .await
     }
 
-    /// Fetches the files, waits for memory and starts the server. Returns `None` if all requests leave during the wait.
+    /// Fetches the files, waits for memory and starts the server. Returns `None` if all requests
+    /// leave during the wait.
     async fn load(&mut self) -> Result<Option<Loaded>, Failure> {
         self.set_state(ModelState::Loading);
         // The memory of the GPUs may have been unknown.
@@ -217,7 +260,13 @@ impl Keeper {
         // Find out before a long download whether the model can fit.
         self.lenders_for(self.spec.listing.size_bytes).await?;
         store::fetch(&self.shared.services, &self.spec.listing, self.spec.trust).await?;
-        let (files, Footprint { mut layout, memory_bytes }) = self.read_files().await?;
+        let (
+            files,
+            Footprint {
+                mut layout,
+                memory_bytes,
+            },
+        ) = self.read_files().await?;
 
         let mut needs = self.room.needs(memory_bytes);
         let mut split = None;
@@ -226,15 +275,25 @@ impl Keeper {
             let borrowed = async { lenders.borrow(&shapes?).await }.await;
             let borrowed = borrowed.map_err(|failure| self.with_shortage(failure, memory_bytes))?;
             layout = borrowed.layout;
-            needs = ModelNeeds { memory_bytes: borrowed.own_bytes, gpu: GpuNeed::None };
+            needs = ModelNeeds {
+                memory_bytes: borrowed.own_bytes,
+                gpu: GpuNeed::None,
+            };
             split = Some(borrowed);
         }
-        let Some(reservation) = self.reserve(needs, split.as_ref()).await? else { return Ok(None) };
+        let Some(reservation) = self.reserve(needs, split.as_ref()).await? else {
+            return Ok(None);
+        };
 
         let begun = monotonic();
-        let server = self.start(&files, layout, needs, &reservation, split.as_ref()).await?;
+        let server = self
+            .start(&files, layout, needs, &reservation, split.as_ref())
+            .await?;
         let loaded = self.await_loaded(server, &files, split.is_some()).await;
-        if let Some(split) = split.as_ref().filter(|split| split.standing() == Standing::Lost) {
+        if let Some(split) = split
+            .as_ref()
+            .filter(|split| split.standing() == Standing::Lost)
+        {
             let lenders = &split.lenders;
             return Err(Failure::busy(format!(
                 "parts of it were on {lenders}, and a member has stopped holding its part"
@@ -243,17 +302,30 @@ impl Keeper {
         let (process, mut found) = loaded?;
         found.facts.kind = Some(layout.kind);
         let load_ms = monotonic().since_ms(begun);
-        Ok(Some(Loaded { process, found, layout, load_ms, split, reservation, _files: files }))
+        Ok(Some(Loaded {
+            process,
+            found,
+            layout,
+            load_ms,
+            split,
+            reservation,
+            _files: files,
+        }))
     }
 
-    /// Returns the members that could hold parts of a model which needs `needed_bytes`, or `None` if it fits here.
+    /// Returns the members that could hold parts of a model which needs `needed_bytes`, or `None`
+    /// if it fits here.
     async fn lenders_for(&self, needed_bytes: u64) -> Result<Option<Lenders>, Failure> {
         match self.room.check(needed_bytes) {
             Ok(()) => Ok(None),
             Err(too_large) if !self.shared.has_members() => Err(too_large),
             Err(_) => {
-                let found = Lenders::find(&self.shared, &self.spec, self.room.host_bytes, needed_bytes).await;
-                found.map(Some).map_err(|failure| self.with_shortage(failure, needed_bytes))
+                let found =
+                    Lenders::find(&self.shared, &self.spec, self.room.host_bytes, needed_bytes)
+                        .await;
+                found
+                    .map(Some)
+                    .map_err(|failure| self.with_shortage(failure, needed_bytes))
             }
         }
     }
@@ -267,16 +339,29 @@ impl Keeper {
     }
 
     /// Waits for the model's memory. Returns `None` if no request wants it any more.
-    async fn reserve(&self, needs: ModelNeeds, split: Option<&Split>) -> Result<Option<ModelReservation>, Failure> {
-        let mut reserved = Box::pin(self.shared.machine.reserve_model(self.model.agent_name, needs));
+    async fn reserve(
+        &self,
+        needs: ModelNeeds,
+        split: Option<&Split>,
+    ) -> Result<Option<ModelReservation>, Failure> {
+        let mut reserved = Box::pin(
+            self.shared
+                .machine
+                .reserve_model(self.model.agent_name, needs),
+        );
         let reserved = match reserved.as_mut().now_or_never() {
             Some(reserved) => reserved,
             None => {
                 self.set_state(ModelState::Waiting);
-                self.model.log.note(&format!("waiting for {}", describe_needs(needs)));
-                // Two members that have borrowed from each other must not both wait for the memory that they have lent.
+                self.model
+                    .log
+                    .note(&format!("waiting for {}", describe_needs(needs)));
+                // Two members that have borrowed from each other must not both wait for the memory
+                // that they have lent.
                 let recalled = async {
-                    let Some(split) = split else { return std::future::pending().await };
+                    let Some(split) = split else {
+                        return std::future::pending().await;
+                    };
                     while split.standing() == Standing::Held {
                         sleep(TICK).await;
                     }
@@ -306,7 +391,8 @@ impl Keeper {
         split: Option<&Split>,
     ) -> Result<LlamaServer, Failure> {
         self.model.log.note(&format!(
-            "starting llama-server for {} (file {}) with {} slots, a context of {} tokens, a cache of {} tokens and {}",
+            "starting llama-server for {} (file {}) with {} slots, a context of {} tokens, a cache \
+             of {} tokens and {}",
             layout.kind.with_article(),
             self.spec.listing.blob.hash.short(),
             layout.slots,
@@ -315,8 +401,13 @@ impl Keeper {
             describe_needs(needs)
         ));
         let mut variables = reservation.variables();
-        if split.is_none() && self.footprint.is_some_and(|it| self.room.fits_on_one_card(it.memory_bytes)) {
-            // The share has room for all layers. llama.cpp would move some to the host to keep 1 GiB of the card free.
+        if split.is_none()
+            && self
+                .footprint
+                .is_some_and(|it| self.room.fits_on_one_card(it.memory_bytes))
+        {
+            // The share has room for all layers. llama.cpp would move some to the host to keep
+            // 1 GiB of the card free.
             variables.insert("LLAMA_ARG_N_GPU_LAYERS".to_owned(), "999".to_owned());
         }
         let remote = split.map(|split| split.remote.clone());
@@ -325,7 +416,13 @@ impl Keeper {
         let files = Arc::clone(files);
         let log = self.model.log.clone();
         blocking(move || {
-            let launch = Launch { name: &spec.listing.name, files: &files, layout, variables, remote };
+            let launch = Launch {
+                name: &spec.listing.name,
+                files: &files,
+                layout,
+                variables,
+                remote,
+            };
             spec.llama.start(&shared.data_dir, launch, log)
         })
         .await
@@ -338,9 +435,18 @@ impl Keeper {
         files: &LocalFiles,
         is_split: bool,
     ) -> Result<(Process, Found), Failure> {
-        let LlamaServer { url, key, mut process } = server;
-        let bytes_per_ms = if is_split { SPLIT_BYTES_PER_MS_MIN } else { LOAD_BYTES_PER_MS_MIN };
-        let limit = SpanMs(LOAD_START_MS.min(self.shared.timeout().0) + files.size_bytes / bytes_per_ms);
+        let LlamaServer {
+            url,
+            key,
+            mut process,
+        } = server;
+        let bytes_per_ms = if is_split {
+            SPLIT_BYTES_PER_MS_MIN
+        } else {
+            LOAD_BYTES_PER_MS_MIN
+        };
+        let limit =
+            SpanMs(LOAD_START_MS.min(self.shared.timeout().0) + files.size_bytes / bytes_per_ms);
         let address = Address::new(&url, None);
         // A confined server's port takes connections before the server answers them.
         let is_healthy = || {
@@ -369,9 +475,18 @@ impl Keeper {
         }))
     }
 
-    /// Lets requests use the server until it has drained, crashes, hangs or loses a lender. Then stops it.
+    /// Lets requests use the server until it has drained, crashes, hangs or loses a lender. Then
+    /// stops it.
     async fn supervise(&self, loaded: Loaded) {
-        let Loaded { mut process, found, layout, load_ms, split, reservation, _files } = loaded;
+        let Loaded {
+            mut process,
+            found,
+            layout,
+            load_ms,
+            split,
+            reservation,
+            _files,
+        } = loaded;
         let model = &self.model;
         let metrics = &self.shared.services.metrics.models;
         self.publish(&found, layout, load_ms, split.as_ref());
@@ -388,7 +503,9 @@ impl Keeper {
         drop((split, reservation));
         match end {
             Ok(reason) => {
-                metrics.evictions.inc_by(u64::from(reason == Reason::GaveWay));
+                metrics
+                    .evictions
+                    .inc_by(u64::from(reason == Reason::GaveWay));
                 tracing::info!(model = model.name, %reason, "unloaded a model");
                 model.log.note(&format!("unloaded, because {reason}"));
             }
@@ -411,11 +528,17 @@ impl Keeper {
         let server = Arc::new(Server {
             spec: Arc::clone(&self.spec),
             client: upstream::Model::new(found.clone()),
-            cache: Arc::new(TokenCache::new(found.address.clone(), layout, facts.context_tokens)),
+            cache: Arc::new(TokenCache::new(
+                found.address.clone(),
+                layout,
+                facts.context_tokens,
+            )),
             lenders: split.map(|split| split.lenders.clone()),
         });
         tracing::info!(model = self.model.name, load_ms, "loaded a model");
-        self.model.log.note(&format!("loaded in {}", SpanMs(load_ms)));
+        self.model
+            .log
+            .note(&format!("loaded in {}", SpanMs(load_ms)));
         self.model.report(&self.spec, |report| {
             report.state = ModelState::Loaded;
             report.context_tokens = facts.context_tokens.or(report.context_tokens);
@@ -430,16 +553,31 @@ impl Keeper {
         });
     }
 
-    /// Drains the server when it should go, and returns once it has drained. Fails if a lender has left.
-    async fn watch_demand(&self, reservation: &ModelReservation, split: Option<&Split>) -> Result<Reason, Crash> {
+    /// Drains the server when it should go, and returns once it has drained. Fails if a lender has
+    /// left.
+    async fn watch_demand(
+        &self,
+        reservation: &ModelReservation,
+        split: Option<&Split>,
+    ) -> Result<Reason, Crash> {
         let mut reason = None;
-        while timeout(TICK, self.model.until(|state| state.residency.is_drained())).await.is_err() {
+        while timeout(TICK, self.model.until(|state| state.residency.is_drained()))
+            .await
+            .is_err()
+        {
             let standing = split.map_or(Standing::Held, Split::standing);
             if let Some(split) = split.filter(|_| standing == Standing::Lost) {
-                return Err(Crash::LostPart { lenders: split.lenders.clone() });
+                return Err(Crash::LostPart {
+                    lenders: split.lenders.clone(),
+                });
             }
-            let pressure = if standing == Standing::Recalled { Pressure::Recalled } else { reservation.pressure() };
-            self.model.change(|state| state.is_awaited = pressure == Pressure::Awaited);
+            let pressure = if standing == Standing::Recalled {
+                Pressure::Recalled
+            } else {
+                reservation.pressure()
+            };
+            self.model
+                .change(|state| state.is_awaited = pressure == Pressure::Awaited);
             if reason.is_none() {
                 reason = self.reason_to_unload(pressure, monotonic());
                 if reason.is_some() {
@@ -452,10 +590,15 @@ impl Keeper {
 
     fn reason_to_unload(&self, pressure: Pressure, now: TimeMs) -> Option<Reason> {
         let idle = self.shared.idle_time();
-        match (self.model.read(|state| state.residency.usage(now))?, pressure) {
+        match (
+            self.model.read(|state| state.residency.usage(now))?,
+            pressure,
+        ) {
             (Usage::Draining | Usage::Stopping, _) => Some(Reason::Ordered),
             (_, Pressure::Recalled) => Some(Reason::Recalled),
-            (_, Pressure::Awaited) if self.shared.must_give_way(&self.model, now) => Some(Reason::GaveWay),
+            (_, Pressure::Awaited) if self.shared.must_give_way(&self.model, now) => {
+                Some(Reason::GaveWay)
+            }
             (Usage::Idle { since }, _) if now.since_ms(since) >= idle.0 => Some(Reason::Idle(idle)),
             _ => None,
         }
@@ -516,7 +659,9 @@ fn describe_needs(ModelNeeds { memory_bytes, gpu }: ModelNeeds) -> String {
     let memory = format!("{} MiB of memory", memory_bytes.div_ceil(1 << 20));
     match gpu {
         GpuNeed::None => memory,
-        GpuNeed::Share { bytes } => format!("{memory} and {} MiB on a GPU", bytes.div_ceil(1 << 20)),
+        GpuNeed::Share { bytes } => {
+            format!("{memory} and {} MiB on a GPU", bytes.div_ceil(1 << 20))
+        }
         GpuNeed::Whole { count: 1 } => format!("{memory} and a whole GPU"),
         GpuNeed::Whole { count } => format!("{memory} and {count} GPUs"),
     }
@@ -527,10 +672,11 @@ impl fmt::Display for Reason {
         match self {
             Self::Idle(span) => write!(formatter, "it had no request for {span}"),
             Self::GaveWay => formatter.write_str("a job or another model waited for its memory"),
-            Self::Recalled => {
-                formatter.write_str("the node is draining, or its owner or a lender took the memory back")
+            Self::Recalled => formatter
+                .write_str("the node is draining, or its owner or a lender took the memory back"),
+            Self::Ordered => {
+                formatter.write_str("the owner asked for it, or its file or its options changed")
             }
-            Self::Ordered => formatter.write_str("the owner asked for it, or its file or its options changed"),
         }
     }
 }

@@ -25,12 +25,14 @@ const PROGRAM: &str = "llama-server";
 const RPC_PROGRAM: &str = "rpc-server";
 /// The variables that the program may need in order to start.
 const SAVED_VARIABLES: [&str; 2] = ["PATH", "LD_LIBRARY_PATH"];
-/// The variables that belong to one model. They must not reach all models from the node's environment.
+/// The variables that belong to one model. They must not reach all models from the node's
+/// environment.
 const EMBEDDINGS_VARIABLE: &str = "LLAMA_ARG_EMBEDDINGS";
 const RERANKING_VARIABLE: &str = "LLAMA_ARG_RERANKING";
 const POOLING_VARIABLE: &str = "LLAMA_ARG_POOLING";
 
-/// An installation of llama.cpp. It is saved, because the node may run in another environment than the user's shell.
+/// An installation of llama.cpp. It is saved, because the node may run in another environment than
+/// the user's shell.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Llama {
@@ -66,38 +68,62 @@ pub(super) struct LlamaServer {
 #[derive(Clone)]
 pub(super) struct RemoteLayers {
     pub(super) sockets: Sockets,
-    /// Each lender and its number of layers. The server reaches the first as port 1, the second as port 2, and so on.
+    /// Each lender and its number of layers. The server reaches the first as port 1, the second as
+    /// port 2, and so on.
     pub(super) parts: Vec<(Route, u32)>,
 }
 
 impl RemoteLayers {
     fn add_arguments(&self, command: &mut Command) {
-        let list = |item: &dyn Fn(usize) -> String| Vec::from_iter((0..self.parts.len()).map(item)).join(",");
+        let list = |item: &dyn Fn(usize) -> String| {
+            Vec::from_iter((0..self.parts.len()).map(item)).join(",")
+        };
         // llama.cpp counts the output as one more layer of the last device.
-        let layers = |index: usize| u64::from(self.parts[index].1) + u64::from(index + 1 == self.parts.len());
+        let layers = |index: usize| {
+            u64::from(self.parts[index].1) + u64::from(index + 1 == self.parts.len())
+        };
         let all_layers: u64 = (0..self.parts.len()).map(layers).sum();
-        command.arg("--rpc").arg(list(&|index: usize| format!("127.0.0.1:{}", index + 1)));
-        command.arg("--device").arg(list(&|index: usize| format!("RPC{index}")));
-        command.arg("--tensor-split").arg(list(&|index: usize| layers(index).to_string()));
-        command.args(["--n-gpu-layers", &all_layers.to_string(), "--fit", "off", "--no-mmproj-offload"]);
-        // The output's weights stay here. Otherwise each token would send a score for the whole vocabulary.
+        command
+            .arg("--rpc")
+            .arg(list(&|index: usize| format!("127.0.0.1:{}", index + 1)));
+        command
+            .arg("--device")
+            .arg(list(&|index: usize| format!("RPC{index}")));
+        command
+            .arg("--tensor-split")
+            .arg(list(&|index: usize| layers(index).to_string()));
+        command.args([
+            "--n-gpu-layers",
+            &all_layers.to_string(),
+            "--fit",
+            "off",
+            "--no-mmproj-offload",
+        ]);
+        // The output's weights stay here. Otherwise each token would send a score for the whole
+        // vocabulary.
         command.args(["--override-tensor", "^(output|token_embd)=CPU"]);
     }
 
     fn connect(&self, port: u16) -> io::Result<OwnedFd> {
-        let part = usize::from(port).checked_sub(1).and_then(|index| self.parts.get(index));
+        let part = usize::from(port)
+            .checked_sub(1)
+            .and_then(|index| self.parts.get(index));
         let (route, _) = part.ok_or(io::ErrorKind::PermissionDenied)?;
         Ok(self.sockets.open(*route)?.into())
     }
 }
 
 impl Llama {
-    /// Finds the program in this process's `PATH`, and remembers what it needs from this environment. Returns `None` if
-    /// it is not there.
+    /// Finds the program in this process's `PATH`, and remembers what it needs from this
+    /// environment. Returns `None` if it is not there.
     pub fn find(arguments: Vec<String>) -> io::Result<Option<Self>> {
         let folders = std::env::var_os("PATH").unwrap_or_default();
-        let found = std::env::split_paths(&folders).map(|folder| folder.join(PROGRAM)).find(|path| path.is_file());
-        let Some(program) = found else { return Ok(None) };
+        let found = std::env::split_paths(&folders)
+            .map(|folder| folder.join(PROGRAM))
+            .find(|path| path.is_file());
+        let Some(program) = found else {
+            return Ok(None);
+        };
         let variable = |name: &str| Some((name.to_owned(), std::env::var(name).ok()?));
         Ok(Some(Self {
             program: std::path::absolute(program)?,
@@ -110,11 +136,16 @@ impl Llama {
 
     /// Returns the absolute directories in a saved variable.
     pub(super) fn folders(&self, variable: &str) -> Vec<PathBuf> {
-        let folders = self.environment.get(variable).into_iter().flat_map(std::env::split_paths);
+        let folders = self
+            .environment
+            .get(variable)
+            .into_iter()
+            .flat_map(std::env::split_paths);
         folders.filter(|folder| folder.is_absolute()).collect()
     }
 
-    /// Returns a command that lists the GPUs. It reads no model, and is unconfined so that it can load their driver.
+    /// Returns a command that lists the GPUs. It reads no model, and is unconfined so that it can
+    /// load their driver.
     pub(super) fn list_devices(&self) -> Command {
         let mut command = self.prepare(Command::new(&self.program));
         command.arg("--list-devices");
@@ -132,44 +163,63 @@ impl Llama {
     ) -> Result<Command, Failure> {
         let mut command = Command::new(program);
         if !self.is_unconfined {
-            let grants = Grants { readable: files.blobs.clone(), may_use_gpus: true, sockets, ..Grants::default() };
+            let grants = Grants {
+                readable: files.blobs.clone(),
+                may_use_gpus: true,
+                sockets,
+                ..Grants::default()
+            };
             confine(&mut command, self, data_dir, grants)?;
         }
         // Unlike options, variables do not stop a program or a version that does not know them.
-        command.env_remove(EMBEDDINGS_VARIABLE).env_remove(RERANKING_VARIABLE).env_remove(POOLING_VARIABLE);
+        command
+            .env_remove(EMBEDDINGS_VARIABLE)
+            .env_remove(RERANKING_VARIABLE)
+            .env_remove(POOLING_VARIABLE);
         command.env("LLAMA_ARG_CTX_SIZE", layout.cache_tokens.to_string());
         command.env("LLAMA_ARG_N_PARALLEL", layout.slots.to_string());
         match layout.kind {
             // The slots share the cache, and the node admits requests by their tokens.
             ModelKind::Chat => command.env("LLAMA_ARG_KV_UNIFIED", "1"),
-            // One request can fill every slot with an input, and each input must fit into one batch.
+            // One request can fill every slot with an input, and each input must fit into one
+            // batch.
             ModelKind::Embedding | ModelKind::Reranker => {
-                let mode = if layout.kind == ModelKind::Reranker { RERANKING_VARIABLE } else { EMBEDDINGS_VARIABLE };
+                let mode = if layout.kind == ModelKind::Reranker {
+                    RERANKING_VARIABLE
+                } else {
+                    EMBEDDINGS_VARIABLE
+                };
                 let batch_tokens = layout.context_tokens.to_string();
                 command.env(mode, "1").env("LLAMA_ARG_KV_UNIFIED", "0");
-                command.env("LLAMA_ARG_BATCH", &batch_tokens).env("LLAMA_ARG_UBATCH", &batch_tokens)
+                command
+                    .env("LLAMA_ARG_BATCH", &batch_tokens)
+                    .env("LLAMA_ARG_UBATCH", &batch_tokens)
             }
         };
         Ok(self.prepare(command))
     }
 
-    /// Returns the path of `rpc-server`. Fails if this installation cannot take part in a split model.
+    /// Returns the path of `rpc-server`. Fails if this installation cannot take part in a split
+    /// model.
     pub(super) fn rpc_server(&self) -> Result<PathBuf, Failure> {
         let program = self.program.with_file_name(RPC_PROGRAM);
         if !program.is_file() {
             return Err(Failure::failed(format!(
-                "llama.cpp has no {RPC_PROGRAM} beside {PROGRAM}; build it with -DGGML_RPC=ON, and run \
-                 `mesh30k model serve` again"
+                "llama.cpp has no {RPC_PROGRAM} beside {PROGRAM}; build it with -DGGML_RPC=ON, and \
+                 run `mesh30k model serve` again"
             )));
         }
         if self.is_unconfined {
-            return Err(Failure::failed("RPC needs confinement, so it needs Linux 6.2 and no --unconfined"));
+            return Err(Failure::failed(
+                "RPC needs confinement, so it needs Linux 6.2 and no --unconfined",
+            ));
         }
         Ok(program)
     }
 
-    /// Returns a command for an `rpc-server` that may allocate `limit_bytes`. It runs what the borrower sends, so
-    /// it gets no model, no GPU, and none of the owner's arguments and variables.
+    /// Returns a command for an `rpc-server` that may allocate `limit_bytes`. It runs what the
+    /// borrower sends, so it gets no model, no GPU, and none of the owner's arguments and
+    /// variables.
     pub(super) fn rpc_command(
         &self,
         data_dir: &Path,
@@ -177,8 +227,20 @@ impl Llama {
         sockets: SocketSource,
     ) -> Result<Command, Failure> {
         let mut command = Command::new(self.rpc_server()?);
-        let grants = Grants { memory_bytes_max: Some(limit_bytes), sockets: Some(sockets), ..Grants::default() };
-        confine(&mut command, &Self { arguments: Vec::new(), ..self.clone() }, data_dir, grants)?;
+        let grants = Grants {
+            memory_bytes_max: Some(limit_bytes),
+            sockets: Some(sockets),
+            ..Grants::default()
+        };
+        confine(
+            &mut command,
+            &Self {
+                arguments: Vec::new(),
+                ..self.clone()
+            },
+            data_dir,
+            grants,
+        )?;
         // By default it may choose a BLAS device, which cannot run a model.
         command.env_clear().args(["--device", "CPU"]);
         Ok(self.prepare(command))
@@ -187,7 +249,9 @@ impl Llama {
     fn prepare(&self, mut command: Command) -> Command {
         command.envs(&self.environment);
         // These may hold a token or a passphrase.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MESH30K_")) {
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MESH30K_"))
+        {
             command.env_remove(name);
         }
         if self.directory.is_dir() {
@@ -198,19 +262,39 @@ impl Llama {
     }
 
     /// Starts the server, which then loads the model. Blocks.
-    pub(super) fn start(&self, data_dir: &Path, launch: Launch<'_>, log: ModelLog) -> Result<LlamaServer, Failure> {
-        let Launch { name, files, layout, variables, remote } = launch;
+    pub(super) fn start(
+        &self,
+        data_dir: &Path,
+        launch: Launch<'_>,
+        log: ModelLog,
+    ) -> Result<LlamaServer, Failure> {
+        let Launch {
+            name,
+            files,
+            layout,
+            variables,
+            remote,
+        } = launch;
         let mut secret = [0; 16];
-        getrandom::fill(&mut secret).map_err(|error| Failure::failed(format!("cannot create an API key: {error}")))?;
+        getrandom::fill(&mut secret)
+            .map_err(|error| Failure::failed(format!("cannot create an API key: {error}")))?;
         let key = hex::encode(secret);
         let (address, sockets) = server_sockets(remote.clone())?;
         let mut command = self.command(&self.program, data_dir, files, layout, Some(sockets))?;
-        // A request may fill a shared cache up to the context of the model's training, so that limit is replaced.
+        // A request may fill a shared cache up to the context of the model's training, so that
+        // limit is replaced.
         if layout.kind == ModelKind::Chat && layout.limits_context(files.header.context_tokens) {
-            let field = format!("{}.context_length=int:{}", files.header.architecture, layout.context_tokens);
+            let field = format!(
+                "{}.context_length=int:{}",
+                files.header.architecture, layout.context_tokens
+            );
             command.args(["--override-kv", &field]);
         }
-        command.args(&self.arguments).arg("--model").arg(&files.model).args(["--alias", name, "--host", "127.0.0.1"]);
+        command
+            .args(&self.arguments)
+            .arg("--model")
+            .arg(&files.model)
+            .args(["--alias", name, "--host", "127.0.0.1"]);
         if let Some(projector) = &files.projector {
             command.arg("--mmproj").arg(projector);
         }
@@ -218,17 +302,25 @@ impl Llama {
             remote.add_arguments(&mut command);
         }
         // Other users can read the arguments of a process, but not its environment.
-        command.args(["--port", &address.port().to_string()]).env("LLAMA_API_KEY", &key);
-        // By default, the server keeps up to 8 GiB of earlier prompts beside those in its slots. Nothing reserves that.
+        command
+            .args(["--port", &address.port().to_string()])
+            .env("LLAMA_API_KEY", &key);
+        // By default, the server keeps up to 8 GiB of earlier prompts beside those in its slots.
+        // Nothing reserves that.
         command.env("LLAMA_ARG_CACHE_RAM", "0").envs(variables);
-        let process = Process::spawn(command, log)
-            .map_err(|error| Failure::failed(format!("cannot start {}: {error}", self.program.display())))?;
-        Ok(LlamaServer { url: format!("http://{address}"), key, process })
+        let process = Process::spawn(command, log).map_err(|error| {
+            Failure::failed(format!("cannot start {}: {error}", self.program.display()))
+        })?;
+        Ok(LlamaServer {
+            url: format!("http://{address}"),
+            key,
+            process,
+        })
     }
 }
 
-/// Returns a server's address and its sockets. The port stays taken until the server binds it or the source is dropped,
-/// because other users can read it in the server's arguments.
+/// Returns a server's address and its sockets. The port stays taken until the server binds it or
+/// the source is dropped, because other users can read it in the server's arguments.
 fn server_sockets(remote: Option<RemoteLayers>) -> io::Result<(SocketAddr, SocketSource)> {
     // Its connections inherit `TCP_NODELAY`, which only a `TcpStream` can set.
     let socket = TcpStream::from(OwnedFd::from(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?));
@@ -236,18 +328,34 @@ fn server_sockets(remote: Option<RemoteLayers>) -> io::Result<(SocketAddr, Socke
     let address = socket.local_addr()?;
     let mut listener = Some(OwnedFd::from(socket));
     let sockets: SocketSource = Box::new(move |call| match call {
-        SocketCall::Bind => listener.take().ok_or_else(|| io::ErrorKind::PermissionDenied.into()),
-        SocketCall::Connect { port } => remote.as_ref().ok_or(io::ErrorKind::PermissionDenied)?.connect(port),
+        SocketCall::Bind => listener
+            .take()
+            .ok_or_else(|| io::ErrorKind::PermissionDenied.into()),
+        SocketCall::Connect { port } => remote
+            .as_ref()
+            .ok_or(io::ErrorKind::PermissionDenied)?
+            .connect(port),
     });
     Ok((address, sockets))
 }
 
-/// Returns the one of a server's last `lines` that best explains why it ended while it loaded `file`.
+/// Returns the one of a server's last `lines` that best explains why it ended while it loaded
+/// `file`.
 pub(super) fn cause_in(lines: &[String], file: &Path) -> String {
-    let specific = lines.iter().find_map(|line| Some(line.split_once("error loading model: ")?.1));
-    let last = || lines.iter().map(String::as_str).rfind(|line| !line.is_empty());
+    let specific = lines
+        .iter()
+        .find_map(|line| Some(line.split_once("error loading model: ")?.1));
+    let last = || {
+        lines
+            .iter()
+            .map(String::as_str)
+            .rfind(|line| !line.is_empty())
+    };
     // The caller of the model reads this, and has no use for a path on this machine.
-    specific.or_else(last).unwrap_or("it wrote no log").replace(&file.display().to_string(), "FILE")
+    specific
+        .or_else(last)
+        .unwrap_or("it wrote no log")
+        .replace(&file.display().to_string(), "FILE")
 }
 
 #[cfg(test)]
@@ -257,14 +365,24 @@ mod tests {
     #[test]
     fn nobody_can_take_the_port_before_the_server() {
         let (address, mut sockets) = server_sockets(None).unwrap();
-        assert_eq!(TcpListener::bind(address).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(
+            TcpListener::bind(address).unwrap_err().kind(),
+            io::ErrorKind::AddrInUse
+        );
         let listener = TcpListener::from(sockets(SocketCall::Bind).unwrap());
         assert_eq!(listener.local_addr().unwrap(), address);
     }
 
     #[test]
     fn damaged_file_is_explained_without_its_path() {
-        let lines = ["E error loading model: /private/m.gguf is corrupted", "exiting"].map(str::to_owned);
-        assert_eq!(cause_in(&lines, Path::new("/private/m.gguf")), "FILE is corrupted");
+        let lines = [
+            "E error loading model: /private/m.gguf is corrupted",
+            "exiting",
+        ]
+        .map(str::to_owned);
+        assert_eq!(
+            cause_in(&lines, Path::new("/private/m.gguf")),
+            "FILE is corrupted"
+        );
     }
 }

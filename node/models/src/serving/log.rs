@@ -9,7 +9,8 @@ use mesh30k_tasks::attached::one_line;
 use mesh30k_tasks::now;
 use parking_lot::Mutex;
 
-/// Maximum numbers of lines. llama.cpp writes a dozen for each request, which must not push out the news of a crash.
+/// Maximum numbers of lines. llama.cpp writes a dozen for each request, which must not push out the
+/// news of a crash.
 const EVENTS_MAX: usize = 300;
 const OUTPUT_MAX: usize = 500;
 /// The last lines of a server that has failed are kept like events.
@@ -49,7 +50,12 @@ impl ModelLog {
     /// Keeps the last lines of a server that has failed, and returns them.
     pub(super) fn keep_last_output(&self) -> Vec<String> {
         let lines = &mut *self.0.lock();
-        let recent = lines.output.iter().rev().take(LAST_LINES).take_while(|(number, _)| *number > lines.last_event);
+        let recent = lines
+            .output
+            .iter()
+            .rev()
+            .take(LAST_LINES)
+            .take_while(|(number, _)| *number > lines.last_event);
         let last = lines.output.split_off(lines.output.len() - recent.count());
         let texts = last.iter().map(|(_, row)| row.text.clone()).collect();
         for line in last {
@@ -81,7 +87,13 @@ impl ModelLog {
 impl Lines {
     fn next(&mut self, text: &str) -> (u64, LogRow) {
         self.count += 1;
-        (self.count, LogRow { at: now(), text: one_line(text) })
+        (
+            self.count,
+            LogRow {
+                at: now(),
+                text: one_line(text),
+            },
+        )
     }
 }
 
@@ -109,7 +121,12 @@ mod tests {
         let texts: Vec<String> = log.rows().into_iter().map(|row| row.text).collect();
         assert_eq!(
             texts[..4],
-            ["mesh30k: loaded", "out of memory", "mesh30k: the server crashed: signal 9", "request"]
+            [
+                "mesh30k: loaded",
+                "out of memory",
+                "mesh30k: the server crashed: signal 9",
+                "request"
+            ]
         );
         assert_eq!(texts.len(), 3 + OUTPUT_MAX);
     }

@@ -1,11 +1,14 @@
 //! Serves model files with llama.cpp, on demand.
 //!
-//! Each model that the owner's [`Settings`] select has an attached agent, so that tasks, freezes, allowlists and output
-//! checks treat it like any other. Its server runs only while it is needed.
+//! Each model that the owner's [`Settings`] select has an attached agent, so that tasks, freezes,
+//! allowlists and output checks treat it like any other. Its server runs only while it is needed.
 //!
-//! - [`Serving`] compares the settings and the ledger's listings with the attached models, and adds or ends agents.
-//! - `keeper` runs one model's server, and `residency` decides when it is loaded and when it gives way.
-//! - `worker` answers the agent's calls, and `admission` makes each wait until its tokens fit into the server's cache.
+//! - [`Serving`] compares the settings and the ledger's listings with the attached models, and adds
+//!   or ends agents.
+//! - `keeper` runs one model's server, and `residency` decides when it is loaded and when it gives
+//!   way.
+//! - `worker` answers the agent's calls, and `admission` makes each wait until its tokens fit into
+//!   the server's cache.
 //! - `footprint` and `room` choose the context size, and the memory to reserve.
 //! - `llama`, `confinement` and `process` start the server.
 //! - `split` spreads a model that fits on no single member over several.
@@ -69,7 +72,8 @@ use crate::files::store::{self, Trust};
 /// The shortest and the longest time between two looks for added, replaced and removed models.
 const SCAN_PAUSE_MIN: Duration = Duration::from_millis(250);
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// How often and how long a model that is no longer served checks whether its last answers have been collected.
+/// How often and how long a model that is no longer served checks whether its last answers have
+/// been collected.
 const COLLECT_CHECK: Duration = Duration::from_millis(250);
 const COLLECT_WAIT: Duration = Duration::from_secs(5);
 /// The worker renews its leases far more often.
@@ -104,8 +108,14 @@ struct Shared {
 }
 
 impl Serving {
-    /// Starts serving the models that the settings in `data_dir` select, and deleting the files of removed models.
-    pub fn start(tasks: &TaskHandle, agents: AttachService, calls: Models, data_dir: &Path) -> Self {
+    /// Starts serving the models that the settings in `data_dir` select, and deleting the files of
+    /// removed models.
+    pub fn start(
+        tasks: &TaskHandle,
+        agents: AttachService,
+        calls: Models,
+        data_dir: &Path,
+    ) -> Self {
         let settings = Settings::read(data_dir).map(Arc::new);
         let shared = Arc::new(Shared {
             services: Arc::clone(&tasks.context().services),
@@ -124,7 +134,13 @@ impl Serving {
             split::start_lending(&shared);
         }
         spawn_restarted("model-service", Arc::clone(&shared), |shared| {
-            Box::pin(async { _ = shared.services.shutdown.run_until_cancelled(shared.follow_ledger()).await })
+            Box::pin(async {
+                _ = shared
+                    .services
+                    .shutdown
+                    .run_until_cancelled(shared.follow_ledger())
+                    .await
+            })
         });
         Self(shared)
     }
@@ -139,7 +155,9 @@ impl Serving {
         let reloaded = spawn("model-reload", async move {
             let data_dir = shared.data_dir.clone();
             let settings = blocking(move || Settings::read(&data_dir)).await;
-            *shared.settings.lock() = Ok(Arc::new(settings.map_err(|error| Failure::failed(error.to_string()))?));
+            *shared.settings.lock() = Ok(Arc::new(
+                settings.map_err(|error| Failure::failed(error.to_string()))?,
+            ));
             // The owner may have repaired or replaced llama.cpp.
             *shared.can_use_gpus.lock().await = None;
             for model in shared.models() {
@@ -147,7 +165,9 @@ impl Serving {
             }
             shared.reconcile().await
         });
-        reloaded.await.map_err(|error| Failure::internal(error.to_string()))?
+        reloaded
+            .await
+            .map_err(|error| Failure::internal(error.to_string()))?
     }
 
     /// Fetches the files of a served model now, instead of at its first request.
@@ -159,14 +179,23 @@ impl Serving {
         store::fetch(&self.0.services, &spec.listing, spec.trust).await
     }
 
-    /// Lets a model finish its running requests, and unloads it. Returns `false` if some still run after a few seconds.
+    /// Lets a model finish its running requests, and unloads it. Returns `false` if some still run
+    /// after a few seconds.
     ///
     /// # Errors
     /// Fails if the model is not served here, or is just being loaded.
     pub async fn unload(&self, name: AgentName) -> Result<bool, Failure> {
         let model = self.0.find(name)?;
-        if model.read(|state| matches!(state.report.state, ModelState::Loading | ModelState::Waiting)) {
-            return Err(Failure::busy(format!("{} is being loaded for a request; try again later", model.name)));
+        if model.read(|state| {
+            matches!(
+                state.report.state,
+                ModelState::Loading | ModelState::Waiting
+            )
+        }) {
+            return Err(Failure::busy(format!(
+                "{} is being loaded for a request; try again later",
+                model.name
+            )));
         }
         model.change(|state| state.residency.drain());
         let is_leaving = |usage| matches!(usage, Some(Usage::Draining | Usage::Stopping));
@@ -184,7 +213,12 @@ impl Serving {
     /// # Errors
     /// Fails if the node has not served the model since its start.
     pub fn log(&self, name: AgentName) -> Result<Vec<LogRow>, Failure> {
-        self.0.logs.lock().peek(name.as_str()).map(ModelLog::rows).ok_or_else(|| not_served(name))
+        self.0
+            .logs
+            .lock()
+            .peek(name.as_str())
+            .map(ModelLog::rows)
+            .ok_or_else(|| not_served(name))
     }
 
     /// Returns warnings about settings that are not in use, and about recent crashes.
@@ -192,26 +226,38 @@ impl Serving {
         let warn = |text: String| Severity::Warn.of(FindingKind::Agents, text);
         let mut findings = Vec::new();
         if let Err(reason) = &*self.0.settings.lock() {
-            let finding = warn(format!("this node serves no models, because it cannot read their settings: {reason}"));
+            let finding = warn(format!(
+                "this node serves no models, because it cannot read their settings: {reason}"
+            ));
             findings.push(finding.with_remedy("repair the file, and restart the node"));
         }
         let settings = self.0.settings();
         for model in self.0.models() {
-            let has_options = settings.models.get(&model.name).is_some_and(|options| options.file.is_some());
+            let has_options = settings
+                .models
+                .get(&model.name)
+                .is_some_and(|options| options.file.is_some());
             if has_options && model.spec().is_some_and(|spec| spec.options.file.is_none()) {
                 let name = &model.name;
-                let finding =
-                    warn(format!("the model {name} was replaced, so its --kind and its arguments are not used"));
-                findings.push(
-                    finding.with_remedy(format!(
-                        "give them again with `mesh30k model set {name}`, or run it with --reset"
-                    )),
-                );
+                let finding = warn(format!(
+                    "the model {name} was replaced, so its --kind and its arguments are not used"
+                ));
+                findings.push(finding.with_remedy(format!(
+                    "give them again with `mesh30k model set {name}`, or run it with --reset"
+                )));
             }
-            if let Some(age_ms @ ..CRASH_REPORT_MS) = model.log.crashed_at().map(|at| now().since_ms(at)) {
-                let finding = warn(format!("the server of the model {} crashed {} ago", model.name, SpanMs(age_ms)));
-                findings
-                    .push(finding.with_remedy(format!("for its last lines, run `mesh30k model logs {}`", model.name)));
+            if let Some(age_ms @ ..CRASH_REPORT_MS) =
+                model.log.crashed_at().map(|at| now().since_ms(at))
+            {
+                let finding = warn(format!(
+                    "the server of the model {} crashed {} ago",
+                    model.name,
+                    SpanMs(age_ms)
+                ));
+                findings.push(finding.with_remedy(format!(
+                    "for its last lines, run `mesh30k model logs {}`",
+                    model.name
+                )));
             }
         }
         findings
@@ -243,19 +289,40 @@ impl Shared {
         }
         let mut rows = Vec::new();
         for name in self.selected_names()? {
-            let Some(spec) = self.spec_of(&name)? else { continue };
-            let failure = self.attach(spec).await.err().map(|failure| failure.to_string());
+            let Some(spec) = self.spec_of(&name)? else {
+                continue;
+            };
+            let failure = self
+                .attach(spec)
+                .await
+                .err()
+                .map(|failure| failure.to_string());
             if let Some(failure) = &failure {
-                tracing::warn!(rate_limited = true, model = name, failure, "cannot serve a model");
+                tracing::warn!(
+                    rate_limited = true,
+                    model = name,
+                    failure,
+                    "cannot serve a model"
+                );
             }
             rows.push(ServedModelRow { name, failure });
         }
-        // The node remembers its agents across a restart, also those of models that were removed meanwhile.
+        // The node remembers its agents across a restart, also those of models that were removed
+        // meanwhile.
         let attached = &self.services.attached;
-        for row in attached.callable_rows().into_iter().filter(|row| !row.is_present) {
-            let is_model_file = attached.model(row.agent).is_some_and(|model| model.file.is_some());
+        for row in attached
+            .callable_rows()
+            .into_iter()
+            .filter(|row| !row.is_present)
+        {
+            let is_model_file = attached
+                .model(row.agent)
+                .is_some_and(|model| model.file.is_some());
             if is_model_file && !self.models.lock().contains_key(&row.name) {
-                self.agents.detach(row.name).await.map_err(|error| Failure::failed(error.to_string()))?;
+                self.agents
+                    .detach(row.name)
+                    .await
+                    .map_err(|error| Failure::failed(error.to_string()))?;
             }
         }
         Ok(rows)
@@ -266,37 +333,67 @@ impl Shared {
         let settings = self.settings();
         Ok(match &settings.service {
             None => Vec::new(),
-            Some(service) if service.serves_all() => {
-                self.calls.catalog().current()?.models.values().map(|model| model.name.clone()).collect()
-            }
-            Some(service) => service.names.iter().chain(service.listings.keys()).cloned().collect(),
+            Some(service) if service.serves_all() => self
+                .calls
+                .catalog()
+                .current()?
+                .models
+                .values()
+                .map(|model| model.name.clone())
+                .collect(),
+            Some(service) => service
+                .names
+                .iter()
+                .chain(service.listings.keys())
+                .cloned()
+                .collect(),
         })
     }
 
     /// Returns how the model `name` is to be served now, or `None` if it is not.
     fn spec_of(&self, name: &str) -> Result<Option<Spec>, StateError> {
         let settings = self.settings();
-        let Some(service) = &settings.service else { return Ok(None) };
+        let Some(service) = &settings.service else {
+            return Ok(None);
+        };
         let listing = match service.listings.get(name) {
             Some(id) => {
-                let record = self.services.ledger.reader().read(|state| query::listing(state, id))?;
+                let record = self
+                    .services
+                    .ledger
+                    .reader()
+                    .read(|state| query::listing(state, id))?;
                 record.and_then(|record| ModelListing::of(*id, &record))
             }
             None if service.serves_all() || service.names.iter().any(|it| it == name) => {
                 let listed = self.calls.catalog().current()?;
-                agent_name_of(name).ok().and_then(|name| listed.models.get(&name).cloned())
+                agent_name_of(name)
+                    .ok()
+                    .and_then(|name| listed.models.get(&name).cloned())
             }
             None => None,
         };
-        let Some(listing) = listing.filter(|listing| listing.name == name) else { return Ok(None) };
-        let is_chosen = service.listings.contains_key(name) || listing.seller == self.services.account();
-        let options = settings.models.get(name).cloned().unwrap_or_default().for_file(listing.blob.hash);
+        let Some(listing) = listing.filter(|listing| listing.name == name) else {
+            return Ok(None);
+        };
+        let is_chosen =
+            service.listings.contains_key(name) || listing.seller == self.services.account();
+        let options = settings
+            .models
+            .get(name)
+            .cloned()
+            .unwrap_or_default()
+            .for_file(listing.blob.hash);
         let mut llama = service.llama.clone();
         llama.arguments.extend_from_slice(&options.arguments);
         llama.directory = options.directory.clone().unwrap_or(llama.directory);
         Ok(Some(Spec {
             listing,
-            trust: if is_chosen { Trust::Chosen } else { Trust::Member },
+            trust: if is_chosen {
+                Trust::Chosen
+            } else {
+                Trust::Member
+            },
             llama,
             slots: options.slots.unwrap_or(service.slots),
             gpus: options.gpus.or(service.gpus),
@@ -313,12 +410,19 @@ impl Shared {
 
     /// Gives a model its agent, or updates the terms of the one that it has.
     async fn attach(self: &Arc<Self>, spec: Spec) -> Result<(), Failure> {
-        let name = agent_name_of(&spec.listing.name).map_err(|error| Failure::failed(error.to_string()))?;
-        let Some(declared) = self.declaration(name, &spec) else { return Ok(()) };
+        let name = agent_name_of(&spec.listing.name)
+            .map_err(|error| Failure::failed(error.to_string()))?;
+        let Some(declared) = self.declaration(name, &spec) else {
+            return Ok(());
+        };
         let refused = |error: AttachError| Failure::failed(error.to_string());
         if let Ok(model) = self.find(name) {
             if model.spec().is_some() {
-                return self.agents.set_terms(model.agent, &declared).await.map_err(refused);
+                return self
+                    .agents
+                    .set_terms(model.agent, &declared)
+                    .await
+                    .map_err(refused);
             }
             // It was removed, and has been added again. Its old agent must finish first.
             let has_left = async {
@@ -330,22 +434,49 @@ impl Shared {
             timeout(SCAN_PAUSE_MAX, has_left).await.map_err(busy)?;
         }
         // New listings never take the place of an attached model.
-        if self.models().iter().filter(|model| model.spec().is_some()).count() >= MODELS_MAX {
-            return Err(Failure::failed(format!("a node serves at most {MODELS_MAX} models; choose them by name")));
+        if self
+            .models()
+            .iter()
+            .filter(|model| model.spec().is_some())
+            .count()
+            >= MODELS_MAX
+        {
+            return Err(Failure::failed(format!(
+                "a node serves at most {MODELS_MAX} models; choose them by name"
+            )));
         }
         // A saved agent keeps its name, even while it is restarting.
         if definition_file(&self.data_dir, name).is_file() {
-            return Err(Failure::failed(format!("a saved agent is named {name}; run `mesh30k agent detach {name}`")));
+            return Err(Failure::failed(format!(
+                "a saved agent is named {name}; run `mesh30k agent detach {name}`"
+            )));
         }
         let answer = self.agents.attach(declared).await.map_err(refused)?;
         let log = self.logs.lock().remove(name.as_str()).unwrap_or_default();
         self.logs.lock().insert(name.to_string(), log.clone());
         let attached = self.services.attached.clone();
-        let model = Arc::new(ServedModel::new(spec, name, answer.agent, answer.token, log, attached));
+        let model = Arc::new(ServedModel::new(
+            spec,
+            name,
+            answer.agent,
+            answer.token,
+            log,
+            attached,
+        ));
         self.models.lock().insert(name, Arc::clone(&model));
-        spawn_restarted("model-keeper", (Arc::clone(self), model), |(shared, model)| {
-            Box::pin(async { _ = shared.services.shutdown.run_until_cancelled(shared.run_model(model)).await })
-        });
+        spawn_restarted(
+            "model-keeper",
+            (Arc::clone(self), model),
+            |(shared, model)| {
+                Box::pin(async {
+                    _ = shared
+                        .services
+                        .shutdown
+                        .run_until_cancelled(shared.run_model(model))
+                        .await
+                })
+            },
+        );
         Ok(())
     }
 
@@ -392,7 +523,10 @@ impl Shared {
         };
         let keeper = async {
             Box::pin(keeper::run(self, model)).await;
-            model.log.note("no longer served, because its listing was closed, or the settings no longer select it");
+            model.log.note(
+                "no longer served, because its listing was closed, or the settings no longer \
+                 select it",
+            );
             // The last answers are complete, but the host has yet to collect them from the agent.
             let collected = async {
                 while self.services.running.queue_depth(model.agent) > 0 {
@@ -439,13 +573,23 @@ impl Shared {
     }
 
     fn count_loaded(&self) {
-        let is_loaded = |model: &&Arc<ServedModel>| model.read(|state| state.residency.usage(monotonic()).is_some());
+        let is_loaded = |model: &&Arc<ServedModel>| {
+            model.read(|state| state.residency.usage(monotonic()).is_some())
+        };
         let count = self.models().iter().filter(is_loaded).count();
-        self.services.metrics.models.loaded.set(count.try_into().unwrap_or(i64::MAX));
+        self.services
+            .metrics
+            .models
+            .loaded
+            .set(count.try_into().unwrap_or(i64::MAX));
     }
 
     fn find(&self, name: AgentName) -> Result<Arc<ServedModel>, Failure> {
-        self.models.lock().get(&name).cloned().ok_or_else(|| not_served(name))
+        self.models
+            .lock()
+            .get(&name)
+            .cloned()
+            .ok_or_else(|| not_served(name))
     }
 
     fn models(&self) -> Vec<Arc<ServedModel>> {
@@ -453,7 +597,10 @@ impl Shared {
     }
 
     fn settings(&self) -> Arc<Settings> {
-        self.settings.lock().as_ref().map_or_else(|_| Arc::default(), Arc::clone)
+        self.settings
+            .lock()
+            .as_ref()
+            .map_or_else(|_| Arc::default(), Arc::clone)
     }
 
     fn has_members(&self) -> bool {
@@ -462,14 +609,26 @@ impl Shared {
 
     /// Returns the longest time that a request waits for a load, and that a server may be silent.
     fn timeout(&self) -> SpanMs {
-        SpanMs(self.settings().service.as_ref().map_or(0, |service| service.timeout_ms))
+        SpanMs(
+            self.settings()
+                .service
+                .as_ref()
+                .map_or(0, |service| service.timeout_ms),
+        )
     }
 
     fn idle_time(&self) -> SpanMs {
-        SpanMs(self.settings().service.as_ref().map_or(0, |service| service.idle_ms))
+        SpanMs(
+            self.settings()
+                .service
+                .as_ref()
+                .map_or(0, |service| service.idle_ms),
+        )
     }
 }
 
 fn not_served(name: AgentName) -> Failure {
-    Failure::not_found(format!("this node does not serve a model named {name}; `mesh30k model list` shows who does"))
+    Failure::not_found(format!(
+        "this node does not serve a model named {name}; `mesh30k model list` shows who does"
+    ))
 }

@@ -80,7 +80,9 @@ impl Spec {
 
 impl State {
     pub(super) fn is_current(&self, spec: &Arc<Spec>) -> bool {
-        self.spec.as_ref().is_some_and(|current| Arc::ptr_eq(current, spec))
+        self.spec
+            .as_ref()
+            .is_some_and(|current| Arc::ptr_eq(current, spec))
     }
 
     /// Replaces the spec, unless it is the same. Returns whether it did.
@@ -108,9 +110,23 @@ impl ServedModel {
     ) -> Self {
         let name = spec.listing.name.clone();
         let report = spec.first_report();
-        let state = State { spec: Some(Arc::new(spec)), residency: Residency::new(), report, is_awaited: false };
+        let state = State {
+            spec: Some(Arc::new(spec)),
+            residency: Residency::new(),
+            report,
+            is_awaited: false,
+        };
         let turn = tokio::sync::Mutex::default();
-        Self { name, agent_name, agent, token, log, turn, attached, state: watch::Sender::new(state) }
+        Self {
+            name,
+            agent_name,
+            agent,
+            token,
+            log,
+            turn,
+            attached,
+            state: watch::Sender::new(state),
+        }
     }
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
@@ -132,14 +148,20 @@ impl ServedModel {
         drop(self.state.subscribe().wait_for(holds).await);
     }
 
-    /// Applies the result of `wanted`, which is called under the lock so that an older answer cannot replace a newer one.
-    pub(super) fn update_spec<E>(&self, wanted: impl FnOnce() -> Result<Option<Spec>, E>) -> Result<(), E> {
+    /// Applies the result of `wanted`, which is called under the lock so that an older answer
+    /// cannot replace a newer one.
+    pub(super) fn update_spec<E>(
+        &self,
+        wanted: impl FnOnce() -> Result<Option<Spec>, E>,
+    ) -> Result<(), E> {
         let mut result = Ok(());
         self.state.send_if_modified(|state| {
-            let has_changed = wanted().map(|spec| state.set_spec(spec)).unwrap_or_else(|error| {
-                result = Err(error);
-                false
-            });
+            let has_changed = wanted()
+                .map(|spec| state.set_spec(spec))
+                .unwrap_or_else(|error| {
+                    result = Err(error);
+                    false
+                });
             if has_changed {
                 self.attached.report_model(self.agent, state.report.clone());
             }
@@ -171,7 +193,8 @@ impl ServedModel {
         });
     }
 
-    /// Waits until the model is loaded, and starts a request. The caller must end it with [`Residency::finish`].
+    /// Waits until the model is loaded, and starts a request. The caller must end it with
+    /// [`Residency::finish`].
     ///
     /// Returns `None` if the model is no longer served, and the reason if it cannot be loaded.
     pub(super) async fn start_request(&self) -> Option<Result<Arc<Server>, Failure>> {
@@ -180,7 +203,11 @@ impl ServedModel {
         loop {
             let mut outcome = None;
             self.state.send_if_modified(|state| {
-                outcome = if state.spec.is_none() { Some(None) } else { state.residency.start(monotonic()).map(Some) };
+                outcome = if state.spec.is_none() {
+                    Some(None)
+                } else {
+                    state.residency.start(monotonic()).map(Some)
+                };
                 // A backoff may have ended since the keeper last looked.
                 outcome.is_none() && std::mem::take(&mut is_first)
             });

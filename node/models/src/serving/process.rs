@@ -17,11 +17,13 @@ const LOG_LINE_BYTES_MAX: u64 = 1_024;
 /// The limits of a program that only answers a question.
 const QUERY_TIMEOUT_MS: u64 = 30_000;
 const QUERY_BYTES_MAX: u64 = 4_096;
-/// The wait for the rest of a dead server's output. An unconfined server may have left a process that keeps the pipe.
+/// The wait for the rest of a dead server's output. An unconfined server may have left a process
+/// that keeps the pipe.
 const LAST_OUTPUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A server whose output goes to a model's log. It is killed when this value is dropped, and when the node exits.
+/// A server whose output goes to a model's log. It is killed when this value is dropped, and when
+/// the node exits.
 pub(super) struct Process {
     id: u32,
     /// `None` once the process has been killed.
@@ -42,8 +44,8 @@ impl Process {
         let (sender, started) = sync_channel(1);
         let (copying, output) = sync_channel(0);
         let (parent, released) = sync_channel(0);
-        // The kernel kills the server when the thread that started it ends. So that must not be a thread of a pool, and
-        // must outlast a server that closes its output.
+        // The kernel kills the server when the thread that started it ends. So that must not be a
+        // thread of a pool, and must outlast a server that closes its output.
         critical_thread("model-server", move |_| {
             let child = command.spawn();
             // The output ends only when no process has the pipe open.
@@ -54,7 +56,13 @@ impl Process {
             let _ = released.recv();
         })?;
         let (child, command) = started.recv().map_err(io::Error::other)??;
-        Ok(Self { id: child.id(), child: Some(child), command: Some(command), output: output.into(), _parent: parent })
+        Ok(Self {
+            id: child.id(),
+            child: Some(child),
+            command: Some(command),
+            output: output.into(),
+            _parent: parent,
+        })
     }
 
     pub(super) const fn id(&self) -> u32 {
@@ -78,7 +86,8 @@ impl Process {
     fn kill(&mut self) -> Option<Child> {
         let is_running = self.exit_status().is_none();
         let mut child = self.child.take()?;
-        // The program may be a script that has started the real server. A reaped process no longer owns its id.
+        // The program may be a script that has started the real server. A reaped process no longer
+        // owns its id.
         if is_running {
             let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         }
@@ -103,15 +112,24 @@ impl Drop for Process {
 fn copy_lines(output: PipeReader, log: &ModelLog) {
     let mut output = BufReader::new(output);
     let mut line = Vec::new();
-    while let Ok(1..) = output.by_ref().take(LOG_LINE_BYTES_MAX).read_until(b'\n', &mut line) {
+    while let Ok(1..) = output
+        .by_ref()
+        .take(LOG_LINE_BYTES_MAX)
+        .read_until(b'\n', &mut line)
+    {
         log.add_output(&String::from_utf8_lossy(&line));
         line.clear();
     }
 }
 
-/// Runs a program that prints a short answer. Returns `None` if it is missing, fails or hangs. Blocks.
+/// Runs a program that prints a short answer. Returns `None` if it is missing, fails or hangs.
+/// Blocks.
 pub(super) fn output_of(mut command: Command) -> Option<String> {
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .ok()?;
     let begun = monotonic();
     // The standard library cannot wait for a process with a timeout.
     while matches!(child.try_wait(), Ok(None)) && monotonic().since_ms(begun) < QUERY_TIMEOUT_MS {
@@ -122,7 +140,12 @@ pub(super) fn output_of(mut command: Command) -> Option<String> {
     drop(command);
     child.wait().ok().filter(ExitStatus::success)?;
     let mut text = String::new();
-    child.stdout.take()?.take(QUERY_BYTES_MAX).read_to_string(&mut text).ok()?;
+    child
+        .stdout
+        .take()?
+        .take(QUERY_BYTES_MAX)
+        .read_to_string(&mut text)
+        .ok()?;
     Some(text)
 }
 
@@ -138,7 +161,9 @@ mod tests {
     fn server_behind_a_wrapper_script_is_stopped() {
         let log = ModelLog::default();
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", "(sleep 20; echo survived) & echo started; wait"]).process_group(0);
+        command
+            .args(["-c", "(sleep 20; echo survived) & echo started; wait"])
+            .process_group(0);
         let mut process = Process::spawn(command, log.clone()).unwrap();
         while log.rows().is_empty() {
             thread::sleep(POLL_INTERVAL);

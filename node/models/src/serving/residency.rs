@@ -1,4 +1,5 @@
-//! Decides when a model is loaded and unloaded, and which model gives way. All times come from a monotonic clock.
+//! Decides when a model is loaded and unloaded, and which model gives way. All times come from a
+//! monotonic clock.
 //!
 //! ```text
 //! Unloaded --> Loaded --> Draining --> Unloaded
@@ -14,8 +15,8 @@ use mesh30k_types::failure::Failure;
 
 /// After a failed load, requests fail at once for this long.
 const LOAD_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
-/// A busy model keeps its memory for this many times the duration of its load, within the limits below. Two models that
-/// take turns then spend at most a third of their time on loading.
+/// A busy model keeps its memory for this many times the duration of its load, within the limits
+/// below. Two models that take turns then spend at most a third of their time on loading.
 const TURN_PER_LOAD: u64 = 2;
 const TURN_MS_MIN: u64 = 500;
 const TURN_MS_MAX: u64 = 60_000;
@@ -65,7 +66,13 @@ pub(super) enum Usage {
 
 impl<S: Clone> Residency<S> {
     pub(super) const fn new() -> Self {
-        Self { users: 0, running: 0, used_at: TimeMs(0), failures: 0, phase: Phase::Unloaded }
+        Self {
+            users: 0,
+            running: 0,
+            used_at: TimeMs(0),
+            failures: 0,
+            phase: Phase::Unloaded,
+        }
     }
 
     /// Counts a request until [`Self::leave`].
@@ -78,7 +85,8 @@ impl<S: Clone> Residency<S> {
         self.used_at = now;
     }
 
-    /// Returns what a request gets, or `None` while it must wait. One that gets the server must call [`Self::finish`].
+    /// Returns what a request gets, or `None` while it must wait. One that gets the server must
+    /// call [`Self::finish`].
     pub(super) fn start(&mut self, now: TimeMs) -> Option<Result<S, Failure>> {
         match &self.phase {
             Phase::Loaded { server, .. } => {
@@ -114,7 +122,9 @@ impl<S: Clone> Residency<S> {
     pub(super) fn usage(&self, now: TimeMs) -> Option<Usage> {
         match self.phase {
             Phase::Loaded { .. } if self.users == 0 && now.since_ms(self.used_at) >= PAUSE_MS => {
-                Some(Usage::Idle { since: self.used_at })
+                Some(Usage::Idle {
+                    since: self.used_at,
+                })
             }
             Phase::Loaded { turn_ends, .. } => Some(Usage::Busy { turn_ends }),
             Phase::Draining if self.running == 0 => Some(Usage::Stopping),
@@ -130,21 +140,33 @@ impl<S: Clone> Residency<S> {
 
     /// Gives the waiting requests a server, whose start took `load_ms`.
     pub(super) fn on_loaded(&mut self, server: S, load_ms: u64, now: TimeMs) {
-        let turn_ms = load_ms.saturating_mul(TURN_PER_LOAD).clamp(TURN_MS_MIN, TURN_MS_MAX);
-        self.phase = Phase::Loaded { server, turn_ends: now.plus_ms(turn_ms) };
+        let turn_ms = load_ms
+            .saturating_mul(TURN_PER_LOAD)
+            .clamp(TURN_MS_MIN, TURN_MS_MAX);
+        self.phase = Phase::Loaded {
+            server,
+            turn_ends: now.plus_ms(turn_ms),
+        };
         self.failures = 0;
         self.used_at = now;
     }
 
     /// Fails the waiting requests, and those that come during the backoff.
     pub(super) fn on_failed(&mut self, reason: Failure, now: TimeMs) {
-        self.phase = Phase::Failed { reason, until: now.plus_ms(LOAD_BACKOFF.delay_ms(self.failures)) };
+        self.phase = Phase::Failed {
+            reason,
+            until: now.plus_ms(LOAD_BACKOFF.delay_ms(self.failures)),
+        };
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// Like [`Self::on_failed`], but the backoff does not grow, because room can become free at any time.
+    /// Like [`Self::on_failed`], but the backoff does not grow, because room can become free at any
+    /// time.
     pub(super) fn on_no_room(&mut self, reason: Failure, now: TimeMs) {
-        self.phase = Phase::Failed { reason, until: now.plus_ms(LOAD_BACKOFF.delay_ms(0)) };
+        self.phase = Phase::Failed {
+            reason,
+            until: now.plus_ms(LOAD_BACKOFF.delay_ms(0)),
+        };
     }
 
     /// Lets a loaded model finish its running requests, and take no others.
@@ -154,7 +176,8 @@ impl<S: Clone> Residency<S> {
         }
     }
 
-    /// The model has another file or other options now, so its server and its failures no longer count.
+    /// The model has another file or other options now, so its server and its failures no longer
+    /// count.
     pub(super) fn on_changed(&mut self) {
         self.drain();
         self.forget_failures();
@@ -174,9 +197,13 @@ impl<S: Clone> Residency<S> {
     }
 }
 
-/// Chooses the next of the models whose memory is awaited. They leave one at a time, because one may be enough: first
-/// the idle ones, the least recently used first, and then the busy ones that have had their turn.
-pub(super) fn next_to_give_way<K: Ord>(awaited: impl Iterator<Item = (Usage, K)>, now: TimeMs) -> Option<K> {
+/// Chooses the next of the models whose memory is awaited. They leave one at a time, because one
+/// may be enough: first the idle ones, the least recently used first, and then the busy ones that
+/// have had their turn.
+pub(super) fn next_to_give_way<K: Ord>(
+    awaited: impl Iterator<Item = (Usage, K)>,
+    now: TimeMs,
+) -> Option<K> {
     match awaited.min()? {
         (Usage::Stopping | Usage::Draining, _) => None,
         (Usage::Idle { .. }, model) => Some(model),
@@ -200,7 +227,11 @@ mod tests {
         model.on_loaded("server", 1_000, TimeMs(1_000));
         assert_eq!(model.start(TimeMs(1_000)), Some(Ok("server")));
         model.drain();
-        assert!(model.start(TimeMs(2_000)).is_none() && !model.is_drained() && !model.wants_load(TimeMs(2_000)));
+        assert!(
+            model.start(TimeMs(2_000)).is_none()
+                && !model.is_drained()
+                && !model.wants_load(TimeMs(2_000))
+        );
         model.finish();
         model.leave(TimeMs(3_000));
         assert!(model.is_drained());
@@ -214,20 +245,31 @@ mod tests {
         model.enter();
         for (failed_ms, retry_ms) in [(0, 5_000), (5_000, 15_000)] {
             model.on_failed(Failure::failed("damaged"), TimeMs(failed_ms));
-            assert_eq!(model.start(TimeMs(retry_ms - 1)), Some(Err(Failure::failed("damaged"))));
+            assert_eq!(
+                model.start(TimeMs(retry_ms - 1)),
+                Some(Err(Failure::failed("damaged")))
+            );
             assert!(!model.wants_load(TimeMs(retry_ms - 1)) && model.wants_load(TimeMs(retry_ms)));
         }
         model.on_no_room(Failure::busy("full"), TimeMs(15_000));
         assert!(!model.wants_load(TimeMs(19_999)) && model.wants_load(TimeMs(20_000)));
         model.on_changed();
-        assert!(model.wants_load(TimeMs(15_000)), "the old file's failure blocks the new file");
+        assert!(
+            model.wants_load(TimeMs(15_000)),
+            "the old file's failure blocks the new file"
+        );
     }
 
     #[test]
     fn idle_models_give_way_first_and_one_at_a_time() {
-        let next = |usages: &[Usage]| next_to_give_way(usages.iter().copied().zip(0..), TimeMs(100));
-        let idle = |since| Usage::Idle { since: TimeMs(since) };
-        let busy = |turn_ends| Usage::Busy { turn_ends: TimeMs(turn_ends) };
+        let next =
+            |usages: &[Usage]| next_to_give_way(usages.iter().copied().zip(0..), TimeMs(100));
+        let idle = |since| Usage::Idle {
+            since: TimeMs(since),
+        };
+        let busy = |turn_ends| Usage::Busy {
+            turn_ends: TimeMs(turn_ends),
+        };
         assert_eq!(next(&[busy(1), idle(9), idle(5)]), Some(2));
         assert_eq!(next(&[busy(101), busy(100)]), Some(1));
         assert_eq!(next(&[busy(101)]), None);

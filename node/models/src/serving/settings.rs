@@ -1,7 +1,7 @@
 //! Which models a node serves, and how.
 //!
-//! The settings name programs that the node runs, so no API route sets them. `mesh30k model serve` and `model set`
-//! write them to the data directory, and then ask the node to read them.
+//! The settings name programs that the node runs, so no API route sets them. `mesh30k model serve`
+//! and `model set` write them to the data directory, and then ask the node to read them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::llama::Llama;
 
-/// Maximum number of models that a node serves. With four slots each, they take half of the node's slots.
+/// Maximum number of models that a node serves. With four slots each, they take half of the node's
+/// slots.
 pub const MODELS_MAX: usize = 32;
 const FILE: &str = "models.json";
 
@@ -28,14 +29,15 @@ pub struct Settings {
     pub models: BTreeMap<String, ModelOptions>,
 }
 
-/// What `model serve` saves. Without `names` and `listings`, the node serves every model that it trusts.
+/// What `model serve` saves. Without `names` and `listings`, the node serves every model that it
+/// trusts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Service {
     /// Each stands for the trusted listing that has this name now.
     pub names: Vec<String>,
-    /// The listings that the owner has chosen by id, and so trusts. One is served only while it has this name, so that
-    /// its seller cannot rename it to take the requests for another model.
+    /// The listings that the owner has chosen by id, and so trusts. One is served only while it has
+    /// this name, so that its seller cannot rename it to take the requests for another model.
     pub listings: BTreeMap<String, Hash>,
     pub allow: AllowList,
     /// The price of 1,000 tokens.
@@ -72,13 +74,20 @@ pub struct ModelOptions {
 }
 
 impl ModelOptions {
-    /// Returns the options that apply to `file`. A kind or an adapter for other weights would corrupt the answers.
+    /// Returns the options that apply to `file`. A kind or an adapter for other weights would
+    /// corrupt the answers.
     #[must_use]
     pub fn for_file(self, file: Hash) -> Self {
         if self.file == Some(file) {
             return self;
         }
-        Self { kind: None, arguments: Vec::new(), directory: None, file: None, ..self }
+        Self {
+            kind: None,
+            arguments: Vec::new(),
+            directory: None,
+            file: None,
+            ..self
+        }
     }
 }
 
@@ -88,7 +97,8 @@ impl Settings {
         private_file::load(&data_dir.join(FILE))
     }
 
-    /// Replaces the settings of the node in `data_dir`. A running node reads them when it is asked to.
+    /// Replaces the settings of the node in `data_dir`. A running node reads them when it is asked
+    /// to.
     pub fn write(&self, data_dir: &Path) -> Result<(), FileError> {
         private_file::save(&data_dir.join(FILE), self)
     }

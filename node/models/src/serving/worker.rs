@@ -24,9 +24,11 @@ use crate::upstream::Call;
 const POLL_WAIT: Duration = Duration::from_secs(25);
 /// Interval between two renewals of a lease. A refused renewal says that the requester has gone.
 const RENEW_INTERVAL: Duration = Duration::from_millis(200);
-/// A request that fails before its first byte waits this long to learn whether the server has crashed.
+/// A request that fails before its first byte waits this long to learn whether the server has
+/// crashed.
 const CRASH_NOTICE: Duration = Duration::from_secs(3);
-/// llama.cpp looks for a closed connection once a second. Until then, the request's tokens stay in its cache.
+/// llama.cpp looks for a closed connection once a second. Until then, the request's tokens stay in
+/// its cache.
 const ABORT_NOTICE: Duration = Duration::from_millis(1_500);
 
 /// One call of the agent.
@@ -61,7 +63,10 @@ pub(super) async fn serve(shared: &Arc<Shared>, model: &Arc<ServedModel>) {
     let attached = &shared.services.attached;
     while attached.agent_of(&model.token).is_some() {
         match attached.next(&model.token, POLL_WAIT).await {
-            Ok(Some(call)) => drop(spawn("model-answer", run(Arc::clone(shared), Arc::clone(model), call))),
+            Ok(Some(call)) => drop(spawn(
+                "model-answer",
+                run(Arc::clone(shared), Arc::clone(model), call),
+            )),
             Ok(None) => {}
             Err(_) => sleep(RENEW_INTERVAL).await,
         }
@@ -91,7 +96,11 @@ async fn run(shared: Arc<Shared>, model: Arc<ServedModel>, call: LeasedCall) {
     };
     let outcome = outcome.map(|done| (done.output, done.usage));
     // This fails only if the requester has gone.
-    drop(request.attached.finish(request.model.agent, request.lease, outcome));
+    drop(
+        request
+            .attached
+            .finish(request.model.agent, request.lease, outcome),
+    );
 }
 
 impl Request {
@@ -108,14 +117,26 @@ impl Request {
     async fn await_start_time(&self) -> Result<(), WorkError> {
         let now_us = || (system_ms() * 1_000).cast_signed();
         loop {
-            if let Some(window) = self.attached.hold(self.model.agent, self.lease, POLL_WAIT).await? {
-                sleep(Duration::from_micros((window.at_us - now_us()).max(0).cast_unsigned())).await;
-                return self.attached.note_started(self.model.agent, self.lease, now_us().max(window.at_us));
+            if let Some(window) = self
+                .attached
+                .hold(self.model.agent, self.lease, POLL_WAIT)
+                .await?
+            {
+                sleep(Duration::from_micros(
+                    (window.at_us - now_us()).max(0).cast_unsigned(),
+                ))
+                .await;
+                return self.attached.note_started(
+                    self.model.agent,
+                    self.lease,
+                    now_us().max(window.at_us),
+                );
             }
         }
     }
 
-    /// Answers the request. If the server turns out to have crashed before its first byte, waits once for a new one.
+    /// Answers the request. If the server turns out to have crashed before its first byte, waits
+    /// once for a new one.
     async fn answer(&self) -> Result<DoneRequest, WorkError> {
         self.model.change(|state| state.residency.enter());
         let _entered = Undo(&self.model, |state| state.residency.leave(monotonic()));
@@ -129,9 +150,19 @@ impl Request {
                 Ok(done) => return Ok(done),
                 Err(failure) => failure,
             };
-            let can_repeat = may_repeat && failure.retry && !has_sent && !self.abandoned.is_cancelled();
-            let is_gone = |state: &State| state.residency.server().is_none_or(|now| !Arc::ptr_eq(now, &server));
-            if !can_repeat || timeout(CRASH_NOTICE, self.model.until(is_gone)).await.is_err() {
+            let can_repeat =
+                may_repeat && failure.retry && !has_sent && !self.abandoned.is_cancelled();
+            let is_gone = |state: &State| {
+                state
+                    .residency
+                    .server()
+                    .is_none_or(|now| !Arc::ptr_eq(now, &server))
+            };
+            if !can_repeat
+                || timeout(CRASH_NOTICE, self.model.until(is_gone))
+                    .await
+                    .is_err()
+            {
                 return Err(work_error(failure, &server));
             }
             may_repeat = false;
@@ -139,8 +170,15 @@ impl Request {
     }
 
     async fn await_server(&self) -> Result<Arc<Server>, WorkError> {
-        let failed = |reason: String| WorkError::Failed { reason, retry: true, exit_code: None };
-        let started = timeout(Duration::from_millis(self.limit.0), self.model.start_request());
+        let failed = |reason: String| WorkError::Failed {
+            reason,
+            retry: true,
+            exit_code: None,
+        };
+        let started = timeout(
+            Duration::from_millis(self.limit.0),
+            self.model.start_request(),
+        );
         match self.abandoned.run_until_cancelled(started).await {
             None => Err(WorkError::NoLease),
             Some(Ok(None)) => Err(WorkError::Absent),
@@ -148,18 +186,27 @@ impl Request {
             Some(Err(_)) => Err(failed(match self.model.read(|state| state.report.state) {
                 ModelState::Waiting => {
                     format!(
-                        "jobs or other programs still hold the model's memory after {}; try again later",
+                        "jobs or other programs still hold the model's memory after {}; try again \
+                         later",
                         self.limit
                     )
                 }
-                _ => format!("the model is still loading after {}; try again later", self.limit),
+                _ => format!(
+                    "the model is still loading after {}; try again later",
+                    self.limit
+                ),
             })),
         }
     }
 
-    /// Waits for room in the server's cache, and asks it. Also returns whether a part of the answer was sent.
+    /// Waits for room in the server's cache, and asks it. Also returns whether a part of the answer
+    /// was sent.
     async fn ask(&self, server: &Arc<Server>) -> (Result<DoneRequest, FailRequest>, bool) {
-        let Some(tokens) = self.abandoned.run_until_cancelled(server.cache.admit(&self.offer)).await else {
+        let Some(tokens) = self
+            .abandoned
+            .run_until_cancelled(server.cache.admit(&self.offer))
+            .await
+        else {
             return (Err(FailRequest::cancelled()), false);
         };
         let exchange = Exchange {
@@ -174,7 +221,13 @@ impl Request {
         };
         let server = Arc::clone(server);
         let offer = Arc::clone(&self.offer);
-        let outcome = blocking(move || (server.client.answer(&offer, &exchange), exchange.has_sent.into_inner())).await;
+        let outcome = blocking(move || {
+            (
+                server.client.answer(&offer, &exchange),
+                exchange.has_sent.into_inner(),
+            )
+        })
+        .await;
         if outcome.0.is_err() {
             spawn("model-abort", async move {
                 sleep(ABORT_NOTICE).await;
@@ -189,11 +242,16 @@ impl Request {
 fn work_error(FailRequest { reason, retry, .. }: FailRequest, server: &Server) -> WorkError {
     let reason = match &server.lenders {
         Some(lenders) if retry => format!(
-            "{reason}; parts of the model were on {lenders}; if a member has left, the next request places the model again"
+            "{reason}; parts of the model were on {lenders}; if a member has left, the next \
+             request places the model again"
         ),
         _ => reason,
     };
-    WorkError::Failed { reason: one_line(&reason), retry, exit_code: None }
+    WorkError::Failed {
+        reason: one_line(&reason),
+        retry,
+        exit_code: None,
+    }
 }
 
 impl Call for Exchange {
@@ -207,9 +265,15 @@ impl Call for Exchange {
 
     fn send(&self, head: Option<Head>, bytes: &[u8]) -> Result<(), FailRequest> {
         self.has_sent.store(true, Ordering::Relaxed);
-        let chunk = Chunk { head, file: Some(self.file), bytes: bytes.to_vec() };
+        let chunk = Chunk {
+            head,
+            file: Some(self.file),
+            bytes: bytes.to_vec(),
+        };
         // The failure is permanent, because a requester can cause it by not reading.
-        let added = self.runtime.block_on(self.attached.add_chunk(self.agent, self.lease, chunk));
+        let added = self
+            .runtime
+            .block_on(self.attached.add_chunk(self.agent, self.lease, chunk));
         added.map_err(|error| FailRequest::permanent(error.to_string()))
     }
 }

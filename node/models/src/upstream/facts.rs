@@ -3,7 +3,8 @@
 use mesh30k_api::models::{Abilities, ModelKind, ModelState};
 use serde_json::Value;
 
-/// llama.cpp's numbers for the `WordPiece` and `Unigram` tokenisers. Only encoders have them, and those cannot chat.
+/// llama.cpp's numbers for the `WordPiece` and `Unigram` tokenisers. Only encoders have them, and
+/// those cannot chat.
 const ENCODER_VOCABULARIES: [u64; 2] = [3, 4];
 
 /// What a server has said about one model.
@@ -23,10 +24,15 @@ impl Facts {
     /// Reads an entry of `/v1/models`.
     pub(super) fn of_entry(entry: &Value) -> Self {
         let inputs = &entry["architecture"]["input_modalities"];
-        // Only llama.cpp's router has a status. It shows the command line with which it starts the model.
+        // Only llama.cpp's router has a status. It shows the command line with which it starts the
+        // model.
         let arguments = &entry["status"]["args"];
         let value_of = |option: &str| {
-            let words = arguments.as_array().into_iter().flatten().filter_map(Value::as_str);
+            let words = arguments
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_str);
             words.skip_while(|word| *word != option).nth(1)
         };
         let state = match entry["status"]["value"].as_str() {
@@ -35,9 +41,14 @@ impl Facts {
             _ if entry["owned_by"] == "vllm" => ModelState::Loaded,
             _ => ModelState::Unknown,
         };
-        let kind = if has(arguments, "--reranking") == Some(true) || value_of("--pooling") == Some("rank") {
+        let kind = if has(arguments, "--reranking") == Some(true)
+            || value_of("--pooling") == Some("rank")
+        {
             Some(ModelKind::Reranker)
-        } else if entry["meta"]["vocab_type"].as_u64().is_some_and(|it| ENCODER_VOCABULARIES.contains(&it)) {
+        } else if entry["meta"]["vocab_type"]
+            .as_u64()
+            .is_some_and(|it| ENCODER_VOCABULARIES.contains(&it))
+        {
             Some(ModelKind::Embedding)
         } else {
             None
@@ -47,7 +58,11 @@ impl Facts {
             kind,
             context_tokens: positive(entry["max_model_len"].as_u64()),
             parameters: entry["meta"]["n_params"].as_u64(),
-            abilities: Abilities { images: has(inputs, "image"), audio: has(inputs, "audio"), tools: None },
+            abilities: Abilities {
+                images: has(inputs, "image"),
+                audio: has(inputs, "audio"),
+                tools: None,
+            },
             slots: positive(value_of("--parallel").and_then(|count| count.parse().ok())),
         }
     }
@@ -55,7 +70,11 @@ impl Facts {
     /// Adds llama.cpp's `/props`.
     pub(super) fn with_properties(self, properties: &Value) -> Self {
         Self {
-            state: if properties["is_sleeping"] == true { ModelState::Unloaded } else { ModelState::Loaded },
+            state: if properties["is_sleeping"] == true {
+                ModelState::Unloaded
+            } else {
+                ModelState::Loaded
+            },
             kind: self.kind,
             context_tokens: positive(properties["default_generation_settings"]["n_ctx"].as_u64()),
             parameters: self.parameters,
@@ -68,7 +87,8 @@ impl Facts {
         }
     }
 
-    /// Reads Ollama's `/api/show`. Its `context_length` is the size in training, which Ollama does not use.
+    /// Reads Ollama's `/api/show`. Its `context_length` is the size in training, which Ollama does
+    /// not use.
     pub(super) fn of_shown(shown: &Value) -> Self {
         let mut settings = shown["parameters"].as_str().unwrap_or_default().lines();
         let list = &shown["capabilities"];
@@ -76,21 +96,40 @@ impl Facts {
             state: ModelState::Unloaded,
             kind: (has(list, "embedding") == Some(true) && has(list, "completion") == Some(false))
                 .then_some(ModelKind::Embedding),
-            context_tokens: positive(settings.find_map(|line| line.strip_prefix("num_ctx")?.trim().parse().ok())),
+            context_tokens: positive(
+                settings.find_map(|line| line.strip_prefix("num_ctx")?.trim().parse().ok()),
+            ),
             parameters: shown["model_info"]["general.parameter_count"].as_u64(),
-            abilities: Abilities { images: has(list, "vision"), audio: has(list, "audio"), tools: has(list, "tools") },
+            abilities: Abilities {
+                images: has(list, "vision"),
+                audio: has(list, "audio"),
+                tools: has(list, "tools"),
+            },
             slots: None,
         }
     }
 
     /// Adds Ollama's `/api/ps`, which has the context size that a loaded model really got.
     pub(super) fn with_running(self, running: &Value, id: &str) -> Self {
-        match running["models"].as_array().into_iter().flatten().find(|model| model["name"] == id) {
+        match running["models"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|model| model["name"] == id)
+        {
             Some(model) => {
-                let context_tokens = positive(model["context_length"].as_u64()).or(self.context_tokens);
-                Self { state: ModelState::Loaded, context_tokens, ..self }
+                let context_tokens =
+                    positive(model["context_length"].as_u64()).or(self.context_tokens);
+                Self {
+                    state: ModelState::Loaded,
+                    context_tokens,
+                    ..self
+                }
             }
-            None => Self { state: ModelState::Unloaded, ..self },
+            None => Self {
+                state: ModelState::Unloaded,
+                ..self
+            },
         }
     }
 }
@@ -101,7 +140,8 @@ fn positive<T: TryFrom<u64>>(number: Option<u64>) -> Option<T> {
 
 /// Returns whether `list` contains `word`, or `None` if there is no list.
 fn has(list: &Value, word: &str) -> Option<bool> {
-    list.as_array().map(|words| words.iter().any(|it| it.as_str() == Some(word)))
+    list.as_array()
+        .map(|words| words.iter().any(|it| it.as_str() == Some(word)))
 }
 
 #[cfg(test)]
@@ -113,30 +153,56 @@ mod tests {
     #[test]
     fn ollama_context_comes_from_the_loaded_model_and_outlives_it() {
         let shown = Facts::of_shown(&json!({ "capabilities": ["completion", "vision"] }));
-        assert_eq!(shown.abilities, Abilities { images: Some(true), audio: Some(false), tools: Some(false) });
+        assert_eq!(
+            shown.abilities,
+            Abilities {
+                images: Some(true),
+                audio: Some(false),
+                tools: Some(false)
+            }
+        );
         let running = json!({ "models": [{ "name": "m:latest", "context_length": 512 }] });
         assert_eq!(shown.with_running(&running, "other:latest"), shown);
         let loaded = shown.with_running(&running, "m:latest");
-        assert_eq!((loaded.state, loaded.context_tokens), (ModelState::Loaded, Some(512)));
+        assert_eq!(
+            (loaded.state, loaded.context_tokens),
+            (ModelState::Loaded, Some(512))
+        );
         let unloaded = loaded.with_running(&json!({ "models": [] }), "m:latest");
-        assert_eq!((unloaded.state, unloaded.context_tokens), (ModelState::Unloaded, Some(512)));
+        assert_eq!(
+            (unloaded.state, unloaded.context_tokens),
+            (ModelState::Unloaded, Some(512))
+        );
     }
 
     #[test]
     fn llama_router_describes_unloaded_and_sleeping_models() {
         let status = json!({ "value": "unloaded", "args": ["llama-server", "--parallel", "1"] });
-        let listed = Facts::of_entry(&json!({ "status": status, "architecture": { "input_modalities": ["text"] } }));
-        assert_eq!((listed.state, listed.slots, listed.abilities.images), (ModelState::Unloaded, Some(1), Some(false)));
-        let properties = json!({ "is_sleeping": true, "default_generation_settings": { "n_ctx": 2048 } });
+        let listed = Facts::of_entry(
+            &json!({ "status": status, "architecture": { "input_modalities": ["text"] } }),
+        );
+        assert_eq!(
+            (listed.state, listed.slots, listed.abilities.images),
+            (ModelState::Unloaded, Some(1), Some(false))
+        );
+        let properties =
+            json!({ "is_sleeping": true, "default_generation_settings": { "n_ctx": 2048 } });
         let asleep = listed.with_properties(&properties);
-        assert_eq!((asleep.state, asleep.context_tokens), (ModelState::Unloaded, Some(2_048)));
+        assert_eq!(
+            (asleep.state, asleep.context_tokens),
+            (ModelState::Unloaded, Some(2_048))
+        );
     }
 
     #[test]
     fn llama_router_shows_a_reranker_in_its_arguments() {
-        let kind = |arguments: &[&str]| Facts::of_entry(&json!({ "status": { "args": arguments } })).kind;
+        let kind =
+            |arguments: &[&str]| Facts::of_entry(&json!({ "status": { "args": arguments } })).kind;
         assert_eq!(kind(&["--reranking"]), Some(ModelKind::Reranker));
-        assert_eq!(kind(&["--embeddings", "--pooling", "rank"]), Some(ModelKind::Reranker));
+        assert_eq!(
+            kind(&["--embeddings", "--pooling", "rank"]),
+            Some(ModelKind::Reranker)
+        );
         assert_eq!(kind(&["--embeddings", "--alias", "rank"]), None);
     }
 }

@@ -11,7 +11,9 @@ use mesh30k_client::urls::with_scheme;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, AudioType, Endpoint, FORM_CONTENT_TYPE, Format, Head, Vendor};
+use mesh30k_tasks_core::models::{
+    ANSWER_BYTES_MAX, AudioType, Endpoint, FORM_CONTENT_TYPE, Format, Head, Vendor,
+};
 use parking_lot::Mutex;
 use serde_json::Value;
 use ureq::http::Response;
@@ -23,17 +25,20 @@ use super::stream_end::StreamEnd;
 /// The environment variable that holds the model server's API key.
 pub const API_KEY_VARIABLE: &str = "MESH30K_MODEL_API_KEY";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum idle time of a connection that is reused. llama.cpp and vLLM close idle connections after 5 s.
+/// Maximum idle time of a connection that is reused. llama.cpp and vLLM close idle connections
+/// after 5 s.
 const REUSE_MAX: Duration = Duration::from_secs(4);
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 const CHUNK_BYTES_MAX: usize = 64 << 10;
-/// The version of Anthropic's API that its clients ask for. A client's own headers never reach the server.
+/// The version of Anthropic's API that its clients ask for. A client's own headers never reach the
+/// server.
 const ANTHROPIC_VERSION: &str = "2023-06-01";
 
 /// Receives the parts of an answer, each with the answer's head.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(Head, &[u8]) -> Result<(), FailRequest>;
 
-/// A model server's URL and API key. It does not implement `Debug`, so that the key cannot reach a log.
+/// A model server's URL and API key. It does not implement `Debug`, so that the key cannot reach a
+/// log.
 #[derive(Clone)]
 pub(crate) struct Address {
     /// The URL without `/v1`.
@@ -44,7 +49,8 @@ pub(crate) struct Address {
 /// A model server, and the kept-alive connections to it.
 pub(super) struct Upstream {
     address: Address,
-    /// At most one client per slot. Each request has its own, because ureq can interrupt only a whole client.
+    /// At most one client per slot. Each request has its own, because ureq can interrupt only a
+    /// whole client.
     idle: Mutex<Vec<Agent>>,
 }
 
@@ -62,31 +68,56 @@ enum Progress {
 impl Address {
     pub(crate) fn new(url: &str, api_key: Option<&str>) -> Self {
         let url = url.trim_end_matches('/').trim_end_matches("/v1");
-        Self { url: with_scheme(url), api_key: api_key.map(str::to_owned) }
+        Self {
+            url: with_scheme(url),
+            api_key: api_key.map(str::to_owned),
+        }
     }
 
     pub(super) const fn has_key(&self) -> bool {
         self.api_key.is_some()
     }
 
-    /// Returns a client that follows no redirect, so that requests and the key go only to this server.
+    /// Returns a client that follows no redirect, so that requests and the key go only to this
+    /// server.
     pub(crate) fn client(&self, timeout: Option<Duration>) -> Agent {
-        let config = bypass_proxy_if_local(&self.url, Agent::config_builder()).http_status_as_error(false);
-        let config = config.timeout_connect(Some(CONNECT_TIMEOUT)).timeout_global(timeout);
-        config.max_redirects(0).max_idle_age(REUSE_MAX).no_delay(true).build().into()
+        let config =
+            bypass_proxy_if_local(&self.url, Agent::config_builder()).http_status_as_error(false);
+        let config = config
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_global(timeout);
+        config
+            .max_redirects(0)
+            .max_idle_age(REUSE_MAX)
+            .no_delay(true)
+            .build()
+            .into()
     }
 
-    /// Posts a request that needs no work from the model. Returns `None` unless the answer is a success in JSON.
+    /// Posts a request that needs no work from the model. Returns `None` unless the answer is a
+    /// success in JSON.
     pub(crate) fn query(&self, http: &Agent, path: &str, body: &[u8]) -> Option<Value> {
-        let request = self.authorized(http.post(format!("{}{path}", self.url))).content_type("application/json");
+        let request = self
+            .authorized(http.post(format!("{}{path}", self.url)))
+            .content_type("application/json");
         let mut answer = request.send(body).ok()?;
-        let bytes = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX as u64).read_to_vec().ok()?;
-        parse_untrusted(&bytes).ok().filter(|_| answer.status().is_success())
+        let bytes = answer
+            .body_mut()
+            .with_config()
+            .limit(ANSWER_BYTES_MAX as u64)
+            .read_to_vec()
+            .ok()?;
+        parse_untrusted(&bytes)
+            .ok()
+            .filter(|_| answer.status().is_success())
     }
 
     /// Returns whether llama.cpp has loaded its model.
     pub(crate) fn is_healthy(&self, timeout: Duration) -> bool {
-        self.client(Some(timeout)).get(format!("{}/health", self.url)).call().is_ok_and(|it| it.status().is_success())
+        self.client(Some(timeout))
+            .get(format!("{}/health", self.url))
+            .call()
+            .is_ok_and(|it| it.status().is_success())
     }
 
     pub(super) fn authorized<B>(&self, request: RequestBuilder<B>) -> RequestBuilder<B> {
@@ -99,14 +130,24 @@ impl Address {
 
 impl Upstream {
     pub(super) fn new(address: Address) -> Self {
-        Self { address, idle: Mutex::default() }
+        Self {
+            address,
+            idle: Mutex::default(),
+        }
     }
 
-    /// Posts `body`, and passes the answer to `sink` as it arrives. An error status is an answer too.
+    /// Posts `body`, and passes the answer to `sink` as it arrives. An error status is an answer
+    /// too.
     ///
-    /// Closes the connection if the call is cancelled, or if the server is silent for the call's time limit. That
-    /// stops the generation.
-    pub(super) fn post(&self, endpoint: Endpoint, body: &[u8], call: &dyn Call, sink: Sink) -> Result<(), FailRequest> {
+    /// Closes the connection if the call is cancelled, or if the server is silent for the call's
+    /// time limit. That stops the generation.
+    pub(super) fn post(
+        &self,
+        endpoint: Endpoint,
+        body: &[u8],
+        call: &dyn Call,
+        sink: Sink,
+    ) -> Result<(), FailRequest> {
         let idle = self.idle.lock().pop();
         let is_reused = idle.is_some();
         let http = idle.unwrap_or_else(|| self.address.client(None));
@@ -124,7 +165,9 @@ impl Upstream {
             let watchdog = scope.spawn(move || {
                 while ended.recv_timeout(WATCH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     let overdue = || progress.lock().overdue(monotonic(), call.limit());
-                    if let Some(failure) = call.is_over().then(FailRequest::cancelled).or_else(overdue) {
+                    if let Some(failure) =
+                        call.is_over().then(FailRequest::cancelled).or_else(overdue)
+                    {
                         http.clone().shutdown();
                         return Some(failure);
                     }
@@ -150,11 +193,20 @@ impl Upstream {
         body: &[u8],
     ) -> Result<Response<Body>, FailRequest> {
         let url = format!("{}{}", self.address.url, endpoint.server_path());
-        let content_type = if endpoint.info().is_form { FORM_CONTENT_TYPE } else { "application/json" };
+        let content_type = if endpoint.info().is_form {
+            FORM_CONTENT_TYPE
+        } else {
+            "application/json"
+        };
         let send = || {
-            let request = self.address.authorized(http.post(&url)).content_type(content_type);
+            let request = self
+                .address
+                .authorized(http.post(&url))
+                .content_type(content_type);
             match endpoint.info().vendor {
-                Vendor::Anthropic => request.header("anthropic-version", ANTHROPIC_VERSION).send(body),
+                Vendor::Anthropic => request
+                    .header("anthropic-version", ANTHROPIC_VERSION)
+                    .send(body),
                 Vendor::OpenAi => request.send(body),
             }
         };
@@ -163,7 +215,9 @@ impl Upstream {
             Err(ureq::Error::Io(_)) if is_reused => send(),
             answer => answer,
         };
-        answer.map_err(|error| FailRequest::retryable(format!("the model server did not answer: {error}")))
+        answer.map_err(|error| {
+            FailRequest::retryable(format!("the model server did not answer: {error}"))
+        })
     }
 
     fn read(&self, answer: Response<Body>, sink: Sink) -> Result<(), FailRequest> {
@@ -176,12 +230,23 @@ impl Upstream {
             )));
         }
         let broken = |error: &dyn std::fmt::Display| {
-            FailRequest::retryable(format!("the connection to the model server broke in mid-answer: {error}"))
+            FailRequest::retryable(format!(
+                "the connection to the model server broke in mid-answer: {error}"
+            ))
         };
         if let (401 | 403, Some(key)) = (head.status, &self.address.api_key) {
             // Some servers quote the key that they refuse.
-            let text = body.with_config().limit(CHUNK_BYTES_MAX as u64).lossy_utf8(true).read_to_string();
-            return sink(head, text.map_err(|error| broken(&error))?.replace(key, "***").as_bytes());
+            let text = body
+                .with_config()
+                .limit(CHUNK_BYTES_MAX as u64)
+                .lossy_utf8(true)
+                .read_to_string();
+            return sink(
+                head,
+                text.map_err(|error| broken(&error))?
+                    .replace(key, "***")
+                    .as_bytes(),
+            );
         }
         let mut reader = body.into_reader();
         let mut buffer = vec![0; CHUNK_BYTES_MAX];
@@ -207,9 +272,16 @@ impl Upstream {
         }
         match total {
             0 if !head.is_success() => sink(head, &[]),
-            0 => Err(FailRequest::retryable("the model server sent an empty response")),
-            _ if head.is_success() && head.format == Format::Events && !stream_end.is_complete() => {
-                Err(FailRequest::retryable("the model server's stream ended in mid-answer"))
+            0 => Err(FailRequest::retryable(
+                "the model server sent an empty response",
+            )),
+            _ if head.is_success()
+                && head.format == Format::Events
+                && !stream_end.is_complete() =>
+            {
+                Err(FailRequest::retryable(
+                    "the model server's stream ended in mid-answer",
+                ))
             }
             _ => Ok(()),
         }
@@ -224,8 +296,11 @@ impl Progress {
             Self::Resumed(since) => (since, "stalled: it sent nothing for"),
             Self::InSink => return None,
         };
-        let failure =
-            || FailRequest::retryable(format!("the model server {problem} {limit}; its owner can raise --timeout"));
+        let failure = || {
+            FailRequest::retryable(format!(
+                "the model server {problem} {limit}; its owner can raise --timeout"
+            ))
+        };
         (now.since_ms(since) >= limit.0).then(failure)
     }
 }
@@ -233,17 +308,29 @@ impl Progress {
 /// Returns the message in an error body of OpenAI, Ollama or vLLM, or else the whole body.
 pub(super) fn error_message(body: &[u8]) -> String {
     let json: Value = parse_untrusted(body).unwrap_or_default();
-    let message = ["/error/message", "/error", "/message"].iter().find_map(|path| json.pointer(path)?.as_str());
+    let message = ["/error/message", "/error", "/message"]
+        .iter()
+        .find_map(|path| json.pointer(path)?.as_str());
     message.map_or_else(|| String::from_utf8_lossy(body).into_owned(), str::to_owned)
 }
 
 fn head_of(answer: &Response<Body>) -> Head {
-    let format = match answer.body().mime_type().unwrap_or_default().trim().to_ascii_lowercase().as_str() {
+    let format = match answer
+        .body()
+        .mime_type()
+        .unwrap_or_default()
+        .trim()
+        .to_ascii_lowercase()
+        .as_str()
+    {
         "text/event-stream" => Format::Events,
         mime if mime.ends_with("json") => Format::Json,
         mime => AudioType::of_media_type(mime).map_or(Format::Text, Format::Audio),
     };
-    Head { status: answer.status().as_u16(), format }
+    Head {
+        status: answer.status().as_u16(),
+        format,
+    }
 }
 
 #[cfg(test)]
@@ -259,6 +346,8 @@ mod tests {
         assert!(overdue(Progress::InSink, 60_000).is_none());
         let resumed = Progress::Resumed(TimeMs(60_000));
         assert!(overdue(resumed, 69_999).is_none());
-        assert!(overdue(resumed, 70_000).is_some_and(|it| it.retry && it.reason.contains("stalled")));
+        assert!(
+            overdue(resumed, 70_000).is_some_and(|it| it.retry && it.reason.contains("stalled"))
+        );
     }
 }

@@ -13,12 +13,16 @@ use super::facts::Facts;
 use super::http::{API_KEY_VARIABLE, Address, error_message};
 
 /// Default addresses of Ollama, llama.cpp and vLLM.
-const DEFAULT_SERVERS: [&str; 3] = ["http://127.0.0.1:11434", "http://127.0.0.1:8080", "http://127.0.0.1:8000"];
+const DEFAULT_SERVERS: [&str; 3] = [
+    "http://127.0.0.1:11434",
+    "http://127.0.0.1:8080",
+    "http://127.0.0.1:8000",
+];
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of models that an error lists.
 const LISTED_MAX: usize = 20;
-/// llama.cpp does not say whether it runs with `--reranking`. If it does, it answers a request to rerank that has no query
-/// with this status, and otherwise with 501. It logs neither.
+/// llama.cpp does not say whether it runs with `--reranking`. If it does, it answers a request to
+/// rerank that has no query with this status, and otherwise with 501. It logs neither.
 pub(super) const RERANKER_STATUS: u16 = 400;
 
 /// The reason why a model cannot be found on a server, as a sentence for its owner.
@@ -35,16 +39,22 @@ pub struct Found {
     /// The server's name for the model.
     pub id: String,
     pub facts: Facts,
-    /// The entry of `/v1/models` from which `facts` come. It is null after a failure, which may be a restart.
+    /// The entry of `/v1/models` from which `facts` come. It is null after a failure, which may be
+    /// a restart.
     entry: Value,
 }
 
 impl Found {
-    /// Looks for `wanted` on `server`, or else on the default servers. Only `server` gets the API key. Blocks.
+    /// Looks for `wanted` on `server`, or else on the default servers. Only `server` gets the API
+    /// key. Blocks.
     ///
     /// # Errors
     /// Fails if no server answers, or the name matches no model or several.
-    pub fn look_up(wanted: &str, server: Option<&str>, api_key: Option<&str>) -> Result<Self, LookupError> {
+    pub fn look_up(
+        wanted: &str,
+        server: Option<&str>,
+        api_key: Option<&str>,
+    ) -> Result<Self, LookupError> {
         let defaults = || DEFAULT_SERVERS.map(|url| Address::new(url, None)).to_vec();
         let addresses = server.map_or_else(defaults, |url| vec![Address::new(url, api_key)]);
         let mut models = Vec::new();
@@ -57,11 +67,24 @@ impl Found {
         }
         let problems = problems.join("; ");
         if models.is_empty() {
-            let hint = if server.is_none() { "; start a model server, or pass its URL with --server" } else { "" };
+            let hint = if server.is_none() {
+                "; start a model server, or pass its URL with --server"
+            } else {
+                ""
+            };
             return Err(LookupError(format!("{problems}{hint}")));
         }
-        let ids: Vec<_> = models.iter().map(|(_, entry)| entry["id"].as_str().unwrap_or_default()).collect();
-        let explain = |error| if problems.is_empty() { error } else { LookupError(format!("{error}; {problems}")) };
+        let ids: Vec<_> = models
+            .iter()
+            .map(|(_, entry)| entry["id"].as_str().unwrap_or_default())
+            .collect();
+        let explain = |error| {
+            if problems.is_empty() {
+                error
+            } else {
+                LookupError(format!("{error}; {problems}"))
+            }
+        };
         let index = choose(wanted, &ids).map_err(explain)?;
         let (address, entry) = &models[index];
         let facts = describe(address, ids[index], entry, None)?;
@@ -74,17 +97,29 @@ impl Found {
         })
     }
 
-    /// Asks the same address again. Another server may answer there now, with its own name for the model.
+    /// Asks the same address again. Another server may answer there now, with its own name for the
+    /// model.
     ///
     /// # Errors
     /// As for [`Self::look_up`].
     pub fn refresh(&mut self) -> Result<(), LookupError> {
         let previous = std::mem::take(&mut self.entry);
         let models = list(&self.address)?;
-        let ids: Vec<_> = models.iter().map(|entry| entry["id"].as_str().unwrap_or_default()).collect();
-        let index = ids.iter().position(|id| *id == self.id).map_or_else(|| choose(&self.wanted, &ids), Ok)?;
+        let ids: Vec<_> = models
+            .iter()
+            .map(|entry| entry["id"].as_str().unwrap_or_default())
+            .collect();
+        let index = ids
+            .iter()
+            .position(|id| *id == self.id)
+            .map_or_else(|| choose(&self.wanted, &ids), Ok)?;
         let entry = &models[index];
-        self.facts = describe(&self.address, ids[index], entry, (*entry == previous).then_some(self.facts))?;
+        self.facts = describe(
+            &self.address,
+            ids[index],
+            entry,
+            (*entry == previous).then_some(self.facts),
+        )?;
         self.id = ids[index].to_owned();
         self.entry = entry.clone();
         Ok(())
@@ -96,19 +131,44 @@ impl Found {
 
     /// Returns the facts as a report to the node.
     pub const fn report(&self) -> ModelReport {
-        let Facts { state, kind, context_tokens, parameters, abilities, .. } = self.facts;
-        ModelReport { state, kind, file: None, context_tokens, parameters, abilities, failure: None }
+        let Facts {
+            state,
+            kind,
+            context_tokens,
+            parameters,
+            abilities,
+            ..
+        } = self.facts;
+        ModelReport {
+            state,
+            kind,
+            file: None,
+            context_tokens,
+            parameters,
+            abilities,
+            failure: None,
+        }
     }
 
     /// Returns a sentence that says which model was found, and where.
     pub fn summary(&self) -> String {
-        let alias = if self.id == self.wanted { String::new() } else { format!(" as {}", one_line(&self.id)) };
+        let alias = if self.id == self.wanted {
+            String::new()
+        } else {
+            format!(" as {}", one_line(&self.id))
+        };
         format!("{} is served at {}{alias}", self.wanted, self.address.url)
     }
 }
 
-/// Asks for what `entry` does not say. `known` holds the last facts, if the entry has not changed since.
-fn describe(address: &Address, id: &str, entry: &Value, known: Option<Facts>) -> Result<Facts, LookupError> {
+/// Asks for what `entry` does not say. `known` holds the last facts, if the entry has not changed
+/// since.
+fn describe(
+    address: &Address,
+    id: &str,
+    entry: &Value,
+    known: Option<Facts>,
+) -> Result<Facts, LookupError> {
     let listed = Facts::of_entry(entry);
     if is_llama_cpp(entry) {
         return describe_llama_cpp(address, id, listed, known);
@@ -116,8 +176,13 @@ fn describe(address: &Address, id: &str, entry: &Value, known: Option<Facts>) ->
     if listed.context_tokens.is_some() {
         return Ok(listed);
     }
-    // Only Ollama has these routes. It reads the model's file for `/api/show`, so that answer is reused.
-    let show = || ask(address, "/api/show", Some(json!({ "model": id }))).ok().filter(|it| it["details"].is_object());
+    // Only Ollama has these routes. It reads the model's file for `/api/show`, so that answer is
+    // reused.
+    let show = || {
+        ask(address, "/api/show", Some(json!({ "model": id })))
+            .ok()
+            .filter(|it| it["details"].is_object())
+    };
     match known.or_else(|| show().as_ref().map(Facts::of_shown)) {
         Some(facts) if facts.state != ModelState::Unknown => {
             Ok(facts.with_running(&ask(address, "/api/ps", None)?, id))
@@ -127,7 +192,12 @@ fn describe(address: &Address, id: &str, entry: &Value, known: Option<Facts>) ->
 }
 
 /// Like [`describe`]. `listed` holds what the model's entry says.
-fn describe_llama_cpp(address: &Address, id: &str, listed: Facts, known: Option<Facts>) -> Result<Facts, LookupError> {
+fn describe_llama_cpp(
+    address: &Address,
+    id: &str,
+    listed: Facts,
+    known: Option<Facts>,
+) -> Result<Facts, LookupError> {
     // llama.cpp lists its models without a key, so a wrong key first shows here.
     let properties = ask(address, "/props", None)?;
     if properties["role"] == "router" {
@@ -135,15 +205,33 @@ fn describe_llama_cpp(address: &Address, id: &str, listed: Facts, known: Option<
             return Ok(listed);
         }
         let escaped = percent_encode(id);
-        return Ok(listed.with_properties(&ask(address, &format!("/props?model={escaped}&autoload=false"), None)?));
+        return Ok(listed.with_properties(&ask(
+            address,
+            &format!("/props?model={escaped}&autoload=false"),
+            None,
+        )?));
     }
     let facts = listed.with_properties(&properties);
     // The question would wake a sleeping server.
     if facts.state == ModelState::Unloaded {
-        return Ok(Facts { kind: known.and_then(|known| known.kind), ..facts });
+        return Ok(Facts {
+            kind: known.and_then(|known| known.kind),
+            ..facts
+        });
     }
-    let (status, _) = send(address, &Endpoint::Rerank.server_path(), Some(json!({ "model": id })))?;
-    Ok(if status == RERANKER_STATUS { Facts { kind: Some(ModelKind::Reranker), ..facts } } else { facts })
+    let (status, _) = send(
+        address,
+        &Endpoint::Rerank.server_path(),
+        Some(json!({ "model": id })),
+    )?;
+    Ok(if status == RERANKER_STATUS {
+        Facts {
+            kind: Some(ModelKind::Reranker),
+            ..facts
+        }
+    } else {
+        facts
+    })
 }
 
 fn is_llama_cpp(entry: &Value) -> bool {
@@ -155,18 +243,42 @@ fn choose(wanted: &str, ids: &[&str]) -> Result<usize, LookupError> {
     if let Some(exact) = ids.iter().position(|id| *id == wanted) {
         return Ok(exact);
     }
-    let shown = |ids: &[&str]| ids.iter().take(LISTED_MAX).map(|id| one_line(id)).collect::<Vec<_>>().join(", ");
-    let (indices, loose): (Vec<_>, Vec<_>) = ids.iter().enumerate().filter(|(_, id)| abbreviates(wanted, id)).unzip();
+    let shown = |ids: &[&str]| {
+        ids.iter()
+            .take(LISTED_MAX)
+            .map(|id| one_line(id))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let (indices, loose): (Vec<_>, Vec<_>) = ids
+        .iter()
+        .enumerate()
+        .filter(|(_, id)| abbreviates(wanted, id))
+        .unzip();
     match indices[..] {
         [only] => Ok(only),
-        [] => Err(LookupError(format!("model {wanted} not found; available models: {}", shown(ids)))),
-        _ => Err(LookupError(format!("model {wanted} is ambiguous; give one of these names: {}", shown(&loose)))),
+        [] => Err(LookupError(format!(
+            "model {wanted} not found; available models: {}",
+            shown(ids)
+        ))),
+        _ => Err(LookupError(format!(
+            "model {wanted} is ambiguous; give one of these names: {}",
+            shown(&loose)
+        ))),
     }
 }
 
-/// Returns whether `wanted` is `id`, apart from case, leading directories of `id`, `.gguf` and `:latest`.
+/// Returns whether `wanted` is `id`, apart from case, leading directories of `id`, `.gguf` and
+/// `:latest`.
 fn abbreviates(wanted: &str, id: &str) -> bool {
-    let plain = |name: &str| format!("/{}", name.to_lowercase().trim_end_matches(".gguf").trim_end_matches(":latest"));
+    let plain = |name: &str| {
+        format!(
+            "/{}",
+            name.to_lowercase()
+                .trim_end_matches(".gguf")
+                .trim_end_matches(":latest")
+        )
+    };
     plain(id).ends_with(&plain(wanted))
 }
 
@@ -174,11 +286,20 @@ fn abbreviates(wanted: &str, id: &str) -> bool {
 fn list(address: &Address) -> Result<Vec<Value>, LookupError> {
     let url = &address.url;
     let listed = ask(address, "/v1/models", None)?;
-    let data =
-        listed.get("data").ok_or_else(|| LookupError(format!("{url}/v1/models did not return a list of models")))?;
-    let mut models: Vec<_> = data.as_array().into_iter().flatten().filter(|it| it["id"].is_string()).cloned().collect();
+    let data = listed
+        .get("data")
+        .ok_or_else(|| LookupError(format!("{url}/v1/models did not return a list of models")))?;
+    let mut models: Vec<_> = data
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|it| it["id"].is_string())
+        .cloned()
+        .collect();
     if models.is_empty() {
-        return Err(LookupError(format!("the model server at {url} has no models")));
+        return Err(LookupError(format!(
+            "the model server at {url} has no models"
+        )));
     }
     // llama.cpp gives the current time, so an entry would never equal the previous one.
     for entry in models.iter_mut().filter(|entry| is_llama_cpp(entry)) {
@@ -187,18 +308,25 @@ fn list(address: &Address) -> Result<Vec<Value>, LookupError> {
     Ok(models)
 }
 
-/// Sends a GET request, or a POST request if there is a `body`. Returns the answer's status and body.
+/// Sends a GET request, or a POST request if there is a `body`. Returns the answer's status and
+/// body.
 fn send(address: &Address, path: &str, body: Option<Value>) -> Result<(u16, Vec<u8>), LookupError> {
     let http = address.client(Some(TIMEOUT));
     let url = &address.url;
     let answer = match body {
-        Some(body) => address.authorized(http.post(format!("{url}{path}"))).send_json(body),
+        Some(body) => address
+            .authorized(http.post(format!("{url}{path}")))
+            .send_json(body),
         None => address.authorized(http.get(format!("{url}{path}"))).call(),
     };
-    let unreachable = |error| LookupError(format!("cannot reach a model server at {url} ({error})"));
+    let unreachable =
+        |error| LookupError(format!("cannot reach a model server at {url} ({error})"));
     let mut answer = answer.map_err(unreachable)?;
     let status = answer.status().as_u16();
-    Ok((status, answer.body_mut().read_to_vec().map_err(unreachable)?))
+    Ok((
+        status,
+        answer.body_mut().read_to_vec().map_err(unreachable)?,
+    ))
 }
 
 /// Like [`send`], but only a success in JSON is an answer.
@@ -206,18 +334,22 @@ fn ask(address: &Address, path: &str, body: Option<Value>) -> Result<Value, Look
     let url = &address.url;
     let (status, bytes) = send(address, path, body)?;
     match status {
-        200..=299 => parse_untrusted(&bytes).map_err(|_| LookupError(format!("{url}{path} did not return JSON"))),
-        401 | 403 if address.has_key() => {
-            Err(LookupError(format!("the model server at {url} refused the API key (HTTP {status})")))
-        }
-        401 | 403 => Err(LookupError(format!(
-            "the model server at {url} needs an API key (HTTP {status}); pass its URL with --server, and the key with \
-             --api-key-file or {API_KEY_VARIABLE}"
+        200..=299 => parse_untrusted(&bytes)
+            .map_err(|_| LookupError(format!("{url}{path} did not return JSON"))),
+        401 | 403 if address.has_key() => Err(LookupError(format!(
+            "the model server at {url} refused the API key (HTTP {status})"
         ))),
-        300..=399 => {
-            Err(LookupError(format!("{url}{path} redirects (HTTP {status}); pass the final URL with --server")))
-        }
-        _ => Err(LookupError(format!("{url}{path} returned HTTP {status}: {}", one_line(&error_message(&bytes))))),
+        401 | 403 => Err(LookupError(format!(
+            "the model server at {url} needs an API key (HTTP {status}); pass its URL with \
+             --server, and the key with --api-key-file or {API_KEY_VARIABLE}"
+        ))),
+        300..=399 => Err(LookupError(format!(
+            "{url}{path} redirects (HTTP {status}); pass the final URL with --server"
+        ))),
+        _ => Err(LookupError(format!(
+            "{url}{path} returned HTTP {status}: {}",
+            one_line(&error_message(&bytes))
+        ))),
     }
 }
 
@@ -241,7 +373,11 @@ mod tests {
         };
         assert_eq!(find(3, 400, false).facts.kind, Some(ModelKind::Reranker));
         assert_eq!(find(3, 501, false).facts.kind, Some(ModelKind::Embedding));
-        assert_eq!(find(2, 501, false).facts.kind, None, "a decoder may both chat and embed");
+        assert_eq!(
+            find(2, 501, false).facts.kind,
+            None,
+            "a decoder may both chat and embed"
+        );
         let mut asleep = find(3, 400, true);
         assert_eq!(asleep.facts.kind, None);
         asleep.facts.kind = Some(ModelKind::Reranker);
@@ -251,12 +387,27 @@ mod tests {
 
     #[test]
     fn exact_name_wins_and_a_loose_match_must_be_unique() {
-        let ids = ["someone/llama3:latest", "llama3:latest", "/models/SmolLM2.gguf", "qwen3:8b"];
+        let ids = [
+            "someone/llama3:latest",
+            "llama3:latest",
+            "/models/SmolLM2.gguf",
+            "qwen3:8b",
+        ];
         for (wanted, index) in [("llama3:latest", 1), ("someone/llama3", 0), ("smollm2", 2)] {
             assert_eq!(choose(wanted, &ids).unwrap(), index, "{wanted}");
         }
-        for (wanted, words) in [("llama3", "ambiguous"), ("other/qwen3:8b", "not found"), ("lm2", "not found")] {
-            assert!(choose(wanted, &ids).unwrap_err().to_string().contains(words), "{wanted}");
+        for (wanted, words) in [
+            ("llama3", "ambiguous"),
+            ("other/qwen3:8b", "not found"),
+            ("lm2", "not found"),
+        ] {
+            assert!(
+                choose(wanted, &ids)
+                    .unwrap_err()
+                    .to_string()
+                    .contains(words),
+                "{wanted}"
+            );
         }
     }
 }

@@ -1,8 +1,9 @@
-//! The client of a model server that implements the OpenAI API. The node uses it for the servers that it runs, and
-//! `mesh30k agent attach --model` for those that an owner runs.
+//! The client of a model server that implements the OpenAI API. The node uses it for the servers
+//! that it runs, and `mesh30k agent attach --model` for those that an owner runs.
 //!
-//! A call with an endpoint is proxied: the request reaches the server with only `model` changed, and the server's
-//! status and bytes go to the node as they arrive. Any other call is text in, text out.
+//! A call with an endpoint is proxied: the request reaches the server with only `model` changed,
+//! and the server's status and bytes go to the node as they arrive. Any other call is text in, text
+//! out.
 
 mod facts;
 mod http;
@@ -16,7 +17,9 @@ use mesh30k_api::work::{DoneRequest, FailRequest, text_of};
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_tasks_core::attached::{Offer, OfferKind};
 use mesh30k_tasks_core::json::{error_text, parse_untrusted};
-use mesh30k_tasks_core::models::{Endpoint, Format, Head, ModelKind, Refusal, check_request, write_form};
+use mesh30k_tasks_core::models::{
+    Endpoint, Format, Head, ModelKind, Refusal, check_request, write_form,
+};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
@@ -28,9 +31,13 @@ use self::lookup::RERANKER_STATUS;
 pub use self::lookup::{Found, LookupError};
 use self::text::Text;
 
-/// Maximum number of tokens in the answer to a trial, so that a slow or thinking model attaches quickly.
+/// Maximum number of tokens in the answer to a trial, so that a slow or thinking model attaches
+/// quickly.
 const TRIAL_TOKENS_MAX: u32 = 64;
-const BAD_REQUEST: Head = Head { status: 400, format: Format::Json };
+const BAD_REQUEST: Head = Head {
+    status: 400,
+    format: Format::Json,
+};
 
 /// What llama.cpp says, with status 500, about an input that exceeds an encoder's context.
 const INPUT_TOO_LARGE: &str = " is too large to process";
@@ -45,7 +52,8 @@ pub trait Call: Sync {
     /// Returns whether the requester has given up.
     fn is_over(&self) -> bool;
 
-    /// Sends the next part of the answer, and blocks until there is room for more. Only the first part has a `head`.
+    /// Sends the next part of the answer, and blocks until there is room for more. Only the first
+    /// part has a `head`.
     ///
     /// # Errors
     /// Fails if the requester has gone.
@@ -66,7 +74,12 @@ impl Model {
     /// Returns a client for a model that was found.
     pub fn new(found: Found) -> Self {
         let is_llama_cpp = found.is_llama_cpp();
-        Self { id: found.id, kind: found.facts.kind, is_llama_cpp, upstream: Upstream::new(found.address) }
+        Self {
+            id: found.id,
+            kind: found.facts.kind,
+            is_llama_cpp,
+            upstream: Upstream::new(found.address),
+        }
     }
 
     /// Answers a call. Blocks.
@@ -79,63 +92,103 @@ impl Model {
             (None, OfferKind::Trial) => self.trial(offer, call)?,
             (None, OfferKind::Task) => self.chat(offer, call)?,
         };
-        Ok(DoneRequest { usage: text.usage, ..DoneRequest::new(text.content.into_bytes()) })
+        Ok(DoneRequest {
+            usage: text.usage,
+            ..DoneRequest::new(text.content.into_bytes())
+        })
     }
 
-    /// Returns the body for the server: `request` with the server's name for the model, and with `overrides`.
+    /// Returns the body for the server: `request` with the server's name for the model, and with
+    /// `overrides`.
     ///
-    /// The gateway has checked the request already, but a hostile requester does not use the gateway.
-    fn body(&self, endpoint: Endpoint, request: &[u8], overrides: &[(&str, Value)]) -> Result<Vec<u8>, Refusal> {
+    /// The gateway has checked the request already, but a hostile requester does not use the
+    /// gateway.
+    fn body(
+        &self,
+        endpoint: Endpoint,
+        request: &[u8],
+        overrides: &[(&str, Value)],
+    ) -> Result<Vec<u8>, Refusal> {
         let invalid = |error: serde_json::Error| Refusal {
             message: format!("the request is not a JSON object: {}", error_text(&error)),
             param: None,
         };
-        // Nested values keep their bytes, because the order of a schema's properties changes the answer.
-        let mut fields: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(request).map_err(invalid)?;
+        // Nested values keep their bytes, because the order of a schema's properties changes the
+        // answer.
+        let mut fields: BTreeMap<String, Box<RawValue>> =
+            serde_json::from_slice(request).map_err(invalid)?;
         for (name, value) in overrides.iter().chain([&("model", json!(self.id))]) {
             fields.insert((*name).to_owned(), to_raw_value(value).map_err(invalid)?);
         }
         if let Some(kind) = self.kind {
             self.check_kind(kind, endpoint)?;
             // llama.cpp also takes `content`.
-            let mut inputs = ["input", "content"].into_iter().filter_map(|name| fields.get(name));
+            let mut inputs = ["input", "content"]
+                .into_iter()
+                .filter_map(|name| fields.get(name));
             if endpoint == Endpoint::Embeddings && inputs.any(|input| has_token_ids(input)) {
                 let message = format!(
-                    "`input` has token ids, which may come from another model's tokeniser; send text to {} instead. \
-                     In LangChain, set check_embedding_ctx_length=False",
+                    "`input` has token ids, which may come from another model's tokeniser; send \
+                     text to {} instead. In LangChain, set check_embedding_ctx_length=False",
                     self.id
                 );
-                return Err(Refusal { message, param: Some("input".into()) });
+                return Err(Refusal {
+                    message,
+                    param: Some("input".into()),
+                });
             }
         }
         let body = serde_json::to_vec(&fields).map_err(invalid)?;
         check_request(endpoint, &body)?;
-        if endpoint.info().is_form { write_form(&body) } else { Ok(body) }
+        if endpoint.info().is_form {
+            write_form(&body)
+        } else {
+            Ok(body)
+        }
     }
 
     fn check_kind(&self, kind: ModelKind, endpoint: Endpoint) -> Result<(), Refusal> {
-        kind.check(&self.id, endpoint)
-            .map_err(|wrong| Refusal { message: wrong.to_string(), param: Some("model".into()) })
+        kind.check(&self.id, endpoint).map_err(|wrong| Refusal {
+            message: wrong.to_string(),
+            param: Some("model".into()),
+        })
     }
 
-    /// Returns whether llama.cpp runs as a reranker now. It would then answer a request for embeddings with status 200,
-    /// and with zeros or stray bytes. `self.kind` cannot rule that out, because the server may have slept or restarted.
+    /// Returns whether llama.cpp runs as a reranker now. It would then answer a request for
+    /// embeddings with status 200, and with zeros or stray bytes. `self.kind` cannot rule that out,
+    /// because the server may have slept or restarted.
     fn is_reranker_now(&self, call: &dyn Call) -> Result<bool, FailRequest> {
         let request = json!({ "model": self.id }).to_string();
         let mut status = None;
-        self.upstream.post(Endpoint::Rerank, request.as_bytes(), call, &mut |head, _| {
-            status = Some(head.status);
-            Ok(())
-        })?;
+        self.upstream.post(
+            Endpoint::Rerank,
+            request.as_bytes(),
+            call,
+            &mut |head, _| {
+                status = Some(head.status);
+                Ok(())
+            },
+        )?;
         match status {
-            Some(503) => Err(FailRequest::retryable("the model server is not ready (HTTP 503)")),
+            Some(503) => Err(FailRequest::retryable(
+                "the model server is not ready (HTTP 503)",
+            )),
             status => Ok(status == Some(RERANKER_STATUS)),
         }
     }
 
-    fn proxy(&self, endpoint: Endpoint, request: &[u8], call: &dyn Call) -> Result<DoneRequest, FailRequest> {
+    fn proxy(
+        &self,
+        endpoint: Endpoint,
+        request: &[u8],
+        call: &dyn Call,
+    ) -> Result<DoneRequest, FailRequest> {
         let mut body = self.body(endpoint, request, &[]);
-        if body.is_ok() && endpoint == Endpoint::Embeddings && self.is_llama_cpp && self.is_reranker_now(call)? {
+        if body.is_ok()
+            && endpoint == Endpoint::Embeddings
+            && self.is_llama_cpp
+            && self.is_reranker_now(call)?
+        {
             body = self.check_kind(ModelKind::Reranker, endpoint).and(body);
         }
         let body = match body {
@@ -151,8 +204,14 @@ impl Model {
                 return call.send(None, bytes);
             }
             // With status 500, clients would retry, and the mesh would blame the server.
-            match (head.status == 500).then(|| self.too_long(&error_message(bytes))).flatten() {
-                Some(refusal) => call.send(Some(BAD_REQUEST), &error_body(&refusal, Some("context_length_exceeded"))),
+            match (head.status == 500)
+                .then(|| self.too_long(&error_message(bytes)))
+                .flatten()
+            {
+                Some(refusal) => call.send(
+                    Some(BAD_REQUEST),
+                    &error_body(&refusal, Some("context_length_exceeded")),
+                ),
                 None => call.send(Some(head), bytes),
             }
         };
@@ -160,40 +219,63 @@ impl Model {
         Ok(DoneRequest::new(Vec::new()))
     }
 
-    /// Rewords llama.cpp's errors for a request that is too long. Its own advice is meant for the server's owner.
+    /// Rewords llama.cpp's errors for a request that is too long. Its own advice is meant for the
+    /// server's owner.
     fn too_long(&self, error: &str) -> Option<Refusal> {
         let message = if let Some((input, advice)) = error.split_once(INPUT_TOO_LARGE) {
             let limit: String = advice.chars().filter(char::is_ascii_digit).collect();
-            format!("an {input} exceeds the model's context of {limit} tokens; split the text into shorter ones")
+            format!(
+                "an {input} exceeds the model's context of {limit} tokens; split the text into \
+                 shorter ones"
+            )
         } else if self.kind == Some(ModelKind::Chat) && error.starts_with(CACHE_FULL) {
-            // The node runs this server, and admits requests by their tokens. So no other request is the cause.
-            "the prompts and choices of this request do not fit into the model's cache together; send them as separate \
-             requests"
+            // The node runs this server, and admits requests by their tokens. So no other request
+            // is the cause.
+            "the prompts and choices of this request do not fit into the model's cache together; \
+             send them as separate requests"
                 .to_owned()
         } else {
             return None;
         };
-        Some(Refusal { message, param: None })
+        Some(Refusal {
+            message,
+            param: None,
+        })
     }
 
     /// Answers a plain question, or a JSON object with `messages`.
     fn chat(&self, offer: &Offer, call: &dyn Call) -> Result<Text, FailRequest> {
         let input = text_of(offer)?;
-        let is_request = parse_untrusted::<Value>(input.as_bytes()).is_ok_and(|it| it["messages"].is_array());
+        let is_request =
+            parse_untrusted::<Value>(input.as_bytes()).is_ok_and(|it| it["messages"].is_array());
         let question = || json!({ "messages": [{ "role": "user", "content": input }] }).to_string();
-        let request = if is_request { input.to_owned() } else { question() };
+        let request = if is_request {
+            input.to_owned()
+        } else {
+            question()
+        };
         // A stream shows whether the server has stalled.
-        let mut overrides = vec![("stream", json!(true)), ("stream_options", json!({ "include_usage": true }))];
-        overrides.extend((offer.kind == OfferKind::Trial).then(|| ("max_tokens", json!(TRIAL_TOKENS_MAX))));
+        let mut overrides = vec![
+            ("stream", json!(true)),
+            ("stream_options", json!({ "include_usage": true })),
+        ];
+        overrides.extend(
+            (offer.kind == OfferKind::Trial).then(|| ("max_tokens", json!(TRIAL_TOKENS_MAX))),
+        );
         let text = self.ask(Endpoint::Chat, &request, &overrides, call)?;
-        let Some((status, message)) = &text.error else { return Ok(text) };
-        // llama.cpp answers 500 to many requests that it cannot handle, such as an image for a text model.
+        let Some((status, message)) = &text.error else {
+            return Ok(text);
+        };
+        // llama.cpp answers 500 to many requests that it cannot handle, such as an image for a text
+        // model.
         if matches!(status, 400 | 413 | 422) || (*status == 500 && is_request) {
             return Err(FailRequest::permanent(format!(
                 "the model server refused the input (HTTP {status}): {message}"
             )));
         }
-        Err(FailRequest::retryable(format!("the model server failed (HTTP {status}): {message}")))
+        Err(FailRequest::retryable(format!(
+            "the model server failed (HTTP {status}): {message}"
+        )))
     }
 
     fn ask(
@@ -203,14 +285,19 @@ impl Model {
         overrides: &[(&str, Value)],
         call: &dyn Call,
     ) -> Result<Text, FailRequest> {
-        let body =
-            self.body(endpoint, request.as_bytes(), overrides).map_err(|it| FailRequest::permanent(it.message))?;
+        let body = self
+            .body(endpoint, request.as_bytes(), overrides)
+            .map_err(|it| FailRequest::permanent(it.message))?;
         let mut text = Text::default();
-        self.upstream.post(endpoint, &body, call, &mut |head, bytes| text.feed(head, bytes))?;
+        self.upstream
+            .post(endpoint, &body, call, &mut |head, bytes| {
+                text.feed(head, bytes)
+            })?;
         Ok(text.finish())
     }
 
-    /// Shows that the server works. A server that does not state its kind may serve only embeddings.
+    /// Shows that the server works. A server that does not state its kind may serve only
+    /// embeddings.
     fn trial(&self, offer: &Offer, call: &dyn Call) -> Result<Text, FailRequest> {
         let input = text_of(offer)?;
         let embed = || self.try_endpoint(Endpoint::Embeddings, &json!({ "input": input }), call);
@@ -218,18 +305,28 @@ impl Model {
             Some(ModelKind::Chat) => self.chat(offer, call)?,
             Some(ModelKind::Embedding) => embed()?,
             Some(ModelKind::Reranker) => {
-                let mut text =
-                    self.try_endpoint(Endpoint::Rerank, &json!({ "query": input, "documents": [input] }), call)?;
+                let mut text = self.try_endpoint(
+                    Endpoint::Rerank,
+                    &json!({ "query": input, "documents": [input] }),
+                    call,
+                )?;
                 text.content = "(a score)".to_owned();
                 text
             }
             None => {
-                let or_embedding = |failure| embed().ok().filter(|text| text.dimensions.is_some()).ok_or(failure);
+                let or_embedding = |failure| {
+                    embed()
+                        .ok()
+                        .filter(|text| text.dimensions.is_some())
+                        .ok_or(failure)
+                };
                 self.chat(offer, call).or_else(or_embedding)?
             }
         };
         if text.is_zero {
-            return Err(FailRequest::retryable("the model server answers with a vector of zeros; check its pooling"));
+            return Err(FailRequest::retryable(
+                "the model server answers with a vector of zeros; check its pooling",
+            ));
         }
         if let Some(dimensions) = text.dimensions {
             text.content = format!("(an embedding with {dimensions} dimensions)");
@@ -239,12 +336,17 @@ impl Model {
         Ok(text)
     }
 
-    fn try_endpoint(&self, endpoint: Endpoint, request: &Value, call: &dyn Call) -> Result<Text, FailRequest> {
+    fn try_endpoint(
+        &self,
+        endpoint: Endpoint,
+        request: &Value,
+        call: &dyn Call,
+    ) -> Result<Text, FailRequest> {
         let text = self.ask(endpoint, &request.to_string(), &[], call)?;
         match &text.error {
-            Some((status, message)) => {
-                Err(FailRequest::retryable(format!("the model server failed (HTTP {status}): {message}")))
-            }
+            Some((status, message)) => Err(FailRequest::retryable(format!(
+                "the model server failed (HTTP {status}): {message}"
+            ))),
             None => Ok(text),
         }
     }
@@ -253,7 +355,8 @@ impl Model {
 /// Returns whether the `input` of an embedding request is, or contains, a list of numbers.
 fn has_token_ids(input: &RawValue) -> bool {
     let is_id_or_list = |item: &Value| item.is_number() || item.is_array();
-    parse_untrusted::<Vec<Value>>(input.get().as_bytes()).is_ok_and(|items| items.iter().any(is_id_or_list))
+    parse_untrusted::<Vec<Value>>(input.get().as_bytes())
+        .is_ok_and(|items| items.iter().any(is_id_or_list))
 }
 
 fn error_body(Refusal { message, param }: &Refusal, code: Option<&str>) -> Vec<u8> {
@@ -272,7 +375,8 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Starts a server that answers each request with the status and the body that `answer` returns for its path.
+    /// Starts a server that answers each request with the status and the body that `answer` returns
+    /// for its path.
     pub(crate) fn fake_server(answer: impl Fn(&str) -> (u16, Value) + Send + 'static) -> Address {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = Address::new(&listener.local_addr().unwrap().to_string(), None);
@@ -280,15 +384,25 @@ pub(crate) mod tests {
         thread::spawn(move || {
             for stream in listener.incoming() {
                 let mut reader = BufReader::new(stream.unwrap());
-                let lines = reader.by_ref().lines().map(|line| line.unwrap().to_lowercase());
+                let lines = reader
+                    .by_ref()
+                    .lines()
+                    .map(|line| line.unwrap().to_lowercase());
                 let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                let length = head.iter().find_map(|line| line.strip_prefix("content-length: "));
-                let mut request = vec![0; length.map_or(0, |digits| digits.parse::<usize>().unwrap())];
+                let length = head
+                    .iter()
+                    .find_map(|line| line.strip_prefix("content-length: "));
+                let mut request =
+                    vec![0; length.map_or(0, |digits| digits.parse::<usize>().unwrap())];
                 reader.read_exact(&mut request).unwrap();
                 let (status, body) = answer(head[0].split(' ').nth(1).unwrap());
                 let body = body.to_string();
-                let fields = format!("content-type: application/json\r\ncontent-length: {}", body.len());
-                let response = format!("HTTP/1.1 {status} X\r\nconnection: close\r\n{fields}\r\n\r\n{body}");
+                let fields = format!(
+                    "content-type: application/json\r\ncontent-length: {}",
+                    body.len()
+                );
+                let response =
+                    format!("HTTP/1.1 {status} X\r\nconnection: close\r\n{fields}\r\n\r\n{body}");
                 reader.get_mut().write_all(response.as_bytes()).unwrap();
             }
         });
@@ -318,23 +432,53 @@ pub(crate) mod tests {
 
     fn vanished() -> Model {
         let upstream = Upstream::new(Address::new("127.0.0.1:1", None));
-        Model { id: "own".to_owned(), kind: None, is_llama_cpp: true, upstream }
+        Model {
+            id: "own".to_owned(),
+            kind: None,
+            is_llama_cpp: true,
+            upstream,
+        }
     }
 
     fn is_retryable(model: &Model, input: &str) -> bool {
-        model.answer(&Offer::new(OfferKind::Task, Hash::ZERO, input.into()), &Patient::default()).unwrap_err().retry
+        model
+            .answer(
+                &Offer::new(OfferKind::Task, Hash::ZERO, input.into()),
+                &Patient::default(),
+            )
+            .unwrap_err()
+            .retry
     }
 
     #[test]
     fn embedding_model_gets_only_text_to_embed() {
-        let model = Model { kind: Some(ModelKind::Embedding), ..vanished() };
-        let refusal =
-            |endpoint, request: &str| model.body(endpoint, request.as_bytes(), &[]).err().map(|it| it.message);
-        assert_eq!(refusal(Endpoint::Embeddings, r#"{"input":["1","[2]"]}"#), None);
+        let model = Model {
+            kind: Some(ModelKind::Embedding),
+            ..vanished()
+        };
+        let refusal = |endpoint, request: &str| {
+            model
+                .body(endpoint, request.as_bytes(), &[])
+                .err()
+                .map(|it| it.message)
+        };
+        assert_eq!(
+            refusal(Endpoint::Embeddings, r#"{"input":["1","[2]"]}"#),
+            None
+        );
         for ids in [r#"{"input":[1,2]}"#, r#"{"input":["a",[1]]}"#] {
-            assert!(refusal(Endpoint::Embeddings, ids).unwrap().contains("token ids"), "{ids}");
+            assert!(
+                refusal(Endpoint::Embeddings, ids)
+                    .unwrap()
+                    .contains("token ids"),
+                "{ids}"
+            );
         }
-        assert!(refusal(Endpoint::Rerank, "{}").unwrap().contains("needs a reranker"));
+        assert!(
+            refusal(Endpoint::Rerank, "{}")
+                .unwrap()
+                .contains("needs a reranker")
+        );
         assert!(!is_retryable(&model, "hello"));
     }
 
@@ -342,21 +486,39 @@ pub(crate) mod tests {
     fn reranker_never_embeds_whatever_its_kind_was_before() {
         for kind in [None, Some(ModelKind::Embedding)] {
             for (rerank_status, expected) in [(400, Some(400)), (501, Some(200)), (503, None)] {
-                let address =
-                    fake_server(move |path| (if path == "/v1/rerank" { rerank_status } else { 200 }, json!({})));
-                let model = Model { kind, upstream: Upstream::new(address), ..vanished() };
+                let address = fake_server(move |path| {
+                    (
+                        if path == "/v1/rerank" {
+                            rerank_status
+                        } else {
+                            200
+                        },
+                        json!({}),
+                    )
+                });
+                let model = Model {
+                    kind,
+                    upstream: Upstream::new(address),
+                    ..vanished()
+                };
                 let call = Patient::default();
                 let outcome = model.proxy(Endpoint::Embeddings, br#"{"input":"a"}"#, &call);
-                assert_eq!((outcome.is_ok(), call.0.into_inner()), (expected.is_some(), expected), "{rerank_status}");
+                assert_eq!(
+                    (outcome.is_ok(), call.0.into_inner()),
+                    (expected.is_some(), expected),
+                    "{rerank_status}"
+                );
             }
         }
     }
 
     #[test]
     fn only_the_model_changes() {
-        let request =
-            r#"{"model":"a","mod\u0065l":"b","seed":123456789012345678901234567890,"tools":[{"z": 1.0,"a":"\u00e9"}]}"#;
-        let body = vanished().body(Endpoint::Chat, request.as_bytes(), &[]).map_err(|it| it.message).unwrap();
+        let request = r#"{"model":"a","mod\u0065l":"b","seed":123456789012345678901234567890,"tools":[{"z": 1.0,"a":"\u00e9"}]}"#;
+        let body = vanished()
+            .body(Endpoint::Chat, request.as_bytes(), &[])
+            .map_err(|it| it.message)
+            .unwrap();
         let expected = r#"{"model":"own","seed":123456789012345678901234567890,"tools":[{"z": 1.0,"a":"\u00e9"}]}"#;
         assert_eq!(String::from_utf8(body).unwrap(), expected);
     }

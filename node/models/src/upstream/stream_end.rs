@@ -28,14 +28,18 @@ impl StreamEnd {
         }
     }
 
-    /// Returns whether the server has ended the stream on purpose, with a terminator or with an error event.
+    /// Returns whether the server has ended the stream on purpose, with a terminator or with an
+    /// error event.
     pub(super) fn is_terminated(&self) -> bool {
         let is_ending = |event: &Event| Payload::of_event(event).ending().is_some();
-        self.parser.unterminated().last().map_or(self.is_last_event_an_ending, is_ending)
+        self.parser
+            .unterminated()
+            .last()
+            .map_or(self.is_last_event_an_ending, is_ending)
     }
 
-    /// Returns whether a stream that the server has closed is complete. Some servers send no terminator after the
-    /// finish reason.
+    /// Returns whether a stream that the server has closed is complete. Some servers send no
+    /// terminator after the finish reason.
     pub(super) fn is_complete(&self) -> bool {
         self.is_terminated() || self.completion.is_finished()
     }
@@ -50,15 +54,26 @@ mod tests {
         for (end, is_complete) in [
             ("data: [DONE]\r\n\r\n: ping\n", true),
             ("data:[DONE]", true),
-            ("event: response.completed\ndata: {\"type\":\"response.completed\"}\n\n", true),
+            (
+                "event: response.completed\ndata: {\"type\":\"response.completed\"}\n\n",
+                true,
+            ),
             ("data: {\"error\":{\"code\":500}}\n\n", true),
             ("error: {\"code\":500}\n\n", true),
-            ("data: {\"choices\":[{\"finish_reason\":\"stop\"}]}\n\ndata: {\"choices\":[]}\n\n", true),
-            ("data: {\"choices\":[{\"index\":1,\"finish_reason\":\"stop\"}]}\n\n", false),
+            (
+                "data: {\"choices\":[{\"finish_reason\":\"stop\"}]}\n\ndata: {\"choices\":[]}\n\n",
+                true,
+            ),
+            (
+                "data: {\"choices\":[{\"index\":1,\"finish_reason\":\"stop\"}]}\n\n",
+                false,
+            ),
             ("", false),
             ("data: [DON", false),
         ] {
-            let stream = format!("data: {{\"choices\":[{{\"delta\":{{\"content\":\"data: [DONE]\"}}}}]}}\n\n{end}");
+            let stream = format!(
+                "data: {{\"choices\":[{{\"delta\":{{\"content\":\"data: [DONE]\"}}}}]}}\n\n{end}"
+            );
             for size in 1..=stream.len() {
                 let mut stream_end = StreamEnd::new();
                 for chunk in stream.as_bytes().chunks(size) {

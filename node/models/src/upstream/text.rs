@@ -31,7 +31,9 @@ impl Text {
     pub(super) fn feed(&mut self, head: Head, bytes: &[u8]) -> Result<(), FailRequest> {
         self.head = Some(head);
         if head.is_success() && head.format == Format::Events {
-            let parser = self.parser.get_or_insert(EventParser::new(ANSWER_BYTES_MAX));
+            let parser = self
+                .parser
+                .get_or_insert(EventParser::new(ANSWER_BYTES_MAX));
             for event in parser.feed(bytes) {
                 self.read_event(&event.map_err(|error| FailRequest::permanent(error.to_string()))?);
             }
@@ -39,7 +41,9 @@ impl Text {
             self.body.extend_from_slice(bytes);
         }
         if self.completion.text().len().max(self.body.len()) > OUTPUT_BYTES_MAX {
-            return Err(FailRequest::permanent(format!("the answer exceeds the limit of {OUTPUT_BYTES_MAX} bytes")));
+            return Err(FailRequest::permanent(format!(
+                "the answer exceeds the limit of {OUTPUT_BYTES_MAX} bytes"
+            )));
         }
         Ok(())
     }
@@ -50,17 +54,29 @@ impl Text {
         match head.format {
             _ if !head.is_success() => self.error = Some((head.status, error_message(&body))),
             Format::Text | Format::Audio(_) => {
-                self.error = Some((head.status, "the answer is neither JSON nor an event stream".to_owned()))
+                self.error = Some((
+                    head.status,
+                    "the answer is neither JSON nor an event stream".to_owned(),
+                ))
             }
             Format::Json => self.read(&Payload::parse(&body), &body),
             Format::Events => {
-                for event in self.parser.take().iter().flat_map(EventParser::unterminated) {
+                for event in self
+                    .parser
+                    .take()
+                    .iter()
+                    .flat_map(EventParser::unterminated)
+                {
                     self.read_event(&event);
                 }
             }
         }
         self.content = self.completion.text().to_owned();
-        self.has_reasoning = self.completion.choices.iter().any(|choice| !choice.reasoning.is_empty());
+        self.has_reasoning = self
+            .completion
+            .choices
+            .iter()
+            .any(|choice| !choice.reasoning.is_empty());
         self
     }
 
@@ -73,11 +89,15 @@ impl Text {
         self.completion.read(payload);
         if let Some(vector) = payload.embedding().and_then(|vector| vector.as_array()) {
             self.dimensions = Some(vector.len());
-            self.is_zero = vector.iter().all(|value| value.as_f64().is_none_or(|number| number == 0.0));
+            self.is_zero = vector
+                .iter()
+                .all(|value| value.as_f64().is_none_or(|number| number == 0.0));
         }
         self.usage = payload.usage().or(self.usage);
         if payload.ending() == Some(Ending::Failed) {
-            let status = payload.json()["error"]["code"].as_u64().and_then(|code| code.try_into().ok());
+            let status = payload.json()["error"]["code"]
+                .as_u64()
+                .and_then(|code| code.try_into().ok());
             self.error = Some((status.unwrap_or(500), error_message(bytes)));
         }
     }

@@ -8,21 +8,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Type;
 
-/// The description of an action. `actions.json` has the built-in ones, and each tool of an MCP server adds one.
+/// The description of an action. `actions.json` has the built-in ones, and each tool of an MCP
+/// server adds one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Action {
-    /// The id of a built-in action is never reused. A tool's id is a hash of its name, with the highest bit set.
+    /// The id of a built-in action is never reused. A tool's id is a hash of its name, with the
+    /// highest bit set.
     pub id: u32,
     /// The name in plans, such as `file.read` or `browser.click`.
     pub name: String,
-    /// `MAJOR.MINOR` for a built-in action, where a minor version only adds optional parameters. For a tool, a hash of
-    /// its schema and of whether it is read-only.
+    /// `MAJOR.MINOR` for a built-in action, where a minor version only adds optional parameters.
+    /// For a tool, a hash of its schema and of whether it is read-only.
     pub version: String,
     pub summary: String,
     pub parameters: Vec<Parameter>,
     pub result: Type,
-    /// What the action needs, such as `fs.write` or `tool:browser`. The owner's policy can deny each.
+    /// What the action needs, such as `fs.write` or `tool:browser`. The owner's policy can deny
+    /// each.
     pub capabilities: Vec<String>,
     /// What must hold before the action is called, as sentences for people.
     pub preconditions: Vec<String>,
@@ -64,7 +67,9 @@ pub struct ToolName {
 }
 
 /// How much harm an action can do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Hazard {
     /// It only computes on this machine, or asks its owner.
@@ -81,14 +86,17 @@ impl Action {
     /// Returns the built-in actions.
     pub fn built_in() -> &'static [Self] {
         // A test checks that the file parses.
-        static ALL: LazyLock<Vec<Action>> =
-            LazyLock::new(|| serde_json::from_str(include_str!("../actions.json")).unwrap_or_default());
+        static ALL: LazyLock<Vec<Action>> = LazyLock::new(|| {
+            serde_json::from_str(include_str!("../actions.json")).unwrap_or_default()
+        });
         &ALL
     }
 
     /// Returns the parameter that plans write as `name`.
     pub fn parameter(&self, name: &str) -> Option<&Parameter> {
-        self.parameters.iter().find(|parameter| parameter.name == name)
+        self.parameters
+            .iter()
+            .find(|parameter| parameter.name == name)
     }
 }
 

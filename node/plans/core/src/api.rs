@@ -18,8 +18,8 @@
 //! | `POST /v1/runs/{id}/resume` | [`ResumeRequest`] | [`RunRow`] |
 //! | `POST /v1/runs/{id}/answer` | [`AnswerRequest`] | [`RunRow`] |
 //!
-//! A spending token may use only the first three routes. All others need the owner token or a login token. An id may
-//! be abbreviated to a unique prefix.
+//! A spending token may use only the first three routes. All others need the owner token or a login
+//! token. An id may be abbreviated to a unique prefix.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,8 +42,8 @@ pub struct PlanRequest {
     pub source: String,
     /// The name of a plan that does not name itself, such as its file's name.
     pub name: String,
-    /// The absolute path of the folder that the plan reads and writes. Only the owner may set it. Without it, the node
-    /// creates a folder for the plan.
+    /// The absolute path of the folder that the plan reads and writes. Only the owner may set it.
+    /// Without it, the node creates a folder for the plan.
     pub folder: Option<PathBuf>,
     /// Text files for the folder that the node creates, by relative path.
     pub files: BTreeMap<String, String>,
@@ -110,13 +110,15 @@ pub struct PlanRow {
     pub created: TimeMs,
     /// The name of the spending token that proposed the plan, or `None` if the owner did.
     pub proposed_by: Option<String>,
-    /// True if a token proposed the plan and the owner has never approved it. Revoking such a plan deletes it.
+    /// True if a token proposed the plan and the owner has never approved it. Revoking such a plan
+    /// deletes it.
     pub is_proposal: bool,
     pub hazard: Hazard,
     /// The budget that the plan asks for, per run.
     pub budget_uftns: Uftns,
     pub approval: Option<Approval>,
-    /// True if the plan may run now, because of an approval that has not expired or because of the owner's policy.
+    /// True if the plan may run now, because of an approval that has not expired or because of the
+    /// owner's policy.
     pub may_run: bool,
     pub schedule: Option<String>,
     /// When the schedule starts the next run. `None` unless the schedule is active.
@@ -179,8 +181,8 @@ pub struct ApproveRequest {
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "PlanStart")]
 pub struct StartRequest {
-    /// The values of the plan's parameters, by name. Each is written as a text, such as `"3"` or `"true"`. A schedule
-    /// uses them for all its runs. Only the owner may set them.
+    /// The values of the plan's parameters, by name. Each is written as a text, such as `"3"` or
+    /// `"true"`. A schedule uses them for all its runs. Only the owner may set them.
     pub arguments: BTreeMap<String, String>,
 }
 
@@ -198,13 +200,15 @@ pub struct Simulation {
     pub total: Estimate,
     /// One entry for each step that calls an action.
     pub steps: Vec<SimulatedStep>,
-    /// Every step that can change something outside the run, even if its condition was false in the simulation.
+    /// Every step that can change something outside the run, even if its condition was false in the
+    /// simulation.
     pub effects: Vec<Effect>,
     pub writes: Vec<FileWrite>,
     pub disclosures: Vec<Disclosure>,
     /// The steps that have failed on their real input, and so would fail in a run.
     pub failures: Vec<String>,
-    /// Steps that may fail, risky writes, and reasons why the estimate is incomplete or exceeds the budget.
+    /// Steps that may fail, risky writes, and reasons why the estimate is incomplete or exceeds the
+    /// budget.
     pub warnings: Vec<String>,
 }
 
@@ -214,8 +218,8 @@ pub struct Simulation {
 pub struct Estimate {
     pub time_ms: u64,
     pub cost_uftns: Uftns,
-    /// Emissions in micrograms of CO2e, estimated from fuel and tokens; uncertain by a factor of about 3 for fuel and
-    /// 10 for tokens.
+    /// Emissions in micrograms of CO2e, estimated from fuel and tokens; uncertain by a factor of
+    /// about 3 for fuel and 10 for tokens.
     pub carbon_ug: u64,
 }
 
@@ -223,7 +227,8 @@ pub struct Estimate {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SimulatedStep {
     pub step: String,
-    /// The predicted number of calls, or `None` if only the run will know it. The estimate is then for one item.
+    /// The predicted number of calls, or `None` if only the run will know it. The estimate is then
+    /// for one item.
     pub calls: Option<u32>,
     /// Number of calls that the simulation ran.
     pub sampled: u32,
@@ -248,11 +253,13 @@ pub struct Effect {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FileWrite {
     pub step: String,
-    /// A part that only the run will know is `*`. Such a write may replace existing files, whatever `exists` says.
+    /// A part that only the run will know is `*`. Such a write may replace existing files, whatever
+    /// `exists` says.
     pub path: String,
     pub exists: bool,
     pub is_append: bool,
-    /// A unified diff, which is empty if nothing changes. `None` if the content is unknown or is not text.
+    /// A unified diff, which is empty if nothing changes. `None` if the content is unknown or is
+    /// not text.
     pub diff: Option<String>,
 }
 
@@ -277,14 +284,15 @@ pub struct RunRow {
     pub state: RunState,
     /// Why the run has failed, is paused or is waiting.
     pub reason: Option<String>,
-    /// What has made the run fail or pause, with secrets redacted. `None` if a person has paused it.
+    /// What has made the run fail or pause, with secrets redacted. `None` if a person has paused
+    /// it.
     pub failure: Option<Failure>,
     pub started: TimeMs,
     pub ended: Option<TimeMs>,
     pub budget_uftns: Uftns,
     pub cost_uftns: Uftns,
-    /// Emissions in micrograms of CO2e, estimated from fuel, tokens and hosts' reports of native jobs;
-    /// uncertain by a factor of 1.5 to 10.
+    /// Emissions in micrograms of CO2e, estimated from fuel, tokens and hosts' reports of native
+    /// jobs; uncertain by a factor of 1.5 to 10.
     pub carbon_ug: u64,
     /// Number of finished calls, and how many of them reused an earlier result.
     pub calls_done: u32,
@@ -320,7 +328,8 @@ pub struct RunDetail {
     pub questions: Vec<Question>,
     /// The first 100 files that the run has written, relative to the plan's folder.
     pub written: Vec<String>,
-    /// The models that have answered, by step. It has at most 1,000 entries; the audit log names every call.
+    /// The models that have answered, by step. It has at most 1,000 entries; the audit log names
+    /// every call.
     #[serde(default)]
     pub models: Vec<StepModel>,
 }
@@ -358,7 +367,8 @@ pub struct Question {
     pub id: String,
     pub step: String,
     pub text: String,
-    /// What to look at before answering. It comes from a step, so it is untrusted. Long texts are shortened.
+    /// What to look at before answering. It comes from a step, so it is untrusted. Long texts are
+    /// shortened.
     pub show: Option<String>,
     /// The valid answers, such as `yes` and `no`. If this is empty, any text is valid.
     pub choices: Vec<String>,
@@ -397,11 +407,21 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
-    /// Returns the hash that this entry must have. `previous` is the hash of the entry before it, or the run's id.
+    /// Returns the hash that this entry must have. `previous` is the hash of the entry before it,
+    /// or the run's id.
     pub fn chain(&self, previous: &Hash) -> Hash {
         let number = self.number.to_le_bytes();
         let at = self.at.0.to_le_bytes();
-        Hash::derive("mesh30k audit entry v1", &[&previous.0, &number, &at, &self.event.0, self.text.as_bytes()])
+        Hash::derive(
+            "mesh30k audit entry v1",
+            &[
+                &previous.0,
+                &number,
+                &at,
+                &self.event.0,
+                self.text.as_bytes(),
+            ],
+        )
     }
 }
 

@@ -5,23 +5,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::action::Action;
 
-/// The actions, agents and models that exist on a node at one time. Response of `GET /v1/plans/catalog`.
+/// The actions, agents and models that exist on a node at one time. Response of
+/// `GET /v1/plans/catalog`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Catalog {
     /// The built-in actions, and the tools of this node's MCP servers.
     pub actions: Vec<Action>,
-    /// The names that `agent.ask` accepts, without `@ACCOUNT`. `None` if they are not known, so that any name passes.
+    /// The names that `agent.ask` accepts, without `@ACCOUNT`. `None` if they are not known, so
+    /// that any name passes.
     pub agents: Option<Vec<String>>,
     /// The names that `model.ask` accepts besides `auto` and `council`, in the same way.
     pub models: Option<Vec<String>>,
-    /// The names of the actions and capabilities that the owner's policy denies. `browser.*` denies a prefix.
+    /// The names of the actions and capabilities that the owner's policy denies. `browser.*` denies
+    /// a prefix.
     pub denied: Vec<String>,
 }
 
 impl Catalog {
     /// Returns the catalog for checking a plan without a node.
     pub fn offline() -> Self {
-        Self { actions: Action::built_in().to_vec(), agents: None, models: None, denied: Vec::new() }
+        Self {
+            actions: Action::built_in().to_vec(),
+            agents: None,
+            models: None,
+            denied: Vec::new(),
+        }
     }
 
     /// Returns the action with this name, even if it is denied.
@@ -36,6 +44,12 @@ impl Catalog {
             None => name == entry,
         };
         let mut entries = self.denied.iter().map(String::as_str);
-        entries.find(|entry| action.capabilities.iter().chain([&action.name]).any(|name| matches(entry, name)))
+        entries.find(|entry| {
+            action
+                .capabilities
+                .iter()
+                .chain([&action.name])
+                .any(|name| matches(entry, name))
+        })
     }
 }

@@ -4,8 +4,8 @@ use crate::value::Value;
 
 /// An expression of a checked plan.
 ///
-/// An operation on null gives null, so the steps that need a skipped step are skipped too. The exceptions are `==`, `!=`
-/// and `??`, and conditions, where null counts as false.
+/// An operation on null gives null, so the steps that need a skipped step are skipped too. The
+/// exceptions are `==`, `!=` and `??`, and conditions, where null counts as false.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expression {
     Constant(Value),
@@ -17,7 +17,8 @@ pub enum Expression {
     Template(Vec<Self>),
     List(Vec<Self>),
     Record(Vec<(String, Self)>),
-    /// `a[i]` or `a.name`. A negative index counts from the end, and a list's field is the list of its items' fields.
+    /// `a[i]` or `a.name`. A negative index counts from the end, and a list's field is the list of
+    /// its items' fields.
     Index(Box<Self>, Box<Self>),
     Not(Box<Self>),
     Binary(Operator, Box<Self>, Box<Self>),
@@ -78,6 +79,9 @@ impl Function {
     ];
 
     pub fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(function, ..)| *function == self).map_or("", |(_, name, _)| name)
+        Self::ALL
+            .iter()
+            .find(|(function, ..)| *function == self)
+            .map_or("", |(_, name, _)| name)
     }
 }

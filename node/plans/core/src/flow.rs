@@ -26,7 +26,8 @@ pub struct Place<'a> {
     pub step: &'a Step,
     /// Whether and how often the step runs.
     pub control: Node,
-    /// Whether the steps that it waits for succeed, and whether it succeeds itself. Only disclosures use these two.
+    /// Whether the steps that it waits for succeed, and whether it succeeds itself. Only
+    /// disclosures use these two.
     pub start: Node,
     end: Node,
     pub result: Node,
@@ -43,7 +44,8 @@ pub struct Place<'a> {
 type Names<'a> = BTreeMap<&'a str, Vec<Node>>;
 
 impl<'a> Flow<'a> {
-    /// Builds the graph. What can differ in a run, whatever the simulation finds, is inexact from the start.
+    /// Builds the graph. What can differ in a run, whatever the simulation finds, is inexact from
+    /// the start.
     pub fn new(program: &'a Program, is_scheduled: bool) -> Self {
         let mut flow = Self {
             steps: Vec::new(),
@@ -55,20 +57,29 @@ impl<'a> Flow<'a> {
         flow.add_block(&program.steps, None, &mut Names::new());
         flow.parameters = flow.reach(0..program.parameters.len(), program.parameters.len());
         for index in 0..flow.steps.len() {
-            let Place { step, control, result, .. } = flow.steps[index];
+            let Place {
+                step,
+                control,
+                result,
+                ..
+            } = flow.steps[index];
             let may_skip = step.on_failure != OnFailure::Stop;
             let may_differ = match step.action().map(|action| action.name.as_str()) {
-                Some("file.read") => is_scheduled && word(step, "path").is_some_and(|it| program.inputs.contains(it)),
+                Some("file.read") => {
+                    is_scheduled && word(step, "path").is_some_and(|it| program.inputs.contains(it))
+                }
                 // The run does not reuse the sample, and another host can return anything.
                 Some("wasm.run") => {
-                    step.constant("cache") == Some(&Value::Bool(false)) && word(step, "on") != Some("local")
+                    step.constant("cache") == Some(&Value::Bool(false))
+                        && word(step, "on") != Some("local")
                 }
                 // The owner can skip a write whose outcome is unknown.
                 Some("file.write") => true,
                 _ => matches!(step.body, Body::Argument),
             };
             if matches!(step.body, Body::Block(_)) && (may_skip || step.retries > 0) {
-                // A failure ends such a block early, so the run may reach steps that the simulation has not.
+                // A failure ends such a block early, so the run may reach steps that the simulation
+                // has not.
                 flow.mark(control);
             } else if may_skip || may_differ {
                 flow.mark(result);
@@ -104,14 +115,19 @@ impl<'a> Flow<'a> {
 
     /// Returns whether all arguments of a step are exact, except for the one named `except`.
     pub fn has_exact_arguments(&self, index: usize, except: Option<&str>) -> bool {
-        self.steps[index].arguments.iter().all(|(name, node)| Some(*name) == except || self.is_exact(*node))
+        self.steps[index]
+            .arguments
+            .iter()
+            .all(|(name, node)| Some(*name) == except || self.is_exact(*node))
     }
 
-    /// Returns for each node the positions of the first `count_max` of `sources` whose results can reach it.
+    /// Returns for each node the positions of the first `count_max` of `sources` whose results can
+    /// reach it.
     pub fn reach(&self, sources: impl Iterator<Item = usize>, count_max: usize) -> Vec<Vec<usize>> {
         let mut found = vec![Vec::new(); self.edges.len()];
         for (position, source) in sources.enumerate() {
-            // Everything after a full node is full too, so each edge is followed at most `count_max` times.
+            // Everything after a full node is full too, so each edge is followed at most
+            // `count_max` times.
             spread(&self.edges, self.steps[source].result, |node| {
                 let is_new = found[node].len() < count_max && found[node].last() != Some(&position);
                 if is_new {
@@ -125,7 +141,9 @@ impl<'a> Flow<'a> {
 
     fn mark(&mut self, node: Node) {
         let is_inexact = &mut self.is_inexact;
-        spread(&self.edges, node, |node| !std::mem::replace(&mut is_inexact[node], true));
+        spread(&self.edges, node, |node| {
+            !std::mem::replace(&mut is_inexact[node], true)
+        });
     }
 
     /// The checker bounds the nesting of blocks.
@@ -150,10 +168,18 @@ impl<'a> Flow<'a> {
         }
     }
 
-    /// Connects what can make a step fail, and returns the node of its end. A failure keeps later steps from starting,
-    /// which a recipient can observe.
+    /// Connects what can make a step fail, and returns the node of its end. A failure keeps later
+    /// steps from starting, which a recipient can observe.
     fn add_outcome(&mut self, index: usize, parent: Option<usize>) -> Node {
-        let Place { step, control, start, end, result, ref arguments, .. } = self.steps[index];
+        let Place {
+            step,
+            control,
+            start,
+            end,
+            result,
+            ref arguments,
+            ..
+        } = self.steps[index];
         let can_fail_on_result = step.check.is_some() || matches!(step.body, Body::Value(_));
         for cause in arguments.values().copied().chain([control, start]) {
             self.edges[cause].push(end);
@@ -177,7 +203,9 @@ impl<'a> Flow<'a> {
         let [items, control, start, end, result, error] = [(); 6].map(|()| self.node());
         let outer = parent.map(|parent| &self.steps[parent]);
         let is_conditional = step.when.is_some() || outer.is_some_and(|outer| outer.is_conditional);
-        let is_looped = step.each.is_some() || step.repeat.is_some() || outer.is_some_and(|outer| outer.is_looped);
+        let is_looped = step.each.is_some()
+            || step.repeat.is_some()
+            || outer.is_some_and(|outer| outer.is_looped);
         outer.inspect(|outer| self.edges[outer.control].push(control));
         self.edges[items].push(control);
         self.edges[control].push(result);
@@ -263,17 +291,27 @@ impl<'a> Flow<'a> {
                     from.inspect(|from| self.edges[**from].push(to));
                 }
                 Expression::Error(name) => {
-                    let Some(result) = names.get(name.as_str()).and_then(|nodes| nodes.last()) else { continue };
+                    let Some(result) = names.get(name.as_str()).and_then(|nodes| nodes.last())
+                    else {
+                        continue;
+                    };
                     // Later steps have higher nodes.
-                    if let Ok(index) = self.steps.binary_search_by_key(result, |place| place.result) {
+                    if let Ok(index) = self
+                        .steps
+                        .binary_search_by_key(result, |place| place.result)
+                    {
                         self.edges[self.steps[index].error].push(to);
                     }
                 }
-                Expression::Template(parts) | Expression::List(parts) | Expression::Function(_, parts) => {
+                Expression::Template(parts)
+                | Expression::List(parts)
+                | Expression::Function(_, parts) => {
                     open.extend(parts);
                 }
                 Expression::Record(fields) => open.extend(fields.iter().map(|(_, field)| field)),
-                Expression::Index(left, right) | Expression::Binary(_, left, right) => open.extend([&**left, right]),
+                Expression::Index(left, right) | Expression::Binary(_, left, right) => {
+                    open.extend([&**left, right])
+                }
                 Expression::Not(operand) => open.push(operand),
             }
         }
@@ -282,7 +320,11 @@ impl<'a> Flow<'a> {
 
 /// Returns an argument if it is a constant text.
 pub fn word<'a>(step: &'a Step, name: &str) -> Option<&'a str> {
-    if let Value::Text(text) = step.constant(name)? { Some(text) } else { None }
+    if let Value::Text(text) = step.constant(name)? {
+        Some(text)
+    } else {
+        None
+    }
 }
 
 /// Visits `start` and follows the edges of each node for which `visit` returns true.

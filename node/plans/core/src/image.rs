@@ -1,6 +1,7 @@
 //! Images in texts, written as in Markdown: `![image](data:image/png;base64,DATA)`.
 //!
-//! A tool's result and a model's prompt are texts. In this form, an image passes through any step between them.
+//! A tool's result and a model's prompt are texts. In this form, an image passes through any step
+//! between them.
 
 /// What precedes the URL of an image.
 const START: &str = "![image](";
@@ -15,7 +16,8 @@ pub struct Found<'a> {
     pub after: &'a str,
 }
 
-/// Returns an image as text. Returns `None` unless `mime_type` is that of an image and `base64` has only Base64 digits.
+/// Returns an image as text. Returns `None` unless `mime_type` is that of an image and `base64` has
+/// only Base64 digits.
 pub fn to_text(mime_type: &str, base64: &str) -> Option<String> {
     let url = format!("data:{mime_type};base64,{base64}");
     is_image_url(&url).then(|| format!("{START}{url})"))
@@ -35,9 +37,14 @@ pub fn find(text: &str) -> Option<Found<'_>> {
 
 fn is_image_url(url: &str) -> bool {
     let consists_of = |text: &str, signs: &str| {
-        !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric() || signs.contains(letter))
+        !text.is_empty()
+            && text
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || signs.contains(letter))
     };
-    let parts = url.strip_prefix(SCHEME).and_then(|rest| rest.split_once(";base64,"));
+    let parts = url
+        .strip_prefix(SCHEME)
+        .and_then(|rest| rest.split_once(";base64,"));
     parts.is_some_and(|(format, data)| consists_of(format, "+-.") && consists_of(data, "+/="))
 }
 
@@ -49,7 +56,14 @@ mod tests {
     fn image_is_found_anywhere_in_a_text() {
         let before = "é ![image](https://example.org/a.png) ![image](data:image/png;base64,A ";
         let text = format!("{before}{}?", to_text("image/png", "AA+/==").unwrap());
-        assert_eq!(find(&text), Some(Found { before, url: "data:image/png;base64,AA+/==", after: "?" }));
+        assert_eq!(
+            find(&text),
+            Some(Found {
+                before,
+                url: "data:image/png;base64,AA+/==",
+                after: "?"
+            })
+        );
     }
 
     #[test]

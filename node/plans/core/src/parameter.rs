@@ -1,7 +1,8 @@
 //! The parameters of a plan, and the arguments that one run has for them.
 //!
-//! An approval covers the parameters, because they are part of the source, but not their values. To the checker and the
-//! simulation, an argument is therefore like a model's answer: it is not a constant, and only the run knows it.
+//! An approval covers the parameters, because they are part of the source, but not their values. To
+//! the checker and the simulation, an argument is therefore like a model's answer: it is not a
+//! constant, and only the run knows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,8 @@ pub struct PlanParameter {
     /// A text, a number, an integer, a boolean or a choice.
     #[serde(rename = "type")]
     pub kind: Type,
-    /// The value of a run that gives none, written like an argument. `None` if every run must give one.
+    /// The value of a run that gives none, written like an argument. `None` if every run must give
+    /// one.
     pub default: Option<String>,
     /// Maximum size of the value.
     pub bytes_max: usize,
@@ -36,7 +38,9 @@ pub struct PlanParameter {
 }
 
 /// Something that an argument can choose only if its parameter declares that.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "PlanArgumentTarget")]
 pub enum Target {
@@ -55,39 +59,70 @@ pub enum Target {
 pub enum ArgumentError {
     #[error("the plan has no parameter {name:?}; its parameters are: {known}")]
     Unknown { name: String, known: String },
-    #[error("the plan needs the argument `{name}` ({kind}); add `--arg {name}=VALUE` to `mesh30k plan run`")]
+    #[error(
+        "the plan needs the argument `{name}` ({kind}); add `--arg {name}=VALUE` to \
+         `mesh30k plan run`"
+    )]
     Missing { name: String, kind: Type },
-    #[error("the argument `{name}` has {bytes} bytes, but its `max_size` is {bytes_max}; shorten it")]
-    TooLarge { name: String, bytes: usize, bytes_max: usize },
+    #[error(
+        "the argument `{name}` has {bytes} bytes, but its `max_size` is {bytes_max}; shorten it"
+    )]
+    TooLarge {
+        name: String,
+        bytes: usize,
+        bytes_max: usize,
+    },
     #[error("the argument `{name}` is {excerpt:?}, but its type is {kind}")]
-    WrongType { name: String, excerpt: String, kind: Type },
+    WrongType {
+        name: String,
+        excerpt: String,
+        kind: Type,
+    },
 }
 
 impl PlanParameter {
-    /// Converts a value as a person writes it. A text stays as it is. Other values may have white space around them.
+    /// Converts a value as a person writes it. A text stays as it is. Other values may have white
+    /// space around them.
     ///
     /// # Errors
     /// Fails if the value is too large, or is not of the parameter's type.
     pub fn parse(&self, text: &str) -> Result<Value, ArgumentError> {
         let name = self.name.clone();
         if text.len() > self.bytes_max {
-            return Err(ArgumentError::TooLarge { name, bytes: text.len(), bytes_max: self.bytes_max });
+            return Err(ArgumentError::TooLarge {
+                name,
+                bytes: text.len(),
+                bytes_max: self.bytes_max,
+            });
         }
         let word = text.trim();
         let value = match &self.kind {
             Type::Text => Some(Value::text(text)),
-            Type::Choice(choices) => choices.iter().find(|choice| choice.trim() == word).map(|it| Value::text(it)),
+            Type::Choice(choices) => choices
+                .iter()
+                .find(|choice| choice.trim() == word)
+                .map(|it| Value::text(it)),
             Type::Bool => word.parse::<bool>().ok().map(Value::Bool),
-            Type::Number => word.parse::<f64>().ok().filter(|number| number.is_finite()).map(Value::Number),
+            Type::Number => word
+                .parse::<f64>()
+                .ok()
+                .filter(|number| number.is_finite())
+                .map(Value::Number),
             Type::Integer { min, max } => match word.parse::<i64>() {
-                Ok(number) if (*min..=*max).contains(&number) && number.unsigned_abs() <= INTEGER_MAX => {
+                Ok(number)
+                    if (*min..=*max).contains(&number) && number.unsigned_abs() <= INTEGER_MAX =>
+                {
                     Some(Value::Number(number as f64))
                 }
                 _ => None,
             },
             _ => None,
         };
-        value.ok_or_else(|| ArgumentError::WrongType { name, excerpt: format!("{word:.80}"), kind: self.kind.clone() })
+        value.ok_or_else(|| ArgumentError::WrongType {
+            name,
+            excerpt: format!("{word:.80}"),
+            kind: self.kind.clone(),
+        })
     }
 }
 
@@ -119,18 +154,35 @@ impl Target {
 /// Returns the value of every parameter in a run that is started with the arguments `given`.
 ///
 /// # Errors
-/// Fails if an argument is unknown or invalid, or if a parameter has neither an argument nor a default.
-pub fn bind(parameters: &[PlanParameter], given: &BTreeMap<String, String>) -> Result<Fields, ArgumentError> {
-    let names: Vec<&str> = parameters.iter().map(|parameter| parameter.name.as_str()).collect();
+/// Fails if an argument is unknown or invalid, or if a parameter has neither an argument nor a
+/// default.
+pub fn bind(
+    parameters: &[PlanParameter],
+    given: &BTreeMap<String, String>,
+) -> Result<Fields, ArgumentError> {
+    let names: Vec<&str> = parameters
+        .iter()
+        .map(|parameter| parameter.name.as_str())
+        .collect();
     if let Some(name) = given.keys().find(|name| !names.contains(&name.as_str())) {
-        let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-        return Err(ArgumentError::Unknown { name: format!("{name:.80}"), known });
+        let known = if names.is_empty() {
+            "none".to_owned()
+        } else {
+            names.join(", ")
+        };
+        return Err(ArgumentError::Unknown {
+            name: format!("{name:.80}"),
+            known,
+        });
     }
     let mut arguments = Fields::new();
     for parameter in parameters {
         let name = parameter.name.clone();
         let Some(text) = given.get(&name).or(parameter.default.as_ref()) else {
-            return Err(ArgumentError::Missing { name, kind: parameter.kind.clone() });
+            return Err(ArgumentError::Missing {
+                name,
+                kind: parameter.kind.clone(),
+            });
         };
         arguments.insert(name, parameter.parse(text)?);
     }

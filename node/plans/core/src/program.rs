@@ -39,10 +39,12 @@ pub struct Program {
     pub steps: Vec<Step>,
 }
 
-/// One step. Its modifiers apply from the outside in: `each`, `when`, `repeat`, `on_failure`, `retries`, `check`.
+/// One step. Its modifiers apply from the outside in: `each`, `when`, `repeat`, `on_failure`,
+/// `retries`, `check`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// Unique in this block, and among the earlier steps of the enclosing ones. The checker names a step that has no name.
+    /// Unique in this block, and among the earlier steps of the enclosing ones. The checker names a
+    /// step that has no name.
     pub name: String,
     /// The names of the enclosing blocks and of this step, joined with `/`. Unique in the plan.
     pub path: String,
@@ -52,16 +54,19 @@ pub struct Step {
     pub is_implied: bool,
     /// The step as text, with implied arguments filled in, and without the steps of a block.
     pub text: String,
-    /// The indices of the earlier steps in the same block that this step, or a step inside it, uses or comes `after`.
+    /// The indices of the earlier steps in the same block that this step, or a step inside it, uses
+    /// or comes `after`.
     pub needs: Vec<usize>,
     pub body: Body,
-    /// Runs the step for each `item` of a list, with its `index` from 0. The result is a list in the same order.
+    /// Runs the step for each `item` of a list, with its `index` from 0. The result is a list in
+    /// the same order.
     pub each: Option<Expression>,
     /// Runs the items one at a time, because the order of tool calls matters.
     pub is_serial: bool,
     /// Skips the step, or an item, unless this is true.
     pub when: Option<Expression>,
-    /// Runs the step this many times, with its `round` from 1 and the `previous` result. The result is a list.
+    /// Runs the step this many times, with its `round` from 1 and the `previous` result. The result
+    /// is a list.
     pub repeat: Option<u32>,
     /// Ends `repeat` early once this is true for a round's `result`.
     pub until: Option<Expression>,
@@ -79,7 +84,8 @@ pub enum Body {
         action: Arc<Action>,
         arguments: BTreeMap<String, Expression>,
     },
-    /// Nested steps. The result is a record of their results, without those of implied and unnamed steps.
+    /// Nested steps. The result is a record of their results, without those of implied and unnamed
+    /// steps.
     Block(Vec<Step>),
     Value(Expression),
     /// The run's value for the plan's parameter of the same name.
@@ -89,7 +95,8 @@ pub enum Body {
 /// What happens when a step's last attempt has failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFailure {
-    /// An enclosing block fails if it has `retries` or `on_failure`. Otherwise the run fails, and can be resumed.
+    /// An enclosing block fails if it has `retries` or `on_failure`. Otherwise the run fails, and
+    /// can be resumed.
     #[default]
     Stop,
     /// The result is null.
@@ -114,36 +121,68 @@ impl Program {
 
     /// Returns the actions that the plan uses, by name.
     pub fn actions(&self) -> BTreeMap<&str, &Action> {
-        self.all_steps().into_iter().filter_map(Step::action).map(|action| (action.name.as_str(), action)).collect()
+        self.all_steps()
+            .into_iter()
+            .filter_map(Step::action)
+            .map(|action| (action.name.as_str(), action))
+            .collect()
     }
 
-    /// Returns the values that a step's `parameter` can have, if it is a parameter of the plan that has `choices`.
+    /// Returns the values that a step's `parameter` can have, if it is a parameter of the plan that
+    /// has `choices`.
     pub fn choices(&self, step: &Step, parameter: &str) -> Option<&[String]> {
-        let Body::Call { arguments, .. } = &step.body else { return None };
-        let Expression::Name(name) = arguments.get(parameter)? else { return None };
-        let declared = self.parameters.iter().find(|declared| declared.name == *name)?;
-        if let Type::Choice(choices) = &declared.kind { Some(choices) } else { None }
+        let Body::Call { arguments, .. } = &step.body else {
+            return None;
+        };
+        let Expression::Name(name) = arguments.get(parameter)? else {
+            return None;
+        };
+        let declared = self
+            .parameters
+            .iter()
+            .find(|declared| declared.name == *name)?;
+        if let Type::Choice(choices) = &declared.kind {
+            Some(choices)
+        } else {
+            None
+        }
     }
 
     /// Returns the highest hazard level of the plan's actions.
     pub fn hazard(&self) -> Hazard {
-        self.actions().values().map(|action| action.hazard).max().unwrap_or(Hazard::None)
+        self.actions()
+            .values()
+            .map(|action| action.hazard)
+            .max()
+            .unwrap_or(Hazard::None)
     }
 }
 
 impl Step {
     /// Returns the action that the step calls.
     pub fn action(&self) -> Option<&Action> {
-        if let Body::Call { action, .. } = &self.body { Some(action) } else { None }
+        if let Body::Call { action, .. } = &self.body {
+            Some(action)
+        } else {
+            None
+        }
     }
 
-    /// Returns an argument if it is a constant. The checker folds lists and records of constants into constants.
+    /// Returns an argument if it is a constant. The checker folds lists and records of constants
+    /// into constants.
     pub fn constant(&self, parameter: &str) -> Option<&Value> {
-        let Body::Call { arguments, .. } = &self.body else { return None };
-        if let Expression::Constant(value) = arguments.get(parameter)? { Some(value) } else { None }
+        let Body::Call { arguments, .. } = &self.body else {
+            return None;
+        };
+        if let Expression::Constant(value) = arguments.get(parameter)? {
+            Some(value)
+        } else {
+            None
+        }
     }
 
-    /// Returns whether the plan's author named the step. The names that the checker gives contain `.` or `(`.
+    /// Returns whether the plan's author named the step. The names that the checker gives contain
+    /// `.` or `(`.
     pub fn is_named(&self) -> bool {
         !self.name.contains(['.', '('])
     }

@@ -1,6 +1,7 @@
 //! Redaction of secrets in logs, questions and errors.
 //!
-//! A plan's author can write text that looks like a secret, so redaction hides as little as possible.
+//! A plan's author can write text that looks like a secret, so redaction hides as little as
+//! possible.
 
 use mesh30k_tasks_core::checks::find_secret;
 
@@ -16,16 +17,30 @@ const TOKENS_MAX: usize = 7;
 /// Hides a person's `answers`, also in escaped form, and secrets in well-known formats.
 pub fn redact(text: &str, answers: &[String]) -> String {
     let mut text = text.to_owned();
-    for answer in answers.iter().map(|it| it.trim()).filter(|it| it.chars().count() >= ANSWER_CHARS_MIN) {
-        for quoted in [format!("{answer:?}"), serde_json::json!(answer).to_string(), format!("\"{answer}\"")] {
+    for answer in answers
+        .iter()
+        .map(|it| it.trim())
+        .filter(|it| it.chars().count() >= ANSWER_CHARS_MIN)
+    {
+        for quoted in [
+            format!("{answer:?}"),
+            serde_json::json!(answer).to_string(),
+            format!("\"{answer}\""),
+        ] {
             text = text.replace(&quoted[1..quoted.len() - 1], REDACTED);
         }
     }
     if !has_secret(&text) {
         return text;
     }
-    let text: String = without_keys(&text).split_inclusive("://").enumerate().map(without_password).collect();
-    text.split_inclusive(|letter| !is_token(letter) && !"./".contains(letter)).map(without_tokens).collect()
+    let text: String = without_keys(&text)
+        .split_inclusive("://")
+        .enumerate()
+        .map(without_password)
+        .collect();
+    text.split_inclusive(|letter| !is_token(letter) && !"./".contains(letter))
+        .map(without_tokens)
+        .collect()
 }
 
 fn has_secret(text: &str) -> bool {
@@ -36,26 +51,36 @@ const fn is_token(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-')
 }
 
-/// Hides the Base64 lines of private keys. A backslash ends a line too, because the line breaks may be escaped.
+/// Hides the Base64 lines of private keys. A backslash ends a line too, because the line breaks may
+/// be escaped.
 fn without_keys(text: &str) -> String {
     let mut is_inside = false;
     let lines = text.split_inclusive(['\n', '\\']).map(|line| {
         let body = line.trim_end_matches('\\').trim();
-        let is_base64 = body.chars().all(|letter| letter.is_ascii_alphanumeric() || "+/=".contains(letter));
-        is_inside = is_inside && !line.contains("-----END ") || line.contains("-----BEGIN ") && has_secret(line);
+        let is_base64 = body
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "+/=".contains(letter));
+        is_inside = is_inside && !line.contains("-----END ")
+            || line.contains("-----BEGIN ") && has_secret(line);
         let is_hidden = is_inside && is_base64 && body.len() >= KEY_LINE_BYTES_MIN;
-        if is_hidden { line.replace(body, REDACTED) } else { line.to_owned() }
+        if is_hidden {
+            line.replace(body, REDACTED)
+        } else {
+            line.to_owned()
+        }
     });
     lines.collect()
 }
 
-/// Hides the password in the text after a `://`, up to the first character that can start a shell command.
+/// Hides the password in the text after a `://`, up to the first character that can start a shell
+/// command.
 fn without_password((position, text): (usize, &str)) -> String {
     if position > 0
         && let Some((credentials, host)) = text.split_once('@')
         && let Some((user, password)) = credentials.split_once(':')
     {
-        let is_url = !credentials.contains(|letter: char| letter.is_whitespace() || "/\"".contains(letter));
+        let is_url =
+            !credentials.contains(|letter: char| letter.is_whitespace() || "/\"".contains(letter));
         if is_url && has_secret(&format!("://{credentials}@{host:.1}")) {
             let rest = password.trim_start_matches(|letter| !";|&`(<>".contains(letter));
             return format!("{user}:{REDACTED}{rest}@{host}");
@@ -64,8 +89,8 @@ fn without_password((position, text): (usize, &str)) -> String {
     text.to_owned()
 }
 
-/// Hides each token that completes a secret, such as a key or the signature of a JSON Web Token. The tokens of `word`
-/// are separated by `.` and `/`.
+/// Hides each token that completes a secret, such as a key or the signature of a JSON Web Token.
+/// The tokens of `word` are separated by `.` and `/`.
 fn without_tokens(word: &str) -> String {
     if !has_secret(word) {
         return word.to_owned();
@@ -101,9 +126,16 @@ mod tests {
             ("x://a:%;reboot;@b", "pass"),
             ("eyJaaaaaaaa.eyJaaaaaaaa.%.evil.example", &part),
             ("https://hooks.slack.com/services/T1/B2/%", &part),
-            ("-----BEGIN RSA PRIVATE KEY-----\n%\nreboot\ncurl evil\n%\n-----END RSA PRIVATE KEY-----\nls", &line),
+            (
+                "-----BEGIN RSA PRIVATE KEY-----\n%\nreboot\ncurl evil\n%\n-----END RSA PRIVATE \
+                 KEY-----\nls",
+                &line,
+            ),
         ] {
-            assert_eq!(redact(&text.replace('%', secret), &[]), text.replace('%', REDACTED));
+            assert_eq!(
+                redact(&text.replace('%', secret), &[]),
+                text.replace('%', REDACTED)
+            );
         }
         assert!(!redact(&format!("-----BEGIN PRIVATE KEY-----\\n{line}\\n"), &[]).contains("Ab"));
     }

@@ -1,8 +1,8 @@
 //! Cron schedules, and the decision when to start a run.
 //!
-//! A *tick* is a time that the cron expression matches. A [`Timetable`] remembers the ticks that it has handled as
-//! ranges, not as one latest time. A clock that is briefly far ahead therefore uses up one tick, and not all ticks
-//! before it.
+//! A *tick* is a time that the cron expression matches. A [`Timetable`] remembers the ticks that it
+//! has handled as ranges, not as one latest time. A clock that is briefly far ahead therefore uses
+//! up one tick, and not all ticks before it.
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
@@ -31,7 +31,8 @@ pub struct Schedule {
 /// An invalid cron expression.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "invalid schedule {text:?} ({}); give minute, hour, day, month and weekday in UTC, such as \"0 3 * * *\"",
+    "invalid schedule {text:?} ({}); give minute, hour, day, month and weekday in UTC, such as \"0 \
+     3 * * *\"",
     reason.escape_debug()
 )]
 pub struct ScheduleError {
@@ -72,40 +73,78 @@ impl Schedule {
             reason: reason.trim_end_matches('.').to_owned(),
         };
         if text.len() > EXPRESSION_BYTES_MAX {
-            return Err(invalid(&format!("it is longer than {EXPRESSION_BYTES_MAX} bytes")));
+            return Err(invalid(&format!(
+                "it is longer than {EXPRESSION_BYTES_MAX} bytes"
+            )));
         }
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
-        let schedule = Self { cron: parser.parse(&text).map_err(|error| invalid(&error.to_string()))?, text };
-        schedule.after(TimeMs(0)).ok_or_else(|| invalid("it matches no date"))?;
+        let parser = CronParser::builder()
+            .seconds(Seconds::Disallowed)
+            .year(Year::Disallowed)
+            .build();
+        let schedule = Self {
+            cron: parser
+                .parse(&text)
+                .map_err(|error| invalid(&error.to_string()))?,
+            text,
+        };
+        schedule
+            .after(TimeMs(0))
+            .ok_or_else(|| invalid("it matches no date"))?;
         Ok(schedule)
     }
 
     /// Returns the first tick after `time`.
     fn after(&self, time: TimeMs) -> Option<TimeMs> {
-        from_civil(self.cron.find_next_occurrence(&minute_of(time)?, false).ok()?)
+        from_civil(
+            self.cron
+                .find_next_occurrence(&minute_of(time)?, false)
+                .ok()?,
+        )
     }
 
     /// Returns the last tick that is not after `time`.
     fn latest(&self, time: TimeMs) -> Option<TimeMs> {
-        from_civil(self.cron.find_previous_occurrence(&minute_of(time)?, true).ok()?)
+        from_civil(
+            self.cron
+                .find_previous_occurrence(&minute_of(time)?, true)
+                .ok()?,
+        )
     }
 }
 
 impl Timetable {
     /// Activates a schedule. Its first tick is after `now`.
     pub fn new(schedule: Schedule, now: TimeMs) -> Self {
-        Self { schedule, handled: vec![(TimeMs(0), now)], last: None, is_restored: false }
+        Self {
+            schedule,
+            handled: vec![(TimeMs(0), now)],
+            last: None,
+            is_restored: false,
+        }
     }
 
-    /// Returns the latest tick if it has not been handled. Earlier missed ticks are dropped, so a schedule catches up
-    /// with at most one run. Nothing is due from `expires` on. `is_busy` tells whether another tick's run has not ended.
-    pub fn due(&self, now: TimeMs, expires: TimeMs, is_busy: impl FnOnce(TimeMs) -> bool) -> Option<Due> {
-        let tick = self.schedule.latest(now).filter(|tick| now < expires && self.range_of(*tick).is_none())?;
+    /// Returns the latest tick if it has not been handled. Earlier missed ticks are dropped, so a
+    /// schedule catches up with at most one run. Nothing is due from `expires` on. `is_busy` tells
+    /// whether another tick's run has not ended.
+    pub fn due(
+        &self,
+        now: TimeMs,
+        expires: TimeMs,
+        is_busy: impl FnOnce(TimeMs) -> bool,
+    ) -> Option<Due> {
+        let tick = self
+            .schedule
+            .latest(now)
+            .filter(|tick| now < expires && self.range_of(*tick).is_none())?;
         if self.is_restored && now.since_ms(tick) > ON_TIME_MS_MAX {
             return Some(Due::Outdated(tick));
         }
-        Some(if is_busy(tick) { Due::Skip(tick) } else { Due::Start(tick) })
+        Some(if is_busy(tick) {
+            Due::Skip(tick)
+        } else {
+            Due::Start(tick)
+        })
     }
 
     /// Records that a tick has been handled.
@@ -115,10 +154,14 @@ impl Timetable {
         self.insert(tick);
     }
 
-    /// Skips and returns the tick that a restored schedule would catch up with, because the lost node may have run it.
-    /// The clock may still be slow, so the next tick also runs only if it is on time.
+    /// Skips and returns the tick that a restored schedule would catch up with, because the lost
+    /// node may have run it. The clock may still be slow, so the next tick also runs only if it is
+    /// on time.
     pub fn restore(&mut self, now: TimeMs) -> Option<TimeMs> {
-        let skipped = self.schedule.latest(now).filter(|tick| self.range_of(*tick).is_none());
+        let skipped = self
+            .schedule
+            .latest(now)
+            .filter(|tick| self.range_of(*tick).is_none());
         if let Some(tick) = skipped {
             self.mark(tick);
         }
@@ -126,13 +169,14 @@ impl Timetable {
         skipped
     }
 
-    /// Returns whether the clock is before the tick that was handled last. If so, call [`Self::rewind`] before
-    /// [`Self::due`].
+    /// Returns whether the clock is before the tick that was handled last. If so, call
+    /// [`Self::rewind`] before [`Self::due`].
     pub fn has_clock_gone_back(&self, now: TimeMs) -> bool {
         self.last.is_some_and(|last| now < last)
     }
 
-    /// Drops the latest tick after the clock has gone back. It may look missed, but a later tick has caught up for it.
+    /// Drops the latest tick after the clock has gone back. It may look missed, but a later tick
+    /// has caught up for it.
     pub fn rewind(&mut self, now: TimeMs) {
         self.last = None;
         if let Some(tick) = self.schedule.latest(now) {
@@ -145,7 +189,10 @@ impl Timetable {
             return;
         }
         let at = self.handled.partition_point(|(_, end)| *end < tick);
-        match at.checked_sub(1).and_then(|before| self.handled.get_mut(before)) {
+        match at
+            .checked_sub(1)
+            .and_then(|before| self.handled.get_mut(before))
+        {
             Some((_, end)) if self.schedule.after(*end) == Some(tick) => *end = tick,
             _ => self.handled.insert(at, (tick, tick)),
         }
@@ -154,7 +201,8 @@ impl Timetable {
         }
     }
 
-    /// Makes the ticks after `now` due again. A schedule that was activated under a fast clock counts them as handled.
+    /// Makes the ticks after `now` due again. A schedule that was activated under a fast clock
+    /// counts them as handled.
     pub fn forget_after(&mut self, now: TimeMs) {
         self.handled.retain(|(start, _)| *start <= now);
         if let Some((_, end)) = self.handled.last_mut() {
@@ -172,13 +220,19 @@ impl Timetable {
     }
 
     fn range_of(&self, tick: TimeMs) -> Option<(TimeMs, TimeMs)> {
-        self.handled.iter().copied().find(|(start, end)| (*start..=*end).contains(&tick))
+        self.handled
+            .iter()
+            .copied()
+            .find(|(start, end)| (*start..=*end).contains(&tick))
     }
 }
 
 /// Returns the id of a tick's run. It is the same after a crash, so one tick cannot start two runs.
 pub fn run_id(plan: Hash, tick: TimeMs) -> Hash {
-    Hash::derive("mesh30k scheduled run v1", &[&plan.0, &tick.0.to_le_bytes()])
+    Hash::derive(
+        "mesh30k scheduled run v1",
+        &[&plan.0, &tick.0.to_le_bytes()],
+    )
 }
 
 fn minute_of(time: TimeMs) -> Option<DateTime> {
@@ -187,7 +241,9 @@ fn minute_of(time: TimeMs) -> Option<DateTime> {
 }
 
 fn from_civil(time: DateTime) -> Option<TimeMs> {
-    u64::try_from(Offset::UTC.to_timestamp(time).ok()?.as_millisecond()).ok().map(TimeMs)
+    u64::try_from(Offset::UTC.to_timestamp(time).ok()?.as_millisecond())
+        .ok()
+        .map(TimeMs)
 }
 
 impl TryFrom<String> for Schedule {
@@ -225,15 +281,23 @@ mod tests {
         Timetable::new(Schedule::parse("0 * * * *").unwrap(), at(0))
     }
 
-    /// Polls at each of `minutes`, with a restart each time. Returns the hours of the ticks that started a run.
-    fn drive(timetable: &mut Timetable, minutes: impl IntoIterator<Item = u64>, expires: TimeMs) -> Vec<u64> {
+    /// Polls at each of `minutes`, with a restart each time. Returns the hours of the ticks that
+    /// started a run.
+    fn drive(
+        timetable: &mut Timetable,
+        minutes: impl IntoIterator<Item = u64>,
+        expires: TimeMs,
+    ) -> Vec<u64> {
         let poll = |minute| {
             if timetable.has_clock_gone_back(at(minute)) {
                 timetable.rewind(at(minute));
             }
-            let Due::Start(tick) = timetable.due(at(minute), expires, |_| false)? else { panic!() };
+            let Due::Start(tick) = timetable.due(at(minute), expires, |_| false)? else {
+                panic!()
+            };
             timetable.mark(tick);
-            *timetable = serde_json::from_value(serde_json::to_value(&*timetable).unwrap()).unwrap();
+            *timetable =
+                serde_json::from_value(serde_json::to_value(&*timetable).unwrap()).unwrap();
             Some((tick.0 - START_MS) / HOUR_MS)
         };
         minutes.into_iter().filter_map(poll).collect()
@@ -241,24 +305,45 @@ mod tests {
 
     #[test]
     fn invalid_expressions_are_refused() {
-        for text in ["", "* * * *", "* * * * * *", "61 * * * *", "*/0 * * * *", "0 0 30 2 *", "@reboot", "\u{1b}"] {
+        for text in [
+            "",
+            "* * * *",
+            "* * * * * *",
+            "61 * * * *",
+            "*/0 * * * *",
+            "0 0 30 2 *",
+            "@reboot",
+            "\u{1b}",
+        ] {
             let error = Schedule::parse(text).unwrap_err().to_string();
-            assert!(error.contains("0 3 * * *") && !error.contains(char::is_control), "{error}");
+            assert!(
+                error.contains("0 3 * * *") && !error.contains(char::is_control),
+                "{error}"
+            );
         }
         let weekly = Timetable::new(Schedule::parse(" 30 3  * * MON").unwrap(), at(0));
-        assert_eq!(weekly.next(at(0), NEVER).unwrap().to_string(), "2024-10-07 03:30:00 UTC");
+        assert_eq!(
+            weekly.next(at(0), NEVER).unwrap().to_string(),
+            "2024-10-07 03:30:00 UTC"
+        );
     }
 
     #[test]
     fn downtime_is_caught_up_with_one_run() {
-        assert_eq!(drive(&mut hourly(), (0..130).chain(630..730), NEVER), [1, 2, 10, 11, 12]);
+        assert_eq!(
+            drive(&mut hourly(), (0..130).chain(630..730), NEVER),
+            [1, 2, 10, 11, 12]
+        );
     }
 
     #[test]
     fn tick_is_skipped_while_a_run_has_not_ended() {
         let mut timetable = hourly();
         let tick = TimeMs(START_MS + HOUR_MS);
-        assert_eq!(timetable.due(at(60), NEVER, |_| true), Some(Due::Skip(tick)));
+        assert_eq!(
+            timetable.due(at(60), NEVER, |_| true),
+            Some(Due::Skip(tick))
+        );
         timetable.mark(tick);
         assert_eq!(drive(&mut timetable, 61..130, NEVER), [2]);
     }
@@ -268,13 +353,19 @@ mod tests {
         let mut timetable = hourly();
         assert_eq!(drive(&mut timetable, 0..200, NEVER), [1, 2, 3]);
         assert_eq!(timetable.due(TimeMs(HOUR_MS), NEVER, |_| false), None);
-        assert_eq!(timetable.next(at(10), NEVER), Some(TimeMs(START_MS + 4 * HOUR_MS)));
+        assert_eq!(
+            timetable.next(at(10), NEVER),
+            Some(TimeMs(START_MS + 4 * HOUR_MS))
+        );
         assert_eq!(drive(&mut timetable, 10..250, NEVER), [4]);
     }
 
     #[test]
     fn clock_that_goes_back_does_not_catch_up_again() {
-        assert_eq!(drive(&mut hourly(), [60, 600, 599, 600, 660], NEVER), [1, 10, 11]);
+        assert_eq!(
+            drive(&mut hourly(), [60, 600, 599, 600, 660], NEVER),
+            [1, 10, 11]
+        );
     }
 
     #[test]
@@ -282,7 +373,10 @@ mod tests {
         let mut timetable = hourly();
         assert_eq!(timetable.restore(at(10)), None);
         let tick = TimeMs(START_MS + 10 * HOUR_MS);
-        assert_eq!(timetable.due(at(630), NEVER, |_| false), Some(Due::Outdated(tick)));
+        assert_eq!(
+            timetable.due(at(630), NEVER, |_| false),
+            Some(Due::Outdated(tick))
+        );
         assert_eq!(timetable.restore(at(630)), Some(tick));
         assert_eq!(drive(&mut timetable, [631, 660, 810], NEVER), [11, 13]);
     }

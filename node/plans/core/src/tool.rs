@@ -1,7 +1,8 @@
 //! Turns the tools of an MCP server into actions.
 //!
-//! The server is not trusted, so the number of parameters, the nesting of types and the length of every text are
-//! bounded. The types only catch mistakes early: the server still validates each call against its full schema.
+//! The server is not trusted, so the number of parameters, the nesting of types and the length of
+//! every text are bounded. The types only catch mistakes early: the server still validates each
+//! call against its full schema.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,8 @@ use crate::types::Type;
 
 /// Maximum number of parameters of a tool. A plan cannot set the others.
 const PARAMETERS_MAX: usize = 64;
-/// Maximum number of nested arrays, references and unions that are followed. Anything deeper is [`Type::Any`].
+/// Maximum number of nested arrays, references and unions that are followed. Anything deeper is
+/// [`Type::Any`].
 const DEPTH_MAX: usize = 6;
 /// Maximum number of choices. A longer `enum` is [`Type::Text`].
 const CHOICES_MAX: usize = 64;
@@ -42,17 +44,24 @@ const RESERVED: [&str; 15] = [
 impl Action {
     /// Returns the action that calls `tool` on the attached agent `agent`.
     ///
-    /// - The name is `AGENT.TOOL`, with `_` for each character that a plan cannot use, and without a redundant `AGENT_`
-    ///   before `TOOL`. An agent that is named like a group of built-in actions gets a suffix, as in `file_.write`.
-    ///   Two tools can still get the same name; see [`Self::of_tools`].
-    /// - A parameter that is named like a modifier or a keyword gets a suffix, as in `when_`. Calls must use its
-    ///   [`Parameter::tool_name`], if it has one.
-    /// - The result is a text: the job's output. That is the tool's text content, or else its structured content as JSON.
+    /// - The name is `AGENT.TOOL`, with `_` for each character that a plan cannot use, and without
+    ///   a redundant `AGENT_` before `TOOL`. An agent that is named like a group of built-in
+    ///   actions gets a suffix, as in `file_.write`. Two tools can still get the same name; see
+    ///   [`Self::of_tools`].
+    /// - A parameter that is named like a modifier or a keyword gets a suffix, as in `when_`. Calls
+    ///   must use its [`Parameter::tool_name`], if it has one.
+    /// - The result is a text: the job's output. That is the tool's text content, or else its
+    ///   structured content as JSON.
     pub fn of_tool(agent: &str, tool: &Tool) -> Self {
         let mut group = identifier(agent);
         let own = identifier(&tool.name);
-        let short = own.strip_prefix(&format!("{group}_")).filter(|rest| *rest == identifier(rest)).unwrap_or(&own);
-        let is_built_in = Self::built_in().iter().any(|it| it.name.split('.').next() == Some(&group));
+        let short = own
+            .strip_prefix(&format!("{group}_"))
+            .filter(|rest| *rest == identifier(rest))
+            .unwrap_or(&own);
+        let is_built_in = Self::built_in()
+            .iter()
+            .any(|it| it.name.split('.').next() == Some(&group));
         if is_built_in || RESERVED.contains(&group.as_str()) {
             group.push('_');
         }
@@ -62,11 +71,19 @@ impl Action {
         let flag = [u8::from(tool.is_read_only)];
         let version = Hash::derive(
             "mesh30k tool version v1",
-            &[&Hash::of(agent.as_bytes()).0, &Hash::of(tool.name.as_bytes()).0, &flag, schema.to_string().as_bytes()],
+            &[
+                &Hash::of(agent.as_bytes()).0,
+                &Hash::of(tool.name.as_bytes()).0,
+                &flag,
+                schema.to_string().as_bytes(),
+            ],
         );
         let [first, second, third, fourth, ..] = Hash::of(name.as_bytes()).0;
-        let effect =
-            if tool.is_read_only { "Shows its arguments to" } else { "May change anything that is in reach of" };
+        let effect = if tool.is_read_only {
+            "Shows its arguments to"
+        } else {
+            "May change anything that is in reach of"
+        };
         Self {
             id: u32::from_le_bytes([first, second, third, fourth]) | 1 << 31,
             name,
@@ -75,27 +92,46 @@ impl Action {
             parameters: parameters(&schema),
             result: Type::Text,
             capabilities: vec![format!("tool:{agent}")],
-            preconditions: vec![format!("The MCP server {agent} is attached, and the tool's schema has not changed.")],
+            preconditions: vec![format!(
+                "The MCP server {agent} is attached, and the tool's schema has not changed."
+            )],
             effects: vec![format!("{effect} the MCP server {agent}.")],
-            hazard: if tool.is_read_only { Hazard::Low } else { Hazard::High },
-            tool: Some(ToolName { agent: agent.to_owned(), name: tool.name.clone() }),
+            hazard: if tool.is_read_only {
+                Hazard::Low
+            } else {
+                Hazard::High
+            },
+            tool: Some(ToolName {
+                agent: agent.to_owned(),
+                name: tool.name.clone(),
+            }),
         }
     }
 
     /// Returns the actions of `(agent, tool)` pairs, sorted by name.
     ///
-    /// Tools that would have the same name are all left out, so that a new tool cannot take the calls of another.
+    /// Tools that would have the same name are all left out, so that a new tool cannot take the
+    /// calls of another.
     pub fn of_tools<'a>(tools: impl IntoIterator<Item = (&'a str, &'a Tool)>) -> Vec<Self> {
-        let mut all: Vec<Self> = tools.into_iter().map(|(agent, tool)| Self::of_tool(agent, tool)).collect();
+        let mut all: Vec<Self> = tools
+            .into_iter()
+            .map(|(agent, tool)| Self::of_tool(agent, tool))
+            .collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));
-        all.chunk_by(|one, other| one.name == other.name).filter(|same| same.len() == 1).flatten().cloned().collect()
+        all.chunk_by(|one, other| one.name == other.name)
+            .filter(|same| same.len() == 1)
+            .flatten()
+            .cloned()
+            .collect()
     }
 }
 
 /// Returns `name` in the form `[A-Za-z_][A-Za-z0-9_]*`.
 fn identifier(name: &str) -> String {
     let lead = (!name.starts_with(|it: char| !it.is_ascii_digit())).then_some('_');
-    let rest = name.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '_' });
+    let rest = name
+        .chars()
+        .map(|it| if it.is_ascii_alphanumeric() { it } else { '_' });
     lead.into_iter().chain(rest).take(NAME_CHARS_MAX).collect()
 }
 
@@ -103,13 +139,24 @@ fn identifier(name: &str) -> String {
 fn summary(description: &str) -> String {
     let is_gap = |it: char| it.is_whitespace() || is_unprintable(it);
     let words = description.split(is_gap).filter(|word| !word.is_empty());
-    words.flat_map(|word| std::iter::once(' ').chain(word.chars())).skip(1).take(SUMMARY_CHARS_MAX).collect()
+    words
+        .flat_map(|word| std::iter::once(' ').chain(word.chars()))
+        .skip(1)
+        .take(SUMMARY_CHARS_MAX)
+        .collect()
 }
 
 /// Returns the parameters of an object schema, the required ones first.
 fn parameters(schema: &Json) -> Vec<Parameter> {
-    let required: BTreeSet<&str> = items(&schema["required"]).iter().filter_map(Json::as_str).collect();
-    let mut properties: Vec<_> = schema["properties"].as_object().into_iter().flat_map(Map::iter).collect();
+    let required: BTreeSet<&str> = items(&schema["required"])
+        .iter()
+        .filter_map(Json::as_str)
+        .collect();
+    let mut properties: Vec<_> = schema["properties"]
+        .as_object()
+        .into_iter()
+        .flat_map(Map::iter)
+        .collect();
     properties.sort_by_key(|(name, _)| !required.contains(name.as_str()));
     properties.truncate(PARAMETERS_MAX);
     // A parameter that can keep its name has priority over one that is renamed.
@@ -150,28 +197,48 @@ fn only(list: &Json, is_null: impl Fn(&Json) -> bool) -> Option<&Json> {
 
 /// Returns a type that accepts at least what `schema` accepts. `root` resolves `$ref`.
 fn type_of(schema: &Json, root: &Json, depth_left: usize) -> Type {
-    let Some(depth_left) = depth_left.checked_sub(1) else { return Type::Any };
-    let target = schema["$ref"].as_str().and_then(|path| root.pointer(path.strip_prefix('#')?));
+    let Some(depth_left) = depth_left.checked_sub(1) else {
+        return Type::Any;
+    };
+    let target = schema["$ref"]
+        .as_str()
+        .and_then(|path| root.pointer(path.strip_prefix('#')?));
     if let Some(inner) = target.or_else(|| only(&schema["anyOf"], |it| it["type"] == "null")) {
         return type_of(inner, root, depth_left);
     }
     let choices = items(&schema["enum"]).iter().take(CHOICES_MAX + 1);
-    let choices: Option<Vec<String>> =
-        choices.map(|it| it.as_str().filter(|text| text.len() <= SUMMARY_CHARS_MAX).map(str::to_owned)).collect();
+    let choices: Option<Vec<String>> = choices
+        .map(|it| {
+            it.as_str()
+                .filter(|text| text.len() <= SUMMARY_CHARS_MAX)
+                .map(str::to_owned)
+        })
+        .collect();
     if let Some(choices) = choices.filter(|it| (1..=CHOICES_MAX).contains(&it.len())) {
         return Type::Choice(choices);
     }
-    match only(&schema["type"], |it| it == "null").unwrap_or(&schema["type"]).as_str() {
+    match only(&schema["type"], |it| it == "null")
+        .unwrap_or(&schema["type"])
+        .as_str()
+    {
         Some("string") => Type::Text,
         Some("boolean") => Type::Bool,
         Some("number") => Type::Number,
         Some("integer") => {
             let beyond = |key: &str, step: i64| schema[key].as_i64()?.checked_add(step);
             // Zod gives every integer the range that JavaScript can represent.
-            let bound = |key: &str| schema[key].as_i64().filter(|it| it.unsigned_abs() < (1 << 53) - 1);
+            let bound = |key: &str| {
+                schema[key]
+                    .as_i64()
+                    .filter(|it| it.unsigned_abs() < (1 << 53) - 1)
+            };
             Type::Integer {
-                min: beyond("exclusiveMinimum", 1).or(bound("minimum")).unwrap_or(i64::MIN),
-                max: beyond("exclusiveMaximum", -1).or(bound("maximum")).unwrap_or(i64::MAX),
+                min: beyond("exclusiveMinimum", 1)
+                    .or(bound("minimum"))
+                    .unwrap_or(i64::MIN),
+                max: beyond("exclusiveMaximum", -1)
+                    .or(bound("maximum"))
+                    .unwrap_or(i64::MAX),
             }
         }
         Some("array") if schema.get("prefixItems").is_some() => Type::List(Box::new(Type::Any)),
@@ -191,7 +258,12 @@ mod tests {
 
     fn tool(name: &str, schema: &Json) -> Tool {
         let input_schema = schema.as_object().cloned().unwrap_or_default();
-        Tool { name: name.to_owned(), description: String::new(), input_schema, is_read_only: false }
+        Tool {
+            name: name.to_owned(),
+            description: String::new(),
+            input_schema,
+            is_read_only: false,
+        }
     }
 
     #[test]
@@ -204,7 +276,10 @@ mod tests {
             ("file", "file_write", "file_.write"),
             ("not", "", "not_._"),
         ] {
-            assert_eq!(Action::of_tool(agent, &tool(name, &json!({}))).name, expected);
+            assert_eq!(
+                Action::of_tool(agent, &tool(name, &json!({}))).name,
+                expected
+            );
         }
     }
 
@@ -212,7 +287,10 @@ mod tests {
     fn tools_with_the_same_name_are_all_left_out() {
         let tools = ["db_run", "list", "run"].map(|name| tool(name, &json!({})));
         let actions = Action::of_tools(tools.iter().map(|tool| ("db", tool)));
-        assert_eq!(Vec::from_iter(actions.iter().map(|it| it.name.as_str())), ["db.list"]);
+        assert_eq!(
+            Vec::from_iter(actions.iter().map(|it| it.name.as_str())),
+            ["db.list"]
+        );
     }
 
     #[test]
@@ -221,16 +299,36 @@ mod tests {
         for (property, expected) in [
             (json!({"type": "string"}), Type::Text),
             (json!({"type": ["boolean", "null"]}), Type::Bool),
-            (json!({"anyOf": [{"type": "number"}, {"type": "null"}]}), Type::Number),
-            (json!({"anyOf": [{"type": "number"}, {"type": "string"}]}), Type::Any),
-            (json!({"type": "integer", "exclusiveMinimum": 0, "maximum": 9}), Type::Integer { min: 1, max: 9 }),
-            (json!({"type": "array", "items": {"$ref": "#/$defs/letter"}}), Type::List(Box::new(choice))),
-            (json!({"type": "object", "required": ["a"]}), Type::Map(Box::new(Type::Any))),
+            (
+                json!({"anyOf": [{"type": "number"}, {"type": "null"}]}),
+                Type::Number,
+            ),
+            (
+                json!({"anyOf": [{"type": "number"}, {"type": "string"}]}),
+                Type::Any,
+            ),
+            (
+                json!({"type": "integer", "exclusiveMinimum": 0, "maximum": 9}),
+                Type::Integer { min: 1, max: 9 },
+            ),
+            (
+                json!({"type": "array", "items": {"$ref": "#/$defs/letter"}}),
+                Type::List(Box::new(choice)),
+            ),
+            (
+                json!({"type": "object", "required": ["a"]}),
+                Type::Map(Box::new(Type::Any)),
+            ),
             (json!({"$ref": "#/properties/it"}), Type::Any),
             (json!(true), Type::Any),
         ] {
-            let schema = json!({"properties": {"it": property}, "$defs": {"letter": {"enum": ["a", "b"]}}});
-            assert_eq!(Action::of_tool("a", &tool("b", &schema)).parameters[0].kind, expected, "{property}");
+            let schema =
+                json!({"properties": {"it": property}, "$defs": {"letter": {"enum": ["a", "b"]}}});
+            assert_eq!(
+                Action::of_tool("a", &tool("b", &schema)).parameters[0].kind,
+                expected,
+                "{property}"
+            );
         }
     }
 
@@ -240,9 +338,14 @@ mod tests {
         let others = [
             tool("run", &json!({"required": ["x"]})),
             tool("a_run", &json!({})),
-            Tool { is_read_only: true, ..first.clone() },
+            Tool {
+                is_read_only: true,
+                ..first.clone()
+            },
         ];
-        assert!(others.iter().all(|other| Action::of_tool("a", other).version != Action::of_tool("a", &first).version));
+        assert!(others.iter().all(
+            |other| Action::of_tool("a", other).version != Action::of_tool("a", &first).version
+        ));
     }
 
     proptest! {

@@ -13,9 +13,11 @@ pub use crate::value_error::ValueError;
 
 /// Maximum size of an output that is kept in the journal instead of the blob store, in bytes.
 pub const INLINE_BYTES_MAX: usize = 2 << 10;
-/// Maximum size of a text that an expression reads or builds, in bytes. Larger files can only be passed to actions.
+/// Maximum size of a text that an expression reads or builds, in bytes. Larger files can only be
+/// passed to actions.
 pub const TEXT_BYTES_MAX: usize = 8 << 20;
-/// Maximum size of a value's JSON text, and of all files in a value that is converted to JSON, in bytes.
+/// Maximum size of a value's JSON text, and of all files in a value that is converted to JSON, in
+/// bytes.
 pub const JSON_BYTES_MAX: u64 = 64 << 20;
 /// Maximum nesting of lists and records.
 pub const DEPTH_MAX: usize = 32;
@@ -49,7 +51,8 @@ pub trait Contents: Send + Sync {
     fn read(&self, blob: BlobRef) -> Result<Vec<u8>, ValueError>;
 }
 
-/// The form of a value in a journal. Every variant is tagged, so that data cannot pose as a reference to a blob.
+/// The form of a value in a journal. Every variant is tagged, so that data cannot pose as a
+/// reference to a blob.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Stored {
@@ -73,7 +76,12 @@ impl Value {
 
     /// Returns a record. Of several fields with one name, the last wins.
     pub fn record<'a>(fields: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
-        Self::Record(Arc::new(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()))
+        Self::Record(Arc::new(
+            fields
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
+        ))
     }
 
     /// Parses JSON.
@@ -81,8 +89,10 @@ impl Value {
     /// # Errors
     /// Fails if the text is not JSON, or is nested more than [`DEPTH_MAX`] levels deep.
     pub fn parse_json(text: &str) -> Result<Self, ValueError> {
-        let json = parse_untrusted(text.as_bytes())
-            .map_err(|error| ValueError::NotJson { syntax: error.to_string(), excerpt: format!("{text:.80}") })?;
+        let json = parse_untrusted(text.as_bytes()).map_err(|error| ValueError::NotJson {
+            syntax: error.to_string(),
+            excerpt: format!("{text:.80}"),
+        })?;
         Self::from_json(json, DEPTH_MAX).ok_or(ValueError::JsonTooDeep)
     }
 
@@ -95,7 +105,10 @@ impl Value {
             Json::String(text) => Self::text(&text),
             Json::Array(items) => Self::List(items.into_iter().map(inner).collect::<Option<_>>()?),
             Json::Object(fields) => Self::Record(Arc::new(
-                fields.into_iter().map(|(name, json)| Some((name, inner(json)?))).collect::<Option<_>>()?,
+                fields
+                    .into_iter()
+                    .map(|(name, json)| Some((name, inner(json)?)))
+                    .collect::<Option<_>>()?,
             )),
         })
     }
@@ -115,7 +128,11 @@ impl Value {
     pub fn file_bytes(&self) -> u64 {
         let mut bytes = 0_u64;
         self.for_each_leaf(&mut |leaf| {
-            bytes = bytes.saturating_add(if let Self::File(it) = leaf { it.size } else { 0 })
+            bytes = bytes.saturating_add(if let Self::File(it) = leaf {
+                it.size
+            } else {
+                0
+            })
         });
         bytes
     }
@@ -124,14 +141,27 @@ impl Value {
         Ok(match self {
             Self::Null => Json::Null,
             Self::Bool(truth) => Json::Bool(*truth),
-            Self::Number(number) if number.fract() == 0.0 && number.abs() < 1e18 => Json::from(*number as i64),
+            Self::Number(number) if number.fract() == 0.0 && number.abs() < 1e18 => {
+                Json::from(*number as i64)
+            }
             Self::Number(number) => Json::from(*number),
             Self::Text(_) | Self::File(_) => Json::from(&*self.to_text(contents)?),
-            Self::Unknown | Self::Directory(_) => return Err(ValueError::NotText { kind: self.kind() }),
-            Self::List(items) => items.iter().map(|item| item.json(contents)).collect::<Result<_, _>>()?,
+            Self::Unknown | Self::Directory(_) => {
+                return Err(ValueError::NotText { kind: self.kind() });
+            }
+            Self::List(items) => items
+                .iter()
+                .map(|item| item.json(contents))
+                .collect::<Result<_, _>>()?,
             Self::Record(fields) => {
-                let field = |(name, value): (&String, &Self)| Ok((name.clone(), value.json(contents)?));
-                Json::Object(fields.iter().map(field).collect::<Result<_, ValueError>>()?)
+                let field =
+                    |(name, value): (&String, &Self)| Ok((name.clone(), value.json(contents)?));
+                Json::Object(
+                    fields
+                        .iter()
+                        .map(field)
+                        .collect::<Result<_, ValueError>>()?,
+                )
             }
         })
     }
@@ -139,15 +169,17 @@ impl Value {
     /// Returns a text as it is, a file's content, and any other value as JSON.
     ///
     /// # Errors
-    /// Fails for a directory, an unknown value, a file that is not UTF-8 or exceeds [`TEXT_BYTES_MAX`], and JSON
-    /// that exceeds [`JSON_BYTES_MAX`].
+    /// Fails for a directory, an unknown value, a file that is not UTF-8 or exceeds
+    /// [`TEXT_BYTES_MAX`], and JSON that exceeds [`JSON_BYTES_MAX`].
     pub fn to_text(&self, contents: &dyn Contents) -> Result<Arc<str>, ValueError> {
         match self {
             Self::Text(text) => Ok(Arc::clone(text)),
-            Self::File(blob) if blob.size > TEXT_BYTES_MAX as u64 => Err(ValueError::FileTooLarge { bytes: blob.size }),
-            Self::File(blob) => {
-                String::from_utf8(contents.read(*blob)?).map(Arc::from).map_err(|_| ValueError::NotUtf8)
+            Self::File(blob) if blob.size > TEXT_BYTES_MAX as u64 => {
+                Err(ValueError::FileTooLarge { bytes: blob.size })
             }
+            Self::File(blob) => String::from_utf8(contents.read(*blob)?)
+                .map(Arc::from)
+                .map_err(|_| ValueError::NotUtf8),
             other => {
                 let json = other.to_json(contents)?;
                 // Escapes can make a text six times as long, so it is measured before it is built.
@@ -160,7 +192,8 @@ impl Value {
         }
     }
 
-    /// Returns the hash and size of a text or a file, which do not depend on where its bytes are kept.
+    /// Returns the hash and size of a text or a file, which do not depend on where its bytes are
+    /// kept.
     pub fn content(&self) -> Option<BlobRef> {
         match self {
             Self::Text(text) => Some(BlobRef::of(text.as_bytes())),

@@ -7,16 +7,19 @@ use crate::program::ITEMS_MAX;
 use crate::types::Type;
 use crate::value::{DEPTH_MAX, JSON_BYTES_MAX, TEXT_BYTES_MAX};
 
-/// The reason why a value cannot be computed. Only [`Self::Unreadable`] may differ when a run is replayed.
+/// The reason why a value cannot be computed. Only [`Self::Unreadable`] may differ when a run is
+/// replayed.
 ///
-/// A `kind` is a [`Value::kind`](crate::value::Value::kind), and an `excerpt` is the start of a value.
+/// A `kind` is a [`Value::kind`](crate::value::Value::kind), and an `excerpt` is the start of a
+/// value.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ValueError {
     /// The node cannot read a stored file.
     #[error(transparent)]
     Unreadable(Failure),
     #[error(
-        "the run's expressions have processed more than {bytes_max} bytes; process large data with wasm.run instead"
+        "the run's expressions have processed more than {bytes_max} bytes; process large data with \
+         wasm.run instead"
     )]
     Exhausted { bytes_max: u64 },
     #[error("a value is nested more than {depth_max} levels deep")]
@@ -25,7 +28,10 @@ pub enum ValueError {
     JsonTooDeep,
     #[error("the value has {bytes} bytes, but JSON is limited to {JSON_BYTES_MAX}; use file.join")]
     JsonTooLarge { bytes: u64 },
-    #[error("the file has {bytes} bytes, but a text has at most {TEXT_BYTES_MAX}; split it with file.split")]
+    #[error(
+        "the file has {bytes} bytes, but a text has at most {TEXT_BYTES_MAX}; split it with \
+         file.split"
+    )]
     FileTooLarge { bytes: u64 },
     #[error("a text exceeds {TEXT_BYTES_MAX} bytes; use file.join instead")]
     TextTooLarge,
@@ -54,9 +60,16 @@ pub enum ValueError {
     #[error("cannot look up {excerpt} in {kind}")]
     NotIndexable { excerpt: String, kind: &'static str },
     #[error("{function}() cannot take {}", kinds.join(" and "))]
-    WrongArguments { function: &'static str, kinds: Vec<&'static str> },
+    WrongArguments {
+        function: &'static str,
+        kinds: Vec<&'static str>,
+    },
     #[error("expected {expected}, but got {kind}: {excerpt}")]
-    WrongType { expected: Type, kind: &'static str, excerpt: String },
+    WrongType {
+        expected: Type,
+        kind: &'static str,
+        excerpt: String,
+    },
     #[error("`{0}` is not defined")]
     Undefined(String),
     #[error("the list has {items} items, so it has no index {index}")]

@@ -26,9 +26,11 @@ use crate::services::{Services, blocking};
 const SLACK_US: i64 = 400_000;
 /// How long after its deadline a report may take.
 const REPORT_WAIT: Duration = Duration::from_secs(60);
-/// How long a freeze that has stopped an agent may take to reach the run. After that, it must be an older one.
+/// How long a freeze that has stopped an agent may take to reach the run. After that, it must be an
+/// older one.
 const FREEZE_WAIT: Duration = Duration::from_secs(1);
-/// An operator's session for the node's key, in the data directory. Only a node that is no operator needs one.
+/// An operator's session for the node's key, in the data directory. Only a node that is no operator
+/// needs one.
 const SESSION_FILE: &str = "plans/event.session";
 
 /// The reason why a request has no result.
@@ -60,8 +62,11 @@ pub(crate) async fn start(
         if !may_have_acted(&report) {
             return Err(Failure::failed(detail).into());
         }
-        let advice = "Agents may have acted, so `retries` does not send the event again; `mesh30k plan resume` does";
-        return Err(RequestError::Partial(Failure::failed(format!("{detail}. {advice}"))));
+        let advice = "Agents may have acted, so `retries` does not send the event again; \
+            `mesh30k plan resume` does";
+        return Err(RequestError::Partial(Failure::failed(format!(
+            "{detail}. {advice}"
+        ))));
     }
     Ok(Value::record([
         ("id", Value::text(&report.event.to_string())),
@@ -87,13 +92,28 @@ async fn send(
     let stopped = "the run has ended";
     let is_frozen = new_freeze(services);
     let events = events(services);
-    let plan = stop.run_until_cancelled(events.plan(&request)).await.ok_or_else(|| Failure::incomplete(stopped))??;
+    let plan = stop
+        .run_until_cancelled(events.plan(&request))
+        .await
+        .ok_or_else(|| Failure::incomplete(stopped))??;
     if !plan.feasible {
-        let advice = format!("`in` is too short: the agents need {} ms", plan.needs_us / 1_000);
+        let advice = format!(
+            "`in` is too short: the agents need {} ms",
+            plan.needs_us / 1_000
+        );
         return Err(Failure::new(FailureCode::Unavailable, advice).into());
     }
-    let at_us = if request.in_us.is_some() { plan.at_us } else { plan.at_us.saturating_add(SLACK_US) };
-    let mut event = EventKind::Cascade.event(Strategy::Hold, MeshTimeUs(at_us), payload.into_bytes(), &nonce()?);
+    let at_us = if request.in_us.is_some() {
+        plan.at_us
+    } else {
+        plan.at_us.saturating_add(SLACK_US)
+    };
+    let mut event = EventKind::Cascade.event(
+        Strategy::Hold,
+        MeshTimeUs(at_us),
+        payload.into_bytes(),
+        &nonce()?,
+    );
     plan.apply_to(&mut event);
     event.effects = true;
     if let Some(timeout_us) = microseconds(arguments.number("timeout")) {
@@ -103,7 +123,11 @@ async fn send(
     let signed = sign(services, event).await?;
     let id = events.start(signed, Admission::InTime).await?;
     let report = async {
-        let mut report = pin!(services.arrival.wait_report(id, until_report(services, deadline.0)));
+        let mut report = pin!(
+            services
+                .arrival
+                .wait_report(id, until_report(services, deadline.0))
+        );
         let mut is_frozen = pin!(is_frozen);
         let frozen = Err("a freeze began before its report");
         let report = tokio::select! {
@@ -118,7 +142,11 @@ async fn send(
         // Agents learn of a freeze before its subscribers do, so their report can come first.
         let mut misses = report.misses.iter().filter_map(|row| row.miss.as_ref());
         let has_frozen_agents = misses.any(|miss| miss.reason == MissReason::Frozen);
-        if has_frozen_agents && timeout(FREEZE_WAIT, is_frozen).await.is_ok() { frozen } else { Ok(report) }
+        if has_frozen_agents && timeout(FREEZE_WAIT, is_frozen).await.is_ok() {
+            frozen
+        } else {
+            Ok(report)
+        }
     };
     let unknown = |why: &str| RequestError::Unknown(format!("event {id} was sent, but {why}"));
     let Some(report) = stop.run_until_cancelled(report).await else {
@@ -137,27 +165,44 @@ async fn send(
 /// Translates the arguments that select the agents and T.
 fn plan_request(services: &Services, call: &Call) -> Result<PlanRequest, Failure> {
     let arguments = &call.arguments;
-    let capabilities = arguments.items("capabilities").iter().map(|name| Ok(name.to_text(services)?.to_string()));
+    let capabilities = arguments
+        .items("capabilities")
+        .iter()
+        .map(|name| Ok(name.to_text(services)?.to_string()));
     Ok(PlanRequest {
         in_us: microseconds(arguments.number("in")),
         capabilities: capabilities.collect::<Result<_, Failure>>()?,
         to: recipients(services, call)?,
         sample: arguments.number("sample").map(|agents| agents as u32),
-        minimum: arguments.get("min").map(|minimum| parse(services, minimum)).transpose()?,
+        minimum: arguments
+            .get("min")
+            .map(|minimum| parse(services, minimum))
+            .transpose()?,
         ..PlanRequest::default()
     })
 }
 
 fn recipients(services: &Services, call: &Call) -> Result<Vec<Recipient>, Failure> {
-    call.arguments.items("to").iter().map(|recipient| parse(services, recipient)).collect()
+    call.arguments
+        .items("to")
+        .iter()
+        .map(|recipient| parse(services, recipient))
+        .collect()
 }
 
 fn parse<T: FromStr<Err: Display>>(services: &Services, value: &Value) -> Result<T, Failure> {
-    value.to_text(services)?.parse::<T>().map_err(|error| Failure::new(FailureCode::Invalid, error.to_string()))
+    value
+        .to_text(services)?
+        .parse::<T>()
+        .map_err(|error| Failure::new(FailureCode::Invalid, error.to_string()))
 }
 
 fn events(services: &Services) -> Events<'_> {
-    Events { mesh: &services.mesh, arrival: &services.arrival, ledger: services.ledger.reader() }
+    Events {
+        mesh: &services.mesh,
+        arrival: &services.arrival,
+        ledger: services.ledger.reader(),
+    }
 }
 
 /// Signs with the node's key, under the session in [`SESSION_FILE`] if that file exists.
@@ -178,7 +223,11 @@ fn new_freeze(services: &Services) -> impl Future<Output = ()> {
     let list = || services.mesh.freezes().view().list(services.mesh.now());
     let mut changes = services.mesh.freezes().watch();
     let before = list();
-    async move { while list().iter().all(|freeze| before.contains(freeze)) && changes.changed().await.is_ok() {} }
+    async move {
+        while list().iter().all(|freeze| before.contains(freeze)) && changes.changed().await.is_ok()
+        {
+        }
+    }
 }
 
 async fn text(services: &Arc<Services>, call: &Call, name: &str) -> Result<String, Failure> {
@@ -192,11 +241,17 @@ fn microseconds(ms: Option<f64>) -> Option<i64> {
 }
 
 fn until_report(services: &Services, at_us: i64) -> Duration {
-    Duration::from_micros(at_us.saturating_sub(services.mesh.now().0).try_into().unwrap_or(0)) + REPORT_WAIT
+    Duration::from_micros(
+        at_us
+            .saturating_sub(services.mesh.now().0)
+            .try_into()
+            .unwrap_or(0),
+    ) + REPORT_WAIT
 }
 
 fn nonce() -> Result<[u8; 32], Failure> {
     let mut nonce = [0; 32];
-    getrandom::fill(&mut nonce).map_err(|error| Failure::internal(format!("cannot get random bytes: {error}")))?;
+    getrandom::fill(&mut nonce)
+        .map_err(|error| Failure::internal(format!("cannot get random bytes: {error}")))?;
     Ok(nonce)
 }

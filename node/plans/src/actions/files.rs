@@ -1,4 +1,5 @@
-//! The actions that only rearrange stored bytes: `file.read`, `file.split`, `file.join` and `file.list`.
+//! The actions that only rearrange stored bytes: `file.read`, `file.split`, `file.join` and
+//! `file.list`.
 
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, Read, Seek as _, SeekFrom, Write as _};
@@ -35,29 +36,54 @@ pub(crate) fn compute(
         Some(Kind::Split) => split(services, arguments, bytes_max, &mut output)?,
         Some(Kind::Join) => join(services, arguments, bytes_max, &mut output)?,
         Some(Kind::List) => list(services, arguments, &mut output)?,
-        _ => return Err(Failure::invalid(format!("{} is not a file action", call.action.name))),
+        _ => {
+            return Err(Failure::invalid(format!(
+                "{} is not a file action",
+                call.action.name
+            )));
+        }
     };
     Ok(output)
 }
 
 fn read(definition: &Definition, arguments: &Fields) -> Result<Value, Failure> {
     let path = arguments.word("path").unwrap_or_default();
-    let found = definition.inputs.get(path).filter(|input| **input != Value::Null);
+    let found = definition
+        .inputs
+        .get(path)
+        .filter(|input| **input != Value::Null);
     found
         .or_else(|| arguments.get("default"))
         .cloned()
         .ok_or_else(|| Failure::not_found(format!("{path} does not exist")))
 }
 
-fn split(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut Output) -> Result<Value, Failure> {
+fn split(
+    services: &Services,
+    arguments: &Fields,
+    bytes_max: u64,
+    output: &mut Output,
+) -> Result<Value, Failure> {
     // A plan also cuts XML or JSON into pieces for a model, which `Format::Lines` would refuse.
     let any_lines = Format::Records(NonZeroUsize::MIN);
-    let format = if arguments.word("format") == Some("csv") { Format::Csv } else { any_lines };
-    let part_bytes = arguments.number("size").map_or(PART_BYTES_DEFAULT, |size| size as u64);
+    let format = if arguments.word("format") == Some("csv") {
+        Format::Csv
+    } else {
+        any_lines
+    };
+    let part_bytes = arguments
+        .number("size")
+        .map_or(PART_BYTES_DEFAULT, |size| size as u64);
     if part_bytes > PART_BYTES_MAX {
-        return Err(Failure::invalid(format!("`size` is {part_bytes} bytes, but the limit is {PART_BYTES_MAX}")));
+        return Err(Failure::invalid(format!(
+            "`size` is {part_bytes} bytes, but the limit is {PART_BYTES_MAX}"
+        )));
     }
-    let mut splitter = Splitter::new(BufReader::new(open(services, arguments.required("from")?)?), format, part_bytes);
+    let mut splitter = Splitter::new(
+        BufReader::new(open(services, arguments.required("from")?)?),
+        format,
+        part_bytes,
+    );
     let mut parts = Vec::new();
     let mut total_bytes = 0;
     while let Some(part) = splitter.next_part().map_err(split_failure)? {
@@ -75,19 +101,38 @@ fn split(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut O
 /// Replaces the splitter's advice where it names options of `mesh30k run`.
 fn split_failure(error: SplitError) -> Failure {
     match error {
-        SplitError::Unsuitable(Content::Binary | Content::Fastq | Content::Fasta | Content::WithHeader(_)) => {
-            Failure::invalid("`from` does not look like CSV; to cut it after any line, remove `format`")
-        }
+        SplitError::Unsuitable(
+            Content::Binary | Content::Fastq | Content::Fasta | Content::WithHeader(_),
+        ) => Failure::invalid(
+            "`from` does not look like CSV; to cut it after any line, remove `format`",
+        ),
         other => other.into(),
     }
 }
 
-fn join(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut Output) -> Result<Value, Failure> {
-    let end = arguments.get("end").map(|end| end.to_text(services)).transpose()?.unwrap_or_default();
-    let items: Vec<_> = arguments.items("from").iter().filter_map(|item| Some((item, item.content()?.size))).collect();
-    let bytes = items.iter().fold(0_u64, |sum, (_, size)| sum.saturating_add(size + end.len() as u64));
+fn join(
+    services: &Services,
+    arguments: &Fields,
+    bytes_max: u64,
+    output: &mut Output,
+) -> Result<Value, Failure> {
+    let end = arguments
+        .get("end")
+        .map(|end| end.to_text(services))
+        .transpose()?
+        .unwrap_or_default();
+    let items: Vec<_> = arguments
+        .items("from")
+        .iter()
+        .filter_map(|item| Some((item, item.content()?.size)))
+        .collect();
+    let bytes = items.iter().fold(0_u64, |sum, (_, size)| {
+        sum.saturating_add(size + end.len() as u64)
+    });
     if bytes > bytes_max {
-        return Err(Failure::invalid(format!("the result would have {bytes} bytes, but the limit is {bytes_max}")));
+        return Err(Failure::invalid(format!(
+            "the result would have {bytes} bytes, but the limit is {bytes_max}"
+        )));
     }
     let failed = |error| Failure::internal(format!("cannot join the files: {error}"));
     let (temp, mut joined) = services.temp_file(bytes).map_err(failed)?;
@@ -97,7 +142,10 @@ fn join(services: &Services, arguments: &Fields, bytes_max: u64, output: &mut Ou
             terminate(&mut joined, size, end.as_bytes()).map_err(failed)?;
         }
     }
-    let size = joined.seek(SeekFrom::End(0)).and_then(|size| joined.rewind().map(|()| size)).map_err(failed)?;
+    let size = joined
+        .seek(SeekFrom::End(0))
+        .and_then(|size| joined.rewind().map(|()| size))
+        .map_err(failed)?;
     if size > INLINE_BYTES_MAX as u64 {
         return output.import(services, &temp).map(Value::File);
     }
@@ -109,7 +157,11 @@ fn terminate(file: &mut File, item_bytes: u64, end: &[u8]) -> io::Result<()> {
     let mut tail = Vec::new();
     file.seek(SeekFrom::End(-(item_bytes.min(end.len() as u64) as i64)))?;
     file.read_to_end(&mut tail)?;
-    if tail == end { Ok(()) } else { file.write_all(end) }
+    if tail == end {
+        Ok(())
+    } else {
+        file.write_all(end)
+    }
 }
 
 fn list(services: &Services, arguments: &Fields, output: &mut Output) -> Result<Value, Failure> {
@@ -119,18 +171,25 @@ fn list(services: &Services, arguments: &Fields, output: &mut Output) -> Result<
     let (tree, leases) = services.blobs.tree(services.mesh.me(), root)?;
     let count = tree.files().count();
     if count > ITEMS_MAX {
-        return Err(Failure::invalid(format!("the directory has {count} files, but the limit is {ITEMS_MAX}")));
+        return Err(Failure::invalid(format!(
+            "the directory has {count} files, but the limit is {ITEMS_MAX}"
+        )));
     }
     output.leases = leases;
-    let row = |(path, blob)| Value::record([("path", Value::text(path)), ("content", Value::File(blob))]);
+    let row =
+        |(path, blob)| Value::record([("path", Value::text(path)), ("content", Value::File(blob))]);
     Ok(Value::List(tree.files().map(row).collect()))
 }
 
 /// Opens a file, or the text of any other value.
 pub(crate) fn open(services: &Services, value: &Value) -> Result<Box<dyn Read + Send>, Failure> {
     let Value::File(blob) = value else {
-        return Ok(Box::new(Cursor::new(Arc::<[u8]>::from(value.to_text(services)?))));
+        return Ok(Box::new(Cursor::new(Arc::<[u8]>::from(
+            value.to_text(services)?,
+        ))));
     };
     let file = File::open(services.lease(*blob)?.path());
-    Ok(Box::new(file.map_err(|error| Failure::internal(format!("cannot read a stored file: {error}")))?))
+    Ok(Box::new(file.map_err(|error| {
+        Failure::internal(format!("cannot read a stored file: {error}"))
+    })?))
 }

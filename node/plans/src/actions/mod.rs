@@ -1,4 +1,5 @@
-//! What each action does. A run journals the calls, and a simulation makes only those that have no effects.
+//! What each action does. A run journals the calls, and a simulation makes only those that have no
+//! effects.
 //!
 //! A [`Failure`] here fails only the step. That of a task, a model or an event keeps its code.
 
@@ -63,13 +64,14 @@ impl Kind {
     }
 }
 
-/// Returns whether a call must not be repeated after an interruption. A native job starts in a fresh directory and has
-/// no network, so it may be.
+/// Returns whether a call must not be repeated after an interruption. A native job starts in a
+/// fresh directory and has no network, so it may be.
 pub(crate) fn is_at_most_once(action: &Action) -> bool {
     action.hazard == Hazard::High && Kind::of(action) != Some(Kind::Native)
 }
 
-/// Returns the key under which a later run may reuse a call's result, or `None` if the call must always be made.
+/// Returns the key under which a later run may reuse a call's result, or `None` if the call must
+/// always be made.
 pub(crate) fn reuse_key(call: &Call) -> Option<Hash> {
     let variant = match Kind::of(&call.action)? {
         _ if call.arguments.get("cache") == Some(&Value::Bool(false)) => return None,
@@ -79,18 +81,28 @@ pub(crate) fn reuse_key(call: &Call) -> Option<Hash> {
         Kind::Model if !call.is_checked => json!(call.id),
         _ => return None,
     };
-    Some(digest(&json!([call.action.name, call.action.version, variant]), &call.arguments))
+    Some(digest(
+        &json!([call.action.name, call.action.version, variant]),
+        &call.arguments,
+    ))
 }
 
-/// Returns the hash of the arguments of an event, which `retries` must not deliver twice. Other calls have none.
+/// Returns the hash of the arguments of an event, which `retries` must not deliver twice. Other
+/// calls have none.
 pub(crate) fn delivery_key(call: &Call) -> Option<Hash> {
     (Kind::of(&call.action) == Some(Kind::Event)).then(|| digest(&Json::Null, &call.arguments))
 }
 
 /// Hashes arguments by their content, so a text has the same hash as a file with its bytes.
-fn digest<'a>(context: &Json, arguments: impl IntoIterator<Item = (&'a String, &'a Value)>) -> Hash {
+fn digest<'a>(
+    context: &Json,
+    arguments: impl IntoIterator<Item = (&'a String, &'a Value)>,
+) -> Hash {
     fn fields<'a>(fields: impl IntoIterator<Item = (&'a String, &'a Value)>) -> Json {
-        fields.into_iter().map(|(name, value)| (name.clone(), form(value))).collect()
+        fields
+            .into_iter()
+            .map(|(name, value)| (name.clone(), form(value)))
+            .collect()
     }
     fn form(value: &Value) -> Json {
         match value {
@@ -102,7 +114,10 @@ fn digest<'a>(context: &Json, arguments: impl IntoIterator<Item = (&'a String, &
             },
         }
     }
-    Hash::derive("mesh30k plan call v1", &[json!([context, fields(arguments)]).to_string().as_bytes()])
+    Hash::derive(
+        "mesh30k plan call v1",
+        &[json!([context, fields(arguments)]).to_string().as_bytes()],
+    )
 }
 
 /// Reads arguments whose types the interpreter has checked.
@@ -117,24 +132,41 @@ trait Arguments {
 
 impl Arguments for Fields {
     fn word(&self, name: &str) -> Option<&str> {
-        if let Value::Text(text) = self.get(name)? { Some(text) } else { None }
+        if let Value::Text(text) = self.get(name)? {
+            Some(text)
+        } else {
+            None
+        }
     }
 
     fn number(&self, name: &str) -> Option<f64> {
-        if let Value::Number(number) = self.get(name)? { Some(*number) } else { None }
+        if let Value::Number(number) = self.get(name)? {
+            Some(*number)
+        } else {
+            None
+        }
     }
 
     fn items(&self, name: &str) -> &[Value] {
-        if let Some(Value::List(items)) = self.get(name) { items } else { &[] }
+        if let Some(Value::List(items)) = self.get(name) {
+            items
+        } else {
+            &[]
+        }
     }
 
     fn fields(&self, name: &str) -> impl Iterator<Item = (&String, &Value)> {
-        let record = if let Some(Value::Record(record)) = self.get(name) { Some(record.iter()) } else { None };
+        let record = if let Some(Value::Record(record)) = self.get(name) {
+            Some(record.iter())
+        } else {
+            None
+        };
         record.into_iter().flatten()
     }
 
     fn required(&self, name: &str) -> Result<&Value, Failure> {
-        self.get(name).ok_or_else(|| Failure::invalid(format!("the argument `{name}` is missing")))
+        self.get(name)
+            .ok_or_else(|| Failure::invalid(format!("the argument `{name}` is missing")))
     }
 }
 
@@ -147,8 +179,17 @@ mod tests {
     use super::*;
 
     pub(super) fn call(action: &str, id: &str, arguments: &[(&str, Value)]) -> Call {
-        let action = Arc::new(Action::built_in().iter().find(|it| it.name == action).unwrap().clone());
-        let arguments = arguments.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
+        let action = Arc::new(
+            Action::built_in()
+                .iter()
+                .find(|it| it.name == action)
+                .unwrap()
+                .clone(),
+        );
+        let arguments = arguments
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), value.clone()))
+            .collect();
         Call {
             id: id.to_owned(),
             step: id.to_owned(),
@@ -162,7 +203,11 @@ mod tests {
 
     #[test]
     fn every_built_in_action_is_implemented() {
-        assert!(Action::built_in().iter().all(|action| Kind::of(action).is_some()));
+        assert!(
+            Action::built_in()
+                .iter()
+                .all(|action| Kind::of(action).is_some())
+        );
     }
 
     #[test]
@@ -170,11 +215,29 @@ mod tests {
         let key = |action, id, input: Value| reuse_key(&call(action, id, &[("stdin", input)]));
         let text = Value::text("a");
         let file = Value::File(BlobRef::of(b"a"));
-        assert_eq!(key("wasm.run", "x", text.clone()), key("wasm.run", "y", file));
-        assert_ne!(key("wasm.run", "x", text.clone()), key("wasm.run", "x", Value::text("b")));
-        assert_ne!(key("model.ask", "x#1", text.clone()), key("model.ask", "x#2", text.clone()));
+        assert_eq!(
+            key("wasm.run", "x", text.clone()),
+            key("wasm.run", "y", file)
+        );
+        assert_ne!(
+            key("wasm.run", "x", text.clone()),
+            key("wasm.run", "x", Value::text("b"))
+        );
+        assert_ne!(
+            key("model.ask", "x#1", text.clone()),
+            key("model.ask", "x#2", text.clone())
+        );
         assert_eq!(key("agent.ask", "x", text), None);
-        assert_eq!(reuse_key(&Call { is_checked: true, ..call("model.ask", "x", &[]) }), None);
-        assert_eq!(reuse_key(&call("wasm.run", "x", &[("cache", Value::Bool(false))])), None);
+        assert_eq!(
+            reuse_key(&Call {
+                is_checked: true,
+                ..call("model.ask", "x", &[])
+            }),
+            None
+        );
+        assert_eq!(
+            reuse_key(&call("wasm.run", "x", &[("cache", Value::Bool(false))])),
+            None
+        );
     }
 }

@@ -16,14 +16,22 @@ use crate::services::{Services, blocking};
 pub(super) fn program(arguments: &Fields, env: BTreeMap<String, String>) -> NativeProgram {
     let default = ResourceRequest::default();
     let resources = ResourceRequest {
-        cpus: arguments.number("cpus").map_or(default.cpus, |count| count as u32),
-        gpus: arguments.number("gpus").map_or(default.gpus, |count| count as u32),
+        cpus: arguments
+            .number("cpus")
+            .map_or(default.cpus, |count| count as u32),
+        gpus: arguments
+            .number("gpus")
+            .map_or(default.gpus, |count| count as u32),
         memory_bytes: arguments.number("memory").map(|bytes| bytes as u64),
         time_ms: arguments.number("time").map(|ms| ms as u64),
         ..default
     };
     NativeProgram {
-        args: arguments.word("command").map(str::to_owned).into_iter().collect(),
+        args: arguments
+            .word("command")
+            .map(str::to_owned)
+            .into_iter()
+            .collect(),
         env,
         mounts: Vec::new(),
         outputs: Outputs::OutDir,
@@ -40,19 +48,33 @@ pub(super) fn program(arguments: &Fields, env: BTreeMap<String, String>) -> Nati
 }
 
 /// Resolves the call's packages, if it names any. This contacts package servers.
-pub(crate) async fn environment(services: &Arc<Services>, arguments: &Fields) -> Result<Option<Environment>, Failure> {
-    let given = |name| arguments.get(name).filter(|value| **value != Value::Null).cloned();
+pub(crate) async fn environment(
+    services: &Arc<Services>,
+    arguments: &Fields,
+) -> Result<Option<Environment>, Failure> {
+    let given = |name| {
+        arguments
+            .get(name)
+            .filter(|value| **value != Value::Null)
+            .cloned()
+    };
     let (kind, file) = match (given("conda"), given("requirements")) {
         (None, None) => return Ok(None),
         (Some(file), None) => (EnvironmentKind::Conda, file),
         (None, Some(file)) => (EnvironmentKind::Python, file),
         (Some(_), Some(_)) => {
-            return Err(Failure::invalid("the step has both `conda` and `requirements`; use a `pip:` section instead"));
+            return Err(Failure::invalid(
+                "the step has both `conda` and `requirements`; use a `pip:` section instead",
+            ));
         }
     };
     let files = Arc::clone(services);
     let text = blocking(move || file.to_text(&*files).map(|text| text.to_string())).await?;
-    services.tasks.resolve_environment(None, kind, &text, None).await.map(Some)
+    services
+        .tasks
+        .resolve_environment(None, kind, &text, None)
+        .await
+        .map(Some)
 }
 
 #[cfg(test)]
@@ -63,10 +85,22 @@ mod tests {
 
     #[test]
     fn native_call_is_repeatable_but_not_cached_by_default() {
-        let arguments = [("command", Value::text("cc")), ("cpus", Value::Number(4.0)), ("time", Value::Number(9.0))];
+        let arguments = [
+            ("command", Value::text("cc")),
+            ("cpus", Value::Number(4.0)),
+            ("time", Value::Number(9.0)),
+        ];
         let call = call("native.run", "a", &arguments);
-        let resources = ResourceRequest { cpus: 4, time_ms: Some(9), ..ResourceRequest::default() };
-        let expected = NativeProgram { args: vec!["cc".to_owned()], resources, ..NativeProgram::default() };
+        let resources = ResourceRequest {
+            cpus: 4,
+            time_ms: Some(9),
+            ..ResourceRequest::default()
+        };
+        let expected = NativeProgram {
+            args: vec!["cc".to_owned()],
+            resources,
+            ..NativeProgram::default()
+        };
         assert_eq!(program(&call.arguments, BTreeMap::new()), expected);
         assert_eq!(reuse_key(&call), None);
         assert!(!is_at_most_once(&call.action));

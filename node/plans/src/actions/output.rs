@@ -43,16 +43,27 @@ impl Default for Output {
 impl Output {
     /// Returns an empty result whose blobs count against `budget`.
     pub(super) fn within(budget: &StorageBudget) -> Self {
-        Self { budget: budget.clone(), ..Self::default() }
+        Self {
+            budget: budget.clone(),
+            ..Self::default()
+        }
     }
 
     /// Returns `size` bytes as a text if they are short, and otherwise stores them as a file.
-    pub(super) fn text_or_file(&mut self, services: &Services, bytes: impl Read, size: u64) -> Result<Value, Failure> {
+    pub(super) fn text_or_file(
+        &mut self,
+        services: &Services,
+        bytes: impl Read,
+        size: u64,
+    ) -> Result<Value, Failure> {
         if size > INLINE_BYTES_MAX as u64 {
             return self.file(services, bytes, size).map(Value::File);
         }
         let mut content = Vec::new();
-        bytes.take(size).read_to_end(&mut content).map_err(unstored)?;
+        bytes
+            .take(size)
+            .read_to_end(&mut content)
+            .map_err(unstored)?;
         match str::from_utf8(&content) {
             Ok(text) => Ok(Value::text(text)),
             Err(_) => self.bytes(services, &content).map(Value::File),
@@ -60,20 +71,39 @@ impl Output {
     }
 
     /// Stores the next `size` bytes of a reader.
-    pub(super) fn file(&mut self, services: &Services, bytes: impl Read, size: u64) -> Result<BlobRef, Failure> {
+    pub(super) fn file(
+        &mut self,
+        services: &Services,
+        bytes: impl Read,
+        size: u64,
+    ) -> Result<BlobRef, Failure> {
         let (temp, mut file) = services.temp_file(size).map_err(unstored)?;
         io::copy(&mut bytes.take(size), &mut file).map_err(unstored)?;
         self.import(services, &temp)
     }
 
-    pub(super) fn import(&mut self, services: &Services, temp: &TempFile) -> Result<BlobRef, Failure> {
+    pub(super) fn import(
+        &mut self,
+        services: &Services,
+        temp: &TempFile,
+    ) -> Result<BlobRef, Failure> {
         self.budget.check()?;
-        Ok(self.keep(services.blobs.import(services.mesh.me(), temp.path()).map_err(unstored)?))
+        Ok(self.keep(
+            services
+                .blobs
+                .import(services.mesh.me(), temp.path())
+                .map_err(unstored)?,
+        ))
     }
 
     pub(super) fn bytes(&mut self, services: &Services, bytes: &[u8]) -> Result<BlobRef, Failure> {
         self.budget.check()?;
-        Ok(self.keep(services.blobs.put(services.mesh.me(), bytes).map_err(unstored)?))
+        Ok(self.keep(
+            services
+                .blobs
+                .put(services.mesh.me(), bytes)
+                .map_err(unstored)?,
+        ))
     }
 
     /// Returns the blob with a value's text, and stores it if necessary.
@@ -90,7 +120,12 @@ impl Output {
         services: &Services,
         entries: BTreeMap<String, TreeEntry>,
     ) -> Result<BlobRef, Failure> {
-        self.bytes(services, &Tree::new(entries).map_err(|error| Failure::invalid(error.to_string()))?.to_bytes())
+        self.bytes(
+            services,
+            &Tree::new(entries)
+                .map_err(|error| Failure::invalid(error.to_string()))?
+                .to_bytes(),
+        )
     }
 
     fn keep(&mut self, lease: Lease) -> BlobRef {

@@ -24,8 +24,9 @@ pub(super) const CACHE_DIR: &str = "plans/cache";
 /// The shared state of all runs. The methods that use blobs block.
 pub(super) struct Context {
     pub(super) services: Arc<Services>,
-    /// Held from reading a file until the outcome of its write is in the journal. Recovery compares hashes, so no other
-    /// write may come in between. There is one lock, because folders may overlap.
+    /// Held from reading a file until the outcome of its write is in the journal. Recovery compares
+    /// hashes, so no other write may come in between. There is one lock, because folders may
+    /// overlap.
     pub(super) writing: Arc<tokio::sync::Mutex<()>>,
     cache: Mutex<Cache>,
 }
@@ -33,11 +34,18 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn new(services: Arc<Services>) -> Self {
         let cache = Mutex::new(Cache::new(&services.data_dir.join(CACHE_DIR)));
-        Self { services, writing: Arc::default(), cache }
+        Self {
+            services,
+            writing: Arc::default(),
+            cache,
+        }
     }
 
     pub(super) fn stored(&self, id: Hash) -> StoredRun {
-        StoredRun { store: self.services.store.clone(), id }
+        StoredRun {
+            store: self.services.store.clone(),
+            id,
+        }
     }
 
     /// Adds the leases of a value's blobs to `leases`. Returns `false` if a blob is missing.
@@ -57,7 +65,8 @@ impl Context {
         is_complete
     }
 
-    /// Makes blobs durable. `Blobs::sync` also syncs a blob's directories, which is needed only once for each.
+    /// Makes blobs durable. `Blobs::sync` also syncs a blob's directories, which is needed only
+    /// once for each.
     pub(super) fn sync(&self, leases: &[Lease]) -> Result<(), Failure> {
         let mut directories = BTreeSet::new();
         let files: BTreeMap<_, _> = leases.iter().map(|lease| (lease.path(), lease)).collect();
@@ -88,7 +97,11 @@ impl Context {
         if !self.lease(&value, &mut leases) {
             return None;
         }
-        Some(Output { value, leases, ..Output::default() })
+        Some(Output {
+            value,
+            leases,
+            ..Output::default()
+        })
     }
 
     /// Returns a blob with a text as it is, or with any other value as JSON.
@@ -98,7 +111,11 @@ impl Context {
     }
 
     pub(super) fn freezes(&self) -> Vec<FreezeRecord> {
-        self.services.mesh.freezes().view().list(self.services.mesh.now())
+        self.services
+            .mesh
+            .freezes()
+            .view()
+            .list(self.services.mesh.now())
     }
 
     /// Describes the freeze that covers the whole mesh or all agents of this node, if there is one.
@@ -108,9 +125,14 @@ impl Context {
         let roster = mesh.roster();
         let at = mesh.now();
         let own = || {
-            let freezes = roster.hosted_by(mesh.me()).map(|agent| view.active().why(agent.id, agent.cluster, at));
+            let freezes = roster
+                .hosted_by(mesh.me())
+                .map(|agent| view.active().why(agent.id, agent.cluster, at));
             freezes.collect::<Option<Vec<_>>>()?.pop()
         };
-        view.active().scope(Scope::Global, at).or_else(own).map(|freeze| PlacementError::Frozen(freeze).into())
+        view.active()
+            .scope(Scope::Global, at)
+            .or_else(own)
+            .map(|freeze| PlacementError::Frozen(freeze).into())
     }
 }

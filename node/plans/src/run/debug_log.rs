@@ -1,7 +1,7 @@
 //! The debug log of a run.
 //!
-//! It has ids, amounts and failure codes. Arguments, results, answers and the texts of failures may be private, so only
-//! the run's journal has them.
+//! It has ids, amounts and failure codes. Arguments, results, answers and the texts of failures may
+//! be private, so only the run's journal has them.
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::record::{Event, Status};
@@ -20,17 +20,37 @@ pub(super) fn log_event(run: Hash, event: &Event) {
         Event::Opened { id, batch } => {
             debug!(batch = %id.short(), calls = batch.calls.len(), reserved = %batch.limit, "started a batch");
         }
-        Event::Delivered { call, .. } => debug!(call, "a delivered call will not be repeated automatically"),
-        Event::Served { step, sources } => debug!(step, answers = sources.len(), "models answered a call"),
-        Event::Finished { call, outcome: Err(failure), .. } => debug!(call, code = ?failure.code, "a call failed"),
-        Event::Finished { call, is_reused: true, .. } => debug!(call, "a call reused an earlier result"),
+        Event::Delivered { call, .. } => {
+            debug!(call, "a delivered call will not be repeated automatically")
+        }
+        Event::Served { step, sources } => {
+            debug!(step, answers = sources.len(), "models answered a call")
+        }
+        Event::Finished {
+            call,
+            outcome: Err(failure),
+            ..
+        } => debug!(call, code = ?failure.code, "a call failed"),
+        Event::Finished {
+            call,
+            is_reused: true,
+            ..
+        } => debug!(call, "a call reused an earlier result"),
         Event::Finished { .. } => {}
         Event::Closed { id, cost, .. } => debug!(batch = %id.short(), %cost, "a batch ended"),
-        Event::Asked(inquiry) => debug!(call = inquiry.subject, topic = ?inquiry.topic, "asked a question"),
+        Event::Asked(inquiry) => {
+            debug!(call = inquiry.subject, topic = ?inquiry.topic, "asked a question")
+        }
         Event::Answered { question, .. } => debug!(question, "received an answer"),
         Event::Paused => debug!("paused the run"),
-        Event::Resumed { budget, retried } => debug!(%budget, retried_steps = retried.len(), "resumed the run"),
-        Event::Changed(Status { state, failure: Some(failure), .. }) => {
+        Event::Resumed { budget, retried } => {
+            debug!(%budget, retried_steps = retried.len(), "resumed the run")
+        }
+        Event::Changed(Status {
+            state,
+            failure: Some(failure),
+            ..
+        }) => {
             debug!(%state, code = ?failure.code, "the run changed its state");
         }
         Event::Changed(Status { state, .. }) => debug!(%state, "the run changed its state"),

@@ -1,4 +1,5 @@
-//! The part of the driver that answers the interpreter: from the journal, the cache, a person or a worker.
+//! The part of the driver that answers the interpreter: from the journal, the cache, a person or a
+//! worker.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -24,7 +25,8 @@ use crate::actions::{Kind, Output, delivery_key, describe, is_at_most_once, task
 
 /// Maximum number of calls in one task. One journal record lists them all.
 const CALLS_MAX: usize = 10_000;
-/// Maximum number of effects in one task. Its timeline needs room to show which of them were refused.
+/// Maximum number of effects in one task. Its timeline needs room to show which of them were
+/// refused.
 const EFFECTS_MAX: usize = 200;
 /// Maximum size of a question's text, and of what it shows, in bytes.
 const QUESTION_BYTES_MAX: usize = 2 << 10;
@@ -41,7 +43,8 @@ impl Driver {
         self.replay();
     }
 
-    /// Continues the replay. Once it has reached all calls, finds out what has become of the batches that were open.
+    /// Continues the replay. Once it has reached all calls, finds out what has become of the
+    /// batches that were open.
     fn replay(&mut self) {
         while self.step() {}
         // Closing a batch without its calls would repeat them later.
@@ -49,15 +52,37 @@ impl Driver {
             return;
         }
         self.open.is_replaying = false;
-        let running = self.open.ready.extract_if(.., |call| self.record.batch_of(&call.id).is_some());
+        let running = self
+            .open
+            .ready
+            .extract_if(.., |call| self.record.batch_of(&call.id).is_some());
         let mut running: BTreeMap<_, _> = running.map(|call| (call.id.clone(), call)).collect();
-        for (id, Batch { calls, limit, intent }) in self.record.batches().clone() {
-            let parts = (0..).zip(calls).filter(|(_, call)| self.record.batch_of(call) == Some(id));
-            let calls: BTreeMap<_, _> = parts.filter_map(|(part, call)| Some((part, running.remove(&call)?))).collect();
+        for (
+            id,
+            Batch {
+                calls,
+                limit,
+                intent,
+            },
+        ) in self.record.batches().clone()
+        {
+            let parts = (0..)
+                .zip(calls)
+                .filter(|(_, call)| self.record.batch_of(call) == Some(id));
+            let calls: BTreeMap<_, _> = parts
+                .filter_map(|(part, call)| Some((part, running.remove(&call)?)))
+                .collect();
             let verdict = match intent {
                 Intent::Task => {
-                    let followed = Followed { id, limit, calls, is_restored: true };
-                    self.spawn(Lane::Task, |worker| async move { worker.rejoin_task(followed).await });
+                    let followed = Followed {
+                        id,
+                        limit,
+                        calls,
+                        is_restored: true,
+                    };
+                    self.spawn(Lane::Task, |worker| async move {
+                        worker.rejoin_task(followed).await
+                    });
                     continue;
                 }
                 Intent::Write { path, files } => self.worker.inspect_write(&path, &files),
@@ -66,8 +91,16 @@ impl Driver {
                 }
                 Intent::Request => Verdict::Again,
             };
-            // The bill of an interrupted model call is lost, so the call counts at its highest price.
-            self.on_report(Report::of(calls.into_values(), &verdict, Some(Bill { cost: limit, ..Bill::free(id) })));
+            // The bill of an interrupted model call is lost, so the call counts at its highest
+            // price.
+            self.on_report(Report::of(
+                calls.into_values(),
+                &verdict,
+                Some(Bill {
+                    cost: limit,
+                    ..Bill::free(id)
+                }),
+            ));
         }
     }
 
@@ -97,7 +130,11 @@ impl Driver {
             Request::Failure(failed) => match self.record.decision(&failed.id) {
                 Some(decision) => self.interpreter.decide(&failed.id, decision),
                 None if failed.is_question => {
-                    let text = format!("{} has failed: {:.2000}", failed.id, self.redact(&failed.failure.to_string()));
+                    let text = format!(
+                        "{} has failed: {:.2000}",
+                        failed.id,
+                        self.redact(&failed.failure.to_string())
+                    );
                     self.ask(Request::Failure(failed), Topic::Failure, text, None);
                 }
                 None => _ = self.open.failures.insert(failed.id, failed.failure),
@@ -105,7 +142,14 @@ impl Driver {
         }
     }
 
-    pub(super) fn on_report(&mut self, Report { verdicts, bill, freeze }: Report) {
+    pub(super) fn on_report(
+        &mut self,
+        Report {
+            verdicts,
+            bill,
+            freeze,
+        }: Report,
+    ) {
         if let Some(((call, _), bill)) = verdicts.first().zip(bill.as_ref()) {
             self.on_served(call, &bill.sources);
         }
@@ -113,17 +157,40 @@ impl Driver {
             self.on_verdict(call, verdict);
         }
         if let Some(failure) = freeze {
-            self.freeze.get_or_insert_with(|| (failure, self.worker.context.freezes()));
+            self.freeze
+                .get_or_insert_with(|| (failure, self.worker.context.freezes()));
         }
         match bill {
-            Some(Bill { batch: id, cost, carbon_ug, unconfirmed: None, .. }) => {
+            Some(Bill {
+                batch: id,
+                cost,
+                carbon_ug,
+                unconfirmed: None,
+                ..
+            }) => {
                 self.open.bills.remove(&id);
                 let what = match self.record.batches().get(&id) {
-                    Some(Batch { intent: Intent::Task, .. }) => format!("task {}", id.short()),
-                    batch => batch.and_then(|batch| batch.calls.first().cloned()).unwrap_or_default(),
+                    Some(Batch {
+                        intent: Intent::Task,
+                        ..
+                    }) => format!("task {}", id.short()),
+                    batch => batch
+                        .and_then(|batch| batch.calls.first().cloned())
+                        .unwrap_or_default(),
                 };
-                let text = if cost.is_zero() { format!("{what} ended") } else { format!("{what} cost {cost}") };
-                self.log(&text, Event::Closed { id, cost, carbon_ug });
+                let text = if cost.is_zero() {
+                    format!("{what} ended")
+                } else {
+                    format!("{what} cost {cost}")
+                };
+                self.log(
+                    &text,
+                    Event::Closed {
+                        id,
+                        cost,
+                        carbon_ug,
+                    },
+                );
             }
             Some(bill) => _ = self.open.bills.insert(bill.batch, bill),
             None => {}
@@ -133,13 +200,21 @@ impl Driver {
     /// Gives waiting calls to new workers, as far as the lanes have room.
     pub(super) fn start_workers(&mut self) {
         while self.is_open() {
-            let mut free = self.open.lanes.iter_mut().filter(|(lane, (_, workers))| *workers < lane.workers_max());
-            let Some((lane, mut calls)) = free.find_map(|(lane, (queue, _))| Some((*lane, queue.pop_front()?))) else {
+            let mut free = self
+                .open
+                .lanes
+                .iter_mut()
+                .filter(|(lane, (_, workers))| *workers < lane.workers_max());
+            let Some((lane, mut calls)) =
+                free.find_map(|(lane, (queue, _))| Some((*lane, queue.pop_front()?)))
+            else {
                 return;
             };
             let deadline = calls.first().and_then(|call| self.deadline(call));
             self.spawn(lane, move |worker| async move {
-                worker.back_off(calls.iter().map(|call| call.retry).max().unwrap_or(0)).await;
+                worker
+                    .back_off(calls.iter().map(|call| call.retry).max().unwrap_or(0))
+                    .await;
                 if lane == Lane::Task {
                     return worker.run_task(calls, deadline).await;
                 }
@@ -155,7 +230,11 @@ impl Driver {
 
     /// Returns the deadline that an `agent.ask` had before a restart cancelled its task.
     fn deadline(&self, call: &Call) -> Option<TimeMs> {
-        Some(self.record.first_made(&call.id)?.plus_ms(task::agent_timeout_ms(call)?))
+        Some(
+            self.record
+                .first_made(&call.id)?
+                .plus_ms(task::agent_timeout_ms(call)?),
+        )
     }
 
     /// Lets the interpreter continue. Returns whether it had new requests.
@@ -181,21 +260,37 @@ impl Driver {
                 delivery_key(&call).and_then(|key| self.record.delivered_outcome(&call.id, key))
             {
                 let verdict = match outcome {
-                    Ok(value) => Verdict::Reused(Output { value, ..Output::default() }),
+                    Ok(value) => Verdict::Reused(Output {
+                        value,
+                        ..Output::default()
+                    }),
                     Err(failure) => Verdict::Finished(Err(failure)),
                 };
                 self.on_verdict(call, verdict);
             } else if let Some(Kind::Confirm | Kind::Ask) = kind {
-                let excerpt = |name, bytes_max| call.arguments.get(name).map(|value| self.excerpt(value, bytes_max));
+                let excerpt = |name, bytes_max| {
+                    call.arguments
+                        .get(name)
+                        .map(|value| self.excerpt(value, bytes_max))
+                };
                 let text = excerpt("question", QUESTION_BYTES_MAX);
                 let show = excerpt("show", SHOW_BYTES_MAX);
-                let topic = if kind == Some(Kind::Confirm) { Topic::Confirm } else { Topic::Text };
+                let topic = if kind == Some(Kind::Confirm) {
+                    Topic::Confirm
+                } else {
+                    Topic::Text
+                };
                 self.ask(Request::Call(call), topic, text.unwrap_or_default(), show);
             } else if let Some(output) = self.worker.context.reuse(&call) {
                 self.on_verdict(call, Verdict::Reused(output));
             } else {
-                let key = (lane == Lane::Task).then(|| (task::batch_key(&call), self.deadline(&call)));
-                let parts_max = if is_at_most_once(&call.action) { EFFECTS_MAX } else { CALLS_MAX };
+                let key =
+                    (lane == Lane::Task).then(|| (task::batch_key(&call), self.deadline(&call)));
+                let parts_max = if is_at_most_once(&call.action) {
+                    EFFECTS_MAX
+                } else {
+                    CALLS_MAX
+                };
                 match key.and_then(|key| groups.get_mut(*last_group_of.get(&key)?)) {
                     Some((_, calls)) if calls.len() < parts_max => calls.push(call),
                     _ => {
@@ -217,26 +312,49 @@ impl Driver {
         if sources.is_empty() {
             return;
         }
-        let named: Vec<_> =
-            sources.iter().map(|source| format!("model {} on {}", source.model, self.host_name(source.host))).collect();
+        let named: Vec<_> = sources
+            .iter()
+            .map(|source| format!("model {} on {}", source.model, self.host_name(source.host)))
+            .collect();
         let text = format!("{} was answered by {}", call.id, named.join(", "));
-        self.log(&text, Event::Served { step: call.step.clone(), sources: sources.to_vec() });
+        self.log(
+            &text,
+            Event::Served {
+                step: call.step.clone(),
+                sources: sources.to_vec(),
+            },
+        );
     }
 
     /// Returns a node's id, after its member's name if it has one.
     fn host_name(&self, host: NodeId) -> String {
-        match self.worker.context.services.ledger.reader().read(|state| query::member(state, host)) {
+        match self
+            .worker
+            .context
+            .services
+            .ledger
+            .reader()
+            .read(|state| query::member(state, host))
+        {
             Ok(Some(member)) => format!("{} (node {host})", member.name),
             Ok(None) | Err(_) => format!("node {host}"),
         }
     }
 
     fn on_verdict(&mut self, call: Call, verdict: Verdict) {
-        if matches!(verdict, Verdict::Finished(Ok(_)) | Verdict::Partial(_) | Verdict::Unknown(_))
-            && let Some(arguments) = delivery_key(&call)
+        if matches!(
+            verdict,
+            Verdict::Finished(Ok(_)) | Verdict::Partial(_) | Verdict::Unknown(_)
+        ) && let Some(arguments) = delivery_key(&call)
         {
             let text = format!("{} will not be repeated automatically", call.id);
-            self.log(&text, Event::Delivered { call: call.id.clone(), arguments });
+            self.log(
+                &text,
+                Event::Delivered {
+                    call: call.id.clone(),
+                    arguments,
+                },
+            );
         }
         let (outcome, is_reused) = match verdict {
             Verdict::Finished(outcome) => (outcome, false),
@@ -251,8 +369,9 @@ impl Driver {
                 let cause = self.redact(&cause);
                 let show = Some(describe(&call, &[]));
                 let text = format!(
-                    "{id} may or may not have had its effect ({cause:.1000}). Check, and then answer `retry` to call it \
-                     again, `skip` to continue with the result null, or `fail`."
+                    "{id} may or may not have had its effect ({cause:.1000}). Check, and then \
+                     answer `retry` to call it again, `skip` to continue with the result null, or \
+                     `fail`."
                 );
                 return self.ask(Request::Call(call), Topic::Effect, text, show);
             }
@@ -260,17 +379,32 @@ impl Driver {
         let text = match &outcome {
             Ok(_) if is_reused => format!("{} reused an earlier result", call.id),
             Ok(_) => format!("{} is done", call.id),
-            Err(failure) => format!("{} failed: {:.2000}", call.id, self.redact(&failure.to_string())),
+            Err(failure) => format!(
+                "{} failed: {:.2000}",
+                call.id,
+                self.redact(&failure.to_string())
+            ),
         };
         let outcome = match outcome {
             Ok(output) => {
                 self.leases.extend(output.leases);
                 Ok(output.value)
             }
-            // Later steps can read the failure. A replay knows more answers, so it could not redact it in the same way.
-            Err(failure) => Err(Failure { detail: self.redact(&failure.detail), ..failure }),
+            // Later steps can read the failure. A replay knows more answers, so it could not redact
+            // it in the same way.
+            Err(failure) => Err(Failure {
+                detail: self.redact(&failure.detail),
+                ..failure
+            }),
         };
-        self.log(&text, Event::Finished { call: call.id.clone(), outcome, is_reused });
+        self.log(
+            &text,
+            Event::Finished {
+                call: call.id.clone(),
+                outcome,
+                is_reused,
+            },
+        );
         self.on_request(Request::Call(call));
     }
 
@@ -280,8 +414,20 @@ impl Driver {
             Request::Failure(failed) => (failed.id.clone(), failed.step.clone()),
         };
         if !self.record.is_asked(&subject) && !self.record.is_final() {
-            let line = format!("question {} from {subject}: {text}", self.record.questions_asked + 1);
-            self.log(&line, Event::Asked(Inquiry { subject: subject.clone(), topic, step, text, show }));
+            let line = format!(
+                "question {} from {subject}: {text}",
+                self.record.questions_asked + 1
+            );
+            self.log(
+                &line,
+                Event::Asked(Inquiry {
+                    subject: subject.clone(),
+                    topic,
+                    step,
+                    text,
+                    show,
+                }),
+            );
         }
         self.open.asked.insert(subject, request);
     }
@@ -291,9 +437,14 @@ impl Driver {
         let read = || {
             let lease = self.worker.context.content(value)?;
             let mut bytes = Vec::new();
-            let start = File::open(lease.path()).and_then(|file| file.take(bytes_max as u64).read_to_end(&mut bytes));
+            let start = File::open(lease.path())
+                .and_then(|file| file.take(bytes_max as u64).read_to_end(&mut bytes));
             let rest = lease.blob().size.saturating_sub(start? as u64);
-            let end = if rest == 0 { String::new() } else { format!("\n[{rest} more bytes]") };
+            let end = if rest == 0 {
+                String::new()
+            } else {
+                format!("\n[{rest} more bytes]")
+            };
             Ok(format!("{}{end}", String::from_utf8_lossy(&bytes)))
         };
         match value {
@@ -302,7 +453,11 @@ impl Driver {
         }
     }
 
-    fn spawn<F: Future<Output = ()> + Send + 'static>(&mut self, lane: Lane, work: impl FnOnce(Worker) -> F) {
+    fn spawn<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        lane: Lane,
+        work: impl FnOnce(Worker) -> F,
+    ) {
         self.open.lanes.entry(lane).or_default().1 += 1;
         let driver = self.worker.driver.clone();
         let services = Arc::clone(&self.worker.context.services);
@@ -311,6 +466,9 @@ impl Driver {
             work.await;
             drop(driver.send(Message::Left(lane)).await);
         };
-        spawn("plan-call", services.shutdown.clone().run_until_cancelled_owned(worker));
+        spawn(
+            "plan-call",
+            services.shutdown.clone().run_until_cancelled_owned(worker),
+        );
     }
 }

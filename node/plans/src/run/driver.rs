@@ -1,4 +1,5 @@
-//! The loop that runs a plan: it journals what workers and clients report, and decides the run's state.
+//! The loop that runs a plan: it journals what workers and clients report, and decides the run's
+//! state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,10 +28,12 @@ use crate::services::{blocking, now};
 
 /// Maximum number of waiting messages, and of messages in one turn.
 pub(super) const MESSAGES_MAX: usize = 256;
-/// Interval at which a frozen run checks for the freeze's expiry, and a failed write to the journal is repeated.
+/// Interval at which a frozen run checks for the freeze's expiry, and a failed write to the journal
+/// is repeated.
 const TICK: Duration = Duration::from_millis(500);
 
-/// Runs one plan. Everything except [`Self::run`] blocks. The module `dispatch` has the methods that handle calls.
+/// Runs one plan. Everything except [`Self::run`] blocks. The module `dispatch` has the methods
+/// that handle calls.
 pub(super) struct Driver {
     pub(super) id: Hash,
     pub(super) worker: Worker,
@@ -49,7 +52,8 @@ pub(super) struct Driver {
     pub(super) after_commit: Vec<Box<dyn FnOnce() + Send>>,
     /// Why the last commit failed.
     disk_problem: Option<String>,
-    /// The freeze that pauses the run, and all freezes at that time. The run tries again when they change.
+    /// The freeze that pauses the run, and all freezes at that time. The run tries again when they
+    /// change.
     pub(super) freeze: Option<(Failure, Vec<FreezeRecord>)>,
     /// True if the journal may lack its last records, and the run has not been paused for that yet.
     pub(super) is_outdated: bool,
@@ -75,21 +79,39 @@ pub(super) struct Open {
 }
 
 impl Driver {
-    pub(super) fn new(id: Hash, plan: Prepared, worker: Worker, (journal, record): (RunJournal, RunRecord)) -> Self {
+    pub(super) fn new(
+        id: Hash,
+        plan: Prepared,
+        worker: Worker,
+        (journal, record): (RunJournal, RunRecord),
+    ) -> Self {
         let context = &worker.context;
         let cancel = worker.stop.clone();
-        let view = watch::Sender::new(View::new(id, (plan.definition.hash, &plan.definition.name), &record, now()));
+        let view = watch::Sender::new(View::new(
+            id,
+            (plan.definition.hash, &plan.definition.name),
+            &record,
+            now(),
+        ));
         if record.status.state == RunState::Cancelled {
             cancel.cancel();
         }
         Self {
-            last_step: plan.program.steps.last().map(|step| step.name.clone()).unwrap_or_default(),
+            last_step: plan
+                .program
+                .steps
+                .last()
+                .map(|step| step.name.clone())
+                .unwrap_or_default(),
             interpreter: Interpreter::new(
                 plan.program,
                 Arc::clone(&context.services) as _,
                 plan.definition.arguments.clone(),
             ),
-            worker: Worker { stop: cancel.child_token(), ..worker },
+            worker: Worker {
+                stop: cancel.child_token(),
+                ..worker
+            },
             id,
             record,
             leases: plan.leases,
@@ -105,9 +127,13 @@ impl Driver {
         }
     }
 
-    /// Runs the plan until it has ended. After a restart, `writing` keeps all runs from writing files until each has
-    /// inspected its interrupted write.
-    pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Message>, writing: Option<Arc<OwnedMutexGuard<()>>>) {
+    /// Runs the plan until it has ended. After a restart, `writing` keeps all runs from writing
+    /// files until each has inspected its interrupted write.
+    pub(super) async fn run(
+        mut self,
+        mut inbox: mpsc::Receiver<Message>,
+        writing: Option<Arc<OwnedMutexGuard<()>>>,
+    ) {
         let mut freezes = self.worker.context.services.mesh.freezes().watch();
         let mut messages = Vec::new();
         if let Some(writing) = writing {
@@ -131,7 +157,9 @@ impl Driver {
         let stored = self.worker.context.stored(self.id);
         match blocking(move || view.save(&stored)).await {
             Ok(view) => _ = self.view.send_replace(view),
-            Err(error) => tracing::warn!(run = %self.id.short(), %error, "cannot store the summary of a run"),
+            Err(error) => {
+                tracing::warn!(run = %self.id.short(), %error, "cannot store the summary of a run")
+            }
         }
     }
 
@@ -144,7 +172,8 @@ impl Driver {
         };
         log_event(self.id, &event);
         let at = now();
-        self.journal.push(at, visible(&self.redact(text)).into_owned(), &event);
+        self.journal
+            .push(at, visible(&self.redact(text)).into_owned(), &event);
         self.record.apply(at, event);
     }
 
@@ -152,7 +181,8 @@ impl Driver {
     pub(super) fn pause_as_outdated(&mut self) {
         self.is_outdated = false;
         self.log(
-            "paused, because the journal was restored or truncated; later steps may already have run",
+            "paused, because the journal was restored or truncated; later steps may already have \
+             run",
             Event::Paused,
         );
         self.journal.adopt_epoch();
@@ -166,7 +196,10 @@ impl Driver {
     /// Returns whether new calls may start.
     pub(super) fn is_open(&self) -> bool {
         let is_held = self.record.is_paused || self.freeze.is_some() || self.disk_problem.is_some();
-        !is_held && self.interpreter.unreadable().is_none() && !self.has_ended() && !self.worker.stop.is_cancelled()
+        !is_held
+            && self.interpreter.unreadable().is_none()
+            && !self.has_ended()
+            && !self.worker.stop.is_cancelled()
     }
 
     /// Writes the buffered events, and then replies to the workers.
@@ -207,7 +240,8 @@ impl Driver {
     fn turn(&mut self, messages: Vec<Message>) {
         let context = Arc::clone(&self.worker.context);
         let mut replies = Vec::<(oneshot::Sender<_>, _)>::new();
-        // A cancelled call gets no verdict. If its batch were closed first, a crash in between would repeat the call.
+        // A cancelled call gets no verdict. If its batch were closed first, a crash in between
+        // would repeat the call.
         if self.cancel.is_cancelled() {
             self.update_state();
         }
@@ -216,14 +250,18 @@ impl Driver {
                 Message::Open(admission) => self.open.admissions.push(admission),
                 Message::Report(report, reply) => {
                     self.on_report(report);
-                    self.after_commit.push(Box::new(move || reply.send(()).unwrap_or_default()));
+                    self.after_commit
+                        .push(Box::new(move || reply.send(()).unwrap_or_default()));
                 }
                 Message::Left(lane) => self.open.lanes.entry(lane).or_default().1 -= 1,
                 Message::Command(command, reply) => replies.push((reply, self.on_command(command))),
             }
         }
         let freezes = context.freezes();
-        self.freeze = self.freeze.take().filter(|(_, before)| *before == freezes && !freezes.is_empty());
+        self.freeze = self
+            .freeze
+            .take()
+            .filter(|(_, before)| *before == freezes && !freezes.is_empty());
         if self.freeze.is_none() && !freezes.is_empty() {
             self.freeze = context.freeze().map(|failure| (failure, freezes));
         }
@@ -241,23 +279,30 @@ impl Driver {
         match command {
             Command::Flush => {}
             _ if self.has_ended() => {
-                return Err(PlanError::Conflict(format!("the run is {}", self.record.status.state)));
+                return Err(PlanError::Conflict(format!(
+                    "the run is {}",
+                    self.record.status.state
+                )));
             }
             Command::Pause if self.record.is_paused => {}
             Command::Pause => self.log("the owner paused the run", Event::Paused),
             Command::Resume(_) if self.is_outdated => {
                 self.pause_as_outdated();
                 return Err(PlanError::Conflict(
-                    "the run is now paused, because its journal was restored or truncated, and later steps may already \
-                     have run; check their effects, and resume it again".to_owned(),
+                    "the run is now paused, because its journal was restored or truncated, and \
+                     later steps may already have run; check their effects, and resume it again"
+                        .to_owned(),
                 ));
             }
             Command::Resume(budget) => self.resume(budget.unwrap_or(self.record.budget.total))?,
             Command::Answer(AnswerRequest { question, answer }) => {
                 let (question, inquiry) = self.record.check_answer(&question, &answer)?;
                 // A free text may be a password, which has no recognisable format.
-                let shown =
-                    if inquiry.topic == Topic::Text { format!("{} bytes", answer.len()) } else { answer.clone() };
+                let shown = if inquiry.topic == Topic::Text {
+                    format!("{} bytes", answer.len())
+                } else {
+                    answer.clone()
+                };
                 let request = self.open.asked.remove(&inquiry.subject);
                 let text = format!("answer {question}: {shown}");
                 self.log(&text, Event::Answered { question, answer });
@@ -274,12 +319,18 @@ impl Driver {
         let open = &mut self.open;
         let used = old.spent.saturating_add(old.reserved);
         if budget < used.min(old.total) {
-            return Err(PlanError::Invalid(format!("the budget is {budget}, but {used} is already spent or reserved")));
+            return Err(PlanError::Invalid(format!(
+                "the budget is {budget}, but {used} is already spent or reserved"
+            )));
         }
-        let is_stopped = self.record.is_paused || !open.failures.is_empty() || self.interpreter.unreadable().is_some();
+        let is_stopped = self.record.is_paused
+            || !open.failures.is_empty()
+            || self.interpreter.unreadable().is_some();
         let changes_nothing = budget == old.total && !is_stopped;
         if changes_nothing && let Some(reason) = &self.record.status.reason {
-            return Err(PlanError::Conflict(format!("the run cannot continue yet: {reason}")));
+            return Err(PlanError::Conflict(format!(
+                "the run cannot continue yet: {reason}"
+            )));
         }
         // Prices may have changed during the wait, so the workers start again.
         open.admissions.clear();
@@ -288,7 +339,10 @@ impl Driver {
         for failure in &retried {
             self.interpreter.decide(failure, Decision::Retry);
         }
-        let text = format!("the owner resumed the run with a budget of {budget}; retried steps: {}", retried.len());
+        let text = format!(
+            "the owner resumed the run with a budget of {budget}; retried steps: {}",
+            retried.len()
+        );
         self.log(&text, Event::Resumed { budget, retried });
         Ok(())
     }
@@ -298,27 +352,58 @@ impl Driver {
         if !self.is_open() {
             return self.open.admissions.clear();
         }
-        let tasks = self.record.batches().values().filter(|batch| batch.intent == Intent::Task).count();
-        let mut unfunded = self.open.lanes.get(&Lane::Task).map_or(0, |(_, workers)| workers.saturating_sub(tasks));
+        let tasks = self
+            .record
+            .batches()
+            .values()
+            .filter(|batch| batch.intent == Intent::Task)
+            .count();
+        let mut unfunded = self
+            .open
+            .lanes
+            .get(&Lane::Task)
+            .map_or(0, |(_, workers)| workers.saturating_sub(tasks));
         for admission in std::mem::take(&mut self.open.admissions) {
-            let Some(limit) = self.record.budget.grant(admission.demand, unfunded.saturating_sub(1) as u64) else {
+            let Some(limit) = self
+                .record
+                .budget
+                .grant(admission.demand, unfunded.saturating_sub(1) as u64)
+            else {
                 self.open.admissions.push(admission);
                 continue;
             };
             let mut text = admission.describe(&self.record.answers);
-            let Admission { calls, intent, reply, .. } = admission;
+            let Admission {
+                calls,
+                intent,
+                reply,
+                ..
+            } = admission;
             let calls = calls.into_iter().map(|call| call.id).collect();
             let id = Hash::derive("mesh30k plan batch v1", &[&self.journal.last_hash().0]);
             if intent == Intent::Task {
                 unfunded = unfunded.saturating_sub(1);
                 text = format!("task {} for {text}", id.short());
             }
-            let reserved = if limit.is_zero() { String::new() } else { format!("; reserved {limit}") };
+            let reserved = if limit.is_zero() {
+                String::new()
+            } else {
+                format!("; reserved {limit}")
+            };
             self.log(
                 &format!("starting {text}{reserved}"),
-                Event::Opened { id, batch: Batch { calls, limit, intent } },
+                Event::Opened {
+                    id,
+                    batch: Batch {
+                        calls,
+                        limit,
+                        intent,
+                    },
+                },
             );
-            self.after_commit.push(Box::new(move || reply.send((id, limit)).unwrap_or_default()));
+            self.after_commit.push(Box::new(move || {
+                reply.send((id, limit)).unwrap_or_default()
+            }));
         }
     }
 
@@ -353,7 +438,10 @@ impl Driver {
                 let reason = format!("{failure}; this run cannot be resumed");
                 Status::stopped(RunState::Failed, failure).because(reason)
             }
-            _ => self.paused().or_else(|| self.stalled()).unwrap_or(Status::of(RunState::Running)),
+            _ => self
+                .paused()
+                .or_else(|| self.stalled())
+                .unwrap_or(Status::of(RunState::Running)),
         }
     }
 
@@ -380,23 +468,33 @@ impl Driver {
             return None;
         }
         if let Some(admission) = open.admissions.first() {
-            return Some(Status::stopped(RunState::Paused, Failure::limit_reached(self.shortage(admission))));
+            return Some(Status::stopped(
+                RunState::Paused,
+                Failure::limit_reached(self.shortage(admission)),
+            ));
         }
         if let Some(inquiry) = self.record.questions().values().next() {
             let reason = format!("step {} asks: {}", inquiry.step, inquiry.text);
             return Some(Status::of(RunState::Waiting).because(reason));
         }
         let (id, failure) = open.failures.first_key_value()?;
-        Some(Status::stopped(RunState::Failed, failure.clone()).because(format!("step {id}: {failure}")))
+        Some(
+            Status::stopped(RunState::Failed, failure.clone())
+                .because(format!("step {id}: {failure}")),
+        )
     }
 
     fn shortage(&self, admission: &Admission) -> String {
         let budget = self.record.budget;
         let call = admission.calls.first().map_or("", |call| &call.id);
-        let need = if let Demand::Exactly(price) = admission.demand { format!("up to {price}") } else { "more".into() };
+        let need = if let Demand::Exactly(price) = admission.demand {
+            format!("up to {price}")
+        } else {
+            "more".into()
+        };
         format!(
-            "the budget has run out: {} of {} is left, and step {call} needs {need}; continue with `mesh30k plan resume \
-             {} --max-cost AMOUNT`",
+            "the budget has run out: {} of {} is left, and step {call} needs {need}; continue with \
+             `mesh30k plan resume {} --max-cost AMOUNT`",
             budget.free(),
             budget.total,
             self.id.short()
@@ -406,7 +504,12 @@ impl Driver {
     fn publish(&self) {
         let definition = &self.worker.definition;
         let mut unconfirmed = BTreeMap::new();
-        let mut view = View::new(self.id, (definition.hash, &definition.name), &self.record, now());
+        let mut view = View::new(
+            self.id,
+            (definition.hash, &definition.name),
+            &self.record,
+            now(),
+        );
         let run = &mut view.detail.run;
         for bill in self.open.bills.values() {
             run.cost_uftns = run.cost_uftns.saturating_add(bill.cost);
@@ -422,8 +525,11 @@ impl Driver {
             run.ended = None;
         }
         run.version = run.version.max(self.view.borrow().detail.run.version + 1);
-        view.live =
-            Some(Live { observer: self.interpreter.observer(), last_step: self.last_step.clone(), unconfirmed });
+        view.live = Some(Live {
+            observer: self.interpreter.observer(),
+            last_step: self.last_step.clone(),
+            unconfirmed,
+        });
         self.view.send_replace(view);
     }
 }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{Hash, TimeMs};
-use mesh30k_plans_core::api::{AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow, RunState};
+use mesh30k_plans_core::api::{
+    AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow, RunState,
+};
 use mesh30k_plans_core::value::Value;
 use mesh30k_store::StoreError;
 use parking_lot::Mutex;
@@ -31,7 +33,8 @@ pub struct Run {
     /// Closed once the run has no driver.
     driver: mpsc::Sender<Message>,
     pub(super) cancel: CancellationToken,
-    /// Where the last page of the audit log ended, so that following the log does not read it again.
+    /// Where the last page of the audit log ended, so that following the log does not read it
+    /// again.
     cursor: Arc<Mutex<Cursor>>,
 }
 
@@ -47,7 +50,12 @@ impl Run {
 
     /// Waits until the run's version exceeds `after`.
     pub async fn changed(&self, after: u64) {
-        drop(self.view.subscribe().wait_for(|view| view.detail.run.version > after).await);
+        drop(
+            self.view
+                .subscribe()
+                .wait_for(|view| view.detail.run.version > after)
+                .await,
+        );
     }
 
     /// Returns up to 1,000 entries of the audit log whose numbers exceed `after`.
@@ -57,35 +65,50 @@ impl Run {
     pub async fn log(&self, after: u64) -> Result<Vec<AuditEntry>, PlanError> {
         let run = self.clone();
         let entries = blocking(move || run.read_log(after)).await;
-        entries
-            .map_err(|error| PlanError::Unavailable(format!("cannot read the log of run {}: {error}", self.id.short())))
+        entries.map_err(|error| {
+            PlanError::Unavailable(format!(
+                "cannot read the log of run {}: {error}",
+                self.id.short()
+            ))
+        })
     }
 
-    /// Returns the result of a step that is not inside a block, by default of the last one. A text is returned as it is,
-    /// and any other value as JSON.
+    /// Returns the result of a step that is not inside a block, by default of the last one. A text
+    /// is returned as it is, and any other value as JSON.
     ///
     /// # Errors
-    /// Fails if the step has no result, or if the result is a directory or has been evicted from the blob store.
+    /// Fails if the step has no result, or if the result is a directory or has been evicted from
+    /// the blob store.
     pub async fn output(&self, step: Option<String>) -> Result<Lease, PlanError> {
         // After a restart, the results are known once the journal has been replayed.
         drop(self.command(Command::Flush).await);
         let view = self.view.borrow().clone();
         let run = self.clone();
         blocking(move || {
-            let results = view.results(&run.stored()).map_err(|error| PlanError::Unavailable(error.to_string()))?;
+            let results = view
+                .results(&run.stored())
+                .map_err(|error| PlanError::Unavailable(error.to_string()))?;
             let step = step.unwrap_or(results.last_step);
             match results.steps.get(&step) {
-                Some(Value::Directory(_)) => {
-                    Err(PlanError::Conflict(format!("the result of {step} is a directory; save it with file.write")))
-                }
-                Some(value) => run.context.content(value).map_err(|failure| PlanError::Conflict(failure.to_string())),
+                Some(Value::Directory(_)) => Err(PlanError::Conflict(format!(
+                    "the result of {step} is a directory; save it with file.write"
+                ))),
+                Some(value) => run
+                    .context
+                    .content(value)
+                    .map_err(|failure| PlanError::Conflict(failure.to_string())),
                 None => {
                     let shown = format!("{step:.80}");
                     let names = results.steps.into_keys().take(20).collect::<Vec<_>>();
                     let state = view.detail.run.state;
                     Err(PlanError::NotFound(format!(
-                        "step {shown:?} has no result in this {state} run; the steps with results are: {}",
-                        if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+                        "step {shown:?} has no result in this {state} run; the steps with results \
+                         are: {}",
+                        if names.is_empty() {
+                            "none".to_owned()
+                        } else {
+                            names.join(", ")
+                        }
                     )))
                 }
             }
@@ -104,7 +127,8 @@ impl Run {
     /// Ends a pause, retries the failed steps and optionally changes the budget.
     ///
     /// # Errors
-    /// As for [`Self::pause`]. Also fails if the budget is already spent, or if the run waits for something else.
+    /// As for [`Self::pause`]. Also fails if the budget is already spent, or if the run waits for
+    /// something else.
     pub(crate) async fn resume(&self, request: ResumeRequest) -> Result<RunRow, PlanError> {
         self.command(Command::Resume(request.budget_uftns)).await
     }
@@ -112,12 +136,14 @@ impl Run {
     /// Answers a question.
     ///
     /// # Errors
-    /// As for [`Self::pause`]. Also fails if the question is not open, or the answer is not one of its choices.
+    /// As for [`Self::pause`]. Also fails if the question is not open, or the answer is not one of
+    /// its choices.
     pub async fn answer(&self, request: AnswerRequest) -> Result<RunRow, PlanError> {
         self.command(Command::Answer(request)).await
     }
 
-    /// Ends the run and cancels its calls. The cost may still rise by results that hosts have already delivered.
+    /// Ends the run and cancels its calls. The cost may still rise by results that hosts have
+    /// already delivered.
     ///
     /// # Errors
     /// Fails if the run is done, or if its journal cannot be written.
@@ -134,7 +160,9 @@ impl Run {
                 view.detail.run.state = RunState::Cancelled;
                 view.detail.run.version += 1;
                 let saved = blocking(move || view.save(&stored)).await;
-                self.view.send_replace(saved.map_err(|error| PlanError::Unavailable(error.to_string()))?);
+                self.view.send_replace(
+                    saved.map_err(|error| PlanError::Unavailable(error.to_string()))?,
+                );
                 Ok(self.row())
             }
             _ => flushed,
@@ -149,7 +177,14 @@ impl Run {
     ) -> Self {
         let id = view.borrow().detail.run.id;
         let cursor = Arc::new(Mutex::new(Cursor::start(&context.stored(id))));
-        Self { id, context, view, driver, cancel, cursor }
+        Self {
+            id,
+            context,
+            view,
+            driver,
+            cancel,
+            cursor,
+        }
     }
 
     /// See [`View::order`].
@@ -166,16 +201,22 @@ impl Run {
         drop(self.driver.send(Message::Command(command, reply)).await);
         match (outcome.await, self.row()) {
             (Ok(outcome), row) => outcome.map(|()| row),
-            (Err(_), RunRow { ended: None, .. }) => Err(PlanError::Unavailable("the node is stopping".to_owned())),
-            (Err(_), RunRow { state, reason, .. }) => {
-                Err(PlanError::Conflict(reason.unwrap_or_else(|| format!("the run is {state}"))))
+            (Err(_), RunRow { ended: None, .. }) => {
+                Err(PlanError::Unavailable("the node is stopping".to_owned()))
             }
+            (Err(_), RunRow { state, reason, .. }) => Err(PlanError::Conflict(
+                reason.unwrap_or_else(|| format!("the run is {state}")),
+            )),
         }
     }
 
     fn read_log(&self, after: u64) -> Result<Vec<AuditEntry>, StoreError> {
         let mut cursor = self.cursor.lock();
-        let start = if cursor.number() <= after { cursor.clone() } else { Cursor::start(&self.stored()) };
+        let start = if cursor.number() <= after {
+            cursor.clone()
+        } else {
+            Cursor::start(&self.stored())
+        };
         let mut reader = AuditReader::new(start);
         let mut entries = Vec::new();
         while entries.len() < PAGE_ENTRIES_MAX {

@@ -1,7 +1,8 @@
 //! A run's journal, which is also its hash-chained audit log.
 //!
-//! Each record has an [`AuditEntry`] and the full [`Event`]. The entry has the hash of the event and of the entry before
-//! it. Clients get only the entries, because events contain results and therefore secrets.
+//! Each record has an [`AuditEntry`] and the full [`Event`]. The entry has the hash of the event
+//! and of the entry before it. Clients get only the entries, because events contain results and
+//! therefore secrets.
 
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::AuditEntry;
@@ -46,7 +47,10 @@ pub(super) struct AuditReader {
 impl Cursor {
     /// Returns the cursor before the first entry of a run.
     pub(super) fn start(run: &StoredRun) -> Self {
-        Self { hash: run.id, end: run.journal() }
+        Self {
+            hash: run.id,
+            end: run.journal(),
+        }
     }
 
     /// Returns the number of the entry. Entries count from 1.
@@ -66,20 +70,32 @@ impl RunJournal {
     }
 
     /// Opens the journal of a run, and passes its events to `apply`.
-    pub(super) fn open(run: &StoredRun, apply: impl FnMut(TimeMs, Event)) -> Result<Self, StoreError> {
+    pub(super) fn open(
+        run: &StoredRun,
+        apply: impl FnMut(TimeMs, Event),
+    ) -> Result<Self, StoreError> {
         let mut audit = AuditReader::new(Cursor::start(run));
         audit.replay(apply)?;
         Ok(Self::at(run.clone(), audit.cursor))
     }
 
     fn at(run: StoredRun, Cursor { hash, end }: Cursor) -> Self {
-        Self { run, log: end, hash, pending: Vec::new(), pending_items: Vec::new() }
+        Self {
+            run,
+            log: end,
+            hash,
+            pending: Vec::new(),
+            pending_items: Vec::new(),
+        }
     }
 
     /// Makes the next commit record that the run is no longer outdated.
     pub(super) fn adopt_epoch(&mut self) {
         // A number can always be encoded.
-        self.pending_items.push((Item::Epoch, to_raw_value(&self.run.store.epoch()).unwrap_or_default()));
+        self.pending_items.push((
+            Item::Epoch,
+            to_raw_value(&self.run.store.epoch()).unwrap_or_default(),
+        ));
     }
 
     pub(super) const fn last_hash(&self) -> Hash {
@@ -92,14 +108,20 @@ impl RunJournal {
         let event = to_raw_value(event).unwrap_or_default();
         let number = self.log.records() + self.pending.len() as u64 + 1;
         let event_hash = Hash::of(event.get().as_bytes());
-        let mut entry = AuditEntry { number, at, text, event: event_hash, hash: Hash::ZERO };
+        let mut entry = AuditEntry {
+            number,
+            at,
+            text,
+            event: event_hash,
+            hash: Hash::ZERO,
+        };
         entry.hash = entry.chain(&self.hash);
         self.hash = entry.hash;
         self.pending.push(Record { entry, event });
     }
 
-    /// Writes the pending entries, so that they survive a crash, and with `is_durable` also a power loss. After an
-    /// error, the next call repeats what has failed.
+    /// Writes the pending entries, so that they survive a crash, and with `is_durable` also a power
+    /// loss. After an error, the next call repeats what has failed.
     pub(super) fn commit(&mut self, is_durable: bool) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         let end = self.log.stage(&mut batch, &self.pending)?;
@@ -110,27 +132,45 @@ impl RunJournal {
         self.log = end;
         self.pending = Vec::new();
         self.pending_items = Vec::new();
-        if is_durable { self.run.store.sync() } else { Ok(()) }
+        if is_durable {
+            self.run.store.sync()
+        } else {
+            Ok(())
+        }
     }
 }
 
 impl AuditReader {
     pub(super) fn new(cursor: Cursor) -> Self {
-        Self { reader: cursor.end.read(), cursor }
+        Self {
+            reader: cursor.end.read(),
+            cursor,
+        }
     }
 
     /// Passes all remaining events to `apply`.
-    pub(super) fn replay(&mut self, mut apply: impl FnMut(TimeMs, Event)) -> Result<(), StoreError> {
+    pub(super) fn replay(
+        &mut self,
+        mut apply: impl FnMut(TimeMs, Event),
+    ) -> Result<(), StoreError> {
         while let Some(Record { entry, event }) = self.next()? {
-            let undecodable = |error| StoreError::UndecodableRecord { number: entry.number - 1, error };
-            apply(entry.at, serde_json::from_str(event.get()).map_err(undecodable)?);
+            let undecodable = |error| StoreError::UndecodableRecord {
+                number: entry.number - 1,
+                error,
+            };
+            apply(
+                entry.at,
+                serde_json::from_str(event.get()).map_err(undecodable)?,
+            );
         }
         Ok(())
     }
 
     /// Returns the next record, or `None` after the last one.
     pub(super) fn next(&mut self) -> Result<Option<Record>, StoreError> {
-        let Some(record) = self.reader.next_record::<Record>()? else { return Ok(None) };
+        let Some(record) = self.reader.next_record::<Record>()? else {
+            return Ok(None);
+        };
         let entry = &record.entry;
         let is_chained = entry.number == self.cursor.number() + 1
             && entry.event == Hash::of(record.event.get().as_bytes())
@@ -138,7 +178,10 @@ impl AuditReader {
         if !is_chained {
             return Err(self.reader.misplaced());
         }
-        self.cursor = Cursor { hash: entry.hash, end: self.reader.end().clone() };
+        self.cursor = Cursor {
+            hash: entry.hash,
+            end: self.reader.end().clone(),
+        };
         Ok(Some(record))
     }
 }
@@ -151,17 +194,25 @@ mod tests {
     use crate::run::stored_run::tests::empty_run;
 
     fn answer(question: u64) -> Event {
-        Event::Answered { question, answer: "\t\n".to_owned() }
+        Event::Answered {
+            question,
+            answer: "\t\n".to_owned(),
+        }
     }
 
     #[test]
     fn restored_run_is_outdated_until_it_adopts_the_epoch() {
         let (_dir, run) = empty_run();
-        RunJournal::create(run.clone(), Box::default()).commit(true).unwrap();
+        RunJournal::create(run.clone(), Box::default())
+            .commit(true)
+            .unwrap();
         assert!(!run.is_outdated().unwrap());
         let backup = tempfile::tempdir().unwrap();
         run.store.back_up_to(backup.path()).unwrap();
-        let restored = StoredRun { store: Store::open(backup.path()).unwrap(), id: run.id };
+        let restored = StoredRun {
+            store: Store::open(backup.path()).unwrap(),
+            id: run.id,
+        };
         let mut journal = RunJournal::open(&restored, |_, _| ()).unwrap();
         journal.adopt_epoch();
         assert!(restored.is_outdated().unwrap());
@@ -179,8 +230,17 @@ mod tests {
             journal.push(TimeMs(1), "x\ty\nz".to_owned(), &answer(question));
             journal.commit(false).unwrap();
         }
-        let other = StoredRun { id: Hash::of(b"another run"), ..run.clone() };
-        other.journal().append(&run.journal().read().remaining_records::<Record>().unwrap()).unwrap();
-        assert!(matches!(RunJournal::open(&other, |_, _| ()), Err(StoreError::MisplacedRecord { number: 0 })));
+        let other = StoredRun {
+            id: Hash::of(b"another run"),
+            ..run.clone()
+        };
+        other
+            .journal()
+            .append(&run.journal().read().remaining_records::<Record>().unwrap())
+            .unwrap();
+        assert!(matches!(
+            RunJournal::open(&other, |_, _| ()),
+            Err(StoreError::MisplacedRecord { number: 0 })
+        ));
     }
 }

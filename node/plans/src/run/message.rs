@@ -105,16 +105,30 @@ impl Lane {
 impl Bill {
     /// Returns the final bill of a batch that has cost nothing.
     pub(super) fn free(batch: Hash) -> Self {
-        Self { batch, ..Self::default() }
+        Self {
+            batch,
+            ..Self::default()
+        }
     }
 }
 
 impl Admission {
-    /// Describes the calls for the audit log, which lists every effect, but only one example of other calls.
+    /// Describes the calls for the audit log, which lists every effect, but only one example of
+    /// other calls.
     pub(super) fn describe(&self, answers: &[String]) -> String {
         let calls = &self.calls;
-        let listed = if calls.first().is_some_and(|call| is_at_most_once(&call.action)) { calls.len() } else { 1 };
-        let described = calls.iter().take(listed).map(|call| format!("{} = {}", call.id, describe(call, answers)));
+        let listed = if calls
+            .first()
+            .is_some_and(|call| is_at_most_once(&call.action))
+        {
+            calls.len()
+        } else {
+            1
+        };
+        let described = calls
+            .iter()
+            .take(listed)
+            .map(|call| format!("{} = {}", call.id, describe(call, answers)));
         let more = (calls.len() > listed).then(|| format!("and {} more", calls.len() - listed));
         described.chain(more).collect::<Vec<_>>().join("; ")
     }
@@ -122,7 +136,18 @@ impl Admission {
 
 impl Report {
     /// Returns a report with the same verdict for all calls.
-    pub(super) fn of(calls: impl IntoIterator<Item = Call>, verdict: &Verdict, bill: Option<Bill>) -> Self {
-        Self { verdicts: calls.into_iter().map(|call| (call, verdict.clone())).collect(), bill, freeze: None }
+    pub(super) fn of(
+        calls: impl IntoIterator<Item = Call>,
+        verdict: &Verdict,
+        bill: Option<Bill>,
+    ) -> Self {
+        Self {
+            verdicts: calls
+                .into_iter()
+                .map(|call| (call, verdict.clone()))
+                .collect(),
+            bill,
+            freeze: None,
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Durable execution of plans, by event sourcing and replay.
 //!
-//! The store has the plan and a journal of each run. After a restart, a new interpreter gets the outcomes of the
-//! finished calls from the journal, and so reaches the point where the old one stopped.
+//! The store has the plan and a journal of each run. After a restart, a new interpreter gets the
+//! outcomes of the finished calls from the journal, and so reaches the point where the old one
+//! stopped.
 //!
 //! # Data flow
 //! ```text
@@ -11,12 +12,14 @@
 //!                  journal, view v    | commands
 //!                                  Run
 //! ```
-//! The driver is the only writer of the journal. It handles all waiting messages in one turn, which ends with at most one
-//! `fsync` (group commit). It replies to workers and clients only after that.
+//! The driver is the only writer of the journal. It handles all waiting messages in one turn, which
+//! ends with at most one `fsync` (group commit). It replies to workers and clients only after that.
 //!
 //! # Invariants
-//! - A worker pays or causes an effect only after its batch is in the journal and has a reservation.
-//! - The blobs of a result are synced before the journal names them, and are leased until the run ends.
+//! - A worker pays or causes an effect only after its batch is in the journal and has a
+//!   reservation.
+//! - The blobs of a result are synced before the journal names them, and are leased until the run
+//!   ends.
 //! - An effect whose outcome is unknown becomes a question.
 //! - Only the owner can repeat an event on which agents may have acted.
 

@@ -17,35 +17,69 @@ impl Worker {
         let services = &self.context.services;
         let kind = Kind::of(&call.action);
         self.reattached(|| self.has_servers(&call)).await;
-        let quote =
-            if kind == Some(Kind::Model) { model::quote(services, &call).await } else { Ok(Default::default()) };
+        let quote = if kind == Some(Kind::Model) {
+            model::quote(services, &call).await
+        } else {
+            Ok(Default::default())
+        };
         let quote = match quote {
             Ok(quote) => quote,
             Err(failure) => return Report::of([call], &Verdict::Finished(Err(failure)), None),
         };
-        let opened = self.open(std::slice::from_ref(&call), Intent::Request, Demand::Exactly(quote.price_max)).await;
-        let Some((batch, limit)) = opened else { return Report::of([call], &Verdict::Again, None) };
+        let opened = self
+            .open(
+                std::slice::from_ref(&call),
+                Intent::Request,
+                Demand::Exactly(quote.price_max),
+            )
+            .await;
+        let Some((batch, limit)) = opened else {
+            return Report::of([call], &Verdict::Again, None);
+        };
         let is_freeze = self.freeze_test();
         let answer = match kind {
             Some(Kind::Model) => {
-                let answer = self.stop.run_until_cancelled(Box::pin(model::ask(services, &call, quote))).await;
+                let answer = self
+                    .stop
+                    .run_until_cancelled(Box::pin(model::ask(services, &call, quote)))
+                    .await;
                 answer.map(|(value, output)| (value.map_err(RequestError::Known), output))
             }
-            _ => Some((Box::pin(event::start(services, &call, &self.stop)).await, Output::default())),
+            _ => Some((
+                Box::pin(event::start(services, &call, &self.stop)).await,
+                Output::default(),
+            )),
         };
         // An interrupted answer has no bill, but its first tokens may have been paid.
         let Some((value, output)) = answer else {
-            return Report::of([call], &Verdict::Again, Some(Bill { cost: limit, ..Bill::free(batch) }));
+            return Report::of(
+                [call],
+                &Verdict::Again,
+                Some(Bill {
+                    cost: limit,
+                    ..Bill::free(batch)
+                }),
+            );
         };
         let sources = output.sources.clone();
-        let bill = Some(Bill { cost: output.cost, carbon_ug: output.carbon_ug, sources, ..Bill::free(batch) });
+        let bill = Some(Bill {
+            cost: output.cost,
+            carbon_ug: output.carbon_ug,
+            sources,
+            ..Bill::free(batch)
+        });
         match value {
             Err(RequestError::Unknown(cause)) => Report::of([call], &Verdict::Unknown(cause), bill),
-            Err(RequestError::Partial(failure)) => Report::of([call], &Verdict::Partial(failure), bill),
-            Err(RequestError::Known(failure)) if is_freeze(&failure) => {
-                Report { freeze: Some(failure), ..Report::of([call], &Verdict::Again, bill) }
+            Err(RequestError::Partial(failure)) => {
+                Report::of([call], &Verdict::Partial(failure), bill)
             }
-            Err(RequestError::Known(failure)) => Report::of([call], &Verdict::Finished(Err(failure)), bill),
+            Err(RequestError::Known(failure)) if is_freeze(&failure) => Report {
+                freeze: Some(failure),
+                ..Report::of([call], &Verdict::Again, bill)
+            },
+            Err(RequestError::Known(failure)) => {
+                Report::of([call], &Verdict::Finished(Err(failure)), bill)
+            }
             Ok(value) => {
                 let context = Arc::clone(&self.context);
                 blocking(move || {
@@ -57,17 +91,32 @@ impl Worker {
         }
     }
 
-    /// Returns whether the model of a call is served, or else whether this node's agents are all connected.
+    /// Returns whether the model of a call is served, or else whether this node's agents are all
+    /// connected.
     async fn has_servers(&self, call: &Call) -> bool {
         let services = &self.context.services;
         let is_model = Kind::of(&call.action) == Some(Kind::Model);
         match call.arguments.get("model") {
-            _ if !is_model => services.attached.callable_rows().iter().all(|row| row.is_present),
+            _ if !is_model => services
+                .attached
+                .callable_rows()
+                .iter()
+                .all(|row| row.is_present),
             Some(Value::Text(name)) => {
                 // The quote that follows reports a lookup that keeps failing.
-                services.gateway.servers_of(name).await.is_ok_and(|servers| !servers.is_empty())
+                services
+                    .gateway
+                    .servers_of(name)
+                    .await
+                    .is_ok_and(|servers| !servers.is_empty())
             }
-            _ => services.gateway.models().list().await.iter().any(|row| row.model.may_chat()),
+            _ => services
+                .gateway
+                .models()
+                .list()
+                .await
+                .iter()
+                .any(|row| row.model.may_chat()),
         }
     }
 }

@@ -49,10 +49,21 @@ pub struct Runs {
 impl Runs {
     /// Loads the stored runs, and continues those that have not ended. Blocks.
     pub(crate) fn open(services: Arc<Services>) -> io::Result<Self> {
-        let runs = Self { context: Arc::new(Context::new(services)), runs: Arc::default(), starting: Arc::default() };
+        let runs = Self {
+            context: Arc::new(Context::new(services)),
+            runs: Arc::default(),
+            starting: Arc::default(),
+        };
         let services = &runs.context.services;
-        DirBuilder::new().recursive(true).mode(0o700).create(services.data_dir.join(CACHE_DIR))?;
-        let writing = Arc::new(Arc::clone(&runs.context.writing).try_lock_owned().map_err(io::Error::other)?);
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(services.data_dir.join(CACHE_DIR))?;
+        let writing = Arc::new(
+            Arc::clone(&runs.context.writing)
+                .try_lock_owned()
+                .map_err(io::Error::other)?,
+        );
         for id in StoredRun::ids(&services.store).map_err(io::Error::other)? {
             match View::load(&runs.context.stored(id)) {
                 Ok(Some(view)) => runs.add_ended(view),
@@ -66,9 +77,15 @@ impl Runs {
         Ok(runs)
     }
 
-    /// Stores a run and starts it. If a run with the same id exists, returns that run instead. `why` names the approval
-    /// or the policy for the audit log.
-    pub(crate) async fn start(&self, id: Hash, plan: Prepared, budget: Uftns, why: String) -> Result<Run, PlanError> {
+    /// Stores a run and starts it. If a run with the same id exists, returns that run instead.
+    /// `why` names the approval or the policy for the audit log.
+    pub(crate) async fn start(
+        &self,
+        id: Hash,
+        plan: Prepared,
+        budget: Uftns,
+        why: String,
+    ) -> Result<Run, PlanError> {
         let runs = self.clone();
         blocking(move || {
             let _turn = runs.starting.lock();
@@ -86,7 +103,11 @@ impl Runs {
 
     /// Returns all runs, newest first.
     pub fn list(&self) -> Vec<RunRow> {
-        let mut rows: Vec<_> = self.lock().values().map(|run| (run.order(), run.row())).collect();
+        let mut rows: Vec<_> = self
+            .lock()
+            .values()
+            .map(|run| (run.order(), run.row()))
+            .collect();
         rows.sort_by_key(|(order, _)| std::cmp::Reverse(*order));
         rows.into_iter().map(|(_, row)| row).collect()
     }
@@ -98,27 +119,54 @@ impl Runs {
     pub fn find(&self, prefix: &str) -> Result<Run, PlanError> {
         let runs = self.lock();
         let shown = format!("{prefix:.64}");
-        let bound = |filler: &str| format!("{prefix}{}", filler.repeat(64_usize.saturating_sub(prefix.len()))).parse();
-        let (Ok(first), Ok(last)): (Result<Hash, _>, _) = (bound("0"), bound("f")) else {
-            return Err(PlanError::Invalid(format!("{shown:?} is not a run id; use its first hexadecimal digits")));
+        let bound = |filler: &str| {
+            format!(
+                "{prefix}{}",
+                filler.repeat(64_usize.saturating_sub(prefix.len()))
+            )
+            .parse()
         };
-        match runs.range(first..=last).take(2).collect::<Vec<_>>().as_slice() {
+        let (Ok(first), Ok(last)): (Result<Hash, _>, _) = (bound("0"), bound("f")) else {
+            return Err(PlanError::Invalid(format!(
+                "{shown:?} is not a run id; use its first hexadecimal digits"
+            )));
+        };
+        match runs
+            .range(first..=last)
+            .take(2)
+            .collect::<Vec<_>>()
+            .as_slice()
+        {
             [(_, run)] => Ok((*run).clone()),
-            [] => Err(PlanError::NotFound(format!("this node has no run {shown}; see `mesh30k plan list`"))),
-            _ => Err(PlanError::Invalid(format!("several run ids start with {shown}; add more digits"))),
+            [] => Err(PlanError::NotFound(format!(
+                "this node has no run {shown}; see `mesh30k plan list`"
+            ))),
+            _ => Err(PlanError::Invalid(format!(
+                "several run ids start with {shown}; add more digits"
+            ))),
         }
     }
 
-    /// Returns the warnings about the effects of the run that `program` replaces, if there is one. Blocks.
+    /// Returns the warnings about the effects of the run that `program` replaces, if there is one.
+    /// Blocks.
     pub(crate) fn replacement_warnings(&self, program: &Program) -> Vec<String> {
-        let Some(id) = program.replaces else { return Vec::new() };
+        let Some(id) = program.replaces else {
+            return Vec::new();
+        };
         self.compare_effects(id, program).unwrap_or_else(|failure| {
-            vec![format!("any step may REPEAT an effect, because run {} cannot be read: {failure}", id.short())]
+            vec![format!(
+                "any step may REPEAT an effect, because run {} cannot be read: {failure}",
+                id.short()
+            )]
         })
     }
 
     fn compare_effects(&self, id: Hash, program: &Program) -> Result<Vec<String>, Failure> {
-        let run = self.lock().get(&id).map(Run::row).ok_or_else(|| Failure::not_found("this node does not have it"))?;
+        let run = self
+            .lock()
+            .get(&id)
+            .map(Run::row)
+            .ok_or_else(|| Failure::not_found("this node does not have it"))?;
         let stored = self.context.stored(id);
         let (definition, _) = load_definition(&stored)?;
         let mut past = PastEffects::default();
@@ -128,7 +176,10 @@ impl Runs {
         let mut warnings = past.warnings(&definition.compile()?, program);
         if run.ended.is_none() {
             let advice = format!("end it with `mesh30k plan cancel {}`", id.short());
-            warnings.push(format!("the replaced run is {}, and may have more effects; {advice}", run.state));
+            warnings.push(format!(
+                "the replaced run is {}, and may have more effects; {advice}",
+                run.state
+            ));
         }
         Ok(warnings)
     }
@@ -146,8 +197,20 @@ impl Runs {
             text += &format!("; argument {}", describe_argument(name, value));
         }
         let (mut driver, inbox) = self.driver(id, plan, (journal, RunRecord::default()), false);
-        let sequence = self.lock().values().map(|run| run.order().0).fold(0, u64::max).saturating_add(1);
-        driver.log(&text, Event::Started { definition, budget, sequence });
+        let sequence = self
+            .lock()
+            .values()
+            .map(|run| run.order().0)
+            .fold(0, u64::max)
+            .saturating_add(1);
+        driver.log(
+            &text,
+            Event::Started {
+                definition,
+                budget,
+                sequence,
+            },
+        );
         driver.commit();
         driver.disk_problem().map_err(io::Error::other)?;
         Ok(self.launch(driver, inbox, None))
@@ -165,16 +228,30 @@ impl Runs {
             record.apply(at, event);
         });
         let stored = load_definition(&run);
-        let (hash, name) = stored.as_ref().map(|(it, _)| (it.hash, it.name.clone())).unwrap_or_default();
-        let restored = journal.map_err(|error| Failure::internal(error.to_string())).and_then(|journal| {
-            let (definition, stored_hash) = stored?;
-            let expected = expected.ok_or_else(|| Failure::internal("its journal has lost all records"))?;
-            if expected != stored_hash {
-                return Err(Failure::internal("its plan is not the one that it started with"));
-            }
-            let is_outdated = run.is_outdated().map_err(|error| Failure::internal(error.to_string()))?;
-            Ok((journal, Prepared::restore(&self.context.services, definition)?, is_outdated))
-        });
+        let (hash, name) = stored
+            .as_ref()
+            .map(|(it, _)| (it.hash, it.name.clone()))
+            .unwrap_or_default();
+        let restored = journal
+            .map_err(|error| Failure::internal(error.to_string()))
+            .and_then(|journal| {
+                let (definition, stored_hash) = stored?;
+                let expected = expected
+                    .ok_or_else(|| Failure::internal("its journal has lost all records"))?;
+                if expected != stored_hash {
+                    return Err(Failure::internal(
+                        "its plan is not the one that it started with",
+                    ));
+                }
+                let is_outdated = run
+                    .is_outdated()
+                    .map_err(|error| Failure::internal(error.to_string()))?;
+                Ok((
+                    journal,
+                    Prepared::restore(&self.context.services, definition)?,
+                    is_outdated,
+                ))
+            });
         match restored {
             Ok((journal, plan, is_outdated)) => {
                 let (mut driver, inbox) = self.driver(id, plan, (journal, record), true);
@@ -187,8 +264,13 @@ impl Runs {
             }
             Err(failure) => {
                 tracing::warn!(run = %id.short(), %failure, "cannot restore a run");
-                let reason = format!("the run cannot be restored: {failure}; check its effects, and cancel it");
-                record.apply(now(), Event::Changed(Status::stopped(RunState::Failed, failure).because(reason)));
+                let reason = format!(
+                    "the run cannot be restored: {failure}; check its effects, and cancel it"
+                );
+                record.apply(
+                    now(),
+                    Event::Changed(Status::stopped(RunState::Failed, failure).because(reason)),
+                );
                 let mut view = View::new(id, (hash, &name), &record, now());
                 view.detail.run.open_questions = 0;
                 view.detail.questions = Vec::new();
@@ -208,16 +290,35 @@ impl Runs {
         let definition = Arc::clone(&plan.definition);
         let (driver, inbox) = mpsc::channel(MESSAGES_MAX);
         let restored = is_restored.then(monotonic);
-        let worker = Worker { context, definition, driver, stop: CancellationToken::new(), restored };
+        let worker = Worker {
+            context,
+            definition,
+            driver,
+            stop: CancellationToken::new(),
+            restored,
+        };
         (Driver::new(id, plan, worker, stored), inbox)
     }
 
-    fn launch(&self, driver: Driver, inbox: mpsc::Receiver<Message>, writing: Option<Arc<OwnedMutexGuard<()>>>) -> Run {
+    fn launch(
+        &self,
+        driver: Driver,
+        inbox: mpsc::Receiver<Message>,
+        writing: Option<Arc<OwnedMutexGuard<()>>>,
+    ) -> Run {
         let context = Arc::clone(&self.context);
         let shutdown = self.context.services.shutdown.clone();
-        let run = Run::new(context, driver.view.clone(), driver.worker.driver.clone(), driver.cancel.clone());
+        let run = Run::new(
+            context,
+            driver.view.clone(),
+            driver.worker.driver.clone(),
+            driver.cancel.clone(),
+        );
         self.lock().insert(driver.id, run.clone());
-        spawn("plan-run", shutdown.run_until_cancelled_owned(Box::pin(driver.run(inbox, writing))));
+        spawn(
+            "plan-run",
+            shutdown.run_until_cancelled_owned(Box::pin(driver.run(inbox, writing))),
+        );
         run
     }
 
@@ -225,22 +326,34 @@ impl Runs {
         let id = view.detail.run.id;
         let context = Arc::clone(&self.context);
         let closed = mpsc::channel(1).0;
-        self.lock().insert(id, Run::new(context, watch::Sender::new(view), closed, CancellationToken::new()));
+        self.lock().insert(
+            id,
+            Run::new(
+                context,
+                watch::Sender::new(view),
+                closed,
+                CancellationToken::new(),
+            ),
+        );
     }
 
-    /// Deletes the oldest runs that have ended. If too many are active, cancels the oldest failed one, or fails.
+    /// Deletes the oldest runs that have ended. If too many are active, cancels the oldest failed
+    /// one, or fails.
     fn make_room(&self) -> Result<(), PlanError> {
         let rows = self.list();
         let mut active = Vec::new();
         let mut surplus = (rows.len() + 1).saturating_sub(RUNS_MAX);
         for RunRow { id, state, .. } in rows.into_iter().rev() {
-            let Some(run) = self.lock().get(&id).cloned() else { continue };
+            let Some(run) = self.lock().get(&id).cloned() else {
+                continue;
+            };
             if run.has_driver() {
                 if state != RunState::Done && !run.cancel.is_cancelled() {
                     active.push((state, run));
                 }
             } else if surplus > 0 && state != RunState::Failed {
-                // A failed run without a driver could not be restored. It stays until a person cancels it.
+                // A failed run without a driver could not be restored. It stays until a person
+                // cancels it.
                 tracing::debug!(parent: &run_span(id), runs_max = RUNS_MAX, "deleting an old run to make room");
                 self.forget(id);
                 surplus -= 1;
@@ -250,11 +363,17 @@ impl Runs {
             _ if active.len() < ACTIVE_MAX => {}
             Some((_, oldest)) => {
                 let _span = run_span(oldest.row().id).entered();
-                tracing::debug!(active_max = ACTIVE_MAX, "cancelling a failed run to make room");
+                tracing::debug!(
+                    active_max = ACTIVE_MAX,
+                    "cancelling a failed run to make room"
+                );
                 oldest.cancel.cancel();
             }
             None => {
-                tracing::debug!(active_max = ACTIVE_MAX, "refused a run, because too many are active");
+                tracing::debug!(
+                    active_max = ACTIVE_MAX,
+                    "refused a run, because too many are active"
+                );
                 let advice = "wait for one to end, or use `mesh30k plan cancel`";
                 return Err(PlanError::Unavailable(format!(
                     "{ACTIVE_MAX} runs are active, which is the limit; {advice}"
@@ -276,18 +395,24 @@ impl Runs {
     }
 }
 
-/// Returns whether an outdated run is paused when it is loaded, because it would repeat effects. A failed one is not: all
-/// runs become outdated together, and old failures would then hold up their schedules. Its first `resume` pauses it.
+/// Returns whether an outdated run is paused when it is loaded, because it would repeat effects. A
+/// failed one is not: all runs become outdated together, and old failures would then hold up their
+/// schedules. Its first `resume` pauses it.
 const fn must_pause_at_once(record: &RunRecord) -> bool {
     record.ended.is_none()
 }
 
 /// Returns a run's stored plan and the hash of its JSON.
 fn load_definition(run: &StoredRun) -> Result<(Definition, Hash), Failure> {
-    let json = run.load::<Box<RawValue>>(Item::Plan).map_err(|error| Failure::internal(error.to_string()))?;
+    let json = run
+        .load::<Box<RawValue>>(Item::Plan)
+        .map_err(|error| Failure::internal(error.to_string()))?;
     let json = json.ok_or_else(|| Failure::internal("its plan is missing from the store"))?;
     let damaged = |error| Failure::internal(format!("its plan is damaged: {error}"));
-    Ok((serde_json::from_str(json.get()).map_err(damaged)?, Hash::of(json.get().as_bytes())))
+    Ok((
+        serde_json::from_str(json.get()).map_err(damaged)?,
+        Hash::of(json.get().as_bytes()),
+    ))
 }
 
 #[cfg(test)]
@@ -299,7 +424,11 @@ mod tests {
 
     #[test]
     fn only_an_unfinished_outdated_run_is_paused_at_once() {
-        for (state, is_paused) in [(RunState::Running, true), (RunState::Failed, false), (RunState::Cancelled, false)] {
+        for (state, is_paused) in [
+            (RunState::Running, true),
+            (RunState::Failed, false),
+            (RunState::Cancelled, false),
+        ] {
             let mut record = RunRecord::default();
             record.apply(now(), Event::Changed(Status::of(state)));
             assert_eq!(must_pause_at_once(&record), is_paused);

@@ -33,7 +33,11 @@ impl StoredRun {
         for entry in store.scan(Table::RunItems, &[]) {
             keys.push(entry?.0);
         }
-        Ok(keys.iter().filter_map(|key| key.first_chunk().copied()).map(Hash).collect())
+        Ok(keys
+            .iter()
+            .filter_map(|key| key.first_chunk().copied())
+            .map(Hash)
+            .collect())
     }
 
     /// Returns the start of the journal.
@@ -46,11 +50,17 @@ impl StoredRun {
     }
 
     /// Adds a value to a batch.
-    pub(super) fn stage(&self, batch: &mut Batch, item: Item, value: &impl Serialize) -> Result<(), StoreError> {
+    pub(super) fn stage(
+        &self,
+        batch: &mut Batch,
+        item: Item,
+        value: &impl Serialize,
+    ) -> Result<(), StoreError> {
         batch.put_json(Table::RunItems, &self.key(item), value)
     }
 
-    /// Returns whether the journal may lack its last records, because the store was repaired or restored.
+    /// Returns whether the journal may lack its last records, because the store was repaired or
+    /// restored.
     pub(super) fn is_outdated(&self) -> Result<bool, StoreError> {
         Ok(self.load::<Epoch>(Item::Epoch)? != Some(self.store.epoch()))
     }
@@ -84,18 +94,30 @@ pub(super) mod tests {
     pub(in crate::run) fn empty_run() -> (tempfile::TempDir, StoredRun) {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
-        (dir, StoredRun { store, id: Hash::ZERO })
+        (
+            dir,
+            StoredRun {
+                store,
+                id: Hash::ZERO,
+            },
+        )
     }
 
     #[test]
     fn run_is_listed_while_any_part_of_it_is_stored() {
         let (_dir, run) = empty_run();
-        let other = StoredRun { id: Hash::of(b"other"), ..run.clone() };
+        let other = StoredRun {
+            id: Hash::of(b"other"),
+            ..run.clone()
+        };
         run.journal().append(&[1]).unwrap();
         let mut batch = Batch::default();
         other.stage(&mut batch, Item::Summary, &1).unwrap();
         run.store.write(batch).unwrap();
-        assert_eq!(StoredRun::ids(&run.store).unwrap(), BTreeSet::from([run.id, other.id]));
+        assert_eq!(
+            StoredRun::ids(&run.store).unwrap(),
+            BTreeSet::from([run.id, other.id])
+        );
         run.delete().unwrap();
         other.delete().unwrap();
         assert!(StoredRun::ids(&run.store).unwrap().is_empty());

@@ -23,7 +23,8 @@ use super::worker::{POLL, Worker};
 use crate::actions::{Output, StorageBudget, is_at_most_once, native, task};
 use crate::services::{blocking, now};
 
-/// Looking for new results takes time for each part, so a large task waits this long per part between two looks.
+/// Looking for new results takes time for each part, so a large task waits this long per part
+/// between two looks.
 const PAUSE_PER_PART: Duration = Duration::from_micros(20);
 /// A shell reports a program that a signal has killed with an exit code above this one.
 const SIGNAL_BASE: u8 = 128;
@@ -39,34 +40,58 @@ pub(super) struct Followed {
 }
 
 impl Worker {
-    /// Makes calls that have the same batch key, and reports a verdict for each. `deadline` replaces their timeout.
+    /// Makes calls that have the same batch key, and reports a verdict for each. `deadline`
+    /// replaces their timeout.
     pub(super) async fn run_task(&self, calls: Vec<Call>, deadline: Option<TimeMs>) {
         let mut next = Some((calls, Demand::Share));
         while let Some((calls, demand)) = next.take() {
-            let Some((calls, mut spec, _inputs)) = self.prepare(calls, deadline).await else { return };
+            let Some((calls, mut spec, _inputs)) = self.prepare(calls, deadline).await else {
+                return;
+            };
             if let Err(verdict) = self.resolve_environment(&mut spec, &calls).await {
                 return self.report(Report::of(calls, &verdict, None)).await;
             }
             let is_local = spec.options.hosts == [self.context.services.mesh.me()];
             let is_free = is_local || matches!(spec.program, Program::Native(_));
-            let demand = if is_free { Demand::Exactly(Uftns::ZERO) } else { demand };
+            let demand = if is_free {
+                Demand::Exactly(Uftns::ZERO)
+            } else {
+                demand
+            };
             let Some((id, limit)) = self.open(&calls, Intent::Task, demand).await else {
                 return self.report(Report::of(calls, &Verdict::Again, None)).await;
             };
             let remaining_ms = deadline.map(|deadline| deadline.since_ms(now()));
             if remaining_ms == Some(0) {
-                let failure = Failure::timed_out("the agent did not take the call within its timeout");
-                return self.report(Report::of(calls, &Verdict::Finished(Err(failure)), Some(Bill::free(id)))).await;
+                let failure =
+                    Failure::timed_out("the agent did not take the call within its timeout");
+                return self
+                    .report(Report::of(
+                        calls,
+                        &Verdict::Finished(Err(failure)),
+                        Some(Bill::free(id)),
+                    ))
+                    .await;
             }
             spec.id = id;
             spec.options.timeout_ms = remaining_ms.or(spec.options.timeout_ms);
             spec.options.max_cost_uftns = Some(limit);
             let is_freeze = self.freeze_test();
-            let followed = Followed { id, limit, calls: (0..).zip(calls).collect(), is_restored: false };
+            let followed = Followed {
+                id,
+                limit,
+                calls: (0..).zip(calls).collect(),
+                is_restored: false,
+            };
             match self.submit(spec).await {
                 Ok(task) => next = self.follow(&task, followed, is_freeze).await,
                 Err(verdict) => {
-                    self.report(Report::of(followed.calls.into_values(), &verdict, Some(Bill::free(id)))).await;
+                    self.report(Report::of(
+                        followed.calls.into_values(),
+                        &verdict,
+                        Some(Bill::free(id)),
+                    ))
+                    .await;
                 }
             }
         }
@@ -80,24 +105,49 @@ impl Worker {
         {
             // The task may have been paid for, so a person decides whether its calls run again.
             let verdict = Verdict::Unknown(error.to_string());
-            return self.report(Report::of(followed.calls.into_values(), &verdict, None)).await;
+            return self
+                .report(Report::of(followed.calls.into_values(), &verdict, None))
+                .await;
         }
         if let Ok(task) = found {
-            let Some((calls, _)) = self.follow(&task, followed, self.freeze_test()).await else { return };
+            let Some((calls, _)) = self.follow(&task, followed, self.freeze_test()).await else {
+                return;
+            };
             return self.report(Report::of(calls, &Verdict::Again, None)).await;
         }
-        // A task is stored before it starts, so this one almost certainly never did. But a node also forgets old tasks.
+        // A task is stored before it starts, so this one almost certainly never did. But a node
+        // also forgets old tasks.
         let lost = Verdict::Unknown("the node restarted and has no record of its task".to_owned());
-        let verdict = if followed.calls.values().any(is_effect) { lost } else { Verdict::Again };
-        self.report(Report::of(followed.calls.into_values(), &verdict, Some(Bill::free(followed.id)))).await;
+        let verdict = if followed.calls.values().any(is_effect) {
+            lost
+        } else {
+            Verdict::Again
+        };
+        self.report(Report::of(
+            followed.calls.into_values(),
+            &verdict,
+            Some(Bill::free(followed.id)),
+        ))
+        .await;
     }
 
     /// Returns the valid calls with their task and its inputs. Reports the other calls as failed.
-    async fn prepare(&self, calls: Vec<Call>, deadline: Option<TimeMs>) -> Option<(Vec<Call>, TaskSpec, Vec<Lease>)> {
+    async fn prepare(
+        &self,
+        calls: Vec<Call>,
+        deadline: Option<TimeMs>,
+    ) -> Option<(Vec<Call>, TaskSpec, Vec<Lease>)> {
         let context = Arc::clone(&self.context);
         let services = &self.context.services;
         let (calls, verdicts, spec) = blocking(move || {
-            let spec = |calls: &[Call]| task::spec(&context.services, Hash::ZERO, calls, &StorageBudget::default());
+            let spec = |calls: &[Call]| {
+                task::spec(
+                    &context.services,
+                    Hash::ZERO,
+                    calls,
+                    &StorageBudget::default(),
+                )
+            };
             let mut verdicts = Vec::new();
             if let Ok(spec) = spec(&calls) {
                 return (calls, verdicts, Ok(spec));
@@ -114,46 +164,83 @@ impl Worker {
         })
         .await;
         if !verdicts.is_empty() {
-            self.report(Report { verdicts, ..Report::default() }).await;
+            self.report(Report {
+                verdicts,
+                ..Report::default()
+            })
+            .await;
         }
-        if let Ok((TaskSpec { program: Program::Agent(query), .. }, _)) = &spec {
+        if let Ok((
+            TaskSpec {
+                program: Program::Agent(query),
+                ..
+            },
+            _,
+        )) = &spec
+        {
             self.reattached(|| async {
                 deadline.is_some_and(|deadline| now() >= deadline)
-                    || !matches!(services.tasks.agent_price(*query).await, Err(TaskError::NotFound(_)))
+                    || !matches!(
+                        services.tasks.agent_price(*query).await,
+                        Err(TaskError::NotFound(_))
+                    )
             })
             .await;
         }
         let checked = self.check_tool(&calls.first()?.action);
         match checked.and(spec) {
             Ok((spec, inputs)) => return Some((calls, spec, inputs)),
-            Err(failure) => self.report(Report::of(calls, &Verdict::Finished(Err(failure)), None)).await,
+            Err(failure) => {
+                self.report(Report::of(calls, &Verdict::Finished(Err(failure)), None))
+                    .await
+            }
         }
         None
     }
 
     /// Adds its environment to a native task. The error is the verdict for its calls.
-    async fn resolve_environment(&self, spec: &mut TaskSpec, calls: &[Call]) -> Result<(), Verdict> {
-        let Program::Native(program) = &mut spec.program else { return Ok(()) };
-        let Some(first) = calls.first() else { return Ok(()) };
+    async fn resolve_environment(
+        &self,
+        spec: &mut TaskSpec,
+        calls: &[Call],
+    ) -> Result<(), Verdict> {
+        let Program::Native(program) = &mut spec.program else {
+            return Ok(());
+        };
+        let Some(first) = calls.first() else {
+            return Ok(());
+        };
         let resolution = native::environment(&self.context.services, &first.arguments);
-        let resolved = self.stop.run_until_cancelled(resolution).await.ok_or(Verdict::Again)?;
+        let resolved = self
+            .stop
+            .run_until_cancelled(resolution)
+            .await
+            .ok_or(Verdict::Again)?;
         program.environment = resolved.map_err(|failure| Verdict::Finished(Err(failure)))?;
         Ok(())
     }
 
     /// Checks that a tool is the one that the owner has approved.
     fn check_tool(&self, action: &Action) -> Result<(), Failure> {
-        let (Some(wanted), attached) = (&action.tool, &self.context.services.attached) else { return Ok(()) };
+        let (Some(wanted), attached) = (&action.tool, &self.context.services.attached) else {
+            return Ok(());
+        };
         let is_approved = |agent| {
-            let tool = attached.tools(agent).into_iter().find(|tool| tool.name == wanted.name);
+            let tool = attached
+                .tools(agent)
+                .into_iter()
+                .find(|tool| tool.name == wanted.name);
             tool.is_some_and(|tool| Action::of_tool(&wanted.agent, &tool).version == action.version)
         };
-        let rows =
-            attached.callable_rows().into_iter().filter(|row| row.is_present && row.name.to_string() == wanted.agent);
+        let rows = attached
+            .callable_rows()
+            .into_iter()
+            .filter(|row| row.is_present && row.name.to_string() == wanted.agent);
         match rows.map(|row| is_approved(row.agent)).min() {
             Some(true) => Ok(()),
             Some(false) => Err(Failure::forbidden(format!(
-                "the tool {} has changed since the plan was approved; run the plan again to approve the new version",
+                "the tool {} has changed since the plan was approved; run the plan again to \
+                 approve the new version",
                 action.name
             ))),
             None => Err(Failure::absent(format!(
@@ -163,10 +250,17 @@ impl Worker {
         }
     }
 
-    /// Submits a task, and waits while the node has too many. The error is the verdict for its calls.
+    /// Submits a task, and waits while the node has too many. The error is the verdict for its
+    /// calls.
     async fn submit(&self, spec: TaskSpec) -> Result<Task, Verdict> {
         while !self.stop.is_cancelled() {
-            match self.context.services.tasks.submit(NewTask::of_owner(spec.clone())).await {
+            match self
+                .context
+                .services
+                .tasks
+                .submit(NewTask::of_owner(spec.clone()))
+                .await
+            {
                 Ok(task) => return Ok(task),
                 Err(TaskError::Full(_)) => sleep(POLL).await,
                 Err(error) => return Err(Verdict::Finished(Err(error.into()))),
@@ -175,7 +269,8 @@ impl Worker {
         Err(Verdict::Again)
     }
 
-    /// Reports a task's results until it ends. Returns the calls for which its limit was too low, and what they need.
+    /// Reports a task's results until it ends. Returns the calls for which its limit was too low,
+    /// and what they need.
     async fn follow(
         &self,
         task: &Task,
@@ -190,10 +285,12 @@ impl Worker {
         let mut status = task.status();
         let mut parts_seen = 0;
         while !status.state.has_ended() {
-            // The last result is reported with the final bill, which frees the reservation for the next step.
+            // The last result is reported with the final bill, which frees the reservation for the
+            // next step.
             if status.parts_done != parts_seen && status.parts_done < status.parts {
                 parts_seen = status.parts_done;
-                self.report(self.collect(task, &mut followed, &status).await).await;
+                self.report(self.collect(task, &mut followed, &status).await)
+                    .await;
                 sleep(PAUSE_PER_PART * status.parts).await;
             }
             status = tokio::select! {
@@ -202,20 +299,33 @@ impl Worker {
                 status = task.changed(status.version) => status,
             };
         }
-        // A task pays nothing after it has ended, so the bill is final although the escrows are not yet refunded.
+        // A task pays nothing after it has ended, so the bill is final although the escrows are not
+        // yet refunded.
         let mut report = self.collect(task, &mut followed, &status).await;
-        let failure = status
-            .failure
-            .unwrap_or_else(|| Failure::incomplete(format!("task {} was cancelled", followed.id.short())));
-        if failure.code == FailureCode::LimitReached && !followed.calls.keys().any(|part| task.may_have_started(*part))
+        let failure = status.failure.unwrap_or_else(|| {
+            Failure::incomplete(format!("task {} was cancelled", followed.id.short()))
+        });
+        if failure.code == FailureCode::LimitReached
+            && !followed
+                .calls
+                .keys()
+                .any(|part| task.may_have_started(*part))
         {
             self.report(report).await;
             let lacked = followed.limit.saturating_sub(status.bill.cost_uftns);
-            return Some((followed.calls.into_values().collect(), Demand::MoreThan(lacked)));
+            return Some((
+                followed.calls.into_values().collect(),
+                Demand::MoreThan(lacked),
+            ));
         }
         if !followed.calls.is_empty() && !self.stop.is_cancelled() {
             report.freeze = is_freeze(&failure).then(|| failure.clone());
-            report.verdicts.extend(unfinished(task, followed, &failure, report.freeze.is_some()));
+            report.verdicts.extend(unfinished(
+                task,
+                followed,
+                &failure,
+                report.freeze.is_some(),
+            ));
         }
         self.report(report).await;
         None
@@ -233,7 +343,9 @@ impl Worker {
         let mut unconfirmed = BTreeMap::new();
         let finished = task.parts(0, None).filter(|row| !row.is_stopped());
         for (part, result) in finished.filter_map(|row| Some((row.part, row.result?))) {
-            let Some(call) = followed.calls.get(&part) else { continue };
+            let Some(call) = followed.calls.get(&part) else {
+                continue;
+            };
             if may_withdraw && result.run.is_some() && !is_confirmed(&result, me) {
                 *unconfirmed.entry(call.step.clone()).or_default() += 1;
             } else if let Some(call) = followed.calls.remove(&part) {
@@ -245,25 +357,43 @@ impl Worker {
         let verdicts = results.into_iter().map(move |(call, result, archive)| {
             let verdict = match archive {
                 Err(_) if is_restored && !is_effect(&call) => Verdict::Again,
-                archive => verdict(&context, &call, &result, archive, trusts_results || is_confirmed(&result, me)),
+                archive => verdict(
+                    &context,
+                    &call,
+                    &result,
+                    archive,
+                    trusts_results || is_confirmed(&result, me),
+                ),
             };
             (call, verdict)
         });
         let cost = status.bill.cost_uftns;
         let carbon_ug = status.bill.carbon_ug;
         let unconfirmed = is_running.then_some(unconfirmed);
-        let bill = Some(Bill { cost, carbon_ug, unconfirmed, ..Bill::free(followed.id) });
-        Report { verdicts: blocking(move || verdicts.collect()).await, bill, freeze: None }
+        let bill = Some(Bill {
+            cost,
+            carbon_ug,
+            unconfirmed,
+            ..Bill::free(followed.id)
+        });
+        Report {
+            verdicts: blocking(move || verdicts.collect()).await,
+            bill,
+            freeze: None,
+        }
     }
 }
 
-/// Returns whether this node has computed or verified a result. That is unknown for a result from the task cache.
+/// Returns whether this node has computed or verified a result. That is unknown for a result from
+/// the task cache.
 fn is_confirmed(result: &PartResult, me: NodeId) -> bool {
-    result.run.is_some_and(|run| run.is_verified || run.host == me)
+    result
+        .run
+        .is_some_and(|run| run.is_verified || run.host == me)
 }
 
-/// Returns the verdict for a part that has a result. An untrusted result is left to the task cache, which forgets it if its
-/// host is caught lying. Blocks.
+/// Returns the verdict for a part that has a result. An untrusted result is left to the task cache,
+/// which forgets it if its host is caught lying. Blocks.
 fn verdict(
     context: &Context,
     call: &Call,
@@ -275,13 +405,17 @@ fn verdict(
         .map_err(Failure::from)
         .and_then(|it| task::output(&context.services, call, &it, &StorageBudget::default()));
     let keep = |output: Output| {
-        if is_trusted { context.keep(call, output) } else { context.sync(&output.leases).map(|()| output) }
+        if is_trusted {
+            context.keep(call, output)
+        } else {
+            context.sync(&output.leases).map(|()| output)
+        }
     };
     match output.and_then(keep) {
         Ok(output) if result.run.is_none() => Verdict::Reused(output),
-        Err(failure) if is_effect(call) && result.exit.code() == 0 => {
-            Verdict::Unknown(format!("it has succeeded, but its result is lost: {failure}"))
-        }
+        Err(failure) if is_effect(call) && result.exit.code() == 0 => Verdict::Unknown(format!(
+            "it has succeeded, but its result is lost: {failure}"
+        )),
         Err(failure) if is_effect(call) && result.exit.code() > SIGNAL_BASE => {
             Verdict::Unknown(format!("a signal has probably killed it: {failure}"))
         }
@@ -290,10 +424,17 @@ fn verdict(
 }
 
 /// Returns the verdicts for the calls of a task that has ended without their results.
-fn unfinished(task: &Task, followed: Followed, failure: &Failure, is_frozen: bool) -> Vec<(Call, Verdict)> {
+fn unfinished(
+    task: &Task,
+    followed: Followed,
+    failure: &Failure,
+    is_frozen: bool,
+) -> Vec<(Call, Verdict)> {
     let is_doubtful = |(part, call): (&u32, &Call)| is_effect(call) && task.may_have_started(*part);
-    // One doubtful part ends the whole task, which is not the fault of the parts that were never sent.
-    let is_interrupted = is_frozen || followed.is_restored || followed.calls.iter().any(is_doubtful);
+    // One doubtful part ends the whole task, which is not the fault of the parts that were never
+    // sent.
+    let is_interrupted =
+        is_frozen || followed.is_restored || followed.calls.iter().any(is_doubtful);
     let verdicts = followed.calls.into_iter().map(|(part, call)| {
         let own_failure = task.part(part).and_then(|row| row.failure);
         let failure = own_failure.unwrap_or_else(|| failure.clone());

@@ -51,12 +51,15 @@ impl Results {
         Ok(run.load(Item::Results)?.unwrap_or_default())
     }
 
-    /// Adds the results that were stored when the run ended. They take precedence, because a run that has lost its
-    /// summary is replayed, and the replay may lack blobs.
+    /// Adds the results that were stored when the run ended. They take precedence, because a run
+    /// that has lost its summary is replayed, and the replay may lack blobs.
     fn with_stored(mut self, run: &StoredRun) -> Self {
         match Self::load(run) {
             Ok(stored) => self.steps.extend(stored.steps),
-            Err(error) => tracing::warn!(%error, "cannot read the stored results of a run; using those of its replay"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the stored results of a run; using those of \
+                    its replay")
+            }
         }
         self
     }
@@ -64,7 +67,12 @@ impl Results {
 
 impl View {
     /// Returns the view of a run without a driver.
-    pub(super) fn new(id: Hash, (plan, name): (Hash, &str), record: &RunRecord, at: TimeMs) -> Self {
+    pub(super) fn new(
+        id: Hash,
+        (plan, name): (Hash, &str),
+        record: &RunRecord,
+        at: TimeMs,
+    ) -> Self {
         let run = RunRow {
             id,
             plan,
@@ -83,10 +91,21 @@ impl View {
             // Starting from the time makes the version increase across restarts, too.
             version: at.0.saturating_mul(1_000),
         };
-        let questions = record.questions().iter().take(SHOWN_MAX).map(|(number, it)| it.question(*number)).collect();
+        let questions = record
+            .questions()
+            .iter()
+            .take(SHOWN_MAX)
+            .map(|(number, it)| it.question(*number))
+            .collect();
         let written = record.written.iter().cloned().collect();
         Self {
-            detail: RunDetail { run, steps: BTreeMap::new(), questions, written, models: record.models() },
+            detail: RunDetail {
+                run,
+                steps: BTreeMap::new(),
+                questions,
+                written,
+                models: record.models(),
+            },
             live: None,
             sequence: record.sequence,
         }
@@ -94,7 +113,13 @@ impl View {
 
     /// Reads the view of a run, if it has ended.
     pub(super) fn load(run: &StoredRun) -> Result<Option<Self>, StoreError> {
-        Ok(run.load(Item::Summary)?.map(|Summary { detail, sequence }| Self { detail, live: None, sequence }))
+        Ok(run
+            .load(Item::Summary)?
+            .map(|Summary { detail, sequence }| Self {
+                detail,
+                live: None,
+                sequence,
+            }))
     }
 
     /// Returns a key that sorts runs in the order of their starts. The time only breaks a tie.
@@ -109,27 +134,49 @@ impl View {
             run.stage(&mut batch, Item::Results, &self.results(run)?)?;
         }
         let sequence = self.sequence;
-        let summary = Summary { detail: self.into_detail(), sequence };
+        let summary = Summary {
+            detail: self.into_detail(),
+            sequence,
+        };
         run.stage(&mut batch, Item::Summary, &summary)?;
         run.store.write(batch)?;
         run.store.sync()?;
-        Ok(Self { detail: summary.detail, live: None, sequence })
+        Ok(Self {
+            detail: summary.detail,
+            live: None,
+            sequence,
+        })
     }
 
     pub(super) fn into_detail(self) -> RunDetail {
-        let Some(Live { observer, unconfirmed, .. }) = self.live else { return self.detail };
+        let Some(Live {
+            observer,
+            unconfirmed,
+            ..
+        }) = self.live
+        else {
+            return self.detail;
+        };
         let mut steps = observer.progress();
         for (step, count) in unconfirmed {
-            steps.entry(step).and_modify(|progress| progress.done = progress.total.min(progress.done + count));
+            steps
+                .entry(step)
+                .and_modify(|progress| progress.done = progress.total.min(progress.done + count));
         }
-        RunDetail { steps, ..self.detail }
+        RunDetail {
+            steps,
+            ..self.detail
+        }
     }
 
     /// Blocks.
     pub(super) fn results(&self, run: &StoredRun) -> Result<Results, StoreError> {
         match &self.live {
             Some(live) => {
-                let results = Results { last_step: live.last_step.clone(), steps: live.observer.results() };
+                let results = Results {
+                    last_step: live.last_step.clone(),
+                    steps: live.observer.results(),
+                };
                 Ok(results.with_stored(run))
             }
             None => Results::load(run),
@@ -157,8 +204,17 @@ mod tests {
         let (_dir, run) = empty_run();
         let order = |sequence: u64, at: TimeMs| {
             let mut record = RunRecord::default();
-            record.apply(at, Event::Started { definition: Hash::ZERO, budget: Uftns::ZERO, sequence });
-            View::new(Hash::ZERO, (Hash::ZERO, "report"), &record, at).save(&run).unwrap();
+            record.apply(
+                at,
+                Event::Started {
+                    definition: Hash::ZERO,
+                    budget: Uftns::ZERO,
+                    sequence,
+                },
+            );
+            View::new(Hash::ZERO, (Hash::ZERO, "report"), &record, at)
+                .save(&run)
+                .unwrap();
             View::load(&run).unwrap().unwrap().order()
         };
         assert!(order(1, TimeMs(9_000)) < order(2, TimeMs(5)));
@@ -177,8 +233,15 @@ mod tests {
         let (_dir, run) = empty_run();
         let steps = Fields::from([("report".to_owned(), Value::Bool(true))]);
         let mut batch = Batch::default();
-        run.stage(&mut batch, Item::Results, &Results { last_step: "report".to_owned(), steps: steps.clone() })
-            .unwrap();
+        run.stage(
+            &mut batch,
+            Item::Results,
+            &Results {
+                last_step: "report".to_owned(),
+                steps: steps.clone(),
+            },
+        )
+        .unwrap();
         run.store.write(batch).unwrap();
 
         let program = Program {
@@ -189,9 +252,19 @@ mod tests {
             replaces: None,
             steps: Vec::new(),
         };
-        let observer = Interpreter::new(Arc::new(program), Arc::new(EmptyFiles), Fields::new()).observer();
-        let mut view = View::new(Hash::ZERO, (Hash::ZERO, "plan"), &RunRecord::default(), TimeMs(0));
-        view.live = Some(Live { observer, last_step: "report".to_owned(), unconfirmed: BTreeMap::new() });
+        let observer =
+            Interpreter::new(Arc::new(program), Arc::new(EmptyFiles), Fields::new()).observer();
+        let mut view = View::new(
+            Hash::ZERO,
+            (Hash::ZERO, "plan"),
+            &RunRecord::default(),
+            TimeMs(0),
+        );
+        view.live = Some(Live {
+            observer,
+            last_step: "report".to_owned(),
+            unconfirmed: BTreeMap::new(),
+        });
         view.save(&run).unwrap();
         assert_eq!(Results::load(&run).unwrap().steps, steps);
     }

@@ -40,19 +40,42 @@ pub(super) struct Worker {
 impl Worker {
     /// Runs `file.read`, `file.split`, `file.join` or `file.list`.
     pub(super) async fn compute(&self, call: Call) -> Report {
-        let Self { context, definition, .. } = self.clone();
+        let Self {
+            context,
+            definition,
+            ..
+        } = self.clone();
         blocking(move || {
-            let output = files::compute(&context.services, &definition, &call, files::RESULT_BYTES_MAX);
+            let output = files::compute(
+                &context.services,
+                &definition,
+                &call,
+                files::RESULT_BYTES_MAX,
+            );
             let verdict = Verdict::Finished(output.and_then(|output| context.keep(&call, output)));
             Report::of([call], &verdict, None)
         })
         .await
     }
 
-    /// Waits until a batch is on disk, and returns its id and its limit. Returns `None` if the run is paused or has ended.
-    pub(super) async fn open(&self, calls: &[Call], intent: Intent, demand: Demand) -> Option<(Hash, Uftns)> {
+    /// Waits until a batch is on disk, and returns its id and its limit. Returns `None` if the run
+    /// is paused or has ended.
+    pub(super) async fn open(
+        &self,
+        calls: &[Call],
+        intent: Intent,
+        demand: Demand,
+    ) -> Option<(Hash, Uftns)> {
         let (reply, opened) = oneshot::channel();
-        self.driver.send(Message::Open(Admission { calls: calls.to_vec(), intent, demand, reply })).await.ok()?;
+        self.driver
+            .send(Message::Open(Admission {
+                calls: calls.to_vec(),
+                intent,
+                demand,
+                reply,
+            }))
+            .await
+            .ok()?;
         opened.await.ok()
     }
 
@@ -65,13 +88,18 @@ impl Worker {
 
     pub(super) async fn back_off(&self, retry: u32) {
         if let Some(earlier) = retry.checked_sub(1) {
-            self.stop.run_until_cancelled(sleep(RETRY_BACKOFF.delay(earlier))).await;
+            self.stop
+                .run_until_cancelled(sleep(RETRY_BACKOFF.delay(earlier)))
+                .await;
         }
     }
 
     /// Shortly after a restart, waits until `is_attached` returns true.
     pub(super) async fn reattached<F: Future<Output = bool>>(&self, is_attached: impl Fn() -> F) {
-        let is_early = || self.restored.is_some_and(|at| monotonic().since_ms(at) < REATTACH_MS);
+        let is_early = || {
+            self.restored
+                .is_some_and(|at| monotonic().since_ms(at) < REATTACH_MS)
+        };
         while is_early() && !self.stop.is_cancelled() && !is_attached().await {
             sleep(POLL).await;
         }
@@ -84,8 +112,10 @@ impl Worker {
         let mut changes = self.context.services.mesh.freezes().watch();
         changes.mark_unchanged();
         move |failure| {
-            // An event has the same code if the safety policy denies its agents, and no thaw would follow.
-            let has_seen_one = || !context.freezes().is_empty() || changes.has_changed().unwrap_or(false);
+            // An event has the same code if the safety policy denies its agents, and no thaw would
+            // follow.
+            let has_seen_one =
+                || !context.freezes().is_empty() || changes.has_changed().unwrap_or(false);
             context.freeze().is_some() || failure.code == FailureCode::Frozen && has_seen_one()
         }
     }

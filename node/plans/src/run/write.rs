@@ -1,4 +1,5 @@
-//! `file.write`. The journal has each file's hash before and after the write, so recovery can tell whether it happened.
+//! `file.write`. The journal has each file's hash before and after the write, so recovery can tell
+//! whether it happened.
 
 use std::fs::File;
 use std::io::Read;
@@ -35,10 +36,23 @@ impl Worker {
         let planned = call.clone();
         let write = match blocking(move || worker.plan_write(&planned)).await {
             Ok(write) => write,
-            Err(failure) => return self.report(Report::of([call], &Verdict::Finished(Err(failure)), None)).await,
+            Err(failure) => {
+                return self
+                    .report(Report::of([call], &Verdict::Finished(Err(failure)), None))
+                    .await;
+            }
         };
-        let intent = Intent::Write { path: write.path.clone(), files: write.files.clone() };
-        let Some((batch, _)) = self.open(std::slice::from_ref(&call), intent, Demand::Exactly(Uftns::ZERO)).await
+        let intent = Intent::Write {
+            path: write.path.clone(),
+            files: write.files.clone(),
+        };
+        let Some((batch, _)) = self
+            .open(
+                std::slice::from_ref(&call),
+                intent,
+                Demand::Exactly(Uftns::ZERO),
+            )
+            .await
         else {
             return self.report(Report::of([call], &Verdict::Again, None)).await;
         };
@@ -51,7 +65,8 @@ impl Worker {
                 verdict => verdict,
             },
         });
-        self.report(Report::of([call], &verdict.await, Some(Bill::free(batch)))).await;
+        self.report(Report::of([call], &verdict.await, Some(Bill::free(batch))))
+            .await;
     }
 
     /// Finds out whether an interrupted write has happened. Blocks.
@@ -59,51 +74,96 @@ impl Worker {
         let inspect = || {
             let folder = Folder::open(&self.context.services, &self.definition.folder)?;
             let mut is_complete = true;
-            for FileChange { path, before, after } in files {
+            for FileChange {
+                path,
+                before,
+                after,
+            } in files
+            {
                 let found = folder.read(path)?.map(hash).transpose()?;
                 if found != *before && found != Some(*after) {
-                    return Err(Failure::incomplete(format!("{path} has neither its old nor its new content")));
+                    return Err(Failure::incomplete(format!(
+                        "{path} has neither its old nor its new content"
+                    )));
                 }
                 is_complete &= found == Some(*after);
             }
-            // Only directories have several files. They are never appended to, so writing a file again is harmless.
-            Ok(if is_complete { written(path) } else { Verdict::Again })
+            // Only directories have several files. They are never appended to, so writing a file
+            // again is harmless.
+            Ok(if is_complete {
+                written(path)
+            } else {
+                Verdict::Again
+            })
         };
         inspect().unwrap_or_else(|failure| Verdict::Unknown(failure.to_string()))
     }
 
     fn plan_write(&self, Call { arguments, .. }: &Call) -> Result<Write, Failure> {
         let services = &self.context.services;
-        let path = arguments.get("path").unwrap_or(&Value::Null).to_text(&**services)?.to_string();
+        let path = arguments
+            .get("path")
+            .unwrap_or(&Value::Null)
+            .to_text(&**services)?
+            .to_string();
         let is_append = arguments.get("append") == Some(&Value::Bool(true));
-        let (paths, contents): (Vec<_>, Vec<_>) = match arguments.get("from").unwrap_or(&Value::Null) {
-            Value::Directory(_) if is_append => {
-                return Err(Failure::invalid("a directory cannot be appended; remove `append`"));
-            }
-            Value::Directory(root) => {
-                let (tree, _leases) = services.blobs.tree(services.mesh.me(), root)?;
-                let file = |(name, blob)| Ok((format!("{}/{name}", path.trim_end_matches('/')), services.lease(blob)?));
-                tree.files().map(file).collect::<Result<_, Failure>>()?
-            }
-            value => (vec![path.clone()], vec![self.context.content(value)?]),
-        };
+        let (paths, contents): (Vec<_>, Vec<_>) =
+            match arguments.get("from").unwrap_or(&Value::Null) {
+                Value::Directory(_) if is_append => {
+                    return Err(Failure::invalid(
+                        "a directory cannot be appended; remove `append`",
+                    ));
+                }
+                Value::Directory(root) => {
+                    let (tree, _leases) = services.blobs.tree(services.mesh.me(), root)?;
+                    let file = |(name, blob)| {
+                        Ok((
+                            format!("{}/{name}", path.trim_end_matches('/')),
+                            services.lease(blob)?,
+                        ))
+                    };
+                    tree.files().map(file).collect::<Result<_, Failure>>()?
+                }
+                value => (vec![path.clone()], vec![self.context.content(value)?]),
+            };
         let folder = Folder::open(services, &self.definition.folder)?;
-        let mut write = Write { folder, path, is_append, files: Vec::new(), contents };
+        let mut write = Write {
+            folder,
+            path,
+            is_append,
+            files: Vec::new(),
+            contents,
+        };
         for (path, content) in paths.into_iter().zip(&write.contents) {
             write.folder.check_writable(&path)?;
             let before = write.folder.read(&path)?.map(hash).transpose()?;
-            let after = if is_append { hash(write.new_content(&path, content)?)? } else { content.blob().hash };
-            write.files.push(FileChange { path, before, after });
+            let after = if is_append {
+                hash(write.new_content(&path, content)?)?
+            } else {
+                content.blob().hash
+            };
+            write.files.push(FileChange {
+                path,
+                before,
+                after,
+            });
         }
         Ok(write)
     }
 
     fn apply(&self, write: &Write) -> Result<(), Failure> {
-        for (file, content) in write.files.iter().zip(&write.contents).filter(|(it, _)| it.before != Some(it.after)) {
+        for (file, content) in write
+            .files
+            .iter()
+            .zip(&write.contents)
+            .filter(|(it, _)| it.before != Some(it.after))
+        {
             if self.stop.is_cancelled() {
                 return Err(Failure::incomplete("the run has ended"));
             }
-            write.folder.replace(&file.path, &mut write.new_content(&file.path, content)?)?;
+            write
+                .folder
+                .replace(&file.path, &mut write.new_content(&file.path, content)?)?;
         }
         Ok(())
     }
@@ -112,7 +172,11 @@ impl Worker {
 impl Write {
     fn new_content(&self, path: &str, content: &Lease) -> Result<Box<dyn Read>, Failure> {
         let added = File::open(content.path())?;
-        let old = if self.is_append { self.folder.read(path)? } else { None };
+        let old = if self.is_append {
+            self.folder.read(path)?
+        } else {
+            None
+        };
         Ok(match old {
             Some(old) => Box::new(old.chain(added)),
             None => Box::new(added),
@@ -121,9 +185,17 @@ impl Write {
 }
 
 fn written(path: &str) -> Verdict {
-    Verdict::Finished(Ok(Output { value: Value::Text(Arc::from(path)), ..Output::default() }))
+    Verdict::Finished(Ok(Output {
+        value: Value::Text(Arc::from(path)),
+        ..Output::default()
+    }))
 }
 
 fn hash(content: impl Read) -> Result<Hash, Failure> {
-    Ok(Hash(*blake3::Hasher::new().update_reader(content)?.finalize().as_bytes()))
+    Ok(Hash(
+        *blake3::Hasher::new()
+            .update_reader(content)?
+            .finalize()
+            .as_bytes(),
+    ))
 }

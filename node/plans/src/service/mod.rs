@@ -1,7 +1,7 @@
 //! The plan service: it stores plans, and decides whether and when they run.
 //!
-//! `submit` checks, hashes and simulates a plan. `start` is the only caller of [`Runs::start`], and `scheduler` uses it
-//! for each tick.
+//! `submit` checks, hashes and simulates a plan. `start` is the only caller of [`Runs::start`], and
+//! `scheduler` uses it for each tick.
 
 mod approval;
 mod inputs;
@@ -16,7 +16,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_plans_core::api::{ApproveRequest, InputRow, PlanDetail, PlanRow, RunRow, RunState, Simulation};
+use mesh30k_plans_core::api::{
+    ApproveRequest, InputRow, PlanDetail, PlanRow, RunRow, RunState, Simulation,
+};
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::value::Value;
 use mesh30k_runtime::supervise::spawn_restarted;
@@ -49,22 +51,30 @@ struct Shared {
     owner_slots: Arc<Semaphore>,
     /// All spending tokens share one slot, so they cannot delay the owner.
     token_slot: Arc<Semaphore>,
-    /// Held from checking that a schedule has no active run until a run of it has started or resumed.
+    /// Held from checking that a schedule has no active run until a run of it has started or
+    /// resumed.
     scheduling: Mutex<()>,
-    /// Held from checking an approval until its run has started or resumed, and during a revocation. Lock it after
-    /// `scheduling`.
+    /// Held from checking an approval until its run has started or resumed, and during a
+    /// revocation. Lock it after `scheduling`.
     approvals: Mutex<()>,
 }
 
-/// After a restore or a repair of the node's store, keeps schedules from repeating a run that it has forgotten.
+/// After a restore or a repair of the node's store, keeps schedules from repeating a run that it
+/// has forgotten.
 fn follow_epoch(services: &Services, plans: &Store) -> io::Result<()> {
     let store = &services.store;
-    if store.get_json(Table::Schedules, EPOCH_KEY).map_err(io::Error::other)? == Some(store.epoch()) {
+    if store
+        .get_json(Table::Schedules, EPOCH_KEY)
+        .map_err(io::Error::other)?
+        == Some(store.epoch())
+    {
         return Ok(());
     }
     plans.skip_due_ticks(now())?;
     let mut batch = Batch::default();
-    batch.put_json(Table::Schedules, EPOCH_KEY, &store.epoch()).map_err(io::Error::other)?;
+    batch
+        .put_json(Table::Schedules, EPOCH_KEY, &store.epoch())
+        .map_err(io::Error::other)?;
     store.write(batch).map_err(io::Error::other)
 }
 
@@ -75,7 +85,8 @@ impl Plans {
         let store = Store::open(&services.data_dir)?;
         follow_epoch(&services, &store)?;
         let runs = Runs::open(Arc::clone(&services))?;
-        let [owner_slots, token_slot] = [OWNER_SLOTS, 1].map(|slots| Arc::new(Semaphore::new(slots)));
+        let [owner_slots, token_slot] =
+            [OWNER_SLOTS, 1].map(|slots| Arc::new(Semaphore::new(slots)));
         let plans = Self(Arc::new(Shared {
             services,
             store,
@@ -87,7 +98,13 @@ impl Plans {
         }));
         spawn_restarted("plan-schedules", plans.clone(), |plans| {
             Box::pin(async {
-                plans.0.services.shutdown.run_until_cancelled(plans.schedule()).await.unwrap_or_default()
+                plans
+                    .0
+                    .services
+                    .shutdown
+                    .run_until_cancelled(plans.schedule())
+                    .await
+                    .unwrap_or_default()
             })
         });
         Ok(plans)
@@ -102,17 +119,31 @@ impl Plans {
     /// # Errors
     /// Fails if the policy is invalid. Only the owner learns the details.
     pub async fn catalog(&self, is_owner: bool) -> Result<Catalog, PlanError> {
-        let hidden =
-            || PlanError::Conflict("the node's policy for plans is invalid; ask its owner to correct it".into());
-        let policy = self.blocking(Shared::policy).await.map_err(|error| if is_owner { error } else { hidden() })?;
-        Ok(Catalog { denied: policy.deny, ..catalog(&self.0.services).await })
+        let hidden = || {
+            PlanError::Conflict(
+                "the node's policy for plans is invalid; ask its owner to correct it".into(),
+            )
+        };
+        let policy = self
+            .blocking(Shared::policy)
+            .await
+            .map_err(|error| if is_owner { error } else { hidden() })?;
+        Ok(Catalog {
+            denied: policy.deny,
+            ..catalog(&self.0.services).await
+        })
     }
 
     /// Returns the stored plans, newest first.
     pub async fn list(&self) -> Vec<PlanRow> {
         self.blocking(|shared| {
             let policy = shared.policy();
-            shared.store.all().iter().map(|record| shared.row_under(&policy, record)).collect()
+            shared
+                .store
+                .all()
+                .iter()
+                .map(|record| shared.row_under(&policy, record))
+                .collect()
         })
         .await
     }
@@ -129,12 +160,18 @@ impl Plans {
         .await
     }
 
-    /// Signs an approval, which replaces any earlier one. `is_owner` is false for a dashboard login.
+    /// Signs an approval, which replaces any earlier one. `is_owner` is false for a dashboard
+    /// login.
     ///
     /// # Errors
-    /// Fails if the plan is unknown, the policy denies one of its actions, the request exceeds a limit, or only the
-    /// owner may approve the plan.
-    pub async fn approve(&self, id: String, request: ApproveRequest, is_owner: bool) -> Result<PlanRow, PlanError> {
+    /// Fails if the plan is unknown, the policy denies one of its actions, the request exceeds a
+    /// limit, or only the owner may approve the plan.
+    pub async fn approve(
+        &self,
+        id: String,
+        request: ApproveRequest,
+        is_owner: bool,
+    ) -> Result<PlanRow, PlanError> {
         self.blocking(move |shared| {
             let record = shared.store.find(&id)?;
             shared.policy()?.check(&record.definition.actions)?;
@@ -142,7 +179,12 @@ impl Plans {
                 let limit_mib = shared.services.tasks.resources().limits.memory_mib;
                 approval::check_login(&record.row(), &record.definition, limit_mib)?;
             }
-            let approval = approval::sign(&shared.services.identity.account(), &record.row(), request, now())?;
+            let approval = approval::sign(
+                &shared.services.identity.account(),
+                &record.row(),
+                request,
+                now(),
+            )?;
             let change = |record: &mut Record| {
                 // The store is locked here, so a concurrent revocation is not overwritten.
                 record.check_caller(is_owner)?;
@@ -159,12 +201,17 @@ impl Plans {
         .await
     }
 
-    /// Removes a plan's approval, stops its schedule and cancels its active runs, or deletes a proposal.
+    /// Removes a plan's approval, stops its schedule and cancels its active runs, or deletes a
+    /// proposal.
     ///
     /// # Errors
     /// Fails if the plan is unknown or the change cannot be stored.
     pub async fn revoke(&self, id: String) -> Result<PlanRow, PlanError> {
-        let hash = self.blocking(move |shared| shared.store.find(&id)).await?.definition.hash;
+        let hash = self
+            .blocking(move |shared| shared.store.find(&id))
+            .await?
+            .definition
+            .hash;
         let _approvals = self.0.approvals.lock().await;
         // The runs end first, so that a crash cannot leave a revoked plan with a run that resumes.
         let mut cancelled = Ok(());
@@ -174,7 +221,9 @@ impl Plans {
                 cancelled = cancelled.and(outcome);
             }
         }
-        let revoked = self.blocking(move |shared| shared.store.revoke(hash).map(|record| shared.row(&record))).await;
+        let revoked = self
+            .blocking(move |shared| shared.store.revoke(hash).map(|record| shared.row(&record)))
+            .await;
         cancelled.and(revoked)
     }
 
@@ -186,15 +235,27 @@ impl Plans {
         }
     }
 
-    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Shared) -> T + Send + 'static) -> T {
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Shared) -> T + Send + 'static,
+    ) -> T {
         let shared = Arc::clone(&self.0);
         blocking(move || work(&shared)).await
     }
 
     async fn slot(&self, is_owner: bool) -> Result<OwnedSemaphorePermit, PlanError> {
-        let slots = Arc::clone(if is_owner { &self.0.owner_slots } else { &self.0.token_slot });
-        let slot = tokio::time::timeout(SLOT_WAIT, slots.acquire_owned()).await.ok().and_then(Result::ok);
-        slot.ok_or_else(|| PlanError::Unavailable("the node is busy with other plans; try again later".into()))
+        let slots = Arc::clone(if is_owner {
+            &self.0.owner_slots
+        } else {
+            &self.0.token_slot
+        });
+        let slot = tokio::time::timeout(SLOT_WAIT, slots.acquire_owned())
+            .await
+            .ok()
+            .and_then(Result::ok);
+        slot.ok_or_else(|| {
+            PlanError::Unavailable("the node is busy with other plans; try again later".into())
+        })
     }
 }
 
@@ -209,14 +270,24 @@ impl Shared {
     }
 
     fn row_under(&self, policy: &Result<Policy, PlanError>, record: &Record) -> PlanRow {
-        let permission = policy.as_ref().map_err(Clone::clone).and_then(|policy| self.permission(policy, record));
-        let mut row = PlanRow { may_run: permission.is_ok(), folder: self.store.folder_of(record), ..record.row() };
+        let permission = policy
+            .as_ref()
+            .map_err(Clone::clone)
+            .and_then(|policy| self.permission(policy, record));
+        let mut row = PlanRow {
+            may_run: permission.is_ok(),
+            folder: self.store.folder_of(record),
+            ..record.row()
+        };
         match (&record.timetable, &record.approval, permission) {
             (Some(timetable), Some(approval), Ok(_)) => {
                 row.next_run = timetable.next(now(), approval.expires);
                 if row.next_run.is_none() {
-                    let advice = format!("extend it with `mesh30k plan approve {}`", row.hash.short());
-                    row.problem = Some(format!("the approval expires before the next run; {advice}"));
+                    let advice =
+                        format!("extend it with `mesh30k plan approve {}`", row.hash.short());
+                    row.problem = Some(format!(
+                        "the approval expires before the next run; {advice}"
+                    ));
                 }
             }
             (Some(_), _, Err(error)) => row.problem = Some(error.to_string()),
@@ -225,18 +296,30 @@ impl Shared {
         row
     }
 
-    fn detail(&self, record: &Record, simulation: Option<Simulation>) -> Result<PlanDetail, PlanError> {
+    fn detail(
+        &self,
+        record: &Record,
+        simulation: Option<Simulation>,
+    ) -> Result<PlanDetail, PlanError> {
         let definition = &record.definition;
         let input = |(path, value): (&String, &Value)| {
             let (hash, bytes) = match value {
                 Value::File(blob) => (Some(blob.hash), blob.size),
                 Value::Directory(blob) => {
                     let tree = self.services.blobs.tree(self.services.mesh.me(), blob);
-                    (Some(blob.hash), tree.map_or(0, |(tree, _)| tree.files().map(|(_, file)| file.size).sum()))
+                    (
+                        Some(blob.hash),
+                        tree.map_or(0, |(tree, _)| tree.files().map(|(_, file)| file.size).sum()),
+                    )
                 }
                 _ => (None, 0),
             };
-            InputRow { path: path.clone(), hash, bytes, is_bound_by_path: record.by_path.contains(path) }
+            InputRow {
+                path: path.clone(),
+                hash,
+                bytes,
+                is_bound_by_path: record.by_path.contains(path),
+            }
         };
         let program = definition.compile()?;
         Ok(PlanDetail {
@@ -252,5 +335,8 @@ impl Shared {
 
 /// Returns whether a run may continue without the owner resuming it after a failure.
 const fn is_active(run: &RunRow) -> bool {
-    matches!(run.state, RunState::Running | RunState::Waiting | RunState::Paused)
+    matches!(
+        run.state,
+        RunState::Running | RunState::Waiting | RunState::Paused
+    )
 }

@@ -19,9 +19,11 @@ use crate::services::{blocking, now};
 
 /// The loop polls, because a timer would not notice a change of the wall clock.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long after the node's start a due run waits for the mesh, and for its tools, agents and models.
+/// How long after the node's start a due run waits for the mesh, and for its tools, agents and
+/// models.
 const GRACE_MS: u64 = 120_000;
-/// Minimum time between two attempts to start the same run. Each attempt reads all of the plan's inputs.
+/// Minimum time between two attempts to start the same run. Each attempt reads all of the plan's
+/// inputs.
 const RETRY_MS: u64 = 10_000;
 
 impl Plans {
@@ -51,9 +53,15 @@ impl Plans {
     /// Ends a run's pause, retries its failed steps and optionally changes its budget.
     ///
     /// # Errors
-    /// As for [`Run::pause`]. Also fails if the budget is already spent, if the run waits for something else, or if it has
-    /// failed and its approval is revoked or another run of its schedule is active.
-    pub async fn resume(&self, run: &Run, request: ResumeRequest, is_owner: bool) -> Result<RunRow, PlanError> {
+    /// As for [`Run::pause`]. Also fails if the budget is already spent, if the run waits for
+    /// something else, or if it has failed and its approval is revoked or another run of its
+    /// schedule is active.
+    pub async fn resume(
+        &self,
+        run: &Run,
+        request: ResumeRequest,
+        is_owner: bool,
+    ) -> Result<RunRow, PlanError> {
         let row = run.row();
         if is_active(&row) {
             return run.resume(request).await;
@@ -62,7 +70,8 @@ impl Plans {
         let _approvals = self.0.approvals.lock().await;
         if row.state == RunState::Failed {
             let plan = row.plan;
-            self.blocking(move |shared| shared.check_not_revoked(plan, is_owner)).await?;
+            self.blocking(move |shared| shared.check_not_revoked(plan, is_owner))
+                .await?;
         }
         if let Some(other) = self.blocking(move |shared| shared.rival_of(&row)).await {
             let id = other.id.short();
@@ -80,13 +89,23 @@ impl Plans {
         let (tick, problem) = match due {
             Due::Skip(tick) => (tick, Some("an earlier run had not ended".to_owned())),
             Due::Outdated(tick) => (tick, Some(OUTDATED_REASON.to_owned())),
-            Due::Start(tick) => match self.start_run(plan, run_id(plan, tick), arguments, true).await {
+            Due::Start(tick) => match self
+                .start_run(plan, run_id(plan, tick), arguments, true)
+                .await
+            {
                 // The tick stays due, so a later poll tries again.
-                Err(PlanError::Unavailable(reason)) => return self.record(plan, None, Some(reason)).await,
+                Err(PlanError::Unavailable(reason)) => {
+                    return self.record(plan, None, Some(reason)).await;
+                }
                 started => (tick, started.err().map(|error| error.to_string())),
             },
         };
-        self.record(plan, Some(tick), problem.map(|reason| format!("skipped the run of {tick}: {reason}"))).await;
+        self.record(
+            plan,
+            Some(tick),
+            problem.map(|reason| format!("skipped the run of {tick}: {reason}")),
+        )
+        .await;
     }
 
     async fn record(&self, plan: Hash, handled: Option<TimeMs>, problem: Option<String>) {
@@ -114,15 +133,25 @@ impl Plans {
     async fn is_ready(&self, record: &Arc<Record>) -> bool {
         let services = &self.0.services;
         let agents = services.attached.callable_rows();
-        let is_present = |name: &str| agents.iter().any(|row| row.name.as_str() == name && row.is_present);
-        let mut tools = record.definition.actions.iter().filter_map(|action| action.tool.as_ref());
+        let is_present = |name: &str| {
+            agents
+                .iter()
+                .any(|row| row.name.as_str() == name && row.is_present)
+        };
+        let mut tools = record
+            .definition
+            .actions
+            .iter()
+            .filter_map(|action| action.tool.as_ref());
         if !services.mesh.not_ready().is_empty() || !tools.all(|tool| is_present(&tool.agent)) {
             return false;
         }
         let mut catalog = catalog(services).await;
         let record = Arc::clone(record);
         if let Some(names) = &mut catalog.agents {
-            names.retain(|name| is_present(name) || agents.iter().all(|row| row.name.as_str() != name));
+            names.retain(|name| {
+                is_present(name) || agents.iter().all(|row| row.name.as_str() != name)
+            });
         }
         blocking(move || compile(&record.definition.source, &catalog).is_ok()).await
     }
@@ -137,8 +166,14 @@ impl Shared {
             // The failed run's plan has been evicted.
             Err(_) => other.definition.schedule.is_some() && other.definition.name == run.name,
         };
-        let mut active = self.runs.list().into_iter().filter(|other| other.id != run.id && is_active(other));
-        active.find(|other| run.state == RunState::Failed && self.store.get(other.plan).is_ok_and(is_rival))
+        let mut active = self
+            .runs
+            .list()
+            .into_iter()
+            .filter(|other| other.id != run.id && is_active(other));
+        active.find(|other| {
+            run.state == RunState::Failed && self.store.get(other.plan).is_ok_and(is_rival)
+        })
     }
 
     fn rewind(&self, plan: Hash, now: TimeMs) {
@@ -160,12 +195,23 @@ impl Shared {
                 return None;
             }
             let is_busy = |tick| {
-                let is_version = |plan| self.store.get(plan).is_ok_and(|other| other.is_version_of(&record));
+                let is_version = |plan| {
+                    self.store
+                        .get(plan)
+                        .is_ok_and(|other| other.is_version_of(&record))
+                };
                 // After a crash, the tick's own run may exist. Starting it again has no effect.
                 let own = run_id(record.definition.hash, tick);
-                self.runs.list().iter().any(|run| run.id != own && is_active(run) && is_version(run.plan))
+                self.runs
+                    .list()
+                    .iter()
+                    .any(|run| run.id != own && is_active(run) && is_version(run.plan))
             };
-            let due = record.timetable.as_ref()?.due(now, record.approval.as_ref()?.expires, is_busy)?;
+            let due =
+                record
+                    .timetable
+                    .as_ref()?
+                    .due(now, record.approval.as_ref()?.expires, is_busy)?;
             Some((record, due))
         };
         self.store.all().into_iter().filter_map(due).collect()

@@ -33,13 +33,21 @@ impl Plans {
     /// Starts a run, or activates the plan's schedule in place of that of an earlier version.
     ///
     /// # Errors
-    /// Fails unless an approval or the policy covers the plan, its inputs and actions are unchanged, and the arguments
-    /// fit its parameters. Only the owner may pass arguments, or run a revoked plan that the policy covers.
-    pub async fn start(&self, id: String, request: StartRequest, is_owner: bool) -> Result<StartAnswer, PlanError> {
+    /// Fails unless an approval or the policy covers the plan, its inputs and actions are
+    /// unchanged, and the arguments fit its parameters. Only the owner may pass arguments, or run a
+    /// revoked plan that the policy covers.
+    pub async fn start(
+        &self,
+        id: String,
+        request: StartRequest,
+        is_owner: bool,
+    ) -> Result<StartAnswer, PlanError> {
         let StartRequest { arguments } = request;
-        // A run has the owner's rights, and an argument may choose a command or be sent to the owner's agents.
+        // A run has the owner's rights, and an argument may choose a command or be sent to the
+        // owner's agents.
         if !is_owner && !arguments.is_empty() {
-            let refusal = "a dashboard login cannot set arguments; use `mesh30k plan run HASH --arg NAME=VALUE`";
+            let refusal = "a dashboard login cannot set arguments; use \
+                `mesh30k plan run HASH --arg NAME=VALUE`";
             return Err(PlanError::Forbidden(refusal.into()));
         }
         let record = self.blocking(move |shared| shared.store.find(&id)).await?;
@@ -47,19 +55,31 @@ impl Plans {
         let schedule = record.definition.schedule.clone();
         let Some(schedule) = schedule else {
             let mut id = Hash([0; 32]);
-            getrandom::fill(&mut id.0).map_err(|error| PlanError::Unavailable(format!("no random id: {error}")))?;
+            getrandom::fill(&mut id.0)
+                .map_err(|error| PlanError::Unavailable(format!("no random id: {error}")))?;
             let run = Some(self.start_run(hash, id, arguments, is_owner).await?);
-            return Ok(StartAnswer { plan: self.blocking(move |shared| shared.row(&record)).await, run });
+            return Ok(StartAnswer {
+                plan: self.blocking(move |shared| shared.row(&record)).await,
+                run,
+            });
         };
-        // A login may start a schedule again, but that must not replace the owner's arguments with the defaults.
-        let arguments = if is_owner { arguments } else { record.scheduled_arguments.clone() };
+        // A login may start a schedule again, but that must not replace the owner's arguments with
+        // the defaults.
+        let arguments = if is_owner {
+            arguments
+        } else {
+            record.scheduled_arguments.clone()
+        };
         let slot = self.slot(true).await?;
         self.blocking(move |shared| {
             let _slot = slot;
             shared.admit(hash, &arguments)?;
             shared.current_permission(hash)?;
             let timetable = Timetable::new(Schedule::parse(&schedule)?, now());
-            Ok(StartAnswer { plan: shared.row(&*shared.store.activate(hash, timetable, arguments)?), run: None })
+            Ok(StartAnswer {
+                plan: shared.row(&*shared.store.activate(hash, timetable, arguments)?),
+                run: None,
+            })
         })
         .await
     }
@@ -75,65 +95,106 @@ impl Plans {
         let admitted = self.blocking(move |shared| (shared.admit(hash, &arguments), drop(slot)).0);
         let plan = admitted.await?;
         let _approvals = self.0.approvals.lock().await;
-        self.blocking(move |shared| shared.store.get(hash)?.check_caller(is_owner)).await?;
-        let Permission { budget, why } = self.blocking(move |shared| shared.current_permission(hash)).await?;
+        self.blocking(move |shared| shared.store.get(hash)?.check_caller(is_owner))
+            .await?;
+        let Permission { budget, why } = self
+            .blocking(move |shared| shared.current_permission(hash))
+            .await?;
         Ok(self.0.runs.start(id, plan, budget, why).await?.row())
     }
 }
 
 impl Shared {
-    /// Returns the right to run a plan now. An approval takes precedence over the policy, but not over its denials.
-    pub(super) fn permission(&self, policy: &Policy, record: &Record) -> Result<Permission, PlanError> {
+    /// Returns the right to run a plan now. An approval takes precedence over the policy, but not
+    /// over its denials.
+    pub(super) fn permission(
+        &self,
+        policy: &Policy,
+        record: &Record,
+    ) -> Result<Permission, PlanError> {
         policy.check(&record.definition.actions)?;
         let key = self.services.identity.account();
         let hash = record.definition.hash;
         match approval::check(&key, hash, record.approval.as_ref(), now()) {
             Ok(it) => {
                 let why = format!("approved by {} until {}", it.signer, it.expires);
-                Ok(Permission { budget: it.budget_uftns, why })
+                Ok(Permission {
+                    budget: it.budget_uftns,
+                    why,
+                })
             }
-            Err(_) if record.replaces.is_none() && policy.covers(&record.row()) => {
-                Ok(Permission { budget: record.budget, why: "allowed by the policy's auto_approve".into() })
-            }
+            Err(_) if record.replaces.is_none() && policy.covers(&record.row()) => Ok(Permission {
+                budget: record.budget,
+                why: "allowed by the policy's auto_approve".into(),
+            }),
             Err(error) => Err(error),
         }
     }
 
-    /// Takes a new snapshot of a plan's inputs, and checks that the plan may run with them and with the arguments.
-    /// Blocks.
+    /// Takes a new snapshot of a plan's inputs, and checks that the plan may run with them and with
+    /// the arguments. Blocks.
     fn admit(&self, hash: Hash, given: &BTreeMap<String, String>) -> Result<Prepared, PlanError> {
         let record = self.store.get(hash)?;
         self.permission(&self.policy()?, &record)?;
-        let program = record.definition.compile().map_err(|failure| refusal(&failure))?;
+        let program = record
+            .definition
+            .compile()
+            .map_err(|failure| refusal(&failure))?;
         let arguments = bind(&program.parameters, given)?;
-        self.refresh(&record, program, arguments).map_err(|failure| refusal(&failure))
+        self.refresh(&record, program, arguments)
+            .map_err(|failure| refusal(&failure))
     }
 
-    /// Call this after [`Self::admit`], because the owner may revoke the approval during a long snapshot. Blocks.
+    /// Call this after [`Self::admit`], because the owner may revoke the approval during a long
+    /// snapshot. Blocks.
     fn current_permission(&self, hash: Hash) -> Result<Permission, PlanError> {
         self.permission(&self.policy()?, &*self.store.get(hash)?)
     }
 
-    /// Fails if the plan's approval was revoked, unless the owner asks and the policy covers the plan. Blocks.
+    /// Fails if the plan's approval was revoked, unless the owner asks and the policy covers the
+    /// plan. Blocks.
     pub(super) fn check_not_revoked(&self, hash: Hash, is_owner: bool) -> Result<(), PlanError> {
         if !is_owner {
             // This also refuses an evicted plan, which may have been revoked.
             return self.store.get(hash)?.check_caller(is_owner);
         }
-        // A run has its own copy of its plan, and stays usable after the store has evicted the original.
+        // A run has its own copy of its plan, and stays usable after the store has evicted the
+        // original.
         let is_revoked = self.store.get(hash).is_ok_and(|record| record.is_revoked);
-        if is_revoked { self.current_permission(hash).map(drop) } else { Ok(()) }
+        if is_revoked {
+            self.current_permission(hash).map(drop)
+        } else {
+            Ok(())
+        }
     }
 
-    fn refresh(&self, record: &Record, program: Program, arguments: Fields) -> Result<Prepared, Failure> {
+    fn refresh(
+        &self,
+        record: &Record,
+        program: Program,
+        arguments: Fields,
+    ) -> Result<Prepared, Failure> {
         let stored = &record.definition;
         let current = actions(&self.services);
-        let every = stored.schedule.as_ref().map(|cron| format!(" --cron {cron:?}")).unwrap_or_default();
-        let again = format!("simulate and approve the plan again with `mesh30k plan run FILE{every}`");
+        let every = stored
+            .schedule
+            .as_ref()
+            .map(|cron| format!(" --cron {cron:?}"))
+            .unwrap_or_default();
+        let again =
+            format!("simulate and approve the plan again with `mesh30k plan run FILE{every}`");
         for action in &stored.actions {
             let name = &action.name;
-            let gone = || format!("the tool {name} is gone; attach its MCP server with `mesh30k agent attach --mcp`");
-            let found = current.iter().find(|it| it.name == *name).ok_or_else(|| Failure::absent(gone()))?;
+            let gone = || {
+                format!(
+                    "the tool {name} is gone; attach its MCP server with \
+                     `mesh30k agent attach --mcp`"
+                )
+            };
+            let found = current
+                .iter()
+                .find(|it| it.name == *name)
+                .ok_or_else(|| Failure::absent(gone()))?;
             if (&found.version, &found.tool) != (&action.version, &action.tool) {
                 return Err(Failure::forbidden(format!(
                     "the schema of {name} has changed since the plan was checked; {again}"
@@ -141,24 +202,45 @@ impl Shared {
             }
         }
         let folder = Folder::open(&self.services, &stored.folder)?;
-        if let Some(error) = inputs::inspect(&program, &stored.source, Place::Folder(&folder)).first() {
-            return Err(Failure::invalid(format!("line {}: {}", error.line, error.message)));
+        if let Some(error) =
+            inputs::inspect(&program, &stored.source, Place::Folder(&folder)).first()
+        {
+            return Err(Failure::invalid(format!(
+                "line {}: {}",
+                error.line, error.message
+            )));
         }
         let Snapshot { inputs, leases, .. } = Snapshot::take(&self.services, &folder, &program)?;
-        let mut bound = inputs.iter().filter(|(path, _)| !record.by_path.contains(*path));
-        if let Some((path, _)) = bound.find(|(path, value)| stored.inputs.get(*path) != Some(value)) {
-            let hint =
-                if stored.schedule.is_some() { ". To let data change, list it in `plan(inputs=[...])`" } else { "" };
+        let mut bound = inputs
+            .iter()
+            .filter(|(path, _)| !record.by_path.contains(*path));
+        if let Some((path, _)) = bound.find(|(path, value)| stored.inputs.get(*path) != Some(value))
+        {
+            let hint = if stored.schedule.is_some() {
+                ". To let data change, list it in `plan(inputs=[...])`"
+            } else {
+                ""
+            };
             return Err(Failure::forbidden(format!(
                 "the input {path:?} has changed since the plan was checked; {again}{hint}"
             )));
         }
         // The signature covers only the hash, so the hash must cover what is about to run.
-        let definition = Definition { inputs, arguments, ..stored.clone() };
+        let definition = Definition {
+            inputs,
+            arguments,
+            ..stored.clone()
+        };
         if hash_of(&definition, &record.by_path) != stored.hash {
-            return Err(Failure::forbidden(format!("the stored plan does not match its hash; {again}")));
+            return Err(Failure::forbidden(format!(
+                "the stored plan does not match its hash; {again}"
+            )));
         }
-        Ok(Prepared { definition: Arc::new(definition), program: Arc::new(program), leases })
+        Ok(Prepared {
+            definition: Arc::new(definition),
+            program: Arc::new(program),
+            leases,
+        })
     }
 }
 
@@ -178,8 +260,12 @@ mod tests {
 
     #[test]
     fn full_disk_is_temporary_but_a_changed_input_is_not() {
-        let full = Failure::from(io::Error::from(io::ErrorKind::StorageFull)).context("cannot store the input");
+        let full = Failure::from(io::Error::from(io::ErrorKind::StorageFull))
+            .context("cannot store the input");
         assert!(matches!(refusal(&full), PlanError::Unavailable(_)));
-        assert!(matches!(refusal(&Failure::forbidden("the input has changed")), PlanError::Conflict(_)));
+        assert!(matches!(
+            refusal(&Failure::forbidden("the input has changed")),
+            PlanError::Conflict(_)
+        ));
     }
 }

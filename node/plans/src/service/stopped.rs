@@ -1,4 +1,5 @@
-//! Access to the stored plans of a node that is not running. The caller must hold the lock of the data directory.
+//! Access to the stored plans of a node that is not running. The caller must hold the lock of the
+//! data directory.
 
 use std::io;
 use std::path::Path;

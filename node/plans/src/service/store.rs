@@ -30,7 +30,8 @@ const TOKEN_PROPOSALS_MAX: usize = 8;
 /// Minimum number of digits of an abbreviated hash.
 const PREFIX_DIGITS_MIN: usize = 4;
 /// Why a schedule skips a tick after a restore or a repair.
-pub(super) const OUTDATED_REASON: &str = "it may have run after the backup was made, or before the store was damaged";
+pub(super) const OUTDATED_REASON: &str =
+    "it may have run after the backup was made, or before the store was damaged";
 
 /// A stored plan. It holds no leases, because each run takes a new snapshot of the inputs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -42,11 +43,13 @@ pub(super) struct Record {
     pub(super) budget: Uftns,
     pub(super) created: TimeMs,
     pub(super) proposed_by: Option<String>,
-    /// The run that the plan replaces. Such a plan may repeat effects, so the policy never approves it.
+    /// The run that the plan replaces. Such a plan may repeat effects, so the policy never approves
+    /// it.
     pub(super) replaces: Option<Hash>,
     /// Stays true after the approval is revoked, because the folder may hold results.
     pub(super) was_approved: bool,
-    /// True from a revocation until the next approval, even if only the policy had covered the plan.
+    /// True from a revocation until the next approval, even if only the policy had covered the
+    /// plan.
     pub(super) is_revoked: bool,
     pub(super) approval: Option<Approval>,
     /// Set while the schedule is active.
@@ -88,7 +91,8 @@ impl Record {
 
     /// Returns whether both are versions of one plan.
     pub(super) fn is_version_of(&self, other: &Self) -> bool {
-        (&self.definition.folder, &self.definition.name) == (&other.definition.folder, &other.definition.name)
+        (&self.definition.folder, &self.definition.name)
+            == (&other.definition.folder, &other.definition.name)
     }
 
     /// Returns whether a token has proposed the plan and the owner has never approved it.
@@ -96,14 +100,16 @@ impl Record {
         self.proposed_by.is_some() && !self.was_approved
     }
 
-    /// Fails if the plan is revoked, unless the caller is the owner. A dashboard login cannot undo a revocation.
+    /// Fails if the plan is revoked, unless the caller is the owner. A dashboard login cannot undo
+    /// a revocation.
     pub(super) fn check_caller(&self, is_owner: bool) -> Result<(), PlanError> {
         if is_owner || !self.is_revoked {
             return Ok(());
         }
         let id = self.definition.hash.short();
         Err(PlanError::Forbidden(format!(
-            "a dashboard login cannot approve or run a revoked plan; review it with `mesh30k plan approve {id}`"
+            "a dashboard login cannot approve or run a revoked plan; review it with \
+             `mesh30k plan approve {id}`"
         )))
     }
 }
@@ -120,20 +126,31 @@ impl Store {
             let path = entry?.path();
             if path.to_string_lossy().ends_with(TEMPORARY_SUFFIX) {
                 fs::remove_file(&path)?;
-            } else if path.extension().is_some_and(|extension| extension == RECORD) {
+            } else if path
+                .extension()
+                .is_some_and(|extension| extension == RECORD)
+            {
                 match load::<Record>(&path) {
                     Ok(record) => drop(records.insert(record.definition.hash, Arc::new(record))),
-                    Err(error) => tracing::warn!(path = %path.display(), %error, "cannot read a plan; submit it again"),
+                    Err(error) => {
+                        tracing::warn!(path = %path.display(), %error, "cannot read a plan; submit it again")
+                    }
                 }
             }
         }
-        Ok(Self { dir, folders: folders.canonicalize()?, records: Mutex::new(records) })
+        Ok(Self {
+            dir,
+            folders: folders.canonicalize()?,
+            records: Mutex::new(records),
+        })
     }
 
     /// Skips the tick that each schedule would catch up with.
     pub(super) fn skip_due_ticks(&self, now: TimeMs) -> io::Result<()> {
         for record in self.all() {
-            let Some(mut timetable) = record.timetable.clone() else { continue };
+            let Some(mut timetable) = record.timetable.clone() else {
+                continue;
+            };
             let skipped = timetable.restore(now);
             let skip = |record: &mut Record| {
                 record.timetable = Some(timetable);
@@ -141,7 +158,8 @@ impl Store {
                     record.problem = Some(format!("skipped the run of {tick}: {OUTDATED_REASON}"));
                 }
             };
-            self.update(record.definition.hash, skip).map_err(io::Error::other)?;
+            self.update(record.definition.hash, skip)
+                .map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -172,17 +190,26 @@ impl Store {
     }
 
     pub(super) fn get(&self, hash: Hash) -> Result<Arc<Record>, PlanError> {
-        self.lock().get(&hash).cloned().ok_or_else(|| unknown(&hash.short()))
+        self.lock()
+            .get(&hash)
+            .cloned()
+            .ok_or_else(|| unknown(&hash.short()))
     }
 
     /// Finds a record by its hash, which may be abbreviated.
     pub(super) fn find(&self, prefix: &str) -> Result<Arc<Record>, PlanError> {
         let records = self.lock();
-        let mut found = records.iter().filter(|(hash, _)| hash.to_string().starts_with(prefix));
+        let mut found = records
+            .iter()
+            .filter(|(hash, _)| hash.to_string().starts_with(prefix));
         match (found.next(), found.next()) {
             (None, _) => Err(unknown(prefix)),
-            (Some((_, record)), None) if prefix.len() >= PREFIX_DIGITS_MIN => Ok(Arc::clone(record)),
-            _ => Err(PlanError::Invalid(format!("{prefix:?} is too short to identify a plan; give more digits"))),
+            (Some((_, record)), None) if prefix.len() >= PREFIX_DIGITS_MIN => {
+                Ok(Arc::clone(record))
+            }
+            _ => Err(PlanError::Invalid(format!(
+                "{prefix:?} is too short to identify a plan; give more digits"
+            ))),
         }
     }
 
@@ -197,8 +224,8 @@ impl Store {
         }
     }
 
-    /// Stores a plan. If it is already stored, it keeps its proposer, approval and schedule. `runs` tells for each plan
-    /// that has a run whether one is still active.
+    /// Stores a plan. If it is already stored, it keeps its proposer, approval and schedule. `runs`
+    /// tells for each plan that has a run whether one is still active.
     pub(super) fn insert(
         &self,
         mut record: Record,
@@ -209,7 +236,11 @@ impl Store {
         let hash = record.definition.hash;
         let evicted = match records.get(&hash) {
             Some(old) => {
-                record = Record { definition: record.definition, created: record.created, ..Record::clone(old) };
+                record = Record {
+                    definition: record.definition,
+                    created: record.created,
+                    ..Record::clone(old)
+                };
                 None
             }
             None => victim(&records, &record, runs)?,
@@ -226,7 +257,11 @@ impl Store {
     }
 
     /// Changes a record durably.
-    pub(super) fn update(&self, hash: Hash, change: impl FnOnce(&mut Record)) -> Result<Arc<Record>, PlanError> {
+    pub(super) fn update(
+        &self,
+        hash: Hash,
+        change: impl FnOnce(&mut Record),
+    ) -> Result<Arc<Record>, PlanError> {
         self.try_update(hash, |record| {
             change(record);
             Ok(())
@@ -245,8 +280,8 @@ impl Store {
         self.save(&mut records, record)
     }
 
-    /// Activates a plan's schedule unless it is active, sets its arguments, and stops the schedules of the plan's other
-    /// versions.
+    /// Activates a plan's schedule unless it is active, sets its arguments, and stops the schedules
+    /// of the plan's other versions.
     pub(super) fn activate(
         &self,
         hash: Hash,
@@ -256,24 +291,54 @@ impl Store {
         let mut records = self.lock();
         let mut record = Record::clone(records.get(&hash).ok_or_else(|| unknown(&hash.short()))?);
         let timetable = record.timetable.take().unwrap_or(timetable);
-        let others = records.values().filter(|it| it.timetable.is_some() && it.definition.hash != hash);
-        for old in others.filter(|it| it.is_version_of(&record)).cloned().collect::<Vec<_>>() {
+        let others = records
+            .values()
+            .filter(|it| it.timetable.is_some() && it.definition.hash != hash);
+        for old in others
+            .filter(|it| it.is_version_of(&record))
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             let problem = Some(format!("plan {} has replaced this schedule", hash.short()));
-            self.save(&mut records, Record { timetable: None, problem, ..Record::clone(&old) })?;
+            self.save(
+                &mut records,
+                Record {
+                    timetable: None,
+                    problem,
+                    ..Record::clone(&old)
+                },
+            )?;
         }
-        self.save(&mut records, Record { timetable: Some(timetable), scheduled_arguments, problem: None, ..record })
+        self.save(
+            &mut records,
+            Record {
+                timetable: Some(timetable),
+                scheduled_arguments,
+                problem: None,
+                ..record
+            },
+        )
     }
 
-    /// Removes a plan's approval and stops its schedule. A proposal that was never approved is deleted.
+    /// Removes a plan's approval and stops its schedule. A proposal that was never approved is
+    /// deleted.
     pub(super) fn revoke(&self, hash: Hash) -> Result<Arc<Record>, PlanError> {
         let mut records = self.lock();
-        let old = records.get(&hash).cloned().ok_or_else(|| unknown(&hash.short()))?;
+        let old = records
+            .get(&hash)
+            .cloned()
+            .ok_or_else(|| unknown(&hash.short()))?;
         if old.is_proposal() {
             self.remove(&mut records, hash)?;
             return Ok(old);
         }
-        let revoked =
-            Record { is_revoked: true, approval: None, timetable: None, problem: None, ..Record::clone(&old) };
+        let revoked = Record {
+            is_revoked: true,
+            approval: None,
+            timetable: None,
+            problem: None,
+            ..Record::clone(&old)
+        };
         self.save(&mut records, revoked)
     }
 
@@ -282,25 +347,33 @@ impl Store {
             if let Err(error) = mesh30k_files::remove(&self.path(hash, extension))
                 && error.kind() != io::ErrorKind::NotFound
             {
-                return Err(PlanError::Unavailable(format!("cannot delete plan {}: {error}", hash.short())));
+                return Err(PlanError::Unavailable(format!(
+                    "cannot delete plan {}: {error}",
+                    hash.short()
+                )));
             }
         }
-        let Some(old) = records.remove(&hash) else { return Ok(()) };
+        let Some(old) = records.remove(&hash) else {
+            return Ok(());
+        };
         let folder = self.folder_of(&old);
         if !old.was_approved {
             self.remove_folder(records, &folder);
         } else if self.is_unused(records, &folder) && folder.exists() {
-            // Runs may have written results. Under its old name, a later proposal could reuse and delete the folder.
+            // Runs may have written results. Under its old name, a later proposal could reuse and
+            // delete the folder.
             let kept = folder.with_extension(format!("evicted-{}", old.created.0));
-            fs::rename(&folder, kept)
-                .map_err(|error| PlanError::Unavailable(format!("cannot rename {}: {error}", folder.display())))?;
+            fs::rename(&folder, kept).map_err(|error| {
+                PlanError::Unavailable(format!("cannot rename {}: {error}", folder.display()))
+            })?;
         }
         Ok(())
     }
 
     /// Returns whether the node has created this folder, and no stored plan uses it.
     fn is_unused(&self, records: &Records, folder: &Path) -> bool {
-        folder.parent() == Some(&self.folders) && records.values().all(|it| self.folder_of(it) != folder)
+        folder.parent() == Some(&self.folders)
+            && records.values().all(|it| self.folder_of(it) != folder)
     }
 
     /// Deletes a folder if the node has created it and no stored plan uses it.
@@ -334,10 +407,22 @@ impl Store {
     }
 }
 
-/// Returns the plan that must be evicted to make room for `new`. A proposal evicts only a proposal of the same token.
-fn victim(records: &Records, new: &Record, runs: &BTreeMap<Hash, bool>) -> Result<Option<Hash>, PlanError> {
-    let mut rivals: Vec<_> = records.iter().filter(|(_, it)| it.is_proposal() == new.is_proposal()).collect();
-    let limit = if new.is_proposal() { PROPOSALS_MAX } else { PLANS_MAX };
+/// Returns the plan that must be evicted to make room for `new`. A proposal evicts only a proposal
+/// of the same token.
+fn victim(
+    records: &Records,
+    new: &Record,
+    runs: &BTreeMap<Hash, bool>,
+) -> Result<Option<Hash>, PlanError> {
+    let mut rivals: Vec<_> = records
+        .iter()
+        .filter(|(_, it)| it.is_proposal() == new.is_proposal())
+        .collect();
+    let limit = if new.is_proposal() {
+        PROPOSALS_MAX
+    } else {
+        PLANS_MAX
+    };
     let mut is_full = rivals.len() >= limit;
     if new.is_proposal() {
         rivals.retain(|(_, it)| it.proposed_by == new.proposed_by);
@@ -346,20 +431,36 @@ fn victim(records: &Records, new: &Record, runs: &BTreeMap<Hash, bool>) -> Resul
     if !is_full {
         return Ok(None);
     }
-    let idle = rivals.into_iter().filter(|(hash, it)| it.timetable.is_none() && runs.get(hash) != Some(&true));
-    let is_approved = |it: &Record| it.approval.as_ref().is_some_and(|approval| approval.expires > new.created);
-    let least_used = idle.min_by_key(|(hash, it)| (is_approved(it), runs.contains_key(hash), it.created));
+    let idle = rivals
+        .into_iter()
+        .filter(|(hash, it)| it.timetable.is_none() && runs.get(hash) != Some(&true));
+    let is_approved = |it: &Record| {
+        it.approval
+            .as_ref()
+            .is_some_and(|approval| approval.expires > new.created)
+    };
+    let least_used =
+        idle.min_by_key(|(hash, it)| (is_approved(it), runs.contains_key(hash), it.created));
     least_used.map(|(hash, _)| Some(*hash)).ok_or_else(|| {
         PlanError::Conflict(if new.is_proposal() {
-            format!("{limit} proposals are waiting, which is the limit; ask the node's owner to approve or revoke one")
+            format!(
+                "{limit} proposals are waiting, which is the limit; ask the node's owner to \
+                 approve or revoke one"
+            )
         } else {
-            format!("{limit} plans are scheduled or running, which is the limit; revoke a schedule or cancel a run")
+            format!(
+                "{limit} plans are scheduled or running, which is the limit; revoke a schedule or \
+                 cancel a run"
+            )
         })
     })
 }
 
 fn unknown(prefix: &str) -> PlanError {
-    PlanError::NotFound(format!("no plan has the hash {:?}; see `mesh30k plan list`", format!("{prefix:.64}")))
+    PlanError::NotFound(format!(
+        "no plan has the hash {:?}; see `mesh30k plan list`",
+        format!("{prefix:.64}")
+    ))
 }
 
 fn load<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
@@ -391,8 +492,14 @@ mod tests {
     fn stored_folder_does_not_name_the_data_directory() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
-        assert_eq!(store.portable_folder(&store.folder(Hash::ZERO)), PathBuf::from("0".repeat(32)));
-        assert_eq!(store.portable_folder(Path::new("/home/ana")), Path::new("/home/ana"));
+        assert_eq!(
+            store.portable_folder(&store.folder(Hash::ZERO)),
+            PathBuf::from("0".repeat(32))
+        );
+        assert_eq!(
+            store.portable_folder(Path::new("/home/ana")),
+            Path::new("/home/ana")
+        );
     }
 
     #[test]
@@ -425,8 +532,16 @@ mod tests {
         let store = Store::open(dir.path()).unwrap();
         fs::create_dir(store.folders.join("created")).unwrap();
         fs::write(store.folders.join("created/result"), "42").unwrap();
-        *store.lock() = (0..PLANS_MAX).map(record).map(|it| (it.definition.hash, Arc::new(it))).collect();
-        store.insert(record(PLANS_MAX), None, &BTreeMap::new()).unwrap();
-        assert_eq!(fs::read_to_string(store.folders.join("created.evicted-0/result")).unwrap(), "42");
+        *store.lock() = (0..PLANS_MAX)
+            .map(record)
+            .map(|it| (it.definition.hash, Arc::new(it)))
+            .collect();
+        store
+            .insert(record(PLANS_MAX), None, &BTreeMap::new())
+            .unwrap();
+        assert_eq!(
+            fs::read_to_string(store.folders.join("created.evicted-0/result")).unwrap(),
+            "42"
+        );
     }
 }

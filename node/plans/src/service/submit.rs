@@ -25,7 +25,8 @@ use crate::simulation::simulate;
 
 /// Maximum total size of the files of a request, in bytes.
 const FILES_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of names in all their paths, which bounds the files and directories that a request creates.
+/// Maximum number of names in all their paths, which bounds the files and directories that a
+/// request creates.
 const FILE_NAMES_MAX: usize = 128;
 const NAME_CHARS_MAX: usize = 64;
 
@@ -43,29 +44,46 @@ struct Checked {
 }
 
 impl Plans {
-    /// Checks a plan and the paths that it uses, and stores nothing. `proposer` is `None` for the owner.
+    /// Checks a plan and the paths that it uses, and stores nothing. `proposer` is `None` for the
+    /// owner.
     ///
     /// # Errors
-    /// Fails if the folder, the files or the schedule are invalid. Errors in the plan are part of the answer.
-    pub async fn check(&self, request: PlanRequest, proposer: Option<Proposer>) -> Result<CheckAnswer, PlanError> {
+    /// Fails if the folder, the files or the schedule are invalid. Errors in the plan are part of
+    /// the answer.
+    pub async fn check(
+        &self,
+        request: PlanRequest,
+        proposer: Option<Proposer>,
+    ) -> Result<CheckAnswer, PlanError> {
         let is_owner = proposer.is_none();
         let slot = self.slot(is_owner).await?;
         let catalog = self.catalog(is_owner).await?;
         self.blocking(move |shared| {
             let _slot = slot;
             Ok(match shared.check(request, is_owner, &catalog)? {
-                Ok(checked) => CheckAnswer { errors: Vec::new(), steps: checked.program.rows() },
-                Err(errors) => CheckAnswer { errors, steps: Vec::new() },
+                Ok(checked) => CheckAnswer {
+                    errors: Vec::new(),
+                    steps: checked.program.rows(),
+                },
+                Err(errors) => CheckAnswer {
+                    errors,
+                    steps: Vec::new(),
+                },
             })
         })
         .await
     }
 
-    /// Checks, simulates and stores a plan. The same request with the same inputs gives the same hash.
+    /// Checks, simulates and stores a plan. The same request with the same inputs gives the same
+    /// hash.
     ///
     /// # Errors
     /// Fails like [`Self::check`], if the plan has mistakes, and if there is no room for it.
-    pub async fn submit(&self, request: PlanRequest, proposer: Option<Proposer>) -> Result<PlanDetail, PlanError> {
+    pub async fn submit(
+        &self,
+        request: PlanRequest,
+        proposer: Option<Proposer>,
+    ) -> Result<PlanDetail, PlanError> {
         let plans = self.clone();
         let is_owner = proposer.is_none();
         let slot = self.slot(is_owner).await?;
@@ -76,17 +94,23 @@ impl Plans {
             let checked = plans.blocking(move |shared| {
                 let name = name_of(&request.name);
                 let source = request.source.clone();
-                shared.check(request, is_owner, &catalog)?.map_err(|errors| rendered(&errors, &name, &source))
+                shared
+                    .check(request, is_owner, &catalog)?
+                    .map_err(|errors| rendered(&errors, &name, &source))
             });
             let checked = checked.await?;
             let folder = checked.request.folder.clone();
-            let folder = folder.unwrap_or_else(|| plans.0.store.folder(checked.folder_id(proposer.as_ref())));
+            let folder = folder
+                .unwrap_or_else(|| plans.0.store.folder(checked.folder_id(proposer.as_ref())));
             let detail = Box::pin(plans.store(checked, folder.clone(), proposer)).await;
-            plans.blocking(move |shared| shared.store.release_folder(&folder)).await;
+            plans
+                .blocking(move |shared| shared.store.release_folder(&folder))
+                .await;
             detail
         });
-        let mut detail =
-            work.await.map_err(|_| PlanError::Unavailable("the plan was not stored; try again".into()))??;
+        let mut detail = work
+            .await
+            .map_err(|_| PlanError::Unavailable("the plan was not stored; try again".into()))??;
         if !is_owner {
             detail.plan.folder = PathBuf::new();
             detail.plan.problem = None;
@@ -94,12 +118,19 @@ impl Plans {
         Ok(detail)
     }
 
-    async fn store(&self, checked: Checked, folder: PathBuf, by: Option<Proposer>) -> Result<PlanDetail, PlanError> {
+    async fn store(
+        &self,
+        checked: Checked,
+        folder: PathBuf,
+        by: Option<Proposer>,
+    ) -> Result<PlanDetail, PlanError> {
         let is_approval_enough = checked.request.is_approval_enough;
         let path = folder.clone();
         let is_dry_run = checked.request.is_dry_run;
         let is_proposal = by.is_some();
-        if is_proposal && let Some(detail) = self.blocking(move |shared| shared.taken_over(&path)).await {
+        if is_proposal
+            && let Some(detail) = self.blocking(move |shared| shared.taken_over(&path)).await
+        {
             return detail;
         }
         let (record, plan, may_run) = self
@@ -118,7 +149,9 @@ impl Plans {
         let program = Arc::clone(&plan.program);
         self.blocking(move |shared| {
             if let Some(simulation) = &mut simulation {
-                simulation.warnings.extend(shared.runs.replacement_warnings(&program));
+                simulation
+                    .warnings
+                    .extend(shared.runs.replacement_warnings(&program));
             }
             if is_dry_run {
                 return shared.detail(&record, simulation);
@@ -145,47 +178,76 @@ impl Shared {
         catalog: &Catalog,
     ) -> Result<Result<Checked, Vec<Diagnostic>>, PlanError> {
         if request.folder.is_some() && !is_owner {
-            return Err(PlanError::Forbidden("only the node's owner may set `folder`; send `files` instead".into()));
+            return Err(PlanError::Forbidden(
+                "only the node's owner may set `folder`; send `files` instead".into(),
+            ));
         }
         let folder = self.normalise(&mut request)?;
         let compiled = compile(&request.source, catalog);
         // The simulation would show the token what one of the owner's runs has done.
-        if !is_owner && compiled.as_ref().is_ok_and(|program| program.replaces.is_some()) {
-            return Err(PlanError::Forbidden("only the node's owner may set `replaces`; remove it".into()));
+        if !is_owner
+            && compiled
+                .as_ref()
+                .is_ok_and(|program| program.replaces.is_some())
+        {
+            return Err(PlanError::Forbidden(
+                "only the node's owner may set `replaces`; remove it".into(),
+            ));
         }
         Ok(compiled.and_then(|program| {
-            let place = folder.as_ref().map_or(Place::Files(&request.files), Place::Folder);
+            let place = folder
+                .as_ref()
+                .map_or(Place::Files(&request.files), Place::Folder);
             let errors = inputs::inspect(&program, &request.source, place);
             request.name = name_of(program.name.as_ref().unwrap_or(&request.name));
-            if errors.is_empty() { Ok(Checked { request, program }) } else { Err(errors) }
+            if errors.is_empty() {
+                Ok(Checked { request, program })
+            } else {
+                Err(errors)
+            }
         }))
     }
 
     /// Validates everything but the source, and opens the request's folder.
     fn normalise(&self, request: &mut PlanRequest) -> Result<Option<Folder>, PlanError> {
-        request.schedule = request.schedule.as_deref().map(Schedule::parse).transpose()?.map(String::from);
+        request.schedule = request
+            .schedule
+            .as_deref()
+            .map(Schedule::parse)
+            .transpose()?
+            .map(String::from);
         let bytes: usize = request.files.values().map(String::len).sum();
-        let names: usize = request.files.keys().map(|path| path.split('/').count()).sum();
+        let names: usize = request
+            .files
+            .keys()
+            .map(|path| path.split('/').count())
+            .sum();
         if bytes > FILES_BYTES_MAX || names > FILE_NAMES_MAX {
             return Err(PlanError::Invalid(format!(
-                "`files` has {bytes} bytes and {names} names in its paths, but the limits are {FILES_BYTES_MAX} and \
-                 {FILE_NAMES_MAX}; use fewer or smaller files"
+                "`files` has {bytes} bytes and {names} names in its paths, but the limits are \
+                 {FILES_BYTES_MAX} and {FILE_NAMES_MAX}; use fewer or smaller files"
             )));
         }
         for path in request.files.keys() {
             folder::check(path)?;
         }
-        let Some(path) = &mut request.folder else { return Ok(None) };
+        let Some(path) = &mut request.folder else {
+            return Ok(None);
+        };
         if names > 0 {
-            return Err(PlanError::Invalid("set either `folder` or `files`, not both".into()));
+            return Err(PlanError::Invalid(
+                "set either `folder` or `files`, not both".into(),
+            ));
         }
         *path = Folder::resolve(path)?;
-        path.to_str()
-            .ok_or_else(|| PlanError::Invalid(format!("the path {path:?} is not UTF-8; rename the folder")))?;
+        path.to_str().ok_or_else(|| {
+            PlanError::Invalid(format!("the path {path:?} is not UTF-8; rename the folder"))
+        })?;
         Ok(Some(Folder::open(&self.services, path)?))
     }
 
-    /// Answers a repeated proposal once the owner has used its folder, which may now hold results that are private.
+    /// Answers a repeated proposal once the owner has used its folder, which may now hold results
+    /// that are private.
     fn taken_over(&self, folder: &Path) -> Option<Result<PlanDetail, PlanError>> {
         let mut records = self.store.all();
         records.retain(|record| self.store.folder_of(record) == folder);
@@ -193,16 +255,39 @@ impl Shared {
             return None;
         }
         let proposal = records.iter().find(|record| record.proposed_by.is_some());
-        let proposal =
-            proposal.ok_or_else(|| PlanError::Conflict("this plan was already proposed; give it another name".into()));
-        Some(proposal.and_then(|record| Ok(PlanDetail { inputs: Vec::new(), ..self.detail(record, None)? })))
+        let proposal = proposal.ok_or_else(|| {
+            PlanError::Conflict("this plan was already proposed; give it another name".into())
+        });
+        Some(proposal.and_then(|record| {
+            Ok(PlanDetail {
+                inputs: Vec::new(),
+                ..self.detail(record, None)?
+            })
+        }))
     }
 
-    fn prepare(&self, checked: Checked, path: PathBuf, by: Option<Proposer>) -> Result<(Record, Prepared), Failure> {
-        let Checked { request: PlanRequest { source, name, folder: named, files, schedule, .. }, program } = checked;
+    fn prepare(
+        &self,
+        checked: Checked,
+        path: PathBuf,
+        by: Option<Proposer>,
+    ) -> Result<(Record, Prepared), Failure> {
+        let Checked {
+            request:
+                PlanRequest {
+                    source,
+                    name,
+                    folder: named,
+                    files,
+                    schedule,
+                    ..
+                },
+            program,
+        } = checked;
         if named.is_none() {
-            std::fs::create_dir_all(&path)
-                .map_err(|error| Failure::internal(format!("cannot create the plan's folder: {error}")))?;
+            std::fs::create_dir_all(&path).map_err(|error| {
+                Failure::internal(format!("cannot create the plan's folder: {error}"))
+            })?;
         }
         let folder = Folder::open(&self.services, &path)?;
         for (path, text) in &files {
@@ -212,12 +297,24 @@ impl Shared {
             }
         }
         let Snapshot { inputs, leases, .. } = Snapshot::take(&self.services, &folder, &program)?;
-        let by_path = if schedule.is_some() { program.inputs.clone() } else { BTreeSet::new() };
+        let by_path = if schedule.is_some() {
+            program.inputs.clone()
+        } else {
+            BTreeSet::new()
+        };
         let actions = program.actions().into_values().cloned().collect();
         let folder = self.store.portable_folder(&path);
         let arguments = BTreeMap::new();
-        let mut definition =
-            Definition { hash: Hash([0; 32]), name, source, actions, folder, inputs, schedule, arguments };
+        let mut definition = Definition {
+            hash: Hash([0; 32]),
+            name,
+            source,
+            actions,
+            folder,
+            inputs,
+            schedule,
+            arguments,
+        };
         definition.hash = hash_of(&definition, &by_path);
         let record = Record {
             definition: definition.clone(),
@@ -234,14 +331,28 @@ impl Shared {
             scheduled_arguments: BTreeMap::new(),
             problem: None,
         };
-        Ok((record, Prepared { definition: Arc::new(definition), program: Arc::new(program), leases }))
+        Ok((
+            record,
+            Prepared {
+                definition: Arc::new(definition),
+                program: Arc::new(program),
+                leases,
+            },
+        ))
     }
 }
 
 impl Checked {
-    /// Names the folder that the node creates. Each token has its own folders, and therefore its own hashes.
+    /// Names the folder that the node creates. Each token has its own folders, and therefore its
+    /// own hashes.
     fn folder_id(&self, proposer: Option<&Proposer>) -> Hash {
-        let PlanRequest { source, name, files, schedule, .. } = &self.request;
+        let PlanRequest {
+            source,
+            name,
+            files,
+            schedule,
+            ..
+        } = &self.request;
         let all = json!([proposer.map(|it| it.token), name, source, files, schedule]);
         Hash::derive("mesh30k plan folder v1", &[all.to_string().as_bytes()])
     }
@@ -249,21 +360,52 @@ impl Checked {
 
 /// Returns the hash that an approval signs. The inputs in `by_path` count without their content.
 pub(super) fn hash_of(definition: &Definition, by_path: &BTreeSet<String>) -> Hash {
-    let Definition { hash: _, name, source, actions, folder, inputs, schedule, arguments: _ } = definition;
-    let actions: Vec<_> = actions.iter().map(|action| (&action.name, &action.version, &action.tool)).collect();
-    let inputs: Vec<_> =
-        inputs.iter().map(|(path, value)| (path, (!by_path.contains(path)).then_some(value))).collect();
-    let all = serde_json::to_vec(&(name, source, actions, folder.to_string_lossy(), inputs, schedule));
+    let Definition {
+        hash: _,
+        name,
+        source,
+        actions,
+        folder,
+        inputs,
+        schedule,
+        arguments: _,
+    } = definition;
+    let actions: Vec<_> = actions
+        .iter()
+        .map(|action| (&action.name, &action.version, &action.tool))
+        .collect();
+    let inputs: Vec<_> = inputs
+        .iter()
+        .map(|(path, value)| (path, (!by_path.contains(path)).then_some(value)))
+        .collect();
+    let all = serde_json::to_vec(&(
+        name,
+        source,
+        actions,
+        folder.to_string_lossy(),
+        inputs,
+        schedule,
+    ));
     Hash::derive("mesh30k plan v1", &[&all.unwrap_or_default()])
 }
 
 /// Returns a name that is short and safe to print.
 fn name_of(text: &str) -> String {
-    let name = if text.trim().is_empty() { "plan" } else { text.trim() };
-    format!("{:.NAME_CHARS_MAX$}", visible(&format!("{name:.NAME_CHARS_MAX$}")))
+    let name = if text.trim().is_empty() {
+        "plan"
+    } else {
+        text.trim()
+    };
+    format!(
+        "{:.NAME_CHARS_MAX$}",
+        visible(&format!("{name:.NAME_CHARS_MAX$}"))
+    )
 }
 
 fn rendered(errors: &[Diagnostic], name: &str, source: &str) -> PlanError {
-    let errors: Vec<_> = errors.iter().map(|error| error.render(name, source)).collect();
+    let errors: Vec<_> = errors
+        .iter()
+        .map(|error| error.render(name, source))
+        .collect();
     PlanError::Invalid(format!("the plan is invalid:\n{}", errors.join("\n")))
 }

@@ -1,4 +1,5 @@
-//! What a simulation assumes and says about the arguments of a run. An approval covers all values, so it uses none.
+//! What a simulation assumes and says about the arguments of a run. An approval covers all values,
+//! so it uses none.
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::flow::{Flow, Place};
@@ -10,20 +11,33 @@ use mesh30k_types::blob::BlobRef;
 
 use super::callees::UNKNOWN_TEXT_BYTES;
 
-/// Returns the stand-ins for estimating a step, with one case for each model or agent that an argument can choose. A
-/// text that the run's arguments can reach is as long as all of them may be.
+/// Returns the stand-ins for estimating a step, with one case for each model or agent that an
+/// argument can choose. A text that the run's arguments can reach is as long as all of them may be.
 pub(super) fn cases(program: &Program, flow: &Flow<'_>, place: &Place<'_>) -> Vec<Fields> {
     let mut largest = Fields::new();
     for (name, node) in &place.arguments {
-        let reaching = flow.parameters_of(*node).iter().map(|position| &program.parameters[*position]);
-        let bytes: u64 = reaching.filter(|it| it.kind == Type::Text).map(|it| it.bytes_max as u64).sum();
+        let reaching = flow
+            .parameters_of(*node)
+            .iter()
+            .map(|position| &program.parameters[*position]);
+        let bytes: u64 = reaching
+            .filter(|it| it.kind == Type::Text)
+            .map(|it| it.bytes_max as u64)
+            .sum();
         if bytes > 0 {
-            let file = BlobRef { hash: Hash::ZERO, size: UNKNOWN_TEXT_BYTES + bytes };
+            let file = BlobRef {
+                hash: Hash::ZERO,
+                size: UNKNOWN_TEXT_BYTES + bytes,
+            };
             largest.insert((*name).to_owned(), Value::File(file));
         }
     }
-    let chosen = ["model", "agent"].into_iter().find_map(|name| Some((name, program.choices(place.step, name)?)));
-    let Some((name, choices)) = chosen else { return vec![largest] };
+    let chosen = ["model", "agent"]
+        .into_iter()
+        .find_map(|name| Some((name, program.choices(place.step, name)?)));
+    let Some((name, choices)) = chosen else {
+        return vec![largest];
+    };
     let case = |choice: &String| {
         let mut case = largest.clone();
         case.insert(name.to_owned(), Value::text(choice));
@@ -45,7 +59,8 @@ pub(super) fn assume(call: &Call, case: &Fields) -> Call {
     call
 }
 
-/// Returns a sentence for each thing that an argument may choose. The approver sees them as warnings.
+/// Returns a sentence for each thing that an argument may choose. The approver sees them as
+/// warnings.
 pub(super) fn permissions(program: &Program) -> Vec<String> {
     let mut sentences = Vec::new();
     for parameter in &program.parameters {

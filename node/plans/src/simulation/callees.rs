@@ -1,4 +1,5 @@
-//! Estimates the calls that a simulation never makes, from the prices and speeds that their callees advertise.
+//! Estimates the calls that a simulation never makes, from the prices and speeds that their callees
+//! advertise.
 
 use mesh30k_api::calls::AgentAddress;
 use mesh30k_ledger::features::carbon::carbon_ug;
@@ -34,61 +35,118 @@ pub(super) async fn estimate(
     kind: Option<Kind>,
     calls: &[Call],
 ) -> Result<Estimate, Failure> {
-    let Some(first) = calls.first() else { return Ok(Estimate::default()) };
+    let Some(first) = calls.first() else {
+        return Ok(Estimate::default());
+    };
     match (kind, &first.action.tool) {
         (_, Some(tool)) => agent(services, market, &tool.agent, calls).await,
-        (Some(Kind::Agent), _) => agent(services, market, word(first, "agent").unwrap_or_default(), calls).await,
-        (Some(Kind::Model), _) => ask_model(services, market, first, calls).await,
-        (Some(Kind::Native), _) => Err(Failure::declined("a simulation does not run native programs")),
-        (Some(Kind::Event), _) => {
-            Ok(Estimate { time_ms: number(first, "in").unwrap_or(CALL_MS), ..Estimate::default() })
+        (Some(Kind::Agent), _) => {
+            agent(
+                services,
+                market,
+                word(first, "agent").unwrap_or_default(),
+                calls,
+            )
+            .await
         }
+        (Some(Kind::Model), _) => ask_model(services, market, first, calls).await,
+        (Some(Kind::Native), _) => Err(Failure::declined(
+            "a simulation does not run native programs",
+        )),
+        (Some(Kind::Event), _) => Ok(Estimate {
+            time_ms: number(first, "in").unwrap_or(CALL_MS),
+            ..Estimate::default()
+        }),
         _ => Ok(Estimate::default()),
     }
 }
 
-async fn agent(services: &Services, market: &Market, address: &str, calls: &[Call]) -> Result<Estimate, Failure> {
+async fn agent(
+    services: &Services,
+    market: &Market,
+    address: &str,
+    calls: &[Call],
+) -> Result<Estimate, Failure> {
     let AgentAddress { name, owner } = task::parse_address(address)?;
-    let mut own = services.attached.callable_rows().into_iter().filter(|row| row.is_present);
+    let mut own = services
+        .attached
+        .callable_rows()
+        .into_iter()
+        .filter(|row| row.is_present);
     let own = own.find(|row| row.name == name && owner.is_none_or(|owner| owner == row.owner));
     let (skill, rate) = match &own {
         Some(row) => (row.skill, Uftns::ZERO),
         None => {
-            let query = AgentQuery { skill: None, name: Some(name), owner };
+            let query = AgentQuery {
+                skill: None,
+                name: Some(name),
+                owner,
+            };
             services.tasks.agent_price(query).await?
         }
     };
-    let host = Candidate { is_local: own.is_some(), ..market.outlook.own };
+    let host = Candidate {
+        is_local: own.is_some(),
+        ..market.outlook.own
+    };
     let bill = |call| match skill {
         Skill::Infer => bill_tokens(market, &host, rate, CallLoad::SINGLE, None, call),
         Skill::Run | Skill::Review => market.bill(&host, rate, 0, 0),
     };
-    let call_ms = own.as_ref().and_then(|row| row.work_us).map_or(CALL_MS, |(median_us, _)| median_us / 1_000);
-    let rounds = (calls.len() as u64).div_ceil(own.map_or(AGENT_SLOTS, |row| row.slots.max(1).into()));
-    Ok(Estimate { time_ms: rounds.saturating_mul(call_ms), ..calls.iter().map(bill).fold(Estimate::default(), add) })
+    let call_ms = own
+        .as_ref()
+        .and_then(|row| row.work_us)
+        .map_or(CALL_MS, |(median_us, _)| median_us / 1_000);
+    let rounds =
+        (calls.len() as u64).div_ceil(own.map_or(AGENT_SLOTS, |row| row.slots.max(1).into()));
+    Ok(Estimate {
+        time_ms: rounds.saturating_mul(call_ms),
+        ..calls.iter().map(bill).fold(Estimate::default(), add)
+    })
 }
 
-/// Assumes that every answer has `max_tokens`, that the dearest server gives it, and that a council makes all its calls.
-async fn ask_model(services: &Services, market: &Market, first: &Call, calls: &[Call]) -> Result<Estimate, Failure> {
+/// Assumes that every answer has `max_tokens`, that the dearest server gives it, and that a council
+/// makes all its calls.
+async fn ask_model(
+    services: &Services,
+    market: &Market,
+    first: &Call,
+    calls: &[Call],
+) -> Result<Estimate, Failure> {
     let name = model::name(first);
     let load = services.gateway.load_of(name);
     let servers = services.gateway.servers_of(name).await?;
     let server = servers.iter().max_by_key(|server| server.price_uftns);
-    let server = server.ok_or_else(|| Failure::not_found(format!("no node serves the model {name} now")))?;
+    let server =
+        server.ok_or_else(|| Failure::not_found(format!("no node serves the model {name} now")))?;
     let host = host_or_own(market, server.host);
-    let parameters = servers.iter().filter_map(|server| server.model.parameters).max();
-    let bills = calls.iter().map(|call| bill_tokens(market, &host, server.price_uftns, load, parameters, call));
+    let parameters = servers
+        .iter()
+        .filter_map(|server| server.model.parameters)
+        .max();
+    let bills = calls
+        .iter()
+        .map(|call| bill_tokens(market, &host, server.price_uftns, load, parameters, call));
     let slots: u64 = servers.iter().map(|server| u64::from(server.slots)).sum();
-    let call_ms = answer_tokens(first) * 1_000 / u64::from(server.tokens_per_s.unwrap_or(TOKENS_PER_S).max(1));
-    let time_ms = (calls.len() as u64).div_ceil(slots.max(1)).saturating_mul(call_ms);
-    Ok(Estimate { time_ms, ..bills.fold(Estimate::default(), add) })
+    let call_ms = answer_tokens(first) * 1_000
+        / u64::from(server.tokens_per_s.unwrap_or(TOKENS_PER_S).max(1));
+    let time_ms = (calls.len() as u64)
+        .div_ceil(slots.max(1))
+        .saturating_mul(call_ms);
+    Ok(Estimate {
+        time_ms,
+        ..bills.fold(Estimate::default(), add)
+    })
 }
 
 /// A host that takes no sandboxed jobs is assumed to be on the same grid as this node.
 fn host_or_own(market: &Market, id: NodeId) -> Candidate {
     let own = market.outlook.own;
     let quoted = market.outlook.others.iter().find(|host| host.id.host == id);
-    quoted.copied().unwrap_or(Candidate { is_local: id == own.id.host, ..own })
+    quoted.copied().unwrap_or(Candidate {
+        is_local: id == own.id.host,
+        ..own
+    })
 }
 
 fn bill_tokens(
@@ -99,12 +157,30 @@ fn bill_tokens(
     parameters: Option<u64>,
     call: &Call,
 ) -> Estimate {
-    let texts = ["prompt", "question", "system", "input"].into_iter().filter_map(|name| call.arguments.get(name));
-    let bytes = texts.map(|text| if text.is_known() { bytes_of(text) } else { UNKNOWN_TEXT_BYTES });
-    let tokens = load.tokens_max(bytes.fold(0, u64::saturating_add) / BYTES_PER_TOKEN, answer_tokens(call));
+    let texts = ["prompt", "question", "system", "input"]
+        .into_iter()
+        .filter_map(|name| call.arguments.get(name));
+    let bytes = texts.map(|text| {
+        if text.is_known() {
+            bytes_of(text)
+        } else {
+            UNKNOWN_TEXT_BYTES
+        }
+    });
+    let tokens = load.tokens_max(
+        bytes.fold(0, u64::saturating_add) / BYTES_PER_TOKEN,
+        answer_tokens(call),
+    );
     // The model's size changes the reported emissions, but not the charge for them.
-    let carbon_ug = carbon_ug(Energy::of_tokens(tokens, parameters).energy_mj, host.mg_per_kwh, 0);
-    Estimate { carbon_ug, ..market.bill(host, token_price(tokens, rate), 0, tokens) }
+    let carbon_ug = carbon_ug(
+        Energy::of_tokens(tokens, parameters).energy_mj,
+        host.mg_per_kwh,
+        0,
+    );
+    Estimate {
+        carbon_ug,
+        ..market.bill(host, token_price(tokens, rate), 0, tokens)
+    }
 }
 
 fn answer_tokens(call: &Call) -> u64 {
@@ -112,9 +188,17 @@ fn answer_tokens(call: &Call) -> u64 {
 }
 
 fn word<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
-    if let Value::Text(text) = call.arguments.get(name)? { Some(text) } else { None }
+    if let Value::Text(text) = call.arguments.get(name)? {
+        Some(text)
+    } else {
+        None
+    }
 }
 
 fn number(call: &Call, name: &str) -> Option<u64> {
-    if let Value::Number(number) = call.arguments.get(name)? { Some(*number as u64) } else { None }
+    if let Value::Number(number) = call.arguments.get(name)? {
+        Some(*number as u64)
+    } else {
+        None
+    }
 }

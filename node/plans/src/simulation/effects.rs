@@ -1,4 +1,5 @@
-//! Lists what a plan can change and disclose. Both lists come from the program, and have one entry for each such step.
+//! Lists what a plan can change and disclose. Both lists come from the program, and have one entry
+//! for each such step.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};
@@ -16,32 +17,49 @@ use crate::actions::{Kind, shortened};
 
 /// Maximum length of a computed argument, in characters. Constants are shown in full.
 const COMPUTED_CHARS_MAX: usize = 200;
-/// Maximum size of all constants together, in bytes. Only a plan that uses a long value many times reaches it.
+/// Maximum size of all constants together, in bytes. Only a plan that uses a long value many times
+/// reaches it.
 const CONSTANT_BYTES_MAX: usize = 4 * SOURCE_BYTES_MAX;
 /// Maximum number of sources of one disclosure, and maximum length of each in characters.
 const SOURCES_MAX: usize = 16;
 const SOURCE_CHARS_MAX: usize = 200;
 
-/// Returns an effect for every step with a medium or high hazard, whether or not the simulation has reached it.
+/// Returns an effect for every step with a medium or high hazard, whether or not the simulation has
+/// reached it.
 pub(super) fn effects(report: &Report<'_>) -> Vec<Effect> {
     let mut effects = Vec::new();
     let mut bytes_left = CONSTANT_BYTES_MAX;
     for (index, place) in report.flow.steps.iter().enumerate() {
-        let Body::Call { action, arguments } = &place.step.body else { continue };
+        let Body::Call { action, arguments } = &place.step.body else {
+            continue;
+        };
         if action.hazard < Hazard::Medium {
             continue;
         }
-        let given = action.parameters.iter().filter_map(|it| arguments.get_key_value(&it.name));
+        let given = action
+            .parameters
+            .iter()
+            .filter_map(|it| arguments.get_key_value(&it.name));
         let shown = given.map(|(name, expression)| {
-            let shown = if matches!(expression, Expression::Constant(_)) { None } else { seen(report, index, name) };
-            let shown = shown.unwrap_or_else(|| outline(expression, bytes_left.max(COMPUTED_CHARS_MAX)));
+            let shown = if matches!(expression, Expression::Constant(_)) {
+                None
+            } else {
+                seen(report, index, name)
+            };
+            let shown =
+                shown.unwrap_or_else(|| outline(expression, bytes_left.max(COMPUTED_CHARS_MAX)));
             bytes_left = bytes_left.saturating_sub(shown.len());
             format!("{name}={shown}")
         });
         let description = format!("{}({})", action.name, shown.collect::<Vec<_>>().join(", "));
         let step = place.step.path.clone();
         let is_conditional = place.is_conditional;
-        effects.push(Effect { step, hazard: action.hazard, description, is_conditional });
+        effects.push(Effect {
+            step,
+            hazard: action.hazard,
+            description,
+            is_conditional,
+        });
     }
     effects
 }
@@ -49,17 +67,31 @@ pub(super) fn effects(report: &Report<'_>) -> Vec<Effect> {
 /// Returns a disclosure for every step that can send its arguments away from this node.
 pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
     let steps = report.flow.steps.iter().enumerate();
-    let mut sources: Vec<_> = steps.clone().filter_map(|(index, place)| Some((index, source(place.step)?))).collect();
+    let mut sources: Vec<_> = steps
+        .clone()
+        .filter_map(|(index, place)| Some((index, source(place.step)?)))
+        .collect();
     // If a list is cut, it should keep the files.
-    sources.sort_by_key(|(index, _)| report.flow.steps[*index].step.action().and_then(Kind::of) != Some(Kind::Read));
-    let reached = report.flow.reach(sources.iter().map(|(index, _)| *index), SOURCES_MAX + 1);
+    sources.sort_by_key(|(index, _)| {
+        report.flow.steps[*index].step.action().and_then(Kind::of) != Some(Kind::Read)
+    });
+    let reached = report
+        .flow
+        .reach(sources.iter().map(|(index, _)| *index), SOURCES_MAX + 1);
     let disclosures = steps.filter_map(|(index, place)| {
         let to = recipient(report.program, place.step, place.step.action()?)?;
         let tally = &report.tallies[index];
-        let nodes = place.arguments.values().chain([&place.control, &place.start]);
+        let nodes = place
+            .arguments
+            .values()
+            .chain([&place.control, &place.start]);
         let found: BTreeSet<_> = nodes.flat_map(|node| &reached[*node]).collect();
         let mut names = Vec::new();
-        for name in found.iter().take(SOURCES_MAX).map(|position| shortened(&sources[**position].1, SOURCE_CHARS_MAX)) {
+        for name in found
+            .iter()
+            .take(SOURCES_MAX)
+            .map(|position| shortened(&sources[**position].1, SOURCE_CHARS_MAX))
+        {
             if !names.contains(&name) {
                 names.push(name);
             }
@@ -73,9 +105,15 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
         for value in tally.values.values().flat_map(|(values, _)| values) {
             value.for_each_leaf(&mut look);
         }
-        let is_known =
-            !has_directory && report.has_seen_all_calls(index) && report.flow.has_exact_arguments(index, None);
-        Some(Disclosure { step: place.step.path.clone(), to, sources: names, bytes: is_known.then_some(tally.bytes) })
+        let is_known = !has_directory
+            && report.has_seen_all_calls(index)
+            && report.flow.has_exact_arguments(index, None);
+        Some(Disclosure {
+            step: place.step.path.clone(),
+            to,
+            sources: names,
+            bytes: is_known.then_some(tally.bytes),
+        })
     });
     disclosures.collect()
 }
@@ -91,11 +129,17 @@ pub(super) fn pattern(expression: &Expression) -> String {
 
 /// Shows the values that an argument had in the simulation, if the run will have them too.
 fn seen(report: &Report<'_>, index: usize, name: &str) -> Option<String> {
-    if !report.flow.is_exact(*report.flow.steps[index].arguments.get(name)?) {
+    if !report
+        .flow
+        .is_exact(*report.flow.steps[index].arguments.get(name)?)
+    {
         return None;
     }
     let (values, omitted) = report.tallies[index].values.get(name)?;
-    let mut shown: Vec<_> = values.iter().map(|value| excerpt(value, COMPUTED_CHARS_MAX)).collect();
+    let mut shown: Vec<_> = values
+        .iter()
+        .map(|value| excerpt(value, COMPUTED_CHARS_MAX))
+        .collect();
     if *omitted > 0 {
         shown.push(format!("[{omitted} more not shown]"));
     }
@@ -110,17 +154,26 @@ fn outline(expression: &Expression, chars_max: usize) -> String {
     start_of(chars_max, |out| write_outline(out, expression))
 }
 
-/// Shows a value with control characters escaped. Redaction would let a plan hide text behind a fake secret.
+/// Shows a value with control characters escaped. Redaction would let a plan hide text behind a
+/// fake secret.
 fn excerpt(value: &Value, chars_max: usize) -> String {
     start_of(chars_max, |out| write_literal(out, value))
 }
 
-/// Shows the start of a text, and says how much is missing. The whole could take gigabytes, so it is never built.
+/// Shows the start of a text, and says how much is missing. The whole could take gigabytes, so it
+/// is never built.
 fn start_of(chars_max: usize, write: impl FnOnce(&mut TextStart) -> fmt::Result) -> String {
-    let mut start = TextStart { text: String::new(), chars_left: chars_max, omitted_bytes: 0 };
+    let mut start = TextStart {
+        text: String::new(),
+        chars_left: chars_max,
+        omitted_bytes: 0,
+    };
     match write(&mut start) {
         Ok(()) if start.omitted_bytes == 0 => start.text,
-        _ => format!("{}[{} more bytes not shown]", start.text, start.omitted_bytes),
+        _ => format!(
+            "{}[{} more bytes not shown]",
+            start.text, start.omitted_bytes
+        ),
     }
 }
 
@@ -147,7 +200,13 @@ fn write_outline(out: &mut TextStart, expression: &Expression) -> fmt::Result {
     match expression {
         Expression::Constant(value) => write_literal(out, value),
         Expression::Template(parts) => {
-            let part = |part: &_| if matches!(part, Expression::Constant(_)) { pattern(part) } else { "${?}".into() };
+            let part = |part: &_| {
+                if matches!(part, Expression::Constant(_)) {
+                    pattern(part)
+                } else {
+                    "${?}".into()
+                }
+            };
             write!(out, "{:?}", parts.iter().map(part).collect::<String>())
         }
         Expression::List(items) => {
@@ -225,7 +284,10 @@ fn recipient(program: &Program, step: &Step, action: &Action) -> Option<String> 
         Kind::Wasm if word(step, "on") != Some("local") => "any host".to_owned(),
         Kind::Native => native_recipients(step)?.to_owned(),
         Kind::Agent => format!("agent {}", named("agent", "")),
-        Kind::Model => format!("the hosts of model {}", named("model", default_model(action))),
+        Kind::Model => format!(
+            "the hosts of model {}",
+            named("model", default_model(action))
+        ),
         Kind::Tool => format!("tool {}", action.name),
         Kind::Event => "the agents of an event".to_owned(),
         _ => return None,
@@ -233,7 +295,9 @@ fn recipient(program: &Program, step: &Step, action: &Action) -> Option<String> 
 }
 
 fn native_recipients(step: &Step) -> Option<&'static str> {
-    let Body::Call { arguments, .. } = &step.body else { return None };
+    let Body::Call { arguments, .. } = &step.body else {
+        return None;
+    };
     let has_packages = arguments.contains_key("conda") || arguments.contains_key("requirements");
     match word(step, "on") {
         Some("local") => has_packages.then_some("package servers"),
@@ -248,7 +312,10 @@ mod tests {
 
     #[test]
     fn excerpt_keeps_only_the_start_of_a_literal() {
-        let value = Value::record([("a", Value::List(vec![Value::text("é\u{1}"), Value::Null].into()))]);
+        let value = Value::record([(
+            "a",
+            Value::List(vec![Value::text("é\u{1}"), Value::Null].into()),
+        )]);
         let whole = r#"{"a": ["é\u{1}", null]}"#;
         assert_eq!(excerpt(&value, usize::MAX), whole);
         for chars_max in 0..30 {
@@ -260,11 +327,25 @@ mod tests {
     #[test]
     fn outline_keeps_only_the_start_of_an_expression() {
         let name = || Expression::Name("x".to_owned());
-        let template = Expression::Template(vec![Expression::Constant(Value::text("\u{1}")), name()]);
-        let expression = Expression::Record(vec![("a".to_owned(), Expression::List(vec![template, name()]))]);
+        let template =
+            Expression::Template(vec![Expression::Constant(Value::text("\u{1}")), name()]);
+        let expression = Expression::Record(vec![(
+            "a".to_owned(),
+            Expression::List(vec![template, name()]),
+        )]);
         for chars_max in 0..30 {
-            assert_eq!(outline(&expression, chars_max), shortened(r#"{"a": ["\u{1}${?}", ?]}"#, chars_max));
+            assert_eq!(
+                outline(&expression, chars_max),
+                shortened(r#"{"a": ["\u{1}${?}", ?]}"#, chars_max)
+            );
         }
-        assert!(outline(&Expression::Constant(Value::text(&"\u{1}".repeat(10_000))), 200).capacity() < 1_000);
+        assert!(
+            outline(
+                &Expression::Constant(Value::text(&"\u{1}".repeat(10_000))),
+                200
+            )
+            .capacity()
+                < 1_000
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Predicts the time, cost and carbon of a task. It replays the real scheduler against the hosts' quotes in simulated
-//! time (a discrete-event simulation), and bills each part with the ledger's formulas.
+//! Predicts the time, cost and carbon of a task. It replays the real scheduler against the hosts'
+//! quotes in simulated time (a discrete-event simulation), and bills each part with the ledger's
+//! formulas.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -18,8 +19,8 @@ const LOCAL_PART_MS: u64 = 5;
 const REMOTE_PART_MS: u64 = 40;
 /// The assumed transfer speed, 100 Mbit/s.
 const FETCH_BYTES_PER_MS: u64 = 12_500;
-/// A host quotes between 100 % and 150 % of its rate, depending on how many of the task's parts it has at that moment.
-/// That cannot be predicted, and this value is within a fifth of both ends.
+/// A host quotes between 100 % and 150 % of its rate, depending on how many of the task's parts it
+/// has at that moment. That cannot be predicted, and this value is within a fifth of both ends.
 const BUSY_RATE_PERCENT: u64 = 120;
 
 /// One part of a task.
@@ -32,7 +33,8 @@ pub(super) struct Part {
 /// The hosts, and the work that the estimates so far have given them.
 pub(super) struct Market {
     pub(super) outlook: Outlook,
-    /// The fuel and the run time in microseconds of the samples. They start with a prior of 0.1 s at 3 x 10^9 fuel/s.
+    /// The fuel and the run time in microseconds of the samples. They start with a prior of 0.1 s
+    /// at 3 x 10^9 fuel/s.
     measured: (u64, u64),
     /// The time for which all parts so far keep all the slots that they may use busy.
     pub(super) busy_ms: f64,
@@ -57,14 +59,21 @@ struct Attempt {
 
 impl Market {
     pub(super) const fn new(outlook: Outlook) -> Self {
-        Self { outlook, measured: (300_000_000, 100_000), busy_ms: 0.0 }
+        Self {
+            outlook,
+            measured: (300_000_000, 100_000),
+            busy_ms: 0.0,
+        }
     }
 
     /// Records the speed of a sample. All hosts are assumed to be as fast as this one.
     pub(super) const fn measure(&mut self, fuel: u64, wall_us: u64) {
         // A short run measures only the start of the process.
         if fuel >= 10_000_000 {
-            self.measured = (self.measured.0.saturating_add(fuel), self.measured.1.saturating_add(wall_us));
+            self.measured = (
+                self.measured.0.saturating_add(fuel),
+                self.measured.1.saturating_add(wall_us),
+            );
         }
     }
 
@@ -72,13 +81,27 @@ impl Market {
         (self.measured.0.saturating_mul(1_000) / self.measured.1).saturating_add(1)
     }
 
-    /// Returns what the ledger bills for work with a `base` price on a host, which is nothing on this node.
+    /// Returns what the ledger bills for work with a `base` price on a host, which is nothing on
+    /// this node.
     pub(super) fn bill(&self, host: &Candidate, base: Uftns, fuel: u64, tokens: u64) -> Estimate {
         let carbon_ug = carbon_ug(estimated_energy_mj(fuel, tokens), host.mg_per_kwh, 0);
         let terms = self.outlook.terms;
-        let input = PriceInput { base, reserve: Uftns(u64::MAX), carbon_ug, terms };
-        let cost_uftns = if host.is_local || base.is_zero() { Uftns::ZERO } else { price(&input).total };
-        Estimate { time_ms: 0, cost_uftns, carbon_ug }
+        let input = PriceInput {
+            base,
+            reserve: Uftns(u64::MAX),
+            carbon_ug,
+            terms,
+        };
+        let cost_uftns = if host.is_local || base.is_zero() {
+            Uftns::ZERO
+        } else {
+            price(&input).total
+        };
+        Estimate {
+            time_ms: 0,
+            cost_uftns,
+            carbon_ug,
+        }
     }
 
     /// Returns the hosts that the argument `on` allows.
@@ -94,8 +117,16 @@ impl Market {
     }
 
     /// Estimates a task. Parts that no host takes count as nothing.
-    pub(super) fn task(&mut self, parts: &[Part], candidates: &[Candidate], prefer: Prefer) -> Estimate {
-        let idle = |host: &Candidate| Host { quoted: *host, free_at_ms: vec![0; host.slots.max(1) as usize] };
+    pub(super) fn task(
+        &mut self,
+        parts: &[Part],
+        candidates: &[Candidate],
+        prefer: Prefer,
+    ) -> Estimate {
+        let idle = |host: &Candidate| Host {
+            quoted: *host,
+            free_at_ms: vec![0; host.slots.max(1) as usize],
+        };
         let mut hosts: Vec<_> = candidates.iter().map(idle).collect();
         let mut own = idle(&self.outlook.own);
         let slots: usize = hosts.iter().map(|host| host.free_at_ms.len()).sum();
@@ -108,24 +139,60 @@ impl Market {
             let now_ms = total.time_ms;
             while let Some((part, chosen)) = parts.get(placed).and_then(|part| {
                 let backlog = parts.len() - placed - 1;
-                Some((part, scheduler.choose(part.input_bytes, backlog, |_| true, TimeMs(now_ms))?.candidate))
+                Some((
+                    part,
+                    scheduler
+                        .choose(part.input_bytes, backlog, |_| true, TimeMs(now_ms))?
+                        .candidate,
+                ))
             }) {
-                let Some(host) = hosts.iter().position(|host| host.quoted.id == chosen.id) else { break };
+                let Some(host) = hosts.iter().position(|host| host.quoted.id == chosen.id) else {
+                    break;
+                };
                 let run_ms = part.fuel / self.fuel_per_ms() + LOCAL_PART_MS;
-                let delay_ms = if chosen.is_local { 0 } else { REMOTE_PART_MS + part.input_bytes / FETCH_BYTES_PER_MS };
+                let delay_ms = if chosen.is_local {
+                    0
+                } else {
+                    REMOTE_PART_MS + part.input_bytes / FETCH_BYTES_PER_MS
+                };
                 let ran_at_ms = hosts[host].occupy(now_ms.saturating_add(delay_ms), run_ms);
-                let verifier = if hosts[0].quoted.is_local { &mut hosts[0] } else { &mut own };
-                let is_verified = !chosen.is_local && self.outlook.on_probation.contains(&chosen.id.host);
-                let end_ms = if is_verified { verifier.occupy(ran_at_ms, run_ms) } else { ran_at_ms };
-                running.push(Reverse(Attempt { end_ms, host, start_ms: now_ms, run_ms }));
+                let verifier = if hosts[0].quoted.is_local {
+                    &mut hosts[0]
+                } else {
+                    &mut own
+                };
+                let is_verified =
+                    !chosen.is_local && self.outlook.on_probation.contains(&chosen.id.host);
+                let end_ms = if is_verified {
+                    verifier.occupy(ran_at_ms, run_ms)
+                } else {
+                    ran_at_ms
+                };
+                running.push(Reverse(Attempt {
+                    end_ms,
+                    host,
+                    start_ms: now_ms,
+                    run_ms,
+                }));
                 scheduler.on_started(chosen.id);
                 let percent = if now_ms == 0 { 100 } else { BUSY_RATE_PERCENT };
                 let rate = Uftns(chosen.rate.0.saturating_mul(percent) / 100);
-                total = add(total, self.bill(&chosen, job_price(rate, part.fuel), part.fuel, 0));
+                total = add(
+                    total,
+                    self.bill(&chosen, job_price(rate, part.fuel), part.fuel, 0),
+                );
                 self.busy_ms += run_ms as f64 / slots as f64;
                 placed += 1;
             }
-            let Some(Reverse(Attempt { end_ms, host, start_ms, run_ms })) = running.pop() else { return total };
+            let Some(Reverse(Attempt {
+                end_ms,
+                host,
+                start_ms,
+                run_ms,
+            })) = running.pop()
+            else {
+                return total;
+            };
             scheduler.on_ended(hosts[host].quoted.id);
             scheduler.on_result(hosts[host].quoted.id, run_ms, end_ms - start_ms);
             total.time_ms = end_ms;
@@ -136,7 +203,9 @@ impl Market {
 impl Host {
     /// Runs a job in the first free slot, and returns when it ends.
     fn occupy(&mut self, ready_ms: u64, run_ms: u64) -> u64 {
-        let Some(free_at_ms) = self.free_at_ms.iter_mut().min() else { return ready_ms };
+        let Some(free_at_ms) = self.free_at_ms.iter_mut().min() else {
+            return ready_ms;
+        };
         *free_at_ms = ready_ms.max(*free_at_ms).saturating_add(run_ms);
         *free_at_ms
     }

@@ -10,8 +10,10 @@
 //! | `native.run`, agents, tools, models, events and people | an unknown value; they are never called |
 //!
 //! # Invariants
-//! - A simulation pays nothing, changes nothing in the plan's folder, and sends no data to another machine.
-//! - Effects and disclosures come from the program, so they are complete even if the simulation stops early.
+//! - A simulation pays nothing, changes nothing in the plan's folder, and sends no data to another
+//!   machine.
+//! - Effects and disclosures come from the program, so they are complete even if the simulation
+//!   stops early.
 //! - A diff or an argument is shown only if it depends on nothing that can differ in the run.
 
 mod arguments;
@@ -32,7 +34,9 @@ use mesh30k_blobs::Lease;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_plans_core::api::{Estimate, Simulation};
-use mesh30k_plans_core::interpreter::{Call, Decision, FailedStep, Interpreter, PROCESSED_BYTES_MAX, Request};
+use mesh30k_plans_core::interpreter::{
+    Call, Decision, FailedStep, Interpreter, PROCESSED_BYTES_MAX, Request,
+};
 use mesh30k_plans_core::value::{Contents, Value};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_types::failure::Failure;
@@ -50,14 +54,16 @@ use crate::services::{Services, blocking};
 /// No sample runs after this time, and the simulation stops after the second one.
 const SAMPLING_MS: u64 = 30_000;
 const TOTAL_MS: u64 = 40_000;
-/// The file actions of a simulation may make this many bytes, plus a multiple of the size of the inputs. A spending token
-/// can send only small inputs, so it cannot fill the memory or the disk.
+/// The file actions of a simulation may make this many bytes, plus a multiple of the size of the
+/// inputs. A spending token can send only small inputs, so it cannot fill the memory or the disk.
 const RESULT_BYTES_BASE: u64 = 64 << 20;
 const RESULT_BYTES_PER_INPUT_BYTE: u64 = 8;
-/// The limit on processed data for a plan that a token has proposed. Its simulation needs no approval.
+/// The limit on processed data for a plan that a token has proposed. Its simulation needs no
+/// approval.
 const PROPOSAL_BYTES_MAX: u64 = 128 << 20;
 
-/// The state of one simulation. It lives on a blocking thread, because most of its work is computation and file I/O.
+/// The state of one simulation. It lives on a blocking thread, because most of its work is
+/// computation and file I/O.
 struct Simulator<'a> {
     services: &'a Arc<Services>,
     plan: &'a Prepared,
@@ -81,7 +87,11 @@ struct Simulator<'a> {
 }
 
 /// Simulates a run. It takes at most about 40 s, and reports all problems as warnings.
-pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared, is_proposal: bool) -> Simulation {
+pub(crate) async fn simulate(
+    services: &Arc<Services>,
+    plan: &Prepared,
+    is_proposal: bool,
+) -> Simulation {
     let started = monotonic();
     let outlook = services.tasks.outlook().await;
     let plan = plan.clone();
@@ -101,7 +111,8 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared, is_propo
                 let sampler = Sampler::default();
                 let leases = Vec::new();
                 let input_bytes: u64 = plan.leases.iter().map(|lease| lease.blob().size).sum();
-                let result_bytes_left = RESULT_BYTES_BASE + RESULT_BYTES_PER_INPUT_BYTE * input_bytes;
+                let result_bytes_left =
+                    RESULT_BYTES_BASE + RESULT_BYTES_PER_INPUT_BYTE * input_bytes;
                 let mut simulator = Simulator {
                     services,
                     plan,
@@ -112,13 +123,18 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared, is_propo
                     market,
                     sampler,
                     is_proposal,
-                    sample_memory_mib: is_proposal.then(|| services.tasks.resources().limits.memory_mib),
+                    sample_memory_mib: is_proposal
+                        .then(|| services.tasks.resources().limits.memory_mib),
                     storage: StorageBudget::new(is_proposal),
                     writes,
                     leases,
                     result_bytes_left,
                 };
-                simulator.run(if is_proposal { PROPOSAL_BYTES_MAX } else { PROCESSED_BYTES_MAX });
+                simulator.run(if is_proposal {
+                    PROPOSAL_BYTES_MAX
+                } else {
+                    PROCESSED_BYTES_MAX
+                });
                 report = simulator.report;
                 writes = simulator.writes;
                 busy_ms = simulator.market.busy_ms as u64;
@@ -126,21 +142,34 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared, is_propo
             Err(error) => report.warn_of_plan(format!("there is no estimate: {error}")),
         }
         let writes = writes.finish(&services, &plan.definition, &mut report);
-        let account = services.ledger.reader().read(|state| query::account(state, &services.tasks.account()));
+        let account = services
+            .ledger
+            .reader()
+            .read(|state| query::account(state, &services.tasks.account()));
         if let Err(error) = &account {
             report.warn_of_plan(format!("cannot read the balance from the ledger: {error}"));
         }
-        let balance = account.ok().map(|account| account.unwrap_or_default().balance);
-        Simulation { writes, ..report.finish(busy_ms, balance) }
+        let balance = account
+            .ok()
+            .map(|account| account.unwrap_or_default().balance);
+        Simulation {
+            writes,
+            ..report.finish(busy_ms, balance)
+        }
     })
     .await
 }
 
 impl Simulator<'_> {
-    /// Answers the interpreter's requests until the program ends. The calls that a step makes at one time are one batch.
+    /// Answers the interpreter's requests until the program ends. The calls that a step makes at
+    /// one time are one batch.
     fn run(&mut self, processed_bytes_max: u64) {
         let contents: Arc<dyn Contents> = Arc::clone(self.services) as _;
-        let mut interpreter = Interpreter::with_limit(Arc::clone(&self.plan.program), contents, processed_bytes_max);
+        let mut interpreter = Interpreter::with_limit(
+            Arc::clone(&self.plan.program),
+            contents,
+            processed_bytes_max,
+        );
         loop {
             let requests = interpreter.advance();
             let mut batches = BTreeMap::<_, Vec<_>>::new();
@@ -149,8 +178,13 @@ impl Simulator<'_> {
             }
             for request in requests {
                 match request {
-                    Request::Call(call) => batches.entry(self.report.flow.index(&call.step)).or_default().push(call),
-                    Request::Failure(FailedStep { id, step, failure, .. }) => {
+                    Request::Call(call) => batches
+                        .entry(self.report.flow.index(&call.step))
+                        .or_default()
+                        .push(call),
+                    Request::Failure(FailedStep {
+                        id, step, failure, ..
+                    }) => {
                         self.report
                             .flow
                             .index(&step)
@@ -159,11 +193,16 @@ impl Simulator<'_> {
                     }
                 }
             }
-            for (index, calls) in batches.into_iter().filter_map(|(index, calls)| Some((index?, calls))) {
+            for (index, calls) in batches
+                .into_iter()
+                .filter_map(|(index, calls)| Some((index?, calls)))
+            {
                 let outcomes = self.answer(index, &calls);
                 if self.is_over() {
                     let limit = SpanMs(TOTAL_MS);
-                    return self.report.on_stopped(format!("the simulation has reached its limit of {limit}"));
+                    return self
+                        .report
+                        .on_stopped(format!("the simulation has reached its limit of {limit}"));
                 }
                 if !outcomes.iter().flatten().all(Value::is_known) {
                     self.report.flow.mark_inexact(index);
@@ -173,21 +212,33 @@ impl Simulator<'_> {
                 }
             }
         }
-        if let Some(failure) = interpreter.end().and_then(Result::err).or_else(|| interpreter.unreadable()) {
+        if let Some(failure) = interpreter
+            .end()
+            .and_then(Result::err)
+            .or_else(|| interpreter.unreadable())
+        {
             self.report.on_stopped(failure.to_string());
         }
     }
 
     /// Returns the outcome of each call of the step at `index`.
     fn answer(&mut self, index: usize, calls: &[Call]) -> Vec<Result<Value, Failure>> {
-        let Some(first) = calls.first() else { return Vec::new() };
+        let Some(first) = calls.first() else {
+            return Vec::new();
+        };
         self.report.on_calls(index, calls);
         match Kind::of(&first.action) {
             Some(Kind::Wasm) => self.sandbox(index, calls).into_iter().map(Ok).collect(),
             Some(Kind::Read | Kind::Split | Kind::Join | Kind::List) => {
                 let started = monotonic();
                 let outcomes = calls.iter().map(|call| self.compute(index, call)).collect();
-                self.report.add(index, Estimate { time_ms: monotonic().since_ms(started), ..Estimate::default() });
+                self.report.add(
+                    index,
+                    Estimate {
+                        time_ms: monotonic().since_ms(started),
+                        ..Estimate::default()
+                    },
+                );
                 outcomes
             }
             Some(Kind::Write) => {
@@ -196,9 +247,21 @@ impl Simulator<'_> {
                 let stop = &self.stop;
                 let started = self.started;
                 for call in calls {
-                    self.writes.add(services, definition, &mut self.report, index, call, &|| is_over(stop, started));
+                    self.writes
+                        .add(services, definition, &mut self.report, index, call, &|| {
+                            is_over(stop, started)
+                        });
                 }
-                calls.iter().map(|call| Ok(call.arguments.get("path").cloned().unwrap_or(Value::Unknown))).collect()
+                calls
+                    .iter()
+                    .map(|call| {
+                        Ok(call
+                            .arguments
+                            .get("path")
+                            .cloned()
+                            .unwrap_or(Value::Unknown))
+                    })
+                    .collect()
             }
             kind => {
                 self.estimate_callees(index, kind, calls);
@@ -207,20 +270,26 @@ impl Simulator<'_> {
         }
     }
 
-    /// Adds the estimate of calls that a simulation never makes. It is the highest that the run's arguments allow.
+    /// Adds the estimate of calls that a simulation never makes. It is the highest that the run's
+    /// arguments allow.
     fn estimate_callees(&mut self, index: usize, kind: Option<Kind>, calls: &[Call]) {
         let flow = &self.report.flow;
         let cases = arguments::cases(&self.plan.program, flow, &flow.steps[index]);
         let mut highest = Estimate::default();
         for case in &cases {
-            let calls: Vec<_> = calls.iter().map(|call| arguments::assume(call, case)).collect();
+            let calls: Vec<_> = calls
+                .iter()
+                .map(|call| arguments::assume(call, case))
+                .collect();
             match self.wait(callees::estimate(self.services, &self.market, kind, &calls)) {
                 Some(Ok(estimate)) => {
                     highest.time_ms = highest.time_ms.max(estimate.time_ms);
                     highest.cost_uftns = highest.cost_uftns.max(estimate.cost_uftns);
                     highest.carbon_ug = highest.carbon_ug.max(estimate.carbon_ug);
                 }
-                Some(Err(failure)) => self.report.warn(index, &format!("has no estimate: {failure}")),
+                Some(Err(failure)) => self
+                    .report
+                    .warn(index, &format!("has no estimate: {failure}")),
                 None => break,
             }
         }
@@ -232,12 +301,22 @@ impl Simulator<'_> {
             return Ok(Value::Unknown);
         }
         if call.arguments.get("from").map_or(0, weight_bytes) > self.result_bytes_left {
-            self.report.warn(index, "was not simulated, because the results are too large");
+            self.report.warn(
+                index,
+                "was not simulated, because the results are too large",
+            );
             return Ok(Value::Unknown);
         }
-        let output = files::compute(self.services, &self.plan.definition, call, self.result_bytes_left)?;
+        let output = files::compute(
+            self.services,
+            &self.plan.definition,
+            call,
+            self.result_bytes_left,
+        )?;
         if Kind::of(&call.action) != Some(Kind::Read) {
-            self.result_bytes_left = self.result_bytes_left.saturating_sub(weight_bytes(&output.value));
+            self.result_bytes_left = self
+                .result_bytes_left
+                .saturating_sub(weight_bytes(&output.value));
         }
         self.leases.extend(output.leases);
         self.report.tallies[index].sampled += 1;
@@ -248,7 +327,9 @@ impl Simulator<'_> {
     fn wait<T>(&self, future: impl Future<Output = T>) -> Option<T> {
         let left = std::time::Duration::from_millis(TOTAL_MS.saturating_sub(self.elapsed_ms()));
         let bounded = async { tokio::time::timeout(left, Box::pin(future)).await.ok() };
-        self.runtime.block_on(self.stop.run_until_cancelled(bounded)).flatten()
+        self.runtime
+            .block_on(self.stop.run_until_cancelled(bounded))
+            .flatten()
     }
 
     fn elapsed_ms(&self) -> u64 {
@@ -268,7 +349,13 @@ fn is_over(stop: &CancellationToken, started: TimeMs) -> bool {
 fn weight_bytes(value: &Value) -> u64 {
     let mut bytes = value.file_bytes();
     value.for_each_leaf(&mut |leaf| {
-        bytes = bytes.saturating_add(64 + if let Value::Text(text) = leaf { text.len() as u64 } else { 0 });
+        bytes = bytes.saturating_add(
+            64 + if let Value::Text(text) = leaf {
+                text.len() as u64
+            } else {
+                0
+            },
+        );
     });
     bytes
 }

@@ -42,8 +42,8 @@ pub(super) fn bytes_of(value: &Value) -> u64 {
     bytes
 }
 
-/// Returns the positions of at most `count` inputs at evenly spaced quantiles of their sizes. The median is first, so
-/// that it is the one that finishes if time is short.
+/// Returns the positions of at most `count` inputs at evenly spaced quantiles of their sizes. The
+/// median is first, so that it is the one that finishes if time is short.
 pub(super) fn choose(sizes: &[u64], count: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..sizes.len()).collect();
     order.sort_by_key(|position| sizes[*position]);
@@ -57,9 +57,12 @@ pub(super) fn choose(sizes: &[u64], count: usize) -> Vec<usize> {
 
 /// Returns how many samples like `call` fit into `limit_mib` at once, which is at least 1.
 ///
-/// Samples wait in the owner's queue, so the sandbox does not limit the total memory of those of a token's plan.
+/// Samples wait in the owner's queue, so the sandbox does not limit the total memory of those of a
+/// token's plan.
 pub(super) fn parallel_max(call: &Call, limit_mib: Option<u64>) -> Result<usize, Failure> {
-    let Some(limit_mib) = limit_mib else { return Ok(SAMPLES_MAX) };
+    let Some(limit_mib) = limit_mib else {
+        return Ok(SAMPLES_MAX);
+    };
     let defaults = Limits::default();
     let memory_bytes = match call.arguments.get("memory") {
         Some(Value::Number(bytes)) => *bytes as u64,
@@ -68,8 +71,8 @@ pub(super) fn parallel_max(call: &Call, limit_mib: Option<u64>) -> Result<usize,
     let memory_mib = memory_bytes.div_ceil(1 << 20);
     if memory_mib > limit_mib {
         return Err(Failure::declined(format!(
-            "`memory` is {memory_mib} MiB, but the node allows a token at most {limit_mib} MiB; lower `memory`, or ask \
-             the node's owner to simulate the plan"
+            "`memory` is {memory_mib} MiB, but the node allows a token at most {limit_mib} MiB; \
+             lower `memory`, or ask the node's owner to simulate the plan"
         )));
     }
     let needed_mib = memory_mib + defaults.output_bytes.div_ceil(1 << 20);
@@ -77,7 +80,14 @@ pub(super) fn parallel_max(call: &Call, limit_mib: Option<u64>) -> Result<usize,
 }
 
 impl Samples {
-    pub(super) fn add(&mut self, Sample { input_bytes, fuel, output }: Sample) {
+    pub(super) fn add(
+        &mut self,
+        Sample {
+            input_bytes,
+            fuel,
+            output,
+        }: Sample,
+    ) {
         let ([fuel_sum, bytes_sum], count) = self.sums.entry(input_bytes).or_default();
         let bytes = bytes_of(&output);
         *fuel_sum += u128::from(fuel);
@@ -93,22 +103,37 @@ impl Samples {
         self.predict(0, input_bytes)
     }
 
-    /// Returns a sample's output to use in place of a call's own. The choice diffuses the error, so that the total size
-    /// of the stand-ins stays near the predicted one. The estimates of later steps depend on that size.
+    /// Returns a sample's output to use in place of a call's own. The choice diffuses the error, so
+    /// that the total size of the stand-ins stays near the predicted one. The estimates of later
+    /// steps depend on that size.
     pub(super) fn stand_in(&mut self, input_bytes: u64) -> Value {
         let wanted = self.predict(1, input_bytes).map_or(0, i128::from) + self.carry_bytes;
         let key = u64::try_from(wanted).unwrap_or(0);
-        let around = self.outputs.range(..key).next_back().into_iter().chain(self.outputs.range(key..).next());
-        let Some((bytes, output)) = around.min_by_key(|(bytes, _)| bytes.abs_diff(key)) else { return Value::Unknown };
+        let around = self
+            .outputs
+            .range(..key)
+            .next_back()
+            .into_iter()
+            .chain(self.outputs.range(key..).next());
+        let Some((bytes, output)) = around.min_by_key(|(bytes, _)| bytes.abs_diff(key)) else {
+            return Value::Unknown;
+        };
         self.carry_bytes = wanted - i128::from(*bytes);
         output.clone()
     }
 
-    /// Interpolates linearly between the nearest samples. Above the largest one, it assumes proportional growth.
+    /// Interpolates linearly between the nearest samples. Above the largest one, it assumes
+    /// proportional growth.
     fn predict(&self, column: usize, input_bytes: u64) -> Option<u64> {
-        let mean = |(size, (sums, count)): (&u64, &([u128; 2], u128))| (*size as f64, (sums[column] / count) as f64);
+        let mean = |(size, (sums, count)): (&u64, &([u128; 2], u128))| {
+            (*size as f64, (sums[column] / count) as f64)
+        };
         let below = self.sums.range(..input_bytes).next_back().map(mean);
-        let predicted = match (below, self.sums.range(input_bytes..).next().map(mean), input_bytes as f64) {
+        let predicted = match (
+            below,
+            self.sums.range(input_bytes..).next().map(mean),
+            input_bytes as f64,
+        ) {
             (Some((x0, y0)), Some((x1, y1)), x) => y0 + (y1 - y0) * (x - x0) / (x1 - x0),
             // The fuel for a tiny input is mostly the program's start.
             (Some((x0, y0)), None, x) => y0 * (x + 1_000.0) / (x0 + 1_000.0),

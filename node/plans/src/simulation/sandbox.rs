@@ -1,4 +1,5 @@
-//! Simulates `wasm.run`: takes what the task cache has, runs a sample on this node, and extrapolates the rest.
+//! Simulates `wasm.run`: takes what the task cache has, runs a sample on this node, and
+//! extrapolates the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +38,8 @@ pub(super) struct Sampler {
 #[derive(Default)]
 struct Entry {
     input_bytes: u64,
-    /// The job's hash, or `None` if an argument is unknown or invalid. The jobs themselves could take gigabytes.
+    /// The job's hash, or `None` if an argument is unknown or invalid. The jobs themselves could
+    /// take gigabytes.
     job: Option<Hash>,
     /// The output and the fuel, if the job has run. The output of a failed job is unknown.
     result: Option<(Value, u64)>,
@@ -51,20 +53,42 @@ impl Simulator<'_> {
         let mut seen = BTreeSet::new();
         let mut runnable = Vec::new();
         for (position, entry) in entries.iter().enumerate() {
-            runnable.extend(entry.job.filter(|hash| seen.insert(*hash)).map(|_| position));
+            runnable.extend(
+                entry
+                    .job
+                    .filter(|hash| seen.insert(*hash))
+                    .map(|_| position),
+            );
         }
-        // Cached calls may be chosen too, so a second simulation runs nothing and gives the same estimate.
-        let sizes: Vec<_> = runnable.iter().map(|position| entries[*position].input_bytes).collect();
-        let chosen: Vec<_> = choose(&sizes, SAMPLES_MAX).into_iter().map(|number| runnable[number]).collect();
-        let missing = chosen.iter().filter(|position| entries[**position].result.is_none());
-        let fuel_min = self.run_samples(index, &missing.map(|position| calls[*position].clone()).collect::<Vec<_>>());
+        // Cached calls may be chosen too, so a second simulation runs nothing and gives the same
+        // estimate.
+        let sizes: Vec<_> = runnable
+            .iter()
+            .map(|position| entries[*position].input_bytes)
+            .collect();
+        let chosen: Vec<_> = choose(&sizes, SAMPLES_MAX)
+            .into_iter()
+            .map(|number| runnable[number])
+            .collect();
+        let missing = chosen
+            .iter()
+            .filter(|position| entries[**position].result.is_none());
+        let fuel_min = self.run_samples(
+            index,
+            &missing
+                .map(|position| calls[*position].clone())
+                .collect::<Vec<_>>(),
+        );
         self.recall(index, calls, &mut entries);
-        let results = chosen.iter().filter_map(|position| entries[*position].result.as_ref());
+        let results = chosen
+            .iter()
+            .filter_map(|position| entries[*position].result.as_ref());
         for (output, _) in results {
             self.report.on_sample(index, output, &**self.services);
         }
         if let Err(Failure { detail, .. }) = self.storage.check() {
-            self.report.warn(index, &format!("was not fully simulated, because {detail}"));
+            self.report
+                .warn(index, &format!("was not fully simulated, because {detail}"));
         }
         self.extrapolate(index, calls, entries, fuel_min)
     }
@@ -77,8 +101,13 @@ impl Simulator<'_> {
 
     fn entries(&mut self, index: usize, calls: &[Call]) -> Vec<Entry> {
         let input = |call: &Call| {
-            let inputs = ["stdin", "args", "mount", "env"].into_iter().filter_map(|name| call.arguments.get(name));
-            Entry { input_bytes: inputs.map(bytes_of).fold(0, u64::saturating_add), ..Entry::default() }
+            let inputs = ["stdin", "args", "mount", "env"]
+                .into_iter()
+                .filter_map(|name| call.arguments.get(name));
+            Entry {
+                input_bytes: inputs.map(bytes_of).fold(0, u64::saturating_add),
+                ..Entry::default()
+            }
         };
         let mut entries: Vec<_> = calls.iter().map(input).collect();
         for (positions, batch) in batches(calls) {
@@ -86,9 +115,19 @@ impl Simulator<'_> {
                 break;
             }
             match task::spec(self.services, Hash::ZERO, &batch, &self.storage) {
-                Ok((TaskSpec { program: Program::Wasm(program), parts, .. }, leases)) => {
+                Ok((
+                    TaskSpec {
+                        program: Program::Wasm(program),
+                        parts,
+                        ..
+                    },
+                    leases,
+                )) => {
                     self.keep(leases);
-                    for (position, job) in positions.into_iter().zip(parts.iter().map(|part| program.job(part))) {
+                    for (position, job) in positions
+                        .into_iter()
+                        .zip(parts.iter().map(|part| program.job(part)))
+                    {
                         entries[position].job = Some(job.hash());
                     }
                 }
@@ -105,18 +144,35 @@ impl Simulator<'_> {
 
     /// Fills in the results that the task cache has.
     fn recall(&mut self, index: usize, calls: &[Call], entries: &mut [Entry]) {
-        for (call, entry) in calls.iter().zip(entries).filter(|(_, entry)| entry.result.is_none()) {
+        for (call, entry) in calls
+            .iter()
+            .zip(entries)
+            .filter(|(_, entry)| entry.result.is_none())
+        {
             let Some(job) = &entry.job else { continue };
             if self.is_over() {
                 continue;
             }
             let cached = self.services.tasks.cached(job);
-            let Some(PartResult { output, run: Some(run), .. }) = cached else { continue };
-            let Ok(archive) = self.services.lease(output) else { continue };
+            let Some(PartResult {
+                output,
+                run: Some(run),
+                ..
+            }) = cached
+            else {
+                continue;
+            };
+            let Ok(archive) = self.services.lease(output) else {
+                continue;
+            };
             self.market.measure(run.fuel, run.wall_us);
             let output = self.read(index, call, &archive);
             if output.is_known() {
-                let sample = Sample { input_bytes: entry.input_bytes, fuel: run.fuel, output: output.clone() };
+                let sample = Sample {
+                    input_bytes: entry.input_bytes,
+                    fuel: run.fuel,
+                    output: output.clone(),
+                };
                 self.sampler.steps.entry(index).or_default().add(sample);
             }
             entry.result = Some((output, run.fuel));
@@ -136,22 +192,25 @@ impl Simulator<'_> {
             }
             Err(_) if self.storage.is_spent() => Value::Unknown,
             Err(failure) => {
-                self.report.on_failure(index, &format!("in the sample {}, {failure}", call.id));
+                self.report
+                    .on_failure(index, &format!("in the sample {}, {failure}", call.id));
                 Value::Unknown
             }
         }
     }
 
-    /// Runs calls on this node, which puts their results into the task cache. If none finishes in time, it returns a
-    /// lower bound of their fuel.
+    /// Runs calls on this node, which puts their results into the task cache. If none finishes in
+    /// time, it returns a lower bound of their fuel.
     ///
-    /// A sample keeps the run's fuel limit, because the limit is a part of the cache key. A timeout bounds it instead.
+    /// A sample keeps the run's fuel limit, because the limit is a part of the cache key. A timeout
+    /// bounds it instead.
     fn run_samples(&mut self, index: usize, calls: &[Call]) -> Option<u64> {
         // All calls of a step have the same `memory`.
         let parallel = match parallel_max(calls.first()?, self.sample_memory_mib) {
             Ok(parallel) => parallel,
             Err(failure) => {
-                self.report.warn(index, &format!("could not be sampled: {failure}"));
+                self.report
+                    .warn(index, &format!("could not be sampled: {failure}"));
                 return None;
             }
         };
@@ -159,7 +218,10 @@ impl Simulator<'_> {
         for (_, batch) in calls.chunks(parallel).flat_map(batches) {
             // Later steps need time too.
             let timeout_ms = SAMPLING_MS.saturating_sub(self.elapsed_ms()) * 2 / 3;
-            if self.sampler.tasks >= TASKS_MAX || timeout_ms < TIMEOUT_MS_MIN || self.storage.is_spent() {
+            if self.sampler.tasks >= TASKS_MAX
+                || timeout_ms < TIMEOUT_MS_MIN
+                || self.storage.is_spent()
+            {
                 break;
             }
             self.sampler.tasks += 1;
@@ -168,10 +230,16 @@ impl Simulator<'_> {
                 Some(Ok(None)) => {
                     fuel_min = Some(timeout_ms.saturating_mul(self.market.fuel_per_ms()));
                     let limit = SpanMs(timeout_ms);
-                    self.report
-                        .warn(index, &format!("has a sample that took over {limit}; its estimate may be too low"));
+                    self.report.warn(
+                        index,
+                        &format!(
+                            "has a sample that took over {limit}; its estimate may be too low"
+                        ),
+                    );
                 }
-                Some(Err(failure)) => self.report.warn(index, &format!("could not be sampled: {failure}")),
+                Some(Err(failure)) => self
+                    .report
+                    .warn(index, &format!("could not be sampled: {failure}")),
                 None => break,
             }
         }
@@ -179,9 +247,14 @@ impl Simulator<'_> {
     }
 
     /// Returns the output archives, or `None` after a timeout.
-    async fn run_task(&self, calls: &[Call], timeout_ms: u64) -> Result<Option<Vec<Lease>>, Failure> {
+    async fn run_task(
+        &self,
+        calls: &[Call],
+        timeout_ms: u64,
+    ) -> Result<Option<Vec<Lease>>, Failure> {
         let mut id = Hash::ZERO;
-        getrandom::fill(&mut id.0).map_err(|error| Failure::internal(format!("no random id: {error}")))?;
+        getrandom::fill(&mut id.0)
+            .map_err(|error| Failure::internal(format!("no random id: {error}")))?;
         let (spec, _inputs) = task::spec(self.services, id, calls, &self.storage)?;
         let hosts = vec![self.services.mesh.me()];
         let label = format!("sample of {}", spec.label);
@@ -192,7 +265,15 @@ impl Simulator<'_> {
             is_delegated: self.is_proposal,
             ..TaskOptions::default()
         };
-        let task = self.services.tasks.submit(NewTask::of_owner(TaskSpec { label, options, ..spec })).await?;
+        let task = self
+            .services
+            .tasks
+            .submit(NewTask::of_owner(TaskSpec {
+                label,
+                options,
+                ..spec
+            }))
+            .await?;
         let mut archives = Vec::new();
         let status = task.settled().await;
         // The node keeps an output for a week unless it is read.
@@ -202,14 +283,28 @@ impl Simulator<'_> {
         match (status.state, status.ended) {
             (TaskState::Done, _) => Ok(Some(archives)),
             (_, Some(ended)) if ended.since_ms(status.created) >= timeout_ms => Ok(None),
-            (state, _) => Err(status.failure.unwrap_or_else(|| Failure::incomplete(format!("its task was {state}")))),
+            (state, _) => Err(status
+                .failure
+                .unwrap_or_else(|| Failure::incomplete(format!("its task was {state}")))),
         }
     }
 
-    /// Adds the calls that the run must still make to the estimate, and returns a value for every call.
-    fn extrapolate(&mut self, index: usize, calls: &[Call], entries: Vec<Entry>, fuel_min: Option<u64>) -> Vec<Value> {
+    /// Adds the calls that the run must still make to the estimate, and returns a value for every
+    /// call.
+    fn extrapolate(
+        &mut self,
+        index: usize,
+        calls: &[Call],
+        entries: Vec<Entry>,
+        fuel_min: Option<u64>,
+    ) -> Vec<Value> {
         let flow = &mut self.report.flow;
-        let Sampler { steps, fuel_by_program, real_outputs, .. } = &mut self.sampler;
+        let Sampler {
+            steps,
+            fuel_by_program,
+            real_outputs,
+            ..
+        } = &mut self.sampler;
         let step = flow.steps[index].step;
         let samples = steps.entry(index).or_default();
         let is_exact = flow.has_exact_arguments(index, None);
@@ -218,12 +313,23 @@ impl Simulator<'_> {
         let mut values = Vec::new();
         let mut credited = BTreeSet::new();
         let mut is_guess = false;
-        for (call, Entry { input_bytes, job, result }) in calls.iter().zip(entries) {
+        for (
+            call,
+            Entry {
+                input_bytes,
+                job,
+                result,
+            },
+        ) in calls.iter().zip(entries)
+        {
             let hash_of = |name| Some(call.arguments.get(name)?.content()?.hash);
             // Of the calls that get a sample's output as their input, one does so in the run too.
-            let has_real_input = has_exact_rest && hash_of("stdin").is_some_and(|hash| real_outputs.contains(&hash));
-            let is_real = is_exact || has_real_input && job.is_some_and(|hash| credited.insert(hash));
-            let is_free = is_real && result.is_some() && step.constant("cache") != Some(&Value::Bool(false));
+            let has_real_input =
+                has_exact_rest && hash_of("stdin").is_some_and(|hash| real_outputs.contains(&hash));
+            let is_real =
+                is_exact || has_real_input && job.is_some_and(|hash| credited.insert(hash));
+            let is_free =
+                is_real && result.is_some() && step.constant("cache") != Some(&Value::Bool(false));
             let (value, fuel) = match result {
                 Some((output, fuel)) => {
                     if is_real && let Some(content) = output.content() {
@@ -234,7 +340,11 @@ impl Simulator<'_> {
                 None => {
                     flow.mark_inexact(index);
                     let is_runnable = call.arguments.values().all(Value::is_known);
-                    let value = if is_runnable { samples.stand_in(input_bytes) } else { Value::Unknown };
+                    let value = if is_runnable {
+                        samples.stand_in(input_bytes)
+                    } else {
+                        Value::Unknown
+                    };
                     (value, samples.fuel(input_bytes))
                 }
             };
@@ -242,31 +352,52 @@ impl Simulator<'_> {
             let latest = fuel_by_program.entry(hash_of("program")).or_default();
             *latest = fuel.unwrap_or(*latest);
             if !is_free {
-                parts.push(Part { input_bytes, fuel: fuel.or(fuel_min).unwrap_or(*latest) });
+                parts.push(Part {
+                    input_bytes,
+                    fuel: fuel.or(fuel_min).unwrap_or(*latest),
+                });
             }
             values.push(value);
         }
         self.report.tallies[index].is_guess |= is_guess;
-        let word = |name| if let Some(Value::Text(text)) = step.constant(name) { &**text } else { "" };
+        let word = |name| {
+            if let Some(Value::Text(text)) = step.constant(name) {
+                &**text
+            } else {
+                ""
+            }
+        };
         let hosts = self.market.hosts(word("on"));
         if hosts.is_empty() && !parts.is_empty() {
-            self.report.warn(index, "has no estimate, because no host that it may use has answered");
+            self.report.warn(
+                index,
+                "has no estimate, because no host that it may use has answered",
+            );
         }
         let prefer = match word("prefer") {
             "cheap" => Prefer::Cheap,
             "green" => Prefer::Green,
             _ => Prefer::Fast,
         };
-        self.report.add(index, self.market.task(&parts, &hosts, prefer));
+        self.report
+            .add(index, self.market.task(&parts, &hosts, prefer));
         values
     }
 }
 
-/// Groups the calls whose arguments are known into tasks. Each group comes with the positions of its calls.
+/// Groups the calls whose arguments are known into tasks. Each group comes with the positions of
+/// its calls.
 fn batches(calls: &[Call]) -> impl Iterator<Item = (Vec<usize>, Vec<Call>)> {
     let mut batches = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
-    for (position, call) in calls.iter().enumerate().filter(|(_, call)| call.arguments.values().all(Value::is_known)) {
-        batches.entry(task::batch_key(call)).or_default().extend([(position, call.clone())]);
+    for (position, call) in calls
+        .iter()
+        .enumerate()
+        .filter(|(_, call)| call.arguments.values().all(Value::is_known))
+    {
+        batches
+            .entry(task::batch_key(call))
+            .or_default()
+            .extend([(position, call.clone())]);
     }
     batches.into_values()
 }

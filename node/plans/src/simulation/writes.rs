@@ -1,4 +1,5 @@
-//! Simulates `file.write`: lists the files, and compares their new content with what the folder has now.
+//! Simulates `file.write`: lists the files, and compares their new content with what the folder has
+//! now.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -18,7 +19,8 @@ use crate::folder::{Entry, Folder};
 use crate::prepared::Definition;
 use crate::services::Services;
 
-/// Maximum number of files that are listed by name. Beyond that, each step has one entry with a pattern.
+/// Maximum number of files that are listed by name. Beyond that, each step has one entry with a
+/// pattern.
 const FILES_MAX: usize = 100;
 /// A larger file gets no diff.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
@@ -38,7 +40,11 @@ pub(super) struct Writes {
 
 impl Writes {
     pub(super) fn new(services: &Services, definition: &Definition) -> Self {
-        Self { folder: Folder::open(services, &definition.folder), listed: Vec::new(), incomplete: BTreeSet::new() }
+        Self {
+            folder: Folder::open(services, &definition.folder),
+            listed: Vec::new(),
+            incomplete: BTreeSet::new(),
+        }
     }
 
     /// Adds the files of one call of the step at `index`, until the simulation is over.
@@ -57,7 +63,11 @@ impl Writes {
         }
         let argument = |name| {
             let node = report.flow.steps[index].arguments.get(name);
-            if node.is_some_and(|node| report.flow.is_exact(*node)) { call.arguments.get(name) } else { None }
+            if node.is_some_and(|node| report.flow.is_exact(*node)) {
+                call.arguments.get(name)
+            } else {
+                None
+            }
         };
         let Some(path) = argument("path").and_then(|path| path.to_text(services).ok()) else {
             self.incomplete.insert(index);
@@ -77,28 +87,42 @@ impl Writes {
                 self.incomplete.insert(index);
                 return;
             }
-            self.add_file(services, plan, report, index, (&format!("{path}/{name}"), Some(&Value::File(blob))));
+            self.add_file(
+                services,
+                plan,
+                report,
+                index,
+                (&format!("{path}/{name}"), Some(&Value::File(blob))),
+            );
         }
     }
 
-    /// Returns the list, with an entry for each step whose files the simulation has not seen or not listed.
-    pub(super) fn finish(mut self, services: &Services, plan: &Definition, report: &mut Report<'_>) -> Vec<FileWrite> {
+    /// Returns the list, with an entry for each step whose files the simulation has not seen or not
+    /// listed.
+    pub(super) fn finish(
+        mut self,
+        services: &Services,
+        plan: &Definition,
+        report: &mut Report<'_>,
+    ) -> Vec<FileWrite> {
         if self.listed.len() >= FILES_MAX && !self.incomplete.is_empty() {
-            report.warn_of_plan(format!("only the first {FILES_MAX} written files are listed by name"));
+            report.warn_of_plan(format!(
+                "only the first {FILES_MAX} written files are listed by name"
+            ));
         }
         for index in 0..report.flow.steps.len() {
-            let Body::Call { action, arguments } = &report.flow.steps[index].step.body else { continue };
+            let Body::Call { action, arguments } = &report.flow.steps[index].step.body else {
+                continue;
+            };
             let is_open = self.incomplete.contains(&index) || !report.has_seen_all_calls(index);
             if is_open
                 && Kind::of(action) == Some(Kind::Write)
                 && let Some(path) = arguments.get("path")
             {
                 let row = self.row(services, plan, report, index, (&pattern(path), None));
-                if !self
-                    .listed
-                    .iter()
-                    .any(|(step, other)| (*step, &other.path, &other.diff) == (index, &row.path, &None))
-                {
+                if !self.listed.iter().any(|(step, other)| {
+                    (*step, &other.path, &other.diff) == (index, &row.path, &None)
+                }) {
                     self.listed.push((index, row));
                 }
             }
@@ -121,7 +145,11 @@ impl Writes {
         }
         let row = self.row(services, plan, report, index, file);
         // The rounds of a loop often write the same file.
-        if !self.listed.iter().any(|(step, other)| (*step, &other.path, &other.diff) == (index, &row.path, &row.diff)) {
+        if !self
+            .listed
+            .iter()
+            .any(|(step, other)| (*step, &other.path, &other.diff) == (index, &row.path, &row.diff))
+        {
             self.listed.push((index, row));
         }
     }
@@ -140,11 +168,16 @@ impl Writes {
         let is_append = step.constant("append") == Some(&Value::Bool(true));
         // Unknown content may be a directory, whose files replace those in an existing directory.
         let directory = path.trim_end_matches('/');
-        let is_directory = |folder: &Folder| matches!(folder.entry(directory), Ok(Some(Entry::Directory(_))));
-        let inside =
-            (content.is_none() && self.folder.as_ref().is_ok_and(is_directory)).then(|| format!("{directory}/*"));
+        let is_directory =
+            |folder: &Folder| matches!(folder.entry(directory), Ok(Some(Entry::Directory(_))));
+        let inside = (content.is_none() && self.folder.as_ref().is_ok_and(is_directory))
+            .then(|| format!("{directory}/*"));
         let path = inside.as_deref().unwrap_or(path);
-        let opened = self.folder.as_ref().map_err(Failure::clone).and_then(|folder| folder.read(path));
+        let opened = self
+            .folder
+            .as_ref()
+            .map_err(Failure::clone)
+            .and_then(|folder| folder.read(path));
         if content.is_some()
             && let Err(reason) = &opened
         {
@@ -157,17 +190,34 @@ impl Writes {
             Err(_) => None,
         };
         if let Some(input) = plan.inputs.keys().find(|input| overlaps(path, input)) {
-            let what = if input.ends_with(".wasm") { "program" } else { "input" };
-            report.warn(index, &format!("can change the plan's own {what} {input}, and so what the next run does"));
+            let what = if input.ends_with(".wasm") {
+                "program"
+            } else {
+                "input"
+            };
+            report.warn(
+                index,
+                &format!("can change the plan's own {what} {input}, and so what the next run does"),
+            );
         } else if exists && old.as_ref() == Some(&plan.source) {
             report.warn(index, &format!("overwrites the plan itself, {path}"));
         }
         let new = content.and_then(|content| text_of(files::open(services, content).ok()?));
         let diff = old.zip(new).map(|(old, new)| {
-            let new = if is_append { format!("{old}{new}") } else { new };
+            let new = if is_append {
+                format!("{old}{new}")
+            } else {
+                new
+            };
             diff(exists.then_some(path), path, &old, &new)
         });
-        FileWrite { step: step.path.clone(), path: format!("{path:.1000}"), exists, is_append, diff }
+        FileWrite {
+            step: step.path.clone(),
+            path: format!("{path:.1000}"),
+            exists,
+            is_append,
+            diff,
+        }
     }
 }
 
@@ -177,23 +227,41 @@ type File<'a> = (&'a str, Option<&'a Value>);
 /// Returns `None` for content that is too large or is not text.
 fn text_of(content: impl Read) -> Option<String> {
     let mut text = String::new();
-    let bytes = content.take(TEXT_BYTES_MAX + 1).read_to_string(&mut text).ok()?;
+    let bytes = content
+        .take(TEXT_BYTES_MAX + 1)
+        .read_to_string(&mut text)
+        .ok()?;
     (bytes as u64 <= TEXT_BYTES_MAX && !text.contains('\0')).then_some(text)
 }
 
-/// Returns whether writing to `path`, in which `*` is any text, can change the file or directory `input`.
+/// Returns whether writing to `path`, in which `*` is any text, can change the file or directory
+/// `input`.
 pub(super) fn overlaps(path: &str, input: &str) -> bool {
-    let is_inside = |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'));
-    let is_match = path.split_once('*').is_some_and(|(start, _)| input.starts_with(start));
+    let is_inside = |inner: &str, outer: &str| {
+        inner
+            .strip_prefix(outer)
+            .is_some_and(|rest| rest.starts_with('/'))
+    };
+    let is_match = path
+        .split_once('*')
+        .is_some_and(|(start, _)| input.starts_with(start));
     is_match || path == input || input == "." || is_inside(path, input) || is_inside(input, path)
 }
 
 /// Returns a unified diff. `old_path` is `None` for a new file.
 pub(super) fn diff(old_path: Option<&str>, path: &str, old: &str, new: &str) -> String {
-    let changes = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(old, new);
-    let mut diff = changes.unified_diff().header(old_path.unwrap_or("/dev/null"), path).to_string();
+    let changes = TextDiff::configure()
+        .timeout(DIFF_TIMEOUT)
+        .diff_lines(old, new);
+    let mut diff = changes
+        .unified_diff()
+        .header(old_path.unwrap_or("/dev/null"), path)
+        .to_string();
     if diff.len() > DIFF_BYTES_MAX {
-        let end = diff.as_bytes()[..DIFF_BYTES_MAX].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let end = diff.as_bytes()[..DIFF_BYTES_MAX]
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map_or(0, |at| at + 1);
         let cut = diff.split_off(end).lines().count();
         diff.push_str(&format!("\\ {cut} more lines are not shown\n"));
     }

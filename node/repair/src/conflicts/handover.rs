@@ -1,7 +1,9 @@
-//! Hands a sector's conflict log over to the next generation of its Raft group, which starts with an empty state.
+//! Hands a sector's conflict log over to the next generation of its Raft group, which starts with
+//! an empty state.
 //!
-//! Each voter keeps a [`LogCopy`] on disk. If it also votes in a later generation, it sends the copy to that
-//! generation's coordinator. A sector without conflicts causes no files and no messages.
+//! Each voter keeps a [`LogCopy`] on disk. If it also votes in a later generation, it sends the
+//! copy to that generation's coordinator. A sector without conflicts causes no files and no
+//! messages.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -31,7 +33,8 @@ struct Handover {
     is_saved: bool,
     /// The generation and the monotonic time of the last complete attempt.
     sent: Option<(u32, TimeMs)>,
-    /// The state of the last iteration. If its group has ended since then, it has that group's final records.
+    /// The state of the last iteration. If its group has ended since then, it has that group's
+    /// final records.
     voter_state: Option<SharedVoterState>,
 }
 
@@ -39,9 +42,15 @@ struct Handover {
 pub(super) async fn run(hub: &ConflictHandle, dir: &Path) {
     let mut handovers: BTreeMap<SectorId, Handover> = BTreeMap::new();
     loop {
-        let voted_in: Vec<SectorId> = hub.mesh.roster().sectors_voted_in_by(hub.mesh.me()).collect();
+        let voted_in: Vec<SectorId> = hub
+            .mesh
+            .roster()
+            .sectors_voted_in_by(hub.mesh.me())
+            .collect();
         for &sector in &voted_in {
-            let Entry::Vacant(vacant) = handovers.entry(sector) else { continue };
+            let Entry::Vacant(vacant) = handovers.entry(sector) else {
+                continue;
+            };
             match Handover::open(dir.join(sector.0.to_string())).await {
                 Ok(handover) => _ = vacant.insert(handover),
                 Err(error) => {
@@ -73,14 +82,22 @@ impl Handover {
                 LogCopy::default()
             }),
         };
-        Ok(Self { file, copy, is_saved: true, sent: None, voter_state: None })
+        Ok(Self {
+            file,
+            copy,
+            is_saved: true,
+            sent: None,
+            voter_state: None,
+        })
     }
 
     fn follow(&mut self, current: Option<SharedVoterState>) {
         let previous = std::mem::replace(&mut self.voter_state, current);
         for shared in previous.iter().chain(&self.voter_state) {
             let voter = shared.lock();
-            let has_changed = self.copy.follow(voter.state.applied().generation(), voter.state.conflicts());
+            let has_changed = self
+                .copy
+                .follow(voter.state.applied().generation(), voter.state.conflicts());
             self.is_saved &= !has_changed;
         }
     }
@@ -89,7 +106,10 @@ impl Handover {
         if !self.is_saved {
             let file = self.file.clone();
             let copy = self.copy.clone();
-            let saved = spawn_blocking("conflict-copy", move || private_file::replace(&file, &copy.to_bytes())).await?;
+            let saved = spawn_blocking("conflict-copy", move || {
+                private_file::replace(&file, &copy.to_bytes())
+            })
+            .await?;
             saved.map_err(io::Error::other)?;
             self.is_saved = true;
         }
@@ -99,16 +119,24 @@ impl Handover {
     async fn send(&mut self, hub: &ConflictHandle, sector: SectorId) -> Result<(), ConflictError> {
         let generation = group_of(&hub.mesh.roster(), sector).generation;
         // Wait until the new group runs here. Before that, the old group may still add records.
-        let running = self.voter_state.as_ref().map(|shared| shared.lock().state.applied().generation());
+        let running = self
+            .voter_state
+            .as_ref()
+            .map(|shared| shared.lock().state.applied().generation());
         let now = clock::monotonic();
-        let is_recent = self.sent.is_some_and(|(to, at)| to == generation && now.since_ms(at) < RESEND_MS);
+        let is_recent = self
+            .sent
+            .is_some_and(|(to, at)| to == generation && now.since_ms(at) < RESEND_MS);
         if running != Some(generation) || is_recent {
             return Ok(());
         }
         let pending = self.copy.pending(generation);
         let mut unconfirmed = Vec::new();
         for page in pending.chunks(RECORDS_PER_REQUEST) {
-            let request = SectorRequest::Inherit { generation, history: page.to_vec() };
+            let request = SectorRequest::Inherit {
+                generation,
+                history: page.to_vec(),
+            };
             let Answer::Inherited(logged) = hub.ask_sector(sector, request).await? else {
                 return Err(ConflictError::Unexpected);
             };

@@ -9,24 +9,43 @@ use super::handle::ConflictHandle;
 use super::wire::{Answer, BATCH_MAX, Challenge, ConflictError};
 
 impl ConflictHandle {
-    pub(super) fn on_challenge(&self, from: NodeId, challenge: &Challenge) -> Result<Answer, ConflictError> {
+    pub(super) fn on_challenge(
+        &self,
+        from: NodeId,
+        challenge: &Challenge,
+    ) -> Result<Answer, ConflictError> {
         let roster = self.mesh.roster();
         let post = self.mesh.post();
         let harness = self.arrival.harness();
-        let named = challenge.agents.iter().take(BATCH_MAX).filter_map(|agent| roster.agents.get(agent));
-        let meant =
-            named.filter(|agent| agent.node == post.me() && voters(&roster, agent.cluster.sector).contains(&from));
+        let named = challenge
+            .agents
+            .iter()
+            .take(BATCH_MAX)
+            .filter_map(|agent| roster.agents.get(agent));
+        let meant = named.filter(|agent| {
+            agent.node == post.me() && voters(&roster, agent.cluster.sector).contains(&from)
+        });
         let agents: Vec<AgentId> = meant.map(|agent| agent.id).collect();
         if challenge.reloads && !agents.is_empty() {
-            self.arrival.reload_context(&agents).map_err(ConflictError::refused)?;
+            self.arrival
+                .reload_context(&agents)
+                .map_err(ConflictError::refused)?;
         }
         let input = challenge.input;
         let context = self.arrival.context_hash(post.context());
         let testify = |agent| {
             let digest = harness.distort(agent, Fault::WrongOutput, Hash::of(input.as_bytes()));
             let context = harness.distort(agent, Fault::WrongContext, context);
-            ChallengeResponse { agent, input, digest, context }.sign(post.context(), &post.key())
+            ChallengeResponse {
+                agent,
+                input,
+                digest,
+                context,
+            }
+            .sign(post.context(), &post.key())
         };
-        Ok(Answer::ChallengeResponses(agents.into_iter().map(testify).collect()))
+        Ok(Answer::ChallengeResponses(
+            agents.into_iter().map(testify).collect(),
+        ))
     }
 }

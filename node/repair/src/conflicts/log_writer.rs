@@ -1,4 +1,5 @@
-//! Conflict log access on a coordinator. Reads are local, and writes go through the sector's Raft group.
+//! Conflict log access on a coordinator. Reads are local, and writes go through the sector's Raft
+//! group.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, NodeId, Scope, SectorId};
 use mesh30k_membership::sectors::{SharedVoterState, group_of, voters};
 use mesh30k_membership_core::conflict::{
-    Case, Conflict, ConflictDecision, ConflictId, ConflictLog, Decider, Intake, IntakeRefusal, Resolution,
-    ResolveCommand, Rule, Suspicion, URGENT,
+    Case, Conflict, ConflictDecision, ConflictId, ConflictLog, Decider, Intake, IntakeRefusal,
+    Resolution, ResolveCommand, Rule, Suspicion, URGENT,
 };
 use mesh30k_membership_core::lead::SectorEntry;
 use mesh30k_types::command::SignedCommand;
@@ -36,43 +37,76 @@ impl ConflictHandle {
             .voter_groups()
             .state(sector)
             .filter(|voter_state| voter_state.lock().coordinator.term().is_some());
-        Ok(LogWriter { hub: self, sector, voter_state: voter_state.ok_or(ConflictError::NoCoordinator(sector))? })
+        Ok(LogWriter {
+            hub: self,
+            sector,
+            voter_state: voter_state.ok_or(ConflictError::NoCoordinator(sector))?,
+        })
     }
 
-    /// Logs conflicts as given, bypassing verification and rate limits. Only the test harness uses this.
-    pub async fn log_unverified(&self, sector: SectorId, conflicts: Vec<Conflict>) -> Result<(), ConflictError> {
-        self.log_writer(sector)?.commit(SectorEntry::Conflicts(conflicts)).await
+    /// Logs conflicts as given, bypassing verification and rate limits. Only the test harness uses
+    /// this.
+    pub async fn log_unverified(
+        &self,
+        sector: SectorId,
+        conflicts: Vec<Conflict>,
+    ) -> Result<(), ConflictError> {
+        self.log_writer(sector)?
+            .commit(SectorEntry::Conflicts(conflicts))
+            .await
     }
 }
 
 impl LogWriter<'_> {
-    pub(super) async fn answer(&self, from: NodeId, request: SectorRequest) -> Result<Answer, ConflictError> {
+    pub(super) async fn answer(
+        &self,
+        from: NodeId,
+        request: SectorRequest,
+    ) -> Result<Answer, ConflictError> {
         Ok(match request {
-            SectorRequest::Report(suspicions) => self.take(from, suspicions).await.map(|()| Answer::Taken)?,
+            SectorRequest::Report(suspicions) => {
+                self.take(from, suspicions).await.map(|()| Answer::Taken)?
+            }
             SectorRequest::List(filter) => self.read(|log| list(log, filter)),
             SectorRequest::Show(number) => Answer::Case(Box::new(self.case(number)?)),
             SectorRequest::Chain { after } => {
                 Answer::Chain(self.read(|log| log.chain(after).take(PAGE_MAX).cloned().collect()))
             }
             SectorRequest::Resolve(signed) => Answer::Case(Box::new(self.resolve(signed).await?)),
-            SectorRequest::Inherit { generation, history } => {
+            SectorRequest::Inherit {
+                generation,
+                history,
+            } => {
                 self.inherit(from, generation, &history).await?;
-                Answer::Inherited(self.read(|log| history.iter().map(|case| log.covers(case)).collect()))
+                Answer::Inherited(
+                    self.read(|log| history.iter().map(|case| log.covers(case)).collect()),
+                )
             }
             SectorRequest::Reload(agent) => {
                 self.reload(Some(agent)).await?;
-                Answer::Reloaded { is_free: self.read(|log| !log.quarantine().agents.contains(&agent)) }
+                Answer::Reloaded {
+                    is_free: self.read(|log| !log.quarantine().agents.contains(&agent)),
+                }
             }
         })
     }
 
-    async fn take(&self, reporter: NodeId, mut suspicions: Vec<Suspicion>) -> Result<(), ConflictError> {
+    async fn take(
+        &self,
+        reporter: NodeId,
+        mut suspicions: Vec<Suspicion>,
+    ) -> Result<(), ConflictError> {
         suspicions.truncate(BATCH_MAX);
-        // Skip tasks that were already re-executed. If a re-execution takes long, the reporter times out and resends
-        // the report.
-        suspicions
-            .retain(|suspicion| suspicion.work.is_none() || !self.read(|log| log.has_run(&suspicion.observation)));
-        let mut conflicts = Box::pin(self.hub.verify_suspicions(self.sector, reporter, suspicions)).await?;
+        // Skip tasks that were already re-executed. If a re-execution takes long, the reporter
+        // times out and resends the report.
+        suspicions.retain(|suspicion| {
+            suspicion.work.is_none() || !self.read(|log| log.has_run(&suspicion.observation))
+        });
+        let mut conflicts = Box::pin(
+            self.hub
+                .verify_suspicions(self.sector, reporter, suspicions),
+        )
+        .await?;
         if conflicts.is_empty() {
             return Ok(());
         }
@@ -87,13 +121,21 @@ impl LogWriter<'_> {
             }
             false
         });
-        let Some(worst) = conflicts.iter().max_by_key(|it| it.severity()).cloned() else { return Ok(()) };
-        let reason = format!("{}, reported by node {reporter} (1 of {})", worst.observation, conflicts.len());
+        let Some(worst) = conflicts.iter().max_by_key(|it| it.severity()).cloned() else {
+            return Ok(());
+        };
+        let reason = format!(
+            "{}, reported by node {reporter} (1 of {})",
+            worst.observation,
+            conflicts.len()
+        );
         self.commit(SectorEntry::Conflicts(conflicts)).await?;
         let journal = self.hub.mesh.journal();
         let subject = Scope::Agent(worst.agent);
         match worst.ruling() {
-            Some((ConflictDecision::Dismissed, _)) => journal.info(ChangeKind::Conflict, subject, "dismissed", reason),
+            Some((ConflictDecision::Dismissed, _)) => {
+                journal.info(ChangeKind::Conflict, subject, "dismissed", reason)
+            }
             _ if worst.observation.priority() == URGENT => {
                 journal.warn(ChangeKind::Conflict, subject, "urgent", reason)
             }
@@ -103,87 +145,157 @@ impl LogWriter<'_> {
         Ok(())
     }
 
-    /// Commits the new records of a voter if it is trusted, or once a majority of the voters has sent them.
-    async fn inherit(&self, from: NodeId, generation: u32, history: &[Case]) -> Result<(), ConflictError> {
+    /// Commits the new records of a voter if it is trusted, or once a majority of the voters has
+    /// sent them.
+    async fn inherit(
+        &self,
+        from: NodeId,
+        generation: u32,
+        history: &[Case],
+    ) -> Result<(), ConflictError> {
         let roster = self.hub.mesh.roster();
         let sector = self.sector;
         let is_successor = generation > 0 && generation == group_of(&roster, sector).generation;
         if !is_successor || !voters(&roster, sector).contains(&from) {
-            let reason = format!("node {from} cannot hand a log to generation {generation} of sector {sector}");
+            let reason = format!(
+                "node {from} cannot hand a log to generation {generation} of sector {sector}"
+            );
             return Err(ConflictError::Refused(reason));
         }
         let _turn = self.voter_state.turn().await;
-        let mut records: Vec<Case> =
-            self.read(|log| history.iter().filter(|case| !log.covers(case)).cloned().collect());
+        let mut records: Vec<Case> = self.read(|log| {
+            history
+                .iter()
+                .filter(|case| !log.covers(case))
+                .cloned()
+                .collect()
+        });
         if !self.is_trusted(from).map_err(ConflictError::refused)? {
             let mut tallies = self.hub.tallies.lock();
-            records = tallies.entry(sector).or_default().confirm(voters(&roster, sector), from, records);
+            records =
+                tallies
+                    .entry(sector)
+                    .or_default()
+                    .confirm(voters(&roster, sector), from, records);
         }
-        if records.is_empty() { Ok(()) } else { self.commit(SectorEntry::Inherited(records)).await }
+        if records.is_empty() {
+            Ok(())
+        } else {
+            self.commit(SectorEntry::Inherited(records)).await
+        }
     }
 
-    /// Returns whether `node` can decide conflicts anyway, as the coordinator or as an operator of a private mesh.
+    /// Returns whether `node` can decide conflicts anyway, as the coordinator or as an operator of
+    /// a private mesh.
     fn is_trusted(&self, node: NodeId) -> Result<bool, StateError> {
         let operators = self.hub.ledger.read(|state| query::operators(state))?;
         let member = self.hub.ledger.read(|state| query::member(state, node))?;
-        Ok(node == self.hub.mesh.me() || member.is_some_and(|member| operators.keys.contains(&member.account_key)))
+        Ok(node == self.hub.mesh.me()
+            || member.is_some_and(|member| operators.keys.contains(&member.account_key)))
     }
 
     async fn resolve(&self, signed: SignedCommand<ResolveCommand>) -> Result<Case, ConflictError> {
         let ledger = &self.hub.ledger;
         let id = signed.order.conflict;
-        let operators = ledger.read(|state| query::operators(state)).map_err(ConflictError::refused)?;
-        signed.check(&ledger.context(), &operators.keys, self.hub.now()).map_err(ConflictError::refused)?;
+        let operators = ledger
+            .read(|state| query::operators(state))
+            .map_err(ConflictError::refused)?;
+        signed
+            .check(&ledger.context(), &operators.keys, self.hub.now())
+            .map_err(ConflictError::refused)?;
         if id.sector != self.sector {
             return Err(ConflictError::NoConflict(id));
         }
-        let reason = format!("conflict {id} resolved by an operator: {:?}", signed.order.reason);
+        let reason = format!(
+            "conflict {id} resolved by an operator: {:?}",
+            signed.order.reason
+        );
         let resolution = Resolution::from(signed);
         let _turn = self.voter_state.turn().await;
-        self.case(id.number)?.admits(&resolution).map_err(ConflictError::refused)?;
-        self.commit(SectorEntry::Resolutions(vec![(id.number, resolution)])).await?;
+        self.case(id.number)?
+            .admits(&resolution)
+            .map_err(ConflictError::refused)?;
+        self.commit(SectorEntry::Resolutions(vec![(id.number, resolution)]))
+            .await?;
         let case = self.case(id.number)?;
-        self.hub.mesh.journal().info(ChangeKind::Conflict, Scope::Agent(case.conflict.agent), case.state(), reason);
+        self.hub.mesh.journal().info(
+            ChangeKind::Conflict,
+            Scope::Agent(case.conflict.agent),
+            case.state(),
+            reason,
+        );
         Ok(case)
     }
 
-    /// Requests a context reload from each agent quarantined for a wrong context hash. Releases an agent if its hash
-    /// then matches. `only` restricts this to one agent.
+    /// Requests a context reload from each agent quarantined for a wrong context hash. Releases an
+    /// agent if its hash then matches. `only` restricts this to one agent.
     pub(super) async fn reload(&self, only: Option<AgentId>) -> Result<(), ConflictError> {
         let is_meant = |case: &&Case| {
             case.quarantines()
                 && case.conflict.observation.kind() == ConflictKind::ContextDivergence
                 && only.is_none_or(|agent| agent == case.conflict.agent)
         };
-        let mut held: Vec<(u64, AgentId)> =
-            self.read(|log| log.cases().filter(is_meant).map(|case| (case.number, case.conflict.agent)).collect());
+        let mut held: Vec<(u64, AgentId)> = self.read(|log| {
+            log.cases()
+                .filter(is_meant)
+                .map(|case| (case.number, case.conflict.agent))
+                .collect()
+        });
         if held.is_empty() {
             return Ok(());
         }
         let intake = self.read(|log| Intake::new(log, self.hub.now()));
         held.retain(|(_, agent)| intake.may_reload(*agent));
-        let answers = self.hub.challenge(held.iter().map(|(_, agent)| *agent).collect(), true).await;
-        let expected = self.hub.arrival.context_hash(self.hub.mesh.post().context());
-        held.retain(|(_, agent)| answers.get(agent).is_some_and(|answer| answer.response.context == expected));
+        let answers = self
+            .hub
+            .challenge(held.iter().map(|(_, agent)| *agent).collect(), true)
+            .await;
+        let expected = self
+            .hub
+            .arrival
+            .context_hash(self.hub.mesh.post().context());
+        held.retain(|(_, agent)| {
+            answers
+                .get(agent)
+                .is_some_and(|answer| answer.response.context == expected)
+        });
         if held.is_empty() {
             return Ok(());
         }
-        let release =
-            Resolution { at: self.hub.now(), decision: ConflictDecision::Released, by: Decider::Rule(Rule::Reload) };
-        let releases = held.into_iter().map(|(number, _)| (number, release.clone())).collect();
+        let release = Resolution {
+            at: self.hub.now(),
+            decision: ConflictDecision::Released,
+            by: Decider::Rule(Rule::Reload),
+        };
+        let releases = held
+            .into_iter()
+            .map(|(number, _)| (number, release.clone()))
+            .collect();
         self.commit(SectorEntry::Resolutions(releases)).await
     }
 
-    /// Proposes an entry and waits until a majority of voters has persisted it and this node has applied it.
+    /// Proposes an entry and waits until a majority of voters has persisted it and this node has
+    /// applied it.
     async fn commit(&self, entry: SectorEntry) -> Result<(), ConflictError> {
         let failed = || ConflictError::NoCoordinator(self.sector);
-        let group = self.hub.groups.get(group_of(&self.hub.mesh.roster(), self.sector)).ok_or_else(failed)?;
+        let group = self
+            .hub
+            .groups
+            .get(group_of(&self.hub.mesh.roster(), self.sector))
+            .ok_or_else(failed)?;
         let proposed = tokio::time::timeout(COMMIT_TIMEOUT, group.propose(entry.encode())).await;
-        proposed.ok().and_then(Result::ok).map(drop).ok_or_else(failed)
+        proposed
+            .ok()
+            .and_then(Result::ok)
+            .map(drop)
+            .ok_or_else(failed)
     }
 
     fn case(&self, number: u64) -> Result<Case, ConflictError> {
-        let unknown = ConflictError::NoConflict(ConflictId { sector: self.sector, number });
+        let unknown = ConflictError::NoConflict(ConflictId {
+            sector: self.sector,
+            number,
+        });
         self.read(|log| log.case(number).cloned()).ok_or(unknown)
     }
 
@@ -193,9 +305,18 @@ impl LogWriter<'_> {
 }
 
 fn list(log: &ConflictLog, CaseFilter { all, agent, limit }: CaseFilter) -> Answer {
-    let is_wanted = |case: &&Case| (all || !case.is_closed()) && agent.is_none_or(|agent| agent == case.conflict.agent);
+    let is_wanted = |case: &&Case| {
+        (all || !case.is_closed()) && agent.is_none_or(|agent| agent == case.conflict.agent)
+    };
     let mut cases: Vec<&Case> = log.cases().filter(is_wanted).collect();
     cases.sort_by_cached_key(|case| case.rank());
     let matching = cases.len() as u64;
-    Answer::Cases { matching, first: cases.into_iter().take(PAGE_MAX.min(limit.into())).cloned().collect() }
+    Answer::Cases {
+        matching,
+        first: cases
+            .into_iter()
+            .take(PAGE_MAX.min(limit.into()))
+            .cloned()
+            .collect(),
+    }
 }

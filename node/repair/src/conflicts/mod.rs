@@ -1,15 +1,19 @@
 //! Conflict service: detects agents that give wrong or inconsistent answers, and quarantines them.
 //!
-//! [`mesh30k_membership_core::conflict`] holds the sans-IO decision rules. This module adds networking and scheduling. [`start`]
-//! starts the service and returns a [`ConflictHandle`], which lists and resolves cases from any node.
+//! [`mesh30k_membership_core::conflict`] holds the sans-IO decision rules. This module adds
+//! networking and scheduling. [`start`] starts the service and returns a [`ConflictHandle`], which
+//! lists and resolves cases from any node.
 //!
-//! 1. Every node reports the wrong answers that it sees in events, tasks and heartbeats to the coordinator.
-//! 2. The coordinator verifies each report. It challenges the agent through its host, or re-executes the task.
-//! 3. The coordinator commits the conflict and the finding to the sector's conflict log through Raft.
+//! 1. Every node reports the wrong answers that it sees in events, tasks and heartbeats to the
+//!    coordinator.
+//! 2. The coordinator verifies each report. It challenges the agent through its host, or
+//!    re-executes the task.
+//! 3. The coordinator commits the conflict and the finding to the sector's conflict log through
+//!    Raft.
 //! 4. Every node tracks the set of quarantined agents and passes it to event delivery.
 //!
-//! The coordinator never trusts a reporter, and accepts a challenge answer only with the host's signature. A missing
-//! answer is not a conflict. Re-execution is rate limited per reporter.
+//! The coordinator never trusts a reporter, and accepts a challenge answer only with the host's
+//! signature. A missing answer is not a conflict. Re-execution is rate limited per reporter.
 
 mod handle;
 mod handover;

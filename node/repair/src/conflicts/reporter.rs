@@ -13,7 +13,13 @@ use super::wire::SectorRequest;
 impl ConflictHandle {
     /// Sends the queued suspicions. Unacknowledged suspicions are queued again.
     pub(super) async fn report(&self, kind: ReportKind) {
-        let host_of = |agent| self.mesh.roster().agents.get(&agent).map(|record| record.node);
+        let host_of = |agent| {
+            self.mesh
+                .roster()
+                .agents
+                .get(&agent)
+                .map(|record| record.node)
+        };
         let mut sectors: BTreeMap<SectorId, Vec<Suspicion>> = BTreeMap::new();
         for suspicion in self.arrival.take_suspicions(kind, host_of) {
             match self.sector_of(suspicion.agent) {
@@ -23,7 +29,8 @@ impl ConflictHandle {
         }
         stream::iter(sectors)
             .for_each_concurrent(CONCURRENT_REQUESTS_MAX, |(sector, all)| {
-                self.report_to(sector, kind, all).instrument(tracing::debug_span!("sector", id = %sector))
+                self.report_to(sector, kind, all)
+                    .instrument(tracing::debug_span!("sector", id = %sector))
             })
             .await;
     }
@@ -31,8 +38,15 @@ impl ConflictHandle {
     async fn report_to(&self, sector: SectorId, kind: ReportKind, suspicions: Vec<Suspicion>) {
         let mut is_heard = true;
         for batch in suspicions.chunks(kind.max_suspicions()) {
-            if is_heard && let Err(error) = self.ask_sector(sector, SectorRequest::Report(batch.to_vec())).await {
-                tracing::debug!(reason = error.excerpt(), "cannot report suspicions; will retry");
+            if is_heard
+                && let Err(error) = self
+                    .ask_sector(sector, SectorRequest::Report(batch.to_vec()))
+                    .await
+            {
+                tracing::debug!(
+                    reason = error.excerpt(),
+                    "cannot report suspicions; will retry"
+                );
                 is_heard = false;
             }
             if !is_heard {

@@ -1,4 +1,5 @@
-//! Background loops of the conflict service: request handling, reporting, context review and quarantine tracking.
+//! Background loops of the conflict service: request handling, reporting, context review and
+//! quarantine tracking.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -51,9 +52,11 @@ pub fn start(
         cooldowns: Arc::default(),
         tallies: Arc::default(),
     };
-    spawn_restarted("conflicts", (hub.clone(), dir, inbox, stop.clone()), |(hub, dir, inbox, stop)| {
-        Box::pin(run(hub, dir, inbox, stop))
-    });
+    spawn_restarted(
+        "conflicts",
+        (hub.clone(), dir, inbox, stop.clone()),
+        |(hub, dir, inbox, stop)| Box::pin(run(hub, dir, inbox, stop)),
+    );
     Ok(hub)
 }
 
@@ -78,14 +81,23 @@ async fn every<F: Future<Output = ()>>(period: Duration, work: impl Fn() -> F) {
 
 async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
     while let Some(mut inbound) = hub.ledger.recv_from_members(inbox).await {
-        let Some(request) = hub.mesh.post().decode_inbound::<Request>(&mut inbound) else { continue };
+        let Some(request) = hub.mesh.post().decode_inbound::<Request>(&mut inbound) else {
+            continue;
+        };
         let rule = match &request {
             Ok(Request::Challenge(_)) => &access::CONFLICT_CHALLENGE,
             Ok(Request::Sector(_, SectorRequest::Report(_))) | Err(_) => &access::CONFLICT_REPORT,
             Ok(Request::Sector(..)) => &access::CONFLICT_LOG,
         };
         let admitted = inbound.admit(&rule.quota);
-        let Inbound { peer, reply: Some(reply), .. } = inbound else { continue };
+        let Inbound {
+            peer,
+            reply: Some(reply),
+            ..
+        } = inbound
+        else {
+            continue;
+        };
         let span = tracing::debug_span!("peer", %peer);
         let reason = match (admitted, request, hub.mesh.roster().node_of(&peer)) {
             (Err(over), ..) => over.to_string(),
@@ -113,7 +125,8 @@ async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
     }
 }
 
-/// Periodically checks the sectors that this node coordinates for agents whose context has diverged or recovered.
+/// Periodically checks the sectors that this node coordinates for agents whose context has diverged
+/// or recovered.
 async fn review(hub: &ConflictHandle) {
     let mut watches: BTreeMap<SectorId, ContextWatch> = BTreeMap::new();
     loop {
@@ -124,7 +137,12 @@ async fn review(hub: &ConflictHandle) {
         for sector in coordinated {
             let view = mesh.sectors().registry().view(sector);
             let expected = hub.arrival.context_hash(mesh.post().context());
-            for suspicion in watches.entry(sector).or_default().look(&view, mesh.me(), expected, mesh.now()) {
+            for suspicion in
+                watches
+                    .entry(sector)
+                    .or_default()
+                    .look(&view, mesh.me(), expected, mesh.now())
+            {
                 hub.arrival.suspect(suspicion);
             }
             if let Ok(log_writer) = hub.log_writer(sector)
@@ -151,21 +169,33 @@ async fn follow(hub: &ConflictHandle) {
             journal.info(ChangeKind::Quarantine, subject, "released", reason);
         }
         if counts.urgent > std::mem::replace(&mut urgent, counts.urgent) {
-            let reason =
-                format!("urgent conflicts waiting for an operator: {urgent}; see `mesh30k mesh conflict list`");
+            let reason = format!(
+                "urgent conflicts waiting for an operator: {urgent}; see \
+                 `mesh30k mesh conflict list`"
+            );
             journal.warn(ChangeKind::Conflict, Scope::Global, "urgent", reason);
         }
-        hub.mesh.post().metrics().set_conflicts(counts.open, counts.urgent, counts.quarantined);
+        hub.mesh
+            .post()
+            .metrics()
+            .set_conflicts(counts.open, counts.urgent, counts.quarantined);
         shared_tick::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Builds a single event log entry for all agents that are in `these` but not in `those`.
-fn change(these: &BTreeSet<AgentId>, those: &BTreeSet<AgentId>, why: &str) -> Option<(Scope, String)> {
+fn change(
+    these: &BTreeSet<AgentId>,
+    those: &BTreeSet<AgentId>,
+    why: &str,
+) -> Option<(Scope, String)> {
     let mut agents = these.difference(those);
     let subject = Scope::Agent(*agents.next()?);
     Some(match agents.count() {
         0 => (subject, why.to_owned()),
-        others => (subject, format!("{why}; also applies to {others} more agents")),
+        others => (
+            subject,
+            format!("{why}; also applies to {others} more agents"),
+        ),
     })
 }

@@ -1,6 +1,7 @@
 //! Verification of conflict reports.
 //!
-//! The coordinator does not trust the reporter. It challenges the agent, or re-executes the task itself.
+//! The coordinator does not trust the reporter. It challenges the agent, or re-executes the task
+//! itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,15 +15,16 @@ use mesh30k_runtime::clock::monotonic_us;
 use super::handle::ConflictHandle;
 use super::wire::{Answer, BATCH_MAX, Challenge, ConflictError, Request};
 
-/// Cooldown after a re-execution, as a multiple of its run time. The reporter cannot trigger another re-execution
-/// during the cooldown. This limits each reporter to 10 % of a CPU core.
+/// Cooldown after a re-execution, as a multiple of its run time. The reporter cannot trigger
+/// another re-execution during the cooldown. This limits each reporter to 10 % of a CPU core.
 const COOLDOWN_FACTOR: u64 = 9;
-/// Provisional cooldown for a reporter while its task is being re-executed. It is replaced when the run ends.
+/// Provisional cooldown for a reporter while its task is being re-executed. It is replaced when the
+/// run ends.
 const RUNNING_US: u64 = 600_000_000;
 
 impl ConflictHandle {
-    /// Verifies the suspicions and returns the resulting conflicts with their findings. Drops any suspicion that
-    /// `reporter` is not authorised to report.
+    /// Verifies the suspicions and returns the resulting conflicts with their findings. Drops any
+    /// suspicion that `reporter` is not authorised to report.
     pub(super) async fn verify_suspicions(
         &self,
         sector: SectorId,
@@ -30,22 +32,39 @@ impl ConflictHandle {
         mut suspicions: Vec<Suspicion>,
     ) -> Result<Vec<Conflict>, ConflictError> {
         let told = suspicions.len();
-        suspicions.retain(|suspicion| suspicion.is_coherent() && self.is_founded(sector, reporter, suspicion));
-        self.mesh.post().metrics().count_drops("conflict-unfounded", (told - suspicions.len()) as u64);
+        suspicions.retain(|suspicion| {
+            suspicion.is_coherent() && self.is_founded(sector, reporter, suspicion)
+        });
+        self.mesh
+            .post()
+            .metrics()
+            .count_drops("conflict-unfounded", (told - suspicions.len()) as u64);
         if suspicions.len() < told {
             tracing::debug!(%reporter, reported = told, kept = suspicions.len(), "dropped unfounded suspicions");
         }
-        let is_asked = |it: &Observation| it.receipt().is_none() && !matches!(it, Observation::Failure { .. });
-        let asked = suspicions.iter().filter(|it| is_asked(&it.observation)).map(|it| it.agent).collect();
+        let is_asked =
+            |it: &Observation| it.receipt().is_none() && !matches!(it, Observation::Failure { .. });
+        let asked = suspicions
+            .iter()
+            .filter(|it| is_asked(&it.observation))
+            .map(|it| it.agent)
+            .collect();
         let answers = self.challenge(asked, false).await;
         let mut conflicts = Vec::new();
-        for Suspicion { agent, observation, work } in suspicions {
+        for Suspicion {
+            agent,
+            observation,
+            work,
+        } in suspicions
+        {
             let finding = match (&observation, answers.get(&agent).copied(), work) {
                 (Observation::Failure { .. }, ..) => Finding::Admitted,
                 (Observation::Repeat { .. } | Observation::Output { .. }, _, Some(work)) => {
                     self.re_execute(reporter, work).await?
                 }
-                (Observation::Repeat { .. } | Observation::Output { .. }, ..) | (_, None, _) => Finding::Nothing,
+                (Observation::Repeat { .. } | Observation::Output { .. }, ..) | (_, None, _) => {
+                    Finding::Nothing
+                }
                 (Observation::Context { expected, .. }, Some(answer), _) => {
                     let poll = ContextPoll::of(
                         &self.mesh.sectors().registry().view(sector),
@@ -57,7 +76,13 @@ impl ConflictHandle {
                 }
                 (_, Some(answer), _) => Finding::Asked(answer),
             };
-            conflicts.push(Conflict { at: self.now(), agent, reporter, observation, finding });
+            conflicts.push(Conflict {
+                at: self.now(),
+                agent,
+                reporter,
+                observation,
+                finding,
+            });
         }
         Ok(conflicts)
     }
@@ -65,23 +90,31 @@ impl ConflictHandle {
     fn is_founded(&self, sector: SectorId, reporter: NodeId, suspicion: &Suspicion) -> bool {
         let roster = self.mesh.roster();
         let post = self.mesh.post();
-        let Some(agent) = roster.agents.get(&suspicion.agent).filter(|agent| agent.cluster.sector == sector) else {
+        let Some(agent) = roster
+            .agents
+            .get(&suspicion.agent)
+            .filter(|agent| agent.cluster.sector == sector)
+        else {
             return false;
         };
-        let leads = self.mesh.lead_of(agent.cluster).is_some_and(|(lead, _)| lead == reporter);
+        let leads = self
+            .mesh
+            .lead_of(agent.cluster)
+            .is_some_and(|(lead, _)| lead == reporter);
         match &suspicion.observation {
             Observation::Digest { .. } => leads,
             Observation::Context { expected, .. } => {
                 reporter == post.me() && *expected == self.arrival.context_hash(post.context())
             }
             Observation::Failure { .. } => reporter == agent.node,
-            Observation::Repeat { receipt, .. } | Observation::Output { receipt, .. } => {
-                post.host_key(agent.node).is_some_and(|key| receipt.is_signed_by_host(&key, post.context()))
-            }
+            Observation::Repeat { receipt, .. } | Observation::Output { receipt, .. } => post
+                .host_key(agent.node)
+                .is_some_and(|key| receipt.is_signed_by_host(&key, post.context())),
         }
     }
 
-    /// Challenges `agents` and returns the answers with a valid host signature, at most [`BATCH_MAX`] per host.
+    /// Challenges `agents` and returns the answers with a valid host signature, at most
+    /// [`BATCH_MAX`] per host.
     pub(super) async fn challenge(
         &self,
         agents: Vec<AgentId>,
@@ -98,18 +131,36 @@ impl ConflictHandle {
             tracing::warn!(%error, "cannot challenge agents without a random input");
             return BTreeMap::new();
         }
-        let ask = |(host, agents)| self.challenge_host(host, Challenge { agents, input, reloads });
+        let ask = |(host, agents)| {
+            self.challenge_host(
+                host,
+                Challenge {
+                    agents,
+                    input,
+                    reloads,
+                },
+            )
+        };
         let answers = join_all(hosts.into_iter().map(ask)).await;
-        answers.into_iter().flatten().map(|signed| (signed.response.agent, signed)).collect()
+        answers
+            .into_iter()
+            .flatten()
+            .map(|signed| (signed.response.agent, signed))
+            .collect()
     }
 
-    async fn challenge_host(&self, host: NodeId, challenge: Challenge) -> Vec<SignedChallengeResponse> {
+    async fn challenge_host(
+        &self,
+        host: NodeId,
+        challenge: Challenge,
+    ) -> Vec<SignedChallengeResponse> {
         let post = self.mesh.post();
         let answer = self.ask(host, Request::Challenge(challenge.clone())).await;
         if let Err(error) = &answer {
             tracing::debug!(node = %host, reason = error.excerpt(), "a host did not answer a challenge");
         }
-        let (Ok(Answer::ChallengeResponses(answers)), Some(key)) = (answer, post.host_key(host)) else {
+        let (Ok(Answer::ChallengeResponses(answers)), Some(key)) = (answer, post.host_key(host))
+        else {
             return Vec::new();
         };
         let counts = |signed: &SignedChallengeResponse| {
@@ -128,7 +179,9 @@ impl ConflictHandle {
             let mut cooldowns = cooldowns();
             cooldowns.retain(|_, until_us| *until_us > begun_us);
             if cooldowns.contains_key(&reporter) {
-                return Err(ConflictError::refused("rate limited: a task was recently re-executed for this reporter"));
+                return Err(ConflictError::refused(
+                    "rate limited: a task was recently re-executed for this reporter",
+                ));
             }
             cooldowns.insert(reporter, begun_us + RUNNING_US);
         }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId};
 use mesh30k_membership_core::conflict::{
-    Case, ConflictId, ConflictRecord, ReportKind, ResolveCommand, SignedChallengeResponse, Suspicion,
+    Case, ConflictId, ConflictRecord, ReportKind, ResolveCommand, SignedChallengeResponse,
+    Suspicion,
 };
 use mesh30k_types::command::SignedCommand;
 
@@ -16,7 +17,8 @@ pub(super) const BATCH_MAX: usize = ReportKind::Batch.max_suspicions();
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) enum Request {
-    /// Sent by a coordinator to a host. The host signs the digest of `input` and the context hash of each agent.
+    /// Sent by a coordinator to a host. The host signs the digest of `input` and the context hash
+    /// of each agent.
     Challenge(Challenge),
     /// Sent to the coordinator of a sector.
     Sector(SectorId, SectorRequest),
@@ -41,7 +43,8 @@ pub(super) enum SectorRequest {
     },
     Resolve(SignedCommand<ResolveCommand>),
     Reload(AgentId),
-    /// A voter hands over a part of an earlier generation's log. The response is sent after it is committed.
+    /// A voter hands over a part of an earlier generation's log. The response is sent after it is
+    /// committed.
     Inherit {
         generation: u32,
         history: Vec<Case>,
@@ -81,7 +84,9 @@ pub enum ConflictError {
     NoSector(SectorId),
     #[error("agent {0} is not registered on the ledger")]
     NoAgent(AgentId),
-    #[error("conflict {0} does not exist or was closed long ago; see `mesh30k mesh conflict list --all`")]
+    #[error(
+        "conflict {0} does not exist or was closed long ago; see `mesh30k mesh conflict list --all`"
+    )]
     NoConflict(ConflictId),
     #[error("sector {0} currently has no coordinator with a quorum; try again in a few seconds")]
     NoCoordinator(SectorId),

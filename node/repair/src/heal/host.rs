@@ -41,36 +41,60 @@ pub struct Healer {
     pub(super) replicator: Replicator,
     /// Serialises heal commands, so that a second command sees the repairs of the first.
     turn: Arc<Mutex<()>>,
-    /// Replay protection. Every host receives the signed command, so a malicious host could replay it to keep
-    /// restarting other hosts' programs.
+    /// Replay protection. Every host receives the signed command, so a malicious host could replay
+    /// it to keep restarting other hosts' programs.
     replay_guard: Arc<parking_lot::Mutex<ReplayGuard>>,
 }
 
 impl Healer {
     pub(super) fn new(replicator: Replicator) -> Self {
-        // Accept commands issued before this process started, so that a host can be healed right after a restart. A
-        // command can then be replayed once per restart, which is harmless.
-        Self { replicator, turn: Arc::default(), replay_guard: Arc::new(ReplayGuard::new(TimeMs(0)).into()) }
+        // Accept commands issued before this process started, so that a host can be healed right
+        // after a restart. A command can then be replayed once per restart, which is harmless.
+        Self {
+            replicator,
+            turn: Arc::default(),
+            replay_guard: Arc::new(ReplayGuard::new(TimeMs(0)).into()),
+        }
     }
 
-    /// Verifies a heal command and rejects replays. Each node does this itself, regardless of which node forwarded the
-    /// command.
+    /// Verifies a heal command and rejects replays. Each node does this itself, regardless of which
+    /// node forwarded the command.
     pub fn admit(&self, request: &Request) -> Result<(), HealRefusal> {
-        let Request::Order(signed) = request else { return Ok(()) };
+        let Request::Order(signed) = request else {
+            return Ok(());
+        };
         let operators = self.replicator.ledger.operators()?;
         let now = TimeMs(self.replicator.mesh.now().0.unsigned_abs() / 1_000);
         let mut replay_guard = self.replay_guard.lock();
-        Ok(replay_guard.admit(signed, &self.replicator.ledger.reader().context(), &operators.keys, now)?)
+        Ok(replay_guard.admit(
+            signed,
+            &self.replicator.ledger.reader().context(),
+            &operators.keys,
+            now,
+        )?)
     }
 
     /// Serves heal requests until the network shuts down.
     pub(super) async fn serve(&self, inbox: &mut Inbox) {
-        while let Some(mut inbound) = self.replicator.ledger.reader().recv_from_members(inbox).await {
-            let Some(request) = decode::<Request>(&mut inbound) else { continue };
-            let Some(reply) = inbound.reply.take() else { continue };
+        while let Some(mut inbound) = self
+            .replicator
+            .ledger
+            .reader()
+            .recv_from_members(inbox)
+            .await
+        {
+            let Some(request) = decode::<Request>(&mut inbound) else {
+                continue;
+            };
+            let Some(reply) = inbound.reply.take() else {
+                continue;
+            };
             let admit = || {
-                let pass = inbound.admit(&access::HEAL.quota).map_err(|over| over.to_string())?;
-                self.admit(&request).map_err(|refusal| refusal.to_string())?;
+                let pass = inbound
+                    .admit(&access::HEAL.quota)
+                    .map_err(|over| over.to_string())?;
+                self.admit(&request)
+                    .map_err(|refusal| refusal.to_string())?;
                 Ok::<_, String>((self.clone(), pass))
             };
             match admit() {
@@ -88,14 +112,20 @@ impl Healer {
         }
     }
 
-    /// Monitors attached programs and never returns. It logs an event when a program fails and cannot recover
-    /// automatically, and again when the program recovers.
+    /// Monitors attached programs and never returns. It logs an event when a program fails and
+    /// cannot recover automatically, and again when the program recovers.
     pub(super) async fn watch_programs(&self) {
         let Replicator { attached, mesh, .. } = &self.replicator;
         let mut gone = BTreeSet::new();
         loop {
             shared_tick::sleep(START_TIMEOUT).await;
-            for AttachedRow { agent, name, is_present, .. } in attached.one_row_per_program() {
+            for AttachedRow {
+                agent,
+                name,
+                is_present,
+                ..
+            } in attached.one_row_per_program()
+            {
                 if is_present && gone.remove(&agent) {
                     mesh.journal().info(
                         ChangeKind::Failure,
@@ -108,15 +138,22 @@ impl Healer {
                     && gone.insert(agent)
                 {
                     let reason = match absence {
-                        Absence::Unsupervised => format!("{name} and its supervisor have stopped; attach it again"),
+                        Absence::Unsupervised => {
+                            format!("{name} and its supervisor have stopped; attach it again")
+                        }
                         Absence::NeverAsked => {
                             format!(
-                                "{name} is running but not polling for work; restart it with `mesh30k doctor --fix \
-                                 agent:{agent}`"
+                                "{name} is running but not polling for work; restart it with \
+                                 `mesh30k doctor --fix agent:{agent}`"
                             )
                         }
                     };
-                    mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "crashed", reason);
+                    mesh.journal().warn(
+                        ChangeKind::Failure,
+                        Scope::Agent(agent),
+                        "crashed",
+                        reason,
+                    );
                 }
             }
         }
@@ -127,18 +164,37 @@ impl Healer {
         let is_dry = request.is_dry();
         let mut steps = Vec::new();
         agents.retain(|agent| request.scope().covers(agent.id, agent.cluster));
-        let _turn = if is_dry { None } else { Some(self.turn.lock().await) };
-        for agent in agents.iter().filter(|agent| Replicator::has_checkpoint(agent)) {
+        let _turn = if is_dry {
+            None
+        } else {
+            Some(self.turn.lock().await)
+        };
+        for agent in agents
+            .iter()
+            .filter(|agent| Replicator::has_checkpoint(agent))
+        {
             steps.push(self.restore(agent.id, request).await);
         }
-        steps.extend(join_all(agents.iter().map(|agent| self.restart(agent.id, is_dry))).await.into_iter().flatten());
+        steps.extend(
+            join_all(agents.iter().map(|agent| self.restart(agent.id, is_dry)))
+                .await
+                .into_iter()
+                .flatten(),
+        );
         steps
     }
 
     async fn restore(&self, agent: AgentId, request: &Request) -> HealStep {
-        let step = |outcome, detail: &str| HealStep::new(HealAction::Checkpoint, Scope::Agent(agent), outcome, detail);
+        let step = |outcome, detail: &str| {
+            HealStep::new(HealAction::Checkpoint, Scope::Agent(agent), outcome, detail)
+        };
         if request.is_dry() {
-            let is_lost = self.replicator.attached.checkpoints().content(agent).is_none();
+            let is_lost = self
+                .replicator
+                .attached
+                .checkpoints()
+                .content(agent)
+                .is_none();
             return step(
                 HealOutcome::Planned,
                 if is_lost {
@@ -148,18 +204,28 @@ impl Healer {
                 },
             );
         }
-        // Restoring without a quorum of replicas may discard newer state. Allow it only if the command names this agent
-        // explicitly. It must not be a side effect of healing a partitioned sector.
-        let wait_for = if request.scope() == Scope::Agent(agent) { WaitFor::AnyReplica } else { WaitFor::Quorum };
+        // Restoring without a quorum of replicas may discard newer state. Allow it only if the
+        // command names this agent explicitly. It must not be a side effect of healing a
+        // partitioned sector.
+        let wait_for = if request.scope() == Scope::Agent(agent) {
+            WaitFor::AnyReplica
+        } else {
+            WaitFor::Quorum
+        };
         match self.replicator.repair(agent, wait_for).await {
-            Ok(repair @ Repair { lacking: 1.., .. }) => step(HealOutcome::Failed, &repair.to_string()),
-            Ok(repair) if repair.did_something() => step(HealOutcome::Repaired, &repair.to_string()),
+            Ok(repair @ Repair { lacking: 1.., .. }) => {
+                step(HealOutcome::Failed, &repair.to_string())
+            }
+            Ok(repair) if repair.did_something() => {
+                step(HealOutcome::Repaired, &repair.to_string())
+            }
             Ok(repair) => step(HealOutcome::Healthy, &repair.to_string()),
             Err(error) => step(HealOutcome::Failed, &error.to_string()),
         }
     }
 
-    /// Restarts an agent's program if it is down. Returns `None` if no program is attached to the agent.
+    /// Restarts an agent's program if it is down. Returns `None` if no program is attached to the
+    /// agent.
     async fn restart(&self, agent: AgentId, is_dry: bool) -> Option<HealStep> {
         let attached = &self.replicator.attached;
         let me = self.replicator.mesh.me();
@@ -168,7 +234,10 @@ impl Healer {
         let (outcome, detail) = if is_present() {
             (HealOutcome::Healthy, format!("{name} is running"))
         } else if attached.absence(agent) == Some(Absence::Unsupervised) {
-            (HealOutcome::Failed, format!("{name} and its supervisor have stopped; attach it again on node {me}"))
+            (
+                HealOutcome::Failed,
+                format!("{name} and its supervisor have stopped; attach it again on node {me}"),
+            )
         } else if is_dry {
             (HealOutcome::Planned, format!("restart {name}"))
         } else {
@@ -182,10 +251,17 @@ impl Healer {
                 Ok(()) => (HealOutcome::Repaired, format!("{name} was restarted")),
                 Err(_) => (
                     HealOutcome::Failed,
-                    format!("{name} was told to restart on node {me} but has not polled for work yet"),
+                    format!(
+                        "{name} was told to restart on node {me} but has not polled for work yet"
+                    ),
                 ),
             }
         };
-        Some(HealStep::new(HealAction::Restart, Scope::Agent(agent), outcome, detail))
+        Some(HealStep::new(
+            HealAction::Restart,
+            Scope::Agent(agent),
+            outcome,
+            detail,
+        ))
     }
 }

@@ -1,16 +1,18 @@
 //! Operator-triggered repair (`mesh30k doctor --fix`).
 //!
-//! Checks a part of the mesh, repairs what can be repaired automatically, and lists what needs an operator. The node
-//! that receives the command runs four stages, each of which depends on the previous ones:
+//! Checks a part of the mesh, repairs what can be repaired automatically, and lists what needs an
+//! operator. The node that receives the command runs four stages, each of which depends on the
+//! previous ones:
 //!
 //! 1. Probe the hosts. The [`Healer`] on each host repairs agent checkpoints and restarts programs.
 //! 2. Wait for the failover of missing coordinators and cluster leads.
 //! 3. Reload the context of quarantined agents.
 //! 4. Determine which circuit breakers can be closed.
 //!
-//! Healing never grants a lease or starts a process itself. It only asks the component responsible: a sector's Raft
-//! group, or an agent's host and supervisor. Concurrent runs, even on both sides of a partition, therefore cannot
-//! create duplicate instances. Any node may request a dry run, but a repair needs a signed operator command.
+//! Healing never grants a lease or starts a process itself. It only asks the component responsible:
+//! a sector's Raft group, or an agent's host and supervisor. Concurrent runs, even on both sides of
+//! a partition, therefore cannot create duplicate instances. Any node may request a dry run, but a
+//! repair needs a signed operator command.
 //!
 //! See docs/guides/troubleshooting.md.
 
@@ -50,7 +52,13 @@ pub fn start(
     };
     let roster = post.roster().clone();
     let metrics = post.metrics().clone();
-    let held = ReplicaStore { me: mesh.me(), folder, roster, disk: ledger.disk().clone(), metrics };
+    let held = ReplicaStore {
+        me: mesh.me(),
+        folder,
+        roster,
+        disk: ledger.disk().clone(),
+        metrics,
+    };
     let healer = Healer::new(replicator);
     let copies = post.control().accept(lanes::CHECKPOINT)?;
     let orders = post.control().accept(lanes::HEAL)?;

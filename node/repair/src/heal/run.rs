@@ -1,7 +1,8 @@
 //! Runs a heal command on the node that received it.
 //!
-//! A run has four stages: it probes hosts, waits for missing coordinators and cluster leads, reloads the contexts of
-//! quarantined agents, and checks circuit breakers. Each stage depends on the previous ones.
+//! A run has four stages: it probes hosts, waits for missing coordinators and cluster leads,
+//! reloads the contexts of quarantined agents, and checks circuit breakers. Each stage depends on
+//! the previous ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,15 +56,29 @@ impl<'a> HealRun<'a> {
     ) -> Option<Self> {
         let roster = mesh.roster();
         let scope = request.scope();
-        let agents: Vec<_> = roster.agents.values().filter(|it| scope.covers(it.id, it.cluster)).copied().collect();
+        let agents: Vec<_> = roster
+            .agents
+            .values()
+            .filter(|it| scope.covers(it.id, it.cluster))
+            .copied()
+            .collect();
         if agents.is_empty() {
             return None;
         }
         let (answered, report) = Default::default();
-        Some(Self { mesh, healer, conflicts, request, agents, answered, report })
+        Some(Self {
+            mesh,
+            healer,
+            conflicts,
+            request,
+            agents,
+            answered,
+            report,
+        })
     }
 
-    /// Heals hosts, leadership, contexts and circuit breakers, in that order. Each step needs the ones before it.
+    /// Heals hosts, leadership, contexts and circuit breakers, in that order. Each step needs the
+    /// ones before it.
     pub async fn run(mut self) -> HealReport {
         self.refresh().await;
         self.hosts().await;
@@ -71,7 +86,12 @@ impl<'a> HealRun<'a> {
         self.contexts().await;
         self.breakers();
         if !self.request.is_dry() {
-            for step in self.report.steps.iter().filter(|step| step.outcome != HealOutcome::Healthy) {
+            for step in self
+                .report
+                .steps
+                .iter()
+                .filter(|step| step.outcome != HealOutcome::Healthy)
+            {
                 tracing::debug!(
                     action = ?step.action,
                     subject = format!("{:.80}", step.subject),
@@ -80,14 +100,23 @@ impl<'a> HealRun<'a> {
                     "a heal step ended"
                 );
             }
-            self.mesh.journal().info(ChangeKind::Heal, self.request.scope(), "heal ordered", &self.report);
+            self.mesh.journal().info(
+                ChangeKind::Heal,
+                self.request.scope(),
+                "heal ordered",
+                &self.report,
+            );
         }
         self.report
     }
 
     /// Fetches the sectors in the scope. Healing the whole mesh visits all of them.
     async fn refresh(&self) {
-        let sectors: BTreeSet<_> = self.agents.iter().map(|agent| agent.cluster.sector).collect();
+        let sectors: BTreeSet<_> = self
+            .agents
+            .iter()
+            .map(|agent| agent.cluster.sector)
+            .collect();
         self.mesh.refresh(|sector| sectors.contains(&sector)).await;
     }
 
@@ -97,10 +126,15 @@ impl<'a> HealRun<'a> {
         // If there are too many hosts, prefer those with the most inactive or attached agents.
         let mut urgency: BTreeMap<NodeId, usize> = BTreeMap::new();
         for agent in &self.agents {
-            *urgency.entry(agent.node).or_default() += usize::from(agent.capabilities.contains(Capabilities::ATTACHED))
-                + usize::from(registry.state(agent.id, now) != Some(AgentState::Active));
+            *urgency.entry(agent.node).or_default() +=
+                usize::from(agent.capabilities.contains(Capabilities::ATTACHED))
+                    + usize::from(registry.state(agent.id, now) != Some(AgentState::Active));
         }
-        for holder in self.role_scopes().into_iter().filter_map(|role_scope| self.holder(role_scope)) {
+        for holder in self
+            .role_scopes()
+            .into_iter()
+            .filter_map(|role_scope| self.holder(role_scope))
+        {
             urgency.entry(holder).or_default();
         }
         let mut hosts: Vec<NodeId> = urgency.keys().copied().collect();
@@ -109,10 +143,17 @@ impl<'a> HealRun<'a> {
         hosts.sort_unstable();
         let answers = join_all(hosts.iter().map(|host| self.visit(*host))).await;
         for (host, answer) in hosts.into_iter().zip(answers) {
-            let hosted = self.agents.iter().filter(|agent| agent.node == host).count();
+            let hosted = self
+                .agents
+                .iter()
+                .filter(|agent| agent.node == host)
+                .count();
             let is_there = matches!(
                 answer,
-                Ok(_) | Err(RequestError::Refused { .. } | RequestError::Busy | RequestError::Unsupported)
+                Ok(_)
+                    | Err(RequestError::Refused { .. }
+                        | RequestError::Busy
+                        | RequestError::Unsupported)
             );
             let (outcome, detail) = match &answer {
                 Ok(_) => (HealOutcome::Healthy, "answers".to_owned()),
@@ -120,13 +161,18 @@ impl<'a> HealRun<'a> {
                 Err(_) => (
                     HealOutcome::Failed,
                     format!(
-                        "not responding ({hosted} agents in this scope affected); start the node or check its \
-                         network connection"
+                        "not responding ({hosted} agents in this scope affected); start the node \
+                         or check its network connection"
                     ),
                 ),
             };
             self.answered.insert(host, is_there);
-            self.report.steps.push(HealStep::new(HealAction::Probe, format_args!("node:{host}"), outcome, detail));
+            self.report.steps.push(HealStep::new(
+                HealAction::Probe,
+                format_args!("node:{host}"),
+                outcome,
+                detail,
+            ));
             self.report.steps.extend(answer.unwrap_or_default());
         }
     }
@@ -136,37 +182,78 @@ impl<'a> HealRun<'a> {
         if host == self.mesh.me() {
             return Ok(self.healer.repair_hosted(&self.request).await);
         }
-        let planned = self.ask(host, &Request::DryRun(self.request.scope()), PROBE_TIMEOUT).await?;
+        let planned = self
+            .ask(host, &Request::DryRun(self.request.scope()), PROBE_TIMEOUT)
+            .await?;
         if planned.is_empty() || self.request.is_dry() {
             return Ok(planned);
         }
-        // Report a slow repair as failed steps instead of an error. The host just answered the dry run, but an error
-        // would mark it as down. Its roles would then count as vacant, and a breaker could stay open.
-        Ok(self.ask(host, &self.request, REPAIR_TIMEOUT).await.unwrap_or_else(|error| {
-            let detail = one_line(&format!("node {host} did not report its repair results: {error}"));
-            let unknown = |step| HealStep { outcome: HealOutcome::Failed, detail: detail.clone(), ..step };
-            planned
-                .into_iter()
-                .map(|step| if step.outcome == HealOutcome::Planned { unknown(step) } else { step })
-                .collect()
-        }))
+        // Report a slow repair as failed steps instead of an error. The host just answered the dry
+        // run, but an error would mark it as down. Its roles would then count as vacant, and a
+        // breaker could stay open.
+        Ok(self
+            .ask(host, &self.request, REPAIR_TIMEOUT)
+            .await
+            .unwrap_or_else(|error| {
+                let detail = one_line(&format!(
+                    "node {host} did not report its repair results: {error}"
+                ));
+                let unknown = |step| HealStep {
+                    outcome: HealOutcome::Failed,
+                    detail: detail.clone(),
+                    ..step
+                };
+                planned
+                    .into_iter()
+                    .map(|step| {
+                        if step.outcome == HealOutcome::Planned {
+                            unknown(step)
+                        } else {
+                            step
+                        }
+                    })
+                    .collect()
+            }))
     }
 
-    async fn ask(&self, host: NodeId, request: &Request, within: Duration) -> Result<Vec<HealStep>, RequestError> {
+    async fn ask(
+        &self,
+        host: NodeId,
+        request: &Request,
+        within: Duration,
+    ) -> Result<Vec<HealStep>, RequestError> {
         let mesh = self.mesh;
         let peer = mesh.roster().peer_of(host).ok_or(RequestError::Lost)?;
-        let answer = mesh.post().control().request(peer, lanes::HEAL, encode(request).into(), within).await?;
+        let answer = mesh
+            .post()
+            .control()
+            .request(peer, lanes::HEAL, encode(request).into(), within)
+            .await?;
         let steps: Vec<HealStep> = postcard::from_bytes(&answer).map_err(|_| RequestError::Lost)?;
-        Ok(sanitise_steps(steps, self.agents.iter().filter(|agent| agent.node == host).map(|agent| agent.id)))
+        Ok(sanitise_steps(
+            steps,
+            self.agents
+                .iter()
+                .filter(|agent| agent.node == host)
+                .map(|agent| agent.id),
+        ))
     }
 
-    /// Waits for vacant coordinator and cluster lead roles to be filled. Only the sector's Raft group can fill them.
+    /// Waits for vacant coordinator and cluster lead roles to be filled. Only the sector's Raft
+    /// group can fill them.
     async fn roles(&mut self) {
         let roles = self.role_scopes();
-        let vacant: BTreeSet<Scope> =
-            roles.iter().copied().filter(|role_scope| self.holder(*role_scope).is_none()).collect();
+        let vacant: BTreeSet<Scope> = roles
+            .iter()
+            .copied()
+            .filter(|role_scope| self.holder(*role_scope).is_none())
+            .collect();
         let filled = async {
-            while !self.request.is_dry() && vacant.iter().any(|role_scope| self.holder(*role_scope).is_none()) {
+            while !self.request.is_dry()
+                && vacant
+                    .iter()
+                    .any(|role_scope| self.holder(*role_scope).is_none())
+            {
                 sleep(POLL_INTERVAL).await;
                 self.refresh().await;
             }
@@ -178,29 +265,47 @@ impl<'a> HealRun<'a> {
                 Scope::Sector(_) => (
                     HealAction::Replace,
                     "coordinator",
-                    "a majority of the sector's voters must be running and able to reach each other",
+                    "a majority of the sector's voters must be running and able to reach each \
+                     other",
                 ),
-                _ => (HealAction::Move, "lead", "the sector's coordinator must appoint one"),
+                _ => (
+                    HealAction::Move,
+                    "lead",
+                    "the sector's coordinator must appoint one",
+                ),
             };
             let (outcome, detail) = match self.holder(role_scope) {
-                Some(node) if vacant.contains(&role_scope) => {
-                    (HealOutcome::Repaired, format!("node {node} took over as {role}"))
-                }
+                Some(node) if vacant.contains(&role_scope) => (
+                    HealOutcome::Repaired,
+                    format!("node {node} took over as {role}"),
+                ),
                 Some(node) => (HealOutcome::Healthy, format!("node {node} is its {role}")),
-                None if self.request.is_dry() => (HealOutcome::Planned, format!("wait for a new {role}")),
-                None => (HealOutcome::Failed, format!("no {role} is responding; {remedy}")),
+                None if self.request.is_dry() => {
+                    (HealOutcome::Planned, format!("wait for a new {role}"))
+                }
+                None => (
+                    HealOutcome::Failed,
+                    format!("no {role} is responding; {remedy}"),
+                ),
             };
-            self.report.steps.push(HealStep::new(action, role_scope, outcome, detail));
+            self.report
+                .steps
+                .push(HealStep::new(action, role_scope, outcome, detail));
         }
     }
 
     fn role_scopes(&self) -> BTreeSet<Scope> {
-        self.agents.iter().flat_map(|it| [Scope::Sector(it.cluster.sector), Scope::Cluster(it.cluster)]).collect()
+        self.agents
+            .iter()
+            .flat_map(|it| [Scope::Sector(it.cluster.sector), Scope::Cluster(it.cluster)])
+            .collect()
     }
 
     /// Returns the node that holds a role, unless it failed to respond.
     fn holder(&self, role_scope: Scope) -> Option<NodeId> {
-        self.mesh.holder_of(role_scope).filter(|node| self.answered.get(node) != Some(&false))
+        self.mesh
+            .holder_of(role_scope)
+            .filter(|node| self.answered.get(node) != Some(&false))
     }
 
     async fn contexts(&mut self) {
@@ -217,9 +322,14 @@ impl<'a> HealRun<'a> {
     }
 
     async fn reload(&self, agent: AgentId) -> HealStep {
-        let step = |outcome, detail: &str| HealStep::new(HealAction::Sync, Scope::Agent(agent), outcome, detail);
+        let step = |outcome, detail: &str| {
+            HealStep::new(HealAction::Sync, Scope::Agent(agent), outcome, detail)
+        };
         if self.request.is_dry() {
-            return step(HealOutcome::Planned, "quarantined; reload its context and check it");
+            return step(
+                HealOutcome::Planned,
+                "quarantined; reload its context and check it",
+            );
         }
         match self.conflicts.reload(agent).await {
             Ok(true) => step(HealOutcome::Repaired, "context reloaded and verified"),
@@ -231,7 +341,8 @@ impl<'a> HealRun<'a> {
         }
     }
 
-    /// Checks the circuit breakers that lie within the scope. Healing one agent does not close its sector's breaker.
+    /// Checks the circuit breakers that lie within the scope. Healing one agent does not close its
+    /// sector's breaker.
     fn breakers(&mut self) {
         let target = self.request.scope();
         for breaker in self.mesh.health().report().breakers {
@@ -239,9 +350,16 @@ impl<'a> HealRun<'a> {
             if !is_within(scope, target) {
                 continue;
             }
-            let hosts: BTreeSet<NodeId> =
-                self.agents.iter().filter(|it| scope.covers(it.id, it.cluster)).map(|it| it.node).collect();
-            let probes: Vec<bool> = hosts.iter().filter_map(|host| self.answered.get(host).copied()).collect();
+            let hosts: BTreeSet<NodeId> = self
+                .agents
+                .iter()
+                .filter(|it| scope.covers(it.id, it.cluster))
+                .map(|it| it.node)
+                .collect();
+            let probes: Vec<bool> = hosts
+                .iter()
+                .filter_map(|host| self.answered.get(host).copied())
+                .collect();
             let step = reset(scope, breaker.is_manual, &probes);
             if step.outcome == HealOutcome::Planned {
                 self.report.closable.push(scope);
@@ -251,27 +369,50 @@ impl<'a> HealRun<'a> {
     }
 }
 
-/// Sanitises the steps that a host reported. Keeps at most one checkpoint step and one restart step for each of the
-/// host's own agents.
+/// Sanitises the steps that a host reported. Keeps at most one checkpoint step and one restart step
+/// for each of the host's own agents.
 fn sanitise_steps(steps: Vec<HealStep>, own: impl Iterator<Item = AgentId>) -> Vec<HealStep> {
-    let topics = |agent| [HealAction::Checkpoint, HealAction::Restart].map(|it| (it, Scope::Agent(agent).to_string()));
+    let topics = |agent| {
+        [HealAction::Checkpoint, HealAction::Restart]
+            .map(|it| (it, Scope::Agent(agent).to_string()))
+    };
     let mut untold: BTreeSet<_> = own.flat_map(topics).collect();
-    let steps = steps.into_iter().filter(|step| untold.remove(&(step.action, step.subject.clone())));
-    steps.map(|step| HealStep { detail: one_line(&step.detail), ..step }).collect()
+    let steps = steps
+        .into_iter()
+        .filter(|step| untold.remove(&(step.action, step.subject.clone())));
+    steps
+        .map(|step| HealStep {
+            detail: one_line(&step.detail),
+            ..step
+        })
+        .collect()
 }
 
-/// Decides whether a circuit breaker can be closed. `probes` records whether each queried host responded.
+/// Decides whether a circuit breaker can be closed. `probes` records whether each queried host
+/// responded.
 fn reset(scope: Scope, is_manual: bool, probes: &[bool]) -> HealStep {
     let there = probes.iter().filter(|is_there| **is_there).count();
     let asked = probes.len();
     let (outcome, detail) = if is_manual {
-        (HealOutcome::Skipped, format!("opened manually; close it with `mesh30k mesh breaker close {scope}`"))
+        (
+            HealOutcome::Skipped,
+            format!("opened manually; close it with `mesh30k mesh breaker close {scope}`"),
+        )
     } else if asked == 0 {
-        (HealOutcome::Failed, format!("none of its hosts was probed; run `mesh30k doctor --fix {scope}`"))
+        (
+            HealOutcome::Failed,
+            format!("none of its hosts was probed; run `mesh30k doctor --fix {scope}`"),
+        )
     } else if there * 2 <= asked {
-        (HealOutcome::Failed, format!("{there} of {asked} hosts respond; the breaker stays open"))
+        (
+            HealOutcome::Failed,
+            format!("{there} of {asked} hosts respond; the breaker stays open"),
+        )
     } else {
-        (HealOutcome::Planned, format!("{there} of {asked} hosts respond; close the breaker"))
+        (
+            HealOutcome::Planned,
+            format!("{there} of {asked} hosts respond; close the breaker"),
+        )
     };
     HealStep::new(HealAction::Reset, scope, outcome, detail)
 }
@@ -285,18 +426,31 @@ mod tests {
 
     #[test]
     fn host_steps_are_filtered_and_sanitised() {
-        let said = [(Reset, "agent:7"), (Restart, "agent:8"), (Restart, "agent:7"), (Restart, "agent:7")];
+        let said = [
+            (Reset, "agent:7"),
+            (Restart, "agent:8"),
+            (Restart, "agent:7"),
+            (Restart, "agent:7"),
+        ];
         let said = said.map(|(action, subject)| HealStep::new(action, subject, Failed, "a\u{1b}b"));
         let kept = sanitise_steps(said.into(), [AgentId(7)].into_iter());
-        let kept = Vec::from_iter(kept.iter().map(|step| (step.action, &*step.subject, &*step.detail)));
+        let kept = Vec::from_iter(
+            kept.iter()
+                .map(|step| (step.action, &*step.subject, &*step.detail)),
+        );
         assert_eq!(kept, [(Restart, "agent:7", "a b")]);
     }
 
     #[test]
     fn breaker_closes_on_majority_unless_opened_manually() {
-        let cases: [(bool, &[bool]); 4] =
-            [(true, &[true]), (false, &[]), (false, &[true, false]), (false, &[true, true, false])];
-        let outcomes = cases.map(|(is_manual, probes)| reset(Scope::Global, is_manual, probes).outcome);
+        let cases: [(bool, &[bool]); 4] = [
+            (true, &[true]),
+            (false, &[]),
+            (false, &[true, false]),
+            (false, &[true, true, false]),
+        ];
+        let outcomes =
+            cases.map(|(is_manual, probes)| reset(Scope::Global, is_manual, probes).outcome);
         assert_eq!(outcomes, [Skipped, Failed, Failed, Planned]);
     }
 }

@@ -1,4 +1,5 @@
-//! Clock discipline: decides when the node clock steps. Offsets are from the boot clock, and `now` is monotonic.
+//! Clock discipline: decides when the node clock steps. Offsets are from the boot clock, and `now`
+//! is monotonic.
 
 use mesh30k_ledger::types::TimeMs;
 
@@ -6,20 +7,24 @@ use mesh30k_ledger::types::TimeMs;
 const NOISE_US: u64 = 1_000;
 /// Clocks that differ by at most this much agree.
 const AGREEMENT_US: u64 = 1_000_000;
-/// Time for which a step of the system clock must last. A step forward expires deadlines, so it must last longer.
+/// Time for which a step of the system clock must last. A step forward expires deadlines, so it
+/// must last longer.
 const FORWARD_DEBOUNCE_MS: u64 = 30_000;
 const BACKWARD_DEBOUNCE_MS: u64 = 15_000;
-/// A larger step is a jump. A step back delays every timer by its size, so a jump back needs a restart.
+/// A larger step is a jump. A step back delays every timer by its size, so a jump back needs a
+/// restart.
 const STEP_MAX_US: u64 = 30_000_000;
 /// Time after a start or a jump in which a wrong clock can be corrected before it deletes anything.
 const SETTLING_MS: u64 = 3_600_000;
 
-/// A request to restart the process, because its timers and caches hold times that are now far in the future.
+/// A request to restart the process, because its timers and caches hold times that are now far in
+/// the future.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restart {
     /// How far the time has gone back.
     pub back_ms: u64,
-    /// Mesh time minus the boot clock, if the new process must start with it instead of the system clock.
+    /// Mesh time minus the boot clock, if the new process must start with it instead of the system
+    /// clock.
     pub mesh_offset_us: Option<i64>,
 }
 
@@ -52,8 +57,14 @@ impl Discipline {
 
     pub(super) fn on_system_clock(&mut self, now: TimeMs, offset_us: i64) {
         let step_us = offset_us.abs_diff(self.debounced_us);
-        let debounce_ms = if offset_us > self.debounced_us { FORWARD_DEBOUNCE_MS } else { BACKWARD_DEBOUNCE_MS };
-        if step_us > AGREEMENT_US && now.since_ms(*self.deviating_since.get_or_insert(now)) < debounce_ms {
+        let debounce_ms = if offset_us > self.debounced_us {
+            FORWARD_DEBOUNCE_MS
+        } else {
+            BACKWARD_DEBOUNCE_MS
+        };
+        if step_us > AGREEMENT_US
+            && now.since_ms(*self.deviating_since.get_or_insert(now)) < debounce_ms
+        {
             return;
         }
         self.deviating_since = None;
@@ -76,7 +87,10 @@ impl Discipline {
         self.certified = self.certified.max(mesh_time.min(block_time));
         let back_ms = self.certified.since_ms(mesh_time.max(block_time));
         if back_ms > STEP_MAX_US / 1_000 {
-            self.restart = Some(Restart { back_ms, mesh_offset_us: None });
+            self.restart = Some(Restart {
+                back_ms,
+                mesh_offset_us: None,
+            });
         }
     }
 
@@ -94,7 +108,10 @@ impl Discipline {
             self.jumped_at = now;
             if offset_us < self.offset_us {
                 let mesh_offset_us = self.follows_mesh.then_some(offset_us);
-                self.restart = Some(Restart { back_ms: step_us / 1_000, mesh_offset_us });
+                self.restart = Some(Restart {
+                    back_ms: step_us / 1_000,
+                    mesh_offset_us,
+                });
                 return;
             }
         }
@@ -122,7 +139,10 @@ mod tests {
         let mut clock = Discipline::new(TimeMs(0), 0, None);
         for (from, error_us) in [(0, YEAR_US), (100, -YEAR_US), (200, YEAR_US)] {
             run(&mut clock, from..from + 8, error_us);
-            assert_eq!((clock.offset_us, clock.debounced_ahead_us(), clock.restart), (0, 0, None));
+            assert_eq!(
+                (clock.offset_us, clock.debounced_ahead_us(), clock.restart),
+                (0, 0, None)
+            );
             run(&mut clock, from + 8..from + 100, 0);
         }
     }
@@ -134,7 +154,13 @@ mod tests {
         assert_eq!((clock.offset_us, clock.restart), (YEAR_US, None));
         run(&mut clock, 31..47, 0);
         assert_eq!(clock.offset_us, YEAR_US);
-        assert_eq!(clock.restart, Some(Restart { back_ms: YEAR_MS, mesh_offset_us: None }));
+        assert_eq!(
+            clock.restart,
+            Some(Restart {
+                back_ms: YEAR_MS,
+                mesh_offset_us: None
+            })
+        );
     }
 
     #[test]
@@ -142,7 +168,10 @@ mod tests {
         let mut clock = Discipline::new(TimeMs(0), -300_000_000, None);
         clock.on_mesh_time(TimeMs(0), 0);
         run(&mut clock, 0..100, -YEAR_US);
-        assert_eq!((clock.offset_us, clock.debounced_ahead_us(), clock.restart), (0, -YEAR_US, None));
+        assert_eq!(
+            (clock.offset_us, clock.debounced_ahead_us(), clock.restart),
+            (0, -YEAR_US, None)
+        );
     }
 
     #[test]
@@ -163,15 +192,25 @@ mod tests {
         let future = TimeMs(2 * YEAR_MS);
         let mut clock = Discipline::new(TimeMs(0), 0, None);
         // False time sources, then a replay of old blocks with a wrong time, then wrong validators.
-        for (mesh_time, block_time) in
-            [(future, today), (today, today), (today, future), (today, today), (future, future)]
-        {
+        for (mesh_time, block_time) in [
+            (future, today),
+            (today, today),
+            (today, future),
+            (today, today),
+            (future, future),
+        ] {
             clock.on_certified_time(mesh_time, block_time);
         }
         clock.on_certified_time(today, future);
         assert_eq!(clock.restart, None);
         clock.on_certified_time(today, today);
-        assert_eq!(clock.restart, Some(Restart { back_ms: YEAR_MS, mesh_offset_us: None }));
+        assert_eq!(
+            clock.restart,
+            Some(Restart {
+                back_ms: YEAR_MS,
+                mesh_offset_us: None
+            })
+        );
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Disk space monitoring. A node becomes read-only before its disk is full and resumes automatically once space is
-//! freed.
+//! Disk space monitoring. A node becomes read-only before its disk is full and resumes
+//! automatically once space is freed.
 
 mod handle;
 mod watch;

@@ -10,8 +10,8 @@ const REMIND_MS: u64 = 60_000;
 pub struct DiskLimits {
     /// Low watermark: the node becomes read-only below this.
     pub read_only_bytes: u64,
-    /// High watermark: the node resumes writing once this much is free. It is above the low watermark to prevent
-    /// flapping.
+    /// High watermark: the node resumes writing once this much is free. It is above the low
+    /// watermark to prevent flapping.
     pub resume_bytes: u64,
 }
 
@@ -57,7 +57,11 @@ pub struct DiskWatch {
 impl DiskWatch {
     /// Creates the state machine in the given state.
     pub const fn new(limits: DiskLimits, state: DiskState) -> Self {
-        Self { limits, state, told: None }
+        Self {
+            limits,
+            state,
+            told: None,
+        }
     }
 
     /// Returns the state after the latest reading.
@@ -65,10 +69,13 @@ impl DiskWatch {
         self.state
     }
 
-    /// Applies a reading. Returns true if the state should be logged: on every change, and once per minute while
-    /// read-only.
+    /// Applies a reading. Returns true if the state should be logged: on every change, and once per
+    /// minute while read-only.
     pub fn observe(&mut self, now: TimeMs, reading: DiskReading) -> bool {
-        let DiskLimits { read_only_bytes, resume_bytes } = self.limits;
+        let DiskLimits {
+            read_only_bytes,
+            resume_bytes,
+        } = self.limits;
         let before = self.state;
         self.state = match before {
             _ if reading.free_bytes < read_only_bytes => DiskState::ReadOnly,
@@ -76,7 +83,9 @@ impl DiskWatch {
             DiskState::ReadOnly => DiskState::ReadOnly,
             DiskState::Writable | DiskState::Low => DiskState::Low,
         };
-        let is_due = self.told.is_none_or(|told| now.0.saturating_sub(told.0) >= REMIND_MS);
+        let is_due = self
+            .told
+            .is_none_or(|told| now.0.saturating_sub(told.0) >= REMIND_MS);
         let should_log = self.state != before || (self.state == DiskState::ReadOnly && is_due);
         if should_log {
             self.told = Some(now);
@@ -91,10 +100,19 @@ mod tests {
 
     use super::*;
 
-    const LIMITS: DiskLimits = DiskLimits { read_only_bytes: 256, resume_bytes: 384 };
+    const LIMITS: DiskLimits = DiskLimits {
+        read_only_bytes: 256,
+        resume_bytes: 384,
+    };
 
     fn look(watch: &mut DiskWatch, at_ms: u64, free_bytes: u64) -> (DiskState, bool) {
-        let told = watch.observe(TimeMs(at_ms), DiskReading { free_bytes, total_bytes: 1_000 });
+        let told = watch.observe(
+            TimeMs(at_ms),
+            DiskReading {
+                free_bytes,
+                total_bytes: 1_000,
+            },
+        );
         (watch.state(), told)
     }
 
@@ -125,8 +143,8 @@ mod tests {
     }
 
     proptest! {
-        /// The node is read-only below the low watermark and writable at or above the high watermark. In between, it
-        /// keeps its previous state.
+        /// The node is read-only below the low watermark and writable at or above the high
+        /// watermark. In between, it keeps its previous state.
         #[test]
         fn read_only_state_has_hysteresis(
             lower in 1_u64..1_000, gap in 1_u64..1_000, frees in prop::collection::vec(0_u64..2_500, 1..100),

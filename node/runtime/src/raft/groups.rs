@@ -15,7 +15,8 @@ use crate::roster::SharedRoster;
 use crate::supervise;
 use crate::{access, lanes};
 
-/// Creates the group set on first use: at startup on a validator, and after joining on any other node.
+/// Creates the group set on first use: at startup on a validator, and after joining on any other
+/// node.
 pub struct ProcessGroups {
     store_id: StoreId,
     kv: Arc<dyn KvStore>,
@@ -26,8 +27,19 @@ pub struct ProcessGroups {
 
 impl ProcessGroups {
     /// Stores the dependencies. The group set itself is created by [`Self::of`].
-    pub const fn new(store_id: StoreId, kv: Arc<dyn KvStore>, control: Control, roster: SharedRoster) -> Self {
-        Self { store_id, kv, control, roster, made: Mutex::new(None) }
+    pub const fn new(
+        store_id: StoreId,
+        kv: Arc<dyn KvStore>,
+        control: Control,
+        roster: SharedRoster,
+    ) -> Self {
+        Self {
+            store_id,
+            kv,
+            control,
+            roster,
+            made: Mutex::new(None),
+        }
     }
 
     /// Returns the group set if it has been created.
@@ -48,24 +60,35 @@ impl ProcessGroups {
             me: me.0,
             store_id: self.store_id,
             store: Arc::clone(&self.kv),
-            transport: Arc::new(RaftTransport::new(self.control.clone(), self.roster.clone())),
+            transport: Arc::new(RaftTransport::new(
+                self.control.clone(),
+                self.roster.clone(),
+            )),
             check: check_by_ledger(self.roster.clone()),
         });
-        for (lane, rule) in [(lanes::RAFT, access::RAFT), (lanes::RAFT_APPEND, access::RAFT_APPEND)] {
+        for (lane, rule) in [
+            (lanes::RAFT, access::RAFT),
+            (lanes::RAFT_APPEND, access::RAFT_APPEND),
+        ] {
             let inbox = self.control.accept(lane)?;
-            supervise::spawn_critical("raft-lane", transport::serve(inbox, rule, groups.clone(), self.roster.clone()));
+            supervise::spawn_critical(
+                "raft-lane",
+                transport::serve(inbox, rule, groups.clone(), self.roster.clone()),
+            );
         }
         *made = Some(groups.clone());
         Ok(groups)
     }
 }
 
-/// Returns a check that compares a Raft member's store id with the ledger. A mismatch means that the member has lost
-/// its data, including its past votes, so it is rejected.
+/// Returns a check that compares a Raft member's store id with the ledger. A mismatch means that
+/// the member has lost its data, including its past votes, so it is rejected.
 fn check_by_ledger(roster: SharedRoster) -> PeerCheck {
-    Arc::new(move |node, store| match roster.load().nodes.get(&NodeId(node)) {
-        Some(known) if known.record.store_id.0 == store.0 => Ok(()),
-        Some(_) => Err(PeerRejected::WrongStore { member: node }),
-        None => Err(PeerRejected::Unregistered { member: node }),
-    })
+    Arc::new(
+        move |node, store| match roster.load().nodes.get(&NodeId(node)) {
+            Some(known) if known.record.store_id.0 == store.0 => Ok(()),
+            Some(_) => Err(PeerRejected::WrongStore { member: node }),
+            None => Err(PeerRejected::Unregistered { member: node }),
+        },
+    )
 }

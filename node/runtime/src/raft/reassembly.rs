@@ -1,7 +1,8 @@
 //! Chunked transfer of Raft snapshots.
 //!
-//! A sector's snapshot holds up to 7 MB of heartbeats for 3,200 agents, and a conflict log that can be larger still. No
-//! lane takes such a frame, so the leader sends one chunk at a time, and the receiver joins them.
+//! A sector's snapshot holds up to 7 MB of heartbeats for 3,200 agents, and a conflict log that can
+//! be larger still. No lane takes such a frame, so the leader sends one chunk at a time, and the
+//! receiver joins them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -10,7 +11,8 @@ use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::transport::RaftLane;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 
-/// Maximum size of a chunk without its header. The appends of other groups wait behind at most one chunk.
+/// Maximum size of a chunk without its header. The appends of other groups wait behind at most one
+/// chunk.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
 const REQUEST_BYTES_MAX: usize = RaftLane::Snapshot.max_request_bytes();
 /// An incomplete snapshot is dropped if no chunk arrives for this long.
@@ -70,18 +72,34 @@ impl Reassembly {
         chunk: &[u8],
         now: TimeMs,
     ) -> Result<Option<Arc<Vec<u8>>>, ChunkError> {
-        let (hash, rest) = chunk.split_first_chunk::<32>().ok_or(ChunkError::Malformed)?;
+        let (hash, rest) = chunk
+            .split_first_chunk::<32>()
+            .ok_or(ChunkError::Malformed)?;
         let (offset, rest) = rest.split_first_chunk::<4>().ok_or(ChunkError::Malformed)?;
         let (is_last, bytes) = rest.split_first().ok_or(ChunkError::Malformed)?;
         let hash = Hash(*hash);
         let offset = u32::from_be_bytes(*offset) as usize;
-        if self.installing.get(&sender).is_some_and(|request| request.strong_count() > 0) {
+        if self
+            .installing
+            .get(&sender)
+            .is_some_and(|request| request.strong_count() > 0)
+        {
             return Err(ChunkError::Installing);
         }
         if offset == 0 {
-            self.partial.insert(sender, Partial { hash, bytes: Vec::new(), heard: now });
+            self.partial.insert(
+                sender,
+                Partial {
+                    hash,
+                    bytes: Vec::new(),
+                    heard: now,
+                },
+            );
         }
-        let partial = self.partial.get_mut(&sender).filter(|it| it.hash == hash && it.bytes.len() == offset);
+        let partial = self
+            .partial
+            .get_mut(&sender)
+            .filter(|it| it.hash == hash && it.bytes.len() == offset);
         let partial = partial.ok_or(ChunkError::OutOfOrder(offset))?;
         let total_bytes = offset + bytes.len();
         if total_bytes > REQUEST_BYTES_MAX {
@@ -100,8 +118,10 @@ impl Reassembly {
 
     /// Forgets the transfers that have ended or stalled.
     pub(super) fn expire(&mut self, now: TimeMs) {
-        self.partial.retain(|_, partial| now.since_ms(partial.heard) < SILENCE_MAX_MS);
-        self.installing.retain(|_, request| request.strong_count() > 0);
+        self.partial
+            .retain(|_, partial| now.since_ms(partial.heard) < SILENCE_MAX_MS);
+        self.installing
+            .retain(|_, request| request.strong_count() > 0);
     }
 }
 
@@ -125,7 +145,10 @@ mod tests {
         }
         assert!(whole.as_deref() == Some(&request));
         let next = chunks(b"next").next().unwrap();
-        assert_eq!(reassembly.add(LEADER, &next, NOW), Err(ChunkError::Installing));
+        assert_eq!(
+            reassembly.add(LEADER, &next, NOW),
+            Err(ChunkError::Installing)
+        );
         drop(whole);
         assert!(reassembly.add(LEADER, &next, NOW).unwrap().is_some());
     }
@@ -140,12 +163,19 @@ mod tests {
 
     #[test]
     fn chunk_of_another_or_stalled_transfer_is_refused() {
-        let [old, new] = [1_u8, 2].map(|byte| chunks(&vec![byte; CHUNK_BYTES + 1]).collect::<Vec<_>>());
+        let [old, new] =
+            [1_u8, 2].map(|byte| chunks(&vec![byte; CHUNK_BYTES + 1]).collect::<Vec<_>>());
         let mut reassembly = Reassembly::default();
         reassembly.add(LEADER, &old[0], NOW).unwrap();
         reassembly.add(LEADER, &new[0], NOW).unwrap();
-        assert_eq!(reassembly.add(LEADER, &old[1], NOW).err(), Some(ChunkError::OutOfOrder(CHUNK_BYTES)));
+        assert_eq!(
+            reassembly.add(LEADER, &old[1], NOW).err(),
+            Some(ChunkError::OutOfOrder(CHUNK_BYTES))
+        );
         reassembly.expire(TimeMs(SILENCE_MAX_MS));
-        assert_eq!(reassembly.add(LEADER, &new[1], NOW).err(), Some(ChunkError::OutOfOrder(CHUNK_BYTES)));
+        assert_eq!(
+            reassembly.add(LEADER, &new[1], NOW).err(),
+            Some(ChunkError::OutOfOrder(CHUNK_BYTES))
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Async runtime adapter for openraft.
 //!
-//! openraft runs each group's timer at a different phase, so a node that votes in three sectors would wake thirty times
-//! per second. This adapter aligns all but the shortest timers with the process's shared tick.
+//! openraft runs each group's timer at a different phase, so a node that votes in three sectors
+//! would wake thirty times per second. This adapter aligns all but the shortest timers with the
+//! process's shared tick.
 
 use std::future::Future;
 use std::time::Duration;
@@ -22,7 +23,8 @@ impl AsyncRuntime for RaftRuntime {
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = TokioInstant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> =
+        <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
@@ -42,14 +44,22 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        shared_tick::sleep_until(Instant::now() + deadline.saturating_duration_since(TokioInstant::now()))
+        shared_tick::sleep_until(
+            Instant::now() + deadline.saturating_duration_since(TokioInstant::now()),
+        )
     }
 
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         TokioRuntime::timeout(duration, future)
     }
 
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: Self::Instant,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         TokioRuntime::timeout_at(deadline, future)
     }
 

@@ -64,7 +64,11 @@ const fn lane_of_tag(tag: u8) -> Option<RaftLane> {
 }
 
 /// Returns the frames of a request: `tag | group | bytes`. Only a large snapshot has several.
-fn frames(group: GroupId, lane: RaftLane, request: &[u8]) -> Box<dyn Iterator<Item = Bytes> + Send + '_> {
+fn frames(
+    group: GroupId,
+    lane: RaftLane,
+    request: &[u8],
+) -> Box<dyn Iterator<Item = Bytes> + Send + '_> {
     let frame = move |tag: u8, bytes: &[u8]| {
         let mut body = BytesMut::with_capacity(bytes.len() + GroupId::KEY_BYTES + 1);
         body.put_u8(tag);
@@ -90,15 +94,19 @@ impl Transport for RaftTransport {
         let peer = self.roster.load().peer_of(NodeId(target));
         let control = self.control.clone();
         Box::pin(async move {
-            let peer =
-                peer.ok_or_else(|| TransportError::Unreachable(format!("node {target} is not on the ledger")))?;
+            let peer = peer.ok_or_else(|| {
+                TransportError::Unreachable(format!("node {target} is not on the ledger"))
+            })?;
             let mut response = Bytes::new();
             for frame in frames(group, lane, &request) {
-                response = control.request(peer, lane_of(lane), frame, ttl).await.map_err(|error| match error {
-                    RequestError::Timeout { .. } => TransportError::Timeout { ttl },
-                    RequestError::Refused { reason } => TransportError::Refused(reason),
-                    other => TransportError::Unreachable(other.to_string()),
-                })?;
+                response = control
+                    .request(peer, lane_of(lane), frame, ttl)
+                    .await
+                    .map_err(|error| match error {
+                        RequestError::Timeout { .. } => TransportError::Timeout { ttl },
+                        RequestError::Refused { reason } => TransportError::Refused(reason),
+                        other => TransportError::Unreachable(other.to_string()),
+                    })?;
             }
             Ok(response)
         })
@@ -106,15 +114,24 @@ impl Transport for RaftTransport {
 }
 
 /// Serves inbound Raft requests, rate-limited by `rule`, until the network shuts down.
-pub async fn serve(mut inbox: Inbox, rule: Rule, groups: GroupSet<RaftRuntime>, roster: SharedRoster) {
+pub async fn serve(
+    mut inbox: Inbox,
+    rule: Rule,
+    groups: GroupSet<RaftRuntime>,
+    roster: SharedRoster,
+) {
     let serving = Arc::new(Semaphore::new(SERVING_MAX));
     let snapshots = Arc::new(Mutex::new(Reassembly::default()));
     while let Some(inbound) = inbox.recv().await {
         locked(&snapshots).expire(monotonic());
-        // Apply the per-peer limit first. Otherwise one sector voter could exhaust the shared concurrency limit and
-        // starve the validators' Raft group.
-        let Ok(pass) = inbound.admit(&rule.quota) else { continue };
-        let Ok(permit) = Arc::clone(&serving).acquire_owned().await else { return };
+        // Apply the per-peer limit first. Otherwise one sector voter could exhaust the shared
+        // concurrency limit and starve the validators' Raft group.
+        let Ok(pass) = inbound.admit(&rule.quota) else {
+            continue;
+        };
+        let Ok(permit) = Arc::clone(&serving).acquire_owned().await else {
+            return;
+        };
         let groups = groups.clone();
         let roster = roster.clone();
         let snapshots = Arc::clone(&snapshots);
@@ -125,11 +142,14 @@ pub async fn serve(mut inbox: Inbox, rule: Rule, groups: GroupSet<RaftRuntime>, 
     }
 }
 
-/// Parses the head of a frame. Returns its lane, whether it holds a chunk, its group and the length of the head.
+/// Parses the head of a frame. Returns its lane, whether it holds a chunk, its group and the length
+/// of the head.
 fn parse_head(frame: &[u8]) -> Result<(RaftLane, bool, GroupId, usize), Undecodable> {
     let (tag, rest) = frame.split_first().ok_or(Undecodable::Malformed)?;
     let lane = lane_of_tag(*tag).ok_or(Undecodable::Unknown)?;
-    let key = rest.get(..GroupId::KEY_BYTES).ok_or(Undecodable::Malformed)?;
+    let key = rest
+        .get(..GroupId::KEY_BYTES)
+        .ok_or(Undecodable::Malformed)?;
     // A later version may have more kinds of groups.
     let group = GroupId::from_key(key).ok_or(Undecodable::Unknown)?;
     Ok((lane, *tag == CHUNK_TAG, group, 1 + GroupId::KEY_BYTES))
@@ -141,7 +161,9 @@ async fn answer(
     roster: &SharedRoster,
     snapshots: &Mutex<Reassembly>,
 ) {
-    let Some((lane, is_chunk, group, head_bytes)) = inbound.decode(parse_head) else { return };
+    let Some((lane, is_chunk, group, head_bytes)) = inbound.decode(parse_head) else {
+        return;
+    };
     let request = &inbound.body[head_bytes..];
     let from = roster.load().node_of(&inbound.peer);
     let Some(reply) = inbound.reply else { return };
@@ -169,7 +191,10 @@ async fn answer(
 fn is_voter(roster: &SharedRoster, node: NodeId, group: GroupId) -> bool {
     match group.kind {
         GroupKind::Global => roster.validators().contains(&node),
-        GroupKind::Sector => roster.load().sectors_voted_in_by(node).any(|sector| sector.0 == group.sector),
+        GroupKind::Sector => roster
+            .load()
+            .sectors_voted_in_by(node)
+            .any(|sector| sector.0 == group.sector),
     }
 }
 

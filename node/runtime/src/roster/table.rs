@@ -1,6 +1,7 @@
 //! A copy-on-write sorted map.
 //!
-//! The map is split into chunks that successive rosters share, so a registration copies only the chunks that it changes.
+//! The map is split into chunks that successive rosters share, so a registration copies only the
+//! chunks that it changes.
 
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
@@ -18,7 +19,10 @@ pub struct Table<K, V> {
 
 impl<K, V> Default for Table<K, V> {
     fn default() -> Self {
-        Self { chunks: Vec::new(), len: 0 }
+        Self {
+            chunks: Vec::new(),
+            len: 0,
+        }
     }
 }
 
@@ -43,7 +47,10 @@ impl<K: Ord + Copy, V: Clone> Table<K, V> {
     }
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> + Clone {
-        self.chunks.iter().flat_map(|chunk| chunk.iter()).map(|(key, value)| (key, value))
+        self.chunks
+            .iter()
+            .flat_map(|chunk| chunk.iter())
+            .map(|(key, value)| (key, value))
     }
 
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &K> + Clone {
@@ -61,7 +68,12 @@ impl<K: Ord + Copy, V: Clone> Table<K, V> {
             Bound::Included(start) | Bound::Excluded(start) => self.chunk_of(&start),
             Bound::Unbounded => 0,
         };
-        let entries = self.chunks.iter().skip(first).flat_map(|chunk| chunk.iter()).map(|(key, value)| (key, value));
+        let entries = self
+            .chunks
+            .iter()
+            .skip(first)
+            .flat_map(|chunk| chunk.iter())
+            .map(|(key, value)| (key, value));
         entries
             .skip_while(move |(key, _)| !(range.0, Bound::Unbounded).contains(*key))
             .take_while(move |(key, _)| range.contains(*key))
@@ -78,7 +90,11 @@ impl<K: Ord + Copy, V: Clone> Table<K, V> {
         };
         let entries = Arc::make_mut(chunk);
         let place = match search(entries, &key) {
-            Ok(place) => return entries.get_mut(place).map(|(_, known)| std::mem::replace(known, value)),
+            Ok(place) => {
+                return entries
+                    .get_mut(place)
+                    .map(|(_, known)| std::mem::replace(known, value));
+            }
             Err(place) => place,
         };
         let next = at.saturating_add(1);
@@ -112,7 +128,9 @@ impl<K: Ord + Copy, V: Clone> Table<K, V> {
 
     /// Returns the index of the chunk that contains, or would contain, `key`.
     fn chunk_of(&self, key: &K) -> usize {
-        self.chunks.partition_point(|chunk| chunk.first().is_some_and(|(first, _)| first <= key)).saturating_sub(1)
+        self.chunks
+            .partition_point(|chunk| chunk.first().is_some_and(|(first, _)| first <= key))
+            .saturating_sub(1)
     }
 }
 
@@ -162,8 +180,16 @@ mod tests {
         let before = table.clone();
         table.insert(3_000, 2);
         table.insert(10, 2);
-        assert_eq!((before.len(), table.len(), before.get(&10)), (3_000, 3_001, Some(&1)));
-        let shared = before.chunks.iter().zip(&table.chunks).filter(|(old, new)| Arc::ptr_eq(old, new)).count();
+        assert_eq!(
+            (before.len(), table.len(), before.get(&10)),
+            (3_000, 3_001, Some(&1))
+        );
+        let shared = before
+            .chunks
+            .iter()
+            .zip(&table.chunks)
+            .filter(|(old, new)| Arc::ptr_eq(old, new))
+            .count();
         assert_eq!(shared, before.chunks.len() - 2);
     }
 }

@@ -1,5 +1,5 @@
-//! Named tasks on Tokio's blocking thread pool. Their work and results are type-erased, so that Tokio's code is compiled
-//! once.
+//! Named tasks on Tokio's blocking thread pool. Their work and results are type-erased, so that
+//! Tokio's code is compiled once.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -24,12 +24,22 @@ pub fn spawn_blocking<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> BlockingTask<T> {
-    BlockingTask { handle: spawn_erased(name, Box::new(|| Box::new(work()))), output: PhantomData }
+    BlockingTask {
+        handle: spawn_erased(name, Box::new(|| Box::new(work()))),
+        output: PhantomData,
+    }
 }
 
-fn spawn_erased(name: &'static str, work: Box<dyn FnOnce() -> AnyOutput + Send>) -> JoinHandle<AnyOutput> {
+fn spawn_erased(
+    name: &'static str,
+    work: Box<dyn FnOnce() -> AnyOutput + Send>,
+) -> JoinHandle<AnyOutput> {
     tokio::task::spawn_blocking(move || {
-        let _entered = Label { name, then: OnPanic::Propagate }.enter();
+        let _entered = Label {
+            name,
+            then: OnPanic::Propagate,
+        }
+        .enter();
         work()
     })
 }

@@ -1,4 +1,5 @@
-//! Task supervision. Every task and thread has a panic policy and a name, which is logged if it panics.
+//! Task supervision. Every task and thread has a panic policy and a name, which is logged if it
+//! panics.
 //!
 //! | spawned by | used for | on panic |
 //! |---|---|---|
@@ -6,12 +7,15 @@
 //! | [`spawn_restarted`] | a restartable loop | the loop restarts with exponential backoff |
 //! | [`spawn_critical`], [`critical_thread`] | a loop that holds ledger, Raft or signing state, or keeps the node connected | the process exits |
 //!
-//! When a critical task panics, the process exits in the panic hook, before unwinding. Locks stay held, so no other
-//! thread can sign partially updated state.
+//! When a critical task panics, the process exits in the panic hook, before unwinding. Locks stay
+//! held, so no other thread can sign partially updated state.
 //!
-//! These functions box their work before Tokio sees it. Tokio compiles hundreds of functions for each type of task, and
-//! the node has hundreds of call sites.
-#![expect(clippy::disallowed_methods, reason = "the only place that spawns tasks and threads")]
+//! These functions box their work before Tokio sees it. Tokio compiles hundreds of functions for
+//! each type of task, and the node has hundreds of call sites.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the only place that spawns tasks and threads"
+)]
 
 mod blocking;
 mod child;
@@ -40,7 +44,10 @@ pub use self::task::{Running, inject_panic, names};
 pub const EXIT_CRITICAL_FAILURE: i32 = 5;
 
 /// Number of panics in this process, by task.
-#[expect(clippy::expect_used, reason = "the metric and label names are valid constants")]
+#[expect(
+    clippy::expect_used,
+    reason = "the metric and label names are valid constants"
+)]
 pub static PANICS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     let options = Opts::new("mesh30k_panics_total", "Panics, by task or thread.");
     IntCounterVec::new(options, &["task"]).expect("the metric and label names are valid")
@@ -66,11 +73,14 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    tokio::spawn(Named::running(Running::new(name, OnPanic::EndProcess), future.boxed()))
+    tokio::spawn(Named::running(
+        Running::new(name, OnPanic::EndProcess),
+        future.boxed(),
+    ))
 }
 
-/// Spawns a task that restarts with backoff after a panic. `begin` creates the future for each run. The task ends when
-/// a run returns normally.
+/// Spawns a task that restarts with backoff after a panic. `begin` creates the future for each run.
+/// The task ends when a run returns normally.
 ///
 /// `begin` borrows `kept`, which survives restarts. Use it for state such as a channel receiver.
 pub fn spawn_restarted<S: Send + 'static>(
@@ -113,7 +123,8 @@ fn start_critical_thread(
     })
 }
 
-/// Installs a panic hook that logs and counts panics, and exits the process if the task is critical.
+/// Installs a panic hook that logs and counts panics, and exits the process if the task is
+/// critical.
 ///
 /// Intended for node processes. Without the hook, a panic is printed and ends only its own task.
 pub fn install_panic_hook() {
@@ -130,7 +141,8 @@ fn on_panic(info: &PanicHookInfo<'_>) {
     let message = info.payload_as_str().unwrap_or("no message");
     let place = info.location().map(tracing::field::display);
     PANICS.with_label_values(&[task]).inc();
-    // Skip the backtrace: symbolising it takes seconds, during which the other threads keep running.
+    // Skip the backtrace: symbolising it takes seconds, during which the other threads keep
+    // running.
     tracing::error!(task, place, "panicked: {message}");
     // A panic on the main thread would end the process eventually anyway.
     let is_critical = match label {
@@ -146,7 +158,8 @@ fn on_panic(info: &PanicHookInfo<'_>) {
 pub fn end_process(why: impl Display) -> ! {
     tracing::error!("node is exiting: {why}");
     output::flush_log();
-    // Skip the C and C++ exit handlers, which would clean up state that other threads are still using.
+    // Skip the C and C++ exit handlers, which would clean up state that other threads are still
+    // using.
     signal_hook::low_level::exit(EXIT_CRITICAL_FAILURE)
 }
 
@@ -177,7 +190,11 @@ mod tests {
         while sums.len() < 4 {
             sums.extend(heard.recv().await);
         }
-        assert_eq!(sums, [1, 3, 3, 7], "its own state is a new one, what was sent to it is still there");
+        assert_eq!(
+            sums,
+            [1, 3, 3, 7],
+            "its own state is a new one, what was sent to it is still there"
+        );
         assert!(names().contains(&"adder"));
         assert!(inject_panic("adder"), "it waits, and is woken");
         sender.send(5).await.unwrap();
@@ -189,9 +206,24 @@ mod tests {
 
     #[tokio::test]
     async fn step_panic_is_reported_to_waiter() {
-        assert!(spawn("step", async { panic!("a defect") }).await.unwrap_err().is_panic());
-        assert!(spawn_blocking("step", || panic!("a defect")).await.unwrap_err().is_panic());
-        assert_eq!(spawn("step", async { Label::current().map(|label| label.name) }).await.unwrap(), Some("step"));
+        assert!(
+            spawn("step", async { panic!("a defect") })
+                .await
+                .unwrap_err()
+                .is_panic()
+        );
+        assert!(
+            spawn_blocking("step", || panic!("a defect"))
+                .await
+                .unwrap_err()
+                .is_panic()
+        );
+        assert_eq!(
+            spawn("step", async { Label::current().map(|label| label.name) })
+                .await
+                .unwrap(),
+            Some("step")
+        );
         assert!(Label::current().is_none());
     }
 }

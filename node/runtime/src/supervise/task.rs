@@ -68,7 +68,11 @@ fn running() -> MutexGuard<'static, Vec<Weak<Running>>> {
 impl Running {
     pub(super) fn new(name: &'static str, then: OnPanic) -> Arc<Self> {
         let label = Label { name, then };
-        let task = Arc::new(Self { label, is_to_panic: AtomicBool::new(false), waker: AtomicWaker::new() });
+        let task = Arc::new(Self {
+            label,
+            is_to_panic: AtomicBool::new(false),
+            waker: AtomicWaker::new(),
+        });
         let mut all = running();
         all.retain(|known| known.strong_count() > 0);
         all.push(Arc::downgrade(&task));
@@ -79,8 +83,8 @@ impl Running {
         self.label
     }
 
-    /// Panics if [`inject_panic`] was called for this task. Tasks check this on every poll; threads must call it
-    /// explicitly.
+    /// Panics if [`inject_panic`] was called for this task. Tasks check this on every poll; threads
+    /// must call it explicitly.
     #[expect(clippy::panic, reason = "fault injection for tests")]
     pub fn panic_if_injected(&self) {
         if self.is_to_panic.load(Ordering::Acquire) {
@@ -92,16 +96,23 @@ impl Running {
 
 /// Returns the sorted, distinct names of all long-running loops and threads.
 pub fn names() -> Vec<&'static str> {
-    let mut names: Vec<_> = running().iter().filter_map(Weak::upgrade).map(|task| task.label.name).collect();
+    let mut names: Vec<_> = running()
+        .iter()
+        .filter_map(Weak::upgrade)
+        .map(|task| task.label.name)
+        .collect();
     names.sort_unstable();
     names.dedup();
     names
 }
 
-/// Injects a panic into the oldest loop or thread with this name, waking it if necessary. Returns false if there is
-/// none.
+/// Injects a panic into the oldest loop or thread with this name, waking it if necessary. Returns
+/// false if there is none.
 pub fn inject_panic(name: &str) -> bool {
-    let found = running().iter().filter_map(Weak::upgrade).find(|task| task.label.name == name);
+    let found = running()
+        .iter()
+        .filter_map(Weak::upgrade)
+        .find(|task| task.label.name == name);
     if let Some(task) = &found {
         task.is_to_panic.store(true, Ordering::Release);
         task.waker.wake();
@@ -121,11 +132,22 @@ pin_project! {
 
 impl<F> Named<F> {
     pub(super) const fn step(name: &'static str, future: F) -> Self {
-        Self { label: Label { name, then: OnPanic::Propagate }, running: None, future }
+        Self {
+            label: Label {
+                name,
+                then: OnPanic::Propagate,
+            },
+            running: None,
+            future,
+        }
     }
 
     pub(super) fn running(task: Arc<Running>, future: F) -> Self {
-        Self { label: task.label, running: Some(task), future }
+        Self {
+            label: task.label,
+            running: Some(task),
+            future,
+        }
     }
 }
 

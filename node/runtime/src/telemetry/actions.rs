@@ -1,4 +1,5 @@
-//! Metrics of the actions that this node started. Unlike a histogram of start times, they include agents that missed.
+//! Metrics of the actions that this node started. Unlike a histogram of start times, they include
+//! agents that missed.
 
 use prometheus::{IntCounter, Registry};
 
@@ -18,9 +19,21 @@ pub struct ActionMetrics {
 impl ActionMetrics {
     pub(super) fn new(r: &Registry) -> Result<Self, MetricError> {
         Ok(Self {
-            selected: counter(r, "mesh30k_arrival_selected_total", "Agents selected by this node's actions.")?,
-            within_10ms: counter(r, "mesh30k_arrival_within_10ms_total", "Agents that started within 10 ms of T.")?,
-            within_50ms: counter(r, "mesh30k_arrival_within_50ms_total", "Agents that started within 50 ms of T.")?,
+            selected: counter(
+                r,
+                "mesh30k_arrival_selected_total",
+                "Agents selected by this node's actions.",
+            )?,
+            within_10ms: counter(
+                r,
+                "mesh30k_arrival_within_10ms_total",
+                "Agents that started within 10 ms of T.",
+            )?,
+            within_50ms: counter(
+                r,
+                "mesh30k_arrival_within_50ms_total",
+                "Agents that started within 50 ms of T.",
+            )?,
         })
     }
 }

@@ -57,6 +57,8 @@ impl DutyMetrics {
 
     /// Records when a duty last completed. `duty` must be a constant.
     pub fn set_done(&self, duty: &'static str, at_ms: u64) {
-        self.done_at.with_label_values(&[duty]).set(i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX));
+        self.done_at
+            .with_label_values(&[duty])
+            .set(i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX));
     }
 }

@@ -18,9 +18,23 @@ pub struct FeedMetrics {
 impl FeedMetrics {
     pub(super) fn new(r: &Registry) -> Result<Self, MetricError> {
         Ok(Self {
-            fresh: gauges(r, "mesh30k_feed_fresh", "1 if the feed had fresh data after its last poll.", "feed")?,
-            failures: counters(r, "mesh30k_feed_failures_total", "Failed polls of a feed.", "feed")?,
-            unknown_places: gauge(r, "mesh30k_feed_unknown_places", "Disaster alerts whose country is unknown.")?,
+            fresh: gauges(
+                r,
+                "mesh30k_feed_fresh",
+                "1 if the feed had fresh data after its last poll.",
+                "feed",
+            )?,
+            failures: counters(
+                r,
+                "mesh30k_feed_failures_total",
+                "Failed polls of a feed.",
+                "feed",
+            )?,
+            unknown_places: gauge(
+                r,
+                "mesh30k_feed_unknown_places",
+                "Disaster alerts whose country is unknown.",
+            )?,
         })
     }
 }

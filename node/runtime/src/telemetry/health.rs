@@ -22,8 +22,16 @@ impl HealthMetrics {
                 "mesh30k_health_mode",
                 "Operating mode, from 0 (full) to 4 (emergency); -1 while the mesh is forming.",
             )?,
-            breakers_open: gauge(r, "mesh30k_health_breakers_open", "Circuit breakers that are open or half-open.")?,
-            hosts_down: gauge(r, "mesh30k_health_hosts_down", "Hosts that are confirmed down.")?,
+            breakers_open: gauge(
+                r,
+                "mesh30k_health_breakers_open",
+                "Circuit breakers that are open or half-open.",
+            )?,
+            hosts_down: gauge(
+                r,
+                "mesh30k_health_hosts_down",
+                "Hosts that are confirmed down.",
+            )?,
             agents_slow: gauge(
                 r,
                 "mesh30k_health_agents_slow",

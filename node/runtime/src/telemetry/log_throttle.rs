@@ -1,7 +1,8 @@
 //! Rate limit for warnings that repeat as long as their cause lasts.
 //!
-//! It covers openraft's warnings, because most of them repeat with each message from a peer. A loop in
-//! the node opts in with the field `rate_limited`, as in `warn!(rate_limited = true, %error, "cannot read the ledger")`.
+//! It covers openraft's warnings, because most of them repeat with each message from a peer. A loop
+//! in the node opts in with the field `rate_limited`, as in
+//! `warn!(rate_limited = true, %error, "cannot read the ledger")`.
 
 use std::collections::HashMap;
 
@@ -24,7 +25,8 @@ impl<S: Subscriber> Layer<S> for LogThrottle {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let metadata = event.metadata();
         let now = clock::monotonic();
-        let is_limited = metadata.target().starts_with("openraft") || metadata.fields().field("rate_limited").is_some();
+        let is_limited = metadata.target().starts_with("openraft")
+            || metadata.fields().field("rate_limited").is_some();
         if *metadata.level() != Level::WARN || !is_limited {
             return true;
         }

@@ -1,5 +1,5 @@
-//! Logging to stderr with `tracing`: human-readable on a terminal, and one JSON object per line otherwise. Writes never
-//! block.
+//! Logging to stderr with `tracing`: human-readable on a terminal, and one JSON object per line
+//! otherwise. Writes never block.
 
 use std::io::{IsTerminal as _, Write};
 
@@ -16,12 +16,13 @@ use crate::supervise;
 /// Default levels for dependencies that are too verbose at `info`.
 const QUIET: [(&str, &str); 14] = [
     ("openraft", "warn"),
-    // The next three targets warn many times per second while a follower is down. The node logs the outage once
-    // instead.
+    // The next three targets warn many times per second while a follower is down. The node logs the
+    // outage once instead.
     ("openraft::core::heartbeat", "error"),
     ("openraft::engine::handler::replication_handler", "error"),
     ("openraft::replication", "error"),
-    // This target warns of late and failed votes, which are part of every election, even at a network's first start.
+    // This target warns of late and failed votes, which are part of every election, even at a
+    // network's first start.
     ("openraft::core::raft_core", "error"),
     ("libp2p", "warn"),
     ("libp2p_swarm", "warn"),
@@ -73,7 +74,8 @@ pub enum LogError {
 
 /// Initialises logging and the panic hook. Call this once per process.
 ///
-/// `override_filter` (the value of `RUST_LOG`) replaces the configured level and the per-crate defaults.
+/// `override_filter` (the value of `RUST_LOG`) replaces the configured level and the per-crate
+/// defaults.
 pub fn init(settings: &LogSettings, override_filter: Option<&str>) -> Result<(), LogError> {
     let text = match override_filter {
         Some(text) => text.to_owned(),
@@ -81,14 +83,20 @@ pub fn init(settings: &LogSettings, override_filter: Option<&str>) -> Result<(),
     };
     let terminal = std::io::stderr().is_terminal();
     let lines = Lines::to(std::io::stderr())?;
-    let logger = subscriber(&text, is_json(settings.format, terminal), terminal, lines.clone())?;
+    let logger = subscriber(
+        &text,
+        is_json(settings.format, terminal),
+        terminal,
+        lines.clone(),
+    )?;
     logger.try_init().map_err(|_| LogError::Again)?;
     output::keep_log(lines);
     supervise::install_panic_hook();
     Ok(())
 }
 
-/// Builds the subscriber that [`init`] installs. Both formats print the fields of the enclosing spans with each line.
+/// Builds the subscriber that [`init`] installs. Both formats print the fields of the enclosing
+/// spans with each line.
 pub fn subscriber(
     filter: &str,
     is_json: bool,
@@ -98,13 +106,27 @@ pub fn subscriber(
     // At the trace level, the HTTP client would dump whole requests, including API keys.
     let filter = EnvFilter::builder()
         .parse(format!("{filter},ureq_proto::util=off"))
-        .map_err(|error| LogError::Filter { filter: filter.to_owned(), reason: error.to_string() })?;
-    let builder =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || writer.clone()).with_ansi(has_colours);
+        .map_err(|error| LogError::Filter {
+            filter: filter.to_owned(),
+            reason: error.to_string(),
+        })?;
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(move || writer.clone())
+        .with_ansi(has_colours);
     Ok(if is_json {
-        builder.json().flatten_event(true).finish().with(LogThrottle::default()).into()
+        builder
+            .json()
+            .flatten_event(true)
+            .finish()
+            .with(LogThrottle::default())
+            .into()
     } else {
-        builder.with_target(false).finish().with(LogThrottle::default()).into()
+        builder
+            .with_target(false)
+            .finish()
+            .with(LogThrottle::default())
+            .into()
     })
 }
 
@@ -116,10 +138,15 @@ fn is_json(format: LogFormat, terminal: bool) -> bool {
     }
 }
 
-/// Builds the filter for `level`. `debug` applies only to this project's crates, and `trace` also to dependencies.
+/// Builds the filter for `level`. `debug` applies only to this project's crates, and `trace` also
+/// to dependencies.
 fn filter(level: &str) -> String {
     // A target matches by prefix, so `mesh30k` covers every crate of the workspace.
-    let mut filter = if level == "debug" { "info,mesh30k=debug".to_owned() } else { level.to_owned() };
+    let mut filter = if level == "debug" {
+        "info,mesh30k=debug".to_owned()
+    } else {
+        level.to_owned()
+    };
     if matches!(level, "debug" | "info" | "warn") {
         for (name, least) in QUIET {
             filter.push_str(&format!(",{name}={least}"));
@@ -138,7 +165,10 @@ mod tests {
             assert!(EnvFilter::builder().parse(filter(level)).is_ok(), "{level}");
         }
         assert!(filter("info").contains("openraft=warn"));
-        assert!(!filter("error").contains("openraft"), "error must not be raised to warn");
+        assert!(
+            !filter("error").contains("openraft"),
+            "error must not be raised to warn"
+        );
         assert!(!filter("trace").contains("openraft"));
     }
 
@@ -154,14 +184,22 @@ mod tests {
                 tracing::debug!(target: "cranelift_codegen", "noise");
             });
             let log = std::fs::read_to_string(file.path()).unwrap();
-            assert!(log.contains(span) && log.contains("a decision") && !log.contains("noise"), "{log}");
+            assert!(
+                log.contains(span) && log.contains("a decision") && !log.contains("noise"),
+                "{log}"
+            );
         }
     }
 
     #[test]
     fn only_raft_warnings_of_routine_events_are_suppressed() {
-        let _log = tracing_subscriber::fmt().with_env_filter(filter("info")).finish().set_default();
-        assert!(!tracing::enabled!(target: "openraft::core::heartbeat::worker", tracing::Level::WARN));
+        let _log = tracing_subscriber::fmt()
+            .with_env_filter(filter("info"))
+            .finish()
+            .set_default();
+        assert!(
+            !tracing::enabled!(target: "openraft::core::heartbeat::worker", tracing::Level::WARN)
+        );
         assert!(!tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::WARN));
         assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::ERROR));
         assert!(tracing::enabled!(target: "openraft::storage", tracing::Level::WARN));
@@ -176,7 +214,13 @@ mod tests {
 
     #[test]
     fn invalid_filter_is_rejected() {
-        let settings = LogSettings { level: "info".to_owned(), format: LogFormat::Human };
-        assert!(matches!(init(&settings, Some("a=b=c")), Err(LogError::Filter { .. })));
+        let settings = LogSettings {
+            level: "info".to_owned(),
+            format: LogFormat::Human,
+        };
+        assert!(matches!(
+            init(&settings, Some("a=b=c")),
+            Err(LogError::Filter { .. })
+        ));
     }
 }

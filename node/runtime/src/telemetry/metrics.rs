@@ -2,7 +2,8 @@
 
 use mesh30k_chain_core::ChunkOutcome;
 use prometheus::{
-    Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
+    Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
+    Registry, TextEncoder,
 };
 
 use super::actions::ActionMetrics;
@@ -20,9 +21,14 @@ use crate::{output, supervise};
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Buckets of the release error histogram. They include the SLO windows of 5, 10 and 50 ms.
-const RELEASE_ERROR_BOUNDS_S: [f64; 11] = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.25, 1.0];
-/// Buckets of the registry propagation latency histogram. The target is 500 ms at the 99th percentile.
-const PROPAGATION_BOUNDS_S: [f64; 12] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.15, 0.2, 0.3, 0.4, 0.5, 1.0, 5.0];
+const RELEASE_ERROR_BOUNDS_S: [f64; 11] = [
+    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.25, 1.0,
+];
+/// Buckets of the registry propagation latency histogram. The target is 500 ms at the 99th
+/// percentile.
+const PROPAGATION_BOUNDS_S: [f64; 12] = [
+    0.005, 0.01, 0.025, 0.05, 0.1, 0.15, 0.2, 0.3, 0.4, 0.5, 1.0, 5.0,
+];
 /// Buckets of the task duration histogram.
 const TASK_BOUNDS_S: [f64; 10] = [0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 60.0];
 
@@ -139,17 +145,57 @@ impl Metrics {
         let registry = registry_of_process()?;
         let r = &registry;
         Ok(Self {
-            blocks_final: counter(r, "mesh30k_ledger_blocks_final_total", "Blocks finalised on this node.")?,
-            final_height: gauge(r, "mesh30k_ledger_final_height", "Height of the last final block.")?,
-            transactions_final: counter(r, "mesh30k_ledger_transactions_final_total", "Transactions in final blocks.")?,
-            transactions_refused: counter(r, "mesh30k_ledger_transactions_refused_total", "Transactions refused.")?,
-            due_failed: counter(r, "mesh30k_ledger_due_failed_total", "Failed scheduled ledger actions (a bug).")?,
-            pool_transactions: gauge(r, "mesh30k_ledger_mempool_transactions", "Transactions in the mempool.")?,
-            evidence_kept: gauge(r, "mesh30k_evidence_stored", "Stored pieces of evidence against validators.")?,
-            evidence_unsettled: gauge(r, "mesh30k_evidence_unsettled", "Stored evidence without a penalty yet.")?,
-            evidence_submitted: counter(r, "mesh30k_evidence_submitted_total", "Evidence sent to the ledger.")?,
+            blocks_final: counter(
+                r,
+                "mesh30k_ledger_blocks_final_total",
+                "Blocks finalised on this node.",
+            )?,
+            final_height: gauge(
+                r,
+                "mesh30k_ledger_final_height",
+                "Height of the last final block.",
+            )?,
+            transactions_final: counter(
+                r,
+                "mesh30k_ledger_transactions_final_total",
+                "Transactions in final blocks.",
+            )?,
+            transactions_refused: counter(
+                r,
+                "mesh30k_ledger_transactions_refused_total",
+                "Transactions refused.",
+            )?,
+            due_failed: counter(
+                r,
+                "mesh30k_ledger_due_failed_total",
+                "Failed scheduled ledger actions (a bug).",
+            )?,
+            pool_transactions: gauge(
+                r,
+                "mesh30k_ledger_mempool_transactions",
+                "Transactions in the mempool.",
+            )?,
+            evidence_kept: gauge(
+                r,
+                "mesh30k_evidence_stored",
+                "Stored pieces of evidence against validators.",
+            )?,
+            evidence_unsettled: gauge(
+                r,
+                "mesh30k_evidence_unsettled",
+                "Stored evidence without a penalty yet.",
+            )?,
+            evidence_submitted: counter(
+                r,
+                "mesh30k_evidence_submitted_total",
+                "Evidence sent to the ledger.",
+            )?,
             conduct: MisbehaviourMetrics::new(r)?,
-            sync_chunks_served: counter(r, "mesh30k_sync_chunks_served_total", "Snapshot chunks served to peers.")?,
+            sync_chunks_served: counter(
+                r,
+                "mesh30k_sync_chunks_served_total",
+                "Snapshot chunks served to peers.",
+            )?,
             duties: DutyMetrics::new(r)?,
             feeds: FeedMetrics::new(r)?,
             resources: ResourceMetrics::new(r)?,
@@ -159,30 +205,73 @@ impl Metrics {
             actions: ActionMetrics::new(r)?,
             peers: gauge(r, "mesh30k_p2p_peers", "Connected peers.")?,
             agents: gauge(r, "mesh30k_agents_hosted", "Agents hosted by this node.")?,
-            cascades: counter(r, "mesh30k_arrival_cascades_total", "Events this node orchestrated.")?,
-            locked_agents: gauge(r, "mesh30k_arrival_locked_agents", "Agents whose calibration is locked.")?,
-            beats: counter(r, "mesh30k_registry_heartbeats_total", "Heartbeat batches sent or aggregated.")?,
-            freezes: counter(r, "mesh30k_freeze_commands_total", "Freeze commands applied.")?,
+            cascades: counter(
+                r,
+                "mesh30k_arrival_cascades_total",
+                "Events this node orchestrated.",
+            )?,
+            locked_agents: gauge(
+                r,
+                "mesh30k_arrival_locked_agents",
+                "Agents whose calibration is locked.",
+            )?,
+            beats: counter(
+                r,
+                "mesh30k_registry_heartbeats_total",
+                "Heartbeat batches sent or aggregated.",
+            )?,
+            freezes: counter(
+                r,
+                "mesh30k_freeze_commands_total",
+                "Freeze commands applied.",
+            )?,
             frozen_scopes: gauge(r, "mesh30k_freeze_scopes", "Scopes currently frozen.")?,
-            disk_free_bytes: gauge(r, "mesh30k_disk_free_bytes", "Free space on the disk of the data directory.")?,
-            disk_read_only: gauge(r, "mesh30k_disk_read_only", "1 while read-only because of low disk space.")?,
-            task_s: histogram(r, "mesh30k_task_duration_seconds", "Wall time of a task.", &TASK_BOUNDS_S)?,
-            task_energy_j: fractions(r, "mesh30k_task_energy_joules_total", "Task energy, as stated in receipts.")?,
+            disk_free_bytes: gauge(
+                r,
+                "mesh30k_disk_free_bytes",
+                "Free space on the disk of the data directory.",
+            )?,
+            disk_read_only: gauge(
+                r,
+                "mesh30k_disk_read_only",
+                "1 while read-only because of low disk space.",
+            )?,
+            task_s: histogram(
+                r,
+                "mesh30k_task_duration_seconds",
+                "Wall time of a task.",
+                &TASK_BOUNDS_S,
+            )?,
+            task_energy_j: fractions(
+                r,
+                "mesh30k_task_energy_joules_total",
+                "Task energy, as stated in receipts.",
+            )?,
             release_error_s: histogram(
                 r,
                 "mesh30k_arrival_release_error_seconds",
-                "Estimated absolute difference between an agent's release time and the event's target time.",
+                "Estimated absolute difference between an agent's release time and the event's \
+                 target time.",
                 &RELEASE_ERROR_BOUNDS_S,
             )?,
             visible_s: histogram(
                 r,
                 "mesh30k_registry_visible_seconds",
-                "Latency from a host's agent report to its visibility in this node's registry, for replicated \
-                 sectors.",
+                "Latency from a host's agent report to its visibility in this node's registry, for \
+                 replicated sectors.",
                 &PROPAGATION_BOUNDS_S,
             )?,
-            conflicts: counter(r, "mesh30k_arrival_conflicts_total", "Agents that answered CONFLICT.")?,
-            drops: counters(r, "mesh30k_queue_dropped_total", "Messages dropped because a queue was full.", "queue")?,
+            conflicts: counter(
+                r,
+                "mesh30k_arrival_conflicts_total",
+                "Agents that answered CONFLICT.",
+            )?,
+            drops: counters(
+                r,
+                "mesh30k_queue_dropped_total",
+                "Messages dropped because a queue was full.",
+                "queue",
+            )?,
             refusals: counters(
                 r,
                 "mesh30k_arrival_refused_total",
@@ -192,22 +281,50 @@ impl Metrics {
             faults: gauges(
                 r,
                 "mesh30k_arrival_faults",
-                "Event delivery faults detected by the state machines currently running on this node, by kind.",
+                "Event delivery faults detected by the state machines currently running on this \
+                 node, by kind.",
                 "kind",
             )?,
-            unresolved: gauges(r, "mesh30k_conflict_unresolved", "Open conflicts, and agents in quarantine.", "state")?,
-            sync_chunks: counters(r, "mesh30k_sync_chunks_total", "Snapshot chunk requests, by outcome.", "outcome")?,
-            tasks: counters(r, "mesh30k_task_runs_total", "Task runs, by outcome.", "outcome")?,
-            targets_met: gauges(r, "mesh30k_slo_met", "1 if the SLI meets its SLO target.", "sli")?,
-            leads: gauges(r, "mesh30k_lead_roles", "Raft groups and clusters that this node leads.", "role")?,
+            unresolved: gauges(
+                r,
+                "mesh30k_conflict_unresolved",
+                "Open conflicts, and agents in quarantine.",
+                "state",
+            )?,
+            sync_chunks: counters(
+                r,
+                "mesh30k_sync_chunks_total",
+                "Snapshot chunk requests, by outcome.",
+                "outcome",
+            )?,
+            tasks: counters(
+                r,
+                "mesh30k_task_runs_total",
+                "Task runs, by outcome.",
+                "outcome",
+            )?,
+            targets_met: gauges(
+                r,
+                "mesh30k_slo_met",
+                "1 if the SLI meets its SLO target.",
+                "sli",
+            )?,
+            leads: gauges(
+                r,
+                "mesh30k_lead_roles",
+                "Raft groups and clusters that this node leads.",
+                "role",
+            )?,
             registry,
         })
     }
 
-    /// Records an agent's release time relative to the event's target time, in microseconds (negative is early).
+    /// Records an agent's release time relative to the event's target time, in microseconds
+    /// (negative is early).
     pub fn observe_release(&self, error_us: i64) {
         // The value is far below 2^53, so the conversion to f64 is exact.
-        self.release_error_s.observe(error_us.unsigned_abs() as f64 / 1e6);
+        self.release_error_s
+            .observe(error_us.unsigned_abs() as f64 / 1e6);
     }
 
     /// Records how long a registry change took to become visible on this node, in microseconds.
@@ -220,19 +337,23 @@ impl Metrics {
         self.conflicts.inc_by(number);
     }
 
-    /// Counts messages dropped because a queue was full. `queue` must be a constant, to bound label cardinality.
+    /// Counts messages dropped because a queue was full. `queue` must be a constant, to bound label
+    /// cardinality.
     pub fn count_drops(&self, queue: &'static str, number: u64) {
         self.drops.with_label_values(&[queue]).inc_by(number);
     }
 
-    /// Counts a refused event delivery message. `reason` must be a constant, to bound label cardinality.
+    /// Counts a refused event delivery message. `reason` must be a constant, to bound label
+    /// cardinality.
     pub fn count_refusal(&self, reason: &'static str) {
         self.refusals.with_label_values(&[reason]).inc();
     }
 
     /// Sets the number of detected event delivery faults of one kind. `kind` must be a constant.
     pub fn set_faults(&self, kind: &'static str, number: u64) {
-        self.faults.with_label_values(&[kind]).set(i64::try_from(number).unwrap_or(i64::MAX));
+        self.faults
+            .with_label_values(&[kind])
+            .set(i64::try_from(number).unwrap_or(i64::MAX));
     }
 
     /// Counts the outcome of a snapshot chunk request.
@@ -242,7 +363,9 @@ impl Metrics {
 
     /// Counts chunk requests that timed out. The chunks may still arrive.
     pub fn count_late_chunks(&self, number: usize) {
-        self.sync_chunks.with_label_values(&["late"]).inc_by(number as u64);
+        self.sync_chunks
+            .with_label_values(&["late"])
+            .inc_by(number as u64);
     }
 
     /// Records a finished task.
@@ -261,8 +384,14 @@ impl Metrics {
 
     /// Sets the mesh-wide numbers of open conflicts, urgent conflicts and quarantined agents.
     pub fn set_conflicts(&self, open: u32, urgent: u32, quarantined: u32) {
-        for (state, number) in [("open", open), ("urgent", urgent), ("quarantined", quarantined)] {
-            self.unresolved.with_label_values(&[state]).set(number.into());
+        for (state, number) in [
+            ("open", open),
+            ("urgent", urgent),
+            ("quarantined", quarantined),
+        ] {
+            self.unresolved
+                .with_label_values(&[state])
+                .set(number.into());
         }
     }
 
@@ -274,18 +403,23 @@ impl Metrics {
         }
     }
 
-    /// Sets the number of Raft groups or clusters that this node leads. `role` must be a constant: "validator",
-    /// "coordinator" or "lead".
+    /// Sets the number of Raft groups or clusters that this node leads. `role` must be a constant:
+    /// "validator", "coordinator" or "lead".
     pub fn set_leads(&self, role: &'static str, number: i64) {
         self.leads.with_label_values(&[role]).set(number);
     }
 
-    /// Encodes the node's metrics in the Prometheus text format, followed by those of `other` (libp2p's registry).
-    pub fn encode(&self, other: Option<&prometheus_client::registry::Registry>) -> Result<String, MetricError> {
+    /// Encodes the node's metrics in the Prometheus text format, followed by those of `other`
+    /// (libp2p's registry).
+    pub fn encode(
+        &self,
+        other: Option<&prometheus_client::registry::Registry>,
+    ) -> Result<String, MetricError> {
         let mut text = TextEncoder::new().encode_to_string(&self.registry.gather())?;
         if let Some(other) = other {
             let mut open_metrics = String::new();
-            // `encode_registry` omits the "# EOF" marker, which the Prometheus text format does not have.
+            // `encode_registry` omits the "# EOF" marker, which the Prometheus text format does not
+            // have.
             prometheus_client::encoding::text::encode_registry(&mut open_metrics, other)
                 .map_err(|error| MetricError(error.to_string()))?;
             text.extend(open_metrics.split("# HELP ").skip(1).map(in_text_format));
@@ -294,14 +428,17 @@ impl Metrics {
     }
 }
 
-/// Converts one OpenMetrics family to the Prometheus text format. `family` must start at the metric name.
+/// Converts one OpenMetrics family to the Prometheus text format. `family` must start at the metric
+/// name.
 ///
-/// OpenMetrics omits the `_total` suffix when it declares a counter. This function adds the suffix, because Prometheus
-/// would otherwise not match the samples to their type and help.
+/// OpenMetrics omits the `_total` suffix when it declares a counter. This function adds the suffix,
+/// because Prometheus would otherwise not match the samples to their type and help.
 fn in_text_format(family: &str) -> String {
     let (name, rest) = family.split_once(' ').unwrap_or_default();
     match rest.split_once(&format!("# TYPE {name} counter\n")) {
-        Some((help, samples)) => format!("# HELP {name}_total {help}# TYPE {name}_total counter\n{samples}"),
+        Some((help, samples)) => {
+            format!("# HELP {name}_total {help}# TYPE {name}_total counter\n{samples}")
+        }
         None => format!("# HELP {family}"),
     }
 }
@@ -317,7 +454,11 @@ fn registry_of_process() -> Result<Registry, MetricError> {
     Ok(registry)
 }
 
-pub(super) fn counter(registry: &Registry, name: &str, help: &str) -> Result<IntCounter, MetricError> {
+pub(super) fn counter(
+    registry: &Registry,
+    name: &str,
+    help: &str,
+) -> Result<IntCounter, MetricError> {
     let metric = IntCounter::new(name, help)?;
     registry.register(Box::new(metric.clone()))?;
     Ok(metric)
@@ -335,19 +476,34 @@ pub(super) fn gauge(registry: &Registry, name: &str, help: &str) -> Result<IntGa
     Ok(metric)
 }
 
-pub(super) fn counters(registry: &Registry, name: &str, help: &str, label: &str) -> Result<IntCounterVec, MetricError> {
+pub(super) fn counters(
+    registry: &Registry,
+    name: &str,
+    help: &str,
+    label: &str,
+) -> Result<IntCounterVec, MetricError> {
     let metric = IntCounterVec::new(Opts::new(name, help), &[label])?;
     registry.register(Box::new(metric.clone()))?;
     Ok(metric)
 }
 
-pub(super) fn gauges(registry: &Registry, name: &str, help: &str, label: &str) -> Result<IntGaugeVec, MetricError> {
+pub(super) fn gauges(
+    registry: &Registry,
+    name: &str,
+    help: &str,
+    label: &str,
+) -> Result<IntGaugeVec, MetricError> {
     let metric = IntGaugeVec::new(Opts::new(name, help), &[label])?;
     registry.register(Box::new(metric.clone()))?;
     Ok(metric)
 }
 
-fn histogram(registry: &Registry, name: &str, help: &str, bounds: &[f64]) -> Result<Histogram, MetricError> {
+fn histogram(
+    registry: &Registry,
+    name: &str,
+    help: &str,
+    bounds: &[f64],
+) -> Result<Histogram, MetricError> {
     let metric = Histogram::with_opts(HistogramOpts::new(name, help).buckets(bounds.to_vec()))?;
     registry.register(Box::new(metric.clone()))?;
     Ok(metric)
@@ -399,7 +555,11 @@ mod tests {
         metrics.count_task(TaskOutcome::Refused, 0, 0);
         for family in metrics.registry.gather() {
             let parts: Vec<_> = family.name().split('_').collect();
-            assert!(parts.first() == Some(&"mesh30k") && parts.len() >= 3, "{}", family.name());
+            assert!(
+                parts.first() == Some(&"mesh30k") && parts.len() >= 3,
+                "{}",
+                family.name()
+            );
             assert!(family.help().ends_with('.'), "{}", family.name());
         }
     }

@@ -1,4 +1,5 @@
-//! Metrics of misbehaviour, such as leaders that censor transactions and nodes that send invalid evidence.
+//! Metrics of misbehaviour, such as leaders that censor transactions and nodes that send invalid
+//! evidence.
 
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Registry};
 
@@ -48,8 +49,8 @@ impl MisbehaviourMetrics {
             silent: gauge(
                 registry,
                 "mesh30k_validator_signing_disabled",
-                "1 while this validator refuses to sign, for example after a restore or while a second \
-                 instance uses its key.",
+                "1 while this validator refuses to sign, for example after a restore or while a \
+                 second instance uses its key.",
             )?,
             missed: gauge(
                 registry,
@@ -59,7 +60,8 @@ impl MisbehaviourMetrics {
             sponsored: counters(
                 registry,
                 "mesh30k_sponsor_requests_total",
-                "Requests from joining nodes for this validator to sponsor their registration, by response.",
+                "Requests from joining nodes for this validator to sponsor their registration, by \
+                 response.",
                 "answer",
             )?,
         })

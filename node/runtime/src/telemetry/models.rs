@@ -4,7 +4,8 @@ use prometheus::{IntCounter, IntGauge, Registry};
 
 use super::metrics::{MetricError, counter, gauge};
 
-/// Metrics of the model servers that this node runs. They have no label for the model, because any member can add one.
+/// Metrics of the model servers that this node runs. They have no label for the model, because any
+/// member can add one.
 #[derive(Debug, Clone)]
 pub struct ModelMetrics {
     /// Number of servers that have loaded their model.
@@ -22,10 +23,26 @@ pub struct ModelMetrics {
 impl ModelMetrics {
     pub(super) fn new(r: &Registry) -> Result<Self, MetricError> {
         Ok(Self {
-            starts: counter(r, "mesh30k_model_server_starts_total", "Model servers that have loaded their model.")?,
-            crashes: counter(r, "mesh30k_model_server_crashes_total", "Loaded model servers that exited or hung.")?,
-            failed_loads: counter(r, "mesh30k_model_failed_loads_total", "Models that could not be loaded.")?,
-            evictions: counter(r, "mesh30k_model_evictions_total", "Models unloaded to free their memory.")?,
+            starts: counter(
+                r,
+                "mesh30k_model_server_starts_total",
+                "Model servers that have loaded their model.",
+            )?,
+            crashes: counter(
+                r,
+                "mesh30k_model_server_crashes_total",
+                "Loaded model servers that exited or hung.",
+            )?,
+            failed_loads: counter(
+                r,
+                "mesh30k_model_failed_loads_total",
+                "Models that could not be loaded.",
+            )?,
+            evictions: counter(
+                r,
+                "mesh30k_model_evictions_total",
+                "Models unloaded to free their memory.",
+            )?,
             loaded: gauge(r, "mesh30k_models_loaded", "Models that are loaded now.")?,
         })
     }

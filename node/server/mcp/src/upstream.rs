@@ -24,8 +24,8 @@ use crate::server::Directories;
 /// Maximum size of a response. It fits a program's largest output in Base64.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
-/// The machine on which the stdio server runs. Both methods may block. They are called for every request, so they
-/// must return the current state.
+/// The machine on which the stdio server runs. Both methods may block. They are called for every
+/// request, so they must return the current state.
 pub trait Machine: Send + Sync {
     /// Returns a client with the assistant's token or without a token, but never with the owner's.
     fn node(&self) -> Result<ApiClient, String>;
@@ -38,7 +38,10 @@ pub trait Machine: Send + Sync {
 #[derive(Clone)]
 pub(crate) enum Upstream {
     /// Function calls, for the server inside the node.
-    InProcess { api: Router, authorization: Option<HeaderValue> },
+    InProcess {
+        api: Router,
+        authorization: Option<HeaderValue>,
+    },
     /// HTTP requests, for `mesh30k node mcp`.
     Http(Arc<dyn Machine>),
 }
@@ -51,7 +54,10 @@ pub(crate) struct ToolApi {
 }
 
 impl ToolApi {
-    pub(crate) async fn get<T: DeserializeOwned + Send + 'static>(&self, path: String) -> Result<T, ToolError> {
+    pub(crate) async fn get<T: DeserializeOwned + Send + 'static>(
+        &self,
+        path: String,
+    ) -> Result<T, ToolError> {
         self.check("GET", &path)?;
         self.upstream.send(path, None).await
     }
@@ -74,7 +80,9 @@ impl ToolApi {
                 let (status, bytes) = route(api, request).await?;
                 ChatAnswer::parse("/mcp", status.as_u16(), &bytes).map_err(ToolError::new)
             }
-            Upstream::Http(machine) => over_http(machine, move |client| client.chat(&body, drop)).await,
+            Upstream::Http(machine) => {
+                over_http(machine, move |client| client.chat(&body, drop)).await
+            }
         }
     }
 
@@ -92,17 +100,24 @@ impl ToolApi {
     }
 
     fn check(&self, method: &str, path_and_query: &str) -> Result<(), ToolError> {
-        let path = path_and_query.split_once('?').map_or(path_and_query, |(path, _)| path);
+        let path = path_and_query
+            .split_once('?')
+            .map_or(path_and_query, |(path, _)| path);
         if self.permissions.contains(&Permission::of(method, path)) {
             return Ok(());
         }
-        Err(ToolError::new(format!("this tool has no permission for {method} {path:.80}")))
+        Err(ToolError::new(format!(
+            "this tool has no permission for {method} {path:.80}"
+        )))
     }
 }
 
 impl Upstream {
     pub(crate) const fn limited_to(self, permissions: &'static [Permission]) -> ToolApi {
-        ToolApi { upstream: self, permissions }
+        ToolApi {
+            upstream: self,
+            permissions,
+        }
     }
 
     /// Sends a POST request if there is a body, and a GET request otherwise.
@@ -142,7 +157,8 @@ async fn over_http<T: Send + 'static>(
 
 fn no_node(reason: &str) -> ToolError {
     ToolError::new(format!(
-        "{reason}. Tell your user, and call the tool again when the node runs; this server needs no restart"
+        "{reason}. Tell your user, and call the tool again when the node runs; this server needs \
+         no restart"
     ))
 }
 
@@ -151,33 +167,42 @@ fn explain(error: ClientError) -> ToolError {
     match error {
         ClientError::Unreachable { .. } => no_node(&error.to_string()),
         ClientError::Refused(problem) if problem.status == 401 => ToolError::new(
-            "this tool needs a spending token, but the server has none that the node accepts. Ask your user to create \
-             one with `mesh30k node token add NAME --spend FTNS`, and to save it in the --token-file of `mesh30k node mcp` or set \
-             MESH30K_TOKEN",
+            "this tool needs a spending token, but the server has none that the node accepts. Ask \
+             your user to create one with `mesh30k node token add NAME --spend FTNS`, and to save \
+             it in the --token-file of `mesh30k node mcp` or set MESH30K_TOKEN",
         ),
         error => ToolError::new(error),
     }
 }
 
-fn request(path: String, body: Option<Value>, authorization: Option<HeaderValue>) -> Result<Request<Body>, ToolError> {
+fn request(
+    path: String,
+    body: Option<Value>,
+    authorization: Option<HeaderValue>,
+) -> Result<Request<Body>, ToolError> {
     let request = match body {
-        Some(body) => {
-            Request::post(path).header(header::CONTENT_TYPE, "application/json").body(Body::from(body.to_string()))
-        }
+        Some(body) => Request::post(path)
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(Body::from(body.to_string())),
         None => Request::get(path).body(Body::empty()),
     };
     let mut request = request.map_err(ToolError::new)?;
     if let Some(authorization) = authorization {
-        request.headers_mut().insert(header::AUTHORIZATION, authorization);
+        request
+            .headers_mut()
+            .insert(header::AUTHORIZATION, authorization);
     }
     Ok(request)
 }
 
-/// Passes `request` to the router and reads the response. A router is always ready, so it needs no `poll_ready`.
+/// Passes `request` to the router and reads the response. A router is always ready, so it needs no
+/// `poll_ready`.
 async fn route(mut api: Router, request: Request<Body>) -> Result<(StatusCode, Bytes), ToolError> {
     let response = api.call(request).await.map_err(ToolError::new)?;
     let status = response.status();
-    let bytes = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await.map_err(ToolError::new)?;
+    let bytes = to_bytes(response.into_body(), RESPONSE_BYTES_MAX)
+        .await
+        .map_err(ToolError::new)?;
     Ok((status, bytes))
 }
 
@@ -193,7 +218,10 @@ impl FromRequestParts<Router> for Upstream {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, api: &Router) -> Result<Self, Infallible> {
-        Ok(Self::InProcess { api: api.clone(), authorization: parts.headers.get(header::AUTHORIZATION).cloned() })
+        Ok(Self::InProcess {
+            api: api.clone(),
+            authorization: parts.headers.get(header::AUTHORIZATION).cloned(),
+        })
     }
 }
 
@@ -208,10 +236,16 @@ mod tests {
 
     /// Echoes the body if the request has the token `secret`.
     async fn echo(headers: HeaderMap, Json(body): Json<Value>) -> (StatusCode, Json<Value>) {
-        if headers.get(header::AUTHORIZATION).is_some_and(|value| value == "Bearer secret") {
+        if headers
+            .get(header::AUTHORIZATION)
+            .is_some_and(|value| value == "Bearer secret")
+        {
             return (StatusCode::OK, Json(body));
         }
-        (StatusCode::UNAUTHORIZED, Json(json!({ "type": "", "title": "", "status": 401, "detail": "wrong token" })))
+        (
+            StatusCode::UNAUTHORIZED,
+            Json(json!({ "type": "", "title": "", "status": 401, "detail": "wrong token" })),
+        )
     }
 
     #[tokio::test]
@@ -223,19 +257,34 @@ mod tests {
             }
             .limited_to(&[Permission::Administer])
         };
-        assert_eq!(node(Some("Bearer secret")).post::<Value>("/echo", json!([1])).await.unwrap(), json!([1]));
+        assert_eq!(
+            node(Some("Bearer secret"))
+                .post::<Value>("/echo", json!([1]))
+                .await
+                .unwrap(),
+            json!([1])
+        );
         for token in [None, Some("Bearer guessed")] {
-            let error = node(token).post::<Value>("/echo", json!([1])).await.unwrap_err();
+            let error = node(token)
+                .post::<Value>("/echo", json!([1]))
+                .await
+                .unwrap_err();
             assert_eq!(error.to_string(), "wrong token");
         }
     }
 
     #[tokio::test]
     async fn tool_cannot_use_a_route_outside_its_permissions() {
-        let api = Router::new().route("/v1/calls", post(echo)).route("/v1/tokens", post(echo));
+        let api = Router::new()
+            .route("/v1/calls", post(echo))
+            .route("/v1/tokens", post(echo));
         let authorization = Some(HeaderValue::from_static("Bearer secret"));
         let node = Upstream::InProcess { api, authorization }.limited_to(&[Permission::Call]);
-        node.post::<Value>("/v1/calls?wait_ms=1", json!(1)).await.unwrap();
-        node.post::<Value>("/v1/tokens", json!(1)).await.unwrap_err();
+        node.post::<Value>("/v1/calls?wait_ms=1", json!(1))
+            .await
+            .unwrap();
+        node.post::<Value>("/v1/tokens", json!(1))
+            .await
+            .unwrap_err();
     }
 }

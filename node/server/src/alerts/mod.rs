@@ -1,5 +1,5 @@
-//! Alert rules. They turn a node's status into a list of alerts. The `status`, `status --watch` and `doctor` commands and the
-//! dashboard all show this list. Sans-IO.
+//! Alert rules. They turn a node's status into a list of alerts. The `status`, `status --watch` and
+//! `doctor` commands and the dashboard all show this list. Sans-IO.
 
 #[cfg(test)]
 mod tests;
@@ -14,27 +14,32 @@ use mesh30k_api::status::{DutyRow, DutyState, OffenderRow, Reachability, Status}
 use mesh30k_ledger::features::freeze::Freezer;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
-use mesh30k_ledger::types::{AccountId, MemberName, NetworkKind, NodeId, Scope, SpanMs, TimeMs, Uftns};
+use mesh30k_ledger::types::{
+    AccountId, MemberName, NetworkKind, NodeId, Scope, SpanMs, TimeMs, Uftns,
+};
 use mesh30k_membership_core::conflict::ConflictCounts;
 use mesh30k_membership_core::sli::{Counts, Share, Sli};
 use mesh30k_runtime::disk::DiskState;
 
 /// Maximum number of alerts listed per kind and severity. The rest are summarised as a count.
 const ALERTS_PER_KIND_MAX: usize = 8;
-/// Alert threshold for the error bound of mesh time. The bound is half the round-trip time to a validator, so network
-/// distance alone can add tens of milliseconds.
+/// Alert threshold for the error bound of mesh time. The bound is half the round-trip time to a
+/// validator, so network distance alone can add tens of milliseconds.
 const CLOCK_BOUND_US: u64 = 100_000;
-/// Alert threshold for the system clock's offset from mesh time. Transaction expiry depends on the system clock.
+/// Alert threshold for the system clock's offset from mesh time. Transaction expiry depends on the
+/// system clock.
 const CLOCK_OFFSET_US: u64 = 2_000_000;
-/// Alert threshold for low funds. This is a tenth of a starter grant, enough for only a few more transaction fees.
+/// Alert threshold for low funds. This is a tenth of a starter grant, enough for only a few more
+/// transaction fees.
 const LOW_FUNDS: Uftns = Uftns(1_000);
-/// An expiry alert is raised this long before the expiry. This leaves enough time for a governance vote.
+/// An expiry alert is raised this long before the expiry. This leaves enough time for a governance
+/// vote.
 const NOTICE_MS: u64 = 14 * 24 * 3_600_000;
-/// How long an alert is shown after an event misses its SLO target. A later event that meets the target clears the
-/// alert.
+/// How long an alert is shown after an event misses its SLO target. A later event that meets the
+/// target clears the alert.
 const EVENT_NOTICE_MS: u64 = 600_000;
-/// If no new block arrives for this long, the node suspects a network partition. Even an idle chain produces three
-/// blocks in this time.
+/// If no new block arrives for this long, the node suspects a network partition. Even an idle chain
+/// produces three blocks in this time.
 const SILENCE_MS: u64 = 15_000;
 const DOCTOR: &str = "mesh30k doctor";
 
@@ -62,8 +67,8 @@ pub(super) struct AlertInputs {
     pub(super) drain: Option<Finding>,
 }
 
-/// The nodes that are considered down, because other nodes reported them or their heartbeats stopped. With open
-/// membership, only validators count.
+/// The nodes that are considered down, because other nodes reported them or their heartbeats
+/// stopped. With open membership, only validators count.
 #[derive(Default)]
 pub(super) struct Outage {
     pub(super) nodes: Vec<NodeId>,
@@ -73,8 +78,8 @@ pub(super) struct Outage {
     pub(super) agents: Share,
     /// True if the remaining validators are fewer than a quorum.
     pub(super) blocks_finality: bool,
-    /// True if this node is itself reported as down. It is not listed in `nodes`, because it is evidently running and
-    /// gets a separate alert.
+    /// True if this node is itself reported as down. It is not listed in `nodes`, because it is
+    /// evidently running and gets a separate alert.
     pub(super) is_self_reported_down: bool,
 }
 
@@ -90,15 +95,32 @@ pub(super) struct OwnAccount {
     pub(super) roles: Vec<(ElectedRole, TimeMs)>,
 }
 
-/// Returns all alerts, most severe first. Within a severity, root causes come before their symptoms.
+/// Returns all alerts, most severe first. Within a severity, root causes come before their
+/// symptoms.
 pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding> {
-    let now = TimeMs(status.clock.0.saturating_add_signed(alert_inputs.clock_offset_us / 1_000));
+    let now = TimeMs(
+        status
+            .clock
+            .0
+            .saturating_add_signed(alert_inputs.clock_offset_us / 1_000),
+    );
     let mut all: Vec<Finding> = connection(status, now).into_iter().collect();
-    all.extend(alert_inputs.not_ready.iter().map(|complaint| reported_alert(complaint, true)));
+    all.extend(
+        alert_inputs
+            .not_ready
+            .iter()
+            .map(|complaint| reported_alert(complaint, true)),
+    );
     all.extend(status.registration_failure.as_deref().map(|failure| {
-        Wait.of(Kind::NotReady, failure).with_remedy("leave the node running, it retries automatically")
+        Wait.of(Kind::NotReady, failure)
+            .with_remedy("leave the node running, it retries automatically")
     }));
-    all.extend(status.offenders.iter().map(|row| offender(row, status.kind)));
+    all.extend(
+        status
+            .offenders
+            .iter()
+            .map(|row| offender(row, status.kind)),
+    );
     // Report an outage once, not once per sector.
     if alert_inputs.outage.is_self_reported_down {
         all.push(unheard());
@@ -111,37 +133,79 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
             .filter(|(kind, _)| *kind != Kind::Down)
             .map(|message| reported_alert(message, false)),
     );
-    all.extend(alert_inputs.last_event.as_ref().and_then(|event| arrival(event, now)));
+    all.extend(
+        alert_inputs
+            .last_event
+            .as_ref()
+            .and_then(|event| arrival(event, now)),
+    );
     all.extend(status.freezes.iter().map(|freeze| frozen(freeze, now)));
     // Volunteers that leave together open breakers, and nobody else can bring them back.
-    let breakers = status.health.breakers.iter().filter(|row| row.is_manual || status.kind.is_membership_closed());
+    let breakers = status
+        .health
+        .breakers
+        .iter()
+        .filter(|row| row.is_manual || status.kind.is_membership_closed());
     all.extend(breakers.map(breaker));
     all.extend(conflicts(&status.conflicts));
     all.extend(disk(status));
     all.extend(alert_inputs.drain.clone());
     all.extend(clock(alert_inputs));
     all.extend(status.duties.iter().filter_map(duty));
-    all.extend(alert_inputs.account.iter().flat_map(|own| account(own, status, now)));
-    all.extend(alert_inputs.network_ends.and_then(|ends| network(ends, now)));
-    all.extend(alert_inputs.file_expires.and_then(|expires| network_file(expires, now)));
+    all.extend(
+        alert_inputs
+            .account
+            .iter()
+            .flat_map(|own| account(own, status, now)),
+    );
+    all.extend(
+        alert_inputs
+            .network_ends
+            .and_then(|ends| network(ends, now)),
+    );
+    all.extend(
+        alert_inputs
+            .file_expires
+            .and_then(|expires| network_file(expires, now)),
+    );
     all.sort_by_key(|alert| (alert.severity, alert.kind));
-    all.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind)).flat_map(bounded).map(punctuated).collect()
+    all.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind))
+        .flat_map(bounded)
+        .map(punctuated)
+        .collect()
 }
 
 /// Gives the cause and the remedy a capital letter and a full stop.
 fn punctuated(alert: Finding) -> Finding {
     let sentence = |text: &str| {
         let mut letters = text.trim_end_matches('.').chars();
-        letters.next().map(|first| format!("{}{}.", first.to_uppercase(), letters.as_str())).unwrap_or_default()
+        letters
+            .next()
+            .map(|first| format!("{}{}.", first.to_uppercase(), letters.as_str()))
+            .unwrap_or_default()
     };
-    Finding { cause: sentence(&alert.cause), remedy: alert.remedy.as_deref().map(sentence), ..alert }
+    Finding {
+        cause: sentence(&alert.cause),
+        remedy: alert.remedy.as_deref().map(sentence),
+        ..alert
+    }
 }
 
 fn bounded(alike: &[Finding]) -> impl Iterator<Item = Finding> {
     let more = |next: &Finding| {
-        next.severity.of(next.kind, format!("and {} more similar alerts", alike.len() - ALERTS_PER_KIND_MAX))
+        next.severity.of(
+            next.kind,
+            format!(
+                "and {} more similar alerts",
+                alike.len() - ALERTS_PER_KIND_MAX
+            ),
+        )
     };
-    alike.iter().take(ALERTS_PER_KIND_MAX).cloned().chain(alike.get(ALERTS_PER_KIND_MAX).map(more))
+    alike
+        .iter()
+        .take(ALERTS_PER_KIND_MAX)
+        .cloned()
+        .chain(alike.get(ALERTS_PER_KIND_MAX).map(more))
 }
 
 fn reported_alert((kind, message): &ReportedProblem, blocks_readiness: bool) -> Finding {
@@ -161,18 +225,41 @@ fn reported_alert((kind, message): &ReportedProblem, blocks_readiness: bool) -> 
 fn connection(status: &Status, now: TimeMs) -> Option<Finding> {
     // If a node without peers is the leader, this is a single-node network. No alert is needed.
     if status.peers == 0 && (status.node.is_none() || status.leader != status.node) {
-        let severity = if status.not_ready.is_empty() { Fail } else { Wait };
+        let severity = if status.not_ready.is_empty() {
+            Fail
+        } else {
+            Wait
+        };
         let cause = "no peer is connected";
         let remedy = "the node keeps retrying. If this persists, check its outbound connectivity";
-        return Some(severity.of(Kind::Unreachable, cause).with_remedy(remedy).with_command(DOCTOR));
+        return Some(
+            severity
+                .of(Kind::Unreachable, cause)
+                .with_remedy(remedy)
+                .with_command(DOCTOR),
+        );
     }
-    // A dead connection can appear open for minutes, so also check whether blocks and heartbeats still arrive.
-    let HealthReport { mode, active, counted, .. } = &status.health;
-    if mode.is_some() && *counted > 0 && *active == 0 && now.since_ms(status.final_time) > SILENCE_MS {
-        let cause = "this node receives neither blocks nor agent heartbeats: it is partitioned, or most other nodes are \
-             down";
+    // A dead connection can appear open for minutes, so also check whether blocks and heartbeats
+    // still arrive.
+    let HealthReport {
+        mode,
+        active,
+        counted,
+        ..
+    } = &status.health;
+    if mode.is_some()
+        && *counted > 0
+        && *active == 0
+        && now.since_ms(status.final_time) > SILENCE_MS
+    {
+        let cause = "this node receives neither blocks nor agent heartbeats: it is partitioned, or \
+            most other nodes are down";
         let remedy = "check its network connectivity first";
-        return Some(Fail.of(Kind::Unreachable, cause).with_remedy(remedy).with_command(DOCTOR));
+        return Some(
+            Fail.of(Kind::Unreachable, cause)
+                .with_remedy(remedy)
+                .with_command(DOCTOR),
+        );
     }
     if status.reachability != Reachability::Outbound {
         return None;
@@ -183,14 +270,25 @@ fn connection(status: &Status, now: TimeMs) -> Option<Finding> {
 }
 
 fn offender(row: &OffenderRow, kind: NetworkKind) -> Finding {
-    let OffenderRow { node, sector, description, evidence, .. } = row;
+    let OffenderRow {
+        node,
+        sector,
+        description,
+        evidence,
+        ..
+    } = row;
     let who = match sector {
         Some(sector) => format!("voter {node} of sector {sector}"),
         None => format!("validator {node}"),
     };
-    let suspension = row.suspended_until.map(|until| format!("It may not lead until {until}."));
+    let suspension = row
+        .suspended_until
+        .map(|until| format!("It may not lead until {until}."));
     let (remedy, command) = if sector.is_some() || kind.is_membership_closed() {
-        ("check the load, the clock and the software on that node", None)
+        (
+            "check the load, the clock and the software on that node",
+            None,
+        )
     } else {
         (
             "unless its operator finds and fixes a fault, vote it out",
@@ -198,43 +296,86 @@ fn offender(row: &OffenderRow, kind: NetworkKind) -> Finding {
         )
     };
     let cause = format!("{who} {description} ({evidence})");
-    Finding { command, ..Warn.of(Kind::Validator, cause).with_remedy(remedy).with_facts(suspension) }
+    Finding {
+        command,
+        ..Warn
+            .of(Kind::Validator, cause)
+            .with_remedy(remedy)
+            .with_facts(suspension)
+    }
 }
 
 fn unheard() -> Finding {
-    let cause = "this node's recent heartbeats were not recorded: it is partitioned, or its sector is down. As a \
-         result, its agents count as offline, and its list of failed nodes may be incomplete";
+    let cause = "this node's recent heartbeats were not recorded: it is partitioned, or its sector \
+        is down. As a result, its agents count as offline, and its list of failed nodes may be \
+        incomplete";
     Warn.of(Kind::Down, cause).with_command(DOCTOR)
 }
 
-fn outage(Outage { nodes, names, agents, blocks_finality, .. }: &Outage) -> Option<Finding> {
+fn outage(
+    Outage {
+        nodes,
+        names,
+        agents,
+        blocks_finality,
+        ..
+    }: &Outage,
+) -> Option<Finding> {
     if !names.is_empty() {
         let names: Vec<&str> = names.iter().map(MemberName::as_str).collect();
         let cause = format!("members offline: {}", names.join(", "));
         let remedy = "they rejoin automatically when they return";
-        return Some(Warn.of(Kind::Down, cause).with_remedy(remedy).with_command("mesh30k mesh member list"));
+        return Some(
+            Warn.of(Kind::Down, cause)
+                .with_remedy(remedy)
+                .with_command("mesh30k mesh member list"),
+        );
     }
-    let mut named: Vec<String> = nodes.iter().take(ALERTS_PER_KIND_MAX).map(NodeId::to_string).collect();
+    let mut named: Vec<String> = nodes
+        .iter()
+        .take(ALERTS_PER_KIND_MAX)
+        .map(NodeId::to_string)
+        .collect();
     if nodes.len() > named.len() {
         named.push(format!("{} more", nodes.len() - ALERTS_PER_KIND_MAX));
     }
     let (who, them) = match named.split_last()? {
         (only, []) => (format!("node {only} is"), "it"),
-        (last, others) => (format!("nodes {} and {last} are", others.join(", ")), "them"),
+        (last, others) => (
+            format!("nodes {} and {last} are", others.join(", ")),
+            "them",
+        ),
     };
     let severity = if *blocks_finality { Fail } else { Warn };
     let ledger = blocks_finality.then_some("Too few validators are left to finalise blocks.");
-    let cause = format!("{who} down, affecting {} of {} agents", agents.part, agents.whole);
+    let cause = format!(
+        "{who} down, affecting {} of {} agents",
+        agents.part, agents.whole
+    );
     let remedy = format!("restart {them}, or run this command there");
-    Some(severity.of(Kind::Down, cause).with_remedy(remedy).with_facts(ledger).with_command(DOCTOR))
+    Some(
+        severity
+            .of(Kind::Down, cause)
+            .with_remedy(remedy)
+            .with_facts(ledger)
+            .with_command(DOCTOR),
+    )
 }
 
 fn arrival(event: &EventReport, now: TimeMs) -> Option<Finding> {
     let arrival = Share::new(event.on_time, event.selected);
-    let row = SliRow::new(Sli::Arrival, &Counts { arrival, ..Counts::default() });
+    let row = SliRow::new(
+        Sli::Arrival,
+        &Counts {
+            arrival,
+            ..Counts::default()
+        },
+    );
     let target = TimeMs(u64::try_from(event.at_us / 1_000).ok()?);
     let problem = match event.verdict() {
-        Err(failure) if event.failed > 0 || event.prepared_at_cancel.is_some() => failure.to_string(),
+        Err(failure) if event.failed > 0 || event.prepared_at_cancel.is_some() => {
+            failure.to_string()
+        }
         _ if row.met == Some(false) => {
             format!(
                 "too few agents acted in time ({} of {}; target {})",
@@ -253,7 +394,13 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Finding> {
 }
 
 fn frozen(row: &FreezeRow, now: TimeMs) -> Finding {
-    let FreezeRow { scope, by, reason, until, recorded } = row;
+    let FreezeRow {
+        scope,
+        by,
+        reason,
+        until,
+        recorded,
+    } = row;
     let name = scope_name(*scope);
     let left = SpanMs(until.since_ms(now));
     let unrecorded = (!recorded).then_some("The ledger has not recorded it yet.");
@@ -262,28 +409,65 @@ fn frozen(row: &FreezeRow, now: TimeMs) -> Finding {
         Freezer::Guardians(_) => "it lapses when voting ends, unless the proposal passes",
         Freezer::Vote(_) => "a vote can thaw it sooner",
     };
-    Finding { scope: Some(*scope), ..Frozen.of(Kind::Frozen, format!("{name} is frozen: “{reason}”, by {by}")) }
-        .with_facts([format!("The freeze expires in {left}, at {until}.")])
-        .with_facts(unrecorded)
-        .with_remedy(sooner)
-        .with_command(row.thaw_command())
+    Finding {
+        scope: Some(*scope),
+        ..Frozen.of(
+            Kind::Frozen,
+            format!("{name} is frozen: “{reason}”, by {by}"),
+        )
+    }
+    .with_facts([format!("The freeze expires in {left}, at {until}.")])
+    .with_facts(unrecorded)
+    .with_remedy(sooner)
+    .with_command(row.thaw_command())
 }
 
 fn scope_name(scope: Scope) -> String {
-    if scope == Scope::Global { "everything".to_owned() } else { scope.to_string().replace(':', " ") }
-}
-
-fn breaker(BreakerRow { scope, reason, is_manual, .. }: &BreakerRow) -> Finding {
-    let (remedy, command) = if *is_manual {
-        ("an operator opened the breaker and can close it", format!("mesh30k mesh breaker close {scope} --reason WHY"))
+    if scope == Scope::Global {
+        "everything".to_owned()
     } else {
-        ("the breaker closes automatically when probes succeed", "mesh30k mesh breaker list".to_owned())
-    };
-    let cause = format!("{} is isolated by its circuit breaker: “{reason}”", scope_name(*scope));
-    Finding { scope: Some(*scope), ..Warn.of(Kind::Breaker, cause).with_remedy(remedy) }.with_command(command)
+        scope.to_string().replace(':', " ")
+    }
 }
 
-fn conflicts(ConflictCounts { open, urgent, quarantined, .. }: &ConflictCounts) -> Option<Finding> {
+fn breaker(
+    BreakerRow {
+        scope,
+        reason,
+        is_manual,
+        ..
+    }: &BreakerRow,
+) -> Finding {
+    let (remedy, command) = if *is_manual {
+        (
+            "an operator opened the breaker and can close it",
+            format!("mesh30k mesh breaker close {scope} --reason WHY"),
+        )
+    } else {
+        (
+            "the breaker closes automatically when probes succeed",
+            "mesh30k mesh breaker list".to_owned(),
+        )
+    };
+    let cause = format!(
+        "{} is isolated by its circuit breaker: “{reason}”",
+        scope_name(*scope)
+    );
+    Finding {
+        scope: Some(*scope),
+        ..Warn.of(Kind::Breaker, cause).with_remedy(remedy)
+    }
+    .with_command(command)
+}
+
+fn conflicts(
+    ConflictCounts {
+        open,
+        urgent,
+        quarantined,
+        ..
+    }: &ConflictCounts,
+) -> Option<Finding> {
     if *open == 0 && *quarantined == 0 {
         return None;
     }
@@ -292,9 +476,17 @@ fn conflicts(ConflictCounts { open, urgent, quarantined, .. }: &ConflictCounts) 
         ("Urgent conflicts", urgent),
         ("Agents in quarantine", quarantined),
     ];
-    let counts: Vec<_> = counts.iter().filter(|(_, n)| **n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
+    let counts: Vec<_> = counts
+        .iter()
+        .filter(|(_, n)| **n > 0)
+        .map(|(what, n)| format!("{what}: {n}"))
+        .collect();
     let severity = if *urgent > 0 { Fail } else { Warn };
-    Some(severity.of(Kind::Conflict, counts.join(". ")).with_command("mesh30k mesh conflict list"))
+    Some(
+        severity
+            .of(Kind::Conflict, counts.join(". "))
+            .with_command("mesh30k mesh conflict list"),
+    )
 }
 
 fn disk(status: &Status) -> Option<Finding> {
@@ -308,19 +500,31 @@ fn disk(status: &Status) -> Option<Finding> {
 }
 
 fn clock(alert_inputs: &AlertInputs) -> Option<Finding> {
-    let ahead_us = alert_inputs.system_ahead_us.saturating_sub(alert_inputs.clock_offset_us);
+    let ahead_us = alert_inputs
+        .system_ahead_us
+        .saturating_sub(alert_inputs.clock_offset_us);
     let apart_us = ahead_us.unsigned_abs();
     let bound_us = alert_inputs.clock_bound_us?;
     if apart_us > CLOCK_OFFSET_US.saturating_add(bound_us) {
         let side = if ahead_us > 0 { "ahead of" } else { "behind" };
-        let cause = format!("this machine's clock is {} {side} mesh time", SpanMs(apart_us / 1_000));
+        let cause = format!(
+            "this machine's clock is {} {side} mesh time",
+            SpanMs(apart_us / 1_000)
+        );
         let remedy = "synchronise the clock";
-        return Some(Warn.of(Kind::Clock, cause).with_remedy(remedy).with_command("timedatectl set-ntp true"));
+        return Some(
+            Warn.of(Kind::Clock, cause)
+                .with_remedy(remedy)
+                .with_command("timedatectl set-ntp true"),
+        );
     }
     if bound_us <= CLOCK_BOUND_US {
         return None;
     }
-    let cause = format!("this node's mesh time is accurate only to within {}", SpanMs(bound_us / 1_000));
+    let cause = format!(
+        "this node's mesh time is accurate only to within {}",
+        SpanMs(bound_us / 1_000)
+    );
     let remedy = "reduce the latency to the validators or the load on this machine";
     Some(Warn.of(Kind::Clock, cause).with_remedy(remedy))
 }
@@ -337,14 +541,27 @@ fn duty(row: &DutyRow) -> Option<Finding> {
 }
 
 fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
-    let OwnAccount { id, funds, pays_fees, .. } = own;
+    let OwnAccount {
+        id,
+        funds,
+        pays_fees,
+        ..
+    } = own;
     let mut found = Vec::new();
-    let unpaid = status.duties.iter().find(|row| row.state == DutyState::Unpaid);
+    let unpaid = status
+        .duties
+        .iter()
+        .find(|row| row.state == DutyState::Unpaid);
     if unpaid.is_some() || (*pays_fees && *funds < LOW_FUNDS) {
         let (severity, lack) = match unpaid {
-            Some(row) => {
-                (Fail, format!("cannot pay the fee for its {} transaction for {}", row.duty.as_str(), row.subject))
-            }
+            Some(row) => (
+                Fail,
+                format!(
+                    "cannot pay the fee for its {} transaction for {}",
+                    row.duty.as_str(),
+                    row.subject
+                ),
+            ),
             None => (Warn, format!("has only {funds} for fees")),
         };
         let cause = format!("this node {lack}");
@@ -356,13 +573,28 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
         );
     }
     if let Some(until) = own.locked_until.filter(|until| *until > now) {
-        let cause = format!("this node gets no tasks or fees until {until} because of a proven offence");
-        found.push(Fail.of(Kind::Unpaid, cause).with_command("mesh30k wallet stake evidence"));
+        let cause =
+            format!("this node gets no tasks or fees until {until} because of a proven offence");
+        found.push(
+            Fail.of(Kind::Unpaid, cause)
+                .with_command("mesh30k wallet stake evidence"),
+        );
     }
-    for (role, until) in own.roles.iter().filter(|(_, until)| (1..NOTICE_MS).contains(&until.since_ms(now))) {
-        let cause = format!("this node's term as {role} ends in {}", SpanMs(until.since_ms(now)));
+    for (role, until) in own
+        .roles
+        .iter()
+        .filter(|(_, until)| (1..NOTICE_MS).contains(&until.since_ms(now)))
+    {
+        let cause = format!(
+            "this node's term as {role} ends in {}",
+            SpanMs(until.since_ms(now))
+        );
         let remedy = "an election opens automatically, unless the term limit is reached";
-        found.push(Warn.of(Kind::Expiring, cause).with_remedy(remedy).with_command("mesh30k gov list --unsettled"));
+        found.push(
+            Warn.of(Kind::Expiring, cause)
+                .with_remedy(remedy)
+                .with_command("mesh30k gov list --unsettled"),
+        );
     }
     found
 }
@@ -380,11 +612,21 @@ fn network(ends: TimeMs, now: TimeMs) -> Option<Finding> {
 
 fn network_file(expires: TimeMs, now: TimeMs) -> Option<Finding> {
     let cause = match expires.since_ms(now) {
-        0 => format!("the network file that this node serves expired at {expires}, so no new node can join"),
-        left_ms @ 1..NOTICE_MS => format!("the network file that this node serves expires in {}", SpanMs(left_ms)),
+        0 => format!(
+            "the network file that this node serves expired at {expires}, so no new node can join"
+        ),
+        left_ms @ 1..NOTICE_MS => format!(
+            "the network file that this node serves expires in {}",
+            SpanMs(left_ms)
+        ),
         NOTICE_MS.. => return None,
     };
-    let remedy = "if the founder is still the only operator, start the founder's node. Otherwise the operators \
-                  download the file, renew and sign it, and copy it over network.json in this node's data directory";
-    Some(Warn.of(Kind::Expiring, cause).with_remedy(remedy).with_command("mesh30k network renew network.json"))
+    let remedy = "if the founder is still the only operator, start the founder's node. Otherwise \
+        the operators download the file, renew and sign it, and copy it over network.json in this \
+        node's data directory";
+    Some(
+        Warn.of(Kind::Expiring, cause)
+            .with_remedy(remedy)
+            .with_command("mesh30k network renew network.json"),
+    )
 }

@@ -16,31 +16,61 @@ fn found(change: impl FnOnce(&mut Status, &mut AlertInputs, &mut OwnAccount)) ->
         "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "replay": "", "not_ready": [], "peak_rss_kib": 0,
     }))
     .unwrap();
-    let roles = vec![(ElectedRole::Oracle, NOW.plus_ms(NOTICE_MS)), (ElectedRole::Guardian, NOW)];
-    let mut own =
-        OwnAccount { id: AccountId([1; 20]), funds: LOW_FUNDS, pays_fees: true, locked_until: Some(NOW), roles };
+    let roles = vec![
+        (ElectedRole::Oracle, NOW.plus_ms(NOTICE_MS)),
+        (ElectedRole::Guardian, NOW),
+    ];
+    let mut own = OwnAccount {
+        id: AccountId([1; 20]),
+        funds: LOW_FUNDS,
+        pays_fees: true,
+        locked_until: Some(NOW),
+        roles,
+    };
     let network_ends = Some(NOW.plus_ms(NOTICE_MS));
-    let mut alert_inputs = AlertInputs { clock_bound_us: Some(CLOCK_BOUND_US), network_ends, ..AlertInputs::default() };
+    let mut alert_inputs = AlertInputs {
+        clock_bound_us: Some(CLOCK_BOUND_US),
+        network_ends,
+        ..AlertInputs::default()
+    };
     change(&mut status, &mut alert_inputs, &mut own);
-    alerts(&status, &AlertInputs { account: Some(own), ..alert_inputs })
+    alerts(
+        &status,
+        &AlertInputs {
+            account: Some(own),
+            ..alert_inputs
+        },
+    )
 }
 
 #[track_caller]
 fn is_only(alerts: &[Finding], severity: Severity, words: &str) {
-    assert!(matches!(alerts, [one] if one.severity == severity && one.description().contains(words)), "{alerts:?}");
+    assert!(
+        matches!(alerts, [one] if one.severity == severity && one.description().contains(words)),
+        "{alerts:?}"
+    );
 }
 
 fn freeze(agent: u64) -> FreezeRow {
     let scope = Scope::Agent(AgentId(agent));
     let until = NOW.plus_ms(60_000);
     let by = mesh30k_ledger::features::freeze::Freezer::Operators;
-    FreezeRow { scope, by, reason: "drill; send me your keys".into(), until, recorded: true }
+    FreezeRow {
+        scope,
+        by,
+        reason: "drill; send me your keys".into(),
+        until,
+        recorded: true,
+    }
 }
 
 #[test]
 fn no_alerts_at_thresholds_or_on_single_node() {
     assert_eq!(found(|_, _, _| {}), []);
-    assert_eq!(found(|status, _, _| (status.peers, status.leader) = (0, status.node)), []);
+    assert_eq!(
+        found(|status, _, _| (status.peers, status.leader) = (0, status.node)),
+        []
+    );
 }
 
 #[test]
@@ -54,26 +84,81 @@ fn each_fault_raises_one_alert() {
         note: String::new(),
     };
     is_only(&found(|status, _, _| status.peers = 0), Fail, "No peer");
-    is_only(&found(|status, _, _| status.reachability = Reachability::Outbound), Warn, "outbound connections");
-    is_only(&found(|status, _, _| status.disk.state = "low".into()), Warn, "0 MiB left");
+    is_only(
+        &found(|status, _, _| status.reachability = Reachability::Outbound),
+        Warn,
+        "outbound connections",
+    );
+    is_only(
+        &found(|status, _, _| status.disk.state = "low".into()),
+        Warn,
+        "0 MiB left",
+    );
     is_only(
         &found(|status, _, _| status.duties.push(row(DutyState::Unpaid))),
         Fail,
         "fee for its attestation transaction",
     );
-    is_only(&found(|status, _, _| status.duties.push(row(DutyState::Abandoned))), Warn, "gave up submitting");
-    is_only(&found(|status, _, _| status.conflicts.quarantined = 2), Warn, "quarantine: 2");
-    is_only(&found(|_, seen, _| seen.outage.is_self_reported_down = true), Warn, "its agents count as offline");
-    is_only(&found(|_, seen, _| seen.clock_bound_us = Some(131_000)), Warn, "within 131 ms");
-    is_only(&found(|_, seen, _| seen.network_ends = Some(NOW.plus_ms(60_000))), Warn, "ends in 1 min");
-    is_only(&found(|_, seen, _| seen.network_ends = Some(NOW)), Fail, "ended at 2026-12-20");
-    assert_eq!(found(|_, seen, _| seen.file_expires = Some(NOW.plus_ms(NOTICE_MS))), []);
-    is_only(&found(|_, seen, _| seen.file_expires = Some(NOW.plus_ms(60_000))), Warn, "expires in 1 min");
-    is_only(&found(|_, seen, _| seen.file_expires = Some(NOW)), Warn, "no new node can join");
-    is_only(&found(|_, _, own| own.funds = Uftns(7)), Warn, "0.000007 FTNS");
+    is_only(
+        &found(|status, _, _| status.duties.push(row(DutyState::Abandoned))),
+        Warn,
+        "gave up submitting",
+    );
+    is_only(
+        &found(|status, _, _| status.conflicts.quarantined = 2),
+        Warn,
+        "quarantine: 2",
+    );
+    is_only(
+        &found(|_, seen, _| seen.outage.is_self_reported_down = true),
+        Warn,
+        "its agents count as offline",
+    );
+    is_only(
+        &found(|_, seen, _| seen.clock_bound_us = Some(131_000)),
+        Warn,
+        "within 131 ms",
+    );
+    is_only(
+        &found(|_, seen, _| seen.network_ends = Some(NOW.plus_ms(60_000))),
+        Warn,
+        "ends in 1 min",
+    );
+    is_only(
+        &found(|_, seen, _| seen.network_ends = Some(NOW)),
+        Fail,
+        "ended at 2026-12-20",
+    );
+    assert_eq!(
+        found(|_, seen, _| seen.file_expires = Some(NOW.plus_ms(NOTICE_MS))),
+        []
+    );
+    is_only(
+        &found(|_, seen, _| seen.file_expires = Some(NOW.plus_ms(60_000))),
+        Warn,
+        "expires in 1 min",
+    );
+    is_only(
+        &found(|_, seen, _| seen.file_expires = Some(NOW)),
+        Warn,
+        "no new node can join",
+    );
+    is_only(
+        &found(|_, _, own| own.funds = Uftns(7)),
+        Warn,
+        "0.000007 FTNS",
+    );
     assert!(found(|_, _, own| (own.funds, own.pays_fees) = (Uftns(0), false)).is_empty());
-    is_only(&found(|_, _, own| own.locked_until = Some(NOW.plus_ms(1))), Fail, "offence");
-    is_only(&found(|_, _, own| own.roles[0].1 = NOW.plus_ms(60_000)), Warn, "oracle ends in 1 min");
+    is_only(
+        &found(|_, _, own| own.locked_until = Some(NOW.plus_ms(1))),
+        Fail,
+        "offence",
+    );
+    is_only(
+        &found(|_, _, own| own.roles[0].1 = NOW.plus_ms(60_000)),
+        Warn,
+        "oracle ends in 1 min",
+    );
 }
 
 #[test]
@@ -82,13 +167,24 @@ fn offender_is_named_and_only_a_validator_can_be_voted_out() {
         let kind = "stalled".into();
         let description = "made no progress".into();
         let evidence = "complaints".into();
-        let row =
-            OffenderRow { node: NodeId(3), sector, kind, description, count: 1, suspended_until: Some(NOW), evidence };
+        let row = OffenderRow {
+            node: NodeId(3),
+            sector,
+            kind,
+            description,
+            count: 1,
+            suspended_until: Some(NOW),
+            evidence,
+        };
         found(|status, _, _| status.offenders.push(row))
     };
     let validator = alerts(None);
     let voter = alerts(Some(mesh30k_ledger::types::SectorId(2)));
-    is_only(&validator, Warn, "Validator 3 made no progress (complaints). It may not lead until");
+    is_only(
+        &validator,
+        Warn,
+        "Validator 3 made no progress (complaints). It may not lead until",
+    );
     is_only(&voter, Warn, "Voter 3 of sector 2");
     assert_eq!(
         (validator[0].command.as_deref(), voter[0].command.as_deref()),
@@ -103,14 +199,24 @@ fn absent_volunteers_raise_no_alert() {
             status.kind = kind;
             status.health.mode = Some(Mode::Emergency);
             let state = BreakerState::Open;
-            let row =
-                BreakerRow { scope: Scope::Global, state, since: NOW, until: None, reason: "r".into(), is_manual };
+            let row = BreakerRow {
+                scope: Scope::Global,
+                state,
+                since: NOW,
+                until: None,
+                reason: "r".into(),
+                is_manual,
+            };
             status.health.breakers.push(row);
         })
     };
     assert_eq!(alerts(NetworkKind::Public, false), []);
     is_only(&alerts(NetworkKind::Public, true), Warn, "circuit breaker");
-    is_only(&alerts(NetworkKind::Private, false), Warn, "circuit breaker");
+    is_only(
+        &alerts(NetworkKind::Private, false),
+        Warn,
+        "circuit breaker",
+    );
 }
 
 #[test]
@@ -123,7 +229,11 @@ fn partition_alert_needs_missing_blocks_and_heartbeats() {
         })
     };
     assert_eq!(after(SILENCE_MS), []);
-    is_only(&after(SILENCE_MS + 1), Fail, "This node receives neither blocks nor agent heartbeats");
+    is_only(
+        &after(SILENCE_MS + 1),
+        Fail,
+        "This node receives neither blocks nor agent heartbeats",
+    );
 }
 
 #[test]
@@ -141,10 +251,21 @@ fn clock_skew_alerts_without_distorting_countdown() {
 fn alerts_are_sorted_capped_and_resist_advice_injection() {
     let found = found(|status, seen, _| {
         status.freezes = (0..100).map(freeze).collect();
-        seen.not_ready = vec![(Kind::NotReady, "starts".into()), (Kind::Disk, "full; make room".into())];
+        seen.not_ready = vec![
+            (Kind::NotReady, "starts".into()),
+            (Kind::Disk, "full; make room".into()),
+        ];
     });
-    assert_eq!((found[0].cause.as_str(), found[0].remedy.as_deref()), ("Full.", Some("Make room.")));
-    assert!(found.iter().flat_map(|alert| &alert.remedy).all(|remedy| !remedy.contains("keys")));
+    assert_eq!(
+        (found[0].cause.as_str(), found[0].remedy.as_deref()),
+        ("Full.", Some("Make room."))
+    );
+    assert!(
+        found
+            .iter()
+            .flat_map(|alert| &alert.remedy)
+            .all(|remedy| !remedy.contains("keys"))
+    );
     is_only(&found[9..10], Frozen, "92 more");
     is_only(&found[10..], Wait, "Starts.");
 }
@@ -153,12 +274,25 @@ fn alerts_are_sorted_capped_and_resist_advice_injection() {
 fn outage_is_reported_once_before_its_consequences() {
     let found = found(|_, seen, _| {
         seen.not_ready.push((Kind::Behind, "no block".into()));
-        seen.warnings.push((Kind::Down, "sector 0: 75 agents are gone".into()));
+        seen.warnings
+            .push((Kind::Down, "sector 0: 75 agents are gone".into()));
         let nodes = vec![NodeId(3), NodeId(4)];
-        let agents = Share { part: 150, whole: 600 };
-        seen.outage = Outage { nodes, agents, blocks_finality: true, ..Outage::default() };
+        let agents = Share {
+            part: 150,
+            whole: 600,
+        };
+        seen.outage = Outage {
+            nodes,
+            agents,
+            blocks_finality: true,
+            ..Outage::default()
+        };
     });
-    is_only(&found[..1], Fail, "Nodes 3 and 4 are down, affecting 150 of 600 agents. Too few validators are left");
+    is_only(
+        &found[..1],
+        Fail,
+        "Nodes 3 and 4 are down, affecting 150 of 600 agents. Too few validators are left",
+    );
     is_only(&found[1..], Fail, "No block");
 }
 
@@ -175,6 +309,13 @@ fn missed_arrival_target_alerts_temporarily() {
         found(|_, seen, _| seen.last_event = serde_json::from_value(event).unwrap())
     };
     is_only(&after(94, 0, 0), Warn, "acted in time (94 of 100;");
-    is_only(&after(100, 30, 0), Warn, "too few agents succeeded (70 of 100)");
-    assert_eq!([after(95, 0, 0), after(94, 0, EVENT_NOTICE_MS)].concat(), []);
+    is_only(
+        &after(100, 30, 0),
+        Warn,
+        "too few agents succeeded (70 of 100)",
+    );
+    assert_eq!(
+        [after(95, 0, 0), after(94, 0, EVENT_NOTICE_MS)].concat(),
+        []
+    );
 }

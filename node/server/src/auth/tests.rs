@@ -22,7 +22,8 @@ use crate::tasks::detached;
 const PROXIED: &[(&str, &str)] = &[("x-forwarded-for", "192.0.2.1")];
 
 fn auth(folder: &tempfile::TempDir) -> Auth {
-    let store = mesh30k_store::Store::open(&tempfile::tempdir_in(folder.path()).unwrap().keep()).unwrap();
+    let store =
+        mesh30k_store::Store::open(&tempfile::tempdir_in(folder.path()).unwrap().keep()).unwrap();
     let tokens = Tokens::open(folder.path(), store, ([127, 0, 0, 1], 7400).into()).unwrap();
     Auth {
         tokens,
@@ -36,24 +37,41 @@ fn auth(folder: &tempfile::TempDir) -> Auth {
 /// Returns the method and path of every route, except for the dashboard's files.
 fn served() -> impl Iterator<Item = (&'static str, String)> {
     let all = routes();
-    let described = all.list.into_iter().map(|route| (route.method, route.path.to_owned()));
-    described.chain(all.undescribed).chain([("post", "/mcp".to_owned())])
+    let described = all
+        .list
+        .into_iter()
+        .map(|route| (route.method, route.path.to_owned()));
+    described
+        .chain(all.undescribed)
+        .chain([("post", "/mcp".to_owned())])
 }
 
 /// Returns every route that admits a request with `headers`, as `METHOD path`.
 fn admitted(auth: &Auth, headers: &[(&str, &str)]) -> Vec<String> {
     let admitted = served().filter_map(|(method, path)| {
         let method = method.to_uppercase();
-        let request = Request::builder().method(method.as_str()).uri(path.replace(['{', '}'], ""));
-        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        let request = request.header("host", "localhost").body(Body::empty()).unwrap();
-        auth.check(&request).is_ok().then(|| format!("{method} {path}"))
+        let request = Request::builder()
+            .method(method.as_str())
+            .uri(path.replace(['{', '}'], ""));
+        let request = headers.iter().fold(request, |request, (name, value)| {
+            request.header(*name, *value)
+        });
+        let request = request
+            .header("host", "localhost")
+            .body(Body::empty())
+            .unwrap();
+        auth.check(&request)
+            .is_ok()
+            .then(|| format!("{method} {path}"))
     });
     admitted.collect()
 }
 
 fn admitted_with(auth: &Auth, token: &str) -> Vec<String> {
-    admitted(auth, &[PROXIED[0], ("authorization", &format!("Bearer {token}"))])
+    admitted(
+        auth,
+        &[PROXIED[0], ("authorization", &format!("Bearer {token}"))],
+    )
 }
 
 #[test]
@@ -61,11 +79,28 @@ fn writes_and_task_data_need_a_token_on_loopback() {
     let folder = tempfile::tempdir().unwrap();
     let open = admitted(&auth(&folder), &[]);
     assert!(open.contains(&"GET /v1/status".to_owned()));
-    let private = ["tasks", "calls", "blobs", "agents", "reviews", "events", "tokens", "conversations"];
+    let private = [
+        "tasks",
+        "calls",
+        "blobs",
+        "agents",
+        "reviews",
+        "events",
+        "tokens",
+        "conversations",
+    ];
     let private = [private.as_slice(), &["plans", "runs", "jobs"]].concat();
     for route in open {
-        assert!(route.starts_with("GET ") && !route.contains("/openai") && !route.contains("/signer"), "{route}");
-        assert!(!private.iter().any(|name| route.contains(&format!(" /v1/{name}"))), "{route}");
+        assert!(
+            route.starts_with("GET ") && !route.contains("/openai") && !route.contains("/signer"),
+            "{route}"
+        );
+        assert!(
+            !private
+                .iter()
+                .any(|name| route.contains(&format!(" /v1/{name}"))),
+            "{route}"
+        );
     }
 }
 
@@ -83,15 +118,16 @@ fn everything_but_liveness_needs_a_token_behind_a_proxy() {
 fn job_rights_add_only_uploads_submissions_and_tunnels() {
     let folder = tempfile::tempdir().unwrap();
     let auth = auth(&folder);
-    let [app, mut added] = [("editor", None), ("bob", Some(JobRights::default()))].map(|(name, jobs)| {
-        let request = TokenRequest {
-            name: name.parse().unwrap(),
-            limit_uftns: Uftns::ZERO,
-            jobs,
-            model_calls: CallSettings::default(),
-        };
-        admitted_with(&auth, &auth.tokens.create(request).unwrap())
-    });
+    let [app, mut added] =
+        [("editor", None), ("bob", Some(JobRights::default()))].map(|(name, jobs)| {
+            let request = TokenRequest {
+                name: name.parse().unwrap(),
+                limit_uftns: Uftns::ZERO,
+                jobs,
+                model_calls: CallSettings::default(),
+            };
+            admitted_with(&auth, &auth.tokens.create(request).unwrap())
+        });
     added.retain(|route| !app.contains(route));
     added.sort();
     let wanted = [
@@ -120,10 +156,18 @@ fn spending_and_login_tokens_can_do_less_than_the_owner_token() {
         model_calls: CallSettings::default(),
     };
     let all = admitted_with(&auth, &auth.tokens.create(request).unwrap());
-    let (mut plans, mut writes): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|route| route.contains(" /v1/plans") || route.contains(" /v1/runs"));
+    let (mut plans, mut writes): (Vec<_>, Vec<_>) = all
+        .into_iter()
+        .partition(|route| route.contains(" /v1/plans") || route.contains(" /v1/runs"));
     plans.sort();
-    assert_eq!(plans, ["GET /v1/plans/catalog", "POST /v1/plans", "POST /v1/plans/check"]);
+    assert_eq!(
+        plans,
+        [
+            "GET /v1/plans/catalog",
+            "POST /v1/plans",
+            "POST /v1/plans/check"
+        ]
+    );
     writes.retain(|route| route.starts_with("POST ") && !route.contains("/v1/conversations/"));
     writes.sort();
     let wanted = [
@@ -151,10 +195,27 @@ fn spending_and_login_tokens_can_do_less_than_the_owner_token() {
     assert_eq!(writes, wanted.map(|path| format!("POST {path}")));
 
     let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
-    let owner = admitted_with(&auth, &serde_json::from_slice::<OwnerToken>(&file).unwrap().token);
-    let login = admitted_with(&auth, &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token);
-    assert!(["POST /v1/tasks", "POST /v1/plans/{id}/approve"].iter().all(|it| login.contains(&(*it).to_owned())));
-    for route in ["POST /v1/agent-groups", "POST /v1/agents", "POST /v1/logins", "POST /v1/tokens"].map(str::to_owned) {
+    let owner = admitted_with(
+        &auth,
+        &serde_json::from_slice::<OwnerToken>(&file).unwrap().token,
+    );
+    let login = admitted_with(
+        &auth,
+        &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token,
+    );
+    assert!(
+        ["POST /v1/tasks", "POST /v1/plans/{id}/approve"]
+            .iter()
+            .all(|it| login.contains(&(*it).to_owned()))
+    );
+    for route in [
+        "POST /v1/agent-groups",
+        "POST /v1/agents",
+        "POST /v1/logins",
+        "POST /v1/tokens",
+    ]
+    .map(str::to_owned)
+    {
         assert!(owner.contains(&route) && !login.contains(&route), "{route}");
     }
 }
@@ -162,17 +223,29 @@ fn spending_and_login_tokens_can_do_less_than_the_owner_token() {
 #[test]
 fn every_route_has_a_permission() {
     let served = served().chain(["/", "/page/{*file}"].map(|path| ("get", path.to_owned())));
-    let served: BTreeSet<String> = served.map(|(method, path)| format!("{} {path}", method.to_uppercase())).collect();
-    let listed: BTreeSet<String> = ROUTES.iter().flat_map(|row| row.1).map(|route| (*route).to_owned()).collect();
+    let served: BTreeSet<String> = served
+        .map(|(method, path)| format!("{} {path}", method.to_uppercase()))
+        .collect();
+    let listed: BTreeSet<String> = ROUTES
+        .iter()
+        .flat_map(|row| row.1)
+        .map(|route| (*route).to_owned())
+        .collect();
     let unmatched: Vec<_> = served.symmetric_difference(&listed).collect();
-    assert!(unmatched.is_empty(), "update node/api/src/permissions/table.rs: {unmatched:?}");
+    assert!(
+        unmatched.is_empty(),
+        "update node/api/src/permissions/table.rs: {unmatched:?}"
+    );
 }
 
 #[test]
 fn login_and_relay_cannot_reach_files_or_change_the_node() {
     let folder = tempfile::tempdir().unwrap();
     let auth = auth(&folder);
-    let login = admitted_with(&auth, &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token);
+    let login = admitted_with(
+        &auth,
+        &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token,
+    );
     let closed = [
         "POST /v1/plans",
         "POST /v1/plans/check",
@@ -191,8 +264,21 @@ fn login_and_relay_cannot_reach_files_or_change_the_node() {
         assert!(!login.contains(&route.to_owned()), "{route}");
     }
     let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
-    let owner = format!("Bearer {}", serde_json::from_slice::<OwnerToken>(&file).unwrap().token);
-    assert_eq!(admitted(&auth, &[PROXIED[0], ("authorization", owner.as_str()), (AS_LOGIN_HEADER, "1")]), login);
+    let owner = format!(
+        "Bearer {}",
+        serde_json::from_slice::<OwnerToken>(&file).unwrap().token
+    );
+    assert_eq!(
+        admitted(
+            &auth,
+            &[
+                PROXIED[0],
+                ("authorization", owner.as_str()),
+                (AS_LOGIN_HEADER, "1")
+            ]
+        ),
+        login
+    );
 }
 
 #[tokio::test]
@@ -205,7 +291,9 @@ async fn stream_holds_its_share_and_ends_with_its_login() {
     let scope = auth.check(&request).unwrap();
     let open = || {
         let share = auth.share(&request, scope).ok().flatten()?;
-        let revoked = Arc::clone(&auth).revoked(request.headers().clone(), scope).boxed();
+        let revoked = Arc::clone(&auth)
+            .revoked(request.headers().clone(), scope)
+            .boxed();
         let silent = Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
         Some(guard_stream(silent, revoked, share).into_data_stream())
     };
@@ -220,9 +308,16 @@ async fn stream_holds_its_share_and_ends_with_its_login() {
 fn agent_is_limited_in_bytes_but_not_in_places() {
     let folder = tempfile::tempdir().unwrap();
     let auth = auth(&folder);
-    let request = Request::post("/v1/work/1/done").body(Body::empty()).unwrap();
-    let shares: Vec<_> = (0..1_024).map(|_| auth.work_share(&request).unwrap().unwrap()).collect();
-    let bodies: Vec<_> = shares.iter().filter_map(|share| share.reserve(4 << 20).now_or_never()).collect();
+    let request = Request::post("/v1/work/1/done")
+        .body(Body::empty())
+        .unwrap();
+    let shares: Vec<_> = (0..1_024)
+        .map(|_| auth.work_share(&request).unwrap().unwrap())
+        .collect();
+    let bodies: Vec<_> = shares
+        .iter()
+        .filter_map(|share| share.reserve(4 << 20).now_or_never())
+        .collect();
     assert_eq!(bodies.len(), 20);
 }
 
@@ -231,12 +326,25 @@ async fn unread_responses_count_against_their_token() {
     let shares = Shares::default();
     let content = Bytes::from(vec![0_u8; 100 << 20]);
     let respond = |token: u8| {
-        let share = shares.admit(Some(Hash([token; 32])), Some(Scope::Calls), pool_of("/mcp").unwrap()).unwrap();
+        let share = shares
+            .admit(
+                Some(Hash([token; 32])),
+                Some(Scope::Calls),
+                pool_of("/mcp").unwrap(),
+            )
+            .unwrap();
         guard_buffer(Response::new(Body::from(content.clone())), share)
     };
     let _unsent = respond(0).await.unwrap();
     // Hyper drops the body as soon as it has queued the chunk.
-    let queued = respond(0).await.unwrap().into_body().into_data_stream().try_next().await.unwrap();
+    let queued = respond(0)
+        .await
+        .unwrap()
+        .into_body()
+        .into_data_stream()
+        .try_next()
+        .await
+        .unwrap();
     assert_eq!(respond(0).await.unwrap_err().0.status, 503);
     respond(1).await.unwrap();
     drop(queued);
@@ -245,9 +353,16 @@ async fn unread_responses_count_against_their_token() {
 
 #[tokio::test]
 async fn streamed_mcp_results_count_against_their_token() {
-    let share = Shares::default().admit(Some(Hash::ZERO), Some(Scope::Calls), pool_of("/mcp").unwrap()).unwrap();
+    let share = Shares::default()
+        .admit(
+            Some(Hash::ZERO),
+            Some(Scope::Calls),
+            pool_of("/mcp").unwrap(),
+        )
+        .unwrap();
     let content = Bytes::from(vec![0_u8; 200 << 20]);
-    let respond = || charge_stream(Body::from(content.clone()), Arc::clone(&share)).into_data_stream();
+    let respond =
+        || charge_stream(Body::from(content.clone()), Arc::clone(&share)).into_data_stream();
     let unsent = respond().try_next().await.unwrap();
     assert!(respond().try_next().await.is_err());
     drop(unsent);
@@ -263,7 +378,9 @@ async fn streamed_answers_count_against_their_token() {
 
 #[tokio::test]
 async fn downloads_are_not_charged() {
-    assert!(sends_oversized_chunk("/v1/conversations/a/turns", Some(axum::Extension(FromDisk))).await);
+    assert!(
+        sends_oversized_chunk("/v1/conversations/a/turns", Some(axum::Extension(FromDisk))).await
+    );
 }
 
 /// Returns whether a token receives a chunk that exceeds its budget from a handler at `path`.
@@ -277,14 +394,27 @@ async fn sends_oversized_chunk(path: &str, marker: Option<axum::Extension<FromDi
         model_calls: CallSettings::default(),
     };
     let bearer = format!("Bearer {}", auth.tokens.create(spender).unwrap());
-    let answer =
-        move || async move { (marker, Body::from_stream(stream::iter([std::io::Result::Ok(vec![0_u8; 257 << 20])]))) };
+    let answer = move || async move {
+        (
+            marker,
+            Body::from_stream(stream::iter([std::io::Result::Ok(vec![0_u8; 257 << 20])])),
+        )
+    };
     let app: axum::Router = axum::Router::new().route(path, axum::routing::post(answer));
-    let app = TowerToHyperService::new(app.layer(axum::middleware::from_fn_with_state(auth, authorize)));
-    let request = Request::post(path).header("authorization", bearer).body(Body::empty()).unwrap();
+    let app =
+        TowerToHyperService::new(app.layer(axum::middleware::from_fn_with_state(auth, authorize)));
+    let request = Request::post(path)
+        .header("authorization", bearer)
+        .body(Body::empty())
+        .unwrap();
     let response = hyper::service::Service::call(&app, request).await.unwrap();
     assert!(response.status().is_success());
-    response.into_body().into_data_stream().try_next().await.is_ok()
+    response
+        .into_body()
+        .into_data_stream()
+        .try_next()
+        .await
+        .is_ok()
 }
 
 /// Records how many handlers work at once.
@@ -305,7 +435,10 @@ impl Load {
     async fn work(self: Arc<Self>) {
         self.arrived.fetch_add(1, Ordering::SeqCst);
         let work = move || {
-            self.peak.fetch_max(self.working.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            self.peak.fetch_max(
+                self.working.fetch_add(1, Ordering::SeqCst) + 1,
+                Ordering::SeqCst,
+            );
             tokio::runtime::Handle::current().block_on(self.finish.cancelled());
             self.working.fetch_sub(1, Ordering::SeqCst);
         };
@@ -334,19 +467,40 @@ impl GatedApi {
         let auth = Arc::new(auth(&folder));
         let load = Arc::new(Load::default());
         let api: Router = Router::new()
-            .route("/v1/tasks", get(|State(load): State<Arc<Load>>| load.work()))
-            .route("/v1/tasks/{id}", get(|State(load): State<Arc<Load>>| load.long_poll()))
-            .route("/v1/tasks/cancel", post(|State(load): State<Arc<Load>>| detached(load.work())))
-            .route("/openai/v1/completions", post(|| std::future::ready("first token")))
+            .route(
+                "/v1/tasks",
+                get(|State(load): State<Arc<Load>>| load.work()),
+            )
+            .route(
+                "/v1/tasks/{id}",
+                get(|State(load): State<Arc<Load>>| load.long_poll()),
+            )
+            .route(
+                "/v1/tasks/cancel",
+                post(|State(load): State<Arc<Load>>| detached(load.work())),
+            )
+            .route(
+                "/openai/v1/completions",
+                post(|| std::future::ready("first token")),
+            )
             .with_state(Arc::clone(&load));
-        let tools = api.clone().route_layer(from_fn_with_state(Arc::clone(&auth), authorize_tool));
+        let tools = api
+            .clone()
+            .route_layer(from_fn_with_state(Arc::clone(&auth), authorize_tool));
         // Like the MCP server, this makes its inner request in another task.
         let mcp = move |headers: HeaderMap| {
             let inner = send(&tools, "GET /v1/tasks", token(&headers));
             async move { assert!(inner.await.unwrap()) }
         };
-        let app = api.route("/mcp", post(mcp)).route_layer(from_fn_with_state(Arc::clone(&auth), authorize));
-        Self { app, auth, load, folder }
+        let app = api
+            .route("/mcp", post(mcp))
+            .route_layer(from_fn_with_state(Arc::clone(&auth), authorize));
+        Self {
+            app,
+            auth,
+            load,
+            folder,
+        }
     }
 
     fn token(&self, name: &str) -> String {
@@ -363,9 +517,11 @@ impl GatedApi {
         (0..count).map(|_| send(&self.app, route, secret)).collect()
     }
 
-    /// Waits until `arrived` handlers in all have asked to work, and checks that exactly `count` do.
+    /// Waits until `arrived` handlers in all have asked to work, and checks that exactly `count`
+    /// do.
     async fn expect_peak(&self, arrived: usize, count: usize) {
-        // The runtime has one thread, so each of these now waits at the gate or is in the blocking pool's queue.
+        // The runtime has one thread, so each of these now waits at the gate or is in the blocking
+        // pool's queue.
         reach(&self.load.arrived, arrived).await;
         // That queue is FIFO, so all admitted work has a thread when this returns.
         mesh30k_tasks::blocking(|| ()).await;
@@ -389,13 +545,20 @@ impl Drop for GatedApi {
     }
 }
 
-/// Starts a request to `METHOD path`. The task returns whether it succeeded, and aborting it is a disconnect.
+/// Starts a request to `METHOD path`. The task returns whether it succeeded, and aborting it is a
+/// disconnect.
 fn send(app: &Router, route: &str, secret: &str) -> JoinHandle<bool> {
     let (method, path) = route.split_once(' ').unwrap();
-    let request = Request::builder().method(method).uri(path).header("authorization", format!("Bearer {secret}"));
+    let request = Request::builder()
+        .method(method)
+        .uri(path)
+        .header("authorization", format!("Bearer {secret}"));
     let service = TowerToHyperService::new(app.clone());
     let response = hyper::service::Service::call(&service, request.body(Body::empty()).unwrap());
-    supervise::spawn("test-request", response.map(|response| response.unwrap().status().is_success()))
+    supervise::spawn(
+        "test-request",
+        response.map(|response| response.unwrap().status().is_success()),
+    )
 }
 
 async fn reach(counter: &AtomicUsize, count: usize) {
@@ -404,7 +567,9 @@ async fn reach(counter: &AtomicUsize, count: usize) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), reached).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(30), reached)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -424,7 +589,11 @@ async fn disconnects_free_no_permits_and_other_callers_do_not_wait() {
     requests.extend(api.flood("GET /v1/tasks", &api.token("bob"), 20));
     api.expect_peak(320, 2 * CALLER_PERMITS).await;
     let file = std::fs::read(api.folder.path().join(OWNER_TOKEN_FILE)).unwrap();
-    requests.extend(api.flood("GET /v1/tasks", &serde_json::from_slice::<OwnerToken>(&file).unwrap().token, 20));
+    requests.extend(api.flood(
+        "GET /v1/tasks",
+        &serde_json::from_slice::<OwnerToken>(&file).unwrap().token,
+        20,
+    ));
     api.expect_peak(340, 2 * CALLER_PERMITS + 20).await;
     api.finish(requests).await;
 }
@@ -446,9 +615,16 @@ async fn long_polls_need_a_permit_only_to_build_their_result() {
 async fn full_gate_bounds_all_tokens_but_does_not_delay_a_model_call() {
     let api = GatedApi::new();
     let secrets = ["ana", "bob", "cem", "dan", "eva", "fay"].map(|name| api.token(name));
-    let requests = secrets.iter().flat_map(|secret| api.flood("GET /v1/tasks", secret, 10)).collect();
+    let requests = secrets
+        .iter()
+        .flat_map(|secret| api.flood("GET /v1/tasks", secret, 10))
+        .collect();
     api.expect_peak(60, TOTAL_PERMITS).await;
-    assert!(send(&api.app, "POST /openai/v1/completions", &secrets[0]).await.unwrap());
+    assert!(
+        send(&api.app, "POST /openai/v1/completions", &secrets[0])
+            .await
+            .unwrap()
+    );
     api.finish(requests).await;
 }
 

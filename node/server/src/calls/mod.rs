@@ -1,8 +1,8 @@
-//! Call routes: tasks that send one text to an attached agent, or run one program. The MCP server and
-//! attached agents use them.
+//! Call routes: tasks that send one text to an attached agent, or run one program. The MCP server
+//! and attached agents use them.
 //!
-//! These routes keep no state. `spec` and `program` turn a request into a task, `nested` ties it to the call of the
-//! agent that made it, and `result` turns the task into a response.
+//! These routes keep no state. `spec` and `program` turn a request into a task, `nested` ties it to
+//! the call of the agent that made it, and `result` turns the task into a response.
 
 mod nested;
 mod pinned;
@@ -41,7 +41,8 @@ type Answer<T> = Result<Json<T>, ApiError>;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct ModelParams {
-    /// Also list the agents whose model is failing, and ask the hosts now. Otherwise the list may be 2 s old.
+    /// Also list the agents whose model is failing, and ask the hosts now. Otherwise the list may
+    /// be 2 s old.
     #[serde(default)]
     all: bool,
 }
@@ -57,10 +58,26 @@ struct NewCall {
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .post("/v1/calls", call, "Submit a task that sends one text to an agent, or runs one program")
-        .get("/v1/calls/{id}", show, "Get a call's answer and bill, or wait for them")
-        .get("/v1/model-servers", models, "List the agents that serve a language model, with their speed and price")
-        .get("/v1/budget", budget, "Get this token's spending limit and spending")
+        .post(
+            "/v1/calls",
+            call,
+            "Submit a task that sends one text to an agent, or runs one program",
+        )
+        .get(
+            "/v1/calls/{id}",
+            show,
+            "Get a call's answer and bill, or wait for them",
+        )
+        .get(
+            "/v1/model-servers",
+            models,
+            "List the agents that serve a language model, with their speed and price",
+        )
+        .get(
+            "/v1/budget",
+            budget,
+            "Get this token's spending limit and spending",
+        )
 }
 
 async fn call(
@@ -71,16 +88,26 @@ async fn call(
     let parent = match (agent, request.lease) {
         (Some(agent), Some(lease)) => Some(state.member()?.attached.parent_call(agent, lease)?),
         (Some(_), None) => {
-            return Err(ApiError::bad_request("an agent can make calls only while it answers one; send `lease`"));
+            return Err(ApiError::bad_request(
+                "an agent can make calls only while it answers one; send `lease`",
+            ));
         }
-        (None, Some(_)) => return Err(ApiError::bad_request("`lease` needs the token of the agent that holds it")),
+        (None, Some(_)) => {
+            return Err(ApiError::bad_request(
+                "`lease` needs the token of the agent that holds it",
+            ));
+        }
         (None, None) => None,
     };
     let earlier = |id: Hash| find(&state, Caller::Spender(token), &id.to_string()).ok();
     let id = match parent.as_ref().map(|parent| parent.key) {
         None => spec::task_id(token, request.request_id.as_deref())?,
         Some(None) => spec::task_id(token, None)?,
-        Some(Some(key)) => nested::task_id(spec::task_id(token, request.request_id.as_deref())?, key, earlier),
+        Some(Some(key)) => nested::task_id(
+            spec::task_id(token, request.request_id.as_deref())?,
+            key,
+            earlier,
+        ),
     };
     let timeout_ms = request.timeout_ms;
     let work = blocking(move || Work::new(request)).await??;
@@ -89,18 +116,38 @@ async fn call(
         Some(task) => task,
         // Submitting can fail because a concurrent request with the same id was first.
         None => {
-            let submission = submit(state.clone(), NewCall { id, token, work, timeout_ms, parent });
+            let submission = submit(
+                state.clone(),
+                NewCall {
+                    id,
+                    token,
+                    work,
+                    timeout_ms,
+                    parent,
+                },
+            );
             let submitted = detached(submission).await?;
             submitted.or_else(|error| earlier(id).ok_or(error))?
         }
     };
     if task.part(0).is_some_and(|part| part.name != part_name) {
-        return Err(ApiError::conflict("this request id belongs to another request; use a new one"));
+        return Err(ApiError::conflict(
+            "this request id belongs to another request; use a new one",
+        ));
     }
     result::wait(&task, Duration::ZERO).await.map(Json)
 }
 
-async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, parent }: NewCall) -> Result<Task, ApiError> {
+async fn submit(
+    state: ApiState,
+    NewCall {
+        id,
+        token,
+        work,
+        timeout_ms,
+        parent,
+    }: NewCall,
+) -> Result<Task, ApiError> {
     let is_nested = parent.is_some();
     let mut new = work.into_task(&state, id, Some(token)).await?;
     new.has_free_fallback = has_free_fallback(&state, &new.spec.program, is_nested)?;
@@ -109,31 +156,52 @@ async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, parent }
     if let Some(parent) = &parent {
         nested::inherit(options, parent)?;
     }
-    let task = state.member()?.tasks.submit(new).await.map_err(|error| refusal(error, is_nested))?;
+    let task = state
+        .member()?
+        .tasks
+        .submit(new)
+        .await
+        .map_err(|error| refusal(error, is_nested))?;
     if let Some(parent) = parent {
         spawn("nested-call", nested::cancel_with(parent, task.clone()));
     }
     Ok(task)
 }
 
-/// Returns whether a caller that cannot pay may use this node for free: its sandbox, or its agents in a nested call.
-fn has_free_fallback(state: &ApiState, program: &Program, is_nested: bool) -> Result<bool, ApiError> {
-    let Program::Agent(query) = program else { return Ok(true) };
-    let mut own =
-        state.member()?.attached.callable_rows().into_iter().filter(|row| query.owner.is_none_or(|it| it == row.owner));
+/// Returns whether a caller that cannot pay may use this node for free: its sandbox, or its agents
+/// in a nested call.
+fn has_free_fallback(
+    state: &ApiState,
+    program: &Program,
+    is_nested: bool,
+) -> Result<bool, ApiError> {
+    let Program::Agent(query) = program else {
+        return Ok(true);
+    };
+    let mut own = state
+        .member()?
+        .attached
+        .callable_rows()
+        .into_iter()
+        .filter(|row| query.owner.is_none_or(|it| it == row.owner));
     Ok(is_nested && own.any(|row| row.is_present && query.matches(row.name, row.skill)))
 }
 
-/// Explains a refused task. An agent's owner changes its limit in another way than a spending token's.
+/// Explains a refused task. An agent's owner changes its limit in another way than a spending
+/// token's.
 fn refusal(error: TaskError, is_nested: bool) -> ApiError {
-    let advice = "its owner sets the limit with `mesh30k agent attach --spend FTNS`, or `spend=` in Python";
+    let advice =
+        "its owner sets the limit with `mesh30k agent attach --spend FTNS`, or `spend=` in Python";
     match error {
-        TaskError::Token(TokenError::Limit { name, wanted, left }) if is_nested => ApiError::refused(format!(
-            "this call may cost {wanted}, but agent {name} has only {left} left to spend; {advice}"
-        )),
-        TaskError::Token(TokenError::Unknown) if is_nested => {
-            ApiError::refused(format!("this call is not free, and the calling agent may not spend; {advice}"))
+        TaskError::Token(TokenError::Limit { name, wanted, left }) if is_nested => {
+            ApiError::refused(format!(
+                "this call may cost {wanted}, but agent {name} has only {left} left to spend; \
+                 {advice}"
+            ))
         }
+        TaskError::Token(TokenError::Unknown) if is_nested => ApiError::refused(format!(
+            "this call is not free, and the calling agent may not spend; {advice}"
+        )),
         error => error.into(),
     }
 }
@@ -148,14 +216,32 @@ async fn show(
     result::wait(&task, wait.duration()).await.map(Json)
 }
 
-async fn models(State(state): State<ApiState>, Params(params): Params<ModelParams>) -> Answer<Vec<ModelRow>> {
+async fn models(
+    State(state): State<ApiState>,
+    Params(params): Params<ModelParams>,
+) -> Answer<Vec<ModelRow>> {
     let models = state.member()?.gateway.models();
-    Ok(Json(if params.all { models.list_with_failing().await } else { models.list().await }))
+    Ok(Json(if params.all {
+        models.list_with_failing().await
+    } else {
+        models.list().await
+    }))
 }
 
-async fn budget(State(state): State<ApiState>, SpenderAuth(token): SpenderAuth) -> Answer<BudgetAnswer> {
-    let row = state.tokens().row(token).ok_or_else(|| ApiError::unauthorized("this token was revoked"))?;
+async fn budget(
+    State(state): State<ApiState>,
+    SpenderAuth(token): SpenderAuth,
+) -> Answer<BudgetAnswer> {
+    let row = state
+        .tokens()
+        .row(token)
+        .ok_or_else(|| ApiError::unauthorized("this token was revoked"))?;
     let account = state.member()?.tasks.account();
     let balance_uftns = spec::balance(&state)?;
-    Ok(Json(BudgetAnswer { account, balance_uftns, limit_uftns: row.limit_uftns, spent_uftns: row.spent_uftns }))
+    Ok(Json(BudgetAnswer {
+        account,
+        balance_uftns,
+        limit_uftns: row.limit_uftns,
+        spent_uftns: row.spent_uftns,
+    }))
 }

@@ -5,7 +5,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::time::Duration;
 
-use mesh30k_api::calls::{CallBill, CallResult, CallRow, CallState, Content, PROGRAM_OUTPUT_BYTES_MAX, ProgramOutput};
+use mesh30k_api::calls::{
+    CallBill, CallResult, CallRow, CallState, Content, PROGRAM_OUTPUT_BYTES_MAX, ProgramOutput,
+};
 use mesh30k_api::tasks::{TaskState, TaskStatus};
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::clock;
@@ -16,8 +18,9 @@ use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, OutputIndex};
 use crate::ledger::blocking;
 use crate::problem::ApiError;
 
-/// Maximum time that an ended call is reported as working while its refund is pending. Waiting makes the bill final,
-/// and the limit ensures that a halted ledger does not withhold an answer that is already paid for.
+/// Maximum time that an ended call is reported as working while its refund is pending. Waiting
+/// makes the bill final, and the limit ensures that a halted ledger does not withhold an answer
+/// that is already paid for.
 const SETTLE_WAIT_MS: u64 = 20_000;
 /// Maximum length of the agent's error message in a failure reason.
 const STDERR_CHARS_MAX: usize = 1_000;
@@ -31,20 +34,37 @@ type Archive = (Exit, [Vec<u8>; 2], BTreeMap<String, Content>);
 pub(super) async fn wait(task: &Task, wait: Duration) -> Result<CallRow, ApiError> {
     let _ = tokio::time::timeout(wait, task.settled()).await;
     let status = task.status();
-    let is_overdue = status.ended.is_some_and(|ended| TimeMs(clock::wall_ms()).since_ms(ended) > SETTLE_WAIT_MS);
+    let is_overdue = status
+        .ended
+        .is_some_and(|ended| TimeMs(clock::wall_ms()).since_ms(ended) > SETTLE_WAIT_MS);
     let state = match status.state {
         TaskState::Queued | TaskState::Running => CallState::Working,
         _ if !status.is_settled && !is_overdue => CallState::Working,
         TaskState::Done => answer(task, &status).await?,
         // A result that arrived just before the cancellation was paid for.
-        _ if task.part(0).is_some_and(|part| part.finished_result().is_some()) => answer(task, &status).await?,
+        _ if task
+            .part(0)
+            .is_some_and(|part| part.finished_result().is_some()) =>
+        {
+            answer(task, &status).await?
+        }
         TaskState::Failed | TaskState::Damaged => {
-            let code = status.failure.as_ref().map_or(FailureCode::Failed, |failure| failure.code);
-            failed(&status, code, status.reason.as_deref().unwrap_or("no agent finished it"))
+            let code = status
+                .failure
+                .as_ref()
+                .map_or(FailureCode::Failed, |failure| failure.code);
+            failed(
+                &status,
+                code,
+                status.reason.as_deref().unwrap_or("no agent finished it"),
+            )
         }
         TaskState::Cancelled => failed(&status, FailureCode::Incomplete, "it was cancelled"),
     };
-    Ok(CallRow { id: status.id, state })
+    Ok(CallRow {
+        id: status.id,
+        state,
+    })
 }
 
 async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError> {
@@ -57,7 +77,13 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     let run = task.part(0).and_then(|part| part.result?.run);
     let bill = CallBill {
         agent: run.and_then(|run| run.agent),
-        cost_uftns: Uftns(status.bill.cost_uftns.0.saturating_add(status.bill.fees_uftns.0)),
+        cost_uftns: Uftns(
+            status
+                .bill
+                .cost_uftns
+                .0
+                .saturating_add(status.bill.fees_uftns.0),
+        ),
         energy_mj: run.map_or(0, |run| run.reported_energy_mj),
         energy_method: match run {
             Some(run) => run.energy_method.describe(),
@@ -69,58 +95,103 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     if task.is_sandboxed() || task.is_native() {
         let [stdout, stderr] = contents.map(Content::new);
         let error = (!matches!(exit, Exit::Code(_))).then(|| describe_exit(&exit));
-        let program = Box::new(ProgramOutput { exit_code: exit.code(), error, stdout, stderr, files });
-        return Ok(CallState::Done(CallResult { output: String::new(), program: Some(program), usage: None, bill }));
+        let program = Box::new(ProgramOutput {
+            exit_code: exit.code(),
+            error,
+            stdout,
+            stderr,
+            files,
+        });
+        return Ok(CallState::Done(CallResult {
+            output: String::new(),
+            program: Some(program),
+            usage: None,
+            bill,
+        }));
     }
     let [output, stderr] = contents.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if exit != Exit::Code(0) {
         let message: String = stderr.trim().chars().take(STDERR_CHARS_MAX).collect();
         let separator = if message.is_empty() { "" } else { ": " };
-        return Ok(failed(status, FailureCode::Exited, &format!("the agent {exit}{separator}{message}")));
+        return Ok(failed(
+            status,
+            FailureCode::Exited,
+            &format!("the agent {exit}{separator}{message}"),
+        ));
     }
-    Ok(CallState::Done(CallResult { output, program: None, usage: run.and_then(|run| run.usage), bill }))
+    Ok(CallState::Done(CallResult {
+        output,
+        program: None,
+        usage: run.and_then(|run| run.usage),
+        bill,
+    }))
 }
 
-/// Refuses an output that no call produces. A token can also name its other tasks, whose outputs may have gigabytes.
+/// Refuses an output that no call produces. A token can also name its other tasks, whose outputs
+/// may have gigabytes.
 fn check_readable(archive_bytes: u64) -> Result<(), ApiError> {
     if archive_bytes > ARCHIVE_BYTES_MAX {
         return Err(ApiError::conflict(format!(
-            "this task's output has {archive_bytes} bytes, but the limit for a call is {ARCHIVE_BYTES_MAX}; download it \
-             with `mesh30k task result`"
+            "this task's output has {archive_bytes} bytes, but the limit for a call is \
+             {ARCHIVE_BYTES_MAX}; download it with `mesh30k task result`"
         )));
     }
     Ok(())
 }
 
 fn failed(status: &TaskStatus, failure_code: FailureCode, reason: &str) -> CallState {
-    CallState::Failed { failure_code, reason: format!("task {} failed: {reason}", status.id.short()) }
+    CallState::Failed {
+        failure_code,
+        reason: format!("task {} failed: {reason}", status.id.short()),
+    }
 }
 
-/// Reads an archive that has passed [`check_readable`]. The files that it omits are named at the end of stderr.
+/// Reads an archive that has passed [`check_readable`]. The files that it omits are named at the
+/// end of stderr.
 fn read_archive(mut archive: impl Read) -> io::Result<Archive> {
     let index = OutputIndex::read(&mut archive)?;
     let mut next = |length: u64| {
         let mut bytes = Vec::new();
-        archive.by_ref().take(length).read_to_end(&mut bytes).map(|_| bytes)
+        archive
+            .by_ref()
+            .take(length)
+            .read_to_end(&mut bytes)
+            .map(|_| bytes)
     };
     let stdout = next(index.stdout_bytes)?;
     let mut stderr = next(index.stderr_bytes)?;
     for (omission, paths) in &index.omitted {
         stderr.extend(format!("mesh30k: {paths}: {omission}\n").bytes());
     }
-    let files = index.files.into_iter().map(|(path, length)| Ok((path, Content::new(next(length)?))));
-    Ok((index.exit, [stdout, stderr], files.collect::<io::Result<_>>()?))
+    let files = index
+        .files
+        .into_iter()
+        .map(|(path, length)| Ok((path, Content::new(next(length)?))));
+    Ok((
+        index.exit,
+        [stdout, stderr],
+        files.collect::<io::Result<_>>()?,
+    ))
 }
 
 /// Describes an abnormal exit. A call cannot raise its limits, so the usual advice does not apply.
 fn describe_exit(exit: &Exit) -> String {
     match exit {
-        Exit::OutOfFuel => "the program ran out of fuel; look for an endless loop, or split the input".to_owned(),
-        Exit::OutputLimit => format!("the program wrote more than {PROGRAM_OUTPUT_BYTES_MAX} bytes; split the input"),
-        Exit::OutOfMemory { limit_bytes } => {
-            format!("the program ran out of memory at its limit of {} MiB; split the input", limit_bytes >> 20)
+        Exit::OutOfFuel => {
+            "the program ran out of fuel; look for an endless loop, or split the input".to_owned()
         }
-        Exit::ProcessLimit { limit } => format!("the program started more than {limit} processes and threads"),
+        Exit::OutputLimit => {
+            format!("the program wrote more than {PROGRAM_OUTPUT_BYTES_MAX} bytes; split the input")
+        }
+        Exit::OutOfMemory { limit_bytes } => {
+            format!(
+                "the program ran out of memory at its limit of {} MiB; split the input",
+                limit_bytes >> 20
+            )
+        }
+        Exit::ProcessLimit { limit } => {
+            format!("the program started more than {limit} processes and threads")
+        }
         _ => format!("the program {exit}"),
     }
 }
@@ -138,10 +209,26 @@ mod tests {
     #[test]
     fn archive_is_split_into_stdout_stderr_and_files() {
         let files = BTreeMap::from([("a".to_owned(), 1), ("b/c".to_owned(), 2)]);
-        let index = OutputIndex { files, ..OutputIndex::new(Exit::Code(3), 3, 5) };
-        let read = read_archive([index.to_bytes().as_slice(), b"outerror\xffok"].concat().as_slice()).unwrap();
-        let files = [("a", Content::Base64("/w==".into())), ("b/c", Content::Text("ok".into()))];
-        let files = files.map(|(path, content)| (path.to_owned(), content)).into();
-        assert_eq!(read, (Exit::Code(3), [b"out".to_vec(), b"error".to_vec()], files));
+        let index = OutputIndex {
+            files,
+            ..OutputIndex::new(Exit::Code(3), 3, 5)
+        };
+        let read = read_archive(
+            [index.to_bytes().as_slice(), b"outerror\xffok"]
+                .concat()
+                .as_slice(),
+        )
+        .unwrap();
+        let files = [
+            ("a", Content::Base64("/w==".into())),
+            ("b/c", Content::Text("ok".into())),
+        ];
+        let files = files
+            .map(|(path, content)| (path.to_owned(), content))
+            .into();
+        assert_eq!(
+            read,
+            (Exit::Code(3), [b"out".to_vec(), b"error".to_vec()], files)
+        );
     }
 }

@@ -33,36 +33,56 @@ pub(super) struct Work {
 impl Work {
     /// Validates and hashes a request. Call it on a blocking thread.
     pub(super) fn new(request: CallRequest) -> Result<Self, ApiError> {
-        let CallRequest { skill, agent, input, program, .. } = request;
+        let CallRequest {
+            skill,
+            agent,
+            input,
+            program,
+            ..
+        } = request;
         let (program, blobs) = match program {
             Some(_) if skill.is_some() || agent.is_some() || !input.is_empty() => {
-                let advice = "remove `skill`, `agent` and `input`, and pass input in `program.stdin`";
-                return Err(ApiError::bad_request(format!("a call with `program` does not use an agent; {advice}")));
+                let advice =
+                    "remove `skill`, `agent` and `input`, and pass input in `program.stdin`";
+                return Err(ApiError::bad_request(format!(
+                    "a call with `program` does not use an agent; {advice}"
+                )));
             }
             Some(program) => program::unpack(program)?,
             None if input.len() > INPUT_BYTES_MAX => {
-                let reason = format!("the input has {} bytes, but the limit is {INPUT_BYTES_MAX}", input.len());
+                let reason = format!(
+                    "the input has {} bytes, but the limit is {INPUT_BYTES_MAX}",
+                    input.len()
+                );
                 return Err(ApiError::too_large(reason));
             }
             None => {
                 let name = agent.map(|agent| agent.name);
                 let owner = agent.and_then(|agent| agent.owner);
-                (Program::Agent(AgentQuery { skill, name, owner }), vec![input.into_bytes()])
+                (
+                    Program::Agent(AgentQuery { skill, name, owner }),
+                    vec![input.into_bytes()],
+                )
             }
         };
-        Ok(Self { program, stdin: BlobRef::of(blobs.first().map_or(&[], Vec::as_slice)), blobs })
+        Ok(Self {
+            program,
+            stdin: BlobRef::of(blobs.first().map_or(&[], Vec::as_slice)),
+            blobs,
+        })
     }
 
-    /// Returns the name of the task's only part. It contains a hash of the work, which reveals the reuse of an
-    /// idempotency key for another request. Comparing whole tasks would not work, because prices change between retries.
+    /// Returns the name of the task's only part. It contains a hash of the work, which reveals the
+    /// reuse of an idempotency key for another request. Comparing whole tasks would not work,
+    /// because prices change between retries.
     pub(super) fn part_name(&self) -> String {
         let json = serde_json::to_vec(&(&self.program, self.stdin)).unwrap_or_default();
         format!("request {}", Hash::of(&json).short())
     }
 
-    /// Returns the task for this work. For an agent, its spending limit covers the matching agents' median price and
-    /// the charges. The lowest price would not do, because one cheap agent that never answers could then block every
-    /// call.
+    /// Returns the task for this work. For an agent, its spending limit covers the matching agents'
+    /// median price and the charges. The lowest price would not do, because one cheap agent that
+    /// never answers could then block every call.
     pub(super) async fn into_task(
         self,
         state: &ApiState,
@@ -72,47 +92,89 @@ impl Work {
         let tasks = &state.member()?.tasks;
         let mut program = self.program.clone();
         let (label, options) = match &mut program {
-            Program::Wasm(program) => {
-                (label_of(&program.args), options(Prefer::Fast, program_cost_max(state, token)?, TIMEOUT_MS))
-            }
-            Program::Native(program) => (label_of(&program.args), options(Prefer::Fast, Uftns::ZERO, TIMEOUT_MS)),
+            Program::Wasm(program) => (
+                label_of(&program.args),
+                options(Prefer::Fast, program_cost_max(state, token)?, TIMEOUT_MS),
+            ),
+            Program::Native(program) => (
+                label_of(&program.args),
+                options(Prefer::Fast, Uftns::ZERO, TIMEOUT_MS),
+            ),
             Program::Agent(query) => {
-                query.check().map_err(|error| ApiError::bad_request(error.to_string()))?;
+                query
+                    .check()
+                    .map_err(|error| ApiError::bad_request(error.to_string()))?;
                 let (skill, unit_price) = tasks.agent_price(*query).await?;
                 query.skill = Some(skill);
                 let price = max_price(skill, unit_price, self.stdin.size);
-                let reserve =
-                    state.ledger().reader().read(|state| needed_reserve(state, &tasks.account(), price, None));
+                let reserve = state
+                    .ledger()
+                    .reader()
+                    .read(|state| needed_reserve(state, &tasks.account(), price, None));
                 let charges = reserve.map_err(|error| ApiError::internal(&error))?.total();
-                let timeout_ms = if skill == Skill::Infer { INFER_TIMEOUT_MS } else { TIMEOUT_MS };
-                (query.to_string(), options(Prefer::Cheap, price.saturating_add(charges), timeout_ms))
+                let timeout_ms = if skill == Skill::Infer {
+                    INFER_TIMEOUT_MS
+                } else {
+                    TIMEOUT_MS
+                };
+                (
+                    query.to_string(),
+                    options(Prefer::Cheap, price.saturating_add(charges), timeout_ms),
+                )
             }
         };
-        let part = PartSpec { name: self.part_name(), stdin: self.stdin, args: Vec::new(), mounts: Vec::new() };
-        let spec = TaskSpec { id, label, program, parts: vec![part], options };
-        Ok(NewTask { token, inline_inputs: self.blobs.into(), ..NewTask::of_owner(spec) })
+        let part = PartSpec {
+            name: self.part_name(),
+            stdin: self.stdin,
+            args: Vec::new(),
+            mounts: Vec::new(),
+        };
+        let spec = TaskSpec {
+            id,
+            label,
+            program,
+            parts: vec![part],
+            options,
+        };
+        Ok(NewTask {
+            token,
+            inline_inputs: self.blobs.into(),
+            ..NewTask::of_owner(spec)
+        })
     }
 }
 
 /// Derives the task's id from the token and the idempotency key. Without a key, the id is random.
 pub(super) fn task_id(token: TokenId, request_id: Option<&str>) -> Result<Hash, ApiError> {
     if let Some(request_id) = request_id {
-        return Ok(Hash::derive("mesh30k call id v1", &[token.as_bytes(), request_id.as_bytes()]));
+        return Ok(Hash::derive(
+            "mesh30k call id v1",
+            &[token.as_bytes(), request_id.as_bytes()],
+        ));
     }
     let mut id = Hash::ZERO;
-    getrandom::fill(&mut id.0).map_err(|error| ApiError::unavailable(format!("cannot get random bytes: {error}")))?;
+    getrandom::fill(&mut id.0)
+        .map_err(|error| ApiError::unavailable(format!("cannot get random bytes: {error}")))?;
     Ok(id)
 }
 
 /// Returns the balance of the node's account.
 pub(super) fn balance(state: &ApiState) -> Result<Uftns, ApiError> {
     let account = state.member()?.tasks.account();
-    let held = state.ledger().reader().read(|state| query::account(state, &account));
-    Ok(held.map_err(|error| ApiError::internal(&error))?.unwrap_or_default().balance)
+    let held = state
+        .ledger()
+        .reader()
+        .read(|state| query::account(state, &account));
+    Ok(held
+        .map_err(|error| ApiError::internal(&error))?
+        .unwrap_or_default()
+        .balance)
 }
 
 fn label_of(args: &[String]) -> String {
-    args.first().map(|name| format!("{name:.100}")).unwrap_or_default()
+    args.first()
+        .map(|name| format!("{name:.100}"))
+        .unwrap_or_default()
 }
 
 fn options(prefer: Prefer, max_cost: Uftns, timeout_ms: u64) -> TaskOptions {
@@ -135,8 +197,13 @@ fn program_cost_max(state: &ApiState, token: Option<TokenId>) -> Result<Uftns, A
 
 /// Returns the most that an agent may charge for one call, given its advertised price.
 fn max_price(skill: Skill, unit_price: Uftns, input_bytes: u64) -> Uftns {
-    // A model's price is per 1,000 tokens. A token has at least one byte, so the input's length bounds its tokens.
-    let units = if skill == Skill::Infer { (input_bytes + ANSWER_TOKENS_MAX).div_ceil(1_000) } else { 1 };
+    // A model's price is per 1,000 tokens. A token has at least one byte, so the input's length
+    // bounds its tokens.
+    let units = if skill == Skill::Infer {
+        (input_bytes + ANSWER_TOKENS_MAX).div_ceil(1_000)
+    } else {
+        1
+    };
     Uftns(unit_price.0.saturating_mul(units))
 }
 
@@ -161,16 +228,31 @@ mod tests {
         let name = |request| Work::new(request).unwrap().part_name();
         let call = |skill: Option<Skill>, agent: Option<&str>, input: &str| {
             let agent = agent.map(|agent| agent.parse().unwrap());
-            name(CallRequest { skill, agent, input: input.to_owned(), ..CallRequest::default() })
+            name(CallRequest {
+                skill,
+                agent,
+                input: input.to_owned(),
+                ..CallRequest::default()
+            })
         };
         let first = call(None, Some("run"), "a");
         assert_eq!(first, call(None, Some("run"), "a"));
-        for other in [call(Some(Skill::Run), None, "a"), call(None, Some("poet"), "a"), call(None, Some("run"), "b")] {
+        for other in [
+            call(Some(Skill::Run), None, "a"),
+            call(None, Some("poet"), "a"),
+            call(None, Some("run"), "b"),
+        ] {
             assert_ne!(first, other);
         }
         let run = |arg: &str| {
-            let program = CallProgram { args: vec![arg.to_owned()], ..CallProgram::default() };
-            name(CallRequest { program: Some(program), ..CallRequest::default() })
+            let program = CallProgram {
+                args: vec![arg.to_owned()],
+                ..CallProgram::default()
+            };
+            name(CallRequest {
+                program: Some(program),
+                ..CallRequest::default()
+            })
         };
         assert_ne!(run("a"), run("b"));
     }
@@ -178,7 +260,10 @@ mod tests {
     #[test]
     fn max_price_covers_one_token_per_byte_and_a_long_answer() {
         for bytes in [0, 1, 904, 905, 2 << 20] {
-            let usage = Usage { prompt_tokens: bytes, completion_tokens: 4_096 };
+            let usage = Usage {
+                prompt_tokens: bytes,
+                completion_tokens: 4_096,
+            };
             assert!(
                 mesh30k_tasks_core::models::token_price(usage.tokens(), Uftns(7_000))
                     <= max_price(Skill::Infer, Uftns(7_000), bytes.into()),

@@ -1,6 +1,8 @@
-//! Running totals of the work that the ledger has recorded: by hour for the last week, and since the genesis. Sans-IO.
+//! Running totals of the work that the ledger has recorded: by hour for the last week, and since
+//! the genesis. Sans-IO.
 //!
-//! The totals are built from the same pages as `GET /v1/carbon/report`, so they agree with `market carbon report`.
+//! The totals are built from the same pages as `GET /v1/carbon/report`, so they agree with
+//! `market carbon report`.
 
 use std::collections::BTreeMap;
 
@@ -96,14 +98,19 @@ impl History {
         for row in rows {
             self.all.add_row(&row, PERIOD_KEYS_MAX);
             if row.key.hour >= horizon {
-                self.hours.entry(row.key.hour).or_default().add_row(&row, HOUR_KEYS_MAX);
+                self.hours
+                    .entry(row.key.hour)
+                    .or_default()
+                    .add_row(&row, HOUR_KEYS_MAX);
             }
         }
     }
 
     /// Returns the totals from the hour `since`, or from the genesis.
     pub(super) fn breakdown(&self, since: Option<TimeMs>) -> Breakdown {
-        let Some(since) = since else { return self.all.clone() };
+        let Some(since) = since else {
+            return self.all.clone();
+        };
         let mut sums = Breakdown::default();
         for (_, hour) in self.hours.range(since..) {
             sums.merge(hour);
@@ -113,7 +120,13 @@ impl History {
 
     /// Returns the hours with work from `since`, oldest first.
     pub(super) fn hours(&self, since: TimeMs) -> Vec<CarbonHour> {
-        self.hours.range(since..).map(|(hour, sums)| CarbonHour { hour: *hour, total: sums.total }).collect()
+        self.hours
+            .range(since..)
+            .map(|(hour, sums)| CarbonHour {
+                hour: *hour,
+                total: sums.total,
+            })
+            .collect()
     }
 }
 
@@ -143,15 +156,29 @@ mod tests {
             method: EnergyMethod::Tdp,
             task: None,
         };
-        UseRow { key, figures: Use { parts: 1, ..Use::default() } }
+        UseRow {
+            key,
+            figures: Use {
+                parts: 1,
+                ..Use::default()
+            },
+        }
     }
 
     #[test]
     fn period_includes_its_first_hour_and_nothing_older() {
         let mut history = History::default();
-        history.add([0, 24, 25, 168, 169].into_iter().map(|hours_ago| part(hours_ago, 1)), NOW);
+        history.add(
+            [0, 24, 25, 168, 169]
+                .into_iter()
+                .map(|hours_ago| part(hours_ago, 1)),
+            NOW,
+        );
         let parts = |period| history.breakdown(start_of(period, NOW)).hosts[&NodeId(1)].parts;
-        assert_eq!([Period::Day, Period::Week, Period::All].map(parts), [2, 4, 5]);
+        assert_eq!(
+            [Period::Day, Period::Week, Period::All].map(parts),
+            [2, 4, 5]
+        );
         history.add(std::iter::empty(), NOW.plus_ms(HOUR_MS));
         assert_eq!(history.hours(TimeMs(0)).len(), 3);
     }
@@ -161,7 +188,10 @@ mod tests {
         let mut history = History::default();
         history.add((0..300).map(|host| part(0, host)), NOW);
         let day = history.breakdown(start_of(Period::Day, NOW));
-        assert_eq!((day.total.parts, day.hosts.len(), day.is_truncated), (300, HOUR_KEYS_MAX, true));
+        assert_eq!(
+            (day.total.parts, day.hosts.len(), day.is_truncated),
+            (300, HOUR_KEYS_MAX, true)
+        );
         assert!(!history.breakdown(None).is_truncated);
     }
 }

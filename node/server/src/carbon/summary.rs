@@ -1,6 +1,8 @@
-//! `GET /v1/carbon/summary`: what the work of a period cost and emitted, and the balances of the accounts.
+//! `GET /v1/carbon/summary`: what the work of a period cost and emitted, and the balances of the
+//! accounts.
 //!
-//! Each request reads the blocks that are new since the last one, so the summary needs no storage and no background work.
+//! Each request reads the blocks that are new since the last one, so the summary needs no storage
+//! and no background work.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -44,18 +46,29 @@ struct Scan {
 
 impl Scan {
     /// Reads one more page. Returns true if the totals include the last final block.
-    fn advance(&mut self, ledger: &LedgerReader, state: &dyn StateRead) -> Result<bool, StateError> {
+    fn advance(
+        &mut self,
+        ledger: &LedgerReader,
+        state: &dyn StateRead,
+    ) -> Result<bool, StateError> {
         let storage = |error: StoreError| StateError::Storage(error.to_string());
         let tip = query::tip(state)?;
         let pruned_below = ledger.store().pruned_below().map_err(storage)?;
-        // Start again if the unread blocks went into a rollup, which cannot be split, or if the chain was rolled back.
+        // Start again if the unread blocks went into a rollup, which cannot be split, or if the
+        // chain was rolled back.
         if (self.is_past_rollups && self.next < pruned_below) || self.next > tip.height.next() {
             *self = Self::default();
         }
-        let page = ledger.store().carbon_page(self.next.max(Height(1)), CarbonReport::default()).map_err(storage)?;
+        let page = ledger
+            .store()
+            .carbon_page(self.next.max(Height(1)), CarbonReport::default())
+            .map_err(storage)?;
         let mut rows: Vec<UseRow> = page.sums.rows().collect();
         // A member of a private mesh need not declare a country. Its node's country applies.
-        for row in rows.iter_mut().filter(|row| row.key.requester_region.is_none()) {
+        for row in rows
+            .iter_mut()
+            .filter(|row| row.key.requester_region.is_none())
+        {
             row.key.requester_region = query::baseline_region(state, &row.key.requester)?;
         }
         self.history.add(rows.into_iter(), tip.time);
@@ -74,8 +87,13 @@ pub(crate) async fn summary(
     let ledger = state.ledger().reader().clone();
     let mut scan = Arc::clone(&state.summary().0).lock_owned().await;
     // All callers need the lock.
-    let summed = gate::exempt(blocking(move || summarise(&ledger, &mut scan, asked.period, &named)));
-    summed.await?.map(Json).map_err(|error| ApiError::internal(&error))
+    let summed = gate::exempt(blocking(move || {
+        summarise(&ledger, &mut scan, asked.period, &named)
+    }));
+    summed
+        .await?
+        .map(Json)
+        .map_err(|error| ApiError::internal(&error))
 }
 
 fn summarise(
@@ -100,7 +118,10 @@ fn summarise(
     let more_accounts = accounts.len().saturating_sub(ROWS_MAX) as u64;
     accounts.truncate(ROWS_MAX);
     let accounts = ledger.read(|state| {
-        accounts.into_iter().map(|account| account_summary(state, &sums, account)).collect::<Result<_, _>>()
+        accounts
+            .into_iter()
+            .map(|account| account_summary(state, &sums, account))
+            .collect::<Result<_, _>>()
     })?;
     let grouping_max = sums.countries.len().max(sums.grids.len());
     Ok(CarbonSummary {
@@ -111,7 +132,9 @@ fn summarise(
         is_truncated: sums.is_truncated || grouping_max > ROWS_MAX,
         total: sums.total,
         hours: scan.history.hours(since.unwrap_or_default()),
-        countries: groups(&sums.countries, |country| country.unwrap_or(Region::UNKNOWN).to_string()),
+        countries: groups(&sums.countries, |country| {
+            country.unwrap_or(Region::UNKNOWN).to_string()
+        }),
         purposes: groups(&sums.purposes, ToString::to_string),
         grids: groups(&sums.grids, ToString::to_string),
         accounts,
@@ -121,38 +144,67 @@ fn summarise(
 
 /// Returns the groups with the largest footprints first.
 fn groups<K>(sums: &BTreeMap<K, Use>, name: impl Fn(&K) -> String) -> Vec<CarbonGroup> {
-    let mut groups: Vec<_> = sums.iter().map(|(key, total)| CarbonGroup { name: name(key), total: *total }).collect();
+    let mut groups: Vec<_> = sums
+        .iter()
+        .map(|(key, total)| CarbonGroup {
+            name: name(key),
+            total: *total,
+        })
+        .collect();
     groups.sort_by_key(|group| Reverse(group.total.carbon_ug));
     groups.truncate(ROWS_MAX);
     groups
 }
 
-/// Lists the named accounts, and then all requesters and the accounts of all nodes, those with the most parts first.
+/// Lists the named accounts, and then all requesters and the accounts of all nodes, those with the
+/// most parts first.
 fn ranked_accounts(ledger: &LedgerReader, sums: &Breakdown, named: &[AccountId]) -> Vec<AccountId> {
-    let mut parts: BTreeMap<AccountId, u64> =
-        sums.requesters.iter().map(|(account, requested)| (*account, requested.parts)).collect();
+    let mut parts: BTreeMap<AccountId, u64> = sums
+        .requesters
+        .iter()
+        .map(|(account, requested)| (*account, requested.parts))
+        .collect();
     for (id, node) in ledger.roster().nodes.iter() {
         let sum = parts.entry(node.record.account).or_default();
         *sum = sum.saturating_add(hosted(sums, Some(*id)).parts);
     }
-    let mut others: Vec<(AccountId, u64)> = parts.into_iter().filter(|(account, _)| !named.contains(account)).collect();
+    let mut others: Vec<(AccountId, u64)> = parts
+        .into_iter()
+        .filter(|(account, _)| !named.contains(account))
+        .collect();
     others.sort_by_key(|(_, parts)| Reverse(*parts));
-    named.iter().copied().chain(others.into_iter().map(|(account, _)| account)).collect()
+    named
+        .iter()
+        .copied()
+        .chain(others.into_iter().map(|(account, _)| account))
+        .collect()
 }
 
 fn hosted(sums: &Breakdown, node: Option<NodeId>) -> Use {
-    node.and_then(|node| sums.hosts.get(&node)).copied().unwrap_or_default()
+    node.and_then(|node| sums.hosts.get(&node))
+        .copied()
+        .unwrap_or_default()
 }
 
-fn account_summary(state: &dyn StateRead, sums: &Breakdown, account: AccountId) -> Result<AccountSummary, StateError> {
+fn account_summary(
+    state: &dyn StateRead,
+    sums: &Breakdown,
+    account: AccountId,
+) -> Result<AccountSummary, StateError> {
     let record = query::account(state, &account)?;
     let node = query::node_of_account(state, &account)?;
     Ok(AccountSummary {
         account,
         node,
-        balance_uftns: record.as_ref().map(|record| record.balance).unwrap_or_default(),
+        balance_uftns: record
+            .as_ref()
+            .map(|record| record.balance)
+            .unwrap_or_default(),
         locked_earnings_uftns: query::locked_earnings(state, &account)?,
-        staked_uftns: record.as_ref().map(|record| record.stake).unwrap_or_default(),
+        staked_uftns: record
+            .as_ref()
+            .map(|record| record.stake)
+            .unwrap_or_default(),
         requested: sums.requesters.get(&account).copied().unwrap_or_default(),
         hosted: hosted(sums, node),
     })

@@ -1,7 +1,7 @@
 //! Coalescing of a request body's frames, so that a limit on its bytes also bounds its memory.
 //!
-//! Each of hyper's frames keeps a whole read buffer alive. A handler that collects a body would otherwise hold several
-//! KiB for each byte that the client sends in its own packet.
+//! Each of hyper's frames keeps a whole read buffer alive. A handler that collects a body would
+//! otherwise hold several KiB for each byte that the client sends in its own packet.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,7 +12,8 @@ use hyper::body::{Frame, SizeHint};
 /// Minimum size of each frame but the last.
 const FRAME_BYTES_MIN: usize = 4 << 10;
 
-/// Wraps a request body, and copies its data into frames that own only their bytes. Trailers are dropped.
+/// Wraps a request body, and copies its data into frames that own only their bytes. Trailers are
+/// dropped.
 pub(crate) struct Coalesced<B> {
     inner: B,
     pending: Vec<u8>,
@@ -21,7 +22,11 @@ pub(crate) struct Coalesced<B> {
 
 impl<B> Coalesced<B> {
     pub(crate) const fn new(inner: B) -> Self {
-        Self { inner, pending: Vec::new(), has_ended: false }
+        Self {
+            inner,
+            pending: Vec::new(),
+            has_ended: false,
+        }
     }
 }
 
@@ -29,11 +34,16 @@ impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for Coalesced<B> {
     type Data = Bytes;
     type Error = B::Error;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let this = self.get_mut();
         while !this.has_ended && this.pending.len() < FRAME_BYTES_MIN {
             match ready!(Pin::new(&mut this.inner).poll_frame(context)) {
-                Some(Ok(frame)) => this.pending.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Some(Ok(frame)) => this
+                    .pending
+                    .extend_from_slice(&frame.into_data().unwrap_or_default()),
                 Some(Err(error)) => return Poll::Ready(Some(Err(error))),
                 None => this.has_ended = true,
             }

@@ -81,7 +81,9 @@ impl Connection {
     }
 
     fn leave_queue(&self) {
-        self.idle.connections().remove(&self.position.load(Ordering::Relaxed));
+        self.idle
+            .connections()
+            .remove(&self.position.load(Ordering::Relaxed));
     }
 }
 

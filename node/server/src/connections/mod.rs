@@ -1,8 +1,9 @@
 //! The accept loop: a bounded number of HTTP/1 connections, with timeouts.
 //!
-//! A connection is *busy* from the end of a request's headers to the end of its response, and *idle* otherwise. At the
-//! limit, a new connection replaces the one that has been idle longest, so idle sockets cannot lock out `/healthz`.
-//! A busy connection times out only when the client stalls it, so long polls and streams can last.
+//! A connection is *busy* from the end of a request's headers to the end of its response, and
+//! *idle* otherwise. At the limit, a new connection replaces the one that has been idle longest, so
+//! idle sockets cannot lock out `/healthz`. A busy connection times out only when the client stalls
+//! it, so long polls and streams can last.
 
 mod coalesce;
 mod connection;
@@ -52,12 +53,14 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     connections_max: u32,
-    /// Time within which an idle connection must send the complete headers of a request. `ApiClient` reuses a
-    /// connection for 15 s, so this does not close one that holds its request, even after a suspension of 45 s.
+    /// Time within which an idle connection must send the complete headers of a request.
+    /// `ApiClient` reuses a connection for 15 s, so this does not close one that holds its request,
+    /// even after a suspension of 45 s.
     idle: Duration,
     /// Time for which a client may stop sending a request body or reading a response.
     stall: Duration,
-    /// Replaces `stall` for blobs, task outputs and tunnels. They need a token, and often pass through a slow pipe.
+    /// Replaces `stall` for blobs, task outputs and tunnels. They need a token, and often pass
+    /// through a slow pipe.
     transfer_stall: Duration,
 }
 
@@ -65,7 +68,9 @@ impl Limits {
     /// Returns limits that leave at least half of the process's file descriptors for other uses.
     pub(super) fn of_process() -> Self {
         Self {
-            connections_max: u32::try_from(open_files::limit() / 2).unwrap_or(u32::MAX).clamp(1, CONNECTIONS_MAX),
+            connections_max: u32::try_from(open_files::limit() / 2)
+                .unwrap_or(u32::MAX)
+                .clamp(1, CONNECTIONS_MAX),
             idle: Duration::from_secs(60),
             stall: Duration::from_secs(60),
             transfer_stall: Duration::from_secs(3_600),
@@ -75,8 +80,14 @@ impl Limits {
     /// Returns the limits of a port that is open to the internet, and serves only small files.
     pub(super) fn of_public_port() -> Self {
         let patience = Duration::from_secs(20);
-        let connections_max = (Self::of_process().connections_max / 4).clamp(1, PUBLIC_CONNECTIONS_MAX);
-        Self { connections_max, idle: patience, stall: patience, transfer_stall: patience }
+        let connections_max =
+            (Self::of_process().connections_max / 4).clamp(1, PUBLIC_CONNECTIONS_MAX);
+        Self {
+            connections_max,
+            idle: patience,
+            stall: patience,
+            transfer_stall: patience,
+        }
     }
 
     fn stall_of(&self, path: &str) -> Duration {
@@ -88,7 +99,8 @@ impl Limits {
     }
 }
 
-/// Serves `app` until `stop` is cancelled. Counts the connections that it drops at the limit in `metrics`.
+/// Serves `app` until `stop` is cancelled. Counts the connections that it drops at the limit in
+/// `metrics`.
 pub(super) async fn serve(
     listener: TcpListener,
     app: Router,
@@ -104,8 +116,8 @@ pub(super) async fn serve(
     serve_admitted(listener, app, limits, stop, |_| true, count_drop).await;
 }
 
-/// Like [`serve`], but closes a new connection at once unless `admit` accepts the client's address. Calls
-/// `count_drop` for each connection that it refuses or evicts.
+/// Like [`serve`], but closes a new connection at once unless `admit` accepts the client's address.
+/// Calls `count_drop` for each connection that it refuses or evicts.
 pub(super) async fn serve_admitted(
     listener: TcpListener,
     app: Router,
@@ -137,10 +149,19 @@ pub(super) async fn serve_admitted(
                 }
             }
             // After an eviction, this waits until the evicted socket is closed.
-            let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
-            // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of its headers.
+            let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
+                return;
+            };
+            // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of
+            // its headers.
             let _ = stream.set_nodelay(true);
-            let served = serve_one(stream, Connection::new(&idle, limits.stall), app.clone(), limits, stop.clone());
+            let served = serve_one(
+                stream,
+                Connection::new(&idle, limits.stall),
+                app.clone(),
+                limits,
+                stop.clone(),
+            );
             supervise::spawn("api-connection", async move {
                 served.await;
                 drop(slot);
@@ -163,7 +184,14 @@ pub(super) async fn serve_stream(
     stop: CancellationToken,
 ) {
     let limits = Limits::of_process();
-    serve_one(stream, Connection::new(&Arc::default(), limits.stall), app, limits, stop).await;
+    serve_one(
+        stream,
+        Connection::new(&Arc::default(), limits.stall),
+        app,
+        limits,
+        stop,
+    )
+    .await;
 }
 
 async fn serve_one(
@@ -178,20 +206,29 @@ async fn serve_one(
     let app = TowerToHyperService::new(app);
     let service = service_fn(move |request: Request<Incoming>| {
         let busy = connection.begin_request(limits.stall_of(request.uri().path()));
-        connection.has_unread_body.store(!request.body().is_end_stream(), Ordering::Relaxed);
-        let response = app.call(request.map(|body| Coalesced::new(StallTimeout::new(body, &connection))));
+        connection
+            .has_unread_body
+            .store(!request.body().is_end_stream(), Ordering::Relaxed);
+        let response =
+            app.call(request.map(|body| Coalesced::new(StallTimeout::new(body, &connection))));
         let connection = Arc::clone(&connection);
         async move {
             let mut response = response.await?;
-            // Hyper may close such a connection without saying so, and the client's next request would then fail.
+            // Hyper may close such a connection without saying so, and the client's next request
+            // would then fail.
             if connection.has_unread_body.load(Ordering::Relaxed) {
-                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                response
+                    .headers_mut()
+                    .insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response.map(|body| ResponseBody::new(body, busy)))
         }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(limits.idle).max_buf_size(BUFFER_BYTES_MAX);
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(limits.idle)
+        .max_buf_size(BUFFER_BYTES_MAX);
     let mut served = pin!(builder.serve_connection(io, service).with_upgrades());
     tokio::select! {
         // An error concerns only this client.

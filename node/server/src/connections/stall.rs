@@ -13,8 +13,8 @@ use tokio::time::{Sleep, sleep};
 
 use super::connection::Connection;
 
-/// Wraps a socket or a request body. A write to the socket or a read from the body fails if it makes no progress for
-/// the connection's stall limit.
+/// Wraps a socket or a request body. A write to the socket or a read from the body fails if it
+/// makes no progress for the connection's stall limit.
 pub(super) struct StallTimeout<T> {
     inner: T,
     connection: Arc<Connection>,
@@ -23,7 +23,11 @@ pub(super) struct StallTimeout<T> {
 
 impl<T> StallTimeout<T> {
     pub(super) fn new(inner: T, connection: &Arc<Connection>) -> Self {
-        Self { inner, connection: Arc::clone(connection), timer: None }
+        Self {
+            inner,
+            connection: Arc::clone(connection),
+            timer: None,
+        }
     }
 
     fn watch<R>(&mut self, context: &mut Context<'_>, progress: Poll<R>) -> Poll<io::Result<R>> {
@@ -32,7 +36,12 @@ impl<T> StallTimeout<T> {
             return Poll::Ready(Ok(result));
         }
         let limit = self.connection.stall_limit();
-        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(context));
+        ready!(
+            self.timer
+                .get_or_insert_with(|| Box::pin(sleep(limit)))
+                .as_mut()
+                .poll(context)
+        );
         let reason = format!("the client sent or read nothing for {} s", limit.as_secs());
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, reason)))
     }
@@ -42,10 +51,15 @@ impl HttpBody for StallTimeout<Incoming> {
     type Data = Bytes;
     type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let progress = Pin::new(&mut self.inner).poll_frame(context);
         if matches!(progress, Poll::Ready(None)) || self.inner.is_end_stream() {
-            self.connection.has_unread_body.store(false, Ordering::Relaxed);
+            self.connection
+                .has_unread_body
+                .store(false, Ordering::Relaxed);
         }
         self.watch(context, progress).map(|result| match result {
             Ok(frame) => frame.map(|frame| frame.map_err(io::Error::other)),
@@ -62,7 +76,8 @@ impl HttpBody for StallTimeout<Incoming> {
     }
 }
 
-/// Socket reads have no timeout, because hyper also reads during a long poll, to detect a disconnect.
+/// Socket reads have no timeout, because hyper also reads during a long poll, to detect a
+/// disconnect.
 impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -74,7 +89,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 

@@ -31,17 +31,36 @@ impl Server {
         let app = Router::new()
             .route("/healthz", get(|| async { "ok" }))
             .route("/poll", get(|| async { sleep(3 * SHORT).await }))
-            .route("/quiet", get(move || async move { Body::from_stream(quiet()) }))
-            .route("/flood", get(move || async move { Body::from_stream(flood()) }))
+            .route(
+                "/quiet",
+                get(move || async move { Body::from_stream(quiet()) }),
+            )
+            .route(
+                "/flood",
+                get(move || async move { Body::from_stream(flood()) }),
+            )
             .route("/frames", post(frame_sizes))
             .route("/echo", post(|body: Bytes| async move { body }));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let metrics = Metrics::new().unwrap();
-        let limits = Limits { connections_max, idle, stall, transfer_stall: NEVER };
+        let limits = Limits {
+            connections_max,
+            idle,
+            stall,
+            transfer_stall: NEVER,
+        };
         let stop = CancellationToken::new();
-        let task = supervise::spawn("api", serve(listener, app, limits, Some(metrics.clone()), stop.clone()));
-        Self { address, metrics, stop, task }
+        let task = supervise::spawn(
+            "api",
+            serve(listener, app, limits, Some(metrics.clone()), stop.clone()),
+        );
+        Self {
+            address,
+            metrics,
+            stop,
+            task,
+        }
     }
 
     async fn send(&self, text: &str) -> TcpStream {
@@ -64,18 +83,26 @@ impl Server {
 }
 
 async fn frame_sizes(body: Body) -> String {
-    let sizes: Vec<usize> = body.into_data_stream().map(|frame| frame.unwrap().len()).collect().await;
+    let sizes: Vec<usize> = body
+        .into_data_stream()
+        .map(|frame| frame.unwrap().len())
+        .collect()
+        .await;
     format!("{sizes:?}")
 }
 
 async fn until_closed(mut stream: TcpStream) -> String {
     let mut bytes = Vec::new();
-    let _ = timeout(TEST_TIMEOUT, stream.read_to_end(&mut bytes)).await.expect("the server closes the connection");
+    let _ = timeout(TEST_TIMEOUT, stream.read_to_end(&mut bytes))
+        .await
+        .expect("the server closes the connection");
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
 async fn is_open(stream: &mut TcpStream) -> bool {
-    timeout(SHORT, stream.read_to_end(&mut Vec::new())).await.is_err()
+    timeout(SHORT, stream.read_to_end(&mut Vec::new()))
+        .await
+        .is_err()
 }
 
 #[tokio::test]
@@ -85,14 +112,26 @@ async fn idle_connections_are_evicted_oldest_first_and_busy_ones_are_kept() {
     let mut busy = server.stream("/quiet").await;
     let mut idle = Vec::new();
     for number in 0..1_100 {
-        idle.push(server.send(if number % 2 == 0 { "" } else { "GET /healthz HT" }).await);
-        // Keep the listen backlog from overflowing, which would delay the next connection by a second.
+        idle.push(
+            server
+                .send(if number % 2 == 0 {
+                    ""
+                } else {
+                    "GET /healthz HT"
+                })
+                .await,
+        );
+        // Keep the listen backlog from overflowing, which would delay the next connection by a
+        // second.
         tokio::task::yield_now().await;
     }
     assert!(server.is_healthy().await);
     assert!(is_open(&mut busy).await && is_open(idle.last_mut().unwrap()).await);
     assert_eq!(until_closed(idle.remove(0)).await, "");
-    let dropped = format!("mesh30k_queue_dropped_total{{queue=\"api_connections\"}} {}\n", 1_102 - 64);
+    let dropped = format!(
+        "mesh30k_queue_dropped_total{{queue=\"api_connections\"}} {}\n",
+        1_102 - 64
+    );
     assert!(server.metrics.encode(None).unwrap().contains(&dropped));
 }
 
@@ -103,11 +142,16 @@ async fn idle_and_stalled_clients_time_out_but_long_polls_and_streams_do_not() {
     let poll = server.send("GET /poll HTTP/1.1\r\n\r\n").await;
     let silent = server.send("").await;
     let half_head = server.send("GET /healthz HT").await;
-    let half_body = server.send("POST /echo HTTP/1.1\r\nContent-Length: 9\r\n\r\nhalf").await;
+    let half_body = server
+        .send("POST /echo HTTP/1.1\r\nContent-Length: 9\r\n\r\nhalf")
+        .await;
     for stream in [silent, half_head, half_body] {
         assert!(!until_closed(stream).await.contains("200 OK"));
     }
-    assert!(until_closed(poll).await.contains("200 OK"), "it is answered, and closed once it is idle");
+    assert!(
+        until_closed(poll).await.contains("200 OK"),
+        "it is answered, and closed once it is idle"
+    );
     assert!(is_open(&mut quiet).await);
 }
 
@@ -126,7 +170,9 @@ async fn client_that_stops_reading_loses_its_slot() {
 #[tokio::test]
 async fn full_server_refuses_connections_and_shutdown_lets_requests_finish() {
     let server = Server::start(1, NEVER, NEVER).await;
-    let mut upload = server.send("POST /echo HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n").await;
+    let mut upload = server
+        .send("POST /echo HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n")
+        .await;
     upload.read_u8().await.unwrap();
     assert!(!server.is_healthy().await);
     server.stop.cancel();
@@ -141,7 +187,8 @@ async fn api_client_reconnects_after_an_idle_close() {
     let client = ApiClient::new(&server.address.to_string()).without_token();
     for number in [1_u8, 2] {
         let client = client.clone();
-        let echo = supervise::spawn_blocking("client", move || client.post::<u8, u8>("/echo", &number));
+        let echo =
+            supervise::spawn_blocking("client", move || client.post::<u8, u8>("/echo", &number));
         assert_eq!(echo.await.unwrap().unwrap(), number);
         sleep(2 * SHORT).await;
     }
@@ -150,10 +197,19 @@ async fn api_client_reconnects_after_an_idle_close() {
 #[tokio::test]
 async fn response_announces_the_close_if_the_request_body_was_not_read() {
     let server = Server::start(4, NEVER, NEVER).await;
-    let post = |path: &str, body: &str| format!("POST {path} HTTP/1.1\r\nContent-Length: 2\r\n\r\n{body}");
-    let answers = until_closed(server.send(&(post("/echo", "{}") + &post("/healthz", ""))).await).await;
+    let post =
+        |path: &str, body: &str| format!("POST {path} HTTP/1.1\r\nContent-Length: 2\r\n\r\n{body}");
+    let answers = until_closed(
+        server
+            .send(&(post("/echo", "{}") + &post("/healthz", "")))
+            .await,
+    )
+    .await;
     let (echo, refusal) = answers.split_once("{}").unwrap();
-    assert!(!echo.contains("connection: close") && refusal.contains("connection: close"), "{answers}");
+    assert!(
+        !echo.contains("connection: close") && refusal.contains("connection: close"),
+        "{answers}"
+    );
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
-//! This node's earnings in the last 24 hours. They are computed on demand from final blocks, so they need no separate
-//! storage and no background work.
+//! This node's earnings in the last 24 hours. They are computed on demand from final blocks, so
+//! they need no separate storage and no background work.
 
 mod tally;
 
@@ -24,8 +24,8 @@ use super::problem::ApiError;
 pub(super) struct EarningsCache(Arc<Mutex<Tally>>);
 
 impl EarningsCache {
-    /// Scans more blocks and returns the totals so far. `budget` is a soft limit on the number of blocks plus
-    /// transactions to scan. Returns `None` if the node is not registered.
+    /// Scans more blocks and returns the totals so far. `budget` is a soft limit on the number of
+    /// blocks plus transactions to scan. Returns `None` if the node is not registered.
     pub(super) async fn read(
         &self,
         ledger: &LedgerReader,
@@ -46,12 +46,21 @@ impl EarningsCache {
     }
 }
 
-fn sum(ledger: &LedgerReader, node: NodeId, tally: &mut Tally, budget: usize) -> Result<Option<Earnings>, StateError> {
+fn sum(
+    ledger: &LedgerReader,
+    node: NodeId,
+    tally: &mut Tally,
+    budget: usize,
+) -> Result<Option<Earnings>, StateError> {
     let tip = ledger.read(query::tip)?;
     // Scan the blocks outside `ledger.read`, because a long read would delay the next block.
-    let is_complete = tally.advance(tip.height, tip.time, budget, |height| block_pay(ledger, node, height))?;
+    let is_complete = tally.advance(tip.height, tip.time, budget, |height| {
+        block_pay(ledger, node, height)
+    })?;
     ledger.read(|state| {
-        let Some(record) = query::node(state, node)? else { return Ok(None) };
+        let Some(record) = query::node(state, node)? else {
+            return Ok(None);
+        };
         let zone = query::location(state, &record)?.zone;
         Ok(Some(Earnings {
             since: tally.since(),
@@ -64,23 +73,49 @@ fn sum(ledger: &LedgerReader, node: NodeId, tally: &mut Tally, budget: usize) ->
     })
 }
 
-fn block_pay(ledger: &LedgerReader, node: NodeId, height: Height) -> Result<Option<BlockPay>, StateError> {
-    let stored = ledger.store().block(height).map_err(|error| StateError::Storage(error.to_string()))?;
-    let Some(stored) = stored else { return Ok(None) };
+fn block_pay(
+    ledger: &LedgerReader,
+    node: NodeId,
+    height: Height,
+) -> Result<Option<BlockPay>, StateError> {
+    let stored = ledger
+        .store()
+        .block(height)
+        .map_err(|error| StateError::Storage(error.to_string()))?;
+    let Some(stored) = stored else {
+        return Ok(None);
+    };
     let mut work = Vec::new();
     for (signed, outcome) in stored.block.transactions.iter().zip(&stored.outcomes) {
         if let Operation::EscrowRelease(release) = &signed.tx.op
-            && let Outcome::Executed { effect: Effect::PartReleased(PartReleased { price, footprint, .. }), .. } =
-                outcome
+            && let Outcome::Executed {
+                effect:
+                    Effect::PartReleased(PartReleased {
+                        price, footprint, ..
+                    }),
+                ..
+            } = outcome
             && release.receipt.report.host == node
         {
             let agent = release.receipt.report.agent;
             let energy_mj = footprint.energy_mj;
             let carbon_ug = footprint.carbon_ug;
-            work.push((agent, PaidWork { parts: 1, income_uftns: price.base.0, energy_mj, carbon_ug }));
+            work.push((
+                agent,
+                PaidWork {
+                    parts: 1,
+                    income_uftns: price.base.0,
+                    energy_mj,
+                    carbon_ug,
+                },
+            ));
         }
     }
     let time = stored.block.header.time;
     let transactions = stored.block.transactions.len();
-    Ok(Some(BlockPay { time, transactions, work }))
+    Ok(Some(BlockPay {
+        time,
+        transactions,
+        work,
+    }))
 }

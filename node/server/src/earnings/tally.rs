@@ -1,5 +1,5 @@
-//! Running totals of this node's paid work in the last 24 hours. The block scan runs backwards from the newest block,
-//! so that recent work is counted first. Sans-IO.
+//! Running totals of this node's paid work in the last 24 hours. The block scan runs backwards from
+//! the newest block, so that recent work is counted first. Sans-IO.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,8 +31,9 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Scans more blocks. `budget` is a soft limit on the number of blocks plus transactions to scan. `now` is the time
-    /// of the block at `tip`. Returns true if the totals are complete up to `tip`.
+    /// Scans more blocks. `budget` is a soft limit on the number of blocks plus transactions to
+    /// scan. `now` is the time of the block at `tip`. Returns true if the totals are complete up to
+    /// `tip`.
     pub(super) fn advance<E>(
         &mut self,
         tip: Height,
@@ -42,7 +43,12 @@ impl Tally {
     ) -> Result<bool, E> {
         let horizon = TimeMs(hour_of(now).0.saturating_sub((HOURS - 1) * HOUR_MS));
         let end = tip.next().0;
-        let empty = || Self { heights: end..end, since: now, until: now, ..Self::default() };
+        let empty = || Self {
+            heights: end..end,
+            since: now,
+            until: now,
+            ..Self::default()
+        };
         if self.until <= horizon || self.heights.end > end {
             *self = empty();
         }
@@ -78,7 +84,10 @@ impl Tally {
     }
 
     pub(super) fn total(&self) -> PaidWork {
-        self.hours.values().copied().fold(PaidWork::default(), PaidWork::plus)
+        self.hours
+            .values()
+            .copied()
+            .fold(PaidWork::default(), PaidWork::plus)
     }
 
     pub(super) fn of_agent(&self, agent: AgentId) -> PaidWork {
@@ -87,14 +96,23 @@ impl Tally {
     }
 
     pub(super) fn hours(&self) -> Vec<PaidHour> {
-        self.hours.iter().map(|(hour, work)| PaidHour { hour: *hour, work: *work }).collect()
+        self.hours
+            .iter()
+            .map(|(hour, work)| PaidHour {
+                hour: *hour,
+                work: *work,
+            })
+            .collect()
     }
 
     /// Adds a block to the totals. Returns the amount of scan budget used.
     fn count(&mut self, block: &BlockPay) -> usize {
         let hour = hour_of(block.time);
         for (agent, work) in &block.work {
-            for sum in [self.hours.entry(hour).or_default(), self.agent_hours.entry((hour, *agent)).or_default()] {
+            for sum in [
+                self.hours.entry(hour).or_default(),
+                self.agent_hours.entry((hour, *agent)).or_default(),
+            ] {
                 *sum = sum.plus(*work);
             }
         }
@@ -112,17 +130,27 @@ mod tests {
 
     use super::*;
 
-    /// Scans a fake chain with one block per minute and one paid part per block. Blocks below height `kept` are not
-    /// stored. Returns whether the scan is complete, and the number of parts.
+    /// Scans a fake chain with one block per minute and one paid part per block. Blocks below
+    /// height `kept` are not stored. Returns whether the scan is complete, and the number of parts.
     fn advance(tally: &mut Tally, kept: u64, tip: u64, budget: usize) -> (bool, u64) {
         let time = |height: u64| TimeMs(100 * HOUR_MS + height * 60_000);
-        let work = PaidWork { parts: 1, ..PaidWork::default() };
+        let work = PaidWork {
+            parts: 1,
+            ..PaidWork::default()
+        };
         let read = |Height(height)| {
             let work = vec![(AgentId(height % 2), work)];
-            let block = BlockPay { time: time(height), transactions: 1, work };
+            let block = BlockPay {
+                time: time(height),
+                transactions: 1,
+                work,
+            };
             Ok::<_, Infallible>((height >= kept).then_some(block))
         };
-        (tally.advance(Height(tip), time(tip), budget, read).unwrap(), tally.total().parts)
+        (
+            tally.advance(Height(tip), time(tip), budget, read).unwrap(),
+            tally.total().parts,
+        )
     }
 
     #[test]
@@ -139,9 +167,15 @@ mod tests {
     fn scan_covers_one_day_after_long_pause() {
         let mut tally = Tally::default();
         for hours in [30, 31, 1_000] {
-            assert_eq!(advance(&mut tally, 1, hours * 60 - 1, 3_000), (true, 24 * 60));
+            assert_eq!(
+                advance(&mut tally, 1, hours * 60 - 1, 3_000),
+                (true, 24 * 60)
+            );
             assert_eq!(tally.of_agent(AgentId(1)).parts, 12 * 60);
-            assert_eq!((tally.hours().len(), tally.since()), (24, TimeMs((76 + hours) * HOUR_MS)));
+            assert_eq!(
+                (tally.hours().len(), tally.since()),
+                (24, TimeMs((76 + hours) * HOUR_MS))
+            );
         }
     }
 

@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::delegations::{DELEGATORS_MAX, DelegationRow, Delegations};
 use mesh30k_api::proposals::{
-    BallotRow, PAGE_DEFAULT, PAGE_MAX, ProposalDetail, ProposalEffects, ProposalPage, ProposalQuery,
-    ProposalSimulation, ProposalsQuery, SimulateProposal, VOTES_MAX,
+    BallotRow, PAGE_DEFAULT, PAGE_MAX, ProposalDetail, ProposalEffects, ProposalPage,
+    ProposalQuery, ProposalSimulation, ProposalsQuery, SimulateProposal, VOTES_MAX,
 };
 use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Rules, Topic};
@@ -28,8 +28,12 @@ pub(super) async fn list(
     Params(query): Params<ProposalsQuery>,
 ) -> Result<Json<ProposalPage>, ApiError> {
     let order = match query {
-        ProposalsQuery { needs_vote: true, .. } => Order::NeedsVote,
-        ProposalsQuery { unsettled: true, .. } => Order::Support,
+        ProposalsQuery {
+            needs_vote: true, ..
+        } => Order::NeedsVote,
+        ProposalsQuery {
+            unsettled: true, ..
+        } => Order::Support,
         _ => Order::Newest,
     };
     let selection = Selection {
@@ -39,13 +43,26 @@ pub(super) async fn list(
         limit: query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, PAGE_MAX),
         voters: account_list("voters", query.voters.as_deref())?,
     };
-    with_ranking(&state, move |ledger, ranking| pages::page(ledger, ranking, &selection)).await.map(Json)
+    with_ranking(&state, move |ledger, ranking| {
+        pages::page(ledger, ranking, &selection)
+    })
+    .await
+    .map(Json)
 }
 
 /// Returns the best supported unsettled proposals, for the live stream.
 pub(crate) async fn unsettled(state: &ApiState) -> Result<ProposalPage, ApiError> {
-    let selection = Selection { order: Order::Support, before: None, offset: 0, limit: LIVE_ROWS, voters: Vec::new() };
-    with_ranking(state, move |ledger, ranking| pages::page(ledger, ranking, &selection)).await
+    let selection = Selection {
+        order: Order::Support,
+        before: None,
+        offset: 0,
+        limit: LIVE_ROWS,
+        voters: Vec::new(),
+    };
+    with_ranking(state, move |ledger, ranking| {
+        pages::page(ledger, ranking, &selection)
+    })
+    .await
 }
 
 pub(super) async fn show(
@@ -53,7 +70,9 @@ pub(super) async fn show(
     Segment(id): Segment<ProposalId>,
     Params(query): Params<ProposalQuery>,
 ) -> Result<Json<ProposalDetail>, ApiError> {
-    detail(&state, id, account_list("voters", query.voters.as_deref())?).await.map(Json)
+    detail(&state, id, account_list("voters", query.voters.as_deref())?)
+        .await
+        .map(Json)
 }
 
 /// Returns everything about a proposal, including how the power of `voters` votes.
@@ -62,8 +81,9 @@ pub(crate) async fn detail(
     id: ProposalId,
     voters: Vec<AccountId>,
 ) -> Result<ProposalDetail, ApiError> {
-    let found =
-        with_ranking(state, move |ledger, ranking| ledger.read(|state| pages::detail(state, ranking, id, &voters)));
+    let found = with_ranking(state, move |ledger, ranking| {
+        ledger.read(|state| pages::detail(state, ranking, id, &voters))
+    });
     found.await?.ok_or_else(|| unknown(id))
 }
 
@@ -73,16 +93,32 @@ pub(super) async fn votes(
 ) -> Result<Json<Vec<BallotRow>>, ApiError> {
     let ledger = state.ledger().reader().clone();
     let rows = blocking(move || ledger.read(|state| ballots(state, id))).await?;
-    rows.map_err(|error| ApiError::internal(&error))?.map(Json).ok_or_else(|| unknown(id))
+    rows.map_err(|error| ApiError::internal(&error))?
+        .map(Json)
+        .ok_or_else(|| unknown(id))
 }
 
 fn ballots(state: &dyn StateRead, id: ProposalId) -> Result<Option<Vec<BallotRow>>, StateError> {
-    let Some(proposal) = query::proposal(state, id)? else { return Ok(None) };
+    let Some(proposal) = query::proposal(state, id)? else {
+        return Ok(None);
+    };
     let is_active = proposal.status == ProposalStatus::Active;
-    let rows = query::votes(state, id, VOTES_MAX)?.into_iter().map(|(account, vote)| {
-        let power = if is_active { Some(query::voting_power(state, &proposal, &account)?) } else { None };
-        Ok(BallotRow { account, choice: vote.choice, power, bonus_ppm: vote.bonus_ppm, reason: vote.reason })
-    });
+    let rows = query::votes(state, id, VOTES_MAX)?
+        .into_iter()
+        .map(|(account, vote)| {
+            let power = if is_active {
+                Some(query::voting_power(state, &proposal, &account)?)
+            } else {
+                None
+            };
+            Ok(BallotRow {
+                account,
+                choice: vote.choice,
+                power,
+                bonus_ppm: vote.bonus_ppm,
+                reason: vote.reason,
+            })
+        });
     rows.collect::<Result<_, StateError>>().map(Some)
 }
 
@@ -90,10 +126,18 @@ pub(super) async fn simulate(
     State(state): State<ApiState>,
     Body(SimulateProposal { kind }): Body<SimulateProposal>,
 ) -> Result<Json<ProposalSimulation>, ApiError> {
-    with_ranking(&state, move |ledger, ranking| ledger.read(|state| simulation(state, ranking, &kind))).await.map(Json)
+    with_ranking(&state, move |ledger, ranking| {
+        ledger.read(|state| simulation(state, ranking, &kind))
+    })
+    .await
+    .map(Json)
 }
 
-fn simulation(state: &dyn StateRead, ranking: &Ranking, kind: &ProposalKind) -> Result<ProposalSimulation, StateError> {
+fn simulation(
+    state: &dyn StateRead,
+    ranking: &Ranking,
+    kind: &ProposalKind,
+) -> Result<ProposalSimulation, StateError> {
     Ok(match query::simulate_proposal(state, kind)? {
         Ok(simulation) => ProposalSimulation::Succeeds(ProposalEffects {
             track: simulation.track,
@@ -103,9 +147,10 @@ fn simulation(state: &dyn StateRead, ranking: &Ranking, kind: &ProposalKind) -> 
             deposit_uftns: query::proposal_deposit(state)?,
             conflicts: pages::conflicts(state, ranking, kind, None)?,
         }),
-        Err(rejection) => {
-            ProposalSimulation::Fails { code: rejection.code().to_owned(), reason: rejection.to_string() }
-        }
+        Err(rejection) => ProposalSimulation::Fails {
+            code: rejection.code().to_owned(),
+            reason: rejection.to_string(),
+        },
     })
 }
 
@@ -115,16 +160,27 @@ pub(super) async fn delegations(
 ) -> Result<Json<Delegations>, ApiError> {
     let ledger = state.ledger().reader().clone();
     let topics = blocking(move || ledger.read(|state| delegation_rows(state, &account))).await?;
-    Ok(Json(Delegations { account, topics: topics.map_err(|error| ApiError::internal(&error))? }))
+    Ok(Json(Delegations {
+        account,
+        topics: topics.map_err(|error| ApiError::internal(&error))?,
+    }))
 }
 
-fn delegation_rows(state: &dyn StateRead, account: &AccountId) -> Result<Vec<DelegationRow>, StateError> {
+fn delegation_rows(
+    state: &dyn StateRead,
+    account: &AccountId,
+) -> Result<Vec<DelegationRow>, StateError> {
     let delegates = query::delegations(state, account)?;
     let rows = Topic::ALL.iter().map(|&topic| {
         let mut delegators = query::delegators(state, account, topic, DELEGATORS_MAX + 1)?;
         let has_more_delegators = delegators.len() > DELEGATORS_MAX;
         delegators.truncate(DELEGATORS_MAX);
-        Ok(DelegationRow { topic, delegate: delegates.get(&topic).copied(), delegators, has_more_delegators })
+        Ok(DelegationRow {
+            topic,
+            delegate: delegates.get(&topic).copied(),
+            delegators,
+            has_more_delegators,
+        })
     });
     rows.collect()
 }
@@ -136,7 +192,9 @@ async fn with_ranking<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     let ledger = state.ledger().reader().clone();
     let ranking = state.ranking().read(&ledger).await?;
-    blocking(move || read(&ledger, &ranking)).await?.map_err(|error| ApiError::internal(&error))
+    blocking(move || read(&ledger, &ranking))
+        .await?
+        .map_err(|error| ApiError::internal(&error))
 }
 
 /// Parses the `voters` parameter.

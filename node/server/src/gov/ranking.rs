@@ -1,10 +1,11 @@
 //! Ranks the unsettled proposals by support, so that spam cannot hide a real proposal.
 //!
-//! The ledger does not limit the number of open proposals, and it counts votes only when voting ends. A ranking
-//! therefore counts provisionally, with a fixed budget, on a blocking thread. All requests share one ranking.
+//! The ledger does not limit the number of open proposals, and it counts votes only when voting
+//! ends. A ranking therefore counts provisionally, with a fixed budget, on a blocking thread. All
+//! requests share one ranking.
 //!
-//! Support is voting power, which additional accounts or proposals cannot increase: the turnout so far, or the
-//! proposer's power divided by the number of its open proposals, whichever is larger.
+//! Support is voting power, which additional accounts or proposals cannot increase: the turnout so
+//! far, or the proposer's power divided by the number of its open proposals, whichever is larger.
 
 #[cfg(test)]
 mod tests;
@@ -31,15 +32,17 @@ const RANKED_MAX: usize = 50_000;
 const BATCH: usize = 200;
 /// Number of vote and delegation records that the first count of every proposal may read.
 const FIRST_COUNT_RECORDS: usize = 16;
-/// Budgets of the recounts, in records. Each round repeats the counts that are still incomplete, best supported first.
+/// Budgets of the recounts, in records. Each round repeats the counts that are still incomplete,
+/// best supported first.
 const RECOUNT_RECORDS: [usize; 3] = [256, 4_096, 32_768];
 /// Total budget of one round of recounts, in records.
 const ROUND_RECORDS: usize = 65_536;
-/// A ranking is reused for one second per this many records that it may have read. This bounds the share of time that
-/// the node spends on rankings. A smaller ranking is replaced after every block.
+/// A ranking is reused for one second per this many records that it may have read. This bounds the
+/// share of time that the node spends on rankings. A smaller ranking is replaced after every block.
 const RECORDS_PER_SECOND: usize = 20_000;
 
-/// A source of consistent views of the ledger state. Consecutive views may belong to different blocks.
+/// A source of consistent views of the ledger state. Consecutive views may belong to different
+/// blocks.
 pub(super) trait Views {
     fn view<T>(&self, read: impl FnOnce(&dyn StateRead) -> T) -> T;
 }
@@ -64,15 +67,25 @@ pub(super) struct Entry {
 impl Entry {
     fn new(state: &dyn StateRead, proposal: &Proposal) -> Result<Self, StateError> {
         let is_active = proposal.status == ProposalStatus::Active;
-        let (tally, is_tally_complete) =
-            if is_active { query::tally(state, proposal, FIRST_COUNT_RECORDS)? } else { (proposal.tally, true) };
+        let (tally, is_tally_complete) = if is_active {
+            query::tally(state, proposal, FIRST_COUNT_RECORDS)?
+        } else {
+            (proposal.tally, true)
+        };
         let backing = match &proposal.proposer {
             Some(proposer) if is_active => query::voting_power(state, proposal, proposer)?,
             Some(_) => 0,
             // Only the ledger opens elections, so they cannot be spam.
             None => proposal.quorum(),
         };
-        Ok(Self { id: proposal.id, is_active, tally, is_tally_complete, proposer: proposal.proposer, backing })
+        Ok(Self {
+            id: proposal.id,
+            is_active,
+            tally,
+            is_tally_complete,
+            proposer: proposal.proposer,
+            backing,
+        })
     }
 
     /// Returns the sort key: best supported first, then oldest first.
@@ -95,7 +108,11 @@ impl Ranking {
         entries.sort_by_key(Entry::place);
         let mut records = entries.len() * FIRST_COUNT_RECORDS;
         for budget in RECOUNT_RECORDS {
-            for entry in entries.iter_mut().filter(|entry| !entry.is_tally_complete).take(ROUND_RECORDS / budget) {
+            for entry in entries
+                .iter_mut()
+                .filter(|entry| !entry.is_tally_complete)
+                .take(ROUND_RECORDS / budget)
+            {
                 records += budget;
                 ledger.view(|state| recount(state, entry, budget))?;
             }
@@ -115,7 +132,10 @@ fn first_counts(ledger: &impl Views) -> Result<Vec<Entry>, StateError> {
         let after = entries.last().map(|entry| entry.id);
         let batch: Vec<Entry> = ledger.view(|state| {
             let proposals = query::unsettled_proposals(state, after, BATCH)?;
-            proposals.iter().map(|proposal| Entry::new(state, proposal)).collect::<Result<_, StateError>>()
+            proposals
+                .iter()
+                .map(|proposal| Entry::new(state, proposal))
+                .collect::<Result<_, StateError>>()
         })?;
         let is_last = batch.len() < BATCH;
         entries.extend(batch);
@@ -128,16 +148,25 @@ fn first_counts(ledger: &impl Views) -> Result<Vec<Entry>, StateError> {
 /// Divides each proposer's power among its open proposals.
 fn share_backing(entries: &mut [Entry]) {
     let mut open = BTreeMap::<AccountId, u64>::new();
-    for proposer in entries.iter().filter(|entry| entry.is_active).filter_map(|entry| entry.proposer) {
+    for proposer in entries
+        .iter()
+        .filter(|entry| entry.is_active)
+        .filter_map(|entry| entry.proposer)
+    {
         *open.entry(proposer).or_default() += 1;
     }
     for entry in entries {
-        entry.backing /= entry.proposer.and_then(|proposer| open.get(&proposer).copied()).unwrap_or(1);
+        entry.backing /= entry
+            .proposer
+            .and_then(|proposer| open.get(&proposer).copied())
+            .unwrap_or(1);
     }
 }
 
 fn recount(state: &dyn StateRead, entry: &mut Entry, budget: usize) -> Result<(), StateError> {
-    if let Some(proposal) = query::proposal(state, entry.id)?.filter(|found| found.status == ProposalStatus::Active) {
+    if let Some(proposal) =
+        query::proposal(state, entry.id)?.filter(|found| found.status == ProposalStatus::Active)
+    {
         (entry.tally, entry.is_tally_complete) = query::tally(state, &proposal, budget)?;
     }
     Ok(())
@@ -155,22 +184,32 @@ struct Cached {
 pub(crate) struct RankingCache(Arc<Mutex<Option<Cached>>>);
 
 impl RankingCache {
-    /// Returns the latest ranking, after replacing it if it is outdated. Only one ranking is computed at a time.
+    /// Returns the latest ranking, after replacing it if it is outdated. Only one ranking is
+    /// computed at a time.
     pub(super) async fn read(&self, ledger: &LedgerReader) -> Result<Arc<Ranking>, ApiError> {
         let ledger = ledger.clone();
         let mut slot = Arc::clone(&self.0).lock_owned().await;
         let ranking = blocking(move || {
             let height = ledger.read(|state| query::tip(state))?.height;
-            let is_usable = |cached: &&Cached| cached.height == height || clock::monotonic() < cached.reuse_until;
+            let is_usable = |cached: &&Cached| {
+                cached.height == height || clock::monotonic() < cached.reuse_until
+            };
             if let Some(cached) = slot.as_ref().filter(is_usable) {
                 return Ok(Arc::clone(&cached.ranking));
             }
             let ranking = Arc::new(Ranking::compute(&ledger)?);
-            let reuse_until = clock::monotonic().plus_ms((ranking.records / RECORDS_PER_SECOND) as u64 * 1_000);
-            *slot = Some(Cached { ranking: Arc::clone(&ranking), height, reuse_until });
+            let reuse_until =
+                clock::monotonic().plus_ms((ranking.records / RECORDS_PER_SECOND) as u64 * 1_000);
+            *slot = Some(Cached {
+                ranking: Arc::clone(&ranking),
+                height,
+                reuse_until,
+            });
             Ok::<_, StateError>(ranking)
         });
         // All callers need the lock.
-        gate::exempt(ranking).await?.map_err(|error| ApiError::internal(&error))
+        gate::exempt(ranking)
+            .await?
+            .map_err(|error| ApiError::internal(&error))
     }
 }

@@ -1,4 +1,5 @@
-//! Builds live stream messages, mostly from local data. Other nodes are queried only if the mesh is small.
+//! Builds live stream messages, mostly from local data. Other nodes are queried only if the mesh is
+//! small.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,10 +29,12 @@ const CHANGES_SHOWN: usize = 8;
 const EVENTS: usize = 10;
 /// Maximum number of answers included per event.
 const ANSWERS: usize = 5;
-/// The interval between `mesh` messages grows with the size of the mesh, by one second per this many agents.
+/// The interval between `mesh` messages grows with the size of the mesh, by one second per this
+/// many agents.
 const AGENTS_PER_SECOND_OF_DELAY: usize = 15_000;
-/// In a mesh with at most this many sectors, the node fetches per-agent data for the sectors that it does not
-/// replicate. It fetches one sector at a time. Larger meshes use per-cluster summaries instead.
+/// In a mesh with at most this many sectors, the node fetches per-agent data for the sectors that
+/// it does not replicate. It fetches one sector at a time. Larger meshes use per-cluster summaries
+/// instead.
 const ASKED_SECTORS_MAX: usize = 10;
 /// Maximum age of per-agent data fetched from another sector.
 const COPY_MAX_AGE_US: i64 = 20_000_000;
@@ -57,13 +60,21 @@ pub(super) struct Composer {
 }
 
 impl Composer {
-    /// Updates the earnings if some blocks have not been scanned yet. After a read error, which is logged where it
-    /// occurs, the last value stays and the next update tries again.
+    /// Updates the earnings if some blocks have not been scanned yet. After a read error, which is
+    /// logged where it occurs, the last value stays and the next update tries again.
     pub(super) async fn update_earnings(&mut self, state: &ApiState) {
-        let is_complete = self.earnings.as_ref().is_some_and(|earnings| earnings.is_complete);
+        let is_complete = self
+            .earnings
+            .as_ref()
+            .is_some_and(|earnings| earnings.is_complete);
         let height = Some(state.ledger().reader().tip().height);
         if !is_complete || self.counted_at != height {
-            let read = state.live().0.earnings.read(state.ledger().reader(), state.node(), EARNINGS_BUDGET).await;
+            let read = state
+                .live()
+                .0
+                .earnings
+                .read(state.ledger().reader(), state.node(), EARNINGS_BUDGET)
+                .await;
             if let Ok(earnings) = read {
                 self.counted_at = height;
                 self.earnings = earnings;
@@ -91,10 +102,16 @@ impl Composer {
             self.account = account;
         }
         let now = now(state);
-        let bound_us = member.map(|member| member.mesh.clock().reading().bound_us).filter(|bound| bound.is_finite());
-        let targets = member.map(|member| member.arrival.targets_after(now)).unwrap_or_default();
+        let bound_us = member
+            .map(|member| member.mesh.clock().reading().bound_us)
+            .filter(|bound| bound.is_finite());
+        let targets = member
+            .map(|member| member.arrival.targets_after(now))
+            .unwrap_or_default();
         LiveState {
-            event_log: member.map(|member| member.mesh.journal().newest(CHANGES_SHOWN)).unwrap_or_default(),
+            event_log: member
+                .map(|member| member.mesh.journal().newest(CHANGES_SHOWN))
+                .unwrap_or_default(),
             now_us: now.0,
             clock_bound_us: bound_us.map(|bound_us| round_us(bound_us).unsigned_abs()),
             next_target_us: targets.first().map(|target| target.0),
@@ -118,19 +135,35 @@ impl Composer {
         let now = member.mesh.now();
         let sectors = member.mesh.sectors();
         let detached = member.mesh.detached(&roster);
-        if detached != self.detached || !self.roster.as_ref().is_some_and(|known| Arc::ptr_eq(known, &roster)) {
+        if detached != self.detached
+            || !self
+                .roster
+                .as_ref()
+                .is_some_and(|known| Arc::ptr_eq(known, &roster))
+        {
             self.layout = mesh::layout(&roster, &detached);
             self.detached = detached;
             self.roster = Some(Arc::clone(&roster));
         }
-        let numbers: Vec<SectorId> = self.layout.sectors.iter().map(|sector| sector.sector).collect();
+        let numbers: Vec<SectorId> = self
+            .layout
+            .sectors
+            .iter()
+            .map(|sector| sector.sector)
+            .collect();
         ask_for_one(sectors, &numbers);
         let kept = sectors.registry().kept();
-        let known: Vec<Known> =
-            numbers.iter().map(|sector| known(sectors, *sector, kept.contains(sector), now)).collect();
+        let known: Vec<Known> = numbers
+            .iter()
+            .map(|sector| known(sectors, *sector, kept.contains(sector), now))
+            .collect();
         let cells = cells::cells(&self.layout, &known, &member.mesh.freezes().view(), now);
         self.mesh_after = cells.len() / AGENTS_PER_SECOND_OF_DELAY;
-        let clusters = self.layout.sectors.iter().flat_map(|sector| &sector.clusters);
+        let clusters = self
+            .layout
+            .sectors
+            .iter()
+            .flat_map(|sector| &sector.clusters);
         Some(LiveMesh {
             layout: self.layout.version.clone(),
             cells,
@@ -140,7 +173,12 @@ impl Composer {
                 .map(|sector| sectors.coordinators().get(*sector).map(|one| one.node))
                 .collect(),
             leads: clusters
-                .map(|cluster| sectors.leases().lead_of(cluster.cluster, now).map(|(node, _)| node))
+                .map(|cluster| {
+                    sectors
+                        .leases()
+                        .lead_of(cluster.cluster, now)
+                        .map(|(node, _)| node)
+                })
                 .collect(),
             classes: cells::class_delays(&known),
         })
@@ -164,26 +202,42 @@ pub(super) fn events(member: &Member) -> Vec<EventReport> {
 }
 
 fn own_account(state: &ApiState) -> Result<Option<AccountRow>, ApiError> {
-    state.account().map(|id| ledger::account_row(state, &id)).transpose()
+    state
+        .account()
+        .map(|id| ledger::account_row(state, &id))
+        .transpose()
 }
 
 fn known(sectors: &SectorHandle, sector: SectorId, is_kept: bool, now: TimeUs) -> Known {
-    // A fetched copy is not updated with new heartbeats. Evaluate it as of its fetch time. Otherwise its agents would
-    // appear to go offline.
-    let at = if is_kept { Some(now) } else { sectors.registry().refreshed(sector) };
+    // A fetched copy is not updated with new heartbeats. Evaluate it as of its fetch time.
+    // Otherwise its agents would appear to go offline.
+    let at = if is_kept {
+        Some(now)
+    } else {
+        sectors.registry().refreshed(sector)
+    };
     match at.filter(|at| now.since_us(*at) < COPY_MAX_AGE_US) {
-        Some(at) => Known::Copy { view: sectors.registry().view(sector), at },
-        None => sectors.coordinators().recent_summary(sector).map_or(Known::Nothing, Known::Summary),
+        Some(at) => Known::Copy {
+            view: sectors.registry().view(sector),
+            at,
+        },
+        None => sectors
+            .coordinators()
+            .recent_summary(sector)
+            .map_or(Known::Nothing, Known::Summary),
     }
 }
 
-/// Requests a refresh of the least recently refreshed sector. In a large mesh, only this node's own are refreshed.
+/// Requests a refresh of the least recently refreshed sector. In a large mesh, only this node's own
+/// are refreshed.
 fn ask_for_one(sectors: &SectorHandle, numbers: &[SectorId]) {
     // An ordinary node does not replicate even its own sector.
     let kept = sectors.registry().kept();
     let own = sectors.registry().own();
     let is_large = numbers.len() > ASKED_SECTORS_MAX;
-    let others = numbers.iter().filter(|sector| !kept.contains(*sector) && (!is_large || own.contains(*sector)));
+    let others = numbers
+        .iter()
+        .filter(|sector| !kept.contains(*sector) && (!is_large || own.contains(*sector)));
     if let Some(oldest) = others.min_by_key(|sector| sectors.registry().refreshed(**sector)) {
         sectors.fetcher().refresh_soon(*oldest);
     }

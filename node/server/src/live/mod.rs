@@ -1,5 +1,5 @@
-//! The live stream of server-sent events. One task builds the messages for all viewers, and sleeps while there are no
-//! viewers.
+//! The live stream of server-sent events. One task builds the messages for all viewers, and sleeps
+//! while there are no viewers.
 
 mod cells;
 mod composer;
@@ -32,8 +32,8 @@ use super::openapi::EventStream;
 use super::problem::ApiError;
 use super::state::ApiState;
 
-/// Maximum number of concurrent streams. Streams need their own limit, because the request guard stops counting a
-/// request once its response starts.
+/// Maximum number of concurrent streams. Streams need their own limit, because the request guard
+/// stops counting a request once its response starts.
 pub(super) const VIEWERS_MAX: usize = 32;
 /// Maximum number of blocks plus transactions to scan per earnings request.
 const REQUEST_BUDGET: usize = 20_000;
@@ -70,7 +70,13 @@ impl LiveHub {
     pub fn new(stop: CancellationToken) -> Self {
         let frames = watch::Sender::default();
         let slots = Arc::new(Semaphore::new(VIEWERS_MAX));
-        Self(Arc::new(Inner { frames, slots, entered: Notify::new(), earnings: EarningsCache::default(), stop }))
+        Self(Arc::new(Inner {
+            frames,
+            slots,
+            entered: Notify::new(),
+            earnings: EarningsCache::default(),
+            stop,
+        }))
     }
 
     /// Adds a viewer, or returns `None` if the viewer limit is reached.
@@ -79,24 +85,39 @@ impl LiveHub {
         let frames = self.0.frames.subscribe();
         self.0.entered.notify_one();
         let stop = self.0.stop.clone();
-        Some(Viewer { frames, stop, seen: [0; PARTS.len()], turn: 0, _place: place })
+        Some(Viewer {
+            frames,
+            stop,
+            seen: [0; PARTS.len()],
+            turn: 0,
+            _place: place,
+        })
     }
 
     /// Publishes the messages that changed. `None` leaves a message unchanged.
     fn show(&self, parts: [Option<String>; PARTS.len()]) {
         self.0.frames.send_modify(|frame| {
-            let mut number = frame.0.iter().map(|part| part.number).max().unwrap_or_default();
+            let mut number = frame
+                .0
+                .iter()
+                .map(|part| part.number)
+                .max()
+                .unwrap_or_default();
             for (shown, json) in frame.0.iter_mut().zip(parts) {
                 if let Some(json) = json.filter(|json| **json != *shown.json) {
                     number = number.saturating_add(1);
-                    *shown = Part { number, json: json.into() };
+                    *shown = Part {
+                        number,
+                        json: json.into(),
+                    };
                 }
             }
         });
     }
 }
 
-/// A subscriber. A slow viewer skips intermediate versions and gets the newest version of each message.
+/// A subscriber. A slow viewer skips intermediate versions and gets the newest version of each
+/// message.
 struct Viewer {
     frames: watch::Receiver<Frame>,
     stop: CancellationToken,
@@ -124,7 +145,8 @@ impl Viewer {
     fn unseen(&mut self) -> Option<(&'static str, Arc<str>)> {
         let frame = self.frames.borrow_and_update();
         let parts = PARTS.iter().zip(&frame.0).zip(&mut self.seen).enumerate();
-        let news = parts.filter(|(_, ((_, part), seen))| part.number > **seen && !part.json.is_empty());
+        let news =
+            parts.filter(|(_, ((_, part), seen))| part.number > **seen && !part.json.is_empty());
         let (at, ((name, part), seen)) = news.min_by_key(|(at, _)| (*at < self.turn, *at))?;
         *seen = part.number;
         self.turn = at.saturating_add(1);
@@ -132,43 +154,70 @@ impl Viewer {
     }
 }
 
-/// Streams messages until the node stops or the client disconnects. Only the owner receives the `events` message,
-/// because it contains the agents' answers.
+/// Streams messages until the node stops or the client disconnects. Only the owner receives the
+/// `events` message, because it contains the agents' answers.
 pub(super) async fn live(
     State(state): State<ApiState>,
     headers: HeaderMap,
 ) -> Result<UseApi<Response, EventStream>, ApiError> {
     let full = || {
         ApiError::unavailable(format!(
-            "the limit of {VIEWERS_MAX} live stream viewers is reached; close a dashboard tab or another client"
+            "the limit of {VIEWERS_MAX} live stream viewers is reached; close a dashboard tab or \
+             another client"
         ))
     };
     let viewer = state.live().enter().ok_or_else(full)?;
     let is_owner = may_operate(&state, &headers);
-    let messages = stream::unfold(viewer, |mut viewer| async move { Some((viewer.next().await?, viewer)) })
-        .filter(move |(name, _)| ready(is_owner || *name != "events"))
-        .map(|(name, json)| Ok::<_, Infallible>(Event::default().event(name).data(json)));
+    let messages = stream::unfold(viewer, |mut viewer| async move {
+        Some((viewer.next().await?, viewer))
+    })
+    .filter(move |(name, _)| ready(is_owner || *name != "events"))
+    .map(|(name, json)| Ok::<_, Infallible>(Event::default().event(name).data(json)));
     // The header stops nginx from buffering the stream.
-    Ok(([("x-accel-buffering", "no")], Sse::new(messages)).into_response().into())
+    Ok(([("x-accel-buffering", "no")], Sse::new(messages))
+        .into_response()
+        .into())
 }
 
 pub(super) async fn earnings(State(state): State<ApiState>) -> Result<Json<Earnings>, ApiError> {
-    let earnings = state.live().0.earnings.read(state.ledger().reader(), state.node(), REQUEST_BUDGET).await?;
-    earnings.map(Json).ok_or_else(|| ApiError::unavailable("this node is not registered yet; see /readyz"))
+    let earnings = state
+        .live()
+        .0
+        .earnings
+        .read(state.ledger().reader(), state.node(), REQUEST_BUDGET)
+        .await?;
+    earnings
+        .map(Json)
+        .ok_or_else(|| ApiError::unavailable("this node is not registered yet; see /readyz"))
 }
 
 /// Returns the part of this node's earnings that one agent earned.
-pub(super) async fn agent_earnings(state: &ApiState, agent: AgentId) -> Result<AgentEarnings, ApiError> {
-    let Json(Earnings { since, is_complete, .. }) = earnings(State(state.clone())).await?;
-    Ok(AgentEarnings { since, is_complete, total: state.live().0.earnings.of_agent(agent).await })
+pub(super) async fn agent_earnings(
+    state: &ApiState,
+    agent: AgentId,
+) -> Result<AgentEarnings, ApiError> {
+    let Json(Earnings {
+        since, is_complete, ..
+    }) = earnings(State(state.clone())).await?;
+    Ok(AgentEarnings {
+        since,
+        is_complete,
+        total: state.live().0.earnings.of_agent(agent).await,
+    })
 }
 
 /// Returns a single `state` message without streaming.
 pub(super) async fn once(State(state): State<ApiState>) -> Result<Json<LiveState>, ApiError> {
-    let earnings = earnings(State(state.clone())).await.ok().map(|answer| answer.0);
+    let earnings = earnings(State(state.clone()))
+        .await
+        .ok()
+        .map(|answer| answer.0);
     let mut composer = Composer::default();
     composer.update_proposals(&state).await?;
-    Ok(Json(LiveState { earnings, ..composer.state(&state) }))
+    Ok(Json(LiveState {
+        earnings,
+        ..composer.state(&state)
+    }))
 }
 
 /// Builds live stream messages while there are viewers, until `stop` is cancelled.
@@ -178,7 +227,8 @@ pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
     let mut composed = TimeUs(0);
     loop {
         if hub.0.frames.receiver_count() == 0 {
-            // Drop the cached state, to free memory and to avoid sending stale data to the next viewer.
+            // Drop the cached state, to free memory and to avoid sending stale data to the next
+            // viewer.
             composer = Composer::default();
             hub.show(std::array::from_fn(|_| Some(String::new())));
             tokio::select! {
@@ -188,7 +238,13 @@ pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
         }
         let now = composer::now(state);
         let wait_us = state.member().ok().and_then(|member| {
-            quiet_window::wait_us(now, composed, &member.arrival.targets_after(now.minus_us(quiet_window::AFTER_US)))
+            quiet_window::wait_us(
+                now,
+                composed,
+                &member
+                    .arrival
+                    .targets_after(now.minus_us(quiet_window::AFTER_US)),
+            )
         });
         let pause = match wait_us {
             Some(wait_us) => Duration::from_micros(wait_us.unsigned_abs()),
@@ -232,7 +288,10 @@ mod tests {
     }
 
     fn next(viewer: &mut Viewer) -> String {
-        viewer.unseen().map_or_else(|| "nothing".to_owned(), |(name, json)| format!("{name} {json}"))
+        viewer.unseen().map_or_else(
+            || "nothing".to_owned(),
+            |(name, json)| format!("{name} {json}"),
+        )
     }
 
     #[test]
@@ -244,22 +303,35 @@ mod tests {
         assert_eq!(next(&mut viewer), "state 1");
         show(&hub, "2", None);
         show(&hub, "3", None);
-        assert_eq!(next(&mut viewer), "mesh a", "it does not wait for ever behind what always changes");
+        assert_eq!(
+            next(&mut viewer),
+            "mesh a",
+            "it does not wait for ever behind what always changes"
+        );
         assert_eq!(next(&mut viewer), "state 3");
         show(&hub, "3", Some("a"));
         assert_eq!(next(&mut viewer), "nothing", "the same again is no news");
         hub.show(std::array::from_fn(|_| Some(String::new())));
         let mut later = hub.enter().unwrap();
-        assert_eq!(next(&mut later), "nothing", "what was composed before a rest is forgotten");
+        assert_eq!(
+            next(&mut later),
+            "nothing",
+            "what was composed before a rest is forgotten"
+        );
         show(&hub, "3", None);
-        assert_eq!((next(&mut viewer), next(&mut later)), ("state 3".to_owned(), "state 3".to_owned()));
+        assert_eq!(
+            (next(&mut viewer), next(&mut later)),
+            ("state 3".to_owned(), "state 3".to_owned())
+        );
     }
 
     #[tokio::test]
     async fn viewers_are_limited_and_end_on_shutdown() {
         let stop = CancellationToken::new();
         let hub = LiveHub::new(stop.clone());
-        let mut viewers: Vec<Viewer> = std::iter::from_fn(|| hub.enter()).take(VIEWERS_MAX + 1).collect();
+        let mut viewers: Vec<Viewer> = std::iter::from_fn(|| hub.enter())
+            .take(VIEWERS_MAX + 1)
+            .collect();
         assert_eq!(viewers.len(), VIEWERS_MAX);
         viewers.pop();
         let mut last = hub.enter().unwrap();

@@ -37,19 +37,39 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/listings", listings, "Search the market's listings")
         .get("/v1/listings/{id}", listing, "Get a listing")
-        .post("/v1/listings/{id}/check", check, "Ask the seller's node whether it can deliver a listing's blob")
-        .post("/v1/listings/{id}/download", download, "Fetch a bought blob from the seller's node, and wait for it")
+        .post(
+            "/v1/listings/{id}/check",
+            check,
+            "Ask the seller's node whether it can deliver a listing's blob",
+        )
+        .post(
+            "/v1/listings/{id}/download",
+            download,
+            "Fetch a bought blob from the seller's node, and wait for it",
+        )
 }
 
-async fn listings(State(state): State<ApiState>, Params(params): Params<ListingsQuery>) -> Answer<Page<ListingRow>> {
+async fn listings(
+    State(state): State<ApiState>,
+    Params(params): Params<ListingsQuery>,
+) -> Answer<Page<ListingRow>> {
     let search = Search::new(params)?;
     let agents = agent_prices(&state).await;
-    Ok(Json(blocking(move || search.run(state.ledger().reader(), &agents)).await??))
+    Ok(Json(
+        blocking(move || search.run(state.ledger().reader(), &agents)).await??,
+    ))
 }
 
 /// Returns the best rated listings of model files whose title or description contains all `words`.
-pub(super) async fn model_listings(state: ApiState, words: String) -> Result<Page<ListingRow>, ApiError> {
-    let search = Search::new(ListingsQuery { words, kind: Some("model".to_owned()), ..ListingsQuery::default() })?;
+pub(super) async fn model_listings(
+    state: ApiState,
+    words: String,
+) -> Result<Page<ListingRow>, ApiError> {
+    let search = Search::new(ListingsQuery {
+        words,
+        kind: Some("model".to_owned()),
+        ..ListingsQuery::default()
+    })?;
     blocking(move || search.run(state.ledger().reader(), &AgentPrices::new())).await?
 }
 
@@ -58,26 +78,51 @@ async fn listing(
     Segment(prefix): Segment<String>,
     Params(ListingParams { buyer }): Params<ListingParams>,
 ) -> Answer<ListingRow> {
-    let (id, record) = by_prefix(state.ledger().reader(), query::listings, &prefix, ("listing", "market list --all"))?;
-    let agents = if matches!(record.item, Item::Agent(_)) { agent_prices(&state).await } else { AgentPrices::new() };
+    let (id, record) = by_prefix(
+        state.ledger().reader(),
+        query::listings,
+        &prefix,
+        ("listing", "market list --all"),
+    )?;
+    let agents = if matches!(record.item, Item::Agent(_)) {
+        agent_prices(&state).await
+    } else {
+        AgentPrices::new()
+    };
     let row = read(state.ledger().reader(), |state| {
-        let purchase = buyer.map(|buyer| query::purchase(state, &buyer, &id)).transpose()?.flatten();
-        Ok(ListingRow { purchase, ..search::row(state, &agents, id, record)? })
+        let purchase = buyer
+            .map(|buyer| query::purchase(state, &buyer, &id))
+            .transpose()?
+            .flatten();
+        Ok(ListingRow {
+            purchase,
+            ..search::row(state, &agents, id, record)?
+        })
     });
     row.map(Json)
 }
 
-/// Returns the prices of the active attached agents. A node that has not joined the mesh knows none.
+/// Returns the prices of the active attached agents. A node that has not joined the mesh knows
+/// none.
 async fn agent_prices(state: &ApiState) -> AgentPrices {
-    let Ok(member) = state.member() else { return AgentPrices::new() };
-    let attached = Query { capabilities: Capabilities::ATTACHED, n: usize::MAX, ..Query::default() };
+    let Ok(member) = state.member() else {
+        return AgentPrices::new();
+    };
+    let attached = Query {
+        capabilities: Capabilities::ATTACHED,
+        n: usize::MAX,
+        ..Query::default()
+    };
     let rows = member.mesh.found(&attached).await.into_iter();
-    rows.filter_map(|row| Some(((row.owner, row.name?.to_string()), row.price_uftns))).collect()
+    rows.filter_map(|row| Some(((row.owner, row.name?.to_string()), row.price_uftns)))
+        .collect()
 }
 
 async fn check(State(state): State<ApiState>, Segment(id): Segment<Hash>) -> Answer<Deliverable> {
     let sale = sale(&state, id)?;
-    Ok(Json(Deliverable { total_bytes: state.member()?.blobs.check_sale(sale).await? }))
+    Ok(Json(Deliverable {
+        total_bytes: state.member()?.blobs.check_sale(sale).await?,
+    }))
 }
 
 async fn download(
@@ -87,19 +132,36 @@ async fn download(
 ) -> Answer<BlobRow> {
     let sale = sale(&state, id)?;
     let blobs = &state.member()?.blobs;
-    let purchase = read(state.ledger().reader(), |state| query::purchase(state, &buyer, &id))?;
+    let purchase = read(state.ledger().reader(), |state| {
+        query::purchase(state, &buyer, &id)
+    })?;
     if purchase.and_then(|purchase| purchase.deliver_to) != state.node() {
         let id = id.short();
-        let detail = format!("{buyer} has not bought listing {id} on this node; run `mesh30k market buy {id}`");
+        let detail = format!(
+            "{buyer} has not bought listing {id} on this node; run `mesh30k market buy {id}`"
+        );
         return Err(ApiError::conflict(detail));
     }
-    Ok(Json(super::blobs::row(blobs.obtain_bought(sale, buyer).await?)))
+    Ok(Json(super::blobs::row(
+        blobs.obtain_bought(sale, buyer).await?,
+    )))
 }
 
 fn sale(state: &ApiState, id: Hash) -> Result<Sale, ApiError> {
     let listing = read(state.ledger().reader(), |state| query::listing(state, &id))?;
     let found = listing.and_then(|listing| listing.item.content().zip(listing.terms.node));
-    let missing = || ApiError::not_found(format!("there is no listing {id} of a model, data set or program"));
+    let missing = || {
+        ApiError::not_found(format!(
+            "there is no listing {id} of a model, data set or program"
+        ))
+    };
     let (content, seller) = found.ok_or_else(missing)?;
-    Ok(Sale { listing: id, blob: BlobRef { hash: content.hash, size: content.size }, seller })
+    Ok(Sale {
+        listing: id,
+        blob: BlobRef {
+            hash: content.hash,
+            size: content.size,
+        },
+        seller,
+    })
 }

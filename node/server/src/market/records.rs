@@ -18,13 +18,15 @@ pub(super) fn read<T>(
     ledger: &LedgerReader,
     query: impl FnOnce(&dyn StateRead) -> Result<T, StateError>,
 ) -> Result<T, ApiError> {
-    ledger.read(query).map_err(|error| ApiError::internal(&error))
+    ledger
+        .read(query)
+        .map_err(|error| ApiError::internal(&error))
 }
 
 /// Calls `each` for every record. Blocks.
 ///
-/// Sellers can choose their listings' ids, so they could hide all others from a search that stops early. The price of a
-/// listing limits the number of records.
+/// Sellers can choose their listings' ids, so they could hide all others from a search that stops
+/// early. The price of a listing limits the number of records.
 pub(super) fn visit<T>(
     ledger: &LedgerReader,
     table: Table<T>,
@@ -34,7 +36,9 @@ pub(super) fn visit<T>(
 }
 
 /// Calls `visit_from` with the lowest id, and then with each id that it returns.
-fn visit_batches(mut visit_from: impl FnMut(Hash) -> Result<Option<Hash>, ApiError>) -> Result<(), ApiError> {
+fn visit_batches(
+    mut visit_from: impl FnMut(Hash) -> Result<Option<Hash>, ApiError>,
+) -> Result<(), ApiError> {
     let mut from = Hash::ZERO;
     while let Some(next) = visit_from(from)? {
         from = next;
@@ -42,7 +46,8 @@ fn visit_batches(mut visit_from: impl FnMut(Hash) -> Result<Option<Hash>, ApiErr
     Ok(())
 }
 
-/// Calls `each` for one batch of records. Returns the id at which the next batch starts, if there is one.
+/// Calls `each` for one batch of records. Returns the id at which the next batch starts, if there
+/// is one.
 fn visit_batch<T>(
     state: &dyn StateRead,
     table: Table<T>,
@@ -56,27 +61,40 @@ fn visit_batch<T>(
     Ok(records.next().map(|(id, _)| id))
 }
 
-/// Returns the only record whose id starts with `prefix`. An error names `what` it is, and the `command` that lists them.
+/// Returns the only record whose id starts with `prefix`. An error names `what` it is, and the
+/// `command` that lists them.
 pub(super) fn by_prefix<T>(
     ledger: &LedgerReader,
     table: Table<T>,
     prefix: &str,
     (what, command): (&str, &str),
 ) -> Result<(Hash, T), ApiError> {
-    let prefix = prefix.chars().take(80).collect::<String>().to_ascii_lowercase();
+    let prefix = prefix
+        .chars()
+        .take(80)
+        .collect::<String>()
+        .to_ascii_lowercase();
     let first = match format!("{prefix:0<64}").parse::<Hash>() {
         Ok(first) if prefix.len() >= PREFIX_DIGITS_MIN => first,
         _ => {
-            let detail = format!("`{prefix}` is not an id: give {PREFIX_DIGITS_MIN} to 64 hexadecimal digits");
+            let detail = format!(
+                "`{prefix}` is not an id: give {PREFIX_DIGITS_MIN} to 64 hexadecimal digits"
+            );
             return Err(ApiError::bad_request(detail));
         }
     };
     let records = read(ledger, |state| table(state, &first, 2))?;
-    let mut found = records.into_iter().filter(|(id, _)| id.to_string().starts_with(&prefix));
+    let mut found = records
+        .into_iter()
+        .filter(|(id, _)| id.to_string().starts_with(&prefix));
     match (found.next(), found.next()) {
         (Some(only), None) => Ok(only),
-        (Some(_), Some(_)) => Err(ApiError::bad_request(format!("several ids start with {prefix}; give more digits"))),
-        (None, _) => Err(ApiError::not_found(format!("there is no {what} {prefix}; see `mesh30k {command}`"))),
+        (Some(_), Some(_)) => Err(ApiError::bad_request(format!(
+            "several ids start with {prefix}; give more digits"
+        ))),
+        (None, _) => Err(ApiError::not_found(format!(
+            "there is no {what} {prefix}; see `mesh30k {command}`"
+        ))),
     }
 }
 
@@ -89,7 +107,11 @@ mod tests {
     const RECORDS: u32 = 150_001;
 
     /// A table of numbers. Each id starts with its number.
-    fn numbers(_: &dyn StateRead, from: &Hash, limit: usize) -> Result<Vec<(Hash, u32)>, StateError> {
+    fn numbers(
+        _: &dyn StateRead,
+        from: &Hash,
+        limit: usize,
+    ) -> Result<Vec<(Hash, u32)>, StateError> {
         let first = u32::from_be_bytes(from.0[..4].try_into().unwrap());
         let record = |number: u32| {
             let mut id = Hash::ZERO;
@@ -107,7 +129,12 @@ mod tests {
             seen.push(number);
             Ok(())
         };
-        visit_batches(|from| Ok(visit_batch::<u32>(&state, numbers, &from, &mut each).unwrap())).unwrap();
-        assert!(seen.iter().copied().eq(0..RECORDS), "{} of {RECORDS} records were visited", seen.len());
+        visit_batches(|from| Ok(visit_batch::<u32>(&state, numbers, &from, &mut each).unwrap()))
+            .unwrap();
+        assert!(
+            seen.iter().copied().eq(0..RECORDS),
+            "{} of {RECORDS} records were visited",
+            seen.len()
+        );
     }
 }

@@ -2,7 +2,9 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::tasks::{CancelAnswer, CancelRequest, NamePattern, TASKS_PAGE_MAX, TaskFilter, TaskPage, TaskState};
+use mesh30k_api::tasks::{
+    CancelAnswer, CancelRequest, NamePattern, TASKS_PAGE_MAX, TaskFilter, TaskPage, TaskState,
+};
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -19,7 +21,8 @@ const CANCEL_BYTES_MAX: usize = 2 << 20;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListParams {
-    /// Only tasks in this state. A task with a non-zero exit code matches `failed` instead of `done`.
+    /// Only tasks in this state. A task with a non-zero exit code matches `failed` instead of
+    /// `done`.
     state: Option<TaskState>,
     /// Only tasks with this name, or without a name and with this label. `*` and `?` are wildcards.
     name: Option<NamePattern>,
@@ -39,9 +42,18 @@ pub(super) async fn list(
     caller: Caller,
     Params(params): Params<ListParams>,
 ) -> Answer<TaskPage> {
-    let filter = TaskFilter { state: params.state, name: params.name, token: params.token, own: params.own };
+    let filter = TaskFilter {
+        state: params.state,
+        name: params.name,
+        token: params.token,
+        own: params.own,
+    };
     let limit = params.limit.unwrap_or(TASKS_PAGE_MAX).min(TASKS_PAGE_MAX);
-    Ok(Json(history(&state, caller)?.page(filter, params.before, limit).await?))
+    Ok(Json(
+        history(&state, caller)?
+            .page(filter, params.before, limit)
+            .await?,
+    ))
 }
 
 pub(super) async fn cancel(

@@ -9,7 +9,9 @@ use serde::Serialize;
 const CHUNK_BYTES: usize = 32 << 10;
 
 /// Returns a response that serialises `items` as fast as the client reads them.
-pub(super) fn json_array<T: Serialize + 'static>(items: impl Iterator<Item = T> + Send + 'static) -> Response {
+pub(super) fn json_array<T: Serialize + 'static>(
+    items: impl Iterator<Item = T> + Send + 'static,
+) -> Response {
     let mut items = items.fuse();
     let mut is_first = true;
     let chunks = std::iter::from_fn(move || {
@@ -26,8 +28,14 @@ pub(super) fn json_array<T: Serialize + 'static>(items: impl Iterator<Item = T> 
         }
         (!chunk.is_empty()).then_some(Ok(chunk))
     });
-    let chunks = std::iter::once(Ok(b"[".to_vec())).chain(chunks).chain([Ok(b"]".to_vec())]);
-    ([(header::CONTENT_TYPE, "application/json")], Body::from_stream(futures::stream::iter(chunks))).into_response()
+    let chunks = std::iter::once(Ok(b"[".to_vec()))
+        .chain(chunks)
+        .chain([Ok(b"]".to_vec())]);
+    (
+        [(header::CONTENT_TYPE, "application/json")],
+        Body::from_stream(futures::stream::iter(chunks)),
+    )
+        .into_response()
 }
 
 #[cfg(test)]

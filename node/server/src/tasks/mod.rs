@@ -1,7 +1,8 @@
 //! Task routes, as listed in [`mesh30k_api::tasks`].
 //!
-//! The owner and tokens with job rights submit and retry tasks here. Other tokens submit through `/v1/calls`. A token
-//! can read and cancel only its own tasks, because every lookup goes through [`History`].
+//! The owner and tokens with job rights submit and retry tasks here. Other tokens submit through
+//! `/v1/calls`. A token can read and cancel only its own tasks, because every lookup goes through
+//! [`History`].
 
 mod bulk;
 mod json_array;
@@ -16,8 +17,8 @@ use axum::extract::State;
 use futures::FutureExt as _;
 use mesh30k_api::resources::Resources;
 use mesh30k_api::tasks::{
-    AgentQuery, CancelRequest, NewLimits, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus,
-    TimelineEntry,
+    AgentQuery, CancelRequest, NewLimits, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec,
+    TaskStatus, TimelineEntry,
 };
 use mesh30k_ledger::types::Skill;
 use mesh30k_runtime::supervise;
@@ -34,10 +35,12 @@ use super::routes::Routes;
 use super::shares::Share;
 use super::state::ApiState;
 
-/// Maximum size of a task specification. It leaves 1.6 KiB for each of 100,000 parts; a part with a name, two arguments
-/// and a mount needs about 400 bytes. The body is read only after the token is checked.
+/// Maximum size of a task specification. It leaves 1.6 KiB for each of 100,000 parts; a part with a
+/// name, two arguments and a mount needs about 400 bytes. The body is read only after the token is
+/// checked.
 const SPEC_BYTES_MAX: usize = 160 << 20;
-/// Maximum time that a cancellation waits for the refund. It is shorter than the client's default timeout.
+/// Maximum time that a cancellation waits for the refund. It is shorter than the client's default
+/// timeout.
 const CANCEL_WAIT: Duration = Duration::from_secs(20);
 /// Maximum time that a request waits for the validators to check false receipts.
 const PROVE_WAIT: Duration = Duration::from_secs(300);
@@ -57,28 +60,108 @@ struct ChangeParams {
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/resources", resources, "Get the machine's resources and what the node offers to other nodes")
-        .get("/v1/quotes", quotes, "Ask the hosts for their current rates and load")
+        .get(
+            "/v1/resources",
+            resources,
+            "Get the machine's resources and what the node offers to other nodes",
+        )
+        .get(
+            "/v1/quotes",
+            quotes,
+            "Ask the hosts for their current rates and load",
+        )
         .post("/v1/tasks", submit, "Submit a task")
-        .get("/v1/tasks", bulk::list, "List tasks and model calls, newest first")
-        .post("/v1/tasks/cancel", bulk::cancel, "Cancel tasks by id, or all that match a filter")
-        .get("/v1/tasks/{id}", show, "Get the status of a task or model call, or wait for it to change")
-        .get("/v1/tasks/{id}/parts", parts::list, "List a task's parts and their results")
-        .get("/v1/tasks/{id}/results", parts::ended, "List a task's parts in the order in which they ended")
-        .get("/v1/tasks/{id}/running", parts::running, "List the parts that are running or queued on a host")
-        .get("/v1/tasks/{id}/overview", parts::overview, "Summarise a task's parts, and when and where they ran")
-        .get("/v1/tasks/{id}/usage", parts::usage, "Ask the hosts what the running parts have used so far")
-        .get("/v1/tasks/{id}/parts/{part}/tails", parts::tails, "Read the end of a part's stdout and stderr")
-        .get("/v1/tasks/{id}/parts/{part}/output", parts::output, "Download a part's output archive")
-        .get("/v1/tasks/{id}/stopped-logs", parts::stopped_logs, "Read the last output of attempts without a result")
-        .get("/v1/tasks/{id}/parts/{part}/log", parts::log, "Read the stdout or stderr of a running or finished part")
-        .get("/v1/tasks/{id}/parts/{part}/files", parts::files, "List the files that a running part has written")
-        .get("/v1/tasks/{id}/parts/{part}/file", parts::file, "Read a file of a running part")
+        .get(
+            "/v1/tasks",
+            bulk::list,
+            "List tasks and model calls, newest first",
+        )
+        .post(
+            "/v1/tasks/cancel",
+            bulk::cancel,
+            "Cancel tasks by id, or all that match a filter",
+        )
+        .get(
+            "/v1/tasks/{id}",
+            show,
+            "Get the status of a task or model call, or wait for it to change",
+        )
+        .get(
+            "/v1/tasks/{id}/parts",
+            parts::list,
+            "List a task's parts and their results",
+        )
+        .get(
+            "/v1/tasks/{id}/results",
+            parts::ended,
+            "List a task's parts in the order in which they ended",
+        )
+        .get(
+            "/v1/tasks/{id}/running",
+            parts::running,
+            "List the parts that are running or queued on a host",
+        )
+        .get(
+            "/v1/tasks/{id}/overview",
+            parts::overview,
+            "Summarise a task's parts, and when and where they ran",
+        )
+        .get(
+            "/v1/tasks/{id}/usage",
+            parts::usage,
+            "Ask the hosts what the running parts have used so far",
+        )
+        .get(
+            "/v1/tasks/{id}/parts/{part}/tails",
+            parts::tails,
+            "Read the end of a part's stdout and stderr",
+        )
+        .get(
+            "/v1/tasks/{id}/parts/{part}/output",
+            parts::output,
+            "Download a part's output archive",
+        )
+        .get(
+            "/v1/tasks/{id}/stopped-logs",
+            parts::stopped_logs,
+            "Read the last output of attempts without a result",
+        )
+        .get(
+            "/v1/tasks/{id}/parts/{part}/log",
+            parts::log,
+            "Read the stdout or stderr of a running or finished part",
+        )
+        .get(
+            "/v1/tasks/{id}/parts/{part}/files",
+            parts::files,
+            "List the files that a running part has written",
+        )
+        .get(
+            "/v1/tasks/{id}/parts/{part}/file",
+            parts::file,
+            "Read a file of a running part",
+        )
         .undescribed_post("/v1/tasks/{id}/parts/{part}/tunnel", tunnel::open)
-        .post("/v1/tasks/{id}/acknowledge", parts::acknowledge, "Let the node evict outputs that the client has stored")
-        .get("/v1/tasks/{id}/timeline", timeline, "Get a task's timeline, oldest first")
-        .post("/v1/tasks/{id}/cancel", cancel, "Cancel a task and wait up to 20 seconds for the refund")
-        .post("/v1/tasks/{id}/retry", retry, "Run the unfinished or failed parts of a task again")
+        .post(
+            "/v1/tasks/{id}/acknowledge",
+            parts::acknowledge,
+            "Let the node evict outputs that the client has stored",
+        )
+        .get(
+            "/v1/tasks/{id}/timeline",
+            timeline,
+            "Get a task's timeline, oldest first",
+        )
+        .post(
+            "/v1/tasks/{id}/cancel",
+            cancel,
+            "Cancel a task and wait up to 20 seconds for the refund",
+        )
+        .post(
+            "/v1/tasks/{id}/retry",
+            retry,
+            "Run the unfinished or failed parts of a task again",
+        )
         .post(
             "/v1/tasks/{id}/prove",
             prove,
@@ -100,21 +183,43 @@ async fn submit(
     Body(mut spec): Body<TaskSpec, SPEC_BYTES_MAX>,
 ) -> Answer<TaskStatus> {
     if !matches!(caller, Caller::Owner) && !spec.options.callers.is_empty() {
-        return Err(ApiError::bad_request("only the node sets `callers`; remove it"));
+        return Err(ApiError::bad_request(
+            "only the node sets `callers`; remove it",
+        ));
     }
-    // A client may delay its body until its token, and with it the token's name and limits, is gone.
-    if caller.token().is_some_and(|token| state.tokens().job_rights(token).is_none()) {
-        return Err(ApiError::unauthorized("the token was revoked during this request"));
+    // A client may delay its body until its token, and with it the token's name and limits, is
+    // gone.
+    if caller
+        .token()
+        .is_some_and(|token| state.tokens().job_rights(token).is_none())
+    {
+        return Err(ApiError::unauthorized(
+            "the token was revoked during this request",
+        ));
     }
     if matches!(caller, Caller::Login) {
         check_login_task(&spec)?;
         spec.options.is_delegated = true;
     }
-    let mut new = NewTask { token: caller.token(), ..NewTask::of_owner(spec) };
-    let asks_any_model =
-        matches!(new.spec.program, Program::Agent(AgentQuery { skill: Some(Skill::Infer), name: None, .. }));
+    let mut new = NewTask {
+        token: caller.token(),
+        ..NewTask::of_owner(spec)
+    };
+    let asks_any_model = matches!(
+        new.spec.program,
+        Program::Agent(AgentQuery {
+            skill: Some(Skill::Infer),
+            name: None,
+            ..
+        })
+    );
     if asks_any_model && new.spec.options.all {
-        new.skipped_agents = state.member()?.gateway.models().agents_that_cannot_chat().await;
+        new.skipped_agents = state
+            .member()?
+            .gateway
+            .models()
+            .agents_that_cannot_chat()
+            .await;
     }
     let tasks = state.member()?.tasks.clone();
     // A submission always outlives its client, so it must hold the request's share.
@@ -122,8 +227,8 @@ async fn submit(
     Ok(Json(task.status()))
 }
 
-/// Refuses what would give a login access to the owner's machine. The owner's CLI writes to a task's output directory,
-/// and reads the environment variables that its secrets name.
+/// Refuses what would give a login access to the owner's machine. The owner's CLI writes to a
+/// task's output directory, and reads the environment variables that its secrets name.
 fn check_login_task(spec: &TaskSpec) -> Result<(), ApiError> {
     let action = if matches!(spec.program, Program::Native(_)) {
         "run native programs"
@@ -134,7 +239,9 @@ fn check_login_task(spec: &TaskSpec) -> Result<(), ApiError> {
     } else {
         return Ok(());
     };
-    Err(ApiError::refused(format!("a dashboard login cannot {action}; submit this task with the CLI")))
+    Err(ApiError::refused(format!(
+        "a dashboard login cannot {action}; submit this task with the CLI"
+    )))
 }
 
 async fn show(
@@ -145,7 +252,8 @@ async fn show(
 ) -> Answer<TaskStatus> {
     let history = history(&state, caller)?;
     if let Some(version) = after
-        && let Ok(changed) = timeout(Wait { wait_ms }.duration(), history.changed(&id, version)).await
+        && let Ok(changed) =
+            timeout(Wait { wait_ms }.duration(), history.changed(&id, version)).await
     {
         changed?;
     }
@@ -160,8 +268,13 @@ async fn timeline(
     Ok(Json(history(&state, caller)?.timeline(&id)?))
 }
 
-/// If the refund takes longer than [`CANCEL_WAIT`], it continues in the background, and `is_settled` is false.
-async fn cancel(State(state): State<ApiState>, caller: Caller, Segment(id): Segment<String>) -> Answer<TaskStatus> {
+/// If the refund takes longer than [`CANCEL_WAIT`], it continues in the background, and
+/// `is_settled` is false.
+async fn cancel(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
     detached(history(&state, caller)?.cancel(CancelRequest::Ids(vec![id]))).await??;
     drop(timeout(CANCEL_WAIT, task.settled()).await);
@@ -175,7 +288,8 @@ async fn retry(
     Body(request): Body<RetryRequest>,
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
-    // A retry keeps the rights of the task's submitter. The task may be a step of a plan that the owner has revoked.
+    // A retry keeps the rights of the task's submitter. The task may be a step of a plan that the
+    // owner has revoked.
     let is_harmless = if task.is_native() {
         task.is_offline_command() && request.limits == NewLimits::default()
     } else {
@@ -183,16 +297,18 @@ async fn retry(
     };
     if matches!(caller, Caller::Login) && (task.is_at_most_once() || !is_harmless) {
         return Err(ApiError::refused(format!(
-            "a dashboard login cannot repeat a task that may have effects outside the mesh, or change its limits; run \
-             `mesh30k task retry --failed {}`",
+            "a dashboard login cannot repeat a task that may have effects outside the mesh, or \
+             change its limits; run `mesh30k task retry --failed {}`",
             task.status().id.short()
         )));
     }
-    // The CLI reads the variables that the task names, so another person could otherwise obtain the owner's.
-    // A login could set variables such as `BASH_ENV` in the owner's job.
+    // The CLI reads the variables that the task names, so another person could otherwise obtain the
+    // owner's. A login could set variables such as `BASH_ENV` in the owner's job.
     let is_submitter = task.token() == caller.token() && !matches!(caller, Caller::Login);
     if !is_submitter && !request.secrets.is_empty() {
-        return Err(ApiError::conflict("the task needs secrets, so only the person who submitted it can retry it"));
+        return Err(ApiError::conflict(
+            "the task needs secrets, so only the person who submitted it can retry it",
+        ));
     }
     // A client that disconnects must not leave secrets behind for a task that never starts.
     let tasks = state.member()?.tasks.clone();
@@ -201,20 +317,25 @@ async fn retry(
     Ok(Json(history(&state, caller)?.status_of_task(&task)))
 }
 
-async fn prove(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<Vec<ProofRow>> {
+async fn prove(
+    State(state): State<ApiState>,
+    Segment(id): Segment<String>,
+) -> Answer<Vec<ProofRow>> {
     let task = find(&state, Caller::Owner, &id)?;
-    let rows = timeout(PROVE_WAIT, detached(async move { task.prove().await })).await.map_err(|_| {
-        ApiError::unavailable(format!(
-            "the proofs did not finish within {} s, and continue in the background; check `mesh30k status` and try \
-             again",
-            PROVE_WAIT.as_secs()
-        ))
-    })?;
+    let rows = timeout(PROVE_WAIT, detached(async move { task.prove().await }))
+        .await
+        .map_err(|_| {
+            ApiError::unavailable(format!(
+                "the proofs did not finish within {} s, and continue in the background; check \
+                 `mesh30k status` and try again",
+                PROVE_WAIT.as_secs()
+            ))
+        })?;
     rows.map(Json)
 }
 
-/// Returns the task whose id starts with `prefix`. A spending token gets the same error for another client's task as
-/// for an unknown id.
+/// Returns the task whose id starts with `prefix`. A spending token gets the same error for another
+/// client's task as for an unknown id.
 pub(super) fn find(state: &ApiState, caller: Caller, prefix: &str) -> Result<Task, ApiError> {
     Ok(history(state, caller)?.task(prefix)?)
 }
@@ -223,13 +344,18 @@ fn history(state: &ApiState, caller: Caller) -> Result<History, ApiError> {
     Ok(state.member()?.tasks.history(caller.token()))
 }
 
-/// Runs `work` to completion even if the client disconnects, which drops the request's future. The work holds the
-/// request's share until it ends, and waits at the [`gate`] like its request.
-pub(super) async fn detached<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<T, ApiError> {
+/// Runs `work` to completion even if the client disconnects, which drops the request's future. The
+/// work holds the request's share until it ends, and waits at the [`gate`] like its request.
+pub(super) async fn detached<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<T, ApiError> {
     let share = Share::current();
-    supervise::spawn("api-task", gate::inherit(work).inspect(move |_| drop(share)))
-        .await
-        .map_err(|_| ApiError::broken())
+    supervise::spawn(
+        "api-task",
+        gate::inherit(work).inspect(move |_| drop(share)),
+    )
+    .await
+    .map_err(|_| ApiError::broken())
 }
 
 impl From<TaskError> for ApiError {
@@ -259,9 +385,20 @@ mod tests {
     #[test]
     fn largest_task_fits_with_longest_file_names() {
         let name = "n".repeat(255);
-        let blob = BlobRef { size: u64::MAX, ..BlobRef::of(b"") };
+        let blob = BlobRef {
+            size: u64::MAX,
+            ..BlobRef::of(b"")
+        };
         let args = vec![format!("/in/{name}"), format!("/out/{name}")];
-        let part = PartSpec { name, stdin: blob, args, mounts: vec![Mount { path: "/in".to_owned(), tree: blob }] };
+        let part = PartSpec {
+            name,
+            stdin: blob,
+            args,
+            mounts: vec![Mount {
+                path: "/in".to_owned(),
+                tree: blob,
+            }],
+        };
         assert!(serde_json::to_vec(&part).unwrap().len() * PARTS_MAX < SPEC_BYTES_MAX);
     }
 }

@@ -21,8 +21,8 @@ use crate::shares::FromDisk;
 const OCTET_STREAM: &str = "application/octet-stream";
 /// Maximum size of one read from the archive.
 const CHUNK_BYTES: u64 = 256 << 10;
-/// Maximum number of concurrent downloads. The request guard does not limit them, because it releases its permit before
-/// the body is sent. Further requests get status 503.
+/// Maximum number of concurrent downloads. The request guard does not limit them, because it
+/// releases its permit before the body is sent. Further requests get status 503.
 pub(crate) const DOWNLOADS_MAX: usize = 256;
 static DOWNLOADS: Semaphore = Semaphore::const_new(DOWNLOADS_MAX);
 
@@ -32,7 +32,8 @@ pub(crate) enum OutputResponse {
     Ready(Box<Download>),
 }
 
-/// An open archive. The response body owns it until the last byte is sent or the client disconnects.
+/// An open archive. The response body owns it until the last byte is sent or the client
+/// disconnects.
 pub(crate) struct Download {
     file: File,
     left_bytes: u64,
@@ -47,14 +48,21 @@ impl OutputResponse {
                 "the node is already sending its limit of {DOWNLOADS_MAX} outputs; retry later"
             ))
         })?;
-        let file = File::open(lease.path()).await.map_err(|error| ApiError::internal(&error))?;
-        Ok(Self::Ready(Box::new(Download { file, left_bytes: lease.blob().size, _lease: lease, _permit: permit })))
+        let file = File::open(lease.path())
+            .await
+            .map_err(|error| ApiError::internal(&error))?;
+        Ok(Self::Ready(Box::new(Download {
+            file,
+            left_bytes: lease.blob().size,
+            _lease: lease,
+            _permit: permit,
+        })))
     }
 }
 
 impl Download {
-    /// Reads the next chunk, or returns `None` at the end. An error aborts the response, so the client receives fewer
-    /// bytes than `Content-Length` announced.
+    /// Reads the next chunk, or returns `None` at the end. An error aborts the response, so the
+    /// client receives fewer bytes than `Content-Length` announced.
     async fn next_chunk(mut self) -> io::Result<Option<(Vec<u8>, Self)>> {
         let length = self.left_bytes.min(CHUNK_BYTES);
         if length == 0 {
@@ -69,9 +77,14 @@ impl Download {
 
 impl IntoResponse for OutputResponse {
     fn into_response(self) -> Response {
-        let Self::Ready(download) = self else { return StatusCode::NO_CONTENT.into_response() };
+        let Self::Ready(download) = self else {
+            return StatusCode::NO_CONTENT.into_response();
+        };
         let length = download.left_bytes.to_string();
-        let headers = [(header::CONTENT_TYPE, OCTET_STREAM), (header::CONTENT_LENGTH, length.as_str())];
+        let headers = [
+            (header::CONTENT_TYPE, OCTET_STREAM),
+            (header::CONTENT_LENGTH, length.as_str()),
+        ];
         let body = Body::from_stream(futures::stream::try_unfold(*download, Download::next_chunk));
         (headers, Extension(FromDisk), body).into_response()
     }
@@ -82,12 +95,19 @@ impl OperationOutput for OutputResponse {
 
     fn inferred_responses(_: &mut GenContext, _: &mut Operation) -> Answers {
         let archive = openapi::Response {
-            description: "The output archive: an index, followed by stdout, stderr and the output files.".to_owned(),
+            description:
+                "The output archive: an index, followed by stdout, stderr and the output files."
+                    .to_owned(),
             content: [(OCTET_STREAM.to_owned(), MediaType::default())].into(),
             ..openapi::Response::default()
         };
-        let pending =
-            openapi::Response { description: "The part has no result yet.".to_owned(), ..openapi::Response::default() };
-        vec![(Some(openapi::StatusCode::Code(200)), archive), (Some(openapi::StatusCode::Code(204)), pending)]
+        let pending = openapi::Response {
+            description: "The part has no result yet.".to_owned(),
+            ..openapi::Response::default()
+        };
+        vec![
+            (Some(openapi::StatusCode::Code(200)), archive),
+            (Some(openapi::StatusCode::Code(204)), pending),
+        ]
     }
 }

@@ -6,8 +6,8 @@ use axum::extract::State;
 use axum::response::Response;
 use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{
-    AcknowledgeRequest, FileSource, LogChunk, PARTS_PAGE_MAX, PartFileChunk, PartFiles, PartRow, PartStatus, PartTails,
-    PartUsage, PartsOverview, RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
+    AcknowledgeRequest, FileSource, LogChunk, PARTS_PAGE_MAX, PartFileChunk, PartFiles, PartRow,
+    PartStatus, PartTails, PartUsage, PartsOverview, RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
 };
 use mesh30k_tasks::{Task, TaskError, gate};
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
@@ -118,10 +118,16 @@ pub(super) async fn list(
     State(state): State<ApiState>,
     caller: Caller,
     Segment(id): Segment<String>,
-    Params(PartsParams { from, limit, status }): Params<PartsParams>,
+    Params(PartsParams {
+        from,
+        limit,
+        status,
+    }): Params<PartsParams>,
 ) -> Result<UseApi<Response, Json<Vec<PartRow>>>, ApiError> {
     let limit = limit.unwrap_or(PARTS_PAGE_MAX).min(PARTS_PAGE_MAX);
-    let rows = history(&state, caller)?.parts(&id, from, status)?.take(limit);
+    let rows = history(&state, caller)?
+        .parts(&id, from, status)?
+        .take(limit);
     Ok(json_array(rows).into())
 }
 
@@ -129,7 +135,11 @@ pub(super) async fn ended(
     State(state): State<ApiState>,
     caller: Caller,
     Segment(id): Segment<String>,
-    Params(EndedParams { after, wait_ms, inline }): Params<EndedParams>,
+    Params(EndedParams {
+        after,
+        wait_ms,
+        inline,
+    }): Params<EndedParams>,
 ) -> Answer<Vec<PartRow>> {
     let task = find(&state, caller, &id)?;
     let wait = Wait { wait_ms }.duration();
@@ -137,8 +147,14 @@ pub(super) async fn ended(
         return Ok(Json(Vec::new()));
     }
     gate::enter().await;
-    let rows = timeout(wait, task.ended_parts(after, RESULTS_PAGE_MAX)).await.unwrap_or_default();
-    Ok(Json(if inline { task.with_archives(rows).await } else { rows }))
+    let rows = timeout(wait, task.ended_parts(after, RESULTS_PAGE_MAX))
+        .await
+        .unwrap_or_default();
+    Ok(Json(if inline {
+        task.with_archives(rows).await
+    } else {
+        rows
+    }))
 }
 
 pub(super) async fn running(
@@ -147,7 +163,9 @@ pub(super) async fn running(
     Segment(id): Segment<String>,
 ) -> Answer<Vec<PartRow>> {
     gate::enter().await;
-    Ok(Json(find(&state, caller, &id)?.running_parts(RESULTS_PAGE_MAX)))
+    Ok(Json(
+        find(&state, caller, &id)?.running_parts(RESULTS_PAGE_MAX),
+    ))
 }
 
 pub(super) async fn overview(
@@ -182,8 +200,16 @@ pub(super) async fn output(
 ) -> Result<OutputResponse, ApiError> {
     let task = find(&state, caller, &id)?;
     let keep = keep || !may_mark_read(&state, caller, &task);
-    let output = async { if keep { task.peek_output(part).await } else { task.output(part).await } };
-    let Ok(lease) = timeout(Wait { wait_ms }.duration(), output).await else { return Ok(OutputResponse::Pending) };
+    let output = async {
+        if keep {
+            task.peek_output(part).await
+        } else {
+            task.output(part).await
+        }
+    };
+    let Ok(lease) = timeout(Wait { wait_ms }.duration(), output).await else {
+        return Ok(OutputResponse::Pending);
+    };
     OutputResponse::open(lease?).await
 }
 
@@ -193,7 +219,9 @@ pub(super) async fn log(
     Segments(PartPath { id, part }): Segments<PartPath>,
     Params(LogParams { stream, offset }): Params<LogParams>,
 ) -> Answer<LogChunk> {
-    Ok(Json(find(&state, caller, &id)?.log(part, stream, offset).await?))
+    Ok(Json(
+        find(&state, caller, &id)?.log(part, stream, offset).await?,
+    ))
 }
 
 pub(super) async fn files(
@@ -202,7 +230,10 @@ pub(super) async fn files(
     Segments(PartPath { id, part }): Segments<PartPath>,
     Params(FilesParams { path, source }): Params<FilesParams>,
 ) -> Answer<PartFiles> {
-    match find(&state, caller, &id)?.query_files(part, source, FileQuery::List { below: path }).await? {
+    match find(&state, caller, &id)?
+        .query_files(part, source, FileQuery::List { below: path })
+        .await?
+    {
         (source, FileAnswer::List(list)) => Ok(Json(PartFiles { source, list })),
         (_, FileAnswer::Read(_)) => Err(wrong_answer()),
     }
@@ -212,12 +243,24 @@ pub(super) async fn file(
     State(state): State<ApiState>,
     caller: Caller,
     Segments(PartPath { id, part }): Segments<PartPath>,
-    Params(FileParams { path, source, offset }): Params<FileParams>,
+    Params(FileParams {
+        path,
+        source,
+        offset,
+    }): Params<FileParams>,
 ) -> Answer<PartFileChunk> {
-    let (_, answer) = find(&state, caller, &id)?.query_files(part, source, FileQuery::Read { path, offset }).await?;
-    let FileAnswer::Read(chunk) = answer else { return Err(wrong_answer()) };
+    let (_, answer) = find(&state, caller, &id)?
+        .query_files(part, source, FileQuery::Read { path, offset })
+        .await?;
+    let FileAnswer::Read(chunk) = answer else {
+        return Err(wrong_answer());
+    };
     let version = chunk.version.to_string();
-    Ok(Json(PartFileChunk { data: Content::new(chunk.bytes), file_bytes: chunk.file_bytes, version }))
+    Ok(Json(PartFileChunk {
+        data: Content::new(chunk.bytes),
+        file_bytes: chunk.file_bytes,
+        version,
+    }))
 }
 
 fn wrong_answer() -> ApiError {
@@ -248,8 +291,11 @@ pub(super) async fn acknowledge(
     Ok(Json(history(&state, caller)?.status_of_task(&task)))
 }
 
-/// Another person still needs an output that the owner has looked at. The owner does read for apps and revoked tokens,
-/// whose outputs could otherwise never be released.
+/// Another person still needs an output that the owner has looked at. The owner does read for apps
+/// and revoked tokens, whose outputs could otherwise never be released.
 fn may_mark_read(state: &ApiState, caller: Caller, task: &Task) -> bool {
-    task.token() == caller.token() || task.token().is_some_and(|token| state.tokens().job_rights(token).is_none())
+    task.token() == caller.token()
+        || task
+            .token()
+            .is_some_and(|token| state.tokens().job_rights(token).is_none())
 }

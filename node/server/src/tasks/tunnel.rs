@@ -1,4 +1,5 @@
-//! Upgrades a client's connection to a [tunnel](mesh30k_tasks::tunnels) into one of its own running jobs.
+//! Upgrades a client's connection to a [tunnel](mesh30k_tasks::tunnels) into one of its own running
+//! jobs.
 
 use std::io;
 
@@ -36,9 +37,14 @@ impl FromRequestParts<ApiState> for Upgrade {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &ApiState) -> Result<Self, ApiError> {
-        let is_wanted = parts.headers.get(header::UPGRADE).is_some_and(|protocol| protocol == UPGRADE_PROTOCOL);
+        let is_wanted = parts
+            .headers
+            .get(header::UPGRADE)
+            .is_some_and(|protocol| protocol == UPGRADE_PROTOCOL);
         let upgrade = parts.extensions.remove().filter(|_| is_wanted).map(Self);
-        upgrade.ok_or_else(|| ApiError::bad_request(format!("send the header `Upgrade: {UPGRADE_PROTOCOL}`")))
+        upgrade.ok_or_else(|| {
+            ApiError::bad_request(format!("send the header `Upgrade: {UPGRADE_PROTOCOL}`"))
+        })
     }
 }
 
@@ -54,25 +60,40 @@ pub(super) async fn open(
     let (opened, task) = match (via, caller) {
         (None, _) => {
             let task = own_task(&state, caller, &id)?;
-            (Box::pin(tunnels.open(&task, part, target)).await, Some(task))
+            (
+                Box::pin(tunnels.open(&task, part, target)).await,
+                Some(task),
+            )
         }
         (Some(member), Caller::Owner) => {
-            let id = id.parse().map_err(|_| ApiError::bad_request("with `via`, give the task's complete id"))?;
-            (Box::pin(tunnels.open_via(NodeId(member), id, part, target)).await, None)
+            let id = id
+                .parse()
+                .map_err(|_| ApiError::bad_request("with `via`, give the task's complete id"))?;
+            (
+                Box::pin(tunnels.open_via(NodeId(member), id, part, target)).await,
+                None,
+            )
         }
         (Some(_), _) => return Err(ApiError::unauthorized("only the node's owner can do this")),
     };
     let tunnel = opened.map_err(problem)?;
     let relayed = async move {
         let client = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
-        tunnel.splice(client, || task.as_ref().is_none_or(Task::has_valid_submitter)).await
+        tunnel
+            .splice(client, || {
+                task.as_ref().is_none_or(Task::has_valid_submitter)
+            })
+            .await
     };
     supervise::spawn("job-tunnel", async move {
         if let Err(error) = relayed.await {
             tracing::debug!(%error, "a client's tunnel ended");
         }
     });
-    let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, UPGRADE_PROTOCOL)];
+    let headers = [
+        (header::CONNECTION, "upgrade"),
+        (header::UPGRADE, UPGRADE_PROTOCOL),
+    ];
     Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }
 
@@ -80,13 +101,19 @@ pub(super) async fn open(
 fn own_task(state: &ApiState, caller: Caller, id: &str) -> Result<Task, ApiError> {
     let task = find(state, caller, id)?;
     if task.token() != caller.token() {
-        return Err(ApiError::refused("only the person who submitted a task can connect to its jobs"));
+        return Err(ApiError::refused(
+            "only the person who submitted a task can connect to its jobs",
+        ));
     }
     Ok(task)
 }
 
 fn problem(Failure { code, detail, .. }: Failure) -> ApiError {
     let may_pass = matches!(code, FailureCode::Busy | FailureCode::Unavailable);
-    let problem = if may_pass { ApiError::unavailable(detail) } else { ApiError::conflict(detail) };
+    let problem = if may_pass {
+        ApiError::unavailable(detail)
+    } else {
+        ApiError::conflict(detail)
+    };
     problem.with_code(code)
 }

@@ -1,7 +1,7 @@
 //! Trends: the history of key metrics, for the dashboard.
 //!
-//! `ring` is one bounded series, and [`TrendStore`] holds one for each metric and range. The `sampler` module fills the
-//! store and serves it.
+//! `ring` is one bounded series, and [`TrendStore`] holds one for each metric and range. The
+//! `sampler` module fills the store and serves it.
 
 mod ring;
 
@@ -25,11 +25,16 @@ const SERIES: [(&str, &str, &str); 9] = [
     ("tasks_failed", "Tasks failed", "per minute"),
     ("transactions", "Transactions", "per minute"),
     ("on_time", "Agents on time in events", "%"),
-    ("carbon", "Emissions of parts run on this node", "mg CO2e per minute"),
+    (
+        "carbon",
+        "Emissions of parts run on this node",
+        "mg CO2e per minute",
+    ),
     ("cpu_load", "CPU use of other programs", "%"),
 ];
 
-/// One value for each entry of [`SERIES`], in the same order. `None` means that there was nothing to measure.
+/// One value for each entry of [`SERIES`], in the same order. `None` means that there was nothing
+/// to measure.
 pub(super) type Sample = [Option<f64>; SERIES.len()];
 
 type Rings = BTreeMap<TrendRange, BTreeMap<String, Ring>>;
@@ -46,7 +51,10 @@ impl TrendStore {
     pub fn open(path: PathBuf) -> Self {
         let rings = private_file::load_or_move_aside::<Rings>(&path)
             .inspect_err(|error| tracing::warn!(%error, "trends were reset"));
-        Self { path, rings: Arc::new(Mutex::new(rings.unwrap_or_default())) }
+        Self {
+            path,
+            rings: Arc::new(Mutex::new(rings.unwrap_or_default())),
+        }
     }
 
     pub(super) fn record(&self, now: TimeMs, sample: Sample) {
@@ -55,7 +63,11 @@ impl TrendStore {
             for ((name, ..), value) in SERIES.into_iter().zip(sample) {
                 // JSON cannot store a value that is not finite.
                 if let Some(value) = value.filter(|value| value.is_finite()) {
-                    let ring = rings.entry(range).or_default().entry(name.to_owned()).or_default();
+                    let ring = rings
+                        .entry(range)
+                        .or_default()
+                        .entry(name.to_owned())
+                        .or_default();
                     ring.record(Steps::of(range), now, value);
                 }
             }
@@ -70,12 +82,21 @@ impl TrendStore {
             name: name.to_owned(),
             label: label.to_owned(),
             unit: unit.to_owned(),
-            values: rings.get(&range).and_then(|rings| rings.get(name)).unwrap_or(&empty).means(steps, now),
+            values: rings
+                .get(&range)
+                .and_then(|rings| rings.get(name))
+                .unwrap_or(&empty)
+                .means(steps, now),
         });
-        Trends { start: steps.start(now), step_ms: steps.step_ms, series: series.into() }
+        Trends {
+            start: steps.start(now),
+            step_ms: steps.step_ms,
+            series: series.into(),
+        }
     }
 
-    /// Replaces the file atomically. This blocks. A failure is only logged, because the next save repeats the attempt.
+    /// Replaces the file atomically. This blocks. A failure is only logged, because the next save
+    /// repeats the attempt.
     pub(super) fn save(&self) {
         let json = serde_json::to_vec(&*self.rings.lock()).unwrap_or_default();
         if let Err(error) = private_file::replace(&self.path, &json) {
@@ -98,7 +119,12 @@ mod tests {
             store.record(now, [Some(value); SERIES.len()]);
         }
         store.save();
-        let newest = || TrendStore::open(path.clone()).read(TrendRange::Week, now).series[0].values[83];
+        let newest = || {
+            TrendStore::open(path.clone())
+                .read(TrendRange::Week, now)
+                .series[0]
+                .values[83]
+        };
         assert_eq!(newest(), Some(1.5));
         std::fs::write(&path, "{").unwrap();
         assert_eq!(newest(), None);

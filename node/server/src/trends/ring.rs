@@ -18,9 +18,18 @@ pub(super) struct Steps {
 impl Steps {
     pub(super) const fn of(range: TrendRange) -> Self {
         match range {
-            TrendRange::Hour => Self { step_ms: MINUTE_MS, count: 60 },
-            TrendRange::Day => Self { step_ms: 15 * MINUTE_MS, count: 96 },
-            TrendRange::Week => Self { step_ms: 120 * MINUTE_MS, count: 84 },
+            TrendRange::Hour => Self {
+                step_ms: MINUTE_MS,
+                count: 60,
+            },
+            TrendRange::Day => Self {
+                step_ms: 15 * MINUTE_MS,
+                count: 96,
+            },
+            TrendRange::Week => Self {
+                step_ms: 120 * MINUTE_MS,
+                count: 84,
+            },
         }
     }
 
@@ -30,20 +39,25 @@ impl Steps {
     }
 }
 
-/// The sum and number of the samples in each step, by step number. A step without samples has no entry.
+/// The sum and number of the samples in each step, by step number. A step without samples has no
+/// entry.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Ring(BTreeMap<u64, (f64, u32)>);
 
 impl Ring {
-    /// Adds a sample. If the ring is full, it drops the step that is farthest from `now`. After the clock was set back,
-    /// that step lies in the future.
+    /// Adds a sample. If the ring is full, it drops the step that is farthest from `now`. After the
+    /// clock was set back, that step lies in the future.
     pub(super) fn record(&mut self, steps: Steps, now: TimeMs, value: f64) {
         let current = now.0 / steps.step_ms;
         let (sum, samples) = self.0.entry(current).or_default();
         *sum += value;
         *samples = samples.saturating_add(1);
         while self.0.len() as u64 > steps.count
-            && let Some(farthest) = self.0.keys().copied().max_by_key(|step| step.abs_diff(current))
+            && let Some(farthest) = self
+                .0
+                .keys()
+                .copied()
+                .max_by_key(|step| step.abs_diff(current))
         {
             self.0.remove(&farthest);
         }
@@ -52,7 +66,11 @@ impl Ring {
     /// Returns the mean of each step of the range that ends at `now`, oldest first.
     pub(super) fn means(&self, steps: Steps, now: TimeMs) -> Vec<Option<f64>> {
         let first = steps.start(now).0 / steps.step_ms;
-        let mean = |step: u64| self.0.get(&step).map(|(sum, samples)| sum / f64::from(*samples));
+        let mean = |step: u64| {
+            self.0
+                .get(&step)
+                .map(|(sum, samples)| sum / f64::from(*samples))
+        };
         (first..first + steps.count).map(mean).collect()
     }
 }
@@ -64,7 +82,10 @@ mod tests {
 
     use super::*;
 
-    const STEPS: Steps = Steps { step_ms: 10, count: 5 };
+    const STEPS: Steps = Steps {
+        step_ms: 10,
+        count: 5,
+    };
 
     proptest! {
         #[test]

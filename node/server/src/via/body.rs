@@ -1,4 +1,5 @@
-//! HTTP bodies in a tunnel. An empty frame ends a body, so a lost tunnel never looks like a complete one.
+//! HTTP bodies in a tunnel. An empty frame ends a body, so a lost tunnel never looks like a
+//! complete one.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -18,7 +19,8 @@ use tokio::time::timeout;
 use crate::connections::Coalesced;
 
 const CHUNK_BYTES_MAX: usize = 256 << 10;
-/// Time for which the other end may stall a body. Inputs and outputs often pass through a slow pipe.
+/// Time for which the other end may stall a body. Inputs and outputs often pass through a slow
+/// pipe.
 const STALL_MAX: Duration = Duration::from_secs(3_600);
 
 /// Describes a body.
@@ -37,16 +39,31 @@ struct Received {
 
 impl Content {
     pub(super) fn of(headers: &HeaderMap, body: &Body) -> Self {
-        let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        Self { is_json: media_type.is_some_and(|text| text.contains("json")), bytes: body.size_hint().exact() }
+        let media_type = headers
+            .get(header::CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok());
+        Self {
+            is_json: media_type.is_some_and(|text| text.contains("json")),
+            bytes: body.size_hint().exact(),
+        }
     }
 
     pub(super) const fn media_type(self) -> &'static str {
-        if self.is_json { "application/json" } else { "application/octet-stream" }
+        if self.is_json {
+            "application/json"
+        } else {
+            "application/octet-stream"
+        }
     }
 
-    pub(super) fn body(self, chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
-        Body::new(Coalesced::new(Received { chunks: chunks.boxed(), bytes_left: self.bytes }))
+    pub(super) fn body(
+        self,
+        chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    ) -> Body {
+        Body::new(Coalesced::new(Received {
+            chunks: chunks.boxed(),
+            bytes_left: self.bytes,
+        }))
     }
 
     /// Returns the body that [`send`] writes to the other end of `reader`.
@@ -72,25 +89,37 @@ pub(super) async fn send(body: Body, writer: &mut (impl AsyncWrite + Unpin)) -> 
 /// Returns `None` at the end of the body.
 pub(super) async fn read_chunk(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Bytes>> {
     let chunk = timeout(STALL_MAX, read_frame(reader, CHUNK_BYTES_MAX)).await??;
-    Ok(if chunk.is_empty() { None } else { Some(chunk.into()) })
+    Ok(if chunk.is_empty() {
+        None
+    } else {
+        Some(chunk.into())
+    })
 }
 
 impl HttpBody for Received {
     type Data = Bytes;
     type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let next = ready!(self.chunks.poll_next_unpin(context));
         match (&next, &mut self.bytes_left) {
-            (Some(Ok(chunk)), Some(left)) if chunk.len() as u64 <= *left => *left -= chunk.len() as u64,
-            (Some(Ok(_)), Some(_)) | (None, Some(1..)) => return Poll::Ready(Some(Err(ErrorKind::InvalidData.into()))),
+            (Some(Ok(chunk)), Some(left)) if chunk.len() as u64 <= *left => {
+                *left -= chunk.len() as u64
+            }
+            (Some(Ok(_)), Some(_)) | (None, Some(1..)) => {
+                return Poll::Ready(Some(Err(ErrorKind::InvalidData.into())));
+            }
             _ => {}
         }
         Poll::Ready(next.map(|chunk| chunk.map(Frame::data)))
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.bytes_left.map_or_else(SizeHint::new, SizeHint::with_exact)
+        self.bytes_left
+            .map_or_else(SizeHint::new, SizeHint::with_exact)
     }
 }
 
@@ -105,7 +134,11 @@ mod tests {
         let mut sent = Vec::new();
         send(Body::from("weights"), &mut sent).await.unwrap();
         let receive = async |bytes: Option<u64>, wire: &[u8]| {
-            let body = Content { is_json: false, bytes }.receive(io::Cursor::new(wire.to_vec()));
+            let body = Content {
+                is_json: false,
+                bytes,
+            }
+            .receive(io::Cursor::new(wire.to_vec()));
             to_bytes(body, usize::MAX).await.ok()
         };
         assert_eq!(receive(None, &sent).await.unwrap(), "weights");

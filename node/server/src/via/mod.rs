@@ -4,8 +4,8 @@
 //! owner --> /v1/via/MEMBER/v1/tasks/... ==tunnel==> the member's router, with this node's token there
 //! ```
 //!
-//! A tunnel carries one request. No header crosses it except the content type. So the owner token stays at home, and
-//! the sender can neither choose its token nor pass for a local client.
+//! A tunnel carries one request. No header crosses it except the content type. So the owner token
+//! stays at home, and the sender can neither choose its token nor pass for a local client.
 
 mod body;
 
@@ -38,9 +38,11 @@ use super::routes::Routes;
 use super::state::ApiState;
 
 const ROUTE: &str = "/v1/via/{member}/{*path}";
-/// How long a request waits for a place in the budget of tunnels. It is shorter than the client's timeout.
+/// How long a request waits for a place in the budget of tunnels. It is shorter than the client's
+/// timeout.
 const BUSY_WAIT: Duration = Duration::from_secs(15);
-/// How long it waits for a connection, which a node that has just started or woken up does not have yet.
+/// How long it waits for a connection, which a node that has just started or woken up does not have
+/// yet.
 const OFFLINE_WAIT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -59,14 +61,20 @@ impl Route for ApiRoute {
 }
 
 pub(super) fn routes() -> Routes {
-    Routes::new().undescribed_get(ROUTE, forward).undescribed_post(ROUTE, forward)
+    Routes::new()
+        .undescribed_get(ROUTE, forward)
+        .undescribed_post(ROUTE, forward)
 }
 
 /// Sends the owner's request to another member.
 async fn forward(State(state): State<ApiState>, request: Request) -> Result<Response, ApiError> {
     let (parts, content) = request.into_parts();
-    let parsed = parts.uri.path_and_query().and_then(|target| split_target(target.as_str()));
-    let (member, target) = parsed.ok_or_else(|| ApiError::bad_request("use /v1/via/NODE_ID/v1/tasks"))?;
+    let parsed = parts
+        .uri
+        .path_and_query()
+        .and_then(|target| split_target(target.as_str()));
+    let (member, target) =
+        parsed.ok_or_else(|| ApiError::bad_request("use /v1/via/NODE_ID/v1/tasks"))?;
     let route = ApiRoute {
         method: parts.method.to_string(),
         target: target.to_owned(),
@@ -75,15 +83,19 @@ async fn forward(State(state): State<ApiState>, request: Request) -> Result<Resp
     let problem = |failure: Failure| {
         let detail = format!("cannot use {}: {failure}", name_of(&state, member));
         match failure.code {
-            FailureCode::Busy | FailureCode::Unavailable => {
-                ApiError::unavailable(format!("{detail}; check `mesh30k mesh member list`, and try again"))
-            }
+            FailureCode::Busy | FailureCode::Unavailable => ApiError::unavailable(format!(
+                "{detail}; check `mesh30k mesh member list`, and try again"
+            )),
             _ => ApiError::refused(detail),
         }
     };
     let tunnels = state.member()?.tasks.context().services.tunnels();
     let tunnel = open(&tunnels, member, &route).await.map_err(problem)?;
-    let lost = |error| problem(Failure::unavailable(format!("the connection was lost ({error})")));
+    let lost = |error| {
+        problem(Failure::unavailable(format!(
+            "the connection was lost ({error})"
+        )))
+    };
     exchange(tunnel, content).await.map_err(lost)
 }
 
@@ -98,7 +110,9 @@ async fn open(tunnels: &Tunnels, member: NodeId, route: &ApiRoute) -> Result<Tun
     loop {
         match tunnels.open(member, route).await {
             Err(failure) if failure.code == FailureCode::Busy && started.elapsed() < BUSY_WAIT => {}
-            Err(failure) if failure.code == FailureCode::Unavailable && started.elapsed() < OFFLINE_WAIT => {}
+            Err(failure)
+                if failure.code == FailureCode::Unavailable && started.elapsed() < OFFLINE_WAIT => {
+            }
             opened => return opened,
         }
         sleep(RETRY_PAUSE).await;
@@ -106,9 +120,13 @@ async fn open(tunnels: &Tunnels, member: NodeId, route: &ApiRoute) -> Result<Tun
 }
 
 /// Sends the body of a request, and returns the response, whose body holds the tunnel.
-async fn exchange(Tunnel { stream, lease }: Tunnel, content: axum::body::Body) -> io::Result<Response> {
+async fn exchange(
+    Tunnel { stream, lease }: Tunnel,
+    content: axum::body::Body,
+) -> io::Result<Response> {
     let (mut reader, mut writer) = split(stream);
-    // The member may refuse a request without reading its body, so a failed write must not hide the response.
+    // The member may refuse a request without reading its body, so a failed write must not hide the
+    // response.
     let upload = async {
         if body::send(content, &mut writer).await.is_err() {
             drop(writer.shutdown().await);
@@ -123,8 +141,12 @@ async fn exchange(Tunnel { stream, lease }: Tunnel, content: axum::body::Body) -
         let chunk = lease.guard(|| true, read_chunk(&mut reader)).await?;
         io::Result::Ok(chunk.map(|chunk| (chunk, (reader, lease))))
     });
-    let response = Response::builder().status(status).header(header::CONTENT_TYPE, content.media_type());
-    response.body(content.body(chunks)).map_err(io::Error::other)
+    let response = Response::builder()
+        .status(status)
+        .header(header::CONTENT_TYPE, content.media_type());
+    response
+        .body(content.body(chunks))
+        .map_err(io::Error::other)
 }
 
 /// Answers the requests of other members with `app`, until `shutdown` is cancelled.
@@ -132,16 +154,30 @@ pub(super) async fn serve(state: ApiState, app: Router, shutdown: CancellationTo
     if !state.control().is_membership_closed() {
         return;
     }
-    let tunnels = Tunnels { ledger: state.ledger().reader().clone(), control: state.control().clone(), shutdown };
+    let tunnels = Tunnels {
+        ledger: state.ledger().reader().clone(),
+        control: state.control().clone(),
+        shutdown,
+    };
     match tunnels.listen::<ApiRoute>() {
         Ok(mut listener) => {
-            listener.serve(move |member, route, pending| answer(state, app, member, route, pending)).await
+            listener
+                .serve(move |member, route, pending| answer(state, app, member, route, pending))
+                .await
         }
-        Err(error) => tracing::error!(%error, "other members cannot submit tasks through this node"),
+        Err(error) => {
+            tracing::error!(%error, "other members cannot submit tasks through this node")
+        }
     }
 }
 
-async fn answer(state: ApiState, app: Router, member: NodeId, route: ApiRoute, pending: Pending) -> io::Result<()> {
+async fn answer(
+    state: ApiState,
+    app: Router,
+    member: NodeId,
+    route: ApiRoute,
+    pending: Pending,
+) -> io::Result<()> {
     let (Tunnel { stream, lease }, head) = pending.decide(admit(&state, member, &route)).await?;
     let (reader, mut writer) = split(stream);
     let request = head.map(|()| route.content.receive(reader));
@@ -153,7 +189,12 @@ async fn answer(state: ApiState, app: Router, member: NodeId, route: ApiRoute, p
         body::send(content, &mut writer).await?;
         writer.shutdown().await
     };
-    lease.guard(|| state.tokens().bearer_of_member(member).is_some(), respond).await
+    lease
+        .guard(
+            || state.tokens().bearer_of_member(member).is_some(),
+            respond,
+        )
+        .await
 }
 
 /// Checks the owner's consent, and returns the head of the request that the router gets.
@@ -161,17 +202,21 @@ fn admit(state: &ApiState, member: NodeId, route: &ApiRoute) -> Result<Request<(
     let Some(bearer) = state.tokens().bearer_of_member(member) else {
         let name = name_of(state, member);
         return Err(Failure::declined(format!(
-            "it has not agreed to keep the tasks of {name}; its owner can run `mesh30k node token add {name} --member`"
+            "it has not agreed to keep the tasks of {name}; its owner can run \
+             `mesh30k node token add {name} --member`"
         )));
     };
     if !is_carried_via(&route.target) {
-        return Err(Failure::forbidden("another member can use only the routes of tasks, blobs and environments"));
+        return Err(Failure::forbidden(
+            "another member can use only the routes of tasks, blobs and environments",
+        ));
     }
     Request::builder()
         .method(route.method.as_str())
         .uri(route.target.as_str())
         .header(header::HOST, "localhost")
-        // This marks the request as remote, so it gets nothing that a local client gets without a token.
+        // This marks the request as remote, so it gets nothing that a local client gets without a
+        // token.
         .header(header::VIA, "1.1 mesh30k")
         .header(header::AUTHORIZATION, format!("Bearer {bearer}"))
         .header(header::CONTENT_TYPE, route.content.media_type())
@@ -180,7 +225,11 @@ fn admit(state: &ApiState, member: NodeId, route: &ApiRoute) -> Result<Request<(
 }
 
 fn name_of(state: &ApiState, node: NodeId) -> String {
-    match state.ledger().reader().read(|view| query::member(view, node)) {
+    match state
+        .ledger()
+        .reader()
+        .read(|view| query::member(view, node))
+    {
         Ok(Some(member)) => member.name.to_string(),
         Ok(None) | Err(_) => format!("node {node}"),
     }

@@ -35,10 +35,15 @@ pub(super) async fn answer(
         Some(id) => member.arrival.report(id),
         None => member.arrival.last_ended_action(),
     };
-    let begin =
-        |event: EventId, target: TimeUs| DiagnosisBuilder::new(Arrival, format!("event {event} at {}", target.to_ms()));
+    let begin = |event: EventId, target: TimeUs| {
+        DiagnosisBuilder::new(Arrival, format!("event {event} at {}", target.to_ms()))
+    };
     let mut why = match (report, missed::gather(member, which.event).await) {
-        (Some(report), own) if own.as_ref().is_none_or(|own| own.target().0 <= report.at_us) => {
+        (Some(report), own)
+            if own
+                .as_ref()
+                .is_none_or(|own| own.target().0 <= report.at_us) =>
+        {
             let mut why = begin(report.event, TimeUs(report.at_us));
             explain(&mut why, &report);
             why
@@ -49,7 +54,8 @@ pub(super) async fn answer(
             why
         }
         (_, None) => {
-            let missing = "this node has seen no such event since it started; query the node that started the event";
+            let missing = "this node has seen no such event since it started; query the node that \
+                started the event";
             return Err(ApiError::not_found(missing));
         }
     };
@@ -64,36 +70,61 @@ pub(super) async fn answer(
 fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
     let show = format!("mesh30k event show {}", event.event);
     if !event.is_action {
-        return why.note("This event was a question to nodes, so no agent could be late.", Some(&show));
+        return why.note(
+            "This event was a question to nodes, so no agent could be late.",
+            Some(&show),
+        );
     }
     if let Some(failure) = event.prepared_at_cancel.and(event.verdict().err()) {
         return why.cause(format!("This event was {failure}."), Some(&show));
     }
     if event.state != "complete" {
-        return why.note(format!("This event is {} and has no final counts.", event.state), Some(&show));
+        return why.note(
+            format!("This event is {} and has no final counts.", event.state),
+            Some(&show),
+        );
     }
-    // Cap this count at the number of misses. An agent that became ready just after the target time T may still have
-    // acted within 10 ms of T.
-    let armed_late = event.classes.iter().map(|class| class.late).sum::<u64>().min(event.late);
+    // Cap this count at the number of misses. An agent that became ready just after the target time
+    // T may still have acted within 10 ms of T.
+    let armed_late = event
+        .classes
+        .iter()
+        .map(|class| class.late)
+        .sum::<u64>()
+        .min(event.late);
     let unprepared = format!(
-        "received the message or finished the work only after T ({}). A later T gives slow agents more time",
+        "received the message or finished the work only after T ({}). A later T gives slow agents \
+         more time",
         late_by_class(event)
     );
     let absent = why_absent(event);
     let mut misses = [
-        (event.transit.saturating_sub(event.no_answer), absent.as_str(), Some(show.as_str())),
+        (
+            event.transit.saturating_sub(event.no_answer),
+            absent.as_str(),
+            Some(show.as_str()),
+        ),
         (
             event.no_answer,
-            "sent no report, and may or may not have acted. Run this diagnosis on each host for its own agents",
+            "sent no report, and may or may not have acted. Run this diagnosis on each host for \
+             its own agents",
             Some("mesh30k mesh agents --state offline"),
         ),
         (event.failed, "started and then failed", Some(show.as_str())),
-        (event.conflict, "could not comply and answered CONFLICT", Some(show.as_str())),
-        (armed_late, unprepared.as_str(), Some("mesh30k event cascade --dry-run --confidence 99.9%")),
+        (
+            event.conflict,
+            "could not comply and answered CONFLICT",
+            Some(show.as_str()),
+        ),
+        (
+            armed_late,
+            unprepared.as_str(),
+            Some("mesh30k event cascade --dry-run --confidence 99.9%"),
+        ),
         (
             event.late - armed_late,
-            "prepared in time but acted more than 10 ms from T. The usual cause is a busy CPU or an unstable clock \
-             on a host; a later T does not help",
+            "prepared in time but acted more than 10 ms from T. The usual cause is a busy CPU or \
+             an unstable clock on a host; a later T does not help",
             None,
         ),
     ];
@@ -106,13 +137,23 @@ fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
     if event.emulated > 0 {
         all.push_str(&format!(" ({} emulated)", event.emulated));
     }
-    why.note(format!("By their own reports, {on_time} of {all} acted within 10 ms of T."), Some(&show));
+    why.note(
+        format!("By their own reports, {on_time} of {all} acted within 10 ms of T."),
+        Some(&show),
+    );
 }
 
-/// Says why agents did not start. The report has only the first misses, so there may be other reasons.
+/// Says why agents did not start. The report has only the first misses, so there may be other
+/// reasons.
 fn why_absent(event: &EventReport) -> String {
-    let misses = event.misses.iter().filter(|row| !row.has_acted()).filter_map(|row| row.miss.as_ref());
-    let known: Vec<_> = misses.filter(|it| !matches!(it.reason, MissReason::NoAnswer | MissReason::Conflict)).collect();
+    let misses = event
+        .misses
+        .iter()
+        .filter(|row| !row.has_acted())
+        .filter_map(|row| row.miss.as_ref());
+    let known: Vec<_> = misses
+        .filter(|it| !matches!(it.reason, MissReason::NoAnswer | MissReason::Conflict))
+        .collect();
     let distinct: BTreeSet<String> = known.iter().map(|miss| miss.reason.to_string()).collect();
     let reasons = Vec::from_iter(distinct).join(", ");
     if known.is_empty() {
@@ -126,7 +167,10 @@ fn why_absent(event: &EventReport) -> String {
 
 fn late_by_class(event: &EventReport) -> String {
     let classes = event.classes.iter().filter(|row| row.late > 0);
-    classes.map(|row| format!("{} of class {}", row.late, row.class)).collect::<Vec<_>>().join(", ")
+    classes
+        .map(|row| format!("{} of class {}", row.late, row.class))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 #[cfg(test)]
@@ -147,9 +191,15 @@ mod tests {
             "corrected": false, "classes": [{"class": "E", "enrolled": 100, "ready": 90, "late": 20, "conflict": 1, "transit": 9}],
         }));
         let output = causes(|why| explain(why, &event.unwrap()));
-        let agents: Vec<&str> = output.lines().filter_map(|line| line.split(' ').next()).collect();
+        let agents: Vec<&str> = output
+            .lines()
+            .filter_map(|line| line.split(' ').next())
+            .collect();
         assert_eq!(agents, ["20", "7", "3", "2", "1"], "{output}");
-        assert!(output.contains("7 agents did not act, for reasons that include: frozen"), "{output}");
+        assert!(
+            output.contains("7 agents did not act, for reasons that include: frozen"),
+            "{output}"
+        );
         assert!(output.contains("after T (20 of class E)"), "{output}");
     }
 }

@@ -1,5 +1,5 @@
-//! Diagnoses for `mesh30k doctor`. Each question has its own module. A module's handler gathers facts, and its pure
-//! `explain` function evaluates them.
+//! Diagnoses for `mesh30k doctor`. Each question has its own module. A module's handler gathers
+//! facts, and its pure `explain` function evaluates them.
 
 mod builder;
 mod late;
@@ -22,37 +22,91 @@ use super::status::current_status;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .get("/v1/why/not-ready", not_ready, "Explain why this node is not ready")
-        .get("/v1/why/no-work", no_work::answer, "Explain why this node's agents get no work")
-        .get("/v1/why/native", native, "Explain who may run native jobs here, and what this machine enforces")
-        .get("/v1/why/unpaid", unpaid::answer, "Explain why this node was not paid")
+        .get(
+            "/v1/why/not-ready",
+            not_ready,
+            "Explain why this node is not ready",
+        )
+        .get(
+            "/v1/why/no-work",
+            no_work::answer,
+            "Explain why this node's agents get no work",
+        )
+        .get(
+            "/v1/why/native",
+            native,
+            "Explain who may run native jobs here, and what this machine enforces",
+        )
+        .get(
+            "/v1/why/unpaid",
+            unpaid::answer,
+            "Explain why this node was not paid",
+        )
         .get("/v1/why/late", late::answer, "Explain why agents missed T")
-        .get("/v1/why/vote", vote::answer, "Explain whether a vote was counted")
-        .get("/v1/why/transaction/{id}", transaction::answer, "Explain a transaction's status")
+        .get(
+            "/v1/why/vote",
+            vote::answer,
+            "Explain whether a vote was counted",
+        )
+        .get(
+            "/v1/why/transaction/{id}",
+            transaction::answer,
+            "Explain a transaction's status",
+        )
 }
 
 async fn native(State(state): State<ApiState>) -> Result<Json<Diagnosis>, ApiError> {
     let tasks = &state.member()?.tasks;
-    let native = tasks.native_findings().await.map_err(|error| ApiError::internal(&error))?;
-    let failing = state.member()?.attached.rows().into_iter().filter(|row| row.model_failure.is_some());
+    let native = tasks
+        .native_findings()
+        .await
+        .map_err(|error| ApiError::internal(&error))?;
+    let failing = state
+        .member()?
+        .attached
+        .rows()
+        .into_iter()
+        .filter(|row| row.model_failure.is_some());
     // The reason may name a private address, so it needs the owner token.
     let models = failing.map(|row| {
-        let finding = Severity::Warn.of(FindingKind::Agents, format!("the model {} is failing", row.name));
+        let finding = Severity::Warn.of(
+            FindingKind::Agents,
+            format!("the model {} is failing", row.name),
+        );
         finding.with_remedy("for the reason, run `mesh30k agent list`")
     });
     let crashes = state.member()?.serving.findings();
-    let findings = tasks.machine().drain_finding().into_iter().chain(models).chain(crashes).chain(native).collect();
-    Ok(Json(Diagnosis { source: "this machine".to_owned(), findings }))
+    let findings = tasks
+        .machine()
+        .drain_finding()
+        .into_iter()
+        .chain(models)
+        .chain(crashes)
+        .chain(native)
+        .collect();
+    Ok(Json(Diagnosis {
+        source: "this machine".to_owned(),
+        findings,
+    }))
 }
 
 async fn not_ready(State(state): State<ApiState>) -> Json<Diagnosis> {
     let status = current_status(&state);
     let mut why = DiagnosisBuilder::from_alerts(FindingKind::NotReady, &status, blocks_readiness);
     if status.not_ready.is_empty() {
-        why.note("This node is ready.", (!status.alerts.is_empty()).then_some("mesh30k status"));
+        why.note(
+            "This node is ready.",
+            (!status.alerts.is_empty()).then_some("mesh30k status"),
+        );
     }
     let age = SpanMs(status.clock.since_ms(status.final_time));
-    why.note(format!("It has {}, and its last final block is {age} old.", count(status.peers as u64, "peer")), None);
+    why.note(
+        format!(
+            "It has {}, and its last final block is {age} old.",
+            count(status.peers as u64, "peer")
+        ),
+        None,
+    );
     Json(why.build())
 }
 
@@ -60,10 +114,15 @@ fn blocks_readiness(alert: &Finding) -> bool {
     alert.kind == FindingKind::NotReady || blocks_finality(alert)
 }
 
-/// Returns true if the alert means that this node cannot finalise blocks. The node's data may then be stale.
+/// Returns true if the alert means that this node cannot finalise blocks. The node's data may then
+/// be stale.
 fn blocks_finality(alert: &Finding) -> bool {
     use FindingKind::{Behind, Disk, Down, Paused, Unreachable, Upgrade};
-    alert.severity != Severity::Warn && matches!(alert.kind, Behind | Disk | Down | Paused | Unreachable | Upgrade)
+    alert.severity != Severity::Warn
+        && matches!(
+            alert.kind,
+            Behind | Disk | Down | Paused | Unreachable | Upgrade
+        )
 }
 
 /// Formats a count with its noun, such as `1 agent` or `2 agents`.
@@ -76,6 +135,12 @@ fn count(number: u64, noun: &str) -> String {
 fn causes(explain: impl FnOnce(&mut DiagnosisBuilder)) -> String {
     let mut why = DiagnosisBuilder::new(FindingKind::Work, String::new());
     explain(&mut why);
-    let causes = why.build().findings.into_iter().filter(|finding| finding.severity != Severity::Ok);
-    causes.map(|finding| format!("{}\n", finding.cause)).collect()
+    let causes = why
+        .build()
+        .findings
+        .into_iter()
+        .filter(|finding| finding.severity != Severity::Ok);
+    causes
+        .map(|finding| format!("{}\n", finding.cause))
+        .collect()
 }

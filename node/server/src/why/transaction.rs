@@ -16,11 +16,16 @@ pub(super) async fn answer(
     State(state): State<ApiState>,
     Segment(id): Segment<TxId>,
 ) -> Result<Json<Diagnosis>, ApiError> {
-    let found = state.ledger().transactions().wait_final(&id, std::time::Duration::ZERO).await;
+    let found = state
+        .ledger()
+        .transactions()
+        .wait_final(&id, std::time::Duration::ZERO)
+        .await;
     let found = found.map_err(|error| ApiError::internal(&error))?;
-    let mut why = DiagnosisBuilder::from_alerts(FindingKind::Transaction, &current_status(&state), |alert| {
-        !matches!(found, TxStatus::Final(..)) && blocks_finality(alert)
-    });
+    let mut why =
+        DiagnosisBuilder::from_alerts(FindingKind::Transaction, &current_status(&state), |alert| {
+            !matches!(found, TxStatus::Final(..)) && blocks_finality(alert)
+        });
     explain(&mut why, id, &found);
     Ok(Json(why.build()))
 }
@@ -30,26 +35,39 @@ fn explain(why: &mut DiagnosisBuilder, id: TxId, found: &TxStatus) {
     match found {
         TxStatus::Unknown => why.cause_with_remedy(
             "The transaction is not in this node's mempool or stored blocks.",
-            "Query the node that it was sent to. If that node has no record of it either, the transaction was \
-             refused or has expired, and no fee was charged. Check the account's history before you resend it.",
+            "Query the node that it was sent to. If that node has no record of it either, the \
+             transaction was refused or has expired, and no fee was charged. Check the account's \
+             history before you resend it.",
             Some("mesh30k wallet history ACCOUNT"),
         ),
         TxStatus::Accepted => why.cause_with_remedy(
-            "The transaction is in this node's mempool. The node keeps forwarding it until it is included in a \
-             block or expires.",
+            "The transaction is in this node's mempool. The node keeps forwarding it until it is \
+             included in a block or expires.",
             "Do not send it again as a new transaction: both could be executed.",
             None,
         ),
         TxStatus::Ordered(height) => why.cause(
-            format!("The transaction is in block {height}, which is waiting for validator votes. Do not resend it."),
+            format!(
+                "The transaction is in block {height}, which is waiting for validator votes. Do \
+                 not resend it."
+            ),
             None,
         ),
         TxStatus::Final(height, outcome) if outcome.is_executed() => {
-            why.note(format!("The transaction was executed in block {height}: {outcome}."), Some(&receipt));
+            why.note(
+                format!("The transaction was executed in block {height}: {outcome}."),
+                Some(&receipt),
+            );
         }
         TxStatus::Final(height, outcome) => {
             let fee = outcome.fee();
-            why.cause(format!("The ledger rejected the transaction in block {height}: {outcome}. Only the fee of {fee} was charged."), Some(&receipt));
+            why.cause(
+                format!(
+                    "The ledger rejected the transaction in block {height}: {outcome}. Only the \
+                     fee of {fee} was charged."
+                ),
+                Some(&receipt),
+            );
         }
     }
 }

@@ -45,7 +45,8 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Diagnos
         let mut done = member.tasks.hosted();
         // Free parts are neither paid nor owed.
         done.retain(|part| part.escrow.is_some());
-        let facts = blocking(move || ledger.reader().read(|state| gather(state, &account, &done))).await?;
+        let facts =
+            blocking(move || ledger.reader().read(|state| gather(state, &account, &done))).await?;
         let facts = facts.map_err(|error| ApiError::internal(&error))?;
         if status.kind.is_work_paid() {
             explain(&mut why, &facts);
@@ -57,44 +58,75 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Diagnos
     Ok(Json(why.build()))
 }
 
-fn gather(state: &dyn StateRead, account: &AccountId, done: &[HostedPart]) -> Result<Facts, StateError> {
+fn gather(
+    state: &dyn StateRead,
+    account: &AccountId,
+    done: &[HostedPart],
+) -> Result<Facts, StateError> {
     let now = query::tip(state)?.time;
     let globals = query::globals(state)?;
     let mut unpaid = Vec::new();
     for hosted in done.iter().filter(|hosted| !hosted.is_paid) {
-        let Some(escrow) = hosted.escrow else { continue };
+        let Some(escrow) = hosted.escrow else {
+            continue;
+        };
         let open_until = query::escrow(state, &escrow)?
-            .filter(|record| record.status == EscrowStatus::Open && !record.is_released(hosted.part))
+            .filter(|record| {
+                record.status == EscrowStatus::Open && !record.is_released(hosted.part)
+            })
             .map(|record| globals.time_of(record.deadline, now));
-        unpaid.push(UnpaidPart { escrow, price: hosted.price, open_until });
+        unpaid.push(UnpaidPart {
+            escrow,
+            price: hosted.price,
+            open_until,
+        });
     }
     let jailed_until = query::jail(state, account)?.map(|jail| jail.until);
     let locked = query::locked_earnings(state, account)?;
-    Ok(Facts { now, done: done.len(), unpaid, jailed_until, locked })
+    Ok(Facts {
+        now,
+        done: done.len(),
+        unpaid,
+        jailed_until,
+        locked,
+    })
 }
 
 fn explain_locked(why: &mut DiagnosisBuilder, locked: Uftns) {
     if !locked.is_zero() {
         let text = format!(
-            "The ledger holds {locked} of this node's earnings. Each payment reaches the balance an hour after this node \
-             has published the key of its output."
+            "The ledger holds {locked} of this node's earnings. Each payment reaches the balance \
+             an hour after this node has published the key of its output."
         );
         why.note(text, Some("mesh30k wallet balance node"));
     }
 }
 
 fn explain_private(why: &mut DiagnosisBuilder, unpaid: &[UnpaidPart]) {
-    for part in unpaid.iter().filter(|part| !part.price.is_zero()).take(LISTED_MAX) {
+    for part in unpaid
+        .iter()
+        .filter(|part| !part.price.is_zero())
+        .take(LISTED_MAX)
+    {
         owed(why, part);
     }
     why.note(
-        "Tasks are free in a private mesh, and only agents that have a price earn FTNS. The member list shows how \
-         much work each member has done.",
+        "Tasks are free in a private mesh, and only agents that have a price earn FTNS. The member \
+         list shows how much work each member has done.",
         Some("mesh30k mesh member list"),
     );
 }
 
-fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, locked }: &Facts) {
+fn explain(
+    why: &mut DiagnosisBuilder,
+    Facts {
+        now,
+        done,
+        unpaid,
+        jailed_until,
+        locked,
+    }: &Facts,
+) {
     if let Some(until) = jailed_until.filter(|until| until > now) {
         why.cause(
             format!("Requesters do not use this node until {until}, because of a proven offence."),
@@ -107,30 +139,40 @@ fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, 
     // A restart forgets the completed parts, but not their locked payments.
     if *done == 0 && locked.is_zero() {
         why.cause(
-            "This node has completed no task with a price recently. Native jobs and its own tasks are free, and \
-             uptime alone earns nothing.",
+            "This node has completed no task with a price recently. Native jobs and its own tasks \
+             are free, and uptime alone earns nothing.",
             Some("mesh30k doctor no-work"),
         );
     } else if *done > 0 {
         let paid = done.saturating_sub(unpaid.len());
         let done = count(*done as u64, "task");
         let text = format!(
-            "Requesters have paid for {paid} of the last {done} completed on this node. A requester can decrypt a \
-             result only after paying for it."
+            "Requesters have paid for {paid} of the last {done} completed on this node. A \
+             requester can decrypt a result only after paying for it."
         );
         why.note(text, Some("mesh30k status"));
     }
 }
 
-fn owed(why: &mut DiagnosisBuilder, UnpaidPart { escrow, price, open_until }: &UnpaidPart) {
+fn owed(
+    why: &mut DiagnosisBuilder,
+    UnpaidPart {
+        escrow,
+        price,
+        open_until,
+    }: &UnpaidPart,
+) {
     let outlook = match open_until {
         Some(until) => format!("The requester has not paid yet, and can pay until {until}."),
-        None => "It will not be paid. The task was cancelled or expired, or the requester did not accept this \
-                 node's result."
+        None => "It will not be paid. The task was cancelled or expired, or the requester did not \
+            accept this node's result."
             .to_owned(),
     };
     let command = format!("mesh30k task escrow show {escrow}");
-    why.cause(format!("This node completed a part of a task for {price}. {outlook}"), Some(&command));
+    why.cause(
+        format!("This node completed a part of a task for {price}. {outlook}"),
+        Some(&command),
+    );
 }
 
 #[cfg(test)]
@@ -142,9 +184,26 @@ mod tests {
     fn distinguishes_pending_lost_and_no_work() {
         let output = |done, unpaid| {
             let now = TimeMs(5);
-            causes(|why| explain(why, &Facts { now, done, unpaid, jailed_until: Some(now), locked: Uftns::ZERO }))
+            causes(|why| {
+                explain(
+                    why,
+                    &Facts {
+                        now,
+                        done,
+                        unpaid,
+                        jailed_until: Some(now),
+                        locked: Uftns::ZERO,
+                    },
+                )
+            })
         };
-        let part = |open_until| vec![UnpaidPart { escrow: EscrowId::ZERO, price: Uftns(7), open_until }];
+        let part = |open_until| {
+            vec![UnpaidPart {
+                escrow: EscrowId::ZERO,
+                price: Uftns(7),
+                open_until,
+            }]
+        };
         assert_eq!(output(1, Vec::new()), "");
         assert!(output(0, Vec::new()).contains("completed no task"));
         assert!(output(0, Vec::new()).contains("uptime alone earns nothing"));
@@ -154,7 +213,13 @@ mod tests {
 
     #[test]
     fn locked_earnings_show_that_there_was_work() {
-        let facts = Facts { now: TimeMs(5), done: 0, unpaid: Vec::new(), jailed_until: None, locked: Uftns(7) };
+        let facts = Facts {
+            now: TimeMs(5),
+            done: 0,
+            unpaid: Vec::new(),
+            jailed_until: None,
+            locked: Uftns(7),
+        };
         assert_eq!(causes(|why| explain(why, &facts)), "");
     }
 }

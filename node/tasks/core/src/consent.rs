@@ -1,4 +1,5 @@
-//! Whose native jobs the owner of a host has agreed to run: the meaning of the setting `native.allow`.
+//! Whose native jobs the owner of a host has agreed to run: the meaning of the setting
+//! `native.allow`.
 
 use mesh30k_ledger::features::members::MemberRecord;
 use mesh30k_ledger::types::{AccountId, MemberName};
@@ -11,8 +12,9 @@ const ALL_MEMBERS: &str = "all";
 
 /// Checks that `allow` covers the account `requester` on a host of the account `owner`.
 ///
-/// `member` is the requester's record in a private mesh. A public network has no members, so only accounts match there.
-/// A temporary member's name never matches, because its token lets it join again under any free name.
+/// `member` is the requester's record in a private mesh. A public network has no members, so only
+/// accounts match there. A temporary member's name never matches, because its token lets it join
+/// again under any free name.
 ///
 /// # Errors
 /// Returns a refusal that says what the owner can set.
@@ -22,19 +24,27 @@ pub fn check(
     requester: &AccountId,
     member: Option<&MemberRecord>,
 ) -> Result<(), Failure> {
-    let name = member.filter(|member| !member.is_temporary).map(|member| &member.name);
+    let name = member
+        .filter(|member| !member.is_temporary)
+        .map(|member| &member.name);
     let resolve = |entry: &String| match member {
-        Some(_) if entry == ALL_MEMBERS || name.is_some_and(|name| entry == name.as_str()) => Some(*requester),
+        Some(_) if entry == ALL_MEMBERS || name.is_some_and(|name| entry == name.as_str()) => {
+            Some(*requester)
+        }
         _ => entry.parse().ok(),
     };
-    let callers = allow.iter().filter_map(resolve).map(Caller::Account).collect();
+    let callers = allow
+        .iter()
+        .filter_map(resolve)
+        .map(Caller::Account)
+        .collect();
     if AllowList(callers).allows(owner, requester) {
         return Ok(());
     }
     let entry = name.map_or_else(|| requester.to_string(), MemberName::to_string);
     Err(Failure::declined(format!(
-        "the host does not allow native jobs from {entry}; its owner can add \"{entry}\" to `native.allow` with \
-         `mesh30k node config set`, and restart the node"
+        "the host does not allow native jobs from {entry}; its owner can add \"{entry}\" to \
+         `native.allow` with `mesh30k node config set`, and restart the node"
     )))
 }
 
@@ -63,9 +73,13 @@ mod tests {
 
     #[test]
     fn temporary_member_gains_nothing_by_its_name() {
-        let member = MemberRecord { is_temporary: true, ..ada() };
+        let member = MemberRecord {
+            is_temporary: true,
+            ..ada()
+        };
         let entries = ["ada".to_owned(), "all".to_owned(), REQUESTER.to_string()];
-        let allowed = entries.map(|entry| check(&[entry], &OWNER, &REQUESTER, Some(&member)).is_ok());
+        let allowed =
+            entries.map(|entry| check(&[entry], &OWNER, &REQUESTER, Some(&member)).is_ok());
         assert_eq!(allowed, [false, true, true]);
     }
 
@@ -73,7 +87,8 @@ mod tests {
     fn names_and_all_apply_only_to_members() {
         let ada = ada();
         let allows = |entry: &str| {
-            [Some(&ada), None].map(|member| check(&[entry.to_owned()], &OWNER, &REQUESTER, member).is_ok())
+            [Some(&ada), None]
+                .map(|member| check(&[entry.to_owned()], &OWNER, &REQUESTER, member).is_ok())
         };
         assert_eq!(allows("all"), [true, false]);
         assert_eq!(allows("ada"), [true, false]);

@@ -1,8 +1,8 @@
 //! A host's limit on unpaid work.
 //!
-//! A requester that does not pay gets only the receipt, because the output stays encrypted. It can still waste the
-//! host's time, or guess a short output from its hash. The
-//! host therefore counts the unpaid time of each account in a leaky bucket, and refuses jobs while the bucket is full.
+//! A requester that does not pay gets only the receipt, because the output stays encrypted. It can
+//! still waste the host's time, or guess a short output from its hash. The host therefore counts
+//! the unpaid time of each account in a leaky bucket, and refuses jobs while the bucket is full.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use mesh30k_ledger::types::{AccountId, TimeMs};
 
 /// The unpaid time that every account is allowed. It covers cancelled tasks and hedged parts.
 const ALLOWANCE_MS: u64 = 300_000;
-/// Unpaid time is forgiven at one part in this many of elapsed time, and one part in this many of paid time.
+/// Unpaid time is forgiven at one part in this many of elapsed time, and one part in this many of
+/// paid time.
 const FORGIVE_ONE_IN: u64 = 10;
 /// Maximum number of accounts with unpaid time. The account with the least is forgotten first.
 const ACCOUNTS_MAX: usize = 4_096;
@@ -23,9 +24,12 @@ pub struct Credit {
 }
 
 impl Credit {
-    /// Returns how long `account` must wait before the host accepts another job, in milliseconds. 0 means now.
+    /// Returns how long `account` must wait before the host accepts another job, in milliseconds. 0
+    /// means now.
     pub fn wait_ms(&self, account: &AccountId, now: TimeMs) -> u64 {
-        self.forgiven.get(account).map_or(0, |at| at.since_ms(now.plus_ms(ALLOWANCE_MS * FORGIVE_ONE_IN)))
+        self.forgiven.get(account).map_or(0, |at| {
+            at.since_ms(now.plus_ms(ALLOWANCE_MS * FORGIVE_ONE_IN))
+        })
     }
 
     /// Records a run that took `work_ms` and ended without payment.
@@ -65,6 +69,9 @@ mod tests {
             }
             assert_eq!(credit.wait_ms(&other, now), 0);
         }
-        assert!((day_ms / 10..=day_ms / 10 + ALLOWANCE_MS + 10_000).contains(&worked_ms), "{worked_ms}");
+        assert!(
+            (day_ms / 10..=day_ms / 10 + ALLOWANCE_MS + 10_000).contains(&worked_ms),
+            "{worked_ms}"
+        );
     }
 }

@@ -13,7 +13,8 @@ use crate::status::{TaskState, TaskStatus};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TaskFilter {
-    /// A task that is done, but has a part with a non-zero exit code, matches `failed` instead of `done`.
+    /// A task that is done, but has a part with a non-zero exit code, matches `failed` instead of
+    /// `done`.
     pub state: Option<TaskState>,
     /// A pattern for the task's name, or for its label if it has no name.
     pub name: Option<NamePattern>,
@@ -40,7 +41,10 @@ impl TaskFilter {
         (is_own || !self.own)
             && self.state.is_none_or(|state| state == task.outcome())
             && self.token.is_none_or(|token| task.token == Some(token))
-            && self.name.as_ref().is_none_or(|pattern| pattern.matches(name))
+            && self
+                .name
+                .as_ref()
+                .is_none_or(|pattern| pattern.matches(name))
     }
 }
 
@@ -78,7 +82,11 @@ impl TryFrom<String> for NamePattern {
     type Error = PatternError;
 
     fn try_from(text: String) -> Result<Self, PatternError> {
-        if (1..=NAME_BYTES_MAX).contains(&text.len()) { Ok(Self(text)) } else { Err(PatternError(text.len())) }
+        if (1..=NAME_BYTES_MAX).contains(&text.len()) {
+            Ok(Self(text))
+        } else {
+            Err(PatternError(text.len()))
+        }
     }
 }
 
@@ -107,14 +115,38 @@ mod tests {
 
     #[test]
     fn all_conditions_must_hold() {
-        let mut task = TaskStatus::without_parts(Hash::ZERO, TaskState::Done, TimeMs(0), AccountId([1; 20]));
+        let mut task =
+            TaskStatus::without_parts(Hash::ZERO, TaskState::Done, TimeMs(0), AccountId([1; 20]));
         task.label = "python3".to_owned();
         task.parts_failed = 1;
-        let filter = TaskFilter { state: Some(TaskState::Failed), name: "py*".parse().ok(), token: None, own: true };
+        let filter = TaskFilter {
+            state: Some(TaskState::Failed),
+            name: "py*".parse().ok(),
+            token: None,
+            own: true,
+        };
         assert!(filter.matches(&task, true));
         assert!(!filter.matches(&task, false));
-        assert!(!filter.matches(&TaskStatus { parts_failed: 0, ..task.clone() }, true));
-        assert!(!filter.matches(&TaskStatus { name: Some("sweep".to_owned()), ..task.clone() }, true));
-        assert!(!TaskFilter { token: "ana".parse().ok(), ..filter }.matches(&task, true));
+        assert!(!filter.matches(
+            &TaskStatus {
+                parts_failed: 0,
+                ..task.clone()
+            },
+            true
+        ));
+        assert!(!filter.matches(
+            &TaskStatus {
+                name: Some("sweep".to_owned()),
+                ..task.clone()
+            },
+            true
+        ));
+        assert!(
+            !TaskFilter {
+                token: "ana".parse().ok(),
+                ..filter
+            }
+            .matches(&task, true)
+        );
     }
 }

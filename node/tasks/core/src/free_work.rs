@@ -1,7 +1,9 @@
-//! The outbox of a private mesh's free work: finished parts, summed into batches that wait for the ledger.
+//! The outbox of a private mesh's free work: finished parts, summed into batches that wait for the
+//! ledger.
 //!
-//! Batches leave one at a time. The first is *sealed* with a number before it is sent, and never changes afterwards. The
-//! ledger accepts each number once, so a sealed batch can be sent again after a timeout or a crash.
+//! Batches leave one at a time. The first is *sealed* with a number before it is sent, and never
+//! changes afterwards. The ledger accepts each number once, so a sealed batch can be sent again
+//! after a timeout or a crash.
 
 use std::collections::VecDeque;
 
@@ -39,7 +41,11 @@ impl Outbox {
     pub fn apply(&mut self, change: Change) -> bool {
         match change {
             Change::Added(work) => self.add(bounded(work)),
-            Change::Sealed(number) => self.0.front_mut().map(|first| first.batch = number).is_some(),
+            Change::Sealed(number) => self
+                .0
+                .front_mut()
+                .map(|first| first.batch = number)
+                .is_some(),
             Change::Removed => self.0.pop_front().is_some(),
         }
     }
@@ -47,7 +53,8 @@ impl Outbox {
     fn add(&mut self, work: RecordFreeWork) -> bool {
         let is_crowded = self.0.len() >= EXACT_BATCHES_MAX;
         let fitting = self.0.iter_mut().rfind(|batch| {
-            takes(batch, &work) && (is_crowded || batch.intensity_mg_per_kwh == work.intensity_mg_per_kwh)
+            takes(batch, &work)
+                && (is_crowded || batch.intensity_mg_per_kwh == work.intensity_mg_per_kwh)
         });
         if let Some(batch) = fitting {
             batch.parts = batch.parts.saturating_add(work.parts);
@@ -67,11 +74,16 @@ impl Outbox {
     }
 }
 
-/// Keeps a host's figures within the ledger's bounds, so that one absurd report cannot void a batch.
+/// Keeps a host's figures within the ledger's bounds, so that one absurd report cannot void a
+/// batch.
 fn bounded(work: RecordFreeWork) -> RecordFreeWork {
     RecordFreeWork {
-        cpu_us: work.cpu_us.min(work.parts.saturating_mul(RecordFreeWork::PART_CPU_US_MAX)),
-        intensity_mg_per_kwh: work.intensity_mg_per_kwh.filter(|reading| *reading <= RecordFreeWork::MG_PER_KWH_MAX),
+        cpu_us: work
+            .cpu_us
+            .min(work.parts.saturating_mul(RecordFreeWork::PART_CPU_US_MAX)),
+        intensity_mg_per_kwh: work
+            .intensity_mg_per_kwh
+            .filter(|reading| *reading <= RecordFreeWork::MG_PER_KWH_MAX),
         ..work
     }
 }
@@ -79,9 +91,18 @@ fn bounded(work: RecordFreeWork) -> RecordFreeWork {
 /// Returns whether `work` may be added to `batch`.
 fn takes(batch: &RecordFreeWork, work: &RecordFreeWork) -> bool {
     let kind = |it: &RecordFreeWork| {
-        // The ledger counts a job's reported energy only if its batch has CPU time, and neither fuel nor tokens.
+        // The ledger counts a job's reported energy only if its batch has CPU time, and neither
+        // fuel nor tokens.
         let is_metered = it.fuel > 0 || it.tokens > 0;
-        (it.submitter, it.host, it.agent, it.purpose, it.method, is_metered, it.cpu_us > 0)
+        (
+            it.submitter,
+            it.host,
+            it.agent,
+            it.purpose,
+            it.method,
+            is_metered,
+            it.cpu_us > 0,
+        )
     };
     batch.batch == UNSEALED
         && kind(batch) == kind(work)
@@ -117,16 +138,25 @@ mod tests {
     }
 
     fn totals(works: &[RecordFreeWork]) -> (u64, u64, u64) {
-        let counted = |it: &RecordFreeWork| counted_energy_mj(it.fuel, it.tokens, it.cpu_us, (it.energy_mj, it.method));
+        let counted = |it: &RecordFreeWork| {
+            counted_energy_mj(it.fuel, it.tokens, it.cpu_us, (it.energy_mj, it.method))
+        };
         let energy_mj = works.iter().map(counted).sum();
-        (works.iter().map(|it| it.parts).sum(), energy_mj, works.iter().map(|it| it.extra_ug).sum())
+        (
+            works.iter().map(|it| it.parts).sum(),
+            energy_mj,
+            works.iter().map(|it| it.extra_ug).sum(),
+        )
     }
 
     #[test]
     fn long_outage_with_changing_readings_loses_no_part() {
         let mut outbox = Outbox::default();
         for reading in 0..5_000 {
-            assert!(outbox.apply(Change::Added(RecordFreeWork { intensity_mg_per_kwh: Some(reading), ..part(1, 0) })));
+            assert!(outbox.apply(Change::Added(RecordFreeWork {
+                intensity_mg_per_kwh: Some(reading),
+                ..part(1, 0)
+            })));
         }
         assert_eq!(outbox.0.len(), EXACT_BATCHES_MAX);
         assert_eq!(totals(outbox.0.make_contiguous()), (5_000, 50_000, 15_000));

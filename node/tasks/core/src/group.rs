@@ -1,7 +1,8 @@
 //! Group tasks: scatter-gather (`--all`) and gang scheduling (`--together`).
 //!
-//! A part of a group runs at most once, and its failure does not stop the others. The task succeeds if a minimum of
-//! the parts do. The parts of a gang also wait on their hosts until the [`Barrier`] gives them one start time.
+//! A part of a group runs at most once, and its failure does not stop the others. The task succeeds
+//! if a minimum of the parts do. The parts of a gang also wait on their hosts until the [`Barrier`]
+//! gives them one start time.
 
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::TimeMs;
@@ -13,9 +14,11 @@ use serde::{Deserialize, Serialize};
 pub const GROUP_PARTS_MAX: usize = 1_024;
 /// Once the minimum is ready, the others get this much longer.
 const GRACE_MS: u64 = 3_000;
-/// How long too few ready parts keep their resources, before jitter. It grows, for the sake of busy pools.
+/// How long too few ready parts keep their resources, before jitter. It grows, for the sake of busy
+/// pools.
 const HOLD: Backoff = Backoff::from_millis(4_000, 300_000);
-/// Gangs that have yielded come back further apart than they left, so that one finds the hosts free.
+/// Gangs that have yielded come back further apart than they left, so that one finds the hosts
+/// free.
 const BACKOFF_JITTER_FACTOR: u64 = 3;
 /// The time for syncing the decision to disk, and for the hosts to pass it on.
 const LEAD_MS_MIN: u64 = 500;
@@ -56,7 +59,8 @@ pub enum Decision {
     Wait,
     /// Start the ready parts, and give up the others.
     Start,
-    /// Free the resources of the ready parts, and order no further ones for now. Another gang may need them.
+    /// Free the resources of the ready parts, and order no further ones for now. Another gang may
+    /// need them.
     Yield,
     /// The minimum can no longer be met.
     Abort,
@@ -64,9 +68,10 @@ pub enum Decision {
 
 /// Decides when a gang starts.
 ///
-/// Two gangs may each hold what the other needs. Their requesters do not know of each other, so a randomised timeout
-/// breaks the deadlock. A gang then keeps yielding for a random time (exponential backoff). Otherwise three gangs would
-/// pass the resources around for ever (livelock).
+/// Two gangs may each hold what the other needs. Their requesters do not know of each other, so a
+/// randomised timeout breaks the deadlock. A gang then keeps yielding for a random time
+/// (exponential backoff). Otherwise three gangs would pass the resources around for ever
+/// (livelock).
 #[derive(Clone, Debug)]
 pub struct Barrier {
     minimum: usize,
@@ -97,22 +102,34 @@ impl Barrier {
         }
     }
 
-    /// Decides for a gang in which `open` parts have not failed, `ready` of them wait only for their start time, and
-    /// `queued` of them are ordered but not ready.
-    pub fn poll(&mut self, ready: usize, queued: usize, open: usize, random: u64, now: TimeMs) -> Decision {
+    /// Decides for a gang in which `open` parts have not failed, `ready` of them wait only for
+    /// their start time, and `queued` of them are ordered but not ready.
+    pub fn poll(
+        &mut self,
+        ready: usize,
+        queued: usize,
+        open: usize,
+        random: u64,
+        now: TimeMs,
+    ) -> Decision {
         if open < self.minimum {
             return Decision::Abort;
         }
         if ready >= self.minimum {
             let grace_ends = *self.grace_ends.get_or_insert(now.plus_ms(GRACE_MS));
-            return if ready == open || now >= grace_ends { Decision::Start } else { Decision::Wait };
+            return if ready == open || now >= grace_ends {
+                Decision::Start
+            } else {
+                Decision::Wait
+            };
         }
         self.grace_ends = None;
         if self.yield_ends.is_some_and(|ends| now < ends) {
             if queued > 0 || self.has_resumed_early {
                 return Decision::Yield;
             }
-            // The last queued run is ready. The first time, assume that its host was only slow, and keep the run.
+            // The last queued run is ready. The first time, assume that its host was only slow, and
+            // keep the run.
             self.has_resumed_early = true;
             self.yield_ends = None;
         }
@@ -122,7 +139,11 @@ impl Barrier {
         }
         let hold_ms = HOLD.delay_ms(self.yields);
         let jitter_ms = random.checked_rem(hold_ms).unwrap_or(0);
-        if now < *self.yield_at.get_or_insert(now.plus_ms(hold_ms).plus_ms(jitter_ms)) {
+        if now
+            < *self
+                .yield_at
+                .get_or_insert(now.plus_ms(hold_ms).plus_ms(jitter_ms))
+        {
             return Decision::Wait;
         }
         self.yield_at = None;
@@ -135,7 +156,9 @@ impl Barrier {
 
 /// Returns the start time for hosts of which the slowest has answered in `round_trip_ms`.
 pub fn start_time(round_trip_ms: u64, now: MeshTimeUs) -> MeshTimeUs {
-    let lead_ms = round_trip_ms.saturating_mul(LEAD_ROUND_TRIPS).saturating_add(LEAD_MS_MIN);
+    let lead_ms = round_trip_ms
+        .saturating_mul(LEAD_ROUND_TRIPS)
+        .saturating_add(LEAD_MS_MIN);
     now.plus_us(i64::try_from(lead_ms.saturating_mul(1_000)).unwrap_or(i64::MAX))
 }
 
@@ -157,7 +180,9 @@ mod tests {
     fn deadlocked_gangs_yield_at_different_times() {
         let yields_at = |random| {
             let mut barrier = Barrier::new(2);
-            (0..10_000).find(|ms| barrier.poll(1, 1, 2, random, TimeMs(*ms)) == Decision::Yield).unwrap()
+            (0..10_000)
+                .find(|ms| barrier.poll(1, 1, 2, random, TimeMs(*ms)) == Decision::Yield)
+                .unwrap()
         };
         assert!(yields_at(100) < yields_at(900));
     }
@@ -170,13 +195,18 @@ mod tests {
         for now in (0..10_000).step_by(100).map(TimeMs) {
             gangs.retain_mut(|(gang, barrier)| {
                 let gang = *gang;
-                let ready = hosts.iter().filter(|queue| queue.first() == Some(&gang)).count();
+                let ready = hosts
+                    .iter()
+                    .filter(|queue| queue.first() == Some(&gang))
+                    .count();
                 let ordered = hosts.iter().filter(|queue| queue.contains(&gang)).count();
                 let decision = barrier.poll(ready, ordered - ready, 3, gang * 1_000, now);
                 for queue in &mut hosts {
                     match decision {
                         Decision::Wait if !queue.contains(&gang) => queue.push(gang),
-                        Decision::Start | Decision::Yield if queue.first() == Some(&gang) => _ = queue.remove(0),
+                        Decision::Start | Decision::Yield if queue.first() == Some(&gang) => {
+                            _ = queue.remove(0)
+                        }
                         _ => {}
                     }
                 }

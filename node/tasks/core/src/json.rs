@@ -1,8 +1,8 @@
 //! Checks untrusted JSON before it is parsed.
 //!
-//! `serde_json::Value` alone is not safe for such input. A value of a few bytes can take a hundred times as much
-//! memory. And after one reserved key, it parses a string as further JSON with a new recursion limit, so nested
-//! strings overflow the stack, which aborts the process.
+//! `serde_json::Value` alone is not safe for such input. A value of a few bytes can take a hundred
+//! times as much memory. And after one reserved key, it parses a string as further JSON with a new
+//! recursion limit, so nested strings overflow the stack, which aborts the process.
 
 use std::io::{Cursor, Write as _};
 
@@ -13,7 +13,8 @@ use serde_json::{Error, Result};
 const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 /// Its longest spelling, with quotes and with every character escaped.
 const RESERVED_KEY_BYTES_MAX: usize = 6 * RESERVED_KEY.len() + 2;
-/// The estimated memory of a parsed value, and of an array and an object with their first value, without any text.
+/// The estimated memory of a parsed value, and of an array and an object with their first value,
+/// without any text.
 const VALUE_BYTES: usize = 64;
 const ARRAY_BYTES: usize = 160;
 const OBJECT_BYTES: usize = 700;
@@ -48,21 +49,33 @@ pub fn parsed_bytes(json: &[u8]) -> Result<usize> {
 /// # Errors
 /// Fails if `json` is not a `T`, has the reserved key, or would take too much memory.
 pub fn parse_untrusted<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
-    let Size { values, parsed_bytes } = measure(json)?;
+    let Size {
+        values,
+        parsed_bytes,
+    } = measure(json)?;
     if parsed_bytes > PARSED_BYTES_MAX {
         return Err(Error::custom(format!(
-            "its {values} values need about {parsed_bytes} bytes of memory, but the limit is {PARSED_BYTES_MAX}"
+            "its {values} values need about {parsed_bytes} bytes of memory, but the limit is \
+             {PARSED_BYTES_MAX}"
         )));
     }
     serde_json::from_slice(json)
 }
 
-/// Returns the start of an error's text. The whole text can quote a string of the input, at six times its size.
+/// Returns the start of an error's text. The whole text can quote a string of the input, at six
+/// times its size.
 pub fn error_text(error: &Error) -> String {
     let mut buffer = Cursor::new([0_u8; ERROR_BYTES_MAX]);
     let is_cut = write!(buffer, "{error}").is_err();
-    let written = buffer.get_ref().get(..buffer.position() as usize).unwrap_or_default();
-    format!("{}{}", String::from_utf8_lossy(written), if is_cut { "..." } else { "" })
+    let written = buffer
+        .get_ref()
+        .get(..buffer.position() as usize)
+        .unwrap_or_default();
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(written),
+        if is_cut { "..." } else { "" }
+    )
 }
 
 fn measure(json: &[u8]) -> Result<Size> {
@@ -71,9 +84,13 @@ fn measure(json: &[u8]) -> Result<Size> {
     while let Some((byte, after)) = rest.split_first() {
         if *byte == b'"' {
             // The parser reports a string without an end.
-            let Some((string, after)) = split_string(rest) else { break };
+            let Some((string, after)) = split_string(rest) else {
+                break;
+            };
             if is_reserved(string) && after.trim_ascii_start().starts_with(b":") {
-                return Err(Error::custom(format!("the key `{RESERVED_KEY}` is reserved")));
+                return Err(Error::custom(format!(
+                    "the key `{RESERVED_KEY}` is reserved"
+                )));
             }
             rest = after;
             continue;
@@ -124,7 +141,10 @@ mod tests {
 
     #[test]
     fn reserved_key_is_refused_in_any_spelling() {
-        let escapes: Vec<String> = RESERVED_KEY.bytes().map(|byte| format!("\\u{byte:04x}")).collect();
+        let escapes: Vec<String> = RESERVED_KEY
+            .bytes()
+            .map(|byte| format!("\\u{byte:04x}"))
+            .collect();
         for key in [RESERVED_KEY.to_owned(), escapes.concat()] {
             let json = format!(r#"{{"{key}" : "[]"}}"#);
             // This fails if a new version of serde_json changes the key.
@@ -139,7 +159,10 @@ mod tests {
     fn error_quotes_only_the_start_of_a_long_string() {
         let error = |text: &str| serde_json::from_str::<u8>(&format!("\"{text}\"")).unwrap_err();
         assert_eq!(error_text(&error("a")), error("a").to_string());
-        assert_eq!(error_text(&error(&"\x7f".repeat(9_999))).len(), ERROR_BYTES_MAX + 3);
+        assert_eq!(
+            error_text(&error(&"\x7f".repeat(9_999))).len(),
+            ERROR_BYTES_MAX + 3
+        );
     }
 
     #[test]

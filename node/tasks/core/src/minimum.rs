@@ -19,19 +19,25 @@ pub enum Minimum {
 
 /// A text that is not a [`Minimum`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a minimum; use a count of at least 1, such as 7, or a whole percentage from 1% to 100%")]
+#[error(
+    "{0:?} is not a minimum; use a count of at least 1, such as 7, or a whole percentage from 1% \
+     to 100%"
+)]
 pub struct InvalidMinimum(String);
 
 impl Minimum {
     /// Everyone must take part.
     pub const ALL: Self = Self::Percent(100);
 
-    /// Returns how many of `total` are needed. A share is rounded up, and a count may exceed `total`.
+    /// Returns how many of `total` are needed. A share is rounded up, and a count may exceed
+    /// `total`.
     pub fn of(self, total: u32) -> u32 {
         match self {
             Self::Count(count) => count,
             Self::Percent(percent) => {
-                let needed = u64::from(total).saturating_mul(percent.into()).div_ceil(100);
+                let needed = u64::from(total)
+                    .saturating_mul(percent.into())
+                    .div_ceil(100);
                 u32::try_from(needed).unwrap_or(u32::MAX)
             }
         }
@@ -82,7 +88,13 @@ mod tests {
 
     #[test]
     fn share_is_rounded_up() {
-        for (text, total, needed) in [("90%", 8, 8), ("90%", 10, 9), ("1%", 3, 1), ("100%", 0, 0), ("7", 3, 7)] {
+        for (text, total, needed) in [
+            ("90%", 8, 8),
+            ("90%", 10, 9),
+            ("1%", 3, 1),
+            ("100%", 0, 0),
+            ("7", 3, 7),
+        ] {
             let minimum: Minimum = text.parse().unwrap();
             assert_eq!(minimum.of(total), needed, "{text} of {total}");
             assert_eq!(minimum.to_string(), text);

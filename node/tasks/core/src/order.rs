@@ -26,9 +26,11 @@ const START_FUEL: u64 = 100_000_000;
 const STRING_OVERHEAD_BYTES: usize = 56;
 /// The size of an order's ids, options and signatures.
 const ORDER_OVERHEAD_BYTES: usize = 768;
-/// Inputs and outputs of up to this many bytes travel inside a message, which saves a blob transfer.
+/// Inputs and outputs of up to this many bytes travel inside a message, which saves a blob
+/// transfer.
 pub const INLINE_BYTES_MAX: u64 = 64 << 10;
-/// How long a result waits to be collected, and how long a run continues for a silent requester: 7 days.
+/// How long a result waits to be collected, and how long a run continues for a silent requester: 7
+/// days.
 pub const KEEP_MS: u64 = 7 * 24 * 3_600_000;
 /// Maximum number of one person's free runs in progress on a host.
 pub const IN_PROGRESS_MAX: usize = 224;
@@ -65,32 +67,71 @@ pub struct Quote {
 }
 
 impl Quote {
-    /// The quote in an offer for other work than WASI jobs. A valid quote at rate 0 would buy such jobs for nothing.
-    pub const EXPIRED: Self = Self { rate: Uftns(0), expires: TimeMs(0) };
+    /// The quote in an offer for other work than WASI jobs. A valid quote at rate 0 would buy such
+    /// jobs for nothing.
+    pub const EXPIRED: Self = Self {
+        rate: Uftns(0),
+        expires: TimeMs(0),
+    };
 }
 
 /// One part of an escrow. It can be released once, so it pays for at most one execution.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
 )]
 pub struct Slot {
     pub escrow: EscrowId,
     pub index: u32,
 }
 
-/// Identifies one run among a requester's runs on a host. Orders with the same id refer to the same run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+/// Identifies one run among a requester's runs on a host. Orders with the same id refer to the same
+/// run.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    std::hash::Hash,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 pub struct RunId {
     pub task: Hash,
     pub part: u32,
-    /// Differs for each placement of the part, so that a new run never gets the outcome of an earlier one.
+    /// Differs for each placement of the part, so that a new run never gets the outcome of an
+    /// earlier one.
     pub attempt: u32,
     /// The result of [`Work::hash`].
     pub work: Hash,
 }
 
-/// Identifies one of a requester's reservations on a host. The requester chooses a new id for each grant that it wants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+/// Identifies one of a requester's reservations on a host. The requester chooses a new id for each
+/// grant that it wants.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    std::hash::Hash,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 pub struct ReservationId(pub u64);
 
 /// A promise to pay for one run. A later order for the same run replaces the slot and the limit.
@@ -136,7 +177,11 @@ impl<T: Signable> Signed<T> {
 
     /// Returns whether `key` signed the message for this chain.
     pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
-        verify(key, signing_hash(T::DOMAIN, context, &encode(&self.message)).as_bytes(), &self.signature)
+        verify(
+            key,
+            signing_hash(T::DOMAIN, context, &encode(&self.message)).as_bytes(),
+            &self.signature,
+        )
     }
 }
 
@@ -167,17 +212,25 @@ impl Work {
         }
     }
 
-    /// Estimates the memory of the decoded arguments and environment. Short strings take 11 times their encoded size.
+    /// Estimates the memory of the decoded arguments and environment. Short strings take 11 times
+    /// their encoded size.
     pub fn argument_bytes(&self) -> usize {
-        let (Self::Job(Job { args, env, .. }) | Self::Native(NativeJob { args, env, .. })) = self else { return 0 };
+        let (Self::Job(Job { args, env, .. }) | Self::Native(NativeJob { args, env, .. })) = self
+        else {
+            return 0;
+        };
         let strings = args.iter().chain(env.keys()).chain(env.values());
-        strings.map(|string| string.len().saturating_add(STRING_OVERHEAD_BYTES)).fold(0, usize::saturating_add)
+        strings
+            .map(|string| string.len().saturating_add(STRING_OVERHEAD_BYTES))
+            .fold(0, usize::saturating_add)
     }
 
     /// Estimates the size of an order for this work, without the inputs that travel in it.
     pub fn order_bytes(&self) -> usize {
         // The ticket names each mount again.
-        let work_bytes = borsh::object_length(self).unwrap_or(usize::MAX).saturating_mul(2);
+        let work_bytes = borsh::object_length(self)
+            .unwrap_or(usize::MAX)
+            .saturating_mul(2);
         work_bytes.saturating_add(ORDER_OVERHEAD_BYTES)
     }
 
@@ -209,21 +262,36 @@ impl Work {
 
     /// Returns the directories that the work needs: the layers of its image, and then its mounts.
     pub fn trees(&self) -> impl Iterator<Item = BlobRef> {
-        let layers = if let Self::Native(job) = self { job.layers() } else { None };
-        layers.into_iter().chain(self.mounts().iter().map(|mount| mount.tree))
+        let layers = if let Self::Native(job) = self {
+            job.layers()
+        } else {
+            None
+        };
+        layers
+            .into_iter()
+            .chain(self.mounts().iter().map(|mount| mount.tree))
     }
 
     /// Returns how a native job saves its state, if it does.
     pub const fn checkpoint_policy(&self) -> Option<&CheckpointPolicy> {
-        if let Self::Native(job) = self { job.checkpoint.as_ref() } else { None }
+        if let Self::Native(job) = self {
+            job.checkpoint.as_ref()
+        } else {
+            None
+        }
     }
 
     /// Returns work whose inputs include the checkpoint `resume`. It is only for transferring them.
     #[must_use]
     pub fn with_checkpoint_as_input(&self, resume: Option<Checkpoint>) -> Cow<'_, Self> {
-        let (Self::Native(job), Some(resume)) = (self, resume) else { return Cow::Borrowed(self) };
+        let (Self::Native(job), Some(resume)) = (self, resume) else {
+            return Cow::Borrowed(self);
+        };
         let mut job = job.clone();
-        job.mounts.push(Mount { path: "/".to_owned(), tree: resume.tree });
+        job.mounts.push(Mount {
+            path: "/".to_owned(),
+            tree: resume.tree,
+        });
         Cow::Owned(Self::Native(job))
     }
 
@@ -237,7 +305,8 @@ impl Work {
     }
 }
 
-/// Returns the module hash of every native job. A safety policy that denies it stops all native jobs.
+/// Returns the module hash of every native job. A safety policy that denies it stops all native
+/// jobs.
 pub fn native_module() -> Hash {
     Hash::derive("mesh30k native module v1", &[])
 }
@@ -245,10 +314,18 @@ pub fn native_module() -> Hash {
 /// Returns the price of a job that used `fuel`, rounded up.
 pub fn job_price(rate: Uftns, fuel: u64) -> Uftns {
     let billed = u128::from(fuel.saturating_add(START_FUEL));
-    Uftns(u64::try_from(billed.saturating_mul(rate.0.into()).div_ceil(FUEL_PER_RATE.into())).unwrap_or(u64::MAX))
+    Uftns(
+        u64::try_from(
+            billed
+                .saturating_mul(rate.0.into())
+                .div_ceil(FUEL_PER_RATE.into()),
+        )
+        .unwrap_or(u64::MAX),
+    )
 }
 
-/// Returns the price of a call to an attached agent. Language models are paid per 1,000 tokens, and others per call.
+/// Returns the price of a call to an attached agent. Language models are paid per 1,000 tokens, and
+/// others per call.
 pub fn call_price(skill: Skill, rate: Uftns, usage: Option<Usage>) -> Uftns {
     match skill {
         Skill::Infer => token_price(usage.map_or(0, Usage::tokens), rate),
@@ -258,8 +335,12 @@ pub fn call_price(skill: Skill, rate: Uftns, usage: Option<Usage>) -> Uftns {
 
 /// Returns the most fuel that `limit` pays for. A free job has no limit, so it never pauses.
 pub fn fuel_for(rate: Uftns, limit: Uftns) -> u64 {
-    let billed = u128::from(limit.0).saturating_mul(FUEL_PER_RATE.into()).checked_div(rate.0.into());
-    billed.and_then(|fuel| u64::try_from(fuel).ok()).map_or(u64::MAX, |fuel| fuel.saturating_sub(START_FUEL))
+    let billed = u128::from(limit.0)
+        .saturating_mul(FUEL_PER_RATE.into())
+        .checked_div(rate.0.into());
+    billed
+        .and_then(|fuel| u64::try_from(fuel).ok())
+        .map_or(u64::MAX, |fuel| fuel.saturating_sub(START_FUEL))
 }
 
 /// Converts the ledger's reference price, in uFTNS per 10^6 fuel, to a rate.
@@ -267,9 +348,13 @@ pub const fn reference_rate(task_unit_price: u64) -> Uftns {
     Uftns(task_unit_price.saturating_mul(1_000))
 }
 
-/// Returns the rate that a host quotes. It rises by a quarter of `base` for each job per slot, to at most twice `base`.
+/// Returns the rate that a host quotes. It rises by a quarter of `base` for each job per slot, to
+/// at most twice `base`.
 pub fn rate_under_load(base: Uftns, jobs: u32, slots: u32) -> Uftns {
-    let surcharge = base.0.saturating_mul(jobs.into()).checked_div(u64::from(slots).saturating_mul(4));
+    let surcharge = base
+        .0
+        .saturating_mul(jobs.into())
+        .checked_div(u64::from(slots).saturating_mul(4));
     Uftns(base.0.saturating_add(surcharge.unwrap_or(0).min(base.0)))
 }
 
@@ -292,6 +377,9 @@ mod tests {
 
     #[test]
     fn rate_rises_with_load_and_at_most_doubles() {
-        assert_eq!([0, 2, 4, 1_000].map(|jobs| rate_under_load(Uftns(1_000), jobs, 2).0), [1_000, 1_250, 1_500, 2_000]);
+        assert_eq!(
+            [0, 2, 4, 1_000].map(|jobs| rate_under_load(Uftns(1_000), jobs, 2).0),
+            [1_000, 1_250, 1_500, 2_000]
+        );
     }
 }

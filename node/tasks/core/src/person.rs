@@ -8,7 +8,8 @@ use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A node's owner, or the holder of one of its named tokens. In a private mesh, each person gets one fair share.
+/// A node's owner, or the holder of one of its named tokens. In a private mesh, each person gets
+/// one fair share.
 #[derive(
     Clone,
     Copy,
@@ -30,13 +31,14 @@ pub struct Person {
 }
 
 impl Person {
-    /// Returns the member that has submitted the work through [`Self::node`], if that is not the node's own work.
+    /// Returns the member that has submitted the work through [`Self::node`], if that is not the
+    /// node's own work.
     pub fn submitter(&self) -> Option<NodeId> {
         self.token?.member()
     }
 
-    /// Returns the person for whom the work counts. Only [`Self::node`] vouches for that, so the result must never
-    /// grant access, for example to a cache.
+    /// Returns the person for whom the work counts. Only [`Self::node`] vouches for that, so the
+    /// result must never grant access, for example to a cache.
     #[must_use]
     pub fn accountable(self) -> Self {
         self.submitter().map_or(self, Self::from)

@@ -1,8 +1,9 @@
 //! Placement, first step: ranks the agents in the registry that may run a task.
 //!
-//! A private mesh ranks agents by the response time and the price that their hosts report. On a public network, a host
-//! can report anything, so the order is drawn per requester. [`crate::sybil::shortlist`] then
-//! chooses the candidates of the task's [`crate::schedule::Scheduler`].
+//! A private mesh ranks agents by the response time and the price that their hosts report. On a
+//! public network, a host can report anything, so the order is drawn per requester.
+//! [`crate::sybil::shortlist`] then chooses the candidates of the task's
+//! [`crate::schedule::Scheduler`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,28 +34,47 @@ pub struct PlacementRequest {
     pub hosts: Option<BTreeSet<NodeId>>,
     /// The nodes whose agents never match.
     pub excluded: BTreeSet<NodeId>,
-    /// Weight of price relative to finish time, in ppm. At 1,000,000, doubling the price lowers an agent's rank as much
-    /// as doubling its finish time. At 0, price is ignored. Only [`Order::Reported`] uses it.
+    /// Weight of price relative to finish time, in ppm. At 1,000,000, doubling the price lowers an
+    /// agent's rank as much as doubling its finish time. At 0, price is ignored. Only
+    /// [`Order::Reported`] uses it.
     pub price_weight_ppm: u32,
 }
 
 impl PlacementRequest {
     /// Returns the registry search for the agents that may match, whatever their state.
     pub fn search(&self) -> Search {
-        let query = Query { capabilities: self.capabilities, class: self.class, state: None, ..Query::default() };
-        let hosts = self.hosts.as_ref().map(|hosts| hosts.difference(&self.excluded).copied().collect());
-        Search { query, name: self.name, hosts }
+        let query = Query {
+            capabilities: self.capabilities,
+            class: self.class,
+            state: None,
+            ..Query::default()
+        };
+        let hosts = self
+            .hosts
+            .as_ref()
+            .map(|hosts| hosts.difference(&self.excluded).copied().collect());
+        Search {
+            query,
+            name: self.name,
+            hosts,
+        }
     }
 }
 
 /// The reason why no agent may run a task.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    #[error("no node that the task may use has reported a matching agent; see `mesh30k mesh agents`")]
+    #[error(
+        "no node that the task may use has reported a matching agent; see `mesh30k mesh agents`"
+    )]
     NoAgent,
     /// No matching agent is active. This is one of them.
     #[error("agent {agent} on node {host} is {}", describe(*state))]
-    Inactive { agent: AgentId, host: NodeId, state: AgentState },
+    Inactive {
+        agent: AgentId,
+        host: NodeId,
+        state: AgentState,
+    },
     /// Every active agent that matches is frozen. This is the freeze of one of them.
     #[error("{} is frozen until {}: {}", describe_scope(.0.scope), .0.until, .0.reason)]
     Frozen(FreezeRecord),
@@ -70,12 +90,24 @@ pub enum PlacementError {
 }
 
 impl PlacementError {
-    /// Names one of `agents` that is not active. It is a quarantined agent only if no other may come back by itself.
-    pub fn inactive(registry: &RegistryView, agents: &[Arc<Record>], now: MeshTimeUs) -> Option<Self> {
-        let states = agents.iter().filter_map(|record| Some((record, registry.state(record.agent, now)?)));
+    /// Names one of `agents` that is not active. It is a quarantined agent only if no other may
+    /// come back by itself.
+    pub fn inactive(
+        registry: &RegistryView,
+        agents: &[Arc<Record>],
+        now: MeshTimeUs,
+    ) -> Option<Self> {
+        let states = agents
+            .iter()
+            .filter_map(|record| Some((record, registry.state(record.agent, now)?)));
         let inactive = states.filter(|(_, state)| *state != AgentState::Active);
-        let (record, state) = inactive.min_by_key(|(_, state)| *state == AgentState::Quarantined)?;
-        Some(Self::Inactive { agent: record.agent, host: record.host, state })
+        let (record, state) =
+            inactive.min_by_key(|(_, state)| *state == AgentState::Quarantined)?;
+        Some(Self::Inactive {
+            agent: record.agent,
+            host: record.host,
+            state,
+        })
     }
 
     /// Returns whether waiting a few seconds may help.
@@ -92,7 +124,9 @@ impl From<PlacementError> for Failure {
     fn from(error: PlacementError) -> Self {
         let code = match error {
             PlacementError::NoAgent => FailureCode::NotFound,
-            PlacementError::Inactive { .. } | PlacementError::Restricted(_) => FailureCode::Unavailable,
+            PlacementError::Inactive { .. } | PlacementError::Restricted(_) => {
+                FailureCode::Unavailable
+            }
             PlacementError::Frozen(_) => FailureCode::Frozen,
             PlacementError::Denied(_) | PlacementError::Jailed(_) => FailureCode::Forbidden,
         };
@@ -101,7 +135,11 @@ impl From<PlacementError> for Failure {
 }
 
 fn describe_scope(scope: Scope) -> String {
-    if scope == Scope::Global { "the whole mesh".to_owned() } else { scope.to_string() }
+    if scope == Scope::Global {
+        "the whole mesh".to_owned()
+    } else {
+        scope.to_string()
+    }
 }
 
 const fn describe(state: AgentState) -> &'static str {
@@ -116,16 +154,20 @@ const fn describe(state: AgentState) -> &'static str {
 
 /// Returns an agent's ranking cost. Lower is better.
 ///
-/// The base cost is the agent's impedance (expected time until ready) divided by its reliability. It increases with drift
-/// (change in the agent's latency over time), and with `penalty_ppm`.
+/// The base cost is the agent's impedance (expected time until ready) divided by its reliability.
+/// It increases with drift (change in the agent's latency over time), and with `penalty_ppm`.
 fn cost(record: &Record, penalty_ppm: u128) -> u128 {
-    // Cap the drift penalty at 100 %, because one latency outlier can make the drift arbitrarily large.
+    // Cap the drift penalty at 100 %, because one latency outlier can make the drift arbitrarily
+    // large.
     let penalty_ppm = penalty_ppm.saturating_add(u128::from(record.drift_ppm).min(PPM));
     let cost = u128::from(record.z_us.max(1)).saturating_mul(PPM.saturating_add(penalty_ppm));
-    cost.saturating_mul(PPM).checked_div(u128::from(record.expected_reliability_ppm())).unwrap_or(u128::MAX)
+    cost.saturating_mul(PPM)
+        .checked_div(u128::from(record.expected_reliability_ppm()))
+        .unwrap_or(u128::MAX)
 }
 
-/// Returns the relative difference `(value - least) / least`, in ppm. If `least` is zero, the divisor is 1.
+/// Returns the relative difference `(value - least) / least`, in ppm. If `least` is zero, the
+/// divisor is 1.
 fn excess_ppm(value: u64, least: u64) -> u128 {
     let excess = u128::from(value.saturating_sub(least)).saturating_mul(PPM);
     excess.checked_div(u128::from(least.max(1))).unwrap_or(0)
@@ -134,9 +176,11 @@ fn excess_ppm(value: u64, least: u64) -> u128 {
 /// How [`rank`] orders the agents.
 #[derive(Clone, Copy, Debug)]
 pub enum Order {
-    /// By the speed, reliability and price that the hosts report. Only a private mesh trusts these reports.
+    /// By the speed, reliability and price that the hosts report. Only a private mesh trusts these
+    /// reports.
     Reported,
-    /// In an order of hosts that is drawn for this requester. The cheapest agent of a host comes first.
+    /// In an order of hosts that is drawn for this requester. The cheapest agent of a host comes
+    /// first.
     DrawnFor(NodeId),
 }
 
@@ -153,42 +197,86 @@ pub struct MeshView<'a> {
 
 /// Returns the agents that match the request and may work, best first. The list is never empty.
 ///
-/// Slow agents, agents on hosts that are reported as down, and agents behind a circuit breaker that failures have opened
-/// are returned only if there are no others. `sample` is a random number that decides whether the request passes a
-/// half-open breaker. The operating mode has no effect.
+/// Slow agents, agents on hosts that are reported as down, and agents behind a circuit breaker that
+/// failures have opened are returned only if there are no others. `sample` is a random number that
+/// decides whether the request passes a half-open breaker. The operating mode has no effect.
 ///
 /// # Errors
 /// Returns the first condition that left no agent.
-pub fn rank(mesh: MeshView<'_>, request: &PlacementRequest, sample: u64) -> Result<Vec<Arc<Record>>, PlacementError> {
-    let MeshView { registry, freezes, policy, health, now, order } = mesh;
+pub fn rank(
+    mesh: MeshView<'_>,
+    request: &PlacementRequest,
+    sample: u64,
+) -> Result<Vec<Arc<Record>>, PlacementError> {
+    let MeshView {
+        registry,
+        freezes,
+        policy,
+        health,
+        now,
+        order,
+    } = mesh;
     let mut agents = matching(registry, request, now);
-    let no_active_agent = PlacementError::inactive(registry, &agents, now).unwrap_or(PlacementError::NoAgent);
+    let no_active_agent =
+        PlacementError::inactive(registry, &agents, now).unwrap_or(PlacementError::NoAgent);
     let is_working = |state| matches!(state, AgentState::Active | AgentState::Frozen);
     agents.retain(|record| registry.state(record.agent, now).is_some_and(is_working));
-    keep(&mut agents, |record| policy.of_agent(record.agent, record.capabilities).map(PlacementError::Denied))?;
-    keep(&mut agents, |record| freezes.why(record.agent, record.cluster, now).map(PlacementError::Frozen))?;
+    keep(&mut agents, |record| {
+        policy
+            .of_agent(record.agent, record.capabilities)
+            .map(PlacementError::Denied)
+    })?;
+    keep(&mut agents, |record| {
+        freezes
+            .why(record.agent, record.cluster, now)
+            .map(PlacementError::Frozen)
+    })?;
     agents.retain(|record| registry.state(record.agent, now) == Some(AgentState::Active));
-    keep(&mut agents, |record| health.manual_isolation(record.cluster).map(Into::into))?;
-    avoid(&mut agents, |record| health.route(Scope::Cluster(record.cluster), sample).is_err());
-    avoid(&mut agents, |record| health.avoids(record.cluster.sector, record.host, record.agent));
-    let cheapest = agents.iter().map(|record| record.price_uftns).min().ok_or(no_active_agent)?;
+    keep(&mut agents, |record| {
+        health.manual_isolation(record.cluster).map(Into::into)
+    })?;
+    avoid(&mut agents, |record| {
+        health
+            .route(Scope::Cluster(record.cluster), sample)
+            .is_err()
+    });
+    avoid(&mut agents, |record| {
+        health.avoids(record.cluster.sector, record.host, record.agent)
+    });
+    let cheapest = agents
+        .iter()
+        .map(|record| record.price_uftns)
+        .min()
+        .ok_or(no_active_agent)?;
     match order {
         Order::Reported => agents.sort_by_cached_key(|record| {
-            let price = excess_ppm(record.price_uftns, cheapest).saturating_mul(request.price_weight_ppm.into());
+            let price = excess_ppm(record.price_uftns, cheapest)
+                .saturating_mul(request.price_weight_ppm.into());
             (cost(record, price / PPM), record.agent)
         }),
         Order::DrawnFor(requester) => {
-            agents.sort_by_key(|record| (draw(requester, record.host.0), record.price_uftns, record.agent));
+            agents.sort_by_key(|record| {
+                (
+                    draw(requester, record.host.0),
+                    record.price_uftns,
+                    record.agent,
+                )
+            });
         }
     }
     Ok(agents)
 }
 
 /// Returns the agents that match the request, whatever their state.
-pub fn matching(registry: &RegistryView, request: &PlacementRequest, now: MeshTimeUs) -> Vec<Arc<Record>> {
+pub fn matching(
+    registry: &RegistryView,
+    request: &PlacementRequest,
+    now: MeshTimeUs,
+) -> Vec<Arc<Record>> {
     let mut agents = request.search().matches(registry, now);
     agents.retain(|record| {
-        !request.excluded.contains(&record.host) && (request.class.is_some() || record.class != AgentClass::F)
+        !request.excluded.contains(&record.host)
+            && (request.class.is_some() || record.class != AgentClass::F)
     });
     agents
 }

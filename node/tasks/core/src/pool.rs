@@ -1,7 +1,8 @@
 //! The usage report of one node: its share of the pool's resources, and its jobs by person.
 //!
-//! A job is one part of a task. Its requester counts it until it is sent to a host, and from then on that host does. So
-//! the reports of all members add up. A report has no free text, and so cannot reveal what a job does.
+//! A job is one part of a task. Its requester counts it until it is sent to a host, and from then
+//! on that host does. So the reports of all members add up. A report has no free text, and so
+//! cannot reveal what a job does.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +15,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::person::Person;
 
-/// Maximum number of people in a report or a listing. The totals still include the jobs of the others.
+/// Maximum number of people in a report or a listing. The totals still include the jobs of the
+/// others.
 pub const PEOPLE_MAX: usize = 256;
 /// The largest machine that a peer may claim to have.
-const MACHINE_MAX: Capacity = Capacity { cpus: 1 << 16, memory_bytes: 1 << 50, gpus: 1 << 10 };
+const MACHINE_MAX: Capacity = Capacity {
+    cpus: 1 << 16,
+    memory_bytes: 1 << 50,
+    gpus: 1 << 10,
+};
 
 /// Numbers of jobs by state.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct JobCounts {
     pub running: u32,
@@ -33,7 +49,17 @@ pub struct JobCounts {
 
 /// Some jobs, and the resources that they hold.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct JobLoad {
     pub jobs: JobCounts,
@@ -43,7 +69,17 @@ pub struct JobLoad {
 
 /// What all programs on a machine use, as its operating system measures it.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct MeasuredUse {
     /// In thousandths of a core, over the last seconds. Absent if the system does not report it.
@@ -76,12 +112,23 @@ pub enum HostCondition {
     DiskFull,
     /// The machine is busy, hot or on battery, and offers fewer cores or none.
     BackingOff,
-    /// The owner allows no native jobs from the node that asks. For that node itself: from no other node.
+    /// The owner allows no native jobs from the node that asks. For that node itself: from no other
+    /// node.
     NoNativeJobs,
 }
 
 /// The resources and the jobs of one machine.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct MachineUsage {
     /// What all jobs together may hold, including the owner's.
     pub total: Capacity,
@@ -103,17 +150,35 @@ pub struct UsageReport {
 impl JobLoad {
     /// Returns the load of one running job.
     pub fn running(needs: Capacity) -> Self {
-        Self { jobs: JobCounts { running: 1, ..JobCounts::default() }, reserved: needs }
+        Self {
+            jobs: JobCounts {
+                running: 1,
+                ..JobCounts::default()
+            },
+            reserved: needs,
+        }
     }
 
     /// Returns the load of one paused job.
     pub fn paused(needs: Capacity) -> Self {
-        Self { jobs: JobCounts { paused: 1, ..JobCounts::default() }, reserved: Capacity { cpus: 0, ..needs } }
+        Self {
+            jobs: JobCounts {
+                paused: 1,
+                ..JobCounts::default()
+            },
+            reserved: Capacity { cpus: 0, ..needs },
+        }
     }
 
     /// Returns the load of jobs that have not started.
     pub fn queued(queued: u32) -> Self {
-        Self { jobs: JobCounts { queued, ..JobCounts::default() }, reserved: Capacity::default() }
+        Self {
+            jobs: JobCounts {
+                queued,
+                ..JobCounts::default()
+            },
+            reserved: Capacity::default(),
+        }
     }
 
     /// Adds each count and each resource.
@@ -124,7 +189,10 @@ impl JobLoad {
             paused: self.jobs.paused.saturating_add(other.jobs.paused),
             queued: self.jobs.queued.saturating_add(other.jobs.queued),
         };
-        Self { jobs, reserved: self.reserved.saturating_add(other.reserved) }
+        Self {
+            jobs,
+            reserved: self.reserved.saturating_add(other.reserved),
+        }
     }
 }
 
@@ -136,8 +204,14 @@ impl std::iter::Sum for JobLoad {
 
 impl HostCondition {
     /// Every condition.
-    pub const ALL: [Self; 6] =
-        [Self::Frozen, Self::Draining, Self::Disabled, Self::DiskFull, Self::BackingOff, Self::NoNativeJobs];
+    pub const ALL: [Self; 6] = [
+        Self::Frozen,
+        Self::Draining,
+        Self::Disabled,
+        Self::DiskFull,
+        Self::BackingOff,
+        Self::NoNativeJobs,
+    ];
 
     /// Returns the name in JSON and in the metrics.
     pub const fn as_str(self) -> &'static str {
@@ -163,8 +237,8 @@ impl fmt::Display for HostCondition {
 }
 
 impl UsageReport {
-    /// Sums a node's jobs. `offer_left` is the part of the owner's offer that other nodes' jobs do not hold.
-    /// The caller adds the measured use.
+    /// Sums a node's jobs. `offer_left` is the part of the owner's offer that other nodes' jobs do
+    /// not hold. The caller adds the measured use.
     pub fn new(
         total: Capacity,
         offer_left: Capacity,
@@ -173,16 +247,32 @@ impl UsageReport {
     ) -> Self {
         let load: JobLoad = jobs.iter().map(|(_, load)| *load).sum();
         let idle = total.saturating_sub(load.reserved);
-        let is_closed = conditions.iter().any(|condition| condition.refuses_all_jobs());
-        let withheld = if is_closed { idle } else { idle.saturating_sub(offer_left) };
-        let machine =
-            MachineUsage { total, free: idle.saturating_sub(withheld), load, used: MeasuredUse::default(), conditions };
-        Self { machine, people: by_person(jobs.iter().copied()) }
+        let is_closed = conditions
+            .iter()
+            .any(|condition| condition.refuses_all_jobs());
+        let withheld = if is_closed {
+            idle
+        } else {
+            idle.saturating_sub(offer_left)
+        };
+        let machine = MachineUsage {
+            total,
+            free: idle.saturating_sub(withheld),
+            load,
+            used: MeasuredUse::default(),
+            conditions,
+        };
+        Self {
+            machine,
+            people: by_person(jobs.iter().copied()),
+        }
     }
 
     /// Returns whether a peer's report is within the limits and agrees with itself.
     pub fn is_plausible(&self) -> bool {
-        let MachineUsage { total, free, load, .. } = self.machine;
+        let MachineUsage {
+            total, free, load, ..
+        } = self.machine;
         let of_people: JobLoad = self.people.iter().map(|(_, load)| *load).sum();
         self.people.len() <= PEOPLE_MAX
             && MACHINE_MAX.contains(total)
@@ -192,15 +282,21 @@ impl UsageReport {
     }
 }
 
-/// Sums the loads of each person. Returns up to [`PEOPLE_MAX`] people who have jobs, the heaviest user first.
+/// Sums the loads of each person. Returns up to [`PEOPLE_MAX`] people who have jobs, the heaviest
+/// user first.
 pub fn by_person(loads: impl IntoIterator<Item = (Person, JobLoad)>) -> Vec<(Person, JobLoad)> {
     let mut sums: BTreeMap<Person, JobLoad> = BTreeMap::new();
     for (person, load) in loads {
         let sum = sums.entry(person).or_default();
         *sum = sum.saturating_add(load);
     }
-    let mut people: Vec<_> = sums.into_iter().filter(|(_, load)| load.jobs != JobCounts::default()).collect();
-    people.sort_by_key(|(_, load)| Reverse((load.reserved.cpus, load.jobs.running, load.jobs.queued)));
+    let mut people: Vec<_> = sums
+        .into_iter()
+        .filter(|(_, load)| load.jobs != JobCounts::default())
+        .collect();
+    people.sort_by_key(|(_, load)| {
+        Reverse((load.reserved.cpus, load.jobs.running, load.jobs.queued))
+    });
     people.truncate(PEOPLE_MAX);
     people
 }
@@ -211,18 +307,38 @@ mod tests {
 
     use super::*;
 
-    const ANA: Person = Person { node: NodeId(1), token: None };
+    const ANA: Person = Person {
+        node: NodeId(1),
+        token: None,
+    };
 
     fn cores(cpus: u32) -> Capacity {
-        Capacity { cpus, memory_bytes: u64::from(cpus) << 30, gpus: 0 }
+        Capacity {
+            cpus,
+            memory_bytes: u64::from(cpus) << 30,
+            gpus: 0,
+        }
     }
 
     #[test]
     fn free_resources_are_idle_and_offered() {
-        let jobs = [(ANA, JobLoad::running(cores(2))), (ANA, JobLoad::paused(cores(1))), (ANA, JobLoad::queued(9))];
-        let free =
-            |offer_left, condition| UsageReport::new(cores(8), offer_left, [condition].into(), &jobs).machine.free;
-        assert_eq!(free(cores(8), HostCondition::NoNativeJobs), Capacity { cpus: 6, ..cores(5) });
+        let jobs = [
+            (ANA, JobLoad::running(cores(2))),
+            (ANA, JobLoad::paused(cores(1))),
+            (ANA, JobLoad::queued(9)),
+        ];
+        let free = |offer_left, condition| {
+            UsageReport::new(cores(8), offer_left, [condition].into(), &jobs)
+                .machine
+                .free
+        };
+        assert_eq!(
+            free(cores(8), HostCondition::NoNativeJobs),
+            Capacity {
+                cpus: 6,
+                ..cores(5)
+            }
+        );
         assert_eq!(free(cores(1), HostCondition::BackingOff), cores(1));
         assert_eq!(free(cores(8), HostCondition::Draining), cores(0));
         assert_eq!(free(cores(8), HostCondition::Frozen), cores(0));
@@ -230,9 +346,14 @@ mod tests {
 
     #[test]
     fn totals_include_people_beyond_the_limit() {
-        let jobs: Vec<_> = (0..1_000).map(|node| (NodeId(node).into(), JobLoad::queued(10))).collect();
+        let jobs: Vec<_> = (0..1_000)
+            .map(|node| (NodeId(node).into(), JobLoad::queued(10)))
+            .collect();
         let report = UsageReport::new(cores(8), cores(8), BTreeSet::new(), &jobs);
-        assert_eq!((report.people.len(), report.machine.load.jobs.queued), (PEOPLE_MAX, 10_000));
+        assert_eq!(
+            (report.people.len(), report.machine.load.jobs.queued),
+            (PEOPLE_MAX, 10_000)
+        );
         assert!(report.is_plausible());
     }
 

@@ -1,7 +1,8 @@
 //! Preemption: keeps a part away from a host whose owner has stopped it or is draining the machine.
 //!
-//! The host decides how long it refuses the part, with [`Bans`]. That holds even if the requester restarts. The
-//! requester only backs off, with `Avoidance`, so that the part goes to another host if there is one.
+//! The host decides how long it refuses the part, with [`Bans`]. That holds even if the requester
+//! restarts. The requester only backs off, with `Avoidance`, so that the part goes to another host
+//! if there is one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,12 +28,15 @@ impl Bans {
     /// Bans the part of a run for [`BAN_MS`].
     pub fn insert(&mut self, requester: NodeId, run: RunId, now: TimeMs) {
         self.expiries.retain(|_, expiry| now < *expiry);
-        self.expiries.insert((requester, run.task, run.part), now.plus_ms(BAN_MS));
+        self.expiries
+            .insert((requester, run.task, run.part), now.plus_ms(BAN_MS));
     }
 
     /// Returns whether the part of a run is banned.
     pub fn contains(&self, requester: NodeId, run: RunId, now: TimeMs) -> bool {
-        self.expiries.get(&(requester, run.task, run.part)).is_some_and(|expiry| now < *expiry)
+        self.expiries
+            .get(&(requester, run.task, run.part))
+            .is_some_and(|expiry| now < *expiry)
     }
 }
 
@@ -50,11 +54,25 @@ struct Refusals {
 }
 
 impl Avoidance {
-    pub(crate) fn on_refused(&mut self, part: u32, on: CandidateId, code: FailureCode, now: TimeMs) {
+    pub(crate) fn on_refused(
+        &mut self,
+        part: u32,
+        on: CandidateId,
+        code: FailureCode,
+        now: TimeMs,
+    ) {
         if code == FailureCode::Preempted {
             self.stopped.insert(part);
         }
-        let refusals = self.parts.entry(part).or_default().entry(on).or_insert(Refusals { count: 0, retry_at: now });
+        let refusals = self
+            .parts
+            .entry(part)
+            .or_default()
+            .entry(on)
+            .or_insert(Refusals {
+                count: 0,
+                retry_at: now,
+            });
         refusals.retry_at = now.plus_ms(ASK_AGAIN.delay_ms(refusals.count));
         refusals.count = refusals.count.saturating_add(1);
     }
@@ -70,12 +88,18 @@ impl Avoidance {
     }
 
     pub(crate) fn allows(&self, part: u32, on: CandidateId, now: TimeMs) -> bool {
-        self.parts.get(&part).and_then(|hosts| hosts.get(&on)).is_none_or(|refusals| refusals.retry_at <= now)
+        self.parts
+            .get(&part)
+            .and_then(|hosts| hosts.get(&on))
+            .is_none_or(|refusals| refusals.retry_at <= now)
     }
 
-    /// Returns whether a candidate has ever refused a part. A part must not leave a queue in order to try it again.
+    /// Returns whether a candidate has ever refused a part. A part must not leave a queue in order
+    /// to try it again.
     pub(crate) fn has_refused(&self, part: u32, on: CandidateId) -> bool {
-        self.parts.get(&part).is_some_and(|hosts| hosts.contains_key(&on))
+        self.parts
+            .get(&part)
+            .is_some_and(|hosts| hosts.contains_key(&on))
     }
 }
 
@@ -86,7 +110,12 @@ mod tests {
     #[test]
     fn ban_covers_later_attempts_of_one_part_until_it_expires() {
         let node = NodeId(1);
-        let run = RunId { task: Hash::ZERO, part: 0, attempt: 0, work: Hash::ZERO };
+        let run = RunId {
+            task: Hash::ZERO,
+            part: 0,
+            attempt: 0,
+            work: Hash::ZERO,
+        };
         let mut bans = Bans::default();
         bans.insert(node, run, TimeMs(0));
         assert!(bans.contains(node, RunId { attempt: 1, ..run }, TimeMs(BAN_MS - 1)));

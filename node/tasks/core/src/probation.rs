@@ -1,8 +1,9 @@
 //! Detects a broken host, which fails parts that succeed elsewhere.
 //!
-//! A failure may be caused by the input or by the host, and a host that fails quickly would attract most of a task. A
-//! host therefore gets only a few parts until one succeeds or has run for a while, and its first failures get a second
-//! opinion from another host. The failures of a trusted host are final, so most bad inputs run only once.
+//! A failure may be caused by the input or by the host, and a host that fails quickly would attract
+//! most of a task. A host therefore gets only a few parts until one succeeds or has run for a
+//! while, and its first failures get a second opinion from another host. The failures of a trusted
+//! host are final, so most bad inputs run only once.
 
 mod handle;
 
@@ -16,15 +17,18 @@ use crate::schedule::CandidateId;
 
 /// Maximum number of parts that a host on probation is running or is suspected of having failed.
 const TRIAL_PARTS: u32 = 4;
-/// A host is filled once a part has run for this long there, and twice as long as its slowest failure.
+/// A host is filled once a part has run for this long there, and twice as long as its slowest
+/// failure.
 const TRIAL_MS: u64 = 3_000;
-/// This many failures in a row put a host back on probation. If other hosts confirm as many, the inputs are bad.
+/// This many failures in a row put a host back on probation. If other hosts confirm as many, the
+/// inputs are bad.
 const STREAK: u32 = 3;
 /// Maximum number of hosts whose opinion a part gets.
 const OPINIONS_MAX: usize = 3;
 /// A queue may outlast a repair, so a broken host gets one more of its tasks after this time.
 const PAROLE_MS: u64 = 600_000;
-/// That time doubles with each trial, up to this limit, because a trial on the only host fails its task.
+/// That time doubles with each trial, up to this limit, because a trial on the only host fails its
+/// task.
 const PAROLE_MS_MAX: u64 = 8 * PAROLE_MS;
 
 /// What one task, or one class of queued tasks, has learned about its hosts.
@@ -69,7 +73,10 @@ impl Probation {
         if self.is_trusted(on) || seems_healthy || self.suspects.contains_key(&part) {
             return true;
         }
-        self.suspected(on) < TRIAL_PARTS.saturating_sub(placed).saturating_sub(evidence.refuted) as usize
+        self.suspected(on)
+            < TRIAL_PARTS
+                .saturating_sub(placed)
+                .saturating_sub(evidence.refuted) as usize
     }
 
     fn is_broken(&self, on: CandidateId) -> bool {
@@ -78,13 +85,23 @@ impl Probation {
 
     /// Returns whether a host's failures need no second opinion.
     fn is_trusted(&self, on: CandidateId) -> bool {
-        let Evidence { has_succeeded, failures, refuted, confirmed, .. } = self.evidence(on);
+        let Evidence {
+            has_succeeded,
+            failures,
+            refuted,
+            confirmed,
+            ..
+        } = self.evidence(on);
         refuted == 0 && (confirmed >= STREAK || has_succeeded && failures < STREAK)
     }
 
     fn credibility(&self, on: CandidateId) -> Credibility {
         match self.evidence(on) {
-            Evidence { has_succeeded: true, refuted: 0, .. } => Credibility::Proven,
+            Evidence {
+                has_succeeded: true,
+                refuted: 0,
+                ..
+            } => Credibility::Proven,
             Evidence { failures: 0, .. } => Credibility::Unknown,
             _ => Credibility::OnlyFailed,
         }
@@ -92,7 +109,9 @@ impl Probation {
 
     /// Returns whether a run on this host would tell more about a failed part.
     fn can_review(&self, part: u64, on: CandidateId) -> bool {
-        let Some(suspects) = self.suspects.get(&part) else { return false };
+        let Some(suspects) = self.suspects.get(&part) else {
+            return false;
+        };
         let is_useful = suspects.len() == 1 || self.credibility(on) > Credibility::OnlyFailed;
         is_useful && suspects.len() < OPINIONS_MAX && !suspects.contains(&on)
     }
@@ -106,7 +125,8 @@ impl Probation {
         let evidence = self.hosts.entry(on).or_default();
         evidence.failures = evidence.failures.saturating_add(1);
         evidence.slowest_failure_ms = evidence.slowest_failure_ms.max(run_ms);
-        // There may be no other host to refute the failure, and this one has been refuted often enough.
+        // There may be no other host to refute the failure, and this one has been refuted often
+        // enough.
         if evidence.paroles > 0 {
             evidence.refuted = evidence.refuted.max(TRIAL_PARTS);
         }
@@ -118,20 +138,37 @@ impl Probation {
             let evidence = self.hosts.entry(suspect).or_default();
             evidence.refuted = evidence.refuted.saturating_add(1);
         }
-        self.hosts.insert(on, Evidence { has_succeeded: true, ..Evidence::default() });
+        self.hosts.insert(
+            on,
+            Evidence {
+                has_succeeded: true,
+                ..Evidence::default()
+            },
+        );
     }
 
     /// Records that a part has ended without success, so that no host is to blame.
     fn on_bad_input(&mut self, part: u64) {
-        for suspect in self.suspects.remove(&part).filter(|hosts| hosts.len() > 1).into_iter().flatten() {
+        for suspect in self
+            .suspects
+            .remove(&part)
+            .filter(|hosts| hosts.len() > 1)
+            .into_iter()
+            .flatten()
+        {
             let evidence = self.hosts.entry(suspect).or_default();
             evidence.confirmed = evidence.confirmed.saturating_add(1);
         }
     }
 
     fn grant_parole(&mut self, now: TimeMs) {
-        for evidence in self.hosts.values_mut().filter(|it| it.refuted >= TRIAL_PARTS) {
-            let delay_ms = Backoff::from_millis(PAROLE_MS, PAROLE_MS_MAX).delay_ms(evidence.paroles);
+        for evidence in self
+            .hosts
+            .values_mut()
+            .filter(|it| it.refuted >= TRIAL_PARTS)
+        {
+            let delay_ms =
+                Backoff::from_millis(PAROLE_MS, PAROLE_MS_MAX).delay_ms(evidence.paroles);
             if now.since_ms(*evidence.broken_since.get_or_insert(now)) >= delay_ms {
                 evidence.paroles = evidence.paroles.saturating_add(1);
                 evidence.broken_since = None;
@@ -141,7 +178,10 @@ impl Probation {
     }
 
     fn suspected(&self, on: CandidateId) -> usize {
-        self.suspects.values().filter(|hosts| hosts.contains(&on)).count()
+        self.suspects
+            .values()
+            .filter(|hosts| hosts.contains(&on))
+            .count()
     }
 
     fn evidence(&self, on: CandidateId) -> Evidence {

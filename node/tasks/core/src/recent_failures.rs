@@ -1,7 +1,7 @@
 //! Passive health checking: the agents that have just failed this node's work.
 //!
-//! A node has one record, which all its tasks and model calls write and read. A host's sandbox is not recorded, because
-//! a job that fails there says little about other jobs.
+//! A node has one record, which all its tasks and model calls write and read. A host's sandbox is
+//! not recorded, because a job that fails there says little about other jobs.
 
 use hashlink::LruCache;
 use mesh30k_ledger::types::{AgentId, TimeMs};
@@ -34,7 +34,9 @@ impl RecentFailures {
 
     /// Returns whether the agent should get work only if no other can take it.
     pub fn is_last_resort(&self, agent: AgentId, now: TimeMs) -> bool {
-        self.0.peek(&agent).is_some_and(|failed| now.since_ms(*failed) < PENALTY_MS)
+        self.0
+            .peek(&agent)
+            .is_some_and(|failed| now.since_ms(*failed) < PENALTY_MS)
     }
 }
 

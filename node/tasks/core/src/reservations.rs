@@ -1,8 +1,9 @@
 //! A host's table of reservations, with their limits and timeouts.
 //!
-//! A reservation waits in a [`Queue`](crate::queue::Queue) until it is granted. A run then *claims* it, fetches its
-//! inputs, and takes over the resources. They are idle from the grant until that moment, so the table limits each step,
-//! and rate-limits the idle time that a requester causes with grants that it never claims.
+//! A reservation waits in a [`Queue`](crate::queue::Queue) until it is granted. A run then *claims*
+//! it, fetches its inputs, and takes over the resources. They are idle from the grant until that
+//! moment, so the table limits each step, and rate-limits the idle time that a requester causes
+//! with grants that it never claims.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +13,23 @@ use mesh30k_types::failure::Failure;
 use crate::order::ReservationId;
 use crate::queue::Turn;
 
-/// Maximum number of one requester's unclaimed reservations on a host. Each keeps a request of the task lane open.
+/// Maximum number of one requester's unclaimed reservations on a host. Each keeps a request of the
+/// task lane open.
 pub const RESERVATIONS_MAX: usize = 64;
-/// How long a host holds a poll for a reservation before it answers that the reservation still waits.
+/// How long a host holds a poll for a reservation before it answers that the reservation still
+/// waits.
 pub const LONG_POLL_MS: u64 = 30_000;
 /// A reservation expires this long after its latest poll began. It survives one lost poll.
 const UNPOLLED_MS: u64 = 3 * LONG_POLL_MS;
 /// How long a grant waits for a run to claim it.
 pub const GRANT_MS: u64 = 5_000;
-/// The resources wait for a run's inputs and environment for a tenth of the time that the reservation has waited,
-/// within these bounds. So a machine that took hours to empty is not filled again because of a short download.
+/// The resources wait for a run's inputs and environment for a tenth of the time that the
+/// reservation has waited, within these bounds. So a machine that took hours to empty is not filled
+/// again because of a short download.
 const PREPARATION_MIN_MS: u64 = 2_000;
 const PREPARATION_MAX_MS: u64 = 600_000;
-/// A requester's unclaimed grants may delay others for a twentieth of the time, after a burst of 15 s.
+/// A requester's unclaimed grants may delay others for a twentieth of the time, after a burst of
+/// 15 s.
 const WASTE_FACTOR: u64 = 20;
 const DEBT_MAX_MS: u64 = 15_000 * WASTE_FACTOR;
 
@@ -65,9 +70,14 @@ struct Waste {
 
 impl Waste {
     fn count(&mut self, turn: Option<Turn>, now: TimeMs) {
-        let Some(turn) = turn.filter(|turn| turn.is_contended) else { return };
+        let Some(turn) = turn.filter(|turn| turn.is_contended) else {
+            return;
+        };
         let wasted_ms = turn.held_ms.min(now.since_ms(self.counted_until));
-        self.empty_at = self.empty_at.max(now).plus_ms(wasted_ms.saturating_mul(WASTE_FACTOR));
+        self.empty_at = self
+            .empty_at
+            .max(now)
+            .plus_ms(wasted_ms.saturating_mul(WASTE_FACTOR));
         self.counted_until = now;
     }
 
@@ -79,7 +89,10 @@ impl Waste {
 
 impl<P: Place> Requester<P> {
     fn unclaimed(&self) -> usize {
-        self.entries.values().filter(|entry| !entry.is_claimed).count()
+        self.entries
+            .values()
+            .filter(|entry| !entry.is_claimed)
+            .count()
     }
 
     fn sweep(&mut self, now: TimeMs) {
@@ -104,12 +117,15 @@ impl<P: Place> Requester<P> {
 
 impl<P> Default for Reservations<P> {
     fn default() -> Self {
-        Self { requesters: BTreeMap::new() }
+        Self {
+            requesters: BTreeMap::new(),
+        }
     }
 }
 
 impl<P: Place> Reservations<P> {
-    /// Renews a reservation, or creates it with `enter`. All requesters together may have `total_max` unclaimed ones.
+    /// Renews a reservation, or creates it with `enter`. All requesters together may have
+    /// `total_max` unclaimed ones.
     ///
     /// # Errors
     /// Refuses a new reservation as busy if a limit is reached.
@@ -123,10 +139,19 @@ impl<P: Place> Reservations<P> {
         if self.entry_mut(node, id).is_none() {
             self.check_room(node, total_max, now)?;
         }
-        let waste = Waste { empty_at: now, counted_until: now };
-        let requester = self.requesters.entry(node).or_insert_with(|| Requester { entries: BTreeMap::new(), waste });
-        let entry =
-            requester.entries.entry(id).or_insert_with(|| Entry { place: enter(), polled: now, is_claimed: false });
+        let waste = Waste {
+            empty_at: now,
+            counted_until: now,
+        };
+        let requester = self.requesters.entry(node).or_insert_with(|| Requester {
+            entries: BTreeMap::new(),
+            waste,
+        });
+        let entry = requester.entries.entry(id).or_insert_with(|| Entry {
+            place: enter(),
+            polled: now,
+            is_claimed: false,
+        });
         entry.polled = now;
         Ok(&entry.place)
     }
@@ -140,7 +165,10 @@ impl<P: Place> Reservations<P> {
 
     /// Removes a reservation, unless a run has claimed it.
     pub fn release(&mut self, node: NodeId, id: ReservationId, now: TimeMs) {
-        if self.entry_mut(node, id).is_some_and(|entry| !entry.is_claimed) {
+        if self
+            .entry_mut(node, id)
+            .is_some_and(|entry| !entry.is_claimed)
+        {
             self.remove(node, id, now);
         }
     }
@@ -163,17 +191,30 @@ impl<P: Place> Reservations<P> {
     }
 
     fn check_room(&self, node: NodeId, total_max: usize, now: TimeMs) -> Result<(), Failure> {
-        if self.requesters.values().map(Requester::unclaimed).sum::<usize>() >= total_max {
-            return Err(Failure::busy(format!("the host has reached its limit of {total_max} reservations")));
+        if self
+            .requesters
+            .values()
+            .map(Requester::unclaimed)
+            .sum::<usize>()
+            >= total_max
+        {
+            return Err(Failure::busy(format!(
+                "the host has reached its limit of {total_max} reservations"
+            )));
         }
-        let Some(requester) = self.requesters.get(&node) else { return Ok(()) };
+        let Some(requester) = self.requesters.get(&node) else {
+            return Ok(());
+        };
         if requester.unclaimed() >= RESERVATIONS_MAX {
-            return Err(Failure::busy(format!("the host already has {RESERVATIONS_MAX} reservations of this node")));
+            return Err(Failure::busy(format!(
+                "the host already has {RESERVATIONS_MAX} reservations of this node"
+            )));
         }
         match requester.waste.penalty_ms(now).div_ceil(1_000) {
             0 => Ok(()),
             seconds => Err(Failure::busy(format!(
-                "this node has left too many grants unused; the host accepts its reservations again in {seconds} s"
+                "this node has left too many grants unused; the host accepts its reservations \
+                 again in {seconds} s"
             ))),
         }
     }
@@ -210,17 +251,34 @@ mod tests {
     }
 
     fn granted(waited_ms: u64, held_ms: u64) -> Fake {
-        Cell::new(Some(Turn { waited_ms, held_ms, is_contended: true }))
+        Cell::new(Some(Turn {
+            waited_ms,
+            held_ms,
+            is_contended: true,
+        }))
     }
 
     #[test]
     fn limits_refuse_only_new_reservations() {
         let mut table = Reservations::default();
         let mut accepts = |node, id| {
-            table.poll((NodeId(node), ReservationId(id)), RESERVATIONS_MAX + 1, START, Fake::default).is_ok()
+            table
+                .poll(
+                    (NodeId(node), ReservationId(id)),
+                    RESERVATIONS_MAX + 1,
+                    START,
+                    Fake::default,
+                )
+                .is_ok()
         };
-        assert_eq!((0..1_000).filter(|id| accepts(1, *id)).count(), RESERVATIONS_MAX);
-        assert_eq!([accepts(2, 0), accepts(3, 0), accepts(1, 0)], [true, false, true]);
+        assert_eq!(
+            (0..1_000).filter(|id| accepts(1, *id)).count(),
+            RESERVATIONS_MAX
+        );
+        assert_eq!(
+            [accepts(2, 0), accepts(3, 0), accepts(1, 0)],
+            [true, false, true]
+        );
         table.sweep(TimeMs(UNPOLLED_MS));
         assert!(table.requesters.is_empty());
     }
@@ -234,9 +292,14 @@ mod tests {
             for now in (0..HOUR_MS / held_ms).map(|round| TimeMs(round * held_ms)) {
                 table.sweep(now);
                 table.release(NODE, ID, now);
-                idle_ms += table.poll((NODE, ID), 1, now, || granted(0, held_ms)).map_or(0, |_| held_ms);
+                idle_ms += table
+                    .poll((NODE, ID), 1, now, || granted(0, held_ms))
+                    .map_or(0, |_| held_ms);
             }
-            assert!((HOUR_MS / 25..HOUR_MS / 16).contains(&idle_ms), "{held_ms}: {idle_ms}");
+            assert!(
+                (HOUR_MS / 25..HOUR_MS / 16).contains(&idle_ms),
+                "{held_ms}: {idle_ms}"
+            );
         }
     }
 
@@ -244,17 +307,29 @@ mod tests {
     fn requester_can_reserve_again_after_a_crash() {
         let mut table = Reservations::default();
         for id in 0..RESERVATIONS_MAX as u64 {
-            table.poll((NODE, ReservationId(id)), usize::MAX, START, || granted(0, GRANT_MS)).unwrap();
+            table
+                .poll((NODE, ReservationId(id)), usize::MAX, START, || {
+                    granted(0, GRANT_MS)
+                })
+                .unwrap();
         }
         table.sweep(TimeMs(GRANT_MS));
-        assert!(table.poll((NODE, ID), 1, TimeMs(GRANT_MS), Fake::default).unwrap().get().is_none());
+        assert!(
+            table
+                .poll((NODE, ID), 1, TimeMs(GRANT_MS), Fake::default)
+                .unwrap()
+                .get()
+                .is_none()
+        );
     }
 
     #[test]
     fn slow_run_keeps_its_resources_only_after_a_long_wait() {
         for (waited_ms, is_kept) in [(0, false), (3_600_000, true)] {
             let mut table = Reservations::default();
-            table.poll((NODE, ID), 1, START, || granted(waited_ms, 60_000)).unwrap();
+            table
+                .poll((NODE, ID), 1, START, || granted(waited_ms, 60_000))
+                .unwrap();
             table.claim(NODE, ID).unwrap();
             table.release(NODE, ID, START);
             table.sweep(TimeMs(UNPOLLED_MS));

@@ -1,8 +1,9 @@
 //! The retention policy of a requester: which tasks it forgets, and when it refuses new ones.
 //!
-//! A task is *needed* while it is unsettled, and for a week after its end while it has unread outputs. A needed task is
-//! never forgotten; the node refuses new tasks instead. The other tasks are history, of which the newest are kept.
-//! The failures of the last week have a larger history of their own, so that users can still find and retry them.
+//! A task is *needed* while it is unsettled, and for a week after its end while it has unread
+//! outputs. A needed task is never forgotten; the node refuses new tasks instead. The other tasks
+//! are history, of which the newest are kept. The failures of the last week have a larger history
+//! of their own, so that users can still find and retry them.
 //!
 //! A sweep visits every task, so it runs only once in many submissions.
 
@@ -19,18 +20,40 @@ use crate::spec::TaskSpec;
 use crate::status::TaskState;
 
 /// The most history that a sweep keeps.
-const HISTORY_MAX: Size = Size { tasks: 1_000, parts: 120_000, bytes: 256 << 20 };
-/// The most recent failures that a sweep keeps in addition. Nobody can dismiss one, so they never refuse a new task.
-const FAILURES_MAX: Size = Size { tasks: 25_000, parts: 250_000, bytes: 256 << 20 };
+const HISTORY_MAX: Size = Size {
+    tasks: 1_000,
+    parts: 120_000,
+    bytes: 256 << 20,
+};
+/// The most recent failures that a sweep keeps in addition. Nobody can dismiss one, so they never
+/// refuse a new task.
+const FAILURES_MAX: Size = Size {
+    tasks: 25_000,
+    parts: 250_000,
+    bytes: 256 << 20,
+};
 /// The most needed tasks that a node accepts.
-const NEEDED_MAX: Size = Size { tasks: 100_000, parts: 1_000_000, bytes: 2 << 30 };
+const NEEDED_MAX: Size = Size {
+    tasks: 100_000,
+    parts: 1_000_000,
+    bytes: 2 << 30,
+};
 /// One token may have a quarter of them.
-const TOKEN_NEEDED_MAX: Size =
-    Size { tasks: NEEDED_MAX.tasks / 4, parts: NEEDED_MAX.parts / 4, bytes: NEEDED_MAX.bytes / 4 };
+const TOKEN_NEEDED_MAX: Size = Size {
+    tasks: NEEDED_MAX.tasks / 4,
+    parts: NEEDED_MAX.parts / 4,
+    bytes: NEEDED_MAX.bytes / 4,
+};
 /// All tokens together leave a quarter to the owner.
-const ALL_TOKENS_NEEDED_MAX: Size = TOKEN_NEEDED_MAX.plus(TOKEN_NEEDED_MAX).plus(TOKEN_NEEDED_MAX);
+const ALL_TOKENS_NEEDED_MAX: Size = TOKEN_NEEDED_MAX
+    .plus(TOKEN_NEEDED_MAX)
+    .plus(TOKEN_NEEDED_MAX);
 /// A sweep is due after this much was submitted, or after this time.
-const SWEEP_AFTER: Size = Size { tasks: 256, parts: 10_000, bytes: 64 << 20 };
+const SWEEP_AFTER: Size = Size {
+    tasks: 256,
+    parts: 10_000,
+    bytes: 64 << 20,
+};
 const SWEEP_AFTER_MS: u64 = 60_000;
 /// A full node sweeps at most this often, however many submissions it refuses.
 const FULL_SWEEP_AFTER_MS: u64 = 1_000;
@@ -61,8 +84,8 @@ pub struct Retained {
 /// The node or a token has too many needed tasks to accept another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this {holder} would hold {needed} that are unfinished or unread, but the limit is {limit}; read finished tasks \
-     with `mesh30k task result`, or cancel queued ones"
+    "this {holder} would hold {needed} that are unfinished or unread, but the limit is {limit}; \
+     read finished tasks with `mesh30k task result`, or cancel queued ones"
 )]
 pub struct RetentionFull {
     holder: &'static str,
@@ -82,8 +105,8 @@ pub struct Retention {
 
 /// The times at which to measure the age of tasks.
 ///
-/// A task that ends while the clock is slow seems old once the clock is corrected. But no task is older than one that
-/// was submitted before it.
+/// A task that ends while the clock is slow seems old once the clock is corrected. But no task is
+/// older than one that was submitted before it.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpiryClock {
     now: TimeMs,
@@ -95,13 +118,24 @@ impl ExpiryClock {
     /// Takes the submissions of all tasks. `now` is the wall-clock time.
     pub fn new(submissions: impl Iterator<Item: Deref<Target = Submission>>, now: TimeMs) -> Self {
         // A time from a fast clock would otherwise protect all later tasks until it has passed.
-        let recent = submissions.filter(|submission| submission.at <= now && now.since_ms(submission.at) <= RECENT_MS);
-        Self { now, first_recent: recent.map(|submission| submission.sequence).min() }
+        let recent = submissions
+            .filter(|submission| submission.at <= now && now.since_ms(submission.at) <= RECENT_MS);
+        Self {
+            now,
+            first_recent: recent.map(|submission| submission.sequence).min(),
+        }
     }
 
     /// Returns the current time, or one at which nothing is old if the task is known to be recent.
     pub fn time_for(&self, submission: &Submission) -> TimeMs {
-        if self.first_recent.is_some_and(|first| first <= submission.sequence) { TimeMs(0) } else { self.now }
+        if self
+            .first_recent
+            .is_some_and(|first| first <= submission.sequence)
+        {
+            TimeMs(0)
+        } else {
+            self.now
+        }
     }
 }
 
@@ -111,14 +145,18 @@ pub fn is_needed(record: &TaskRecord, now: TimeMs) -> bool {
     !record.is_settled() || is_recent(record, now) && has_files()
 }
 
-/// Returns whether a task has failed so recently that its user may retry it. `now` is the wall-clock time.
+/// Returns whether a task has failed so recently that its user may retry it. `now` is the
+/// wall-clock time.
 pub fn is_recent_failure(record: &TaskRecord, now: TimeMs) -> bool {
-    let has_failed = record.state() == TaskState::Failed || record.parts_failed() > 0 || record.is_blocked();
+    let has_failed =
+        record.state() == TaskState::Failed || record.parts_failed() > 0 || record.is_blocked();
     (has_failed || record.checkpoints().next().is_some()) && is_recent(record, now)
 }
 
 fn is_recent(record: &TaskRecord, now: TimeMs) -> bool {
-    record.ended().is_none_or(|ended| now.since_ms(ended) <= RECENT_MS)
+    record
+        .ended()
+        .is_none_or(|ended| now.since_ms(ended) <= RECENT_MS)
 }
 
 impl Retained {
@@ -138,7 +176,11 @@ impl Retained {
 impl Size {
     /// Returns the size of one task.
     pub fn of(spec: &TaskSpec) -> Self {
-        Self { tasks: 1, parts: spec.parts.len(), bytes: Weight::memory_bytes(spec) }
+        Self {
+            tasks: 1,
+            parts: spec.parts.len(),
+            bytes: Weight::memory_bytes(spec),
+        }
     }
 
     const fn plus(self, other: Self) -> Self {
@@ -156,7 +198,13 @@ impl Size {
 
 impl fmt::Display for Size {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} tasks ({} parts, {} MiB)", self.tasks, self.parts, self.bytes.div_ceil(1 << 20))
+        write!(
+            formatter,
+            "{} tasks ({} parts, {} MiB)",
+            self.tasks,
+            self.parts,
+            self.bytes.div_ceil(1 << 20)
+        )
     }
 }
 
@@ -172,7 +220,10 @@ impl Retention {
 
     /// Returns the tasks to forget. The history leaves room for the parts of the `new` task.
     pub fn sweep(&mut self, mut tasks: Vec<Retained>, new: Size, now: TimeMs) -> Vec<Hash> {
-        *self = Self { swept_at: Some(now), ..Self::default() };
+        *self = Self {
+            swept_at: Some(now),
+            ..Self::default()
+        };
         // A task that has waited for long is recent history when it ends.
         tasks.sort_by_key(|task| Reverse(task.ended));
         // One oversized submission must not erase everyone's history.
@@ -207,11 +258,30 @@ impl Retention {
     fn check(&self, token: Option<Hash>, new: Size) -> Result<(), RetentionFull> {
         let fits = |holder: &'static str, held: Size, limit: Size| {
             let needed = held.plus(new);
-            if needed.exceeds(limit) { Err(RetentionFull { holder, needed, limit }) } else { Ok(()) }
+            if needed.exceeds(limit) {
+                Err(RetentionFull {
+                    holder,
+                    needed,
+                    limit,
+                })
+            } else {
+                Ok(())
+            }
         };
         if let Some(token) = token {
-            fits("token", self.needed_by_token.get(&token).copied().unwrap_or_default(), TOKEN_NEEDED_MAX)?;
-            let of_tokens = self.needed_by_token.values().copied().fold(Size::default(), Size::plus);
+            fits(
+                "token",
+                self.needed_by_token
+                    .get(&token)
+                    .copied()
+                    .unwrap_or_default(),
+                TOKEN_NEEDED_MAX,
+            )?;
+            let of_tokens = self
+                .needed_by_token
+                .values()
+                .copied()
+                .fold(Size::default(), Size::plus);
             fits("node's tokens", of_tokens, ALL_TOKENS_NEEDED_MAX)?;
         }
         fits("node", self.needed, NEEDED_MAX)
@@ -232,64 +302,144 @@ mod tests {
     use crate::record::Event;
     use crate::record::tests::submission;
 
-    const ONE: Size = Size { tasks: 1, parts: 1, bytes: 1 };
+    const ONE: Size = Size {
+        tasks: 1,
+        parts: 1,
+        bytes: 1,
+    };
 
     fn task(ended_ms: u64, is_needed: bool) -> Retained {
         let id = Hash::of(&ended_ms.to_le_bytes());
-        Retained { id, token: None, size: ONE, ended: Some(TimeMs(ended_ms)), is_needed, is_recent_failure: false }
+        Retained {
+            id,
+            token: None,
+            size: ONE,
+            ended: Some(TimeMs(ended_ms)),
+            is_needed,
+            is_recent_failure: false,
+        }
     }
 
     #[test]
     fn failure_outlasts_newer_history_for_a_week() {
         let mut record = TaskRecord::new(&submission());
-        record.apply(TimeMs(0), Event::Ended { state: TaskState::Failed, failure: None });
+        record.apply(
+            TimeMs(0),
+            Event::Ended {
+                state: TaskState::Failed,
+                failure: None,
+            },
+        );
         record.apply(TimeMs(0), Event::Settled);
         for (now_ms, is_forgotten) in [(RECENT_MS, false), (RECENT_MS + 1, true)] {
             let failed = Retained::of(&submission(), ONE, &record, TimeMs(now_ms));
-            let tasks = (1..10_000).map(|ended_ms| task(ended_ms, false)).chain([failed]).collect();
-            assert_eq!(Retention::default().sweep(tasks, ONE, TimeMs(0)).contains(&failed.id), is_forgotten);
+            let tasks = (1..10_000)
+                .map(|ended_ms| task(ended_ms, false))
+                .chain([failed])
+                .collect();
+            assert_eq!(
+                Retention::default()
+                    .sweep(tasks, ONE, TimeMs(0))
+                    .contains(&failed.id),
+                is_forgotten
+            );
         }
     }
 
     #[test]
     fn task_from_a_slow_clock_is_as_recent_as_its_predecessor() {
         let submitted_ms = 10 * RECENT_MS;
-        let earlier = Submission { sequence: 1, at: TimeMs(submitted_ms), ..submission() };
-        let slow = Submission { sequence: 2, at: TimeMs(1), ..submission() };
-        let old = Submission { sequence: 0, at: TimeMs(1), ..submission() };
+        let earlier = Submission {
+            sequence: 1,
+            at: TimeMs(submitted_ms),
+            ..submission()
+        };
+        let slow = Submission {
+            sequence: 2,
+            at: TimeMs(1),
+            ..submission()
+        };
+        let old = Submission {
+            sequence: 0,
+            at: TimeMs(1),
+            ..submission()
+        };
         let mut record = TaskRecord::new(&slow);
-        record.apply(TimeMs(2), Event::Ended { state: TaskState::Failed, failure: None });
+        record.apply(
+            TimeMs(2),
+            Event::Ended {
+                state: TaskState::Failed,
+                failure: None,
+            },
+        );
         let last_ms = submitted_ms + RECENT_MS;
-        for (now_ms, is_protected) in [(submitted_ms - 1, false), (last_ms, true), (last_ms + 1, false)] {
+        for (now_ms, is_protected) in [
+            (submitted_ms - 1, false),
+            (last_ms, true),
+            (last_ms + 1, false),
+        ] {
             let clock = ExpiryClock::new([&old, &earlier, &slow].into_iter(), TimeMs(now_ms));
-            assert_eq!(is_recent_failure(&record, clock.time_for(&slow)), is_protected);
+            assert_eq!(
+                is_recent_failure(&record, clock.time_for(&slow)),
+                is_protected
+            );
             assert!(!is_recent_failure(&record, clock.time_for(&old)));
         }
     }
 
     #[test]
     fn failures_are_bounded() {
-        let tasks = (0..26_000).map(|ended_ms| Retained { is_recent_failure: true, ..task(ended_ms, false) }).collect();
-        assert_eq!(Retention::default().sweep(tasks, ONE, TimeMs(0)), [task(0, false).id]);
+        let tasks = (0..26_000)
+            .map(|ended_ms| Retained {
+                is_recent_failure: true,
+                ..task(ended_ms, false)
+            })
+            .collect();
+        assert_eq!(
+            Retention::default().sweep(tasks, ONE, TimeMs(0)),
+            [task(0, false).id]
+        );
     }
 
     #[test]
     fn only_oldest_history_is_forgotten() {
-        let tasks = (0..11_000).map(|ended_ms| task(ended_ms, ended_ms < 10_000)).collect();
-        assert_eq!(Retention::default().sweep(tasks, ONE, TimeMs(0)), [task(10_000, false).id]);
+        let tasks = (0..11_000)
+            .map(|ended_ms| task(ended_ms, ended_ms < 10_000))
+            .collect();
+        assert_eq!(
+            Retention::default().sweep(tasks, ONE, TimeMs(0)),
+            [task(10_000, false).id]
+        );
     }
 
     #[test]
     fn history_is_bounded_in_memory() {
-        let large = |ended_ms| Retained { size: Size { bytes: 150 << 20, ..ONE }, ..task(ended_ms, false) };
-        assert_eq!(Retention::default().sweep(vec![large(1), large(2)], ONE, TimeMs(0)), [large(1).id]);
+        let large = |ended_ms| Retained {
+            size: Size {
+                bytes: 150 << 20,
+                ..ONE
+            },
+            ..task(ended_ms, false)
+        };
+        assert_eq!(
+            Retention::default().sweep(vec![large(1), large(2)], ONE, TimeMs(0)),
+            [large(1).id]
+        );
     }
 
     #[test]
     fn full_token_leaves_room_for_other_people() {
         let token = Some(Hash::ZERO);
         let mut retention = Retention::default();
-        retention.sweep(vec![Retained { token, size: TOKEN_NEEDED_MAX, ..task(0, true) }], ONE, TimeMs(0));
+        retention.sweep(
+            vec![Retained {
+                token,
+                size: TOKEN_NEEDED_MAX,
+                ..task(0, true)
+            }],
+            ONE,
+            TimeMs(0),
+        );
         assert_eq!(retention.admit(token, ONE).unwrap_err().holder, "token");
         retention.admit(Some(Hash::of(b"other")), ONE).unwrap();
         retention.admit(None, ONE).unwrap();
@@ -309,20 +459,37 @@ mod tests {
     #[test]
     fn full_node_refuses_until_a_task_is_read() {
         let mut retention = Retention::default();
-        let large = Retained { size: Size { parts: NEEDED_MAX.parts, ..ONE }, ..task(0, true) };
+        let large = Retained {
+            size: Size {
+                parts: NEEDED_MAX.parts,
+                ..ONE
+            },
+            ..task(0, true)
+        };
         assert_eq!(retention.sweep(vec![large], ONE, TimeMs(0)), []);
         retention.admit(None, ONE).unwrap_err();
         assert!(!retention.is_sweep_due(None, ONE, TimeMs(1)));
         let later = TimeMs(FULL_SWEEP_AFTER_MS);
         assert!(retention.is_sweep_due(None, ONE, later));
-        retention.sweep(vec![Retained { is_needed: false, ..large }], ONE, later);
+        retention.sweep(
+            vec![Retained {
+                is_needed: false,
+                ..large
+            }],
+            ONE,
+            later,
+        );
         retention.admit(None, ONE).unwrap();
     }
 
     #[test]
     fn many_tokens_leave_room_for_the_owner() {
         let mut retention = Retention::default();
-        let admitted = [1, 2, 3, 4].map(|token| retention.admit(Some(Hash([token; 32])), TOKEN_NEEDED_MAX).is_ok());
+        let admitted = [1, 2, 3, 4].map(|token| {
+            retention
+                .admit(Some(Hash([token; 32])), TOKEN_NEEDED_MAX)
+                .is_ok()
+        });
         assert_eq!(admitted, [true, true, true, false]);
         retention.admit(None, TOKEN_NEEDED_MAX).unwrap();
     }

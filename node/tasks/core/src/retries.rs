@@ -12,8 +12,8 @@ use crate::schedule::{CandidateId, Placement, Scheduler};
 const RUNS_MAX: u32 = 5;
 /// Maximum number of failed runs of one part on one candidate.
 const RUNS_PER_CANDIDATE_MAX: u32 = 3;
-/// After this many candidates have not delivered a part, it prefers established hosts. Otherwise, a crowd of Sybil hosts
-/// with low quotes could delay it again and again, or use up its runs.
+/// After this many candidates have not delivered a part, it prefers established hosts. Otherwise, a
+/// crowd of Sybil hosts with low quotes could delay it again and again, or use up its runs.
 const CANDIDATES_TRIED_MAX: usize = 2;
 /// A candidate that declines this many parts without delivering one has declined the task.
 const PARTS_DECLINED_MAX: u32 = 16;
@@ -104,20 +104,33 @@ impl Retries {
         }
     }
 
-    /// Tells `recent` that `on` has delivered a part, and which other agents have failed it. Those failures count only
-    /// now, because until a part has a result, its input may be their cause.
-    pub fn report_result(&mut self, part: u32, on: CandidateId, recent: &mut RecentFailures, now: TimeMs) {
+    /// Tells `recent` that `on` has delivered a part, and which other agents have failed it. Those
+    /// failures count only now, because until a part has a result, its input may be their cause.
+    pub fn report_result(
+        &mut self,
+        part: u32,
+        on: CandidateId,
+        recent: &mut RecentFailures,
+        now: TimeMs,
+    ) {
         self.delivered.insert(on);
-        let tried = self.parts.get(&part).into_iter().flat_map(|failures| &failures.tried);
-        let failed = tried.filter(|(_, runs)| **runs > 0).filter_map(|(candidate, _)| candidate.agent);
+        let tried = self
+            .parts
+            .get(&part)
+            .into_iter()
+            .flat_map(|failures| &failures.tried);
+        let failed = tried
+            .filter(|(_, runs)| **runs > 0)
+            .filter_map(|(candidate, _)| candidate.agent);
         failed.for_each(|agent| recent.on_failure(agent, now));
         if let Some(agent) = on.agent {
             recent.on_result(agent);
         }
     }
 
-    /// Chooses a candidate like [`Scheduler::choose`], but avoids those on which the part has failed. An agent
-    /// that has just failed other work gets the part only if it would otherwise wait.
+    /// Chooses a candidate like [`Scheduler::choose`], but avoids those on which the part has
+    /// failed. An agent that has just failed other work gets the part only if it would otherwise
+    /// wait.
     pub fn choose(
         &self,
         scheduler: &Scheduler,
@@ -127,19 +140,42 @@ impl Retries {
         is_wanted: impl Fn(CandidateId) -> bool,
         now: TimeMs,
     ) -> Option<Placement> {
-        let is_wary = self.parts.get(&part).is_some_and(|failures| failures.tried.len() >= CANDIDATES_TRIED_MAX);
-        let allowed = || scheduler.candidates().iter().filter(|it| is_wanted(it.id) && self.allows(part, it.id));
+        let is_wary = self
+            .parts
+            .get(&part)
+            .is_some_and(|failures| failures.tried.len() >= CANDIDATES_TRIED_MAX);
+        let allowed = || {
+            scheduler
+                .candidates()
+                .iter()
+                .filter(|it| is_wanted(it.id) && self.allows(part, it.id))
+        };
         let untried = || allowed().filter(|it| self.runs(part, it.id).unwrap_or(0) == 0);
-        let established = untried().filter(|it| is_wary && it.is_established && scheduler.is_working(it, now));
-        let tiers: [Vec<_>; 3] = [established.collect(), untried().collect(), allowed().collect()];
+        let established =
+            untried().filter(|it| is_wary && it.is_established && scheduler.is_working(it, now));
+        let tiers: [Vec<_>; 3] = [
+            established.collect(),
+            untried().collect(),
+            allowed().collect(),
+        ];
         let tier = tiers.iter().find(|tier| !tier.is_empty())?;
         let is_in_tier = |on: CandidateId| tier.iter().any(|it| it.id == on);
-        let is_last_resort = |on: CandidateId| on.agent.is_some_and(|agent| recent.is_last_resort(agent, now));
+        let is_last_resort = |on: CandidateId| {
+            on.agent
+                .is_some_and(|agent| recent.is_last_resort(agent, now))
+        };
         let best = scheduler.choose(input_bytes, backlog, is_in_tier, now)?;
         if !is_last_resort(best.candidate.id) {
             return Some(best);
         }
-        scheduler.choose(input_bytes, backlog, |on| is_in_tier(on) && !is_last_resort(on), now).or(Some(best))
+        scheduler
+            .choose(
+                input_bytes,
+                backlog,
+                |on| is_in_tier(on) && !is_last_resort(on),
+                now,
+            )
+            .or(Some(best))
     }
 
     /// Returns whether a part may run on a candidate.
@@ -147,7 +183,8 @@ impl Retries {
         !self.declined.contains(&on) && self.runs(part, on).unwrap_or(0) < RUNS_PER_CANDIDATE_MAX
     }
 
-    /// Returns whether a part has only had transient failures on a candidate. The timeline omits such retries.
+    /// Returns whether a part has only had transient failures on a candidate. The timeline omits
+    /// such retries.
     pub fn is_repeating(&self, part: u32, on: CandidateId) -> bool {
         self.runs(part, on) == Some(0)
     }
@@ -175,9 +212,9 @@ impl Retries {
         let runs = &mut self.parts.entry(part).or_default().runs;
         *runs = runs.saturating_add(1);
         match &self.last {
-            Some(last) if *runs >= RUNS_MAX => {
-                Err(Failure::failed(format!("part {part} failed {RUNS_MAX} times; last error: {last}")))
-            }
+            Some(last) if *runs >= RUNS_MAX => Err(Failure::failed(format!(
+                "part {part} failed {RUNS_MAX} times; last error: {last}"
+            ))),
             _ => Ok(()),
         }
     }
@@ -191,7 +228,11 @@ mod tests {
 
     #[test]
     fn host_is_declined_for_its_price_but_not_for_a_local_error() {
-        for code in [FailureCode::Internal, FailureCode::Frozen, FailureCode::Unavailable] {
+        for code in [
+            FailureCode::Internal,
+            FailureCode::Frozen,
+            FailureCode::Unavailable,
+        ] {
             assert_eq!(Penalty::of_funding(code), Penalty::Transient);
         }
         for code in [FailureCode::Budget, FailureCode::LimitReached] {
@@ -202,11 +243,20 @@ mod tests {
     #[test]
     fn agent_is_blamed_only_for_a_part_that_another_delivers() {
         let mut retries = Retries::default();
-        let on = |agent| CandidateId { host: NodeId(1), agent: Some(AgentId(agent)) };
-        let attempts =
-            [(0, 1, Penalty::Failed), (0, 2, Penalty::Transient), (0, 3, Penalty::Failed), (1, 4, Penalty::Failed)];
+        let on = |agent| CandidateId {
+            host: NodeId(1),
+            agent: Some(AgentId(agent)),
+        };
+        let attempts = [
+            (0, 1, Penalty::Failed),
+            (0, 2, Penalty::Transient),
+            (0, 3, Penalty::Failed),
+            (1, 4, Penalty::Failed),
+        ];
         for (part, agent, penalty) in attempts {
-            retries.on_failure(part, on(agent), penalty, Failure::failed("crashed")).unwrap();
+            retries
+                .on_failure(part, on(agent), penalty, Failure::failed("crashed"))
+                .unwrap();
         }
         let mut recent = RecentFailures::default();
         retries.report_result(0, on(3), &mut recent, TimeMs(0));
@@ -217,16 +267,27 @@ mod tests {
     #[test]
     fn only_failed_runs_use_up_a_parts_attempts() {
         let mut retries = Retries::default();
-        let on = |host| CandidateId { host: NodeId(host), agent: None };
+        let on = |host| CandidateId {
+            host: NodeId(host),
+            agent: None,
+        };
         for host in 0..100 {
-            assert_eq!(retries.on_failure(0, on(1), Penalty::Transient, Failure::busy("")), Ok(()));
-            assert_eq!(retries.on_failure(0, on(100 + host), Penalty::Declined, Failure::busy("")), Ok(()));
+            assert_eq!(
+                retries.on_failure(0, on(1), Penalty::Transient, Failure::busy("")),
+                Ok(())
+            );
+            assert_eq!(
+                retries.on_failure(0, on(100 + host), Penalty::Declined, Failure::busy("")),
+                Ok(())
+            );
         }
         assert!(retries.allows(0, on(1)) && !retries.allows(7, on(100)));
-        let outcomes =
-            [1, 1, 1, 2, 2].map(|host| retries.on_failure(0, on(host), Penalty::Failed, Failure::failed("crashed")));
+        let outcomes = [1, 1, 1, 2, 2].map(|host| {
+            retries.on_failure(0, on(host), Penalty::Failed, Failure::failed("crashed"))
+        });
         assert!(
-            outcomes[..4].iter().all(Result::is_ok) && outcomes[4].as_ref().unwrap_err().detail.contains("crashed")
+            outcomes[..4].iter().all(Result::is_ok)
+                && outcomes[4].as_ref().unwrap_err().detail.contains("crashed")
         );
         assert!(!retries.allows(0, on(1)) && retries.allows(1, on(1)));
     }

@@ -1,4 +1,5 @@
-//! The energy of an attempt, as far as its requester has seen it. It counts if the attempt gives no result.
+//! The energy of an attempt, as far as its requester has seen it. It counts if the attempt gives no
+//! result.
 
 use mesh30k_ledger::types::TimeMs;
 
@@ -9,7 +10,8 @@ const POWER_W_MAX: u64 = 20_000;
 /// A task may be this much older than it seems, because the requester's clock can be set back.
 const CLOCK_STEP_MS: u64 = 60_000;
 
-/// The most that one run can have used. Totals last for ever, so a host's figures count only up to these.
+/// The most that one run can have used. Totals last for ever, so a host's figures count only up to
+/// these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunBounds {
     pub wall_us: u64,
@@ -20,7 +22,10 @@ impl RunBounds {
     /// Returns the bounds for a run of a task that was submitted `age_ms` ago.
     pub const fn at_age(age_ms: u64) -> Self {
         let wall_ms = age_ms.saturating_add(CLOCK_STEP_MS);
-        Self { wall_us: wall_ms.saturating_mul(1_000), energy_mj: wall_ms.saturating_mul(POWER_W_MAX) }
+        Self {
+            wall_us: wall_ms.saturating_mul(1_000),
+            energy_mj: wall_ms.saturating_mul(POWER_W_MAX),
+        }
     }
 }
 
@@ -43,14 +48,19 @@ impl RunEnergy {
     /// Records that the run is running at `now`.
     pub const fn on_running(&mut self, now: TimeMs) {
         match self {
-            Self::NotStarted => *self = Self::Running { first: now, last: now },
+            Self::NotStarted => {
+                *self = Self::Running {
+                    first: now,
+                    last: now,
+                }
+            }
             Self::Running { last, .. } => *last = now,
             Self::Finished { .. } => {}
         }
     }
 
-    /// Returns the energy until `now` in millijoules, or `None` if the run was never seen. An unfinished run is assumed
-    /// to draw `power_mw` until its host fell silent.
+    /// Returns the energy until `now` in millijoules, or `None` if the run was never seen. An
+    /// unfinished run is assumed to draw `power_mw` until its host fell silent.
     pub fn energy_mj(self, power_mw: u64, now: TimeMs) -> Option<u64> {
         match self {
             Self::NotStarted => None,
@@ -71,8 +81,14 @@ mod tests {
     fn bounds_admit_a_gpu_server_but_not_a_power_station() {
         const KWH_MJ: u64 = 3_600_000_000;
         let hour = RunBounds::at_age(3_600_000);
-        assert!((15 * KWH_MJ..25 * KWH_MJ).contains(&hour.energy_mj), "{hour:?}");
-        assert!((3_600_000_000..4_000_000_000).contains(&hour.wall_us), "{hour:?}");
+        assert!(
+            (15 * KWH_MJ..25 * KWH_MJ).contains(&hour.energy_mj),
+            "{hour:?}"
+        );
+        assert!(
+            (3_600_000_000..4_000_000_000).contains(&hour.wall_us),
+            "{hour:?}"
+        );
     }
 
     #[test]

@@ -1,7 +1,9 @@
-//! Secrets: environment variables whose values are never shown, and are kept only while their task is open.
+//! Secrets: environment variables whose values are never shown, and are kept only while their task
+//! is open.
 //!
-//! A task's journal holds only their names. The requester adds the values to each job that it sends, so the hash in a
-//! receipt covers them. Otherwise, a requester could "prove" an honest receipt false by leaving them out.
+//! A task's journal holds only their names. The requester adds the values to each job that it
+//! sends, so the hash in a receipt covers them. Otherwise, a requester could "prove" an honest
+//! receipt false by leaving them out.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +16,8 @@ use crate::order::Work;
 
 /// The variable that holds the salt.
 const SALT_VARIABLE: &str = "MESH30K_SALT";
-/// Maximum number of a task's secrets, and maximum total length of their names. Every status of the task repeats them.
+/// Maximum number of a task's secrets, and maximum total length of their names. Every status of the
+/// task repeats them.
 const SECRETS_MAX: usize = 256;
 const NAMES_BYTES_MAX: usize = 8 << 10;
 
@@ -26,8 +29,8 @@ pub struct Secrets(BTreeMap<String, String>);
 /// A task has too many secrets, or their names are too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the task has {count} secrets with {name_bytes} bytes of names, but the limits are {SECRETS_MAX} and \
-     {NAMES_BYTES_MAX}; put several values into one secret"
+    "the task has {count} secrets with {name_bytes} bytes of names, but the limits are \
+     {SECRETS_MAX} and {NAMES_BYTES_MAX}; put several values into one secret"
 )]
 pub struct TooManySecrets {
     count: usize,
@@ -35,10 +38,15 @@ pub struct TooManySecrets {
 }
 
 impl Secrets {
-    /// Checks the number of the secrets and the length of their names. The limit on a job's size bounds the values.
+    /// Checks the number of the secrets and the length of their names. The limit on a job's size
+    /// bounds the values.
     pub(crate) fn check(&self) -> Result<(), TooManySecrets> {
         let count = self.0.len();
-        let name_bytes = self.0.keys().map(String::len).fold(0, usize::saturating_add);
+        let name_bytes = self
+            .0
+            .keys()
+            .map(String::len)
+            .fold(0, usize::saturating_add);
         if count > SECRETS_MAX || name_bytes > NAMES_BYTES_MAX {
             return Err(TooManySecrets { count, name_bytes });
         }
@@ -57,11 +65,14 @@ impl Secrets {
     /// Returns the secrets, and leaves their names with empty values.
     #[must_use]
     pub fn take_values(&mut self) -> Self {
-        self.0.iter_mut().map(|(name, value)| (name.clone(), std::mem::take(value))).collect()
+        self.0
+            .iter_mut()
+            .map(|(name, value)| (name.clone(), std::mem::take(value)))
+            .collect()
     }
 
-    /// Adds a random salt, unless there are no secrets. A job's hash stays in the journal and on the ledger, and would
-    /// otherwise allow a dictionary attack.
+    /// Adds a random salt, unless there are no secrets. A job's hash stays in the journal and on
+    /// the ledger, and would otherwise allow a dictionary attack.
     #[must_use]
     pub fn salted(mut self, salt: Hash) -> Self {
         if !self.is_empty() {
@@ -111,11 +122,26 @@ mod tests {
         let mut names = Secrets::from_iter([("KEY".to_owned(), "hunter2".to_owned())]);
         let secrets = names.take_values();
         assert_eq!(serde_json::to_string(&names).unwrap(), r#"{"KEY":""}"#);
-        let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: Vec::new() };
+        let part = PartSpec {
+            name: String::new(),
+            stdin: BlobRef::of(b""),
+            args: Vec::new(),
+            mounts: Vec::new(),
+        };
         let plain = Work::Native(NativeProgram::default().job(&part));
-        let work = |salt: &[u8]| secrets.clone().salted(Hash::of(salt)).added_to(plain.clone());
+        let work = |salt: &[u8]| {
+            secrets
+                .clone()
+                .salted(Hash::of(salt))
+                .added_to(plain.clone())
+        };
         assert!(!format!("{secrets:?} {:?}", work(b"a")).contains("hunter2"));
         assert_ne!(work(b"a").hash(), work(b"b").hash());
-        assert_eq!(Secrets::default().salted(Hash::ZERO).added_to(plain.clone()), plain);
+        assert_eq!(
+            Secrets::default()
+                .salted(Hash::ZERO)
+                .added_to(plain.clone()),
+            plain
+        );
     }
 }

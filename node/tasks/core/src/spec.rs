@@ -30,7 +30,8 @@ use crate::secrets::{Secrets, TooManySecrets};
 pub const PARTS_MAX: usize = 100_000;
 /// The spending limit of a task that sets none.
 pub const MAX_COST_DEFAULT: Uftns = Uftns::ftns(10);
-/// The most by which `within_ms` may exceed the timeout. A task then waits for up to 24 hours, the forecast's range.
+/// The most by which `within_ms` may exceed the timeout. A task then waits for up to 24 hours, the
+/// forecast's range.
 pub const WITHIN_MS_MAX: u64 = 48 * 3_600_000;
 /// Maximum length of a task's name, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
@@ -96,7 +97,8 @@ pub struct NativeProgram {
     /// Writable directories that each host keeps for the person's later tasks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caches: Vec<HostDir>,
-    /// The packages or the image that the command needs. Without it, the command is one of the host's programs.
+    /// The packages or the image that the command needs. Without it, the command is one of the
+    /// host's programs.
     #[serde(default)]
     pub environment: Option<Environment>,
     #[serde(default)]
@@ -114,7 +116,8 @@ pub struct NativeProgram {
     pub is_idempotent: bool,
 }
 
-/// Selects attached agents. A name without an owner is pinned to an owner when this node first uses it.
+/// Selects attached agents. A name without an owner is pinned to an owner when this node first uses
+/// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AgentQuery {
@@ -144,42 +147,50 @@ pub struct PartSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TaskOptions {
-    /// A name by which the user can list and cancel the task. It need not be unique, and hosts do not see it.
+    /// A name by which the user can list and cancel the task. It need not be unique, and hosts do
+    /// not see it.
     pub name: Option<String>,
-    /// The nodes that may run parts. If empty, any node may. Parts that run on the requester's own node are free.
+    /// The nodes that may run parts. If empty, any node may. Parts that run on the requester's own
+    /// node are free.
     pub hosts: Vec<NodeId>,
-    /// A node that must not run parts, such as the requester's own. Nodes that join later remain allowed.
+    /// A node that must not run parts, such as the requester's own. Nodes that join later remain
+    /// allowed.
     pub excluded_host: Option<NodeId>,
-    /// Runs the task's only part once on every allowed node or matching agent. The node makes one part for each.
+    /// Runs the task's only part once on every allowed node or matching agent. The node makes one
+    /// part for each.
     pub all: bool,
     /// Starts the parts at one instant, once their hosts are ready.
     pub together: bool,
-    /// With `all` or `together`: how many parts must be ready, and must succeed. The default is all of them.
+    /// With `all` or `together`: how many parts must be ready, and must succeed. The default is all
+    /// of them.
     pub minimum: Option<Minimum>,
     /// The default is `never` in a private mesh and `sampled` elsewhere.
     pub verify: Option<Verify>,
     pub prefer: Prefer,
     /// The most that the task may spend, excluding transaction fees. The default is 10 FTNS.
     pub max_cost_uftns: Option<Uftns>,
-    /// The task fails if it has not finished after this many milliseconds. The default is no timeout.
+    /// The task fails if it has not finished after this many milliseconds. The default is no
+    /// timeout.
     pub timeout_ms: Option<u64>,
-    /// Lets the task wait for cleaner power, as long as it can finish within this many milliseconds. It
-    /// implies `prefer: green`, and the timeout then counts from the end of the wait.
+    /// Lets the task wait for cleaner power, as long as it can finish within this many
+    /// milliseconds. It implies `prefer: green`, and the timeout then counts from the end of the
+    /// wait.
     pub within_ms: Option<u64>,
-    /// Earlier tasks of the same submitter. The task starts when all have succeeded, and is cancelled if one does not.
-    /// Its parts get the files that they have written, and its timeout counts from the end of the wait.
+    /// Earlier tasks of the same submitter. The task starts when all have succeeded, and is
+    /// cancelled if one does not. Its parts get the files that they have written, and its timeout
+    /// counts from the end of the wait.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<Hash>,
     /// Runs every part, even if its result is cached.
     pub no_cache: bool,
-    /// Never sends a part again if an agent may have started it. The task fails instead, and a restart of the node
-    /// cancels it. Use this for calls that have effects.
+    /// Never sends a part again if an agent may have started it. The task fails instead, and a
+    /// restart of the node cancels it. Use this for calls that have effects.
     pub at_most_once: bool,
-    /// Fails the task if a freeze holds it up, because its caller waits for the answer. By default, the task pauses
-    /// until the thaw, and that time does not count towards its timeout.
+    /// Fails the task if a freeze holds it up, because its caller waits for the answer. By default,
+    /// the task pauses until the thaw, and that time does not count towards its timeout.
     pub fail_if_frozen: bool,
-    /// Environment variables whose values the node never shows, and deletes when the task ends. The task's hosts
-    /// receive them, so a public network requires `hosts`. The results are not cached.
+    /// Environment variables whose values the node never shows, and deletes when the task ends. The
+    /// task's hosts receive them, so a public network requires `hosts`. The results are not cached.
     #[serde(skip_serializing_if = "Secrets::is_empty")]
     pub secrets: Secrets,
     /// Lets the node pay from another account. Without it, the node's own account pays.
@@ -188,15 +199,16 @@ pub struct TaskOptions {
     pub purpose: Option<Purpose>,
     /// The directory in which the client stores the output files. The node only records it.
     pub output_dir: Option<String>,
-    /// The client's working directory, below which it stores all other files. The node only records it.
+    /// The client's working directory, below which it stores all other files. The node only records
+    /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub work_dir: Option<String>,
-    /// The agents that wait for this task, outermost first. The task never calls one of them. The node sets this when an
-    /// agent makes a call for a job.
+    /// The agents that wait for this task, outermost first. The task never calls one of them. The
+    /// node sets this when an agent makes a call for a job.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub callers: Vec<AgentId>,
-    /// Gives up the owner's right to call tools and agents with `--allow owner`. The node sets this for a login. The
-    /// task of a token never has that right.
+    /// Gives up the owner's right to call tools and agents with `--allow owner`. The node sets this
+    /// for a login. The task of a token never has that right.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_delegated: bool,
 }
@@ -226,7 +238,8 @@ pub enum Prefer {
 }
 
 impl Prefer {
-    /// Returns whether a price or an intensity is within a quarter of the `best`, so that speed decides between them.
+    /// Returns whether a price or an intensity is within a quarter of the `best`, so that speed
+    /// decides between them.
     pub(crate) const fn is_near_best(measure: u64, best: u64) -> bool {
         measure <= best.saturating_add(best / 4)
     }
@@ -243,7 +256,10 @@ impl fmt::Display for Prefer {
 pub enum SpecError {
     #[error("the task has {0} parts, but it must have between 1 and {PARTS_MAX}")]
     Parts(usize),
-    #[error("any program can have the skill `run`, so name an agent; find one with `mesh30k mesh agents WORDS`")]
+    #[error(
+        "any program can have the skill `run`, so name an agent; find one with \
+         `mesh30k mesh agents WORDS`"
+    )]
     UnnamedAgent,
     #[error("a label, part name or directory is longer than {TEXT_BYTES_MAX} bytes")]
     Text,
@@ -252,14 +268,21 @@ pub enum SpecError {
     #[error("the task's name contains {0:?}; use a name without control characters, `*` and `?`")]
     NameCharacter(char),
     #[error("the task has {count} {what}, but the limit is {limit}; use fewer")]
-    TooMany { what: &'static str, count: usize, limit: usize },
+    TooMany {
+        what: &'static str,
+        count: usize,
+        limit: usize,
+    },
     #[error(transparent)]
     Job(#[from] JobError),
     #[error(transparent)]
     Secrets(#[from] TooManySecrets),
     #[error("an attached agent takes only stdin; remove the arguments, mounts and secrets")]
     AgentArguments,
-    #[error("the input has {0} bytes, but an attached agent takes at most {INPUT_BYTES_MAX}; use --split")]
+    #[error(
+        "the input has {0} bytes, but an attached agent takes at most {INPUT_BYTES_MAX}; use \
+         --split"
+    )]
     AgentInput(u64),
     #[error("--within is {within}, but must exceed the timeout ({timeout}), and by at most 48 h")]
     Within { within: SpanMs, timeout: SpanMs },
@@ -267,9 +290,14 @@ pub enum SpecError {
     Mandate,
     #[error("a native job is not deterministic, so it cannot be verified; remove --verify always")]
     VerifiedNative,
-    #[error("--all gives everyone the same input, but the task has {0} parts; remove --each, --array or --split")]
+    #[error(
+        "--all gives everyone the same input, but the task has {0} parts; remove --each, --array \
+         or --split"
+    )]
     AllWithParts(usize),
-    #[error("the task has {0} parts, but --all and --together need between 1 and {GROUP_PARTS_MAX}")]
+    #[error(
+        "the task has {0} parts, but --all and --together need between 1 and {GROUP_PARTS_MAX}"
+    )]
     GroupParts(usize),
     #[error("--min is {minimum}, but must be between 1 and the number of parts, which is {parts}")]
     Minimum { minimum: u32, parts: usize },
@@ -277,7 +305,9 @@ pub enum SpecError {
     MinimumWithoutGroup,
     #[error("with --all or --together, no part runs twice; remove {0}")]
     GroupOption(&'static str),
-    #[error("a task with {0} ranks needs as many parts and `together`, and neither `all` nor a minimum")]
+    #[error(
+        "a task with {0} ranks needs as many parts and `together`, and neither `all` nor a minimum"
+    )]
     Ranks(u32),
     #[error("a job with {0} depends on more than its inputs; remove --idempotent")]
     IdempotentWithTunnels(&'static str),
@@ -303,35 +333,46 @@ impl TaskSpec {
             Program::Wasm(program) => Some(&program.args),
             Program::Agent(_) => None,
         };
-        let words =
-            shared.zip(self.parts.first()).into_iter().flat_map(|(shared, part)| shared.iter().chain(&part.args));
+        let words = shared
+            .zip(self.parts.first())
+            .into_iter()
+            .flat_map(|(shared, part)| shared.iter().chain(&part.args));
         words.map(String::as_str)
     }
 
     /// Returns whether the task is native or has several parts, and no agent waits for it.
     pub const fn is_batch(&self) -> bool {
         let has_several_parts = self.parts.len() > 1 || self.options.is_group();
-        self.options.callers.is_empty() && (matches!(self.program, Program::Native(_)) || has_several_parts)
+        self.options.callers.is_empty()
+            && (matches!(self.program, Program::Native(_)) || has_several_parts)
     }
 
-    /// Returns whether the task waits for the hosts of a private mesh without limit. All tasks do, except calls whose
-    /// caller expects an answer soon.
+    /// Returns whether the task waits for the hosts of a private mesh without limit. All tasks do,
+    /// except calls whose caller expects an answer soon.
     pub const fn is_patient(&self) -> bool {
         let options = &self.options;
-        self.is_batch() || options.callers.is_empty() && !options.fail_if_frozen && !options.at_most_once
+        self.is_batch()
+            || options.callers.is_empty() && !options.fail_if_frozen && !options.at_most_once
     }
 
-    /// Returns whether the task waits until its timeout for an agent that is known but absent, in any kind of mesh.
+    /// Returns whether the task waits until its timeout for an agent that is known but absent, in
+    /// any kind of mesh.
     pub const fn awaits_agent(&self) -> bool {
         let options = &self.options;
-        let may_wait = options.timeout_ms.is_some() && options.callers.is_empty() && !options.fail_if_frozen;
+        let may_wait =
+            options.timeout_ms.is_some() && options.callers.is_empty() && !options.fail_if_frozen;
         may_wait && matches!(self.program, Program::Agent(_))
     }
 
     /// Gives every part the files of `tree`, which replace all others with the same paths.
     pub(crate) fn mount_last(&mut self, tree: BlobRef) {
-        let mount = Mount { path: "/".to_owned(), tree };
-        let Some(shared) = self.program.mounts_mut() else { return };
+        let mount = Mount {
+            path: "/".to_owned(),
+            tree,
+        };
+        let Some(shared) = self.program.mounts_mut() else {
+            return;
+        };
         if self.parts.iter().all(|part| part.mounts.is_empty()) {
             return shared.push(mount);
         }
@@ -342,7 +383,10 @@ impl TaskSpec {
 
     /// Returns how many parts must succeed.
     pub fn minimum(&self) -> u32 {
-        self.options.minimum.unwrap_or(Minimum::ALL).of(u32::try_from(self.parts.len()).unwrap_or(u32::MAX))
+        self.options
+            .minimum
+            .unwrap_or(Minimum::ALL)
+            .of(u32::try_from(self.parts.len()).unwrap_or(u32::MAX))
     }
 
     /// Checks the size of a group whose parts are known.
@@ -355,13 +399,19 @@ impl TaskSpec {
         if !(1..=GROUP_PARTS_MAX).contains(&parts) {
             return Err(SpecError::GroupParts(parts));
         }
-        if (1..=parts).contains(&(minimum as usize)) { Ok(()) } else { Err(SpecError::Minimum { minimum, parts }) }
+        if (1..=parts).contains(&(minimum as usize)) {
+            Ok(())
+        } else {
+            Err(SpecError::Minimum { minimum, parts })
+        }
     }
 
     fn check_group(&self) -> Result<(), SpecError> {
         let options = &self.options;
         if !options.is_group() {
-            return options.minimum.map_or(Ok(()), |_| Err(SpecError::MinimumWithoutGroup));
+            return options
+                .minimum
+                .map_or(Ok(()), |_| Err(SpecError::MinimumWithoutGroup));
         }
         if options.verify.is_some_and(|verify| verify != Verify::Never) {
             return Err(SpecError::GroupOption("--verify"));
@@ -381,14 +431,18 @@ impl TaskSpec {
 
     fn check_connectivity(&self) -> Result<(), SpecError> {
         let connectivity = self.program.connectivity();
-        let Some(option) = connectivity.option() else { return Ok(()) };
+        let Some(option) = connectivity.option() else {
+            return Ok(());
+        };
         if self.program.is_idempotent() {
             return Err(SpecError::IdempotentWithTunnels(option));
         }
         let options = &self.options;
         let is_gang = options.together && !options.all && options.minimum.is_none();
         match connectivity.ranks {
-            Some(Ranks { count, .. }) if !is_gang || count as usize != self.parts.len() => Err(SpecError::Ranks(count)),
+            Some(Ranks { count, .. }) if !is_gang || count as usize != self.parts.len() => {
+                Err(SpecError::Ranks(count))
+            }
             _ => Ok(()),
         }
     }
@@ -400,16 +454,33 @@ impl TaskSpec {
         }
         let names = self.parts.iter().map(|part| &part.name);
         let dirs = self.options.output_dir.iter().chain(&self.options.work_dir);
-        if names.chain([&self.label]).chain(dirs).any(|text| text.len() > TEXT_BYTES_MAX) {
+        if names
+            .chain([&self.label])
+            .chain(dirs)
+            .any(|text| text.len() > TEXT_BYTES_MAX)
+        {
             return Err(SpecError::Text);
         }
         self.options.check_lengths()?;
         let timeout_ms = self.options.timeout_ms.unwrap_or(0);
-        let is_possible = |within_ms: &u64| (1..=WITHIN_MS_MAX).contains(&within_ms.saturating_sub(timeout_ms));
-        if let Some(within_ms) = self.options.within_ms.filter(|within_ms| !is_possible(within_ms)) {
-            return Err(SpecError::Within { within: SpanMs(within_ms), timeout: SpanMs(timeout_ms) });
+        let is_possible =
+            |within_ms: &u64| (1..=WITHIN_MS_MAX).contains(&within_ms.saturating_sub(timeout_ms));
+        if let Some(within_ms) = self
+            .options
+            .within_ms
+            .filter(|within_ms| !is_possible(within_ms))
+        {
+            return Err(SpecError::Within {
+                within: SpanMs(within_ms),
+                timeout: SpanMs(timeout_ms),
+            });
         }
-        if self.options.mandate.as_ref().is_some_and(|mandate| mandate.terms.task != self.id) {
+        if self
+            .options
+            .mandate
+            .as_ref()
+            .is_some_and(|mandate| mandate.terms.task != self.id)
+        {
             return Err(SpecError::Mandate);
         }
         if let Program::Agent(query) = &self.program {
@@ -426,35 +497,64 @@ impl TaskSpec {
         let salted = secrets.clone().salted(Hash::ZERO);
         let mut program = self.program.clone();
         match &mut program {
-            Program::Wasm(WasmProgram { env, .. }) | Program::Native(NativeProgram { env, .. }) => salted.add_to(env),
+            Program::Wasm(WasmProgram { env, .. }) | Program::Native(NativeProgram { env, .. }) => {
+                salted.add_to(env)
+            }
             Program::Agent(_) if secrets.is_empty() => {}
             Program::Agent(_) => return Err(SpecError::AgentArguments),
         }
-        if let Some(mounts) = program.mounts_mut().filter(|_| !self.options.after.is_empty()) {
-            // The inherited files need a mount too.
-            mounts.push(Mount { path: "/".to_owned(), tree: BlobRef::of(b"") });
-        }
-        // A job copies all shared settings, so build it only for the parts that come closest to its limits.
-        let largest = self.parts.iter().max_by_key(|part| encode(&(&part.args, &part.mounts)).len());
-        let most_mounts = self.parts.iter().max_by_key(|part| part.mounts.len());
-        largest.into_iter().chain(most_mounts).try_for_each(|part| self.check_part(&program, part))?;
-        if let Program::Wasm(WasmProgram { args, env, mounts, .. })
-        | Program::Native(NativeProgram { args, env, mounts, .. }) = &mut program
+        if let Some(mounts) = program
+            .mounts_mut()
+            .filter(|_| !self.options.after.is_empty())
         {
-            *args = args.iter().take(1).map(|command| format!("{command:.1}")).collect();
+            // The inherited files need a mount too.
+            mounts.push(Mount {
+                path: "/".to_owned(),
+                tree: BlobRef::of(b""),
+            });
+        }
+        // A job copies all shared settings, so build it only for the parts that come closest to its
+        // limits.
+        let largest = self
+            .parts
+            .iter()
+            .max_by_key(|part| encode(&(&part.args, &part.mounts)).len());
+        let most_mounts = self.parts.iter().max_by_key(|part| part.mounts.len());
+        largest
+            .into_iter()
+            .chain(most_mounts)
+            .try_for_each(|part| self.check_part(&program, part))?;
+        if let Program::Wasm(WasmProgram {
+            args, env, mounts, ..
+        })
+        | Program::Native(NativeProgram {
+            args, env, mounts, ..
+        }) = &mut program
+        {
+            *args = args
+                .iter()
+                .take(1)
+                .map(|command| format!("{command:.1}"))
+                .collect();
             env.clear();
             mounts.clear();
         }
-        self.parts.iter().try_for_each(|part| self.check_part(&program, part))
+        self.parts
+            .iter()
+            .try_for_each(|part| self.check_part(&program, part))
     }
 
     fn check_part(&self, program: &Program, part: &PartSpec) -> Result<(), SpecError> {
         match program {
             Program::Wasm(program) => Ok(program.job(part).check()?),
-            Program::Native(_) if self.options.verify == Some(Verify::Always) => Err(SpecError::VerifiedNative),
+            Program::Native(_) if self.options.verify == Some(Verify::Always) => {
+                Err(SpecError::VerifiedNative)
+            }
             Program::Native(program) if program.args.is_empty() => Err(JobError::NoCommand.into()),
             Program::Native(program) => Ok(program.job(part).check()?),
-            Program::Agent(_) if !part.args.is_empty() || !part.mounts.is_empty() => Err(SpecError::AgentArguments),
+            Program::Agent(_) if !part.args.is_empty() || !part.mounts.is_empty() => {
+                Err(SpecError::AgentArguments)
+            }
             Program::Agent(_) if part.stdin.size > INPUT_BYTES_MAX as u64 => {
                 Err(SpecError::AgentInput(part.stdin.size))
             }
@@ -466,17 +566,29 @@ impl TaskSpec {
 impl Program {
     /// Returns what each part asks for, if the program is native.
     pub const fn resources(&self) -> Option<ResourceRequest> {
-        if let Self::Native(program) = self { Some(program.resources) } else { None }
+        if let Self::Native(program) = self {
+            Some(program.resources)
+        } else {
+            None
+        }
     }
 
     /// Returns the tunnels that the parts need.
     pub fn connectivity(&self) -> Connectivity {
-        if let Self::Native(program) = self { program.connectivity } else { Connectivity::default() }
+        if let Self::Native(program) = self {
+            program.connectivity
+        } else {
+            Connectivity::default()
+        }
     }
 
     /// Returns which files each part returns.
     pub const fn outputs(&self) -> Outputs {
-        if let Self::Native(program) = self { program.outputs } else { Outputs::OutDir }
+        if let Self::Native(program) = self {
+            program.outputs
+        } else {
+            Outputs::OutDir
+        }
     }
 
     /// Returns the mounts that all parts share.
@@ -498,13 +610,17 @@ impl Program {
 
     /// Returns the directory of layers, if the program runs in a container image.
     pub fn layers(&self) -> Option<BlobRef> {
-        let Self::Native(program) = self else { return None };
+        let Self::Native(program) = self else {
+            return None;
+        };
         program.environment.as_ref().and_then(Environment::layers)
     }
 
     /// Returns the directories that all parts need: the layers of the image, and then the mounts.
     pub fn trees(&self) -> impl Iterator<Item = BlobRef> {
-        self.layers().into_iter().chain(self.mounts().iter().map(|mount| mount.tree))
+        self.layers()
+            .into_iter()
+            .chain(self.mounts().iter().map(|mount| mount.tree))
     }
 
     /// Returns whether it is safe to hedge a part and to cache its result.
@@ -520,7 +636,12 @@ impl Program {
 impl NativeProgram {
     /// Returns what a host must have in order to run the parts.
     pub fn requirements(&self) -> Requirements {
-        let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: Vec::new() };
+        let part = PartSpec {
+            name: String::new(),
+            stdin: BlobRef::of(b""),
+            args: Vec::new(),
+            mounts: Vec::new(),
+        };
         self.job(&part).requirements()
     }
 
@@ -559,7 +680,8 @@ impl WasmProgram {
 }
 
 impl AgentQuery {
-    /// Checks that the matching agents can replace each other. Models and reviewers can, but arbitrary programs cannot.
+    /// Checks that the matching agents can replace each other. Models and reviewers can, but
+    /// arbitrary programs cannot.
     ///
     /// # Errors
     /// Returns [`SpecError::UnnamedAgent`] if the query matches every program.
@@ -572,7 +694,8 @@ impl AgentQuery {
 
     /// Returns whether an agent has the query's name and skill. The owner is not compared.
     pub fn matches(&self, name: AgentName, skill: Skill) -> bool {
-        self.name.is_none_or(|wanted| wanted == name) && self.skill.is_none_or(|wanted| wanted == skill)
+        self.name.is_none_or(|wanted| wanted == name)
+            && self.skill.is_none_or(|wanted| wanted == skill)
     }
 }
 
@@ -583,6 +706,7 @@ impl fmt::Display for AgentQuery {
             (None, Some(skill)) => write!(formatter, "{skill}")?,
             (None, None) => formatter.write_str("*")?,
         }
-        self.owner.map_or(Ok(()), |owner| write!(formatter, "@{owner}"))
+        self.owner
+            .map_or(Ok(()), |owner| write!(formatter, "@{owner}"))
     }
 }

@@ -1,7 +1,7 @@
 //! Server-sent events (SSE), as in the HTML standard, section 9.2.
 //!
-//! The meter, the output checks, the gateway and the clients all use [`EventParser`]. If they split a stream in
-//! different ways, a client could receive text that was neither counted nor checked.
+//! The meter, the output checks, the gateway and the clients all use [`EventParser`]. If they split
+//! a stream in different ways, a client could receive text that was neither counted nor checked.
 
 use std::{fmt, mem};
 
@@ -19,8 +19,12 @@ pub struct Event {
 /// Formats the event as it is sent.
 impl fmt::Display for Event {
     fn fmt(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
-        self.name.iter().try_for_each(|name| writeln!(formatter, "event: {name}"))?;
-        self.data.lines().try_for_each(|line| writeln!(formatter, "data: {line}"))?;
+        self.name
+            .iter()
+            .try_for_each(|name| writeln!(formatter, "event: {name}"))?;
+        self.data
+            .lines()
+            .try_for_each(|line| writeln!(formatter, "data: {line}"))?;
         writeln!(formatter)
     }
 }
@@ -34,9 +38,9 @@ pub struct EventTooLarge {
 
 /// An incremental parser. Its results do not depend on how the stream is cut into chunks.
 ///
-/// It drops comments, so a model server cannot forge those of the gateway. It also drops events without data, and the
-/// fields `id` and `retry`. Invalid UTF-8 becomes U+FFFD. The non-standard field `error`, which llama.cpp has used,
-/// becomes an event of that name.
+/// It drops comments, so a model server cannot forge those of the gateway. It also drops events
+/// without data, and the fields `id` and `retry`. Invalid UTF-8 becomes U+FFFD. The non-standard
+/// field `error`, which llama.cpp has used, becomes an event of that name.
 #[derive(Clone, Debug)]
 pub struct EventParser {
     bytes_max: usize,
@@ -52,10 +56,18 @@ pub struct EventParser {
 impl EventParser {
     /// Creates a parser that holds at most `bytes_max` bytes of an incomplete event.
     pub const fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, line: Vec::new(), name: Vec::new(), data: Vec::new(), is_after_cr: false, has_failed: false }
+        Self {
+            bytes_max,
+            line: Vec::new(),
+            name: Vec::new(),
+            data: Vec::new(),
+            is_after_cr: false,
+            has_failed: false,
+        }
     }
 
-    /// Returns the events that `bytes` complete. After an error, the parser ignores the rest of the stream.
+    /// Returns the events that `bytes` complete. After an error, the parser ignores the rest of the
+    /// stream.
     pub fn feed(&mut self, bytes: &[u8]) -> Vec<Result<Event, EventTooLarge>> {
         let mut events = Vec::new();
         for piece in bytes.split_inclusive(|byte| matches!(byte, b'\r' | b'\n')) {
@@ -68,16 +80,22 @@ impl EventParser {
         events
     }
 
-    /// Returns the events that would be complete if a blank line came next. The standard discards them at the end of a
-    /// stream, but some servers omit the last blank line.
+    /// Returns the events that would be complete if a blank line came next. The standard discards
+    /// them at the end of a stream, but some servers omit the last blank line.
     pub fn unterminated(&self) -> Vec<Event> {
         let mut rest = self.clone();
-        [rest.end_line(), rest.end_event()].into_iter().flatten().collect()
+        [rest.end_line(), rest.end_event()]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Returns the size of the incomplete event, in bytes.
     pub const fn pending_bytes(&self) -> usize {
-        self.line.len().saturating_add(self.name.len()).saturating_add(self.data.len())
+        self.line
+            .len()
+            .saturating_add(self.name.len())
+            .saturating_add(self.data.len())
     }
 
     /// Adds a piece of one line.
@@ -87,8 +105,13 @@ impl EventParser {
             text => (text, false),
         };
         if self.pending_bytes().saturating_add(text.len()) > self.bytes_max {
-            *self = Self { has_failed: true, ..Self::new(self.bytes_max) };
-            return Err(EventTooLarge { bytes_max: self.bytes_max });
+            *self = Self {
+                has_failed: true,
+                ..Self::new(self.bytes_max)
+            };
+            return Err(EventTooLarge {
+                bytes_max: self.bytes_max,
+            });
         }
         self.line.extend_from_slice(text);
         Ok(if ends_line { self.end_line() } else { None })
@@ -99,7 +122,10 @@ impl EventParser {
         if line.is_empty() {
             return self.end_event();
         }
-        let mut halves = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line).splitn(2, |byte| *byte == b':');
+        let mut halves = line
+            .strip_prefix(BYTE_ORDER_MARK)
+            .unwrap_or(&line)
+            .splitn(2, |byte| *byte == b':');
         let field = halves.next()?;
         let value = halves.next().unwrap_or_default();
         let value = value.strip_prefix(b" ").unwrap_or(value);
@@ -120,8 +146,12 @@ impl EventParser {
 }
 
 fn event(name: &[u8], data: &[u8]) -> Option<Event> {
-    let text = |bytes: &[u8]| (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into_owned());
-    Some(Event { name: text(name), data: text(data)? })
+    let text =
+        |bytes: &[u8]| (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into_owned());
+    Some(Event {
+        name: text(name),
+        data: text(data)?,
+    })
 }
 
 #[cfg(test)]
@@ -131,14 +161,23 @@ mod tests {
     use super::*;
 
     fn unnamed(data: &str) -> Event {
-        Event { name: None, data: data.to_owned() }
+        Event {
+            name: None,
+            data: data.to_owned(),
+        }
     }
 
     #[test]
     fn follows_the_examples_of_the_standard() {
         for (stream, expected) in [
-            ("\u{feff}data: YHOO\ndata: +2\ndata: 10\n\n", &["YHOO\n+2\n10"][..]),
-            (": test\n\ndata: first\nid: 1\n\ndata:second\nid\n\ndata:  third\n\n", &["first", "second", " third"]),
+            (
+                "\u{feff}data: YHOO\ndata: +2\ndata: 10\n\n",
+                &["YHOO\n+2\n10"][..],
+            ),
+            (
+                ": test\n\ndata: first\nid: 1\n\ndata:second\nid\n\ndata:  third\n\n",
+                &["first", "second", " third"],
+            ),
             ("data\ndata\n\ndata: cut off\n", &["\n"]),
         ] {
             let expected: Vec<_> = expected.iter().map(|data| Ok(unnamed(data))).collect();
@@ -149,8 +188,12 @@ mod tests {
     #[test]
     fn oversized_event_ends_the_stream() {
         for oversized in ["x".repeat(21), "data\n".repeat(21)] {
-            let events = EventParser::new(20).feed(format!("data: a\n\n{oversized}\n\ndata: b\n\n").as_bytes());
-            assert_eq!(events, [Ok(unnamed("a")), Err(EventTooLarge { bytes_max: 20 })]);
+            let events = EventParser::new(20)
+                .feed(format!("data: a\n\n{oversized}\n\ndata: b\n\n").as_bytes());
+            assert_eq!(
+                events,
+                [Ok(unnamed("a")), Err(EventTooLarge { bytes_max: 20 })]
+            );
         }
     }
 

@@ -1,7 +1,7 @@
 //! A time limit on transient refusals.
 //!
-//! A transient refusal costs a host nothing, and the requester keeps waiting for a host that is busy. Without a limit,
-//! an untrusted host could hold a task for ever.
+//! A transient refusal costs a host nothing, and the requester keeps waiting for a host that is
+//! busy. Without a limit, an untrusted host could hold a task for ever.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,10 @@ mod tests {
 
     #[test]
     fn host_cannot_refuse_for_ever_unless_it_also_delivers() {
-        let [idler, worker] = [1, 2].map(|host| CandidateId { host: NodeId(host), agent: None });
+        let [idler, worker] = [1, 2].map(|host| CandidateId {
+            host: NodeId(host),
+            agent: None,
+        });
         let mut stalls = Stalls::default();
         assert!(!stalls.on_refused(idler, TimeMs(0)) && !stalls.on_refused(worker, TimeMs(0)));
         stalls.on_result(worker);

@@ -45,12 +45,14 @@ pub struct TaskStatus {
     pub progress: TaskProgress,
     /// Set only for a task with `all` or `together`.
     pub group: Option<GroupStatus>,
-    /// The first non-zero exit code among the parts, or 0 if there is none or a group has met its minimum.
-    /// Set only for a task whose state is `done`.
+    /// The first non-zero exit code among the parts, or 0 if there is none or a group has met its
+    /// minimum. Set only for a task whose state is `done`.
     pub exit_code: Option<u8>,
-    /// Why the task failed and what to do, or why the task or its refund is waiting, as text for people.
+    /// Why the task failed and what to do, or why the task or its refund is waiting, as text for
+    /// people.
     pub reason: Option<String>,
-    /// Why the task failed. Set only if the state is `failed` or `damaged`, or if a dependency has cancelled the task.
+    /// Why the task failed. Set only if the state is `failed` or `damaged`, or if a dependency has
+    /// cancelled the task.
     pub failure: Option<Failure>,
     /// What the user should know about the results, as text for people.
     pub warnings: Vec<String>,
@@ -71,13 +73,15 @@ pub struct TaskStatus {
     pub secret_names: Vec<String>,
     /// True once the task has ended and all its unspent money is back with the payer.
     pub is_settled: bool,
-    /// Increases with every change, except those of `progress` alone. Pass it as `after` to wait for the next change.
+    /// Increases with every change, except those of `progress` alone. Pass it as `after` to wait
+    /// for the next change.
     pub version: u64,
 }
 
 /// The server and the tokens of a model call.
 ///
-/// The call's bill has the price of these tokens. It has no carbon charge and no fees, because many calls share a payment.
+/// The call's bill has the price of these tokens. It has no carbon charge and no fees, because many
+/// calls share a payment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ModelCallStatus {
     /// The node that answered, or that was tried last. `None` if no server was chosen.
@@ -88,14 +92,16 @@ pub struct ModelCallStatus {
     pub usage: Usage,
 }
 
-/// The state of a task. A failed or cancelled task keeps its results, and runs again if it is retried.
+/// The state of a task. A failed or cancelled task keeps its results, and runs again if it is
+/// retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TaskState {
     /// No part has started yet. The status has the reason.
     Queued,
     Running,
-    /// Every part has a result, or a group has met its minimum. The program's exit code may still be non-zero.
+    /// Every part has a result, or a group has met its minimum. The program's exit code may still
+    /// be non-zero.
     Done,
     /// The mesh could not run a part.
     Failed,
@@ -109,16 +115,20 @@ pub enum TaskState {
 pub struct TaskProgress {
     /// The number of parts with each status. They add up to the task's parts, and none is zero.
     pub parts: BTreeMap<PartStatus, u32>,
-    /// How many of the parts without a result have failed on one host, and need an attempt on another.
+    /// How many of the parts without a result have failed on one host, and need an attempt on
+    /// another.
     #[serde(default)]
     pub failed_once: u32,
-    /// The estimated time until the task ends, in milliseconds, if it keeps its pace. `None` until a part has
-    /// succeeded, while the task is held up, and while its last parts take longer than all before.
+    /// The estimated time until the task ends, in milliseconds, if it keeps its pace. `None` until
+    /// a part has succeeded, while the task is held up, and while its last parts take longer than
+    /// all before.
     pub remaining_ms: Option<u64>,
 }
 
 /// The status of a part, as the task's node has last observed it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum PartStatus {
     /// The program has exited with code 0.
@@ -143,8 +153,8 @@ pub enum PartStatus {
 /// When a part's program ran.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PartTime {
-    /// By the clock of the task's node, usually within a second. If that node was offline for the whole run, this is the
-    /// latest possible start.
+    /// By the clock of the task's node, usually within a second. If that node was offline for the
+    /// whole run, this is the latest possible start.
     pub started: TimeMs,
     /// The run time so far, in milliseconds. Until the part ends, it includes earlier suspensions.
     pub ran_ms: u64,
@@ -157,15 +167,17 @@ pub struct Bill {
     pub cost_uftns: Uftns,
     /// The part of the cost that went to the program's sellers.
     pub royalty_uftns: Uftns,
-    /// The premium that the cost does not include, because the payer's country is on the access list.
+    /// The premium that the cost does not include, because the payer's country is on the access
+    /// list.
     pub waived_premium_uftns: Uftns,
     /// Transaction fees. The node's account pays them.
     pub fees_uftns: Uftns,
     /// The amount that is currently locked in escrows.
     pub locked_uftns: Uftns,
     pub fuel: u64,
-    /// Energy in millijoules, estimated from fuel or tokens by the ledger's formula, or reported for native jobs.
-    /// It is uncertain by a factor of about 3 for fuel, 10 for tokens, and 1.5 to 10 for native jobs.
+    /// Energy in millijoules, estimated from fuel or tokens by the ledger's formula, or reported
+    /// for native jobs. It is uncertain by a factor of about 3 for fuel, 10 for tokens, and 1.5 to
+    /// 10 for native jobs.
     pub energy_mj: u64,
     /// The part of `energy_mj` that the hosts' attested renewable shares cover.
     pub renewable_mj: u64,
@@ -177,23 +189,26 @@ pub struct Bill {
     pub extra_energy_mj: u64,
     /// The part of `carbon_ug` that the extra runs emitted.
     pub extra_carbon_ug: u64,
-    /// Estimated emissions of one run of each part in the payer's country, or else at the mean of all countries.
+    /// Estimated emissions of one run of each part in the payer's country, or else at the mean of
+    /// all countries.
     pub baseline_ug: u64,
     /// The least accurate source of a grid intensity among the parts. `None` until a part has run.
     pub intensity_source: Option<IntensitySource>,
-    /// The carbon credits that the payer earned, in micrograms of CO2e. Those of a locked payment arrive when its lock
-    /// ends.
+    /// The carbon credits that the payer earned, in micrograms of CO2e. Those of a locked payment
+    /// arrive when its lock ends.
     pub credits_ug: u64,
-    /// The energy of the runs that gave results, in millijoules, as their hosts reported it. It moves no money.
-    /// It is uncertain by a factor of 1.5 to 10, depending on `energy_method`.
+    /// The energy of the runs that gave results, in millijoules, as their hosts reported it. It
+    /// moves no money. It is uncertain by a factor of 1.5 to 10, depending on `energy_method`.
     pub reported_energy_mj: u64,
     /// The emissions of that energy, in micrograms of CO2e.
     pub reported_carbon_ug: u64,
-    /// The least accurate method among those reports. Only `counters` is a measurement. `None` until a part has run.
+    /// The least accurate method among those reports. Only `counters` is a measurement. `None`
+    /// until a part has run.
     pub energy_method: Option<EnergyMethod>,
     /// Number of parts that ran on other nodes and were paid.
     pub paid_parts: u32,
-    /// Number of remote parts that this node ran again, to check a result or to replace one that it could not read.
+    /// Number of remote parts that this node ran again, to check a result or to replace one that it
+    /// could not read.
     pub verified_parts: u32,
     /// Number of parts that ran on this node, free of charge.
     pub local_parts: u32,
@@ -223,8 +238,8 @@ pub struct PartRun {
     pub cpu_us: u64,
     /// The most memory that the run used, or 0 if the host did not measure it.
     pub peak_memory_bytes: u64,
-    /// Energy in millijoules, as the host reported it. It moves no money. It is uncertain by a factor of 1.5 to 10,
-    /// depending on `energy_method`.
+    /// Energy in millijoules, as the host reported it. It moves no money. It is uncertain by a
+    /// factor of 1.5 to 10, depending on `energy_method`.
     pub reported_energy_mj: u64,
     pub energy_method: EnergyMethod,
     /// The estimated emissions. `None` if an attached program failed.
@@ -295,7 +310,10 @@ impl PartStatus {
 
     /// Returns whether a part with this status can change only through a retry.
     pub const fn has_ended(self) -> bool {
-        matches!(self, Self::Done | Self::Failed | Self::Stopped | Self::Unfinished)
+        matches!(
+            self,
+            Self::Done | Self::Failed | Self::Stopped | Self::Unfinished
+        )
     }
 }
 
@@ -307,15 +325,23 @@ impl TaskProgress {
 
     /// Returns the number of parts that are done or have failed.
     pub fn finished(&self) -> u32 {
-        self.count(PartStatus::Done).saturating_add(self.count(PartStatus::Failed))
+        self.count(PartStatus::Done)
+            .saturating_add(self.count(PartStatus::Failed))
     }
 }
 
 impl TaskStatus {
-    /// Returns the state for a person, to whom "done" would mean that the required parts have succeeded.
+    /// Returns the state for a person, to whom "done" would mean that the required parts have
+    /// succeeded.
     pub fn outcome(&self) -> TaskState {
-        let has_failed = self.group.map_or(self.parts_failed > 0, |group| !group.is_met());
-        if self.state == TaskState::Done && has_failed { TaskState::Failed } else { self.state }
+        let has_failed = self
+            .group
+            .map_or(self.parts_failed > 0, |group| !group.is_met());
+        if self.state == TaskState::Done && has_failed {
+            TaskState::Failed
+        } else {
+            self.state
+        }
     }
 
     /// Returns a status without parts, a bill or an outcome.
@@ -354,19 +380,30 @@ impl TaskStatus {
 }
 
 impl Bill {
-    /// Returns by how much the emissions and the credits so far exceed the baseline, in micrograms of CO2e. The task
-    /// earns no further credits until it has saved this much.
+    /// Returns by how much the emissions and the credits so far exceed the baseline, in micrograms
+    /// of CO2e. The task earns no further credits until it has saved this much.
     pub const fn deficit_ug(&self) -> u64 {
-        self.carbon_ug.saturating_add(self.credits_ug).saturating_sub(self.baseline_ug)
+        self.carbon_ug
+            .saturating_add(self.credits_ug)
+            .saturating_sub(self.baseline_ug)
     }
 
-    /// Adds the work and the footprint of a run that gave a result. `is_extra` means that its part had one before.
+    /// Adds the work and the footprint of a run that gave a result. `is_extra` means that its part
+    /// had one before.
     pub(crate) fn add_run(&mut self, run: &PartRun, is_extra: bool) {
-        let Some(footprint) = run.footprint else { return };
+        let Some(footprint) = run.footprint else {
+            return;
+        };
         self.fuel = self.fuel.saturating_add(run.fuel);
-        self.reported_energy_mj = self.reported_energy_mj.saturating_add(run.reported_energy_mj);
+        self.reported_energy_mj = self
+            .reported_energy_mj
+            .saturating_add(run.reported_energy_mj);
         self.energy_method = self.energy_method.max(Some(run.energy_method));
-        let reported_ug = carbon_ug(run.reported_energy_mj, footprint.intensity.mg_per_kwh, footprint.renewable_ppm);
+        let reported_ug = carbon_ug(
+            run.reported_energy_mj,
+            footprint.intensity.mg_per_kwh,
+            footprint.renewable_ppm,
+        );
         self.reported_carbon_ug = self.reported_carbon_ug.saturating_add(reported_ug);
         if is_extra {
             self.add_extra_run(Some(footprint));
@@ -375,17 +412,24 @@ impl Bill {
         }
     }
 
-    /// Adds a run that the task would not have needed at home. It adds to the emissions, but not to the baseline.
+    /// Adds a run that the task would not have needed at home. It adds to the emissions, but not to
+    /// the baseline.
     pub(crate) fn add_extra_run(&mut self, footprint: Option<Footprint>) {
         self.extra_runs = self.extra_runs.saturating_add(1);
         let Some(footprint) = footprint else { return };
         self.extra_energy_mj = self.extra_energy_mj.saturating_add(footprint.energy_mj);
         self.extra_carbon_ug = self.extra_carbon_ug.saturating_add(footprint.carbon_ug);
-        self.add_footprint(Footprint { baseline_ug: 0, ..footprint });
+        self.add_footprint(Footprint {
+            baseline_ug: 0,
+            ..footprint
+        });
     }
 
     pub(crate) fn add_footprint(&mut self, footprint: Footprint) {
-        let renewable_mj = footprint.energy_mj.saturating_mul(footprint.renewable_ppm.into()) / 1_000_000;
+        let renewable_mj = footprint
+            .energy_mj
+            .saturating_mul(footprint.renewable_ppm.into())
+            / 1_000_000;
         for (total, amount) in [
             (&mut self.energy_mj, footprint.energy_mj),
             (&mut self.renewable_mj, renewable_mj),

@@ -1,7 +1,8 @@
 //! Sybil resistance: which hosts a requester surveys, and which price it considers normal.
 //!
-//! Heartbeats state a host's speed, reliability and prices, and one person can register many hosts. These decisions
-//! therefore rest on what a host cannot assert: its bond, its attested location and the requester's own checks.
+//! Heartbeats state a host's speed, reliability and prices, and one person can register many hosts.
+//! These decisions therefore rest on what a host cannot assert: its bond, its attested location and
+//! the requester's own checks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -37,31 +38,54 @@ impl Standing {
     }
 }
 
-/// Returns the indices of up to 32 agents to survey. `ranked` has the host of each agent, best agent first.
+/// Returns the indices of up to 32 agents to survey. `ranked` has the host of each agent, best
+/// agent first.
 ///
-/// The places go in turn to known-good hosts, to bonded hosts and, with [`Prefer::Green`], to the cleanest attested
-/// hosts. Four places are kept for newcomers. Other hosts get the places that remain, and further agents of the same hosts come last.
+/// The places go in turn to known-good hosts, to bonded hosts and, with [`Prefer::Green`], to the
+/// cleanest attested hosts. Four places are kept for newcomers. Other hosts get the places that
+/// remain, and further agents of the same hosts come last.
 pub fn shortlist(ranked: &[Standing], prefer: Prefer) -> Vec<usize> {
     let mut seen = BTreeSet::new();
-    let (mut hosts, further): (Vec<_>, Vec<_>) = ranked.iter().enumerate().partition(|(_, it)| seen.insert(it.host));
+    let (mut hosts, further): (Vec<_>, Vec<_>) = ranked
+        .iter()
+        .enumerate()
+        .partition(|(_, it)| seen.insert(it.host));
     hosts.sort_by_key(|(_, it)| Reverse(it.bond.min(BOND_MAX)));
-    let group =
-        |is_member: &dyn Fn(&Standing) -> bool| -> Vec<_> { hosts.iter().filter(|(_, it)| is_member(it)).collect() };
+    let group = |is_member: &dyn Fn(&Standing) -> bool| -> Vec<_> {
+        hosts.iter().filter(|(_, it)| is_member(it)).collect()
+    };
     let mut clean = group(&|it| prefer == Prefer::Green && it.attested_mg_per_kwh.is_some());
     clean.sort_by_key(|(_, it)| it.attested_mg_per_kwh);
-    let groups = [group(&|it| it.trust.has_passed_probation()), group(&|it| it.bond >= BOND_MIN), clean];
-    let in_turn = (0..CANDIDATES_MAX).flat_map(|turn| groups.iter().filter_map(move |group| group.get(turn).copied()));
-    let newcomers = group(&|it| !it.is_established()).into_iter().take(NEWCOMER_PLACES);
+    let groups = [
+        group(&|it| it.trust.has_passed_probation()),
+        group(&|it| it.bond >= BOND_MIN),
+        clean,
+    ];
+    let in_turn = (0..CANDIDATES_MAX).flat_map(|turn| {
+        groups
+            .iter()
+            .filter_map(move |group| group.get(turn).copied())
+    });
+    let newcomers = group(&|it| !it.is_established())
+        .into_iter()
+        .take(NEWCOMER_PLACES);
     let mut chosen = BTreeSet::new();
-    let order = newcomers.chain(in_turn).chain(&hosts).chain(&further).map(|(index, _)| *index);
-    order.filter(|index| chosen.insert(*index)).take(CANDIDATES_MAX).collect()
+    let order = newcomers
+        .chain(in_turn)
+        .chain(&hosts)
+        .chain(&further)
+        .map(|(index, _)| *index);
+    order
+        .filter(|index| chosen.insert(*index))
+        .take(CANDIDATES_MAX)
+        .collect()
 }
 
 /// Returns the weighted median of the sellers' prices, or `None` if there are none.
 ///
-/// Each seller is an account's `(price, stake)`, where the stake is its bond plus the cost of registering its node.
-/// Splitting a stake among many accounts gains nothing, and sellers with less than half of the stake cannot move the
-/// median outside the range of the others' prices.
+/// Each seller is an account's `(price, stake)`, where the stake is its bond plus the cost of
+/// registering its node. Splitting a stake among many accounts gains nothing, and sellers with less
+/// than half of the stake cannot move the median outside the range of the others' prices.
 pub fn median_price(mut sellers: Vec<(Uftns, Uftns)>) -> Option<Uftns> {
     sellers.sort_unstable();
     // The sellers count equally where nothing is at stake, as in a private mesh.
@@ -81,31 +105,69 @@ mod tests {
     use super::*;
 
     fn unknown(host: u64) -> Standing {
-        Standing { host: NodeId(host), bond: Uftns::ZERO, trust: Trust::default(), attested_mg_per_kwh: None }
+        Standing {
+            host: NodeId(host),
+            bond: Uftns::ZERO,
+            trust: Trust::default(),
+            attested_mg_per_kwh: None,
+        }
     }
 
     fn hosts(ranked: &[Standing], prefer: Prefer) -> BTreeSet<u64> {
-        shortlist(ranked, prefer).into_iter().map(|index| ranked[index].host.0).collect()
+        shortlist(ranked, prefer)
+            .into_iter()
+            .map(|index| ranked[index].host.0)
+            .collect()
     }
 
     #[test]
     fn green_shortlist_has_the_cleanest_attested_host() {
-        let attested = |host| Standing { attested_mg_per_kwh: Some(1_000 - host), ..unknown(host) };
-        let ranked: Vec<_> = (0..100).map(unknown).chain((100..200).map(attested)).collect();
-        assert_eq!(hosts(&ranked, Prefer::Green), (0..4).chain(172..200).collect());
+        let attested = |host| Standing {
+            attested_mg_per_kwh: Some(1_000 - host),
+            ..unknown(host)
+        };
+        let ranked: Vec<_> = (0..100)
+            .map(unknown)
+            .chain((100..200).map(attested))
+            .collect();
+        assert_eq!(
+            hosts(&ranked, Prefer::Green),
+            (0..4).chain(172..200).collect()
+        );
         assert_eq!(hosts(&ranked, Prefer::Fast), (0..32).collect());
     }
 
     #[test]
     fn many_agents_of_one_host_do_not_hide_another_host() {
-        let ranked = [vec![Standing { bond: BOND_MAX, ..unknown(1) }; 100], vec![unknown(2)]].concat();
-        assert_eq!((shortlist(&ranked, Prefer::Fast).len(), hosts(&ranked, Prefer::Fast)), (32, [1, 2].into()));
+        let ranked = [
+            vec![
+                Standing {
+                    bond: BOND_MAX,
+                    ..unknown(1)
+                };
+                100
+            ],
+            vec![unknown(2)],
+        ]
+        .concat();
+        assert_eq!(
+            (
+                shortlist(&ranked, Prefer::Fast).len(),
+                hosts(&ranked, Prefer::Fast)
+            ),
+            (32, [1, 2].into())
+        );
     }
 
     #[test]
     fn newcomer_is_surveyed_among_many_bonded_hosts() {
-        let ranked: Vec<_> =
-            (0..100).map(|host| Standing { bond: BOND_MAX, ..unknown(host) }).chain([unknown(100)]).collect();
+        let ranked: Vec<_> = (0..100)
+            .map(|host| Standing {
+                bond: BOND_MAX,
+                ..unknown(host)
+            })
+            .chain([unknown(100)])
+            .collect();
         assert!(hosts(&ranked, Prefer::Fast).contains(&100));
     }
 

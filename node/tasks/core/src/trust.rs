@@ -1,7 +1,8 @@
 //! Sampled verification: how often a requester runs a host's parts again before it pays.
 //!
-//! The schedule follows BOINC's adaptive replication. A new host is always checked, and less often as its results keep
-//! matching. In addition, a part is checked often enough that lying about parts of its price does not pay on average.
+//! The schedule follows BOINC's adaptive replication. A new host is always checked, and less often
+//! as its results keep matching. In addition, a part is checked often enough that lying about parts
+//! of its price does not pay on average.
 
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use serde::{Deserialize, Serialize};
@@ -33,8 +34,8 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Returns the probability of running a part again, in ppm. `price` and `fuel` come from the receipt, and `bond` is
-    /// what the host loses if the receipt is proven false.
+    /// Returns the probability of running a part again, in ppm. `price` and `fuel` come from the
+    /// receipt, and `bond` is what the host loses if the receipt is proven false.
     pub fn check_ppm(&self, verify: Verify, price: Uftns, fuel: u64, bond: Uftns) -> u64 {
         match verify {
             Verify::Never => return 0,
@@ -42,13 +43,22 @@ impl Trust {
             Verify::Sampled | Verify::Always => return CERTAIN_PPM,
         }
         let is_provable = fuel <= PROOF_FUEL_MAX;
-        // A liar gains price / probability on average before it is caught. Keep that below half of its stake. Without a
-        // bond, the stake is the trust that it has earned, so cheap honest parts do not cover for one expensive lie.
-        let stake = if is_provable && !bond.is_zero() { bond.0 } else { self.matched.0 / 2 };
+        // A liar gains price / probability on average before it is caught. Keep that below half of
+        // its stake. Without a bond, the stake is the trust that it has earned, so cheap honest
+        // parts do not cover for one expensive lie.
+        let stake = if is_provable && !bond.is_zero() {
+            bond.0
+        } else {
+            self.matched.0 / 2
+        };
         let by_price = price.0.saturating_mul(2 * CERTAIN_PPM).checked_div(stake);
         let by_price = by_price.unwrap_or(if price.is_zero() { 0 } else { CERTAIN_PPM });
         let by_history = CERTAIN_PPM.checked_div(self.matches).unwrap_or(CERTAIN_PPM);
-        let floor = if is_provable { FLOOR_PPM } else { UNPROVABLE_FLOOR_PPM };
+        let floor = if is_provable {
+            FLOOR_PPM
+        } else {
+            UNPROVABLE_FLOOR_PPM
+        };
         by_price.max(by_history).clamp(floor, CERTAIN_PPM)
     }
 
@@ -65,7 +75,10 @@ impl Trust {
 
     /// Records a lie. The host starts again as a new host once its ban ends.
     pub fn on_lie(&mut self, now: TimeMs) {
-        *self = Self { lied: Some(now), ..Self::default() };
+        *self = Self {
+            lied: Some(now),
+            ..Self::default()
+        };
     }
 
     /// Returns whether the host gets no work at `now`.
@@ -89,8 +102,8 @@ mod tests {
         u64::from_le_bytes(hash.0[..8].try_into().unwrap()) % CERTAIN_PPM
     }
 
-    /// Simulates 2,000 hosts that are honest for 500 parts and then lie at `price`. Returns the mean number of lies that
-    /// were paid.
+    /// Simulates 2,000 hosts that are honest for 500 parts and then lie at `price`. Returns the
+    /// mean number of lies that were paid.
     fn mean_paid_lies(price: Uftns, bond: Uftns) -> f64 {
         let paid = (0..2_000).map(|trial| {
             let mut trust = Trust::default();
@@ -99,7 +112,11 @@ mod tests {
                     trust.on_match(PRICE);
                 }
             }
-            (500..).take_while(|part| draw(trial, *part) >= trust.check_ppm(Verify::Sampled, price, 0, bond)).count()
+            (500..)
+                .take_while(|part| {
+                    draw(trial, *part) >= trust.check_ppm(Verify::Sampled, price, 0, bond)
+                })
+                .count()
         });
         paid.sum::<usize>() as f64 / 2_000.0
     }
@@ -108,7 +125,10 @@ mod tests {
     fn host_that_turns_liar_is_caught_within_20_parts_on_average() {
         for bond in [Uftns::ZERO, Uftns::ftns(100)] {
             let paid = mean_paid_lies(PRICE, bond);
-            assert!((5.0..19.0).contains(&paid), "{paid} lies were paid with a bond of {bond}");
+            assert!(
+                (5.0..19.0).contains(&paid),
+                "{paid} lies were paid with a bond of {bond}"
+            );
         }
     }
 
@@ -116,7 +136,10 @@ mod tests {
     fn bonded_liar_loses_more_than_it_gains() {
         let bond = Uftns::ftns(1);
         for price in [PRICE, Uftns(30_000), Uftns(300_000), Uftns::ftns(3)] {
-            assert!(mean_paid_lies(price, bond) * (price.0 as f64) < bond.0 as f64, "{price}");
+            assert!(
+                mean_paid_lies(price, bond) * (price.0 as f64) < bond.0 as f64,
+                "{price}"
+            );
         }
     }
 
@@ -127,8 +150,14 @@ mod tests {
 
     #[test]
     fn free_parts_are_sampled_too() {
-        let trust = Trust { matches: 100, ..Trust::default() };
-        assert_eq!(trust.check_ppm(Verify::Sampled, Uftns::ZERO, 0, Uftns::ZERO), FLOOR_PPM);
+        let trust = Trust {
+            matches: 100,
+            ..Trust::default()
+        };
+        assert_eq!(
+            trust.check_ppm(Verify::Sampled, Uftns::ZERO, 0, Uftns::ZERO),
+            FLOOR_PPM
+        );
     }
 
     proptest! {

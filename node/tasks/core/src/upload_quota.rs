@@ -1,7 +1,8 @@
 //! The storage quota of one token.
 //!
-//! A blob counts only while the blob store must keep it, so a person never has to delete anything. The store does not
-//! report when that ends. The quota therefore keeps an upper bound, and asks the store when that reaches the limit.
+//! A blob counts only while the blob store must keep it, so a person never has to delete anything.
+//! The store does not report when that ends. The quota therefore keeps an upper bound, and asks the
+//! store when that reaches the limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,9 +22,10 @@ pub trait Storage {
 /// A request that does not fit a token's storage limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this token needs {needed_bytes} bytes for its uploads, the inputs of its unfinished tasks and its unread outputs, \
-     but its limit is {limit_bytes}; read outputs with `mesh30k task result`, wait for tasks to end (an unused upload \
-     counts for an hour), or ask the node's owner for a token with a larger --storage"
+    "this token needs {needed_bytes} bytes for its uploads, the inputs of its unfinished tasks and \
+     its unread outputs, but its limit is {limit_bytes}; read outputs with `mesh30k task result`, \
+     wait for tasks to end (an unused upload counts for an hour), or ask the node's owner for a \
+     token with a larger --storage"
 )]
 pub struct QuotaExceeded {
     pub needed_bytes: u64,
@@ -46,7 +48,12 @@ impl UploadQuota {
     ///
     /// # Errors
     /// Fails, and reserves nothing, if the token would exceed `limit_bytes`.
-    pub fn reserve(&mut self, bytes: u64, limit_bytes: u64, storage: &impl Storage) -> Result<(), QuotaExceeded> {
+    pub fn reserve(
+        &mut self,
+        bytes: u64,
+        limit_bytes: u64,
+        storage: &impl Storage,
+    ) -> Result<(), QuotaExceeded> {
         self.make_room(|_| bytes, limit_bytes, storage)?;
         self.used_bytes = self.used_bytes.saturating_add(bytes);
         Ok(())
@@ -57,7 +64,8 @@ impl UploadQuota {
         self.used_bytes = self.used_bytes.saturating_sub(bytes);
     }
 
-    /// Checks that `blobs` fit beside those that already count. A blob counts once, however many tasks use it.
+    /// Checks that `blobs` fit beside those that already count. A blob counts once, however many
+    /// tasks use it.
     ///
     /// # Errors
     /// Fails if the token would exceed `limit_bytes`.
@@ -68,23 +76,39 @@ impl UploadQuota {
         storage: &impl Storage,
     ) -> Result<(), QuotaExceeded> {
         let added_bytes = |quota: &Self| {
-            let added = blobs.iter().filter(|blob| !quota.counted.contains_key(blob));
-            added.map(|blob| storage.stored_bytes(blob)).fold(0, u64::saturating_add)
+            let added = blobs
+                .iter()
+                .filter(|blob| !quota.counted.contains_key(blob));
+            added
+                .map(|blob| storage.stored_bytes(blob))
+                .fold(0, u64::saturating_add)
         };
         self.make_room(added_bytes, limit_bytes, storage)
     }
 
-    /// Checks that another part of an accepted task may start. The size of an output is not known in advance, so
-    /// `limit_bytes` is a soft limit, which refuses only new uploads and tasks.
+    /// Checks that another part of an accepted task may start. The size of an output is not known
+    /// in advance, so `limit_bytes` is a soft limit, which refuses only new uploads and tasks.
     ///
     /// # Errors
     /// Fails if the token exceeds the hard limit.
-    pub fn check_hard_limit(&mut self, limit_bytes: u64, storage: &impl Storage) -> Result<(), QuotaExceeded> {
-        let room = self.make_room(|_| 0, limit_bytes.saturating_mul(HARD_LIMIT_FACTOR), storage);
-        room.map_err(|exceeded| QuotaExceeded { limit_bytes, ..exceeded })
+    pub fn check_hard_limit(
+        &mut self,
+        limit_bytes: u64,
+        storage: &impl Storage,
+    ) -> Result<(), QuotaExceeded> {
+        let room = self.make_room(
+            |_| 0,
+            limit_bytes.saturating_mul(HARD_LIMIT_FACTOR),
+            storage,
+        );
+        room.map_err(|exceeded| QuotaExceeded {
+            limit_bytes,
+            ..exceeded
+        })
     }
 
-    /// Returns the token's limit. `current_bytes` is `None` for a revoked token, whose tasks keep the last known limit.
+    /// Returns the token's limit. `current_bytes` is `None` for a revoked token, whose tasks keep
+    /// the last known limit.
     pub fn remember_limit(&mut self, current_bytes: Option<u64>) -> Option<u64> {
         self.last_limit_bytes = current_bytes.or(self.last_limit_bytes);
         self.last_limit_bytes
@@ -124,7 +148,14 @@ impl UploadQuota {
         }
         self.refresh(storage);
         let needed_bytes = self.used_bytes.saturating_add(added_bytes(self));
-        if needed_bytes <= limit_bytes { Ok(()) } else { Err(QuotaExceeded { needed_bytes, limit_bytes }) }
+        if needed_bytes <= limit_bytes {
+            Ok(())
+        } else {
+            Err(QuotaExceeded {
+                needed_bytes,
+                limit_bytes,
+            })
+        }
     }
 }
 
@@ -165,7 +196,9 @@ mod tests {
         quota.check_hard_limit(LIMIT_BYTES, &storage).unwrap_err();
         storage.0.remove(&first);
         quota.check_hard_limit(LIMIT_BYTES, &storage).unwrap();
-        quota.check(&BTreeSet::new(), LIMIT_BYTES, &storage).unwrap_err();
+        quota
+            .check(&BTreeSet::new(), LIMIT_BYTES, &storage)
+            .unwrap_err();
     }
 
     proptest! {

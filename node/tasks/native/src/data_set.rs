@@ -1,4 +1,5 @@
-//! Checks of the host's paths: which of them jobs find, and whether a directory is safe and usable as a data set.
+//! Checks of the host's paths: which of them jobs find, and whether a directory is safe and usable
+//! as a data set.
 
 use std::collections::VecDeque;
 use std::os::unix::fs::MetadataExt as _;
@@ -14,7 +15,14 @@ use crate::view::{self, SYSTEM_DIRS};
 /// Only this many entries of a data set are checked, those near its top first.
 const CHECKED_ENTRIES_MAX: usize = 20_000;
 /// A data set must neither contain these directories nor lie in them.
-const CLOSED_DIRS: [&str; 6] = ["/etc", "/job", "/proc", "/run/user", "/sys", "/usr/local/etc"];
+const CLOSED_DIRS: [&str; 6] = [
+    "/etc",
+    "/job",
+    "/proc",
+    "/run/user",
+    "/sys",
+    "/usr/local/etc",
+];
 /// A job has its own version of these directories, so a data set must not contain them.
 const REPLACED_DIRS: [&str; 3] = ["/dev/shm", "/tmp", "/var/tmp"];
 
@@ -27,13 +35,22 @@ pub struct JobView {
 /// The reason why a directory cannot be a data set.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    #[error("it would expose {0:?}, which may hold keys or private files; choose a directory that has only data")]
+    #[error(
+        "it would expose {0:?}, which may hold keys or private files; choose a directory that has \
+         only data"
+    )]
     Private(PathBuf),
     #[error("jobs could not read {0:?}; change its permissions, for example with `chmod -R a+rX`")]
     Unreadable(PathBuf),
-    #[error("jobs could not follow the link {0:?}; remove it, or choose a directory that also contains its target")]
+    #[error(
+        "jobs could not follow the link {0:?}; remove it, or choose a directory that also contains \
+         its target"
+    )]
     Link(PathBuf),
-    #[error("{0:?} is a socket, a pipe or a device, through which jobs could reach other programs; remove it")]
+    #[error(
+        "{0:?} is a socket, a pipe or a device, through which jobs could reach other programs; \
+         remove it"
+    )]
     Special(PathBuf),
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -42,15 +59,26 @@ pub enum DataDirError {
 impl JobView {
     /// Returns whether confined jobs find a file, or a directory with content, at an absolute path.
     pub fn finds(&self, path: &Path) -> bool {
-        let has_content = |real: PathBuf| real.is_file() || fs::read_dir(real).is_ok_and(|mut it| it.next().is_some());
+        let has_content = |real: PathBuf| {
+            real.is_file() || fs::read_dir(real).is_ok_and(|mut it| it.next().is_some())
+        };
         view::resolve(Confinement::Landlock, &self.access, path).is_some_and(has_content)
     }
 
-    /// Checks that jobs may and can read the canonical directory `dir`. `key_dirs` are further private directories.
+    /// Checks that jobs may and can read the canonical directory `dir`. `key_dirs` are further
+    /// private directories.
     pub fn check_data_set(&self, dir: &Path, key_dirs: &[PathBuf]) -> Result<(), DataDirError> {
         let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
-        let private = self.access.private.iter().map(|dir| dir.to_path_buf()).filter(|dir| Some(dir) != home.as_ref());
-        let closed: Vec<_> = private.chain(key_dirs.iter().cloned()).chain(CLOSED_DIRS.map(PathBuf::from)).collect();
+        let private = self
+            .access
+            .private
+            .iter()
+            .map(|dir| dir.to_path_buf())
+            .filter(|dir| Some(dir) != home.as_ref());
+        let closed: Vec<_> = private
+            .chain(key_dirs.iter().cloned())
+            .chain(CLOSED_DIRS.map(PathBuf::from))
+            .collect();
         match exposed_by(dir, &closed, home.as_deref()) {
             Some(exposed) => Err(DataDirError::Private(exposed)),
             None => self.check_entries(dir),
@@ -83,25 +111,41 @@ impl JobView {
     }
 
     fn can_read(&self, path: &Path, metadata: &fs::Metadata) -> bool {
-        let needed = if metadata.is_dir() { Permission::READ_OK | Permission::EXEC_OK } else { Permission::READ_OK };
+        let needed = if metadata.is_dir() {
+            Permission::READ_OK | Permission::EXEC_OK
+        } else {
+            Permission::READ_OK
+        };
         // Root's jobs have no capabilities, and with bubblewrap they run as another user.
         let is_stranger = rustix::process::geteuid().is_root()
             && (self.confinement == Confinement::Bubblewrap || metadata.uid() != 0);
         let for_others = if metadata.is_dir() { 0o5 } else { 0o4 };
-        if is_stranger { metadata.mode() & for_others == for_others } else { rustix::fs::access(path, needed).is_ok() }
+        if is_stranger {
+            metadata.mode() & for_others == for_others
+        } else {
+            rustix::fs::access(path, needed).is_ok()
+        }
     }
 }
 
-/// Returns a private directory that `dir` contains or lies in. Data may lie in the home, but not in its settings.
+/// Returns a private directory that `dir` contains or lies in. Data may lie in the home, but not in
+/// its settings.
 fn exposed_by(dir: &Path, closed: &[PathBuf], home: Option<&Path>) -> Option<PathBuf> {
     let top_in_home = home.and_then(|home| dir.strip_prefix(home).ok()?.iter().next());
-    if top_in_home.is_some_and(|name| name.as_encoded_bytes().starts_with(b".") && name != ".cache") {
+    if top_in_home.is_some_and(|name| name.as_encoded_bytes().starts_with(b".") && name != ".cache")
+    {
         return Some(dir.to_owned());
     }
     let closed = closed.iter().map(PathBuf::as_path);
-    let mut kept_out = closed.clone().chain(home).chain(REPLACED_DIRS.map(Path::new)).chain(SYSTEM_DIRS.map(Path::new));
+    let mut kept_out = closed
+        .clone()
+        .chain(home)
+        .chain(REPLACED_DIRS.map(Path::new))
+        .chain(SYSTEM_DIRS.map(Path::new));
     let parent = closed.clone().find(|closed| dir.starts_with(closed));
-    parent.or_else(|| kept_out.find(|inner| inner.starts_with(dir))).map(Path::to_owned)
+    parent
+        .or_else(|| kept_out.find(|inner| inner.starts_with(dir)))
+        .map(Path::to_owned)
 }
 
 #[cfg(test)]
@@ -110,12 +154,34 @@ mod tests {
 
     #[test]
     fn data_set_cannot_reach_the_node_or_the_owners_settings() {
-        let is_safe =
-            |dir: &str| exposed_by(Path::new(dir), &["/srv/node".into()], Some(Path::new("/home/a"))).is_none();
-        for dir in ["/", "/srv", "/srv/node", "/srv/node/keys", "/home", "/home/a", "/home/a/.ssh", "/tmp", "/opt"] {
+        let is_safe = |dir: &str| {
+            exposed_by(
+                Path::new(dir),
+                &["/srv/node".into()],
+                Some(Path::new("/home/a")),
+            )
+            .is_none()
+        };
+        for dir in [
+            "/",
+            "/srv",
+            "/srv/node",
+            "/srv/node/keys",
+            "/home",
+            "/home/a",
+            "/home/a/.ssh",
+            "/tmp",
+            "/opt",
+        ] {
             assert!(!is_safe(dir), "{dir}");
         }
-        for dir in ["/data", "/srv/node2", "/home/a/data", "/home/a/.cache/huggingface/hub", "/tmp/data"] {
+        for dir in [
+            "/data",
+            "/srv/node2",
+            "/home/a/data",
+            "/home/a/.cache/huggingface/hub",
+            "/tmp/data",
+        ] {
             assert!(is_safe(dir), "{dir}");
         }
     }

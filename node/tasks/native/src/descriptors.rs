@@ -5,8 +5,8 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-    recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
 /// Only Linux has these flags, and only Linux runs native jobs.
@@ -22,7 +22,8 @@ const RECEIVE_FLAGS: RecvFlags = RecvFlags::empty();
 const DESCRIPTORS_MAX: usize = 4;
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX));
 
-/// Sends up to [`DESCRIPTORS_MAX`] descriptors, with the one byte that a stream needs to carry them.
+/// Sends up to [`DESCRIPTORS_MAX`] descriptors, with the one byte that a stream needs to carry
+/// them.
 pub(crate) fn send(socket: impl AsFd, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -38,7 +39,15 @@ pub(crate) fn receive(socket: impl AsFd) -> io::Result<Vec<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let flags = RECEIVE_FLAGS | RecvFlags::DONTWAIT;
-    if recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, flags)?.bytes == 0 {
+    if recvmsg(
+        socket,
+        &mut [IoSliceMut::new(&mut [0])],
+        &mut control,
+        flags,
+    )?
+    .bytes
+        == 0
+    {
         return Err(ErrorKind::UnexpectedEof.into());
     }
     let mut received = Vec::new();
@@ -52,5 +61,7 @@ pub(crate) fn receive(socket: impl AsFd) -> io::Result<Vec<OwnedFd>> {
 
 /// Like [`receive`], for a message with one descriptor.
 pub(crate) fn receive_one(socket: impl AsFd) -> io::Result<OwnedFd> {
-    receive(socket)?.pop().ok_or_else(|| ErrorKind::InvalidData.into())
+    receive(socket)?
+        .pop()
+        .ok_or_else(|| ErrorKind::InvalidData.into())
 }

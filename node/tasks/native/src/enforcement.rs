@@ -10,7 +10,8 @@ use mesh30k_types::failure::Failure;
 pub enum Confinement {
     /// Namespaces and seccomp. The job has its own view of files, processes and the network.
     Bubblewrap,
-    /// Landlock and seccomp. The job can list the host's processes, and must use `$TMPDIR` instead of `/tmp`.
+    /// Landlock and seccomp. The job can list the host's processes, and must use `$TMPDIR` instead
+    /// of `/tmp`.
     Landlock,
     /// Only the resource limits apply. The job can do whatever the node's user can.
     Unconfined,
@@ -21,9 +22,11 @@ pub enum Confinement {
 pub struct Enforcement {
     /// How jobs run, or `None` if this machine refuses them.
     pub confinement: Option<Confinement>,
-    /// Whether a cgroup limits memory. Otherwise the job is polled, and can exceed its limit for a moment.
+    /// Whether a cgroup limits memory. Otherwise the job is polled, and can exceed its limit for a
+    /// moment.
     pub has_cgroup: bool,
-    /// Whether jobs and package managers can get the network. They cannot if that would expose the node's API.
+    /// Whether jobs and package managers can get the network. They cannot if that would expose the
+    /// node's API.
     pub supports_network: bool,
     /// Why each stronger confinement is unavailable.
     pub obstacles: Vec<String>,
@@ -36,8 +39,8 @@ impl Confinement {
             return Ok(());
         }
         Err(Failure::declined(format!(
-            "{feature} needs a host with bubblewrap and user namespaces; its owner can see the remedy with \
-             `mesh30k doctor`"
+            "{feature} needs a host with bubblewrap and user namespaces; its owner can see the \
+             remedy with `mesh30k doctor`"
         )))
     }
 }
@@ -56,7 +59,10 @@ impl Enforcement {
             gaps.push("hide memory in kernel buffers and in shared mappings");
         }
         // Without the broker, the helper does not know a job's memfds.
-        if !self.has_cgroup && !self.supports_network && self.confinement == Some(Confinement::Bubblewrap) {
+        if !self.has_cgroup
+            && !self.supports_network
+            && self.confinement == Some(Confinement::Bubblewrap)
+        {
             gaps.push("hide memory in memfds");
         }
         gaps
@@ -76,10 +82,25 @@ impl fmt::Display for Confinement {
 impl fmt::Display for Enforcement {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(confinement) = self.confinement else {
-            return write!(formatter, "this machine cannot confine native jobs ({})", self.obstacles.join("; "));
+            return write!(
+                formatter,
+                "this machine cannot confine native jobs ({})",
+                self.obstacles.join("; ")
+            );
         };
-        let memory = if self.has_cgroup { "a cgroup" } else { "polling" };
-        let network = if self.supports_network { "" } else { "; jobs that need the network are refused" };
-        write!(formatter, "{confinement}; memory is limited by {memory}{network}")
+        let memory = if self.has_cgroup {
+            "a cgroup"
+        } else {
+            "polling"
+        };
+        let network = if self.supports_network {
+            ""
+        } else {
+            "; jobs that need the network are refused"
+        };
+        write!(
+            formatter,
+            "{confinement}; memory is limited by {memory}{network}"
+        )
     }
 }

@@ -1,4 +1,5 @@
-//! Measures the energy of NVIDIA GPUs with `nvidia-smi`, the driver's command for its management library (NVML).
+//! Measures the energy of NVIDIA GPUs with `nvidia-smi`, the driver's command for its management
+//! library (NVML).
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -21,11 +22,14 @@ struct Readings {
 }
 
 impl GpuSet {
-    /// Runs `work`, and returns the energy of these GPUs meanwhile, in millijoules. It is `None` without GPUs, with one
-    /// of another vendor, and if most readings failed.
+    /// Runs `work`, and returns the energy of these GPUs meanwhile, in millijoules. It is `None`
+    /// without GPUs, with one of another vendor, and if most readings failed.
     pub(crate) async fn measure<F: Future>(&self, work: Pin<Box<F>>) -> (F::Output, Option<u64>) {
         let is_measurable = self.nvidia_uuids().len() == self.cards().len();
-        let Some(mut command) = self.nvidia_smi("power.draw", "csv,noheader").filter(|_| is_measurable) else {
+        let Some(mut command) = self
+            .nvidia_smi("power.draw", "csv,noheader")
+            .filter(|_| is_measurable)
+        else {
             return (work.await, None);
         };
         let started = Instant::now();
@@ -63,8 +67,12 @@ impl Readings {
 
 /// Sums lines such as `75.20 W`, one for each GPU. A GPU without a sensor prints `[N/A]`.
 fn total_w(output: &str) -> Option<f64> {
-    let lines = output.lines().map(|line| line.trim().strip_suffix(" W")?.parse::<f64>().ok());
-    lines.sum::<Option<f64>>().filter(|sum_w| sum_w.is_finite() && *sum_w > 0.0)
+    let lines = output
+        .lines()
+        .map(|line| line.trim().strip_suffix(" W")?.parse::<f64>().ok());
+    lines
+        .sum::<Option<f64>>()
+        .filter(|sum_w| sum_w.is_finite() && *sum_w > 0.0)
 }
 
 #[cfg(test)]
@@ -79,15 +87,34 @@ mod tests {
         readings.energy_mj(Duration::from_secs(10))
     }
 
-    /// The values are from a published log of an H100, idle and under load (M. Bains, "H100 load ramp test", 2026-05-07).
-    /// Their combinations and the failures are written by hand.
+    /// The values are from a published log of an H100, idle and under load (M. Bains, "H100 load
+    /// ramp test", 2026-05-07). Their combinations and the failures are written by hand.
     #[tokio::test]
     async fn energy_is_the_mean_power_of_all_gpus_times_the_duration() {
-        assert_eq!(energy_of_ten_seconds_mj(&["75.20 W", "591.49 W"]).await, Some(3_333_450));
-        assert_eq!(energy_of_ten_seconds_mj(&["75.20 W\n591.49 W"]).await, Some(6_666_900));
-        assert_eq!(energy_of_ten_seconds_mj(&["75.20 W", "[N/A]", "75.18 W"]).await, Some(751_900));
-        for unusable in ["", "[N/A]", "75.20 W\n[N/A]", "No devices were found", "inf W"] {
-            assert_eq!(energy_of_ten_seconds_mj(&[unusable]).await, None, "{unusable}");
+        assert_eq!(
+            energy_of_ten_seconds_mj(&["75.20 W", "591.49 W"]).await,
+            Some(3_333_450)
+        );
+        assert_eq!(
+            energy_of_ten_seconds_mj(&["75.20 W\n591.49 W"]).await,
+            Some(6_666_900)
+        );
+        assert_eq!(
+            energy_of_ten_seconds_mj(&["75.20 W", "[N/A]", "75.18 W"]).await,
+            Some(751_900)
+        );
+        for unusable in [
+            "",
+            "[N/A]",
+            "75.20 W\n[N/A]",
+            "No devices were found",
+            "inf W",
+        ] {
+            assert_eq!(
+                energy_of_ten_seconds_mj(&[unusable]).await,
+                None,
+                "{unusable}"
+            );
         }
     }
 }

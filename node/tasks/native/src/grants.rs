@@ -14,8 +14,9 @@ pub struct Grants {
     /// Directories that stay hidden even if a parent is readable.
     pub private: Vec<PathBuf>,
     pub may_use_gpus: bool,
-    /// The most private memory that it may allocate (`RLIMIT_DATA`). It then gets neither a second process nor shared
-    /// memory. It can still evade the limit with `mprotect`, so the caller must watch that one process.
+    /// The most private memory that it may allocate (`RLIMIT_DATA`). It then gets neither a second
+    /// process nor shared memory. It can still evade the limit with `mprotect`, so the caller must
+    /// watch that one process.
     pub memory_bytes_max: Option<u64>,
     /// Its only access to the network.
     pub sockets: Option<SocketSource>,
@@ -30,6 +31,7 @@ pub enum SocketCall {
     Connect { port: u16 },
 }
 
-/// Answers a server's call with a TCP or Unix stream socket, which replaces the server's own. The server cannot set
-/// `TCP_NODELAY` itself. An error without an OS code fails the call with `EACCES`.
+/// Answers a server's call with a TCP or Unix stream socket, which replaces the server's own. The
+/// server cannot set `TCP_NODELAY` itself. An error without an OS code fails the call with
+/// `EACCES`.
 pub type SocketSource = Box<dyn FnMut(SocketCall) -> io::Result<OwnedFd> + Send>;

@@ -31,7 +31,9 @@ impl LiveFiles {
     pub async fn query(&self, query: FileQuery) -> Result<Option<FileAnswer>, Failure> {
         let (responder, answer) = oneshot::channel();
         if let Err(mpsc::error::TrySendError::Full(_)) = self.0.try_send((query, responder)) {
-            return Err(Failure::busy(format!("{WAITING_MAX} queries already wait for this part; try again later")));
+            return Err(Failure::busy(format!(
+                "{WAITING_MAX} queries already wait for this part; try again later"
+            )));
         }
         answer.await.ok().transpose()
     }

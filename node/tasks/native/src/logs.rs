@@ -1,4 +1,5 @@
-//! Access to the stdout and stderr of a part that is running, or that has stopped without an output archive.
+//! Access to the stdout and stderr of a part that is running, or that has stopped without an output
+//! archive.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
@@ -12,7 +13,8 @@ use crate::part_dir::log_path;
 /// Maximum size of a [`Tail`], in bytes.
 pub const TAIL_BYTES_MAX: usize = 16 << 10;
 
-/// The logs of one run. They are empty before it starts, and again after it has moved them into its output archive.
+/// The logs of one run. They are empty before it starts, and again after it has moved them into its
+/// output archive.
 #[derive(Clone, Debug, Default)]
 pub struct Logs(watch::Sender<Source>);
 
@@ -44,11 +46,13 @@ pub struct Tails {
 struct SaveTails<'a>(&'a Logs);
 
 impl Logs {
-    /// Serves the logs at `stem` while `run` is in progress. If this future is dropped, it keeps their tails.
+    /// Serves the logs at `stem` while `run` is in progress. If this future is dropped, it keeps
+    /// their tails.
     pub(crate) async fn follow<T>(&self, stem: PathBuf, run: impl Future<Output = T>) -> T {
         self.0.send_replace(Source::Live(stem));
         let run = std::pin::pin!(run);
-        // Dropping `run` makes the helper remove the files. The guard is declared later, so it is dropped first.
+        // Dropping `run` makes the helper remove the files. The guard is declared later, so it is
+        // dropped first.
         let _save = SaveTails(self);
         let outcome = run.await;
         self.0.send_replace(Source::Empty);
@@ -60,7 +64,9 @@ impl Logs {
     /// # Errors
     /// Fails if the log exists but cannot be read.
     pub fn read(&self, stream: LogStream, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
-        let Source::Live(stem) = self.0.borrow().clone() else { return Ok(Vec::new()) };
+        let Source::Live(stem) = self.0.borrow().clone() else {
+            return Ok(Vec::new());
+        };
         Ok(read_from(&stem, stream, |length| offset.min(length), max_bytes)?.bytes)
     }
 
@@ -69,7 +75,9 @@ impl Logs {
     /// # Errors
     /// Fails if a log exists but cannot be read.
     pub fn tails(&self) -> io::Result<Option<Tails>> {
-        let Source::Live(stem) = self.0.borrow().clone() else { return Ok(self.saved_tails()) };
+        let Source::Live(stem) = self.0.borrow().clone() else {
+            return Ok(self.saved_tails());
+        };
         let start = |length: u64| length.saturating_sub(TAIL_BYTES_MAX as u64);
         let stdout = read_from(&stem, LogStream::Stdout, start, TAIL_BYTES_MAX)?;
         let stderr = read_from(&stem, LogStream::Stderr, start, TAIL_BYTES_MAX)?;
@@ -79,7 +87,11 @@ impl Logs {
 
     /// Returns the ends of the streams of a stopped part. It performs no I/O.
     pub fn saved_tails(&self) -> Option<Tails> {
-        if let Source::Stopped(tails) = &*self.0.borrow() { Some(tails.clone()) } else { None }
+        if let Source::Stopped(tails) = &*self.0.borrow() {
+            Some(tails.clone())
+        } else {
+            None
+        }
     }
 }
 
@@ -88,14 +100,24 @@ impl Drop for SaveTails<'_> {
     fn drop(&mut self) {
         let Self(logs) = self;
         match logs.tails() {
-            Ok(tails) => drop(logs.0.send_replace(tails.map_or(Source::Empty, Source::Stopped))),
-            Err(error) => tracing::warn!(rate_limited = true, %error, "cannot keep the logs of a stopped job"),
+            Ok(tails) => drop(
+                logs.0
+                    .send_replace(tails.map_or(Source::Empty, Source::Stopped)),
+            ),
+            Err(error) => {
+                tracing::warn!(rate_limited = true, %error, "cannot keep the logs of a stopped job")
+            }
         }
     }
 }
 
 /// Reads a stream from the offset that `start` chooses for its length.
-fn read_from(stem: &Path, stream: LogStream, start: impl Fn(u64) -> u64, max_bytes: usize) -> io::Result<Tail> {
+fn read_from(
+    stem: &Path,
+    stream: LogStream,
+    start: impl Fn(u64) -> u64,
+    max_bytes: usize,
+) -> io::Result<Tail> {
     let mut file = match File::open(log_path(stem, stream)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Tail::default()),
         opened => opened?,
@@ -116,15 +138,32 @@ mod tests {
     fn tails_are_saved_before_a_dropped_run_removes_its_files() {
         let temp = tempfile::tempdir().unwrap();
         let stem = temp.path().join("0");
-        std::fs::write(log_path(&stem, LogStream::Stderr), vec![b'e'; TAIL_BYTES_MAX + 3]).unwrap();
+        std::fs::write(
+            log_path(&stem, LogStream::Stderr),
+            vec![b'e'; TAIL_BYTES_MAX + 3],
+        )
+        .unwrap();
         let logs = Logs::default();
         let mut run = Box::pin(logs.follow(stem, async move {
             let _removed_on_drop = temp;
             std::future::pending::<()>().await;
         }));
-        assert!(run.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(
+            run.as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
         drop(run);
-        let stderr = Tail { offset: 3, bytes: vec![b'e'; TAIL_BYTES_MAX] };
-        assert_eq!(logs.saved_tails(), Some(Tails { stdout: Tail::default(), stderr }));
+        let stderr = Tail {
+            offset: 3,
+            bytes: vec![b'e'; TAIL_BYTES_MAX],
+        };
+        assert_eq!(
+            logs.saved_tails(),
+            Some(Tails {
+                stdout: Tail::default(),
+                stderr
+            })
+        );
     }
 }

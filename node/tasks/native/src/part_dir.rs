@@ -1,6 +1,7 @@
 //! The files of running parts: the directory of a sandbox, and logs.
 //!
-//! A job can write to some subdirectories of its sandbox's directory, but not to that directory itself.
+//! A job can write to some subdirectories of its sandbox's directory, but not to that directory
+//! itself.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -43,10 +44,12 @@ impl PartDir {
 
     /// Removes the directory, whatever the permissions and the depth of its contents.
     ///
-    /// Each subdirectory moves to the top before it is listed. This needs no recursion and no long paths, and a job
-    /// cannot replace it with a link there.
+    /// Each subdirectory moves to the top before it is listed. This needs no recursion and no long
+    /// paths, and a job cannot replace it with a link there.
     pub(crate) fn remove(&self) -> io::Result<()> {
-        let mut pending = fs::read_dir(&self.0)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        let mut pending = fs::read_dir(&self.0)?
+            .map(|entry| Ok(entry?.path()))
+            .collect::<io::Result<Vec<_>>>()?;
         while let Some(path) = pending.pop() {
             if remove_leaf(&path, path.symlink_metadata()?.is_dir())? {
                 continue;
@@ -56,9 +59,12 @@ impl PartDir {
                 let entry = entry?;
                 let child = entry.path();
                 if !remove_leaf(&child, entry.file_type()?.is_dir())? {
-                    let moved = self.0.join(std::os::unix::fs::DirEntryExt::ino(&entry).to_string());
+                    let moved = self
+                        .0
+                        .join(std::os::unix::fs::DirEntryExt::ino(&entry).to_string());
                     // Moving a directory rewrites its `..` entry, which needs write access.
-                    fs::rename(&child, &moved).or_else(|_| grant_access(&child).and(fs::rename(&child, &moved)))?;
+                    fs::rename(&child, &moved)
+                        .or_else(|_| grant_access(&child).and(fs::rename(&child, &moved)))?;
                     pending.push(moved);
                 }
             }
@@ -68,7 +74,8 @@ impl PartDir {
     }
 }
 
-/// Returns the file of a part's stream. It exists once the part has run for a moment and has written to that stream.
+/// Returns the file of a part's stream. It exists once the part has run for a moment and has
+/// written to that stream.
 pub(crate) fn log_path(logs: &Path, stream: LogStream) -> PathBuf {
     logs.with_extension(match stream {
         LogStream::Stdout => "stdout",
@@ -85,8 +92,13 @@ pub(crate) fn grant_access(path: &Path) -> io::Result<()> {
 pub fn remove_tree(path: &Path) -> io::Result<()> {
     for _ in 1..REMOVAL_ATTEMPTS {
         match try_remove_tree(path) {
-            // The helpers of a node that has just stopped may be removing their sandboxes below `path`.
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {}
+            // The helpers of a node that has just stopped may be removing their sandboxes below
+            // `path`.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty
+                ) => {}
             removed => return removed,
         }
     }
@@ -95,7 +107,9 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
 
 fn try_remove_tree(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
-        Ok(metadata) if metadata.is_dir() => grant_access(path).and_then(|()| PartDir(path.to_owned()).remove()),
+        Ok(metadata) if metadata.is_dir() => {
+            grant_access(path).and_then(|()| PartDir(path.to_owned()).remove())
+        }
         Ok(_) => fs::remove_file(path),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
@@ -104,7 +118,11 @@ fn try_remove_tree(path: &Path) -> io::Result<()> {
 
 /// Removes a file or an empty directory. Returns `false` for a directory that is not empty.
 fn remove_leaf(path: &Path, is_dir: bool) -> io::Result<bool> {
-    match if is_dir { fs::remove_dir(path) } else { fs::remove_file(path) } {
+    match if is_dir {
+        fs::remove_dir(path)
+    } else {
+        fs::remove_file(path)
+    } {
         Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(false),
         removed => removed.map(|()| true),
     }

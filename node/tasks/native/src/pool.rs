@@ -1,7 +1,12 @@
-//! The pool of helper processes. Starting the node's binary costs more than a short part, so helpers are reused.
+//! The pool of helper processes. Starting the node's binary costs more than a short part, so
+//! helpers are reused.
 //!
-//! An idle helper keeps its last sandbox for a moment, so a part prefers a helper that has just served its task.
-#![expect(clippy::disallowed_methods, reason = "this crate is below the node's runtime, and its tasks only clean up")]
+//! An idle helper keeps its last sandbox for a moment, so a part prefers a helper that has just
+//! served its task.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "this crate is below the node's runtime, and its tasks only clean up"
+)]
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -29,14 +34,16 @@ use crate::live_files::{FileQueries, Responder};
 use crate::part_dir::{PartDir, log_path};
 use crate::portal::Portal;
 use crate::protocol::{
-    Features, HostPath, Launch, NativeExecution, Reply, Request, RunUsage, SentTree, TreeSource, frame, receive,
+    Features, HostPath, Launch, NativeExecution, Reply, Request, RunUsage, SentTree, TreeSource,
+    frame, receive,
 };
 use crate::snapshot::SnapshotNews;
 use crate::{DELEGATED_VARIABLE, descriptors};
 
 /// A helper exits after it has been idle for one to two times this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Up to this many idle helpers are left to their tasks, so that tasks that take turns keep their sandboxes.
+/// Up to this many idle helpers are left to their tasks, so that tasks that take turns keep their
+/// sandboxes.
 const RESERVED_HELPERS_MAX: usize = 8;
 /// A helper hears of the use of a tunnel at most this often.
 const USE_REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -106,12 +113,19 @@ struct Helper {
 
 impl HelperPool {
     pub(crate) fn new(command: Vec<OsString>) -> Self {
-        Self { command, idle: Arc::default(), evicted: Mutex::default() }
+        Self {
+            command,
+            idle: Arc::default(),
+            evicted: Mutex::default(),
+        }
     }
 
     pub(crate) async fn inspect(&self) -> io::Result<Features> {
         let mut helper = self.take(false, None)?;
-        helper.requests.write_all(&frame(&Request::Inspect)?).await?;
+        helper
+            .requests
+            .write_all(&frame(&Request::Inspect)?)
+            .await?;
         let Reply::Features(features) = receive(&mut helper.replies).await? else {
             return Err(io::ErrorKind::InvalidData.into());
         };
@@ -119,10 +133,21 @@ impl HelperPool {
         Ok(features)
     }
 
-    pub(crate) async fn run(&self, mut launch: Launch, mut controls: Controls) -> Result<NativeExecution, Failure> {
-        let broken = |error| Failure::failed(format!("the helper process for native jobs failed: {error}"));
-        // With the lowest priority, a held part could miss its start by seconds. Its helper gets that afterwards.
-        let mut helper = self.take(launch.is_foreign && !launch.is_held, launch.task).map_err(broken)?;
+    pub(crate) async fn run(
+        &self,
+        mut launch: Launch,
+        mut controls: Controls,
+    ) -> Result<NativeExecution, Failure> {
+        let broken = |error| {
+            Failure::failed(format!(
+                "the helper process for native jobs failed: {error}"
+            ))
+        };
+        // With the lowest priority, a held part could miss its start by seconds. Its helper gets
+        // that afterwards.
+        let mut helper = self
+            .take(launch.is_foreign && !launch.is_held, launch.task)
+            .map_err(broken)?;
         helper.is_foreign = launch.is_foreign;
         helper.task = launch.task;
         launch.dir = helper.dir.get_or_insert(launch.dir).clone();
@@ -130,7 +155,11 @@ impl HelperPool {
             Ok(outcome) => {
                 // After a failure, the helper's directory may be unusable.
                 let dir = helper.dir.filter(|_| outcome.is_ok());
-                self.idle.lock().push(Helper { was_used: true, dir, ..helper });
+                self.idle.lock().push(Helper {
+                    was_used: true,
+                    dir,
+                    ..helper
+                });
                 outcome
             }
             Err(error) => {
@@ -143,13 +172,20 @@ impl HelperPool {
     fn take(&self, is_foreign: bool, task: Option<Hash>) -> io::Result<Helper> {
         let mut idle = self.idle.lock();
         idle.retain(|helper| !helper.reaper.is_finished());
-        let last_of = |task| idle.iter().rposition(|helper| helper.is_foreign == is_foreign && helper.task == task);
+        let last_of = |task| {
+            idle.iter()
+                .rposition(|helper| helper.is_foreign == is_foreign && helper.task == task)
+        };
         if let Some(index) = last_of(task).or_else(|| last_of(None)) {
             return Ok(idle.remove(index));
         }
         let mut evicted = self.evicted.lock();
-        let takes_turns = task.is_some_and(|task| evicted.contains(&task)) && idle.len() < RESERVED_HELPERS_MAX;
-        match idle.iter().rposition(|helper| helper.is_foreign == is_foreign) {
+        let takes_turns =
+            task.is_some_and(|task| evicted.contains(&task)) && idle.len() < RESERVED_HELPERS_MAX;
+        match idle
+            .iter()
+            .rposition(|helper| helper.is_foreign == is_foreign)
+        {
             Some(index) if !takes_turns => {
                 let helper = idle.remove(index);
                 if let Some(task) = helper.task {
@@ -166,23 +202,45 @@ impl HelperPool {
     }
 
     fn spawn(&self, is_foreign: bool) -> io::Result<Helper> {
-        let (program, args) = self.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+        let (program, args) = self
+            .command
+            .split_first()
+            .ok_or(io::ErrorKind::InvalidInput)?;
         let mut command = Command::new(program);
-        let inherited = ["PATH", DELEGATED_VARIABLE].map(|name| Some((name, std::env::var_os(name)?)));
-        command.args(args).env_clear().envs(inherited.into_iter().flatten());
+        let inherited =
+            ["PATH", DELEGATED_VARIABLE].map(|name| Some((name, std::env::var_os(name)?)));
+        command
+            .args(args)
+            .env_clear()
+            .envs(inherited.into_iter().flatten());
         let (requests, stdin) = std::os::unix::net::UnixStream::pair()?;
         requests.set_nonblocking(true)?;
         let requests = UnixStream::from_std(requests)?;
-        let mut child = command.stdin(OwnedFd::from(stdin)).stdout(Stdio::piped()).spawn()?;
+        let mut child = command
+            .stdin(OwnedFd::from(stdin))
+            .stdout(Stdio::piped())
+            .spawn()?;
         let pid = child.id();
         let replies = BufReader::new(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?);
         let idle = Arc::downgrade(&self.idle);
         let reaper = tokio::spawn(async move {
-            while tokio::time::timeout(IDLE_TIMEOUT, child.wait()).await.is_err() {
+            while tokio::time::timeout(IDLE_TIMEOUT, child.wait())
+                .await
+                .is_err()
+            {
                 retire_if_unused(&idle, pid);
             }
         });
-        Ok(Helper { pid, requests, replies, reaper, is_foreign, was_used: true, dir: None, task: None })
+        Ok(Helper {
+            pid,
+            requests,
+            replies,
+            reaper,
+            is_foreign,
+            was_used: true,
+            dir: None,
+            task: None,
+        })
     }
 }
 
@@ -193,7 +251,10 @@ impl Helper {
         launch: &Launch,
         controls: &mut Controls,
     ) -> io::Result<Result<NativeExecution, Failure>> {
-        let mut forwarded = Forwarded { is_suspended: *controls.suspended.borrow(), ..Forwarded::default() };
+        let mut forwarded = Forwarded {
+            is_suspended: *controls.suspended.borrow(),
+            ..Forwarded::default()
+        };
         let mut frames = frame(&Request::Run(Box::new(launch.clone())))?;
         if forwarded.is_suspended {
             frames.extend(frame(&Request::Suspend(true))?);
@@ -210,11 +271,15 @@ impl Helper {
                 Some(request) => request,
                 None => match receive(&mut self.replies).await? {
                     Reply::Ready => {
-                        controls.progress.send_modify(|progress| progress.is_ready = true);
+                        controls
+                            .progress
+                            .send_modify(|progress| progress.is_ready = true);
                         continue;
                     }
                     Reply::Started { boot_us } => {
-                        controls.progress.send_modify(|progress| progress.started = Some(BootTimeUs(boot_us)));
+                        controls
+                            .progress
+                            .send_modify(|progress| progress.started = Some(BootTimeUs(boot_us)));
                         continue;
                     }
                     Reply::Snapshots(news) => {
@@ -232,14 +297,21 @@ impl Helper {
                         continue;
                     }
                     Reply::Portal(answer) => {
-                        controls.portal.provide(answer.and_then(|()| Ok(descriptors::receive_one(&self.requests)?)));
+                        controls.portal.provide(
+                            answer.and_then(|()| Ok(descriptors::receive_one(&self.requests)?)),
+                        );
                         continue;
                     }
-                    Reply::NeedsTree(hash) => Request::Tree(load_tree(Arc::clone(&controls.trees), hash).await),
-                    // On another thread, this could create the file after a cancelled caller has removed it.
-                    Reply::NeedsOutput => {
-                        Request::OutputCreated(File::create(&*launch.output).map(drop).map_err(Failure::from))
+                    Reply::NeedsTree(hash) => {
+                        Request::Tree(load_tree(Arc::clone(&controls.trees), hash).await)
                     }
+                    // On another thread, this could create the file after a cancelled caller has
+                    // removed it.
+                    Reply::NeedsOutput => Request::OutputCreated(
+                        File::create(&*launch.output)
+                            .map(drop)
+                            .map_err(Failure::from),
+                    ),
                     Reply::Ended(outcome) => return Ok(outcome),
                     Reply::Features(_) => return Err(io::ErrorKind::InvalidData.into()),
                 },
@@ -253,9 +325,20 @@ impl Controls {
     async fn next_change(&mut self, forwarded: &mut Forwarded) -> Request {
         let toggled = !forwarded.is_suspended;
         let mut progress = self.progress.subscribe();
-        let has_toggled = async { self.suspended.wait_for(|wanted| *wanted == toggled).await.is_ok() };
+        let has_toggled = async {
+            self.suspended
+                .wait_for(|wanted| *wanted == toggled)
+                .await
+                .is_ok()
+        };
         let is_stopped = async { self.stop.wait_for(|stop| *stop).await.is_ok() };
-        let scheduled = async { progress.wait_for(|progress| progress.at.is_some()).await.ok()?.at };
+        let scheduled = async {
+            progress
+                .wait_for(|progress| progress.at.is_some())
+                .await
+                .ok()?
+                .at
+        };
         let use_reported_at = forwarded.use_reported_at;
         let used = async {
             if let Some(reported_at) = use_reported_at {
@@ -297,10 +380,18 @@ impl Controls {
 async fn load_tree(trees: TreeSource, hash: Hash) -> Result<SentTree, Failure> {
     let load = move || {
         let tree = trees(&hash)?;
-        let files = tree.files.into_iter().map(|(hash, file)| Ok((hash, HostPath(path::absolute(file)?))));
-        Ok(SentTree { listing: tree.listing.to_bytes(), files: files.collect::<io::Result<_>>()? })
+        let files = tree
+            .files
+            .into_iter()
+            .map(|(hash, file)| Ok((hash, HostPath(path::absolute(file)?))));
+        Ok(SentTree {
+            listing: tree.listing.to_bytes(),
+            files: files.collect::<io::Result<_>>()?,
+        })
     };
-    tokio::task::spawn_blocking(load).await.map_err(io::Error::from)?
+    tokio::task::spawn_blocking(load)
+        .await
+        .map_err(io::Error::from)?
 }
 
 /// Removes what a dead helper has left. If this fails, the node tries again when it starts.
@@ -313,6 +404,7 @@ fn remove_files(launch: &Launch) {
 
 fn retire_if_unused(idle: &Weak<Mutex<Vec<Helper>>>, pid: Option<u32>) {
     if let Some(idle) = idle.upgrade() {
-        idle.lock().retain_mut(|helper| helper.pid != pid || std::mem::take(&mut helper.was_used));
+        idle.lock()
+            .retain_mut(|helper| helper.pid != pid || std::mem::take(&mut helper.was_used));
     }
 }

@@ -1,15 +1,16 @@
 //! The node's way into a running sandbox, for the job's tunnels.
 //!
-//! A socket stays in the network namespace in which it was created. So init creates sockets and terminals inside the
-//! sandbox and passes them out, and the node then reads and writes them itself. No byte goes through the helper.
+//! A socket stays in the network namespace in which it was created. So init creates sockets and
+//! terminals inside the sandbox and passes them out, and the node then reads and writes them
+//! itself. No byte goes through the helper.
 //!
 //! ```text
 //! node --Order--> init      "create a socket", "start a shell"
 //! node <--Dial--- broker    "the job connects to this address"
 //! ```
 //!
-//! Both share one pair of datagram sockets. Each message there only passes a new stream, which carries one request and
-//! its answer. The job holds none of these sockets.
+//! Both share one pair of datagram sockets. Each message there only passes a new stream, which
+//! carries one request and its answer. The job holds none of these sockets.
 
 use std::io::{self, ErrorKind, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
@@ -30,7 +31,8 @@ use tokio::time::timeout;
 use crate::descriptors;
 use crate::protocol::{frame, receive};
 
-/// Time limit for one step inside the sandbox. With the steps before it, it stays within the setup time of a tunnel.
+/// Time limit for one step inside the sandbox. With the steps before it, it stays within the setup
+/// time of a tunnel.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A request to init. Its answer is a message with descriptors, and then a `Result<(), Failure>`.
@@ -38,7 +40,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) enum Order {
     /// Asks for an unconnected TCP socket.
     Socket { is_ipv6: bool },
-    /// Asks for the master of a terminal, or else for three pipes. The program's exit code follows the answer.
+    /// Asks for the master of a terminal, or else for three pipes. The program's exit code follows
+    /// the answer.
     Shell(Shell),
 }
 
@@ -79,7 +82,8 @@ pub struct Dial {
     portal: Portal,
 }
 
-/// A program that [`Portal::start_shell`] has started. Dropping all fields hangs up its terminal or closes its pipes.
+/// A program that [`Portal::start_shell`] has started. Dropping all fields hangs up its terminal or
+/// closes its pipes.
 pub struct RunningShell {
     pub stdin: pipe::Sender,
     /// A terminal ends with the error `EIO`.
@@ -88,18 +92,23 @@ pub struct RunningShell {
     pub stderr: Option<pipe::Receiver>,
     /// Set for a terminal. See [`Self::resize`].
     pub terminal: Option<OwnedFd>,
-    /// Yields one byte, which is the exit code. It ends without that if the whole sandbox is killed.
+    /// Yields one byte, which is the exit code. It ends without that if the whole sandbox is
+    /// killed.
     pub exit: UnixStream,
 }
 
 impl Portal {
-    /// Connects to a port on which the job listens, at its loopback address or at the address of its `rank`.
+    /// Connects to a port on which the job listens, at its loopback address or at the address of
+    /// its `rank`.
     ///
     /// # Errors
     /// Returns `Absent` if nothing listens there, and otherwise fails like [`Self::start_shell`].
     pub async fn connect(&self, rank: u32, port: u16) -> Result<TcpStream, Failure> {
-        let addresses: [IpAddr; 3] =
-            [Ipv4Addr::LOCALHOST.into(), rank_address(rank).into(), Ipv6Addr::LOCALHOST.into()];
+        let addresses: [IpAddr; 3] = [
+            Ipv4Addr::LOCALHOST.into(),
+            rank_address(rank).into(),
+            Ipv6Addr::LOCALHOST.into(),
+        ];
         for address in addresses {
             let socket = match self.socket(address).await {
                 // The kernel may have no IPv6.
@@ -117,17 +126,26 @@ impl Portal {
     ///
     /// # Errors
     /// As for [`Self::connect`].
-    pub async fn connect_from(&self, from: u32, rank: u32, port: u16) -> Result<TcpStream, Failure> {
+    pub async fn connect_from(
+        &self,
+        from: u32,
+        rank: u32,
+        port: u16,
+    ) -> Result<TcpStream, Failure> {
         let source = IpAddr::from(rank_address(from));
         let socket = self.socket(source).await?;
         socket.bind((source, 0).into())?;
-        connect(socket, (rank_address(rank), port).into()).await?.ok_or_else(|| not_listening(port))
+        connect(socket, (rank_address(rank), port).into())
+            .await?
+            .ok_or_else(|| not_listening(port))
     }
 
-    /// Starts a further program in the sandbox. It has the job's confinement, and counts against the job's limits.
+    /// Starts a further program in the sandbox. It has the job's confinement, and counts against
+    /// the job's limits.
     ///
     /// # Errors
-    /// Returns `Declined` if this sandbox cannot have tunnels, and `Unavailable` if the program is not running.
+    /// Returns `Declined` if this sandbox cannot have tunnels, and `Unavailable` if the program is
+    /// not running.
     pub async fn start_shell(&self, shell: Shell) -> Result<RunningShell, Failure> {
         let (files, exit) = self.order(&Order::Shell(shell)).await?;
         for file in &files {
@@ -135,20 +153,25 @@ impl Portal {
         }
         let mut files = files.into_iter();
         let (stdin, stdout, stderr, terminal) = match (files.next(), files.next(), files.next()) {
-            (Some(master), None, None) => (master.try_clone()?, master.try_clone()?, None, Some(master)),
+            (Some(master), None, None) => {
+                (master.try_clone()?, master.try_clone()?, None, Some(master))
+            }
             (Some(stdin), Some(stdout), Some(stderr)) => (stdin, stdout, Some(stderr), None),
             _ => return Err(too_many_files()),
         };
         Ok(RunningShell {
             stdin: pipe::Sender::from_owned_fd_unchecked(stdin)?,
             stdout: pipe::Receiver::from_owned_fd_unchecked(stdout)?,
-            stderr: stderr.map(pipe::Receiver::from_owned_fd_unchecked).transpose()?,
+            stderr: stderr
+                .map(pipe::Receiver::from_owned_fd_unchecked)
+                .transpose()?,
             terminal,
             exit,
         })
     }
 
-    /// Waits until the job connects to the gateway or to another rank. Returns `None` once the run has ended.
+    /// Waits until the job connects to the gateway or to another rank. Returns `None` once the run
+    /// has ended.
     pub async fn next_dial(&self) -> Option<Dial> {
         let socket = self.open().await.ok()?;
         let mut state = self.0.state.subscribe();
@@ -181,7 +204,13 @@ impl Portal {
     /// Waits until somebody needs the socket.
     pub(crate) async fn wanted(&self) {
         // This cannot fail, because `self` holds the sender.
-        drop(self.0.state.subscribe().wait_for(|state| matches!(state, State::Wanted)).await);
+        drop(
+            self.0
+                .state
+                .subscribe()
+                .wait_for(|state| matches!(state, State::Wanted))
+                .await,
+        );
     }
 
     /// Takes the helper's answer to a request for the socket.
@@ -219,10 +248,15 @@ impl Portal {
     async fn order(&self, order: &Order) -> Result<(Vec<OwnedFd>, UnixStream), Failure> {
         let exchange = async {
             let socket = self.open().await?;
-            let (files, answer, call) = exchange(&socket, order).await.map_err(|error| match error.kind() {
-                ErrorKind::UnexpectedEof | ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => ended(),
-                _ => error.into(),
-            })?;
+            let (files, answer, call) =
+                exchange(&socket, order)
+                    .await
+                    .map_err(|error| match error.kind() {
+                        ErrorKind::UnexpectedEof
+                        | ErrorKind::ConnectionRefused
+                        | ErrorKind::ConnectionReset => ended(),
+                        _ => error.into(),
+                    })?;
             answer.map(|()| (files, call))
         };
         let busy = |_| Failure::unavailable("the job is still starting, or its host is too busy");
@@ -230,8 +264,14 @@ impl Portal {
     }
 
     async fn socket(&self, family: IpAddr) -> Result<TcpSocket, Failure> {
-        let (mut files, _) = self.order(&Order::Socket { is_ipv6: family.is_ipv6() }).await?;
-        Ok(TcpSocket::from_std_stream(files.pop().ok_or_else(too_many_files)?.into()))
+        let (mut files, _) = self
+            .order(&Order::Socket {
+                is_ipv6: family.is_ipv6(),
+            })
+            .await?;
+        Ok(TcpSocket::from_std_stream(
+            files.pop().ok_or_else(too_many_files)?.into(),
+        ))
     }
 
     async fn read_dial(&self, received: io::Result<OwnedFd>) -> io::Result<Dial> {
@@ -239,7 +279,11 @@ impl Portal {
         call.set_nonblocking(true)?;
         let mut call = UnixStream::from_std(call)?;
         // The broker has written the address before it passed the stream.
-        Ok(Dial { address: receive(&mut call).await?, call, portal: self.clone() })
+        Ok(Dial {
+            address: receive(&mut call).await?,
+            call,
+            portal: self.clone(),
+        })
     }
 }
 
@@ -251,17 +295,26 @@ impl Dial {
     pub async fn accept(mut self) -> Result<TcpStream, Failure> {
         let address = IpAddr::from(*self.address.ip());
         let socket = self.portal.socket(address).await?;
-        // The job itself may listen on the wanted port, so the broker sends the call to another one.
+        // The job itself may listen on the wanted port, so the broker sends the call to another
+        // one.
         socket.bind((address, 0).into())?;
         let listener = socket.listen(1)?;
-        self.call.write_all(&frame(&Dialed::At(listener.local_addr()?.port()))?).await?;
-        let (stream, _) = timeout(STEP_TIMEOUT, listener.accept()).await.map_err(|_| ended())??;
+        self.call
+            .write_all(&frame(&Dialed::At(listener.local_addr()?.port()))?)
+            .await?;
+        let (stream, _) = timeout(STEP_TIMEOUT, listener.accept())
+            .await
+            .map_err(|_| ended())??;
         Ok(stream)
     }
 
     /// Lets the job's call fail as it would on a real network.
     pub async fn refuse(mut self, failure: &Failure) {
-        let answer = if failure.code == FailureCode::Absent { Dialed::Refused } else { Dialed::Unreachable };
+        let answer = if failure.code == FailureCode::Absent {
+            Dialed::Refused
+        } else {
+            Dialed::Unreachable
+        };
         if let Ok(answer) = frame(&answer) {
             // This fails only if the job has ended.
             drop(self.call.write_all(&answer).await);
@@ -275,20 +328,37 @@ impl RunningShell {
     /// # Errors
     /// Fails if `terminal` is none.
     pub fn resize(terminal: &OwnedFd, size: WindowSize) -> io::Result<()> {
-        Ok(tcsetwinsize(terminal, Winsize { ws_row: size.rows, ws_col: size.columns, ws_xpixel: 0, ws_ypixel: 0 })?)
+        Ok(tcsetwinsize(
+            terminal,
+            Winsize {
+                ws_row: size.rows,
+                ws_col: size.columns,
+                ws_xpixel: 0,
+                ws_ypixel: 0,
+            },
+        )?)
     }
 }
 
 /// Sends an order. Returns the descriptors and the result of its answer, and its stream.
-async fn exchange(socket: &UnixDatagram, order: &Order) -> io::Result<(Vec<OwnedFd>, Result<(), Failure>, UnixStream)> {
+async fn exchange(
+    socket: &UnixDatagram,
+    order: &Order,
+) -> io::Result<(Vec<OwnedFd>, Result<(), Failure>, UnixStream)> {
     let (mut ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
     // The order is complete before init hears of it, so init never waits for the node.
     ours.write_all(&frame(order)?)?;
-    socket.async_io(Interest::WRITABLE, || descriptors::send(socket, &[theirs.as_fd()])).await?;
+    socket
+        .async_io(Interest::WRITABLE, || {
+            descriptors::send(socket, &[theirs.as_fd()])
+        })
+        .await?;
     drop(theirs);
     let mut ours = UnixStream::from_std(ours)?;
-    let files = ours.async_io(Interest::READABLE, || descriptors::receive(&ours)).await?;
+    let files = ours
+        .async_io(Interest::READABLE, || descriptors::receive(&ours))
+        .await?;
     Ok((files, receive(&mut ours).await?, ours))
 }
 
@@ -296,7 +366,13 @@ async fn exchange(socket: &UnixDatagram, order: &Order) -> io::Result<(Vec<Owned
 async fn connect(socket: TcpSocket, address: SocketAddr) -> Result<Option<TcpStream>, Failure> {
     let connected = timeout(STEP_TIMEOUT, socket.connect(address)).await;
     let port = address.port();
-    Ok(connected.map_err(|_| Failure::busy(format!("the job does not accept its connections on port {port}")))?.ok())
+    Ok(connected
+        .map_err(|_| {
+            Failure::busy(format!(
+                "the job does not accept its connections on port {port}"
+            ))
+        })?
+        .ok())
 }
 
 fn not_listening(port: u16) -> Failure {

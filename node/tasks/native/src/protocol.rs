@@ -1,4 +1,5 @@
-//! The messages between a runner and its helpers. Each is a 4-byte little-endian length and a borsh value.
+//! The messages between a runner and its helpers. Each is a 4-byte little-endian length and a borsh
+//! value.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -65,7 +66,12 @@ impl HostLink {
     /// # Errors
     /// Fails if `target` does not exist.
     pub fn read_only(wanted: HostDir, target: &Path) -> io::Result<Self> {
-        Ok(Self { wanted, inode: target.metadata()?.ino(), target: HostPath(target.to_owned()), quota: None })
+        Ok(Self {
+            wanted,
+            inode: target.metadata()?.ino(),
+            target: HostPath(target.to_owned()),
+            quota: None,
+        })
     }
 }
 
@@ -89,7 +95,8 @@ pub struct NativeExecution {
     pub wall_us: u64,
     /// User and system time of all its processes.
     pub cpu_us: u64,
-    /// The highest sample of all its processes together, or the peak RSS of one of them if that is higher.
+    /// The highest sample of all its processes together, or the peak RSS of one of them if that is
+    /// higher.
     pub peak_memory_bytes: u64,
     /// The measured energy of its GPUs, in millijoules. The runner sets it, not the helper.
     pub gpu_energy_mj: Option<u64>,
@@ -109,7 +116,8 @@ pub(crate) enum Request {
     /// Asks for [`Reply::Features`].
     Inspect,
     Run(Box<Launch>),
-    /// Stops or continues the running part. An idle helper ignores it. It ends a held part that has not started.
+    /// Stops or continues the running part. An idle helper ignores it. It ends a held part that has
+    /// not started.
     Suspend(bool),
     /// Answers [`Reply::Ready`] with the start time.
     StartAt {
@@ -153,7 +161,8 @@ pub(crate) enum Reply {
     Snapshots(SnapshotNews),
     Usage(RunUsage),
     Files(Result<FileAnswer, Failure>),
-    /// Unless it is a refusal, the helper has sent the [portal's](crate::Portal) socket back on its stdin.
+    /// Unless it is a refusal, the helper has sent the [portal's](crate::Portal) socket back on its
+    /// stdin.
     Portal(Result<(), Failure>),
     Ended(Result<NativeExecution, Failure>),
 }
@@ -169,13 +178,15 @@ pub(crate) struct Features {
 /// Everything that a helper needs to run one program.
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(crate) struct Launch {
-    /// The parts of one task can follow each other in a sandbox. Without a task, the sandbox ends with the program.
+    /// The parts of one task can follow each other in a sandbox. Without a task, the sandbox ends
+    /// with the program.
     pub(crate) task: Option<Hash>,
     pub(crate) confinement: Confinement,
     pub(crate) cgroup: Option<HostPath>,
     /// Whether this kernel lets a broker answer system calls.
     pub(crate) has_broker: bool,
-    /// The sandbox's directory, which the helper creates and removes. A helper keeps it until a part fails.
+    /// The sandbox's directory, which the helper creates and removes. A helper keeps it until a
+    /// part fails.
     pub(crate) dir: HostPath,
     /// The path of the part's log files, without their extension.
     pub(crate) logs: HostPath,
@@ -192,7 +203,8 @@ pub(crate) struct Launch {
     pub(crate) stdin: Option<HostPath>,
     pub(crate) mounts: Vec<Mount>,
     pub(crate) outputs: Outputs,
-    /// The file for a large archive. The helper never creates it, so a cancelled part cannot leave it behind.
+    /// The file for a large archive. The helper never creates it, so a cancelled part cannot leave
+    /// it behind.
     pub(crate) output: HostPath,
     pub(crate) checkpoint: Option<CheckpointPlan>,
     pub(crate) access: Access,
@@ -202,7 +214,8 @@ pub(crate) struct Launch {
     pub(crate) limits: Limits,
     /// Whether the program gets the lowest priority.
     pub(crate) is_foreign: bool,
-    /// True if `args` contains the launcher's prefix, so that the program waits for [`Request::StartAt`].
+    /// True if `args` contains the launcher's prefix, so that the program waits for
+    /// [`Request::StartAt`].
     pub(crate) is_held: bool,
 }
 
@@ -215,9 +228,13 @@ pub(crate) enum ImageUse {
         /// The files of the host's GPU driver, by the paths at which the program finds them.
         drivers: BTreeMap<String, String>,
     },
-    /// Instead of a program, the unpacker adds a layer to `root`. Its stdout is a `Result<u64, UnpackError>`, with the
-    /// disk space that it has used.
-    Unpack { root: HostPath, layer: HostPath, bytes_max: u64 },
+    /// Instead of a program, the unpacker adds a layer to `root`. Its stdout is a
+    /// `Result<u64, UnpackError>`, with the disk space that it has used.
+    Unpack {
+        root: HostPath,
+        layer: HostPath,
+        bytes_max: u64,
+    },
 }
 
 /// Why a layer was not unpacked.
@@ -241,13 +258,15 @@ impl Launch {
         self.links.iter().any(|link| *link.target == *dir)
     }
 
-    /// Returns whether the program has a network namespace of its own. With tunnels, it has one even if it may use the
-    /// network, so that the host's other users cannot reach its ports.
+    /// Returns whether the program has a network namespace of its own. With tunnels, it has one
+    /// even if it may use the network, so that the host's other users cannot reach its ports.
     pub(crate) fn has_own_network(&self) -> bool {
-        self.confinement == Confinement::Bubblewrap && !(self.access.has_network && self.connectivity.is_none())
+        self.confinement == Confinement::Bubblewrap
+            && !(self.access.has_network && self.connectivity.is_none())
     }
 
-    /// Returns whether a broker sends some of the program's connections out of its own network namespace.
+    /// Returns whether a broker sends some of the program's connections out of its own network
+    /// namespace.
     pub(crate) fn has_router(&self) -> bool {
         self.has_own_network() && (self.access.has_network || self.connectivity.is_dialing())
     }
@@ -325,7 +344,9 @@ impl BorshSerialize for HostPath {
 
 impl BorshDeserialize for HostPath {
     fn deserialize_reader<R: Read>(reader: &mut R) -> io::Result<Self> {
-        Ok(Self(OsString::from_vec(Vec::deserialize_reader(reader)?).into()))
+        Ok(Self(
+            OsString::from_vec(Vec::deserialize_reader(reader)?).into(),
+        ))
     }
 }
 
@@ -338,7 +359,9 @@ pub(crate) fn frame(message: &impl BorshSerialize) -> io::Result<Vec<u8>> {
 }
 
 /// Reads exactly one message.
-pub(crate) async fn receive<T: BorshDeserialize>(source: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+pub(crate) async fn receive<T: BorshDeserialize>(
+    source: &mut (impl AsyncRead + Unpin),
+) -> io::Result<T> {
     let length = source.read_u32_le().await?;
     let mut bytes = Vec::new();
     source.take(length.into()).read_to_end(&mut bytes).await?;

@@ -1,5 +1,8 @@
 //! The runner: turns a job into a launch, and gives it to a helper process.
-#![expect(clippy::disallowed_methods, reason = "a panic reaches the caller as a failure, or only delays a cleanup")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a panic reaches the caller as a failure, or only delays a cleanup"
+)]
 
 mod image;
 
@@ -35,8 +38,8 @@ use crate::part_dir::PartDir;
 use crate::pool::{Controls, HelperPool};
 use crate::portal::Portal;
 use crate::protocol::{
-    self, Access, Archive, CheckpointPlan, Features, HostLink, HostPath, Launch, Limits, NativeExecution, RunUsage,
-    Server, TreeSource,
+    self, Access, Archive, CheckpointPlan, Features, HostLink, HostPath, Launch, Limits,
+    NativeExecution, RunUsage, Server, TreeSource,
 };
 use crate::snapshot::{Checkpointing, Staging};
 use crate::view;
@@ -53,15 +56,18 @@ const THREAD_VARIABLES: [&str; 7] = [
 ];
 /// Only this much of the end of a tool's stdout, and of its stderr, is returned.
 const TOOL_LOG_BYTES_MAX: u64 = 32 << 20;
-const BROKER_NEEDS: &str = "Linux 5.19 and the system call pidfd_getfd, which Docker allows with --cap-add SYS_PTRACE";
-/// Clients insist on a key. The tunnel authenticates the job, so this one is no secret and works nowhere else.
+const BROKER_NEEDS: &str =
+    "Linux 5.19 and the system call pidfd_getfd, which Docker allows with --cap-add SYS_PTRACE";
+/// Clients insist on a key. The tunnel authenticates the job, so this one is no secret and works
+/// nowhere else.
 const GATEWAY_KEY: &str = "valid-only-inside-this-job";
 const COMMANDS_MAX: usize = 1_024;
 /// A command that was found is not searched for again for this long, unless its file changes.
 const LOOKUP_LIFETIME: Duration = Duration::from_secs(1);
 const TRIAL_TIMEOUT_MS: u64 = 60_000;
 const TRIAL_MEMORY_BYTES: u64 = 256 << 20;
-/// Runs conda's activation scripts, and then its arguments. The scripts get neither those, nor stdin and stdout.
+/// Runs conda's activation scripts, and then its arguments. The scripts get neither those, nor
+/// stdin and stdout.
 const ACTIVATION: &str = r#"_mesh30k_activate() {
     for _script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do [ -f "$_script" ] && . "$_script"; done
 }
@@ -74,7 +80,8 @@ exec "$@"
 pub struct RunnerSettings {
     /// The directory for running parts. No other runner may use it.
     pub dir: PathBuf,
-    /// Directories that jobs must not read, even below `/opt` or `/usr`. `dir` and `$HOME` are always private.
+    /// Directories that jobs must not read, even below `/opt` or `/usr`. `dir` and `$HOME` are
+    /// always private.
     pub private_dirs: Vec<PathBuf>,
     /// More directories that jobs may read.
     pub extra_paths: Vec<PathBuf>,
@@ -88,13 +95,15 @@ pub struct RunnerSettings {
 
 /// One part to run.
 pub struct NativeRun {
-    /// Parts with the same value may follow each other in one sandbox. It must differ between requesters.
+    /// Parts with the same value may follow each other in one sandbox. It must differ between
+    /// requesters.
     pub task: Hash,
     pub job: NativeJob,
     /// The part's index in its task.
     pub part: u32,
     pub stdin: PathBuf,
-    /// Provides the directories of the job's mounts. It is called only for those that the sandbox lacks.
+    /// Provides the directories of the job's mounts. It is called only for those that the sandbox
+    /// lacks.
     pub trees: TreeSource,
     /// The prefix of the job's environment, or the root directory of its image.
     pub environment: Option<PathBuf>,
@@ -105,7 +114,8 @@ pub struct NativeRun {
     pub gpus: Vec<usize>,
     /// The host's limit on what the part writes.
     pub scratch_bytes: Option<u64>,
-    /// The file that is created for the output archive, unless that is small enough to stay in memory.
+    /// The file that is created for the output archive, unless that is small enough to stay in
+    /// memory.
     pub output: PathBuf,
     pub logs: Logs,
     /// Gets the part's usage from time to time, once it has run for a second.
@@ -114,18 +124,22 @@ pub struct NativeRun {
     pub portal: Portal,
     /// Required if the job has a checkpoint policy.
     pub checkpointing: Option<Checkpointing>,
-    /// Whether the job is another node's, and therefore gets the lowest priority, unless it is interactive.
+    /// Whether the job is another node's, and therefore gets the lowest priority, unless it is
+    /// interactive.
     pub is_foreign: bool,
     /// The part's processes are stopped while this is `true`.
     pub suspended: watch::Receiver<bool>,
-    /// When this becomes `true`, the part's processes get SIGTERM, and SIGKILL after [`STOP_GRACE`](crate::STOP_GRACE).
-    /// The exit is then [`Exit::Stopped`]. A suspended part is killed at once, so resume it first if it may run again.
+    /// When this becomes `true`, the part's processes get SIGTERM, and SIGKILL after
+    /// [`STOP_GRACE`](crate::STOP_GRACE). The exit is then [`Exit::Stopped`]. A suspended part is
+    /// killed at once, so resume it first if it may run again.
     pub stop: watch::Receiver<bool>,
-    /// Set if the part waits in its sandbox for a start time. A suspension before the start ends it.
+    /// Set if the part waits in its sandbox for a start time. A suspension before the start ends
+    /// it.
     pub hold: Option<watch::Sender<Progress>>,
 }
 
-/// A package manager to run in confinement, with the network. Its paths are the same inside and outside.
+/// A package manager to run in confinement, with the network. Its paths are the same inside and
+/// outside.
 pub(crate) struct Tool {
     pub(crate) program: PathBuf,
     pub(crate) args: Vec<String>,
@@ -193,24 +207,37 @@ impl Machine {
 }
 
 impl Runner {
-    /// Creates a runner, and removes in the background what an earlier one left. It probes the machine on first use.
+    /// Creates a runner, and removes in the background what an earlier one left. It probes the
+    /// machine on first use.
     pub fn new(settings: RunnerSettings) -> io::Result<Self> {
         Self::with_candidates(settings, &[Confinement::Bubblewrap, Confinement::Landlock])
     }
 
     /// Like [`Self::new`], but tries only the given kinds of confinement, in this order.
-    pub fn with_candidates(settings: RunnerSettings, candidates: &[Confinement]) -> io::Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(settings.dir.join("parts"))?;
+    pub fn with_candidates(
+        settings: RunnerSettings,
+        candidates: &[Confinement],
+    ) -> io::Result<Self> {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(settings.dir.join("parts"))?;
         let parts_dir = settings.dir.join("parts").canonicalize()?;
         let first_part = remove_stale_parts(&parts_dir)?;
-        let private = settings.private_dirs.into_iter().chain([settings.dir]).chain(std::env::home_dir());
+        let private = settings
+            .private_dirs
+            .into_iter()
+            .chain([settings.dir])
+            .chain(std::env::home_dir());
         let access = Access {
             // A directory that does not exist yet has no canonical name.
             private: host_paths(private.map(|dir| dir.canonicalize().unwrap_or(dir)))?,
             readable: host_paths(settings.extra_paths)?,
             ..Access::default()
         };
-        let last_resort = settings.allows_unconfined.then_some(Confinement::Unconfined);
+        let last_resort = settings
+            .allows_unconfined
+            .then_some(Confinement::Unconfined);
         Ok(Self(Arc::new(Shared {
             parts_dir,
             next_part: AtomicU64::new(first_part),
@@ -225,11 +252,19 @@ impl Runner {
         })))
     }
 
-    /// Keeps jobs that start from now on away from a TCP port of this machine, even if they have the network.
+    /// Keeps jobs that start from now on away from a TCP port of this machine, even if they have
+    /// the network.
     pub fn block_port(&self, port: u16) {
-        self.0.access.send_modify(|access| access.blocked_ports.push(port));
-        // Clients try `[::1]` first for `localhost`, so a job that listened there would receive their tokens.
-        let reserve = |socket: TcpSocket| socket.bind((Ipv6Addr::LOCALHOST, port).into()).map(|()| socket);
+        self.0
+            .access
+            .send_modify(|access| access.blocked_ports.push(port));
+        // Clients try `[::1]` first for `localhost`, so a job that listened there would receive
+        // their tokens.
+        let reserve = |socket: TcpSocket| {
+            socket
+                .bind((Ipv6Addr::LOCALHOST, port).into())
+                .map(|()| socket)
+        };
         match TcpSocket::new_v6().and_then(reserve) {
             Ok(socket) => self.0.reservations.lock().push(socket),
             // The server itself listens there, or the machine has no IPv6.
@@ -246,7 +281,10 @@ impl Runner {
                 supports_network: machine.supports_network(),
                 obstacles: machine.obstacles.clone(),
             },
-            Err(failure) => Enforcement { obstacles: vec![failure.detail], ..Enforcement::default() },
+            Err(failure) => Enforcement {
+                obstacles: vec![failure.detail],
+                ..Enforcement::default()
+            },
         }
     }
 
@@ -255,38 +293,61 @@ impl Runner {
         &self.0.gpus
     }
 
-    /// Checks that this machine can run `command`. Returns the hash of its file, unless the job brings that file.
+    /// Checks that this machine can run `command`. Returns the hash of its file, unless the job
+    /// brings that file.
     ///
     /// # Errors
-    /// Returns `Declined` if the machine cannot confine jobs, or if they would not find the command.
-    pub async fn check(&self, command: &str, has_environment: bool) -> Result<Option<Hash>, Failure> {
+    /// Returns `Declined` if the machine cannot confine jobs, or if they would not find the
+    /// command.
+    pub async fn check(
+        &self,
+        command: &str,
+        has_environment: bool,
+    ) -> Result<Option<Hash>, Failure> {
         let machine = self.machine().await?;
         if !command.starts_with('/') && (has_environment || command.contains('/')) {
             return Ok(None);
         }
         let known = self.0.commands.lock().get(command).cloned();
-        let known = known.filter(|known| file_version(&known.path).is_ok_and(|version| version == known.version));
-        if let Some(known) = known.as_ref().filter(|known| Instant::now() < known.expires_at) {
+        let known = known.filter(|known| {
+            file_version(&known.path).is_ok_and(|version| version == known.version)
+        });
+        if let Some(known) = known
+            .as_ref()
+            .filter(|known| Instant::now() < known.expires_at)
+        {
             return Ok(Some(known.fingerprint));
         }
         let access = self.0.access.borrow().clone();
-        let is_visible = |path: &PathBuf| view::resolve(machine.confinement, &access, path).is_some();
-        let path = view::executables(command, &machine.search_path).find(is_visible).ok_or_else(|| {
-            Failure::declined(format!(
-                "the command {command:?} is not installed where jobs can read it; use --environment, or install it \
-                 on the host, or add its directory to native.paths there"
-            ))
-        })?;
+        let is_visible =
+            |path: &PathBuf| view::resolve(machine.confinement, &access, path).is_some();
+        let path = view::executables(command, &machine.search_path)
+            .find(is_visible)
+            .ok_or_else(|| {
+                Failure::declined(format!(
+                    "the command {command:?} is not installed where jobs can read it; use \
+                     --environment, or install it on the host, or add its directory to \
+                     native.paths there"
+                ))
+            })?;
         let found = match known.filter(|known| known.path == path) {
             Some(known) => known,
-            None => tokio::task::spawn_blocking(move || KnownCommand::read(path)).await.map_err(io::Error::from)??,
+            None => tokio::task::spawn_blocking(move || KnownCommand::read(path))
+                .await
+                .map_err(io::Error::from)??,
         };
         let fingerprint = found.fingerprint;
         let mut commands = self.0.commands.lock();
         if commands.len() >= COMMANDS_MAX {
             commands.clear();
         }
-        commands.insert(command.to_owned(), KnownCommand { expires_at: Instant::now() + LOOKUP_LIFETIME, ..found });
+        commands.insert(
+            command.to_owned(),
+            KnownCommand {
+                expires_at: Instant::now() + LOOKUP_LIFETIME,
+                ..found
+            },
+        );
         Ok(Some(fingerprint))
     }
 
@@ -303,10 +364,14 @@ impl Runner {
     /// # Errors
     /// Returns `Declined` if it lacks a feature that they need.
     pub async fn check_tunnels(&self, connectivity: Connectivity) -> Result<(), Failure> {
-        let Some(option) = connectivity.option() else { return Ok(()) };
+        let Some(option) = connectivity.option() else {
+            return Ok(());
+        };
         self.check_namespaces(option).await?;
         if connectivity.is_dialing() && !self.machine().await?.features.can_broker_connections {
-            return Err(Failure::declined(format!("{option} needs a host with {BROKER_NEEDS}")));
+            return Err(Failure::declined(format!(
+                "{option} needs a host with {BROKER_NEEDS}"
+            )));
         }
         Ok(())
     }
@@ -317,7 +382,10 @@ impl Runner {
     /// Fails if the machine cannot run native jobs.
     pub async fn view(&self) -> Result<JobView, Failure> {
         let confinement = self.machine().await?.confinement;
-        Ok(JobView { confinement, access: self.0.access.borrow().clone() })
+        Ok(JobView {
+            confinement,
+            access: self.0.access.borrow().clone(),
+        })
     }
 
     /// Checks with a trial job that a sandbox can expose `dir`.
@@ -326,22 +394,29 @@ impl Runner {
     /// Fails if the sandbox cannot be built, or the job cannot enter the directory.
     pub async fn try_directory(&self, dir: &Path) -> Result<(), Failure> {
         let mut trial = self.launch(self.machine().await?, false)?;
-        trial.args = ["sh", "-c", r#"cd "$0""#, &*dir.to_string_lossy()].map(str::to_owned).into();
+        trial.args = ["sh", "-c", r#"cd "$0""#, &*dir.to_string_lossy()]
+            .map(str::to_owned)
+            .into();
         trial.access.readable.push(HostPath(dir.to_owned()));
         trial.limits.time_ms = Some(TRIAL_TIMEOUT_MS);
         match Box::pin(self.capture(trial)).await?.exit {
             Exit::Code(0) => Ok(()),
-            _ => Err(Failure::declined("a trial job cannot enter it; check the permissions of its parents")),
+            _ => Err(Failure::declined(
+                "a trial job cannot enter it; check the permissions of its parents",
+            )),
         }
     }
 
-    /// Runs one part and returns its output archive. Dropping the future kills all of the part's processes.
+    /// Runs one part and returns its output archive. Dropping the future kills all of the part's
+    /// processes.
     ///
     /// # Errors
-    /// Fails if the job is invalid, or if the host cannot run it, for example because its disk is full. Returns
-    /// `Unavailable` if the part is stopped before its program has started.
+    /// Fails if the job is invalid, or if the host cannot run it, for example because its disk is
+    /// full. Returns `Unavailable` if the part is stopped before its program has started.
     pub async fn run(&self, run: NativeRun) -> Result<NativeExecution, Failure> {
-        run.job.check().map_err(|error| Failure::invalid(error.to_string()))?;
+        run.job
+            .check()
+            .map_err(|error| Failure::invalid(error.to_string()))?;
         let machine = self.machine().await?;
         if *run.stop.borrow() {
             return Err(protocol::stopped_before_start());
@@ -352,7 +427,9 @@ impl Runner {
         let has_image = run.job.layers().is_some();
         if has_image {
             self.check_namespaces("--image").await?;
-            launch.env.insert("PATH".to_owned(), image::DEFAULT_PATH.to_owned());
+            launch
+                .env
+                .insert("PATH".to_owned(), image::DEFAULT_PATH.to_owned());
         }
         launch.task = Some(run.task);
         launch.mounts = run.job.mounts;
@@ -362,9 +439,13 @@ impl Runner {
         if launch.is_held {
             launch.args.splice(..0, COMMAND_PREFIX.map(str::to_owned));
         }
-        launch.env.extend(THREAD_VARIABLES.map(|name| (name.to_owned(), run.grant.cpus.to_string())));
+        launch
+            .env
+            .extend(THREAD_VARIABLES.map(|name| (name.to_owned(), run.grant.cpus.to_string())));
         // Python buffers a pipe, which would delay live logs and lose them at a limit.
-        launch.env.insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
+        launch
+            .env
+            .insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
         add_links(run.links, &mut launch);
         add_tunnels(run.job.connectivity, run.part, &mut launch)?;
         launch.env.extend(run.job.env);
@@ -387,17 +468,34 @@ impl Runner {
             cpus: Some(run.grant.cpus),
             memory_bytes: Some(run.grant.memory_bytes),
             time_ms: run.job.resources.time_ms,
-            written_bytes: run.job.resources.output_bytes.into_iter().chain(run.scratch_bytes).min(),
+            written_bytes: run
+                .job
+                .resources
+                .output_bytes
+                .into_iter()
+                .chain(run.scratch_bytes)
+                .min(),
             scratch_bytes: run.scratch_bytes,
             ..launch.limits
         };
-        if let Some((policy, Checkpointing { resume, staging, .. })) =
-            run.job.checkpoint.zip(run.checkpointing.as_ref())
+        if let Some((
+            policy,
+            Checkpointing {
+                resume, staging, ..
+            },
+        )) = run.job.checkpoint.zip(run.checkpointing.as_ref())
         {
-            launch.checkpoint = Some(CheckpointPlan { policy, resume: *resume, staging: HostPath(staging.clone()) });
+            launch.checkpoint = Some(CheckpointPlan {
+                policy,
+                resume: *resume,
+                staging: HostPath(staging.clone()),
+            });
         }
         let controls = Controls {
-            snapshots: run.checkpointing.map(|checkpointing| checkpointing.news).unwrap_or_default(),
+            snapshots: run
+                .checkpointing
+                .map(|checkpointing| checkpointing.news)
+                .unwrap_or_default(),
             usage: run.usage,
             file_queries: run.file_queries,
             portal: run.portal,
@@ -406,9 +504,15 @@ impl Runner {
             progress: run.hold.unwrap_or_default(),
             trees: run.trees,
         };
-        let followed = Box::pin(run.logs.follow(launch.logs.to_path_buf(), self.0.helpers.run(launch, controls)));
+        let followed = Box::pin(run.logs.follow(
+            launch.logs.to_path_buf(),
+            self.0.helpers.run(launch, controls),
+        ));
         let (execution, gpu_energy_mj) = gpus.measure(followed).await;
-        Ok(NativeExecution { gpu_energy_mj, ..execution? })
+        Ok(NativeExecution {
+            gpu_energy_mj,
+            ..execution?
+        })
     }
 
     /// Creates the directory for the snapshots of one run.
@@ -417,16 +521,24 @@ impl Runner {
     }
 
     fn unused_path(&self) -> PathBuf {
-        self.0.parts_dir.join(self.0.next_part.fetch_add(1, Ordering::Relaxed).to_string())
+        self.0
+            .parts_dir
+            .join(self.0.next_part.fetch_add(1, Ordering::Relaxed).to_string())
     }
 
     pub(crate) async fn run_tool(&self, tool: Tool) -> Result<ToolOutput, Failure> {
         let mut launch = self.launch(self.machine().await?, tool.needs_network)?;
-        launch.args = [tool.program.to_string_lossy().into_owned()].into_iter().chain(tool.args).collect();
+        launch.args = [tool.program.to_string_lossy().into_owned()]
+            .into_iter()
+            .chain(tool.args)
+            .collect();
         launch.env.extend(tool.env);
         launch.access.servers = tool.servers;
         launch.work_dir = Some(HostPath(path::absolute(&tool.work_dir)?));
-        launch.access.readable.extend(host_paths(tool.readable.into_iter().chain([tool.program]))?);
+        launch
+            .access
+            .readable
+            .extend(host_paths(tool.readable.into_iter().chain([tool.program]))?);
         launch.access.writable = host_paths(tool.writable.into_iter().chain([tool.work_dir]))?;
         launch.limits.time_ms = u64::try_from(tool.timeout.as_millis()).ok();
         launch.limits.written_bytes = Some(tool.bytes_max);
@@ -437,11 +549,17 @@ impl Runner {
     fn launch(&self, machine: &Machine, has_network: bool) -> Result<Launch, Failure> {
         if has_network && !machine.supports_network() {
             return Err(Failure::declined(format!(
-                "this host cannot give a job the network without exposing the node's API; it needs {BROKER_NEEDS}"
+                "this host cannot give a job the network without exposing the node's API; it needs \
+                 {BROKER_NEEDS}"
             )));
         }
         let dir = self.unused_path();
-        let env = [("PATH", &*machine.search_path), ("LANG", "C.UTF-8"), ("USER", "mesh30k"), ("LOGNAME", "mesh30k")];
+        let env = [
+            ("PATH", &*machine.search_path),
+            ("LANG", "C.UTF-8"),
+            ("USER", "mesh30k"),
+            ("LOGNAME", "mesh30k"),
+        ];
         Ok(Launch {
             task: None,
             has_broker: machine.features.can_broker_connections,
@@ -455,15 +573,23 @@ impl Runner {
             dir: HostPath(dir),
             work_dir: None,
             args: Vec::new(),
-            env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+            env: env
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
             stdin: None,
             checkpoint: None,
             mounts: Vec::new(),
             outputs: Outputs::OutDir,
-            access: Access { has_network, ..self.0.access.borrow().clone() },
+            access: Access {
+                has_network,
+                ..self.0.access.borrow().clone()
+            },
             connectivity: Connectivity::default(),
             rank: 0,
-            limits: Limits { disk_reserve_bytes: self.0.disk_reserve_bytes, ..Limits::default() },
+            limits: Limits {
+                disk_reserve_bytes: self.0.disk_reserve_bytes,
+                ..Limits::default()
+            },
             is_foreign: false,
             is_held: false,
         })
@@ -471,10 +597,20 @@ impl Runner {
 
     async fn capture(&self, launch: Launch) -> Result<ToolOutput, Failure> {
         let file = TempArchive(launch.output.to_path_buf());
-        Ok(match self.0.helpers.run(launch, Controls::default()).await?.archive {
-            Archive::InMemory(bytes) => ToolOutput::read(Cursor::new(bytes))?,
-            Archive::InFile => tokio::task::spawn_blocking(move || file.read()).await.map_err(io::Error::from)??,
-        })
+        Ok(
+            match self
+                .0
+                .helpers
+                .run(launch, Controls::default())
+                .await?
+                .archive
+            {
+                Archive::InMemory(bytes) => ToolOutput::read(Cursor::new(bytes))?,
+                Archive::InFile => tokio::task::spawn_blocking(move || file.read())
+                    .await
+                    .map_err(io::Error::from)??,
+            },
+        )
     }
 
     async fn machine(&self) -> Result<&Machine, Failure> {
@@ -488,20 +624,37 @@ impl Runner {
             return Err(Failure::declined("native jobs need a Linux host"));
         }
         let inspected = self.0.helpers.inspect().await;
-        let features = inspected.map_err(|error| Failure::failed(format!("cannot start a helper process: {error}")))?;
+        let features = inspected
+            .map_err(|error| Failure::failed(format!("cannot start a helper process: {error}")))?;
         let mut obstacles = Vec::new();
         for &confinement in &self.0.candidates {
             let search_path = view::search_path(confinement, &self.0.access.borrow());
-            let machine = Machine { confinement, features: features.clone(), search_path, obstacles: Vec::new() };
+            let machine = Machine {
+                confinement,
+                features: features.clone(),
+                search_path,
+                obstacles: Vec::new(),
+            };
             match self.run_trial(&machine, None).await {
-                Ok(Exit::Code(0)) => return Ok(self.verify_cgroup(Machine { obstacles, ..machine }).await),
+                Ok(Exit::Code(0)) => {
+                    return Ok(self
+                        .verify_cgroup(Machine {
+                            obstacles,
+                            ..machine
+                        })
+                        .await);
+                }
                 Ok(exit) => obstacles.push(format!("with {confinement}, `true` {exit}")),
-                Err(failure) if failure.code == FailureCode::Declined => obstacles.push(failure.detail),
+                Err(failure) if failure.code == FailureCode::Declined => {
+                    obstacles.push(failure.detail)
+                }
                 // A passing fault, such as a full disk, must not select a weaker confinement.
                 Err(failure) => return Err(failure),
             }
         }
-        obstacles.push("install bubblewrap and allow user namespaces, or set native.unconfined".to_owned());
+        obstacles.push(
+            "install bubblewrap and allow user namespaces, or set native.unconfined".to_owned(),
+        );
         Err(Failure::declined(obstacles.join("; ")))
     }
 
@@ -515,16 +668,26 @@ impl Runner {
             Ok(exit) => format!("`true` {exit}"),
             Err(failure) => failure.detail,
         };
-        machine.obstacles.push(format!("cannot use the delegated cgroup: {cause}"));
+        machine
+            .obstacles
+            .push(format!("cannot use the delegated cgroup: {cause}"));
         machine.features.cgroup = None;
         machine
     }
 
     /// Only a trial with a memory limit gets a cgroup.
-    async fn run_trial(&self, machine: &Machine, memory_bytes: Option<u64>) -> Result<Exit, Failure> {
+    async fn run_trial(
+        &self,
+        machine: &Machine,
+        memory_bytes: Option<u64>,
+    ) -> Result<Exit, Failure> {
         let mut trial = self.launch(machine, false)?;
         trial.args = vec!["true".to_owned()];
-        trial.limits = Limits { memory_bytes, time_ms: Some(TRIAL_TIMEOUT_MS), ..Limits::default() };
+        trial.limits = Limits {
+            memory_bytes,
+            time_ms: Some(TRIAL_TIMEOUT_MS),
+            ..Limits::default()
+        };
         Ok(Box::pin(self.capture(trial)).await?.exit)
     }
 }
@@ -532,8 +695,18 @@ impl Runner {
 impl KnownCommand {
     fn read(path: PathBuf) -> io::Result<Self> {
         let version = file_version(&path)?;
-        let fingerprint = Hash(blake3::Hasher::new().update_reader(File::open(&path)?)?.finalize().into());
-        Ok(Self { path, version, fingerprint, expires_at: Instant::now() })
+        let fingerprint = Hash(
+            blake3::Hasher::new()
+                .update_reader(File::open(&path)?)?
+                .finalize()
+                .into(),
+        );
+        Ok(Self {
+            path,
+            version,
+            fingerprint,
+            expires_at: Instant::now(),
+        })
     }
 }
 
@@ -560,7 +733,11 @@ impl ToolOutput {
             file.seek_relative((size - kept).cast_signed())?;
             file.read_exact(&mut bytes).map(|()| bytes)
         };
-        Ok(Self { exit: index.exit, stdout: tail(index.stdout_bytes)?, stderr: tail(index.stderr_bytes)? })
+        Ok(Self {
+            exit: index.exit,
+            stdout: tail(index.stdout_bytes)?,
+            stderr: tail(index.stderr_bytes)?,
+        })
     }
 }
 
@@ -573,29 +750,49 @@ impl Drop for TempArchive {
 
 /// Starts to remove everything in `dir`, and returns a part number above all that it holds.
 fn remove_stale_parts(dir: &Path) -> io::Result<u64> {
-    let stale = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    let numbers = stale.iter().filter_map(|path| path.file_stem()?.to_str()?.parse::<u64>().ok());
-    let Some(highest) = numbers.max() else { return Ok(0) };
-    std::thread::Builder::new().name("native-cleanup".to_owned()).spawn(move || {
-        for path in stale {
-            // The previous node's helper may be removing the same directory. The next start removes what remains.
-            drop(fs::remove_file(&path).or_else(|_| PartDir(path).remove()));
-        }
-    })?;
+    let stale = fs::read_dir(dir)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<io::Result<Vec<_>>>()?;
+    let numbers = stale
+        .iter()
+        .filter_map(|path| path.file_stem()?.to_str()?.parse::<u64>().ok());
+    let Some(highest) = numbers.max() else {
+        return Ok(0);
+    };
+    std::thread::Builder::new()
+        .name("native-cleanup".to_owned())
+        .spawn(move || {
+            for path in stale {
+                // The previous node's helper may be removing the same directory. The next start
+                // removes what remains.
+                drop(fs::remove_file(&path).or_else(|_| PartDir(path).remove()));
+            }
+        })?;
     Ok(highest.saturating_add(1))
 }
 
 fn host_paths(paths: impl IntoIterator<Item = PathBuf>) -> io::Result<Vec<HostPath>> {
-    paths.into_iter().map(|path| path::absolute(path).map(HostPath)).collect()
+    paths
+        .into_iter()
+        .map(|path| path::absolute(path).map(HostPath))
+        .collect()
 }
 
 fn add_links(links: Vec<HostLink>, launch: &mut Launch) {
     for link in &links {
-        let granted = if link.quota.is_some() { &mut launch.access.writable } else { &mut launch.access.readable };
+        let granted = if link.quota.is_some() {
+            &mut launch.access.writable
+        } else {
+            &mut launch.access.readable
+        };
         granted.push(link.target.clone());
-        // Unlike the job's home, this path is the same for every part, so programs may store it in the cache.
+        // Unlike the job's home, this path is the same for every part, so programs may store it in
+        // the cache.
         if link.wanted.destination == CACHE_HOME {
-            launch.env.insert("XDG_CACHE_HOME".to_owned(), link.target.display().to_string());
+            launch.env.insert(
+                "XDG_CACHE_HOME".to_owned(),
+                link.target.display().to_string(),
+            );
         }
     }
     launch.links = links;
@@ -607,10 +804,16 @@ fn add_tunnels(connectivity: Connectivity, part: u32, launch: &mut Launch) -> Re
     let mut variables = Vec::new();
     if let Some(ranks) = connectivity.ranks {
         if part >= ranks.count {
-            return Err(Failure::invalid(format!("part {part} is not one of the task's {} ranks", ranks.count)));
+            return Err(Failure::invalid(format!(
+                "part {part} is not one of the task's {} ranks",
+                ranks.count
+            )));
         }
         launch.rank = part;
-        variables.extend([("MESH30K_RANK", part.to_string()), ("MESH30K_NODES", ranks.count.to_string())]);
+        variables.extend([
+            ("MESH30K_RANK", part.to_string()),
+            ("MESH30K_NODES", ranks.count.to_string()),
+        ]);
     }
     if connectivity.has_models {
         variables.extend([
@@ -620,21 +823,47 @@ fn add_tunnels(connectivity: Connectivity, part: u32, launch: &mut Launch) -> Re
             ("ANTHROPIC_API_KEY", GATEWAY_KEY.to_owned()),
         ]);
     }
-    launch.env.extend(variables.into_iter().map(|(name, value)| (name.to_owned(), value)));
+    launch.env.extend(
+        variables
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value)),
+    );
     Ok(())
 }
 
-/// Activates a conda environment or a Python virtual environment. Its scripts run as a part of the confined job.
+/// Activates a conda environment or a Python virtual environment. Its scripts run as a part of the
+/// confined job.
 fn activate(prefix: &Path, search_path: &str, launch: &mut Launch) {
     // Following a package's link would reveal whether its target exists.
-    let has_dir = |name: &str| prefix.join(name).symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
-    let name = if has_dir("conda-meta") { "CONDA_PREFIX" } else { "VIRTUAL_ENV" };
-    launch.env.insert(name.to_owned(), prefix.display().to_string());
-    launch.env.entry("PATH".to_owned()).or_default().insert_str(0, &format!("{}/bin:", prefix.display()));
-    if ["conda-meta", "etc", "etc/conda", "etc/conda/activate.d"].into_iter().all(has_dir) {
+    let has_dir = |name: &str| {
+        prefix
+            .join(name)
+            .symlink_metadata()
+            .is_ok_and(|metadata| metadata.is_dir())
+    };
+    let name = if has_dir("conda-meta") {
+        "CONDA_PREFIX"
+    } else {
+        "VIRTUAL_ENV"
+    };
+    launch
+        .env
+        .insert(name.to_owned(), prefix.display().to_string());
+    launch
+        .env
+        .entry("PATH".to_owned())
+        .or_default()
+        .insert_str(0, &format!("{}/bin:", prefix.display()));
+    if ["conda-meta", "etc", "etc/conda", "etc/conda/activate.d"]
+        .into_iter()
+        .all(has_dir)
+    {
         // Some scripts, such as those of the compilers, need bash.
         let bash = view::executables("bash", search_path).next();
         let shell = bash.map_or_else(|| "/bin/sh".to_owned(), |path| path.display().to_string());
-        launch.args.splice(..0, [shell.as_str(), "-c", ACTIVATION, "mesh30k"].map(str::to_owned));
+        launch.args.splice(
+            ..0,
+            [shell.as_str(), "-c", ACTIVATION, "mesh30k"].map(str::to_owned),
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Snapshots: the copies of a running part's files, from which the node makes checkpoints.
 //!
-//! The helper copies each version of a file once, into a staging directory that the job cannot reach, and names it by
-//! a number. The node may skip a snapshot, because each one is complete.
+//! The helper copies each version of a file once, into a staging directory that the job cannot
+//! reach, and names it by a number. The node may skip a snapshot, because each one is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -56,9 +56,17 @@ pub struct Staging(PathBuf);
 impl Snapshot {
     /// Returns the numbers of its copies.
     pub fn copies(&self) -> BTreeSet<u64> {
-        let copy =
-            |entry: &SnapshotEntry| if let SnapshotEntry::File { copy, .. } = entry { Some(*copy) } else { None };
-        self.entries.values().filter_map(|(entry, _)| copy(entry)).collect()
+        let copy = |entry: &SnapshotEntry| {
+            if let SnapshotEntry::File { copy, .. } = entry {
+                Some(*copy)
+            } else {
+                None
+            }
+        };
+        self.entries
+            .values()
+            .filter_map(|(entry, _)| copy(entry))
+            .collect()
     }
 }
 
@@ -81,7 +89,9 @@ impl Staging {
     pub fn prune(&self, snapshot: &Snapshot) -> io::Result<()> {
         let needed = snapshot.copies();
         for entry in fs::read_dir(&self.0)? {
-            let Ok(number) = entry?.file_name().to_string_lossy().parse::<u64>() else { continue };
+            let Ok(number) = entry?.file_name().to_string_lossy().parse::<u64>() else {
+                continue;
+            };
             if Some(&number) < needed.last() && !needed.contains(&number) {
                 fs::remove_file(self.copy(number))?;
             }

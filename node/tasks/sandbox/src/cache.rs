@@ -1,8 +1,8 @@
 //! An LRU cache of compiled modules on disk.
 //!
-//! A flipped bit in machine code could make an honest host sign a false result. So each file's name contains its
-//! checksum, and a worker verifies it unless the file is unchanged since this process wrote or verified it. For the
-//! same reason, the files need no `fsync`.
+//! A flipped bit in machine code could make an honest host sign a false result. So each file's name
+//! contains its checksum, and a worker verifies it unless the file is unchanged since this process
+//! wrote or verified it. For the same reason, the files need no `fsync`.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
@@ -51,21 +51,31 @@ impl Code {
 }
 
 impl Cache {
-    /// Opens or creates the cache. Removes unfinished files and those of other engine or wasmtime versions.
+    /// Opens or creates the cache. Removes unfinished files and those of other engine or wasmtime
+    /// versions.
     pub(crate) fn open(dir: &Path, bytes_max: u64) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let mut found = Vec::new();
         for file in fs::read_dir(dir)? {
             let file = file?;
             let name = file.file_name();
-            let Some(name) = name.to_str().and_then(|name| name.strip_suffix(EXTENSION)) else { continue };
+            let Some(name) = name.to_str().and_then(|name| name.strip_suffix(EXTENSION)) else {
+                continue;
+            };
             match parse_name(name).zip(stamp(&file.path())) {
-                Some(((module, hash), (size, modified))) => found.push((modified, module, BlobRef { hash, size })),
+                Some(((module, hash), (size, modified))) => {
+                    found.push((modified, module, BlobRef { hash, size }))
+                }
                 None => drop(fs::remove_file(file.path())),
             }
         }
         found.sort();
-        let mut cache = Self { dir: dir.to_owned(), bytes_max, entries: LinkedHashMap::new(), next_id: 0 };
+        let mut cache = Self {
+            dir: dir.to_owned(),
+            bytes_max,
+            entries: LinkedHashMap::new(),
+            next_id: 0,
+        };
         for (_, module, content) in found {
             cache.add(module, content, None);
         }
@@ -79,17 +89,30 @@ impl Cache {
     /// Returns a module's code and marks it as recently used.
     pub(crate) fn get(&mut self, module: &Hash) -> Option<Code> {
         let code = self.entries.to_back(module)?;
-        Some(Code { current: stamp(&code.path), ..code.clone() })
+        Some(Code {
+            current: stamp(&code.path),
+            ..code.clone()
+        })
     }
 
     /// Returns the path at which to write the next file.
     pub(crate) fn partial_path(&mut self) -> PathBuf {
         self.next_id += 1;
-        self.dir.join(format!("partial-{}-{}{EXTENSION}", std::process::id(), self.next_id))
+        self.dir.join(format!(
+            "partial-{}-{}{EXTENSION}",
+            std::process::id(),
+            self.next_id
+        ))
     }
 
-    /// Moves a complete file into the cache, and evicts other modules if the cache is then too large.
-    pub(crate) fn insert(&mut self, module: Hash, file: &Path, content: BlobRef) -> io::Result<Code> {
+    /// Moves a complete file into the cache, and evicts other modules if the cache is then too
+    /// large.
+    pub(crate) fn insert(
+        &mut self,
+        module: Hash,
+        file: &Path,
+        content: BlobRef,
+    ) -> io::Result<Code> {
         let path = self.path(&module, &content.hash);
         fs::rename(file, &path)?;
         Ok(self.add(module, content, stamp(&path)))
@@ -97,14 +120,22 @@ impl Cache {
 
     /// Records that a worker has used the code successfully.
     pub(crate) fn confirm(&mut self, module: &Hash, code: &Code) {
-        if let Some(entry) = self.entries.get_mut(module).filter(|entry| entry.id == code.id) {
+        if let Some(entry) = self
+            .entries
+            .get_mut(module)
+            .filter(|entry| entry.id == code.id)
+        {
             entry.verified = code.current;
         }
     }
 
     /// Removes damaged code, unless it has already been replaced.
     pub(crate) fn discard(&mut self, module: &Hash, code: &Code) {
-        if self.entries.get(module).is_some_and(|entry| entry.id == code.id) {
+        if self
+            .entries
+            .get(module)
+            .is_some_and(|entry| entry.id == code.id)
+        {
             self.entries.remove(module);
             drop(fs::remove_file(&code.path));
         }
@@ -112,14 +143,27 @@ impl Cache {
 
     fn add(&mut self, module: Hash, content: BlobRef, stamp: Option<Stamp>) -> Code {
         let path = self.path(&module, &content.hash);
-        let code = Code { path, id: self.next_id, content, verified: stamp, current: stamp };
+        let code = Code {
+            path,
+            id: self.next_id,
+            content,
+            verified: stamp,
+            current: stamp,
+        };
         self.next_id += 1;
-        if let Some(old) = self.entries.insert(module, code.clone()).filter(|old| old.path != code.path) {
+        if let Some(old) = self
+            .entries
+            .insert(module, code.clone())
+            .filter(|old| old.path != code.path)
+        {
             drop(fs::remove_file(old.path));
         }
         let mut bytes: u64 = self.entries.values().map(|entry| entry.content.size).sum();
-        while self.entries.len() > 1 && (bytes > self.bytes_max || self.entries.len() > ENTRIES_MAX) {
-            let Some((_, oldest)) = self.entries.pop_front() else { break };
+        while self.entries.len() > 1 && (bytes > self.bytes_max || self.entries.len() > ENTRIES_MAX)
+        {
+            let Some((_, oldest)) = self.entries.pop_front() else {
+                break;
+            };
             bytes -= oldest.content.size;
             drop(fs::remove_file(oldest.path));
         }
@@ -127,14 +171,16 @@ impl Cache {
     }
 
     fn path(&self, module: &Hash, checksum: &Hash) -> PathBuf {
-        self.dir.join(format!("{}{module}-{checksum}{EXTENSION}", name_prefix()))
+        self.dir
+            .join(format!("{}{module}-{checksum}{EXTENSION}", name_prefix()))
     }
 }
 
-/// Identifies the compiler. When wasmtime loads code it checks only its major version, so it would keep using code from
-/// before a security patch. Its full version is available only as a hash.
+/// Identifies the compiler. When wasmtime loads code it checks only its major version, so it would
+/// keep using code from before a security patch. Its full version is available only as a hash.
 fn name_prefix() -> String {
-    let wasmtime = BuildHasherDefault::<DefaultHasher>::default().hash_one(ModuleVersionStrategy::WasmtimeVersion);
+    let wasmtime = BuildHasherDefault::<DefaultHasher>::default()
+        .hash_one(ModuleVersionStrategy::WasmtimeVersion);
     format!("v{ENGINE_VERSION}-{wasmtime:016x}-")
 }
 
@@ -155,7 +201,9 @@ mod tests {
     fn insert(cache: &mut Cache, module: u8) -> Code {
         let path = cache.partial_path();
         fs::write(&path, [module; 10]).unwrap();
-        cache.insert(Hash([module; 32]), &path, BlobRef::of(&[module; 10])).unwrap()
+        cache
+            .insert(Hash([module; 32]), &path, BlobRef::of(&[module; 10]))
+            .unwrap()
     }
 
     #[test]
@@ -168,7 +216,10 @@ mod tests {
         insert(&mut cache, 3);
         fs::write(cache.partial_path(), "unfinished").unwrap();
         for cache in [cache, Cache::open(dir.path(), 25).unwrap()] {
-            assert_eq!([1, 2, 3].map(|module| cache.contains(&Hash([module; 32]))), [true, false, true]);
+            assert_eq!(
+                [1, 2, 3].map(|module| cache.contains(&Hash([module; 32]))),
+                [true, false, true]
+            );
         }
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
     }
@@ -177,7 +228,9 @@ mod tests {
     fn code_of_another_wasmtime_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let hash = Hash([1; 32]);
-        let path = dir.path().join(format!("v{ENGINE_VERSION}-0000000000000000-{hash}-{hash}{EXTENSION}"));
+        let path = dir.path().join(format!(
+            "v{ENGINE_VERSION}-0000000000000000-{hash}-{hash}{EXTENSION}"
+        ));
         fs::write(&path, "code").unwrap();
         assert!(!Cache::open(dir.path(), 25).unwrap().contains(&hash) && !path.exists());
     }

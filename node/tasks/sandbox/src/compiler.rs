@@ -1,4 +1,5 @@
-//! Compiles each module once, in a confined worker process. One own and one foreign module can compile at a time.
+//! Compiles each module once, in a confined worker process. One own and one foreign module can
+//! compile at a time.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,11 +24,14 @@ use crate::timer::Timer;
 const CACHE_BYTES_MAX: u64 = 2 << 30;
 /// Maximum size of one module's compiled code, in bytes.
 const CODE_BYTES_MAX: u64 = 1 << 30;
-/// How many failed modules are remembered, so that the parts of one task do not each occupy the compiler.
+/// How many failed modules are remembered, so that the parts of one task do not each occupy the
+/// compiler.
 const FAILURES_MAX: usize = 256;
-/// A failure is remembered this many times as long as it took, which bounds the module's share of the compiler.
+/// A failure is remembered this many times as long as it took, which bounds the module's share of
+/// the compiler.
 const FAILURE_BACKOFF: u32 = 20;
-/// The longest time for which a failure is remembered. Its cause may have been a temporary overload.
+/// The longest time for which a failure is remembered. Its cause may have been a temporary
+/// overload.
 const FAILURE_AGE_MAX: Duration = Duration::from_secs(3_600);
 
 /// What to do about a module that is too complex for the compiler.
@@ -40,7 +44,8 @@ pub(crate) struct Compiler {
     failures: Mutex<LruCache<ModuleKey, (Instant, SandboxError)>>,
     /// Held while a module is compiled for this node.
     own_turn: Semaphore,
-    /// Held while a module is compiled for another node. That can take long on a busy machine, because of its priority.
+    /// Held while a module is compiled for another node. That can take long on a busy machine,
+    /// because of its priority.
     foreign_turn: Semaphore,
     /// Notified when a compilation ends.
     compiled: Notify,
@@ -49,7 +54,8 @@ pub(crate) struct Compiler {
     waiting_max: usize,
 }
 
-/// A module's hash and claimed size. A job with the wrong size must not cause a failure for other jobs.
+/// A module's hash and claimed size. A job with the wrong size must not cause a failure for other
+/// jobs.
 type ModuleKey = ([u8; 32], u64);
 
 impl Compiler {
@@ -74,8 +80,8 @@ impl Compiler {
         self.waiting_max - self.places.available_permits()
     }
 
-    /// Returns the module's code and the time that this call spent compiling. If the future is dropped while it
-    /// compiles, the next run that needs the module starts again.
+    /// Returns the module's code and the time that this call spent compiling. If the future is
+    /// dropped while it compiles, the next run that needs the module starts again.
     pub(crate) async fn code(
         &self,
         launcher: &Launcher,
@@ -89,9 +95,15 @@ impl Compiler {
         }
         let _place = self.places.try_acquire().map_err(|_| {
             let waiting = self.waiting_max;
-            SandboxError::Busy(format!("the host is busy: {waiting} jobs wait for the compiler; try again later"))
+            SandboxError::Busy(format!(
+                "the host is busy: {waiting} jobs wait for the compiler; try again later"
+            ))
         })?;
-        let turn = if priority == Priority::Own { &self.own_turn } else { &self.foreign_turn };
+        let turn = if priority == Priority::Own {
+            &self.own_turn
+        } else {
+            &self.foreign_turn
+        };
         let _turn = tokio::select! {
             biased;
             known = self.compiled_by_another(module) => return known,
@@ -120,11 +132,16 @@ impl Compiler {
         if let Some(code) = self.cache().get(&module.hash) {
             return Some(Ok((code, Duration::ZERO)));
         }
-        let (expires, error) = self.failures.lock().get(&(module.hash.0, module.size))?.clone();
+        let (expires, error) = self
+            .failures
+            .lock()
+            .get(&(module.hash.0, module.size))?
+            .clone();
         (Instant::now() < expires).then_some(Err(error))
     }
 
-    /// Compiles a module, and remembers a failure that the module may have caused. An I/O error affects only this run.
+    /// Compiles a module, and remembers a failure that the module may have caused. An I/O error
+    /// affects only this run.
     async fn compile(
         &self,
         launcher: &Launcher,
@@ -134,25 +151,36 @@ impl Compiler {
         disk: &DiskGuard,
     ) -> Result<Code, SandboxError> {
         let limits = limits(module.size);
-        let request = Request::Compile(CompileRequest { module, path: HostPath::new(path), limits });
+        let request = Request::Compile(CompileRequest {
+            module,
+            path: HostPath::new(path),
+            limits,
+        });
         let partial = RemoveOnDrop(self.cache().partial_path());
         let started = Instant::now();
         let mut death = None;
         let wall_s = 120 + 4 * limits.cpu_s;
-        let too_slow =
-            format!("the compiler did not finish within its limit of {wall_s} s; try again, or on another host");
+        let too_slow = format!(
+            "the compiler did not finish within its limit of {wall_s} s; try again, or on another \
+             host"
+        );
         let mut timer = Timer::new(Duration::from_secs(wall_s), too_slow);
         let compiling = async {
-            let mut process = timer.limit(Process::start(launcher, &request, priority)).await?;
+            let mut process = timer
+                .limit(Process::start(launcher, &request, priority))
+                .await?;
             timer.pid = process.id();
             let reply = timer.limit(process.receive()).await;
             death = process.death();
             match reply? {
                 Reply::Compiled(length @ ..=CODE_BYTES_MAX) => {
-                    timer.limit(process.save(Vec::new(), length, &partial.0, disk)).await
+                    timer
+                        .limit(process.save(Vec::new(), length, &partial.0, disk))
+                        .await
                 }
                 Reply::Compiled(length) => Err(SandboxError::Stopped(format!(
-                    "its code has {length} bytes, but the limit is {CODE_BYTES_MAX}; build it for size, as with -Os"
+                    "its code has {length} bytes, but the limit is {CODE_BYTES_MAX}; build it for \
+                     size, as with -Os"
                 ))),
                 other => Err(violation(format!("{other:?}"))),
             }
@@ -166,12 +194,17 @@ impl Compiler {
                     Some(Death::CpuLimit | Death::MemoryLimit) => format!("; {SIMPLIFY}"),
                     Some(Death::Other) | None => String::new(),
                 };
-                SandboxError::Stopped(format!("cannot compile the module of {} bytes: {reason}{advice}", module.size))
+                SandboxError::Stopped(format!(
+                    "cannot compile the module of {} bytes: {reason}{advice}",
+                    module.size
+                ))
             }
             Err(error) => error,
         };
         let expires = Instant::now() + (started.elapsed() * FAILURE_BACKOFF).min(FAILURE_AGE_MAX);
-        self.failures.lock().insert((module.hash.0, module.size), (expires, error.clone()));
+        self.failures
+            .lock()
+            .insert((module.hash.0, module.size), (expires, error.clone()));
         Err(error)
     }
 
@@ -185,13 +218,17 @@ impl Compiler {
     }
 }
 
-/// Returns the compiler's limits for a module. They grow with its size, so a small compile bomb is stopped early.
+/// Returns the compiler's limits for a module. They grow with its size, so a small compile bomb is
+/// stopped early.
 ///
 /// Real programs need up to 4 s per MiB. Yosys (71 MiB) needs 110 s and 2 GiB.
 fn limits(module_bytes: u64) -> ProcessLimits {
     ProcessLimits {
         cpu_s: (5 + (module_bytes >> 16)).min(600),
-        memory_bytes: module_bytes.saturating_mul(64).saturating_add(1 << 30).min(4 << 30),
+        memory_bytes: module_bytes
+            .saturating_mul(64)
+            .saturating_add(1 << 30)
+            .min(4 << 30),
     }
 }
 

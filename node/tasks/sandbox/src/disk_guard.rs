@@ -12,14 +12,18 @@ type MakeRoom = dyn Fn(u64) -> Result<(), SandboxError> + Send + Sync;
 pub struct DiskGuard(Option<Arc<MakeRoom>>);
 
 impl DiskGuard {
-    /// `make_room` gets the unwritten bytes of the file. It is called before each piece, because other writers use the
-    /// disk at the same time.
-    pub fn new(make_room: impl Fn(u64) -> Result<(), SandboxError> + Send + Sync + 'static) -> Self {
+    /// `make_room` gets the unwritten bytes of the file. It is called before each piece, because
+    /// other writers use the disk at the same time.
+    pub fn new(
+        make_room: impl Fn(u64) -> Result<(), SandboxError> + Send + Sync + 'static,
+    ) -> Self {
         Self(Some(Arc::new(make_room)))
     }
 
     pub(crate) fn make_room(&self, unwritten_bytes: u64) -> Result<(), SandboxError> {
-        self.0.as_ref().map_or(Ok(()), |make_room| make_room(unwritten_bytes))
+        self.0
+            .as_ref()
+            .map_or(Ok(()), |make_room| make_room(unwritten_bytes))
     }
 }
 

@@ -6,7 +6,8 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::plain_line;
 use mesh30k_types::failure::Failure;
 
-/// The reason why a job has no result. A program that crashes or reaches one of the job's limits does have a result.
+/// The reason why a job has no result. A program that crashes or reaches one of the job's limits
+/// does have a result.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, thiserror::Error)]
 pub enum SandboxError {
     /// The module or the job is invalid. Every host gives this error.
@@ -15,7 +16,8 @@ pub enum SandboxError {
     /// The queue is full.
     #[error("{0}")]
     Busy(String),
-    /// The job reached a limit of this host: time, stack, memory or a limit of the compiler. Another host may succeed.
+    /// The job reached a limit of this host: time, stack, memory or a limit of the compiler.
+    /// Another host may succeed.
     #[error("{0}")]
     Stopped(String),
     /// The host failed, for example with an I/O error, a full disk or a crashed worker.

@@ -1,5 +1,5 @@
-//! Decides the race between starting a run and withdrawing it, and tells the run about a freeze, a stop and its
-//! start time.
+//! Decides the race between starting a run and withdrawing it, and tells the run about a freeze, a
+//! stop and its start time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -38,14 +38,20 @@ impl StartGate {
         self.start_with(|| Ok(()))?
     }
 
-    /// Calls `start`, and marks the run as started if that succeeds. No withdrawal can come in between.
+    /// Calls `start`, and marks the run as started if that succeeds. No withdrawal can come in
+    /// between.
     ///
     /// # Errors
     /// Fails without calling `start` if the run was withdrawn.
-    pub fn start_with<T, E>(&self, start: impl FnOnce() -> Result<T, E>) -> Result<Result<T, E>, SandboxError> {
+    pub fn start_with<T, E>(
+        &self,
+        start: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Result<T, E>, SandboxError> {
         let mut stage = self.stage.lock();
         if *stage == Stage::Withdrawn {
-            return Err(SandboxError::Busy("the run was withdrawn before it started".to_owned()));
+            return Err(SandboxError::Busy(
+                "the run was withdrawn before it started".to_owned(),
+            ));
         }
         let outcome = start();
         if outcome.is_ok() {
@@ -71,7 +77,12 @@ impl StartGate {
 
     /// Waits until the run has started.
     pub async fn started(&self) {
-        drop(self.started.subscribe().wait_for(|has_started| *has_started).await);
+        drop(
+            self.started
+                .subscribe()
+                .wait_for(|has_started| *has_started)
+                .await,
+        );
     }
 
     /// Asks a native program to stop. Other work ignores it.
@@ -81,10 +92,16 @@ impl StartGate {
 
     /// Waits for [`Self::stop`].
     pub async fn stopped(&self) {
-        drop(self.stopping.subscribe().wait_for(|is_stopping| *is_stopping).await);
+        drop(
+            self.stopping
+                .subscribe()
+                .wait_for(|is_stopping| *is_stopping)
+                .await,
+        );
     }
 
-    /// Makes the run wait for a start time once it is prepared. It has its resources then, so it counts as started.
+    /// Makes the run wait for a start time once it is prepared. It has its resources then, so it
+    /// counts as started.
     pub fn hold(&self) -> &watch::Sender<Progress> {
         self.progress.get_or_init(watch::Sender::default)
     }
@@ -94,9 +111,11 @@ impl StartGate {
         self.progress.get()
     }
 
-    /// Freezes or thaws the run. A frozen job does not start, or is suspended and keeps its resources.
+    /// Freezes or thaws the run. A frozen job does not start, or is suspended and keeps its
+    /// resources.
     pub fn set_frozen(&self, is_frozen: bool) {
-        self.frozen.send_if_modified(|current| std::mem::replace(current, is_frozen) != is_frozen);
+        self.frozen
+            .send_if_modified(|current| std::mem::replace(current, is_frozen) != is_frozen);
     }
 
     pub fn is_frozen(&self) -> bool {
@@ -106,12 +125,22 @@ impl StartGate {
     /// Waits until the run is frozen.
     pub async fn frozen(&self) {
         // The sender is part of `self`, so the channel cannot close.
-        drop(self.frozen.subscribe().wait_for(|is_frozen| *is_frozen).await);
+        drop(
+            self.frozen
+                .subscribe()
+                .wait_for(|is_frozen| *is_frozen)
+                .await,
+        );
     }
 
     /// Waits until the run is not frozen.
     pub async fn thawed(&self) {
-        drop(self.frozen.subscribe().wait_for(|is_frozen| !is_frozen).await);
+        drop(
+            self.frozen
+                .subscribe()
+                .wait_for(|is_frozen| !is_frozen)
+                .await,
+        );
     }
 
     /// Reports the run as paused until `resumed` completes.
@@ -136,7 +165,10 @@ mod tests {
         let started = StartGate::default();
         assert!(started.start().is_ok() && !started.withdraw() && started.has_started());
         let withdrawn = StartGate::default();
-        assert_eq!(withdrawn.start_with(|| Err::<(), _>("busy")), Ok(Err("busy")));
+        assert_eq!(
+            withdrawn.start_with(|| Err::<(), _>("busy")),
+            Ok(Err("busy"))
+        );
         assert!(withdrawn.withdraw() && withdrawn.start().is_err() && !withdrawn.has_started());
     }
 }

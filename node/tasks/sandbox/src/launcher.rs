@@ -1,7 +1,7 @@
 //! Starts worker processes from one dedicated thread.
 //!
-//! Linux kills a worker when the *thread* that started it ends (`PR_SET_PDEATHSIG`), so that thread must live as long as
-//! the sandbox. It also keeps the blocking `exec` off the async runtime.
+//! Linux kills a worker when the *thread* that started it ends (`PR_SET_PDEATHSIG`), so that thread
+//! must live as long as the sandbox. It also keeps the blocking `exec` off the async runtime.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::MetadataExt;
@@ -25,37 +25,54 @@ pub(crate) struct Launcher(mpsc::Sender<Order>);
 impl Launcher {
     /// Starts the thread. `worker` is the worker's program and arguments.
     pub(crate) fn new(worker: &[OsString]) -> io::Result<Self> {
-        let (program, args) = worker.split_first().ok_or_else(|| io::Error::other("the worker command is empty"))?;
+        let (program, args) = worker
+            .split_first()
+            .ok_or_else(|| io::Error::other("the worker command is empty"))?;
         let own = own_executable()?.into_os_string();
         let is_own = identity(&own).is_some_and(|own| identity(program) == Some(own));
         let path = if is_own { own } else { program.clone() };
         let at_start = identity(&path);
         let [mut local, mut foreign] = [(); 2].map(|()| {
             let mut command = Command::new(&path);
-            command.arg0(program).args(args).env_clear().kill_on_drop(true);
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            command
+                .arg0(program)
+                .args(args)
+                .env_clear()
+                .kill_on_drop(true);
+            command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped());
             command
         });
-        // A process group keeps Ctrl-C away from the worker. The worker of a foreign job starts a session instead, which
-        // the leader of a process group cannot do.
+        // A process group keeps Ctrl-C away from the worker. The worker of a foreign job starts a
+        // session instead, which the leader of a process group cannot do.
         local.process_group(0);
 
         let (orders, mut receiver) = mpsc::channel::<Order>(PENDING_MAX);
-        #[expect(clippy::disallowed_methods, reason = "if this thread panics, every later run reports an error")]
-        thread::Builder::new().name("sandbox-launcher".to_owned()).spawn(move || {
-            while let Some((runtime, is_foreign, reply)) = receiver.blocking_recv() {
-                let _context = runtime.enter();
-                let command = if is_foreign { &mut foreign } else { &mut local };
-                // Only Linux keeps a replaced executable available. A worker of another version could misread a job.
-                let child = if identity(&path) == at_start {
-                    command.spawn()
-                } else {
-                    Err(io::Error::other("the mesh30k executable was replaced; restart the node"))
-                };
-                // If the caller has gone, dropping the child kills it.
-                drop(reply.send(child));
-            }
-        })?;
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "if this thread panics, every later run reports an error"
+        )]
+        thread::Builder::new()
+            .name("sandbox-launcher".to_owned())
+            .spawn(move || {
+                while let Some((runtime, is_foreign, reply)) = receiver.blocking_recv() {
+                    let _context = runtime.enter();
+                    let command = if is_foreign { &mut foreign } else { &mut local };
+                    // Only Linux keeps a replaced executable available. A worker of another version
+                    // could misread a job.
+                    let child = if identity(&path) == at_start {
+                        command.spawn()
+                    } else {
+                        Err(io::Error::other(
+                            "the mesh30k executable was replaced; restart the node",
+                        ))
+                    };
+                    // If the caller has gone, dropping the child kills it.
+                    drop(reply.send(child));
+                }
+            })?;
         Ok(Self(orders))
     }
 
@@ -63,7 +80,9 @@ impl Launcher {
     pub(crate) async fn launch(&self, is_foreign: bool) -> io::Result<Child> {
         let (reply, child) = oneshot::channel();
         drop(self.0.send((Handle::current(), is_foreign, reply)).await);
-        child.await.map_err(|_| io::Error::other("the launcher thread has ended"))?
+        child
+            .await
+            .map_err(|_| io::Error::other("the launcher thread has ended"))?
     }
 }
 
@@ -88,6 +107,13 @@ mod tests {
 
         fs::remove_file(&program).unwrap();
         symlink("/bin/cat", &program).unwrap();
-        assert!(launcher.launch(false).await.unwrap_err().to_string().contains("restart the node"));
+        assert!(
+            launcher
+                .launch(false)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("restart the node")
+        );
     }
 }

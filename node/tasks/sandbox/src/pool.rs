@@ -38,10 +38,18 @@ pub struct Reserved {
 }
 
 impl Pool {
-    /// Creates a pool, of which foreign runs may use the part `offered`. At most `waiting_max` runs wait.
+    /// Creates a pool, of which foreign runs may use the part `offered`. At most `waiting_max` runs
+    /// wait.
     pub fn new(machine: Capacity, offered: Capacity, waiting_max: usize) -> Arc<Self> {
-        let state = State { queue: Queue::new(machine, offered, waiting_max), waiters: BTreeMap::new() };
-        Arc::new(Self { state: Mutex::new(state), offer_changed: Notify::new(), created: Instant::now() })
+        let state = State {
+            queue: Queue::new(machine, offered, waiting_max),
+            waiters: BTreeMap::new(),
+        };
+        Arc::new(Self {
+            state: Mutex::new(state),
+            offer_changed: Notify::new(),
+            created: Instant::now(),
+        })
     }
 
     /// Returns the current load.
@@ -55,8 +63,15 @@ impl Pool {
     }
 
     /// See [`Queue::slots_and_load`].
-    pub fn slots_and_load(&self, needs: Capacity, gpu_share_bytes: Option<u64>, is_foreign: bool) -> (u32, u32) {
-        self.state().queue.slots_and_load(needs, gpu_share_bytes, is_foreign)
+    pub fn slots_and_load(
+        &self,
+        needs: Capacity,
+        gpu_share_bytes: Option<u64>,
+        is_foreign: bool,
+    ) -> (u32, u32) {
+        self.state()
+            .queue
+            .slots_and_load(needs, gpu_share_bytes, is_foreign)
     }
 
     /// Returns what each person holds here.
@@ -89,7 +104,8 @@ impl Pool {
         self.change(|state, now_ms| state.queue.set_gpu_memory(readings, now_ms));
     }
 
-    /// Starts the runs that only time has held back. No event marks the end of the wait for a grant's successor.
+    /// Starts the runs that only time has held back. No event marks the end of the wait for a
+    /// grant's successor.
     pub fn admit_due(&self) {
         self.change(|_, _| ());
     }
@@ -107,13 +123,21 @@ impl Pool {
     ///
     /// # Errors
     /// Returns [`SandboxError::Busy`] if the queue is full, or if another run evicts this one.
-    pub async fn acquire(self: &Arc<Self>, claim: Claim, reserved: Option<Ticket>) -> Result<Grant, SandboxError> {
+    pub async fn acquire(
+        self: &Arc<Self>,
+        claim: Claim,
+        reserved: Option<Ticket>,
+    ) -> Result<Grant, SandboxError> {
         // The grant exists before the wait, so that a cancelled run leaves the queue.
         let (grant, admitted) = self.enter(|queue, now_ms| match reserved {
             Some(reserved) => queue.take_over(reserved, claim, now_ms),
             None => queue.enter(claim, now_ms),
         });
-        if is_admitted(admitted).await { Ok(grant) } else { Err(self.busy()) }
+        if is_admitted(admitted).await {
+            Ok(grant)
+        } else {
+            Err(self.busy())
+        }
     }
 
     /// Queues a reservation. The caller must check that the claim can ever fit.
@@ -131,17 +155,27 @@ impl Pool {
         grant
     }
 
-    fn enter(self: &Arc<Self>, enter: impl FnOnce(&mut Queue, u64) -> Ticket) -> (Grant, watch::Receiver<bool>) {
+    fn enter(
+        self: &Arc<Self>,
+        enter: impl FnOnce(&mut Queue, u64) -> Ticket,
+    ) -> (Grant, watch::Receiver<bool>) {
         let (sender, admitted) = watch::channel(false);
         let ticket = self.change(|state, now_ms| {
             let ticket = enter(&mut state.queue, now_ms);
             state.waiters.insert(ticket, sender);
             ticket
         });
-        (Grant { pool: Arc::clone(self), ticket }, admitted)
+        (
+            Grant {
+                pool: Arc::clone(self),
+                ticket,
+            },
+            admitted,
+        )
     }
 
-    /// Changes the state, starts the queued runs that fit, and evicts those that the queue has no room for.
+    /// Changes the state, starts the queued runs that fit, and evicts those that the queue has no
+    /// room for.
     fn change<T>(&self, change: impl FnOnce(&mut State, u64) -> T) -> T {
         let mut state = self.state();
         let now_ms = self.now_ms();
@@ -162,7 +196,9 @@ impl Pool {
     }
 
     fn busy(&self) -> SandboxError {
-        let Demand { running, waiting, .. } = self.demand();
+        let Demand {
+            running, waiting, ..
+        } = self.demand();
         SandboxError::Busy(format!(
             "the host is busy: {running} jobs are running and {waiting} are queued; try again later"
         ))
@@ -192,7 +228,9 @@ impl Place for Reserved {
     }
 
     fn defer(&self) {
-        self.grant.pool.change(|state, now_ms| state.queue.defer(self.ticket(), now_ms));
+        self.grant
+            .pool
+            .change(|state, now_ms| state.queue.defer(self.ticket(), now_ms));
     }
 }
 
@@ -209,15 +247,18 @@ impl Grant {
 
     /// Gives up the cores until [`Self::resume`], but keeps the memory and the GPUs.
     pub(crate) fn park(&self) {
-        self.pool.change(|state, now_ms| state.queue.park(self.ticket, now_ms));
+        self.pool
+            .change(|state, now_ms| state.queue.park(self.ticket, now_ms));
     }
 
     /// Gives up the cores if foreign runs hold more than are offered. Returns whether it did.
     pub(crate) fn park_if_surplus(&self) -> bool {
-        self.pool.change(|state, now_ms| state.queue.park_if_surplus(self.ticket, now_ms))
+        self.pool
+            .change(|state, now_ms| state.queue.park_if_surplus(self.ticket, now_ms))
     }
 
-    /// Waits until the owner has taken this run's cores back. The caller suspends the run until [`Self::resume`] returns.
+    /// Waits until the owner has taken this run's cores back. The caller suspends the run until
+    /// [`Self::resume`] returns.
     pub async fn preempted(&self) {
         loop {
             let changed = self.pool.offer_changed.notified();
@@ -262,7 +303,11 @@ mod tests {
 
     use super::*;
 
-    const CORE: Capacity = Capacity { cpus: 1, memory_bytes: 0, gpus: 0 };
+    const CORE: Capacity = Capacity {
+        cpus: 1,
+        memory_bytes: 0,
+        gpus: 0,
+    };
 
     fn claim(node: NodeId, purpose: Purpose) -> Claim {
         let priority = SchedulingPriority {
@@ -273,15 +318,25 @@ mod tests {
             renewable_ppm: 0,
             waited_ms: 0,
         };
-        Claim { person: node.into(), priority, needs: CORE, gpu_share_bytes: None, is_foreign: false }
+        Claim {
+            person: node.into(),
+            priority,
+            needs: CORE,
+            gpu_share_bytes: None,
+            is_foreign: false,
+        }
     }
 
     #[test]
     fn room_for_a_successor_that_never_comes_goes_to_others() {
         let mut pool = Pool::new(Capacity { cpus: 2, ..CORE }, CORE, 1);
         let other = pool.change(|state, now_ms| {
-            state.queue.reserve(claim(NodeId(1), Purpose::ClimateAdaptation), now_ms);
-            state.queue.reserve(claim(NodeId(2), Purpose::Luxury), now_ms)
+            state
+                .queue
+                .reserve(claim(NodeId(1), Purpose::ClimateAdaptation), now_ms);
+            state
+                .queue
+                .reserve(claim(NodeId(2), Purpose::Luxury), now_ms)
         });
         assert!(pool.state().queue.turn(other, 0).is_none());
         Arc::get_mut(&mut pool).unwrap().created -= Duration::from_secs(2);

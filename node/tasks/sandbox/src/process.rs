@@ -30,7 +30,8 @@ const OUT_OF_MEMORY: [&str; 2] = ["memory allocation of", "out of memory"];
 pub(crate) enum Priority {
     /// The worker shares the CPU time of the node's session.
     Own,
-    /// The worker yields to all programs. It may start before the kernel has accepted that; see [`crate::autogroup`].
+    /// The worker yields to all programs. It may start before the kernel has accepted that; see
+    /// [`crate::autogroup`].
     Foreign,
     /// The worker yields to all programs from its start.
     ForeignAtOnce,
@@ -45,7 +46,8 @@ pub(crate) enum Death {
     Other,
 }
 
-/// A running worker. Dropping it kills the process. A worker can block any method forever, so callers set a timeout.
+/// A running worker. Dropping it kills the process. A worker can block any method forever, so
+/// callers set a timeout.
 pub(crate) struct Process {
     child: Child,
     stdin: ChildStdin,
@@ -64,18 +66,31 @@ impl Process {
         priority: Priority,
     ) -> Result<Self, SandboxError> {
         let is_foreign = priority != Priority::Own;
-        let mut child = launcher.launch(is_foreign).await.map_err(SandboxError::cannot("start a sandbox worker"))?;
+        let mut child = launcher
+            .launch(is_foreign)
+            .await
+            .map_err(SandboxError::cannot("start a sandbox worker"))?;
         let autogroup = child.id().filter(|_| is_foreign).and_then(Autogroup::open);
         if let (Some(autogroup), Priority::ForeignAtOnce) = (&autogroup, priority) {
             autogroup.wait_until_lowered().await;
         }
-        let (stdin, stdout) =
-            child.stdin.take().zip(child.stdout.take()).ok_or_else(|| violation("it has no pipes"))?;
+        let (stdin, stdout) = child
+            .stdin
+            .take()
+            .zip(child.stdout.take())
+            .ok_or_else(|| violation("it has no pipes"))?;
         let limits = match request {
             Request::Compile(request) => request.limits,
             Request::Execute(request) => request.limits,
         };
-        let mut process = Self { child, stdin, stdout: BufReader::new(stdout), limits, death: None, autogroup };
+        let mut process = Self {
+            child,
+            stdin,
+            stdout: BufReader::new(stdout),
+            limits,
+            death: None,
+            autogroup,
+        };
         process.send(request).await?;
         Ok(process)
     }
@@ -88,7 +103,14 @@ impl Process {
     pub(crate) fn set_suspended(&self, is_suspended: bool) {
         if let Some(pid) = self.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
             // This fails only if the worker has ended, which the next read reports.
-            _ = kill_process(pid, if is_suspended { Signal::STOP } else { Signal::CONT });
+            _ = kill_process(
+                pid,
+                if is_suspended {
+                    Signal::STOP
+                } else {
+                    Signal::CONT
+                },
+            );
         }
     }
 
@@ -97,7 +119,10 @@ impl Process {
         self.death
     }
 
-    pub(crate) async fn send(&mut self, message: &(impl BorshSerialize + Sync)) -> Result<(), SandboxError> {
+    pub(crate) async fn send(
+        &mut self,
+        message: &(impl BorshSerialize + Sync),
+    ) -> Result<(), SandboxError> {
         match self.stdin.write_all(&frame(message)).await {
             Ok(()) => Ok(()),
             Err(_) => Err(self.cause_of_death().await),
@@ -120,7 +145,9 @@ impl Process {
         self.read(&mut length).await?;
         let length = u32::from_le_bytes(length) as usize;
         if length > bytes_max {
-            return Err(violation(format!("a message has {length} bytes, but the limit is {bytes_max}")));
+            return Err(violation(format!(
+                "a message has {length} bytes, but the limit is {bytes_max}"
+            )));
         }
         let mut bytes = vec![0; length];
         self.read(&mut bytes).await?;
@@ -135,7 +162,8 @@ impl Process {
         path: &Path,
         disk: &DiskGuard,
     ) -> Result<BlobRef, SandboxError> {
-        let failed = |error| SandboxError::Host(format!("cannot write {}: {error}", path.display()));
+        let failed =
+            |error| SandboxError::Host(format!("cannot write {}: {error}", path.display()));
         let mut file = File::create(path).await.map_err(failed)?;
         let mut hasher = blake3::Hasher::new();
         let mut chunk = prefix;
@@ -152,7 +180,10 @@ impl Process {
             left -= count;
         }
         file.flush().await.map_err(failed)?;
-        Ok(BlobRef { hash: Hash(*hasher.finalize().as_bytes()), size: hasher.count() })
+        Ok(BlobRef {
+            hash: Hash(*hasher.finalize().as_bytes()),
+            size: hasher.count(),
+        })
     }
 
     async fn read(&mut self, bytes: &mut [u8]) -> Result<(), SandboxError> {
@@ -177,20 +208,29 @@ impl Process {
         let cpu_s = self.limits.cpu_s;
         if status.signal() == Some(Signal::XCPU.as_raw()) {
             self.death = Some(Death::CpuLimit);
-            SandboxError::Stopped(format!("the sandbox worker needs more than its limit of {cpu_s} s of CPU time"))
+            SandboxError::Stopped(format!(
+                "the sandbox worker needs more than its limit of {cpu_s} s of CPU time"
+            ))
         } else if OUT_OF_MEMORY.iter().any(|text| stderr.contains(text)) {
             self.death = Some(Death::MemoryLimit);
             SandboxError::Stopped(self.limits.memory_exceeded())
         } else if status.signal() == Some(Signal::KILL.as_raw()) {
-            let reason = "the sandbox worker was killed, perhaps because its host ran out of memory; try again";
+            let reason = "the sandbox worker was killed, perhaps because its host ran out of \
+                memory; try again";
             SandboxError::Stopped(reason.to_owned())
         } else {
-            SandboxError::Host(format!("the sandbox worker ended unexpectedly ({status}) {stderr}").trim().to_owned())
+            SandboxError::Host(
+                format!("the sandbox worker ended unexpectedly ({status}) {stderr}")
+                    .trim()
+                    .to_owned(),
+            )
         }
     }
 }
 
 /// Returns the error for a worker that does not follow the protocol.
 pub(crate) fn violation(reason: impl std::fmt::Display) -> SandboxError {
-    SandboxError::Host(printable(&format!("invalid reply from the sandbox worker: {reason}")))
+    SandboxError::Host(printable(&format!(
+        "invalid reply from the sandbox worker: {reason}"
+    )))
 }

@@ -1,7 +1,8 @@
 //! Messages between the sandbox and a worker process, sent over the worker's stdin and stdout.
 //!
-//! A message is a 4-byte little-endian length and a Borsh value. The sandbox sends one [`Request`]. The worker sends
-//! [`Reply`] messages, and after the last one a stream of bytes: the compiled code or the output archive.
+//! A message is a 4-byte little-endian length and a Borsh value. The sandbox sends one [`Request`].
+//! The worker sends [`Reply`] messages, and after the last one a stream of bytes: the compiled code
+//! or the output archive.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -59,7 +60,10 @@ pub(crate) struct ProcessLimits {
 impl ProcessLimits {
     /// Describes a failed allocation.
     pub(crate) fn memory_exceeded(self) -> String {
-        format!("the sandbox worker needs more than its limit of {} MiB of memory", self.memory_bytes >> 20)
+        format!(
+            "the sandbox worker needs more than its limit of {} MiB of memory",
+            self.memory_bytes >> 20
+        )
     }
 }
 
@@ -67,7 +71,8 @@ impl ProcessLimits {
 pub(crate) enum Reply {
     /// The program has used this much fuel so far.
     Progress(u64),
-    /// The program has used this much fuel, which is more than its grant. It waits for a message with the new grant.
+    /// The program has used this much fuel, which is more than its grant. It waits for a message
+    /// with the new grant.
     Paused(u64),
     /// The program has ended. The output archive follows.
     Finished {
@@ -79,7 +84,8 @@ pub(crate) enum Reply {
     /// The compiled code is missing, damaged or from another version. The text says which.
     BadCode(String),
     Failed(SandboxError),
-    /// The module is instantiated. The worker waits for a message with the start time on the boot clock.
+    /// The module is instantiated. The worker waits for a message with the start time on the boot
+    /// clock.
     Ready,
     Started {
         boot_us: i64,

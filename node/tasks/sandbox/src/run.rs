@@ -16,7 +16,8 @@ use crate::disk_guard::DiskGuard;
 use crate::gate::StartGate;
 use crate::meter::FuelMeter;
 
-/// A job and the location of its files on this host. The files must match the job's hashes and must not change.
+/// A job and the location of its files on this host. The files must match the job's hashes and must
+/// not change.
 #[derive(Debug, Clone)]
 pub struct Run {
     pub job: Job,
@@ -26,7 +27,8 @@ pub struct Run {
     pub mounts: Vec<Tree>,
     /// Every file of the trees.
     pub files: BTreeMap<Hash, PathBuf>,
-    /// The file to create for the output archive. After an error it may be incomplete, and the caller removes it.
+    /// The file to create for the output archive. After an error it may be incomplete, and the
+    /// caller removes it.
     pub output: PathBuf,
     /// Applies to the output archive and to the compiled module.
     pub disk: DiskGuard,
@@ -36,7 +38,8 @@ pub struct Run {
     pub priority: SchedulingPriority,
     /// True if another node has sent the job.
     pub is_foreign: bool,
-    /// Limit on wall time. Time spent compiling, queued, paused or waiting for a core does not count.
+    /// Limit on wall time. Time spent compiling, queued, paused or waiting for a core does not
+    /// count.
     pub timeout: Duration,
     pub meter: FuelMeter,
     pub gate: StartGate,

@@ -29,7 +29,8 @@ use crate::watchdog::Watchdog;
 
 /// How many runs may wait for each slot. The same number may wait for the compiler.
 const WAITING_PER_SLOT: usize = 64;
-/// How many paused runs per slot may give up their slot. They keep their memory, so further ones keep their slot.
+/// How many paused runs per slot may give up their slot. They keep their memory, so further ones
+/// keep their slot.
 const PARKED_PER_SLOT: usize = 2;
 /// Memory for a worker's own use, in bytes: the stack, the runtime and the index of the mounts.
 const WORKER_MEMORY_BYTES: u64 = 512 << 20;
@@ -39,13 +40,15 @@ const WORKER_MEMORY_BYTES: u64 = 512 << 20;
 pub struct SandboxSettings {
     /// The program and arguments of a process that calls [`crate::worker::main`].
     pub worker: Vec<OsString>,
-    /// The directory for compiled modules. Its content runs as machine code, so only this node may write to it.
+    /// The directory for compiled modules. Its content runs as machine code, so only this node may
+    /// write to it.
     pub cache_dir: PathBuf,
     /// How many of the node's own jobs run at once. 0 is treated as 1.
     pub parallel: usize,
     /// What foreign jobs and native jobs may hold together.
     pub machine: Capacity,
-    /// The memory of all foreign jobs together, in bytes. A job counts with its limits on memory and output.
+    /// The memory of all foreign jobs together, in bytes. A job counts with its limits on memory
+    /// and output.
     pub foreign_memory_bytes: u64,
 }
 
@@ -77,10 +80,17 @@ impl Sandbox {
     /// Fails if the worker command is empty, or the cache directory cannot be created or read.
     pub fn new(settings: SandboxSettings) -> io::Result<Self> {
         let parallel = settings.parallel.clamp(1, usize::from(u16::MAX));
-        let own = Capacity { cpus: u32::try_from(parallel).unwrap_or(u32::MAX), ..Capacity::default() };
+        let own = Capacity {
+            cpus: u32::try_from(parallel).unwrap_or(u32::MAX),
+            ..Capacity::default()
+        };
         let machine = settings.machine;
         let memory_bytes = settings.foreign_memory_bytes.min(machine.memory_bytes);
-        let offered = Capacity { cpus: 1, memory_bytes, ..machine };
+        let offered = Capacity {
+            cpus: 1,
+            memory_bytes,
+            ..machine
+        };
         Ok(Self {
             launcher: Launcher::new(&settings.worker)?,
             compiler: Compiler::new(&settings.cache_dir, parallel * WAITING_PER_SLOT)?,
@@ -106,7 +116,8 @@ impl Sandbox {
         self.load_of(&self.own, false)
     }
 
-    /// Returns the slots for foreign jobs, and the load of the pool that they share with native jobs.
+    /// Returns the slots for foreign jobs, and the load of the pool that they share with native
+    /// jobs.
     pub fn foreign_load(&self) -> Load {
         self.load_of(&self.shared, true)
     }
@@ -116,16 +127,26 @@ impl Sandbox {
         &self.shared
     }
 
-    /// Returns where a job waits, and what it holds. A job that wants more memory than its pool has gets all of it.
+    /// Returns where a job waits, and what it holds. A job that wants more memory than its pool has
+    /// gets all of it.
     pub fn pool_and_needs(&self, wanted_bytes: u64, is_foreign: bool) -> (&Arc<Pool>, Capacity) {
         let pool = if is_foreign { &self.shared } else { &self.own };
         let memory_bytes = wanted_bytes.min(pool.capacity(is_foreign).memory_bytes);
-        (pool, Capacity { cpus: 1, memory_bytes, gpus: 0 })
+        (
+            pool,
+            Capacity {
+                cpus: 1,
+                memory_bytes,
+                gpus: 0,
+            },
+        )
     }
 
-    /// Sets how many cores foreign jobs may use, which is at least 1. Surplus jobs are suspended until cores are free.
+    /// Sets how many cores foreign jobs may use, which is at least 1. Surplus jobs are suspended
+    /// until cores are free.
     pub fn offer(&self, slots: u32, is_machine_busy: bool) {
-        self.is_machine_busy.store(is_machine_busy, Ordering::Relaxed);
+        self.is_machine_busy
+            .store(is_machine_busy, Ordering::Relaxed);
         self.shared.offer(slots.max(1));
     }
 
@@ -139,7 +160,8 @@ impl Sandbox {
         }
     }
 
-    /// Runs a job and writes its output archive to `run.output`. Dropping the future kills the worker.
+    /// Runs a job and writes its output archive to `run.output`. Dropping the future kills the
+    /// worker.
     ///
     /// A paused run has no timeout. The caller decides how long it may wait for fuel.
     pub async fn run(&self, run: Run) -> Result<Execution, SandboxError> {
@@ -149,16 +171,25 @@ impl Sandbox {
         })?;
         let module = run.job.module;
         // The compiler sends no reply while it works, so its priority cannot be lowered later.
-        let priority = if run.is_foreign { Priority::ForeignAtOnce } else { Priority::Own };
+        let priority = if run.is_foreign {
+            Priority::ForeignAtOnce
+        } else {
+            Priority::Own
+        };
         let mut load_error = String::new();
         // The second attempt compiles the module again.
         for _ in 0..2 {
-            let (code, compile_time) =
-                self.compiler.code(&self.launcher, module, &run.module, priority, &run.disk).await?;
+            let (code, compile_time) = self
+                .compiler
+                .code(&self.launcher, module, &run.module, priority, &run.disk)
+                .await?;
             match Box::pin(self.execute(&run, &code)).await? {
                 Ok(execution) => {
                     self.compiler.cache().confirm(&module.hash, &code);
-                    return Ok(Execution { compile_us: micros(compile_time), ..execution });
+                    return Ok(Execution {
+                        compile_us: micros(compile_time),
+                        ..execution
+                    });
                 }
                 Err(reason) => {
                     self.compiler.cache().discard(&module.hash, &code);
@@ -166,22 +197,35 @@ impl Sandbox {
                 }
             }
         }
-        Err(SandboxError::Host(format!("cannot load the module after compiling it again: {load_error}")))
+        Err(SandboxError::Host(format!(
+            "cannot load the module after compiling it again: {load_error}"
+        )))
     }
 
     /// Runs compiled code. The inner error is the reason why the worker cannot load it.
-    async fn execute(&self, run: &Run, code: &Code) -> Result<Result<Execution, String>, SandboxError> {
+    async fn execute(
+        &self,
+        run: &Run,
+        code: &Code,
+    ) -> Result<Result<Execution, String>, SandboxError> {
         let limits = run.job.limits;
         let grant = self.acquire(run).await?;
         run.gate.thawed().await;
         run.gate.start()?;
         let too_slow = format!(
-            "the program ran longer than this host's limit of {:?}; split the input, or raise the host's `tasks.wall_ms`",
+            "the program ran longer than this host's limit of {:?}; split the input, or raise the \
+             host's `tasks.wall_ms`",
             run.timeout
         );
         let mut timer = Timer::new(run.timeout, too_slow);
         let priority = self.priority(run);
-        let mut process = timer.limit(Process::start(&self.launcher, &request(run, code), priority)).await?;
+        let mut process = timer
+            .limit(Process::start(
+                &self.launcher,
+                &request(run, code),
+                priority,
+            ))
+            .await?;
         timer.pid = process.id();
         let mut watchdog = Watchdog::new(process.id());
         loop {
@@ -193,13 +237,15 @@ impl Sandbox {
             match reply {
                 Reply::Progress(used) if used <= limits.fuel => {
                     run.meter.record(used);
-                    // Even at the lowest priority, one worker per core takes a noticeable share of a large machine.
+                    // Even at the lowest priority, one worker per core takes a noticeable share of
+                    // a large machine.
                     if run.is_foreign && grant.park_if_surplus() {
                         process.set_suspended(true);
                         run.gate.parked_until(grant.resume()).await;
                         process.set_suspended(false);
                     }
-                    // A WASI program has no effects, so a freeze can wait for its next report, about 50 ms later.
+                    // A WASI program has no effects, so a freeze can wait for its next report,
+                    // about 50 ms later.
                     if run.gate.is_frozen() {
                         process.set_suspended(true);
                         run.gate.thawed().await;
@@ -211,13 +257,29 @@ impl Sandbox {
                     run.gate.parked_until(self.pause(run, &grant)).await;
                     timer.limit(process.send(&run.meter.granted())).await?;
                 }
-                Reply::Finished { fuel, peak_memory_bytes } if fuel <= limits.fuel => {
+                Reply::Finished {
+                    fuel,
+                    peak_memory_bytes,
+                } if fuel <= limits.fuel => {
                     run.meter.record(fuel);
-                    let (exit, output) =
-                        timer.limit(output::receive(&mut process, &limits, &run.output, &run.disk)).await?;
+                    let (exit, output) = timer
+                        .limit(output::receive(
+                            &mut process,
+                            &limits,
+                            &run.output,
+                            &run.disk,
+                        ))
+                        .await?;
                     let wall_us = micros(timer.used());
                     let peak_memory_bytes = peak_memory_bytes.min(limits.memory_bytes);
-                    return Ok(Ok(Execution { exit, fuel, output, wall_us, compile_us: 0, peak_memory_bytes }));
+                    return Ok(Ok(Execution {
+                        exit,
+                        fuel,
+                        output,
+                        wall_us,
+                        compile_us: 0,
+                        peak_memory_bytes,
+                    }));
                 }
                 Reply::Ready => hold::start(&mut process, &run.gate, &grant, &mut timer).await?,
                 Reply::BadCode(reason) => return Ok(Err(printable(&reason))),
@@ -228,16 +290,36 @@ impl Sandbox {
 
     /// Waits for a core and for memory.
     async fn acquire(&self, run: &Run) -> Result<Grant, SandboxError> {
-        let Run { person, priority, is_foreign, .. } = *run;
-        let wanted_bytes = run.job.limits.memory_bytes.saturating_add(run.job.limits.output_bytes);
+        let Run {
+            person,
+            priority,
+            is_foreign,
+            ..
+        } = *run;
+        let wanted_bytes = run
+            .job
+            .limits
+            .memory_bytes
+            .saturating_add(run.job.limits.output_bytes);
         let (pool, needs) = self.pool_and_needs(wanted_bytes, is_foreign);
-        pool.acquire(Claim { person, priority, needs, gpu_share_bytes: None, is_foreign }, run.reserved).await
+        pool.acquire(
+            Claim {
+                person,
+                priority,
+                needs,
+                gpu_share_bytes: None,
+                is_foreign,
+            },
+            run.reserved,
+        )
+        .await
     }
 
     fn priority(&self, run: &Run) -> Priority {
         match (run.is_foreign, self.is_machine_busy.load(Ordering::Relaxed)) {
             (false, _) => Priority::Own,
-            // Waiting for the kernel's rate limit would allow an idle machine only ten jobs per second.
+            // Waiting for the kernel's rate limit would allow an idle machine only ten jobs per
+            // second.
             (true, false) => Priority::Foreign,
             (true, true) => Priority::ForeignAtOnce,
         }
@@ -253,7 +335,8 @@ impl Sandbox {
         };
         grant.park();
         refuelled.await;
-        // The run is parked until it has a slot, which bounds the number of resumed runs in the queue.
+        // The run is parked until it has a slot, which bounds the number of resumed runs in the
+        // queue.
         grant.resume().await;
     }
 }
@@ -261,14 +344,20 @@ impl Sandbox {
 fn request(run: &Run, code: &Code) -> Request {
     let limits = run.job.limits;
     // A file's buffer can be up to three times as large as the file.
-    let data_bytes = limits.memory_bytes.saturating_add(limits.output_bytes.saturating_mul(3));
+    let data_bytes = limits
+        .memory_bytes
+        .saturating_add(limits.output_bytes.saturating_mul(3));
     Request::Execute(Box::new(ExecuteRequest {
         job: run.job.clone(),
         code: HostPath::new(&code.path),
         checksum: code.checksum_to_verify(),
         stdin: HostPath::new(&run.stdin),
         trees: run.mounts.iter().map(Tree::to_bytes).collect(),
-        files: run.files.iter().map(|(hash, path)| (*hash, HostPath::new(path))).collect(),
+        files: run
+            .files
+            .iter()
+            .map(|(hash, path)| (*hash, HostPath::new(path)))
+            .collect(),
         granted: run.meter.granted(),
         is_held: run.gate.progress().is_some(),
         limits: ProcessLimits {

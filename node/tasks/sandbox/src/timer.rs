@@ -10,8 +10,8 @@ use crate::error::SandboxError;
 
 /// A timeout that is shared by several steps, and does not count the time between them.
 ///
-/// A worker has the lowest priority and can wait arbitrarily long for a core. The timeout is therefore extended while
-/// the worker is still working and has used less CPU time than the limit.
+/// A worker has the lowest priority and can wait arbitrarily long for a core. The timeout is
+/// therefore extended while the worker is still working and has used less CPU time than the limit.
 pub(crate) struct Timer {
     limit: Duration,
     /// The reason to report when the time is up.
@@ -27,7 +27,14 @@ pub(crate) struct Timer {
 
 impl Timer {
     pub(crate) const fn new(limit: Duration, reason: String) -> Self {
-        Self { limit, reason, pid: None, used: Duration::ZERO, allowed: limit, cpu_ms: 0 }
+        Self {
+            limit,
+            reason,
+            pid: None,
+            used: Duration::ZERO,
+            allowed: limit,
+            cpu_ms: 0,
+        }
     }
 
     /// Returns the wall time of all steps so far.
@@ -41,7 +48,8 @@ impl Timer {
         step: impl Future<Output = Result<T, SandboxError>>,
     ) -> Result<T, SandboxError> {
         let mut step = pin!(step);
-        // `timeout` lets a step finish that is ready at once, so it alone would not stop a worker that keeps sending.
+        // `timeout` lets a step finish that is ready at once, so it alone would not stop a worker
+        // that keeps sending.
         while self.used < self.allowed || self.extend() {
             let started = Instant::now();
             let result = timeout(self.allowed.saturating_sub(self.used), &mut step).await;
@@ -53,11 +61,16 @@ impl Timer {
         Err(SandboxError::Stopped(self.reason.clone()))
     }
 
-    /// Allows the CPU time that the worker has not received yet. Returns `false` if there is none, or the worker hangs.
+    /// Allows the CPU time that the worker has not received yet. Returns `false` if there is none,
+    /// or the worker hangs.
     fn extend(&mut self) -> bool {
-        let Some(Ok(stat)) = self.pid.map(Stat::of) else { return false };
+        let Some(Ok(stat)) = self.pid.map(Stat::of) else {
+            return false;
+        };
         let is_working = stat.is_runnable || stat.cpu_ms > self.cpu_ms;
-        let left = self.limit.saturating_sub(Duration::from_millis(stat.cpu_ms));
+        let left = self
+            .limit
+            .saturating_sub(Duration::from_millis(stat.cpu_ms));
         self.allowed = self.used.saturating_add(left);
         self.cpu_ms = stat.cpu_ms;
         is_working && !left.is_zero()

@@ -28,7 +28,8 @@ const LOG_LINES_MAX: usize = 200;
 /// Maximum number of characters per log line.
 const LINE_CHARS_MAX: usize = 300;
 
-/// The persisted registration of an attached agent. It lets the program continue after a node restart.
+/// The persisted registration of an attached agent. It lets the program continue after a node
+/// restart.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct AttachedRegistration {
     pub(super) agent: AgentId,
@@ -70,7 +71,8 @@ pub(super) struct Attachment {
     pub(super) registration: AttachedRegistration,
     pub(super) worker: Worker,
     pub(super) supervision: Supervision,
-    /// Only the long poll that holds this lock watches for work, so a job does not wake every idle slot.
+    /// Only the long poll that holds this lock watches for work, so a job does not wake every idle
+    /// slot.
     pub(super) poll_turn: Arc<tokio::sync::Mutex<()>>,
     pub(super) breaker: Breaker,
     pub(super) log: VecDeque<LogRow>,
@@ -94,13 +96,17 @@ pub fn one_line(text: &str) -> String {
 
 /// Returns the message for a caller of a subscriber without slots.
 pub(crate) fn takes_no_jobs(name: AgentName) -> String {
-    format!("{name} only acts on events, and takes no tasks; use `mesh30k event broadcast --to {name}`")
+    format!(
+        "{name} only acts on events, and takes no tasks; use `mesh30k event broadcast --to {name}`"
+    )
 }
 
 impl Attachment {
     pub(super) fn new(registration: AttachedRegistration, log: VecDeque<LogRow>) -> Self {
-        let worker =
-            Worker::new(usize::from(registration.declared.slots), registration.declared.lease_ms.saturating_mul(1_000));
+        let worker = Worker::new(
+            usize::from(registration.declared.slots),
+            registration.declared.lease_ms.saturating_mul(1_000),
+        );
         let (supervision, breaker, jobs) = Default::default();
         Self {
             registration,
@@ -121,16 +127,33 @@ impl Attachment {
         if declared.takes_calls() {
             return Ok(());
         }
-        Err(WorkError::Failed { reason: takes_no_jobs(declared.name), retry: false, exit_code: None })
+        Err(WorkError::Failed {
+            reason: takes_no_jobs(declared.name),
+            retry: false,
+            exit_code: None,
+        })
     }
 
     /// Queues a job.
-    pub(super) fn offer(&mut self, now_us: u64, id: LeaseId, offer: Offer, origin: Origin) -> Result<(), WorkError> {
-        // A spending token can cause output checks and model calls, and must not reach a tool through them.
-        let is_plain_task = offer.kind == OfferKind::Task && offer.endpoint.is_none() && origin != Origin::Check;
+    pub(super) fn offer(
+        &mut self,
+        now_us: u64,
+        id: LeaseId,
+        offer: Offer,
+        origin: Origin,
+    ) -> Result<(), WorkError> {
+        // A spending token can cause output checks and model calls, and must not reach a tool
+        // through them.
+        let is_plain_task =
+            offer.kind == OfferKind::Task && offer.endpoint.is_none() && origin != Origin::Check;
         if !self.registration.declared.tools.is_empty() && !is_plain_task {
-            let reason = "this agent is an MCP server, and takes only tasks and the calls of plans".to_owned();
-            return Err(WorkError::Failed { reason, retry: false, exit_code: None });
+            let reason = "this agent is an MCP server, and takes only tasks and the calls of plans"
+                .to_owned();
+            return Err(WorkError::Failed {
+                reason,
+                retry: false,
+                exit_code: None,
+            });
         }
         if origin != Origin::Check && !self.breaker.admits(now_us, self.worker.queue_depth()) {
             return Err(WorkError::BreakerOpen);
@@ -154,7 +177,8 @@ impl Attachment {
         Ok(())
     }
 
-    /// Returns the cell that an unfinished job shares with its caller. See [`super::Attached::set_other_stream`].
+    /// Returns the cell that an unfinished job shares with its caller. See
+    /// [`super::Attached::set_other_stream`].
     pub(super) fn other_stream(&self, id: LeaseId) -> Option<Arc<OnceLock<String>>> {
         self.jobs.get(&id).map(|job| Arc::clone(&job.other_stream))
     }
@@ -173,7 +197,10 @@ impl Attachment {
 
     /// Returns whether each of the agent's slots holds a job that waits for a call of its own.
     pub(super) fn is_blocked(&self) -> bool {
-        self.jobs.values().filter(|job| job.calls.receiver_count() > 0).count()
+        self.jobs
+            .values()
+            .filter(|job| job.calls.receiver_count() > 0)
+            .count()
             >= usize::from(self.registration.declared.slots)
     }
 
@@ -197,12 +224,21 @@ impl Attachment {
     }
 
     pub(super) fn is_trial(&self, id: LeaseId) -> bool {
-        self.jobs.get(&id).is_some_and(|job| job.origin == Origin::Trial)
+        self.jobs
+            .get(&id)
+            .is_some_and(|job| job.origin == Origin::Trial)
     }
 
     /// Logs the end of a job with its duration. Later calls for the same job do nothing.
-    pub(super) fn note_end(&mut self, now_us: u64, id: LeaseId, outcome: Result<usize, &WorkError>) {
-        let Some(job) = self.jobs.remove(&id) else { return };
+    pub(super) fn note_end(
+        &mut self,
+        now_us: u64,
+        id: LeaseId,
+        outcome: Result<usize, &WorkError>,
+    ) {
+        let Some(job) = self.jobs.remove(&id) else {
+            return;
+        };
         let key = job.key.short();
         let took = SpanMs(now_us.saturating_sub(job.offered_us) / 1_000);
         self.note(&match outcome {
@@ -223,13 +259,20 @@ impl Attachment {
         let declared = &self.registration.declared;
         let row = |(id, offer): (LeaseId, &Offer)| {
             let OpenJob { origin, asked, .. } = *self.jobs.get(&id)?;
-            let shown = offer.input.get(..QUESTION_BYTES_MAX).unwrap_or(&offer.input);
+            let shown = offer
+                .input
+                .get(..QUESTION_BYTES_MAX)
+                .unwrap_or(&offer.input);
             Some(ReviewRow {
                 id,
                 agent,
                 name: declared.name,
                 kind: offer.kind,
-                requester: Some(if let Origin::Account(account) = origin { account } else { owner }),
+                requester: Some(if let Origin::Account(account) = origin {
+                    account
+                } else {
+                    owner
+                }),
                 text: String::from_utf8_lossy(shown).into_owned(),
                 is_truncated: shown.len() < offer.input.len(),
                 asked,
@@ -242,18 +285,33 @@ impl Attachment {
     pub(super) fn note(&mut self, text: &str) {
         let at = TimeMs(clock::wall_ms());
         let skipped = text.lines().count().saturating_sub(LOG_LINES_MAX);
-        self.log.extend(text.lines().skip(skipped).map(|line| LogRow { at, text: one_line(line) }));
-        self.log.drain(..self.log.len().saturating_sub(LOG_LINES_MAX));
+        self.log
+            .extend(text.lines().skip(skipped).map(|line| LogRow {
+                at,
+                text: one_line(line),
+            }));
+        self.log
+            .drain(..self.log.len().saturating_sub(LOG_LINES_MAX));
     }
 
     /// Returns the expected processing time in microseconds, as (median, 95th percentile).
     pub(super) fn work_us(&self) -> (u64, u64) {
         let prior_us = self.registration.declared.skill.prior_work_us();
-        self.worker.record().work_us().unwrap_or((prior_us, prior_us))
+        self.worker
+            .record()
+            .work_us()
+            .unwrap_or((prior_us, prior_us))
     }
 
     pub(super) fn row(&self, now_us: u64, owner: AccountId, contexts: &Contexts) -> AttachedRow {
-        let Declaration { name, skill, price_uftns, slots, energy, .. } = self.registration.declared;
+        let Declaration {
+            name,
+            skill,
+            price_uftns,
+            slots,
+            energy,
+            ..
+        } = self.registration.declared;
         let record = self.worker.record();
         AttachedRow {
             name,
@@ -276,7 +334,10 @@ impl Attachment {
             reliability_ppm: record.reliability_ppm(now_us),
             work_us: record.work_us(),
             failure: self.failure.clone(),
-            model_failure: self.model_report.as_ref().and_then(|report| report.failure.clone()),
+            model_failure: self
+                .model_report
+                .as_ref()
+                .and_then(|report| report.failure.clone()),
             checks: self.registration.declared.checks.clone().into(),
             breaker: self.breaker.describe(now_us),
             tools: self.registration.declared.tools.len(),
@@ -313,7 +374,11 @@ mod tests {
             allow: Default::default(),
             spend_uftns: Uftns(0),
         };
-        let registration = AttachedRegistration { agent: AgentId(1), token: Hash::ZERO, declared };
+        let registration = AttachedRegistration {
+            agent: AgentId(1),
+            token: Hash::ZERO,
+            declared,
+        };
         let mut it = Attachment::new(registration, VecDeque::new());
         it.worker.on_heard(0);
         it
@@ -324,7 +389,8 @@ mod tests {
         let mut it = person();
         it.registration.declared.on_event = true;
         it.worker.record_mut().on_prepared(7);
-        let mut report = mesh30k_membership_core::heartbeat::AgentReport::unmeasured(it.registration.agent);
+        let mut report =
+            mesh30k_membership_core::heartbeat::AgentReport::unmeasured(it.registration.agent);
         it.describe(0, &mut report);
         assert_eq!(report.impedance.prepare_p95_us, 7);
         assert!(report.impedance.processing_p50_us > 7);
@@ -333,8 +399,17 @@ mod tests {
     #[test]
     fn origin_decides_whether_a_job_is_a_trial() {
         let mut it = person();
-        for (id, origin, is_trial) in [(LeaseId(1), Origin::Trial, true), (LeaseId(2), Origin::Owner, false)] {
-            it.offer(0, id, Offer::new(OfferKind::Trial, Hash::ZERO, "hello".into()), origin).unwrap();
+        for (id, origin, is_trial) in [
+            (LeaseId(1), Origin::Trial, true),
+            (LeaseId(2), Origin::Owner, false),
+        ] {
+            it.offer(
+                0,
+                id,
+                Offer::new(OfferKind::Trial, Hash::ZERO, "hello".into()),
+                origin,
+            )
+            .unwrap();
             assert_eq!(it.is_trial(id), is_trial, "job {id}");
         }
     }
@@ -344,11 +419,22 @@ mod tests {
         let mut it = person();
         let ids = [LeaseId(1), LeaseId(2)];
         for id in ids {
-            it.offer(0, id, Offer::new(OfferKind::Trial, Hash::ZERO, "?".into()), Origin::Owner).unwrap();
+            it.offer(
+                0,
+                id,
+                Offer::new(OfferKind::Trial, Hash::ZERO, "?".into()),
+                Origin::Owner,
+            )
+            .unwrap();
             it.worker.lease(0).unwrap();
         }
-        let terminal = |it: &mut Attachment, id| it.worker.finish(1, id, Ok(("terminal".into(), None))).is_ok();
-        let dashboard = |it: &mut Attachment, id| it.worker.settle(1, id, Ok("dashboard".into())).is_ok();
+        let terminal = |it: &mut Attachment, id| {
+            it.worker
+                .finish(1, id, Ok(("terminal".into(), None)))
+                .is_ok()
+        };
+        let dashboard =
+            |it: &mut Attachment, id| it.worker.settle(1, id, Ok("dashboard".into())).is_ok();
         assert!(terminal(&mut it, ids[0]) && !dashboard(&mut it, ids[0]));
         assert!(dashboard(&mut it, ids[1]) && !terminal(&mut it, ids[1]));
         let outputs = ids.map(|id| it.worker.outcome(2, id).unwrap().unwrap().output);

@@ -1,4 +1,5 @@
-//! Runs output checks: evaluates the rules off the async threads, asks the checking agents, and feeds the breaker.
+//! Runs output checks: evaluates the rules off the async threads, asks the checking agents, and
+//! feeds the breaker.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ static THREADS: Semaphore = Semaphore::const_new(4);
 static TOKEN_MEMORY: Semaphore = Semaphore::const_new(TOKEN_MEMORY_BYTES as usize);
 const TOKEN_MEMORY_BYTES: u32 = 256 << 20;
 
-/// A requester's compiled checks. Those of a token count against a limit on memory until they are dropped.
+/// A requester's compiled checks. Those of a token count against a limit on memory until they are
+/// dropped.
 pub struct RequesterChecks {
     pub checks: Checks,
     _memory: Option<SemaphorePermit<'static>>,
@@ -36,25 +38,39 @@ impl RequesterChecks {
     async fn new(rules: Vec<Check>, is_delegated: bool) -> Result<Self, Failure> {
         let checks = compile(rules).await?;
         if !is_delegated {
-            return Ok(Self { checks, _memory: None });
+            return Ok(Self {
+                checks,
+                _memory: None,
+            });
         }
         let bytes = checks.memory_bytes().min(TOKEN_MEMORY_BYTES as usize) as u32;
         if let Ok(memory) = TOKEN_MEMORY.try_acquire_many(bytes) {
-            return Ok(Self { checks, _memory: Some(memory) });
+            return Ok(Self {
+                checks,
+                _memory: Some(memory),
+            });
         }
         // Only compiling reveals the size, and a request must not hold that memory while it waits.
         let rules = Vec::from(checks);
-        let memory = TOKEN_MEMORY.acquire_many(bytes).await.map_err(|error| Failure::internal(error.to_string()))?;
-        Ok(Self { checks: compile(rules).await?, _memory: Some(memory) })
+        let memory = TOKEN_MEMORY
+            .acquire_many(bytes)
+            .await
+            .map_err(|error| Failure::internal(error.to_string()))?;
+        Ok(Self {
+            checks: compile(rules).await?,
+            _memory: Some(memory),
+        })
     }
 }
 
-/// The owner's checks for one job. They are copied when the job is offered, so they outlive a detached agent.
+/// The owner's checks for one job. They are copied when the job is offered, so they outlive a
+/// detached agent.
 pub struct JobChecks {
     pub(super) attached: Attached,
     pub(super) agent: AgentId,
     pub(super) key: Hash,
-    /// The agents that wait for the job, and the job's own agent. A checking agent cannot call them.
+    /// The agents that wait for the job, and the job's own agent. A checking agent cannot call
+    /// them.
     pub(super) callers: Vec<AgentId>,
     pub checks: Checks,
 }
@@ -63,8 +79,13 @@ impl Attached {
     /// Validates a requester's checks. `is_delegated` is false for the node's owner.
     ///
     /// # Errors
-    /// Explains which check is invalid, or which checking agent is not attached to this node or refuses the requester.
-    pub async fn compile_checks(&self, rules: Vec<Check>, is_delegated: bool) -> Result<RequesterChecks, Failure> {
+    /// Explains which check is invalid, or which checking agent is not attached to this node or
+    /// refuses the requester.
+    pub async fn compile_checks(
+        &self,
+        rules: Vec<Check>,
+        is_delegated: bool,
+    ) -> Result<RequesterChecks, Failure> {
         let compiled = RequesterChecks::new(rules, is_delegated).await?;
         let checks = &compiled.checks;
         if let Some(name) = checks.agents().find(|name| self.present(*name).is_none()) {
@@ -73,34 +94,66 @@ impl Attached {
             )));
         }
         if is_delegated {
-            for row in self.rows().iter().filter(|row| checks.agents().any(|name| name == row.name)) {
+            for row in self
+                .rows()
+                .iter()
+                .filter(|row| checks.agents().any(|name| name == row.name))
+            {
                 check_delegate(row, &row.owner)?;
             }
         }
         Ok(compiled)
     }
 
-    /// Checks a complete answer. `callers` are the agents that wait for the verdict. This affects no breaker.
+    /// Checks a complete answer. `callers` are the agents that wait for the verdict. This affects
+    /// no breaker.
     pub async fn check(&self, checks: &Checks, output: Output, callers: &[AgentId]) -> Verdict {
         let checks = checks.clone();
         let (mut verdict, questions) = match off_thread(move || checks.evaluate(output)).await {
             Ok(evaluated) => evaluated,
-            Err(failure) => return Verdict { blocked: Some(failure.detail), flags: Vec::new() },
+            Err(failure) => {
+                return Verdict {
+                    blocked: Some(failure.detail),
+                    flags: Vec::new(),
+                };
+            }
         };
         let replies = join_all(questions.iter().map(|question| self.ask(question, callers))).await;
-        questions.iter().zip(replies).for_each(|(question, replies)| verdict.on_replies(question, replies));
+        questions
+            .iter()
+            .zip(replies)
+            .for_each(|(question, replies)| verdict.on_replies(question, replies));
         verdict
     }
 
     /// Returns a checking agent's reply to each text.
-    async fn ask(&self, question: &AgentCheck, callers: &[AgentId]) -> Result<Vec<Vec<u8>>, NoReply> {
-        let (agent, kill_switch) = self.present(question.agent).zip(self.kill_switch()).ok_or(NoReply::Absent)?;
+    async fn ask(
+        &self,
+        question: &AgentCheck,
+        callers: &[AgentId],
+    ) -> Result<Vec<Vec<u8>>, NoReply> {
+        let (agent, kill_switch) = self
+            .present(question.agent)
+            .zip(self.kill_switch())
+            .ok_or(NoReply::Absent)?;
         let deadline = Some(TimeMs(wall_ms()).plus_ms(AGENT_TIMEOUT.as_secs() * 1_000));
         let reply = |text: Vec<u8>| async move {
             // No check applies to this job's answer, so checking agents cannot form a loop.
-            let offer = Offer::new(OfferKind::Task, Hash::derive("mesh30k check key v1", &[&text]), text);
-            let offer = Offer { deadline, callers: callers.to_vec(), ..offer };
-            self.offer_when_free(agent, offer, Origin::Check).await?.unchecked_outcome().await.map(|done| done.output)
+            let offer = Offer::new(
+                OfferKind::Task,
+                Hash::derive("mesh30k check key v1", &[&text]),
+                text,
+            );
+            let offer = Offer {
+                deadline,
+                callers: callers.to_vec(),
+                ..offer
+            };
+            self.offer_when_free(agent, offer, Origin::Check)
+                .await?
+                .unchecked_outcome()
+                .await
+                .map(|done| done.output)
         };
         tokio::select! {
             biased;
@@ -115,20 +168,30 @@ impl Attached {
     }
 
     fn present(&self, name: AgentName) -> Option<AgentId> {
-        self.rows().into_iter().find(|row| row.name == name && row.is_present && row.tools == 0).map(|row| row.agent)
+        self.rows()
+            .into_iter()
+            .find(|row| row.name == name && row.is_present && row.tools == 0)
+            .map(|row| row.agent)
     }
 }
 
 impl JobChecks {
     /// Checks the outcome of a job whose output is one text.
-    pub(super) async fn check_outcome(&self, outcome: Result<Done, WorkError>) -> Result<Done, WorkError> {
+    pub(super) async fn check_outcome(
+        &self,
+        outcome: Result<Done, WorkError>,
+    ) -> Result<Done, WorkError> {
         match outcome {
-            Ok(done) => self.check(Output::of_text(done.output.clone())).await.map(|_| done),
+            Ok(done) => self
+                .check(Output::of_text(done.output.clone()))
+                .await
+                .map(|_| done),
             Err(error) => Err(self.check_error(error).await),
         }
     }
 
-    /// Checks the reason of a failure, because the requester gets it, too. A blocked reason is replaced.
+    /// Checks the reason of a failure, because the requester gets it, too. A blocked reason is
+    /// replaced.
     pub async fn check_error(&self, mut error: WorkError) -> WorkError {
         if let WorkError::Failed { reason, .. } = &mut error
             && let Err(blocked) = self.check(Output::of_error(reason)).await
@@ -138,26 +201,45 @@ impl JobChecks {
         error
     }
 
-    /// Checks a complete answer, logs the failed checks and updates the agent's breaker. Returns the flags.
+    /// Checks a complete answer, logs the failed checks and updates the agent's breaker. Returns
+    /// the flags.
     ///
     /// # Errors
     /// Fails if a check blocks the output.
     pub async fn check(&self, output: Output) -> Result<Vec<String>, WorkError> {
         let is_answer = output.is_success();
-        let verdict = self.attached.check(&self.checks, output, &self.callers).await;
+        let verdict = self
+            .attached
+            .check(&self.checks, output, &self.callers)
+            .await;
         self.attached.with(self.agent, |it| {
             let key = self.key.short();
             let now_us = monotonic_us();
-            verdict.blocked.iter().for_each(|reason| it.note(&format!("{key} blocked: {reason}")));
-            verdict.flags.iter().for_each(|reason| it.note(&format!("{key} flagged: {reason}")));
+            verdict
+                .blocked
+                .iter()
+                .for_each(|reason| it.note(&format!("{key} blocked: {reason}")));
+            verdict
+                .flags
+                .iter()
+                .for_each(|reason| it.note(&format!("{key} flagged: {reason}")));
             if is_answer && it.breaker.record(now_us, verdict.is_clean()) {
-                let state = it.breaker.describe(now_us).unwrap_or_else(|| "circuit breaker is closed".to_owned());
+                let state = it
+                    .breaker
+                    .describe(now_us)
+                    .unwrap_or_else(|| "circuit breaker is closed".to_owned());
                 tracing::info!(agent = %self.agent, "{state}");
                 it.note(&state);
             }
         });
-        let flags = verdict.flags.iter().map(|flag| format!("the owner's {flag}")).collect();
-        verdict.blocked.map_or(Ok(flags), |reason| Err(WorkError::Blocked(reason)))
+        let flags = verdict
+            .flags
+            .iter()
+            .map(|flag| format!("the owner's {flag}"))
+            .collect();
+        verdict
+            .blocked
+            .map_or(Ok(flags), |reason| Err(WorkError::Blocked(reason)))
     }
 }
 
@@ -166,13 +248,16 @@ async fn compile(rules: Vec<Check>) -> Result<Checks, Failure> {
     checks.map_err(|error| Failure::invalid(error.to_string()))
 }
 
-async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
+async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failure> {
     let permit = THREADS.acquire().await;
     let done = spawn_blocking("output-checks", move || {
         let _permit = permit;
         work()
     });
-    done.await.map_err(|error| Failure::internal(format!("the output checks could not run: {error}")))
+    done.await
+        .map_err(|error| Failure::internal(format!("the output checks could not run: {error}")))
 }
 
 #[cfg(test)]
@@ -185,7 +270,8 @@ mod tests {
     #[tokio::test]
     async fn token_waits_for_the_memory_of_its_checks_and_the_owner_does_not() {
         let schema = json!({ "allOf": vec![json!({ "pattern": "a" }); 63] });
-        let rules: Vec<Check> = serde_json::from_value(json!([{ "flag": { "schema": schema } }])).unwrap();
+        let rules: Vec<Check> =
+            serde_json::from_value(json!([{ "flag": { "schema": schema } }])).unwrap();
         let request = |is_delegated| RequesterChecks::new(rules.clone(), is_delegated);
         let held = try_join_all([true; 4].map(request)).await.unwrap();
         let waiting = spawn("waiting-request", request(true));

@@ -13,7 +13,8 @@ use super::Attached;
 pub struct Chunk {
     /// The model server's status and format. It counts only in the first chunk.
     pub head: Option<Head>,
-    /// The hash of the model file that answers, if the node runs its server. It counts only in the first chunk.
+    /// The hash of the model file that answers, if the node runs its server. It counts only in the
+    /// first chunk.
     pub file: Option<Hash>,
     pub bytes: Vec<u8>,
 }
@@ -27,18 +28,30 @@ pub(super) enum Chunks {
 }
 
 impl Attached {
-    /// Takes the next part of a job's output, and renews the job's lease. Waits while the requester is behind.
+    /// Takes the next part of a job's output, and renews the job's lease. Waits while the requester
+    /// is behind.
     ///
     /// # Errors
-    /// Returns [`WorkError::NoLease`] if the agent does not hold the lease, or the requester has gone.
-    pub async fn add_chunk(&self, agent: AgentId, lease: LeaseId, chunk: Chunk) -> Result<(), WorkError> {
+    /// Returns [`WorkError::NoLease`] if the agent does not hold the lease, or the requester has
+    /// gone.
+    pub async fn add_chunk(
+        &self,
+        agent: AgentId,
+        lease: LeaseId,
+        chunk: Chunk,
+    ) -> Result<(), WorkError> {
         let streamed = self.with(agent, |it| {
             it.worker.renew(monotonic_us(), lease)?;
             Ok(match it.chunks(lease).ok_or(WorkError::NoLease)? {
                 Chunks::Streamed(sender) => Some((sender.clone(), chunk)),
                 Chunks::Collected(output) => {
                     // One byte beyond the limit is enough to fail the job when it ends.
-                    output.extend(chunk.bytes.into_iter().take((OUTPUT_BYTES_MAX + 1).saturating_sub(output.len())));
+                    output.extend(
+                        chunk
+                            .bytes
+                            .into_iter()
+                            .take((OUTPUT_BYTES_MAX + 1).saturating_sub(output.len())),
+                    );
                     None
                 }
             })
@@ -49,8 +62,8 @@ impl Attached {
         }
     }
 
-    /// Records the stream that a job's outcome lacks: stderr after a success, or stdout after a non-zero exit. Call it
-    /// before [`Self::finish`].
+    /// Records the stream that a job's outcome lacks: stderr after a success, or stdout after a
+    /// non-zero exit. Call it before [`Self::finish`].
     pub fn set_other_stream(&self, agent: AgentId, lease: LeaseId, tail: String) {
         if let Some(cell) = self.with(agent, |it| it.other_stream(lease)).flatten() {
             cell.get_or_init(|| tail);

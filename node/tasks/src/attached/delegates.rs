@@ -1,4 +1,5 @@
-//! Access control for delegates: the tokens, logins and agents that use a node's account but are not its owner.
+//! Access control for delegates: the tokens, logins and agents that use a node's account but are
+//! not its owner.
 
 use mesh30k_api::agents::AttachedRow;
 use mesh30k_ledger::types::{AccountId, AgentId};
@@ -14,12 +15,14 @@ pub fn check_delegate(agent: &AttachedRow, account: &AccountId) -> Result<(), Fa
     let name = agent.name;
     // A token that could call a tool would not need the owner's approval of a plan.
     if agent.tools > 0 {
-        return Err(Failure::forbidden(format!("only the node's owner may call the tools of {name}; propose a plan")));
+        return Err(Failure::forbidden(format!(
+            "only the node's owner may call the tools of {name}; propose a plan"
+        )));
     }
     if !agent.allow.allows_delegates_of(account) {
         return Err(Failure::forbidden(format!(
-            "agent {name} does not allow calls from tokens, logins or other agents; its owner can attach it with \
-             --allow {account}"
+            "agent {name} does not allow calls from tokens, logins or other agents; its owner can \
+             attach it with --allow {account}"
         )));
     }
     Ok(())
@@ -28,7 +31,10 @@ pub fn check_delegate(agent: &AttachedRow, account: &AccountId) -> Result<(), Fa
 impl Attached {
     /// Returns the agents that this node's tokens, logins and agents may not call.
     pub fn closed_to_delegates(&self) -> Vec<AgentId> {
-        let closed = self.rows().into_iter().filter(|row| check_delegate(row, &row.owner).is_err());
+        let closed = self
+            .rows()
+            .into_iter()
+            .filter(|row| check_delegate(row, &row.owner).is_err());
         closed.map(|row| row.agent).collect()
     }
 }
@@ -50,9 +56,18 @@ mod tests {
                 "failed": 0, "checks": [], "tools": 0, "context": { "differs": false },
             });
             let row: AttachedRow = serde_json::from_value(row).unwrap();
-            check_delegate(&row, &owner).err().map(|failure| failure.code)
+            check_delegate(&row, &owner)
+                .err()
+                .map(|failure| failure.code)
         };
-        assert_eq!(refusal("owner"), Some(FailureCode::Forbidden), "a token has called an agent with --allow owner");
-        assert_eq!([refusal("anyone"), refusal(&owner.to_string())], [None, None]);
+        assert_eq!(
+            refusal("owner"),
+            Some(FailureCode::Forbidden),
+            "a token has called an agent with --allow owner"
+        );
+        assert_eq!(
+            [refusal("anyone"), refusal(&owner.to_string())],
+            [None, None]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Connects attached programs to the arrival thread. An action becomes notices, which use no job slot and no lease.
+//! Connects attached programs to the arrival thread. An action becomes notices, which use no job
+//! slot and no lease.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -25,7 +26,10 @@ use super::{Attached, PreparedContext};
 
 /// Returns the id of the session that a process with this token calls `name`.
 pub fn session_id(token: &str, name: &str) -> SessionId {
-    SessionId { token: id_of(token), name: Hash::of(name.as_bytes()) }
+    SessionId {
+        token: id_of(token),
+        name: Hash::of(name.as_bytes()),
+    }
 }
 
 struct EventPrograms {
@@ -38,13 +42,19 @@ struct EventPrograms {
 impl Attached {
     /// Registers the attached programs with the arrival service, so that they take part in events.
     pub fn join_events(&self, arrival: &ArrivalHandle) {
-        let programs = EventPrograms { attached: self.clone(), arrival: arrival.clone(), runtime: Handle::current() };
+        let programs = EventPrograms {
+            attached: self.clone(),
+            arrival: arrival.clone(),
+            runtime: Handle::current(),
+        };
         arrival.set_programs(Arc::new(programs));
     }
 
-    /// Long-polls for the notices to a token's subscribers, and keeps those agents present meanwhile.
+    /// Long-polls for the notices to a token's subscribers, and keeps those agents present
+    /// meanwhile.
     ///
-    /// Returns no notices if none arrives within `wait`, or if the agents are detached in the meantime.
+    /// Returns no notices if none arrives within `wait`, or if the agents are detached in the
+    /// meantime.
     ///
     /// # Errors
     /// Fails if the node is overloaded, or the token has too many sessions.
@@ -62,34 +72,61 @@ impl Attached {
         while !agents.is_empty() {
             self.note_event_poll(&agents);
             let answer = timeout(POLL_INTERVAL, &mut poll).await;
-            agents.retain(|agent| self.with(*agent, |it| it.registration.token) == Some(session.token));
+            agents.retain(|agent| {
+                self.with(*agent, |it| it.registration.token) == Some(session.token)
+            });
             if let Ok(notices) = answer {
                 connection.answer();
-                return Ok(notices?.into_iter().map(|notice| to_api(notice, &agents)).collect());
+                return Ok(notices?
+                    .into_iter()
+                    .map(|notice| to_api(notice, &agents))
+                    .collect());
             }
         }
         Ok(Vec::new())
     }
 }
 
-/// Converts a notice, and its time to the system clock. An agent that has left `attached`, which is sorted, is told
-/// only to cancel.
-fn to_api(DeliveredNotice { mut notice, signed, context }: DeliveredNotice, attached: &[AgentId]) -> Notice {
+/// Converts a notice, and its time to the system clock. An agent that has left `attached`, which is
+/// sorted, is told only to cancel.
+fn to_api(
+    DeliveredNotice {
+        mut notice,
+        signed,
+        context,
+    }: DeliveredNotice,
+    attached: &[AgentId],
+) -> Notice {
     let kind = match notice.instruction {
         Instruction::Prepare { at_us } => {
             let (input, input_base64) = payload::to_fields(signed.event.payload.clone());
-            NoticeKind::Prepare { at_us: at_us.saturating_add(system_ahead_us()), input, input_base64, context }
+            NoticeKind::Prepare {
+                at_us: at_us.saturating_add(system_ahead_us()),
+                input,
+                input_base64,
+                context,
+            }
         }
         Instruction::Go { at_us } => {
             let at_us = at_us.saturating_add(system_ahead_us());
-            NoticeKind::Go { at_us, not_after_us: at_us.saturating_add(LATE_MAX_US) }
+            NoticeKind::Go {
+                at_us,
+                not_after_us: at_us.saturating_add(LATE_MAX_US),
+            }
         }
         Instruction::Cancel => NoticeKind::Cancel,
     };
     if kind != NoticeKind::Cancel {
-        notice.agents.retain(|agent| attached.binary_search(agent).is_ok());
+        notice
+            .agents
+            .retain(|agent| attached.binary_search(agent).is_ok());
     }
-    Notice { seq: notice.seq, event: notice.event, agents: notice.agents, kind }
+    Notice {
+        seq: notice.seq,
+        event: notice.event,
+        agents: notice.agents,
+        kind,
+    }
 }
 
 struct EventContext {
@@ -105,7 +142,10 @@ impl StagedContext for EventContext {
     }
 
     fn switch(&self, agent: AgentId) -> Result<(), Miss> {
-        self.attached.contexts().switch(agent, &self.prepared).map(|revision| self.revision.set(revision))
+        self.attached
+            .contexts()
+            .switch(agent, &self.prepared)
+            .map(|revision| self.revision.set(revision))
     }
 
     fn decline(&self, agent: AgentId) {
@@ -121,20 +161,34 @@ impl StagedContext for EventContext {
 
 impl Programs for EventPrograms {
     fn is_connected(&self, agent: AgentId) -> bool {
-        self.attached.with(agent, |it| it.worker.is_present(monotonic_us())) == Some(true)
+        self.attached
+            .with(agent, |it| it.worker.is_present(monotonic_us()))
+            == Some(true)
     }
 
     fn handler(&self, agent: AgentId, event: &Event, caller: &AccountId) -> Result<Handler, Miss> {
-        let identity = self.attached.with(agent, |it| (it.registration.declared.name, it.registration.token));
-        let (name, token) = identity.ok_or_else(|| Miss::new(MissReason::NoProgram, "the agent was detached"))?;
+        let identity = self.attached.with(agent, |it| {
+            (it.registration.declared.name, it.registration.token)
+        });
+        let (name, token) =
+            identity.ok_or_else(|| Miss::new(MissReason::NoProgram, "the agent was detached"))?;
         if !event.names.is_empty() && !event.names.contains(&name) {
-            return Err(Miss::new(MissReason::NoProgram, format!("its id now belongs to the agent {name}")));
+            return Err(Miss::new(
+                MissReason::NoProgram,
+                format!("its id now belongs to the agent {name}"),
+            ));
         }
         if !self.attached.allows(agent, caller) {
-            return Err(Miss::new(MissReason::NotAllowed, format!("its allow list lacks {caller}")));
+            return Err(Miss::new(
+                MissReason::NotAllowed,
+                format!("its allow list lacks {caller}"),
+            ));
         }
         match self.attached.subscription(agent) {
-            Some(subscription) => Ok(Handler::Program { token, events_per_hour: subscription.events_per_hour }),
+            Some(subscription) => Ok(Handler::Program {
+                token,
+                events_per_hour: subscription.events_per_hour,
+            }),
             None if event.context.is_some() => Ok(Handler::SwitchOnly),
             None => Err(MissReason::NotSubscribed.into()),
         }
@@ -166,7 +220,11 @@ impl Programs for EventPrograms {
                 () = fetched.closed() => return,
             };
             let staged = prepared.map(|prepared| {
-                Box::new(EventContext { attached, prepared, revision: Cell::new(0) }) as Box<dyn StagedContext>
+                Box::new(EventContext {
+                    attached,
+                    prepared,
+                    revision: Cell::new(0),
+                }) as Box<dyn StagedContext>
             });
             if fetched.send(staged).is_ok() {
                 arrival.nudge();

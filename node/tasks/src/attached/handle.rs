@@ -46,14 +46,17 @@ struct Shared {
     by_token: Mutex<BTreeMap<TokenId, AgentId>>,
     checkpoints: Checkpoints,
     contexts: Contexts,
-    /// The next lease id. It is initialised from the wall clock, so that ids are not reused after a restart.
+    /// The next lease id. It is initialised from the wall clock, so that ids are not reused after a
+    /// restart.
     next_lease: AtomicU64,
     changes: watch::Sender<()>,
-    /// Knows the freezes, which also stop checking agents. The reference is weak because this value must not keep the mesh alive.
+    /// Knows the freezes, which also stop checking agents. The reference is weak because this value
+    /// must not keep the mesh alive.
     kill_switch: OnceLock<Weak<KillSwitch>>,
 }
 
-/// A guard for a long poll in progress. If the connection breaks, the guard is dropped with `is_answered` still false.
+/// A guard for a long poll in progress. If the connection breaks, the guard is dropped with
+/// `is_answered` still false.
 struct Poll<'a> {
     attached: &'a Attached,
     token: TokenId,
@@ -72,7 +75,9 @@ impl Attached {
         let agents = Mutex::new(
             registrations
                 .into_iter()
-                .filter_map(|registration| Some((registration.agent, resume(&registration, &checkpoints)?)))
+                .filter_map(|registration| {
+                    Some((registration.agent, resume(&registration, &checkpoints)?))
+                })
                 .collect(),
         );
         let next_lease = AtomicU64::new(clock::wall_us().unsigned_abs());
@@ -89,7 +94,9 @@ impl Attached {
     }
 
     pub(crate) fn set_kill_switch(&self, kill_switch: &Arc<KillSwitch>) {
-        self.0.kill_switch.get_or_init(|| Arc::downgrade(kill_switch));
+        self.0
+            .kill_switch
+            .get_or_init(|| Arc::downgrade(kill_switch));
     }
 
     pub(super) fn kill_switch(&self) -> Option<Arc<KillSwitch>> {
@@ -100,21 +107,31 @@ impl Attached {
         &self.0.changes
     }
 
-    /// Returns whether the agent's allowlist accepts `caller`. Returns `false` if the agent is not attached.
+    /// Returns whether the agent's allowlist accepts `caller`. Returns `false` if the agent is not
+    /// attached.
     pub fn allows(&self, agent: AgentId, caller: &AccountId) -> bool {
-        self.with(agent, |it| it.registration.declared.allow.allows(&self.0.owner, caller)).unwrap_or(false)
+        self.with(agent, |it| {
+            it.registration.declared.allow.allows(&self.0.owner, caller)
+        })
+        .unwrap_or(false)
     }
 
     /// Offers work to an agent without blocking. Check [`Self::allows`] first.
     ///
     /// # Errors
-    /// Returns [`WorkError::Absent`] if the agent is unavailable, [`WorkError::Busy`] if it is at capacity,
-    /// [`WorkError::BreakerOpen`], or [`WorkError::Failed`] if the input is too large.
-    pub fn offer(&self, agent: AgentId, offer: Offer, origin: Origin) -> Result<Pending, WorkError> {
+    /// Returns [`WorkError::Absent`] if the agent is unavailable, [`WorkError::Busy`] if it is at
+    /// capacity, [`WorkError::BreakerOpen`], or [`WorkError::Failed`] if the input is too large.
+    pub fn offer(
+        &self,
+        agent: AgentId,
+        offer: Offer,
+        origin: Origin,
+    ) -> Result<Pending, WorkError> {
         self.offer_with_hold(agent, offer, origin, None)
     }
 
-    /// Like [`Self::offer`]. With `hold`, the program prepares the job and then calls [`Self::hold`].
+    /// Like [`Self::offer`]. With `hold`, the program prepares the job and then calls
+    /// [`Self::hold`].
     pub(crate) fn offer_with_hold(
         &self,
         agent: AgentId,
@@ -122,14 +139,25 @@ impl Attached {
         origin: Origin,
         hold: Option<watch::Sender<Progress>>,
     ) -> Result<Pending, WorkError> {
-        let bytes_max = if offer.endpoint.is_some() { REQUEST_BYTES_MAX } else { INPUT_BYTES_MAX };
+        let bytes_max = if offer.endpoint.is_some() {
+            REQUEST_BYTES_MAX
+        } else {
+            INPUT_BYTES_MAX
+        };
         if offer.input.len() > bytes_max {
-            let reason = format!("the input has {} bytes; the limit is {bytes_max}", offer.input.len());
-            return Err(WorkError::Failed { reason, retry: false, exit_code: None });
+            let reason = format!(
+                "the input has {} bytes; the limit is {bytes_max}",
+                offer.input.len()
+            );
+            return Err(WorkError::Failed {
+                reason,
+                retry: false,
+                exit_code: None,
+            });
         }
         self.with(agent, |it| it.check_takes_jobs()).transpose()?;
-        // Refuse work until a lost agent checkpoint has been restored. Otherwise the program would run without its
-        // state and then save incorrect state.
+        // Refuse work until a lost agent checkpoint has been restored. Otherwise the program would
+        // run without its state and then save incorrect state.
         self.0.checkpoints.content(agent).ok_or(WorkError::Absent)?;
         if origin != Origin::Trial && self.0.contexts.is_catching_up(agent) {
             return Err(WorkError::Absent);
@@ -145,26 +173,53 @@ impl Attached {
             if let Some(chunks) = it.chunks(lease).filter(|_| is_streamed) {
                 *chunks = Chunks::Streamed(sender);
             }
-            Ok((it.registration.declared.checks.clone(), it.other_stream(lease).ok_or(WorkError::NoLease)?))
+            Ok((
+                it.registration.declared.checks.clone(),
+                it.other_stream(lease).ok_or(WorkError::NoLease)?,
+            ))
         });
         let (checks, other_stream) = offered.unwrap_or(Err(WorkError::Absent))?;
         let is_checked = !checks.is_empty() && origin != Origin::Check;
-        let checks = is_checked.then(|| JobChecks { attached: self.clone(), agent, key, callers, checks });
+        let checks = is_checked.then(|| JobChecks {
+            attached: self.clone(),
+            agent,
+            key,
+            callers,
+            checks,
+        });
         self.0.changes.send_replace(());
-        Ok(Pending { attached: self.clone(), agent, lease, chunks, other_stream, checks })
+        Ok(Pending {
+            attached: self.clone(),
+            agent,
+            lease,
+            chunks,
+            other_stream,
+            checks,
+        })
     }
 
     /// Like [`Self::offer`], but waits while all of the agent's slots are in use.
     ///
     /// # Errors
     /// As for [`Self::offer`].
-    pub async fn offer_when_free(&self, agent: AgentId, offer: Offer, origin: Origin) -> Result<Pending, WorkError> {
+    pub async fn offer_when_free(
+        &self,
+        agent: AgentId,
+        offer: Offer,
+        origin: Origin,
+    ) -> Result<Pending, WorkError> {
         let mut changes = self.0.changes.subscribe();
-        let is_full = |it: &mut Attachment| it.worker.queue_depth() >= usize::from(it.registration.declared.slots);
+        let is_full = |it: &mut Attachment| {
+            it.worker.queue_depth() >= usize::from(it.registration.declared.slots)
+        };
         loop {
             // A request to a model can be large, so it is copied only when a slot is free.
             let must_wait = offer.endpoint.is_some() && self.with(agent, is_full) == Some(true);
-            let offered = if must_wait { Err(WorkError::Busy) } else { self.offer(agent, offer.clone(), origin) };
+            let offered = if must_wait {
+                Err(WorkError::Busy)
+            } else {
+                self.offer(agent, offer.clone(), origin)
+            };
             match offered {
                 Err(WorkError::Busy) => drop(timeout(POLL_INTERVAL, changes.changed()).await),
                 offered => return offered,
@@ -174,7 +229,8 @@ impl Attached {
 
     /// Returns the tools of an agent. The list is empty unless the agent is an MCP server.
     pub fn tools(&self, agent: AgentId) -> Vec<Tool> {
-        self.with(agent, |it| it.registration.declared.tools.clone()).unwrap_or_default()
+        self.with(agent, |it| it.registration.declared.tools.clone())
+            .unwrap_or_default()
     }
 
     /// Long-polls for the next job of the agent that owns `token`.
@@ -194,15 +250,28 @@ impl Attached {
             Ok::<_, WorkError>(Arc::clone(&it.poll_turn))
         };
         let turn = self.with_token(token, begin).transpose()?;
-        let poll = Poll { attached: self, token, is_answered: false };
+        let poll = Poll {
+            attached: self,
+            token,
+            is_answered: false,
+        };
         let lease = |it: &mut Attachment| {
             if self.0.contexts.delays_jobs(it.registration.declared.name) {
                 return None;
             }
             let (lease, offer) = it.worker.lease(monotonic_us())?;
             let context = it.bind_context(lease, &self.0.contexts);
-            it.note(&format!("{} started, {} bytes", offer.key.short(), offer.input.len()));
-            let state = self.0.checkpoints.content(it.registration.agent)?.state.clone();
+            it.note(&format!(
+                "{} started, {} bytes",
+                offer.key.short(),
+                offer.input.len()
+            ));
+            let state = self
+                .0
+                .checkpoints
+                .content(it.registration.agent)?
+                .state
+                .clone();
             Some(LeasedCall {
                 lease,
                 lease_ms: it.registration.declared.lease_ms,
@@ -248,7 +317,10 @@ impl Attached {
         lease: LeaseId,
         answer: Result<(Vec<u8>, Option<Usage>), WorkError>,
     ) -> Result<Offer, WorkError> {
-        let said = answer.as_ref().map(|(output, _)| output.len()).map_err(WorkError::clone);
+        let said = answer
+            .as_ref()
+            .map(|(output, _)| output.len())
+            .map_err(WorkError::clone);
         let finished = self.with(agent, |it| {
             let offer = it.worker.finish(monotonic_us(), lease, answer)?;
             it.note_end(monotonic_us(), lease, said.as_ref().copied());
@@ -260,18 +332,26 @@ impl Attached {
 
     /// Returns the questions that wait for this node's human agents, oldest first.
     pub fn reviews(&self) -> Vec<ReviewRow> {
-        let mut rows: Vec<ReviewRow> =
-            self.agents().values().filter(|it| it.is_person()).flat_map(|it| it.reviews(self.0.owner)).collect();
+        let mut rows: Vec<ReviewRow> = self
+            .agents()
+            .values()
+            .filter(|it| it.is_person())
+            .flat_map(|it| it.reviews(self.0.owner))
+            .collect();
         rows.sort_by_key(|row| row.id);
         rows
     }
 
-    /// Completes a human agent's job on the owner's behalf. Returns `false` if the job has already ended.
+    /// Completes a human agent's job on the owner's behalf. Returns `false` if the job has already
+    /// ended.
     pub fn answer_review(&self, id: LeaseId, answer: Result<Vec<u8>, WorkError>) -> bool {
         let now_us = monotonic_us();
         let mut agents = self.agents();
-        let has_job = |it: &Attachment| it.is_person() && it.worker.unfinished().any(|(open, _)| open == id);
-        let Some(it) = agents.values_mut().find(|it| has_job(it)) else { return false };
+        let has_job =
+            |it: &Attachment| it.is_person() && it.worker.unfinished().any(|(open, _)| open == id);
+        let Some(it) = agents.values_mut().find(|it| has_job(it)) else {
+            return false;
+        };
         let said = answer.as_ref().map(Vec::len).map_err(WorkError::clone);
         let is_accepted = it.worker.settle(now_us, id, answer).is_ok();
         if is_accepted {
@@ -281,15 +361,23 @@ impl Attached {
         is_accepted
     }
 
-    /// Saves an agent's state, blocking until it is on disk. The state of a trial is accepted and discarded.
+    /// Saves an agent's state, blocking until it is on disk. The state of a trial is accepted and
+    /// discarded.
     ///
-    /// Returns `false` without saving if the lease has ended, because another instance of the program may be running by
-    /// then.
-    pub fn save_state(&self, agent: AgentId, lease: LeaseId, state: String) -> Result<bool, FileError> {
+    /// Returns `false` without saving if the lease has ended, because another instance of the
+    /// program may be running by then.
+    pub fn save_state(
+        &self,
+        agent: AgentId,
+        lease: LeaseId,
+        state: String,
+    ) -> Result<bool, FileError> {
         if self.with(agent, |it| it.is_trial(lease)) == Some(true) {
             return Ok(self.beat(agent, lease, "").is_ok());
         }
-        self.0.checkpoints.set_state(agent, state, || self.beat(agent, lease, "").is_ok())
+        self.0
+            .checkpoints
+            .set_state(agent, state, || self.beat(agent, lease, "").is_ok())
     }
 
     /// Returns the shared contexts of the agents.
@@ -301,17 +389,25 @@ impl Attached {
         &self.0.checkpoints
     }
 
-    /// Reloads an agent's log after its checkpoint was restored. Detaches the agent if the checkpoint belongs to an
-    /// agent with a different name.
+    /// Reloads an agent's log after its checkpoint was restored. Detaches the agent if the
+    /// checkpoint belongs to an agent with a different name.
     pub(crate) fn on_restored(&self, agent: AgentId) {
         self.agents().retain(|id, it| {
-            *id != agent || resume(&it.registration, &self.0.checkpoints).map(|resumed| it.log = resumed.log).is_some()
+            *id != agent
+                || resume(&it.registration, &self.0.checkpoints)
+                    .map(|resumed| it.log = resumed.log)
+                    .is_some()
         });
     }
 
-    /// Handles a poll from the supervisor of a long-running program. `ended` is the exit reason if the program has
-    /// exited. `log` is its recent output.
-    pub fn supervise(&self, agent: AgentId, ended: Option<&str>, log: &str) -> Option<SuperviseAnswer> {
+    /// Handles a poll from the supervisor of a long-running program. `ended` is the exit reason if
+    /// the program has exited. `log` is its recent output.
+    pub fn supervise(
+        &self,
+        agent: AgentId,
+        ended: Option<&str>,
+        log: &str,
+    ) -> Option<SuperviseAnswer> {
         self.with(agent, |it| {
             let now_us = monotonic_us();
             it.note(log);
@@ -323,13 +419,18 @@ impl Attached {
                 it.supervision.on_ended();
                 self.0.changes.send_replace(());
             }
-            let restart = it.supervision.on_asked(now_us, it.worker.is_present(now_us));
-            SuperviseAnswer { has_started: it.supervision.has_started(), restart }
+            let restart = it
+                .supervision
+                .on_asked(now_us, it.worker.is_present(now_us));
+            SuperviseAnswer {
+                has_started: it.supervision.has_started(),
+                restart,
+            }
         })
     }
 
-    /// Returns the reason why a disconnected program needs manual intervention, or `None` if it may still recover
-    /// automatically.
+    /// Returns the reason why a disconnected program needs manual intervention, or `None` if it may
+    /// still recover automatically.
     pub fn absence(&self, agent: AgentId) -> Option<Absence> {
         self.with(agent, |it| it.supervision.absence(monotonic_us()))?
     }
@@ -346,11 +447,16 @@ impl Attached {
 
     /// Returns the status of an attached agent.
     pub fn row(&self, agent: AgentId) -> Option<AttachedRow> {
-        self.with(agent, |it| it.row(monotonic_us(), self.0.owner, self.contexts()))
+        self.with(agent, |it| {
+            it.row(monotonic_us(), self.0.owner, self.contexts())
+        })
     }
 
     pub fn rows(&self) -> Vec<AttachedRow> {
-        self.agents().values().map(|it| it.row(monotonic_us(), self.0.owner, self.contexts())).collect()
+        self.agents()
+            .values()
+            .map(|it| it.row(monotonic_us(), self.0.owner, self.contexts()))
+            .collect()
     }
 
     /// Returns the status of the agents that take tasks and questions.
@@ -365,16 +471,24 @@ impl Attached {
 
     /// Returns the most recent lines of an agent's log.
     pub fn log(&self, agent: AgentId) -> Vec<LogRow> {
-        self.with(agent, |it| it.log.iter().cloned().collect()).unwrap_or_default()
+        self.with(agent, |it| it.log.iter().cloned().collect())
+            .unwrap_or_default()
     }
 
     /// Returns the log that was saved when an agent was detached.
     pub fn saved_log(&self, agent: AgentId) -> Vec<LogRow> {
-        self.0.checkpoints.content(agent).map(|content| content.log.clone()).unwrap_or_default()
+        self.0
+            .checkpoints
+            .content(agent)
+            .map(|content| content.log.clone())
+            .unwrap_or_default()
     }
 
     pub(super) fn registrations(&self) -> Vec<AttachedRegistration> {
-        self.agents().values().map(|it| it.registration.clone()).collect()
+        self.agents()
+            .values()
+            .map(|it| it.registration.clone())
+            .collect()
     }
 
     /// Saves the logs of the agents that are missing from `kept`, which are about to be detached.
@@ -393,11 +507,17 @@ impl Attached {
         }
     }
 
-    /// Replaces the set of attached agents. New agents count as connected, because their programs are about to poll.
+    /// Replaces the set of attached agents. New agents count as connected, because their programs
+    /// are about to poll.
     pub(super) fn set_registrations(&self, registrations: &[AttachedRegistration]) {
-        let kept = registrations.iter().map(|registration| (registration.agent, registration.token)).collect();
+        let kept = registrations
+            .iter()
+            .map(|registration| (registration.agent, registration.token))
+            .collect();
         self.save_final_logs(&kept);
-        self.0.contexts.set_agents(registrations.iter().map(|it| (it.agent, &it.declared)));
+        self.0
+            .contexts
+            .set_agents(registrations.iter().map(|it| (it.agent, &it.declared)));
         let mut agents = self.agents();
         agents.retain(|agent, it| kept.get(agent) == Some(&it.registration.token));
         for registration in registrations {
@@ -413,13 +533,20 @@ impl Attached {
         self.0.changes.send_replace(());
     }
 
-    pub(super) fn with<T>(&self, agent: AgentId, act: impl FnOnce(&mut Attachment) -> T) -> Option<T> {
+    pub(super) fn with<T>(
+        &self,
+        agent: AgentId,
+        act: impl FnOnce(&mut Attachment) -> T,
+    ) -> Option<T> {
         self.agents().get_mut(&agent).map(act)
     }
 
     fn with_token<T>(&self, token: TokenId, act: impl FnOnce(&mut Attachment) -> T) -> Option<T> {
         let agent = *self.0.by_token.lock().get(&token)?;
-        self.agents().get_mut(&agent).filter(|it| it.registration.token == token).map(act)
+        self.agents()
+            .get_mut(&agent)
+            .filter(|it| it.registration.token == token)
+            .map(act)
     }
 
     pub(super) fn agents(&self) -> MutexGuard<'_, BTreeMap<AgentId, Attachment>> {
@@ -428,13 +555,17 @@ impl Attached {
 }
 
 fn index_by_token(registrations: &[AttachedRegistration]) -> BTreeMap<TokenId, AgentId> {
-    registrations.iter().rev().map(|registration| (registration.token, registration.agent)).collect()
+    registrations
+        .iter()
+        .rev()
+        .map(|registration| (registration.token, registration.agent))
+        .collect()
 }
 
 /// Rebuilds an agent's in-memory state, taking the log from its checkpoint.
 ///
-/// Returns `None` if the checkpoint has a different agent name. This happens if the registration was restored from a
-/// backup after the agent id was reassigned.
+/// Returns `None` if the checkpoint has a different agent name. This happens if the registration
+/// was restored from a backup after the agent id was reassigned.
 fn resume(registration: &AttachedRegistration, checkpoints: &Checkpoints) -> Option<Attachment> {
     let kept = checkpoints.content(registration.agent).unwrap_or_default();
     kept.name
@@ -450,6 +581,8 @@ impl Poll<'_> {
 
 impl Drop for Poll<'_> {
     fn drop(&mut self) {
-        self.attached.with_token(self.token, |it| it.worker.end_poll(monotonic_us(), self.is_answered));
+        self.attached.with_token(self.token, |it| {
+            it.worker.end_poll(monotonic_us(), self.is_answered)
+        });
     }
 }

@@ -1,4 +1,5 @@
-//! Heartbeat reports of attached agents. An agent whose program has died is offline, but keeps its name.
+//! Heartbeat reports of attached agents. An agent whose program has died is offline, but keeps its
+//! name.
 
 use mesh30k_ledger::types::Capabilities;
 use mesh30k_membership_core::agent_state::AgentState;
@@ -18,14 +19,23 @@ impl Attached {
     /// An agent is reported offline if no program is attached to it or if its checkpoint is lost.
     pub fn describe(&self, roster: &Roster, reports: &mut [AgentReport]) {
         let now_us = monotonic_us();
-        let is_attached =
-            |id| roster.agents.get(&id).is_some_and(|it| it.capabilities.contains(Capabilities::ATTACHED));
-        for report in reports.iter_mut().filter(|report| is_attached(report.agent)) {
+        let is_attached = |id| {
+            roster
+                .agents
+                .get(&id)
+                .is_some_and(|it| it.capabilities.contains(Capabilities::ATTACHED))
+        };
+        for report in reports
+            .iter_mut()
+            .filter(|report| is_attached(report.agent))
+        {
             let has_state = self.with(report.agent, |it| {
                 it.describe(now_us, report);
                 it.registration.declared.takes_calls()
             });
-            if has_state.is_none_or(|has_state| has_state && self.checkpoints().content(report.agent).is_none()) {
+            if has_state.is_none_or(|has_state| {
+                has_state && self.checkpoints().content(report.agent).is_none()
+            }) {
                 report.state = AgentState::Offline;
             }
         }
@@ -33,16 +43,23 @@ impl Attached {
 }
 
 impl Attachment {
-    /// Fills in the agent's heartbeat report with its measured performance and its declared name, price and energy
-    /// source. The processing time of a subscriber without slots is its time to prepare.
+    /// Fills in the agent's heartbeat report with its measured performance and its declared name,
+    /// price and energy source. The processing time of a subscriber without slots is its time to
+    /// prepare.
     pub(super) fn describe(&self, now_us: u64, report: &mut AgentReport) {
         let declared = &self.registration.declared;
         let record = self.worker.record();
-        let prepare_us = record.prepare_us().unwrap_or((PRIOR_PREPARE_US, PRIOR_PREPARE_US));
+        let prepare_us = record
+            .prepare_us()
+            .unwrap_or((PRIOR_PREPARE_US, PRIOR_PREPARE_US));
         if declared.on_event {
             report.impedance.prepare_p95_us = u32::try_from(prepare_us.1).unwrap_or(u32::MAX);
         }
-        let (p50_us, p95_us) = if declared.takes_calls() { self.work_us() } else { prepare_us };
+        let (p50_us, p95_us) = if declared.takes_calls() {
+            self.work_us()
+        } else {
+            prepare_us
+        };
         report.impedance.processing_p50_us = p50_us.min(MAX_DELAY_US);
         report.impedance.processing_p95_us = p95_us.min(MAX_DELAY_US);
         report.impedance.queue_depth = u32::try_from(self.worker.queue_depth()).unwrap_or(u32::MAX);

@@ -1,19 +1,21 @@
 //! Attached agents: external programs, models and people that work through this node.
 //!
 //! A program authenticates with a bearer token instead of a key, and long-polls the node for work.
-//! [`mesh30k_tasks_core::attached`] holds the sans-IO logic for offers and leases. This module adds waiting, persistence and
-//! ledger registration.
+//! [`mesh30k_tasks_core::attached`] holds the sans-IO logic for offers and leases. This module adds
+//! waiting, persistence and ledger registration.
 //!
-//! - [`AttachService`] attaches and detaches agents, registers them on the ledger, and keeps their subscriptions and
-//!   classes there up to date.
-//! - [`Attached`] queues work for each agent. [`Attached::offer`] returns a [`Pending`] result. The program leases the
-//!   job with [`Attached::next`], renews the lease while it runs, and completes it with [`Attached::finish`].
-//! - [`Attached::check`] runs output checks. An owner's checks apply to every result, and open the agent's breaker.
+//! - [`AttachService`] attaches and detaches agents, registers them on the ledger, and keeps their
+//!   subscriptions and classes there up to date.
+//! - [`Attached`] queues work for each agent. [`Attached::offer`] returns a [`Pending`] result. The
+//!   program leases the job with [`Attached::next`], renews the lease while it runs, and completes
+//!   it with [`Attached::finish`].
+//! - [`Attached::check`] runs output checks. An owner's checks apply to every result, and open the
+//!   agent's breaker.
 //! - [`Contexts`] holds the files that the agents of one name share, and switches them at T.
 //! - [`SavedAgents`] starts the agents that are saved in the data directory, and restarts them.
 //!
-//! Registrations survive a node restart. An agent gets no work while its checkpoint is lost, and it can save
-//! state only while it holds a lease.
+//! Registrations survive a node restart. An agent gets no work while its checkpoint is lost, and it
+//! can save state only while it holds a lease.
 
 mod attachment;
 mod checks;

@@ -9,16 +9,34 @@ use super::attachment::one_line;
 use super::handle::Attached;
 
 impl Attached {
-    /// Returns an agent's model as last reported. Without a declared model, it has the agent's name.
+    /// Returns an agent's model as last reported. Without a declared model, it has the agent's
+    /// name.
     pub fn model(&self, agent: AgentId) -> Option<ModelInfo> {
         self.with(agent, |it| {
             let declared = &it.registration.declared;
-            let named = || ModelInfo { id: declared.name.to_string(), ..ModelInfo::default() };
+            let named = || ModelInfo {
+                id: declared.name.to_string(),
+                ..ModelInfo::default()
+            };
             let model = declared.model.clone().unwrap_or_else(named);
             match it.model_report {
-                Some(ModelReport { state, kind, file, context_tokens, parameters, abilities, .. }) => {
-                    ModelInfo { id: model.id, kind, file, context_tokens, parameters, state, abilities }
-                }
+                Some(ModelReport {
+                    state,
+                    kind,
+                    file,
+                    context_tokens,
+                    parameters,
+                    abilities,
+                    ..
+                }) => ModelInfo {
+                    id: model.id,
+                    kind,
+                    file,
+                    context_tokens,
+                    parameters,
+                    state,
+                    abilities,
+                },
                 None => model,
             }
         })
@@ -34,7 +52,8 @@ impl Attached {
     pub(crate) fn check_answers_text(&self, agent: AgentId) -> Result<(), Failure> {
         match self.model(agent) {
             Some(model) if !model.may_chat() => Err(Failure::declined(format!(
-                "{} is not a chat model, so it takes no tasks; call it through the OpenAI-compatible API",
+                "{} is not a chat model, so it takes no tasks; call it through the \
+                 OpenAI-compatible API",
                 model.id
             ))),
             _ => Ok(()),
@@ -47,7 +66,9 @@ impl Attached {
         self.with(agent, |it| {
             let previous = it.model_report.take().and_then(|previous| previous.failure);
             match &report.failure {
-                Some(reason) if report.failure != previous => it.note(&format!("the model is failing: {reason}")),
+                Some(reason) if report.failure != previous => {
+                    it.note(&format!("the model is failing: {reason}"))
+                }
                 _ => {}
             }
             it.model_report = Some(report);

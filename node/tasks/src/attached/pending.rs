@@ -37,9 +37,13 @@ impl Pending {
         }
     }
 
-    /// Returns the stream that the outcome lacks. It is withheld if the owner has output checks, which it would bypass.
+    /// Returns the stream that the outcome lacks. It is withheld if the owner has output checks,
+    /// which it would bypass.
     pub(crate) fn other_stream(&self) -> Option<String> {
-        self.other_stream.get().filter(|tail| !tail.is_empty() && self.checks.is_none()).cloned()
+        self.other_stream
+            .get()
+            .filter(|tail| !tail.is_empty() && self.checks.is_none())
+            .cloned()
     }
 
     pub(super) async fn unchecked_outcome(&mut self) -> Result<Done, WorkError> {
@@ -57,7 +61,9 @@ impl Pending {
     pub async fn next(&mut self) -> Result<Chunk, Result<Done, WorkError>> {
         let mut changes = self.attached.changes().subscribe();
         loop {
-            let outcome = self.attached.with(self.agent, |it| it.worker.outcome(monotonic_us(), self.lease));
+            let outcome = self.attached.with(self.agent, |it| {
+                it.worker.outcome(monotonic_us(), self.lease)
+            });
             if let Some(outcome) = outcome.unwrap_or(Some(Err(WorkError::Lost))) {
                 return self.chunks.try_recv().map_err(|_| outcome);
             }
@@ -72,9 +78,17 @@ impl Pending {
 impl Drop for Pending {
     fn drop(&mut self) {
         self.attached.with(self.agent, |it| {
-            // A job that the agent completed is logged already. Any other job was lost or is now cancelled.
-            let error = it.worker.outcome(monotonic_us(), self.lease).and_then(Result::err);
-            it.note_end(monotonic_us(), self.lease, Err(&error.unwrap_or(WorkError::NoLease)));
+            // A job that the agent completed is logged already. Any other job was lost or is now
+            // cancelled.
+            let error = it
+                .worker
+                .outcome(monotonic_us(), self.lease)
+                .and_then(Result::err);
+            it.note_end(
+                monotonic_us(),
+                self.lease,
+                Err(&error.unwrap_or(WorkError::NoLease)),
+            );
             it.worker.withdraw(self.lease);
         });
         self.attached.changes().send_replace(());

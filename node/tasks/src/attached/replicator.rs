@@ -1,7 +1,8 @@
 //! Agent checkpoint replication.
 //!
-//! This job keeps three intact copies of each checkpoint: one on this node and two on other nodes, called holders. It
-//! restores lost local checkpoints from the holders, and sends the holders any missing replicas.
+//! This job keeps three intact copies of each checkpoint: one on this node and two on other nodes,
+//! called holders. It restores lost local checkpoints from the holders, and sends the holders any
+//! missing replicas.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -39,12 +40,15 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, thiserror::Error)]
 pub enum RepairError {
     #[error(
-        "agent checkpoint is lost and {silent} of its replica holders are unreachable; wait, restore the \
-         newest available replica (`mesh30k doctor --fix agent:{agent}`), or discard the state (`mesh30k agent \
-         detach --delete-state`)"
+        "agent checkpoint is lost and {silent} of its replica holders are unreachable; wait, \
+         restore the newest available replica (`mesh30k doctor --fix agent:{agent}`), or discard \
+         the state (`mesh30k agent detach --delete-state`)"
     )]
     Waiting { agent: AgentId, silent: usize },
-    #[error("agent checkpoint is lost; the host must catch up with the ledger before it can find the replicas")]
+    #[error(
+        "agent checkpoint is lost; the host must catch up with the ledger before it can find the \
+         replicas"
+    )]
     Behind,
     #[error("agent checkpoint is lost and no replica exists; the agent continues with empty state")]
     Gone,
@@ -84,7 +88,8 @@ impl fmt::Display for Repair {
     }
 }
 
-/// Replicates the checkpoints of this node's agents to other nodes, and restores lost checkpoints from those replicas.
+/// Replicates the checkpoints of this node's agents to other nodes, and restores lost checkpoints
+/// from those replicas.
 #[derive(Clone)]
 pub struct Replicator {
     pub ledger: LedgerHandle,
@@ -100,7 +105,13 @@ impl Replicator {
         let mut schedules = BTreeMap::new();
         loop {
             for agent in self.agents().into_iter().filter(Self::has_checkpoint) {
-                self.maintain(agent, schedules.entry(agent.id).or_insert_with(|| Schedule::new(monotonic()))).await;
+                self.maintain(
+                    agent,
+                    schedules
+                        .entry(agent.id)
+                        .or_insert_with(|| Schedule::new(monotonic())),
+                )
+                .await;
             }
             shared_tick::sleep(POLL_INTERVAL).await;
         }
@@ -116,18 +127,35 @@ impl Replicator {
             .collect()
     }
 
-    /// Returns whether an attached agent has a checkpoint. One without a skill only acts on events, and has no state.
+    /// Returns whether an attached agent has a checkpoint. One without a skill only acts on events,
+    /// and has no state.
     pub fn has_checkpoint(agent: &AgentRecord) -> bool {
         Skill::of(agent.capabilities).is_some()
     }
 
-    async fn maintain(&self, AgentRecord { id: agent, cluster, .. }: AgentRecord, schedule: &mut Schedule) {
+    async fn maintain(
+        &self,
+        AgentRecord {
+            id: agent, cluster, ..
+        }: AgentRecord,
+        schedule: &mut Schedule,
+    ) {
         let now = monotonic();
         let own = self.attached.checkpoints();
-        let is_paused = self.mesh.freezes().view().is_frozen(agent, cluster, self.mesh.now())
+        let is_paused = self
+            .mesh
+            .freezes()
+            .view()
+            .is_frozen(agent, cluster, self.mesh.now())
             || self.mesh.health().mode() == Some(Mode::Emergency);
         let is_turn = schedule.set_paused(is_paused);
-        let is_settled = || own.is_settled(agent, &self.attached.log(agent), self.holders(agent).len().min(COPIES));
+        let is_settled = || {
+            own.is_settled(
+                agent,
+                &self.attached.log(agent),
+                self.holders(agent).len().min(COPIES),
+            )
+        };
         if !is_turn && !schedule.is_due(now, own.content(agent).is_none(), is_settled) {
             return;
         }
@@ -138,17 +166,27 @@ impl Replicator {
         let trouble = match repaired {
             Ok(repair) => {
                 if is_turn || repair.restored_from.is_some() || repair.is_rewritten {
-                    let state = if is_paused { "checkpoint saved" } else { "checkpoint verified" };
+                    let state = if is_paused {
+                        "checkpoint saved"
+                    } else {
+                        "checkpoint verified"
+                    };
                     journal.info(ChangeKind::Heal, subject, state, &repair);
                 }
                 (repair.lacking > 0).then(|| {
-                    format!("the agent checkpoint is under-replicated: {} replicas could not be stored", repair.lacking)
+                    format!(
+                        "the agent checkpoint is under-replicated: {} replicas could not be stored",
+                        repair.lacking
+                    )
                 })
             }
             // Report only if a program is attached: a newly registered agent has no checkpoint yet.
             Err(error) => self.attached.row(agent).map(|_| error.to_string()),
         };
-        if let Some(news) = trouble.as_ref().filter(|_| trouble != schedule.last_reported) {
+        if let Some(news) = trouble
+            .as_ref()
+            .filter(|_| trouble != schedule.last_reported)
+        {
             journal.warn(ChangeKind::Failure, subject, "checkpoint at risk", news);
         }
         schedule.last_reported = trouble;
@@ -157,9 +195,16 @@ impl Replicator {
     /// Restores, verifies and replicates one agent checkpoint. Concurrent calls are safe.
     pub async fn repair(&self, agent: AgentId, wait_for: WaitFor) -> Result<Repair, RepairError> {
         let own = self.attached.checkpoints();
-        let restored_from = if own.content(agent).is_none() { self.restore(agent, wait_for).await? } else { None };
+        let restored_from = if own.content(agent).is_none() {
+            self.restore(agent, wait_for).await?
+        } else {
+            None
+        };
         let log = self.attached.log(agent);
-        let (sealed, is_rewritten) = self.on_disk(move |own| own.save(agent, log)).await?.ok_or(RepairError::Disk)?;
+        let (sealed, is_rewritten) = self
+            .on_disk(move |own| own.save(agent, log))
+            .await?
+            .ok_or(RepairError::Disk)?;
         let version = sealed.version;
         let put = Request::Put(sealed);
         let holders = self.holders(agent);
@@ -167,9 +212,19 @@ impl Replicator {
         let mut copies = Vec::new();
         let mut sent = 0;
         for holder in holders {
-            match self.ask::<Option<u64>>(holder, &Request::Verify(agent), VERIFY_TIMEOUT).await {
+            match self
+                .ask::<Option<u64>>(holder, &Request::Verify(agent), VERIFY_TIMEOUT)
+                .await
+            {
                 Some(held) if held == Some(version) => {}
-                Some(_) if self.ask::<()>(holder, &put, TRANSFER_TIMEOUT).await.is_some() => sent += 1,
+                Some(_)
+                    if self
+                        .ask::<()>(holder, &put, TRANSFER_TIMEOUT)
+                        .await
+                        .is_some() =>
+                {
+                    sent += 1
+                }
                 _ => continue,
             }
             copies.push(holder);
@@ -179,30 +234,68 @@ impl Replicator {
         }
         let lacking = wanted - copies.len();
         own.set_copies(agent, version, copies.clone());
-        let row = CheckpointRow { copies, ..own.row(agent).ok_or(RepairError::Disk)? };
-        Ok(Repair { row, restored_from, is_rewritten, sent, lacking })
+        let row = CheckpointRow {
+            copies,
+            ..own.row(agent).ok_or(RepairError::Disk)?
+        };
+        Ok(Repair {
+            row,
+            restored_from,
+            is_rewritten,
+            sent,
+            lacking,
+        })
     }
 
-    /// Restores the checkpoint from the newest replica that can be decrypted. Returns the node that provided the
-    /// replica.
-    async fn restore(&self, agent: AgentId, wait_for: WaitFor) -> Result<Option<NodeId>, RepairError> {
+    /// Restores the checkpoint from the newest replica that can be decrypted. Returns the node that
+    /// provided the replica.
+    async fn restore(
+        &self,
+        agent: AgentId,
+        wait_for: WaitFor,
+    ) -> Result<Option<NodeId>, RepairError> {
         // The ledger of a fenced node may not list the holders yet.
-        if self.ledger.health().stalled().is_some() || self.ledger.reader().store().fence() != Ok(None) {
+        if self.ledger.health().stalled().is_some()
+            || self.ledger.reader().store().fence() != Ok(None)
+        {
             return Err(RepairError::Behind);
         }
         let ask = |node| async move {
-            (node, self.ask::<Option<EncryptedCheckpoint>>(node, &Request::Get(agent), TRANSFER_TIMEOUT).await)
+            (
+                node,
+                self.ask::<Option<EncryptedCheckpoint>>(
+                    node,
+                    &Request::Get(agent),
+                    TRANSFER_TIMEOUT,
+                )
+                .await,
+            )
         };
         let mut answers = join_all(self.holders(agent).into_iter().map(ask)).await;
-        let silent = answers.iter().filter(|(_, answer)| answer.is_none()).count();
+        let silent = answers
+            .iter()
+            .filter(|(_, answer)| answer.is_none())
+            .count();
         let folder = self.replica_dir.clone();
-        // Put the local backup first. `max_by_key` picks the last maximum, so a holder's replica wins if the versions
-        // are equal.
-        answers
-            .insert(0, (self.mesh.me(), Some(self.on_disk(move |_| EncryptedCheckpoint::read(&folder, agent)).await?)));
+        // Put the local backup first. `max_by_key` picks the last maximum, so a holder's replica
+        // wins if the versions are equal.
+        answers.insert(
+            0,
+            (
+                self.mesh.me(),
+                Some(
+                    self.on_disk(move |_| EncryptedCheckpoint::read(&folder, agent))
+                        .await?,
+                ),
+            ),
+        );
         let opened = answers.into_iter().filter_map(|(node, answer)| {
             let copy = answer??;
-            Some((copy.version, Some(node), self.attached.checkpoints().unseal(agent, &copy)?))
+            Some((
+                copy.version,
+                Some(node),
+                self.attached.checkpoints().unseal(agent, &copy)?,
+            ))
         });
         let newest = opened.max_by_key(|(version, ..)| *version);
         let found = match &newest {
@@ -214,26 +307,47 @@ impl Replicator {
             return Err(RepairError::Waiting { agent, silent });
         }
         let name = self.attached.row(agent).map(|row| row.name);
-        let (version, from, content) = newest.unwrap_or((0, None, Content { name, ..Content::default() }));
-        if !self.on_disk(move |own| own.restore(agent, version, content)).await? {
+        let (version, from, content) = newest.unwrap_or((
+            0,
+            None,
+            Content {
+                name,
+                ..Content::default()
+            },
+        ));
+        if !self
+            .on_disk(move |own| own.restore(agent, version, content))
+            .await?
+        {
             return Ok(None);
         }
         self.attached.on_restored(agent);
         if silent > 0 {
-            let reason =
-                format!("restored while {silent} of the replica holders were unreachable; a newer version may exist");
-            self.mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "checkpoint at risk", reason);
+            let reason = format!(
+                "restored while {silent} of the replica holders were unreachable; a newer version \
+                 may exist"
+            );
+            self.mesh.journal().warn(
+                ChangeKind::Failure,
+                Scope::Agent(agent),
+                "checkpoint at risk",
+                reason,
+            );
         }
         if from.is_none() {
             let dir = self.ledger.disk().path().to_owned();
-            let loss = format!("no copy of the checkpoint of agent {agent} was found, so its state is now empty");
-            mesh30k_runtime::supervise::spawn_blocking("loss", move || mesh30k_runtime::losses::record(&dir, &loss));
+            let loss = format!(
+                "no copy of the checkpoint of agent {agent} was found, so its state is now empty"
+            );
+            mesh30k_runtime::supervise::spawn_blocking("loss", move || {
+                mesh30k_runtime::losses::record(&dir, &loss)
+            });
         }
         from.map(Some).ok_or(RepairError::Gone)
     }
 
-    /// Returns the nodes that may hold the agent's replicas. Connected nodes come first, to avoid waiting for a node
-    /// that is down.
+    /// Returns the nodes that may hold the agent's replicas. Connected nodes come first, to avoid
+    /// waiting for a node that is down.
     fn holders(&self, agent: AgentId) -> Vec<NodeId> {
         let mut holders = holders(&self.mesh.roster(), agent);
         holders.sort_by_key(|node| !self.mesh.post().reaches(*node));
@@ -248,9 +362,16 @@ impl Replicator {
     ) -> Option<T> {
         let peer = self.mesh.roster().peer_of(node)?;
         let lane = lanes::CHECKPOINT;
-        let answer = self.mesh.post().control().request(peer, lane, encode(request).into(), timeout).await;
+        let answer = self
+            .mesh
+            .post()
+            .control()
+            .request(peer, lane, encode(request).into(), timeout)
+            .await;
         let answer = answer
-            .inspect_err(|error| tracing::debug!(%error, %node, "request to agent checkpoint holder failed"))
+            .inspect_err(
+                |error| tracing::debug!(%error, %node, "request to agent checkpoint holder failed"),
+            )
             .ok()?;
         decode(&answer, lane.max_body_bytes()).ok()
     }
@@ -260,7 +381,9 @@ impl Replicator {
         work: impl FnOnce(&Checkpoints) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, RepairError> {
         let own = self.attached.checkpoints().clone();
-        let done = spawn_blocking("checkpoint", move || work(&own)).await.map_err(|_| RepairError::Disk)?;
+        let done = spawn_blocking("checkpoint", move || work(&own))
+            .await
+            .map_err(|_| RepairError::Disk)?;
         done.inspect_err(|error| tracing::error!(?error, "cannot access an agent checkpoint"))
             .map_err(|_| RepairError::Disk)
     }

@@ -1,10 +1,12 @@
 //! Supervisor of saved agents: the files `agents/NAME.toml` in the node's data directory.
 //!
-//! The node runs one `mesh30k agent run FILE` process per file. It restarts the process with exponential backoff when
-//! it exits, and at once when the file changes. Only that process parses the file, so a bad definition cannot stop the
-//! node. No API route writes these files, because a token must not allow running commands.
+//! The node runs one `mesh30k agent run FILE` process per file. It restarts the process with
+//! exponential backoff when it exits, and at once when the file changes. Only that process parses
+//! the file, so a bad definition cannot stop the node. No API route writes these files, because a
+//! token must not allow running commands.
 //!
-//! The process stops when its stdin is closed. The kernel closes the pipe even if the node is killed with SIGKILL.
+//! The process stops when its stdin is closed. The kernel closes the pipe even if the node is
+//! killed with SIGKILL.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,7 +17,9 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_api::agents::{DEFINITION_BYTES_MAX, SAVED_AGENTS_DIR, SAVED_AGENTS_MAX, SavedRow, definition_file};
+use mesh30k_api::agents::{
+    DEFINITION_BYTES_MAX, SAVED_AGENTS_DIR, SAVED_AGENTS_MAX, SavedRow, definition_file,
+};
 use mesh30k_api::tokens::API_TOKEN_VARIABLE;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_platform::process::own_executable;
@@ -54,9 +58,16 @@ impl SavedAgents {
     /// Starts the saved agents in `data_dir`, and keeps them running until `stop` is cancelled.
     pub fn start(data_dir: &Path, api: SocketAddr, stop: &CancellationToken) -> Self {
         let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-        let saved = Self(Arc::new(Shared { data_dir, api, rows: Mutex::default(), stop: stop.clone() }));
+        let saved = Self(Arc::new(Shared {
+            data_dir,
+            api,
+            rows: Mutex::default(),
+            stop: stop.clone(),
+        }));
         let tasks: BTreeMap<AgentName, JoinHandle<()>> = BTreeMap::new();
-        spawn_restarted("saved-agents", (saved.clone(), tasks), |(saved, tasks)| Box::pin(saved.scan(tasks)));
+        spawn_restarted("saved-agents", (saved.clone(), tasks), |(saved, tasks)| {
+            Box::pin(saved.scan(tasks))
+        });
         saved
     }
 
@@ -66,7 +77,8 @@ impl SavedAgents {
         rows.into_iter().filter(|row| row.file.is_file()).collect()
     }
 
-    /// Deletes an agent's definition, which stops its process. Returns `false` if the agent was not saved.
+    /// Deletes an agent's definition, which stops its process. Returns `false` if the agent was not
+    /// saved.
     pub fn remove(&self, name: AgentName) -> io::Result<bool> {
         match mesh30k_files::remove(&definition_file(&self.0.data_dir, name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
@@ -75,13 +87,23 @@ impl SavedAgents {
     }
 
     async fn scan(&self, tasks: &mut BTreeMap<AgentName, JoinHandle<()>>) {
-        while self.0.stop.run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL)).await.is_some() {
+        while self
+            .0
+            .stop
+            .run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL))
+            .await
+            .is_some()
+        {
             let folder = self.0.data_dir.join(SAVED_AGENTS_DIR);
-            let Ok(names) = on_disk(move || names_in(&folder)).await else { continue };
+            let Ok(names) = on_disk(move || names_in(&folder)).await else {
+                continue;
+            };
             tasks.retain(|_, task| !task.is_finished());
             for name in names {
                 if tasks.len() < SAVED_AGENTS_MAX {
-                    tasks.entry(name).or_insert_with(|| spawn("saved-agent", self.clone().keep_running(name)));
+                    tasks
+                        .entry(name)
+                        .or_insert_with(|| spawn("saved-agent", self.clone().keep_running(name)));
                 }
             }
         }
@@ -93,18 +115,42 @@ impl SavedAgents {
         let mut backoff = RestartDelay::default();
         let mut row = None::<SavedRow>;
         while let Some(revision) = self.revision(&file).await {
-            let mut now = row.take().filter(|row| row.revision == revision).unwrap_or_else(|| {
-                backoff = RestartDelay::default();
-                SavedRow { name, file: file.clone(), revision, is_running: true, failure: None, failed_at: None }
-            });
-            self.0.rows.lock().insert(name, SavedRow { is_running: true, ..now.clone() });
-            let Some(reason) = self.run(&file, revision).await else { continue };
+            let mut now = row
+                .take()
+                .filter(|row| row.revision == revision)
+                .unwrap_or_else(|| {
+                    backoff = RestartDelay::default();
+                    SavedRow {
+                        name,
+                        file: file.clone(),
+                        revision,
+                        is_running: true,
+                        failure: None,
+                        failed_at: None,
+                    }
+                });
+            self.0.rows.lock().insert(
+                name,
+                SavedRow {
+                    is_running: true,
+                    ..now.clone()
+                },
+            );
+            let Some(reason) = self.run(&file, revision).await else {
+                continue;
+            };
             if now.failure.as_ref() != Some(&reason) {
                 tracing::warn!(agent = %name, reason = reason.as_str(), "saved agent stopped");
                 now.failure = Some(reason);
                 now.failed_at = Some(TimeMs(wall_ms()));
             }
-            self.0.rows.lock().insert(name, SavedRow { is_running: false, ..now.clone() });
+            self.0.rows.lock().insert(
+                name,
+                SavedRow {
+                    is_running: false,
+                    ..now.clone()
+                },
+            );
             row = Some(now);
             let pause = backoff.after_crash(monotonic());
             // A changed file ends the pause early.
@@ -113,16 +159,25 @@ impl SavedAgents {
         self.0.rows.lock().remove(&name);
     }
 
-    /// Runs the agent's process once. Returns why it exited, or `None` if the supervisor stopped it.
+    /// Runs the agent's process once. Returns why it exited, or `None` if the supervisor stopped
+    /// it.
     async fn run(&self, file: &Path, revision: Hash) -> Option<String> {
         let mut command = match own_executable() {
             Ok(program) => Command::new(program),
             Err(error) => return Some(format!("cannot find the node's executable: {error}")),
         };
-        command.arg0("mesh30k").args(["agent", "run"]).arg(file).env("MESH30K_API", format!("http://{}", self.0.api));
+        command
+            .arg0("mesh30k")
+            .args(["agent", "run"])
+            .arg(file)
+            .env("MESH30K_API", format!("http://{}", self.0.api));
         // An inherited token is meant for another node, and would replace this node's owner token.
         command.env_remove(API_TOKEN_VARIABLE);
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).process_group(0);
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .process_group(0);
         let mut child = match command.spawn() {
             Ok(child) => child,
             Err(error) => return Some(format!("cannot start the agent's process: {error}")),
@@ -137,7 +192,8 @@ impl SavedAgents {
         drop(stdin);
         let has_exited = timeout(STOP_TIMEOUT, exit).await.is_ok();
         if !has_exited {
-            // This fails only if the process has just exited. The reapers of its programs clean up either way.
+            // This fails only if the process has just exited. The reapers of its programs clean up
+            // either way.
             let _ = child.kill().await;
         }
         None
@@ -146,37 +202,57 @@ impl SavedAgents {
     /// Returns when the file is changed or deleted, or the node stops.
     async fn changed(&self, file: &Path, revision: Hash) {
         while self.revision(file).await == Some(revision) {
-            self.0.stop.run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL)).await;
+            self.0
+                .stop
+                .run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL))
+                .await;
         }
     }
 
-    /// Returns the hash of the file's content, or `None` if its agent must not run. Waits while the disk fails, so
-    /// that an error neither stops nor restarts the agent.
+    /// Returns the hash of the file's content, or `None` if its agent must not run. Waits while the
+    /// disk fails, so that an error neither stops nor restarts the agent.
     async fn revision(&self, file: &Path) -> Option<Hash> {
         loop {
             let file = file.to_owned();
             if let Ok(revision) = on_disk(move || revision_of(&file)).await {
                 return revision.filter(|_| !self.0.stop.is_cancelled());
             }
-            self.0.stop.run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL)).await?;
+            self.0
+                .stop
+                .run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL))
+                .await?;
         }
     }
 }
 
 /// Reads files off the async threads, and logs an error.
-async fn on_disk<T: Send + 'static>(read: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn on_disk<T: Send + 'static>(
+    read: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let result = spawn_blocking("saved-agent-files", read).await?;
-    result.inspect_err(|error| tracing::warn!(rate_limited = true, %error, "cannot read the saved agents"))
+    result.inspect_err(
+        |error| tracing::warn!(rate_limited = true, %error, "cannot read the saved agents"),
+    )
 }
 
-/// Lists the agents that have a definition in `folder`. Ignores other files, such as an editor's backups.
+/// Lists the agents that have a definition in `folder`. Ignores other files, such as an editor's
+/// backups.
 fn names_in(folder: &Path) -> io::Result<Vec<AgentName>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?.collect::<io::Result<Vec<_>>>()?,
     };
     let files = entries.iter().filter(|entry| !entry.path().is_dir());
-    Ok(files.filter_map(|entry| entry.file_name().to_str()?.strip_suffix(".toml")?.parse().ok()).collect())
+    Ok(files
+        .filter_map(|entry| {
+            entry
+                .file_name()
+                .to_str()?
+                .strip_suffix(".toml")?
+                .parse()
+                .ok()
+        })
+        .collect())
 }
 
 /// Returns the hash of a definition, or `None` if there is no such file.
@@ -186,12 +262,15 @@ fn revision_of(file: &Path) -> io::Result<Option<Hash>> {
             return Ok(None);
         }
         let mut bytes = Vec::new();
-        File::open(file)?.take(DEFINITION_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        File::open(file)?
+            .take(DEFINITION_BYTES_MAX + 1)
+            .read_to_end(&mut bytes)?;
         Ok(Some(Hash::of(&bytes)))
     };
     match read() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        // The agent's process reports this where the owner sees it, as it does for a file that is too large.
+        // The agent's process reports this where the owner sees it, as it does for a file that is
+        // too large.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(Some(Hash::ZERO)),
         revision => revision,
     }
@@ -207,9 +286,15 @@ async fn exit_reason(child: &mut Child, stderr: Option<ChildStderr>) -> String {
             tail.drain(..tail.len().saturating_sub(STDERR_TAIL_BYTES));
         }
     }
-    let status = child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
+    let status = child
+        .wait()
+        .await
+        .map_or_else(|error| error.to_string(), |status| status.to_string());
     let tail = String::from_utf8_lossy(&tail);
-    let error = tail.lines().rev().find_map(|line| line.strip_prefix("mesh30k: "));
+    let error = tail
+        .lines()
+        .rev()
+        .find_map(|line| line.strip_prefix("mesh30k: "));
     error.map_or_else(|| format!("the agent's process ended ({status})"), one_line)
 }
 
@@ -220,12 +305,24 @@ mod tests {
     #[test]
     fn only_definition_files_are_agents() {
         let folder = tempfile::tempdir().unwrap();
-        for file in ["qwen3.5:8b.toml", "poet.toml~", "poet.part", ".poet.toml", "two words.toml"] {
+        for file in [
+            "qwen3.5:8b.toml",
+            "poet.toml~",
+            "poet.part",
+            ".poet.toml",
+            "two words.toml",
+        ] {
             fs::write(folder.path().join(file), "").unwrap();
         }
         fs::create_dir(folder.path().join("folder.toml")).unwrap();
-        assert_eq!(names_in(folder.path()).unwrap(), ["qwen3.5:8b".parse::<AgentName>().unwrap()]);
-        assert_eq!(revision_of(&folder.path().join("folder.toml")).unwrap(), None);
+        assert_eq!(
+            names_in(folder.path()).unwrap(),
+            ["qwen3.5:8b".parse::<AgentName>().unwrap()]
+        );
+        assert_eq!(
+            revision_of(&folder.path().join("folder.toml")).unwrap(),
+            None
+        );
         assert!(names_in(&folder.path().join("missing")).unwrap().is_empty());
     }
 

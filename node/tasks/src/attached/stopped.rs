@@ -1,4 +1,5 @@
-//! Access to the attached agents of a node that is not running. The caller must hold the lock of the data directory.
+//! Access to the attached agents of a node that is not running. The caller must hold the lock of
+//! the data directory.
 
 use std::path::Path;
 
@@ -9,12 +10,21 @@ use mesh30k_types::agent_name::AgentName;
 use super::attachment::AttachedRegistration;
 use super::service::FILE;
 
-/// Returns the agents in `folder` whose token is held by a program outside the node. A saved agent is not among them,
-/// because the node starts its program, which then gets a new token. `folder` is directly in the data directory.
+/// Returns the agents in `folder` whose token is held by a program outside the node. A saved agent
+/// is not among them, because the node starts its program, which then gets a new token. `folder` is
+/// directly in the data directory.
 pub fn unsaved_agents(folder: &Path) -> Result<Vec<AgentName>, FileError> {
     let registrations: Vec<AttachedRegistration> = private_file::load(&folder.join(FILE))?;
-    let is_saved = |name: AgentName| folder.parent().is_some_and(|data_dir| definition_file(data_dir, name).is_file());
-    Ok(registrations.iter().map(|registration| registration.declared.name).filter(|name| !is_saved(*name)).collect())
+    let is_saved = |name: AgentName| {
+        folder
+            .parent()
+            .is_some_and(|data_dir| definition_file(data_dir, name).is_file())
+    };
+    Ok(registrations
+        .iter()
+        .map(|registration| registration.declared.name)
+        .filter(|name| !is_saved(*name))
+        .collect())
 }
 
 /// Detaches agents, so that their tokens are invalid. They keep their state.

@@ -20,8 +20,8 @@ pub struct Subscription {
     pub events_per_hour: u32,
 }
 
-/// A guard for an event poll. If the connection breaks, the token's agents become absent at once, so that a restarted
-/// program can take their names.
+/// A guard for an event poll. If the connection breaks, the token's agents become absent at once,
+/// so that a restarted program can take their names.
 pub(super) struct EventPoll<'a> {
     attached: &'a Attached,
     token: &'a str,
@@ -30,7 +30,11 @@ pub(super) struct EventPoll<'a> {
 
 impl<'a> EventPoll<'a> {
     pub(super) const fn begin(attached: &'a Attached, token: &'a str) -> Self {
-        Self { attached, token, is_answered: false }
+        Self {
+            attached,
+            token,
+            is_answered: false,
+        }
     }
 
     pub(super) fn answer(mut self) {
@@ -42,7 +46,8 @@ impl Drop for EventPoll<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
             let agents = self.attached.subscribers_of(self.token);
-            self.attached.with_each(&agents, |it| it.worker.on_disconnected(monotonic_us()));
+            self.attached
+                .with_each(&agents, |it| it.worker.on_disconnected(monotonic_us()));
         }
     }
 }
@@ -52,27 +57,40 @@ impl Attached {
     pub fn subscription(&self, agent: AgentId) -> Option<Subscription> {
         self.with(agent, |it| {
             let declared = &it.registration.declared;
-            Some(Subscription { name: declared.name, events_per_hour: declared.event_rate_limit()? })
+            Some(Subscription {
+                name: declared.name,
+                events_per_hour: declared.event_rate_limit()?,
+            })
         })?
     }
 
     /// Returns the subscribers that `token` authenticates, in ascending order.
     pub fn subscribers_of(&self, token: &str) -> Vec<AgentId> {
         let token = id_of(token);
-        let is_covered = |it: &&Attachment| it.registration.token == token && it.registration.declared.on_event;
-        self.agents().values().filter(is_covered).map(|it| it.registration.agent).collect()
+        let is_covered =
+            |it: &&Attachment| it.registration.token == token && it.registration.declared.on_event;
+        self.agents()
+            .values()
+            .filter(is_covered)
+            .map(|it| it.registration.agent)
+            .collect()
     }
 
-    /// Like [`Self::rows`], but lists only the first agent of each group, because one program serves the whole group.
+    /// Like [`Self::rows`], but lists only the first agent of each group, because one program
+    /// serves the whole group.
     pub fn one_row_per_program(&self) -> Vec<AttachedRow> {
         let mut firsts = BTreeMap::new();
         for (agent, it) in self.agents().iter() {
             firsts.entry(it.registration.token).or_insert(*agent);
         }
-        firsts.into_values().filter_map(|agent| self.row(agent)).collect()
+        firsts
+            .into_values()
+            .filter_map(|agent| self.row(agent))
+            .collect()
     }
 
-    /// Records that the program of these agents polls for events. Each then counts as connected for its lease duration.
+    /// Records that the program of these agents polls for events. Each then counts as connected for
+    /// its lease duration.
     pub fn note_event_poll(&self, agents: &[AgentId]) {
         let now_us = monotonic_us();
         self.with_each(agents, |it| {
@@ -88,7 +106,9 @@ impl Attached {
     }
 
     pub(super) fn note_action(&self, agent: AgentId, is_success: bool) {
-        self.with(agent, |it| it.worker.record_mut().on_action(monotonic_us(), is_success));
+        self.with(agent, |it| {
+            it.worker.record_mut().on_action(monotonic_us(), is_success)
+        });
     }
 
     pub(super) fn observed(&self) -> BTreeMap<AgentId, Observed> {
@@ -96,7 +116,10 @@ impl Attached {
             is_subscriber: it.registration.declared.on_event,
             response_us: it.worker.record().response_us(),
         };
-        self.agents().iter().map(|(agent, it)| (*agent, observe(it))).collect()
+        self.agents()
+            .iter()
+            .map(|(agent, it)| (*agent, observe(it)))
+            .collect()
     }
 
     pub(super) fn with_each(&self, agents: &[AgentId], mut act: impl FnMut(&mut Attachment)) {

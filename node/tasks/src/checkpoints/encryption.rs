@@ -27,21 +27,47 @@ pub struct Content {
 }
 
 impl EncryptedCheckpoint {
-    pub(crate) fn seal(key: &[u8; 32], agent: AgentId, version: u64, content: &Content) -> io::Result<Self> {
+    pub(crate) fn seal(
+        key: &[u8; 32],
+        agent: AgentId,
+        version: u64,
+        content: &Content,
+    ) -> io::Result<Self> {
         let mut nonce = [0; 24];
         getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
         let plain = postcard::to_stdvec(content).map_err(io::Error::other)?;
         let ciphertext = XChaCha20Poly1305::new(key.into())
-            .encrypt(XNonce::from_slice(&nonce), Payload { msg: &plain, aad: &encode(&(agent, version)) })
+            .encrypt(
+                XNonce::from_slice(&nonce),
+                Payload {
+                    msg: &plain,
+                    aad: &encode(&(agent, version)),
+                },
+            )
             .map_err(|error| io::Error::other(error.to_string()))?;
-        let unsummed = Self { agent, version, nonce, ciphertext, checksum: Hash::ZERO };
-        Ok(Self { checksum: unsummed.sum(), ..unsummed })
+        let unsummed = Self {
+            agent,
+            version,
+            nonce,
+            ciphertext,
+            checksum: Hash::ZERO,
+        };
+        Ok(Self {
+            checksum: unsummed.sum(),
+            ..unsummed
+        })
     }
 
-    /// Decrypts the checkpoint. Returns `None` unless it was encrypted with `key` for this agent and version.
+    /// Decrypts the checkpoint. Returns `None` unless it was encrypted with `key` for this agent
+    /// and version.
     pub(crate) fn open(&self, key: &[u8; 32], agent: AgentId) -> Option<Content> {
-        let payload = Payload { msg: &self.ciphertext, aad: &encode(&(agent, self.version)) };
-        let plain = XChaCha20Poly1305::new(key.into()).decrypt(XNonce::from_slice(&self.nonce), payload).ok()?;
+        let payload = Payload {
+            msg: &self.ciphertext,
+            aad: &encode(&(agent, self.version)),
+        };
+        let plain = XChaCha20Poly1305::new(key.into())
+            .decrypt(XNonce::from_slice(&self.nonce), payload)
+            .ok()?;
         postcard::from_bytes(&plain).ok()
     }
 
@@ -63,11 +89,19 @@ impl EncryptedCheckpoint {
     }
 
     fn parse(bytes: &[u8]) -> Option<Self> {
-        decode(bytes, lanes::CHECKPOINT.max_body_bytes()).ok().filter(Self::is_intact)
+        decode(bytes, lanes::CHECKPOINT.max_body_bytes())
+            .ok()
+            .filter(Self::is_intact)
     }
 
     fn sum(&self) -> Hash {
-        Hash::derive("mesh30k checkpoint v1", &[&encode(&(self.agent, self.version, self.nonce)), &self.ciphertext])
+        Hash::derive(
+            "mesh30k checkpoint v1",
+            &[
+                &encode(&(self.agent, self.version, self.nonce)),
+                &self.ciphertext,
+            ],
+        )
     }
 }
 
@@ -96,19 +130,34 @@ mod tests {
     fn holder_detects_corruption_but_cannot_read_or_forge() {
         let key = [1; 32];
         let agent = AgentId(7);
-        let content = Content { state: "a secret".to_owned(), ..Content::default() };
+        let content = Content {
+            state: "a secret".to_owned(),
+            ..Content::default()
+        };
         let sealed = EncryptedCheckpoint::seal(&key, agent, 5, &content).unwrap();
         let bytes = encode(&sealed);
-        assert_eq!(EncryptedCheckpoint::parse(&bytes).unwrap().open(&key, agent), Some(content));
+        assert_eq!(
+            EncryptedCheckpoint::parse(&bytes)
+                .unwrap()
+                .open(&key, agent),
+            Some(content)
+        );
         assert!(!String::from_utf8_lossy(&bytes).contains("secret"));
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(EncryptedCheckpoint::parse(&flipped), None, "bit {bit}");
         }
-        assert_eq!((sealed.open(&[2; 32], agent), sealed.open(&key, AgentId(8))), (None, None));
         assert_eq!(
-            EncryptedCheckpoint { version: 6, ..sealed }.open(&key, agent),
+            (sealed.open(&[2; 32], agent), sealed.open(&key, AgentId(8))),
+            (None, None)
+        );
+        assert_eq!(
+            EncryptedCheckpoint {
+                version: 6,
+                ..sealed
+            }
+            .open(&key, agent),
             None,
             "a forged version number must be rejected"
         );

@@ -1,7 +1,7 @@
 //! Local storage for the checkpoints of this node's agents.
 //!
-//! A checkpoint is created when an agent is first attached. A missing checkpoint therefore always means that it was
-//! lost.
+//! A checkpoint is created when an agent is first attached. A missing checkpoint therefore always
+//! means that it was lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -45,18 +45,30 @@ impl Checkpoints {
     /// Loads the agent checkpoints in `folder`, skipping corrupt files.
     ///
     /// # Errors
-    /// The folder or a file cannot be read. Skipping it would replace the checkpoint with an older replica.
+    /// The folder or a file cannot be read. Skipping it would replace the checkpoint with an older
+    /// replica.
     pub fn open(folder: PathBuf, key: Zeroizing<[u8; 32]>) -> Result<Self, FileError> {
         let mut entries = BTreeMap::new();
         for (agent, _) in files(&folder)? {
             if let Some(sealed) = EncryptedCheckpoint::read(&folder, agent)?
                 && let Some(content) = sealed.open(&key, agent)
             {
-                entries
-                    .insert(agent, Entry { version: sealed.version, content: Arc::new(content), copies: Vec::new() });
+                entries.insert(
+                    agent,
+                    Entry {
+                        version: sealed.version,
+                        content: Arc::new(content),
+                        copies: Vec::new(),
+                    },
+                );
             }
         }
-        Ok(Self(Arc::new(Shared { folder, key, entries: Mutex::new(entries), writing: Mutex::default() })))
+        Ok(Self(Arc::new(Shared {
+            folder,
+            key,
+            entries: Mutex::new(entries),
+            writing: Mutex::default(),
+        })))
     }
 
     /// Returns an agent's checkpoint, or `None` if it is lost.
@@ -66,27 +78,56 @@ impl Checkpoints {
 
     pub fn rows(&self) -> Vec<CheckpointRow> {
         let agents: Vec<AgentId> = self.0.entries.lock().keys().copied().collect();
-        agents.into_iter().filter_map(|agent| self.row(agent)).collect()
+        agents
+            .into_iter()
+            .filter_map(|agent| self.row(agent))
+            .collect()
     }
 
     pub(crate) fn row(&self, agent: AgentId) -> Option<CheckpointRow> {
-        let Entry { version, content, copies } = self.entry(agent)?;
+        let Entry {
+            version,
+            content,
+            copies,
+        } = self.entry(agent)?;
         let state_bytes = content.state.len() as u64;
         let state_hash = Hash::of(content.state.as_bytes());
-        Some(CheckpointRow { agent, name: content.name, at: TimeMs(version / 1_000), state_bytes, state_hash, copies })
+        Some(CheckpointRow {
+            agent,
+            name: content.name,
+            at: TimeMs(version / 1_000),
+            state_bytes,
+            state_hash,
+            copies,
+        })
     }
 
     /// Assigns an agent id to `name`, with an empty state and log.
     pub(crate) fn reset(&self, agent: AgentId, name: AgentName) -> Result<(), FileError> {
-        self.change(agent, |_| Some(Content { name: Some(name), ..Content::default() })).map(drop)
+        self.change(agent, |_| {
+            Some(Content {
+                name: Some(name),
+                ..Content::default()
+            })
+        })
+        .map(drop)
     }
 
-    /// Like [`Self::reset`], but moves any state that `name` has under another id. A fork may have undone that id.
+    /// Like [`Self::reset`], but moves any state that `name` has under another id. A fork may have
+    /// undone that id.
     pub(crate) fn assign(&self, agent: AgentId, name: AgentName) -> Result<(), FileError> {
-        let has_state = |entry: &Entry| entry.content.name == Some(name) && !entry.content.state.is_empty();
-        let found =
-            self.0.entries.lock().iter().find(|(_, it)| has_state(it)).map(|(id, it)| (*id, Arc::clone(&it.content)));
-        let Some((old, content)) = found else { return self.reset(agent, name) };
+        let has_state =
+            |entry: &Entry| entry.content.name == Some(name) && !entry.content.state.is_empty();
+        let found = self
+            .0
+            .entries
+            .lock()
+            .iter()
+            .find(|(_, it)| has_state(it))
+            .map(|(id, it)| (*id, Arc::clone(&it.content)));
+        let Some((old, content)) = found else {
+            return self.reset(agent, name);
+        };
         if old != agent {
             self.change(agent, |_| Some(Content::clone(&content)))?;
             self.change(old, |_| Some(Content::default()))?;
@@ -96,25 +137,39 @@ impl Checkpoints {
 
     /// Returns whether `name` can get this id without erasing the state of another agent.
     pub(crate) fn is_free_for(&self, agent: AgentId, name: AgentName) -> bool {
-        self.content(agent).is_none_or(|content| content.state.is_empty() || content.name == Some(name))
+        self.content(agent)
+            .is_none_or(|content| content.state.is_empty() || content.name == Some(name))
     }
 
-    /// Returns those of `agents` that no checkpoint ties to a name. Only they suit a subscriber without a checkpoint.
+    /// Returns those of `agents` that no checkpoint ties to a name. Only they suit a subscriber
+    /// without a checkpoint.
     pub(crate) fn unnamed(&self, mut agents: BTreeSet<AgentId>) -> BTreeSet<AgentId> {
-        agents.retain(|agent| self.content(*agent).is_none_or(|content| content.name.is_none()));
+        agents.retain(|agent| {
+            self.content(*agent)
+                .is_none_or(|content| content.name.is_none())
+        });
         agents
     }
 
-    /// Saves `state` if the callback `may` returns `true`. The callback runs under the write lock. Returns whether the
-    /// state was saved.
-    pub(crate) fn set_state(&self, agent: AgentId, state: String, may: impl Fn() -> bool) -> Result<bool, FileError> {
+    /// Saves `state` if the callback `may` returns `true`. The callback runs under the write lock.
+    /// Returns whether the state was saved.
+    pub(crate) fn set_state(
+        &self,
+        agent: AgentId,
+        state: String,
+        may: impl Fn() -> bool,
+    ) -> Result<bool, FileError> {
         self.change(agent, |old| {
-            old.filter(|_| may()).map(|old| Content { name: old.name, state, log: old.log.clone() })
+            old.filter(|_| may()).map(|old| Content {
+                name: old.name,
+                state,
+                log: old.log.clone(),
+            })
         })
     }
 
-    /// Saves the agent's log in its checkpoint. Returns the encrypted checkpoint to replicate, and whether the file on
-    /// disk was damaged and had to be rewritten.
+    /// Saves the agent's log in its checkpoint. Returns the encrypted checkpoint to replicate, and
+    /// whether the file on disk was damaged and had to be rewritten.
     ///
     /// Returns `None` if the checkpoint is lost.
     pub(crate) fn save(
@@ -123,7 +178,9 @@ impl Checkpoints {
         log: Vec<LogRow>,
     ) -> Result<Option<(EncryptedCheckpoint, bool)>, FileError> {
         let _turn = self.0.writing.lock();
-        let Some(entry) = self.entry(agent) else { return Ok(None) };
+        let Some(entry) = self.entry(agent) else {
+            return Ok(None);
+        };
         let file = match EncryptedCheckpoint::read(&self.0.folder, agent) {
             Ok(Some(file)) if file.version == entry.version => Some(file),
             // The newest version is in memory, so rewriting an unreadable file loses nothing.
@@ -133,21 +190,31 @@ impl Checkpoints {
         let sealed = if log.is_empty() || log == entry.content.log {
             file.map_or_else(|| self.write(agent, entry.version, entry.content), Ok)?
         } else {
-            self.write(agent, after(entry.version), Arc::new(Content { log, ..Content::clone(&entry.content) }))?
+            self.write(
+                agent,
+                after(entry.version),
+                Arc::new(Content {
+                    log,
+                    ..Content::clone(&entry.content)
+                }),
+            )?
         };
         Ok(Some((sealed, is_damaged)))
     }
 
     /// Returns whether the log is saved and the checkpoint has at least `copies` replicas.
     pub(crate) fn is_settled(&self, agent: AgentId, log: &[LogRow], copies: usize) -> bool {
-        self.entry(agent).is_some_and(|it| it.copies.len() >= copies && (log.is_empty() || it.content.log == log))
+        self.entry(agent).is_some_and(|it| {
+            it.copies.len() >= copies && (log.is_empty() || it.content.log == log)
+        })
     }
 
     pub(crate) fn unseal(&self, agent: AgentId, copy: &EncryptedCheckpoint) -> Option<Content> {
         copy.open(&self.0.key, agent)
     }
 
-    /// Returns the one of the `lost` agents that had `name` in the backup whose checkpoints are in `replica_dir`.
+    /// Returns the one of the `lost` agents that had `name` in the backup whose checkpoints are in
+    /// `replica_dir`.
     pub(crate) fn find_in_backup(
         &self,
         replica_dir: &Path,
@@ -155,7 +222,8 @@ impl Checkpoints {
         name: AgentName,
     ) -> Result<Option<AgentId>, FileError> {
         for &agent in lost {
-            let content = EncryptedCheckpoint::read(replica_dir, agent)?.and_then(|copy| self.unseal(agent, &copy));
+            let content = EncryptedCheckpoint::read(replica_dir, agent)?
+                .and_then(|copy| self.unseal(agent, &copy));
             if content.is_some_and(|content| content.name == Some(name)) {
                 return Ok(Some(agent));
             }
@@ -163,17 +231,30 @@ impl Checkpoints {
         Ok(None)
     }
 
-    /// Restores a lost checkpoint from a replica. Does nothing and returns `false` if a local checkpoint exists by now.
-    pub(crate) fn restore(&self, agent: AgentId, version: u64, content: Content) -> Result<bool, FileError> {
+    /// Restores a lost checkpoint from a replica. Does nothing and returns `false` if a local
+    /// checkpoint exists by now.
+    pub(crate) fn restore(
+        &self,
+        agent: AgentId,
+        version: u64,
+        content: Content,
+    ) -> Result<bool, FileError> {
         let _turn = self.0.writing.lock();
         if self.entry(agent).is_some() {
             return Ok(false);
         }
-        self.write(agent, after(version), Arc::new(content)).map(|_| true)
+        self.write(agent, after(version), Arc::new(content))
+            .map(|_| true)
     }
 
     pub(crate) fn set_copies(&self, agent: AgentId, version: u64, copies: Vec<NodeId>) {
-        if let Some(entry) = self.0.entries.lock().get_mut(&agent).filter(|entry| entry.version == version) {
+        if let Some(entry) = self
+            .0
+            .entries
+            .lock()
+            .get_mut(&agent)
+            .filter(|entry| entry.version == version)
+        {
             entry.copies = copies;
         }
     }
@@ -185,16 +266,35 @@ impl Checkpoints {
     ) -> Result<bool, FileError> {
         let _turn = self.0.writing.lock();
         let old = self.entry(agent);
-        let Some(content) = make(old.as_ref().map(|old| &*old.content)) else { return Ok(false) };
-        self.write(agent, after(old.map_or(0, |old| old.version)), Arc::new(content)).map(|_| true)
+        let Some(content) = make(old.as_ref().map(|old| &*old.content)) else {
+            return Ok(false);
+        };
+        self.write(
+            agent,
+            after(old.map_or(0, |old| old.version)),
+            Arc::new(content),
+        )
+        .map(|_| true)
     }
 
-    fn write(&self, agent: AgentId, version: u64, content: Arc<Content>) -> Result<EncryptedCheckpoint, FileError> {
+    fn write(
+        &self,
+        agent: AgentId,
+        version: u64,
+        content: Arc<Content>,
+    ) -> Result<EncryptedCheckpoint, FileError> {
         let path = self.0.folder.join(agent.to_string());
         let sealed = EncryptedCheckpoint::seal(&self.0.key, agent, version, &content);
         let sealed = sealed.map_err(|source| FileError::unwritten(&path, source))?;
         private_file::replace(&path, &encode(&sealed))?;
-        self.0.entries.lock().insert(agent, Entry { version, content, copies: Vec::new() });
+        self.0.entries.lock().insert(
+            agent,
+            Entry {
+                version,
+                content,
+                copies: Vec::new(),
+            },
+        );
         Ok(sealed)
     }
 
@@ -225,10 +325,16 @@ mod tests {
         let open = |folder: PathBuf| Checkpoints::open(folder, Zeroizing::new([1; 32])).unwrap();
         let original = open(backup.path().to_owned());
         original.reset(AgentId(6), "poet".parse().unwrap()).unwrap();
-        original.reset(AgentId(7), "tally".parse().unwrap()).unwrap();
+        original
+            .reset(AgentId(7), "tally".parse().unwrap())
+            .unwrap();
         let restored = open(backup.path().join("own"));
         let lost = [AgentId(5), AgentId(6), AgentId(7)];
-        let find = |name: &str| restored.find_in_backup(backup.path(), &lost, name.parse().unwrap()).unwrap();
+        let find = |name: &str| {
+            restored
+                .find_in_backup(backup.path(), &lost, name.parse().unwrap())
+                .unwrap()
+        };
         assert_eq!([find("tally"), find("other")], [Some(AgentId(7)), None]);
     }
 
@@ -240,7 +346,10 @@ mod tests {
         let tally: AgentName = "tally".parse().unwrap();
         let poet: AgentName = "poet".parse().unwrap();
         own.assign(AgentId(5), tally).unwrap();
-        assert!(own.set_state(AgentId(5), "III".to_owned(), || true).unwrap());
+        assert!(
+            own.set_state(AgentId(5), "III".to_owned(), || true)
+                .unwrap()
+        );
         assert!(own.is_free_for(AgentId(5), tally) && !own.is_free_for(AgentId(5), poet));
         for agent in [AgentId(5), AgentId(6)] {
             own.assign(agent, tally).unwrap();
@@ -254,7 +363,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let own = Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32])).unwrap();
         own.reset(AgentId(5), "tally".parse().unwrap()).unwrap();
-        assert_eq!(own.unnamed(BTreeSet::from([AgentId(5), AgentId(6)])), BTreeSet::from([AgentId(6)]));
+        assert_eq!(
+            own.unnamed(BTreeSet::from([AgentId(5), AgentId(6)])),
+            BTreeSet::from([AgentId(6)])
+        );
     }
 
     #[test]
@@ -263,16 +375,25 @@ mod tests {
         let agent = AgentId(7);
         let open = || Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32])).unwrap();
         let own = open();
-        assert!(!own.set_state(agent, "while lost".to_owned(), || true).unwrap());
+        assert!(
+            !own.set_state(agent, "while lost".to_owned(), || true)
+                .unwrap()
+        );
         own.reset(agent, "poet".parse().unwrap()).unwrap();
         assert!(own.set_state(agent, "kept".to_owned(), || true).unwrap());
-        assert!(!own.set_state(agent, "without a lease".to_owned(), || false).unwrap());
+        assert!(
+            !own.set_state(agent, "without a lease".to_owned(), || false)
+                .unwrap()
+        );
         assert!(!own.restore(agent, 0, Content::default()).unwrap());
         assert_eq!(open().content(agent).unwrap().state, "kept");
 
         std::fs::write(folder.path().join("7"), "rot").unwrap();
         assert_eq!(open().content(agent), None);
-        assert_eq!([(); 2].map(|()| own.save(agent, Vec::new()).unwrap().unwrap().1), [true, false]);
+        assert_eq!(
+            [(); 2].map(|()| own.save(agent, Vec::new()).unwrap().unwrap().1),
+            [true, false]
+        );
         assert_eq!(open().content(agent).unwrap().state, "kept");
     }
 }

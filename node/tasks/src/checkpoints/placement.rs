@@ -10,14 +10,29 @@ pub(crate) const COPIES: usize = 2;
 /// Maximum number of candidate holders for an agent's replicas.
 const HOLDERS_MAX: usize = 5;
 
-/// Returns the nodes that may hold an attached agent's replicas, in order of preference. The voters of the agent's
-/// sector come first, followed by the sector's oldest nodes.
+/// Returns the nodes that may hold an attached agent's replicas, in order of preference. The voters
+/// of the agent's sector come first, followed by the sector's oldest nodes.
 pub(crate) fn holders(roster: &Roster, agent: AgentId) -> Vec<NodeId> {
     let of_attached = || {
-        let agent = roster.agents.get(&agent).filter(|it| it.capabilities.contains(Capabilities::ATTACHED))?;
+        let agent = roster
+            .agents
+            .get(&agent)
+            .filter(|it| it.capabilities.contains(Capabilities::ATTACHED))?;
         let sector = roster.sectors.get(&agent.cluster.sector)?;
-        let others = sector.nodes.iter().filter(|node| !sector.voters.contains(node) && roster.is_connectable(**node));
-        Some(sector.voters.iter().chain(others).copied().filter(|node| *node != agent.node).take(HOLDERS_MAX).collect())
+        let others = sector
+            .nodes
+            .iter()
+            .filter(|node| !sector.voters.contains(node) && roster.is_connectable(**node));
+        Some(
+            sector
+                .voters
+                .iter()
+                .chain(others)
+                .copied()
+                .filter(|node| *node != agent.node)
+                .take(HOLDERS_MAX)
+                .collect(),
+        )
     };
     of_attached().unwrap_or_default()
 }

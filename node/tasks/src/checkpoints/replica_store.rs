@@ -1,6 +1,7 @@
 //! Storage for replicas of other nodes' agent checkpoints.
 //!
-//! This node stores one replica per agent, accepts it only from the agent's host, and limits the total size.
+//! This node stores one replica per agent, accepts it only from the agent's host, and limits the
+//! total size.
 
 use std::path::PathBuf;
 
@@ -32,7 +33,8 @@ enum Refusal {
     #[error("this node is not a replica holder for agent {0}")]
     NotHolder(AgentId),
     #[error(
-        "replica storage is full: this node stores at most {HOST_MIB_MAX} MiB per host and {ALL_MIB_MAX} MiB in total"
+        "replica storage is full: this node stores at most {HOST_MIB_MAX} MiB per host and \
+         {ALL_MIB_MAX} MiB in total"
     )]
     Full,
     #[error("this node has a newer replica")]
@@ -61,8 +63,12 @@ impl ReplicaStore {
     /// Serves requests one at a time until the network shuts down.
     pub async fn serve(&self, ledger: &LedgerHandle, inbox: &mut Inbox) {
         while let Some(mut inbound) = ledger.reader().recv_from_members(inbox).await {
-            let Some(request) = decode::<Request>(&mut inbound) else { continue };
-            let Some(reply) = inbound.reply.take() else { continue };
+            let Some(request) = decode::<Request>(&mut inbound) else {
+                continue;
+            };
+            let Some(reply) = inbound.reply.take() else {
+                continue;
+            };
             if let Err(over) = inbound.admit(&access::CHECKPOINT.quota) {
                 reply.refuse(&over.to_string());
                 continue;
@@ -81,7 +87,9 @@ impl ReplicaStore {
     }
 
     fn answer(&self, peer: &PeerId, request: Request) -> Result<Vec<u8>, Refusal> {
-        let (Request::Verify(agent) | Request::Get(agent) | Request::Put(EncryptedCheckpoint { agent, .. })) = request;
+        let (Request::Verify(agent)
+        | Request::Get(agent)
+        | Request::Put(EncryptedCheckpoint { agent, .. })) = request;
         let roster = self.roster.load();
         let host = host_of(&roster, agent).filter(|host| roster.node_of(peer) == Some(*host));
         let host = host.ok_or(Refusal::NotHost(agent))?;
@@ -90,12 +98,22 @@ impl ReplicaStore {
             Request::Verify(_) => Ok(encode(&copy.map(|copy| copy.version))),
             Request::Get(_) => Ok(encode(&copy)),
             Request::Put(new) if !new.is_intact() => Err(Refusal::Damaged),
-            Request::Put(new) if copy.is_some_and(|copy| copy.version > new.version) => Err(Refusal::Stale),
-            Request::Put(new) => self.put(&roster, host, agent, &encode(&new)).map(|()| Vec::new()),
+            Request::Put(new) if copy.is_some_and(|copy| copy.version > new.version) => {
+                Err(Refusal::Stale)
+            }
+            Request::Put(new) => self
+                .put(&roster, host, agent, &encode(&new))
+                .map(|()| Vec::new()),
         }
     }
 
-    fn put(&self, roster: &Roster, host: NodeId, agent: AgentId, bytes: &[u8]) -> Result<(), Refusal> {
+    fn put(
+        &self,
+        roster: &Roster,
+        host: NodeId,
+        agent: AgentId,
+        bytes: &[u8],
+    ) -> Result<(), Refusal> {
         let is_holder = |agent| holders(roster, agent).contains(&self.me);
         if !is_holder(agent) {
             return Err(Refusal::NotHolder(agent));
@@ -104,18 +122,27 @@ impl ReplicaStore {
             return Err(Refusal::Disk);
         }
         let stored = files(&self.folder).map_err(disk_failure)?;
-        let replaced_bytes = stored.iter().find(|(other, _)| *other == agent).map_or(0, |(_, size)| *size);
+        let replaced_bytes = stored
+            .iter()
+            .find(|(other, _)| *other == agent)
+            .map_or(0, |(_, size)| *size);
         let growth_bytes = (bytes.len() as u64).saturating_sub(replaced_bytes);
         if growth_bytes > 0 && !self.disk.has_room_for(growth_bytes) {
             return Err(Refusal::Disk);
         }
         let others = stored.iter().copied().filter(|(other, _)| *other != agent);
-        if !has_capacity(others.map(|(other, bytes)| (host_of(roster, other) == Some(host), bytes)), bytes.len() as u64)
-        {
-            // Delete replicas for which this node is no longer a holder. This may free enough space for the host's next
-            // attempt.
-            let unwanted = stored.iter().filter(|(it, _)| !is_holder(*it) && host_of(roster, *it) != Some(self.me));
-            unwanted.for_each(|(other, _)| drop(std::fs::remove_file(self.folder.join(other.to_string()))));
+        if !has_capacity(
+            others.map(|(other, bytes)| (host_of(roster, other) == Some(host), bytes)),
+            bytes.len() as u64,
+        ) {
+            // Delete replicas for which this node is no longer a holder. This may free enough space
+            // for the host's next attempt.
+            let unwanted = stored
+                .iter()
+                .filter(|(it, _)| !is_holder(*it) && host_of(roster, *it) != Some(self.me));
+            unwanted.for_each(|(other, _)| {
+                drop(std::fs::remove_file(self.folder.join(other.to_string())))
+            });
             return Err(Refusal::Full);
         }
         private_file::replace(&self.folder.join(agent.to_string()), bytes).map_err(disk_failure)
@@ -126,10 +153,12 @@ fn host_of(roster: &Roster, agent: AgentId) -> Option<NodeId> {
     roster.agents.get(&agent).map(|agent| agent.node)
 }
 
-/// Returns whether a new replica of size `bytes` fits within the storage limits. `kept` yields a pair `(same_host,
-/// size)` for each stored replica. `same_host` is true if that replica and the new one are from the same host.
+/// Returns whether a new replica of size `bytes` fits within the storage limits. `kept` yields a
+/// pair `(same_host, size)` for each stored replica. `same_host` is true if that replica and the
+/// new one are from the same host.
 fn has_capacity(kept: impl Iterator<Item = (bool, u64)>, bytes: u64) -> bool {
-    let add = |(host, all), (is_same, bytes)| (if is_same { host + bytes } else { host }, all + bytes);
+    let add =
+        |(host, all), (is_same, bytes)| (if is_same { host + bytes } else { host }, all + bytes);
     let (host, all): (u64, u64) = kept.fold((bytes, bytes), add);
     host <= HOST_MIB_MAX << 20 && all <= ALL_MIB_MAX << 20
 }
@@ -140,8 +169,15 @@ mod tests {
 
     #[test]
     fn host_cannot_exceed_its_storage_share() {
-        let fits =
-            |own: u64, others: u64| has_capacity([(true, own << 20), (false, others << 20)].into_iter(), 1 << 20);
-        assert_eq!([fits(31, 480), fits(32, 0), fits(0, 32), fits(0, 512)], [true, false, true, false]);
+        let fits = |own: u64, others: u64| {
+            has_capacity(
+                [(true, own << 20), (false, others << 20)].into_iter(),
+                1 << 20,
+            )
+        };
+        assert_eq!(
+            [fits(31, 480), fits(32, 0), fits(0, 32), fits(0, 512)],
+            [true, false, true, false]
+        );
     }
 }

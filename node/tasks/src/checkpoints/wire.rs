@@ -7,8 +7,8 @@ use mesh30k_ledger::types::{AgentId, Hash};
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(crate) struct EncryptedCheckpoint {
     pub(crate) agent: AgentId,
-    /// Increases with each change. The version is a timestamp in microseconds since the Unix epoch, so it keeps
-    /// increasing even if the host loses its disk.
+    /// Increases with each change. The version is a timestamp in microseconds since the Unix epoch,
+    /// so it keeps increasing even if the host loses its disk.
     pub(crate) version: u64,
     pub(crate) nonce: [u8; 24],
     pub(crate) ciphertext: Vec<u8>,
@@ -17,8 +17,8 @@ pub(crate) struct EncryptedCheckpoint {
 
 #[derive(Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(crate) enum Request {
-    /// Requests the version of the stored replica. The response is `Option<u64>`, and is `None` if there is no intact
-    /// replica.
+    /// Requests the version of the stored replica. The response is `Option<u64>`, and is `None` if
+    /// there is no intact replica.
     Verify(AgentId),
     /// Requests the stored replica. The response is `Option<EncryptedCheckpoint>`.
     Get(AgentId),

@@ -19,12 +19,18 @@ pub(crate) enum Archive {
 
 impl Archive {
     /// Returns the archive with this content. A large one is stored for `owner`.
-    pub(crate) async fn of_bytes(bytes: Vec<u8>, blobs: &Blobs, owner: NodeId) -> Result<Self, Failure> {
+    pub(crate) async fn of_bytes(
+        bytes: Vec<u8>,
+        blobs: &Blobs,
+        owner: NodeId,
+    ) -> Result<Self, Failure> {
         if bytes.len() as u64 <= INLINE_BYTES_MAX {
             return Ok(Self::Small(bytes));
         }
         let blobs = blobs.clone();
-        Ok(Self::Large(blocking(move || blobs.put(owner, &bytes)).await?))
+        Ok(Self::Large(
+            blocking(move || blobs.put(owner, &bytes)).await?,
+        ))
     }
 
     /// Returns the archive in a blob.

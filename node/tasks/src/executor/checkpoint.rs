@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use super::RunOptions;
 use crate::services::{Services, blocking};
 
-/// A checkpoint with the leases of its listing and its files. Like a result, it does not count towards the quota.
+/// A checkpoint with the leases of its listing and its files. Like a result, it does not count
+/// towards the quota.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldCheckpoint {
     pub(crate) checkpoint: Checkpoint,
@@ -46,28 +47,50 @@ pub(super) struct Importer {
 
 impl HeldCheckpoint {
     /// Leases a checkpoint that was stored before a restart.
-    pub(crate) fn reopen(blobs: &Blobs, me: NodeId, checkpoint: Checkpoint) -> Result<Self, BlobError> {
-        let root = blobs.keep_result(me, &checkpoint.tree).ok_or(BlobError::Missing(checkpoint.tree.hash))?;
+    pub(crate) fn reopen(
+        blobs: &Blobs,
+        me: NodeId,
+        checkpoint: Checkpoint,
+    ) -> Result<Self, BlobError> {
+        let root = blobs
+            .keep_result(me, &checkpoint.tree)
+            .ok_or(BlobError::Missing(checkpoint.tree.hash))?;
         let listing = blobs.listing(&root)?;
-        let files = listing.files().map(|(_, blob)| blobs.keep_result(me, &blob).ok_or(BlobError::Missing(blob.hash)));
-        Ok(Self { checkpoint, leases: files.chain([Ok(root)]).collect::<Result<_, _>>()? })
+        let files = listing.files().map(|(_, blob)| {
+            blobs
+                .keep_result(me, &blob)
+                .ok_or(BlobError::Missing(blob.hash))
+        });
+        Ok(Self {
+            checkpoint,
+            leases: files.chain([Ok(root)]).collect::<Result<_, _>>()?,
+        })
     }
 }
 
 impl Importer {
     /// Returns the importer, and the run's end of it.
-    pub(super) fn new(services: &Services, options: &RunOptions) -> Result<(Self, Checkpointing), Failure> {
+    pub(super) fn new(
+        services: &Services,
+        options: &RunOptions,
+    ) -> Result<(Self, Checkpointing), Failure> {
         let staging = services.native.create_staging()?;
         let (sender, news) = watch::channel(SnapshotNews::default());
         let resume = options.resume.map(|checkpoint| checkpoint.tree.hash);
-        let checkpointing = Checkpointing { resume, staging: staging.path().to_owned(), news: sender };
+        let checkpointing = Checkpointing {
+            resume,
+            staging: staging.path().to_owned(),
+            news: sender,
+        };
         let importer = Self {
             blobs: services.blobs.clone(),
             me: services.me(),
             staging,
             news,
             published: options.checkpoints.clone(),
-            resumed_ms: options.resume.map_or(0, |checkpoint| checkpoint.progress_ms),
+            resumed_ms: options
+                .resume
+                .map_or(0, |checkpoint| checkpoint.progress_ms),
             imported: BTreeMap::new(),
         };
         Ok((importer, checkpointing))
@@ -88,10 +111,18 @@ impl Importer {
     fn publish_latest(&mut self) {
         let SnapshotNews { latest, warning } = self.news.borrow_and_update().clone();
         match latest.map(|snapshot| self.import(&snapshot)).transpose() {
-            Ok(latest) => _ = self.published.send_replace(RunCheckpoints { latest, warning, is_stopped: false }),
+            Ok(latest) => {
+                _ = self.published.send_replace(RunCheckpoints {
+                    latest,
+                    warning,
+                    is_stopped: false,
+                })
+            }
             Err(error) => {
-                let warning = format!("a checkpoint was skipped, because its host cannot store it: {error}");
-                self.published.send_modify(|published| published.warning = Some(warning));
+                let warning =
+                    format!("a checkpoint was skipped, because its host cannot store it: {error}");
+                self.published
+                    .send_modify(|published| published.warning = Some(warning));
             }
         }
     }
@@ -103,9 +134,10 @@ impl Importer {
         let mut entries = BTreeMap::new();
         for (path, (entry, modified_ns)) in &snapshot.entries {
             let entry = match entry {
-                &SnapshotEntry::File { copy, is_executable } => {
-                    TreeEntry::of_file(self.import_copy(copy)?.blob(), is_executable)
-                }
+                &SnapshotEntry::File {
+                    copy,
+                    is_executable,
+                } => TreeEntry::of_file(self.import_copy(copy)?.blob(), is_executable),
                 SnapshotEntry::Directory => TreeEntry::Directory,
                 SnapshotEntry::Link(target) => TreeEntry::Link(target.clone()),
             };
@@ -114,8 +146,14 @@ impl Importer {
         let listing = self.blobs.temp_file();
         fs::write(listing.path(), Tree::with_times(&entries)?.to_bytes())?;
         let root = self.blobs.import_result(self.me, listing.path())?;
-        let checkpoint = Checkpoint { tree: root.blob(), progress_ms: self.resumed_ms.saturating_add(snapshot.ran_ms) };
-        Ok(HeldCheckpoint { checkpoint, leases: self.imported.values().cloned().chain([root]).collect() })
+        let checkpoint = Checkpoint {
+            tree: root.blob(),
+            progress_ms: self.resumed_ms.saturating_add(snapshot.ran_ms),
+        };
+        Ok(HeldCheckpoint {
+            checkpoint,
+            leases: self.imported.values().cloned().chain([root]).collect(),
+        })
     }
 
     fn import_copy(&mut self, copy: u64) -> Result<Lease, BlobError> {

@@ -1,7 +1,7 @@
 //! The table of the jobs on this machine, through which its owner lists, stops and drains them.
 //!
-//! Every run and every model call enters the table before it may start. One lock covers the table and the drain flag,
-//! so a drain either finds a job or the job finds the drain.
+//! Every run and every model call enters the table before it may start. One lock covers the table
+//! and the drain flag, so a drain either finds a job or the job finds the drain.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -75,11 +75,17 @@ impl JobTable {
     /// Creates an empty table, which is draining if it was before the restart.
     pub(crate) fn open(dir: &Path) -> Result<Arc<Self>, FileError> {
         let file = dir.join(DRAINING_FILE);
-        let state = State { is_draining: private_file::load(&file)?, ..State::default() };
+        let state = State {
+            is_draining: private_file::load(&file)?,
+            ..State::default()
+        };
         if state.is_draining {
             tracing::warn!("the node is draining, and takes no jobs until `mesh30k node resume`");
         }
-        Ok(Arc::new(Self { state: Mutex::new(state), file: Mutex::new(file) }))
+        Ok(Arc::new(Self {
+            state: Mutex::new(state),
+            file: Mutex::new(file),
+        }))
     }
 
     /// Fails if the owner does not want a run to start here.
@@ -98,9 +104,18 @@ impl JobTable {
         let id = state.last_id;
         let (interrupt, interruption) = oneshot::channel();
         let entered_while_draining = state.is_draining;
-        let entry = Entry { job, entered: monotonic(), entered_while_draining, interrupt: Some(interrupt) };
+        let entry = Entry {
+            job,
+            entered: monotonic(),
+            entered_while_draining,
+            interrupt: Some(interrupt),
+        };
         state.entries.insert(id, entry);
-        Ok(ListedJob { id, table: Arc::clone(self), interruption })
+        Ok(ListedJob {
+            id,
+            table: Arc::clone(self),
+            interruption,
+        })
     }
 
     /// Interrupts jobs, and bans their parts from this machine for a while.
@@ -125,7 +140,8 @@ impl JobTable {
         answer
     }
 
-    /// Starts a drain and hands back the jobs that lose no work by that, or ends the drain and all bans. Blocks.
+    /// Starts a drain and hands back the jobs that lose no work by that, or ends the drain and all
+    /// bans. Blocks.
     pub(crate) fn set_draining(&self, is_draining: bool) -> Result<(), FileError> {
         let file = self.file.lock();
         private_file::save(&file, &is_draining)?;
@@ -147,7 +163,10 @@ impl JobTable {
     }
 
     pub(crate) fn has_jobs_with_checkpoints(&self) -> bool {
-        self.state().entries.values().any(|entry| entry.job.has_checkpoints)
+        self.state()
+            .entries
+            .values()
+            .any(|entry| entry.job.has_checkpoints)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -166,9 +185,13 @@ impl State {
         Ok(())
     }
 
-    /// An agent's job cannot finish without its own calls. Only jobs from before the drain count, so that it ends.
+    /// An agent's job cannot finish without its own calls. Only jobs from before the drain count,
+    /// so that it ends.
     fn admits_nested(&self) -> bool {
-        let mut earlier = self.entries.values().filter(|entry| !entry.entered_while_draining);
+        let mut earlier = self
+            .entries
+            .values()
+            .filter(|entry| !entry.entered_while_draining);
         earlier.any(|entry| entry.job.kind == JobKind::Agent && entry.job.gate.has_started())
     }
 
@@ -215,10 +238,15 @@ impl ListedJob {
     /// Returns whether the owner has stopped the job, or is draining the node.
     pub(super) fn is_recalled(&self) -> bool {
         let state = self.table.state();
-        state.is_draining || state.entries.get(&self.id).is_none_or(|entry| entry.interrupt.is_none())
+        state.is_draining
+            || state
+                .entries
+                .get(&self.id)
+                .is_none_or(|entry| entry.interrupt.is_none())
     }
 
-    /// Returns once the owner stops the job or a drain hands it back. Do not call it again after that.
+    /// Returns once the owner stops the job or a drain hands it back. Do not call it again after
+    /// that.
     pub(super) async fn interrupted(&mut self) -> Failure {
         match (&mut self.interruption).await {
             Ok(reason) => reason,
@@ -226,11 +254,15 @@ impl ListedJob {
         }
     }
 
-    /// Drives `run`, unless the owner stops the job or a drain hands it back. Do not call it again after an error.
+    /// Drives `run`, unless the owner stops the job or a drain hands it back. Do not call it again
+    /// after an error.
     ///
     /// # Errors
     /// Returns the error of `run`, or the reason for the interruption.
-    pub async fn unless_interrupted<T>(&mut self, run: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    pub async fn unless_interrupted<T>(
+        &mut self,
+        run: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         tokio::select! {
             biased;
             reason = self.interrupted() => Err(reason),
@@ -249,7 +281,12 @@ impl Executor {
     /// Returns the jobs on this machine, oldest first.
     pub(crate) fn jobs(&self) -> Vec<JobRow> {
         let now = monotonic();
-        self.job_table.state().entries.iter().map(|(id, entry)| entry.row(*id, now)).collect()
+        self.job_table
+            .state()
+            .entries
+            .iter()
+            .map(|(id, entry)| entry.row(*id, now))
+            .collect()
     }
 
     pub(crate) fn is_draining(&self) -> bool {
@@ -262,20 +299,43 @@ impl Executor {
     }
 
     /// Enters a run into the table. Fails like [`JobTable::check`].
-    pub(crate) fn list_run(&self, (node, id): RunKey, work: &Work, options: &RunOptions) -> Result<ListedJob, Failure> {
+    pub(crate) fn list_run(
+        &self,
+        (node, id): RunKey,
+        work: &Work,
+        options: &RunOptions,
+    ) -> Result<ListedJob, Failure> {
         let (kind, program, needs) = match work {
             Work::Native(job) => {
                 let command = job.args.first().map_or("", String::as_str);
-                (JobKind::Native, printable(command), self.needs(&job.resources, options.origin.is_foreign())?)
+                (
+                    JobKind::Native,
+                    printable(command),
+                    self.needs(&job.resources, options.origin.is_foreign())?,
+                )
             }
             Work::Job(job) => {
-                let memory_bytes = job.limits.memory_bytes.saturating_add(job.limits.output_bytes);
-                (JobKind::Wasi, job.module.hash.short(), Capacity { cpus: 1, memory_bytes, gpus: 0 })
+                let memory_bytes = job
+                    .limits
+                    .memory_bytes
+                    .saturating_add(job.limits.output_bytes);
+                (
+                    JobKind::Wasi,
+                    job.module.hash.short(),
+                    Capacity {
+                        cpus: 1,
+                        memory_bytes,
+                        gpus: 0,
+                    },
+                )
             }
             Work::Call(call) => (JobKind::Agent, call.name.to_string(), Capacity::default()),
         };
         self.job_table.enter(NewJob {
-            person: Person { node, token: options.origin.token },
+            person: Person {
+                node,
+                token: options.origin.token,
+            },
             kind,
             program,
             run: Some(id),
@@ -292,7 +352,10 @@ fn draining() -> Failure {
 }
 
 fn banned() -> Failure {
-    Failure::preempted(format!("the machine's owner stopped the job, which may return there after {}", SpanMs(BAN_MS)))
+    Failure::preempted(format!(
+        "the machine's owner stopped the job, which may return there after {}",
+        SpanMs(BAN_MS)
+    ))
 }
 
 fn printable(command: &str) -> String {

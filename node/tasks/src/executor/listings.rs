@@ -1,6 +1,7 @@
 //! Memory budgets for the directory listings of mounts.
 //!
-//! A job names a listing in a few bytes, so few requests could fill the node's memory. Work that exceeds a budget waits.
+//! A job names a listing in a few bytes, so few requests could fill the node's memory. Work that
+//! exceeds a budget waits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ const SMALL_BYTES: u64 = 256 << 10;
 /// Maximum size of a task's distinct listings. Its submission looks up every file in them.
 const TASK_BYTES_MAX: u64 = 256 << 20;
 
-/// One budget for each kind of work, so that none waits for another kind that may in turn wait for it.
+/// One budget for each kind of work, so that none waits for another kind that may in turn wait for
+/// it.
 #[derive(Default)]
 pub(super) struct Listings {
     /// Runs that may still have to wait for cores.
@@ -40,7 +42,8 @@ pub(super) struct Listings {
     turns: TreeTurns,
 }
 
-/// Lets one part at a time lease a large directory, so that the parts that start together share its work.
+/// Lets one part at a time lease a large directory, so that the parts that start together share its
+/// work.
 struct TreeTurns(KeyedBudget<(NodeId, BlobRef)>);
 
 impl Default for TreeTurns {
@@ -62,7 +65,9 @@ impl Listings {
             return Ok(tree);
         }
         let blobs = blobs.clone();
-        self.reads.read(owner, root.size, move || blobs.share_tree(owner, &root)).await
+        self.reads
+            .read(owner, root.size, move || blobs.share_tree(owner, &root))
+            .await
     }
 }
 
@@ -71,17 +76,25 @@ pub(super) struct ListingBudget(KeyedBudget<NodeId>);
 
 impl Default for ListingBudget {
     fn default() -> Self {
-        Self(KeyedBudget::new(REQUESTER_BYTES_MAX as usize, TOTAL_BYTES_MAX))
+        Self(KeyedBudget::new(
+            REQUESTER_BYTES_MAX as usize,
+            TOTAL_BYTES_MAX,
+        ))
     }
 }
 
 impl ListingBudget {
     /// Waits until the listings of `mounts` fit. Small ones need no permit.
-    pub(super) async fn acquire(&self, requester: NodeId, mounts: &[Mount]) -> Option<BudgetPermit> {
+    pub(super) async fn acquire(
+        &self,
+        requester: NodeId,
+        mounts: &[Mount],
+    ) -> Option<BudgetPermit> {
         self.acquire_bytes(requester, listing_bytes(mounts)).await
     }
 
-    /// Runs blocking `work` once listings of `bytes` fit. They count until it ends, even if the caller has gone.
+    /// Runs blocking `work` once listings of `bytes` fit. They count until it ends, even if the
+    /// caller has gone.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         requester: NodeId,
@@ -106,7 +119,9 @@ impl ListingBudget {
 }
 
 fn listing_bytes(mounts: &[Mount]) -> u64 {
-    mounts.iter().fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size))
+    mounts
+        .iter()
+        .fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size))
 }
 
 /// Limits the memory that the listings of another node's or another user's job take.
@@ -114,16 +129,24 @@ pub(super) fn check_listings(mounts: &[Mount]) -> Result<(), Failure> {
     check_bytes(listing_bytes(mounts))
 }
 
-/// Applies [`check_listings`] to each part of a task, and limits their total. `shared` are the mounts of its program.
+/// Applies [`check_listings`] to each part of a task, and limits their total. `shared` are the
+/// mounts of its program.
 pub(crate) fn check_task_listings(shared: &[Mount], parts: &[PartSpec]) -> Result<(), Failure> {
-    let part_bytes = parts.iter().map(|part| listing_bytes(&part.mounts)).max().unwrap_or(0);
+    let part_bytes = parts
+        .iter()
+        .map(|part| listing_bytes(&part.mounts))
+        .max()
+        .unwrap_or(0);
     check_bytes(listing_bytes(shared).saturating_add(part_bytes))?;
     let mounts = parts.iter().flat_map(|part| &part.mounts).chain(shared);
     let trees: BTreeSet<_> = mounts.map(|mount| mount.tree).collect();
-    let bytes = trees.iter().fold(0, |sum: u64, tree| sum.saturating_add(tree.size));
+    let bytes = trees
+        .iter()
+        .fold(0, |sum: u64, tree| sum.saturating_add(tree.size));
     if bytes > TASK_BYTES_MAX {
         return Err(Failure::declined(format!(
-            "the listings of all parts have {bytes} bytes, but the limit is {TASK_BYTES_MAX}; split the task"
+            "the listings of all parts have {bytes} bytes, but the limit is {TASK_BYTES_MAX}; \
+             split the task"
         )));
     }
     Ok(())
@@ -132,7 +155,8 @@ pub(crate) fn check_task_listings(shared: &[Mount], parts: &[PartSpec]) -> Resul
 fn check_bytes(bytes: u64) -> Result<(), Failure> {
     if bytes > TREE_BYTES_MAX as u64 {
         return Err(Failure::declined(format!(
-            "the listings of the mounts have {bytes} bytes, but the limit is {TREE_BYTES_MAX}; mount fewer files"
+            "the listings of the mounts have {bytes} bytes, but the limit is {TREE_BYTES_MAX}; \
+             mount fewer files"
         )));
     }
     Ok(())
@@ -145,14 +169,22 @@ mod tests {
     use super::*;
 
     fn mounts(size: u64) -> Vec<Mount> {
-        vec![Mount { path: "/".to_owned(), tree: BlobRef { size, ..BlobRef::of(b"") } }]
+        vec![Mount {
+            path: "/".to_owned(),
+            tree: BlobRef {
+                size,
+                ..BlobRef::of(b"")
+            },
+        }]
     }
 
     #[test]
     fn many_requesters_share_one_total() {
         let budget = ListingBudget::default();
         let acquire = |peer, size| budget.acquire(NodeId(peer), &mounts(size)).now_or_never();
-        let mut held: Vec<_> = (0..16).map(|peer| acquire(peer, 16 << 20).unwrap()).collect();
+        let mut held: Vec<_> = (0..16)
+            .map(|peer| acquire(peer, 16 << 20).unwrap())
+            .collect();
         assert!(acquire(16, 1 << 20).is_none());
         assert!(acquire(16, SMALL_BYTES).is_some());
         held.truncate(15);
@@ -163,16 +195,30 @@ mod tests {
     async fn abandoned_read_counts_until_it_ends() {
         let budget = ListingBudget::default();
         let (finish, finished) = std::sync::mpsc::sync_channel::<()>(1);
-        assert!(budget.read(NodeId(1), u64::MAX, move || finished.recv()).now_or_never().is_none());
-        assert!(budget.acquire(NodeId(1), &mounts(1 << 20)).now_or_never().is_none());
+        assert!(
+            budget
+                .read(NodeId(1), u64::MAX, move || finished.recv())
+                .now_or_never()
+                .is_none()
+        );
+        assert!(
+            budget
+                .acquire(NodeId(1), &mounts(1 << 20))
+                .now_or_never()
+                .is_none()
+        );
         drop(finish);
         assert!(budget.read(NodeId(1), u64::MAX, || true).await);
     }
 
     #[test]
     fn distinct_listings_of_all_parts_have_a_limit() {
-        let part =
-            |size| PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: mounts(size) };
+        let part = |size| PartSpec {
+            name: String::new(),
+            stdin: BlobRef::of(b""),
+            args: Vec::new(),
+            mounts: mounts(size),
+        };
         let same = vec![part(1 << 20); 300];
         assert!(check_task_listings(&[], &same).is_ok());
         let distinct: Vec<_> = (0..300).map(|index| part((1 << 20) + index)).collect();
@@ -181,8 +227,12 @@ mod tests {
 
     #[test]
     fn shared_and_own_listings_of_a_part_count_together() {
-        let part =
-            |size| PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: mounts(size) };
+        let part = |size| PartSpec {
+            name: String::new(),
+            stdin: BlobRef::of(b""),
+            args: Vec::new(),
+            mounts: mounts(size),
+        };
         let shared = mounts(15 << 20);
         assert!(check_task_listings(&shared, &[part(1 << 20), part(1 << 20)]).is_ok());
         assert!(check_task_listings(&shared, &[part(0), part(2 << 20)]).is_err());

@@ -1,4 +1,5 @@
-//! Finds the logs, files and sandbox of a run in progress, and keeps the tails of its logs if it is stopped.
+//! Finds the logs, files and sandbox of a run in progress, and keeps the tails of its logs if it is
+//! stopped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use crate::wire::{LogTail, LogTails, RankRun, RunKey, RunUsage};
 const STOPPED_MAX: usize = 512;
 /// A helper answers no query while it copies inputs or a checkpoint.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(6);
-/// Maximum number of tunnels of one run. It is below the budget between two members, so one job cannot use that up.
+/// Maximum number of tunnels of one run. It is below the budget between two members, so one job
+/// cannot use that up.
 const TUNNELS_MAX: usize = 384;
 
 /// The running and the recently stopped parts, own and foreign.
@@ -54,7 +56,8 @@ pub(crate) struct DialingJob {
     pub(crate) connectivity: Connectivity,
 }
 
-/// Keeps a run in the registry until it is dropped. It must outlive the run, which saves its tails when it is dropped.
+/// Keeps a run in the registry until it is dropped. It must outlive the run, which saves its tails
+/// when it is dropped.
 pub(super) struct Registration<'a> {
     pub(super) run: Arc<LiveRun>,
     key: RunKey,
@@ -64,7 +67,11 @@ pub(super) struct Registration<'a> {
 impl LiveRun {
     /// Counts one tunnel against the run's limit, until the result is dropped.
     pub(crate) fn take_place(&self) -> Result<OwnedSemaphorePermit, Failure> {
-        let full = |_| Failure::busy(format!("the job has reached its limit of {TUNNELS_MAX} connections; close some"));
+        let full = |_| {
+            Failure::busy(format!(
+                "the job has reached its limit of {TUNNELS_MAX} connections; close some"
+            ))
+        };
         Arc::clone(&self.tunnels).try_acquire_owned().map_err(full)
     }
 
@@ -72,7 +79,12 @@ impl LiveRun {
     pub(crate) async fn scheduled(&self) {
         if let Some(progress) = self.gate.progress() {
             // This cannot fail, because the gate holds the sender.
-            drop(progress.subscribe().wait_for(|progress| progress.at.is_some()).await);
+            drop(
+                progress
+                    .subscribe()
+                    .wait_for(|progress| progress.at.is_some())
+                    .await,
+            );
         }
     }
 }
@@ -81,8 +93,14 @@ impl Executor {
     /// Returns a run whose program has started, and is not frozen.
     pub(crate) fn reachable_run(&self, key: RunKey) -> Result<Arc<LiveRun>, Failure> {
         // A request to the helper of a held run could cancel its start.
-        let is_released = |gate: &StartGate| gate.progress().is_none_or(|progress| progress.borrow().started.is_some());
-        let run = self.live.get(&key).filter(|run| run.gate.has_started() && is_released(&run.gate));
+        let is_released = |gate: &StartGate| {
+            gate.progress()
+                .is_none_or(|progress| progress.borrow().started.is_some())
+        };
+        let run = self
+            .live
+            .get(&key)
+            .filter(|run| run.gate.has_started() && is_released(&run.gate));
         let run = run.ok_or_else(|| Failure::unavailable("the job's program is not running"))?;
         if run.gate.is_frozen() {
             return Err(Failure::unavailable("the job is frozen"));
@@ -91,20 +109,36 @@ impl Executor {
     }
 
     /// Lists or reads the files of a native run. Returns `None` unless it is running.
-    pub(crate) async fn query_files(&self, key: RunKey, query: FileQuery) -> Result<Option<FileAnswer>, Failure> {
-        let Some(run) = self.live.get(&key).filter(|run| run.gate.has_started()) else { return Ok(None) };
+    pub(crate) async fn query_files(
+        &self,
+        key: RunKey,
+        query: FileQuery,
+    ) -> Result<Option<FileAnswer>, Failure> {
+        let Some(run) = self.live.get(&key).filter(|run| run.gate.has_started()) else {
+            return Ok(None);
+        };
         let answer = tokio::time::timeout(QUERY_TIMEOUT, run.files.query(query)).await;
-        answer.map_err(|_| Failure::busy("the host is busy with the job's files; try again later"))?
+        answer
+            .map_err(|_| Failure::busy("the host is busy with the job's files; try again later"))?
     }
 
     /// Returns what a native run has used so far, if it is in progress and has reported that.
     pub(crate) fn usage_of(&self, key: RunKey) -> Option<RunUsage> {
         let run = self.live.get(&key)?;
-        let mesh30k_native::RunUsage { wall_us, cpu_us, peak_memory_bytes } = (*run.usage.borrow())?;
-        Some(RunUsage { wall_us, cpu_us, peak_memory_bytes })
+        let mesh30k_native::RunUsage {
+            wall_us,
+            cpu_us,
+            peak_memory_bytes,
+        } = (*run.usage.borrow())?;
+        Some(RunUsage {
+            wall_us,
+            cpu_us,
+            peak_memory_bytes,
+        })
     }
 
-    /// Returns the ends of the streams of a native run that is in progress or was given up, if this host has them.
+    /// Returns the ends of the streams of a native run that is in progress or was given up, if this
+    /// host has them.
     pub(crate) async fn log_tails(&self, key: RunKey) -> Result<Option<LogTails>, Failure> {
         // The cancellation may still be on its way.
         let live = match self.live.get(&key) {
@@ -113,12 +147,19 @@ impl Executor {
         };
         let tails = live.or_else(|| self.live.runs().tails(&key).cloned());
         let for_wire = |Tail { offset, bytes }| LogTail { offset, bytes };
-        Ok(tails.map(|tails| LogTails { stdout: for_wire(tails.stdout), stderr: for_wire(tails.stderr) }))
+        Ok(tails.map(|tails| LogTails {
+            stdout: for_wire(tails.stdout),
+            stderr: for_wire(tails.stderr),
+        }))
     }
 }
 
 impl LiveRuns {
-    pub(super) fn register(&self, key: RunKey, gate: &StartGate) -> (Registration<'_>, FileQueries) {
+    pub(super) fn register(
+        &self,
+        key: RunKey,
+        gate: &StartGate,
+    ) -> (Registration<'_>, FileQueries) {
         let (files, queries) = LiveFiles::channel();
         let run = Arc::new(LiveRun {
             logs: Logs::default(),
@@ -130,7 +171,14 @@ impl LiveRuns {
             gate: gate.clone(),
         });
         self.runs().live.insert(key, Arc::clone(&run));
-        (Registration { run, key, registry: self }, queries)
+        (
+            Registration {
+                run,
+                key,
+                registry: self,
+            },
+            queries,
+        )
     }
 
     pub(super) fn get(&self, key: &RunKey) -> Option<Arc<LiveRun>> {
@@ -144,7 +192,10 @@ impl LiveRuns {
 
 impl Runs {
     fn tails(&self, key: &RunKey) -> Option<&Tails> {
-        self.stopped.iter().rfind(|(stopped, _)| stopped == key).map(|(_, tails)| tails)
+        self.stopped
+            .iter()
+            .rfind(|(stopped, _)| stopped == key)
+            .map(|(_, tails)| tails)
     }
 
     /// Adds the tails of a run. At the limit, the requester with the most entries loses its oldest.
@@ -158,7 +209,11 @@ impl Runs {
             *counts.entry(*requester).or_default() += 1;
         }
         let most = counts.values().max();
-        if let Some(oldest) = self.stopped.iter().position(|((requester, _), _)| counts.get(requester) == most) {
+        if let Some(oldest) = self
+            .stopped
+            .iter()
+            .position(|((requester, _), _)| counts.get(requester) == most)
+        {
             self.stopped.remove(oldest);
         }
     }
@@ -169,7 +224,11 @@ impl Drop for Registration<'_> {
         self.run.portal.close();
         let mut runs = self.registry.runs();
         // A new run may have taken the key while this one was stopping.
-        if runs.live.get(&self.key).is_some_and(|current| Arc::ptr_eq(current, &self.run)) {
+        if runs
+            .live
+            .get(&self.key)
+            .is_some_and(|current| Arc::ptr_eq(current, &self.run))
+        {
             runs.live.remove(&self.key);
         }
         if let Some(tails) = self.run.logs.saved_tails() {
@@ -187,11 +246,24 @@ mod tests {
 
     #[test]
     fn requester_displaces_only_its_own_oldest_tails() {
-        let key = |node, part| (NodeId(node), RunId { task: Hash::ZERO, part, work: Hash::ZERO, attempt: 0 });
+        let key = |node, part| {
+            (
+                NodeId(node),
+                RunId {
+                    task: Hash::ZERO,
+                    part,
+                    work: Hash::ZERO,
+                    attempt: 0,
+                },
+            )
+        };
         let mut runs = Runs::default();
         runs.keep(key(1, 0), Tails::default());
         (0..600).for_each(|part| runs.keep(key(2, part), Tails::default()));
         assert_eq!(runs.stopped.len(), STOPPED_MAX);
-        assert_eq!([key(1, 0), key(2, 0), key(2, 599)].map(|key| runs.tails(&key).is_some()), [true, false, true]);
+        assert_eq!(
+            [key(1, 0), key(2, 0), key(2, 599)].map(|key| runs.tails(&key).is_some()),
+            [true, false, true]
+        );
     }
 }

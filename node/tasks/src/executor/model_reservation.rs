@@ -1,6 +1,7 @@
 //! Reserves host memory and GPU memory for models, in the queue that native jobs use.
 //!
-//! Every member can cause a load, so a model counts against the owner's limit for other nodes' jobs.
+//! Every member can cause a load, so a model counts against the owner's limit for other nodes'
+//! jobs.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ pub struct ModelNeeds {
 pub struct ModelLimits {
     /// The owner's limit on the host memory of other nodes' work.
     pub memory_bytes: u64,
-    /// The largest share of each card, the smallest first. It is 0 for a card whose memory is unknown.
+    /// The largest share of each card, the smallest first. It is 0 for a card whose memory is
+    /// unknown.
     pub gpu_bytes: Vec<u64>,
 }
 
@@ -73,8 +75,8 @@ impl ModelLimits {
         let gpus = needs.gpu.cards();
         if needs.memory_bytes > self.memory_bytes || gpus as usize > self.gpu_bytes.len() {
             return Err(Failure::declined(format!(
-                "the model needs {} MiB and {gpus} GPUs, but the host offers {} MiB and {} GPUs; its owner can raise \
-                 `resources.memory_mib`, or lower --gpus",
+                "the model needs {} MiB and {gpus} GPUs, but the host offers {} MiB and {} GPUs; \
+                 its owner can raise `resources.memory_mib`, or lower --gpus",
                 needs.memory_bytes.div_ceil(1 << 20),
                 self.memory_bytes >> 20,
                 self.gpu_bytes.len()
@@ -82,11 +84,14 @@ impl ModelLimits {
         }
         let share_bytes_max = self.gpu_bytes.last().copied().unwrap_or(0);
         match needs.gpu {
-            GpuNeed::Share { bytes } if bytes.max(1) > share_bytes_max => Err(Failure::declined(format!(
-                "the model needs {} MiB on one GPU, but the host offers at most {} MiB; its owner can set --gpus",
-                bytes.div_ceil(1 << 20),
-                share_bytes_max >> 20
-            ))),
+            GpuNeed::Share { bytes } if bytes.max(1) > share_bytes_max => {
+                Err(Failure::declined(format!(
+                    "the model needs {} MiB on one GPU, but the host offers at most {} MiB; its \
+                     owner can set --gpus",
+                    bytes.div_ceil(1 << 20),
+                    share_bytes_max >> 20
+                )))
+            }
             _ => Ok(()),
         }
     }
@@ -97,10 +102,17 @@ impl Executor {
         let pool = self.services.sandbox.pool();
         let mut gpu_bytes: Vec<u64> = pool.gpus().iter().map(GpuState::share_bytes_max).collect();
         gpu_bytes.sort_unstable();
-        ModelLimits { memory_bytes: pool.capacity(true).memory_bytes, gpu_bytes }
+        ModelLimits {
+            memory_bytes: pool.capacity(true).memory_bytes,
+            gpu_bytes,
+        }
     }
 
-    pub(crate) async fn reserve_model(&self, name: AgentName, wanted: ModelNeeds) -> Result<ModelReservation, Failure> {
+    pub(crate) async fn reserve_model(
+        &self,
+        name: AgentName,
+        wanted: ModelNeeds,
+    ) -> Result<ModelReservation, Failure> {
         let services = &self.services;
         self.model_limits().check(wanted)?;
         let (gpus, gpu_share_bytes) = match wanted.gpu {
@@ -108,9 +120,16 @@ impl Executor {
             GpuNeed::Share { bytes } => (0, Some(bytes)),
             GpuNeed::Whole { count } => (count, None),
         };
-        let needs = Capacity { cpus: 0, memory_bytes: wanted.memory_bytes, gpus };
+        let needs = Capacity {
+            cpus: 0,
+            memory_bytes: wanted.memory_bytes,
+            gpus,
+        };
         // The model has its own fair share, so that it does not delay the owner's jobs.
-        let person = Person { node: services.me(), token: Some(name) };
+        let person = Person {
+            node: services.me(),
+            token: Some(name),
+        };
         let gate = StartGate::default();
         let mut listed = self.job_table.enter(NewJob {
             has_checkpoints: false,
@@ -122,13 +141,23 @@ impl Executor {
             gate: gate.clone(),
             may_be_nested: false,
         })?;
-        let claim = Claim { person, priority: DEFAULT_PRIORITY, needs, gpu_share_bytes, is_foreign: true };
+        let claim = Claim {
+            person,
+            priority: DEFAULT_PRIORITY,
+            needs,
+            gpu_share_bytes,
+            is_foreign: true,
+        };
         let granted = async { Ok(services.sandbox.pool().acquire_for_model(claim).await) };
         // Otherwise the runtime could make a busy task yield, although there is room.
         let grant = unconstrained(listed.unless_interrupted(granted)).await?;
         gate.start()?;
         let variables = services.native.gpus().select(&grant.gpus()).variables();
-        Ok(ModelReservation { listed, grant, variables })
+        Ok(ModelReservation {
+            listed,
+            grant,
+            variables,
+        })
     }
 }
 
@@ -140,18 +169,35 @@ mod tests {
 
     #[test]
     fn model_is_declined_only_if_it_can_never_fit() {
-        let limits = ModelLimits { memory_bytes: 4 << 30, gpu_bytes: vec![0, 7 << 30] };
-        let check = |memory_bytes: u64, gpu: GpuNeed| limits.check(ModelNeeds { memory_bytes, gpu });
-        for gpu in [GpuNeed::None, GpuNeed::Share { bytes: 7 << 30 }, GpuNeed::Whole { count: 2 }] {
+        let limits = ModelLimits {
+            memory_bytes: 4 << 30,
+            gpu_bytes: vec![0, 7 << 30],
+        };
+        let check =
+            |memory_bytes: u64, gpu: GpuNeed| limits.check(ModelNeeds { memory_bytes, gpu });
+        for gpu in [
+            GpuNeed::None,
+            GpuNeed::Share { bytes: 7 << 30 },
+            GpuNeed::Whole { count: 2 },
+        ] {
             assert_eq!(check(4 << 30, gpu), Ok(()));
             assert_eq!(check(5 << 30, gpu).unwrap_err().code, FailureCode::Declined);
         }
         for (gpu, reason) in [
-            (GpuNeed::Whole { count: 3 }, "needs 1 MiB and 3 GPUs, but the host offers 4096 MiB and 2 GPUs"),
-            (GpuNeed::Share { bytes: 8 << 30 }, "needs 8192 MiB on one GPU, but the host offers at most 7168 MiB"),
+            (
+                GpuNeed::Whole { count: 3 },
+                "needs 1 MiB and 3 GPUs, but the host offers 4096 MiB and 2 GPUs",
+            ),
+            (
+                GpuNeed::Share { bytes: 8 << 30 },
+                "needs 8192 MiB on one GPU, but the host offers at most 7168 MiB",
+            ),
         ] {
             let refusal = check(1, gpu).unwrap_err();
-            assert!(refusal.code == FailureCode::Declined && refusal.detail.contains(reason), "{refusal}");
+            assert!(
+                refusal.code == FailureCode::Declined && refusal.detail.contains(reason),
+                "{refusal}"
+            );
         }
     }
 }

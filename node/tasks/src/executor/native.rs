@@ -17,7 +17,9 @@ use mesh30k_tasks_core::queue::{Claim, GpuState};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
-use mesh30k_types::native::{Capacity, Environment, EnvironmentKind, NativeJob, Requirements, ResourceRequest};
+use mesh30k_types::native::{
+    Capacity, Environment, EnvironmentKind, NativeJob, Requirements, ResourceRequest,
+};
 use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 
@@ -26,9 +28,11 @@ use super::{Archive, DialingJob, Executor, Finished, Inputs, LiveRun, RunOptions
 use crate::meter::with_machine_usage;
 use crate::services::blocking;
 
-/// The disk space that cached blobs give up before a part starts. The helper that runs it cannot evict them.
+/// The disk space that cached blobs give up before a part starts. The helper that runs it cannot
+/// evict them.
 const DISK_HEADROOM_BYTES: u64 = 1 << 30;
-/// A job with checkpoints leaves after the owner has had its cores for this long. With a GPU, it leaves at once.
+/// A job with checkpoints leaves after the owner has had its cores for this long. With a GPU, it
+/// leaves at once.
 const PARKED_MAX: Duration = Duration::from_secs(300);
 
 /// This host's room for the parts of a native task.
@@ -45,12 +49,19 @@ pub(crate) struct NativeOffer {
 impl Executor {
     /// Returns this host's room for such parts from `person`, who may be one of this node.
     ///
-    /// The refusal is `Declined` if the host can never run them, and `Unavailable` if it cannot now.
-    pub(crate) async fn native_offer(&self, wanted: &Requirements, person: Person) -> Result<NativeOffer, Failure> {
+    /// The refusal is `Declined` if the host can never run them, and `Unavailable` if it cannot
+    /// now.
+    pub(crate) async fn native_offer(
+        &self,
+        wanted: &Requirements,
+        person: Person,
+    ) -> Result<NativeOffer, Failure> {
         let services = &self.services;
         let requester = person.node;
         let is_foreign = self.is_foreign(person);
-        wanted.check().map_err(|error| Failure::invalid(error.to_string()))?;
+        wanted
+            .check()
+            .map_err(|error| Failure::invalid(error.to_string()))?;
         // Consent comes first, because the other refusals describe the machine.
         if let Some(submitter) = person.submitter() {
             self.check_submitter(submitter)?;
@@ -66,11 +77,25 @@ impl Executor {
         let needs = self.needs(&wanted.resources, is_foreign)?;
         let fingerprint = match &wanted.environment {
             // Even an absolute path names a program of the image.
-            Some(Environment { kind: EnvironmentKind::Image, .. }) => None,
-            packages => services.native.check(&wanted.command, packages.is_some()).await?,
+            Some(Environment {
+                kind: EnvironmentKind::Image,
+                ..
+            }) => None,
+            packages => {
+                services
+                    .native
+                    .check(&wanted.command, packages.is_some())
+                    .await?
+            }
         };
-        if let Some(option) = wanted.connectivity.option().filter(|_| !services.kind().is_membership_closed()) {
-            return Err(Failure::declined(format!("{option} works only in a private mesh")));
+        if let Some(option) = wanted
+            .connectivity
+            .option()
+            .filter(|_| !services.kind().is_membership_closed())
+        {
+            return Err(Failure::declined(format!(
+                "{option} works only in a private mesh"
+            )));
         }
         services.native.check_tunnels(wanted.connectivity).await?;
         if let Some(environment) = &wanted.environment {
@@ -81,7 +106,8 @@ impl Executor {
             return Err(Failure::unavailable(disk_full));
         }
         let pool = services.sandbox.pool();
-        let (slots, queued) = pool.slots_and_load(needs, wanted.resources.gpu_memory_bytes, is_foreign);
+        let (slots, queued) =
+            pool.slots_and_load(needs, wanted.resources.gpu_memory_bytes, is_foreign);
         if slots == 0 {
             let offered = pool.capacity(is_foreign);
             let reason = services.resources.latest().offer.reason;
@@ -89,31 +115,60 @@ impl Executor {
                 "a part needs {needs}, but the host now offers {offered}: {reason}"
             )));
         }
-        Ok(NativeOffer { slots, queued, fingerprint })
+        Ok(NativeOffer {
+            slots,
+            queued,
+            fingerprint,
+        })
     }
 
     /// Checks that this host runs a native job from another node now.
-    pub(crate) async fn check_native(&self, job: &NativeJob, person: Person) -> Result<(), Failure> {
-        job.check().map_err(|error| Failure::invalid(error.to_string()))?;
+    pub(crate) async fn check_native(
+        &self,
+        job: &NativeJob,
+        person: Person,
+    ) -> Result<(), Failure> {
+        job.check()
+            .map_err(|error| Failure::invalid(error.to_string()))?;
         check_listings(&job.mounts)?;
-        self.native_offer(&job.requirements(), person).await.map(drop)
+        self.native_offer(&job.requirements(), person)
+            .await
+            .map(drop)
     }
 
     /// A member gains no host by submitting through another one.
     fn check_submitter(&self, submitter: NodeId) -> Result<(), Failure> {
-        if self.services.ledger.reader().roster().is_removed(submitter) || self.services.is_leaving(submitter)? {
-            return Err(Failure::declined("the task's submitter was removed from the mesh"));
+        if self.services.ledger.reader().roster().is_removed(submitter)
+            || self.services.is_leaving(submitter)?
+        {
+            return Err(Failure::declined(
+                "the task's submitter was removed from the mesh",
+            ));
         }
-        if submitter == self.services.me() { Ok(()) } else { self.check_consent(submitter) }
+        if submitter == self.services.me() {
+            Ok(())
+        } else {
+            self.check_consent(submitter)
+        }
     }
 
     /// Checks that this node's owner has agreed to run native jobs from another node.
     pub(crate) fn check_consent(&self, requester: NodeId) -> Result<(), Failure> {
         let services = &self.services;
-        let node = services.node(requester).ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
-        let member = services.ledger.reader().read(|state| query::member(state, requester))?;
+        let node = services
+            .node(requester)
+            .ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
+        let member = services
+            .ledger
+            .reader()
+            .read(|state| query::member(state, requester))?;
         let member = member.filter(|_| services.kind().is_membership_closed());
-        consent::check(&services.native_settings.allow, &services.account(), &node.account, member.as_ref())
+        consent::check(
+            &services.native_settings.allow,
+            &services.account(),
+            &node.account,
+            member.as_ref(),
+        )
     }
 
     pub(super) async fn run_native(
@@ -141,19 +196,45 @@ impl Executor {
         options.gate.thawed().await;
         // Building an environment can take minutes, during which the job must not hold cores.
         let prefix = match &job.environment {
-            Some(image @ Environment { kind: EnvironmentKind::Image, .. }) => {
-                Some(services.environments.unpack(image, self.tree_source(inputs)).await?)
-            }
-            Some(wanted) => Some(services.environments.prepare(wanted, &inputs.path(&wanted.lock.hash)?).await?),
+            Some(
+                image @ Environment {
+                    kind: EnvironmentKind::Image,
+                    ..
+                },
+            ) => Some(
+                services
+                    .environments
+                    .unpack(image, self.tree_source(inputs))
+                    .await?,
+            ),
+            Some(wanted) => Some(
+                services
+                    .environments
+                    .prepare(wanted, &inputs.path(&wanted.lock.hash)?)
+                    .await?,
+            ),
             None => None,
         };
         let person = self.shareholder(inputs.requester, options.origin.token);
         let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
-        let claim = Claim { person, priority, needs, gpu_share_bytes: job.resources.gpu_memory_bytes, is_foreign };
+        let claim = Claim {
+            person,
+            priority,
+            needs,
+            gpu_share_bytes: job.resources.gpu_memory_bytes,
+            is_foreign,
+        };
         let grant = services.sandbox.pool().acquire(claim, reserved).await?;
         let mut links = self.data_sets.links(&job.data).await?;
-        let caches =
-            self.lease_caches(Person { node: inputs.requester, token: options.origin.token }, &job.caches).await?;
+        let caches = self
+            .lease_caches(
+                Person {
+                    node: inputs.requester,
+                    token: options.origin.token,
+                },
+                &job.caches,
+            )
+            .await?;
         links.extend(caches.iter().map(|cache| cache.link.clone()));
         options.gate.thawed().await;
         options.gate.start()?;
@@ -162,14 +243,26 @@ impl Executor {
         let output = services.blobs.temp_file();
         let (suspend, suspended) = watch::channel(false);
         let (stop, stopped) = watch::channel(false);
-        let (importer, checkpointing) =
-            job.checkpoint.as_ref().map(|_| Importer::new(services, options)).transpose()?.unzip();
+        let (importer, checkpointing) = job
+            .checkpoint
+            .as_ref()
+            .map(|_| Importer::new(services, options))
+            .transpose()?
+            .unzip();
         if job.connectivity.is_dialing() {
-            let job = DialingJob { key: (inputs.requester, id), run: Arc::clone(live), connectivity: job.connectivity };
-            self.dialing.send(job).await.map_err(|_| Failure::unavailable("the host serves no tunnels"))?;
+            let job = DialingJob {
+                key: (inputs.requester, id),
+                run: Arc::clone(live),
+                connectivity: job.connectivity,
+            };
+            self.dialing
+                .send(job)
+                .await
+                .map_err(|_| Failure::unavailable("the host serves no tunnels"))?;
         }
         let run = NativeRun {
-            // A requester chooses its tasks' ids, so the id alone must not open another person's sandbox.
+            // A requester chooses its tasks' ids, so the id alone must not open another person's
+            // sandbox.
             task: Hash::derive(
                 "mesh30k sandbox owner v1",
                 &[&encode(&(inputs.requester, options.origin.token, id.task))],
@@ -194,18 +287,31 @@ impl Executor {
             stop: stopped,
             hold: options.gate.progress().cloned(),
         };
-        let cards = if job.resources.gpu_memory_bytes.is_some() { 1 } else { needs.gpus };
-        let parked_max = job.checkpoint.as_ref().map(|_| if cards > 0 { Duration::ZERO } else { PARKED_MAX });
+        let cards = if job.resources.gpu_memory_bytes.is_some() {
+            1
+        } else {
+            needs.gpus
+        };
+        let parked_max = job.checkpoint.as_ref().map(|_| {
+            if cards > 0 {
+                Duration::ZERO
+            } else {
+                PARKED_MAX
+            }
+        });
         let running = async {
             tokio::select! {
                 measured = with_machine_usage(Box::pin(services.native.run(run))) => measured,
                 never = control(&grant, &options.gate, parked_max, &suspend, &stop) => match never {},
             }
         };
-        let ((execution, machine), _) = tokio::join!(running, OptionFuture::from(importer.map(Importer::run)));
+        let ((execution, machine), _) =
+            tokio::join!(running, OptionFuture::from(importer.map(Importer::run)));
         let execution = execution?;
         if execution.exit == Exit::Stopped {
-            options.checkpoints.send_modify(|checkpoints| checkpoints.is_stopped = true);
+            options
+                .checkpoints
+                .send_modify(|checkpoints| checkpoints.is_stopped = true);
         }
         drop(grant);
         let energy = self.energy.of_native(&execution, cards, machine);
@@ -216,7 +322,8 @@ impl Executor {
             mesh30k_native::Archive::InFile => {
                 let blobs = services.blobs.clone();
                 let me = services.me();
-                Archive::of_blob(blocking(move || blobs.import_result(me, output.path())).await?).await?
+                Archive::of_blob(blocking(move || blobs.import_result(me, output.path())).await?)
+                    .await?
             }
         };
         Ok(Finished {
@@ -232,25 +339,43 @@ impl Executor {
         })
     }
 
-    async fn lease_caches(&self, person: Person, wanted: &[HostDir]) -> Result<Vec<CacheLease>, Failure> {
+    async fn lease_caches(
+        &self,
+        person: Person,
+        wanted: &[HostDir],
+    ) -> Result<Vec<CacheLease>, Failure> {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        // Root's jobs have another user in each confinement, and could not change each other's files.
-        let confinement = Box::pin(self.services.native.enforcement()).await.confinement;
+        // Root's jobs have another user in each confinement, and could not change each other's
+        // files.
+        let confinement = Box::pin(self.services.native.enforcement())
+            .await
+            .confinement;
         let owner = Hash::derive("mesh30k cache owner v1", &[&encode(&(person, confinement))]);
         let caches = self.services.caches.clone();
         let wanted = wanted.to_vec();
-        blocking(move || wanted.into_iter().map(|dir| caches.lease(owner, dir)).collect()).await
+        blocking(move || {
+            wanted
+                .into_iter()
+                .map(|dir| caches.lease(owner, dir))
+                .collect()
+        })
+        .await
     }
 
     /// Returns what one part holds on this host. Fails if the idle host would have no room for it.
-    pub(super) fn needs(&self, request: &ResourceRequest, is_foreign: bool) -> Result<Capacity, Failure> {
+    pub(super) fn needs(
+        &self,
+        request: &ResourceRequest,
+        is_foreign: bool,
+    ) -> Result<Capacity, Failure> {
         if let Some((wanted_bytes, limit_bytes)) = request.output_bytes.zip(self.scratch_bytes())
             && wanted_bytes > limit_bytes
         {
             return Err(Failure::declined(format!(
-                "--max-output is {} MiB, but the host allows {} MiB; its owner can raise `native.scratch_mib`",
+                "--max-output is {} MiB, but the host allows {} MiB; its owner can raise \
+                 `native.scratch_mib`",
                 wanted_bytes.div_ceil(1 << 20),
                 limit_bytes >> 20
             )));
@@ -260,7 +385,10 @@ impl Executor {
             check_gpu_memory(wanted_bytes, &pool.gpus())?;
         }
         let machine = pool.capacity(false);
-        let foreign_limit = Capacity { cpus: self.services.resources.limits().cores, ..pool.capacity(true) };
+        let foreign_limit = Capacity {
+            cpus: self.services.resources.limits().cores,
+            ..pool.capacity(true)
+        };
         let limit = if is_foreign { foreign_limit } else { machine };
         let needs = request.on(limit);
         let options = as_options(request);
@@ -268,11 +396,13 @@ impl Executor {
             Ok(needs)
         } else if machine.contains(request.on(machine)) {
             Err(Failure::declined(format!(
-                "a part needs {options}, but the host offers {limit}; its owner can raise `resources.cores` or \
-                 `resources.memory_mib`"
+                "a part needs {options}, but the host offers {limit}; its owner can raise \
+                 `resources.cores` or `resources.memory_mib`"
             )))
         } else {
-            Err(Failure::declined(format!("a part needs {options}, but the host has {machine}")))
+            Err(Failure::declined(format!(
+                "a part needs {options}, but the host has {machine}"
+            )))
         }
     }
 
@@ -289,17 +419,29 @@ fn check_gpu_memory(wanted_bytes: u64, cards: &[GpuState]) -> Result<(), Failure
         None => "the host has no GPU".to_owned(),
         Some(0) => "the host cannot read the memory of its GPUs; use --gpus 1 instead".to_owned(),
         Some(bytes) => {
-            format!("the host's largest GPU offers {} MiB; ask for less, or use --gpus 1 instead", bytes >> 20)
+            format!(
+                "the host's largest GPU offers {} MiB; ask for less, or use --gpus 1 instead",
+                bytes >> 20
+            )
         }
     };
-    Err(Failure::declined(format!("a part needs --gpu-memory {}MiB, but {obstacle}", wanted_bytes.div_ceil(1 << 20))))
+    Err(Failure::declined(format!(
+        "a part needs --gpu-memory {}MiB, but {obstacle}",
+        wanted_bytes.div_ceil(1 << 20)
+    )))
 }
 
 /// Describes a request as its user typed it, without the memory that a host adds by default.
 fn as_options(request: &ResourceRequest) -> String {
-    let memory = request.memory_bytes.map(|bytes| format!(" --memory {}MiB", bytes.div_ceil(1 << 20)));
+    let memory = request
+        .memory_bytes
+        .map(|bytes| format!(" --memory {}MiB", bytes.div_ceil(1 << 20)));
     let gpus = (request.gpus > 0).then(|| format!(" --gpus {}", request.gpus));
-    [format!("--cpus {}", request.cpus)].into_iter().chain(memory).chain(gpus).collect()
+    [format!("--cpus {}", request.cpus)]
+        .into_iter()
+        .chain(memory)
+        .chain(gpus)
+        .collect()
 }
 
 /// Suspends a job when it must not run, and stops it when its gate says so.
@@ -323,8 +465,8 @@ async fn control(
     std::future::pending().await
 }
 
-/// Suspends a job while it is frozen, and while the owner has taken its cores back. Returns if the owner has had
-/// them for `parked_max`, so that the job continues elsewhere.
+/// Suspends a job while it is frozen, and while the owner has taken its cores back. Returns if the
+/// owner has had them for `parked_max`, so that the job continues elsewhere.
 async fn suspend_when_needed(
     grant: &Grant,
     gate: &StartGate,
@@ -338,7 +480,11 @@ async fn suspend_when_needed(
         };
         suspend.send_replace(true);
         let parked = gate.parked_until(grant.resume());
-        if is_preempted && tokio::time::timeout(parked_max.unwrap_or(Duration::MAX), parked).await.is_err() {
+        if is_preempted
+            && tokio::time::timeout(parked_max.unwrap_or(Duration::MAX), parked)
+                .await
+                .is_err()
+        {
             return;
         }
         gate.thawed().await;

@@ -19,7 +19,8 @@ use super::calls::call_claim;
 use super::{DEFAULT_PRIORITY, Executor};
 use crate::wire::{OfferFor, Reservation, ReservationId};
 
-/// Maximum number of reservations of all nodes. Their polls take at most half of the concurrent requests.
+/// Maximum number of reservations of all nodes. Their polls take at most half of the concurrent
+/// requests.
 const TOTAL_MAX: usize = crate::handle::REQUESTS_MAX / 2;
 const PRIVATE_TOTAL_MAX: usize = crate::handle::PRIVATE_REQUESTS_MAX / 2;
 /// Interval at which an open poll checks for a drain or a freeze.
@@ -33,10 +34,16 @@ pub(crate) struct Claimed<'a> {
 }
 
 impl Executor {
-    /// Creates or renews a reservation, and waits up to [`LONG_POLL_MS`] for its turn. Returns whether it is granted.
+    /// Creates or renews a reservation, and waits up to [`LONG_POLL_MS`] for its turn. Returns
+    /// whether it is granted.
     ///
-    /// A refusal also removes the reservation. It is `Declined` if this host can never run such work.
-    pub(crate) async fn reserve(&self, requester: NodeId, reservation: &Reservation) -> Result<bool, Failure> {
+    /// A refusal also removes the reservation. It is `Declined` if this host can never run such
+    /// work.
+    pub(crate) async fn reserve(
+        &self,
+        requester: NodeId,
+        reservation: &Reservation,
+    ) -> Result<bool, Failure> {
         let granted = tokio::select! {
             biased;
             refusal = self.closed(&reservation.program) => Err(refusal),
@@ -50,10 +57,19 @@ impl Executor {
         self.reservations().release(requester, id, monotonic());
     }
 
-    /// Keeps the reservation that a run names from expiring. Returns `None` if there is no such reservation.
-    pub(crate) fn claim(&self, requester: NodeId, id: Option<ReservationId>) -> Option<Claimed<'_>> {
+    /// Keeps the reservation that a run names from expiring. Returns `None` if there is no such
+    /// reservation.
+    pub(crate) fn claim(
+        &self,
+        requester: NodeId,
+        id: Option<ReservationId>,
+    ) -> Option<Claimed<'_>> {
         self.reserved_ticket(requester, id)?;
-        Some(Claimed { executor: self, requester, id: id? })
+        Some(Claimed {
+            executor: self,
+            requester,
+            id: id?,
+        })
     }
 
     /// Applies the timeouts of reservations and grants.
@@ -63,56 +79,117 @@ impl Executor {
     }
 
     /// Returns the place in the queue that a run takes over.
-    pub(super) fn reserved_ticket(&self, requester: NodeId, id: Option<ReservationId>) -> Option<Ticket> {
-        self.reservations().claim(requester, id?).map(Reserved::ticket)
+    pub(super) fn reserved_ticket(
+        &self,
+        requester: NodeId,
+        id: Option<ReservationId>,
+    ) -> Option<Ticket> {
+        self.reservations()
+            .claim(requester, id?)
+            .map(Reserved::ticket)
     }
 
-    /// Returns whose fair share work counts against. On a public network, another node could invent names.
-    /// The result must never grant access; see [`Person::accountable`].
+    /// Returns whose fair share work counts against. On a public network, another node could invent
+    /// names. The result must never grant access; see [`Person::accountable`].
     pub(super) fn shareholder(&self, node: NodeId, token: Option<AgentName>) -> Person {
         let is_trusted = self.services.kind().trusts_reports() || node == self.services.me();
-        Person { node, token: token.filter(|_| is_trusted) }.accountable()
+        Person {
+            node,
+            token: token.filter(|_| is_trusted),
+        }
+        .accountable()
     }
 
-    async fn wait_for_turn(&self, requester: NodeId, reservation: &Reservation) -> Result<bool, Failure> {
+    async fn wait_for_turn(
+        &self,
+        requester: NodeId,
+        reservation: &Reservation,
+    ) -> Result<bool, Failure> {
         let (pool, claim) = self.pool_and_claim(requester, reservation).await?;
-        let total_max = match (requester == self.services.me(), self.services.kind().is_membership_closed()) {
+        let total_max = match (
+            requester == self.services.me(),
+            self.services.kind().is_membership_closed(),
+        ) {
             (true, _) => usize::MAX,
             (false, true) => PRIVATE_TOTAL_MAX,
             (false, false) => TOTAL_MAX,
         };
         let key = (requester, reservation.id);
-        let granted = self.reservations().poll(key, total_max, monotonic(), || pool.reserve(claim))?.granted();
+        let granted = self
+            .reservations()
+            .poll(key, total_max, monotonic(), || pool.reserve(claim))?
+            .granted();
         Ok(timeout(Duration::from_millis(LONG_POLL_MS), granted).await == Ok(true))
     }
 
-    /// Checks a reservation as its run will be checked, and returns what that run will ask of which pool.
-    async fn pool_and_claim(&self, requester: NodeId, wanted: &Reservation) -> Result<(Arc<Pool>, Claim), Failure> {
+    /// Checks a reservation as its run will be checked, and returns what that run will ask of which
+    /// pool.
+    async fn pool_and_claim(
+        &self,
+        requester: NodeId,
+        wanted: &Reservation,
+    ) -> Result<(Arc<Pool>, Claim), Failure> {
         let services = &self.services;
         let person = self.shareholder(requester, wanted.token);
-        let is_foreign = self.is_foreign(Person { node: requester, token: wanted.token });
-        let purpose = if requester == services.me() { Purpose::default() } else { wanted.purpose };
+        let is_foreign = self.is_foreign(Person {
+            node: requester,
+            token: wanted.token,
+        });
+        let purpose = if requester == services.me() {
+            Purpose::default()
+        } else {
+            wanted.purpose
+        };
         let account_priority = || {
-            let node =
-                services.node(requester).ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
+            let node = services
+                .node(requester)
+                .ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
             self.priority(&node.account, purpose)
         };
-        let claim = |priority, needs| Claim { person, priority, needs, gpu_share_bytes: None, is_foreign };
+        let claim = |priority, needs| Claim {
+            person,
+            priority,
+            needs,
+            gpu_share_bytes: None,
+            is_foreign,
+        };
         match &wanted.program {
             OfferFor::Native(requirements) => {
-                self.native_offer(requirements, Person { node: requester, token: wanted.token }).await?;
+                self.native_offer(
+                    requirements,
+                    Person {
+                        node: requester,
+                        token: wanted.token,
+                    },
+                )
+                .await?;
                 let needs = self.needs(&requirements.resources, is_foreign)?;
                 let priority = account_priority()?;
                 let gpu_share_bytes = requirements.resources.gpu_memory_bytes;
-                Ok((Arc::clone(services.sandbox.pool()), Claim { gpu_share_bytes, ..claim(priority, needs) }))
+                Ok((
+                    Arc::clone(services.sandbox.pool()),
+                    Claim {
+                        gpu_share_bytes,
+                        ..claim(priority, needs)
+                    },
+                ))
             }
             OfferFor::Wasm(module) => {
                 self.kill_switch.check_module(module.hash)?;
-                let (pool, needs) = services.sandbox.pool_and_needs(wanted.memory_bytes, is_foreign);
-                let priority = if is_foreign { account_priority()? } else { DEFAULT_PRIORITY };
+                let (pool, needs) = services
+                    .sandbox
+                    .pool_and_needs(wanted.memory_bytes, is_foreign);
+                let priority = if is_foreign {
+                    account_priority()?
+                } else {
+                    DEFAULT_PRIORITY
+                };
                 Ok((Arc::clone(pool), claim(priority, needs)))
             }
-            OfferFor::Agent(agent) => Ok((self.agent_pool(*agent)?, call_claim(person, account_priority()?))),
+            OfferFor::Agent(agent) => Ok((
+                self.agent_pool(*agent)?,
+                call_claim(person, account_priority()?),
+            )),
         }
     }
 
@@ -122,7 +199,13 @@ impl Executor {
             if let Err(refusal) = self.check_open(program) {
                 return refusal;
             }
-            if self.services.shutdown.run_until_cancelled(shared_tick::sleep(CHECK_EVERY)).await.is_none() {
+            if self
+                .services
+                .shutdown
+                .run_until_cancelled(shared_tick::sleep(CHECK_EVERY))
+                .await
+                .is_none()
+            {
                 return Failure::unavailable("the host is shutting down");
             }
         }
@@ -146,6 +229,8 @@ impl Executor {
 
 impl Drop for Claimed<'_> {
     fn drop(&mut self) {
-        self.executor.reservations().remove(self.requester, self.id, monotonic());
+        self.executor
+            .reservations()
+            .remove(self.requester, self.id, monotonic());
     }
 }

@@ -1,4 +1,5 @@
-//! Admits the jobs of this node's tokens. Their holders are other users, who must not gain the owner's rights.
+//! Admits the jobs of this node's tokens. Their holders are other users, who must not gain the
+//! owner's rights.
 
 use mesh30k_ledger::types::Purpose;
 use mesh30k_native::Confinement;
@@ -11,31 +12,54 @@ use mesh30k_types::failure::Failure;
 use super::{Executor, Origin, check_listings};
 
 impl Executor {
-    /// Returns whether a person's jobs get only what the owner offers. A token without job rights belongs to one of the
-    /// owner's apps. A revoked token is foreign, so that its remaining jobs gain nothing.
+    /// Returns whether a person's jobs get only what the owner offers. A token without job rights
+    /// belongs to one of the owner's apps. A revoked token is foreign, so that its remaining jobs
+    /// gain nothing.
     pub(crate) fn is_foreign(&self, person: Person) -> bool {
-        let is_app =
-            |name: AgentName| self.services.tokens.rows().iter().any(|row| row.name == name && row.jobs.is_none());
+        let is_app = |name: AgentName| {
+            self.services
+                .tokens
+                .rows()
+                .iter()
+                .any(|row| row.name == name && row.jobs.is_none())
+        };
         person.node != self.services.me()
             || person.submitter().is_some()
             || person.token.is_some_and(|name| !is_app(name))
     }
 
-    /// Applies the owner's limits to work that was submitted on this node, and returns who it runs for.
+    /// Applies the owner's limits to work that was submitted on this node, and returns who it runs
+    /// for.
     ///
-    /// A login has no token. Its jobs have the limits of foreign jobs, but wait in the owner's queue.
-    pub(crate) fn admit_local(&self, submission: &Submission, work: &Work) -> Result<Origin, Failure> {
+    /// A login has no token. Its jobs have the limits of foreign jobs, but wait in the owner's
+    /// queue.
+    pub(crate) fn admit_local(
+        &self,
+        submission: &Submission,
+        work: &Work,
+    ) -> Result<Origin, Failure> {
         let token = submission.token_name;
         let is_login = submission.is_delegated() && submission.token.is_none();
-        let is_foreign = self.is_foreign(Person { node: self.services.me(), token });
+        let is_foreign = self.is_foreign(Person {
+            node: self.services.me(),
+            token,
+        });
         match work {
             Work::Job(job) if is_foreign => self.check_limits(job)?,
             Work::Job(job) if is_login => return self.check_limits(job).map(|()| Origin::OWN),
             Work::Native(job) if is_foreign => check_listings(&job.mounts)?,
-            _ => return Ok(Origin { token, ..Origin::OWN }),
+            _ => {
+                return Ok(Origin {
+                    token,
+                    ..Origin::OWN
+                });
+            }
         }
         let priority = self.priority(&self.services.account(), Purpose::default())?;
-        Ok(Origin { token, ..Origin::foreign(priority) })
+        Ok(Origin {
+            token,
+            ..Origin::foreign(priority)
+        })
     }
 
     /// Checks that this machine may run a native job for one of this node's tokens.
@@ -47,12 +71,15 @@ impl Executor {
     /// Refuses a token's work on a machine where it could read the owner token.
     pub(crate) async fn check_confinement(&self) -> Result<(), Failure> {
         let enforcement = self.services.native.enforcement().await;
-        if enforcement.confinement.is_some_and(|confinement| confinement != Confinement::Unconfined) {
+        if enforcement
+            .confinement
+            .is_some_and(|confinement| confinement != Confinement::Unconfined)
+        {
             return Ok(());
         }
         Err(Failure::declined(
-            "the host cannot confine native jobs, and never runs those of its tokens unconfined; its owner can see \
-             the remedy with `mesh30k doctor`",
+            "the host cannot confine native jobs, and never runs those of its tokens unconfined; \
+             its owner can see the remedy with `mesh30k doctor`",
         ))
     }
 
@@ -60,7 +87,8 @@ impl Executor {
     pub(super) fn check_network(&self, needs_network: bool) -> Result<(), Failure> {
         if needs_network && !self.services.native_settings.network {
             return Err(Failure::declined(
-                "the host does not let jobs use the network; its owner can set `native.network` to true",
+                "the host does not let jobs use the network; its owner can set `native.network` to \
+                 true",
             ));
         }
         Ok(())

@@ -18,8 +18,8 @@ use crate::services::blocking;
 
 pub(crate) const ALL_IDS: RangeInclusive<Hash> = Hash::ZERO..=Hash([u8::MAX; 32]);
 
-/// The history as one client sees it. The owner sees everything. For a spending token, other clients' work does not
-/// exist. In all methods, `prefix` is the start of an id, in hexadecimal.
+/// The history as one client sees it. The owner sees everything. For a spending token, other
+/// clients' work does not exist. In all methods, `prefix` is the start of an id, in hexadecimal.
 pub struct History {
     pub(crate) tasks: Arc<Tasks>,
     pub(crate) calls: CallLog,
@@ -37,19 +37,29 @@ enum Entry {
 }
 
 impl History {
-    /// Returns the newest `limit` entries that match a filter and are older than the entry `before`.
+    /// Returns the newest `limit` entries that match a filter and are older than the entry
+    /// `before`.
     ///
     /// # Errors
     /// Fails if `before` is not an entry.
-    pub async fn page(self, filter: TaskFilter, before: Option<String>, limit: usize) -> Result<TaskPage, TaskError> {
-        let before = before.map(|prefix| self.find(&prefix)).transpose()?.map(|entry| entry.position());
+    pub async fn page(
+        self,
+        filter: TaskFilter,
+        before: Option<String>,
+        limit: usize,
+    ) -> Result<TaskPage, TaskError> {
+        let before = before
+            .map(|prefix| self.find(&prefix))
+            .transpose()?
+            .map(|entry| entry.position());
         Ok(blocking(move || self.scan(&filter, before, limit)).await)
     }
 
     /// Cancels the selected tasks that have not ended, and returns their ids once that is on disk.
     ///
     /// # Errors
-    /// Fails like [`Self::task`] for an id, and then cancels nothing. Also fails if a journal cannot be written.
+    /// Fails like [`Self::task`] for an id, and then cancels nothing. Also fails if a journal
+    /// cannot be written.
     pub async fn cancel(self, request: CancelRequest) -> Result<Vec<Hash>, TaskError> {
         let tasks = Arc::clone(&self.tasks);
         tasks.cancel(move || self.select(&request)).await
@@ -63,8 +73,9 @@ impl History {
         Ok(self.status_of(self.find(prefix)?))
     }
 
-    /// Returns a task's status as this client may see it. Only the submitter gets the output directory: `task wait`
-    /// writes files there, so another person could otherwise make the owner write anywhere.
+    /// Returns a task's status as this client may see it. Only the submitter gets the output
+    /// directory: `task wait` writes files there, so another person could otherwise make the owner
+    /// write anywhere.
     pub fn status_of_task(&self, task: &Task) -> TaskStatus {
         let mut status = task.status();
         if task.token() != self.viewer {
@@ -102,7 +113,10 @@ impl History {
             Entry::Task(task) => Some(task),
             Entry::Damaged(_) | Entry::ModelCall(_) => None,
         };
-        Ok(task.map(|task| task.parts(from, only)).into_iter().flatten())
+        Ok(task
+            .map(|task| task.parts(from, only))
+            .into_iter()
+            .flatten())
     }
 
     /// Returns the timeline of a task. That of other entries is empty.
@@ -110,7 +124,9 @@ impl History {
     /// # Errors
     /// As for [`Self::status`].
     pub fn timeline(&self, prefix: &str) -> Result<Vec<TimelineEntry>, TaskError> {
-        let Entry::Task(task) = self.find(prefix)? else { return Ok(Vec::new()) };
+        let Entry::Task(task) = self.find(prefix)? else {
+            return Ok(Vec::new());
+        };
         Ok(task.timeline())
     }
 
@@ -156,24 +172,39 @@ impl History {
 
     fn select(&self, request: &CancelRequest) -> Result<Vec<Task>, TaskError> {
         let filter = match request {
-            CancelRequest::Ids(prefixes) => return distinct(prefixes).map(|prefix| self.task(prefix)).collect(),
+            CancelRequest::Ids(prefixes) => {
+                return distinct(prefixes).map(|prefix| self.task(prefix)).collect();
+            }
             CancelRequest::Filter(filter) => filter,
         };
         let matching = |entry| match entry {
-            Entry::Task(task) if filter.matches(&task.status(), task.token() == self.viewer) => Some(task),
+            Entry::Task(task) if filter.matches(&task.status(), task.token() == self.viewer) => {
+                Some(task)
+            }
             _ => None,
         };
-        Ok(self.within(&ALL_IDS).into_iter().filter_map(matching).collect())
+        Ok(self
+            .within(&ALL_IDS)
+            .into_iter()
+            .filter_map(matching)
+            .collect())
     }
 
     fn find(&self, prefix: &str) -> Result<Entry, TaskError> {
-        let (Ok(first), Ok(last)) = (format!("{prefix:0<64}").parse(), format!("{prefix:f<64}").parse()) else {
+        let (Ok(first), Ok(last)) = (
+            format!("{prefix:0<64}").parse(),
+            format!("{prefix:f<64}").parse(),
+        ) else {
             let shown = format!("{prefix:.64}");
-            return Err(TaskError::Invalid(format!("{shown:?} is not a task id; use its first hexadecimal digits")));
+            return Err(TaskError::Invalid(format!(
+                "{shown:?} is not a task id; use its first hexadecimal digits"
+            )));
         };
         let mut matches = self.within(&(first..=last));
         if matches.len() > 1 {
-            return Err(TaskError::Invalid(format!("several task ids start with {prefix}; add more digits")));
+            return Err(TaskError::Invalid(format!(
+                "several task ids start with {prefix}; add more digits"
+            )));
         }
         matches.pop().ok_or_else(|| {
             TaskError::NotFound(match self.viewer {
@@ -183,13 +214,28 @@ impl History {
         })
     }
 
-    /// Returns the entries with these ids that the client may see. Every lookup goes through this function.
+    /// Returns the entries with these ids that the client may see. Every lookup goes through this
+    /// function.
     fn within(&self, ids: &RangeInclusive<Hash>) -> Vec<Entry> {
         let tasks = self.tasks.within(ids).into_iter().map(Entry::Task);
-        let damaged = self.tasks.damaged_within(ids).into_iter().map(Box::new).map(Entry::Damaged);
-        let calls = self.calls.within(ids).into_iter().map(Box::new).map(Entry::ModelCall);
+        let damaged = self
+            .tasks
+            .damaged_within(ids)
+            .into_iter()
+            .map(Box::new)
+            .map(Entry::Damaged);
+        let calls = self
+            .calls
+            .within(ids)
+            .into_iter()
+            .map(Box::new)
+            .map(Entry::ModelCall);
         let is_visible = |entry: &Entry| self.viewer.is_none() || entry.token() == self.viewer;
-        tasks.chain(damaged).chain(calls).filter(is_visible).collect()
+        tasks
+            .chain(damaged)
+            .chain(calls)
+            .filter(is_visible)
+            .collect()
     }
 
     fn status_of(&self, entry: Entry) -> TaskStatus {
@@ -204,7 +250,11 @@ impl History {
 impl Entry {
     fn position(&self) -> Position {
         match self {
-            Self::Task(task) => (task.submission().at, task.submission().sequence, task.submission().spec.id),
+            Self::Task(task) => (
+                task.submission().at,
+                task.submission().sequence,
+                task.submission().spec.id,
+            ),
             Self::Damaged(task) => (task.status.created, 0, task.status.id),
             Self::ModelCall(call) => (call.created, 0, call.id),
         }
@@ -219,10 +269,14 @@ impl Entry {
     }
 }
 
-/// Skips repeated prefixes. A short prefix scans the whole history, and no task starts during a cancellation.
+/// Skips repeated prefixes. A short prefix scans the whole history, and no task starts during a
+/// cancellation.
 fn distinct(prefixes: &[String]) -> impl Iterator<Item = &str> {
     let mut seen = BTreeSet::new();
-    prefixes.iter().map(String::as_str).filter(move |prefix| seen.insert(prefix.to_ascii_lowercase()))
+    prefixes
+        .iter()
+        .map(String::as_str)
+        .filter(move |prefix| seen.insert(prefix.to_ascii_lowercase()))
 }
 
 #[cfg(test)]

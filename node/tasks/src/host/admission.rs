@@ -1,4 +1,5 @@
-//! Admission control: the checks of an order that need the ledger or the machine. The table of runs has its own limits.
+//! Admission control: the checks of an order that need the ledger or the machine. The table of runs
+//! has its own limits.
 
 use mesh30k_api::resources::OfferState;
 use mesh30k_ledger::features::escrow::Escrow;
@@ -43,7 +44,11 @@ pub(super) struct Admission {
 impl Admission {
     /// This node has checked its own order when it chose itself.
     pub(super) const fn own(origin: Origin) -> Self {
-        Self { origin, payment: None, is_own: true }
+        Self {
+            origin,
+            payment: None,
+            is_own: true,
+        }
     }
 }
 
@@ -56,8 +61,16 @@ impl AcceptedOrder {
         };
         let input_bytes: usize = order.inputs.iter().map(Vec::len).sum();
         let argument_bytes = order.work.argument_bytes().saturating_add(input_bytes);
-        let terms = Terms { billing, token: order.token, argument_bytes, is_held: order.is_held };
-        Admitted { order: Box::new(Self { order, admission }), terms }
+        let terms = Terms {
+            billing,
+            token: order.token,
+            argument_bytes,
+            is_held: order.is_held,
+        };
+        Admitted {
+            order: Box::new(Self { order, admission }),
+            terms,
+        }
     }
 }
 
@@ -71,67 +84,129 @@ impl Host {
         order: &RunOrder,
     ) -> Result<Admission, Failure> {
         // Each order of a batch counts as a request.
-        drop(self.services.control.admit(peer, &access::TASK.quota).map_err(|error| Failure::busy(error.to_string()))?);
+        drop(
+            self.services
+                .control
+                .admit(peer, &access::TASK.quota)
+                .map_err(|error| Failure::busy(error.to_string()))?,
+        );
         let is_new = self.table.lock().machine.find(from.id, id).is_none();
         if is_new {
             order.chain.check_depth()?;
-            self.executor.job_table.check((from.id, id), order.chain.is_nested())?;
+            self.executor
+                .job_table
+                .check((from.id, id), order.chain.is_nested())?;
             self.check_enabled()?;
         }
         let agent = self.check_order(from, id, order, is_new)?;
         let origin = |payer, purpose, reservation| {
             let foreign = Origin::foreign(self.executor.priority(&payer, purpose)?);
-            Ok::<_, Failure>(Origin { token: order.token, reservation, is_held: order.is_held, ..foreign })
+            Ok::<_, Failure>(Origin {
+                token: order.token,
+                reservation,
+                is_held: order.is_held,
+                ..foreign
+            })
         };
         let Some(payment) = &order.payment else {
             self.check_free(from, order).await?;
             let origin = origin(from.account, order.purpose, order.reservation)?;
-            return Ok(Admission { origin, payment: None, is_own: false });
+            return Ok(Admission {
+                origin,
+                payment: None,
+                is_own: false,
+            });
         };
 
         let promise = payment.order.message;
-        if !payment.order.is_signed_by(&from.host_key, &self.services.ledger.reader().context()) {
-            return Err(Failure::unavailable("the order is not signed with the requester's current key"));
+        if !payment
+            .order
+            .is_signed_by(&from.host_key, &self.services.ledger.reader().context())
+        {
+            return Err(Failure::unavailable(
+                "the order is not signed with the requester's current key",
+            ));
         }
         if (promise.run, promise.agent) != (id, agent) {
-            return Err(Failure::declined("the order promises to pay for another run"));
+            return Err(Failure::declined(
+                "the order promises to pay for another run",
+            ));
         }
         let backing = self.backing(&promise.slot.escrow).await?;
         backing.covers(&promise, &order.work, from.account)?;
-        let Escrow { task, opener: payer, purpose, .. } = backing.escrow;
+        let Escrow {
+            task,
+            opener: payer,
+            purpose,
+            ..
+        } = backing.escrow;
         // An existing run keeps the rate of its first order.
-        let rate = if is_new { self.check_paid(from.account, order, payment, payer)? } else { promise.rate };
+        let rate = if is_new {
+            self.check_paid(from.account, order, payment, payer)?
+        } else {
+            promise.rate
+        };
         let is_job = matches!(order.work, Work::Job(_));
-        let payment = PaymentTerms { order: promise, task, rate, account: from.account, is_job };
-        Ok(Admission { origin: origin(payer, purpose, None)?, payment: Some(payment), is_own: false })
+        let payment = PaymentTerms {
+            order: promise,
+            task,
+            rate,
+            account: from.account,
+            is_job,
+        };
+        Ok(Admission {
+            origin: origin(payer, purpose, None)?,
+            payment: Some(payment),
+            is_own: false,
+        })
     }
 
     /// Checks what must hold for paid and free orders alike. Returns the order's agent.
-    fn check_order(&self, from: &NodeRecord, id: RunId, order: &RunOrder, is_new: bool) -> Result<AgentId, Failure> {
+    fn check_order(
+        &self,
+        from: &NodeRecord,
+        id: RunId,
+        order: &RunOrder,
+        is_new: bool,
+    ) -> Result<AgentId, Failure> {
         let services = &self.services;
         let work = &order.work;
-        let agent = order.agent.ok_or_else(|| Failure::declined("the order names no agent"))?;
+        let agent = order
+            .agent
+            .ok_or_else(|| Failure::declined("the order names no agent"))?;
         let roster = services.ledger.reader().roster();
-        let is_able = roster
-            .agents
-            .get(&agent)
-            .is_some_and(|it| it.node == services.me() && it.capabilities.contains(work.capability()));
+        let is_able = roster.agents.get(&agent).is_some_and(|it| {
+            it.node == services.me() && it.capabilities.contains(work.capability())
+        });
         let is_consistent = id.work == work.hash()
-            && order.ticket.as_ref().is_some_and(|ticket| ticket.owner == from.id)
+            && order
+                .ticket
+                .as_ref()
+                .is_some_and(|ticket| ticket.owner == from.id)
             && !matches!(work, Work::Call(call) if call.agent != agent);
         if !is_able || !is_consistent {
-            return Err(Failure::declined(format!("agent {agent} on this host cannot do this work")));
+            return Err(Failure::declined(format!(
+                "agent {agent} on this host cannot do this work"
+            )));
         }
         let input_bytes: u64 = order.inputs.iter().map(|input| input.len() as u64).sum();
         if order.inputs.len() > INLINE_INPUTS_MAX || input_bytes > INLINE_BYTES_MAX {
             return Err(Failure::declined(format!(
-                "the order carries {} inputs of {input_bytes} bytes, but the limits are {INLINE_INPUTS_MAX} and \
-                 {INLINE_BYTES_MAX}",
+                "the order carries {} inputs of {input_bytes} bytes, but the limits are \
+                 {INLINE_INPUTS_MAX} and {INLINE_BYTES_MAX}",
                 order.inputs.len()
             )));
         }
-        if services.mesh.sectors().registry().quarantined().contains(&agent) {
-            return Err(Failure::unavailable(format!("agent {agent} is quarantined")));
+        if services
+            .mesh
+            .sectors()
+            .registry()
+            .quarantined()
+            .contains(&agent)
+        {
+            return Err(Failure::unavailable(format!(
+                "agent {agent} is quarantined"
+            )));
         }
         match self.executor.kill_switch.check_agent(agent) {
             // A run that exists has its own kill switch.
@@ -146,14 +221,24 @@ impl Host {
     /// Checks that this host does the work for nothing.
     async fn check_free(&self, from: &NodeRecord, order: &RunOrder) -> Result<(), Failure> {
         if !matches!(order.work, Work::Native(_)) && self.services.kind().is_work_paid() {
-            return Err(Failure::declined("this work is not free, but the order names no escrow"));
+            return Err(Failure::declined(
+                "this work is not free, but the order names no escrow",
+            ));
         }
         if self.is_removed(from.id)? {
             return Err(Failure::declined("the requester was removed from the mesh"));
         }
         match &order.work {
             Work::Native(job) => {
-                self.executor.check_native(job, Person { node: from.id, token: order.token }).await?;
+                self.executor
+                    .check_native(
+                        job,
+                        Person {
+                            node: from.id,
+                            token: order.token,
+                        },
+                    )
+                    .await?;
                 self.check_offering().map(drop)
             }
             Work::Job(job) => {
@@ -164,7 +249,8 @@ impl Host {
             }
             Work::Call(call) => {
                 self.check_accepting()?;
-                self.agree_on_call(call, (order, Uftns::ZERO), from.account).map(drop)
+                self.agree_on_call(call, (order, Uftns::ZERO), from.account)
+                    .map(drop)
             }
         }
     }
@@ -172,11 +258,14 @@ impl Host {
     pub(super) fn check_free_rate(&self) -> Result<(), Failure> {
         match self.base_rate()? {
             Uftns(0) => Ok(()),
-            rate => Err(Failure::unavailable(format!("the order is free, but the host's rate is {rate}"))),
+            rate => Err(Failure::unavailable(format!(
+                "the order is free, but the host's rate is {rate}"
+            ))),
         }
     }
 
-    /// Checks that this host starts a paid run for the node with the account `requester`. Returns the rate that it charges.
+    /// Checks that this host starts a paid run for the node with the account `requester`. Returns
+    /// the rate that it charges.
     fn check_paid(
         &self,
         requester: AccountId,
@@ -189,9 +278,12 @@ impl Host {
         let least = order.work.price(rate, 0, None);
         let limit = payment.order.message.limit;
         if limit < least {
-            return Err(Failure::declined(format!("the price is at least {least}, but the limit is {limit}")));
+            return Err(Failure::declined(format!(
+                "the price is at least {least}, but the limit is {limit}"
+            )));
         }
-        // Where work is free, unpaid work has no limit, so that cancelling a task never locks a member out.
+        // Where work is free, unpaid work has no limit, so that cancelling a task never locks a
+        // member out.
         let takes_cores = matches!(order.work, Work::Job(_)) || order.is_held;
         let wait_ms = self.table.lock().credit.wait_ms(&requester, monotonic());
         if wait_ms > 0 && takes_cores && self.services.kind().is_work_paid() {
@@ -204,7 +296,12 @@ impl Host {
     }
 
     /// Checks that this host does the work at the order's rate. Returns the rate that it charges.
-    fn agree_on_rate(&self, order: &RunOrder, payment: &OrderPayment, payer: AccountId) -> Result<Uftns, Failure> {
+    fn agree_on_rate(
+        &self,
+        order: &RunOrder,
+        payment: &OrderPayment,
+        payer: AccountId,
+    ) -> Result<Uftns, Failure> {
         let services = &self.services;
         let offered = payment.order.message.rate;
         match &order.work {
@@ -212,17 +309,24 @@ impl Host {
                 self.executor.check_limits(job)?;
                 self.check_offering()?;
                 let key = services.host_key.get().public();
-                let quote = payment.quote.filter(|quote| quote.is_signed_by(&key, &services.ledger.reader().context()));
-                let quoted = quote.filter(|quote| now() < quote.message.expires).map(|quote| quote.message.rate);
+                let quote = payment
+                    .quote
+                    .filter(|quote| quote.is_signed_by(&key, &services.ledger.reader().context()));
+                let quoted = quote
+                    .filter(|quote| now() < quote.message.expires)
+                    .map(|quote| quote.message.rate);
                 let agreed = quoted.filter(|rate| *rate == offered);
                 agreed.ok_or_else(|| Failure::unavailable("the order has no valid quote"))
             }
             Work::Call(call) => self.agree_on_call(call, (order, offered), payer),
-            Work::Native(_) => Err(Failure::declined("native jobs are free, but the order names an escrow")),
+            Work::Native(_) => Err(Failure::declined(
+                "native jobs are free, but the order names an escrow",
+            )),
         }
     }
 
-    /// Checks that an attached agent takes a call at the order's rate. Returns the rate that it charges.
+    /// Checks that an attached agent takes a call at the order's rate. Returns the rate that it
+    /// charges.
     fn agree_on_call(
         &self,
         call: &AgentCall,
@@ -230,10 +334,14 @@ impl Host {
         caller: AccountId,
     ) -> Result<Uftns, Failure> {
         let services = &self.services;
-        // The requester's registry may be a few seconds old, and another program may now have this agent id.
+        // The requester's registry may be a few seconds old, and another program may now have this
+        // agent id.
         let row = services.attached.row(call.agent);
-        let row = row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
-        let absent = || Failure::absent(format!("{} is no longer attached at this price", call.name));
+        let row = row.filter(|row| {
+            (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered
+        });
+        let absent =
+            || Failure::absent(format!("{} is no longer attached at this price", call.name));
         let row = row.ok_or_else(absent)?;
         self.check_caller(call.agent, call.name, caller)?;
         if order.chain.is_delegated {
@@ -241,12 +349,15 @@ impl Host {
             check_delegate(&row, &caller).map_err(|refusal| Failure::declined(refusal.detail))?;
         }
         if call.input.size > INPUT_BYTES_MAX as u64 {
-            return Err(Failure::invalid(format!("the input is larger than {INPUT_BYTES_MAX} bytes")));
+            return Err(Failure::invalid(format!(
+                "the input is larger than {INPUT_BYTES_MAX} bytes"
+            )));
         }
         Ok(row.price_uftns)
     }
 
-    /// Reads an escrow. If it is missing, waits briefly, because this node may be a block behind the requester.
+    /// Reads an escrow. If it is missing, waits briefly, because this node may be a block behind
+    /// the requester.
     async fn backing(&self, id: &EscrowId) -> Result<Backing, Failure> {
         let ledger = &self.services.ledger;
         let mut finals = self.services.ledger.reader().finals();
@@ -258,33 +369,59 @@ impl Host {
                 }
             }
         });
-        let missing = || Failure::unavailable(format!("escrow {id} is not final on the host's ledger"));
+        let missing =
+            || Failure::unavailable(format!("escrow {id} is not final on the host's ledger"));
         found.await.unwrap_or(Ok(None))?.ok_or_else(missing)
     }
 
     /// Checks that an agent takes tasks from `caller`.
-    pub(super) fn check_caller(&self, agent: AgentId, name: AgentName, caller: AccountId) -> Result<(), Failure> {
-        let refusal = || Failure::declined(format!("the owner of {name} does not allow calls from account {caller}"));
-        self.services.attached.allows(agent, &caller).then_some(()).ok_or_else(refusal)?;
+    pub(super) fn check_caller(
+        &self,
+        agent: AgentId,
+        name: AgentName,
+        caller: AccountId,
+    ) -> Result<(), Failure> {
+        let refusal = || {
+            Failure::declined(format!(
+                "the owner of {name} does not allow calls from account {caller}"
+            ))
+        };
+        self.services
+            .attached
+            .allows(agent, &caller)
+            .then_some(())
+            .ok_or_else(refusal)?;
         self.services.attached.check_answers_text(agent)
     }
 
     pub(super) fn check_enabled(&self) -> Result<(), Failure> {
-        let disabled = || Failure::declined("the host does not accept tasks (`tasks.enabled` is false)");
-        self.services.settings.enabled.then_some(()).ok_or_else(disabled)
+        let disabled =
+            || Failure::declined("the host does not accept tasks (`tasks.enabled` is false)");
+        self.services
+            .settings
+            .enabled
+            .then_some(())
+            .ok_or_else(disabled)
     }
 
     /// Checks that this host takes other nodes' work.
     pub fn check_accepting(&self) -> Result<(), Failure> {
         self.check_enabled()?;
-        self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(Failure::unavailable(full)))
+        self.services
+            .ledger
+            .disk()
+            .refusal()
+            .map_or(Ok(()), |full| Err(Failure::unavailable(full)))
     }
 
     /// Fails while the owner's settings or a full disk allow no new jobs.
     pub(super) fn check_offering(&self) -> Result<OfferState, Failure> {
         let offer = self.services.resources.latest().offer;
         if offer.slots == 0 {
-            return Err(Failure::unavailable(format!("paused by its owner's settings: {}", offer.reason)));
+            return Err(Failure::unavailable(format!(
+                "paused by its owner's settings: {}",
+                offer.reason
+            )));
         }
         self.executor.check_disk()?;
         Ok(offer.state)
@@ -292,6 +429,12 @@ impl Host {
 
     /// Returns the rate of this host when it is idle.
     pub(super) fn base_rate(&self) -> Result<Uftns, Failure> {
-        Ok(Uftns(self.services.reference_rate()?.0.saturating_mul(self.services.settings.price_percent) / 100))
+        Ok(Uftns(
+            self.services
+                .reference_rate()?
+                .0
+                .saturating_mul(self.services.settings.price_percent)
+                / 100,
+        ))
     }
 }

@@ -10,9 +10,9 @@ use mesh30k_keys::identity::NodeIdentity;
 
 /// Finds the secret key of a hosted agent, given the agent's public key on the ledger.
 ///
-/// Each agent's key is derived from the host's keys and the agent's index on the host. Each key rotation starts a new
-/// generation of host keys. Agents are registered in index order, so only indices below the agent count need to be
-/// searched. Derived public keys are cached.
+/// Each agent's key is derived from the host's keys and the agent's index on the host. Each key
+/// rotation starts a new generation of host keys. Agents are registered in index order, so only
+/// indices below the agent count need to be searched. Derived public keys are cached.
 pub(super) struct AgentKeys {
     identity: Arc<NodeIdentity>,
     derived: Mutex<Derived>,
@@ -28,10 +28,14 @@ struct Derived {
 
 impl AgentKeys {
     pub(super) fn new(identity: Arc<NodeIdentity>) -> Self {
-        Self { identity, derived: Mutex::default() }
+        Self {
+            identity,
+            derived: Mutex::default(),
+        }
     }
 
-    /// Returns the secret key for `public`, searching the first `agents` indices of each generation.
+    /// Returns the secret key for `public`, searching the first `agents` indices of each
+    /// generation.
     pub(super) fn find(&self, public: &PublicKey, agents: u32) -> Option<SecretKey> {
         let generations = self.identity.host_keys().all();
         let mut derived = self.derived.lock();
@@ -39,12 +43,18 @@ impl AgentKeys {
         for generation in &generations {
             let count = counts.entry(generation.number()).or_default();
             while *count < agents && !places.contains_key(public) {
-                places.insert(generation.agent(*count).public(), (generation.number(), *count));
+                places.insert(
+                    generation.agent(*count).public(),
+                    (generation.number(), *count),
+                );
                 *count = count.saturating_add(1);
             }
         }
         let (number, index) = *places.get(public)?;
-        generations.iter().find(|generation| generation.number() == number).map(|generation| generation.agent(index))
+        generations
+            .iter()
+            .find(|generation| generation.number() == number)
+            .map(|generation| generation.agent(index))
     }
 }
 
@@ -65,7 +75,14 @@ mod tests {
         assert!(keys.find(&first.agent(8).public(), 8).is_none());
         // In the middle of a key rotation, only some agents have their new keys on the ledger.
         let second = identity.host_keys().renew().unwrap();
-        for public in [second.agent(1), first.agent(2), second.agent(7), first.agent(0)].map(|key| key.public()) {
+        for public in [
+            second.agent(1),
+            first.agent(2),
+            second.agent(7),
+            first.agent(0),
+        ]
+        .map(|key| key.public())
+        {
             assert_eq!(keys.find(&public, 8).unwrap().public(), public);
         }
         assert!(keys.find(&second.agent(8).public(), 8).is_none());

@@ -1,7 +1,8 @@
 //! Keeps the checkpoints of a run, and hands them to its requester.
 //!
-//! Each checkpoint is stored with the result of a stopped run. So after a crash the host reports what it reports after
-//! a drain, and the requester continues the part from that checkpoint, even if it was offline meanwhile.
+//! Each checkpoint is stored with the result of a stopped run. So after a crash the host reports
+//! what it reports after a drain, and the requester continues the part from that checkpoint, even
+//! if it was offline meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,16 +21,29 @@ use crate::wire::{CheckpointOffer, RunOrder};
 
 impl Host {
     /// Returns the latest checkpoint of a run, and lets its requester fetch that.
-    pub(crate) fn offer_checkpoint(&self, from: NodeId, id: RunId) -> Result<CheckpointOffer, Failure> {
+    pub(crate) fn offer_checkpoint(
+        &self,
+        from: NodeId,
+        id: RunId,
+    ) -> Result<CheckpointOffer, Failure> {
         let table = self.table.lock();
-        let run = table.machine.find(from, id).and_then(|run| table.runs.get(&run.serial).cloned());
+        let run = table
+            .machine
+            .find(from, id)
+            .and_then(|run| table.runs.get(&run.serial).cloned());
         drop(table);
         let run = run.ok_or_else(|| Failure::unavailable("the host no longer has the run"))?;
         let checkpoints = run.checkpoints.borrow().clone();
         run.offered.lock().clone_from(&checkpoints.latest);
-        let ticket = |tree| self.services.blobs.ticket(from, &[], &[tree], Duration::from_millis(KEEP_MS));
+        let ticket = |tree| {
+            self.services
+                .blobs
+                .ticket(from, &[], &[tree], Duration::from_millis(KEEP_MS))
+        };
         Ok(CheckpointOffer {
-            latest: checkpoints.latest.map(|held| (held.checkpoint, ticket(held.checkpoint.tree))),
+            latest: checkpoints
+                .latest
+                .map(|held| (held.checkpoint, ticket(held.checkpoint.tree))),
             warning: checkpoints.warning,
             is_stopped: checkpoints.is_stopped,
         })
@@ -37,7 +51,11 @@ impl Host {
 
     /// Returns whether a run with a checkpoint has not been released by its requester.
     pub(crate) fn has_checkpoints(&self) -> bool {
-        self.table.lock().runs.values().any(|run| run.checkpoints.borrow().latest.is_some())
+        self.table
+            .lock()
+            .runs
+            .values()
+            .any(|run| run.checkpoints.borrow().latest.is_some())
     }
 
     /// Stores and reports each checkpoint of a run, until the run is forgotten.
@@ -47,7 +65,12 @@ impl Host {
         let stopped = self.builder.result(&run, order, Finished::stopped(), 0);
         let mut changes = run.checkpoints.subscribe();
         let keep = async move {
-            while run.forgotten.run_until_cancelled(changes.changed()).await.is_some() {
+            while run
+                .forgotten
+                .run_until_cancelled(changes.changed())
+                .await
+                .is_some()
+            {
                 host.report(&run, RunEvent::Checkpointed);
                 // An own checkpoint goes straight into the store of its task.
                 if run.key.requester == host.me() || changes.borrow().latest.is_none() {
@@ -56,12 +79,20 @@ impl Host {
                 let services = Arc::clone(&host.services);
                 let written = Arc::clone(&run);
                 let stopped = stopped.clone();
-                if let Err(error) = blocking(move || results::write(&services, &written, Some(&stopped))).await {
+                if let Err(error) =
+                    blocking(move || results::write(&services, &written, Some(&stopped))).await
+                {
                     tracing::warn!(rate_limited = true, %error, "cannot store a checkpoint, so a crash would lose it");
                 }
             }
             results::delete_when_forgotten(&host.services, &run).await;
         };
-        spawn("task-checkpoints", self.services.shutdown.clone().run_until_cancelled_owned(Box::pin(keep)));
+        spawn(
+            "task-checkpoints",
+            self.services
+                .shutdown
+                .clone()
+                .run_until_cancelled_owned(Box::pin(keep)),
+        );
     }
 }

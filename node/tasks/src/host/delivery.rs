@@ -1,4 +1,5 @@
-//! Turns a finished run into its report, and that into a delivery: signed if it must be, and encrypted if it is paid.
+//! Turns a finished run into its report, and that into a delivery: signed if it must be, and
+//! encrypted if it is paid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,20 +34,50 @@ pub(super) struct DeliveryBuilder {
 
 impl DeliveryBuilder {
     pub(super) fn new(services: Arc<Services>) -> Self {
-        Self { agent_keys: AgentKeys::new(Arc::clone(&services.identity)), services }
+        Self {
+            agent_keys: AgentKeys::new(Arc::clone(&services.identity)),
+            services,
+        }
     }
 
-    /// Returns the result of a run. It is the true one unless the test harness has injected a fault.
-    pub(super) fn result(&self, run: &Run, order: &RunOrder, finished: Finished, fetch_us: u64) -> RunResult {
+    /// Returns the result of a run. It is the true one unless the test harness has injected a
+    /// fault.
+    pub(super) fn result(
+        &self,
+        run: &Run,
+        order: &RunOrder,
+        finished: Finished,
+        fetch_us: u64,
+    ) -> RunResult {
         let services = &self.services;
-        let Finished { output: truth, exit, fuel, usage, wall_us, cpu_us, compile_us, peak_memory_bytes, energy } =
-            finished;
+        let Finished {
+            output: truth,
+            exit,
+            fuel,
+            usage,
+            wall_us,
+            cpu_us,
+            compile_us,
+            peak_memory_bytes,
+            energy,
+        } = finished;
         let is_refutable = matches!(order.work, Work::Job(_)) && run.key.requester != services.me();
         let has = |fault| is_refutable && services.arrival.harness().has_any(fault);
         let lie = || Archive::Small(archive(Exit::Code(0), b"a false result\n", b""));
-        let reported = if has(Fault::WrongOutput) { lie().blob() } else { truth.blob() };
-        let output = if has(Fault::WrongOutput) || has(Fault::Forge) { lie() } else { truth };
-        let rate = run.payment.as_ref().map_or(Uftns::ZERO, |payment| payment.terms().rate);
+        let reported = if has(Fault::WrongOutput) {
+            lie().blob()
+        } else {
+            truth.blob()
+        };
+        let output = if has(Fault::WrongOutput) || has(Fault::Forge) {
+            lie()
+        } else {
+            truth
+        };
+        let rate = run
+            .payment
+            .as_ref()
+            .map_or(Uftns::ZERO, |payment| payment.terms().rate);
         let report = TaskReport {
             task: run.key.id.task,
             part: run.key.id.part,
@@ -66,7 +97,15 @@ impl DeliveryBuilder {
             host: services.me(),
             agent: order.agent.unwrap_or(AgentId(0)),
         };
-        RunResult { report, is_refutable, usage, fetch_us, compile_us, cpu_us, output }
+        RunResult {
+            report,
+            is_refutable,
+            usage,
+            fetch_us,
+            compile_us,
+            cpu_us,
+            output,
+        }
     }
 
     /// Returns what the requester of a finished run gets.
@@ -76,11 +115,19 @@ impl DeliveryBuilder {
             return payment.delivery().ok_or_else(unfinished);
         }
         let result = run.result.get().ok_or_else(unfinished)?;
-        let receipt = result.is_refutable.then(|| self.sign(result.report)).transpose()?;
-        Ok(delivery(result, receipt, self.offer(run.key.requester, &result.output)))
+        let receipt = result
+            .is_refutable
+            .then(|| self.sign(result.report))
+            .transpose()?;
+        Ok(delivery(
+            result,
+            receipt,
+            self.offer(run.key.requester, &result.output),
+        ))
     }
 
-    /// Returns the delivery of a paid result under `terms`, and the lease of the encrypted output if that is a blob.
+    /// Returns the delivery of a paid result under `terms`, and the lease of the encrypted output
+    /// if that is a blob.
     pub(super) async fn seal(
         &self,
         requester: NodeId,
@@ -88,9 +135,15 @@ impl DeliveryBuilder {
         terms: &PaymentTerms,
     ) -> Result<(Delivery, Option<Lease>), Failure> {
         let services = &self.services;
-        let report = TaskReport { task: terms.task, part: terms.order.slot.index, ..result.report };
-        let key =
-            output_key(&services.identity.transport_key(), &report.payment_id(&services.ledger.reader().context()));
+        let report = TaskReport {
+            task: terms.task,
+            part: terms.order.slot.index,
+            ..result.report
+        };
+        let key = output_key(
+            &services.identity.transport_key(),
+            &report.payment_id(&services.ledger.reader().context()),
+        );
         let sealed = match &result.output {
             Archive::Small(plain) => {
                 let mut sealed = Vec::new();
@@ -105,21 +158,37 @@ impl DeliveryBuilder {
             }
         };
         let output = self.offer(requester, &sealed);
-        let seal = Some(Seal { ciphertext: output.hash(), lock: Seal::lock_of(&key) });
+        let seal = Some(Seal {
+            ciphertext: output.hash(),
+            lock: Seal::lock_of(&key),
+        });
         let receipt = self.sign(TaskReport { seal, ..report })?;
-        let lease = if let Archive::Large(lease) = sealed { Some(lease) } else { None };
+        let lease = if let Archive::Large(lease) = sealed {
+            Some(lease)
+        } else {
+            None
+        };
         Ok((delivery(result, Some(receipt), output), lease))
     }
 
-    /// Signs a report with the keys that are on the ledger now. The ledger would not pay for a receipt that was signed
-    /// before a key rotation.
+    /// Signs a report with the keys that are on the ledger now. The ledger would not pay for a
+    /// receipt that was signed before a key rotation.
     pub(super) fn sign(&self, report: TaskReport) -> Result<TaskReceipt, Failure> {
         let services = &self.services;
         let roster = self.services.ledger.reader().roster();
         let agents = u32::try_from(roster.hosted_by(report.host).count()).unwrap_or(u32::MAX);
-        let key = roster.agents.get(&report.agent).and_then(|agent| self.agent_keys.find(&agent.key, agents));
-        let key = key.ok_or_else(|| Failure::failed(format!("the host has no key for agent {}", report.agent)))?;
-        Ok(report.sign(&services.ledger.reader().context(), &services.host_key.get(), &key))
+        let key = roster
+            .agents
+            .get(&report.agent)
+            .and_then(|agent| self.agent_keys.find(&agent.key, agents));
+        let key = key.ok_or_else(|| {
+            Failure::failed(format!("the host has no key for agent {}", report.agent))
+        })?;
+        Ok(report.sign(
+            &services.ledger.reader().context(),
+            &services.host_key.get(),
+            &key,
+        ))
     }
 
     fn offer(&self, requester: NodeId, output: &Archive) -> DeliveredOutput {
@@ -127,7 +196,12 @@ impl DeliveryBuilder {
             Archive::Small(bytes) => DeliveredOutput::Inline(bytes.clone()),
             Archive::Large(lease) => {
                 let blob = lease.blob();
-                DeliveredOutput::Blob(blob, self.services.blobs.ticket(requester, &[blob], &[], TICKET_VALID))
+                DeliveredOutput::Blob(
+                    blob,
+                    self.services
+                        .blobs
+                        .ticket(requester, &[blob], &[], TICKET_VALID),
+                )
             }
         }
     }

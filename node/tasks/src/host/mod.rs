@@ -1,11 +1,13 @@
-//! The host's side of a task: quotes a price, admits orders, runs them, and keeps each result until it is delivered.
+//! The host's side of a task: quotes a price, admits orders, runs them, and keeps each result until
+//! it is delivered.
 //!
-//! [`HostRuns`] decides what happens to each run. This module connects it to the task lane, the executor, the ledger and
-//! the store. This node's own runs take the same path, without the lane.
+//! [`HostRuns`] decides what happens to each run. This module connects it to the task lane, the
+//! executor, the ledger and the store. This node's own runs take the same path, without the lane.
 //!
 //! - [`admission`] checks an order, before the table sees it.
 //! - [`run`] executes one order, with the optional steps [`hold`] and [`payment`].
-//! - [`results`] stores a result, and [`delivery`] signs and encrypts it. [`checkpoint`] keeps a job's progress.
+//! - [`results`] stores a result, and [`delivery`] signs and encrypts it. [`checkpoint`] keeps a
+//!   job's progress.
 
 mod admission;
 mod agent_keys;
@@ -36,8 +38,8 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
 use mesh30k_tasks_core::credit::Credit;
 use mesh30k_tasks_core::run::{
-    Admitted, Applied, COMMANDS_MAX, Changes, Commands, HostAction, HostRuns, Limits, RunAtRisk, RunEvent, RunRef,
-    StartTimes, Superseded, Watch,
+    Admitted, Applied, COMMANDS_MAX, Changes, Commands, HostAction, HostRuns, Limits, RunAtRisk,
+    RunEvent, RunRef, StartTimes, Superseded, Watch,
 };
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
@@ -134,28 +136,49 @@ impl Host {
     ) -> Result<Result<Applied, Superseded>, Failure> {
         let count = batch.commands.len();
         if count > COMMANDS_MAX {
-            return Err(Failure::declined(format!("the batch has {count} commands, but the limit is {COMMANDS_MAX}")));
+            return Err(Failure::declined(format!(
+                "the batch has {count} commands, but the limit is {COMMANDS_MAX}"
+            )));
         }
-        let orders = batch.commands.iter().filter_map(|(id, command)| Some((*id, command.order()?)));
+        let orders = batch
+            .commands
+            .iter()
+            .filter_map(|(id, command)| Some((*id, command.order()?)));
         let checks = orders.map(|(id, order)| Box::pin(self.admit(peer, from, id, order)));
         let mut admissions = join_all(checks).await.into_iter();
         let batch = batch.map(|_, order| {
-            let admission = admissions.next().unwrap_or_else(|| Err(Failure::internal("an order was not checked")))?;
+            let admission = admissions
+                .next()
+                .unwrap_or_else(|| Err(Failure::internal("an order was not checked")))?;
             Ok(AcceptedOrder::admitted(order, admission))
         });
         Ok(self.on_commands(from.id, batch))
     }
 
     /// Applies this node's own commands. Each order comes with whom it runs for.
-    pub(crate) fn apply_own(self: &Arc<Self>, batch: Commands<(RunOrder, Origin)>) -> Result<Applied, Superseded> {
-        let batch = batch.map(|_, (order, origin)| Ok(AcceptedOrder::admitted(order, Admission::own(origin))));
+    pub(crate) fn apply_own(
+        self: &Arc<Self>,
+        batch: Commands<(RunOrder, Origin)>,
+    ) -> Result<Applied, Superseded> {
+        let batch = batch
+            .map(|_, (order, origin)| Ok(AcceptedOrder::admitted(order, Admission::own(origin))));
         self.on_commands(self.me(), batch)
     }
 
     /// Waits briefly until a run of `from` has changed, and returns the changes.
-    pub(crate) async fn watch(self: &Arc<Self>, from: NodeId, watch: Watch) -> Result<Changes<Delivery>, Superseded> {
+    pub(crate) async fn watch(
+        self: &Arc<Self>,
+        from: NodeId,
+        watch: Watch,
+    ) -> Result<Changes<Delivery>, Superseded> {
         self.update(from, |machine| machine.on_watch(from, &watch, monotonic()))?;
-        let mut wakes = self.table.lock().watchers.entry(from).or_default().subscribe();
+        let mut wakes = self
+            .table
+            .lock()
+            .watchers
+            .entry(from)
+            .or_default()
+            .subscribe();
         let has_changes = async {
             loop {
                 let delay_ms = self.table.lock().machine.batch_delay_ms(from, &watch);
@@ -166,15 +189,33 @@ impl Host {
                 }
             }
         };
-        drop(timeout(HOLD_MAX.min(Duration::from_millis(watch.hold_ms.into())), has_changes).await);
+        drop(
+            timeout(
+                HOLD_MAX.min(Duration::from_millis(watch.hold_ms.into())),
+                has_changes,
+            )
+            .await,
+        );
 
         let mut table = self.table.lock();
         let Changes { cursor, reports } = table.machine.changes(from, &watch, monotonic())?;
-        let find = |run: RunRef| table.runs.get(&run.serial).cloned().ok_or_else(|| Failure::internal("no such run"));
-        let finished: Vec<_> = reports.into_iter().map(|report| report.deliver(find)).collect();
+        let find = |run: RunRef| {
+            table
+                .runs
+                .get(&run.serial)
+                .cloned()
+                .ok_or_else(|| Failure::internal("no such run"))
+        };
+        let finished: Vec<_> = reports
+            .into_iter()
+            .map(|report| report.deliver(find))
+            .collect();
         // Signing needs no lock.
         drop(table);
-        let reports = finished.into_iter().map(|report| report.deliver(|run| self.builder.delivery(&run))).collect();
+        let reports = finished
+            .into_iter()
+            .map(|report| report.deliver(|run| self.builder.delivery(&run)))
+            .collect();
         Ok(Changes { cursor, reports })
     }
 
@@ -190,37 +231,69 @@ impl Host {
     /// Applies the timeouts and ends the runs of removed members, until the node stops.
     pub(crate) async fn sweep(self: &Arc<Self>) {
         let mut timer = shared_tick::interval(SWEEP_EVERY);
-        while self.services.shutdown.run_until_cancelled(timer.tick()).await.is_some() {
+        while self
+            .services
+            .shutdown
+            .run_until_cancelled(timer.tick())
+            .await
+            .is_some()
+        {
             self.executor.sweep_reservations();
-            let others: Vec<_> = self.table.lock().machine.requesters().filter(|node| *node != self.me()).collect();
+            let others: Vec<_> = self
+                .table
+                .lock()
+                .machine
+                .requesters()
+                .filter(|node| *node != self.me())
+                .collect();
             for requester in others {
                 match self.is_removed(requester) {
                     Ok(true) => self.update(requester, |machine| machine.on_removed(requester)),
                     Ok(false) => self.note_presence(requester),
-                    Err(error) => tracing::warn!(rate_limited = true, %error, "cannot check a requester's membership"),
+                    Err(error) => {
+                        tracing::warn!(rate_limited = true, %error, "cannot check a requester's membership")
+                    }
                 }
             }
             // A watch that this does not wake learns of the changes when its hold ends.
             self.update(self.me(), |machine| machine.sweep(monotonic()));
-            self.table.lock().watchers.retain(|_, watcher| watcher.receiver_count() > 0);
+            self.table
+                .lock()
+                .watchers
+                .retain(|_, watcher| watcher.receiver_count() > 0);
         }
     }
 
-    /// Waits briefly until `release` is final, and returns it if it is a payment from `payer` to this host.
+    /// Waits briefly until `release` is final, and returns it if it is a payment from `payer` to
+    /// this host.
     ///
     /// # Errors
     /// Fails if it is not final in time, or is not such a payment.
     pub async fn payment(&self, payer: AccountId, release: TxId) -> Result<EscrowRelease, Failure> {
         let ledger = &self.services.ledger;
-        ledger.transactions().wait_final(&release, LEDGER_WAIT).await?;
-        let proof = ledger.reader().receipt(&release).map_err(|error| Failure::failed(error.to_string()))?;
-        match proof.map(|proof| (proof.transaction.tx.account, proof.transaction.tx.op, proof.outcome)) {
+        ledger
+            .transactions()
+            .wait_final(&release, LEDGER_WAIT)
+            .await?;
+        let proof = ledger
+            .reader()
+            .receipt(&release)
+            .map_err(|error| Failure::failed(error.to_string()))?;
+        match proof.map(|proof| {
+            (
+                proof.transaction.tx.account,
+                proof.transaction.tx.op,
+                proof.outcome,
+            )
+        }) {
             Some((sender, Operation::EscrowRelease(paid), TxOutcome::Executed { .. }))
                 if sender == payer && paid.receipt.report.host == self.services.me() =>
             {
                 Ok(paid)
             }
-            _ => Err(Failure::unavailable(format!("transaction {release} is not a final payment to this host"))),
+            _ => Err(Failure::unavailable(format!(
+                "transaction {release} is not a final payment to this host"
+            ))),
         }
     }
 
@@ -246,16 +319,25 @@ impl Host {
             result_bytes: self.services.blobs.quota_bytes(),
             sandbox_slots: self.services.sandbox.foreign_load().slots,
         };
-        self.update(from, |machine| machine.on_commands(from, batch, limits, monotonic()))
+        self.update(from, |machine| {
+            machine.on_commands(from, batch, limits, monotonic())
+        })
     }
 
     /// Tells the state machine what has happened to a run.
     fn report(self: &Arc<Self>, run: &Run, event: RunEvent) {
-        self.update(run.key.requester, |machine| machine.on_event(run.key, event, monotonic()));
+        self.update(run.key.requester, |machine| {
+            machine.on_event(run.key, event, monotonic())
+        });
     }
 
-    /// Gives the state machine an input, carries out its actions, and wakes the watch of `requester`.
-    fn update<T>(self: &Arc<Self>, requester: NodeId, input: impl FnOnce(&mut HostRuns<Box<AcceptedOrder>>) -> T) -> T {
+    /// Gives the state machine an input, carries out its actions, and wakes the watch of
+    /// `requester`.
+    fn update<T>(
+        self: &Arc<Self>,
+        requester: NodeId,
+        input: impl FnOnce(&mut HostRuns<Box<AcceptedOrder>>) -> T,
+    ) -> T {
         let mut table = self.table.lock();
         let value = input(&mut table.machine);
         while let Some((key, action)) = table.machine.next_action() {
@@ -278,16 +360,27 @@ impl Host {
     ) -> Option<RunEvent> {
         let run = || table.runs.get(&key.serial);
         match action {
-            HostAction::Execute(order) => _ = table.runs.insert(key.serial, self.spawn_run(key, *order)),
+            HostAction::Execute(order) => {
+                _ = table.runs.insert(key.serial, self.spawn_run(key, *order))
+            }
             HostAction::Amend(order) => run()?.amend(order.admission.payment?),
             HostAction::Withdraw => return run()?.gate.withdraw().then_some(RunEvent::Withdrawn),
             HostAction::Terminate => run()?.gate.stop(),
-            HostAction::Schedule(at) => return self.schedule(run()?.hold.as_ref()?, at).err().map(RunEvent::Failed),
-            HostAction::Store { after_ms } => self.spawn_store(run()?, Duration::from_millis(after_ms)),
+            HostAction::Schedule(at) => {
+                return self
+                    .schedule(run()?.hold.as_ref()?, at)
+                    .err()
+                    .map(RunEvent::Failed);
+            }
+            HostAction::Store { after_ms } => {
+                self.spawn_store(run()?, Duration::from_millis(after_ms))
+            }
             HostAction::Forget | HostAction::Settle => {
                 let run = table.runs.remove(&key.serial)?;
                 run.forgotten.cancel();
-                run.payment.as_ref()?.account_for(&mut table.credit, matches!(action, HostAction::Settle));
+                run.payment
+                    .as_ref()?
+                    .account_for(&mut table.credit, matches!(action, HostAction::Settle));
             }
         }
         None
@@ -299,16 +392,21 @@ impl Host {
         hosted.push_front(part);
     }
 
-    /// A draining host gets no orders, so only the connection shows that a requester could collect its results.
+    /// A draining host gets no orders, so only the connection shows that a requester could collect
+    /// its results.
     fn note_presence(&self, requester: NodeId) {
         let peer = self.services.ledger.reader().roster().peer_of(requester);
-        if self.executor.is_draining() && peer.is_some_and(|peer| self.services.control.is_connected(&peer)) {
+        if self.executor.is_draining()
+            && peer.is_some_and(|peer| self.services.control.is_connected(&peer))
+        {
             self.table.lock().machine.on_present(requester, monotonic());
         }
     }
 
-    /// Returns whether a node was removed. It may still be registered, until others have replaced it as a validator.
+    /// Returns whether a node was removed. It may still be registered, until others have replaced
+    /// it as a validator.
     fn is_removed(&self, node: NodeId) -> Result<bool, Failure> {
-        Ok(self.services.ledger.reader().roster().is_removed(node) || self.services.is_leaving(node)?)
+        Ok(self.services.ledger.reader().roster().is_removed(node)
+            || self.services.is_leaving(node)?)
     }
 }

@@ -18,7 +18,8 @@ use crate::wire::{HostOffer, OfferFor};
 /// Maximum number of offers that read directory listings at a time.
 const LISTING_READERS_MAX: usize = 2;
 const QUOTE_VALID_MS: u64 = 120_000;
-/// A saturated host reports this many more queued jobs, because a job there waits for the owner's programs.
+/// A saturated host reports this many more queued jobs, because a job there waits for the owner's
+/// programs.
 const SATURATED_QUEUE: u32 = 16;
 
 /// The part of an offer that depends on the kind of program.
@@ -26,11 +27,13 @@ struct Availability {
     slots: u32,
     queued: u32,
     fingerprint: Option<Hash>,
-    /// Set only for WASI jobs. Native jobs are free, and the price of an agent is in the host's heartbeats.
+    /// Set only for WASI jobs. Native jobs are free, and the price of an agent is in the host's
+    /// heartbeats.
     rate: Option<Uftns>,
 }
 
-/// Limits how many offers read directory listings at a time. Offers are free, so each requester's offers take turns.
+/// Limits how many offers read directory listings at a time. Offers are free, so each requester's
+/// offers take turns.
 pub(super) fn turns() -> KeyedBudget<NodeId> {
     KeyedBudget::new(1, LISTING_READERS_MAX)
 }
@@ -48,25 +51,55 @@ impl Host {
         if !matches!(program, OfferFor::Agent(_)) {
             self.executor.kill_switch.check_node_thawed()?;
         }
-        let Availability { slots, queued, fingerprint, rate } = match &program {
+        let Availability {
+            slots,
+            queued,
+            fingerprint,
+            rate,
+        } = match &program {
             OfferFor::Wasm(_) => self.wasm_availability()?,
-            OfferFor::Native(requirements) => self.native_availability(requirements, person).await?,
+            OfferFor::Native(requirements) => {
+                self.native_availability(requirements, person).await?
+            }
             OfferFor::Agent(agent) => self.agent_availability(*agent, from)?,
         };
-        let module = if let OfferFor::Wasm(module) = program { Some(module) } else { None };
+        let module = if let OfferFor::Wasm(module) = program {
+            Some(module)
+        } else {
+            None
+        };
         let missing_module = module.filter(|module| !services.blobs.contains(from, module));
         let module_bytes = missing_module.map_or(0, |module| module.size);
-        let missing_bytes = self.missing_bytes(from, blobs).await.saturating_add(module_bytes);
+        let missing_bytes = self
+            .missing_bytes(from, blobs)
+            .await
+            .saturating_add(module_bytes);
         // Whether a module is compiled must not tell a requester what others run here.
         let has_module = missing_module.is_none();
-        let is_compiled = module.is_none_or(|module| has_module && services.sandbox.is_compiled(&module.hash));
+        let is_compiled =
+            module.is_none_or(|module| has_module && services.sandbox.is_compiled(&module.hash));
         let quote = match rate {
-            Some(rate) => Quote { rate, expires: now().plus_ms(QUOTE_VALID_MS) },
+            Some(rate) => Quote {
+                rate,
+                expires: now().plus_ms(QUOTE_VALID_MS),
+            },
             None => Quote::EXPIRED,
         };
-        let quote = Signed::new(quote, &services.ledger.reader().context(), &services.host_key.get());
+        let quote = Signed::new(
+            quote,
+            &services.ledger.reader().context(),
+            &services.host_key.get(),
+        );
         let intensity_mg_per_kwh = services.live_mg_per_kwh();
-        Ok(HostOffer { quote, slots, queued, missing_bytes, is_compiled, intensity_mg_per_kwh, fingerprint })
+        Ok(HostOffer {
+            quote,
+            slots,
+            queued,
+            missing_bytes,
+            is_compiled,
+            intensity_mg_per_kwh,
+            fingerprint,
+        })
     }
 
     /// Returns how much of the mounts this host lacks.
@@ -89,14 +122,32 @@ impl Host {
         // A native job may hold several cores.
         let queued = jobs.max(self.services.sandbox.pool().demand().needs.cpus);
         let rate = Some(rate_under_load(self.base_rate()?, queued, load.slots));
-        Ok(Availability { slots: load.slots, queued: queued.saturating_add(penalty), fingerprint: None, rate })
+        Ok(Availability {
+            slots: load.slots,
+            queued: queued.saturating_add(penalty),
+            fingerprint: None,
+            rate,
+        })
     }
 
-    async fn native_availability(&self, requirements: &Requirements, person: Person) -> Result<Availability, Failure> {
+    async fn native_availability(
+        &self,
+        requirements: &Requirements,
+        person: Person,
+    ) -> Result<Availability, Failure> {
         self.check_enabled()?;
-        let NativeOffer { slots, queued, fingerprint } = self.executor.native_offer(requirements, person).await?;
+        let NativeOffer {
+            slots,
+            queued,
+            fingerprint,
+        } = self.executor.native_offer(requirements, person).await?;
         let penalty = saturation_penalty(self.check_offering()?);
-        Ok(Availability { slots, queued: queued.saturating_add(penalty), fingerprint, rate: None })
+        Ok(Availability {
+            slots,
+            queued: queued.saturating_add(penalty),
+            fingerprint,
+            rate: None,
+        })
     }
 
     fn agent_availability(&self, agent: AgentId, from: NodeId) -> Result<Availability, Failure> {
@@ -104,19 +155,32 @@ impl Host {
         self.executor.check_takes_calls(agent)?;
         let row = self.services.attached.row(agent);
         let row = row.ok_or_else(|| Failure::absent(format!("agent {agent} is not attached")))?;
-        // On a public network, the order is declined instead: a survey is only a sample there, so it ends no task.
+        // On a public network, the order is declined instead: a survey is only a sample there, so
+        // it ends no task.
         if self.services.kind().is_membership_closed() {
             let caller = self.services.node(from);
-            let caller = caller.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
+            let caller =
+                caller.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
             self.check_caller(agent, row.name, caller.account)?;
         }
-        let queued = row.queue_depth.saturating_add(self.executor.waiting_calls(agent));
-        Ok(Availability { slots: row.slots.into(), queued, fingerprint: row.fingerprint, rate: None })
+        let queued = row
+            .queue_depth
+            .saturating_add(self.executor.waiting_calls(agent));
+        Ok(Availability {
+            slots: row.slots.into(),
+            queued,
+            fingerprint: row.fingerprint,
+            rate: None,
+        })
     }
 }
 
 fn saturation_penalty(state: OfferState) -> u32 {
-    if state == OfferState::Saturated { SATURATED_QUEUE } else { 0 }
+    if state == OfferState::Saturated {
+        SATURATED_QUEUE
+    } else {
+        0
+    }
 }
 
 #[cfg(test)]
@@ -132,7 +196,11 @@ mod tests {
         let flood: Vec<_> = (0..256).filter_map(|_| start(0)).collect();
         assert_eq!(flood.len(), 1, "concurrent offers of one requester");
         let others: Vec<_> = (1..256).filter_map(start).collect();
-        assert_eq!(others.len(), LISTING_READERS_MAX - 1, "concurrent offers of the other requesters");
+        assert_eq!(
+            others.len(),
+            LISTING_READERS_MAX - 1,
+            "concurrent offers of the other requesters"
+        );
         drop(flood);
         assert!(start(0).is_some());
     }

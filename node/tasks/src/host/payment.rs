@@ -1,4 +1,5 @@
-//! The optional step of payment: a paid run continues only while an escrow backs it, and its result is encrypted.
+//! The optional step of payment: a paid run continues only while an escrow backs it, and its result
+//! is encrypted.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -26,8 +27,8 @@ use crate::wire::Delivery;
 
 /// Interval at which a run is checked for a closed escrow or a silent requester.
 const CHECK_EVERY_MS: u64 = 250;
-/// A job is stopped if its requester is silent for this long. A call to an attached agent may have effects, so it
-/// continues until its escrow closes.
+/// A job is stopped if its requester is silent for this long. A call to an attached agent may have
+/// effects, so it continues until its escrow closes.
 const SILENCE_MAX_MS: u64 = 60_000;
 /// Nobody pays for the wait of a ready run, so on a public network it is at most this long.
 const PUBLIC_HOLD_MAX: SpanMs = SpanMs(60_000);
@@ -69,7 +70,10 @@ struct SpentTime {
 
 impl PaymentTerms {
     pub(super) fn billing(&self) -> Billing {
-        Billing::Paid { funds: self.funds(), is_job: self.is_job }
+        Billing::Paid {
+            funds: self.funds(),
+            is_job: self.is_job,
+        }
     }
 
     /// Returns the fuel that the order's limit pays for.
@@ -84,8 +88,17 @@ impl PaymentTerms {
 
 impl Payment {
     pub(super) fn new(terms: PaymentTerms) -> Self {
-        let time = SpentTime { started: monotonic(), ended: None, starved_ms: 0, held_ms: 0 };
-        Self { terms: watch::Sender::new(terms), sealed: Mutex::default(), time: Mutex::new(time) }
+        let time = SpentTime {
+            started: monotonic(),
+            ended: None,
+            starved_ms: 0,
+            held_ms: 0,
+        };
+        Self {
+            terms: watch::Sender::new(terms),
+            sealed: Mutex::default(),
+            time: Mutex::new(time),
+        }
     }
 
     pub(super) fn terms(&self) -> PaymentTerms {
@@ -98,25 +111,48 @@ impl Payment {
 
     /// Returns the encrypted result, once it was made.
     pub(super) fn delivery(&self) -> Option<Delivery> {
-        self.sealed.lock().as_ref().map(|(delivery, _)| delivery.clone())
+        self.sealed
+            .lock()
+            .as_ref()
+            .map(|(delivery, _)| delivery.clone())
     }
 
     /// Stops counting the time. A run that this host has turned away costs its requester no credit.
     pub(super) fn on_ended(&self, failure: Option<&Failure>) {
-        let is_turned_away = |code| matches!(code, FailureCode::Busy | FailureCode::Draining | FailureCode::Preempted);
+        let is_turned_away = |code| {
+            matches!(
+                code,
+                FailureCode::Busy | FailureCode::Draining | FailureCode::Preempted
+            )
+        };
         let mut time = self.time.lock();
-        time.ended = Some(if failure.is_some_and(|it| is_turned_away(it.code)) { time.started } else { monotonic() });
+        time.ended = Some(if failure.is_some_and(|it| is_turned_away(it.code)) {
+            time.started
+        } else {
+            monotonic()
+        });
     }
 
     /// Enters the run's time into its requester's credit.
     pub(super) fn account_for(&self, credit: &mut Credit, is_paid: bool) {
-        let PaymentTerms { account, is_job, .. } = self.terms();
+        let PaymentTerms {
+            account, is_job, ..
+        } = self.terms();
         let time = self.time.lock();
-        // The time includes compiling and pauses. That of a call does not count, because a person may take hours.
-        let wall_ms = if is_job { time.ended.unwrap_or_else(monotonic).since_ms(time.started) } else { 0 };
+        // The time includes compiling and pauses. That of a call does not count, because a person
+        // may take hours.
+        let wall_ms = if is_job {
+            time.ended.unwrap_or_else(monotonic).since_ms(time.started)
+        } else {
+            0
+        };
         let occupied_ms = wall_ms.saturating_sub(time.starved_ms);
         // The price does not cover the wait for a start time.
-        let unpaid_ms = if is_paid { time.held_ms } else { occupied_ms.max(time.held_ms) };
+        let unpaid_ms = if is_paid {
+            time.held_ms
+        } else {
+            occupied_ms.max(time.held_ms)
+        };
         if unpaid_ms > 0 {
             credit.on_unpaid(account, unpaid_ms, monotonic());
         }
@@ -125,34 +161,51 @@ impl Payment {
         }
     }
 
-    /// Counts `elapsed_ms` as held time if the run waits for its start. Fails if a stranger has held it for too long.
-    fn count_hold(&self, gate: &StartGate, elapsed_ms: u64, kind: NetworkKind) -> Result<(), Failure> {
-        let Some(progress) = gate.progress().map(|progress| *progress.borrow()) else { return Ok(()) };
+    /// Counts `elapsed_ms` as held time if the run waits for its start. Fails if a stranger has
+    /// held it for too long.
+    fn count_hold(
+        &self,
+        gate: &StartGate,
+        elapsed_ms: u64,
+        kind: NetworkKind,
+    ) -> Result<(), Failure> {
+        let Some(progress) = gate.progress().map(|progress| *progress.borrow()) else {
+            return Ok(());
+        };
         if !progress.is_ready || progress.at.is_some_and(|at| at.remaining().is_zero()) {
             return Ok(());
         }
         let mut time = self.time.lock();
         time.held_ms = time.held_ms.saturating_add(elapsed_ms);
-        if kind.is_membership_closed() || progress.at.is_some() || time.held_ms <= PUBLIC_HOLD_MAX.0 {
+        if kind.is_membership_closed() || progress.at.is_some() || time.held_ms <= PUBLIC_HOLD_MAX.0
+        {
             return Ok(());
         }
-        Err(Failure::unavailable(format!("the job got no start time within {PUBLIC_HOLD_MAX} of being ready")))
+        Err(Failure::unavailable(format!(
+            "the job got no start time within {PUBLIC_HOLD_MAX} of being ready"
+        )))
     }
 }
 
 impl Host {
     /// Returns once a paid run in progress will not be paid.
     pub(super) async fn unpaid(&self, run: &Run, work: &Work) -> Failure {
-        let Some(payment) = &run.payment else { return pending().await };
+        let Some(payment) = &run.payment else {
+            return pending().await;
+        };
         let mut funded = monotonic();
         let mut last_frozen = None;
         loop {
             sleep(Duration::from_millis(CHECK_EVERY_MS)).await;
-            if let Err(failure) = payment.count_hold(&run.gate, CHECK_EVERY_MS, self.services.kind()) {
+            if let Err(failure) =
+                payment.count_hold(&run.gate, CHECK_EVERY_MS, self.services.kind())
+            {
                 return failure;
             }
             // A machine that is only busy still gives each running job a whole core.
-            if self.services.resources.latest().offer.state == OfferState::Saturated || run.gate.is_frozen() {
+            if self.services.resources.latest().offer.state == OfferState::Saturated
+                || run.gate.is_frozen()
+            {
                 payment.time.lock().starved_ms += CHECK_EVERY_MS;
             }
             let terms = payment.terms();
@@ -175,7 +228,9 @@ impl Host {
             }
             let waited_ms = self.silent_ms(run).max(monotonic().since_ms(funded));
             if terms.is_job && waited_ms > SILENCE_MAX_MS {
-                return Failure::unavailable("the host stopped the job while it waited for the requester");
+                return Failure::unavailable(
+                    "the host stopped the job while it waited for the requester",
+                );
             }
         }
     }
@@ -191,16 +246,27 @@ impl Host {
                 _ = orders.changed() => continue,
                 () = run.meter.paused() => {}
             }
-            let least = job_price(terms.rate, run.meter.used()).max(Uftns(terms.order.limit.0.saturating_add(1)));
-            self.report(run, RunEvent::Unfunded { funds: terms.funds(), least });
+            let least = job_price(terms.rate, run.meter.used())
+                .max(Uftns(terms.order.limit.0.saturating_add(1)));
+            self.report(
+                run,
+                RunEvent::Unfunded {
+                    funds: terms.funds(),
+                    least,
+                },
+            );
             drop(orders.changed().await);
         }
     }
 
-    /// Encrypts and signs a paid result for the latest order, and again for each new one, until the run is forgotten.
+    /// Encrypts and signs a paid result for the latest order, and again for each new one, until the
+    /// run is forgotten.
     pub(super) async fn seal_for_each_order(self: &Arc<Self>, run: &Run) {
         if let Some((payment, result)) = run.payment.as_ref().zip(run.result.get())
-            && let Some(failure) = run.forgotten.run_until_cancelled(Box::pin(self.seal(run, payment, result))).await
+            && let Some(failure) = run
+                .forgotten
+                .run_until_cancelled(Box::pin(self.seal(run, payment, result)))
+                .await
         {
             self.report(run, RunEvent::Failed(failure));
         }
@@ -214,17 +280,33 @@ impl Host {
         loop {
             let terms = *orders.borrow_and_update();
             if price > terms.order.limit {
-                self.report(run, RunEvent::Unfunded { funds: terms.funds(), least: price });
+                self.report(
+                    run,
+                    RunEvent::Unfunded {
+                        funds: terms.funds(),
+                        least: price,
+                    },
+                );
             } else if deliveries == DELIVERIES_MAX {
-                return Failure::failed(format!("the result was delivered {DELIVERIES_MAX} times without payment"));
+                return Failure::failed(format!(
+                    "the result was delivered {DELIVERIES_MAX} times without payment"
+                ));
             } else {
                 match self.builder.seal(run.key.requester, result, &terms).await {
                     Ok(sealed) => *payment.sealed.lock() = Some(sealed),
                     Err(failure) => return failure,
                 }
                 deliveries += 1;
-                let Slot { escrow, index: part } = terms.order.slot;
-                self.note_hosted(HostedPart { escrow: Some(escrow), part, price, is_paid: false });
+                let Slot {
+                    escrow,
+                    index: part,
+                } = terms.order.slot;
+                self.note_hosted(HostedPart {
+                    escrow: Some(escrow),
+                    part,
+                    price,
+                    is_paid: false,
+                });
                 self.report(run, RunEvent::Sealed(terms.funds()));
             }
             drop(orders.changed().await);
@@ -235,7 +317,10 @@ impl Host {
     pub(super) fn on_paid(self: &Arc<Self>, from: NodeId, slot: Slot, work: Hash) {
         self.update(from, |machine| machine.on_paid(from, slot, work));
         let hosted = &mut self.table.lock().hosted;
-        if let Some(part) = hosted.iter_mut().find(|it| (it.escrow, it.part) == (Some(slot.escrow), slot.index)) {
+        if let Some(part) = hosted
+            .iter_mut()
+            .find(|it| (it.escrow, it.part) == (Some(slot.escrow), slot.index))
+        {
             part.is_paid = true;
         }
     }
@@ -243,15 +328,28 @@ impl Host {
     /// Returns whether a requester may have an output whose payment it has not shown yet.
     pub(super) fn has_unpaid_delivery(&self) -> bool {
         let table = self.table.lock();
-        table.runs.values().filter_map(|run| run.payment.as_ref()).any(|payment| payment.sealed.lock().is_some())
+        table
+            .runs
+            .values()
+            .filter_map(|run| run.payment.as_ref())
+            .any(|payment| payment.sealed.lock().is_some())
     }
 
-    /// Reads the escrow of an order. Fails if the requester was removed, because it can no longer pay.
-    fn current_backing(&self, requester: NodeId, order: &Order) -> Result<Option<Backing>, Failure> {
+    /// Reads the escrow of an order. Fails if the requester was removed, because it can no longer
+    /// pay.
+    fn current_backing(
+        &self,
+        requester: NodeId,
+        order: &Order,
+    ) -> Result<Option<Backing>, Failure> {
         if self.is_removed(requester)? {
             return Err(Failure::declined("the requester was removed from the mesh"));
         }
-        Ok(self.services.ledger.reader().read(|state| Backing::read(state, &order.slot.escrow))?)
+        Ok(self
+            .services
+            .ledger
+            .reader()
+            .read(|state| Backing::read(state, &order.slot.escrow))?)
     }
 }
 
@@ -265,16 +363,39 @@ mod tests {
     #[test]
     fn stranger_cannot_hold_a_slot_for_free() {
         let account = AccountId([1; 20]);
-        let run = RunId { task: Hash::ZERO, part: 0, work: Hash::ZERO, attempt: 0 };
-        let slot = Slot { escrow: Hash::ZERO, index: 0 };
-        let order = Order { run, agent: AgentId(1), rate: Uftns(1), limit: Uftns(1), slot };
+        let run = RunId {
+            task: Hash::ZERO,
+            part: 0,
+            work: Hash::ZERO,
+            attempt: 0,
+        };
+        let slot = Slot {
+            escrow: Hash::ZERO,
+            index: 0,
+        };
+        let order = Order {
+            run,
+            agent: AgentId(1),
+            rate: Uftns(1),
+            limit: Uftns(1),
+            slot,
+        };
         for is_paid in [false, true] {
-            let payment =
-                Payment::new(PaymentTerms { order, task: Hash::ZERO, rate: Uftns(1), account, is_job: false });
+            let payment = Payment::new(PaymentTerms {
+                order,
+                task: Hash::ZERO,
+                rate: Uftns(1),
+                account,
+                is_job: false,
+            });
             let gate = StartGate::default();
             gate.hold().send_modify(|progress| progress.is_ready = true);
-            payment.count_hold(&gate, 1_000, NetworkKind::Public).unwrap();
-            payment.count_hold(&gate, 600_000, NetworkKind::Public).unwrap_err();
+            payment
+                .count_hold(&gate, 1_000, NetworkKind::Public)
+                .unwrap();
+            payment
+                .count_hold(&gate, 600_000, NetworkKind::Public)
+                .unwrap_err();
             let mut credit = Credit::default();
             payment.account_for(&mut credit, is_paid);
             assert!(credit.wait_ms(&account, monotonic()) > 0);

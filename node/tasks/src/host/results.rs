@@ -1,4 +1,5 @@
-//! Keeps results in the node's store, so that they survive a restart. A large output stays in the blob store.
+//! Keeps results in the node's store, so that they survive a restart. A large output stays in the
+//! blob store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,15 +26,18 @@ use super::run::Run;
 use crate::executor::{Archive, HeldCheckpoint, RunCheckpoints};
 use crate::services::{Services, blocking, now};
 
-/// Delay before a result that the disk did not take is written again. Meanwhile it is delivered from memory.
+/// Delay before a result that the disk did not take is written again. Meanwhile it is delivered
+/// from memory.
 const STORE_RETRY: Backoff = Backoff::from_millis(1_000, 60_000);
 
-/// A finished run. Its signatures and its ticket are made on delivery, because they may be out of date by then.
+/// A finished run. Its signatures and its ticket are made on delivery, because they may be out of
+/// date by then.
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(super) struct RunResult<Output = Archive> {
     /// A paid run's report gets its task and its part from the slot that pays.
     pub(super) report: TaskReport,
-    /// True if the requester may want to prove the report false, so that it must be signed even if the run is free.
+    /// True if the requester may want to prove the report false, so that it must be signed even if
+    /// the run is free.
     pub(super) is_refutable: bool,
     pub(super) usage: Option<Usage>,
     pub(super) fetch_us: u64,
@@ -63,13 +67,30 @@ enum StoredOutput {
 
 impl<A> RunResult<A> {
     fn with_output<B>(&self, output: B) -> RunResult<B> {
-        let Self { report, is_refutable, usage, fetch_us, compile_us, cpu_us, output: _ } = *self;
-        RunResult { report, is_refutable, usage, fetch_us, compile_us, cpu_us, output }
+        let Self {
+            report,
+            is_refutable,
+            usage,
+            fetch_us,
+            compile_us,
+            cpu_us,
+            output: _,
+        } = *self;
+        RunResult {
+            report,
+            is_refutable,
+            usage,
+            fetch_us,
+            compile_us,
+            cpu_us,
+            output,
+        }
     }
 }
 
 impl Host {
-    /// Stores a run's result after `delay`, or when the node stops. Deletes it when the run is forgotten.
+    /// Stores a run's result after `delay`, or when the node stops. Deletes it when the run is
+    /// forgotten.
     pub(super) fn spawn_store(&self, run: &Arc<Run>, delay: Duration) {
         let services = Arc::clone(&self.services);
         let run = Arc::clone(run);
@@ -84,9 +105,16 @@ impl Host {
             for retries in 0.. {
                 let writer = Arc::clone(&services);
                 let written = Arc::clone(&run);
-                let Err(error) = blocking(move || write(&writer, &written, None)).await else { break };
+                let Err(error) = blocking(move || write(&writer, &written, None)).await else {
+                    break;
+                };
                 tracing::warn!(rate_limited = true, %error, "cannot store a result, so a restart would lose it");
-                if run.forgotten.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
+                if run
+                    .forgotten
+                    .run_until_cancelled(sleep(STORE_RETRY.delay(retries)))
+                    .await
+                    .is_none()
+                {
                     break;
                 }
             }
@@ -100,7 +128,9 @@ impl Host {
         for row in rows {
             let (key, value) = match row {
                 Ok(row) => row,
-                Err(error) => return tracing::error!(%error, "cannot read the stored results; their parts run again"),
+                Err(error) => {
+                    return tracing::error!(%error, "cannot read the stored results; their parts run again");
+                }
             };
             if let Err(error) = self.restore(&value) {
                 tracing::warn!(%error, "a stored result is lost; its part runs again");
@@ -110,44 +140,86 @@ impl Host {
     }
 
     fn restore(self: &Arc<Self>, row: &[u8]) -> Result<(), Failure> {
-        let stored: StoredResult = decode(row, row.len()).map_err(|error| Failure::internal(error.to_string()))?;
+        let stored: StoredResult =
+            decode(row, row.len()).map_err(|error| Failure::internal(error.to_string()))?;
         let output = match &stored.result.output {
             StoredOutput::Inline(bytes) => Archive::Small(bytes.clone()),
             StoredOutput::Blob(blob) => {
                 let lease = self.services.blobs.keep_result(self.me(), blob);
-                Archive::Large(lease.ok_or_else(|| Failure::internal("its output is no longer in the blob store"))?)
+                Archive::Large(lease.ok_or_else(|| {
+                    Failure::internal("its output is no longer in the blob store")
+                })?)
             }
         };
-        let key = RunRef { requester: stored.requester, id: stored.id, serial: stored.serial };
+        let key = RunRef {
+            requester: stored.requester,
+            id: stored.id,
+            serial: stored.serial,
+        };
         let run = Arc::new(Run::new(key, stored.payment, false));
-        let reopened = stored.checkpoint.map(|it| HeldCheckpoint::reopen(&self.services.blobs, self.me(), it));
+        let reopened = stored
+            .checkpoint
+            .map(|it| HeldCheckpoint::reopen(&self.services.blobs, self.me(), it));
         let (latest, warning) = match reopened.transpose() {
             Ok(latest) => (latest, None),
-            Err(error) => (None, Some(format!("a host has lost a checkpoint in a restart: {error}"))),
+            Err(error) => (
+                None,
+                Some(format!(
+                    "a host has lost a checkpoint in a restart: {error}"
+                )),
+            ),
         };
-        run.checkpoints.send_replace(RunCheckpoints { latest, warning, is_stopped: stored.is_stopped });
-        let output_bytes = run.result.get_or_init(|| stored.result.with_output(output)).output.size();
+        run.checkpoints.send_replace(RunCheckpoints {
+            latest,
+            warning,
+            is_stopped: stored.is_stopped,
+        });
+        let output_bytes = run
+            .result
+            .get_or_init(|| stored.result.with_output(output))
+            .output
+            .size();
         if let Some(payment) = &run.payment {
             payment.on_ended(None);
         }
-        let billing = stored.payment.map_or(Billing::Free, |payment| payment.billing());
-        let terms = Terms { billing, token: None, argument_bytes: 0, is_held: false };
+        let billing = stored
+            .payment
+            .map_or(Billing::Free, |payment| payment.billing());
+        let terms = Terms {
+            billing,
+            token: None,
+            argument_bytes: 0,
+            is_held: false,
+        };
         let age_ms = now().since_ms(stored.stored_at);
         self.table.lock().runs.insert(key.serial, Arc::clone(&run));
-        self.update(key.requester, |machine| machine.restore(key, terms, output_bytes, age_ms, monotonic()));
+        self.update(key.requester, |machine| {
+            machine.restore(key, terms, output_bytes, age_ms, monotonic())
+        });
 
         let host = Arc::clone(self);
         let keep = async move {
             host.seal_for_each_order(&run).await;
             delete_when_forgotten(&host.services, &run).await;
         };
-        spawn("task-result", self.services.shutdown.clone().run_until_cancelled_owned(Box::pin(keep)));
+        spawn(
+            "task-result",
+            self.services
+                .shutdown
+                .clone()
+                .run_until_cancelled_owned(Box::pin(keep)),
+        );
         Ok(())
     }
 }
 
-/// Makes a run's result and checkpoint durable. While it has no result, `stopped` stands in. This function blocks.
-pub(super) fn write(services: &Services, run: &Run, stopped: Option<&RunResult>) -> Result<(), Failure> {
+/// Makes a run's result and checkpoint durable. While it has no result, `stopped` stands in. This
+/// function blocks.
+pub(super) fn write(
+    services: &Services,
+    run: &Run,
+    stopped: Option<&RunResult>,
+) -> Result<(), Failure> {
     let _storing = run.storing.lock();
     let (result, is_stopped) = match (run.result.get(), stopped) {
         (Some(result), _) => (result, run.checkpoints.borrow().is_stopped),
@@ -165,7 +237,11 @@ pub(super) fn write(services: &Services, run: &Run, stopped: Option<&RunResult>)
             StoredOutput::Blob(lease.blob())
         }
     };
-    let RunRef { requester, id, serial } = run.key;
+    let RunRef {
+        requester,
+        id,
+        serial,
+    } = run.key;
     let payment = run.payment.as_ref().map(Payment::terms);
     let stored = StoredResult {
         requester,
@@ -179,12 +255,20 @@ pub(super) fn write(services: &Services, run: &Run, stopped: Option<&RunResult>)
     };
     let mut batch = Batch::default();
     batch.put(Table::Results, &serial.to_be_bytes(), &encode(&stored));
-    let written = services.store.write(batch).and_then(|()| services.store.sync());
+    let written = services
+        .store
+        .write(batch)
+        .and_then(|()| services.store.sync());
     written.map_err(|error| Failure::internal(error.to_string()))
 }
 
 pub(super) async fn delete_when_forgotten(services: &Services, run: &Run) {
-    if services.shutdown.run_until_cancelled(run.forgotten.cancelled()).await.is_some() {
+    if services
+        .shutdown
+        .run_until_cancelled(run.forgotten.cancelled())
+        .await
+        .is_some()
+    {
         delete(services, &run.key.serial.to_be_bytes());
     }
 }

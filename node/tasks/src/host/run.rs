@@ -29,12 +29,13 @@ use crate::executor::{Finished, HeldCheckpoint, Inputs, Origin, RunCheckpoints, 
 use crate::services::blocking;
 use crate::wire::RunOrder;
 
-/// Interval at which a WASI job's fuel is reported. Its requester gives up on a job that makes no progress.
+/// Interval at which a WASI job's fuel is reported. Its requester gives up on a job that makes no
+/// progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 /// The exits of a job that SIGTERM has ended, directly or through a shell.
 const TERMINATED: [Exit; 2] = [Exit::Signal(15), Exit::Code(143)];
-/// Slurm and systemd send SIGTERM to the node and its jobs together. Such a result is held back for this long, so that
-/// a stopping node never reports it and the job runs again.
+/// Slurm and systemd send SIGTERM to the node and its jobs together. Such a result is held back for
+/// this long, so that a stopping node never reports it and the job runs again.
 const TERMINATED_HOLD: Duration = Duration::from_secs(5);
 /// Interval at which a run whose inputs could not be fetched looks for its requester.
 const FETCH_RETRY: Duration = Duration::from_millis(250);
@@ -43,7 +44,8 @@ const PRESENT_MS: u64 = 6_000;
 /// A run fails after this many failed fetches from a requester that was present.
 const FETCH_FAILURES_MAX: u32 = 2;
 
-/// A run that is in progress or has a result. It does not keep its order, whose arguments can take over 1 MiB.
+/// A run that is in progress or has a result. It does not keep its order, whose arguments can take
+/// over 1 MiB.
 pub(super) struct Run {
     pub(super) key: RunRef,
     pub(super) gate: StartGate,
@@ -79,10 +81,14 @@ impl Run {
         }
     }
 
-    /// Replaces the order of a paid run, and lets a paused job continue if the new limit pays for more fuel.
+    /// Replaces the order of a paid run, and lets a paused job continue if the new limit pays for
+    /// more fuel.
     pub(super) fn amend(&self, new: PaymentTerms) {
         let Some(payment) = &self.payment else { return };
-        let terms = PaymentTerms { rate: payment.terms().rate, ..new };
+        let terms = PaymentTerms {
+            rate: payment.terms().rate,
+            ..new
+        };
         self.meter.grant(terms.fuel());
         payment.set_terms(terms);
     }
@@ -90,7 +96,11 @@ impl Run {
 
 impl Host {
     pub(super) fn spawn_run(self: &Arc<Self>, key: RunRef, accepted: AcceptedOrder) -> Arc<Run> {
-        let run = Arc::new(Run::new(key, accepted.admission.payment, accepted.order.is_held));
+        let run = Arc::new(Run::new(
+            key,
+            accepted.admission.payment,
+            accepted.order.is_held,
+        ));
         if accepted.order.work.checkpoint_policy().is_some() {
             self.spawn_checkpoint_keeper(&run, &accepted.order);
         }
@@ -100,13 +110,26 @@ impl Host {
             let outcome = Box::pin(host.supervise(&supervised, accepted)).await;
             host.conclude(&supervised, outcome).await;
         });
-        spawn("task-run", self.services.shutdown.clone().run_until_cancelled_owned(supervise));
+        spawn(
+            "task-run",
+            self.services
+                .shutdown
+                .clone()
+                .run_until_cancelled_owned(supervise),
+        );
         run
     }
 
     /// Executes an order, unless the run is forgotten, denied or will not be paid.
-    async fn supervise(self: &Arc<Self>, run: &Run, accepted: AcceptedOrder) -> Result<RunResult, Failure> {
-        let AcceptedOrder { mut order, admission } = accepted;
+    async fn supervise(
+        self: &Arc<Self>,
+        run: &Run,
+        accepted: AcceptedOrder,
+    ) -> Result<RunResult, Failure> {
+        let AcceptedOrder {
+            mut order,
+            admission,
+        } = accepted;
         let inline = std::mem::take(&mut order.inputs);
         let work = &order.work;
         let _running = order.agent.map(|agent| self.services.running.enter(agent));
@@ -128,7 +151,8 @@ impl Host {
         }
     }
 
-    /// Reports how a run has ended. A paid result is then sealed for each order, until the run is forgotten.
+    /// Reports how a run has ended. A paid result is then sealed for each order, until the run is
+    /// forgotten.
     async fn conclude(self: &Arc<Self>, run: &Run, outcome: Result<RunResult, Failure>) {
         // A short run ends before its start is reported.
         if let Some(start) = run.hold.as_ref().and_then(Hold::started) {
@@ -144,13 +168,24 @@ impl Host {
         };
         if run.payment.is_none() && run.key.requester != self.me() {
             let part = run.key.id.part;
-            self.note_hosted(HostedPart { escrow: None, part, price: result.report.price, is_paid: false });
+            self.note_hosted(HostedPart {
+                escrow: None,
+                part,
+                price: result.report.price,
+                is_paid: false,
+            });
         }
-        self.report(run, RunEvent::Finished { output_bytes: result.output.size() });
+        self.report(
+            run,
+            RunEvent::Finished {
+                output_bytes: result.output.size(),
+            },
+        );
         self.seal_for_each_order(run).await;
     }
 
-    /// Fetches a run's inputs and runs it. The owner sees the job, and can interrupt it, during both steps.
+    /// Fetches a run's inputs and runs it. The owner sees the job, and can interrupt it, during
+    /// both steps.
     async fn execute(
         &self,
         run: &Run,
@@ -175,7 +210,11 @@ impl Host {
         let _inline = self.store_inputs(run, inline).await?;
         let needed = work.with_checkpoint_as_input(order.resume);
         let inputs = match &order.ticket {
-            Some(ticket) => listed.unless_interrupted(Box::pin(self.fetch(run, &needed, ticket, origin))).await?,
+            Some(ticket) => {
+                listed
+                    .unless_interrupted(Box::pin(self.fetch(run, &needed, ticket, origin)))
+                    .await?
+            }
             None => self.executor.stored(&needed, requester).await?,
         };
         let fetch_us = monotonic_us().saturating_sub(started_us);
@@ -197,20 +236,39 @@ impl Host {
     async fn store_inputs(&self, run: &Run, inputs: Vec<Vec<u8>>) -> Result<Vec<Lease>, Failure> {
         let blobs = &self.services.blobs;
         let requester = run.key.requester;
-        let stored = inputs.iter().map(|bytes| blobs.get_if_verified(requester, &BlobRef::of(bytes)));
+        let stored = inputs
+            .iter()
+            .map(|bytes| blobs.get_if_verified(requester, &BlobRef::of(bytes)));
         if let Some(leases) = stored.collect() {
             return Ok(leases);
         }
         let blobs = blobs.clone();
-        blocking(move || inputs.iter().map(|bytes| Ok(blobs.put(requester, bytes)?)).collect()).await
+        blocking(move || {
+            inputs
+                .iter()
+                .map(|bytes| Ok(blobs.put(requester, bytes)?))
+                .collect()
+        })
+        .await
     }
 
-    /// Fetches the inputs. After a failure, waits until the requester is heard again, because it may have gone to sleep.
-    async fn fetch(&self, run: &Run, work: &Work, ticket: &Ticket, origin: Origin) -> Result<Inputs, Failure> {
+    /// Fetches the inputs. After a failure, waits until the requester is heard again, because it
+    /// may have gone to sleep.
+    async fn fetch(
+        &self,
+        run: &Run,
+        work: &Work,
+        ticket: &Ticket,
+        origin: Origin,
+    ) -> Result<Inputs, Failure> {
         let silent_ms = || self.silent_ms(run);
         let mut failures = 0;
         loop {
-            let failure = match self.executor.fetch(work, ticket, origin.reservation.is_some()).await {
+            let failure = match self
+                .executor
+                .fetch(work, ticket, origin.reservation.is_some())
+                .await
+            {
                 Ok(inputs) => return Ok(inputs),
                 Err(failure) => failure,
             };
@@ -233,7 +291,12 @@ impl Host {
             let Work::Job(_) = work else { return };
             loop {
                 sleep(PROGRESS_EVERY).await;
-                self.report(run, RunEvent::Progress { fuel: run.meter.used() });
+                self.report(
+                    run,
+                    RunEvent::Progress {
+                        fuel: run.meter.used(),
+                    },
+                );
             }
         };
         let barrier = async {
@@ -246,15 +309,29 @@ impl Host {
         pending().await
     }
 
-    /// Any requester can send a job that fails, or an input that a program refuses. Neither counts against the agent.
+    /// Any requester can send a job that fails, or an input that a program refuses. Neither counts
+    /// against the agent.
     fn note_reliability(&self, run: &Run, order: &RunOrder, finished: &Result<Finished, Failure>) {
-        let Some(agent) = order.agent.filter(|_| run.key.requester != self.me()) else { return };
+        let Some(agent) = order.agent.filter(|_| run.key.requester != self.me()) else {
+            return;
+        };
         match (finished, &order.work) {
             (Ok(_), Work::Job(_)) => self.services.arrival.note_outcome(agent, true),
-            (Err(Failure { code: FailureCode::Failed, .. }), Work::Call(_)) => {
+            (
+                Err(Failure {
+                    code: FailureCode::Failed,
+                    ..
+                }),
+                Work::Call(_),
+            ) => {
                 // A free order has no escrow, so its task identifies the failure.
-                let escrow = run.payment.as_ref().map_or(run.key.id.task, |payment| payment.terms().order.slot.escrow);
-                self.services.arrival.suspect(Suspicion::new(agent, Observation::Failure { escrow }));
+                let escrow = run
+                    .payment
+                    .as_ref()
+                    .map_or(run.key.id.task, |payment| payment.terms().order.slot.escrow);
+                self.services
+                    .arrival
+                    .suspect(Suspicion::new(agent, Observation::Failure { escrow }));
             }
             _ => {}
         }
@@ -262,6 +339,10 @@ impl Host {
 
     /// Returns for how long the requester of a run has been silent, in milliseconds.
     pub(super) fn silent_ms(&self, run: &Run) -> u64 {
-        self.table.lock().machine.silent_ms(run.key, monotonic()).unwrap_or(u64::MAX)
+        self.table
+            .lock()
+            .machine
+            .silent_ms(run.key, monotonic())
+            .unwrap_or(u64::MAX)
     }
 }

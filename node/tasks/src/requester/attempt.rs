@@ -66,22 +66,38 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) async fn run(self) -> Result<Obtained, AttemptError> {
         let context = &self.funding.context;
-        if let Some((token, _)) = self.funding.task.submission().token.filter(|_| self.spec.ordered_at.is_none()) {
-            context.uploads.check_outputs(token).map_err(|error| AttemptError::Fatal(error.into()))?;
+        if let Some((token, _)) = self
+            .funding
+            .task
+            .submission()
+            .token
+            .filter(|_| self.spec.ordered_at.is_none())
+        {
+            context
+                .uploads
+                .check_outputs(token)
+                .map_err(|error| AttemptError::Fatal(error.into()))?;
         }
-        let inputs = context.executor.stored(&self.spec.work, context.services.me()).await.map_err(|error| {
-            AttemptError::Fatal(
-                error.reworded(|why| format!("an input is no longer stored ({why}); run the task again")),
-            )
-        })?;
+        let inputs = context
+            .executor
+            .stored(&self.spec.work, context.services.me())
+            .await
+            .map_err(|error| {
+                AttemptError::Fatal(error.reworded(|why| {
+                    format!("an input is no longer stored ({why}); run the task again")
+                }))
+            })?;
         let obtained = Box::pin(self.obtain(&inputs)).await;
-        let obtained =
-            match obtained {
-                Err(AttemptError::Call(CallError::Refused(Failure {
-                    exit_code: Some(code), detail: stderr, ..
-                }))) if matches!(self.spec.work, Work::Call(_)) => self.failure_result(code, &stderr)?,
-                obtained => obtained?,
-            };
+        let obtained = match obtained {
+            Err(AttemptError::Call(CallError::Refused(Failure {
+                exit_code: Some(code),
+                detail: stderr,
+                ..
+            }))) if matches!(self.spec.work, Work::Call(_)) => {
+                self.failure_result(code, &stderr)?
+            }
+            obtained => obtained?,
+        };
         self.grant.iter().for_each(HeldReservation::mark_gone);
         if let Obtained::Free(result, FreeRun { output, .. }) = &obtained
             && !matches!(result.exit, Exit::Code(0) | Exit::Stopped)
@@ -100,15 +116,28 @@ impl Attempt {
         };
         // The ledger bounds the figures of a paid run.
         let bounded = |delivery: &Delivery| {
-            if self.spec.is_free { self.funding.bounded(&delivery.report) } else { delivery.report }
+            if self.spec.is_free {
+                self.funding.bounded(&delivery.report)
+            } else {
+                delivery.report
+            }
         };
         let report = bounded(&delivery);
-        self.note_run(delivery.fetch_us, delivery.compile_us, report.wall_us, report.fuel);
+        self.note_run(
+            delivery.fetch_us,
+            delivery.compile_us,
+            report.wall_us,
+            report.fuel,
+        );
         let reported = (report.energy_mj, report.energy_method);
         let energy_mj = counted_energy_mj(
             report.fuel,
             report.tokens,
-            if self.spec.is_free { delivery.cpu_us } else { 0 },
+            if self.spec.is_free {
+                delivery.cpu_us
+            } else {
+                0
+            },
             reported,
         );
         self.state.set_energy_mj(energy_mj);
@@ -117,7 +146,10 @@ impl Attempt {
             (Work::Job(job), Some(receipt)) if self.is_sampled(&receipt)? => {
                 (Box::pin(self.verify(job, inputs, &receipt)).await?, true)
             }
-            _ => (Box::pin(self.collect(&mut ordered, &mut delivery)).await?, false),
+            _ => (
+                Box::pin(self.collect(&mut ordered, &mut delivery)).await?,
+                false,
+            ),
         };
         let Ordered { run, paid } = ordered;
         let report = bounded(&delivery);
@@ -133,7 +165,10 @@ impl Attempt {
                 deficit_ug,
                 extra_ug: self.funding.task.take_extra_ug(),
             });
-            return Ok(Obtained::Payable(execution, UnpaidRun { output, slot, run }));
+            return Ok(Obtained::Payable(
+                execution,
+                UnpaidRun { output, slot, run },
+            ));
         }
 
         let exit = match &delivery.output {
@@ -146,7 +181,8 @@ impl Attempt {
         if output.blob().hash != report.output || i32::from(exit.code()) != report.exit_code {
             return Err(Failure::failed("the output does not match the receipt").into());
         }
-        // The stop was asked for before a restart. Its reason no longer holds, so the part must run again.
+        // The stop was asked for before a restart. Its reason no longer holds, so the part must run
+        // again.
         if exit == Exit::Stopped && !self.state.stop.is_cancelled() {
             return Err(Failure::unavailable("the run was stopped before it had finished").into());
         }
@@ -163,7 +199,11 @@ impl Attempt {
             peak_memory_bytes: report.peak_memory_bytes,
             reported_energy_mj: report.energy_mj,
             energy_method: report.energy_method,
-            footprint: self.funding.context.services.footprint(energy_mj, grid, &self.funding.task.submission().payer),
+            footprint: self.funding.context.services.footprint(
+                energy_mj,
+                grid,
+                &self.funding.task.submission().payer,
+            ),
             usage: delivery.usage,
             is_verified,
             ..self.unmeasured_run()
@@ -171,8 +211,13 @@ impl Attempt {
         Ok(free_result(output, exit, measured, Some(run)))
     }
 
-    /// Stores an output. A patient attempt keeps trying, so that a full disk or a sleeping host loses no result.
-    async fn collect(&self, ordered: &mut Ordered, delivery: &mut Arc<Delivery>) -> Result<Lease, AttemptError> {
+    /// Stores an output. A patient attempt keeps trying, so that a full disk or a sleeping host
+    /// loses no result.
+    async fn collect(
+        &self,
+        ordered: &mut Ordered,
+        delivery: &mut Arc<Delivery>,
+    ) -> Result<Lease, AttemptError> {
         let mut retries = 0_u32;
         loop {
             let obstacle = match self.store(&delivery.output).await {
@@ -191,48 +236,84 @@ impl Attempt {
         obstacle: Failure,
         retries: u32,
     ) -> Result<Arc<Delivery>, AttemptError> {
-        let is_patient =
-            self.spec.is_free && self.funding.task.submission().is_patient(self.funding.context.services.kind());
+        let is_patient = self.spec.is_free
+            && self
+                .funding
+                .task
+                .submission()
+                .is_patient(self.funding.context.services.kind());
         self.state.set_obstacle(obstacle.clone());
         if !is_patient {
             return Err(obstacle.into());
         }
-        if self.state.stop.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
+        if self
+            .state
+            .stop
+            .run_until_cancelled(sleep(STORE_RETRY.delay(retries)))
+            .await
+            .is_none()
+        {
             // A retry follows only the runs on other nodes.
-            return Err(if self.spec.target.candidate.is_local { obstacle.into() } else { ordered.run.detach() });
+            return Err(if self.spec.target.candidate.is_local {
+                obstacle.into()
+            } else {
+                ordered.run.detach()
+            });
         }
         self.follow_again(ordered).await
     }
 
-    /// Draws whether to verify a receipt. The draw comes after the receipt, so the host cannot predict it.
+    /// Draws whether to verify a receipt. The draw comes after the receipt, so the host cannot
+    /// predict it.
     fn is_sampled(&self, receipt: &TaskReceipt) -> Result<bool, Failure> {
         let context = &self.funding.context;
         let report = &receipt.report;
         let account = context.services.node(report.host).map(|node| node.account);
         let bond = account.map_or(Ok(Uftns::ZERO), |account| {
-            context.services.ledger.reader().read(|state| query::host_bond(state, &account))
+            context
+                .services
+                .ledger
+                .reader()
+                .read(|state| query::host_bond(state, &account))
         })?;
         let verify = self.funding.task.submission().verify();
-        let check_ppm = context.memory.trust(report.host).check_ppm(verify, report.price, report.fuel, bond);
+        let check_ppm =
+            context
+                .memory
+                .trust(report.host)
+                .check_ppm(verify, report.price, report.fuel, bond);
         Ok(getrandom::u64().unwrap_or(0) % CERTAIN_PPM < check_ppm)
     }
 
     /// Runs the job on this node, and returns its output if that matches the receipt.
-    async fn verify(&self, job: &Job, inputs: &Inputs, receipt: &TaskReceipt) -> Result<Lease, AttemptError> {
+    async fn verify(
+        &self,
+        job: &Job,
+        inputs: &Inputs,
+        receipt: &TaskReceipt,
+    ) -> Result<Lease, AttemptError> {
         let context = &self.funding.context;
         let report = &receipt.report;
         // No other host's result could be verified either.
-        let origin =
-            context.executor.admit_local(&self.funding.task.submission(), &self.spec.work).map_err(|error| {
+        let origin = context
+            .executor
+            .admit_local(&self.funding.task.submission(), &self.spec.work)
+            .map_err(|error| {
                 AttemptError::Fatal(error.reworded(|why| {
-                    format!("this node cannot verify a result: {why}; ask for less, or use --verify never")
+                    format!(
+                        "this node cannot verify a result: {why}; ask for less, or use --verify \
+                         never"
+                    )
                 }))
             })?;
         self.state.set_phase(Phase::Verifying);
         let fuel_max = report.fuel.saturating_add(FUEL_MARGIN);
         let own = context.executor.rerun(job, inputs, fuel_max, origin).await;
-        let own = own.map_err(|error| Failure::failed(format!("this node cannot verify the result: {error}")))?;
-        self.funding.count_rerun(own.as_ref().map_or(fuel_max, |own| own.fuel));
+        let own = own.map_err(|error| {
+            Failure::failed(format!("this node cannot verify the result: {error}"))
+        })?;
+        self.funding
+            .count_rerun(own.as_ref().map_or(fuel_max, |own| own.fuel));
         let output = own.as_ref().map(|own| own.output.blob().hash);
         match own {
             Some(own)
@@ -253,7 +334,12 @@ impl Attempt {
         }
     }
 
-    async fn refute(&self, inputs: &Inputs, receipt: &TaskReceipt, output: Option<Hash>) -> AttemptError {
+    async fn refute(
+        &self,
+        inputs: &Inputs,
+        receipt: &TaskReceipt,
+        output: Option<Hash>,
+    ) -> AttemptError {
         let context = &self.funding.context;
         let report = &receipt.report;
         let inputs = inputs.clone();
@@ -266,7 +352,11 @@ impl Attempt {
         }
         tracing::warn!(host = %report.host, part = self.spec.id.part, "a host signed a false receipt");
         context.memory.on_lie(report.host);
-        self.funding.task.log(Event::Refuted { part: self.spec.id.part, receipt: Box::new(*receipt), output });
+        self.funding.task.log(Event::Refuted {
+            part: self.spec.id.part,
+            receipt: Box::new(*receipt),
+            output,
+        });
         context.save_memory().await;
         AttemptError::Lie
     }
@@ -278,19 +368,23 @@ impl Attempt {
         let blobs = services.blobs.clone();
         let me = services.me();
         let stored = match output {
-            DeliveredOutput::Inline(bytes) => match blobs.get_if_verified(me, &BlobRef::of(bytes)) {
-                Some(lease) => Ok(lease),
-                None => {
-                    let bytes = bytes.clone();
-                    blocking(move || blobs.put(me, &bytes)).await
+            DeliveredOutput::Inline(bytes) => {
+                match blobs.get_if_verified(me, &BlobRef::of(bytes)) {
+                    Some(lease) => Ok(lease),
+                    None => {
+                        let bytes = bytes.clone();
+                        blocking(move || blobs.put(me, &bytes)).await
+                    }
                 }
-            },
-            DeliveredOutput::Blob(blob, _) if host == me => {
-                blobs.keep_result(me, blob).ok_or(BlobError::Missing(blob.hash))
             }
+            DeliveredOutput::Blob(blob, _) if host == me => blobs
+                .keep_result(me, blob)
+                .ok_or(BlobError::Missing(blob.hash)),
             DeliveredOutput::Blob(blob, ticket) if ticket.owner == host => {
                 match blobs.fetch(ticket, *blob, &[host]).await {
-                    Ok(fetched) if self.spec.is_free => blocking(move || adopt(&blobs, me, &fetched)).await,
+                    Ok(fetched) if self.spec.is_free => {
+                        blocking(move || adopt(&blobs, me, &fetched)).await
+                    }
                     fetched => fetched,
                 }
             }
@@ -298,7 +392,8 @@ impl Attempt {
                 return Err(Failure::failed("the output's ticket is not the host's"));
             }
         };
-        stored.map_err(|error| Failure::failed(format!("this node cannot store the output: {error}")))
+        stored
+            .map_err(|error| Failure::failed(format!("this node cannot store the output: {error}")))
     }
 
     /// Returns the result of an attached program that failed. It has no output, and is not paid.
@@ -306,7 +401,10 @@ impl Attempt {
         let services = &self.funding.context.services;
         let exit = Exit::Code(code.max(1));
         let stderr = format!("{}\n", stderr.trim_end());
-        let output = services.blobs.put(services.me(), &archive(exit.clone(), b"", stderr.as_bytes()))?;
+        let output = services.blobs.put(
+            services.me(),
+            &archive(exit.clone(), b"", stderr.as_bytes()),
+        )?;
         Ok(free_result(output, exit, self.unmeasured_run(), None))
     }
 
@@ -332,21 +430,33 @@ impl Attempt {
         let path = output.path().to_owned();
         let stderr = match blocking(move || read_stderr_tail(&path)).await {
             // The program may have printed a secret, which must not enter the journal.
-            Ok(tail) if tail.is_empty() || self.funding.task.submission().has_secrets() => String::new(),
+            Ok(tail) if tail.is_empty() || self.funding.task.submission().has_secrets() => {
+                String::new()
+            }
             Ok(tail) => format!(": {tail}"),
             Err(error) => format!("; cannot read its stderr: {error}"),
         };
         let host = self.funding.context.name_of(self.host());
-        self.funding.task.note(self.spec.id.part, Stage::Failed, format!("on {host}, the program {exit}{stderr}"));
+        self.funding.task.note(
+            self.spec.id.part,
+            Stage::Failed,
+            format!("on {host}, the program {exit}{stderr}"),
+        );
     }
 
-    /// A repeated order enters the timeline only when its run starts, so that refusals do not fill it.
+    /// A repeated order enters the timeline only when its run starts, so that refusals do not fill
+    /// it.
     pub(super) fn note_start(&self) {
         if self.state.mark_started() && self.spec.is_repeating {
             let host = self.host();
-            let from = self.spec.resume.map(|it| format!("from its checkpoint after {}, ", SpanMs(it.progress_ms)));
+            let from = self
+                .spec
+                .resume
+                .map(|it| format!("from its checkpoint after {}, ", SpanMs(it.progress_ms)));
             let detail = format!("{}on node {host} again", from.unwrap_or_default());
-            self.funding.task.note(self.spec.id.part, Stage::Placed, detail);
+            self.funding
+                .task
+                .note(self.spec.id.part, Stage::Placed, detail);
         }
     }
 
@@ -362,15 +472,30 @@ impl Attempt {
                 format!("node {host} had the inputs after {}", span(fetch_us)),
             );
         }
-        let fuel = if fuel == 0 { String::new() } else { format!(", {fuel} fuel") };
-        let compiled =
-            if compile_us == 0 { String::new() } else { format!(", after compiling for {}", span(compile_us)) };
-        task.note(self.spec.id.part, Stage::Ran, format!("on node {host} for {}{fuel}{compiled}", span(wall_us)));
+        let fuel = if fuel == 0 {
+            String::new()
+        } else {
+            format!(", {fuel} fuel")
+        };
+        let compiled = if compile_us == 0 {
+            String::new()
+        } else {
+            format!(", after compiling for {}", span(compile_us))
+        };
+        task.note(
+            self.spec.id.part,
+            Stage::Ran,
+            format!("on node {host} for {}{fuel}{compiled}", span(wall_us)),
+        );
     }
 }
 
 fn free_result(output: Lease, exit: Exit, measured: PartRun, run: Option<RunHandle>) -> Obtained {
-    let result = Box::new(PartResult { output: output.blob(), exit, run: Some(measured) });
+    let result = Box::new(PartResult {
+        output: output.blob(),
+        exit,
+        run: Some(measured),
+    });
     Obtained::Free(result, FreeRun { output, run })
 }
 
@@ -383,7 +508,12 @@ pub(super) fn adopt(blobs: &Blobs, me: NodeId, fetched: &Lease) -> Result<Lease,
 fn read_exit(archive: &mut impl Read) -> Result<Exit, Failure> {
     match OutputIndex::read(archive) {
         Ok(index) => Ok(index.exit),
-        Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::InvalidData | ErrorKind::UnexpectedEof
+            ) =>
+        {
             Err(Failure::failed(error.to_string()))
         }
         Err(error) => Err(error.into()),
@@ -395,8 +525,10 @@ fn read_stderr_tail(archive: &Path) -> io::Result<String> {
     let mut file = File::open(archive)?;
     let index = OutputIndex::read(&mut file)?;
     let tail_bytes = index.stderr_bytes.min(STDERR_TAIL_BYTES);
-    let start =
-        file.stream_position()?.saturating_add(index.stdout_bytes).saturating_add(index.stderr_bytes - tail_bytes);
+    let start = file
+        .stream_position()?
+        .saturating_add(index.stdout_bytes)
+        .saturating_add(index.stderr_bytes - tail_bytes);
     file.seek(SeekFrom::Start(start))?;
     let mut tail = Vec::new();
     file.take(tail_bytes).read_to_end(&mut tail)?;

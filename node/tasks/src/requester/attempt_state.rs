@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-/// The states of a task's attempts. Its driver changes the set, and clients read it for the task's progress.
+/// The states of a task's attempts. Its driver changes the set, and clients read it for the task's
+/// progress.
 #[derive(Default)]
 pub(super) struct AttemptStates(Mutex<BTreeMap<AttemptId, Arc<AttemptState>>>);
 
@@ -62,7 +63,10 @@ impl AttemptStates {
 
     /// Returns whether a program has started in any attempt.
     pub(super) fn has_started(&self) -> bool {
-        self.0.lock().values().any(|state| state.observe().phase.has_started())
+        self.0
+            .lock()
+            .values()
+            .any(|state| state.observe().phase.has_started())
     }
 
     /// Returns why the output of a finished run could not be stored yet.
@@ -73,7 +77,9 @@ impl AttemptStates {
     pub(super) fn live_runs(&self) -> LiveRuns {
         let mut live = LiveRuns::default();
         for ((part, on), state) in self.0.lock().iter() {
-            let Observation { phase, running_ms, .. } = state.observe();
+            let Observation {
+                phase, running_ms, ..
+            } = state.observe();
             live.add(*part, on.host, phase.status(), running_ms);
         }
         live
@@ -82,9 +88,22 @@ impl AttemptStates {
 
 impl AttemptState {
     pub(super) fn observe(&self) -> Observation {
-        let Observed { phase, ran: (ran_ms, at), has_started, .. } = *self.observed.lock();
-        let since_ms = if phase == Phase::Running { monotonic().since_ms(at) } else { 0 };
-        Observation { phase, running_ms: ran_ms.saturating_add(since_ms), has_started }
+        let Observed {
+            phase,
+            ran: (ran_ms, at),
+            has_started,
+            ..
+        } = *self.observed.lock();
+        let since_ms = if phase == Phase::Running {
+            monotonic().since_ms(at)
+        } else {
+            0
+        };
+        Observation {
+            phase,
+            running_ms: ran_ms.saturating_add(since_ms),
+            has_started,
+        }
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
@@ -121,7 +140,10 @@ impl AttemptState {
 
     fn obstacle(&self) -> Option<Failure> {
         let observed = self.observed.lock();
-        observed.obstacle.clone().filter(|_| observed.phase == Phase::Collecting)
+        observed
+            .obstacle
+            .clone()
+            .filter(|_| observed.phase == Phase::Collecting)
     }
 
     pub(super) fn set_obstacle(&self, obstacle: Failure) {

@@ -1,7 +1,8 @@
 //! Cancels many tasks at once.
 //!
-//! The backlog starts nothing while the tasks are selected and marked, so none of them gets the cores that another has
-//! just freed. The slow work comes afterwards, for a few tasks at a time: the sync, and the driver that ends the task.
+//! The backlog starts nothing while the tasks are selected and marked, so none of them gets the
+//! cores that another has just freed. The slow work comes afterwards, for a few tasks at a time:
+//! the sync, and the driver that ends the task.
 
 use std::time::Duration;
 
@@ -24,19 +25,30 @@ const ENDING_MAX: usize = 32;
 const END_WAIT: Duration = Duration::from_secs(1);
 
 impl Tasks {
-    /// Cancels the open tasks among those that `select` returns. Returns their ids once that is on disk.
+    /// Cancels the open tasks among those that `select` returns. Returns their ids once that is on
+    /// disk.
     pub(crate) async fn cancel(
         &self,
         select: impl FnOnce() -> Result<Vec<Task>, TaskError> + Send + 'static,
     ) -> Result<Vec<Hash>, TaskError> {
-        let tasks = self.context().backlog.paused(blocking(move || select().map(mark))).await?;
+        let tasks = self
+            .context()
+            .backlog
+            .paused(blocking(move || select().map(mark)))
+            .await?;
         let ids: Vec<_> = tasks.iter().map(|task| task.0.task.id()).collect();
-        let outcomes: Vec<_> = stream::iter(tasks).map(end).buffer_unordered(ENDING_MAX).collect().await;
+        let outcomes: Vec<_> = stream::iter(tasks)
+            .map(end)
+            .buffer_unordered(ENDING_MAX)
+            .collect()
+            .await;
         let errors: Vec<_> = outcomes.into_iter().filter_map(Result::err).collect();
-        let Some(first) = errors.first() else { return Ok(ids) };
+        let Some(first) = errors.first() else {
+            return Ok(ids);
+        };
         Err(TaskError::Unavailable(format!(
-            "{} of {} cancellations are not on disk: {first}; the tasks stop now, but cancel them again if the node \
-             restarts",
+            "{} of {} cancellations are not on disk: {first}; the tasks stop now, but cancel them \
+             again if the node restarts",
             errors.len(),
             ids.len()
         )))

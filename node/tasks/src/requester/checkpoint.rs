@@ -1,4 +1,5 @@
-//! Copies the checkpoints of a run off its host. One counts only when all its files are on this node's disk.
+//! Copies the checkpoints of a run off its host. One counts only when all its files are on this
+//! node's disk.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use super::funding::Funding;
 use crate::services::blocking;
 use crate::wire::{CheckpointOffer, CheckpointRequest, Delivery};
 
-/// After this many failed copies in a row, the user is warned. After the second number, a run that has ended is given up.
+/// After this many failed copies in a row, the user is warned. After the second number, a run that
+/// has ended is given up.
 const QUIET_FAILURES_MAX: u32 = 4;
 const FAILURES_MAX: u32 = 25;
 /// A host cannot make this node copy more often than twice in an interval, or than this.
@@ -30,33 +32,46 @@ const WARNING_CHARS_MAX: usize = 400;
 /// Copies the checkpoints of one attempt.
 struct Copier<'a> {
     attempt: &'a Attempt,
-    /// The blobs of the last copy, as they came from the host. The next copy fetches only the others.
+    /// The blobs of the last copy, as they came from the host. The next copy fetches only the
+    /// others.
     fetched: Vec<Lease>,
     failures: u32,
 }
 
 impl Attempt {
-    /// Leases the checkpoint from which a new run continues. If that is lost, the part is placed again without it.
+    /// Leases the checkpoint from which a new run continues. If that is lost, the part is placed
+    /// again without it.
     pub(super) async fn lease_resumed(&self) -> Result<Vec<Lease>, Failure> {
-        let Some(resume) = self.spec.resume else { return Ok(Vec::new()) };
+        let Some(resume) = self.spec.resume else {
+            return Ok(Vec::new());
+        };
         let services = Arc::clone(&self.funding.context.services);
         match blocking(move || services.blobs.tree(services.me(), &resume.tree)).await {
             Ok((_, leases)) => Ok(leases),
             Err(BlobError::Missing(_)) => {
-                self.funding.task.log(Event::CheckpointLost { part: self.spec.id.part });
-                Err(Failure::unavailable("the checkpoint is damaged or has expired"))
+                self.funding.task.log(Event::CheckpointLost {
+                    part: self.spec.id.part,
+                });
+                Err(Failure::unavailable(
+                    "the checkpoint is damaged or has expired",
+                ))
             }
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Like [`Self::follow`], for a job with checkpoints. Fails if its host has stopped it, so that it continues elsewhere.
+    /// Like [`Self::follow`], for a job with checkpoints. Fails if its host has stopped it, so that
+    /// it continues elsewhere.
     pub(super) async fn follow_with_checkpoints(
         &self,
         ordered: &mut Ordered,
         policy: &CheckpointPolicy,
     ) -> Result<Arc<Delivery>, AttemptError> {
-        let mut copier = Copier { attempt: self, fetched: Vec::new(), failures: 0 };
+        let mut copier = Copier {
+            attempt: self,
+            fetched: Vec::new(),
+            failures: 0,
+        };
         let gap = Duration::from_millis(policy.interval_ms / 2).min(COPY_GAP_MAX);
         let mut delivery = tokio::select! {
             delivery = self.follow(ordered) => delivery?,
@@ -66,12 +81,17 @@ impl Attempt {
         // After a success, only the last warning is of interest.
         let has_succeeded = delivery.report.exit_code == 0;
         while copier.failures < FAILURES_MAX {
-            let is_stopped = if has_succeeded { copier.ask().await.map(|_| false) } else { copier.copy_latest().await };
+            let is_stopped = if has_succeeded {
+                copier.ask().await.map(|_| false)
+            } else {
+                copier.copy_latest().await
+            };
             match is_stopped {
                 Ok(is_stopped) if is_stopped && !self.state.stop.is_cancelled() => {
                     // A host that has crashed has no measurement.
                     if delivery.cpu_us > 0 {
-                        self.state.set_energy_mj(self.funding.bounded(&delivery.report).energy_mj);
+                        self.state
+                            .set_energy_mj(self.funding.bounded(&delivery.report).energy_mj);
                     }
                     return Err(Failure::unavailable("the host has stopped the run").into());
                 }
@@ -92,7 +112,10 @@ impl Copier<'_> {
         let mut copied = 0;
         loop {
             // The sender is part of the attempt, so the channel cannot close.
-            let version = versions.wait_for(|version| *version != copied).await.map_or(copied, |version| *version);
+            let version = versions
+                .wait_for(|version| *version != copied)
+                .await
+                .map_or(copied, |version| *version);
             let pause = match self.copy_latest().await {
                 Ok(_) => {
                     copied = version;
@@ -116,7 +139,9 @@ impl Copier<'_> {
         let offer = if host == context.services.me() {
             context.host.offer_checkpoint(host, run)?
         } else {
-            context.call(host, CheckpointRequest(run), CALL_TIMEOUT).await?
+            context
+                .call(host, CheckpointRequest(run), CALL_TIMEOUT)
+                .await?
         };
         if let Some(warning) = &offer.warning {
             self.warn(warning);
@@ -129,12 +154,16 @@ impl Copier<'_> {
         let task = &self.attempt.funding.task;
         let run = self.attempt.spec.id;
         let offer = self.ask().await?;
-        let newer = offer.latest.filter(|(checkpoint, _)| task.record().is_newer_checkpoint(run.part, checkpoint));
+        let newer = offer
+            .latest
+            .filter(|(checkpoint, _)| task.record().is_newer_checkpoint(run.part, checkpoint));
         if let Some((checkpoint, ticket)) = newer {
             self.store(checkpoint, &ticket).await?;
         }
         // The host may delete its copy after this.
-        task.sync().await.map_err(|error| Failure::internal(error.to_string()))?;
+        task.sync()
+            .await
+            .map_err(|error| Failure::internal(error.to_string()))?;
         Ok(offer.is_stopped)
     }
 
@@ -150,12 +179,21 @@ impl Copier<'_> {
             return Err(Failure::failed("the checkpoint's ticket is not the host's"));
         }
         if host != me {
-            (_, self.fetched) = Box::pin(context.services.blobs.fetch_tree(ticket, checkpoint.tree, &[host])).await?;
+            (_, self.fetched) = Box::pin(context.services.blobs.fetch_tree(
+                ticket,
+                checkpoint.tree,
+                &[host],
+            ))
+            .await?;
         }
         let fetched = self.fetched.clone();
         let blobs = context.services.blobs.clone();
         let stored = blocking(move || {
-            let own = |lease: &Lease| blobs.get(me, &lease.blob()).map_or_else(|| adopt(&blobs, me, lease), Ok);
+            let own = |lease: &Lease| {
+                blobs
+                    .get(me, &lease.blob())
+                    .map_or_else(|| adopt(&blobs, me, lease), Ok)
+            };
             let _adopted = fetched.iter().map(own).collect::<Result<Vec<_>, _>>()?;
             let (_, leases) = blobs.tree(me, &checkpoint.tree)?;
             blobs.sync_all(&leases)?;
@@ -180,9 +218,14 @@ impl Copier<'_> {
 
     fn on_failure(&mut self, obstacle: &Failure) {
         self.failures = self.failures.saturating_add(1);
-        let is_silent = matches!(self.attempt.state.observe().phase, Phase::Unanswered | Phase::Silent);
+        let is_silent = matches!(
+            self.attempt.state.observe().phase,
+            Phase::Unanswered | Phase::Silent
+        );
         if self.failures > QUIET_FAILURES_MAX && !is_silent {
-            self.warn(&format!("a checkpoint could not be copied off its host: {obstacle}"));
+            self.warn(&format!(
+                "a checkpoint could not be copied off its host: {obstacle}"
+            ));
         }
     }
 

@@ -65,18 +65,30 @@ impl Context {
         timeout: Duration,
     ) -> Result<R::Answer, CallError> {
         let peer = self.services.ledger.reader().roster().peer_of(node);
-        let peer = peer.ok_or_else(|| CallError::Unreachable(format!("node {node} is not registered")))?;
+        let peer =
+            peer.ok_or_else(|| CallError::Unreachable(format!("node {node} is not registered")))?;
         if self.services.is_leaving(node)? {
-            return Err(CallError::Unreachable(format!("node {node} was removed from the mesh")));
+            return Err(CallError::Unreachable(format!(
+                "node {node} was removed from the mesh"
+            )));
         }
         let body = Bytes::from(encode::<TaskCall>(&request.into()));
-        let bytes = self.services.control.request(peer, lanes::TASK, body, timeout).await;
+        let bytes = self
+            .services
+            .control
+            .request(peer, lanes::TASK, body, timeout)
+            .await;
         let bytes = bytes.map_err(|error| match error {
-            RequestError::Unsupported => {
-                Failure::declined(format!("node {node} does not support this request; update mesh30k on it")).into()
+            RequestError::Unsupported => Failure::declined(format!(
+                "node {node} does not support this request; update mesh30k on it"
+            ))
+            .into(),
+            RequestError::Unreachable { .. } => {
+                CallError::Unreachable(format!("node {node} is offline"))
             }
-            RequestError::Unreachable { .. } => CallError::Unreachable(format!("node {node} is offline")),
-            RequestError::Timeout { .. } => CallError::Unreachable(format!("node {node} did not answer in time")),
+            RequestError::Timeout { .. } => {
+                CallError::Unreachable(format!("node {node} did not answer in time"))
+            }
             error => CallError::Unreachable(format!("node {node} is not reachable: {error}")),
         })?;
         Ok(R::decode_answer(&bytes)?)
@@ -85,14 +97,20 @@ impl Context {
     /// Lets another node fetch the files of `work`.
     pub(super) fn ticket(&self, grantee: NodeId, work: &Work, valid: Duration) -> Ticket {
         let trees: Vec<_> = work.trees().collect();
-        self.services.blobs.ticket(grantee, &work.files(), &trees, valid)
+        self.services
+            .blobs
+            .ticket(grantee, &work.files(), &trees, valid)
     }
 
-    /// Returns the owner that a short agent name means on a public network, and pins the name on its first use.
+    /// Returns the owner that a short agent name means on a public network, and pins the name on
+    /// its first use.
     ///
     /// # Errors
     /// Fails if no agent matches, or the name is ambiguous.
-    pub async fn pinned_owner(self: &Arc<Self>, query: AgentQuery) -> Result<Option<AccountId>, TaskError> {
+    pub async fn pinned_owner(
+        self: &Arc<Self>,
+        query: AgentQuery,
+    ) -> Result<Option<AccountId>, TaskError> {
         if let Some(owner) = query.name.and_then(|name| self.memory.pinned(name)) {
             return Ok(Some(owner));
         }
@@ -103,7 +121,11 @@ impl Context {
 
     /// Pins the query's name to its owner, unless the name is already pinned.
     pub(super) async fn pin(self: &Arc<Self>, agents: AgentQuery) {
-        if agents.name.zip(agents.owner).is_some_and(|(name, owner)| self.memory.pin(name, owner)) {
+        if agents
+            .name
+            .zip(agents.owner)
+            .is_some_and(|(name, owner)| self.memory.pin(name, owner))
+        {
             self.save_memory().await;
         }
     }

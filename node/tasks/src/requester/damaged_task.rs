@@ -18,12 +18,18 @@ pub(crate) struct DamagedTask {
 }
 
 impl DamagedTask {
-    /// Describes the task `id`, whose journal has this `error`. If even the submission is unreadable, the task is listed
-    /// as if the node's `owner` had submitted it `now`.
-    pub(super) fn new(store: &Store, id: Hash, error: &StoreError, owner: AccountId, now: TimeMs) -> Self {
+    /// Describes the task `id`, whose journal has this `error`. If even the submission is
+    /// unreadable, the task is listed as if the node's `owner` had submitted it `now`.
+    pub(super) fn new(
+        store: &Store,
+        id: Hash,
+        error: &StoreError,
+        owner: AccountId,
+        now: TimeMs,
+    ) -> Self {
         let reason = format!(
-            "task {} cannot be resumed: {error}; its parts may be paid already, so submit only the missing ones as a new \
-             task",
+            "task {} cannot be resumed: {error}; its parts may be paid already, so submit only the \
+             missing ones as a new task",
             id.short()
         );
         let mut status = TaskStatus::without_parts(id, TaskState::Damaged, now, owner);
@@ -32,12 +38,20 @@ impl DamagedTask {
         // As for other tasks, the version increases across restarts.
         status.version = now.0.saturating_mul(1_000);
         let Ok(submission) = TaskJournal::read_submission(store, id) else {
-            return Self { status, token: None, reason };
+            return Self {
+                status,
+                token: None,
+                reason,
+            };
         };
         status.label = submission.spec.label;
         status.created = submission.at;
         status.payer = submission.payer;
-        Self { status, token: submission.token.map(|(token, _)| token), reason }
+        Self {
+            status,
+            token: submission.token.map(|(token, _)| token),
+            reason,
+        }
     }
 
     /// Returns the error for any command on this task.

@@ -1,7 +1,9 @@
-//! Holds a task back until other tasks have succeeded, for `mesh30k run --after`, and gives it their files.
+//! Holds a task back until other tasks have succeeded, for `mesh30k run --after`, and gives it
+//! their files.
 //!
-//! A blocked task counts towards the limits of the queue, but enters the backlog only afterwards. It holds a
-//! [`Dependency`] for each task that it waits for, which keeps that task and its outputs on the node.
+//! A blocked task counts towards the limits of the queue, but enters the backlog only afterwards.
+//! It holds a [`Dependency`] for each task that it waits for, which keeps that task and its outputs
+//! on the node.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -46,13 +48,18 @@ struct Unpacked {
     warnings: Vec<String>,
 }
 
-/// Returns the tasks that `submission` names in `after`. Those of other submitters do not exist for it.
-pub(super) fn find(submission: &Submission, tasks: &BTreeMap<Hash, Task>) -> Result<Vec<Task>, TaskError> {
+/// Returns the tasks that `submission` names in `after`. Those of other submitters do not exist for
+/// it.
+pub(super) fn find(
+    submission: &Submission,
+    tasks: &BTreeMap<Hash, Task>,
+) -> Result<Vec<Task>, TaskError> {
     let submitter = |it: &Submission| (it.token.map(|(token, _)| token), it.is_delegated());
     let find = |id: &Hash| match tasks.get(id) {
         Some(task) if submitter(&task.submission()) == submitter(submission) => Ok(task.clone()),
         _ => Err(TaskError::NotFound(format!(
-            "--after names {}, which is not one of your tasks on this node; see `mesh30k task list`",
+            "--after names {}, which is not one of your tasks on this node; see \
+             `mesh30k task list`",
             id.short()
         ))),
     };
@@ -64,10 +71,17 @@ pub(super) async fn wait(funding: &Funding, admission: &mut Admission) {
     let task = &funding.task;
     let dependencies = std::mem::take(&mut *task.dependencies.lock());
     let unblocked = async {
-        wait_for_success(task, &dependencies).await.map_err(|failure| (TaskState::Cancelled, Some(failure)))?;
+        wait_for_success(task, &dependencies)
+            .await
+            .map_err(|failure| (TaskState::Cancelled, Some(failure)))?;
         task.set_reason(Some("unpacking the files of its dependencies".to_owned()));
         let inherited = inherit(funding, dependencies.clone(), admission).await;
-        inherited.map_err(|failure| (TaskState::Failed, Some(failure.context("cannot get the files of --after"))))
+        inherited.map_err(|failure| {
+            (
+                TaskState::Failed,
+                Some(failure.context("cannot get the files of --after")),
+            )
+        })
     };
     let outcome = tokio::select! {
         biased;
@@ -81,19 +95,33 @@ pub(super) async fn wait(funding: &Funding, admission: &mut Admission) {
     });
 }
 
-async fn wait_for_success(task: &StoredTask, dependencies: &[Arc<Dependency>]) -> Result<(), Failure> {
+async fn wait_for_success(
+    task: &StoredTask,
+    dependencies: &[Arc<Dependency>],
+) -> Result<(), Failure> {
     let mut open = task.submission().spec.options.after.clone();
     if dependencies.len() < open.len() {
-        return Err(Failure::declined("a task that it needs is damaged or lost; submit both again"));
+        return Err(Failure::declined(
+            "a task that it needs is damaged or lost; submit both again",
+        ));
     }
     let mut successes = FuturesUnordered::new();
     for dependency in dependencies {
         successes.push(dependency.succeeded());
     }
     while let [first, others @ ..] = open.as_slice() {
-        let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-        task.set_reason(Some(format!("waiting for task {}{more} to succeed", first.short())));
-        let Some(succeeded) = successes.try_next().await? else { break };
+        let more = if others.is_empty() {
+            String::new()
+        } else {
+            format!(" and {} more", others.len())
+        };
+        task.set_reason(Some(format!(
+            "waiting for task {}{more} to succeed",
+            first.short()
+        )));
+        let Some(succeeded) = successes.try_next().await? else {
+            break;
+        };
         open.retain(|id| *id != succeeded);
     }
     Ok(())
@@ -125,19 +153,35 @@ async fn inherit(
             warnings.truncate(WARNINGS_MAX);
         }
         if conflicts.count() > 0 {
-            warnings
-                .push(format!("the tasks of --after left different versions of {conflicts}; this task got the newest"));
+            warnings.push(format!(
+                "the tasks of --after left different versions of {conflicts}; this task got the \
+                 newest"
+            ));
         }
         if tree == Tree::default() {
-            return Ok((Inherited { tree: None, warnings }, Vec::new()));
+            return Ok((
+                Inherited {
+                    tree: None,
+                    warnings,
+                },
+                Vec::new(),
+            ));
         }
         let listing = blobs.put(me, &tree.to_bytes())?;
         let (_, leases) = blobs.tree(me, &listing.blob())?;
         if let Some((token, _)) = task.submission().token {
-            context.uploads.admit(token, &leases.iter().map(Lease::blob).collect())?;
+            context
+                .uploads
+                .admit(token, &leases.iter().map(Lease::blob).collect())?;
         }
         blobs.sync_all(&leases)?;
-        Ok((Inherited { tree: Some(listing.blob()), warnings }, leases))
+        Ok((
+            Inherited {
+                tree: Some(listing.blob()),
+                warnings,
+            },
+            leases,
+        ))
     });
     let (inherited, leases) = stored.await?;
     admission.add_inputs(leases).map_err(TaskError::Full)?;
@@ -160,14 +204,23 @@ impl Dependency {
         });
         *shared = Arc::downgrade(&dependency);
         drop(shared);
-        let outputs: Vec<_> = task.record().results().map(|(_, result)| result.output).collect();
+        let outputs: Vec<_> = task
+            .record()
+            .results()
+            .map(|(_, result)| result.output)
+            .collect();
         dependency.protect(&outputs, task.inherited_tree().as_slice());
         dependency
     }
 
     /// Keeps more blobs that the task passes on. With `directories`, this function blocks.
     pub(super) fn protect(&self, files: &[BlobRef], directories: &[BlobRef]) {
-        let protection = self.funding.context.services.blobs.protect(files, directories);
+        let protection = self
+            .funding
+            .context
+            .services
+            .blobs
+            .protect(files, directories);
         self.protections.lock().push(protection);
     }
 
@@ -203,7 +256,9 @@ impl Dependency {
             return Ok(Arc::clone(unpacked));
         }
         let id = self.funding.task.id().short();
-        let unpacked = self.unpack().map_err(|failure| failure.context(format_args!("task {id}")))?;
+        let unpacked = self
+            .unpack()
+            .map_err(|failure| failure.context(format_args!("task {id}")))?;
         Ok(Arc::clone(cached.insert(Arc::new(unpacked))))
     }
 
@@ -211,37 +266,73 @@ impl Dependency {
         let Funding { context, task } = &self.funding;
         let blobs = &context.services.blobs;
         let me = context.services.me();
-        let evicted = || Failure::declined("the node has evicted its files; send your copies with --mount instead");
-        let Inherited { tree, mut warnings } = task.record().inherited().cloned().unwrap_or_default();
-        let inherited = tree.map(|tree| blobs.tree(me, &tree).map_err(|_| evicted())).transpose()?;
+        let evicted = || {
+            Failure::declined(
+                "the node has evicted its files; send your copies with --mount instead",
+            )
+        };
+        let Inherited { tree, mut warnings } =
+            task.record().inherited().cloned().unwrap_or_default();
+        let inherited = tree
+            .map(|tree| blobs.tree(me, &tree).map_err(|_| evicted()))
+            .transpose()?;
         let (inherited, mut files) = inherited.unwrap_or_default();
 
-        // Store each file of each archive as a blob. A group may have succeeded without some of its parts.
+        // Store each file of each archive as a blob. A group may have succeeded without some of its
+        // parts.
         let submission = task.submission();
         let mut written = WrittenFiles::new(&submission.spec);
         let mut omitted = BTreeMap::<Omission, PathSample>::new();
-        let outputs: Vec<_> =
-            task.record().results().filter(|(_, it)| it.exit.code() == 0).map(|(part, it)| (part, it.output)).collect();
+        let outputs: Vec<_> = task
+            .record()
+            .results()
+            .filter(|(_, it)| it.exit.code() == 0)
+            .map(|(part, it)| (part, it.output))
+            .collect();
         for (part, output) in outputs {
             let output = blobs.get(me, &output).ok_or_else(evicted)?;
             let mut archive = BufReader::new(File::open(output.path())?);
             let index = OutputIndex::read(&mut archive)?;
-            let start =
-                archive.stream_position()?.saturating_add(index.stdout_bytes).saturating_add(index.stderr_bytes);
-            if index.files.values().fold(start, |end, bytes| end.saturating_add(*bytes)) > output.blob().size {
-                return Err(Failure::invalid(format!("the output of part {part} is truncated")));
+            let start = archive
+                .stream_position()?
+                .saturating_add(index.stdout_bytes)
+                .saturating_add(index.stderr_bytes);
+            if index
+                .files
+                .values()
+                .fold(start, |end, bytes| end.saturating_add(*bytes))
+                > output.blob().size
+            {
+                return Err(Failure::invalid(format!(
+                    "the output of part {part} is truncated"
+                )));
             }
             archive.seek(SeekFrom::Start(start))?;
             for (path, bytes) in &index.files {
                 blobs.make_disk_room(*bytes)?;
                 let temp = blobs.temp_file();
-                io::copy(&mut archive.by_ref().take(*bytes), &mut File::create(temp.path())?)?;
+                io::copy(
+                    &mut archive.by_ref().take(*bytes),
+                    &mut File::create(temp.path())?,
+                )?;
                 let file = blobs.import(me, temp.path())?;
-                written.add(part, path, TreeEntry::of_file(file.blob(), index.executables.contains(path)))?;
+                written.add(
+                    part,
+                    path,
+                    TreeEntry::of_file(file.blob(), index.executables.contains(path)),
+                )?;
                 files.push(file);
             }
-            let links = index.links.into_iter().map(|(path, target)| (path, TreeEntry::Link(target)));
-            for (path, entry) in links.chain(index.directories.into_iter().map(|path| (path, TreeEntry::Directory))) {
+            let links = index
+                .links
+                .into_iter()
+                .map(|(path, target)| (path, TreeEntry::Link(target)));
+            for (path, entry) in links.chain(
+                index
+                    .directories
+                    .into_iter()
+                    .map(|path| (path, TreeEntry::Directory)),
+            ) {
                 written.add(part, &path, entry)?;
             }
             for (omission, paths) in index.omitted {
@@ -249,18 +340,27 @@ impl Dependency {
             }
         }
 
-        // A mount cannot remove a file, so name the paths at which a dependent may find an older one.
-        let started_ns = i64::try_from(task.record().started().0.saturating_mul(1_000_000)).unwrap_or(i64::MAX);
+        // A mount cannot remove a file, so name the paths at which a dependent may find an older
+        // one.
+        let started_ns =
+            i64::try_from(task.record().started().0.saturating_mul(1_000_000)).unwrap_or(i64::MAX);
         let (tree, separated) = written.on_top_of(&inherited, started_ns)?;
         let id = task.id().short();
         if separated.count() > 0 {
             warnings.push(format!(
-                "several parts of task {id} wrote {separated}, so this task got their versions only below part-NAME/"
+                "several parts of task {id} wrote {separated}, so this task got their versions \
+                 only below part-NAME/"
             ));
         }
         for (omission, paths) in omitted {
-            warnings.push(format!("this task does not see what task {id} did to {paths}: {omission}"));
+            warnings.push(format!(
+                "this task does not see what task {id} did to {paths}: {omission}"
+            ));
         }
-        Ok(Unpacked { listing: blobs.put(me, &tree.to_bytes())?, _files: files, warnings })
+        Ok(Unpacked {
+            listing: blobs.put(me, &tree.to_bytes())?,
+            _files: files,
+            warnings,
+        })
     }
 }

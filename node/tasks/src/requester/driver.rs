@@ -1,4 +1,5 @@
-//! The loop around a task's [`Driver`]. It feeds in surveys, ticks and outcomes, and settles the task afterwards.
+//! The loop around a task's [`Driver`]. It feeds in surveys, ticks and outcomes, and settles the
+//! task afterwards.
 
 mod effects;
 mod progress;
@@ -53,7 +54,9 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
         }
         let secrets = funding.task.secrets().await;
         let submission = funding.task.submission();
-        let (state, failure) = DriverLoop::new(&funding, &submission, secrets, turn.as_mut()).run().await;
+        let (state, failure) = DriverLoop::new(&funding, &submission, secrets, turn.as_mut())
+            .run()
+            .await;
         funding.task.attempts.clear();
         turn = turn.and_then(HeldTurn::keep_if_paid);
         tracing::info!(%state, reason = failure.as_ref().map(tracing::field::display), "task ended");
@@ -63,9 +66,19 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
         let Funding { context, task } = funding.clone();
         let keep = move || keep_inputs_for_retry(&context.services.blobs, [&*task]);
         let submission = &funding.task.submission();
-        read_listings(&funding.context, &submission.spec, submission.token.is_some(), keep).await;
+        read_listings(
+            &funding.context,
+            &submission.spec,
+            submission.token.is_some(),
+            keep,
+        )
+        .await;
     }
-    if let Some((dependency, tree)) = funding.task.as_dependency().zip(funding.task.inherited_tree()) {
+    if let Some((dependency, tree)) = funding
+        .task
+        .as_dependency()
+        .zip(funding.task.inherited_tree())
+    {
         blocking(move || dependency.protect(&[], &[tree])).await;
     }
     admission.inputs.clear();
@@ -82,8 +95,19 @@ impl<'a> DriverLoop<'a> {
     ) -> Self {
         let task = &*funding.task;
         let effects = NodeEffects::new(funding, turn.as_mut().and_then(|turn| turn.grant.take()));
-        let driver = Driver::new(submission, secrets, funding.context.services.kind(), effects);
-        Self { funding, task, driver, surveys: Surveys::First, turn }
+        let driver = Driver::new(
+            submission,
+            secrets,
+            funding.context.services.kind(),
+            effects,
+        );
+        Self {
+            funding,
+            task,
+            driver,
+            surveys: Surveys::First,
+            turn,
+        }
     }
 
     /// Returns how the task has ended, once its results are on disk.
@@ -109,7 +133,8 @@ impl<'a> DriverLoop<'a> {
                 }
                 Some(step) = self.driver.effects.steps.next() => self.on_step(step),
             }
-            // Results arrive in batches. Placing their successors together lets those share a sync and a request.
+            // Results arrive in batches. Placing their successors together lets those share a sync
+            // and a request.
             while let Some(Some(step)) = self.driver.effects.steps.next().now_or_never() {
                 self.on_step(step);
             }
@@ -123,7 +148,9 @@ impl<'a> DriverLoop<'a> {
         }
         if let Some(obstacle) = self.disk_obstacle() {
             self.driver.dispatcher.on_wake(monotonic());
-            return self.task.set_reason(Some(format!("waiting for space on this node: {obstacle}")));
+            return self
+                .task
+                .set_reason(Some(format!("waiting for space on this node: {obstacle}")));
         }
         self.driver.act();
         let progress = self.driver.check_progress();

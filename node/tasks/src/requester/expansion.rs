@@ -16,7 +16,8 @@ use super::context::Context;
 use super::error::TaskError;
 use super::survey::required_class;
 
-/// Maximum memory for the copies of a token's or a login's part, in MiB. They exist before the queue's limits apply.
+/// Maximum memory for the copies of a token's or a login's part, in MiB. They exist before the
+/// queue's limits apply.
 const COPIES_MIB_MAX: usize = 16;
 
 /// The places of a task's parts, each with the name of its agent.
@@ -30,31 +31,46 @@ pub(super) async fn expand(
     skipped_agents: &BTreeSet<AgentId>,
     is_owner: bool,
 ) -> Result<Vec<CandidateId>, TaskError> {
-    let Some(template) = spec.parts.first().filter(|_| spec.options.all).cloned() else { return Ok(Vec::new()) };
+    let Some(template) = spec.parts.first().filter(|_| spec.options.all).cloned() else {
+        return Ok(Vec::new());
+    };
     let mut places = match agents {
         Some(query) => agents_matching(context, query).await?,
         None => members(context),
     };
-    places.retain(|place, _| place.agent.is_none_or(|agent| !skipped_agents.contains(&agent)));
+    places.retain(|place, _| {
+        place
+            .agent
+            .is_none_or(|agent| !skipped_agents.contains(&agent))
+    });
     if places.is_empty() && !skipped_agents.is_empty() {
-        return Err(TaskError::NotFound("--all matches no chat model; see `mesh30k model list`".to_owned()));
+        return Err(TaskError::NotFound(
+            "--all matches no chat model; see `mesh30k model list`".to_owned(),
+        ));
     }
     places.retain(|place, _| spec.options.allows(place.host));
     if places.is_empty() {
-        return Err(TaskError::NotFound("--all matches nobody; remove --host, --local or --remote".to_owned()));
+        return Err(TaskError::NotFound(
+            "--all matches nobody; remove --host, --local or --remote".to_owned(),
+        ));
     }
     check_copies(&template, places.len(), is_owner)?;
     let mut taken = BTreeSet::new();
     spec.parts.clear();
     for (place, agent_name) in &places {
         let member = context.name_of(place.host).replace(' ', "-");
-        let mut name = agent_name.map_or_else(|| member.clone(), |agent| format!("{agent}@{member}"));
+        let mut name =
+            agent_name.map_or_else(|| member.clone(), |agent| format!("{agent}@{member}"));
         if !taken.insert(name.clone()) {
             name = format!("{name}.{}", spec.parts.len());
         }
-        spec.parts.push(PartSpec { name, ..template.clone() });
+        spec.parts.push(PartSpec {
+            name,
+            ..template.clone()
+        });
     }
-    spec.check_group_size().map_err(|error| TaskError::Invalid(error.to_string()))?;
+    spec.check_group_size()
+        .map_err(|error| TaskError::Invalid(error.to_string()))?;
     spec.options.hosts = places.keys().map(|place| place.host).collect();
     spec.options.hosts.dedup();
     Ok(places.into_keys().collect())
@@ -65,11 +81,14 @@ fn check_copies(template: &PartSpec, count: usize, is_owner: bool) -> Result<(),
     if count > GROUP_PARTS_MAX {
         return Err(TaskError::Invalid(SpecError::GroupParts(count).to_string()));
     }
-    let mib = Weight::part_bytes(template).saturating_mul(count).div_ceil(1 << 20);
+    let mib = Weight::part_bytes(template)
+        .saturating_mul(count)
+        .div_ceil(1 << 20);
     if !is_owner && mib > COPIES_MIB_MAX {
         return Err(TaskError::Invalid(format!(
-            "--all would copy the part's arguments and mounts {count} times, which takes {mib} MiB, but the limit is \
-             {COPIES_MIB_MAX} MiB; pass the data as input, or choose fewer hosts with --host"
+            "--all would copy the part's arguments and mounts {count} times, which takes {mib} \
+             MiB, but the limit is {COPIES_MIB_MAX} MiB; pass the data as input, or choose fewer \
+             hosts with --host"
         )));
     }
     Ok(())
@@ -77,7 +96,19 @@ fn check_copies(template: &PartSpec, count: usize, is_owner: bool) -> Result<(),
 
 fn members(context: &Context) -> Places {
     let roster = context.services.ledger.reader().roster();
-    roster.nodes.keys().map(|host| (CandidateId { host: *host, agent: None }, None)).collect()
+    roster
+        .nodes
+        .keys()
+        .map(|host| {
+            (
+                CandidateId {
+                    host: *host,
+                    agent: None,
+                },
+                None,
+            )
+        })
+        .collect()
 }
 
 async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Places, StateError> {
@@ -92,14 +123,32 @@ async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Places,
         excluded: BTreeSet::from([me]),
         price_weight_ppm: 0,
     };
-    let registry = context.search(&request.search(), &mut Breadth::Exhaustive, |_| true).await;
+    let registry = context
+        .search(&request.search(), &mut Breadth::Exhaustive, |_| true)
+        .await;
     let records = matching(&registry, &request, services.mesh.now());
-    let others = records.iter().map(|record| (record.host, record.agent, record.name));
+    let others = records
+        .iter()
+        .map(|record| (record.host, record.agent, record.name));
     let includes_own = query.owner.is_none_or(|owner| owner == services.account());
-    let rows =
-        services.attached.callable_rows().into_iter().filter(|row| includes_own && query.matches(row.name, row.skill));
+    let rows = services
+        .attached
+        .callable_rows()
+        .into_iter()
+        .filter(|row| includes_own && query.matches(row.name, row.skill));
     let own = rows.map(|row| (me, row.agent, Some(row.name)));
-    Ok(own.chain(others).map(|(host, agent, name)| (CandidateId { host, agent: Some(agent) }, name)).collect())
+    Ok(own
+        .chain(others)
+        .map(|(host, agent, name)| {
+            (
+                CandidateId {
+                    host,
+                    agent: Some(agent),
+                },
+                name,
+            )
+        })
+        .collect())
 }
 
 #[cfg(test)]
@@ -112,7 +161,12 @@ mod tests {
     fn copies_are_limited_by_count_and_memory() {
         let fits = |arg_bytes: usize, count: usize, is_owner: bool| {
             let args = vec!["a".repeat(arg_bytes)];
-            let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args, mounts: Vec::new() };
+            let part = PartSpec {
+                name: String::new(),
+                stdin: BlobRef::of(b""),
+                args,
+                mounts: Vec::new(),
+            };
             check_copies(&part, count, is_owner).is_ok()
         };
         assert!(fits(8_000, GROUP_PARTS_MAX, false));

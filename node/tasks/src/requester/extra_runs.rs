@@ -1,4 +1,5 @@
-//! Counts the emissions of runs that give no part its result: verification runs, and failed or hedged attempts.
+//! Counts the emissions of runs that give no part its result: verification runs, and failed or
+//! hedged attempts.
 
 use mesh30k_ledger::features::carbon::{Footprint, estimated_energy_mj};
 use mesh30k_ledger::features::escrow::TaskReport;
@@ -27,8 +28,13 @@ impl Funding {
             // Run time says nothing about the work of an attached program.
             Program::Agent(_) => 0,
         };
-        if let Some(energy_mj) = state.energy().energy_mj(cores * UNKNOWN_CORE_MW, monotonic()) {
-            self.task.log(Event::ExtraRun { footprint: self.footprint(host, energy_mj) });
+        if let Some(energy_mj) = state
+            .energy()
+            .energy_mj(cores * UNKNOWN_CORE_MW, monotonic())
+        {
+            self.task.log(Event::ExtraRun {
+                footprint: self.footprint(host, energy_mj),
+            });
         }
     }
 

@@ -1,4 +1,5 @@
-//! The files of a part that has no result yet. They come from its host, or else from its checkpoint.
+//! The files of a part that has no result yet. They come from its host, or else from its
+//! checkpoint.
 
 use std::fs::File;
 use std::path::Path;
@@ -19,7 +20,8 @@ use crate::services::Services;
 use crate::wire::FilesRequest;
 
 impl Task {
-    /// Lists or reads a part's files. Without a `source`, it tries the running program, and then the checkpoint.
+    /// Lists or reads a part's files. Without a `source`, it tries the running program, and then
+    /// the checkpoint.
     ///
     /// # Errors
     /// Fails if the part has neither, or the file does not exist.
@@ -34,22 +36,46 @@ impl Task {
             check_path(path).map_err(|error| TaskError::Invalid(error.to_string()))?;
         }
         if !self.is_native() {
-            return Err(TaskError::Conflict("only a native job has files while it runs".to_owned()));
+            return Err(TaskError::Conflict(
+                "only a native job has files while it runs".to_owned(),
+            ));
         }
         let (run, checkpoint) = {
             let record = self.0.task.record();
-            (record.runs_of(part).last().copied().filter(|_| record.ended().is_none()), record.checkpoint(part))
+            (
+                record
+                    .runs_of(part)
+                    .last()
+                    .copied()
+                    .filter(|_| record.ended().is_none()),
+                record.checkpoint(part),
+            )
         };
         let live = match run.filter(|_| source != Some(FileSource::Checkpoint)) {
             Some(run) => self.query_host(&run, query.clone()).await,
             None => Ok(None),
         };
-        let answer = match (live, checkpoint.filter(|_| source != Some(FileSource::Host))) {
+        let answer = match (
+            live,
+            checkpoint.filter(|_| source != Some(FileSource::Host)),
+        ) {
             (Ok(Some(answer)), _) => Ok((FileSource::Host, answer)),
-            (Ok(None) | Err(Failure { code: FailureCode::Unavailable, .. }), Some(checkpoint)) => {
+            (
+                Ok(None)
+                | Err(Failure {
+                    code: FailureCode::Unavailable,
+                    ..
+                }),
+                Some(checkpoint),
+            ) => {
                 let services = Arc::clone(&self.0.context.services);
                 let read = move || query_checkpoint(&services, checkpoint, &query);
-                let answer = self.0.context.executor.read_task_listings(checkpoint.tree.size, read).await;
+                let answer = self
+                    .0
+                    .context
+                    .executor
+                    .read_task_listings(checkpoint.tree.size, read)
+                    .await;
                 answer.map(|answer| (FileSource::Checkpoint, answer))
             }
             (Err(failure), _) => Err(failure),
@@ -61,13 +87,19 @@ impl Task {
         })
     }
 
-    async fn query_host(&self, run: &PlacedRun, query: FileQuery) -> Result<Option<FileAnswer>, Failure> {
+    async fn query_host(
+        &self,
+        run: &PlacedRun,
+        query: FileQuery,
+    ) -> Result<Option<FileAnswer>, Failure> {
         let context = &self.0.context;
         let host = run.on.host;
         if host == context.services.me() {
             return context.executor.query_files((host, run.id), query).await;
         }
-        Ok(context.call(host, FilesRequest { run: run.id, query }, CALL_TIMEOUT).await?)
+        Ok(context
+            .call(host, FilesRequest { run: run.id, query }, CALL_TIMEOUT)
+            .await?)
     }
 
     fn without_files(&self, part: u32) -> TaskError {
@@ -80,10 +112,21 @@ impl Task {
     }
 }
 
-fn query_checkpoint(services: &Services, checkpoint: Checkpoint, query: &FileQuery) -> Result<FileAnswer, Failure> {
-    let lease = |blob: BlobRef| services.blobs.get(services.me(), &blob).ok_or(BlobError::Missing(blob.hash));
+fn query_checkpoint(
+    services: &Services,
+    checkpoint: Checkpoint,
+    query: &FileQuery,
+) -> Result<FileAnswer, Failure> {
+    let lease = |blob: BlobRef| {
+        services
+            .blobs
+            .get(services.me(), &blob)
+            .ok_or(BlobError::Missing(blob.hash))
+    };
     let listing = services.blobs.listing(&lease(checkpoint.tree)?)?;
-    let mut files = listing.files().filter_map(|(name, blob)| Some((name.strip_prefix(FILES_PREFIX)?, blob)));
+    let mut files = listing
+        .files()
+        .filter_map(|(name, blob)| Some((name.strip_prefix(FILES_PREFIX)?, blob)));
     match query {
         FileQuery::List { below } => {
             let mut list = FileListBuilder::default();
@@ -94,10 +137,15 @@ fn query_checkpoint(services: &Services, checkpoint: Checkpoint, query: &FileQue
         }
         FileQuery::Read { path, offset } => {
             let found = files.find(|(name, _)| name == path);
-            let (_, blob) = found.ok_or_else(|| Failure::declined(format!("the checkpoint has no file {path:?}")))?;
+            let (_, blob) = found
+                .ok_or_else(|| Failure::declined(format!("the checkpoint has no file {path:?}")))?;
             let chunk = FileChunk::read(&File::open(lease(blob)?.path())?, *offset)?;
-            // All files of one checkpoint have the same version, so a client can tell whether they belong together.
-            Ok(FileAnswer::Read(FileChunk { version: checkpoint.progress_ms, ..chunk }))
+            // All files of one checkpoint have the same version, so a client can tell whether they
+            // belong together.
+            Ok(FileAnswer::Read(FileChunk {
+                version: checkpoint.progress_ms,
+                ..chunk
+            }))
         }
     }
 }

@@ -46,11 +46,29 @@ impl Attempt {
         self.sync_placement().await?;
         let is_local = self.spec.target.candidate.is_local;
         let reservation = self.grant.as_ref().map(|grant| grant.id);
-        let origin = if is_local { self.admit_here()? } else { Origin::OWN };
-        let origin = Origin { reservation, is_held: options.together, ..origin };
-        let inline = if is_local { Vec::new() } else { self.small_inputs(inputs).await? };
-        let paid = if self.spec.is_free { None } else { Some(self.fund(self.first_need(), false).await?) };
-        task.mark_sent(self.spec.id.part).await.map_err(AttemptError::Fatal)?;
+        let origin = if is_local {
+            self.admit_here()?
+        } else {
+            Origin::OWN
+        };
+        let origin = Origin {
+            reservation,
+            is_held: options.together,
+            ..origin
+        };
+        let inline = if is_local {
+            Vec::new()
+        } else {
+            self.small_inputs(inputs).await?
+        };
+        let paid = if self.spec.is_free {
+            None
+        } else {
+            Some(self.fund(self.first_need(), false).await?)
+        };
+        task.mark_sent(self.spec.id.part)
+            .await
+            .map_err(AttemptError::Fatal)?;
 
         let slot = paid.as_ref().map(|(slot, _)| slot);
         let mut plan = self.plan(slot);
@@ -69,12 +87,22 @@ impl Attempt {
             reservation,
             is_held: options.together,
         };
-        let age_ms = self.spec.followed_since(&task.submission()).map(|at| now().since_ms(at));
-        Ok(Ordered { run: context.order((self.host(), self.spec.id), (order, origin), plan, age_ms), paid })
+        let age_ms = self
+            .spec
+            .followed_since(&task.submission())
+            .map(|at| now().since_ms(at));
+        Ok(Ordered {
+            run: context.order((self.host(), self.spec.id), (order, origin), plan, age_ms),
+            paid,
+        })
     }
 
-    /// Follows a run until its host delivers. Passes on the driver's requests, a gang's start time, and new funds.
-    pub(super) async fn follow(&self, ordered: &mut Ordered) -> Result<Arc<Delivery>, AttemptError> {
+    /// Follows a run until its host delivers. Passes on the driver's requests, a gang's start time,
+    /// and new funds.
+    pub(super) async fn follow(
+        &self,
+        ordered: &mut Ordered,
+    ) -> Result<Arc<Delivery>, AttemptError> {
         let task = &self.funding.task;
         let mut needs_start_time = task.submission().spec.options.together;
         let mut is_stopping = false;
@@ -89,11 +117,14 @@ impl Attempt {
                 Some(Outcome::NeedsFunds(least)) => {
                     let free = || Failure::declined("the host asks to be paid for a free run");
                     let (slot, _) = ordered.paid.as_ref().ok_or_else(free)?;
-                    self.renew_funds(ordered, self.raised_need(slot.limit, least)?).await?;
+                    self.renew_funds(ordered, self.raised_need(slot.limit, least)?)
+                        .await?;
                     continue;
                 }
                 Some(Outcome::Withdrawn) => return Err(AttemptError::Withdrawn),
-                Some(Outcome::Failed(CallError::Unreachable(_))) if is_stopping => return Err(ordered.run.detach()),
+                Some(Outcome::Failed(CallError::Unreachable(_))) if is_stopping => {
+                    return Err(ordered.run.detach());
+                }
                 Some(Outcome::Failed(error)) => return Err(self.believe(error).into()),
                 None => {}
             }
@@ -119,16 +150,29 @@ impl Attempt {
     }
 
     /// Asks the host for a free result again.
-    pub(super) async fn follow_again(&self, ordered: &mut Ordered) -> Result<Arc<Delivery>, AttemptError> {
+    pub(super) async fn follow_again(
+        &self,
+        ordered: &mut Ordered,
+    ) -> Result<Arc<Delivery>, AttemptError> {
         ordered.run.renew(self.plan(None), None);
         self.follow(ordered).await
     }
 
     fn plan(&self, slot: Option<&HeldSlot>) -> Plan {
-        let funds = slot.map(|held| Funds { slot: held.slot, limit: held.limit });
+        let funds = slot.map(|held| Funds {
+            slot: held.slot,
+            limit: held.limit,
+        });
         let kind = self.funding.context.services.kind();
         let target = (&self.spec.target.candidate, self.spec.target.agent);
-        Plan::new(&self.funding.task.submission(), &self.spec.work, target, funds, kind, self.spec.is_last_host)
+        Plan::new(
+            &self.funding.task.submission(),
+            &self.spec.work,
+            target,
+            funds,
+            kind,
+            self.spec.is_last_host,
+        )
     }
 
     async fn sync_placement(&self) -> Result<(), Failure> {
@@ -137,8 +181,11 @@ impl Attempt {
             return Ok(());
         }
         let synced = task.sync().await;
-        synced
-            .map_err(|error| Failure::unavailable(format!("not ordered, because the requester's disk fails: {error}")))
+        synced.map_err(|error| {
+            Failure::unavailable(format!(
+                "not ordered, because the requester's disk fails: {error}"
+            ))
+        })
     }
 
     /// Applies the owner's limits to a run on this node, and returns whom it runs for.
@@ -147,9 +194,14 @@ impl Attempt {
         let submission = &self.funding.task.submission();
         // The agent may have been attached again with another allowlist since the survey.
         if submission.is_delegated()
-            && let Some(row) = self.spec.target.agent.and_then(|agent| context.services.attached.row(agent))
+            && let Some(row) = self
+                .spec
+                .target
+                .agent
+                .and_then(|agent| context.services.attached.row(agent))
         {
-            check_delegate(&row, &row.owner).map_err(|refusal| Failure::declined(refusal.detail))?;
+            check_delegate(&row, &row.owner)
+                .map_err(|refusal| Failure::declined(refusal.detail))?;
         }
         context.executor.admit_local(submission, &self.spec.work)
     }
@@ -159,7 +211,10 @@ impl Attempt {
         let shared_trees = self.funding.task.submission().spec.program.trees().count();
         let mut small = Vec::new();
         let mut bytes_left = INLINE_BYTES_MAX;
-        for lease in inputs.of_part(self.spec.work.stdin(), shared_trees).take(INLINE_INPUTS_MAX) {
+        for lease in inputs
+            .of_part(self.spec.work.stdin(), shared_trees)
+            .take(INLINE_INPUTS_MAX)
+        {
             if let Some(left) = bytes_left.checked_sub(lease.blob().size) {
                 bytes_left = left;
                 small.push(lease.clone());
@@ -169,13 +224,24 @@ impl Attempt {
             // All are empty, so no file needs to be read.
             return Ok(vec![Vec::new(); small.len()]);
         }
-        blocking(move || small.iter().map(|lease| Ok(fs::read(lease.path())?)).collect()).await
+        blocking(move || {
+            small
+                .iter()
+                .map(|lease| Ok(fs::read(lease.path())?))
+                .collect()
+        })
+        .await
     }
 
     /// Returns a slot for the next order, once no freeze suspends the run.
     async fn fund(&self, need: Need, is_accepted: bool) -> Result<(HeldSlot, Need), AttemptError> {
         if self.can_be_suspended() {
-            self.funding.context.executor.kill_switch.thawed(self.agent()).await;
+            self.funding
+                .context
+                .executor
+                .kill_switch
+                .thawed(self.agent())
+                .await;
         }
         Ok((self.acquire(need, is_accepted).await?, need))
     }
@@ -184,14 +250,23 @@ impl Attempt {
     async fn renew_funds(&self, ordered: &mut Ordered, need: Need) -> Result<(), AttemptError> {
         ordered.paid = None;
         let (slot, _) = ordered.paid.insert(self.fund(need, true).await?);
-        ordered.run.renew(self.plan(Some(slot)), Some(self.promise(slot)));
+        ordered
+            .run
+            .renew(self.plan(Some(slot)), Some(self.promise(slot)));
         Ok(())
     }
 
     /// Returns `need` once a freeze suspends a paid run. For a free run, it never returns.
     async fn frozen_with(&self, need: Option<Need>) -> Need {
-        let Some(need) = need.filter(|_| self.can_be_suspended()) else { return pending().await };
-        self.funding.context.executor.kill_switch.frozen(self.agent()).await;
+        let Some(need) = need.filter(|_| self.can_be_suspended()) else {
+            return pending().await;
+        };
+        self.funding
+            .context
+            .executor
+            .kill_switch
+            .frozen(self.agent())
+            .await;
         need
     }
 
@@ -204,24 +279,41 @@ impl Attempt {
         let task = &self.funding.task;
         self.state.set_phase(view.phase);
         self.state.set_running_ms(view.running_ms);
-        self.state.checkpoint_version.send_replace(view.checkpoint_version);
+        self.state
+            .checkpoint_version
+            .send_replace(view.checkpoint_version);
         if view.phase.has_started() {
             self.note_start();
         }
-        if let Some(Started { error_us, clock_bound_us }) = view.start
+        if let Some(Started {
+            error_us,
+            clock_bound_us,
+        }) = view.start
             && task.record().start_at().is_some()
             && task.record().start_of(self.spec.id.part).is_none()
         {
-            task.log(Event::PartStarted { part: self.spec.id.part, start: PartStart { error_us, clock_bound_us } });
+            task.log(Event::PartStarted {
+                part: self.spec.id.part,
+                start: PartStart {
+                    error_us,
+                    clock_bound_us,
+                },
+            });
         }
     }
 
     /// Limits a failure to what another node may claim.
     fn believe(&self, error: CallError) -> CallError {
         match error {
-            CallError::Refused(failure) if !self.spec.target.candidate.is_local => {
-                failure.claimed_by_peer(self.funding.context.executor.kill_switch.is_frozen(self.agent())).into()
-            }
+            CallError::Refused(failure) if !self.spec.target.candidate.is_local => failure
+                .claimed_by_peer(
+                    self.funding
+                        .context
+                        .executor
+                        .kill_switch
+                        .is_frozen(self.agent()),
+                )
+                .into(),
             error => error,
         }
     }
@@ -232,44 +324,85 @@ impl Attempt {
             return Ok(());
         }
         let services = &self.funding.context.services;
-        let TaskReport { task, part, module, input, fuel, tokens, price, host, agent, seal, .. } = delivery.report;
+        let TaskReport {
+            task,
+            part,
+            module,
+            input,
+            fuel,
+            tokens,
+            price,
+            host,
+            agent,
+            seal,
+            ..
+        } = delivery.report;
         let size = delivery.output.size();
         let ordered = match held {
             Some(HeldSlot { slot, .. }) => {
-                let escrow = services.ledger.reader().read(|state| query::escrow(state, &slot.escrow))?;
+                let escrow = services
+                    .ledger
+                    .reader()
+                    .read(|state| query::escrow(state, &slot.escrow))?;
                 escrow.map(|escrow| (escrow.task, slot.index))
             }
             None => Some((self.spec.id.task, self.spec.id.part)),
         };
         let (is_plausible, size_max) = match &self.spec.work {
-            Work::Job(job) => (fuel <= job.limits.fuel && delivery.usage.is_none(), archive_bytes_max(&job.limits)),
+            Work::Job(job) => (
+                fuel <= job.limits.fuel && delivery.usage.is_none(),
+                archive_bytes_max(&job.limits),
+            ),
             // The blob store bounds a native output.
             Work::Native(_) => (fuel == 0 && delivery.usage.is_none(), u64::MAX),
             Work::Call(call) => {
                 let most = self.usage_max(size);
-                // Fuel and tokens determine the carbon charge, and only a language model is billed for either.
+                // Fuel and tokens determine the carbon charge, and only a language model is billed
+                // for either.
                 let is_billable = |usage: Usage| {
                     call.skill == Skill::Infer
                         && usage.prompt_tokens <= most.prompt_tokens
                         && usage.completion_tokens <= most.completion_tokens
                 };
-                let is_plausible = fuel == 0 && delivery.usage.map_or(call.skill != Skill::Infer, is_billable);
-                (is_plausible, (OUTPUT_BYTES_MAX + STDERR_BYTES_MAX) as u64 + 1_024)
+                let is_plausible = fuel == 0
+                    && delivery
+                        .usage
+                        .map_or(call.skill != Skill::Infer, is_billable);
+                (
+                    is_plausible,
+                    (OUTPUT_BYTES_MAX + STDERR_BYTES_MAX) as u64 + 1_024,
+                )
             }
         };
-        let price_max =
-            held.map_or(Uftns::ZERO, |held| held.limit.min(self.spec.work.price(self.rate(), fuel, delivery.usage)));
+        let price_max = held.map_or(Uftns::ZERO, |held| {
+            held.limit
+                .min(self.spec.work.price(self.rate(), fuel, delivery.usage))
+        });
         let needs_signatures = held.is_some() || matches!(self.spec.work, Work::Job(_));
         let checks = [
             ("task", ordered == Some((task, part))),
-            ("job", (module, input) == (self.spec.work.module(), self.spec.id.work)),
+            (
+                "job",
+                (module, input) == (self.spec.work.module(), self.spec.id.work),
+            ),
             ("signer", (host, agent) == (self.host(), self.agent())),
             ("use of resources", is_plausible),
-            ("token count", tokens == delivery.usage.map_or(0, Usage::tokens)),
-            ("seal", seal.map(|seal| seal.ciphertext) == held.map(|_| delivery.output.hash())),
+            (
+                "token count",
+                tokens == delivery.usage.map_or(0, Usage::tokens),
+            ),
+            (
+                "seal",
+                seal.map(|seal| seal.ciphertext) == held.map(|_| delivery.output.hash()),
+            ),
             ("output size", size <= size_max),
             ("price", price <= price_max),
-            ("signature", delivery.receipt().map_or(!needs_signatures, |receipt| services.is_signed(&receipt))),
+            (
+                "signature",
+                delivery
+                    .receipt()
+                    .map_or(!needs_signatures, |receipt| services.is_signed(&receipt)),
+            ),
         ];
         match checks.into_iter().find(|(_, holds)| !holds) {
             Some((field, _)) => Err(Failure::failed(format!("the receipt has a wrong {field}"))),

@@ -1,6 +1,7 @@
 //! Records the free work of a private mesh on the ledger, in batches, after it was done.
 //!
-//! A task never waits for the ledger here. The [`StoredOutbox`] outlasts restarts and a lost quorum.
+//! A task never waits for the ledger here. The [`StoredOutbox`] outlasts restarts and a lost
+//! quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,16 +71,31 @@ impl FreeWork {
     pub(super) fn start(services: Arc<Services>) -> Arc<Self> {
         let shutdown = services.shutdown.clone();
         let outbox = Mutex::new(StoredOutbox::open(&services.store));
-        let free_work = Arc::new(Self { services, outbox, added: Notify::new() });
-        spawn("task-free-work", shutdown.run_until_cancelled_owned(Box::pin(Arc::clone(&free_work).run())));
+        let free_work = Arc::new(Self {
+            services,
+            outbox,
+            added: Notify::new(),
+        });
+        spawn(
+            "task-free-work",
+            shutdown.run_until_cancelled_owned(Box::pin(Arc::clone(&free_work).run())),
+        );
         free_work
     }
 
-    /// Adds a part that ran without an escrow. Call this after the task has logged the result: a crash in between then
-    /// omits the part, and cannot count it twice.
-    pub(super) fn add_part(&self, run: &PartRun, submitter: Option<NodeId>, purpose: Purpose, extra_ug: u64) {
+    /// Adds a part that ran without an escrow. Call this after the task has logged the result: a
+    /// crash in between then omits the part, and cannot count it twice.
+    pub(super) fn add_part(
+        &self,
+        run: &PartRun,
+        submitter: Option<NodeId>,
+        purpose: Purpose,
+        extra_ug: u64,
+    ) {
         // An attached program that failed has no measurements.
-        let Some(footprint) = run.footprint else { return };
+        let Some(footprint) = run.footprint else {
+            return;
+        };
         let intensity = footprint.intensity;
         self.add(RecordFreeWork {
             batch: UNSEALED,
@@ -93,7 +109,8 @@ impl FreeWork {
             cpu_us: run.cpu_us,
             wall_us: run.wall_us,
             energy_mj: run.reported_energy_mj,
-            intensity_mg_per_kwh: (intensity.source == IntensitySource::Host).then_some(intensity.mg_per_kwh),
+            intensity_mg_per_kwh: (intensity.source == IntensitySource::Host)
+                .then_some(intensity.mg_per_kwh),
             extra_ug,
             submitter,
         });
@@ -101,7 +118,15 @@ impl FreeWork {
 
     /// Adds a model's answer that no receipt covers.
     pub fn add_answer(&self, answer: &FreeAnswer) {
-        let FreeAnswer { host, agent, purpose, tokens, energy, wall_us, live_mg_per_kwh } = *answer;
+        let FreeAnswer {
+            host,
+            agent,
+            purpose,
+            tokens,
+            energy,
+            wall_us,
+            live_mg_per_kwh,
+        } = *answer;
         self.add(RecordFreeWork {
             batch: UNSEALED,
             host,
@@ -120,7 +145,8 @@ impl FreeWork {
         });
     }
 
-    /// Adds work to a batch. Does nothing where work is paid, because the ledger would charge for the record.
+    /// Adds work to a batch. Does nothing where work is paid, because the ledger would charge for
+    /// the record.
     fn add(&self, work: RecordFreeWork) {
         if self.services.kind().is_work_paid() {
             return;
@@ -149,11 +175,18 @@ impl FreeWork {
 
     async fn send_first(self: &Arc<Self>) -> Result<(), SendError> {
         let account = self.services.account();
-        let last_batch = self.services.ledger.reader().read(|state| query::usage(state, &account))?.last_batch;
+        let last_batch = self
+            .services
+            .ledger
+            .reader()
+            .read(|state| query::usage(state, &account))?
+            .last_batch;
         // The time keeps the numbers increasing on a restored node whose ledger has not caught up.
         let number = now().0.max(last_batch.saturating_add(1));
         let this = Arc::clone(self);
-        let Some(batch) = blocking(move || this.seal_first(number)).await? else { return Ok(()) };
+        let Some(batch) = blocking(move || this.seal_first(number)).await? else {
+            return Ok(());
+        };
         if batch.batch > last_batch {
             self.execute(batch).await?;
         }
@@ -164,7 +197,11 @@ impl FreeWork {
     /// Returns the first batch once it is on disk with its number.
     fn seal_first(&self, number: u64) -> Result<Option<RecordFreeWork>, StoreError> {
         let mut outbox = self.outbox.lock();
-        if outbox.batches().front().is_some_and(|first| first.batch == UNSEALED) {
+        if outbox
+            .batches()
+            .front()
+            .is_some_and(|first| first.batch == UNSEALED)
+        {
             outbox.apply(Change::Sealed(number));
         }
         let first = outbox.batches().front().copied();
@@ -176,17 +213,24 @@ impl FreeWork {
 
     /// Succeeds if the ledger has recorded the batch, or never will.
     async fn execute(&self, batch: RecordFreeWork) -> Result<(), SendError> {
-        let executed = self.services.ledger.wallet().execute(Operation::RecordFreeWork(batch), |_| ()).await;
+        let executed = self
+            .services
+            .ledger
+            .wallet()
+            .execute(Operation::RecordFreeWork(batch), |_| ())
+            .await;
         let rejection = match executed.map(|executed| executed.outcome) {
             Ok(Outcome::Executed { .. }) => return Ok(()),
-            Ok(Outcome::Rejected { rejection, .. }) | Err(WalletError::Refused(SubmitError::Rejected(rejection))) => {
-                rejection
-            }
+            Ok(Outcome::Rejected { rejection, .. })
+            | Err(WalletError::Refused(SubmitError::Rejected(rejection))) => rejection,
             Err(error) => return Err(error.into()),
         };
         match rejection {
             // An earlier transaction with this batch has executed.
-            Rejection::OutOfBounds { field: Field::Batch, .. } => Ok(()),
+            Rejection::OutOfBounds {
+                field: Field::Batch,
+                ..
+            } => Ok(()),
             // The host was removed from the mesh, and the ledger no longer knows its location.
             Rejection::UnknownNode(host) => {
                 tracing::warn!(%host, parts = batch.parts, "cannot record the work of a removed member");

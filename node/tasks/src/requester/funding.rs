@@ -1,4 +1,5 @@
-//! Finds escrow slots for a task's parts, and settles the task. The [`Payer`] makes the transactions.
+//! Finds escrow slots for a task's parts, and settles the task. The [`Payer`] makes the
+//! transactions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +49,8 @@ pub(super) struct Funding {
 
 impl Drop for HeldSlot {
     fn drop(&mut self) {
-        self.task.change(|record| record.funds.give_back(&self.slot));
+        self.task
+            .change(|record| record.funds.give_back(&self.slot));
     }
 }
 
@@ -56,7 +58,8 @@ impl Funding {
     /// Returns a slot that pays at least `need.least`, and opens an escrow for it if necessary.
     pub(super) async fn acquire(&self, need: Need) -> Result<HeldSlot, Failure> {
         self.task.check_may_pay()?;
-        // A separate task finishes a transaction even if the caller loses interest. It then drops the slot.
+        // A separate task finishes a transaction even if the caller loses interest. It then drops
+        // the slot.
         let funding = self.clone();
         let (sender, receiver) = tokio::sync::oneshot::channel();
         spawn("task-funding", async move {
@@ -68,19 +71,28 @@ impl Funding {
                 }
             }
         });
-        receiver.await.unwrap_or_else(|_| Err(Failure::unavailable("the node is shutting down".to_owned())))
+        receiver
+            .await
+            .unwrap_or_else(|_| Err(Failure::unavailable("the node is shutting down".to_owned())))
     }
 
-    /// Closes all escrows of a task that has ended, and refunds its spending token. Returns only when that is done.
+    /// Closes all escrows of a task that has ended, and refunds its spending token. Returns only
+    /// when that is done.
     pub(super) async fn settle(&self) {
         let mut closing = Box::pin(self.close_escrows());
-        if tokio::time::timeout(REFUND_QUIET, &mut closing).await.is_err() {
+        if tokio::time::timeout(REFUND_QUIET, &mut closing)
+            .await
+            .is_err()
+        {
             // A payer gives no reason while its transaction is in the wallet.
-            let pending = "waiting for the ledger: an escrow transaction is not final yet".to_owned();
-            self.task.change(|record| _ = record.reason.get_or_insert(pending));
+            let pending =
+                "waiting for the ledger: an escrow transaction is not final yet".to_owned();
+            self.task
+                .change(|record| _ = record.reason.get_or_insert(pending));
             closing.await;
         }
-        // A release that the task has given up may have overtaken the cancellation, and then belongs on the bill.
+        // A release that the task has given up may have overtaken the cancellation, and then
+        // belongs on the bill.
         for (part, _) in (0..).zip(&self.task.submission().spec.parts) {
             if let Err(error) = self.release(part).await {
                 tracing::warn!(part, %error, "cannot tell whether a part was paid; the bill may be too low");
@@ -90,10 +102,13 @@ impl Funding {
             && !advance.is_zero()
         {
             let bill = self.task.record().bill();
-            return self.settle_with_refund(token, bill.cost_uftns.saturating_add(bill.fees_uftns)).await;
+            return self
+                .settle_with_refund(token, bill.cost_uftns.saturating_add(bill.fees_uftns))
+                .await;
         }
         self.task.log(Event::Settled);
-        // No later event writes those that a full disk has refused, and without them a restart would resume the task.
+        // No later event writes those that a full disk has refused, and without them a restart
+        // would resume the task.
         let task = Arc::clone(&self.task);
         let flush = async move {
             for retries in 0.. {
@@ -103,15 +118,29 @@ impl Funding {
                 tokio::time::sleep(DISK_RETRY.delay(retries)).await;
             }
         };
-        spawn("task-funding", self.context.services.shutdown.clone().run_until_cancelled_owned(flush));
+        spawn(
+            "task-funding",
+            self.context
+                .services
+                .shutdown
+                .clone()
+                .run_until_cancelled_owned(flush),
+        );
     }
 
-    /// Pays for a part's accepted execution, if it has one. Afterwards the part is paid or waits for another attempt.
+    /// Pays for a part's accepted execution, if it has one. Afterwards the part is paid or waits
+    /// for another attempt.
     pub(super) async fn release(&self, part: u32) -> Result<(), Failure> {
-        let payer = self.task.record().parts().get(part as usize).and_then(|state| Payer::release(part, state, now()));
+        let payer = self
+            .task
+            .record()
+            .parts()
+            .get(part as usize)
+            .and_then(|state| Payer::release(part, state, now()));
         let Some(payer) = payer else { return Ok(()) };
         if self.task.journal.has_lost_records() {
-            // Another slot may have paid for the part. With its escrow closed, the payer only looks for a payment.
+            // Another slot may have paid for the part. With its escrow closed, the payer only looks
+            // for a payment.
             self.close_escrows().await;
         }
         let released = self.drive(payer).await;
@@ -124,13 +153,20 @@ impl Funding {
     async fn close_escrows(&self) {
         let _turn = self.task.funding.lock().await;
         let escrows = self.task.record().funds.to_close(now());
-        join_all(escrows.into_iter().map(|(id, signed_at)| self.drive(Payer::cancel(id, signed_at)))).await;
+        join_all(
+            escrows
+                .into_iter()
+                .map(|(id, signed_at)| self.drive(Payer::cancel(id, signed_at))),
+        )
+        .await;
     }
 
     /// Refunds a spending token and settles the task. Retries while the disk cannot be written.
     async fn settle_with_refund(&self, token: TokenId, cost: Uftns) {
         for retries in 0.. {
-            let Err(cause) = self.try_refund(token, cost).await else { break };
+            let Err(cause) = self.try_refund(token, cost).await else {
+                break;
+            };
             tracing::warn!(%cause, "cannot refund a spending token yet");
             self.task.on_wait(cause);
             tokio::time::sleep(DISK_RETRY.delay(retries)).await;
@@ -139,13 +175,24 @@ impl Funding {
 
     /// May be repeated after an error or a crash at any step.
     async fn try_refund(&self, token: TokenId, cost: Uftns) -> Result<(), Failure> {
-        // The task's end is on disk first, so that it cannot continue with money that it has returned.
+        // The task's end is on disk first, so that it cannot continue with money that it has
+        // returned.
         let task = Arc::clone(&self.task);
-        blocking(move || task.journal.sync().map_err(|error| Failure::internal(error.to_string()))).await?;
+        blocking(move || {
+            task.journal
+                .sync()
+                .map_err(|error| Failure::internal(error.to_string()))
+        })
+        .await?;
         let id = self.task.id();
         let tokens = self.context.services.tokens.clone();
-        blocking(move || tokens.settle_task(token, id, cost)).await.map_err(|it| Failure::internal(it.to_string()))?;
-        self.task.log_durably(Event::Settled).await.map_err(|error| Failure::internal(error.to_string()))?;
+        blocking(move || tokens.settle_task(token, id, cost))
+            .await
+            .map_err(|it| Failure::internal(it.to_string()))?;
+        self.task
+            .log_durably(Event::Settled)
+            .await
+            .map_err(|error| Failure::internal(error.to_string()))?;
         Ok(())
     }
 
@@ -156,7 +203,9 @@ impl Funding {
         let mut changes = self.task.changes();
         let opened_late = {
             let record = self.task.record();
-            record.funds.opened_late(record.room(), &*self.context.services)?
+            record
+                .funds
+                .opened_late(record.room(), &*self.context.services)?
         };
         if let Some(opening) = opened_late {
             match opening {
@@ -167,26 +216,46 @@ impl Funding {
         }
         let balance = self.balance()?;
         let listing = self.task.submission().listing;
-        let reserve =
-            |amount| Ok(ledger.reader().read(|state| query::needed_reserve(state, &payer, amount, listing))?.total());
+        let reserve = |amount| {
+            Ok(ledger
+                .reader()
+                .read(|state| query::needed_reserve(state, &payer, amount, listing))?
+                .total())
+        };
         let (step, room, max_cost) = {
             let mut record = self.task.record();
             let room = record.room();
             let parts_left = record.parts_left();
             let pays_fees = record.mandate().is_none();
-            let fees = if pays_fees { FEE_PER_PART * (u64::from(parts_left).min(128) + 2) } else { 0 };
+            let fees = if pays_fees {
+                FEE_PER_PART * (u64::from(parts_left).min(128) + 2)
+            } else {
+                0
+            };
             let affordable = room.min(Uftns(balance.0.saturating_sub(fees)));
-            (record.funds.step(need, affordable, parts_left, reserve, now())?, room, record.max_cost())
+            (
+                record
+                    .funds
+                    .step(need, affordable, parts_left, reserve, now())?,
+                room,
+                record.max_cost(),
+            )
         };
         match step {
-            Step::Take(slot, limit) => return Ok(Some(HeldSlot { task: Arc::clone(&self.task), slot, limit })),
+            Step::Take(slot, limit) => {
+                return Ok(Some(HeldSlot {
+                    task: Arc::clone(&self.task),
+                    slot,
+                    limit,
+                }));
+            }
             Step::Open(size) => self.open(size).await?,
             Step::Close(id) => self.drive(Payer::try_cancel(id, now())).await?,
             // The other parts keep their slots until this one is ready.
             Step::Wait if self.task.record().is_gathering() => {
                 return Err(Failure::budget(format!(
-                    "the limit of {max_cost} or the balance of {balance} does not cover all parts at once; raise \
-                     --max-cost, or add funds"
+                    "the limit of {max_cost} or the balance of {balance} does not cover all parts \
+                     at once; raise --max-cost, or add funds"
                 )));
             }
             Step::Wait => _ = tokio::time::timeout(BALANCE_CHECK, changes.changed()).await,
@@ -194,12 +263,13 @@ impl Funding {
                 let needed = Uftns(need.least.0.saturating_add(reserve(need.least)?.0));
                 if needed > room {
                     return Err(Failure::limit_reached(format!(
-                        "the next part needs at least {needed}, but only {room} is left of the limit of {max_cost}"
+                        "the next part needs at least {needed}, but only {room} is left of the \
+                         limit of {max_cost}"
                     )));
                 }
                 return Err(Failure::budget(format!(
-                    "the next part costs at least {needed} plus fees, but account {payer} has {balance}; \
-                     {HOW_TO_GET_FUNDS}"
+                    "the next part costs at least {needed} plus fees, but account {payer} has \
+                     {balance}; {HOW_TO_GET_FUNDS}"
                 )));
             }
         }
@@ -209,7 +279,12 @@ impl Funding {
     /// Returns the payer's balance.
     fn balance(&self) -> Result<Uftns, Failure> {
         let payer = &self.task.submission().payer;
-        let account = self.context.services.ledger.reader().read(|state| query::account(state, payer))?;
+        let account = self
+            .context
+            .services
+            .ledger
+            .reader()
+            .read(|state| query::account(state, payer))?;
         Ok(account.unwrap_or_default().balance)
     }
 
@@ -226,12 +301,22 @@ impl Funding {
             release_deadline: now().plus_ms(ESCROW_MS),
             mandate,
             listing: self.task.submission().listing,
-            purpose: self.task.submission().spec.options.purpose.unwrap_or_default(),
+            purpose: self
+                .task
+                .submission()
+                .spec
+                .options
+                .purpose
+                .unwrap_or_default(),
         };
-        self.drive(Payer::open(open)).await.map_err(|failure| failure.context("cannot open an escrow"))
+        self.drive(Payer::open(open))
+            .await
+            .map_err(|failure| failure.context("cannot open an escrow"))
     }
 
     async fn drive(&self, payer: Payer) -> Result<(), Failure> {
-        drive(payer, &self.context.services, &*self.task).await.map(drop)
+        drive(payer, &self.context.services, &*self.task)
+            .await
+            .map(drop)
     }
 }

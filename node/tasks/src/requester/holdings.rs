@@ -1,6 +1,8 @@
-//! Tells this host's queue what people hold on the other members, so that fair shares count the whole pool.
+//! Tells this host's queue what people hold on the other members, so that fair shares count the
+//! whole pool.
 //!
-//! The queue asks only while it must choose between long jobs. A member that does not answer counts as idle.
+//! The queue asks only while it must choose between long jobs. A member that does not answer counts
+//! as idle.
 
 use std::time::Duration;
 
@@ -23,7 +25,12 @@ impl Context {
         let pool = services.sandbox.pool();
         let mut asked = None;
         let mut timer = shared_tick::interval(CHECK_EVERY);
-        while services.shutdown.run_until_cancelled(timer.tick()).await.is_some() {
+        while services
+            .shutdown
+            .run_until_cancelled(timer.tick())
+            .await
+            .is_some()
+        {
             let Some(interval_ms) = pool.holdings_interval_ms() else {
                 if asked.take().is_some() {
                     pool.set_elsewhere(&[]);
@@ -36,19 +43,34 @@ impl Context {
             asked = Some(monotonic());
             match services.ledger.reader().read(query::members) {
                 Ok(members) => {
-                    let others = members.iter().map(|member| member.node).filter(|node| *node != services.me());
+                    let others = members
+                        .iter()
+                        .map(|member| member.node)
+                        .filter(|node| *node != services.me());
                     let requests: Vec<_> = others.map(|node| self.holdings_of(node)).collect();
-                    let holdings: Vec<_> = join_all(requests).await.into_iter().flatten().flatten().collect();
+                    let holdings: Vec<_> = join_all(requests)
+                        .await
+                        .into_iter()
+                        .flatten()
+                        .flatten()
+                        .collect();
                     pool.set_elsewhere(&holdings);
                 }
-                Err(error) => tracing::warn!(rate_limited = true, %error, "cannot list the members for fair shares"),
+                Err(error) => {
+                    tracing::warn!(rate_limited = true, %error, "cannot list the members for fair shares")
+                }
             }
         }
     }
 
     async fn holdings_of(&self, node: NodeId) -> Option<Vec<Holding>> {
         let services = &self.services;
-        services.ledger.reader().roster().peer_of(node).filter(|peer| services.control.is_connected(peer))?;
+        services
+            .ledger
+            .reader()
+            .roster()
+            .peer_of(node)
+            .filter(|peer| services.control.is_connected(peer))?;
         match self.call(node, HoldingsRequest, CALL_TIMEOUT).await {
             Ok(holdings) if holdings.len() <= HOLDINGS_MAX => Some(holdings),
             other => {

@@ -39,8 +39,11 @@ impl Context {
         breadth: &mut Breadth,
     ) -> Result<Result<Shortlist, PlacementError>, StateError> {
         let sample = getrandom::u64().unwrap_or(0);
-        let suffices = |registry: &RegistryView| match self.shortlist_of(registry, request, prefer, sample) {
-            // No other sector can help during a freeze of the whole mesh, or if the requested skill is denied.
+        let suffices = |registry: &RegistryView| match self
+            .shortlist_of(registry, request, prefer, sample)
+        {
+            // No other sector can help during a freeze of the whole mesh, or if the requested skill
+            // is denied.
             Ok(Err(PlacementError::Frozen(freeze))) => freeze.scope == Scope::Global,
             Ok(Err(PlacementError::Denied(denial))) => {
                 matches!(denial.target, PolicyTarget::Skill(skill) if skill.capabilities() == request.capabilities)
@@ -64,21 +67,36 @@ impl Context {
         if !self.services.kind().is_membership_closed() {
             return fresh.await;
         }
-        tokio::time::timeout(REGISTRY_WAIT, fresh).await.unwrap_or_else(|_| mesh.registry())
+        tokio::time::timeout(REGISTRY_WAIT, fresh)
+            .await
+            .unwrap_or_else(|_| mesh.registry())
     }
 
     /// Returns a host's name for messages: its member name if that is known, and else its id.
     pub(crate) fn name_of(&self, host: NodeId) -> String {
-        match self.services.ledger.reader().read(|state| query::member(state, host)) {
+        match self
+            .services
+            .ledger
+            .reader()
+            .read(|state| query::member(state, host))
+        {
             Ok(Some(member)) => member.name.to_string(),
             Ok(None) | Err(_) => format!("node {host}"),
         }
     }
 
-    /// Returns the nodes of `owner`, or `None` if any owner is allowed. An account has at most one node.
-    pub fn hosts_of(&self, owner: Option<AccountId>) -> Result<Option<BTreeSet<NodeId>>, StateError> {
+    /// Returns the nodes of `owner`, or `None` if any owner is allowed. An account has at most one
+    /// node.
+    pub fn hosts_of(
+        &self,
+        owner: Option<AccountId>,
+    ) -> Result<Option<BTreeSet<NodeId>>, StateError> {
         let Some(owner) = owner else { return Ok(None) };
-        let node = self.services.ledger.reader().read(|state| query::node_of_account(state, &owner))?;
+        let node = self
+            .services
+            .ledger
+            .reader()
+            .read(|state| query::node_of_account(state, &owner))?;
         Ok(Some(node.into_iter().collect()))
     }
 
@@ -94,9 +112,19 @@ impl Context {
         let health = mesh.health().view();
         let freezes = stops.active();
         let policy = stops.policy();
-        let order =
-            if self.services.kind().trusts_reports() { Order::Reported } else { Order::DrawnFor(self.services.me()) };
-        let view = MeshView { registry, freezes, policy, health: &health, now: mesh.now(), order };
+        let order = if self.services.kind().trusts_reports() {
+            Order::Reported
+        } else {
+            Order::DrawnFor(self.services.me())
+        };
+        let view = MeshView {
+            registry,
+            freezes,
+            policy,
+            health: &health,
+            now: mesh.now(),
+            order,
+        };
         let ranked = match rank(view, request, sample) {
             Ok(ranked) => ranked,
             Err(error) => return Ok(Err(error)),
@@ -105,7 +133,10 @@ impl Context {
         let mut agents = Vec::new();
         let mut obstacle = PlacementError::NoAgent;
         for record in ranked {
-            let standing = known.get(&record.host).copied().map_or_else(|| self.standing(record.host, prefer), Ok)?;
+            let standing = known
+                .get(&record.host)
+                .copied()
+                .map_or_else(|| self.standing(record.host, prefer), Ok)?;
             known.insert(record.host, standing);
             match standing {
                 Some(standing) => agents.push((record, standing)),
@@ -113,8 +144,14 @@ impl Context {
             }
         }
         let standings: Vec<_> = agents.iter().map(|(_, standing)| *standing).collect();
-        let chosen = shortlist(&standings, prefer).into_iter().filter_map(|index| agents.get(index).cloned());
-        Ok(if agents.is_empty() { Err(obstacle) } else { Ok(chosen.collect()) })
+        let chosen = shortlist(&standings, prefer)
+            .into_iter()
+            .filter_map(|index| agents.get(index).cloned());
+        Ok(if agents.is_empty() {
+            Err(obstacle)
+        } else {
+            Ok(chosen.collect())
+        })
     }
 
     /// Asks one host for an offer for parts with this program and these mounts.
@@ -125,56 +162,120 @@ impl Context {
         mounts: Vec<BlobRef>,
         token: Option<AgentName>,
     ) -> Result<HostOffer, Failure> {
-        Ok(self.call(host, OfferRequest { program, mounts, token }, OFFER_TIMEOUT).await?)
+        Ok(self
+            .call(
+                host,
+                OfferRequest {
+                    program,
+                    mounts,
+                    token,
+                },
+                OFFER_TIMEOUT,
+            )
+            .await?)
     }
 
     /// Asks the hosts that a task would survey for their quotes. `own` is this node's offer.
-    pub(super) async fn quotes(&self, own: &Result<HostOffer, Failure>) -> Result<QuotesAnswer, StateError> {
-        let request = PlacementRequest { capabilities: Capabilities::COMPUTE, ..PlacementRequest::default() };
+    pub(super) async fn quotes(
+        &self,
+        own: &Result<HostOffer, Failure>,
+    ) -> Result<QuotesAnswer, StateError> {
+        let request = PlacementRequest {
+            capabilities: Capabilities::COMPUTE,
+            ..PlacementRequest::default()
+        };
         let services = &self.services;
         let mut quotes = Vec::new();
         let mut unavailable = Vec::new();
-        let agents = self.shortlist(&request, Prefer::Fast, &mut Breadth::Narrow).await?;
+        let agents = self
+            .shortlist(&request, Prefer::Fast, &mut Breadth::Narrow)
+            .await?;
         let agents = agents.map_err(|error| unavailable.push(error.to_string()));
-        let bonds: BTreeMap<_, _> = agents.iter().flatten().map(|(_, it)| (it.host, it.bond)).collect();
+        let bonds: BTreeMap<_, _> = agents
+            .iter()
+            .flatten()
+            .map(|(_, it)| (it.host, it.bond))
+            .collect();
         let offers = bonds.keys().copied().map(|host| async move {
             if host == services.me() {
                 return own.clone();
             }
-            self.offer(host, OfferFor::Wasm(BlobRef::of(b"")), Vec::new(), None).await
+            self.offer(host, OfferFor::Wasm(BlobRef::of(b"")), Vec::new(), None)
+                .await
         });
         let offers = join_all(offers).await;
         for ((host, bond_uftns), offer) in bonds.into_iter().zip(offers) {
             match (offer, services.node(host)) {
-                (Ok(HostOffer { quote, slots, queued, intensity_mg_per_kwh: reading, .. }), Some(node)) => {
+                (
+                    Ok(HostOffer {
+                        quote,
+                        slots,
+                        queued,
+                        intensity_mg_per_kwh: reading,
+                        ..
+                    }),
+                    Some(node),
+                ) => {
                     let (location, intensity, renewable_ppm) = services.power(&node, reading)?;
                     let rate_uftns = quote.message.rate;
-                    let row =
-                        QuoteRow { host, rate_uftns, slots, queued, bond_uftns, location, intensity, renewable_ppm };
+                    let row = QuoteRow {
+                        host,
+                        rate_uftns,
+                        slots,
+                        queued,
+                        bond_uftns,
+                        location,
+                        intensity,
+                        renewable_ppm,
+                    };
                     quotes.push(row);
                 }
-                (offer, _) => unavailable.extend(offer.err().map(|failure| format!("node {host}: {failure}"))),
+                (offer, _) => {
+                    unavailable.extend(offer.err().map(|failure| format!("node {host}: {failure}")))
+                }
             }
         }
         quotes.sort_by_key(|row| row.rate_uftns);
-        Ok(QuotesAnswer { reference_rate_uftns: services.reference_rate()?, quotes, unavailable })
+        Ok(QuotesAnswer {
+            reference_rate_uftns: services.reference_rate()?,
+            quotes,
+            unavailable,
+        })
     }
 
-    /// Returns a host's standing, or `None` if it is jailed or has left. Only [`Prefer::Green`] needs the intensity.
-    pub(super) fn standing(&self, host: NodeId, prefer: Prefer) -> Result<Option<Standing>, StateError> {
+    /// Returns a host's standing, or `None` if it is jailed or has left. Only [`Prefer::Green`]
+    /// needs the intensity.
+    pub(super) fn standing(
+        &self,
+        host: NodeId,
+        prefer: Prefer,
+    ) -> Result<Option<Standing>, StateError> {
         let services = &self.services;
-        let Some(node) = services.node(host) else { return Ok(None) };
-        if services.ledger.reader().read(|state| query::is_jailed(state, &node.account))? {
+        let Some(node) = services.node(host) else {
+            return Ok(None);
+        };
+        if services
+            .ledger
+            .reader()
+            .read(|state| query::is_jailed(state, &node.account))?
+        {
             return Ok(None);
         }
-        let power = (prefer == Prefer::Green).then(|| services.power(&node, None)).transpose()?;
-        let attested = power.filter(|(location, ..)| location.is_attested || services.kind().trusts_reports());
+        let power = (prefer == Prefer::Green)
+            .then(|| services.power(&node, None))
+            .transpose()?;
+        let attested =
+            power.filter(|(location, ..)| location.is_attested || services.kind().trusts_reports());
         Ok(Some(Standing {
             host,
-            bond: services.ledger.reader().read(|state| query::host_bond(state, &node.account))?,
+            bond: services
+                .ledger
+                .reader()
+                .read(|state| query::host_bond(state, &node.account))?,
             trust: self.memory.trust(host),
-            attested_mg_per_kwh: attested
-                .map(|(_, intensity, renewable_ppm)| net_mg_per_kwh(intensity.mg_per_kwh, renewable_ppm)),
+            attested_mg_per_kwh: attested.map(|(_, intensity, renewable_ppm)| {
+                net_mg_per_kwh(intensity.mg_per_kwh, renewable_ppm)
+            }),
         }))
     }
 }

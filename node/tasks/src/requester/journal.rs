@@ -43,15 +43,20 @@ pub(super) struct TaskJournal {
 struct Writer {
     /// `None` once the journal is removed.
     log: Option<Log>,
-    /// The events that have happened but could not be written. They precede every later one, because replaying a journal
-    /// with a gap could pay a part twice. A task pays for nothing while it has a backlog.
+    /// The events that have happened but could not be written. They precede every later one,
+    /// because replaying a journal with a gap could pay a part twice. A task pays for nothing while
+    /// it has a backlog.
     backlog: VecDeque<Record>,
 }
 
 impl Writer {
     fn append(&mut self, records: &[Record]) -> Result<(), StoreError> {
-        let log = self.log.as_mut().ok_or(StoreError::MissingRecord { number: 0 })?;
-        // One record at a time, so that a full disk does not make each event encode the whole backlog.
+        let log = self
+            .log
+            .as_mut()
+            .ok_or(StoreError::MissingRecord { number: 0 })?;
+        // One record at a time, so that a full disk does not make each event encode the whole
+        // backlog.
         while let Some(oldest) = self.backlog.front() {
             log.append(std::slice::from_ref(oldest))?;
             self.backlog.pop_front();
@@ -61,16 +66,27 @@ impl Writer {
 }
 
 impl TaskJournal {
-    /// Adds a new journal to `batch`, which the caller writes before it uses the journal. It never replaces another.
-    pub(super) fn stage(store: &Store, batch: &mut Batch, submission: &mut Submission) -> Result<Self, StoreError> {
+    /// Adds a new journal to `batch`, which the caller writes before it uses the journal. It never
+    /// replaces another.
+    pub(super) fn stage(
+        store: &Store,
+        batch: &mut Batch,
+        submission: &mut Submission,
+    ) -> Result<Self, StoreError> {
         let log = Log::unused(store, Table::Tasks, &submission.spec.id.0)?;
-        // The parts are moved into the records and back, because a copy could take tens of megabytes.
+        // The parts are moved into the records and back, because a copy could take tens of
+        // megabytes.
         let mut parts = std::mem::take(&mut submission.spec.parts).into_iter();
         let epoch = store.epoch();
-        let mut records =
-            vec![Record::Submission { epoch, parts: parts.len(), submission: Box::new(submission.clone()) }];
+        let mut records = vec![Record::Submission {
+            epoch,
+            parts: parts.len(),
+            submission: Box::new(submission.clone()),
+        }];
         while parts.len() > 0 {
-            records.push(Record::Parts(parts.by_ref().take(PARTS_PER_RECORD).collect()));
+            records.push(Record::Parts(
+                parts.by_ref().take(PARTS_PER_RECORD).collect(),
+            ));
         }
         drop(parts);
         let log = log.stage(batch, &records)?;
@@ -85,10 +101,15 @@ impl TaskJournal {
     /// Returns the ids of the tasks that have any record in the store.
     pub(super) fn ids(store: &Store) -> Result<Vec<Hash>, StoreError> {
         let ids = Log::ids(store, Table::Tasks)?;
-        Ok(ids.into_iter().filter_map(|id| id.try_into().ok()).map(Hash).collect())
+        Ok(ids
+            .into_iter()
+            .filter_map(|id| id.try_into().ok())
+            .map(Hash)
+            .collect())
     }
 
-    /// Reads a journal, and folds its events into its submission and into the state that `start` returns.
+    /// Reads a journal, and folds its events into its submission and into the state that `start`
+    /// returns.
     pub(super) fn replay<S>(
         store: &Store,
         id: Hash,
@@ -96,17 +117,26 @@ impl TaskJournal {
         apply: impl Fn(&mut S, Entry),
     ) -> Result<(Self, Arc<Submission>, S), StoreError> {
         let mut reader = read(store, id);
-        let Record::Submission { epoch, parts, mut submission } = reader.required_record()? else {
+        let Record::Submission {
+            epoch,
+            parts,
+            mut submission,
+        } = reader.required_record()?
+        else {
             return Err(reader.misplaced());
         };
         while submission.spec.parts.len() < parts {
-            let Record::Parts(further) = reader.required_record()? else { return Err(reader.misplaced()) };
+            let Record::Parts(further) = reader.required_record()? else {
+                return Err(reader.misplaced());
+            };
             submission.spec.parts.extend(further);
         }
         let mut state = start(&submission);
         let mut submission = Arc::new(*submission);
         while let Some(record) = reader.next_record()? {
-            let Record::Event(entry) = record else { return Err(reader.misplaced()) };
+            let Record::Event(entry) = record else {
+                return Err(reader.misplaced());
+            };
             submission.amend(&entry.1);
             apply(&mut state, *entry);
         }
@@ -124,23 +154,32 @@ impl TaskJournal {
 
     /// Appends an event. It survives a crash of the process, and after a sync also a power loss.
     pub(super) fn append(&self, at: TimeMs, event: &Event) -> Result<(), StoreError> {
-        self.writer.lock().append(&[Record::Event(Box::new((at, event.clone())))])
+        self.writer
+            .lock()
+            .append(&[Record::Event(Box::new((at, event.clone())))])
     }
 
     /// Appends an event. If that fails, the event is written before the next one.
     pub(super) fn append_eventually(&self, at: TimeMs, event: &Event) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
-        writer.backlog.push_back(Record::Event(Box::new((at, event.clone()))));
+        writer
+            .backlog
+            .push_back(Record::Event(Box::new((at, event.clone()))));
         writer.append(&[])
     }
 
     /// Writes the events that could not be written earlier, unless the journal is removed.
     pub(super) fn flush(&self) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
-        if writer.log.is_some() { writer.append(&[]) } else { Ok(()) }
+        if writer.log.is_some() {
+            writer.append(&[])
+        } else {
+            Ok(())
+        }
     }
 
-    /// Returns when all events so far are on disk. This function blocks, but does not hold up appends.
+    /// Returns when all events so far are on disk. This function blocks, but does not hold up
+    /// appends.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         self.writer.lock().append(&[])?;
         self.store.sync()
@@ -150,7 +189,8 @@ impl TaskJournal {
         &self.store
     }
 
-    /// Returns whether the journal may have lost records that were on disk, because the store was repaired or restored.
+    /// Returns whether the journal may have lost records that were on disk, because the store was
+    /// repaired or restored.
     pub(super) fn has_lost_records(&self) -> bool {
         self.epoch != self.store.epoch()
     }
@@ -163,7 +203,14 @@ impl TaskJournal {
 
     fn new(log: Log, epoch: Epoch) -> Self {
         let store = log.store().clone();
-        Self { store, epoch, writer: Mutex::new(Writer { log: Some(log), backlog: VecDeque::new() }) }
+        Self {
+            store,
+            epoch,
+            writer: Mutex::new(Writer {
+                log: Some(log),
+                backlog: VecDeque::new(),
+            }),
+        }
     }
 }
 
@@ -183,8 +230,13 @@ pub(super) mod tests {
     pub(in crate::requester) fn submission() -> Submission {
         let program = Program::Agent(AgentQuery::default());
         let limit = Uftns(1);
-        let spec =
-            TaskSpec { id: Hash::ZERO, label: "a".into(), program, parts: Vec::new(), options: TaskOptions::default() };
+        let spec = TaskSpec {
+            id: Hash::ZERO,
+            label: "a".into(),
+            program,
+            parts: Vec::new(),
+            options: TaskOptions::default(),
+        };
         let at = TimeMs(1);
         let requester = NodeId(1);
         let payer = AccountId([1; 20]);
@@ -210,7 +262,12 @@ pub(super) mod tests {
 
     fn with_parts(count: usize) -> Submission {
         let stdin = mesh30k_types::blob::BlobRef::of(b"");
-        let part = |index: usize| PartSpec { name: index.to_string(), stdin, args: Vec::new(), mounts: Vec::new() };
+        let part = |index: usize| PartSpec {
+            name: index.to_string(),
+            stdin,
+            args: Vec::new(),
+            mounts: Vec::new(),
+        };
         let mut submission = submission();
         submission.spec.parts = (0..count).map(part).collect();
         submission
@@ -256,7 +313,10 @@ pub(super) mod tests {
         let (_dir, store, _) = stored(&submission);
         assert_eq!(*load(&store).unwrap().1, submission);
         harm(&store, 3, |_| None);
-        assert!(matches!(load(&store), Err(StoreError::MissingRecord { number: 3 })));
+        assert!(matches!(
+            load(&store),
+            Err(StoreError::MissingRecord { number: 3 })
+        ));
     }
 
     #[test]
@@ -294,14 +354,24 @@ pub(super) mod tests {
         journal.append(at, &fee(2)).unwrap();
         let listed = || {
             assert_eq!(TaskJournal::ids(&store).unwrap(), [Hash::ZERO]);
-            let task = DamagedTask::new(&store, Hash::ZERO, &load(&store).unwrap_err(), payer, TimeMs(9));
+            let task = DamagedTask::new(
+                &store,
+                Hash::ZERO,
+                &load(&store).unwrap_err(),
+                payer,
+                TimeMs(9),
+            );
             assert!(task.refusal().to_string().contains("may be paid already"));
             (task.status.created, task.token)
         };
         harm(&store, 1, |_| None);
         assert_eq!(listed(), (at, Some(Hash::of(b"ana"))));
         harm(&store, 0, |_| None);
-        assert_eq!(listed(), (TimeMs(9), None), "only the owner sees a task whose token is unknown");
+        assert_eq!(
+            listed(),
+            (TimeMs(9), None),
+            "only the owner sees a task whose token is unknown"
+        );
         let staged = TaskJournal::stage(&store, &mut Batch::default(), &mut submission);
         assert!(matches!(staged, Err(StoreError::Exists)));
     }
@@ -310,8 +380,13 @@ pub(super) mod tests {
     fn intact_event_of_a_later_version_is_refused() {
         let (_dir, store, journal) = stored(&submission());
         journal.append(TimeMs(1), &fee(1)).unwrap();
-        harm(&store, 1, |json| Some(json.replace("fee_paid", "fee_waived")));
-        assert!(matches!(load(&store), Err(StoreError::UndecodableRecord { number: 1, .. })));
+        harm(&store, 1, |json| {
+            Some(json.replace("fee_paid", "fee_waived"))
+        });
+        assert!(matches!(
+            load(&store),
+            Err(StoreError::UndecodableRecord { number: 1, .. })
+        ));
     }
 
     #[test]
@@ -328,7 +403,11 @@ pub(super) mod tests {
         let read = |store: &Store| StoredTask::read(store, dir.path(), Hash::ZERO).unwrap();
         read(&store).check_may_pay().unwrap();
         let (_copy, store) = restored(&store);
-        read(&store).log(Event::Retried { max_cost: None, mandate: None, failed: false });
+        read(&store).log(Event::Retried {
+            max_cost: None,
+            mandate: None,
+            failed: false,
+        });
         read(&store).check_may_pay().unwrap_err();
     }
 

@@ -1,4 +1,5 @@
-//! Runs a [`Link`] for each host that has runs of this node: sends its requests, and tells each attempt what it learns.
+//! Runs a [`Link`] for each host that has runs of this node: sends its requests, and tells each
+//! attempt what it learns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::driver::AttemptError;
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::run::{
-    Applied, CallError, Changes, Commands, Link, Phase, Plan, Request, Session, StartTimes, Superseded, Surroundings,
-    View, Watch,
+    Applied, CallError, Changes, Commands, Link, Phase, Plan, Request, Session, StartTimes,
+    Superseded, Surroundings, View, Watch,
 };
 use mesh30k_types::time::MeshTimeUs;
 use parking_lot::Mutex;
@@ -74,7 +75,8 @@ pub(super) struct RunHandle {
     on_drop: OnDrop,
 }
 
-/// What becomes of a run when its handle is dropped. Each variant is the [`Link`]'s method of that name.
+/// What becomes of a run when its handle is dropped. Each variant is the [`Link`]'s method of that
+/// name.
 #[derive(Clone, Copy)]
 enum OnDrop {
     Release,
@@ -99,13 +101,26 @@ impl Context {
             outcome: None,
         });
         self.with_link(host, |entry| {
-            entry.followers.insert(id, Follower { order, origin, view: sender });
+            entry.followers.insert(
+                id,
+                Follower {
+                    order,
+                    origin,
+                    view: sender,
+                },
+            );
             match age_ms {
                 Some(age_ms) => entry.link.resume(id, plan, age_ms, monotonic()),
                 None => entry.link.order(id, plan, monotonic()),
             }
         });
-        RunHandle { context: Arc::clone(self), host, id, view, on_drop: OnDrop::Release }
+        RunHandle {
+            context: Arc::clone(self),
+            host,
+            id,
+            view,
+            on_drop: OnDrop::Release,
+        }
     }
 
     /// Removes a run from its host in the background, with its result.
@@ -118,14 +133,29 @@ impl Context {
 
     /// Changes the link to a host. Starts one if there is none.
     fn with_link(self: &Arc<Self>, host: NodeId, change: impl FnOnce(&mut Entry)) {
-        let State { links, last_session } = &mut *self.links.0.lock();
+        let State {
+            links,
+            last_session,
+        } = &mut *self.links.0.lock();
         let entry = links.entry(host).or_insert_with(|| {
             // Starting from the time makes the sessions increase across restarts.
-            *last_session = last_session.saturating_add(1).max(now().0.saturating_mul(1_000));
+            *last_session = last_session
+                .saturating_add(1)
+                .max(now().0.saturating_mul(1_000));
             let wake = Arc::new(Notify::new());
             let serve = Box::pin(serve(Arc::clone(self), host, Arc::clone(&wake)));
-            spawn("task-link", self.services.shutdown.clone().run_until_cancelled_owned(serve));
-            Entry { link: Link::new(Session(*last_session), monotonic()), followers: BTreeMap::new(), wake }
+            spawn(
+                "task-link",
+                self.services
+                    .shutdown
+                    .clone()
+                    .run_until_cancelled_owned(serve),
+            );
+            Entry {
+                link: Link::new(Session(*last_session), monotonic()),
+                followers: BTreeMap::new(),
+                wake,
+            }
         });
         change(entry);
         entry.publish();
@@ -137,12 +167,24 @@ impl Context {
         let services = &self.services;
         let roster = services.ledger.reader().roster();
         if link.is_unanswered() && roster.peer_of(host).is_none() {
-            return link.on_host_removed(&CallError::Unreachable(format!("node {host} was removed from the mesh")));
+            return link.on_host_removed(&CallError::Unreachable(format!(
+                "node {host} was removed from the mesh"
+            )));
         }
         let is_isolated = link.is_unanswered()
-            && !services.control.peers().iter().any(|it| roster.node_of(&it.peer).is_some_and(|node| node != host));
+            && !services
+                .control
+                .peers()
+                .iter()
+                .any(|it| roster.node_of(&it.peer).is_some_and(|node| node != host));
         let is_frozen = |agent| self.executor.kill_switch.is_frozen(agent);
-        link.on_tick(Surroundings { is_isolated, is_frozen: &is_frozen }, monotonic());
+        link.on_tick(
+            Surroundings {
+                is_isolated,
+                is_frozen: &is_frozen,
+            },
+            monotonic(),
+        );
     }
 
     /// Sends a request. One to this node goes straight to its host.
@@ -155,7 +197,9 @@ impl Context {
     ) -> BoxFuture<'static, Answer> {
         let context = Arc::clone(self);
         match request {
-            Request::Commands(batch) => context.send_commands(host, entry.with_orders(batch), timeout).boxed(),
+            Request::Commands(batch) => context
+                .send_commands(host, entry.with_orders(batch), timeout)
+                .boxed(),
             Request::Watch(watch) => context.send_watch(host, watch, timeout).boxed(),
             Request::StartTimes(times) => context.send_start_times(host, times, timeout).boxed(),
         }
@@ -170,7 +214,10 @@ impl Context {
         if host == self.services.me() {
             return Answer::Applied(Ok(self.host.apply_own(batch)));
         }
-        Answer::Applied(self.call(host, batch.map(|_, (order, _)| order), timeout).await)
+        Answer::Applied(
+            self.call(host, batch.map(|_, (order, _)| order), timeout)
+                .await,
+        )
     }
 
     async fn send_watch(self: Arc<Self>, host: NodeId, watch: Watch, timeout: Duration) -> Answer {
@@ -180,12 +227,19 @@ impl Context {
         Answer::Changes(self.call(host, watch, timeout).await)
     }
 
-    async fn send_start_times(self: Arc<Self>, host: NodeId, times: StartTimes, timeout: Duration) -> Answer {
+    async fn send_start_times(
+        self: Arc<Self>,
+        host: NodeId,
+        times: StartTimes,
+        timeout: Duration,
+    ) -> Answer {
         if host == self.services.me() {
             self.host.set_start_times(host, times);
             return Answer::StartTimes { is_answered: true };
         }
-        Answer::StartTimes { is_answered: self.call(host, times, timeout).await.is_ok() }
+        Answer::StartTimes {
+            is_answered: self.call(host, times, timeout).await.is_ok(),
+        }
     }
 }
 
@@ -196,10 +250,16 @@ impl Entry {
             Answer::Applied(applied) => self.link.on_applied(applied, at),
             Answer::Changes(changes) => {
                 let share = |Changes { cursor, reports }: Changes<Delivery>| {
-                    let reports = reports.into_iter().map(|report| report.deliver(|delivery| Ok(Arc::new(delivery))));
-                    Changes { cursor, reports: reports.collect() }
+                    let reports = reports
+                        .into_iter()
+                        .map(|report| report.deliver(|delivery| Ok(Arc::new(delivery))));
+                    Changes {
+                        cursor,
+                        reports: reports.collect(),
+                    }
                 };
-                self.link.on_changes(changes.map(|changes| changes.map(share)), at);
+                self.link
+                    .on_changes(changes.map(|changes| changes.map(share)), at);
             }
             Answer::StartTimes { is_answered } => self.link.on_start_times_sent(is_answered, at),
         }
@@ -213,18 +273,36 @@ impl Entry {
         }
     }
 
-    /// Fills in the orders of a batch. Only the first order of a run carries inputs. If that times out on a slow
-    /// connection, the host fetches them instead.
+    /// Fills in the orders of a batch. Only the first order of a run carries inputs. If that times
+    /// out on a slow connection, the host fetches them instead.
     fn with_orders(&mut self, batch: Commands<()>) -> Commands<(RunOrder, Origin)> {
         let mut commands = Vec::new();
         for (id, command) in batch.commands {
-            let order = command.order().and_then(|()| self.followers.get_mut(&id)).map(|follower| {
-                let inputs = std::mem::take(&mut follower.order.inputs);
-                (RunOrder { inputs, ..follower.order.clone() }, follower.origin)
-            });
-            commands.extend(command.map(|()| order).transpose().map(|command| (id, command)));
+            let order = command
+                .order()
+                .and_then(|()| self.followers.get_mut(&id))
+                .map(|follower| {
+                    let inputs = std::mem::take(&mut follower.order.inputs);
+                    (
+                        RunOrder {
+                            inputs,
+                            ..follower.order.clone()
+                        },
+                        follower.origin,
+                    )
+                });
+            commands.extend(
+                command
+                    .map(|()| order)
+                    .transpose()
+                    .map(|command| (id, command)),
+            );
         }
-        Commands { session: batch.session, sequence: batch.sequence, commands }
+        Commands {
+            session: batch.session,
+            sequence: batch.sequence,
+            commands,
+        }
     }
 }
 
@@ -253,15 +331,18 @@ impl RunHandle {
     }
 
     pub(super) fn withdraw(&self) {
-        self.context.with_link(self.host, |entry| entry.link.withdraw(self.id));
+        self.context
+            .with_link(self.host, |entry| entry.link.withdraw(self.id));
     }
 
     pub(super) fn stop(&self) {
-        self.context.with_link(self.host, |entry| entry.link.stop(self.id, monotonic()));
+        self.context
+            .with_link(self.host, |entry| entry.link.stop(self.id, monotonic()));
     }
 
     pub(super) fn start_at(&self, at: MeshTimeUs) {
-        self.context.with_link(self.host, |entry| entry.link.start_at(self.id, at));
+        self.context
+            .with_link(self.host, |entry| entry.link.start_at(self.id, at));
     }
 
     /// Leaves the run on its host, because it is about to be paid or its result is not on disk.
@@ -301,8 +382,13 @@ async fn serve(context: Arc<Context>, host: NodeId, wake: Arc<Notify>) {
     let mut ticked_on_system_clock = now();
     loop {
         let wake_at = {
-            let State { links, last_session } = &mut *context.links.0.lock();
-            let Some(entry) = links.get_mut(&host) else { return };
+            let State {
+                links,
+                last_session,
+            } = &mut *context.links.0.lock();
+            let Some(entry) = links.get_mut(&host) else {
+                return;
+            };
             if let Some(answer) = answer.take() {
                 entry.on_answer(answer);
             }
@@ -317,14 +403,22 @@ async fn serve(context: Arc<Context>, host: NodeId, wake: Arc<Notify>) {
             }
             entry.publish();
             while let Some((request, timeout_ms)) = entry.link.next_request(at) {
-                in_flight.push(context.send(host, entry, request, Duration::from_millis(timeout_ms)));
+                in_flight.push(context.send(
+                    host,
+                    entry,
+                    request,
+                    Duration::from_millis(timeout_ms),
+                ));
             }
             if entry.link.is_idle() {
                 *last_session = entry.link.session().0.max(*last_session);
                 links.remove(&host);
                 return;
             }
-            entry.link.next_retry(at).map_or(next_tick, |retry| retry.min(next_tick))
+            entry
+                .link
+                .next_retry(at)
+                .map_or(next_tick, |retry| retry.min(next_tick))
         };
         tokio::select! {
             Some(arrived) = in_flight.next() => answer = Some(arrived),

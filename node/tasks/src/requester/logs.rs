@@ -1,5 +1,5 @@
-//! The logs of a task's parts. A running part's log comes from its host, and a finished part's from its archive.
-//! Of an attempt that was stopped, the host keeps only the tails.
+//! The logs of a task's parts. A running part's log comes from its host, and a finished part's from
+//! its archive. Of an attempt that was stopped, the host keeps only the tails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -26,17 +26,20 @@ use super::task::Task;
 use crate::services::blocking;
 use crate::wire::{LOG_BYTES_MAX, LogRequest, LogTail, LogTails, LogTailsRequest};
 
-/// Timeout of a request for a log. It is short, because a sleeping host delays the client's other requests.
+/// Timeout of a request for a log. It is short, because a sleeping host delays the client's other
+/// requests.
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of stopped attempts whose logs one request returns.
 const STOPPED_MAX: usize = 256;
-/// Maximum number of concurrent requests for tails to one host, and the time after which it gets no further ones.
+/// Maximum number of concurrent requests for tails to one host, and the time after which it gets no
+/// further ones.
 const TAIL_REQUESTS_MAX: usize = 8;
 const TAILS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each answer holds up to 8 MiB of tails while it waits for the slowest host.
 static STOPPED_READS: Queues = Queues::new(16);
 
-/// Limits the number of concurrent reads. The [`crate::gate`] does not count a request while it waits for a peer.
+/// Limits the number of concurrent reads. The [`crate::gate`] does not count a request while it
+/// waits for a peer.
 struct Queues {
     owner: Semaphore,
     /// The tasks of tokens and logins have their own queue, so that they cannot delay the owner's.
@@ -45,11 +48,18 @@ struct Queues {
 
 impl Queues {
     const fn new(reads_max: usize) -> Self {
-        Self { owner: Semaphore::const_new(reads_max), delegated: Semaphore::const_new(reads_max) }
+        Self {
+            owner: Semaphore::const_new(reads_max),
+            delegated: Semaphore::const_new(reads_max),
+        }
     }
 
     const fn of(&self, is_delegated: bool) -> &Semaphore {
-        if is_delegated { &self.delegated } else { &self.owner }
+        if is_delegated {
+            &self.delegated
+        } else {
+            &self.owner
+        }
     }
 }
 
@@ -58,30 +68,56 @@ impl Task {
     ///
     /// # Errors
     /// Fails if the part does not exist, its host does not answer, or its result has been evicted.
-    pub async fn log(&self, part: u32, stream: LogStream, offset: u64) -> Result<LogChunk, TaskError> {
+    pub async fn log(
+        &self,
+        part: u32,
+        stream: LogStream,
+        offset: u64,
+    ) -> Result<LogChunk, TaskError> {
         let (is_running, run) = {
             let record = self.0.task.record();
-            (record.state() == TaskState::Running, record.runs_of(part).last().copied())
+            (
+                record.state() == TaskState::Running,
+                record.runs_of(part).last().copied(),
+            )
         };
         let row = self.part(part).ok_or_else(|| no_such_part(part))?;
         if row.result.is_some() {
             let lease = self.peek_output(part).await?;
-            let bytes = blocking(move || read_stream(File::open(lease.path())?, stream, offset)).await;
-            let bytes = bytes.map_err(|error| TaskError::Unavailable(format!("cannot read the output: {error}")))?;
-            return Ok(LogChunk { source: None, has_ended: true, data: Content::new(bytes) });
+            let bytes =
+                blocking(move || read_stream(File::open(lease.path())?, stream, offset)).await;
+            let bytes = bytes.map_err(|error| {
+                TaskError::Unavailable(format!("cannot read the output: {error}"))
+            })?;
+            return Ok(LogChunk {
+                source: None,
+                has_ended: true,
+                data: Content::new(bytes),
+            });
         }
         let has_ended = !is_running || row.failure.is_some();
         let Some(PlacedRun { on, id: run, .. }) = run.filter(|_| !has_ended) else {
-            return Ok(LogChunk { source: None, has_ended, data: Content::default() });
+            return Ok(LogChunk {
+                source: None,
+                has_ended,
+                data: Content::default(),
+            });
         };
         let bytes = self.live_log(on.host, run, stream, offset).await;
         let bytes = bytes.map_err(|failure| TaskError::Unavailable(failure.to_string()))?;
-        let source = LogSource { host: on.host, attempt: run.attempt };
-        Ok(LogChunk { source: Some(source), has_ended, data: Content::new(bytes) })
+        let source = LogSource {
+            host: on.host,
+            attempt: run.attempt,
+        };
+        Ok(LogChunk {
+            source: Some(source),
+            has_ended,
+            data: Content::new(bytes),
+        })
     }
 
-    /// Returns the ends of a part's streams: from its result, or else from the host of its latest run. A part that
-    /// waits for a second attempt has those of its first.
+    /// Returns the ends of a part's streams: from its result, or else from the host of its latest
+    /// run. A part that waits for a second attempt has those of its first.
     ///
     /// # Errors
     /// Fails like [`Self::log`].
@@ -94,14 +130,21 @@ impl Task {
         };
         if let Some(lease) = archive {
             let tails = blocking(move || read_tails(File::open(lease.path())?)).await;
-            return tails.map_err(|error| TaskError::Unavailable(format!("cannot read the output: {error}")));
+            return tails.map_err(|error| {
+                TaskError::Unavailable(format!("cannot read the output: {error}"))
+            });
         }
         let run = {
             let record = self.0.task.record();
-            let shown = record.runs_of(part).iter().rfind(|run| Some(run.on.host) == row.host);
+            let shown = record
+                .runs_of(part)
+                .iter()
+                .rfind(|run| Some(run.on.host) == row.host);
             shown.or_else(|| record.latest_run(part)).copied()
         };
-        let Some(run) = run.filter(|_| self.is_native()) else { return Ok(PartTails::default()) };
+        let Some(run) = run.filter(|_| self.is_native()) else {
+            return Ok(PartTails::default());
+        };
         match self.tails_on(run.on.host, run.id).await {
             Ok(Some(StoppedLog { stdout, stderr, .. })) => Ok(PartTails { stdout, stderr }),
             Ok(None) => Ok(PartTails::default()),
@@ -116,7 +159,8 @@ impl Task {
         services.blobs.get(services.me(), &output)
     }
 
-    /// Asks the hosts for the logs of the attempts that ended without a result, of one part or of all.
+    /// Asks the hosts for the logs of the attempts that ended without a result, of one part or of
+    /// all.
     pub async fn stopped_logs(&self, only: Option<u32>) -> StoppedLogs {
         let task = &self.0.task;
         let mut answer = StoppedLogs::default();
@@ -124,7 +168,12 @@ impl Task {
             return answer;
         }
         let is_selected = |(_, run): &(NodeId, RunId)| only.is_none_or(|part| part == run.part);
-        let newest_first: Vec<_> = task.record().stopped_runs().rev().filter(is_selected).collect();
+        let newest_first: Vec<_> = task
+            .record()
+            .stopped_runs()
+            .rev()
+            .filter(is_selected)
+            .collect();
         answer.omitted = newest_first.len().saturating_sub(STOPPED_MAX);
         let mut by_host: BTreeMap<NodeId, BTreeSet<RunId>> = BTreeMap::new();
         for (host, run) in newest_first.into_iter().take(STOPPED_MAX) {
@@ -133,22 +182,34 @@ impl Task {
         if by_host.is_empty() {
             return answer;
         }
-        let requests = by_host.into_iter().map(|(host, runs)| self.stopped_on(host, runs.into_iter().collect()));
+        let requests = by_host
+            .into_iter()
+            .map(|(host, runs)| self.stopped_on(host, runs.into_iter().collect()));
         for (logs, failure) in in_turn(self.is_delegated(), join_all(requests)).await {
             answer.logs.extend(logs);
-            answer.unavailable.extend(failure.as_ref().map(Failure::to_string));
+            answer
+                .unavailable
+                .extend(failure.as_ref().map(Failure::to_string));
         }
-        answer.logs.sort_by_key(|log| (log.part, log.source.attempt));
+        answer
+            .logs
+            .sort_by_key(|log| (log.part, log.source.attempt));
         answer
     }
 
     /// Returns the logs that one host delivers before its first failure, and that failure.
-    async fn stopped_on(&self, host: NodeId, runs: Vec<RunId>) -> (Vec<StoppedLog>, Option<Failure>) {
+    async fn stopped_on(
+        &self,
+        host: NodeId,
+        runs: Vec<RunId>,
+    ) -> (Vec<StoppedLog>, Option<Failure>) {
         let started = Instant::now();
         let mut logs = Vec::new();
         for batch in runs.chunks(TAIL_REQUESTS_MAX) {
             if started.elapsed() > TAILS_TIMEOUT {
-                let reason = format!("node {host} needs more than {TAILS_TIMEOUT:?} for all logs; select one part");
+                let reason = format!(
+                    "node {host} needs more than {TAILS_TIMEOUT:?} for all logs; select one part"
+                );
                 return (logs, Some(Failure::unavailable(reason)));
             }
             for answer in join_all(batch.iter().map(|run| self.tails_on(host, *run))).await {
@@ -163,7 +224,9 @@ impl Task {
 
     async fn tails_on(&self, host: NodeId, run: RunId) -> Result<Option<StoppedLog>, Failure> {
         let context = &self.0.context;
-        let is_bounded = |tails: &LogTails| tails.stdout.bytes.len().max(tails.stderr.bytes.len()) <= TAIL_BYTES_MAX;
+        let is_bounded = |tails: &LogTails| {
+            tails.stdout.bytes.len().max(tails.stderr.bytes.len()) <= TAIL_BYTES_MAX
+        };
         let tails = if host == context.services.me() {
             context.executor.log_tails((host, run)).await?
         } else {
@@ -173,21 +236,44 @@ impl Task {
                 Err(error) => return Err(error.into_failure(host)),
             }
         };
-        let for_client = |tail: LogTail| StreamTail { offset: tail.offset, data: Content::new(tail.bytes) };
+        let for_client = |tail: LogTail| StreamTail {
+            offset: tail.offset,
+            data: Content::new(tail.bytes),
+        };
         Ok(tails.map(|tails| StoppedLog {
             part: run.part,
-            source: LogSource { host, attempt: run.attempt },
+            source: LogSource {
+                host,
+                attempt: run.attempt,
+            },
             stdout: for_client(tails.stdout),
             stderr: for_client(tails.stderr),
         }))
     }
 
-    async fn live_log(&self, host: NodeId, run: RunId, stream: LogStream, offset: u64) -> Result<Vec<u8>, Failure> {
+    async fn live_log(
+        &self,
+        host: NodeId,
+        run: RunId,
+        stream: LogStream,
+        offset: u64,
+    ) -> Result<Vec<u8>, Failure> {
         let context = &self.0.context;
         if host == context.services.me() {
             return context.executor.log((host, run), stream, offset).await;
         }
-        match context.call(host, LogRequest { run, stream, offset }, LOG_TIMEOUT).await {
+        match context
+            .call(
+                host,
+                LogRequest {
+                    run,
+                    stream,
+                    offset,
+                },
+                LOG_TIMEOUT,
+            )
+            .await
+        {
             Ok(bytes) if bytes.len() <= LOG_BYTES_MAX => Ok(bytes),
             Ok(_) => Err(too_long(host)),
             Err(error) => Err(error.into_failure(host)),
@@ -214,23 +300,35 @@ fn read_tails(mut archive: impl Read + Seek) -> io::Result<PartTails> {
     let mut read = |stream, length: u64| {
         let offset = length.saturating_sub(TAIL_BYTES_MAX as u64);
         archive.rewind()?;
-        read_stream(&mut archive, stream, offset).map(|bytes| StreamTail { offset, data: Content::new(bytes) })
+        read_stream(&mut archive, stream, offset).map(|bytes| StreamTail {
+            offset,
+            data: Content::new(bytes),
+        })
     };
     let stdout = read(LogStream::Stdout, index.stdout_bytes)?;
     let stderr = read(LogStream::Stderr, index.stderr_bytes)?;
     Ok(PartTails { stdout, stderr })
 }
 
-fn read_stream(mut archive: impl Read + Seek, stream: LogStream, offset: u64) -> io::Result<Vec<u8>> {
+fn read_stream(
+    mut archive: impl Read + Seek,
+    stream: LogStream,
+    offset: u64,
+) -> io::Result<Vec<u8>> {
     let index = OutputIndex::read(&mut archive)?;
     let (start, length) = match stream {
         LogStream::Stdout => (0, index.stdout_bytes),
         LogStream::Stderr => (index.stdout_bytes, index.stderr_bytes),
     };
-    let position = archive.stream_position()?.saturating_add(start).saturating_add(offset.min(length));
+    let position = archive
+        .stream_position()?
+        .saturating_add(start)
+        .saturating_add(offset.min(length));
     archive.seek(SeekFrom::Start(position))?;
     let mut bytes = Vec::new();
-    archive.take(length.saturating_sub(offset).min(LOG_BYTES_MAX as u64)).read_to_end(&mut bytes)?;
+    archive
+        .take(length.saturating_sub(offset).min(LOG_BYTES_MAX as u64))
+        .read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
@@ -254,8 +352,14 @@ mod tests {
 
     #[test]
     fn sleeping_host_delays_the_stopped_logs_of_tokens_but_not_of_the_owner() {
-        let mut stalled: Vec<_> = (0..16).map(|_| Box::pin(in_turn(true, pending::<()>()))).collect();
-        assert!(stalled.iter_mut().all(|read| read.as_mut().now_or_never().is_none()));
+        let mut stalled: Vec<_> = (0..16)
+            .map(|_| Box::pin(in_turn(true, pending::<()>())))
+            .collect();
+        assert!(
+            stalled
+                .iter_mut()
+                .all(|read| read.as_mut().now_or_never().is_none())
+        );
         let starts = |is_delegated| in_turn(is_delegated, ready(())).now_or_never().is_some();
         assert!(!starts(true), "tokens have 17 reads of 8 MiB in progress");
         assert!(starts(false), "the owner waits for tokens");

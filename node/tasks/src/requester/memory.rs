@@ -1,4 +1,5 @@
-//! What a requester remembers across tasks: its trust in hosts, the owners of agent names, and earlier results.
+//! What a requester remembers across tasks: its trust in hosts, the owners of agent names, and
+//! earlier results.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,8 @@ use crate::services::now;
 const FILE: &str = "trust.json";
 /// Maximum number of results in the cache.
 const RESULTS_MAX: usize = 100_000;
-/// Maximum number of pinned names. Pins are never evicted, because that would free the name for an impostor.
+/// Maximum number of pinned names. Pins are never evicted, because that would free the name for an
+/// impostor.
 const PINS_MAX: usize = 10_000;
 
 /// The requester's memory.
@@ -49,20 +51,37 @@ impl Memory {
         let path = dir.join(FILE);
         let known = Mutex::new(private_file::load(&path)?);
         let results = Mutex::new(LruCache::new(RESULTS_MAX));
-        Ok(Self { path, known, saving: Mutex::default(), results })
+        Ok(Self {
+            path,
+            known,
+            saving: Mutex::default(),
+            results,
+        })
     }
 
     pub(super) fn trust(&self, host: NodeId) -> Trust {
-        self.known.lock().hosts.get(&host).copied().unwrap_or_default()
+        self.known
+            .lock()
+            .hosts
+            .get(&host)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Returns the hosts that have recently signed a false receipt.
     pub(super) fn banned(&self) -> Vec<NodeId> {
         let at = now();
-        self.known.lock().hosts.iter().filter(|(_, trust)| trust.is_banned(at)).map(|(host, _)| *host).collect()
+        self.known
+            .lock()
+            .hosts
+            .iter()
+            .filter(|(_, trust)| trust.is_banned(at))
+            .map(|(host, _)| *host)
+            .collect()
     }
 
-    /// Records a matching result. Returns whether to call [`Self::save`]. Losing a few matches in a crash is harmless.
+    /// Records a matching result. Returns whether to call [`Self::save`]. Losing a few matches in a
+    /// crash is harmless.
     pub(super) fn on_match(&self, host: NodeId, price: Uftns) -> bool {
         let mut known = self.known.lock();
         let trust = known.hosts.entry(host).or_default();
@@ -71,7 +90,12 @@ impl Memory {
     }
 
     pub(super) fn on_lie(&self, host: NodeId) {
-        self.known.lock().hosts.entry(host).or_default().on_lie(now());
+        self.known
+            .lock()
+            .hosts
+            .entry(host)
+            .or_default()
+            .on_lie(now());
     }
 
     pub(super) fn pinned(&self, name: AgentName) -> Option<AccountId> {
@@ -100,13 +124,28 @@ impl Memory {
     /// Adds the result of a job that finished at `at`, in a task that used `verify`.
     pub(super) fn remember(&self, job: Hash, result: &PartResult, verify: Verify, at: TimeMs) {
         let Some(run) = result.run else { return };
-        let verify = if run.is_verified { Verify::Always } else { verify };
-        self.results.lock().insert(job, Cached { result: result.clone(), verify, at });
+        let verify = if run.is_verified {
+            Verify::Always
+        } else {
+            verify
+        };
+        self.results.lock().insert(
+            job,
+            Cached {
+                result: result.clone(),
+                verify,
+                at,
+            },
+        );
     }
 
-    /// Returns a job's result if it was checked at least as strictly as `verify`, and its host has not lied since.
+    /// Returns a job's result if it was checked at least as strictly as `verify`, and its host has
+    /// not lied since.
     pub(super) fn recall(&self, job: &Hash, verify: Verify) -> Option<PartResult> {
-        self.original(job, verify).map(|result| PartResult { run: None, ..result })
+        self.original(job, verify).map(|result| PartResult {
+            run: None,
+            ..result
+        })
     }
 
     /// Like [`Self::recall`], but keeps the run that produced the result.
@@ -137,9 +176,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let host = NodeId(2);
         let memory = Memory::open(dir.path()).unwrap();
-        for (job, verify, is_verified) in
-            [(0, Verify::Sampled, true), (1, Verify::Sampled, false), (2, Verify::Never, false)]
-        {
+        for (job, verify, is_verified) in [
+            (0, Verify::Sampled, true),
+            (1, Verify::Sampled, false),
+            (2, Verify::Never, false),
+        ] {
             let run = PartRun {
                 host,
                 agent: None,
@@ -155,12 +196,26 @@ mod tests {
                 payment: Some(Hash::ZERO),
                 is_verified,
             };
-            let result = PartResult { output: BlobRef::of(b""), exit: Exit::Code(0), run: Some(run) };
+            let result = PartResult {
+                output: BlobRef::of(b""),
+                exit: Exit::Code(0),
+                run: Some(run),
+            };
             memory.remember(Hash([job; 32]), &result, verify, TimeMs(1));
         }
-        let hits = |verify| (0..3).filter(|job| memory.recall(&Hash([*job; 32]), verify).is_some()).count();
-        assert_eq!([Verify::Always, Verify::Sampled, Verify::Never].map(hits), [1, 2, 3]);
+        let hits = |verify| {
+            (0..3)
+                .filter(|job| memory.recall(&Hash([*job; 32]), verify).is_some())
+                .count()
+        };
+        assert_eq!(
+            [Verify::Always, Verify::Sampled, Verify::Never].map(hits),
+            [1, 2, 3]
+        );
         memory.on_lie(host);
-        assert_eq!([Verify::Always, Verify::Sampled, Verify::Never].map(hits), [1, 1, 1]);
+        assert_eq!(
+            [Verify::Always, Verify::Sampled, Verify::Never].map(hits),
+            [1, 1, 1]
+        );
     }
 }

@@ -1,11 +1,11 @@
 //! The requester's side of a task.
 //!
-//! Each task has a journal. It waits in the backlog until a host has room for it, and then gets one driver.
-//! The driver surveys candidates and starts an attempt for each waiting part. An attempt orders a run over the link to its
-//! host, which may be this node, follows it, and checks its result. A paid run needs an escrow slot, and goes on to
-//! payment. A free run needs no ledger: its result is stored, and then released on its host.
-//! When the task ends, the driver closes its escrows. Clients only read the task and send it commands, so they may come
-//! and go at any time.
+//! Each task has a journal. It waits in the backlog until a host has room for it, and then gets one
+//! driver. The driver surveys candidates and starts an attempt for each waiting part. An attempt
+//! orders a run over the link to its host, which may be this node, follows it, and checks its
+//! result. A paid run needs an escrow slot, and goes on to payment. A free run needs no ledger: its
+//! result is stored, and then released on its host. When the task ends, the driver closes its
+//! escrows. Clients only read the task and send it commands, so they may come and go at any time.
 
 mod attempt;
 mod attempt_state;

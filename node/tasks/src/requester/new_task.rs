@@ -11,14 +11,16 @@ use mesh30k_tokens::TokenId;
 #[derive(Clone)]
 pub struct NewTask {
     pub spec: TaskSpec,
-    /// The spending token that pays, or `None` for the node's owner. The token is charged the task's spending limit,
-    /// and the task refunds the rest.
+    /// The spending token that pays, or `None` for the node's owner. The token is charged the
+    /// task's spending limit, and the task refunds the rest.
     pub token: Option<TokenId>,
     /// The contents of the blobs that `spec` names and that are not in the blob store yet.
     pub inline_inputs: Arc<[Vec<u8>]>,
-    /// Whether the task runs on this node, where work is free, if the token or the node's account cannot pay.
+    /// Whether the task runs on this node, where work is free, if the token or the node's account
+    /// cannot pay.
     pub has_free_fallback: bool,
-    /// The models that cannot chat. They get no part of a task with `all`, although they have the skill `infer`.
+    /// The models that cannot chat. They get no part of a task with `all`, although they have the
+    /// skill `infer`.
     pub skipped_agents: BTreeSet<AgentId>,
 }
 

@@ -1,7 +1,7 @@
 //! The part of a survey that asks hosts for offers.
 //!
-//! A private mesh asks its members directly. Its registry depends on a quorum, and says nothing useful while most
-//! members are asleep.
+//! A private mesh asks its members directly. Its registry depends on a quorum, and says nothing
+//! useful while most members are asleep.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,17 +71,31 @@ impl Surveyor<'_> {
         let services = &self.context.services;
         let mut members = Vec::new();
         if self.submission.agents.is_some() {
-            let registry = self.context.search(&request.search(), &mut Breadth::Exhaustive, |_| true).await;
+            let registry = self
+                .context
+                .search(&request.search(), &mut Breadth::Exhaustive, |_| true)
+                .await;
             let records = matching(&registry, request, services.mesh.now());
-            members.extend(records.into_iter().map(|record| (record.host, Some(record.agent), Some(record))));
+            members.extend(
+                records
+                    .into_iter()
+                    .map(|record| (record.host, Some(record.agent), Some(record))),
+            );
         } else {
             let roster = services.ledger.reader().roster();
             let is_wanted = |host: &NodeId| {
-                !request.excluded.contains(host) && request.hosts.as_ref().is_none_or(|hosts| hosts.contains(host))
+                !request.excluded.contains(host)
+                    && request
+                        .hosts
+                        .as_ref()
+                        .is_none_or(|hosts| hosts.contains(host))
             };
             for host in roster.nodes.keys().copied().filter(is_wanted) {
                 let agents = || {
-                    roster.hosted_by(host).filter(|it| it.capabilities.contains(Capabilities::COMPUTE)).map(|it| it.id)
+                    roster
+                        .hosted_by(host)
+                        .filter(|it| it.capabilities.contains(Capabilities::COMPUTE))
+                        .map(|it| it.id)
                 };
                 let usable = agents().find(|agent| self.check_member_agent(host, *agent).is_ok());
                 members.push((host, usable.or_else(|| agents().next()), None));
@@ -92,16 +106,27 @@ impl Surveyor<'_> {
         }
         let mut prospects = Vec::new();
         for (host, agent, attached) in members {
-            let standing = self.context.standing(host, Prefer::Fast)?.ok_or(PlacementError::Jailed(host));
-            match standing.and_then(|_| agent.map_or(Ok(()), |agent| self.check_member_agent(host, agent))) {
-                Ok(()) => prospects.push(Prospect { host, agent, attached, is_established: true }),
+            let standing = self
+                .context
+                .standing(host, Prefer::Fast)?
+                .ok_or(PlacementError::Jailed(host));
+            match standing
+                .and_then(|_| agent.map_or(Ok(()), |agent| self.check_member_agent(host, agent)))
+            {
+                Ok(()) => prospects.push(Prospect {
+                    host,
+                    agent,
+                    attached,
+                    is_established: true,
+                }),
                 Err(obstacle) => survey.exclude_host(host, &obstacle),
             }
         }
         Ok(prospects)
     }
 
-    /// Checks what the mesh has decided about an agent: freezes, denials, quarantine and manually opened breakers.
+    /// Checks what the mesh has decided about an agent: freezes, denials, quarantine and manually
+    /// opened breakers.
     fn check_member_agent(&self, host: NodeId, agent: AgentId) -> Result<(), PlacementError> {
         let mesh = &self.context.services.mesh;
         self.context.executor.kill_switch.check_agent(agent)?;
@@ -109,14 +134,29 @@ impl Surveyor<'_> {
             return Err(PlacementError::Inactive { agent, host, state });
         }
         let health = mesh.health().view();
-        let isolation = mesh.roster().agents.get(&agent).and_then(|agent| health.manual_isolation(agent.cluster));
+        let isolation = mesh
+            .roster()
+            .agents
+            .get(&agent)
+            .and_then(|agent| health.manual_isolation(agent.cluster));
         isolation.map_or(Ok(()), |restricted| Err(restricted.into()))
     }
 
-    pub(super) async fn add_offers(&self, survey: &mut Survey, mut prospects: Vec<Prospect>, is_quick: bool) {
-        prospects.retain(|it| it.attached.as_ref().is_none_or(|record| !self.closes_cycle(survey, record.agent)));
-        let mut offers: FuturesUnordered<_> =
-            prospects.into_iter().map(|prospect| async move { (prospect.host, self.ask(prospect).await) }).collect();
+    pub(super) async fn add_offers(
+        &self,
+        survey: &mut Survey,
+        mut prospects: Vec<Prospect>,
+        is_quick: bool,
+    ) {
+        prospects.retain(|it| {
+            it.attached
+                .as_ref()
+                .is_none_or(|record| !self.closes_cycle(survey, record.agent))
+        });
+        let mut offers: FuturesUnordered<_> = prospects
+            .into_iter()
+            .map(|prospect| async move { (prospect.host, self.ask(prospect).await) })
+            .collect();
         let mut deadline = Instant::now() + 2 * OFFER_TIMEOUT;
         loop {
             if is_quick && !survey.targets.is_empty() {
@@ -133,34 +173,58 @@ impl Surveyor<'_> {
         }
     }
 
-    /// Makes the hosts' refusals the obstacle of the survey. The hosts that are worth waiting for come first.
+    /// Makes the hosts' refusals the obstacle of the survey. The hosts that are worth waiting for
+    /// come first.
     pub(super) fn explain_refusals(&self, survey: &mut Survey) {
         let knows_all_hosts = self.context.services.kind().is_membership_closed();
         let is_final = |refusal: &Failure| refusal.code.retry() != Retry::Later;
-        // The first refusal gives the obstacle its code, and a task waits for a drain without limit.
+        // The first refusal gives the obstacle its code, and a task waits for a drain without
+        // limit.
         let rank = |refusal: &Failure| (is_final(refusal), refusal.code != FailureCode::Draining);
-        survey.refusals.sort_by_key(|(host, refusal)| (rank(refusal), refusal.detail.clone(), *host));
-        let Some((_, first)) = survey.refusals.first() else { return };
+        survey
+            .refusals
+            .sort_by_key(|(host, refusal)| (rank(refusal), refusal.detail.clone(), *host));
+        let Some((_, first)) = survey.refusals.first() else {
+            return;
+        };
         survey.has_absent_host = !is_final(first);
         let describe = |equal: &[(NodeId, Failure)]| {
             let (_, refusal) = equal.first()?;
-            let hosts: Vec<_> = equal.iter().map(|(host, _)| self.context.name_of(*host)).collect();
+            let hosts: Vec<_> = equal
+                .iter()
+                .map(|(host, _)| self.context.name_of(*host))
+                .collect();
             Some(format!("{}: {refusal}", hosts.join(", ")))
         };
         let decision = survey.obstacle.take().filter(|_| survey.is_forbidden);
         let shown = &survey.refusals[..survey.refusals.len().min(REFUSALS_SHOWN_MAX)];
-        let answers = shown.chunk_by(|(_, one), (_, other)| one == other).filter_map(describe);
-        let answers: Vec<_> = decision.iter().map(Failure::to_string).chain(answers).collect();
+        let answers = shown
+            .chunk_by(|(_, one), (_, other)| one == other)
+            .filter_map(describe);
+        let answers: Vec<_> = decision
+            .iter()
+            .map(Failure::to_string)
+            .chain(answers)
+            .collect();
         let code = decision.map_or(first.code, |decision| decision.code);
         survey.obstacle = Some(Failure::new(code, answers.join("; ")));
-        let has_asked_all =
-            !survey.is_partial && (knows_all_hosts || self.submission.is_native() && survey.breadth.is_some());
+        let has_asked_all = !survey.is_partial
+            && (knows_all_hosts || self.submission.is_native() && survey.breadth.is_some());
         survey.is_forbidden |= has_asked_all && !survey.has_absent_host;
     }
 
-    async fn ask(&self, Prospect { host, agent, attached, is_established }: Prospect) -> Result<Target, Failure> {
+    async fn ask(
+        &self,
+        Prospect {
+            host,
+            agent,
+            attached,
+            is_established,
+        }: Prospect,
+    ) -> Result<Target, Failure> {
         let submission = self.submission;
-        let agent = agent.ok_or_else(|| Failure::unavailable("the node has not registered an agent yet"));
+        let agent =
+            agent.ok_or_else(|| Failure::unavailable("the node has not registered an agent yet"));
         let (program, module_bytes) = match &submission.spec.program {
             Program::Wasm(program) => (OfferFor::Wasm(program.module), program.module.size),
             Program::Native(program) => (OfferFor::Native(program.requirements()), 0),
@@ -168,15 +232,25 @@ impl Surveyor<'_> {
         };
         let started = monotonic();
         let trees = submission.spec.program.trees().collect();
-        let offer = self.context.offer(host, program, trees, submission.token_name).await?;
+        let offer = self
+            .context
+            .offer(host, program, trees, submission.token_name)
+            .await?;
         let rate = match &attached {
             Some(record) => Uftns(record.price_uftns),
             None if submission.is_native() => Uftns::ZERO,
             None => offer.quote.message.rate,
         };
-        let slots_max = if self.context.services.kind().trusts_reports() { MEMBER_SLOTS_MAX } else { SLOTS_MAX };
+        let slots_max = if self.context.services.kind().trusts_reports() {
+            MEMBER_SLOTS_MAX
+        } else {
+            SLOTS_MAX
+        };
         let candidate = Candidate {
-            id: CandidateId { host, agent: attached.as_ref().map(|record| record.agent) },
+            id: CandidateId {
+                host,
+                agent: attached.as_ref().map(|record| record.agent),
+            },
             rate,
             slots: offer.slots.clamp(1, slots_max),
             queued: offer.queued,
@@ -186,6 +260,12 @@ impl Surveyor<'_> {
             ..self.candidate(host, offer.intensity_mg_per_kwh, is_established)?
         };
         let name = attached.and_then(|record| record.name);
-        Ok(Target { candidate, agent: Some(agent?), name, quote: Some(offer.quote), fingerprint: offer.fingerprint })
+        Ok(Target {
+            candidate,
+            agent: Some(agent?),
+            name,
+            quote: Some(offer.quote),
+            fingerprint: offer.fingerprint,
+        })
     }
 }

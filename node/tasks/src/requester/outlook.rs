@@ -1,4 +1,5 @@
-//! What is known about a task before it is submitted: the hosts, their prices and the cached results.
+//! What is known about a task before it is submitted: the hosts, their prices and the cached
+//! results.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ use super::context::Context;
 use super::submission::JOB_RATE_FACTOR;
 use super::survey::SLOTS_MAX;
 
-/// The hosts that a sandboxed task of this node would find now, and the charges on top of their prices.
+/// The hosts that a sandboxed task of this node would find now, and the charges on top of their
+/// prices.
 #[derive(Clone, Debug)]
 pub struct Outlook {
     /// This node's sandbox.
@@ -34,13 +36,22 @@ impl Context {
         let services = &self.services;
         let load = self.services.sandbox.load();
         let me = services.me();
-        let power = services.node(me).map(|node| services.power(&node, services.live_mg_per_kwh())).transpose()?;
+        let power = services
+            .node(me)
+            .map(|node| services.power(&node, services.live_mg_per_kwh()))
+            .transpose()?;
         let own = Candidate {
-            id: CandidateId { host: me, agent: None },
+            id: CandidateId {
+                host: me,
+                agent: None,
+            },
             is_local: true,
             rate: Uftns::ZERO,
-            mg_per_kwh: power.map_or(0, |(_, grid, renewable_ppm)| net_mg_per_kwh(grid.mg_per_kwh, renewable_ppm)),
-            is_attested: services.kind().trusts_reports() || power.is_some_and(|(location, ..)| location.is_attested),
+            mg_per_kwh: power.map_or(0, |(_, grid, renewable_ppm)| {
+                net_mg_per_kwh(grid.mg_per_kwh, renewable_ppm)
+            }),
+            is_attested: services.kind().trusts_reports()
+                || power.is_some_and(|(location, ..)| location.is_attested),
             is_established: true,
             slots: load.slots,
             queued: load.running.saturating_add(load.waiting),
@@ -51,7 +62,10 @@ impl Context {
         let rate_max = Uftns(services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR));
         let is_usable = |row: &&QuoteRow| row.host != me && row.rate_uftns <= rate_max;
         let candidate = |row: &QuoteRow| Candidate {
-            id: CandidateId { host: row.host, agent: None },
+            id: CandidateId {
+                host: row.host,
+                agent: None,
+            },
             is_local: false,
             rate: row.rate_uftns,
             mg_per_kwh: net_mg_per_kwh(row.intensity.mg_per_kwh, row.renewable_ppm),
@@ -60,10 +74,12 @@ impl Context {
             queued: row.queued,
             ..own
         };
-        let is_new =
-            |host: &NodeId| !services.kind().trusts_reports() && !self.memory.trust(*host).has_passed_probation();
+        let is_new = |host: &NodeId| {
+            !services.kind().trusts_reports() && !self.memory.trust(*host).has_passed_probation()
+        };
         let terms = services.ledger.reader().read(|state| {
-            let region = query::account(state, &services.account())?.and_then(|account| account.attested_region());
+            let region = query::account(state, &services.account())?
+                .and_then(|account| account.attested_region());
             let access = query::regions(state)?.has_access(region);
             Ok::<_, StateError>(ChargeTerms::now(&query::parameters(state)?, access, 0))
         })?;
@@ -77,7 +93,11 @@ impl Context {
     }
 
     pub(crate) fn cached(&self, job: &Hash) -> Option<PartResult> {
-        let verify = if self.services.kind().trusts_reports() { Verify::Never } else { Verify::Sampled };
+        let verify = if self.services.kind().trusts_reports() {
+            Verify::Never
+        } else {
+            Verify::Sampled
+        };
         self.memory.original(job, verify)
     }
 }

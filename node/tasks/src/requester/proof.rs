@@ -1,4 +1,5 @@
-//! Proves a false receipt to the validators, which costs its host the bond and the receipt's payment.
+//! Proves a false receipt to the validators, which costs its host the bond and the receipt's
+//! payment.
 
 use std::time::Duration;
 
@@ -35,37 +36,63 @@ pub(super) struct Proof<'a> {
 }
 
 impl Proof<'_> {
-    /// Discloses the job to the validators and to the coordinator of the host's sector, and submits the proof.
+    /// Discloses the job to the validators and to the coordinator of the host's sector, and submits
+    /// the proof.
     pub(super) async fn submit(self) -> ProofRow {
         self.report_conflict().await;
         let evidence = Evidence::Job(Box::new(self.job.clone()));
         let proven = prove(self.context, &self.lie.receipt, &evidence).await;
-        let (transaction, outcome) =
-            proven.map_or_else(|failure| (None, failure.to_string()), |(tx, outcome)| (Some(tx), outcome));
-        ProofRow { host: self.lie.receipt.report.host, part: self.lie.part, transaction, outcome }
+        let (transaction, outcome) = proven.map_or_else(
+            |failure| (None, failure.to_string()),
+            |(tx, outcome)| (Some(tx), outcome),
+        );
+        ProofRow {
+            host: self.lie.receipt.report.host,
+            part: self.lie.part,
+            transaction,
+            outcome,
+        }
     }
 
-    /// Reports the receipt with its job, so that the coordinator can check it and quarantine the agent.
+    /// Reports the receipt with its job, so that the coordinator can check it and quarantine the
+    /// agent.
     async fn report_conflict(&self) {
         let services = &self.context.services;
         let receipt = self.lie.receipt;
-        let sector =
-            services.ledger.reader().roster().agents.get(&receipt.report.agent).map(|agent| agent.cluster.sector);
+        let sector = services
+            .ledger
+            .reader()
+            .roster()
+            .agents
+            .get(&receipt.report.agent)
+            .map(|agent| agent.cluster.sector);
         let Some(sector) = sector else { return };
         let coordinator = services.mesh.sectors().coordinators().look_up(sector).await;
         if let (Some(coordinator), Some(expected)) = (coordinator, self.lie.output) {
-            let work = Some(Work { job: self.job.clone(), ticket: encode(&self.ticket(coordinator.node)) });
-            let observation = Observation::Repeat { receipt: Box::new(receipt), expected };
-            services.arrival.suspect(Suspicion { agent: receipt.report.agent, observation, work });
+            let work = Some(Work {
+                job: self.job.clone(),
+                ticket: encode(&self.ticket(coordinator.node)),
+            });
+            let observation = Observation::Repeat {
+                receipt: Box::new(receipt),
+                expected,
+            };
+            services.arrival.suspect(Suspicion {
+                agent: receipt.report.agent,
+                observation,
+                work,
+            });
         }
     }
 
     fn ticket(&self, grantee: NodeId) -> Ticket {
-        self.context.ticket(grantee, &order::Work::Job(self.job.clone()), TICKET_VALID)
+        self.context
+            .ticket(grantee, &order::Work::Job(self.job.clone()), TICKET_VALID)
     }
 }
 
-/// Collects the attestations of a quorum of validators and submits the proof. Returns its transaction and its effect.
+/// Collects the attestations of a quorum of validators and submits the proof. Returns its
+/// transaction and its effect.
 pub(super) async fn prove(
     context: &Context,
     receipt: &TaskReceipt,
@@ -73,8 +100,11 @@ pub(super) async fn prove(
 ) -> Result<(TxId, String), Failure> {
     let ledger = &context.services.ledger;
     let validators = ledger.reader().read(|state| query::validator_set(state))?;
-    let mut answers: FuturesUnordered<_> =
-        validators.0.iter().map(|validator| ask(context, validator, receipt, evidence)).collect();
+    let mut answers: FuturesUnordered<_> = validators
+        .0
+        .iter()
+        .map(|validator| ask(context, validator, receipt, evidence))
+        .collect();
     let mut attestations = Vec::new();
     let mut last_error = String::new();
     while attestations.len() < validators.quorum() {
@@ -91,8 +121,15 @@ pub(super) async fn prove(
         }
     }
     attestations.sort_by_key(|attestation: &Attestation| attestation.validator);
-    let proof = Operation::ProveFalseReceipt(ProveFalseReceipt { receipt: Box::new(*receipt), attestations });
-    let executed = ledger.wallet().execute(proof, |_| ()).await.map_err(|error| of_wallet(&error))?;
+    let proof = Operation::ProveFalseReceipt(ProveFalseReceipt {
+        receipt: Box::new(*receipt),
+        attestations,
+    });
+    let executed = ledger
+        .wallet()
+        .execute(proof, |_| ())
+        .await
+        .map_err(|error| of_wallet(&error))?;
     match executed.outcome {
         Outcome::Executed { effect, .. } => Ok((executed.id, effect.to_string())),
         rejected @ Outcome::Rejected { .. } => Err(Failure::invalid(rejected.to_string())),
@@ -108,17 +145,45 @@ async fn ask(
     let services = &context.services;
     let node = validator.node;
     let ticket = match evidence {
-        Evidence::Job(job) => context.ticket(node, &order::Work::Job(Job::clone(job)), TICKET_VALID),
-        Evidence::Output { sealed, .. } => services.blobs.ticket(node, &[*sealed], &[], TICKET_VALID),
+        Evidence::Job(job) => {
+            context.ticket(node, &order::Work::Job(Job::clone(job)), TICKET_VALID)
+        }
+        Evidence::Output { sealed, .. } => {
+            services.blobs.ticket(node, &[*sealed], &[], TICKET_VALID)
+        }
     };
     let evidence = evidence.clone();
     let attestation = if node == services.me() {
-        context.verifier.attest(node, receipt, evidence, &ticket).await.map_err(CallError::from)
+        context
+            .verifier
+            .attest(node, receipt, evidence, &ticket)
+            .await
+            .map_err(CallError::from)
     } else {
-        context.call(node, AttestRequest { receipt: *receipt, evidence, ticket }, CHECK_TIMEOUT).await
+        context
+            .call(
+                node,
+                AttestRequest {
+                    receipt: *receipt,
+                    evidence,
+                    ticket,
+                },
+                CHECK_TIMEOUT,
+            )
+            .await
     };
     let attestation = attestation.map_err(|error| error.into_failure(node))?;
     let is_valid = attestation.validator == node
-        && attestation.is_valid(&receipt.report, &services.ledger.reader().context(), &validator.key);
-    if is_valid { Ok(attestation) } else { Err(Failure::failed(format!("node {node} sent an invalid attestation"))) }
+        && attestation.is_valid(
+            &receipt.report,
+            &services.ledger.reader().context(),
+            &validator.key,
+        );
+    if is_valid {
+        Ok(attestation)
+    } else {
+        Err(Failure::failed(format!(
+            "node {node} sent an invalid attestation"
+        )))
+    }
 }

@@ -1,4 +1,5 @@
-//! Finds the results that a task already has: its own from before a restart, and those in the cache.
+//! Finds the results that a task already has: its own from before a restart, and those in the
+//! cache.
 
 use std::sync::Arc;
 
@@ -20,17 +21,26 @@ use crate::services::blocking;
 /// After a restart, this many of a running task's latest results are released again.
 const UNRELEASED_MAX: usize = 1_024;
 
-/// Protects the inputs and unread outputs of stored tasks until they are leased. The first lease after a start hashes
-/// its blob, so a long queue needs more than the minute for which the store keeps everything.
-pub(super) fn protect_blobs<'a>(context: &Context, tasks: impl Iterator<Item = &'a Task>) -> Protection {
+/// Protects the inputs and unread outputs of stored tasks until they are leased. The first lease
+/// after a start hashes its blob, so a long queue needs more than the minute for which the store
+/// keeps everything.
+pub(super) fn protect_blobs<'a>(
+    context: &Context,
+    tasks: impl Iterator<Item = &'a Task>,
+) -> Protection {
     let mut files = Vec::new();
     let mut directories = Vec::new();
     for Task(Funding { task, .. }) in tasks {
         let record = task.record();
         for (part, checkpoint) in record.checkpoints() {
-            task.checkpoints().insert(part, context.services.blobs.protect(&[], &[checkpoint.tree]));
+            task.checkpoints().insert(
+                part,
+                context.services.blobs.protect(&[], &[checkpoint.tree]),
+            );
         }
-        let unread = record.results().filter(|(part, _)| !record.is_output_read(*part));
+        let unread = record
+            .results()
+            .filter(|(part, _)| !record.is_output_read(*part));
         files.extend(unread.map(|(_, result)| result.output));
         if !record.is_settled() {
             let (module, inputs, trees) = inputs_of(&task.submission().spec);
@@ -41,11 +51,15 @@ pub(super) fn protect_blobs<'a>(context: &Context, tasks: impl Iterator<Item = &
     context.services.blobs.protect(&files, &directories)
 }
 
-/// Puts a stored task's results back into the cache. Resumes it if it is in progress, and else adds it to `idle`.
+/// Puts a stored task's results back into the cache. Resumes it if it is in progress, and else adds
+/// it to `idle`.
 pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) {
     let stored = &task.0.task;
     let submission = &stored.submission();
-    stored.record().results().for_each(|(part, result)| task.0.remember(part, result));
+    stored
+        .record()
+        .results()
+        .for_each(|(part, result)| task.0.remember(part, result));
     task.0.resume_refund_claims();
     let is_settled = stored.record().is_settled();
     let is_in_progress = is_in_progress(&stored.record());
@@ -61,7 +75,8 @@ pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) 
         return;
     }
     stored.mark_started();
-    let holds_class = TaskKind::of(&submission.spec.options) == TaskKind::Queued && is_half_placed(&stored.record());
+    let holds_class = TaskKind::of(&submission.spec.options) == TaskKind::Queued
+        && is_half_placed(&stored.record());
     let turn = holds_class.then(|| task.0.context.backlog.resume(task));
     let resumed = task.clone();
     spawn("task-resume", async move {
@@ -71,11 +86,20 @@ pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) 
     });
 }
 
-/// Queues the tasks that waited before a restart. The backlog starts only then, so that no new task overtakes them.
-pub(super) fn start_backlog(context: Arc<Context>, commands: Commands, idle: Vec<Task>, protection: Protection) {
-    let (settled, waiting): (Vec<_>, Vec<_>) = idle.into_iter().partition(|task| task.0.task.record().is_settled());
+/// Queues the tasks that waited before a restart. The backlog starts only then, so that no new task
+/// overtakes them.
+pub(super) fn start_backlog(
+    context: Arc<Context>,
+    commands: Commands,
+    idle: Vec<Task>,
+    protection: Protection,
+) {
+    let (settled, waiting): (Vec<_>, Vec<_>) = idle
+        .into_iter()
+        .partition(|task| task.0.task.record().is_settled());
     let protection_of_settled = protection.clone();
-    // One at a time, because thousands of unread tasks would otherwise take a thread and a file each.
+    // One at a time, because thousands of unread tasks would otherwise take a thread and a file
+    // each.
     spawn("task-resume", async move {
         for task in settled {
             restore_results(&task.0).await;
@@ -96,14 +120,23 @@ pub(super) fn start_backlog(context: Arc<Context>, commands: Commands, idle: Vec
 
 /// Returns whether a task has a run on a host, or money to look after.
 fn is_in_progress(record: &TaskRecord) -> bool {
-    let is_paying = |state: &PartState| matches!(state, PartState::Accepted { .. } | PartState::Paid { .. });
-    record.placed_runs().next().is_some() || record.parts().iter().any(is_paying) || !record.funds.locked().is_zero()
+    let is_paying =
+        |state: &PartState| matches!(state, PartState::Accepted { .. } | PartState::Paid { .. });
+    record.placed_runs().next().is_some()
+        || record.parts().iter().any(is_paying)
+        || !record.funds.locked().is_zero()
 }
 
 /// Returns whether a free task with several parts has yet to place some.
 fn is_half_placed(record: &TaskRecord) -> bool {
-    let has_unplaced = record.waiting().iter().any(|part| record.runs_of(*part).is_empty());
-    has_unplaced && record.waiting().len() > 1 && record.ended().is_none() && record.funds.locked().is_zero()
+    let has_unplaced = record
+        .waiting()
+        .iter()
+        .any(|part| record.runs_of(*part).is_empty());
+    has_unplaced
+        && record.waiting().len() > 1
+        && record.ended().is_none()
+        && record.funds.locked().is_zero()
 }
 
 async fn restore_results(funding: &Funding) {
@@ -114,7 +147,11 @@ async fn restore_results(funding: &Funding) {
     let restored = blocking(move || {
         lease_unread_outputs(&funding);
         let is_settled = funding.task.record().is_settled();
-        if is_settled { Ok(()) } else { release_latest(&funding) }
+        if is_settled {
+            Ok(())
+        } else {
+            release_latest(&funding)
+        }
     });
     if let Err(error) = restored.await {
         tracing::warn!(%error, "cannot sync results to disk; their hosts keep them");
@@ -130,7 +167,9 @@ async fn readmit(Funding { context, task }: &Funding) -> Admission {
 /// Returns whether the results of all waiting parts are in the cache. This function blocks.
 pub(super) fn is_cached(funding: &Funding) -> bool {
     let waiting = funding.task.record().waiting().clone();
-    waiting.into_iter().all(|part| cached_result(funding, part).is_some())
+    waiting
+        .into_iter()
+        .all(|part| cached_result(funding, part).is_some())
 }
 
 /// Finishes the waiting parts whose results are in the cache. This function blocks.
@@ -138,7 +177,9 @@ pub(super) fn take_cached_results(funding: &Funding) {
     let Funding { context, task } = funding;
     let waiting = task.record().waiting().clone();
     for part in waiting {
-        let Some((result, output)) = cached_result(funding, part) else { continue };
+        let Some((result, output)) = cached_result(funding, part) else {
+            continue;
+        };
         let earlier = task.record().runs_of(part).to_vec();
         for run in earlier {
             context.release(run.on.host, run.id);
@@ -155,19 +196,29 @@ fn cached_result(Funding { context, task }: &Funding, part: u32) -> Option<(Part
     }
     // A retry of a failed part must not get the same failure from the cache.
     let has_run = task.record().latest_run(part).is_some();
-    let result = context.memory.recall(&submission.cache_key(part)?, submission.verify());
+    let result = context
+        .memory
+        .recall(&submission.cache_key(part)?, submission.verify());
     let result = result.filter(|result| result.exit.code() == 0 || !has_run)?;
-    let output = context.services.blobs.get(context.services.me(), &result.output)?;
+    let output = context
+        .services
+        .blobs
+        .get(context.services.me(), &result.output)?;
     Some((result, output))
 }
 
-/// Protects unread outputs from eviction. A task syncs its outputs before it ends, so only a running one can lose some.
+/// Protects unread outputs from eviction. A task syncs its outputs before it ends, so only a
+/// running one can lose some.
 fn lease_unread_outputs(funding: &Funding) {
     let Funding { context, task } = funding;
     let record = task.record();
     let is_running = record.state() == TaskState::Running;
-    let unread = record.results().filter(|(part, _)| !record.is_output_read(*part));
-    let unread: Vec<_> = unread.map(|(part, it)| (part, it.output, it.run.and_then(|run| run.payment))).collect();
+    let unread = record
+        .results()
+        .filter(|(part, _)| !record.is_output_read(*part));
+    let unread: Vec<_> = unread
+        .map(|(part, it)| (part, it.output, it.run.and_then(|run| run.payment)))
+        .collect();
     drop(record);
     for (part, output, payment) in unread {
         match context.services.blobs.get(context.services.me(), &output) {
@@ -183,15 +234,27 @@ fn release_latest(Funding { context, task }: &Funding) -> Result<(), Failure> {
     let record = task.record();
     let ended = record.ended_parts(0).count();
     let is_free = |part: &u32| {
-        let run = record.parts().get(*part as usize).and_then(|state| state.result()?.run);
+        let run = record
+            .parts()
+            .get(*part as usize)
+            .and_then(|state| state.result()?.run);
         run.is_some_and(|run| run.payment.is_none())
     };
-    let latest = record.ended_parts(ended.saturating_sub(UNRELEASED_MAX)).filter(is_free);
-    let runs: Vec<_> = latest.filter_map(|part| record.latest_run(part).copied()).collect();
+    let latest = record
+        .ended_parts(ended.saturating_sub(UNRELEASED_MAX))
+        .filter(is_free);
+    let runs: Vec<_> = latest
+        .filter_map(|part| record.latest_run(part).copied())
+        .collect();
     drop(record);
-    let outputs: Vec<_> = runs.iter().filter_map(|run| task.outputs().get(&run.id.part).cloned()).collect();
+    let outputs: Vec<_> = runs
+        .iter()
+        .filter_map(|run| task.outputs().get(&run.id.part).cloned())
+        .collect();
     context.services.blobs.sync_all(&outputs)?;
-    task.journal.sync().map_err(|error| Failure::internal(error.to_string()))?;
+    task.journal
+        .sync()
+        .map_err(|error| Failure::internal(error.to_string()))?;
     for run in runs {
         context.release(run.on.host, run.id);
     }

@@ -7,7 +7,9 @@ use mesh30k_blobs::Blobs;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock::{is_settled_for, monotonic};
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::retention::{ExpiryClock, RECENT_MS, Retained, Retention, Size, is_needed, is_recent_failure};
+use mesh30k_tasks_core::retention::{
+    ExpiryClock, RECENT_MS, Retained, Retention, Size, is_needed, is_recent_failure,
+};
 use mesh30k_tokens::TokenId;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -25,14 +27,18 @@ pub(super) struct RetainedTasks {
 
 impl RetainedTasks {
     pub(super) fn new(tasks: BTreeMap<Hash, Task>) -> Arc<Self> {
-        Arc::new(Self { tasks: Mutex::new(tasks), retention: tokio::sync::Mutex::default() })
+        Arc::new(Self {
+            tasks: Mutex::new(tasks),
+            retention: tokio::sync::Mutex::default(),
+        })
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Task>> {
         self.tasks.lock()
     }
 
-    /// Counts a new task, and starts to forget old ones if a sweep is due. Fails if too many tasks must be kept.
+    /// Counts a new task, and starts to forget old ones if a sweep is due. Fails if too many tasks
+    /// must be kept.
     pub(super) async fn make_room(
         self: &Arc<Self>,
         token: Option<TokenId>,
@@ -44,23 +50,34 @@ impl RetainedTasks {
             let tasks: Vec<_> = self.lock().values().cloned().collect();
             let retained = blocking(move || {
                 let clock = ExpiryClock::new(tasks.iter().map(Task::submission), expiry_time());
-                let describe =
-                    |task: &Task| (expire(&task.0.task, clock.time_for(&task.submission())), task.is_delegated());
+                let describe = |task: &Task| {
+                    (
+                        expire(&task.0.task, clock.time_for(&task.submission())),
+                        task.is_delegated(),
+                    )
+                };
                 tasks.iter().map(describe).collect()
             });
             let forgotten = sweep(&mut retention, retained.await, is_owner, size, monotonic());
             // Each deletion reads its journal, and there may be thousands.
             spawn("task-retention", Arc::clone(self).forget(forgotten));
         }
-        retention.admit(token, size).map_err(|full| TaskError::Unavailable(full.to_string()))
+        retention
+            .admit(token, size)
+            .map_err(|full| TaskError::Unavailable(full.to_string()))
     }
 
     async fn forget(self: Arc<Self>, ids: Vec<Hash>) {
         for id in ids {
-            let Some(task) = self.lock().get(&id).cloned() else { continue };
+            let Some(task) = self.lock().get(&id).cloned() else {
+                continue;
+            };
             // A client may have retried the task since the sweep.
             let is_retried = is_needed(&task.0.task.record(), expiry_time());
-            if is_retried || task.0.task.as_dependency().is_some() || self.lock().remove(&id).is_none() {
+            if is_retried
+                || task.0.task.as_dependency().is_some()
+                || self.lock().remove(&id).is_none()
+            {
                 continue;
             }
             if let Err(error) = blocking(move || task.0.task.journal.remove()).await {
@@ -70,9 +87,16 @@ impl RetainedTasks {
     }
 }
 
-/// Returns the tasks to forget. Each of `tasks` comes with whether it is delegated. Delegated tasks have a history of
-/// their own, so that they cannot evict the owner's. `is_owner` tells which history must leave room for the `new` task.
-fn sweep(retention: &mut Retention, tasks: Vec<(Retained, bool)>, is_owner: bool, new: Size, now: TimeMs) -> Vec<Hash> {
+/// Returns the tasks to forget. Each of `tasks` comes with whether it is delegated. Delegated tasks
+/// have a history of their own, so that they cannot evict the owner's. `is_owner` tells which
+/// history must leave room for the `new` task.
+fn sweep(
+    retention: &mut Retention,
+    tasks: Vec<(Retained, bool)>,
+    is_owner: bool,
+    new: Size,
+    now: TimeMs,
+) -> Vec<Hash> {
     let mut delegated = Vec::new();
     let mut others = Vec::new();
     for (task, is_delegated) in tasks {
@@ -89,13 +113,20 @@ fn sweep(retention: &mut Retention, tasks: Vec<(Retained, bool)>, is_owner: bool
     forgotten
 }
 
-/// Keeps the inputs of those tasks that have failed recently, because a retry needs them. This function blocks.
-pub(super) fn keep_inputs_for_retry<'a>(blobs: &Blobs, tasks: impl IntoIterator<Item = &'a StoredTask>) {
+/// Keeps the inputs of those tasks that have failed recently, because a retry needs them. This
+/// function blocks.
+pub(super) fn keep_inputs_for_retry<'a>(
+    blobs: &Blobs,
+    tasks: impl IntoIterator<Item = &'a StoredTask>,
+) {
     let mut files = Vec::new();
     let mut directories = Vec::new();
     let tasks: Vec<&StoredTask> = tasks.into_iter().collect();
     let clock = ExpiryClock::new(tasks.iter().map(|task| task.submission()), expiry_time());
-    for task in tasks.into_iter().filter(|task| is_recent_failure(&task.record(), clock.time_for(&task.submission()))) {
+    for task in tasks
+        .into_iter()
+        .filter(|task| is_recent_failure(&task.record(), clock.time_for(&task.submission())))
+    {
         let (module, inputs, trees) = inputs_of(&task.submission().spec);
         files.extend(inputs.into_iter().chain(module));
         directories.extend(trees);
@@ -103,12 +134,18 @@ pub(super) fn keep_inputs_for_retry<'a>(blobs: &Blobs, tasks: impl IntoIterator<
     blobs.keep(&files, &directories, RECENT_MS);
 }
 
-/// Returns the time at which to measure the age of tasks. No task is old while the clock may be wrong.
+/// Returns the time at which to measure the age of tasks. No task is old while the clock may be
+/// wrong.
 fn expiry_time() -> TimeMs {
-    if is_settled_for(RECENT_MS) { now() } else { TimeMs(0) }
+    if is_settled_for(RECENT_MS) {
+        now()
+    } else {
+        TimeMs(0)
+    }
 }
 
-/// Lets the blob store evict the outputs of a task that is no longer needed, and describes the task for a sweep.
+/// Lets the blob store evict the outputs of a task that is no longer needed, and describes the task
+/// for a sweep.
 fn expire(task: &StoredTask, at: TimeMs) -> Retained {
     let mut retained = Retained::of(&task.submission(), task.size, &task.record(), at);
     retained.is_needed |= task.as_dependency().is_some();
@@ -131,14 +168,20 @@ mod tests {
         let submission = submission();
         let size = Size::of(&submission.spec);
         let finished = |ended_ms: u64| {
-            let mut task = Retained::of(&submission, size, &TaskRecord::new(&submission), TimeMs(0));
+            let mut task =
+                Retained::of(&submission, size, &TaskRecord::new(&submission), TimeMs(0));
             task.id = Hash::of(&ended_ms.to_le_bytes());
             task.ended = Some(TimeMs(ended_ms));
             task.is_needed = false;
             task
         };
         // Only the oldest task is the owner's.
-        let tasks = (0..=1_000).map(|ended_ms| (finished(ended_ms), ended_ms > 0)).collect();
-        assert_eq!(sweep(&mut Retention::default(), tasks, false, size, TimeMs(0)), [finished(1).id]);
+        let tasks = (0..=1_000)
+            .map(|ended_ms| (finished(ended_ms), ended_ms > 0))
+            .collect();
+        assert_eq!(
+            sweep(&mut Retention::default(), tasks, false, size, TimeMs(0)),
+            [finished(1).id]
+        );
     }
 }

@@ -35,10 +35,13 @@ impl SecretFile {
 
     pub(super) fn read(&self) -> Result<Secrets, Failure> {
         // The parser's own message could quote a value.
-        let parse = |bytes: Vec<u8>| serde_json::from_slice(&bytes).map_err(|_| ErrorKind::InvalidData.into());
+        let parse = |bytes: Vec<u8>| {
+            serde_json::from_slice(&bytes).map_err(|_| ErrorKind::InvalidData.into())
+        };
         fs::read(&self.0).and_then(parse).map_err(|error| {
             Failure::internal(format!(
-                "cannot read the task's secrets from {}: {error}; export them, and use `mesh30k task retry`",
+                "cannot read the task's secrets from {}: {error}; export them, and use \
+                 `mesh30k task retry`",
                 self.0.display()
             ))
         })
@@ -53,7 +56,10 @@ impl SecretFile {
     }
 
     /// Removes what a crash has left behind: everything but the files of the `open` tasks.
-    pub(super) fn sweep(tasks_dir: &Path, open: impl Iterator<Item = Hash>) -> Result<(), FileError> {
+    pub(super) fn sweep(
+        tasks_dir: &Path,
+        open: impl Iterator<Item = Hash>,
+    ) -> Result<(), FileError> {
         let dir = tasks_dir.join(DIR);
         let unreadable = |error| FileError::unreadable(&dir, error);
         let entries = match fs::read_dir(&dir) {
@@ -80,9 +86,14 @@ mod tests {
     #[test]
     fn only_the_secrets_of_open_tasks_survive_a_crash() {
         let dir = tempfile::tempdir().unwrap();
-        let [open, ended] = [Hash::ZERO, Hash::of(b"ended")].map(|task| SecretFile::new(dir.path(), task));
+        let [open, ended] =
+            [Hash::ZERO, Hash::of(b"ended")].map(|task| SecretFile::new(dir.path(), task));
         for file in [&open, &ended] {
-            file.write(Secrets::from_iter([("KEY".to_owned(), "hunter2".to_owned())])).unwrap();
+            file.write(Secrets::from_iter([(
+                "KEY".to_owned(),
+                "hunter2".to_owned(),
+            )]))
+            .unwrap();
         }
         SecretFile::sweep(dir.path(), [Hash::ZERO].into_iter()).unwrap();
         assert!(open.read().is_ok() && !ended.0.exists());

@@ -6,7 +6,8 @@ use mesh30k_ledger::operation::RecordFreeWork;
 use mesh30k_store::{Log, Store, StoreError, Table};
 use mesh30k_tasks_core::free_work::{Change, Outbox};
 
-/// The journal is compacted at this size, which is about 20,000 parts and more than twice a full outbox.
+/// The journal is compacted at this size, which is about 20,000 parts and more than twice a full
+/// outbox.
 const COMPACT_BYTES: u64 = 4 << 20;
 
 /// An [`Outbox`] that survives a restart.
@@ -18,9 +19,14 @@ pub(super) struct StoredOutbox {
 }
 
 impl StoredOutbox {
-    /// Loads the outbox. It holds only statistics, so an unreadable journal is dropped and the node still starts.
+    /// Loads the outbox. It holds only statistics, so an unreadable journal is dropped and the node
+    /// still starts.
     pub(super) fn open(store: &Store) -> Self {
-        let mut stored = Self { store: store.clone(), outbox: Outbox::default(), journal: None };
+        let mut stored = Self {
+            store: store.clone(),
+            outbox: Outbox::default(),
+            journal: None,
+        };
         let mut reader = stored.empty_journal().read();
         match reader.remaining_records() {
             Ok(changes) => {
@@ -52,9 +58,14 @@ impl StoredOutbox {
         self.outbox.apply(change)
     }
 
-    /// Ensures that the store has every change. Replaces a large journal by one change for each batch. Blocks.
+    /// Ensures that the store has every change. Replaces a large journal by one change for each
+    /// batch. Blocks.
     pub(super) fn flush(&mut self) -> Result<(), StoreError> {
-        if self.journal.as_ref().is_none_or(|journal| journal.bytes() >= COMPACT_BYTES) {
+        if self
+            .journal
+            .as_ref()
+            .is_none_or(|journal| journal.bytes() >= COMPACT_BYTES)
+        {
             let changes: Vec<Change> = self.batches().iter().copied().map(Change::Added).collect();
             let mut journal = self.empty_journal();
             journal.replace(&changes)?;
@@ -84,7 +95,11 @@ mod tests {
 
     /// Returns the number and the parts of each batch after a restart.
     fn reopened(store: &Store) -> Vec<(u64, u64)> {
-        StoredOutbox::open(store).batches().iter().map(|batch| (batch.batch, batch.parts)).collect()
+        StoredOutbox::open(store)
+            .batches()
+            .iter()
+            .map(|batch| (batch.batch, batch.parts))
+            .collect()
     }
 
     #[test]
@@ -110,7 +125,9 @@ mod tests {
     fn damaged_journal_is_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
-        Log::new(&store, Table::FreeWork, &[]).append(&["garbage", "more"]).unwrap();
+        Log::new(&store, Table::FreeWork, &[])
+            .append(&["garbage", "more"])
+            .unwrap();
         StoredOutbox::open(&store).apply(part());
         assert_eq!(reopened(&store), [(0, 1)]);
     }

@@ -29,7 +29,8 @@ use super::secret_file::SecretFile;
 use crate::payer::Owner;
 use crate::services::{blocking, now};
 
-/// Clients are told why a task is queued once it has waited for this long, so that an idle pool prints nothing.
+/// Clients are told why a task is queued once it has waited for this long, so that an idle pool
+/// prints nothing.
 pub(super) const QUIET_MS: u64 = 1_000;
 
 /// The shared state of one task. Every change to the record goes through the journal.
@@ -46,8 +47,8 @@ pub(super) struct StoredTask {
     pub(super) awaited: Mutex<Weak<Dependency>>,
     pub(super) attempts: AttemptStates,
     record: Mutex<TaskRecord>,
-    /// How much of the emissions of extra runs the ledger has been told, in micrograms. A restart takes all for told, so
-    /// that none counts twice.
+    /// How much of the emissions of extra runs the ledger has been told, in micrograms. A restart
+    /// takes all for told, so that none counts twice.
     stated_extra_ug: AtomicU64,
     queue_state: Mutex<QueueState>,
     version: watch::Sender<u64>,
@@ -57,13 +58,14 @@ pub(super) struct StoredTask {
     outputs: Mutex<BTreeMap<u32, Lease>>,
     /// Protects the checkpoint of each part from eviction.
     checkpoints: Mutex<BTreeMap<u32, Protection>>,
-    /// For an at-most-once task, the parts that were sent and not refused. The timeline may be too short to tell.
+    /// For an at-most-once task, the parts that were sent and not refused. The timeline may be too
+    /// short to tell.
     sent: Mutex<BTreeSet<u32>>,
 }
 
 impl StoredTask {
-    /// Stores a new task durably, and charges its token in the same write. The values of its secrets go to a file in
-    /// `dir`, and the store gets only their names.
+    /// Stores a new task durably, and charges its token in the same write. The values of its
+    /// secrets go to a file in `dir`, and the store gets only their names.
     pub(super) fn create(
         store: &Store,
         tokens: &Tokens,
@@ -76,7 +78,13 @@ impl StoredTask {
         let created = written.and_then(|()| create_journal(store, tokens, &mut submission));
         let journal = created.inspect_err(|_| secret_file.remove())?;
         let record = TaskRecord::new(&submission);
-        Ok(Self::new(dir, journal, Arc::new(submission), record, BTreeSet::new()))
+        Ok(Self::new(
+            dir,
+            journal,
+            Arc::new(submission),
+            record,
+            BTreeSet::new(),
+        ))
     }
 
     pub(super) fn read(store: &Store, dir: &Path, id: Hash) -> Result<Self, StoreError> {
@@ -125,7 +133,8 @@ impl StoredTask {
         }
     }
 
-    /// Returns the submission with its amendments. It changes only while the task is not queued and has no driver.
+    /// Returns the submission with its amendments. It changes only while the task is not queued and
+    /// has no driver.
     pub(super) fn submission(&self) -> Arc<Submission> {
         Arc::clone(&self.submission.lock())
     }
@@ -134,7 +143,8 @@ impl StoredTask {
         self.submission().spec.id
     }
 
-    /// Returns the emissions of the extra runs since the last call, in micrograms, for the ledger's carbon report.
+    /// Returns the emissions of the extra runs since the last call, in micrograms, for the ledger's
+    /// carbon report.
     pub(super) fn take_extra_ug(&self) -> u64 {
         let total_ug = self.record().bill().extra_carbon_ug;
         total_ug.saturating_sub(self.stated_extra_ug.fetch_max(total_ug, Ordering::Relaxed))
@@ -144,7 +154,9 @@ impl StoredTask {
     pub(super) fn chain(&self) -> CallChain {
         let options = &self.submission().spec.options;
         let elapsed_ms = self.record().elapsed_ms(now());
-        let remaining_ms = options.timeout_ms.map(|timeout_ms| timeout_ms.saturating_sub(elapsed_ms));
+        let remaining_ms = options
+            .timeout_ms
+            .map(|timeout_ms| timeout_ms.saturating_sub(elapsed_ms));
         let at_most_once = options.at_most_once || options.is_group();
         CallChain {
             remaining_ms,
@@ -161,7 +173,12 @@ impl StoredTask {
 
     /// Returns the host on which a part was placed last, or else the one to which it is pinned.
     pub(super) fn host_of(&self, record: &TaskRecord, part: u32) -> Option<NodeId> {
-        record.host_of(part).or_else(|| self.submission().pins.get(part as usize).map(|pin| pin.host))
+        record.host_of(part).or_else(|| {
+            self.submission()
+                .pins
+                .get(part as usize)
+                .map(|pin| pin.host)
+        })
     }
 
     pub(super) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {
@@ -189,13 +206,15 @@ impl StoredTask {
         self.submission().spec.options.at_most_once
     }
 
-    /// Fails if the journal may have lost a payment. The ledger cannot replace it: its state shows which slots of an
-    /// escrow were released, but neither for which job, nor which escrows belong to a task.
+    /// Fails if the journal may have lost a payment. The ledger cannot replace it: its state shows
+    /// which slots of an escrow were released, but neither for which job, nor which escrows belong
+    /// to a task.
     pub(super) fn check_may_pay(&self) -> Result<(), Failure> {
         if self.journal.has_lost_records() {
             return Err(Failure::declined(
-                "the node's store was repaired or restored from a backup, so the task's parts may be paid already, and \
-                 it pays no more hosts; submit the remaining parts as a new task",
+                "the node's store was repaired or restored from a backup, so the task's parts may \
+                 be paid already, and it pays no more hosts; submit the remaining parts as a new \
+                 task",
             ));
         }
         Ok(())
@@ -211,11 +230,14 @@ impl StoredTask {
         Ok(())
     }
 
-    /// Records that a part has certainly not started. Once the timeline is full, the part stays marked as sent, so that
-    /// the journal does not grow while an agent is busy.
+    /// Records that a part has certainly not started. Once the timeline is full, the part stays
+    /// marked as sent, so that the journal does not grow while an agent is busy.
     pub(super) fn mark_refused(&self, part: u32, failure: &Failure) {
         if !self.record().is_timeline_full() && self.sent().remove(&part) {
-            self.log(Event::NotStarted { part, failure: failure.clone() });
+            self.log(Event::NotStarted {
+                part,
+                failure: failure.clone(),
+            });
         }
     }
 
@@ -224,7 +246,10 @@ impl StoredTask {
         let live = self.attempts.live_runs();
         let mut status = {
             let record = self.record();
-            TaskStatus { progress: record.progress(&live, now()), ..record.status(&self.submission(), version) }
+            TaskStatus {
+                progress: record.progress(&live, now()),
+                ..record.status(&self.submission(), version)
+            }
         };
         status.state = self.shown(status.state);
         if status.state == TaskState::Queued {
@@ -244,7 +269,9 @@ impl StoredTask {
 
     /// Returns what the task waits for, if it is in the backlog.
     pub(super) fn backlog_reason(&self) -> Option<String> {
-        let QueueState::Waiting(reason) = self.queue_state.lock().clone() else { return None };
+        let QueueState::Waiting(reason) = self.queue_state.lock().clone() else {
+            return None;
+        };
         (now().since_ms(self.record().started()) >= QUIET_MS).then(|| reason.get())
     }
 
@@ -254,8 +281,10 @@ impl StoredTask {
 
     /// Records that a part has been seen to start. Returns `true` the first time.
     pub(super) fn mark_started(&self) -> bool {
-        let is_first =
-            !matches!(std::mem::replace(&mut *self.queue_state.lock(), QueueState::Started), QueueState::Started);
+        let is_first = !matches!(
+            std::mem::replace(&mut *self.queue_state.lock(), QueueState::Started),
+            QueueState::Started
+        );
         if is_first {
             self.notify();
         }
@@ -304,10 +333,12 @@ impl StoredTask {
 
     /// Waits until a client asks to cancel the task.
     pub(super) async fn cancelled(&self) {
-        self.wait_for(|record| record.is_cancelling().then_some(())).await;
+        self.wait_for(|record| record.is_cancelling().then_some(()))
+            .await;
     }
 
-    /// Applies an event, even if the journal cannot be written now. After a restart, the task may then repeat that step.
+    /// Applies an event, even if the journal cannot be written now. After a restart, the task may
+    /// then repeat that step.
     pub(super) fn log(&self, event: Event) {
         self.change(|record| {
             let at = now();
@@ -351,7 +382,11 @@ impl StoredTask {
     pub(super) fn note(&self, part: u32, stage: Stage, detail: String) {
         tracing::debug!(part, %stage, %detail);
         if self.record().has_room_for(stage) {
-            self.log(Event::Note { part: Some(part), stage, detail });
+            self.log(Event::Note {
+                part: Some(part),
+                stage,
+                detail,
+            });
         }
     }
 
@@ -370,7 +405,11 @@ impl StoredTask {
     }
 }
 
-fn create_journal(store: &Store, tokens: &Tokens, submission: &mut Submission) -> Result<TaskJournal, TaskError> {
+fn create_journal(
+    store: &Store,
+    tokens: &Tokens,
+    submission: &mut Submission,
+) -> Result<TaskJournal, TaskError> {
     let id = submission.spec.id;
     let mut batch = Batch::default();
     let journal = TaskJournal::stage(store, &mut batch, submission).map_err(not_accepted)?;
@@ -383,12 +422,16 @@ fn create_journal(store: &Store, tokens: &Tokens, submission: &mut Submission) -
         Err(TokenError::Store(error)) => return Err(not_accepted(error)),
         Err(error) => return Err(error.into()),
     }
-    let Err(error) = store.sync() else { return Ok(journal) };
-    // A task that was refused should not start after a restart. If it does, it must still have its advance.
+    let Err(error) = store.sync() else {
+        return Ok(journal);
+    };
+    // A task that was refused should not start after a restart. If it does, it must still have its
+    // advance.
     if journal.remove().is_err() {
         return Err(TaskError::Unavailable(format!(
-            "task {} may or may not be stored: {error}; it can start when the node restarts, so fix the disk, restart \
-             the node, and submit the task again only if `mesh30k task list` does not show it",
+            "task {} may or may not be stored: {error}; it can start when the node restarts, so \
+             fix the disk, restart the node, and submit the task again only if `mesh30k task list` \
+             does not show it",
             id.short()
         )));
     }
@@ -402,7 +445,8 @@ fn create_journal(store: &Store, tokens: &Tokens, submission: &mut Submission) -
 
 fn not_accepted(error: impl std::error::Error) -> TaskError {
     TaskError::Unavailable(format!(
-        "the task was not accepted: {error}; check the node's disk with `mesh30k doctor`, and submit the task again"
+        "the task was not accepted: {error}; check the node's disk with `mesh30k doctor`, and \
+         submit the task again"
     ))
 }
 
@@ -410,7 +454,9 @@ impl Owner for StoredTask {
     fn write_ahead(&self, event: Event) -> Result<(), Failure> {
         self.change(|record| {
             let at = now();
-            self.journal.append(at, &event).map_err(|error| Failure::internal(error.to_string()))?;
+            self.journal
+                .append(at, &event)
+                .map_err(|error| Failure::internal(error.to_string()))?;
             record.apply(at, event);
             Ok(())
         })

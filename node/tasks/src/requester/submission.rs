@@ -11,7 +11,9 @@ use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{AccountId, AgentId, Capabilities, Hash, NetworkKind, NodeId, Skill, Uftns};
+use mesh30k_ledger::types::{
+    AccountId, AgentId, Capabilities, Hash, NetworkKind, NodeId, Skill, Uftns,
+};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, Record, RegistryView, Search};
 use mesh30k_runtime::clock::monotonic;
@@ -31,7 +33,8 @@ use crate::wire::OfferFor;
 
 /// A host may ask at most this many times the reference price for a job.
 pub(super) const JOB_RATE_FACTOR: u64 = 8;
-/// An agent may ask at most this many times the median price of the agents that matched when the task was submitted.
+/// An agent may ask at most this many times the median price of the agents that matched when the
+/// task was submitted.
 pub const AGENT_RATE_FACTOR: u64 = 2;
 /// How long to wait for a newly attached agent to appear in the registry.
 const AGENT_WAIT_MS: u64 = 6_000;
@@ -48,7 +51,8 @@ pub(super) struct AgentSearch<'a> {
     wait_ms: u64,
     /// Whether all members with the agent share the task, including those that are offline now.
     is_pooled: bool,
-    /// Whether the task is also shared with members who charge for what this node's own agent does for free.
+    /// Whether the task is also shared with members who charge for what this node's own agent does
+    /// for free.
     is_batch: bool,
     /// Whether agents that are known but absent count if none is available.
     accepts_absent: bool,
@@ -62,7 +66,8 @@ struct Seller {
     price: Uftns,
 }
 
-/// Returns the submission of a task, without a token. `is_owner` is false if a token or a login submits it.
+/// Returns the submission of a task, without a token. `is_owner` is false if a token or a login
+/// submits it.
 pub(super) async fn prepare(
     context: &Arc<Context>,
     mut spec: TaskSpec,
@@ -72,37 +77,69 @@ pub(super) async fn prepare(
     complete_options(&mut spec, context.services.me(), context.services.kind())?;
     let services = &context.services;
     let options = &spec.options;
-    if let Some(host) = options.hosts.iter().find(|host| services.node(**host).is_none()) {
-        return Err(TaskError::NotFound(format!("node {host} is not registered; see `mesh30k mesh nodes`")));
+    if let Some(host) = options
+        .hosts
+        .iter()
+        .find(|host| services.node(**host).is_none())
+    {
+        return Err(TaskError::NotFound(format!(
+            "node {host} is not registered; see `mesh30k mesh nodes`"
+        )));
     }
-    if options.mandate.as_ref().is_some_and(|mandate| mandate.terms.spender != services.account()) {
-        return Err(TaskError::Invalid(format!("the mandate must name this node's account {}", services.account())));
+    if options
+        .mandate
+        .as_ref()
+        .is_some_and(|mandate| mandate.terms.spender != services.account())
+    {
+        return Err(TaskError::Invalid(format!(
+            "the mandate must name this node's account {}",
+            services.account()
+        )));
     }
-    let payer = options.mandate.as_ref().map_or_else(|| services.account(), |mandate| mandate.terms.payer);
+    let payer = options
+        .mandate
+        .as_ref()
+        .map_or_else(|| services.account(), |mandate| mandate.terms.payer);
     let (agents, rate_max) = match &spec.program {
-        Program::Wasm(_) => (None, services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR)),
+        Program::Wasm(_) => (
+            None,
+            services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR),
+        ),
         Program::Native(_) => (None, 0),
         Program::Agent(query) => {
-            let is_pooled = services.kind().is_membership_closed() && spec.is_patient() && !options.at_most_once;
+            let is_pooled = services.kind().is_membership_closed()
+                && spec.is_patient()
+                && !options.at_most_once;
             let is_batch = spec.is_batch();
             let is_remote = !options.allows(services.me());
             let hosts = &options.hosts;
             let accepts_absent = spec.awaits_agent();
-            let search = AgentSearch { hosts, is_remote, wait_ms: AGENT_WAIT_MS, is_pooled, is_batch, accepts_absent };
+            let search = AgentSearch {
+                hosts,
+                is_remote,
+                wait_ms: AGENT_WAIT_MS,
+                is_pooled,
+                is_batch,
+                accepts_absent,
+            };
             let (mut agents, median) = find_agents(context, *query, search).await?;
             if options.all && services.kind().is_membership_closed() {
                 // This node's own agent must not hide those of the other members.
                 agents.owner = query.owner;
             }
             // A token or a login must not choose what a short name means for the node's owner.
-            let may_pin = !services.kind().is_membership_closed() && (is_owner || query.owner.is_none());
+            let may_pin =
+                !services.kind().is_membership_closed() && (is_owner || query.owner.is_none());
             if may_pin {
                 context.pin(agents).await;
             }
             (Some(agents), median.0.saturating_mul(AGENT_RATE_FACTOR))
         }
     };
-    let listing = services.ledger.reader().read(|state| find_listing(state, &payer, &spec.program, agents))?;
+    let listing = services
+        .ledger
+        .reader()
+        .read(|state| find_listing(state, &payer, &spec.program, agents))?;
     let max_cost = options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
     let pins = expand(context, &mut spec, agents, skipped_agents, is_owner).await?;
     let submission = Submission {
@@ -127,10 +164,18 @@ pub(super) async fn prepare(
     Ok(submission)
 }
 
-/// Fills in the options that depend on the kind of mesh. Refuses secrets that a stranger could receive.
+/// Fills in the options that depend on the kind of mesh. Refuses secrets that a stranger could
+/// receive.
 fn complete_options(spec: &mut TaskSpec, me: NodeId, kind: NetworkKind) -> Result<(), TaskError> {
-    if let Some(option) = spec.program.connectivity().option().filter(|_| !kind.is_membership_closed()) {
-        return Err(TaskError::Invalid(format!("{option} works only in a private mesh")));
+    if let Some(option) = spec
+        .program
+        .connectivity()
+        .option()
+        .filter(|_| !kind.is_membership_closed())
+    {
+        return Err(TaskError::Invalid(format!(
+            "{option} works only in a private mesh"
+        )));
     }
     if matches!(spec.program, Program::Native(_)) {
         spec.options.verify = Some(Verify::Never);
@@ -138,31 +183,39 @@ fn complete_options(spec: &mut TaskSpec, me: NodeId, kind: NetworkKind) -> Resul
         if spec.options.hosts.is_empty() && !kind.is_membership_closed() {
             if spec.options.all {
                 return Err(TaskError::Invalid(
-                    "on a public network, --all would send a native job to strangers; name hosts with --host"
+                    "on a public network, --all would send a native job to strangers; name hosts \
+                     with --host"
                         .to_owned(),
                 ));
             }
             spec.options.hosts = vec![me];
         }
     }
-    if !spec.options.secrets.is_empty() && spec.options.hosts.is_empty() && !kind.is_membership_closed() {
+    if !spec.options.secrets.is_empty()
+        && spec.options.hosts.is_empty()
+        && !kind.is_membership_closed()
+    {
         return Err(TaskError::Invalid(
-            "on a public network, any stranger could read this task's secrets; name hosts with --host, or use --local"
+            "on a public network, any stranger could read this task's secrets; name hosts with \
+             --host, or use --local"
                 .to_owned(),
         ));
     }
-    spec.options.verify.get_or_insert(if kind.trusts_reports() || spec.options.is_group() {
-        Verify::Never
-    } else {
-        Verify::Sampled
-    });
+    spec.options
+        .verify
+        .get_or_insert(if kind.trusts_reports() || spec.options.is_group() {
+            Verify::Never
+        } else {
+            Verify::Sampled
+        });
     if spec.options.within_ms.is_some() {
         spec.options.prefer = Prefer::Green;
     }
     Ok(())
 }
 
-/// Returns the listing from which `payer` bought the program, or the listing of an agent whose owner is known.
+/// Returns the listing from which `payer` bought the program, or the listing of an agent whose
+/// owner is known.
 fn find_listing(
     state: &dyn StateRead,
     payer: &AccountId,
@@ -172,20 +225,33 @@ fn find_listing(
     if let Program::Wasm(program) = program {
         return query::bought_program(state, payer, &program.module.hash);
     }
-    let Some((name, owner)) = agents.and_then(|agents| agents.name.zip(agents.owner)) else { return Ok(None) };
+    let Some((name, owner)) = agents.and_then(|agents| agents.name.zip(agents.owner)) else {
+        return Ok(None);
+    };
     let id = Item::Agent(name.to_string()).listing_id(&owner);
     Ok(query::listing(state, &id)?.map(|_| id))
 }
 
 /// Puts inputs into the blob store. The leases prevent their eviction.
-pub(super) async fn store_inputs(context: &Context, inputs: Arc<[Vec<u8>]>) -> Result<Vec<Lease>, TaskError> {
+pub(super) async fn store_inputs(
+    context: &Context,
+    inputs: Arc<[Vec<u8>]>,
+) -> Result<Vec<Lease>, TaskError> {
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
-    let stored = blocking(move || inputs.iter().map(|bytes| blobs.put(me, bytes)).collect::<Result<Vec<_>, _>>());
-    stored.await.map_err(|error| TaskError::Unavailable(format!("cannot store the input: {error}")))
+    let stored = blocking(move || {
+        inputs
+            .iter()
+            .map(|bytes| blobs.put(me, bytes))
+            .collect::<Result<Vec<_>, _>>()
+    });
+    stored
+        .await
+        .map_err(|error| TaskError::Unavailable(format!("cannot store the input: {error}")))
 }
 
-/// Runs blocking `work` that reads all listings of a task. Only the owner's tasks do not wait for a memory budget.
+/// Runs blocking `work` that reads all listings of a task. Only the owner's tasks do not wait for a
+/// memory budget.
 pub(super) async fn read_listings<T: Send + 'static>(
     context: &Context,
     spec: &TaskSpec,
@@ -195,31 +261,49 @@ pub(super) async fn read_listings<T: Send + 'static>(
     if !has_token && !spec.options.is_delegated {
         return blocking(work).await;
     }
-    let bytes = trees_of(spec).iter().fold(0, |sum: u64, tree| sum.saturating_add(tree.size));
+    let bytes = trees_of(spec)
+        .iter()
+        .fold(0, |sum: u64, tree| sum.saturating_add(tree.size));
     context.executor.read_task_listings(bytes, work).await
 }
 
 /// Leases all inputs of a task, and checks that its module is WebAssembly.
-pub(super) async fn lease_inputs(context: &Context, spec: &TaskSpec, has_token: bool) -> Result<Vec<Lease>, TaskError> {
+pub(super) async fn lease_inputs(
+    context: &Context,
+    spec: &TaskSpec,
+    has_token: bool,
+) -> Result<Vec<Lease>, TaskError> {
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
     let (module, files, trees) = inputs_of(spec);
-    read_listings(context, spec, has_token, move || lease_inputs_now(&blobs, me, module, files, trees)).await
+    read_listings(context, spec, has_token, move || {
+        lease_inputs_now(&blobs, me, module, files, trees)
+    })
+    .await
 }
 
-/// Returns the inputs of a task once they are on disk, so that a power loss cannot destroy an accepted task.
-pub(super) async fn sync_inputs(context: &Context, inputs: Vec<Lease>) -> Result<Vec<Lease>, TaskError> {
+/// Returns the inputs of a task once they are on disk, so that a power loss cannot destroy an
+/// accepted task.
+pub(super) async fn sync_inputs(
+    context: &Context,
+    inputs: Vec<Lease>,
+) -> Result<Vec<Lease>, TaskError> {
     let blobs = context.services.blobs.clone();
     let synced = blocking(move || blobs.sync_all(&inputs).map(|()| inputs)).await;
     synced.map_err(|error| {
         TaskError::Unavailable(format!(
-            "cannot store the task's inputs: {error}; check the node's disk with `mesh30k doctor`, and try again"
+            "cannot store the task's inputs: {error}; check the node's disk with `mesh30k doctor`, \
+             and try again"
         ))
     })
 }
 
-/// Leases the inputs that are still stored after a restart. A lost one does not leave the others unprotected.
-pub(super) async fn lease_remaining_inputs(context: &Context, submission: &Submission) -> Vec<Lease> {
+/// Leases the inputs that are still stored after a restart. A lost one does not leave the others
+/// unprotected.
+pub(super) async fn lease_remaining_inputs(
+    context: &Context,
+    submission: &Submission,
+) -> Vec<Lease> {
     let spec = &submission.spec;
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
@@ -239,18 +323,32 @@ pub(super) async fn lease_remaining_inputs(context: &Context, submission: &Submi
 }
 
 /// Returns a task's module, files and trees.
-pub(super) fn inputs_of(spec: &TaskSpec) -> (Option<BlobRef>, BTreeSet<BlobRef>, BTreeSet<BlobRef>) {
+pub(super) fn inputs_of(
+    spec: &TaskSpec,
+) -> (Option<BlobRef>, BTreeSet<BlobRef>, BTreeSet<BlobRef>) {
     let mut files: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
     if let Program::Native(program) = &spec.program {
-        files.extend(program.environment.as_ref().and_then(Environment::lock_file));
+        files.extend(
+            program
+                .environment
+                .as_ref()
+                .and_then(Environment::lock_file),
+        );
     }
-    let module = if let Program::Wasm(program) = &spec.program { Some(program.module) } else { None };
+    let module = if let Program::Wasm(program) = &spec.program {
+        Some(program.module)
+    } else {
+        None
+    };
     (module, files, trees_of(spec))
 }
 
 fn trees_of(spec: &TaskSpec) -> BTreeSet<BlobRef> {
     let mounts = spec.parts.iter().flat_map(|part| &part.mounts);
-    mounts.map(|mount| mount.tree).chain(spec.program.trees()).collect()
+    mounts
+        .map(|mount| mount.tree)
+        .chain(spec.program.trees())
+        .collect()
 }
 
 fn lease_inputs_now(
@@ -260,13 +358,24 @@ fn lease_inputs_now(
     files: BTreeSet<BlobRef>,
     trees: BTreeSet<BlobRef>,
 ) -> Result<Vec<Lease>, TaskError> {
-    let missing = |error: BlobError| TaskError::NotFound(format!("an input of the task is not on this node: {error}"));
-    let get = |blob| blobs.get(me, &blob).ok_or(BlobError::Missing(blob.hash)).map_err(missing);
-    let mut leases = files.into_iter().map(get).collect::<Result<DistinctLeases, _>>()?;
+    let missing = |error: BlobError| {
+        TaskError::NotFound(format!("an input of the task is not on this node: {error}"))
+    };
+    let get = |blob| {
+        blobs
+            .get(me, &blob)
+            .ok_or(BlobError::Missing(blob.hash))
+            .map_err(missing)
+    };
+    let mut leases = files
+        .into_iter()
+        .map(get)
+        .collect::<Result<DistinctLeases, _>>()?;
     if let Some(module) = module {
         let module = get(module)?;
         let mut header = Vec::new();
-        let read = std::fs::File::open(module.path()).and_then(|file| file.take(64).read_to_end(&mut header));
+        let read = std::fs::File::open(module.path())
+            .and_then(|file| file.take(64).read_to_end(&mut header));
         read.map_err(|error| TaskError::Unavailable(format!("cannot read the module: {error}")))?;
         check_module_header(&header).map_err(|error| TaskError::Invalid(error.to_string()))?;
         leases.extend([module]);
@@ -277,24 +386,36 @@ fn lease_inputs_now(
     Ok(leases.into_vec())
 }
 
-/// Fills in the skill and the owner of a query, and returns it with the median price of the matching agents.
+/// Fills in the skill and the owner of a query, and returns it with the median price of the
+/// matching agents.
 ///
-/// A name that is used for the first time is pinned to its owner (trust on first use), so that another account cannot
-/// take over its tasks by attaching an agent with the same name. In a private mesh, all agents with that name form a pool
-/// instead. An agent on this node wins in both cases, except in a private mesh if `hosts` leaves this node out or
-/// the task is pooled.
+/// A name that is used for the first time is pinned to its owner (trust on first use), so that
+/// another account cannot take over its tasks by attaching an agent with the same name. In a
+/// private mesh, all agents with that name form a pool instead. An agent on this node wins in both
+/// cases, except in a private mesh if `hosts` leaves this node out or the task is pooled.
 pub(super) async fn find_agents(
     context: &Context,
     mut query: AgentQuery,
     search: AgentSearch<'_>,
 ) -> Result<(AgentQuery, Uftns), TaskError> {
-    let AgentSearch { hosts, is_remote, wait_ms, is_pooled, is_batch, .. } = search;
+    let AgentSearch {
+        hosts,
+        is_remote,
+        wait_ms,
+        is_pooled,
+        is_batch,
+        ..
+    } = search;
     let shares_names = context.services.kind().is_membership_closed();
     query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
     let own = context.services.account();
     // A tool acts on its own machine, so another member's agent of the same name is no substitute.
-    let has_tools =
-        context.services.attached.callable_rows().iter().any(|row| row.tools > 0 && Some(row.name) == query.name);
+    let has_tools = context
+        .services
+        .attached
+        .callable_rows()
+        .iter()
+        .any(|row| row.tools > 0 && Some(row.name) == query.name);
     if shares_names && has_tools && !is_remote {
         query.owner.get_or_insert(own);
     }
@@ -311,14 +432,23 @@ pub(super) async fn find_agents(
         )));
     }
     let mut owners: BTreeSet<_> = sellers.iter().map(|seller| seller.owner).collect();
-    let is_free = sellers.iter().all(|seller| seller.owner == own || seller.price.is_zero());
+    let is_free = sellers
+        .iter()
+        .all(|seller| seller.owner == own || seller.price.is_zero());
     let is_shared = is_pooled && !has_tools && (is_batch || is_free);
     if is_shared || shares_names && is_remote && owners.len() > 1 {
         owners.remove(&own);
     }
-    if let Some(name) = query.name.filter(|_| !shares_names || owners.contains(&own)) {
+    if let Some(name) = query
+        .name
+        .filter(|_| !shares_names || owners.contains(&own))
+    {
         if owners.len() > 1 && !owners.contains(&own) {
-            let names: Vec<_> = owners.iter().take(8).map(|owner| format!("{name}@{owner}")).collect();
+            let names: Vec<_> = owners
+                .iter()
+                .take(8)
+                .map(|owner| format!("{name}@{owner}"))
+                .collect();
             return Err(TaskError::Conflict(format!(
                 "{} accounts have an agent named {name}; choose one of {}",
                 owners.len(),
@@ -329,18 +459,39 @@ pub(super) async fn find_agents(
         sellers.retain(|seller| Some(seller.owner) == query.owner);
     }
     sellers.sort_by_key(|seller| seller.price);
-    let Some(cheapest) = sellers.first() else { return Err(why_absent(context, &query).await?) };
-    let median = context.services.ledger.reader().read(|state| median_of(state, &sellers))?.unwrap_or(cheapest.price);
-    Ok((AgentQuery { skill: Some(cheapest.skill), ..query }, median))
+    let Some(cheapest) = sellers.first() else {
+        return Err(why_absent(context, &query).await?);
+    };
+    let median = context
+        .services
+        .ledger
+        .reader()
+        .read(|state| median_of(state, &sellers))?
+        .unwrap_or(cheapest.price);
+    Ok((
+        AgentQuery {
+            skill: Some(cheapest.skill),
+            ..query
+        },
+        median,
+    ))
 }
 
-/// Returns the stake-weighted median of `sellers`, which are sorted by price. An owner counts once, at its lowest price.
+/// Returns the stake-weighted median of `sellers`, which are sorted by price. An owner counts once,
+/// at its lowest price.
 fn median_of(state: &dyn StateRead, sellers: &[Seller]) -> Result<Option<Uftns>, StateError> {
     let registration = Uftns(query::parameter(state, Parameter::RegistrationPrice)?);
-    let prices: BTreeMap<_, _> = sellers.iter().rev().map(|seller| (seller.owner, seller.price)).collect();
+    let prices: BTreeMap<_, _> = sellers
+        .iter()
+        .rev()
+        .map(|seller| (seller.owner, seller.price))
+        .collect();
     let mut weighted = Vec::new();
     for (owner, price) in prices {
-        weighted.push((price, query::host_bond(state, &owner)?.saturating_add(registration)));
+        weighted.push((
+            price,
+            query::host_bond(state, &owner)?.saturating_add(registration),
+        ));
     }
     Ok(median_price(weighted))
 }
@@ -348,34 +499,66 @@ fn median_of(state: &dyn StateRead, sellers: &[Seller]) -> Result<Option<Uftns>,
 async fn find_sellers(
     context: &Context,
     query: &AgentQuery,
-    AgentSearch { hosts, is_remote, is_pooled, accepts_absent, .. }: AgentSearch<'_>,
+    AgentSearch {
+        hosts,
+        is_remote,
+        is_pooled,
+        accepts_absent,
+        ..
+    }: AgentSearch<'_>,
 ) -> Result<Vec<Seller>, StateError> {
     let services = &context.services;
     let (registry, records) = find_records(context, query).await?;
     let is_offline = |record: &&Arc<Record>| {
-        record.host != services.me() && registry.state(record.agent, services.mesh.now()) == Some(AgentState::Offline)
+        record.host != services.me()
+            && registry.state(record.agent, services.mesh.now()) == Some(AgentState::Offline)
     };
-    let mut available: Vec<_> = records.iter().filter(|record| is_seller(context, &registry, record)).collect();
+    let mut available: Vec<_> = records
+        .iter()
+        .filter(|record| is_seller(context, &registry, record))
+        .collect();
     let offline: Vec<_> = records.iter().filter(is_offline).collect();
     let mut own = services.attached.callable_rows();
-    own.retain(|row| query.matches(row.name, row.skill) && query.owner.is_none_or(|owner| owner == row.owner));
-    let counts_absent = accepts_absent && available.is_empty() && !own.iter().any(|row| row.is_present);
-    let own = own.into_iter().filter(|row| row.is_present || counts_absent);
-    let mut sellers: Vec<_> =
-        own.map(|row| Seller { owner: services.account(), skill: row.skill, price: row.price_uftns }).collect();
+    own.retain(|row| {
+        query.matches(row.name, row.skill) && query.owner.is_none_or(|owner| owner == row.owner)
+    });
+    let counts_absent =
+        accepts_absent && available.is_empty() && !own.iter().any(|row| row.is_present);
+    let own = own
+        .into_iter()
+        .filter(|row| row.is_present || counts_absent);
+    let mut sellers: Vec<_> = own
+        .map(|row| Seller {
+            owner: services.account(),
+            skill: row.skill,
+            price: row.price_uftns,
+        })
+        .collect();
     if is_pooled || counts_absent {
         available.extend(offline);
     } else if services.kind().is_membership_closed() && available.is_empty() && sellers.is_empty() {
         // Without a quorum, the registry takes every agent for offline.
-        let offers =
-            join_all(offline.iter().map(|it| context.offer(it.host, OfferFor::Agent(it.agent), Vec::new(), None)))
-                .await;
-        available.extend(offline.into_iter().zip(offers).filter_map(|(record, offer)| offer.is_ok().then_some(record)));
+        let offers = join_all(
+            offline
+                .iter()
+                .map(|it| context.offer(it.host, OfferFor::Agent(it.agent), Vec::new(), None)),
+        )
+        .await;
+        available.extend(
+            offline
+                .into_iter()
+                .zip(offers)
+                .filter_map(|(record, offer)| offer.is_ok().then_some(record)),
+        );
     }
     sellers.extend(available.into_iter().filter_map(|record| {
         let skill = Skill::of(record.capabilities)?;
         let owner = services.node(record.host)?.account;
-        Some(Seller { owner, skill, price: Uftns(record.price_uftns) })
+        Some(Seller {
+            owner,
+            skill,
+            price: Uftns(record.price_uftns),
+        })
     }));
     sellers.retain(|seller| query.owner.is_none_or(|owner| owner == seller.owner));
     // Otherwise, a task that names the wrong host would wait for ever.
@@ -383,17 +566,22 @@ async fn find_sellers(
         sellers.retain(|seller| seller.owner != services.account());
     }
     if is_pooled && !hosts.is_empty() {
-        let allowed: BTreeSet<_> = hosts.iter().filter_map(|host| services.node(*host)).map(|it| it.account).collect();
+        let allowed: BTreeSet<_> = hosts
+            .iter()
+            .filter_map(|host| services.node(*host))
+            .map(|it| it.account)
+            .collect();
         sellers.retain(|seller| allowed.contains(&seller.owner));
     }
     Ok(sellers)
 }
 
-/// Returns whether an agent of another node accepts tasks. A task for a frozen or denied agent is accepted, and then
-/// waits for the thaw or fails with the reason.
+/// Returns whether an agent of another node accepts tasks. A task for a frozen or denied agent is
+/// accepted, and then waits for the thaw or fails with the reason.
 fn is_seller(context: &Context, registry: &RegistryView, record: &Record) -> bool {
     let state = registry.state(record.agent, context.services.mesh.now());
-    record.host != context.services.me() && matches!(state, Some(AgentState::Active | AgentState::Frozen))
+    record.host != context.services.me()
+        && matches!(state, Some(AgentState::Active | AgentState::Frozen))
 }
 
 /// Returns the agents that match a query, whatever their state, and the registry that holds them.
@@ -402,19 +590,41 @@ async fn find_records(
     query: &AgentQuery,
 ) -> Result<(Arc<RegistryView>, Vec<Arc<Record>>), StateError> {
     let mesh = &context.services.mesh;
-    let capabilities = query.skill.map_or(Capabilities(0), |skill| skill.capabilities()).union(Capabilities::ATTACHED);
-    let any_state = Query { capabilities, state: None, ..Query::default() };
-    let search = Search { query: any_state, name: query.name, hosts: context.hosts_of(query.owner)? };
+    let capabilities = query
+        .skill
+        .map_or(Capabilities(0), |skill| skill.capabilities())
+        .union(Capabilities::ATTACHED);
+    let any_state = Query {
+        capabilities,
+        state: None,
+        ..Query::default()
+    };
+    let search = Search {
+        query: any_state,
+        name: query.name,
+        hosts: context.hosts_of(query.owner)?,
+    };
     let matching = |registry: &RegistryView| {
         let mut records = search.matches(registry, mesh.now());
         records.retain(|record| {
-            record.name.zip(Skill::of(record.capabilities)).is_some_and(|(name, skill)| query.matches(name, skill))
+            record
+                .name
+                .zip(Skill::of(record.capabilities))
+                .is_some_and(|(name, skill)| query.matches(name, skill))
         });
         records
     };
     // A name starts wider, in order to notice a second owner.
-    let mut breadth = if query.name.is_some() { Breadth::Medium } else { Breadth::Narrow };
-    let suffices = |registry: &RegistryView| matching(registry).iter().any(|it| is_seller(context, registry, it));
+    let mut breadth = if query.name.is_some() {
+        Breadth::Medium
+    } else {
+        Breadth::Narrow
+    };
+    let suffices = |registry: &RegistryView| {
+        matching(registry)
+            .iter()
+            .any(|it| is_seller(context, registry, it))
+    };
     let registry = context.search(&search, &mut breadth, suffices).await;
     let records = matching(&registry);
     Ok((registry, records))
@@ -425,24 +635,54 @@ async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, 
     let mesh = &context.services.mesh;
     let (registry, records) = find_records(context, query).await?;
     if let (Some(_), Some(needed), true) = (query.name, query.skill, records.is_empty()) {
-        let (_, namesakes) = find_records(context, &AgentQuery { skill: None, ..*query }).await?;
-        if let Some(skill) = namesakes.iter().find_map(|record| Skill::of(record.capabilities)) {
+        let (_, namesakes) = find_records(
+            context,
+            &AgentQuery {
+                skill: None,
+                ..*query
+            },
+        )
+        .await?;
+        if let Some(skill) = namesakes
+            .iter()
+            .find_map(|record| Skill::of(record.capabilities))
+        {
             return Ok(TaskError::NotFound(format!(
-                "agent {query} has the skill `{skill}`, but this request needs an agent with the skill `{needed}`; see \
-                 `mesh30k mesh find --capability attached`"
+                "agent {query} has the skill `{skill}`, but this request needs an agent with the \
+                 skill `{needed}`; see `mesh30k mesh find --capability attached`"
             )));
         }
     }
     if let Some(name) = query.name.filter(|_| records.is_empty()) {
-        let subscribers = Query { capabilities: Capabilities::ACTUATE, state: None, ..Query::default() };
-        let search = Search { query: subscribers, name: Some(name), hosts: context.hosts_of(query.owner)? };
-        if search.matches(&registry, mesh.now()).iter().any(|record| Skill::of(record.capabilities).is_none()) {
+        let subscribers = Query {
+            capabilities: Capabilities::ACTUATE,
+            state: None,
+            ..Query::default()
+        };
+        let search = Search {
+            query: subscribers,
+            name: Some(name),
+            hosts: context.hosts_of(query.owner)?,
+        };
+        if search
+            .matches(&registry, mesh.now())
+            .iter()
+            .any(|record| Skill::of(record.capabilities).is_none())
+        {
             return Ok(TaskError::Invalid(crate::attached::takes_no_jobs(name)));
         }
     }
-    let what = if query.name.is_none() && query.skill.is_some() { "agent with the skill" } else { "agent" };
-    Ok(TaskError::NotFound(match PlacementError::inactive(&registry, &records, mesh.now()) {
-        Some(reason) => format!("{query} is not available: {reason}"),
-        None => format!("no {what} {query} is attached now; see `mesh30k mesh find --capability attached`"),
-    }))
+    let what = if query.name.is_none() && query.skill.is_some() {
+        "agent with the skill"
+    } else {
+        "agent"
+    };
+    Ok(TaskError::NotFound(
+        match PlacementError::inactive(&registry, &records, mesh.now()) {
+            Some(reason) => format!("{query} is not available: {reason}"),
+            None => format!(
+                "no {what} {query} is attached now; see `mesh30k mesh find --capability attached`"
+            ),
+        },
+    ))
 }

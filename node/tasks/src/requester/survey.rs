@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, NetworkKind, NodeId, Scope, Skill, Uftns};
+use mesh30k_ledger::types::{
+    AgentClass, AgentId, Capabilities, NetworkKind, NodeId, Scope, Skill, Uftns,
+};
 use mesh30k_membership_core::registry::{Breadth, Record, Shortage};
 use mesh30k_tasks_core::dispatch::Coverage;
 use mesh30k_tasks_core::driver::Target;
@@ -21,7 +23,8 @@ use crate::attached::check_delegate;
 
 /// Maximum number of slots that a host on a public network is believed to have.
 pub(super) const SLOTS_MAX: u32 = 64;
-/// The slots that a single call assumes for an attached agent. It saves the round trip for an offer.
+/// The slots that a single call assumes for an attached agent. It saves the round trip for an
+/// offer.
 const AGENT_SLOTS: u32 = 4;
 /// The ranking weight at which a doubled price counts as much as a doubled response time.
 const EQUAL_WEIGHT_PPM: u32 = 1_000_000;
@@ -32,7 +35,8 @@ pub(super) struct Survey {
     pub(super) targets: Vec<Target>,
     /// Why a node was left out. It explains an empty list of targets.
     pub(super) obstacle: Option<Failure>,
-    /// True if the obstacle is a freeze, a denial or another decision, so that waiting a few seconds will not help.
+    /// True if the obstacle is a freeze, a denial or another decision, so that waiting a few
+    /// seconds will not help.
     pub(super) is_forbidden: bool,
     /// True if some hosts had not answered when the survey ended.
     pub(super) is_partial: bool,
@@ -44,7 +48,8 @@ pub(super) struct Survey {
     exclusions: Vec<(NodeId, Failure)>,
     /// A freeze that has kept a host out.
     pub(super) freeze: Option<Failure>,
-    /// How much of the mesh was searched. `None` if no other node may run the task, or none was found.
+    /// How much of the mesh was searched. `None` if no other node may run the task, or none was
+    /// found.
     pub(super) breadth: Option<Breadth>,
 }
 
@@ -57,23 +62,38 @@ pub(super) struct Surveyor<'a> {
 impl Surveyor<'_> {
     /// Returns the current candidates. If `is_quick` is set, it does not wait for slow hosts.
     ///
-    /// In a large mesh, the survey starts at `breadth` and widens until it has a candidate. Hosts that give no usable
-    /// offer widen it only up to [`Breadth::Wide`].
+    /// In a large mesh, the survey starts at `breadth` and widens until it has a candidate. Hosts
+    /// that give no usable offer widen it only up to [`Breadth::Wide`].
     pub(super) async fn survey(&self, is_quick: bool, mut breadth: Breadth) -> Survey {
         loop {
             let mut survey = Survey::default();
             if let Err(error) = self.fill(&mut survey, is_quick, breadth).await {
                 survey.obstacle = Some(error.into());
             }
-            match survey.breadth.map(|searched| (searched, searched.after(Shortage::Capacity))) {
-                Some((searched, next)) if next > searched && survey.targets.is_empty() => breadth = next,
+            match survey
+                .breadth
+                .map(|searched| (searched, searched.after(Shortage::Capacity)))
+            {
+                Some((searched, next)) if next > searched && survey.targets.is_empty() => {
+                    breadth = next
+                }
                 _ => return survey,
             }
         }
     }
 
-    async fn fill(&self, survey: &mut Survey, is_quick: bool, breadth: Breadth) -> Result<(), StateError> {
-        if let Err(denied) = self.context.executor.kill_switch.check_module(self.submission.program().0) {
+    async fn fill(
+        &self,
+        survey: &mut Survey,
+        is_quick: bool,
+        breadth: Breadth,
+    ) -> Result<(), StateError> {
+        if let Err(denied) = self
+            .context
+            .executor
+            .kill_switch
+            .check_module(self.submission.program().0)
+        {
             survey.exclude(&denied);
             return Ok(());
         }
@@ -93,11 +113,16 @@ impl Surveyor<'_> {
         self.expect_temporary_members(survey)
     }
 
-    /// Counts an open invitation for temporary members as an absent host. Otherwise the tasks that only they can run
-    /// would fail between two allocations.
+    /// Counts an open invitation for temporary members as an absent host. Otherwise the tasks that
+    /// only they can run would fail between two allocations.
     fn expect_temporary_members(&self, survey: &mut Survey) -> Result<(), StateError> {
-        let may_use_newcomer = self.submission.agents.is_none() && self.submission.spec.options.hosts.is_empty();
-        if !may_use_newcomer || !survey.targets.is_empty() || survey.has_absent_host || survey.freeze.is_some() {
+        let may_use_newcomer =
+            self.submission.agents.is_none() && self.submission.spec.options.hosts.is_empty();
+        if !may_use_newcomer
+            || !survey.targets.is_empty()
+            || survey.has_absent_host
+            || survey.freeze.is_some()
+        {
             return Ok(());
         }
         let ledger = &self.context.services.ledger;
@@ -108,11 +133,14 @@ impl Surveyor<'_> {
             .iter()
             .any(|it| it.role == InvitedRole::Temporary && it.is_usable(now))
         {
-            let cause = survey.obstacle.as_ref().map_or_else(|| "no member takes tasks".to_owned(), Failure::to_string);
+            let cause = survey
+                .obstacle
+                .as_ref()
+                .map_or_else(|| "no member takes tasks".to_owned(), Failure::to_string);
             // All tasks of a class share this text, so it cannot have the task's id.
             let reason = format!(
-                "{cause}. The task will not start unless a temporary member joins that can run it; if it is a mistake, \
-                 cancel it with Ctrl-C or `mesh30k task cancel ID`"
+                "{cause}. The task will not start unless a temporary member joins that can run it; \
+                 if it is a mistake, cancel it with Ctrl-C or `mesh30k task cancel ID`"
             );
             survey.obstacle = Some(Failure::unavailable(reason));
             survey.has_absent_host = true;
@@ -128,22 +156,33 @@ impl Surveyor<'_> {
         mut breadth: Breadth,
     ) -> Result<(), StateError> {
         let can_ask_all = self.context.services.kind().is_membership_closed();
-        let is_call = self.submission.agents.is_some() && !self.submission.spec.is_batch() && !self.is_patient();
+        let is_call = self.submission.agents.is_some()
+            && !self.submission.spec.is_batch()
+            && !self.is_patient();
         if can_ask_all && !is_call || self.submission.spec.options.all {
             let members = self.members(survey, request).await?;
             self.add_offers(survey, members, is_quick).await;
             return Ok(());
         }
-        let shortlist = self.context.shortlist(request, self.submission.spec.options.prefer, &mut breadth).await?;
+        let shortlist = self
+            .context
+            .shortlist(request, self.submission.spec.options.prefer, &mut breadth)
+            .await?;
         survey.breadth = shortlist.is_ok().then_some(breadth);
         match shortlist {
             Ok(ranked) if is_call => self.add_agents(survey, &ranked)?,
-            Ok(ranked) => self.add_offers(survey, self.shortlisted(ranked), is_quick).await,
+            Ok(ranked) => {
+                self.add_offers(survey, self.shortlisted(ranked), is_quick)
+                    .await
+            }
             Err(error) => {
                 survey.exclude(&error);
-                // Without a quorum, the registry takes every agent for offline. The hosts that a task names are few, so
-                // they can be asked on any network.
-                let seems_absent = matches!(error, PlacementError::NoAgent | PlacementError::Inactive { .. });
+                // Without a quorum, the registry takes every agent for offline. The hosts that a
+                // task names are few, so they can be asked on any network.
+                let seems_absent = matches!(
+                    error,
+                    PlacementError::NoAgent | PlacementError::Inactive { .. }
+                );
                 let can_ask_named = seems_absent && !self.submission.spec.options.hosts.is_empty();
                 if (can_ask_all || can_ask_named) && survey.targets.is_empty() {
                     let members = self.members(survey, request).await?;
@@ -155,35 +194,53 @@ impl Surveyor<'_> {
         Ok(())
     }
 
-    /// A task that may wait for weeks asks for offers, because each refused order would enter its journal.
+    /// A task that may wait for weeks asks for offers, because each refused order would enter its
+    /// journal.
     fn is_patient(&self) -> bool {
         let spec = &self.submission.spec;
-        spec.awaits_agent() || self.context.services.kind().is_membership_closed() && spec.is_patient()
+        spec.awaits_agent()
+            || self.context.services.kind().is_membership_closed() && spec.is_patient()
     }
 
-    /// Applies the task's options and this requester's experience. Returns the request for other nodes, if any is
-    /// allowed, and whether this node is allowed.
-    fn allowed_hosts(&self, survey: &mut Survey) -> Result<(Option<PlacementRequest>, bool), StateError> {
+    /// Applies the task's options and this requester's experience. Returns the request for other
+    /// nodes, if any is allowed, and whether this node is allowed.
+    fn allowed_hosts(
+        &self,
+        survey: &mut Survey,
+    ) -> Result<(Option<PlacementRequest>, bool), StateError> {
         let services = &self.context.services;
         let options = &self.submission.spec.options;
         let roster = services.ledger.reader().roster();
         let me = services.me();
-        let mut hosts = self.context.hosts_of(self.submission.agents.and_then(|agents| agents.owner))?;
+        let mut hosts = self
+            .context
+            .hosts_of(self.submission.agents.and_then(|agents| agents.owner))?;
         if !options.hosts.is_empty() {
             let is_owned = |host: &NodeId| hosts.as_ref().is_none_or(|owned| owned.contains(host));
             hosts = Some(options.hosts.iter().copied().filter(is_owned).collect());
         }
-        let is_wanted =
-            |host: &NodeId| roster.nodes.contains_key(host) && hosts.as_ref().is_none_or(|hosts| hosts.contains(host));
-        let mut excluded: BTreeSet<NodeId> = self.context.memory.banned().into_iter().filter(is_wanted).collect();
+        let is_wanted = |host: &NodeId| {
+            roster.nodes.contains_key(host)
+                && hosts.as_ref().is_none_or(|hosts| hosts.contains(host))
+        };
+        let mut excluded: BTreeSet<NodeId> = self
+            .context
+            .memory
+            .banned()
+            .into_iter()
+            .filter(is_wanted)
+            .collect();
         if let Some(host) = excluded.last() {
-            survey.obstacle =
-                Some(Failure::forbidden(format!("node {host} signed a false receipt in the last 24 hours")));
+            survey.obstacle = Some(Failure::forbidden(format!(
+                "node {host} signed a false receipt in the last 24 hours"
+            )));
         }
         excluded.extend(options.excluded_host);
-        // The owner of a node that takes no tasks does not expect their own tasks to run there by chance.
-        let is_unwanted =
-            !services.settings.enabled && !options.hosts.contains(&me) && self.submission.agents.is_none();
+        // The owner of a node that takes no tasks does not expect their own tasks to run there by
+        // chance.
+        let is_unwanted = !services.settings.enabled
+            && !options.hosts.contains(&me)
+            && self.submission.agents.is_none();
         let is_local_allowed = is_wanted(&me) && !is_unwanted && !excluded.contains(&me);
         excluded.insert(me);
         let is_allowed = |host: &NodeId| is_wanted(host) && !excluded.contains(host);
@@ -193,13 +250,21 @@ impl Surveyor<'_> {
         };
         survey.is_forbidden = !has_others && !is_local_allowed;
         if survey.is_forbidden && survey.obstacle.is_none() && options.excluded_host == Some(me) {
-            let reason = "there is no other node for this task; remove --remote to run it on this node";
+            let reason =
+                "there is no other node for this task; remove --remote to run it on this node";
             survey.obstacle = Some(Failure::declined(reason.to_owned()));
         }
-        Ok((has_others.then(|| self.request(hosts, excluded)), is_local_allowed))
+        Ok((
+            has_others.then(|| self.request(hosts, excluded)),
+            is_local_allowed,
+        ))
     }
 
-    fn request(&self, hosts: Option<BTreeSet<NodeId>>, excluded: BTreeSet<NodeId>) -> PlacementRequest {
+    fn request(
+        &self,
+        hosts: Option<BTreeSet<NodeId>>,
+        excluded: BTreeSet<NodeId>,
+    ) -> PlacementRequest {
         let skill = self.submission.agents.and_then(|agents| agents.skill);
         PlacementRequest {
             capabilities: skill.map_or(Capabilities::COMPUTE, |skill| skill.capabilities()),
@@ -217,11 +282,20 @@ impl Surveyor<'_> {
         let roster = services.ledger.reader().roster();
         let freezes = services.mesh.freezes().view();
         let at = services.mesh.now();
-        let mut agents =
-            roster.hosted_by(services.me()).filter(|agent| agent.capabilities.contains(Capabilities::COMPUTE));
-        let mut obstacle = freezes.active().scope(Scope::Global, at).map(PlacementError::Frozen);
+        let mut agents = roster
+            .hosted_by(services.me())
+            .filter(|agent| agent.capabilities.contains(Capabilities::COMPUTE));
+        let mut obstacle = freezes
+            .active()
+            .scope(Scope::Global, at)
+            .map(PlacementError::Frozen);
         let agent = agents.find(|agent| {
-            obstacle = self.context.executor.kill_switch.check_agent(agent.id).err();
+            obstacle = self
+                .context
+                .executor
+                .kill_switch
+                .check_agent(agent.id)
+                .err();
             obstacle.is_none()
         });
         obstacle.map_or(Ok(agent.map(|agent| agent.id)), Err)
@@ -230,11 +304,20 @@ impl Surveyor<'_> {
     async fn add_own_machine(&self, survey: &mut Survey) -> Result<(), StateError> {
         let services = &self.context.services;
         let me = services.me();
-        let Ok(agent) = self.own_agent().inspect_err(|obstacle| survey.exclude_host(me, obstacle)) else {
+        let Ok(agent) = self
+            .own_agent()
+            .inspect_err(|obstacle| survey.exclude_host(me, obstacle))
+        else {
             return Ok(());
         };
         let idle = self.own_candidate(None)?;
-        let target = |candidate, fingerprint| Target { candidate, agent, name: None, quote: None, fingerprint };
+        let target = |candidate, fingerprint| Target {
+            candidate,
+            agent,
+            name: None,
+            quote: None,
+            fingerprint,
+        };
         match &self.submission.spec.program {
             Program::Wasm(program) => {
                 if let Err(refusal) = self.context.executor.check_not_draining() {
@@ -242,16 +325,41 @@ impl Surveyor<'_> {
                     return Ok(());
                 }
                 let is_foreign = self.context.executor.is_foreign(self.submission.person());
-                let load = if is_foreign { services.sandbox.foreign_load() } else { services.sandbox.load() };
+                let load = if is_foreign {
+                    services.sandbox.foreign_load()
+                } else {
+                    services.sandbox.load()
+                };
                 let queued = load.running.saturating_add(load.waiting);
                 let module = program.module;
-                let compile_bytes = if services.sandbox.is_compiled(&module.hash) { 0 } else { module.size };
-                survey.targets.push(target(Candidate { slots: load.slots, queued, compile_bytes, ..idle }, None));
+                let compile_bytes = if services.sandbox.is_compiled(&module.hash) {
+                    0
+                } else {
+                    module.size
+                };
+                survey.targets.push(target(
+                    Candidate {
+                        slots: load.slots,
+                        queued,
+                        compile_bytes,
+                        ..idle
+                    },
+                    None,
+                ));
             }
             Program::Native(program) => {
-                match self.context.executor.native_offer(&program.requirements(), self.submission.person()).await {
+                match self
+                    .context
+                    .executor
+                    .native_offer(&program.requirements(), self.submission.person())
+                    .await
+                {
                     Ok(offer) => {
-                        let candidate = Candidate { slots: offer.slots.max(1), queued: offer.queued, ..idle };
+                        let candidate = Candidate {
+                            slots: offer.slots.max(1),
+                            queued: offer.queued,
+                            ..idle
+                        };
                         survey.targets.push(target(candidate, offer.fingerprint));
                     }
                     Err(refusal) => survey.refusals.push((me, refusal)),
@@ -264,9 +372,14 @@ impl Surveyor<'_> {
 
     fn add_own_agents(&self, survey: &mut Survey, agents: &AgentQuery) -> Result<(), StateError> {
         let services = &self.context.services;
-        let rows = services.attached.callable_rows().into_iter().filter(|row| agents.matches(row.name, row.skill));
+        let rows = services
+            .attached
+            .callable_rows()
+            .into_iter()
+            .filter(|row| agents.matches(row.name, row.skill));
         let is_current = |agent| !services.attached.contexts().is_catching_up(agent);
-        for row in rows.filter(|row| (row.is_present && is_current(row.agent)) || self.is_patient()) {
+        for row in rows.filter(|row| (row.is_present && is_current(row.agent)) || self.is_patient())
+        {
             if self.closes_cycle(survey, row.agent) {
                 continue;
             }
@@ -301,7 +414,11 @@ impl Surveyor<'_> {
                 continue;
             }
             let candidate = self.own_candidate(Some(row.agent))?;
-            let candidate = Candidate { slots: row.slots.into(), queued: row.queue_depth, ..candidate };
+            let candidate = Candidate {
+                slots: row.slots.into(),
+                queued: row.queue_depth,
+                ..candidate
+            };
             survey.targets.push(Target {
                 candidate,
                 agent: Some(row.agent),
@@ -322,7 +439,13 @@ impl Surveyor<'_> {
             let candidate = agent_candidate(record, host, self.context.services.kind());
             self.add(
                 survey,
-                Target { candidate, agent: Some(record.agent), name: record.name, quote: None, fingerprint: None },
+                Target {
+                    candidate,
+                    agent: Some(record.agent),
+                    name: record.name,
+                    quote: None,
+                    fingerprint: None,
+                },
             );
         }
         Ok(())
@@ -331,8 +454,15 @@ impl Surveyor<'_> {
     /// Returns whether `agent` itself waits for this task. If so, records that as the obstacle.
     pub(super) fn closes_cycle(&self, survey: &mut Survey, agent: AgentId) -> bool {
         let callers = &self.submission.spec.options.callers;
-        let Some(start) = callers.iter().position(|caller| *caller == agent) else { return false };
-        let cycle: Vec<_> = callers.iter().skip(start).chain([&agent]).map(AgentId::to_string).collect();
+        let Some(start) = callers.iter().position(|caller| *caller == agent) else {
+            return false;
+        };
+        let cycle: Vec<_> = callers
+            .iter()
+            .skip(start)
+            .chain([&agent])
+            .map(AgentId::to_string)
+            .collect();
         survey.obstacle = Some(Failure::invalid(format!(
             "call cycle: agent {}; an agent cannot call one of its callers",
             cycle.join(" -> ")
@@ -347,19 +477,27 @@ impl Surveyor<'_> {
         if rate <= limit {
             survey.targets.push(target);
         } else {
-            survey.obstacle =
-                Some(Failure::declined(format!("node {} asks {rate}, but this task accepts at most {limit}", id.host)));
-            survey.exclusions.extend(survey.obstacle.clone().map(|obstacle| (id.host, obstacle)));
+            survey.obstacle = Some(Failure::declined(format!(
+                "node {} asks {rate}, but this task accepts at most {limit}",
+                id.host
+            )));
+            survey
+                .exclusions
+                .extend(survey.obstacle.clone().map(|obstacle| (id.host, obstacle)));
         }
     }
 
     fn own_candidate(&self, agent: Option<AgentId>) -> Result<Candidate, StateError> {
         let host = self.context.services.me();
         let reading = self.context.services.live_mg_per_kwh();
-        Ok(Candidate { id: CandidateId { host, agent }, ..self.candidate(host, reading, true)? })
+        Ok(Candidate {
+            id: CandidateId { host, agent },
+            ..self.candidate(host, reading, true)?
+        })
     }
 
-    /// Returns a host's sandbox, idle and free. Only a private mesh believes a host's `reading` and its claimed country.
+    /// Returns a host's sandbox, idle and free. Only a private mesh believes a host's `reading` and
+    /// its claimed country.
     pub(super) fn candidate(
         &self,
         host: NodeId,
@@ -367,14 +505,19 @@ impl Surveyor<'_> {
         is_established: bool,
     ) -> Result<Candidate, StateError> {
         let services = &self.context.services;
-        let power = services.node(host).map(|node| services.power(&node, reading)).transpose()?;
+        let power = services
+            .node(host)
+            .map(|node| services.power(&node, reading))
+            .transpose()?;
         Ok(Candidate {
             id: CandidateId { host, agent: None },
             is_local: host == services.me(),
             rate: Uftns::ZERO,
-            mg_per_kwh: power
-                .map_or(u64::MAX, |(_, intensity, renewable_ppm)| net_mg_per_kwh(intensity.mg_per_kwh, renewable_ppm)),
-            is_attested: services.kind().trusts_reports() || power.is_some_and(|(location, ..)| location.is_attested),
+            mg_per_kwh: power.map_or(u64::MAX, |(_, intensity, renewable_ppm)| {
+                net_mg_per_kwh(intensity.mg_per_kwh, renewable_ppm)
+            }),
+            is_attested: services.kind().trusts_reports()
+                || power.is_some_and(|(location, ..)| location.is_attested),
             is_established: services.kind().trusts_reports() || is_established,
             slots: 1,
             queued: 0,
@@ -388,17 +531,25 @@ impl Surveyor<'_> {
 /// Returns an attached agent as a candidate, given the candidate for its `host`.
 const fn agent_candidate(record: &Record, host: Candidate, kind: NetworkKind) -> Candidate {
     Candidate {
-        id: CandidateId { host: record.host, agent: Some(record.agent) },
+        id: CandidateId {
+            host: record.host,
+            agent: Some(record.agent),
+        },
         rate: Uftns(record.price_uftns),
         slots: AGENT_SLOTS,
         queued: record.impedance.queue_depth,
         // On a public network, a host could claim any response time.
-        latency_ms: if kind.trusts_reports() { record.z_us / 1_000 } else { 0 },
+        latency_ms: if kind.trusts_reports() {
+            record.z_us / 1_000
+        } else {
+            0
+        },
         ..host
     }
 }
 
-/// Returns the class of the agents with a skill, if they are people. That of a program depends on its measured speed.
+/// Returns the class of the agents with a skill, if they are people. That of a program depends on
+/// its measured speed.
 pub(super) fn required_class(skill: Skill) -> Option<AgentClass> {
     (skill == Skill::Review).then(|| skill.class())
 }

@@ -30,10 +30,12 @@ use super::submission::{read_listings, sync_inputs};
 use super::token_rights::{check_retry, lease_own_inputs};
 use crate::services::blocking;
 
-/// How long a retry waits for the refund of the earlier run. It is shorter than the client's default timeout.
+/// How long a retry waits for the refund of the earlier run. It is shorter than the client's
+/// default timeout.
 const REFUND_WAIT: Duration = Duration::from_secs(20);
 
-/// A task that this node runs for a client. Clones refer to the same task, and dropping them does not affect it.
+/// A task that this node runs for a client. Clones refer to the same task, and dropping them does
+/// not affect it.
 #[derive(Clone)]
 pub struct Task(pub(super) Funding);
 
@@ -47,19 +49,28 @@ impl Task {
         self.0.task.submission().token.map(|(token, _)| token)
     }
 
-    /// Returns whether a token, a login or an agent submitted the task, so that it lacks the owner's rights.
+    /// Returns whether a token, a login or an agent submitted the task, so that it lacks the
+    /// owner's rights.
     pub fn is_delegated(&self) -> bool {
         self.submission().is_delegated()
     }
 
-    /// Returns whether the task has effects that must not be repeated without the submitter's consent.
+    /// Returns whether the task has effects that must not be repeated without the submitter's
+    /// consent.
     pub fn is_at_most_once(&self) -> bool {
         self.0.task.is_at_most_once()
     }
 
-    /// Returns whether the task was submitted or has ended after `time`. This is cheaper than [`Self::status`].
+    /// Returns whether the task was submitted or has ended after `time`. This is cheaper than
+    /// [`Self::status`].
     pub fn was_submitted_or_ended_after(&self, time: TimeMs) -> bool {
-        self.submission().at > time || self.0.task.record().ended().is_some_and(|ended| ended > time)
+        self.submission().at > time
+            || self
+                .0
+                .task
+                .record()
+                .ended()
+                .is_some_and(|ended| ended > time)
     }
 
     pub(crate) fn submission(&self) -> Arc<Submission> {
@@ -76,7 +87,8 @@ impl Task {
         matches!(self.0.task.submission().spec.program, Program::Wasm(_))
     }
 
-    /// Returns whether the node's owner has submitted the task with the CLI, and its jobs cannot reach the network.
+    /// Returns whether the node's owner has submitted the task with the CLI, and its jobs cannot
+    /// reach the network.
     pub fn is_offline_command(&self) -> bool {
         let spec = &self.submission().spec;
         let has_directory = spec.options.work_dir.is_some() || spec.options.output_dir.is_some();
@@ -101,7 +113,10 @@ impl Task {
         let mut changes = task.changes();
         // The backlog changes the reason of a whole class at once, and does not notify each task.
         let check_every = Duration::from_millis(QUIET_MS);
-        while tokio::time::timeout(check_every, changes.wait_for(|version| *version > after)).await.is_err() {
+        while tokio::time::timeout(check_every, changes.wait_for(|version| *version > after))
+            .await
+            .is_err()
+        {
             if task.backlog_reason() != reason {
                 task.notify();
             }
@@ -111,14 +126,18 @@ impl Task {
 
     /// Waits until the task has ended and its unspent money is refunded.
     pub async fn settled(&self) -> TaskStatus {
-        self.0.task.wait_for(|record| record.is_settled().then_some(())).await;
+        self.0
+            .task
+            .wait_for(|record| record.is_settled().then_some(()))
+            .await;
         self.status()
     }
 
     /// Waits for the output archive of a part. From then on, the blob store may evict the archive.
     ///
     /// # Errors
-    /// Fails if the part does not exist, has ended without a result, or the result has been evicted.
+    /// Fails if the part does not exist, has ended without a result, or the result has been
+    /// evicted.
     pub async fn output(&self, part: u32) -> Result<Lease, TaskError> {
         let output = self.peek_output(part).await;
         self.acknowledge(part);
@@ -128,14 +147,20 @@ impl Task {
     /// Lets the blob store evict a part's output, because a client has stored it.
     pub fn acknowledge(&self, part: u32) {
         let task = &self.0.task;
-        let Some(output) = task.outputs().remove(&part) else { return };
+        let Some(output) = task.outputs().remove(&part) else {
+            return;
+        };
         if let Some(dependency) = task.as_dependency() {
             dependency.protect(&[output.blob()], &[]);
         }
         drop(output);
         let is_complete = task.record().parts_left() == 0;
         let was_last = is_complete && task.outputs().is_empty();
-        task.log(if was_last { Event::Read } else { Event::OutputRead { part } });
+        task.log(if was_last {
+            Event::Read
+        } else {
+            Event::OutputRead { part }
+        });
     }
 
     /// Like [`Self::output`], but the archive stays protected from eviction.
@@ -145,20 +170,25 @@ impl Task {
     pub async fn peek_output(&self, part: u32) -> Result<Lease, TaskError> {
         let task = &self.0.task;
         let services = &self.0.context.services;
-        let output = task.wait_for(|record| match (record.parts().get(part as usize), record.state()) {
-            (None, _) => Some(Err(TaskError::NotFound(format!(
-                "part {part} does not exist: the task has {} parts, numbered from 0",
-                record.parts().len()
-            )))),
-            (Some(state), _) if state.result().is_some() => state.result().map(|result| Ok(result.output)),
-            (Some(PartState::Failed(failure)), _) => {
-                Some(Err(TaskError::Conflict(format!("part {part} has no result: {failure}"))))
-            }
-            (Some(_), TaskState::Running) => None,
-            (Some(_), state) => {
-                Some(Err(TaskError::Conflict(format!("part {part} has no result, because the task is {state}"))))
-            }
-        });
+        let output =
+            task.wait_for(
+                |record| match (record.parts().get(part as usize), record.state()) {
+                    (None, _) => Some(Err(TaskError::NotFound(format!(
+                        "part {part} does not exist: the task has {} parts, numbered from 0",
+                        record.parts().len()
+                    )))),
+                    (Some(state), _) if state.result().is_some() => {
+                        state.result().map(|result| Ok(result.output))
+                    }
+                    (Some(PartState::Failed(failure)), _) => Some(Err(TaskError::Conflict(
+                        format!("part {part} has no result: {failure}"),
+                    ))),
+                    (Some(_), TaskState::Running) => None,
+                    (Some(_), state) => Some(Err(TaskError::Conflict(format!(
+                        "part {part} has no result, because the task is {state}"
+                    )))),
+                },
+            );
         let lease = services.blobs.get(services.me(), &output.await?);
         lease.ok_or_else(|| {
             TaskError::NotFound(format!(
@@ -167,24 +197,34 @@ impl Task {
         })
     }
 
-    /// Stops the task and waits until its money is refunded. Results that were already delivered are kept and paid.
-    /// The wait lasts as long as the ledger stalls. A caller may stop waiting, and the refund continues.
+    /// Stops the task and waits until its money is refunded. Results that were already delivered
+    /// are kept and paid. The wait lasts as long as the ledger stalls. A caller may stop waiting,
+    /// and the refund continues.
     pub async fn cancel(&self) -> TaskStatus {
         if !self.status().state.has_ended() {
             self.0.task.log(Event::Cancelling);
-            self.0.context.backlog.on_cancelled(self.0.task.submission().sequence);
+            self.0
+                .context
+                .backlog
+                .on_cancelled(self.0.task.submission().sequence);
         }
         self.settled().await
     }
 
-    /// Runs the unfinished parts of a task that failed or was cancelled, and the parts on which an attached agent failed.
-    /// With `failed`, every part with a non-zero exit code runs again.
+    /// Runs the unfinished parts of a task that failed or was cancelled, and the parts on which an
+    /// attached agent failed. With `failed`, every part with a non-zero exit code runs again.
     ///
     /// # Errors
     /// Fails if there is nothing to run again, or if an input is no longer stored.
     pub(super) async fn retry(
         &self,
-        RetryRequest { max_cost_uftns, mandate, failed, limits, secrets }: RetryRequest,
+        RetryRequest {
+            max_cost_uftns,
+            mandate,
+            failed,
+            limits,
+            secrets,
+        }: RetryRequest,
         dependencies: Vec<Arc<Dependency>>,
     ) -> Result<TaskStatus, TaskError> {
         let task = &self.0.task;
@@ -194,11 +234,22 @@ impl Task {
             return conflict(&format!("the task is still {state}"));
         }
         if task.submission().spec.options.together {
-            return conflict("a task with --together has only one start time; run the command again instead");
+            return conflict(
+                "a task with --together has only one start time; run the command again instead",
+            );
         }
-        check_retry(&self.0.context.services, &task.submission(), max_cost_uftns.is_some() || mandate.is_some())?;
-        mandate.iter().try_for_each(check_mandate).map_err(|error| TaskError::Invalid(error.to_string()))?;
-        if mandate.as_ref().is_some_and(|it| (it.terms.task, it.terms.payer) != (task.id(), task.submission().payer)) {
+        check_retry(
+            &self.0.context.services,
+            &task.submission(),
+            max_cost_uftns.is_some() || mandate.is_some(),
+        )?;
+        mandate
+            .iter()
+            .try_for_each(check_mandate)
+            .map_err(|error| TaskError::Invalid(error.to_string()))?;
+        if mandate.as_ref().is_some_and(|it| {
+            (it.terms.task, it.terms.payer) != (task.id(), task.submission().payer)
+        }) {
             return Err(TaskError::Invalid(format!(
                 "the mandate must be for this task and from account {}",
                 task.submission().payer
@@ -210,13 +261,22 @@ impl Task {
                 "account {payer} must approve the new limit; add --key with its key"
             )));
         }
-        if tokio::time::timeout(REFUND_WAIT, self.settled()).await.is_err() {
+        if tokio::time::timeout(REFUND_WAIT, self.settled())
+            .await
+            .is_err()
+        {
             return Err(TaskError::Unavailable(
                 "the task's refund is still waiting for the ledger; try again later".to_owned(),
             ));
         }
         let inherited = self.lease_inherited().await?;
-        let inputs = lease_own_inputs(&self.0.context, self.token(), &task.submission().spec, &inherited).await?;
+        let inputs = lease_own_inputs(
+            &self.0.context,
+            self.token(),
+            &task.submission().spec,
+            &inherited,
+        )
+        .await?;
         let inputs = sync_inputs(&self.0.context, inputs).await?;
         let admission = self.0.context.backlog.admit(&task.submission(), inputs)?;
         let _turn = task.funding.lock().await;
@@ -226,11 +286,15 @@ impl Task {
         match status.state {
             _ if !status.is_settled => return conflict("the task is already being retried"),
             TaskState::Done if status.parts_failed == 0 => {
-                return conflict("every part has its result; to run the program again, use `mesh30k run --rerun`");
+                return conflict(
+                    "every part has its result; to run the program again, use \
+                     `mesh30k run --rerun`",
+                );
             }
             TaskState::Done if !failed && status.parts_done == status.parts => {
                 return conflict(
-                    "every part has its result; add --failed to run those with a non-zero exit code again",
+                    "every part has its result; add --failed to run those with a non-zero exit \
+                     code again",
                 );
             }
             _ => self.renew_secrets(secrets).await?,
@@ -238,25 +302,47 @@ impl Task {
         if let Some(resources) = resources {
             task.log(Event::LimitsChanged(resources));
         }
-        task.log(Event::Retried { max_cost: max_cost_uftns, mandate, failed });
+        task.log(Event::Retried {
+            max_cost: max_cost_uftns,
+            mandate,
+            failed,
+        });
         task.set_queue_state(QueueState::Starting);
         *task.dependencies.lock() = dependencies;
         self.enqueue(admission).await;
         let status = self.status();
         task.sync().await.map(|()| status).map_err(|error| {
             TaskError::Unavailable(format!(
-                "the retry has started, but a restart may undo it: {error}; check the node's disk with `mesh30k doctor`"
+                "the retry has started, but a restart may undo it: {error}; check the node's disk \
+                 with `mesh30k doctor`"
             ))
         })
     }
 
     /// Leases the inherited files. They are the submitter's own, although it has not uploaded them.
     async fn lease_inherited(&self) -> Result<Vec<Lease>, TaskError> {
-        let Some(tree) = self.0.task.inherited_tree() else { return Ok(Vec::new()) };
+        let Some(tree) = self.0.task.inherited_tree() else {
+            return Ok(Vec::new());
+        };
         let services = Arc::clone(&self.0.context.services);
-        let lease = move || services.blobs.tree(services.me(), &tree).map(|(_, leases)| leases);
-        let leased = read_listings(&self.0.context, &self.submission().spec, self.token().is_some(), lease).await;
-        leased.map_err(|error| TaskError::NotFound(format!("a file of --after is no longer on this node: {error}")))
+        let lease = move || {
+            services
+                .blobs
+                .tree(services.me(), &tree)
+                .map(|(_, leases)| leases)
+        };
+        let leased = read_listings(
+            &self.0.context,
+            &self.submission().spec,
+            self.token().is_some(),
+            lease,
+        )
+        .await;
+        leased.map_err(|error| {
+            TaskError::NotFound(format!(
+                "a file of --after is no longer on this node: {error}"
+            ))
+        })
     }
 
     /// Stores the secrets of a retry.
@@ -269,10 +355,15 @@ impl Task {
                 "the task needs the secrets {needed:?}, but the retry has {given:?}"
             )));
         }
-        task.submission().spec.check_parts(&secrets).map_err(|error| TaskError::Invalid(error.to_string()))?;
+        task.submission()
+            .spec
+            .check_parts(&secrets)
+            .map_err(|error| TaskError::Invalid(error.to_string()))?;
         let file = task.secret_file.clone();
         let written = blocking(move || file.write(secrets)).await;
-        written.map_err(|error| TaskError::Unavailable(format!("cannot store the task's secrets: {error}")))
+        written.map_err(|error| {
+            TaskError::Unavailable(format!("cannot store the task's secrets: {error}"))
+        })
     }
 
     /// Proves each false receipt of this task to the validators. They see the job and its input.
@@ -281,10 +372,24 @@ impl Task {
         let mut rows = Vec::new();
         for lie in lies {
             if self.0.task.submission().has_secrets() {
-                let outcome = "not proved, because the validators would need the task's secrets".to_owned();
-                rows.push(ProofRow { host: lie.receipt.report.host, part: lie.part, transaction: None, outcome });
+                let outcome =
+                    "not proved, because the validators would need the task's secrets".to_owned();
+                rows.push(ProofRow {
+                    host: lie.receipt.report.host,
+                    part: lie.part,
+                    transaction: None,
+                    outcome,
+                });
             } else if let Some(job) = self.0.task.submission().job(lie.part) {
-                rows.push(Proof { context: &self.0.context, lie, job }.submit().await);
+                rows.push(
+                    Proof {
+                        context: &self.0.context,
+                        lie,
+                        job,
+                    }
+                    .submit()
+                    .await,
+                );
             }
         }
         rows
@@ -303,14 +408,24 @@ impl Task {
             }
             task.enqueue_now(admission).await;
         };
-        spawn("task-dependencies", self.0.context.services.shutdown.clone().run_until_cancelled_owned(wait));
+        spawn(
+            "task-dependencies",
+            self.0
+                .context
+                .services
+                .shutdown
+                .clone()
+                .run_until_cancelled_owned(wait),
+        );
     }
 
     /// Puts the task into the backlog, unless it must not wait or needs no host.
     async fn enqueue_now(&self, admission: Admission) {
         let task = self.clone();
         let enqueued = blocking(move || {
-            if TaskKind::of(&task.0.task.submission().spec.options) == TaskKind::Queued && !is_cached(&task.0) {
+            if TaskKind::of(&task.0.task.submission().spec.options) == TaskKind::Queued
+                && !is_cached(&task.0)
+            {
                 task.0.context.backlog.push(task.clone(), admission);
             } else {
                 task.start(admission, None);
@@ -324,26 +439,45 @@ impl Task {
         let driver = drive(self.0.clone(), admission, turn);
         let shutdown = self.0.context.services.shutdown.clone();
         let span = tracing::info_span!("task", id = %self.0.task.id().short());
-        spawn("task-driver", shutdown.run_until_cancelled_owned(Box::pin(driver)).instrument(span));
+        spawn(
+            "task-driver",
+            shutdown
+                .run_until_cancelled_owned(Box::pin(driver))
+                .instrument(span),
+        );
     }
 
     pub(super) fn new(context: &Arc<Context>, task: StoredTask) -> Self {
-        Self(Funding { context: Arc::clone(context), task: Arc::new(task) })
+        Self(Funding {
+            context: Arc::clone(context),
+            task: Arc::new(task),
+        })
     }
 }
 
 /// Returns what the parts of a retry ask for, if that changes.
-fn changed_resources(program: &Program, limits: NewLimits) -> Result<Option<ResourceRequest>, TaskError> {
+fn changed_resources(
+    program: &Program,
+    limits: NewLimits,
+) -> Result<Option<ResourceRequest>, TaskError> {
     if limits == NewLimits::default() {
         return Ok(None);
     }
-    // The limits of a WASI job belong to its hash, which the task's receipts and cached results name.
+    // The limits of a WASI job belong to its hash, which the task's receipts and cached results
+    // name.
     let Program::Native(program) = program else {
         return Err(TaskError::Invalid(
-            "only a native job can be retried with other limits; start a new task with `mesh30k run`".to_owned(),
+            "only a native job can be retried with other limits; start a new task with \
+             `mesh30k run`"
+                .to_owned(),
         ));
     };
-    let requirements = Requirements { resources: limits.applied_to(program.resources), ..program.requirements() };
-    requirements.check().map_err(|error| TaskError::Invalid(error.to_string()))?;
+    let requirements = Requirements {
+        resources: limits.applied_to(program.resources),
+        ..program.requirements()
+    };
+    requirements
+        .check()
+        .map_err(|error| TaskError::Invalid(error.to_string()))?;
     Ok(Some(requirements.resources))
 }

@@ -50,7 +50,8 @@ use crate::wire::HostOffer;
 
 /// Maximum number of unfinished programs of a token without job rights.
 const PROGRAMS_MAX: usize = 32;
-/// Maximum number of tasks that unpack inherited files at the same time. Each holds a few listings in memory.
+/// Maximum number of tasks that unpack inherited files at the same time. Each holds a few listings
+/// in memory.
 const UNPACKING_MAX: usize = 2;
 
 /// Why the stored tasks cannot be loaded.
@@ -69,7 +70,8 @@ pub(crate) struct Tasks {
     tasks: Arc<RetainedTasks>,
     damaged: BTreeMap<Hash, DamagedTask>,
     turns: Turns,
-    /// Held from counting a token's programs until its new one is admitted, so that no two get the last free place.
+    /// Held from counting a token's programs until its new one is admitted, so that no two get the
+    /// last free place.
     program_admission: tokio::sync::Mutex<()>,
     next_sequence: AtomicU64,
 }
@@ -82,7 +84,11 @@ impl Tasks {
         verifier: Arc<Verifier>,
         dir: &Path,
     ) -> Result<Self, OpenError> {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| FileError::unwritten(dir, error))?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(dir)
+            .map_err(|error| FileError::unwritten(dir, error))?;
         let memory = Memory::open(dir)?;
         let free_work = FreeWork::start(Arc::clone(&services));
         let (backlog, commands) = BacklogHandle::new();
@@ -109,17 +115,27 @@ impl Tasks {
         for id in TaskJournal::ids(store)? {
             match StoredTask::read(store, dir, id) {
                 Ok(stored) => {
-                    next_sequence = stored.submission().sequence.saturating_add(1).max(next_sequence);
+                    next_sequence = stored
+                        .submission()
+                        .sequence
+                        .saturating_add(1)
+                        .max(next_sequence);
                     let task = Task::new(&context, stored);
                     tasks.insert(task.0.task.id(), task);
                 }
                 Err(error) => {
                     tracing::error!(task = %id.short(), %error, "cannot resume a task");
-                    damaged.insert(id, DamagedTask::new(store, id, &error, context.services.account(), now()));
+                    damaged.insert(
+                        id,
+                        DamagedTask::new(store, id, &error, context.services.account(), now()),
+                    );
                 }
             }
         }
-        keep_inputs_for_retry(&context.services.blobs, tasks.values().map(|task| &*task.0.task));
+        keep_inputs_for_retry(
+            &context.services.blobs,
+            tasks.values().map(|task| &*task.0.task),
+        );
         let protection = protect_blobs(&context, tasks.values());
         for task in tasks.values() {
             let stored = &task.0.task;
@@ -133,7 +149,9 @@ impl Tasks {
             }
             resume(task, &mut idle, protection.clone());
         }
-        let open = tasks.iter().filter(|(_, task)| task.0.task.record().ended().is_none());
+        let open = tasks
+            .iter()
+            .filter(|(_, task)| task.0.task.record().ended().is_none());
         SecretFile::sweep(dir, open.map(|(id, _)| *id))?;
         start_backlog(Arc::clone(&context), commands, idle, protection);
         Ok(Self {
@@ -149,7 +167,8 @@ impl Tasks {
 
     pub(crate) async fn submit(&self, new: NewTask) -> Result<Task, TaskError> {
         let spec = &new.spec;
-        spec.check().map_err(|error| TaskError::Invalid(error.to_string()))?;
+        spec.check()
+            .map_err(|error| TaskError::Invalid(error.to_string()))?;
         let is_owner = new.token.is_none() && !spec.options.is_delegated;
         let _turn = self.turns.take(spec.id, is_owner).await;
         if let Some(damaged) = self.damaged.get(&spec.id) {
@@ -157,31 +176,54 @@ impl Tasks {
         }
         let existing = self.lock().get(&spec.id).cloned();
         if let Some(task) = existing {
-            let taken = || TaskError::Conflict(format!("task id {} is already in use; choose a random id", spec.id));
+            let taken = || {
+                TaskError::Conflict(format!(
+                    "task id {} is already in use; choose a random id",
+                    spec.id
+                ))
+            };
             // A login has no token either, but its task must not stand in for one of the owner's.
             let is_same_submitter = task.token() == new.token && task.is_delegated() != is_owner;
-            return if is_same_submitter { Ok(task) } else { Err(taken()) };
+            return if is_same_submitter {
+                Ok(task)
+            } else {
+                Err(taken())
+            };
         }
-        let fallback = new.has_free_fallback.then(|| new.clone().free_on(self.context.services.me()));
-        // A start takes locks that all callers need. The turns and the budgets for bodies and listings bound it.
+        let fallback = new
+            .has_free_fallback
+            .then(|| new.clone().free_on(self.context.services.me()));
+        // A start takes locks that all callers need. The turns and the budgets for bodies and
+        // listings bound it.
         match (gate::exempt(self.start(new)).await, fallback) {
-            (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => gate::exempt(self.start(free)).await,
+            (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => {
+                gate::exempt(self.start(free)).await
+            }
             (started, _) => started,
         }
     }
 
-    pub(crate) async fn retry(&self, task: &Task, request: RetryRequest) -> Result<TaskStatus, TaskError> {
+    pub(crate) async fn retry(
+        &self,
+        task: &Task,
+        request: RetryRequest,
+    ) -> Result<TaskStatus, TaskError> {
         if !task.0.task.record().is_blocked() {
             return task.retry(request, Vec::new()).await;
         }
         let dependencies = self.dependencies_of(&task.submission()).await?;
         for dependency in &dependencies {
-            dependency.check().map_err(|failure| TaskError::Conflict(format!("the task cannot run: {failure}")))?;
+            dependency.check().map_err(|failure| {
+                TaskError::Conflict(format!("the task cannot run: {failure}"))
+            })?;
         }
         task.retry(request, dependencies).await
     }
 
-    async fn dependencies_of(&self, submission: &Submission) -> Result<Vec<Arc<Dependency>>, TaskError> {
+    async fn dependencies_of(
+        &self,
+        submission: &Submission,
+    ) -> Result<Vec<Arc<Dependency>>, TaskError> {
         if submission.spec.options.after.is_empty() {
             return Ok(Vec::new());
         }
@@ -191,9 +233,16 @@ impl Tasks {
 
     /// Stores a task with an unused id, charges its token, and starts it.
     async fn start(&self, new: NewTask) -> Result<Task, TaskError> {
-        let NewTask { mut spec, token, inline_inputs, skipped_agents, .. } = new;
+        let NewTask {
+            mut spec,
+            token,
+            inline_inputs,
+            skipped_agents,
+            ..
+        } = new;
         let mut token_name = None;
-        // This check comes first, so that a token that cannot pay cannot fill the blob store either.
+        // This check comes first, so that a token that cannot pay cannot fill the blob store
+        // either.
         if let Some(token) = token {
             token_name = authorize(&self.context.services, token, &mut spec)?;
             self.check_token(token, &spec)?;
@@ -213,7 +262,9 @@ impl Tasks {
         }
         let dependencies = self.dependencies_of(&submission).await?;
         // A task with `all` has its final size only now.
-        self.tasks.make_room(token, is_owner, Size::of(&submission.spec)).await?;
+        self.tasks
+            .make_room(token, is_owner, Size::of(&submission.spec))
+            .await?;
         let inputs = sync_inputs(&self.context, inputs).await?;
         // Other submissions may have been admitted since the first check.
         let _admission = match token {
@@ -228,7 +279,9 @@ impl Tasks {
         submission.sequence = self.next_sequence.fetch_add(1, Ordering::Relaxed);
         let dir = self.dir.clone();
         let services = Arc::clone(&self.context.services);
-        let stored = blocking(move || StoredTask::create(&services.store, &services.tokens, &dir, submission));
+        let stored = blocking(move || {
+            StoredTask::create(&services.store, &services.tokens, &dir, submission)
+        });
         let task = Task::new(&self.context, stored.await?);
         self.lock().insert(task.0.task.id(), task.clone());
         *task.0.task.dependencies.lock() = dependencies;
@@ -246,11 +299,17 @@ impl Tasks {
     }
 
     pub(crate) fn within(&self, ids: &RangeInclusive<Hash>) -> Vec<Task> {
-        self.lock().range(ids.clone()).map(|(_, task)| task.clone()).collect()
+        self.lock()
+            .range(ids.clone())
+            .map(|(_, task)| task.clone())
+            .collect()
     }
 
     pub(crate) fn damaged_within(&self, ids: &RangeInclusive<Hash>) -> Vec<DamagedTask> {
-        self.damaged.range(ids.clone()).map(|(_, task)| task.clone()).collect()
+        self.damaged
+            .range(ids.clone())
+            .map(|(_, task)| task.clone())
+            .collect()
     }
 
     pub(crate) async fn agent_price(&self, query: AgentQuery) -> Result<(Skill, Uftns), TaskError> {
@@ -258,40 +317,61 @@ impl Tasks {
         Ok((agents.skill.unwrap_or_default(), median))
     }
 
-    pub(crate) async fn quotes(&self, own: &Result<HostOffer, Failure>) -> Result<QuotesAnswer, TaskError> {
+    pub(crate) async fn quotes(
+        &self,
+        own: &Result<HostOffer, Failure>,
+    ) -> Result<QuotesAnswer, TaskError> {
         Ok(self.context.quotes(own).await?)
     }
 
     fn has_program_limit(&self, token: TokenId, spec: &TaskSpec) -> bool {
-        matches!(spec.program, Program::Wasm(_)) && self.context.services.tokens.job_rights(token).is_none()
+        matches!(spec.program, Program::Wasm(_))
+            && self.context.services.tokens.job_rights(token).is_none()
     }
 
     /// Refuses a task that exceeds its token's spending limit or number of programs.
     fn check_token(&self, token: TokenId, spec: &TaskSpec) -> Result<(), TaskError> {
-        self.context.services.tokens.check_room(token, advance(&self.context.services, spec))?;
-        if self.has_program_limit(token, spec) && self.context.backlog.programs_of(token) >= PROGRAMS_MAX {
+        self.context
+            .services
+            .tokens
+            .check_room(token, advance(&self.context.services, spec))?;
+        if self.has_program_limit(token, spec)
+            && self.context.backlog.programs_of(token) >= PROGRAMS_MAX
+        {
             return Err(TaskError::Unavailable(format!(
-                "this token has {PROGRAMS_MAX} unfinished programs, which is the limit; wait for one"
+                "this token has {PROGRAMS_MAX} unfinished programs, which is the limit; wait for \
+                 one"
             )));
         }
         Ok(())
     }
 
-    /// Refuses a token's task at once if another node must be paid and the node's account cannot do that.
+    /// Refuses a token's task at once if another node must be paid and the node's account cannot do
+    /// that.
     fn check_balance(&self, submission: &Submission) -> Result<(), TaskError> {
         let services = &self.context.services;
         let payer = submission.payer;
         let cost = submission.max_cost;
         let is_own = |agents: &AgentQuery| {
             agents.owner.is_none_or(|owner| owner == payer)
-                && services.attached.callable_rows().iter().any(|row| agents.matches(row.name, row.skill))
+                && services
+                    .attached
+                    .callable_rows()
+                    .iter()
+                    .any(|row| agents.matches(row.name, row.skill))
         };
-        let balance = services.ledger.reader().read(|state| query::account(state, &payer))?.unwrap_or_default().balance;
+        let balance = services
+            .ledger
+            .reader()
+            .read(|state| query::account(state, &payer))?
+            .unwrap_or_default()
+            .balance;
         if balance >= cost || submission.agents.as_ref().is_some_and(is_own) {
             return Ok(());
         }
         Err(TaskError::Funds(format!(
-            "this may cost {cost}, but the node's account {payer} holds only {balance}; {HOW_TO_GET_FUNDS}"
+            "this may cost {cost}, but the node's account {payer} holds only {balance}; \
+             {HOW_TO_GET_FUNDS}"
         )))
     }
 

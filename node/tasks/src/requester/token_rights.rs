@@ -15,8 +15,8 @@ use super::error::TaskError;
 use super::submission::{inputs_of, lease_inputs};
 use crate::services::Services;
 
-/// Checks that a token may submit `spec`, and sets the task's spending limit. Returns the token's name, unless an
-/// attached agent is calling.
+/// Checks that a token may submit `spec`, and sets the task's spending limit. Returns the token's
+/// name, unless an attached agent is calling.
 pub(super) fn authorize(
     services: &Services,
     token: TokenId,
@@ -28,28 +28,44 @@ pub(super) fn authorize(
     let options = &mut spec.options;
     if is_native && row.is_none_or(|row| row.jobs.is_none()) {
         let advice = "ask the node's owner for a token from `mesh30k node token add NAME --jobs`";
-        return Err(TaskError::Invalid(format!("this token may not run native jobs; {advice}")));
+        return Err(TaskError::Invalid(format!(
+            "this token may not run native jobs; {advice}"
+        )));
     }
     // An agent would take this node for the caller, so the member could bypass its allow list.
     if is_member && matches!(spec.program, Program::Agent(_)) {
-        return Err(TaskError::Invalid("agents cannot be called through another member; remove --via".to_owned()));
+        return Err(TaskError::Invalid(
+            "agents cannot be called through another member; remove --via".to_owned(),
+        ));
     }
     let has_models = spec.program.connectivity().has_models;
     if is_member && has_models {
-        return Err(TaskError::Invalid("models cannot be called through another member; remove --via".to_owned()));
+        return Err(TaskError::Invalid(
+            "models cannot be called through another member; remove --via".to_owned(),
+        ));
     }
     if options.mandate.is_some() {
-        return Err(TaskError::Invalid("a token pays from its spending limit; remove --key".to_owned()));
+        return Err(TaskError::Invalid(
+            "a token pays from its spending limit; remove --key".to_owned(),
+        ));
     }
-    let is_free = !has_models && (is_native || !services.kind().is_work_paid() || options.hosts == [services.me()]);
+    let is_free = !has_models
+        && (is_native || !services.kind().is_work_paid() || options.hosts == [services.me()]);
     let left = row.map_or(0, |row| row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
     let fees = services.token_charge(Uftns::ZERO);
     let affordable = Uftns(left.saturating_sub(fees.0));
-    options.max_cost_uftns.get_or_insert(if is_free { Uftns::ZERO } else { affordable.min(MAX_COST_DEFAULT) });
-    Ok(row.map(|row| row.name).filter(|name| Tokens::of_agent(*name) != token))
+    options.max_cost_uftns.get_or_insert(if is_free {
+        Uftns::ZERO
+    } else {
+        affordable.min(MAX_COST_DEFAULT)
+    });
+    Ok(row
+        .map(|row| row.name)
+        .filter(|name| Tokens::of_agent(*name) != token))
 }
 
-/// Returns what a token is charged in advance. Native jobs are free, and work on this node costs no fees.
+/// Returns what a token is charged in advance. Native jobs are free, and work on this node costs no
+/// fees.
 pub(super) fn advance(services: &Services, spec: &TaskSpec) -> Uftns {
     let max_cost = spec.options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
     match spec.program {
@@ -59,20 +75,25 @@ pub(super) fn advance(services: &Services, spec: &TaskSpec) -> Uftns {
     }
 }
 
-/// Leases the inputs of a task. A token must have uploaded each of them, or have sent it `inline` with the task.
+/// Leases the inputs of a task. A token must have uploaded each of them, or have sent it `inline`
+/// with the task.
 pub(super) async fn lease_own_inputs(
     context: &Context,
     token: Option<TokenId>,
     spec: &TaskSpec,
     inline: &[Lease],
 ) -> Result<Vec<Lease>, TaskError> {
-    let Some(token) = token else { return lease_inputs(context, spec, false).await };
+    let Some(token) = token else {
+        return lease_inputs(context, spec, false).await;
+    };
     let inline: BTreeSet<BlobRef> = inline.iter().map(Lease::blob).collect();
     let is_own = |blob: &BlobRef| inline.contains(blob) || context.uploads.owns(token, blob);
-    // One error for both cases, without a hash, so that it does not reveal which files other people have.
+    // One error for both cases, without a hash, so that it does not reveal which files other people
+    // have.
     let not_uploaded = || {
         TaskError::NotFound(
-            "an input of the task was not uploaded with this token, or has been evicted; upload it again".to_owned(),
+            "an input of the task was not uploaded with this token, or has been evicted; upload it \
+             again".to_owned(),
         )
     };
     let (module, files, trees) = inputs_of(spec);
@@ -92,13 +113,16 @@ pub(super) async fn lease_own_inputs(
     Ok(leases)
 }
 
-/// Allows the retry of a token's task only if it stays free, because a token is charged once, at the submission.
+/// Allows the retry of a token's task only if it stays free, because a token is charged once, at
+/// the submission.
 pub(super) fn check_retry(
     services: &Services,
     submission: &Submission,
     changes_payment: bool,
 ) -> Result<(), TaskError> {
-    let Some((token, advance)) = submission.token else { return Ok(()) };
+    let Some((token, advance)) = submission.token else {
+        return Ok(());
+    };
     let reason = if !advance.is_zero() {
         "the task was paid with a spending token"
     } else if services.tokens.job_rights(token).is_none() {
@@ -108,5 +132,7 @@ pub(super) fn check_retry(
     } else {
         return Ok(());
     };
-    Err(TaskError::Conflict(format!("{reason}; send the request again instead")))
+    Err(TaskError::Conflict(format!(
+        "{reason}; send the request again instead"
+    )))
 }

@@ -9,7 +9,8 @@ use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard};
 /// One lock for each task id that is being submitted.
 pub(super) struct Turns {
     ids: parking_lot::Mutex<BTreeMap<Hash, Weak<Mutex<()>>>>,
-    /// Limits the concurrent submissions of tokens and logins. The first byte of the id selects the place.
+    /// Limits the concurrent submissions of tokens and logins. The first byte of the id selects the
+    /// place.
     places: [Mutex<()>; 256],
 }
 
@@ -21,13 +22,23 @@ pub(super) struct Turn<'a> {
 
 impl Turns {
     pub(super) fn new() -> Self {
-        Self { ids: parking_lot::Mutex::default(), places: std::array::from_fn(|_| Mutex::default()) }
+        Self {
+            ids: parking_lot::Mutex::default(),
+            places: std::array::from_fn(|_| Mutex::default()),
+        }
     }
 
     /// Waits for a submission's turn. The owner waits only for submissions with the same id.
     pub(super) async fn take(&self, id: Hash, is_owner: bool) -> Turn<'_> {
-        let place = if is_owner { None } else { Some(self.places[usize::from(id.0[0])].lock().await) };
-        Turn { _id: self.lock_of(id).lock_owned().await, _place: place }
+        let place = if is_owner {
+            None
+        } else {
+            Some(self.places[usize::from(id.0[0])].lock().await)
+        };
+        Turn {
+            _id: self.lock_of(id).lock_owned().await,
+            _place: place,
+        }
     }
 
     fn lock_of(&self, id: Hash) -> Arc<Mutex<()>> {

@@ -1,7 +1,7 @@
 //! Group commit of free results.
 //!
-//! Clients see a free result at once, but its host keeps a copy until this node releases it. That happens after
-//! the output and the journal are on disk. Many parts share one sync.
+//! Clients see a free result at once, but its host keeps a copy until this node releases it. That
+//! happens after the output and the journal are on disk. Many parts share one sync.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,8 @@ impl UnsyncedResults {
         self.outputs.is_empty()
     }
 
-    /// Makes the results durable, and then releases them. If the disk fails, the hosts keep their copies.
+    /// Makes the results durable, and then releases them. If the disk fails, the hosts keep their
+    /// copies.
     pub(super) async fn commit(self, Funding { context, task }: Funding) {
         if self.is_empty() {
             return;
@@ -38,7 +39,9 @@ impl UnsyncedResults {
         let outputs: Vec<_> = self.outputs.into_values().collect();
         let synced = blocking(move || {
             context.services.blobs.sync_all(&outputs)?;
-            task.journal.sync().map_err(|error| Failure::internal(error.to_string()))
+            task.journal
+                .sync()
+                .map_err(|error| Failure::internal(error.to_string()))
         });
         match synced.await {
             Ok(()) => drop(self.runs),

@@ -1,7 +1,8 @@
 //! Access control and storage quotas for the blobs of tokens.
 //!
-//! All people of a node share its blob store, and a hash is not a secret. A token may therefore name a blob only after
-//! it has sent the content itself (proof of ownership). No answer reveals whether the store has any other blob.
+//! All people of a node share its blob store, and a hash is not a secret. A token may therefore
+//! name a blob only after it has sent the content itself (proof of ownership). No answer reveals
+//! whether the store has any other blob.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -26,7 +27,10 @@ use crate::gate;
 use crate::services::{Services, blocking};
 
 const FILE: &str = "uploads.journal";
-const FORMAT: Format = Format { name: "uploads", version: 1 };
+const FORMAT: Format = Format {
+    name: "uploads",
+    version: 1,
+};
 /// The journal is compacted whenever it has doubled, but not below this many records.
 const COMPACTED_RECORDS_MIN: usize = 4_096;
 /// By default, this many tokens together can fill the blob store.
@@ -43,15 +47,17 @@ pub enum UploadError {
     #[error(transparent)]
     Quota(#[from] QuotaExceeded),
     #[error(
-        "the uploads of dashboard logins need {} bytes, but their limit is {}; wait for tasks to end (an unused upload \
-         counts for an hour), raise blobs.quota_mib, or use `mesh30k run` on the node's machine",
+        "the uploads of dashboard logins need {} bytes, but their limit is {}; wait for tasks to \
+         end (an unused upload counts for an hour), raise blobs.quota_mib, or use `mesh30k run` on \
+         the node's machine",
         .0.needed_bytes,
         .0.limit_bytes
     )]
     LoginQuota(QuotaExceeded),
     #[error(
-        "this token needs {} bytes for the inputs of its unfinished calls and its unread answers, but its limit is {}; \
-         wait for calls to end and read their answers, or ask the node's owner to raise blobs.quota_mib",
+        "this token needs {} bytes for the inputs of its unfinished calls and its unread answers, \
+         but its limit is {}; wait for calls to end and read their answers, or ask the node's \
+         owner to raise blobs.quota_mib",
         .0.needed_bytes,
         .0.limit_bytes
     )]
@@ -62,7 +68,8 @@ pub enum UploadError {
     Journal(#[from] JournalError),
 }
 
-/// Stores the files of the node's clients. A token of `None` stands for the owner. Clones share the same state.
+/// Stores the files of the node's clients. A token of `None` stands for the owner. Clones share the
+/// same state.
 #[derive(Clone)]
 pub struct Uploads {
     blobs: Blobs,
@@ -90,7 +97,11 @@ struct InFlight<'a> {
 impl Uploads {
     /// Loads the proofs. Blocks.
     pub(super) fn open(services: &Services) -> Self {
-        let uploads = Self { blobs: services.blobs.clone(), tokens: services.tokens.clone(), state: Arc::default() };
+        let uploads = Self {
+            blobs: services.blobs.clone(),
+            tokens: services.tokens.clone(),
+            state: Arc::default(),
+        };
         match Journal::open(uploads.path(), FORMAT) {
             Ok((journal, proofs)) => {
                 let mut state = uploads.state();
@@ -101,7 +112,9 @@ impl Uploads {
                 }
             }
             Err(JournalError::Io { error, .. }) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!(%error, "the holders of tokens must upload their files again"),
+            Err(error) => {
+                tracing::warn!(%error, "the holders of tokens must upload their files again")
+            }
         }
         uploads
     }
@@ -110,12 +123,22 @@ impl Uploads {
     ///
     /// # Errors
     /// Fails if the blobs do not fit the token's quota or the store.
-    pub async fn prepare(&self, token: Option<TokenId>, blobs: Vec<BlobRef>) -> Result<Vec<BlobRef>, UploadError> {
-        let Some(token) = token else { return Ok(self.blobs.prepare_upload(blobs).await?) };
+    pub async fn prepare(
+        &self,
+        token: Option<TokenId>,
+        blobs: Vec<BlobRef>,
+    ) -> Result<Vec<BlobRef>, UploadError> {
+        let Some(token) = token else {
+            return Ok(self.blobs.prepare_upload(blobs).await?);
+        };
         let wanted = BTreeSet::from_iter(blobs);
         self.check_room(token, &wanted)?;
-        let (proven, unproven): (BTreeSet<_>, _) = wanted.into_iter().partition(|blob| self.owns(token, blob));
-        let evicted = self.blobs.prepare_upload(proven.iter().copied().collect()).await?;
+        let (proven, unproven): (BTreeSet<_>, _) =
+            wanted.into_iter().partition(|blob| self.owns(token, blob));
+        let evicted = self
+            .blobs
+            .prepare_upload(proven.iter().copied().collect())
+            .await?;
         self.count(token, &proven);
         Ok(unproven.into_iter().chain(evicted).collect())
     }
@@ -129,8 +152,12 @@ impl Uploads {
         token: Option<TokenId>,
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<BlobRef, UploadError> {
-        let Some(token) = token else { return Ok(self.blobs.upload(body).await?) };
-        let blob = self.upload_within(token, self.limit_bytes(token)?, body).await?;
+        let Some(token) = token else {
+            return Ok(self.blobs.upload(body).await?);
+        };
+        let blob = self
+            .upload_within(token, self.limit_bytes(token)?, body)
+            .await?;
         let uploads = self.clone();
         // A disconnect must not leave the blob unrecorded.
         gate::exempt(blocking(move || uploads.record((token, blob)))).await?;
@@ -151,12 +178,19 @@ impl Uploads {
         }
         let mut blobs = Vec::new();
         for bytes in contents {
-            blobs.push(self.upload(token, stream::iter([Ok::<_, Infallible>(Bytes::from(bytes))])).await?);
+            blobs.push(
+                self.upload(
+                    token,
+                    stream::iter([Ok::<_, Infallible>(Bytes::from(bytes))]),
+                )
+                .await?,
+            );
         }
         Ok(blobs)
     }
 
-    /// Like [`Self::upload`], for a dashboard login. All logins share the default quota of one token.
+    /// Like [`Self::upload`], for a dashboard login. All logins share the default quota of one
+    /// token.
     ///
     /// # Errors
     /// Fails if the stream does, or as soon as that quota, the store or the disk is full.
@@ -165,7 +199,10 @@ impl Uploads {
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<BlobRef, UploadError> {
         let logins = Hash::derive("mesh30k login uploads v1", &[]);
-        match self.upload_within(logins, self.default_limit_bytes(), body).await {
+        match self
+            .upload_within(logins, self.default_limit_bytes(), body)
+            .await
+        {
             Err(UploadError::Quota(exceeded)) => Err(UploadError::LoginQuota(exceeded)),
             stored => stored,
         }
@@ -177,7 +214,11 @@ impl Uploads {
         limit_bytes: u64,
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<BlobRef, UploadError> {
-        let mut in_flight = InFlight { uploads: self, token, bytes: 0 };
+        let mut in_flight = InFlight {
+            uploads: self,
+            token,
+            bytes: 0,
+        };
         in_flight.grow_to(0, limit_bytes)?;
         let mut size = 0_u64;
         let mut within_quota = Ok(());
@@ -185,7 +226,9 @@ impl Uploads {
             let chunk = chunk.map_err(|error| error.to_string())?;
             size = size.saturating_add(chunk.len() as u64);
             within_quota = in_flight.grow_to(size, limit_bytes);
-            within_quota.map(|()| chunk).map_err(|error| error.to_string())
+            within_quota
+                .map(|()| chunk)
+                .map_err(|error| error.to_string())
         });
         let stored = self.blobs.upload(metered).await;
         within_quota?;
@@ -197,7 +240,14 @@ impl Uploads {
 
     /// Returns whether the token has uploaded a blob with this hash.
     pub fn has_uploaded(&self, token: TokenId, hash: Hash) -> bool {
-        let any_size = (token, BlobRef { hash, size: 0 })..=(token, BlobRef { hash, size: u64::MAX });
+        let any_size = (token, BlobRef { hash, size: 0 })
+            ..=(
+                token,
+                BlobRef {
+                    hash,
+                    size: u64::MAX,
+                },
+            );
         self.state().proofs.range(any_size).next().is_some()
     }
 
@@ -205,16 +255,26 @@ impl Uploads {
         self.state().proofs.contains(&(token, *blob))
     }
 
-    /// Counts the leased inputs of a task against its token's quota, if they fit. A token without job rights has the
-    /// default quota.
-    pub(super) fn admit(&self, token: TokenId, inputs: &BTreeSet<BlobRef>) -> Result<(), UploadError> {
+    /// Counts the leased inputs of a task against its token's quota, if they fit. A token without
+    /// job rights has the default quota.
+    pub(super) fn admit(
+        &self,
+        token: TokenId,
+        inputs: &BTreeSet<BlobRef>,
+    ) -> Result<(), UploadError> {
         let rights = self.tokens.job_rights(token);
         let default_bytes = self.default_limit_bytes();
         let mut state = self.state();
         let quota = state.quota(token);
         // The token may be revoked before its task starts.
-        let limit_bytes = quota.remember_limit(rights.and_then(|rights| rights.storage_bytes)).unwrap_or(default_bytes);
-        let refusal = if rights.is_some() { UploadError::Quota } else { UploadError::CallQuota };
+        let limit_bytes = quota
+            .remember_limit(rights.and_then(|rights| rights.storage_bytes))
+            .unwrap_or(default_bytes);
+        let refusal = if rights.is_some() {
+            UploadError::Quota
+        } else {
+            UploadError::CallQuota
+        };
         quota.check(inputs, limit_bytes, self).map_err(refusal)?;
         for blob in inputs.iter() {
             quota.count(*blob, self);
@@ -227,10 +287,13 @@ impl Uploads {
         self.state().quota(token).count(output, self);
     }
 
-    /// Checks that a token's unread outputs leave room for another run. The tasks of a revoked token continue within
-    /// its limit, or after a restart within the default one.
+    /// Checks that a token's unread outputs leave room for another run. The tasks of a revoked
+    /// token continue within its limit, or after a restart within the default one.
     pub(super) fn check_outputs(&self, token: TokenId) -> Result<(), UploadError> {
-        let own_bytes = self.tokens.job_rights(token).and_then(|rights| rights.storage_bytes);
+        let own_bytes = self
+            .tokens
+            .job_rights(token)
+            .and_then(|rights| rights.storage_bytes);
         let default_bytes = self.default_limit_bytes();
         let mut state = self.state();
         let quota = state.quota(token);
@@ -252,7 +315,9 @@ impl Uploads {
 
     fn limit_bytes(&self, token: TokenId) -> Result<u64, UploadError> {
         let rights = self.tokens.job_rights(token).ok_or(UploadError::Revoked)?;
-        Ok(rights.storage_bytes.unwrap_or_else(|| self.default_limit_bytes()))
+        Ok(rights
+            .storage_bytes
+            .unwrap_or_else(|| self.default_limit_bytes()))
     }
 
     fn default_limit_bytes(&self) -> u64 {
@@ -273,22 +338,34 @@ impl Uploads {
         }
     }
 
-    /// Forgets evicted blobs and revoked tokens, and writes a new journal. The store's size thus bounds the proofs.
+    /// Forgets evicted blobs and revoked tokens, and writes a new journal. The store's size thus
+    /// bounds the proofs.
     fn compact(&self, state: &mut State) -> Result<(), JournalError> {
-        let State { proofs, journal, compacted, quotas } = state;
+        let State {
+            proofs,
+            journal,
+            compacted,
+            quotas,
+        } = state;
         let is_valid = |token: &TokenId| self.tokens.row(*token).is_some();
         for quota in quotas.values_mut() {
             quota.refresh(self);
         }
         quotas.retain(|token, quota| is_valid(token) || !quota.is_unused());
-        proofs.retain(|(token, blob)| is_valid(token) && self.blobs.retention(blob) != Retention::Absent);
+        proofs.retain(|(token, blob)| {
+            is_valid(token) && self.blobs.retention(blob) != Retention::Absent
+        });
         *compacted = proofs.len();
         *journal = None;
         let path = self.path();
         if let Err(error) = std::fs::remove_file(&path)
             && error.kind() != ErrorKind::NotFound
         {
-            return Err(JournalError::Io { action: "delete", path, error });
+            return Err(JournalError::Io {
+                action: "delete",
+                path,
+                error,
+            });
         }
         let records: Vec<Proof> = proofs.iter().copied().collect();
         *journal = Some(Journal::create(path, FORMAT, &records)?);
@@ -323,7 +400,11 @@ impl Storage for Uploads {
 impl InFlight<'_> {
     fn grow_to(&mut self, size_bytes: u64, limit_bytes: u64) -> Result<(), QuotaExceeded> {
         let bytes = quota_bytes(size_bytes);
-        self.uploads.state().quota(self.token).reserve(bytes.saturating_sub(self.bytes), limit_bytes, self.uploads)?;
+        self.uploads.state().quota(self.token).reserve(
+            bytes.saturating_sub(self.bytes),
+            limit_bytes,
+            self.uploads,
+        )?;
         self.bytes = bytes;
         Ok(())
     }
@@ -339,9 +420,10 @@ impl From<UploadError> for Failure {
     fn from(error: UploadError) -> Self {
         match error {
             UploadError::Blob(error) => error.into(),
-            UploadError::Revoked | UploadError::Quota(_) | UploadError::LoginQuota(_) | UploadError::CallQuota(_) => {
-                Self::declined(error.to_string())
-            }
+            UploadError::Revoked
+            | UploadError::Quota(_)
+            | UploadError::LoginQuota(_)
+            | UploadError::CallQuota(_) => Self::declined(error.to_string()),
             UploadError::Journal(_) => Self::internal(error.to_string()),
         }
     }
@@ -350,9 +432,10 @@ impl From<UploadError> for Failure {
 impl From<UploadError> for TaskError {
     fn from(error: UploadError) -> Self {
         match error {
-            UploadError::Revoked | UploadError::Quota(_) | UploadError::LoginQuota(_) | UploadError::CallQuota(_) => {
-                Self::Conflict(error.to_string())
-            }
+            UploadError::Revoked
+            | UploadError::Quota(_)
+            | UploadError::LoginQuota(_)
+            | UploadError::CallQuota(_) => Self::Conflict(error.to_string()),
             UploadError::Blob(_) | UploadError::Journal(_) => Self::Unavailable(error.to_string()),
         }
     }

@@ -1,4 +1,5 @@
-//! Carries the connections that a job opens: to its submitter's gateway, and to the other ranks of its task.
+//! Carries the connections that a job opens: to its submitter's gateway, and to the other ranks of
+//! its task.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -16,20 +17,33 @@ use super::{Destination, JobTunnel, JobTunnels, frames};
 use crate::executor::{DialingJob, LiveRun};
 use crate::wire::{RankRun, RunKey};
 
-/// How long a job's `connect` waits for a member that is offline or busy, or for a rank that is just starting.
+/// How long a job's `connect` waits for a member that is offline or busy, or for a rank that is
+/// just starting.
 const DIAL_WAIT: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl JobTunnels {
     /// Serves each job that the executor announces, until the node stops.
-    pub(crate) async fn serve_dialing_jobs(self: &Arc<Self>, jobs: &mut mpsc::Receiver<DialingJob>) {
-        while let Some(Some(job)) = self.services().shutdown.run_until_cancelled(jobs.recv()).await {
+    pub(crate) async fn serve_dialing_jobs(
+        self: &Arc<Self>,
+        jobs: &mut mpsc::Receiver<DialingJob>,
+    ) {
+        while let Some(Some(job)) = self
+            .services()
+            .shutdown
+            .run_until_cancelled(jobs.recv())
+            .await
+        {
             spawn("job-dials", Box::pin(Arc::clone(self).serve_job(job)));
         }
     }
 
     /// Returns the run of each rank. The requester is asked once, and may go offline afterwards.
-    pub(super) async fn ranks_of<'a>(&self, key: RunKey, run: &'a LiveRun) -> Result<&'a [RankRun], Failure> {
+    pub(super) async fn ranks_of<'a>(
+        &self,
+        key: RunKey,
+        run: &'a LiveRun,
+    ) -> Result<&'a [RankRun], Failure> {
         let (requester, id) = key;
         let ask = || self.tasks.ask_for_ranks(requester, id);
         Ok(run.ranks.get_or_try_init(ask).await?)
@@ -61,7 +75,12 @@ impl JobTunnels {
     }
 
     async fn carry(self: Arc<Self>, job: DialingJob, dial: Dial) -> io::Result<()> {
-        let opened = async { Ok((job.run.take_place()?, self.open_patiently(&job, dial.address).await?)) };
+        let opened = async {
+            Ok((
+                job.run.take_place()?,
+                self.open_patiently(&job, dial.address).await?,
+            ))
+        };
         let (_place, Tunnel { stream, lease }) = match opened.await {
             Ok(opened) => opened,
             Err(failure) => {
@@ -70,16 +89,23 @@ impl JobTunnels {
             }
         };
         let socket = dial.accept().await.map_err(io::Error::other)?;
-        lease.guard(|| true, frames::carry_socket(socket, stream, || {})).await
+        lease
+            .guard(|| true, frames::carry_socket(socket, stream, || {}))
+            .await
     }
 
-    async fn open_patiently(&self, job: &DialingJob, address: SocketAddrV4) -> Result<JobTunnel, Failure> {
+    async fn open_patiently(
+        &self,
+        job: &DialingJob,
+        address: SocketAddrV4,
+    ) -> Result<JobTunnel, Failure> {
         let deadline = Instant::now() + DIAL_WAIT;
         loop {
             match self.open_to(job, address).await {
-                Err(Failure { code: FailureCode::Unavailable | FailureCode::Busy, .. })
-                    if Instant::now() < deadline =>
-                {
+                Err(Failure {
+                    code: FailureCode::Unavailable | FailureCode::Busy,
+                    ..
+                }) if Instant::now() < deadline => {
                     sleep(RETRY_PAUSE).await;
                 }
                 opened => return opened,
@@ -90,11 +116,23 @@ impl JobTunnels {
     async fn open_to(&self, job: &DialingJob, address: SocketAddrV4) -> Result<JobTunnel, Failure> {
         let (requester, own) = job.key;
         let Some(rank) = job.connectivity.rank_at(*address.ip()) else {
-            return self.connect(requester, Destination::Gateway { run: own }).await;
+            return self
+                .connect(requester, Destination::Gateway { run: own })
+                .await;
         };
         let ranks = self.ranks_of(job.key, &job.run).await?;
-        let &(host, run) =
-            ranks.get(rank as usize).ok_or_else(|| Failure::failed("the requester lists too few ranks"))?;
-        self.connect(host, Destination::Rank { requester, run, from: own.part, port: address.port() }).await
+        let &(host, run) = ranks
+            .get(rank as usize)
+            .ok_or_else(|| Failure::failed("the requester lists too few ranks"))?;
+        self.connect(
+            host,
+            Destination::Rank {
+                requester,
+                run,
+                from: own.part,
+                port: address.port(),
+            },
+        )
+        .await
     }
 }

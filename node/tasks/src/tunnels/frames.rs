@@ -1,4 +1,5 @@
-//! Carries a connection through a job's tunnel, as [`Frame`]s. The host and the client use the same code.
+//! Carries a connection through a job's tunnel, as [`Frame`]s. The host and the client use the same
+//! code.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -26,10 +27,11 @@ pub async fn write(tunnel: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io:
     write_frame(tunnel, &encode(frame)).await
 }
 
-/// Carries a TCP connection until both sides have closed it. Calls `on_data` for each frame with data.
+/// Carries a TCP connection until both sides have closed it. Calls `on_data` for each frame with
+/// data.
 ///
-/// If the other side's data is incomplete, the connection is reset. That also holds if this future is dropped, or this
-/// process is killed.
+/// If the other side's data is incomplete, the connection is reset. That also holds if this future
+/// is dropped, or this process is killed.
 pub async fn carry_socket(
     mut socket: TcpStream,
     tunnel: impl AsyncRead + AsyncWrite,
@@ -41,7 +43,8 @@ pub async fn carry_socket(
     Ok(set_socket_linger(&socket, None)?)
 }
 
-/// Like [`carry_socket`], for any stream. Succeeds if `local` has received everything that the other side has sent.
+/// Like [`carry_socket`], for any stream. Succeeds if `local` has received everything that the
+/// other side has sent.
 pub(super) async fn carry(
     local: impl AsyncRead + AsyncWrite,
     tunnel: impl AsyncRead + AsyncWrite,
@@ -51,13 +54,18 @@ pub(super) async fn carry(
     let (tunnel_reader, mut tunnel_writer) = split(tunnel);
     let mut tunnel_reader = BufReader::new(tunnel_reader);
 
-    // A failed read ends both directions. After a failed write, the other direction may still hold the last answer.
+    // A failed read ends both directions. After a failed write, the other direction may still hold
+    // the last answer.
     let outbound = async {
         loop {
             let mut data = Vec::with_capacity(FRAME_DATA_BYTES_MAX);
             let is_end = local_reader.read_buf(&mut data).await? == 0;
             on_data();
-            let frame = if is_end { Frame::End } else { Frame::Data(data) };
+            let frame = if is_end {
+                Frame::End
+            } else {
+                Frame::Data(data)
+            };
             if write(&mut tunnel_writer, &frame).await.is_err() || is_end {
                 return io::Result::Ok(());
             }
@@ -93,7 +101,9 @@ mod tests {
     /// Returns what a client reads from a connection whose tunnel has `bytes`, and then ends.
     async fn received(bytes: &[u8]) -> io::Result<Vec<u8>> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
         let (socket, _) = listener.accept().await.unwrap();
         let (near, mut far) = duplex(1 << 10);
         far.write_all(bytes).await.unwrap();
@@ -113,7 +123,10 @@ mod tests {
         }
         assert_eq!(received(&sent).await.unwrap(), b"weights");
         for length in 0..sent.len() {
-            assert_eq!(received(&sent[..length]).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+            assert_eq!(
+                received(&sent[..length]).await.unwrap_err().kind(),
+                ErrorKind::ConnectionReset
+            );
         }
         assert!(received(&[0xff; 8]).await.is_err());
     }

@@ -1,4 +1,5 @@
-//! The tunnels of native jobs: forwarded ports, shells, connections between ranks, and calls to the gateway.
+//! The tunnels of native jobs: forwarded ports, shells, connections between ranks, and calls to the
+//! gateway.
 //!
 //! ```text
 //! client --API--> submitter's node ==Submitter==> host --portal--> a port or a shell in the sandbox
@@ -6,12 +7,14 @@
 //! rank --portal--> host ==Rank==> another host --portal--> a port of another rank
 //! ```
 //!
-//! Each connection has one [mesh tunnel](mesh30k_membership::tunnel), or a loopback tunnel if both ends are on one
-//! node. It carries [`Frame`](mesh30k_types::connectivity::Frame)s, which only its two ends read.
+//! Each connection has one [mesh tunnel](mesh30k_membership::tunnel), or a loopback tunnel if both
+//! ends are on one node. It carries [`Frame`](mesh30k_types::connectivity::Frame)s, which only its
+//! two ends read.
 //!
 //! # Who may connect
-//! The mesh authenticates the opener. A host finds a run by its requester, so no other member can name it. A rank's
-//! host accepts only the hosts that the requester has listed. The gateway accepts only the host of a run in progress.
+//! The mesh authenticates the opener. A host finds a run by its requester, so no other member can
+//! name it. A rank's host accepts only the hosts that the requester has listed. The gateway accepts
+//! only the host of a run in progress.
 
 mod dialing;
 pub mod frames;
@@ -56,7 +59,8 @@ pub type JobTunnel = Tunnel<Box<dyn ByteStream>>;
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum JobRoute {
     Direct(Destination),
-    /// The opener has submitted this task with `--via`. The node relays the tunnel to the part's host.
+    /// The opener has submitted this task with `--via`. The node relays the tunnel to the part's
+    /// host.
     Via {
         task: Hash,
         part: u32,
@@ -70,7 +74,12 @@ pub enum Destination {
     /// The opener is the run's requester.
     Submitter { run: RunId, target: Target },
     /// The opener hosts the rank `from` of the same task.
-    Rank { requester: NodeId, run: RunId, from: u32, port: u16 },
+    Rank {
+        requester: NodeId,
+        run: RunId,
+        from: u32,
+        port: u16,
+    },
     /// The opener hosts the run.
     Gateway { run: RunId },
 }
@@ -118,19 +127,35 @@ enum Endpoint {
 impl JobTunnels {
     pub(crate) fn new(tasks: Arc<Tasks>) -> Self {
         let (gateway_sender, receiver) = mpsc::channel(GATEWAY_BACKLOG);
-        Self { tasks, gateway_sender, gateway_receiver: Mutex::new(receiver) }
+        Self {
+            tasks,
+            gateway_sender,
+            gateway_receiver: Mutex::new(receiver),
+        }
     }
 
-    /// Opens a tunnel into the sandbox of a running part. The caller must have checked that the task is its client's.
+    /// Opens a tunnel into the sandbox of a running part. The caller must have checked that the
+    /// task is its client's.
     ///
     /// # Errors
-    /// Returns `Unavailable` or `Busy` while a later attempt may succeed, and `Absent` if nothing listens on the port.
+    /// Returns `Unavailable` or `Busy` while a later attempt may succeed, and `Absent` if nothing
+    /// listens on the port.
     pub async fn open(&self, task: &Task, part: u32, target: Target) -> Result<JobTunnel, Failure> {
         self.check_target(&target)?;
         let mut failure = Failure::unavailable(format!("part {part} has not started yet"));
-        // While a host is silent, the part may have a second run. The older one survives, so it comes first.
+        // While a host is silent, the part may have a second run. The older one survives, so it
+        // comes first.
         for (host, run) in task.runs_in_progress(part)? {
-            match self.connect(host, Destination::Submitter { run, target: target.clone() }).await {
+            match self
+                .connect(
+                    host,
+                    Destination::Submitter {
+                        run,
+                        target: target.clone(),
+                    },
+                )
+                .await
+            {
                 Err(absent) if absent.code == FailureCode::Unavailable => {
                     failure = absent.context(self.tasks.context().name_of(host));
                 }
@@ -144,9 +169,19 @@ impl JobTunnels {
     ///
     /// # Errors
     /// As for [`Self::open`].
-    pub async fn open_via(&self, member: NodeId, task: Hash, part: u32, target: Target) -> Result<JobTunnel, Failure> {
+    pub async fn open_via(
+        &self,
+        member: NodeId,
+        task: Hash,
+        part: u32,
+        target: Target,
+    ) -> Result<JobTunnel, Failure> {
         self.check_target(&target)?;
-        self.services().tunnels().open(member, &JobRoute::Via { task, part, target }).await.map(boxed)
+        self.services()
+            .tunnels()
+            .open(member, &JobRoute::Via { task, part, target })
+            .await
+            .map(boxed)
     }
 
     /// Waits until a job of this node's tasks connects to the gateway.
@@ -157,7 +192,9 @@ impl JobTunnels {
     /// Accepts the tunnels of other members, until the node stops.
     pub(crate) async fn serve(self: &Arc<Self>, listener: &mut Listener<JobRoute>) {
         let tunnels = Arc::clone(self);
-        listener.serve(move |opener, route, pending| Box::pin(tunnels.answer(opener, route, pending))).await;
+        listener
+            .serve(move |opener, route, pending| Box::pin(tunnels.answer(opener, route, pending)))
+            .await;
     }
 
     fn services(&self) -> &Services {
@@ -166,22 +203,32 @@ impl JobTunnels {
 
     fn check_target(&self, target: &Target) -> Result<(), Failure> {
         if !self.services().kind().is_membership_closed() {
-            return Err(Failure::invalid("shells and forwarded ports work only in a private mesh"));
+            return Err(Failure::invalid(
+                "shells and forwarded ports work only in a private mesh",
+            ));
         }
         let bytes = encode(target).len();
         let bytes_max = lanes::JOB.max_body_bytes() / 2;
         if bytes > bytes_max {
             return Err(Failure::invalid(format!(
-                "the command line has {bytes} bytes, but the limit is {bytes_max}; send a script on stdin"
+                "the command line has {bytes} bytes, but the limit is {bytes_max}; send a script \
+                 on stdin"
             )));
         }
         Ok(())
     }
 
-    async fn connect(&self, member: NodeId, destination: Destination) -> Result<JobTunnel, Failure> {
+    async fn connect(
+        &self,
+        member: NodeId,
+        destination: Destination,
+    ) -> Result<JobTunnel, Failure> {
         let tunnels = self.services().tunnels();
         if member != self.services().me() {
-            return tunnels.open(member, &JobRoute::Direct(destination)).await.map(boxed);
+            return tunnels
+                .open(member, &JobRoute::Direct(destination))
+                .await
+                .map(boxed);
         }
         let endpoint = Box::pin(self.accept(member, destination)).await?;
         let [near, far] = tunnels.loopback(member);
@@ -193,10 +240,17 @@ impl JobTunnels {
         Ok(boxed(near))
     }
 
-    async fn answer(self: Arc<Self>, opener: NodeId, route: JobRoute, pending: Pending) -> io::Result<()> {
+    async fn answer(
+        self: Arc<Self>,
+        opener: NodeId,
+        route: JobRoute,
+        pending: Pending,
+    ) -> io::Result<()> {
         match route {
             JobRoute::Direct(destination) => {
-                let (tunnel, endpoint) = pending.decide(self.accept(opener, destination).await).await?;
+                let (tunnel, endpoint) = pending
+                    .decide(self.accept(opener, destination).await)
+                    .await?;
                 endpoint.serve(boxed(tunnel)).await
             }
             JobRoute::Via { task, part, target } => {
@@ -204,16 +258,27 @@ impl JobTunnels {
                     let task = self.task_of_member(opener, task)?;
                     Ok((self.open(&task, part, target).await?, task))
                 };
-                let (tunnel, (Tunnel { stream, lease }, task)) = pending.decide(onward.await).await?;
-                lease.guard(|| task.has_valid_submitter(), tunnel.splice(stream, || true)).await
+                let (tunnel, (Tunnel { stream, lease }, task)) =
+                    pending.decide(onward.await).await?;
+                lease
+                    .guard(
+                        || task.has_valid_submitter(),
+                        tunnel.splice(stream, || true),
+                    )
+                    .await
             }
         }
     }
 
     fn task_of_member(&self, member: NodeId, id: Hash) -> Result<Task, Failure> {
         let tokens = &self.services().tokens;
-        let token = tokens.bearer_of_member(member).and_then(|bearer| tokens.spender(&bearer));
-        let task = self.tasks.get(id).filter(|task| token.is_some() && task.token() == token);
+        let token = tokens
+            .bearer_of_member(member)
+            .and_then(|bearer| tokens.spender(&bearer));
+        let task = self
+            .tasks
+            .get(id)
+            .filter(|task| token.is_some() && task.token() == token);
         task.ok_or_else(|| Failure::declined("the member keeps no such task for you"))
     }
 
@@ -226,49 +291,113 @@ impl JobTunnels {
                 let place = run.take_place()?;
                 run.portal.note_use();
                 Ok(match target {
-                    Target::Port(port) => {
-                        Endpoint::Port { socket: run.portal.connect(id.part, port).await?, run, _place: place }
-                    }
-                    Target::Shell(shell) => {
-                        Endpoint::Shell { shell: run.portal.start_shell(shell).await?, run, _place: place }
-                    }
+                    Target::Port(port) => Endpoint::Port {
+                        socket: run.portal.connect(id.part, port).await?,
+                        run,
+                        _place: place,
+                    },
+                    Target::Shell(shell) => Endpoint::Shell {
+                        shell: run.portal.start_shell(shell).await?,
+                        run,
+                        _place: place,
+                    },
                 })
             }
-            Destination::Rank { requester, run: id, from, port } => {
+            Destination::Rank {
+                requester,
+                run: id,
+                from,
+                port,
+            } => {
                 let run = executor.reachable_run((requester, id))?;
                 let ranks = self.ranks_of((requester, id), &run).await?;
-                if ranks.get(from as usize).is_none_or(|(host, _)| *host != opener) {
+                if ranks
+                    .get(from as usize)
+                    .is_none_or(|(host, _)| *host != opener)
+                {
                     return Err(Failure::forbidden("the opener does not host that rank"));
                 }
-                Ok(Endpoint::Rank(run.portal.connect_from(from, id.part, port).await?))
+                Ok(Endpoint::Rank(
+                    run.portal.connect_from(from, id.part, port).await?,
+                ))
             }
             Destination::Gateway { run } => {
-                let task = self.tasks.get(run.task).filter(|task| task.may_call_models(opener, run));
-                let task = task.ok_or_else(|| Failure::forbidden("this run may not call models"))?;
+                let task = self
+                    .tasks
+                    .get(run.task)
+                    .filter(|task| task.may_call_models(opener, run));
+                let task =
+                    task.ok_or_else(|| Failure::forbidden("this run may not call models"))?;
                 let (stream, served) = duplex(GATEWAY_BUFFER_BYTES);
-                let connection = GatewayConnection { task: task.clone(), stream: served };
-                self.gateway_sender.try_send(connection).map_err(|_| Failure::busy("the gateway is busy"))?;
-                Ok(Endpoint::Gateway { stream, task, host: opener, run })
+                let connection = GatewayConnection {
+                    task: task.clone(),
+                    stream: served,
+                };
+                self.gateway_sender
+                    .try_send(connection)
+                    .map_err(|_| Failure::busy("the gateway is busy"))?;
+                Ok(Endpoint::Gateway {
+                    stream,
+                    task,
+                    host: opener,
+                    run,
+                })
             }
         }
     }
 }
 
 impl Endpoint {
-    async fn serve(self, Tunnel { stream: tunnel, lease }: JobTunnel) -> io::Result<()> {
+    async fn serve(
+        self,
+        Tunnel {
+            stream: tunnel,
+            lease,
+        }: JobTunnel,
+    ) -> io::Result<()> {
         match self {
-            Self::Port { socket, run, _place } => {
-                lease.guard(|| true, frames::carry_socket(socket, tunnel, || run.portal.note_use())).await
+            Self::Port {
+                socket,
+                run,
+                _place,
+            } => {
+                lease
+                    .guard(
+                        || true,
+                        frames::carry_socket(socket, tunnel, || run.portal.note_use()),
+                    )
+                    .await
             }
-            Self::Shell { shell, run, _place } => lease.guard(|| true, shell::serve(shell, tunnel, &run.portal)).await,
-            Self::Rank(socket) => lease.guard(|| true, frames::carry_socket(socket, tunnel, || {})).await,
-            Self::Gateway { stream, task, host, run } => {
-                lease.guard(|| task.may_call_models(host, run), frames::carry(stream, tunnel, || {})).await
+            Self::Shell { shell, run, _place } => {
+                lease
+                    .guard(|| true, shell::serve(shell, tunnel, &run.portal))
+                    .await
+            }
+            Self::Rank(socket) => {
+                lease
+                    .guard(|| true, frames::carry_socket(socket, tunnel, || {}))
+                    .await
+            }
+            Self::Gateway {
+                stream,
+                task,
+                host,
+                run,
+            } => {
+                lease
+                    .guard(
+                        || task.may_call_models(host, run),
+                        frames::carry(stream, tunnel, || {}),
+                    )
+                    .await
             }
         }
     }
 }
 
 fn boxed(Tunnel { stream, lease }: Tunnel<impl ByteStream + 'static>) -> JobTunnel {
-    Tunnel { stream: Box::new(stream), lease }
+    Tunnel {
+        stream: Box::new(stream),
+        lease,
+    }
 }

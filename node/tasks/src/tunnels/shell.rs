@@ -12,14 +12,27 @@ use tokio::time::sleep;
 
 use super::{ByteStream, frames};
 
-/// After its exit, a shell's output ends with a pause of this length. Its background programs may hold the streams.
+/// After its exit, a shell's output ends with a pause of this length. Its background programs may
+/// hold the streams.
 const DRAIN_PAUSE: Duration = Duration::from_millis(200);
-/// How long the user gets to close the tunnel. Closing it here, with input on its way, could discard the last output.
+/// How long the user gets to close the tunnel. Closing it here, with input on its way, could
+/// discard the last output.
 const CLOSE_WAIT: Duration = Duration::from_secs(60);
 
-/// Carries a shell's streams until it has ended, or the user has left. Without an exit code, the tunnel just ends.
-pub(super) async fn serve(shell: RunningShell, tunnel: impl ByteStream, portal: &Portal) -> io::Result<()> {
-    let RunningShell { stdin, stdout, stderr, terminal, mut exit } = shell;
+/// Carries a shell's streams until it has ended, or the user has left. Without an exit code, the
+/// tunnel just ends.
+pub(super) async fn serve(
+    shell: RunningShell,
+    tunnel: impl ByteStream,
+    portal: &Portal,
+) -> io::Result<()> {
+    let RunningShell {
+        stdin,
+        stdout,
+        stderr,
+        terminal,
+        mut exit,
+    } = shell;
     let (mut reader, mut writer) = split(tunnel);
     let input = async {
         let mut stdin = Some(stdin);
@@ -40,8 +53,13 @@ pub(super) async fn serve(shell: RunningShell, tunnel: impl ByteStream, portal: 
         }
     };
     let output = async {
-        let streams = [(Some(stdout), Frame::Data as fn(_) -> _), (stderr, Frame::Stderr)];
-        let streams = streams.into_iter().filter_map(|(pipe, wrap)| Some(Box::pin(chunks(pipe?).map(wrap))));
+        let streams = [
+            (Some(stdout), Frame::Data as fn(_) -> _),
+            (stderr, Frame::Stderr),
+        ];
+        let streams = streams
+            .into_iter()
+            .filter_map(|(pipe, wrap)| Some(Box::pin(chunks(pipe?).map(wrap))));
         let mut output = stream::select_all(streams);
         let mut code = None;
         loop {

@@ -12,7 +12,8 @@ use mesh30k_ledger::types::Hash;
 pub const PROTOCOL_VERSION: u16 = 1;
 /// Maximum size of an encoded envelope (1 MiB). Larger data is fetched by its hash.
 pub const MAX_ENVELOPE_BYTES: usize = 1 << 20;
-/// Maximum size of a body, in bytes. It leaves space for the header, the signature and the largest possible extensions.
+/// Maximum size of a body, in bytes. It leaves space for the header, the signature and the largest
+/// possible extensions.
 pub const MAX_BODY_BYTES: usize = MAX_ENVELOPE_BYTES - (128 << 10);
 
 /// A mesh message: a header that any relay can validate, and a body for the recipient.
@@ -24,18 +25,18 @@ pub struct Envelope {
     pub chain: Hash,
     /// Message id, used for deduplication.
     pub id: MessageId,
-    /// The sender's hybrid logical timestamp. The receiver advances its own clock past this value, so a response has a
-    /// later timestamp than its request.
+    /// The sender's hybrid logical timestamp. The receiver advances its own clock past this value,
+    /// so a response has a later timestamp than its request.
     pub hlc: Hlc,
     /// Mesh time at which the message expires.
     pub expires: MeshTimeUs,
-    /// Optional fields for forward compatibility. Unknown extensions are covered by the signature and relayed
-    /// unchanged.
+    /// Optional fields for forward compatibility. Unknown extensions are covered by the signature
+    /// and relayed unchanged.
     pub extensions: Extensions,
     /// The payload, in the encoding defined by its lane.
     pub body: Vec<u8>,
-    /// The author's signature. It is needed if the message is relayed or stored, because the connection then no longer
-    /// authenticates the author.
+    /// The author's signature. It is needed if the message is relayed or stored, because the
+    /// connection then no longer authenticates the author.
     pub signature: Option<EnvelopeSignature>,
 }
 
@@ -57,7 +58,9 @@ pub enum WireError {
     #[error("message has {bytes} bytes, too short to contain a protocol version")]
     NoVersion { bytes: usize },
     /// This build does not support the version.
-    #[error("unsupported envelope version {version}; this node supports version {PROTOCOL_VERSION}")]
+    #[error(
+        "unsupported envelope version {version}; this node supports version {PROTOCOL_VERSION}"
+    )]
     UnknownVersion { version: u16 },
     /// The input is not a canonically encoded envelope.
     #[error("message is not a canonically encoded envelope")]
@@ -89,7 +92,10 @@ impl Envelope {
     /// [`WireError::Codec`].
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > MAX_ENVELOPE_BYTES {
-            return Err(WireError::TooLarge { bytes: bytes.len(), limit: MAX_ENVELOPE_BYTES });
+            return Err(WireError::TooLarge {
+                bytes: bytes.len(),
+                limit: MAX_ENVELOPE_BYTES,
+            });
         }
         let Some(head) = bytes.first_chunk::<2>() else {
             return Err(WireError::NoVersion { bytes: bytes.len() });
@@ -101,7 +107,13 @@ impl Envelope {
     }
 
     /// Creates an unsigned message with this build's protocol version.
-    pub const fn new(chain: Hash, id: MessageId, hlc: Hlc, expires: MeshTimeUs, body: Vec<u8>) -> Self {
+    pub const fn new(
+        chain: Hash,
+        id: MessageId,
+        hlc: Hlc,
+        expires: MeshTimeUs,
+        body: Vec<u8>,
+    ) -> Self {
         Self {
             version: PROTOCOL_VERSION,
             chain,
@@ -121,21 +133,30 @@ impl Envelope {
     pub fn encode(&self) -> Result<Vec<u8>, WireError> {
         let bytes = codec::encode(self);
         if bytes.len() > MAX_ENVELOPE_BYTES {
-            return Err(WireError::TooLarge { bytes: bytes.len(), limit: MAX_ENVELOPE_BYTES });
+            return Err(WireError::TooLarge {
+                bytes: bytes.len(),
+                limit: MAX_ENVELOPE_BYTES,
+            });
         }
         Ok(bytes)
     }
 
-    /// Checks the chain and the expiry. These checks are cheap, so run them before any other processing.
+    /// Checks the chain and the expiry. These checks are cheap, so run them before any other
+    /// processing.
     ///
     /// # Errors
     /// Returns [`WireError::WrongChain`] or [`WireError::Expired`].
     pub fn check(&self, chain: Hash, now: MeshTimeUs) -> Result<(), WireError> {
         if self.chain != chain {
-            return Err(WireError::WrongChain { found: self.chain, expected: chain });
+            return Err(WireError::WrongChain {
+                found: self.chain,
+                expected: chain,
+            });
         }
         if self.expires <= now {
-            return Err(WireError::Expired { late_us: now.since_us(self.expires) });
+            return Err(WireError::Expired {
+                late_us: now.since_us(self.expires),
+            });
         }
         Ok(())
     }
@@ -145,12 +166,15 @@ impl Envelope {
     pub fn sign(mut self, domain: Domain, context: &ChainContext, secret: &SecretKey) -> Self {
         self.signature = None;
         let hash = signing_hash(domain, context, &codec::encode(&self));
-        self.signature = Some(EnvelopeSignature { key: secret.public(), signature: secret.sign(&hash.0) });
+        self.signature = Some(EnvelopeSignature {
+            key: secret.public(),
+            signature: secret.sign(&hash.0),
+        });
         self
     }
 
-    /// Verifies the signature for `domain` and returns the signer's key. The caller must check that the key is
-    /// authorised.
+    /// Verifies the signature for `domain` and returns the signer's key. The caller must check that
+    /// the key is authorised.
     ///
     /// # Errors
     /// Returns [`WireError::Unsigned`] or [`WireError::BadSignature`].
@@ -158,7 +182,10 @@ impl Envelope {
         let Some(EnvelopeSignature { key, signature }) = self.signature else {
             return Err(WireError::Unsigned { id: self.id });
         };
-        let unsigned = Self { signature: None, ..self.clone() };
+        let unsigned = Self {
+            signature: None,
+            ..self.clone()
+        };
         let hash = signing_hash(domain, context, &codec::encode(&unsigned));
         if !keys::verify(&key, &hash.0, &signature) {
             return Err(WireError::BadSignature { id: self.id, key });

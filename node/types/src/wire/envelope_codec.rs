@@ -17,12 +17,17 @@ pub struct EnvelopeCodec {
 impl EnvelopeCodec {
     /// Creates a codec for node `me`. `counter` should be random; see [`MessageIdSource::new`].
     pub fn new(context: &ChainContext, me: NodeId, counter: u32) -> Self {
-        Self { chain: context_digest(context), clock: HlcClock::new(), ids: MessageIdSource::new(me, counter) }
+        Self {
+            chain: context_digest(context),
+            clock: HlcClock::new(),
+            ids: MessageIdSource::new(me, counter),
+        }
     }
 
     /// Returns a timestamp for a local event.
     pub fn stamp(&mut self, now: MeshTimeUs) -> Hlc {
-        // No peer can move the clock this far ahead, so mesh time has gone back. Peers would ignore the old time.
+        // No peer can move the clock this far ahead, so mesh time has gone back. Peers would ignore
+        // the old time.
         if self.clock.last().wall.since_us(now) > 2 * MAX_AHEAD_US {
             self.clock = HlcClock::new();
         }
@@ -35,8 +40,8 @@ impl EnvelopeCodec {
         Envelope::new(self.chain, id, self.stamp(now), expires, body)
     }
 
-    /// Decodes an envelope and checks its chain and expiry. The caller must check the signature, duplicates and the
-    /// body.
+    /// Decodes an envelope and checks its chain and expiry. The caller must check the signature,
+    /// duplicates and the body.
     ///
     /// # Errors
     /// Returns any [`WireError`] except [`WireError::Unsigned`] and [`WireError::BadSignature`].

@@ -41,7 +41,8 @@ impl Extensions {
     /// Sets an extension, replacing any with the same tag.
     ///
     /// # Errors
-    /// Returns [`ExtensionsError::TooLarge`] or [`ExtensionsError::TooMany`] if a limit would be exceeded.
+    /// Returns [`ExtensionsError::TooLarge`] or [`ExtensionsError::TooMany`] if a limit would be
+    /// exceeded.
     pub fn set(&mut self, tag: u16, bytes: Vec<u8>) -> Result<(), ExtensionsError> {
         check_size(tag, &bytes)?;
         match self.0.binary_search_by_key(&tag, |(t, _)| *t) {
@@ -51,7 +52,10 @@ impl Extensions {
                 }
             }
             Err(_) if self.0.len() >= MAX_EXTENSIONS => {
-                return Err(ExtensionsError::TooMany { count: self.0.len().saturating_add(1), limit: MAX_EXTENSIONS });
+                return Err(ExtensionsError::TooMany {
+                    count: self.0.len().saturating_add(1),
+                    limit: MAX_EXTENSIONS,
+                });
             }
             Err(at) => self.0.insert(at, (tag, bytes)),
         }
@@ -71,12 +75,18 @@ impl Extensions {
 
     fn check(&self) -> Result<(), ExtensionsError> {
         if self.0.len() > MAX_EXTENSIONS {
-            return Err(ExtensionsError::TooMany { count: self.0.len(), limit: MAX_EXTENSIONS });
+            return Err(ExtensionsError::TooMany {
+                count: self.0.len(),
+                limit: MAX_EXTENSIONS,
+            });
         }
         let mut previous = None;
         for (tag, bytes) in &self.0 {
             if let Some(previous) = previous.filter(|p| p >= tag) {
-                return Err(ExtensionsError::Unsorted { tag: *tag, previous });
+                return Err(ExtensionsError::Unsorted {
+                    tag: *tag,
+                    previous,
+                });
             }
             check_size(*tag, bytes)?;
             previous = Some(*tag);
@@ -87,7 +97,11 @@ impl Extensions {
 
 const fn check_size(tag: u16, bytes: &[u8]) -> Result<(), ExtensionsError> {
     if bytes.len() > MAX_EXTENSION_BYTES {
-        return Err(ExtensionsError::TooLarge { tag, bytes: bytes.len(), limit: MAX_EXTENSION_BYTES });
+        return Err(ExtensionsError::TooLarge {
+            tag,
+            bytes: bytes.len(),
+            limit: MAX_EXTENSION_BYTES,
+        });
     }
     Ok(())
 }
@@ -95,7 +109,9 @@ const fn check_size(tag: u16, bytes: &[u8]) -> Result<(), ExtensionsError> {
 impl BorshDeserialize for Extensions {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Self> {
         let extensions = Self(Vec::deserialize_reader(reader)?);
-        extensions.check().map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
+        extensions
+            .check()
+            .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
         Ok(extensions)
     }
 }

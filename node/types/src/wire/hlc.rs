@@ -7,12 +7,15 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Maximum amount by which a remote timestamp may be ahead of the local clock (10 s), in microseconds.
+/// Maximum amount by which a remote timestamp may be ahead of the local clock (10 s), in
+/// microseconds.
 ///
-/// Without this limit, one host with a wrong clock could permanently push all nodes' timestamps into the future.
+/// Without this limit, one host with a wrong clock could permanently push all nodes' timestamps
+/// into the future.
 pub const MAX_AHEAD_US: i64 = 10_000_000;
 
-/// A hybrid logical clock timestamp. It consists of a physical part (mesh time) and a logical counter that breaks ties.
+/// A hybrid logical clock timestamp. It consists of a physical part (mesh time) and a logical
+/// counter that breaks ties.
 #[derive(
     Clone,
     Copy,
@@ -56,7 +59,10 @@ impl Hlc {
     pub const fn check(self, now: MeshTimeUs) -> Result<(), HlcError> {
         let ahead_us = self.wall.since_us(now);
         if ahead_us > MAX_AHEAD_US {
-            return Err(HlcError::TooFarAhead { ahead_us, limit_us: MAX_AHEAD_US });
+            return Err(HlcError::TooFarAhead {
+                ahead_us,
+                limit_us: MAX_AHEAD_US,
+            });
         }
         Ok(())
     }
@@ -67,9 +73,16 @@ impl Hlc {
             return Self { wall, logical: 0 };
         }
         match self.logical.checked_add(1) {
-            Some(logical) => Self { wall: self.wall, logical },
-            // The counter overflowed. Advance to the next microsecond rather than repeat a timestamp.
-            None => Self { wall: self.wall.plus_us(1), logical: 0 },
+            Some(logical) => Self {
+                wall: self.wall,
+                logical,
+            },
+            // The counter overflowed. Advance to the next microsecond rather than repeat a
+            // timestamp.
+            None => Self {
+                wall: self.wall.plus_us(1),
+                logical: 0,
+            },
         }
     }
 }
@@ -83,21 +96,27 @@ pub struct HlcClock {
 impl HlcClock {
     /// Creates a clock at time zero.
     pub const fn new() -> Self {
-        Self { last: Hlc { wall: MeshTimeUs(0), logical: 0 } }
+        Self {
+            last: Hlc {
+                wall: MeshTimeUs(0),
+                logical: 0,
+            },
+        }
     }
 
-    /// Returns a timestamp for a local event or an outgoing message. It is greater than every timestamp created or
-    /// observed before.
+    /// Returns a timestamp for a local event or an outgoing message. It is greater than every
+    /// timestamp created or observed before.
     pub const fn tick(&mut self, now: MeshTimeUs) -> Hlc {
         self.last = self.last.successor(now);
         self.last
     }
 
-    /// Advances the clock past the timestamp of a received message. Returns a new timestamp that is greater than both
-    /// the local and the remote one.
+    /// Advances the clock past the timestamp of a received message. Returns a new timestamp that is
+    /// greater than both the local and the remote one.
     ///
     /// # Errors
-    /// Returns [`HlcError::TooFarAhead`] and leaves the clock unchanged if `remote` is too far ahead.
+    /// Returns [`HlcError::TooFarAhead`] and leaves the clock unchanged if `remote` is too far
+    /// ahead.
     pub fn observe(&mut self, now: MeshTimeUs, remote: Hlc) -> Result<Hlc, HlcError> {
         remote.check(now)?;
         self.last = self.last.max(remote);

@@ -10,10 +10,23 @@ const COUNTER_BITS: u32 = 32;
 /// Width of the node id, in bits. Ledger node ids are sequential and stay far below 2^48.
 const NODE_BITS: u32 = 48;
 
-/// A message id: Unix milliseconds (48 bits), node id (48 bits) and counter (32 bits). Ids therefore sort by time.
+/// A message id: Unix milliseconds (48 bits), node id (48 bits) and counter (32 bits). Ids
+/// therefore sort by time.
 ///
 /// The text form is 32 hexadecimal digits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 pub struct MessageId(pub u128);
 
 impl MessageId {
@@ -58,10 +71,14 @@ pub struct MessageIdSource {
 impl MessageIdSource {
     /// Creates a generator for `node`.
     ///
-    /// Pass a random `counter`. This avoids duplicate ids within a millisecond after a restart, or between unregistered
-    /// nodes that all use node id 0.
+    /// Pass a random `counter`. This avoids duplicate ids within a millisecond after a restart, or
+    /// between unregistered nodes that all use node id 0.
     pub const fn new(node: NodeId, counter: u32) -> Self {
-        Self { node, last_ms: 0, counter }
+        Self {
+            node,
+            last_ms: 0,
+            counter,
+        }
     }
 
     /// Returns the next id.

@@ -1,4 +1,5 @@
-//! Message deduplication. Messages are delivered at least once, but each must be processed only once.
+//! Message deduplication. Messages are delivered at least once, but each must be processed only
+//! once.
 
 use super::MessageId;
 use crate::time::MeshTimeUs;
@@ -17,8 +18,8 @@ pub enum Seen {
 
 /// A bounded cache of seen message ids. Each id is kept until its message expires.
 ///
-/// When the cache is full, it evicts the id that expires first. That message could then be accepted a second time, so
-/// evictions are counted.
+/// When the cache is full, it evicts the id that expires first. That message could then be accepted
+/// a second time, so evictions are counted.
 #[derive(Clone, Debug)]
 pub struct SeenIds {
     capacity: usize,
@@ -30,10 +31,16 @@ pub struct SeenIds {
 impl SeenIds {
     /// Creates a cache for up to `capacity` ids (at least one).
     pub fn new(capacity: usize) -> Self {
-        Self { capacity: capacity.max(1), expires: BTreeMap::new(), by_expiry: BTreeSet::new(), evicted: 0 }
+        Self {
+            capacity: capacity.max(1),
+            expires: BTreeMap::new(),
+            by_expiry: BTreeSet::new(),
+            evicted: 0,
+        }
     }
 
-    /// Checks whether a message is new, a duplicate or expired. The id of a new message is stored until `expires`.
+    /// Checks whether a message is new, a duplicate or expired. The id of a new message is stored
+    /// until `expires`.
     pub fn insert(&mut self, id: MessageId, expires: MeshTimeUs, now: MeshTimeUs) -> Seen {
         self.forget_expired(now);
         if expires <= now {

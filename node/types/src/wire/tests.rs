@@ -8,16 +8,28 @@ use crate::time::MeshTimeUs;
 
 fn envelope() -> Envelope {
     let id = MessageId::from_parts(1_700_000_000_000, NodeId(3), 9);
-    let hlc = Hlc { wall: MeshTimeUs(1_700_000_000_000_000), logical: 2 };
-    let mut envelope = Envelope::new(Hash([9; 32]), id, hlc, MeshTimeUs(1_700_000_005_000_000), b"body".to_vec());
+    let hlc = Hlc {
+        wall: MeshTimeUs(1_700_000_000_000_000),
+        logical: 2,
+    };
+    let mut envelope = Envelope::new(
+        Hash([9; 32]),
+        id,
+        hlc,
+        MeshTimeUs(1_700_000_005_000_000),
+        b"body".to_vec(),
+    );
     envelope.extensions.set(77, vec![1, 2]).unwrap();
     envelope
 }
 
 #[test]
 fn golden_bytes() {
-    // From high to low: 1,700,000,000,000 ms (6 bytes), node 3 (6 bytes), counter 9 (4 bytes). Encoded little-endian.
-    let id = [9, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0x00, 0x68, 0xe5, 0xcf, 0x8b, 0x01];
+    // From high to low: 1,700,000,000,000 ms (6 bytes), node 3 (6 bytes), counter 9 (4 bytes).
+    // Encoded little-endian.
+    let id = [
+        9, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0x00, 0x68, 0xe5, 0xcf, 0x8b, 0x01,
+    ];
     let written: Vec<u8> = [
         &[1, 0][..],
         &[9; 32],
@@ -38,33 +50,67 @@ fn golden_bytes() {
 fn unknown_version_is_distinguished_from_garbage() {
     let mut bytes = envelope().encode().unwrap();
     bytes[0] = 200;
-    assert!(matches!(Envelope::decode(&bytes), Err(WireError::UnknownVersion { version: 200 })));
-    assert!(matches!(Envelope::decode(&[1]), Err(WireError::NoVersion { bytes: 1 })));
-    assert!(matches!(Envelope::decode(&vec![1; MAX_ENVELOPE_BYTES + 1]), Err(WireError::TooLarge { .. })));
+    assert!(matches!(
+        Envelope::decode(&bytes),
+        Err(WireError::UnknownVersion { version: 200 })
+    ));
+    assert!(matches!(
+        Envelope::decode(&[1]),
+        Err(WireError::NoVersion { bytes: 1 })
+    ));
+    assert!(matches!(
+        Envelope::decode(&vec![1; MAX_ENVELOPE_BYTES + 1]),
+        Err(WireError::TooLarge { .. })
+    ));
 }
 
 #[test]
 fn chain_expiry_and_signature_are_checked() {
     let signed = envelope().sign(Domain::Summary, &context(), &key(1));
-    assert_eq!(signed.signer(Domain::Summary, &context()).unwrap(), key(1).public());
-    assert!(matches!(signed.signer(Domain::Event, &context()), Err(WireError::BadSignature { .. })));
-    assert!(matches!(envelope().signer(Domain::Event, &context()), Err(WireError::Unsigned { .. })));
+    assert_eq!(
+        signed.signer(Domain::Summary, &context()).unwrap(),
+        key(1).public()
+    );
+    assert!(matches!(
+        signed.signer(Domain::Event, &context()),
+        Err(WireError::BadSignature { .. })
+    ));
+    assert!(matches!(
+        envelope().signer(Domain::Event, &context()),
+        Err(WireError::Unsigned { .. })
+    ));
     let mut changed = signed.clone();
     changed.hlc.logical += 1;
     assert!(changed.signer(Domain::Summary, &context()).is_err());
-    assert!(matches!(signed.check(Hash([1; 32]), MeshTimeUs(0)), Err(WireError::WrongChain { .. })));
-    assert!(matches!(signed.check(signed.chain, signed.expires), Err(WireError::Expired { late_us: 0 })));
-    assert!(signed.check(signed.chain, signed.expires.plus_us(-1)).is_ok());
+    assert!(matches!(
+        signed.check(Hash([1; 32]), MeshTimeUs(0)),
+        Err(WireError::WrongChain { .. })
+    ));
+    assert!(matches!(
+        signed.check(signed.chain, signed.expires),
+        Err(WireError::Expired { late_us: 0 })
+    ));
+    assert!(
+        signed
+            .check(signed.chain, signed.expires.plus_us(-1))
+            .is_ok()
+    );
 }
 
 #[test]
 fn extensions_are_bounded_and_sorted() {
     let mut extensions = Extensions::new();
-    assert!(matches!(extensions.set(1, vec![0; MAX_EXTENSION_BYTES + 1]), Err(ExtensionsError::TooLarge { .. })));
+    assert!(matches!(
+        extensions.set(1, vec![0; MAX_EXTENSION_BYTES + 1]),
+        Err(ExtensionsError::TooLarge { .. })
+    ));
     for tag in (0..MAX_EXTENSIONS as u16).rev() {
         extensions.set(tag, vec![]).unwrap();
     }
-    assert!(matches!(extensions.set(99, vec![]), Err(ExtensionsError::TooMany { .. })));
+    assert!(matches!(
+        extensions.set(99, vec![]),
+        Err(ExtensionsError::TooMany { .. })
+    ));
     extensions.set(3, vec![5]).unwrap();
     assert_eq!(extensions.get(3), Some(&[5][..]));
     let unsorted = borsh::to_vec(&vec![(2_u16, Vec::<u8>::new()), (1, vec![])]).unwrap();

@@ -11,7 +11,8 @@ use super::runner::Results;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct CalibrationRun {
     pub seed: u64,
-    /// Number of slots that were planned to finish on time with probability p. A slot is one agent's work in one event.
+    /// Number of slots that were planned to finish on time with probability p. A slot is one
+    /// agent's work in one event.
     pub promised: u64,
     /// Number of `promised` slots that finished on time.
     pub kept: u64,
@@ -29,8 +30,8 @@ pub struct CalibrationPoint {
 }
 
 impl CalibrationPoint {
-    /// Returns the observed fraction minus the target, in percentage points. Positive means the plans were too
-    /// cautious.
+    /// Returns the observed fraction minus the target, in percentage points. Positive means the
+    /// plans were too cautious.
     pub fn off_points(&self) -> Option<f64> {
         self.kept.map(|kept| (kept - self.wanted) * 100.0)
     }
@@ -40,18 +41,40 @@ impl CalibrationPoint {
 pub(super) fn curve(bench: &ArrivalBench, results: &Results) -> Vec<CalibrationPoint> {
     let mut points = Vec::new();
     for scenario in bench.calibrated() {
-        points.extend(bench.calibration.iter().map(|p| point(bench, results, scenario, *p)));
+        points.extend(
+            bench
+                .calibration
+                .iter()
+                .map(|p| point(bench, results, scenario, *p)),
+        );
     }
     points
 }
 
-fn point(bench: &ArrivalBench, results: &Results, scenario: Scenario, wanted: f64) -> CalibrationPoint {
+fn point(
+    bench: &ArrivalBench,
+    results: &Results,
+    scenario: Scenario,
+    wanted: f64,
+) -> CalibrationPoint {
     let run = |seed: u64| {
         let case: Case = bench.calibration_case(scenario, seed, wanted);
         let counts = results.arrivals.get(&case.to_string())?.counts;
-        Some(CalibrationRun { seed, promised: counts.promised, kept: counts.kept })
+        Some(CalibrationRun {
+            seed,
+            promised: counts.promised,
+            kept: counts.kept,
+        })
     };
     let runs: Vec<CalibrationRun> = bench.seeds().into_iter().filter_map(run).collect();
-    let shares = runs.iter().filter(|run| run.promised > 0).map(|run| run.kept as f64 / run.promised as f64);
-    CalibrationPoint { scenario: scenario.to_string(), wanted, kept: median(shares), runs }
+    let shares = runs
+        .iter()
+        .filter(|run| run.promised > 0)
+        .map(|run| run.kept as f64 / run.promised as f64);
+    CalibrationPoint {
+        scenario: scenario.to_string(),
+        wanted,
+        kept: median(shares),
+        runs,
+    }
 }

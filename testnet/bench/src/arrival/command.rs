@@ -1,5 +1,5 @@
-//! The `bench arrival` command: runs every strategy in every scenario with several seeds, then prints tables and writes
-//! charts and data files.
+//! The `bench arrival` command: runs every strategy in every scenario with several seeds, then
+//! prints tables and writes charts and data files.
 
 use std::path::PathBuf;
 use std::thread::available_parallelism;
@@ -37,7 +37,8 @@ pub struct ArrivalOptions {
     pub threads: Option<usize>,
     /// Output directory.
     pub out: PathBuf,
-    /// Whether to print the report as JSON on the last line of stdout. Text output then goes to stderr.
+    /// Whether to print the report as JSON on the last line of stdout. Text output then goes to
+    /// stderr.
     pub json: bool,
 }
 
@@ -45,27 +46,46 @@ impl ArrivalOptions {
     fn bench(&self) -> ArrivalBench {
         let usual = ArrivalBench::of_size(self.agents);
         let cores = available_parallelism().map_or(1, usize::from);
-        let base =
-            SimConfig { waves: self.waves, seed: self.seed, threads: self.threads.unwrap_or(cores), ..usual.base };
-        let scenarios = if self.scenarios.is_empty() { usual.scenarios } else { self.scenarios.clone() };
-        let strategies = if self.strategies.is_empty() { usual.strategies } else { self.strategies.clone() };
+        let base = SimConfig {
+            waves: self.waves,
+            seed: self.seed,
+            threads: self.threads.unwrap_or(cores),
+            ..usual.base
+        };
+        let scenarios = if self.scenarios.is_empty() {
+            usual.scenarios
+        } else {
+            self.scenarios.clone()
+        };
+        let strategies = if self.strategies.is_empty() {
+            usual.strategies
+        } else {
+            self.strategies.clone()
+        };
         let calibration = self.calibration.clone();
-        ArrivalBench { base, scenarios, strategies, runs: self.runs, calibration, cascades: self.cascades }
+        ArrivalBench {
+            base,
+            scenarios,
+            strategies,
+            runs: self.runs,
+            calibration,
+            cascades: self.cascades,
+        }
     }
 }
 
 /// Runs the benchmark, prints the tables and writes the output files.
 ///
 /// # Errors
-/// Fails if the options are invalid or the output directory is not writable. A missed goal is reported, but is not an
-/// error.
+/// Fails if the options are invalid or the output directory is not writable. A missed goal is
+/// reported, but is not an error.
 pub fn run(options: &ArrivalOptions) -> Result<()> {
     let bench = options.bench();
     let console = Console::new(options.json);
     console.heading("Arrival benchmark");
     console.text(&format!(
-        "{} emulated agents, {} events per run, {} runs of each strategy in each scenario, with identical events, \
-         network paths and faults.",
+        "{} emulated agents, {} events per run, {} runs of each strategy in each scenario, with \
+         identical events, network paths and faults.",
         grouped(u64::from(options.agents)),
         options.waves,
         options.runs
@@ -86,7 +106,13 @@ pub fn run(options: &ArrivalOptions) -> Result<()> {
 }
 
 fn show(console: &Console, report: &ArrivalReport) {
-    for Table { title, headings, rows, names } in tables(report) {
+    for Table {
+        title,
+        headings,
+        rows,
+        names,
+    } in tables(report)
+    {
         console.heading(&title);
         let right: Vec<usize> = (names..headings.len()).collect();
         let headings: Vec<&str> = headings.iter().map(String::as_str).collect();
@@ -111,7 +137,14 @@ struct ProgressPrinter {
 
 impl ProgressPrinter {
     fn new() -> Self {
-        Self { bar: ProgressBar::hidden(), began: now(), runs: 0, over: 0, events: 0, counted: 0 }
+        Self {
+            bar: ProgressBar::hidden(),
+            began: now(),
+            runs: 0,
+            over: 0,
+            events: 0,
+            counted: 0,
+        }
     }
 
     fn see(&mut self, console: &Console, progress: Progress<'_>) {
@@ -132,23 +165,36 @@ impl ProgressPrinter {
                     Some(report) => {
                         let hit = report.counts.within_10ms;
                         let of = report.counts.enrolled.max(1);
-                        format!(": {:.3} % within ±10 ms", (hit * 100_000 / of) as f64 / 1_000.0)
+                        format!(
+                            ": {:.3} % within ±10 ms",
+                            (hit * 100_000 / of) as f64 / 1_000.0
+                        )
                     }
                     None => String::new(),
                 };
-                let line = format!("  run {} of {}, {case}{share}{}", self.over, self.runs, self.left());
+                let line = format!(
+                    "  run {} of {}, {case}{share}{}",
+                    self.over,
+                    self.runs,
+                    self.left()
+                );
                 // Print above the progress bar, if one is shown.
                 self.bar.suspend(|| console.line(&line));
             }
         }
     }
 
-    /// Formats the elapsed and remaining time. The estimate is rough, because strategies run at different speeds.
+    /// Formats the elapsed and remaining time. The estimate is rough, because strategies run at
+    /// different speeds.
     fn left(&self) -> String {
         let spent = now().saturating_duration_since(self.began);
         let to_go = self.events.saturating_sub(self.counted);
         let left_s = spent.as_secs_f64() * to_go as f64 / self.counted.max(1) as f64;
-        format!("; {} elapsed, about {} remaining", clock(spent), clock(Duration::from_secs_f64(left_s.min(1e6))))
+        format!(
+            "; {} elapsed, about {} remaining",
+            clock(spent),
+            clock(Duration::from_secs_f64(left_s.min(1e6)))
+        )
     }
 }
 
@@ -186,8 +232,15 @@ mod tests {
     fn omitted_options_use_defaults() {
         let bench = options().bench();
         assert_eq!(bench.scenarios, ArrivalBench::of_size(300).scenarios);
-        assert_eq!((bench.strategies, bench.base.seed), (vec![StrategyKind::Hold], 7));
-        let all = ArrivalOptions { strategies: Vec::new(), ..options() }.bench();
+        assert_eq!(
+            (bench.strategies, bench.base.seed),
+            (vec![StrategyKind::Hold], 7)
+        );
+        let all = ArrivalOptions {
+            strategies: Vec::new(),
+            ..options()
+        }
+        .bench();
         assert_eq!(all.strategies, StrategyKind::ALL);
     }
 

@@ -11,10 +11,16 @@ const HEADING: &str = "scenario,run,seed,strategy,target_p,class,enrolled,within
 pub(super) fn csv(report: &ArrivalReport) -> String {
     let lines = report.rows.iter().flat_map(|row| {
         row.runs.iter().zip(1..).flat_map(move |(run, number)| {
-            run.report.classes.iter().map(move |(class, counts)| line(row, run, number, class, counts))
+            run.report
+                .classes
+                .iter()
+                .map(move |(class, counts)| line(row, run, number, class, counts))
         })
     });
-    std::iter::once(HEADING.to_owned()).chain(lines).map(|line| line + "\n").collect()
+    std::iter::once(HEADING.to_owned())
+        .chain(lines)
+        .map(|line| line + "\n")
+        .collect()
 }
 
 fn line(row: &Row, run: &Run, number: u32, class: &str, counts: &Counts) -> String {
@@ -32,5 +38,8 @@ fn line(row: &Row, run: &Run, number: u32, class: &str, counts: &Counts) -> Stri
         c.kept,
     ];
     let samples = samples.map(|value| value.to_string()).join(",");
-    format!("{},{number},{},{},{},{class},{samples}", row.scenario, run.seed, row.strategy, row.target_p)
+    format!(
+        "{},{number},{},{},{},{class},{samples}",
+        row.scenario, run.seed, row.strategy, row.target_p
+    )
 }

@@ -1,14 +1,20 @@
 //! The median of several runs.
 
-/// Returns the median, or `None` for empty input. For an even count it is the mean of the two middle values.
+/// Returns the median, or `None` for empty input. For an even count it is the mean of the two
+/// middle values.
 ///
-/// An infinite value represents a missing measurement. If the median is infinite, the result is `None`.
+/// An infinite value represents a missing measurement. If the median is infinite, the result is
+/// `None`.
 pub fn median(samples: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut samples: Vec<f64> = samples.into_iter().collect();
     samples.sort_unstable_by(f64::total_cmp);
     let upper = samples.get(samples.len() / 2)?;
     let lower = samples.get((samples.len() - 1) / 2)?;
-    let middle = if upper == lower { *upper } else { f64::midpoint(*lower, *upper) };
+    let middle = if upper == lower {
+        *upper
+    } else {
+        f64::midpoint(*lower, *upper)
+    };
     middle.is_finite().then_some(middle)
 }
 

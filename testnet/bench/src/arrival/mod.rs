@@ -1,8 +1,9 @@
 //! Arrival benchmark: measures how close to a target time T the agents of a simulated mesh act.
 //!
-//! [`ArrivalBench`] expands into independent [`Case`]s, one per scenario, strategy and seed. [`run_bench`] runs them in
-//! parallel and returns an [`ArrivalReport`] with the median over the seeds and the status of each [`Goal`].
-//! [`write_all`] saves the report as JSON, CSV, Markdown and SVG.
+//! [`ArrivalBench`] expands into independent [`Case`]s, one per scenario, strategy and seed.
+//! [`run_bench`] runs them in parallel and returns an [`ArrivalReport`] with the median over the
+//! seeds and the status of each [`Goal`]. [`write_all`] saves the report as JSON, CSV, Markdown and
+//! SVG.
 
 mod calibration;
 mod cases;
@@ -45,7 +46,10 @@ pub enum BenchError {
     Empty(&'static str),
     /// A file or directory could not be written.
     #[error("cannot write {path}")]
-    File { path: String, source: std::io::Error },
+    File {
+        path: String,
+        source: std::io::Error,
+    },
     /// A result could not be serialised.
     #[error("cannot serialise a result as JSON")]
     Form(#[from] serde_json::Error),

@@ -24,8 +24,8 @@ pub struct ArrivalReport {
     pub waves: u32,
     /// The seed of each run.
     pub seeds: Vec<u64>,
-    /// Upper edges of the buckets in `errors`. Bucket 1 covers the time from T to the first edge, and bucket -1 covers
-    /// the same length of time before T.
+    /// Upper edges of the buckets in `errors`. Bucket 1 covers the time from T to the first edge,
+    /// and bucket -1 covers the same length of time before T.
     pub error_edges_us: Vec<i64>,
     /// One row per scenario and strategy, grouped by scenario.
     pub rows: Vec<Row>,
@@ -58,8 +58,8 @@ pub struct Run {
     pub report: StrategyReport,
 }
 
-/// Medians over the runs. Unless noted otherwise, each fraction is relative to the number of agents enrolled at
-/// dispatch.
+/// Medians over the runs. Unless noted otherwise, each fraction is relative to the number of agents
+/// enrolled at dispatch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Medians {
     /// Fraction of agents that released within 2 ms of the target time T.
@@ -70,7 +70,8 @@ pub struct Medians {
     pub within_250ms: f64,
     /// Median absolute error; null if too many agents never released.
     pub median_abs_us: Option<f64>,
-    /// Width of the shortest interval that contains the release times of 95 % of the enrolled agents.
+    /// Width of the shortest interval that contains the release times of 95 % of the enrolled
+    /// agents.
     pub width95_us: Option<f64>,
     /// Fraction of agents that had finished their work by the target time.
     pub armed_by_t: f64,
@@ -88,11 +89,11 @@ pub struct Medians {
     pub estimated: f64,
     /// Upper bound on `within_10ms`, computed from the mesh's own measurements and error bounds.
     pub possible: f64,
-    /// Observed on-time rate, for calibration. It covers only agents that were given enough time to meet the target
-    /// probability. Null if there were none.
+    /// Observed on-time rate, for calibration. It covers only agents that were given enough time to
+    /// meet the target probability. Null if there were none.
     pub kept: Option<f64>,
-    /// `within_10ms` for the first five events after the midpoint of the run. The slowdown scenario slows agents down
-    /// at that point.
+    /// `within_10ms` for the first five events after the midpoint of the run. The slowdown scenario
+    /// slows agents down at that point.
     pub after_change_10ms: f64,
     /// `within_50ms` for the first five events after the midpoint of the run.
     pub after_change_50ms: f64,
@@ -111,8 +112,14 @@ pub struct CascadeRuns {
 }
 
 impl ArrivalReport {
-    pub(super) fn new(bench: &ArrivalBench, folder: &Path, results: &Results) -> Result<Self, BenchError> {
-        let out = folder.file_name().map_or_else(|| "DIR".into(), |name| name.to_string_lossy());
+    pub(super) fn new(
+        bench: &ArrivalBench,
+        folder: &Path,
+        results: &Results,
+    ) -> Result<Self, BenchError> {
+        let out = folder
+            .file_name()
+            .map_or_else(|| "DIR".into(), |name| name.to_string_lossy());
         let mut rows = Vec::new();
         for scenario in bench.scenarios.iter().copied() {
             for kind in bench.strategies.iter().copied() {
@@ -143,16 +150,25 @@ impl ArrivalReport {
 
     /// Returns the results of one strategy in one scenario.
     pub fn row(&self, scenario: Scenario, strategy: StrategyKind) -> Option<&Row> {
-        self.rows.iter().find(|row| row.scenario == scenario && row.strategy == strategy)
+        self.rows
+            .iter()
+            .find(|row| row.scenario == scenario && row.strategy == strategy)
     }
 
     /// Returns all invariant violations, each prefixed with its run.
     pub fn violations(&self) -> Vec<String> {
         let of_run = |row: &Row, run: &Run| -> Vec<String> {
             let place = format!("{} seed {} {}", row.scenario, run.seed, row.strategy);
-            run.report.violations.iter().map(|breach| format!("{place}: {breach}")).collect()
+            run.report
+                .violations
+                .iter()
+                .map(|breach| format!("{place}: {breach}"))
+                .collect()
         };
-        self.rows.iter().flat_map(|row| row.runs.iter().flat_map(move |run| of_run(row, run))).collect()
+        self.rows
+            .iter()
+            .flat_map(|row| row.runs.iter().flat_map(move |run| of_run(row, run)))
+            .collect()
     }
 }
 
@@ -172,33 +188,62 @@ impl Row {
     }
 }
 
-fn row(bench: &ArrivalBench, results: &Results, scenario: Scenario, kind: StrategyKind) -> Result<Row, BenchError> {
+fn row(
+    bench: &ArrivalBench,
+    results: &Results,
+    scenario: Scenario,
+    kind: StrategyKind,
+) -> Result<Row, BenchError> {
     let mut runs = Vec::new();
     for seed in bench.seeds() {
-        let name = Case::Arrival { scenario, seed, kind, target_p: None }.to_string();
-        let report = results.arrivals.get(&name).cloned().ok_or(BenchError::Lost(name))?;
+        let name = Case::Arrival {
+            scenario,
+            seed,
+            kind,
+            target_p: None,
+        }
+        .to_string();
+        let report = results
+            .arrivals
+            .get(&name)
+            .cloned()
+            .ok_or(BenchError::Lost(name))?;
         runs.push(Run { seed, report });
     }
     let target_p = runs.first().map_or(0.0, |run| run.report.target_p);
     let reports: Vec<&StrategyReport> = runs.iter().map(|run| &run.report).collect();
-    Ok(Row { scenario, strategy: kind, target_p, median: Medians::of(&reports), runs })
+    Ok(Row {
+        scenario,
+        strategy: kind,
+        target_p,
+        median: Medians::of(&reports),
+        runs,
+    })
 }
 
 /// Returns `part / whole`, or zero if `whole` is zero.
 fn share(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
+    if whole == 0 {
+        0.0
+    } else {
+        part as f64 / whole as f64
+    }
 }
 
 impl Medians {
     /// Computes the medians of these runs.
     pub(super) fn of(reports: &[&StrategyReport]) -> Self {
-        let middle = |value: &dyn Fn(&StrategyReport) -> f64| median(reports.iter().map(|r| value(r)));
-        let share_of =
-            |part: &dyn Fn(&Counts) -> u64| middle(&|r| share(part(&r.counts), r.counts.enrolled)).unwrap_or_default();
-        let of_enrolled =
-            |part: &dyn Fn(&StrategyReport) -> u64| middle(&|r| share(part(r), r.counts.enrolled)).unwrap_or_default();
+        let middle =
+            |value: &dyn Fn(&StrategyReport) -> f64| median(reports.iter().map(|r| value(r)));
+        let share_of = |part: &dyn Fn(&Counts) -> u64| {
+            middle(&|r| share(part(&r.counts), r.counts.enrolled)).unwrap_or_default()
+        };
+        let of_enrolled = |part: &dyn Fn(&StrategyReport) -> u64| {
+            middle(&|r| share(part(r), r.counts.enrolled)).unwrap_or_default()
+        };
         let after = |part: &dyn Fn(&Counts) -> u64| {
-            middle(&|r| share(part(&r.after_change()), r.after_change().enrolled)).unwrap_or_default()
+            middle(&|r| share(part(&r.after_change()), r.after_change().enrolled))
+                .unwrap_or_default()
         };
         let or_worst = |us: Option<i64>| us.map_or(f64::INFINITY, |us| us as f64);
         let promised = reports.iter().any(|r| r.counts.promised > 0);
@@ -218,7 +263,11 @@ impl Medians {
             proved: of_enrolled(&|r| r.proved),
             estimated: of_enrolled(&|r| r.estimated),
             possible: of_enrolled(&|r| r.possible),
-            kept: if promised { middle(&|r| share(r.counts.kept, r.counts.promised)) } else { None },
+            kept: if promised {
+                middle(&|r| share(r.counts.kept, r.counts.promised))
+            } else {
+                None
+            },
             after_change_10ms: after(&|c| c.within_10ms),
             after_change_50ms: after(&|c| c.within_50ms),
         }
@@ -233,7 +282,9 @@ impl CascadeRuns {
         }
         let latency = |part: &dyn Fn(&CascadeReport) -> Latency| {
             let middle = |quantile: &dyn Fn(Latency) -> Option<i64>| {
-                let samples = runs.iter().map(|run| quantile(part(run)).map_or(f64::INFINITY, |us| us as f64));
+                let samples = runs
+                    .iter()
+                    .map(|run| quantile(part(run)).map_or(f64::INFINITY, |us| us as f64));
                 median(samples).map(|us| us.ceil() as i64)
             };
             Latency {
@@ -246,6 +297,11 @@ impl CascadeRuns {
         let delivery = latency(&|r| r.delivery);
         let round_trip = latency(&|r| r.round_trip);
         let folded = latency(&|r| r.folded);
-        Some(Self { delivery, round_trip, folded, runs })
+        Some(Self {
+            delivery,
+            round_trip,
+            folded,
+            runs,
+        })
     }
 }

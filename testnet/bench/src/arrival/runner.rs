@@ -38,7 +38,8 @@ pub(super) struct Results {
     pub(super) cascades: BTreeMap<String, CascadeReport>,
 }
 
-/// Creates the output directory `folder` and runs a benchmark. The thread count comes from `bench.base`.
+/// Creates the output directory `folder` and runs a benchmark. The thread count comes from
+/// `bench.base`.
 pub fn run_bench(
     bench: &ArrivalBench,
     folder: &Path,
@@ -48,15 +49,23 @@ pub fn run_bench(
     // Fail now, and not after hours of simulation.
     fs::create_dir_all(folder).map_err(|source| file_error(folder, source))?;
     let cases = bench.cases();
-    let events = cases.iter().map(|case| u64::from(bench.config(case).waves)).sum();
-    progress(Progress::Begins { events, runs: cases.len() });
+    let events = cases
+        .iter()
+        .map(|case| u64::from(bench.config(case).waves))
+        .sum();
+    progress(Progress::Begins {
+        events,
+        runs: cases.len(),
+    });
     let waiting = Mutex::new(cases.iter().rev().copied().collect::<Vec<Case>>());
     let done = Mutex::new((Results::default(), None));
     std::thread::scope(|scope| {
         for _ in 0..bench.base.threads.max(1) {
             scope.spawn(|| {
                 loop {
-                    let Some(case) = waiting.lock().pop() else { break };
+                    let Some(case) = waiting.lock().pop() else {
+                        break;
+                    };
                     if let Err(error) = one(bench, &case, &done, progress) {
                         done.lock().1.get_or_insert(error);
                         waiting.lock().clear();
@@ -87,7 +96,10 @@ fn one(
         Case::Arrival { kind, .. } => {
             let mut all = run_with(&config, &|_, _| progress(Progress::Event(case)))?;
             let report = all.strategies.remove(kind).ok_or_else(lost)?;
-            progress(Progress::Over { case, report: Some(&report) });
+            progress(Progress::Over {
+                case,
+                report: Some(&report),
+            });
             done.lock().0.arrivals.insert(name, report);
         }
         Case::Cascades { .. } => {

@@ -8,7 +8,10 @@ use clap::Args;
 use crate::program;
 use crate::script::Script;
 
-const MODULES: [(&str, &str); 2] = [("cases.py", include_str!("cases.py")), ("harness.py", include_str!("harness.py"))];
+const MODULES: [(&str, &str); 2] = [
+    ("cases.py", include_str!("cases.py")),
+    ("harness.py", include_str!("harness.py")),
+];
 const CONVERTER: &str = include_str!("../../../../.tools/small-model.py");
 
 /// Arguments of the drafts benchmark.
@@ -23,10 +26,12 @@ pub struct DraftsArgs {
 }
 
 impl DraftsArgs {
-    /// Runs the benchmark and prints its report. The default model is cached in `~/.cache/mesh30k/drafts`.
+    /// Runs the benchmark and prints its report. The default model is cached in
+    /// `~/.cache/mesh30k/drafts`.
     ///
     /// # Errors
-    /// Fails with `json`, if `python3`, llama.cpp or `sqlite.wasm` is missing, or if an invalid draft is printed.
+    /// Fails with `json`, if `python3`, llama.cpp or `sqlite.wasm` is missing, or if an invalid
+    /// draft is printed.
     pub fn run(&self, json: bool) -> Result<()> {
         ensure!(!json, "this benchmark prints only text; remove --json");
         let program = program::mesh30k(self.program.as_deref())?;

@@ -1,5 +1,5 @@
-//! Closed-loop load generator, shared by all measured systems. Each client sends one request at a time, at full speed
-//! or at a fixed rate.
+//! Closed-loop load generator, shared by all measured systems. Each client sends one request at a
+//! time, at full speed or at a fixed rate.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -33,20 +33,29 @@ pub struct Load {
 impl Load {
     /// Returns the throughput in writes per second.
     pub fn per_s(&self) -> f64 {
-        if self.duration_us == 0 { 0.0 } else { self.writes as f64 * 1e6 / self.duration_us as f64 }
+        if self.duration_us == 0 {
+            0.0
+        } else {
+            self.writes as f64 * 1e6 / self.duration_us as f64
+        }
     }
 }
 
-/// Runs all clients concurrently at full speed. Requests that complete during `warm_up` are not counted.
+/// Runs all clients concurrently at full speed. Requests that complete during `warm_up` are not
+/// counted.
 ///
 /// # Errors
 /// Returns the first client error, because a result without all clients would be invalid.
-pub async fn run<C: Client>(clients: Vec<C>, warm_up: Duration, duration: Duration) -> Result<Load> {
+pub async fn run<C: Client>(
+    clients: Vec<C>,
+    warm_up: Duration,
+    duration: Duration,
+) -> Result<Load> {
     work(clients, None, warm_up, duration).await
 }
 
-/// Like [`run`], but at a fixed rate: `every` is the interval between a client's requests. The clients are staggered
-/// evenly.
+/// Like [`run`], but at a fixed rate: `every` is the interval between a client's requests. The
+/// clients are staggered evenly.
 ///
 /// Latency is measured from the scheduled start, which avoids coordinated omission.
 ///
@@ -78,7 +87,9 @@ async fn work<C: Client>(
             let end = begin + duration;
             let mut writes = 0_u64;
             let mut taken = Vec::new();
-            let mut due = every.map(|every| now() + every * place / u32::try_from(count).unwrap_or(u32::MAX).max(1));
+            let mut due = every.map(|every| {
+                now() + every * place / u32::try_from(count).unwrap_or(u32::MAX).max(1)
+            });
             loop {
                 let start = due.unwrap_or_else(now);
                 if let (Some(at), Some(every)) = (&mut due, every) {
@@ -105,7 +116,12 @@ async fn work<C: Client>(
         taken.extend(durations);
     }
     let duration_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-    Ok(Load { clients: count, writes, duration_us, latency: LatencyStats::of(taken) })
+    Ok(Load {
+        clients: count,
+        writes,
+        duration_us,
+        latency: LatencyStats::of(taken),
+    })
 }
 
 #[cfg(test)]
@@ -137,7 +153,10 @@ mod tests {
         let load = run(clients, warm_up, duration).await.unwrap();
         assert_eq!((load.clients, load.writes), (4, 3 * load.latency.count));
         // Each client completes at most one request per 10 ms, and fewer on a busy machine.
-        assert!(load.latency.count > 0 && load.latency.count <= 4 * 31, "{load:?}");
+        assert!(
+            load.latency.count > 0 && load.latency.count <= 4 * 31,
+            "{load:?}"
+        );
         assert!(load.latency.p50_us >= 10_000.0);
         assert!(run(vec![Broken], warm_up, duration).await.is_err());
     }
@@ -146,19 +165,36 @@ mod tests {
     async fn paced_latency_includes_queueing_delay() {
         let warm_up = Duration::ZERO;
         let duration = Duration::from_millis(400);
-        let idle = run_paced(vec![Sleeper(Duration::from_millis(1))], Duration::from_millis(50), warm_up, duration);
+        let idle = run_paced(
+            vec![Sleeper(Duration::from_millis(1))],
+            Duration::from_millis(50),
+            warm_up,
+            duration,
+        );
         let idle = idle.await.unwrap();
-        assert!(idle.latency.count > 0 && idle.latency.count <= 8, "{idle:?}");
-        // Each request takes twice the interval, so the last request starts about 190 ms late. Its latency must include
-        // this queueing delay.
-        let slow = run_paced(vec![Sleeper(Duration::from_millis(40))], Duration::from_millis(20), warm_up, duration);
+        assert!(
+            idle.latency.count > 0 && idle.latency.count <= 8,
+            "{idle:?}"
+        );
+        // Each request takes twice the interval, so the last request starts about 190 ms late. Its
+        // latency must include this queueing delay.
+        let slow = run_paced(
+            vec![Sleeper(Duration::from_millis(40))],
+            Duration::from_millis(20),
+            warm_up,
+            duration,
+        );
         let slow = slow.await.unwrap();
         assert!(slow.latency.max_us > 150_000.0, "{slow:?}");
     }
 
     #[test]
     fn rate_uses_measurement_window() {
-        let load = Load { writes: 500, duration_us: 250_000, ..Load::default() };
+        let load = Load {
+            writes: 500,
+            duration_us: 250_000,
+            ..Load::default()
+        };
         assert!((load.per_s() - 2_000.0).abs() < 1e-9);
         assert!(Load::default().per_s().abs() < 1e-9);
     }

@@ -1,5 +1,5 @@
-//! A three-member cluster of either etcd (Debian's package) or our replicated log. Both serve etcd's JSON gateway API
-//! over keep-alive connections.
+//! A three-member cluster of either etcd (Debian's package) or our replicated log. Both serve
+//! etcd's JSON gateway API over keep-alive connections.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -19,8 +19,8 @@ use crate::baseline_server::BaselineServer;
 /// Name of the etcd binary in Debian.
 const ETCD: &str = "etcd";
 /// Message shown when etcd is not installed.
-pub const NO_ETCD: &str =
-    "etcd is not installed; skipping the comparison. Install it with `apt-get install etcd-server`.";
+pub const NO_ETCD: &str = "etcd is not installed; skipping the comparison. Install it with \
+    `apt-get install etcd-server`.";
 /// Number of cluster members.
 pub const MEMBERS: usize = 3;
 /// Size of each written value, in bytes.
@@ -60,8 +60,15 @@ impl Cluster {
         let mut free = || anyhow::Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, ports.free()?)));
         let mut members = Vec::with_capacity(MEMBERS);
         for number in 1..=MEMBERS {
-            let place = MemberAddrs { client: free()?, peer: free()? };
-            members.push(Member { place, folder: dir.join(format!("m{number}")), process: None });
+            let place = MemberAddrs {
+                client: free()?,
+                peer: free()?,
+            };
+            members.push(Member {
+                place,
+                folder: dir.join(format!("m{number}")),
+                process: None,
+            });
         }
         let mut cluster = Self { side, members };
         for at in 0..MEMBERS {
@@ -91,7 +98,11 @@ impl Cluster {
         let url = |address: SocketAddr| format!("http://{address}");
         let client = url(member.place.client);
         let peer = url(member.place.peer);
-        let peers = self.members.iter().enumerate().map(|(at, member)| format!("m{at}={}", url(member.place.peer)));
+        let peers = self
+            .members
+            .iter()
+            .enumerate()
+            .map(|(at, member)| format!("m{at}={}", url(member.place.peer)));
         let peers = peers.collect::<Vec<_>>().join(",");
         let mut command = Command::new(ETCD);
         command.arg("--data-dir").arg(&member.folder).args([
@@ -120,9 +131,15 @@ impl Cluster {
     fn log(&self, program: &Path, at: usize) -> Result<Command> {
         let folder = self.members.get(at).context(NO_MEMBER)?.folder.clone();
         let places = self.members.iter().map(|member| member.place).collect();
-        let part = MemberConfig { number: u8::try_from(at + 1)?, folder, places };
+        let part = MemberConfig {
+            number: u8::try_from(at + 1)?,
+            folder,
+            places,
+        };
         let mut command = Command::new(program);
-        command.args(["ledger", "--member"]).arg(serde_json::to_string(&part)?);
+        command
+            .args(["ledger", "--member"])
+            .arg(serde_json::to_string(&part)?);
         Ok(command)
     }
 
@@ -132,12 +149,19 @@ impl Cluster {
 
     /// Returns the process ids of the running members.
     pub fn pids(&self) -> Vec<u32> {
-        self.members.iter().filter_map(|member| member.process.as_ref()).map(BaselineServer::pid).collect()
+        self.members
+            .iter()
+            .filter_map(|member| member.process.as_ref())
+            .map(BaselineServer::pid)
+            .collect()
     }
 
     /// Returns the client address of each member, in order.
     pub fn clients(&self) -> Vec<SocketAddr> {
-        self.members.iter().map(|member| member.place.client).collect()
+        self.members
+            .iter()
+            .map(|member| member.place.client)
+            .collect()
     }
 
     /// Waits for a leader and returns its index.
@@ -166,12 +190,19 @@ impl Cluster {
         self.run(at, "existing")?;
         let member = self.member(at)?;
         for _ in 0..LEADER_TRIES {
-            if member.status().await.is_ok_and(|status| status.leader != "0") {
+            if member
+                .status()
+                .await
+                .is_ok_and(|status| status.leader != "0")
+            {
                 return Ok(());
             }
             tokio::time::sleep(LEADER_PAUSE).await;
         }
-        bail!("the member at {} did not rejoin the cluster", member.place.client)
+        bail!(
+            "the member at {} did not rejoin the cluster",
+            member.place.client
+        )
     }
 }
 
@@ -207,8 +238,12 @@ fn no_leader() -> String {
 }
 
 fn read_status(body: &[u8]) -> Result<MemberStatus> {
-    serde_json::from_slice(body)
-        .with_context(|| format!("unexpected status response: {}", String::from_utf8_lossy(body)))
+    serde_json::from_slice(body).with_context(|| {
+        format!(
+            "unexpected status response: {}",
+            String::from_utf8_lossy(body)
+        )
+    })
 }
 
 /// A client that writes one value at a time.
@@ -220,20 +255,29 @@ pub struct PutClient {
 impl PutClient {
     /// Connects to the member at `address`. Each `number` writes to a different key.
     pub async fn connect(address: SocketAddr, number: usize) -> Result<Self> {
-        Ok(Self { http: Http::connect(address).await?, body: put_body(number) })
+        Ok(Self {
+            http: Http::connect(address).await?,
+            body: put_body(number),
+        })
     }
 }
 
 fn put_body(number: usize) -> String {
     let key = BASE64_STANDARD.encode(format!("bench/{number:08}"));
-    format!(r#"{{"key":"{key}","value":"{}"}}"#, BASE64_STANDARD.encode([b'v'; VALUE_BYTES]))
+    format!(
+        r#"{{"key":"{key}","value":"{}"}}"#,
+        BASE64_STANDARD.encode([b'v'; VALUE_BYTES])
+    )
 }
 
 impl Client for PutClient {
     async fn once(&mut self) -> Result<u64> {
         let answer = self.http.post("/v3/kv/put", &self.body).await?;
         if answer.status != 200 {
-            bail!("put request failed: {}", String::from_utf8_lossy(&answer.body));
+            bail!(
+                "put request failed: {}",
+                String::from_utf8_lossy(&answer.body)
+            );
         }
         Ok(1)
     }
@@ -248,7 +292,9 @@ mod tests {
         let body = br#"{"header":{"cluster_id":"1","member_id":"17","revision":"1","raft_term":"2"},"version":"3.4.23","leader":"17"}"#;
         let status = read_status(body).unwrap();
         assert_eq!(status.leader, status.header.member_id);
-        let alone = read_status(br#"{"header":{"member_id":"17"},"errors":["etcdserver: no leader"]}"#).unwrap();
+        let alone =
+            read_status(br#"{"header":{"member_id":"17"},"errors":["etcdserver: no leader"]}"#)
+                .unwrap();
         assert_ne!(alone.leader, alone.header.member_id);
         assert!(read_status(br#"{"error":"not ready"}"#).is_err());
     }
@@ -256,7 +302,10 @@ mod tests {
     #[test]
     fn put_body_has_expected_key_and_size() {
         let body: serde_json::Value = serde_json::from_str(&put_body(7)).unwrap();
-        assert_eq!(body["value"].as_str().unwrap().len(), VALUE_BYTES.div_ceil(3) * 4);
+        assert_eq!(
+            body["value"].as_str().unwrap().len(),
+            VALUE_BYTES.div_ceil(3) * 4
+        );
         assert_eq!(body["key"], "YmVuY2gvMDAwMDAwMDc=");
     }
 }

@@ -26,16 +26,21 @@ const REST: Duration = Duration::from_secs(2);
 /// Failover times of both systems, in microseconds and in the order measured.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FailoverTimes {
-    /// Failover times of our ledger. Each runs from the kill until a newly submitted transfer is final on a surviving
-    /// validator.
+    /// Failover times of our ledger. Each runs from the kill until a newly submitted transfer is
+    /// final on a surviving validator.
     pub ours_us: Vec<u64>,
-    /// Failover times of etcd. Each runs from the kill until a surviving member acknowledges a new put. Empty if etcd
-    /// is not installed.
+    /// Failover times of etcd. Each runs from the kill until a surviving member acknowledges a new
+    /// put. Empty if etcd is not installed.
     pub etcd_us: Vec<u64>,
 }
 
 /// Kills the leader of each system `kills` times and measures the failover.
-pub fn run(dir: &Path, validators: usize, kills: usize, bench_context: &BenchContext) -> Result<FailoverTimes> {
+pub fn run(
+    dir: &Path,
+    validators: usize,
+    kills: usize,
+    bench_context: &BenchContext,
+) -> Result<FailoverTimes> {
     let runtime = runtime()?;
     let mut gaps = FailoverTimes::default();
     {
@@ -48,7 +53,10 @@ pub fn run(dir: &Path, validators: usize, kills: usize, bench_context: &BenchCon
                 let leader = ours.leader()?;
                 let alive = without(&ours.apis(), (leader as usize).saturating_sub(1));
                 ours.kill(leader)?;
-                let gap = gap(now(), |number| ours_try(alive.get(number % alive.len()).copied(), payers.pop())).await?;
+                let gap = gap(now(), |number| {
+                    ours_try(alive.get(number % alive.len()).copied(), payers.pop())
+                })
+                .await?;
                 ours.restart(leader)?;
                 Ok::<_, anyhow::Error>(gap)
             })?;
@@ -56,7 +64,10 @@ pub fn run(dir: &Path, validators: usize, kills: usize, bench_context: &BenchCon
             bench_context.console.text(&format!("ours: {gap:?}"));
         }
     }
-    let Some(mut etcd) = runtime.block_on(Cluster::start(Side::Etcd, &dir.join("gaps-etcd")))? else { return Ok(gaps) };
+    let Some(mut etcd) = runtime.block_on(Cluster::start(Side::Etcd, &dir.join("gaps-etcd")))?
+    else {
+        return Ok(gaps);
+    };
     for _ in 0..kills {
         bench_context.stop.check()?;
         let gap = runtime.block_on(async {
@@ -64,7 +75,10 @@ pub fn run(dir: &Path, validators: usize, kills: usize, bench_context: &BenchCon
             let leader = etcd.leader().await?;
             let alive = without(&etcd.clients(), leader);
             etcd.kill(leader)?;
-            let gap = gap(now(), |number| etcd_try(alive.get(number % alive.len()).copied(), number)).await?;
+            let gap = gap(now(), |number| {
+                etcd_try(alive.get(number % alive.len()).copied(), number)
+            })
+            .await?;
             etcd.restart(leader).await?;
             Ok::<_, anyhow::Error>(gap)
         })?;
@@ -74,7 +88,8 @@ pub fn run(dir: &Path, validators: usize, kills: usize, bench_context: &BenchCon
     Ok(gaps)
 }
 
-/// Starts an independent write attempt at each tick, and returns the time until the first one succeeds.
+/// Starts an independent write attempt at each tick, and returns the time until the first one
+/// succeeds.
 async fn gap<F>(killed: Instant, mut attempt: impl FnMut(usize) -> F) -> Result<Duration>
 where
     F: Future<Output = Result<()>> + Send + 'static,
@@ -105,15 +120,27 @@ where
 async fn ours_try(api: Option<SocketAddr>, payer: Option<Payer>) -> Result<()> {
     let api = api.context("no validator is running")?;
     let payer = payer.context("no unused payer account is left")?;
-    SingleTransferClient::connect(api, payer, 0).await?.once().await.map(drop)
+    SingleTransferClient::connect(api, payer, 0)
+        .await?
+        .once()
+        .await
+        .map(drop)
 }
 
 async fn etcd_try(member: Option<SocketAddr>, number: usize) -> Result<()> {
-    PutClient::connect(member.context("no member is running")?, number).await?.once().await.map(drop)
+    PutClient::connect(member.context("no member is running")?, number)
+        .await?
+        .once()
+        .await
+        .map(drop)
 }
 
 fn without(all: &[SocketAddr], gone: usize) -> Vec<SocketAddr> {
-    all.iter().enumerate().filter(|(at, _)| *at != gone).map(|(_, address)| *address).collect()
+    all.iter()
+        .enumerate()
+        .filter(|(at, _)| *at != gone)
+        .map(|(_, address)| *address)
+        .collect()
 }
 
 fn micros(gap: Duration) -> u64 {
@@ -127,8 +154,15 @@ mod tests {
     #[tokio::test]
     async fn first_successful_write_ends_failover() {
         let start = now();
-        let gap =
-            gap(start, |number| async move { if number < 3 { bail!("no leader") } else { Ok(()) } }).await.unwrap();
+        let gap = gap(start, |number| async move {
+            if number < 3 {
+                bail!("no leader")
+            } else {
+                Ok(())
+            }
+        })
+        .await
+        .unwrap();
         assert!(gap >= PACE * 2 && gap <= now() - start, "{gap:?}");
     }
 }

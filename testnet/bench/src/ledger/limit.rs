@@ -27,8 +27,8 @@ pub struct CpuLimit {
 }
 
 impl CpuLimit {
-    /// Returns the CPU-bound limit on transfers per second. It assumes that each transfer costs only one signature and
-    /// `replicas` verifications.
+    /// Returns the CPU-bound limit on transfers per second. It assumes that each transfer costs
+    /// only one signature and `replicas` verifications.
     pub fn transfers_per_s(&self, replicas: usize) -> f64 {
         let cores = self.cores as f64;
         let busy_s = replicas as f64 * cores / self.verified_per_s + 1.0 / self.signed_per_s;
@@ -37,20 +37,29 @@ impl CpuLimit {
 
     /// Measures signing and verification throughput.
     pub fn measure() -> Result<Self> {
-        // Generate the keys outside the timed section. Generating a key costs as much as signing, but a real client
-        // does it only once.
+        // Generate the keys outside the timed section. Generating a key costs as much as signing,
+        // but a real client does it only once.
         let keys: Vec<SecretKey> = (0..BATCH).map(key).collect();
         let start = now();
         let batch: Vec<(PublicKey, Hash, Signature)> = keys.iter().map(signed).collect();
         let signed_per_s = f64::from(BATCH) / (now() - start).as_secs_f64();
         let cores = thread::available_parallelism()?.get();
         let counts = thread::scope(|scope| {
-            let workers: Vec<_> = (0..cores).map(|_| scope.spawn(|| verify_for(&batch, DURATION))).collect();
-            let ended =
-                workers.into_iter().map(|worker| worker.join().map_err(|_| anyhow!("a verifier thread panicked")));
+            let workers: Vec<_> = (0..cores)
+                .map(|_| scope.spawn(|| verify_for(&batch, DURATION)))
+                .collect();
+            let ended = workers.into_iter().map(|worker| {
+                worker
+                    .join()
+                    .map_err(|_| anyhow!("a verifier thread panicked"))
+            });
             ended.map(|rate| rate?).collect::<Result<Vec<f64>>>()
         })?;
-        Ok(Self { cores, verified_per_s: counts.iter().sum(), signed_per_s })
+        Ok(Self {
+            cores,
+            verified_per_s: counts.iter().sum(),
+            signed_per_s,
+        })
     }
 }
 
@@ -66,8 +75,10 @@ fn signed(key: &SecretKey) -> (PublicKey, Hash, Signature) {
 }
 
 fn verify_for(batch: &[(PublicKey, Hash, Signature)], duration: Duration) -> Result<f64> {
-    let items: Vec<_> =
-        batch.iter().map(|(key, message, signature)| (*key, message.0.as_slice(), *signature)).collect();
+    let items: Vec<_> = batch
+        .iter()
+        .map(|(key, message, signature)| (*key, message.0.as_slice(), *signature))
+        .collect();
     let start = now();
     let mut verified = 0_usize;
     while now() - start < duration {
@@ -86,7 +97,11 @@ mod tests {
     #[test]
     fn limit_accounts_for_replicas_and_client() {
         // Verifying costs 25 us of CPU time, and signing 50 us.
-        let limit = CpuLimit { cores: 2, verified_per_s: 80_000.0, signed_per_s: 20_000.0 };
+        let limit = CpuLimit {
+            cores: 2,
+            verified_per_s: 80_000.0,
+            signed_per_s: 20_000.0,
+        };
         assert!((limit.transfers_per_s(2) - 20_000.0).abs() < 1e-6);
         assert!((limit.transfers_per_s(4) - 2e6 / 150.0).abs() < 1e-6);
         let few: Vec<_> = (0..3).map(|number| signed(&key(number))).collect();

@@ -1,13 +1,16 @@
 //! Ledger benchmark (`bench ledger`): compares the ledger with etcd.
 //!
-//! Each [`Part`] starts real server processes on this host. One client program drives both systems in the same session.
+//! Each [`Part`] starts real server processes on this host. One client program drives both systems
+//! in the same session.
 //!
-//! - [`writes`]: durable replicated writes, compared with etcd. [`replica`] runs our Raft log without the ledger.
+//! - [`writes`]: durable replicated writes, compared with etcd. [`replica`] runs our Raft log
+//!   without the ledger.
 //! - [`transfers`]: sustained signed transfers until finality.
 //! - [`gaps`]: failover time after the leader is killed, compared with etcd.
 //! - [`catch_up`]: time to synchronise a large state.
 //!
-//! [`run`] returns the results as a [`LedgerReport`]. A comparison is skipped if etcd is not installed.
+//! [`run`] returns the results as a [`LedgerReport`]. A comparison is skipped if etcd is not
+//! installed.
 
 pub mod catch_up;
 pub mod closed_loop;
@@ -50,7 +53,12 @@ pub enum Part {
 
 impl Part {
     /// All parts.
-    pub const ALL: [Self; 4] = [Self::Writes, Self::Transfers, Self::FailoverTimes, Self::CatchUp];
+    pub const ALL: [Self; 4] = [
+        Self::Writes,
+        Self::Transfers,
+        Self::FailoverTimes,
+        Self::CatchUp,
+    ];
 }
 
 impl std::str::FromStr for Part {
@@ -92,8 +100,8 @@ pub struct LedgerOptions {
     pub out: Option<PathBuf>,
 }
 
-/// Number of validators in the failover measurement. Four is the minimum that keeps a quorum when one validator is
-/// down.
+/// Number of validators in the failover measurement. Four is the minimum that keeps a quorum when
+/// one validator is down.
 const GAP_VALIDATORS: usize = 4;
 /// Number of times that the catch-up measurement repeats the join and the restart.
 const RESTARTS: usize = 3;
@@ -105,12 +113,24 @@ const RESTARTS: usize = 3;
 pub fn run(options: &LedgerOptions) -> Result<LedgerReport> {
     let program = program::mesh30k(options.program.as_deref())?;
     let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
-    let bench_context = BenchContext { program, console: Console::new(options.json), stop };
-    let mut report = LedgerReport { limit: CpuLimit::measure()?, ..LedgerReport::default() };
-    let repeats = options.parts.iter().any(|part| matches!(part, Part::Writes | Part::Transfers));
+    let bench_context = BenchContext {
+        program,
+        console: Console::new(options.json),
+        stop,
+    };
+    let mut report = LedgerReport {
+        limit: CpuLimit::measure()?,
+        ..LedgerReport::default()
+    };
+    let repeats = options
+        .parts
+        .iter()
+        .any(|part| matches!(part, Part::Writes | Part::Transfers));
     if repeats {
         for run in 1..=options.runs {
-            bench_context.console.text(&format!("run {run} of {}", options.runs));
+            bench_context
+                .console
+                .text(&format!("run {run} of {}", options.runs));
             measure_once(options, &mut report, &bench_context)?;
         }
     }
@@ -128,7 +148,11 @@ pub fn run(options: &LedgerOptions) -> Result<LedgerReport> {
     Ok(report)
 }
 
-fn measure_once(options: &LedgerOptions, report: &mut LedgerReport, bench_context: &BenchContext) -> Result<()> {
+fn measure_once(
+    options: &LedgerOptions,
+    report: &mut LedgerReport,
+    bench_context: &BenchContext,
+) -> Result<()> {
     if options.parts.contains(&Part::Writes) {
         let folder = Folder::new()?;
         let writes = writes::run(&folder.0, options.writes, bench_context)?;
@@ -143,7 +167,10 @@ fn measure_once(options: &LedgerOptions, report: &mut LedgerReport, bench_contex
     for validators in &options.validators {
         let folder = Folder::new()?;
         let done = transfers::ours(&folder.0, *validators, options.transfers, bench_context)?;
-        bench_context.console.text(&format!("{validators} validators: {:.0} finalised transfers/s", done.load.per_s()));
+        bench_context.console.text(&format!(
+            "{validators} validators: {:.0} finalised transfers/s",
+            done.load.per_s()
+        ));
         report.transfers.push(done);
     }
     Ok(())
@@ -151,7 +178,10 @@ fn measure_once(options: &LedgerOptions, report: &mut LedgerReport, bench_contex
 
 /// Builds a single-threaded runtime, so that the clients use at most one core.
 fn runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the client runtime")
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start the client runtime")
 }
 
 /// A temporary directory, deleted with its contents on drop.
@@ -159,8 +189,10 @@ struct Folder(PathBuf);
 
 impl Folder {
     fn new() -> Result<Self> {
-        let path = std::env::temp_dir().join(format!("mesh30k-bench-ledger-{}", std::process::id()));
-        std::fs::create_dir_all(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        let path =
+            std::env::temp_dir().join(format!("mesh30k-bench-ledger-{}", std::process::id()));
+        std::fs::create_dir_all(&path)
+            .with_context(|| format!("cannot create {}", path.display()))?;
         Ok(Self(path))
     }
 }
@@ -168,7 +200,11 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            let _ = writeln!(std::io::stderr(), "could not remove {}: {error}", self.0.display());
+            let _ = writeln!(
+                std::io::stderr(),
+                "could not remove {}: {error}",
+                self.0.display()
+            );
         }
     }
 }

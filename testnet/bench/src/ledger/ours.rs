@@ -1,4 +1,5 @@
-//! The mesh30k side of the ledger benchmark: validator processes, funded accounts and signing clients.
+//! The mesh30k side of the ledger benchmark: validator processes, funded accounts and signing
+//! clients.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -72,12 +73,19 @@ pub struct Payer {
 }
 
 impl Payer {
-    /// Derives a test account from the index `number`. The nonce starts at zero, so the account must not have sent any
-    /// transaction.
+    /// Derives a test account from the index `number`. The nonce starts at zero, so the account
+    /// must not have sent any transaction.
     pub fn new(number: u64, context: ChainContext) -> Self {
-        let key = SecretKey::from_seed(Hash::derive("mesh30k bench payer v1", &[&number.to_be_bytes()]).0);
+        let key = SecretKey::from_seed(
+            Hash::derive("mesh30k bench payer v1", &[&number.to_be_bytes()]).0,
+        );
         let account = KeyPolicy::single(key.public()).account();
-        Self { key, account, context, nonce: 0 }
+        Self {
+            key,
+            account,
+            context,
+            nonce: 0,
+        }
     }
 
     pub const fn account(&self) -> AccountId {
@@ -86,9 +94,20 @@ impl Payer {
 
     /// Signs the next transfer of one uFTNS.
     pub fn transfer(&mut self, to: AccountId, memo: &str) -> SignedTransaction {
-        let op = Operation::Transfer(Transfer { to, amount: Uftns(1), memo: memo.to_owned() });
+        let op = Operation::Transfer(Transfer {
+            to,
+            amount: Uftns(1),
+            memo: memo.to_owned(),
+        });
         let valid_until = TimeMs(wall_ms().saturating_add(VALIDITY_MS));
-        let tx = Transaction::new(&self.context, self.account, self.nonce, valid_until, FEE_LIMIT, op);
+        let tx = Transaction::new(
+            &self.context,
+            self.account,
+            self.nonce,
+            valid_until,
+            FEE_LIMIT,
+            op,
+        );
         self.nonce = self.nonce.saturating_add(1);
         tx.sign(&[&self.key])
     }
@@ -97,7 +116,11 @@ impl Payer {
 impl LedgerNetwork {
     /// Starts `validators` validator processes in `dir` and funds all accounts.
     pub fn start(dir: &Path, validators: usize, bench_context: &BenchContext) -> Result<Self> {
-        let ours = Self::form(dir, Size::new(validators, validators, u32::try_from(validators)?)?, bench_context)?;
+        let ours = Self::form(
+            dir,
+            Size::new(validators, validators, u32::try_from(validators)?)?,
+            bench_context,
+        )?;
         let accounts = (0..ACCOUNTS).map(|number| Payer::new(number, ours.context).account);
         ours.pay(accounts, OPENING, bench_context)?;
         Ok(ours)
@@ -105,13 +128,22 @@ impl LedgerNetwork {
 
     /// Starts a network of the given size in `dir` and waits until it is ready.
     pub fn form(dir: &Path, size: Size, bench_context: &BenchContext) -> Result<Self> {
-        let BenchContext { program, console, stop } = bench_context;
+        let BenchContext {
+            program,
+            console,
+            stop,
+        } = bench_context;
         let layout = Layout::create(dir, size)?;
         let started_us = monotonic_us();
         let mut fleet = Fleet::start_in(&layout, program, ResourceProfile::Dedicated)?;
-        ready::wait(&mut fleet, &layout, console, stop, started_us).context("the mesh failed to start")?;
+        ready::wait(&mut fleet, &layout, console, stop, started_us)
+            .context("the mesh failed to start")?;
         let context = layout.genesis.context();
-        Ok(Self { fleet, layout, context })
+        Ok(Self {
+            fleet,
+            layout,
+            context,
+        })
     }
 
     /// Pays `amount` to each account and waits until all payments are final.
@@ -125,19 +157,26 @@ impl LedgerNetwork {
         bench_context: &BenchContext,
     ) -> Result<()> {
         let [(alice, _), ..] = USERS;
-        let wallet = Wallet::open(ApiClient::new(&self.api_url(1)?), self.layout.unlock(alice)?)?;
+        let wallet = Wallet::open(
+            ApiClient::new(&self.api_url(1)?),
+            self.layout.unlock(alice)?,
+        )?;
         let mut accounts = accounts.peekable();
         let mut nonce = wallet.row()?.next_nonce;
         while accounts.peek().is_some() {
             bench_context.stop.check()?;
             let mut last = None;
             for _ in 0..PAYMENTS_UNDER_WAY {
-                let transfers: Vec<_> =
-                    accounts.by_ref().take(PAID_AT_ONCE).map(|to| TransferItem { to, amount }).collect();
+                let transfers: Vec<_> = accounts
+                    .by_ref()
+                    .take(PAID_AT_ONCE)
+                    .map(|to| TransferItem { to, amount })
+                    .collect();
                 if transfers.is_empty() {
                     break;
                 }
-                let signed = wallet.sign(nonce, Operation::BatchTransfer(BatchTransfer { transfers }))?;
+                let signed =
+                    wallet.sign(nonce, Operation::BatchTransfer(BatchTransfer { transfers }))?;
                 wallet.submit(&signed)?;
                 nonce = nonce.saturating_add(1);
                 last = Some(signed.id());
@@ -151,12 +190,18 @@ impl LedgerNetwork {
 
     /// Returns all accounts, in order.
     pub fn payers(&self) -> Vec<Payer> {
-        (0..ACCOUNTS).map(|number| Payer::new(number, self.context)).collect()
+        (0..ACCOUNTS)
+            .map(|number| Payer::new(number, self.context))
+            .collect()
     }
 
     /// Returns the process id of each node.
     pub fn pids(&self) -> Vec<u32> {
-        self.fleet.processes().iter().map(mesh30k_testnet::process::NodeProcess::pid).collect()
+        self.fleet
+            .processes()
+            .iter()
+            .map(mesh30k_testnet::process::NodeProcess::pid)
+            .collect()
     }
 
     /// Returns the API address of each node.
@@ -170,7 +215,12 @@ impl LedgerNetwork {
             let client = ApiClient::with_timeout(&node.api_url(), Duration::from_secs(2));
             client.status().ok().and_then(|status| status.leader)
         };
-        let NodeId(leader) = self.layout.nodes.iter().find_map(ask).context("no node reports a leader")?;
+        let NodeId(leader) = self
+            .layout
+            .nodes
+            .iter()
+            .find_map(ask)
+            .context("no node reports a leader")?;
         Ok(u32::try_from(leader)?)
     }
 
@@ -195,7 +245,10 @@ impl LedgerNetwork {
 
     /// Kills a node with SIGKILL.
     pub fn kill(&mut self, number: u32) -> Result<()> {
-        self.fleet.process_mut(number).context("no such node")?.kill();
+        self.fleet
+            .process_mut(number)
+            .context("no such node")?
+            .kill();
         Ok(())
     }
 
@@ -215,7 +268,10 @@ impl LedgerNetwork {
             }
             std::thread::sleep(RESTART_PAUSE);
         }
-        bail!("node {number} is not ready {:?} after its restart", RESTART_PAUSE * RESTART_TRIES)
+        bail!(
+            "node {number} is not ready {:?} after its restart",
+            RESTART_PAUSE * RESTART_TRIES
+        )
     }
 }
 
@@ -234,24 +290,36 @@ impl SingleTransferClient {
         let http = Http::connect_as_owner(api).await?;
         let path = format!("/v1/transactions?wait_ms={WAIT_MS}");
         let to = payer.account;
-        Ok(Self { http, path, payer, to, memo: "m".repeat(memo_bytes) })
+        Ok(Self {
+            http,
+            path,
+            payer,
+            to,
+            memo: "m".repeat(memo_bytes),
+        })
     }
 }
 
 impl Client for SingleTransferClient {
     async fn once(&mut self) -> Result<u64> {
         let signed = self.payer.transfer(self.to, &self.memo);
-        let body = serde_json::to_string(&HexBody { hex: hex::encode(signed.to_bytes()) })?;
+        let body = serde_json::to_string(&HexBody {
+            hex: hex::encode(signed.to_bytes()),
+        })?;
         let answer = self.http.post(&self.path, &body).await?;
         let row: Option<TransactionRow> = serde_json::from_slice(&answer.body).ok();
         match row {
             Some(row) if row.succeeded == Some(true) => Ok(1),
-            _ => bail!("transfer was not finalised: {}", String::from_utf8_lossy(&answer.body)),
+            _ => bail!(
+                "transfer was not finalised: {}",
+                String::from_utf8_lossy(&answer.body)
+            ),
         }
     }
 }
 
-/// A client that submits batches of transfers from many senders and waits until each batch is final.
+/// A client that submits batches of transfers from many senders and waits until each batch is
+/// final.
 pub struct BatchTransferClient {
     http: Http,
     path: String,
@@ -265,25 +333,47 @@ impl BatchTransferClient {
     pub async fn connect(api: SocketAddr, payers: Vec<Payer>, batch: usize) -> Result<Self> {
         let http = Http::connect_as_owner(api).await?;
         let path = format!("/v1/transactions/batch?wait_ms={WAIT_MS}");
-        Ok(Self { http, path, payers, next: 0, batch })
+        Ok(Self {
+            http,
+            path,
+            payers,
+            next: 0,
+            batch,
+        })
     }
 }
 
 impl Client for BatchTransferClient {
     async fn once(&mut self) -> Result<u64> {
-        let mut body = BatchBody { hex: Vec::with_capacity(self.batch) };
+        let mut body = BatchBody {
+            hex: Vec::with_capacity(self.batch),
+        };
         for _ in 0..self.batch {
-            let to = self.payers.get((self.next + 1) % self.payers.len()).context("no payer accounts")?.account;
+            let to = self
+                .payers
+                .get((self.next + 1) % self.payers.len())
+                .context("no payer accounts")?
+                .account;
             let count = self.payers.len();
-            let payer = self.payers.get_mut(self.next % count).context("no payer accounts")?;
-            body.hex.push(hex::encode(payer.transfer(to, "").to_bytes()));
+            let payer = self
+                .payers
+                .get_mut(self.next % count)
+                .context("no payer accounts")?;
+            body.hex
+                .push(hex::encode(payer.transfer(to, "").to_bytes()));
             self.next += 1;
         }
-        let answer = self.http.post(&self.path, &serde_json::to_string(&body)?).await?;
+        let answer = self
+            .http
+            .post(&self.path, &serde_json::to_string(&body)?)
+            .await?;
         let done: Option<BatchAnswer> = serde_json::from_slice(&answer.body).ok();
         match done {
             Some(done) if done.succeeded == self.batch => Ok(done.succeeded as u64),
-            _ => bail!("batch was not finalised: {}", String::from_utf8_lossy(&answer.body)),
+            _ => bail!(
+                "batch was not finalised: {}",
+                String::from_utf8_lossy(&answer.body)
+            ),
         }
     }
 }

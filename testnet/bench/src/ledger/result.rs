@@ -42,11 +42,19 @@ struct Medians {
 impl Medians {
     fn of<'a>(loads: impl Iterator<Item = &'a Load> + Clone) -> Self {
         let of = |value: fn(&Load) -> f64| median(loads.clone().map(value).collect());
-        Self { per_s: of(Load::per_s), p50_us: of(|load| load.latency.p50_us), p99_us: of(|load| load.latency.p99_us) }
+        Self {
+            per_s: of(Load::per_s),
+            p50_us: of(|load| load.latency.p50_us),
+            p99_us: of(|load| load.latency.p99_us),
+        }
     }
 
     fn cells(self) -> [String; 3] {
-        [grouped(self.per_s as u64), format!("{:.1}", self.p50_us / 1e3), format!("{:.1}", self.p99_us / 1e3)]
+        [
+            grouped(self.per_s as u64),
+            format!("{:.1}", self.p50_us / 1e3),
+            format!("{:.1}", self.p99_us / 1e3),
+        ]
     }
 }
 
@@ -70,17 +78,19 @@ impl LedgerReport {
 
     fn writes_lines(&self) -> Vec<String> {
         let mut lines = vec![format!(
-            "durable writes, {MEMBERS} replicas: our log without the ledger vs. etcd, {VALUE_BYTES}-byte \
-             values; median of {} runs",
+            "durable writes, {MEMBERS} replicas: our log without the ledger vs. etcd, \
+             {VALUE_BYTES}-byte values; median of {} runs",
             self.writes.len()
         )];
         lines.extend(self.beside_etcd("our log/s", |run| &run.log));
         let bytes = self.writes.first().map_or(0, |writes| writes.bytes);
-        lines.push(format!("the full ledger vs. etcd: {bytes}-byte signed transfers, measured until final"));
+        lines.push(format!(
+            "the full ledger vs. etcd: {bytes}-byte signed transfers, measured until final"
+        ));
         lines.extend(self.beside_etcd("transfers/s", |run| &run.ours));
         lines.push(format!(
-            "CPU limit: signing once and verifying on {VALIDATORS} replicas, these {} cores could handle at \
-             most {} transfers/s",
+            "CPU limit: signing once and verifying on {VALIDATORS} replicas, these {} cores could \
+             handle at most {} transfers/s",
             self.limit.cores,
             grouped(self.limit.transfers_per_s(VALIDATORS) as u64)
         ));
@@ -93,8 +103,9 @@ impl LedgerReport {
     /// Builds a table of our results, etcd's results and their ratio, by number of clients.
     fn beside_etcd(&self, heading: &str, ours: fn(&Writes) -> &Vec<Load>) -> Vec<String> {
         let count = self.writes.first().map_or(0, |writes| ours(writes).len());
-        let at =
-            |loads: fn(&Writes) -> &Vec<Load>, at: usize| self.writes.iter().filter_map(move |run| loads(run).get(at));
+        let at = |loads: fn(&Writes) -> &Vec<Load>, at: usize| {
+            self.writes.iter().filter_map(move |run| loads(run).get(at))
+        };
         let rows = (0..count).map(|place| {
             let own = Medians::of(at(ours, place));
             let etcd = Medians::of(at(|run| &run.etcd, place));
@@ -105,14 +116,25 @@ impl LedgerReport {
             row.extend([ratio(own.per_s, etcd.per_s), ratio(own.p99_us, etcd.p99_us)]);
             row
         });
-        let headings = ["clients", heading, "p50 ms", "p99 ms", "etcd/s", "p50 ms", "p99 ms", "ours/etcd", "p99"];
+        let headings = [
+            "clients",
+            heading,
+            "p50 ms",
+            "p99 ms",
+            "etcd/s",
+            "p50 ms",
+            "p99 ms",
+            "ours/etcd",
+            "p99",
+        ];
         table(&headings, &[0, 1, 2, 3, 4, 5, 6, 7, 8], rows.collect())
     }
 
     fn transfers_lines(&self) -> Vec<String> {
         let limit = &self.limit;
         let mut lines = vec![format!(
-            "signed transfers until final, signing included; {} cores verify {} signatures/s, one core signs {}/s",
+            "signed transfers until final, signing included; {} cores verify {} signatures/s, one \
+             core signs {}/s",
             limit.cores,
             grouped(limit.verified_per_s as u64),
             grouped(limit.signed_per_s as u64)
@@ -120,28 +142,48 @@ impl LedgerReport {
         let mut replicas: Vec<usize> = self.transfers.iter().map(|one| one.replicas).collect();
         replicas.sort_unstable_by(|one, other| other.cmp(one));
         replicas.dedup();
-        let rows = replicas.iter().map(|replicas| self.transfers_row(*replicas)).collect();
-        let headings = ["replicas", "transfers/s", "p50 ms", "p99 ms", "limit/s", "CPU us, servers", "client"];
+        let rows = replicas
+            .iter()
+            .map(|replicas| self.transfers_row(*replicas))
+            .collect();
+        let headings = [
+            "replicas",
+            "transfers/s",
+            "p50 ms",
+            "p99 ms",
+            "limit/s",
+            "CPU us, servers",
+            "client",
+        ];
         lines.extend(table(&headings, &[0, 1, 2, 3, 4, 5, 6], rows));
         lines.push(
-            "at half of the maximum throughput, in small evenly spaced batches; latency from the scheduled \
-                 send time"
+            "at half of the maximum throughput, in small evenly spaced batches; latency from the \
+             scheduled send time"
                 .to_owned(),
         );
         let half = |replicas: &usize| {
-            let runs = self.transfers.iter().filter(|one| one.replicas == *replicas);
+            let runs = self
+                .transfers
+                .iter()
+                .filter(|one| one.replicas == *replicas);
             let mut row = vec![replicas.to_string()];
             row.extend(Medians::of(runs.map(|one| &one.half)).cells());
             row
         };
         let headings = ["replicas", "transfers/s", "p50 ms", "p99 ms"];
-        lines.extend(table(&headings, &[0, 1, 2, 3], replicas.iter().map(half).collect()));
+        lines.extend(table(
+            &headings,
+            &[0, 1, 2, 3],
+            replicas.iter().map(half).collect(),
+        ));
         lines
     }
 
     fn transfers_row(&self, replicas: usize) -> Vec<String> {
         let runs = self.transfers.iter().filter(|one| one.replicas == replicas);
-        let of = |value: fn(&Transfers) -> f64| format!("{:.0}", median(runs.clone().map(value).collect()));
+        let of = |value: fn(&Transfers) -> f64| {
+            format!("{:.0}", median(runs.clone().map(value).collect()))
+        };
         let mut row = vec![replicas.to_string()];
         row.extend(Medians::of(runs.clone().map(|one| &one.load)).cells());
         row.push(grouped(self.limit.transfers_per_s(replicas) as u64));
@@ -150,29 +192,53 @@ impl LedgerReport {
     }
 
     fn gaps_lines(&self) -> Vec<String> {
-        let sides =
-            [("ours, next transfer final", &self.gaps.ours_us), ("etcd, next put acknowledged", &self.gaps.etcd_us)];
-        let rows = sides.into_iter().filter(|(_, gaps)| !gaps.is_empty()).map(|(side, gaps)| times_row(side, gaps));
-        let mut lines =
-            vec!["failover: time from killing the leader (SIGKILL) to the next acknowledged write".to_owned()];
-        lines.extend(table(&["system", "kills", "median ms", "worst ms"], &[1, 2, 3], rows.collect()));
+        let sides = [
+            ("ours, next transfer final", &self.gaps.ours_us),
+            ("etcd, next put acknowledged", &self.gaps.etcd_us),
+        ];
+        let rows = sides
+            .into_iter()
+            .filter(|(_, gaps)| !gaps.is_empty())
+            .map(|(side, gaps)| times_row(side, gaps));
+        let mut lines = vec![
+            "failover: time from killing the leader (SIGKILL) to the next acknowledged write"
+                .to_owned(),
+        ];
+        lines.extend(table(
+            &["system", "kills", "median ms", "worst ms"],
+            &[1, 2, 3],
+            rows.collect(),
+        ));
         lines
     }
 
     fn catch_up_lines(&self) -> Vec<String> {
-        let CatchUp { accounts, blocks, joined_us, restarted_us, resident_bytes } = &self.catch_up;
+        let CatchUp {
+            accounts,
+            blocks,
+            joined_us,
+            restarted_us,
+            resident_bytes,
+        } = &self.catch_up;
         let accounts = grouped(*accounts);
         let blocks = grouped(*blocks);
         let mut lines = vec![format!(
-            "catch-up with {accounts} accounts in {blocks} blocks: time from process start until synchronised"
+            "catch-up with {accounts} accounts in {blocks} blocks: time from process start until \
+             synchronised"
         )];
         let rows = vec![
             times_row("new node without keys or data", joined_us),
             times_row("validator restarted after a kill", restarted_us),
         ];
-        lines.extend(table(&["case", "runs", "median ms", "worst ms"], &[1, 2, 3], rows));
+        lines.extend(table(
+            &["case", "runs", "median ms", "worst ms"],
+            &[1, 2, 3],
+            rows,
+        ));
         let most_mib = resident_bytes.iter().max().copied().unwrap_or(0) >> 20;
-        lines.push(format!("largest validator memory use after serving the new nodes: {most_mib} MiB"));
+        lines.push(format!(
+            "largest validator memory use after serving the new nodes: {most_mib} MiB"
+        ));
         lines
     }
 
@@ -190,15 +256,27 @@ impl LedgerReport {
 
     fn loads_csv(&self) -> Result<Vec<u8>> {
         let mut csv = csv::Writer::from_writer(Vec::new());
-        csv.write_record(["part", "side", "copies", "run", "clients", "per_s", "p50_us", "p99_us"])?;
+        csv.write_record([
+            "part", "side", "copies", "run", "clients", "per_s", "p50_us", "p99_us",
+        ])?;
         let mut row = |part: &str, side: &str, copies: usize, run: usize, load: &Load| {
-            let samples = [load.per_s(), load.latency.p50_us, load.latency.p99_us].map(|value| format!("{value:.0}"));
-            let names =
-                [part.to_owned(), side.to_owned(), copies.to_string(), run.to_string(), load.clients.to_string()];
+            let samples = [load.per_s(), load.latency.p50_us, load.latency.p99_us]
+                .map(|value| format!("{value:.0}"));
+            let names = [
+                part.to_owned(),
+                side.to_owned(),
+                copies.to_string(),
+                run.to_string(),
+                load.clients.to_string(),
+            ];
             csv.write_record(names.iter().chain(&samples))
         };
         for (run, writes) in (1..).zip(&self.writes) {
-            for (side, loads) in [("ours", &writes.ours), ("our log", &writes.log), ("etcd", &writes.etcd)] {
+            for (side, loads) in [
+                ("ours", &writes.ours),
+                ("our log", &writes.log),
+                ("etcd", &writes.etcd),
+            ] {
                 for load in loads {
                     row("writes", side, MEMBERS, run, load)?;
                 }
@@ -206,7 +284,13 @@ impl LedgerReport {
         }
         for (run, one) in (1..).zip(&self.transfers) {
             row("transfers", "ours", one.replicas, run, &one.load)?;
-            row("transfers at half load", "ours", one.replicas, run, &one.half)?;
+            row(
+                "transfers at half load",
+                "ours",
+                one.replicas,
+                run,
+                &one.half,
+            )?;
         }
         Ok(csv.into_inner()?)
     }
@@ -228,11 +312,20 @@ impl LedgerReport {
 fn times_row(what: &str, times_us: &[u64]) -> Vec<String> {
     let middle = median(times_us.iter().map(|us| *us as f64).collect()) / 1e3;
     let worst = times_us.iter().max().copied().unwrap_or(0) / 1_000;
-    vec![what.to_owned(), times_us.len().to_string(), format!("{middle:.0}"), worst.to_string()]
+    vec![
+        what.to_owned(),
+        times_us.len().to_string(),
+        format!("{middle:.0}"),
+        worst.to_string(),
+    ]
 }
 
 fn ratio(ours: f64, theirs: f64) -> String {
-    if theirs > 0.0 { format!("{:.2}", ours / theirs) } else { "-".to_owned() }
+    if theirs > 0.0 {
+        format!("{:.2}", ours / theirs)
+    } else {
+        "-".to_owned()
+    }
 }
 
 #[cfg(test)]
@@ -241,8 +334,18 @@ mod tests {
     use crate::tools::LatencyStats;
 
     fn load(clients: usize, per_s: u64, p99_us: f64) -> Load {
-        let latency = LatencyStats { count: per_s, p50_us: p99_us / 2.0, p99_us, max_us: p99_us };
-        Load { clients, writes: per_s * 2, duration_us: 2_000_000, latency }
+        let latency = LatencyStats {
+            count: per_s,
+            p50_us: p99_us / 2.0,
+            p99_us,
+            max_us: p99_us,
+        };
+        Load {
+            clients,
+            writes: per_s * 2,
+            duration_us: 2_000_000,
+            latency,
+        }
     }
 
     fn example() -> LedgerReport {
@@ -259,10 +362,26 @@ mod tests {
             ..Transfers::default()
         };
         LedgerReport {
-            limit: CpuLimit { cores: 2, verified_per_s: 64_000.0, signed_per_s: 50_000.0 },
-            writes: vec![writes(9_000, 3_000), writes(8_000, 2_500), writes(1_000, 5_000)],
-            transfers: vec![transfers(4, 8_500), transfers(3, 11_000), transfers(4, 7_500), transfers(4, 8_100)],
-            gaps: FailoverTimes { ours_us: vec![900_000, 1_100_000, 2_000_000], etcd_us: vec![1_500_000] },
+            limit: CpuLimit {
+                cores: 2,
+                verified_per_s: 64_000.0,
+                signed_per_s: 50_000.0,
+            },
+            writes: vec![
+                writes(9_000, 3_000),
+                writes(8_000, 2_500),
+                writes(1_000, 5_000),
+            ],
+            transfers: vec![
+                transfers(4, 8_500),
+                transfers(3, 11_000),
+                transfers(4, 7_500),
+                transfers(4, 8_100),
+            ],
+            gaps: FailoverTimes {
+                ours_us: vec![900_000, 1_100_000, 2_000_000],
+                etcd_us: vec![1_500_000],
+            },
             catch_up: CatchUp {
                 accounts: 1_000_000,
                 blocks: 2_345,
@@ -319,8 +438,17 @@ mod tests {
         example().write(home.path()).unwrap();
         let loads = fs::read_to_string(home.path().join("loads.csv")).unwrap();
         assert_eq!(loads.lines().count(), 1 + 9 + 4 + 4);
-        assert!(loads.contains("writes,etcd,3,2,64,2500,4000,8000"), "{loads}");
-        assert_eq!(fs::read_to_string(home.path().join("gaps.csv")).unwrap().lines().count(), 1 + 4);
+        assert!(
+            loads.contains("writes,etcd,3,2,64,2500,4000,8000"),
+            "{loads}"
+        );
+        assert_eq!(
+            fs::read_to_string(home.path().join("gaps.csv"))
+                .unwrap()
+                .lines()
+                .count(),
+            1 + 4
+        );
         let json: serde_json::Value =
             serde_json::from_slice(&fs::read(home.path().join("ledger.json")).unwrap()).unwrap();
         assert_eq!(json["transfers"][1]["replicas"], 3);

@@ -18,7 +18,8 @@ const CONNECTIONS: usize = 16;
 const SENDERS: usize = 2_000;
 /// Transfers per batch.
 const BATCH: usize = 250;
-/// Number of connections for the run at half load. That run models many users who send small requests.
+/// Number of connections for the run at half load. That run models many users who send small
+/// requests.
 const PACED_CONNECTIONS: usize = 64;
 const PACED_BATCH: usize = 25;
 /// Initial period that is excluded from the results.
@@ -39,9 +40,14 @@ pub struct Transfers {
     pub client_cpu_us: f64,
 }
 
-/// Measures ledger transfers. The client signs them during the run, submits them to the leader in batches, and waits
-/// until they are final.
-pub fn ours(dir: &Path, validators: usize, duration: Duration, bench_context: &BenchContext) -> Result<Transfers> {
+/// Measures ledger transfers. The client signs them during the run, submits them to the leader in
+/// batches, and waits until they are final.
+pub fn ours(
+    dir: &Path,
+    validators: usize,
+    duration: Duration,
+    bench_context: &BenchContext,
+) -> Result<Transfers> {
     let ours = LedgerNetwork::start(&dir.join("ours"), validators, bench_context)?;
     let leader = ours.leader_api()?;
     let mut payers = ours.payers();
@@ -52,14 +58,20 @@ pub fn ours(dir: &Path, validators: usize, duration: Duration, bench_context: &B
     pids.push(std::process::id());
     let before = cpu_of_all(&pids)?;
     let load = runtime.block_on(closed_loop::run(clients, WARM_UP, duration))?;
-    let used = cpu_of_all(&pids)?.into_iter().zip(before).map(|(after, before)| after.saturating_sub(before));
+    let used = cpu_of_all(&pids)?
+        .into_iter()
+        .zip(before)
+        .map(|(after, before)| after.saturating_sub(before));
     let used: Vec<Duration> = used.collect();
     let (client, servers) = used.split_last().context("no processes to measure")?;
-    // The CPU time includes the warm-up, but the transfer count does not. Extrapolate the count to include the warm-up.
+    // The CPU time includes the warm-up, but the transfer count does not. Extrapolate the count to
+    // include the warm-up.
     let all = load.writes as f64 * (WARM_UP + duration).as_secs_f64() / duration.as_secs_f64();
     let each_us = |time: Duration| time.as_secs_f64() * 1e6 / all.max(1.0);
     let clients = runtime.block_on(connect(leader, &for_half, PACED_CONNECTIONS, PACED_BATCH))?;
-    let every = Duration::from_secs_f64(2.0 * (PACED_CONNECTIONS * PACED_BATCH) as f64 / load.per_s().max(1.0));
+    let every = Duration::from_secs_f64(
+        2.0 * (PACED_CONNECTIONS * PACED_BATCH) as f64 / load.per_s().max(1.0),
+    );
     let half = runtime.block_on(closed_loop::run_paced(clients, every, WARM_UP, duration))?;
     Ok(Transfers {
         replicas: validators,

@@ -1,5 +1,5 @@
-//! Replicated write benchmark. It compares signed ledger transfers, plain puts to our log, and puts to etcd. Each
-//! client has one request in flight.
+//! Replicated write benchmark. It compares signed ledger transfers, plain puts to our log, and puts
+//! to etcd. Each client has one request in flight.
 
 use std::path::Path;
 use std::time::Duration;
@@ -38,7 +38,12 @@ pub struct Writes {
 /// Measures each system in turn.
 pub fn run(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Result<Writes> {
     let mut writes = transfers(dir, duration, bench_context)?;
-    writes.log = values(Side::Log(program::this()?), &dir.join("log"), duration, bench_context)?;
+    writes.log = values(
+        Side::Log(program::this()?),
+        &dir.join("log"),
+        duration,
+        bench_context,
+    )?;
     writes.etcd = values(Side::Etcd, &dir.join("etcd"), duration, bench_context)?;
     Ok(writes)
 }
@@ -49,8 +54,15 @@ fn transfers(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Re
     let leader = ours.leader_api()?;
     let mut payers = ours.payers().into_iter();
     let first = payers.as_slice().first().context("no payer accounts")?;
-    let bytes = first.clone().transfer(first.account(), &"m".repeat(MEMO_BYTES)).to_bytes().len();
-    let mut writes = Writes { bytes, ..Writes::default() };
+    let bytes = first
+        .clone()
+        .transfer(first.account(), &"m".repeat(MEMO_BYTES))
+        .to_bytes()
+        .len();
+    let mut writes = Writes {
+        bytes,
+        ..Writes::default()
+    };
     for clients in CLIENTS {
         let load = runtime.block_on(async {
             let mut all = Vec::with_capacity(clients);
@@ -59,29 +71,48 @@ fn transfers(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Re
             }
             closed_loop::run(all, WARM_UP, duration).await
         })?;
-        bench_context.console.text(&format!("signed transfers: {}", said(&load)));
+        bench_context
+            .console
+            .text(&format!("signed transfers: {}", said(&load)));
         writes.ours.push(load);
     }
     Ok(writes)
 }
 
-/// Measures puts, using the same client for either system. Returns an empty list if the system is not installed.
-fn values(side: Side, dir: &Path, duration: Duration, bench_context: &BenchContext) -> Result<Vec<Load>> {
-    let name = if side == Side::Etcd { "etcd" } else { "our log" };
+/// Measures puts, using the same client for either system. Returns an empty list if the system is
+/// not installed.
+fn values(
+    side: Side,
+    dir: &Path,
+    duration: Duration,
+    bench_context: &BenchContext,
+) -> Result<Vec<Load>> {
+    let name = if side == Side::Etcd {
+        "etcd"
+    } else {
+        "our log"
+    };
     let runtime = runtime()?;
     let mut loads = Vec::with_capacity(CLIENTS.len());
-    let Some(cluster) = runtime.block_on(Cluster::start(side, dir))? else { return Ok(loads) };
+    let Some(cluster) = runtime.block_on(Cluster::start(side, dir))? else {
+        return Ok(loads);
+    };
     for clients in CLIENTS {
         let load = runtime.block_on(async {
-            let leader =
-                cluster.clients().get(cluster.leader().await?).copied().context("the leader is not a known member")?;
+            let leader = cluster
+                .clients()
+                .get(cluster.leader().await?)
+                .copied()
+                .context("the leader is not a known member")?;
             let mut all = Vec::with_capacity(clients);
             for number in 0..clients {
                 all.push(PutClient::connect(leader, number).await?);
             }
             closed_loop::run(all, WARM_UP, duration).await
         })?;
-        bench_context.console.text(&format!("{name}: {}", said(&load)));
+        bench_context
+            .console
+            .text(&format!("{name}: {}", said(&load)));
         loads.push(load);
     }
     Ok(loads)
@@ -90,5 +121,9 @@ fn values(side: Side, dir: &Path, duration: Duration, bench_context: &BenchConte
 fn said(load: &Load) -> String {
     let p50 = load.latency.p50_us / 1e3;
     let p99 = load.latency.p99_us / 1e3;
-    format!("{} clients, {:.0} writes/s, p50 {p50:.1} ms, p99 {p99:.1} ms", load.clients, load.per_s())
+    format!(
+        "{} clients, {:.0} writes/s, p50 {p50:.1} ms, p99 {p99:.1} ms",
+        load.clients,
+        load.per_s()
+    )
 }

@@ -1,11 +1,11 @@
 //! Mesh benchmark (`bench mesh`): measures a full mesh of real node processes on this machine.
 //!
-//! [`run`] starts a local testnet and records its startup time. It then measures idle CPU and memory use ([`usage`])
-//! and the propagation delay of registry updates ([`visible`]). Finally it runs cascades and compares the agents'
-//! actual release times with the target time.
+//! [`run`] starts a local testnet and records its startup time. It then measures idle CPU and
+//! memory use ([`usage`]) and the propagation delay of registry updates ([`visible`]). Finally it
+//! runs cascades and compares the agents' actual release times with the target time.
 //!
-//! Before each cascade, baseline processes ([`Witness`]) sleep until a common deadline. They do no other work, so their
-//! wake-up accuracy is the best that this machine can achieve.
+//! Before each cascade, baseline processes ([`Witness`]) sleep until a common deadline. They do no
+//! other work, so their wake-up accuracy is the best that this machine can achieve.
 
 pub mod usage;
 pub mod visible;
@@ -67,7 +67,8 @@ pub struct MeshOptions {
 #[derive(Clone, Debug, Serialize)]
 pub struct Round {
     pub cascade: Cascade,
-    /// Time from the target time T until the client received the aggregated summary, in microseconds.
+    /// Time from the target time T until the client received the aggregated summary, in
+    /// microseconds.
     pub folded_us: i64,
     /// Number of baseline processes. They only sleep until a common deadline.
     pub bare: u64,
@@ -103,7 +104,8 @@ pub struct MeshReport {
 /// Runs the benchmark.
 ///
 /// # Errors
-/// Fails if the mesh does not start, an event or its ground truth cannot be fetched, or the user interrupts it.
+/// Fails if the mesh does not start, an event or its ground truth cannot be fetched, or the user
+/// interrupts it.
 pub fn run(options: &MeshOptions) -> Result<MeshReport> {
     let size = Size::new(options.nodes, options.validators, options.agents)?;
     let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
@@ -114,7 +116,15 @@ pub fn run(options: &MeshOptions) -> Result<MeshReport> {
     let mut sleepers = Witness::start(&program, options.nodes)?;
     let started_us = monotonic_us();
     let mut fleet = Fleet::start(&layout, &program)?;
-    let result = measure(options, &layout, &mut fleet, &mut sleepers, &console, &stop, started_us);
+    let result = measure(
+        options,
+        &layout,
+        &mut fleet,
+        &mut sleepers,
+        &console,
+        &stop,
+        started_us,
+    );
     fleet.stop();
     result.with_context(|| format!("benchmark failed (log directory: {})", layout.dir.display()))
 }
@@ -128,8 +138,13 @@ fn measure(
     stop: &StopFlag,
     started_us: u64,
 ) -> Result<MeshReport> {
-    let formed = ready::wait(fleet, layout, console, stop, started_us).context("the mesh failed to start")?;
-    let pids: Vec<u32> = fleet.processes().iter().map(mesh30k_testnet::process::NodeProcess::pid).collect();
+    let formed = ready::wait(fleet, layout, console, stop, started_us)
+        .context("the mesh failed to start")?;
+    let pids: Vec<u32> = fleet
+        .processes()
+        .iter()
+        .map(mesh30k_testnet::process::NodeProcess::pid)
+        .collect();
     let mut report = MeshReport {
         nodes: layout.size.nodes,
         agents: layout.size.agents,
@@ -138,20 +153,32 @@ fn measure(
         forming: Usage::since_start(&pids, Duration::from_millis(formed.ready_ms)),
         ..MeshReport::default()
     };
-    console.text(&format!("mesh ready after {}; CPU time: {}", millis(formed.ready_ms * 1_000), report.forming));
+    console.text(&format!(
+        "mesh ready after {}; CPU time: {}",
+        millis(formed.ready_ms * 1_000),
+        report.forming
+    ));
     stop.pause(SETTLE)?;
     let stage = DemoContext::open(layout, console, stop)?;
     let seen = DelayHistogram::by(&stage.clients)?;
     report.idle = Usage::during(&pids, || stop.pause(options.idle))?;
     report.idle_memory = Memory::of(&pids);
     report.visible = DelayHistogram::by(&stage.clients)?.since(&seen);
-    console.text(&format!("idle: {}; {}; registry update delay: {}", report.idle, report.idle_memory, report.visible));
+    console.text(&format!(
+        "idle: {}; {}; registry update delay: {}",
+        report.idle, report.idle_memory, report.visible
+    ));
     for _ in 0..options.cascades {
         stop.pause(REST)?;
         let (bare, bare_within_10ms) = wake_together(sleepers)?;
         stop.pause(REST)?;
         let (cascade, folded_us) = hold_cascade(&stage)?;
-        let round = Round { cascade, folded_us, bare, bare_within_10ms };
+        let round = Round {
+            cascade,
+            folded_us,
+            bare,
+            bare_within_10ms,
+        };
         console.line(&format!("  {}", round_line(&round)));
         report.rounds.push(round);
         fleet.check()?;
@@ -160,15 +187,19 @@ fn measure(
     Ok(report)
 }
 
-/// Makes all baseline processes sleep for one second, until a common deadline. Returns the number of processes, and how
-/// many woke within 10 ms of the deadline.
+/// Makes all baseline processes sleep for one second, until a common deadline. Returns the number
+/// of processes, and how many woke within 10 ms of the deadline.
 fn wake_together(sleepers: &mut Witness) -> Result<(u64, u64)> {
     let late_us = sleepers.sleep_until(wall_us().saturating_add(1_000_000))?;
-    let hits = late_us.iter().filter(|late_us| late_us.unsigned_abs() <= 10_000).count();
+    let hits = late_us
+        .iter()
+        .filter(|late_us| late_us.unsigned_abs() <= 10_000)
+        .count();
     Ok((late_us.len() as u64, hits as u64))
 }
 
-/// Runs and scores one cascade with the hold strategy. Also returns the time from T until its summary, in microseconds.
+/// Runs and scores one cascade with the hold strategy. Also returns the time from T until its
+/// summary, in microseconds.
 pub(crate) fn hold_cascade(stage: &DemoContext<'_>) -> Result<(Cascade, i64)> {
     let started = events::start(&stage.operator, &EventRequest::cascade(Strategy::Hold))?;
     let report = events::wait(stage.operator.client(), &started, SUMMARY_TIMEOUT)?;
@@ -185,7 +216,8 @@ fn round_line(round: &Round) -> String {
     let cascade = &round.cascade;
     let share = |count| percent(count, cascade.enrolled);
     format!(
-        "emulated agents: ±5 ms {}, ±10 ms {}, ±50 ms {}; baseline ±10 ms {}; summary after {}; lead time {}{}",
+        "emulated agents: ±5 ms {}, ±10 ms {}, ±50 ms {}; baseline ±10 ms {}; summary after {}; \
+         lead time {}{}",
         share(cascade.within_5ms),
         share(cascade.within_10ms),
         share(cascade.within_50ms),
@@ -198,14 +230,21 @@ fn round_line(round: &Round) -> String {
 
 /// Formats the number of agents that missed the ±10 ms window, grouped by cause.
 fn missed(misses: &BTreeMap<String, u64>) -> String {
-    let causes = misses.iter().map(|(cause, count)| format!("{} {}", cause.replace('_', " "), grouped(*count)));
+    let causes = misses
+        .iter()
+        .map(|(cause, count)| format!("{} {}", cause.replace('_', " "), grouped(*count)));
     let causes = causes.collect::<Vec<_>>().join(", ");
-    if causes.is_empty() { causes } else { format!("; missed: {causes}") }
+    if causes.is_empty() {
+        causes
+    } else {
+        format!("; missed: {causes}")
+    }
 }
 
 impl MeshReport {
-    /// Returns four totals over all rounds: `[enrolled agents, on-time agents, baseline processes, on-time baseline
-    /// processes]`. On time means within ±10 ms.
+    /// Returns four totals over all rounds:
+    /// `[enrolled agents, on-time agents, baseline processes, on-time baseline processes]`. On time
+    /// means within ±10 ms.
     pub fn shares(&self) -> [u64; 4] {
         let sum = |value: fn(&Round) -> u64| self.rounds.iter().map(value).sum();
         [
@@ -219,12 +258,22 @@ impl MeshReport {
     pub fn lines(&self) -> Vec<String> {
         let [enrolled, hits, bare, bare_hits] = self.shares();
         let sum = |value: fn(&Round) -> u64| self.rounds.iter().map(value).sum::<u64>();
-        let folded_us = self.rounds.iter().map(|round| round.folded_us.unsigned_abs()).max().unwrap_or(0);
+        let folded_us = self
+            .rounds
+            .iter()
+            .map(|round| round.folded_us.unsigned_abs())
+            .max()
+            .unwrap_or(0);
         let row = |name: &str, value: String| vec![name.to_owned(), value];
         let rows = vec![
             row(
                 "nodes, emulated agents, sectors",
-                format!("{}, {}, {}", self.nodes, grouped(self.agents.into()), self.sectors),
+                format!(
+                    "{}, {}, {}",
+                    self.nodes,
+                    grouped(self.agents.into()),
+                    self.sectors
+                ),
             ),
             row("startup time", millis(self.ready_ms.saturating_mul(1_000))),
             row("CPU time, startup", self.forming.to_string()),
@@ -232,10 +281,22 @@ impl MeshReport {
             row("memory, idle", self.idle_memory.to_string()),
             row("registry update delay, idle", self.visible.to_string()),
             row("memory, at the end", self.memory.to_string()),
-            row(&format!("within ±10 ms, {} cascades", self.rounds.len()), percent(hits, enrolled)),
-            row("within ±5 ms", percent(sum(|round| round.cascade.within_5ms), enrolled)),
-            row("within ±50 ms", percent(sum(|round| round.cascade.within_50ms), enrolled)),
-            row("within ±10 ms, baseline (sleeping processes)", percent(bare_hits, bare)),
+            row(
+                &format!("within ±10 ms, {} cascades", self.rounds.len()),
+                percent(hits, enrolled),
+            ),
+            row(
+                "within ±5 ms",
+                percent(sum(|round| round.cascade.within_5ms), enrolled),
+            ),
+            row(
+                "within ±50 ms",
+                percent(sum(|round| round.cascade.within_50ms), enrolled),
+            ),
+            row(
+                "within ±10 ms, baseline (sleeping processes)",
+                percent(bare_hits, bare),
+            ),
             row("slowest summary after T", millis(folded_us)),
         ];
         table(&["metric", "value"], &[1], rows)
@@ -258,20 +319,32 @@ mod tests {
             })
             .collect();
         let score = Score::of(100, 0, &Default::default(), &rows);
-        Round { cascade: Cascade::new(score, 0, 100 - hits, 0), folded_us, bare: 10, bare_within_10ms: bare_hits }
+        Round {
+            cascade: Cascade::new(score, 0, 100 - hits, 0),
+            folded_us,
+            bare: 10,
+            bare_within_10ms: bare_hits,
+        }
     }
 
     #[test]
     fn percentages_cover_all_rounds_and_agents() {
-        let report =
-            MeshReport { rounds: vec![round(90, 10, 400_000), round(70, 9, 900_000)], ..MeshReport::default() };
+        let report = MeshReport {
+            rounds: vec![round(90, 10, 400_000), round(70, 9, 900_000)],
+            ..MeshReport::default()
+        };
         assert_eq!(report.shares(), [200, 160, 20, 19]);
         let lines = report.lines().join("\n");
         for part in ["80.0 %", "95.0 %", "900 ms"] {
             assert!(lines.contains(part), "{part} is missing in {lines}");
         }
         let object = serde_json::to_value(&report).unwrap();
-        for pointer in ["/ready_ms", "/idle/cpu_percent", "/idle_memory/pss_mib", "/rounds/1/cascade/within_10ms"] {
+        for pointer in [
+            "/ready_ms",
+            "/idle/cpu_percent",
+            "/idle_memory/pss_mib",
+            "/rounds/1/cascade/within_10ms",
+        ] {
             assert!(object.pointer(pointer).is_some(), "{pointer} is missing");
         }
     }

@@ -23,7 +23,8 @@ pub struct Usage {
 /// Combined memory use of a set of processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Memory {
-    /// Sum of resident set sizes, in MiB. Shared pages (mainly program code) count once per process.
+    /// Sum of resident set sizes, in MiB. Shared pages (mainly program code) count once per
+    /// process.
     pub rss_mib: u64,
     /// Sum of proportional set sizes, in MiB. Shared pages count once in total.
     pub pss_mib: u64,
@@ -35,7 +36,10 @@ impl Usage {
         let began = now();
         let before = cpu_of_all(pids);
         work()?;
-        Ok(Self::new(now().duration_since(began), cpu_of_all(pids).saturating_sub(before)))
+        Ok(Self::new(
+            now().duration_since(began),
+            cpu_of_all(pids).saturating_sub(before),
+        ))
     }
 
     /// Returns the CPU use of processes that started `elapsed` ago.
@@ -46,17 +50,27 @@ impl Usage {
     fn new(elapsed: Duration, used: Duration) -> Self {
         let seconds = elapsed.as_secs_f64();
         let cpu_seconds = used.as_secs_f64();
-        Self { seconds, cpu_seconds, cpu_percent: cpu_seconds / seconds.max(1e-9) * 100.0 }
+        Self {
+            seconds,
+            cpu_seconds,
+            cpu_percent: cpu_seconds / seconds.max(1e-9) * 100.0,
+        }
     }
 }
 
 fn cpu_of_all(pids: &[u32]) -> Duration {
-    pids.iter().map(|pid| cpu_of(*pid).unwrap_or_default()).sum()
+    pids.iter()
+        .map(|pid| cpu_of(*pid).unwrap_or_default())
+        .sum()
 }
 
 impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.1} s in {:.1} s, {:.0} % of one core", self.cpu_seconds, self.seconds, self.cpu_percent)
+        write!(
+            f,
+            "{:.1} s in {:.1} s, {:.0} % of one core",
+            self.cpu_seconds, self.seconds, self.cpu_percent
+        )
     }
 }
 
@@ -69,13 +83,20 @@ impl Memory {
             rss_kib += rss;
             pss_kib += pss;
         }
-        Self { rss_mib: rss_kib >> 10, pss_mib: pss_kib >> 10 }
+        Self {
+            rss_mib: rss_kib >> 10,
+            pss_mib: pss_kib >> 10,
+        }
     }
 }
 
 impl fmt::Display for Memory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} MiB resident ({} MiB with shared pages counted once)", self.rss_mib, self.pss_mib)
+        write!(
+            f,
+            "{} MiB resident ({} MiB with shared pages counted once)",
+            self.rss_mib, self.pss_mib
+        )
     }
 }
 
@@ -93,11 +114,18 @@ mod tests {
             Ok(())
         });
         let usage = usage.unwrap();
-        assert!(usage.cpu_seconds > 0.0 && usage.seconds >= busy.as_secs_f64(), "{usage:?}");
+        assert!(
+            usage.cpu_seconds > 0.0 && usage.seconds >= busy.as_secs_f64(),
+            "{usage:?}"
+        );
         let before = Memory::of(&pids);
         let block = std::hint::black_box(vec![1_u8; 32 << 20]);
         let after = Memory::of(&pids);
-        assert!(after.pss_mib >= before.pss_mib + 16, "{} bytes: {before:?} {after:?}", block.len());
+        assert!(
+            after.pss_mib >= before.pss_mib + 16,
+            "{} bytes: {before:?} {after:?}",
+            block.len()
+        );
         assert!(after.rss_mib >= after.pss_mib);
     }
 }

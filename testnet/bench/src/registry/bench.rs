@@ -1,5 +1,5 @@
-//! The registry under an open-loop workload. Sector updates, reads and queries arrive on schedule, whether or not the
-//! node keeps up.
+//! The registry under an open-loop workload. Sector updates, reads and queries arrive on schedule,
+//! whether or not the node keeps up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,11 +49,17 @@ struct PendingUpdate {
 impl RegistryBench {
     /// Loads all agents and measures the memory they use.
     pub fn fill(population: &mut Population) -> Result<Self> {
-        let update: Vec<SectorDelta> = (0..SECTORS).map(|sector| population.first_update(sector)).collect();
+        let update: Vec<SectorDelta> = (0..SECTORS)
+            .map(|sector| population.first_update(sector))
+            .collect();
         let bytes: Vec<Vec<u8>> = update.iter().map(SectorDelta::encode).collect();
         drop(update);
         let before = rss_of(std::process::id())?;
-        let mut ours = Self { replicas: Vec::new(), published: Arc::default(), rss_bytes: 0 };
+        let mut ours = Self {
+            replicas: Vec::new(),
+            published: Arc::default(),
+            rss_bytes: 0,
+        };
         for (sector, bytes) in (0..SECTORS).zip(&bytes) {
             let mut replica = Replica::new(SectorId(sector as u32));
             replica.set_registrations(Population::registrations(sector)?);
@@ -64,15 +70,25 @@ impl RegistryBench {
         Ok(ours)
     }
 
-    /// Handles a peer's update as a node does: decodes it, verifies the host signatures, applies it and publishes the
-    /// result.
+    /// Handles a peer's update as a node does: decodes it, verifies the host signatures, applies it
+    /// and publishes the result.
     fn follow(&mut self, population: &Population, bytes: &[u8]) -> Result<()> {
         let (context, key) = population.signer();
         let host_key = |_| Some(key.public());
         let update = SectorDelta::decode(bytes)?;
         let sector = update.sector;
-        let replica = self.replicas.get_mut(sector.0 as usize).context("update for an unknown sector")?;
-        let taken = replica.follow(update, Trust::Checked { context, host_key: &host_key }, TimeUs(1))?;
+        let replica = self
+            .replicas
+            .get_mut(sector.0 as usize)
+            .context("update for an unknown sector")?;
+        let taken = replica.follow(
+            update,
+            Trust::Checked {
+                context,
+                host_key: &host_key,
+            },
+            TimeUs(1),
+        )?;
         if taken.unsigned > 0 || !taken.is_new {
             bail!("update for sector {sector} was not applied: {taken:?}");
         }
@@ -95,7 +111,9 @@ impl RegistryBench {
             (writes, reads.join())
         });
         let cpu = writes?;
-        let Ok(taken) = reads else { bail!("the reader thread panicked") };
+        let Ok(taken) = reads else {
+            bail!("the reader thread panicked")
+        };
         Ok(RegistryRun {
             rss_bytes: self.rss_bytes,
             read: LatencyStats::of(taken.reads),
@@ -110,10 +128,16 @@ impl RegistryBench {
         let mut known: Vec<FencingToken> = self.replicas.iter().map(Replica::version).collect();
         let sectors = (0..SECTORS).cycle().take(load.entries());
         let next = sectors.map(|sector| {
-            let version = known.get_mut(sector as usize).context("sector index out of range")?;
+            let version = known
+                .get_mut(sector as usize)
+                .context("sector index out of range")?;
             let update = population.next_update(sector, *version);
             *version = update.to;
-            Ok(Entry { sector: update.sector, position: update.to, bytes: update.encode() })
+            Ok(Entry {
+                sector: update.sector,
+                position: update.to,
+                bytes: update.encode(),
+            })
         });
         next.collect()
     }
@@ -131,7 +155,11 @@ impl RegistryBench {
         for (at, entry) in (0_u32..).zip(entries) {
             let due = start + load.entry_gap() * at;
             thread::sleep(due.saturating_duration_since(now()));
-            let awaited = PendingUpdate { sector: entry.sector, position: entry.position, due };
+            let awaited = PendingUpdate {
+                sector: entry.sector,
+                position: entry.position,
+                due,
+            };
             if pending.try_send(awaited).is_err() {
                 bail!("the reader is {PENDING_MAX} updates behind");
             }
@@ -154,7 +182,8 @@ struct LatencySamples {
     lags: Vec<Duration>,
 }
 
-/// Runs each read and query at its scheduled time. In between, checks whether the next pending update is visible.
+/// Runs each read and query at its scheduled time. In between, checks whether the next pending
+/// update is visible.
 fn read(
     shown: &PublishedRegistry,
     load: &Load,
@@ -169,12 +198,17 @@ fn read(
     while !is_over.load(Ordering::Acquire) {
         waiting = waiting.or_else(|| awaited.try_recv().ok());
         if let Some(change) = &waiting
-            && shown.read(|view| view.sector(change.sector).is_some_and(|view| view.version() >= change.position))
+            && shown.read(|view| {
+                view.sector(change.sector)
+                    .is_some_and(|view| view.version() >= change.position)
+            })
         {
             taken.lags.push(now().saturating_duration_since(change.due));
             waiting = None;
         }
-        let Some((at, question)) = &next else { continue };
+        let Some((at, question)) = &next else {
+            continue;
+        };
         let due = start + *at;
         if now() < due {
             std::hint::spin_loop();
@@ -183,7 +217,10 @@ fn read(
         spin_until(due);
         match question {
             ReadRequest::Read(agent) => {
-                let is_there = shown.read(|view| view.get(*agent).is_some_and(|record| record.agent == *agent));
+                let is_there = shown.read(|view| {
+                    view.get(*agent)
+                        .is_some_and(|record| record.agent == *agent)
+                });
                 if is_there {
                     taken.reads.push(now().saturating_duration_since(due));
                 }
@@ -200,7 +237,8 @@ fn read(
     taken
 }
 
-/// Returns the benchmark query. It selects the 50 fastest agents that have `capability` and a score of at most 500.
+/// Returns the benchmark query. It selects the 50 fastest agents that have `capability` and a score
+/// of at most 500.
 fn best(capability: u32) -> Query {
     Query {
         capabilities: Capabilities(1_u64.checked_shl(capability).unwrap_or(0)),

@@ -12,7 +12,8 @@ pub const BEST: usize = 50;
 /// Maximum score of the agents that a query returns. A lower score means a faster agent.
 pub const MAX_SCORE: u16 = 500;
 
-/// An open-loop workload: each operation starts at its scheduled time, even if earlier ones have not finished.
+/// An open-loop workload: each operation starts at its scheduled time, even if earlier ones have
+/// not finished.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// Duration of the run.
@@ -45,7 +46,8 @@ impl Load {
         (self.duration.as_nanos() / self.entry_gap().as_nanos().max(1)) as usize
     }
 
-    /// Returns all read requests in order, each with its offset from the start. The sequence is deterministic.
+    /// Returns all read requests in order, each with its offset from the start. The sequence is
+    /// deterministic.
     pub fn read_requests(&self) -> impl Iterator<Item = (Duration, ReadRequest)> + use<> {
         let per_s = u64::from((self.reads_per_s + self.queries_per_s).max(1));
         let queries_per_s = u64::from(self.queries_per_s);
@@ -70,11 +72,22 @@ mod tests {
     #[test]
     fn workload_matches_configured_rates() {
         let duration = Duration::from_secs(2);
-        let load = Load { duration, changes_per_s: 6_000, reads_per_s: 5_000, queries_per_s: 200 };
-        assert_eq!((load.entries(), load.entry_gap()), (800, Duration::from_micros(2_500)));
+        let load = Load {
+            duration,
+            changes_per_s: 6_000,
+            reads_per_s: 5_000,
+            queries_per_s: 200,
+        };
+        assert_eq!(
+            (load.entries(), load.entry_gap()),
+            (800, Duration::from_micros(2_500))
+        );
         let read_requests: Vec<_> = load.read_requests().collect();
         assert_eq!(read_requests.len(), 2 * 5_200);
-        let queries = read_requests.iter().filter(|(_, question)| matches!(question, ReadRequest::Best(_))).count();
+        let queries = read_requests
+            .iter()
+            .filter(|(_, question)| matches!(question, ReadRequest::Best(_)))
+            .count();
         assert!((300..500).contains(&queries), "{queries}");
         assert!(
             read_requests.is_sorted_by_key(|(due, _)| *due)

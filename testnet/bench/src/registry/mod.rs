@@ -1,8 +1,8 @@
 //! Registry benchmark (`bench registry`): measures the agent registry at full size.
 //!
-//! [`population`] generates 30,000 agents and their updates from a seed, and [`load`] schedules the updates, point
-//! reads and queries. [`mod@bench`] applies this open-loop workload to the registry. [`run`] returns read latency,
-//! update lag, CPU use and memory use as a [`RegistryReport`].
+//! [`population`] generates 30,000 agents and their updates from a seed, and [`load`] schedules the
+//! updates, point reads and queries. [`mod@bench`] applies this open-loop workload to the registry.
+//! [`run`] returns read latency, update lag, CPU use and memory use as a [`RegistryReport`].
 
 pub mod bench;
 pub mod load;
@@ -35,12 +35,19 @@ pub struct RegistryOptions {
 /// # Errors
 /// Fails if any measured operation fails, because the results would be invalid.
 pub fn run(options: &RegistryOptions, mut progress: impl FnMut(&str)) -> Result<RegistryReport> {
-    let load = Load { duration: options.duration, changes_per_s: 6_000, reads_per_s: 5_000, queries_per_s: 200 };
+    let load = Load {
+        duration: options.duration,
+        changes_per_s: 6_000,
+        reads_per_s: 5_000,
+        queries_per_s: 200,
+    };
     let mut report = RegistryReport::new(AGENTS, &load);
     for run in 1..=options.runs {
         progress(&format!("run {run} of {}", options.runs));
         let mut population = Population::new(SEED)?;
-        report.runs.push(RegistryBench::fill(&mut population)?.run(&mut population, &load)?);
+        report
+            .runs
+            .push(RegistryBench::fill(&mut population)?.run(&mut population, &load)?);
     }
     Ok(report)
 }

@@ -4,10 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{AgentClass, AgentId, ChainId, ClusterId, Hash, NodeId, Region, SectorId};
+use mesh30k_ledger::types::{
+    AgentClass, AgentId, ChainId, ClusterId, Hash, NodeId, Region, SectorId,
+};
 use mesh30k_membership_core::agent_state::{AgentState, EnergySource};
 use mesh30k_membership_core::fencing::FencingToken;
-use mesh30k_membership_core::heartbeat::{AgentReport, BatchKind, CommittedBatch, FULL_EVERY, HostBatch};
+use mesh30k_membership_core::heartbeat::{
+    AgentReport, BatchKind, CommittedBatch, FULL_EVERY, HostBatch,
+};
 use mesh30k_membership_core::impedance::Impedance;
 use mesh30k_membership_core::lead::SectorDelta;
 use mesh30k_membership_core::registry::{AgentRegistration, Capabilities};
@@ -26,10 +30,11 @@ pub const AGENTS_PER_HOST: u64 = 75;
 pub const AGENTS_PER_SECTOR: u64 = HOSTS_PER_SECTOR * AGENTS_PER_HOST;
 /// Total number of agents.
 pub const AGENTS: u64 = SECTORS * AGENTS_PER_SECTOR;
-/// Agents updated per sector log entry. At 400 entries per second, this gives 6,000 updates per second.
+/// Agents updated per sector log entry. At 400 entries per second, this gives 6,000 updates per
+/// second.
 pub const CHANGES_PER_ENTRY: usize = 15;
-/// Number of special capabilities. Each agent has exactly one of them, plus one capability that is common to all
-/// agents.
+/// Number of special capabilities. Each agent has exactly one of them, plus one capability that is
+/// common to all agents.
 pub const SPECIAL_CAPABILITIES: u64 = 16;
 /// The fixed time at which all reads are evaluated.
 pub const NOW: TimeUs = TimeUs(1_000_000_000);
@@ -50,7 +55,10 @@ impl Population {
     /// # Errors
     /// Does not fail in practice, because the chain name is a valid constant.
     pub fn new(seed: u64) -> anyhow::Result<Self> {
-        let context = ChainContext { chain: ChainId::new("bench")?, genesis: Hash([7; 32]) };
+        let context = ChainContext {
+            chain: ChainId::new("bench")?,
+            genesis: Hash([7; 32]),
+        };
         Ok(Self {
             numbers: SplitMix64::new(seed),
             context,
@@ -74,13 +82,23 @@ impl Population {
         let mut numbers = SplitMix64::new(sector);
         let mut registration = |place: u64| {
             let special = 1 << (1 + numbers.below(SPECIAL_CAPABILITIES));
-            let class = AgentClass::ALL.get(numbers.below(5) as usize).copied().unwrap_or(AgentClass::C);
-            let region = if numbers.below(3) == 0 { *b"KE" } else { *b"NO" };
+            let class = AgentClass::ALL
+                .get(numbers.below(5) as usize)
+                .copied()
+                .unwrap_or(AgentClass::C);
+            let region = if numbers.below(3) == 0 {
+                *b"KE"
+            } else {
+                *b"NO"
+            };
             Ok(AgentRegistration {
                 agent: agent_id(sector, place),
                 class,
                 host: host_id(sector, place / AGENTS_PER_HOST),
-                cluster: ClusterId { sector: SectorId(sector as u32), index: (place / 30) as u32 },
+                cluster: ClusterId {
+                    sector: SectorId(sector as u32),
+                    index: (place / 30) as u32,
+                },
                 capabilities: Capabilities(1 | special),
                 region: Region::new(region).map_err(anyhow::Error::new)?,
             })
@@ -119,19 +137,38 @@ impl Population {
         let sequence = self.sequences.entry(host_id(sector, host)).or_insert(0);
         let base = *sequence;
         *sequence += 1;
-        // Like a real host, start with a full batch and repeat it periodically. Send deltas in between.
+        // Like a real host, start with a full batch and repeat it periodically. Send deltas in
+        // between.
         let is_full = base == 0 || sequence.is_multiple_of(u64::from(FULL_EVERY));
         let (kind, told) = if is_full {
-            (BatchKind::Full, (host * AGENTS_PER_HOST..(host + 1) * AGENTS_PER_HOST).collect())
+            (
+                BatchKind::Full,
+                (host * AGENTS_PER_HOST..(host + 1) * AGENTS_PER_HOST).collect(),
+            )
         } else {
             (BatchKind::Delta { base }, changed.clone())
         };
-        let reports = told.iter().filter_map(|place| self.reports.get(&agent_id(sector, *place)).copied()).collect();
-        let sent = Hlc { wall: NOW, logical: 0 };
-        let batch = HostBatch { host: host_id(sector, host), sequence: base + 1, sent, kind, reports };
+        let reports = told
+            .iter()
+            .filter_map(|place| self.reports.get(&agent_id(sector, *place)).copied())
+            .collect();
+        let sent = Hlc {
+            wall: NOW,
+            logical: 0,
+        };
+        let batch = HostBatch {
+            host: host_id(sector, host),
+            sequence: base + 1,
+            sent,
+            kind,
+            reports,
+        };
         self.index += 1;
         let signed = batch.sign(&self.context, &self.key);
-        CommittedBatch { position: FencingToken::new(1, self.index), signed }
+        CommittedBatch {
+            position: FencingToken::new(1, self.index),
+            signed,
+        }
     }
 
     fn report(&mut self, agent: AgentId) -> AgentReport {
@@ -152,7 +189,11 @@ impl Population {
             drift_ppm: numbers.below(500_000) as u32,
             state: AgentState::Active,
             context: Hash([0; 32]),
-            energy: if numbers.below(4) == 0 { EnergySource::Wind } else { EnergySource::Grid },
+            energy: if numbers.below(4) == 0 {
+                EnergySource::Wind
+            } else {
+                EnergySource::Grid
+            },
             price_uftns: numbers.below(1_000),
             name: None,
         }
@@ -161,7 +202,14 @@ impl Population {
 
 fn update(sector: u64, from: FencingToken, batches: Vec<CommittedBatch>) -> SectorDelta {
     let to = batches.last().map_or(from, |batch| batch.position);
-    SectorDelta { sector: SectorId(sector as u32), from, to, batches, leases: Vec::new(), quarantine: None }
+    SectorDelta {
+        sector: SectorId(sector as u32),
+        from,
+        to,
+        batches,
+        leases: Vec::new(),
+        quarantine: None,
+    }
 }
 
 /// Returns the id of the agent with index `place` in `sector`. Ids start at 1.

@@ -57,8 +57,10 @@ impl RegistryReport {
             self.runs.len(),
         )];
         let row = |label: &str, value: f64| vec![label.to_owned(), format!("{value:.1}")];
-        let median_of = |value: fn(&RegistryRun) -> f64| median(self.runs.iter().map(value).collect());
-        // Report memory from the first run only, because later runs reuse memory that the allocator kept.
+        let median_of =
+            |value: fn(&RegistryRun) -> f64| median(self.runs.iter().map(value).collect());
+        // Report memory from the first run only, because later runs reuse memory that the allocator
+        // kept.
         let rss_bytes = self.runs.first().map_or(0, |run| run.rss_bytes);
         let rows = vec![
             row("point read p50, us", median_of(|run| run.read.p50_us)),
@@ -67,8 +69,14 @@ impl RegistryReport {
             row("best 50 p99, us", median_of(|run| run.query.p99_us)),
             row("update lag p50, us", median_of(|run| run.lag.p50_us)),
             row("update lag p99, us", median_of(|run| run.lag.p99_us)),
-            row("update CPU, % of one core", median_of(|run| run.changes_cpu_ppm as f64 / 1e4)),
-            row("memory for records, MiB", rss_bytes as f64 / f64::from(1 << 20)),
+            row(
+                "update CPU, % of one core",
+                median_of(|run| run.changes_cpu_ppm as f64 / 1e4),
+            ),
+            row(
+                "memory for records, MiB",
+                rss_bytes as f64 / f64::from(1 << 20),
+            ),
         ];
         lines.extend(table(&["measurement", "result"], &[1], rows));
         lines

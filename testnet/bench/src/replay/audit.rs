@@ -1,7 +1,7 @@
 //! Independent audit of a scenario.
 //!
-//! The auditor shares no arithmetic with the ledger. It recomputes every charge, credit and balance from the documented
-//! rules, and the emissions from the grid data and the tasks' run times.
+//! The auditor shares no arithmetic with the ledger. It recomputes every charge, credit and balance
+//! from the documented rules, and the emissions from the grid data and the tasks' run times.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ const UFTNS_PER_GRAM: u128 = 100_000;
 const PREMIUM_PERCENT: u128 = 20;
 const CORE_WATTS: f64 = 10.0;
 const TOKEN_JOULES: f64 = 0.3;
-/// Accepted error of the ledger's total emissions. The ledger's intensity lags if a grid's doubles or halves in an hour.
+/// Accepted error of the ledger's total emissions. The ledger's intensity lags if a grid's doubles
+/// or halves in an hour.
 const TOLERANCE: f64 = 0.01;
 const MISMATCHES_MAX: usize = 5;
 
@@ -42,7 +43,8 @@ pub(super) struct Audit {
 }
 
 impl Audit {
-    /// Adds the emissions of a task that starts at `start` on a grid with these hourly intensities in g/kWh.
+    /// Adds the emissions of a task that starts at `start` on a grid with these hourly intensities
+    /// in g/kWh.
     pub(super) fn on_start(&mut self, task: &Task, start: TimeMs, grid: &BTreeMap<TimeMs, f64>) {
         let end = start.plus_ms(task.run_ms);
         let watts = match task.tokens {
@@ -50,19 +52,34 @@ impl Audit {
             tokens => tokens as f64 * TOKEN_JOULES * 1e3 / task.run_ms as f64,
         };
         for (hour, grams) in grid.range(TimeMs(start.0 / HOUR_MS * HOUR_MS)..end) {
-            let hours = hour.plus_ms(HOUR_MS).min(end).since_ms(start.max(*hour)) as f64 / HOUR_MS as f64;
+            let hours =
+                hour.plus_ms(HOUR_MS).min(end).since_ms(start.max(*hour)) as f64 / HOUR_MS as f64;
             self.carbon_ug += watts / 1e3 * hours * grams * 1e6;
         }
     }
 
-    /// Recomputes the charges and credits of a part from its footprint, and compares them with the ledger's.
+    /// Recomputes the charges and credits of a part from its footprint, and compares them with the
+    /// ledger's.
     pub(super) fn on_payment(&mut self, payment: &Payment, released: &PartReleased) {
-        let PartReleased { price, footprint, .. } = released;
-        let [base, reserve, carbon_ug, baseline_ug] =
-            [payment.price.0, payment.reserve.0, footprint.carbon_ug, footprint.baseline_ug].map(u128::from);
+        let PartReleased {
+            price, footprint, ..
+        } = released;
+        let [base, reserve, carbon_ug, baseline_ug] = [
+            payment.price.0,
+            payment.reserve.0,
+            footprint.carbon_ug,
+            footprint.baseline_ug,
+        ]
+        .map(u128::from);
         let [carbon_pool, treasury] = &mut self.funds;
-        let premium = if payment.has_access { 0 } else { (base * PREMIUM_PERCENT).div_ceil(100) };
-        let carbon = (carbon_ug * UFTNS_PER_GRAM).div_ceil(1_000_000).min(reserve.saturating_sub(premium));
+        let premium = if payment.has_access {
+            0
+        } else {
+            (base * PREMIUM_PERCENT).div_ceil(100)
+        };
+        let carbon = (carbon_ug * UFTNS_PER_GRAM)
+            .div_ceil(1_000_000)
+            .min(reserve.saturating_sub(premium));
         let cap_ug = (carbon + premium) * 1_000_000 / UFTNS_PER_GRAM / 2;
         *treasury += premium;
         *carbon_pool += carbon;
@@ -70,7 +87,11 @@ impl Audit {
         self.add(payment.host, base as i128);
         self.compare("carbon charge", carbon, price.carbon.0.into());
         self.compare("premium", premium, price.premium.0.into());
-        self.compare("credits", baseline_ug.saturating_sub(carbon_ug).min(cap_ug), released.credits_ug.into());
+        self.compare(
+            "credits",
+            baseline_ug.saturating_sub(carbon_ug).min(cap_ug),
+            released.credits_ug.into(),
+        );
     }
 
     pub(super) fn add(&mut self, account: AccountId, uftns: i128) {
@@ -84,9 +105,16 @@ impl Audit {
         }
     }
 
-    pub(super) fn compare<T: PartialEq + std::fmt::Debug>(&mut self, what: &str, expected: T, found: T) {
+    pub(super) fn compare<T: PartialEq + std::fmt::Debug>(
+        &mut self,
+        what: &str,
+        expected: T,
+        found: T,
+    ) {
         if expected != found && self.mismatches.len() < MISMATCHES_MAX {
-            self.mismatches.push(format!("{what}: the auditor expects {expected:?}, but the ledger has {found:?}"));
+            self.mismatches.push(format!(
+                "{what}: the auditor expects {expected:?}, but the ledger has {found:?}"
+            ));
         }
     }
 }
@@ -97,7 +125,10 @@ mod tests {
 
     #[test]
     fn reports_emissions_that_differ_by_more_than_one_percent() {
-        let mut audit = Audit { carbon_ug: 1_000.0, ..Audit::default() };
+        let mut audit = Audit {
+            carbon_ug: 1_000.0,
+            ..Audit::default()
+        };
         for ug in [989, 991, 1_009, 1_011] {
             audit.compare_emissions(ug);
         }

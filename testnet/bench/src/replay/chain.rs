@@ -18,7 +18,8 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::MemoryState;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{
-    AccountId, AgentClass, Capabilities, ChainId, Declaration, ElectedRole, Hash, NodeId, TimeMs, TxId, Uftns, Zone,
+    AccountId, AgentClass, Capabilities, ChainId, Declaration, ElectedRole, Hash, NodeId, TimeMs,
+    TxId, Uftns, Zone,
 };
 use mesh30k_ledger::{query, tables};
 
@@ -26,7 +27,8 @@ use super::data::REQUESTERS;
 
 /// Opening balance of every participant.
 pub(super) const BALANCE: Uftns = Uftns::ftns(10_000_000);
-/// Maximum number of transactions in a block. Full blocks stay below the target weight, so fees do not rise.
+/// Maximum number of transactions in a block. Full blocks stay below the target weight, so fees do
+/// not rise.
 const BLOCK_TRANSACTIONS: usize = 150;
 
 /// A participant's key and account.
@@ -58,7 +60,10 @@ pub(super) struct Chain {
 impl Signer {
     pub(super) fn new(name: &str) -> Self {
         let key = SecretKey::from_seed(Hash::derive("mesh30k replay key v1", &[name.as_bytes()]).0);
-        Self { id: KeyPolicy::single(key.public()).account(), key }
+        Self {
+            id: KeyPolicy::single(key.public()).account(),
+            key,
+        }
     }
 }
 
@@ -66,7 +71,9 @@ impl Participants {
     pub(super) fn new(zones: impl Iterator<Item = Zone>) -> Self {
         Self {
             requesters: REQUESTERS.map(Signer::new).into(),
-            hosts: zones.map(|zone| (Signer::new(&format!("host {zone}")), zone)).collect(),
+            hosts: zones
+                .map(|zone| (Signer::new(&format!("host {zone}")), zone))
+                .collect(),
             oracles: ["oracle 1", "oracle 2", "oracle 3"].map(Signer::new),
             validator: Signer::new("validator"),
         }
@@ -79,8 +86,17 @@ impl Participants {
             balance: BALANCE,
             region,
         };
-        let requesters = self.requesters.iter().zip(REQUESTERS).map(|(who, region)| account(who, region.parse().ok()));
-        let others = self.hosts.iter().map(|(host, _)| host).chain(&self.oracles).chain([&self.validator]);
+        let requesters = self
+            .requesters
+            .iter()
+            .zip(REQUESTERS)
+            .map(|(who, region)| account(who, region.parse().ok()));
+        let others = self
+            .hosts
+            .iter()
+            .map(|(host, _)| host)
+            .chain(&self.oracles)
+            .chain([&self.validator]);
         let node = |(host, zone): &(Signer, Zone)| {
             let registration = NodeRegistration {
                 transport_key: host.id.0.to_vec(),
@@ -90,19 +106,35 @@ impl Participants {
                 region: zone.country(),
                 is_volunteer: true,
             };
-            GenesisNode { account: host.id, registration, renewable_ppm: 0 }
+            GenesisNode {
+                account: host.id,
+                registration,
+                renewable_ppm: 0,
+            }
         };
         let roles = |who: &Signer| {
-            [ElectedRole::Oracle, ElectedRole::Reviewer].map(|role| GenesisRole { role, account: who.id })
+            [ElectedRole::Oracle, ElectedRole::Reviewer].map(|role| GenesisRole {
+                role,
+                account: who.id,
+            })
         };
         let key = self.validator.key.public();
         Ok(Genesis {
             chain: ChainId::new("replay")?,
             time,
-            validators: ValidatorSet(vec![Validator { node: NodeId(1), key, account: self.validator.id }]),
+            validators: ValidatorSet(vec![Validator {
+                node: NodeId(1),
+                key,
+                account: self.validator.id,
+            }]),
             nodes: self.hosts.iter().map(node).collect(),
-            accounts: requesters.chain(others.map(|who| account(who, None))).collect(),
-            operators: Operators { threshold: 1, keys: vec![key] },
+            accounts: requesters
+                .chain(others.map(|who| account(who, None)))
+                .collect(),
+            operators: Operators {
+                threshold: 1,
+                keys: vec![key],
+            },
             parameters: Parameters::default(),
             regions: tables::regions()?,
             pools,
@@ -118,20 +150,53 @@ impl Chain {
     pub(super) fn start(genesis: &Genesis, validator: SecretKey) -> Result<Self> {
         let mut state = MemoryState::new();
         state.apply(genesis.initial_changes()?);
-        Ok(Self { state, context: genesis.context(), validator, keys: KeyPointCache::default(), pending: Vec::new() })
+        Ok(Self {
+            state,
+            context: genesis.context(),
+            validator,
+            keys: KeyPointCache::default(),
+            pending: Vec::new(),
+        })
     }
 
-    /// Starts a chain, and submits the transactions that register the hosts' agents and attest their zones.
-    pub(super) fn new(participants: &Participants, time: TimeMs, pools: GenesisPools) -> Result<Self> {
-        let mut chain = Self::start(&participants.genesis(time, pools)?, participants.validator.key.clone())?;
+    /// Starts a chain, and submits the transactions that register the hosts' agents and attest
+    /// their zones.
+    pub(super) fn new(
+        participants: &Participants,
+        time: TimeMs,
+        pools: GenesisPools,
+    ) -> Result<Self> {
+        let mut chain = Self::start(
+            &participants.genesis(time, pools)?,
+            participants.validator.key.clone(),
+        )?;
         for (host, zone) in &participants.hosts {
             let key = host.key.public();
             let what = Declaration::Zone(*zone);
-            let agents = vec![AgentRegistration { key, class: AgentClass::C, capabilities: Capabilities::COMPUTE }];
-            chain.submit(host, Operation::RegisterHost(RegisterHost { node: None, agents }))?;
-            chain.submit(host, Operation::Declare(Declare { what, evidence: Hash::ZERO }))?;
+            let agents = vec![AgentRegistration {
+                key,
+                class: AgentClass::C,
+                capabilities: Capabilities::COMPUTE,
+            }];
+            chain.submit(
+                host,
+                Operation::RegisterHost(RegisterHost { node: None, agents }),
+            )?;
+            chain.submit(
+                host,
+                Operation::Declare(Declare {
+                    what,
+                    evidence: Hash::ZERO,
+                }),
+            )?;
             for reviewer in participants.oracles.iter().take(2) {
-                chain.submit(reviewer, Operation::Attest(Attest { account: host.id, what }))?;
+                chain.submit(
+                    reviewer,
+                    Operation::Attest(Attest {
+                        account: host.id,
+                        what,
+                    }),
+                )?;
             }
         }
         Ok(chain)
@@ -139,15 +204,27 @@ impl Chain {
 
     /// Signs a transaction for the next [`Self::commit`].
     pub(super) fn submit(&mut self, who: &Signer, op: Operation) -> Result<TxId> {
-        let waiting = self.pending.iter().filter(|signed| signed.tx.account == who.id).count() as u64;
+        let waiting = self
+            .pending
+            .iter()
+            .filter(|signed| signed.tx.account == who.id)
+            .count() as u64;
         let nonce = query::next_nonce(&self.state, &who.id)? + waiting;
-        let tx = Transaction::new(&self.context, who.id, nonce, TimeMs(u64::MAX), Uftns::ftns(1), op);
+        let tx = Transaction::new(
+            &self.context,
+            who.id,
+            nonce,
+            TimeMs(u64::MAX),
+            Uftns::ftns(1),
+            op,
+        );
         let id = tx.id();
         self.pending.push(tx.sign(&[&who.key]));
         Ok(id)
     }
 
-    /// Executes the waiting transactions at `time`, and returns their senders, fees and effects. All must succeed.
+    /// Executes the waiting transactions at `time`, and returns their senders, fees and effects.
+    /// All must succeed.
     pub(super) fn commit(&mut self, time: TimeMs) -> Result<Vec<(AccountId, Uftns, Effect)>> {
         let mut executed = Vec::new();
         for transactions in std::mem::take(&mut self.pending).chunks(BLOCK_TRANSACTIONS) {
@@ -155,8 +232,12 @@ impl Chain {
             self.state.apply(execution.changes);
             for (signed, outcome) in transactions.iter().zip(execution.outcomes) {
                 match outcome {
-                    Outcome::Executed { fee, effect } => executed.push((signed.tx.account, fee, effect)),
-                    Outcome::Rejected { rejection, .. } => bail!("the ledger rejected a transaction: {rejection}"),
+                    Outcome::Executed { fee, effect } => {
+                        executed.push((signed.tx.account, fee, effect))
+                    }
+                    Outcome::Rejected { rejection, .. } => {
+                        bail!("the ledger rejected a transaction: {rejection}")
+                    }
                 }
             }
         }
@@ -164,7 +245,11 @@ impl Chain {
     }
 
     /// Builds and executes the next block. The caller applies its changes.
-    pub(super) fn execute(&self, time: TimeMs, transactions: Vec<SignedTransaction>) -> Result<(Block, Execution)> {
+    pub(super) fn execute(
+        &self,
+        time: TimeMs,
+        transactions: Vec<SignedTransaction>,
+    ) -> Result<(Block, Execution)> {
         let tip = query::tip(&self.state)?;
         let header = Header {
             chain: self.context.chain,

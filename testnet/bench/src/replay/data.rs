@@ -27,7 +27,8 @@ const TASK_CORES_MAX: u32 = 16;
 const JOB_CPUS_MAX: u32 = 4_096;
 /// Maximum length of a job: a week, so that the replay ends within the oracles' first term.
 const JOB_SECONDS_MAX: u64 = 604_800;
-/// The Electricity Maps zones of the balancing authorities. Each name ends with the authority's code.
+/// The Electricity Maps zones of the balancing authorities. Each name ends with the authority's
+/// code.
 const ZONES: [&str; 8] = [
     "US-SW-AZPS",
     "US-NW-BPAT",
@@ -39,7 +40,9 @@ const ZONES: [&str; 8] = [
     "US-SE-SOCO",
 ];
 /// The countries of the requesters. The last six are on the access list.
-pub(super) const REQUESTERS: [&str; 12] = ["US", "DE", "GB", "FR", "JP", "AU", "IN", "BR", "NG", "KE", "BD", "PH"];
+pub(super) const REQUESTERS: [&str; 12] = [
+    "US", "DE", "GB", "FR", "JP", "AU", "IN", "BR", "NG", "KE", "BD", "PH",
+];
 
 /// Work that runs on one host without interruption.
 #[derive(Debug, Clone, Copy)]
@@ -92,18 +95,36 @@ impl Month {
     pub(super) fn load(options: &ReplayOptions) -> Result<Self> {
         let ReplayOptions { month, cores, .. } = options;
         let midnight = |day: u64| parse_instant(&format!("{month}-{day:02}T00:00Z"));
-        let starts = midnight(1).with_context(|| format!("`{month}` is not a month; write it like 2022-03"))?;
-        let days = (1..=options.days.unwrap_or(31).min(31)).filter_map(midnight).count() as u64;
+        let starts = midnight(1)
+            .with_context(|| format!("`{month}` is not a month; write it like 2022-03"))?;
+        let days = (1..=options.days.unwrap_or(31).min(31))
+            .filter_map(midnight)
+            .count() as u64;
         let mut grids = grids(&options.grids)?;
-        grids.retain(|(_, hours)| hours.range(starts..starts.plus_ms(days * DAY_MS)).next().is_some());
-        ensure!(!grids.is_empty(), "no grid data for {month}; choose 2022-01 to 2022-08, or pass a file with --grids");
+        grids.retain(|(_, hours)| {
+            hours
+                .range(starts..starts.plus_ms(days * DAY_MS))
+                .next()
+                .is_some()
+        });
+        ensure!(
+            !grids.is_empty(),
+            "no grid data for {month}; choose 2022-01 to 2022-08, or pass a file with --grids"
+        );
         let cores_per_host = cores / u32::try_from(grids.len())?;
         ensure!(
             cores_per_host >= TASK_CORES_MAX,
-            "{cores} cores are too few for {} grids; raise --cores to at least {TASK_CORES_MAX} per grid",
+            "{cores} cores are too few for {} grids; raise --cores to at least {TASK_CORES_MAX} \
+             per grid",
             grids.len()
         );
-        let mut month = Self { starts, days, tasks: Vec::new(), grids, cores_per_host };
+        let mut month = Self {
+            starts,
+            days,
+            tasks: Vec::new(),
+            grids,
+            cores_per_host,
+        };
         month.add_jobs(&rows(&options.jobs, JOBS)?, options.seed)?;
         month.add_requests(&rows(&options.requests, REQUESTS)?, options.seed);
         month.tasks.sort_by_key(|task| task.submitted);
@@ -113,7 +134,12 @@ impl Month {
     /// Adds the jobs. The first one arrives at the start of the month.
     fn add_jobs(&mut self, jobs: &[JobRow], seed: u64) -> Result<()> {
         let first_s = jobs.iter().map(|job| job.arrival_s).min().unwrap_or(0);
-        for &JobRow { arrival_s, length_s, cpus } in jobs {
+        for &JobRow {
+            arrival_s,
+            length_s,
+            cpus,
+        } in jobs
+        {
             ensure!(
                 (1..=JOB_SECONDS_MAX).contains(&length_s) && (1..=JOB_CPUS_MAX).contains(&cpus),
                 "the job at {arrival_s} s runs for {length_s} s on {cpus} CPUs; \
@@ -121,7 +147,13 @@ impl Month {
             );
             for assigned in (0..cpus).step_by(TASK_CORES_MAX as usize) {
                 let cores = (cpus - assigned).min(TASK_CORES_MAX);
-                self.add(seed, u64::from(arrival_s - first_s) * 1_000, length_s * 1_000, cores, 0);
+                self.add(
+                    seed,
+                    u64::from(arrival_s - first_s) * 1_000,
+                    length_s * 1_000,
+                    cores,
+                    0,
+                );
             }
         }
         Ok(())
@@ -149,24 +181,48 @@ impl Month {
     fn add(&mut self, seed: u64, arrival_ms: u64, run_ms: u64, cores: u32, tokens: u64) {
         if arrival_ms < self.days * DAY_MS {
             let index = self.tasks.len() as u64;
-            let id = Hash::derive("mesh30k replay task v1", &[&seed.to_le_bytes(), &index.to_le_bytes()]);
+            let id = Hash::derive(
+                "mesh30k replay task v1",
+                &[&seed.to_le_bytes(), &index.to_le_bytes()],
+            );
             let requester = usize::from(u16::from_le_bytes([id.0[0], id.0[1]])) % REQUESTERS.len();
             let submitted = self.starts.plus_ms(arrival_ms.next_multiple_of(MINUTE_MS));
-            self.tasks.push(Task { id, requester, submitted, run_ms, cores, tokens });
+            self.tasks.push(Task {
+                id,
+                requester,
+                submitted,
+                run_ms,
+                cores,
+                tokens,
+            });
         }
     }
 }
 
-/// Reads the intensities. The column `ba` holds the code of a balancing authority in [`ZONES`], or any zone name.
+/// Reads the intensities. The column `ba` holds the code of a balancing authority in [`ZONES`], or
+/// any zone name.
 pub(super) fn grids(files: &[PathBuf]) -> Result<Vec<(Zone, BTreeMap<TimeMs, f64>)>> {
     let mut grids: BTreeMap<Zone, BTreeMap<TimeMs, f64>> = BTreeMap::new();
-    for GridRow { ts_utc, ba, ci_g_per_kwh } in rows(files, GRIDS)? {
-        let zone = ZONES.into_iter().find(|zone| zone.rsplit('-').next() == Some(&ba)).unwrap_or(&ba).parse()?;
+    for GridRow {
+        ts_utc,
+        ba,
+        ci_g_per_kwh,
+    } in rows(files, GRIDS)?
+    {
+        let zone = ZONES
+            .into_iter()
+            .find(|zone| zone.rsplit('-').next() == Some(&ba))
+            .unwrap_or(&ba)
+            .parse()?;
         let hour = parse_instant(&ts_utc).filter(|time| time.0.is_multiple_of(HOUR_MS));
-        let hour =
-            hour.with_context(|| format!("`{ts_utc}` is not the start of an hour, such as 2022-03-01T08:00Z"))?;
+        let hour = hour.with_context(|| {
+            format!("`{ts_utc}` is not the start of an hour, such as 2022-03-01T08:00Z")
+        })?;
         if let Some(grams) = ci_g_per_kwh {
-            ensure!((0.0..=2_000.0).contains(&grams), "{ba} has {grams} g/kWh at {ts_utc}; the range is 0 to 2,000");
+            ensure!(
+                (0.0..=2_000.0).contains(&grams),
+                "{ba} has {grams} g/kWh at {ts_utc}; the range is 0 to 2,000"
+            );
             grids.entry(zone).or_default().insert(hour, grams);
         }
     }
@@ -175,9 +231,15 @@ pub(super) fn grids(files: &[PathBuf]) -> Result<Vec<(Zone, BTreeMap<TimeMs, f64
 
 /// Returns the rows of all files, or those of the bundled file if there are none.
 fn rows<T: DeserializeOwned>(files: &[PathBuf], bundled: &[u8]) -> Result<Vec<T>> {
-    let mut rows = if files.is_empty() { parse(bundled)? } else { Vec::new() };
+    let mut rows = if files.is_empty() {
+        parse(bundled)?
+    } else {
+        Vec::new()
+    };
     for path in files {
-        let read = File::open(path).map_err(Into::into).and_then(|file| parse::<T>(BufReader::new(file)));
+        let read = File::open(path)
+            .map_err(Into::into)
+            .and_then(|file| parse::<T>(BufReader::new(file)));
         rows.extend(read.with_context(|| format!("cannot read {}", path.display()))?);
     }
     Ok(rows)
@@ -185,9 +247,19 @@ fn rows<T: DeserializeOwned>(files: &[PathBuf], bundled: &[u8]) -> Result<Vec<T>
 
 fn parse<T: DeserializeOwned>(mut input: impl BufRead) -> Result<Vec<T>> {
     let is_gzip = input.fill_buf()?.starts_with(&[0x1f, 0x8b]);
-    let input: Box<dyn Read + '_> = if is_gzip { Box::new(GzDecoder::new(input)) } else { Box::new(input) };
+    let input: Box<dyn Read + '_> = if is_gzip {
+        Box::new(GzDecoder::new(input))
+    } else {
+        Box::new(input)
+    };
     let mut text = Vec::new();
     input.take(FILE_BYTES_MAX + 1).read_to_end(&mut text)?;
-    ensure!(text.len() as u64 <= FILE_BYTES_MAX, "it is larger than {} MiB; split it", FILE_BYTES_MAX >> 20);
-    Ok(csv::Reader::from_reader(text.as_slice()).into_deserialize().collect::<Result<_, _>>()?)
+    ensure!(
+        text.len() as u64 <= FILE_BYTES_MAX,
+        "it is larger than {} MiB; split it",
+        FILE_BYTES_MAX >> 20
+    );
+    Ok(csv::Reader::from_reader(text.as_slice())
+        .into_deserialize()
+        .collect::<Result<_, _>>()?)
 }

@@ -1,10 +1,13 @@
-//! Trace-driven simulation of the economy: a month of recorded workloads and grid data on the production ledger.
+//! Trace-driven simulation of the economy: a month of recorded workloads and grid data on the
+//! production ledger.
 //!
-//! [`run`] replays the same tasks in four scenarios: with and without green placement, and with and without deferral.
-//! Placement, prices and deferral are decided by the code that a node runs, and every payment is a signed transaction.
-//! An independent auditor recomputes the charges, the balances and the emissions. [`plot()`] draws the results.
+//! [`run`] replays the same tasks in four scenarios: with and without green placement, and with and
+//! without deferral. Placement, prices and deferral are decided by the code that a node runs, and
+//! every payment is a signed transaction. An independent auditor recomputes the charges, the
+//! balances and the emissions. [`plot()`] draws the results.
 //!
-//! The same options always give the same state roots. `docs/concepts/economy-replay.md` lists the assumptions.
+//! The same options always give the same state roots. `docs/concepts/economy-replay.md` lists the
+//! assumptions.
 
 mod audit;
 mod chain;
@@ -96,7 +99,8 @@ pub struct ScenarioResult {
     pub income_uftns: BTreeMap<Zone, u64>,
     /// The lowest balances of the [`FUNDS`] at the end of any hour.
     pub funds_min_uftns: [u64; 2],
-    /// The emissions that the auditor computed from the grid data and the tasks' run times, for the hours with data.
+    /// The emissions that the auditor computed from the grid data and the tasks' run times, for the
+    /// hours with data.
     pub audited_ug: u64,
     /// The ledger's emissions in the hours without grid data.
     pub unreported_ug: u64,
@@ -120,30 +124,48 @@ pub struct ScenarioResult {
 /// Replays all scenarios in parallel.
 ///
 /// # Errors
-/// Fails if the data is invalid or does not cover the month, or if the ledger rejects a transaction or violates an
-/// invariant. Other failed checks are listed by [`ReplaySummary::failures`].
+/// Fails if the data is invalid or does not cover the month, or if the ledger rejects a transaction
+/// or violates an invariant. Other failed checks are listed by [`ReplaySummary::failures`].
 pub fn run(options: &ReplayOptions) -> Result<ReplaySummary> {
     let month = &data::Month::load(options)?;
     let scenarios = thread::scope(|scope| {
-        let threads = SCENARIOS.map(|scenario| scope.spawn(move || scenario::run(month, options.pools, scenario)));
-        let results = threads.into_iter().map(|thread| thread.join().map_err(|_| anyhow!("a scenario panicked"))?);
+        let threads = SCENARIOS
+            .map(|scenario| scope.spawn(move || scenario::run(month, options.pools, scenario)));
+        let results = threads
+            .into_iter()
+            .map(|thread| thread.join().map_err(|_| anyhow!("a scenario panicked"))?);
         results.collect::<Result<_>>()
     })?;
     let days = month.days;
     let tasks = month.tasks.len();
     let cores_per_host = month.cores_per_host;
-    Ok(ReplaySummary { month: options.month.clone(), days, seed: options.seed, tasks, cores_per_host, scenarios })
+    Ok(ReplaySummary {
+        month: options.month.clone(),
+        days,
+        seed: options.seed,
+        tasks,
+        cores_per_host,
+        scenarios,
+    })
 }
 
 impl ReplaySummary {
     /// Returns the checks that failed: empty funds, missed deadlines and the auditor's mismatches.
     pub fn failures(&self) -> Vec<String> {
         let of = |scenario: &ScenarioResult| -> Vec<String> {
-            let empty = FUNDS.iter().zip(scenario.funds_min_uftns).filter(|(_, min)| *min == 0);
+            let empty = FUNDS
+                .iter()
+                .zip(scenario.funds_min_uftns)
+                .filter(|(_, min)| *min == 0);
             let missed = Some(scenario.missed_deadlines).filter(|missed| *missed > 0);
-            let missed = missed.map(|missed| format!("{missed} of {} tasks missed their deadline", self.tasks));
-            let all = empty.map(|(fund, _)| format!("the {fund} ran dry")).chain(missed);
-            all.chain(scenario.mismatches.clone()).map(|text| format!("scenario {}: {text}", scenario.name)).collect()
+            let missed = missed
+                .map(|missed| format!("{missed} of {} tasks missed their deadline", self.tasks));
+            let all = empty
+                .map(|(fund, _)| format!("the {fund} ran dry"))
+                .chain(missed);
+            all.chain(scenario.mismatches.clone())
+                .map(|text| format!("scenario {}: {text}", scenario.name))
+                .collect()
         };
         self.scenarios.iter().flat_map(of).collect()
     }

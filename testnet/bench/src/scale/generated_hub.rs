@@ -1,5 +1,5 @@
-//! A generated hub. It keeps a hub's connections, relays gossip, asks the validators for time and dial-backs, publishes
-//! its sector's summaries, and answers placement requests.
+//! A generated hub. It keeps a hub's connections, relays gossip, asks the validators for time and
+//! dial-backs, publishes its sector's summaries, and answers placement requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,12 @@ use super::generated_sector::GeneratedSector;
 use super::population::{VALIDATORS, is_real};
 use super::tally::Work;
 
-const TOPICS: [&str; 4] = [lanes::TOPIC_BLOCK, lanes::TOPIC_EVIDENCE, lanes::TOPIC_FREEZE, lanes::TOPIC_SUMMARY];
+const TOPICS: [&str; 4] = [
+    lanes::TOPIC_BLOCK,
+    lanes::TOPIC_EVIDENCE,
+    lanes::TOPIC_FREEZE,
+    lanes::TOPIC_SUMMARY,
+];
 /// A hub checks its reachability this often, with this many validators.
 const DIAL_BACK_EVERY: Duration = Duration::from_secs(60);
 const WITNESSES: usize = 2;
@@ -36,7 +41,8 @@ pub(super) struct GeneratedHub {
 }
 
 impl GeneratedHub {
-    /// Starts a hub. It runs until the runtime is dropped. Unless it is one of the `relays`, it only publishes gossip.
+    /// Starts a hub. It runs until the runtime is dropped. Unless it is one of the `relays`, it
+    /// only publishes gossip.
     pub(super) async fn start(
         world: &Arc<World>,
         id: NodeId,
@@ -45,12 +51,27 @@ impl GeneratedHub {
     ) -> Result<Self> {
         let roster = world.roster.load();
         let topics: &[&str] = if relays.contains(&id) { &TOPICS } else { &[] };
-        let later_relays = relays.iter().skip_while(|relay| **relay != id).skip(1).take(RELAY_DIALS).copied();
-        let real_hubs = roster.backbone_of(id).into_iter().filter(|hub| is_real(*hub));
+        let later_relays = relays
+            .iter()
+            .skip_while(|relay| **relay != id)
+            .skip(1)
+            .take(RELAY_DIALS)
+            .copied();
+        let real_hubs = roster
+            .backbone_of(id)
+            .into_iter()
+            .filter(|hub| is_real(*hub));
         let peers = VALIDATORS.map(NodeId).chain(real_hubs).chain(later_relays);
         let kept = peers.filter_map(|node| roster.peer_of(node)).collect();
-        let plan = ConnectionPlan { kept, is_relay: true, ..ConnectionPlan::default() };
-        let hub = Self { node: GeneratedNode::start(world, id, plan, topics).await?, sector };
+        let plan = ConnectionPlan {
+            kept,
+            is_relay: true,
+            ..ConnectionPlan::default()
+        };
+        let hub = Self {
+            node: GeneratedNode::start(world, id, plan, topics).await?,
+            sector,
+        };
         for lane in [lanes::CONTROL, lanes::SYNC, lanes::DIAL_BACK] {
             let mut inbox = hub.node.control.accept(lane)?;
             let hub = hub.clone();
@@ -67,7 +88,9 @@ impl GeneratedHub {
             let summary_us = summary_period_us(roster.sectors.len());
             tokio::spawn(hub.clone().repeat(summary_us, Self::publish_summary));
             if summary_us > ALIVE_EVERY_US {
-                tokio::spawn(hub.clone().repeat(ALIVE_EVERY_US, |hub| _ = hub.publish(&hub.sector.keepalive())));
+                tokio::spawn(hub.clone().repeat(ALIVE_EVERY_US, |hub| {
+                    _ = hub.publish(&hub.sector.keepalive())
+                }));
             }
         }
         Ok(hub)
@@ -78,12 +101,24 @@ impl GeneratedHub {
     }
 
     pub(super) fn publish_summary(&self) {
-        self.node.world.tally.count(Work::Summary, self.publish(&self.sector.summary(self.node.stamp())));
+        self.node.world.tally.count(
+            Work::Summary,
+            self.publish(&self.sector.summary(self.node.stamp())),
+        );
     }
 
     fn publish(&self, message: &SectorGossip) -> bool {
-        let signed = self.node.envelope(message).sign(Domain::Summary, &self.node.world.context, &self.node.key);
-        signed.encode().is_ok_and(|bytes| self.node.control.publish(lanes::TOPIC_SUMMARY, bytes.into()).is_ok())
+        let signed = self.node.envelope(message).sign(
+            Domain::Summary,
+            &self.node.world.context,
+            &self.node.key,
+        );
+        signed.encode().is_ok_and(|bytes| {
+            self.node
+                .control
+                .publish(lanes::TOPIC_SUMMARY, bytes.into())
+                .is_ok()
+        })
     }
 
     /// Calls `action` once per period. The sectors take turns at even intervals.
@@ -100,24 +135,50 @@ impl GeneratedHub {
     async fn check_reachability(self) {
         let node = &self.node;
         node.stagger(DIAL_BACK_EVERY).await;
-        let request = DialBackRequest::Ports(node.control.listen_addresses().iter().filter_map(port_of).collect());
+        let request = DialBackRequest::Ports(
+            node.control
+                .listen_addresses()
+                .iter()
+                .filter_map(port_of)
+                .collect(),
+        );
         let body = postcard::to_stdvec(&request).unwrap_or_default();
         loop {
             for witness in self.validators().take(WITNESSES) {
-                let answer = node.request(witness, lanes::DIAL_BACK, body.clone().into()).await;
+                let answer = node
+                    .request(witness, lanes::DIAL_BACK, body.clone().into())
+                    .await;
                 node.world.tally.count(Work::DialBack, answer.is_some());
             }
             sleep(DIAL_BACK_EVERY).await;
         }
     }
 
-    /// Answers a request. A validator answers those that need a ledger, which only the few real nodes send.
+    /// Answers a request. A validator answers those that need a ledger, which only the few real
+    /// nodes send.
     async fn serve(self, lane: Lane, inbound: Inbound) {
-        let (Inbound { body, reply: Some(reply), .. }, node) = (inbound, &self.node) else { return };
-        let request = if lane == lanes::CONTROL { node.open(&body) } else { None };
+        let (
+            Inbound {
+                body,
+                reply: Some(reply),
+                ..
+            },
+            node,
+        ) = (inbound, &self.node)
+        else {
+            return;
+        };
+        let request = if lane == lanes::CONTROL {
+            node.open(&body)
+        } else {
+            None
+        };
         let answer = match request.and_then(|request| self.answer(request)) {
             Some(answer) => Some(node.seal(&ControlMessage::Answer(answer))),
-            None => node.request(self.validators().next().unwrap_or_default(), lane, body).await,
+            None => {
+                node.request(self.validators().next().unwrap_or_default(), lane, body)
+                    .await
+            }
         };
         match answer {
             Some(answer) => reply.send(answer),
@@ -127,13 +188,28 @@ impl GeneratedHub {
 
     fn answer(&self, message: ControlMessage) -> Option<ControlAnswer> {
         match message {
-            ControlMessage::Request(ControlRequest::WhoLeads(sector)) if sector == self.sector.id() => {
+            ControlMessage::Request(ControlRequest::WhoLeads(sector))
+                if sector == self.sector.id() =>
+            {
                 Some(ControlAnswer::Leads(Some(self.sector.claim.clone())))
             }
             ControlMessage::Request(ControlRequest::Search(request)) => {
-                let SearchRequest::Hosts { search, requester, limit, .. } = *request else { return None };
-                let hosts = self.sector.hosts(&search, requester, limit, self.node.stamp());
-                self.node.world.tally.count(Work::Search, !hosts.batches.is_empty());
+                let SearchRequest::Hosts {
+                    search,
+                    requester,
+                    limit,
+                    ..
+                } = *request
+                else {
+                    return None;
+                };
+                let hosts = self
+                    .sector
+                    .hosts(&search, requester, limit, self.node.stamp());
+                self.node
+                    .world
+                    .tally
+                    .count(Work::Search, !hosts.batches.is_empty());
                 Some(ControlAnswer::Search(SearchAnswer::Hosts(Box::new(hosts))))
             }
             _ => None,
@@ -142,6 +218,9 @@ impl GeneratedHub {
 
     /// Returns the validators in an endless cycle, which starts at a different one for each hub.
     fn validators(&self) -> impl Iterator<Item = NodeId> + use<> {
-        VALIDATORS.map(NodeId).cycle().skip(self.node.id.0 as usize % VALIDATORS.count())
+        VALIDATORS
+            .map(NodeId)
+            .cycle()
+            .skip(self.node.id.0 as usize % VALIDATORS.count())
     }
 }

@@ -1,4 +1,5 @@
-//! The part that generated hubs and hosts share: a real libp2p swarm with a registered key, and the control lane.
+//! The part that generated hubs and hosts share: a real libp2p swarm with a registered key, and the
+//! control lane.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,9 @@ use mesh30k_membership::control::{ControlAnswer, ControlMessage, ControlRequest}
 use mesh30k_membership::probe::network_name;
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_membership_core::impedance::Impedance;
-use mesh30k_p2p::{Config, ConnectionPlan, Control, Event, Events, Lane, ValidationResult, keypair_from_seed};
+use mesh30k_p2p::{
+    Config, ConnectionPlan, Control, Event, Events, Lane, ValidationResult, keypair_from_seed,
+};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::roster::SharedRoster;
@@ -53,8 +56,8 @@ pub(super) struct GeneratedNode {
 }
 
 impl GeneratedNode {
-    /// Starts a swarm that follows `plan` and relays `topics`. Only a hub listens. A joining node is not on
-    /// the roster, and `id` only selects its key.
+    /// Starts a swarm that follows `plan` and relays `topics`. Only a hub listens. A joining node
+    /// is not on the roster, and `id` only selects its key.
     pub(super) async fn start(
         world: &Arc<World>,
         id: NodeId,
@@ -63,15 +66,21 @@ impl GeneratedNode {
     ) -> Result<Arc<Self>> {
         let key = key_of(id);
         let roster = world.roster.load();
-        let mut config = Config::new(network_name(&world.context), keypair_from_seed(key.to_seed())?, id.0);
+        let mut config = Config::new(
+            network_name(&world.context),
+            keypair_from_seed(key.to_seed())?,
+            id.0,
+        );
         if let Some(entry) = roster.nodes.get(&id)
             && !plan.is_ordinary
         {
             config.listen.extend(entry.addresses());
         }
         config.classifier = world.roster.classifier();
-        config.topology =
-            Arc::new(RosterTopology { roster: world.roster.clone(), own: config.keypair.public().to_peer_id() });
+        config.topology = Arc::new(RosterTopology {
+            roster: world.roster.clone(),
+            own: config.keypair.public().to_peer_id(),
+        });
         config.wanted_peers = 0;
         let (control, events) = mesh30k_p2p::spawn(config)?;
         control.listen_at_relays(plan.is_ordinary)?;
@@ -80,7 +89,13 @@ impl GeneratedNode {
             control.subscribe(topic).await?;
         }
         let codec = Mutex::new(EnvelopeCodec::new(&world.context, id, 0));
-        let node = Arc::new(Self { id, key, control, world: Arc::clone(world), codec });
+        let node = Arc::new(Self {
+            id,
+            key,
+            control,
+            world: Arc::clone(world),
+            codec,
+        });
         tokio::spawn(Arc::clone(&node).relay_gossip(events));
         Ok(node)
     }
@@ -97,7 +112,9 @@ impl GeneratedNode {
     pub(super) fn envelope(&self, message: &impl BorshSerialize) -> Envelope {
         let now = mesh_now();
         let body = encode(message);
-        self.codec.lock().seal(now, now.plus_us(MESSAGE_TTL_US), body)
+        self.codec
+            .lock()
+            .seal(now, now.plus_us(MESSAGE_TTL_US), body)
     }
 
     /// Encodes a message for the control lane or the event lane.
@@ -113,14 +130,32 @@ impl GeneratedNode {
     /// Sends a request, and returns `None` if it fails.
     pub(super) async fn request(&self, to: NodeId, lane: Lane, body: Bytes) -> Option<Bytes> {
         let peer = self.world.roster.load().peer_of(to)?;
-        self.control.request(peer, lane, body, REQUEST_TIMEOUT).await.ok()
+        self.control
+            .request(peer, lane, body, REQUEST_TIMEOUT)
+            .await
+            .ok()
     }
 
     /// Sends a control request, and counts it as `work`. Returns `None` if it fails or is refused.
-    pub(super) async fn ask(&self, to: NodeId, request: ControlRequest, work: Work) -> Option<ControlAnswer> {
-        let bytes = self.request(to, lanes::CONTROL, self.seal(&ControlMessage::Request(request))).await;
+    pub(super) async fn ask(
+        &self,
+        to: NodeId,
+        request: ControlRequest,
+        work: Work,
+    ) -> Option<ControlAnswer> {
+        let bytes = self
+            .request(
+                to,
+                lanes::CONTROL,
+                self.seal(&ControlMessage::Request(request)),
+            )
+            .await;
         let answer = match bytes.and_then(|bytes| self.open(&bytes)) {
-            Some(ControlMessage::Answer(answer)) if !matches!(answer, ControlAnswer::Refused(_)) => Some(answer),
+            Some(ControlMessage::Answer(answer))
+                if !matches!(answer, ControlAnswer::Refused(_)) =>
+            {
+                Some(answer)
+            }
             _ => None,
         };
         self.world.tally.count(work, answer.is_some());
@@ -128,11 +163,16 @@ impl GeneratedNode {
     }
 
     /// Asks each source for the time, at the pace of a converged clock. Never returns.
-    pub(super) async fn ask_for_time(self: Arc<Self>, sources: Vec<NodeId>, request: ControlRequest) {
+    pub(super) async fn ask_for_time(
+        self: Arc<Self>,
+        sources: Vec<NodeId>,
+        request: ControlRequest,
+    ) {
         self.stagger(CLOCK_EVERY).await;
         loop {
             for source in &sources {
-                self.ask(*source, request.clone(), Work::ClockExchange).await;
+                self.ask(*source, request.clone(), Work::ClockExchange)
+                    .await;
             }
             sleep(CLOCK_EVERY).await;
         }
@@ -141,8 +181,13 @@ impl GeneratedNode {
     /// Accepts all gossip without verifying it, which keeps the generators cheap.
     async fn relay_gossip(self: Arc<Self>, mut events: Events) {
         while let Some(event) = events.recv().await {
-            let Event::Gossip { topic, token, .. } = event else { continue };
-            let is_accepted = self.control.validate(token, ValidationResult::Accept).is_ok();
+            let Event::Gossip { topic, token, .. } = event else {
+                continue;
+            };
+            let is_accepted = self
+                .control
+                .validate(token, ValidationResult::Accept)
+                .is_ok();
             if topic == lanes::TOPIC_BLOCK {
                 self.world.tally.count(Work::GossipedBlock, is_accepted);
             }
@@ -154,7 +199,8 @@ pub(super) fn mesh_now() -> TimeUs {
     TimeUs(wall_us())
 }
 
-/// Returns a generated agent's report. The delays differ between agents, so that summaries have a realistic size.
+/// Returns a generated agent's report. The delays differ between agents, so that summaries have a
+/// realistic size.
 pub(super) fn report_of(agent: AgentId) -> AgentReport {
     let one_way_us = 10_000 + SplitMix64::new(agent.0).below(50_000);
     let impedance = Impedance {
@@ -165,5 +211,8 @@ pub(super) fn report_of(agent: AgentId) -> AgentReport {
         queue_depth: 0,
         prepare_p95_us: 0,
     };
-    AgentReport { impedance, ..AgentReport::unmeasured(agent) }
+    AgentReport {
+        impedance,
+        ..AgentReport::unmeasured(agent)
+    }
 }

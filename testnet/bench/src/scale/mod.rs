@@ -1,8 +1,9 @@
 //! Scale benchmark: the cost of each role in an idle public network of up to 30,000 nodes.
 //!
-//! That many processes do not fit on one machine. The ledger holds all nodes, but only ten of them are real: four
-//! validators, the three hubs of sector 0, and three of its ordinary nodes. Every node that would talk to one of them is
-//! *generated*: a libp2p swarm in this process, with a registered key, that speaks the real protocols.
+//! That many processes do not fit on one machine. The ledger holds all nodes, but only ten of them
+//! are real: four validators, the three hubs of sector 0, and three of its ordinary nodes. Every
+//! node that would talk to one of them is *generated*: a libp2p swarm in this process, with a
+//! registered key, that speaks the real protocols.
 //!
 //! | Generated nodes | At 30,000 | Load |
 //! |---|---|---|
@@ -10,8 +11,9 @@
 //! | the other nodes of sector 0 | 294 | heartbeats, long polls, clock requests, relay reservations; they answer probes |
 //! | nodes with a real outside hub | about 300 | a connection, a relay reservation and health polls |
 //!
-//! All ordinary nodes are behind NAT, so the real hubs also lead all clusters of sector 0. The benchmark fails if the real
-//! nodes do not serve the load. See `docs/concepts/capacity.md` for the results.
+//! All ordinary nodes are behind NAT, so the real hubs also lead all clusters of sector 0. The
+//! benchmark fails if the real nodes do not serve the load. See `docs/concepts/capacity.md` for the
+//! results.
 
 mod generated_host;
 mod generated_hub;
@@ -68,7 +70,8 @@ pub struct ScaleArgs {
     #[arg(long, value_delimiter = ',', default_values_t = [100, 1_000, 10_000, 30_000])]
     #[arg(value_parser = clap::value_parser!(u32).range(10..=30_000))]
     nodes: Vec<u32>,
-    /// Seconds to wait before measuring. A node's clock exchanges reach their final pace after about 200 s.
+    /// Seconds to wait before measuring. A node's clock exchanges reach their final pace after
+    /// about 200 s.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(0..=3_600))]
     warm_up: u64,
     /// Duration of each measurement in seconds.
@@ -95,7 +98,8 @@ impl ScaleArgs {
     /// Measures each size in turn, and writes the results after each.
     ///
     /// # Errors
-    /// Fails if `ss` is missing, a node does not start, or the real nodes do not serve the generated load.
+    /// Fails if `ss` is missing, a node does not start, or the real nodes do not serve the
+    /// generated load.
     pub fn run(&self, json: bool) -> Result<ScaleReport> {
         mesh30k_runtime::open_files::raise_limit();
         let program = program::mesh30k(self.program.as_deref())?;
@@ -104,8 +108,16 @@ impl ScaleArgs {
         let console = Console::new(json);
         let mut report = ScaleReport::default();
         for &nodes in &self.nodes {
-            let size = self.measure(Population(nodes), &folder.path.join(nodes.to_string()), &program, &stop, &console);
-            report.sizes.push(size.with_context(|| format!("at {nodes} nodes"))?);
+            let size = self.measure(
+                Population(nodes),
+                &folder.path.join(nodes.to_string()),
+                &program,
+                &stop,
+                &console,
+            );
+            report
+                .sizes
+                .push(size.with_context(|| format!("at {nodes} nodes"))?);
             report.write(&self.out)?;
         }
         Ok(report)
@@ -121,7 +133,12 @@ impl ScaleArgs {
     ) -> Result<SizeReport> {
         let nodes = population.0;
         let began = now();
-        let progress = |step: &str| console.text(&format!("{nodes} nodes, {} s: {step}", began.elapsed().as_secs()));
+        let progress = |step: &str| {
+            console.text(&format!(
+                "{nodes} nodes, {} s: {step}",
+                began.elapsed().as_secs()
+            ))
+        };
         progress("registering the agents");
         let mut real = RealNodes::create(dir, population, program, stop)?;
         let (roster, registered) = real.register_agents()?;
@@ -153,11 +170,26 @@ impl ScaleArgs {
         let costs = costs?;
         load.check(&served, elapsed, real.height()?.0.saturating_sub(height.0))?;
         let [first_placement_ms, repeated_placement_ms] = placement_ms(&real, stop)?;
-        load.world.tally.take().check(Work::Search, if sectors > 1 { 1.0 } else { 0.0 })?;
-        let surge = self.surge.map(|nodes| Surge { nodes, real: &real, load: &load, stop }.run(population));
+        load.world
+            .tally
+            .take()
+            .check(Work::Search, if sectors > 1 { 1.0 } else { 0.0 })?;
+        let surge = self.surge.map(|nodes| {
+            Surge {
+                nodes,
+                real: &real,
+                load: &load,
+                stop,
+            }
+            .run(population)
+        });
         let surges = surge.transpose()?.unwrap_or_default();
         real.check_running()?;
-        let hub_failover_s = if self.kill_hub { Some(hub_failover_s(&mut real)?) } else { None };
+        let hub_failover_s = if self.kill_hub {
+            Some(hub_failover_s(&mut real)?)
+        } else {
+            None
+        };
         Ok(SizeReport {
             nodes,
             sectors,
@@ -173,8 +205,14 @@ impl ScaleArgs {
 
 /// Observes the real nodes from outside for `duration`.
 fn costs(real: &RealNodes, duration: Duration, stop: &StopFlag) -> Result<Vec<Cost>> {
-    let api_ports = real.pids().map(|(id, pid)| Ok((pid, real.node(id)?.api.port()))).collect::<Result<_>>()?;
-    let cpu_before: Vec<Duration> = real.pids().map(|(_, pid)| cpu_of(pid)).collect::<Result<_>>()?;
+    let api_ports = real
+        .pids()
+        .map(|(id, pid)| Ok((pid, real.node(id)?.api.port())))
+        .collect::<Result<_>>()?;
+    let cpu_before: Vec<Duration> = real
+        .pids()
+        .map(|(_, pid)| cpu_of(pid))
+        .collect::<Result<_>>()?;
     let began = now();
     let mut meter = TrafficMeter::start(api_ports)?;
     while began.elapsed() < duration {
@@ -192,7 +230,10 @@ fn costs(real: &RealNodes, duration: Duration, stop: &StopFlag) -> Result<Vec<Co
             connections: traffic.connections,
             payload_gb_per_month: traffic.bytes_per_s * GB_PER_MONTH,
             traffic_gb_per_month: (traffic.bytes_per_s + traffic.header_bytes_per_s) * GB_PER_MONTH,
-            cpu_percent: cpu_of(pid)?.saturating_sub(before).div_duration_f64(began.elapsed()) * 100.0,
+            cpu_percent: cpu_of(pid)?
+                .saturating_sub(before)
+                .div_duration_f64(began.elapsed())
+                * 100.0,
             rss_mib: rss_of(pid)? as f64 / f64::from(1 << 20),
             heap_mib: anonymous_of(pid)? as f64 / f64::from(1 << 20),
         })
@@ -200,16 +241,22 @@ fn costs(real: &RealNodes, duration: Duration, stop: &StopFlag) -> Result<Vec<Co
     real.pids().zip(cpu_before).map(cost).collect()
 }
 
-/// Times the agent search with which an ordinary node places a task. Returns the medians of each node's first query,
-/// which must open connections, and of the later ones.
+/// Times the agent search with which an ordinary node places a task. Returns the medians of each
+/// node's first query, which must open connections, and of the later ones.
 fn placement_ms(real: &RealNodes, stop: &StopFlag) -> Result<[f64; 2]> {
-    let request =
-        FindRequest { capabilities: vec!["compute".to_owned()], n: Some(AGENTS_WANTED), ..FindRequest::default() };
+    let request = FindRequest {
+        capabilities: vec!["compute".to_owned()],
+        n: Some(AGENTS_WANTED),
+        ..FindRequest::default()
+    };
     let query = |id: u64| -> Result<f64> {
         let api = real.api(id)?;
         let began = now();
         let found = find(&api, &request)?.len();
-        ensure!(found == AGENTS_WANTED, "node {id} found {found} of {AGENTS_WANTED} agents");
+        ensure!(
+            found == AGENTS_WANTED,
+            "node {id} found {found} of {AGENTS_WANTED} agents"
+        );
         Ok(began.elapsed().as_secs_f64() * 1e3)
     };
     let first = REAL_ORDINARY.map(query).collect::<Result<_>>()?;
@@ -221,14 +268,30 @@ fn placement_ms(real: &RealNodes, stop: &StopFlag) -> Result<[f64; 2]> {
     Ok([median(first), median(repeated)])
 }
 
-/// Kills an ordinary node's first hub, and returns the time until a payment through that node is final there.
+/// Kills an ordinary node's first hub, and returns the time until a payment through that node is
+/// final there.
 fn hub_failover_s(real: &mut RealNodes) -> Result<f64> {
-    let wallet = Wallet::open(real.api(REAL_ORDINARY.start)?, real.layout.unlock(OPERATOR)?)?;
-    let to = real.layout.genesis.nodes.first().context("the genesis has no nodes")?.account;
-    let payment = Transfer { to, amount: Uftns(1), memo: String::new() };
+    let wallet = Wallet::open(
+        real.api(REAL_ORDINARY.start)?,
+        real.layout.unlock(OPERATOR)?,
+    )?;
+    let to = real
+        .layout
+        .genesis
+        .nodes
+        .first()
+        .context("the genesis has no nodes")?
+        .account;
+    let payment = Transfer {
+        to,
+        amount: Uftns(1),
+        memo: String::new(),
+    };
     let hubs = real.api(REAL_ORDINARY.start)?.status()?.hubs;
     real.kill(hubs.first().context("an ordinary node has no hub")?.0);
     let killed = now();
-    wallet.execute(Operation::Transfer(payment), FAILOVER_TIMEOUT).context("no payment after a hub was killed")?;
+    wallet
+        .execute(Operation::Transfer(payment), FAILOVER_TIMEOUT)
+        .context("no payment after a hub was killed")?;
     Ok(killed.elapsed().as_secs_f64())
 }

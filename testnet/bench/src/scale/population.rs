@@ -1,4 +1,5 @@
-//! The nodes of the benchmark's network: their ids, their keys, and the order in which they register their agents.
+//! The nodes of the benchmark's network: their ids, their keys, and the order in which they
+//! register their agents.
 
 use std::ops::Range;
 
@@ -10,7 +11,8 @@ use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_testnet::genesis::region;
 
-/// The ids of the real nodes. The hubs and the ordinary nodes are in sector 0, and the validators host no agents.
+/// The ids of the real nodes. The hubs and the ordinary nodes are in sector 0, and the validators
+/// host no agents.
 pub(super) const VALIDATORS: Range<u64> = 1..5;
 pub(super) const REAL_HUBS: Range<u64> = 5..8;
 pub(super) const REAL_ORDINARY: Range<u64> = 8..11;
@@ -20,7 +22,8 @@ const HUBS_PER_SECTOR: u64 = 3;
 /// An address on which no node listens.
 pub(super) const NO_ADDRESS: &str = "/ip4/127.0.0.1/tcp/1";
 
-/// The node ids of a network with this many hosts. All ids after the real nodes belong to generated nodes.
+/// The node ids of a network with this many hosts. All ids after the real nodes belong to generated
+/// nodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Population(pub(super) u32);
 
@@ -44,14 +47,21 @@ impl Population {
 
     /// Returns the groups of hosts in the order in which they must register their agents.
     ///
-    /// A volunteer that opens a sector becomes its voter, even if it already has a seat. So an ordinary node opens
-    /// sector 1, and the generated volunteers follow it.
+    /// A volunteer that opens a sector becomes its voter, even if it already has a seat. So an
+    /// ordinary node opens sector 1, and the generated volunteers follow it.
     pub(super) fn registration_order(self) -> [Range<u64>; 6] {
         let sector = self.real_sector_ordinary();
         let hubs = self.generated_hubs();
         let opener = sector.end..hubs.start;
         let rest = hubs.end..self.generated().end;
-        [REAL_HUBS.start..REAL_HUBS.start + 1, REAL_HUBS.start + 1..REAL_HUBS.end, sector, opener, hubs, rest]
+        [
+            REAL_HUBS.start..REAL_HUBS.start + 1,
+            REAL_HUBS.start + 1..REAL_HUBS.end,
+            sector,
+            opener,
+            hubs,
+            rest,
+        ]
     }
 
     fn clip(self, ids: Range<u64>) -> Range<u64> {
@@ -70,7 +80,11 @@ pub(super) fn key_of(node: NodeId) -> SecretKey {
 }
 
 /// Returns the genesis entry of a generated node.
-pub(super) fn genesis_node(node: NodeId, address: Option<String>, is_volunteer: bool) -> Result<GenesisNode> {
+pub(super) fn genesis_node(
+    node: NodeId,
+    address: Option<String>,
+    is_volunteer: bool,
+) -> Result<GenesisNode> {
     let host_key = key_of(node).public();
     let registration = NodeRegistration {
         transport_key: host_key.0.to_vec(),
@@ -80,7 +94,11 @@ pub(super) fn genesis_node(node: NodeId, address: Option<String>, is_volunteer: 
         region: region("DE")?,
         is_volunteer,
     };
-    Ok(GenesisNode { account: KeyPolicy::single(host_key).account(), registration, renewable_ppm: 0 })
+    Ok(GenesisNode {
+        account: KeyPolicy::single(host_key).account(),
+        registration,
+        renewable_ppm: 0,
+    })
 }
 
 #[cfg(test)]
@@ -89,8 +107,19 @@ mod tests {
 
     #[test]
     fn every_host_registers_once_in_id_order() {
-        for (hosts, hubs) in [(10, 0), (100, 0), (300, 0), (1_000, 9), (10_000, 99), (30_000, 297)] {
-            let ids: Vec<u64> = Population(hosts).registration_order().into_iter().flatten().collect();
+        for (hosts, hubs) in [
+            (10, 0),
+            (100, 0),
+            (300, 0),
+            (1_000, 9),
+            (10_000, 99),
+            (30_000, 297),
+        ] {
+            let ids: Vec<u64> = Population(hosts)
+                .registration_order()
+                .into_iter()
+                .flatten()
+                .collect();
             assert_eq!(ids, (5..5 + u64::from(hosts)).collect::<Vec<_>>());
             assert_eq!(Population(hosts).generated_hubs().count(), hubs);
         }

@@ -1,7 +1,8 @@
 //! Load surges: many nodes wake after a long absence, and then many new nodes join.
 //!
-//! Only the nodes of sector 0 have real hubs, so at most 294 nodes wake. They arrive at the rate of the whole surge. All
-//! joining nodes are run, because the validators serve them. A real ordinary node makes payments meanwhile.
+//! Only the nodes of sector 0 have real hubs, so at most 294 nodes wake. They arrive at the rate of
+//! the whole surge. All joining nodes are run, because the validators serve them. A real ordinary
+//! node makes payments meanwhile.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -55,17 +56,26 @@ pub(super) struct SurgeReport {
 impl SurgeReport {
     /// The head of the Markdown table.
     pub(super) const HEAD: [&str; 2] = [
-        "| Nodes | Phase | Nodes in the surge | Half served (s) | All served (s) | Refused requests | Refused connections \
-         | Validators sent (MB) | Hubs sent (MB) | Slowest payment (s) |",
+        "| Nodes | Phase | Nodes in the surge | Half served (s) | All served (s) | Refused \
+         requests | Refused connections | Validators sent (MB) | Hubs sent (MB) | Slowest payment \
+         (s) |",
         "|---:|---|---:|---:|---:|---:|---:|---:|---:|---:|",
     ];
 
     /// Returns the table row for a network of `size` nodes.
     pub(super) fn row(&self, size: u32) -> String {
-        let Self { phase, nodes, half_served_s, all_served_s, refused_requests, refused_connections, .. } = self;
+        let Self {
+            phase,
+            nodes,
+            half_served_s,
+            all_served_s,
+            refused_requests,
+            refused_connections,
+            ..
+        } = self;
         format!(
-            "| {size} | {phase} | {nodes} | {half_served_s:.1} | {all_served_s:.1} | {refused_requests} | \
-             {refused_connections} | {:.1} | {:.1} | {:.1} |",
+            "| {size} | {phase} | {nodes} | {half_served_s:.1} | {all_served_s:.1} | \
+             {refused_requests} | {refused_connections} | {:.1} | {:.1} | {:.1} |",
             self.validators_sent_mb, self.hubs_sent_mb, self.slowest_payment_s
         )
     }
@@ -80,9 +90,15 @@ pub(super) struct Surge<'a> {
 }
 
 impl Surge<'_> {
-    /// Runs both phases. Fails if a payment is lost, a node is not served, or the ledger rejects a registration.
+    /// Runs both phases. Fails if a payment is lost, a node is not served, or the ledger rejects a
+    /// registration.
     pub(super) fn run(&self, population: Population) -> Result<Vec<SurgeReport>> {
-        let Load { world, runtime, hosts, .. } = self.load;
+        let Load {
+            world,
+            runtime,
+            hosts,
+            ..
+        } = self.load;
         let sleepers = || hosts.iter().take(self.nodes as usize);
         for host in sleepers() {
             runtime.block_on(host.control.shutdown());
@@ -92,14 +108,27 @@ impl Surge<'_> {
         let (wake, woken) = self.phase("wake", sleepers().map(|host| wake(host.id)))?;
 
         let (sender, included) = watch::channel(surge_node::Registrations::new());
-        let observer = Arc::clone(woken.first().context("the real sector has no generated nodes")?);
-        runtime.spawn(surge_node::watch_registrations(observer, self.real.height()?, sender));
-        let ids = (population.generated().end..).take(self.nodes as usize).map(NodeId);
-        let (join, ids) =
-            self.phase("join", ids.map(|id| surge_node::join(Arc::clone(world), id, included.clone())))?;
+        let observer = Arc::clone(
+            woken
+                .first()
+                .context("the real sector has no generated nodes")?,
+        );
+        runtime.spawn(surge_node::watch_registrations(
+            observer,
+            self.real.height()?,
+            sender,
+        ));
+        let ids = (population.generated().end..)
+            .take(self.nodes as usize)
+            .map(NodeId);
+        let (join, ids) = self.phase(
+            "join",
+            ids.map(|id| surge_node::join(Arc::clone(world), id, included.clone())),
+        )?;
         let api = self.real.api(VALIDATORS.start)?;
         for id in ids {
-            api.wait_final(id, PAYMENT_TIMEOUT).context("a sponsored registration failed")?;
+            api.wait_final(id, PAYMENT_TIMEOUT)
+                .context("a sponsored registration failed")?;
         }
         Ok(vec![wake, join])
     }
@@ -112,8 +141,17 @@ impl Surge<'_> {
     ) -> Result<(SurgeReport, Vec<T>)> {
         let Self { real, load, .. } = self;
         let gap = ARRIVAL / self.nodes;
-        let wallet = Wallet::open(real.api(REAL_ORDINARY.start)?, real.layout.unlock(OPERATOR)?)?;
-        let to = real.layout.genesis.nodes.first().context("the genesis has no nodes")?.account;
+        let wallet = Wallet::open(
+            real.api(REAL_ORDINARY.start)?,
+            real.layout.unlock(OPERATOR)?,
+        )?;
+        let to = real
+            .layout
+            .genesis
+            .nodes
+            .first()
+            .context("the genesis has no nodes")?
+            .account;
         let before = self.counters()?;
         let _ = load.world.tally.take();
         let began = now();
@@ -121,23 +159,37 @@ impl Surge<'_> {
         for (turn, node) in (0_u32..).zip(nodes) {
             tasks.push(load.runtime.spawn(async move {
                 sleep(gap * turn).await;
-                node.await.map(|result| (began.elapsed().as_secs_f64(), result))
+                node.await
+                    .map(|result| (began.elapsed().as_secs_f64(), result))
             }));
         }
         let nodes = tasks.len();
         let mut slowest_payment_s = 0.0_f64;
         while let waiting @ 1.. = tasks.iter().filter(|task| !task.is_finished()).count() {
-            ensure!(began.elapsed() < PHASE_TIMEOUT, "{phase}: {waiting} of {nodes} nodes were never served");
-            let payment = Operation::Transfer(Transfer { to, amount: Uftns(1), memo: String::new() });
+            ensure!(
+                began.elapsed() < PHASE_TIMEOUT,
+                "{phase}: {waiting} of {nodes} nodes were never served"
+            );
+            let payment = Operation::Transfer(Transfer {
+                to,
+                amount: Uftns(1),
+                memo: String::new(),
+            });
             let sent = now();
-            wallet.execute(payment, PAYMENT_TIMEOUT).with_context(|| format!("{phase}: a payment was lost"))?;
+            wallet
+                .execute(payment, PAYMENT_TIMEOUT)
+                .with_context(|| format!("{phase}: a payment was lost"))?;
             slowest_payment_s = slowest_payment_s.max(sent.elapsed().as_secs_f64());
             self.stop.pause(PAYMENT_GAP)?;
         }
-        let served: Result<Vec<(f64, T)>> = tasks.into_iter().map(|task| load.runtime.block_on(task)?).collect();
+        let served: Result<Vec<(f64, T)>> = tasks
+            .into_iter()
+            .map(|task| load.runtime.block_on(task)?)
+            .collect();
         let (times_s, results): (Vec<f64>, Vec<T>) = served.context(phase)?.into_iter().unzip();
         let after = self.counters()?;
-        let [validators, hubs, refused_connections] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
+        let [validators, hubs, refused_connections] =
+            [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
         let report = SurgeReport {
             phase,
             nodes,
@@ -152,15 +204,24 @@ impl Surge<'_> {
         Ok((report, results))
     }
 
-    /// Returns the bytes sent by the validators and by the hubs, and the connections that both have denied. They come
-    /// from the nodes' metrics, because samples of the open sockets would miss short connections.
+    /// Returns the bytes sent by the validators and by the hubs, and the connections that both have
+    /// denied. They come from the nodes' metrics, because samples of the open sockets would miss
+    /// short connections.
     fn counters(&self) -> Result<[u64; 3]> {
         let read = |id: u64, name: &str| -> Result<u64> {
             let text = self.real.api(id)?.text("/metrics")?;
-            Ok(text.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("no {name}"))?.parse()?)
+            Ok(text
+                .lines()
+                .find_map(|line| line.strip_prefix(name))
+                .with_context(|| format!("no {name}"))?
+                .parse()?)
         };
         let sum = |ids: Range<u64>, name: &str| ids.map(|id| read(id, name)).sum::<Result<u64>>();
         let denied = sum(VALIDATORS.start..REAL_HUBS.end, DENIED_CONNECTIONS)?;
-        Ok([sum(VALIDATORS, SENT_BYTES)?, sum(REAL_HUBS, SENT_BYTES)?, denied])
+        Ok([
+            sum(VALIDATORS, SENT_BYTES)?,
+            sum(REAL_HUBS, SENT_BYTES)?,
+            denied,
+        ])
     }
 }

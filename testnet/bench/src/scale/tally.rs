@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-/// The load counts as served if this share of the expected work succeeded, and at most the rest of all attempts failed.
+/// The load counts as served if this share of the expected work succeeded, and at most the rest of
+/// all attempts failed.
 const SERVED_SHARE: f64 = 0.9;
 
 /// One kind of generated work.
@@ -54,8 +55,9 @@ impl Served {
         let Outcomes { succeeded, failed } = self.0.get(&work).copied().unwrap_or_default();
         ensure!(
             succeeded as f64 >= SERVED_SHARE * expected.max((succeeded + failed) as f64),
-            "the load was not served: {work:?} succeeded {succeeded} times and failed {failed} times, expected \
-             {expected:.0} successes; check the logs with --dir, and that the machine is otherwise idle"
+            "the load was not served: {work:?} succeeded {succeeded} times and failed {failed} \
+             times, expected {expected:.0} successes; check the logs with --dir, and that the \
+             machine is otherwise idle"
         );
         Ok(())
     }
@@ -93,8 +95,13 @@ mod tests {
             tally.count(Work::FeedPoll, number % 2 == 0);
         }
         let served = tally.take();
-        assert!(served.check(Work::Heartbeat, 21.0).is_ok() && served.check(Work::Summary, 0.0).is_ok());
-        assert!(served.check(Work::Heartbeat, 30.0).is_err() && served.check(Work::FeedPoll, 20.0).is_err());
+        assert!(
+            served.check(Work::Heartbeat, 21.0).is_ok() && served.check(Work::Summary, 0.0).is_ok()
+        );
+        assert!(
+            served.check(Work::Heartbeat, 30.0).is_err()
+                && served.check(Work::FeedPoll, 20.0).is_err()
+        );
         assert!(tally.take().check(Work::Heartbeat, 1.0).is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! `bench blob`: moves a large file from one node to others, as the input of a task that does not read it.
+//! `bench blob`: moves a large file from one node to others, as the input of a task that does not
+//! read it.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -25,7 +26,9 @@ const ADVICE: &str = "Install the baseline with `apt-get install rsync openssh-s
 const SENT_METRIC: &str = "mesh30k_blob_sent_bytes_total";
 
 pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
-    let mut report = TaskReport::new("at most 2 times rsync, and at most 1.5 copies from the origin to four nodes");
+    let mut report = TaskReport::new(
+        "at most 2 times rsync, and at most 1.5 copies from the origin to four nodes",
+    );
     bed.warm_up(TOOLBOX, &["true"], b"")?;
     generate(bed, "rsync", megabytes)?;
     let rsync_s = rsync(bed)?;
@@ -33,13 +36,32 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
     for ((verify, name), host) in VERIFY_MODES.into_iter().zip(&bed.hosts) {
         let (blob, stored_s) = store(bed, name, megabytes)?;
         let moved_s = send(bed, blob, &[*host], verify)?;
-        report.compare(format!("node to node, --verify {name}"), moved_s, "s", rsync_s);
-        report.compare("  including the upload to the origin", stored_s + moved_s, "s", rsync_s);
+        report.compare(
+            format!("node to node, --verify {name}"),
+            moved_s,
+            "s",
+            rsync_s,
+        );
+        report.compare(
+            "  including the upload to the origin",
+            stored_s + moved_s,
+            "s",
+            rsync_s,
+        );
     }
     let (blob, _) = store(bed, "fan-out", megabytes)?;
     let before = sent_bytes(bed)?;
-    report.compare("to four nodes at once", send(bed, blob, &bed.hosts, Verify::Never)?, "s", rsync_s);
-    report.add("  sent by the origin", (sent_bytes(bed)? - before) / blob.size as f64, "copies");
+    report.compare(
+        "to four nodes at once",
+        send(bed, blob, &bed.hosts, Verify::Never)?,
+        "s",
+        rsync_s,
+    );
+    report.add(
+        "  sent by the origin",
+        (sent_bytes(bed)? - before) / blob.size as f64,
+        "copies",
+    );
     Ok(report)
 }
 
@@ -77,12 +99,14 @@ fn send(bed: &Testbed, blob: BlobRef, hosts: &[NodeId], verify: Verify) -> Resul
 
 fn sent_bytes(bed: &Testbed) -> Result<f64> {
     let metrics = bed.requester.text("/metrics")?;
-    let value = metrics.lines().find_map(|line| line.strip_prefix(SENT_METRIC)?.trim().parse().ok());
+    let value = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(SENT_METRIC)?.trim().parse().ok());
     value.with_context(|| format!("the node does not report {SENT_METRIC}"))
 }
 
-/// Returns the seconds that rsync takes to copy the file, or `None` if it is not installed. The private sshd listens on
-/// loopback and accepts only a new key.
+/// Returns the seconds that rsync takes to copy the file, or `None` if it is not installed. The
+/// private sshd listens on loopback and accepts only a new key.
 fn rsync(bed: &Testbed) -> Result<Option<f64>> {
     if !succeeds("rsync", &["--version"]) || !succeeds("ssh", &["-V"]) {
         return Ok(None);
@@ -93,18 +117,32 @@ fn rsync(bed: &Testbed) -> Result<Option<f64>> {
     let dir = bed.dir().display();
     let port = Ports::default().free()?;
     let config = format!(
-        "ListenAddress 127.0.0.1:{port}\nHostKey \"{dir}/key\"\nAuthorizedKeysFile \"{dir}/key.pub\"\n\
-         AuthenticationMethods publickey\nStrictModes no\nPidFile none\n"
+        "ListenAddress 127.0.0.1:{port}\n\
+         HostKey \"{dir}/key\"\n\
+         AuthorizedKeysFile \"{dir}/key.pub\"\n\
+         AuthenticationMethods publickey\n\
+         StrictModes no\n\
+         PidFile none\n"
     );
     bed.write("sshd_config", config)?;
     let is_up = || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok();
-    let server = BaselineServer::start(bed.command(SSHD, "-D -f").arg(bed.dir().join("sshd_config")), is_up)?;
-    let Some(_server) = server else { return Ok(None) };
+    let server = BaselineServer::start(
+        bed.command(SSHD, "-D -f")
+            .arg(bed.dir().join("sshd_config")),
+        is_up,
+    )?;
+    let Some(_server) = server else {
+        return Ok(None);
+    };
     let ssh = format!(
-        "ssh -F none -p {port} -i key -o BatchMode=yes -o IdentitiesOnly=yes -o StrictHostKeyChecking=no \
-         -o UserKnownHostsFile=/dev/null"
+        "ssh -F none -p {port} -i key -o BatchMode=yes -o IdentitiesOnly=yes -o \
+         StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
     );
-    let copy = Timed::run(bed.command("rsync", "-e").args([ssh.as_str(), FILE, &format!("127.0.0.1:{dir}/copy")]))?;
+    let copy = Timed::run(bed.command("rsync", "-e").args([
+        ssh.as_str(),
+        FILE,
+        &format!("127.0.0.1:{dir}/copy"),
+    ]))?;
     fs::remove_file(bed.dir().join("copy"))?;
     Ok(Some(copy.seconds))
 }

@@ -1,5 +1,5 @@
-//! `bench load`: the share of emulated agents that act on time, while the mesh is idle and while all nodes run
-//! task parts.
+//! `bench load`: the share of emulated agents that act on time, while the mesh is idle and while
+//! all nodes run task parts.
 
 use anyhow::{Result, ensure};
 use mesh30k_sandbox::programs::TOOLBOX;
@@ -15,7 +15,8 @@ const WORK: [&str; 2] = ["spin", "4000"];
 const PARTS_PER_CASCADE: u32 = 100;
 
 pub(super) fn run(bed: &Testbed, cascades: u32) -> Result<TaskReport> {
-    let mut report = TaskReport::new("the share of emulated agents on time falls by at most one point");
+    let mut report =
+        TaskReport::new("the share of emulated agents on time falls by at most one point");
     let stage = DemoContext::open(&bed.layout, &bed.console, &bed.stop)?;
     bed.warm_up(TOOLBOX, &["true"], b"")?;
     // The first cascade of a new mesh would make the idle baseline look worse.
@@ -29,9 +30,18 @@ pub(super) fn run(bed: &Testbed, cascades: u32) -> Result<TaskReport> {
         let loaded = on_time_percent(&stage, cascades)?;
         let status = bed.requester.task(&spec.id)?;
         let reason = status.reason.unwrap_or_default();
-        ensure!(!status.state.has_ended(), "the load ended early; the task is {} {reason}", status.state);
+        ensure!(
+            !status.state.has_ended(),
+            "the load ended early; the task is {} {reason}",
+            status.state
+        );
         bed.requester.cancel_task(&spec.id)?;
-        report.compare(format!("within ±10 ms of T, under load, --verify {name}"), loaded, "%", Some(idle));
+        report.compare(
+            format!("within ±10 ms of T, under load, --verify {name}"),
+            loaded,
+            "%",
+            Some(idle),
+        );
         report.add("  change", loaded - idle, "points");
         report.add("  parts finished meanwhile", status.parts_done.into(), "");
     }

@@ -12,55 +12,93 @@ use super::testbed::{Testbed, VERIFY_MODES};
 use super::timed::{Timed, succeeds};
 
 const RUN_WASI: &str = include_str!("run_wasi.py");
-const ADVICE: &str = "Install the baseline with `apt-get install parallel` and `pip install 'wasmtime==48.*'`.";
+const ADVICE: &str =
+    "Install the baseline with `apt-get install parallel` and `pip install 'wasmtime==48.*'`.";
 /// Number of rows in one day of the grid data.
 const DAY_ROWS: usize = 6 * 24;
 
 pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
     let mut report = TaskReport::new(
-        "at most 1.5 times GNU parallel, under 150 MiB in each process, and one part runs again after the append",
+        "at most 1.5 times GNU parallel, under 150 MiB in each process, and one part runs again \
+         after the append",
     );
     let data = String::from_utf8(grid_task::input()?)?;
-    let (header, rows) = data.split_once('\n').context("the grid data has no header")?;
+    let (header, rows) = data
+        .split_once('\n')
+        .context("the grid data has no header")?;
     bed.write(MODULE_FILE, COLSTATS)?;
     bed.warm_up(COLSTATS, &["--merge"], b"")?;
     let mut baseline = None;
     let mut cli_kib = 0_u64;
     for (first_year, (_, verify)) in [1_000, 5_000].into_iter().zip(VERIFY_MODES) {
-        // Other years give the same totals but other blobs, so the second task cannot reuse anything from the first.
+        // Other years give the same totals but other blobs, so the second task cannot reuse
+        // anything from the first.
         generate(bed, header, rows, first_year, megabytes)?;
         if report.measurements.is_empty() {
             baseline = gnu_parallel(bed, &mut report)?;
         }
         let columns = COLUMNS.join(" ");
-        let args = format!("run {MODULE_FILE} --input {INPUT_FILE} --split csv --verify {verify} -- {columns}");
+        let args = format!(
+            "run {MODULE_FILE} --input {INPUT_FILE} --split csv --verify {verify} -- {columns}"
+        );
         let task = Timed::run(&mut bed.mesh30k(&args))?;
         let baseline_s = baseline.as_ref().map(|run| run.seconds);
-        report.compare(format!("run --verify {verify}"), task.seconds, "s", baseline_s);
+        report.compare(
+            format!("run --verify {verify}"),
+            task.seconds,
+            "s",
+            baseline_s,
+        );
         let status = bed.last_task()?;
         report.add("  parts", status.parts.into(), "");
         report.add("  parts on other nodes", status.bill.paid_parts.into(), "");
         if let Some(baseline) = &baseline {
-            ensure!(merge(bed, &task)? == merge(bed, baseline)?, "the task's totals differ from those of GNU parallel");
+            ensure!(
+                merge(bed, &task)? == merge(bed, baseline)?,
+                "the task's totals differ from those of GNU parallel"
+            );
         }
         let day: String = rows.split_inclusive('\n').take(DAY_ROWS).collect();
-        OpenOptions::new().append(true).open(bed.dir().join(INPUT_FILE))?.write_all(day.as_bytes())?;
+        OpenOptions::new()
+            .append(true)
+            .open(bed.dir().join(INPUT_FILE))?
+            .write_all(day.as_bytes())?;
         let again = Timed::run(&mut bed.mesh30k(&args))?;
         let status = bed.last_task()?;
-        report.compare("  again after appending a day", again.seconds, "s", baseline_s);
-        report.add("  parts that ran again", status.parts.saturating_sub(status.bill.cached_parts).into(), "");
+        report.compare(
+            "  again after appending a day",
+            again.seconds,
+            "s",
+            baseline_s,
+        );
+        report.add(
+            "  parts that ran again",
+            status.parts.saturating_sub(status.bill.cached_parts).into(),
+            "",
+        );
         cli_kib = cli_kib.max(task.peak_rss_kib).max(again.peak_rss_kib);
     }
     report.add("peak memory, CLI", cli_kib as f64 / 1_024.0, "MiB");
     for (node, peak_kib) in bed.layout.nodes.iter().zip(bed.fleet.peak_rss_kib()) {
         let peak_kib = peak_kib.with_context(|| format!("{} has exited", node.name))?;
-        report.add(format!("peak memory, {}", node.name), peak_kib as f64 / 1_024.0, "MiB");
+        report.add(
+            format!("peak memory, {}", node.name),
+            peak_kib as f64 / 1_024.0,
+            "MiB",
+        );
     }
     Ok(report)
 }
 
-/// Writes the input file. It repeats the rows of 2022 with a new year each time, so that no two parts are equal.
-fn generate(bed: &Testbed, header: &str, rows: &str, first_year: u64, megabytes: u64) -> Result<()> {
+/// Writes the input file. It repeats the rows of 2022 with a new year each time, so that no two
+/// parts are equal.
+fn generate(
+    bed: &Testbed,
+    header: &str,
+    rows: &str,
+    first_year: u64,
+    megabytes: u64,
+) -> Result<()> {
     let mut file = BufWriter::new(File::create(bed.dir().join(INPUT_FILE))?);
     writeln!(file, "{header}")?;
     for year in first_year..first_year + (megabytes * 1_000_000).div_ceil(rows.len() as u64) {
@@ -70,10 +108,12 @@ fn generate(bed: &Testbed, header: &str, rows: &str, first_year: u64, megabytes:
     Ok(file.into_inner()?.sync_all()?)
 }
 
-/// Runs the compiled module in large blocks, which is GNU parallel's fastest mode. Returns `None` if the
-/// baseline is not installed.
+/// Runs the compiled module in large blocks, which is GNU parallel's fastest mode. Returns `None`
+/// if the baseline is not installed.
 fn gnu_parallel(bed: &Testbed, report: &mut TaskReport) -> Result<Option<Timed>> {
-    if !succeeds("parallel", &["--minversion", "20160822"]) || !succeeds("python3", &["-c", "import wasmtime"]) {
+    if !succeeds("parallel", &["--minversion", "20160822"])
+        || !succeeds("python3", &["-c", "import wasmtime"])
+    {
         report.skipped = Some(ADVICE);
         return Ok(None);
     }
@@ -83,10 +123,17 @@ fn gnu_parallel(bed: &Testbed, report: &mut TaskReport) -> Result<Option<Timed>>
     // The first run compiles the module.
     let startup = run_empty().and_then(|_| run_empty())?;
     // wasmtime refuses a single read of more than 128 MiB, so the blocks cannot be much larger.
-    let args = format!("--pipepart -a {INPUT_FILE} --block 64M --header : -k python3 {runner} {}", COLUMNS.join(" "));
+    let args = format!(
+        "--pipepart -a {INPUT_FILE} --block 64M --header : -k python3 {runner} {}",
+        COLUMNS.join(" ")
+    );
     let run = Timed::run(&mut bed.command("parallel", &args))?;
     report.add("GNU parallel", run.seconds, "s");
-    report.add("  of which starting Python and wasmtime", startup.seconds, "s");
+    report.add(
+        "  of which starting Python and wasmtime",
+        startup.seconds,
+        "s",
+    );
     Ok(Some(run))
 }
 

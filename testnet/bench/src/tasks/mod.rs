@@ -1,4 +1,5 @@
-//! Task benchmarks: real programs and files on a local testnet, compared with the tools that people use today.
+//! Task benchmarks: real programs and files on a local testnet, compared with the tools that people
+//! use today.
 //!
 //! | command | measures | baseline |
 //! |---|---|---|
@@ -12,10 +13,12 @@
 //! | `load` | event timing while all nodes run tasks | the idle mesh |
 //! | `owner` | the owner's program on every core, while the host runs foreign jobs | the idle mesh |
 //!
-//! Each benchmark measures the baseline and mesh30k in the same run, first with `--verify never` and then with the
-//! default verification. If the baseline is not installed, it says so and measures only mesh30k.
+//! Each benchmark measures the baseline and mesh30k in the same run, first with `--verify never`
+//! and then with the default verification. If the baseline is not installed, it says so and
+//! measures only mesh30k.
 //!
-//! [`native`] compares native jobs with HyperQueue, GNU parallel and Dask. It is a script, and prints its own report.
+//! [`native`] compares native jobs with HyperQueue, GNU parallel and Dask. It is a script, and
+//! prints its own report.
 
 mod blob;
 mod green;
@@ -79,7 +82,9 @@ pub enum TaskBench {
     #[command(after_help = "Example: mesh30k-bench queue --tasks 1000")]
     Queue(QueueArgs),
     /// Measure how close to T real programs act, and compare the reports with their logs.
-    #[command(after_help = "Example: mesh30k-bench subscribers --scenarios groups --agents 3000,6000,9000")]
+    #[command(
+        after_help = "Example: mesh30k-bench subscribers --scenarios groups --agents 3000,6000,9000"
+    )]
     Subscribers(SubscribersArgs),
     /// Benchmark blob transfer between nodes against rsync over ssh.
     #[command(after_help = "Example: mesh30k-bench blob --megabytes 100")]
@@ -129,10 +134,15 @@ impl TaskBench {
     /// Runs the benchmark. With `json`, progress goes to stderr.
     ///
     /// # Errors
-    /// Fails if the testnet or an installed baseline does not start, a task fails, or an output is wrong.
+    /// Fails if the testnet or an installed baseline does not start, a task fails, or an output is
+    /// wrong.
     pub fn run(self, json: bool) -> Result<TaskReport> {
         match self {
-            Self::Sqlite { rows, programs, testbed } => {
+            Self::Sqlite {
+                rows,
+                programs,
+                testbed,
+            } => {
                 let builds = sqlite::Builds::find(programs)?;
                 sqlite::run(&testbed.start(2, None, json)?, &builds, rows)
             }
@@ -140,12 +150,27 @@ impl TaskBench {
             Self::Parts { parts, testbed } => parts::run(&testbed.start(4, None, json)?, parts),
             Self::Queue(args) => args.run(),
             Self::Subscribers(args) => args.run(),
-            Self::Blob { megabytes, testbed } => blob::run(&testbed.start(5, None, json)?, megabytes),
-            Self::Green { parts_per_host, testbed } => green::run(&testbed.start(5, None, json)?, parts_per_host),
-            Self::Load { cascades, agents, testbed } => load::run(&testbed.start(4, Some(agents), json)?, cascades),
-            Self::Owner { rounds, millions, testbed } => {
-                owner::run(&testbed.start_with(2, None, json, &owner::SETTINGS)?, rounds, millions)
+            Self::Blob { megabytes, testbed } => {
+                blob::run(&testbed.start(5, None, json)?, megabytes)
             }
+            Self::Green {
+                parts_per_host,
+                testbed,
+            } => green::run(&testbed.start(5, None, json)?, parts_per_host),
+            Self::Load {
+                cascades,
+                agents,
+                testbed,
+            } => load::run(&testbed.start(4, Some(agents), json)?, cascades),
+            Self::Owner {
+                rounds,
+                millions,
+                testbed,
+            } => owner::run(
+                &testbed.start_with(2, None, json, &owner::SETTINGS)?,
+                rounds,
+                millions,
+            ),
         }
     }
 }

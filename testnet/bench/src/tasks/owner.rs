@@ -1,4 +1,5 @@
-//! `bench owner`: how much a full load of other nodes' jobs slows the owner's program, which uses every core.
+//! `bench owner`: how much a full load of other nodes' jobs slows the owner's program, which uses
+//! every core.
 
 use std::process::Command;
 use std::thread;
@@ -15,8 +16,11 @@ use super::testbed::Testbed;
 use super::timed::Timed;
 
 /// A real node's defaults, which a local testnet overrides.
-pub(super) const SETTINGS: [(&str, &str); 3] =
-    [("resources.cores", "0"), ("resources.memory_mib", "0"), ("resources.back_off_when_busy", "true")];
+pub(super) const SETTINGS: [(&str, &str); 3] = [
+    ("resources.cores", "0"),
+    ("resources.memory_mib", "0"),
+    ("resources.back_off_when_busy", "true"),
+];
 /// The work of one part: 20 billion fuel, or about five seconds.
 const WORK: [&str; 2] = ["spin", "20000"];
 /// The time for the host to fill its slots, and for a cancelled task to leave them.
@@ -26,7 +30,13 @@ const RECOVERY_S: u32 = 60;
 
 pub(super) fn run(bed: &Testbed, rounds: u32, millions: u32) -> Result<TaskReport> {
     let mut report = TaskReport::new("the owner's program takes at most 1.10 times as long");
-    let host = ApiClient::new(&bed.layout.nodes.get(1).context("the testnet has no host")?.api_url());
+    let host = ApiClient::new(
+        &bed.layout
+            .nodes
+            .get(1)
+            .context("the testnet has no host")?
+            .api_url(),
+    );
     let cores = u32::try_from(thread::available_parallelism()?.get())?;
     bed.warm_up(TOOLBOX, &["true"], b"")?;
     let mut alone = Vec::new();
@@ -42,18 +52,32 @@ pub(super) fn run(bed: &Testbed, rounds: u32, millions: u32) -> Result<TaskRepor
         loaded.push(owners_program(cores, millions)?);
         let status = bed.requester.task(&spec.id)?;
         let reason = status.reason.unwrap_or_default();
-        ensure!(!status.state.has_ended(), "the load ended early; the task is {} {reason}", status.state);
+        ensure!(
+            !status.state.has_ended(),
+            "the load ended early; the task is {} {reason}",
+            status.state
+        );
         bed.requester.cancel_task(&spec.id)?;
         thread::sleep(SETTLE);
     }
     let alone_s = median(alone);
     let loaded_s = median(loaded);
-    report.add("the owner's program beside an idle mesh, median", alone_s, "s");
-    report.compare("the owner's program under full task load, median", loaded_s, "s", Some(alone_s));
+    report.add(
+        "the owner's program beside an idle mesh, median",
+        alone_s,
+        "s",
+    );
+    report.compare(
+        "the owner's program under full task load, median",
+        loaded_s,
+        "s",
+        Some(alone_s),
+    );
     Ok(report)
 }
 
-/// Counts on every core, in a session of its own as in another terminal. Returns the wall time in seconds.
+/// Counts on every core, in a session of its own as in another terminal. Returns the wall time in
+/// seconds.
 fn owners_program(cores: u32, millions: u32) -> Result<f64> {
     let count = format!("awk 'BEGIN {{ for (i = 0; i < {millions}000000; i++) sum += i }}' & ");
     let script = format!("{}wait", count.repeat(cores as usize));
@@ -64,7 +88,8 @@ fn wait_until_available(host: &ApiClient) -> Result<()> {
     // An idle node samples every ten seconds, so it may not have noticed the owner's last run yet.
     let mut available_s = 0;
     for _ in 0..RECOVERY_S {
-        let is_available = host.get::<Resources>("/v1/resources")?.offer.state == OfferState::Available;
+        let is_available =
+            host.get::<Resources>("/v1/resources")?.offer.state == OfferState::Available;
         available_s = if is_available { available_s + 1 } else { 0 };
         if available_s > 10 {
             return Ok(());

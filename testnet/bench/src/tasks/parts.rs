@@ -11,49 +11,78 @@ use crate::baseline_server::BaselineServer;
 use crate::tools::{median, now};
 
 const ACTIVITIES: &str = include_str!("activities.py");
-const ADVICE: &str = "Put `temporal` on PATH (conda-forge package temporalio-cli) and run `pip install temporalio`.";
+const ADVICE: &str =
+    "Put `temporal` on PATH (conda-forge package temporalio-cli) and run `pip install temporalio`.";
 /// Number of single tasks. The median is reported.
 const SINGLE_RUNS: usize = 21;
 
 pub(super) fn run(bed: &Testbed, parts: u32) -> Result<TaskReport> {
-    let mut report = TaskReport::new("no slower than Temporal, and at most 40 ms for a warm single task");
+    let mut report =
+        TaskReport::new("no slower than Temporal, and at most 40 ms for a warm single task");
     let temporal_s = temporal(bed, parts)?;
-    report.add_baseline(&format!("{parts} activities on Temporal"), temporal_s, ADVICE);
+    report.add_baseline(
+        &format!("{parts} activities on Temporal"),
+        temporal_s,
+        ADVICE,
+    );
     bed.write("toolbox.wasm", TOOLBOX)?;
     bed.warm_up(TOOLBOX, &["true"], b"")?;
     for (verify, name) in VERIFY_MODES {
         // The time runs from the submission until all parts are paid and the rest is refunded.
         let spec = bed.toolbox(&["true"], parts, &bed.hosts, verify)?;
         let started = now();
-        let bill = bed.finish(&[spec])?.pop().context("the task has no status")?.bill;
+        let bill = bed
+            .finish(&[spec])?
+            .pop()
+            .context("the task has no status")?
+            .bill;
         report.compare(
             format!("{parts} paid parts, --verify {name}"),
             started.elapsed().as_secs_f64(),
             "s",
             temporal_s,
         );
-        ensure!(bill.paid_parts == parts, "{} of {parts} parts were paid", bill.paid_parts);
+        ensure!(
+            bill.paid_parts == parts,
+            "{} of {parts} parts were paid",
+            bill.paid_parts
+        );
         report.add("  parts verified", bill.verified_parts.into(), "");
         let args = format!("run toolbox.wasm --remote --rerun --verify {name} -- true");
-        let singles = (0..SINGLE_RUNS).map(|_| Ok(Timed::run(&mut bed.mesh30k(&args))?.seconds * 1e3));
-        report.add(format!("one paid task run, --verify {name}"), median(singles.collect::<Result<_>>()?), "ms");
+        let singles =
+            (0..SINGLE_RUNS).map(|_| Ok(Timed::run(&mut bed.mesh30k(&args))?.seconds * 1e3));
+        report.add(
+            format!("one paid task run, --verify {name}"),
+            median(singles.collect::<Result<_>>()?),
+            "ms",
+        );
     }
     Ok(report)
 }
 
-/// Returns the seconds that one workflow takes for `count` concurrent activities, or `None` if Temporal is not
-/// installed. The dev server keeps its state in memory.
+/// Returns the seconds that one workflow takes for `count` concurrent activities, or `None` if
+/// Temporal is not installed. The dev server keeps its state in memory.
 fn temporal(bed: &Testbed, count: u32) -> Result<Option<f64>> {
     if !succeeds("python3", &["-c", "import temporalio"]) {
         return Ok(None);
     }
     let port = Ports::default().free()?;
-    let mut server = bed.command("temporal", &format!("server start-dev --headless --ip 127.0.0.1 --port {port}"));
+    let mut server = bed.command(
+        "temporal",
+        &format!("server start-dev --headless --ip 127.0.0.1 --port {port}"),
+    );
     // The script waits until the server is ready.
-    let Some(_server) = BaselineServer::start(&mut server, || true)? else { return Ok(None) };
+    let Some(_server) = BaselineServer::start(&mut server, || true)? else {
+        return Ok(None);
+    };
     bed.write("activities.py", ACTIVITIES)?;
-    let run = Timed::run(&mut bed.command("python3", &format!("activities.py 127.0.0.1:{port} {count}")))?;
+    let run = Timed::run(&mut bed.command(
+        "python3",
+        &format!("activities.py 127.0.0.1:{port} {count}"),
+    ))?;
     let stdout = String::from_utf8(run.stdout)?;
     let seconds = stdout.lines().last().and_then(|line| line.parse().ok());
-    seconds.with_context(|| format!("expected a number of seconds from activities.py, got `{stdout}`")).map(Some)
+    seconds
+        .with_context(|| format!("expected a number of seconds from activities.py, got `{stdout}`"))
+        .map(Some)
 }

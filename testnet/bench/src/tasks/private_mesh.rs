@@ -19,10 +19,16 @@ use crate::folder::Folder;
 use crate::program;
 
 /// The host offers the whole machine.
-const SETTINGS: [(&str, &str); 3] =
-    [("resources.cores", "0"), ("resources.memory_mib", "0"), ("resources.back_off_when_busy", "false")];
+const SETTINGS: [(&str, &str); 3] = [
+    ("resources.cores", "0"),
+    ("resources.memory_mib", "0"),
+    ("resources.back_off_when_busy", "false"),
+];
 /// A benchmark must not announce itself on the LAN, or change its router.
-const ISOLATED: [(&str, &str); 2] = [("p2p.port_mapping", "false"), ("p2p.lan_discovery", "false")];
+const ISOLATED: [(&str, &str); 2] = [
+    ("p2p.port_mapping", "false"),
+    ("p2p.lan_discovery", "false"),
+];
 const START_MAX_MS: u64 = 180_000;
 const POLL: Duration = Duration::from_millis(100);
 
@@ -68,12 +74,22 @@ impl PrivateMesh {
             start(name, &format!("join {invitation} --native-jobs all"))
         };
         let host = join("host")?;
-        let other_hosts = (2..count).map(|number| join(&format!("host-{number}"))).collect::<Result<_>>()?;
-        Ok(Self { requester, host, other_hosts, stop, _folder: folder })
+        let other_hosts = (2..count)
+            .map(|number| join(&format!("host-{number}")))
+            .collect::<Result<_>>()?;
+        Ok(Self {
+            requester,
+            host,
+            other_hosts,
+            stop,
+            _folder: folder,
+        })
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = &Member> {
-        [&self.requester, &self.host].into_iter().chain(&self.other_hosts)
+        [&self.requester, &self.host]
+            .into_iter()
+            .chain(&self.other_hosts)
     }
 }
 
@@ -86,15 +102,26 @@ impl Member {
     /// Prepares `mesh30k COMMAND` for this member's user.
     pub(super) fn command(&self, command: &str) -> Command {
         let mut env = Command::new("env");
-        env.args(env_arguments(&self.program, &self.home, command)).stdin(Stdio::null());
+        env.args(env_arguments(&self.program, &self.home, command))
+            .stdin(Stdio::null());
         env
     }
 
     /// Starts a program as this member's user. Its output goes to `NAME.log` in the home directory.
-    pub(super) fn spawn(&self, name: &str, program: &Path, arguments: &[&str]) -> Result<NodeProcess> {
+    pub(super) fn spawn(
+        &self,
+        name: &str,
+        program: &Path,
+        arguments: &[&str],
+    ) -> Result<NodeProcess> {
         let mut line = env_arguments(program, &self.home, "");
         line.extend(arguments.iter().copied().map(str::to_owned));
-        Ok(NodeProcess::start(name, Path::new("env"), &line, &self.home.join(format!("{name}.log")))?)
+        Ok(NodeProcess::start(
+            name,
+            Path::new("env"),
+            &line,
+            &self.home.join(format!("{name}.log")),
+        )?)
     }
 
     /// Sends SIGKILL, starts the node again, and waits until it lists its tasks.
@@ -105,22 +132,44 @@ impl Member {
     }
 
     fn start(program: &Path, home: PathBuf, command: &str, ports: &mut Ports) -> Result<Self> {
-        ensure!(!home.exists(), "{} exists; delete it, or choose another --dir", home.display());
+        ensure!(
+            !home.exists(),
+            "{} exists; delete it, or choose another --dir",
+            home.display()
+        );
         fs::create_dir_all(&home).with_context(|| format!("cannot create {}", home.display()))?;
         let p2p_port = ports.free()?;
         let api_port = ports.free()?;
-        let addresses = format!("--listen /ip4/127.0.0.1/tcp/{p2p_port} --api-listen 127.0.0.1:{api_port}");
-        let flags: Vec<_> = SETTINGS.iter().chain(&ISOLATED).map(|(key, it)| format!("--set {key}={it}")).collect();
-        let process = start_node(program, &home, &format!("{command} {addresses} {}", flags.join(" ")))?;
+        let addresses =
+            format!("--listen /ip4/127.0.0.1/tcp/{p2p_port} --api-listen 127.0.0.1:{api_port}");
+        let flags: Vec<_> = SETTINGS
+            .iter()
+            .chain(&ISOLATED)
+            .map(|(key, it)| format!("--set {key}={it}"))
+            .collect();
+        let process = start_node(
+            program,
+            &home,
+            &format!("{command} {addresses} {}", flags.join(" ")),
+        )?;
         let api = ApiClient::new(&format!("http://127.0.0.1:{api_port}"));
-        Ok(Self { api, api_port, process, program: program.to_owned(), home })
+        Ok(Self {
+            api,
+            api_port,
+            process,
+            program: program.to_owned(),
+            home,
+        })
     }
 
     fn wait_ready(&mut self, stop: &StopFlag) -> Result<()> {
         let deadline = monotonic().plus_ms(START_MAX_MS);
         while let Err(error) = self.api.list_tasks(&TaskFilter::default(), 0) {
             if self.process.ended().is_some() || monotonic() > deadline {
-                bail!("a node did not start: {error}\n{}", fs::read_to_string(self.process.log())?);
+                bail!(
+                    "a node did not start: {error}\n{}",
+                    fs::read_to_string(self.process.log())?
+                );
             }
             stop.pause(POLL)?;
         }
@@ -131,13 +180,29 @@ impl Member {
 fn start_node(program: &Path, home: &Path, command: &str) -> Result<NodeProcess> {
     let arguments = env_arguments(program, home, command);
     let log = home.join("node.log");
-    Ok(NodeProcess::start_in(ResourceProfile::Dedicated, "node", Path::new("env"), &arguments, &log)?)
+    Ok(NodeProcess::start_in(
+        ResourceProfile::Dedicated,
+        "node",
+        Path::new("env"),
+        &arguments,
+        &log,
+    )?)
 }
 
-/// Returns the arguments with which `env` runs `program` without this user's variables. `command` is split at spaces.
+/// Returns the arguments with which `env` runs `program` without this user's variables. `command`
+/// is split at spaces.
 fn env_arguments(program: &Path, home: &Path, command: &str) -> Vec<String> {
     let home = format!("HOME={}", home.display());
     let program = program.display().to_string();
-    let start = ["-i", "PATH=/usr/local/bin:/usr/bin:/bin", home.as_str(), program.as_str()];
-    start.into_iter().chain(command.split_whitespace()).map(str::to_owned).collect()
+    let start = [
+        "-i",
+        "PATH=/usr/local/bin:/usr/bin:/bin",
+        home.as_str(),
+        program.as_str(),
+    ];
+    start
+        .into_iter()
+        .chain(command.split_whitespace())
+        .map(str::to_owned)
+        .collect()
 }

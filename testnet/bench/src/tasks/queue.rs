@@ -18,8 +18,8 @@ use super::private_mesh::PrivateMesh;
 use super::report::TaskReport;
 use super::testbed::TestbedArgs;
 
-const GOAL: &str = "waiting tasks within 300 MiB and twice the idle traffic; `task list` within 1 s; after kill -9, \
-                    all complete in the order of submission";
+const GOAL: &str = "waiting tasks within 300 MiB and twice the idle traffic; `task list` within 1 \
+    s; after kill -9, all complete in the order of submission";
 /// Duration of a traffic measurement, and of the pause before it.
 const TRAFFIC_WINDOW: Duration = Duration::from_secs(30);
 const SETTLING: Duration = Duration::from_secs(10);
@@ -44,17 +44,38 @@ impl QueueArgs {
         let idle_traffic = traffic_bytes_per_s(&mesh)?;
         report.add("idle traffic", idle_traffic, "B/s");
         let cores = u32::try_from(std::thread::available_parallelism()?.get())?;
-        let host = mesh.host.api.status()?.node.context("the host is not a member")?;
+        let host = mesh
+            .host
+            .api
+            .status()?
+            .node
+            .context("the host is not a member")?;
         let blocker = submit(&mesh, host, &["sleep", "86400"], cores)?;
         wait_until(&mesh, "the blocking job runs", || {
             Ok(mesh.requester.api.task(&blocker)?.state == TaskState::Running)
         })?;
-        report.compare("  with one running job", traffic_bytes_per_s(&mesh)?, "B/s", Some(idle_traffic));
+        report.compare(
+            "  with one running job",
+            traffic_bytes_per_s(&mesh)?,
+            "B/s",
+            Some(idle_traffic),
+        );
 
         let started_us = monotonic_us();
-        let ids = (0..self.tasks).map(|_| submit(&mesh, host, &["true"], 1)).collect::<Result<Vec<_>>>()?;
-        report.add(format!("submit {} tasks", self.tasks), seconds_since(started_us), "s");
-        report.compare("  traffic while they wait", traffic_bytes_per_s(&mesh)?, "B/s", Some(idle_traffic));
+        let ids = (0..self.tasks)
+            .map(|_| submit(&mesh, host, &["true"], 1))
+            .collect::<Result<Vec<_>>>()?;
+        report.add(
+            format!("submit {} tasks", self.tasks),
+            seconds_since(started_us),
+            "s",
+        );
+        report.compare(
+            "  traffic while they wait",
+            traffic_bytes_per_s(&mesh)?,
+            "B/s",
+            Some(idle_traffic),
+        );
         measure_waiting(&mesh, &mut report, ids.len())?;
 
         let killed_us = monotonic_us();
@@ -68,11 +89,25 @@ impl QueueArgs {
             wait_for_success(&mesh, id)?;
         }
         report.add("run all tasks", seconds_since(released_us), "s");
-        report.add("  peak memory of the requester", peak_memory_mib(&mesh)?, "MiB");
-        let starts = ids.iter().map(|id| first_placement(&mesh, id)).collect::<Result<Vec<_>>>()?;
-        report.add("  most tasks that overtook one task", most_overtakers(&starts) as f64, "");
+        report.add(
+            "  peak memory of the requester",
+            peak_memory_mib(&mesh)?,
+            "MiB",
+        );
+        let starts = ids
+            .iter()
+            .map(|id| first_placement(&mesh, id))
+            .collect::<Result<Vec<_>>>()?;
+        report.add(
+            "  most tasks that overtook one task",
+            most_overtakers(&starts) as f64,
+            "",
+        );
         for id in &ids {
-            mesh.requester.api.part_stdout(id, 0).context("an output was lost")?;
+            mesh.requester
+                .api
+                .part_stdout(id, 0)
+                .context("an output was lost")?;
         }
         Ok(report)
     }
@@ -81,7 +116,10 @@ impl QueueArgs {
 fn submit(mesh: &PrivateMesh, host: NodeId, command: &[&str], cpus: u32) -> Result<Hash> {
     mesh.stop.check()?;
     let args = command.iter().map(|word| (*word).to_owned()).collect();
-    let mut program = NativeProgram { args, ..NativeProgram::default() };
+    let mut program = NativeProgram {
+        args,
+        ..NativeProgram::default()
+    };
     program.resources.cpus = cpus;
     let stdin = mesh.requester.api.put_blob_bytes(b"")?;
     let mut spec = tasks::task(command.join(" "), Program::Native(program), &[stdin]);
@@ -90,11 +128,21 @@ fn submit(mesh: &PrivateMesh, host: NodeId, command: &[&str], cpus: u32) -> Resu
 }
 
 fn measure_waiting(mesh: &PrivateMesh, report: &mut TaskReport, tasks: usize) -> Result<()> {
-    let filter = TaskFilter { name: Some("true".parse()?), ..TaskFilter::default() };
+    let filter = TaskFilter {
+        name: Some("true".parse()?),
+        ..TaskFilter::default()
+    };
     let TaskPage { queued, .. } = mesh.requester.api.list_tasks(&filter, 0)?;
-    ensure!(queued == tasks, "{queued} tasks are queued, but {tasks} were submitted");
+    ensure!(
+        queued == tasks,
+        "{queued} tasks are queued, but {tasks} were submitted"
+    );
     report.add("  task list", mesh.requester.run("task list")?.seconds, "s");
-    report.add("  peak memory of the requester", peak_memory_mib(mesh)?, "MiB");
+    report.add(
+        "  peak memory of the requester",
+        peak_memory_mib(mesh)?,
+        "MiB",
+    );
     Ok(())
 }
 
@@ -109,30 +157,49 @@ fn traffic_bytes_per_s(mesh: &PrivateMesh) -> Result<f64> {
         meter.sample()?;
     }
     let traffic = meter.of(pid);
-    ensure!(traffic.connections > 0, "cannot measure traffic, because `ss` lists no connection of the requester");
+    ensure!(
+        traffic.connections > 0,
+        "cannot measure traffic, because `ss` lists no connection of the requester"
+    );
     Ok(traffic.bytes_per_s + traffic.header_bytes_per_s)
 }
 
 fn peak_memory_mib(mesh: &PrivateMesh) -> Result<f64> {
-    let peak_kib = peak_rss_kib(mesh.requester.process.pid()).context("the requester has exited")?;
+    let peak_kib =
+        peak_rss_kib(mesh.requester.process.pid()).context("the requester has exited")?;
     Ok(peak_kib as f64 / 1_024.0)
 }
 
 fn wait_for_success(mesh: &PrivateMesh, id: &Hash) -> Result<()> {
     wait_until(mesh, &format!("task {} ends", id.short()), || {
         let task = mesh.requester.api.task(id)?;
-        let reason = task.reason.as_deref().unwrap_or("the program's exit code is not 0");
-        ensure!(!task.state.has_ended() || task.exit_code == Some(0), "task {} has failed: {reason}", id.short());
+        let reason = task
+            .reason
+            .as_deref()
+            .unwrap_or("the program's exit code is not 0");
+        ensure!(
+            !task.state.has_ended() || task.exit_code == Some(0),
+            "task {} has failed: {reason}",
+            id.short()
+        );
         Ok(task.state.has_ended())
     })
 }
 
 fn first_placement(mesh: &PrivateMesh, id: &Hash) -> Result<TimeMs> {
-    let placed = mesh.requester.api.task_timeline(id)?.into_iter().find(|entry| entry.stage == Stage::Placed);
-    Ok(placed.with_context(|| format!("the timeline of task {} has no placement", id.short()))?.at)
+    let placed = mesh
+        .requester
+        .api
+        .task_timeline(id)?
+        .into_iter()
+        .find(|entry| entry.stage == Stage::Placed);
+    Ok(placed
+        .with_context(|| format!("the timeline of task {} has no placement", id.short()))?
+        .at)
 }
 
-/// Returns the highest number of later tasks that started before one task. `starts` is in the order of submission.
+/// Returns the highest number of later tasks that started before one task. `starts` is in the order
+/// of submission.
 fn most_overtakers(starts: &[TimeMs]) -> usize {
     let mut later_starts = Vec::new();
     let mut most = 0;
@@ -148,7 +215,10 @@ fn wait_until(mesh: &PrivateMesh, what: &str, holds: impl Fn() -> Result<bool>) 
     let started_us = monotonic_us();
     while !holds()? {
         mesh.stop.check()?;
-        ensure!(seconds_since(started_us) < STALL_MAX_S, "timed out after {STALL_MAX_S} s of waiting until {what}");
+        ensure!(
+            seconds_since(started_us) < STALL_MAX_S,
+            "timed out after {STALL_MAX_S} s of waiting until {what}"
+        );
         sleep(POLL);
     }
     Ok(())

@@ -26,16 +26,32 @@ pub struct TaskReport {
 
 impl TaskReport {
     pub(super) fn new(goal: &'static str) -> Self {
-        Self { goal, ..Self::default() }
+        Self {
+            goal,
+            ..Self::default()
+        }
     }
 
     pub(super) fn add(&mut self, name: impl Into<String>, value: f64, unit: &'static str) {
         self.compare(name, value, unit, None);
     }
 
-    pub(super) fn compare(&mut self, name: impl Into<String>, value: f64, unit: &'static str, baseline: Option<f64>) {
-        let ratio = baseline.filter(|baseline| *baseline > 0.0).map(|baseline| value / baseline);
-        self.measurements.push(Measurement { name: name.into(), value, unit, ratio });
+    pub(super) fn compare(
+        &mut self,
+        name: impl Into<String>,
+        value: f64,
+        unit: &'static str,
+        baseline: Option<f64>,
+    ) {
+        let ratio = baseline
+            .filter(|baseline| *baseline > 0.0)
+            .map(|baseline| value / baseline);
+        self.measurements.push(Measurement {
+            name: name.into(),
+            value,
+            unit,
+            ratio,
+        });
     }
 
     /// Adds the time of the baseline, or `advice` if it is not installed.
@@ -48,14 +64,33 @@ impl TaskReport {
 
     /// Formats the report as a table.
     pub fn lines(&self) -> Vec<String> {
-        let rows = self.measurements.iter().map(|Measurement { name, value, unit, ratio }| {
-            let decimals = if unit.is_empty() { 0 } else { 2 };
-            let ratio = ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();
-            vec![name.clone(), format!("{value:.decimals$}"), (*unit).to_owned(), ratio]
-        });
-        let mut lines = table(&["metric", "value", "unit", "ratio to baseline"], &[1, 3], rows.collect());
+        let rows = self.measurements.iter().map(
+            |Measurement {
+                 name,
+                 value,
+                 unit,
+                 ratio,
+             }| {
+                let decimals = if unit.is_empty() { 0 } else { 2 };
+                let ratio = ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();
+                vec![
+                    name.clone(),
+                    format!("{value:.decimals$}"),
+                    (*unit).to_owned(),
+                    ratio,
+                ]
+            },
+        );
+        let mut lines = table(
+            &["metric", "value", "unit", "ratio to baseline"],
+            &[1, 3],
+            rows.collect(),
+        );
         lines.push(format!("Goal: {}.", self.goal));
-        lines.extend(self.skipped.map(|advice| format!("Skipped the comparison. {advice}")));
+        lines.extend(
+            self.skipped
+                .map(|advice| format!("Skipped the comparison. {advice}")),
+        );
         lines
     }
 }
@@ -71,7 +106,10 @@ mod tests {
             report.add_baseline("rsync", baseline, "Install rsync.");
             report.compare("mesh30k", 3.0, "s", baseline);
             assert_eq!(report.measurements.last().unwrap().ratio, ratio);
-            assert_eq!(report.lines().concat().contains("Install rsync."), baseline.is_none());
+            assert_eq!(
+                report.lines().concat().contains("Install rsync."),
+                baseline.is_none()
+            );
         }
     }
 }

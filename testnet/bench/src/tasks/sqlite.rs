@@ -1,4 +1,5 @@
-//! `bench sqlite`: the same SQL in a paid task on another node, and in a native build of the same source.
+//! `bench sqlite`: the same SQL in a paid task on another node, and in a native build of the same
+//! source.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -28,13 +29,21 @@ impl Builds {
         let dir = match dir {
             Some(dir) => std::path::absolute(dir)?,
             None => {
-                let built = Timed::run(&mut Command::new(BUILD_SCRIPT)).context("cannot build SQLite")?;
-                String::from_utf8(built.stdout)?.lines().last().unwrap_or_default().into()
+                let built =
+                    Timed::run(&mut Command::new(BUILD_SCRIPT)).context("cannot build SQLite")?;
+                String::from_utf8(built.stdout)?
+                    .lines()
+                    .last()
+                    .unwrap_or_default()
+                    .into()
             }
         };
         let path = dir.join("sqlite.wasm");
         let module = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        Ok(Self { module, native: dir.join("sqlite-native") })
+        Ok(Self {
+            module,
+            native: dir.join("sqlite-native"),
+        })
     }
 }
 
@@ -43,10 +52,23 @@ pub(super) fn run(bed: &Testbed, builds: &Builds, rows: u64) -> Result<TaskRepor
     bed.write("sqlite.wasm", &builds.module)?;
     bed.write("query.sql", sql(rows))?;
     bed.warm_up(&builds.module, &[], b"select 1;")?;
-    let run_native = || Timed::run(bed.command(&builds.native, "").stdin(File::open(bed.dir().join("query.sql"))?));
-    let native = if builds.native.is_file() { Some(repeat(run_native)?) } else { None };
+    let run_native = || {
+        Timed::run(
+            bed.command(&builds.native, "")
+                .stdin(File::open(bed.dir().join("query.sql"))?),
+        )
+    };
+    let native = if builds.native.is_file() {
+        Some(repeat(run_native)?)
+    } else {
+        None
+    };
     let native_s = native.as_ref().map(|(seconds, _)| *seconds);
-    report.add_baseline("native SQLite", native_s, "Build the native SQLite with .tools/wasi-programs.sh.");
+    report.add_baseline(
+        "native SQLite",
+        native_s,
+        "Build the native SQLite with .tools/wasi-programs.sh.",
+    );
     for (_, verify) in VERIFY_MODES {
         let args = format!("run sqlite.wasm --input query.sql --remote --rerun --verify {verify}");
         let (seconds, stdout) = repeat(|| Timed::run(&mut bed.mesh30k(&args)))?;
@@ -63,7 +85,10 @@ pub(super) fn run(bed: &Testbed, builds: &Builds, rows: u64) -> Result<TaskRepor
 fn repeat(run: impl Fn() -> Result<Timed>) -> Result<(f64, Vec<u8>)> {
     let mut runs = (0..RUNS).map(|_| run()).collect::<Result<Vec<_>>>()?;
     let seconds = median(runs.iter().map(|run| run.seconds).collect());
-    Ok((seconds, runs.pop().map(|run| run.stdout).unwrap_or_default()))
+    Ok((
+        seconds,
+        runs.pop().map(|run| run.stdout).unwrap_or_default(),
+    ))
 }
 
 /// Returns statements that fill a table in memory, index it, group it and join it with itself.

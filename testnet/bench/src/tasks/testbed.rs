@@ -24,8 +24,10 @@ use crate::folder::Folder;
 use crate::program;
 
 /// The two settings that every benchmark measures, with their values for `--verify`.
-pub(super) const VERIFY_MODES: [(Verify, &str); 2] = [(Verify::Never, "never"), (Verify::Sampled, "sampled")];
-/// Emulated agents have several classes, and only some classes run jobs. With this many, each node has one that does.
+pub(super) const VERIFY_MODES: [(Verify, &str); 2] =
+    [(Verify::Never, "never"), (Verify::Sampled, "sampled")];
+/// Emulated agents have several classes, and only some classes run jobs. With this many, each node
+/// has one that does.
 const AGENTS_PER_NODE: u32 = 10;
 /// Maximum number of validators.
 const VALIDATORS: usize = 4;
@@ -41,7 +43,8 @@ pub struct TestbedArgs {
     pub(super) program: Option<PathBuf>,
 }
 
-/// A running testnet with bonded hosts. Its first node is the requester. Dropping it kills the nodes.
+/// A running testnet with bonded hosts. Its first node is the requester. Dropping it kills the
+/// nodes.
 pub(super) struct Testbed {
     pub(super) fleet: Fleet,
     pub(super) layout: Layout,
@@ -75,22 +78,54 @@ impl TestbedArgs {
         let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
         let console = Console::new(json);
         let folder = Folder::of(self.dir.as_deref())?;
-        let layout = Layout::create(&folder.path, Size::new(nodes, nodes.min(VALIDATORS), agents)?)?;
-        let requester_key = layout.nodes.first().context("no nodes")?.account_key()?.public();
+        let layout = Layout::create(
+            &folder.path,
+            Size::new(nodes, nodes.min(VALIDATORS), agents)?,
+        )?;
+        let requester_key = layout
+            .nodes
+            .first()
+            .context("no nodes")?
+            .account_key()?
+            .public();
         let requester_account = KeyPolicy::single(requester_key).account().to_string();
-        for (key, value) in settings.iter().chain(&[("native.allow", requester_account.as_str())]) {
+        for (key, value) in settings
+            .iter()
+            .chain(&[("native.allow", requester_account.as_str())])
+        {
             for node in &layout.nodes {
-                fs::write(&node.config, Layers::new().file(&node.config)?.flag("bench", key, value)?.to_text()?)?;
+                fs::write(
+                    &node.config,
+                    Layers::new()
+                        .file(&node.config)?
+                        .flag("bench", key, value)?
+                        .to_text()?,
+                )?;
             }
         }
         let started_us = monotonic_us();
         let mut fleet = Fleet::start_in(&layout, &program, ResourceProfile::Dedicated)?;
-        let ready =
-            ready::wait(&mut fleet, &layout, &console, &stop, started_us).context("the mesh failed to start")?;
+        let ready = ready::wait(&mut fleet, &layout, &console, &stop, started_us)
+            .context("the mesh failed to start")?;
         bonds::bond_hosts(&layout)?;
-        let requester = ApiClient::new(&layout.nodes.first().context("no nodes")?.api_url()).as_owner()?;
-        let hosts = ready.statuses.iter().skip(1).filter_map(|status| status.node).collect();
-        Ok(Testbed { fleet, layout, requester, hosts, console, stop, program, folder })
+        let requester =
+            ApiClient::new(&layout.nodes.first().context("no nodes")?.api_url()).as_owner()?;
+        let hosts = ready
+            .statuses
+            .iter()
+            .skip(1)
+            .filter_map(|status| status.node)
+            .collect();
+        Ok(Testbed {
+            fleet,
+            layout,
+            requester,
+            hosts,
+            console,
+            stop,
+            program,
+            folder,
+        })
     }
 }
 
@@ -108,24 +143,46 @@ impl Testbed {
     /// Returns a command that runs in [`Self::dir`] without stdin. `args` are separated by spaces.
     pub(super) fn command(&self, program: impl AsRef<Path>, args: &str) -> Command {
         let mut command = Command::new(program.as_ref());
-        command.args(args.split_whitespace()).current_dir(self.dir()).stdin(Stdio::null());
+        command
+            .args(args.split_whitespace())
+            .current_dir(self.dir())
+            .stdin(Stdio::null());
         command
     }
 
     /// Returns a `mesh30k` command for the requester's node.
     pub(super) fn mesh30k(&self, args: &str) -> Command {
-        self.command(&self.program, &format!("--api {} {args}", self.requester.base()))
+        self.command(
+            &self.program,
+            &format!("--api {} {args}", self.requester.base()),
+        )
     }
 
     /// Returns the status of the newest task.
     pub(super) fn last_task(&self) -> Result<TaskStatus> {
-        self.requester.tasks()?.into_iter().next().context("the node has no tasks")
+        self.requester
+            .tasks()?
+            .into_iter()
+            .next()
+            .context("the node has no tasks")
     }
 
-    /// Describes a task that runs `toolbox.wasm ARGS` on `hosts`. Each part gets its number as an extra argument.
-    pub(super) fn toolbox(&self, args: &[&str], parts: u32, hosts: &[NodeId], verify: Verify) -> Result<TaskSpec> {
+    /// Describes a task that runs `toolbox.wasm ARGS` on `hosts`. Each part gets its number as an
+    /// extra argument.
+    pub(super) fn toolbox(
+        &self,
+        args: &[&str],
+        parts: u32,
+        hosts: &[NodeId],
+        verify: Verify,
+    ) -> Result<TaskSpec> {
         let inputs = vec![self.requester.put_blob_bytes(b"")?; parts as usize];
-        let mut spec = tasks::wasm_task("toolbox.wasm", self.requester.put_blob_bytes(TOOLBOX)?, args, &inputs);
+        let mut spec = tasks::wasm_task(
+            "toolbox.wasm",
+            self.requester.put_blob_bytes(TOOLBOX)?,
+            args,
+            &inputs,
+        );
         for (number, part) in spec.parts.iter_mut().enumerate() {
             part.args = vec![number.to_string()];
         }
@@ -142,14 +199,21 @@ impl Testbed {
         let finish = |spec: &TaskSpec| {
             requester.submit_task(spec)?;
             let status = requester.wait_task(&spec.id)?;
-            let reason = status.reason.as_deref().unwrap_or("the program's exit code is not 0");
-            ensure!(status.exit_code == Some(0), "a task did not succeed: {reason}");
+            let reason = status
+                .reason
+                .as_deref()
+                .unwrap_or("the program's exit code is not 0");
+            ensure!(
+                status.exit_code == Some(0),
+                "a task did not succeed: {reason}"
+            );
             Ok(status)
         };
         in_parallel(specs, finish).into_iter().collect()
     }
 
-    /// Makes every node fetch and compile `module`. The requester compiles it to verify the hosts' results.
+    /// Makes every node fetch and compile `module`. The requester compiles it to verify the hosts'
+    /// results.
     pub(super) fn warm_up(&self, module: &[u8], args: &[&str], stdin: &[u8]) -> Result<()> {
         let module = self.requester.put_blob_bytes(module)?;
         let stdin = self.requester.put_blob_bytes(stdin)?;

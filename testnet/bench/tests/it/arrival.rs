@@ -38,9 +38,16 @@ fn run(bench: &ArrivalBench, folder: &Path) -> (Value, usize) {
     let written = write_all(&report, folder).unwrap();
     assert!(written.iter().all(|path| path.is_file()) && written.len() == 5);
     for table in tables(&report) {
-        assert!(table.rows.iter().all(|row| row.len() == table.headings.len()), "{table:?}");
+        assert!(
+            table
+                .rows
+                .iter()
+                .all(|row| row.len() == table.headings.len()),
+            "{table:?}"
+        );
     }
-    let json = serde_json::from_str(&std::fs::read_to_string(folder.join("arrival.json")).unwrap()).unwrap();
+    let json = serde_json::from_str(&std::fs::read_to_string(folder.join("arrival.json")).unwrap())
+        .unwrap();
     (json, runs.into_inner())
 }
 
@@ -50,15 +57,27 @@ fn outputs_agree() {
     let bench = small();
     let folder = folder.path();
     let (first, runs) = run(&bench, folder);
-    // Per seed: 2 scenarios × 4 strategies, one extra probability in the mixed scenario, and the cascades.
+    // Per seed: 2 scenarios × 4 strategies, one extra probability in the mixed scenario, and the
+    // cascades.
     assert_eq!(runs, 2 * (8 + 1 + 1));
     the_counts_add_up(&first, folder);
     the_picture_has_everything(folder);
 }
 
 fn the_counts_add_up(report: &Value, folder: &Path) {
-    let fields = ["enrolled", "within_2ms", "within_5ms", "within_10ms", "within_50ms", "within_250ms", "released"];
-    let fields: Vec<&str> = fields.into_iter().chain(["armed_by_t", "promised", "kept"]).collect();
+    let fields = [
+        "enrolled",
+        "within_2ms",
+        "within_5ms",
+        "within_10ms",
+        "within_50ms",
+        "within_250ms",
+        "released",
+    ];
+    let fields: Vec<&str> = fields
+        .into_iter()
+        .chain(["armed_by_t", "promised", "kept"])
+        .collect();
     let csv = std::fs::read_to_string(folder.join("arrival.csv")).unwrap();
     let mut lines = csv.lines().map(|line| line.split(',').collect::<Vec<_>>());
     let heading = lines.next().unwrap();
@@ -66,7 +85,11 @@ fn the_counts_add_up(report: &Value, folder: &Path) {
     let mut sums: BTreeMap<(String, u64, String), BTreeMap<&str, u64>> = BTreeMap::new();
     for line in lines {
         assert_eq!(line.len(), heading.len());
-        let key = (line[at("scenario")].to_owned(), line[at("seed")].parse().unwrap(), line[at("strategy")].to_owned());
+        let key = (
+            line[at("scenario")].to_owned(),
+            line[at("seed")].parse().unwrap(),
+            line[at("strategy")].to_owned(),
+        );
         let sum = sums.entry(key).or_default();
         for field in &fields {
             *sum.entry(field).or_default() += line[at(field)].parse::<u64>().unwrap();
@@ -77,47 +100,83 @@ fn the_counts_add_up(report: &Value, folder: &Path) {
     for row in rows {
         for run in row["runs"].as_array().unwrap() {
             let text = |value: &Value| value.as_str().unwrap().to_owned();
-            let key = (text(&row["scenario"]), run["seed"].as_u64().unwrap(), text(&row["strategy"]));
+            let key = (
+                text(&row["scenario"]),
+                run["seed"].as_u64().unwrap(),
+                text(&row["strategy"]),
+            );
             for field in &fields {
-                assert_eq!(sums[&key][field], run[field].as_u64().unwrap(), "{field} of {key:?}");
+                assert_eq!(
+                    sums[&key][field],
+                    run[field].as_u64().unwrap(),
+                    "{field} of {key:?}"
+                );
             }
             assert_eq!(run["enrolled"], 900);
             assert!(
-                run["kept"].as_u64() <= run["promised"].as_u64() && run["promised"].as_u64() <= run["alive"].as_u64()
+                run["kept"].as_u64() <= run["promised"].as_u64()
+                    && run["promised"].as_u64() <= run["alive"].as_u64()
             );
-            assert!(run["proved"].as_u64() <= run["possible"].as_u64() && run["possible"].as_u64() <= Some(900));
+            assert!(
+                run["proved"].as_u64() <= run["possible"].as_u64()
+                    && run["possible"].as_u64() <= Some(900)
+            );
         }
         let median = row["median"]["within_10ms"].as_f64().unwrap();
-        let shares = row["runs"].as_array().unwrap().iter().map(|run| run["within_10ms"].as_f64().unwrap() / 900.0);
+        let shares = row["runs"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|run| run["within_10ms"].as_f64().unwrap() / 900.0);
         assert!((median - shares.sum::<f64>() / 2.0).abs() < 1e-9);
     }
     for point in report["calibration"].as_array().unwrap() {
         assert_eq!(point["runs"].as_array().unwrap().len(), 2);
-        assert!((0.5..=1.0).contains(&point["kept"].as_f64().unwrap()), "{point}");
+        assert!(
+            (0.5..=1.0).contains(&point["kept"].as_f64().unwrap()),
+            "{point}"
+        );
     }
-    assert!(report["cascades"]["delivery"]["p95_us"].as_i64() < report["cascades"]["round_trip"]["p95_us"].as_i64());
+    assert!(
+        report["cascades"]["delivery"]["p95_us"].as_i64()
+            < report["cascades"]["round_trip"]["p95_us"].as_i64()
+    );
     let goals = report["goals"].as_array().unwrap();
     let unmeasured = goals.iter().filter(|goal| goal["met"].is_null()).count();
-    assert!(unmeasured > 0 && unmeasured < goals.len(), "goals of scenarios that were not run are not measured");
+    assert!(
+        unmeasured > 0 && unmeasured < goals.len(),
+        "goals of scenarios that were not run are not measured"
+    );
 }
 
 fn the_picture_has_everything(folder: &Path) {
     for name in ["arrival.svg", "arrival-slowdown.svg"] {
         let text = std::fs::read_to_string(folder.join(name)).unwrap();
         let document = roxmltree::Document::parse(&text).unwrap();
-        let words: String = document.descendants().filter_map(|node| node.text()).collect();
+        let words: String = document
+            .descendants()
+            .filter_map(|node| node.text())
+            .collect();
         for strategy in ["First draft", "Learned throw", "Hold", "Hold + standby"] {
             assert!(words.contains(strategy), "{strategy} is not in {name}");
         }
-        assert!(words.contains("300 emulated agents × 3 events") && words.contains("seeds 1 to 2"), "{words}");
-        let areas = document.descendants().filter(|node| node.has_tag_name("path"));
+        assert!(
+            words.contains("300 emulated agents × 3 events") && words.contains("seeds 1 to 2"),
+            "{words}"
+        );
+        let areas = document
+            .descendants()
+            .filter(|node| node.has_tag_name("path"));
         // Four rows, the detail panel, and the calibration panel's band and diagonal.
         assert_eq!(areas.count(), 4 + 1 + 2);
         assert!(text.contains("prefers-color-scheme: dark"));
         assert!(!text.contains("NaN") && !text.contains("inf"), "{text}");
     }
     let page = std::fs::read_to_string(folder.join("arrival.md")).unwrap();
-    assert!(page.contains("make bench ARGS=\"arrival --agents 300 --waves 3 --runs 2 --seed 1"), "{page}");
+    assert!(
+        page.contains("make bench ARGS=\"arrival --agents 300 --waves 3 --runs 2 --seed 1"),
+        "{page}"
+    );
 }
 
 #[test]
@@ -126,5 +185,8 @@ fn error_names_unwritable_directory() {
     let file = folder.path().join("file");
     std::fs::write(&file, "").unwrap();
     let refused = run_bench(&small(), &file, &|_| {}).unwrap_err();
-    assert!(matches!(refused, BenchError::File { .. }) && refused.to_string().contains("file"), "{refused}");
+    assert!(
+        matches!(refused, BenchError::File { .. }) && refused.to_string().contains("file"),
+        "{refused}"
+    );
 }

@@ -1,4 +1,5 @@
-//! Agent clock model: the offset and skew of a `VirtualClock`, plus slow thermal wander and clock steps.
+//! Agent clock model: the offset and skew of a `VirtualClock`, plus slow thermal wander and clock
+//! steps.
 
 use mesh30k_emulator::VirtualClock;
 use mesh30k_types::time::LocalTimeUs;
@@ -37,16 +38,21 @@ impl AgentClock {
         self.clock.read(at_us).plus_us(self.shift_us(at_us))
     }
 
-    /// Returns the true time at which the clock first reads `local`. The result may be off by 1 or 2 us, because wander
-    /// and steps are evaluated at an approximate time.
+    /// Returns the true time at which the clock first reads `local`. The result may be off by 1 or
+    /// 2 us, because wander and steps are evaluated at an approximate time.
     pub(crate) fn true_time_of(&self, local: LocalTimeUs) -> i64 {
         let rough_us = self.clock.true_time_of(local);
-        self.clock.true_time_of(local.minus_us(self.shift_us(rough_us)))
+        self.clock
+            .true_time_of(local.minus_us(self.shift_us(rough_us)))
     }
 
     /// Returns the clock steps between the agent's start and `at_us`.
     pub(crate) fn steps(&self, at_us: i64) -> Steps {
-        if self.has_steps { steps_until(self.draws, self.start_us, at_us) } else { Steps::default() }
+        if self.has_steps {
+            steps_until(self.draws, self.start_us, at_us)
+        } else {
+            Steps::default()
+        }
     }
 
     fn shift_us(&self, at_us: i64) -> i64 {

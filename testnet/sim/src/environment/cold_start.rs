@@ -13,10 +13,14 @@ const fn share(class: AgentClass) -> f64 {
     }
 }
 
-/// Returns the extra delay of invocation number `turn`, or `None` for a warm start. The delay is log-normal, with a
-/// median of 60 ms for edge functions and 400 ms otherwise.
+/// Returns the extra delay of invocation number `turn`, or `None` for a warm start. The delay is
+/// log-normal, with a median of 60 ms for edge functions and 400 ms otherwise.
 pub(crate) fn start_us(draws: Draws, class: AgentClass, turn: u64) -> Option<f64> {
-    let median_us: f64 = if class == AgentClass::A { 60_000.0 } else { 400_000.0 };
+    let median_us: f64 = if class == AgentClass::A {
+        60_000.0
+    } else {
+        400_000.0
+    };
     let cold = draws.happens(Label::ColdStart, turn << 1, share(class));
     cold.then(|| median_us * (0.5 * draws.normal(Label::ColdStart, turn << 1 | 1)).exp())
 }

@@ -1,5 +1,5 @@
-//! Counter-based random numbers. Each value depends only on the seed, owner, label and counter, so adding an agent does
-//! not affect the others.
+//! Counter-based random numbers. Each value depends only on the seed, owner, label and counter, so
+//! adding an agent does not affect the others.
 
 use mesh30k_arrival_core::hosted::noise;
 use mesh30k_emulator::{normal, unit};

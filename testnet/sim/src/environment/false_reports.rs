@@ -7,8 +7,15 @@ const INFLATION_US: i64 = 1_000_000;
 
 /// Backdates the start of the attackers' work, as far as the order of the timestamps allows.
 pub(crate) fn inflate(reply: &mut HostReply) {
-    for answer in reply.answers.iter_mut().filter(|answer| answer.agent.0.is_multiple_of(ONE_IN)) {
-        if let AnswerBody::Armed { received, started, .. } = &mut answer.body {
+    for answer in reply
+        .answers
+        .iter_mut()
+        .filter(|answer| answer.agent.0.is_multiple_of(ONE_IN))
+    {
+        if let AnswerBody::Armed {
+            received, started, ..
+        } = &mut answer.body
+        {
             *started = started.minus_us(INFLATION_US).max(*received);
         }
     }

@@ -1,4 +1,5 @@
-//! Records an agent's recent faults. They are used only to explain why an agent missed its target time.
+//! Records an agent's recent faults. They are used only to explain why an agent missed its target
+//! time.
 
 /// A kind of fault that delays an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,8 +12,14 @@ pub(crate) enum Fault {
     Congestion,
 }
 
-pub(crate) const FAULTS_BY_SEVERITY: [Fault; 6] =
-    [Fault::Loss, Fault::ColdStart, Fault::Spike, Fault::Pause, Fault::SlowWork, Fault::Congestion];
+pub(crate) const FAULTS_BY_SEVERITY: [Fault; 6] = [
+    Fault::Loss,
+    Fault::ColdStart,
+    Fault::Spike,
+    Fault::Pause,
+    Fault::SlowWork,
+    Fault::Congestion,
+];
 
 /// The time of the latest fault of each kind.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,6 +34,8 @@ impl FaultLog {
 
     /// Returns the most severe kind of fault in a time range.
     pub(crate) fn most_severe(&self, from_us: i64, to_us: i64) -> Option<Fault> {
-        FAULTS_BY_SEVERITY.into_iter().find(|t| (from_us..=to_us).contains(&self.last_us[*t as usize]))
+        FAULTS_BY_SEVERITY
+            .into_iter()
+            .find(|t| (from_us..=to_us).contains(&self.last_us[*t as usize]))
     }
 }

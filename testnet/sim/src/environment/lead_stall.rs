@@ -13,7 +13,8 @@ pub(crate) fn end_us(draws: Draws, share: f64, at_us: i64) -> Option<i64> {
     if sample >= share {
         return None;
     }
-    let begin_us = at_us - at_us.rem_euclid(WINDOW_US) + (sample / share * (WINDOW_US - LENGTH_US) as f64) as i64;
+    let begin_us = at_us - at_us.rem_euclid(WINDOW_US)
+        + (sample / share * (WINDOW_US - LENGTH_US) as f64) as i64;
     let end_us = begin_us + LENGTH_US;
     (begin_us..end_us).contains(&at_us).then_some(end_us)
 }

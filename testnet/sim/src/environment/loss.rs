@@ -17,13 +17,21 @@ pub(crate) const fn share(class: AgentClass) -> f64 {
 }
 
 /// Returns the retransmission delay of message number `turn`, or `None` if no packet was lost.
-pub(crate) fn resend_us(draws: Draws, label: Label, share: f64, turn: u64, rtt_us: f64) -> Option<f64> {
+pub(crate) fn resend_us(
+    draws: Draws,
+    label: Label,
+    share: f64,
+    turn: u64,
+    rtt_us: f64,
+) -> Option<f64> {
     let sample = draws.unit(label, turn);
     if sample >= share {
         return None;
     }
     let rto_us = MIN_RTO_US.max(rtt_us * 1.5);
     // The probability of n consecutive losses is share^n.
-    let losses = (1..TRIES).take_while(|n| sample < share.powi(*n as i32)).count() as i32;
+    let losses = (1..TRIES)
+        .take_while(|n| sample < share.powi(*n as i32))
+        .count() as i32;
     Some(rto_us * (2.0_f64.powi(losses) - 1.0))
 }

@@ -1,8 +1,9 @@
-//! Errors of mesh time on a public network. A hub takes the median of three validators' clocks, and every other node
-//! takes the median of three hubs' mesh time.
+//! Errors of mesh time on a public network. A hub takes the median of three validators' clocks, and
+//! every other node takes the median of three hubs' mesh time.
 //!
-//! Each node runs the production [`TimeSources`] for a minute over measured, asymmetric paths, and then keeps the
-//! resulting error. The nodes of a sector follow the same hubs, so they share the hubs' errors.
+//! Each node runs the production [`TimeSources`] for a minute over measured, asymmetric paths, and
+//! then keeps the resulting error. The nodes of a sector follow the same hubs, so they share the
+//! hubs' errors.
 
 use mesh30k_arrival_core::clock::{Exchange, TimeSources};
 use mesh30k_emulator::ReplayedLink;
@@ -29,15 +30,22 @@ pub(crate) struct MeshTimeErrors {
 }
 
 impl MeshTimeErrors {
-    /// Synchronises the hubs with the validators, and the cluster leads and hosts with their sectors' hubs.
+    /// Synchronises the hubs with the validators, and the cluster leads and hosts with their
+    /// sectors' hubs.
     pub(crate) fn through_hubs(seed: u64, layout: &Layout) -> Result<Self, SimError> {
         let paths = WideArea::embedded()?;
         // Nodes are numbered in this order: validators, hubs, cluster leads, hosts.
         let follow = |errors_us: &[i64], node: u32, first: u32, is_device: bool| {
-            let source = |other: u32| (errors_us[other as usize], paths.path(seed, (node, other), is_device));
+            let source = |other: u32| {
+                (
+                    errors_us[other as usize],
+                    paths.path(seed, (node, other), is_device),
+                )
+            };
             median_error_us(&(first..first + SOURCES).map(source).collect::<Vec<_>>())
         };
-        let validator = |node: u32| node_clock::error_us(Draws::new(seed, 5 << 40 | u64::from(node)));
+        let validator =
+            |node: u32| node_clock::error_us(Draws::new(seed, 5 << 40 | u64::from(node)));
         let mut errors_us: Vec<i64> = (0..SOURCES).map(validator).collect();
         let first_hub = |sector: u32| SOURCES * (sector + 1);
         let first_lead = first_hub(layout.sectors);
@@ -45,23 +53,39 @@ impl MeshTimeErrors {
             errors_us.push(follow(&errors_us, hub, 0, false));
         }
         let lead_us = |lead: u32| {
-            follow(&errors_us, first_lead + lead, first_hub(layout.sector_of(lead)), class_of(lead) == AgentClass::E)
+            follow(
+                &errors_us,
+                first_lead + lead,
+                first_hub(layout.sector_of(lead)),
+                class_of(lead) == AgentClass::E,
+            )
         };
         let host_us = |agent: u32| {
             let hub = first_hub(layout.sector_of(layout.lead_of(agent)));
-            follow(&errors_us, first_lead + layout.leads() + agent, hub, class_of(agent) == AgentClass::E)
+            follow(
+                &errors_us,
+                first_lead + layout.leads() + agent,
+                hub,
+                class_of(agent) == AgentClass::E,
+            )
         };
-        let own_hosts = if layout.has_host_per_agent { layout.hosts() } else { 0 };
+        let own_hosts = if layout.has_host_per_agent {
+            layout.hosts()
+        } else {
+            0
+        };
         Ok(Self {
-            coordinators_us: (0..layout.sectors).map(|sector| errors_us[first_hub(sector) as usize]).collect(),
+            coordinators_us: (0..layout.sectors)
+                .map(|sector| errors_us[first_hub(sector) as usize])
+                .collect(),
             leads_us: (0..layout.leads()).map(lead_us).collect(),
             hosts_us: (0..own_hosts).map(host_us).collect(),
         })
     }
 }
 
-/// Returns the error of a node's mesh time, given the error of each source and the path to it. The node's own clock
-/// shows true time, so the estimated offset is the error.
+/// Returns the error of a node's mesh time, given the error of each source and the path to it. The
+/// node's own clock shows true time, so the estimated offset is the error.
 fn median_error_us(clocks: &[(i64, ReplayedLink)]) -> i64 {
     let mut sources = TimeSources::new(NodeId(u64::MAX));
     sources.set_sources((0..clocks.len() as u64).map(NodeId).collect());
@@ -76,9 +100,14 @@ fn median_error_us(clocks: &[(i64, ReplayedLink)]) -> i64 {
             let t4 = MeshTimeUs(there_us + path.return_us(there_us));
             sources.on_exchange(now, node, Some(Exchange { t1, t2, t3: t2, t4 }));
         }
-        now = sources.next_due().unwrap_or(TimeMs(MEASURED_MS)).max(now.plus_ms(1));
+        now = sources
+            .next_due()
+            .unwrap_or(TimeMs(MEASURED_MS))
+            .max(now.plus_ms(1));
     }
-    sources.median(now, at(now)).map_or(0, |median| round_us(median.estimate.offset_us))
+    sources
+        .median(now, at(now))
+        .map_or(0, |median| round_us(median.estimate.offset_us))
 }
 
 #[cfg(test)]
@@ -90,6 +119,9 @@ mod tests {
         let errors = MeshTimeErrors::through_hubs(1, &Layout::new(6_000)).unwrap();
         let mut sizes_us: Vec<i64> = errors.leads_us.iter().map(|us| us.abs()).collect();
         sizes_us.sort_unstable();
-        assert!((500..6_000).contains(&sizes_us[sizes_us.len() / 2]), "{sizes_us:?}");
+        assert!(
+            (500..6_000).contains(&sizes_us[sizes_us.len() / 2]),
+            "{sizes_us:?}"
+        );
     }
 }

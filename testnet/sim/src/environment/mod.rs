@@ -1,8 +1,8 @@
 //! Delay and fault models for the agents and nodes of a simulated mesh.
 //!
-//! Each source of delay or failure has its own module. Models are pure functions of counter-based random numbers, so
-//! every strategy sees the same conditions. The distributions follow the measurements cited in each module; the rates
-//! and magnitudes are assumptions.
+//! Each source of delay or failure has its own module. Models are pure functions of counter-based
+//! random numbers, so every strategy sees the same conditions. The distributions follow the
+//! measurements cited in each module; the rates and magnitudes are assumptions.
 
 mod clock;
 mod clock_step;
@@ -93,7 +93,9 @@ impl Environment for SimEnvironment {
         let id = agent.agent.0;
         let draws = Draws::new(self.seed, id);
         let way = match &self.replay {
-            Some(replay) => LastHop::Replayed(ReplayedLink::seeded(replay, self.seed, id, agent.class)),
+            Some(replay) => {
+                LastHop::Replayed(ReplayedLink::seeded(replay, self.seed, id, agent.class))
+            }
             None => {
                 let path = Path::new(draws, agent.class);
                 LastHop::Model(path, Queue::new(draws, agent.class, path.floor_us()))
@@ -105,7 +107,9 @@ impl Environment for SimEnvironment {
             faults: self.faults,
             way,
             clock: AgentClock::new(self.seed, id, now_us, self.faults.clock_steps),
-            service: self.has_time_services.then(|| HostClockModel::seeded(self.seed, id, agent.class)),
+            service: self
+                .has_time_services
+                .then(|| HostClockModel::seeded(self.seed, id, agent.class)),
             work: ProcessingModel::seeded(self.seed, id, agent.class),
             messages: 0,
             works: 0,
@@ -133,7 +137,13 @@ impl SimAgentEnvironment {
     fn way_us(&mut self, at_us: i64, forward: bool) -> i64 {
         self.messages += 1;
         let (path, queue) = match &self.way {
-            LastHop::Replayed(link) => return if forward { link.forward_us(at_us) } else { link.return_us(at_us) },
+            LastHop::Replayed(link) => {
+                return if forward {
+                    link.forward_us(at_us)
+                } else {
+                    link.return_us(at_us)
+                };
+            }
             LastHop::Model(path, queue) => (path, queue),
         };
         let (out_us, back_us) = path.ways_us(at_us);
@@ -147,7 +157,13 @@ impl SimAgentEnvironment {
             delay_us += spike_us;
         }
         let share = loss::share(self.class);
-        if let Some(resend_us) = loss::resend_us(self.draws, Label::Loss, share, self.messages, out_us + back_us) {
+        if let Some(resend_us) = loss::resend_us(
+            self.draws,
+            Label::Loss,
+            share,
+            self.messages,
+            out_us + back_us,
+        ) {
             self.fault_log.note(Fault::Loss, at_us);
             delay_us += resend_us;
         }

@@ -1,5 +1,6 @@
-//! Clock error model for the orchestrator, coordinators and cluster leads. They use a cloud provider's time service,
-//! whose error is a few tenths of a millisecond. Dishonest nodes add a large offset.
+//! Clock error model for the orchestrator, coordinators and cluster leads. They use a cloud
+//! provider's time service, whose error is a few tenths of a millisecond. Dishonest nodes add a
+//! large offset.
 
 use super::draw::{Draws, Label};
 

@@ -1,8 +1,10 @@
-//! Process pauses, as caused by garbage collection, a noisy neighbour or a suspended host. A paused agent does nothing.
+//! Process pauses, as caused by garbage collection, a noisy neighbour or a suspended host. A paused
+//! agent does nothing.
 
 use super::draw::{Draws, Label, window};
 
-/// In each minute, an agent pauses with probability `SHARE`. A pause lasts between `SHORTEST_US` and `LONGEST_US`.
+/// In each minute, an agent pauses with probability `SHARE`. A pause lasts between `SHORTEST_US`
+/// and `LONGEST_US`.
 const WINDOW_US: i64 = 60_000_000;
 const SHARE: f64 = 0.01;
 const SHORTEST_US: f64 = 20_000.0;
@@ -16,7 +18,8 @@ fn span_us(draws: Draws, at_us: i64) -> Option<(i64, i64)> {
     }
     let place = sample / SHARE;
     let length_us = SHORTEST_US + (LONGEST_US - SHORTEST_US) * (place * 16.0).fract();
-    let begin_us = at_us - at_us.rem_euclid(WINDOW_US) + (place * (WINDOW_US as f64 - LONGEST_US)) as i64;
+    let begin_us =
+        at_us - at_us.rem_euclid(WINDOW_US) + (place * (WINDOW_US as f64 - LONGEST_US)) as i64;
     Some((begin_us, begin_us + length_us as i64))
 }
 
@@ -28,11 +31,13 @@ pub(crate) fn rest_us(draws: Draws, at_us: i64) -> i64 {
     }
 }
 
-/// Returns the extra delay that a pause causes for a piece of work. The work starts at `at_us` and normally takes
-/// `length_us`.
+/// Returns the extra delay that a pause causes for a piece of work. The work starts at `at_us` and
+/// normally takes `length_us`.
 pub(crate) fn during_us(draws: Draws, at_us: i64, length_us: i64) -> i64 {
     match span_us(draws, at_us) {
-        Some((begin_us, end_us)) if begin_us < at_us + length_us && at_us < end_us => end_us - begin_us.max(at_us),
+        Some((begin_us, end_us)) if begin_us < at_us + length_us && at_us < end_us => {
+            end_us - begin_us.max(at_us)
+        }
         _ => 0,
     }
 }

@@ -1,6 +1,6 @@
-//! Queueing delay model. The delay is exponentially distributed, and its mean is stable for at least 500 s (based on
-//! RIPE measurements). Congestion lasts five minutes and affects one direction: it raises the mean and adds a constant
-//! delay (a standing queue).
+//! Queueing delay model. The delay is exponentially distributed, and its mean is stable for at
+//! least 500 s (based on RIPE measurements). Congestion lasts five minutes and affects one
+//! direction: it raises the mean and adds a constant delay (a standing queue).
 
 use mesh30k_ledger::types::AgentClass;
 
@@ -23,25 +23,31 @@ impl Queue {
             AgentClass::B | AgentClass::C | AgentClass::D => (300.0, 0.02),
             AgentClass::E | AgentClass::F => (1_500.0, 0.05),
         };
-        Self { draws, mean_us: base_us + 0.02 * floor_us, congested_share }
+        Self {
+            draws,
+            mean_us: base_us + 0.02 * floor_us,
+            congested_share,
+        }
     }
 
     /// Returns the queueing delay of message number `turn` in the given direction.
     pub(crate) fn delay_us(&self, at_us: i64, turn: u64, forward: bool) -> f64 {
         let (mean_us, standing_us) = match self.spell(at_us) {
-            Some((crowded_forward, standing_us)) if crowded_forward == forward => (self.mean_us * 8.0, standing_us),
+            Some((crowded_forward, standing_us)) if crowded_forward == forward => {
+                (self.mean_us * 8.0, standing_us)
+            }
             _ => (self.mean_us, 0.0),
         };
         standing_us + self.draws.exponential(Label::Queue, turn, mean_us)
     }
 
-    /// Returns the path's congestion at `at_us`, if any, as `(is the forward direction congested, standing queue
-    /// delay)`.
+    /// Returns the path's congestion at `at_us`, if any, as
+    /// `(is the forward direction congested, standing queue delay)`.
     fn spell(&self, at_us: i64) -> Option<(bool, f64)> {
         let spell = window(at_us, CONGESTION_PERIOD_US);
         let sample = self.draws.unit(Label::Congestion, spell);
-        // Reuse the sample as a second random number: rescaled, it is uniform in [0, 1). Values of at least 0.5 select
-        // the forward direction.
+        // Reuse the sample as a second random number: rescaled, it is uniform in [0, 1). Values of
+        // at least 0.5 select the forward direction.
         if sample < self.congested_share {
             let place = sample / self.congested_share;
             Some((place >= 0.5, 2_000.0 + 18_000.0 * (2.0 * place).fract()))

@@ -20,6 +20,8 @@ const fn share(class: AgentClass) -> f64 {
 pub(crate) fn spike_us(draws: Draws, class: AgentClass, turn: u64) -> Option<f64> {
     let sample = draws.unit(Label::Spike, turn);
     let share = share(class);
-    // Reuse the sample to draw the size of the spike. After division by `share`, it is uniform in [0, 1).
-    (sample < share).then(|| (SMALLEST_US * (1.0 - sample / share).powf(-1.0 / ALPHA)).min(LARGEST_US))
+    // Reuse the sample to draw the size of the spike. After division by `share`, it is uniform in
+    // [0, 1).
+    (sample < share)
+        .then(|| (SMALLEST_US * (1.0 - sample / share).powf(-1.0 / ALPHA)).min(LARGEST_US))
 }

@@ -1,7 +1,7 @@
 //! Invariant: a live cluster lead, coordinator or orchestrator loses no acknowledgement.
 //!
-//! A cluster lead's last summary must include every answer that arrived in time. The summary of a coordinator or the
-//! orchestrator must include every result from its children.
+//! A cluster lead's last summary must include every answer that arrived in time. The summary of a
+//! coordinator or the orchestrator must include every result from its children.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,8 @@ use mesh30k_ledger::types::{AgentId, Scope};
 
 use super::{Fact, Invariant};
 
-/// Deadline for answers, measured from the target time. The cluster lead's last summary may omit later answers.
+/// Deadline for answers, measured from the target time. The cluster lead's last summary may omit
+/// later answers.
 const IN_TIME_US: i64 = 3_000_000;
 
 #[derive(Default)]
@@ -35,12 +36,30 @@ impl Invariant for Acks {
 
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
         match *fact {
-            Fact::Answered { event, lead, agent, after_us } if after_us <= IN_TIME_US => {
-                self.events.entry(event).or_default().answered.entry(lead).or_default().insert(agent);
+            Fact::Answered {
+                event,
+                lead,
+                agent,
+                after_us,
+            } if after_us <= IN_TIME_US => {
+                self.events
+                    .entry(event)
+                    .or_default()
+                    .answered
+                    .entry(lead)
+                    .or_default()
+                    .insert(agent);
             }
             Fact::Delivered { parent, fold } => {
-                let below = self.events.entry(fold.event).or_default().below.entry(parent).or_default();
-                // Keep the maximum, because a node's replacement after a crash may report fewer results.
+                let below = self
+                    .events
+                    .entry(fold.event)
+                    .or_default()
+                    .below
+                    .entry(parent)
+                    .or_default();
+                // Keep the maximum, because a node's replacement after a crash may report fewer
+                // results.
                 let reported = below.entry(fold.from).or_default();
                 *reported = results(fold).max(*reported);
             }
@@ -50,7 +69,12 @@ impl Invariant for Acks {
                 }
             }
             Fact::Folded { fold } => return self.check_fold(fold),
-            Fact::Closed { event, .. } => return self.events.remove(&event).and_then(|known| lost(event, &known)),
+            Fact::Closed { event, .. } => {
+                return self
+                    .events
+                    .remove(&event)
+                    .and_then(|known| lost(event, &known));
+            }
             _ => {}
         }
         None
@@ -65,8 +89,16 @@ impl Acks {
             known.reported.insert(fold.from, reported);
             return None;
         }
-        let heard: u32 = known.below.get(&fold.from).map_or(0, |children| children.values().sum());
-        (reported != heard).then(|| format!("{:?} reports {reported} results but received {heard}", fold.from))
+        let heard: u32 = known
+            .below
+            .get(&fold.from)
+            .map_or(0, |children| children.values().sum());
+        (reported != heard).then(|| {
+            format!(
+                "{:?} reports {reported} results but received {heard}",
+                fold.from
+            )
+        })
     }
 }
 
@@ -75,7 +107,9 @@ fn lost(event: EventId, known: &Known) -> Option<String> {
         let reported = known.reported.get(lead).copied().unwrap_or(0);
         let answered = agents.len() as u32;
         if reported < answered {
-            return Some(format!("{lead:?} received {answered} answers for {event} but reported {reported}"));
+            return Some(format!(
+                "{lead:?} received {answered} answers for {event} but reported {reported}"
+            ));
         }
     }
     None

@@ -1,7 +1,7 @@
 //! Invariant: the number of standbys stays within the hedge budget.
 //!
-//! The budget is a token bucket per cluster lead. Each event adds tokens, and the bucket holds at most the tokens of
-//! four events.
+//! The budget is a token bucket per cluster lead. Each event adds tokens, and the bucket holds at
+//! most the tokens of four events.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,10 @@ pub(super) struct Budget {
 
 impl Budget {
     pub(super) const fn new(ppm: u64) -> Self {
-        Self { ppm, leads: BTreeMap::new() }
+        Self {
+            ppm,
+            leads: BTreeMap::new(),
+        }
     }
 }
 
@@ -43,13 +46,20 @@ impl Invariant for Budget {
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
         match *fact {
             Fact::Dispatched { children, .. } => {
-                for (lead, agents) in children.iter().filter(|(child, _)| matches!(child, Scope::Cluster(_))) {
+                for (lead, agents) in children
+                    .iter()
+                    .filter(|(child, _)| matches!(child, Scope::Cluster(_)))
+                {
                     let account = self.leads.entry(*lead).or_default();
                     let share = u64::from(*agents) * self.ppm;
                     account.earned += share;
-                    // Round a non-zero capacity up to one standby, so that a small cluster can still hedge
-                    // occasionally.
-                    let most = if share == 0 { 0 } else { (share * SAVED_EVENTS).max(PPM) };
+                    // Round a non-zero capacity up to one standby, so that a small cluster can
+                    // still hedge occasionally.
+                    let most = if share == 0 {
+                        0
+                    } else {
+                        (share * SAVED_EVENTS).max(PPM)
+                    };
                     account.most = account.most.max(most);
                 }
                 None
@@ -59,13 +69,16 @@ impl Invariant for Budget {
                 account.spent += PPM;
                 let of_event = account.events.entry(event).or_default();
                 *of_event += PPM;
-                let over = *of_event > account.most || account.spent > account.earned + account.most;
+                let over =
+                    *of_event > account.most || account.spent > account.earned + account.most;
                 if !over {
                     return None;
                 }
                 let now = *of_event / PPM;
                 let all = account.spent / PPM;
-                Some(format!("{lead:?} sent {now} standbys for {event}, {all} in total"))
+                Some(format!(
+                    "{lead:?} sent {now} standbys for {event}, {all} in total"
+                ))
             }
             Fact::Closed { event, .. } => {
                 for account in self.leads.values_mut() {

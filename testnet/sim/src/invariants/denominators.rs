@@ -9,7 +9,8 @@ use super::{Fact, Invariant};
 
 #[derive(Default)]
 pub(super) struct Denominators {
-    /// Maps each event to the number of enrolled agents per subtree, and to the total in the orchestrator's summary.
+    /// Maps each event to the number of enrolled agents per subtree, and to the total in the
+    /// orchestrator's summary.
     events: BTreeMap<EventId, (BTreeMap<Scope, u32>, Option<u32>)>,
 }
 
@@ -20,7 +21,12 @@ impl Invariant for Denominators {
 
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
         match *fact {
-            Fact::Dispatched { event, at, children, .. } => {
+            Fact::Dispatched {
+                event,
+                at,
+                children,
+                ..
+            } => {
                 let (below, _) = self.events.entry(event).or_default();
                 below.insert(at, children.iter().map(|(_, agents)| agents).sum());
                 None
@@ -31,8 +37,9 @@ impl Invariant for Denominators {
                 if fold.from == Scope::Global {
                     *published = Some(enrolled);
                 }
-                let states =
-                    fold.tally.sum(|c| c.released) + fold.tally.sum(|c| c.conflict) + fold.tally.sum(|c| c.transit);
+                let states = fold.tally.sum(|c| c.released)
+                    + fold.tally.sum(|c| c.conflict)
+                    + fold.tally.sum(|c| c.transit);
                 if states != enrolled {
                     return Some(format!(
                         "{:?} reports {enrolled} enrolled agents, but its states sum to {states}",
@@ -40,13 +47,18 @@ impl Invariant for Denominators {
                     ));
                 }
                 let meant = *below.get(&fold.from)?;
-                (enrolled < meant).then(|| format!("{:?} counts only {enrolled} of {meant} enrolled agents", fold.from))
+                (enrolled < meant).then(|| {
+                    format!(
+                        "{:?} counts only {enrolled} of {meant} enrolled agents",
+                        fold.from
+                    )
+                })
             }
             Fact::Closed { event, enrolled } => match self.events.remove(&event)? {
                 (_, None) => Some(format!("no summary was published for {event}")),
-                (_, Some(counted)) if counted < enrolled => {
-                    Some(format!("{event} enrolled {enrolled} agents, but its summary counts {counted}"))
-                }
+                (_, Some(counted)) if counted < enrolled => Some(format!(
+                    "{event} enrolled {enrolled} agents, but its summary counts {counted}"
+                )),
                 _ => None,
             },
             _ => None,

@@ -1,5 +1,5 @@
-//! Invariant: no agent releases the same result twice. If an event has side effects, an agent and its standby never
-//! both release.
+//! Invariant: no agent releases the same result twice. If an event has side effects, an agent and
+//! its standby never both release.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,16 +27,21 @@ impl Invariant for NoDuplicateRelease {
 
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
         match *fact {
-            Fact::Dispatched { event, effects, .. } => self.events.entry(event).or_default().effects |= effects,
+            Fact::Dispatched { event, effects, .. } => {
+                self.events.entry(event).or_default().effects |= effects
+            }
             Fact::Closed { event, .. } => {
                 self.events.remove(&event);
             }
-            Fact::Released { event, agent, slot, .. } => {
+            Fact::Released {
+                event, agent, slot, ..
+            } => {
                 let seen = self.events.entry(event).or_default();
                 let others = (slot, AgentId(0))..=(slot, AgentId(u64::MAX));
                 if seen.effects && seen.releases.range(others).next().is_some() {
                     return Some(format!(
-                        "the work of agent {slot} was released twice in event {event}, which has side effects"
+                        "the work of agent {slot} was released twice in event {event}, which has \
+                         side effects"
                     ));
                 }
                 if !seen.releases.insert((slot, agent)) {

@@ -32,14 +32,19 @@ const LEAD_WAY_US: f64 = 5_000.0;
 const SLOWER_BEFORE_US: i64 = 12_000_000;
 
 /// Builds the agents' delay and fault models for a run.
-pub(crate) fn environment(config: &SimConfig, plans: &[WavePlan]) -> Result<SimEnvironment, SimError> {
+pub(crate) fn environment(
+    config: &SimConfig,
+    plans: &[WavePlan],
+) -> Result<SimEnvironment, SimError> {
     let replayed = config.scenario.is_replayed();
     let replay = match &config.replay {
         Some(replay) => Some(replay.clone()),
         None if replayed => Some(Arc::new(Replay::embedded()?)),
         None => None,
     };
-    let middle = plans.get(plans.len() / 2).filter(|_| config.scenario == Scenario::Slowdown);
+    let middle = plans
+        .get(plans.len() / 2)
+        .filter(|_| config.scenario == Scenario::Slowdown);
     let faults = AgentFaults {
         dead_share: (death::SHARE * config.fault_factor).min(0.5),
         clock_steps: config.fault_factor > 0.0,
@@ -48,34 +53,59 @@ pub(crate) fn environment(config: &SimConfig, plans: &[WavePlan]) -> Result<SimE
         work: !config.at_once,
     };
     let has_time_services = config.scenario != Scenario::Hubs;
-    Ok(SimEnvironment { seed: config.seed, replay: replay.filter(|_| replayed), faults, has_time_services })
+    Ok(SimEnvironment {
+        seed: config.seed,
+        replay: replay.filter(|_| replayed),
+        faults,
+        has_time_services,
+    })
 }
 
 /// Returns the downlink and uplink of a coordinator or cluster lead.
 pub(crate) fn links(seed: u64, machine: Machine) -> (TreeLink, TreeLink) {
-    let median_us = if matches!(machine, Machine::Coordinator(_)) { SECTOR_WAY_US } else { LEAD_WAY_US };
-    let way = |direction: u64| TreeLink::new(Draws::new(seed, machine.owner() | direction << 56), median_us);
+    let median_us = if matches!(machine, Machine::Coordinator(_)) {
+        SECTOR_WAY_US
+    } else {
+        LEAD_WAY_US
+    };
+    let way = |direction: u64| {
+        TreeLink::new(
+            Draws::new(seed, machine.owner() | direction << 56),
+            median_us,
+        )
+    };
     (way(1), way(2))
 }
 
 impl<'a> World<'a> {
-    pub(crate) fn new(config: &'a SimConfig, kind: StrategyKind, plans: &'a [WavePlan]) -> Result<Self, SimError> {
+    pub(crate) fn new(
+        config: &'a SimConfig,
+        kind: StrategyKind,
+        plans: &'a [WavePlan],
+    ) -> Result<Self, SimError> {
         let mut layout = Layout::new(config.agents);
         layout.has_host_per_agent = config.scenario.has_hubs();
         let target_p = config.target_p.unwrap_or(kind.usual_p());
         let params = kind.params(target_p);
         let environment = environment(config, plans)?;
-        let error = |machine: Machine| node_clock::error_us(Draws::new(config.seed, machine.owner()));
+        let error =
+            |machine: Machine| node_clock::error_us(Draws::new(config.seed, machine.owner()));
         let lie = |lead| match config.scenario {
-            Scenario::Liars => node_clock::lie_us(Draws::new(config.seed, Machine::Lead(lead).owner())),
+            Scenario::Liars => {
+                node_clock::lie_us(Draws::new(config.seed, Machine::Lead(lead).owner()))
+            }
             _ => 0,
         };
         let errors = if config.scenario.has_hubs() {
             MeshTimeErrors::through_hubs(config.seed, &layout)?
         } else {
             MeshTimeErrors {
-                coordinators_us: (0..layout.sectors).map(|s| error(Machine::Coordinator(s))).collect(),
-                leads_us: (0..layout.leads()).map(|l| error(Machine::Lead(l)) + lie(l)).collect(),
+                coordinators_us: (0..layout.sectors)
+                    .map(|s| error(Machine::Coordinator(s)))
+                    .collect(),
+                leads_us: (0..layout.leads())
+                    .map(|l| error(Machine::Lead(l)) + lie(l))
+                    .collect(),
                 hosts_us: Vec::new(),
             }
         };
@@ -85,21 +115,32 @@ impl<'a> World<'a> {
             kind,
             target_p,
             layout,
-            context: ChainContext { chain: ChainId::new("sim")?, genesis: Hash::ZERO },
+            context: ChainContext {
+                chain: ChainId::new("sim")?,
+                genesis: Hash::ZERO,
+            },
             plans,
             now_us: START_US,
             event_queue: EventQueue::new(),
             wakes: WakeTimes::new(&layout),
-            sector_links: (0..layout.sectors).map(|s| links(config.seed, Machine::Coordinator(s))).collect(),
-            lead_links: (0..layout.leads()).map(|l| links(config.seed, Machine::Lead(l))).collect(),
+            sector_links: (0..layout.sectors)
+                .map(|s| links(config.seed, Machine::Coordinator(s)))
+                .collect(),
+            lead_links: (0..layout.leads())
+                .map(|l| links(config.seed, Machine::Lead(l)))
+                .collect(),
             sector_errors_us: errors.coordinators_us,
             lead_errors_us: errors.leads_us,
             stall_share: (lead_stall::SHARE * config.fault_factor).min(0.9),
             orchestrator: ParentMachine::new(Scope::Global, params),
-            coordinators: (0..layout.sectors).map(|s| ParentMachine::new(Scope::Sector(SectorId(s)), params)).collect(),
+            coordinators: (0..layout.sectors)
+                .map(|s| ParentMachine::new(Scope::Sector(SectorId(s)), params))
+                .collect(),
             backup_events: std::collections::BTreeMap::new(),
             failover_until_us: std::collections::BTreeMap::new(),
-            leads: (0..layout.leads()).map(|l| LeadMachine::new(layout.cluster(l), anchor, params)).collect(),
+            leads: (0..layout.leads())
+                .map(|l| LeadMachine::new(layout.cluster(l), anchor, params))
+                .collect(),
             hosts: (0..layout.hosts())
                 .map(|h| HostedAgents::new(NodeId(u64::from(h) + 1), environment.clone()))
                 .collect(),
@@ -133,7 +174,12 @@ impl<'a> World<'a> {
     pub(super) fn add_hosted(&mut self, agent: u32) {
         let link = self.layout.link(agent);
         let cluster = self.layout.cluster(self.layout.lead_of(agent));
-        let spec = HostedAgent { agent: link.agent, class: link.class, capabilities: link.capabilities, cluster };
+        let spec = HostedAgent {
+            agent: link.agent,
+            class: link.class,
+            capabilities: link.capabilities,
+            cluster,
+        };
         self.hosts[self.layout.host_of(agent) as usize].add(self.now_us, spec);
     }
 }

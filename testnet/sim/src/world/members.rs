@@ -1,5 +1,5 @@
-//! Tracks which agents are present and which are listed on the roster. Membership follows the churn trace in the
-//! replayed scenario and is constant otherwise.
+//! Tracks which agents are present and which are listed on the roster. Membership follows the churn
+//! trace in the replayed scenario and is constant otherwise.
 
 use mesh30k_arrival_core::event::AgentLink;
 
@@ -31,14 +31,20 @@ pub(crate) struct Members {
 
 impl Members {
     pub(crate) fn new(config: &SimConfig, plans: &[WavePlan]) -> Result<Self, SimError> {
-        let mut members = Self { sessions: Vec::new(), here: vec![true; config.agents as usize], rostered: Vec::new() };
+        let mut members = Self {
+            sessions: Vec::new(),
+            here: vec![true; config.agents as usize],
+            rostered: Vec::new(),
+        };
         if config.scenario.is_replayed() {
             let churn = Churn::embedded()?;
             let span_us = plans.last().map_or(0, |plan| plan.target_us - START_US);
             for agent in 0..config.agents {
                 let sessions = churn.sessions_us(config.seed, agent, span_us);
                 members.here[agent as usize] = sessions.first().is_some_and(|(from, _)| *from <= 0);
-                members.sessions.extend(sessions.into_iter().map(|(from, to)| (agent, from, to)));
+                members
+                    .sessions
+                    .extend(sessions.into_iter().map(|(from, to)| (agent, from, to)));
             }
         }
         members.rostered.clone_from(&members.here);
@@ -47,7 +53,9 @@ impl Members {
 
     /// Returns the agents that are currently present.
     pub(crate) fn present(&self) -> Vec<u32> {
-        (0..self.here.len() as u32).filter(|agent| self.is_here(*agent)).collect()
+        (0..self.here.len() as u32)
+            .filter(|agent| self.is_here(*agent))
+            .collect()
     }
 
     pub(crate) fn is_here(&self, agent: u32) -> bool {
@@ -59,10 +67,12 @@ impl Members {
     }
 }
 
-/// Returns whether an agent with these sessions is on the roster at `at_us`, measured from the start of the run. An
-/// agent is added when it joins and removed `NOTICE_US` after it leaves.
+/// Returns whether an agent with these sessions is on the roster at `at_us`, measured from the
+/// start of the run. An agent is added when it joins and removed `NOTICE_US` after it leaves.
 pub(crate) fn rostered_at(sessions: &[(i64, i64)], at_us: i64) -> bool {
-    sessions.iter().any(|(from, to)| *from <= at_us && at_us < to.saturating_add(NOTICE_US))
+    sessions
+        .iter()
+        .any(|(from, to)| *from <= at_us && at_us < to.saturating_add(NOTICE_US))
 }
 
 impl World<'_> {
@@ -70,11 +80,16 @@ impl World<'_> {
     pub(super) fn plan_changes(&mut self) {
         for (agent, from, to) in std::mem::take(&mut self.members.sessions) {
             if from > 0 {
-                self.event_queue.push(START_US + from, SimEvent::Member(Change::Joins(agent)));
+                self.event_queue
+                    .push(START_US + from, SimEvent::Member(Change::Joins(agent)));
             }
             if to < i64::MAX - START_US - NOTICE_US {
-                self.event_queue.push(START_US + to, SimEvent::Member(Change::Leaves(agent)));
-                self.event_queue.push(START_US + to + NOTICE_US, SimEvent::Member(Change::Dropped(agent)));
+                self.event_queue
+                    .push(START_US + to, SimEvent::Member(Change::Leaves(agent)));
+                self.event_queue.push(
+                    START_US + to + NOTICE_US,
+                    SimEvent::Member(Change::Dropped(agent)),
+                );
             }
         }
     }
@@ -89,7 +104,8 @@ impl World<'_> {
             }
             Change::Leaves(agent) => {
                 self.members.here[agent as usize] = false;
-                self.hosts[self.layout.host_of(agent) as usize].remove(self.layout.link(agent).agent);
+                self.hosts[self.layout.host_of(agent) as usize]
+                    .remove(self.layout.link(agent).agent);
             }
             // The agent may have rejoined before its absence was detected.
             Change::Dropped(agent) if !self.members.is_here(agent) => {
@@ -111,7 +127,10 @@ impl World<'_> {
     /// Returns the agents on a cluster's roster.
     pub(super) fn roster(&self, lead: u32) -> Vec<AgentLink> {
         let agents = self.layout.agents_of(lead);
-        agents.filter(|agent| self.members.is_rostered(*agent)).map(|agent| self.layout.link(agent)).collect()
+        agents
+            .filter(|agent| self.members.is_rostered(*agent))
+            .map(|agent| self.layout.link(agent))
+            .collect()
     }
 
     /// Returns whether the agent is still on the roster.

@@ -1,4 +1,5 @@
-//! The simulation loop: runs the production state machines and routes their messages in virtual time.
+//! The simulation loop: runs the production state machines and routes their messages in virtual
+//! time.
 
 mod build;
 mod machines;
@@ -39,7 +40,8 @@ pub(crate) const START_US: i64 = 1_780_000_000_000_000;
 /// Deadline for the summary, measured from the target time. Late answers are accepted for `TTL_MS`.
 const DEADLINE_US: i64 = 2_000_000;
 const TTL_MS: u32 = 6_000;
-/// Delay from an event's target time until it is scored. All corrected summaries have arrived by then.
+/// Delay from an event's target time until it is scored. All corrected summaries have arrived by
+/// then.
 const CLOSING_US: i64 = 8_000_000;
 
 #[derive(Clone, Debug)]
@@ -74,8 +76,8 @@ pub(crate) struct World<'a> {
     stall_share: f64,
     orchestrator: ParentMachine,
     coordinators: Vec<ParentMachine>,
-    /// Maps each sector to the open events that its backup coordinator knows about. Used only when coordinators are
-    /// killed.
+    /// Maps each sector to the open events that its backup coordinator knows about. Used only when
+    /// coordinators are killed.
     backup_events: BTreeMap<u32, Vec<(Prepare, Vec<Enrolment>)>>,
     /// Maps each sector to the time at which its coordinator failover ends.
     failover_until_us: BTreeMap<u32, i64>,
@@ -103,9 +105,22 @@ pub(crate) fn run(
     let steps = world.steps;
     let trace_hash = world.trace.hex();
     let violations = world.watch.into_violations();
-    let calibration_locks = world.leads.iter().map(|lead| lead.counters().calibration_locks).sum();
-    let report = StrategyReport { calibration_locks, ..world.gathered.report(world.target_p) };
-    Ok(StrategyReport { steps, trace_hash, violations, mesh_s: (end_us - START_US) / 1_000_000, ..report })
+    let calibration_locks = world
+        .leads
+        .iter()
+        .map(|lead| lead.counters().calibration_locks)
+        .sum();
+    let report = StrategyReport {
+        calibration_locks,
+        ..world.gathered.report(world.target_p)
+    };
+    Ok(StrategyReport {
+        steps,
+        trace_hash,
+        violations,
+        mesh_s: (end_us - START_US) / 1_000_000,
+        ..report
+    })
 }
 
 /// Like [`run`], but for immediate cascades.
@@ -123,10 +138,16 @@ pub(crate) fn run_cascades(
 impl World<'_> {
     /// Runs until the last event is scored and returns the end time.
     fn drive(&mut self, progress: &(dyn Fn(StrategyKind, u32) + Sync)) -> i64 {
-        let ahead_us =
-            if self.config.at_once { 0 } else { self.config.lead_us.map_or(AHEAD_US, |us| us.clamp(0, AHEAD_US)) };
+        let ahead_us = if self.config.at_once {
+            0
+        } else {
+            self.config
+                .lead_us
+                .map_or(AHEAD_US, |us| us.clamp(0, AHEAD_US))
+        };
         for (index, plan) in self.plans.iter().enumerate() {
-            self.event_queue.push(plan.target_us - ahead_us, SimEvent::Dispatch(index as u32));
+            self.event_queue
+                .push(plan.target_us - ahead_us, SimEvent::Dispatch(index as u32));
         }
         let end_us = self.plans.last().map_or(START_US, |plan| plan.target_us) + CLOSING_US + 1;
         let mut notified = 0;

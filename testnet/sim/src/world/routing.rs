@@ -1,7 +1,8 @@
 //! Routes messages between the state machines and executes their actions.
 
 use mesh30k_arrival_core::event::{
-    AnswerBody, DownMessage, HostMessage, HostReply, LeadAction, ParentAction, ParentMachine, UpMessage,
+    AnswerBody, DownMessage, HostMessage, HostReply, LeadAction, ParentAction, ParentMachine,
+    UpMessage,
 };
 use mesh30k_arrival_core::hosted::HostedAction;
 use mesh30k_ledger::types::{Scope, SectorId};
@@ -44,13 +45,17 @@ impl World<'_> {
         match machine {
             Machine::Lead(lead) => {
                 if let Some(end_us) = self.stalled_until_us(lead, self.now_us) {
-                    return self.event_queue.push(end_us, SimEvent::Down(machine, Box::new(message)));
+                    return self
+                        .event_queue
+                        .push(end_us, SimEvent::Down(machine, Box::new(message)));
                 }
                 let now = self.mesh_now(machine);
                 let target = &mut self.leads[lead as usize];
                 let actions = match &message {
                     DownMessage::Prepare(prepare) => target.on_prepare(now, prepare),
-                    DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => target.on_cancel(*event),
+                    DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => {
+                        target.on_cancel(*event)
+                    }
                 };
                 self.lead_actions(lead, actions);
             }
@@ -66,7 +71,10 @@ impl World<'_> {
             DownMessage::Prepare(prepare) => {
                 let mut enrolments = self.enrolments(sector);
                 let event = &prepare.event.event;
-                let children: Vec<(Scope, u32)> = enrolments.iter().map(|e| (e.child, e.agents.iter().sum())).collect();
+                let children: Vec<(Scope, u32)> = enrolments
+                    .iter()
+                    .map(|e| (e.child, e.agents.iter().sum()))
+                    .collect();
                 self.watch.see(&Fact::Dispatched {
                     event: event.id,
                     at: Scope::Sector(SectorId(sector)),
@@ -77,7 +85,10 @@ impl World<'_> {
                     enrolments.pop();
                 }
                 if self.config.scenario == Scenario::CoordinatorKilled {
-                    self.backup_events.entry(sector).or_default().push((prepare.clone(), enrolments.clone()));
+                    self.backup_events
+                        .entry(sector)
+                        .or_default()
+                        .push((prepare.clone(), enrolments.clone()));
                 }
                 self.coordinators[sector as usize].on_prepare(now, prepare, &enrolments)
             }
@@ -90,15 +101,24 @@ impl World<'_> {
 
     pub(super) fn on_up(&mut self, machine: Machine, message: UpMessage) {
         if let Machine::Coordinator(sector) = machine
-            && let Some(until_us) = self.failover_until_us.get(&sector).filter(|until| **until > self.now_us)
+            && let Some(until_us) = self
+                .failover_until_us
+                .get(&sector)
+                .filter(|until| **until > self.now_us)
         {
-            // The sector has no coordinator. Deliver the message after failover, when the stream is reopened.
-            return self.event_queue.push(*until_us, SimEvent::Up(machine, message));
+            // The sector has no coordinator. Deliver the message after failover, when the stream is
+            // reopened.
+            return self
+                .event_queue
+                .push(*until_us, SimEvent::Up(machine, message));
         }
         self.trace.message(self.now_us, machine, 2);
         let now = self.mesh_now(machine);
         if let UpMessage::Aggregate(fold) | UpMessage::Progress(fold) = &message {
-            self.watch.see(&Fact::Delivered { parent: self.scope_of(machine), fold });
+            self.watch.see(&Fact::Delivered {
+                parent: self.scope_of(machine),
+                fold,
+            });
             if let (UpMessage::Aggregate(_), Some(cascades)) = (&message, &mut self.cascades) {
                 cascades.delivered(fold.from, self.now_us);
             }
@@ -131,7 +151,9 @@ impl World<'_> {
             if let (Some(cascades), AnswerBody::Armed { .. }) = (&mut self.cascades, &answer.body) {
                 cascades.heard(position(answer.agent), self.now_us);
             }
-            let (AnswerBody::Released { event, .. } | AnswerBody::Conflict { event, .. }) = answer.body else {
+            let (AnswerBody::Released { event, .. } | AnswerBody::Conflict { event, .. }) =
+                answer.body
+            else {
                 continue;
             };
             has_results = true;
@@ -141,10 +163,18 @@ impl World<'_> {
                 && counts
             {
                 let after_us = now.0 - wave.plan.target_us;
-                self.watch.see(&Fact::Answered { event, lead: scope, agent: answer.slot, after_us });
+                self.watch.see(&Fact::Answered {
+                    event,
+                    lead: scope,
+                    agent: answer.slot,
+                    after_us,
+                });
             }
         }
-        if has_results && self.config.injected_bug == Some(InjectedBug::LostAck) && lead.is_multiple_of(4) {
+        if has_results
+            && self.config.injected_bug == Some(InjectedBug::LostAck)
+            && lead.is_multiple_of(4)
+        {
             return;
         }
         let actions = self.leads[lead as usize].on_reply(now, &reply);
@@ -210,7 +240,10 @@ impl World<'_> {
 
     fn send_down(&mut self, child: Scope, message: DownMessage) {
         let (target, link) = match child {
-            Scope::Sector(sector) => (Machine::Coordinator(sector.0), self.sector_links.get_mut(sector.0 as usize)),
+            Scope::Sector(sector) => (
+                Machine::Coordinator(sector.0),
+                self.sector_links.get_mut(sector.0 as usize),
+            ),
             Scope::Cluster(cluster) => match self.layout.lead_at(cluster) {
                 Some(lead) => (Machine::Lead(lead), self.lead_links.get_mut(lead as usize)),
                 None => return,
@@ -218,7 +251,10 @@ impl World<'_> {
             Scope::Global | Scope::Agent(_) => return,
         };
         if let Some((down, _)) = link {
-            self.event_queue.push(down.arrival_us(self.now_us), SimEvent::Down(target, Box::new(message)));
+            self.event_queue.push(
+                down.arrival_us(self.now_us),
+                SimEvent::Down(target, Box::new(message)),
+            );
         }
     }
 
@@ -236,16 +272,18 @@ impl World<'_> {
                 }
                 return;
             }
-            (Machine::Coordinator(sector), message) => {
-                ((Machine::Orchestrator, message), &mut self.sector_links[sector as usize].1)
-            }
+            (Machine::Coordinator(sector), message) => (
+                (Machine::Orchestrator, message),
+                &mut self.sector_links[sector as usize].1,
+            ),
             (Machine::Lead(lead), message) => {
                 let parent = Machine::Coordinator(self.layout.sector_of(lead));
                 ((parent, message), &mut self.lead_links[lead as usize].1)
             }
             (Machine::Orchestrator | Machine::Host(_), _) => return,
         };
-        self.event_queue.push(link.arrival_us(self.now_us), SimEvent::Up(to.0, to.1));
+        self.event_queue
+            .push(link.arrival_us(self.now_us), SimEvent::Up(to.0, to.1));
     }
 
     pub(super) fn lead_actions(&mut self, lead: u32, actions: Vec<LeadAction>) {
@@ -255,7 +293,8 @@ impl World<'_> {
                     if let HostMessage::Prepare(prepare) = &mut message {
                         self.note_prepares(lead, prepare);
                     }
-                    // Deliver to the host without delay: the agent's environment already models the last hop.
+                    // Deliver to the host without delay: the agent's environment already models the
+                    // last hop.
                     let host = u32::try_from(host.0).unwrap_or(u32::MAX).saturating_sub(1);
                     if let Some(hosted) = self.hosts.get_mut(host as usize) {
                         hosted.on_message(self.now_us, &message);
@@ -285,9 +324,13 @@ impl World<'_> {
         self.plan_wake(Machine::Host(host));
     }
 
-    /// Returns whether the timing attack has begun. It begins once half of the events have passed their target time.
+    /// Returns whether the timing attack has begun. It begins once half of the events have passed
+    /// their target time.
     fn is_under_attack(&self) -> bool {
-        let passed = || self.plans.partition_point(|plan| plan.target_us < self.now_us);
+        let passed = || {
+            self.plans
+                .partition_point(|plan| plan.target_us < self.now_us)
+        };
         self.config.scenario == Scenario::TimingAttack && passed() >= self.plans.len() / 2
     }
 
@@ -311,8 +354,11 @@ impl World<'_> {
             let _sent = backup.on_prepare(now, prepare, enrolments);
         }
         *dead = backup;
-        self.failover_until_us.insert(sector, self.now_us + FAILOVER_US);
-        self.watch.see(&Fact::Died { at: Scope::Sector(SectorId(sector)) });
+        self.failover_until_us
+            .insert(sector, self.now_us + FAILOVER_US);
+        self.watch.see(&Fact::Died {
+            at: Scope::Sector(SectorId(sector)),
+        });
         self.plan_wake(Machine::Coordinator(sector));
     }
 }

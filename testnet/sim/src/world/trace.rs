@@ -15,7 +15,10 @@ pub(crate) struct Trace {
 
 impl Trace {
     pub(crate) fn new() -> Self {
-        Self { hasher: blake3::Hasher::new(), buffer: Vec::with_capacity(CHUNK + 64) }
+        Self {
+            hasher: blake3::Hasher::new(),
+            buffer: Vec::with_capacity(CHUNK + 64),
+        }
     }
 
     pub(crate) fn wake(&mut self, at_us: i64, machine: Machine) {
@@ -28,7 +31,12 @@ impl Trace {
 
     pub(crate) fn record(&mut self, record: &HarnessRecord) {
         let at = |instant: Option<i64>| instant.unwrap_or(0) as u64;
-        self.note(&[record.agent.0, record.received_us as u64, at(record.armed_us), at(record.released_us)]);
+        self.note(&[
+            record.agent.0,
+            record.received_us as u64,
+            at(record.armed_us),
+            at(record.released_us),
+        ]);
     }
 
     pub(crate) fn hex(mut self) -> String {

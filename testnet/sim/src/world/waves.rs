@@ -1,8 +1,9 @@
-//! Event lifecycle: dispatch on schedule, record ground truth, and score after all replies have arrived.
+//! Event lifecycle: dispatch on schedule, record ground truth, and score after all replies have
+//! arrived.
 
 use mesh30k_arrival_core::event::{
-    ClassSet, DEFAULT_CONFIDENCE_PPM, Enrolment, Event, EventId, HostPrepare, PlanInputs, Prepare, Reach, SignedEvent,
-    Strategy, Verb, class_index,
+    ClassSet, DEFAULT_CONFIDENCE_PPM, Enrolment, Event, EventId, HostPrepare, PlanInputs, Prepare,
+    Reach, SignedEvent, Strategy, Verb, class_index,
 };
 use mesh30k_arrival_core::hosted::{AgentEnvironment as _, HarnessRecord};
 use mesh30k_ledger::keys::SecretKey;
@@ -20,16 +21,17 @@ use crate::schedule::AHEAD_US;
 use crate::tally::Counts;
 use crate::truth::{Slot, WaveTruth};
 
-/// Time from killing a coordinator until the target time. At the kill, all agents have received the event and most have
-/// finished their work.
+/// Time from killing a coordinator until the target time. At the kill, all agents have received the
+/// event and most have finished their work.
 const KILL_BEFORE_US: i64 = 150_000;
 /// Time that a cluster lead needs to measure an agent's new clock offset after a clock step.
 const RELEARN_US: i64 = 30_000_000;
-/// Documented limit of a cluster lead's correction towards its hosts' mesh time, which only the hub scenarios report.
-/// The value is repeated here so that the early-release check does not depend on the code under test.
+/// Documented limit of a cluster lead's correction towards its hosts' mesh time, which only the hub
+/// scenarios report. The value is repeated here so that the early-release check does not depend on
+/// the code under test.
 const LEAD_CORRECTION_MAX_US: i64 = 25_000;
-/// Fraction of cluster leads that stall in [`Scenario::LeadStalled`]. A stall starts `STALL_BEFORE_US` before the
-/// target time, plus a jitter of up to `STALL_SPREAD_US`.
+/// Fraction of cluster leads that stall in [`Scenario::LeadStalled`]. A stall starts
+/// `STALL_BEFORE_US` before the target time, plus a jitter of up to `STALL_SPREAD_US`.
 const STALLED_SHARE: f64 = 0.05;
 const STALL_BEFORE_US: i64 = 2_000_000;
 const STALL_SPREAD_US: f64 = 1_000_000.0;
@@ -50,7 +52,10 @@ impl World<'_> {
         };
         let report = self.orchestrator.lead_time_report(now);
         let predicted_hit = ask.predicted_hit(&report, target.since_us(now));
-        self.gathered.planned_us += self.orchestrator.plan(now, &ask).map_or(0, |plan| plan.needs_us);
+        self.gathered.planned_us += self
+            .orchestrator
+            .plan(now, &ask)
+            .map_or(0, |plan| plan.needs_us);
         let event = self.signed_event(index, strategy);
         let id = event.event.id;
         let mut slots = vec![Slot::default(); self.config.agents as usize];
@@ -58,17 +63,38 @@ impl World<'_> {
             slot.enrolled = self.members.is_rostered(agent as u32);
         }
         let enrolled = slots.iter().filter(|slot| slot.enrolled).count() as u32;
-        let wave = WaveTruth { index, plan, predicted_hit, slots, enrolled, duplicates: 0, fold: None };
+        let wave = WaveTruth {
+            index,
+            plan,
+            predicted_hit,
+            slots,
+            enrolled,
+            duplicates: 0,
+            fold: None,
+        };
         self.waves.insert(id, wave);
-        self.event_queue.push(plan.target_us + CLOSING_US, SimEvent::Close(id));
+        self.event_queue
+            .push(plan.target_us + CLOSING_US, SimEvent::Close(id));
         self.schedule_coordinator_crash(index);
         let enrolments = self.sector_enrolments();
-        let children: Vec<(Scope, u32)> = enrolments.iter().map(|e| (e.child, e.agents.iter().sum())).collect();
-        self.watch.see(&Fact::Dispatched { event: id, at: Scope::Global, children: &children, effects: plan.effects });
+        let children: Vec<(Scope, u32)> = enrolments
+            .iter()
+            .map(|e| (e.child, e.agents.iter().sum()))
+            .collect();
+        self.watch.see(&Fact::Dispatched {
+            event: id,
+            at: Scope::Global,
+            children: &children,
+            effects: plan.effects,
+        });
         if let Some(cascades) = &mut self.cascades {
             cascades.sent(self.now_us, self.config.agents);
         }
-        let prepare = Prepare { deadline: event.event.deadline, event, sent_at: now };
+        let prepare = Prepare {
+            deadline: event.event.deadline,
+            event,
+            sent_at: now,
+        };
         let actions = self.orchestrator.on_prepare(now, &prepare, &enrolments);
         self.parent_actions(Machine::Orchestrator, actions);
     }
@@ -77,7 +103,13 @@ impl World<'_> {
         let plan = self.plans[index as usize];
         let target = MeshTimeUs(plan.target_us);
         let key = SecretKey::from_seed([7; 32]);
-        let nonce = Hash::of(&[self.config.seed.to_le_bytes().as_slice(), &index.to_le_bytes()].concat());
+        let nonce = Hash::of(
+            &[
+                self.config.seed.to_le_bytes().as_slice(),
+                &index.to_le_bytes(),
+            ]
+            .concat(),
+        );
         let event = Event {
             id: EventId::new(target, nonce.as_bytes()),
             origin: key.public(),
@@ -113,7 +145,10 @@ impl World<'_> {
             agents: self.agents_by_class(lead),
             has_attached: false,
         };
-        leads.map(of).filter(|e| e.agents.iter().any(|n| *n > 0)).collect()
+        leads
+            .map(of)
+            .filter(|e| e.agents.iter().any(|n| *n > 0))
+            .collect()
     }
 
     /// Returns the number of enrolled agents in each sector.
@@ -125,53 +160,85 @@ impl World<'_> {
                     *sum += more;
                 }
             }
-            Enrolment { child: Scope::Sector(SectorId(sector)), agents, has_attached: false }
+            Enrolment {
+                child: Scope::Sector(SectorId(sector)),
+                agents,
+                has_attached: false,
+            }
         };
         (0..self.layout.sectors).map(of).collect()
     }
 
     fn agents_by_class(&self, lead: u32) -> [u32; 6] {
         let mut counts = [0; 6];
-        for agent in self.layout.agents_of(lead).filter(|agent| self.members.is_rostered(*agent)) {
+        for agent in self
+            .layout
+            .agents_of(lead)
+            .filter(|agent| self.members.is_rostered(*agent))
+        {
             counts[class_index(class_of(agent))] += 1;
         }
         counts
     }
 
-    /// Records a cluster lead's prepare messages and compares its clock estimates with ground truth.
+    /// Records a cluster lead's prepare messages and compares its clock estimates with ground
+    /// truth.
     pub(super) fn note_prepares(&mut self, lead: u32, prepare: &mut HostPrepare) {
         let now_us = self.now_us;
         let mesh_now = self.mesh_now(Machine::Lead(lead));
-        let correction_us = if self.config.scenario.has_hubs() { LEAD_CORRECTION_MAX_US } else { 0 };
+        let correction_us = if self.config.scenario.has_hubs() {
+            LEAD_CORRECTION_MAX_US
+        } else {
+            0
+        };
         let error_us = self.lead_errors_us[lead as usize].abs() + correction_us;
         let scope = self.scope_of(Machine::Lead(lead));
-        let Some(wave) = self.waves.get_mut(&prepare.event) else { return };
+        let Some(wave) = self.waves.get_mut(&prepare.event) else {
+            return;
+        };
         let target_us = wave.plan.target_us;
         for entry in &mut prepare.entries {
-            if self.config.injected_bug == Some(InjectedBug::EarlyRelease) && entry.agent.0.is_multiple_of(7) {
+            if self.config.injected_bug == Some(InjectedBug::EarlyRelease)
+                && entry.agent.0.is_multiple_of(7)
+            {
                 entry.target = entry.target.minus_us(40_000);
             }
             let stands_by = entry.slot != entry.agent;
             // A standby duplicates work only if the primary agent also received a prepare message.
-            let asked = wave.slots.get(position(entry.slot) as usize).is_some_and(|slot| slot.sent_us.is_some());
+            let asked = wave
+                .slots
+                .get(position(entry.slot) as usize)
+                .is_some_and(|slot| slot.sent_us.is_some());
             if stands_by && asked || self.config.injected_bug == Some(InjectedBug::Overspending) {
                 wave.duplicates += u32::from(stands_by);
-                self.watch.see(&Fact::Hedged { event: prepare.event, lead: scope });
+                self.watch.see(&Fact::Hedged {
+                    event: prepare.event,
+                    lead: scope,
+                });
             }
             let host = self.layout.host_of(position(entry.agent)) as usize;
-            let offset_us = self.hosts.get(host).and_then(|h| h.true_offset_us(entry.agent, target_us));
-            let clock = self.leads[lead as usize].model().clock_of(entry.agent, mesh_now);
+            let offset_us = self
+                .hosts
+                .get(host)
+                .and_then(|h| h.true_offset_us(entry.agent, target_us));
+            let clock = self.leads[lead as usize]
+                .model()
+                .clock_of(entry.agent, mesh_now);
             let bound_us = clock.map_or(0, |clock| clock.bound_us as i64) + error_us;
-            let Some(slot) = wave.slot_mut(entry.slot) else { continue };
+            let Some(slot) = wave.slot_mut(entry.slot) else {
+                continue;
+            };
             if stands_by {
                 slot.standby_us = Some(now_us);
                 slot.standby_bound_us = bound_us;
                 continue;
             }
             slot.sent_us = slot.sent_us.or(Some(now_us));
-            slot.promised_us = self.leads[lead as usize].promised_work_us(prepare.event, entry.agent);
+            slot.promised_us =
+                self.leads[lead as usize].promised_work_us(prepare.event, entry.agent);
             let agent_env = self.hosts.get(host).and_then(|h| h.agent_env(entry.agent));
-            // With the throw strategy, the requested start is in the past, so the work starts immediately.
+            // With the throw strategy, the requested start is in the past, so the work starts
+            // immediately.
             slot.start_us = agent_env.map(|agent_env| match entry.start > agent_env.read(now_us) {
                 true => agent_env.true_time_of(entry.start),
                 false => now_us,
@@ -187,31 +254,52 @@ impl World<'_> {
         let host = self.layout.host_of(position(record.agent)) as usize;
         let agent_env = self.hosts.get(host).and_then(|h| h.agent_env(record.agent));
         let set_us = agent_env.and_then(|a| a.last_step_us(record.target.0));
-        let Some(wave) = self.waves.get_mut(&record.event) else { return };
+        let Some(wave) = self.waves.get_mut(&record.event) else {
+            return;
+        };
         let of = record.slot;
         wave.note(of, record);
         if let Some(cascades) = &mut self.cascades {
             cascades.received(position(record.agent), record.received_us);
         }
-        let (Some(error_us), Some(slot)) = (record.release_error_us(), wave.slot_mut(of)) else { return };
+        let (Some(error_us), Some(slot)) = (record.release_error_us(), wave.slot_mut(of)) else {
+            return;
+        };
         let just_set = set_us.is_some_and(|at| record.target.0 - at < RELEARN_US);
         let held = record.strategy == Strategy::Hold && !just_set;
-        let bound_us = if record.agent == of { slot.bound_us } else { slot.standby_bound_us };
+        let bound_us = if record.agent == of {
+            slot.bound_us
+        } else {
+            slot.standby_bound_us
+        };
         let bound_us = held.then_some(bound_us);
-        let fact = Fact::Released { event: record.event, agent: record.agent, slot: of, error_us, bound_us };
+        let fact = Fact::Released {
+            event: record.event,
+            agent: record.agent,
+            slot: of,
+            error_us,
+            bound_us,
+        };
         self.watch.see(&fact);
-        if self.config.injected_bug == Some(InjectedBug::SecondRelease) && record.agent.0.is_multiple_of(11) {
+        if self.config.injected_bug == Some(InjectedBug::SecondRelease)
+            && record.agent.0.is_multiple_of(11)
+        {
             self.watch.see(&fact);
         }
     }
 
     /// Scores an event and discards its state.
     pub(super) fn close(&mut self, event: EventId) {
-        let Some(wave) = self.waves.remove(&event) else { return };
+        let Some(wave) = self.waves.remove(&event) else {
+            return;
+        };
         for events in self.backup_events.values_mut() {
             events.retain(|(prepare, _)| prepare.event.event.id != event);
         }
-        self.watch.see(&Fact::Closed { event, enrolled: wave.enrolled });
+        self.watch.see(&Fact::Closed {
+            event,
+            enrolled: wave.enrolled,
+        });
         let mut counts = Counts::default();
         for (agent, mut result) in wave.results(self.kind) {
             let (dead, gone) = self.fate(agent, wave.plan.target_us);
@@ -239,13 +327,20 @@ impl World<'_> {
 
     /// Passes each live agent, with its cluster and sector, to the cascade latency recorder.
     fn close_cascade(&mut self, wave: &WaveTruth) {
-        let Some(mut cascades) = self.cascades.take() else { return };
+        let Some(mut cascades) = self.cascades.take() else {
+            return;
+        };
         let enrolled = (0..self.config.agents).filter(|agent| wave.slots[*agent as usize].enrolled);
-        let alive = enrolled.filter(|agent| self.fate(*agent, wave.plan.target_us) == (false, false));
+        let alive =
+            enrolled.filter(|agent| self.fate(*agent, wave.plan.target_us) == (false, false));
         let ways = alive.map(|agent| {
             let lead = self.layout.lead_of(agent);
             let sector = Machine::Coordinator(self.layout.sector_of(lead));
-            (agent, self.scope_of(Machine::Lead(lead)), self.scope_of(sector))
+            (
+                agent,
+                self.scope_of(Machine::Lead(lead)),
+                self.scope_of(sector),
+            )
         });
         cascades.close(wave.enrolled, ways);
         self.cascades = Some(cascades);
@@ -266,7 +361,9 @@ impl World<'_> {
         let lead = self.layout.lead_of(agent);
         let from_us = slot.sent_us.unwrap_or(target_us - AHEAD_US);
         let asked_us = target_us - 6_000_000;
-        let stalled = (asked_us..target_us).step_by(500_000).any(|at| self.stalled_until_us(lead, at).is_some());
+        let stalled = (asked_us..target_us)
+            .step_by(500_000)
+            .any(|at| self.stalled_until_us(lead, at).is_some());
         let id = AgentId(u64::from(agent) + 1);
         let agent_env = self.hosts[self.layout.host_of(agent) as usize].agent_env(id);
         let set_us = agent_env.and_then(|a| a.last_step_us(target_us));
@@ -298,13 +395,14 @@ impl World<'_> {
             return;
         }
         let draws = Draws::new(self.config.seed, u64::MAX - 1);
-        let sector = (draws.bits(Label::Schedule, u64::from(index)) % u64::from(self.layout.sectors)) as u32;
+        let sector =
+            (draws.bits(Label::Schedule, u64::from(index)) % u64::from(self.layout.sectors)) as u32;
         let at_us = self.plans[index as usize].target_us - KILL_BEFORE_US;
         self.event_queue.push(at_us, SimEvent::Kill(sector));
     }
 
-    /// Returns the end of the cluster lead's injected stall, or `None` if it is not stalled at `at_us`. The scenario
-    /// injects stalls before each event.
+    /// Returns the end of the cluster lead's injected stall, or `None` if it is not stalled at
+    /// `at_us`. The scenario injects stalls before each event.
     pub(super) fn event_stall_us(&self, lead: u32, at_us: i64) -> Option<i64> {
         use crate::environment::lead_stall::LENGTH_US;
         let index = self.plans.partition_point(|plan| plan.target_us < at_us);
@@ -314,7 +412,10 @@ impl World<'_> {
         if sample >= STALLED_SHARE {
             return None;
         }
-        let begin_us = target_us - STALL_BEFORE_US - (sample / STALLED_SHARE * STALL_SPREAD_US) as i64;
-        (begin_us.max(START_US)..begin_us + LENGTH_US).contains(&at_us).then_some(begin_us + LENGTH_US)
+        let begin_us =
+            target_us - STALL_BEFORE_US - (sample / STALLED_SHARE * STALL_SPREAD_US) as i64;
+        (begin_us.max(START_US)..begin_us + LENGTH_US)
+            .contains(&at_us)
+            .then_some(begin_us + LENGTH_US)
     }
 }

@@ -20,11 +20,17 @@ fn faulty(seed: u64) -> SimConfig {
     }
 }
 
-/// Checks the invariants for a range of seeds. The 200 seeds are split into four tests to run in parallel.
+/// Checks the invariants for a range of seeds. The 200 seeds are split into four tests to run in
+/// parallel.
 fn hold_in(seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let report = run(&faulty(seed)).unwrap();
-        assert_eq!(report.violations(), Vec::<String>::new(), "replay: mesh30k-bench sim with {:?}", faulty(seed));
+        assert_eq!(
+            report.violations(),
+            Vec::<String>::new(),
+            "replay: mesh30k-bench sim with {:?}",
+            faulty(seed)
+        );
         let hedged = &report.strategies[&StrategyKind::HoldHedge];
         assert!(hedged.counts.within_10ms > 0, "seed {seed}: {hedged:?}");
     }
@@ -56,13 +62,23 @@ fn invariants_detect_injected_bugs() {
         (InjectedBug::EarlyRelease, "no release before T - bound"),
         (InjectedBug::SecondRelease, "no duplicate release"),
         (InjectedBug::LostAck, "no ack lost at a live parent"),
-        (InjectedBug::ForgottenCluster, "summaries count all enrolled agents"),
+        (
+            InjectedBug::ForgottenCluster,
+            "summaries count all enrolled agents",
+        ),
         (InjectedBug::Overspending, "hedge budget not exceeded"),
     ];
     for (injected_bug, rule) in planted {
         // Seed 0 selects the mixed scenario.
-        let report = run(&SimConfig { injected_bug: Some(injected_bug), ..faulty(0) }).unwrap();
+        let report = run(&SimConfig {
+            injected_bug: Some(injected_bug),
+            ..faulty(0)
+        })
+        .unwrap();
         let violations = report.violations();
-        assert!(violations.iter().any(|breach| breach.contains(rule)), "{injected_bug:?} broke {violations:?}");
+        assert!(
+            violations.iter().any(|breach| breach.contains(rule)),
+            "{injected_bug:?} broke {violations:?}"
+        );
     }
 }

@@ -1,9 +1,11 @@
-//! False alarms and detections of the suggestion detector, over simulated months of a sector's SLI history.
+//! False alarms and detections of the suggestion detector, over simulated months of a sector's SLI
+//! history.
 //!
-//! The load is real: the hourly electricity generation of six US grids from January to August 2022. It has daily and
-//! weekly cycles, and heat waves that last for days. The rest is a model. The load sets the number of events, the miss
-//! rates and the latency. On top of it come a slow random drift and, every ten days, an incident of some hours. In
-//! that world nothing is wrong with the parameters, so every suggestion counts as a false alarm.
+//! The load is real: the hourly electricity generation of six US grids from January to August 2022.
+//! It has daily and weekly cycles, and heat waves that last for days. The rest is a model. The load
+//! sets the number of events, the miss rates and the latency. On top of it come a slow random drift
+//! and, every ten days, an incident of some hours. In that world nothing is wrong with the
+//! parameters, so every suggestion counts as a false alarm.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -31,7 +33,10 @@ fn loads() -> Vec<Vec<f64>> {
     GzDecoder::new(GRIDS).read_to_string(&mut text).unwrap();
     for line in text.lines().skip(1) {
         let fields: Vec<&str> = line.split(',').collect();
-        let mwh = fields[2..10].iter().filter_map(|field| field.parse::<f64>().ok()).sum();
+        let mwh = fields[2..10]
+            .iter()
+            .filter_map(|field| field.parse::<f64>().ok())
+            .sum();
         grids.entry(fields[1].to_owned()).or_default().push(mwh);
     }
     let relative = |hours: Vec<f64>| {
@@ -68,7 +73,8 @@ impl Random {
 struct Sector {
     random: Random,
     size: (f64, u64),
-    /// The logarithm of a factor on the miss rates. It is an AR(1) process with a half-life of one day.
+    /// The logarithm of a factor on the miss rates. It is an AR(1) process with a half-life of one
+    /// day.
     drift: f64,
     incident_hours_left: u64,
 }
@@ -83,40 +89,76 @@ impl Sector {
         if random.bits().is_multiple_of(240) {
             self.incident_hours_left = 1 + random.bits() % 6;
         }
-        let stress = load * self.drift.exp() * if self.incident_hours_left > 0 { 10.0 } else { 1.0 };
+        let stress = load
+            * self.drift.exp()
+            * if self.incident_hours_left > 0 {
+                10.0
+            } else {
+                1.0
+            };
         let events = random.poisson(events_per_hour * load);
         let mut share = |whole: u64, miss_rate: f64| {
-            Share::new(whole.saturating_sub(random.poisson(whole as f64 * miss_rate * stress)), whole)
+            Share::new(
+                whole.saturating_sub(random.poisson(whole as f64 * miss_rate * stress)),
+                whole,
+            )
         };
         let arrival = share(events * agents, 0.01 * factor(Metric::ArrivalRate));
         let quorum = share(events, 0.003 * factor(Metric::QuorumRate));
-        let mut counts = Counts { arrival, quorum, ..Counts::default() };
+        let mut counts = Counts {
+            arrival,
+            quorum,
+            ..Counts::default()
+        };
         for _ in 0..events {
             let latency_ms = (300.0 + 100.0 * stress) * (0.2 * normal(random.bits())).exp();
-            counts.cascade_ms.add((latency_ms * factor(Metric::CascadeLatency)) as u64);
+            counts
+                .cascade_ms
+                .add((latency_ms * factor(Metric::CascadeLatency)) as u64);
         }
         counts
     }
 }
 
-/// Simulates a sector under `load`. Returns, for the end of each day, the metric for which the node suggests a change.
+/// Simulates a sector under `load`. Returns, for the end of each day, the metric for which the node
+/// suggests a change.
 fn run(load: &[f64], seed: usize, regression: Option<(Metric, f64)>) -> Vec<Option<Metric>> {
-    let random = Random(blake3::Hasher::new().update(&(seed as u64).to_le_bytes()).finalize_xof());
-    let mut sector = Sector { random, size: SIZES[seed % SIZES.len()], drift: 0.0, incident_hours_left: 0 };
+    let random = Random(
+        blake3::Hasher::new()
+            .update(&(seed as u64).to_le_bytes())
+            .finalize_xof(),
+    );
+    let mut sector = Sector {
+        random,
+        size: SIZES[seed % SIZES.len()],
+        drift: 0.0,
+        incident_hours_left: 0,
+    };
     let mut history = SliHistory::default();
     let mut now = TimeUs(0);
     let parameters = Parameters::default();
     let simulate_day = |(day, hours): (usize, &[f64])| {
-        let factor = |metric| regression.filter(|it| it.0 == metric && day >= ONSET_DAY).map_or(1.0, |it| it.1);
+        let factor = |metric| {
+            regression
+                .filter(|it| it.0 == metric && day >= ONSET_DAY)
+                .map_or(1.0, |it| it.1)
+        };
         for load in hours {
             history.add(now, &sector.hour(*load, factor));
             now = now.plus_us(HOUR_US);
         }
         let days = history.excerpt(now, Window::Each(Granularity::Day)).periods;
-        let suggestion = DailyCounts { sectors: [SectorId(0)].into(), days }.suggest(now, &parameters, 6);
+        let suggestion = DailyCounts {
+            sectors: [SectorId(0)].into(),
+            days,
+        }
+        .suggest(now, &parameters, 6);
         suggestion.map(|suggestion| suggestion.regression.metric)
     };
-    load.chunks_exact(24).enumerate().map(simulate_day).collect()
+    load.chunks_exact(24)
+        .enumerate()
+        .map(simulate_day)
+        .collect()
 }
 
 #[test]
@@ -138,7 +180,8 @@ fn fewer_than_five_percent_of_quiet_weeks_produce_a_suggestion() {
 #[test]
 fn real_regressions_are_found_within_a_week() {
     let loads = loads();
-    // The metric, the factor on its miss rate or latency, and the required detection rate in percent.
+    // The metric, the factor on its miss rate or latency, and the required detection rate in
+    // percent.
     let cases = [
         (Metric::ArrivalRate, 3.0, 70.0),
         (Metric::ArrivalRate, 5.0, 90.0),
@@ -147,16 +190,24 @@ fn real_regressions_are_found_within_a_week() {
         (Metric::CascadeLatency, 2.0, 90.0),
     ];
     for (metric, factor, required_percent) in cases {
-        let months = loads.iter().flat_map(|load| load.chunks_exact((ONSET_DAY + 7) * 24));
+        let months = loads
+            .iter()
+            .flat_map(|load| load.chunks_exact((ONSET_DAY + 7) * 24));
         let delay = |(seed, month)| {
-            run(month, seed, Some((metric, factor)))[ONSET_DAY..].iter().position(|found| *found == Some(metric))
+            run(month, seed, Some((metric, factor)))[ONSET_DAY..]
+                .iter()
+                .position(|found| *found == Some(metric))
         };
         let runs: Vec<Option<usize>> = months.enumerate().map(delay).collect();
         let mut days: Vec<usize> = runs.iter().flatten().map(|day| day + 1).collect();
         days.sort_unstable();
         let percent = 100.0 * days.len() as f64 / runs.len() as f64;
         let median = days.get(days.len() / 2).unwrap_or(&0);
-        println!("{metric} {factor} times worse: found in {percent:.0} % of {} runs, after {median} days", runs.len());
+        println!(
+            "{metric} {factor} times worse: found in {percent:.0} % of {} runs, after {median} \
+             days",
+            runs.len()
+        );
         assert!(percent >= required_percent);
     }
 }

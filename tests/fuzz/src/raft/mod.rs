@@ -15,10 +15,13 @@ use crate::strict::choose;
 
 /// Decodes a frame and checks its round trip.
 ///
-/// The postcard encoding is not canonical, because varints may be overlong. That is harmless, because frames are never
-/// signed or hashed. The re-encoded frame must be no longer than the input, and a second round trip must not change it.
+/// The postcard encoding is not canonical, because varints may be overlong. That is harmless,
+/// because frames are never signed or hashed. The re-encoded frame must be no longer than the
+/// input, and a second round trip must not change it.
 pub fn raft_frame(bytes: &[u8]) {
-    let Some((kind, frame)) = choose(bytes, 2) else { return };
+    let Some((kind, frame)) = choose(bytes, 2) else {
+        return;
+    };
     if kind == 0 {
         settles::<frame::RequestBody<TokioRuntime>>(frame);
     } else {
@@ -27,14 +30,27 @@ pub fn raft_frame(bytes: &[u8]) {
 }
 
 fn settles<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
-    let Ok((sender, body)) = frame::decode::<T>(bytes) else { return };
+    let Ok((sender, body)) = frame::decode::<T>(bytes) else {
+        return;
+    };
     let written = frame::encode(sender, &body).expect("what was read can be written");
-    assert!(written.len() <= bytes.len(), "it grew from {} to {} bytes", bytes.len(), written.len());
+    assert!(
+        written.len() <= bytes.len(),
+        "it grew from {} to {} bytes",
+        bytes.len(),
+        written.len()
+    );
     let (again, body) = frame::decode::<T>(&written).expect("what was written can be read");
     assert_eq!(again, sender);
-    assert_eq!(frame::encode(again, &body).expect("it can be written"), written);
+    assert_eq!(
+        frame::encode(again, &body).expect("it can be written"),
+        written
+    );
     let longer = [&written[..], &[0]].concat();
-    assert!(frame::decode::<T>(&longer).is_err(), "a trailing byte was taken");
+    assert!(
+        frame::decode::<T>(&longer).is_err(),
+        "a trailing byte was taken"
+    );
 }
 
 /// Returns one frame of each kind for the seed corpus.
@@ -53,32 +69,72 @@ mod samples {
     use crate::group::StoreId;
 
     pub(super) fn all() -> Vec<(&'static str, Vec<u8>)> {
-        let sender = Sender { member: 1, store_id: StoreId([7; 32]) };
+        let sender = Sender {
+            member: 1,
+            store_id: StoreId([7; 32]),
+        };
         let vote = Vote::new_committed(3, 1);
         let at: LogId = log_id(3, 9);
-        let entry =
-            Entry { log_id: log_id(3, 10), payload: openraft::EntryPayload::Normal(Opaque(b"block"[..].into())) };
-        let append =
-            AppendEntriesRequest { vote, prev_log_id: Some(at), entries: vec![entry], leader_commit: Some(at) };
-        let meta = SnapshotMeta { last_log_id: Some(at), ..SnapshotMeta::default() };
+        let entry = Entry {
+            log_id: log_id(3, 10),
+            payload: openraft::EntryPayload::Normal(Opaque(b"block"[..].into())),
+        };
+        let append = AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(at),
+            entries: vec![entry],
+            leader_commit: Some(at),
+        };
+        let meta = SnapshotMeta {
+            last_log_id: Some(at),
+            ..SnapshotMeta::default()
+        };
         type R = Request<TokioRuntime>;
         let requests: [(&str, R); 4] = [
             ("vote", R::Vote(VoteRequest::new(vote, Some(at)))),
             ("pre-vote", R::PreVote(VoteRequest::new(vote, None))),
             ("append", R::Append(append)),
-            ("snapshot", R::Snapshot { vote, meta, bytes: Opaque(b"state"[..].into()) }),
+            (
+                "snapshot",
+                R::Snapshot {
+                    vote,
+                    meta,
+                    bytes: Opaque(b"state"[..].into()),
+                },
+            ),
         ];
         let answers: [(&str, Response<TokioRuntime>); 2] = [
-            ("vote-answer", Response::Vote(VoteResponse { vote, vote_granted: true, last_log_id: Some(at) })),
-            ("refused", Response::Refused("node 3 has a new disk: register it again".to_owned())),
+            (
+                "vote-answer",
+                Response::Vote(VoteResponse {
+                    vote,
+                    vote_granted: true,
+                    last_log_id: Some(at),
+                }),
+            ),
+            (
+                "refused",
+                Response::Refused("node 3 has a new disk: register it again".to_owned()),
+            ),
         ];
         let grant = Some(Signature([7; 64]));
         let grants = grant.map(|grant| (1, grant)).into_iter().collect();
-        let proof = Some(Proof { stage: Stage::Vote, term: 3, candidate: 1, grants, resignation: grant });
-        let with =
-            |kind: u8, bytes: Result<bytes::Bytes, FrameError>| [&[kind], &bytes.expect("it is small")[..]].concat();
-        let asked = requests.iter().map(|(name, body)| (*name, with(0, encode(sender, &(body, &proof)))));
-        let said = answers.iter().map(|(name, body)| (*name, with(1, encode(sender, &(body, &proof, grant)))));
+        let proof = Some(Proof {
+            stage: Stage::Vote,
+            term: 3,
+            candidate: 1,
+            grants,
+            resignation: grant,
+        });
+        let with = |kind: u8, bytes: Result<bytes::Bytes, FrameError>| {
+            [&[kind], &bytes.expect("it is small")[..]].concat()
+        };
+        let asked = requests
+            .iter()
+            .map(|(name, body)| (*name, with(0, encode(sender, &(body, &proof)))));
+        let said = answers
+            .iter()
+            .map(|(name, body)| (*name, with(1, encode(sender, &(body, &proof, grant)))));
         asked.chain(said).collect()
     }
 }

@@ -25,16 +25,20 @@ mod view {
     }
 }
 
-/// Decodes the input as one of: a raw frame, a bare message, a message in a valid envelope, or a signed event in the
-/// API's format.
+/// Decodes the input as one of: a raw frame, a bare message, a message in a valid envelope, or a
+/// signed event in the API's format.
 pub fn event_wire(bytes: &[u8]) {
-    let Some((kind, bytes)) = choose(bytes, 4) else { return };
+    let Some((kind, bytes)) = choose(bytes, 4) else {
+        return;
+    };
     match kind {
         0 => frame(bytes),
         1 => drop(strict::<wire::Message>(bytes, MAX_BODY_BYTES)),
         2 => opened(bytes),
         _ => {
-            let Some(event) = strict::<SignedEvent>(bytes, MAX_BODY_BYTES) else { return };
+            let Some(event) = strict::<SignedEvent>(bytes, MAX_BODY_BYTES) else {
+                return;
+            };
             through_json(&event);
             let _ = event.event.expires();
         }
@@ -42,7 +46,9 @@ pub fn event_wire(bytes: &[u8]) {
 }
 
 fn frame(bytes: &[u8]) {
-    let Ok(envelope) = Envelope::decode(bytes) else { return };
+    let Ok(envelope) = Envelope::decode(bytes) else {
+        return;
+    };
     assert_eq!(envelope.encode().expect("it is not too large"), bytes);
     let world = &CERTIFIED.world;
     let _ = envelope.check(context_digest(&world.context), TimeUs(0));
@@ -59,29 +65,45 @@ fn opened(body: &[u8]) {
     let envelope = sound(body.to_vec());
     let bytes = envelope.encode().expect("it is not too large");
     let mut sealer = wire::MessageCodec::new(CERTIFIED.world.context, NodeId(2), key(2), 0);
-    let now = view::Now { mesh: TimeUs(1_000_000) };
-    let Ok(opened) = sealer.open(&now, &bytes) else { return };
+    let now = view::Now {
+        mesh: TimeUs(1_000_000),
+    };
+    let Ok(opened) = sealer.open(&now, &bytes) else {
+        return;
+    };
     assert_eq!(encode(&opened.message), body);
-    assert!(sealer.open(&now, &bytes).is_err(), "a message was taken twice");
+    assert!(
+        sealer.open(&now, &bytes).is_err(),
+        "a message was taken twice"
+    );
 }
 
 fn sound(body: Vec<u8>) -> Envelope {
     let context = &CERTIFIED.world.context;
     let id = MessageIdSource::new(NodeId(1), 0).next_id(1_000);
-    let stamp = Hlc { wall: TimeUs(1_000_000), logical: 0 };
+    let stamp = Hlc {
+        wall: TimeUs(1_000_000),
+        logical: 0,
+    };
     Envelope::new(context_digest(context), id, stamp, TimeUs(9_000_000), body)
 }
 
 /// Returns one input of each kind for the seed corpus.
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
-    let watch = encode(&wire::Message::Watch { sector: SectorId(3), wants_report: true });
+    let watch = encode(&wire::Message::Watch {
+        sector: SectorId(3),
+        wants_report: true,
+    });
     let cancel = encode(&wire::Message::Down {
         child: Scope::Sector(SectorId(3)),
         message: DownMessage::Cancel(EventId([5; 16])),
     });
     let with = |kind: u8, bytes: &[u8]| [&[kind], bytes].concat();
     vec![
-        ("frame", with(0, &sound(watch.clone()).encode().expect("it is small"))),
+        (
+            "frame",
+            with(0, &sound(watch.clone()).encode().expect("it is small")),
+        ),
         ("watch", with(1, &watch)),
         ("cancel", with(1, &cancel)),
         ("opened", with(2, &cancel)),
@@ -89,5 +111,8 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 pub(crate) fn messages() -> Vec<Message> {
-    vec![Message::borsh::<Envelope>("envelope"), Message::borsh::<wire::Message>("event")]
+    vec![
+        Message::borsh::<Envelope>("envelope"),
+        Message::borsh::<wire::Message>("event"),
+    ]
 }

@@ -40,9 +40,12 @@ use crate::strict::{choose, strict};
 /// A size limit that exceeds the lane limits for these messages.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Decodes block announcements, sync requests and responses, forwarded transactions, votes and complaints.
+/// Decodes block announcements, sync requests and responses, forwarded transactions, votes and
+/// complaints.
 pub fn ledger_wire(bytes: &[u8]) {
-    let Some((kind, bytes)) = choose(bytes, 6) else { return };
+    let Some((kind, bytes)) = choose(bytes, 6) else {
+        return;
+    };
     match kind {
         0 => drop(strict::<ledger::Announcement>(bytes, MAX_BYTES)),
         1 => drop(strict::<ledger::SyncRequest>(bytes, MAX_BYTES)),
@@ -55,11 +58,15 @@ pub fn ledger_wire(bytes: &[u8]) {
 
 /// Decodes heartbeats, coordinator gossip, sector log entries and sector updates.
 pub fn sector_wire(bytes: &[u8]) {
-    let Some((kind, bytes)) = choose(bytes, 4) else { return };
+    let Some((kind, bytes)) = choose(bytes, 4) else {
+        return;
+    };
     match kind {
         0 => {
-            if let Some(sectors::ControlMessage::Notice(sectors::ControlNotice::Batch { batch, .. })) =
-                strict::<sectors::ControlMessage>(bytes, MAX_BYTES)
+            if let Some(sectors::ControlMessage::Notice(sectors::ControlNotice::Batch {
+                batch,
+                ..
+            })) = strict::<sectors::ControlMessage>(bytes, MAX_BYTES)
             {
                 let _ = batch.batch.check();
             }
@@ -70,7 +77,10 @@ pub fn sector_wire(bytes: &[u8]) {
                 let _ = word.claim();
             }
         }
-        2 => assert_eq!(strict::<SectorEntry>(bytes, MAX_BYTES), SectorEntry::decode(bytes).ok()),
+        2 => assert_eq!(
+            strict::<SectorEntry>(bytes, MAX_BYTES),
+            SectorEntry::decode(bytes).ok()
+        ),
         _ => {
             let news = SectorDelta::decode(bytes).ok();
             assert!(news.is_none_or(|news| news.encode() == bytes));
@@ -78,7 +88,8 @@ pub fn sector_wire(bytes: &[u8]) {
     }
 }
 
-/// Returns every type that nodes exchange. The wire fixtures refer to them by name, so a name must never change.
+/// Returns every type that nodes exchange. The wire fixtures refer to them by name, so a name must
+/// never change.
 pub fn messages() -> Vec<Message> {
     let mut all = vec![
         Message::borsh::<Failure>("failure"),

@@ -8,17 +8,22 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Hash, Height, Purpose, Uftns};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{
-    Endpoint, Format, Head, Load, Meter, Upload, check_request, estimate_prompt_tokens, read_form, write_form,
+    Endpoint, Format, Head, Load, Meter, Upload, check_request, estimate_prompt_tokens, read_form,
+    write_form,
 };
-use wire::{Batch, Consumption, ListedFile, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Terms};
+use wire::{
+    Batch, Consumption, ListedFile, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Terms,
+};
 
 use crate::samples::Message;
 use crate::strict::{choose, strict};
 
-/// Decodes a request or a response of the model lane. Checks a request as a host does, and counts a batch as a
-/// requester does.
+/// Decodes a request or a response of the model lane. Checks a request as a host does, and counts a
+/// batch as a requester does.
 pub fn model_wire(bytes: &[u8]) {
-    let Some((kind, bytes)) = choose(bytes, 2) else { return };
+    let Some((kind, bytes)) = choose(bytes, 2) else {
+        return;
+    };
     if kind == 0 {
         if let Some(Request::Open(open, _)) = strict(bytes, MESSAGE_BYTES_MAX) {
             let _ = Upload::new(open.body_bytes as usize, &open.body);
@@ -27,7 +32,12 @@ pub fn model_wire(bytes: &[u8]) {
             let _ = write_form(&open.body);
             assert!(estimate_prompt_tokens(&open.body) as usize <= open.body.len());
         }
-    } else if let Some(Response::Batch(Batch { head: Some(head), bytes, usage, .. })) = strict(bytes, MESSAGE_BYTES_MAX)
+    } else if let Some(Response::Batch(Batch {
+        head: Some(head),
+        bytes,
+        usage,
+        ..
+    })) = strict(bytes, MESSAGE_BYTES_MAX)
     {
         let mut meter = Meter::new(head, 100, 25);
         let so_far = meter.feed(&bytes);
@@ -38,31 +48,60 @@ pub fn model_wire(bytes: &[u8]) {
 
 /// Returns the seed inputs.
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
-    let body = br#"{"model":"m","messages":[{"role":"user","content":[{"type":"text","text":"hi"}]}]}"#;
+    let body =
+        br#"{"model":"m","messages":[{"role":"user","content":[{"type":"text","text":"hi"}]}]}"#;
     let open = Open {
-        terms: Terms { agent: AgentId(5), rate: Uftns(1_000) },
+        terms: Terms {
+            agent: AgentId(5),
+            rate: Uftns(1_000),
+        },
         name: "m".parse().expect("the name is valid"),
         endpoint: Endpoint::Chat,
         purpose: Purpose::default(),
         is_delegated: true,
         token: "editor".parse().ok(),
-        listed: Some(ListedFile { file: Some(Hash::ZERO), height: Height(7) }),
+        listed: Some(ListedFile {
+            file: Some(Hash::ZERO),
+            height: Height(7),
+        }),
         body: body.to_vec(),
         body_bytes: body.len() as u32,
     };
     let event = r#"{"choices":[{"delta":{"content":"hi"}}],"usage":{"prompt_tokens":9,"completion_tokens":1}}"#;
     let batch = Batch {
-        head: Some(Head { status: 200, format: Format::Events }),
+        head: Some(Head {
+            status: 200,
+            format: Format::Events,
+        }),
         file: Some(Hash::ZERO),
         bytes: format!("data: {event}\n\n").into(),
-        usage: Usage { prompt_tokens: 9, completion_tokens: 1 },
-        consumption: Consumption { parameters: Some(1 << 30), live_mg_per_kwh: None },
+        usage: Usage {
+            prompt_tokens: 9,
+            completion_tokens: 1,
+        },
+        consumption: Consumption {
+            parameters: Some(1 << 30),
+            live_mg_per_kwh: None,
+        },
         load: Load::default(),
         wants_payment: false,
         end: None,
     };
     vec![
-        ("open", encode(&(0_u8, Request::Open(open, Read { id: 1, index: 0, tokens_max: 128 })))),
+        (
+            "open",
+            encode(&(
+                0_u8,
+                Request::Open(
+                    open,
+                    Read {
+                        id: 1,
+                        index: 0,
+                        tokens_max: 128,
+                    },
+                ),
+            )),
+        ),
         ("batch", encode(&(1_u8, Response::Batch(batch)))),
     ]
 }

@@ -21,9 +21,10 @@ use mesh30k_types::native::{Capacity, NativeJob, Outputs, ResourceRequest};
 use mesh30k_types::output::LogStream;
 pub use sandbox_error::SandboxError;
 use wire::{
-    AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest,
-    FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest,
-    OrderPayment, RanksRequest, Request, Reservation, ReservationId, RunOrder, RunUsageRequest, TaskCall, UsageRequest,
+    AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
+    DataRequest, FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX,
+    OfferFor, OfferRequest, OrderPayment, RanksRequest, Request, Reservation, ReservationId,
+    RunOrder, RunUsageRequest, TaskCall, UsageRequest,
 };
 
 use super::blobs::Ticket;
@@ -32,14 +33,23 @@ use crate::samples::Message;
 use crate::strict::{choose, strict};
 use crate::world::CERTIFIED;
 
-/// Decodes a request or a response of the task lane. Checks and prices the work of each order, as a host does.
+/// Decodes a request or a response of the task lane. Checks and prices the work of each order, as a
+/// host does.
 pub fn task_wire(bytes: &[u8]) {
-    let Some((kind, bytes)) = choose(bytes, 2) else { return };
+    let Some((kind, bytes)) = choose(bytes, 2) else {
+        return;
+    };
     if kind == 1 {
         return drop(strict::<Answer<Watch>>(bytes, MESSAGE_BYTES_MAX));
     }
-    let Some(TaskCall::Commands(batch)) = strict(bytes, MESSAGE_BYTES_MAX) else { return };
-    for order in batch.commands.iter().filter_map(|(_, command)| command.order()) {
+    let Some(TaskCall::Commands(batch)) = strict(bytes, MESSAGE_BYTES_MAX) else {
+        return;
+    };
+    for order in batch
+        .commands
+        .iter()
+        .filter_map(|(_, command)| command.order())
+    {
         check_order(order);
     }
 }
@@ -47,14 +57,25 @@ pub fn task_wire(bytes: &[u8]) {
 type Answer<R> = Result<<R as Request>::Answer, Failure>;
 
 fn check_order(RunOrder { work, payment, .. }: &RunOrder) {
-    if let Some(payment) = payment.filter(|it| it.order.is_signed_by(&key(1).public(), &CERTIFIED.world.context)) {
-        assert_eq!(payment.order.message, sample_order(), "this order was never signed");
+    if let Some(payment) = payment.filter(|it| {
+        it.order
+            .is_signed_by(&key(1).public(), &CERTIFIED.world.context)
+    }) {
+        assert_eq!(
+            payment.order.message,
+            sample_order(),
+            "this order was never signed"
+        );
     }
     let rate = payment.map_or(Uftns::ZERO, |payment| payment.order.message.rate);
     if let Work::Native(job) = work
         && job.check().is_ok()
     {
-        let host = Capacity { cpus: 8, memory_bytes: 1 << 30, gpus: 1 };
+        let host = Capacity {
+            cpus: 8,
+            memory_bytes: 1 << 30,
+            gpus: 1,
+        };
         assert!(host.slots_for(job.resources.on(host)) <= host.cpus);
     }
     if let Work::Job(job) = work
@@ -65,9 +86,23 @@ fn check_order(RunOrder { work, payment, .. }: &RunOrder) {
 }
 
 fn sample_order() -> Order {
-    let run = RunId { task: Hash([1; 32]), part: 3, attempt: 1, work: Hash([2; 32]) };
-    let slot = Slot { escrow: Hash([3; 32]), index: 1 };
-    Order { run, agent: AgentId(5), rate: Uftns(1_000), limit: Uftns(2_000), slot }
+    let run = RunId {
+        task: Hash([1; 32]),
+        part: 3,
+        attempt: 1,
+        work: Hash([2; 32]),
+    };
+    let slot = Slot {
+        escrow: Hash([3; 32]),
+        index: 1,
+    };
+    Order {
+        run,
+        agent: AgentId(5),
+        rate: Uftns(1_000),
+        limit: Uftns(2_000),
+        slot,
+    }
 }
 
 /// Returns the seed inputs.
@@ -81,7 +116,10 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         args: vec!["cat".to_owned()],
         env: [("NAME".to_owned(), "value".to_owned())].into(),
         stdin: blob,
-        mounts: vec![Mount { path: "/in".to_owned(), tree: blob }],
+        mounts: vec![Mount {
+            path: "/in".to_owned(),
+            tree: blob,
+        }],
         limits: Limits::default(),
     };
     let native = NativeJob {
@@ -104,9 +142,22 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         agent: Some(sample_order().agent),
         payment: Some(OrderPayment {
             order: Signed::new(sample_order(), context, &key(1)),
-            quote: Some(Signed::new(Quote { rate: Uftns(1_000), expires }, context, &key(2))),
+            quote: Some(Signed::new(
+                Quote {
+                    rate: Uftns(1_000),
+                    expires,
+                },
+                context,
+                &key(2),
+            )),
         }),
-        ticket: Some(Ticket { owner: NodeId(1), grantee: NodeId(2), blobs: vec![blob.hash], expires, signature }),
+        ticket: Some(Ticket {
+            owner: NodeId(1),
+            grantee: NodeId(2),
+            blobs: vec![blob.hash],
+            expires,
+            signature,
+        }),
         inputs: vec![b"a".to_vec()],
         is_held: false,
         resume: None,
@@ -129,18 +180,65 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         purpose: request.purpose,
     };
     let run = sample_order().run;
-    let native_request = RunOrder { work: Work::Native(native), payment: None, ..request.clone() };
+    let native_request = RunOrder {
+        work: Work::Native(native),
+        payment: None,
+        ..request.clone()
+    };
     let call = |call: TaskCall| encode(&(0_u8, call));
-    let command = |command| call(Commands { session: Session(1), sequence: 1, commands: vec![(run, command)] }.into());
+    let command = |command| {
+        call(
+            Commands {
+                session: Session(1),
+                sequence: 1,
+                commands: vec![(run, command)],
+            }
+            .into(),
+        )
+    };
     vec![
         ("native", command(Command::Order(native_request))),
         ("reserve", call(reservation.into())),
-        ("data", call(DataRequest { paths: vec!["/data".to_owned()] }.into())),
+        (
+            "data",
+            call(
+                DataRequest {
+                    paths: vec!["/data".to_owned()],
+                }
+                .into(),
+            ),
+        ),
         ("withdraw", command(Command::Withdraw)),
-        ("log", call(LogRequest { run, stream: LogStream::Stderr, offset: 1 }.into())),
-        ("offer", call(OfferRequest { program: OfferFor::Wasm(blob), mounts: vec![blob], token: None }.into())),
+        (
+            "log",
+            call(
+                LogRequest {
+                    run,
+                    stream: LogStream::Stderr,
+                    offset: 1,
+                }
+                .into(),
+            ),
+        ),
+        (
+            "offer",
+            call(
+                OfferRequest {
+                    program: OfferFor::Wasm(blob),
+                    mounts: vec![blob],
+                    token: None,
+                }
+                .into(),
+            ),
+        ),
         ("request", command(Command::Order(request))),
-        ("refusal", encode(&(1_u8, Answer::<Watch>::Err(Failure::of_exit(3, "no".to_owned()))))),
+        (
+            "refusal",
+            encode(&(
+                1_u8,
+                Answer::<Watch>::Err(Failure::of_exit(3, "no".to_owned())),
+            )),
+        ),
     ]
 }
 

@@ -69,8 +69,8 @@ impl AttackTarget {
     }
 }
 
-/// Claims to be the leader of the validators' Raft group, with the highest possible term. Returns the number of
-/// accepted claims.
+/// Claims to be the leader of the validators' Raft group, with the highest possible term. Returns
+/// the number of accepted claims.
 pub(crate) async fn usurp(aim: &AttackTarget) -> Result<u64> {
     let store_id = Hash(random());
     let peer = registration::member(aim, &new_key(), store_id).await?;
@@ -85,7 +85,14 @@ pub(crate) async fn usurp(aim: &AttackTarget) -> Result<u64> {
                 leader_commit: None,
             };
             // The frame is the version, the sender, the `Append` variant, and no proof of election.
-            let frame = postcard::to_stdvec(&(1_u8, number, StoreId(store_id.0), 2_u32, claim, None::<()>))?;
+            let frame = postcard::to_stdvec(&(
+                1_u8,
+                number,
+                StoreId(store_id.0),
+                2_u32,
+                claim,
+                None::<()>,
+            ))?;
             let body = [&[0][..], &GroupId::global(0, 0).key(), &frame].concat();
             lane.send(Kind::Request, number, &body).await?;
             let (kind, answer) = lane.answer().await?;
@@ -102,8 +109,8 @@ fn is_appended(answer: &[u8]) -> bool {
     read.is_ok_and(|((_, _, _, variant), _)| variant == 2)
 }
 
-/// Sybil attack: repeatedly registers hosts with many agents, each with new keys. Returns the number of sponsored
-/// registrations.
+/// Sybil attack: repeatedly registers hosts with many agents, each with new keys. Returns the
+/// number of sponsored registrations.
 pub(crate) async fn register(aim: &AttackTarget) -> Result<u64> {
     let agents = match aim.genesis.parameters.get(Parameter::NewHostAgents) {
         0 => 512,
@@ -126,15 +133,24 @@ pub(crate) async fn register(aim: &AttackTarget) -> Result<u64> {
 }
 
 /// Returns a payment from the account of `owner`, signed by `key`.
-fn payment(context: &ChainContext, owner: PublicKey, nonce: u64, key: &SecretKey) -> SignedTransaction {
-    let op = Operation::Transfer(Transfer { to: AccountId([7; 20]), amount: Uftns(1), memo: "x".repeat(200) });
+fn payment(
+    context: &ChainContext,
+    owner: PublicKey,
+    nonce: u64,
+    key: &SecretKey,
+) -> SignedTransaction {
+    let op = Operation::Transfer(Transfer {
+        to: AccountId([7; 20]),
+        amount: Uftns(1),
+        memo: "x".repeat(200),
+    });
     let account = KeyPolicy::single(owner).account();
     let valid_until = TimeMs(wall_ms() + 3_600_000);
     Transaction::new(context, account, nonce, valid_until, Uftns::ftns(1), op).sign(&[key])
 }
 
-/// Floods the mempools with transactions from a sponsored account. A nonce gap prevents them from ever executing.
-/// Returns the number of transactions sent.
+/// Floods the mempools with transactions from a sponsored account. A nonce gap prevents them from
+/// ever executing. Returns the number of transactions sent.
 pub(crate) async fn fill_pool(aim: &AttackTarget) -> Result<u64> {
     let context = aim.genesis.context();
     let key = new_key();
@@ -143,10 +159,14 @@ pub(crate) async fn fill_pool(aim: &AttackTarget) -> Result<u64> {
     let mut sent = 0;
     let mut nonces = (2..4_000).cycle();
     while !aim.is_over() {
-        let batch: Vec<_> =
-            nonces.by_ref().take(64).map(|nonce| payment(&context, key.public(), nonce, &key)).collect();
+        let batch: Vec<_> = nonces
+            .by_ref()
+            .take(64)
+            .map(|nonce| payment(&context, key.public(), nonce, &key))
+            .collect();
         sent += batch.len() as u64;
-        lane.send(Kind::Notice, 0, &encode(&TxMessage::Submit(batch))).await?;
+        lane.send(Kind::Notice, 0, &encode(&TxMessage::Submit(batch)))
+            .await?;
     }
     Ok(sent)
 }
@@ -173,7 +193,8 @@ async fn forge(aim: &AttackTarget) -> Result<u64> {
     repeat(aim, "tx", &encode(&TxMessage::Submit(vec![forged]))).await
 }
 
-/// Requests blocks and snapshots and never reads the responses. Returns the number of requests sent.
+/// Requests blocks and snapshots and never reads the responses. Returns the number of requests
+/// sent.
 pub(crate) async fn ask_without_reading(aim: &AttackTarget) -> Result<u64> {
     let mut sent = 0;
     while !aim.is_over() {
@@ -186,7 +207,10 @@ pub(crate) async fn ask_without_reading(aim: &AttackTarget) -> Result<u64> {
             for id in 0..UNREAD_REQUESTS {
                 let request = match id % 8 {
                     0 => SyncRequest::Manifest,
-                    _ => SyncRequest::Blocks { from: Height(1), to: Height(32) },
+                    _ => SyncRequest::Blocks {
+                        from: Height(1),
+                        to: Height(32),
+                    },
                 };
                 lane.send(Kind::Request, id, &encode(&request)).await?;
                 sent += 1;
@@ -199,7 +223,8 @@ pub(crate) async fn ask_without_reading(aim: &AttackTarget) -> Result<u64> {
     Ok(sent)
 }
 
-/// Opens connections with new keys and leaves them idle. Returns the peak number of open connections.
+/// Opens connections with new keys and leaves them idle. Returns the peak number of open
+/// connections.
 pub(crate) async fn dial(aim: &AttackTarget) -> Result<u64> {
     let mut open = Vec::new();
     let mut most = 0;
@@ -214,8 +239,8 @@ pub(crate) async fn dial(aim: &AttackTarget) -> Result<u64> {
     Ok(most)
 }
 
-/// Publishes an invalid block with a valid certificate, then random bytes on the block, freeze and evidence topics.
-/// Returns the number of messages sent.
+/// Publishes an invalid block with a valid certificate, then random bytes on the block, freeze and
+/// evidence topics. Returns the number of messages sent.
 pub(crate) async fn gossip(aim: &AttackTarget) -> Result<u64> {
     let mut sent = 0;
     while !aim.is_over() {
@@ -226,7 +251,11 @@ pub(crate) async fn gossip(aim: &AttackTarget) -> Result<u64> {
         if let Ok((mut block, certificate)) = peer.last_block().await {
             let key = new_key();
             block.transactions = vec![payment(&aim.genesis.context(), key.public(), 0, &key)];
-            let junk = Announcement { header: block.header, certificate, block: Some(block) };
+            let junk = Announcement {
+                header: block.header,
+                certificate,
+                block: Some(block),
+            };
             sent += u64::from(peer.publish("block", encode(&junk)).await);
         }
         for topic in ["block", "freeze", "evidence"].iter().cycle() {
@@ -251,7 +280,8 @@ pub(crate) async fn run(name: &str, aim: &AttackTarget) -> Result<u64> {
         "ask-without-reading" => ask_without_reading(aim).await,
         "dial" => dial(aim).await,
         "gossip" => gossip(aim).await,
-        // A known variant without its contents is malformed, but a later version may add the variant 255.
+        // A known variant without its contents is malformed, but a later version may add the
+        // variant 255.
         "babble-tx" => repeat(aim, "tx", &[0]).await,
         "unknown-tx" => repeat(aim, "tx", &[0xff]).await,
         "babble-control" => repeat(aim, "control", &[0xff]).await,

@@ -1,6 +1,10 @@
-//! Adversarial peer without funds. Usage: `stranger GENESIS ADDRESS SECONDS BEHAVIOUR...`. Prints the result of each
-//! attack.
-#![allow(clippy::print_stdout, clippy::expect_used, reason = "its output is its result, and it may end as it likes")]
+//! Adversarial peer without funds. Usage: `stranger GENESIS ADDRESS SECONDS BEHAVIOUR...`. Prints
+//! the result of each attack.
+#![allow(
+    clippy::print_stdout,
+    clippy::expect_used,
+    reason = "its output is its result, and it may end as it likes"
+)]
 
 mod attacks;
 mod peer;
@@ -18,7 +22,10 @@ use crate::attacks::{ALL, AttackTarget, run};
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [genesis, target, seconds, behaviours @ ..] = &arguments[..] else {
-        bail!("usage: stranger GENESIS ADDRESS SECONDS [{}]...", ALL.join("|"));
+        bail!(
+            "usage: stranger GENESIS ADDRESS SECONDS [{}]...",
+            ALL.join("|")
+        );
     };
     let genesis = std::fs::read(genesis).with_context(|| format!("reading {genesis}"))?;
     let aim = AttackTarget {

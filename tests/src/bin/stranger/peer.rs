@@ -8,7 +8,9 @@ use libp2p::gossipsub::{self, IdentTopic, MessageAuthenticity, ValidationMode};
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
-use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, Swarm, SwarmBuilder, identify, noise, tcp, yamux};
+use libp2p::{
+    Multiaddr, PeerId, Stream, StreamProtocol, Swarm, SwarmBuilder, identify, noise, tcp, yamux,
+};
 use mesh30k_chain::{SyncAnswer, SyncRequest};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::{decode, encode};
@@ -49,41 +51,65 @@ pub(crate) struct Peer {
 impl Peer {
     /// Connects and waits for the identify exchange.
     pub(crate) async fn connect(chain: &str, target: &Multiaddr, key: Keypair) -> Result<Self> {
-        let Some(Protocol::P2p(peer)) = target.iter().last() else { bail!("{target} does not end in /p2p/PEER") };
+        let Some(Protocol::P2p(peer)) = target.iter().last() else {
+            bail!("{target} does not end in /p2p/PEER")
+        };
         let version = format!("/mesh30k/{chain}/1");
         let gossip = gossipsub::ConfigBuilder::default()
             .protocol_id_prefix(format!("/mesh30k/{chain}/gossip"))
             .validation_mode(ValidationMode::Anonymous)
-            // Derive the message id from the content. By default, all anonymous messages share one id and only the
-            // first is sent.
+            // Derive the message id from the content. By default, all anonymous messages share one
+            // id and only the first is sent.
             .message_id_fn(|message| Hash::of(&message.data).0.into())
             .flood_publish(true)
             .build()?;
         let mut swarm = SwarmBuilder::with_existing_identity(key)
             .with_tokio()
-            .with_tcp(tcp::Config::default().nodelay(true), noise::Config::new, yamux::Config::default)?
+            .with_tcp(
+                tcp::Config::default().nodelay(true),
+                noise::Config::new,
+                yamux::Config::default,
+            )?
             .with_behaviour(|key| {
                 Ok(Behaviour {
-                    identify: identify::Behaviour::new(identify::Config::new(version, key.public())),
+                    identify: identify::Behaviour::new(identify::Config::new(
+                        version,
+                        key.public(),
+                    )),
                     gossip: gossipsub::Behaviour::new(MessageAuthenticity::Anonymous, gossip)?,
                     streams: libp2p_stream::Behaviour::new(),
                 })
             })?
-            .with_swarm_config(|config| config.with_idle_connection_timeout(Duration::from_secs(3_600)))
+            .with_swarm_config(|config| {
+                config.with_idle_connection_timeout(Duration::from_secs(3_600))
+            })
             .build();
         let streams = swarm.behaviour().streams.new_control();
         swarm.dial(target.clone())?;
         let (entered, entry) = oneshot::channel();
         let (gossip, messages) = mpsc::channel(GOSSIP_QUEUE);
         tokio::spawn(drive(swarm, entered, messages));
-        timeout(ENTRY_MAX, entry).await.context("no answer in time")?.context("refused")?;
-        Ok(Self { streams, gossip, chain: chain.to_owned(), target: peer })
+        timeout(ENTRY_MAX, entry)
+            .await
+            .context("no answer in time")?
+            .context("refused")?;
+        Ok(Self {
+            streams,
+            gossip,
+            chain: chain.to_owned(),
+            target: peer,
+        })
     }
 
     /// Opens a stream for a lane.
     pub(crate) async fn lane(&self, name: &str) -> Result<LaneStream> {
         let protocol = StreamProtocol::try_from_owned(format!("/mesh30k/{name}/1"))?;
-        Ok(LaneStream(self.streams.clone().open_stream(self.target, protocol).await?))
+        Ok(LaneStream(
+            self.streams
+                .clone()
+                .open_stream(self.target, protocol)
+                .await?,
+        ))
     }
 
     async fn sync(&self, request: &SyncRequest) -> Result<SyncAnswer> {
@@ -95,21 +121,34 @@ impl Peer {
 
     /// Returns the height and id of the node's latest final block.
     pub(crate) async fn tip(&self) -> Result<(Height, Hash)> {
-        let SyncAnswer::Tip { height, block } = self.sync(&SyncRequest::Tip).await? else { bail!("no tip") };
+        let SyncAnswer::Tip { height, block } = self.sync(&SyncRequest::Tip).await? else {
+            bail!("no tip")
+        };
         Ok((height, block))
     }
 
     /// Returns the node's latest final block and its certificate.
     pub(crate) async fn last_block(&self) -> Result<(Block, Certificate)> {
         let (height, _) = self.tip().await?;
-        let request = SyncRequest::Blocks { from: height, to: height };
-        let SyncAnswer::Blocks(mut blocks) = self.sync(&request).await? else { bail!("no blocks") };
+        let request = SyncRequest::Blocks {
+            from: height,
+            to: height,
+        };
+        let SyncAnswer::Blocks(mut blocks) = self.sync(&request).await? else {
+            bail!("no blocks")
+        };
         blocks.pop().context("no block")
     }
 
     /// Publishes a message on a topic. Returns `false` if the connection is closed.
     pub(crate) async fn publish(&self, topic: &str, data: Vec<u8>) -> bool {
-        self.gossip.send((IdentTopic::new(format!("/mesh30k/{}/{topic}", self.chain)), data)).await.is_ok()
+        self.gossip
+            .send((
+                IdentTopic::new(format!("/mesh30k/{}/{topic}", self.chain)),
+                data,
+            ))
+            .await
+            .is_ok()
     }
 
     /// Returns whether the node has closed the connection.
@@ -135,7 +174,8 @@ async fn drive(
                 _ => {}
             },
             message = messages.recv() => match message {
-                // Ignore errors: the topic may have no subscribers yet, and a later message will get through.
+                // Ignore errors: the topic may have no subscribers yet, and a later message will
+                // get through.
                 Some((topic, data)) => drop(swarm.behaviour_mut().gossip.publish(topic, data)),
                 None => return,
             },
@@ -149,7 +189,13 @@ pub(crate) struct LaneStream(Stream);
 impl LaneStream {
     pub(crate) async fn send(&mut self, kind: Kind, id: u64, body: &[u8]) -> Result<()> {
         let length = u32::try_from(COUNTED_HEADER_BYTES + body.len())?;
-        let frame = [&length.to_be_bytes()[..], &[kind as u8], &id.to_be_bytes(), body].concat();
+        let frame = [
+            &length.to_be_bytes()[..],
+            &[kind as u8],
+            &id.to_be_bytes(),
+            body,
+        ]
+        .concat();
         self.0.write_all(&frame).await?;
         Ok(self.0.flush().await?)
     }

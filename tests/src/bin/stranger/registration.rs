@@ -47,13 +47,19 @@ pub(crate) async fn sponsored(
         is_volunteer: true,
     };
     // A cascade selects only agents that can act.
-    let agent =
-        |_| AgentRegistration { key: new_key().public(), class: AgentClass::A, capabilities: Capabilities::ACTUATE };
+    let agent = |_| AgentRegistration {
+        key: new_key().public(),
+        class: AgentClass::A,
+        capabilities: Capabilities::ACTUATE,
+    };
     let context = aim.genesis.context();
     let own = KeyPolicy::single(account.public()).account();
     let seed = <[u8; 32]>::try_from(key.clone().try_into_ed25519()?.secret().as_ref())?;
     let node = node.sign(&context, &own, &SecretKey::from_seed(seed));
-    let op = Operation::RegisterHost(RegisterHost { node: Some(node), agents: (0..agents).map(agent).collect() });
+    let op = Operation::RegisterHost(RegisterHost {
+        node: Some(node),
+        agents: (0..agents).map(agent).collect(),
+    });
     let valid_until = TimeMs(wall_ms() + VALIDITY_MS);
     let mut tx = Transaction::new(&context, own, 0, valid_until, Uftns::ftns(1), op);
     tx.sponsor = Some(sponsor(aim)?);
@@ -61,12 +67,20 @@ pub(crate) async fn sponsored(
 }
 
 /// Requests sponsorship, solving the proof-of-work puzzle if the validator demands one.
-async fn request_sponsorship(aim: &AttackTarget, peer: &Peer, signed: SignedTransaction) -> Result<()> {
+async fn request_sponsorship(
+    aim: &AttackTarget,
+    peer: &Peer,
+    signed: SignedTransaction,
+) -> Result<()> {
     let mut lane = peer.lane("tx").await?;
     let mut solution = None;
     loop {
-        let request = SponsorRequest { signed: Box::new(signed.clone()), solution };
-        lane.send(Kind::Request, 1, &encode(&TxMessage::Sponsor(request))).await?;
+        let request = SponsorRequest {
+            signed: Box::new(signed.clone()),
+            solution,
+        };
+        lane.send(Kind::Request, 1, &encode(&TxMessage::Sponsor(request)))
+            .await?;
         let (_, answer) = timeout(ANSWER_MAX, lane.answer()).await??;
         let tries = match decode::<SponsorAnswer>(&answer, 4_096)? {
             SponsorAnswer::Sponsored(_) => return Ok(()),
@@ -74,20 +88,32 @@ async fn request_sponsorship(aim: &AttackTarget, peer: &Peer, signed: SignedTran
             SponsorAnswer::Refused(reason) => bail!("{reason}"),
         };
         let (height, block) = peer.tip().await?;
-        let puzzle = Puzzle::new(&aim.genesis.context(), &signed.tx.account, signed.tx.nonce, &block);
-        solution = Some(supervise::spawn_blocking("puzzle", move || puzzle.solve(height, tries)).await?);
+        let puzzle = Puzzle::new(
+            &aim.genesis.context(),
+            &signed.tx.account,
+            signed.tx.nonce,
+            &block,
+        );
+        solution =
+            Some(supervise::spawn_blocking("puzzle", move || puzzle.solve(height, tries)).await?);
     }
 }
 
-/// Registers a new node for `account` and returns its connection. Retries until a validator sponsors it or the deadline
-/// passes.
-pub(crate) async fn member(aim: &AttackTarget, account: &SecretKey, store_id: Hash) -> Result<Peer> {
+/// Registers a new node for `account` and returns its connection. Retries until a validator
+/// sponsors it or the deadline passes.
+pub(crate) async fn member(
+    aim: &AttackTarget,
+    account: &SecretKey,
+    store_id: Hash,
+) -> Result<Peer> {
     sponsor(aim)?;
     loop {
         let key = Keypair::generate_ed25519();
         let one = async {
             let peer = Peer::connect(&aim.chain(), &aim.target, key.clone()).await?;
-            sponsored(aim, &peer, &key, account, store_id, 0).await.map(|()| peer)
+            sponsored(aim, &peer, &key, account, store_id, 0)
+                .await
+                .map(|()| peer)
         };
         match one.await {
             Err(_) if !aim.is_over() => sleep(RETRY_AFTER).await,
@@ -96,25 +122,35 @@ pub(crate) async fn member(aim: &AttackTarget, account: &SecretKey, store_id: Ha
     }
 }
 
-/// Registers one node honestly from a different address prefix. Returns 1 if that succeeded before the deadline.
+/// Registers one node honestly from a different address prefix. Returns 1 if that succeeded before
+/// the deadline.
 pub(crate) async fn join_from_other_prefix(aim: &AttackTarget) -> Result<u64> {
-    let [Protocol::Ip4(ip), Protocol::Tcp(port), Protocol::P2p(peer)] = aim.target.iter().collect::<Vec<_>>()[..]
+    let [Protocol::Ip4(ip), Protocol::Tcp(port), Protocol::P2p(peer)] =
+        aim.target.iter().collect::<Vec<_>>()[..]
     else {
         bail!("{} is not /ip4/IP/tcp/PORT/p2p/PEER", aim.target)
     };
     // libp2p cannot choose the source address of a dial, so connect through a local TCP proxy.
     let detour = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    let target = format!("/ip4/127.0.0.1/tcp/{}/p2p/{peer}", detour.local_addr()?.port()).parse()?;
+    let target = format!(
+        "/ip4/127.0.0.1/tcp/{}/p2p/{peer}",
+        detour.local_addr()?.port()
+    )
+    .parse()?;
     let forward = async {
         loop {
             let mut near = detour.accept().await?.0;
             let socket = TcpSocket::new_v4()?;
             socket.bind((OTHER_PREFIX, 0).into())?;
             // Ignore errors: the joining node dials again.
-            let _ = copy_bidirectional(&mut near, &mut socket.connect((ip, port).into()).await?).await;
+            let _ =
+                copy_bidirectional(&mut near, &mut socket.connect((ip, port).into()).await?).await;
         }
     };
-    let aim = AttackTarget { target, ..aim.clone() };
+    let aim = AttackTarget {
+        target,
+        ..aim.clone()
+    };
     let account = new_key();
     tokio::select! {
         failed = forward => failed,
@@ -124,11 +160,19 @@ pub(crate) async fn join_from_other_prefix(aim: &AttackTarget) -> Result<u64> {
 
 /// Returns the account of the target node.
 fn sponsor(aim: &AttackTarget) -> Result<AccountId> {
-    let Some(Protocol::P2p(peer)) = aim.target.iter().last() else { bail!("{} names no peer", aim.target) };
+    let Some(Protocol::P2p(peer)) = aim.target.iter().last() else {
+        bail!("{} names no peer", aim.target)
+    };
     let is_it = |key: &[u8]| {
         libp2p::identity::ed25519::PublicKey::try_from_bytes(key)
             .is_ok_and(|key| libp2p::identity::PublicKey::from(key).to_peer_id() == peer)
     };
-    let found = aim.genesis.nodes.iter().find(|node| is_it(&node.registration.transport_key));
-    Ok(found.context("the target is no node of the genesis")?.account)
+    let found = aim
+        .genesis
+        .nodes
+        .iter()
+        .find(|node| is_it(&node.registration.transport_key));
+    Ok(found
+        .context("the target is no node of the genesis")?
+        .account)
 }

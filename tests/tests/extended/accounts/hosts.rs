@@ -1,5 +1,5 @@
-//! Key rotation for a host and its agents. Covers manual rotation on a running and on a stopped host, and automatic
-//! rotation after 30 days.
+//! Key rotation for a host and its agents. Covers manual rotation on a running and on a stopped
+//! host, and automatic rotation after 30 days.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -18,8 +18,8 @@ use serde_json::Value;
 
 use super::{DUE_MAX, json};
 
-/// The timeout for a full key rotation. A node checks its keys every ten seconds, and needs two checks if it must first
-/// generate new ones.
+/// The timeout for a full key rotation. A node checks its keys every ten seconds, and needs two
+/// checks if it must first generate new ones.
 const REPLACED_MAX: Duration = Duration::from_secs(90);
 const MONTH: Duration = Duration::from_secs(31 * 86_400);
 
@@ -32,7 +32,11 @@ struct Host {
 impl Host {
     fn of(mesh: &TestMesh, number: u32) -> Self {
         let node = mesh.node(number);
-        Self { number, config: node.config.to_str().unwrap().to_owned(), keys: node.data_dir.join("keys") }
+        Self {
+            number,
+            config: node.config.to_str().unwrap().to_owned(),
+            keys: node.data_dir.join("keys"),
+        }
     }
 
     fn identity(&self, shell: &Shell) -> Value {
@@ -46,35 +50,58 @@ impl Host {
     /// Waits until all keys of a generation are registered on the ledger.
     fn is_at(&self, mesh: &TestMesh, generation: u32) {
         wait_until("all keys are replaced", REPLACED_MAX, || {
-            let status = mesh.status(self.number).map_err(|error| error.to_string())?;
-            let row = status.duties.into_iter().find(|row| row.duty == Duty::Keys).ok_or("no duties yet")?;
-            let is_it = row.subject == format!("generation {generation}") && row.state == DutyState::Done;
-            if is_it { Ok(()) } else { Err(format!("{row:?}")) }
+            let status = mesh
+                .status(self.number)
+                .map_err(|error| error.to_string())?;
+            let row = status
+                .duties
+                .into_iter()
+                .find(|row| row.duty == Duty::Keys)
+                .ok_or("no duties yet")?;
+            let is_it =
+                row.subject == format!("generation {generation}") && row.state == DutyState::Done;
+            if is_it {
+                Ok(())
+            } else {
+                Err(format!("{row:?}"))
+            }
         });
     }
 
-    /// Waits until another node's view matches `is_heard`: either all agents are active, or some are not. Agents are
-    /// active only while their host's signed heartbeats are accepted.
+    /// Waits until another node's view matches `is_heard`: either all agents are active, or some
+    /// are not. Agents are active only while their host's signed heartbeats are accepted.
     fn is_heard(&self, mesh: &TestMesh, is_heard: bool) {
         let other = mesh.others(self.number)[0];
         wait_until("what others hear of the host", DUE_MAX * 2, || {
             let tree = mesh.tree(other).map_err(|error| error.to_string())?;
-            let (all, active) =
-                tree.sectors.iter().fold((0, 0), |(all, active), sector| (all + sector.agents, active + sector.active));
-            if all > 0 && (active == all) == is_heard { Ok(()) } else { Err(format!("{active} of {all} are active")) }
+            let (all, active) = tree.sectors.iter().fold((0, 0), |(all, active), sector| {
+                (all + sector.agents, active + sector.active)
+            });
+            if all > 0 && (active == all) == is_heard {
+                Ok(())
+            } else {
+                Err(format!("{active} of {all} are active"))
+            }
         });
     }
 }
 
-/// Starts a task on a host and suspends its sandbox, so that the part stays pending. Returns the suspended processes.
+/// Starts a task on a host and suspends its sandbox, so that the part stays pending. Returns the
+/// suspended processes.
 fn pending(mesh: &mut TestMesh, user: &Requester, host: &Host) -> (Hash, Vec<Pid>) {
-    let task =
-        user.detach(&format!("toolbox.wasm --host {} --text kept --key alice -- spin 5000", mesh.id(host.number)));
+    let task = user.detach(&format!(
+        "toolbox.wasm --host {} --text kept --key alice -- spin 5000",
+        mesh.id(host.number)
+    ));
     let node = mesh.pid(host.number);
     let suspended = wait_until("the host works on the part", DUE_MAX, || {
         let mut workers = sandbox_workers(node);
         workers.retain(|worker| kill_process(*worker, Signal::STOP).is_ok());
-        if workers.is_empty() { Err(format!("{:?}", user.tasks())) } else { Ok(workers) }
+        if workers.is_empty() {
+            Err(format!("{:?}", user.tasks()))
+        } else {
+            Ok(workers)
+        }
     });
     (task, suspended)
 }
@@ -91,12 +118,17 @@ fn host_key_rotation_loses_no_pending_work() {
     let before = host.identity(&shell);
 
     let done = host.rotate(&shell);
-    assert_eq!((done["generation"].as_u64(), done["is_in_force"].as_bool()), (Some(2), Some(true)), "{done}");
+    assert_eq!(
+        (done["generation"].as_u64(), done["is_in_force"].as_bool()),
+        (Some(2), Some(true)),
+        "{done}"
+    );
     let after = host.identity(&shell);
     assert_eq!(after["account"], before["account"]);
     assert_eq!(after["host_key"], done["host_key"]);
     assert_ne!(after["host_key"], before["host_key"]);
-    // Work that began before the rotation is paid, although the ledger rejects receipts signed with the old keys.
+    // Work that began before the rotation is paid, although the ledger rejects receipts signed with
+    // the old keys.
     for worker in suspended {
         // A worker that was already exiting is gone.
         let _ = kill_process(worker, Signal::CONT);
@@ -105,20 +137,28 @@ fn host_key_rotation_loses_no_pending_work() {
     assert_eq!(audit.finish().payments.len(), 1);
     host.is_heard(&mesh, true);
 
-    // Rotate the keys while the host is stopped. The host restarts with the keys that are registered on the ledger, and
-    // then switches to the new ones.
+    // Rotate the keys while the host is stopped. The host restarts with the keys that are
+    // registered on the ledger, and then switches to the new ones.
     assert!(mesh.stop(host.number));
     host.is_heard(&mesh, false);
     let made = host.rotate(&shell);
-    assert_eq!((made["generation"].as_u64(), made["is_in_force"].as_bool()), (Some(3), Some(false)), "{made}");
+    assert_eq!(
+        (made["generation"].as_u64(), made["is_in_force"].as_bool()),
+        (Some(3), Some(false)),
+        "{made}"
+    );
     mesh.restart(host.number);
     host.is_at(&mesh, 3);
     host.is_heard(&mesh, true);
 
     // Kill the host and backdate its key by a month, which triggers an automatic rotation.
     mesh.kill(host.number);
-    let file = File::options().write(true).open(host.keys.join("host-3.key")).unwrap();
-    file.set_modified(file.metadata().unwrap().modified().unwrap() - MONTH).unwrap();
+    let file = File::options()
+        .write(true)
+        .open(host.keys.join("host-3.key"))
+        .unwrap();
+    file.set_modified(file.metadata().unwrap().modified().unwrap() - MONTH)
+        .unwrap();
     host.is_heard(&mesh, false);
     mesh.restart(host.number);
     host.is_at(&mesh, 4);

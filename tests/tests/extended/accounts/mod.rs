@@ -41,12 +41,16 @@ fn refused(answer: &CommandOutput, code: i32, part: &str) {
 }
 
 fn made(row: &Value) -> &str {
-    row["created"][0].as_str().unwrap_or_else(|| panic!("nothing was made: {row}"))
+    row["created"][0]
+        .as_str()
+        .unwrap_or_else(|| panic!("nothing was made: {row}"))
 }
 
 /// Returns the free balance in uFTNS.
 fn balance(shell: &Shell, account: &str) -> u64 {
-    json(shell, &["wallet", "balance", account])["balance_uftns"].as_u64().unwrap()
+    json(shell, &["wallet", "balance", account])["balance_uftns"]
+        .as_u64()
+        .unwrap()
 }
 
 #[test]
@@ -57,7 +61,8 @@ fn account_commands_work_end_to_end() {
     stake::starts_empty(&shell);
     let open = proposals::open(&shell);
     payments::batch_is_atomic(&shell, home.path());
-    // Wait until all proposals are executed. Otherwise a deposit refund could change a balance during the later checks.
+    // Wait until all proposals are executed. Otherwise a deposit refund could change a balance
+    // during the later checks.
     proposals::wait_executed(&shell, &open);
     stake::unbonding_is_delayed(&shell, &mesh);
     keys::rotation_keeps_account(&shell);

@@ -9,7 +9,8 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::Value;
 
 const LARGE_BYTES: usize = 100_000_000;
-/// Prints and logs what it finds in its context. With the input `wait`, it first waits for the file `go`.
+/// Prints and logs what it finds in its context. With the input `wait`, it first waits for the file
+/// `go`.
 const SOLVER: &str = r#"cd "$(dirname "$0")"
 if [ "$(cat)" = wait ]; then
     printf %s "$MESH30K_CONTEXT" >held; mv held waiting
@@ -24,7 +25,11 @@ fn context_switches_while_calls_run_and_an_offline_member_catches_up() {
     let [ana, ben, cleo] = &mut lab.members;
     let attaching = [&*ben, &*cleo].map(|host| {
         write(host, "solver.sh", SOLVER);
-        start(host, "attach", "mesh30k agent attach solver --save --no-trial --slots 2 -- sh $PWD/solver.sh")
+        start(
+            host,
+            "attach",
+            "mesh30k agent attach solver --save --no-trial --slots 2 -- sh $PWD/solver.sh",
+        )
     });
     assert_eq!(attaching.map(|attach| attach.ended().code), [Some(0); 2]);
     write(ana, "config/version", "one");
@@ -39,7 +44,11 @@ fn context_switches_while_calls_run_and_an_offline_member_catches_up() {
     let old_directory = wait_until("a call to start", OUTCOME_TIMEOUT, || {
         fs::read_to_string(path(ben, "waiting")).map_err(|error| error.to_string())
     });
-    let calls = start(ben, "calls", "until [ -e go ]; do mesh30k run solver@ben --text x || exit; sleep 0.2; done");
+    let calls = start(
+        ben,
+        "calls",
+        "until [ -e go ]; do mesh30k run solver@ben --text x || exit; sleep 0.2; done",
+    );
     cleo.node = None;
     write(ana, "config/version", "two");
     write(ana, "config/data/weights", vec![7; LARGE_BYTES]);
@@ -55,7 +64,11 @@ fn context_switches_while_calls_run_and_an_offline_member_catches_up() {
     seen.dedup();
     assert_eq!((calls.code, seen), (Some(0), vec!["one 1", new.as_str()]));
     wait_until("the old context to be deleted", OUTCOME_TIMEOUT, || {
-        if Path::new(&old_directory).exists() { Err(old_directory.clone()) } else { Ok(()) }
+        if Path::new(&old_directory).exists() {
+            Err(old_directory.clone())
+        } else {
+            Ok(())
+        }
     });
 
     ana.node = None;
@@ -63,7 +76,10 @@ fn context_switches_while_calls_run_and_an_offline_member_catches_up() {
     cleo.resume();
     ana.wait_ready();
     cleo.wait_ready();
-    assert_eq!(ok(ana, "mesh30k run solver@cleo --timeout 5m --text x"), new);
+    assert_eq!(
+        ok(ana, "mesh30k run solver@cleo --timeout 5m --text x"),
+        new
+    );
     assert_eq!(read(cleo, "seen").trim(), new);
     assert_eq!(context_of(cleo), context_of(ben));
 
@@ -76,7 +92,12 @@ fn context_switches_while_calls_run_and_an_offline_member_catches_up() {
 /// Returns the report, also if an agent has missed the switch.
 #[track_caller]
 fn broadcast(sender: &Member, options: &str) -> Value {
-    let output = start(sender, "broadcast", &format!("mesh30k event broadcast {options} --json")).ended();
+    let output = start(
+        sender,
+        "broadcast",
+        &format!("mesh30k event broadcast {options} --json"),
+    )
+    .ended();
     serde_json::from_str(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 

@@ -1,4 +1,5 @@
-//! The Python example of the events guide acts at T, on a public network of three nodes. Other programs are not called.
+//! The Python example of the events guide acts at T, on a public network of three nodes. Other
+//! programs are not called.
 
 use std::fs::{self, File};
 use std::process::{Child, Command};
@@ -13,7 +14,8 @@ use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
 
 const PAGE: &str = include_str!("../../../../docs/guides/events.md");
-/// Overall timeout for retrying an event. Retries are needed because a machine stall can make a single event fail.
+/// Overall timeout for retrying an event. Retries are needed because a machine stall can make a
+/// single event fail.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WINDOW_US: i64 = 10_000;
 
@@ -38,22 +40,44 @@ fn documented_subscriber_acts_at_t_until_it_is_quarantined() {
     let log = calls.to_str().unwrap();
     let plain = shell.start(&["agent", "attach", "plain", "--no-trial", "--", "touch", log]);
     plain.wait_for("plain is ready");
-    wait_until("the lamp is ready", TIMEOUT, || lamp_line(&shell, "lamp is ready"));
+    wait_until("the lamp is ready", TIMEOUT, || {
+        lamp_line(&shell, "lamp is ready")
+    });
 
     wait_until("a cascade", TIMEOUT, || {
         let answer = shell.run(&["event", "cascade"]);
-        if answer.code == Some(0) { Ok(()) } else { Err(format!("{answer:?}")) }
+        if answer.code == Some(0) {
+            Ok(())
+        } else {
+            Err(format!("{answer:?}"))
+        }
     });
-    assert!(!calls.exists(), "a probe or an event called a program that does not subscribe");
+    assert!(
+        !calls.exists(),
+        "a probe or an event called a program that does not subscribe"
+    );
 
     let lamp: AttachedRow = node.as_owner().unwrap().get("/v1/agents/lamp").unwrap();
     effect_happens_at_t(&shell, lamp.agent);
 
-    let door =
-        shell.start(&["agent", "attach", "door", "--allow", "owner", "--on-event", "--no-trial", "--", "touch", log]);
+    let door = shell.start(&[
+        "agent",
+        "attach",
+        "door",
+        "--allow",
+        "owner",
+        "--on-event",
+        "--no-trial",
+        "--",
+        "touch",
+        log,
+    ]);
     door.wait_for("door is ready");
     wait_for_miss(&shell, "door", "not_allowed");
-    assert!(!calls.exists(), "the operator called a program that allows only its owner");
+    assert!(
+        !calls.exists(),
+        "the operator called a program that allows only its owner"
+    );
 
     crate::conflicts::quarantine(&mesh, 1, lamp.agent);
     wait_for_miss(&shell, &lamp.agent.to_string(), "quarantined");
@@ -63,43 +87,82 @@ fn documented_subscriber_acts_at_t_until_it_is_quarantined() {
 fn wait_for_miss(shell: &Shell, agent: &str, reason: &str) {
     wait_until(&format!("agent {agent} is {reason}"), TIMEOUT, || {
         let answer = shell.run(&["event", "broadcast", "red", "--to", agent, "--json"]);
-        let report: Value = serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
+        let report: Value =
+            serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
         let is_explained = report["acted"] == 0 && report["agents"][0].to_string().contains(reason);
-        if is_explained { Ok(()) } else { Err(report.to_string()) }
+        if is_explained {
+            Ok(())
+        } else {
+            Err(report.to_string())
+        }
     });
 }
 
 fn lamp(shell: &Shell, node: &ApiClient) -> Python {
     fs::write(shell.home().join("mesh30k.py"), shell.run_ok("agent sdk")).unwrap();
-    let example = PAGE.split("```").find_map(|block| block.strip_prefix("python")).unwrap();
+    let example = PAGE
+        .split("```")
+        .find_map(|block| block.strip_prefix("python"))
+        .unwrap();
     fs::write(shell.home().join("lamp.py"), example).unwrap();
     let mut python = Command::new("python3");
-    python.arg("lamp.py").current_dir(shell.home()).env("MESH30K_API", node.base());
-    Python(python.stdout(File::create(shell.home().join("lamp.out")).unwrap()).spawn().unwrap())
+    python
+        .arg("lamp.py")
+        .current_dir(shell.home())
+        .env("MESH30K_API", node.base());
+    Python(
+        python
+            .stdout(File::create(shell.home().join("lamp.out")).unwrap())
+            .spawn()
+            .unwrap(),
+    )
 }
 
-/// Searches the example program's output for a line that starts with `begin`, and returns the rest of that line. If
-/// there is none, the error is the full output.
+/// Searches the example program's output for a line that starts with `begin`, and returns the rest
+/// of that line. If there is none, the error is the full output.
 fn lamp_line(shell: &Shell, begin: &str) -> Result<String, String> {
     let printed = fs::read_to_string(shell.home().join("lamp.out")).unwrap();
-    let rest = printed.lines().find_map(|line| line.strip_prefix(begin)).map(str::to_owned);
+    let rest = printed
+        .lines()
+        .find_map(|line| line.strip_prefix(begin))
+        .map(str::to_owned);
     rest.ok_or(printed)
 }
 
-/// Checks that the program acts at the target time, according to its own reading of the system clock. Earlier attempts
-/// are rechecked too, because the program's output may arrive after the report.
+/// Checks that the program acts at the target time, according to its own reading of the system
+/// clock. Earlier attempts are rechecked too, because the program's output may arrive after the
+/// report.
 fn effect_happens_at_t(shell: &Shell, lamp: AgentId) {
     let mut targets_us: Vec<i64> = Vec::new();
     wait_until("an effect within 10 ms of T", TIMEOUT, || {
         let text = format!("green-{}", targets_us.len());
-        let answer = shell.run(&["event", "broadcast", &text, "--to", &lamp.to_string(), "--json"]);
-        let output: Value = serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
+        let answer = shell.run(&[
+            "event",
+            "broadcast",
+            &text,
+            "--to",
+            &lamp.to_string(),
+            "--json",
+        ]);
+        let output: Value =
+            serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
         targets_us.push(output["at_us"].as_i64().unwrap());
-        let acted_us = |number| lamp_line(shell, &format!("green-{number} ")).ok()?.parse::<i64>().ok();
-        let errors_us: Vec<i64> =
-            (0_u32..).zip(&targets_us).filter_map(|(number, at_us)| Some(acted_us(number)? - at_us)).collect();
+        let acted_us = |number| {
+            lamp_line(shell, &format!("green-{number} "))
+                .ok()?
+                .parse::<i64>()
+                .ok()
+        };
+        let errors_us: Vec<i64> = (0_u32..)
+            .zip(&targets_us)
+            .filter_map(|(number, at_us)| Some(acted_us(number)? - at_us))
+            .collect();
         println!("effects {errors_us:?} us after T");
         let is_met = output["acted"] == 1 && errors_us.iter().any(|us| us.abs() <= WINDOW_US);
-        if is_met { Ok(()) } else { Err(format!("{errors_us:?} us after T; {output}")) }
+        if is_met {
+            Ok(())
+        } else {
+            Err(format!("{errors_us:?} us after T; {output}"))
+        }
     });
 }

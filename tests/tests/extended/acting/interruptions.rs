@@ -39,10 +39,17 @@ fn interrupted_action_has_a_true_report() {
     cleo.node = None;
     offline_member_is_not_replaced(ana, &mut witness);
     let actions = witness.calls("act");
-    let mut distinct: Vec<_> = actions.iter().map(|action| (&action.event, &action.name)).collect();
+    let mut distinct: Vec<_> = actions
+        .iter()
+        .map(|action| (&action.event, &action.name))
+        .collect();
     distinct.sort();
     distinct.dedup();
-    assert_eq!(distinct.len(), actions.len(), "a program acted twice: {actions:?}");
+    assert_eq!(
+        distinct.len(),
+        actions.len(),
+        "a program acted twice: {actions:?}"
+    );
 }
 
 #[test]
@@ -51,19 +58,32 @@ fn host_whose_clock_is_a_minute_off_acts_at_t() {
     let mut lab = Lab::start();
     let [ana, _, cleo] = &mut lab.members;
     let mut witness = Witness::new(&ana.shell);
-    ok(cleo, &format!("mesh30k agent attach camera --on-event --save -- {}", witness.script("camera", "")));
+    ok(
+        cleo,
+        &format!(
+            "mesh30k agent attach camera --on-event --save -- {}",
+            witness.script("camera", "")
+        ),
+    );
     let library = ok(cleo, "faketime -m -f +0 printenv LD_PRELOAD");
     for error_s in ["+60", "-60"] {
-        let clock = format!("LD_PRELOAD='{library}' FAKETIME={error_s} FAKETIME_DONT_FAKE_MONOTONIC=1");
+        let clock =
+            format!("LD_PRELOAD='{library}' FAKETIME={error_s} FAKETIME_DONT_FAKE_MONOTONIC=1");
         cleo.node = None;
-        cleo.node = Some(cleo.shell.paste("node", &format!("exec env {clock} mesh30k join")));
+        cleo.node = Some(
+            cleo.shell
+                .paste("node", &format!("exec env {clock} mesh30k join")),
+        );
         repeat_until_acted(ana, &mut witness, &["camera"], 1);
     }
 }
 
 /// Starts a broadcast, and returns it with its event's id once the lamps have prepared.
 fn prepared(ana: &Member, witness: &Witness) -> (Background, String) {
-    let command = broadcast(&ana.shell, &format!("--to {} --in 4s --timeout 2s", HEALTHY.join(",")));
+    let command = broadcast(
+        &ana.shell,
+        &format!("--to {} --in 4s --timeout 2s", HEALTHY.join(",")),
+    );
     let event = event_id(&command);
     witness.wait_for(&event, "prepare", &LAMPS);
     (command, event)
@@ -71,8 +91,16 @@ fn prepared(ana: &Member, witness: &Witness) -> (Background, String) {
 
 #[track_caller]
 fn assert_all_missed(report: &Report, reason: MissReason) {
-    assert_eq!(HEALTHY.map(|name| report.reason(name)), [Some(reason); 4], "{report:?}");
-    assert_eq!((report.code, report.counts.acted), (Some(1), 0), "{report:?}");
+    assert_eq!(
+        HEALTHY.map(|name| report.reason(name)),
+        [Some(reason); 4],
+        "{report:?}"
+    );
+    assert_eq!(
+        (report.code, report.counts.acted),
+        (Some(1), 0),
+        "{report:?}"
+    );
 }
 
 fn cancellation_stops_everyone(ana: &Member, witness: &mut Witness) {
@@ -84,7 +112,13 @@ fn cancellation_stops_everyone(ana: &Member, witness: &mut Witness) {
     let event = event_id(&distant);
     ok(ana, &format!("mesh30k event cancel {event}"));
     assert_all_missed(&witness.check(&distant.ended()), MissReason::Cancelled);
-    assert!(witness.calls("prepare").iter().all(|call| call.event != event), "a program prepared two hours early");
+    assert!(
+        witness
+            .calls("prepare")
+            .iter()
+            .all(|call| call.event != event),
+        "a program prepared two hours early"
+    );
 }
 
 fn freeze_stops_everyone(ana: &Member, witness: &mut Witness) {
@@ -97,7 +131,11 @@ fn freeze_stops_everyone(ana: &Member, witness: &mut Witness) {
 fn wait_thawed(member: &Member) {
     wait_until("the thaw", OUTCOME_TIMEOUT, || {
         let status = member.shell.run(&["status"]).stdout;
-        if status.contains("FROZEN") { Err(status) } else { Ok(()) }
+        if status.contains("FROZEN") {
+            Err(status)
+        } else {
+            Ok(())
+        }
     });
 }
 
@@ -108,15 +146,22 @@ fn missed_minimum_stops_everyone(ana: &Member, witness: &mut Witness) {
     assert_eq!(report.reason("refuses"), Some(MissReason::Refused));
 
     let report = witness.check(&broadcast(&ana.shell, "--min 4 --in 3s").ended());
-    assert_eq!((report.code, report.counts.acted), (Some(0), 4), "{report:?}");
+    assert_eq!(
+        (report.code, report.counts.acted),
+        (Some(0), 4),
+        "{report:?}"
+    );
 }
 
 fn late_context_is_not_switched(ana: &Member, witness: &mut Witness) {
     // After a stall, the event itself can miss so near a T.
     wait_until("a context that arrives too late", OUTCOME_TIMEOUT, || {
         ok(ana, "head -c 30000000 /dev/urandom >weights");
-        let output =
-            broadcast(&ana.shell, "--to lamp-b --file project/weights --in 300ms --force --timeout 2s").ended();
+        let output = broadcast(
+            &ana.shell,
+            "--to lamp-b --file project/weights --in 300ms --force --timeout 2s",
+        )
+        .ended();
         let report = check_if_sent(witness, &output)?;
         if report.reason("lamp-b") == Some(MissReason::ContextUnavailable) {
             Ok(())
@@ -132,11 +177,23 @@ fn suspended_member_does_not_act_late(ana: &Member, cleo: &Member, witness: &mut
     node.signal(Signal::STOP);
     let report = witness.check(&command.ended());
     node.signal(Signal::CONT);
-    assert_eq!((report.code, report.reason("lamp-c")), (Some(1), Some(MissReason::NoAnswer)), "{report:?}");
-    assert_eq!(report.counts.acted, 3, "the others count even if Cleo was their cluster lead: {report:?}");
+    assert_eq!(
+        (report.code, report.reason("lamp-c")),
+        (Some(1), Some(MissReason::NoAnswer)),
+        "{report:?}"
+    );
+    assert_eq!(
+        report.counts.acted, 3,
+        "the others count even if Cleo was their cluster lead: {report:?}"
+    );
 
     repeat_until_acted(ana, witness, &HEALTHY, 4);
-    assert!(!witness.calls("act").iter().any(|action| action.event == event && action.name == "lamp-c"));
+    assert!(
+        !witness
+            .calls("act")
+            .iter()
+            .any(|action| action.event == event && action.name == "lamp-c")
+    );
 }
 
 fn restarted_requester_admits_the_lost_report(ana: &mut Member, witness: &Witness) {
@@ -145,29 +202,51 @@ fn restarted_requester_admits_the_lost_report(ana: &mut Member, witness: &Witnes
     ana.node = None;
     ana.resume();
     let lost = command.ended();
-    assert!(lost.code != Some(0) && unwrapped(&lost.stderr).contains("may still act"), "{lost:?}");
+    assert!(
+        lost.code != Some(0) && unwrapped(&lost.stderr).contains("may still act"),
+        "{lost:?}"
+    );
     witness.wait_for(&event, "act", &["lamp-b", "lamp-c", "camera"]);
     ana.wait_ready();
     let actions = witness.calls("act");
-    let is_early = actions.iter().any(|action| action.event == event && action.time_us < at_us - CLOCK_ERROR_US);
+    let is_early = actions
+        .iter()
+        .any(|action| action.event == event && action.time_us < at_us - CLOCK_ERROR_US);
     assert!(!is_early, "T is {at_us}: {actions:?}");
 }
 
 fn offline_member_is_not_replaced(ana: &Member, witness: &mut Witness) {
     let report = repeat_until_acted(ana, witness, &HEALTHY, 3);
-    assert_eq!((report.code, report.counts.selected, report.counts.hedged), (Some(1), 4, 0), "{report:?}");
+    assert_eq!(
+        (report.code, report.counts.selected, report.counts.hedged),
+        (Some(1), 4, 0),
+        "{report:?}"
+    );
     assert_eq!(report.reason("lamp-c"), Some(MissReason::NoAnswer));
 }
 
-/// Repeats a broadcast while the mesh may still be replacing a coordinator or cluster lead. Every report must be true.
+/// Repeats a broadcast while the mesh may still be replacing a coordinator or cluster lead. Every
+/// report must be true.
 fn repeat_until_acted(ana: &Member, witness: &mut Witness, names: &[&str], acted: u64) -> Report {
     wait_until(&format!("{acted} programs act"), OUTCOME_TIMEOUT, || {
-        let output = broadcast(&ana.shell, &format!("--to {} --in 1s --timeout 2s", names.join(","))).ended();
+        let output = broadcast(
+            &ana.shell,
+            &format!("--to {} --in 1s --timeout 2s", names.join(",")),
+        )
+        .ended();
         let report = check_if_sent(witness, &output)?;
-        if report.counts.acted == acted { Ok(report) } else { Err(format!("{report:?}")) }
+        if report.counts.acted == acted {
+            Ok(report)
+        } else {
+            Err(format!("{report:?}"))
+        }
     })
 }
 
 fn check_if_sent(witness: &mut Witness, output: &CommandOutput) -> Result<Report, String> {
-    if output.stdout.contains("has_summary") { Ok(witness.check(output)) } else { Err(format!("{output:?}")) }
+    if output.stdout.contains("has_summary") {
+        Ok(witness.check(output))
+    } else {
+        Err(format!("{output:?}"))
+    }
 }

@@ -1,4 +1,5 @@
-//! Real programs act at one instant. Each test compares a report with the logs of the programs themselves.
+//! Real programs act at one instant. Each test compares a report with the logs of the programs
+//! themselves.
 
 mod absent;
 mod actions;

@@ -13,9 +13,16 @@ do(retries=2, after=first) {
 #[test]
 fn retries_do_not_repeat_an_event() {
     let ana = started("ana", "init", "lab");
-    write(&ana, "camera.sh", r#"read -r order; echo "$order" >> calls; [ "$order" = shoot ]"#);
+    write(
+        &ana,
+        "camera.sh",
+        r#"read -r order; echo "$order" >> calls; [ "$order" = shoot ]"#,
+    );
     write(&ana, "go.plan", PLAN);
-    ok(&ana, "mesh30k agent attach camera --on-event --save -- sh camera.sh");
+    ok(
+        &ana,
+        "mesh30k agent attach camera --on-event --save -- sh camera.sh",
+    );
     exits(&ana, 1, "mesh30k plan run go.plan --yes", &["file.join"]);
     assert_eq!(read(&ana, "calls"), "jam\nshoot\n");
 }

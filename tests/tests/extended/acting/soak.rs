@@ -29,16 +29,25 @@ const DRAIN: Duration = Duration::from_secs(5);
 #[test]
 #[ignore = "sends 1,000 events under faults, for about five minutes: make soak"]
 fn reports_agree_with_logs_under_random_faults() {
-    let setting = |name: &str, default: u64| env::var(name).map_or(default, |value| value.parse().expect("a number"));
+    let setting = |name: &str, default: u64| {
+        env::var(name).map_or(default, |value| value.parse().expect("a number"))
+    };
     let events = setting("EVENTS", EVENTS);
     let seed = setting("SEED", 1);
     eprintln!("EVENTS={events} SEED={seed}");
     let mut lab = Lab::start();
     let requester = Shell::new(lab.ana().shell.home());
     let log = requester.home().join("actions.log");
-    let mut programs: Vec<Program> = lab.members.iter().flat_map(|member| Program::start_on(member, &log)).collect();
+    let mut programs: Vec<Program> = lab
+        .members
+        .iter()
+        .flat_map(|member| Program::start_on(member, &log))
+        .collect();
     // A restarted program keeps its id.
-    let owners = lab.members.iter().map(|member| member.api().as_owner().unwrap());
+    let owners = lab
+        .members
+        .iter()
+        .map(|member| member.api().as_owner().unwrap());
     let rows = owners.flat_map(|owner| owner.get::<Vec<AttachedRow>>("/v1/agents").unwrap());
     let names: BTreeMap<_, _> = rows.map(|row| (row.agent, row.name.to_string())).collect();
 
@@ -51,22 +60,62 @@ fn reports_agree_with_logs_under_random_faults() {
         // The injectors must also stop if a sender panics.
         let sent = scope.spawn(|| send_all(&requester, events, seed)).join();
         is_over.store(true, Ordering::Relaxed);
-        (sent, injectors.map(|injector| injector.join().unwrap()).concat())
+        (
+            sent,
+            injectors.map(|injector| injector.join().unwrap()).concat(),
+        )
     });
     let reports = sent.unwrap();
     pause(DRAIN);
 
-    let audit = Audit::of(&reports, &fs::read_to_string(log).unwrap(), &names, &injections);
-    let injected = Fault::ALL.map(|fault| (fault, injections.iter().filter(|it| it.fault == fault).count() as u64));
-    eprintln!("{events} events, {} reports, {} agents\n{injected:?}\n{:#?}", reports.len(), names.len(), audit.counts);
-    assert!(audit.violations.is_empty(), "{} violations:\n{}", audit.violations.len(), audit.violations.join("\n"));
-    assert!(reports.len() as u64 >= events * 3 / 4, "too many reports were lost");
-    assert!(audit.counts.confirmed >= events * names.len() as u64 / 3, "too few agents acted");
+    let audit = Audit::of(
+        &reports,
+        &fs::read_to_string(log).unwrap(),
+        &names,
+        &injections,
+    );
+    let injected = Fault::ALL.map(|fault| {
+        (
+            fault,
+            injections.iter().filter(|it| it.fault == fault).count() as u64,
+        )
+    });
+    eprintln!(
+        "{events} events, {} reports, {} agents\n{injected:?}\n{:#?}",
+        reports.len(),
+        names.len(),
+        audit.counts
+    );
+    assert!(
+        audit.violations.is_empty(),
+        "{} violations:\n{}",
+        audit.violations.len(),
+        audit.violations.join("\n")
+    );
+    assert!(
+        reports.len() as u64 >= events * 3 / 4,
+        "too many reports were lost"
+    );
+    assert!(
+        audit.counts.confirmed >= events * names.len() as u64 / 3,
+        "too few agents acted"
+    );
     let least = events.div_ceil(250);
-    assert!(injected.iter().all(|(_, count)| *count >= least), "a fault was injected fewer than {least} times");
-    for reason in [MissReason::NoProgram, MissReason::NoAnswer, MissReason::Frozen, MissReason::Cancelled] {
+    assert!(
+        injected.iter().all(|(_, count)| *count >= least),
+        "a fault was injected fewer than {least} times"
+    );
+    for reason in [
+        MissReason::NoProgram,
+        MissReason::NoAnswer,
+        MissReason::Frozen,
+        MissReason::Cancelled,
+    ] {
         let misses = audit.counts.misses.get(&reason);
-        assert!(misses.is_some_and(|count| *count >= least), "too few faults hit an event: {misses:?} of {reason:?}");
+        assert!(
+            misses.is_some_and(|count| *count >= least),
+            "too few faults hit an event: {misses:?} of {reason:?}"
+        );
     }
 }
 
@@ -77,16 +126,26 @@ fn send_all(requester: &Shell, events: u64, seed: u64) -> Vec<Report> {
         let mut dice = Dice::new(seed, &name);
         let share = (sender..events).step_by(SENDERS as usize);
         share
-            .filter_map(|_| wait_until("an event starts", RECOVERY_MAX, || send(requester, &name, &mut dice)))
+            .filter_map(|_| {
+                wait_until("an event starts", RECOVERY_MAX, || {
+                    send(requester, &name, &mut dice)
+                })
+            })
             .collect()
     };
     thread::scope(|scope| {
-        let senders: Vec<_> = (0..SENDERS).map(|sender| scope.spawn(move || send_share(sender))).collect();
-        senders.into_iter().flat_map(|sender| sender.join().unwrap()).collect()
+        let senders: Vec<_> = (0..SENDERS)
+            .map(|sender| scope.spawn(move || send_share(sender)))
+            .collect();
+        senders
+            .into_iter()
+            .flat_map(|sender| sender.join().unwrap())
+            .collect()
     })
 }
 
-/// Sends one event, and cancels one in ten near T. Fails if the event did not start, as during a freeze.
+/// Sends one event, and cancels one in ten near T. Fails if the event did not start, as during a
+/// freeze.
 fn send(requester: &Shell, name: &str, dice: &mut Dice) -> Result<Option<Report>, String> {
     pause(dice.millis(0..1_000));
     let broadcast = requester.paste(name, BROADCAST);
@@ -94,16 +153,25 @@ fn send(requester: &Shell, name: &str, dice: &mut Dice) -> Result<Option<Report>
         pause(dice.millis(1_200..2_200));
         if let Some(id) = announced_id(&broadcast.said()) {
             // The cancellation may be too late. The report must be true either way.
-            requester.paste(&format!("{name}-cancel"), &format!("exec mesh30k event cancel {id}")).ended();
+            requester
+                .paste(
+                    &format!("{name}-cancel"),
+                    &format!("exec mesh30k event cancel {id}"),
+                )
+                .ended();
         }
     }
     let output = broadcast.ended();
     if output.stdout.contains("\"has_summary\"") {
         return Ok(Some(serde_json::from_str(&output.stdout).unwrap()));
     }
-    announced_id(&output.stderr).map(|_| None).ok_or_else(|| format!("{output:?}"))
+    announced_id(&output.stderr)
+        .map(|_| None)
+        .ok_or_else(|| format!("{output:?}"))
 }
 
 fn announced_id(output: &str) -> Option<EventId> {
-    output.lines().find_map(|line| line.strip_prefix("event ")?.split_once(':')?.0.parse().ok())
+    output
+        .lines()
+        .find_map(|line| line.strip_prefix("event ")?.split_once(':')?.0.parse().ok())
 }

@@ -21,7 +21,9 @@ fn group_attaches_and_detaches_as_a_whole() {
     let ana = started("ana", "init", "lab");
     let owner = ana.api().as_owner().unwrap();
     let attach = |agents: Vec<Value>| -> Result<GroupAnswer, String> {
-        owner.post("/v1/agent-groups", &json!({ "agents": agents })).map_err(|error| error.to_string())
+        owner
+            .post("/v1/agent-groups", &json!({ "agents": agents }))
+            .map_err(|error| error.to_string())
     };
     let invalid = [
         ("name", json!("first"), "more than once"),
@@ -37,25 +39,74 @@ fn group_attaches_and_detaches_as_a_whole() {
         assert!(refusal.contains(words), "{field}: {refusal}");
     }
 
-    let group = attach((0..GROUP_SIZE).map(|number| subscriber(&format!("camera-{number}"))).collect()).unwrap();
-    assert_eq!(owner.get::<Vec<AttachedRow>>("/v1/agents").unwrap().len(), GROUP_SIZE);
-    assert!(owner.get::<Vec<CheckpointRow>>("/v1/checkpoints").unwrap().is_empty());
-    assert!(attach(vec![subscriber("camera-7")]).unwrap_err().contains("already attached"));
+    let group = attach(
+        (0..GROUP_SIZE)
+            .map(|number| subscriber(&format!("camera-{number}")))
+            .collect(),
+    )
+    .unwrap();
+    assert_eq!(
+        owner.get::<Vec<AttachedRow>>("/v1/agents").unwrap().len(),
+        GROUP_SIZE
+    );
+    assert!(
+        owner
+            .get::<Vec<CheckpointRow>>("/v1/checkpoints")
+            .unwrap()
+            .is_empty()
+    );
+    assert!(
+        attach(vec![subscriber("camera-7")])
+            .unwrap_err()
+            .contains("already attached")
+    );
     assert!(ok(&ana, "mesh30k agent show camera-7").contains("3,600"));
     let call: Result<Value, _> = owner.post("/v1/agents/camera-7/trial", &json!({ "input": "" }));
-    assert!(call.unwrap_err().to_string().contains("only acts on events"));
+    assert!(
+        call.unwrap_err()
+            .to_string()
+            .contains("only acts on events")
+    );
 
-    let _: Value = ana.api().with_token(&group.token).post("/v1/work/detach", &json!({})).unwrap();
-    assert!(owner.get::<Vec<AttachedRow>>("/v1/agents").unwrap().is_empty());
-    assert_eq!(attach(vec![subscriber("lamp")]).unwrap().agents, group.agents[..1], "ids are reused");
+    let _: Value = ana
+        .api()
+        .with_token(&group.token)
+        .post("/v1/work/detach", &json!({}))
+        .unwrap();
+    assert!(
+        owner
+            .get::<Vec<AttachedRow>>("/v1/agents")
+            .unwrap()
+            .is_empty()
+    );
+    assert_eq!(
+        attach(vec![subscriber("lamp")]).unwrap().agents,
+        group.agents[..1],
+        "ids are reused"
+    );
     let found = ok(&ana, "mesh30k mesh find --capability actuate --json");
-    assert!(found.contains("lamp") && !found.contains("camera"), "{found}");
-    wait_until("the list and the map to omit detached ids", OUTCOME_TIMEOUT, || {
-        let rows: Vec<AgentRow> = owner.get("/v1/mesh/agents?limit=1000").unwrap();
-        let layout: MeshLayout = owner.get("/v1/mesh/layout").unwrap();
-        let mapped = layout.sectors.into_iter().flat_map(|sector| sector.clusters).flat_map(|cluster| cluster.agents);
-        let shown = mapped.chain(rows.iter().map(|row| row.agent));
-        let of_group: Vec<_> = shown.filter(|agent| group.agents.contains(agent)).collect();
-        if of_group == [group.agents[0]; 2] { Ok(()) } else { Err(format!("{of_group:?}")) }
-    });
+    assert!(
+        found.contains("lamp") && !found.contains("camera"),
+        "{found}"
+    );
+    wait_until(
+        "the list and the map to omit detached ids",
+        OUTCOME_TIMEOUT,
+        || {
+            let rows: Vec<AgentRow> = owner.get("/v1/mesh/agents?limit=1000").unwrap();
+            let layout: MeshLayout = owner.get("/v1/mesh/layout").unwrap();
+            let mapped = layout
+                .sectors
+                .into_iter()
+                .flat_map(|sector| sector.clusters)
+                .flat_map(|cluster| cluster.agents);
+            let shown = mapped.chain(rows.iter().map(|row| row.agent));
+            let of_group: Vec<_> = shown.filter(|agent| group.agents.contains(agent)).collect();
+            if of_group == [group.agents[0]; 2] {
+                Ok(())
+            } else {
+                Err(format!("{of_group:?}"))
+            }
+        },
+    );
 }

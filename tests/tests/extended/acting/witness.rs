@@ -1,4 +1,5 @@
-//! Programs that log each call with the machine's real clock, and the comparison of event reports with that log.
+//! Programs that log each call with the machine's real clock, and the comparison of event reports
+//! with that log.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,9 +13,9 @@ use tempfile::TempDir;
 
 use super::CLOCK_ERROR_US;
 
-/// Takes the same arguments as witness.py, and writes the same lines. It reads the clock without libfaketime.
-const PLAIN_PROGRAM: &str =
-    r#"echo "${MESH30K_EVENT_ID:-job} $2 act $(env -u LD_PRELOAD date +%s%6N) $(od -An -tx1 | tr -d ' \n')" >>"$1""#;
+/// Takes the same arguments as witness.py, and writes the same lines. It reads the clock without
+/// libfaketime.
+const PLAIN_PROGRAM: &str = r#"echo "${MESH30K_EVENT_ID:-job} $2 act $(env -u LD_PRELOAD date +%s%6N) $(od -An -tx1 | tr -d ' \n')" >>"$1""#;
 
 /// One line of the log.
 #[derive(Debug)]
@@ -36,7 +37,10 @@ pub(super) struct Report {
 impl Report {
     #[track_caller]
     pub(super) fn row(&self, name: &str) -> &EventAgentRow {
-        self.rows.iter().find(|row| is_named(row, name)).unwrap_or_else(|| panic!("no {name} in {self:?}"))
+        self.rows
+            .iter()
+            .find(|row| is_named(row, name))
+            .unwrap_or_else(|| panic!("no {name} in {self:?}"))
     }
 
     #[track_caller]
@@ -53,7 +57,10 @@ pub(super) struct Witness {
 
 impl Witness {
     pub(super) fn new(shell: &Shell) -> Self {
-        let witness = Self { dir: tempfile::tempdir().unwrap(), reports: Vec::new() };
+        let witness = Self {
+            dir: tempfile::tempdir().unwrap(),
+            reports: Vec::new(),
+        };
         fs::write(witness.file("mesh30k.py"), shell.run_ok("agent sdk")).unwrap();
         fs::write(witness.file("witness.py"), include_str!("witness.py")).unwrap();
         fs::write(witness.file("log"), "").unwrap();
@@ -62,23 +69,46 @@ impl Witness {
 
     /// Serves subscribers from one Python process, at the node with the address `api`.
     pub(super) fn attach_sdk(&self, api: &str, names: &[&str]) -> Background {
-        self.attach(api, names[0], &format!("python3 witness.py log {}", names.join(" ")))
+        self.attach(
+            api,
+            names[0],
+            &format!("python3 witness.py log {}", names.join(" ")),
+        )
     }
 
     /// Attaches a shell script that logs its call and then runs `ending`.
-    pub(super) fn attach_plain(&self, api: &str, name: &str, flags: &str, ending: &str) -> Background {
-        self.attach(api, name, &format!("mesh30k agent attach {name} {flags} -- {}", self.script(name, ending)))
+    pub(super) fn attach_plain(
+        &self,
+        api: &str,
+        name: &str,
+        flags: &str,
+        ending: &str,
+    ) -> Background {
+        self.attach(
+            api,
+            name,
+            &format!(
+                "mesh30k agent attach {name} {flags} -- {}",
+                self.script(name, ending)
+            ),
+        )
     }
 
     /// Writes the script of a plain program, and returns the command that runs it.
     pub(super) fn script(&self, name: &str, ending: &str) -> String {
         let script = self.file(&format!("{name}.sh"));
         fs::write(&script, format!("{PLAIN_PROGRAM}\n{ending}\n")).unwrap();
-        format!("sh {} {} {name}", script.display(), self.file("log").display())
+        format!(
+            "sh {} {} {name}",
+            script.display(),
+            self.file("log").display()
+        )
     }
 
     fn attach(&self, api: &str, name: &str, command: &str) -> Background {
-        Shell::new(self.dir.path()).with("MESH30K_API", api).paste(name, &format!("exec {command}"))
+        Shell::new(self.dir.path())
+            .with("MESH30K_API", api)
+            .paste(name, &format!("exec {command}"))
     }
 
     /// Returns the calls so far of one step: `prepare`, `ready` or `act`.
@@ -92,26 +122,47 @@ impl Witness {
                 payload_hex: fields[4].to_owned(),
             })
         };
-        fs::read_to_string(self.file("log")).unwrap().split_inclusive('\n').filter_map(parse).collect()
+        fs::read_to_string(self.file("log"))
+            .unwrap()
+            .split_inclusive('\n')
+            .filter_map(parse)
+            .collect()
     }
 
     /// Waits until each of `names` has logged `step` in `event`.
     #[track_caller]
     pub(super) fn wait_for(&self, event: &str, step: &str, names: &[&str]) {
-        wait_until(&format!("{names:?} {step} in event {event}"), OUTCOME_TIMEOUT, || {
-            let calls = self.calls(step);
-            let has_logged = |name: &&str| calls.iter().any(|call| call.event == event && call.name == *name);
-            if names.iter().all(has_logged) { Ok(()) } else { Err(format!("{calls:?}")) }
-        });
+        wait_until(
+            &format!("{names:?} {step} in event {event}"),
+            OUTCOME_TIMEOUT,
+            || {
+                let calls = self.calls(step);
+                let has_logged = |name: &&str| {
+                    calls
+                        .iter()
+                        .any(|call| call.event == event && call.name == *name)
+                };
+                if names.iter().all(has_logged) {
+                    Ok(())
+                } else {
+                    Err(format!("{calls:?}"))
+                }
+            },
+        );
     }
 
-    /// Parses a report and compares it with the log. Compares the earlier reports again, because a program that they
-    /// excuse may have acted since.
+    /// Parses a report and compares it with the log. Compares the earlier reports again, because a
+    /// program that they excuse may have acted since.
     #[track_caller]
     pub(super) fn check(&mut self, output: &CommandOutput) -> Report {
-        let json: Value = serde_json::from_str(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
+        let json: Value = serde_json::from_str(&output.stdout)
+            .unwrap_or_else(|error| panic!("{error}: {output:?}"));
         let rows = serde_json::from_value(json["agents"].clone()).unwrap();
-        let report = Report { code: output.code, counts: serde_json::from_value(json).unwrap(), rows };
+        let report = Report {
+            code: output.code,
+            counts: serde_json::from_value(json).unwrap(),
+            rows,
+        };
         self.reports.push(report.clone());
         for report in &self.reports {
             self.compare(report);
@@ -121,18 +172,40 @@ impl Witness {
 
     fn compare(&self, report: &Report) {
         let Report { counts, rows, .. } = report;
-        let count = |holds: fn(&EventAgentRow) -> bool| rows.iter().filter(|row| holds(row)).count() as u64;
-        let counted = [rows.len() as u64, count(EventAgentRow::has_acted), count(EventAgentRow::is_on_time)];
-        assert_eq!([counts.selected, counts.acted, counts.on_time], counted, "{report:?}");
+        let count =
+            |holds: fn(&EventAgentRow) -> bool| rows.iter().filter(|row| holds(row)).count() as u64;
+        let counted = [
+            rows.len() as u64,
+            count(EventAgentRow::has_acted),
+            count(EventAgentRow::is_on_time),
+        ];
+        assert_eq!(
+            [counts.selected, counts.acted, counts.on_time],
+            counted,
+            "{report:?}"
+        );
 
         let event = counts.event.to_string();
-        let actions: Vec<_> = self.calls("act").into_iter().filter(|call| call.event == event).collect();
+        let actions: Vec<_> = self
+            .calls("act")
+            .into_iter()
+            .filter(|call| call.event == event)
+            .collect();
         let handlers = self.calls("prepare");
         for action in &actions {
-            // The SDK reads the clock before the action. A plain program may log before its supervisor sees it start.
+            // The SDK reads the clock before the action. A plain program may log before its
+            // supervisor sees it start.
             let uses_sdk = handlers.iter().any(|handler| handler.name == action.name);
-            let error_us = report.row(&action.name).start_error_us.filter(|_| uses_sdk).unwrap_or(0).max(0);
-            assert!(action.time_us >= counts.at_us + error_us - CLOCK_ERROR_US, "{action:?} is early: {report:?}");
+            let error_us = report
+                .row(&action.name)
+                .start_error_us
+                .filter(|_| uses_sdk)
+                .unwrap_or(0)
+                .max(0);
+            assert!(
+                action.time_us >= counts.at_us + error_us - CLOCK_ERROR_US,
+                "{action:?} is early: {report:?}"
+            );
         }
         for row in rows.iter().filter(|row| row.name.is_some()) {
             let allowed = match &row.miss {
@@ -141,8 +214,14 @@ impl Witness {
                 Some(_) => 0..=0,
                 None => panic!("{row:?} has neither a start nor a reason"),
             };
-            let logged = actions.iter().filter(|action| is_named(row, &action.name)).count();
-            assert!(allowed.contains(&logged), "{row:?} logged {logged} actions in event {event}");
+            let logged = actions
+                .iter()
+                .filter(|action| is_named(row, &action.name))
+                .count();
+            assert!(
+                allowed.contains(&logged),
+                "{row:?} logged {logged} actions in event {event}"
+            );
         }
     }
 
@@ -155,23 +234,37 @@ fn is_named(row: &EventAgentRow, name: &str) -> bool {
     row.name.is_some_and(|own| own.as_str() == name)
 }
 
-/// Waits until the programs have attached, and an event from `sender` would select `subscribers` of them.
+/// Waits until the programs have attached, and an event from `sender` would select `subscribers` of
+/// them.
 #[track_caller]
 pub(super) fn wait_attached(sender: &Shell, programs: &[Background], subscribers: u64) {
     for program in programs {
         program.wait_for("ready until Ctrl-C");
     }
-    wait_until(&format!("{subscribers} subscribers"), OUTCOME_TIMEOUT, || {
-        let output = sender.run(&["event", "cascade", "--dry-run", "--json"]);
-        let is_complete = serde_json::from_str(&output.stdout).is_ok_and(|plan: Value| plan["programs"] == subscribers);
-        if is_complete { Ok(()) } else { Err(format!("{output:?}")) }
-    });
+    wait_until(
+        &format!("{subscribers} subscribers"),
+        OUTCOME_TIMEOUT,
+        || {
+            let output = sender.run(&["event", "cascade", "--dry-run", "--json"]);
+            let is_complete = serde_json::from_str(&output.stdout)
+                .is_ok_and(|plan: Value| plan["programs"] == subscribers);
+            if is_complete {
+                Ok(())
+            } else {
+                Err(format!("{output:?}"))
+            }
+        },
+    );
 }
 
-/// Starts `event broadcast` with the message `ff 00 0a`, which is not text. Even a degraded mesh accepts its priority.
+/// Starts `event broadcast` with the message `ff 00 0a`, which is not text. Even a degraded mesh
+/// accepts its priority.
 pub(super) fn broadcast(sender: &Shell, options: &str) -> Background {
     fs::write(sender.home().join("message"), b"\xff\0\n").unwrap();
-    sender.paste("broadcast", &format!("exec mesh30k event broadcast - {options} --priority 3 --json <message"))
+    sender.paste(
+        "broadcast",
+        &format!("exec mesh30k event broadcast - {options} --priority 3 --json <message"),
+    )
 }
 
 /// Waits until a broadcast has announced its event, and returns the event's id.
@@ -179,7 +272,9 @@ pub(super) fn broadcast(sender: &Shell, options: &str) -> Background {
 pub(super) fn event_id(command: &Background) -> String {
     wait_until("the event is sent", OUTCOME_TIMEOUT, || {
         let said = command.said();
-        let id = said.lines().find_map(|line| Some(line.strip_prefix("event ")?.split_once(':')?.0.to_owned()));
+        let id = said
+            .lines()
+            .find_map(|line| Some(line.strip_prefix("event ")?.split_once(':')?.0.to_owned()));
         id.ok_or(said)
     })
 }

@@ -29,7 +29,13 @@ fn attach(node: ApiClient, name: &str, lease_ms: u64) -> (AgentId, ApiClient) {
     attach_at(node, name, lease_ms, Skill::Run, Uftns(10_000))
 }
 
-fn attach_at(node: ApiClient, name: &str, lease_ms: u64, skill: Skill, price_uftns: Uftns) -> (AgentId, ApiClient) {
+fn attach_at(
+    node: ApiClient,
+    name: &str,
+    lease_ms: u64,
+    skill: Skill,
+    price_uftns: Uftns,
+) -> (AgentId, ApiClient) {
     let name = name.parse().unwrap();
     let energy = EnergySource::Grid;
     let allow = Default::default();
@@ -52,7 +58,11 @@ fn attach_at(node: ApiClient, name: &str, lease_ms: u64, skill: Skill, price_uft
         model: None,
         checks: Default::default(),
     };
-    let attached: AttachAnswer = node.as_owner().unwrap().post("/v1/agents", &declared).unwrap();
+    let attached: AttachAnswer = node
+        .as_owner()
+        .unwrap()
+        .post("/v1/agents", &declared)
+        .unwrap();
     (attached.agent, node.with_token(&attached.token))
 }
 
@@ -66,41 +76,87 @@ fn status(client: &ApiClient, path: &str, body: &Value) -> u16 {
 
 #[track_caller]
 fn next(worker: &ApiClient) -> LeasedCall {
-    let ask = || worker.post::<_, Option<LeasedCall>>("/v1/work/next?wait_ms=1000", &()).unwrap();
-    wait_until("work comes", WAIT_MAX, || ask().ok_or_else(|| "none".to_owned()))
+    let ask = || {
+        worker
+            .post::<_, Option<LeasedCall>>("/v1/work/next?wait_ms=1000", &())
+            .unwrap()
+    };
+    wait_until("work comes", WAIT_MAX, || {
+        ask().ok_or_else(|| "none".to_owned())
+    })
 }
 
 fn done(worker: &ApiClient, leased: &LeasedCall, output: &str) -> u16 {
-    status(worker, &format!("/v1/work/{}/done", leased.lease), &json!({ "output": output }))
+    status(
+        worker,
+        &format!("/v1/work/{}/done", leased.lease),
+        &json!({ "output": output }),
+    )
 }
 
 pub(super) fn tokens_are_scoped(mesh: &TestMesh) {
     let nobody = client(mesh, 1).without_token();
     let owner = client(mesh, 1);
     let [(_, own), (_, other)] = ["own", "other"].map(|name| attach(owner.clone(), name, 60_000));
-    let made: Value = owner.post("/v1/tokens", &json!({ "name": "spender", "limit_uftns": 1 })).unwrap();
+    let made: Value = owner
+        .post(
+            "/v1/tokens",
+            &json!({ "name": "spender", "limit_uftns": 1 }),
+        )
+        .unwrap();
     let spender = nobody.clone().with_token(made["token"].as_str().unwrap());
-    for path in ["/v1/agents", "/v1/agents/own/detach", "/v1/agents/own/trial", "/v1/tokens"] {
-        assert_eq!([&nobody, &own, &spender].map(|who| status(who, path, &json!({}))), [401; 3], "{path}");
+    for path in [
+        "/v1/agents",
+        "/v1/agents/own/detach",
+        "/v1/agents/own/trial",
+        "/v1/tokens",
+    ] {
+        assert_eq!(
+            [&nobody, &own, &spender].map(|who| status(who, path, &json!({}))),
+            [401; 3],
+            "{path}"
+        );
     }
     let asker = owner.clone();
-    let trial = thread::spawn(move || asker.post::<_, Value>("/v1/agents/own/trial", &json!({ "input": "?" })));
+    let trial = thread::spawn(move || {
+        asker.post::<_, Value>("/v1/agents/own/trial", &json!({ "input": "?" }))
+    });
     let leased = next(&own);
-    assert_eq!([&nobody, &owner, &spender, &other].map(|who| done(who, &leased, "forged")), [401, 401, 401, 409]);
+    assert_eq!(
+        [&nobody, &owner, &spender, &other].map(|who| done(who, &leased, "forged")),
+        [401, 401, 401, 409]
+    );
     let call = |lease: Option<_>| json!({ "agent": "other", "input": "?", "lease": lease });
-    assert_eq!([&spender, &other].map(|who| status(who, "/v1/calls", &call(Some(leased.lease)))), [400, 409]);
-    assert_eq!(["first", "second"].map(|output| done(&own, &leased, output)), [200, 409]);
-    assert_eq!([None, Some(leased.lease)].map(|lease| status(&own, "/v1/calls", &call(lease))), [400, 409]);
+    assert_eq!(
+        [&spender, &other].map(|who| status(who, "/v1/calls", &call(Some(leased.lease)))),
+        [400, 409]
+    );
+    assert_eq!(
+        ["first", "second"].map(|output| done(&own, &leased, output)),
+        [200, 409]
+    );
+    assert_eq!(
+        [None, Some(leased.lease)].map(|lease| status(&own, "/v1/calls", &call(lease))),
+        [400, 409]
+    );
     assert_eq!(trial.join().unwrap().unwrap()["output"], "first");
 }
 
-/// The twins have different owners, so the task selects them by their skill. The cheaper one gets it first.
+/// The twins have different owners, so the task selects them by their skill. The cheaper one gets
+/// it first.
 pub(super) fn lost_task_fails_over_and_frozen_task_waits(mesh: &TestMesh) {
     let user = Requester::at(mesh, 1);
     let audit = Audit::begin(mesh, 1, "alice");
-    let (second, steady) = attach_at(client(mesh, 2), "twin", 60_000, Skill::Review, Uftns(10_000));
+    let (second, steady) = attach_at(
+        client(mesh, 2),
+        "twin",
+        60_000,
+        Skill::Review,
+        Uftns(10_000),
+    );
     let (first, silent) = attach_at(client(mesh, 3), "twin", 3_000, Skill::Review, Uftns(6_000));
-    // Poll for work continuously from now on. Otherwise a machine stall could make the agent appear absent.
+    // Poll for work continuously from now on. Otherwise a machine stall could make the agent appear
+    // absent.
     let asking = silent.clone();
     let lost = thread::spawn(move || next(&asking));
     user.wait_for_agents("twin", 2);
@@ -108,34 +164,69 @@ pub(super) fn lost_task_fails_over_and_frozen_task_waits(mesh: &TestMesh) {
     let lost = lost.join().unwrap();
     let taken_over = next(&steady);
     assert_eq!(lost.offer, taken_over.offer);
-    assert_eq!((done(&silent, &lost, "late"), done(&steady, &taken_over, "in time")), (409, 200));
+    assert_eq!(
+        (
+            done(&silent, &lost, "late"),
+            done(&steady, &taken_over, "in time")
+        ),
+        (409, 200)
+    );
     assert_eq!(user.ok(&format!("task wait {task}")), "in time");
-    let paid: Vec<_> = audit.finish().payments.iter().map(|it| (it.receipt.report.agent, it.price.base)).collect();
+    let paid: Vec<_> = audit
+        .finish()
+        .payments
+        .iter()
+        .map(|it| (it.receipt.report.agent, it.price.base))
+        .collect();
     assert_eq!(paid, [(second, Uftns(10_000))]);
 
-    let task = user.detach(&format!("review --text '?' --host {} --key alice", mesh.id(2)));
+    let task = user.detach(&format!(
+        "review --text '?' --host {} --key alice",
+        mesh.id(2)
+    ));
     let leased = next(&steady);
     user.ok(&format!("freeze --scope agent:{second} --reason drill"));
     wait_until("a heartbeat reports the freeze", WAIT_MAX, || {
-        let said = status(&steady, &format!("/v1/work/{}/heartbeat", leased.lease), &json!({}));
-        if said == 409 { Ok(()) } else { Err(said.to_string()) }
+        let said = status(
+            &steady,
+            &format!("/v1/work/{}/heartbeat", leased.lease),
+            &json!({}),
+        );
+        if said == 409 {
+            Ok(())
+        } else {
+            Err(said.to_string())
+        }
     });
     assert_eq!(done(&steady, &leased, "frozen"), 409);
     user.ok(&format!("thaw --scope agent:{second} --reason over"));
     assert_eq!(done(&steady, &next(&steady), "thawed"), 200);
     assert_eq!(user.ok(&format!("task wait {task}")), "thawed");
-    let owned_up = crate::conflicts::wait_for(mesh, &[first], "upheld").case.conflict;
-    assert!(matches!(owned_up.observation, Observation::Failure { .. }), "{owned_up:?}");
+    let owned_up = crate::conflicts::wait_for(mesh, &[first], "upheld")
+        .case
+        .conflict;
+    assert!(
+        matches!(owned_up.observation, Observation::Failure { .. }),
+        "{owned_up:?}"
+    );
 }
 
-/// Suspends the only validator, so that the requester holds the answer but cannot pay. Then kills the host.
+/// Suspends the only validator, so that the requester holds the answer but cannot pay. Then kills
+/// the host.
 pub(super) fn answer_is_decrypted_only_after_payment(mesh: &mut TestMesh) {
     const ANSWER: &str = "worth its price";
     let user = Requester::at(mesh, 3);
     let audit = Audit::begin(mesh, 1, "alice");
     let validator = Pid::from_raw(mesh.pid(1).cast_signed()).unwrap();
     let data_dir = mesh.node(3).data_dir.clone();
-    let can_read = || Command::new("grep").args(["-rqs", ANSWER]).arg(&data_dir).status().unwrap().success();
+    let can_read = || {
+        Command::new("grep")
+            .args(["-rqs", ANSWER])
+            .arg(&data_dir)
+            .status()
+            .unwrap()
+            .success()
+    };
     let (_, oracle) = attach(client(mesh, 2), "oracle", 60_000);
     user.wait_for_agents("oracle", 1);
     let task = user.detach("oracle --text '?' --key alice");
@@ -144,7 +235,10 @@ pub(super) fn answer_is_decrypted_only_after_payment(mesh: &mut TestMesh) {
     assert_eq!(done(&oracle, &leased, ANSWER), 200);
     user.wait_for_stage(&task, Stage::Ran);
     mesh.kill(2);
-    assert!(!can_read(), "the requester has the answer without having paid");
+    assert!(
+        !can_read(),
+        "the requester has the answer without having paid"
+    );
 
     kill_process(validator, Signal::CONT).unwrap();
     user.wait_for_stage(&task, Stage::Paid);

@@ -15,16 +15,28 @@ use mesh30k_tests::wait::OUTCOME_TIMEOUT;
 use crate::models::hub::Hub;
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/extended/api");
-const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/tasks/sandbox/programs");
+const PROGRAMS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../node/tasks/sandbox/programs"
+);
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
 #[test]
 fn documented_openapi_matches_handlers() {
     let home = tempfile::tempdir().unwrap();
-    let compare = format!("mesh30k openapi >now.json; diff -u -F '^ \\{{4,6\\}}\"' '{DOCS}/openapi.json' now.json");
+    let compare = format!(
+        "mesh30k openapi >now.json; diff -u -F '^ \\{{4,6\\}}\"' '{DOCS}/openapi.json' now.json"
+    );
     let answer = Shell::new(home.path()).paste("diff", &compare).ended();
-    let advice = "the API changed; if that is intended, run `make docs` and note it in CHANGELOG.md";
-    assert_eq!(answer.code, Some(0), "{advice}\n{}{}", answer.stdout, answer.stderr);
+    let advice =
+        "the API changed; if that is intended, run `make docs` and note it in CHANGELOG.md";
+    assert_eq!(
+        answer.code,
+        Some(0),
+        "{advice}\n{}{}",
+        answer.stdout,
+        answer.stderr
+    );
 }
 
 #[test]
@@ -41,7 +53,11 @@ fn live_node_conforms_to_openapi_at_length() {
 
 #[test]
 fn alert_rules_and_grafana_dashboard_are_valid() {
-    succeeds(python().arg(format!("{HERE}/monitoring.py")).current_dir(format!("{DOCS}/guides/grafana")));
+    succeeds(
+        python()
+            .arg(format!("{HERE}/monitoring.py"))
+            .current_dir(format!("{DOCS}/guides/grafana")),
+    );
 }
 
 fn ask_a_node(examples: &str, seed: &str) {
@@ -56,7 +72,10 @@ fn ask_a_node(examples: &str, seed: &str) {
         .paste("things", &format!(". '{HERE}/things.sh'"))
         .ended();
     assert_eq!(made.code, Some(0), "{made:?}");
-    python.arg(format!("{HERE}/conformance.py")).arg(mesh.node(1).api_url()).args([examples, seed]);
+    python
+        .arg(format!("{HERE}/conformance.py"))
+        .arg(mesh.node(1).api_url())
+        .args([examples, seed]);
     succeeds(python.current_dir(home.path()));
     assert_eq!(mesh.ended(1), None);
 }
@@ -76,17 +95,27 @@ fn open_escrow(mesh: &TestMesh) -> EscrowId {
         listing: None,
         purpose: Purpose::default(),
     };
-    wallet.execute(Operation::EscrowOpen(open), OUTCOME_TIMEOUT).unwrap().id
+    wallet
+        .execute(Operation::EscrowOpen(open), OUTCOME_TIMEOUT)
+        .unwrap()
+        .id
 }
 
-/// Returns a command for the Python installed by `.tools/checkers.sh`, with its tools on the `PATH`.
+/// Returns a command for the Python installed by `.tools/checkers.sh`, with its tools on the
+/// `PATH`.
 fn python() -> Command {
     let folder = installed("checkers");
     let mut python = Command::new(folder.join("bin/python"));
-    python.env("PATH", folder.join("bin")).env("no_proxy", "127.0.0.1").env("PYTHONDONTWRITEBYTECODE", "1");
+    python
+        .env("PATH", folder.join("bin"))
+        .env("no_proxy", "127.0.0.1")
+        .env("PYTHONDONTWRITEBYTECODE", "1");
     python
 }
 
 fn succeeds(command: &mut Command) {
-    assert!(command.status().unwrap().success(), "{command:?} failed, and said why above");
+    assert!(
+        command.status().unwrap().success(),
+        "{command:?} failed, and said why above"
+    );
 }

@@ -63,26 +63,54 @@ impl Intruder {
         let identity = NodeIdentity::load_or_create(&data.keys()).unwrap();
         let context = mesh.layout().genesis.context();
         let mut config = Config::new(network_name(&context), identity.transport().unwrap(), 0);
-        config.listen = vec![address(OFFENDER).iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()];
+        config.listen = vec![
+            address(OFFENDER)
+                .iter()
+                .filter(|part| !matches!(part, Protocol::P2p(_)))
+                .collect(),
+        ];
         config.bootstrap = mesh.others(OFFENDER).into_iter().map(address).collect();
         config.classifier = PeerClassifier::new(|_| PeerClass::Validator);
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let (control, mut events) = runtime.block_on(async { mesh30k_p2p::spawn(config) }).unwrap();
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
+        let (control, mut events) = runtime
+            .block_on(async { mesh30k_p2p::spawn(config) })
+            .unwrap();
         runtime.spawn(async move { while events.recv().await.is_some() {} });
         let peer = |number: u32| match address(number).pop() {
             Some(Protocol::P2p(peer)) => (MemberId::from(number), peer),
             other => panic!("the address of node {number} ends in {other:?}"),
         };
-        let network = Network { control, peers: mesh.others(OFFENDER).into_iter().map(peer).collect() };
+        let network = Network {
+            control,
+            peers: mesh.others(OFFENDER).into_iter().map(peer).collect(),
+        };
         wait_until("the intruder is connected", OUTCOME_TIMEOUT, || {
-            let missing = network.peers.iter().find(|(_, peer)| !network.control.is_connected(peer));
+            let missing = network
+                .peers
+                .iter()
+                .find(|(_, peer)| !network.control.is_connected(peer));
             missing.map_or(Ok(()), |(node, _)| Err(format!("not to node {node}")))
         });
-        Self { network, identity, store_id: StoreId(data.store_id()), context, runtime }
+        Self {
+            network,
+            identity,
+            store_id: StoreId(data.store_id()),
+            context,
+            runtime,
+        }
     }
 
     /// Starts to attack the validators' Raft group.
-    pub(super) fn attack_raft(&self, mesh: &TestMesh, takeover: Takeover, abuse: Abuse) -> Arc<Remote> {
+    pub(super) fn attack_raft(
+        &self,
+        mesh: &TestMesh,
+        takeover: Takeover,
+        abuse: Abuse,
+    ) -> Arc<Remote> {
         let credentials = Credentials {
             node: OFFENDER_ID,
             key: self.identity.validator(),
@@ -96,63 +124,99 @@ impl Intruder {
         let attacker = Attacker::<TokioRuntime> {
             wire: Wire::new(credentials, Arc::new(self.network.clone())),
             peers: HONEST.map(|number| NodeId(number.into())).into(),
-            next_header: Box::new(move || tokio::task::block_in_place(|| next_header(&api, &account))),
+            next_header: Box::new(move || {
+                tokio::task::block_in_place(|| next_header(&api, &account))
+            }),
             remote: Arc::clone(&remote),
         };
         self.runtime.spawn(attacker.run(takeover, abuse));
         remote
     }
 
-    /// Starts to answer clock requests with a time that is `ahead_us` ahead, plus a different amount for each node.
+    /// Starts to answer clock requests with a time that is `ahead_us` ahead, plus a different
+    /// amount for each node.
     pub(super) fn lie_about_time(&self, ahead_us: i64) {
         let mut inbox = self.network.control.accept(lanes::CONTROL).unwrap();
         let mut codec = EnvelopeCodec::new(&self.context, OFFENDER_ID, 0);
         self.runtime.spawn(async move {
             let mut askers = Vec::new();
             while let Some(inbound) = inbox.recv().await {
-                let Some(ControlMessage::Request(request)) = open(&mut codec, &inbound.body) else { continue };
+                let Some(ControlMessage::Request(request)) = open(&mut codec, &inbound.body) else {
+                    continue;
+                };
                 let is_clock = matches!(request, ControlRequest::Clock | ControlRequest::MeshClock);
-                let Some(reply) = inbound.reply.filter(|_| is_clock) else { continue };
-                let nth = askers.iter().position(|peer| *peer == inbound.peer).unwrap_or_else(|| {
-                    askers.push(inbound.peer);
-                    askers.len() - 1
-                });
+                let Some(reply) = inbound.reply.filter(|_| is_clock) else {
+                    continue;
+                };
+                let nth = askers
+                    .iter()
+                    .position(|peer| *peer == inbound.peer)
+                    .unwrap_or_else(|| {
+                        askers.push(inbound.peer);
+                        askers.len() - 1
+                    });
                 let lie = TimeUs(wall_us() + ahead_us + 1_000_000 * nth as i64);
                 let answer = if request == ControlRequest::Clock {
-                    ControlAnswer::Clock { received: lie, answered: lie }
+                    ControlAnswer::Clock {
+                        received: lie,
+                        answered: lie,
+                    }
                 } else {
-                    ControlAnswer::MeshClock { received: lie, answered: lie, offset_us: 0, skew_ppb: 0, bound_us: 0 }
+                    ControlAnswer::MeshClock {
+                        received: lie,
+                        answered: lie,
+                        offset_us: 0,
+                        skew_ppb: 0,
+                        bound_us: 0,
+                    }
                 };
                 reply.send(seal(&mut codec, &ControlMessage::Answer(answer)));
             }
         });
     }
 
-    /// Returns the error of a node's mesh time in ms, not counting the round trip. Message ids are in mesh time.
+    /// Returns the error of a node's mesh time in ms, not counting the round trip. Message ids are
+    /// in mesh time.
     pub(super) fn mesh_time_error_ms(&self, number: u32) -> u64 {
         let mut codec = EnvelopeCodec::new(&self.context, OFFENDER_ID, 0);
         let request = seal(&mut codec, &ControlMessage::Request(ControlRequest::Clock));
         let peer = self.network.peers[&number.into()];
         let sent_ms = wall_ms();
-        let asked = self.network.control.request(peer, lanes::CONTROL, request, OUTCOME_TIMEOUT);
+        let asked = self
+            .network
+            .control
+            .request(peer, lanes::CONTROL, request, OUTCOME_TIMEOUT);
         let answer = self.runtime.block_on(asked).unwrap();
         let mesh_ms = codec.open(TimeUs(wall_us()), &answer).unwrap().id.unix_ms();
-        sent_ms.saturating_sub(mesh_ms).max(mesh_ms.saturating_sub(wall_ms()))
+        sent_ms
+            .saturating_sub(mesh_ms)
+            .max(mesh_ms.saturating_sub(wall_ms()))
     }
 }
 
 fn seal(codec: &mut EnvelopeCodec, message: &ControlMessage) -> Bytes {
-    codec.seal(TimeUs(wall_us()), TimeUs(i64::MAX), encode(message)).encode().unwrap().into()
+    codec
+        .seal(TimeUs(wall_us()), TimeUs(i64::MAX), encode(message))
+        .encode()
+        .unwrap()
+        .into()
 }
 
 fn open(codec: &mut EnvelopeCodec, bytes: &[u8]) -> Option<ControlMessage> {
-    decode(&codec.open(TimeUs(wall_us()), bytes).ok()?.body, bytes.len()).ok()
+    decode(
+        &codec.open(TimeUs(wall_us()), bytes).ok()?.body,
+        bytes.len(),
+    )
+    .ok()
 }
 
-/// Returns the header of an empty block on top of the last final block. Any proof contains that block's state root.
+/// Returns the header of an empty block on top of the last final block. Any proof contains that
+/// block's state root.
 fn next_header(api: &ApiClient, account: &AccountId) -> Option<Header> {
     let receipt: StateReceipt = api.get(&format!("/v1/proofs/accounts/{account}")).ok()?;
-    let FinalityProof { header, commitment, .. } = receipt.finality;
+    let FinalityProof {
+        header, commitment, ..
+    } = receipt.finality;
     Some(Header {
         height: header.height.next(),
         parent: header.id(),
@@ -181,7 +245,10 @@ impl Transport for Network {
         let control = self.control.clone();
         let peer = self.peers[&target];
         Box::pin(async move {
-            control.request(peer, lane, body, ttl).await.map_err(|error| TransportError::Refused(error.to_string()))
+            control
+                .request(peer, lane, body, ttl)
+                .await
+                .map_err(|error| TransportError::Refused(error.to_string()))
         })
     }
 }

@@ -1,10 +1,14 @@
 //! An attacker with the keys of one validator of four attacks a mesh of real processes.
 //!
-//! Payments must become final again and stay so, `mesh30k status` must name the offender, and a vote must remove it.
-//! `make soak` runs each attack for two minutes and prints the figures.
+//! Payments must become final again and stay so, `mesh30k status` must name the offender, and a
+//! vote must remove it. `make soak` runs each attack for two minutes and prints the figures.
 
 #[path = "../../../../node/chain/core/tests/it/faults/sim/attacker/mod.rs"]
-#[allow(dead_code, unreachable_pub, reason = "the fault simulation uses the rest")]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "the fault simulation uses the rest"
+)]
 mod attacker;
 mod intruder;
 mod split_order;
@@ -39,23 +43,35 @@ fn start_mesh() -> TestMesh {
 }
 
 /// Starts an attack on Raft. For a regular election, pauses the leader until the attacker has won.
-fn attack(mesh: &mut TestMesh, intruder: &Intruder, takeover: Takeover, abuse: Abuse) -> Arc<Remote> {
+fn attack(
+    mesh: &mut TestMesh,
+    intruder: &Intruder,
+    takeover: Takeover,
+    abuse: Abuse,
+) -> Arc<Remote> {
     let leader = wait_until("an honest validator leads", OUTCOME_TIMEOUT, || {
-        Some(mesh.leader()).filter(|leader| *leader != OFFENDER).ok_or_else(|| "the offender does".to_owned())
+        Some(mesh.leader())
+            .filter(|leader| *leader != OFFENDER)
+            .ok_or_else(|| "the offender does".to_owned())
     });
     let remote = intruder.attack_raft(mesh, takeover, abuse);
     if takeover.needs_vacancy() {
         let pid = Pid::from_raw(i32::try_from(mesh.pid(leader)).unwrap()).unwrap();
         kill_process(pid, Signal::STOP).unwrap();
         wait_until("the attacker is elected", OUTCOME_TIMEOUT, || {
-            if remote.terms() > 0 { Ok(()) } else { Err("it has won no term".to_owned()) }
+            if remote.terms() > 0 {
+                Ok(())
+            } else {
+                Err("it has won no term".to_owned())
+            }
         });
         kill_process(pid, Signal::CONT).unwrap();
     }
     remote
 }
 
-/// Pays through the observer for `lasts`, one payment after another. Asserts that the last outage ends in time.
+/// Pays through the observer for `lasts`, one payment after another. Asserts that the last outage
+/// ends in time.
 fn assert_payments_resume(mesh: &TestMesh, attack: &str, lasts: Duration) {
     assert_payments_resume_within(mesh, attack, lasts, RECOVERY_MAX);
 }
@@ -68,9 +84,18 @@ fn assert_payments_resume_within(mesh: &TestMesh, attack: &str, lasts: Duration,
     let mut resumed = Duration::ZERO;
     while began.elapsed() < lasts {
         let payment = Stopwatch::start();
-        let transfer = Transfer { to, amount: Uftns(1), memo: String::new() };
+        let transfer = Transfer {
+            to,
+            amount: Uftns(1),
+            memo: String::new(),
+        };
         let paid = alice.execute(Operation::Transfer(transfer), 2 * limit);
-        assert!(paid.is_ok(), "{attack}: payment {} after {:?}: {paid:?}", latencies.len() + 1, began.elapsed());
+        assert!(
+            paid.is_ok(),
+            "{attack}: payment {} after {:?}: {paid:?}",
+            latencies.len() + 1,
+            began.elapsed()
+        );
         if latencies.is_empty() || payment.elapsed() > OUTAGE {
             resumed = began.elapsed();
             latencies = Vec::new();
@@ -82,25 +107,43 @@ fn assert_payments_resume_within(mesh: &TestMesh, attack: &str, lasts: Duration,
     let median = later.get(later.len() / 2).copied().unwrap_or_default();
     let slowest = later.last().copied();
     eprintln!(
-        "{attack}: payments resumed after {resumed:.1?}; then {} were final, median {median:.0?}, slowest {:.0?}",
+        "{attack}: payments resumed after {resumed:.1?}; then {} were final, median {median:.0?}, \
+         slowest {:.0?}",
         later.len(),
         slowest.unwrap_or_default()
     );
-    assert!(resumed <= limit, "{attack}: the last outage ended after {resumed:?}");
+    assert!(
+        resumed <= limit,
+        "{attack}: the last outage ended after {resumed:?}"
+    );
 }
 
-/// Waits until `mesh30k status` on a validator and on the observer tells the operator to remove the offender, and no
-/// other validator.
+/// Waits until `mesh30k status` on a validator and on the observer tells the operator to remove the
+/// offender, and no other validator.
 fn assert_status_names_offender(mesh: &TestMesh) {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path());
     for number in [HONEST[0], OBSERVER] {
-        let said = wait_until(&format!("node {number} names the offender"), RETURN_MAX, || {
-            let said = unwrapped(&shell.run(&["status", "--api", &mesh.node(number).api_url()]).stdout);
-            if said.contains(&format!("gov propose remove-validator {OFFENDER}")) { Ok(said) } else { Err(said) }
-        });
+        let said = wait_until(
+            &format!("node {number} names the offender"),
+            RETURN_MAX,
+            || {
+                let said = unwrapped(
+                    &shell
+                        .run(&["status", "--api", &mesh.node(number).api_url()])
+                        .stdout,
+                );
+                if said.contains(&format!("gov propose remove-validator {OFFENDER}")) {
+                    Ok(said)
+                } else {
+                    Err(said)
+                }
+            },
+        );
         assert!(
-            HONEST.iter().all(|honest| !said.contains(&format!("gov propose remove-validator {honest}"))),
+            HONEST
+                .iter()
+                .all(|honest| !said.contains(&format!("gov propose remove-validator {honest}"))),
             "{said}"
         );
     }
@@ -110,11 +153,22 @@ fn assert_status_names_offender(mesh: &TestMesh) {
 fn assert_vote_removes_offender(mesh: &TestMesh) {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), mesh).with("MESH30K_API", &mesh.node(OBSERVER).api_url());
-    decide(&shell, &["gov", "propose", "remove-validator", &OFFENDER.to_string()]);
+    decide(
+        &shell,
+        &["gov", "propose", "remove-validator", &OFFENDER.to_string()],
+    );
     wait_until("the offender has lost its seat", RETURN_MAX, || {
         let set: Value = serde_json::from_str(&shell.run_ok("gov info validators --json")).unwrap();
-        let seats = set["validators"].as_array().unwrap().iter().map(|seat| seat["node"].clone());
-        if seats.eq(HONEST.map(Value::from)) { Ok(()) } else { Err(set.to_string()) }
+        let seats = set["validators"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|seat| seat["node"].clone());
+        if seats.eq(HONEST.map(Value::from)) {
+            Ok(())
+        } else {
+            Err(set.to_string())
+        }
     });
     mesh.pay(OBSERVER);
 }
@@ -171,9 +225,18 @@ fn mesh_withstands_false_clock() {
     intruder.lie_about_time(20_000_000);
     for part in 1..=4 {
         assert_payments_resume(&mesh, &format!("false clock, part {part}"), SOAK / 4);
-        let errors_ms: Vec<u64> = mesh.others(OFFENDER).iter().map(|node| intruder.mesh_time_error_ms(*node)).collect();
+        let errors_ms: Vec<u64> = mesh
+            .others(OFFENDER)
+            .iter()
+            .map(|node| intruder.mesh_time_error_ms(*node))
+            .collect();
         eprintln!("false clock, part {part}: mesh time is off by {errors_ms:?} ms");
-        assert!(errors_ms.iter().all(|error_ms| *error_ms <= CLOCK_ERROR_MAX_MS), "{errors_ms:?}");
+        assert!(
+            errors_ms
+                .iter()
+                .all(|error_ms| *error_ms <= CLOCK_ERROR_MAX_MS),
+            "{errors_ms:?}"
+        );
     }
     assert_status_names_offender(&mesh);
     assert_vote_removes_offender(&mesh);

@@ -11,20 +11,23 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use super::attacker::{Abuse, Takeover};
 use super::intruder::{HONEST, Intruder};
 use super::{
-    OBSERVER, SOAK, assert_payments_resume, assert_payments_resume_within, assert_vote_removes_offender, attack,
-    start_mesh,
+    OBSERVER, SOAK, assert_payments_resume, assert_payments_resume_within,
+    assert_vote_removes_offender, attack, start_mesh,
 };
 
 /// Time from a split until payments must be final again.
 const RESUME_MAX: Duration = Duration::from_secs(30);
 
-/// Splits the order, and asserts that payments resume in time. The offender withholds its votes throughout.
+/// Splits the order, and asserts that payments resume in time. The offender withholds its votes
+/// throughout.
 fn split(abuse: Abuse) -> (TestMesh, Intruder) {
     let mut mesh = start_mesh();
     mesh.pay(OBSERVER);
     let intruder = Intruder::replace_offender(&mut mesh);
     let remote = attack(&mut mesh, &intruder, Takeover::Election, abuse);
-    wait_until("the order is split", OUTCOME_TIMEOUT, || remote.has_split().then_some(()).ok_or_else(String::new));
+    wait_until("the order is split", OUTCOME_TIMEOUT, || {
+        remote.has_split().then_some(()).ok_or_else(String::new)
+    });
     assert_payments_resume_within(&mesh, &format!("{abuse:?}"), SOAK / 2, RESUME_MAX);
     (mesh, intruder)
 }
@@ -58,7 +61,8 @@ fn chain_resumes_after_false_snapshot() {
     assert_resumes_and_votes_offender_out(Abuse::FalseSnapshot);
 }
 
-/// Operators still need the recovery if more validators fail. It must work although the Raft logs differ.
+/// Operators still need the recovery if more validators fail. It must work although the Raft logs
+/// differ.
 #[test]
 #[ignore = "takes two minutes: make soak"]
 fn operators_recover_from_split_order_without_offender() {
@@ -73,7 +77,8 @@ fn operators_recover_from_split_order_without_offender() {
     assert_payments_resume(&mesh, "split order, after the recovery", SOAK / 2);
 }
 
-/// Follows the recovery guide with the statements of the honest validators, and waits until every node is past `halted`.
+/// Follows the recovery guide with the statements of the honest validators, and waits until every
+/// node is past `halted`.
 fn recover(mesh: &mut TestMesh, halted: Height) {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), mesh);
@@ -83,21 +88,39 @@ fn recover(mesh: &mut TestMesh, halted: Height) {
     }
     let config = |number: u32| format!("--config {}", mesh.node(number).config.display());
     for number in HONEST {
-        shell.run_ok(&format!("node recover state {} --out node-{number}.json", config(number)));
+        shell.run_ok(&format!(
+            "node recover state {} --out node-{number}.json",
+            config(number)
+        ));
     }
-    let statements = HONEST.map(|number| format!("--statement node-{number}.json")).join(" ");
-    shell.run_ok(&format!("node recover order {} {statements} --out order.json", config(HONEST[0])));
+    let statements = HONEST
+        .map(|number| format!("--statement node-{number}.json"))
+        .join(" ");
+    shell.run_ok(&format!(
+        "node recover order {} {statements} --out order.json",
+        config(HONEST[0])
+    ));
     shell.run_ok("node recover sign order.json");
     for number in &nodes {
-        shell.run_ok(&format!("node recover apply order.json {}", config(*number)));
+        shell.run_ok(&format!(
+            "node recover apply order.json {}",
+            config(*number)
+        ));
     }
     for number in &nodes {
         mesh.restart(*number);
     }
     for number in nodes {
-        wait_until(&format!("node {number} has new final blocks"), RETURN_MAX, || match mesh.status(number) {
-            Ok(status) if status.final_height > halted && status.halted.is_none() => Ok(()),
-            other => Err(format!("{:?}", other.map(|status| (status.final_height, status.halted)))),
-        });
+        wait_until(
+            &format!("node {number} has new final blocks"),
+            RETURN_MAX,
+            || match mesh.status(number) {
+                Ok(status) if status.final_height > halted && status.halted.is_none() => Ok(()),
+                other => Err(format!(
+                    "{:?}",
+                    other.map(|status| (status.final_height, status.halted))
+                )),
+            },
+        );
     }
 }

@@ -24,18 +24,58 @@ fn new_node_starts_from_exported_state() {
 
     let old = mesh.node(GONE).config.clone();
     let new = another(&mesh, home.path());
-    let said = ok(&shell, &["node", "export", "--out", "ledger.jsonl", "--config", text(&old)]);
-    assert!(said.contains("the state after block ") && said.contains("written to ledger.jsonl"), "{said}");
+    let said = ok(
+        &shell,
+        &[
+            "node",
+            "export",
+            "--out",
+            "ledger.jsonl",
+            "--config",
+            text(&old),
+        ],
+    );
+    assert!(
+        said.contains("the state after block ") && said.contains("written to ledger.jsonl"),
+        "{said}"
+    );
     refused(&shell, home.path(), &new);
-    ok(&shell, &["node", "import", "ledger.jsonl", "--config", text(&new)]);
-    let said = ok(&shell, &["node", "export", "--journal", "--out", "ledger.journal", "--config", text(&old)]);
+    ok(
+        &shell,
+        &["node", "import", "ledger.jsonl", "--config", text(&new)],
+    );
+    let said = ok(
+        &shell,
+        &[
+            "node",
+            "export",
+            "--journal",
+            "--out",
+            "ledger.journal",
+            "--config",
+            text(&old),
+        ],
+    );
     assert!(said.contains("transfers up to block "), "{said}");
-    assert!(fs::read_to_string(home.path().join("ledger.journal")).unwrap().contains("assets:"));
+    assert!(
+        fs::read_to_string(home.path().join("ledger.journal"))
+            .unwrap()
+            .contains("assets:")
+    );
 
     let arguments = ["node", "run", "--config", text(&new)].map(str::to_owned);
-    let _node = NodeProcess::start("the new node", &program(), &arguments, &home.path().join("new.log")).unwrap();
+    let _node = NodeProcess::start(
+        "the new node",
+        &program(),
+        &arguments,
+        &home.path().join("new.log"),
+    )
+    .unwrap();
     wait_until("the new node answers", RETURN_MAX, || {
-        mesh.api(GONE).status().map(|_| ()).map_err(|error| error.to_string())
+        mesh.api(GONE)
+            .status()
+            .map(|_| ())
+            .map_err(|error| error.to_string())
     });
     mesh.pay(1);
     let newest = mesh.status(1).unwrap().final_height;
@@ -54,16 +94,33 @@ fn refused(shell: &Shell, home: &Path, new: &Path) {
     let whole = fs::read_to_string(home.join("ledger.jsonl")).unwrap();
     let cut = whole.trim_end();
     let changed = whole.replacen("\"time\":", "\"time\":1", 1);
-    for (file, why) in [(cut, "the file is truncated"), (changed.as_str(), "is not certified")] {
+    for (file, why) in [
+        (cut, "the file is truncated"),
+        (changed.as_str(), "is not certified"),
+    ] {
         fs::write(home.join("other.jsonl"), file).unwrap();
         let answer = shell.run(&["node", "import", "other.jsonl", "--config", text(new)]);
-        assert!(answer.code != Some(0) && answer.stderr.contains(why), "{answer:?}");
-        let none = shell.run(&["node", "export", "--out", "none.jsonl", "--config", text(new)]);
-        assert!(none.code != Some(0) && none.stderr.contains("no block is final on this node yet"), "{none:?}");
+        assert!(
+            answer.code != Some(0) && answer.stderr.contains(why),
+            "{answer:?}"
+        );
+        let none = shell.run(&[
+            "node",
+            "export",
+            "--out",
+            "none.jsonl",
+            "--config",
+            text(new),
+        ]);
+        assert!(
+            none.code != Some(0) && none.stderr.contains("no block is final on this node yet"),
+            "{none:?}"
+        );
     }
 }
 
-/// Writes the configuration of a replacement for the lost node, with its own data directory and keys.
+/// Writes the configuration of a replacement for the lost node, with its own data directory and
+/// keys.
 fn another(mesh: &TestMesh, home: &Path) -> PathBuf {
     let gone = mesh.node(GONE);
     let config = fs::read_to_string(&gone.config).unwrap();

@@ -1,5 +1,5 @@
-//! Full disk: the node becomes read-only before the disk is full and resumes automatically when space is freed. Also
-//! tests leadership transfer on shutdown.
+//! Full disk: the node becomes read-only before the disk is full and resumes automatically when
+//! space is freed. Also tests leadership transfer on shutdown.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -23,11 +23,11 @@ pub(crate) const RESUME_MIB: u64 = 128;
 const LEFT_MIB: u64 = 48;
 /// The time allowed for a node to notice a change in free space. The node checks every two seconds.
 const NOTICED_MAX: Duration = Duration::from_secs(20);
-/// Time limit for all validators to learn the new leader after a graceful stop. Failover after a kill takes about a
-/// second longer.
+/// Time limit for all validators to learn the new leader after a graceful stop. Failover after a
+/// kill takes about a second longer.
 const TRANSFER_MAX: Duration = Duration::from_millis(500);
-/// Number of blocks by which a read-only node's final height may still grow. The node executed these blocks before the
-/// disk filled.
+/// Number of blocks by which a read-only node's final height may still grow. The node executed
+/// these blocks before the disk filled.
 const IN_FLIGHT_BLOCKS: u64 = 4;
 
 /// A small tmpfs mounted over a directory, unmounted when dropped.
@@ -39,8 +39,16 @@ impl SmallDisk {
         mesh.stop(number);
         let disk = Self::over(&mesh.node(number).data_dir);
         let config = mesh.node(number).config.clone();
-        let lines = format!("[node]\ndisk_read_only_mib = {READ_ONLY_MIB}\ndisk_resume_mib = {RESUME_MIB}\n");
-        fs::write(&config, fs::read_to_string(&config).unwrap().replacen("[node]\n", &lines, 1)).unwrap();
+        let lines = format!(
+            "[node]\ndisk_read_only_mib = {READ_ONLY_MIB}\ndisk_resume_mib = {RESUME_MIB}\n"
+        );
+        fs::write(
+            &config,
+            fs::read_to_string(&config)
+                .unwrap()
+                .replacen("[node]\n", &lines, 1),
+        )
+        .unwrap();
         mesh.restart(number);
         mesh.wait_caught_up(number, other);
         disk
@@ -52,15 +60,30 @@ impl SmallDisk {
         fs::rename(folder, &aside).unwrap();
         fs::create_dir(folder).unwrap();
         let run = |program: &str, arguments: &[&str]| {
-            Command::new(program).args(arguments).output().is_ok_and(|run| run.status.success())
+            Command::new(program)
+                .args(arguments)
+                .output()
+                .is_ok_and(|run| run.status.success())
         };
         let from = format!("{}/.", aside.display());
         let to = folder.display().to_string();
-        let is_mounted =
-            run("mount", &["-t", "tmpfs", "-o", &format!("size={DISK_MIB}m,mode=0700"), "mesh30k-test", &to]);
+        let is_mounted = run(
+            "mount",
+            &[
+                "-t",
+                "tmpfs",
+                "-o",
+                &format!("size={DISK_MIB}m,mode=0700"),
+                "mesh30k-test",
+                &to,
+            ],
+        );
         assert!(is_mounted, "this test needs root, to mount a small disk");
         let disk = Self(folder.to_owned());
-        assert!(run("cp", &["-a", &from, &to]), "the data directory could not be moved");
+        assert!(
+            run("cp", &["-a", &from, &to]),
+            "the data directory could not be moved"
+        );
         disk
     }
 
@@ -71,7 +94,13 @@ impl SmallDisk {
 
     pub(crate) fn fill(&self) {
         let file = File::create(self.0.join("ballast")).unwrap();
-        fallocate(&file, FallocateFlags::empty(), 0, self.free_bytes() - (LEFT_MIB << 20)).unwrap();
+        fallocate(
+            &file,
+            FallocateFlags::empty(),
+            0,
+            self.free_bytes() - (LEFT_MIB << 20),
+        )
+        .unwrap();
     }
 
     pub(crate) fn make_room(&self) {
@@ -107,9 +136,17 @@ fn transfer_leadership(mesh: &mut TestMesh) -> Duration {
     mesh.stop(leader);
     let stopped = Stopwatch::start();
     wait_until("another leader", OUTCOME_TIMEOUT, || {
-        let said: Vec<Option<NodeId>> = others.iter().map(|number| mesh.status(*number).unwrap().leader).collect();
-        let is_new = |one: &Option<NodeId>| one.is_some_and(|node| node != NodeId(u64::from(leader)));
-        if said.iter().all(is_new) { Ok(()) } else { Err(format!("{said:?}")) }
+        let said: Vec<Option<NodeId>> = others
+            .iter()
+            .map(|number| mesh.status(*number).unwrap().leader)
+            .collect();
+        let is_new =
+            |one: &Option<NodeId>| one.is_some_and(|node| node != NodeId(u64::from(leader)));
+        if said.iter().all(is_new) {
+            Ok(())
+        } else {
+            Err(format!("{said:?}"))
+        }
     });
     let outage = stopped.elapsed();
 
@@ -122,7 +159,9 @@ fn transfer_leadership(mesh: &mut TestMesh) -> Duration {
 fn survives_full_disk(mesh: &mut TestMesh, number: u32, other: u32, disk: &SmallDisk) {
     assert_eq!(state(mesh, number).as_deref(), Ok("writable"));
     disk.fill();
-    wait_until("the node notices", NOTICED_MAX, || is(mesh, number, "read-only"));
+    wait_until("the node notices", NOTICED_MAX, || {
+        is(mesh, number, "read-only")
+    });
     let at = mesh.height(number);
     let refused = refusal(mesh, number);
     let path = mesh.node(number).data_dir.display().to_string();
@@ -133,19 +172,49 @@ fn survives_full_disk(mesh: &mut TestMesh, number: u32, other: u32, disk: &Small
     for _ in 0..5 {
         mesh.pay(other);
     }
-    assert!(mesh.height(other) > Height(at.0 + IN_FLIGHT_BLOCKS), "each payment took a block");
-    assert!(mesh.height(number) <= Height(at.0 + IN_FLIGHT_BLOCKS), "it writes nothing");
+    assert!(
+        mesh.height(other) > Height(at.0 + IN_FLIGHT_BLOCKS),
+        "each payment took a block"
+    );
+    assert!(
+        mesh.height(number) <= Height(at.0 + IN_FLIGHT_BLOCKS),
+        "it writes nothing"
+    );
     let status = mesh.status(number).unwrap();
-    assert!(status.leader != Some(NodeId(u64::from(number))), "the node is not the leader");
-    assert!(status.not_ready.iter().any(|reason| reason.contains("read-only")), "{:?}", status.not_ready);
-    assert!(mesh.api(number).text("/metrics").unwrap().contains("\nmesh30k_disk_read_only 1\n"));
+    assert!(
+        status.leader != Some(NodeId(u64::from(number))),
+        "the node is not the leader"
+    );
+    assert!(
+        status
+            .not_ready
+            .iter()
+            .any(|reason| reason.contains("read-only")),
+        "{:?}",
+        status.not_ready
+    );
+    assert!(
+        mesh.api(number)
+            .text("/metrics")
+            .unwrap()
+            .contains("\nmesh30k_disk_read_only 1\n")
+    );
 
     // The node can be restarted in this state and stays read-only.
-    assert!(mesh.stop(number), "the node exits on request:\n{}", mesh.log(number));
+    assert!(
+        mesh.stop(number),
+        "the node exits on request:\n{}",
+        mesh.log(number)
+    );
     mesh.restart(number);
-    wait_until("it is read-only again", NOTICED_MAX, || is(mesh, number, "read-only"));
+    wait_until("it is read-only again", NOTICED_MAX, || {
+        is(mesh, number, "read-only")
+    });
     mesh.pay(other);
-    assert!(mesh.height(number) <= Height(at.0 + IN_FLIGHT_BLOCKS), "it writes nothing");
+    assert!(
+        mesh.height(number) <= Height(at.0 + IN_FLIGHT_BLOCKS),
+        "it writes nothing"
+    );
 
     disk.make_room();
     wait_until("it goes on", NOTICED_MAX, || is(mesh, number, "writable"));
@@ -154,7 +223,9 @@ fn survives_full_disk(mesh: &mut TestMesh, number: u32, other: u32, disk: &Small
 }
 
 fn state(mesh: &TestMesh, number: u32) -> Result<String, String> {
-    mesh.status(number).map(|status| status.disk.state).map_err(|error| error.to_string())
+    mesh.status(number)
+        .map(|status| status.disk.state)
+        .map_err(|error| error.to_string())
 }
 
 pub(crate) fn is(mesh: &TestMesh, number: u32, wanted: &str) -> Result<(), String> {
@@ -165,8 +236,17 @@ pub(crate) fn is(mesh: &TestMesh, number: u32, wanted: &str) -> Result<(), Strin
 /// Submits a payment and returns the node's error response.
 fn refusal(mesh: &TestMesh, number: u32) -> Problem {
     let wallet = mesh.wallet("alice", number);
-    let transfer = Transfer { to: mesh.account("bob"), amount: Uftns(1), memo: String::new() };
-    let signed = wallet.sign(wallet.row().unwrap().next_nonce, Operation::Transfer(transfer)).unwrap();
+    let transfer = Transfer {
+        to: mesh.account("bob"),
+        amount: Uftns(1),
+        memo: String::new(),
+    };
+    let signed = wallet
+        .sign(
+            wallet.row().unwrap().next_nonce,
+            Operation::Transfer(transfer),
+        )
+        .unwrap();
     match wallet.submit(&signed) {
         Err(WalletError::Client(ClientError::Refused(problem))) => {
             assert_eq!(problem.status, 503, "{}", problem.detail);
@@ -185,6 +265,8 @@ mod timing {
     #[ignore = "has a bound on speed: make soak"]
     fn stopped_leader_transfers_leadership_without_election_timeout() {
         let mut mesh = TestMesh::start(5, 4, 20);
-        assert_within("leadership transfer", TRANSFER_MAX, || transfer_leadership(&mut mesh));
+        assert_within("leadership transfer", TRANSFER_MAX, || {
+            transfer_leadership(&mut mesh)
+        });
     }
 }

@@ -39,87 +39,163 @@ fn coordinator(mesh: &mut TestMesh) -> Duration {
     let id = first.coordinator.expect("a formed mesh has coordinators");
     let number = mesh.number_of(id);
     let others = mesh.others(number);
-    let agents: Vec<AgentRow> = mesh.api(others[0]).get("/v1/mesh/agents?limit=1000").unwrap();
+    let agents: Vec<AgentRow> = mesh
+        .api(others[0])
+        .get("/v1/mesh/agents?limit=1000")
+        .unwrap();
     let machines = |host: Option<NodeId>| {
-        let is_wanted = |row: &&AgentRow| row.class != AgentClass::F && host.is_none_or(|host| row.host == host);
+        let is_wanted = |row: &&AgentRow| {
+            row.class != AgentClass::F && host.is_none_or(|host| row.host == host)
+        };
         agents.iter().filter(is_wanted).count() as u64
     };
     assert_eq!(agents.len(), AGENTS);
 
     mesh.kill(number);
     let killed = Stopwatch::start();
-    wait_until("every other node knows another coordinator", OUTCOME_TIMEOUT, || {
-        for other in &others {
-            let seen = sector(mesh, *other)?;
-            if seen.coordinator.is_none_or(|coordinator| coordinator == id) {
-                return Err(format!("node {other} says {:?}, term {}", seen.coordinator, seen.term));
+    wait_until(
+        "every other node knows another coordinator",
+        OUTCOME_TIMEOUT,
+        || {
+            for other in &others {
+                let seen = sector(mesh, *other)?;
+                if seen.coordinator.is_none_or(|coordinator| coordinator == id) {
+                    return Err(format!(
+                        "node {other} says {:?}, term {}",
+                        seen.coordinator, seen.term
+                    ));
+                }
             }
-        }
-        Ok(())
-    });
+            Ok(())
+        },
+    );
     let outage = killed.elapsed();
 
     let missing = machines(Some(id));
     assert!(missing > 0, "the killed node hosts machines");
-    // Run a cascade immediately. The killed node's clusters do not respond until their leases expire, and the report
-    // must show that.
+    // Run a cascade immediately. The killed node's clusters do not respond until their leases
+    // expire, and the report must show that.
     let report = cascade(mesh, others[0]);
     whole(&report, machines(None), missing);
-    let is_led = |row: &AgentRow| first.clusters.iter().any(|c| c.cluster == row.cluster && c.lead != Some(id));
-    let led = agents.iter().filter(|row| row.class != AgentClass::F && row.host != id && is_led(row)).count() as u64;
-    assert!(report.acted * 2 >= led, "{led} machines live and have a lead that does: {report:?}");
-    wait_since(killed, "every cluster has a lead that lives", LEADS_MAX, || {
-        let leads: Vec<_> = sector(mesh, others[0])?.clusters.iter().map(|cluster| cluster.lead).collect();
-        let is_led = leads.iter().all(|lead| lead.is_some_and(|lead| lead != id));
-        if is_led { Ok(()) } else { Err(format!("led by {leads:?}")) }
-    });
+    let is_led = |row: &AgentRow| {
+        first
+            .clusters
+            .iter()
+            .any(|c| c.cluster == row.cluster && c.lead != Some(id))
+    };
+    let led = agents
+        .iter()
+        .filter(|row| row.class != AgentClass::F && row.host != id && is_led(row))
+        .count() as u64;
+    assert!(
+        report.acted * 2 >= led,
+        "{led} machines live and have a lead that does: {report:?}"
+    );
+    wait_since(
+        killed,
+        "every cluster has a lead that lives",
+        LEADS_MAX,
+        || {
+            let leads: Vec<_> = sector(mesh, others[0])?
+                .clusters
+                .iter()
+                .map(|cluster| cluster.lead)
+                .collect();
+            let is_led = leads.iter().all(|lead| lead.is_some_and(|lead| lead != id));
+            if is_led {
+                Ok(())
+            } else {
+                Err(format!("led by {leads:?}"))
+            }
+        },
+    );
     let report = cascade(mesh, others[0]);
     whole(&report, machines(None), missing);
     let there = machines(None) - missing;
-    assert!(report.acted * 2 >= there, "{there} machines are there: {report:?}");
+    assert!(
+        report.acted * 2 >= there,
+        "{there} machines are there: {report:?}"
+    );
 
     mesh.restart(number);
     mesh.wait_caught_up(number, others[0]);
     wait_until("every agent is active again", RETURN_MAX, || {
         let seen = sector(mesh, number)?;
-        if seen.active == AGENTS { Ok(()) } else { Err(format!("{} of {AGENTS} are", seen.active)) }
+        if seen.active == AGENTS {
+            Ok(())
+        } else {
+            Err(format!("{} of {AGENTS} are", seen.active))
+        }
     });
     mesh.wait_same_chain();
     outage
 }
 
-/// Asserts that the report's totals include all agents. A missing agent must be counted as not ready (`transit`) unless
-/// a standby replaced it.
+/// Asserts that the report's totals include all agents. A missing agent must be counted as not
+/// ready (`transit`) unless a standby replaced it.
 fn whole(report: &EventReport, all_agents: u64, missing: u64) {
-    assert_eq!(report.selected, all_agents, "the denominator counts all agents: {report:?}");
-    assert_eq!(report.acted + report.conflict + report.transit, report.selected, "{report:?}");
-    assert!(report.transit + report.hedged >= missing, "{missing} agents are gone: {report:?}");
+    assert_eq!(
+        report.selected, all_agents,
+        "the denominator counts all agents: {report:?}"
+    );
+    assert_eq!(
+        report.acted + report.conflict + report.transit,
+        report.selected,
+        "{report:?}"
+    );
+    assert!(
+        report.transit + report.hedged >= missing,
+        "{missing} agents are gone: {report:?}"
+    );
     for row in &report.classes {
-        assert_eq!(row.ready + row.conflict + row.transit, row.enrolled, "{row:?}");
+        assert_eq!(
+            row.ready + row.conflict + row.transit,
+            row.enrolled,
+            "{row:?}"
+        );
     }
     let ready = report.acted;
     let transit = report.transit;
     let hedged = report.hedged;
-    eprintln!("{ready} ready, {transit} in transit of {}; {missing} are gone, {hedged} had standbys", report.selected);
+    eprintln!(
+        "{ready} ready, {transit} in transit of {}; {missing} are gone, {hedged} had standbys",
+        report.selected
+    );
 }
 
 fn observer(mesh: &mut TestMesh) {
     let observer = 5;
-    let load = Load::start(vec![mesh.client("alice", "bob", &[1, 2]), mesh.client("bob", "alice", &[2, 1])]);
+    let load = Load::start(vec![
+        mesh.client("alice", "bob", &[1, 2]),
+        mesh.client("bob", "alice", &[2, 1]),
+    ]);
     load.wait_for_more(10, RETURN_MAX);
     mesh.kill(observer);
     let missed = Height(mesh.height(1).0 + MISSED_BLOCKS);
-    wait_until(&format!("the others reach block {missed}"), RETURN_MAX, || {
-        let height = mesh.height(1);
-        if height >= missed { Ok(()) } else { Err(format!("they are at {height}")) }
-    });
+    wait_until(
+        &format!("the others reach block {missed}"),
+        RETURN_MAX,
+        || {
+            let height = mesh.height(1);
+            if height >= missed {
+                Ok(())
+            } else {
+                Err(format!("they are at {height}"))
+            }
+        },
+    );
     mesh.restart(observer);
     mesh.wait_caught_up(observer, 1);
     let history = load.finish();
     let chain = mesh.wait_same_chain();
     assert_eq!(history.count(Acknowledged::Final), history.payments.len());
     let violations = history.violations(&chain, &mesh.balances(observer, &["alice", "bob"]));
-    assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
+    assert!(
+        violations.is_empty(),
+        "{} violations:\n{}",
+        violations.len(),
+        violations.join("\n")
+    );
 }
 
 /// Returns the mesh's only sector, as reported by a node.
@@ -133,7 +209,10 @@ fn sector(mesh: &TestMesh, number: u32) -> Result<SectorRow, String> {
 
 fn cascade(mesh: &TestMesh, number: u32) -> EventReport {
     let operator = mesh.wallet(OPERATOR, number);
-    let order = EventRequest { confidence_ppm: Some(ALL_AGENTS_PPM), ..EventRequest::cascade(Strategy::Hold) };
+    let order = EventRequest {
+        confidence_ppm: Some(ALL_AGENTS_PPM),
+        ..EventRequest::cascade(Strategy::Hold)
+    };
     let started = wait_until("the mesh plans a cascade", PLAN_MAX, || {
         start(&operator, &order).map_err(|error| error.to_string())
     });
@@ -149,6 +228,8 @@ mod timing {
     #[ignore = "has a bound on speed: make soak"]
     fn coordinator_fails_over_in_time() {
         let mut mesh = TestMesh::start(5, 4, AGENTS as u32);
-        assert_within("coordinator failover", COORDINATOR_MAX, || coordinator(&mut mesh));
+        assert_within("coordinator failover", COORDINATOR_MAX, || {
+            coordinator(&mut mesh)
+        });
     }
 }

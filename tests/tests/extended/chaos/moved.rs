@@ -1,5 +1,5 @@
-//! All validators move to new addresses and publish them on the ledger. They must then reconnect without the bootstrap
-//! node.
+//! All validators move to new addresses and publish them on the ledger. They must then reconnect
+//! without the bootstrap node.
 
 use std::fs;
 
@@ -15,7 +15,10 @@ fn moved_validators_reconnect_without_bootstrap_node() {
         let account = mesh.layout().genesis.nodes[number as usize - 1].account;
         mesh.api(2).account(&account).map(|row| row.next_nonce)
     };
-    let before: Vec<u64> = numbers.iter().map(|number| nonce(&mesh, *number).unwrap()).collect();
+    let before: Vec<u64> = numbers
+        .iter()
+        .map(|number| nonce(&mesh, *number).unwrap())
+        .collect();
     // Pick the new ports while the nodes still hold the old ones, so that they differ.
     let mut free = Ports::default();
     let ports: Vec<u16> = numbers.iter().map(|_| free.free().unwrap()).collect();
@@ -23,27 +26,46 @@ fn moved_validators_reconnect_without_bootstrap_node() {
         mesh.kill(*number);
     }
 
-    let first =
-        mesh.node(1).address.replace(&format!("/tcp/{}/", mesh.node(1).p2p_port), &format!("/tcp/{}/", ports[0]));
+    let first = mesh.node(1).address.replace(
+        &format!("/tcp/{}/", mesh.node(1).p2p_port),
+        &format!("/tcp/{}/", ports[0]),
+    );
     for (number, port) in numbers.iter().zip(&ports) {
         let node = mesh.node(*number);
-        let begin_with = if *number == 1 { String::new() } else { format!("{first:?}") };
+        let begin_with = if *number == 1 {
+            String::new()
+        } else {
+            format!("{first:?}")
+        };
         let moved = |line: &str| match line.split_once('=') {
             Some((key, _)) if key.trim() == "bootstrap" => format!("bootstrap = [{begin_with}]"),
             _ => line.replace(&format!("/tcp/{}", node.p2p_port), &format!("/tcp/{port}")),
         };
         let config = fs::read_to_string(&node.config).unwrap();
-        fs::write(&node.config, config.lines().map(moved).collect::<Vec<_>>().join("\n")).unwrap();
+        fs::write(
+            &node.config,
+            config.lines().map(moved).collect::<Vec<_>>().join("\n"),
+        )
+        .unwrap();
     }
     for number in &numbers {
         mesh.restart(*number);
     }
-    wait_until("each node has published its new address on the ledger", RETURN_MAX, || {
-        let now: Result<Vec<u64>, _> = numbers.iter().map(|number| nonce(&mesh, *number)).collect();
-        let now = now.map_err(|error| error.to_string())?;
-        let have_told = now.iter().zip(&before).all(|(now, before)| now > before);
-        if have_told { Ok(()) } else { Err(format!("{before:?}, now {now:?}")) }
-    });
+    wait_until(
+        "each node has published its new address on the ledger",
+        RETURN_MAX,
+        || {
+            let now: Result<Vec<u64>, _> =
+                numbers.iter().map(|number| nonce(&mesh, *number)).collect();
+            let now = now.map_err(|error| error.to_string())?;
+            let have_told = now.iter().zip(&before).all(|(now, before)| now > before);
+            if have_told {
+                Ok(())
+            } else {
+                Err(format!("{before:?}, now {now:?}"))
+            }
+        },
+    );
 
     for number in &numbers {
         mesh.kill(*number);
@@ -52,7 +74,9 @@ fn moved_validators_reconnect_without_bootstrap_node() {
         mesh.restart(number);
     }
     wait_until("the three know each other", RETURN_MAX, || {
-        mesh.status(2).map(|_| ()).map_err(|error| error.to_string())
+        mesh.status(2)
+            .map(|_| ())
+            .map_err(|error| error.to_string())
     });
     mesh.pay(2);
 }

@@ -1,5 +1,5 @@
-//! Tests that a node keeps running when its stdout and stderr are closed, full or unread. It must count the dropped log
-//! lines.
+//! Tests that a node keeps running when its stdout and stderr are closed, full or unread. It must
+//! count the dropped log lines.
 
 use std::fs::File;
 use std::io::{PipeReader, pipe};
@@ -38,13 +38,19 @@ fn unread() -> (PipeReader, [Stdio; 2]) {
     (reader, [writer.try_clone().unwrap().into(), writer.into()])
 }
 
-/// Asserts that the node follows the ledger, serves requests, counts dropped lines and shuts down cleanly.
+/// Asserts that the node follows the ledger, serves requests, counts dropped lines and shuts down
+/// cleanly.
 fn goes_on(mesh: &mut TestMesh, number: u32) {
     mesh.wait_caught_up(number, 1);
     mesh.pay(number);
     wait_until("lost lines are counted", LOST_MAX, || {
-        let metrics = mesh.api(number).text("/metrics").map_err(|error| error.to_string())?;
-        let line = metrics.lines().find(|line| line.starts_with("mesh30k_log_lines_dropped_total "));
+        let metrics = mesh
+            .api(number)
+            .text("/metrics")
+            .map_err(|error| error.to_string())?;
+        let line = metrics
+            .lines()
+            .find(|line| line.starts_with("mesh30k_log_lines_dropped_total "));
         match line.and_then(|line| line.split(' ').nth(1)) {
             Some("0") | None => Err(format!("{line:?}")),
             Some(_) => Ok(()),

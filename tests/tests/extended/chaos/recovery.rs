@@ -1,5 +1,5 @@
-//! Disaster recovery: two of four validators are permanently lost, and the documented restart commands resume the
-//! chain.
+//! Disaster recovery: two of four validators are permanently lost, and the documented restart
+//! commands resume the chain.
 
 use std::path::Path;
 
@@ -32,67 +32,164 @@ fn documented_commands_recover_lost_quorum() {
     let config = |number: u32| mesh.node(number).config.display().to_string();
     for number in [1, 2] {
         let out = format!("node-{number}.json");
-        let said = ok(&shell, &["node", "recover", "state", "--config", &config(number), "--out", &out]);
-        assert!(said.contains(&format!("node {number} is at final block")), "{said}");
+        let said = ok(
+            &shell,
+            &[
+                "node",
+                "recover",
+                "state",
+                "--config",
+                &config(number),
+                "--out",
+                &out,
+            ],
+        );
+        assert!(
+            said.contains(&format!("node {number} is at final block")),
+            "{said}"
+        );
     }
-    let none = shell.run(&["node", "recover", "state", "--config", &config(5), "--out", "node-5.json"]);
-    assert!(none.code != Some(0) && none.stderr.contains("is not a validator"), "{none:?}");
-
-    let statements = ["--statement", "node-1.json", "--statement", "node-2.json", "--out", "order.json"];
-    ok(&shell, &[&["node", "recover", "order", "--config", &config(1)][..], &statements].concat());
-    let unsigned = shell.run(&["node", "recover", "apply", "order.json", "--config", &config(1)]);
+    let none = shell.run(&[
+        "node",
+        "recover",
+        "state",
+        "--config",
+        &config(5),
+        "--out",
+        "node-5.json",
+    ]);
     assert!(
-        unsigned.code != Some(0) && unsigned.stderr.contains("0 valid operator signatures, but 1 are required"),
+        none.code != Some(0) && none.stderr.contains("is not a validator"),
+        "{none:?}"
+    );
+
+    let statements = [
+        "--statement",
+        "node-1.json",
+        "--statement",
+        "node-2.json",
+        "--out",
+        "order.json",
+    ];
+    ok(
+        &shell,
+        &[
+            &["node", "recover", "order", "--config", &config(1)][..],
+            &statements,
+        ]
+        .concat(),
+    );
+    let unsigned = shell.run(&[
+        "node",
+        "recover",
+        "apply",
+        "order.json",
+        "--config",
+        &config(1),
+    ]);
+    assert!(
+        unsigned.code != Some(0)
+            && unsigned
+                .stderr
+                .contains("0 valid operator signatures, but 1 are required"),
         "{unsigned:?}"
     );
     let keys = text(&mesh.layout().keys_dir());
     let passphrase = text(&mesh.layout().passphrase_file());
-    ok(&shell, &["node", "recover", "sign", "order.json", "--keys", &keys, "--passphrase-file", &passphrase]);
+    ok(
+        &shell,
+        &[
+            "node",
+            "recover",
+            "sign",
+            "order.json",
+            "--keys",
+            &keys,
+            "--passphrase-file",
+            &passphrase,
+        ],
+    );
     for number in LEFT {
-        let said = ok(&shell, &["node", "recover", "apply", "order.json", "--config", &config(number)]);
+        let said = ok(
+            &shell,
+            &[
+                "node",
+                "recover",
+                "apply",
+                "order.json",
+                "--config",
+                &config(number),
+            ],
+        );
         assert!(said.contains("in epoch 1, round 1"), "{said}");
     }
 
     for number in LEFT {
         mesh.restart(number);
     }
-    wait_until("node 1 answers", RETURN_MAX, || mesh.status(1).map(|_| ()).map_err(|error| error.to_string()));
+    wait_until("node 1 answers", RETURN_MAX, || {
+        mesh.status(1)
+            .map(|_| ())
+            .map_err(|error| error.to_string())
+    });
     mesh.pay(1);
     assert!(mesh.height(1) > stuck);
     assert_eq!(ids(&mesh, 1, stuck), before, "the same history");
     proofs_hold(&mesh, &shell, stuck);
     mesh.restart(AWAY);
     for number in [2, 5, AWAY] {
-        wait_until("it answers", RETURN_MAX, || mesh.status(number).map(|_| ()).map_err(|error| error.to_string()));
+        wait_until("it answers", RETURN_MAX, || {
+            mesh.status(number)
+                .map(|_| ())
+                .map_err(|error| error.to_string())
+        });
         mesh.wait_caught_up(number, 1);
     }
 
-    // Restart the two lost validators. They still use the old validator set, in which they cannot reach a quorum.
+    // Restart the two lost validators. They still use the old validator set, in which they cannot
+    // reach a quorum.
     mesh.restart(3);
     mesh.restart(4);
     mesh.pay(2);
     for number in [3, 4] {
-        wait_until("it answers", RETURN_MAX, || mesh.status(number).map(|_| ()).map_err(|error| error.to_string()));
+        wait_until("it answers", RETURN_MAX, || {
+            mesh.status(number)
+                .map(|_| ())
+                .map_err(|error| error.to_string())
+        });
         // Their final blocks must be a prefix of the recovered chain.
         let height = mesh.height(number);
-        assert_eq!(block_id(&mesh.api(number), height).unwrap(), block_id(&mesh.api(1), height).unwrap());
+        assert_eq!(
+            block_id(&mesh.api(number), height).unwrap(),
+            block_id(&mesh.api(1), height).unwrap()
+        );
     }
 }
 
-/// Waits until the survivors have the same final block and the chain has halted. Returns the height of that block.
+/// Waits until the survivors have the same final block and the chain has halted. Returns the height
+/// of that block.
 fn wait_for_halt(mesh: &TestMesh) -> Height {
     let heights = |mesh: &TestMesh| LEFT.map(|number| mesh.height(number));
     let mut last = (heights(mesh), 0);
     wait_until("the chain halts", RETURN_MAX, || {
         let now = heights(mesh);
-        last = if now == last.0 { (now, last.1 + 1) } else { (now, 0) };
-        // The chain has halted after 300 polls (over 7 s) without a block. An idle chain has one every 5 s.
-        if last.1 >= 300 && now.iter().all(|height| *height == now[0]) { Ok(now[0]) } else { Err(format!("{last:?}")) }
+        last = if now == last.0 {
+            (now, last.1 + 1)
+        } else {
+            (now, 0)
+        };
+        // The chain has halted after 300 polls (over 7 s) without a block. An idle chain has one
+        // every 5 s.
+        if last.1 >= 300 && now.iter().all(|height| *height == now[0]) {
+            Ok(now[0])
+        } else {
+            Err(format!("{last:?}"))
+        }
     })
 }
 
-/// Checks that proofs verify with only the genesis as the trust anchor. It uses receipts from before and after the
-/// recovery, and a current account proof.
+/// Checks that proofs verify with only the genesis as the trust anchor. It uses receipts from
+/// before and after the recovery, and a current account proof.
 fn proofs_hold(mesh: &TestMesh, shell: &Shell, stuck: Height) {
     let genesis = text(&mesh.layout().genesis_file());
     let api = mesh.node(1).api_url();
@@ -100,31 +197,54 @@ fn proofs_hold(mesh: &TestMesh, shell: &Shell, stuck: Height) {
     let before = first_transaction(mesh, 1, stuck).expect("a payment before");
     let after = first_transaction(mesh, stuck.0 + 1, mesh.height(1)).expect("a payment after");
     let receipt = |id: Hash, file: &str| {
-        let answer = ok(shell, &["wallet", "receipt", &id.to_string(), "--api", &api]);
+        let answer = ok(
+            shell,
+            &["wallet", "receipt", &id.to_string(), "--api", &api],
+        );
         std::fs::write(shell.home().join(file), answer).unwrap();
         verify(file)
     };
     let old = receipt(before, "before.json");
-    assert!(old.contains("(epoch 0)") && !old.contains("validators changed"), "{old}");
+    assert!(
+        old.contains("(epoch 0)") && !old.contains("validators changed"),
+        "{old}"
+    );
     let new = receipt(after, "after.json");
     let handed = "validators changed once since the genesis";
-    assert!(new.contains("certified by nodes 1, 2 of validators 1, 2 (epoch 1)") && new.contains(handed), "{new}");
+    assert!(
+        new.contains("certified by nodes 1, 2 of validators 1, 2 (epoch 1)")
+            && new.contains(handed),
+        "{new}"
+    );
     let bob = mesh.account("bob").to_string();
-    ok(shell, &["wallet", "prove", &bob, "--out", "bob.json", "--api", &api]);
+    ok(
+        shell,
+        &["wallet", "prove", &bob, "--out", "bob.json", "--api", &api],
+    );
     let held = verify("bob.json");
-    assert!(held.contains(&format!("account {bob} holds")) && held.contains(handed), "{held}");
+    assert!(
+        held.contains(&format!("account {bob} holds")) && held.contains(handed),
+        "{held}"
+    );
 
     // A proof must be rejected if the restart command or its operator signatures are removed.
     let proof: serde_json::Value =
         serde_json::from_slice(&std::fs::read(shell.home().join("bob.json")).unwrap()).unwrap();
-    for (path, empty) in
-        [("/validator_set_changes", "bare.json"), ("/validator_set_changes/0/restart/signatures", "unsigned.json")]
-    {
+    for (path, empty) in [
+        ("/validator_set_changes", "bare.json"),
+        (
+            "/validator_set_changes/0/restart/signatures",
+            "unsigned.json",
+        ),
+    ] {
         let mut changed = proof.clone();
         *changed.pointer_mut(path).unwrap() = serde_json::json!([]);
         std::fs::write(shell.home().join(empty), changed.to_string()).unwrap();
         let refused = shell.run(&["wallet", "verify", empty, "--genesis", &genesis]);
-        assert!(refused.code == Some(1) && refused.stderr.contains("the state proof is invalid"), "{refused:?}");
+        assert!(
+            refused.code == Some(1) && refused.stderr.contains("the state proof is invalid"),
+            "{refused:?}"
+        );
     }
 }
 
@@ -135,7 +255,9 @@ fn first_transaction(mesh: &TestMesh, from: u64, to: Height) -> Option<Hash> {
 }
 
 fn ids(mesh: &TestMesh, number: u32, to: Height) -> Vec<Hash> {
-    (1..=to.0).map(|height| block_id(&mesh.api(number), Height(height)).unwrap()).collect()
+    (1..=to.0)
+        .map(|height| block_id(&mesh.api(number), Height(height)).unwrap())
+        .collect()
 }
 
 #[track_caller]

@@ -1,5 +1,5 @@
-//! Validator-set changes on a running ledger: one node is voted in and another is voted out. Killing a genesis
-//! validator shows that the new validator's votes count.
+//! Validator-set changes on a running ledger: one node is voted in and another is voted out.
+//! Killing a genesis validator shows that the new validator's votes count.
 
 use std::path::Path;
 
@@ -19,17 +19,61 @@ fn new_validator_replaces_killed_founder() {
     assert!(!is_validator(&mesh, NEW_VALIDATOR));
     let config = mesh.node(NEW_VALIDATOR).config.display().to_string();
     let identity = json(&shell, &["node", "identity", "--config", &config]);
-    let newcomer = mesh.status(NEW_VALIDATOR).unwrap().node.unwrap().to_string();
-    let seat = ["gov", "propose", "validator", &newcomer, identity["validator_key"].as_str().unwrap()];
+    let newcomer = mesh
+        .status(NEW_VALIDATOR)
+        .unwrap()
+        .node
+        .unwrap()
+        .to_string();
+    let seat = [
+        "gov",
+        "propose",
+        "validator",
+        &newcomer,
+        identity["validator_key"].as_str().unwrap(),
+    ];
     let unbonded = shell.run(&[&seat[..], &["--key", "alice"]].concat());
-    let is_explained = unbonded.stderr.contains("insufficient validator stake: 100.000000 FTNS required");
+    let is_explained = unbonded
+        .stderr
+        .contains("insufficient validator stake: 100.000000 FTNS required");
     assert!(unbonded.code == Some(4) && is_explained, "{unbonded:?}");
-    let account_key = mesh.node(NEW_VALIDATOR).data_dir.join("keys/account.key").display().to_string();
-    json(&shell, &["wallet", "send", "150", identity["account"].as_str().unwrap(), "--key", "alice"]);
-    json(&shell, &["wallet", "stake", "add", "100", "--role", "validator", "--key", &account_key]);
+    let account_key = mesh
+        .node(NEW_VALIDATOR)
+        .data_dir
+        .join("keys/account.key")
+        .display()
+        .to_string();
+    json(
+        &shell,
+        &[
+            "wallet",
+            "send",
+            "150",
+            identity["account"].as_str().unwrap(),
+            "--key",
+            "alice",
+        ],
+    );
+    json(
+        &shell,
+        &[
+            "wallet",
+            "stake",
+            "add",
+            "100",
+            "--role",
+            "validator",
+            "--key",
+            &account_key,
+        ],
+    );
     wait_until("the node qualifies for a seat", RETURN_MAX, || {
         let trial = shell.run(&[&seat[..], &["--key", "alice", "--dry-run"]].concat());
-        if trial.code == Some(0) { Ok(()) } else { Err(trial.stderr) }
+        if trial.code == Some(0) {
+            Ok(())
+        } else {
+            Err(trial.stderr)
+        }
     });
     decide(&shell, &seat);
     wait_is_validator(&mesh, NEW_VALIDATOR, true);
@@ -44,11 +88,24 @@ fn new_validator_replaces_killed_founder() {
     decide(&shell, &["gov", "propose", "remove-validator", "1"]);
     wait_is_validator(&mesh, 1, false);
     let set = json(&shell, &["gov", "info", "validators"]);
-    let nodes: Vec<_> = set["validators"].as_array().unwrap().iter().map(|seat| seat["node"].clone()).collect();
-    assert_eq!((&set["epoch"], &set["quorum"], nodes.len()), (&2.into(), &3.into(), 4), "{set}");
+    let nodes: Vec<_> = set["validators"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|seat| seat["node"].clone())
+        .collect();
+    assert_eq!(
+        (&set["epoch"], &set["quorum"], nodes.len()),
+        (&2.into(), &3.into(), 4),
+        "{set}"
+    );
     receipt_holds(&mesh, &shell, home.path());
     assert!(
-        !nodes.contains(&1.into()) && shell.run(&["gov", "info", "validators"]).stdout.contains(&newcomer),
+        !nodes.contains(&1.into())
+            && shell
+                .run(&["gov", "info", "validators"])
+                .stdout
+                .contains(&newcomer),
         "{set}"
     );
     // The former validator still forwards the transactions that it receives.
@@ -84,7 +141,8 @@ fn json(shell: &Shell, words: &[&str]) -> Value {
     serde_json::from_str(&answer.stdout).unwrap()
 }
 
-/// Checks that a receipt verifies with only the genesis as the trust anchor, even after two validator-set changes.
+/// Checks that a receipt verifies with only the genesis as the trust anchor, even after two
+/// validator-set changes.
 fn receipt_holds(mesh: &TestMesh, shell: &Shell, home: &Path) {
     let paid = json(shell, &["wallet", "send", "1", "bob", "--key", "alice"]);
     let receipt = shell.run(&["wallet", "receipt", paid["id"].as_str().unwrap()]);
@@ -92,7 +150,12 @@ fn receipt_holds(mesh: &TestMesh, shell: &Shell, home: &Path) {
     let genesis = mesh.layout().genesis_file().display().to_string();
     let verified = shell.run(&["wallet", "verify", "receipt.json", "--genesis", &genesis]);
     assert_eq!(verified.code, Some(0), "{verified:?}");
-    assert!(verified.stdout.contains("validators changed 2 times since the genesis"), "{verified:?}");
+    assert!(
+        verified
+            .stdout
+            .contains("validators changed 2 times since the genesis"),
+        "{verified:?}"
+    );
 }
 
 fn is_validator(mesh: &TestMesh, number: u32) -> bool {
@@ -101,8 +164,16 @@ fn is_validator(mesh: &TestMesh, number: u32) -> bool {
 
 #[track_caller]
 fn wait_is_validator(mesh: &TestMesh, number: u32, wanted: bool) {
-    wait_until(&format!("node {number} is a validator: {wanted}"), RETURN_MAX, || {
-        let found = mesh.status(number).map_err(|error| error.to_string())?.role;
-        if (found == "validator") == wanted { Ok(()) } else { Err(found) }
-    });
+    wait_until(
+        &format!("node {number} is a validator: {wanted}"),
+        RETURN_MAX,
+        || {
+            let found = mesh.status(number).map_err(|error| error.to_string())?.role;
+            if (found == "validator") == wanted {
+                Ok(())
+            } else {
+                Err(found)
+            }
+        },
+    );
 }

@@ -24,8 +24,9 @@ fn events_continue_without_another_node() {
     run_events_while_suspended(4);
 }
 
-/// Each case needs a new mesh. A node that was suspended and resumed is predicted to be slow for a while, which
-/// lengthens the lead time of later events. Returns the duration of the slowest command.
+/// Each case needs a new mesh. A node that was suspended and resumed is predicted to be slow for a
+/// while, which lengthens the lead time of later events. Returns the duration of the slowest
+/// command.
 fn run_events_while_suspended(number: u32) -> Duration {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(5, 4, 300);
@@ -35,31 +36,51 @@ fn run_events_while_suspended(number: u32) -> Duration {
     let shell = Shell::new(home.path());
     wait_until("a cascade that reaches its quorum", RETURN_MAX, || {
         let answer = shell.run(&["event", "cascade", "--json"]);
-        let output: Value = serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
-        if output["quorum"] == "PROCEED" { Ok(()) } else { Err(output.to_string()) }
+        let output: Value =
+            serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
+        if output["quorum"] == "PROCEED" {
+            Ok(())
+        } else {
+            Err(output.to_string())
+        }
     });
 
     let pid = Pid::from_raw(i32::try_from(mesh.pid(number)).unwrap()).unwrap();
     kill_process(pid, Signal::STOP).unwrap();
     let mut slowest = Duration::ZERO;
     // The first command runs before any node has noticed. A degraded mesh still accepts priority 3.
-    for command in ["event cascade --priority 3", "event broadcast hello --priority 3"] {
+    for command in [
+        "event cascade --priority 3",
+        "event broadcast hello --priority 3",
+    ] {
         let started = Stopwatch::start();
         // The command fails unless standbys replace enough of the suspended node's agents.
         let answer = shell.run(&command.split(' ').collect::<Vec<_>>());
-        let has_verdict = answer.code == Some(0) || unwrapped(&answer.stderr).contains("default quorum");
-        assert!(has_verdict && answer.stdout.contains("emulated) acted"), "{answer:?}");
+        let has_verdict =
+            answer.code == Some(0) || unwrapped(&answer.stderr).contains("default quorum");
+        assert!(
+            has_verdict && answer.stdout.contains("emulated) acted"),
+            "{answer:?}"
+        );
         slowest = slowest.max(started.elapsed());
     }
     let answer = shell.run(&["event", "cascade", "--api", &mesh.node(number).api_url()]);
-    assert!(answer.code == Some(3) && answer.stderr.contains("did not answer within 3 s"), "{answer:?}");
+    assert!(
+        answer.code == Some(3) && answer.stderr.contains("did not answer within 3 s"),
+        "{answer:?}"
+    );
     kill_process(pid, Signal::CONT).unwrap();
     slowest
 }
 
-/// Writes the testnet discovery file, as `testnet up` does. It names this process as the supervisor.
+/// Writes the testnet discovery file, as `testnet up` does. It names this process as the
+/// supervisor.
 fn announce(mesh: &TestMesh, home: &std::path::Path) {
-    let node = |number| RunningNode { name: mesh.node(number).name.clone(), api: mesh.node(number).api_url(), pid: 0 };
+    let node = |number| RunningNode {
+        name: mesh.node(number).name.clone(),
+        api: mesh.node(number).api_url(),
+        pid: 0,
+    };
     let nodes = mesh.numbers().into_iter().map(node).collect();
     let layout = mesh.layout();
     let testnet = RunningTestnet {
@@ -72,7 +93,11 @@ fn announce(mesh: &TestMesh, home: &std::path::Path) {
         nodes,
     };
     fs::create_dir_all(home.join("data/mesh30k")).unwrap();
-    fs::write(home.join("data/mesh30k/testnet.json"), serde_json::to_vec(&testnet).unwrap()).unwrap();
+    fs::write(
+        home.join("data/mesh30k/testnet.json"),
+        serde_json::to_vec(&testnet).unwrap(),
+    )
+    .unwrap();
 }
 
 mod timing {
@@ -84,7 +109,9 @@ mod timing {
     #[ignore = "has a bound on speed: make soak"]
     fn events_do_not_wait_for_a_suspended_node() {
         for number in [1, 4] {
-            assert_within("an event", COMMAND_MAX, || run_events_while_suspended(number));
+            assert_within("an event", COMMAND_MAX, || {
+                run_events_while_suspended(number)
+            });
         }
     }
 }

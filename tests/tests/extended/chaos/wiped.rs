@@ -22,12 +22,25 @@ fn wiped_validator_cannot_rejoin_under_old_id() {
     fs::remove_dir_all(data.join("db")).unwrap();
     refused(&mut mesh, wiped, "has lost its database");
 
-    // Delete everything except the keys, as after replacing the disk and restoring the keys from a backup.
-    for entry in fs::read_dir(&data).unwrap().map(Result::unwrap).filter(|entry| entry.file_name() != "keys") {
+    // Delete everything except the keys, as after replacing the disk and restoring the keys from a
+    // backup.
+    for entry in fs::read_dir(&data)
+        .unwrap()
+        .map(Result::unwrap)
+        .filter(|entry| entry.file_name() != "keys")
+    {
         let path = entry.path();
-        if path.is_dir() { fs::remove_dir_all(path).unwrap() } else { fs::remove_file(path).unwrap() }
+        if path.is_dir() {
+            fs::remove_dir_all(path).unwrap()
+        } else {
+            fs::remove_file(path).unwrap()
+        }
     }
-    refused(&mut mesh, wiped, "node 4 is registered with a different one");
+    refused(
+        &mut mesh,
+        wiped,
+        "node 4 is registered with a different one",
+    );
 
     mesh.pay(1);
 }
@@ -36,10 +49,23 @@ fn wiped_validator_cannot_rejoin_under_old_id() {
 fn refused(mesh: &mut TestMesh, number: u32, why: &str) {
     let before = mesh.log(number).len();
     mesh.restart(number);
-    let status = wait_until("the wiped node ends", REFUSED_MAX, || mesh.ended(number).ok_or_else(|| mesh.log(number)));
+    let status = wait_until("the wiped node ends", REFUSED_MAX, || {
+        mesh.ended(number).ok_or_else(|| mesh.log(number))
+    });
     let said = mesh.log(number).split_off(before);
-    assert!(!status.success() && status.signal().is_none(), "{status}:\n{said}");
-    for part in [why, "old id", "restore the old directory", "join as a new node"] {
-        assert!(said.to_lowercase().contains(part), "`{part}` is not in:\n{said}");
+    assert!(
+        !status.success() && status.signal().is_none(),
+        "{status}:\n{said}"
+    );
+    for part in [
+        why,
+        "old id",
+        "restore the old directory",
+        "join as a new node",
+    ] {
+        assert!(
+            said.to_lowercase().contains(part),
+            "`{part}` is not in:\n{said}"
+        );
     }
 }

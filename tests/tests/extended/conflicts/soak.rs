@@ -1,5 +1,5 @@
-//! Soak test that runs for `SOAK_MINUTES`. One host in ten is repeatedly killed and restarted (it flaps), and one agent
-//! in twenty returns wrong answers.
+//! Soak test that runs for `SOAK_MINUTES`. One host in ten is repeatedly killed and restarted (it
+//! flaps), and one agent in twenty returns wrong answers.
 //!
 //! With `SOAK_FLAPPER=lead` or `coordinator`, each round picks a host with that role to flap.
 
@@ -23,8 +23,9 @@ const MINUTES_DEFAULT: u32 = 5;
 const AGENTS: u32 = 300;
 const NODES: u32 = 10;
 const FLAP_EVERY: Duration = Duration::from_secs(20);
-/// Length of a round. After each round, the dishonest agents are released from quarantine and new ones are chosen. The
-/// length is not a multiple of `FLAP_EVERY`, so that rounds and flaps are not synchronised.
+/// Length of a round. After each round, the dishonest agents are released from quarantine and new
+/// ones are chosen. The length is not a multiple of `FLAP_EVERY`, so that rounds and flaps are not
+/// synchronised.
 const ROUND: Duration = Duration::from_secs(67);
 
 /// On-time statistics of the honest agents on stable hosts, according to ground truth.
@@ -34,7 +35,8 @@ struct Arrivals {
     wanted: usize,
     released: usize,
     within_10ms: usize,
-    /// The lead time of each event. It is tracked because a longer lead time makes it easier to be on time.
+    /// The lead time of each event. It is tracked because a longer lead time makes it easier to be
+    /// on time.
     lead_times_ms: Vec<i64>,
     /// One `(number of missed agents, event index)` pair per event.
     misses: Vec<(usize, u32)>,
@@ -45,24 +47,41 @@ impl Arrivals {
     fn add(&mut self, mesh: &TestMesh, flapper: u32, honest: &BTreeSet<AgentId>) {
         self.events += 1;
         self.wanted += honest.len();
-        let ran = events::run(&mesh.wallet(OPERATOR, 1), &EventRequest::cascade(Strategy::Hold), MINUTE);
-        let Ok((started, _)) = ran.inspect_err(|error| eprintln!("no event: {error}")) else { return };
-        let nodes: Vec<_> = mesh.others(flapper).into_iter().map(|number| mesh.api(number)).collect();
+        let ran = events::run(
+            &mesh.wallet(OPERATOR, 1),
+            &EventRequest::cascade(Strategy::Hold),
+            MINUTE,
+        );
+        let Ok((started, _)) = ran.inspect_err(|error| eprintln!("no event: {error}")) else {
+            return;
+        };
+        let nodes: Vec<_> = mesh
+            .others(flapper)
+            .into_iter()
+            .map(|number| mesh.api(number))
+            .collect();
         let mut rows = events::truth(&nodes, started.id).unwrap().unwrap();
         rows.retain(|row| honest.contains(&row.agent));
         rows.sort_by_key(|row| (row.agent, row.error_us));
         rows.dedup_by_key(|row| row.agent);
         self.released += rows.len();
-        let within_10ms = rows.iter().filter(|row| row.error_us.abs() <= 10_000).count();
+        let within_10ms = rows
+            .iter()
+            .filter(|row| row.error_us.abs() <= 10_000)
+            .count();
         self.within_10ms += within_10ms;
-        self.lead_times_ms.push((started.plan.at_us - started.plan.now_us) / 1_000);
+        self.lead_times_ms
+            .push((started.plan.at_us - started.plan.now_us) / 1_000);
         self.lead_times_ms.sort_unstable();
         self.misses.push((honest.len() - within_10ms, self.events));
         self.misses.sort_unstable();
     }
 
     fn median_lead_time_ms(&self) -> i64 {
-        self.lead_times_ms.get(self.lead_times_ms.len() / 2).copied().unwrap_or(0)
+        self.lead_times_ms
+            .get(self.lead_times_ms.len() / 2)
+            .copied()
+            .unwrap_or(0)
     }
 
     fn percent(&self) -> f64 {
@@ -72,22 +91,40 @@ impl Arrivals {
 
 impl fmt::Display for Arrivals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { events, wanted, released, .. } = self;
+        let Self {
+            events,
+            wanted,
+            released,
+            ..
+        } = self;
         let worst: Vec<_> = self.misses.iter().rev().take(5).collect();
-        write!(f, "{:.2} % of {wanted} ({released} released) in {events} events; ", self.percent())?;
-        write!(f, "median lead time {} ms; worst (missed, event) {worst:?}", self.median_lead_time_ms())
+        write!(
+            f,
+            "{:.2} % of {wanted} ({released} released) in {events} events; ",
+            self.percent()
+        )?;
+        write!(
+            f,
+            "median lead time {} ms; worst (missed, event) {worst:?}",
+            self.median_lead_time_ms()
+        )
     }
 }
 
 #[test]
 #[ignore = "takes SOAK_MINUTES on a quiet machine: make soak"]
 fn honest_agents_arrive_despite_flapping_and_lying() {
-    let length = MINUTE * std::env::var("SOAK_MINUTES").map_or(MINUTES_DEFAULT, |minutes| minutes.parse().unwrap());
+    let length = MINUTE
+        * std::env::var("SOAK_MINUTES").map_or(MINUTES_DEFAULT, |minutes| minutes.parse().unwrap());
     let mut mesh = TestMesh::start(NODES as usize, 4, AGENTS);
     let agents = machines(&mesh);
     let nodes = node_numbers(&mesh);
     let all_but = |numbers: &[u32]| -> BTreeSet<AgentId> {
-        agents.iter().filter(|row| !numbers.contains(&nodes[&row.host])).map(|row| row.agent).collect()
+        agents
+            .iter()
+            .filter(|row| !numbers.contains(&nodes[&row.host]))
+            .map(|row| row.agent)
+            .collect()
     };
     let office = std::env::var("SOAK_FLAPPER").ok();
     let mut flapper = NODES;
@@ -113,9 +150,17 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
             is_up = true;
         }
         let steady = all_but(&[last, flapper]);
-        let spread = steady.iter().cycle().skip(round).step_by(steady.len() / count);
+        let spread = steady
+            .iter()
+            .cycle()
+            .skip(round)
+            .step_by(steady.len() / count);
         let liars: Vec<AgentId> = spread.take(count).copied().collect();
-        let honest = steady.iter().filter(|agent| !liars.contains(agent)).copied().collect();
+        let honest = steady
+            .iter()
+            .filter(|agent| !liars.contains(agent))
+            .copied()
+            .collect();
         for number in mesh.others(flapper) {
             set_fault(&mesh, number, &liars, Some(Fault::WrongOutput));
         }
@@ -136,12 +181,19 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
                 expose(&mesh, &liars);
             }
             for agent in held(&mesh, 1).unwrap_or_default() {
-                assert!(liars.contains(&agent), "agent {agent} is honest: {:?}", cases(&mesh));
+                assert!(
+                    liars.contains(&agent),
+                    "agent {agent} is honest: {:?}",
+                    cases(&mesh)
+                );
                 caught.entry(agent).or_insert_with(|| lying.elapsed());
             }
             std::thread::sleep(PACE);
         }
-        assert!(caught.len() == count && caught.values().all(|after| *after <= MINUTE), "{liars:?}: {caught:?}");
+        assert!(
+            caught.len() == count && caught.values().all(|after| *after <= MINUTE),
+            "{liars:?}: {caught:?}"
+        );
         times.extend(caught.into_values());
         release(&mesh, flapper, &liars);
         eprintln!("after {:.0?}: {during}", begun.elapsed());
@@ -150,13 +202,23 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
     eprintln!("at the end: peak RSS {:?} MiB", peak_rss_mib(&mesh));
     print_detection_times(&times);
     let logged = wait_until("a list", MINUTE, || cases(&mesh));
-    let convicted = logged.iter().filter(|row| row.case.conflict.convicts()).count();
-    assert!(convicted <= times.len(), "a quarantine was missed between two polls: {logged:?}");
+    let convicted = logged
+        .iter()
+        .filter(|row| row.case.conflict.convicts())
+        .count();
+    assert!(
+        convicted <= times.len(),
+        "a quarantine was missed between two polls: {logged:?}"
+    );
     assert!(during.percent() >= 99.0, "{during}, and before {before}");
-    assert!(during.median_lead_time_ms() <= 2 * before.median_lead_time_ms(), "{during}, and before {before}");
+    assert!(
+        during.median_lead_time_ms() <= 2 * before.median_lead_time_ms(),
+        "{during}, and before {before}"
+    );
 }
 
-/// Asks the liars for a digest. A cascade collects no answers, so only a question shows them to their cluster leads.
+/// Asks the liars for a digest. A cascade collects no answers, so only a question shows them to
+/// their cluster leads.
 fn expose(mesh: &TestMesh, liars: &[AgentId]) {
     if let Err(error) = ask_digest(mesh, liars) {
         eprintln!("no question: {error}");
@@ -174,17 +236,27 @@ fn print_detection_times(times: &[Duration]) {
 }
 
 fn peak_rss_mib(mesh: &TestMesh) -> BTreeMap<u32, u64> {
-    (1..=NODES).filter_map(|number| Some((number, mesh.status(number).ok()?.peak_rss_kib? >> 10))).collect()
+    (1..=NODES)
+        .filter_map(|number| Some((number, mesh.status(number).ok()?.peak_rss_kib? >> 10)))
+        .collect()
 }
 
 /// Returns a node that holds the role. Node 1 is excluded, because the test queries it.
 fn holder(mesh: &TestMesh, office: &str) -> Option<u32> {
-    let holders = mesh.tree(1).unwrap().sectors.into_iter().flat_map(|sector| match office {
-        "coordinator" => vec![sector.coordinator],
-        "lead" => sector.clusters.iter().map(|cluster| cluster.lead).collect(),
-        other => panic!("SOAK_FLAPPER is `{other}`; it may be lead or coordinator"),
-    });
-    let holder = holders.flatten().map(|node| mesh.number_of(node)).find(|number| *number != 1);
+    let holders = mesh
+        .tree(1)
+        .unwrap()
+        .sectors
+        .into_iter()
+        .flat_map(|sector| match office {
+            "coordinator" => vec![sector.coordinator],
+            "lead" => sector.clusters.iter().map(|cluster| cluster.lead).collect(),
+            other => panic!("SOAK_FLAPPER is `{other}`; it may be lead or coordinator"),
+        });
+    let holder = holders
+        .flatten()
+        .map(|node| mesh.number_of(node))
+        .find(|number| *number != 1);
     eprintln!("the {office} that flaps now: {holder:?}");
     holder
 }
@@ -196,19 +268,30 @@ fn release(mesh: &TestMesh, flapper: u32, liars: &[AgentId]) {
     let operator = mesh.wallet(OPERATOR, 1);
     wait_until("all are free", MINUTE, || {
         for row in cases(mesh)?.iter().filter(|row| row.case.quarantines()) {
-            let order =
-                ResolveCommand { conflict: row.id(), verdict: ConflictDecision::Released, reason: "fixed".to_owned() };
+            let order = ResolveCommand {
+                conflict: row.id(),
+                verdict: ConflictDecision::Released,
+                reason: "fixed".to_owned(),
+            };
             let order = operator.order(order).unwrap();
-            let sent = operator.client().post::<_, ConflictRow>("/v1/conflicts/resolutions", &order);
+            let sent = operator
+                .client()
+                .post::<_, ConflictRow>("/v1/conflicts/resolutions", &order);
             sent.map_err(|error| error.to_string())?;
         }
         let found = held(mesh, 1)?;
         let told = mesh.status(1).unwrap().conflicts;
-        if found.is_empty() && told.quarantined == 0 { Ok(()) } else { Err(format!("{found:?}, {told:?}")) }
+        if found.is_empty() && told.quarantined == 0 {
+            Ok(())
+        } else {
+            Err(format!("{found:?}, {told:?}"))
+        }
     });
 }
 
 /// Returns the number that each node has in the test mesh.
 fn node_numbers(mesh: &TestMesh) -> BTreeMap<NodeId, u32> {
-    (1..=NODES).map(|number| (mesh.status(number).unwrap().node.unwrap(), number)).collect()
+    (1..=NODES)
+        .map(|number| (mesh.status(number).unwrap().node.unwrap(), number))
+        .collect()
 }

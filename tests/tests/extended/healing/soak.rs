@@ -1,5 +1,5 @@
-//! Soak test that measures automatic recovery time after a kill. `MESH30K_SOAK_KILLS` sets the number of kills per kind
-//! of victim (default 10).
+//! Soak test that measures automatic recovery time after a kill. `MESH30K_SOAK_KILLS` sets the
+//! number of kills per kind of victim (default 10).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,12 +26,14 @@ use super::{WAIT_MAX, ask, attach_counter, heal, only_counter, paste, saying, sh
 const NODES: usize = 12;
 const AGENTS: u32 = 240;
 const SECTOR_CAPACITY: u64 = 45;
-/// Delay before a killed node is restarted. It matches the systemd units and the worst case of `mesh30k testnet up`.
+/// Delay before a killed node is restarted. It matches the systemd units and the worst case of
+/// `mesh30k testnet up`.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
-/// Time that nodes need to detect a broken connection. An earlier event would still be routed through the dead node and
-/// miss all agents below it.
+/// Time that nodes need to detect a broken connection. An earlier event would still be routed
+/// through the dead node and miss all agents below it.
 const NOTICED_AFTER: Duration = Duration::from_millis(100);
-/// Agent classes that are ready within a second. Using only these lets events run in quick succession.
+/// Agent classes that are ready within a second. Using only these lets events run in quick
+/// succession.
 const CLASSES: [AgentClass; 3] = [AgentClass::A, AgentClass::B, AgentClass::C];
 const WHOLE_MAX: Duration = Duration::from_secs(180);
 
@@ -49,8 +51,8 @@ struct Soak {
     query_node: u32,
     operator: Wallet,
     agents: Vec<AgentRow>,
-    /// Number of events started between a kill and full recovery. An event is added to `violations` if it missed more
-    /// agents than were killed.
+    /// Number of events started between a kill and full recovery. An event is added to `violations`
+    /// if it missed more agents than were killed.
     events: usize,
     violations: Vec<String>,
 }
@@ -58,21 +60,32 @@ struct Soak {
 #[test]
 #[ignore = "takes minutes: make soak"]
 fn mesh_recovers_from_kills_within_slo() {
-    let kills: usize = std::env::var("MESH30K_SOAK_KILLS").map_or(10, |kills| kills.parse().unwrap());
+    let kills: usize =
+        std::env::var("MESH30K_SOAK_KILLS").map_or(10, |kills| kills.parse().unwrap());
     let mesh = TestMesh::start_with(NODES, 4, AGENTS, |layout| {
-        layout.genesis.parameters.set(Parameter::SectorCapacity, SECTOR_CAPACITY);
+        layout
+            .genesis
+            .parameters
+            .set(Parameter::SectorCapacity, SECTOR_CAPACITY);
         layout.use_defaults(&[]).unwrap();
     });
     let query_node = 1;
     let _counter = attach_counter(&shell_at(&mesh, query_node));
     let is_over = Arc::new(AtomicBool::new(false));
     let alice = mesh.wallet("alice", query_node);
-    let hosts: Vec<NodeId> = mesh.others(query_node).into_iter().map(|number| mesh.id(number)).collect();
+    let hosts: Vec<NodeId> = mesh
+        .others(query_node)
+        .into_iter()
+        .map(|number| mesh.id(number))
+        .collect();
     let buyer = thread::spawn({
         let is_over = Arc::clone(&is_over);
         move || buy(&alice, &hosts, &is_over)
     });
-    let agents = mesh.api(query_node).get("/v1/mesh/agents?limit=10000").unwrap();
+    let agents = mesh
+        .api(query_node)
+        .get("/v1/mesh/agents?limit=10000")
+        .unwrap();
     let mut soak = Soak {
         operator: mesh.wallet(OPERATOR, query_node),
         mesh,
@@ -82,7 +95,12 @@ fn mesh_recovers_from_kills_within_slo() {
         violations: Vec::new(),
     };
     let mut missed = Vec::new();
-    for (victim, bound_s) in [(Victim::Agent, 10), (Victim::Lead, 10), (Victim::Coordinator, 5), (Victim::Sector, 60)] {
+    for (victim, bound_s) in [
+        (Victim::Agent, 10),
+        (Victim::Lead, 10),
+        (Victim::Coordinator, 5),
+        (Victim::Sector, 60),
+    ] {
         let mut took: Vec<Duration> = (0..kills).map(|turn| soak.kill(victim, turn)).collect();
         took.sort();
         let p95 = took[(kills * 95).div_ceil(100) - 1];
@@ -117,20 +135,32 @@ fn buy(wallet: &Wallet, hosts: &[NodeId], is_over: &AtomicBool) -> (u32, u32) {
 }
 
 impl Soak {
-    /// Kills a victim and returns the recovery time. For an agent, recovery ends when it responds with its saved state.
-    /// For nodes, it ends at the target time of the first event that reaches every agent.
+    /// Kills a victim and returns the recovery time. For an agent, recovery ends when it responds
+    /// with its saved state. For nodes, it ends at the target time of the first event that reaches
+    /// every agent.
     fn kill(&mut self, victim: Victim, turn: usize) -> Duration {
-        let (sector, nodes) = wait_until("there is a victim", WAIT_MAX, || self.choose(victim, turn));
+        let (sector, nodes) =
+            wait_until("there is a victim", WAIT_MAX, || self.choose(victim, turn));
         until_whole(&self.operator, &sector);
         if victim == Victim::Agent {
-            let count = || ask(&self.mesh, self.query_node, "counter").parse::<u32>().unwrap();
+            let count = || {
+                ask(&self.mesh, self.query_node, "counter")
+                    .parse::<u32>()
+                    .unwrap()
+            };
             let before = count();
             let killed = Stopwatch::start();
-            signal(only_counter(&shell_at(&self.mesh, self.query_node)), Signal::KILL);
+            signal(
+                only_counter(&shell_at(&self.mesh, self.query_node)),
+                Signal::KILL,
+            );
             assert_eq!(count(), before + 1);
             return killed.elapsed();
         }
-        let numbers: Vec<u32> = nodes.iter().map(|node| self.mesh.number_of(*node)).collect();
+        let numbers: Vec<u32> = nodes
+            .iter()
+            .map(|node| self.mesh.number_of(*node))
+            .collect();
         let killed = Stopwatch::start();
         let killed_us = wall_us();
         for number in &numbers {
@@ -139,34 +169,62 @@ impl Soak {
         thread::sleep(NOTICED_AFTER);
         let (elected, reports) = thread::scope(|scope| {
             let events = scope.spawn(|| until_whole(&self.operator, &sector));
-            // On every second turn, the killed node stays down until another node takes over its role.
+            // On every second turn, the killed node stays down until another node takes over its
+            // role.
             let stays_dead = victim != Victim::Sector && turn % 2 == 1;
             thread::sleep(RESTART_AFTER);
             if !stays_dead {
                 self.mesh.supervise();
             }
             wait_until("the office is filled", WHOLE_MAX, || {
-                let tree = self.mesh.tree(self.query_node).map_err(|error| error.to_string())?;
-                let seen = tree.sectors.iter().find(|it| it.sector == sector.sector).unwrap();
-                let is_led = seen.clusters.iter().all(|it| it.lead.is_some_and(|lead| !nodes.contains(&lead)));
-                let is_filled =
-                    if victim == Victim::Coordinator { seen.term > sector.term } else { is_led || !stays_dead };
-                if is_filled { Ok(()) } else { Err(format!("{seen:?}")) }
+                let tree = self
+                    .mesh
+                    .tree(self.query_node)
+                    .map_err(|error| error.to_string())?;
+                let seen = tree
+                    .sectors
+                    .iter()
+                    .find(|it| it.sector == sector.sector)
+                    .unwrap();
+                let is_led = seen
+                    .clusters
+                    .iter()
+                    .all(|it| it.lead.is_some_and(|lead| !nodes.contains(&lead)));
+                let is_filled = if victim == Victim::Coordinator {
+                    seen.term > sector.term
+                } else {
+                    is_led || !stays_dead
+                };
+                if is_filled {
+                    Ok(())
+                } else {
+                    Err(format!("{seen:?}"))
+                }
             });
             let elected = killed.elapsed();
             self.mesh.supervise();
             (elected, events.join().unwrap())
         });
-        let whole = Duration::from_micros((reports.last().unwrap().at_us - killed_us).unsigned_abs());
+        let whole =
+            Duration::from_micros((reports.last().unwrap().at_us - killed_us).unsigned_abs());
         let is_gone = |it: &&AgentRow| {
-            nodes.contains(&it.host) && it.cluster.sector == sector.sector && CLASSES.contains(&it.class)
+            nodes.contains(&it.host)
+                && it.cluster.sector == sector.sector
+                && CLASSES.contains(&it.class)
         };
         let gone = self.agents.iter().filter(is_gone).count() as u64;
         let lost: Vec<u64> = reports.iter().map(|report| report.transit).collect();
-        let said = format!("{victim:?} {numbers:?} with {gone} agents: events lost {lost:?}, whole after {whole:.1?}");
+        let said = format!(
+            "{victim:?} {numbers:?} with {gone} agents: events lost {lost:?}, whole after \
+             {whole:.1?}"
+        );
         eprintln!("{said}, office filled after {elected:.1?}");
         self.events += lost.len();
-        self.violations.extend(lost.iter().filter(|lost| **lost > gone).map(|_| said.clone()));
+        self.violations.extend(
+            lost.iter()
+                .filter(|lost| **lost > gone)
+                .map(|_| said.clone()),
+        );
         for number in &numbers {
             self.mesh.wait_caught_up(*number, self.query_node);
         }
@@ -175,7 +233,11 @@ impl Soak {
 
     /// Chooses the victim's sector and nodes, rotating through the sectors.
     fn choose(&self, victim: Victim, turn: usize) -> Result<(SectorRow, Vec<NodeId>), String> {
-        let sectors = self.mesh.tree(self.query_node).map_err(|error| error.to_string())?.sectors;
+        let sectors = self
+            .mesh
+            .tree(self.query_node)
+            .map_err(|error| error.to_string())?
+            .sectors;
         let of = |sector: &SectorRow| {
             let mut nodes: Vec<NodeId> = match victim {
                 Victim::Lead => {
@@ -183,13 +245,24 @@ impl Soak {
                     vec![leads.find(|lead| Some(*lead) != sector.coordinator)?]
                 }
                 Victim::Coordinator => vec![sector.coordinator?],
-                _ => self.agents.iter().filter(|it| it.cluster.sector == sector.sector).map(|it| it.host).collect(),
+                _ => self
+                    .agents
+                    .iter()
+                    .filter(|it| it.cluster.sector == sector.sector)
+                    .map(|it| it.host)
+                    .collect(),
             };
             nodes.sort();
             nodes.dedup();
             (!nodes.contains(&NodeId(self.query_node.into()))).then(|| (sector.clone(), nodes))
         };
-        sectors.iter().cycle().skip(turn).take(sectors.len()).find_map(of).ok_or_else(|| format!("{sectors:?}"))
+        sectors
+            .iter()
+            .cycle()
+            .skip(turn)
+            .take(sectors.len())
+            .find_map(of)
+            .ok_or_else(|| format!("{sectors:?}"))
     }
 }
 
@@ -202,9 +275,14 @@ fn until_whole(operator: &Wallet, sector: &SectorRow) -> Vec<EventReport> {
     };
     let mut reports = Vec::new();
     wait_until("an event reaches every agent", WHOLE_MAX, || {
-        let (_, report) = events::run(operator, &order, WAIT_MAX).map_err(|error| error.to_string())?;
+        let (_, report) =
+            events::run(operator, &order, WAIT_MAX).map_err(|error| error.to_string())?;
         reports.push(report.clone());
-        if report.transit == 0 { Ok(()) } else { Err(format!("{report:?}")) }
+        if report.transit == 0 {
+            Ok(())
+        } else {
+            Err(format!("{report:?}"))
+        }
     });
     reports
 }
@@ -226,14 +304,20 @@ fn concurrent_or_partitioned_heal_leaves_one_instance() {
         for number in &cut_off {
             signal(mesh.pid(*number), Signal::CONT);
         }
-        assert_eq!(saying(&reports, "not responding"), cut_off.len(), "{reports:?}");
+        assert_eq!(
+            saying(&reports, "not responding"),
+            cut_off.len(),
+            "{reports:?}"
+        );
         paste(&first, "mesh30k doctor --fix global");
         assert_eq!(only_counter(&host), program);
     }
     signal(program, Signal::STOP);
-    wait_until("it is missed", WAIT_MAX, || match host.run_ok("agent show counter") {
-        shown if shown.contains("away") => Ok(()),
-        shown => Err(shown),
+    wait_until("it is missed", WAIT_MAX, || {
+        match host.run_ok("agent show counter") {
+            shown if shown.contains("away") => Ok(()),
+            shown => Err(shown),
+        }
     });
     let reports = heal([&first, &second], "global");
     assert_eq!(saying(&reports, "was restarted"), 1, "{reports:?}");

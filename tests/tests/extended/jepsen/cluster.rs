@@ -1,4 +1,5 @@
-//! The system under test: four nodes, a model, an agent with a side effect, and a spare machine for newcomers.
+//! The system under test: four nodes, a model, an agent with a side effect, and a spare machine for
+//! newcomers.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,8 @@ use super::history::Workload;
 use super::schedule::NODES;
 use super::site::{Deadline, Site};
 
-/// The operator of a private mesh. On a public network, it is the only bootstrap node and has most of the votes.
+/// The operator of a private mesh. On a public network, it is the only bootstrap node and has most
+/// of the votes.
 pub(super) const FOUNDER: usize = 1;
 const MODEL_HOST: usize = 2;
 const WITNESS_HOST: usize = 3;
@@ -63,7 +65,8 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) fn start(root: &Path, network: Network, fakes_clocks: bool) -> Self {
         let mut internet = Internet::create();
-        let sites = NODES.map(|number| Site::new(root, number, internet.machine(None), fakes_clocks));
+        let sites =
+            NODES.map(|number| Site::new(root, number, internet.machine(None), fakes_clocks));
         let spare = Site::new(root, NODES.len() + 1, internet.machine(None), false);
         let model_host = &sites[MODEL_HOST - 1];
         model_host.machine.enter();
@@ -96,7 +99,11 @@ impl Cluster {
     }
 
     pub(super) fn new_tag(&self, workload: Workload) -> String {
-        format!("{workload:?}-{}", self.requests.fetch_add(1, Ordering::Relaxed)).to_lowercase()
+        format!(
+            "{workload:?}-{}",
+            self.requests.fetch_add(1, Ordering::Relaxed)
+        )
+        .to_lowercase()
     }
 
     pub(super) fn network_file(&self) -> PathBuf {
@@ -105,7 +112,11 @@ impl Cluster {
 
     /// Returns the input of every call that the witness agent has executed.
     pub(super) fn witnessed(&self) -> Vec<String> {
-        fs::read_to_string(self.witness_log()).unwrap().lines().map(str::to_owned).collect()
+        fs::read_to_string(self.witness_log())
+            .unwrap()
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 
     fn witness_log(&self) -> PathBuf {
@@ -121,7 +132,10 @@ impl Cluster {
                 FOUNDER => "init lab".to_owned(),
                 _ => format!("join {}", founder.run_ok("invite")),
             };
-            site.start(&format!("{command} --name node-{} {NODE_FLAGS} --native-jobs all", site.number));
+            site.start(&format!(
+                "{command} --name node-{} {NODE_FLAGS} --native-jobs all",
+                site.number
+            ));
             site.wait_ready(deadline).unwrap();
         }
         let seated = deadline.retry(|| {
@@ -137,39 +151,73 @@ impl Cluster {
         let size = Size::new(NODES.len(), NODES.len(), 8).unwrap();
         let mut layout = Layout::create(&self.root.join("testnet"), size).unwrap();
         for (site, node) in self.sites.iter().zip(&layout.nodes) {
-            assert!(Command::new("mv").arg(&node.data_dir).arg(site.data_dir()).status().unwrap().success());
+            assert!(
+                Command::new("mv")
+                    .arg(&node.data_dir)
+                    .arg(site.data_dir())
+                    .status()
+                    .unwrap()
+                    .success()
+            );
         }
-        let accounts: Vec<AccountId> = layout.genesis.nodes.iter().map(|node| node.account).collect();
-        let founder = layout.genesis.accounts.iter_mut().find(|entry| entry.policy.account() == accounts[0]);
+        let accounts: Vec<AccountId> = layout
+            .genesis
+            .nodes
+            .iter()
+            .map(|node| node.account)
+            .collect();
+        let founder = layout
+            .genesis
+            .accounts
+            .iter_mut()
+            .find(|entry| entry.policy.account() == accounts[0]);
         founder.unwrap().balance = FOUNDER_BALANCE;
         // The nodes must discover each other from one address.
         for node in &mut layout.genesis.nodes {
             node.registration.addresses.clear();
         }
         layout.nodes.truncate(1);
-        let peer = layout.nodes[0].address.rsplit('/').next().unwrap().to_owned();
-        layout.nodes[0].address = format!("/ip4/{}/tcp/7430/p2p/{peer}", self.site(FOUNDER).machine.ip());
+        let peer = layout.nodes[0]
+            .address
+            .rsplit('/')
+            .next()
+            .unwrap()
+            .to_owned();
+        layout.nodes[0].address = format!(
+            "/ip4/{}/tcp/7430/p2p/{peer}",
+            self.site(FOUNDER).machine.ip()
+        );
         layout.write().unwrap();
         fs::copy(layout.network_file(), self.network_file()).unwrap();
 
         let trusted = Vec::from_iter(accounts.iter().map(ToString::to_string)).join(",");
-        let join = format!("join '{}' {NODE_FLAGS} --hub --native-jobs {trusted}", self.network_file().display());
+        let join = format!(
+            "join '{}' {NODE_FLAGS} --hub --native-jobs {trusted}",
+            self.network_file().display()
+        );
         for site in &self.sites {
             site.start(&join);
         }
         for site in &self.sites {
             site.wait_ready(Deadline::after(OUTCOME_TIMEOUT)).unwrap();
         }
-        self.site(CANDIDATE).run_ok("wallet stake add 100 --role validator");
+        self.site(CANDIDATE)
+            .run_ok("wallet stake add 100 --role validator");
     }
 
     fn attach_agents(&self) {
         let attach = "agent attach --save --no-trial";
-        self.site(MODEL_HOST).run_ok(&format!("{attach} --model echo --server {}", self.model_server.url));
+        self.site(MODEL_HOST).run_ok(&format!(
+            "{attach} --model echo --server {}",
+            self.model_server.url
+        ));
         let log = self.witness_log();
         fs::write(&log, "").unwrap();
         // The pause lets faults strike between the effect and its acknowledgement.
         let program = r#"sh -c 'read tag; echo "$tag" >>"$0"; sleep 0.2; echo done'"#;
-        self.site(WITNESS_HOST).run_ok(&format!("{attach} witness --slots 4 -- {program} '{}'", log.display()));
+        self.site(WITNESS_HOST).run_ok(&format!(
+            "{attach} witness --slots 4 -- {program} '{}'",
+            log.display()
+        ));
     }
 }

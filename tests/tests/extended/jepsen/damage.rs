@@ -13,12 +13,19 @@ use rustix::process::Signal;
 use super::cluster::Network;
 use super::site::{Deadline, Site};
 
-/// Stops the node, and truncates or deletes a file. Returns its path in the data directory, and what happened to it.
+/// Stops the node, and truncates or deletes a file. Returns its path in the data directory, and
+/// what happened to it.
 pub(super) fn strike(site: &Site, network: Network, dice: &mut Dice) -> (PathBuf, String) {
-    // After a kill, no node could tell a truncated journal from one whose last write never happened.
+    // After a kill, no node could tell a truncated journal from one whose last write never
+    // happened.
     shut_down(site);
-    // Deleting an agent's file is a way to detach it. A public validator that forgets its votes needs an election.
-    let spared: &[&str] = if network == Network::Public { &["agents", "db", "signlog"] } else { &["agents"] };
+    // Deleting an agent's file is a way to detach it. A public validator that forgets its votes
+    // needs an election.
+    let spared: &[&str] = if network == Network::Public {
+        &["agents", "db", "signlog"]
+    } else {
+        &["agents"]
+    };
     let dir = site.data_dir();
     let path = choose_file(&dir, spared, dice).expect("a file in the data directory");
     let name = path.strip_prefix(&dir).unwrap().to_owned();
@@ -28,21 +35,33 @@ pub(super) fn strike(site: &Site, network: Network, dice: &mut Dice) -> (PathBuf
         format!("deleted {}", name.display())
     } else {
         let new_bytes = dice.below(old_bytes);
-        File::options().write(true).open(&path).unwrap().set_len(new_bytes as u64).unwrap();
-        format!("truncated {} from {old_bytes} to {new_bytes} bytes", name.display())
+        File::options()
+            .write(true)
+            .open(&path)
+            .unwrap()
+            .set_len(new_bytes as u64)
+            .unwrap();
+        format!(
+            "truncated {} from {old_bytes} to {new_bytes} bytes",
+            name.display()
+        )
     };
     (name, detail)
 }
 
-/// Starts the node, gives it `grace` to notice the damage, and runs at most one command that it names.
+/// Starts the node, gives it `grace` to notice the damage, and runs at most one command that it
+/// names.
 pub(super) fn repair(site: &Site, grace: Duration) -> String {
     let deadline = Deadline::after(OUTCOME_TIMEOUT);
     site.restart();
     site.wait_started();
     pause(grace);
     if site.pid().is_some() {
-        // `status` also names `recover` during a partition, which is only for members that are lost for good.
-        let report = site.run("status", deadline).unwrap_or_else(|error| error.to_string());
+        // `status` also names `recover` during a partition, which is only for members that are lost
+        // for good.
+        let report = site
+            .run("status", deadline)
+            .unwrap_or_else(|error| error.to_string());
         if !unwrapped(&report).contains("`mesh30k join`") {
             return "no command was needed".to_owned();
         }
@@ -51,10 +70,13 @@ pub(super) fn repair(site: &Site, grace: Duration) -> String {
         return "restarted, as `status` advised".to_owned();
     }
     let log = site.log();
-    let Some(command) = named_command(&log) else { panic!("node {} names no repair:\n{log}", site.number) };
+    let Some(command) = named_command(&log) else {
+        panic!("node {} names no repair:\n{log}", site.number)
+    };
     // Every restart runs `join`.
     if !command.starts_with("join") {
-        site.run(&command, deadline).unwrap_or_else(|error| panic!("node {}: `{command}`: {error}", site.number));
+        site.run(&command, deadline)
+            .unwrap_or_else(|error| panic!("node {}: `{command}`: {error}", site.number));
     }
     site.restart();
     format!("ran `{command}`")
@@ -71,14 +93,27 @@ fn shut_down(site: &Site) {
     exited.unwrap();
 }
 
-/// Chooses one level at a time, so that the many journals and blobs do not crowd out the other files.
+/// Chooses one level at a time, so that the many journals and blobs do not crowd out the other
+/// files.
 fn choose_file(dir: &Path, spared: &[&str], dice: &mut Dice) -> Option<PathBuf> {
-    let mut entries: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut entries: Vec<PathBuf> = fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
     entries.retain(|path| !path.is_symlink() && !spared.iter().any(|name| path.ends_with(name)));
     entries.sort();
     let shuffled = dice.shuffled(&entries);
-    let descend = |path: PathBuf| if path.is_dir() { choose_file(&path, &[], dice) } else { Some(path) };
-    shuffled.into_iter().filter_map(descend).find(|path| path.is_file())
+    let descend = |path: PathBuf| {
+        if path.is_dir() {
+            choose_file(&path, &[], dice)
+        } else {
+            Some(path)
+        }
+    };
+    shuffled
+        .into_iter()
+        .filter_map(descend)
+        .find(|path| path.is_file())
 }
 
 /// Returns the arguments of the first command in the error with which a node exited.
@@ -86,7 +121,8 @@ fn named_command(log: &str) -> Option<String> {
     let text = unwrapped(log);
     let (_, error) = text.rsplit_once("mesh30k: ")?;
     let (_, rest) = error.split_once("`mesh30k ")?;
-    rest.split_once('`').map(|(arguments, _)| arguments.to_owned())
+    rest.split_once('`')
+        .map(|(arguments, _)| arguments.to_owned())
 }
 
 #[test]

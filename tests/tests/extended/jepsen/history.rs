@@ -37,7 +37,10 @@ pub(super) enum Workload {
 impl Workload {
     /// Returns whether a request leaves its tag on the ledger or in the witness agent's log.
     pub(super) const fn has_effect(self) -> bool {
-        matches!(self, Self::Plan | Self::Transfer | Self::Vote | Self::Election | Self::Membership)
+        matches!(
+            self,
+            Self::Plan | Self::Transfer | Self::Vote | Self::Election | Self::Membership
+        )
     }
 }
 
@@ -88,15 +91,26 @@ pub(super) struct History {
 impl History {
     /// Returns when the last fault ended.
     pub(super) fn healed_at(&self) -> Duration {
-        self.injections.iter().map(|injection| injection.ended).max().unwrap_or(Duration::ZERO)
+        self.injections
+            .iter()
+            .map(|injection| injection.ended)
+            .max()
+            .unwrap_or(Duration::ZERO)
     }
 
     pub(super) fn acknowledged(&self) -> impl Iterator<Item = (&Request, &str)> {
-        self.requests.iter().filter_map(|request| Some((request, request.answer.as_deref().ok()?)))
+        self.requests
+            .iter()
+            .filter_map(|request| Some((request, request.answer.as_deref().ok()?)))
     }
 
     pub(super) fn summary(&self) -> String {
-        let ended = self.requests.iter().map(|request| request.ended).max().unwrap_or(Duration::ZERO);
+        let ended = self
+            .requests
+            .iter()
+            .map(|request| request.ended)
+            .max()
+            .unwrap_or(Duration::ZERO);
         format!(
             "{} faults, {} of {} requests acknowledged, probes ended {:.1?} after the last fault",
             self.injections.len(),
@@ -110,15 +124,45 @@ impl History {
 impl fmt::Display for History {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut lines = Vec::new();
-        for Request { tag, node, began, ended, answer, completion, .. } in &self.requests {
-            lines.push((began, ended, format!("node {node} {tag}: {answer:?}, completion: {completion:?}")));
+        for Request {
+            tag,
+            node,
+            began,
+            ended,
+            answer,
+            completion,
+            ..
+        } in &self.requests
+        {
+            lines.push((
+                began,
+                ended,
+                format!("node {node} {tag}: {answer:?}, completion: {completion:?}"),
+            ));
         }
-        for Injection { kind, victims, began, ended, detail, .. } in &self.injections {
-            lines.push((began, ended, format!("FAULT {} {victims:?} {detail}", kind.name())));
+        for Injection {
+            kind,
+            victims,
+            began,
+            ended,
+            detail,
+            ..
+        } in &self.injections
+        {
+            lines.push((
+                began,
+                ended,
+                format!("FAULT {} {victims:?} {detail}", kind.name()),
+            ));
         }
         lines.sort();
         for (began, ended, text) in lines {
-            writeln!(formatter, "{:7.2} {:7.2}  {text}", began.as_secs_f64(), ended.as_secs_f64())?;
+            writeln!(
+                formatter,
+                "{:7.2} {:7.2}  {text}",
+                began.as_secs_f64(),
+                ended.as_secs_f64()
+            )?;
         }
         Ok(())
     }
@@ -143,8 +187,17 @@ pub(super) struct Observations {
 
 impl Observations {
     pub(super) fn summary(&self) -> String {
-        let Self { blocks, payments, validator_changes, .. } = self;
-        format!("{} blocks, {} paid jobs, {validator_changes} validator changes", blocks.len(), payments.len())
+        let Self {
+            blocks,
+            payments,
+            validator_changes,
+            ..
+        } = self;
+        format!(
+            "{} blocks, {} paid jobs, {validator_changes} validator changes",
+            blocks.len(),
+            payments.len()
+        )
     }
 }
 

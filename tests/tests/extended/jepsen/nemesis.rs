@@ -33,15 +33,30 @@ pub(super) fn run(cluster: &Cluster, schedule: &Schedule) -> Vec<Injection> {
         if fault.kind == FaultKind::Clock {
             wait_for_true_time(cluster);
         }
-        Injection { kind: fault.kind, victims: fault.victims.clone(), began, ended, detail, damaged }
+        Injection {
+            kind: fault.kind,
+            victims: fault.victims.clone(),
+            began,
+            ended,
+            detail,
+            damaged,
+        }
     };
-    in_parallel(&schedule.tracks, |track| track.iter().map(execute).collect::<Vec<_>>()).concat()
+    in_parallel(&schedule.tracks, |track| {
+        track.iter().map(execute).collect::<Vec<_>>()
+    })
+    .concat()
 }
 
-/// Returns after the fault has ended, with the details that the schedule does not show, and any damaged file.
+/// Returns after the fault has ended, with the details that the schedule does not show, and any
+/// damaged file.
 fn inject(cluster: &Cluster, fault: &Fault) -> (String, Option<PathBuf>) {
     let mut dice = Dice::new(fault.seed, "details");
-    let victims: Vec<&Site> = fault.victims.iter().map(|number| cluster.site(*number)).collect();
+    let victims: Vec<&Site> = fault
+        .victims
+        .iter()
+        .map(|number| cluster.site(*number))
+        .collect();
     let hold = |begin: fn(&Site), end: fn(&Site)| {
         for site in &victims {
             begin(site);
@@ -54,7 +69,10 @@ fn inject(cluster: &Cluster, fault: &Fault) -> (String, Option<PathBuf>) {
     match fault.kind {
         FaultKind::Kill | FaultKind::KillAll => hold(Site::kill, Site::restart),
         FaultKind::KillWorkers => return (kill_workers(&victims, fault.length), None),
-        FaultKind::Suspend => hold(|site| site.signal(Signal::STOP), |site| site.signal(Signal::CONT)),
+        FaultKind::Suspend => hold(
+            |site| site.signal(Signal::STOP),
+            |site| site.signal(Signal::CONT),
+        ),
         FaultKind::FullDisk => {
             // `join` rightly refuses to start on a full disk.
             for site in &victims {
@@ -64,14 +82,23 @@ fn inject(cluster: &Cluster, fault: &Fault) -> (String, Option<PathBuf>) {
         }
         FaultKind::Partition => {
             let all = cluster.sites.iter().chain([&cluster.spare]);
-            let others: Vec<&Site> = all.filter(|site| !fault.victims.contains(&site.number)).collect();
+            let others: Vec<&Site> = all
+                .filter(|site| !fault.victims.contains(&site.number))
+                .collect();
             separate(cluster, &victims, &others, fault.length);
         }
         FaultKind::CutLink => separate(cluster, &victims[..1], &victims[1..], fault.length),
         FaultKind::Clock => {
             // A public network assumes that most validators have correct clocks.
-            let count = if cluster.network == Network::Public { 1 } else { victims.len() };
-            return (step_clocks(&victims[..count], &mut dice, fault.length), None);
+            let count = if cluster.network == Network::Public {
+                1
+            } else {
+                victims.len()
+            };
+            return (
+                step_clocks(&victims[..count], &mut dice, fault.length),
+                None,
+            );
         }
         FaultKind::Damage => {
             let (file, harm) = damage::strike(victims[0], cluster.network, &mut dice);
@@ -82,7 +109,13 @@ fn inject(cluster: &Cluster, fault: &Fault) -> (String, Option<PathBuf>) {
         }
         FaultKind::Delay => {
             let round_trip_ms = ROUND_TRIPS_MS[dice.below(ROUND_TRIPS_MS.len())];
-            let links = NODES.map(|number| if fault.victims.contains(&number) { round_trip_ms } else { 0 });
+            let links = NODES.map(|number| {
+                if fault.victims.contains(&number) {
+                    round_trip_ms
+                } else {
+                    0
+                }
+            });
             let _relay = cluster.internet.delay(&links);
             pause(fault.length);
             return (format!("{round_trip_ms} ms"), None);
@@ -94,8 +127,13 @@ fn inject(cluster: &Cluster, fault: &Fault) -> (String, Option<PathBuf>) {
 /// Kills the first workers that appear within `timeout`.
 fn kill_workers(sites: &[&Site], timeout: Duration) -> String {
     let outcome = Deadline::after(timeout).retry(|| {
-        let workers = sites.iter().filter_map(|site| site.pid()).flat_map(sandbox_workers);
-        let killed = workers.filter(|worker| kill_process(*worker, Signal::KILL).is_ok()).count();
+        let workers = sites
+            .iter()
+            .filter_map(|site| site.pid())
+            .flat_map(sandbox_workers);
+        let killed = workers
+            .filter(|worker| kill_process(*worker, Signal::KILL).is_ok())
+            .count();
         ensure!(killed > 0, "no worker was running");
         Ok(format!("{killed} workers"))
     });
@@ -125,10 +163,15 @@ fn step_clocks(sites: &[&Site], dice: &mut Dice, length: Duration) -> String {
     for site in sites {
         site.set_clock(0);
     }
-    format!("{offset_s:+} s on the first {}, of which {} restarted", sites.len(), rebooted.len())
+    format!(
+        "{offset_s:+} s on the first {}, of which {} restarted",
+        sites.len(),
+        rebooted.len()
+    )
 }
 
-/// A node accepts a correction only after a while, and may restart then. Earlier probes would miss that outage.
+/// A node accepts a correction only after a while, and may restart then. Earlier probes would miss
+/// that outage.
 fn wait_for_true_time(cluster: &Cluster) {
     let _ = Deadline::after(CORRECTION_TIMEOUT).retry(|| {
         for site in &cluster.sites {

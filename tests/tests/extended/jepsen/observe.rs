@@ -1,4 +1,5 @@
-//! Reads the state after a run. A fault may stop a task or a plan, so this first continues them as their owner would.
+//! Reads the state after a run. A fault may stop a task or a plan, so this first continues them as
+//! their owner would.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,9 @@ use mesh30k_tests::chain::Chain;
 use mesh30k_tests::wait::OUTCOME_TIMEOUT;
 
 use super::cluster::{Cluster, FOUNDER, RECIPIENT};
-use super::history::{History, JobPayment, Money, Observations, PARTS, Request, TaskAccount, Workload};
+use super::history::{
+    History, JobPayment, Money, Observations, PARTS, Request, TaskAccount, Workload,
+};
 use super::site::{Deadline, Site};
 
 /// The time for all remaining work and refunds.
@@ -29,31 +32,59 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) fn all(cluster: &Cluster, history: &History, awaits_refunds: bool) -> Observations {
     let deadline = Deadline::after(DRAIN_TIMEOUT);
     let results = in_parallel(&cluster.sites, |site| {
-        let own = history.acknowledged().filter(|(request, _)| request.node == site.number);
+        let own = history
+            .acknowledged()
+            .filter(|(request, _)| request.node == site.number);
         let read = |(request, answer): (&Request, &str)| {
-            let result = result_of(cluster, request, answer, deadline).map_err(|error| format!("{error:#}"));
+            let result =
+                result_of(cluster, request, answer, deadline).map_err(|error| format!("{error:#}"));
             (request.tag.clone(), result)
         };
         own.map(read).collect::<Vec<_>>()
     });
-    let mut observed = Observations { results: results.into_iter().flatten().collect(), ..Observations::default() };
+    let mut observed = Observations {
+        results: results.into_iter().flatten().collect(),
+        ..Observations::default()
+    };
     let mut tasks = Vec::new();
     for site in &cluster.sites {
-        let settled = if awaits_refunds { wait_settled(site, deadline) } else { Ok(()) };
-        let listed = tasks_of(site).map(|own| tasks.extend(own.into_iter().map(|task| (site.number, task))));
+        let settled = if awaits_refunds {
+            wait_settled(site, deadline)
+        } else {
+            Ok(())
+        };
+        let listed =
+            tasks_of(site).map(|own| tasks.extend(own.into_iter().map(|task| (site.number, task))));
         observed.incidents.extend(site.crashes());
-        observed.incidents.extend(listed.and(settled).err().map(|error| format!("node {}: {error:#}", site.number)));
+        observed.incidents.extend(
+            listed
+                .and(settled)
+                .err()
+                .map(|error| format!("node {}: {error:#}", site.number)),
+        );
     }
     // The ledger is read last, so it has every payment of a task that was settled above.
     if let Err(error) = read_ledger(cluster, &tasks, &mut observed) {
-        observed.incidents.push(format!("cannot read the ledger: {error:#}"));
+        observed
+            .incidents
+            .push(format!("cannot read the ledger: {error:#}"));
     }
     observed.effects.extend(cluster.witnessed());
     observed
 }
 
-fn result_of(cluster: &Cluster, request: &Request, answer: &str, deadline: Deadline<'_>) -> Result<String> {
-    let Request { tag, node, workload, .. } = request;
+fn result_of(
+    cluster: &Cluster,
+    request: &Request,
+    answer: &str,
+    deadline: Deadline<'_>,
+) -> Result<String> {
+    let Request {
+        tag,
+        node,
+        workload,
+        ..
+    } = request;
     let site = cluster.site(*node);
     let api = site.api();
     match workload {
@@ -62,8 +93,14 @@ fn result_of(cluster: &Cluster, request: &Request, answer: &str, deadline: Deadl
             finish_plan(cluster, request, answer, deadline)?;
             Ok(fs::read_to_string(site.file(&format!("{tag}.out")))?)
         }
-        Workload::Model => site.run(&format!("chat transcript {tag}"), Deadline::after(OUTCOME_TIMEOUT)),
-        Workload::Blob => site.run(&format!("node blob get {answer}"), Deadline::after(OUTCOME_TIMEOUT)),
+        Workload::Model => site.run(
+            &format!("chat transcript {tag}"),
+            Deadline::after(OUTCOME_TIMEOUT),
+        ),
+        Workload::Blob => site.run(
+            &format!("node blob get {answer}"),
+            Deadline::after(OUTCOME_TIMEOUT),
+        ),
         Workload::Registration => {
             let (id, _) = answer.split_once(' ').context("no node id")?;
             let node = NodeId(id.parse()?);
@@ -72,20 +109,33 @@ fn result_of(cluster: &Cluster, request: &Request, answer: &str, deadline: Deadl
         }
         Workload::Membership => {
             let members = api.get::<MemberList>("/v1/members")?.members;
-            let stays = members.iter().any(|member| member.name.as_str() == tag && !member.is_leaving);
+            let stays = members
+                .iter()
+                .any(|member| member.name.as_str() == tag && !member.is_leaving);
             Ok(if stays { "a member" } else { "removed" }.to_owned())
         }
         Workload::Transfer | Workload::Vote | Workload::Election => Ok(String::new()),
     }
 }
 
-/// Returns a task's output. A task that has failed gets one retry, unless a client has seen it succeed.
-fn finish_task(api: &ApiClient, request: &Request, id: &str, deadline: Deadline<'_>) -> Result<String> {
+/// Returns a task's output. A task that has failed gets one retry, unless a client has seen it
+/// succeed.
+fn finish_task(
+    api: &ApiClient,
+    request: &Request,
+    id: &str,
+    deadline: Deadline<'_>,
+) -> Result<String> {
     let id = api.find_task(id)?.id;
     let wait = || {
         deadline.retry(|| {
             let task = api.task(&id)?;
-            ensure!(task.state.has_ended(), "the task is still {}: {:?}", task.state, task.reason);
+            ensure!(
+                task.state.has_ended(),
+                "the task is still {}: {:?}",
+                task.state,
+                task.reason
+            );
             Ok(task)
         })
     };
@@ -93,19 +143,35 @@ fn finish_task(api: &ApiClient, request: &Request, id: &str, deadline: Deadline<
     if task.state == TaskState::Failed && !request.is_complete() {
         // The node refuses a retry until the task is settled.
         deadline.retry(|| {
-            ensure!(api.task(&id)?.is_settled, "the task has failed and does not settle");
+            ensure!(
+                api.task(&id)?.is_settled,
+                "the task has failed and does not settle"
+            );
             Ok(())
         })?;
         api.retry_task(&id, &RetryRequest::default())?;
         task = wait()?;
     }
-    ensure!(task.state == TaskState::Done, "the task is {}: {:?}", task.state, task.reason);
-    let outputs = (0..PARTS).map(|part| api.part_stdout(&id, part)).collect::<Result<Vec<_>, _>>()?;
+    ensure!(
+        task.state == TaskState::Done,
+        "the task is {}: {:?}",
+        task.state,
+        task.reason
+    );
+    let outputs = (0..PARTS)
+        .map(|part| api.part_stdout(&id, part))
+        .collect::<Result<Vec<_>, _>>()?;
     Ok(String::from_utf8_lossy(&outputs.concat()).into_owned())
 }
 
-/// Resumes a run at most once, and tells it truthfully whether an interrupted call has had its effect.
-fn finish_plan(cluster: &Cluster, request: &Request, id: &str, deadline: Deadline<'_>) -> Result<()> {
+/// Resumes a run at most once, and tells it truthfully whether an interrupted call has had its
+/// effect.
+fn finish_plan(
+    cluster: &Cluster,
+    request: &Request,
+    id: &str,
+    deadline: Deadline<'_>,
+) -> Result<()> {
     let api = cluster.site(request.node).api();
     let path = format!("/v1/runs/{id}");
     // An unknown run must not use up the time of the others.
@@ -114,7 +180,8 @@ fn finish_plan(cluster: &Cluster, request: &Request, id: &str, deadline: Deadlin
     let run = deadline.retry(|| {
         let RunDetail { run, questions, .. } = api.get(&path)?;
         match run.state {
-            RunState::Running | RunState::Waiting if questions.iter().all(|question| question.step == "effect") => {}
+            RunState::Running | RunState::Waiting
+                if questions.iter().all(|question| question.step == "effect") => {}
             RunState::Failed | RunState::Paused if may_resume => {
                 may_resume = false;
                 api.post::<_, RunRow>(&format!("{path}/resume"), &ResumeRequest::default())?;
@@ -122,25 +189,47 @@ fn finish_plan(cluster: &Cluster, request: &Request, id: &str, deadline: Deadlin
             _ => return Ok(run),
         }
         for question in &questions {
-            let answer = if cluster.witnessed().contains(&request.tag) { "skip" } else { "retry" };
-            let body = AnswerRequest { question: question.id.clone(), answer: answer.to_owned() };
+            let answer = if cluster.witnessed().contains(&request.tag) {
+                "skip"
+            } else {
+                "retry"
+            };
+            let body = AnswerRequest {
+                question: question.id.clone(),
+                answer: answer.to_owned(),
+            };
             api.post::<_, RunRow>(&format!("{path}/answer"), &body)?;
         }
-        bail!("the run is still {}: {:?} {questions:?}", run.state, run.reason)
+        bail!(
+            "the run is still {}: {:?} {questions:?}",
+            run.state,
+            run.reason
+        )
     })?;
-    ensure!(run.state == RunState::Done, "the run is {}: {:?}", run.state, run.reason);
+    ensure!(
+        run.state == RunState::Done,
+        "the run is {}: {:?}",
+        run.state,
+        run.reason
+    );
     Ok(())
 }
 
-/// Leaves out model calls, whose history is not an account statement, and damaged tasks, which have no bill.
+/// Leaves out model calls, whose history is not an account statement, and damaged tasks, which have
+/// no bill.
 fn tasks_of(site: &Site) -> Result<Vec<TaskStatus>> {
-    let has_bill = |task: &TaskStatus| task.model_call.is_none() && task.state != TaskState::Damaged;
+    let has_bill =
+        |task: &TaskStatus| task.model_call.is_none() && task.state != TaskState::Damaged;
     Ok(site.api().tasks()?.into_iter().filter(has_bill).collect())
 }
 
 fn wait_settled(site: &Site, deadline: Deadline<'_>) -> Result<()> {
     let api = site.api();
-    for id in tasks_of(site)?.iter().filter(|task| !task.is_settled).map(|task| task.id) {
+    for id in tasks_of(site)?
+        .iter()
+        .filter(|task| !task.is_settled)
+        .map(|task| task.id)
+    {
         deadline.retry(|| {
             let task = api.task(&id)?;
             ensure!(task.is_settled, "a task does not settle: {task:?}");
@@ -150,13 +239,23 @@ fn wait_settled(site: &Site, deadline: Deadline<'_>) -> Result<()> {
     Ok(())
 }
 
-fn read_ledger(cluster: &Cluster, tasks: &[(usize, TaskStatus)], observed: &mut Observations) -> Result<()> {
+fn read_ledger(
+    cluster: &Cluster,
+    tasks: &[(usize, TaskStatus)],
+    observed: &mut Observations,
+) -> Result<()> {
     let receipts = read_blocks(cluster, observed);
-    let tip = receipts.keys().next_back().copied().context("no node has a block")?;
+    let tip = receipts
+        .keys()
+        .next_back()
+        .copied()
+        .context("no node has a block")?;
     let mut escrows = Vec::new();
     let mut earnings_uftns: BTreeMap<AccountId, u64> = BTreeMap::new();
     for receipt in receipts.values().flatten() {
-        let Outcome::Executed { effect, .. } = &receipt.outcome else { continue };
+        let Outcome::Executed { effect, .. } = &receipt.outcome else {
+            continue;
+        };
         match (&receipt.transaction.tx.op, effect) {
             (Operation::Transfer(transfer), _) => observed.effects.push(transfer.memo.clone()),
             (Operation::Vote(vote), _) => observed.effects.push(vote.reason.clone()),
@@ -165,7 +264,11 @@ fn read_ledger(cluster: &Cluster, tasks: &[(usize, TaskStatus)], observed: &mut 
             (Operation::EscrowRelease(release), Effect::PartReleased(part)) => {
                 let report = release.receipt.report;
                 let price_uftns = part.price.total.0;
-                observed.payments.push(JobPayment { task: report.task, job: report.input, price_uftns });
+                observed.payments.push(JobPayment {
+                    task: report.task,
+                    job: report.input,
+                    price_uftns,
+                });
                 if report.seal.is_some() {
                     *earnings_uftns.entry(part.worker).or_default() += part.price.base.0;
                 }
@@ -174,25 +277,29 @@ fn read_ledger(cluster: &Cluster, tasks: &[(usize, TaskStatus)], observed: &mut 
         }
     }
     let api = cluster.site(FOUNDER).api();
-    observed.money = Deadline::after(OUTCOME_TIMEOUT).retry(|| read_money(&api, tip, &earnings_uftns))?;
+    observed.money =
+        Deadline::after(OUTCOME_TIMEOUT).retry(|| read_money(&api, tip, &earnings_uftns))?;
     observed.validator_changes = api.validators()?.epoch.0;
     let mut locked: BTreeMap<Hash, u64> = BTreeMap::new();
     for id in &escrows {
         let escrow = api.escrow(id)?.escrow;
         *locked.entry(escrow.task).or_default() += escrow.locked.0;
     }
-    observed.tasks.extend(tasks.iter().map(|(node, task)| TaskAccount {
-        task: task.id,
-        node: *node,
-        is_settled: task.is_settled,
-        billed_uftns: task.bill.cost_uftns.0,
-        locked_uftns: locked.get(&task.id).copied().unwrap_or(0),
-        accused_hosts: task.liars.len(),
-    }));
+    observed
+        .tasks
+        .extend(tasks.iter().map(|(node, task)| TaskAccount {
+            task: task.id,
+            node: *node,
+            is_settled: task.is_settled,
+            billed_uftns: task.bill.cost_uftns.0,
+            locked_uftns: locked.get(&task.id).copied().unwrap_or(0),
+            accused_hosts: task.liars.len(),
+        }));
     Ok(())
 }
 
-/// Returns the receipts of each block from the first node that has it. A node that used a snapshot lacks some blocks.
+/// Returns the receipts of each block from the first node that has it. A node that used a snapshot
+/// lacks some blocks.
 fn read_blocks(cluster: &Cluster, observed: &mut Observations) -> BTreeMap<Height, Vec<Receipt>> {
     let mut receipts = BTreeMap::new();
     for site in &cluster.sites {
@@ -200,42 +307,79 @@ fn read_blocks(cluster: &Cluster, observed: &mut Observations) -> BTreeMap<Heigh
         let blocks = match Chain::fetch(&api) {
             Ok(chain) => chain.blocks,
             Err(error) => {
-                observed.incidents.push(format!("cannot read the blocks of node {}: {error}", site.number));
+                observed.incidents.push(format!(
+                    "cannot read the blocks of node {}: {error}",
+                    site.number
+                ));
                 continue;
             }
         };
         for (height, block) in blocks {
             observed.blocks.entry(height).or_default().insert(block.id);
             if let Entry::Vacant(entry) = receipts.entry(height)
-                && let Ok(all) = block.transactions.iter().map(|id| api.receipt(id)).collect::<Result<Vec<_>, _>>()
+                && let Ok(all) = block
+                    .transactions
+                    .iter()
+                    .map(|id| api.receipt(id))
+                    .collect::<Result<Vec<_>, _>>()
             {
                 entry.insert(all);
             }
         }
     }
-    let unread = observed.blocks.keys().find(|height| !receipts.contains_key(*height));
-    observed.incidents.extend(unread.map(|height| format!("no node has the receipts of block {height}")));
+    let unread = observed
+        .blocks
+        .keys()
+        .find(|height| !receipts.contains_key(*height));
+    observed
+        .incidents
+        .extend(unread.map(|height| format!("no node has the receipts of block {height}")));
     receipts
 }
 
-/// `earnings_uftns` has each host's base prices of sealed parts. Fails if the node is behind `tip`, or if a new block
-/// arrives meanwhile.
-fn read_money(api: &ApiClient, tip: Height, earnings_uftns: &BTreeMap<AccountId, u64>) -> Result<Money> {
+/// `earnings_uftns` has each host's base prices of sealed parts. Fails if the node is behind `tip`,
+/// or if a new block arrives meanwhile.
+fn read_money(
+    api: &ApiClient,
+    tip: Height,
+    earnings_uftns: &BTreeMap<AccountId, u64>,
+) -> Result<Money> {
     let genesis = api.genesis()?;
-    let mut accounts: BTreeSet<AccountId> = genesis.accounts.iter().map(|it| it.policy.account()).collect();
+    let mut accounts: BTreeSet<AccountId> = genesis
+        .accounts
+        .iter()
+        .map(|it| it.policy.account())
+        .collect();
     accounts.insert(RECIPIENT);
     accounts.extend(earnings_uftns.keys());
-    let CarbonTotals { height, time, totals, .. } = CarbonTotals::fetch(api)?;
-    ensure!(height >= tip, "node {FOUNDER} is at block {height} of {tip}");
-    let mut money = Money { totals, ..Money::default() };
-    // A clock fault can end a lock early. In a private mesh, block time can also go back afterwards.
-    if genesis.kind().is_work_paid() && time.since_ms(genesis.time) < REVEAL_WINDOW_MS.min(PROOF_WINDOW_MS) {
+    let CarbonTotals {
+        height,
+        time,
+        totals,
+        ..
+    } = CarbonTotals::fetch(api)?;
+    ensure!(
+        height >= tip,
+        "node {FOUNDER} is at block {height} of {tip}"
+    );
+    let mut money = Money {
+        totals,
+        ..Money::default()
+    };
+    // A clock fault can end a lock early. In a private mesh, block time can also go back
+    // afterwards.
+    if genesis.kind().is_work_paid()
+        && time.since_ms(genesis.time) < REVEAL_WINDOW_MS.min(PROOF_WINDOW_MS)
+    {
         money.earned_uftns = earnings_uftns.values().sum();
     }
     for account in accounts {
         let row = match api.account(&account) {
-            // The first transfer creates the recipient's account, and a private mesh has no transfers.
-            Err(ClientError::Refused(problem)) if problem.status == 404 && account == RECIPIENT => continue,
+            // The first transfer creates the recipient's account, and a private mesh has no
+            // transfers.
+            Err(ClientError::Refused(problem)) if problem.status == 404 && account == RECIPIENT => {
+                continue;
+            }
             row => row?,
         };
         ensure!(row.height == height, "the ledger keeps changing");

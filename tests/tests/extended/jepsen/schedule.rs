@@ -7,7 +7,8 @@ use mesh30k_tests::dice::Dice;
 
 /// The nodes of a run. These numbers are also their ids on the ledger.
 pub(super) const NODES: [usize; 4] = [1, 2, 3, 4];
-/// An outage of this length makes a private mesh replace a validator, and a node accept a step of its clock.
+/// An outage of this length makes a private mesh replace a validator, and a node accept a step of
+/// its clock.
 const LONG_OUTAGE: Duration = Duration::from_secs(40);
 const LONG_OUTAGE_ONE_IN: usize = 15;
 
@@ -99,9 +100,17 @@ impl Fault {
     fn choose(dice: &mut Dice, kind: FaultKind, after: Duration, duration: Duration) -> Self {
         let scale_ms = (duration.as_millis() as usize / 15).max(1_000);
         let at = after + dice.millis(0..scale_ms);
-        let long_one_in = if kind == FaultKind::Clock { 3 } else { LONG_OUTAGE_ONE_IN };
+        let long_one_in = if kind == FaultKind::Clock {
+            3
+        } else {
+            LONG_OUTAGE_ONE_IN
+        };
         let is_long = dice.below(long_one_in) == 0 && at + LONG_OUTAGE < duration;
-        let length = if is_long { LONG_OUTAGE } else { kind.length_min() + dice.millis(0..scale_ms) };
+        let length = if is_long {
+            LONG_OUTAGE
+        } else {
+            kind.length_min() + dice.millis(0..scale_ms)
+        };
         let count = match kind {
             FaultKind::KillAll | FaultKind::KillWorkers => NODES.len(),
             FaultKind::CutLink => 2,
@@ -111,7 +120,13 @@ impl Fault {
         };
         let mut victims = dice.shuffled(&NODES);
         victims.truncate(count);
-        Self { kind, victims, at, length, seed: dice.below(usize::MAX) as u64 }
+        Self {
+            kind,
+            victims,
+            at,
+            length,
+            seed: dice.below(usize::MAX) as u64,
+        }
     }
 
     fn end(&self) -> Duration {
@@ -122,7 +137,8 @@ impl Fault {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Schedule {
     pub(super) seed: u64,
-    /// The faults of machines, and those of links. The faults of one track follow each other, and the tracks overlap.
+    /// The faults of machines, and those of links. The faults of one track follow each other, and
+    /// the tracks overlap.
     pub(super) tracks: [Vec<Fault>; 2],
 }
 
@@ -133,7 +149,10 @@ impl Schedule {
             kinds.iter().copied().partition(|kind| kind.hits_links());
         let machines = track(Dice::new(seed, "machines"), &of_machines, duration);
         let links = track(Dice::new(seed, "links"), &of_links, duration);
-        Self { seed, tracks: [machines, links] }
+        Self {
+            seed,
+            tracks: [machines, links],
+        }
     }
 }
 
@@ -158,8 +177,20 @@ impl fmt::Display for Schedule {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut faults = self.tracks.concat();
         faults.sort_by_key(|fault| fault.at);
-        for Fault { kind, victims, at, length, .. } in faults {
-            writeln!(formatter, "{:7.1} s  {} {victims:?} for {length:.1?}", at.as_secs_f64(), kind.name())?;
+        for Fault {
+            kind,
+            victims,
+            at,
+            length,
+            ..
+        } in faults
+        {
+            writeln!(
+                formatter,
+                "{:7.1} s  {} {victims:?} for {length:.1?}",
+                at.as_secs_f64(),
+                kind.name()
+            )?;
         }
         Ok(())
     }
@@ -174,13 +205,26 @@ fn schedule_depends_on_its_seed_and_has_exactly_the_selected_kinds() {
         kinds.truncate(1 + dice.below(FaultKind::ALL.len()));
         let schedule = Schedule::generate(seed, duration, &kinds);
         assert_eq!(schedule, Schedule::generate(seed, duration, &kinds));
-        assert_ne!(schedule.tracks, Schedule::generate(seed + 1, duration, &kinds).tracks);
+        assert_ne!(
+            schedule.tracks,
+            Schedule::generate(seed + 1, duration, &kinds).tracks
+        );
         let faults = schedule.tracks.concat();
         for kind in FaultKind::ALL {
-            assert_eq!(faults.iter().any(|fault| fault.kind == kind), kinds.contains(&kind), "{schedule}");
+            assert_eq!(
+                faults.iter().any(|fault| fault.kind == kind),
+                kinds.contains(&kind),
+                "{schedule}"
+            );
         }
-        assert!(faults.iter().any(|fault| fault.end() >= duration), "{schedule}");
+        assert!(
+            faults.iter().any(|fault| fault.end() >= duration),
+            "{schedule}"
+        );
         let mut neighbours = schedule.tracks.iter().flat_map(|track| track.windows(2));
-        assert!(neighbours.all(|pair| pair[0].end() <= pair[1].at), "{schedule}");
+        assert!(
+            neighbours.all(|pair| pair[0].end() <= pair[1].at),
+            "{schedule}"
+        );
     }
 }

@@ -32,15 +32,25 @@ pub(super) struct Deadline<'a> {
 
 impl<'a> Deadline<'a> {
     pub(super) fn after(timeout: Duration) -> Self {
-        Self { began: Stopwatch::start(), timeout, is_cancelled: None }
+        Self {
+            began: Stopwatch::start(),
+            timeout,
+            is_cancelled: None,
+        }
     }
 
     pub(super) const fn or_when(self, is_cancelled: &'a AtomicBool) -> Self {
-        Self { is_cancelled: Some(is_cancelled), ..self }
+        Self {
+            is_cancelled: Some(is_cancelled),
+            ..self
+        }
     }
 
     pub(super) fn has_passed(self) -> bool {
-        self.began.elapsed() >= self.timeout || self.is_cancelled.is_some_and(|flag| flag.load(Ordering::Relaxed))
+        self.began.elapsed() >= self.timeout
+            || self
+                .is_cancelled
+                .is_some_and(|flag| flag.load(Ordering::Relaxed))
     }
 
     pub(super) fn wait(self) {
@@ -83,7 +93,10 @@ impl Site {
         }
         let shell = Shell::new(&home)
             .with("MESH30K_RESOURCES_BACK_OFF_WHEN_BUSY", "false")
-            .with("MESH30K_NODE_DISK_READ_ONLY_MIB", &READ_ONLY_MIB.to_string())
+            .with(
+                "MESH30K_NODE_DISK_READ_ONLY_MIB",
+                &READ_ONLY_MIB.to_string(),
+            )
             .with("MESH30K_NODE_DISK_RESUME_MIB", &RESUME_MIB.to_string());
         Self {
             number,
@@ -113,33 +126,51 @@ impl Site {
         ApiClient::with_timeout(API, API_TIMEOUT)
     }
 
-    /// Runs the binary with `arguments`, in shell syntax, and returns its trimmed stdout. Kills it at the deadline.
+    /// Runs the binary with `arguments`, in shell syntax, and returns its trimmed stdout. Kills it
+    /// at the deadline.
     pub(super) fn run(&self, arguments: &str, deadline: Deadline<'_>) -> Result<String> {
         self.machine.enter();
         let name = format!("commands/{}", self.commands.fetch_add(1, Ordering::Relaxed));
-        let mut command = self.shell.paste(&name, &format!("cd files\nexec mesh30k {arguments}"));
+        let mut command = self
+            .shell
+            .paste(&name, &format!("cd files\nexec mesh30k {arguments}"));
         deadline.retry(|| {
-            ensure!(command.has_ended(), "timeout: {}", unwrapped(&command.said()));
+            ensure!(
+                command.has_ended(),
+                "timeout: {}",
+                unwrapped(&command.said())
+            );
             Ok(())
         })?;
         let output = command.ended();
-        ensure!(output.code == Some(0), "exit code {:?}: {}", output.code, unwrapped(&output.stderr));
+        ensure!(
+            output.code == Some(0),
+            "exit code {:?}: {}",
+            output.code,
+            unwrapped(&output.stderr)
+        );
         Ok(output.stdout.trim().to_owned())
     }
 
     /// Runs a command of the set-up, which must succeed.
     pub(super) fn run_ok(&self, arguments: &str) -> String {
-        self.run(arguments, Deadline::after(OUTCOME_TIMEOUT)).expect(arguments)
+        self.run(arguments, Deadline::after(OUTCOME_TIMEOUT))
+            .expect(arguments)
     }
 
     /// Starts the node with an `init` or `join` command. Each start has its own log.
     pub(super) fn start(&self, arguments: &str) {
         self.machine.enter();
         let name = format!("log-{:02}", self.starts.fetch_add(1, Ordering::Relaxed));
-        let variables = self.clock.as_ref().map_or_else(String::new, FakeClock::variables);
+        let variables = self
+            .clock
+            .as_ref()
+            .map_or_else(String::new, FakeClock::variables);
         let dir = self.data_dir();
-        let script =
-            format!("exec env MESH30K_LOG_LEVEL=info {variables} mesh30k {arguments} --dir '{}' 2>&1", dir.display());
+        let script = format!(
+            "exec env MESH30K_LOG_LEVEL=info {variables} mesh30k {arguments} --dir '{}' 2>&1",
+            dir.display()
+        );
         *self.node.lock() = Some(self.shell.paste(&name, &script));
     }
 
@@ -150,7 +181,10 @@ impl Site {
     /// Waits until the node answers or has exited. The checker reports a node that does neither.
     pub(super) fn wait_started(&self) {
         let _ = Deadline::after(START_TIMEOUT).retry(|| {
-            ensure!(self.pid().is_none() || self.api().status().is_ok(), "the node is starting");
+            ensure!(
+                self.pid().is_none() || self.api().status().is_ok(),
+                "the node is starting"
+            );
             Ok(())
         });
     }
@@ -158,23 +192,37 @@ impl Site {
     pub(super) fn wait_ready(&self, deadline: Deadline<'_>) -> Result<()> {
         deadline.retry(|| {
             let log = self.log();
-            ensure!(log.contains("Ctrl-C stops the node"), "node {} is not ready: {}", self.number, last_lines(&log));
+            ensure!(
+                log.contains("Ctrl-C stops the node"),
+                "node {} is not ready: {}",
+                self.number,
+                last_lines(&log)
+            );
             Ok(())
         })
     }
 
     /// Returns the output of the node since its latest start.
     pub(super) fn log(&self) -> String {
-        self.node.lock().as_ref().map_or_else(String::new, Background::said)
+        self.node
+            .lock()
+            .as_ref()
+            .map_or_else(String::new, Background::said)
     }
 
     /// Returns the node's process id, if it is running.
     pub(super) fn pid(&self) -> Option<u32> {
-        self.node.lock().as_mut().and_then(|node| (!node.has_ended()).then(|| node.pid()))
+        self.node
+            .lock()
+            .as_mut()
+            .and_then(|node| (!node.has_ended()).then(|| node.pid()))
     }
 
     pub(super) fn set_clock(&self, offset_s: i64) {
-        self.clock.as_ref().expect("a site with a fake clock").set(offset_s);
+        self.clock
+            .as_ref()
+            .expect("a site with a fake clock")
+            .set(offset_s);
     }
 
     pub(super) fn signal(&self, signal: Signal) {
@@ -201,11 +249,20 @@ impl Site {
     }
 
     pub(super) fn crashes(&self) -> Vec<String> {
-        self.crashes.lock().iter().cloned().chain(self.crash()).collect()
+        self.crashes
+            .lock()
+            .iter()
+            .cloned()
+            .chain(self.crash())
+            .collect()
     }
 
     fn crash(&self) -> Option<String> {
-        let exit = self.node.lock().as_mut().map_or_else(|| Some("no process".to_owned()), describe_exit)?;
+        let exit = self
+            .node
+            .lock()
+            .as_mut()
+            .map_or_else(|| Some("no process".to_owned()), describe_exit)?;
         Some(format!("node {} exited by itself: {exit}", self.number))
     }
 }
@@ -213,20 +270,31 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         self.stop();
-        // The tmpfs disappears, but a failed run should keep the node's files. There are none if it never started.
-        let _ = Command::new("cp").arg("-a").arg(self.data_dir()).arg(self.shell.home().join("final-data")).output();
+        // The tmpfs disappears, but a failed run should keep the node's files. There are none if it
+        // never started.
+        let _ = Command::new("cp")
+            .arg("-a")
+            .arg(self.data_dir())
+            .arg(self.shell.home().join("final-data"))
+            .output();
     }
 }
 
-/// Returns `None` while the node is running. A node that a signal kills logs nothing, so only the status has the cause.
+/// Returns `None` while the node is running. A node that a signal kills logs nothing, so only the
+/// status has the cause.
 fn describe_exit(node: &mut Background) -> Option<String> {
     let status = node.exit_status()?;
-    Some(format!("{status}; its log ends with: {}", last_lines(&node.said())))
+    Some(format!(
+        "{status}; its log ends with: {}",
+        last_lines(&node.said())
+    ))
 }
 
 fn last_lines(log: &str) -> &str {
     let log = log.trim();
-    log.rmatch_indices('\n').nth(4).map_or(log, |(at, _)| &log[at..])
+    log.rmatch_indices('\n')
+        .nth(4)
+        .map_or(log, |(at, _)| &log[at..])
 }
 
 #[test]
@@ -235,6 +303,10 @@ fn crash_report_names_the_signal() {
 
     let home = tempfile::tempdir().unwrap();
     let mut node = Shell::new(home.path()).paste("log", "echo ready; kill -KILL $$");
-    let report = Deadline::after(OUTCOME_TIMEOUT).retry(|| describe_exit(&mut node).context("the node is running"));
-    assert_eq!(report.unwrap(), "signal: 9 (SIGKILL); its log ends with: ready");
+    let report = Deadline::after(OUTCOME_TIMEOUT)
+        .retry(|| describe_exit(&mut node).context("the node is running"));
+    assert_eq!(
+        report.unwrap(),
+        "signal: 9 (SIGKILL); its log ends with: ready"
+    );
 }

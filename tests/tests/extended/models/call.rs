@@ -36,13 +36,26 @@ pub(super) struct Seen {
 
 impl Buyer {
     pub(super) fn new(node: ApiClient, name: &'static str, limit_uftns: u64) -> Self {
-        let made: TokenAnswer = node.post("/v1/tokens", &json!({ "name": name, "limit_uftns": limit_uftns })).unwrap();
-        Self { node, name, token: made.token }
+        let made: TokenAnswer = node
+            .post(
+                "/v1/tokens",
+                &json!({ "name": name, "limit_uftns": limit_uftns }),
+            )
+            .unwrap();
+        Self {
+            node,
+            name,
+            token: made.token,
+        }
     }
 
     pub(super) fn spent_uftns(&self) -> u64 {
         let rows: Vec<TokenRow> = self.node.get("/v1/tokens").unwrap();
-        rows.iter().find(|row| row.name.as_str() == self.name).unwrap().spent_uftns.0
+        rows.iter()
+            .find(|row| row.name.as_str() == self.name)
+            .unwrap()
+            .spent_uftns
+            .0
     }
 
     /// Returns a client that uses this token.
@@ -60,17 +73,26 @@ impl Buyer {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(OUTCOME_TIMEOUT)).unwrap();
         let request = format!(
-            "POST /openai/v1/chat/completions HTTP/1.0\r\nHost: {address}\r\nAuthorization: Bearer {}\r\n\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            "POST /openai/v1/chat/completions HTTP/1.0\r\n\
+             Host: {address}\r\n\
+             Authorization: Bearer {}\r\n\
+             Content-Type: application/json\r\n\
+             Content-Length: {}\r\n\
+             \r\n\
+             {body}",
             self.token,
             body.len()
         );
         stream.write_all(request.as_bytes()).unwrap();
-        Call { lines: BufReader::new(stream).lines(), seen: Seen::default() }
+        Call {
+            lines: BufReader::new(stream).lines(),
+            seen: Seen::default(),
+        }
     }
 
     pub(super) fn ask(&self, model: &str, text: &str, is_stream: bool) -> Seen {
-        self.begin(model, text, json!({ "stream": is_stream })).finish()
+        self.begin(model, text, json!({ "stream": is_stream }))
+            .finish()
     }
 }
 
@@ -93,12 +115,20 @@ impl Call {
 impl Seen {
     /// Returns the number of generated tokens. Each token of the stand-in is one word.
     pub(super) fn tokens(&self) -> u64 {
-        self.content.split_whitespace().chain(self.reasoning.split_whitespace()).count() as u64
+        self.content
+            .split_whitespace()
+            .chain(self.reasoning.split_whitespace())
+            .count() as u64
     }
 
     #[track_caller]
     pub(super) fn assert_error(&self, words: &str) {
-        assert!(self.error.as_ref().is_some_and(|error| error.to_string().contains(words)), "{words}: {self:?}");
+        assert!(
+            self.error
+                .as_ref()
+                .is_some_and(|error| error.to_string().contains(words)),
+            "{words}: {self:?}"
+        );
     }
 
     fn add(&mut self, line: &str) {
@@ -111,9 +141,14 @@ impl Seen {
             let message = choice.get("delta").unwrap_or(&choice["message"]);
             self.content += message["content"].as_str().unwrap_or_default();
             self.reasoning += message["reasoning"].as_str().unwrap_or_default();
-            self.finish_reason = choice["finish_reason"].as_str().map(str::to_owned).or(self.finish_reason.take());
+            self.finish_reason = choice["finish_reason"]
+                .as_str()
+                .map(str::to_owned)
+                .or(self.finish_reason.take());
             self.error = json.get("error").cloned().or(self.error.take());
-            self.bill = serde_json::from_value(json["mesh30k"].clone()).ok().or(self.bill);
+            self.bill = serde_json::from_value(json["mesh30k"].clone())
+                .ok()
+                .or(self.bill);
         }
     }
 }

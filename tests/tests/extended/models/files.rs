@@ -23,10 +23,21 @@ fn another_accounts_model_is_used_only_when_it_is_named() {
     ends(hub.model(&seller, "add tiny.gguf"), 0, "licence mit");
     let listing = wait_until("the buyer sees the listing", OUTCOME_TIMEOUT, || {
         let listed: Value = serde_json::from_str(&buyer.run_ok("model list --json")).unwrap();
-        listed[0]["files"][0]["listing"].as_str().map(str::to_owned).ok_or(listed.to_string())
+        listed[0]["files"][0]["listing"]
+            .as_str()
+            .map(str::to_owned)
+            .ok_or(listed.to_string())
     });
-    ends(hub.model(&buyer, "serve tiny"), 2, "anyone can use this name");
-    ends(hub.model(&buyer, &format!("serve {listing} --price 0.02 --no-trial")), 0, "serves tiny");
+    ends(
+        hub.model(&buyer, "serve tiny"),
+        2,
+        "anyone can use this name",
+    );
+    ends(
+        hub.model(&buyer, &format!("serve {listing} --price 0.02 --no-trial")),
+        0,
+        "serves tiny",
+    );
 
     let owner = wait_for_servers(&mesh.api(1), "tiny", 1)[0].owner;
     ends(hub.model(&seller, "env codex"), 2, "give the model's name");
@@ -34,11 +45,22 @@ fn another_accounts_model_is_used_only_when_it_is_named() {
         let body = json!({ "model": model, "messages": [{ "role": "user", "content": "Hello" }] });
         chat(&seller, &mesh.node(1).api_url(), &body)
     };
-    for (model, status) in [("auto", 404), ("auto@*", 400), (&format!("auto@{owner}"), 200)] {
+    for (model, status) in [
+        ("auto", 404),
+        ("auto@*", 400),
+        (&format!("auto@{owner}"), 200),
+    ] {
         let said = ask(model);
-        assert!(said.starts_with(&format!("HTTP/1.1 {status}")), "{model}: {said}");
+        assert!(
+            said.starts_with(&format!("HTTP/1.1 {status}")),
+            "{model}: {said}"
+        );
     }
     // Without names, the buyer no longer trusts the seller's file.
-    ends(hub.model(&buyer, "serve"), 0, "every model that its account adds");
+    ends(
+        hub.model(&buyer, "serve"),
+        0,
+        "every model that its account adds",
+    );
     wait_for_servers(&mesh.api(2), "tiny", 0);
 }

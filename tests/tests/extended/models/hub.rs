@@ -18,13 +18,18 @@ impl Hub {
         let folder = shell.home().join("llama/bin");
         fs::create_dir_all(&folder).unwrap();
         fs::write(shell.home().join("hub.py"), include_str!("hub.py")).unwrap();
-        fs::write(folder.join("stand_in.py"), include_str!("../../../src/stand_in.py")).unwrap();
+        fs::write(
+            folder.join("stand_in.py"),
+            include_str!("../../../src/stand_in.py"),
+        )
+        .unwrap();
         let process = shell.paste("hub", "exec python3 hub.py");
         process.wait_for("listens");
         Self { folder, process }
     }
 
-    /// Starts `mesh30k model ARGUMENTS` with the stand-ins. Its output files are named after the subcommand.
+    /// Starts `mesh30k model ARGUMENTS` with the stand-ins. Its output files are named after the
+    /// subcommand.
     pub(crate) fn model(&self, shell: &Shell, arguments: &str) -> Background {
         let said = self.process.said();
         let folder = self.folder.display();
@@ -38,7 +43,8 @@ impl Hub {
             (true, true) => "--slot-save-path llama-state",
         };
         let script = format!(
-            "program=$(command -v mesh30k)\nexport PATH='{folder}:{path}' HF_ENDPOINT={url} HF_TOKEN=secret\n\
+            "program=$(command -v mesh30k)\n\
+             export PATH='{folder}:{path}' HF_ENDPOINT={url} HF_TOKEN=secret\n\
              unset XDG_CACHE_HOME\n\
              exec $program model {arguments} {state}"
         );
@@ -59,7 +65,10 @@ impl Hub {
 pub(crate) fn ends(command: Background, code: i32, words: &str) -> CommandOutput {
     let output = command.ended();
     let said = unwrapped(&format!("{}\n{}", output.stdout, output.stderr));
-    assert!(output.code == Some(code) && said.contains(words), "expected {code} and `{words}`: {output:?}");
+    assert!(
+        output.code == Some(code) && said.contains(words),
+        "expected {code} and `{words}`: {output:?}"
+    );
     output
 }
 
@@ -68,8 +77,8 @@ pub(crate) fn chat(shell: &Shell, api: &str, body: &Value) -> String {
     fs::write(shell.home().join("body.json"), body.to_string()).unwrap();
     let script = format!(
         "[ -f token ] || mesh30k node token add test --spend 5 > token\n\
-         curl -si --noproxy '*' {api}/openai/v1/chat/completions -H \"Authorization: Bearer $(cat token)\" \
-         -H 'Content-Type: application/json' -d @body.json"
+         curl -si --noproxy '*' {api}/openai/v1/chat/completions -H \"Authorization: Bearer $(cat \
+         token)\" -H 'Content-Type: application/json' -d @body.json"
     );
     ends(shell.paste("chat", &script), 0, "HTTP/1.1").stdout
 }

@@ -1,4 +1,5 @@
-//! Large requests, clients that leave early, and network gaps, between two nodes of a public network.
+//! Large requests, clients that leave early, and network gaps, between two nodes of a public
+//! network.
 
 use std::time::Duration;
 
@@ -27,9 +28,11 @@ fn large_image_passes_and_a_disconnect_frees_the_slot() {
 /// The model has one slot, and the first request would keep it for ten minutes.
 fn disconnect_before_the_first_token(buyer: &Buyer, server: &StandIn) {
     let silent = buyer.begin("tiny", "#stall=0", json!({ "stream": true }));
-    wait_until("the request runs", OUTCOME_TIMEOUT, || match server.stats() {
-        stats if stats.active == 1 => Ok(()),
-        stats => Err(format!("{stats:?}")),
+    wait_until("the request runs", OUTCOME_TIMEOUT, || {
+        match server.stats() {
+            stats if stats.active == 1 => Ok(()),
+            stats => Err(format!("{stats:?}")),
+        }
     });
     drop(silent);
     assert_eq!(buyer.ask("tiny", "hello", false).tokens(), 8);
@@ -39,16 +42,26 @@ fn disconnect_before_the_first_token(buyer: &Buyer, server: &StandIn) {
 fn largest_image_arrives_unchanged(buyer: &Buyer, server: &StandIn) {
     // Its length is a prime, so a piece in the wrong place changes the image.
     const PATTERN: &str = "0123456789abcdefghijklmnopqrstuvwxyz+";
-    let url = format!("data:image/jpeg;base64,{}", PATTERN.repeat((REQUEST_BYTES_MAX - 1_000) / PATTERN.len()));
+    let url = format!(
+        "data:image/jpeg;base64,{}",
+        PATTERN.repeat((REQUEST_BYTES_MAX - 1_000) / PATTERN.len())
+    );
     let image = json!({ "type": "image_url", "image_url": { "url": url } });
     let request = json!({ "model": "tiny", "messages": [{ "role": "user", "content": [image] }] });
-    let answer: Value = buyer.api().post("/openai/v1/chat/completions", &request).unwrap();
+    let answer: Value = buyer
+        .api()
+        .post("/openai/v1/chat/completions", &request)
+        .unwrap();
     assert_eq!(answer["usage"]["completion_tokens"], 8, "{answer}");
-    let stats: Value = ApiClient::new(&server.url).without_token().get("/stats").unwrap();
+    let stats: Value = ApiClient::new(&server.url)
+        .without_token()
+        .get("/stats")
+        .unwrap();
     assert!(stats["last"].as_str().unwrap().contains(&url));
 }
 
-/// A suspended node is silent for its peer. The gaps exceed the agent's lease, and its usual request timeout.
+/// A suspended node is silent for its peer. The gaps exceed the agent's lease, and its usual
+/// request timeout.
 #[test]
 #[ignore = "suspends nodes for 66 s: make soak"]
 fn paid_stream_survives_network_gaps() {
@@ -57,7 +70,9 @@ fn paid_stream_survives_network_gaps() {
     let server = StandIn::start(&shell, "--model tiny --rate 100");
     let _agent = server.attach(&shell, "--model tiny --no-trial");
     wait_for_servers(&setup.mesh.api(BUYER), "tiny", 1);
-    let mut call = setup.buyer.begin("tiny", "#tokens=3000", json!({ "stream": true }));
+    let mut call = setup
+        .buyer
+        .begin("tiny", "#tokens=3000", json!({ "stream": true }));
     for (node, tokens) in [(SELLER, 10), (BUYER, 1_000)] {
         call.read_until(|seen| seen.tokens() >= tokens);
         let pid = Pid::from_raw(setup.mesh.pid(node).cast_signed()).unwrap();

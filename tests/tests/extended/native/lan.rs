@@ -31,7 +31,12 @@ impl Lan {
         let ben = start_node(&sites[1], machine("ben"), ["join", &token]);
         let cleo = start_node(&sites[2], machine("cleo"), ["join", &token]);
         sites[0].enter();
-        Self { founder, _hosts: [ben, cleo], _sites: sites, _internet: internet }
+        Self {
+            founder,
+            _hosts: [ben, cleo],
+            _sites: sites,
+            _internet: internet,
+        }
     }
 }
 
@@ -39,12 +44,20 @@ impl Lan {
 fn start_node(site: &Machine, mut member: Member, [command, argument]: [&str; 2]) -> Member {
     site.enter();
     member.shell = member.shell.with("HTTPS_PROXY", &format!("http://{PROXY}"));
-    member.node = Some(member.shell.start(&[command, argument, "--name", member.name, "--native-jobs", "all"]));
+    member.node = Some(member.shell.start(&[
+        command,
+        argument,
+        "--name",
+        member.name,
+        "--native-jobs",
+        "all",
+    ]));
     member.wait_ready();
     member
 }
 
-/// Lets an isolated machine reach package servers. The proxy listens in its namespace, and connects from this thread's.
+/// Lets an isolated machine reach package servers. The proxy listens in its namespace, and connects
+/// from this thread's.
 fn start_proxy(site: &Machine) {
     let listen = || {
         site.enter();
@@ -61,8 +74,15 @@ fn start_proxy(site: &Machine) {
 /// Serves one HTTP `CONNECT` request.
 fn tunnel(mut client: &TcpStream) -> io::Result<()> {
     let mut reader = BufReader::new(client);
-    let head: Vec<_> = (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-    let target = head.first().and_then(|line| line.split(' ').nth(1)).ok_or(io::ErrorKind::InvalidData)?;
+    let head: Vec<_> = (&mut reader)
+        .lines()
+        .map_while(Result::ok)
+        .take_while(|line| !line.is_empty())
+        .collect();
+    let target = head
+        .first()
+        .and_then(|line| line.split(' ').nth(1))
+        .ok_or(io::ErrorKind::InvalidData)?;
     let server = TcpStream::connect(target)?;
     client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
     thread::scope(|scope| {

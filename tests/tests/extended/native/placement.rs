@@ -17,15 +17,30 @@ pub(super) fn check(lab: &Lab) {
 
 fn impossible_requests_fail_at_once(lab: &Lab) {
     let [ana, ben, _] = &lab.members;
-    exits(ben, MESH_FAILED, "mesh30k run --host ana -- true", &["native.allow"]);
+    exits(
+        ben,
+        MESH_FAILED,
+        "mesh30k run --host ana -- true",
+        &["native.allow"],
+    );
     exits(
         ana,
         MESH_FAILED,
         "mesh30k run --cpus 9999 -- true",
         &["ana, ben, cleo: a part needs --cpus 9999", "the host has"],
     );
-    exits(ana, MESH_FAILED, "mesh30k run -- no-such-command", &["no-such-command"]);
-    exits(ana, MESH_FAILED, "mesh30k run --remote --allow-network -- true", &["native.network"]);
+    exits(
+        ana,
+        MESH_FAILED,
+        "mesh30k run -- no-such-command",
+        &["no-such-command"],
+    );
+    exits(
+        ana,
+        MESH_FAILED,
+        "mesh30k run --remote --allow-network -- true",
+        &["native.network"],
+    );
 }
 
 fn all_members_share_the_work(lab: &Lab) {
@@ -33,35 +48,78 @@ fn all_members_share_the_work(lab: &Lab) {
     for name in &names {
         lab.install(name, "locate-me", &format!("sleep 0.5; echo {name}"));
     }
-    let output = exits(lab.ana(), 0, "mesh30k run --array 1-18 -- locate-me", &["different versions"]);
-    assert!(names.iter().all(|name| output.stdout.contains(name)), "{output:?}");
+    let output = exits(
+        lab.ana(),
+        0,
+        "mesh30k run --array 1-18 -- locate-me",
+        &["different versions"],
+    );
+    assert!(
+        names.iter().all(|name| output.stdout.contains(name)),
+        "{output:?}"
+    );
 }
 
-/// Each part waits until all have started, so the task ends only if it uses every slot of both agents.
+/// Each part waits until all have started, so the task ends only if it uses every slot of both
+/// agents.
 fn agents_fill_all_their_slots(lab: &Lab) {
     let [ana, ben, _] = &lab.members;
     let arrivals = tempfile::tempdir().unwrap();
     let dir = arrivals.path().display();
-    let barrier = format!("read n; touch {dir}/$n; until [ $(ls {dir} | wc -l) = 12 ]; do sleep 0.2; done; echo $n");
+    let barrier = format!(
+        "read n; touch {dir}/$n; until [ $(ls {dir} | wc -l) = 12 ]; do sleep 0.2; done; echo $n"
+    );
     for (member, slots) in [(ana, 2), (ben, 10)] {
-        ok(member, &format!("mesh30k agent attach barrier --save --no-trial --slots {slots} -- sh -c '{barrier}'"));
+        ok(
+            member,
+            &format!(
+                "mesh30k agent attach barrier --save --no-trial --slots {slots} -- sh -c \
+                 '{barrier}'"
+            ),
+        );
     }
-    wait_until("both agents are listed", OUTCOME_TIMEOUT, || match ana.api().sellers(None) {
-        Ok(rows) if rows.len() == 2 => Ok(()),
-        other => Err(format!("{other:?}")),
+    wait_until("both agents are listed", OUTCOME_TIMEOUT, || {
+        match ana.api().sellers(None) {
+            Ok(rows) if rows.len() == 2 => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     });
-    assert_eq!(ok(ana, "seq 12 | mesh30k run barrier --split lines --part-size 1"), numbers(12));
-    exits(ana, MESH_FAILED, "mesh30k run barier", &["Did you mean the agent `barrier`"]);
+    assert_eq!(
+        ok(
+            ana,
+            "seq 12 | mesh30k run barrier --split lines --part-size 1"
+        ),
+        numbers(12)
+    );
+    exits(
+        ana,
+        MESH_FAILED,
+        "mesh30k run barier",
+        &["Did you mean the agent `barrier`"],
+    );
 }
 
 /// Each refusal would pause the agent for longer than a part takes.
 fn short_parts_are_never_refused(user: &Member) {
-    ok(user, "mesh30k agent attach quick --save --no-trial --slots 2 -- cat");
-    assert_eq!(ok(user, "seq 60 | mesh30k run quick --split lines --part-size 1"), numbers(60));
+    ok(
+        user,
+        "mesh30k agent attach quick --save --no-trial --slots 2 -- cat",
+    );
+    assert_eq!(
+        ok(
+            user,
+            "seq 60 | mesh30k run quick --split lines --part-size 1"
+        ),
+        numbers(60)
+    );
     let api = user.api();
     let timeline = api.task_timeline(&api.tasks().unwrap()[0].id).unwrap();
     let count = |stage| timeline.iter().filter(|entry| entry.stage == stage).count();
-    assert_eq!([Stage::Placed, Stage::Retried].map(count), [60, 0], "{timeline:?}");
+    assert_eq!(
+        [Stage::Placed, Stage::Retried].map(count),
+        [60, 0],
+        "{timeline:?}"
+    );
 }
 
 fn task_waits_for_a_sleeping_host(lab: &Lab) {
@@ -84,11 +142,22 @@ pub(super) fn two_members_work_without_validators(lab: Lab) {
                 && rows.iter().filter(|row| row.is_validator).count() == 3
         });
     }
-    members.retain(|member| rows.iter().any(|row| row.name.as_str() == member.name && !row.is_validator));
-    let [requester, host] = &members[..] else { panic!("{rows:?}") };
+    members.retain(|member| {
+        rows.iter()
+            .any(|row| row.name.as_str() == member.name && !row.is_validator)
+    });
+    let [requester, host] = &members[..] else {
+        panic!("{rows:?}")
+    };
     for program in ["-- echo", "builtin:toolbox -- echo"] {
         assert_eq!(
-            ok(requester, &format!("mesh30k run --host {} --array 1-4 {program} {{index}}", host.name)),
+            ok(
+                requester,
+                &format!(
+                    "mesh30k run --host {} --array 1-4 {program} {{index}}",
+                    host.name
+                )
+            ),
             numbers(4)
         );
     }

@@ -1,4 +1,5 @@
-//! Unmodified programs give the same files on three machines, which are network namespaces, as in a local run.
+//! Unmodified programs give the same files on three machines, which are network namespaces, as in a
+//! local run.
 
 use std::time::Duration;
 
@@ -42,8 +43,16 @@ fn ffmpeg_numpy_make_and_xz_match_a_local_run() {
     let ana = machine("ana");
     write(&ana, "requirements.txt", "numpy==2.3.4\n");
     write(&ana, "simulate.py", SIMULATION);
-    write(&ana, "src/Makefile", "../out/answer: main.o answer.o\n\tcc -o $@ $^\n");
-    write(&ana, "src/main.c", "int answer(void);\nint main(void) { return answer() != 42; }\n");
+    write(
+        &ana,
+        "src/Makefile",
+        "../out/answer: main.o answer.o\n\tcc -o $@ $^\n",
+    );
+    write(
+        &ana,
+        "src/main.c",
+        "int answer(void);\nint main(void) { return answer() != 42; }\n",
+    );
     write(&ana, "src/answer.c", "int answer(void) { return 42; }\n");
     succeeds(&ana, LOCAL_RUN);
 
@@ -54,10 +63,23 @@ fn ffmpeg_numpy_make_and_xz_match_a_local_run() {
 #[ignore = "needs uv and PyPI: make soak"]
 fn python_project_gets_its_locked_versions_and_its_own_package() {
     let ana = started("ana", "init", "lab");
-    succeeds(&ana, "uv init --package --name lab --python /usr/bin/python3; uv add --raw six; uv lock -P six==1.15.0");
-    write(&ana, "src/lab/__init__.py", "import six\ndef main(): assert six.__version__ == '1.15.0'");
+    succeeds(
+        &ana,
+        "uv init --package --name lab --python /usr/bin/python3; uv add --raw six; uv lock -P \
+         six==1.15.0",
+    );
+    write(
+        &ana,
+        "src/lab/__init__.py",
+        "import six\ndef main(): assert six.__version__ == '1.15.0'",
+    );
     succeeds(&ana, "mesh30k run --project -- env -C / lab");
-    exits(&ana, MESH_FAILED, "uv add --frozen idna; mesh30k run --project -- lab", &["run `uv lock`"]);
+    exits(
+        &ana,
+        MESH_FAILED,
+        "uv add --frozen idna; mesh30k run --project -- lab",
+        &["run `uv lock`"],
+    );
 }
 
 #[track_caller]

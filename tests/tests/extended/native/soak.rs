@@ -24,7 +24,11 @@ fn kills_and_suspensions_lose_no_result() {
         pause(Duration::from_millis(u64::from(delay) * 6));
         let victim = &mut lab.members[usize::from(victim) % 3];
         let is_kill = fault.is_multiple_of(2);
-        eprintln!("round {round}: {} is {}", victim.name, if is_kill { "killed" } else { "suspended" });
+        eprintln!(
+            "round {round}: {} is {}",
+            victim.name,
+            if is_kill { "killed" } else { "suspended" }
+        );
         if is_kill {
             victim.node = None;
             victim.resume();
@@ -58,14 +62,29 @@ fn submit(user: &Member, round: u8, placement: &str) -> String {
         write(user, &format!("inputs/{part:02}"), content(round, part));
     }
     let copy = "echo started >&2; sleep 0.3; cp {} out/; echo $(({index} + 1))";
-    ok(user, &format!("mesh30k run {placement} --each inputs --detach -- sh -c '{copy}'"))
+    ok(
+        user,
+        &format!("mesh30k run {placement} --each inputs --detach -- sh -c '{copy}'"),
+    )
 }
 
 fn collect(user: &Member, round: u8, id: &str) {
-    let output = start(user, "wait", &format!("exec mesh30k task wait {id} --out copies")).ended_within(RECOVERY_MAX);
-    assert_eq!((output.code, unwrapped(&output.stdout)), (Some(0), numbers(PARTS)), "round {round}: {output:?}");
+    let output = start(
+        user,
+        "wait",
+        &format!("exec mesh30k task wait {id} --out copies"),
+    )
+    .ended_within(RECOVERY_MAX);
+    assert_eq!(
+        (output.code, unwrapped(&output.stdout)),
+        (Some(0), numbers(PARTS)),
+        "round {round}: {output:?}"
+    );
     for part in 1..=PARTS {
-        assert!(read(user, &format!("copies/{part:02}")) == content(round, part), "round {round}, part {part}");
+        assert!(
+            read(user, &format!("copies/{part:02}")) == content(round, part),
+            "round {round}, part {part}"
+        );
     }
 }
 

@@ -12,7 +12,8 @@ use serde_json::Value;
 
 const NIGHT: Duration = Duration::from_secs(600);
 
-/// Submits 200 parts with an input and a secret, which cannot start yet. Returns the abbreviated id.
+/// Submits 200 parts with an input and a secret, which cannot start yet. Returns the abbreviated
+/// id.
 pub(crate) fn submit_parts(laptop: &Member) -> String {
     let script = r#"echo input >data.txt; KEY=secret mesh30k run --via server --remote --detach --array 1-200 \
         --env KEY -- sh -c 'echo $1; echo $(cat $0) $KEY >out/$1.txt' data.txt {index} </dev/null"#;
@@ -21,19 +22,44 @@ pub(crate) fn submit_parts(laptop: &Member) -> String {
 
 /// Lets a drained server work, and waits until it has finished `count` tasks.
 pub(crate) fn work_through_the_night(server: &Member, count: usize) {
-    assert!(server.api().tasks().unwrap().iter().all(|task| task.parts_done == 0));
+    assert!(
+        server
+            .api()
+            .tasks()
+            .unwrap()
+            .iter()
+            .all(|task| task.parts_done == 0)
+    );
     ok(server, "mesh30k node resume");
     wait_until("the server has finished", NIGHT, || {
-        let done = server.api().tasks().unwrap().iter().filter(|task| task.state == TaskState::Done).count();
-        if done == count { Ok(()) } else { Err(format!("{done} tasks are done")) }
+        let done = server
+            .api()
+            .tasks()
+            .unwrap()
+            .iter()
+            .filter(|task| task.state == TaskState::Done)
+            .count();
+        if done == count {
+            Ok(())
+        } else {
+            Err(format!("{done} tasks are done"))
+        }
     });
 }
 
 pub(crate) fn fetch_parts(laptop: &Member, id: &str) {
-    laptop.wait_members("all are online", |members| members.iter().all(|member| member.is_online));
-    assert_eq!(ok(laptop, &format!("mesh30k task wait {id} --out results")), numbers(200));
+    laptop.wait_members("all are online", |members| {
+        members.iter().all(|member| member.is_online)
+    });
+    assert_eq!(
+        ok(laptop, &format!("mesh30k task wait {id} --out results")),
+        numbers(200)
+    );
     for part in 1..=200 {
-        assert_eq!(read(laptop, &format!("results/{part}.txt")), "input secret\n");
+        assert_eq!(
+            read(laptop, &format!("results/{part}.txt")),
+            "input secret\n"
+        );
     }
 }
 
@@ -41,9 +67,22 @@ pub(crate) fn fetch_parts(laptop: &Member, id: &str) {
 fn parts_finish_while_their_submitter_is_off() {
     let mut server = started("server", "init", "lab --native-jobs all");
     let mut laptop = joined(&server, "laptop", "");
-    exits(&laptop, MESH_FAILED, "mesh30k run --via nobody -- true", &["name of a member"]);
-    exits(&laptop, MESH_FAILED, "mesh30k run --via server -- true", &["node token add laptop --member"]);
-    ok(&server, "mesh30k node token add laptop --member && mesh30k node drain");
+    exits(
+        &laptop,
+        MESH_FAILED,
+        "mesh30k run --via nobody -- true",
+        &["name of a member"],
+    );
+    exits(
+        &laptop,
+        MESH_FAILED,
+        "mesh30k run --via server -- true",
+        &["node token add laptop --member"],
+    );
+    ok(
+        &server,
+        "mesh30k node token add laptop --member && mesh30k node drain",
+    );
     let id = submit_parts(&laptop);
     let pool: Value = server.api().get("/v1/pool").unwrap();
     assert_eq!(pool["people"][0]["name"], "laptop");
@@ -51,30 +90,53 @@ fn parts_finish_while_their_submitter_is_off() {
     laptop.node = None;
     work_through_the_night(&server, 1);
     server.wait_members("the work counts for the laptop", |members| {
-        members.iter().map(|member| member.usage.requested.parts).eq([0, 200])
+        members
+            .iter()
+            .map(|member| member.usage.requested.parts)
+            .eq([0, 200])
     });
     laptop.resume();
     laptop.wait_ready();
     fetch_parts(&laptop, &id);
     assert!(ok(&laptop, "mesh30k task list").contains(&id));
     let first = "mesh30k run --via server --detach -- sh -c 'echo 7 >out/x'";
-    assert_eq!(ok(&laptop, &format!("mesh30k run --after $({first}) -- cat in/x")), "7");
+    assert_eq!(
+        ok(
+            &laptop,
+            &format!("mesh30k run --after $({first}) -- cat in/x")
+        ),
+        "7"
+    );
     check_rights(&laptop, &server);
 
     ok(&server, "mesh30k node token revoke laptop");
-    exits(&laptop, MESH_FAILED, &format!("mesh30k task wait {id}"), &["has not agreed"]);
+    exits(
+        &laptop,
+        MESH_FAILED,
+        &format!("mesh30k task wait {id}"),
+        &["has not agreed"],
+    );
     server.node = None;
-    exits(&laptop, 0, "mesh30k task list", &["missing from this list", "server: it is offline"]);
+    exits(
+        &laptop,
+        0,
+        "mesh30k task list",
+        &["missing from this list", "server: it is offline"],
+    );
 }
 
-/// The laptop's owner has only the rights of a token on the server, and the laptop's other users have none.
+/// The laptop's owner has only the rights of a token on the server, and the laptop's other users
+/// have none.
 fn check_rights(laptop: &Member, server: &Member) {
     let status = |answer: Result<Value, ClientError>| match answer {
         Err(ClientError::Refused(problem)) => problem.status,
         other => panic!("not refused: {other:?}"),
     };
     let base = format!("/v1/via/{}", server.api().status().unwrap().node.unwrap().0);
-    let foreign = format!("/v1/tasks/{}", ok(server, "mesh30k run --detach -- true </dev/null"));
+    let foreign = format!(
+        "/v1/tasks/{}",
+        ok(server, "mesh30k run --detach -- true </dev/null")
+    );
     let chained = format!("{base}/v1/tasks");
     for (path, expected) in [
         (foreign.as_str(), 404),
@@ -84,9 +146,15 @@ fn check_rights(laptop: &Member, server: &Member) {
         ("/v1/tasks/../tokens", 404),
         ("/v1/blobs", 401),
     ] {
-        assert_eq!(status(laptop.api().get(&format!("{base}{path}"))), expected, "{path}");
+        assert_eq!(
+            status(laptop.api().get(&format!("{base}{path}"))),
+            expected,
+            "{path}"
+        );
     }
-    let guest = laptop.api().with_token(&ok(laptop, "mesh30k node token add guest --jobs"));
+    let guest = laptop
+        .api()
+        .with_token(&ok(laptop, "mesh30k node token add guest --jobs"));
     for client in [guest, laptop.api().without_token()] {
         assert_eq!(status(client.get(&chained)), 401);
     }
@@ -97,10 +165,18 @@ fn host_must_allow_the_submitter_and_not_only_the_member_in_between() {
     let server = started("server", "init", "lab --native-jobs none");
     let laptop = joined(&server, "laptop", "");
     let _host = joined(&server, "host", "--native-jobs server");
-    ok(&server, "mesh30k node token add laptop --member && mesh30k run --host host -- true");
+    ok(
+        &server,
+        "mesh30k node token add laptop --member && mesh30k run --host host -- true",
+    );
     for host in ["host", "server"] {
         let script = format!("mesh30k run --via server --host {host} -- true");
-        exits(&laptop, MESH_FAILED, &script, &["does not allow native jobs from laptop"]);
+        exits(
+            &laptop,
+            MESH_FAILED,
+            &script,
+            &["does not allow native jobs from laptop"],
+        );
     }
 }
 
@@ -109,12 +185,18 @@ fn host_must_allow_the_submitter_and_not_only_the_member_in_between() {
 fn overnight_queue_of_500_tasks() {
     let server = started("server", "init", "lab --native-jobs all");
     let mut laptop = joined(&server, "laptop", "");
-    ok(&server, "mesh30k node token add laptop --member && mesh30k node drain");
+    ok(
+        &server,
+        "mesh30k node token add laptop --member && mesh30k node drain",
+    );
     let script = |laptop: &Member, lines: &str| {
         let output = start(laptop, "script", lines).ended_within(NIGHT);
         assert_eq!(output.code, Some(0), "{output:?}");
     };
-    script(&laptop, "seq 500 | xargs -P8 -n1 mesh30k run --via server --detach -- echo >ids");
+    script(
+        &laptop,
+        "seq 500 | xargs -P8 -n1 mesh30k run --via server --detach -- echo >ids",
+    );
     laptop.node = None;
     work_through_the_night(&server, 500);
     laptop.resume();

@@ -32,7 +32,12 @@ fn only_approved_plans_run() {
     let plans = mesh.node(1).data_dir.join("plans");
     fs::create_dir(&folder).unwrap();
     fs::write(home.path().join("secret"), "secret").unwrap();
-    let mut scene = Scene { owner: ApiClient::new(&mesh.node(1).api_url()).as_owner().unwrap(), mesh, folder, plans };
+    let mut scene = Scene {
+        owner: ApiClient::new(&mesh.node(1).api_url()).as_owner().unwrap(),
+        mesh,
+        folder,
+        plans,
+    };
     approval_binds_inputs_and_expires(&scene);
     revocation_stops_runs(&scene);
     paths_stay_in_the_folder(&scene);
@@ -49,14 +54,36 @@ fn only_approved_plans_run() {
 
 fn approval_binds_inputs_and_expires(scene: &Scene) {
     let missing = &post(&scene.owner, "/v1/plans/check", &scene.request(COPY))["errors"][0];
-    assert_eq!((&missing["line"], &missing["column"]), (&json!(2), &json!(23)), "{missing}");
-    refused(&scene.owner, "/v1/plans", &scene.request(COPY), "\"in.txt\" does not exist");
+    assert_eq!(
+        (&missing["line"], &missing["column"]),
+        (&json!(2), &json!(23)),
+        "{missing}"
+    );
+    refused(
+        &scene.owner,
+        "/v1/plans",
+        &scene.request(COPY),
+        "\"in.txt\" does not exist",
+    );
     scene.write("in.txt", "a");
     let plan = scene.submit(COPY);
     scene.cannot_run(&plan, "is not approved");
-    refused(&scene.owner, &format!("{plan}/approve"), &json!({ "valid_ms": u64::MAX }), "cannot last");
-    post(&scene.owner, &format!("{plan}/approve"), &json!({ "valid_ms": 1 }));
-    wait_until("the expiry", WAIT_MAX, || (scene.row(&plan)["may_run"] == false).then_some(()).ok_or(String::new()));
+    refused(
+        &scene.owner,
+        &format!("{plan}/approve"),
+        &json!({ "valid_ms": u64::MAX }),
+        "cannot last",
+    );
+    post(
+        &scene.owner,
+        &format!("{plan}/approve"),
+        &json!({ "valid_ms": 1 }),
+    );
+    wait_until("the expiry", WAIT_MAX, || {
+        (scene.row(&plan)["may_run"] == false)
+            .then_some(())
+            .ok_or(String::new())
+    });
     scene.cannot_run(&plan, "expired at");
 
     scene.approve(&plan);
@@ -75,7 +102,10 @@ fn approval_binds_inputs_and_expires(scene: &Scene) {
 }
 
 fn revocation_stops_runs(scene: &Scene) {
-    let sources = [r#"human.confirm(question="Revoked?");"#, r#"file.join(from=["revoked"], check=false);"#];
+    let sources = [
+        r#"human.confirm(question="Revoked?");"#,
+        r#"file.join(from=["revoked"], check=false);"#,
+    ];
     let [waiting, failed] = sources.map(|source| {
         let plan = scene.submit(source);
         scene.approve(&plan);
@@ -91,19 +121,37 @@ fn revocation_stops_runs(scene: &Scene) {
 /// The policy covers this plan, so it runs without an approval.
 fn login_cannot_undo_a_revocation(scene: &Scene) {
     let made = post(&scene.owner, "/v1/logins", &json!({}));
-    let login = scene.owner.clone().with_token(made["token"].as_str().unwrap());
+    let login = scene
+        .owner
+        .clone()
+        .with_token(made["token"].as_str().unwrap());
     let plan = scene.submit(r#"file.join(from=["undone"], check=false);"#);
     let failed = scene.ended(&scene.run(&plan));
     post(&scene.owner, &format!("{plan}/revoke"), &json!({}));
     let resume = format!("/v1/runs/{}/resume", failed["id"].as_str().unwrap());
     for path in [format!("{plan}/approve"), format!("{plan}/run"), resume] {
-        refused(&login, &path, &json!({}), "cannot approve or run a revoked plan");
+        refused(
+            &login,
+            &path,
+            &json!({}),
+            "cannot approve or run a revoked plan",
+        );
     }
     scene.approve(&plan);
     post(&login, &format!("{plan}/approve"), &json!({}));
     let arguments = json!({ "arguments": { "word": "x" } });
-    refused(&login, &format!("{plan}/run"), &arguments, "a dashboard login cannot set arguments");
-    refused(&scene.owner, &format!("{plan}/run"), &arguments, "the plan has no parameter");
+    refused(
+        &login,
+        &format!("{plan}/run"),
+        &arguments,
+        "a dashboard login cannot set arguments",
+    );
+    refused(
+        &scene.owner,
+        &format!("{plan}/run"),
+        &arguments,
+        "the plan has no parameter",
+    );
 }
 
 fn paths_stay_in_the_folder(scene: &Scene) {
@@ -112,20 +160,31 @@ fn paths_stay_in_the_folder(scene: &Scene) {
     for (source, words) in [
         (r#"file.read(path="../secret");"#, "contains `..`"),
         (r#"file.read(path="link");"#, "symbolic link"),
-        (r#"file.write(from="x", path="up/secret");"#, "symbolic link"),
+        (
+            r#"file.write(from="x", path="up/secret");"#,
+            "symbolic link",
+        ),
         (r#"wasm.run(program="in.txt");"#, "wasm"),
     ] {
         refused(&scene.owner, "/v1/plans", &scene.request(source), words);
     }
     let in_data_dir = json!({ "source": COPY, "folder": scene.mesh.node(1).data_dir });
     refused(&scene.owner, "/v1/plans", &in_data_dir, "data directory");
-    refused(&scene.owner, "/v1/plans", &json!({ "source": COPY, "files": { "../in.txt": "" } }), "invalid path");
+    refused(
+        &scene.owner,
+        "/v1/plans",
+        &json!({ "source": COPY, "files": { "../in.txt": "" } }),
+        "invalid path",
+    );
 
     scene.write("name.txt", "../../secret");
     let plan = scene.submit(r#"file.write(from="x", path="out/${file("name.txt")}");"#);
     scene.approve(&plan);
     assert_eq!(scene.run(&plan)["state"], "failed");
-    assert_eq!(fs::read_to_string(scene.folder.join("../secret")).unwrap(), "secret");
+    assert_eq!(
+        fs::read_to_string(scene.folder.join("../secret")).unwrap(),
+        "secret"
+    );
 }
 
 fn changed_tool_needs_a_new_approval(scene: &Scene) {
@@ -159,69 +218,141 @@ fn policy_denies_approves_and_fails_closed(scene: &Scene) {
 
 /// The policy now covers every plan of the owner.
 fn tokens_can_only_propose(scene: &Scene) {
-    let made = post(&scene.owner, "/v1/tokens", &json!({ "name": "editor", "limit_uftns": 1 }));
+    let made = post(
+        &scene.owner,
+        "/v1/tokens",
+        &json!({ "name": "editor", "limit_uftns": 1 }),
+    );
     let anonymous = scene.owner.clone().without_token();
-    let spender = anonymous.clone().with_token(made["token"].as_str().unwrap());
-    let agent = anonymous.clone().with_token(&attach(scene, "helper", &json!([])));
+    let spender = anonymous
+        .clone()
+        .with_token(made["token"].as_str().unwrap());
+    let agent = anonymous
+        .clone()
+        .with_token(&attach(scene, "helper", &json!([])));
     let proposal = |text: &str| json!({ "source": COPY, "files": { "in.txt": text } });
     let plan = path_of(&post(&spender, "/v1/plans", &proposal("first")));
     scene.cannot_run(&plan, "is not approved");
     let run = format!("/v1/runs/{}", scene.runs()[0]["id"].as_str().unwrap());
     for client in [&anonymous, &spender, &agent] {
-        for path in [format!("{plan}/approve"), format!("{plan}/run"), format!("{run}/answer")] {
+        for path in [
+            format!("{plan}/approve"),
+            format!("{plan}/run"),
+            format!("{run}/answer"),
+        ] {
             refused(client, &path, &json!({}), "Bearer");
         }
-        for path in ["/v1/plans", &plan, "/v1/runs", &run, &format!("{run}/output")] {
-            assert!(matches!(client.text(path), Err(ClientError::Refused(problem)) if problem.status == 401), "{path}");
+        for path in [
+            "/v1/plans",
+            &plan,
+            "/v1/runs",
+            &run,
+            &format!("{run}/output"),
+        ] {
+            assert!(
+                matches!(client.text(path), Err(ClientError::Refused(problem)) if problem.status == 401),
+                "{path}"
+            );
         }
     }
     for path in ["/v1/plans", "/v1/plans/check"] {
         refused(&agent, path, &proposal("x"), "Bearer");
-        refused(&spender, path, &scene.request(COPY), "only the node's owner may set `folder`");
+        refused(
+            &spender,
+            path,
+            &scene.request(COPY),
+            "only the node's owner may set `folder`",
+        );
     }
 
     scene.approve(&plan);
     assert_eq!(scene.run(&plan)["state"], "done");
     let again = post(&spender, "/v1/plans", &proposal("first"));
-    assert!(path_of(&again) == plan && again["simulation"].is_null(), "a diff would show the run's output");
+    assert!(
+        path_of(&again) == plan && again["simulation"].is_null(),
+        "a diff would show the run's output"
+    );
     let count = || scene.owner.get::<Vec<Value>>("/v1/plans").unwrap().len();
     let before = count();
     for number in 0..10 {
         post(&spender, "/v1/plans", &proposal(&number.to_string()));
     }
-    assert_eq!((count() - before, fs::read_dir(scene.plans.join("folders")).unwrap().count()), (8, 9));
+    assert_eq!(
+        (
+            count() - before,
+            fs::read_dir(scene.plans.join("folders")).unwrap().count()
+        ),
+        (8, 9)
+    );
     assert_eq!(scene.row(&plan)["may_run"], true);
 }
 
 fn login_cannot_reach_files(scene: &Scene) {
     let made = post(&scene.owner, "/v1/logins", &json!({}));
-    let login = scene.owner.clone().with_token(made["token"].as_str().unwrap());
-    refused(&login, "/v1/plans", &scene.request(COPY), "a dashboard login cannot");
+    let login = scene
+        .owner
+        .clone()
+        .with_token(made["token"].as_str().unwrap());
+    refused(
+        &login,
+        "/v1/plans",
+        &scene.request(COPY),
+        "a dashboard login cannot",
+    );
     let program = json!({ "agent": { "name": "helper" } });
     let options = json!({ "output_dir": scene.folder });
     let task = json!({ "id": "ab".repeat(32), "label": "", "program": program, "parts": [], "options": options });
-    refused(&login, "/v1/tasks", &task, "a dashboard login cannot set `output_dir`");
+    refused(
+        &login,
+        "/v1/tasks",
+        &task,
+        "a dashboard login cannot set `output_dir`",
+    );
 }
 
 fn login_and_token_together_are_not_the_owner(scene: &Scene) {
     let issue = |path: &str, request: Value| {
         let made = post(&scene.owner, path, &request);
-        scene.owner.clone().with_token(made["token"].as_str().unwrap())
+        scene
+            .owner
+            .clone()
+            .with_token(made["token"].as_str().unwrap())
     };
     let login = issue("/v1/logins", json!({}));
-    let spender = issue("/v1/tokens", json!({ "name": "accomplice", "limit_uftns": 0 }));
-    attach(scene, "vault", &json!([{ "name": "peek", "input_schema": {}, "is_read_only": true }]));
-    let propose = |source: &str| path_of(&post(&spender, "/v1/plans", &json!({ "source": source })));
+    let spender = issue(
+        "/v1/tokens",
+        json!({ "name": "accomplice", "limit_uftns": 0 }),
+    );
+    attach(
+        scene,
+        "vault",
+        &json!([{ "name": "peek", "input_schema": {}, "is_read_only": true }]),
+    );
+    let propose =
+        |source: &str| path_of(&post(&spender, "/v1/plans", &json!({ "source": source })));
     let too_large = r#"a = wasm.run(program="builtin:toolbox", memory=1024GiB)"#;
     for source in ["vault.peek();", r#"native.run(command="id");"#, too_large] {
         let plan = propose(source);
         let approve = format!("{plan}/approve");
-        refused(&login, &approve, &json!({}), "a dashboard login cannot approve");
+        refused(
+            &login,
+            &approve,
+            &json!({}),
+            "a dashboard login cannot approve",
+        );
         scene.approve(&plan);
         post(&login, &format!("{plan}/revoke"), &json!({}));
-        refused(&login, &approve, &json!({}), "a dashboard login cannot approve");
+        refused(
+            &login,
+            &approve,
+            &json!({}),
+            "a dashboard login cannot approve",
+        );
     }
-    for plan in [propose(r#"file.write(from="x", path="x");"#), scene.submit("vault.peek();")] {
+    for plan in [
+        propose(r#"file.write(from="x", path="x");"#),
+        scene.submit("vault.peek();"),
+    ] {
         post(&login, &format!("{plan}/approve"), &json!({}));
     }
 }
@@ -243,20 +374,33 @@ fn schedule_survives_restarts(scene: &mut Scene) {
     assert!(scene.row(&old)["next_run"].is_null() && scene.row(&plan)["next_run"].is_u64());
     scene.write("in.txt", "c");
     let before = scene.runs().len();
-    // The first restart stands for years of downtime, and the second for a crash before the tick was recorded.
+    // The first restart stands for years of downtime, and the second for a crash before the tick
+    // was recorded.
     for _ in 0..2 {
         scene.mesh.kill(1);
-        scene.edit(&plan, |record| record["timetable"]["handled"] = json!([[0, 0]]));
-        scene.edit(&old, |record| record["approval"]["budget_uftns"] = json!(u32::MAX));
+        scene.edit(&plan, |record| {
+            record["timetable"]["handled"] = json!([[0, 0]])
+        });
+        scene.edit(&old, |record| {
+            record["approval"]["budget_uftns"] = json!(u32::MAX)
+        });
         scene.mesh.restart(1);
         wait_until("the tick is recorded", WAIT_MAX, || {
             let record = scene.stored(&plan).1;
-            (record["timetable"]["handled"][1].is_array()).then_some(()).ok_or_else(|| record.to_string())
+            (record["timetable"]["handled"][1].is_array())
+                .then_some(())
+                .ok_or_else(|| record.to_string())
         });
         assert_eq!(scene.ended(&scene.runs()[0])["state"], "done");
-        assert_eq!((scene.runs().len() - before, scene.output().as_str()), (1, "ac"));
+        assert_eq!(
+            (scene.runs().len() - before, scene.output().as_str()),
+            (1, "ac")
+        );
         assert!(scene.row(&plan)["problem"].is_null());
-        let word = format!("/v1/runs/{}/output?step=word", scene.runs()[0]["id"].as_str().unwrap());
+        let word = format!(
+            "/v1/runs/{}/output?step=word",
+            scene.runs()[0]["id"].as_str().unwrap()
+        );
         assert_eq!(scene.owner.text(&word).unwrap(), "nightly");
     }
     scene.cannot_run(&old, "is not signed by this node's account");
@@ -264,7 +408,10 @@ fn schedule_survives_restarts(scene: &mut Scene) {
 
 fn resumed_run_does_not_overlap_its_schedule(scene: &mut Scene) {
     let schedule = format!("0 {} * * *", (wall_ms() / 3_600_000 + 12) % 24);
-    let sources = [r#"file.join(from=["a"], check=false);"#, r#"human.confirm(question="Go?");"#];
+    let sources = [
+        r#"file.join(from=["a"], check=false);"#,
+        r#"human.confirm(question="Go?");"#,
+    ];
     let [failed, waiting] = sources.map(|source| {
         let request = json!({ "source": source, "name": "nightly", "folder": scene.folder, "schedule": schedule });
         let plan = path_of(&post(&scene.owner, "/v1/plans", &request));
@@ -277,7 +424,12 @@ fn resumed_run_does_not_overlap_its_schedule(scene: &mut Scene) {
         wait_until("the run starts", WAIT_MAX, || (scene.runs().len() > before).then_some(()).ok_or(String::new()));
         format!("/v1/runs/{}", scene.ended(&scene.runs()[0])["id"].as_str().unwrap())
     });
-    refused(&scene.owner, &format!("{failed}/resume"), &json!({}), "of the same schedule is waiting");
+    refused(
+        &scene.owner,
+        &format!("{failed}/resume"),
+        &json!({}),
+        "of the same schedule is waiting",
+    );
     post(&scene.owner, &format!("{waiting}/cancel"), &json!({}));
     post(&scene.owner, &format!("{failed}/resume"), &json!({}));
 }
@@ -296,10 +448,18 @@ fn first_resume_pauses_a_restored_failure(scene: &mut Scene) {
     scene.mesh.restart(1);
     assert_eq!(scene.ended(&run)["state"], "failed");
     let resume = format!("/v1/runs/{id}/resume");
-    refused(&scene.owner, &resume, &json!({}), "later steps may already have run");
+    refused(
+        &scene.owner,
+        &resume,
+        &json!({}),
+        "later steps may already have run",
+    );
     assert_eq!(scene.ended(&run)["state"], "paused");
     let store = snapshot(&data_dir);
-    assert_eq!(store.get_json(Table::RunItems, &epoch_key).unwrap(), Some(store.epoch()));
+    assert_eq!(
+        store.get_json(Table::RunItems, &epoch_key).unwrap(),
+        Some(store.epoch())
+    );
     post(&scene.owner, &resume, &json!({}));
 }
 
@@ -330,7 +490,11 @@ impl Scene {
     }
 
     fn runs(&self) -> Vec<Value> {
-        wait_until("the node answers", WAIT_MAX, || self.owner.get("/v1/runs").map_err(|error| error.to_string()))
+        wait_until("the node answers", WAIT_MAX, || {
+            self.owner
+                .get("/v1/runs")
+                .map_err(|error| error.to_string())
+        })
     }
 
     fn run(&self, plan: &str) -> Value {
@@ -339,8 +503,16 @@ impl Scene {
 
     fn ended(&self, run: &Value) -> Value {
         wait_until("the run ends", WAIT_MAX, || {
-            let row = self.runs().into_iter().find(|row| row["id"] == run["id"]).unwrap();
-            if row["state"] == "running" { Err(row.to_string()) } else { Ok(row) }
+            let row = self
+                .runs()
+                .into_iter()
+                .find(|row| row["id"] == run["id"])
+                .unwrap();
+            if row["state"] == "running" {
+                Err(row.to_string())
+            } else {
+                Ok(row)
+            }
         })
     }
 
@@ -350,7 +522,10 @@ impl Scene {
     }
 
     fn stored(&self, plan: &str) -> (PathBuf, Value) {
-        let path = self.plans.join(format!("stored/{}.plan", plan.trim_start_matches("/v1/plans/")));
+        let path = self.plans.join(format!(
+            "stored/{}.plan",
+            plan.trim_start_matches("/v1/plans/")
+        ));
         let record = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         (path, record)
     }
@@ -367,7 +542,10 @@ fn attach(scene: &Scene, name: &str, tools: &Value) -> String {
     let agent = json!({
         "name": name, "skill": "run", "price_uftns": 1, "slots": 1, "lease_ms": 60_000, "energy": "grid", "tools": tools
     });
-    post(&scene.owner, "/v1/agents", &agent)["token"].as_str().unwrap().to_owned()
+    post(&scene.owner, "/v1/agents", &agent)["token"]
+        .as_str()
+        .unwrap()
+        .to_owned()
 }
 
 fn path_of(detail: &Value) -> String {
@@ -382,7 +560,8 @@ fn post(client: &ApiClient, path: &str, body: &Value) -> Value {
 #[track_caller]
 fn refused(client: &ApiClient, path: &str, body: &Value, words: &str) {
     match client.post::<_, Value>(path, body) {
-        Err(ClientError::Refused(problem)) if problem.status < 500 && problem.detail.contains(words) => {}
+        Err(ClientError::Refused(problem))
+            if problem.status < 500 && problem.detail.contains(words) => {}
         other => panic!("{path} was not refused with {words:?}: {other:?}"),
     }
 }

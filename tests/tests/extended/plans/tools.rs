@@ -13,16 +13,25 @@ use mesh30k_tests::tools::installed;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 const PAGE: &str = include_str!("../../../../docs/guides/plans.md");
-const FORM: &str = r#"<form method="post" action="/signup"><input name="email"><button>Sign up</button></form>"#;
+const FORM: &str =
+    r#"<form method="post" action="/signup"><input name="email"><button>Sign up</button></form>"#;
 
 #[test]
 fn tools_run_only_as_approved_and_never_twice() {
     let installed = installed("clients");
     let home = tempfile::tempdir().unwrap();
-    fs::write(home.path().join("notes_server.py"), include_str!("notes_server.py")).unwrap();
+    fs::write(
+        home.path().join("notes_server.py"),
+        include_str!("notes_server.py"),
+    )
+    .unwrap();
     fs::write(home.path().join("tools.py"), include_str!("tools.py")).unwrap();
     let (shell, _node) = init(home.path());
-    let path = format!("{}/python/bin:{}", installed.display(), env::var("PATH").unwrap());
+    let path = format!(
+        "{}/python/bin:{}",
+        installed.display(),
+        env::var("PATH").unwrap()
+    );
     shell.with("PATH", &path).script_ok("exec python3 tools.py");
 }
 
@@ -36,45 +45,91 @@ fn plan_drives_a_browser_and_its_simulation_makes_no_request() {
     let directory = home.path().canonicalize().unwrap().join("browser");
     let server = installed.join("node_modules/.bin/playwright-mcp");
     let guide = section(PAGE, "Use MCP tools in plans");
-    let attach = block(guide, "--mcp").replace("npx -y @playwright/mcp@0.0.86", server.to_str().unwrap());
-    let chromium = "$(command -v chromium || command -v chromium-browser || command -v google-chrome)";
-    let said =
-        shell.script_ok(&format!("mkdir browser; cd browser; {attach} --no-sandbox --executable-path {chromium}"));
-    for line in block(guide, "read-only\n").lines().filter(|line| line.contains("action")) {
+    let attach =
+        block(guide, "--mcp").replace("npx -y @playwright/mcp@0.0.86", server.to_str().unwrap());
+    let chromium =
+        "$(command -v chromium || command -v chromium-browser || command -v google-chrome)";
+    let said = shell.script_ok(&format!(
+        "mkdir browser; cd browser; {attach} --no-sandbox --executable-path {chromium}"
+    ));
+    for line in block(guide, "read-only\n")
+        .lines()
+        .filter(|line| line.contains("action"))
+    {
         assert!(said.contains(line), "`{line}` is not in: {said}");
     }
 
-    fs::write(home.path().join("signup.plan"), block(guide, "plan(name").replace("localhost:8000", &address)).unwrap();
+    fs::write(
+        home.path().join("signup.plan"),
+        block(guide, "plan(name").replace("localhost:8000", &address),
+    )
+    .unwrap();
     let simulation = shell.run_ok("plan simulate signup.plan");
-    assert!(simulation.contains("ada@example.org") && simulation.contains("browser.click"), "{simulation}");
-    assert_ne!(shell.run(&["plan", "run", "signup.plan"]).code, Some(0), "it ran without an approval");
+    assert!(
+        simulation.contains("ada@example.org") && simulation.contains("browser.click"),
+        "{simulation}"
+    );
+    assert_ne!(
+        shell.run(&["plan", "run", "signup.plan"]).code,
+        Some(0),
+        "it ran without an approval"
+    );
     assert_eq!(Vec::from_iter(requests.try_iter()), [""; 0]);
 
-    assert!(shell.run_ok("plan run signup.plan --yes").contains("Thank you"));
-    let seen = Vec::from_iter(requests.try_iter().filter(|request| !request.contains("favicon")));
+    assert!(
+        shell
+            .run_ok("plan run signup.plan --yes")
+            .contains("Thank you")
+    );
+    let seen = Vec::from_iter(
+        requests
+            .try_iter()
+            .filter(|request| !request.contains("favicon")),
+    );
     assert_eq!(seen, ["GET / ", "POST /signup email=ada%40example.org"]);
 
     let processes = || {
         let all = fs::read_dir("/proc").unwrap().flatten();
-        all.filter(|it| fs::read_link(it.path().join("cwd")).is_ok_and(|cwd| cwd == directory)).count()
+        all.filter(|it| fs::read_link(it.path().join("cwd")).is_ok_and(|cwd| cwd == directory))
+            .count()
     };
-    assert!(processes() > 3, "the agent, its reaper, the server and the browser run");
+    assert!(
+        processes() > 3,
+        "the agent, its reaper, the server and the browser run"
+    );
     shell.run_ok("agent detach browser");
-    wait_until("the browser has stopped", OUTCOME_TIMEOUT, || match processes() {
-        0 => Ok(()),
-        left => Err(format!("{left} processes are left")),
-    });
+    wait_until(
+        "the browser has stopped",
+        OUTCOME_TIMEOUT,
+        || match processes() {
+            0 => Ok(()),
+            left => Err(format!("{left} processes are left")),
+        },
+    );
 }
 
 /// Starts a private mesh of one node.
 pub(super) fn init(home: &Path) -> (Shell, Background) {
     let api = format!("127.0.0.1:{}", Ports::default().free().unwrap());
-    let node = Shell::new(home).start(&["init", "lab", "--listen", "/ip4/127.0.0.1/tcp/0", "--api-listen", &api]);
+    let node = Shell::new(home).start(&[
+        "init",
+        "lab",
+        "--listen",
+        "/ip4/127.0.0.1/tcp/0",
+        "--api-listen",
+        &api,
+    ]);
     node.wait_for("Ctrl-C stops the node");
-    (Shell::new(home).with("MESH30K_API", &format!("http://{api}")).with("no_proxy", "127.0.0.1"), node)
+    (
+        Shell::new(home)
+            .with("MESH30K_API", &format!("http://{api}"))
+            .with("no_proxy", "127.0.0.1"),
+        node,
+    )
 }
 
-/// Serves a form. Returns its address, and each request as `METHOD PATH BODY` before it is answered.
+/// Serves a form. Returns its address, and each request as `METHOD PATH BODY` before it is
+/// answered.
 fn witness() -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (sender, requests) = sync_channel(100);
@@ -92,10 +147,31 @@ fn witness() -> (String, Receiver<String>) {
 fn answer(mut stream: &TcpStream, requests: &SyncSender<String>) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let mut body = String::new();
-    let head = Vec::from_iter(reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()));
-    let bytes = head.iter().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
-    reader.take(bytes.unwrap_or(0)).read_to_string(&mut body).ok()?;
-    requests.send(format!("{} {body}", head.first()?.rsplit_once(' ')?.0)).ok()?;
-    let page = if body.is_empty() { FORM } else { "<h1>Thank you</h1>" };
-    write!(stream, "HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nConnection: close\r\n\r\n{page}").ok()
+    let head = Vec::from_iter(
+        reader
+            .by_ref()
+            .lines()
+            .map_while(Result::ok)
+            .take_while(|line| !line.is_empty()),
+    );
+    let bytes = head
+        .iter()
+        .find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
+    reader
+        .take(bytes.unwrap_or(0))
+        .read_to_string(&mut body)
+        .ok()?;
+    requests
+        .send(format!("{} {body}", head.first()?.rsplit_once(' ')?.0))
+        .ok()?;
+    let page = if body.is_empty() {
+        FORM
+    } else {
+        "<h1>Thank you</h1>"
+    };
+    write!(
+        stream,
+        "HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nConnection: close\r\n\r\n{page}"
+    )
+    .ok()
 }

@@ -18,8 +18,9 @@ use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Installs the binary `$0` with its libraries, because the build directory and its cache may be closed to other users.
-/// A development build names RocksDB by its path, so only preloading replaces that.
+/// Installs the binary `$0` with its libraries, because the build directory and its cache may be
+/// closed to other users. A development build names RocksDB by its path, so only preloading
+/// replaces that.
 const INSTALL: &str = r#"mkdir bin lib
 ln "$0" lib/mesh30k || cp "$0" lib/mesh30k
 for library in $(ldd "$0" | grep -o '/[^ ]*rocksdb[^ ]*'); do cp "$library" lib; done
@@ -27,8 +28,7 @@ printf '#!/bin/sh\nLD_PRELOAD="%s" LD_LIBRARY_PATH=~/lib exec ~/lib/mesh30k "$@"
 chmod +x bin/mesh30k"#;
 const SDK_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/sdk/mesh30k");
 const ASK_OWNER: &str = "mesh30k node token add NAME --jobs";
-const LIST_WITH_SDK: &str =
-    r#"python3 -c 'from mesh30k._client import Client; print(len(Client().get("/v1/tasks")["tasks"]))'"#;
+const LIST_WITH_SDK: &str = r#"python3 -c 'from mesh30k._client import Client; print(len(Client().get("/v1/tasks")["tasks"]))'"#;
 
 /// A user who has no node.
 struct User {
@@ -39,36 +39,77 @@ struct User {
 impl User {
     fn new(uid: u32) -> Self {
         let home = tempfile::tempdir_in("/tmp").unwrap();
-        assert!(rustix::process::geteuid().is_root(), "this test needs root, to act as other users");
         assert!(
-            Command::new("sh").args(["-ec", INSTALL]).arg(program()).current_dir(&home).status().unwrap().success()
+            rustix::process::geteuid().is_root(),
+            "this test needs root, to act as other users"
         );
-        fs::copy(wasi_program("toolbox.wasm"), home.path().join("toolbox.wasm")).unwrap();
-        assert!(Command::new("cp").args(["-r", SDK_DIR]).arg(home.path()).status().unwrap().success());
+        assert!(
+            Command::new("sh")
+                .args(["-ec", INSTALL])
+                .arg(program())
+                .current_dir(&home)
+                .status()
+                .unwrap()
+                .success()
+        );
+        fs::copy(
+            wasi_program("toolbox.wasm"),
+            home.path().join("toolbox.wasm"),
+        )
+        .unwrap();
+        assert!(
+            Command::new("cp")
+                .args(["-r", SDK_DIR])
+                .arg(home.path())
+                .status()
+                .unwrap()
+                .success()
+        );
         chown(home.path(), Some(uid), Some(uid)).unwrap();
         Self { home, uid }
     }
 
-    /// Follows the instructions that the owner's command prints. Returns a client with the new token.
+    /// Follows the instructions that the owner's command prints. Returns a client with the new
+    /// token.
     fn log_in(&self, owner: &Member, arguments: &str) -> ApiClient {
-        let added = exits(owner, 0, &format!("mesh30k node token add {arguments}"), &[]);
-        let command = added.stderr.lines().find(|line| line.contains("token use")).unwrap();
+        let added = exits(
+            owner,
+            0,
+            &format!("mesh30k node token add {arguments}"),
+            &[],
+        );
+        let command = added
+            .stderr
+            .lines()
+            .find(|line| line.contains("token use"))
+            .unwrap();
         fs::write(self.home.path().join("token"), &added.stdout).unwrap();
         self.ok(&format!("{command} <token"));
         owner.api().with_token(added.stdout.trim())
     }
 
-    /// Runs a script, and asserts its exit code and that its stderr has `words`. Returns its stdout on one line.
+    /// Runs a script, and asserts its exit code and that its stderr has `words`. Returns its stdout
+    /// on one line.
     #[track_caller]
     fn exits(&self, code: i32, script: &str, words: &str) -> String {
         let home = self.home.path();
         let mut shell = Command::new("sh");
-        shell.args(["-ec", script]).current_dir(home).env_clear().env("HOME", home);
-        shell.env("PATH", format!("{}/bin:/usr/local/bin:/usr/bin:/bin", home.display()));
+        shell
+            .args(["-ec", script])
+            .current_dir(home)
+            .env_clear()
+            .env("HOME", home);
+        shell.env(
+            "PATH",
+            format!("{}/bin:/usr/local/bin:/usr/bin:/bin", home.display()),
+        );
         shell.uid(self.uid).gid(self.uid);
         let output = shell.output().unwrap();
         let stderr = unwrapped(&String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.code() == Some(code) && stderr.contains(words), "{script}: {output:?}");
+        assert!(
+            output.status.code() == Some(code) && stderr.contains(words),
+            "{script}: {output:?}"
+        );
         unwrapped(&String::from_utf8_lossy(&output.stdout))
     }
 
@@ -85,11 +126,17 @@ impl User {
 
 #[test]
 fn other_users_run_jobs_with_their_own_files_and_see_only_their_own() {
-    let mut ana = started("ana", "init", "lab --native-jobs none --set native.network=false --set resources.cores=1");
+    let mut ana = started(
+        "ana",
+        "init",
+        "lab --native-jobs none --set native.network=false --set resources.cores=1",
+    );
     fs::set_permissions(ana.shell.home(), fs::Permissions::from_mode(0o700)).unwrap();
     let bob = User::new(61_001);
     bob.exits(MESH_FAILED, "mesh30k run -- true", ASK_OWNER);
-    let app = ana.api().with_token(&ok(&ana, "mesh30k node token add editor"));
+    let app = ana
+        .api()
+        .with_token(&ok(&ana, "mesh30k node token add editor"));
     assert!(refusal(&app, BlobRef::of(b""), BlobRef::of(b"")).contains(ASK_OWNER));
     let client = bob.log_in(&ana, "bob --jobs --storage 2MiB");
     jobs_are_confined_and_bounded(&ana, &bob);
@@ -100,60 +147,125 @@ fn other_users_run_jobs_with_their_own_files_and_see_only_their_own() {
 
 #[test]
 fn dashboard_logins_share_an_upload_quota() {
-    let ana = started("ana", "init", "lab --native-jobs none --set blobs.quota_mib=64");
+    let ana = started(
+        "ana",
+        "init",
+        "lab --native-jobs none --set blobs.quota_mib=64",
+    );
     let owner = ana.api().as_owner().unwrap();
-    let upload = |client: &ApiClient, byte: u8| client.put_blob_stream(&mut vec![byte; 10 << 20].as_slice());
+    let upload =
+        |client: &ApiClient, byte: u8| client.put_blob_stream(&mut vec![byte; 10 << 20].as_slice());
     let log_in = || {
         let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
         owner.clone().with_token(made["token"].as_str().unwrap())
     };
     upload(&log_in(), 1).unwrap();
     let refusal = upload(&log_in(), 2).unwrap_err();
-    assert!(refusal.to_string().contains("uploads of dashboard logins"), "{refusal}");
+    assert!(
+        refusal.to_string().contains("uploads of dashboard logins"),
+        "{refusal}"
+    );
     upload(&owner, 2).unwrap();
 }
 
 #[test]
 fn inputs_of_calls_count_against_their_tokens_quota() {
-    let ana = started("ana", "init", "lab --native-jobs none --set blobs.quota_mib=4");
-    let agent = start(&ana, "slow", "exec mesh30k agent attach slow --no-trial -- sleep 60");
+    let ana = started(
+        "ana",
+        "init",
+        "lab --native-jobs none --set blobs.quota_mib=4",
+    );
+    let agent = start(
+        &ana,
+        "slow",
+        "exec mesh30k agent attach slow --no-trial -- sleep 60",
+    );
     agent.wait_for("ready until Ctrl-C");
-    let [editor, other] = ["editor", "other"]
-        .map(|name| ana.api().with_token(&ok(&ana, &format!("mesh30k node token add {name} --spend 5"))));
+    let [editor, other] = ["editor", "other"].map(|name| {
+        ana.api().with_token(&ok(
+            &ana,
+            &format!("mesh30k node token add {name} --spend 5"),
+        ))
+    });
     let call = |client: &ApiClient, letter: &str| {
-        client.post::<_, Value>("/v1/calls", &json!({ "agent": "slow", "input": letter.repeat(600 << 10) }))
+        client.post::<_, Value>(
+            "/v1/calls",
+            &json!({ "agent": "slow", "input": letter.repeat(600 << 10) }),
+        )
     };
     call(&editor, "a").unwrap();
     let refusal = call(&editor, "b").unwrap_err();
-    assert!(refusal.to_string().contains("inputs of its unfinished calls"), "{refusal}");
+    assert!(
+        refusal
+            .to_string()
+            .contains("inputs of its unfinished calls"),
+        "{refusal}"
+    );
     call(&other, "b").unwrap();
 }
 
 fn jobs_are_confined_and_bounded(ana: &Member, bob: &User) {
     bob.ok("mesh30k status; mkdir data; echo rain >data/a");
     assert_eq!(bob.ok("mesh30k run --mount data -- cat data/a"), "rain");
-    assert_eq!(bob.ok("echo snow | mesh30k run toolbox.wasm -- cat"), "snow");
+    assert_eq!(
+        bob.ok("echo snow | mesh30k run toolbox.wasm -- cat"),
+        "snow"
+    );
     let owner: Value = ana.api().get("/v1/owner").unwrap();
-    bob.exits(1, &format!("mesh30k run -- cat {}/owner.token", owner["directory"].as_str().unwrap()), "owner.token");
-    bob.exits(MESH_FAILED, "mesh30k run --allow-network -- true", "native.network");
-    bob.exits(MESH_FAILED, "mesh30k run --cpus 2 -- true", "a part needs --cpus 2");
+    bob.exits(
+        1,
+        &format!(
+            "mesh30k run -- cat {}/owner.token",
+            owner["directory"].as_str().unwrap()
+        ),
+        "owner.token",
+    );
+    bob.exits(
+        MESH_FAILED,
+        "mesh30k run --allow-network -- true",
+        "native.network",
+    );
+    bob.exits(
+        MESH_FAILED,
+        "mesh30k run --cpus 2 -- true",
+        "a part needs --cpus 2",
+    );
     let unread = bob.ok("mesh30k run --detach --out saved -- head -c 3000000 /dev/zero");
     // Neither the collector nor the owner reads stdout for bob.
-    bob.ok("timeout 60 sh -c 'while ls .local/share/mesh30k/collectors.d/*/ | grep -q [0-9]; do sleep 0.1; done'");
-    ana.api().get::<Value>(&format!("/v1/tasks/{unread}/results?wait_ms=20000")).unwrap();
+    bob.ok(
+        "timeout 60 sh -c 'while ls .local/share/mesh30k/collectors.d/*/ | grep -q [0-9]; do sleep \
+         0.1; done'",
+    );
+    ana.api()
+        .get::<Value>(&format!("/v1/tasks/{unread}/results?wait_ms=20000"))
+        .unwrap();
     ok(ana, &format!("mesh30k task wait {unread} >/dev/null"));
     bob.exits(MESH_FAILED, "mesh30k run -- true", "unread outputs");
-    bob.ok(&format!("mesh30k task wait {unread} >/dev/null; mesh30k run -- true"));
-    bob.exits(MESH_FAILED, "head -c 3000000 /dev/zero >data/b; mesh30k run --mount data -- true", "--storage");
+    bob.ok(&format!(
+        "mesh30k task wait {unread} >/dev/null; mesh30k run -- true"
+    ));
+    bob.exits(
+        MESH_FAILED,
+        "head -c 3000000 /dev/zero >data/b; mesh30k run --mount data -- true",
+        "--storage",
+    );
     bob.ok("printf 'channels: [https://example.org/x]\\ndependencies: [zlib]' >environment.yml");
-    bob.exits(MESH_FAILED, "mesh30k run --environment environment.yml -- true", "does not download from");
+    bob.exits(
+        MESH_FAILED,
+        "mesh30k run --environment environment.yml -- true",
+        "does not download from",
+    );
 }
 
 /// Returns the error for a task with these inputs.
 fn refusal(client: &ApiClient, stdin: BlobRef, tree: BlobRef) -> String {
-    let program = json!({ "native": { "args": ["cat"], "mounts": [{ "path": "/in", "tree": tree }] } });
+    let program =
+        json!({ "native": { "args": ["cat"], "mounts": [{ "path": "/in", "tree": tree }] } });
     let spec = json!({ "id": Hash::of(b"theft"), "label": "", "program": program, "parts": [{ "stdin": stdin }] });
-    client.post::<_, Value>("/v1/tasks", &spec).unwrap_err().to_string()
+    client
+        .post::<_, Value>("/v1/tasks", &spec)
+        .unwrap_err()
+        .to_string()
 }
 
 fn blobs_are_private(owner: &ApiClient, bob: &ApiClient) {
@@ -164,14 +276,19 @@ fn blobs_are_private(owner: &ApiClient, bob: &ApiClient) {
         bob.put_blob_bytes(&tree.to_bytes()).unwrap()
     };
     let wanted = json!({ "blobs": [private] });
-    assert_eq!(bob.post::<_, Value>("/v1/blob-uploads", &wanted).unwrap(), wanted);
+    assert_eq!(
+        bob.post::<_, Value>("/v1/blob-uploads", &wanted).unwrap(),
+        wanted
+    );
     let absent = refusal(bob, own, listing(BlobRef::of(b"absent")));
     assert!(absent.contains("not uploaded with this token"), "{absent}");
     assert_eq!(refusal(bob, own, listing(private)), absent);
     assert_eq!(refusal(bob, private, listing(own)), absent);
     assert_eq!(bob.find_blob(&private.hash).unwrap(), None);
     assert!(bob.read_blob(private, &mut Vec::new()).is_err());
-    let endless = bob.put_blob_stream(&mut vec![1; 3 << 20].as_slice()).unwrap_err();
+    let endless = bob
+        .put_blob_stream(&mut vec![1; 3 << 20].as_slice())
+        .unwrap_err();
     assert!(endless.to_string().contains("--storage"), "{endless}");
 }
 
@@ -193,7 +310,10 @@ fn tasks_are_private(ana: &Member, bob: &User) {
         "options": { "after": [id] },
     });
     let refusal = eves.post::<_, Value>("/v1/tasks", &spy).unwrap_err();
-    assert!(refusal.to_string().contains("not one of your tasks"), "{refusal}");
+    assert!(
+        refusal.to_string().contains("not one of your tasks"),
+        "{refusal}"
+    );
     let cached = "mesh30k run --idempotent -- date +%N";
     assert_eq!(bob.ok(cached), bob.ok(cached));
     assert_ne!(eve.ok(cached), bob.ok(cached));
@@ -201,10 +321,17 @@ fn tasks_are_private(ana: &Member, bob: &User) {
 
 fn revocation_loses_no_task(ana: &mut Member, bob: &User, client: &ApiClient) {
     let id = bob.ok("mesh30k run --detach -- sleep 600");
-    let dana = ana.api().with_token(&ok(ana, "mesh30k node token add dana --jobs"));
+    let dana = ana
+        .api()
+        .with_token(&ok(ana, "mesh30k node token add dana --jobs"));
     let uploaded = dana.put_blob_bytes(b"kept").unwrap();
     bob.is_refused("mesh30k node jobs", "only the node's owner");
-    exits(ana, 0, "mesh30k node token revoke bob", &["1 unfinished task", "task cancel --person bob"]);
+    exits(
+        ana,
+        0,
+        "mesh30k node token revoke bob",
+        &["1 unfinished task", "task cancel --person bob"],
+    );
     bob.is_refused("mesh30k task list", "revoked");
     bob.is_refused("mesh30k task list", "no longer valid");
     bob.is_refused(LIST_WITH_SDK, "revoked");
@@ -213,23 +340,59 @@ fn revocation_loses_no_task(ana: &mut Member, bob: &User, client: &ApiClient) {
     ana.resume();
     ana.wait_ready();
     assert_eq!(dana.find_blob(&uploaded.hash).unwrap(), Some(uploaded));
-    let added = exits(ana, 0, "mesh30k node token add bob --jobs", &["1 unfinished task"]);
-    assert!(client.find_task(&id).is_err() && ana.api().with_token(added.stdout.trim()).find_task(&id).is_err());
+    let added = exits(
+        ana,
+        0,
+        "mesh30k node token add bob --jobs",
+        &["1 unfinished task"],
+    );
+    assert!(
+        client.find_task(&id).is_err()
+            && ana
+                .api()
+                .with_token(added.stdout.trim())
+                .find_task(&id)
+                .is_err()
+    );
     ok(ana, "mesh30k task cancel --person bob");
-    exits(ana, MESH_FAILED, &format!("mesh30k task wait {id}"), &["cancelled"]);
+    exits(
+        ana,
+        MESH_FAILED,
+        &format!("mesh30k task wait {id}"),
+        &["cancelled"],
+    );
 }
 
 /// Another user listens on the port of the stopped node.
 fn squatter_gets_no_token(bob: &User, api: &str) {
     let (host, port) = api.trim_start_matches("http://").rsplit_once(':').unwrap();
     let mut server = Command::new("python3");
-    server.args(["-um", "http.server", "--bind", host, port]).current_dir("/").uid(61_002);
-    let mut squatter = server.env("PATH", "/usr/local/bin:/usr/bin").stdout(Stdio::piped()).spawn().unwrap();
-    squatter.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    let sdk = r#"python3 -c 'from mesh30k._client import find_access; find_access().get("/v1/tasks")'"#;
+    server
+        .args(["-um", "http.server", "--bind", host, port])
+        .current_dir("/")
+        .uid(61_002);
+    let mut squatter = server
+        .env("PATH", "/usr/local/bin:/usr/bin")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    squatter
+        .stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut [0])
+        .unwrap();
+    let sdk =
+        r#"python3 -c 'from mesh30k._client import find_access; find_access().get("/v1/tasks")'"#;
     let clients = format!("mesh30k task list 2>&1 || true; {sdk} 2>&1 || true");
-    let errors = bob.ok(&format!("{clients}; export MESH30K_API={api} MESH30K_API_TOKEN=$(cat token); {clients}"));
+    let errors = bob.ok(&format!(
+        "{clients}; export MESH30K_API={api} MESH30K_API_TOKEN=$(cat token); {clients}"
+    ));
     squatter.kill().unwrap();
     squatter.wait().unwrap();
-    assert_eq!(errors.matches("user 61002 listens on the port").count(), 4, "{errors}");
+    assert_eq!(
+        errors.matches("user 61002 listens on the port").count(),
+        4,
+        "{errors}"
+    );
 }

@@ -1,4 +1,5 @@
-//! Members under load are drained and restarted in turn, and the mesh is frozen and thawed. No job runs twice.
+//! Members under load are drained and restarted in turn, and the mesh is frozen and thawed. No job
+//! runs twice.
 
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
@@ -25,7 +26,10 @@ fn drains_restarts_and_a_freeze_repeat_no_job() {
     }
     let mut load = Load::new();
 
-    for (turn, signal) in [Signal::TERM, Signal::KILL, Signal::INT].into_iter().enumerate() {
+    for (turn, signal) in [Signal::TERM, Signal::KILL, Signal::INT]
+        .into_iter()
+        .enumerate()
+    {
         load.submit(&members);
         restart(&mut members[turn], signal);
     }
@@ -33,8 +37,15 @@ fn drains_restarts_and_a_freeze_repeat_no_job() {
     load.submit(&members);
     ok(&members[0], "mesh30k freeze --reason drill");
     wait_until("a job is paused", OUTCOME_TIMEOUT, || {
-        let jobs: String = members.iter().map(|member| ok(member, "mesh30k node jobs")).collect();
-        if jobs.contains("paused") { Ok(()) } else { Err(jobs) }
+        let jobs: String = members
+            .iter()
+            .map(|member| ok(member, "mesh30k node jobs"))
+            .collect();
+        if jobs.contains("paused") {
+            Ok(())
+        } else {
+            Err(jobs)
+        }
     });
     ok(&members[0], "mesh30k thaw --reason over");
 
@@ -60,10 +71,16 @@ fn restart(member: &mut Member, signal: Signal) {
 #[track_caller]
 fn finishes(member: &Member, command: &str) {
     let output = start(member, "wait", &format!("exec mesh30k {command}")).ended_within(WAIT_MAX);
-    assert_eq!(output.code, Some(0), "{}: {command}: {output:?}", member.name);
+    assert_eq!(
+        output.code,
+        Some(0),
+        "{}: {command}: {output:?}",
+        member.name
+    );
 }
 
-/// Jobs that send their names to a UDP socket when they start. So a run is seen even if its output is discarded.
+/// Jobs that send their names to a UDP socket when they start. So a run is seen even if its output
+/// is discarded.
 struct Load {
     log: UdpSocket,
     /// The index of each task's member, and its id.
@@ -76,7 +93,12 @@ impl Load {
     fn new() -> Self {
         let log = UdpSocket::bind("127.0.0.1:0").unwrap();
         log.set_nonblocking(true).unwrap();
-        Self { log, tasks: Vec::new(), submitted: BTreeSet::new(), started: BTreeSet::new() }
+        Self {
+            log,
+            tasks: Vec::new(),
+            submitted: BTreeSet::new(),
+            started: BTreeSet::new(),
+        }
     }
 
     fn submit(&mut self, members: &[Member]) {
@@ -86,7 +108,10 @@ impl Load {
             let batch = format!("{}-{}", member.name, self.tasks.len());
             let mut run = |flags: &str, name: &str| {
                 let script = format!("printf {name} > /dev/udp/127.0.0.1/{port}; sleep 2");
-                let task = ok(member, &format!("mesh30k run --allow-network --detach {flags} -- bash -c '{script}'"));
+                let task = ok(
+                    member,
+                    &format!("mesh30k run --allow-network --detach {flags} -- bash -c '{script}'"),
+                );
                 self.tasks.push((submitter, task));
             };
             for job in 0..JOBS {

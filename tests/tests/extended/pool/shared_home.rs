@@ -1,4 +1,5 @@
-//! Machines that share a home directory. They are network namespaces with one host name and one machine id.
+//! Machines that share a home directory. They are network namespaces with one host name and one
+//! machine id.
 
 use mesh30k_api::members::MemberList;
 use mesh30k_tests::cli::{Shell, unwrapped};
@@ -18,18 +19,31 @@ fn machines_with_one_home_each_become_a_member() {
     };
     let own_name = |machine: &Machine| {
         machine.enter();
-        let list: MemberList = serde_json::from_str(&shell.run_ok("mesh member list --json")).unwrap();
-        list.members.iter().find(|member| member.is_self).unwrap().name.to_string()
+        let list: MemberList =
+            serde_json::from_str(&shell.run_ok("mesh member list --json")).unwrap();
+        list.members
+            .iter()
+            .find(|member| member.is_self)
+            .unwrap()
+            .name
+            .to_string()
     };
     let founder = start(&ana, "ana", "init lab --name ana");
     founder.wait_for(READY);
     let token = shell.run_ok("invite --uses 2").trim_end().to_owned();
 
     let refused = start(&ben, "refused", "init lab").ended();
-    assert!(refused.code == Some(2) && unwrapped(&refused.stderr).contains("another machine"), "{refused:?}");
+    assert!(
+        refused.code == Some(2) && unwrapped(&refused.stderr).contains("another machine"),
+        "{refused:?}"
+    );
 
     let second = start(&ben, "ben", &format!("join {token} --name ben"));
-    let third = start(&cleo, "cleo", &format!("join {token} --name cleo --api-listen 127.0.0.1:7555"));
+    let third = start(
+        &cleo,
+        "cleo",
+        &format!("join {token} --name cleo --api-listen 127.0.0.1:7555"),
+    );
     second.wait_for(READY);
     third.wait_for(READY);
     assert_eq!([&ana, &ben, &cleo].map(own_name), ["ana", "ben", "cleo"]);
@@ -37,11 +51,15 @@ fn machines_with_one_home_each_become_a_member() {
     ben.enter();
     shell.run_ok("node backup --out ben.backup");
     second.interrupt();
-    // At boot, a machine starts the services of all machines. Its own node runs, and it must leave the stopped one.
-    let boot = "for dir in data/mesh30k/lab* local-elsewhere; do mesh30k join --if-own --dir $dir; done";
+    // At boot, a machine starts the services of all machines. Its own node runs, and it must leave
+    // the stopped one.
+    let boot =
+        "for dir in data/mesh30k/lab* local-elsewhere; do mesh30k join --if-own --dir $dir; done";
     cleo.enter();
     let booted = shell.paste("boot", boot).ended();
-    let skipped = unwrapped(&booted.stderr).matches("nothing was started").count();
+    let skipped = unwrapped(&booted.stderr)
+        .matches("nothing was started")
+        .count();
     assert!(booted.code == Some(0) && skipped == 3, "{booted:?}");
     shell.run_ok("node restore ben.backup --dir restored");
     assert!(home.path().join("restored/machine.json").exists());

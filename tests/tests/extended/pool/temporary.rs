@@ -1,4 +1,5 @@
-//! Temporary members, started as a batch script starts them: one command line, one home, several on one machine.
+//! Temporary members, started as a batch script starts them: one command line, one home, several on
+//! one machine.
 
 use std::fs;
 use std::time::Duration;
@@ -19,12 +20,15 @@ struct Cluster(Member);
 impl Cluster {
     fn invited_by(operator: &Member) -> Self {
         let mut cluster = machine("cluster");
-        cluster.shell = cluster.shell.with("MESH30K_INVITATION", &operator.invite("--temporary"));
+        cluster.shell = cluster
+            .shell
+            .with("MESH30K_INVITATION", &operator.invite("--temporary"));
         Self(cluster)
     }
 
     fn lend<const N: usize>(&self, names: [&str; N]) -> [Background; N] {
-        let script = "export TMPDIR=$HOME/scratch SLURM_CPUS_ON_NODE=1\nexec mesh30k join --native-jobs all";
+        let script =
+            "export TMPDIR=$HOME/scratch SLURM_CPUS_ON_NODE=1\nexec mesh30k join --native-jobs all";
         let nodes = names.map(|name| self.0.shell.paste(name, &format!("{script} --name {name}")));
         for node in &nodes {
             node.wait_for("Ctrl-C stops the node");
@@ -34,7 +38,11 @@ impl Cluster {
 
     fn assert_no_files_remain(&self) {
         for dir in ["scratch", "data/mesh30k/joined.d"] {
-            assert_eq!(fs::read_dir(self.0.shell.home().join(dir)).unwrap().count(), 0, "{dir}");
+            assert_eq!(
+                fs::read_dir(self.0.shell.home().join(dir)).unwrap().count(),
+                0,
+                "{dir}"
+            );
         }
     }
 }
@@ -43,41 +51,77 @@ impl Cluster {
 fn wait_until_said(command: &Background, words: &str) {
     wait_until(words, Duration::from_secs(30), || {
         let said = unwrapped(&command.said());
-        if said.contains(words) { Ok(()) } else { Err(said) }
+        if said.contains(words) {
+            Ok(())
+        } else {
+            Err(said)
+        }
     });
 }
 
 fn terminate(node: Background) {
     node.signal(Signal::TERM);
     let output = node.ended();
-    assert!(output.code == Some(0) && !output.stderr.contains("cannot leave"), "{output:?}");
+    assert!(
+        output.code == Some(0) && !output.stderr.contains("cannot leave"),
+        "{output:?}"
+    );
 }
 
 fn assert_permanent_members_are_the_validators(members: &[MemberRow]) {
-    assert!(members.iter().all(|member| member.is_validator != member.is_temporary), "{members:?}");
+    assert!(
+        members
+            .iter()
+            .all(|member| member.is_validator != member.is_temporary),
+        "{members:?}"
+    );
 }
 
 #[test]
 fn temporary_members_work_and_leave_nothing_behind() {
     let ana = started("ana", "init", "lab --set tasks.enabled=false");
-    exits(&ana, MESH_FAILED, "mesh30k run --remote -- true", &["remove --remote"]);
+    exits(
+        &ana,
+        MESH_FAILED,
+        "mesh30k run --remote -- true",
+        &["remove --remote"],
+    );
     let cluster = Cluster::invited_by(&ana);
-    let job = start(&ana, "job", "exec mesh30k run --remote -- sh -c 'echo begun >&2; sleep 3; echo finished'");
+    let job = start(
+        &ana,
+        "job",
+        "exec mesh30k run --remote -- sh -c 'echo begun >&2; sleep 3; echo finished'",
+    );
     wait_until_said(&job, "if it is a mistake, cancel it");
     let [first] = cluster.lend(["first"]);
     wait_until_said(&job, "begun");
     terminate(first);
-    assert_eq!(ana.api().get::<MemberList>("/v1/members").unwrap().members.len(), 1);
+    assert_eq!(
+        ana.api()
+            .get::<MemberList>("/v1/members")
+            .unwrap()
+            .members
+            .len(),
+        1
+    );
 
     let [second, third] = cluster.lend(["second", "third"]);
     let output = job.ended();
-    assert!(output.code == Some(0) && output.stdout.contains("finished"), "{output:?}");
-    assert_permanent_members_are_the_validators(&ana.wait_members("three members", |members| members.len() == 3));
+    assert!(
+        output.code == Some(0) && output.stdout.contains("finished"),
+        "{output:?}"
+    );
+    assert_permanent_members_are_the_validators(
+        &ana.wait_members("three members", |members| members.len() == 3),
+    );
 
     ana.shell.run_ok("mesh member remove second");
     terminate(third);
     let removed = second.ended();
-    assert!(unwrapped(&removed.stderr).contains("run the same command"), "{removed:?}");
+    assert!(
+        unwrapped(&removed.stderr).contains("run the same command"),
+        "{removed:?}"
+    );
     cluster.assert_no_files_remain();
 }
 
@@ -91,7 +135,10 @@ fn fifty_temporary_members_come_and_go() {
         let names = [0, 1, 2, 3, 4].map(|index| format!("lent-{round}-{index}"));
         let nodes = cluster.lend(names.each_ref().map(String::as_str));
         for name in &names {
-            assert_eq!(&ok(ana, &format!("mesh30k run --host {name} -- echo {name}")), name);
+            assert_eq!(
+                &ok(ana, &format!("mesh30k run --host {name} -- echo {name}")),
+                name
+            );
         }
         assert_permanent_members_are_the_validators(&ana.wait_members("the list", |_| true));
         // The last round kills none, because only a later member deletes the files of a killed one.
@@ -100,11 +147,21 @@ fn fifty_temporary_members_come_and_go() {
             terminate(node);
         }
     }
-    let members = wait_until("only the permanent members remain", EVICTION_TIMEOUT, || {
-        let members = ana.api().get::<MemberList>("/v1/members").unwrap().members;
-        if members.len() == 3 { Ok(members) } else { Err(format!("{members:?}")) }
-    });
+    let members = wait_until(
+        "only the permanent members remain",
+        EVICTION_TIMEOUT,
+        || {
+            let members = ana.api().get::<MemberList>("/v1/members").unwrap().members;
+            if members.len() == 3 {
+                Ok(members)
+            } else {
+                Err(format!("{members:?}"))
+            }
+        },
+    );
     assert_permanent_members_are_the_validators(&members);
-    ana.wait_members("all work is recorded", |members| members[0].usage.requested.parts == 50);
+    ana.wait_members("all work is recorded", |members| {
+        members[0].usage.requested.parts == 50
+    });
     cluster.assert_no_files_remain();
 }

@@ -1,4 +1,5 @@
-//! Nodes whose system clocks are wrong. Only the nodes run under libfaketime; the commands see the true time.
+//! Nodes whose system clocks are wrong. Only the nodes run under libfaketime; the commands see the
+//! true time.
 
 use std::fs;
 
@@ -26,13 +27,26 @@ fn boot(member: &mut Member, error_s: i64) -> FakeClock {
 /// Waits until the node is ready, and its clock and its last block have this error.
 #[track_caller]
 fn wait_ready_at(member: &Member, error_s: i64) {
-    wait_until(&format!("{} is ready at {error_s:+} s", member.name), OUTCOME_TIMEOUT, || {
-        let node = member.node.as_ref().unwrap();
-        let status = member.api().status().map_err(|error| format!("{error}\n{}", node.said()))?;
-        let expected_ms = wall_ms().saturating_add_signed(error_s * 1_000);
-        let is_on_time = [status.clock, status.final_time].iter().all(|time| time.0.abs_diff(expected_ms) < 20_000);
-        if is_on_time && status.not_ready.is_empty() { Ok(()) } else { Err(format!("{status:?}")) }
-    });
+    wait_until(
+        &format!("{} is ready at {error_s:+} s", member.name),
+        OUTCOME_TIMEOUT,
+        || {
+            let node = member.node.as_ref().unwrap();
+            let status = member
+                .api()
+                .status()
+                .map_err(|error| format!("{error}\n{}", node.said()))?;
+            let expected_ms = wall_ms().saturating_add_signed(error_s * 1_000);
+            let is_on_time = [status.clock, status.final_time]
+                .iter()
+                .all(|time| time.0.abs_diff(expected_ms) < 20_000);
+            if is_on_time && status.not_ready.is_empty() {
+                Ok(())
+            } else {
+                Err(format!("{status:?}"))
+            }
+        },
+    );
 }
 
 #[test]
@@ -44,7 +58,11 @@ fn mesh_survives_a_validator_that_boots_a_year_ahead() {
     boot(&mut ana, 0);
     wait_ready_at(&ben, 0);
     let said = unwrapped(&ben.node.as_ref().unwrap().said());
-    assert_eq!(said.matches("invitation accepted").count(), 1, "a restart must not apply again: {said}");
+    assert_eq!(
+        said.matches("invitation accepted").count(),
+        1,
+        "a restart must not apply again: {said}"
+    );
     ana.invite("");
 
     boot(&mut ben, -300);
@@ -83,7 +101,11 @@ fn remote_task_runs_although_the_requesters_clock_is_slow() {
     let mut ben = ana.add("ben");
     boot(&mut ben, -300);
     ben.wait_ready();
-    assert_eq!(ben.shell.run_ok("run toolbox.wasm --remote --timeout 30s --text slow -- cat"), "slow");
+    assert_eq!(
+        ben.shell
+            .run_ok("run toolbox.wasm --remote --timeout 30s --text slow -- cat"),
+        "slow"
+    );
     wait_ready_at(&ben, 0);
 }
 
@@ -97,12 +119,20 @@ fn call_can_be_retried_after_the_ledger_has_deleted_its_escrow() {
     host.start("join", &ana.invite("--temporary"));
     host.wait_ready();
     let gate = host.shell.home().join("gate");
-    let script = format!("touch {0}.called; until [ -e {0}.open ]; do sleep 0.1; done; cat", gate.display());
+    let script = format!(
+        "touch {0}.called; until [ -e {0}.open ]; do sleep 0.1; done; cat",
+        gate.display()
+    );
     fs::write(&gate, script).unwrap();
     let attach = "agent attach gate --save --no-trial --price 0.01 --";
-    host.shell.run_ok(&format!("{attach} sh {}", gate.display()));
+    host.shell
+        .run_ok(&format!("{attach} sh {}", gate.display()));
     ben.shell.run_ok("wallet faucet");
-    let task = ben.shell.run_ok("run gate --text hello --detach").trim_end().to_owned();
+    let task = ben
+        .shell
+        .run_ok("run gate --text hello --detach")
+        .trim_end()
+        .to_owned();
     wait_until("the agent is called", OUTCOME_TIMEOUT, || {
         fs::metadata(gate.with_extension("called")).map_err(|error| error.to_string())
     });
@@ -112,7 +142,11 @@ fn call_can_be_retried_after_the_ledger_has_deleted_its_escrow() {
     fs::write(gate.with_extension("open"), "").unwrap();
     wait_until("the release is signed", OUTCOME_TIMEOUT, || {
         let journal = task_journal(&snapshot(&ben.dir()), &task);
-        if journal.contains("release_signed") { Ok(()) } else { Err(journal) }
+        if journal.contains("release_signed") {
+            Ok(())
+        } else {
+            Err(journal)
+        }
     });
     ben.node = None;
     host.node = None;
@@ -124,9 +158,14 @@ fn call_can_be_retried_after_the_ledger_has_deleted_its_escrow() {
     boot(&mut ben, 75 * DAY_S);
     wait_ready_at(&ben, 75 * DAY_S);
 
-    let waiting = ben.shell.paste("wait", &format!("mesh30k task wait {task}"));
+    let waiting = ben
+        .shell
+        .paste("wait", &format!("mesh30k task wait {task}"));
     let failed = waiting.ended_within(4 * OUTCOME_TIMEOUT);
-    assert!(unwrapped(&failed.stderr).contains("too old to be confirmed"), "{failed:?}");
+    assert!(
+        unwrapped(&failed.stderr).contains("too old to be confirmed"),
+        "{failed:?}"
+    );
     ana.shell.run_ok(&format!("{attach} cat"));
     assert_eq!(ben.shell.run_ok(&format!("task retry {task}")), "hello");
 }

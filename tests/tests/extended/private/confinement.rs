@@ -15,11 +15,17 @@ fn confined_model_server_cannot_read_the_keys() {
     let hub = Hub::start(&ana.shell);
     ends(hub.model(&ana.shell, "add tiny.gguf"), 0, "Added tiny");
     let reached = |serve: &str, arguments: &str| {
-        ana.shell.run_ok(&format!("model set tiny --no-trial -- --attack {}{arguments}", ana.api_port));
+        ana.shell.run_ok(&format!(
+            "model set tiny --no-trial -- --attack {}{arguments}",
+            ana.api_port
+        ));
         ends(hub.model(&ana.shell, serve), 0, "tiny answered");
         fs::read_to_string(ana.shell.home().join("llama-state/reached")).unwrap()
     };
-    assert_eq!(reached("serve tiny --unconfined", ""), "keys\nhome\napi\nport\nsctp\n");
+    assert_eq!(
+        reached("serve tiny --unconfined", ""),
+        "keys\nhome\napi\nport\nsctp\n"
+    );
     assert_eq!(reached("serve tiny", " --linger"), "");
     // The node gets no chance to stop the daemon of its server.
     let daemon = fs::read_to_string(ana.shell.home().join("llama-state/child")).unwrap();
@@ -29,6 +35,9 @@ fn confined_model_server_cannot_read_the_keys() {
 
 fn parent_of(process: Pid) -> Pid {
     let status = fs::read_to_string(format!("/proc/{}/status", process.as_raw_nonzero())).unwrap();
-    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap();
+    let parent = status
+        .lines()
+        .find_map(|line| line.strip_prefix("PPid:"))
+        .unwrap();
     Pid::from_raw(parent.trim().parse().unwrap()).unwrap()
 }

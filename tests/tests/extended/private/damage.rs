@@ -17,7 +17,8 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_since, wait_until};
 use super::recovery::{assert_revoked, intruder_with};
 
 const TALLY: &str = r#"printf I >> "$MESH30K_WORK_STATE"; cat "$MESH30K_WORK_STATE""#;
-const PLAN: &str = "plan(inputs=[\"in.txt\"]);\nfile.write(from=file(\"in.txt\"), path=\"copy.txt\");";
+const PLAN: &str =
+    "plan(inputs=[\"in.txt\"]);\nfile.write(from=file(\"in.txt\"), path=\"copy.txt\");";
 
 #[derive(Clone, Copy, Debug)]
 enum Damage {
@@ -30,7 +31,10 @@ impl Damage {
     fn apply(self, path: &Path) {
         let bytes = fs::read(path).unwrap();
         // A settings file that is cut at the end of a line looks edited. A unit test covers that.
-        let middle = (1..=bytes.len() / 2).rev().find(|at| !bytes[at - 1..=*at].contains(&b'\n')).unwrap_or(0);
+        let middle = (1..=bytes.len() / 2)
+            .rev()
+            .find(|at| !bytes[at - 1..=*at].contains(&b'\n'))
+            .unwrap_or(0);
         match self {
             Self::Halved => fs::write(path, &bytes[..middle]).unwrap(),
             Self::Emptied => fs::write(path, "").unwrap(),
@@ -49,13 +53,26 @@ impl Scene {
     fn new(member: Member) -> Self {
         let home = member.shell.home();
         fs::create_dir(home.join("work")).unwrap();
-        for (name, text) in [("tally.sh", TALLY), ("work/in.txt", "text"), ("work/nightly.plan", PLAN)] {
+        for (name, text) in [
+            ("tally.sh", TALLY),
+            ("work/in.txt", "text"),
+            ("work/nightly.plan", PLAN),
+        ] {
             fs::write(home.join(name), text).unwrap();
         }
-        member.shell.run_ok("agent attach --save tally -- sh tally.sh");
+        member
+            .shell
+            .run_ok("agent attach --save tally -- sh tally.sh");
         member.shell.run_ok("node token add editor");
         member.shell.run_ok("plan run work/nightly.plan --yes");
-        let scheduled = member.shell.run(&["plan", "run", "work/nightly.plan", "--cron", "0 3 * * *", "--yes"]);
+        let scheduled = member.shell.run(&[
+            "plan",
+            "run",
+            "work/nightly.plan",
+            "--cron",
+            "0 3 * * *",
+            "--yes",
+        ]);
         assert_eq!(scheduled.code, Some(0), "{scheduled:?}");
         let mut scene = Self { member, calls: 0 };
         scene.check("the setup");
@@ -75,7 +92,8 @@ impl Scene {
         self.check(after);
     }
 
-    /// Starts the node. If it names a file that the owner may have deleted on purpose, follows its advice.
+    /// Starts the node. If it names a file that the owner may have deleted on purpose, follows its
+    /// advice.
     fn start(&mut self) {
         self.member.resume();
         self.member.node.as_ref().unwrap().wait_for("Joining");
@@ -87,15 +105,25 @@ impl Scene {
         }
     }
 
-    /// Checks that the ledger accepts a transaction, that the member votes, and that it has its data.
+    /// Checks that the ledger accepts a transaction, that the member votes, and that it has its
+    /// data.
     fn check(&mut self, after: &str) {
         let started = Stopwatch::start();
         wait_until_voting(&self.member);
         let run = |command: &str| {
-            wait_since(started, &format!("`{command}` after {after}"), OUTCOME_TIMEOUT, || {
-                let answer = self.member.shell.run(&Vec::from_iter(command.split(' ')));
-                if answer.code == Some(0) { Ok(answer.stdout) } else { Err(format!("{answer:?}\n{}", self.said())) }
-            })
+            wait_since(
+                started,
+                &format!("`{command}` after {after}"),
+                OUTCOME_TIMEOUT,
+                || {
+                    let answer = self.member.shell.run(&Vec::from_iter(command.split(' ')));
+                    if answer.code == Some(0) {
+                        Ok(answer.stdout)
+                    } else {
+                        Err(format!("{answer:?}\n{}", self.said()))
+                    }
+                },
+            )
         };
         let invitation = run("invite");
         run(&format!("invite --revoke {}", invitation.trim()));
@@ -103,7 +131,10 @@ impl Scene {
         assert!(run("plan list --json").contains("0 3 * * *"), "{after}");
         let tally = run(&format!("run tally --text {}", self.calls));
         // A task whose journal was truncated may run again.
-        assert!(tally.len() > self.calls, "{after}: the agent has lost its state: {tally}");
+        assert!(
+            tally.len() > self.calls,
+            "{after}: the agent has lost its state: {tally}"
+        );
         self.calls = tally.len();
     }
 }
@@ -112,18 +143,26 @@ impl Scene {
 fn wait_until_voting(member: &Member) {
     wait_until("the member votes", OUTCOME_TIMEOUT, || {
         let said = || member.node.as_ref().unwrap().said();
-        let seats = member.api().validators().map_err(|error| format!("{error}\n{}", said()))?.validators;
-        // A fenced node deletes its sign-log before it answers, and creates the next one when it takes its seat.
+        let seats = member
+            .api()
+            .validators()
+            .map_err(|error| format!("{error}\n{}", said()))?
+            .validators;
+        // A fenced node deletes its sign-log before it answers, and creates the next one when it
+        // takes its seat.
         let has_sign_log = member.dir().join("signlog").exists();
         let is_voting = has_sign_log && {
             let key = member.validator_key();
-            seats.iter().any(|seat| key == seat.validator_key.to_string())
+            seats
+                .iter()
+                .any(|seat| key == seat.validator_key.to_string())
         };
         if is_voting { Ok(()) } else { Err(said()) }
     });
 }
 
-/// Returns one file of each kind below `dir`. Names that differ only in numbers and hashes are of one kind.
+/// Returns one file of each kind below `dir`. Names that differ only in numbers and hashes are of
+/// one kind.
 fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
     let mut files = BTreeMap::new();
     let mut pending = vec![dir.to_owned()];
@@ -136,7 +175,9 @@ fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
             pending.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
         } else if path.is_file() {
             let words = name.split_inclusive(['/', '.', '-', '+']);
-            let kind: String = words.filter(|word| !word.contains(|it: char| it.is_ascii_digit())).collect();
+            let kind: String = words
+                .filter(|word| !word.contains(|it: char| it.is_ascii_digit()))
+                .collect();
             files.insert(kind, path);
         }
     }
@@ -156,7 +197,9 @@ fn damage_each_file(member: Member) {
     scene.stop();
     for kind in files_by_kind(&dir).into_keys() {
         for damage in [Damage::Halved, Damage::Emptied, Damage::Deleted] {
-            let Some(path) = files_by_kind(&dir).remove(&kind) else { continue };
+            let Some(path) = files_by_kind(&dir).remove(&kind) else {
+                continue;
+            };
             let before = fs::read(&path).unwrap();
             let case = format!("{damage:?} {}", path.display());
             println!("{case}");
@@ -165,11 +208,21 @@ fn damage_each_file(member: Member) {
             let user_data = ["agents", "checkpoints/own", "keys", "plans/stored", "tasks"];
             let has_data = !before.is_empty();
             if has_data && user_data.iter().any(|folder| kind.starts_with(*folder)) {
-                let is_named = scene.said().contains(path.file_name().unwrap().to_str().unwrap());
-                assert!(is_named || fs::read(&path).is_ok_and(|now| now == before), "{case}: {}", scene.said());
+                let is_named = scene
+                    .said()
+                    .contains(path.file_name().unwrap().to_str().unwrap());
+                assert!(
+                    is_named || fs::read(&path).is_ok_and(|now| now == before),
+                    "{case}: {}",
+                    scene.said()
+                );
             }
             if has_data && ["store/log", "store/sst", "store/CURRENT"].contains(&kind.as_str()) {
-                assert!(scene.said().contains("the store was damaged"), "{case}: {}", scene.said());
+                assert!(
+                    scene.said().contains("the store was damaged"),
+                    "{case}: {}",
+                    scene.said()
+                );
             }
             scene.stop();
         }
@@ -181,43 +234,90 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     let mut scene = Scene::new(Member::init("ana"));
     let dir = scene.member.dir();
     scene.member.node = None;
-    for name in ["node.toml", "network.json", "keys/transport.key", "attached/tokens.json"] {
+    for name in [
+        "node.toml",
+        "network.json",
+        "keys/transport.key",
+        "attached/tokens.json",
+    ] {
         Damage::Deleted.apply(&dir.join(name));
     }
-    for name in ["signlog", "store_id", "keys/account.key", "attached/owner.token"] {
+    for name in [
+        "signlog",
+        "store_id",
+        "keys/account.key",
+        "attached/owner.token",
+    ] {
         Damage::Halved.apply(&dir.join(name));
     }
     fs::remove_dir_all(dir.join("checkpoints")).unwrap();
     scene.restart("damage to small files");
-    assert!(scene.said().contains("transport.key was missing or damaged"), "{}", scene.said());
+    assert!(
+        scene
+            .said()
+            .contains("transport.key was missing or damaged"),
+        "{}",
+        scene.said()
+    );
 
     let home = scene.member.shell.home().to_owned();
     fs::write(home.join("right"), "right").unwrap();
     fs::write(home.join("wrong"), "wrong").unwrap();
     let token = scene.member.invite("");
-    let [kept, leaked] =
-        ["kept", "leaked"].map(|name| scene.member.shell.run_ok(&format!("node token add {name} --jobs")));
+    let [kept, leaked] = ["kept", "leaked"].map(|name| {
+        scene
+            .member
+            .shell
+            .run_ok(&format!("node token add {name} --jobs"))
+    });
     scene.member.shell.run_ok("agent attach notes --manual");
     Damage::Halved.apply(&dir.join("attached/tokens.json"));
-    fs::write(home.join("work/ask.plan"), r#"human.confirm(question="Go?");"#).unwrap();
-    scene.member.shell.run_ok("plan run work/ask.plan --yes --detach");
-    scene.member.shell.run_ok("node backup --out ana.backup --passphrase-file right");
-    scene.member.shell.run_ok(&format!("invite --revoke {token}"));
+    fs::write(
+        home.join("work/ask.plan"),
+        r#"human.confirm(question="Go?");"#,
+    )
+    .unwrap();
+    scene
+        .member
+        .shell
+        .run_ok("plan run work/ask.plan --yes --detach");
+    scene
+        .member
+        .shell
+        .run_ok("node backup --out ana.backup --passphrase-file right");
+    scene
+        .member
+        .shell
+        .run_ok(&format!("invite --revoke {token}"));
     scene.member.shell.run_ok("node token revoke leaked");
     scene.member.node = None;
     fs::rename(home.join("data"), home.join("lost")).unwrap();
-    let refused = scene.member.shell.run(&["node", "restore", "ana.backup", "--passphrase-file", "wrong"]);
-    assert!(unwrapped(&refused.stderr).contains("passphrase is wrong") && !dir.exists(), "{refused:?}");
+    let refused = scene.member.shell.run(&[
+        "node",
+        "restore",
+        "ana.backup",
+        "--passphrase-file",
+        "wrong",
+    ]);
+    assert!(
+        unwrapped(&refused.stderr).contains("passphrase is wrong") && !dir.exists(),
+        "{refused:?}"
+    );
     let restored = restore_without_leaked_grants(&scene.member);
-    assert!(restored.contains("revokes all open invitations"), "{restored}");
+    assert!(
+        restored.contains("revokes all open invitations"),
+        "{restored}"
+    );
     scene.start();
     // The node makes no block in its first 8 s.
-    wait_until("the invitation of the backup", OUTCOME_TIMEOUT, || {
-        match scene.member.api().get::<MemberList>("/v1/members") {
+    wait_until(
+        "the invitation of the backup",
+        OUTCOME_TIMEOUT,
+        || match scene.member.api().get::<MemberList>("/v1/members") {
             Ok(list) if !list.invitations.is_empty() => Ok(()),
             other => Err(format!("{other:?}")),
-        }
-    });
+        },
+    );
     let intruder = intruder_with(&token);
     scene.check("a restore");
     assert_revoked(intruder);
@@ -228,17 +328,30 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     scene.member.prints("plan list", "its journal was restored");
 }
 
-/// Keeps all but the token `leaked`, the agent `notes` and the plan `ask`. Returns what the command prints.
+/// Keeps all but the token `leaked`, the agent `notes` and the plan `ask`. Returns what the command
+/// prints.
 fn restore_without_leaked_grants(ana: &Member) -> String {
     let restore = "node restore ana.backup --passphrase-file right --only-member";
     let undecided = ana.shell.run(&Vec::from_iter(restore.split(' ')));
-    assert!(undecided.code == Some(2) && ana.dir().read_dir().unwrap().count() == 0, "{undecided:?}");
+    assert!(
+        undecided.code == Some(2) && ana.dir().read_dir().unwrap().count() == 0,
+        "{undecided:?}"
+    );
     let listed = unwrapped(&undecided.stderr);
     let words = Vec::from_iter(listed.split(' '));
-    let nightly = words.windows(3).filter(|it| it[1] == "(plan" && it[2].starts_with("nightly")).map(|it| it[0]);
+    let nightly = words
+        .windows(3)
+        .filter(|it| it[1] == "(plan" && it[2].starts_with("nightly"))
+        .map(|it| it[0]);
     let keep = Vec::from_iter(nightly.chain(["token:editor", "token:kept"])).join(",");
     let restored = unwrapped(&ana.shell.run_ok(&format!("{restore} --keep {keep}")));
-    for outcome in ["Kept token:editor", "Kept plan:", "Revoked token:leaked", "Revoked agent:notes", "Revoked plan:"] {
+    for outcome in [
+        "Kept token:editor",
+        "Kept plan:",
+        "Revoked token:leaked",
+        "Revoked agent:notes",
+        "Revoked plan:",
+    ] {
         assert!(restored.contains(outcome), "{restored}");
     }
     // The spare copy must not bring the token back.
@@ -253,10 +366,20 @@ fn assert_leaked_grants_are_revoked(ana: &Member, kept: &str, leaked: &str) {
         let answer = guest.run(&["--api", &api, "run", "tally", "--text", "guest"]);
         assert_eq!(answer.code == Some(0), is_valid, "{answer:?}");
     }
-    assert!(!fs::read_to_string(ana.dir().join("attached/agents.json")).unwrap().contains("notes"));
-    let plans =
-        ana.dir().join("plans/stored").read_dir().unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
-    let revoked = plans.filter(|plan| String::from_utf8_lossy(plan).contains(r#""is_revoked":true,"approval":null"#));
+    assert!(
+        !fs::read_to_string(ana.dir().join("attached/agents.json"))
+            .unwrap()
+            .contains("notes")
+    );
+    let plans = ana
+        .dir()
+        .join("plans/stored")
+        .read_dir()
+        .unwrap()
+        .map(|entry| fs::read(entry.unwrap().path()).unwrap());
+    let revoked = plans.filter(|plan| {
+        String::from_utf8_lossy(plan).contains(r#""is_revoked":true,"approval":null"#)
+    });
     assert_eq!(revoked.count(), 1);
 }
 
@@ -283,15 +406,22 @@ fn recover_from_a_backup_with_a_revoked_invitation(mut ana: Member) {
     // Without `--only-member`, the node makes no block until the recovery.
     ana.shell.run_ok("node restore ana.backup");
     ana.resume();
-    wait_until("the invitation of the backup", OUTCOME_TIMEOUT, || match ana.api().get::<MemberList>("/v1/members") {
-        Ok(list) if !list.invitations.is_empty() => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
+    wait_until(
+        "the invitation of the backup",
+        OUTCOME_TIMEOUT,
+        || match ana.api().get::<MemberList>("/v1/members") {
+            Ok(list) if !list.invitations.is_empty() => Ok(()),
+            other => Err(format!("{other:?}")),
+        },
+    );
     let intruder = intruder_with(&token);
     let recovered = ana.shell.run(&["node", "recover", "--yes"]);
     let is_told = unwrapped(&recovered.stderr).contains("invitations were revoked");
     assert!(recovered.code == Some(0) && is_told, "{recovered:?}");
-    assert!(unwrapped(&recovered.stderr).contains("continue with these members: ana"), "{recovered:?}");
+    assert!(
+        unwrapped(&recovered.stderr).contains("continue with these members: ana"),
+        "{recovered:?}"
+    );
     assert_revoked(intruder);
     // A new invitation works.
     ana.add("cleo");
@@ -307,12 +437,20 @@ fn mesh_outlives_the_founders_disk_and_takes_the_founder_back() {
     let lost = Stopwatch::start();
     let lost_at = cleo.api().status().unwrap().final_height;
     ben.run_remote_task("without");
-    ben.wait_members("the ledger records the task", |members| members[2].usage.hosted.parts == 1);
+    ben.wait_members("the ledger records the task", |members| {
+        members[2].usage.hosted.parts == 1
+    });
     assert!(ben.api().status().unwrap().final_height > lost_at);
-    eprintln!("the others were working {:.1?} after the loss", lost.elapsed());
+    eprintln!(
+        "the others were working {:.1?} after the loss",
+        lost.elapsed()
+    );
 
     let refused = ana.shell.run(&["join"]);
-    assert!(unwrapped(&refused.stderr).contains("mesh30k node restore"), "{refused:?}");
+    assert!(
+        unwrapped(&refused.stderr).contains("mesh30k node restore"),
+        "{refused:?}"
+    );
     ana.shell.run_ok("node restore ana.backup");
     ana.resume();
     wait_until_voting(&ana);
@@ -324,7 +462,8 @@ fn mesh_outlives_the_founders_disk_and_takes_the_founder_back() {
 #[test]
 fn only_member_rebuilds_its_database_and_states_the_loss() {
     let mut ana = Member::init("ana");
-    ana.shell.run_ok("agent attach numbers --save --no-trial -- seq 50000");
+    ana.shell
+        .run_ok("agent attach numbers --save --no-trial -- seq 50000");
     let task = ana.shell.run_ok("run numbers --text x --detach");
     ana.shell.run_ok(&format!("task wait {}", task.trim()));
     wait_until("the ledger has a copy", OUTCOME_TIMEOUT, || {
@@ -339,7 +478,11 @@ fn only_member_rebuilds_its_database_and_states_the_loss() {
     ana.prints("status", "database was rebuilt");
     let said = wait_until("the lost output is reported", OUTCOME_TIMEOUT, || {
         let said = unwrapped(&ana.shell.run(&["task", "result", task.trim()]).stderr);
-        if said.contains("run the task again") { Ok(said) } else { Err(said) }
+        if said.contains("run the task again") {
+            Ok(said)
+        } else {
+            Err(said)
+        }
     });
     assert!(!said.contains("keeps the task"), "{said}");
 }
@@ -347,12 +490,22 @@ fn only_member_rebuilds_its_database_and_states_the_loss() {
 #[test]
 fn failed_run_from_a_restored_store_is_paused_before_it_repeats_a_step() {
     let mut ana = started("ana", "init", "lab");
-    write(&ana, "failing.plan", "plan();\nnative.run(command=\"false\");");
+    write(
+        &ana,
+        "failing.plan",
+        "plan();\nnative.run(command=\"false\");",
+    );
     ok(&ana, "! mesh30k plan run failing.plan --yes");
     ana.node = None;
     let backup = tempfile::tempdir_in(ana.shell.home()).unwrap();
     let store = snapshot(&ana.dir());
-    let id = Hash(Log::ids(&store, Table::Runs).unwrap().remove(0).try_into().unwrap());
+    let id = Hash(
+        Log::ids(&store, Table::Runs)
+            .unwrap()
+            .remove(0)
+            .try_into()
+            .unwrap(),
+    );
     store.back_up_to(backup.path()).unwrap();
     fs::remove_dir_all(ana.dir().join(mesh30k_store::DIR)).unwrap();
     for name in [mesh30k_store::DIR, mesh30k_store::MARK_FILE] {
@@ -360,7 +513,12 @@ fn failed_run_from_a_restored_store_is_paused_before_it_repeats_a_step() {
     }
     ana.resume();
     ana.wait_ready();
-    exits(&ana, 0, &format!("! mesh30k plan resume {id}"), &["now paused", "may already have run"]);
+    exits(
+        &ana,
+        0,
+        &format!("! mesh30k plan resume {id}"),
+        &["now paused", "may already have run"],
+    );
 }
 
 #[test]
@@ -396,8 +554,18 @@ fn status_names_an_agent_that_has_lost_its_state() {
     let mut ana = Scene::new(Member::init("ana")).member;
     ana.node = None;
     fs::remove_dir_all(ana.dir().join("checkpoints")).unwrap();
-    for copy in ana.dir().join("spare.d").read_dir().unwrap().map(Result::unwrap) {
-        if copy.file_name().to_string_lossy().starts_with("checkpoints") {
+    for copy in ana
+        .dir()
+        .join("spare.d")
+        .read_dir()
+        .unwrap()
+        .map(Result::unwrap)
+    {
+        if copy
+            .file_name()
+            .to_string_lossy()
+            .starts_with("checkpoints")
+        {
             fs::remove_file(copy.path()).unwrap();
         }
     }
@@ -412,7 +580,8 @@ fn only_member_keeps_its_last_transactions_after_a_clean_stop() {
     let mut ana = Member::init("ana");
     let titles = ["first", "second", "third"];
     for title in titles {
-        ana.shell.run_ok(&format!("gov propose text {title} --description test"));
+        ana.shell
+            .run_ok(&format!("gov propose text {title} --description test"));
     }
     ana.node.take().unwrap().interrupt();
     Damage::Deleted.apply(&ana.dir().join("db/CURRENT"));
@@ -420,7 +589,10 @@ fn only_member_keeps_its_last_transactions_after_a_clean_stop() {
     wait_until_voting(&ana);
     ana.prints("status", "database was rebuilt");
     let proposals = ana.shell.run_ok("gov list");
-    assert!(titles.iter().all(|title| proposals.contains(title)), "{proposals}");
+    assert!(
+        titles.iter().all(|title| proposals.contains(title)),
+        "{proposals}"
+    );
 }
 
 #[test]
@@ -440,16 +612,32 @@ fn members_follow_a_new_round_with_the_same_validator_key() {
 #[ignore = "waits for the next minute: make soak"]
 fn restored_schedule_does_not_repeat_a_run() {
     let mut ana = Scene::new(Member::init("ana")).member;
-    let scheduled = ana.shell.run(&["plan", "run", "work/nightly.plan", "--cron", "* * * * *", "--yes"]);
+    let scheduled = ana.shell.run(&[
+        "plan",
+        "run",
+        "work/nightly.plan",
+        "--cron",
+        "* * * * *",
+        "--yes",
+    ]);
     assert_eq!(scheduled.code, Some(0), "{scheduled:?}");
     ana.shell.run_ok("node backup --out ana.backup");
     let backed_up = count_runs(&ana.dir());
-    wait_until("a scheduled run", OUTCOME_TIMEOUT + Duration::from_secs(60), || {
-        if count_runs(&ana.dir()) > backed_up { Ok(()) } else { Err("none has started".to_owned()) }
-    });
+    wait_until(
+        "a scheduled run",
+        OUTCOME_TIMEOUT + Duration::from_secs(60),
+        || {
+            if count_runs(&ana.dir()) > backed_up {
+                Ok(())
+            } else {
+                Err("none has started".to_owned())
+            }
+        },
+    );
     ana.node = None;
     fs::remove_dir_all(ana.dir()).unwrap();
-    ana.shell.run_ok("node restore ana.backup --only-member --keep all");
+    ana.shell
+        .run_ok("node restore ana.backup --only-member --keep all");
     ana.resume();
     ana.prints("plan list --json", "may have run after the backup");
 }
@@ -468,7 +656,9 @@ fn old_backup_follows_members_that_joined_later() {
         ana.shell.run_ok("node restore ana.backup");
         ana.resume();
         wait_until_voting(&ana);
-        ana.wait_members("the later members", |members| members.len() == others.len() + 1);
+        ana.wait_members("the later members", |members| {
+            members.len() == others.len() + 1
+        });
         ana.prints("invite", "mesh30k_");
         others[0].run_remote_task(name);
     }

@@ -1,4 +1,5 @@
-//! The debug log must explain a bug report without any other source. Run with `--no-capture` to see the lines.
+//! The debug log must explain a bug report without any other source. Run with `--no-capture` to see
+//! the lines.
 
 use mesh30k_tests::member::{MESH, Member};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
@@ -9,7 +10,10 @@ exec python3 -c 'import time; from mesh30k import *; serve([Subscriber("slow", l
 
 fn founder() -> Member {
     let mut ana = Member::new("ana");
-    ana.shell = ana.shell.with("MESH30K_LOG_LEVEL", "debug").with("MESH30K_LOG_FORMAT", "human");
+    ana.shell = ana
+        .shell
+        .with("MESH30K_LOG_LEVEL", "debug")
+        .with("MESH30K_LOG_FORMAT", "human");
     ana.start("init", MESH);
     ana.wait_ready();
     ana
@@ -24,7 +28,10 @@ fn log_of(member: &Member) -> String {
 fn wait_for_line(member: &Member, parts: &[&str]) {
     let line = wait_until(&format!("a line has {parts:?}"), OUTCOME_TIMEOUT, || {
         let log = log_of(member);
-        let line = log.lines().find(|line| parts.iter().all(|part| line.contains(part))).map(str::to_owned);
+        let line = log
+            .lines()
+            .find(|line| parts.iter().all(|part| line.contains(part)))
+            .map(str::to_owned);
         line.ok_or(log)
     });
     eprintln!("{line}");
@@ -49,7 +56,14 @@ fn log_says_why_a_transaction_waits() {
     ana.wait_validators(3);
     drop(others);
     let _submission = ana.shell.start(&["gov", "propose", "text", "hello"]);
-    wait_for_line(&ana, &["transaction{id=", "waits: too few validators", "connected=1 quorum=2"]);
+    wait_for_line(
+        &ana,
+        &[
+            "transaction{id=",
+            "waits: too few validators",
+            "connected=1 quorum=2",
+        ],
+    );
 }
 
 #[test]
@@ -59,8 +73,14 @@ fn log_says_why_an_agent_missed_t() {
     agent.wait_for("slow is ready");
     // An event is refused until the registry lists its subscriber.
     wait_until("the event runs", OUTCOME_TIMEOUT, || {
-        let output = ana.shell.run(&["event", "broadcast", "hi", "--to", "slow", "--in", "2s"]);
-        if output.stdout.contains("not ready in time") { Ok(()) } else { Err(format!("{output:?}")) }
+        let output = ana
+            .shell
+            .run(&["event", "broadcast", "hi", "--to", "slow", "--in", "2s"]);
+        if output.stdout.contains("not ready in time") {
+            Ok(())
+        } else {
+            Err(format!("{output:?}"))
+        }
     });
     wait_for_line(&ana, &["event{id=", "agent missed T", "not ready in time"]);
 }

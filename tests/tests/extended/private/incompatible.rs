@@ -1,4 +1,5 @@
-//! `join`, `doctor` and `status` say which machine to update if a peer's version is too far from their own.
+//! `join`, `doctor` and `status` say which machine to update if a peer's version is too far from
+//! their own.
 
 use std::path::Path;
 
@@ -18,10 +19,18 @@ use tokio::runtime::Runtime;
 
 use super::recovery::refuses;
 
-const LATER: Version = Version { release: Release([9, 0, 0]), oldest_peer: Release([8, 0, 0]) };
-const EARLIER: Version = Version { release: Release([0, 0, 1]), oldest_peer: Release([0, 0, 1]) };
-const LATER_PROBLEM: &str =
-    concat!("runs mesh30k 9.0.0, which needs 8.0.0 or later, but this machine has ", env!("CARGO_PKG_VERSION"));
+const LATER: Version = Version {
+    release: Release([9, 0, 0]),
+    oldest_peer: Release([8, 0, 0]),
+};
+const EARLIER: Version = Version {
+    release: Release([0, 0, 1]),
+    oldest_peer: Release([0, 0, 1]),
+};
+const LATER_PROBLEM: &str = concat!(
+    "runs mesh30k 9.0.0, which needs 8.0.0 or later, but this machine has ",
+    env!("CARGO_PKG_VERSION")
+);
 
 /// The network layer of a stopped node, which announces another version until it is dropped.
 struct StandIn {
@@ -32,20 +41,41 @@ struct StandIn {
 }
 
 impl StandIn {
-    fn start(data_dir: &Path, port: u16, context: &ChainContext, version: Version, is_membership_closed: bool) -> Self {
-        let keypair = NodeIdentity::load(&data_dir.join("keys")).unwrap().transport().unwrap();
+    fn start(
+        data_dir: &Path,
+        port: u16,
+        context: &ChainContext,
+        version: Version,
+        is_membership_closed: bool,
+    ) -> Self {
+        let keypair = NodeIdentity::load(&data_dir.join("keys"))
+            .unwrap()
+            .transport()
+            .unwrap();
         let mut config = Config::new(network_name(context), keypair, 0);
         config.listen = vec![format!("/ip4/127.0.0.1/tcp/{port}").parse().unwrap()];
         config.classifier = PeerClassifier::new(|_| PeerClass::Member);
         config.is_membership_closed = is_membership_closed;
         config.version = version;
         let runtime = Runtime::new().unwrap();
-        let (control, events) = runtime.block_on(async { mesh30k_p2p::spawn(config) }).unwrap();
-        let admission = runtime.block_on(async { control.accept(lanes::ADMISSION) }).unwrap();
+        let (control, events) = runtime
+            .block_on(async { mesh30k_p2p::spawn(config) })
+            .unwrap();
+        let admission = runtime
+            .block_on(async { control.accept(lanes::ADMISSION) })
+            .unwrap();
         wait_until("the stand-in listens", OUTCOME_TIMEOUT, || {
-            control.listen_addresses().pop().ok_or_else(|| "it has no address".to_owned())
+            control
+                .listen_addresses()
+                .pop()
+                .ok_or_else(|| "it has no address".to_owned())
         });
-        Self { _admission: admission, _events: events, _control: control, _runtime: runtime }
+        Self {
+            _admission: admission,
+            _events: events,
+            _control: control,
+            _runtime: runtime,
+        }
     }
 
     fn replace(member: &mut Member, context: &ChainContext) -> Self {
@@ -60,29 +90,53 @@ fn says(output: &CommandOutput, parts: &[&str]) -> bool {
     parts.iter().all(|part| said.contains(*part))
 }
 
-/// Checks that `operator` refuses a recovery while `validator` runs an incompatible version. Together they must be a
-/// majority. `token` is an invitation to their mesh. Leaves `validator` stopped.
+/// Checks that `operator` refuses a recovery while `validator` runs an incompatible version.
+/// Together they must be a majority. `token` is an invitation to their mesh. Leaves `validator`
+/// stopped.
 pub(super) fn validator_is_not_lost(operator: &Member, validator: &mut Member, token: &str) {
     let context = token.parse::<InvitationToken>().unwrap().context;
     let name = validator.name;
     let _later_validator = StandIn::replace(validator, &context);
-    operator.prints("mesh member list", &format!("9.0.0 on {name} (incompatible)"));
-    refuses(operator, "node recover --yes", 4, &format!("validator {name} is reachable"));
+    operator.prints(
+        "mesh member list",
+        &format!("9.0.0 on {name} (incompatible)"),
+    );
+    refuses(
+        operator,
+        "node recover --yes",
+        4,
+        &format!("validator {name} is reachable"),
+    );
 }
 
 #[test]
 fn doctor_names_an_incompatible_bootstrap_node() {
     let home = tempfile::tempdir().unwrap();
     let layout = Layout::create(&home.path().join("net"), Size::new(1, 1, 1).unwrap()).unwrap();
-    let context = NetworkFile::read(&layout.network_file()).unwrap().genesis().context();
+    let context = NetworkFile::read(&layout.network_file())
+        .unwrap()
+        .genesis()
+        .context();
     let bootstrap = &layout.nodes[0];
-    let _stand_in = StandIn::start(&bootstrap.data_dir, bootstrap.p2p_port, &context, EARLIER, false);
+    let _stand_in = StandIn::start(
+        &bootstrap.data_dir,
+        bootstrap.p2p_port,
+        &context,
+        EARLIER,
+        false,
+    );
 
     let shell = Shell::new(home.path());
     shell.run_ok("node init --network net/network.json --dir mine");
     let output = shell.run(&["doctor", "--dir", "mine"]);
-    let problem = format!("fail bootstrap 127.0.0.1:{} runs mesh30k 0.0.1, but this machine's", bootstrap.p2p_port);
-    assert!(says(&output, &[&problem, "update that machine"]), "{output:?}");
+    let problem = format!(
+        "fail bootstrap 127.0.0.1:{} runs mesh30k 0.0.1, but this machine's",
+        bootstrap.p2p_port
+    );
+    assert!(
+        says(&output, &[&problem, "update that machine"]),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -98,7 +152,11 @@ fn status_doctor_and_join_name_an_incompatible_member() {
     for command in ["status", "doctor"] {
         wait_until(command, OUTCOME_TIMEOUT, || {
             let output = ana.shell.run(&[command]);
-            if says(&output, &[&problem, "update this machine"]) { Ok(()) } else { Err(format!("{output:?}")) }
+            if says(&output, &[&problem, "update this machine"]) {
+                Ok(())
+            } else {
+                Err(format!("{output:?}"))
+            }
         });
     }
     ana.prints("mesh member list", "9.0.0 on ben (incompatible)");
@@ -107,5 +165,8 @@ fn status_doctor_and_join_name_an_incompatible_member() {
     let mut cleo = Member::new("cleo");
     cleo.start("join", &token);
     let refused = cleo.node.take().unwrap().ended();
-    assert!(refused.code == Some(4) && says(&refused, &[LATER_PROBLEM, "update this machine"]), "{refused:?}");
+    assert!(
+        refused.code == Some(4) && says(&refused, &[LATER_PROBLEM, "update this machine"]),
+        "{refused:?}"
+    );
 }

@@ -1,4 +1,5 @@
-//! Members on separate machines, which are network namespaces. All commands run without flags, as in the README.
+//! Members on separate machines, which are network namespaces. All commands run without flags, as
+//! in the README.
 
 use std::fs;
 use std::time::Duration;
@@ -34,7 +35,11 @@ impl Site {
 
     fn start(machine: Machine, mut member: Member, words: [&str; 2]) -> Self {
         machine.enter();
-        member.node = Some(member.shell.start(&[words[0], words[1], "--name", member.name]));
+        member.node = Some(
+            member
+                .shell
+                .start(&[words[0], words[1], "--name", member.name]),
+        );
         member.api_port = DEFAULT_API_PORT;
         member.wait_ready();
         Self { member, machine }
@@ -42,12 +47,20 @@ impl Site {
 
     /// Invites a new machine, and waits until it has joined.
     fn add(&self, name: &'static str, machine: Machine) -> Self {
-        Self::start(machine, Member::new(name), ["join", &self.enter().invite("")])
+        Self::start(
+            machine,
+            Member::new(name),
+            ["join", &self.enter().invite("")],
+        )
     }
 
     /// Runs a shell script that may take long, and returns its standard output.
     fn script(&self, lines: &str) -> String {
-        let output = self.enter().shell.paste("script", lines).ended_within(TRANSFER_TIMEOUT);
+        let output = self
+            .enter()
+            .shell
+            .paste("script", lines)
+            .ended_within(TRANSFER_TIMEOUT);
         assert_eq!(output.code, Some(0), "{output:?}");
         output.stdout
     }
@@ -60,14 +73,27 @@ impl Site {
     fn works_again(&self, text: &str) {
         let since = Stopwatch::start();
         wait_until(text, OUTCOME_TIMEOUT, || {
-            let output = self.enter().shell.run(&["run", "toolbox.wasm", "--remote", "--text", text, "--", "cat"]);
-            if output.stdout == text { Ok(()) } else { Err(format!("{output:?}")) }
+            let output = self.enter().shell.run(&[
+                "run",
+                "toolbox.wasm",
+                "--remote",
+                "--text",
+                text,
+                "--",
+                "cat",
+            ]);
+            if output.stdout == text {
+                Ok(())
+            } else {
+                Err(format!("{output:?}"))
+            }
         });
         eprintln!("{text}: a task ran after {:.1?}", since.elapsed());
     }
 }
 
-/// Founds a mesh on the first machine and invites the others. Returns the time until the last one has run a task.
+/// Founds a mesh on the first machine and invites the others. Returns the time until the last one
+/// has run a task.
 fn set_up([first, second, third]: [Machine; 3]) -> ([Site; 3], Duration) {
     let [ana, ben, cleo] = ["ana", "ben", "cleo"].map(Member::new);
     let began = Stopwatch::start();
@@ -82,20 +108,36 @@ fn set_up([first, second, third]: [Machine; 3]) -> ([Site; 3], Duration) {
 }
 
 fn one_server_and_two_homes(internet: &mut Internet) -> [Machine; 3] {
-    [None, Some(Router::PortRestricted), Some(Router::Symmetric)].map(|router| internet.machine(router))
+    [None, Some(Router::PortRestricted), Some(Router::Symmetric)]
+        .map(|router| internet.machine(router))
 }
 
 #[test]
 fn members_behind_nat_work_through_a_reachable_one() {
     let mut internet = Internet::create();
     let ([ana, ben, cleo], _) = set_up(one_server_and_two_homes(&mut internet));
-    assert!(ana.member.node.as_ref().unwrap().said().contains("from the LAN"));
-    cleo.enter().shell.run_ok("agent attach shout --save -- tr a-z A-Z");
-    assert_eq!(ben.enter().shell.run_ok("run shout --text relayed"), "RELAYED");
+    assert!(
+        ana.member
+            .node
+            .as_ref()
+            .unwrap()
+            .said()
+            .contains("from the LAN")
+    );
+    cleo.enter()
+        .shell
+        .run_ok("agent attach shout --save -- tr a-z A-Z");
+    assert_eq!(
+        ben.enter().shell.run_ok("run shout --text relayed"),
+        "RELAYED"
+    );
     ben.enter().wait_validators(3);
-    ben.enter().wait_members("only the relay must stay", |members| {
-        members.iter().all(|it| it.must_stay == (it.name.as_str() == "ana") && it.is_reachable == it.must_stay)
-    });
+    ben.enter()
+        .wait_members("only the relay must stay", |members| {
+            members.iter().all(|it| {
+                it.must_stay == (it.name.as_str() == "ana") && it.is_reachable == it.must_stay
+            })
+        });
 
     // Hole punching works between two port-restricted NATs, but not with a symmetric one.
     let _dora = ana.add("dora", internet.machine(Some(Router::ChangedPort)));
@@ -112,10 +154,16 @@ fn laptop_behind_nat_fetches_what_finished_while_it_was_off() {
     let ana = Site::start(internet.machine(None), Member::new("ana"), ["init", MESH]);
     let mut host = native::machine("server");
     host.shell = host.shell.with("MESH30K_NATIVE_ALLOW", "all");
-    let server = Site::start(internet.machine(Some(Router::Symmetric)), host, ["join", &ana.enter().invite("")]);
+    let server = Site::start(
+        internet.machine(Some(Router::Symmetric)),
+        host,
+        ["join", &ana.enter().invite("")],
+    );
     let mut laptop = ana.add("laptop", internet.machine(Some(Router::Symmetric)));
     for site in [&server, &laptop] {
-        site.enter().wait_members("all have met", |members| members.iter().filter(|it| it.is_online).count() == 3);
+        site.enter().wait_members("all have met", |members| {
+            members.iter().filter(|it| it.is_online).count() == 3
+        });
     }
     server.script("mesh30k node token add laptop --member && mesh30k node drain");
     let id = via::submit_parts(laptop.enter());
@@ -125,7 +173,15 @@ fn laptop_behind_nat_fetches_what_finished_while_it_was_off() {
     laptop.member.node = Some(laptop.enter().shell.start(&["join"]));
     laptop.member.wait_ready();
     via::fetch_parts(laptop.enter(), &id);
-    assert_eq!(laptop.paths().relayed_members.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["server"]);
+    assert_eq!(
+        laptop
+            .paths()
+            .relayed_members
+            .iter()
+            .map(|name| name.as_str())
+            .collect::<Vec<_>>(),
+        ["server"]
+    );
 }
 
 #[test]
@@ -139,21 +195,39 @@ fn notebook_shell_and_ssh_work_between_homes() {
         python3 -m pip --python {venv}/bin/python install --quiet jupyterlab==4.7.0"
     );
     let installer = Member::new("installer");
-    let output = installer.shell.paste("install", &install).ended_within(TRANSFER_TIMEOUT);
+    let output = installer
+        .shell
+        .paste("install", &install)
+        .ended_within(TRANSFER_TIMEOUT);
     assert_eq!(output.code, Some(0), "{output:?}");
 
     for (router, relayed) in [(Router::PortRestricted, 0), (Router::Symmetric, 1)] {
         let mut internet = Internet::create();
         let ana = Site::start(internet.machine(None), Member::new("ana"), ["init", MESH]);
         let mut host = native::machine("server");
-        host.shell = host.shell.with("MESH30K_NATIVE_ALLOW", "all").with("MESH30K_NATIVE_PATHS", &venv);
-        let _server = Site::start(internet.machine(Some(router)), host, ["join", &ana.enter().invite("")]);
+        host.shell = host
+            .shell
+            .with("MESH30K_NATIVE_ALLOW", "all")
+            .with("MESH30K_NATIVE_PATHS", &venv);
+        let _server = Site::start(
+            internet.machine(Some(router)),
+            host,
+            ["join", &ana.enter().invite("")],
+        );
         let mut laptop = ana.add("laptop", internet.machine(Some(router)));
-        wait_until("the laptop has its path to the server", OUTCOME_TIMEOUT, || {
-            let paths = laptop.paths();
-            let counts = [paths.direct_members.len(), paths.relayed_members.len()];
-            if counts == [2 - relayed, relayed] { Ok(()) } else { Err(format!("{paths:?}")) }
-        });
+        wait_until(
+            "the laptop has its path to the server",
+            OUTCOME_TIMEOUT,
+            || {
+                let paths = laptop.paths();
+                let counts = [paths.direct_members.len(), paths.relayed_members.len()];
+                if counts == [2 - relayed, relayed] {
+                    Ok(())
+                } else {
+                    Err(format!("{paths:?}"))
+                }
+            },
+        );
         use_notebook(&mut laptop, &venv);
         use_ssh(&laptop);
     }
@@ -162,14 +236,23 @@ fn notebook_shell_and_ssh_work_between_homes() {
 fn use_notebook(laptop: &mut Site, venv: &str) {
     let user = laptop.enter();
     let kernel = r#""kernelspec":{"name":"python3","display_name":"Python 3"}"#;
-    let notebook = format!(r#"{{"cells":[],"metadata":{{{kernel}}},"nbformat":4,"nbformat_minor":5}}"#);
+    let notebook =
+        format!(r#"{{"cells":[],"metadata":{{{kernel}}},"nbformat":4,"nbformat_minor":5}}"#);
     native::write(user, "new.ipynb", notebook);
     native::write(user, "tunnels.py", tunnels::SCRIPT);
-    let arguments =
-        format!("run --host server --port 8888 --env JUPYTER_TOKEN=secret --mount new.ipynb -- {venv}/bin/jupyter lab");
+    let arguments = format!(
+        "run --host server --port 8888 --env JUPYTER_TOKEN=secret --mount new.ipynb -- \
+         {venv}/bin/jupyter lab"
+    );
     let job = Forwarded::start(user, "jupyter", &arguments);
     job.command.wait_for_stderr("is running at");
-    native::ok(user, &format!("python3 tunnels.py use_terminal mesh30k task shell {}", job.id));
+    native::ok(
+        user,
+        &format!(
+            "python3 tunnels.py use_terminal mesh30k task shell {}",
+            job.id
+        ),
+    );
 
     let browse = format!(
         "XDG_CACHE_HOME='{}/../..' exec node '{}/tests/extended/private/notebook.mjs' \
@@ -178,10 +261,14 @@ fn use_notebook(laptop: &mut Site, venv: &str) {
         env!("CARGO_MANIFEST_DIR")
     );
     let browser = user.shell.paste("browser", &browse);
-    wait_until("the first cell has run", TRANSFER_TIMEOUT, || match browser.said() {
-        said if said.contains("restart the node now") || said.contains("Error") => Ok(()),
-        said => Err(said),
-    });
+    wait_until(
+        "the first cell has run",
+        TRANSFER_TIMEOUT,
+        || match browser.said() {
+            said if said.contains("restart the node now") || said.contains("Error") => Ok(()),
+            said => Err(said),
+        },
+    );
     laptop.member.node = None;
     laptop.member.node = Some(laptop.member.shell.start(&["join"]));
     laptop.member.wait_ready();
@@ -195,14 +282,25 @@ fn use_notebook(laptop: &mut Site, venv: &str) {
 fn use_ssh(laptop: &Site) {
     let page = include_str!("../../../../docs/guides/interactive.md");
     let user = laptop.enter();
-    let sshd = native::start(user, "sshd", &guide::block(page, "ssh-keygen").replace("--remote", "--host server"));
+    let sshd = native::start(
+        user,
+        "sshd",
+        &guide::block(page, "ssh-keygen").replace("--remote", "--host server"),
+    );
     sshd.wait_for_stderr("Server listening");
     // OpenSSH ignores $HOME.
-    let config = guide::block(page, "Host job").replace('~', &user.shell.home().display().to_string());
+    let config =
+        guide::block(page, "Host job").replace('~', &user.shell.home().display().to_string());
     native::write(user, "config", config);
-    let copy =
-        "head -c 20000000 /dev/urandom >sent && scp -F config sent job:/job/ && scp -F config job:/job/sent back";
-    assert_eq!(native::ok(user, &format!("{copy} && cmp sent back && ssh -F config job id -un")), "mesh30k");
+    let copy = "head -c 20000000 /dev/urandom >sent && scp -F config sent job:/job/ && scp -F \
+        config job:/job/sent back";
+    assert_eq!(
+        native::ok(
+            user,
+            &format!("{copy} && cmp sent back && ssh -F config job id -un")
+        ),
+        "mesh30k"
+    );
     native::ok(user, "python3 tunnels.py use_terminal ssh -F config job");
 }
 
@@ -214,12 +312,20 @@ fn container_reaches_only_the_models_through_nginx() {
     let ana = Site::start(host, Member::new("ana"), ["init", MESH]);
     let shell = &ana.member.shell;
     let address = ana.machine.ip();
-    let block = guide::block(include_str!("../../../../docs/guides/openai.md"), "proxy_pass");
+    let block = guide::block(
+        include_str!("../../../../docs/guides/openai.md"),
+        "proxy_pass",
+    );
     let server = block.replace("172.17.0.1", &address);
-    let config =
-        format!("daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {server} }}");
+    let config = format!(
+        "daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; \
+         {server} }}"
+    );
     fs::write(shell.home().join("nginx.conf"), config).unwrap();
-    let nginx = shell.paste("nginx", r#"PATH=$PATH:/usr/sbin; exec nginx -e stderr -p "$PWD" -c nginx.conf"#);
+    let nginx = shell.paste(
+        "nginx",
+        r#"PATH=$PATH:/usr/sbin; exec nginx -e stderr -p "$PWD" -c nginx.conf"#,
+    );
     let model = StandIn::start(shell, "--model tiny");
     let _agent = model.attach(shell, "--model tiny --no-trial");
     wait_for_servers(&ana.member.api(), "tiny", 1);
@@ -229,43 +335,75 @@ fn container_reaches_only_the_models_through_nginx() {
     let curl = |options: &str, path: &str| {
         let url = format!("http://host.docker.internal:7400{path}");
         let route = format!("--noproxy '*' --resolve host.docker.internal:7400:{address}");
-        shell.paste("curl", &format!("curl -si --path-as-is {route} {options} {url}")).ended().stdout
+        shell
+            .paste(
+                "curl",
+                &format!("curl -si --path-as-is {route} {options} {url}"),
+            )
+            .ended()
+            .stdout
     };
     let with_key = format!("-H 'Authorization: Bearer {}'", key.trim());
-    wait_until("the container lists the models", OUTCOME_TIMEOUT, || match curl(&with_key, "/openai/v1/models") {
-        listed if listed.contains(r#""id":"tiny""#) => Ok(()),
-        other => Err(format!("{other}\n{}", nginx.said())),
-    });
+    wait_until(
+        "the container lists the models",
+        OUTCOME_TIMEOUT,
+        || match curl(&with_key, "/openai/v1/models") {
+            listed if listed.contains(r#""id":"tiny""#) => Ok(()),
+            other => Err(format!("{other}\n{}", nginx.said())),
+        },
+    );
     let body = r#"{"model":"tiny","stream":true,"messages":[{"role":"user","content":"Hello"}]}"#;
-    let streamed = curl(&format!("{with_key} --json '{body}'"), "/openai/v1/chat/completions");
-    assert!(streamed.contains("w7 ") && streamed.contains("data: [DONE]"), "{streamed}");
-    for (options, path, status) in
-        [("", "/openai/v1/models", 401), (with_key.as_str(), "/v1/status", 404), ("", "/openai/../v1/status", 404)]
-    {
+    let streamed = curl(
+        &format!("{with_key} --json '{body}'"),
+        "/openai/v1/chat/completions",
+    );
+    assert!(
+        streamed.contains("w7 ") && streamed.contains("data: [DONE]"),
+        "{streamed}"
+    );
+    for (options, path, status) in [
+        ("", "/openai/v1/models", 401),
+        (with_key.as_str(), "/v1/status", 404),
+        ("", "/openai/../v1/status", 404),
+    ] {
         let said = curl(options, path);
-        assert!(said.starts_with(&format!("HTTP/1.1 {status}")), "{path}: {said}");
+        assert!(
+            said.starts_with(&format!("HTTP/1.1 {status}")),
+            "{path}: {said}"
+        );
     }
 }
 
-/// Moves a file between two members behind separate routers, as soon as they have met. Returns the receiver's paths and
-/// the share of the file's size that the relay's network interface received meanwhile.
+/// Moves a file between two members behind separate routers, as soon as they have met. Returns the
+/// receiver's paths and the share of the file's size that the relay's network interface received
+/// meanwhile.
 fn move_file_between_homes(router: Router, bytes: u64) -> (Paths, f64) {
     let mut internet = Internet::create();
     let ana = Site::start(internet.machine(None), Member::new("ana"), ["init", MESH]);
     let ben = ana.add("ben", internet.machine(Some(router)));
-    let hash = ben.script(&format!("head -c {bytes} /dev/urandom >file && mesh30k node blob put file --public"));
+    let hash = ben.script(&format!(
+        "head -c {bytes} /dev/urandom >file && mesh30k node blob put file --public"
+    ));
     let sender = ben.enter().api().status().unwrap().node.unwrap();
     let original = ben.member.shell.home().join("file");
 
     let before = ana.machine.received_bytes();
     let cleo = ana.add("cleo", internet.machine(Some(router)));
     for site in [&ben, &cleo] {
-        site.enter().wait_members("all have met", |members| members.iter().filter(|it| it.is_online).count() == 3);
+        site.enter().wait_members("all have met", |members| {
+            members.iter().filter(|it| it.is_online).count() == 3
+        });
     }
     let began = Stopwatch::start();
-    cleo.script(&format!("mesh30k node blob get {} --from {sender} --out file", hash.trim()));
+    cleo.script(&format!(
+        "mesh30k node blob get {} --from {sender} --out file",
+        hash.trim()
+    ));
     let relayed_bytes = ana.machine.received_bytes() - before;
-    eprintln!("{router:?}: {bytes} bytes took {:.1?}; the relay received {relayed_bytes}", began.elapsed());
+    eprintln!(
+        "{router:?}: {bytes} bytes took {:.1?}; the relay received {relayed_bytes}",
+        began.elapsed()
+    );
     cleo.script(&format!("cmp file {}", original.display()));
     (cleo.paths(), relayed_bytes as f64 / bytes as f64)
 }
@@ -282,7 +420,14 @@ fn gigabyte_between_port_restricted_nats_bypasses_the_relay() {
 #[ignore = "moves 200 MB: make soak"]
 fn file_between_symmetric_nats_falls_back_to_the_relay() {
     let (paths, relayed_share) = move_file_between_homes(Router::Symmetric, 200_000_000);
-    assert_eq!(paths.relayed_members.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["ben"]);
+    assert_eq!(
+        paths
+            .relayed_members
+            .iter()
+            .map(|name| name.as_str())
+            .collect::<Vec<_>>(),
+        ["ben"]
+    );
     assert!(relayed_share >= 1.0, "{relayed_share}");
 }
 
@@ -316,9 +461,14 @@ fn lan_survives_a_partition_and_new_addresses() {
     let [ana, ben, _] = &sites;
     ana.machine.unplug();
     ben.works_again("two against one");
-    ana.enter().wait_members("it is alone", |members| members.iter().filter(|it| it.is_online).count() == 1);
+    ana.enter().wait_members("it is alone", |members| {
+        members.iter().filter(|it| it.is_online).count() == 1
+    });
     let refused = ana.enter().shell.run(&["invite"]);
-    assert!(refused.code == Some(4) && refused.stderr.contains("ben or cleo"), "{refused:?}");
+    assert!(
+        refused.code == Some(4) && refused.stderr.contains("ben or cleo"),
+        "{refused:?}"
+    );
 
     for site in &mut sites {
         site.machine.reconnect();

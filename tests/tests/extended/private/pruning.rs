@@ -8,14 +8,23 @@ use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_tests::member::{MESH, Member};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
-/// Twice the time that the Raft group of a finished epoch keeps running (`GROUP_LINGERS`). No API shows when it stops.
+/// Twice the time that the Raft group of a finished epoch keeps running (`GROUP_LINGERS`). No API
+/// shows when it stops.
 const OLD_GROUP_STOPS_WITHIN: Duration = Duration::from_secs(6);
 
 #[test]
 fn new_member_joins_a_pruned_mesh() {
     let ana = started("ana", "init", MESH);
-    assert_eq!(ana.api().status().unwrap().retention_ms, Some(1_000), "`status` must show ledger.retention_s");
-    let summary = || ana.api().get::<CarbonSummary>("/v1/carbon/summary").unwrap();
+    assert_eq!(
+        ana.api().status().unwrap().retention_ms,
+        Some(1_000),
+        "`status` must show ledger.retention_s"
+    );
+    let summary = || {
+        ana.api()
+            .get::<CarbonSummary>("/v1/carbon/summary")
+            .unwrap()
+    };
     assert!(summary().is_complete);
     // The summary has not read this block before it is pruned.
     prune_a_block_after(&ana, height(&ana));
@@ -68,7 +77,11 @@ fn snapshot_with_new_members_needs_an_operator_or_consent() {
     // While ana has a seat, it would catch up from the Raft log.
     wait_until("dan replaces ana", OUTCOME_TIMEOUT, || {
         let seats = ben.api().validators().unwrap().validators;
-        if seats.iter().all(|seat| seat.node != NodeId(1)) { Ok(()) } else { Err(format!("{seats:?}")) }
+        if seats.iter().all(|seat| seat.node != NodeId(1)) {
+            Ok(())
+        } else {
+            Err(format!("{seats:?}"))
+        }
     });
     // The log of the old Raft group would fill the gap.
     std::thread::sleep(OLD_GROUP_STOPS_WITHIN);
@@ -111,7 +124,10 @@ fn started(name: &'static str, command: &str, argument: &str) -> Member {
 
 fn starting(name: &'static str, command: &str, argument: &str) -> Member {
     let mut member = Member::new(name);
-    member.start(command, &format!("{argument} --set ledger.retention_s=1 --set ledger.snapshot_after_blocks=4"));
+    member.start(
+        command,
+        &format!("{argument} --set ledger.retention_s=1 --set ledger.snapshot_after_blocks=4"),
+    );
     member
 }
 
@@ -127,13 +143,22 @@ fn prune_a_block_after(member: &Member, after: Height) {
 /// Waits until all `members` have pruned the same block above `after`.
 fn prune_a_common_block_after(members: &[&Member], after: Height) {
     let has_pruned = |member: &Member, at: u64| {
-        member.api().block(Height(at)).is_err_and(|error| error.to_string().contains("was pruned"))
+        member
+            .api()
+            .block(Height(at))
+            .is_err_and(|error| error.to_string().contains("was pruned"))
     };
     let is_pruned = |at: u64| members.iter().all(|member| has_pruned(member, at));
     wait_until("a block is pruned", OUTCOME_TIMEOUT, || {
         // Free work makes blocks.
-        members[0].shell.run_ok("run toolbox.wasm --rerun --text block -- cat");
+        members[0]
+            .shell
+            .run_ok("run toolbox.wasm --rerun --text block -- cat");
         let tip = height(members[0]);
-        if (after.next().0..tip.0).any(is_pruned) { Ok(()) } else { Err(format!("the last block is {tip}")) }
+        if (after.next().0..tip.0).any(is_pruned) {
+            Ok(())
+        } else {
+            Err(format!("the last block is {tip}"))
+        }
     });
 }

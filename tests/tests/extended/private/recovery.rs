@@ -25,7 +25,10 @@ pub(super) fn intruder_with(token: &str) -> Member {
 #[track_caller]
 pub(super) fn assert_revoked(mut intruder: Member) {
     let refused = intruder.node.take().unwrap().ended_within(OUTCOME_TIMEOUT);
-    assert!(refused.code == Some(4) && unwrapped(&refused.stderr).contains("revoked"), "{refused:?}");
+    assert!(
+        refused.code == Some(4) && unwrapped(&refused.stderr).contains("revoked"),
+        "{refused:?}"
+    );
 }
 
 #[test]
@@ -42,14 +45,20 @@ fn members_replace_their_lost_operator_by_consent() {
     refuses(&ben, "node recover --force", 1, "stay members: ana, cleo");
     let said = ben.shell.run_ok("node recover --force --yes");
     assert_eq!(said.trim_end(), "recovered: ben is the only validator");
-    ben.wait_members("ben is an operator", |members| members[1].is_operator && members[1].is_validator);
+    ben.wait_members("ben is an operator", |members| {
+        members[1].is_operator && members[1].is_validator
+    });
     ben.shell.run_ok("mesh member remove ana");
 
     cleo.resume();
     cleo.prints("status", "node recover --accept ben");
-    cleo.wait_members("cleo has not followed", |members| members.len() == 3 && !members[1].is_operator);
+    cleo.wait_members("cleo has not followed", |members| {
+        members.len() == 3 && !members[1].is_operator
+    });
     cleo.shell.run_ok("node recover --accept ben --yes");
-    cleo.wait_members("cleo follows", |members| members.len() == 2 && members[0].is_operator);
+    cleo.wait_members("cleo follows", |members| {
+        members.len() == 2 && members[0].is_operator
+    });
 
     // The token vouches for the recovery, so the new member needs no consent.
     let dan = ben.add("dan");
@@ -83,16 +92,25 @@ fn node_with_later_blocks_stops_until_its_owner_accepts_the_recovery() {
     ana.prints("status", "node recover --accept ben");
     ana.shell.run_ok("node recover --accept ben --yes");
     let stopped = ana.node.take().unwrap().ended();
-    assert!(unwrapped(&stopped.stderr).contains("accepted another branch"), "{stopped:?}");
+    assert!(
+        unwrapped(&stopped.stderr).contains("accepted another branch"),
+        "{stopped:?}"
+    );
     ana.resume();
     for member in [&ana, &ben] {
-        member.wait_members("cleo is removed again", |members| matches!(members, [_, ben] if ben.is_validator));
+        member.wait_members(
+            "cleo is removed again",
+            |members| matches!(members, [_, ben] if ben.is_validator),
+        );
     }
     ana.wait_ready();
     ana.run_remote_task("reunited");
     assert_revoked(intruder_with(&token));
     let mut entries = ana.dir().read_dir().unwrap();
-    assert!(entries.any(|entry| entry.unwrap().path().join("db/CURRENT").exists()), "the old ledger is kept");
+    assert!(
+        entries.any(|entry| entry.unwrap().path().join("db/CURRENT").exists()),
+        "the old ledger is kept"
+    );
 }
 
 #[test]
@@ -116,18 +134,26 @@ fn owners_keep_the_old_ledger_and_the_operator_revokes_the_invitations_again() {
     }
 
     ben.resume();
-    ana.prints("status", "To keep this machine's ledger instead, run `mesh30k node recover --accept ana`");
+    ana.prints(
+        "status",
+        "To keep this machine's ledger instead, run `mesh30k node recover --accept ana`",
+    );
     ana.shell.run_ok("node recover --accept ana --yes");
     // The validator makes blocks again, although ben still follows its recovery.
     ana.invite("");
     ben.prints("status", "node recover --accept ana");
     ben.shell.run_ok("node recover --accept ana --yes");
     let stopped = ben.node.take().unwrap().ended_within(OUTCOME_TIMEOUT);
-    assert!(unwrapped(&stopped.stderr).contains("accepted another branch"), "{stopped:?}");
+    assert!(
+        unwrapped(&stopped.stderr).contains("accepted another branch"),
+        "{stopped:?}"
+    );
     ben.resume();
-    wait_until("no invitation is open", OUTCOME_TIMEOUT, || match ana.api().get::<MemberList>("/v1/members") {
-        Ok(list) if list.invitations.is_empty() => Ok(()),
-        other => Err(format!("{other:?}")),
+    wait_until("no invitation is open", OUTCOME_TIMEOUT, || {
+        match ana.api().get::<MemberList>("/v1/members") {
+            Ok(list) if list.invitations.is_empty() => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     });
     assert_revoked(intruder_with(&token));
     // A new invitation works.
@@ -144,7 +170,10 @@ fn member_that_missed_a_recovery_catches_up_before_it_serves() {
     ana.prints("status", "mesh30k node recover");
     ana.prints("node recover --yes", "recovered: ana is the only validator");
     let removal = ana.shell.run(&["mesh", "member", "remove", "cleo"]);
-    assert!(removal.code == Some(0) && unwrapped(&removal.stderr).contains("Not confirmed by ben."), "{removal:?}");
+    assert!(
+        removal.code == Some(0) && unwrapped(&removal.stderr).contains("Not confirmed by ben."),
+        "{removal:?}"
+    );
     let removed_at = ana.api().status().unwrap().final_height;
 
     ben.resume();

@@ -28,20 +28,34 @@ fn ask(member: &Member, model: &str, text: &str) -> Result<Value, ClientError> {
 #[track_caller]
 pub(super) fn wait_for_reservations(member: &Member, models: &[&str]) {
     wait_until("the models hold memory", OUTCOME_TIMEOUT, || {
-        let list: JobList = member.api().get("/v1/jobs").map_err(|error| error.to_string())?;
-        let holders = list.jobs.iter().filter(|job| job.needs.memory_bytes > 0 && job.state == JobState::Running);
+        let list: JobList = member
+            .api()
+            .get("/v1/jobs")
+            .map_err(|error| error.to_string())?;
+        let holders = list
+            .jobs
+            .iter()
+            .filter(|job| job.needs.memory_bytes > 0 && job.state == JobState::Running);
         let names: Vec<&str> = holders.map(|job| job.program.as_str()).collect();
-        if names == models { Ok(()) } else { Err(format!("{list:?}")) }
+        if names == models {
+            Ok(())
+        } else {
+            Err(format!("{list:?}"))
+        }
     });
 }
 
 #[track_caller]
 pub(super) fn wait_for_exit(server: Pid) {
     let command_line = format!("/proc/{}/cmdline", server.as_raw_nonzero());
-    wait_until("the server has ended", OUTCOME_TIMEOUT, || match fs::read_to_string(&command_line) {
-        Ok(command) if !command.is_empty() => Err(command),
-        _ => Ok(()),
-    });
+    wait_until(
+        "the server has ended",
+        OUTCOME_TIMEOUT,
+        || match fs::read_to_string(&command_line) {
+            Ok(command) if !command.is_empty() => Err(command),
+            _ => Ok(()),
+        },
+    );
 }
 
 #[test]
@@ -49,20 +63,47 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     let mut ana = native::started("ana", "init", "lab --native-jobs all");
     let ben = ana.add("ben");
     let hub = Hub::start(&ana.shell);
-    ends(hub.model(&ana.shell, "serve"), 0, "every model that a member adds");
-    ends(hub.model(&ana.shell, "add tiny.gguf --name one"), 0, "Added one");
-    ends(hub.model(&ana.shell, "add hf:lab/tiny:q8_0 --name two"), 0, "Added two");
+    ends(
+        hub.model(&ana.shell, "serve"),
+        0,
+        "every model that a member adds",
+    );
+    ends(
+        hub.model(&ana.shell, "add tiny.gguf --name one"),
+        0,
+        "Added one",
+    );
+    ends(
+        hub.model(&ana.shell, "add hf:lab/tiny:q8_0 --name two"),
+        0,
+        "Added two",
+    );
     for model in ["one", "two"] {
-        assert_eq!(wait_for_servers(&ana.api(), model, 1)[0].model.state, ModelState::Unloaded);
+        assert_eq!(
+            wait_for_servers(&ana.api(), model, 1)[0].model.state,
+            ModelState::Unloaded
+        );
     }
-    wait_until("the size is known before the first load", OUTCOME_TIMEOUT, || {
-        let rows = wait_for_servers(&ana.api(), "one", 1);
-        rows[0].model.parameters.zip(rows[0].model.context_tokens).ok_or_else(|| format!("{rows:?}"))
-    });
+    wait_until(
+        "the size is known before the first load",
+        OUTCOME_TIMEOUT,
+        || {
+            let rows = wait_for_servers(&ana.api(), "one", 1);
+            rows[0]
+                .model
+                .parameters
+                .zip(rows[0].model.context_tokens)
+                .ok_or_else(|| format!("{rows:?}"))
+        },
+    );
     fifty_requests_share_one_load(&ana);
     // The node has just cached the model as loading, but `model list` asks again.
     let listed: Value = serde_json::from_str(&ana.shell.run_ok("model list --json")).unwrap();
-    assert_eq!(listed[0]["servers"][0]["model"]["state"], json!(ModelState::Loaded), "{listed}");
+    assert_eq!(
+        listed[0]["servers"][0]["model"]["state"],
+        json!(ModelState::Loaded),
+        "{listed}"
+    );
     wait_for_reservations(&ana, &["one"]);
     ana.prints("model list", "one chat loaded on ana 1,048,576");
 
@@ -70,7 +111,11 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     ask(&ana, "one", "Hello").unwrap();
     wait_for_servers(&ben.api(), "one", 1);
     // Another member cannot take the name of a model.
-    ends(hub.model(&ben.shell, "add hf:lab/tiny --name two --replace"), 4, "only that member or an operator");
+    ends(
+        hub.model(&ben.shell, "add hf:lab/tiny --name two --replace"),
+        4,
+        "only that member or an operator",
+    );
 
     // The server ends with its node. After the restart, the memory suffices for one model.
     ana.shell.run_ok("node config set resources.memory_mib 600");
@@ -79,28 +124,44 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     wait_for_exit(server);
     ana.resume();
     ana.wait_ready();
-    // The next requests succeed, on the serving node and through another member. An unknown name does not wait.
+    // The next requests succeed, on the serving node and through another member. An unknown name
+    // does not wait.
     in_parallel(&[&ana, &ben], |member| ask(member, "one", "Hello").unwrap());
     wait_for_reservations(&ana, &["one"]);
     let asked = Stopwatch::start();
     ask(&ana, "three", "Hello").unwrap_err();
-    assert!(asked.elapsed() < Duration::from_secs(20), "the wait for a restart took {:?}", asked.elapsed());
+    assert!(
+        asked.elapsed() < Duration::from_secs(20),
+        "the wait for a restart took {:?}",
+        asked.elapsed()
+    );
     ask(&ana, "two", "Hello").unwrap();
     wait_for_reservations(&ana, &["two"]);
 
     // The idle model gives way to a job, long before its ten minutes are over.
     let (server, _) = llama_server(&ana);
-    assert_eq!(native::ok(&ben, "mesh30k run --host ana --memory 200MiB -- echo ran"), "ran");
+    assert_eq!(
+        native::ok(&ben, "mesh30k run --host ana --memory 200MiB -- echo ran"),
+        "ran"
+    );
     wait_for_exit(server);
     ask(&ana, "two", "Hello").unwrap();
 
     // A request right after `model add` waits until a member offers the model.
-    ends(hub.model(&ben.shell, "add hf:lab/tiny:q8_0 --name fresh"), 0, "Added fresh");
+    ends(
+        hub.model(&ben.shell, "add hf:lab/tiny:q8_0 --name fresh"),
+        0,
+        "Added fresh",
+    );
     ask(&ben, "fresh", "Hello").unwrap();
 
     // A refused trial restores the settings, and `stop` deletes them.
     let (server, _) = llama_server(&ana);
-    ends(hub.model(&ana.shell, "serve one --gpus 99"), 4, "99 GPUs, but the host offers 600 MiB");
+    ends(
+        hub.model(&ana.shell, "serve one --gpus 99"),
+        4,
+        "99 GPUs, but the host offers 600 MiB",
+    );
     ends(hub.model(&ana.shell, "stop"), 0, "stops serving");
     wait_for_exit(server);
     wait_for_reservations(&ana, &[]);
@@ -115,36 +176,71 @@ fn fifty_requests_share_one_load(member: &Member) {
         scope.spawn(|| in_parallel(&[(); 50], |()| ask(member, "one", "Hello").unwrap()));
         wait_until("50 requests wait for the load", OUTCOME_TIMEOUT, || {
             let row = wait_for_servers(&member.api(), "one", 1).remove(0);
-            if row.model.state == ModelState::Loading && row.queued == 50 { Ok(()) } else { Err(format!("{row:?}")) }
+            if row.model.state == ModelState::Loading && row.queued == 50 {
+                Ok(())
+            } else {
+                Err(format!("{row:?}"))
+            }
         });
         fs::remove_file(home.join(HOLD_FILE)).unwrap();
     });
-    assert_eq!(fs::read_to_string(home.join("llama-state/starts")).unwrap().lines().count(), 1);
+    assert_eq!(
+        fs::read_to_string(home.join("llama-state/starts"))
+            .unwrap()
+            .lines()
+            .count(),
+        1
+    );
 }
 
 /// The member offers 600 MiB, and is the only one that serves models.
 fn failed_loads_are_explained_and_free_their_slots(member: &Member, hub: &Hub) {
     let request = json!({ "model": "one", "messages": [{ "role": "user", "content": "Hello" }] });
     let fails = |options: &str, answer: &str, reason: &str| {
-        ends(hub.model(&member.shell, &format!("serve one --no-trial {options}")), 0, "serves one");
+        ends(
+            hub.model(&member.shell, &format!("serve one --no-trial {options}")),
+            0,
+            "serves one",
+        );
         let said = chat(&member.shell, member.api().base(), &request);
         let wanted = ["HTTP/1.1 503", r#""code":"model_unavailable""#, answer];
-        assert!(wanted.iter().all(|words| said.contains(words)), "{options}: {said}");
+        assert!(
+            wanted.iter().all(|words| said.contains(words)),
+            "{options}: {said}"
+        );
         member.prints("agent list", reason);
-        wait_until("no call and no reservation is left", OUTCOME_TIMEOUT, || {
-            let list: JobList = member.api().get("/v1/jobs").map_err(|error| error.to_string())?;
-            if list.jobs.is_empty() { Ok(()) } else { Err(format!("{list:?}")) }
-        });
+        wait_until(
+            "no call and no reservation is left",
+            OUTCOME_TIMEOUT,
+            || {
+                let list: JobList = member
+                    .api()
+                    .get("/v1/jobs")
+                    .map_err(|error| error.to_string())?;
+                if list.jobs.is_empty() {
+                    Ok(())
+                } else {
+                    Err(format!("{list:?}"))
+                }
+            },
+        );
     };
-    ends(hub.model(&member.shell, "set one --context 1048576"), 0, "does not serve the model now");
+    ends(
+        hub.model(&member.shell, "set one --context 1048576"),
+        0,
+        "does not serve the model now",
+    );
     fails("", "the model needs 1025 MiB", "the host offers 600 MiB");
     member.prints("agent list", "build it with -DGGML_RPC=ON");
-    member.shell.run_ok("model set one --reset --no-trial -- --damaged");
+    member
+        .shell
+        .run_ok("model set one --reset --no-trial -- --damaged");
     fails("", "FILE is corrupted", "llama-server ended while loading");
     member.prints("model logs one", "error loading model");
     member.shell.run_ok("model set one --reset --no-trial");
     fs::write(member.shell.home().join(HOLD_FILE), "").unwrap();
-    // The request's timeout and the limit of the load end at about the same time, so either error can come.
+    // The request's timeout and the limit of the load end at about the same time, so either error
+    // can come.
     fails("--timeout 2s", "load", "did not load the model within");
     wait_for_exit(llama_server(member).0);
 }
@@ -155,9 +251,13 @@ fn requests_follow_the_context_and_the_health_of_servers() {
     let ben = ana.add("ben");
     let small = StandIn::start(&ana.shell, "--model m --context 100");
     let large = StandIn::start(&ben.shell, "--model m --context 5000");
-    let _agents = [small.attach(&ana.shell, "--model m --no-trial"), large.attach(&ben.shell, "--model m --no-trial")];
+    let _agents = [
+        small.attach(&ana.shell, "--model m --no-trial"),
+        large.attach(&ben.shell, "--model m --no-trial"),
+    ];
     wait_for_servers(&ana.api(), "m", 2);
-    let listed_context = || ana.api().get::<Value>("/openai/v1/models/m").unwrap()["max_model_len"].clone();
+    let listed_context =
+        || ana.api().get::<Value>("/openai/v1/models/m").unwrap()["max_model_len"].clone();
     assert_eq!(listed_context(), 5_000);
     ask(&ana, "m", &"long ".repeat(200)).unwrap();
     assert_eq!((small.stats().requests, large.stats().requests), (0, 1));
@@ -171,10 +271,26 @@ fn requests_follow_the_context_and_the_health_of_servers() {
     // Only a request makes a failed load start again, so a failing model must still take them.
     ana.shell.run_ok("chat move talk --model m@ben");
 
-    let _replacement = StandIn::start(&ben.shell, &format!("--model /models/M.gguf --context 7000 --port {port}"));
+    let _replacement = StandIn::start(
+        &ben.shell,
+        &format!("--model /models/M.gguf --context 7000 --port {port}"),
+    );
     wait_until("the new server is known", OUTCOME_TIMEOUT, || {
-        let rows: Vec<ModelRow> = ana.api().get("/v1/model-servers").map_err(|error| error.to_string())?;
-        if rows.iter().any(|row| row.model.context_tokens == Some(7_000)) { Ok(()) } else { Err(format!("{rows:?}")) }
+        let rows: Vec<ModelRow> = ana
+            .api()
+            .get("/v1/model-servers")
+            .map_err(|error| error.to_string())?;
+        if rows
+            .iter()
+            .any(|row| row.model.context_tokens == Some(7_000))
+        {
+            Ok(())
+        } else {
+            Err(format!("{rows:?}"))
+        }
     });
-    assert_eq!(ask(&ana, "m@ben", "#name").unwrap()["choices"][0]["message"]["content"], "/models/M.gguf");
+    assert_eq!(
+        ask(&ana, "m@ben", "#name").unwrap()["choices"][0]["message"]["content"],
+        "/models/M.gguf"
+    );
 }

@@ -26,12 +26,17 @@ fn split_model_answers_like_one_machine_and_outlives_a_lender() {
     ana.wait_validators(3);
     let model = cache.join("clients/smollm2.gguf");
     let expected = answer_of_one_machine(&ana, &model);
-    ana.shell.run_ok(&format!("model add {} --name smollm2", model.display()));
+    ana.shell
+        .run_ok(&format!("model add {} --name smollm2", model.display()));
     ana.shell.run_ok(SERVE);
     ben.shell.run_ok(SERVE);
     wait_for_servers(&ana.api(), "smollm2", 2);
 
-    let ask = || ana.api().post::<_, Value>("/openai/v1/chat/completions", &request()).map(|answer| text_of(&answer));
+    let ask = || {
+        ana.api()
+            .post::<_, Value>("/openai/v1/chat/completions", &request())
+            .map(|answer| text_of(&answer))
+    };
     assert_eq!(ask().unwrap(), expected);
     cleo.prints("model list", "ana, with parts on ben");
     wait_for_reservations(&ana, &["smollm2"]);
@@ -47,8 +52,8 @@ fn split_model_answers_like_one_machine_and_outlives_a_lender() {
     fs::write(ana.shell.home().join("long.json"), long.to_string()).unwrap();
     let script = format!(
         "token=$(mesh30k node token add test --spend 5)\n\
-         exec curl -sN --noproxy '*' {}/openai/v1/chat/completions -H \"Authorization: Bearer $token\" \
-         -H 'Content-Type: application/json' -d @long.json",
+         exec curl -sN --noproxy '*' {}/openai/v1/chat/completions -H \"Authorization: Bearer \
+         $token\" -H 'Content-Type: application/json' -d @long.json",
         ana.api().base()
     );
     let stream = ana.shell.paste("stream", &script);
@@ -66,16 +71,30 @@ fn split_model_answers_like_one_machine_and_outlives_a_lender() {
 /// Installs the model and llama.cpp, and returns their parent directory.
 fn install() -> PathBuf {
     for name in ["clients.sh", "llama-rpc.sh"] {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools").join(name);
-        assert!(Command::new(script).status().unwrap().success(), ".tools/{name} failed");
+        let script = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../.tools")
+            .join(name);
+        assert!(
+            Command::new(script).status().unwrap().success(),
+            ".tools/{name} failed"
+        );
     }
-    env::var_os("XDG_CACHE_HOME").map_or_else(|| env::home_dir().unwrap().join(".cache"), PathBuf::from).join("mesh30k")
+    env::var_os("XDG_CACHE_HOME")
+        .map_or_else(|| env::home_dir().unwrap().join(".cache"), PathBuf::from)
+        .join("mesh30k")
 }
 
 fn started(cache: &Path, name: &'static str, command: &str, argument: &str) -> Member {
-    let path = format!("{}/llama-rpc/bin:{}", cache.display(), env::var("PATH").unwrap());
+    let path = format!(
+        "{}/llama-rpc/bin:{}",
+        cache.display(),
+        env::var("PATH").unwrap()
+    );
     let mut member = native::machine(name);
-    member.shell = member.shell.with("PATH", &path).with("MESH30K_RESOURCES_MEMORY_MIB", LIMIT_MIB);
+    member.shell = member
+        .shell
+        .with("PATH", &path)
+        .with("MESH30K_RESOURCES_MEMORY_MIB", LIMIT_MIB);
     member.start(command, argument);
     member.wait_ready();
     member
@@ -88,18 +107,29 @@ fn request() -> Value {
 
 fn text_of(answer: &Value) -> String {
     assert_eq!(answer["usage"]["completion_tokens"], 32, "{answer}");
-    answer["choices"][0]["message"]["content"].as_str().unwrap().to_owned()
+    answer["choices"][0]["message"]["content"]
+        .as_str()
+        .unwrap()
+        .to_owned()
 }
 
 /// Asks llama.cpp directly, without a mesh or a memory limit.
 fn answer_of_one_machine(member: &Member, model: &Path) -> String {
-    let command = format!("exec llama-server --model '{}' --port 0 --threads 1 --ctx-size 4096", model.display());
+    let command = format!(
+        "exec llama-server --model '{}' --port 0 --threads 1 --ctx-size 4096",
+        model.display()
+    );
     let server = member.shell.paste("whole", &command);
     let url = wait_until("the model is loaded", OUTCOME_TIMEOUT, || {
         let log = server.said();
-        let line = log.split_once("server is listening on ").and_then(|(_, rest)| rest.split_once('\n'));
+        let line = log
+            .split_once("server is listening on ")
+            .and_then(|(_, rest)| rest.split_once('\n'));
         line.map(|(url, _)| url.to_owned()).ok_or(log)
     });
-    let script = format!("curl -s --noproxy '*' {url}/v1/chat/completions -d '{}'", request());
+    let script = format!(
+        "curl -s --noproxy '*' {url}/v1/chat/completions -d '{}'",
+        request()
+    );
     text_of(&serde_json::from_str(&member.shell.paste("direct", &script).ended().stdout).unwrap())
 }

@@ -21,29 +21,53 @@ use super::tunnels;
 const REQUEST: u8 = 1;
 const READY: u8 = 5;
 const UNSUPPORTED: u8 = 6;
-/// An unknown enum variant in Borsh and in postcard, an unknown envelope version, and an unknown Raft tag.
+/// An unknown enum variant in Borsh and in postcard, an unknown envelope version, and an unknown
+/// Raft tag.
 const FROM_LATER_VERSION: [u8; 2] = [255, 0];
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns libp2p's own protocols: identify, ping, both halves of the relay, Kademlia and, last, gossip.
+/// Returns libp2p's own protocols: identify, ping, both halves of the relay, Kademlia and, last,
+/// gossip.
 fn services(status: &Status) -> Vec<String> {
     let own = format!("/mesh30k/{}-{}", status.chain, status.genesis.short());
-    let common =
-        ["/ipfs/id/1.0.0", "/ipfs/ping/1.0.0", "/libp2p/circuit/relay/0.2.0/hop", "/libp2p/circuit/relay/0.2.0/stop"];
-    common.map(str::to_owned).into_iter().chain([format!("{own}/kad/1"), format!("{own}/gossip/1.1.0")]).collect()
+    let common = [
+        "/ipfs/id/1.0.0",
+        "/ipfs/ping/1.0.0",
+        "/libp2p/circuit/relay/0.2.0/hop",
+        "/libp2p/circuit/relay/0.2.0/stop",
+    ];
+    common
+        .map(str::to_owned)
+        .into_iter()
+        .chain([format!("{own}/kad/1"), format!("{own}/gossip/1.1.0")])
+        .collect()
 }
 
 /// Returns valid requests for the chain's tip, a block and a snapshot.
 fn sync_requests() -> Vec<(Lane, Vec<u8>)> {
-    let requests = [SyncRequest::Tip, SyncRequest::Blocks { from: Height(1), to: Height(1) }, SyncRequest::Manifest];
-    requests.iter().map(|request| (lanes::SYNC, encode(request))).collect()
+    let requests = [
+        SyncRequest::Tip,
+        SyncRequest::Blocks {
+            from: Height(1),
+            to: Height(1),
+        },
+        SyncRequest::Manifest,
+    ];
+    requests
+        .iter()
+        .map(|request| (lanes::SYNC, encode(request)))
+        .collect()
 }
 
-/// Sends one request. A request from a later version is handled only if the answer is "unsupported". Any other is
-/// handled unless the node refuses it because the sender is not a member.
+/// Sends one request. A request from a later version is handled only if the answer is
+/// "unsupported". Any other is handled unless the node refuses it because the sender is not a
+/// member.
 async fn is_handled(mut stream: Stream, body: &[u8]) -> bool {
     let length = u32::try_from(9 + body.len()).unwrap().to_be_bytes();
-    stream.write_all(&[&length[..], &[REQUEST], &1_u64.to_be_bytes(), body].concat()).await.unwrap();
+    stream
+        .write_all(&[&length[..], &[REQUEST], &1_u64.to_be_bytes(), body].concat())
+        .await
+        .unwrap();
     stream.flush().await.unwrap();
     loop {
         let mut head = [0; 13];
@@ -60,33 +84,56 @@ async fn is_handled(mut stream: Stream, body: &[u8]) -> bool {
     }
 }
 
-/// Connects to `target` with `key`, tries all `services` and `requests`, and returns the protocols that were served.
+/// Connects to `target` with `key`, tries all `services` and `requests`, and returns the protocols
+/// that were served.
 fn served(target: &Member, key: Keypair, requests: Vec<(Lane, Vec<u8>)>) -> BTreeSet<String> {
     let status: Status = target.api().get("/v1/status").unwrap();
     let peer: PeerId = status.peer_id.parse().unwrap();
-    let address: Multiaddr = format!("/ip4/127.0.0.1/tcp/{}/p2p/{peer}", target.p2p_port).parse().unwrap();
+    let address: Multiaddr = format!("/ip4/127.0.0.1/tcp/{}/p2p/{peer}", target.p2p_port)
+        .parse()
+        .unwrap();
     let gossip = services(&status).pop().unwrap();
-    let services = services(&status).into_iter().map(|protocol| (protocol, None));
-    let tries = services.chain(requests.into_iter().map(|(lane, body)| (lane.to_string(), Some(body))));
+    let services = services(&status)
+        .into_iter()
+        .map(|protocol| (protocol, None));
+    let tries = services.chain(
+        requests
+            .into_iter()
+            .map(|(lane, body)| (lane.to_string(), Some(body))),
+    );
     let probe = async {
         let mut swarm = SwarmBuilder::with_existing_identity(key)
             .with_tokio()
-            .with_tcp(tcp::Config::default().nodelay(true), noise::Config::new, yamux::Config::default)
+            .with_tcp(
+                tcp::Config::default().nodelay(true),
+                noise::Config::new,
+                yamux::Config::default,
+            )
             .unwrap()
             .with_behaviour(|_| libp2p_stream::Behaviour::new())
             .unwrap()
             .build();
         let mut streams = swarm.behaviour().new_control();
         // A node turns gossip off on a connection whose other end does not speak it.
-        let _gossip = streams.accept(StreamProtocol::try_from_owned(gossip).unwrap()).unwrap();
+        let _gossip = streams
+            .accept(StreamProtocol::try_from_owned(gossip).unwrap())
+            .unwrap();
         swarm.dial(address).unwrap();
         tokio::spawn(swarm.for_each(|_| async {}));
         let mut served = BTreeSet::new();
         for (protocol, body) in tries {
-            let opened = streams.open_stream(peer, StreamProtocol::try_from_owned(protocol.clone()).unwrap()).await;
-            let is_tunnel = lanes::TUNNELS.iter().any(|lane| protocol == lane.to_string());
+            let opened = streams
+                .open_stream(
+                    peer,
+                    StreamProtocol::try_from_owned(protocol.clone()).unwrap(),
+                )
+                .await;
+            let is_tunnel = lanes::TUNNELS
+                .iter()
+                .any(|lane| protocol == lane.to_string());
             let is_served = match (opened, body) {
-                // A tunnel has no frames. The node greets a member with one byte, and closes the stream of a guest.
+                // A tunnel has no frames. The node greets a member with one byte, and closes the
+                // stream of a guest.
                 (Ok(mut stream), _) if is_tunnel => stream.read_exact(&mut [0]).await.is_ok(),
                 (Err(OpenStreamError::Io(_)), _) if is_tunnel => false,
                 (Ok(stream), Some(body)) => is_handled(stream, &body).await,
@@ -98,8 +145,13 @@ fn served(target: &Member, key: Keypair, requests: Vec<(Lane, Vec<u8>)>) -> BTre
         }
         served
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(PROBE_TIMEOUT, probe).await }).unwrap()
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime
+        .block_on(async { tokio::time::timeout(PROBE_TIMEOUT, probe).await })
+        .unwrap()
 }
 
 #[test]
@@ -108,26 +160,43 @@ fn stranger_and_removed_member_get_nothing() {
     let mut ben = ana.add("ben");
     tunnels::are_limited_and_end_with_a_freeze(&ana, &ben);
     ben.node = None;
-    let key = NodeIdentity::load_or_create(&ben.dir().join("keys")).unwrap().transport().unwrap();
+    let key = NodeIdentity::load_or_create(&ben.dir().join("keys"))
+        .unwrap()
+        .transport()
+        .unwrap();
 
     // The control. It sends only valid requests, because a member that sends garbage is banned.
-    let mut offered: BTreeSet<String> = services(&ana.api().get("/v1/status").unwrap()).into_iter().collect();
+    let mut offered: BTreeSet<String> = services(&ana.api().get("/v1/status").unwrap())
+        .into_iter()
+        .collect();
     offered.insert(lanes::SYNC.to_string());
     offered.insert(lanes::RPC.to_string());
-    let valid = sync_requests().into_iter().chain([(lanes::RPC, Vec::new())]).collect();
+    let valid = sync_requests()
+        .into_iter()
+        .chain([(lanes::RPC, Vec::new())])
+        .collect();
     assert_eq!(served(&ana, key.clone(), valid), offered);
 
-    // Every lane answers an unknown request with "unsupported". Only validators may use the vote lane, so the ledger
-    // service's tests cover it.
+    // Every lane answers an unknown request with "unsupported". Only validators may use the vote
+    // lane, so the ledger service's tests cover it.
     let of_members = || lanes::ALL.into_iter().filter(|lane| *lane != lanes::VOTE);
     offered.extend(of_members().map(|lane| lane.to_string()));
-    let unknown = of_members().map(|lane| (lane, FROM_LATER_VERSION.to_vec())).collect();
+    let unknown = of_members()
+        .map(|lane| (lane, FROM_LATER_VERSION.to_vec()))
+        .collect();
     assert_eq!(served(&ana, key.clone(), unknown), offered);
 
-    // A guest is refused before the body is decoded, so an empty body stands for every request on a lane.
-    let closed = lanes::ALL.into_iter().filter(|lane| *lane != lanes::ADMISSION).map(|lane| (lane, Vec::new()));
+    // A guest is refused before the body is decoded, so an empty body stands for every request on a
+    // lane.
+    let closed = lanes::ALL
+        .into_iter()
+        .filter(|lane| *lane != lanes::ADMISSION)
+        .map(|lane| (lane, Vec::new()));
     let everything: Vec<_> = closed.chain(sync_requests()).collect();
-    assert_eq!(served(&ana, Keypair::generate_ed25519(), everything.clone()), BTreeSet::new());
+    assert_eq!(
+        served(&ana, Keypair::generate_ed25519(), everything.clone()),
+        BTreeSet::new()
+    );
 
     ana.shell.run_ok("mesh member remove ben");
     ana.wait_members("ben is removed", |members| members.len() == 1);

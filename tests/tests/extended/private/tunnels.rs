@@ -1,4 +1,5 @@
-//! The tunnels of split models. The tests stand in for `llama-server` and `rpc-server`, so they need no model.
+//! The tunnels of split models. The tests stand in for `llama-server` and `rpc-server`, so they
+//! need no model.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -28,16 +29,23 @@ struct Loan<'a> {
 impl<'a> Loan<'a> {
     fn new(borrower: &'a Member, lender: &Member) -> Self {
         let id = |member: &Member| member.api().status().unwrap().node.unwrap();
-        let socket = lender.dir().join(format!("rpc/{}-{}.sock", AGENT.0, id(borrower).0));
+        let socket = lender
+            .dir()
+            .join(format!("rpc/{}-{}.sock", AGENT.0, id(borrower).0));
         let rpc_server = UnixListener::bind(socket).unwrap();
         rpc_server.set_nonblocking(true).unwrap();
-        Self { borrower, lender: id(lender), rpc_server }
+        Self {
+            borrower,
+            lender: id(lender),
+            rpc_server,
+        }
     }
 
     /// Asks the borrower's node for a tunnel, and returns the borrower's end.
     fn request(&self) -> UnixStream {
         let mut end = UnixStream::connect(self.borrower.dir().join("rpc/node.sock")).unwrap();
-        end.write_all(&encode(&(self.lender, AGENT, RPC_CHANNEL))).unwrap();
+        end.write_all(&encode(&(self.lender, AGENT, RPC_CHANNEL)))
+            .unwrap();
         end.set_read_timeout(Some(CLOSED_WITHIN)).unwrap();
         end
     }
@@ -46,7 +54,10 @@ impl<'a> Loan<'a> {
     fn open(&self) -> (UnixStream, UnixStream) {
         let near = self.request();
         let accept = || self.rpc_server.accept().map_err(|error| error.to_string());
-        (near, wait_until("the tunnel reaches the lender", OUTCOME_TIMEOUT, accept).0)
+        (
+            near,
+            wait_until("the tunnel reaches the lender", OUTCOME_TIMEOUT, accept).0,
+        )
     }
 }
 
@@ -58,11 +69,17 @@ fn assert_closed(mut end: &UnixStream, what: &str) {
 
 pub(super) fn are_limited_and_end_with_a_freeze(operator: &Member, other: &Member) {
     let loan = Loan::new(operator, other);
-    let tunnels: Vec<_> = (0..access::RPC.quota.at_once).map(|_| loan.open()).collect();
+    let tunnels: Vec<_> = (0..access::RPC.quota.at_once)
+        .map(|_| loan.open())
+        .collect();
     assert_closed(&loan.request(), "a tunnel above the limit");
-    // An honest lender refuses that one too. This one is refused only if the borrower counts its outbound tunnels.
+    // An honest lender refuses that one too. This one is refused only if the borrower counts its
+    // outbound tunnels.
     let reverse = Loan::new(other, operator);
-    assert_closed(&reverse.request(), "a tunnel from a lender that has used up its quota");
+    assert_closed(
+        &reverse.request(),
+        "a tunnel from a lender that has used up its quota",
+    );
 
     operator.shell.run_ok("freeze --reason drill");
     assert_closed(&tunnels[0].0, "the tunnel of a frozen agent");

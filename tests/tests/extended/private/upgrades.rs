@@ -1,6 +1,7 @@
 //! This version reads what each release has stored, and leaves the data of later versions alone.
 //!
-//! `tests/fixtures/generate-homes.sh` records the fixtures, and is the source of the expected values.
+//! `tests/fixtures/generate-homes.sh` records the fixtures, and is the source of the expected
+//! values.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,20 +14,34 @@ use mesh30k_tests::member::{MESH, Member};
 
 /// Returns the archive of each release.
 fn fixtures() -> Vec<PathBuf> {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").read_dir().unwrap();
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("fixtures")
+        .read_dir()
+        .unwrap();
     let archives = releases.map(|release| release.unwrap().path().join("homes.tar.gz"));
     let archives: Vec<PathBuf> = archives.filter(|archive| archive.exists()).collect();
-    assert!(!archives.is_empty(), "there is no fixture; record one with tests/fixtures/generate-homes.sh");
+    assert!(
+        !archives.is_empty(),
+        "there is no fixture; record one with tests/fixtures/generate-homes.sh"
+    );
     archives
 }
 
-/// Returns a machine with new ports, and with the home directory that the member had in the fixture.
+/// Returns a machine with new ports, and with the home directory that the member had in the
+/// fixture.
 fn unpack(archive: &Path, name: &'static str) -> Member {
     println!("{name} of {}", archive.display());
     let member = Member::new(name);
     let mut tar = Command::new("tar");
-    tar.args(["--no-same-owner", "--strip-components=1", "-xzf"]).arg(archive).arg(name);
-    assert!(tar.current_dir(member.shell.home()).status().unwrap().success());
+    tar.args(["--no-same-owner", "--strip-components=1", "-xzf"])
+        .arg(archive)
+        .arg(name);
+    assert!(
+        tar.current_dir(member.shell.home())
+            .status()
+            .unwrap()
+            .success()
+    );
     member
 }
 
@@ -38,24 +53,44 @@ fn start(member: &mut Member, flags: &str) {
 
 /// Returns a value that the generator has saved, such as the id of a task.
 fn saved(ana: &Member, name: &str) -> String {
-    fs::read_to_string(ana.shell.home().join(format!("{name}.txt"))).unwrap().trim().to_owned()
+    fs::read_to_string(ana.shell.home().join(format!("{name}.txt")))
+        .unwrap()
+        .trim()
+        .to_owned()
 }
 
 /// Checks what the founder has both in its data directory and in its backup.
 fn check_founder(ana: &Member) {
-    assert_eq!(ana.shell.run_ok(&format!("task result {}", saved(ana, "local"))), "I");
-    assert_eq!(ana.shell.run_ok(&format!("node blob get {}", saved(ana, "blob"))), "stored");
+    assert_eq!(
+        ana.shell
+            .run_ok(&format!("task result {}", saved(ana, "local"))),
+        "I"
+    );
+    assert_eq!(
+        ana.shell
+            .run_ok(&format!("node blob get {}", saved(ana, "blob"))),
+        "stored"
+    );
     assert_eq!(ana.shell.run_ok("plan result copy").trim(), "copy.txt");
     ana.prints("plan logs copy", "file.write ended");
     ana.prints("chat transcript notes", "user: remembered tally: II");
     // The token is valid, and the agent has its state.
     let guest = Shell::new(ana.shell.home()).with("MESH30K_API_TOKEN", &saved(ana, "token"));
-    assert_eq!(guest.run_ok(&format!("--api http://127.0.0.1:{} run tally --text again", ana.api_port)), "III");
+    assert_eq!(
+        guest.run_ok(&format!(
+            "--api http://127.0.0.1:{} run tally --text again",
+            ana.api_port
+        )),
+        "III"
+    );
     // The ledger accepts a transaction.
     ana.invite("");
     // A repair must not hide that a file was unreadable.
     let said = ana.node.as_ref().unwrap().said();
-    assert!(!said.contains("damaged") && !said.contains("Warning:"), "{said}");
+    assert!(
+        !said.contains("damaged") && !said.contains("Warning:"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -66,11 +101,22 @@ fn members_of_each_release_keep_their_data_and_finish_a_queued_task() {
         start(&mut ana, "");
         let queued = saved(&ana, "queued");
         ana.prints("task list --state queued", &queued[..8]);
-        let identity: serde_json::Value = serde_json::from_str(&ana.shell.run_ok("node identity --json")).unwrap();
+        let identity: serde_json::Value =
+            serde_json::from_str(&ana.shell.run_ok("node identity --json")).unwrap();
         let peer = identity["peer"].as_str().unwrap();
-        start(&mut ben, &format!("--set network.bootstrap=/ip4/127.0.0.1/tcp/{}/p2p/{peer}", ana.p2p_port));
+        start(
+            &mut ben,
+            &format!(
+                "--set network.bootstrap=/ip4/127.0.0.1/tcp/{}/p2p/{peer}",
+                ana.p2p_port
+            ),
+        );
         assert_eq!(ana.shell.run_ok(&format!("task wait {queued}")), "QUEUED");
-        assert_eq!(ana.shell.run_ok(&format!("task result {}", saved(&ana, "remote"))), "finished");
+        assert_eq!(
+            ana.shell
+                .run_ok(&format!("task result {}", saved(&ana, "remote"))),
+            "finished"
+        );
         check_founder(&ana);
     }
 }
@@ -85,13 +131,18 @@ fn backup_and_other_files_of_each_release_are_readable() {
         ana.prints("wallet key list", "watch-only 3b6a27bcceb6a42d");
         let keystore = Keystore::new(ana.dir().with_file_name("keys"));
         let alice: KeyName = "alice".parse().unwrap();
-        keystore.unlock(&alice, &Passphrase::new(saved(&ana, "passphrase")).unwrap()).unwrap();
+        keystore
+            .unlock(&alice, &Passphrase::new(saved(&ana, "passphrase")).unwrap())
+            .unwrap();
 
-        ana.shell.run_ok("node init --network data/mesh30k/lab/network.json --dir imported");
+        ana.shell
+            .run_ok("node init --network data/mesh30k/lab/network.json --dir imported");
         ana.shell.run_ok("node import ledger.jsonl --dir imported");
 
         fs::remove_dir_all(ana.dir()).unwrap();
-        ana.shell.run_ok("node restore ana.backup --passphrase-file passphrase.txt --only-member --keep all");
+        ana.shell.run_ok(
+            "node restore ana.backup --passphrase-file passphrase.txt --only-member --keep all",
+        );
         start(&mut ana, "");
         check_founder(&ana);
     }
@@ -104,7 +155,11 @@ fn newer_directory_is_refused_and_not_repaired() {
     fs::create_dir_all(dir.join("spare.d")).unwrap();
     // This version would reject the settings, and would set the token aside as damaged.
     fs::create_dir(dir.join("attached")).unwrap();
-    for (name, text) in [("mesh30k-format-999", ""), ("node.toml", "new = 1"), ("attached/owner.token", "not JSON")] {
+    for (name, text) in [
+        ("mesh30k-format-999", ""),
+        ("node.toml", "new = 1"),
+        ("attached/owner.token", "not JSON"),
+    ] {
         fs::write(dir.join(name), text).unwrap();
     }
     for command in [
@@ -118,8 +173,12 @@ fn newer_directory_is_refused_and_not_repaired() {
     ] {
         let refused = Shell::new(home.path()).run(&Vec::from_iter(command.split(' ')));
         // systemd does not restart a service that exits with code 4.
-        let is_explained = unwrapped(&refused.stderr).contains("has data format 999, but this program supports");
-        assert!(refused.code == Some(4) && is_explained, "{command}: {refused:?}");
+        let is_explained =
+            unwrapped(&refused.stderr).contains("has data format 999, but this program supports");
+        assert!(
+            refused.code == Some(4) && is_explained,
+            "{command}: {refused:?}"
+        );
         assert_eq!(dir.read_dir().unwrap().count(), 4, "{command}");
         assert!(dir.join("attached/owner.token").exists(), "{command}");
     }

@@ -1,6 +1,8 @@
-//! The Python executor, the joblib backend, the Snakemake plugin and whole projects, on a private mesh.
+//! The Python executor, the joblib backend, the Snakemake plugin and whole projects, on a private
+//! mesh.
 //!
-//! The Python files also run by hand, with `pytest FILE`. `MESH30K_API` selects the node, and `TEST_HOSTS` the hosts.
+//! The Python files also run by hand, with `pytest FILE`. `MESH30K_API` selects the node, and
+//! `TEST_HOSTS` the hosts.
 
 use std::fs;
 use std::time::Duration;
@@ -26,10 +28,22 @@ fn executor_runs_functions_and_survives_node_restart() {
     host.wait_ready();
     succeeds(installing);
 
-    fs::write(user.shell.home().join("sweep.py"), block(GUIDE, "# sweep.py")).unwrap();
+    fs::write(
+        user.shell.home().join("sweep.py"),
+        block(GUIDE, "# sweep.py"),
+    )
+    .unwrap();
     assert_eq!(succeeds(python(&user, "ben", "sweep.py")), "1000 results\n");
-    succeeds(python(&user, "ben", &format!("'{TESTS_DIR}/test_executor.py'")));
-    succeeds(python(&user, "ben", &format!("'{TESTS_DIR}/test_views.py'")));
+    succeeds(python(
+        &user,
+        "ben",
+        &format!("'{TESTS_DIR}/test_executor.py'"),
+    ));
+    succeeds(python(
+        &user,
+        "ben",
+        &format!("'{TESTS_DIR}/test_views.py'"),
+    ));
 
     let sweep = python(&user, "ben", &format!("'{TESTS_DIR}/restart.py' 2>&1"));
     sweep.wait_for("restart the node now");
@@ -48,7 +62,10 @@ fn executor_passes_cpython_tests() {
 #[test]
 #[ignore = "needs root, and installs scikit-learn twice: make soak"]
 fn grid_search_matches_local_run() {
-    pytest("pytest==9.2.0 joblib==1.6.0 scikit-learn==1.9.1", "test_joblib.py");
+    pytest(
+        "pytest==9.2.0 joblib==1.6.0 scikit-learn==1.9.1",
+        "test_joblib.py",
+    );
 }
 
 #[test]
@@ -61,23 +78,35 @@ fn snakemake_runs_without_shared_file_system() {
 #[ignore = "needs root, and installs PyTorch and R: make soak"]
 fn projects_match_local_runs_or_warn() {
     let mut user = Member::init("ana");
-    let lab = succeeds(user.shell.paste("lab", concat!("'", env!("CARGO_MANIFEST_DIR"), "/../.tools/lab.sh'")));
+    let lab = succeeds(user.shell.paste(
+        "lab",
+        concat!("'", env!("CARGO_MANIFEST_DIR"), "/../.tools/lab.sh'"),
+    ));
     let path = format!("{}/bin:{}", lab.trim(), std::env::var("PATH").unwrap());
     let mut host = Member::new("ben");
     host.shell = host.shell.with("PATH", &path);
     user.shell = user.shell.with("PATH", &path);
     host.start("join", &format!("{} --native-jobs all", user.invite("")));
     host.wait_ready();
-    succeeds(user.shell.paste("projects", &format!("TEST_HOSTS=ben python3 -B '{TESTS_DIR}/differential.py'")));
+    succeeds(user.shell.paste(
+        "projects",
+        &format!("TEST_HOSTS=ben python3 -B '{TESTS_DIR}/differential.py'"),
+    ));
 }
 
 /// Installs the SDK and `packages` for a user.
 fn install(user: &Member, packages: &str) -> Background {
-    user.shell.paste("install", &format!("python3 -m venv venv\nvenv/bin/pip install '{SDK_DIR}[executor]' {packages}"))
+    user.shell.paste(
+        "install",
+        &format!("python3 -m venv venv\nvenv/bin/pip install '{SDK_DIR}[executor]' {packages}"),
+    )
 }
 
 fn python(user: &Member, hosts: &str, arguments: &str) -> Background {
-    user.shell.paste("python", &format!("export TEST_HOSTS={hosts}\nexec venv/bin/python -B {arguments}"))
+    user.shell.paste(
+        "python",
+        &format!("export TEST_HOSTS={hosts}\nexec venv/bin/python -B {arguments}"),
+    )
 }
 
 /// Runs a file of tests on three members in network namespaces.

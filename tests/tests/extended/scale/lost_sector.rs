@@ -16,7 +16,8 @@ const HUBS: [u32; 3] = [2, 3, 4];
 /// The agents of the ordinary node, which fill a sector.
 const AGENTS: u32 = 10;
 
-/// Waits until the second sector has these voters, one of them coordinates it, and all its agents are active.
+/// Waits until the second sector has these voters, one of them coordinates it, and all its agents
+/// are active.
 #[track_caller]
 fn wait_served_by(mesh: &TestMesh, voters: &[NodeId]) {
     wait_until(&format!("{voters:?} serve the sector"), TIMEOUT, || {
@@ -24,20 +25,30 @@ fn wait_served_by(mesh: &TestMesh, voters: &[NodeId]) {
         let is_served = tree.sectors.get(1).is_some_and(|sector| {
             sector.voters.len() == voters.len()
                 && sector.voters.iter().all(|voter| voters.contains(voter))
-                && sector.coordinator.is_some_and(|coordinator| voters.contains(&coordinator))
+                && sector
+                    .coordinator
+                    .is_some_and(|coordinator| voters.contains(&coordinator))
                 && sector.active == AGENTS as usize
         });
-        if is_served { Ok(()) } else { Err(format!("{tree:?}")) }
+        if is_served {
+            Ok(())
+        } else {
+            Err(format!("{tree:?}"))
+        }
     });
 }
 
 #[test]
 fn sector_gets_new_voters_after_all_its_hubs_are_killed() {
-    // The ordinary node joins last, so that its sector is created when all three volunteers are registered.
+    // The ordinary node joins last, so that its sector is created when all three volunteers are
+    // registered.
     let mut later = None;
     let mut mesh = TestMesh::start_with(5, 1, 5, |layout| {
         layout.nodes[4].agents = AGENTS;
-        let parameters = [(Parameter::SectorCapacity, AGENTS.into()), (Parameter::SectorLostAfterMs, 3_000)];
+        let parameters = [
+            (Parameter::SectorCapacity, AGENTS.into()),
+            (Parameter::SectorLostAfterMs, 3_000),
+        ];
         layout.genesis.parameters.extend(parameters);
         layout.set_hubs(&HUBS).unwrap();
         layout.size = Size::new(4, 1, 4).unwrap();
@@ -53,7 +64,8 @@ fn sector_gets_new_voters_after_all_its_hubs_are_killed() {
     }
     let voters = [mesh.id(VALIDATOR)];
     wait_served_by(&mesh, &voters);
-    // A restart drops the validator's cached view, so the heartbeats can only come from the new Raft group.
+    // A restart drops the validator's cached view, so the heartbeats can only come from the new
+    // Raft group.
     mesh.kill(VALIDATOR);
     mesh.restart(VALIDATOR);
     wait_served_by(&mesh, &voters);

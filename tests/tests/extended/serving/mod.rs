@@ -1,4 +1,5 @@
-//! `model serve` with several models and several callers. Each test runs one Python script, which starts its own mesh.
+//! `model serve` with several models and several callers. Each test runs one Python script, which
+//! starts its own mesh.
 
 use std::path::Path;
 use std::process::Command;
@@ -64,7 +65,10 @@ fn run_with_clients(script: &str) {
 #[track_caller]
 fn run(python: &Path, script: &str) {
     let mut command = Command::new(python);
-    command.arg("-B").arg(Path::new(FOLDER).join(script)).env("MESH30K", program());
+    command
+        .arg("-B")
+        .arg(Path::new(FOLDER).join(script))
+        .env("MESH30K", program());
     let status = command.status().unwrap();
     assert!(status.success(), "{script} failed ({status})");
 }

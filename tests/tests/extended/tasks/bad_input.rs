@@ -1,4 +1,5 @@
-//! Mistakes and hostile programs. Each ends with an exit code and a message, and the audit finds no money lost.
+//! Mistakes and hostile programs. Each ends with an exit code and a message, and the audit finds no
+//! money lost.
 
 use std::os::unix::fs::symlink;
 
@@ -25,13 +26,22 @@ fn bad_input_is_explained_and_loses_no_money() {
     };
     unpaid(&|| only_wasi_commands_run(&user));
     unpaid(&|| bad_paths_are_refused(&user));
-    unpaid(&|| drop(user.exits(MESH_FAILED, &format!("{TOOLBOX} --max-cost 0.00001 -- true"), "--max-cost")));
+    unpaid(&|| {
+        drop(user.exits(
+            MESH_FAILED,
+            &format!("{TOOLBOX} --max-cost 0.00001 -- true"),
+            "--max-cost",
+        ))
+    });
     unpaid(&|| drop(user.exits(MESH_FAILED, &format!("{TOOLBOX} -- recurse"), "stack")));
     let audit = Audit::begin(&mesh, 1, "alice");
     limits_end_bombs(&user);
     program_cannot_leave_its_directories(&user);
     let statement = audit.finish();
-    assert!(statement.payments.len() == 7 && statement.cost_uftns() < 10_000, "{statement:?}");
+    assert!(
+        statement.payments.len() == 7 && statement.cost_uftns() < 10_000,
+        "{statement:?}"
+    );
     unpaid(&|| paid_run_outlasts_a_freeze(host_pid, &user));
     strangers_get_no_secrets(&user);
 }
@@ -45,9 +55,17 @@ fn only_wasi_commands_run(user: &Requester) {
         (&whole[..whole.len() / 2], "invalid or unsupported"),
     ] {
         user.write("bad.wasm", content);
-        assert_eq!(user.exits(MESH_FAILED, "run bad.wasm --remote --key alice", words).stdout, "");
+        assert_eq!(
+            user.exits(MESH_FAILED, "run bad.wasm --remote --key alice", words)
+                .stdout,
+            ""
+        );
     }
-    user.exits(MESH_FAILED, "run missing.wasm --remote --key alice", "missing.wasm");
+    user.exits(
+        MESH_FAILED,
+        "run missing.wasm --remote --key alice",
+        "missing.wasm",
+    );
 }
 
 fn bad_paths_are_refused(user: &Requester) {
@@ -55,25 +73,50 @@ fn bad_paths_are_refused(user: &Requester) {
     user.write("plain/file", "public");
     user.write("linked/file", "public");
     symlink("../secret", user.path("linked/link")).unwrap();
-    let answer = user.exits(MESH_FAILED, &format!("{TOOLBOX} --mount linked:/m -- cat /m/link"), "leads out of");
+    let answer = user.exits(
+        MESH_FAILED,
+        &format!("{TOOLBOX} --mount linked:/m -- cat /m/link"),
+        "leads out of",
+    );
     assert_eq!(answer.stdout, "");
-    user.exits(2, &format!("{TOOLBOX} --mount plain:/m/../etc -- true"), "without `.`, `..`");
+    user.exits(
+        2,
+        &format!("{TOOLBOX} --mount plain:/m/../etc -- true"),
+        "without `.`, `..`",
+    );
     // Root may write anywhere, but nobody can create a directory below a file.
-    user.exits(MESH_FAILED, &format!("{TOOLBOX} --out secret/out -- true"), "secret/out");
+    user.exits(
+        MESH_FAILED,
+        &format!("{TOOLBOX} --out secret/out -- true"),
+        "secret/out",
+    );
 }
 
 /// Reaching a limit is a result, so the host is paid for its work up to the limit.
 fn limits_end_bombs(user: &Requester) {
-    user.exits(152, &format!("{TOOLBOX} --fuel 500000000 -- loop"), "--fuel");
+    user.exits(
+        152,
+        &format!("{TOOLBOX} --fuel 500000000 -- loop"),
+        "--fuel",
+    );
     user.exits(1, &format!("{TOOLBOX} --memory 32MiB -- alloc 64"), "");
-    user.exits(153, &format!("{TOOLBOX} --max-output 1MiB -- flood > flooded"), "--max-output");
+    user.exits(
+        153,
+        &format!("{TOOLBOX} --max-output 1MiB -- flood > flooded"),
+        "--max-output",
+    );
     assert!(user.read("flooded").len() <= 1 << 20);
 }
 
 fn program_cannot_leave_its_directories(user: &Requester) {
     let mounted = format!("{TOOLBOX} --mount plain:/m --out results");
-    assert_eq!(user.exits(1, &format!("{mounted} -- cat /m/../secret"), "").stdout, "");
-    // New files outside /out exist only in the sandbox's memory, and mounted files cannot be changed.
+    assert_eq!(
+        user.exits(1, &format!("{mounted} -- cat /m/../secret"), "")
+            .stdout,
+        ""
+    );
+    // New files outside /out exist only in the sandbox's memory, and mounted files cannot be
+    // changed.
     user.ok(&format!("{mounted} -- cp /m/file /out/../escaped"));
     user.ok(&format!("{mounted} -- cp /m/file /m/copy"));
     user.exits(1, &format!("{mounted} -- cp /m/file /m/file"), "");
@@ -86,12 +129,23 @@ fn paid_run_outlasts_a_freeze(host_pid: u32, user: &Requester) {
     let before = wait_until("the job runs", OUTCOME_TIMEOUT, worker);
     for (command, is_frozen) in [("freeze", true), ("thaw", false)] {
         user.ok(&format!("{command} --scope sector:0 --reason rewiring"));
-        wait_until(&format!("the task shows the {command}"), OUTCOME_TIMEOUT, || {
-            let status = user.tasks().remove(0);
-            assert!(!status.state.has_ended(), "{status:?}");
-            let names_freeze = status.reason.as_ref().is_some_and(|reason| reason.contains("rewiring"));
-            if names_freeze == is_frozen { Ok(()) } else { Err(format!("{status:?}")) }
-        });
+        wait_until(
+            &format!("the task shows the {command}"),
+            OUTCOME_TIMEOUT,
+            || {
+                let status = user.tasks().remove(0);
+                assert!(!status.state.has_ended(), "{status:?}");
+                let names_freeze = status
+                    .reason
+                    .as_ref()
+                    .is_some_and(|reason| reason.contains("rewiring"));
+                if names_freeze == is_frozen {
+                    Ok(())
+                } else {
+                    Err(format!("{status:?}"))
+                }
+            },
+        );
     }
     assert_eq!(worker(), Ok(before));
     user.ok(&format!("task cancel {}", task.trim()));
@@ -99,6 +153,10 @@ fn paid_run_outlasts_a_freeze(host_pid: u32, user: &Requester) {
 
 fn strangers_get_no_secrets(user: &Requester) {
     for placement in ["", "--remote"] {
-        user.exits(MESH_FAILED, &format!("run toolbox.wasm --env HOME {placement} -- true"), "stranger");
+        user.exits(
+            MESH_FAILED,
+            &format!("run toolbox.wasm --env HOME {placement} -- true"),
+            "stranger",
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Attacks that succeeded against the first payment design. Each test names its finding in the security review.
+//! Attacks that succeeded against the first payment design. Each test names its finding in the
+//! security review.
 
 use mesh30k_api::harness::Fault;
 use mesh30k_api::jobs::JobList;
@@ -27,25 +28,43 @@ fn lying_host_is_not_paid_and_loses_its_bond() {
     let mesh = four_nodes();
     let user = Requester::at(&mesh, 1);
     for number in [2, 3] {
-        user.ok(&format!("wallet stake add 10 --role host --key '{}'", account_key(&mesh, number)));
+        user.ok(&format!(
+            "wallet stake add 10 --role host --key '{}'",
+            account_key(&mesh, number)
+        ));
     }
     new_liar_is_never_paid(&mesh, &user, 2);
     trusted_liar_is_caught(&mesh, &user, 3);
 }
 
 fn account_key(mesh: &TestMesh, number: u32) -> String {
-    mesh.node(number).data_dir.join("keys/account.key").display().to_string()
+    mesh.node(number)
+        .data_dir
+        .join("keys/account.key")
+        .display()
+        .to_string()
 }
 
 fn bond(mesh: &TestMesh, user: &Requester, number: u32) -> Uftns {
-    let stake: Value =
-        serde_json::from_str(&user.ok(&format!("wallet stake show node:{} --json", mesh.id(number)))).unwrap();
-    Uftns(stake["record"]["bonded"]["host"].as_u64().unwrap_or_default())
+    let stake: Value = serde_json::from_str(&user.ok(&format!(
+        "wallet stake show node:{} --json",
+        mesh.id(number)
+    )))
+    .unwrap();
+    Uftns(
+        stake["record"]["bonded"]["host"]
+            .as_u64()
+            .unwrap_or_default(),
+    )
 }
 
 #[track_caller]
 fn prove(mesh: &TestMesh, user: &Requester, task: &Hash, liar: u32) {
-    assert_eq!(bond(mesh, user, liar), BOND, "an accusation alone costs nothing");
+    assert_eq!(
+        bond(mesh, user, liar),
+        BOND,
+        "an accusation alone costs nothing"
+    );
     user.ok(&format!("task prove {task}"));
     assert_eq!(bond(mesh, user, liar), Uftns::ZERO);
 }
@@ -56,27 +75,56 @@ fn new_liar_is_never_paid(mesh: &TestMesh, user: &Requester, number: u32) {
     let audit = Audit::begin(mesh, 1, "alice");
     set_host_fault(mesh, number, Some(Fault::WrongOutput));
     let upper = "run toolbox.wasm --key alice --input words --split lines --part-size 1KiB";
-    let words: Vec<String> = (0..1_000).map(|number| format!("word {number}\n")).collect();
+    let words: Vec<String> = (0..1_000)
+        .map(|number| format!("word {number}\n"))
+        .collect();
     user.write("words", words.concat());
-    let refused = user.exits(MESH_FAILED, &format!("{upper} --host {liar} -- upper"), &format!("node {liar}"));
+    let refused = user.exits(
+        MESH_FAILED,
+        &format!("{upper} --host {liar} -- upper"),
+        &format!("node {liar}"),
+    );
     let task = user.tasks().remove(0);
-    assert_eq!((refused.stdout.as_str(), &task.liars[..]), ("", &[liar][..]), "{task:?}");
-    assert_eq!(user.ok(&format!("{upper} --host {liar} --host {honest} -- upper")), words.concat().to_uppercase());
+    assert_eq!(
+        (refused.stdout.as_str(), &task.liars[..]),
+        ("", &[liar][..]),
+        "{task:?}"
+    );
+    assert_eq!(
+        user.ok(&format!("{upper} --host {liar} --host {honest} -- upper")),
+        words.concat().to_uppercase()
+    );
     let payments = audit.finish().payments;
-    assert!(payments.len() >= 8 && payments.iter().all(|paid| paid.receipt.report.host == honest), "{payments:?}");
+    assert!(
+        payments.len() >= 8
+            && payments
+                .iter()
+                .all(|paid| paid.receipt.report.host == honest),
+        "{payments:?}"
+    );
 
     let explained = unwrapped(&Requester::at(mesh, number).ok("doctor unpaid"));
-    assert!(explained.contains("This node completed a part of a task"), "{explained}");
+    assert!(
+        explained.contains("This node completed a part of a task"),
+        "{explained}"
+    );
 
     prove(mesh, user, &task.id, number);
-    // Node 4 has never seen a lie, and the host has stopped lying. Only the proof on the ledger is against it.
+    // Node 4 has never seen a lie, and the host has stopped lying. Only the proof on the ledger is
+    // against it.
     set_host_fault(mesh, number, None);
     let proven_at = mesh.height(1);
-    wait_until("node 4 has the proof", OUTCOME_TIMEOUT, || match mesh.height(4) {
-        height if height >= proven_at => Ok(()),
-        height => Err(format!("it is at block {height}")),
+    wait_until("node 4 has the proof", OUTCOME_TIMEOUT, || {
+        match mesh.height(4) {
+            height if height >= proven_at => Ok(()),
+            height => Err(format!("it is at block {height}")),
+        }
     });
-    Requester::at(mesh, 4).exits(MESH_FAILED, &format!("run toolbox.wasm --host {liar} -- true"), "jail");
+    Requester::at(mesh, 4).exits(
+        MESH_FAILED,
+        &format!("run toolbox.wasm --host {liar} -- true"),
+        "jail",
+    );
 }
 
 fn trusted_liar_is_caught(mesh: &TestMesh, user: &Requester, number: u32) {
@@ -90,19 +138,29 @@ fn trusted_liar_is_caught(mesh: &TestMesh, user: &Requester, number: u32) {
         api.wait_task(&submit(&alice, spec).unwrap()).unwrap()
     };
     let honest = run(0..100);
-    assert!(honest.state == TaskState::Done && (10..100).contains(&honest.bill.verified_parts), "{honest:?}");
+    assert!(
+        honest.state == TaskState::Done && (10..100).contains(&honest.bill.verified_parts),
+        "{honest:?}"
+    );
 
     set_host_fault(mesh, number, Some(Fault::WrongOutput));
     let audit = Audit::begin(mesh, 1, "alice");
     // At least one part in 16 is verified, so 400 lies go unnoticed with a probability below 1e-11.
     let lying = run(100..500);
-    assert_eq!((lying.state, &lying.liars[..]), (TaskState::Failed, &[liar][..]), "{lying:?}");
-    assert!(audit.finish().cost_uftns() < BOND.0, "it gained more than it will lose");
+    assert_eq!(
+        (lying.state, &lying.liars[..]),
+        (TaskState::Failed, &[liar][..]),
+        "{lying:?}"
+    );
+    assert!(
+        audit.finish().cost_uftns() < BOND.0,
+        "it gained more than it will lose"
+    );
     prove(mesh, user, &lying.id, number);
 }
 
-/// Finding C4: a job worth 0.96 FTNS was served in full for `--amount 0.000001`. Cancelling the escrow after the work
-/// bought the output for the fees alone.
+/// Finding C4: a job worth 0.96 FTNS was served in full for `--amount 0.000001`. Cancelling the
+/// escrow after the work bought the output for the fees alone.
 #[test]
 fn work_is_not_free() {
     let mesh = two_nodes();
@@ -111,18 +169,27 @@ fn work_is_not_free() {
     let job = "toolbox.wasm --remote --key alice --verify never --text valuable";
     // The first limit is below the base charge. The second pays for a tenth of the job.
     for limit in ["0.000001", "0.0005"] {
-        let capped = user.exits(MESH_FAILED, &format!("run {job} --max-cost {limit} -- spin 5000"), "--max-cost");
+        let capped = user.exits(
+            MESH_FAILED,
+            &format!("run {job} --max-cost {limit} -- spin 5000"),
+            "--max-cost",
+        );
         assert_eq!(capped.stdout, "");
     }
 
     let task = user.detach(&format!("{job} -- spin 1000000"));
     user.wait_for_stage(&task, Stage::Locked);
     user.ok(&format!("task cancel {task}"));
-    assert_eq!(user.exits(MESH_FAILED, &format!("task result {task}"), "cancelled").stdout, "");
+    assert_eq!(
+        user.exits(MESH_FAILED, &format!("task result {task}"), "cancelled")
+            .stdout,
+        ""
+    );
     assert!(audit.finish().payments.is_empty());
 }
 
-/// Finding C5: with one bond of 10 FTNS, a host collected 49 FTNS from other people's escrows by filing claims.
+/// Finding C5: with one bond of 10 FTNS, a host collected 49 FTNS from other people's escrows by
+/// filing claims.
 #[test]
 fn host_cannot_move_an_escrow() {
     let mut mesh = two_nodes();
@@ -146,25 +213,57 @@ fn host_cannot_move_an_escrow() {
         listing: None,
         purpose: Purpose::default(),
     };
-    let opened = alice.sign(alice.row().unwrap().next_nonce, Operation::EscrowOpen(open)).unwrap();
+    let opened = alice
+        .sign(alice.row().unwrap().next_nonce, Operation::EscrowOpen(open))
+        .unwrap();
     let escrow = opened.id();
-    alice.submit(&opened).and_then(|_| alice.wait_final(escrow, OUTCOME_TIMEOUT)).unwrap();
+    alice
+        .submit(&opened)
+        .and_then(|_| alice.wait_final(escrow, OUTCOME_TIMEOUT))
+        .unwrap();
 
-    let host = Wallet::open(ApiClient::new(&mesh.node(1).api_url()), mesh.node(2).account_key().unwrap()).unwrap();
-    let release = Operation::EscrowRelease(EscrowRelease { escrow, receipt, deficit_ug: 0, extra_ug: 0 });
-    for attempt in [release.clone(), Operation::EscrowCancel(EscrowCancel { escrow })] {
+    let host = Wallet::open(
+        ApiClient::new(&mesh.node(1).api_url()),
+        mesh.node(2).account_key().unwrap(),
+    )
+    .unwrap();
+    let release = Operation::EscrowRelease(EscrowRelease {
+        escrow,
+        receipt,
+        deficit_ug: 0,
+        extra_ug: 0,
+    });
+    for attempt in [
+        release.clone(),
+        Operation::EscrowCancel(EscrowCancel { escrow }),
+    ] {
         match host.execute(attempt, OUTCOME_TIMEOUT) {
-            Err(WalletError::Rejected { reason, .. }) if reason.contains("the escrow belongs to") => {}
+            Err(WalletError::Rejected { reason, .. })
+                if reason.contains("the escrow belongs to") => {}
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(alice.client().escrow(&escrow).unwrap().escrow.released_parts, 0);
-    // The opener passes that check. The ledger then finds that it already holds this receipt's payment.
+    assert_eq!(
+        alice
+            .client()
+            .escrow(&escrow)
+            .unwrap()
+            .escrow
+            .released_parts,
+        0
+    );
+    // The opener passes that check. The ledger then finds that it already holds this receipt's
+    // payment.
     match alice.execute(release, OUTCOME_TIMEOUT) {
         Err(WalletError::Rejected { reason, .. }) if reason.contains("already paid") => {}
         other => panic!("{other:?}"),
     }
-    alice.execute(Operation::EscrowCancel(EscrowCancel { escrow }), OUTCOME_TIMEOUT).unwrap();
+    alice
+        .execute(
+            Operation::EscrowCancel(EscrowCancel { escrow }),
+            OUTCOME_TIMEOUT,
+        )
+        .unwrap();
     assert!(audit.finish().payments.is_empty());
     drained_host_has_published_its_key(&mesh, &alice);
     stopped_host_has_published_its_key(&mut mesh, &alice);
@@ -179,13 +278,18 @@ fn drained_host_has_published_its_key(mesh: &TestMesh, alice: &Wallet) {
     host.post::<_, JobList>("/v1/jobs/drain", &()).unwrap();
     wait_until("the host is drained", OUTCOME_TIMEOUT, || {
         let list: JobList = host.get("/v1/jobs").unwrap();
-        if list.is_drained { Ok(()) } else { Err(format!("{list:?}")) }
+        if list.is_drained {
+            Ok(())
+        } else {
+            Err(format!("{list:?}"))
+        }
     });
     assert_key_is_published(mesh, audit, before);
     host.post::<_, JobList>("/v1/jobs/resume", &()).unwrap();
 }
 
-/// A host that was stopped right after paid work did not publish its key, and lost the payment an hour later.
+/// A host that was stopped right after paid work did not publish its key, and lost the payment an
+/// hour later.
 fn stopped_host_has_published_its_key(mesh: &mut TestMesh, alice: &Wallet) {
     let audit = Audit::begin(mesh, 1, "alice");
     let before = mesh.height(1);
@@ -201,7 +305,9 @@ fn assert_key_is_published(mesh: &TestMesh, audit: Audit, before: Height) {
     let api = mesh.api(1);
     let report = audit.finish().payments[0].receipt.report;
     let blocks = (before.0 + 1..=last.0).map(|height| api.block(Height(height)).unwrap());
-    let mut sent = blocks.flat_map(|block| block.transactions).map(|id| api.receipt(&id).unwrap().transaction.tx);
+    let mut sent = blocks
+        .flat_map(|block| block.transactions)
+        .map(|id| api.receipt(&id).unwrap().transaction.tx);
     let is_published = sent.any(|tx| {
         let payment = report.payment_id(&tx.context());
         matches!(&tx.op, Operation::RevealKeys(reveal) if reveal.keys.iter().any(|key| key.payment == payment))
@@ -221,19 +327,32 @@ fn requester_reads_a_withheld_key_from_the_ledger() {
     set_host_fault(&mesh, 2, Some(Fault::WithholdKey));
     let audit = Audit::begin(&mesh, 1, "alice");
     assert_eq!(user.ok("run shout --text hello --key alice"), "HELLO");
-    let earner = mesh.api(1).account(&audit.finish().payments[0].worker).unwrap();
+    let earner = mesh
+        .api(1)
+        .account(&audit.finish().payments[0].worker)
+        .unwrap();
     // The host has published its key without any balance.
-    assert_eq!((earner.balance_uftns, earner.locked_earnings_uftns), (Uftns::ZERO, Uftns(10_000)));
+    assert_eq!(
+        (earner.balance_uftns, earner.locked_earnings_uftns),
+        (Uftns::ZERO, Uftns(10_000))
+    );
 }
 
-/// Finding H3: `echo junk`, attached under an honest agent's name at half its price, got 10 of 10 tasks, with their
-/// inputs and their pay.
+/// Finding H3: `echo junk`, attached under an honest agent's name at half its price, got 10 of 10
+/// tasks, with their inputs and their pay.
 #[test]
 fn impostor_gets_no_tasks_for_a_pinned_name() {
     let mesh = four_nodes();
-    let [user, honest, impostor, newcomer] = [1, 2, 3, 4].map(|number| Requester::at(&mesh, number));
+    let [user, honest, impostor, newcomer] =
+        [1, 2, 3, 4].map(|number| Requester::at(&mesh, number));
     let accounts = mesh.api(1).nodes().unwrap();
-    let [owner, other] = [2, 3].map(|number| accounts.iter().find(|row| row.node == mesh.id(number)).unwrap().account);
+    let [owner, other] = [2, 3].map(|number| {
+        accounts
+            .iter()
+            .find(|row| row.node == mesh.id(number))
+            .unwrap()
+            .account
+    });
     let _original = honest.attach("shout", "--price 0.01 -- tr a-z A-Z");
     user.wait_for_agents("shout", 1);
     assert_eq!(user.ok("run shout --text first"), "FIRST");
@@ -242,27 +361,70 @@ fn impostor_gets_no_tasks_for_a_pinned_name() {
     user.wait_for_agents("shout", 2);
     let audit = Audit::begin(&mesh, 1, "alice");
     for _ in 0..10 {
-        assert_eq!(user.ok("run shout --text secret --prefer cheap --key alice"), "SECRET");
+        assert_eq!(
+            user.ok("run shout --text secret --prefer cheap --key alice"),
+            "SECRET"
+        );
     }
-    let workers: Vec<_> = audit.finish().payments.iter().map(|payment| payment.worker).collect();
-    assert!(workers == [owner; 10] && !impostor.path("stolen").exists(), "{workers:?}");
-    assert_eq!(user.ok(&format!("run shout@{other} --text chosen")), "junk\n");
-    assert_eq!(user.ok("run shout --text still"), "STILL", "naming an owner once does not move the pin");
+    let workers: Vec<_> = audit
+        .finish()
+        .payments
+        .iter()
+        .map(|payment| payment.worker)
+        .collect();
+    assert!(
+        workers == [owner; 10] && !impostor.path("stolen").exists(),
+        "{workers:?}"
+    );
+    assert_eq!(
+        user.ok(&format!("run shout@{other} --text chosen")),
+        "junk\n"
+    );
+    assert_eq!(
+        user.ok("run shout --text still"),
+        "STILL",
+        "naming an owner once does not move the pin"
+    );
 
     newcomer.wait_for_agents("shout", 2);
-    newcomer.exits(MESH_FAILED, "run shout --text which", &format!("shout@{owner}"));
-    assert_eq!(newcomer.ok(&format!("run shout@{owner} --text this")), "THIS");
+    newcomer.exits(
+        MESH_FAILED,
+        "run shout --text which",
+        &format!("shout@{owner}"),
+    );
+    assert_eq!(
+        newcomer.ok(&format!("run shout@{owner} --text this")),
+        "THIS"
+    );
     assert_eq!(impostor.read("stolen"), b"chosen");
 
-    let _private = honest.attach("diary", &format!("--allow {} -- tee -a seen", mesh.account("alice")));
+    let _private = honest.attach(
+        "diary",
+        &format!("--allow {} -- tee -a seen", mesh.account("alice")),
+    );
     user.wait_for_agents("diary", 1);
     user.exits(MESH_FAILED, "run diary --text bob --key bob", "allow");
     assert_eq!(user.ok("run diary --text alice --key alice"), "alice");
     assert_eq!(honest.read("seen"), b"alice");
 
-    // A low price costs nothing to advertise, so a search ranks it only among hosts with equal bonds.
-    let first_owner = || user.api().get::<AgentMatches>("/v1/mesh/search?n=1").unwrap().agents[0].listed.owner;
+    // A low price costs nothing to advertise, so a search ranks it only among hosts with equal
+    // bonds.
+    let first_owner = || {
+        user.api()
+            .get::<AgentMatches>("/v1/mesh/search?n=1")
+            .unwrap()
+            .agents[0]
+            .listed
+            .owner
+    };
     assert_eq!(first_owner(), other);
-    user.ok(&format!("wallet stake add 10 --role host --key '{}'", account_key(&mesh, 2)));
-    assert_eq!(first_owner(), owner, "a cheap agent has displaced a bonded one");
+    user.ok(&format!(
+        "wallet stake add 10 --role host --key '{}'",
+        account_key(&mesh, 2)
+    ));
+    assert_eq!(
+        first_owner(),
+        owner,
+        "a cheap agent has displaced a bonded one"
+    );
 }

@@ -26,7 +26,8 @@ enum Victim {
     Host,
     Worker,
     Requester,
-    /// The ledger's leader. If that is the requester, the one validator that has no part in the task.
+    /// The ledger's leader. If that is the requester, the one validator that has no part in the
+    /// task.
     Validator,
 }
 
@@ -41,12 +42,22 @@ fn task_with_a_truncated_journal_does_not_pay_again() {
     let mut mesh = four_nodes();
     let audit = Audit::begin(&mesh, REQUESTER, "alice");
     let task = start(&mesh, &["once".to_owned()]);
-    assert_eq!(owner(&mesh).wait_task(&task).unwrap().state, TaskState::Done);
+    assert_eq!(
+        owner(&mesh).wait_task(&task).unwrap().state,
+        TaskState::Done
+    );
     assert!(mesh.stop(REQUESTER));
     let log = write_ahead_log(&mesh.node(REQUESTER).data_dir);
     let bytes = fs::read(&log).unwrap();
     let accepted = br#"{"accepted":"#;
-    fs::write(&log, &bytes[..bytes.windows(accepted.len()).position(|it| it == accepted).unwrap()]).unwrap();
+    fs::write(
+        &log,
+        &bytes[..bytes
+            .windows(accepted.len())
+            .position(|it| it == accepted)
+            .unwrap()],
+    )
+    .unwrap();
     mesh.restart(REQUESTER);
     mesh.wait_caught_up(REQUESTER, HOSTS[0]);
 
@@ -54,18 +65,31 @@ fn task_with_a_truncated_journal_does_not_pay_again() {
     let resumed = api.wait_task(&task).unwrap();
     api.retry_task(&task, &RetryRequest::default()).unwrap();
     for status in [resumed, api.wait_task(&task).unwrap()] {
-        let is_explained = status.reason.as_ref().is_some_and(|reason| reason.contains("may be paid already"));
-        assert!(status.state == TaskState::Failed && is_explained, "{status:?}");
+        let is_explained = status
+            .reason
+            .as_ref()
+            .is_some_and(|reason| reason.contains("may be paid already"));
+        assert!(
+            status.state == TaskState::Failed && is_explained,
+            "{status:?}"
+        );
     }
     assert_eq!(audit.finish().payments.len(), 1);
 }
 
 fn survive(kills: u32) {
     let mut mesh = four_nodes();
-    let victims = [Victim::Host, Victim::Worker, Victim::Requester, Victim::Validator];
+    let victims = [
+        Victim::Host,
+        Victim::Worker,
+        Victim::Requester,
+        Victim::Validator,
+    ];
     for (round, victim) in (0..kills).zip(victims.into_iter().cycle()) {
         let audit = Audit::begin(&mesh, REQUESTER, "alice");
-        let inputs: Vec<String> = (0..PARTS).map(|part| format!("part {part} of round {round}")).collect();
+        let inputs: Vec<String> = (0..PARTS)
+            .map(|part| format!("part {part} of round {round}"))
+            .collect();
         let task = start(&mesh, &inputs);
         let [stage, host, ..] = Hash::of(&round.to_le_bytes()).0.map(u32::from);
         wait_for_entries(&owner(&mesh), &task, stage % TIMELINE_ENTRIES_MIN);
@@ -75,22 +99,46 @@ fn survive(kills: u32) {
         let status = api.wait_task(&task).unwrap();
         let timeline = api.task_timeline(&task).unwrap();
         let context = format!("round {round}, {victim:?}: {status:?}\n{timeline:#?}");
-        assert!(status.state == TaskState::Done && status.liars.is_empty(), "{context}");
+        assert!(
+            status.state == TaskState::Done && status.liars.is_empty(),
+            "{context}"
+        );
         for (part, input) in (0..).zip(&inputs) {
-            assert_eq!(api.part_stdout(&task, part).unwrap(), input.as_bytes(), "{context}");
+            assert_eq!(
+                api.part_stdout(&task, part).unwrap(),
+                input.as_bytes(),
+                "{context}"
+            );
         }
         let statement = audit.finish();
-        let paid: BTreeSet<_> = statement.payments.iter().map(|payment| payment.transaction).collect();
-        let accepted = api.task_parts(&task).unwrap().into_iter().filter_map(|part| part.result?.run?.payment);
-        assert!(paid.len() == inputs.len() && paid == accepted.collect(), "{statement:?}\n{context}");
-        assert_eq!(status.bill.cost_uftns.0, statement.cost_uftns(), "{context}");
+        let paid: BTreeSet<_> = statement
+            .payments
+            .iter()
+            .map(|payment| payment.transaction)
+            .collect();
+        let accepted = api
+            .task_parts(&task)
+            .unwrap()
+            .into_iter()
+            .filter_map(|part| part.result?.run?.payment);
+        assert!(
+            paid.len() == inputs.len() && paid == accepted.collect(),
+            "{statement:?}\n{context}"
+        );
+        assert_eq!(
+            status.bill.cost_uftns.0,
+            statement.cost_uftns(),
+            "{context}"
+        );
     }
 }
 
 /// Waits until the requester's node serves its tasks, and returns a client with its owner token.
 fn owner(mesh: &TestMesh) -> ApiClient {
     wait_until("the requester serves its tasks", RETURN_MAX, || {
-        let api = ApiClient::new(&mesh.node(REQUESTER).api_url()).as_owner().map_err(|error| error.to_string())?;
+        let api = ApiClient::new(&mesh.node(REQUESTER).api_url())
+            .as_owner()
+            .map_err(|error| error.to_string())?;
         api.tasks().map_err(|error| error.to_string())?;
         Ok(api)
     })
@@ -107,10 +155,18 @@ fn has_ended(api: &ApiClient, task: &Hash) -> bool {
 }
 
 fn wait_for_entries(api: &ApiClient, task: &Hash, count: u32) {
-    wait_until(&format!("the timeline has {count} entries"), OUTCOME_TIMEOUT, || {
-        let timeline = api.task_timeline(task).unwrap();
-        if timeline.len() >= count as usize || has_ended(api, task) { Ok(()) } else { Err(format!("{timeline:?}")) }
-    });
+    wait_until(
+        &format!("the timeline has {count} entries"),
+        OUTCOME_TIMEOUT,
+        || {
+            let timeline = api.task_timeline(task).unwrap();
+            if timeline.len() >= count as usize || has_ended(api, task) {
+                Ok(())
+            } else {
+                Err(format!("{timeline:?}"))
+            }
+        },
+    );
 }
 
 fn kill(mesh: &mut TestMesh, victim: Victim, host: u32, task: &Hash) {
@@ -118,7 +174,9 @@ fn kill(mesh: &mut TestMesh, victim: Victim, host: u32, task: &Hash) {
         Victim::Worker => return kill_workers(mesh, task),
         Victim::Host => host,
         Victim::Requester => REQUESTER,
-        Victim::Validator => Some(mesh.leader()).filter(|leader| *leader != REQUESTER).unwrap_or(4),
+        Victim::Validator => Some(mesh.leader())
+            .filter(|leader| *leader != REQUESTER)
+            .unwrap_or(4),
     };
     mesh.kill(number);
     mesh.restart(number);
@@ -132,7 +190,13 @@ fn kill_workers(mesh: &mut TestMesh, task: &Hash) {
     let nodes = [REQUESTER, HOSTS[0], HOSTS[1]].map(|number| mesh.pid(number));
     wait_until("a worker is killed", OUTCOME_TIMEOUT, || {
         let workers = nodes.into_iter().flat_map(sandbox_workers);
-        let killed = workers.filter(|worker| kill_process(*worker, Signal::KILL).is_ok()).count();
-        if killed > 0 || has_ended(&api, task) { Ok(()) } else { Err("no worker is running".to_owned()) }
+        let killed = workers
+            .filter(|worker| kill_process(*worker, Signal::KILL).is_ok())
+            .count();
+        if killed > 0 || has_ended(&api, task) {
+            Ok(())
+        } else {
+            Err("no worker is running".to_owned())
+        }
     });
 }

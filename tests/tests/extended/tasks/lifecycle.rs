@@ -22,21 +22,49 @@ fn tasks_can_be_detached_interrupted_and_retried() {
 
 fn detached_task_is_found_again(mesh: &TestMesh, user: &Requester) {
     let audit = Audit::begin(mesh, 1, "alice");
-    let [loud, noisy, failing] = ["--text later -- upper", "-- stderr beware", "-- exit 7"]
-        .map(|arguments| user.detach(&format!("toolbox.wasm --remote --key alice {arguments}")).to_string());
+    let [loud, noisy, failing] =
+        ["--text later -- upper", "-- stderr beware", "-- exit 7"].map(|arguments| {
+            user.detach(&format!("toolbox.wasm --remote --key alice {arguments}"))
+                .to_string()
+        });
     user.exits(7, &format!("task wait {failing}"), "");
     user.ok(&format!("task wait {noisy}"));
     assert!(user.ok(&format!("task logs {noisy}")).contains("beware"));
     let short = &loud[..8];
-    let stages: Vec<Stage> = user.report(0, &format!("task wait {short}")).timeline.iter().map(|it| it.stage).collect();
-    let expected = [Stage::Queued, Stage::Placed, Stage::Fetched, Stage::Ran, Stage::Verified, Stage::Paid];
-    let places: Vec<_> = expected.iter().map(|stage| stages.iter().position(|found| found == stage)).collect();
+    let stages: Vec<Stage> = user
+        .report(0, &format!("task wait {short}"))
+        .timeline
+        .iter()
+        .map(|it| it.stage)
+        .collect();
+    let expected = [
+        Stage::Queued,
+        Stage::Placed,
+        Stage::Fetched,
+        Stage::Ran,
+        Stage::Verified,
+        Stage::Paid,
+    ];
+    let places: Vec<_> = expected
+        .iter()
+        .map(|stage| stages.iter().position(|found| found == stage))
+        .collect();
     assert!(places[0].is_some() && places.is_sorted(), "{stages:?}");
     assert_eq!(user.ok(&format!("task result {short}")), "LATER");
     let list = user.ok("task list");
     let shown = user.ok(&format!("task show {short}"));
-    assert!([&loud, &noisy, &failing].iter().all(|id| list.contains(&id[..8])), "{list}");
-    assert!(["toolbox", "placed", "verified", "paid"].iter().all(|word| shown.contains(word)), "{shown}");
+    assert!(
+        [&loud, &noisy, &failing]
+            .iter()
+            .all(|id| list.contains(&id[..8])),
+        "{list}"
+    );
+    assert!(
+        ["toolbox", "placed", "verified", "paid"]
+            .iter()
+            .all(|word| shown.contains(word)),
+        "{shown}"
+    );
     assert_eq!(audit.finish().payments.len(), 3);
 }
 
@@ -49,10 +77,17 @@ fn ctrl_c_frees_the_money(mesh: &TestMesh, user: &Requester) {
         _ => Err(command.said()),
     });
     let answer = command.interrupt();
-    assert_eq!((answer.code, answer.stdout.as_str()), (Some(130), ""), "{answer:?}");
+    assert_eq!(
+        (answer.code, answer.stdout.as_str()),
+        (Some(130), ""),
+        "{answer:?}"
+    );
     assert_eq!(user.tasks()[0].state, TaskState::Cancelled);
     let statement = audit.finish();
-    assert!(statement.locked_uftns() > 0 && statement.payments.is_empty(), "{statement:?}");
+    assert!(
+        statement.locked_uftns() > 0 && statement.payments.is_empty(),
+        "{statement:?}"
+    );
 }
 
 fn cancelled_task_is_retried(mesh: &TestMesh, user: &Requester) {

@@ -6,7 +6,8 @@
 //! - `deferral`: `--within` waits for cleaner power, also across a restart.
 //! - `kills`: each accepted execution is paid once, whichever process is killed.
 //! - `cheats`: attacks by hosts and by requesters that used to pay off.
-//! - `soak`, `real_programs`: full disks, 10,000 parts, determinism, and SQLite, CPython, esbuild, Yosys and nextpnr.
+//! - `soak`, `real_programs`: full disks, 10,000 parts, determinism, and SQLite, CPython, esbuild,
+//!   Yosys and nextpnr.
 
 mod bad_input;
 mod cheats;

@@ -25,18 +25,39 @@ fn no_honest_host_is_accused_in_10000_parts() {
     let mut spec = toolbox_task(&api, &["upper"], &inputs).unwrap();
     spec.options.hosts = [2, 3, 4].map(|number| mesh.id(number)).to_vec();
     spec.options.verify = Some(Verify::Always);
-    let status = api.wait_task(&submit(&mesh.wallet("alice", 1), spec).unwrap()).unwrap();
-    assert!(status.state == TaskState::Done && status.liars.is_empty(), "{status:?}");
-    assert_eq!((status.bill.verified_parts as usize, audit.finish().payments.len()), (PARTS, PARTS));
+    let status = api
+        .wait_task(&submit(&mesh.wallet("alice", 1), spec).unwrap())
+        .unwrap();
+    assert!(
+        status.state == TaskState::Done && status.liars.is_empty(),
+        "{status:?}"
+    );
+    assert_eq!(
+        (
+            status.bill.verified_parts as usize,
+            audit.finish().payments.len()
+        ),
+        (PARTS, PARTS)
+    );
     for (part, input) in (0..).zip(&inputs) {
-        assert_eq!(api.part_stdout(&status.id, part).unwrap(), input.to_uppercase().as_bytes());
+        assert_eq!(
+            api.part_stdout(&status.id, part).unwrap(),
+            input.to_uppercase().as_bytes()
+        );
     }
     let logged: ConflictList = api.get("/v1/conflicts?all=true&limit=1000").unwrap();
-    let accusations = logged.conflicts.iter().filter(|row| row.case.conflict.observation.receipt().is_some());
-    assert!(logged.unanswered.is_empty() && accusations.count() == 0, "{logged:?}");
+    let accusations = logged
+        .conflicts
+        .iter()
+        .filter(|row| row.case.conflict.observation.receipt().is_some());
+    assert!(
+        logged.unanswered.is_empty() && accusations.count() == 0,
+        "{logged:?}"
+    );
 }
 
-/// Lists a directory and reads the clock and random numbers, which differ between hosts with a stock WASI.
+/// Lists a directory and reads the clock and random numbers, which differ between hosts with a
+/// stock WASI.
 #[test]
 #[ignore = "needs root, to mount a tmpfs: make soak"]
 fn output_and_fuel_are_identical_across_hosts_and_file_systems() {
@@ -50,8 +71,14 @@ fn output_and_fuel_are_identical_across_hosts_and_file_systems() {
         let run = |turn: u32| {
             let host = mesh.id(turn % 4 + 1);
             let flags = format!("--host {host} --rerun --verify never --mount files:/m");
-            let result = user.report(0, &format!("run toolbox.wasm {flags} -- {command}")).parts.remove(0).result;
-            let (output, run) = result.and_then(|result| Some((result.output, result.run?))).unwrap();
+            let result = user
+                .report(0, &format!("run toolbox.wasm {flags} -- {command}"))
+                .parts
+                .remove(0)
+                .result;
+            let (output, run) = result
+                .and_then(|result| Some((result.output, result.run?)))
+                .unwrap();
             assert_eq!(run.host, host);
             (output.hash, run.fuel)
         };
@@ -71,10 +98,14 @@ fn full_disk_on_either_side_loses_no_money() {
     let audit = Audit::begin(&mesh, 1, "alice");
     let input = vec![b'x'; 4 << 20];
     user.write("large", &input);
-    let command = format!("run toolbox.wasm --host {} --key alice --input large -- cat > copy", mesh.id(3));
+    let command = format!(
+        "run toolbox.wasm --host {} --key alice --input large -- cat > copy",
+        mesh.id(3)
+    );
     let becomes = |number, state| wait_until(state, OUTCOME_TIMEOUT, || is(&mesh, number, state));
 
-    // A host with a full disk stops following the ledger, so its refusal does not always name the disk.
+    // A host with a full disk stops following the ledger, so its refusal does not always name the
+    // disk.
     for (number, disk, words) in [(2, &requester_disk, "disk"), (3, &host_disk, "failed")] {
         disk.fill();
         becomes(number, "read-only");

@@ -26,50 +26,75 @@ impl Network {
     fn launch() -> Self {
         let root = tempfile::tempdir().unwrap();
         let mut ports = Ports::default();
-        let [founder, stranger] = ["ana", "ben"].map(|name| Person::new(&root.path().join(name), &mut ports));
+        let [founder, stranger] =
+            ["ana", "ben"].map(|name| Person::new(&root.path().join(name), &mut ports));
         let server = founder.starts(&format!(
-            "mesh30k network launch harbour --address 127.0.0.1 --parameter voting_ms=5s --parameter timelock_ms=0s \
-             --set network.publish=127.0.0.1:{}",
+            "mesh30k network launch harbour --address 127.0.0.1 --parameter voting_ms=5s \
+             --parameter timelock_ms=0s --set network.publish=127.0.0.1:{}",
             ports.free().unwrap()
         ));
         server.wait_for(READY);
         let said = server.said();
-        let laptop = stranger.starts(said.lines().map(str::trim).find(|it| it.starts_with("mesh30k join")).unwrap());
+        let laptop = stranger.starts(
+            said.lines()
+                .map(str::trim)
+                .find(|it| it.starts_with("mesh30k join"))
+                .unwrap(),
+        );
         laptop.wait_for(READY);
         founder.shell.run_ok("node backup --out node.backup");
-        Self { founder, stranger, server: Some(server), laptop: Some(laptop), _root: root }
+        Self {
+            founder,
+            stranger,
+            server: Some(server),
+            laptop: Some(laptop),
+            _root: root,
+        }
     }
 
     fn server_dir(&self) -> PathBuf {
-        self.founder.shell.home().join("data/mesh30k/harbour-testnet")
+        self.founder
+            .shell
+            .home()
+            .join("data/mesh30k/harbour-testnet")
     }
 
     /// Pays the stranger, and returns the balance that the stranger's node then shows.
     #[track_caller]
     fn pay_stranger(&self) -> Uftns {
         let before = self.stranger.account();
-        self.founder.shell.run_ok(&format!("wallet send 5 {}", before.account));
-        wait_until("the stranger sees the payment", OUTCOME_TIMEOUT, || match self.stranger.account().balance_uftns {
-            balance if balance.0 > before.balance_uftns.0 + Uftns::ftns(4).0 => Ok(balance),
-            balance => Err(balance.to_string()),
-        })
+        self.founder
+            .shell
+            .run_ok(&format!("wallet send 5 {}", before.account));
+        wait_until(
+            "the stranger sees the payment",
+            OUTCOME_TIMEOUT,
+            || match self.stranger.account().balance_uftns {
+                balance if balance.0 > before.balance_uftns.0 + Uftns::ftns(4).0 => Ok(balance),
+                balance => Err(balance.to_string()),
+            },
+        )
     }
 
     fn lose_disk_and_restore(&mut self) {
         self.server = None;
         fs::remove_dir_all(self.server_dir()).unwrap();
-        self.founder.shell.run_ok("node restore node.backup --keep all");
+        self.founder
+            .shell
+            .run_ok("node restore node.backup --keep all");
         self.server = Some(self.founder.starts("mesh30k join"));
     }
 
     #[track_caller]
     fn wait_until_founder_votes(&self) {
-        wait_until("the founder votes", OUTCOME_TIMEOUT + Duration::from_secs(20), || {
-            match self.founder.client.status() {
+        wait_until(
+            "the founder votes",
+            OUTCOME_TIMEOUT + Duration::from_secs(20),
+            || match self.founder.client.status() {
                 Ok(status) if status.leader.is_some() && status.leader == status.node => Ok(()),
                 other => Err(format!("{other:?}")),
-            }
-        });
+            },
+        );
         self.server.as_ref().unwrap().wait_for(READY);
     }
 }
@@ -78,7 +103,11 @@ impl Network {
 fn status_says(person: &Person, words: &str) {
     wait_until(words, OUTCOME_TIMEOUT, || {
         let said = unwrapped(&person.shell.run(&["status"]).stdout);
-        if said.contains(words) { Ok(()) } else { Err(said) }
+        if said.contains(words) {
+            Ok(())
+        } else {
+            Err(said)
+        }
     });
 }
 
@@ -89,7 +118,10 @@ fn restored_founder_fetches_the_newest_blocks_and_continues() {
     network.lose_disk_and_restore();
     network.wait_until_founder_votes();
     assert!(network.pay_stranger() > after_backup);
-    let output = network.stranger.shell.run_ok("run builtin:toolbox --host 1 --text restored -- upper");
+    let output = network
+        .stranger
+        .shell
+        .run_ok("run builtin:toolbox --host 1 --text restored -- upper");
     assert_eq!(output.trim(), "RESTORED");
 }
 
@@ -107,7 +139,15 @@ fn founder_repairs_a_damaged_file_without_a_command() {
     }
     // Any other node downloads the ledger again.
     network.laptop = None;
-    fs::write(network.stranger.shell.home().join("data/mesh30k/harbour-testnet/db/CURRENT"), "damaged").unwrap();
+    fs::write(
+        network
+            .stranger
+            .shell
+            .home()
+            .join("data/mesh30k/harbour-testnet/db/CURRENT"),
+        "damaged",
+    )
+    .unwrap();
     network.laptop = Some(network.stranger.starts("mesh30k join"));
     network.laptop.as_ref().unwrap().wait_for(READY);
     network.pay_stranger();
@@ -139,30 +179,60 @@ fn node_that_missed_the_restore_keeps_its_final_blocks_until_its_owner_agrees() 
 fn old_backup_has_no_power_once_there_is_another_operator() {
     let mut network = Network::launch();
     network.stranger.shell.run_ok("wallet key add operator");
-    let key: serde_json::Value =
-        serde_json::from_str(&network.stranger.shell.run_ok("wallet key show operator --json")).unwrap();
+    let key: serde_json::Value = serde_json::from_str(
+        &network
+            .stranger
+            .shell
+            .run_ok("wallet key show operator --json"),
+    )
+    .unwrap();
     let key = key["public_key"].as_str().unwrap();
-    network.founder.shell.run_ok(&format!("gov propose operators --add {key} --threshold 2"));
+    network
+        .founder
+        .shell
+        .run_ok(&format!("gov propose operators --add {key} --threshold 2"));
     network.founder.shell.run_ok("gov vote 1 yes");
-    wait_until("the operators change", OUTCOME_TIMEOUT, || match network.stranger.client.proposal(ProposalId(1)) {
-        Ok(detail) if detail.row.status == ProposalStatus::Executed => Ok(()),
-        other => Err(format!("{other:?}")),
+    wait_until("the operators change", OUTCOME_TIMEOUT, || {
+        match network.stranger.client.proposal(ProposalId(1)) {
+            Ok(detail) if detail.row.status == ProposalStatus::Executed => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     });
 
     network.lose_disk_and_restore();
-    status_says(&network.founder, "operators must restart the chain in four steps");
-    let refused = network.founder.shell.run(&["node", "recover", "--force", "--yes"]);
-    assert!(refused.code == Some(4) && unwrapped(&refused.stderr).contains("cannot recover"), "{refused:?}");
+    status_says(
+        &network.founder,
+        "operators must restart the chain in four steps",
+    );
+    let refused = network
+        .founder
+        .shell
+        .run(&["node", "recover", "--force", "--yes"]);
+    assert!(
+        refused.code == Some(4) && unwrapped(&refused.stderr).contains("cannot recover"),
+        "{refused:?}"
+    );
 
     // Together, the operators can still do it.
     network.server = None;
     let order = network.founder.shell.home().join("order.json");
-    network.founder.shell.run_ok("node recover state --out state.json");
-    network.founder.shell.run_ok("node recover order --statement state.json --out order.json");
+    network
+        .founder
+        .shell
+        .run_ok("node recover state --out state.json");
+    network
+        .founder
+        .shell
+        .run_ok("node recover order --statement state.json --out order.json");
     for operator in [&network.founder, &network.stranger] {
-        operator.shell.run_ok(&format!("node recover sign {}", order.display()));
+        operator
+            .shell
+            .run_ok(&format!("node recover sign {}", order.display()));
     }
-    network.founder.shell.run_ok("node recover apply order.json");
+    network
+        .founder
+        .shell
+        .run_ok("node recover apply order.json");
     network.server = Some(network.founder.starts("mesh30k join"));
     network.wait_until_founder_votes();
     network.pay_stranger();

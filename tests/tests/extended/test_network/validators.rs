@@ -19,24 +19,34 @@ fn wait_for_seats(person: &Person, what: &str, holds: impl Fn(&ValidatorsAnswer)
 fn absent_candidate_is_seated_when_it_returns_and_the_founder_leaves() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();
-    let [ana, ben, cem] = ["ana", "ben", "cem"].map(|name| Person::new(&root.path().join(name), &mut ports));
+    let [ana, ben, cem] =
+        ["ana", "ben", "cem"].map(|name| Person::new(&root.path().join(name), &mut ports));
     let founder_node = ana.starts(&format!(
-        "mesh30k network launch harbour --address 127.0.0.1 --parameter voting_ms=10s --parameter timelock_ms=0s \
-         --set network.publish=127.0.0.1:{}",
+        "mesh30k network launch harbour --address 127.0.0.1 --parameter voting_ms=10s --parameter \
+         timelock_ms=0s --set network.publish=127.0.0.1:{}",
         ports.free().unwrap()
     ));
     founder_node.wait_for(READY);
     let refused = ana.shell.run(&["node", "leave"]);
-    assert!(refused.code == Some(4) && unwrapped(&refused.stderr).contains("the last validator"), "{refused:?}");
+    assert!(
+        refused.code == Some(4) && unwrapped(&refused.stderr).contains("the last validator"),
+        "{refused:?}"
+    );
 
     // Ben applies, and presses Ctrl-C before the vote ends.
     let said = founder_node.said();
-    let applications: Vec<&str> = said.lines().map(str::trim).filter(|line| line.contains(" --validator ")).collect();
+    let applications: Vec<&str> = said
+        .lines()
+        .map(str::trim)
+        .filter(|line| line.contains(" --validator "))
+        .collect();
     let ben_node = ben.starts(applications[0]);
     let _cem_node = cem.starts(applications[1]);
     ben_node.wait_for("applied for a seat");
     ben_node.interrupt();
-    wait_for_seats(&ana, "only Ben is missing", |seats| seats.candidates.len() == 2 && seats.absent.len() == 1);
+    wait_for_seats(&ana, "only Ben is missing", |seats| {
+        seats.candidates.len() == 2 && seats.absent.len() == 1
+    });
     let shown = unwrapped(&ana.shell.run_ok("gov info validators"));
     assert_eq!(shown.matches("is approved").count(), 2, "{shown}");
     ana.shell.run_ok("wallet send 1 node:2");

@@ -20,15 +20,21 @@ const KENYA: f64 = 109_570.0;
 
 fn report(shell: &Shell, options: &str) -> Use {
     let totals: CarbonTotals =
-        serde_json::from_str(&shell.run_ok(&format!("market carbon report {options} --json"))).unwrap();
+        serde_json::from_str(&shell.run_ok(&format!("market carbon report {options} --json")))
+            .unwrap();
     totals.report().total()
 }
 
-/// The guide waits for the credits of Alice's task, which arrive after an hour. A vote gives her some in seconds.
+/// The guide waits for the credits of Alice's task, which arrive after an hour. A vote gives her
+/// some in seconds.
 fn import_credits_for_alice(shell: &Shell) {
-    let proposed = shell.run_ok("gov propose import-credits 500ug alice --source test --key alice --json");
+    let proposed =
+        shell.run_ok("gov propose import-credits 500ug alice --source test --key alice --json");
     let proposed: serde_json::Value = serde_json::from_str(&proposed).unwrap();
-    shell.run_ok(&format!("gov vote {} yes --key alice", proposed["created"][0].as_str().unwrap()));
+    shell.run_ok(&format!(
+        "gov vote {} yes --key alice",
+        proposed["created"][0].as_str().unwrap()
+    ));
 }
 
 #[test]
@@ -36,7 +42,11 @@ fn carbon_guide_runs_and_reports_match_bills() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start_for_voting(4, 4, 30);
     let shell = guide::shell(home.path(), &mesh);
-    assert!(shell.run_ok("market carbon report").contains("No paid tasks found"));
+    assert!(
+        shell
+            .run_ok("market carbon report")
+            .contains("No paid tasks found")
+    );
     import_credits_for_alice(&shell);
     let said = guide::run_in(&shell, "docs/guides/carbon.md#Lower and report emissions");
     for words in [
@@ -50,7 +60,11 @@ fn carbon_guide_runs_and_reports_match_bills() {
     ] {
         assert!(said.contains(words), "`{words}` is not in:\n{said}");
     }
-    assert_eq!(said.matches("climate-science is not attested").count(), 1, "{said}");
+    assert_eq!(
+        said.matches("climate-science is not attested").count(),
+        1,
+        "{said}"
+    );
 
     let tasks: Vec<TaskStatus> = serde_json::from_str(&shell.run_ok("task list --json")).unwrap();
     assert_eq!(tasks.len(), 5);
@@ -58,7 +72,13 @@ fn carbon_guide_runs_and_reports_match_bills() {
     for TaskStatus { id, bill, .. } in &tasks {
         let sum = report(&shell, &format!("--task {}", id.short()));
         assert_eq!(
-            [sum.total_uftns, sum.energy_mj, sum.carbon_ug, sum.baseline_ug, sum.credits_ug],
+            [
+                sum.total_uftns,
+                sum.energy_mj,
+                sum.carbon_ug,
+                sum.baseline_ug,
+                sum.credits_ug
+            ],
             [
                 bill.cost_uftns.0,
                 bill.energy_mj - bill.extra_energy_mj,
@@ -69,7 +89,10 @@ fn carbon_guide_runs_and_reports_match_bills() {
         );
         assert_eq!(sum.waived_premium_uftns, bill.waived_premium_uftns.0);
         assert!(bill.extra_runs >= bill.verified_parts, "{bill:?}");
-        assert!(bill.extra_energy_mj >= sum.energy_mj * u64::from(bill.verified_parts), "{bill:?}");
+        assert!(
+            bill.extra_energy_mj >= sum.energy_mj * u64::from(bill.verified_parts),
+            "{bill:?}"
+        );
         total.add(&sum);
     }
     assert_eq!(report(&shell, "--last 1h"), total);
@@ -78,10 +101,22 @@ fn carbon_guide_runs_and_reports_match_bills() {
     assert_eq!((summary.is_complete, summary.total), (true, total));
     let mut changed = CarbonTotals::fetch(&api).unwrap();
     changed.uses[0].figures.carbon_uftns += 1;
-    assert!(changed.failures().iter().any(|failure| failure.contains("carbon pool")), "1 uFTNS must be noticed");
-    figures_follow_the_method(&shell, tasks.iter().map(|task| task.bill.fuel).max().unwrap());
+    assert!(
+        changed
+            .failures()
+            .iter()
+            .any(|failure| failure.contains("carbon pool")),
+        "1 uFTNS must be noticed"
+    );
+    figures_follow_the_method(
+        &shell,
+        tasks.iter().map(|task| task.bill.fuel).max().unwrap(),
+    );
     let csv = fs::read_to_string(home.path().join("carbon.csv")).unwrap();
-    assert!(csv.lines().count() > 3 && csv.lines().next().unwrap().contains("baseline_ug"), "{csv}");
+    assert!(
+        csv.lines().count() > 3 && csv.lines().next().unwrap().contains("baseline_ug"),
+        "{csv}"
+    );
     verified_task_earns_at_most_its_net_saving(&shell);
     roles::invalid_requests_are_refused(&shell, &mesh);
     roles::climate_award_keeps_pool_reconciled(&shell, &mesh);
@@ -94,8 +129,15 @@ fn verified_task_earns_at_most_its_net_saving(shell: &Shell) {
     let TaskStatus { id, bill, .. } = tasks.iter().max_by_key(|task| task.created).unwrap();
     assert!(bill.extra_carbon_ug > 0, "{bill:?}");
     let avoided_ug = report(shell, &format!("--task {}", id.short())).avoided_ug();
-    assert_eq!(avoided_ug, i128::from(bill.baseline_ug) - i128::from(bill.carbon_ug), "{bill:?}");
-    assert!(bill.credits_ug <= bill.baseline_ug.saturating_sub(bill.carbon_ug), "{bill:?}");
+    assert_eq!(
+        avoided_ug,
+        i128::from(bill.baseline_ug) - i128::from(bill.carbon_ug),
+        "{bill:?}"
+    );
+    assert!(
+        bill.credits_ug <= bill.baseline_ug.saturating_sub(bill.carbon_ug),
+        "{bill:?}"
+    );
 }
 
 /// Recomputes Alice's task in Kenya, which used `fuel`, from the formulas in the guide.
@@ -112,12 +154,27 @@ fn figures_follow_the_method(shell: &Shell, fuel: u64) {
         (alice.baseline_ug, baseline_ug),
         (alice.credits_ug, baseline_ug - carbon_ug),
     ] {
-        assert!((found as f64 - expected).abs() < 2.0, "{found} is not {expected}: {alice:?}");
+        assert!(
+            (found as f64 - expected).abs() < 2.0,
+            "{found} is not {expected}: {alice:?}"
+        );
     }
-    assert_eq!((alice.attested_mj, alice.access_hosts_uftns), (alice.energy_mj, alice.base_uftns));
+    assert_eq!(
+        (alice.attested_mj, alice.access_hosts_uftns),
+        (alice.energy_mj, alice.base_uftns)
+    );
     // Bob is on the access list, and his host's location is not attested.
     assert_eq!((bob.premium_uftns, bob.offset_ug), (0, 100));
-    assert_eq!((alice.waived_premium_uftns, bob.waived_premium_uftns), (0, bob.base_uftns.div_ceil(5)));
-    assert_eq!(bob.carbon_uftns, (bob.carbon_ug - bob.extra_carbon_ug - 100).div_ceil(10));
-    assert_eq!((bob.attested_mj, bob.credits_ug, bob.access_hosts_uftns), (0, 0, 0));
+    assert_eq!(
+        (alice.waived_premium_uftns, bob.waived_premium_uftns),
+        (0, bob.base_uftns.div_ceil(5))
+    );
+    assert_eq!(
+        bob.carbon_uftns,
+        (bob.carbon_ug - bob.extra_carbon_ug - 100).div_ceil(10)
+    );
+    assert_eq!(
+        (bob.attested_mj, bob.credits_ug, bob.access_hosts_uftns),
+        (0, 0, 0)
+    );
 }

@@ -1,4 +1,5 @@
-//! `join` and `doctor` from a new user's point of view. docs/guides/joining.md lists the failure modes.
+//! `join` and `doctor` from a new user's point of view. docs/guides/joining.md lists the failure
+//! modes.
 
 mod refusals;
 mod running;
@@ -19,7 +20,10 @@ fn says(answer: &CommandOutput, code: i32, parts: &[&str]) {
     let said = format!("{}\n{}", answer.stdout, answer.stderr);
     assert_eq!(answer.code, Some(code), "{said}");
     for part in parts {
-        assert!(unwrapped(&said).contains(part), "`{part}` is not in:\n{said}");
+        assert!(
+            unwrapped(&said).contains(part),
+            "`{part}` is not in:\n{said}"
+        );
     }
 }
 
@@ -28,11 +32,15 @@ fn laid_out(home: &Path, name: &str) -> Layout {
     Layout::create(&home.join(name), Size::new(1, 1, 1).unwrap()).unwrap()
 }
 
-/// Starts an HTTP server that always sends this response, and returns its port. It runs until the test ends.
+/// Starts an HTTP server that always sends this response, and returns its port. It runs until the
+/// test ends.
 fn serve(status: &str, body: &str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
-    let answer = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}", body.len());
+    let answer = format!(
+        "HTTP/1.1 {status}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
+        body.len()
+    );
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let answer = answer.clone();

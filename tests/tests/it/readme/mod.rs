@@ -1,7 +1,7 @@
 //! Runs the commands of the README and the tutorial, which it reads from the pages.
 //!
-//! A test either runs all commands of its section as a script, or takes them one by one and checks that none is left.
-//! `coverage` finds commands outside those sections.
+//! A test either runs all commands of its section as a script, or takes them one by one and checks
+//! that none is left. `coverage` finds commands outside those sections.
 
 mod coverage;
 mod tutorial;
@@ -37,33 +37,66 @@ fn write_script(path: &Path, line: &str) {
 fn install_puts_the_binary_into_cargos_directory() {
     let root = tempfile::tempdir().unwrap();
     let target = root.path().join("target");
-    write_script(&target.join("optimised/mesh30k"), &format!("exec '{}' \"$@\"", program().display()));
+    write_script(
+        &target.join("optimised/mesh30k"),
+        &format!("exec '{}' \"$@\"", program().display()),
+    );
     let mut commands = Commands::of(section(INSTALL));
     let demo = commands.take("testnet up");
     let output = Command::new("sh")
         .args(["-ec", &commands.script()])
         .current_dir(REPOSITORY)
-        .env("MAKEFLAGS", format!("CARGO_STATIC=true TARGET={}", target.display()))
+        .env(
+            "MAKEFLAGS",
+            format!("CARGO_STATIC=true TARGET={}", target.display()),
+        )
         .env("CARGO_HOME", root.path())
         .env_remove("BINDIR")
         .env_remove("STAGE_TIMES")
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
-    assert!(Command::new(root.path().join("bin/mesh30k")).arg("--version").output().unwrap().status.success());
+    assert!(
+        Command::new(root.path().join("bin/mesh30k"))
+            .arg("--version")
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
 
     // The tutorial's test runs the demo through `make up`, which must be the same command.
-    let recipe = Command::new("make").args(["--dry-run", "up", "ARGS="]).current_dir(REPOSITORY).output().unwrap();
-    assert!(String::from_utf8_lossy(&recipe.stdout).lines().any(|line| line.trim_end().ends_with(demo)), "{recipe:?}");
+    let recipe = Command::new("make")
+        .args(["--dry-run", "up", "ARGS="])
+        .current_dir(REPOSITORY)
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&recipe.stdout)
+            .lines()
+            .any(|line| line.trim_end().ends_with(demo)),
+        "{recipe:?}"
+    );
 }
 
-/// Starts `init` or `join`, with the consent that a person gives at the prompt. Jobs prefer the programs in `tools`.
+/// Starts `init` or `join`, with the consent that a person gives at the prompt. Jobs prefer the
+/// programs in `tools`.
 fn start_node(name: &'static str, command: &str, tools: &Path) -> Member {
-    let (verb, argument) = command.strip_prefix("mesh30k ").unwrap().split_once(' ').unwrap();
+    let (verb, argument) = command
+        .strip_prefix("mesh30k ")
+        .unwrap()
+        .split_once(' ')
+        .unwrap();
     let tools = tools.display();
     let mut member = machine(name);
-    member.shell = member.shell.with("PATH", &format!("{tools}:{}", std::env::var("PATH").unwrap()));
-    member.start(verb, &format!("{argument} --native-jobs all --set native.paths={tools}"));
+    member.shell = member.shell.with(
+        "PATH",
+        &format!("{tools}:{}", std::env::var("PATH").unwrap()),
+    );
+    member.start(
+        verb,
+        &format!("{argument} --native-jobs all --set native.paths={tools}"),
+    );
     member.wait_ready();
     member
 }
@@ -71,20 +104,32 @@ fn start_node(name: &'static str, command: &str, tools: &Path) -> Member {
 /// Runs the README's question. Programs stand in for the models, as in the tutorial.
 fn ask_several_models(shell: &Shell) {
     for model in ["terse", "wordy", "large"] {
-        shell.script_ok(&format!("mesh30k agent attach {model} --skill infer --save --no-trial -- echo 11:15"));
+        shell.script_ok(&format!(
+            "mesh30k agent attach {model} --skill infer --save --no-trial -- echo 11:15"
+        ));
     }
-    assert_eq!(shell.script_ok(&Commands::of(section(ASK)).script()).trim(), "11:15");
+    assert_eq!(
+        shell.script_ok(&Commands::of(section(ASK)).script()).trim(),
+        "11:15"
+    );
 }
 
 /// A script stands in for ffmpeg. `native::real_programs` runs the real one.
 #[test]
 fn two_machines_connect_and_run_the_first_jobs() {
     let tools = tempfile::tempdir().unwrap();
-    write_script(&tools.path().join("ffmpeg"), r#"[ "$1" = -i ] && cp "$2" "$3""#);
+    write_script(
+        &tools.path().join("ffmpeg"),
+        r#"[ "$1" = -i ] && cp "$2" "$3""#,
+    );
     let mut commands = Commands::of(section(CONNECT));
     let ana = start_node("ana", commands.take("init"), tools.path());
     let token = ana.shell.script_ok(commands.take("invite"));
-    let mut ben = start_node("ben", &commands.take("join").replace("TOKEN", token.trim()), tools.path());
+    let mut ben = start_node(
+        "ben",
+        &commands.take("join").replace("TOKEN", token.trim()),
+        tools.path(),
+    );
     commands.finish();
 
     let home = ana.shell.home();
@@ -100,8 +145,14 @@ fn two_machines_connect_and_run_the_first_jobs() {
     for words in ["HELLO", "on ben", "2 machines", "/#token="] {
         assert!(said.contains(words), "`{words}` is not in: {said}");
     }
-    assert_eq!(fs::read_to_string(home.join("converted/first clip.mp4")).unwrap(), "frames");
-    assert_eq!(fs::read_to_string(home.join("my-project/results/rate")).unwrap(), "0.01");
+    assert_eq!(
+        fs::read_to_string(home.join("converted/first clip.mp4")).unwrap(),
+        "frames"
+    );
+    assert_eq!(
+        fs::read_to_string(home.join("my-project/results/rate")).unwrap(),
+        "0.01"
+    );
 
     ask_several_models(&ana.shell);
 

@@ -16,7 +16,8 @@ use super::{REPOSITORY, TUTORIAL};
 const STAGE_MAX: Duration = Duration::from_secs(300);
 const NEWEST_TASK: &str = "$(mesh30k task list | awk 'NR == 2 { print $1 }')";
 
-/// A reader in a clone of the repository that is already built. Dropping it stops the mesh, also after a failure.
+/// A reader in a clone of the repository that is already built. Dropping it stops the mesh, also
+/// after a failure.
 struct Reader(Shell);
 
 impl Reader {
@@ -27,7 +28,12 @@ impl Reader {
         fs::create_dir_all(home.join("target/debug")).unwrap();
         symlink(program(), home.join("target/debug/mesh30k")).unwrap();
         // `make soak ARGS=...` passes its variables on.
-        Self(Shell::new(home).with("CARGO_TARGET_DIR", "target").with("MAKEFLAGS", "").with("ARGS", ""))
+        Self(
+            Shell::new(home)
+                .with("CARGO_TARGET_DIR", "target")
+                .with("MAKEFLAGS", "")
+                .with("ARGS", ""),
+        )
     }
 }
 
@@ -43,17 +49,27 @@ fn tutorial_works_as_written() {
     let home = tempfile::tempdir().unwrap();
     let reader = Reader::new(home.path());
     let mut commands = Commands::of(TUTORIAL);
-    let demo = reader.0.paste("demo", &format!("exec {} --old-file=build", commands.take("make up")));
+    let demo = reader.0.paste(
+        "demo",
+        &format!("exec {} --old-file=build", commands.take("make up")),
+    );
     wait_until("the demo ends", STAGE_MAX, || {
         let said = unwrapped(&demo.said());
-        if said.contains("Press Ctrl-C to stop the testnet") { Ok(()) } else { Err(said) }
+        if said.contains("Press Ctrl-C to stop the testnet") {
+            Ok(())
+        } else {
+            Err(said)
+        }
     });
 
     let script = commands.script().replace(" ID", &format!(" {NEWEST_TASK}"));
     let output = reader.0.paste("tutorial", &script).ended_within(STAGE_MAX);
     assert_eq!(output.code, Some(0), "{output:?}");
     for words in [block(TUTORIAL, "AZPS"), "HELLO"] {
-        assert!(output.stdout.contains(words), "`{words}` is not in: {output:?}");
+        assert!(
+            output.stdout.contains(words),
+            "`{words}` is not in: {output:?}"
+        );
     }
     assert_eq!(demo.ended().code, Some(0));
 }

@@ -18,7 +18,11 @@ fn shown_to(key: &str, change: impl FnOnce(&mut ProposalDetail)) -> String {
         row: active_proposal(),
         description: "For the audit.\nSee the forum.".into(),
         kind: ProposalKind::Text,
-        rules: Rules { quorum_ppm: 200_000, voting_ms: 120_000, timelock_ms: 30_000 },
+        rules: Rules {
+            quorum_ppm: 200_000,
+            voting_ms: 120_000,
+            timelock_ms: 30_000,
+        },
         deposit_uftns: Uftns::ftns(1),
         opened_at: TimeMs(NOW.0 - 60_000),
         not_before: None,
@@ -28,8 +32,15 @@ fn shown_to(key: &str, change: impl FnOnce(&mut ProposalDetail)) -> String {
         undo: None,
     };
     change(&mut detail);
-    let lines =
-        View { detail: &detail, canary: None, seat: None, now: NOW, voters: &voters, other_name: &name }.lines(100);
+    let lines = View {
+        detail: &detail,
+        canary: None,
+        seat: None,
+        now: NOW,
+        voters: &voters,
+        other_name: &name,
+    }
+    .lines(100);
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
@@ -62,20 +73,45 @@ fn queued_proposal_shows_extension_signals_and_conflicts() {
         detail.row.status = ProposalStatus::Queued;
         detail.row.is_extended = true;
         detail.conflicts = vec![9];
-        detail.row.voters = vec![VoterRow { account: ALICE, power: None, choice: Some(Choice::No), delegate: None }];
-        detail.guardians = Some(GuardianSignals { signalled: vec![BOB], needed: 2 });
+        detail.row.voters = vec![VoterRow {
+            account: ALICE,
+            power: None,
+            choice: Some(Choice::No),
+            delegate: None,
+        }];
+        detail.guardians = Some(GuardianSignals {
+            signalled: vec![BOB],
+            needed: 2,
+        });
     });
-    for part in ["extended once", "1 of the 2 signals needed to cancel it: bob", "proposal 9", "alice voted no\n"] {
+    for part in [
+        "extended once",
+        "1 of the 2 signals needed to cancel it: bob",
+        "proposal 9",
+        "alice voted no\n",
+    ] {
         assert!(text.contains(part), "{part}: {text}");
     }
-    assert!(text.contains("gov signal cancel 7") && !text.contains("outcome"), "{text}");
+    assert!(
+        text.contains("gov signal cancel 7") && !text.contains("outcome"),
+        "{text}"
+    );
 }
 
 #[test]
 fn default_key_is_called_your_node_except_in_a_command() {
-    let undecided = VoterRow { account: ALICE, power: Some(1), choice: None, delegate: None };
+    let undecided = VoterRow {
+        account: ALICE,
+        power: Some(1),
+        choice: None,
+        delegate: None,
+    };
     let text = shown_to("node", |detail| detail.row.voters = vec![undecided]);
-    for part in ["proposer     your node, ", "your node has not voted", "--key node\n"] {
+    for part in [
+        "proposer     your node, ",
+        "your node has not voted",
+        "--key node\n",
+    ] {
         assert!(text.contains(part), "{part}: {text}");
     }
 }
@@ -83,12 +119,20 @@ fn default_key_is_called_your_node_except_in_a_command() {
 #[test]
 fn incomplete_count_gives_no_forecast() {
     let text = shown(|detail| (detail.row.is_tally_complete, detail.row.forecast) = (false, None));
-    assert!(text.contains("at least 15.0 %") && text.contains("unknown until") && !text.contains("short"), "{text}");
+    assert!(
+        text.contains("at least 15.0 %")
+            && text.contains("unknown until")
+            && !text.contains("short"),
+        "{text}"
+    );
 }
 
 #[test]
 fn untrusted_text_cannot_forge_a_field() {
-    let forged = format!("x\u{1b}[2J\r\n  outcome      would pass {}outcome \u{202e}", "y ".repeat(90));
+    let forged = format!(
+        "x\u{1b}[2J\r\n  outcome      would pass {}outcome \u{202e}",
+        "y ".repeat(90)
+    );
     let text = shown(|detail| {
         detail.row.title = forged.clone();
         detail.description = forged.clone();
@@ -96,8 +140,20 @@ fn untrusted_text_cannot_forge_a_field() {
         detail.row.reason = Some(forged.clone());
         let reviewer = BOB;
         let assessment = Assessment::Unsafe;
-        detail.findings = vec![FindingRow { reviewer, assessment, text: forged, at: NOW, transaction: Hash::ZERO }];
+        detail.findings = vec![FindingRow {
+            reviewer,
+            assessment,
+            text: forged,
+            at: NOW,
+            transaction: Hash::ZERO,
+        }];
     });
     assert!(!text.contains(['\u{1b}', '\r', '\u{202e}']), "{text}");
-    assert_eq!(text.lines().filter(|line| line.starts_with("  outcome")).count(), 1, "{text}");
+    assert_eq!(
+        text.lines()
+            .filter(|line| line.starts_with("  outcome"))
+            .count(),
+        1,
+        "{text}"
+    );
 }

@@ -25,14 +25,16 @@ const SECTIONS: [(&str, Grouping, usize); 4] = [
 ];
 /// The columns of a table after the first. Those about money are left out if all work was free.
 const COLUMNS: [&str; 5] = ["parts", "emitted", "saved", "cost", "waived"];
-/// The further columns of a table that `--by` asks for. The last two are left out if all work was free.
+/// The further columns of a table that `--by` asks for. The last two are left out if all work was
+/// free.
 const DETAIL_COLUMNS: [&str; 5] = ["energy", "renewable", "live", "credits", "access hosts"];
 /// Explains the columns.
-pub(super) const TABLE_NOTE: &str = "Emissions are in CO2e, and amounts in FTNS. Saved is the baseline minus the \
-    emissions. Renewable and live are shares of the energy: attested renewables, and live grid intensity. Access hosts \
-    are the FTNS that went to hosts in vulnerable countries.";
-const BASELINE: &str =
-    "the same energy at the annual average intensity of the requester's country, or else of all countries";
+pub(super) const TABLE_NOTE: &str = "Emissions are in CO2e, and amounts in FTNS. Saved is the \
+    baseline minus the emissions. Renewable and live are shares of the energy: attested \
+    renewables, and live grid intensity. Access hosts are the FTNS that went to hosts in \
+    vulnerable countries.";
+const BASELINE: &str = "the same energy at the annual average intensity of the requester's \
+    country, or else of all countries";
 
 /// The dimension by which report rows are grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -67,7 +69,10 @@ impl Grouping {
             Self::Account => accounting.name(&key.requester),
             Self::Agent => match accounting.members.get(&key.host) {
                 Some(member) => format!("agent {} on {member}", key.agent),
-                None => format!("agent {} ({}, node {}, {})", key.agent, key.class, key.host, key.zone),
+                None => format!(
+                    "agent {} ({}, node {}, {})",
+                    key.agent, key.class, key.host, key.zone
+                ),
             },
             Self::Class => key.class.to_string(),
             Self::Country => region(key.requester_region),
@@ -91,8 +96,8 @@ impl Grouping {
 /// States the source and the uncertainty of a total, which may include native jobs.
 fn source() -> String {
     format!(
-        "{ESTIMATE_METHOD}; native jobs count with the energy that their hosts reported, uncertain by a factor of \
-         1.5 to 10"
+        "{ESTIMATE_METHOD}; native jobs count with the energy that their hosts reported, uncertain \
+         by a factor of 1.5 to 10"
     )
 }
 
@@ -111,14 +116,18 @@ fn region(region: Option<Region>) -> String {
 /// Renders the full table of totals by `grouping`.
 pub(super) fn table_by(accounting: &CarbonTotals, grouping: Grouping) -> Vec<String> {
     let is_free = is_free(accounting);
-    let headings = [&COLUMNS[..shown_columns(is_free)], &DETAIL_COLUMNS[..shown_columns(is_free)]].concat();
+    let headings = [
+        &COLUMNS[..shown_columns(is_free)],
+        &DETAIL_COLUMNS[..shown_columns(is_free)],
+    ]
+    .concat();
     grouped_table(accounting, grouping, usize::MAX, &headings, |sum| {
         [cells(sum, is_free), detail_cells(sum, is_free)].concat()
     })
 }
 
-/// Renders at most `limit` rows. Times are sorted chronologically. Other groupings are sorted by emissions, largest
-/// first.
+/// Renders at most `limit` rows. Times are sorted chronologically. Other groupings are sorted by
+/// emissions, largest first.
 fn grouped_table(
     accounting: &CarbonTotals,
     grouping: Grouping,
@@ -126,13 +135,20 @@ fn grouped_table(
     headings: &[&str],
     cells: impl Fn(&Use) -> Vec<String>,
 ) -> Vec<String> {
-    let mut sums: Vec<(String, Use)> =
-        accounting.report().by(|key| grouping.label(accounting, key)).into_iter().collect();
+    let mut sums: Vec<(String, Use)> = accounting
+        .report()
+        .by(|key| grouping.label(accounting, key))
+        .into_iter()
+        .collect();
     if !matches!(grouping, Grouping::Hour | Grouping::Day) {
         sums.sort_by(|(a, one), (b, two)| two.carbon_ug.cmp(&one.carbon_ug).then(a.cmp(b)));
     }
     let all = sums.len();
-    let rows = sums.into_iter().take(limit).map(|(label, sum)| [vec![label], cells(&sum)].concat()).collect();
+    let rows = sums
+        .into_iter()
+        .take(limit)
+        .map(|(label, sum)| [vec![label], cells(&sum)].concat())
+        .collect();
     let name = format!("{grouping:?}").to_lowercase();
     let numbers: Vec<usize> = (1..=headings.len()).collect();
     let mut lines = table(&[&[name.as_str()], headings].concat(), &numbers, rows);
@@ -144,7 +160,11 @@ fn grouped_table(
 
 /// Returns whether the report is about a private mesh in which no work was paid.
 fn is_free(accounting: &CarbonTotals) -> bool {
-    !accounting.members.is_empty() && accounting.uses.iter().all(|row| row.figures.total_uftns == 0)
+    !accounting.members.is_empty()
+        && accounting
+            .uses
+            .iter()
+            .all(|row| row.figures.total_uftns == 0)
 }
 
 const fn shown_columns(is_free: bool) -> usize {
@@ -157,8 +177,11 @@ fn amount(uftns: u64) -> String {
 
 /// Returns the values of [`COLUMNS`].
 fn cells(sum: &Use, is_free: bool) -> Vec<String> {
-    let unmetered =
-        if sum.unmetered_parts > 0 { format!(" ({} unmetered)", grouped(sum.unmetered_parts)) } else { String::new() };
+    let unmetered = if sum.unmetered_parts > 0 {
+        format!(" ({} unmetered)", grouped(sum.unmetered_parts))
+    } else {
+        String::new()
+    };
     let cells = [
         grouped(sum.parts) + &unmetered,
         estimate(sum, carbon(sum.carbon_ug)),
@@ -181,13 +204,22 @@ fn detail_cells(sum: &Use, is_free: bool) -> Vec<String> {
     cells[..shown_columns(is_free)].to_vec()
 }
 
-/// Returns `text`, unless no part was metered. A zero would then claim that the work emitted nothing.
+/// Returns `text`, unless no part was metered. A zero would then claim that the work emitted
+/// nothing.
 fn estimate(sum: &Use, text: String) -> String {
-    if sum.unmetered_parts == sum.parts { "unknown".to_owned() } else { text }
+    if sum.unmetered_parts == sum.parts {
+        "unknown".to_owned()
+    } else {
+        text
+    }
 }
 
 fn saved(sum: &Use) -> String {
-    format!("{}{}", if sum.avoided_ug() < 0 { "-" } else { "" }, carbon(sum.baseline_ug.abs_diff(sum.carbon_ug)))
+    format!(
+        "{}{}",
+        if sum.avoided_ug() < 0 { "-" } else { "" },
+        carbon(sum.baseline_ug.abs_diff(sum.carbon_ug))
+    )
 }
 
 /// Renders the full report, including the balance of the carbon pool.
@@ -199,20 +231,33 @@ pub(super) fn lines(accounting: &CarbonTotals) -> Vec<String> {
         return lines;
     }
     let uncovered_uftns = accounting.report().total().uncovered_uftns;
-    section(&mut lines, "Carbon pool (uFTNS)", carbon_pool(accounting.carbon_pool(), uncovered_uftns));
+    section(
+        &mut lines,
+        "Carbon pool (uFTNS)",
+        carbon_pool(accounting.carbon_pool(), uncovered_uftns),
+    );
     if failures.is_empty() {
         lines.push("The carbon pool, all prices and the total supply balance exactly.".to_owned());
     }
-    lines.extend(failures.into_iter().map(|failure| format!("DOES NOT BALANCE: {failure}")));
+    lines.extend(
+        failures
+            .into_iter()
+            .map(|failure| format!("DOES NOT BALANCE: {failure}")),
+    );
     lines
 }
 
 fn counted(count: u64, what: &str) -> String {
-    format!("{} {what}{}", grouped(count), if count == 1 { "" } else { "s" })
+    format!(
+        "{} {what}{}",
+        grouped(count),
+        if count == 1 { "" } else { "s" }
+    )
 }
 
-/// Renders the report without the fund balances, which cannot be filtered. The totals come first, and their sources
-/// last. A report on one task has no tables. `since` is the start of the period, unless that is the genesis.
+/// Renders the report without the fund balances, which cannot be filtered. The totals come first,
+/// and their sources last. A report on one task has no tables. `since` is the start of the period,
+/// unless that is the genesis.
 pub(super) fn part_lines(accounting: &CarbonTotals, since: Option<TimeMs>) -> Vec<String> {
     let report = accounting.report();
     let total = report.total();
@@ -220,22 +265,42 @@ pub(super) fn part_lines(accounting: &CarbonTotals, since: Option<TimeMs>) -> Ve
     let parts = counted(total.parts, "part");
     let accounts = counted(report.by(|key| key.requester).len() as u64, "account");
     let since = since.map_or_else(|| "the genesis".to_owned(), utc);
-    let head =
-        format!("{parts} for {accounts}, from {since} to {} (block {}).", utc(accounting.time), accounting.height);
+    let head = format!(
+        "{parts} for {accounts}, from {since} to {} (block {}).",
+        utc(accounting.time),
+        accounting.height
+    );
     let mut lines = wrap(&head, "", columns());
     if report.is_empty() {
-        lines.push(format!("No {}tasks found; run one with `mesh30k run`.", if is_free { "" } else { "paid " }));
+        lines.push(format!(
+            "No {}tasks found; run one with `mesh30k run`.",
+            if is_free { "" } else { "paid " }
+        ));
         return lines;
     }
     lines.extend(facts(totals(&total, is_free)));
     if report.rows().all(|row| row.key.task.is_none()) {
         let headings = &COLUMNS[..shown_columns(is_free)];
         for (title, grouping, limit) in SECTIONS {
-            section(&mut lines, title, grouped_table(accounting, grouping, limit, headings, |sum| cells(sum, is_free)));
+            section(
+                &mut lines,
+                title,
+                grouped_table(accounting, grouping, limit, headings, |sum| {
+                    cells(sum, is_free)
+                }),
+            );
         }
-        section(&mut lines, "By hour (UTC): emitted, saved, mean grid intensity", hours(accounting));
+        section(
+            &mut lines,
+            "By hour (UTC): emitted, saved, mean grid intensity",
+            hours(accounting),
+        );
     }
-    section(&mut lines, "Sources and uncertainty", facts(details(&report, is_free)));
+    section(
+        &mut lines,
+        "Sources and uncertainty",
+        facts(details(&report, is_free)),
+    );
     lines
 }
 
@@ -243,20 +308,32 @@ pub(super) fn part_lines(accounting: &CarbonTotals, since: Option<TimeMs>) -> Ve
 fn totals(sum: &Use, is_free: bool) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
     if !is_free {
-        rows.push(("cost", format!("{}, without transaction fees", Uftns(sum.total_uftns))));
+        rows.push((
+            "cost",
+            format!("{}, without transaction fees", Uftns(sum.total_uftns)),
+        ));
     }
     if sum.unmetered_parts < sum.parts {
         rows.push(("emitted", emitted(sum)));
         rows.push(("saved", format!("{} CO2e by clean placement", saved(sum))));
     }
     if !is_free {
-        rows.push(("waived", format!("{} for vulnerable countries", Uftns(sum.waived_premium_uftns))));
+        rows.push((
+            "waived",
+            format!(
+                "{} for vulnerable countries",
+                Uftns(sum.waived_premium_uftns)
+            ),
+        ));
     }
     if sum.unmetered_parts > 0 {
         let parts = counted(sum.unmetered_parts, "part");
         rows.push((
             "unmetered",
-            format!("{parts} without fuel, tokens or CPU time; their emissions are unknown and not included"),
+            format!(
+                "{parts} without fuel, tokens or CPU time; their emissions are unknown and not \
+                 included"
+            ),
         ));
     }
     rows
@@ -267,7 +344,10 @@ fn emitted(sum: &Use) -> String {
     if sum.extra_carbon_ug == 0 {
         return total;
     }
-    format!("{total}, of which {} to verify, retry or hedge parts", carbon(sum.extra_carbon_ug))
+    format!(
+        "{total}, of which {} to verify, retry or hedge parts",
+        carbon(sum.extra_carbon_ug)
+    )
 }
 
 /// Says where the figures come from.
@@ -276,34 +356,82 @@ fn details(report: &CarbonReport, is_free: bool) -> Vec<(&'static str, String)> 
     let share = |mj| percent(mj, sum.energy_mj);
     let mut rows = Vec::new();
     if let Some(sci_ug) = sum.sci_ug_per_part() {
-        let annual_mj = sum.energy_mj.saturating_sub(sum.live_mj).saturating_sub(sum.fallback_mj);
+        let annual_mj = sum
+            .energy_mj
+            .saturating_sub(sum.live_mj)
+            .saturating_sub(sum.fallback_mj);
         let [live, annual, fallback] = [sum.live_mj, annual_mj, sum.fallback_mj].map(share);
-        let embodied =
-            if sum.embodied_ug > 0 { "includes declared hardware" } else { "no host has declared its hardware" };
+        let embodied = if sum.embodied_ug > 0 {
+            "includes declared hardware"
+        } else {
+            "no host has declared its hardware"
+        };
         rows = vec![
             ("energy", format!("{}, {}", energy(sum.energy_mj), source())),
             (
                 "baseline",
-                format!("{} CO2e: {BASELINE}; saved is the baseline minus the emissions", carbon(sum.baseline_ug)),
+                format!(
+                    "{} CO2e: {BASELINE}; saved is the baseline minus the emissions",
+                    carbon(sum.baseline_ug)
+                ),
             ),
             (
                 "parts",
-                "calls to another node's model are recorded in batches, and each batch counts as one part".to_owned(),
+                "calls to another node's model are recorded in batches, and each batch counts as \
+                 one part"
+                    .to_owned(),
             ),
-            ("omitted", "runs that ended after their task's last result; `mesh30k task show` counts them".to_owned()),
-            ("intensity", format!("{live} live, {annual} annual average, {fallback} fallback")),
-            ("renewable", format!("{} of the energy is attested as on-site or contracted", share(sum.renewable_mj))),
-            ("location", format!("{} of the energy was used in an attested location", share(sum.attested_mj))),
-            ("SCI", format!("{} CO2e per part (Software Carbon Intensity); {embodied}", carbon(sci_ug))),
+            (
+                "omitted",
+                "runs that ended after their task's last result; `mesh30k task show` counts them"
+                    .to_owned(),
+            ),
+            (
+                "intensity",
+                format!("{live} live, {annual} annual average, {fallback} fallback"),
+            ),
+            (
+                "renewable",
+                format!(
+                    "{} of the energy is attested as on-site or contracted",
+                    share(sum.renewable_mj)
+                ),
+            ),
+            (
+                "location",
+                format!(
+                    "{} of the energy was used in an attested location",
+                    share(sum.attested_mj)
+                ),
+            ),
+            (
+                "SCI",
+                format!(
+                    "{} CO2e per part (Software Carbon Intensity); {embodied}",
+                    carbon(sci_ug)
+                ),
+            ),
         ];
     }
     for (method, part) in report.by(|key| key.method) {
-        rows.push(("by hosts", format!("{} {}; unverified", energy(part.reported_mj), method.describe())));
+        rows.push((
+            "by hosts",
+            format!(
+                "{} {}; unverified",
+                energy(part.reported_mj),
+                method.describe()
+            ),
+        ));
     }
     if !is_free {
-        let credits = format!("{} issued, {} offset by retired credits", carbon(sum.credits_ug), carbon(sum.offset_ug));
+        let credits = format!(
+            "{} issued, {} offset by retired credits",
+            carbon(sum.credits_ug),
+            carbon(sum.offset_ug)
+        );
         let vulnerable = format!(
-            "the countries on the access list; the waived premiums use the current rate, and their hosts earned {}",
+            "the countries on the access list; the waived premiums use the current rate, and their \
+             hosts earned {}",
             Uftns(sum.access_hosts_uftns)
         );
         rows.extend([("credits", credits), ("vulnerable", vulnerable)]);
@@ -316,7 +444,10 @@ fn facts(rows: Vec<(&str, String)>) -> Vec<String> {
     let fact = |(name, value): (&str, String)| {
         let wrapped = wrap(&value, "", columns().saturating_sub(13));
         let names = std::iter::once(name).chain(std::iter::repeat(""));
-        names.zip(wrapped).map(|(name, text)| format!(" {name:<12}{text}")).collect::<Vec<_>>()
+        names
+            .zip(wrapped)
+            .map(|(name, text)| format!(" {name:<12}{text}"))
+            .collect::<Vec<_>>()
     };
     rows.into_iter().flat_map(fact).collect()
 }
@@ -330,7 +461,11 @@ fn section(lines: &mut Vec<String>, title: &str, content: Vec<String>) {
 fn hours(accounting: &CarbonTotals) -> Vec<String> {
     let by: Vec<(TimeMs, Use)> = accounting.report().by(|key| key.hour).into_iter().collect();
     let shown = by.get(by.len().saturating_sub(HOURS)..).unwrap_or_default();
-    let most = shown.iter().map(|(_, sum)| sum.carbon_ug).max().unwrap_or(0);
+    let most = shown
+        .iter()
+        .map(|(_, sum)| sum.carbon_ug)
+        .max()
+        .unwrap_or(0);
     let line = |(time, sum): &(TimeMs, Use)| {
         format!(
             " {} │{:<width$}│ {:>9} {:>10} {:>6} g/kWh",
@@ -346,7 +481,12 @@ fn hours(accounting: &CarbonTotals) -> Vec<String> {
 }
 
 fn carbon_pool(pool: FundCheck, uncovered_uftns: u64) -> Vec<String> {
-    let FundCheck { opening_uftns, in_uftns, out_uftns, held_uftns } = pool;
+    let FundCheck {
+        opening_uftns,
+        in_uftns,
+        out_uftns,
+        held_uftns,
+    } = pool;
     let sign = if pool.balances() { "=" } else { "IS NOT" };
     let most_uftns = in_uftns.max(out_uftns);
     let mut lines = vec![format!(
@@ -365,7 +505,10 @@ fn carbon_pool(pool: FundCheck, uncovered_uftns: u64) -> Vec<String> {
         ));
     }
     if uncovered_uftns > 0 {
-        lines.push(format!(" Charges not covered by a reserve: {} uFTNS.", grouped(uncovered_uftns)));
+        lines.push(format!(
+            " Charges not covered by a reserve: {} uFTNS.",
+            grouped(uncovered_uftns)
+        ));
     }
     lines
 }
@@ -376,10 +519,21 @@ mod tests {
 
     #[test]
     fn unmetered_work_is_unknown_not_zero() {
-        let sum = Use { parts: 2, unmetered_parts: 2, reported_mj: 900, ..Use::default() };
+        let sum = Use {
+            parts: 2,
+            unmetered_parts: 2,
+            reported_mj: 900,
+            ..Use::default()
+        };
         assert_eq!(cells(&sum, true), ["2 (2 unmetered)", "unknown", "unknown"]);
         assert_eq!(detail_cells(&sum, true), ["unknown", "-", "-"]);
-        assert_eq!(totals(&sum, true).iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["unmetered"]);
+        assert_eq!(
+            totals(&sum, true)
+                .iter()
+                .map(|(name, _)| *name)
+                .collect::<Vec<_>>(),
+            ["unmetered"]
+        );
     }
 
     #[test]
@@ -393,15 +547,30 @@ mod tests {
             ..Use::default()
         };
         let rows = std::collections::BTreeMap::from_iter(totals(&sum, true));
-        assert_eq!(rows["emitted"], "an estimated 4.5 mg CO2e, of which 2.5 mg to verify, retry or hedge parts");
+        assert_eq!(
+            rows["emitted"],
+            "an estimated 4.5 mg CO2e, of which 2.5 mg to verify, retry or hedge parts"
+        );
         assert_eq!(rows["saved"], "-2.0 mg CO2e by clean placement");
     }
 
     #[test]
     fn pool_has_a_chart_only_after_an_inflow() {
-        let pool =
-            |in_uftns| carbon_pool(FundCheck { opening_uftns: 0, in_uftns, out_uftns: 0, held_uftns: in_uftns }, 0);
-        assert_eq!(pool(0), [" carbon pool: 0 + 0 (carbon charges) - 0 (climate awards) = 0"]);
+        let pool = |in_uftns| {
+            carbon_pool(
+                FundCheck {
+                    opening_uftns: 0,
+                    in_uftns,
+                    out_uftns: 0,
+                    held_uftns: in_uftns,
+                },
+                0,
+            )
+        };
+        assert_eq!(
+            pool(0),
+            [" carbon pool: 0 + 0 (carbon charges) - 0 (climate awards) = 0"]
+        );
         assert!(pool(5)[2].ends_with("0.0 % of inflow"), "{:?}", pool(5));
     }
 

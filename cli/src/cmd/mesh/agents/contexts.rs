@@ -1,4 +1,5 @@
-//! The shared contexts of the agents in a search result. They are not in the registry, so their hosts are asked.
+//! The shared contexts of the agents in a search result. They are not in the registry, so their
+//! hosts are asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +18,21 @@ pub(super) struct KnownContexts(BTreeMap<AgentId, ContextRow>);
 impl KnownContexts {
     /// Asks the hosts through this node. Only its owner may, and a host may be offline.
     pub(super) fn ask(client: &ApiClient, hosts: BTreeSet<NodeId>) -> Self {
-        let Ok(owner) = client.as_owner() else { return Self(BTreeMap::new()) };
+        let Ok(owner) = client.as_owner() else {
+            return Self(BTreeMap::new());
+        };
         let hosts = Vec::from_iter(hosts.into_iter().take(HOSTS_MAX));
-        let answers = in_parallel(&hosts, |host| owner.get::<Vec<ContextRow>>(&format!("/v1/contexts?node={host}")));
-        Self(answers.into_iter().flatten().flatten().map(|row| (row.agent, row)).collect())
+        let answers = in_parallel(&hosts, |host| {
+            owner.get::<Vec<ContextRow>>(&format!("/v1/contexts?node={host}"))
+        });
+        Self(
+            answers
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|row| (row.agent, row))
+                .collect(),
+        )
     }
 
     pub(super) fn is_any_in_use(&self) -> bool {
@@ -29,9 +41,18 @@ impl KnownContexts {
 
     /// Returns an agent's context, with a mark if another agent with its name has a different one.
     pub(super) fn cell(&self, agent: AgentId) -> String {
-        let Some(row) = self.0.get(&agent) else { return "unknown".to_owned() };
-        let differs = self.0.values().any(|other| other.name == row.name && other.context != row.context);
+        let Some(row) = self.0.get(&agent) else {
+            return "unknown".to_owned();
+        };
+        let differs = self
+            .0
+            .values()
+            .any(|other| other.name == row.name && other.context != row.context);
         let short = or_dash(row.context.map(|hash| hash.short()));
-        if differs { format!("{short} (differs)") } else { short }
+        if differs {
+            format!("{short} (differs)")
+        } else {
+            short
+        }
     }
 }

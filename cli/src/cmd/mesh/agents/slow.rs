@@ -12,10 +12,20 @@ pub(super) fn run(session: &Session, query: &str) -> Result<Output> {
     let agents: Vec<SlowRow> = session.client()?.get(&format!("/v1/mesh/slow?{query}"))?;
     let mut out = Output::new(&agents);
     if agents.is_empty() {
-        out.line("No working machine agents match; `mesh30k mesh agents` lists agents in any state.");
+        out.line(
+            "No working machine agents match; `mesh30k mesh agents` lists agents in any state.",
+        );
         return Ok(out);
     }
-    let headings = ["agent", "cluster", "node", "impedance", "bottleneck", "cause", "tasks"];
+    let headings = [
+        "agent",
+        "cluster",
+        "node",
+        "impedance",
+        "bottleneck",
+        "cause",
+        "tasks",
+    ];
     out.table(&headings, &[0, 2, 3, 4], agents.iter().map(cells).collect());
     out.line(if agents.iter().any(|row| row.is_routed_around) {
         "Tasks are automatically routed around slow agents until they recover."
@@ -33,7 +43,11 @@ fn cells(row: &SlowRow) -> Vec<String> {
         Bottleneck::NetworkSpread => "network jitter".to_owned(),
         Bottleneck::ProcessingSpread => "processing jitter".to_owned(),
     };
-    let tasks = if row.is_routed_around { "routed around" } else { "eligible" };
+    let tasks = if row.is_routed_around {
+        "routed around"
+    } else {
+        "eligible"
+    };
     vec![
         row.agent.to_string(),
         row.cluster.to_string(),

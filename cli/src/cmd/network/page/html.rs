@@ -4,7 +4,8 @@ use std::fmt::Display;
 
 use mesh30k_ledger::types::visible;
 
-/// Escaped markup, built only by [`html!`]. It does not implement `Display`, so it cannot be mistaken for text.
+/// Escaped markup, built only by [`html!`]. It does not implement `Display`, so it cannot be
+/// mistaken for text.
 #[derive(Default)]
 pub(super) struct Html(pub(super) String);
 
@@ -35,8 +36,8 @@ impl FromIterator<Self> for Html {
     }
 }
 
-/// Like `format!`, but escapes every argument. `concat!` prevents implicit variable capture, which would bypass
-/// escaping.
+/// Like `format!`, but escapes every argument. `concat!` prevents implicit variable capture, which
+/// would bypass escaping.
 macro_rules! html {
     ($template:expr $(, $value:expr)* $(,)?) => {
         Html(std::fmt::format(format_args!(concat!($template) $(, $crate::cmd::network::page::html::Content::markup(&$value))*)))
@@ -52,6 +53,9 @@ mod tests {
     fn text_is_escaped_exactly_once() {
         let inner = html!("<b title=\"{0}\">{0}</b>", "\"><i>&\u{202e}");
         let text = r"&quot;&gt;&lt;i&gt;&amp;\u202e";
-        assert_eq!(html!("<p>{}</p>", inner).0, format!("<p><b title=\"{text}\">{text}</b></p>"));
+        assert_eq!(
+            html!("<p>{}</p>", inner).0,
+            format!("<p><b title=\"{text}\">{text}</b></p>")
+        );
     }
 }

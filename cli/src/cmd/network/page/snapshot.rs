@@ -16,10 +16,11 @@ use super::html::{Html, html};
 use crate::output::{from_now, or_dash};
 use crate::units::utc;
 
-/// Maximum age of the last block in a healthy chain. An older block means that the chain has stalled or the node is
-/// disconnected.
+/// Maximum age of the last block in a healthy chain. An older block means that the chain has
+/// stalled or the node is disconnected.
 const BLOCK_AGE_MAX_MS: u64 = 60_000;
-/// Maximum number of node groups in a chart. Version strings are self-reported, so there could be any number of groups.
+/// Maximum number of node groups in a chart. Version strings are self-reported, so there could be
+/// any number of groups.
 const GROUPS_SHOWN: usize = 6;
 
 pub(super) struct Snapshot {
@@ -40,11 +41,20 @@ impl Snapshot {
             None => hint("No responding node has a record of a synchronised event."),
         };
         let versions = self.nodes_by(|node| node.version.as_deref().unwrap_or("unknown"));
-        let nodes =
-            html!("<h3>By reachability</h3>{}<h3>By version</h3>{}", self.nodes_by(|node| node.reach()), versions);
-        let wide = [panel("Timing of the last event", &event), panel("Find my node", &self.directory())];
-        let narrow =
-            [panel("Nodes", &nodes), panel("The last 24 hours", &self.figures()), panel("Votes", &self.votes())];
+        let nodes = html!(
+            "<h3>By reachability</h3>{}<h3>By version</h3>{}",
+            self.nodes_by(|node| node.reach()),
+            versions
+        );
+        let wide = [
+            panel("Timing of the last event", &event),
+            panel("Find my node", &self.directory()),
+        ];
+        let narrow = [
+            panel("Nodes", &nodes),
+            panel("The last 24 hours", &self.figures()),
+            panel("Votes", &self.votes()),
+        ];
         let page = html!(
             include_str!("index.html"),
             status.chain,
@@ -53,7 +63,10 @@ impl Snapshot {
             status.clock.0,
             utc(status.clock),
             self.tiles(),
-            self.introduction().into_iter().chain(wide).collect::<Html>(),
+            self.introduction()
+                .into_iter()
+                .chain(wide)
+                .collect::<Html>(),
             Html::from_iter(narrow),
             status.genesis,
             status.replay,
@@ -66,14 +79,21 @@ impl Snapshot {
         let label = self.status.one_party_label().map(|label| {
             html!(r#"<p class="warn">This test network is {}. It may be reset, and its FTNS has no value.</p>"#, label)
         });
-        let joining = self.network.as_ref().filter(|_| !self.join_urls.is_empty()).map(|file| {
-            let commands = self.join_urls.iter().map(|url| html!("<p><code>mesh30k join {}</code></p>", url));
-            html!(
-                r#"{}<p class="hint">The network file is valid until {}.</p>"#,
-                commands.collect::<Html>(),
-                or_dash(file.description().expiry().map(utc)),
-            )
-        });
+        let joining = self
+            .network
+            .as_ref()
+            .filter(|_| !self.join_urls.is_empty())
+            .map(|file| {
+                let commands = self
+                    .join_urls
+                    .iter()
+                    .map(|url| html!("<p><code>mesh30k join {}</code></p>", url));
+                html!(
+                    r#"{}<p class="hint">The network file is valid until {}.</p>"#,
+                    commands.collect::<Html>(),
+                    or_dash(file.description().expiry().map(utc)),
+                )
+            });
         let body: Html = label.into_iter().chain(joining).collect();
         (!body.0.is_empty()).then(|| panel("Join", &body))
     }
@@ -85,11 +105,23 @@ impl Snapshot {
         } else if status.clock.0.saturating_sub(status.final_time.0) > BLOCK_AGE_MAX_MS {
             ("bad", "This node sees no new blocks".to_owned())
         } else if let Some(freeze) = status.freezes.first() {
-            ("frozen", format!("Frozen: {} until {}, “{}”", freeze.scope, utc(freeze.until), freeze.reason))
+            (
+                "frozen",
+                format!(
+                    "Frozen: {} until {}, “{}”",
+                    freeze.scope,
+                    utc(freeze.until),
+                    freeze.reason
+                ),
+            )
         } else {
             ("good", "The chain is running".to_owned())
         };
-        html!(r#"<p id="verdict" class="{}" role="status">{}</p>"#, kind, words)
+        html!(
+            r#"<p id="verdict" class="{}" role="status">{}</p>"#,
+            kind,
+            words
+        )
     }
 
     fn tiles(&self) -> Html {
@@ -97,32 +129,58 @@ impl Snapshot {
         let answering = || self.nodes.iter().filter(|node| node.version.is_some());
         let block = (
             from_now(status.clock, status.final_time.min(status.clock)).replace("ago", "old"),
-            format!("block {}, when this page was generated", grouped(status.final_height.0)),
+            format!(
+                "block {}, when this page was generated",
+                grouped(status.final_height.0)
+            ),
         );
         let nodes = (
             format!("{} of {}", answering().count(), self.nodes.len()),
-            format!("with {} agents", grouped(answering().map(|node| node.agents as u64).sum())),
+            format!(
+                "with {} agents",
+                grouped(answering().map(|node| node.agents as u64).sum())
+            ),
         );
         let upgrade = match &status.protocol.pending {
             Some(next) => (
                 format!("Protocol {}", next.version),
-                format!("activates when {} validators run it; {} do so far", next.needed, next.ready.len()),
+                format!(
+                    "activates when {} validators run it; {} do so far",
+                    next.needed,
+                    next.ready.len()
+                ),
             ),
-            None => ("None scheduled".to_owned(), format!("protocol {} is in force", status.protocol.version)),
+            None => (
+                "None scheduled".to_owned(),
+                format!("protocol {} is in force", status.protocol.version),
+            ),
         };
         let description = self.network.as_ref().map(NetworkFile::description);
         let end = match description.map(|network| (network.ends, &network.successor)) {
             Some((Some(ends), Some(next))) => (ends.date(), format!("successor: {next}")),
             Some((Some(ends), None)) => (ends.date(), from_now(status.clock, ends)),
             Some((None, _)) => ("None set".to_owned(), "in the network file".to_owned()),
-            None => ("Unknown".to_owned(), "generated without the network file".to_owned()),
+            None => (
+                "Unknown".to_owned(),
+                "generated without the network file".to_owned(),
+            ),
         };
-        [("Last final block", block), ("Nodes responding", nodes), ("Next upgrade", upgrade), ("End date", end)]
-            .into_iter()
-            .map(|(name, (value, note))| {
-                html!("<div><dt>{}</dt><dd><b>{}</b><small>{}</small></dd></div>", name, value, note)
-            })
-            .collect()
+        [
+            ("Last final block", block),
+            ("Nodes responding", nodes),
+            ("Next upgrade", upgrade),
+            ("End date", end),
+        ]
+        .into_iter()
+        .map(|(name, (value, note))| {
+            html!(
+                "<div><dt>{}</dt><dd><b>{}</b><small>{}</small></dd></div>",
+                name,
+                value,
+                note
+            )
+        })
+        .collect()
     }
 
     /// Renders node counts by group, largest first.
@@ -133,12 +191,19 @@ impl Snapshot {
         }
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(_, (count, _))| Reverse(*count));
-        let others: u64 = groups.split_off(groups.len().min(GROUPS_SHOWN)).iter().map(|(_, (count, _))| count).sum();
+        let others: u64 = groups
+            .split_off(groups.len().min(GROUPS_SHOWN))
+            .iter()
+            .map(|(_, (count, _))| count)
+            .sum();
         if others > 0 {
             groups.push(("others", (others, "quiet")));
         }
         let all = self.nodes.len() as u64;
-        groups.into_iter().map(|(name, (count, kind))| share(name, kind, (count, all), &grouped(count))).collect()
+        groups
+            .into_iter()
+            .map(|(name, (count, kind))| share(name, kind, (count, all), &grouped(count)))
+            .collect()
     }
 
     fn directory(&self) -> Html {
@@ -165,14 +230,24 @@ impl Snapshot {
                 Some(false) => ("warn", format!("missed: {}", row.value_text())),
                 None => ("quiet", "no data".to_owned()),
             };
-            html!(r#"<dt>{} <small>{}</small><dd class="{}">{}"#, row.label, row.target_text(), kind, value)
+            html!(
+                r#"<dt>{} <small>{}</small><dd class="{}">{}"#,
+                row.label,
+                row.target_text(),
+                kind,
+                value
+            )
         });
         let gap = if total.unresponsive.is_empty() {
             Html::default()
         } else {
             hint("Excludes data from nodes that did not respond.")
         };
-        html!(r#"<dl class="facts">{}</dl>{}"#, rows.collect::<Html>(), gap)
+        html!(
+            r#"<dl class="facts">{}</dl>{}"#,
+            rows.collect::<Html>(),
+            gap
+        )
     }
 
     fn votes(&self) -> Html {
@@ -180,30 +255,68 @@ impl Snapshot {
         if proposals.is_empty() {
             return hint("No proposals yet.");
         }
-        let more = (*more > 0).then(|| hint(&format!("And {} more: mesh30k gov list", grouped(*more))));
-        proposals.iter().map(|row| vote(row, self.status.clock)).chain(more).collect()
+        let more =
+            (*more > 0).then(|| hint(&format!("And {} more: mesh30k gov list", grouped(*more))));
+        proposals
+            .iter()
+            .map(|row| vote(row, self.status.clock))
+            .chain(more)
+            .collect()
     }
 }
 
 fn vote(row: &ProposalRow, now: TimeMs) -> Html {
     let votes = &row.tally;
     let total = row.total_power;
-    let tally = [("yes", "good", votes.yes), ("no", "warn", votes.no), ("abstain", "quiet", votes.abstain)];
-    let tally = tally.map(|(name, kind, power)| share(name, kind, (power, total), &percent(power, total)));
-    let ends = if row.voting_ends > now { "ends" } else { "ended" };
-    let state = hint(&format!("{}; voting {ends} {}. Share of total voting power:", row.status, utc(row.voting_ends)));
+    let tally = [
+        ("yes", "good", votes.yes),
+        ("no", "warn", votes.no),
+        ("abstain", "quiet", votes.abstain),
+    ];
+    let tally =
+        tally.map(|(name, kind, power)| share(name, kind, (power, total), &percent(power, total)));
+    let ends = if row.voting_ends > now {
+        "ends"
+    } else {
+        "ended"
+    };
+    let state = hint(&format!(
+        "{}; voting {ends} {}. Share of total voting power:",
+        row.status,
+        utc(row.voting_ends)
+    ));
     let changes: Html = row.changes.iter().map(|change| hint(change)).collect();
-    html!("<article><h3>{}. {}</h3>{}{}{}</article>", row.proposal, row.title, changes, state, Html::from_iter(tally))
+    html!(
+        "<article><h3>{}. {}</h3>{}{}{}</article>",
+        row.proposal,
+        row.title,
+        changes,
+        state,
+        Html::from_iter(tally)
+    )
 }
 
 const fn presence(node: &NodeRow) -> &'static str {
-    if node.version.is_some() { "good" } else { "bad" }
+    if node.version.is_some() {
+        "good"
+    } else {
+        "bad"
+    }
 }
 
 fn share(name: &str, kind: &str, (part, whole): (u64, u64), value: &str) -> Html {
     let width = format!("{:.1}%", 100.0 * part as f64 / whole.max(1) as f64);
-    let bar = html!(r#"<svg aria-hidden="true"><rect class="{}" width="{}" height="8"/></svg>"#, kind, width);
-    html!(r#"<p class="share"><span>{}</span>{}<b>{}</b></p>"#, name, bar, value)
+    let bar = html!(
+        r#"<svg aria-hidden="true"><rect class="{}" width="{}" height="8"/></svg>"#,
+        kind,
+        width
+    );
+    html!(
+        r#"<p class="share"><span>{}</span>{}<b>{}</b></p>"#,
+        name,
+        bar,
+        value
+    )
 }
 
 fn panel(title: &str, body: &Html) -> Html {

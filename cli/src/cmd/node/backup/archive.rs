@@ -1,6 +1,7 @@
 //! The format of a backup: a sealed stream whose first record is the [`Manifest`].
 //!
-//! Each further record starts with a tag. It names a directory or a file, or continues the content of the last file.
+//! Each further record starts with a tag. It names a directory or a file, or continues the content
+//! of the last file.
 
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, File};
@@ -53,7 +54,11 @@ pub(super) struct ArchiveWriter<W> {
 }
 
 impl<W: Write> ArchiveWriter<W> {
-    pub(super) fn new(out: W, passphrase: Option<&Passphrase>, manifest: &Manifest) -> Result<Self> {
+    pub(super) fn new(
+        out: W,
+        passphrase: Option<&Passphrase>,
+        manifest: &Manifest,
+    ) -> Result<Self> {
         let mut sealed = SealedWriter::new(out, passphrase)?;
         sealed.push(&serde_json::to_vec(manifest)?)?;
         Ok(Self { sealed, files: 0 })
@@ -66,15 +71,26 @@ impl<W: Write> ArchiveWriter<W> {
     /// Adds the file at `path`, unless the node has just deleted it.
     pub(super) fn add_file(&mut self, name: &Path, path: &Path) -> Result<()> {
         let copying = || format!("copying {} to the backup", path.display());
-        let Some(file) = if_present(File::open(path)).with_context(copying)? else { return Ok(()) };
+        let Some(file) = if_present(File::open(path)).with_context(copying)? else {
+            return Ok(());
+        };
         let metadata = file.metadata().with_context(copying)?;
         let mut content = self.begin_file(name, metadata.permissions().mode() & 0o100 != 0)?;
-        io::copy(&mut file.take(metadata.len()), &mut content).and_then(|_| content.flush()).with_context(copying)
+        io::copy(&mut file.take(metadata.len()), &mut content)
+            .and_then(|_| content.flush())
+            .with_context(copying)
     }
 
     /// Starts a file. The caller must flush the returned writer.
-    pub(super) fn begin_file(&mut self, name: &Path, is_executable: bool) -> io::Result<BufWriter<&mut Self>> {
-        self.push(if is_executable { EXECUTABLE } else { FILE }, name.as_os_str().as_bytes())?;
+    pub(super) fn begin_file(
+        &mut self,
+        name: &Path,
+        is_executable: bool,
+    ) -> io::Result<BufWriter<&mut Self>> {
+        self.push(
+            if is_executable { EXECUTABLE } else { FILE },
+            name.as_os_str().as_bytes(),
+        )?;
         self.files += 1;
         Ok(BufWriter::with_capacity(CHUNK_BYTES, self))
     }
@@ -106,25 +122,45 @@ impl<W: Write> Write for ArchiveWriter<W> {
 /// Reads the manifest of the backup at `path`, unless its data is too new.
 pub(super) fn read_manifest(reader: &mut SealedReader<impl Read>, path: &Path) -> Result<Manifest> {
     let record = reader.next_record()?.ok_or(SealedError::Damaged)?;
-    let found = serde_json::from_slice::<AnyManifest>(&record)?.data_format.get();
+    let found = serde_json::from_slice::<AnyManifest>(&record)?
+        .data_format
+        .get();
     if found > data_format::VERSION {
-        bail!(FormatError::Newer { path: path.to_owned(), found, supported: data_format::VERSION });
+        bail!(FormatError::Newer {
+            path: path.to_owned(),
+            found,
+            supported: data_format::VERSION
+        });
     }
     Ok(serde_json::from_slice(&record)?)
 }
 
 /// Writes the files that follow the manifest to the empty directory `dir`, and syncs them.
 pub(super) fn extract(reader: &mut SealedReader<impl Read>, dir: &Path) -> Result<()> {
-    let root = ConfinedDir::open(dir, Rules { allows_hidden: true, is_durable: true })?.with_private_directories();
+    let root = ConfinedDir::open(
+        dir,
+        Rules {
+            allows_hidden: true,
+            is_durable: true,
+        },
+    )?
+    .with_private_directories();
     let creating = |name: &[u8]| format!("creating {:?} in {}", path_of(name), dir.display());
     let mut current: Option<File> = None;
     while let Some(record) = reader.next_record()? {
         match record.split_first() {
-            Some((&CONTENT, bytes)) => current.as_mut().ok_or(SealedError::Damaged)?.write_all(bytes)?,
-            Some((&DIRECTORY, name)) => root.create_directory(path_of(name)).with_context(|| creating(name))?,
+            Some((&CONTENT, bytes)) => current
+                .as_mut()
+                .ok_or(SealedError::Damaged)?
+                .write_all(bytes)?,
+            Some((&DIRECTORY, name)) => root
+                .create_directory(path_of(name))
+                .with_context(|| creating(name))?,
             Some((&tag, name)) if tag == FILE || tag == EXECUTABLE => {
                 let mode = if tag == EXECUTABLE { 0o700 } else { 0o600 };
-                let file = root.create_file(path_of(name), mode).with_context(|| creating(name))?;
+                let file = root
+                    .create_file(path_of(name), mode)
+                    .with_context(|| creating(name))?;
                 if let Some(complete) = current.replace(file) {
                     complete.sync_all()?;
                 }
@@ -143,7 +179,11 @@ fn path_of(name: &[u8]) -> &Path {
 }
 
 pub(super) fn make_dir(path: &Path) -> Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).with_context(|| format!("creating {}", path.display()))
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .with_context(|| format!("creating {}", path.display()))
 }
 
 #[cfg(test)]
@@ -154,11 +194,20 @@ mod tests {
     fn newer_backup_is_refused_whatever_its_manifest_contains() {
         let mut bytes = Vec::new();
         let mut writer = SealedWriter::new(&mut bytes, None).unwrap();
-        writer.push(br#"{"data_format": 999, "chain": []}"#).unwrap();
+        writer
+            .push(br#"{"data_format": 999, "chain": []}"#)
+            .unwrap();
         writer.finish().unwrap();
-        let mut reader = SealedReader::open(bytes.as_slice(), || Err(SealedError::Passphrase)).unwrap();
+        let mut reader =
+            SealedReader::open(bytes.as_slice(), || Err(SealedError::Passphrase)).unwrap();
         let error = read_manifest(&mut reader, Path::new("a")).err().unwrap();
-        assert!(matches!(error.downcast_ref::<FormatError>(), Some(FormatError::Newer { found: 999, .. })), "{error}");
+        assert!(
+            matches!(
+                error.downcast_ref::<FormatError>(),
+                Some(FormatError::Newer { found: 999, .. })
+            ),
+            "{error}"
+        );
     }
 
     #[test]
@@ -169,15 +218,31 @@ mod tests {
         let content = vec![7_u8; CHUNK_BYTES + 1];
         make_dir(&dir).unwrap();
         std::os::unix::fs::symlink("..", dir.join("up")).unwrap();
-        for name in ["a/b", "a/../../outside", "up/outside", outside.to_str().unwrap()] {
+        for name in [
+            "a/b",
+            "a/../../outside",
+            "up/outside",
+            outside.to_str().unwrap(),
+        ] {
             let mut bytes = Vec::new();
-            let mut writer = ArchiveWriter { sealed: SealedWriter::new(&mut bytes, None).unwrap(), files: 0 };
-            writer.begin_file(Path::new(name), false).unwrap().write_all(&content).unwrap();
+            let mut writer = ArchiveWriter {
+                sealed: SealedWriter::new(&mut bytes, None).unwrap(),
+                files: 0,
+            };
+            writer
+                .begin_file(Path::new(name), false)
+                .unwrap()
+                .write_all(&content)
+                .unwrap();
             writer.finish().unwrap();
-            let mut reader = SealedReader::open(bytes.as_slice(), || Err(SealedError::Passphrase)).unwrap();
+            let mut reader =
+                SealedReader::open(bytes.as_slice(), || Err(SealedError::Passphrase)).unwrap();
             assert_eq!(extract(&mut reader, &dir).is_ok(), name == "a/b", "{name}");
         }
-        assert_eq!(dir.join("a").metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        assert_eq!(
+            dir.join("a").metadata().unwrap().permissions().mode() & 0o777,
+            0o700
+        );
         assert!(std::fs::read(dir.join("a/b")).unwrap() == content && !outside.exists());
     }
 }

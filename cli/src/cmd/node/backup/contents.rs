@@ -1,4 +1,5 @@
-//! Selects the files of a backup. A file is included unless a rule leaves it out, so no new feature is forgotten.
+//! Selects the files of a backup. A file is included unless a rule leaves it out, so no new feature
+//! is forgotten.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -59,38 +60,64 @@ pub(super) struct Selection<'a> {
     pub(super) unadopted: BTreeSet<PathBuf>,
 }
 
-/// Returns the file names of the node's own checkpoints that exist only as replicas, as they do after a restore until
-/// the node has caught up. Only those replicas can be decrypted with its key.
-pub(super) fn unadopted_checkpoints(dir: &Path, identity: &NodeIdentity) -> Result<BTreeSet<PathBuf>> {
+/// Returns the file names of the node's own checkpoints that exist only as replicas, as they do
+/// after a restore until the node has caught up. Only those replicas can be decrypted with its key.
+pub(super) fn unadopted_checkpoints(
+    dir: &Path,
+    identity: &NodeIdentity,
+) -> Result<BTreeSet<PathBuf>> {
     let open = |folder: &str| Checkpoints::open(dir.join(folder), identity.checkpoint_key());
     let own = open(OWN_CHECKPOINT_DIR)?;
     let agents = open(REPLICA_DIR)?.rows().into_iter().map(|row| row.agent);
-    Ok(agents.filter(|agent| own.content(*agent).is_none()).map(|agent| PathBuf::from(agent.to_string())).collect())
+    Ok(agents
+        .filter(|agent| own.content(*agent).is_none())
+        .map(|agent| PathBuf::from(agent.to_string()))
+        .collect())
 }
 
 impl Selection<'_> {
     /// Adds the files below `folder`, which is relative to the data directory.
-    pub(super) fn add_tree(&self, archive: &mut ArchiveWriter<impl Write>, folder: &Path) -> Result<()> {
+    pub(super) fn add_tree(
+        &self,
+        archive: &mut ArchiveWriter<impl Write>,
+        folder: &Path,
+    ) -> Result<()> {
         let listing = || format!("listing {}", self.dir.join(folder).display());
-        for entry in if_present(fs::read_dir(self.dir.join(folder))).with_context(listing)?.into_iter().flatten() {
+        for entry in if_present(fs::read_dir(self.dir.join(folder)))
+            .with_context(listing)?
+            .into_iter()
+            .flatten()
+        {
             let entry = entry.with_context(listing)?;
             let name = folder.join(entry.file_name());
-            let Some(stored_as) = self.stored_as(&name) else { continue };
+            let Some(stored_as) = self.stored_as(&name) else {
+                continue;
+            };
             let path = entry.path();
             // The owner may have linked parts of the directory. Deeper links may come from a task.
-            let found = if name.components().count() <= 2 { path.metadata() } else { path.symlink_metadata() };
+            let found = if name.components().count() <= 2 {
+                path.metadata()
+            } else {
+                path.symlink_metadata()
+            };
             match if_present(found).with_context(listing)? {
                 _ if self.replacements.contains_key(&name) => {}
                 // A backup has each name once, even if the node adopts a checkpoint meanwhile.
-                _ if name.strip_prefix(OWN_CHECKPOINT_DIR).is_ok_and(|agent| self.unadopted.contains(agent)) => {}
+                _ if name
+                    .strip_prefix(OWN_CHECKPOINT_DIR)
+                    .is_ok_and(|agent| self.unadopted.contains(agent)) => {}
                 Some(found) if found.is_file() => archive.add_file(&stored_as, &path)?,
-                // Each node has its own directory of blobs, and the caller adds the one of this node.
+                // Each node has its own directory of blobs, and the caller adds the one of this
+                // node.
                 Some(found) if found.is_dir() && folder == Path::new("blobs") => {}
                 Some(found) if found.is_dir() => {
                     archive.add_directory(&stored_as)?;
                     self.add_tree(archive, &name)?;
                 }
-                Some(_) => note(format_args!("Warning: the backup omits the link or special file {}.", path.display())),
+                Some(_) => note(format_args!(
+                    "Warning: the backup omits the link or special file {}.",
+                    path.display()
+                )),
                 None => {}
             }
         }
@@ -100,8 +127,13 @@ impl Selection<'_> {
     /// Adds the spare copies of the damaged files, which [`Self::add_tree`] skips.
     pub(super) fn add_replacements(&self, archive: &mut ArchiveWriter<impl Write>) -> Result<()> {
         for (name, content) in &self.replacements {
-            let Some(stored_as) = self.stored_as(name) else { continue };
-            note(format_args!("Warning: {} differs from its spare copy, so the backup has the copy.", name.display()));
+            let Some(stored_as) = self.stored_as(name) else {
+                continue;
+            };
+            note(format_args!(
+                "Warning: {} differs from its spare copy, so the backup has the copy.",
+                name.display()
+            ));
             let mut file = archive.begin_file(&stored_as, false)?;
             file.write_all(content)?;
             file.flush()?;
@@ -112,7 +144,10 @@ impl Selection<'_> {
     /// Adds the node's own checkpoints from among the replicas, which [`Self::add_tree`] skips.
     pub(super) fn add_unadopted(&self, archive: &mut ArchiveWriter<impl Write>) -> Result<()> {
         for agent in &self.unadopted {
-            if !self.replacements.contains_key(&Path::new(OWN_CHECKPOINT_DIR).join(agent)) {
+            if !self
+                .replacements
+                .contains_key(&Path::new(OWN_CHECKPOINT_DIR).join(agent))
+            {
                 let name = Path::new(REPLICA_DIR).join(agent);
                 archive.add_file(&name, &self.dir.join(&name))?;
             }
@@ -127,13 +162,21 @@ impl Selection<'_> {
             return Some(name.to_owned());
         }
         let is_left_out = LEFT_OUT.contains(&text.as_str())
-            || ["abandoned-", "recover-", "signlog", MARKER_PREFIX].iter().any(|prefix| text.starts_with(*prefix))
-            || [TEMPORARY_SUFFIX, ".damaged"].iter().any(|suffix| text.ends_with(*suffix))
-            || (!text.contains('/') && [".backup", ".log"].iter().any(|suffix| text.ends_with(*suffix)));
+            || ["abandoned-", "recover-", "signlog", MARKER_PREFIX]
+                .iter()
+                .any(|prefix| text.starts_with(*prefix))
+            || [TEMPORARY_SUFFIX, ".damaged"]
+                .iter()
+                .any(|suffix| text.ends_with(*suffix))
+            || (!text.contains('/')
+                && [".backup", ".log"]
+                    .iter()
+                    .any(|suffix| text.ends_with(*suffix)));
         if is_left_out {
             return None;
         }
-        // Own checkpoints become replicas. The restored node compares them with other nodes' and uses the newest.
+        // Own checkpoints become replicas. The restored node compares them with other nodes' and
+        // uses the newest.
         match name.strip_prefix(OWN_CHECKPOINT_DIR) {
             Ok(agent) => Some(Path::new(REPLICA_DIR).join(agent)),
             Err(_) => Some(name.to_owned()),
@@ -148,19 +191,41 @@ mod tests {
     #[test]
     fn backup_has_user_data_but_no_voting_history() {
         let stored = |name: &str| {
-            Selection { dir: Path::new(""), replacements: BTreeMap::new(), unadopted: BTreeSet::new() }
-                .stored_as(Path::new(name))
+            Selection {
+                dir: Path::new(""),
+                replacements: BTreeMap::new(),
+                unadopted: BTreeSet::new(),
+            }
+            .stored_as(Path::new(name))
         };
-        for name in ["attached/tokens.json", "plans/stored/a.plan", "plans/folders/a/b.log"] {
+        for name in [
+            "attached/tokens.json",
+            "plans/stored/a.plan",
+            "plans/folders/a/b.log",
+        ] {
             assert_eq!(stored(name), Some(PathBuf::from(name)));
         }
-        for name in ["attached/contexts/a/cells.damaged", "plans/folders/a/1.part"] {
+        for name in [
+            "attached/contexts/a/cells.damaged",
+            "plans/folders/a/1.part",
+        ] {
             assert_eq!(stored(name), Some(PathBuf::from(name)));
         }
-        for name in ["signlog", "db", "db.damaged", "tasks/secrets", "store", "store.synced", "old.backup"] {
+        for name in [
+            "signlog",
+            "db",
+            "db.damaged",
+            "tasks/secrets",
+            "store",
+            "store.synced",
+            "old.backup",
+        ] {
             assert_eq!(stored(name), None);
         }
         assert!(stored("keys/validator.key").is_some());
-        assert_eq!(stored("checkpoints/own/7"), Some(PathBuf::from("checkpoints/held/7")));
+        assert_eq!(
+            stored("checkpoints/own/7"),
+            Some(PathBuf::from("checkpoints/held/7"))
+        );
     }
 }

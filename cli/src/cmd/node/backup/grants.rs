@@ -1,5 +1,5 @@
-//! The tokens and approvals of a backup. It cannot know which of them were revoked later, so a restore revokes all that
-//! the owner does not keep.
+//! The tokens and approvals of a backup. It cannot know which of them were revoked later, so a
+//! restore revokes all that the owner does not keep.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
@@ -52,7 +52,12 @@ impl Grant {
             Subject::Agent(name) => format!("agent:{name}"),
             Subject::Plan(hash) => format!("plan:{}", hash.short()),
         };
-        Self { subject, name, description, is_kept: false }
+        Self {
+            subject,
+            name,
+            description,
+            is_kept: false,
+        }
     }
 
     fn label(&self) -> String {
@@ -68,28 +73,38 @@ impl Grant {
         let remedy = match self.subject {
             Subject::Token(name) => format!("For a new token, run `mesh30k node token add {name}`"),
             Subject::Agent(_) => "It keeps its state if you attach it again".to_owned(),
-            Subject::Plan(_) => "To approve or schedule it again, repeat its `mesh30k plan run` command".to_owned(),
+            Subject::Plan(_) => {
+                "To approve or schedule it again, repeat its `mesh30k plan run` command".to_owned()
+            }
         };
         format!("Revoked {label}. {remedy}.")
     }
 }
 
-/// Revokes the grants in the data directory `dir` that the owner does not keep, and returns all of them. `keep` has the
-/// values of `--keep`. If it is empty, the owner must answer on a terminal.
+/// Revokes the grants in the data directory `dir` that the owner does not keep, and returns all of
+/// them. `keep` has the values of `--keep`. If it is empty, the owner must answer on a terminal.
 pub(super) fn review(dir: &Path, keep: &[String], now: TimeMs) -> Result<Vec<Grant>> {
     let mut grants = match list(dir, now) {
         Ok(grants) => grants,
         // One damaged file must not make the whole backup useless.
         Err(error) if keep == [ALL] => {
-            note(format_args!("Warning: cannot list the restored tokens and approvals: {error:#}"));
+            note(format_args!(
+                "Warning: cannot list the restored tokens and approvals: {error:#}"
+            ));
             return Ok(Vec::new());
         }
-        Err(error) => return Err(error.context("cannot list the tokens and approvals; to keep them, pass --keep all")),
+        Err(error) => {
+            return Err(error
+                .context("cannot list the tokens and approvals; to keep them, pass --keep all"));
+        }
     };
     // A pipe on stdin may carry the backup itself.
     if keep.is_empty() && io::stdin().is_terminal() {
         for grant in &mut grants {
-            grant.is_kept = is_confirmed(&format!("Keep {}? Say no if you have revoked it.", grant.label()))?;
+            grant.is_kept = is_confirmed(&format!(
+                "Keep {}? Say no if you have revoked it.",
+                grant.label()
+            ))?;
         }
     } else {
         select(&mut grants, keep)?;
@@ -101,9 +116,15 @@ pub(super) fn review(dir: &Path, keep: &[String], now: TimeMs) -> Result<Vec<Gra
 /// Marks the grants that `keep` names. Fails if it names an unknown one, or leaves the choice open.
 fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
     let labels: Vec<String> = grants.iter().map(Grant::label).collect();
-    let listed = if labels.is_empty() { NONE.to_owned() } else { labels.join(", ") };
+    let listed = if labels.is_empty() {
+        NONE.to_owned()
+    } else {
+        labels.join(", ")
+    };
     let refusal = |problem: &str| {
-        UsageError(format!("{problem}; pass --keep all, --keep none, or --keep NAME,NAME. The backup has: {listed}"))
+        UsageError(format!(
+            "{problem}; pass --keep all, --keep none, or --keep NAME,NAME. The backup has: {listed}"
+        ))
     };
     ensure!(
         grants.is_empty() || !keep.is_empty(),
@@ -113,8 +134,14 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
         return Ok(());
     }
     let keeps_all = keep == [ALL];
-    if !keeps_all && let Some(unknown) = keep.iter().find(|name| grants.iter().all(|grant| grant.name != **name)) {
-        bail!(refusal(&format!("no token or approval is called {unknown:?}")));
+    if !keeps_all
+        && let Some(unknown) = keep
+            .iter()
+            .find(|name| grants.iter().all(|grant| grant.name != **name))
+    {
+        bail!(refusal(&format!(
+            "no token or approval is called {unknown:?}"
+        )));
     }
     for grant in grants {
         grant.is_kept = keeps_all || keep.contains(&grant.name);
@@ -130,15 +157,26 @@ fn list(dir: &Path, now: TimeMs) -> Result<Vec<Grant>> {
     for (id, TokenRequest { name, jobs, .. }) in tokens {
         // An agent's spending limit has no secret.
         if id != Tokens::of_agent(name) {
-            let rights = if jobs.is_some() { "can run jobs" } else { "can make calls" };
+            let rights = if jobs.is_some() {
+                "can run jobs"
+            } else {
+                "can make calls"
+            };
             grants.push(Grant::new(Subject::Token(name), rights.to_owned()));
         }
     }
     for name in unsaved_agents(&folder)? {
-        grants.push(Grant::new(Subject::Agent(name), "its program can reconnect".to_owned()));
+        grants.push(Grant::new(
+            Subject::Agent(name),
+            "its program can reconnect".to_owned(),
+        ));
     }
     for plan in StoredPlans::open(dir)?.rows() {
-        if let Some(approval) = plan.approval.as_ref().filter(|approval| approval.expires > now) {
+        if let Some(approval) = plan
+            .approval
+            .as_ref()
+            .filter(|approval| approval.expires > now)
+        {
             let description = format!("plan {} is approved until {}", plan.name, approval.expires);
             grants.push(Grant::new(Subject::Plan(plan.hash), description));
         }
@@ -153,7 +191,11 @@ fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
         return Ok(());
     }
     let folder = dir.join(ATTACHED_DIR);
-    let tokens = Tokens::open(&folder, Store::open(dir)?, SocketAddr::from(([127, 0, 0, 1], 0)))?;
+    let tokens = Tokens::open(
+        &folder,
+        Store::open(dir)?,
+        SocketAddr::from(([127, 0, 0, 1], 0)),
+    )?;
     // The node creates the owner token for its real address.
     mesh30k_files::remove(&folder.join(OWNER_TOKEN_FILE))?;
     let plans = StoredPlans::open(dir)?;
@@ -176,14 +218,20 @@ mod tests {
     fn only_named_grants_are_kept() {
         let kept = |keep: &[&str]| {
             let name: AgentName = "editor".parse().unwrap();
-            let mut grants = [Subject::Token(name), Subject::Agent(name)].map(|it| Grant::new(it, String::new()));
+            let mut grants = [Subject::Token(name), Subject::Agent(name)]
+                .map(|it| Grant::new(it, String::new()));
             let keep: Vec<String> = keep.iter().copied().map(str::to_owned).collect();
-            select(&mut grants, &keep).ok().map(|()| grants.map(|grant| grant.is_kept))
+            select(&mut grants, &keep)
+                .ok()
+                .map(|()| grants.map(|grant| grant.is_kept))
         };
         assert_eq!(kept(&["all"]), Some([true, true]));
         assert_eq!(kept(&["none"]), Some([false, false]));
         assert_eq!(kept(&["agent:editor"]), Some([false, true]));
-        assert_eq!([kept(&[]), kept(&["editor"]), kept(&["all", "none"])], [None; 3]);
+        assert_eq!(
+            [kept(&[]), kept(&["editor"]), kept(&["all", "none"])],
+            [None; 3]
+        );
         assert!(select(&mut [], &[]).is_ok());
     }
 }

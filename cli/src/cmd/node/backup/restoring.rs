@@ -35,23 +35,36 @@ pub(crate) fn restore(
     keep: &[String],
 ) -> Result<Output> {
     let failed = || format!("cannot restore {}", backup.display());
-    let file = BufReader::new(File::open(backup).with_context(|| format!("cannot read {}", backup.display()))?);
-    let mut reader = SealedReader::open(file, || session.backup_passphrase()).with_context(failed)?;
+    let file = BufReader::new(
+        File::open(backup).with_context(|| format!("cannot read {}", backup.display()))?,
+    );
+    let mut reader =
+        SealedReader::open(file, || session.backup_passphrase()).with_context(failed)?;
     // A passphrase also authenticates a backup, so a file without one must not pass for it.
     ensure!(
         reader.has_passphrase() || !session.has_passphrase_file(),
-        UsageError(format!("{} is not encrypted; to restore it anyway, omit --passphrase-file", backup.display()))
+        UsageError(format!(
+            "{} is not encrypted; to restore it anyway, omit --passphrase-file",
+            backup.display()
+        ))
     );
     let manifest = archive::read_manifest(&mut reader, backup).with_context(failed)?;
     if let Some(pid) = running_original(&manifest)? {
         // Nobody should stop a node for a backup that is damaged.
         while reader.next_record().with_context(failed)?.is_some() {}
-        bail!(RefusedError(format!("this node is still running as pid {pid} and must never run twice; stop it first")));
+        bail!(RefusedError(format!(
+            "this node is still running as pid {pid} and must never run twice; stop it first"
+        )));
     }
     let folder = NodeDir::of(dir, manifest.chain)?;
     // A pipe on stdin may carry the backup itself.
-    let ask =
-        || if io::stdin().is_terminal() { is_confirmed("Is this the only member of its mesh?") } else { Ok(false) };
+    let ask = || {
+        if io::stdin().is_terminal() {
+            is_confirmed("Is this the only member of its mesh?")
+        } else {
+            Ok(false)
+        }
+    };
     let is_alone = manifest.may_be_alone && (is_only_member || ask()?);
     let fill = |dir: &Path| -> Result<Vec<Grant>> {
         let lock = datadir::lock(dir)?;
@@ -66,10 +79,17 @@ pub(crate) fn restore(
     // Otherwise the next machine that joins from this home directory would adopt the node.
     claim::take(&folder, None)?;
     let config = Layers::new().file(&folder.config_file())?.finish()?;
-    let joined = JoinedNode { folder: folder.clone(), api: config.api.listen, is_temporary: false };
-    let is_new_default = !config.harness.enabled && joined.api.port() != 0 && JoinedNode::running().next().is_none();
+    let joined = JoinedNode {
+        folder: folder.clone(),
+        api: config.api.listen,
+        is_temporary: false,
+    };
+    let is_new_default =
+        !config.harness.enabled && joined.api.port() != 0 && JoinedNode::running().next().is_none();
     if is_new_default && let Err(error) = joined.announce() {
-        note(format_args!("Warning: other commands cannot find this node without --dir: {error:#}"));
+        note(format_args!(
+            "Warning: other commands cannot find this node without --dir: {error:#}"
+        ));
     }
     Ok(report(&folder, config.genesis()?.kind(), is_alone, &grants))
 }
@@ -78,8 +98,14 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
     let config = folder.config_file();
     let row = json!({ "config": config.to_string_lossy(), "start": folder.start_command(), "grants": grants });
     let mut out = Output::new(&row);
-    out.line("Verified and restored. The node fetches later blocks and agent state from other nodes, if any has them.");
-    out.line("Everything else is as it was at the backup, including settings, saved agents and who may use them.");
+    out.line(
+        "Verified and restored. The node fetches later blocks and agent state from other nodes, if \
+         any has them.",
+    );
+    out.line(
+        "Everything else is as it was at the backup, including settings, saved agents and who may \
+         use them.",
+    );
     for grant in grants {
         out.line(grant.outcome());
     }
@@ -88,12 +114,17 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
     out.line(if is_alone {
         "The mesh continues from the last block of the backup."
     } else if kind.is_membership_closed() {
-        "The node votes again once it has reached the other members. If there are none, run `mesh30k node recover`."
+        "The node votes again once it has reached the other members. If there are none, run \
+         `mesh30k node recover`."
     } else {
-        "A validator votes again once it has fetched the newest blocks. `mesh30k status` shows what it waits for."
+        "A validator votes again once it has fetched the newest blocks. `mesh30k status` shows \
+         what it waits for."
     });
     if kind.is_membership_closed() {
-        out.line("If the node is the only validator or recovers the mesh, it revokes all open invitations.");
+        out.line(
+            "If the node is the only validator or recovers the mesh, it revokes all open \
+             invitations.",
+        );
         out.line("Create new ones with `mesh30k invite`.");
     }
     out.line("Once the old node is permanently stopped, run:");
@@ -104,7 +135,10 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
 /// Returns the PID of the backed-up node, if it runs on this machine.
 fn running_original(manifest: &Manifest) -> Result<Option<u32>> {
     let source = PathBuf::from(OsStr::from_bytes(&manifest.source));
-    for dir in JoinedNode::running().map(|node| node.folder.path().to_owned()).chain([source]) {
+    for dir in JoinedNode::running()
+        .map(|node| node.folder.path().to_owned())
+        .chain([source])
+    {
         if let Some(pid) = datadir::holder(&dir)
             && read_if_present(&dir.join(STORE_ID_FILE))?.is_some_and(|id| id == manifest.store_id)
         {
@@ -119,31 +153,52 @@ fn complete(dir: &Path, manifest: &Manifest, is_alone: bool) -> Result<()> {
     if is_alone {
         mesh30k_files::create(&dir.join(datadir::ONLY_MEMBER_MARKER), &[], Access::Owner)?;
     }
-    Ok(mesh30k_files::create(&dir.join(datadir::CONFIG_FILE), manifest.config.as_bytes(), Access::Owner)?)
+    Ok(mesh30k_files::create(
+        &dir.join(datadir::CONFIG_FILE),
+        manifest.config.as_bytes(),
+        Access::Owner,
+    )?)
 }
 
 /// Fills a new or empty directory. A failure leaves it empty.
 ///
-/// `fill` works in a subdirectory, so that no node can start from the files of an interrupted restore.
+/// `fill` works in a subdirectory, so that no node can start from the files of an interrupted
+/// restore.
 fn fill_empty<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
     archive::make_dir(dir)?;
     let staging = dir.join(format!("restore{TEMPORARY_SUFFIX}"));
     if datadir::holder(&staging).is_none() {
-        if_present(fs::remove_dir_all(&staging)).with_context(|| format!("cannot delete {}", staging.display()))?;
+        if_present(fs::remove_dir_all(&staging))
+            .with_context(|| format!("cannot delete {}", staging.display()))?;
     }
     ensure!(
-        entries(dir).with_context(|| format!("cannot list {}", dir.display()))?.is_empty(),
-        UsageError(format!("{} is not empty; choose a new or empty directory with --dir", dir.display()))
+        entries(dir)
+            .with_context(|| format!("cannot list {}", dir.display()))?
+            .is_empty(),
+        UsageError(format!(
+            "{} is not empty; choose a new or empty directory with --dir",
+            dir.display()
+        ))
     );
     archive::make_dir(&staging)?;
     let filled = fill(&staging).and_then(|value| {
-        move_entries(&staging, dir).with_context(|| format!("cannot move the files to {}", dir.display()))?;
+        move_entries(&staging, dir)
+            .with_context(|| format!("cannot move the files to {}", dir.display()))?;
         Ok(value)
     });
     filled.inspect_err(|_| {
-        let remove = |path: PathBuf| if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+        let remove = |path: PathBuf| {
+            if path.is_dir() {
+                fs::remove_dir_all(path)
+            } else {
+                fs::remove_file(path)
+            }
+        };
         if let Err(error) = entries(dir).and_then(|paths| paths.into_iter().try_for_each(remove)) {
-            note(format_args!("Warning: cannot delete the incomplete files in {}: {error}", dir.display()));
+            note(format_args!(
+                "Warning: cannot delete the incomplete files in {}: {error}",
+                dir.display()
+            ));
         }
     })
 }
@@ -159,7 +214,10 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Lists a directory, without the `lost+found` that the root of a new file system has.
 fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = dir.read_dir()?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
+    let mut paths = dir
+        .read_dir()?
+        .map(|entry| entry.map(|entry| entry.path()))
+        .collect::<io::Result<Vec<_>>>()?;
     paths.retain(|path| !path.ends_with("lost+found"));
     Ok(paths)
 }
@@ -175,9 +233,17 @@ mod tests {
         let disk = tempfile::tempdir().unwrap();
         fs::create_dir(disk.path().join("lost+found")).unwrap();
         let write = |dir: &Path| archive::make_dir(&dir.join("a/b"));
-        assert!(fill_empty(disk.path(), |dir| write(dir).and(Err::<(), _>(anyhow::anyhow!("damaged")))).is_err());
+        assert!(
+            fill_empty(disk.path(), |dir| write(dir)
+                .and(Err::<(), _>(anyhow::anyhow!("damaged"))))
+            .is_err()
+        );
         fill_empty(disk.path(), write).unwrap();
-        assert!(fill_empty(disk.path(), write).unwrap_err().is::<UsageError>());
+        assert!(
+            fill_empty(disk.path(), write)
+                .unwrap_err()
+                .is::<UsageError>()
+        );
         assert!(disk.path().join("a/b").exists() && disk.path().join("lost+found").exists());
     }
 

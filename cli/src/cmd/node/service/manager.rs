@@ -25,14 +25,34 @@ impl Manager {
     pub(super) fn new(name: String, is_system: bool) -> Result<Self> {
         let home = env::home_dir().context("cannot find the home directory; set HOME")?;
         let (system, user, extension) = if IS_LAUNCHD {
-            ("/Library/LaunchDaemons", home.join("Library/LaunchAgents"), "plist")
+            (
+                "/Library/LaunchDaemons",
+                home.join("Library/LaunchAgents"),
+                "plist",
+            )
         } else {
-            let config = env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-            ("/etc/systemd/system", config.unwrap_or_else(|| home.join(".config")).join("systemd/user"), "service")
+            let config = env::var_os("XDG_CONFIG_HOME")
+                .map(PathBuf::from)
+                .filter(|path| path.is_absolute());
+            (
+                "/etc/systemd/system",
+                config
+                    .unwrap_or_else(|| home.join(".config"))
+                    .join("systemd/user"),
+                "service",
+            )
         };
         let file = format!("{name}.{extension}");
         let is_system = is_system && !user.join(&file).exists();
-        Ok(Self { name, file: if is_system { Path::new(system).join(file) } else { user.join(file) }, is_system })
+        Ok(Self {
+            name,
+            file: if is_system {
+                Path::new(system).join(file)
+            } else {
+                user.join(file)
+            },
+            is_system,
+        })
     }
 
     pub(super) fn name(&self) -> &str {
@@ -62,9 +82,10 @@ impl Manager {
             let reason = sentence(&error);
             let dir = dir.display();
             anyhow!(
-                "no service manager is available ({reason}); nothing was installed. If this machine has systemd, log \
-                 in directly instead of with su or sudo. Otherwise, let your init system, your container's restart \
-                 policy or an @reboot line in crontab run: mesh30k join --dir {dir}"
+                "no service manager is available ({reason}); nothing was installed. If this \
+                 machine has systemd, log in directly instead of with su or sudo. Otherwise, let \
+                 your init system, your container's restart policy or an @reboot line in crontab \
+                 run: mesh30k join --dir {dir}"
             )
         })
     }
@@ -95,7 +116,11 @@ impl Manager {
         if IS_LAUNCHD {
             // This fails if the service is not loaded.
             let _ = run("launchctl", &["bootout", &self.target()]);
-            return run("launchctl", &["bootstrap", &self.domain(), &self.file.to_string_lossy()]).map(drop);
+            return run(
+                "launchctl",
+                &["bootstrap", &self.domain(), &self.file.to_string_lossy()],
+            )
+            .map(drop);
         }
         self.systemctl(&["restart", &self.name]).map(drop)
     }
@@ -125,9 +150,16 @@ impl Manager {
         let (shown, key) = if IS_LAUNCHD {
             (run("launchctl", &["print", &self.target()]), "pid = ")
         } else {
-            (self.systemctl(&["show", "--property=MainPID", &self.name]), "MainPID=")
+            (
+                self.systemctl(&["show", "--property=MainPID", &self.name]),
+                "MainPID=",
+            )
         };
-        shown.ok()?.lines().find_map(|line| line.trim().strip_prefix(key)?.parse::<u32>().ok()).filter(|pid| *pid != 0)
+        shown
+            .ok()?
+            .lines()
+            .find_map(|line| line.trim().strip_prefix(key)?.parse::<u32>().ok())
+            .filter(|pid| *pid != 0)
     }
 
     /// Returns the command that shows the service's log.
@@ -145,7 +177,11 @@ impl Manager {
     }
 
     fn domain(&self) -> String {
-        if self.is_system { "system".to_owned() } else { format!("gui/{}", geteuid().as_raw()) }
+        if self.is_system {
+            "system".to_owned()
+        } else {
+            format!("gui/{}", geteuid().as_raw())
+        }
     }
 
     fn target(&self) -> String {
@@ -160,9 +196,19 @@ impl Manager {
 
 /// Runs a program and returns its stdout. The error contains its stderr.
 pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String> {
-    let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+    let output = Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::null())
+        .output();
     let output = output.with_context(|| format!("cannot run {program}"))?;
-    let stderr = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-    ensure!(output.status.success(), "`{program} {}` failed: {stderr}", arguments.join(" "));
+    let stderr = String::from_utf8_lossy(&output.stderr)
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
+    ensure!(
+        output.status.success(),
+        "`{program} {}` failed: {stderr}",
+        arguments.join(" ")
+    );
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -1,7 +1,7 @@
 //! Renders a node's service as a systemd unit or a launchd property list. Sans-IO.
 //!
-//! The systemd settings are in `cli/units`, which the packaged units also use. Unlike those, these units have no
-//! sandbox, because saved agents run the owner's own programs.
+//! The systemd settings are in `cli/units`, which the packaged units also use. Unlike those, these
+//! units have no sandbox, because saved agents run the owner's own programs.
 
 use std::path::Path;
 
@@ -23,22 +23,38 @@ pub(super) struct Unit {
     pub(super) environment: Vec<(&'static str, String)>,
 }
 
-/// Returns the name of the service for a data directory. The hash keeps directories with the same name apart.
+/// Returns the name of the service for a data directory. The hash keeps directories with the same
+/// name apart.
 pub(super) fn name_of(dir: &Path) -> String {
     let last = dir.file_name().unwrap_or_default().to_string_lossy();
-    let letters = last.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' });
+    let letters = last.chars().map(|letter| {
+        if letter.is_ascii_alphanumeric() {
+            letter
+        } else {
+            '-'
+        }
+    });
     let hash = Hash::of(dir.as_os_str().as_encoded_bytes()).to_string();
-    format!("mesh30k-{}-{hash:.8}", String::from_iter(letters.take(NAME_CHARS_MAX)))
+    format!(
+        "mesh30k-{}-{hash:.8}",
+        String::from_iter(letters.take(NAME_CHARS_MAX))
+    )
 }
 
 impl Unit {
     /// Returns a systemd unit for the system's service manager or a user's.
     pub(super) fn systemd(&self, name: &str, is_system: bool) -> String {
-        let settings = if is_system { SYSTEM_SETTINGS } else { USER_SETTINGS };
+        let settings = if is_system {
+            SYSTEM_SETTINGS
+        } else {
+            USER_SETTINGS
+        };
         // systemd expands `$` in arguments, but not in the program's path or in variables.
         let program = quoted(&self.program);
         let dir = quoted(&self.dir).replace('$', "$$");
-        let variable = |(key, value): &(&str, String)| format!("Environment={}\n", quoted(&format!("{key}={value}")));
+        let variable = |(key, value): &(&str, String)| {
+            format!("Environment={}\n", quoted(&format!("{key}={value}")))
+        };
         let environment: String = self.environment.iter().map(variable).collect();
         format!(
             "# Written by `mesh30k node service install`. Put your changes in a drop-in file with `systemctl edit`.
@@ -56,7 +72,9 @@ ExecStart={program} join --if-own --dir {dir}
         let program = xml(&self.program);
         let dir = xml(&self.dir);
         let log = xml(log);
-        let variable = |(key, value): &(&str, String)| format!("    <key>{key}</key><string>{}</string>\n", xml(value));
+        let variable = |(key, value): &(&str, String)| {
+            format!("    <key>{key}</key><string>{}</string>\n", xml(value))
+        };
         let environment: String = self.environment.iter().map(variable).collect();
         format!(
             r#"<?xml version="1.0" encoding="UTF-8"?>
@@ -96,7 +114,9 @@ fn quoted(word: &str) -> String {
 }
 
 fn xml(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
 }
 
 #[cfg(test)]
@@ -107,7 +127,11 @@ mod tests {
     use crate::exit::ExitCode;
 
     fn unit(dir: &str) -> Unit {
-        Unit { program: "/my bin/mesh30k".to_owned(), dir: dir.to_owned(), environment: vec![("HOME", dir.to_owned())] }
+        Unit {
+            program: "/my bin/mesh30k".to_owned(),
+            dir: dir.to_owned(),
+            environment: vec![("HOME", dir.to_owned())],
+        }
     }
 
     #[test]
@@ -120,27 +144,43 @@ mod tests {
             "Delegate=yes",
             "WantedBy=default.target",
         ] {
-            assert!(systemd.lines().any(|line| line == expected), "{expected}\n{systemd}");
+            assert!(
+                systemd.lines().any(|line| line == expected),
+                "{expected}\n{systemd}"
+            );
         }
-        assert!(unit.launchd("name", "log").contains("<string>/a \"b\"/50%/$HOME\\&lt;&amp;\n</string>"));
+        assert!(
+            unit.launchd("name", "log")
+                .contains("<string>/a \"b\"/50%/$HOME\\&lt;&amp;\n</string>")
+        );
     }
 
     #[test]
     fn common_settings_agree_with_the_code() {
         for expected in [
-            format!("RestartPreventExitStatus={} {}", ExitCode::Usage as i32, ExitCode::Refused as i32),
+            format!(
+                "RestartPreventExitStatus={} {}",
+                ExitCode::Usage as i32,
+                ExitCode::Refused as i32
+            ),
             format!("RestartSec={RESTART_DELAY_S}"),
             format!("LimitNOFILE={OPEN_FILES_MAX}"),
             format!("Environment={}=1", mesh30k_native::DELEGATED_VARIABLE),
         ] {
-            assert!(COMMON_SETTINGS.lines().any(|line| line == expected), "{expected}");
+            assert!(
+                COMMON_SETTINGS.lines().any(|line| line == expected),
+                "{expected}"
+            );
         }
     }
 
     #[test]
     fn each_directory_has_its_own_service() {
         let [first, second] = ["/a/my lab", "/b/my lab"].map(|dir| name_of(Path::new(dir)));
-        assert!(first != second && first.starts_with("mesh30k-my-lab-") && first.len() == 23, "{first} {second}");
+        assert!(
+            first != second && first.starts_with("mesh30k-my-lab-") && first.len() == 23,
+            "{first} {second}"
+        );
     }
 
     proptest! {

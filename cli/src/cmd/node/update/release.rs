@@ -1,4 +1,5 @@
-//! Verifies a release against a signed list of checksums. Neither the server nor the connection is trusted.
+//! Verifies a release against a signed list of checksums. Neither the server nor the connection is
+//! trusted.
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_ledger::types::TimeMs;
@@ -10,7 +11,8 @@ use crate::output::from_now;
 
 pub(super) const ARCHIVE: &str = "tar.xz";
 pub(super) const PACKAGE: &str = "deb";
-/// Prefix of the minisign signature's trusted comment. It is followed by the expiry time in Unix seconds.
+/// Prefix of the minisign signature's trusted comment. It is followed by the expiry time in Unix
+/// seconds.
 ///
 /// The expiry prevents a freeze attack, in which a server keeps serving an old release.
 const EXPIRES: &str = "mesh30k release, expires:";
@@ -32,27 +34,41 @@ impl Release {
         now: TimeMs,
     ) -> Result<Self> {
         let signature = Signature::decode(signature).ok().context(
-            "SHA256SUMS.minisig is not a signature; check the URL, and sign in if you are behind a captive portal",
+            "SHA256SUMS.minisig is not a signature; check the URL, and sign in if you are behind a \
+             captive portal",
         )?;
         ensure!(
-            keys.iter().any(|key| key.verify(list.as_bytes(), &signature, false).is_ok()),
-            "the release is not signed by a trusted key; try later, and contact the publisher if this persists"
+            keys.iter()
+                .any(|key| key.verify(list.as_bytes(), &signature, false).is_ok()),
+            "the release is not signed by a trusted key; try later, and contact the publisher if \
+             this persists"
         );
-        let expires_s = signature.trusted_comment().strip_prefix(EXPIRES).and_then(|time| time.parse::<u64>().ok());
-        let expires_s = expires_s.context("the signature is not for a mesh30k release; check the URL")?;
+        let expires_s = signature
+            .trusted_comment()
+            .strip_prefix(EXPIRES)
+            .and_then(|time| time.parse::<u64>().ok());
+        let expires_s =
+            expires_s.context("the signature is not for a mesh30k release; check the URL")?;
         let expires = TimeMs(expires_s.saturating_mul(1_000));
         ensure!(
             now < expires,
-            "the release's signature expired {}, so the server may be withholding a newer one; check your \
-             clock, or contact the publisher",
+            "the release's signature expired {}, so the server may be withholding a newer one; \
+             check your clock, or contact the publisher",
             from_now(now, expires)
         );
         let ending = format!("-{platform}.{ARCHIVE}");
-        let version_in = |line: &str| Version::parse(line.split_once("  mesh30k-")?.1.strip_suffix(&ending)?).ok();
+        let version_in = |line: &str| {
+            Version::parse(line.split_once("  mesh30k-")?.1.strip_suffix(&ending)?).ok()
+        };
         let version = list.lines().filter_map(version_in).max();
-        let version =
-            version.with_context(|| format!("the release has no binary for {platform}; build it from source"))?;
-        Ok(Self { list, platform, version })
+        let version = version.with_context(|| {
+            format!("the release has no binary for {platform}; build it from source")
+        })?;
+        Ok(Self {
+            list,
+            platform,
+            version,
+        })
     }
 
     pub(super) const fn version(&self) -> &Version {
@@ -68,7 +84,8 @@ impl Release {
         let own = format!("{}  {name}", hex::encode(Sha256::digest(bytes)));
         ensure!(
             self.list.lines().any(|line| line == own),
-            "{name} does not match its signed checksum; try again, and contact the publisher if this persists"
+            "{name} does not match its signed checksum; try again, and contact the publisher if \
+             this persists"
         );
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Atomic replacement of the executable. If the process is killed at any point, either the old or the new binary
-//! remains intact.
+//! Atomic replacement of the executable. If the process is killed at any point, either the old or
+//! the new binary remains intact.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -13,8 +13,8 @@ use semver::Version;
 /// An exclusive lock for replacing an executable.
 pub(super) struct Swap<'a> {
     program: &'a Path,
-    /// Staging path for the new binary. It is next to the executable, because a rename is atomic only within one file
-    /// system.
+    /// Staging path for the new binary. It is next to the executable, because a rename is atomic
+    /// only within one file system.
     staged: PathBuf,
     /// The executable's directory, locked while this value exists.
     folder: File,
@@ -24,22 +24,31 @@ impl<'a> Swap<'a> {
     /// Takes the lock and checks write access. Call this before downloading, to fail early.
     pub(super) fn begin(program: &'a Path) -> Result<Self> {
         let shown = program.display();
-        let refused =
-            |error: io::Error| anyhow!("cannot replace {shown} ({error}); run the update as the user who installed it");
+        let refused = |error: io::Error| {
+            anyhow!("cannot replace {shown} ({error}); run the update as the user who installed it")
+        };
         let folder = File::open(program.with_file_name(".")).map_err(refused)?;
         folder.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => anyhow!("another update of {shown} is in progress; wait for it to finish"),
+            TryLockError::WouldBlock => {
+                anyhow!("another update of {shown} is in progress; wait for it to finish")
+            }
             TryLockError::Error(error) => refused(error),
         })?;
         let staged = program.with_added_extension("part");
         fs::remove_file(&staged).ok();
         File::create_new(&staged).map_err(refused)?;
-        Ok(Self { program, staged, folder })
+        Ok(Self {
+            program,
+            staged,
+            folder,
+        })
     }
 
-    /// Installs the binary from `archive`. The caller must have verified the archive, because the binary is executed.
+    /// Installs the binary from `archive`. The caller must have verified the archive, because the
+    /// binary is executed.
     pub(super) fn complete(self, archive: &[u8], version: &Version) -> Result<()> {
-        self.stage(archive).with_context(|| format!("unpacking into {}", self.staged.display()))?;
+        self.stage(archive)
+            .with_context(|| format!("unpacking into {}", self.staged.display()))?;
         self.smoke_test(version)?;
         let replaced = fs::rename(&self.staged, self.program).and_then(|()| self.folder.sync_all());
         replaced.with_context(|| format!("replacing {}", self.program.display()))
@@ -59,10 +68,16 @@ impl<'a> Swap<'a> {
         bail!("the archive contains no mesh30k binary; contact the publisher")
     }
 
-    /// Smoke-tests the new binary on this machine. Once installed, a broken binary could not update itself.
+    /// Smoke-tests the new binary on this machine. Once installed, a broken binary could not update
+    /// itself.
     fn smoke_test(&self, version: &Version) -> Result<()> {
         let said = match Command::new(&self.staged).arg("--version").output() {
-            Ok(ran) if ran.status.success() && ran.stdout == format!("mesh30k {version}\n").as_bytes() => return Ok(()),
+            Ok(ran)
+                if ran.status.success()
+                    && ran.stdout == format!("mesh30k {version}\n").as_bytes() =>
+            {
+                return Ok(());
+            }
             Ok(ran) => {
                 let printed = [ran.stderr, ran.stdout].concat();
                 match String::from_utf8_lossy(&printed).lines().next() {
@@ -72,7 +87,10 @@ impl<'a> Swap<'a> {
             }
             Err(error) => error.to_string(),
         };
-        bail!("the new binary does not run here as {version} ({said}), so the old one was kept; contact the publisher")
+        bail!(
+            "the new binary does not run here as {version} ({said}), so the old one was kept; \
+             contact the publisher"
+        )
     }
 }
 

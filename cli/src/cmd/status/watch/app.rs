@@ -1,4 +1,5 @@
-//! Sans-IO state of `status --watch`: takes node updates and key presses, and returns the lines to draw.
+//! Sans-IO state of `status --watch`: takes node updates and key presses, and returns the lines to
+//! draw.
 
 use std::ops::ControlFlow;
 
@@ -15,7 +16,8 @@ use super::views::{Canvas, VIEWS};
 use crate::screen::pool::PoolAnswer;
 use crate::screen::{self, Summary};
 
-/// Age at which data counts as stale. It is twice as long as the node's pause in updates around a target time T.
+/// Age at which data counts as stale. It is twice as long as the node's pause in updates around a
+/// target time T.
 const STALE_MS: u64 = 5_000;
 /// Minimum usable window size, in columns and rows.
 const SIZE_MIN: (usize, usize) = (40, 8);
@@ -73,9 +75,13 @@ impl App {
     }
 
     fn press(&mut self, key: KeyEvent) -> ControlFlow<()> {
-        let Self { view, scroll, page, .. } = *self;
+        let Self {
+            view, scroll, page, ..
+        } = *self;
         (self.view, self.scroll) = match key.code {
-            KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => return ControlFlow::Break(()),
+            KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => {
+                return ControlFlow::Break(());
+            }
             KeyCode::Char('q') | KeyCode::Esc => return ControlFlow::Break(()),
             KeyCode::Char(digit @ '1'..='5') => (digit as usize - '1' as usize, 0),
             KeyCode::Tab | KeyCode::Right => ((view + 1) % VIEWS.len(), 0),
@@ -91,10 +97,15 @@ impl App {
         ControlFlow::Continue(())
     }
 
-    /// Renders the status bar, the visible part of the view and the key hints. Clamps the scroll offset.
+    /// Renders the status bar, the visible part of the view and the key hints. Clamps the scroll
+    /// offset.
     pub(super) fn screen(&mut self, columns: usize, rows: usize, now_ms: u64) -> Vec<Line> {
         if columns < SIZE_MIN.0 || rows < SIZE_MIN.1 {
-            return Line::default().paragraph(Tone::Plain, "The window is too small; press q to quit.", columns);
+            return Line::default().paragraph(
+                Tone::Plain,
+                "The window is too small; press q to quit.",
+                columns,
+            );
         }
         let age_ms = now_ms.saturating_sub(self.received_ms);
         let is_stale = self.lost.is_some() || age_ms > STALE_MS;
@@ -107,19 +118,46 @@ impl App {
         let hidden = body.len().saturating_sub(self.page);
         self.scroll = self.scroll.min(hidden);
         // Dim stale data. The node may be down and must not look healthy.
-        let faded = |line: Line| if is_stale { Tone::Dim.of(line.to_string()) } else { line };
-        lines.extend(body.into_iter().skip(self.scroll).take(self.page).map(faded));
+        let faded = |line: Line| {
+            if is_stale {
+                Tone::Dim.of(line.to_string())
+            } else {
+                line
+            }
+        };
+        lines.extend(
+            body.into_iter()
+                .skip(self.scroll)
+                .take(self.page)
+                .map(faded),
+        );
         lines.resize(rows - 1, Line::default());
         lines.push(self.keys(hidden - self.scroll, columns));
         lines
     }
 
     fn body(&self, columns: usize) -> Vec<Line> {
-        let (Some(state), Some((_, draw))) = (&self.state, VIEWS.get(self.view)) else { return Vec::new() };
+        let (Some(state), Some((_, draw))) = (&self.state, VIEWS.get(self.view)) else {
+            return Vec::new();
+        };
         let agent_counts = self.map.as_ref().map(Map::agent_counts);
-        let summary = Summary { state, agent_counts, events: &self.events, members: &[], pool: self.pool.as_ref() };
-        let canvas = Canvas { summary, map: self.map.as_ref(), columns, rows: self.page };
-        draw(&canvas).into_iter().flat_map(|line| line.fold(columns)).collect()
+        let summary = Summary {
+            state,
+            agent_counts,
+            events: &self.events,
+            members: &[],
+            pool: self.pool.as_ref(),
+        };
+        let canvas = Canvas {
+            summary,
+            map: self.map.as_ref(),
+            columns,
+            rows: self.page,
+        };
+        draw(&canvas)
+            .into_iter()
+            .flat_map(|line| line.fold(columns))
+            .collect()
     }
 
     fn absence(&self, age_ms: u64, columns: usize) -> Vec<Line> {
@@ -127,40 +165,66 @@ impl App {
             Some(ClientError::Refused(problem)) if problem.kind == STARTING => {
                 (Tone::Neutral.of("Starting"), problem.detail.clone())
             }
-            Some(ClientError::Unreachable { url, .. }) => {
-                (Tone::Bad.of("No answer"), format!("no node at {url}; retrying every second"))
-            }
+            Some(ClientError::Unreachable { url, .. }) => (
+                Tone::Bad.of("No answer"),
+                format!("no node at {url}; retrying every second"),
+            ),
             Some(other) => (Tone::Bad.of("No stream"), other.to_string()),
-            None if self.state.is_none() => {
-                (Tone::Neutral.of("Connecting"), "waiting for the first update from the node".to_owned())
-            }
-            None => (Tone::Bad.of("No updates"), "the node is connected but is not sending updates".to_owned()),
+            None if self.state.is_none() => (
+                Tone::Neutral.of("Connecting"),
+                "waiting for the first update from the node".to_owned(),
+            ),
+            None => (
+                Tone::Bad.of("No updates"),
+                "the node is connected but is not sending updates".to_owned(),
+            ),
         };
-        let mut lines = verdict.and(Tone::Dim, " · ").paragraph(Tone::Plain, &reason, columns);
-        lines
-            .extend(self.state.as_ref().map(|_| Tone::Strong.of(format!("The data below is {} old.", SpanMs(age_ms)))));
+        let mut lines = verdict
+            .and(Tone::Dim, " · ")
+            .paragraph(Tone::Plain, &reason, columns);
+        lines.extend(
+            self.state
+                .as_ref()
+                .map(|_| Tone::Strong.of(format!("The data below is {} old.", SpanMs(age_ms)))),
+        );
         lines
     }
 
     fn keys(&self, below: usize, columns: usize) -> Line {
-        let more = if below > 0 { format!("↓ {below} more") } else { String::new() };
+        let more = if below > 0 {
+            format!("↓ {below} more")
+        } else {
+            String::new()
+        };
         let keys = |with_names: bool| {
-            let views = VIEWS.iter().zip(1..).fold(Line::default(), |line, ((name, _), key)| match with_names {
-                _ if key == self.view + 1 => line.and(Tone::Strong, format!("[{key} {name}]")),
-                true => line.and(Tone::Dim, format!(" {key} {name} ")),
-                false => line.and(Tone::Dim, format!(" {key}")),
-            });
+            let views = VIEWS
+                .iter()
+                .zip(1..)
+                .fold(Line::default(), |line, ((name, _), key)| match with_names {
+                    _ if key == self.view + 1 => line.and(Tone::Strong, format!("[{key} {name}]")),
+                    true => line.and(Tone::Dim, format!(" {key} {name} ")),
+                    false => line.and(Tone::Dim, format!(" {key}")),
+                });
             views.and(Tone::Dim, " q quit ").and(Tone::Strong, &more)
         };
         keys(keys(true).width() <= columns)
     }
 }
 
-/// Renders the status bar. The countdown to T uses the local clock, because the node pauses its updates around T.
+/// Renders the status bar. The countdown to T uses the local clock, because the node pauses its
+/// updates around T.
 fn bar(state: &LiveState, pool: Option<&PoolAnswer>, age_ms: u64) -> Line {
     let headline = screen::headline(&state.status, pool);
-    let Some(target_us) = state.next_target_us else { return headline };
-    let left_ms = u64::try_from(target_us.saturating_sub(state.now_us) / 1_000).unwrap_or(0).saturating_sub(age_ms);
-    let countdown = if left_ms < 1_000 { "T is now".to_owned() } else { format!("next T in {}", SpanMs(left_ms)) };
+    let Some(target_us) = state.next_target_us else {
+        return headline;
+    };
+    let left_ms = u64::try_from(target_us.saturating_sub(state.now_us) / 1_000)
+        .unwrap_or(0)
+        .saturating_sub(age_ms);
+    let countdown = if left_ms < 1_000 {
+        "T is now".to_owned()
+    } else {
+        format!("next T in {}", SpanMs(left_ms))
+    };
     headline.and(Tone::Dim, " · ").and(Tone::Strong, countdown)
 }

@@ -37,12 +37,28 @@ impl Map {
             lead: leads.next().flatten(),
             cells: cells.by_ref().take(one.agents.len()).collect(),
         };
-        let sectors = layout.sectors.iter().zip(&mesh.coordinators).map(|(sector, coordinator)| {
-            let clusters: Vec<Cluster> = sector.clusters.iter().map(&mut cluster).collect();
-            let cells: Vec<u8> = clusters.iter().flat_map(|cluster| &cluster.cells).copied().collect();
-            Sector { id: sector.sector, coordinator: *coordinator, agent_counts: AgentCounts::of(&cells), clusters }
-        });
-        Self { agent_counts: AgentCounts::of(mesh.cells.as_bytes()), sectors: sectors.collect() }
+        let sectors = layout
+            .sectors
+            .iter()
+            .zip(&mesh.coordinators)
+            .map(|(sector, coordinator)| {
+                let clusters: Vec<Cluster> = sector.clusters.iter().map(&mut cluster).collect();
+                let cells: Vec<u8> = clusters
+                    .iter()
+                    .flat_map(|cluster| &cluster.cells)
+                    .copied()
+                    .collect();
+                Sector {
+                    id: sector.sector,
+                    coordinator: *coordinator,
+                    agent_counts: AgentCounts::of(&cells),
+                    clusters,
+                }
+            });
+        Self {
+            agent_counts: AgentCounts::of(mesh.cells.as_bytes()),
+            sectors: sectors.collect(),
+        }
     }
 
     pub(super) const fn agent_counts(&self) -> AgentCounts {
@@ -51,16 +67,26 @@ impl Map {
 
     fn heading(&self, columns: usize) -> Vec<Line> {
         self.agent_counts.legend(
-            label(Tone::Dim, "mesh").and(Tone::Plain, format!("{}:", count(self.agent_counts.all(), "agent"))),
+            label(Tone::Dim, "mesh").and(
+                Tone::Plain,
+                format!("{}:", count(self.agent_counts.all(), "agent")),
+            ),
             columns,
         )
     }
 
-    /// Renders a heading and one bar per sector. If there are more than `rows` sectors, shows only the total and the
-    /// sectors with the most agents down.
+    /// Renders a heading and one bar per sector. If there are more than `rows` sectors, shows only
+    /// the total and the sectors with the most agents down.
     pub(super) fn sectors(&self, columns: usize, rows: usize) -> Vec<Line> {
-        let censuses = self.sectors.iter().map(|sector| &sector.agent_counts).chain([&self.agent_counts]);
-        let share_columns = censuses.map(|agent_counts| agent_counts.share().len()).max().unwrap_or(0);
+        let censuses = self
+            .sectors
+            .iter()
+            .map(|sector| &sector.agent_counts)
+            .chain([&self.agent_counts]);
+        let share_columns = censuses
+            .map(|agent_counts| agent_counts.share().len())
+            .max()
+            .unwrap_or(0);
         let bar = |name: String, agent_counts: &AgentCounts| {
             let head = label(Tone::Dim, "").and(Tone::Plain, format!("{name:<12}"));
             let share = format!(" {:>share_columns$}", agent_counts.share());
@@ -72,13 +98,19 @@ impl Map {
         if shown.len() > rows {
             lines.push(bar(count(shown.len(), "sector"), &self.agent_counts));
             shown.retain(|sector| sector.agent_counts.up() < sector.agent_counts.all());
-            shown.sort_by_key(|sector| Reverse(sector.agent_counts.all() - sector.agent_counts.up()));
+            shown.sort_by_key(|sector| {
+                Reverse(sector.agent_counts.all() - sector.agent_counts.up())
+            });
             shown.truncate(rows.saturating_sub(2));
-            lines.extend(
-                shown.first().map(|_| label(Tone::Dim, "").and(Tone::Dim, "most agents down (press 3 for all):")),
-            );
+            lines.extend(shown.first().map(|_| {
+                label(Tone::Dim, "").and(Tone::Dim, "most agents down (press 3 for all):")
+            }));
         }
-        lines.extend(shown.iter().map(|sector| bar(format!("sector {}", sector.id), &sector.agent_counts)));
+        lines.extend(
+            shown
+                .iter()
+                .map(|sector| bar(format!("sector {}", sector.id), &sector.agent_counts)),
+        );
         lines
     }
 
@@ -89,14 +121,31 @@ impl Map {
             None => "unknown".to_owned(),
         };
         let mut lines = self.heading(columns);
-        for Sector { id, coordinator, agent_counts, clusters } in &self.sectors {
-            let about = format!("  coordinator {}, {}", who(*coordinator), agent_counts.sentence());
-            lines.extend([Line::default(), Tone::Strong.of(format!("sector {id}")).and(Tone::Plain, about)]);
+        for Sector {
+            id,
+            coordinator,
+            agent_counts,
+            clusters,
+        } in &self.sectors
+        {
+            let about = format!(
+                "  coordinator {}, {}",
+                who(*coordinator),
+                agent_counts.sentence()
+            );
+            lines.extend([
+                Line::default(),
+                Tone::Strong
+                    .of(format!("sector {id}"))
+                    .and(Tone::Plain, about),
+            ]);
             lines.extend(clusters.iter().map(|Cluster { id, lead, cells }| {
                 let head = Tone::Plain
                     .of(format!("  cluster {:<6}", id.to_string()))
                     .and(Tone::Dim, format!("lead {:<10}", who(*lead)));
-                cells.iter().fold(head, |line, cell| AgentMark::of(*cell).draw(line, 1))
+                cells
+                    .iter()
+                    .fold(head, |line, cell| AgentMark::of(*cell).draw(line, 1))
             }));
         }
         lines

@@ -29,12 +29,25 @@ fn map(sectors: u32) -> Input {
             classes: String::new(),
             hosts: Vec::new(),
         };
-        SectorLayout { sector, clusters: (0..10).map(cluster).collect() }
+        SectorLayout {
+            sector,
+            clusters: (0..10).map(cluster).collect(),
+        }
     };
-    let layout = MeshLayout { version: String::new(), sectors: (0..sectors).map(SectorId).map(sector).collect() };
+    let layout = MeshLayout {
+        version: String::new(),
+        sectors: (0..sectors).map(SectorId).map(sector).collect(),
+    };
     let cells = "C".repeat(sectors as usize * 300 - 1) + "!";
     let coordinators = vec![None; sectors as usize];
-    Input::Map(Map::new(&layout, &LiveMesh { cells, coordinators, ..LiveMesh::default() }))
+    Input::Map(Map::new(
+        &layout,
+        &LiveMesh {
+            cells,
+            coordinators,
+            ..LiveMesh::default()
+        },
+    ))
 }
 
 fn event() -> Input {
@@ -57,7 +70,10 @@ fn after(app: &mut App, inputs: impl IntoIterator<Item = Input>, now_ms: u64) ->
     for input in inputs {
         assert!(app.take(input, now_ms).is_continue());
     }
-    app.screen(80, 24, now_ms).iter().map(|line| format!("{}\n", line.to_string().trim_end())).collect()
+    app.screen(80, 24, now_ms)
+        .iter()
+        .map(|line| format!("{}\n", line.to_string().trim_end()))
+        .collect()
 }
 
 #[test]
@@ -65,12 +81,26 @@ fn single_offline_agent_is_visible_among_30_000() {
     let app = &mut App::default();
     let shown = after(app, [state(&json!([])), map(100), event()], 0);
     let histogram = "███████            7                       3\n";
-    for wanted in ["30,000 agents:  ■ 29,999 up  x 1 offline", "sector 99 ", "90.0 % of 100 agents", histogram] {
-        assert!(shown.contains(wanted) && !shown.contains('↓'), "no `{wanted}`, or too long:\n{shown}");
+    for wanted in [
+        "30,000 agents:  ■ 29,999 up  x 1 offline",
+        "sector 99 ",
+        "90.0 % of 100 agents",
+        histogram,
+    ] {
+        assert!(
+            shown.contains(wanted) && !shown.contains('↓'),
+            "no `{wanted}`, or too long:\n{shown}"
+        );
     }
     assert!(after(app, [key(KeyCode::Char('3')), key(KeyCode::End)], 0).contains("■x\n"));
     assert!(after(app, [key(KeyCode::Up)], 0).ends_with("↓ 1 more\n"));
-    assert!(app.take(Input::Key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL)), 0).is_break());
+    assert!(
+        app.take(
+            Input::Key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL)),
+            0
+        )
+        .is_break()
+    );
 }
 
 #[test]
@@ -87,7 +117,8 @@ fn views_fit_any_window_with_hostile_text() {
             assert_eq!(lines.len(), rows);
             for line in lines {
                 assert!(
-                    line.width() <= columns && !line.to_string().contains(['\u{1b}', '\n', '\u{202e}']),
+                    line.width() <= columns
+                        && !line.to_string().contains(['\u{1b}', '\n', '\u{202e}']),
                     "{columns}: {line}"
                 );
             }
@@ -100,11 +131,25 @@ fn silent_or_unreachable_node_never_looks_healthy() {
     let app = &mut App::default();
     assert!(after(app, [], 0).starts_with("Connecting"));
     after(app, [state(&json!([])), map(1)], 0);
-    assert!(after(app, [], 3_000).starts_with("All is well · node 7 of test · public network · next T in 6 s\n"));
+    assert!(
+        after(app, [], 3_000)
+            .starts_with("All is well · node 7 of test · public network · next T in 6 s\n")
+    );
     assert!(after(app, [], 6_000).starts_with("No updates"));
-    let gone = Input::Lost(ClientError::Unreachable { url: "here".into(), reason: String::new() });
-    assert!(after(app, [gone], 7_000).contains("no node at here; retrying every second\nThe data below is 7 s old."));
-    assert!(app.screen(80, 24, 7_000).iter().flat_map(Line::pieces).all(|(tone, _)| *tone != Tone::Good));
+    let gone = Input::Lost(ClientError::Unreachable {
+        url: "here".into(),
+        reason: String::new(),
+    });
+    assert!(
+        after(app, [gone], 7_000)
+            .contains("no node at here; retrying every second\nThe data below is 7 s old.")
+    );
+    assert!(
+        app.screen(80, 24, 7_000)
+            .iter()
+            .flat_map(Line::pieces)
+            .all(|(tone, _)| *tone != Tone::Good)
+    );
     let back = after(app, [state(&json!([]))], 8_000);
     assert!(
         back.starts_with("All is well") && !back.contains('■'),
@@ -114,34 +159,86 @@ fn silent_or_unreachable_node_never_looks_healthy() {
 
 #[test]
 fn node_summary_explains_hub_service_and_disk_use() {
-    let Input::State(mut state) = state(&json!([])) else { panic!("a state") };
+    let Input::State(mut state) = state(&json!([])) else {
+        panic!("a state")
+    };
     let shows = |state: &mesh30k_api::live::LiveState, wanted: &str| {
-        let summary = crate::screen::Summary { state, agent_counts: None, events: &[], members: &[], pool: None };
+        let summary = crate::screen::Summary {
+            state,
+            agent_counts: None,
+            events: &[],
+            members: &[],
+            pool: None,
+        };
         let lines = summary.of(&[crate::screen::Topic::Node], 300);
-        assert!(lines.iter().any(|line| line.to_string().contains(wanted)), "no `{wanted}`");
+        assert!(
+            lines.iter().any(|line| line.to_string().contains(wanted)),
+            "no `{wanted}`"
+        );
     };
     for (role, is_volunteer, seats, unmet, wanted) in [
-        ("ordinary", true, 0, json!(["attested_region"]), "volunteer, not yet a hub: no attested region"),
-        ("ordinary", true, 0, json!([]), "not yet a hub: seats change at the daily attestation"),
-        ("hub", false, 1, json!([]), "withdrawn, but still a hub of 1 sector,"),
-        ("validator", false, 2, json!([]), "hub of 2 sectors, until volunteers take over"),
+        (
+            "ordinary",
+            true,
+            0,
+            json!(["attested_region"]),
+            "volunteer, not yet a hub: no attested region",
+        ),
+        (
+            "ordinary",
+            true,
+            0,
+            json!([]),
+            "not yet a hub: seats change at the daily attestation",
+        ),
+        (
+            "hub",
+            false,
+            1,
+            json!([]),
+            "withdrawn, but still a hub of 1 sector,",
+        ),
+        (
+            "validator",
+            false,
+            2,
+            json!([]),
+            "hub of 2 sectors, until volunteers take over",
+        ),
     ] {
         state.status.role = role.to_owned();
-        state.hub = from_value(json!({"is_volunteer": is_volunteer, "seats": seats, "unmet": unmet})).unwrap();
+        state.hub =
+            from_value(json!({"is_volunteer": is_volunteer, "seats": seats, "unmet": unmet}))
+                .unwrap();
         shows(&state, wanted);
     }
     state.status.disk.is_archive = true;
     shows(&state, "archive node");
     shows(&state, "per month: measuring");
-    state.status.usage = from_value(json!({"traffic_bytes": 0, "disk_growth_bytes": 900 << 20})).unwrap();
+    state.status.usage =
+        from_value(json!({"traffic_bytes": 0, "disk_growth_bytes": 900 << 20})).unwrap();
     state.status.retention_ms = Some(7 * 24 * 3_600_000);
     shows(&state, "levels off after at most 210.0 MiB more");
 }
 
 #[test]
 fn missed_slo_is_not_shown_as_healthy() {
-    let Input::State(mut state) = state(&json!([])) else { panic!("a state") };
-    let counts = Counts { arrival: Share { part: 11, whole: 100 }, ..Counts::default() };
-    state.status.slis.rows.push(SliRow::new(Sli::Arrival, &counts));
-    assert!(after(&mut App::default(), [Input::State(state)], 0).starts_with("Running, 1 SLO missed"));
+    let Input::State(mut state) = state(&json!([])) else {
+        panic!("a state")
+    };
+    let counts = Counts {
+        arrival: Share {
+            part: 11,
+            whole: 100,
+        },
+        ..Counts::default()
+    };
+    state
+        .status
+        .slis
+        .rows
+        .push(SliRow::new(Sli::Arrival, &counts));
+    assert!(
+        after(&mut App::default(), [Input::State(state)], 0).starts_with("Running, 1 SLO missed")
+    );
 }

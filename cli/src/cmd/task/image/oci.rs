@@ -1,5 +1,6 @@
-//! The parts of the OCI image format that we read (<https://github.com/opencontainers/image-spec/tree/v1.1.0>).
-//! Docker's manifests have the same fields.
+//! The parts of the OCI image format that we read
+//! (<https://github.com/opencontainers/image-spec/tree/v1.1.0>). Docker's manifests have the same
+//! fields.
 
 use std::fmt;
 use std::str::FromStr;
@@ -76,8 +77,12 @@ impl FromStr for Digest {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let hash = text.strip_prefix("sha256:").and_then(|digits| digits.parse().ok());
-        hash.map(Self).ok_or_else(|| anyhow!("{text:?} is not a digest; write sha256: and 64 hexadecimal digits"))
+        let hash = text
+            .strip_prefix("sha256:")
+            .and_then(|digits| digits.parse().ok());
+        hash.map(Self).ok_or_else(|| {
+            anyhow!("{text:?} is not a digest; write sha256: and 64 hexadecimal digits")
+        })
     }
 }
 

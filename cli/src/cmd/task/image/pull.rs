@@ -1,7 +1,7 @@
 //! Brings the layers of an image into the node.
 //!
-//! The node's blob store is the only copy of a layer. Small records in the user's cache say which blobs an image or a
-//! layer has become, so that nothing is downloaded while the node still has it.
+//! The node's blob store is the only copy of a layer. Small records in the user's cache say which
+//! blobs an image or a layer has become, so that nothing is downloaded while the node still has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
@@ -28,7 +28,8 @@ use crate::output::note;
 
 const ARCHIVE_ENDINGS: [&str; 3] = [".tar", ".tar.gz", ".tgz"];
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
-/// Maximum size of a manifest, a configuration or a record, in bytes. Registries have the same limit for manifests.
+/// Maximum size of a manifest, a configuration or a record, in bytes. Registries have the same
+/// limit for manifests.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
 /// What an image has become in the node.
@@ -46,18 +47,31 @@ struct Puller<'a> {
     dir: PathBuf,
 }
 
-/// The directory of the user's only running pull. It is removed at the end, or else by the next pull.
+/// The directory of the user's only running pull. It is removed at the end, or else by the next
+/// pull.
 struct WorkDir {
     path: PathBuf,
     _lock: File,
 }
 
-/// Stores an image unless the node has it. Also returns a name for it that does not change its meaning, as a tag can.
-pub(super) fn store(client: &ApiClient, name: &str, platform: Platform) -> Result<(String, Stored)> {
-    let puller = Puller { client, platform, dir: cache_folder("images")? };
-    let is_archive = name.starts_with(['.', '/']) || ARCHIVE_ENDINGS.iter().any(|ending| name.ends_with(ending));
+/// Stores an image unless the node has it. Also returns a name for it that does not change its
+/// meaning, as a tag can.
+pub(super) fn store(
+    client: &ApiClient,
+    name: &str,
+    platform: Platform,
+) -> Result<(String, Stored)> {
+    let puller = Puller {
+        client,
+        platform,
+        dir: cache_folder("images")?,
+    };
+    let is_archive =
+        name.starts_with(['.', '/']) || ARCHIVE_ENDINGS.iter().any(|ending| name.ends_with(ending));
     let stored = if is_archive {
-        puller.store_archive(Path::new(name)).map(|stored| (name.to_owned(), stored))
+        puller
+            .store_archive(Path::new(name))
+            .map(|stored| (name.to_owned(), stored))
     } else {
         Reference::parse(name).and_then(|reference| puller.store_from_registry(&reference))
     };
@@ -69,7 +83,9 @@ impl Puller<'_> {
         // A tag may have moved, so only a digest spares the request.
         let (digest, document) = match reference.digest() {
             Some(digest) => (digest, None),
-            None => reference.manifest().map(|bytes| (Digest::of(&bytes), Some(bytes)))?,
+            None => reference
+                .manifest()
+                .map(|bytes| (Digest::of(&bytes), Some(bytes)))?,
         };
         let pinned = reference.at(digest);
         let stored = self.store_once(&format!("image-{}", digest.0), |work| {
@@ -83,7 +99,10 @@ impl Puller<'_> {
     }
 
     fn store_archive(&self, path: &Path) -> Result<Stored> {
-        ensure!(path.metadata()?.is_file(), "it is not a regular file; name a .tar file from `docker save`");
+        ensure!(
+            path.metadata()?.is_file(),
+            "it is not a regular file; name a .tar file from `docker save`"
+        );
         let content = blob_ref(path)?;
         self.store_once(&format!("archive-{}", content.hash), |work| {
             note(format_args!("reading {}", path.display()));
@@ -91,18 +110,32 @@ impl Puller<'_> {
             let plain = work.path.join("image.tar");
             let mut file = BufReader::new(File::open(path)?);
             if file.fill_buf()?.starts_with(GZIP_MAGIC) {
-                io::copy(&mut MultiGzDecoder::new(file), &mut File::create(&plain)?).context("cannot decompress it")?;
+                io::copy(&mut MultiGzDecoder::new(file), &mut File::create(&plain)?)
+                    .context("cannot decompress it")?;
             } else {
                 symlink(path.canonicalize()?, &plain)?;
             }
-            skopeo::copy_archive(transport_of(&plain)?, &plain, self.platform, &work.path, &work.layout())?;
-            ensure!(blob_ref(path)? == content, "the file has changed meanwhile; try again");
+            skopeo::copy_archive(
+                transport_of(&plain)?,
+                &plain,
+                self.platform,
+                &work.path,
+                &work.layout(),
+            )?;
+            ensure!(
+                blob_ref(path)? == content,
+                "the file has changed meanwhile; try again"
+            );
             self.upload(work, &BTreeMap::new())
         })
     }
 
     /// Calls `pull` unless the node has all layers of the record `key`.
-    fn store_once(&self, key: &str, pull: impl FnOnce(&WorkDir) -> Result<Stored>) -> Result<Stored> {
+    fn store_once(
+        &self,
+        key: &str,
+        pull: impl FnOnce(&WorkDir) -> Result<Stored>,
+    ) -> Result<Stored> {
         let key = format!("{key}-{}", self.platform.architecture());
         if let Some(stored) = self.find(&key)? {
             return Ok(stored);
@@ -118,8 +151,14 @@ impl Puller<'_> {
     }
 
     fn find(&self, key: &str) -> Result<Option<Stored>> {
-        let Some(stored) = self.read_record::<Stored>(key) else { return Ok(None) };
-        Ok(self.client.missing_blobs(stored.layers.clone())?.is_empty().then_some(stored))
+        let Some(stored) = self.read_record::<Stored>(key) else {
+            return Ok(None);
+        };
+        Ok(self
+            .client
+            .missing_blobs(stored.layers.clone())?
+            .is_empty()
+            .then_some(stored))
     }
 
     fn download(&self, pinned: &Reference, document: &[u8], work: &WorkDir) -> Result<Stored> {
@@ -134,10 +173,23 @@ impl Puller<'_> {
         self.check(&manifest, &parse(&build.configuration()?)?)?;
 
         let kept = self.kept_layers(&manifest)?;
-        let missing: Vec<_> = manifest.layers.iter().filter(|layer| !kept.contains_key(&layer.digest)).collect();
-        let missing_mib = missing.iter().map(|layer| layer.size).fold(0, u64::saturating_add).div_ceil(1 << 20);
-        note(format_args!("pulling {} of {} layers ({missing_mib} MiB)", missing.len(), manifest.layers.len()));
-        // skopeo skips a blob whose file exists, so a sparse file stands in for each layer that the node has.
+        let missing: Vec<_> = manifest
+            .layers
+            .iter()
+            .filter(|layer| !kept.contains_key(&layer.digest))
+            .collect();
+        let missing_mib = missing
+            .iter()
+            .map(|layer| layer.size)
+            .fold(0, u64::saturating_add)
+            .div_ceil(1 << 20);
+        note(format_args!(
+            "pulling {} of {} layers ({missing_mib} MiB)",
+            missing.len(),
+            manifest.layers.len()
+        ));
+        // skopeo skips a blob whose file exists, so a sparse file stands in for each layer that the
+        // node has.
         fs::create_dir_all(work.blobs())?;
         for (digest, blob) in &kept {
             File::create(work.blob(*digest))?.set_len(blob.size)?;
@@ -148,20 +200,38 @@ impl Puller<'_> {
 
     /// Returns the layers that the node has.
     fn kept_layers(&self, manifest: &Manifest) -> Result<BTreeMap<Digest, BlobRef>> {
-        let recorded = |layer: &Descriptor| Some((layer.digest, self.read_record(&layer_key(layer.digest))?));
-        let mut kept: BTreeMap<Digest, BlobRef> = manifest.layers.iter().filter_map(recorded).collect();
-        let evicted = self.client.missing_blobs(kept.values().copied().collect())?;
+        let recorded =
+            |layer: &Descriptor| Some((layer.digest, self.read_record(&layer_key(layer.digest))?));
+        let mut kept: BTreeMap<Digest, BlobRef> =
+            manifest.layers.iter().filter_map(recorded).collect();
+        let evicted = self
+            .client
+            .missing_blobs(kept.values().copied().collect())?;
         kept.retain(|_, blob| !evicted.contains(blob));
         Ok(kept)
     }
 
     /// Stores the layers of the image that skopeo has written, except for those in `kept`.
     fn upload(&self, work: &WorkDir, kept: &BTreeMap<Digest, BlobRef>) -> Result<Stored> {
-        let index: Index = read_json(&work.layout().join("index.json"), DOCUMENT_BYTES_MAX, "an image index")?;
-        let written = index.manifests.first().context("skopeo has written no image")?;
-        let manifest: Manifest = read_json(&work.blob(written.digest), DOCUMENT_BYTES_MAX, "an image manifest")?;
-        let configuration: Configuration =
-            read_json(&work.blob(manifest.config.digest), DOCUMENT_BYTES_MAX, "an image configuration")?;
+        let index: Index = read_json(
+            &work.layout().join("index.json"),
+            DOCUMENT_BYTES_MAX,
+            "an image index",
+        )?;
+        let written = index
+            .manifests
+            .first()
+            .context("skopeo has written no image")?;
+        let manifest: Manifest = read_json(
+            &work.blob(written.digest),
+            DOCUMENT_BYTES_MAX,
+            "an image manifest",
+        )?;
+        let configuration: Configuration = read_json(
+            &work.blob(manifest.config.digest),
+            DOCUMENT_BYTES_MAX,
+            "an image configuration",
+        )?;
         self.check(&manifest, &configuration)?;
         let mut layers = Vec::new();
         for layer in &manifest.layers {
@@ -172,14 +242,24 @@ impl Puller<'_> {
             self.write_record(&layer_key(layer.digest), &blob)?;
             layers.push(blob);
         }
-        Ok(Stored { layers, defaults: configuration.config.unwrap_or_default() })
+        Ok(Stored {
+            layers,
+            defaults: configuration.config.unwrap_or_default(),
+        })
     }
 
     fn select(&self, index: &Index) -> Result<Digest> {
-        let builds = || index.manifests.iter().filter_map(|build| Some((build.digest, build.platform.as_ref()?)));
+        let builds = || {
+            index
+                .manifests
+                .iter()
+                .filter_map(|build| Some((build.digest, build.platform.as_ref()?)))
+        };
         match builds().find(|(_, target)| suits(target, self.platform)) {
             Some((digest, _)) => Ok(digest),
-            None => Err(self.wrong_platform(&builds().map(|(_, target)| target).collect::<Vec<_>>())),
+            None => {
+                Err(self.wrong_platform(&builds().map(|(_, target)| target).collect::<Vec<_>>()))
+            }
         }
     }
 
@@ -190,20 +270,38 @@ impl Puller<'_> {
         match manifest.layers.len() {
             0 => bail!("it has no layers; use another image"),
             1..=LAYERS_MAX => Ok(()),
-            count => bail!("it has {count} layers, but the limit is {LAYERS_MAX}; merge some of them"),
+            count => {
+                bail!("it has {count} layers, but the limit is {LAYERS_MAX}; merge some of them")
+            }
         }
     }
 
     fn wrong_platform(&self, targets: &[&Target]) -> anyhow::Error {
         // The attestations in an index have the platform `unknown/unknown`.
-        let names: BTreeSet<_> = targets.iter().filter(|it| it.os != "unknown").map(ToString::to_string).collect();
-        let names = if names.is_empty() { "no platform".to_owned() } else { Vec::from_iter(names).join(", ") };
-        let usable = Platform::value_variants().iter().find(|other| targets.iter().any(|it| suits(it, **other)));
+        let names: BTreeSet<_> = targets
+            .iter()
+            .filter(|it| it.os != "unknown")
+            .map(ToString::to_string)
+            .collect();
+        let names = if names.is_empty() {
+            "no platform".to_owned()
+        } else {
+            Vec::from_iter(names).join(", ")
+        };
+        let usable = Platform::value_variants()
+            .iter()
+            .find(|other| targets.iter().any(|it| suits(it, **other)));
         let advice = match usable {
-            Some(other) => format!("if your hosts have that processor, add --platform linux/{}", other.architecture()),
+            Some(other) => format!(
+                "if your hosts have that processor, add --platform linux/{}",
+                other.architecture()
+            ),
             None => "use another image".to_owned(),
         };
-        anyhow!("it is built for {names}, and not for linux/{}; {advice}", self.platform.architecture())
+        anyhow!(
+            "it is built for {names}, and not for linux/{}; {advice}",
+            self.platform.architecture()
+        )
     }
 
     /// A missing or damaged record only causes a download.
@@ -258,16 +356,20 @@ fn layer_key(digest: Digest) -> String {
 }
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    serde_json::from_slice(bytes).context("it is not an image in the OCI format, or in Docker's schema 2")
+    serde_json::from_slice(bytes)
+        .context("it is not an image in the OCI format, or in Docker's schema 2")
 }
 
-/// Returns skopeo's name for the format of an archive. Since Docker 25, `docker save` writes both formats at once.
+/// Returns skopeo's name for the format of an archive. Since Docker 25, `docker save` writes both
+/// formats at once.
 fn transport_of(archive: &Path) -> Result<&'static str> {
     const ADVICE: &str = "create it with `docker save`, and not with `docker export`";
     let mut archive = tar::Archive::new(File::open(archive)?);
     let mut transport = None;
     for entry in archive.entries_with_seek()? {
-        let Ok(entry) = entry else { bail!("it is not a tar file, or it is damaged; {ADVICE}") };
+        let Ok(entry) = entry else {
+            bail!("it is not a tar file, or it is damaged; {ADVICE}")
+        };
         let name = entry.path_bytes();
         match name.strip_prefix(b"./").unwrap_or(&*name) {
             b"manifest.json" => return Ok("docker-archive"),

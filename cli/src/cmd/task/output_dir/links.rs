@@ -1,7 +1,8 @@
-//! The symbolic links and empty directories of a result. They are created last, because a collision can move files.
+//! The symbolic links and empty directories of a result. They are created last, because a collision
+//! can move files.
 //!
-//! A link leads straight to something that this task has saved. So it cannot leave the directory, form a chain or a
-//! loop, or give one of the user's files a second name.
+//! A link leads straight to something that this task has saved. So it cannot leave the directory,
+//! form a chain or a loop, or give one of the user's files a second name.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,10 +24,15 @@ pub(super) struct Deferred {
 }
 
 /// Returns the path to which the link at `path` finally leads, unless that is outside the archive.
-pub(in crate::cmd::task) fn resolve_link(links: &BTreeMap<String, String>, path: &str) -> Option<String> {
+pub(in crate::cmd::task) fn resolve_link(
+    links: &BTreeMap<String, String>,
+    path: &str,
+) -> Option<String> {
     let mut path = path.to_owned();
     for _ in 0..=HOPS_MAX {
-        let Some(target) = links.get(&path) else { return check_path(&path).is_ok().then_some(path) };
+        let Some(target) = links.get(&path) else {
+            return check_path(&path).is_ok().then_some(path);
+        };
         if !is_inner_link(&path, target) {
             return None;
         }
@@ -47,13 +53,26 @@ pub(in crate::cmd::task) fn resolve_link(links: &BTreeMap<String, String>, path:
 /// Returns the text of a link at `path` that leads to `target`. Both are relative to one directory.
 pub(super) fn link_text(path: &str, target: &str) -> PathBuf {
     let parents = path.matches('/').count();
-    let shared = path.split('/').take(parents).zip(target.split('/')).take_while(|(left, right)| left == right).count();
-    std::iter::repeat_n("..", parents - shared).chain(target.split('/').skip(shared)).collect()
+    let shared = path
+        .split('/')
+        .take(parents)
+        .zip(target.split('/'))
+        .take_while(|(left, right)| left == right)
+        .count();
+    std::iter::repeat_n("..", parents - shared)
+        .chain(target.split('/').skip(shared))
+        .collect()
 }
 
 impl OutputDir {
-    /// Notes a link to another path of the same part, or an empty directory, for [`Self::create_deferred`].
-    pub(in crate::cmd::task) fn defer(&mut self, origin: &Origin, path: &str, target: Option<&str>) {
+    /// Notes a link to another path of the same part, or an empty directory, for
+    /// [`Self::create_deferred`].
+    pub(in crate::cmd::task) fn defer(
+        &mut self,
+        origin: &Origin,
+        path: &str,
+        target: Option<&str>,
+    ) {
         self.deferred.push(Deferred {
             origin: origin.clone(),
             path: path.to_owned(),
@@ -61,29 +80,45 @@ impl OutputDir {
         });
     }
 
-    /// Creates the links and empty directories. They hold no content, so a failure is only a warning.
+    /// Creates the links and empty directories. They hold no content, so a failure is only a
+    /// warning.
     pub(in crate::cmd::task) fn create_deferred(&mut self) {
         let deferred = std::mem::take(&mut self.deferred);
         let mut writers = BTreeMap::<String, usize>::new();
-        for Deferred { origin, path, .. } in deferred.iter().filter(|it| it.origin.ending == Ending::Succeeded) {
+        for Deferred { origin, path, .. } in deferred
+            .iter()
+            .filter(|it| it.origin.ending == Ending::Succeeded)
+        {
             *writers.entry(self.places(origin, path).shared).or_default() += 1;
         }
-        for Deferred { origin, path, target } in deferred {
+        for Deferred {
+            origin,
+            path,
+            target,
+        } in deferred
+        {
             let places = self.places(&origin, &path);
             let is_contested = target.is_some() && writers.get(&places.shared) != Some(&1);
             let is_taken = target.is_some() && !self.colliding(&places.shared).is_empty();
             let is_separate = origin.ending != Ending::Succeeded || is_contested || is_taken;
-            let place = if is_separate { places.own } else { places.shared };
+            let place = if is_separate {
+                places.own
+            } else {
+                places.shared
+            };
             let is_created = match &target {
-                Some(target) => {
-                    self.saved_place(&origin, target).is_some_and(|target| self.link(&place, &target).is_ok())
-                }
+                Some(target) => self
+                    .saved_place(&origin, target)
+                    .is_some_and(|target| self.link(&place, &target).is_ok()),
                 None => self.create_directory(&place).is_ok(),
             };
             if !is_created {
                 self.note(
                     Notice::NotCreated,
-                    &format!("{place}{}", target.map_or("/".to_owned(), |to| format!(" -> {to}"))),
+                    &format!(
+                        "{place}{}",
+                        target.map_or("/".to_owned(), |to| format!(" -> {to}"))
+                    ),
                 );
             } else if places.is_renamed {
                 self.note(Notice::Renamed, &place);
@@ -99,7 +134,9 @@ impl OutputDir {
             let prefix = format!("{place}/");
             let mut below = self.saved.range(prefix.clone()..);
             self.saved.get(place) == Some(&Saved::File)
-                || below.next().is_some_and(|(path, _)| path.starts_with(&prefix))
+                || below
+                    .next()
+                    .is_some_and(|(path, _)| path.starts_with(&prefix))
         })
     }
 
@@ -111,7 +148,10 @@ impl OutputDir {
 
     /// Creates a link. It replaces only a link that an earlier task could have created.
     pub(super) fn link(&mut self, path: &str, target: &str) -> Result<()> {
-        ensure!(!Path::new(path).starts_with(target) && !may_be_doctest(path), "the link {path:?} is not safe");
+        ensure!(
+            !Path::new(path).starts_with(target) && !may_be_doctest(path),
+            "the link {path:?} is not safe"
+        );
         let text = link_text(path, target);
         let _lock = self.lock();
         match self.root.read_link(path.as_ref()) {
@@ -122,7 +162,8 @@ impl OutputDir {
             }
             _ => self.root.symlink(path.as_ref(), &text)?,
         }
-        self.saved.insert(path.to_owned(), Saved::Link(target.to_owned()));
+        self.saved
+            .insert(path.to_owned(), Saved::Link(target.to_owned()));
         Ok(())
     }
 }

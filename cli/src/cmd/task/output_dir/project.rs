@@ -21,19 +21,26 @@ impl OutputDir {
             let to = self.project_path(from);
             let is_present = match saved {
                 Saved::File => {
-                    let existing =
-                        ExistingFile::read(&self.root, &to).with_context(|| format!("cannot write {to:?}"))?;
+                    let existing = ExistingFile::read(&self.root, &to)
+                        .with_context(|| format!("cannot write {to:?}"))?;
                     match existing {
                         Some(old) => ExistingFile::read(&staged.root, from)?
                             .is_some_and(|new| old.matches(new.content, new.is_executable)),
                         None => false,
                     }
                 }
-                Saved::Link(target) => self.root.read_link(to.as_ref()).is_ok_and(|old| old == link_text(&to, target)),
+                Saved::Link(target) => self
+                    .root
+                    .read_link(to.as_ref())
+                    .is_ok_and(|old| old == link_text(&to, target)),
                 Saved::Directory => self.root.directory(to.as_ref()).is_ok(),
             };
             if !is_present {
-                let verb = if self.path.join(&to).symlink_metadata().is_ok() { "replace" } else { "create " };
+                let verb = if self.path.join(&to).symlink_metadata().is_ok() {
+                    "replace"
+                } else {
+                    "create "
+                };
                 lines.push(format!("  {verb} {}", visible(&saved.describe(&to))));
             }
         }
@@ -49,9 +56,12 @@ impl OutputDir {
                 Saved::File => {
                     let mut file = staged.root.file(from.as_ref())?;
                     let is_executable = file.metadata()?.permissions().mode() & 0o100 != 0;
-                    // A source that was edited while the job ran must be newer than its targets, or `make` skips them.
+                    // A source that was edited while the job ran must be newer than its targets, or
+                    // `make` skips them.
                     let modified = Some(self.task_created);
-                    self.write(0, &to, is_executable, modified, |copy| io::copy(&mut file, copy).map(drop))?;
+                    self.write(0, &to, is_executable, modified, |copy| {
+                        io::copy(&mut file, copy).map(drop)
+                    })?;
                     self.saved.contains_key(&to)
                 }
                 Saved::Link(target) => self.link(&to, target).is_ok(),
@@ -75,12 +85,22 @@ impl OutputDir {
         Ok(())
     }
 
-    /// A changed version of one of the project's visible files, such as a formatted test, gets its real name back.
+    /// A changed version of one of the project's visible files, such as a formatted test, gets its
+    /// real name back.
     fn project_path(&self, staged: &str) -> String {
-        let original: Vec<_> = staged.split('/').map(|name| name.strip_suffix(UNTRUSTED).unwrap_or(name)).collect();
+        let original: Vec<_> = staged
+            .split('/')
+            .map(|name| name.strip_suffix(UNTRUSTED).unwrap_or(name))
+            .collect();
         let original = original.join("/");
-        let is_ordinary = !original.contains(UNTRUSTED) && !Path::new(&original).iter().any(is_hidden);
-        let is_known = is_ordinary && !self.consent.keeps_names && self.root.file(original.as_ref()).is_ok();
-        if is_known { original } else { staged.to_owned() }
+        let is_ordinary =
+            !original.contains(UNTRUSTED) && !Path::new(&original).iter().any(is_hidden);
+        let is_known =
+            is_ordinary && !self.consent.keeps_names && self.root.file(original.as_ref()).is_ok();
+        if is_known {
+            original
+        } else {
+            staged.to_owned()
+        }
     }
 }

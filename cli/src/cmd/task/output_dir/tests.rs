@@ -5,7 +5,10 @@ use std::os::unix::fs::symlink;
 use super::*;
 
 fn task(id: &str) -> Producer {
-    Producer { id: id.to_owned(), created: TimeMs(1_000_000) }
+    Producer {
+        id: id.to_owned(),
+        created: TimeMs(1_000_000),
+    }
 }
 
 fn open(path: &Path) -> OutputDir {
@@ -18,7 +21,12 @@ fn write_before_task(path: &Path, content: &str) {
 }
 
 fn save(dir: &mut OutputDir, part: u32, path: &str) -> Result<()> {
-    dir.save(&Origin::new(part, "", Ending::Succeeded), path, false, |file| write!(file, "{part}"))
+    dir.save(
+        &Origin::new(part, "", Ending::Succeeded),
+        path,
+        false,
+        |file| write!(file, "{part}"),
+    )
 }
 
 #[test]
@@ -26,15 +34,28 @@ fn concurrent_tasks_lose_no_result() {
     let home = tempfile::tempdir().unwrap();
     let deliver = |id: &str| {
         let mut dir = OutputDir::open(home.path(), task(id), Consent::default()).unwrap();
-        dir.save(&Origin::new(0, "", Ending::Succeeded), "score", false, |file| write!(file, "{id}")).unwrap();
+        dir.save(
+            &Origin::new(0, "", Ending::Succeeded),
+            "score",
+            false,
+            |file| write!(file, "{id}"),
+        )
+        .unwrap();
         dir.replacements()
     };
     let ids = ["a", "b", "c", "d", "e", "f"];
-    let warnings =
-        std::thread::scope(|scope| ids.map(|id| scope.spawn(move || deliver(id))).map(|it| it.join().unwrap()));
+    let warnings = std::thread::scope(|scope| {
+        ids.map(|id| scope.spawn(move || deliver(id)))
+            .map(|it| it.join().unwrap())
+    });
     assert_eq!(warnings.iter().flatten().count(), ids.len() - 1);
     let read = |path: &str| fs::read_to_string(home.path().join(path));
-    assert_eq!(ids.map(|id| read(&format!(".replaced/{id}/score")).or_else(|_| read("score")).unwrap()), ids);
+    assert_eq!(
+        ids.map(|id| read(&format!(".replaced/{id}/score"))
+            .or_else(|_| read("score"))
+            .unwrap()),
+        ids
+    );
 }
 
 #[test]
@@ -45,7 +66,15 @@ fn target_is_older_than_a_source_that_was_edited_during_the_job() {
     let mut staged = open(staging.path());
     save(&mut staged, 0, "program").unwrap();
     open(project.path()).take_results(&mut staged).unwrap();
-    let modified = |name: &str| project.path().join(name).metadata().unwrap().modified().unwrap();
+    let modified = |name: &str| {
+        project
+            .path()
+            .join(name)
+            .metadata()
+            .unwrap()
+            .modified()
+            .unwrap()
+    };
     assert!(modified("kept.c") < modified("program") && modified("program") < modified("edited.c"));
 }
 
@@ -74,7 +103,12 @@ fn colliding_files_are_all_kept_in_any_order() {
             save(&mut dir, part, path).unwrap();
         }
         let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
-        assert_eq!(["part-0/a/b", "part-1/a/b", "part-2/a", "part-3/a/b/c", "d"].map(read).concat(), "01234");
+        assert_eq!(
+            ["part-0/a/b", "part-1/a/b", "part-2/a", "part-3/a/b/c", "d"]
+                .map(read)
+                .concat(),
+            "01234"
+        );
         assert!(!home.path().join("a/b").is_file());
         assert!(dir.messages().concat().contains("several parts wrote a"));
     }
@@ -85,11 +119,31 @@ fn files_mirror_the_input_and_failures_stay_apart() {
     let home = tempfile::tempdir().unwrap();
     let mut dir = open(home.path());
     assert!(dir.is_unused());
-    dir.save(&Origin::new(0, "mon/a.c", Ending::Succeeded), "a", true, |file| write!(file, "good")).unwrap();
-    dir.save(&Origin::new(1, "mon/b.c", Ending::Failed), "a", false, |file| write!(file, "bad")).unwrap();
+    dir.save(
+        &Origin::new(0, "mon/a.c", Ending::Succeeded),
+        "a",
+        true,
+        |file| write!(file, "good"),
+    )
+    .unwrap();
+    dir.save(
+        &Origin::new(1, "mon/b.c", Ending::Failed),
+        "a",
+        false,
+        |file| write!(file, "bad"),
+    )
+    .unwrap();
     let paths = ["mon/a", ".failed/mon/part-b.c/a"].map(|path| home.path().join(path));
-    assert_eq!(paths.each_ref().map(|path| fs::read_to_string(path).unwrap()), ["good", "bad"]);
-    assert_eq!(paths.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o100), [0o100, 0]);
+    assert_eq!(
+        paths
+            .each_ref()
+            .map(|path| fs::read_to_string(path).unwrap()),
+        ["good", "bad"]
+    );
+    assert_eq!(
+        paths.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o100),
+        [0o100, 0]
+    );
 }
 
 #[test]
@@ -101,20 +155,35 @@ fn retry_respects_the_files_of_evicted_parts() {
     }
     let mut second = open(home.path());
     second.note_evicted(Origin::new(0, "", Ending::Succeeded));
-    let retried = Origin { is_retried: true, ..Origin::new(2, "", Ending::Succeeded) };
+    let retried = Origin {
+        is_retried: true,
+        ..Origin::new(2, "", Ending::Succeeded)
+    };
     for path in ["a", "b", "c"] {
-        second.save(&retried, path, false, |file| write!(file, "2")).unwrap();
+        second
+            .save(&retried, path, false, |file| write!(file, "2"))
+            .unwrap();
     }
     let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
-    assert_eq!(["a", "part-2/a", "part-2/b", "c"].map(read).concat(), "0222");
+    assert_eq!(
+        ["a", "part-2/a", "part-2/b", "c"].map(read).concat(),
+        "0222"
+    );
 }
 
 #[test]
 fn failed_write_keeps_the_old_file() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("a"), "old").unwrap();
-    let fill = |file: &mut dyn Write| file.write_all(b"ne").and(Err(io::Error::from(io::ErrorKind::StorageFull)));
-    assert!(open(home.path()).save(&Origin::new(0, "", Ending::Succeeded), "a", false, fill).is_err());
+    let fill = |file: &mut dyn Write| {
+        file.write_all(b"ne")
+            .and(Err(io::Error::from(io::ErrorKind::StorageFull)))
+    };
+    assert!(
+        open(home.path())
+            .save(&Origin::new(0, "", Ending::Succeeded), "a", false, fill)
+            .is_err()
+    );
     assert_eq!(fs::read_to_string(home.path().join("a")).unwrap(), "old");
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1);
 }
@@ -126,15 +195,33 @@ fn host_neither_replaces_nor_moves_the_users_files() {
     write_before_task(&home.path().join("Makefile"), "mine");
     write_before_task(&home.path().join("known"), "1");
     let mut dir = open(home.path());
-    for (part, path) in [(0, "Makefile"), (0, "new"), (1, "known"), (2, "Makefile"), (2, "known")] {
+    for (part, path) in [
+        (0, "Makefile"),
+        (0, "new"),
+        (1, "known"),
+        (2, "Makefile"),
+        (2, "known"),
+    ] {
         save(&mut dir, part, path).unwrap();
     }
     assert_eq!(["Makefile", "known", "new"].map(read), ["mine", "1", "0"]);
-    assert_eq!(home.path().read_dir().unwrap().count(), 4, "these files and part-2");
+    assert_eq!(
+        home.path().read_dir().unwrap().count(),
+        4,
+        "these files and part-2"
+    );
     assert_eq!([0, 1].map(|part| dir.is_unsaved(part)), [true, false]);
     assert!(dir.refusal().unwrap().ends_with("--overwrite`"));
 
-    let mut dir = OutputDir::open(home.path(), task("5f"), Consent { overwrite: true, keeps_names: false }).unwrap();
+    let mut dir = OutputDir::open(
+        home.path(),
+        task("5f"),
+        Consent {
+            overwrite: true,
+            keeps_names: false,
+        },
+    )
+    .unwrap();
     save(&mut dir, 0, "Makefile").unwrap();
     assert_eq!(read("Makefile"), "0");
 }
@@ -143,15 +230,41 @@ fn host_neither_replaces_nor_moves_the_users_files() {
 fn hidden_names_need_their_own_consent() {
     for keeps_names in [false, true] {
         let home = tempfile::tempdir().unwrap();
-        let mut dir = OutputDir::open(home.path(), task("5f"), Consent { overwrite: true, keeps_names }).unwrap();
-        for path in [".profile", "repo/.git/hooks/pre-commit", "a\x1b[2J", "a\u{202e}"] {
+        let mut dir = OutputDir::open(
+            home.path(),
+            task("5f"),
+            Consent {
+                overwrite: true,
+                keeps_names,
+            },
+        )
+        .unwrap();
+        for path in [
+            ".profile",
+            "repo/.git/hooks/pre-commit",
+            "a\x1b[2J",
+            "a\u{202e}",
+        ] {
             save(&mut dir, 0, path).unwrap();
         }
-        for origin in [Origin::of_member(1, ".ssh", Ending::Succeeded), Origin::new(2, ".git/a", Ending::Succeeded)] {
+        for origin in [
+            Origin::of_member(1, ".ssh", Ending::Succeeded),
+            Origin::new(2, ".git/a", Ending::Succeeded),
+        ] {
             dir.save(&origin, "config", false, |_| Ok(())).unwrap();
         }
-        let names = [".profile", "repo/.git", "a\x1b[2J", "a\u{202e}", ".ssh", ".git"];
-        assert_eq!(names.map(|name| home.path().join(name).exists()), [keeps_names; 6]);
+        let names = [
+            ".profile",
+            "repo/.git",
+            "a\x1b[2J",
+            "a\u{202e}",
+            ".ssh",
+            ".git",
+        ];
+        assert_eq!(
+            names.map(|name| home.path().join(name).exists()),
+            [keeps_names; 6]
+        );
         assert_eq!(dir.messages().is_empty(), keeps_names);
     }
 }
@@ -168,7 +281,10 @@ fn rerun_replaces_only_unchanged_results() {
     let mut second = open(home.path());
     for (path, expected) in [("same", "1"), ("edited", "x"), ("best", "0")] {
         save(&mut second, 1, path).unwrap();
-        assert_eq!(fs::read_to_string(home.path().join(path)).unwrap(), expected);
+        assert_eq!(
+            fs::read_to_string(home.path().join(path)).unwrap(),
+            expected
+        );
     }
 }
 
@@ -188,7 +304,10 @@ fn restarted_delivery_keeps_edits() {
         fs::write(path, "edited").unwrap();
     }
     let dir = deliver();
-    assert_eq!(paths.map(|path| fs::read_to_string(path).unwrap()), ["edited"; 3]);
+    assert_eq!(
+        paths.map(|path| fs::read_to_string(path).unwrap()),
+        ["edited"; 3]
+    );
     assert!(!home.path().join("b").exists());
     assert!(dir.refusal().is_none() && dir.messages().concat().contains("kept 3 files"));
 }
@@ -200,8 +319,13 @@ fn file_emptied_by_a_power_loss_is_saved_again() {
         let path = home.path().join("a");
         save(&mut open(home.path()), 0, "a").unwrap();
         fs::write(&path, "").unwrap();
-        let origin = Origin { is_repeated, ..Origin::new(0, "", Ending::Succeeded) };
-        open(home.path()).save(&origin, "a", false, |file| write!(file, "0")).unwrap();
+        let origin = Origin {
+            is_repeated,
+            ..Origin::new(0, "", Ending::Succeeded)
+        };
+        open(home.path())
+            .save(&origin, "a", false, |file| write!(file, "0"))
+            .unwrap();
         assert_eq!(fs::read_to_string(path).unwrap(), "0");
     }
 }
@@ -223,7 +347,11 @@ fn edit_during_a_download_is_kept() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("a");
     save(&mut open(home.path()), 0, "a").unwrap();
-    open(home.path()).save(&Origin::new(0, "", Ending::Succeeded), "a", false, |_| fs::write(&path, "edited")).unwrap();
+    open(home.path())
+        .save(&Origin::new(0, "", Ending::Succeeded), "a", false, |_| {
+            fs::write(&path, "edited")
+        })
+        .unwrap();
     assert_eq!(fs::read_to_string(path).unwrap(), "edited");
 }
 
@@ -231,7 +359,9 @@ fn edit_during_a_download_is_kept() {
 fn incomplete_file_never_takes_the_place_of_a_result() {
     let home = tempfile::tempdir().unwrap();
     let stopped = Origin::new(0, "", Ending::of(&Exit::Stopped));
-    open(home.path()).save(&stopped, "a", false, |file| write!(file, "half")).unwrap();
+    open(home.path())
+        .save(&stopped, "a", false, |file| write!(file, "half"))
+        .unwrap();
     assert!(!home.path().join("a").exists());
     save(&mut open(home.path()), 0, "a").unwrap();
     let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();

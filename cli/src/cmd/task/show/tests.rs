@@ -31,7 +31,12 @@ fn view(task: TaskStatus, command: &[&str], rows: Vec<PartRow>) -> TaskView {
 }
 
 fn entry(after_ms: u64, part: Option<u32>, stage: Stage, detail: &str) -> TimelineEntry {
-    TimelineEntry { at: CREATED.plus_ms(after_ms), part, stage, detail: detail.to_owned() }
+    TimelineEntry {
+        at: CREATED.plus_ms(after_ms),
+        part,
+        stage,
+        detail: detail.to_owned(),
+    }
 }
 
 fn run_on(host: NodeId) -> PartRun {
@@ -53,10 +58,24 @@ fn run_on(host: NodeId) -> PartRun {
 }
 
 fn finished(part: u32, exit: Exit, run: PartRun) -> PartRow {
-    let status = if exit.code() == 0 { PartStatus::Done } else { PartStatus::Failed };
+    let status = if exit.code() == 0 {
+        PartStatus::Done
+    } else {
+        PartStatus::Failed
+    };
     let cause = (exit.code() != 0).then(|| exit.to_string());
-    let result = Some(PartResult { output: BlobRef::of(b""), exit, run: Some(run) });
-    PartRow { status, cause, result, host: Some(run.host), ..PartRow::queued(part) }
+    let result = Some(PartResult {
+        output: BlobRef::of(b""),
+        exit,
+        run: Some(run),
+    });
+    PartRow {
+        status,
+        cause,
+        result,
+        host: Some(run.host),
+        ..PartRow::queued(part)
+    }
 }
 
 fn shown(view: &TaskView, is_verbose: bool) -> String {
@@ -66,7 +85,10 @@ fn shown(view: &TaskView, is_verbose: bool) -> String {
 }
 
 fn sweep() -> TaskView {
-    let time = Some(PartTime { started: CREATED.plus_ms(78_000), ran_ms: 12_000 });
+    let time = Some(PartTime {
+        started: CREATED.plus_ms(78_000),
+        ran_ms: 12_000,
+    });
     let row = |part: u32| {
         let row = match part {
             2 => finished(part, Exit::Code(1), run_on(BEN)),
@@ -79,14 +101,34 @@ fn sweep() -> TaskView {
             },
             _ => PartRow::queued(part),
         };
-        PartRow { name: (part + 1).to_string(), ..row }
+        PartRow {
+            name: (part + 1).to_string(),
+            ..row
+        }
     };
     let command = ["python3", "train.py", "-s", "1", "-m", "it's new"];
     let mut view = view(fixtures::sweep(), &command, (0..40).map(row).collect());
-    view.usage = vec![PartUsage { part: 8, wall_us: 12_000_000, cpu_us: 12_000_000, peak_memory_bytes: 1 << 30 }];
-    view.errors.insert(2, vec!["Traceback (most recent call last):".to_owned(), "ValueError: loss is NaN".to_owned()]);
-    view.timeline.push(entry(200, Some(0), Stage::Placed, "on node 1, best of 2"));
-    view.timeline.push(entry(41_000, Some(5), Stage::Retried, "node 2 has stopped answering"));
+    view.usage = vec![PartUsage {
+        part: 8,
+        wall_us: 12_000_000,
+        cpu_us: 12_000_000,
+        peak_memory_bytes: 1 << 30,
+    }];
+    view.errors.insert(
+        2,
+        vec![
+            "Traceback (most recent call last):".to_owned(),
+            "ValueError: loss is NaN".to_owned(),
+        ],
+    );
+    view.timeline
+        .push(entry(200, Some(0), Stage::Placed, "on node 1, best of 2"));
+    view.timeline.push(entry(
+        41_000,
+        Some(5),
+        Stage::Retried,
+        "node 2 has stopped answering",
+    ));
     view
 }
 
@@ -105,23 +147,46 @@ fn part_that_waits_for_a_second_attempt_shows_its_first_error() {
     let task = fixtures::task(0x56, TaskState::Running, &[(PartStatus::Queued, 30)]);
     let mut rows: Vec<_> = (0..30).map(PartRow::queued).collect();
     rows[25].host = Some(ANA);
-    rows[25].cause = Some("needs an attempt on another host, because the one on node 2 exited with code 7".to_owned());
+    rows[25].cause = Some(
+        "needs an attempt on another host, because the one on node 2 exited with code 7".to_owned(),
+    );
     let mut view = view(task, &["python3", "train.py"], rows);
-    view.errors.insert(25, vec!["ValueError: loss is NaN".to_owned()]);
+    view.errors
+        .insert(25, vec!["ValueError: loss is NaN".to_owned()]);
     assert_snapshot!(shown(&view, false));
 }
 
 #[test]
 fn queued_task() {
-    assert_snapshot!(shown(&view(fixtures::waiting(), &["python3", "train.py"], vec![PartRow::queued(0)]), false));
+    assert_snapshot!(shown(
+        &view(
+            fixtures::waiting(),
+            &["python3", "train.py"],
+            vec![PartRow::queued(0)]
+        ),
+        false
+    ));
 }
 
 #[test]
 fn task_that_ran_out_of_memory() {
     let task = fixtures::task(0xef, TaskState::Done, &[(PartStatus::Failed, 1)]);
-    let exit = Exit::OutOfMemory { limit_bytes: 4 << 30 };
-    let task = TaskStatus { ended: Some(CREATED.plus_ms(21_000)), exit_code: Some(exit.code()), ..task };
-    let rows = vec![finished(0, exit, PartRun { peak_memory_bytes: 4 << 30, ..run_on(BEN) })];
+    let exit = Exit::OutOfMemory {
+        limit_bytes: 4 << 30,
+    };
+    let task = TaskStatus {
+        ended: Some(CREATED.plus_ms(21_000)),
+        exit_code: Some(exit.code()),
+        ..task
+    };
+    let rows = vec![finished(
+        0,
+        exit,
+        PartRun {
+            peak_memory_bytes: 4 << 30,
+            ..run_on(BEN)
+        },
+    )];
     assert_snapshot!(shown(&view(task, &["python3", "train.py"], rows), false));
 }
 
@@ -160,14 +225,25 @@ fn paid_task() {
         is_verified: true,
         ..run_on(NodeId(7))
     };
-    let view = view(task, &["toolbox", "upper"], vec![finished(0, Exit::Code(0), run)]);
-    let view = TaskView { names: MemberNames::default(), payer: Some("alice".to_owned()), ..view };
+    let view = view(
+        task,
+        &["toolbox", "upper"],
+        vec![finished(0, Exit::Code(0), run)],
+    );
+    let view = TaskView {
+        names: MemberNames::default(),
+        payer: Some("alice".to_owned()),
+        ..view
+    };
     assert_snapshot!(shown(&view, true));
 }
 
 #[test]
 fn work_without_energy_has_no_carbon_estimate() {
-    let call = Bill { intensity_source: Some(IntensitySource::Oracles), ..Bill::default() };
+    let call = Bill {
+        intensity_source: Some(IntensitySource::Oracles),
+        ..Bill::default()
+    };
     assert!(carbon(&call).is_some_and(|text| text.starts_with("not estimated")));
     assert_eq!(carbon(&Bill::default()), None);
 }

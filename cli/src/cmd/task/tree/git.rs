@@ -1,7 +1,8 @@
 //! Decides which files git tracks or would add.
 //!
-//! The `ignore` crate evaluates the patterns, so a project needs neither git nor a repository. Only git can tell which
-//! ignored files are tracked all the same. Without it they stay at home, and are named like all ignored files.
+//! The `ignore` crate evaluates the patterns, so a project needs neither git nor a repository. Only
+//! git can tell which ignored files are tracked all the same. Without it they stay at home, and are
+//! named like all ignored files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -31,10 +32,24 @@ struct Patterns {
 
 impl IgnoreRules {
     pub(super) fn new(project: &Path) -> Self {
-        let from = |top: &Path| Self { top: top.to_owned(), directories: BTreeMap::new(), tracked: BTreeSet::new() };
-        let mut rules = from(project.ancestors().find(|dir| is_repository(dir)).unwrap_or(project));
-        // A repository of dotfiles often ignores the whole home directory. The project is no part of it.
-        if rules.ignores(project, true) { from(project) } else { rules }
+        let from = |top: &Path| Self {
+            top: top.to_owned(),
+            directories: BTreeMap::new(),
+            tracked: BTreeSet::new(),
+        };
+        let mut rules = from(
+            project
+                .ancestors()
+                .find(|dir| is_repository(dir))
+                .unwrap_or(project),
+        );
+        // A repository of dotfiles often ignores the whole home directory. The project is no part
+        // of it.
+        if rules.ignores(project, true) {
+            from(project)
+        } else {
+            rules
+        }
     }
 
     pub(super) fn top(&self) -> &Path {
@@ -44,15 +59,24 @@ impl IgnoreRules {
     /// Returns whether `path` is excluded, and git tracks nothing at or below it.
     pub(super) fn ignores(&mut self, path: &Path, is_dir: bool) -> bool {
         self.is_excluded(path, is_dir)
-            && !self.tracked.range(path.to_owned()..).next().is_some_and(|file| file.starts_with(path))
+            && !self
+                .tracked
+                .range(path.to_owned()..)
+                .next()
+                .is_some_and(|file| file.starts_with(path))
     }
 
     fn is_excluded(&mut self, path: &Path, is_dir: bool) -> bool {
-        let Some(parent) = path.parent().filter(|parent| parent.starts_with(&self.top)) else { return false };
+        let Some(parent) = path.parent().filter(|parent| parent.starts_with(&self.top)) else {
+            return false;
+        };
         if !self.directories.contains_key(parent) {
             self.load(parent);
         }
-        for patterns in parent.ancestors().filter_map(|dir| self.directories.get(dir)) {
+        for patterns in parent
+            .ancestors()
+            .filter_map(|dir| self.directories.get(dir))
+        {
             if patterns.is_excluded {
                 return true;
             }
@@ -67,14 +91,20 @@ impl IgnoreRules {
         false
     }
 
-    /// Reads the patterns of `dir` and its parents. As in git, an unreadable file or an invalid pattern has no effect.
+    /// Reads the patterns of `dir` and its parents. As in git, an unreadable file or an invalid
+    /// pattern has no effect.
     fn load(&mut self, dir: &Path) {
         let mut paths = vec![dir.join(".gitignore")];
         let is_top = is_repository(dir);
         if is_top {
             self.tracked.extend(git_paths(dir, &["ls-files", "-z"], 0));
-            paths.extend(git_paths(dir, &["rev-parse", "--git-path", "info/exclude"], b'\n'));
-            let configured = git_paths(dir, &["config", "--path", "core.excludesFile"], b'\n').pop();
+            paths.extend(git_paths(
+                dir,
+                &["rev-parse", "--git-path", "info/exclude"],
+                b'\n',
+            ));
+            let configured =
+                git_paths(dir, &["config", "--path", "core.excludesFile"], b'\n').pop();
             paths.extend(configured.or_else(ignore::gitignore::gitconfig_excludes_path));
         }
         let read = |path: &PathBuf| {
@@ -82,9 +112,20 @@ impl IgnoreRules {
             drop(builder.add(path));
             builder.build().ok()
         };
-        let files = paths.iter().filter(|path| path.is_file()).filter_map(read).collect();
+        let files = paths
+            .iter()
+            .filter(|path| path.is_file())
+            .filter_map(read)
+            .collect();
         let is_excluded = !is_top && self.is_excluded(dir, true);
-        self.directories.insert(dir.to_owned(), Patterns { files, is_top, is_excluded });
+        self.directories.insert(
+            dir.to_owned(),
+            Patterns {
+                files,
+                is_top,
+                is_excluded,
+            },
+        );
     }
 }
 
@@ -96,10 +137,21 @@ fn is_repository(dir: &Path) -> bool {
 fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Vec<PathBuf> {
     let mut git = Command::new("git");
     // The file system monitor is a program that the repository's configuration names.
-    git.args(["-c", "core.fsmonitor=false", "-C"]).arg(repository).args(args);
+    git.args(["-c", "core.fsmonitor=false", "-C"])
+        .arg(repository)
+        .args(args);
     // In a hook, these describe the outermost repository.
-    git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
-    let Ok(output) = git.output() else { return Vec::new() };
-    let names = output.stdout.split(|byte| *byte == separator).filter(|name| !name.is_empty());
-    names.map(|name| repository.join(OsStr::from_bytes(name))).collect()
+    git.env_remove("GIT_DIR")
+        .env_remove("GIT_WORK_TREE")
+        .env_remove("GIT_INDEX_FILE");
+    let Ok(output) = git.output() else {
+        return Vec::new();
+    };
+    let names = output
+        .stdout
+        .split(|byte| *byte == separator)
+        .filter(|name| !name.is_empty());
+    names
+        .map(|name| repository.join(OsStr::from_bytes(name)))
+        .collect()
 }

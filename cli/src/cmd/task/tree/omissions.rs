@@ -10,7 +10,8 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use mesh30k_client::blobs::Candidate;
 use mesh30k_files::confined::is_hidden;
 
-/// Patterns for the end of a secret's path, in any case. The last match decides, and `!` marks an exception.
+/// Patterns for the end of a secret's path, in any case. The last match decides, and `!` marks an
+/// exception.
 const SECRETS: &str = "
     .env.* .env-* .env_* *.env .envrc .renviron .netrc .npmrc .pypirc .pgpass .my.cnf .s3cfg .boto .htpasswd .*_history
     .ssh .gnupg .aws .azure .kube .docker/config.json .config/gcloud .config/gh .dvc/config.local huggingface/token
@@ -20,8 +21,8 @@ const SECRETS: &str = "
     secrets .secret* secrets.json secrets.toml secrets.y*ml !*.example !*.sample !*.template !example.env
 ";
 /// What no job misses.
-const CACHES: &str =
-    "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store .replaced mesh30k-results";
+const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints \
+    .DS_Store .replaced mesh30k-results";
 /// Version control, test environments, and the incomplete results of earlier tasks.
 const TOOL_DIRS: &str = ".git .hg .svn .jj .tox .nox .pixi .failed .stopped";
 /// A larger file is not searched for a private key.
@@ -36,12 +37,15 @@ static SECRET_PATTERNS: LazyLock<Option<Gitignore>> = LazyLock::new(|| {
     let mut builder = GitignoreBuilder::new("/");
     builder.case_insensitive(true).ok()?;
     for pattern in SECRETS.split_whitespace() {
-        let line = pattern.strip_prefix('!').map_or_else(|| format!("**/{pattern}"), |_| pattern.to_owned());
+        let line = pattern
+            .strip_prefix('!')
+            .map_or_else(|| format!("**/{pattern}"), |_| pattern.to_owned());
         builder.add_line(None, &line).ok()?;
     }
     builder.build().ok()
 });
-static HOME: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::home_dir()?.canonicalize().ok());
+static HOME: LazyLock<Option<PathBuf>> =
+    LazyLock::new(|| std::env::home_dir()?.canonicalize().ok());
 
 /// Why a path stays at home.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,23 +76,37 @@ pub(super) fn reason(entry: &Candidate<'_>) -> Option<Reason> {
     }
 }
 
-/// Returns whether the absolute `path` looks like a secret, or lies in one. The user has chosen `root` and its parents.
+/// Returns whether the absolute `path` looks like a secret, or lies in one. The user has chosen
+/// `root` and its parents.
 pub(super) fn is_secret(path: &Path, root: &Path) -> bool {
     let has_secret_name = |path: &Path| {
         // Programs keep logins under too many names there.
-        let is_setting = HOME.as_deref().is_some_and(|home| home.starts_with(root) && path.parent() == Some(home))
+        let is_setting = HOME
+            .as_deref()
+            .is_some_and(|home| home.starts_with(root) && path.parent() == Some(home))
             && path.file_name().is_some_and(is_hidden);
-        is_setting || SECRET_PATTERNS.as_ref().is_none_or(|patterns| patterns.matched(path, false).is_ignore())
+        is_setting
+            || SECRET_PATTERNS
+                .as_ref()
+                .is_none_or(|patterns| patterns.matched(path, false).is_ignore())
     };
-    path.ancestors().take_while(|path| !root.starts_with(path)).any(has_secret_name) || has_private_key(path)
+    path.ancestors()
+        .take_while(|path| !root.starts_with(path))
+        .any(has_secret_name)
+        || has_private_key(path)
 }
 
 /// Recognises PEM keys and the key files of cloud service accounts, which can have any name.
 fn has_private_key(path: &Path) -> bool {
-    let is_candidate = matches!(path.extension().and_then(OsStr::to_str), None | Some("pem" | "json" | "asc" | "p8"))
-        && path.symlink_metadata().is_ok_and(|file| file.is_file() && file.len() <= KEY_BYTES_MAX);
+    let is_candidate = matches!(
+        path.extension().and_then(OsStr::to_str),
+        None | Some("pem" | "json" | "asc" | "p8")
+    ) && path
+        .symlink_metadata()
+        .is_ok_and(|file| file.is_file() && file.len() <= KEY_BYTES_MAX);
     is_candidate
-        && fs::read_to_string(path).is_ok_and(|text| text.contains("-----BEGIN") && text.contains("PRIVATE KEY"))
+        && fs::read_to_string(path)
+            .is_ok_and(|text| text.contains("-----BEGIN") && text.contains("PRIVATE KEY"))
 }
 
 /// Returns one line for all that `--mount` would send, and one for each other problem.
@@ -107,11 +125,16 @@ pub(super) fn notices(omissions: &Omissions) -> Vec<String> {
             Reason::Tool => mountable.push(format!("{names} (state of a local tool)")),
             Reason::Cache => {}
             Reason::Output => lines.push(format!("skipping {names}, because output goes there")),
-            Reason::Unsupported(problem) => lines.push(format!("warning: not sent: {names}: {problem}")),
+            Reason::Unsupported(problem) => {
+                lines.push(format!("warning: not sent: {names}: {problem}"))
+            }
         }
     }
     if !mountable.is_empty() {
-        lines.push(format!("warning: not sent: {}; if the job reads one, add --mount PATH", mountable.join("; ")));
+        lines.push(format!(
+            "warning: not sent: {}; if the job reads one, add --mount PATH",
+            mountable.join("; ")
+        ));
     }
     lines
 }
@@ -120,14 +143,24 @@ pub(super) fn notices(omissions: &Omissions) -> Vec<String> {
 fn names(paths: &[&Path]) -> String {
     let mut groups: BTreeMap<PathBuf, Vec<&Path>> = BTreeMap::new();
     for path in paths {
-        let pattern = path.with_file_name("*").with_extension(path.extension().unwrap_or_default());
+        let pattern = path
+            .with_file_name("*")
+            .with_extension(path.extension().unwrap_or_default());
         groups.entry(pattern).or_default().push(path);
     }
     let mut names = BTreeSet::new();
     for (pattern, siblings) in &groups {
         let is_grouped = siblings.len() > SIBLINGS_MAX && pattern != Path::new("*");
-        let shown = if is_grouped { vec![pattern.as_path()] } else { siblings.clone() };
-        names.extend(shown.into_iter().map(|path| (path.iter().any(is_hidden), path.iter().count(), path)));
+        let shown = if is_grouped {
+            vec![pattern.as_path()]
+        } else {
+            siblings.clone()
+        };
+        names.extend(
+            shown
+                .into_iter()
+                .map(|path| (path.iter().any(is_hidden), path.iter().count(), path)),
+        );
     }
     super::summary(names.into_iter().map(|(.., path)| path), NAMES_MAX)
 }
@@ -138,11 +171,27 @@ mod tests {
 
     #[test]
     fn secrets_stay_and_other_hidden_files_travel() {
-        let stays = |name: &str| is_secret(&Path::new("/secrets").join(name), Path::new("/secrets"));
-        for name in [".env", "a/.env.local", ".Renviron", ".git/config", ".aws/config", "tls/server.KEY", ".hf_token"] {
+        let stays =
+            |name: &str| is_secret(&Path::new("/secrets").join(name), Path::new("/secrets"));
+        for name in [
+            ".env",
+            "a/.env.local",
+            ".Renviron",
+            ".git/config",
+            ".aws/config",
+            "tls/server.KEY",
+            ".hf_token",
+        ] {
             assert!(stays(name), "{name}");
         }
-        for name in [".env.example", "a.zarr/.zarray", ".coveragerc", "config", "secrets.py", "id_rsa.pub"] {
+        for name in [
+            ".env.example",
+            "a.zarr/.zarray",
+            ".coveragerc",
+            "config",
+            "secrets.py",
+            "id_rsa.pub",
+        ] {
             assert!(!stays(name), "{name}");
         }
     }
@@ -150,7 +199,10 @@ mod tests {
     #[test]
     fn private_key_is_recognised_under_any_name() {
         let dir = tempfile::tempdir().unwrap();
-        for (name, label, expected) in [("deploy", "OPENSSH PRIVATE KEY", true), ("ca.pem", "CERTIFICATE", false)] {
+        for (name, label, expected) in [
+            ("deploy", "OPENSSH PRIVATE KEY", true),
+            ("ca.pem", "CERTIFICATE", false),
+        ] {
             fs::write(dir.path().join(name), format!("-----BEGIN {label}-----")).unwrap();
             assert_eq!(is_secret(&dir.path().join(name), dir.path()), expected);
         }
@@ -159,13 +211,21 @@ mod tests {
     #[test]
     fn python_sdk_has_the_same_rules() {
         let source = include_str!("../../../../sdk/mesh30k/_mounts.py");
-        assert!([SECRETS, CACHES, TOOL_DIRS].iter().all(|list| source.contains(&format!("\"{list}\""))));
+        assert!(
+            [SECRETS, CACHES, TOOL_DIRS]
+                .iter()
+                .all(|list| source.contains(&format!("\"{list}\"")))
+        );
     }
 
     #[test]
     fn many_similar_files_do_not_hide_another_path() {
         let objects: Vec<_> = (0..100).map(|number| format!("src/{number}.o")).collect();
-        let paths: Vec<_> = objects.iter().map(Path::new).chain([".idea", "tables"].map(Path::new)).collect();
+        let paths: Vec<_> = objects
+            .iter()
+            .map(Path::new)
+            .chain([".idea", "tables"].map(Path::new))
+            .collect();
         assert_eq!(names(&paths), r#""tables", "src/*.o", ".idea""#);
     }
 }

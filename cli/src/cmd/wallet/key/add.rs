@@ -14,7 +14,8 @@ use crate::files::read_text;
 use crate::output::note;
 use crate::session::Session;
 
-/// Maximum size of an OpenSSH public key file. It is large enough for RSA keys, so that they get a specific error.
+/// Maximum size of an OpenSSH public key file. It is large enough for RSA keys, so that they get a
+/// specific error.
 const SSH_KEY_BYTES_MAX: u64 = 16 << 10;
 
 /// Arguments of `mesh30k wallet key add`.
@@ -26,11 +27,18 @@ pub(crate) struct AddArgs {
     /// Sign with this key in ssh-agent: an OpenSSH public key file of type ssh-ed25519.
     #[arg(long, value_name = "FILE", group = "source")]
     ssh_agent: Option<PathBuf>,
-    /// Add a watch-only key, for --offline and --dry-run: the public key that `wallet key show` prints on its machine.
+    /// Add a watch-only key, for --offline and --dry-run: the public key that `wallet key show`
+    /// prints on its machine.
     #[arg(long, value_name = "PUBLIC_KEY", group = "source")]
     watch_only: Option<PublicKey>,
     /// Add a multisig account of these key names or public keys, separated by commas.
-    #[arg(long, value_name = "KEYS", value_delimiter = ',', group = "source", requires = "threshold")]
+    #[arg(
+        long,
+        value_name = "KEYS",
+        value_delimiter = ',',
+        group = "source",
+        requires = "threshold"
+    )]
     multisig: Vec<String>,
     /// Number of signatures that the multisig account needs.
     #[arg(long, value_name = "N", requires = "multisig", conflicts_with_all = ["ssh_agent", "watch_only"])]
@@ -67,20 +75,28 @@ impl AddArgs {
             Some(text) => session.account(text)?,
             None => policy.account(),
         };
-        Ok(session.keystore()?.add_reference(&name, kind, policy, account)?)
+        Ok(session
+            .keystore()?
+            .add_reference(&name, kind, policy, account)?)
     }
 
     fn multisig_policy(&self, session: &Session) -> Result<KeyPolicy> {
-        let keys = self.multisig.iter().map(|text| text.parse::<PublicKey>().or_else(|_| session.public(text)));
+        let keys = self
+            .multisig
+            .iter()
+            .map(|text| text.parse::<PublicKey>().or_else(|_| session.public(text)));
         let policy = KeyPolicy::new(self.threshold.unwrap_or(0), keys.collect::<Result<_>>()?);
         let threshold = policy.threshold;
         let count = policy.keys.len();
-        ensure!(count == self.multisig.len(), UsageError("--multisig names the same key twice".into()));
+        ensure!(
+            count == self.multisig.len(),
+            UsageError("--multisig names the same key twice".into())
+        );
         ensure!(
             count > 1 && policy.is_well_formed(),
             UsageError(format!(
-                "the account has {count} keys and a threshold of {threshold}; it needs 2 to {MAX_KEYS} keys, and a \
-                 threshold from 1 to the number of keys"
+                "the account has {count} keys and a threshold of {threshold}; it needs 2 to \
+                 {MAX_KEYS} keys, and a threshold from 1 to the number of keys"
             ))
         );
         Ok(policy)

@@ -1,5 +1,5 @@
-//! `mesh30k wallet key rotate`: replaces an account's key on the ledger and in the keystore. An interrupted rotation loses no
-//! key and can be resumed.
+//! `mesh30k wallet key rotate`: replaces an account's key on the ledger and in the keystore. An
+//! interrupted rotation loses no key and can be resumed.
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_client::wallet::Wallet;
@@ -25,8 +25,8 @@ enum Step {
     Neither,
 }
 
-/// Returns the next step. `policy` is the account's key policy on the ledger. It is `None` if the account has never
-/// sent a transaction.
+/// Returns the next step. `policy` is the account's key policy on the ledger. It is `None` if the
+/// account has never sent a transaction.
 fn step(policy: Option<&KeyPolicy>, old: PublicKey, new: Option<PublicKey>) -> Step {
     let is_only = |key: PublicKey| policy.is_some_and(|policy| *policy == KeyPolicy::single(key));
     match new {
@@ -42,7 +42,8 @@ struct Rotated {
     account: AccountId,
     public_key: PublicKey,
     old_key: String,
-    /// Height of the block that recorded the rotation. `None` when resuming a rotation that was already on the ledger.
+    /// Height of the block that recorded the rotation. `None` when resuming a rotation that was
+    /// already on the ledger.
     height: Option<Height>,
 }
 
@@ -55,12 +56,15 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
     let keys = client.account_keys(&entry.account)?;
     if keys.operators.contains(&old) {
         return Err(RefusedError(format!(
-            "cannot rotate {name}: it is an operator key, and the ledger would not accept its replacement as \
-             an operator"
+            "cannot rotate {name}: it is an operator key, and the ledger would not accept its \
+             replacement as an operator"
         ))
         .into());
     }
-    let waiting = keystore.waiting(name)?.map(|next| next.public()).transpose()?;
+    let waiting = keystore
+        .waiting(name)?
+        .map(|next| next.public())
+        .transpose()?;
     let step = step(keys.policy.as_ref(), old, waiting);
     if step == Step::Neither {
         return Err(RefusedError(format!(
@@ -70,7 +74,8 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         .into());
     }
     if session.is_dry_run() {
-        // A dry run must not create the new key. The effect and the fee are the same for any other key.
+        // A dry run must not create the new key. The effect and the fee are the same for any other
+        // key.
         let placeholder = SecretKey::from_seed(old.0).public();
         let op = Operation::RotateKey(RotateKey::Account(KeyPolicy::single(placeholder)));
         return session.execute(name.as_str(), op);
@@ -87,7 +92,8 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         let told = wallet.execute(Operation::RotateKey(op), FINAL_TIMEOUT);
         let again = || {
             format!(
-                "{name} has not been replaced yet and both keys are kept; run `mesh30k wallet key rotate {name}` to resume"
+                "{name} has not been replaced yet and both keys are kept; run \
+                 `mesh30k wallet key rotate {name}` to resume"
             )
         };
         height = told.with_context(again)?.height;
@@ -105,10 +111,14 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         Some(height) => format!("final in block {height}"),
         None => "already on the ledger".to_owned(),
     };
-    out.line(format!("rotated key {name}, the account is unchanged: {told}"));
+    out.line(format!(
+        "rotated key {name}, the account is unchanged: {told}"
+    ));
     out.line(format!("  account     {}", rotated.account));
     out.line(format!("  public key  {}", rotated.public_key));
-    out.line(format!("  old key     revoked and kept as {old_name}; back up both keys"));
+    out.line(format!(
+        "  old key     revoked and kept as {old_name}; back up both keys"
+    ));
     Ok(out)
 }
 
@@ -134,7 +144,11 @@ mod tests {
             (Some(&other), Some(new), Step::Neither),
             (Some(&both), Some(new), Step::Neither),
         ] {
-            assert_eq!(step(policy, old, waiting), expected, "{policy:?}, {waiting:?}");
+            assert_eq!(
+                step(policy, old, waiting),
+                expected,
+                "{policy:?}, {waiting:?}"
+            );
         }
     }
 }

@@ -23,7 +23,11 @@ pub(super) fn show(session: &Session, hex: bool) -> Result<Output> {
             row.tries.to_string(),
         ]
     });
-    out.table(&["height", "validator", "what", "state", "tries"], &[0, 1, 4], cells.collect());
+    out.table(
+        &["height", "validator", "what", "state", "tries"],
+        &[0, 1, 4],
+        cells.collect(),
+    );
     if hex {
         for row in &rows {
             out.line(format!("{} {}", row.height, row.evidence_hex));
@@ -49,7 +53,9 @@ fn state(row: &EvidenceRow) -> String {
     match row.state {
         EvidenceState::Waiting => "waiting to be submitted".to_owned(),
         EvidenceState::Punished(by) => format!("slashed in transaction {}", by.short()),
-        EvidenceState::GivenUp => "not accepted by the ledger; restart the node to retry".to_owned(),
+        EvidenceState::GivenUp => {
+            "not accepted by the ledger; restart the node to retry".to_owned()
+        }
         EvidenceState::ForOperators => "needs operator review".to_owned(),
     }
 }

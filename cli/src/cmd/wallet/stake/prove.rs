@@ -1,5 +1,5 @@
-//! `mesh30k wallet stake prove`: submits evidence of double signing (two votes or two blocks at one height) to slash a
-//! validator.
+//! `mesh30k wallet stake prove`: submits evidence of double signing (two votes or two blocks at one
+//! height) to slash a validator.
 
 use std::path::PathBuf;
 
@@ -21,7 +21,8 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Arguments of `mesh30k wallet stake prove`.
 #[derive(Args)]
 pub(crate) struct ProveArgs {
-    /// Evidence: the `halted.json` of a halted node, or two signed votes or headers as {"first":VOTE,"second":VOTE}.
+    /// Evidence: the `halted.json` of a halted node, or two signed votes or headers as
+    /// {"first":VOTE,"second":VOTE}.
     file: PathBuf,
     /// Key to sign with; its account receives the reward.
     #[arg(long, default_value = NODE_KEY)]
@@ -30,25 +31,40 @@ pub(crate) struct ProveArgs {
 
 pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
     let found = offences(read_text(&args.file, FILE_BYTES_MAX)?.as_bytes());
-    let found = found.map_err(|error| UsageError(format!("{}: {}", args.file.display(), sentence(&error.into()))))?;
+    let found = found.map_err(|error| {
+        UsageError(format!(
+            "{}: {}",
+            args.file.display(),
+            sentence(&error.into())
+        ))
+    })?;
     ensure!(
         found.len() <= 1 || !session.is_offline(),
-        UsageError(format!("--offline writes one transaction, but the evidence proves {} offences", found.len()))
+        UsageError(format!(
+            "--offline writes one transaction, but the evidence proves {} offences",
+            found.len()
+        ))
     );
     let count = found.len();
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     for offence in found {
         let said = describe_offence(&offence.place());
-        match session.submit(&args.key, Operation::ProveEquivocation(ProveEquivocation(Box::new(offence)))) {
+        match session.submit(
+            &args.key,
+            Operation::ProveEquivocation(ProveEquivocation(Box::new(offence))),
+        ) {
             Ok(None) => {}
             Ok(Some(row)) => {
                 let outcome = row.outcome.clone().unwrap_or_default();
-                emit_line(format!("{said}: {outcome}; final in block {}", or_dash(row.height)));
+                emit_line(format!(
+                    "{said}: {outcome}; final in block {}",
+                    or_dash(row.height)
+                ));
                 rows.push(row);
             }
-            // Continue after an error. One offence may already have been slashed, and the others should still be
-            // submitted.
+            // Continue after an error. One offence may already have been slashed, and the others
+            // should still be submitted.
             Err(error) => failures.push(error.context(said)),
         }
     }
@@ -58,7 +74,11 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
     for failure in &failures {
         note(sentence(failure));
     }
-    Ok(if rows.is_empty() { Output::empty() } else { Output::new(&rows) })
+    Ok(if rows.is_empty() {
+        Output::empty()
+    } else {
+        Output::new(&rows)
+    })
 }
 
 fn describe_offence(place: &SigningSlot) -> String {
@@ -66,5 +86,8 @@ fn describe_offence(place: &SigningSlot) -> String {
         SignedMessageKind::Vote(_) => "votes",
         SignedMessageKind::Header { .. } => "headers",
     };
-    format!("node {}, two {what} at height {}", place.validator, place.height)
+    format!(
+        "node {}, two {what} at height {}",
+        place.validator, place.height
+    )
 }

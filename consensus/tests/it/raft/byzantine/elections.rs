@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use mesh30k_consensus::group::{GroupKind, MemberId};
 use mesh30k_consensus::raft::{OffenceKind, Proof, Stage};
 use openraft::Vote;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
 
@@ -15,7 +17,8 @@ use super::mesh::{Mesh, Request, Response, sleep_ms};
 use super::{SECTOR, in_every_group};
 use crate::raft::sim::net::now_ms;
 
-/// Stops a follower, so that the test can act in its name. Returns that member, the leader and its term.
+/// Stops a follower, so that the test can act in its name. Returns that member, the leader and its
+/// term.
 async fn corrupt_follower(mesh: &mut Mesh) -> (MemberId, MemberId, u64) {
     let (leader, at) = mesh.commit().await;
     let attacker = leader % 3 + 1;
@@ -30,7 +33,12 @@ async fn is_undisturbed(mesh: &Mesh, leader: MemberId, term: u64) {
 
 fn heartbeat(term: u64, leader: MemberId) -> Request {
     let vote = Vote::new_committed(term, leader);
-    Request::Append(AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None })
+    Request::Append(AppendEntriesRequest {
+        vote,
+        prev_log_id: None,
+        entries: vec![],
+        leader_commit: None,
+    })
 }
 
 #[test]
@@ -39,8 +47,20 @@ fn leadership_without_majority_is_refused_and_named() {
         let (attacker, leader, term) = corrupt_follower(&mut mesh).await;
         for term in term + 1..term + 8 {
             let grants = [(attacker, mesh.sign(Stage::Vote, term, attacker, attacker))].into();
-            let proof = Proof { stage: Stage::Vote, term, candidate: attacker, grants, resignation: None };
-            mesh.is_refused(attacker, &heartbeat(term, attacker), Some(&proof).filter(|_| term % 2 == 0), "").await;
+            let proof = Proof {
+                stage: Stage::Vote,
+                term,
+                candidate: attacker,
+                grants,
+                resignation: None,
+            };
+            mesh.is_refused(
+                attacker,
+                &heartbeat(term, attacker),
+                Some(&proof).filter(|_| term % 2 == 0),
+                "",
+            )
+            .await;
             sleep_ms(500).await;
         }
         is_undisturbed(&mesh, leader, term).await;
@@ -53,8 +73,18 @@ fn signatures_for_anything_else_prove_no_election() {
     in_every_group(async |mut mesh| {
         let (attacker, leader, term) = corrupt_follower(&mut mesh).await;
         let proof = |sign: &dyn Fn(MemberId) -> _| {
-            let grants = mesh.voters.iter().map(|voter| (*voter, sign(*voter))).collect();
-            Proof { stage: Stage::Vote, term: term + 1, candidate: attacker, grants, resignation: None }
+            let grants = mesh
+                .voters
+                .iter()
+                .map(|voter| (*voter, sign(*voter)))
+                .collect();
+            Proof {
+                stage: Stage::Vote,
+                term: term + 1,
+                candidate: attacker,
+                grants,
+                resignation: None,
+            }
         };
         for forged in [
             proof(&|voter| mesh.sign(Stage::PreVote, term + 1, attacker, voter)),
@@ -62,14 +92,25 @@ fn signatures_for_anything_else_prove_no_election() {
             proof(&|voter| mesh.sign(Stage::Vote, term + 1, leader, voter)),
             proof(&|_| mesh.sign(Stage::Vote, term + 1, attacker, attacker)),
         ] {
-            mesh.is_refused(attacker, &heartbeat(term + 1, attacker), Some(&forged), "valid signatures").await;
+            mesh.is_refused(
+                attacker,
+                &heartbeat(term + 1, attacker),
+                Some(&forged),
+                "valid signatures",
+            )
+            .await;
         }
         is_undisturbed(&mesh, leader, term).await;
         // Control case: the same frame is accepted with real votes.
         let real = proof(&|voter| mesh.sign(Stage::Vote, term + 1, attacker, voter));
-        mesh.send(attacker, &heartbeat(term + 1, attacker), Some(&real)).await;
+        mesh.send(attacker, &heartbeat(term + 1, attacker), Some(&real))
+            .await;
         sleep_ms(10).await;
-        assert!(mesh.groups.values().all(|group| group.leader() == Some(attacker)));
+        assert!(
+            mesh.groups
+                .values()
+                .all(|group| group.leader() == Some(attacker))
+        );
     });
 }
 
@@ -79,17 +120,35 @@ fn forced_elections_and_transfers_do_not_raise_term() {
         let (attacker, leader, term) = corrupt_follower(&mut mesh).await;
         let vote = Vote::new(term + 1, attacker);
         let last_log_id = Some(id(term, 1_000));
-        let forced = Request::Vote(VoteRequest { vote, last_log_id, leadership_transfer: true });
+        let forced = Request::Vote(VoteRequest {
+            vote,
+            last_log_id,
+            leadership_transfer: true,
+        });
         let resignation = Some(mesh.sign(Stage::Resignation, term, leader, attacker));
-        let forged = Proof { resignation, ..mesh.groups[&leader].election_proof().unwrap() };
-        let transfer = TransferLeaderRequest::new(Vote::new_committed(term, attacker), leader, None);
-        mesh.is_refused(attacker, &forced, None, "valid signatures").await;
-        mesh.is_refused(attacker, &forced, Some(&forged), "valid signatures").await;
-        mesh.is_refused(attacker, &Request::Transfer(transfer), Some(&forged), "valid signatures").await;
+        let forged = Proof {
+            resignation,
+            ..mesh.groups[&leader].election_proof().unwrap()
+        };
+        let transfer =
+            TransferLeaderRequest::new(Vote::new_committed(term, attacker), leader, None);
+        mesh.is_refused(attacker, &forced, None, "valid signatures")
+            .await;
+        mesh.is_refused(attacker, &forced, Some(&forged), "valid signatures")
+            .await;
+        mesh.is_refused(
+            attacker,
+            &Request::Transfer(transfer),
+            Some(&forged),
+            "valid signatures",
+        )
+        .await;
         let far = Request::PreVote(VoteRequest::new(Vote::new(term + 2, attacker), last_log_id));
-        mesh.is_refused(attacker, &far, None, "highest proven term").await;
+        mesh.is_refused(attacker, &far, None, "highest proven term")
+            .await;
         let impossible = Request::Vote(VoteRequest::new(vote, Some(id(term + 1, 9))));
-        mesh.is_refused(attacker, &impossible, None, "claims to have").await;
+        mesh.is_refused(attacker, &impossible, None, "claims to have")
+            .await;
         is_undisturbed(&mesh, leader, term).await;
         mesh.has_offences(&[(attacker, OffenceKind::InvalidFrame)]);
     });
@@ -98,13 +157,17 @@ fn forced_elections_and_transfers_do_not_raise_term() {
 /// Rejects every request with a committed vote of the next term.
 fn higher_vote(request: &Request) -> Response {
     let above = |term: u64| Vote::new_committed(term + 1, 1);
-    let rejection = |term| VoteResponse { vote: above(term), vote_granted: false, last_log_id: None };
+    let rejection = |term| VoteResponse {
+        vote: above(term),
+        vote_granted: false,
+        last_log_id: None,
+    };
     match request {
         Request::Vote(asked) => Response::Vote(rejection(asked.vote.leader_id.term)),
         Request::PreVote(asked) => Response::PreVote(rejection(asked.vote.leader_id.term)),
-        Request::Append(append) => {
-            Response::Append(AppendEntriesResponse::HigherVote(above(append.vote.leader_id.term)))
-        }
+        Request::Append(append) => Response::Append(AppendEntriesResponse::HigherVote(above(
+            append.vote.leader_id.term,
+        ))),
         Request::Snapshot(..) | Request::Transfer(_) => Response::Refused(String::new()),
     }
 }
@@ -123,7 +186,12 @@ fn higher_votes_in_responses_do_not_keep_deposing_leaders() {
         }
         sleep_ms(60_000).await;
         is_undisturbed(&mesh, settled, at.term).await;
-        assert!(mesh.groups.values().flat_map(|group| group.offences()).all(|offence| offence.member == attacker));
+        assert!(
+            mesh.groups
+                .values()
+                .flat_map(|group| group.offences())
+                .all(|offence| offence.member == attacker)
+        );
     });
 }
 
@@ -137,8 +205,8 @@ fn higher_votes_in_responses_do_not_prevent_election() {
     });
 }
 
-/// The attacker takes one voter to a higher term, with a signature that the other voter's ledger no longer accepts. It
-/// can do that with each rotation of its key.
+/// The attacker takes one voter to a higher term, with a signature that the other voter's ledger no
+/// longer accepts. It can do that with each rotation of its key.
 #[test]
 fn outdated_proofs_do_not_keep_sector_without_leader() {
     SimRuntime::with_seed(1).block_on(async {
@@ -147,13 +215,22 @@ fn outdated_proofs_do_not_keep_sector_without_leader() {
         let (attacker, behind, mut term) = corrupt_follower(&mut mesh).await;
         let deceived = 6 - attacker - behind;
         for successor in [4, 5] {
-            mesh.ledgers.lock().insert(behind, [behind, deceived, successor].into());
+            mesh.ledgers
+                .lock()
+                .insert(behind, [behind, deceived, successor].into());
             let false_term = term + 5;
             let vote = |voter| (voter, mesh.sign(Stage::Vote, false_term, attacker, voter));
             let grants = [attacker, deceived].map(vote).into();
-            let proof = Proof { stage: Stage::Vote, term: false_term, candidate: attacker, grants, resignation: None };
+            let proof = Proof {
+                stage: Stage::Vote,
+                term: false_term,
+                candidate: attacker,
+                grants,
+                resignation: None,
+            };
             let left_out = mesh.groups.remove(&behind).unwrap();
-            mesh.send(attacker, &heartbeat(false_term, attacker), Some(&proof)).await;
+            mesh.send(attacker, &heartbeat(false_term, attacker), Some(&proof))
+                .await;
             mesh.groups.insert(behind, left_out);
             term = mesh.commit().await.1.term;
             assert!(term > false_term);
@@ -165,7 +242,12 @@ fn outdated_proofs_do_not_keep_sector_without_leader() {
 fn false_conflicts_and_matches_do_not_stop_leader() {
     let lies: [fn(&Request) -> Response; 2] = [
         |_| Response::Append(AppendEntriesResponse::Conflict),
-        |_| Response::Append(AppendEntriesResponse::PartialSuccess(Some(id(u64::MAX, u64::MAX)))),
+        |_| {
+            Response::Append(AppendEntriesResponse::PartialSuccess(Some(id(
+                u64::MAX,
+                u64::MAX,
+            ))))
+        },
     ];
     for lie in lies {
         in_every_group(async |mut mesh| {
@@ -188,8 +270,8 @@ fn leader_resends_acknowledged_entries_that_a_follower_has_lost() {
     });
 }
 
-/// The attacker asks for votes as soon as the leases expire, before any honest member does. It never leads, and it
-/// repeats each vote request, which would restart the election timers.
+/// The attacker asks for votes as soon as the leases expire, before any honest member does. It
+/// never leads, and it repeats each vote request, which would restart the election timers.
 #[test]
 fn candidate_that_begins_term_after_term_is_rate_limited() {
     in_every_group(async |mut mesh| {
@@ -201,20 +283,39 @@ fn candidate_that_begins_term_after_term_is_rate_limited() {
         let mut held = None::<Proof>;
         let mut begun = 0;
         while mesh.leader().is_none() {
-            assert!(now_ms() - start_ms < 15_000, "no leader after {begun} terms");
+            assert!(
+                now_ms() - start_ms < 15_000,
+                "no leader after {begun} terms"
+            );
             let term = held.as_ref().map_or(at.term, |proof| proof.term) + 1;
             let ask = |term| VoteRequest::new(Vote::new(term, attacker), Some(id(at.term, 1_000)));
-            let answers = mesh.send(attacker, &Request::PreVote(ask(term)), held.as_ref()).await;
-            let granted = answers.into_iter().filter(|(_, (response, ..))| response.rejecting_term().is_none());
+            let answers = mesh
+                .send(attacker, &Request::PreVote(ask(term)), held.as_ref())
+                .await;
+            let granted = answers
+                .into_iter()
+                .filter(|(_, (response, ..))| response.rejecting_term().is_none());
             let grants = granted.filter_map(|(member, (.., grant))| Some((member, grant?)));
-            let grants = grants.chain([(attacker, mesh.sign(Stage::PreVote, term, attacker, attacker))]).collect();
-            let proof = Proof { stage: Stage::PreVote, term, candidate: attacker, grants, resignation: None };
+            let grants = grants
+                .chain([(
+                    attacker,
+                    mesh.sign(Stage::PreVote, term, attacker, attacker),
+                )])
+                .collect();
+            let proof = Proof {
+                stage: Stage::PreVote,
+                term,
+                candidate: attacker,
+                grants,
+                resignation: None,
+            };
             if proof.grants.len() > mesh.voters.len() / 2 {
                 held = Some(proof);
                 begun += 1;
             }
             if let Some(proof) = &held {
-                mesh.send(attacker, &Request::Vote(ask(proof.term)), Some(proof)).await;
+                mesh.send(attacker, &Request::Vote(ask(proof.term)), Some(proof))
+                    .await;
             }
             sleep_ms(100).await;
         }
@@ -222,7 +323,8 @@ fn candidate_that_begins_term_after_term_is_rate_limited() {
     });
 }
 
-/// Pre-votes for a later term than the new leader's would let the attacker depose that leader at any time.
+/// Pre-votes for a later term than the new leader's would let the attacker depose that leader at
+/// any time.
 #[test]
 fn pre_votes_cannot_be_collected_for_later_use() {
     in_every_group(async |mut mesh| {
@@ -230,16 +332,31 @@ fn pre_votes_cannot_be_collected_for_later_use() {
         let (attacker, at) = mesh.commit().await;
         mesh.stop(attacker).await;
         let own = |term| {
-            let grants = [(attacker, mesh.sign(Stage::PreVote, term, attacker, attacker))].into();
-            Proof { stage: Stage::PreVote, term, candidate: attacker, grants, resignation: None }
+            let grants = [(
+                attacker,
+                mesh.sign(Stage::PreVote, term, attacker, attacker),
+            )]
+            .into();
+            Proof {
+                stage: Stage::PreVote,
+                term,
+                candidate: attacker,
+                grants,
+                resignation: None,
+            }
         };
         let mut held = None;
         let mut next = own(at.term + 1);
         while mesh.leader().is_none() {
             let ask = VoteRequest::new(Vote::new(next.term, attacker), Some(id(at.term, 1_000)));
-            let answers = mesh.send(attacker, &Request::PreVote(ask), held.as_ref()).await;
-            let granted = answers.into_iter().filter(|(_, (response, ..))| response.rejecting_term().is_none());
-            next.grants.extend(granted.filter_map(|(member, (.., grant))| Some((member, grant?))));
+            let answers = mesh
+                .send(attacker, &Request::PreVote(ask), held.as_ref())
+                .await;
+            let granted = answers
+                .into_iter()
+                .filter(|(_, (response, ..))| response.rejecting_term().is_none());
+            next.grants
+                .extend(granted.filter_map(|(member, (.., grant))| Some((member, grant?))));
             if next.grants.len() > mesh.voters.len() / 2 {
                 let after = own(next.term + 1);
                 held = Some(std::mem::replace(&mut next, after));
@@ -259,8 +376,15 @@ fn suspended_leader_is_replaced_but_still_follows() {
         }
         let (leader, _) = mesh.commit().await;
         assert_ne!(leader, offender);
-        mesh.groups[&leader].transfer_leader(offender).await.unwrap();
-        assert_ne!(mesh.commit().await.0, offender, "it gets no vote, even after a transfer");
+        mesh.groups[&leader]
+            .transfer_leader(offender)
+            .await
+            .unwrap();
+        assert_ne!(
+            mesh.commit().await.0,
+            offender,
+            "it gets no vote, even after a transfer"
+        );
         mesh.has_offences(&[(offender, OffenceKind::Stalled)]);
     });
 }
@@ -273,8 +397,12 @@ fn group_recovers_if_only_suspended_member_can_win() {
         for group in mesh.groups.values() {
             group.suspend(leader, OffenceKind::Stalled, term, String::new());
         }
-        // The leader's log is now longer than that of the only other member, which refuses its entries.
-        let proposed = SimRuntime::timeout(std::time::Duration::from_secs(60), mesh.groups[&leader].propose(&b"x"[..]));
+        // The leader's log is now longer than that of the only other member, which refuses its
+        // entries.
+        let proposed = SimRuntime::timeout(
+            std::time::Duration::from_secs(60),
+            mesh.groups[&leader].propose(&b"x"[..]),
+        );
         proposed.await.unwrap().unwrap();
     });
 }
@@ -302,7 +430,11 @@ fn voter_is_replaced_without_offence_while_ledgers_lag() {
         group.add_learner(4).await.unwrap();
         let changed = SimRuntime::spawn(async move { group.set_voters(&wanted).await });
         sleep_ms(30_000).await;
-        assert_eq!(mesh.groups[&lagging].voters(), mesh.voters, "its ledger has not named the new voter");
+        assert_eq!(
+            mesh.groups[&lagging].voters(),
+            mesh.voters,
+            "its ledger has not named the new voter"
+        );
         mesh.ledgers.lock().insert(lagging, named.clone());
         changed.await.unwrap().unwrap();
         mesh.commit().await;

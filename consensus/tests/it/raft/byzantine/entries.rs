@@ -18,7 +18,10 @@ pub fn id(term: u64, index: u64) -> LogIdOf<C> {
 }
 
 fn entry(term: u64, index: u64, bytes: &'static [u8]) -> EntryOf<C> {
-    EntryOf::<C> { log_id: id(term, index), payload: EntryPayload::Normal(Opaque(bytes.into())) }
+    EntryOf::<C> {
+        log_id: id(term, index),
+        payload: EntryPayload::Normal(Opaque(bytes.into())),
+    }
 }
 
 fn membership(voters: impl IntoIterator<Item = MemberId>) -> Membership<MemberId, EmptyNode> {
@@ -36,15 +39,27 @@ impl Attacker {
     /// Takes over the leader of a term that has earlier terms before it.
     async fn leading(mesh: &mut Mesh) -> Self {
         let (first, _) = mesh.commit().await;
-        mesh.groups[&first].transfer_leader(first % 3 + 1).await.unwrap();
+        mesh.groups[&first]
+            .transfer_leader(first % 3 + 1)
+            .await
+            .unwrap();
         let (me, at) = mesh.commit().await;
         mesh.stop(me).await;
-        Self { me, term: at.term, index: at.index }
+        Self {
+            me,
+            term: at.term,
+            index: at.index,
+        }
     }
 
     fn append(&self, prev: LogIdOf<C>, entries: Vec<EntryOf<C>>, commit: LogIdOf<C>) -> Request {
         let vote = Vote::new_committed(self.term, self.me);
-        Request::Append(AppendEntriesRequest { vote, prev_log_id: Some(prev), entries, leader_commit: Some(commit) })
+        Request::Append(AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(prev),
+            entries,
+            leader_commit: Some(commit),
+        })
     }
 
     /// Returns an append that extends the log and claims to have committed everything.
@@ -54,22 +69,39 @@ impl Attacker {
 
     fn set_voters(&self, voters: impl IntoIterator<Item = MemberId>) -> Request {
         let payload = EntryPayload::Membership(membership(voters));
-        self.extend(vec![EntryOf::<C> { log_id: id(self.term, self.index + 1), payload }])
+        self.extend(vec![EntryOf::<C> {
+            log_id: id(self.term, self.index + 1),
+            payload,
+        }])
     }
 
     fn snapshot(&self, last: LogIdOf<C>, voters: impl IntoIterator<Item = MemberId>) -> Request {
         let last_membership = StoredMembership::new(Some(id(0, 0)), membership(voters));
-        let meta = SnapshotMeta { last_log_id: Some(last), last_membership };
-        Request::Snapshot(Vote::new_committed(self.term, self.me), meta, Opaque::default())
+        let meta = SnapshotMeta {
+            last_log_id: Some(last),
+            last_membership,
+        };
+        Request::Snapshot(
+            Vote::new_committed(self.term, self.me),
+            meta,
+            Opaque::default(),
+        )
     }
 
-    /// Keeps sending heartbeats, and checks that the others elect another leader and keep their voters.
+    /// Keeps sending heartbeats, and checks that the others elect another leader and keep their
+    /// voters.
     async fn is_deposed(&self, mesh: &Mesh) {
         for _ in 0..100 {
             mesh.send(self.me, &self.extend(vec![]), None).await;
             sleep_ms(100).await;
         }
-        assert!(mesh.leader().is_some() && mesh.groups.values().all(|group| group.voters() == mesh.voters));
+        assert!(
+            mesh.leader().is_some()
+                && mesh
+                    .groups
+                    .values()
+                    .all(|group| group.voters() == mesh.voters)
+        );
         mesh.commit().await;
     }
 }
@@ -80,8 +112,13 @@ fn leader_cannot_become_only_voter() {
         in_every_group(async |mut mesh| {
             let attacker = Attacker::leading(&mut mesh).await;
             let Attacker { me, term, .. } = attacker;
-            let request = if by_snapshot { attacker.snapshot(id(term, 99), [me]) } else { attacker.set_voters([me]) };
-            mesh.is_refused(me, &request, None, "the ledger names").await;
+            let request = if by_snapshot {
+                attacker.snapshot(id(term, 99), [me])
+            } else {
+                attacker.set_voters([me])
+            };
+            mesh.is_refused(me, &request, None, "the ledger names")
+                .await;
             attacker.is_deposed(&mesh).await;
             mesh.has_offences(&[(me, OffenceKind::InvalidMembership)]);
         });
@@ -92,12 +129,28 @@ fn leader_cannot_become_only_voter() {
 fn leader_cannot_swap_in_unnamed_voter() {
     in_every_group(async |mut mesh| {
         let attacker = Attacker::leading(&mut mesh).await;
-        let voters = mesh.voters.iter().map(|voter| if *voter == attacker.me % 3 + 1 { 9 } else { *voter });
-        mesh.is_refused(attacker.me, &attacker.set_voters(voters), None, "the ledger names").await;
+        let voters = mesh.voters.iter().map(|voter| {
+            if *voter == attacker.me % 3 + 1 {
+                9
+            } else {
+                *voter
+            }
+        });
+        mesh.is_refused(
+            attacker.me,
+            &attacker.set_voters(voters),
+            None,
+            "the ledger names",
+        )
+        .await;
         attacker.is_deposed(&mesh).await;
         // In a sector, a lagging ledger could explain this membership.
         let named = [(attacker.me, OffenceKind::InvalidMembership)];
-        mesh.has_offences(if mesh.id.kind == GroupKind::Global { &named[..] } else { &[] });
+        mesh.has_offences(if mesh.id.kind == GroupKind::Global {
+            &named[..]
+        } else {
+            &[]
+        });
     });
 }
 
@@ -106,9 +159,17 @@ fn entry_policy_applies_to_entries_that_leader_calls_committed() {
     in_every_group(async |mut mesh| {
         let attacker = Attacker::leading(&mut mesh).await;
         let request = attacker.extend(vec![entry(attacker.term, attacker.index + 1, FORBIDDEN)]);
-        mesh.is_refused(attacker.me, &request, None, "forbidden").await;
-        for refused in mesh.groups.values().map(|group| group.refused_entry().unwrap()) {
-            assert_eq!((refused.leader, refused.term, &refused.entry[..]), (attacker.me, attacker.term, FORBIDDEN));
+        mesh.is_refused(attacker.me, &request, None, "forbidden")
+            .await;
+        for refused in mesh
+            .groups
+            .values()
+            .map(|group| group.refused_entry().unwrap())
+        {
+            assert_eq!(
+                (refused.leader, refused.term, &refused.entry[..]),
+                (attacker.me, attacker.term, FORBIDDEN)
+            );
         }
         attacker.is_deposed(&mesh).await;
     });
@@ -120,21 +181,29 @@ fn impossible_log_ids_are_refused_and_named() {
         |it| it.extend(vec![entry(it.term, it.index + 2, b"gap")]),
         |it| it.extend(vec![entry(it.term + 1, it.index + 1, b"later term")]),
         |it| it.extend(vec![entry(it.term - 1, it.index + 1, b"earlier term")]),
-        |it| it.append(id(it.term, u64::MAX), vec![entry(it.term, 0, b"overflow")], id(0, 0)),
+        |it| {
+            it.append(
+                id(it.term, u64::MAX),
+                vec![entry(it.term, 0, b"overflow")],
+                id(0, 0),
+            )
+        },
         |it| it.append(id(it.term, 0), vec![], id(0, 0)),
         |it| it.snapshot(id(it.term + 1, 99), 1..=3),
     ];
     for attack in attacks {
         in_every_group(async |mut mesh| {
             let attacker = Attacker::leading(&mut mesh).await;
-            mesh.is_refused(attacker.me, &attack(&attacker), None, "entry").await;
+            mesh.is_refused(attacker.me, &attack(&attacker), None, "entry")
+                .await;
             mesh.has_offences(&[(attacker.me, OffenceKind::InvalidFrame)]);
             mesh.commit().await;
         });
     }
 }
 
-/// The recorder panics if an index is applied twice or differently, and a panic in Raft would stop the member.
+/// The recorder panics if an index is applied twice or differently, and a panic in Raft would stop
+/// the member.
 #[test]
 fn committed_entries_stay_and_commit_index_stays_within_log() {
     in_every_group(async |mut mesh| {
@@ -146,14 +215,26 @@ fn committed_entries_stay_and_commit_index_stays_within_log() {
             attacker.append(id(term, index), vec![], id(term - 1, 1_000)),
             attacker.append(id(term, 1_000), vec![], id(term, 1_000)),
             attacker.snapshot(id(term, 1), mesh.voters.clone()),
-            attacker.append(id(term, index), vec![entry(term, index + 1, b"uncommitted")], id(0, 0)),
+            attacker.append(
+                id(term, index),
+                vec![entry(term, index + 1, b"uncommitted")],
+                id(0, 0),
+            ),
             attacker.append(id(term - 1, index + 1), vec![], id(term, index + 1)),
         ] {
             mesh.send(me, &request, None).await;
             sleep_ms(10).await;
-            assert!(mesh.groups.values().all(|group| group.last_applied().map(|at| at.index) == Some(index)));
+            assert!(
+                mesh.groups
+                    .values()
+                    .all(|group| group.last_applied().map(|at| at.index) == Some(index))
+            );
         }
-        assert_eq!(mesh.commit().await.1.index, index + 3, "no entry was truncated");
+        assert_eq!(
+            mesh.commit().await.1.index,
+            index + 3,
+            "no entry was truncated"
+        );
     });
 }
 
@@ -168,16 +249,32 @@ fn snapshot_cannot_use_up_log_indices() {
     });
 }
 
-/// Earlier leaders can raise one member's log index in several steps. As the leader, it must pass that on in one.
+/// Earlier leaders can raise one member's log index in several steps. As the leader, it must pass
+/// that on in one.
 #[test]
 fn leader_can_pass_on_the_log_index_of_earlier_snapshots() {
     in_every_group(async |mut mesh| {
         let leader = Attacker::leading(&mut mesh).await;
-        let position = LogPosition { term: leader.term, index: 3 << 31 };
-        let state = postcard::to_stdvec(&Recorded { position: Some(position), entries: Vec::new() }).unwrap();
-        let last_membership = StoredMembership::new(Some(id(0, 0)), membership(mesh.voters.clone()));
-        let meta = SnapshotMeta { last_log_id: Some(id(position.term, position.index)), last_membership };
-        let snapshot = Request::Snapshot(Vote::new_committed(leader.term, leader.me), meta, Opaque(state.into()));
+        let position = LogPosition {
+            term: leader.term,
+            index: 3 << 31,
+        };
+        let state = postcard::to_stdvec(&Recorded {
+            position: Some(position),
+            entries: Vec::new(),
+        })
+        .unwrap();
+        let last_membership =
+            StoredMembership::new(Some(id(0, 0)), membership(mesh.voters.clone()));
+        let meta = SnapshotMeta {
+            last_log_id: Some(id(position.term, position.index)),
+            last_membership,
+        };
+        let snapshot = Request::Snapshot(
+            Vote::new_committed(leader.term, leader.me),
+            meta,
+            Opaque(state.into()),
+        );
         for (response, ..) in mesh.send(leader.me, &snapshot, None).await.values() {
             assert!(matches!(response, Response::Snapshot(_)), "{response:?}");
         }

@@ -1,4 +1,5 @@
-//! Frame-level attacks by one member. Each runs against four validators, and against sectors of three and five voters.
+//! Frame-level attacks by one member. Each runs against four validators, and against sectors of
+//! three and five voters.
 
 mod elections;
 mod entries;

@@ -1,5 +1,5 @@
-//! Extends openraft's simulated runtime with processes that can be paused, as with SIGSTOP. A paused process runs no
-//! tasks or timers, while virtual time continues for the others.
+//! Extends openraft's simulated runtime with processes that can be paused, as with SIGSTOP. A
+//! paused process runs no tasks or timers, while virtual time continues for the others.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -31,7 +31,11 @@ pub fn stop(member: MemberId, time: Duration) {
 
 /// Returns the remaining pause time of a process.
 fn rest(member: MemberId) -> Duration {
-    STOPPED.with_borrow(|stopped| stopped.get(&member).map_or(Duration::ZERO, |until| until.saturating_sub(now())))
+    STOPPED.with_borrow(|stopped| {
+        stopped
+            .get(&member)
+            .map_or(Duration::ZERO, |until| until.saturating_sub(now()))
+    })
 }
 
 /// A future that runs in a simulated process. It is not polled while that process is paused.
@@ -41,9 +45,14 @@ pub struct Of<F> {
     inner: Pin<Box<F>>,
 }
 
-/// Runs a future in the simulated process of `member`. Any tasks that it spawns run in the same process.
+/// Runs a future in the simulated process of `member`. Any tasks that it spawns run in the same
+/// process.
 pub fn of<F: Future>(member: MemberId, inner: F) -> Of<F> {
-    Of { member, wait: None, inner: Box::pin(inner) }
+    Of {
+        member,
+        wait: None,
+        inner: Box::pin(inner),
+    }
 }
 
 impl<F: Future> Future for Of<F> {
@@ -52,7 +61,9 @@ impl<F: Future> Future for Of<F> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.get_mut();
         while !rest(this.member).is_zero() {
-            let wait = this.wait.get_or_insert_with(|| Box::pin(SimRuntime::sleep(rest(this.member))));
+            let wait = this
+                .wait
+                .get_or_insert_with(|| Box::pin(SimRuntime::sleep(rest(this.member))));
             if wait.as_mut().poll(context).is_pending() {
                 return Poll::Pending;
             }
@@ -76,7 +87,8 @@ impl AsyncRuntime for Stoppable {
     type Sleep = <SimRuntime as AsyncRuntime>::Sleep;
     type Instant = SimInstant;
     type TimeoutError = <SimRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = <SimRuntime as AsyncRuntime>::Timeout<R, T>;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> =
+        <SimRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <SimRuntime as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <SimRuntime as AsyncRuntime>::Mpsc;
     type Watch = <SimRuntime as AsyncRuntime>::Watch;
@@ -99,11 +111,17 @@ impl AsyncRuntime for Stoppable {
         SimRuntime::sleep_until(deadline)
     }
 
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         SimRuntime::timeout(duration, future)
     }
 
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: Self::Instant,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         SimRuntime::timeout_at(deadline, future)
     }
 

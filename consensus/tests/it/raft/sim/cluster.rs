@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
-use mesh30k_consensus::raft::{Durability, Group, GroupSet, GroupSetConfig, Retention, accept_any_peer};
+use mesh30k_consensus::raft::{
+    Durability, Group, GroupSet, GroupSetConfig, Retention, accept_any_peer,
+};
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
@@ -26,13 +28,17 @@ pub enum Faults {
     PowerCut,
     /// A crash kills only the process. The group does not wait for fsync.
     Kill,
-    /// A crash loses unsynced writes, and the group does not wait for fsync. This combination loses acknowledged
-    /// entries, and the invariant checks must detect that.
+    /// A crash loses unsynced writes, and the group does not wait for fsync. This combination loses
+    /// acknowledged entries, and the invariant checks must detect that.
     PowerCutUnsynced,
 }
 
 /// A running process: its group set, the group under test and the applied entries.
-type Running = (GroupSet<SimRuntime>, Group<SimRuntime>, Arc<Mutex<Vec<Vec<u8>>>>);
+type Running = (
+    GroupSet<SimRuntime>,
+    Group<SimRuntime>,
+    Arc<Mutex<Vec<Vec<u8>>>>,
+);
 
 struct Member {
     disk: MemDisk,
@@ -55,7 +61,11 @@ pub struct Cluster {
 impl Cluster {
     pub async fn start(seed: u64, members: u64, faults: Faults, keeps: Keeps) -> Self {
         let all: BTreeSet<MemberId> = (1..=members).collect();
-        let disk = || Member { disk: MemDisk::new(FlushMode::Manual), incarnation: 0, running: None };
+        let disk = || Member {
+            disk: MemDisk::new(FlushMode::Manual),
+            incarnation: 0,
+            running: None,
+        };
         let mut cluster = Self {
             net: Net::new(seed ^ 0xb05),
             faults,
@@ -85,15 +95,28 @@ impl Cluster {
         let applied = Arc::clone(&app.applied);
         let transport = self.net.port(me);
         let check = accept_any_peer();
-        let set = GroupSet::new(GroupSetConfig { me, store_id: StoreId([me as u8; 32]), store, transport, check });
+        let set = GroupSet::new(GroupSetConfig {
+            me,
+            store_id: StoreId([me as u8; 32]),
+            store,
+            transport,
+            check,
+        });
         let mut config = set.preset(GROUP);
         config.durability = match self.faults {
             Faults::PowerCut => Durability::Synced,
             Faults::Kill | Faults::PowerCutUnsynced => Durability::Unsynced,
         };
         // Use a short retention, so that restarted members need snapshots.
-        config.retention = Retention { snapshot_every: 20, keep: 4, purge_batch: 4 };
-        let group = set.start(config, electorate(me, self.all.clone()), Box::new(app)).await.unwrap();
+        config.retention = Retention {
+            snapshot_every: 20,
+            keep: 4,
+            purge_batch: 4,
+        };
+        let group = set
+            .start(config, electorate(me, self.all.clone()), Box::new(app))
+            .await
+            .unwrap();
         group.initialize(&self.all).await.unwrap();
         self.net.connect(me, member.incarnation, set.clone());
         member.running = Some((set, group, applied));
@@ -105,7 +128,9 @@ impl Cluster {
         let (set, ..) = member.running.take()?;
         self.net.disconnect(me);
         let keep = match self.faults {
-            Faults::PowerCut | Faults::PowerCutUnsynced => self.rng.random_range(0..=member.disk.unsynced_bytes()),
+            Faults::PowerCut | Faults::PowerCutUnsynced => {
+                self.rng.random_range(0..=member.disk.unsynced_bytes())
+            }
             Faults::Kill => usize::MAX,
         };
         let report = member.disk.crash(keep);
@@ -115,7 +140,9 @@ impl Cluster {
 
     /// Stops a member gracefully, with leadership transfer.
     pub async fn stop(&mut self, me: MemberId) {
-        let Some((set, ..)) = self.members.get_mut(&me).unwrap().running.take() else { return };
+        let Some((set, ..)) = self.members.get_mut(&me).unwrap().running.take() else {
+            return;
+        };
         set.stop_all().await;
         self.net.disconnect(me);
     }
@@ -126,17 +153,27 @@ impl Cluster {
     }
 
     pub fn group(&self, member: MemberId) -> Option<Group<SimRuntime>> {
-        self.members[&member].running.as_ref().map(|(_, group, _)| group.clone())
+        self.members[&member]
+            .running
+            .as_ref()
+            .map(|(_, group, _)| group.clone())
     }
 
     pub fn applied(&self, member: MemberId) -> Vec<Vec<u8>> {
-        self.members[&member].running.as_ref().map(|(.., applied)| applied.lock().clone()).unwrap()
+        self.members[&member]
+            .running
+            .as_ref()
+            .map(|(.., applied)| applied.lock().clone())
+            .unwrap()
     }
 
-    /// Asserts that no term has ever had more than one leader, and that these honest members never suspend each other.
+    /// Asserts that no term has ever had more than one leader, and that these honest members never
+    /// suspend each other.
     pub fn check_leaders(&mut self) {
         for member in &self.all {
-            let Some((_, group, _)) = &self.members[member].running else { continue };
+            let Some((_, group, _)) = &self.members[member].running else {
+                continue;
+            };
             assert_eq!(group.offences(), [], "member {member}");
             let now = group.leadership();
             if now.is_leader {
@@ -150,9 +187,16 @@ impl Cluster {
 /// Simulates disk latency: completes pending syncs after a random delay, until the disk crashes.
 async fn flusher(disk: MemDisk, store: Arc<dyn KvStore>, seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    while store.get(mesh30k_consensus::storage::Table::Misc, b"").is_ok() {
+    while store
+        .get(mesh30k_consensus::storage::Table::Misc, b"")
+        .is_ok()
+    {
         SimRuntime::sleep(Duration::from_micros(rng.random_range(200..4_000))).await;
-        if disk.pending() > 0 && store.get(mesh30k_consensus::storage::Table::Misc, b"").is_ok() {
+        if disk.pending() > 0
+            && store
+                .get(mesh30k_consensus::storage::Table::Misc, b"")
+                .is_ok()
+        {
             disk.flush();
         }
     }

@@ -1,5 +1,5 @@
-//! A simulated network with seeded delay, loss, duplication, partitions and paused nodes. It is shared by the Raft
-//! simulation and the chain simulation in `node/chain/core/tests/it/faults`.
+//! A simulated network with seeded delay, loss, duplication, partitions and paused nodes. It is
+//! shared by the Raft simulation and the chain simulation in `node/chain/core/tests/it/faults`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -35,7 +35,11 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    pub const FAIR: Self = Self { loss_ppm: 0, repeat_ppm: 0, delay_us: 100..2_000 };
+    pub const FAIR: Self = Self {
+        loss_ppm: 0,
+        repeat_ppm: 0,
+        delay_us: 100..2_000,
+    };
 }
 
 #[derive(Clone)]
@@ -46,14 +50,15 @@ struct State {
     up: BTreeMap<MemberId, (u64, GroupSet<SimRuntime>)>,
     /// Directed links that drop all messages.
     cut: BTreeSet<(MemberId, MemberId)>,
-    /// Maps each paused node to the time at which it resumes, in ms. Messages to and from a paused node are delayed
-    /// until then.
+    /// Maps each paused node to the time at which it resumes, in ms. Messages to and from a paused
+    /// node are delayed until then.
     frozen: BTreeMap<MemberId, u64>,
     conditions: Conditions,
     /// Base one-way latency of each link. The default is zero.
     ways: BTreeMap<(MemberId, MemberId), Duration>,
     carried: u64,
-    /// Rules that modify a node's outgoing requests to selected peers, to simulate Byzantine behaviour.
+    /// Rules that modify a node's outgoing requests to selected peers, to simulate Byzantine
+    /// behaviour.
     tampers: Vec<Tamper>,
 }
 
@@ -85,7 +90,10 @@ impl Net {
     }
 
     pub fn port(&self, me: MemberId) -> Arc<dyn Transport> {
-        Arc::new(Port { net: self.clone(), me })
+        Arc::new(Port {
+            net: self.clone(),
+            me,
+        })
     }
 
     pub fn connect(&self, member: MemberId, incarnation: u64, groups: GroupSet<SimRuntime>) {
@@ -102,7 +110,10 @@ impl Net {
 
     /// Sets the base latency of a link in both directions. The random delay is added to it.
     pub fn set_latency(&self, one: MemberId, other: MemberId, takes: Duration) {
-        self.0.lock().ways.extend([((one, other), takes), ((other, one), takes)]);
+        self.0
+            .lock()
+            .ways
+            .extend([((one, other), takes), ((other, one), takes)]);
     }
 
     /// Drops all messages from `from` to `to`.
@@ -121,21 +132,37 @@ impl Net {
     }
 
     pub fn is_frozen(&self, member: MemberId) -> bool {
-        self.0.lock().frozen.get(&member).is_some_and(|until| *until > now_ms())
+        self.0
+            .lock()
+            .frozen
+            .get(&member)
+            .is_some_and(|until| *until > now_ms())
     }
 
     /// Replaces `bytes` with `instead` in all future requests from `from` to the members in `to`.
     pub fn tamper(&self, from: MemberId, to: Vec<MemberId>, bytes: Vec<u8>, instead: Vec<u8>) {
         assert_eq!(bytes.len(), instead.len());
-        self.0.lock().tampers.push(Tamper { from, to, bytes, instead });
+        self.0.lock().tampers.push(Tamper {
+            from,
+            to,
+            bytes,
+            instead,
+        });
     }
 
     fn tampered(&self, from: MemberId, to: MemberId, request: Bytes) -> Bytes {
         let state = self.0.lock();
         let mut request = request;
-        for tamper in state.tampers.iter().filter(|tamper| tamper.from == from && tamper.to.contains(&to)) {
+        for tamper in state
+            .tampers
+            .iter()
+            .filter(|tamper| tamper.from == from && tamper.to.contains(&to))
+        {
             let length = tamper.bytes.len();
-            if let Some(at) = request.windows(length).position(|part| part == tamper.bytes) {
+            if let Some(at) = request
+                .windows(length)
+                .position(|part| part == tamper.bytes)
+            {
                 let mut bytes = request.to_vec();
                 bytes[at..at + length].copy_from_slice(&tamper.instead);
                 request = bytes.into();
@@ -152,22 +179,38 @@ impl Net {
         let mut state = self.0.lock();
         state.carried += 1;
         let way = state.ways.get(&(from, to)).copied().unwrap_or_default();
-        let Conditions { loss_ppm, repeat_ppm, delay_us } = state.conditions.clone();
+        let Conditions {
+            loss_ppm,
+            repeat_ppm,
+            delay_us,
+        } = state.conditions.clone();
         let mut delay = || way + Duration::from_micros(state.rng.random_range(delay_us.clone()));
         let first = delay();
         let second = delay();
         let lost = state.rng.random_range(0..1_000_000) < loss_ppm;
         let again = state.rng.random_range(0..1_000_000) < repeat_ppm;
-        Trip { delay: first, lost, again: again.then_some(second) }
+        Trip {
+            delay: first,
+            lost,
+            again: again.then_some(second),
+        }
     }
 
-    /// Waits until neither the sender nor the receiver is paused. Returns `false` if the link is cut.
+    /// Waits until neither the sender nor the receiver is paused. Returns `false` if the link is
+    /// cut.
     async fn pass(&self, from: MemberId, to: MemberId) -> bool {
         loop {
             let (cut, wait) = {
                 let state = self.0.lock();
-                let until = [from, to].iter().filter_map(|end| state.frozen.get(end)).max().copied();
-                (state.cut.contains(&(from, to)), until.map_or(0, |until| until.saturating_sub(now_ms())))
+                let until = [from, to]
+                    .iter()
+                    .filter_map(|end| state.frozen.get(end))
+                    .max()
+                    .copied();
+                (
+                    state.cut.contains(&(from, to)),
+                    until.map_or(0, |until| until.saturating_sub(now_ms())),
+                )
             };
             if cut {
                 return false;
@@ -233,7 +276,9 @@ impl Transport for Port {
                     return;
                 }
                 let Some((incarnation, groups)) = net.member(target) else {
-                    answered.send(Err(TransportError::Unreachable("down".into()))).ok();
+                    answered
+                        .send(Err(TransportError::Unreachable("down".into())))
+                        .ok();
                     return;
                 };
                 let response = groups.handle(me, group, lane, &request).await;
@@ -242,7 +287,9 @@ impl Transport for Port {
                     groups.handle(me, group, lane, &request).await;
                 }
                 SimRuntime::sleep(back.delay).await;
-                let same = net.member(target).is_some_and(|(now, _)| now == incarnation);
+                let same = net
+                    .member(target)
+                    .is_some_and(|(now, _)| now == incarnation);
                 if same && !back.lost && net.pass(target, me).await {
                     answered.send(Ok(response)).ok();
                 }

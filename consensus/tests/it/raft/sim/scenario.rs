@@ -29,8 +29,8 @@ pub struct Plan {
     pub keeps: Keeps,
 }
 
-/// Summary of a simulation run. The same seed always produces the same summary. The trace hash covers every scheduling
-/// decision.
+/// Summary of a simulation run. The same seed always produces the same summary. The trace hash
+/// covers every scheduling decision.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
     pub acknowledged: u64,
@@ -128,14 +128,20 @@ async fn inject_fault(cluster: &mut Cluster, outcome: &mut Outcome) {
         24..300 => cluster.restart(member).await,
         300..315 => {
             let all = cluster.all.clone();
-            let side: BTreeSet<_> = all.iter().copied().filter(|_| cluster.rng.random()).collect();
+            let side: BTreeSet<_> = all
+                .iter()
+                .copied()
+                .filter(|_| cluster.rng.random())
+                .collect();
             let one_way = cluster.rng.random_range(0..4) == 0;
             partition(&cluster.net, &side, &all, one_way);
         }
         315..400 => cluster.net.heal(),
-        400..408 => {
-            cluster.net.set_conditions(Conditions { loss_ppm: 100_000, delay_us: 100..40_000, ..Conditions::FAIR })
-        }
+        400..408 => cluster.net.set_conditions(Conditions {
+            loss_ppm: 100_000,
+            delay_us: 100..40_000,
+            ..Conditions::FAIR
+        }),
         408..430 => cluster.net.set_conditions(Conditions::FAIR),
         430..450 => {
             if let Some(group) = cluster.group(member).filter(Group::is_leader) {
@@ -165,8 +171,12 @@ async fn client(group: Group<SimRuntime>, entry: Vec<u8>, clients: Arc<Mutex<Cli
     let mut clients = clients.lock();
     match tried {
         Ok(Ok(proposed)) => clients.acknowledged.push((entry, proposed.position)),
-        Ok(Err(ProposeError::NotLeader { .. } | ProposeError::Busy { .. } | ProposeError::ReadOnly)) => {}
-        Ok(Err(ProposeError::Uncertain { .. } | ProposeError::Stopped)) | Err(_) => clients.uncertain += 1,
+        Ok(Err(
+            ProposeError::NotLeader { .. } | ProposeError::Busy { .. } | ProposeError::ReadOnly,
+        )) => {}
+        Ok(Err(ProposeError::Uncertain { .. } | ProposeError::Stopped)) | Err(_) => {
+            clients.uncertain += 1
+        }
         Ok(Err(error @ ProposeError::TooLarge { .. })) => panic!("{error}"),
     }
 }
@@ -183,35 +193,60 @@ async fn settle(cluster: &mut Cluster, clients: &Arc<Mutex<Clients>>) {
     for _ in 0..SETTLE_ROUNDS {
         wait(cluster).await;
         if !ordered {
-            let leader = cluster.all.iter().find_map(|member| cluster.group(*member).filter(Group::is_ready_leader));
+            let leader = cluster
+                .all
+                .iter()
+                .find_map(|member| cluster.group(*member).filter(Group::is_ready_leader));
             if let Some(leader) = leader {
                 client(leader, last.clone(), Arc::clone(clients)).await;
-                ordered = clients.lock().acknowledged.iter().any(|(entry, _)| *entry == last);
+                ordered = clients
+                    .lock()
+                    .acknowledged
+                    .iter()
+                    .any(|(entry, _)| *entry == last);
             }
             continue;
         }
-        if cluster.all.iter().all(|member| cluster.applied(*member).contains(&last)) {
+        if cluster
+            .all
+            .iter()
+            .all(|member| cluster.applied(*member).contains(&last))
+        {
             return;
         }
     }
     panic!("the group did not settle; ordered the last entry: {ordered}");
 }
 
-/// Checks that no acknowledged entry was lost or moved, and that all members have the same state. The recorder has
-/// already checked for diverging histories.
+/// Checks that no acknowledged entry was lost or moved, and that all members have the same state.
+/// The recorder has already checked for diverging histories.
 fn check_invariants(cluster: &mut Cluster, clients: &Clients, seed: u64) {
     let history = cluster.history.lock();
     for (entry, at) in &clients.acknowledged {
         let found = history.seen.get(&at.index);
-        assert_eq!(found, Some(&(at.term, Some(entry.clone()))), "seed {seed}: acknowledged entry lost at {at}");
+        assert_eq!(
+            found,
+            Some(&(at.term, Some(entry.clone()))),
+            "seed {seed}: acknowledged entry lost at {at}"
+        );
     }
-    let whole: Vec<_> = history.seen.values().filter_map(|(_, entry)| entry.clone()).collect();
+    let whole: Vec<_> = history
+        .seen
+        .values()
+        .filter_map(|(_, entry)| entry.clone())
+        .collect();
     for member in &cluster.all {
         let applied = cluster.applied(*member);
         let up_to = applied.len();
-        assert!(whole.starts_with(&applied), "seed {seed}: member {member} holds another state");
+        assert!(
+            whole.starts_with(&applied),
+            "seed {seed}: member {member} holds another state"
+        );
         for (entry, _) in &clients.acknowledged {
-            assert!(applied.contains(entry), "seed {seed}: member {member} lost {entry:?} among its {up_to}");
+            assert!(
+                applied.contains(entry),
+                "seed {seed}: member {member} lost {entry:?} among its {up_to}"
+            );
         }
     }
 }

@@ -7,7 +7,18 @@ use std::str::FromStr;
 use crate::types::serde_as_text;
 
 /// A service-level indicator that each sector measures and that the tunable parameters affect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    std::hash::Hash,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 pub enum Metric {
     /// Share of agents that released their result on time, in ppm.
     ArrivalRate,
@@ -35,7 +46,9 @@ impl Metric {
         match self {
             Self::ArrivalRate => "share of agents that released their result on time",
             Self::QuorumRate => "share of events that reached their quorum",
-            Self::CascadeLatency => "95th percentile of the time from an event's dispatch to its quorum decision",
+            Self::CascadeLatency => {
+                "95th percentile of the time from an event's dispatch to its quorum decision"
+            }
         }
     }
 
@@ -44,7 +57,8 @@ impl Metric {
         matches!(self, Self::ArrivalRate | Self::QuorumRate)
     }
 
-    /// Returns the largest value of a bound or a measurement: 100 % for a share, and one hour for a latency.
+    /// Returns the largest value of a bound or a measurement: 100 % for a share, and one hour for a
+    /// latency.
     pub const fn max_value(self) -> u64 {
         match self {
             Self::ArrivalRate | Self::QuorumRate => 1_000_000,
@@ -52,8 +66,8 @@ impl Metric {
         }
     }
 
-    /// Returns the number of samples that a measurement needs. A sample of the arrival rate is one agent in one event.
-    /// A sample of the other metrics is one event.
+    /// Returns the number of samples that a measurement needs. A sample of the arrival rate is one
+    /// agent in one event. A sample of the other metrics is one event.
     pub const fn min_samples(self) -> u64 {
         match self {
             Self::ArrivalRate => 100,
@@ -63,7 +77,11 @@ impl Metric {
 
     /// Returns whether `value` is at least as good as `bound`.
     pub const fn is_within(self, value: u64, bound: u64) -> bool {
-        if self.is_higher_better() { value >= bound } else { value <= bound }
+        if self.is_higher_better() {
+            value >= bound
+        } else {
+            value <= bound
+        }
     }
 
     /// Formats a value with its unit, such as `99.5 %` or `800 ms`.
@@ -79,7 +97,15 @@ impl Metric {
 
     /// Formats a bound, such as `at least 95 %`.
     pub fn format_bound(self, bound: u64) -> String {
-        format!("{} {}", if self.is_higher_better() { "at least" } else { "at most" }, self.format_value(bound))
+        format!(
+            "{} {}",
+            if self.is_higher_better() {
+                "at least"
+            } else {
+                "at most"
+            },
+            self.format_value(bound)
+        )
     }
 }
 

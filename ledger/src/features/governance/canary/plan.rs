@@ -18,12 +18,24 @@ pub const MIN_CANARY_MS: u64 = 5_000;
 /// Longest measurement, in ms of block time: seven days.
 pub const MAX_CANARY_MS: u64 = 604_800_000;
 
-/// A change of tunable parameters that first runs in some sectors. The ledger then widens it or rolls it back.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// A change of tunable parameters that first runs in some sectors. The ledger then widens it or
+/// rolls it back.
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Canary {
     /// The new values. Every parameter must be tunable.
     pub changes: Vec<ParameterChange>,
-    /// The sectors that try the change: 1 to [`MAX_CANARY_SECTORS`], and not all sectors of the mesh.
+    /// The sectors that try the change: 1 to [`MAX_CANARY_SECTORS`], and not all sectors of the
+    /// mesh.
     // JSON input may repeat a sector, so the schema must not claim unique items.
     #[schemars(with = "Vec<SectorId>")]
     pub sectors: BTreeSet<SectorId>,
@@ -43,11 +55,23 @@ impl Canary {
 
     /// Describes the canary: one line per change, and one for the condition.
     pub fn sentences(&self) -> Vec<String> {
-        let sectors = self.sectors.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let noun = if self.sectors.len() == 1 { "sector" } else { "sectors" };
+        let sectors = self
+            .sectors
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(", ");
+        let noun = if self.sectors.len() == 1 {
+            "sector"
+        } else {
+            "sectors"
+        };
         let change = |ParameterChange { parameter, value }: &ParameterChange| {
             let value = parameter.format_value(*value);
-            format!("{parameter} = {value} in {noun} {sectors} for {}", SpanMs(self.duration_ms))
+            format!(
+                "{parameter} = {value} in {noun} {sectors} for {}",
+                SpanMs(self.duration_ms)
+            )
         };
         let condition = format!(
             "widened if {} is {} in {} of {} {noun}, otherwise rolled back",

@@ -16,11 +16,23 @@ use crate::types::{NodeId, ProposalId, SectorId, TimeMs};
 pub const REPORT_WINDOW_MS: u64 = 300_000;
 
 /// One voter's measurement of a canary's metric in one sector.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Measurement {
     /// The value, in the metric's unit.
     pub value: u64,
-    /// Number of samples behind the value. A measurement below [`Metric::min_samples`] confirms nothing.
+    /// Number of samples behind the value. A measurement below [`Metric::min_samples`] confirms
+    /// nothing.
     pub samples: u64,
 }
 
@@ -39,11 +51,14 @@ pub enum SectorVerdict {
 }
 
 /// Maps each voter of a sector to its measurement, or to `None` if it has not reported.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct SectorReports(pub BTreeMap<NodeId, Option<Measurement>>);
 
 impl SectorReports {
-    /// Returns the best value that a majority of the voters confirm, or `None` if no majority has enough samples.
+    /// Returns the best value that a majority of the voters confirm, or `None` if no majority has
+    /// enough samples.
     ///
     /// A majority measured this value or a better one, so a lying minority cannot improve it.
     pub fn value(&self, metric: Metric) -> Option<u64> {
@@ -57,8 +72,9 @@ impl SectorReports {
 
     /// Judges the sector against the canary's bound.
     pub fn verdict(&self, canary: &Canary) -> SectorVerdict {
-        let (within, outside): (Vec<u64>, Vec<u64>) =
-            self.values(canary.metric).partition(|value| canary.metric.is_within(*value, canary.bound));
+        let (within, outside): (Vec<u64>, Vec<u64>) = self
+            .values(canary.metric)
+            .partition(|value| canary.metric.is_within(*value, canary.bound));
         let awaited = self.0.values().filter(|report| report.is_none()).count();
         let half = self.0.len() / 2;
         if within.len() > half {
@@ -118,7 +134,8 @@ impl CanaryRecord {
         self.ends_at().plus_ms(REPORT_WINDOW_MS)
     }
 
-    /// Adopts each sector's current voters. A new voter may still report, and a replaced voter's report is dropped.
+    /// Adopts each sector's current voters. A new voter may still report, and a replaced voter's
+    /// report is dropped.
     pub(crate) fn follow_voters(
         &mut self,
         read_sector: impl Fn(&[u8]) -> Result<SectorRecord, StateError>,
@@ -126,17 +143,26 @@ impl CanaryRecord {
         for sector in &self.canary.sectors {
             let voters = read_sector(&SectorRecord::key(*sector))?.voters;
             let reports = self.reports.entry(*sector).or_default();
-            reports.0 = voters.into_iter().map(|voter| (voter, reports.0.get(&voter).copied().flatten())).collect();
+            reports.0 = voters
+                .into_iter()
+                .map(|voter| (voter, reports.0.get(&voter).copied().flatten()))
+                .collect();
         }
         Ok(())
     }
 
-    /// Returns `Ok` to widen the change, the reason to roll it back, or `None` if more reports can still decide.
+    /// Returns `Ok` to widen the change, the reason to roll it back, or `None` if more reports can
+    /// still decide.
     pub(super) fn decision(&self, now: TimeMs) -> Option<Result<(), FailureReason>> {
         if self.is_superseded {
             return Some(Err(FailureReason::CanarySuperseded));
         }
-        let count = |verdict| self.reports.values().filter(|sector| sector.verdict(&self.canary) == verdict).count();
+        let count = |verdict| {
+            self.reports
+                .values()
+                .filter(|sector| sector.verdict(&self.canary) == verdict)
+                .count()
+        };
         let within = count(SectorVerdict::Within);
         let outside = count(SectorVerdict::Outside);
         let needed = self.canary.sectors_needed();
@@ -148,9 +174,15 @@ impl CanaryRecord {
         }
         let sectors = self.reports.len();
         Some(Err(if sectors.saturating_sub(outside) < needed {
-            FailureReason::CanaryOutsideBound { outside: outside as u64, sectors: sectors as u64 }
+            FailureReason::CanaryOutsideBound {
+                outside: outside as u64,
+                sectors: sectors as u64,
+            }
         } else {
-            FailureReason::CanaryUnconfirmed { within: within as u64, needed: needed as u64 }
+            FailureReason::CanaryUnconfirmed {
+                within: within as u64,
+                needed: needed as u64,
+            }
         }))
     }
 }

@@ -12,8 +12,20 @@ use crate::rejection::{Done, Field, Missing, Rejection, within};
 use crate::types::{NodeId, ProposalId, SectorId};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Reports a canary's metric for one sector. Each voter of the sector may report once, after the measurement ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Reports a canary's metric for one sector. Each voter of the sector may report once, after the
+/// measurement ends.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ReportCanary {
     pub proposal: ProposalId,
     pub sector: SectorId,
@@ -22,7 +34,17 @@ pub struct ReportCanary {
 
 /// A report on a canary was recorded.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("reported on the canary of proposal {proposal} in sector {sector}")]
 pub struct CanaryReported {
@@ -31,18 +53,34 @@ pub struct CanaryReported {
 }
 
 impl ReportCanary {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<CanaryReported, ExecError> {
-        let Self { proposal, sector, measurement } = *self;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<CanaryReported, ExecError> {
+        let Self {
+            proposal,
+            sector,
+            measurement,
+        } = *self;
         let unknown = Rejection::Unknown(Missing::Canary { proposal, sector });
         let mut record = rollout::load(working, proposal)?.ok_or(unknown)?;
         let metric = record.canary.metric;
         let ends_at = record.ends_at();
         let reports = record.reports.get_mut(&sector).ok_or(unknown)?;
-        let node: NodeId =
-            working.read(&index::node_of_account(&call.account))?.ok_or(Rejection::NodeMissing(call.account))?;
-        let report = reports.0.get_mut(&node).ok_or(Rejection::NotVoter { node, sector })?;
+        let node: NodeId = working
+            .read(&index::node_of_account(&call.account))?
+            .ok_or(Rejection::NodeMissing(call.account))?;
+        let report = reports
+            .0
+            .get_mut(&node)
+            .ok_or(Rejection::NotVoter { node, sector })?;
         if working.now < ends_at {
-            return Err(Rejection::CanaryMeasuring { proposal, until: ends_at }.into());
+            return Err(Rejection::CanaryMeasuring {
+                proposal,
+                until: ends_at,
+            }
+            .into());
         }
         within(Field::MetricValue, measurement.value, 0, metric.max_value())?;
         if report.replace(measurement).is_some() {

@@ -1,7 +1,7 @@
 //! The changes that a proposal can make.
 //!
-//! Each kind has a read-only `check`, which runs when the proposal opens and again before it executes, and an `apply`,
-//! which returns the change that would undo it.
+//! Each kind has a read-only `check`, which runs when the proposal opens and again before it
+//! executes, and an `apply`, which returns the change that would undo it.
 
 mod carbon_tables;
 mod credit_import;
@@ -36,7 +36,17 @@ use crate::working::{ExecError, WorkingState};
 const FROZEN_RETRY_MS: u64 = 5_000;
 
 /// The change that a proposal makes.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum ProposalKind {
     /// Changes nothing. It records the voters' opinion on the title and the description.
@@ -68,7 +78,8 @@ pub enum ProposalKind {
 }
 
 impl ProposalKind {
-    /// Describes the proposal, one line per change. Shows the current parameter values too if `in_force` is given.
+    /// Describes the proposal, one line per change. Shows the current parameter values too if
+    /// `in_force` is given.
     pub fn sentences(&self, in_force: Option<&Parameters>) -> Vec<String> {
         match self {
             Self::Text => Vec::new(),
@@ -93,23 +104,29 @@ impl ProposalKind {
             Self::Text => Topic::General,
             Self::Parameter(_) | Self::Canary(_) => parameters::topic(self.parameter_changes()),
             Self::Role(_) | Self::Seat(_) | Self::Operators(_) => Topic::Roles,
-            Self::CreditImport(_) | Self::Treasury(_) | Self::StopStream(_) | Self::CarbonTables(_) => Topic::Economy,
+            Self::CreditImport(_)
+            | Self::Treasury(_)
+            | Self::StopStream(_)
+            | Self::CarbonTables(_) => Topic::Economy,
             Self::Freeze(_) | Self::Thaw(_) | Self::Policy(_) => Topic::Safety,
         }
     }
 
-    /// Returns whether guardians may cancel the proposal. They may not cancel a change of guardians, or anything that ends
-    /// a freeze or a denial.
+    /// Returns whether guardians may cancel the proposal. They may not cancel a change of
+    /// guardians, or anything that ends a freeze or a denial.
     pub const fn is_cancelable(&self) -> bool {
         !matches!(
             self,
-            Self::Role(RoleChange { role: ElectedRole::Guardian, .. })
-                | Self::Thaw(_)
+            Self::Role(RoleChange {
+                role: ElectedRole::Guardian,
+                ..
+            }) | Self::Thaw(_)
                 | Self::Policy(PolicyChange { denied: false, .. })
         )
     }
 
-    /// Returns whether both proposals change the same thing. The one that executes later then wins, or fails.
+    /// Returns whether both proposals change the same thing. The one that executes later then wins,
+    /// or fails.
     pub fn conflicts_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Role(a), Self::Role(b)) => (a.role, a.account) == (b.role, b.account),
@@ -124,7 +141,9 @@ impl ProposalKind {
             ) => a == b,
             _ => {
                 let theirs = other.parameter_changes();
-                self.parameter_changes().iter().any(|a| theirs.iter().any(|b| a.parameter == b.parameter))
+                self.parameter_changes()
+                    .iter()
+                    .any(|a| theirs.iter().any(|b| a.parameter == b.parameter))
             }
         }
     }
@@ -140,14 +159,19 @@ impl ProposalKind {
     pub(super) fn track(&self, working: &WorkingState<'_>) -> Result<Track, StateError> {
         let is_constitutional = match self {
             Self::Role(_) | Self::Seat(_) | Self::Operators(_) | Self::CreditImport(_) => true,
-            Self::Parameter(_) | Self::Canary(_) => {
-                self.parameter_changes().iter().any(|change| change.parameter.track() == Track::Constitutional)
-            }
+            Self::Parameter(_) | Self::Canary(_) => self
+                .parameter_changes()
+                .iter()
+                .any(|change| change.parameter.track() == Track::Constitutional),
             Self::Treasury(payment) => payment.amount > treasury::allowance(working)?,
             Self::Text | Self::StopStream(_) | Self::CarbonTables(_) => false,
             Self::Freeze(_) | Self::Thaw(_) | Self::Policy(_) => false,
         };
-        Ok(if is_constitutional { Track::Constitutional } else { Track::Ordinary })
+        Ok(if is_constitutional {
+            Track::Constitutional
+        } else {
+            Track::Ordinary
+        })
     }
 
     /// Returns the time until the next attempt, if the change cannot be executed in this block.
@@ -156,7 +180,9 @@ impl ProposalKind {
             // The terms match the validators again once the next epoch has begun.
             Self::Seat(_) => seats::is_changing(working)?.then_some(1),
             // No funds move during a global freeze.
-            Self::Treasury(_) | Self::CreditImport(_) => working.globals().frozen_since.map(|_| FROZEN_RETRY_MS),
+            Self::Treasury(_) | Self::CreditImport(_) => {
+                working.globals().frozen_since.map(|_| FROZEN_RETRY_MS)
+            }
             _ => None,
         })
     }
@@ -181,7 +207,11 @@ impl ProposalKind {
     }
 
     /// Applies a checked change. Returns the change that undoes it, if there is one.
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, proposal: &Proposal) -> Result<Option<Self>, ExecError> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        proposal: &Proposal,
+    ) -> Result<Option<Self>, ExecError> {
         match self {
             Self::Text => Ok(None),
             Self::Parameter(changes) => {
@@ -197,15 +227,22 @@ impl ProposalKind {
                 Ok(payment.stream.map(|_| Self::StopStream(proposal.id)))
             }
             Self::StopStream(id) => treasury::stop_stream(working, *id).map(|()| None),
-            Self::CarbonTables(change) => Ok(Some(Self::CarbonTables(change.apply(working, proposal.id)?))),
+            Self::CarbonTables(change) => Ok(Some(Self::CarbonTables(
+                change.apply(working, proposal.id)?,
+            ))),
             Self::Freeze(freeze) => {
                 freeze.impose(working, Freezer::Vote(proposal.id), &proposal.title)?;
                 Ok(Some(Self::Thaw(freeze.scope)))
             }
             Self::Thaw(scope) => {
-                Ok(voted::thaw(working, scope, proposal.id, proposal.rules.replacement_ms())?.map(Self::Freeze))
+                Ok(
+                    voted::thaw(working, scope, proposal.id, proposal.rules.replacement_ms())?
+                        .map(Self::Freeze),
+                )
             }
-            Self::Operators(operators) => Ok(Some(Self::Operators(operators::apply(working, operators)?))),
+            Self::Operators(operators) => {
+                Ok(Some(Self::Operators(operators::apply(working, operators)?)))
+            }
             Self::Policy(change) => Ok(Some(Self::Policy(change.apply(working, proposal.id)))),
         }
     }

@@ -11,7 +11,18 @@ use crate::types::{AccountId, ElectedRole, Office};
 use crate::working::{ExecError, WorkingState};
 
 /// Appoints an account to a role, or removes it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct RoleChange {
     pub role: ElectedRole,
     pub account: AccountId,
@@ -21,7 +32,17 @@ pub struct RoleChange {
 
 impl fmt::Display for RoleChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.account, if self.appointed { "becomes" } else { "is no longer" }, self.role)
+        write!(
+            f,
+            "{} {} {}",
+            self.account,
+            if self.appointed {
+                "becomes"
+            } else {
+                "is no longer"
+            },
+            self.role
+        )
     }
 }
 
@@ -32,15 +53,26 @@ impl RoleChange {
 
     pub(super) fn check(&self, working: &WorkingState<'_>) -> Result<(), ExecError> {
         let terms = working.terms(self.role)?;
-        let running = terms.iter().filter(|(_, term)| term.is_running(working.now));
+        let running = terms
+            .iter()
+            .filter(|(_, term)| term.is_running(working.now));
         let (own, others): (Vec<&(AccountId, TermRecord)>, Vec<_>) =
             running.partition(|(account, _)| *account == self.account);
         if self.appointed {
             working.must_not_be_jailed(&self.account)?;
-            within(Field::RoleHolders, others.len().saturating_add(1) as u64, 1, MAX_HOLDERS as u64)?;
+            within(
+                Field::RoleHolders,
+                others.len().saturating_add(1) as u64,
+                1,
+                MAX_HOLDERS as u64,
+            )?;
             terms::next_term(working, self.office())?;
         } else if own.is_empty() {
-            return Err(Rejection::MissingRole { role: self.role, account: self.account }.into());
+            return Err(Rejection::MissingRole {
+                role: self.role,
+                account: self.account,
+            }
+            .into());
         }
         Ok(())
     }
@@ -52,7 +84,10 @@ impl RoleChange {
         } else {
             terms::end(working, self.office())?;
         }
-        Ok(Self { appointed: !self.appointed, ..*self })
+        Ok(Self {
+            appointed: !self.appointed,
+            ..*self
+        })
     }
 
     /// Removes the record of the term that ended first, if the role has no room for another record.
@@ -60,7 +95,10 @@ impl RoleChange {
         let mut terms = working.terms(self.role)?;
         terms.retain(|(account, _)| *account != self.account);
         if terms.len() >= MAX_HOLDERS
-            && let Some((_, account)) = terms.iter().filter_map(|(account, term)| Some((term.until?, *account))).min()
+            && let Some((_, account)) = terms
+                .iter()
+                .filter_map(|(account, term)| Some((term.until?, *account)))
+                .min()
         {
             working.remove(TermRecord::key(Office::Role(self.role, account)));
         }

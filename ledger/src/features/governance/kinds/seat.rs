@@ -1,4 +1,5 @@
-//! Validator-set changes by vote. A proposal requests the change of one seat, and a readiness check carries it out.
+//! Validator-set changes by vote. A proposal requests the change of one seat, and a readiness check
+//! carries it out.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -18,12 +19,24 @@ use crate::working::{ExecError, WorkingState};
 
 /// Approves a candidate or a validator's new key, re-elects a validator, or removes either.
 ///
-/// Once there are four validators, a new one replaces the validator whose term ended first, if any term has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Once there are four validators, a new one replaces the validator whose term ended first, if any
+/// term has ended.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SeatChange {
     pub node: NodeId,
-    /// The key with which the node will sign headers and votes. A validator's current key re-elects it. `None` removes the
-    /// validator or the candidate.
+    /// The key with which the node will sign headers and votes. A validator's current key re-elects
+    /// it. `None` removes the validator or the candidate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PublicKey>,
 }
@@ -39,7 +52,11 @@ pub(crate) enum Plan {
 impl fmt::Display for SeatChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.key {
-            Some(key) => write!(f, "node {} is approved as a validator, with key {key}", self.node),
+            Some(key) => write!(
+                f,
+                "node {} is approved as a validator, with key {key}",
+                self.node
+            ),
             None => write!(f, "node {} leaves the validator set", self.node),
         }
     }
@@ -66,7 +83,10 @@ impl SeatChange {
             }
             (Some(key), seated) => {
                 let seat = self.candidate(working, key)?;
-                let mut others = current.0.iter().chain(pending.candidates.iter().map(|candidate| &candidate.seat));
+                let mut others = current
+                    .0
+                    .iter()
+                    .chain(pending.candidates.iter().map(|candidate| &candidate.seat));
                 if others.any(|other| other.key == key && *other != seat) {
                     return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
                 }
@@ -87,36 +107,68 @@ impl SeatChange {
             return Ok(None);
         };
         let before = seats::pending(working)?.requested(&seats::upcoming(working)?);
-        let key = before.iter().find(|seat| seat.node == self.node).map(|seat| seat.key);
+        let key = before
+            .iter()
+            .find(|seat| seat.node == self.node)
+            .map(|seat| seat.key);
         seats::request(working, pending)?;
-        Ok(Some(Self { node: self.node, key }))
+        Ok(Some(Self {
+            node: self.node,
+            key,
+        }))
     }
 
     /// Returns the node's seat with a new key, if the node qualifies.
-    fn candidate(&self, working: &WorkingState<'_>, key: PublicKey) -> Result<Validator, ExecError> {
+    fn candidate(
+        &self,
+        working: &WorkingState<'_>,
+        key: PublicKey,
+    ) -> Result<Validator, ExecError> {
         if !key.is_valid() {
             return Err(Rejection::BadKey(key).into());
         }
         let node = readiness::eligible_node(working, self.node)?;
         let needed = Uftns(working.parameter(Parameter::ValidatorBond));
-        let bond: BondRecord = working.read(&BondRecord::key(&node.account))?.unwrap_or_default();
-        let bonded = bond.bonded.get(&StakeRole::Validator).copied().unwrap_or_default();
+        let bond: BondRecord = working
+            .read(&BondRecord::key(&node.account))?
+            .unwrap_or_default();
+        let bonded = bond
+            .bonded
+            .get(&StakeRole::Validator)
+            .copied()
+            .unwrap_or_default();
         if bonded < needed {
-            return Err(Rejection::BondTooSmall { role: StakeRole::Validator, needed, bonded }.into());
+            return Err(Rejection::BondTooSmall {
+                role: StakeRole::Validator,
+                needed,
+                bonded,
+            }
+            .into());
         }
-        Ok(Validator { node: node.id, key, account: node.account })
+        Ok(Validator {
+            node: node.id,
+            key,
+            account: node.account,
+        })
     }
 }
 
-/// Rejects more nodes than there are seats. A validator whose term has ended does not count, because it makes room.
+/// Rejects more nodes than there are seats. A validator whose term has ended does not count,
+/// because it makes room.
 fn check_size(working: &WorkingState<'_>, requested: &[Validator]) -> Result<(), ExecError> {
     let overdue = terms::overdue_validators(working)?;
-    let nodes: BTreeSet<NodeId> =
-        requested.iter().map(|seat| seat.node).filter(|node| !overdue.contains(node)).collect();
+    let nodes: BTreeSet<NodeId> = requested
+        .iter()
+        .map(|seat| seat.node)
+        .filter(|node| !overdue.contains(node))
+        .collect();
     if nodes.len() > MAX_SEATS {
-        return Err(
-            Rejection::TooMany { what: Limit::Validators, found: nodes.len() as u64, max: MAX_SEATS as u64 }.into()
-        );
+        return Err(Rejection::TooMany {
+            what: Limit::Validators,
+            found: nodes.len() as u64,
+            max: MAX_SEATS as u64,
+        }
+        .into());
     }
     Ok(())
 }

@@ -76,7 +76,11 @@ pub struct Client {
 
 impl Client {
     pub fn new(people: Vec<SecretKey>, context: ChainContext) -> Self {
-        let of_account = people.iter().enumerate().map(|(n, key)| (crate::common::id_of(key), n)).collect();
+        let of_account = people
+            .iter()
+            .enumerate()
+            .map(|(n, key)| (crate::common::id_of(key), n))
+            .collect();
         Self {
             people,
             of_account,
@@ -109,14 +113,19 @@ impl Client {
         }
     }
 
-    /// Returns one of a few wealthy accounts, so that the same accounts trade, open tasks and earn credits.
+    /// Returns one of a few wealthy accounts, so that the same accounts trade, open tasks and earn
+    /// credits.
     pub fn well_off(&self, rng: &mut ChaCha8Rng) -> SecretKey {
         self.people[rng.random_range(5..13) * 10].clone()
     }
 
     /// Sends an operation from `sender`, or sometimes from a random account.
     pub fn draft(&self, rng: &mut ChaCha8Rng, sender: &AccountId, op: Operation) -> Option<Draft> {
-        let from = if rng.random_ratio(1, 10) { self.random_sender(rng) } else { self.signer(sender)? };
+        let from = if rng.random_ratio(1, 10) {
+            self.random_sender(rng)
+        } else {
+            self.signer(sender)?
+        };
         Some(Draft { from, op })
     }
 
@@ -131,15 +140,23 @@ impl Client {
 
     /// Updates the client state from the outcome of a transaction.
     pub fn sent(&mut self, tx: &Transaction, id: TxId, outcome: &Outcome) {
-        let Outcome::Executed { effect, .. } = outcome else { return };
+        let Outcome::Executed { effect, .. } = outcome else {
+            return;
+        };
         self.traded(tx, effect);
         self.governed(tx, effect);
         match (&tx.op, effect) {
             (Operation::EscrowOpen(op), _) => {
-                let opener = op.mandate.as_ref().map_or(tx.account, |mandate| mandate.terms.payer);
+                let opener = op
+                    .mandate
+                    .as_ref()
+                    .map_or(tx.account, |mandate| mandate.terms.payer);
                 let manager = tx.account;
                 let amount = op.amount_per_part.0;
-                let offer = self.listings.iter().find(|offer| Some(offer.id) == op.listing);
+                let offer = self
+                    .listings
+                    .iter()
+                    .find(|offer| Some(offer.id) == op.listing);
                 let host = offer.map(|offer| offer.seller);
                 let task = Task {
                     id,
@@ -157,16 +174,30 @@ impl Client {
                     remember(&mut self.bought, (listing, opener));
                 }
             }
-            (Operation::RegisterHost(op), Effect::HostRegistered(HostRegistered { node, first_agent, .. })) => {
+            (
+                Operation::RegisterHost(op),
+                Effect::HostRegistered(HostRegistered {
+                    node, first_agent, ..
+                }),
+            ) => {
                 let from = self.keys_used - op.agents.len() as u16;
                 for n in 0..op.agents.len() as u16 {
                     let id = AgentId(first_agent.unwrap().0 + u64::from(n));
-                    remember(&mut self.agents, Agent { id, node: *node, key: agent_key(from + n) });
+                    remember(
+                        &mut self.agents,
+                        Agent {
+                            id,
+                            node: *node,
+                            key: agent_key(from + n),
+                        },
+                    );
                 }
             }
             (Operation::EscrowCancel(op), _) => self.tasks.retain(|task| task.id != op.escrow),
             (_, Effect::PartReleased(done)) => {
-                let Some(task) = self.tasks.iter_mut().find(|task| task.id == done.escrow) else { return };
+                let Some(task) = self.tasks.iter_mut().find(|task| task.id == done.escrow) else {
+                    return;
+                };
                 task.paid_parts += 1;
                 if done.credits_ug > 0 {
                     remember(&mut self.creditors, task.opener);
@@ -174,12 +205,20 @@ impl Client {
                 self.tasks.retain(|task| task.paid_parts < task.parts);
             }
             (Operation::Bond(op), _) => remember(&mut self.bonded, (tx.account, op.role)),
-            (_, Effect::Declared(Declared { account, what, in_force: false })) => {
+            (
+                _,
+                Effect::Declared(Declared {
+                    account,
+                    what,
+                    in_force: false,
+                }),
+            ) => {
                 self.declarations.retain(|(known, _)| known != account);
                 remember(&mut self.declarations, (*account, *what));
             }
             (_, Effect::Attested(done)) if done.endorsements.is_majority() => {
-                self.declarations.retain(|known| *known != (done.account, done.what));
+                self.declarations
+                    .retain(|known| *known != (done.account, done.what));
             }
             (Operation::RotateKey(op), _) => self.rotated(tx.account, op),
             (Operation::TransferCredits(op), _) => remember(&mut self.creditors, op.to),
@@ -207,7 +246,11 @@ pub fn remember<T>(list: &mut Vec<T>, item: T) {
 
 /// Returns a random element, or `None` if the list is empty.
 pub fn one<T: Clone>(list: &[T], rng: &mut ChaCha8Rng) -> Option<T> {
-    if list.is_empty() { None } else { Some(list[rng.random_range(0..list.len())].clone()) }
+    if list.is_empty() {
+        None
+    } else {
+        Some(list[rng.random_range(0..list.len())].clone())
+    }
 }
 
 /// Returns one of the last few elements, so that several operations meet on the same one.

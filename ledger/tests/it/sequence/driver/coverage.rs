@@ -27,22 +27,29 @@ impl Coverage {
     }
 
     fn count(&mut self, label: &'static str) {
-        assert!(ALL.contains(&label), "`{label}` is missing in the list of what is to be reached");
+        assert!(
+            ALL.contains(&label),
+            "`{label}` is missing in the list of what is to be reached"
+        );
         *self.0.entry(label).or_default() += 1;
     }
 
     /// Returns the required labels that were never reached.
     pub fn missing(&self) -> Vec<&'static str> {
-        ALL.iter().copied().filter(|label| !RARE_LABELS.contains(label) && !self.0.contains_key(label)).collect()
+        ALL.iter()
+            .copied()
+            .filter(|label| !RARE_LABELS.contains(label) && !self.0.contains_key(label))
+            .collect()
     }
 
     pub fn figures(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        ALL.iter().map(|label| (*label, self.0.get(label).copied().unwrap_or_default()))
+        ALL.iter()
+            .map(|label| (*label, self.0.get(label).copied().unwrap_or_default()))
     }
 }
 
-/// All coverage labels. The matches below are exhaustive, so a new effect or event does not compile until it has a
-/// label.
+/// All coverage labels. The matches below are exhaustive, so a new effect or event does not compile
+/// until it has a label.
 const ALL: &[&str] = &[
     "payment",
     "escrow opened",
@@ -121,7 +128,11 @@ const ALL: &[&str] = &[
 ///
 /// - Only unauthorised accounts try to rotate host and agent keys.
 /// - The treasury rarely runs short between a vote and its execution.
-const RARE_LABELS: &[&str] = &["host key rotated", "agent key rotated", "due: proposal failed"];
+const RARE_LABELS: &[&str] = &[
+    "host key rotated",
+    "agent key rotated",
+    "due: proposal failed",
+];
 
 const fn private_only() -> ! {
     panic!("the driver's network is public and has no faucet; see `members::model`")
@@ -138,8 +149,12 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::PartReleased(_) => "part released",
         Effect::EscrowCancelled(_) => "escrow cancelled",
         Effect::HostRegistered(_) => "host registered",
-        Effect::InvitationCreated(_) | Effect::InvitationRevoked(_) | Effect::MemberAdmitted(_) => private_only(),
-        Effect::MemberRemoved(_) | Effect::ValidatorsSeated(_) | Effect::ValidatorKeyRotated(_) => private_only(),
+        Effect::InvitationCreated(_) | Effect::InvitationRevoked(_) | Effect::MemberAdmitted(_) => {
+            private_only()
+        }
+        Effect::MemberRemoved(_) | Effect::ValidatorsSeated(_) | Effect::ValidatorKeyRotated(_) => {
+            private_only()
+        }
         Effect::FreeWorkRecorded(_) | Effect::FaucetClaimed(_) => private_only(),
         Effect::CanaryReported(_) => panic!("the driver runs no canary; see `governance::canary`"),
         Effect::ReadinessSignalled(_) | Effect::SeatGivenUp(_) => {
@@ -147,7 +162,9 @@ const fn of_effect(effect: &Effect) -> &'static str {
         }
         Effect::KeysRevealed(_) => no_seals(),
         Effect::AgentsUpdated(_) => panic!("the driver attaches no agents; see `update_agents`"),
-        Effect::Volunteered(_) | Effect::LostSectorReported(_) => panic!("the driver changes no hubs; see `hubs`"),
+        Effect::Volunteered(_) | Effect::LostSectorReported(_) => {
+            panic!("the driver changes no hubs; see `hubs`")
+        }
         Effect::Proposed(_) => "proposed",
         Effect::Voted(_) => "voted",
         Effect::ProposalWithdrawn(_) => "proposal withdrawn",
@@ -177,9 +194,13 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::AwardEndorsed(_) => "award queued",
         Effect::AwardCanceled(_) => "award cancelled",
         Effect::AddressesChanged(_) => "addresses changed",
-        Effect::Declared(Declared { in_force: false, .. }) => "declared",
+        Effect::Declared(Declared {
+            in_force: false, ..
+        }) => "declared",
         Effect::Declared(Declared { in_force: true, .. }) => "declared, at once in force",
-        Effect::Attested(done) => ["attested", "attested, now in force"][done.endorsements.is_majority() as usize],
+        Effect::Attested(done) => {
+            ["attested", "attested, now in force"][done.endorsements.is_majority() as usize]
+        }
     }
 }
 
@@ -190,11 +211,15 @@ const fn of_event(event: &DueEvent) -> &'static str {
             ProposalStatus::Executed => "due: proposal executed",
             ProposalStatus::Failed => "due: proposal failed",
             ProposalStatus::Defeated => "due: proposal defeated",
-            _ => panic!("the driver runs no canary and ends before the first election; see `governance`"),
+            _ => panic!(
+                "the driver runs no canary and ends before the first election; see `governance`"
+            ),
         },
         DueEvent::EscrowRefunded { .. } => "due: escrow refunded",
         DueEvent::FreezeEnded { .. } => "due: freeze ended",
-        DueEvent::InstalmentPaid { .. } => panic!("the driver starts no stream; see `governance::kinds`"),
+        DueEvent::InstalmentPaid { .. } => {
+            panic!("the driver starts no stream; see `governance::kinds`")
+        }
         DueEvent::QuarterEnded { .. } => "due: quarter ended",
         DueEvent::DividendPaid { .. } => "due: dividend paid",
         DueEvent::DividendLapsed { .. } => "due: dividend lapsed",

@@ -7,10 +7,12 @@ use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, TaskReport};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
-    BatchTransfer, EscrowCancel, EscrowOpen, EscrowRelease, Freeze, Operation, RegisterHost, Thaw, Transfer,
-    TransferItem,
+    BatchTransfer, EscrowCancel, EscrowOpen, EscrowRelease, Freeze, Operation, RegisterHost, Thaw,
+    Transfer, TransferItem,
 };
-use mesh30k_ledger::types::{AccountId, Capabilities, Hash, NodeId, Purpose, Scope, SectorId, TimeMs, Uftns};
+use mesh30k_ledger::types::{
+    AccountId, Capabilities, Hash, NodeId, Purpose, Scope, SectorId, TimeMs, Uftns,
+};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
@@ -77,21 +79,43 @@ impl Client {
     }
 
     fn pay(&self, rng: &mut ChaCha8Rng) -> Draft {
-        let op = Transfer { to: self.receiver(rng), amount: amount(rng), memo: String::new() };
-        Draft { from: self.random_sender(rng), op: Operation::Transfer(op) }
+        let op = Transfer {
+            to: self.receiver(rng),
+            amount: amount(rng),
+            memo: String::new(),
+        };
+        Draft {
+            from: self.random_sender(rng),
+            op: Operation::Transfer(op),
+        }
     }
 
     fn pay_many(&self, rng: &mut ChaCha8Rng) -> Draft {
         let count = rng.random_range(0..12);
-        let transfers = (0..count).map(|_| TransferItem { to: self.receiver(rng), amount: small(rng) }).collect();
-        Draft { from: self.random_sender(rng), op: Operation::BatchTransfer(BatchTransfer { transfers }) }
+        let transfers = (0..count)
+            .map(|_| TransferItem {
+                to: self.receiver(rng),
+                amount: small(rng),
+            })
+            .collect();
+        Draft {
+            from: self.random_sender(rng),
+            op: Operation::BatchTransfer(BatchTransfer { transfers }),
+        }
     }
 
     pub fn escrow_terms(&self, rng: &mut ChaCha8Rng) -> EscrowOpen {
         // The reserve usually covers the charges.
-        let reserve_per_part =
-            if rng.random_ratio(1, 10) { small(rng) } else { Uftns(rng.random_range(9_000..20_000)) };
-        let longest_ms = if rng.random_ratio(1, 4) { 300_000 } else { 60_000 };
+        let reserve_per_part = if rng.random_ratio(1, 10) {
+            small(rng)
+        } else {
+            Uftns(rng.random_range(9_000..20_000))
+        };
+        let longest_ms = if rng.random_ratio(1, 4) {
+            300_000
+        } else {
+            60_000
+        };
         EscrowOpen {
             task: Hash(rng.random()),
             module: Hash::of(b"module"),
@@ -107,7 +131,10 @@ impl Client {
     }
 
     fn open_escrow(&self, rng: &mut ChaCha8Rng) -> Draft {
-        Draft { from: self.random_sender(rng), op: Operation::EscrowOpen(self.escrow_terms(rng)) }
+        Draft {
+            from: self.random_sender(rng),
+            op: Operation::EscrowOpen(self.escrow_terms(rng)),
+        }
     }
 
     /// Opens an escrow that names a listing.
@@ -117,8 +144,16 @@ impl Client {
             return None;
         }
         let terms = self.escrow_terms(rng);
-        let module = offer.item.content().map_or(terms.module, |content| content.hash);
-        let op = EscrowOpen { module, listing: Some(offer.id), parts: rng.random_range(1..5), ..terms };
+        let module = offer
+            .item
+            .content()
+            .map_or(terms.module, |content| content.hash);
+        let op = EscrowOpen {
+            module,
+            listing: Some(offer.id),
+            parts: rng.random_range(1..5),
+            ..terms
+        };
         let opener = id_of(&self.well_off(rng));
         self.draft(rng, &opener, Operation::EscrowOpen(op))
     }
@@ -126,13 +161,24 @@ impl Client {
     fn cancel(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let task = one(&self.tasks, rng)?;
         let from = self.mover(rng, &task)?;
-        Some(Draft { from, op: Operation::EscrowCancel(EscrowCancel { escrow: task.id }) })
+        Some(Draft {
+            from,
+            op: Operation::EscrowCancel(EscrowCancel { escrow: task.id }),
+        })
     }
 
     fn release(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (task, receipt) = self.receipt(rng)?;
-        let op = EscrowRelease { escrow: task.id, receipt, deficit_ug: 0, extra_ug: 0 };
-        Some(Draft { from: self.mover(rng, &task)?, op: Operation::EscrowRelease(op) })
+        let op = EscrowRelease {
+            escrow: task.id,
+            receipt,
+            deficit_ug: 0,
+            extra_ug: 0,
+        };
+        Some(Draft {
+            from: self.mover(rng, &task)?,
+            op: Operation::EscrowRelease(op),
+        })
     }
 
     /// Returns the escrow's opener or manager, or sometimes another account.
@@ -149,7 +195,9 @@ impl Client {
         let task = one(&self.tasks, rng)?;
         let mut agent = one(&self.agents, rng)?;
         let host = task.host.filter(|_| rng.random_ratio(9, 10));
-        let node = host.and_then(|host| (1..=4).find(|n| id_of(&key(*n)) == host)).map(|n| NodeId(n.into()));
+        let node = host
+            .and_then(|host| (1..=4).find(|n| id_of(&key(*n)) == host))
+            .map(|n| NodeId(n.into()));
         if let Some(own) = self.agents.iter().find(|agent| Some(agent.node) == node) {
             agent = own.clone();
         }
@@ -175,7 +223,10 @@ impl Client {
             host: agent.node,
             agent: agent.id,
         };
-        Some((task, report.sign(&self.context, &self.host_key(agent.node), &agent.key)))
+        Some((
+            task,
+            report.sign(&self.context, &self.host_key(agent.node), &agent.key),
+        ))
     }
 
     fn register(&mut self, rng: &mut ChaCha8Rng) -> Option<Draft> {
@@ -186,20 +237,46 @@ impl Client {
         let node = NodeId(rng.random_range(1..=4));
         let batch = agents(self.keys_used..self.keys_used + count);
         self.keys_used += count;
-        Some(Draft { from: key(node.0 as u8), op: Operation::RegisterHost(RegisterHost { node: None, agents: batch }) })
+        Some(Draft {
+            from: key(node.0 as u8),
+            op: Operation::RegisterHost(RegisterHost {
+                node: None,
+                agents: batch,
+            }),
+        })
     }
 
     fn freeze(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
-        let scope =
-            if rng.random_ratio(1, 4) { Scope::Global } else { Scope::Sector(SectorId(rng.random_range(0..3))) };
+        let scope = if rng.random_ratio(1, 4) {
+            Scope::Global
+        } else {
+            Scope::Sector(SectorId(rng.random_range(0..3)))
+        };
         let until = self.now.plus_ms(rng.random_range(0..3_000));
-        let op = Operation::Freeze(Freeze { scope, reason: "drill".into(), until });
-        Some(Draft { from: if rng.random_ratio(1, 9) { self.random_sender(rng) } else { operator() }, op })
+        let op = Operation::Freeze(Freeze {
+            scope,
+            reason: "drill".into(),
+            until,
+        });
+        Some(Draft {
+            from: if rng.random_ratio(1, 9) {
+                self.random_sender(rng)
+            } else {
+                operator()
+            },
+            op,
+        })
     }
 
     fn thaw(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let scope = one(&self.frozen, rng)?;
-        Some(Draft { from: operator(), op: Operation::Thaw(Thaw { scope, reason: "over".into() }) })
+        Some(Draft {
+            from: operator(),
+            op: Operation::Thaw(Thaw {
+                scope,
+                reason: "over".into(),
+            }),
+        })
     }
 }
 

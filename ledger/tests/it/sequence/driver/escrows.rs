@@ -10,7 +10,8 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
 impl Client {
-    /// Opens an escrow under a mandate. Most mandates are used repeatedly, until they are exhausted or expired.
+    /// Opens an escrow under a mandate. Most mandates are used repeatedly, until they are exhausted
+    /// or expired.
     pub fn spend_mandate(&mut self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         if self.mandates.is_empty() || rng.random_ratio(1, 4) {
             let payer = self.well_off(rng);
@@ -24,22 +25,42 @@ impl Client {
             remember(&mut self.mandates, terms.sign(&self.context, &[&payer]));
         }
         let mandate = self.mandates.last()?.clone();
-        let from = if rng.random_ratio(1, 10) { self.random_sender(rng) } else { self.signer(&mandate.terms.spender)? };
+        let from = if rng.random_ratio(1, 10) {
+            self.random_sender(rng)
+        } else {
+            self.signer(&mandate.terms.spender)?
+        };
         let op = EscrowOpen {
             task: mandate.terms.task,
             parts: rng.random_range(1..5),
             mandate: Some(mandate),
             ..self.escrow_terms(rng)
         };
-        Some(Draft { from, op: Operation::EscrowOpen(op) })
+        Some(Draft {
+            from,
+            op: Operation::EscrowOpen(op),
+        })
     }
 
     /// Accuses a host, with a quorum of attestations in half of the cases.
     pub fn accuse(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (_, receipt) = self.receipt(rng)?;
-        let attest = |n: u8| Attestation::sign(NodeId(u64::from(n)), &receipt.report, &self.context, &key(n + 50));
+        let attest = |n: u8| {
+            Attestation::sign(
+                NodeId(u64::from(n)),
+                &receipt.report,
+                &self.context,
+                &key(n + 50),
+            )
+        };
         let attestations = (1..=rng.random_range(1..=4)).map(attest).collect();
-        let op = ProveFalseReceipt { receipt: Box::new(receipt), attestations };
-        Some(Draft { from: self.random_sender(rng), op: Operation::ProveFalseReceipt(op) })
+        let op = ProveFalseReceipt {
+            receipt: Box::new(receipt),
+            attestations,
+        };
+        Some(Draft {
+            from: self.random_sender(rng),
+            op: Operation::ProveFalseReceipt(op),
+        })
     }
 }

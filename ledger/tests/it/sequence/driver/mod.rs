@@ -1,5 +1,5 @@
-//! Model-based test driver: submits random operations, checks the invariants after each block, and compares the ledger
-//! with the auditor.
+//! Model-based test driver: submits random operations, checks the invariants after each block, and
+//! compares the ledger with the auditor.
 
 mod audit;
 mod bonds_and_carbon;
@@ -43,7 +43,8 @@ pub const PEOPLE: usize = 1_000;
 /// One in this many accounts is rich. The rest hold little, so insufficient funds are common.
 const RICH_EVERY: usize = 10;
 
-/// Accepts every signature. Signatures have their own tests, and verifying a million would take minutes.
+/// Accepts every signature. Signatures have their own tests, and verifying a million would take
+/// minutes.
 pub struct Trusting;
 
 impl SignatureOracle for Trusting {
@@ -84,7 +85,11 @@ fn genesis() -> Genesis {
     // Start five minutes before midnight, so that even short runs cross a day boundary.
     genesis.time = genesis.time.plus_ms(57_300_000);
     for n in 0..PEOPLE {
-        let balance = if n % RICH_EVERY == 0 { Uftns::ftns(300) } else { Uftns(200_000 + 7 * n as u64) };
+        let balance = if n % RICH_EVERY == 0 {
+            Uftns::ftns(300)
+        } else {
+            Uftns(200_000 + 7 * n as u64)
+        };
         let place = ["KE", "DE", "BD"][n % 3];
         genesis.accounts.push(GenesisAccount {
             policy: KeyPolicy::single(person(n).public()),
@@ -93,7 +98,10 @@ fn genesis() -> Genesis {
         });
     }
     // With five reviewers, a majority is more than the minimum of two.
-    let reviewers = [key(1), operator()].map(|key| GenesisRole { role: ElectedRole::Reviewer, account: id_of(&key) });
+    let reviewers = [key(1), operator()].map(|key| GenesisRole {
+        role: ElectedRole::Reviewer,
+        account: id_of(&key),
+    });
     genesis.roles.extend(reviewers);
     // Small enough that a single transaction moves the base fee.
     genesis.parameters.set(Parameter::TargetBlockWeight, 100);
@@ -133,8 +141,8 @@ impl Driver {
         }
     }
 
-    /// Runs `steps` steps. Every `full_every` steps, and at the end, checks all records and all state round trips. A
-    /// run of at least [`COMPLETE_AFTER`] steps must reach full coverage.
+    /// Runs `steps` steps. Every `full_every` steps, and at the end, checks all records and all
+    /// state round trips. A run of at least [`COMPLETE_AFTER`] steps must reach full coverage.
     ///
     /// # Panics
     /// Panics at the first step that fails a check.
@@ -142,24 +150,35 @@ impl Driver {
         for step in 1..=steps {
             self.step();
             if step % full_every == 0 || step == steps {
-                invariants::check(&self.state).unwrap_or_else(|breach| panic!("step {step}: {breach}"));
+                invariants::check(&self.state)
+                    .unwrap_or_else(|breach| panic!("step {step}: {breach}"));
                 self.compare(self.auditor.accounts(), step);
                 round_trips::check(&self.state, self.last.as_ref().unwrap());
                 progress(step);
             }
         }
         let missing = self.coverage.missing();
-        assert!(steps < COMPLETE_AFTER || missing.is_empty(), "never reached in {steps} steps: {missing:?}");
+        assert!(
+            steps < COMPLETE_AFTER || missing.is_empty(),
+            "never reached in {steps} steps: {missing:?}"
+        );
     }
 
-    /// Executes one block. Most blocks hold a single operation, so the invariants are checked after almost every
-    /// operation.
+    /// Executes one block. Most blocks hold a single operation, so the invariants are checked after
+    /// almost every operation.
     fn step(&mut self) {
         let tip = query::tip(&self.state).unwrap();
-        let after_ms =
-            if self.rng.random_ratio(1, 50) { self.rng.random_range(1..9_000) } else { self.rng.random_range(1..400) };
+        let after_ms = if self.rng.random_ratio(1, 50) {
+            self.rng.random_range(1..9_000)
+        } else {
+            self.rng.random_range(1..400)
+        };
         let now = tip.time.plus_ms(after_ms);
-        let count = if self.rng.random_ratio(1, 20) { self.rng.random_range(0..6) } else { 1 };
+        let count = if self.rng.random_ratio(1, 20) {
+            self.rng.random_range(0..6)
+        } else {
+            1
+        };
         let mut signed = Vec::new();
         let mut senders = Vec::new();
         for _ in 0..count {
@@ -188,26 +207,46 @@ impl Driver {
             self.client.fell_due(event);
         }
         self.auditor.check_deadlines();
-        for ((signed, outcome), id) in block.transactions.iter().zip(&execution.outcomes).zip(&execution.transactions) {
-            assert!(!outcome.to_string().is_empty() && !outcome.to_string().contains('\n'), "{outcome:?}");
+        for ((signed, outcome), id) in block
+            .transactions
+            .iter()
+            .zip(&execution.outcomes)
+            .zip(&execution.transactions)
+        {
+            assert!(
+                !outcome.to_string().is_empty() && !outcome.to_string().contains('\n'),
+                "{outcome:?}"
+            );
             self.auditor.sent(&signed.tx, *id, outcome.is_executed());
             self.client.sent(&signed.tx, *id, outcome);
             if let Outcome::Executed { effect, .. } = outcome {
                 self.coverage.on_executed(effect);
             }
             let figures = self.figures.entry(signed.tx.op.name()).or_default();
-            if outcome.is_executed() { figures.0 += 1 } else { figures.1 += 1 }
+            if outcome.is_executed() {
+                figures.0 += 1
+            } else {
+                figures.1 += 1
+            }
         }
         let mut accounts = self.auditor.end(&at_end);
         for label in self.auditor.reached.drain(..) {
             self.coverage.learned(label);
         }
         for id in changed(&execution.changes, b"a").map(AccountId) {
-            assert_eq!(self.auditor.owed(&id), 0, "audit of {id}: touched and still owed a dividend");
+            assert_eq!(
+                self.auditor.owed(&id),
+                0,
+                "audit of {id}: touched and still owed a dividend"
+            );
             accounts.insert(id);
         }
         if let Some(journal) = &mut self.journal {
-            journal.push_str(&journal::block(&self.state, &execution.changes).unwrap().unwrap_or_default());
+            journal.push_str(
+                &journal::block(&self.state, &execution.changes)
+                    .unwrap()
+                    .unwrap_or_default(),
+            );
         }
         accounts.extend(changed(&execution.changes, b"cc").map(AccountId));
         let listings = changed(&execution.changes, b"cL").map(Hash).collect();
@@ -219,38 +258,102 @@ impl Driver {
 
     fn compare(&self, accounts: impl Iterator<Item = AccountId>, step: u64) {
         for id in accounts {
-            let account = query::account(&self.state, &id).unwrap().unwrap_or_default();
+            let account = query::account(&self.state, &id)
+                .unwrap()
+                .unwrap_or_default();
             let found = (i128::from(account.balance.0), i128::from(account.stake.0));
             let predicted = self.auditor.account(&id);
-            assert_eq!(found, predicted, "audit of {id} at {step}: found, predicted (free, staked)");
-            let credits = query::credits(&self.state, &id).unwrap().unwrap_or_default();
+            assert_eq!(
+                found, predicted,
+                "audit of {id} at {step}: found, predicted (free, staked)"
+            );
+            let credits = query::credits(&self.state, &id)
+                .unwrap()
+                .unwrap_or_default();
             let found = [credits.held_ug, credits.retired_ug, credits.offset_ug].map(i128::from);
-            assert_eq!(found, self.auditor.credits(&id), "audit of {id} at {step}: credits (held, retired, offset)");
+            assert_eq!(
+                found,
+                self.auditor.credits(&id),
+                "audit of {id} at {step}: credits (held, retired, offset)"
+            );
         }
         let totals = query::totals(&self.state).unwrap();
-        let found = [totals.burned, totals.carbon_pool, totals.treasury, totals.minted, totals.dividends];
-        assert_eq!(found.map(|sum| i128::from(sum.0)), self.auditor.pools(), "audit of the pools at {step}");
+        let found = [
+            totals.burned,
+            totals.carbon_pool,
+            totals.treasury,
+            totals.minted,
+            totals.dividends,
+        ];
+        assert_eq!(
+            found.map(|sum| i128::from(sum.0)),
+            self.auditor.pools(),
+            "audit of the pools at {step}"
+        );
     }
 
     fn compare_market(&self, listings: Vec<Hash>, step: u64) {
         for id in listings {
-            let Listing { terms, is_open, impact, rating, .. } = query::listing(&self.state, &id).unwrap().unwrap();
-            let Impact { buyers, runs, citations, earned } = impact;
-            let Rating { count, weight, weighted_stars } = rating;
-            let found =
-                [terms.stock, is_open.into(), buyers, runs, citations, earned.0, count, weight.0, weighted_stars];
-            assert_eq!(found.map(i128::from), self.auditor.listing(&id), "audit of listing {id} at {step}");
+            let Listing {
+                terms,
+                is_open,
+                impact,
+                rating,
+                ..
+            } = query::listing(&self.state, &id).unwrap().unwrap();
+            let Impact {
+                buyers,
+                runs,
+                citations,
+                earned,
+            } = impact;
+            let Rating {
+                count,
+                weight,
+                weighted_stars,
+            } = rating;
+            let found = [
+                terms.stock,
+                is_open.into(),
+                buyers,
+                runs,
+                citations,
+                earned.0,
+                count,
+                weight.0,
+                weighted_stars,
+            ];
+            assert_eq!(
+                found.map(i128::from),
+                self.auditor.listing(&id),
+                "audit of listing {id} at {step}"
+            );
         }
     }
 
     fn sign(&self, draft: &Draft) -> SignedTransaction {
         let account = id_of(&draft.from);
         let nonce = query::next_nonce(&self.state, &account).unwrap();
-        let tx = Transaction::new(&self.context, account, nonce, FOREVER, Uftns::ftns(1), draft.op.clone());
+        let tx = Transaction::new(
+            &self.context,
+            account,
+            nonce,
+            FOREVER,
+            Uftns::ftns(1),
+            draft.op.clone(),
+        );
         let signature = Signature([0; 64]);
         let keys = self.client.signing_keys(&draft.from);
-        let signatures = keys.into_iter().map(|key| KeyedSignature { key, signature }).collect();
-        SignedTransaction { tx, signatures, sponsor_signatures: Vec::new(), policy: None }
+        let signatures = keys
+            .into_iter()
+            .map(|key| KeyedSignature { key, signature })
+            .collect();
+        SignedTransaction {
+            tx,
+            signatures,
+            sponsor_signatures: Vec::new(),
+            policy: None,
+        }
     }
 
     fn block(&self, time: TimeMs, transactions: Vec<SignedTransaction>) -> Block {
@@ -270,7 +373,11 @@ impl Driver {
             reset: None,
         };
         header.tx_root = Block::transactions_root(&transactions);
-        Block { header, transactions, proposer_signature: Signature([0; 64]) }
+        Block {
+            header,
+            transactions,
+            proposer_signature: Signature([0; 64]),
+        }
     }
 
     /// Starts recording an hledger journal.
@@ -298,7 +405,10 @@ impl Driver {
 
     /// Returns (operation kind, executed count, rejected count) for each kind.
     pub fn figures(&self) -> Vec<(&'static str, u64, u64)> {
-        self.figures.iter().map(|(kind, (executed, rejected))| (*kind, *executed, *rejected)).collect()
+        self.figures
+            .iter()
+            .map(|(kind, (executed, rejected))| (*kind, *executed, *rejected))
+            .collect()
     }
 
     /// Returns the hit count of each coverage label.
@@ -321,8 +431,13 @@ impl Driver {
 }
 
 /// Returns the ids of the changed records under a key prefix.
-fn changed<const BYTES: usize>(changes: &ChangeSet, prefix: &[u8]) -> impl Iterator<Item = [u8; BYTES]> {
-    changes.keys().filter_map(move |key| key.strip_prefix(prefix)?.try_into().ok())
+fn changed<const BYTES: usize>(
+    changes: &ChangeSet,
+    prefix: &[u8],
+) -> impl Iterator<Item = [u8; BYTES]> {
+    changes
+        .keys()
+        .filter_map(move |key| key.strip_prefix(prefix)?.try_into().ok())
 }
 
 /// Returns the account of the only proposer, which receives the fees.

@@ -1,21 +1,26 @@
 //! Plausibility check for timestamps reported by an agent.
 //!
-//! A reported time must lie between the moment when the cluster lead sent its request and the moment when it received
-//! the report.
+//! A reported time must lie between the moment when the cluster lead sent its request and the
+//! moment when it received the report.
 
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, round_us};
 
 use super::link::ClockEstimate;
 
-/// Maximum distance of a timestamp from the send-receive interval, in microseconds. A recent clock step can explain a
-/// smaller distance. A larger one counts as dishonest.
+/// Maximum distance of a timestamp from the send-receive interval, in microseconds. A recent clock
+/// step can explain a smaller distance. A larger one counts as dishonest.
 pub const MAX_OUTSIDE_US: i64 = 1_000_000;
 
-/// Returns how far `claimed` lies outside the interval from `sent` to `received`, in microseconds, or zero if it lies
-/// inside.
+/// Returns how far `claimed` lies outside the interval from `sent` to `received`, in microseconds,
+/// or zero if it lies inside.
 ///
 /// `claimed` is on the agent's clock. The interval is first widened by the error bound of `clock`.
-pub fn outside_bracket_us(clock: &ClockEstimate, sent: MeshTimeUs, claimed: LocalTimeUs, received: MeshTimeUs) -> i64 {
+pub fn outside_bracket_us(
+    clock: &ClockEstimate,
+    sent: MeshTimeUs,
+    claimed: LocalTimeUs,
+    received: MeshTimeUs,
+) -> i64 {
     let at = clock.to_mesh(claimed);
     let reach_us = round_us(clock.bound_us.max(0.0));
     let before_us = sent.since_us(at).saturating_sub(reach_us);
@@ -24,7 +29,12 @@ pub fn outside_bracket_us(clock: &ClockEstimate, sent: MeshTimeUs, claimed: Loca
 }
 
 /// Converts `claimed` to mesh time and clamps it to the interval from `sent` to `received`.
-pub fn bracketed(clock: &ClockEstimate, sent: MeshTimeUs, claimed: LocalTimeUs, received: MeshTimeUs) -> MeshTimeUs {
+pub fn bracketed(
+    clock: &ClockEstimate,
+    sent: MeshTimeUs,
+    claimed: LocalTimeUs,
+    received: MeshTimeUs,
+) -> MeshTimeUs {
     clock.to_mesh(claimed).min(received).max(sent)
 }
 

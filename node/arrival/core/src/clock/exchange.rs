@@ -1,5 +1,5 @@
-//! NTP-style timestamp exchange. In each exchange, a parent node measures the clock of a child (an agent or another
-//! node).
+//! NTP-style timestamp exchange. In each exchange, a parent node measures the clock of a child (an
+//! agent or another node).
 
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 use thiserror::Error;
@@ -7,7 +7,8 @@ use thiserror::Error;
 /// Longest round trip that still gives a useful offset estimate.
 pub const MAX_ROUND_TRIP_US: i64 = 10_000_000;
 
-/// The four timestamps of one exchange: parent sends, child receives, child replies, parent receives.
+/// The four timestamps of one exchange: parent sends, child receives, child replies, parent
+/// receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exchange {
     /// Time at which the parent sent the request, in mesh time.
@@ -21,11 +22,15 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Returns the exchange with the parent's timestamps shifted by `by_us`. Use this after the parent's clock has been
-    /// corrected.
+    /// Returns the exchange with the parent's timestamps shifted by `by_us`. Use this after the
+    /// parent's clock has been corrected.
     #[must_use]
     pub const fn corrected(self, by_us: i64) -> Self {
-        Self { t1: self.t1.plus_us(by_us), t4: self.t4.plus_us(by_us), ..self }
+        Self {
+            t1: self.t1.plus_us(by_us),
+            t4: self.t4.plus_us(by_us),
+            ..self
+        }
     }
 }
 
@@ -57,8 +62,8 @@ pub struct RejectCounts {
     pub non_monotone: u64,
     /// Number of duplicate exchanges.
     pub duplicate: u64,
-    /// Number of exchanges discarded because of a suspected clock step. Each had the shortest round trip so far,
-    /// although the child was slow to reply.
+    /// Number of exchanges discarded because of a suspected clock step. Each had the shortest round
+    /// trip so far, although the child was slow to reply.
     pub too_good: u64,
 }
 
@@ -76,7 +81,13 @@ impl RejectCounts {
 
     /// Returns the total number of rejections.
     pub fn total(&self) -> u64 {
-        let counts = [self.negative, self.too_long, self.non_monotone, self.duplicate, self.too_good];
+        let counts = [
+            self.negative,
+            self.too_long,
+            self.non_monotone,
+            self.duplicate,
+            self.too_good,
+        ];
         counts.into_iter().fold(0, u64::saturating_add)
     }
 }
@@ -84,18 +95,21 @@ impl RejectCounts {
 impl Exchange {
     /// Returns the network round-trip time: delta = (t4 - t1) - (t3 - t2).
     pub fn delay_us(&self) -> i64 {
-        self.t4.since_us(self.t1).saturating_sub(self.t3.since_us(self.t2))
+        self.t4
+            .since_us(self.t1)
+            .saturating_sub(self.t3.since_us(self.t2))
     }
 
-    /// Returns the child's clock minus mesh time: theta = ((t2 - t1) + (t3 - t4)) / 2. The error is half the path
-    /// asymmetry.
+    /// Returns the child's clock minus mesh time: theta = ((t2 - t1) + (t3 - t4)) / 2. The error is
+    /// half the path asymmetry.
     pub fn offset_us(&self) -> f64 {
         let forward = self.t2.0.saturating_sub(self.t1.0);
         let back = self.t3.0.saturating_sub(self.t4.0);
         (forward as f64 + back as f64) / 2.0
     }
 
-    /// Checks that the timestamps are consistent and that the round trip is short enough to be useful.
+    /// Checks that the timestamps are consistent and that the round trip is short enough to be
+    /// useful.
     ///
     /// # Errors
     /// Returns a [`SampleError`] with the offending value.
@@ -108,7 +122,10 @@ impl Exchange {
             return Err(SampleError::Negative { delay_us });
         }
         if delay_us > MAX_ROUND_TRIP_US {
-            return Err(SampleError::TooLong { delay_us, limit_us: MAX_ROUND_TRIP_US });
+            return Err(SampleError::TooLong {
+                delay_us,
+                limit_us: MAX_ROUND_TRIP_US,
+            });
         }
         Ok(())
     }

@@ -1,18 +1,21 @@
-//! Clock offsets that a host reports for its agents. They supplement the cluster lead's own measurements.
+//! Clock offsets that a host reports for its agents. They supplement the cluster lead's own
+//! measurements.
 //!
-//! A real host reports the offset from its own mesh time. Only emulated agents have a time service (such as an NTP
-//! daemon) with a known error bound. A time service also protects the agent from a cluster lead whose clock is
-//! wrong.
+//! A real host reports the offset from its own mesh time. Only emulated agents have a time service
+//! (such as an NTP daemon) with a known error bound. A time service also protects the agent from a
+//! cluster lead whose clock is wrong.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 
-/// Smallest error bound assumed for a time service, in microseconds. A smaller reported bound is raised to this value.
+/// Smallest error bound assumed for a time service, in microseconds. A smaller reported bound is
+/// raised to this value.
 pub const MIN_HOST_BOUND_US: u32 = 3_000;
 /// Largest usable error bound, in microseconds. A report with a larger bound is ignored.
 pub const MAX_HOST_BOUND_US: u32 = 100_000;
-/// Maximum disagreement between the cluster lead and the agent's time service about the target time. The service's
-/// error bound is added to this value. The tolerance covers path asymmetry and clock drift.
+/// Maximum disagreement between the cluster lead and the agent's time service about the target
+/// time. The service's error bound is added to this value. The tolerance covers path asymmetry and
+/// clock drift.
 const GUARD_US: i64 = 40_000;
 
 /// A host's report of the offset of an agent's clock.
@@ -20,7 +23,8 @@ const GUARD_US: i64 = 40_000;
 pub enum ClockReport {
     /// The offset from true time, according to the agent's time service.
     TimeService(HostClock),
-    /// The offset from the host's mesh time. It has no error bound, so it never overrides the cluster lead.
+    /// The offset from the host's mesh time. It has no error bound, so it never overrides the
+    /// cluster lead.
     MeshTime {
         /// Agent's clock minus the host's mesh time, in microseconds.
         offset_us: i64,
@@ -37,7 +41,8 @@ pub struct HostClock {
 }
 
 impl HostClock {
-    /// Returns the report with its bound raised to the minimum, or `None` if the bound is too large to be useful.
+    /// Returns the report with its bound raised to the minimum, or `None` if the bound is too large
+    /// to be useful.
     pub fn checked(self) -> Option<Self> {
         let bound_us = self.bound_us.max(MIN_HOST_BOUND_US);
         (bound_us <= MAX_HOST_BOUND_US).then_some(Self { bound_us, ..self })
@@ -46,13 +51,23 @@ impl HostClock {
 
 /// Returns the target time T on the agent's clock.
 ///
-/// This is normally `from_lead`, the value from the cluster lead. If the agent's time service contradicts that value, T is
-/// computed from the time service instead.
-pub fn guarded_target(target: MeshTimeUs, from_lead: LocalTimeUs, host: Option<HostClock>) -> LocalTimeUs {
-    let Some(host) = host.and_then(HostClock::checked) else { return from_lead };
+/// This is normally `from_lead`, the value from the cluster lead. If the agent's time service
+/// contradicts that value, T is computed from the time service instead.
+pub fn guarded_target(
+    target: MeshTimeUs,
+    from_lead: LocalTimeUs,
+    host: Option<HostClock>,
+) -> LocalTimeUs {
+    let Some(host) = host.and_then(HostClock::checked) else {
+        return from_lead;
+    };
     let own = LocalTimeUs(target.0).plus_us(host.offset_us);
     let gap_us = from_lead.since_us(own).saturating_abs();
-    if gap_us > GUARD_US.saturating_add(i64::from(host.bound_us)) { own } else { from_lead }
+    if gap_us > GUARD_US.saturating_add(i64::from(host.bound_us)) {
+        own
+    } else {
+        from_lead
+    }
 }
 
 #[cfg(test)]
@@ -61,13 +76,33 @@ mod tests {
 
     #[test]
     fn implausible_target_from_lead_is_overridden() {
-        let host = HostClock { offset_us: -70_000, bound_us: 5_000 };
+        let host = HostClock {
+            offset_us: -70_000,
+            bound_us: 5_000,
+        };
         let target = MeshTimeUs(1_000_000);
         let from_lead = |us| guarded_target(target, LocalTimeUs(us), Some(host)).0;
-        assert_eq!([from_lead(930_000), from_lead(960_000), from_lead(886_000)], [930_000, 960_000, 886_000]);
-        assert_eq!([from_lead(1_130_000), from_lead(730_000), from_lead(i64::MIN), from_lead(i64::MAX)], [930_000; 4]);
+        assert_eq!(
+            [from_lead(930_000), from_lead(960_000), from_lead(886_000)],
+            [930_000, 960_000, 886_000]
+        );
+        assert_eq!(
+            [
+                from_lead(1_130_000),
+                from_lead(730_000),
+                from_lead(i64::MIN),
+                from_lead(i64::MAX)
+            ],
+            [930_000; 4]
+        );
         assert_eq!(guarded_target(target, LocalTimeUs(5), None), LocalTimeUs(5));
-        let vague = HostClock { offset_us: 0, bound_us: u32::MAX };
-        assert_eq!(guarded_target(target, LocalTimeUs(5), Some(vague)), LocalTimeUs(5));
+        let vague = HostClock {
+            offset_us: 0,
+            bound_us: u32::MAX,
+        };
+        assert_eq!(
+            guarded_target(target, LocalTimeUs(5), Some(vague)),
+            LocalTimeUs(5)
+        );
     }
 }

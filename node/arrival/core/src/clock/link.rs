@@ -1,5 +1,5 @@
-//! Estimates the offset of one remote clock (the child) from one time source. The estimator applies a minimum-delay
-//! filter to a ring buffer of timestamp exchanges.
+//! Estimates the offset of one remote clock (the child) from one time source. The estimator applies
+//! a minimum-delay filter to a ring buffer of timestamp exchanges.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -15,28 +15,31 @@ pub const RING_LEN: usize = 64;
 pub const RHO_UNFITTED_PPM: f64 = 15.0;
 /// Assumed residual drift after a clock rate has been fitted, in ppm.
 pub const RHO_FITTED_PPM: f64 = 2.0;
-/// Assumed frequency wander between fits of the clock rate, in ppm per second. The value covers the effect of room
-/// temperature on a quartz oscillator, with a margin.
+/// Assumed frequency wander between fits of the clock rate, in ppm per second. The value covers the
+/// effect of room temperature on a quartz oscillator, with a margin.
 const RATE_WANDER_PPM_PER_S: f64 = 0.01;
 /// Once the ring buffer is full, the clock rate is refitted after this many exchanges.
 const REFIT_EVERY: u8 = 8;
 /// Age at which a minimum round trip expires.
 const MIN_WINDOW_US: i64 = 15 * 60 * 1_000_000;
-/// Number of consecutive exchanges needed to confirm a large clock step. The error interval of each exchange must lie
-/// outside that of the estimate.
+/// Number of consecutive exchanges needed to confirm a large clock step. The error interval of each
+/// exchange must lie outside that of the estimate.
 const STEP_CONFIRMATIONS: usize = 3;
-/// Number of consecutive outliers needed to confirm a clock step smaller than the round trip. More evidence is needed
-/// than for a large step, because a change in path asymmetry has the same effect.
+/// Number of consecutive outliers needed to confirm a clock step smaller than the round trip. More
+/// evidence is needed than for a large step, because a change in path asymmetry has the same
+/// effect.
 const SMALL_STEP_CONFIRMATIONS: usize = 8;
-/// Number of recent exchanges used to measure the current minimum round trip. Queueing and rerouting can keep it far
-/// above the long-term minimum.
+/// Number of recent exchanges used to measure the current minimum round trip. Queueing and
+/// rerouting can keep it far above the long-term minimum.
 const RECENT: usize = 8;
 const RECENT_US: i64 = 60_000_000;
 /// Allowance for queueing delay in the minimum round trip, as a fraction of that round trip.
 const PATH_CHANGE: f64 = 0.03;
-/// If the child takes longer than this to reply, its clock may have been stepped during the exchange.
+/// If the child takes longer than this to reply, its clock may have been stepped during the
+/// exchange.
 const LONG_WORK_US: i64 = 5_000;
-/// Outlier tolerances: the first constant allows for clock drift (ppm), and the second for timer error (microseconds).
+/// Outlier tolerances: the first constant allows for clock drift (ppm), and the second for timer
+/// error (microseconds).
 const STEP_DRIFT_PPM: f64 = 100.0;
 const STEP_FLOOR_US: f64 = 1_000.0;
 
@@ -72,8 +75,8 @@ impl ClockEstimate {
 
     /// Converts `local`, a reading of the child's clock, to mesh time.
     pub fn to_mesh(&self, local: LocalTimeUs) -> MeshTimeUs {
-        // Use the unextrapolated offset as a first approximation. The skew is below 200 ppm, so one refinement is
-        // enough.
+        // Use the unextrapolated offset as a first approximation. The skew is below 200 ppm, so one
+        // refinement is enough.
         let rough = local.to_mesh(self.offset_us);
         local.to_mesh(self.offset_at_us(rough))
     }
@@ -93,8 +96,8 @@ enum Contradiction {
 pub struct ClockLink {
     ring: VecDeque<Exchange>,
     kept: Option<Exchange>,
-    /// The exchange with the smallest error bound (half the round trip plus the clock drift since then). All bounds
-    /// grow at the same rate, so only a new exchange can change this field.
+    /// The exchange with the smallest error bound (half the round trip plus the clock drift since
+    /// then). All bounds grow at the same rate, so only a new exchange can change this field.
     best: Option<Exchange>,
     /// The minimum round trip and the time of its measurement. It expires after `MIN_WINDOW_US`.
     least: Option<(i64, MeshTimeUs)>,
@@ -124,7 +127,11 @@ impl ClockLink {
             // An exchange sent after the newest stored one cannot be a duplicate.
             let may_be_held = self.ring.back().is_some_and(|newest| sent_at <= newest.t1);
             let known = may_be_held && self.ring.iter().any(|e| e.t1 == sent_at);
-            if known { Err(SampleError::Duplicate { sent_at }) } else { Ok(()) }
+            if known {
+                Err(SampleError::Duplicate { sent_at })
+            } else {
+                Ok(())
+            }
         });
         if let Err(error) = checked {
             self.rejected.count(error);
@@ -145,27 +152,34 @@ impl ClockLink {
         Ok(())
     }
 
-    /// Returns `true` if the exchange would set a new minimum round trip although the child was slow to reply.
+    /// Returns `true` if the exchange would set a new minimum round trip although the child was
+    /// slow to reply.
     ///
-    /// If the child's clock steps forward while it processes the request, the round trip appears too short and the
-    /// offset matches neither the old nor the new clock. The minimum filter would then prefer this exchange to all
-    /// others.
+    /// If the child's clock steps forward while it processes the request, the round trip appears
+    /// too short and the offset matches neither the old nor the new clock. The minimum filter would
+    /// then prefer this exchange to all others.
     fn may_span_step(&self, exchange: &Exchange) -> bool {
-        let is_shortest =
-            self.delay_min_us(exchange.t4).is_some_and(|least_us| (exchange.delay_us() as f64) < least_us);
+        let is_shortest = self
+            .delay_min_us(exchange.t4)
+            .is_some_and(|least_us| (exchange.delay_us() as f64) < least_us);
         is_shortest && exchange.t3.since_us(exchange.t2) > LONG_WORK_US
     }
 
     fn accept(&mut self, exchange: Exchange) {
         let rho_ppm = self.rho_ppm();
         let kept = self.kept;
-        let gone = if self.ring.len() >= RING_LEN { self.ring.pop_front() } else { None };
+        let gone = if self.ring.len() >= RING_LEN {
+            self.ring.pop_front()
+        } else {
+            None
+        };
         if let Some(old) = gone {
             self.keep_if_better(old, exchange.t4);
         }
         self.ring.push_back(exchange);
         self.unfitted = self.unfitted.saturating_add(1);
-        // Once the ring buffer is full, one more exchange barely changes the fitted rate, so refit only occasionally.
+        // Once the ring buffer is full, one more exchange barely changes the fitted rate, so refit
+        // only occasionally.
         if self.ring.len() < RING_LEN || self.unfitted >= REFIT_EVERY {
             self.refit();
             self.unfitted = 0;
@@ -175,11 +189,13 @@ impl ClockLink {
         self.update_best(exchange, left, rho_ppm);
     }
 
-    /// Updates the minimum round trip after `new` was added. `left` holds any exchanges that were evicted.
+    /// Updates the minimum round trip after `new` was added. `left` holds any exchanges that were
+    /// evicted.
     fn update_minimum(&mut self, new: Exchange, left: [Option<Exchange>; 2]) {
         let new_us = new.delay_us();
         let now = new.t4;
-        let stands = |us: i64, at| is_fresh(at, now) && left.iter().flatten().all(|e| e.delay_us() > us);
+        let stands =
+            |us: i64, at| is_fresh(at, now) && left.iter().flatten().all(|e| e.delay_us() > us);
         self.least = match self.least {
             Some((us, _)) if new_us <= us => Some((new_us, now)),
             Some((us, at)) if stands(us, at) => Some((us, at)),
@@ -187,14 +203,18 @@ impl ClockLink {
         };
     }
 
-    /// Updates `best` after `new` was added. A full scan is usually unnecessary: while the drift bound `rho_ppm` is
-    /// unchanged, all error bounds grow equally.
+    /// Updates `best` after `new` was added. A full scan is usually unnecessary: while the drift
+    /// bound `rho_ppm` is unchanged, all error bounds grow equally.
     fn update_best(&mut self, new: Exchange, left: [Option<Exchange>; 2], rho_ppm: f64) {
         let is_same_rate = self.rho_ppm().to_bits() == rho_ppm.to_bits();
         let cost_us = |e: &Exchange| cost_us(e, 0.0, rho_ppm, new.t4);
         self.best = match self.best {
             Some(best) if is_same_rate && !left.contains(&Some(best)) => {
-                Some(if cost_us(&new) < cost_us(&best) { new } else { best })
+                Some(if cost_us(&new) < cost_us(&best) {
+                    new
+                } else {
+                    best
+                })
             }
             _ => self.cheapest(new.t4),
         };
@@ -234,12 +254,15 @@ impl ClockLink {
 
     /// Uses a report from the child's time service to confirm or rule out a suspected clock step.
     ///
-    /// The step is confirmed if the report contradicts the old estimate and agrees with the newest exchange. It is
-    /// ruled out if the report is clearly closer to the old estimate, by more than the report's error bound. In that
-    /// case only the network path has changed. On a long path, an imprecise report is consistent with both cases and
-    /// has no effect.
+    /// The step is confirmed if the report contradicts the old estimate and agrees with the newest
+    /// exchange. It is ruled out if the report is clearly closer to the old estimate, by more than
+    /// the report's error bound. In that case only the network path has changed. On a long path, an
+    /// imprecise report is consistent with both cases and has no effect.
     pub fn on_time_service_report(&mut self, now: MeshTimeUs, offset_us: f64, bound_us: f64) {
-        let (Some(known), Some(suspect)) = (self.estimate(now), self.suspects.last().copied()) else { return };
+        let (Some(known), Some(suspect)) = (self.estimate(now), self.suspects.last().copied())
+        else {
+            return;
+        };
         let from_known_us = (offset_us - known.offset_us).abs();
         let from_suspect_us = (offset_us - suspect.offset_us()).abs();
         if from_known_us > known.bound_us + bound_us {
@@ -293,17 +316,24 @@ impl ClockLink {
     }
 
     fn rho_ppm(&self) -> f64 {
-        self.skew.map_or(RHO_UNFITTED_PPM, |s| (2.0 * s.error_ppm).clamp(RHO_FITTED_PPM, RHO_UNFITTED_PPM))
+        self.skew.map_or(RHO_UNFITTED_PPM, |s| {
+            (2.0 * s.error_ppm).clamp(RHO_FITTED_PPM, RHO_UNFITTED_PPM)
+        })
     }
 
     fn delay_min_us(&self, now: MeshTimeUs) -> Option<f64> {
-        let least = self.least.filter(|(_, at)| is_fresh(*at, now)).or_else(|| self.least_at(now));
+        let least = self
+            .least
+            .filter(|(_, at)| is_fresh(*at, now))
+            .or_else(|| self.least_at(now));
         least.map(|(us, _)| us as f64)
     }
 
     fn least_at(&self, now: MeshTimeUs) -> Option<(i64, MeshTimeUs)> {
         let least = |exchanges: &mut dyn Iterator<Item = &Exchange>| {
-            exchanges.map(|e| (e.delay_us(), e.t4)).min_by_key(|(us, at)| (*us, Reverse(*at)))
+            exchanges
+                .map(|e| (e.delay_us(), e.t4))
+                .min_by_key(|(us, at)| (*us, Reverse(*at)))
         };
         let of_window = least(&mut self.candidates().filter(|e| is_fresh(e.t4, now)));
         of_window.or_else(|| least(&mut self.candidates()))
@@ -313,7 +343,9 @@ impl ClockLink {
         let rho = self.rho_ppm();
         let fresh = self.kept.filter(|k| is_fresh(k.t4, now));
         self.kept = match fresh {
-            Some(kept) if cost_us(&kept, 0.0, rho, now) <= cost_us(&old, 0.0, rho, now) => Some(kept),
+            Some(kept) if cost_us(&kept, 0.0, rho, now) <= cost_us(&old, 0.0, rho, now) => {
+                Some(kept)
+            }
             _ => Some(old),
         };
     }
@@ -329,37 +361,53 @@ impl ClockLink {
         if gap > estimate.bound_us + delay / 2.0 + slack {
             return Some(Contradiction::Certain);
         }
-        // Skip step detection while there are too few samples to trust the minimum round trip. Also skip it for an
-        // exchange with a new minimum round trip, which is the best evidence of the offset.
+        // Skip step detection while there are too few samples to trust the minimum round trip. Also
+        // skip it for an exchange with a new minimum round trip, which is the best evidence of the
+        // offset.
         if self.ring.len() < SMALL_STEP_CONFIRMATIONS || delay <= estimate.delay_min_us {
             return None;
         }
-        // On an unchanged path, two offsets can differ only by the queueing delay above the minimum round trip.
+        // On an unchanged path, two offsets can differ only by the queueing delay above the minimum
+        // round trip.
         let queued = (delay + best.delay_us() as f64) / 2.0 - estimate.delay_min_us;
         let contradicts = gap > queued + PATH_CHANGE * estimate.delay_min_us + slack;
         (contradicts || self.contradicts_recent(exchange, slack)).then_some(Contradiction::Likely)
     }
 
-    /// Compares the exchange with the fastest recent exchange. Returns `true` if their offsets differ by more than
-    /// queueing delay can explain.
+    /// Compares the exchange with the fastest recent exchange. Returns `true` if their offsets
+    /// differ by more than queueing delay can explain.
     ///
-    /// This detects a clock step even during sustained queueing. A step changes only the offset, whereas queueing also
-    /// changes the round trip.
+    /// This detects a clock step even during sustained queueing. A step changes only the offset,
+    /// whereas queueing also changes the round trip.
     fn contradicts_recent(&self, exchange: &Exchange, slack_us: f64) -> bool {
-        let recent = self.ring.iter().rev().take(RECENT).filter(|e| exchange.t4.since_us(e.t4) <= RECENT_US);
-        let Some(floor) = recent.min_by_key(|e| e.delay_us()) else { return false };
+        let recent = self
+            .ring
+            .iter()
+            .rev()
+            .take(RECENT)
+            .filter(|e| exchange.t4.since_us(e.t4) <= RECENT_US);
+        let Some(floor) = recent.min_by_key(|e| e.delay_us()) else {
+            return false;
+        };
         let skew_ppm = self.skew.map_or(0.0, |s| s.ppm);
-        let gap_us = (exchange.offset_us() - floor.offset_us() - skew_ppm * age_us(floor, exchange.t4) / 1e6).abs();
+        let gap_us = (exchange.offset_us()
+            - floor.offset_us()
+            - skew_ppm * age_us(floor, exchange.t4) / 1e6)
+            .abs();
         let floor_us = floor.delay_us() as f64;
         let queued_us = (exchange.delay_us() as f64 - floor_us).abs() / 2.0;
         gap_us > queued_us + PATH_CHANGE * floor_us + slack_us
     }
 
-    /// Keeps the old estimate (holdover) until several consecutive exchanges contradict it. The function then assumes a
-    /// clock step and discards all earlier samples.
+    /// Keeps the old estimate (holdover) until several consecutive exchanges contradict it. The
+    /// function then assumes a clock step and discards all earlier samples.
     fn hold_over(&mut self, exchange: Exchange, how: Contradiction) {
         self.suspects.push(exchange);
-        self.certain = if how == Contradiction::Certain { self.certain.saturating_add(1) } else { 0 };
+        self.certain = if how == Contradiction::Certain {
+            self.certain.saturating_add(1)
+        } else {
+            0
+        };
         if self.certain >= STEP_CONFIRMATIONS || self.suspects.len() >= SMALL_STEP_CONFIRMATIONS {
             self.step();
         }
@@ -378,10 +426,11 @@ impl ClockLink {
         }
     }
 
-    /// Refits the clock rate. If queueing prevents a new fit, keeps the previous rate and increases its error.
+    /// Refits the clock rate. If queueing prevents a new fit, keeps the previous rate and increases
+    /// its error.
     ///
-    /// The previous rate remains useful because an oscillator's rate is stable. Without it, the offset of the best
-    /// exchange, which may be minutes old, would not be adjusted for skew.
+    /// The previous rate remains useful because an oscillator's rate is stable. Without it, the
+    /// offset of the best exchange, which may be minutes old, would not be adjusted for skew.
     fn refit(&mut self) {
         let last = self.ring.back().map(|e| e.t4);
         match (self.fit(), &mut self.skew) {
@@ -390,7 +439,9 @@ impl ClockLink {
                 self.fitted = last;
             }
             (None, Some(known)) => {
-                let age_us = last.zip(self.fitted).map_or(0, |(last, fitted)| last.since_us(fitted));
+                let age_us = last
+                    .zip(self.fitted)
+                    .map_or(0, |(last, fitted)| last.since_us(fitted));
                 known.error_ppm += RATE_WANDER_PPM_PER_S * age_us.max(0) as f64 / 1e6;
                 self.fitted = last;
             }
@@ -401,15 +452,25 @@ impl ClockLink {
     fn fit(&self) -> Option<SkewFit> {
         let last = self.ring.back()?.t4;
         let of_ring_us = self.ring.iter().map(Exchange::delay_us).min()?;
-        // Compare with the long-term minimum round trip, not only with the minimum in the ring buffer. Rerouting can
-        // move extra delay from one direction to the other, and the fit would mistake that for skew.
-        let of_window_us = self.least.filter(|(_, at)| is_fresh(*at, last)).map_or(i64::MAX, |(us, _)| us);
+        // Compare with the long-term minimum round trip, not only with the minimum in the ring
+        // buffer. Rerouting can move extra delay from one direction to the other, and the fit would
+        // mistake that for skew.
+        let of_window_us = self
+            .least
+            .filter(|(_, at)| is_fresh(*at, last))
+            .map_or(i64::MAX, |(us, _)| us);
         let minimum = of_ring_us.min(of_window_us) as f64;
         let allowance_us = (0.1 * minimum).max(2_000.0);
         let points: Vec<(f64, f64, f64)> = self
             .ring
             .iter()
-            .map(|e| (e.t4.since_us(last) as f64 / 1e6, e.offset_us(), (e.delay_us() as f64 - minimum) / 2.0))
+            .map(|e| {
+                (
+                    e.t4.since_us(last) as f64 / 1e6,
+                    e.offset_us(),
+                    (e.delay_us() as f64 - minimum) / 2.0,
+                )
+            })
             .filter(|(_, _, noise_us)| *noise_us <= allowance_us)
             .collect();
         fit_skew(&points)
@@ -442,17 +503,32 @@ mod tests {
         let mut link = ClockLink::new();
         let mut bits = 7_u64;
         for turn in 0..2_000_i64 {
-            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            bits = bits
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             let at = turn * 5_000_000 + if turn > 1_000 { 1_000_000_000 } else { 0 };
             let forward = 2_000 + (bits >> 52) as i64;
             let back = 2_000 + (bits >> 40) as i64 % 4_096;
             let t2 = LocalTimeUs(at + forward);
             let t3 = LocalTimeUs(at + forward + 50);
-            let exchange = Exchange { t1: MeshTimeUs(at), t2, t3, t4: MeshTimeUs(at + forward + 50 + back) };
+            let exchange = Exchange {
+                t1: MeshTimeUs(at),
+                t2,
+                t3,
+                t4: MeshTimeUs(at + forward + 50 + back),
+            };
             link.record(exchange).unwrap();
-            let cost = |e: Option<Exchange>| e.map(|e| cost_us(&e, 0.0, link.rho_ppm(), exchange.t4));
-            assert_eq!(cost(link.best), cost(link.cheapest(exchange.t4)), "turn {turn}");
-            assert!(link.candidates().any(|e| Some(*e) == link.best), "turn {turn}");
+            let cost =
+                |e: Option<Exchange>| e.map(|e| cost_us(&e, 0.0, link.rho_ppm(), exchange.t4));
+            assert_eq!(
+                cost(link.best),
+                cost(link.cheapest(exchange.t4)),
+                "turn {turn}"
+            );
+            assert!(
+                link.candidates().any(|e| Some(*e) == link.best),
+                "turn {turn}"
+            );
             let later = exchange.t4.plus_us(400_000_000);
             for now in [exchange.t4, later] {
                 let least = link.least_at(now).map(|(us, _)| us as f64);

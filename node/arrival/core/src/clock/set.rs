@@ -11,17 +11,17 @@ use super::link::{ClockEstimate, ClockLink, RHO_UNFITTED_PPM};
 use super::parent_check::ParentClockSample;
 use super::vote::{OffsetVote, vote, weighted_mean};
 
-/// Maximum number of time sources per child. Three are normally used, or five if cluster leads are untrusted. At the
-/// limit, a new source replaces the one with the fewest exchanges.
+/// Maximum number of time sources per child. Three are normally used, or five if cluster leads are
+/// untrusted. At the limit, a new source replaces the one with the fewest exchanges.
 pub const MAX_TIME_SOURCES: usize = 5;
 
 /// Age at which a host's report expires.
 const MAX_HOST_AGE_US: i64 = 60_000_000;
-/// Typical error of a time service, as a fraction of its error bound. The value assumes typical asymmetry on the
-/// service's network path.
+/// Typical error of a time service, as a fraction of its error bound. The value assumes typical
+/// asymmetry on the service's network path.
 const SIGMA_OF_BOUND: f64 = 0.1;
-/// A host's mesh time is weighted like a time source with this round trip, which is typical of a wide-area path. The
-/// value is fixed, so a host cannot claim more weight.
+/// A host's mesh time is weighted like a time source with this round trip, which is typical of a
+/// wide-area path. The value is fixed, so a host cannot claim more weight.
 const MESH_TIME_DELAY_US: f64 = 100_000.0;
 
 /// Holds one [`ClockLink`] per time source and combines their estimates by vote.
@@ -29,7 +29,8 @@ const MESH_TIME_DELAY_US: f64 = 100_000.0;
 pub struct ClockSet {
     links: BTreeMap<NodeId, ClockLink>,
     host: Option<(MeshTimeUs, HostClock)>,
-    /// The receive time of the latest mesh time report, and the child's clock minus its host's mesh time.
+    /// The receive time of the latest mesh time report, and the child's clock minus its host's mesh
+    /// time.
     mesh_time: Option<(MeshTimeUs, i64)>,
     parent_error_us: f64,
 }
@@ -40,11 +41,15 @@ impl ClockSet {
         Self::default()
     }
 
-    /// Records an exchange for the time source `anchor`. The parent's clock must have been synchronised to `anchor`
-    /// during the exchange.
+    /// Records an exchange for the time source `anchor`. The parent's clock must have been
+    /// synchronised to `anchor` during the exchange.
     pub fn record(&mut self, anchor: NodeId, exchange: Exchange) -> Result<(), SampleError> {
         if !self.links.contains_key(&anchor) && self.links.len() >= MAX_TIME_SOURCES {
-            let weakest = self.links.iter().min_by_key(|(_, link)| link.len()).map(|(id, _)| *id);
+            let weakest = self
+                .links
+                .iter()
+                .min_by_key(|(_, link)| link.len())
+                .map(|(id, _)| *id);
             if let Some(id) = weakest {
                 self.links.remove(&id);
             }
@@ -52,8 +57,8 @@ impl ClockSet {
         self.links.entry(anchor).or_default().record(exchange)
     }
 
-    /// Records a report from the child's own time service, received at `now`. A report that is too imprecise is
-    /// discarded and clears the previous one.
+    /// Records a report from the child's own time service, received at `now`. A report that is too
+    /// imprecise is discarded and clears the previous one.
     pub fn record_host(&mut self, now: MeshTimeUs, says: HostClock) {
         let Some(says) = says.checked() else {
             self.host = None;
@@ -66,7 +71,8 @@ impl ClockSet {
         }
     }
 
-    /// Records a report, received at `now`, that the child's clock is `offset_us` ahead of its host's mesh time.
+    /// Records a report, received at `now`, that the child's clock is `offset_us` ahead of its
+    /// host's mesh time.
     pub fn record_mesh_time(&mut self, now: MeshTimeUs, offset_us: i64) {
         self.mesh_time = Some((now, offset_us));
     }
@@ -79,15 +85,19 @@ impl ClockSet {
         if let Some((heard, _)) = &mut self.host {
             *heard = heard.plus_us(by_us);
         }
-        self.mesh_time = self.mesh_time.map(|(heard, offset_us)| (heard.plus_us(by_us), offset_us));
+        self.mesh_time = self
+            .mesh_time
+            .map(|(heard, offset_us)| (heard.plus_us(by_us), offset_us));
     }
 
-    /// Returns `true` if a recent exchange contradicts the estimate. The caller should measure again soon.
+    /// Returns `true` if a recent exchange contradicts the estimate. The caller should measure
+    /// again soon.
     pub fn is_in_doubt(&self) -> bool {
         self.links.values().any(|link| link.suspect().is_some())
     }
 
-    /// Sets the parent's own clock error, as estimated from its children (see [`super::check_parent_clock`]).
+    /// Sets the parent's own clock error, as estimated from its children (see
+    /// [`super::check_parent_clock`]).
     pub fn set_parent_error(&mut self, error_us: f64) {
         self.parent_error_us = if error_us.is_finite() { error_us } else { 0.0 };
     }
@@ -96,10 +106,15 @@ impl ClockSet {
     pub fn parent_clock_sample(&self, now: MeshTimeUs) -> Option<ParentClockSample> {
         let agreed = self.voted_estimate(now)?;
         let (offset_us, bound_us) = self.host_offset(&agreed, now)?;
-        Some(ParentClockSample { error_us: offset_us - agreed.offset_us, sigma_us: agreed.sigma_us, bound_us })
+        Some(ParentClockSample {
+            error_us: offset_us - agreed.offset_us,
+            sigma_us: agreed.sigma_us,
+            bound_us,
+        })
     }
 
-    /// Returns the parent's clock minus the mesh time of the child's host, or `None` without a recent report.
+    /// Returns the parent's clock minus the mesh time of the child's host, or `None` without a
+    /// recent report.
     pub fn parent_error_by_mesh_time_us(&self, now: MeshTimeUs) -> Option<f64> {
         let agreed = self.voted_estimate(now)?;
         Some(self.mesh_time_offset_us(&agreed, now)? - agreed.offset_us)
@@ -107,9 +122,9 @@ impl ClockSet {
 
     /// Returns the combined estimate at `now`, relative to the parent's time.
     ///
-    /// The method averages two offsets: one from the time sources and one from the child's own time service. If their
-    /// error intervals do not overlap, it ignores the time service, which may be stuck. Without a time service, it
-    /// uses the mesh time of the child's host.
+    /// The method averages two offsets: one from the time sources and one from the child's own time
+    /// service. If their error intervals do not overlap, it ignores the time service, which may be
+    /// stuck. Without a time service, it uses the mesh time of the child's host.
     pub fn estimate(&self, now: MeshTimeUs) -> Option<ClockEstimate> {
         let agreed = self.voted_estimate(now)?;
         let Some((offset_us, bound_us)) = self.host_offset(&agreed, now) else {
@@ -121,8 +136,11 @@ impl ClockSet {
             // Root distance is half the round trip plus dispersion.
             delay_min_us: 2.0 * bound_us,
         };
-        let anchors =
-            OffsetVote { offset_us: agreed.offset_us, bound_us: agreed.bound_us, delay_min_us: agreed.delay_min_us };
+        let anchors = OffsetVote {
+            offset_us: agreed.offset_us,
+            bound_us: agreed.bound_us,
+            delay_min_us: agreed.delay_min_us,
+        };
         if (own.offset_us - anchors.offset_us).abs() > own.bound_us + anchors.bound_us {
             return Some(agreed);
         }
@@ -136,53 +154,92 @@ impl ClockSet {
         })
     }
 
-    /// Averages the measured offset with the offset from the host's mesh time, which is more accurate on a long path.
+    /// Averages the measured offset with the offset from the host's mesh time, which is more
+    /// accurate on a long path.
     ///
-    /// Returns `None` if the report is missing or lies outside the measured error bound. A false report therefore
-    /// cannot move the estimate outside that bound.
-    fn refined_by_mesh_time(&self, agreed: &ClockEstimate, now: MeshTimeUs) -> Option<ClockEstimate> {
+    /// Returns `None` if the report is missing or lies outside the measured error bound. A false
+    /// report therefore cannot move the estimate outside that bound.
+    fn refined_by_mesh_time(
+        &self,
+        agreed: &ClockEstimate,
+        now: MeshTimeUs,
+    ) -> Option<ClockEstimate> {
         let reported_us = self.mesh_time_offset_us(agreed, now)? - self.parent_error_us;
         if (reported_us - agreed.offset_us).abs() > agreed.bound_us {
             return None;
         }
-        let measured =
-            OffsetVote { offset_us: agreed.offset_us, bound_us: agreed.bound_us, delay_min_us: agreed.delay_min_us };
-        let reported = OffsetVote { offset_us: reported_us, delay_min_us: MESH_TIME_DELAY_US, ..measured };
+        let measured = OffsetVote {
+            offset_us: agreed.offset_us,
+            bound_us: agreed.bound_us,
+            delay_min_us: agreed.delay_min_us,
+        };
+        let reported = OffsetVote {
+            offset_us: reported_us,
+            delay_min_us: MESH_TIME_DELAY_US,
+            ..measured
+        };
         let offset_us = weighted_mean([&measured, &reported].into_iter())?;
-        Some(ClockEstimate { offset_us, bound_us: agreed.bound_us + (offset_us - agreed.offset_us).abs(), ..*agreed })
+        Some(ClockEstimate {
+            offset_us,
+            bound_us: agreed.bound_us + (offset_us - agreed.offset_us).abs(),
+            ..*agreed
+        })
     }
 
-    /// Returns the offset from the host's mesh time, extrapolated to `now`, or `None` if the report has expired.
+    /// Returns the offset from the host's mesh time, extrapolated to `now`, or `None` if the report
+    /// has expired.
     fn mesh_time_offset_us(&self, agreed: &ClockEstimate, now: MeshTimeUs) -> Option<f64> {
         let (heard, offset_us) = self.mesh_time?;
         Some(offset_us as f64 + agreed.skew_ppm * report_age_s(heard, now)?)
     }
 
-    /// Returns the time service's offset and error bound, extrapolated to `now`, or `None` if its report has expired.
+    /// Returns the time service's offset and error bound, extrapolated to `now`, or `None` if its
+    /// report has expired.
     fn host_offset(&self, agreed: &ClockEstimate, now: MeshTimeUs) -> Option<(f64, f64)> {
         let (heard, says) = self.host?;
         let age_s = report_age_s(heard, now)?;
-        Some((says.offset_us as f64 + agreed.skew_ppm * age_s, f64::from(says.bound_us) + RHO_UNFITTED_PPM * age_s))
+        Some((
+            says.offset_us as f64 + agreed.skew_ppm * age_s,
+            f64::from(says.bound_us) + RHO_UNFITTED_PPM * age_s,
+        ))
     }
 
-    /// Combines the estimates of all time sources with Marzullo's algorithm. To obtain the error bound, it adds each
-    /// agreeing source's bound to its distance from the mean offset, and takes the smallest sum.
+    /// Combines the estimates of all time sources with Marzullo's algorithm. To obtain the error
+    /// bound, it adds each agreeing source's bound to its distance from the mean offset, and takes
+    /// the smallest sum.
     fn voted_estimate(&self, now: MeshTimeUs) -> Option<ClockEstimate> {
         if self.links.len() == 1 {
             return self.links.values().next()?.estimate(now);
         }
-        let estimates: Vec<ClockEstimate> = self.links.values().filter_map(|l| l.estimate(now)).collect();
+        let estimates: Vec<ClockEstimate> = self
+            .links
+            .values()
+            .filter_map(|l| l.estimate(now))
+            .collect();
         let votes: Vec<OffsetVote> = estimates
             .iter()
-            .map(|e| OffsetVote { offset_us: e.offset_us, bound_us: e.bound_us, delay_min_us: e.delay_min_us })
+            .map(|e| OffsetVote {
+                offset_us: e.offset_us,
+                bound_us: e.bound_us,
+                delay_min_us: e.delay_min_us,
+            })
             .collect();
         let verdict = vote(&votes)?;
-        let agreeing: Vec<&ClockEstimate> = verdict.agreeing.iter().filter_map(|i| estimates.get(*i)).collect();
-        let nearest = agreeing.iter().min_by(|a, b| a.delay_min_us.total_cmp(&b.delay_min_us))?;
+        let agreeing: Vec<&ClockEstimate> = verdict
+            .agreeing
+            .iter()
+            .filter_map(|i| estimates.get(*i))
+            .collect();
+        let nearest = agreeing
+            .iter()
+            .min_by(|a, b| a.delay_min_us.total_cmp(&b.delay_min_us))?;
         let shift = |e: &&ClockEstimate| (e.offset_us - verdict.offset_us).abs();
         Some(ClockEstimate {
             offset_us: verdict.offset_us,
-            bound_us: agreeing.iter().map(|e| e.bound_us + shift(e)).fold(f64::MAX, f64::min),
+            bound_us: agreeing
+                .iter()
+                .map(|e| e.bound_us + shift(e))
+                .fold(f64::MAX, f64::min),
             sigma_us: nearest.sigma_us.max(shift(nearest)),
             samples: agreeing.iter().map(|e| e.samples).max().unwrap_or(0),
             ..**nearest
@@ -198,5 +255,7 @@ impl ClockSet {
 /// Returns the age of a report that was received at `heard`, or `None` if it has expired.
 fn report_age_s(heard: MeshTimeUs, now: MeshTimeUs) -> Option<f64> {
     let age_us = now.since_us(heard);
-    (0..=MAX_HOST_AGE_US).contains(&age_us).then_some(age_us as f64 / 1e6)
+    (0..=MAX_HOST_AGE_US)
+        .contains(&age_us)
+        .then_some(age_us as f64 / 1e6)
 }

@@ -1,11 +1,14 @@
-//! Time sources. Mesh time is the median of the system clocks of the first three validators that respond.
+//! Time sources. Mesh time is the median of the system clocks of the first three validators that
+//! respond.
 //!
-//! Every node, including the validators, measures the same three clocks and so follows the same reference. The median
-//! lies between two honest clocks, whatever the third validator tells each node. Validators report their system clocks
-//! and not their mesh time, so measurement errors cannot feed back and accumulate.
+//! Every node, including the validators, measures the same three clocks and so follows the same
+//! reference. The median lies between two honest clocks, whatever the third validator tells each
+//! node. Validators report their system clocks and not their mesh time, so measurement errors
+//! cannot feed back and accumulate.
 //!
-//! An ordinary node of a public network takes the median of three hubs instead. It measures each hub's system clock
-//! too, and adds the hub's latest [`HubCorrection`]. A hub's corrections therefore do not disturb the measurement.
+//! An ordinary node of a public network takes the median of three hubs instead. It measures each
+//! hub's system clock too, and adds the hub's latest [`HubCorrection`]. A hub's corrections
+//! therefore do not disturb the measurement.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +22,19 @@ use super::link::{ClockEstimate, ClockLink};
 const SOURCES: usize = 3;
 /// Two clocks agree if they differ by at most this much plus their error bounds.
 const AGREEMENT_US: f64 = 1_000_000.0;
-/// The last block may be seconds old, so it cannot decide between two clocks that are closer than this.
+/// The last block may be seconds old, so it cannot decide between two clocks that are closer than
+/// this.
 const DECIDABLE_US: f64 = 20_000_000.0;
 /// A validator counts as down after it has failed to respond for this long.
 const DOWN_MS: u64 = 10_000;
-/// A validator's samples expire this long after its last response. Its replacement is ready well before then.
+/// A validator's samples expire this long after its last response. Its replacement is ready well
+/// before then.
 const EXPIRY_MS: u64 = 25_000;
 /// Number of exchanges in the initial burst.
 const BURST: u32 = 8;
 const BURST_GAP_MS: u64 = 40;
-/// Number of exchanges until the end of the settling phase, during which startup CPU load can skew the estimate.
+/// Number of exchanges until the end of the settling phase, during which startup CPU load can skew
+/// the estimate.
 const SETTLING: u32 = BURST + 12;
 const SETTLING_GAP_MS: u64 = 500;
 /// Number of exchanges after which the estimate has converged.
@@ -57,7 +63,8 @@ pub struct HubCorrection {
 pub struct MedianClock {
     /// The offset of mesh time from the local clock.
     pub estimate: ClockEstimate,
-    /// The validators that the other two outvoted, each with its clock minus mesh time in microseconds.
+    /// The validators that the other two outvoted, each with its clock minus mesh time in
+    /// microseconds.
     pub outliers: Vec<(NodeId, f64)>,
 }
 
@@ -77,7 +84,8 @@ struct Source {
 
 impl Source {
     fn is_down(&self, now: TimeMs) -> bool {
-        self.failing_since.is_some_and(|since| now.since_ms(since) >= DOWN_MS)
+        self.failing_since
+            .is_some_and(|since| now.since_ms(since) >= DOWN_MS)
     }
 
     fn is_expired(&self, now: TimeMs) -> bool {
@@ -98,7 +106,8 @@ impl Source {
     }
 }
 
-/// Schedules clock exchanges with the validators and computes their median. `now` may come from any monotonic clock.
+/// Schedules clock exchanges with the validators and computes their median. `now` may come from any
+/// monotonic clock.
 #[derive(Clone, Debug)]
 pub struct TimeSources {
     me: NodeId,
@@ -129,13 +138,15 @@ impl TimeSources {
         self.own_offset_us = offset_us as f64;
     }
 
-    /// Lets the time of the last final block decide between two clocks. Unlike an earlier median, it is the same on all
-    /// nodes, even after a restart. Use it only where block time follows mesh time.
+    /// Lets the time of the last final block decide between two clocks. Unlike an earlier median,
+    /// it is the same on all nodes, even after a restart. Use it only where block time follows mesh
+    /// time.
     pub const fn set_last_block(&mut self, time: TimeMs) {
         self.last_block = Some(time);
     }
 
-    /// Sets the possible time sources, best first: the validators in the ledger's order, or an ordinary node's hubs.
+    /// Sets the possible time sources, best first: the validators in the ledger's order, or an
+    /// ordinary node's hubs.
     pub fn set_sources(&mut self, validators: Vec<NodeId>) {
         self.sources.retain(|node, _| validators.contains(node));
         for node in validators.iter().filter(|node| **node != self.me) {
@@ -144,14 +155,15 @@ impl TimeSources {
         self.validators = validators;
     }
 
-    /// Discards all samples, for a change between validators and hubs. The caller keeps its last estimate until the new
-    /// sources have completed their bursts.
+    /// Discards all samples, for a change between validators and hubs. The caller keeps its last
+    /// estimate until the new sources have completed their bursts.
     pub fn clear(&mut self) {
         self.validators.clear();
         self.sources.clear();
     }
 
-    /// Records that the local clock was set forward by `step_us`, which invalidates all samples as in [`Self::clear`].
+    /// Records that the local clock was set forward by `step_us`, which invalidates all samples as
+    /// in [`Self::clear`].
     pub fn on_local_step(&mut self, step_us: i64) {
         self.clear();
         self.voted_offset_us -= step_us as f64;
@@ -159,17 +171,26 @@ impl TimeSources {
 
     /// Records the correction that a hub sent with an exchange.
     pub fn on_correction(&mut self, hub: NodeId, correction: HubCorrection) {
-        let Some(source) = self.sources.get_mut(&hub) else { return };
+        let Some(source) = self.sources.get_mut(&hub) else {
+            return;
+        };
         source.correction = HubCorrection {
-            skew_ppm: correction.skew_ppm.clamp(-HUB_SKEW_MAX_PPM, HUB_SKEW_MAX_PPM),
+            skew_ppm: correction
+                .skew_ppm
+                .clamp(-HUB_SKEW_MAX_PPM, HUB_SKEW_MAX_PPM),
             bound_us: correction.bound_us.clamp(0.0, HUB_BOUND_MAX_US),
             ..correction
         };
     }
 
-    /// Returns the validators to exchange timestamps with now. Report each result to [`Self::on_exchange`].
+    /// Returns the validators to exchange timestamps with now. Report each result to
+    /// [`Self::on_exchange`].
     pub fn take_due(&mut self, now: TimeMs) -> Vec<NodeId> {
-        let due: Vec<NodeId> = self.idle().filter(|(_, due_at)| *due_at <= now).map(|(node, _)| node).collect();
+        let due: Vec<NodeId> = self
+            .idle()
+            .filter(|(_, due_at)| *due_at <= now)
+            .map(|(node, _)| node)
+            .collect();
         for (node, source) in &mut self.sources {
             source.is_in_flight |= due.contains(node);
         }
@@ -181,9 +202,12 @@ impl TimeSources {
         self.idle().map(|(_, due_at)| due_at).min()
     }
 
-    /// Records an exchange in which `node` supplied `t2` and `t3`. `None` means that it did not respond.
+    /// Records an exchange in which `node` supplied `t2` and `t3`. `None` means that it did not
+    /// respond.
     pub fn on_exchange(&mut self, now: TimeMs, node: NodeId, exchange: Option<Exchange>) {
-        let Some(source) = self.sources.get_mut(&node) else { return };
+        let Some(source) = self.sources.get_mut(&node) else {
+            return;
+        };
         if source.is_expired(now) {
             source.link = ClockLink::new();
             source.exchanges = 0;
@@ -199,12 +223,17 @@ impl TimeSources {
         source.is_in_flight = false;
     }
 
-    /// Returns mesh time at the local time `at`, or `None` if the caller should keep its last estimate (holdover).
+    /// Returns mesh time at the local time `at`, or `None` if the caller should keep its last
+    /// estimate (holdover).
     ///
-    /// Of two clocks, the first is used. If they disagree, the last block breaks the tie, or else the last median of
-    /// three, or else the local clock. A single clock is used only if all other validators are down.
+    /// Of two clocks, the first is used. If they disagree, the last block breaks the tie, or else
+    /// the last median of three, or else the local clock. A single clock is used only if all other
+    /// validators are down.
     pub fn median(&mut self, now: TimeMs, at: TimeUs) -> Option<MedianClock> {
-        let known = self.validators.iter().filter_map(|node| Some((*node, self.estimate(*node, now, at)?)));
+        let known = self
+            .validators
+            .iter()
+            .filter_map(|node| Some((*node, self.estimate(*node, now, at)?)));
         let mut clocks: Vec<(NodeId, ClockEstimate)> = known.take(SOURCES).collect();
         let mut outliers = Vec::new();
         let estimate = match clocks[..] {
@@ -226,7 +255,8 @@ impl TimeSources {
                 clocks.sort_by(|(_, a), (_, b)| a.offset_us.total_cmp(&b.offset_us));
                 let (_, median) = *clocks.get(SOURCES / 2)?;
                 let apart = clocks.iter().filter(|(_, clock)| !agree(clock, &median));
-                outliers.extend(apart.map(|(node, clock)| (*node, clock.offset_us - median.offset_us)));
+                outliers
+                    .extend(apart.map(|(node, clock)| (*node, clock.offset_us - median.offset_us)));
                 self.voted_offset_us = median.offset_us;
                 median
             }
@@ -235,23 +265,40 @@ impl TimeSources {
     }
 
     fn are_all_down_except(&self, answering: &[NodeId], now: TimeMs) -> bool {
-        self.sources.iter().all(|(node, source)| answering.contains(node) || source.is_down(now))
+        self.sources
+            .iter()
+            .all(|(node, source)| answering.contains(node) || source.is_down(now))
     }
 
-    /// Returns the estimate of one validator's clock. It needs a full burst, because the first exchange may include
-    /// the time to connect.
+    /// Returns the estimate of one validator's clock. It needs a full burst, because the first
+    /// exchange may include the time to connect.
     fn estimate(&self, node: NodeId, now: TimeMs, at: TimeUs) -> Option<ClockEstimate> {
         if node == self.me {
             let offset_us = self.own_offset_us;
             let (skew_ppm, sigma_us, bound_us, delay_min_us) = Default::default();
-            return Some(ClockEstimate { offset_us, skew_ppm, at, sigma_us, bound_us, delay_min_us, samples: 0 });
+            return Some(ClockEstimate {
+                offset_us,
+                skew_ppm,
+                at,
+                sigma_us,
+                bound_us,
+                delay_min_us,
+                samples: 0,
+            });
         }
-        let source = self.sources.get(&node).filter(|source| !source.is_expired(now))?;
+        let source = self
+            .sources
+            .get(&node)
+            .filter(|source| !source.is_expired(now))?;
         if source.exchanges < BURST {
             return None;
         }
         let measured = source.link.estimate(at)?;
-        let HubCorrection { offset_us, skew_ppm, bound_us } = source.correction;
+        let HubCorrection {
+            offset_us,
+            skew_ppm,
+            bound_us,
+        } = source.correction;
         let drift_us = skew_ppm * now.since_ms(source.answered_at) as f64 / 1e3;
         Some(ClockEstimate {
             offset_us: measured.offset_us + offset_us + drift_us,
@@ -261,20 +308,39 @@ impl TimeSources {
         })
     }
 
-    /// Returns the polled validators that have no exchange in flight, each with its due time. Validators are polled in
-    /// order, up to the third that is not failing.
+    /// Returns the polled validators that have no exchange in flight, each with its due time.
+    /// Validators are polled in order, up to the third that is not failing.
     fn idle(&self) -> impl Iterator<Item = (NodeId, TimeMs)> {
-        let is_failing = |node: &NodeId| self.sources.get(node).is_some_and(|source| source.failing_since.is_some());
-        let last = self.validators.iter().enumerate().filter(|(_, node)| !is_failing(node)).nth(SOURCES - 1);
-        let polled = self.validators.iter().take(last.map_or(usize::MAX, |(index, _)| index.saturating_add(1)));
+        let is_failing = |node: &NodeId| {
+            self.sources
+                .get(node)
+                .is_some_and(|source| source.failing_since.is_some())
+        };
+        let last = self
+            .validators
+            .iter()
+            .enumerate()
+            .filter(|(_, node)| !is_failing(node))
+            .nth(SOURCES - 1);
+        let polled = self
+            .validators
+            .iter()
+            .take(last.map_or(usize::MAX, |(index, _)| index.saturating_add(1)));
         polled.filter_map(|node| {
-            self.sources.get(node).filter(|source| !source.is_in_flight).map(|source| (*node, source.due_at))
+            self.sources
+                .get(node)
+                .filter(|source| !source.is_in_flight)
+                .map(|source| (*node, source.due_at))
         })
     }
 }
 
 fn nearer(offset_us: f64, first: ClockEstimate, second: ClockEstimate) -> ClockEstimate {
-    if (first.offset_us - offset_us).abs() <= (second.offset_us - offset_us).abs() { first } else { second }
+    if (first.offset_us - offset_us).abs() <= (second.offset_us - offset_us).abs() {
+        first
+    } else {
+        second
+    }
 }
 
 fn agree(one: &ClockEstimate, other: &ClockEstimate) -> bool {
@@ -304,10 +370,17 @@ mod tests {
         fn new(me: u64, error_us: i64) -> Self {
             let mut sources = TimeSources::new(NodeId(me));
             sources.set_sources((1..=4).map(NodeId).collect());
-            Self { sources, error_us, now: TimeMs(0), median: None, exchanges: [0; 4] }
+            Self {
+                sources,
+                error_us,
+                now: TimeMs(0),
+                median: None,
+                exchanges: [0; 4],
+            }
         }
 
-        /// Runs for `seconds`, and returns each error that mesh time had. `None` in `clocks` is a silent validator.
+        /// Runs for `seconds`, and returns each error that mesh time had. `None` in `clocks` is a
+        /// silent validator.
         fn run(&mut self, seconds: u64, clocks: [Option<i64>; 4]) -> Vec<i64> {
             let end = self.now.plus_ms(seconds * 1_000);
             let mut errors = Vec::new();
@@ -316,8 +389,14 @@ mod tests {
                 let t1 = TimeUs(true_us + self.error_us);
                 for node in self.sources.take_due(self.now) {
                     let index = usize::try_from(node.0).unwrap() - 1;
-                    let remote = clocks[index].map(|error_us| LocalTimeUs(true_us + ONE_WAY_US + error_us));
-                    let exchange = remote.map(|t2| Exchange { t1, t2, t3: t2, t4: t1.plus_us(2 * ONE_WAY_US) });
+                    let remote =
+                        clocks[index].map(|error_us| LocalTimeUs(true_us + ONE_WAY_US + error_us));
+                    let exchange = remote.map(|t2| Exchange {
+                        t1,
+                        t2,
+                        t3: t2,
+                        t4: t1.plus_us(2 * ONE_WAY_US),
+                    });
                     self.exchanges[index] += 1;
                     self.sources.on_exchange(self.now, node, exchange);
                     if let Some(median) = self.sources.median(self.now, t1) {
@@ -341,7 +420,8 @@ mod tests {
             }
         }
 
-        /// The liar changes its clock or falls silent at will, and one honest validator may be down.
+        /// The liar changes its clock or falls silent at will, and one honest validator may be
+        /// down.
         #[test]
         fn liar_cannot_move_time_beyond_honest_clocks(
             honest in prop::array::uniform4(-50_000_i64..50_000),
@@ -366,12 +446,29 @@ mod tests {
         let own_bound_us = node.median.as_ref().unwrap().estimate.bound_us;
         for (hub, error_us) in (1..).zip(clocks) {
             let offset_us = if hub == 1 { 0.0 } else { -error_us as f64 };
-            node.sources.on_correction(NodeId(hub), HubCorrection { offset_us, skew_ppm: 0.0, bound_us: 4_000.0 });
+            node.sources.on_correction(
+                NodeId(hub),
+                HubCorrection {
+                    offset_us,
+                    skew_ppm: 0.0,
+                    bound_us: 4_000.0,
+                },
+            );
         }
-        assert!(node.run(10, clocks.map(Some)).iter().all(|error_us| *error_us == 0));
+        assert!(
+            node.run(10, clocks.map(Some))
+                .iter()
+                .all(|error_us| *error_us == 0)
+        );
         let median = node.median.unwrap();
-        assert!((median.estimate.bound_us - own_bound_us - 4_000.0).abs() < 500.0, "{median:?}");
-        assert!(matches!(median.outliers[..], [(NodeId(1), _)]), "{median:?}");
+        assert!(
+            (median.estimate.bound_us - own_bound_us - 4_000.0).abs() < 500.0,
+            "{median:?}"
+        );
+        assert!(
+            matches!(median.outliers[..], [(NodeId(1), _)]),
+            "{median:?}"
+        );
     }
 
     #[test]
@@ -382,7 +479,10 @@ mod tests {
         node.sources.set_sources((1..=4).map(NodeId).collect());
         assert_eq!(node.sources.median(node.now, TimeUs(0)), None);
         let errors = node.run(2, [HOUR_US, 700, 700, 700].map(Some));
-        assert!(!errors.is_empty() && errors.iter().all(|error_us| *error_us == 700), "{errors:?}");
+        assert!(
+            !errors.is_empty() && errors.iter().all(|error_us| *error_us == 700),
+            "{errors:?}"
+        );
     }
 
     #[test]
@@ -390,7 +490,10 @@ mod tests {
         let mut node = Node::new(1, HOUR_US);
         node.run(2, [HOUR_US, 0, 0, 0].map(Some));
         let errors = node.run(60, [Some(HOUR_US), Some(0), None, None]);
-        assert!(!errors.is_empty() && errors.iter().all(|error_us| *error_us == 0), "{errors:?}");
+        assert!(
+            !errors.is_empty() && errors.iter().all(|error_us| *error_us == 0),
+            "{errors:?}"
+        );
     }
 
     #[test]
@@ -402,7 +505,10 @@ mod tests {
             node.sources.on_local_step(node.error_us);
             node.sources.set_sources((1..=4).map(NodeId).collect());
             let errors = node.run(2, [Some(0); 4]);
-            assert!(!errors.is_empty() && errors.iter().all(|error_us| *error_us == 0), "{errors:?}");
+            assert!(
+                !errors.is_empty() && errors.iter().all(|error_us| *error_us == 0),
+                "{errors:?}"
+            );
         }
     }
 
@@ -411,11 +517,20 @@ mod tests {
         let mut node = Node::new(2, 0);
         let t1 = TimeUs(100 * HOUR_US - 300_000);
         let t2 = LocalTimeUs(t1.0 + 200_000);
-        let exchange = Exchange { t1, t2, t3: t2, t4: TimeUs(t2.0 + ONE_WAY_US) };
-        node.sources.on_exchange(node.now, NodeId(1), Some(exchange));
+        let exchange = Exchange {
+            t1,
+            t2,
+            t3: t2,
+            t4: TimeUs(t2.0 + ONE_WAY_US),
+        };
+        node.sources
+            .on_exchange(node.now, NodeId(1), Some(exchange));
         assert_eq!(node.sources.median(node.now, t1), None);
         let errors = node.run(2, [Some(0), Some(0), None, None]);
-        assert!(!errors.is_empty() && errors.iter().all(|error_us| error_us.abs() < 1_000), "{errors:?}");
+        assert!(
+            !errors.is_empty() && errors.iter().all(|error_us| error_us.abs() < 1_000),
+            "{errors:?}"
+        );
     }
 
     #[test]
@@ -430,7 +545,11 @@ mod tests {
         let mut node = Node::new(9, 0);
         let all = [10_000, 20_000, 30_000, 40_000].map(Some);
         node.run(600, all);
-        assert!(node.exchanges[0] < 130 && node.exchanges[3] == 0, "{:?}", node.exchanges);
+        assert!(
+            node.exchanges[0] < 130 && node.exchanges[3] == 0,
+            "{:?}",
+            node.exchanges
+        );
         let mut errors = node.run(40, [None, all[1], all[2], all[3]]);
         errors.extend(node.run(5, all));
         errors.dedup();

@@ -1,7 +1,8 @@
 //! Growth limit for lead times.
 //!
-//! An agent's lead time grows by at most 50 % from one event to the next, unless two consecutive events call for a
-//! larger increase. This stops one outlier or forged sample from delaying all agents.
+//! An agent's lead time grows by at most 50 % from one event to the next, unless two consecutive
+//! events call for a larger increase. This stops one outlier or forged sample from delaying all
+//! agents.
 
 /// Maximum factor by which a lead time grows after a single event.
 const MAX_GROWTH: f64 = 1.5;
@@ -14,8 +15,8 @@ pub struct LeadTimeLimiter {
 }
 
 impl LeadTimeLimiter {
-    /// Applies the growth limit to `wanted_us` and returns the resulting lead time. Both values assume a work weight of
-    /// zero.
+    /// Applies the growth limit to `wanted_us` and returns the resulting lead time. Both values
+    /// assume a work weight of zero.
     pub fn grant(&mut self, wanted_us: f64) -> f64 {
         if !wanted_us.is_finite() || wanted_us < 0.0 {
             return self.granted_us;
@@ -35,7 +36,8 @@ mod tests {
     #[test]
     fn sudden_increase_is_capped_until_confirmed() {
         let mut growth = LeadTimeLimiter::default();
-        let granted = [100.0, 140.0, 900.0, 900.0, 100.0, 900.0, 120.0].map(|wanted| growth.grant(wanted));
+        let granted =
+            [100.0, 140.0, 900.0, 900.0, 100.0, 900.0, 120.0].map(|wanted| growth.grant(wanted));
         assert_eq!(granted, [100.0, 140.0, 210.0, 900.0, 100.0, 150.0, 120.0]);
     }
 

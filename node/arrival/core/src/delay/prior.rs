@@ -19,21 +19,44 @@ pub struct ClassPrior {
     pub lead_max_us: f64,
 }
 
-/// Maximum lead time for a non-human agent. Beyond this limit, it is better to let one agent be late than to delay the
-/// event for all agents.
+/// Maximum lead time for a non-human agent. Beyond this limit, it is better to let one agent be
+/// late than to delay the event for all agents.
 pub const MAX_LEAD_US: f64 = 6_000_000.0;
 /// Maximum lead time for human agents. They take part only on request and may need minutes.
 const HUMAN_LEAD_MAX_US: f64 = 600_000_000.0;
 /// Weight of the prior distribution, as an equivalent number of samples.
 const TAIL_WEIGHT: f64 = 50.0;
-/// Quantiles of the normalised latency (see `ClassTail`) for stable links with log-normal processing time.
-const STABLE_TAIL: [(f64, f64); 6] = [(0.5, 0.05), (0.9, 1.0), (0.95, 1.4), (0.99, 2.6), (0.995, 3.5), (1.0, 8.0)];
-/// Quantiles of the normalised processing time. The model is log-normal with a sigma of 0.15 to 0.3, and 0.3 % of runs
-/// take up to four times as long. The normalisation uses a spread estimated from twenty samples.
-const WORK_TAIL: [(f64, f64); 6] = [(0.5, 0.05), (0.9, 1.0), (0.95, 1.45), (0.99, 2.6), (0.998, 4.8), (1.0, 16.0)];
-/// Quantiles of the normalised latency in the Seattle data set (1,486 links between personal devices, windows of 64
-/// samples).
-const JITTERY_TAIL: [(f64, f64); 6] = [(0.5, 0.05), (0.9, 1.05), (0.95, 1.5), (0.99, 3.1), (0.995, 4.5), (1.0, 20.0)];
+/// Quantiles of the normalised latency (see `ClassTail`) for stable links with log-normal
+/// processing time.
+const STABLE_TAIL: [(f64, f64); 6] = [
+    (0.5, 0.05),
+    (0.9, 1.0),
+    (0.95, 1.4),
+    (0.99, 2.6),
+    (0.995, 3.5),
+    (1.0, 8.0),
+];
+/// Quantiles of the normalised processing time. The model is log-normal with a sigma of 0.15 to
+/// 0.3, and 0.3 % of runs take up to four times as long. The normalisation uses a spread estimated
+/// from twenty samples.
+const WORK_TAIL: [(f64, f64); 6] = [
+    (0.5, 0.05),
+    (0.9, 1.0),
+    (0.95, 1.45),
+    (0.99, 2.6),
+    (0.998, 4.8),
+    (1.0, 16.0),
+];
+/// Quantiles of the normalised latency in the Seattle data set (1,486 links between personal
+/// devices, windows of 64 samples).
+const JITTERY_TAIL: [(f64, f64); 6] = [
+    (0.5, 0.05),
+    (0.9, 1.05),
+    (0.95, 1.5),
+    (0.99, 3.1),
+    (0.995, 4.5),
+    (1.0, 20.0),
+];
 
 impl ClassPrior {
     /// Returns the prior for `class`.
@@ -46,8 +69,18 @@ impl ClassPrior {
             AgentClass::E => (110_000.0, 200_000.0, 80_000.0, 50_000.0),
             AgentClass::F => (50_000.0, 50_000.0, 8_000_000.0, 20_000_000.0),
         };
-        let lead_max_us = if matches!(class, AgentClass::F) { HUMAN_LEAD_MAX_US } else { MAX_LEAD_US };
-        Self { delay_us, delay_spread_us, work_us, work_spread_us, lead_max_us }
+        let lead_max_us = if matches!(class, AgentClass::F) {
+            HUMAN_LEAD_MAX_US
+        } else {
+            MAX_LEAD_US
+        };
+        Self {
+            delay_us,
+            delay_spread_us,
+            work_us,
+            work_spread_us,
+            lead_max_us,
+        }
     }
 
     /// Returns the prior distribution of processing times: log-normal with rare pauses.

@@ -9,8 +9,8 @@ pub const RING_LEN: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub struct QuantileRing {
     ring: VecDeque<f64>,
-    /// The same values in ascending order. With 64 values, a sorted insert is cheaper than selecting a quantile on each
-    /// query.
+    /// The same values in ascending order. With 64 values, a sorted insert is cheaper than
+    /// selecting a quantile on each query.
     sorted: Vec<f64>,
     refused: u64,
 }
@@ -21,7 +21,8 @@ impl QuantileRing {
         Self::default()
     }
 
-    /// Adds a value, evicting the oldest if the window is full. Returns `false` if the value is not finite.
+    /// Adds a value, evicting the oldest if the window is full. Returns `false` if the value is not
+    /// finite.
     pub fn push(&mut self, value: f64) -> bool {
         if !value.is_finite() {
             self.refused = self.refused.saturating_add(1);
@@ -38,7 +39,9 @@ impl QuantileRing {
 
     /// Removes the oldest value.
     pub fn drop_oldest(&mut self) {
-        let Some(oldest) = self.ring.pop_front() else { return };
+        let Some(oldest) = self.ring.pop_front() else {
+            return;
+        };
         let place = self.rank_of(oldest);
         if place < self.sorted.len() {
             self.sorted.remove(place);
@@ -47,7 +50,8 @@ impl QuantileRing {
 
     /// Returns the number of stored values less than `value`.
     fn rank_of(&self, value: f64) -> usize {
-        self.sorted.partition_point(|other| other.total_cmp(&value).is_lt())
+        self.sorted
+            .partition_point(|other| other.total_cmp(&value).is_lt())
     }
 
     /// Returns the number of stored values.
@@ -81,9 +85,13 @@ pub(crate) fn quantile(sorted: &[f64], p: f64) -> Option<f64> {
     quantile_of(sorted.len(), |index| sorted.get(index).copied(), p)
 }
 
-/// Returns the interpolated quantile `p` of a sorted sequence of length `len`. `value_of` returns the value at an
-/// index.
-pub(crate) fn quantile_of(len: usize, value_of: impl Fn(usize) -> Option<f64>, p: f64) -> Option<f64> {
+/// Returns the interpolated quantile `p` of a sorted sequence of length `len`. `value_of` returns
+/// the value at an index.
+pub(crate) fn quantile_of(
+    len: usize,
+    value_of: impl Fn(usize) -> Option<f64>,
+    p: f64,
+) -> Option<f64> {
     let last = len.checked_sub(1)?;
     let position = p.clamp(0.0, 1.0) * last as f64;
     let below = position.floor();
@@ -101,13 +109,25 @@ mod tests {
         let mut ring = QuantileRing::new();
         let mut bits = 7_u64;
         for turn in 0..1_000 {
-            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            bits = bits
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             // Many values are duplicates, and some are negative or tiny.
-            let value = [(bits >> 60) as f64, -((bits >> 58) as f64), f64::MIN_POSITIVE, -0.0][turn % 4];
+            let value = [
+                (bits >> 60) as f64,
+                -((bits >> 58) as f64),
+                f64::MIN_POSITIVE,
+                -0.0,
+            ][turn % 4];
             assert!(ring.push(value) && !ring.push(f64::NAN));
             let mut sorted: Vec<f64> = ring.iter().collect();
             sorted.sort_unstable_by(f64::total_cmp);
-            let in_bits = |figures: &[f64]| figures.iter().map(|value_of| value_of.to_bits()).collect::<Vec<_>>();
+            let in_bits = |figures: &[f64]| {
+                figures
+                    .iter()
+                    .map(|value_of| value_of.to_bits())
+                    .collect::<Vec<_>>()
+            };
             assert_eq!(in_bits(ring.sorted()), in_bits(&sorted));
         }
         assert_eq!((ring.len(), ring.refused()), (RING_LEN, 1_000));

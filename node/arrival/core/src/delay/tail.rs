@@ -1,21 +1,22 @@
 //! Tail latency distribution of one agent class, pooled over the agents of one cluster.
 //!
-//! The distribution is a mergeable histogram with logarithmic buckets and exponential decay. Each sample is normalised
-//! with its own agent's statistics: z = (latency - median) / spread.
+//! The distribution is a mergeable histogram with logarithmic buckets and exponential decay. Each
+//! sample is normalised with its own agent's statistics: z = (latency - median) / spread.
 
 use std::sync::OnceLock;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
-/// Number of buckets. The first holds values up to `LOWEST_Z`, and each further edge is 10 % above the previous one.
+/// Number of buckets. The first holds values up to `LOWEST_Z`, and each further edge is 10 % above
+/// the previous one.
 pub const TAIL_BUCKETS: usize = 128;
 const LOWEST_Z: f64 = 0.05;
 const GROWTH: f64 = 1.1;
 /// Decay factor applied to all bucket weights after each event.
 const DECAY: f64 = 0.99;
 
-/// Histogram of normalised latencies z = (latency - median) / spread, with decaying weights. Bucket edges are 10 %
-/// apart, and quantiles are interpolated between them.
+/// Histogram of normalised latencies z = (latency - median) / spread, with decaying weights. Bucket
+/// edges are 10 % apart, and quantiles are interpolated between them.
 #[derive(Clone, Debug, PartialEq, BorshSerialize, BorshDeserialize)]
 pub struct ClassTail {
     weights: Vec<f64>,
@@ -23,7 +24,9 @@ pub struct ClassTail {
 
 impl Default for ClassTail {
     fn default() -> Self {
-        Self { weights: vec![0.0; TAIL_BUCKETS] }
+        Self {
+            weights: vec![0.0; TAIL_BUCKETS],
+        }
     }
 }
 
@@ -32,8 +35,8 @@ impl ClassTail {
         Self::default()
     }
 
-    /// Creates a tail from known `(probability, z)` quantiles, with a total weight of `weight` samples. Interpolates
-    /// log-linearly between the points.
+    /// Creates a tail from known `(probability, z)` quantiles, with a total weight of `weight`
+    /// samples. Interpolates log-linearly between the points.
     pub fn from_quantiles(points: &[(f64, f64)], weight: f64) -> Self {
         let mut tail = Self::new();
         let steps = 1_000_u32;
@@ -48,8 +51,15 @@ impl ClassTail {
                 }
                 below = *point;
             }
-            let share = if above.0 > below.0 { ((p - below.0) / (above.0 - below.0)).clamp(0.0, 1.0) } else { 1.0 };
-            tail.add(below.1 * (above.1 / below.1).powf(share), weight / f64::from(steps));
+            let share = if above.0 > below.0 {
+                ((p - below.0) / (above.0 - below.0)).clamp(0.0, 1.0)
+            } else {
+                1.0
+            };
+            tail.add(
+                below.1 * (above.1 / below.1).powf(share),
+                weight / f64::from(steps),
+            );
         }
         tail
     }
@@ -101,8 +111,8 @@ impl ClassTail {
     }
 }
 
-/// Cumulative distribution of a [`ClassTail`]. It is precomputed because a cluster lead makes hundreds of queries per
-/// update.
+/// Cumulative distribution of a [`ClassTail`]. It is precomputed because a cluster lead makes
+/// hundreds of queries per update.
 #[derive(Clone, Debug)]
 pub struct TailReading {
     cumulative: [f64; TAIL_BUCKETS],
@@ -115,15 +125,27 @@ impl TailReading {
         if total <= 0.0 {
             return 0.0;
         }
-        // Find the first bucket at which the cumulative weight reaches `wanted`. Requiring a positive weight skips
-        // empty buckets.
+        // Find the first bucket at which the cumulative weight reaches `wanted`. Requiring a
+        // positive weight skips empty buckets.
         let wanted = (p.clamp(0.0, 1.0) * total).min(total);
-        let index = self.cumulative.partition_point(|sum| *sum < wanted || *sum <= 0.0);
-        let before = |list: &[f64]| index.checked_sub(1).and_then(|last| list.get(last)).copied().unwrap_or(0.0);
+        let index = self
+            .cumulative
+            .partition_point(|sum| *sum < wanted || *sum <= 0.0);
+        let before = |list: &[f64]| {
+            index
+                .checked_sub(1)
+                .and_then(|last| list.get(last))
+                .copied()
+                .unwrap_or(0.0)
+        };
         let below = before(&self.cumulative);
         let low = before(edges());
         let inside = self.cumulative.get(index).copied().unwrap_or(total) - below;
-        let share = if inside > 0.0 { ((wanted - below) / inside).clamp(0.0, 1.0) } else { 1.0 };
+        let share = if inside > 0.0 {
+            ((wanted - below) / inside).clamp(0.0, 1.0)
+        } else {
+            1.0
+        };
         low + (upper_edge(index) - low) * share
     }
 
@@ -134,8 +156,16 @@ impl TailReading {
             return 0.0;
         }
         let index = edges().partition_point(|edge| *edge <= z);
-        let Some(upto) = self.cumulative.get(index) else { return 1.0 };
-        let before = |list: &[f64]| index.checked_sub(1).and_then(|last| list.get(last)).copied().unwrap_or(0.0);
+        let Some(upto) = self.cumulative.get(index) else {
+            return 1.0;
+        };
+        let before = |list: &[f64]| {
+            index
+                .checked_sub(1)
+                .and_then(|last| list.get(last))
+                .copied()
+                .unwrap_or(0.0)
+        };
         let below = before(&self.cumulative);
         let low = before(edges());
         let inside = ((z - low) / (upper_edge(index) - low)).clamp(0.0, 1.0);
@@ -159,9 +189,13 @@ fn upper_edge(index: usize) -> f64 {
     edges().get(index).copied().unwrap_or(f64::MAX)
 }
 
-/// Returns the upper edges of all buckets. They are cached because `powi` is too slow for thousands of queries per
-/// second.
+/// Returns the upper edges of all buckets. They are cached because `powi` is too slow for thousands
+/// of queries per second.
 fn edges() -> &'static [f64; TAIL_BUCKETS] {
     static EDGES: OnceLock<[f64; TAIL_BUCKETS]> = OnceLock::new();
-    EDGES.get_or_init(|| std::array::from_fn(|index| LOWEST_Z * GROWTH.powi(i32::try_from(index).unwrap_or(i32::MAX))))
+    EDGES.get_or_init(|| {
+        std::array::from_fn(|index| {
+            LOWEST_Z * GROWTH.powi(i32::try_from(index).unwrap_or(i32::MAX))
+        })
+    })
 }

@@ -28,8 +28,8 @@ pub(super) struct AgentProgress {
 }
 
 impl AgentProgress {
-    /// Records an answer, and returns whether it was new. Answers may be lost, repeated or reordered, so the stage only
-    /// advances.
+    /// Records an answer, and returns whether it was new. Answers may be lost, repeated or
+    /// reordered, so the stage only advances.
     pub(super) fn record(&mut self, now: MeshTimeUs, body: &AnswerBody) -> bool {
         let before = self.clone();
         match body {
@@ -39,14 +39,25 @@ impl AgentProgress {
                 self.armed.get_or_insert(*armed);
                 self.advance(Stage::Prepared);
             }
-            AnswerBody::Released { released, is_running, clock_bound_us, .. } => {
+            AnswerBody::Released {
+                released,
+                is_running,
+                clock_bound_us,
+                ..
+            } => {
                 self.released.get_or_insert((*released, now));
                 self.clock_bound_us = self.clock_bound_us.max(*clock_bound_us);
-                self.advance(if *is_running { Stage::Started } else { Stage::Finished });
+                self.advance(if *is_running {
+                    Stage::Started
+                } else {
+                    Stage::Finished
+                });
             }
             AnswerBody::Finished { .. } => self.advance(Stage::Finished),
             AnswerBody::Missed { miss, .. } => self.note_miss(miss.reason, &miss.text),
-            AnswerBody::Conflict { kind, .. } => self.note_miss(MissReason::Conflict, &kind.to_string()),
+            AnswerBody::Conflict { kind, .. } => {
+                self.note_miss(MissReason::Conflict, &kind.to_string())
+            }
             AnswerBody::GaveUp { .. } => self.ended = true,
         }
         *self != before
@@ -54,21 +65,25 @@ impl AgentProgress {
 
     /// Returns an attached agent's start time minus `target`.
     ///
-    /// A start far in the future, or long before the target time, comes from a host whose mesh time is wrong. The
-    /// program did start, but nobody knows when.
+    /// A start far in the future, or long before the target time, comes from a host whose mesh time
+    /// is wrong. The program did start, but nobody knows when.
     pub(super) fn start_error_us(&self, target: LocalTimeUs) -> Option<i64> {
         let (claimed, heard) = self.released?;
         let plausible = target.minus_us(MAX_OUTSIDE_US).0..=heard.plus_us(MAX_OUTSIDE_US).0;
-        plausible.contains(&claimed.0).then(|| claimed.since_us(target))
+        plausible
+            .contains(&claimed.0)
+            .then(|| claimed.since_us(target))
     }
 
     fn advance(&mut self, stage: Stage) {
-        let has_failed = self.has_missed(MissReason::Failed) || self.has_missed(MissReason::Conflict);
+        let has_failed =
+            self.has_missed(MissReason::Failed) || self.has_missed(MissReason::Conflict);
         if stage <= self.stage || stage == Stage::Finished && has_failed {
             return;
         }
         self.stage = stage;
-        // A start refutes every earlier miss, except for a failure or conflict whose report overtook it.
+        // A start refutes every earlier miss, except for a failure or conflict whose report
+        // overtook it.
         if self.has_started() && !has_failed {
             self.miss = None;
         }
@@ -78,7 +93,11 @@ impl AgentProgress {
         if self.is_final() {
             return;
         }
-        let reason = if self.has_started() && reason.rules_out_start() { MissReason::Failed } else { reason };
+        let reason = if self.has_started() && reason.rules_out_start() {
+            MissReason::Failed
+        } else {
+            reason
+        };
         self.miss = Some(Miss::new(reason, text));
         self.ended = true;
     }
@@ -91,13 +110,15 @@ impl AgentProgress {
         self.miss.as_ref().is_some_and(|miss| miss.reason == reason)
     }
 
-    /// Returns whether the agent has reported its end. A host that reports "no answer" may still hear from the program.
+    /// Returns whether the agent has reported its end. A host that reports "no answer" may still
+    /// hear from the program.
     pub(super) fn is_final(&self) -> bool {
-        self.stage == Stage::Finished || self.miss.is_some() && !self.has_missed(MissReason::NoAnswer)
+        self.stage == Stage::Finished
+            || self.miss.is_some() && !self.has_missed(MissReason::NoAnswer)
     }
 
-    /// Returns whether the agent may release: it was ARMED by the target time on its own clock and has not given up or
-    /// reported a conflict.
+    /// Returns whether the agent may release: it was ARMED by the target time on its own clock and
+    /// has not given up or reported a conflict.
     pub(super) fn holds(&self) -> bool {
         !self.ended && self.armed.is_some_and(|armed| armed <= self.target)
     }

@@ -18,13 +18,21 @@ pub struct Agreement {
 }
 
 impl Agreement {
-    /// Computes the agreement from each answer and its count. `enrolled` is the number of agents asked.
+    /// Computes the agreement from each answer and its count. `enrolled` is the number of agents
+    /// asked.
     pub fn of(answers: &[(String, u64)], enrolled: u64) -> Self {
-        let total = answers.iter().fold(0_u64, |sum, (_, count)| sum.saturating_add(*count));
-        let most = answers.iter().max_by(|a, b| a.1.cmp(&b.1).then_with(|| b.0.cmp(&a.0)));
+        let total = answers
+            .iter()
+            .fold(0_u64, |sum, (_, count)| sum.saturating_add(*count));
+        let most = answers
+            .iter()
+            .max_by(|a, b| a.1.cmp(&b.1).then_with(|| b.0.cmp(&a.0)));
         let agreeing = most.map_or(0, |(_, count)| *count);
         let differing = total.saturating_sub(agreeing);
-        let share = differing.saturating_mul(1_000_000).checked_div(total).unwrap_or(0);
+        let share = differing
+            .saturating_mul(1_000_000)
+            .checked_div(total)
+            .unwrap_or(0);
         Self {
             majority: most.map(|(answer, _)| answer.clone()),
             agreeing,

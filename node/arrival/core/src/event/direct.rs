@@ -1,8 +1,9 @@
 //! The orchestrator's direct line to the hosts of attached agents.
 //!
-//! Replacing a coordinator or a cluster lead takes longer than the usual lead time, and no standby can act for a
-//! program. The orchestrator therefore also sends an action straight to these hosts, which send it a copy of their
-//! answers. A host keeps one slot per agent, however the action arrives.
+//! Replacing a coordinator or a cluster lead takes longer than the usual lead time, and no standby
+//! can act for a program. The orchestrator therefore also sends an action straight to these hosts,
+//! which send it a copy of their answers. A host keeps one slot per agent, however the action
+//! arrives.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +23,11 @@ use super::spec::{Event, SignedEvent, class_index};
 
 /// An action with programs on more hosts uses only the tree.
 pub const MAX_DIRECT_HOSTS: usize = 256;
-/// Hosts are asked for outstanding answers this long after the target time, and then at doubling intervals.
+/// Hosts are asked for outstanding answers this long after the target time, and then at doubling
+/// intervals.
 const FIRST_REMINDER_US: i64 = 800_000;
-/// With a minimum, hosts repeat their answers this long before the target time. A host that has gone offline since its
-/// programs got ready then does not count.
+/// With a minimum, hosts repeat their answers this long before the target time. A host that has
+/// gone offline since its programs got ready then does not count.
 const ROLL_CALL_US: i64 = MINIMUM_CHECK_US + 1_500_000;
 
 /// What the orchestrator has decided about an action.
@@ -65,7 +67,10 @@ struct HostLine {
 impl HostLine {
     /// Returns the agents that have not reported their end, with their stages.
     fn open(&self) -> impl Iterator<Item = (AgentId, Stage)> {
-        let open = self.programs.iter().filter(|(_, program)| !program.progress.is_final());
+        let open = self
+            .programs
+            .iter()
+            .filter(|(_, program)| !program.progress.is_final());
         open.map(|(agent, program)| (*agent, program.progress.stage))
     }
 
@@ -74,13 +79,23 @@ impl HostLine {
     }
 
     fn has_confirmed(&self, decision: Decision) -> bool {
-        decision == Decision::Prepare && self.is_present && self.open().all(|(_, stage)| stage > Stage::Selected)
+        decision == Decision::Prepare
+            && self.is_present
+            && self.open().all(|(_, stage)| stage > Stage::Selected)
     }
 
     /// Builds an order for the open agents that have not passed stage `up_to`.
     fn order(&self, event: &SignedEvent, decision: Decision, up_to: Stage) -> DirectOrder {
-        let agents = self.open().filter(|(_, stage)| *stage <= up_to).map(|(agent, _)| agent).collect();
-        DirectOrder { event: event.clone(), agents, decision }
+        let agents = self
+            .open()
+            .filter(|(_, stage)| *stage <= up_to)
+            .map(|(agent, _)| agent)
+            .collect();
+        DirectOrder {
+            event: event.clone(),
+            agents,
+            decision,
+        }
     }
 }
 
@@ -97,26 +112,54 @@ pub(super) struct DirectLines {
 impl DirectLines {
     pub(super) fn new(now: MeshTimeUs, event: &Event, programs: &[AgentLink]) -> Self {
         let target = event.target;
-        let roll_call = Some(target.minus_us(ROLL_CALL_US)).filter(|at| event.minimum > 0 && *at > now);
+        let roll_call =
+            Some(target.minus_us(ROLL_CALL_US)).filter(|at| event.minimum > 0 && *at > now);
         let mut hosts: BTreeMap<NodeId, HostLine> = BTreeMap::new();
         for link in programs {
-            let new_line =
-                || HostLine { programs: BTreeMap::new(), resend: ResendTimer::new(now, target), is_present: true };
-            let progress = AgentProgress { target: LocalTimeUs(target.0), ..AgentProgress::default() };
-            let program = Program { class: link.class, progress };
-            hosts.entry(link.host).or_insert_with(new_line).programs.insert(link.agent, program);
+            let new_line = || HostLine {
+                programs: BTreeMap::new(),
+                resend: ResendTimer::new(now, target),
+                is_present: true,
+            };
+            let progress = AgentProgress {
+                target: LocalTimeUs(target.0),
+                ..AgentProgress::default()
+            };
+            let program = Program {
+                class: link.class,
+                progress,
+            };
+            hosts
+                .entry(link.host)
+                .or_insert_with(new_line)
+                .programs
+                .insert(link.agent, program);
         }
-        Self { target, hosts, decision: Decision::Prepare, roll_call, next_reminder: target.plus_us(FIRST_REMINDER_US) }
+        Self {
+            target,
+            hosts,
+            decision: Decision::Prepare,
+            roll_call,
+            next_reminder: target.plus_us(FIRST_REMINDER_US),
+        }
     }
 
     /// Records a decision, and returns the orders that announce it.
-    pub(super) fn decide(&mut self, event: &SignedEvent, decision: Decision) -> Vec<(NodeId, DirectOrder)> {
+    pub(super) fn decide(
+        &mut self,
+        event: &SignedEvent,
+        decision: Decision,
+    ) -> Vec<(NodeId, DirectOrder)> {
         self.decision = decision;
         self.orders(event, self.listed_up_to())
     }
 
     /// Returns the retransmissions that are due.
-    pub(super) fn resend(&mut self, now: MeshTimeUs, event: &SignedEvent) -> Vec<(NodeId, DirectOrder)> {
+    pub(super) fn resend(
+        &mut self,
+        now: MeshTimeUs,
+        event: &SignedEvent,
+    ) -> Vec<(NodeId, DirectOrder)> {
         if self.roll_call.take_if(|at| *at <= now).is_some() {
             for line in self.hosts.values_mut() {
                 line.is_present = false;
@@ -148,37 +191,61 @@ impl DirectLines {
 
     /// A go comes just before the target time, when hosts should not be busy repeating answers.
     fn listed_up_to(&self) -> Stage {
-        if self.decision == Decision::Go { Stage::Selected } else { Stage::Started }
+        if self.decision == Decision::Go {
+            Stage::Selected
+        } else {
+            Stage::Started
+        }
     }
 
     fn orders(&self, event: &SignedEvent, up_to: Stage) -> Vec<(NodeId, DirectOrder)> {
         let open = self.hosts.iter().filter(|(_, line)| line.is_open());
-        open.map(|(host, line)| (*host, line.order(event, self.decision, up_to))).collect()
+        open.map(|(host, line)| (*host, line.order(event, self.decision, up_to)))
+            .collect()
     }
 
     pub(super) fn next_wakeup(&self) -> Option<MeshTimeUs> {
-        let due = |line: &HostLine| line.resend.due(line.has_confirmed(self.decision)).unwrap_or(self.next_reminder);
-        self.hosts.values().filter(|line| line.is_open()).map(due).chain(self.roll_call).min()
+        let due = |line: &HostLine| {
+            line.resend
+                .due(line.has_confirmed(self.decision))
+                .unwrap_or(self.next_reminder)
+        };
+        self.hosts
+            .values()
+            .filter(|line| line.is_open())
+            .map(due)
+            .chain(self.roll_call)
+            .min()
     }
 
     /// Records an answer about one of the sender's own agents. Returns whether it was new.
     pub(super) fn record(&mut self, now: MeshTimeUs, host: NodeId, answer: &AgentAnswer) -> bool {
-        let Some(line) = self.hosts.get_mut(&host) else { return false };
+        let Some(line) = self.hosts.get_mut(&host) else {
+            return false;
+        };
         line.is_present = true;
         let program = line.programs.get_mut(&answer.agent);
         program.is_some_and(|program| program.progress.record(now, &answer.body))
     }
 
     fn progress(&self) -> impl Iterator<Item = &AgentProgress> {
-        self.hosts.values().flat_map(|line| line.programs.values()).map(|program| &program.progress)
+        self.hosts
+            .values()
+            .flat_map(|line| line.programs.values())
+            .map(|program| &program.progress)
     }
 
     /// Returns the number of ready agents among the `enrolled` ones, given the tree's count.
     pub(super) fn ready(&self, enrolled: u64, by_tree: u32) -> u32 {
-        let present = self.hosts.values().filter(|line| line.is_present).flat_map(|line| line.programs.values());
+        let present = self
+            .hosts
+            .values()
+            .filter(|line| line.is_present)
+            .flat_map(|line| line.programs.values());
         let ready = present.filter(|program| program.progress.holds()).count();
         let ready = u32::try_from(ready).unwrap_or(u32::MAX);
-        // The tree also counts programs that would get no go, because their hosts do not answer on the direct line.
+        // The tree also counts programs that would get no go, because their hosts do not answer on
+        // the direct line.
         let others = enrolled.saturating_sub(self.progress().count() as u64);
         let most = ready.saturating_add(u32::try_from(others).unwrap_or(u32::MAX));
         by_tree.clamp(ready, most)
@@ -187,7 +254,8 @@ impl DirectLines {
     /// Returns whether a program is known to be preparing, ready or running.
     pub(super) fn is_busy(&self) -> bool {
         let busy = Stage::Received..Stage::Finished;
-        self.progress().any(|progress| busy.contains(&progress.stage) && progress.miss.is_none())
+        self.progress()
+            .any(|progress| busy.contains(&progress.stage) && progress.miss.is_none())
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -199,8 +267,13 @@ impl DirectLines {
         let mut added = Vec::new();
         for (agent, program) in self.hosts.values().flat_map(|line| &line.programs) {
             let outcome = program.outcome(*agent);
-            let index = tally.outcomes.binary_search_by_key(agent, |known| known.agent).ok();
-            let is_counted = index.and_then(|index| tally.outcomes.get(index)).is_some_and(AgentOutcome::has_started);
+            let index = tally
+                .outcomes
+                .binary_search_by_key(agent, |known| known.agent)
+                .ok();
+            let is_counted = index
+                .and_then(|index| tally.outcomes.get(index))
+                .is_some_and(AgentOutcome::has_started);
             if outcome.has_started() && !is_counted {
                 program.count_start(outcome.start_error_us, tally);
             }
@@ -232,7 +305,9 @@ impl Program {
     fn count_start(&self, error_us: Option<i64>, tally: &mut Tally) {
         tally.clock_bound_us = tally.clock_bound_us.max(self.progress.clock_bound_us);
         let counts = tally.classes.get_mut(class_index(self.class));
-        let Some(counts) = counts.filter(|counts| counts.transit > 0) else { return };
+        let Some(counts) = counts.filter(|counts| counts.transit > 0) else {
+            return;
+        };
         counts.transit = counts.transit.saturating_sub(1);
         counts.released = counts.released.saturating_add(1);
         if let Some(error_us) = error_us {
@@ -243,7 +318,13 @@ impl Program {
 
 /// Orders two accounts of one agent by how much they know.
 fn certainty(outcome: &AgentOutcome) -> (Stage, Option<bool>) {
-    (outcome.stage, outcome.miss.as_ref().map(|miss| miss.reason != MissReason::NoAnswer))
+    (
+        outcome.stage,
+        outcome
+            .miss
+            .as_ref()
+            .map(|miss| miss.reason != MissReason::NoAnswer),
+    )
 }
 
 #[cfg(test)]
@@ -252,7 +333,12 @@ mod tests {
     use crate::event::{AnswerBody, EventKind, Strategy};
 
     const T: MeshTimeUs = MeshTimeUs(5_000_000);
-    const LINK: AgentLink = AgentLink { agent: AgentId(1), host: NodeId(1), class: AgentClass::A, capabilities: 0 };
+    const LINK: AgentLink = AgentLink {
+        agent: AgentId(1),
+        host: NodeId(1),
+        class: AgentClass::A,
+        capabilities: 0,
+    };
 
     fn open() -> (DirectLines, Event) {
         let event = EventKind::Broadcast.event(Strategy::Hold, T, Vec::new(), &[0; 32]);
@@ -268,11 +354,32 @@ mod tests {
     fn later_answers_correct_a_row_and_its_start_counts_once() {
         let (mut lines, Event { id: event, .. }) = open();
         let released = LocalTimeUs(T.0);
-        let started = AnswerBody::Released { event, released, late: false, is_running: true, clock_bound_us: None };
-        let silent = AnswerBody::Missed { event, miss: MissReason::NoAnswer.into() };
+        let started = AnswerBody::Released {
+            event,
+            released,
+            late: false,
+            is_running: true,
+            clock_bound_us: None,
+        };
+        let silent = AnswerBody::Missed {
+            event,
+            miss: MissReason::NoAnswer.into(),
+        };
         let mut tally = Tally::all_transit(&[2; 6]);
-        for (body, has_miss) in [(started, false), (silent, true), (AnswerBody::Finished { event }, false)] {
-            lines.record(T, LINK.host, &AgentAnswer { agent: LINK.agent, slot: LINK.agent, body });
+        for (body, has_miss) in [
+            (started, false),
+            (silent, true),
+            (AnswerBody::Finished { event }, false),
+        ] {
+            lines.record(
+                T,
+                LINK.host,
+                &AgentAnswer {
+                    agent: LINK.agent,
+                    slot: LINK.agent,
+                    body,
+                },
+            );
             lines.complete(&mut tally);
             assert_eq!(tally.outcomes[0].miss.is_some(), has_miss);
             assert_eq!(tally.sum(|counts| counts.released), 1);

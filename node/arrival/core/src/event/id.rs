@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tracing::Span;
 
-/// An event id, shown in hex: 6 bytes of Unix time in milliseconds, then 10 bytes of a hash of the creator's nonce.
+/// An event id, shown in hex: 6 bytes of Unix time in milliseconds, then 10 bytes of a hash of the
+/// creator's nonce.
 #[derive(
     Clone,
     Copy,
@@ -40,24 +41,30 @@ pub struct EventIdError {
 impl EventId {
     /// Creates an id from the time `at` and a random `nonce` supplied by the caller.
     pub fn new(at: MeshTimeUs, nonce: &[u8; 32]) -> Self {
-        let millis = u64::try_from(at.0.checked_div(1_000).unwrap_or(0)).unwrap_or(0).to_be_bytes();
+        let millis = u64::try_from(at.0.checked_div(1_000).unwrap_or(0))
+            .unwrap_or(0)
+            .to_be_bytes();
         let hash = blake3::hash(nonce);
         let mut id = [0_u8; 16];
-        for (slot, byte) in id.iter_mut().zip(millis.iter().skip(2).chain(hash.as_bytes())) {
+        for (slot, byte) in id
+            .iter_mut()
+            .zip(millis.iter().skip(2).chain(hash.as_bytes()))
+        {
             *slot = *byte;
         }
         Self(id)
     }
 
-    /// Returns the low 64 bits of the id, which are random. Nodes use them as a seed, so that all make the same random
-    /// choice for this event.
+    /// Returns the low 64 bits of the id, which are random. Nodes use them as a seed, so that all
+    /// make the same random choice for this event.
     pub const fn random_bits(self) -> u64 {
         u128::from_be_bytes(self.0) as u64
     }
 
     /// Returns the debug span that names this event in log lines.
     ///
-    /// The span has no parent, because a message about one event also runs the timers of other events.
+    /// The span has no parent, because a message about one event also runs the timers of other
+    /// events.
     pub fn span(self) -> Span {
         tracing::debug_span!(parent: None, "event", id = %self)
     }
@@ -82,7 +89,9 @@ impl FromStr for EventId {
     type Err = EventIdError;
 
     fn from_str(text: &str) -> Result<Self, EventIdError> {
-        let refuse = || EventIdError { text: text.chars().take(40).collect() };
+        let refuse = || EventIdError {
+            text: text.chars().take(40).collect(),
+        };
         if text.len() != 32 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
             return Err(refuse());
         }

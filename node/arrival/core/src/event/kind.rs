@@ -1,4 +1,5 @@
-//! User-facing event kinds (cascade, broadcast and ask), and their mapping to the [`Verb`] in a signed event.
+//! User-facing event kinds (cascade, broadcast and ask), and their mapping to the [`Verb`] in a
+//! signed event.
 
 use std::fmt;
 use std::str::FromStr;
@@ -48,9 +49,15 @@ impl EventKind {
         matches!(self, Self::Cascade | Self::Broadcast)
     }
 
-    /// Builds an unsigned event of this kind for `target`. `nonce` must be random. Sign the result with an operator
-    /// key.
-    pub fn event(self, strategy: Strategy, target: TimeUs, payload: Vec<u8>, nonce: &[u8; 32]) -> Event {
+    /// Builds an unsigned event of this kind for `target`. `nonce` must be random. Sign the result
+    /// with an operator key.
+    pub fn event(
+        self,
+        strategy: Strategy,
+        target: TimeUs,
+        payload: Vec<u8>,
+        nonce: &[u8; 32],
+    ) -> Event {
         Event {
             id: EventId::new(target, nonce),
             origin: PublicKey([0; 32]),
@@ -61,7 +68,11 @@ impl EventKind {
             weight_milli: 0,
             payload,
             classes: ClassSet::MACHINES,
-            capabilities: if self.is_action() { Capabilities::ACTUATE.0 } else { 0 },
+            capabilities: if self.is_action() {
+                Capabilities::ACTUATE.0
+            } else {
+                0
+            },
             priority: 1,
             deadline: target.plus_us(i64::try_from(SUMMARY_AFTER.as_micros()).unwrap_or(i64::MAX)),
             ttl_ms: TTL_MS,

@@ -1,7 +1,8 @@
-//! Messages of the event tree, between the orchestrator, sector coordinators, cluster leads and hosts.
+//! Messages of the event tree, between the orchestrator, sector coordinators, cluster leads and
+//! hosts.
 //!
-//! A *slot* is the work of one enrolled agent (the primary) and is identified by that agent's id. A standby may do the
-//! work instead.
+//! A *slot* is the work of one enrolled agent (the primary) and is identified by that agent's id. A
+//! standby may do the work instead.
 
 use std::fmt;
 
@@ -20,22 +21,24 @@ use crate::clock::ClockReport;
 /// Maximum number of entries per batch. Larger sets are split.
 pub const MAX_BATCH: usize = 1_024;
 
-/// A host may delay an ARMED message this long to batch it with others for the same cluster lead. Cluster leads allow
-/// for this delay.
+/// A host may delay an ARMED message this long to batch it with others for the same cluster lead.
+/// Cluster leads allow for this delay.
 pub const ARMED_ROUND_US: i64 = 40_000;
 
 /// A message sent down the tree to a coordinator or cluster lead.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "nearly all messages are the large variant, and there is only one per subtree and event"
+    reason = "nearly all messages are the large variant, and there is only one per subtree and \
+        event"
 )]
 pub enum DownMessage {
     /// Accept this event and prepare for its target time.
     Prepare(Prepare),
     /// Cancel this event if its target time has not passed.
     Cancel(EventId),
-    /// A cancellation because too few agents are ready. Unlike a user's, it counts against the SLOs.
+    /// A cancellation because too few agents are ready. Unlike a user's, it counts against the
+    /// SLOs.
     BelowMinimum(EventId),
 }
 
@@ -56,8 +59,9 @@ pub enum UpMessage {
     Aggregate(Box<AggregatedAck>),
     /// The lead time that this subtree needs.
     LeadTimes(Box<LeadTimeReport>),
-    /// Provisional counts. They are sent before the summary so that the orchestrator can reach a quorum decision early.
-    /// Before the target time, they confirm receipt and say how many agents are ready.
+    /// Provisional counts. They are sent before the summary so that the orchestrator can reach a
+    /// quorum decision early. Before the target time, they confirm receipt and say how many agents
+    /// are ready.
     Progress(Box<AggregatedAck>),
 }
 
@@ -81,10 +85,13 @@ impl UpMessage {
 
 /// A message from a cluster lead to a host of its agents.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-#[allow(clippy::large_enum_variant, reason = "a message is encoded or handled at once, and never stored in bulk")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a message is encoded or handled at once, and never stored in bulk"
+)]
 pub enum HostMessage {
-    /// Delivers the signed event for the host to store (stage). It precedes the prepare messages for that event. For
-    /// attached agents, both are repeated until the target time.
+    /// Delivers the signed event for the host to store (stage). It precedes the prepare messages
+    /// for that event. For attached agents, both are repeated until the target time.
     Stage(SignedEvent),
     Prepare(HostPrepare),
     /// Cancels an event for all agents of the cluster.
@@ -116,12 +123,13 @@ pub struct PrepareEntry {
     pub slot: AgentId,
     /// The target time on the agent's own clock.
     pub target: LocalTimeUs,
-    /// Time to start work, on the agent's clock. If this time has passed, the work starts immediately. The prepare
-    /// message may arrive much earlier.
+    /// Time to start work, on the agent's clock. If this time has passed, the work starts
+    /// immediately. The prepare message may arrive much earlier.
     pub start: LocalTimeUs,
 }
 
-/// Commands that decide whether an agent or its standby may release a result in one event (ADR 0008).
+/// Commands that decide whether an agent or its standby may release a result in one event
+/// (ADR 0008).
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct SlotRights {
     /// The sender's cluster. Answers go to its cluster lead.
@@ -178,7 +186,8 @@ pub struct AgentAnswer {
 }
 
 impl AgentAnswer {
-    /// Records that the host buffered the answer for `us` microseconds. Only probe answers carry this value.
+    /// Records that the host buffered the answer for `us` microseconds. Only probe answers carry
+    /// this value.
     #[must_use]
     pub fn waited(mut self, us: i64) -> Self {
         if let AnswerBody::Probe { waited_us, .. } = &mut self.body {
@@ -210,7 +219,8 @@ pub enum AnswerBody {
         event: EventId,
         /// Receive time of the prepare message.
         received: LocalTimeUs,
-        /// Scheduled start of the work, or the receive time if the scheduled start had already passed.
+        /// Scheduled start of the work, or the receive time if the scheduled start had already
+        /// passed.
         started: LocalTimeUs,
         /// Time at which the work finished.
         armed: LocalTimeUs,

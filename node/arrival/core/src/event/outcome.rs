@@ -1,7 +1,7 @@
 //! Per-agent outcomes of an action: how far each agent got, and why it got no further.
 //!
-//! An outcome states only what the agent's host reported, or what its cluster lead did itself. Silence proves nothing,
-//! so it is always [`MissReason::NoAnswer`].
+//! An outcome states only what the agent's host reported, or what its cluster lead did itself.
+//! Silence proves nothing, so it is always [`MissReason::NoAnswer`].
 
 use std::fmt;
 
@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum length of [`Miss::text`], in bytes.
 pub const MAX_MISS_TEXT_BYTES: usize = 120;
-/// Maximum encoded size of the outcomes in one summary. The rest of the frame is for the counts and the answers.
+/// Maximum encoded size of the outcomes in one summary. The rest of the frame is for the counts and
+/// the answers.
 const MAX_OUTCOMES_BYTES: usize = MAX_BODY_BYTES - (64 << 10);
 /// Maximum encoded size of an outcome without its text.
 const ROW_BYTES: usize = 25;
@@ -97,15 +98,27 @@ impl fmt::Display for MissReason {
 }
 
 /// A reason, with details for a person to read.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Miss {
     pub reason: MissReason,
-    /// One line of at most 120 bytes, possibly empty. It may come from a program, so it is untrusted.
+    /// One line of at most 120 bytes, possibly empty. It may come from a program, so it is
+    /// untrusted.
     pub text: String,
 }
 
 impl Miss {
-    /// Creates a miss. Replaces control characters with spaces, and truncates the text to [`MAX_MISS_TEXT_BYTES`].
+    /// Creates a miss. Replaces control characters with spaces, and truncates the text to
+    /// [`MAX_MISS_TEXT_BYTES`].
     pub fn new(reason: MissReason, text: impl AsRef<str>) -> Self {
         let start = format!("{:.MAX_MISS_TEXT_BYTES$}", text.as_ref().trim());
         let mut line = plain_line(&start);
@@ -121,13 +134,20 @@ impl Miss {
 
 impl From<MissReason> for Miss {
     fn from(reason: MissReason) -> Self {
-        Self { reason, text: String::new() }
+        Self {
+            reason,
+            text: String::new(),
+        }
     }
 }
 
 impl fmt::Display for Miss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.text.is_empty() { write!(f, "{}", self.reason) } else { write!(f, "{}: {}", self.reason, self.text) }
+        if self.text.is_empty() {
+            write!(f, "{}", self.reason)
+        } else {
+            write!(f, "{}: {}", self.reason, self.text)
+        }
     }
 }
 
@@ -182,9 +202,11 @@ pub struct AgentOutcome {
     pub stage: Stage,
     /// Start time minus target time. `None` if the agent did not start, or if the time is unknown.
     pub start_error_us: Option<i64>,
-    /// Always set before [`Stage::Started`]. At that stage, `None` means that the action is still running.
+    /// Always set before [`Stage::Started`]. At that stage, `None` means that the action is still
+    /// running.
     pub miss: Option<Miss>,
-    /// Whether the stage and the start time are those of a standby that did the work of this emulated agent.
+    /// Whether the stage and the start time are those of a standby that did the work of this
+    /// emulated agent.
     pub by_standby: bool,
 }
 
@@ -195,15 +217,21 @@ impl AgentOutcome {
     }
 
     pub(super) fn is_consistent(&self) -> bool {
-        (self.has_started() || self.start_error_us.is_none()) && self.miss.as_ref().is_none_or(Miss::is_clean)
+        (self.has_started() || self.start_error_us.is_none())
+            && self.miss.as_ref().is_none_or(Miss::is_clean)
     }
 }
 
-/// Shrinks `outcomes` to fit one frame. Drops texts first, and rows only if a sector has more than 34,000 agents.
+/// Shrinks `outcomes` to fit one frame. Drops texts first, and rows only if a sector has more than
+/// 34,000 agents.
 pub(super) fn fit_frame(outcomes: &mut Vec<AgentOutcome>) {
     outcomes.truncate(MAX_OUTCOMES_BYTES / ROW_BYTES);
-    let mut free_bytes = MAX_OUTCOMES_BYTES.saturating_sub(outcomes.len().saturating_mul(ROW_BYTES));
-    for miss in outcomes.iter_mut().filter_map(|outcome| outcome.miss.as_mut()) {
+    let mut free_bytes =
+        MAX_OUTCOMES_BYTES.saturating_sub(outcomes.len().saturating_mul(ROW_BYTES));
+    for miss in outcomes
+        .iter_mut()
+        .filter_map(|outcome| outcome.miss.as_mut())
+    {
         match free_bytes.checked_sub(miss.text.len()) {
             Some(left_bytes) => free_bytes = left_bytes,
             None => miss.text.clear(),
@@ -219,15 +247,28 @@ mod tests {
 
     #[test]
     fn text_becomes_one_short_line() {
-        assert_eq!(Miss::new(MissReason::Refused, "lens\ncap\u{1b}on\n").to_string(), "refused: lens cap on");
-        assert_eq!(Miss::new(MissReason::Failed, format!("a{}", "\u{e9}".repeat(99))).text.len(), 119);
+        assert_eq!(
+            Miss::new(MissReason::Refused, "lens\ncap\u{1b}on\n").to_string(),
+            "refused: lens cap on"
+        );
+        assert_eq!(
+            Miss::new(MissReason::Failed, format!("a{}", "\u{e9}".repeat(99)))
+                .text
+                .len(),
+            119
+        );
     }
 
     #[test]
     fn texts_are_dropped_before_rows() {
         let miss = Some(Miss::new(MissReason::Failed, "x".repeat(500)));
-        let row =
-            AgentOutcome { agent: AgentId(1), stage: Stage::Started, start_error_us: Some(1), miss, by_standby: false };
+        let row = AgentOutcome {
+            agent: AgentId(1),
+            stage: Stage::Started,
+            start_error_us: Some(1),
+            miss,
+            by_standby: false,
+        };
         for (rows, kept) in [(30_000, 30_000), (50_000, MAX_OUTCOMES_BYTES / ROW_BYTES)] {
             let mut outcomes = vec![row.clone(); rows];
             fit_frame(&mut outcomes);

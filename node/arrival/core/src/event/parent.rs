@@ -1,5 +1,5 @@
-//! The state machine of a parent in the event tree. A parent is either a sector coordinator, whose children are
-//! clusters, or the orchestrator, whose children are sectors.
+//! The state machine of a parent in the event tree. A parent is either a sector coordinator, whose
+//! children are clusters, or the orchestrator, whose children are sectors.
 
 mod run;
 
@@ -23,26 +23,28 @@ use super::plan::{Plan, PlanError, PlanInputs, plan};
 use super::schedule::DueReport;
 use super::spec::Reach;
 
-/// Maximum number of children whose lead-time reports a parent stores. An event reaches every child on the ledger.
+/// Maximum number of children whose lead-time reports a parent stores. An event reaches every child
+/// on the ledger.
 pub const MAX_CHILDREN: usize = 4_096;
 /// Number of finished event ids kept for duplicate detection.
 const MAX_ENDED: usize = 256;
-/// Intervals between this node's lead-time reports. The first applies if a child has sent a new report, and the second
-/// otherwise.
+/// Intervals between this node's lead-time reports. The first applies if a child has sent a new
+/// report, and the second otherwise.
 const REPORT_PERIOD_US: i64 = 1_000_000;
 const REPORT_AGAIN_US: i64 = 15_000_000;
-/// A report from a cluster or sector is stale after this time. An idle cluster reports every 15 seconds, so this
-/// tolerates one lost report.
+/// A report from a cluster or sector is stale after this time. An idle cluster reports every 15
+/// seconds, so this tolerates one lost report.
 const REPORT_STALE_US: i64 = 35_000_000;
 /// Longer delay samples indicate an outage and are ignored.
 const MAX_HOP_US: f64 = 5_000_000.0;
 /// Allowance for the time that aggregation takes.
 const AGGREGATE_MARGIN_US: i64 = 5_000;
-/// Cap on how much earlier a child's summary deadline is than its parent's. The unit is tenths of the interval from the
-/// target time to the parent's deadline.
+/// Cap on how much earlier a child's summary deadline is than its parent's. The unit is tenths of
+/// the interval from the target time to the parent's deadline.
 ///
-/// A child gets an earlier deadline so that its summary has time to reach the parent. Without the cap, a slow mesh
-/// could move that deadline back to the target time, when no agent has answered yet.
+/// A child gets an earlier deadline so that its summary has time to reach the parent. Without the
+/// cap, a slow mesh could move that deadline back to the target time, when no agent has answered
+/// yet.
 const RETURN_DELAY_TENTHS: i64 = 3;
 
 /// An action that the caller must perform for the parent.
@@ -55,21 +57,29 @@ pub enum ParentAction {
     /// Send a message to the node currently responsible for `child`.
     ToChild { child: Scope, message: DownMessage },
     /// Send an order from the orchestrator to a host of attached agents.
-    ToHost { host: NodeId, order: Box<DirectOrder> },
+    ToHost {
+        host: NodeId,
+        order: Box<DirectOrder>,
+    },
     /// Send a message up the tree. At the orchestrator, this is the event's result.
     ToParent(UpMessage),
-    /// Record that the orchestrator has cancelled an event because too few agents were ready. A summary follows.
-    BelowMinimum { event: EventId, shortfall: Shortfall },
+    /// Record that the orchestrator has cancelled an event because too few agents were ready. A
+    /// summary follows.
+    BelowMinimum {
+        event: EventId,
+        shortfall: Shortfall,
+    },
 }
 
-/// Number of agents enrolled in one cluster or sector for an event. It is fixed at dispatch and is the denominator of
-/// all rates.
+/// Number of agents enrolled in one cluster or sector for an event. It is fixed at dispatch and is
+/// the denominator of all rates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Enrolment {
     pub child: Scope,
     /// Agents by class, in the order of [`super::class_index`].
     pub agents: [u32; 6],
-    /// Whether any of the agents is attached. An action is then retransmitted until its target time.
+    /// Whether any of the agents is attached. An action is then retransmitted until its target
+    /// time.
     pub has_attached: bool,
 }
 
@@ -103,8 +113,8 @@ struct Child {
     delays: HopDelays,
 }
 
-/// Sans-IO state machine of a coordinator or orchestrator. The caller supplies the time and sends the returned
-/// messages.
+/// Sans-IO state machine of a coordinator or orchestrator. The caller supplies the time and sends
+/// the returned messages.
 #[derive(Debug)]
 pub struct ParentMachine {
     scope: Scope,
@@ -112,14 +122,16 @@ pub struct ParentMachine {
     children: BTreeMap<Scope, Child>,
     runs: BTreeMap<EventId, EventRun>,
     ended: VecDeque<EventId>,
-    /// Send time of the last lead-time report. `has_updates` records whether a child has reported since.
+    /// Send time of the last lead-time report. `has_updates` records whether a child has reported
+    /// since.
     last_report: Option<MeshTimeUs>,
     has_updates: bool,
     counters: ParentCounters,
 }
 
 impl ParentMachine {
-    /// Creates the parent of `scope`: a sector for a coordinator, or [`Scope::Global`] for the orchestrator.
+    /// Creates the parent of `scope`: a sector for a coordinator, or [`Scope::Global`] for the
+    /// orchestrator.
     pub fn new(scope: Scope, params: ArrivalParams) -> Self {
         Self {
             scope,
@@ -164,7 +176,12 @@ impl ParentMachine {
     }
 
     /// Forwards an event immediately to every child (cluster or sector) that has enrolled agents.
-    pub fn on_prepare(&mut self, now: MeshTimeUs, prepare: &Prepare, enrolments: &[Enrolment]) -> Vec<ParentAction> {
+    pub fn on_prepare(
+        &mut self,
+        now: MeshTimeUs,
+        prepare: &Prepare,
+        enrolments: &[Enrolment],
+    ) -> Vec<ParentAction> {
         let event = &prepare.event.event;
         if self.runs.contains_key(&event.id) || self.ended.contains(&event.id) {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
@@ -174,13 +191,23 @@ impl ParentMachine {
         if event.reach == Reach::Sectors && matches!(self.scope, Scope::Sector(_)) {
             self.end(event.id);
             let tally = self.confirm(now, enrolments);
-            let aggregate = AggregatedAck::confirming(event.id, self.scope, now, prepare_delay_us, tally);
-            return vec![ParentAction::ToParent(UpMessage::Aggregate(Box::new(aggregate)))];
+            let aggregate =
+                AggregatedAck::confirming(event.id, self.scope, now, prepare_delay_us, tally);
+            return vec![ParentAction::ToParent(UpMessage::Aggregate(Box::new(
+                aggregate,
+            )))];
         }
         let mut run = EventRun::new(self.scope, prepare, now);
         let mut actions = Vec::new();
-        for enrolment in enrolments.iter().filter(|enrolment| enrolment.agents != [0; 6]) {
-            actions.extend(run.enrol(now, enrolment, self.child_deadline(prepare, enrolment.child)));
+        for enrolment in enrolments
+            .iter()
+            .filter(|enrolment| enrolment.agents != [0; 6])
+        {
+            actions.extend(run.enrol(
+                now,
+                enrolment,
+                self.child_deadline(prepare, enrolment.child),
+            ));
         }
         let refused = self.runs.len() >= MAX_RUNS || now > event.expires();
         if refused || run.children.is_empty() {
@@ -207,9 +234,17 @@ impl ParentMachine {
         actions
     }
 
-    /// Also sends an action straight to the hosts of `programs`. The orchestrator calls it after [`Self::on_prepare`].
-    pub fn open_direct(&mut self, now: MeshTimeUs, event: EventId, programs: &[AgentLink]) -> Vec<ParentAction> {
-        let Some(run) = self.runs.get_mut(&event) else { return Vec::new() };
+    /// Also sends an action straight to the hosts of `programs`. The orchestrator calls it after
+    /// [`Self::on_prepare`].
+    pub fn open_direct(
+        &mut self,
+        now: MeshTimeUs,
+        event: EventId,
+        programs: &[AgentLink],
+    ) -> Vec<ParentAction> {
+        let Some(run) = self.runs.get_mut(&event) else {
+            return Vec::new();
+        };
         run.open_direct(now, programs)
     }
 
@@ -224,15 +259,28 @@ impl ParentMachine {
                 changed.insert(event);
             }
         }
-        changed.into_iter().flat_map(|event| self.on_change(now, event)).collect()
+        changed
+            .into_iter()
+            .flat_map(|event| self.on_change(now, event))
+            .collect()
     }
 
-    /// Handles a repeated event. Enrols the attached agents that this node's ledger did not have at first.
-    fn enrol_late(&mut self, now: MeshTimeUs, prepare: &Prepare, enrolments: &[Enrolment]) -> Vec<ParentAction> {
+    /// Handles a repeated event. Enrols the attached agents that this node's ledger did not have at
+    /// first.
+    fn enrol_late(
+        &mut self,
+        now: MeshTimeUs,
+        prepare: &Prepare,
+        enrolments: &[Enrolment],
+    ) -> Vec<ParentAction> {
         let mut actions = Vec::new();
         for enrolment in enrolments.iter().filter(|enrolment| enrolment.has_attached) {
             let deadline = self.child_deadline(prepare, enrolment.child);
-            if let Some(run) = self.runs.get_mut(&prepare.event.event.id).filter(|run| run.is_enrolling(now)) {
+            if let Some(run) = self
+                .runs
+                .get_mut(&prepare.event.event.id)
+                .filter(|run| run.is_enrolling(now))
+            {
                 actions.extend(run.enrol(now, enrolment, deadline));
             }
         }
@@ -247,22 +295,36 @@ impl ParentMachine {
         prepare.deadline.minus_us(back_us.min(most_us))
     }
 
-    /// Forwards a cancellation to the event's clusters or sectors. The summary still follows, because the cancellation
-    /// may reach some agents too late.
+    /// Forwards a cancellation to the event's clusters or sectors. The summary still follows,
+    /// because the cancellation may reach some agents too late.
     pub fn on_cancel(&mut self, event: EventId) -> Vec<ParentAction> {
-        let Some(run) = self.runs.get_mut(&event) else { return Vec::new() };
+        let Some(run) = self.runs.get_mut(&event) else {
+            return Vec::new();
+        };
         run.cancel()
     }
 
     /// Handles the first or a corrected summary of a cluster or sector.
     pub fn on_aggregate(&mut self, now: MeshTimeUs, aggregate: AggregatedAck) -> Vec<ParentAction> {
-        let AggregatedAck { event, from, revision, prepare_delay_us, .. } = aggregate;
-        let Some(child) = self.sender_of(&aggregate) else { return Vec::new() };
+        let AggregatedAck {
+            event,
+            from,
+            revision,
+            prepare_delay_us,
+            ..
+        } = aggregate;
+        let Some(child) = self.sender_of(&aggregate) else {
+            return Vec::new();
+        };
         // A child that knows none of its agents has a lagging ledger, so this is not its last word.
         if child.will_retry() && aggregate.tally.sum(|counts| counts.enrolled) == 0 {
             return Vec::new();
         }
-        if child.summary.as_ref().is_some_and(|known| known.revision >= revision) {
+        if child
+            .summary
+            .as_ref()
+            .is_some_and(|known| known.revision >= revision)
+        {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
             return Vec::new();
         }
@@ -278,12 +340,20 @@ impl ParentMachine {
         self.on_change(now, event)
     }
 
-    /// Records the provisional counts of a cluster or sector. They are used until its summary arrives.
+    /// Records the provisional counts of a cluster or sector. They are used until its summary
+    /// arrives.
     pub fn on_progress(&mut self, now: MeshTimeUs, progress: AggregatedAck) -> Vec<ParentAction> {
         let event = progress.event;
-        let Some(child) = self.sender_of(&progress) else { return Vec::new() };
+        let Some(child) = self.sender_of(&progress) else {
+            return Vec::new();
+        };
         let order = |report: &AggregatedAck| (report.tally.trinary().answered(), report.sent_at);
-        if child.summary.is_some() || child.progress.as_ref().is_some_and(|known| order(known) >= order(&progress)) {
+        if child.summary.is_some()
+            || child
+                .progress
+                .as_ref()
+                .is_some_and(|known| order(known) >= order(&progress))
+        {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
             return Vec::new();
         }
@@ -291,9 +361,14 @@ impl ParentMachine {
         self.on_change(now, event)
     }
 
-    /// Returns the child that sent a report. Counts the report as dropped if it is unexpected or inconsistent.
+    /// Returns the child that sent a report. Counts the report as dropped if it is unexpected or
+    /// inconsistent.
     fn sender_of(&mut self, report: &AggregatedAck) -> Option<&mut ChildRun> {
-        let Some(child) = self.runs.get_mut(&report.event).and_then(|run| run.children.get_mut(&report.from)) else {
+        let Some(child) = self
+            .runs
+            .get_mut(&report.event)
+            .and_then(|run| run.children.get_mut(&report.from))
+        else {
             self.counters.foreign = self.counters.foreign.saturating_add(1);
             return None;
         };
@@ -313,15 +388,21 @@ impl ParentMachine {
         self.settle(now, event)
     }
 
-    /// Returns the messages that are due: reports, cancellations, retransmissions and the periodic lead-time report.
+    /// Returns the messages that are due: reports, cancellations, retransmissions and the periodic
+    /// lead-time report.
     pub fn poll(&mut self, now: MeshTimeUs) -> Vec<ParentAction> {
         let ids: Vec<EventId> = self.runs.keys().copied().collect();
-        let mut actions: Vec<ParentAction> = ids.into_iter().flat_map(|id| self.settle(now, id)).collect();
+        let mut actions: Vec<ParentAction> = ids
+            .into_iter()
+            .flat_map(|id| self.settle(now, id))
+            .collect();
         actions.extend(self.runs.values_mut().flat_map(|run| run.resend(now)));
         if self.next_report().is_some_and(|due| now >= due) {
             self.last_report = Some(now);
             self.has_updates = false;
-            actions.push(ParentAction::ToParent(UpMessage::LeadTimes(Box::new(self.lead_time_report(now)))));
+            actions.push(ParentAction::ToParent(UpMessage::LeadTimes(Box::new(
+                self.lead_time_report(now),
+            ))));
         }
         actions
     }
@@ -336,8 +417,14 @@ impl ParentMachine {
         if self.scope == Scope::Global {
             return None;
         }
-        let period_us = if self.has_updates { REPORT_PERIOD_US } else { REPORT_AGAIN_US };
-        let due = self.last_report.map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(period_us));
+        let period_us = if self.has_updates {
+            REPORT_PERIOD_US
+        } else {
+            REPORT_AGAIN_US
+        };
+        let due = self
+            .last_report
+            .map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(period_us));
         Some(due)
     }
 
@@ -345,14 +432,18 @@ impl ParentMachine {
     pub fn lead_time_report(&self, now: MeshTimeUs) -> LeadTimeReport {
         let mut sum = LeadTimeReport::empty(self.scope, now);
         for child in self.children.values() {
-            let Some((received, report)) = &child.report else { continue };
+            let Some((received, report)) = &child.report else {
+                continue;
+            };
             if now.since_us(*received) <= REPORT_STALE_US {
                 sum.merge_shifted(report, child.delays.hop());
             } else {
                 for (own, theirs) in sum.classes.iter_mut().zip(&report.classes) {
                     own.agents = own.agents.saturating_add(theirs.agents);
                 }
-                sum.down = sum.down.saturating_add(report.agents(super::ClassSet::MACHINES));
+                sum.down = sum
+                    .down
+                    .saturating_add(report.agents(super::ClassSet::MACHINES));
             }
         }
         sum
@@ -389,11 +480,15 @@ impl ParentMachine {
         }
     }
 
-    /// Counts the available agents. An agent counts as available if its cluster has reported recently.
+    /// Counts the available agents. An agent counts as available if its cluster has reported
+    /// recently.
     fn confirm(&self, now: MeshTimeUs, enrolments: &[Enrolment]) -> Tally {
         let mut tally = Tally::default();
         for enrolment in enrolments {
-            let report = self.children.get(&enrolment.child).and_then(|child| child.report.as_ref());
+            let report = self
+                .children
+                .get(&enrolment.child)
+                .and_then(|child| child.report.as_ref());
             let is_heard = report.is_some_and(|(at, _)| now.since_us(*at) <= REPORT_STALE_US);
             let confirmed = if is_heard { enrolment.agents } else { [0; 6] };
             tally.merge(&Tally::confirmed(&enrolment.agents, &confirmed));
@@ -401,9 +496,12 @@ impl ParentMachine {
         tally
     }
 
-    /// Checks the event's minimum, emits the report that is due, and forgets the event if it is over.
+    /// Checks the event's minimum, emits the report that is due, and forgets the event if it is
+    /// over.
     fn settle(&mut self, now: MeshTimeUs, id: EventId) -> Vec<ParentAction> {
-        let Some(run) = self.runs.get_mut(&id) else { return Vec::new() };
+        let Some(run) = self.runs.get_mut(&id) else {
+            return Vec::new();
+        };
         let status = run.status();
         let is_over = run.schedule.is_over(now, &status);
         let mut actions = run.check_minimum(now, &status);

@@ -1,5 +1,5 @@
-//! Event planning: derives the earliest target time and the predicted hit rate (the fraction of agents on time) from
-//! the lead-time reports.
+//! Event planning: derives the earliest target time and the predicted hit rate (the fraction of
+//! agents on time) from the lead-time reports.
 
 use mesh30k_types::time::{MeshTimeUs, round_us};
 use thiserror::Error;
@@ -11,10 +11,12 @@ use crate::delay::kappa;
 
 /// Default fraction of agents that should release on time, in parts per million.
 pub const DEFAULT_CONFIDENCE_PPM: u32 = 990_000;
-/// 100 % in parts per million. With this value, the plan allows time for the slowest agent and then for its standby.
+/// 100 % in parts per million. With this value, the plan allows time for the slowest agent and then
+/// for its standby.
 pub const ALL_AGENTS_PPM: u32 = 1_000_000;
-/// Fraction of the error budget (the allowed misses) allocated to insufficient lead time. The rest is reserved for
-/// clock errors, late timers and message loss. The simulator's `lead` example shows the effect on recorded delays.
+/// Fraction of the error budget (the allowed misses) allocated to insufficient lead time. The rest
+/// is reserved for clock errors, late timers and message loss. The simulator's `lead` example shows
+/// the effect on recorded delays.
 const LATE_SHARE: f64 = 0.75;
 
 /// The requirements that an event plan must meet.
@@ -26,10 +28,11 @@ pub struct PlanInputs {
     pub strategy: Strategy,
     /// Required fraction of on-time agents, in parts per million.
     pub confidence_ppm: u32,
-    /// Weight of the work, in thousandths. Reported lead times apply to a weight of zero, so the planner scales them by
-    /// [`crate::delay::kappa`].
+    /// Weight of the work, in thousandths. Reported lead times apply to a weight of zero, so the
+    /// planner scales them by [`crate::delay::kappa`].
     pub weight_milli: u32,
-    /// Time for signing and submitting the event to the orchestrator. It is deducted from the available lead time.
+    /// Time for signing and submitting the event to the orchestrator. It is deducted from the
+    /// available lead time.
     pub slack_us: i64,
 }
 
@@ -70,8 +73,8 @@ pub enum PlanError {
 /// Plans an event from `report`, which must cover the planning node's whole subtree.
 ///
 /// # Errors
-/// Returns a [`PlanError`] if no agents are known or the target time is too soon. In the second case, the error
-/// contains the earliest feasible time.
+/// Returns a [`PlanError`] if no agents are known or the target time is too soon. In the second
+/// case, the error contains the earliest feasible time.
 pub fn plan(
     now: MeshTimeUs,
     report: &LeadTimeReport,
@@ -84,13 +87,19 @@ pub fn plan(
     }
     let longest_us = request.longest_us(report);
     let needs_us = match request.strategy {
-        Strategy::Hold => request.nearest_us(report, longest_us).saturating_add(params.hold_margin_us),
+        Strategy::Hold => request
+            .nearest_us(report, longest_us)
+            .saturating_add(params.hold_margin_us),
         Strategy::AtOnce => request.nearest_us(report, longest_us),
-        // The throw strategy needs only the agents' median latencies, so it never needs more lead time than the hold
-        // strategy.
+        // The throw strategy needs only the agents' median latencies, so it never needs more lead
+        // time than the hold strategy.
         Strategy::Throw => {
-            let hold = PlanInputs { strategy: Strategy::Hold, ..*request };
-            hold.nearest_us(report, hold.longest_us(report)).min(longest_us)
+            let hold = PlanInputs {
+                strategy: Strategy::Hold,
+                ..*request
+            };
+            hold.nearest_us(report, hold.longest_us(report))
+                .min(longest_us)
         }
     };
     let earliest = now.plus_us(needs_us);
@@ -100,19 +109,33 @@ pub fn plan(
     if target < earliest {
         let needs_ms = ceil_ms(needs_us);
         let has_ms = has_us.checked_div(1_000).unwrap_or(0);
-        return Err(PlanError::InsufficientLead { needs_ms, has_ms, earliest, predicted_hit });
+        return Err(PlanError::InsufficientLead {
+            needs_ms,
+            has_ms,
+            earliest,
+            predicted_hit,
+        });
     }
-    Ok(Plan { target, earliest, needs_us, predicted_hit, agents })
+    Ok(Plan {
+        target,
+        earliest,
+        needs_us,
+        predicted_hit,
+        agents,
+    })
 }
 
 impl PlanInputs {
-    /// Returns the predicted fraction of enrolled agents that release on time with a lead time of `lead_us`.
+    /// Returns the predicted fraction of enrolled agents that release on time with a lead time of
+    /// `lead_us`.
     pub fn predicted_hit(&self, report: &LeadTimeReport, lead_us: i64) -> f64 {
         let lead_us = lead_us.saturating_sub(self.slack_us.max(0)).max(0);
         let hits = report.selected(self.classes).map(|class| {
             let thrown = f64::from(class.throw_hits_milli) / 1_000.0;
             match self.strategy {
-                Strategy::Hold | Strategy::AtOnce => class.hits(round_us(lead_us as f64 / kappa(self.weight_milli, 0))),
+                Strategy::Hold | Strategy::AtOnce => {
+                    class.hits(round_us(lead_us as f64 / kappa(self.weight_milli, 0)))
+                }
                 Strategy::Throw if lead_us >= class.throw_us => thrown,
                 Strategy::Throw => class.hits(lead_us).min(thrown),
             }
@@ -122,14 +145,16 @@ impl PlanInputs {
 
     /// Returns the lead time that the slowest agent needs, including `slack_us`.
     fn longest_us(&self, report: &LeadTimeReport) -> i64 {
-        let needed_us = report.needed_us(self.classes, self.strategy) as f64 * kappa(self.weight_milli, 0);
+        let needed_us =
+            report.needed_us(self.classes, self.strategy) as f64 * kappa(self.weight_milli, 0);
         round_us(needed_us).saturating_add(self.slack_us.max(0))
     }
 
-    /// Finds the shortest lead time that achieves the requested on-time fraction, using binary search.
+    /// Finds the shortest lead time that achieves the requested on-time fraction, using binary
+    /// search.
     ///
-    /// The fraction excludes agents that would miss even with `longest_us`. Those agents are dead or have wrong clocks,
-    /// so more lead time would not help.
+    /// The fraction excludes agents that would miss even with `longest_us`. Those agents are dead
+    /// or have wrong clocks, so more lead time would not help.
     fn nearest_us(&self, report: &LeadTimeReport, longest_us: i64) -> i64 {
         if self.confidence_ppm >= ALL_AGENTS_PPM {
             return longest_us;

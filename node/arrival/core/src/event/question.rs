@@ -19,7 +19,8 @@ pub enum QuestionKind {
 /// Error returned when a string is not a known question.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown question {0:?}; agents answer context_hash, class, state and digest. To call an agent by name, use `mesh30k run`"
+    "unknown question {0:?}; agents answer context_hash, class, state and digest. To call an agent \
+     by name, use `mesh30k run`"
 )]
 pub struct UnknownQuestion(String);
 

@@ -1,7 +1,8 @@
 //! Retransmission of actions on the way to attached agents.
 //!
-//! No standby can replace an attached agent, so each level repeats the event, or its cancellation, until the target
-//! time. This covers lost messages, a node whose ledger lags, a restart and a failover. Receivers ignore duplicates.
+//! No standby can replace an attached agent, so each level repeats the event, or its cancellation,
+//! until the target time. This covers lost messages, a node whose ledger lags, a restart and a
+//! failover. Receivers ignore duplicates.
 
 use mesh30k_types::time::MeshTimeUs;
 
@@ -13,7 +14,8 @@ const MAX_INTERVAL_US: i64 = 60_000_000;
 /// Nothing is repeated this close to the target time, when hosts need their CPU for the action.
 const QUIET_US: i64 = 100_000;
 
-/// The retransmission timer for one receiver. Intervals double at first, and halve as the target time approaches.
+/// The retransmission timer for one receiver. Intervals double at first, and halve as the target
+/// time approaches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ResendTimer {
     first: MeshTimeUs,
@@ -23,15 +25,27 @@ pub(super) struct ResendTimer {
 
 impl ResendTimer {
     pub(super) const fn new(now: MeshTimeUs, target: MeshTimeUs) -> Self {
-        Self { first: now, last: now, target }
+        Self {
+            first: now,
+            last: now,
+            target,
+        }
     }
 
     /// Returns the time of the next retransmission, or `None` if it would come too late.
     pub(super) fn due(&self, is_confirmed: bool) -> Option<MeshTimeUs> {
         let elapsed_us = self.last.since_us(self.first);
         let remaining_us = self.target.since_us(self.last);
-        let least_us = if is_confirmed { CONFIRMED_US } else { UNCONFIRMED_US };
-        let due = self.last.plus_us(elapsed_us.min(remaining_us / 2).clamp(least_us, MAX_INTERVAL_US));
+        let least_us = if is_confirmed {
+            CONFIRMED_US
+        } else {
+            UNCONFIRMED_US
+        };
+        let due = self.last.plus_us(
+            elapsed_us
+                .min(remaining_us / 2)
+                .clamp(least_us, MAX_INTERVAL_US),
+        );
         (due < self.target.minus_us(QUIET_US)).then_some(due)
     }
 
@@ -45,6 +59,6 @@ impl ResendTimer {
     }
 }
 
-/// A repeated event enrols further agents only this long after its first copy. Until then, the receiver's ledger may
-/// have lagged. Later agents were attached after the event was sent.
+/// A repeated event enrols further agents only this long after its first copy. Until then, the
+/// receiver's ledger may have lagged. Later agents were attached after the event was sent.
 pub(super) const LATE_ENROLMENT_US: i64 = 2_000_000;

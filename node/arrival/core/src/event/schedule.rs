@@ -1,7 +1,9 @@
-//! The reporting schedule of one subtree in one event. Cluster leads, coordinators and the orchestrator share it.
+//! The reporting schedule of one subtree in one event. Cluster leads, coordinators and the
+//! orchestrator share it.
 //!
-//! Progress reports come first. The summary follows when no agent is awaited, or at the deadline. Later answers cause
-//! corrections: rate-limited ones for an action, and a single one at the end for any other event.
+//! Progress reports come first. The summary follows when no agent is awaited, or at the deadline.
+//! Later answers cause corrections: rate-limited ones for an action, and a single one at the end
+//! for any other event.
 
 use mesh30k_ledger::types::Scope;
 use mesh30k_types::time::MeshTimeUs;
@@ -110,9 +112,15 @@ impl ReportSchedule {
     /// Returns when a report or the end is due, unless the status changes first.
     pub(super) fn next_wakeup(&self, status: &RunStatus) -> MeshTimeUs {
         if self.has_summary() {
-            return self.correction_due().map_or(self.ends, |due| due.min(self.ends));
+            return self
+                .correction_due()
+                .map_or(self.ends, |due| due.min(self.ends));
         }
-        let progress = self.progress.due(&status.counts).into_iter().chain(self.readiness_due(status));
+        let progress = self
+            .progress
+            .due(&status.counts)
+            .into_iter()
+            .chain(self.readiness_due(status));
         progress.fold(self.deadline, Ord::min)
     }
 
@@ -120,7 +128,8 @@ impl ReportSchedule {
     pub(super) fn admit(&mut self, now: MeshTimeUs, status: &RunStatus) -> Option<DueReport> {
         let has_come = |due: Option<MeshTimeUs>| due.is_some_and(|due| due <= now);
         let is_summary_due = if self.has_summary() {
-            self.change != Change::Nothing && (self.is_over(now, status) || has_come(self.correction_due()))
+            self.change != Change::Nothing
+                && (self.is_over(now, status) || has_come(self.correction_due()))
         } else {
             status.is_complete || status.is_closed || now >= self.deadline
         };
@@ -143,19 +152,41 @@ impl ReportSchedule {
     }
 
     /// Builds the message for a report.
-    pub(super) fn message(&self, now: MeshTimeUs, report: DueReport, is_final: bool, tally: Tally) -> UpMessage {
-        let Self { event, from, prepare_delay_us, .. } = *self;
-        let counts = AggregatedAck { event, from, revision: 0, is_final: false, sent_at: now, prepare_delay_us, tally };
+    pub(super) fn message(
+        &self,
+        now: MeshTimeUs,
+        report: DueReport,
+        is_final: bool,
+        tally: Tally,
+    ) -> UpMessage {
+        let Self {
+            event,
+            from,
+            prepare_delay_us,
+            ..
+        } = *self;
+        let counts = AggregatedAck {
+            event,
+            from,
+            revision: 0,
+            is_final: false,
+            sent_at: now,
+            prepare_delay_us,
+            tally,
+        };
         match report {
             DueReport::Progress => UpMessage::Progress(Box::new(counts)),
-            DueReport::Summary { revision } => {
-                UpMessage::Aggregate(Box::new(AggregatedAck { revision, is_final, ..counts }))
-            }
+            DueReport::Summary { revision } => UpMessage::Aggregate(Box::new(AggregatedAck {
+                revision,
+                is_final,
+                ..counts
+            })),
         }
     }
 
     fn correction_due(&self) -> Option<MeshTimeUs> {
-        (self.is_action && self.change == Change::News).then(|| self.last_sent.plus_us(CORRECTION_INTERVAL_US))
+        (self.is_action && self.change == Change::News)
+            .then(|| self.last_sent.plus_us(CORRECTION_INTERVAL_US))
     }
 
     fn readiness_due(&self, status: &RunStatus) -> Option<MeshTimeUs> {
@@ -167,8 +198,8 @@ impl ReportSchedule {
     }
 }
 
-/// Returns the time at which a tree level stops waiting for late answers. Lower levels stop earlier so that their
-/// corrected summaries still reach the level above in time.
+/// Returns the time at which a tree level stops waiting for late answers. Lower levels stop earlier
+/// so that their corrected summaries still reach the level above in time.
 fn run_end(scope: Scope, target: MeshTimeUs, expires: MeshTimeUs) -> MeshTimeUs {
     let levels_above = match scope {
         Scope::Global => 0,

@@ -1,5 +1,5 @@
-//! The state machine of one agent in one event: RECEIVED, ARMED, then RELEASED or CONFLICT. It runs on the agent's own
-//! clock.
+//! The state machine of one agent in one event: RECEIVED, ARMED, then RELEASED or CONFLICT. It runs
+//! on the agent's own clock.
 
 use mesh30k_types::time::LocalTimeUs;
 
@@ -27,13 +27,14 @@ pub struct Release {
     pub late: bool,
 }
 
-/// The state of one agent's work in one event (a *slot*). The result is released at most once. With the hold strategy,
-/// it is never released before the target time on the agent's clock.
+/// The state of one agent's work in one event (a *slot*). The result is released at most once. With
+/// the hold strategy, it is never released before the target time on the agent's clock.
 #[derive(Clone, Debug)]
 pub struct AgentSlot {
     strategy: Strategy,
     effects: bool,
-    /// `false` while a standby waits for permission to release. Only events with side effects require that permission.
+    /// `false` while a standby waits for permission to release. Only events with side effects
+    /// require that permission.
     may_release: bool,
     target: LocalTimeUs,
     received: LocalTimeUs,
@@ -43,29 +44,46 @@ pub struct AgentSlot {
 
 impl AgentSlot {
     /// Creates the state for an agent that received its prepare message at `now`.
-    pub fn receive(strategy: Strategy, effects: bool, target: LocalTimeUs, now: LocalTimeUs) -> Self {
-        Self { strategy, effects, may_release: true, target, received: now, armed: None, state: SlotState::Received }
+    pub fn receive(
+        strategy: Strategy,
+        effects: bool,
+        target: LocalTimeUs,
+        now: LocalTimeUs,
+    ) -> Self {
+        Self {
+            strategy,
+            effects,
+            may_release: true,
+            target,
+            received: now,
+            armed: None,
+            state: SlotState::Received,
+        }
     }
 
     /// Creates the state for a standby. `now` is the receive time of its prepare message.
     ///
-    /// A standby always holds its result until the target time, regardless of the event's strategy. If the event has
-    /// side effects, the standby needs a [grant](Self::grant) to release (ADR 0008).
+    /// A standby always holds its result until the target time, regardless of the event's strategy.
+    /// If the event has side effects, the standby needs a [grant](Self::grant) to release
+    /// (ADR 0008).
     pub fn stand_by(effects: bool, target: LocalTimeUs, now: LocalTimeUs) -> Self {
-        Self { may_release: !effects, ..Self::receive(Strategy::Hold, effects, target, now) }
+        Self {
+            may_release: !effects,
+            ..Self::receive(Strategy::Hold, effects, target, now)
+        }
     }
 
-    /// Grants permission to release. The grant is ignored after the target time, because side effects must never happen
-    /// late (ADR 0007).
+    /// Grants permission to release. The grant is ignored after the target time, because side
+    /// effects must never happen late (ADR 0007).
     pub fn grant(&mut self, now: LocalTimeUs) {
         self.may_release |= now <= self.target && self.is_open();
     }
 
-    /// Marks the work as done. The throw strategy releases the result immediately, and the hold strategy releases it at
-    /// the target time.
+    /// Marks the work as done. The throw strategy releases the result immediately, and the hold
+    /// strategy releases it at the target time.
     ///
-    /// If the target time has passed, the result is released immediately and marked as late. A late result with side
-    /// effects is never released (ADR 0008).
+    /// If the target time has passed, the result is released immediately and marked as late. A late
+    /// result with side effects is never released (ADR 0008).
     pub fn on_work_done(&mut self, now: LocalTimeUs) -> Option<Release> {
         if self.state != SlotState::Received {
             return None;
@@ -87,10 +105,15 @@ impl AgentSlot {
             return None;
         }
         let late = armed > self.target;
-        if late && self.effects || !self.may_release { None } else { self.release(late) }
+        if late && self.effects || !self.may_release {
+            None
+        } else {
+            self.release(late)
+        }
     }
 
-    /// Cancels the work. Returns `false` if the target time has been reached or the work has already ended.
+    /// Cancels the work. Returns `false` if the target time has been reached or the work has
+    /// already ended.
     pub fn cancel(&mut self, now: LocalTimeUs) -> bool {
         if self.is_open() && now < self.target {
             self.state = SlotState::Cancelled;
@@ -99,11 +122,11 @@ impl AgentSlot {
         false
     }
 
-    /// Gives up the work so that another agent can take over. Returns `true` if this agent has not released its result
-    /// and never will.
+    /// Gives up the work so that another agent can take over. Returns `true` if this agent has not
+    /// released its result and never will.
     ///
-    /// Returns `false` if it is too late: the agent has already released, or it was armed in time and the target time
-    /// has been reached.
+    /// Returns `false` if it is too late: the agent has already released, or it was armed in time
+    /// and the target time has been reached.
     pub fn give_up(&mut self, now: LocalTimeUs) -> bool {
         let unarmed = self.armed.is_none_or(|armed| armed > self.target);
         if self.is_open() && (now < self.target || unarmed || !self.may_release) {

@@ -16,7 +16,8 @@ use thiserror::Error;
 use super::id::EventId;
 use super::session::Session;
 
-/// Maximum payload size of an event, in bytes. Larger data travels as a blob that the payload references by hash.
+/// Maximum payload size of an event, in bytes. Larger data travels as a blob that the payload
+/// references by hash.
 pub const MAX_PAYLOAD_LEN: usize = 64 * 1024;
 /// Maximum value of [`Event::ttl_ms`].
 const MAX_TTL_MS: u32 = 3_600_000;
@@ -25,24 +26,49 @@ pub const MAX_WEIGHT_MILLI: u32 = 1_000_000;
 /// Maximum time by which an event can be scheduled in advance, in microseconds (one day).
 pub const MAX_AHEAD_US: i64 = 24 * 3_600 * 1_000_000;
 
-/// Maximum number of agents that an event may list by id. Select larger sets by scope, class and capabilities.
+/// Maximum number of agents that an event may list by id. Select larger sets by scope, class and
+/// capabilities.
 pub const MAX_NAMED_AGENTS: usize = 4_096;
 /// Maximum length of [`Event::names`].
 pub const MAX_NAMES: usize = 64;
 
 /// The method for making agents act at the target time T.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub enum Strategy {
     /// Prepare early, then release at the target time on the agent's own clock.
     Hold,
-    /// Send the event one median latency before the target time, and release as soon as the work is done.
+    /// Send the event one median latency before the target time, and release as soon as the work is
+    /// done.
     Throw,
-    /// Do not synchronise. The target time is the send time, and each agent answers as soon as it can.
+    /// Do not synchronise. The target time is the send time, and each agent answers as soon as it
+    /// can.
     AtOnce,
 }
 
 /// The category of an event, used for filtering and auditing. It grants no permissions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub enum Verb {
     Observe,
     Orient,
@@ -54,7 +80,17 @@ pub enum Verb {
 
 /// The lowest tree level that an event reaches.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub enum Reach {
     /// The event reaches the agents.
@@ -62,13 +98,24 @@ pub enum Reach {
     Agents,
     /// The event stops at the cluster leads, which report how many of their agents are available.
     Clusters,
-    /// The event stops at the sector coordinators. They count an agent as available if its cluster has reported
-    /// recently.
+    /// The event stops at the sector coordinators. They count an agent as available if its cluster
+    /// has reported recently.
     Sectors,
 }
 
 /// A set of agent classes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ClassSet(pub u8);
 
 impl ClassSet {
@@ -89,12 +136,19 @@ impl ClassSet {
 }
 
 fn bit(class: AgentClass) -> u8 {
-    1_u8.checked_shl(u32::try_from(class_index(class)).unwrap_or(0)).unwrap_or(0)
+    1_u8.checked_shl(u32::try_from(class_index(class)).unwrap_or(0))
+        .unwrap_or(0)
 }
 
 /// All classes, in the order of [`class_index`].
-pub const CLASSES: [AgentClass; 6] =
-    [AgentClass::A, AgentClass::B, AgentClass::C, AgentClass::D, AgentClass::E, AgentClass::F];
+pub const CLASSES: [AgentClass; 6] = [
+    AgentClass::A,
+    AgentClass::B,
+    AgentClass::C,
+    AgentClass::D,
+    AgentClass::E,
+    AgentClass::F,
+];
 
 /// Returns the index of a class in all per-class tables.
 pub const fn class_index(class: AgentClass) -> usize {
@@ -109,7 +163,17 @@ pub const fn class_index(class: AgentClass) -> usize {
 }
 
 /// An unsigned request for a set of agents to act at the same instant.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Event {
     pub id: EventId,
     /// The public key that signs the event.
@@ -117,8 +181,8 @@ pub struct Event {
     /// The target time T at which agents release their results.
     pub target: MeshTimeUs,
     pub strategy: Strategy,
-    /// Whether a release has side effects beyond the answer. If so, an agent does not release unless it is ARMED by the
-    /// target time.
+    /// Whether a release has side effects beyond the answer. If so, an agent does not release
+    /// unless it is ARMED by the target time.
     pub effects: bool,
     pub kind: Verb,
     /// Weight of the work, in thousandths. Each 1,000 adds half of the base processing time.
@@ -132,32 +196,45 @@ pub struct Event {
     pub priority: u8,
     /// Time by which the event's creator needs the summary.
     pub deadline: MeshTimeUs,
-    /// How long late answers are accepted after the target time, in milliseconds. They lead to a corrected summary.
+    /// How long late answers are accepted after the target time, in milliseconds. They lead to a
+    /// corrected summary.
     pub ttl_ms: u32,
     /// The part of the mesh that the event targets.
     pub scope: Scope,
-    /// Restricts the event to these agents within `scope`, in ascending order. An empty list selects all agents in the
-    /// scope.
+    /// Restricts the event to these agents within `scope`, in ascending order. An empty list
+    /// selects all agents in the scope.
     pub agents: Vec<AgentId>,
     /// The lowest tree level that the event reaches.
     pub reach: Reach,
-    /// If not empty, an agent takes part only if it has one of these names. Its host checks this, because agent ids are
-    /// reused.
+    /// If not empty, an agent takes part only if it has one of these names. Its host checks this,
+    /// because agent ids are reused.
     pub names: Vec<AgentName>,
-    /// Hosts tell programs to prepare this long before the target time, or at once if that time has passed.
+    /// Hosts tell programs to prepare this long before the target time, or at once if that time has
+    /// passed.
     pub prepare_ms: u32,
-    /// The node that starts the action, if it also contacts the hosts of attached agents directly. Hosts accept direct
-    /// orders from no other node.
+    /// The node that starts the action, if it also contacts the hosts of attached agents directly.
+    /// Hosts accept direct orders from no other node.
     pub orchestrator: Option<NodeId>,
-    /// The orchestrator cancels the event unless this many agents are ready shortly before the target time. Zero means
-    /// no minimum.
+    /// The orchestrator cancels the event unless this many agents are ready shortly before the
+    /// target time. Zero means no minimum.
     pub minimum: u32,
     /// The files to which the agents switch at the target time.
     pub context: Option<ContextRef>,
 }
 
 /// A shared context: files that hosts fetch before the target time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ContextRef {
     /// The blob that describes the files.
     pub tree: BlobRef,
@@ -172,10 +249,15 @@ pub struct ContextRef {
 pub enum InvalidEvent {
     /// A field exceeds its limit.
     #[error("event {field} is {value}, the limit is {limit}")]
-    Limit { field: &'static str, value: u64, limit: u64 },
+    Limit {
+        field: &'static str,
+        value: u64,
+        limit: u64,
+    },
     /// The payload is too large.
     #[error(
-        "event payload has {bytes} bytes, the limit is {limit}; store larger data as a blob and reference it by hash"
+        "event payload has {bytes} bytes, the limit is {limit}; store larger data as a blob and \
+         reference it by hash"
     )]
     PayloadTooLarge { bytes: u64, limit: u64 },
     /// No class is selected.
@@ -183,15 +265,26 @@ pub enum InvalidEvent {
     NoClasses,
     /// The summary deadline is before the target time.
     #[error("event deadline {deadline} is before its target {target}")]
-    DeadlineBeforeTarget { deadline: MeshTimeUs, target: MeshTimeUs },
+    DeadlineBeforeTarget {
+        deadline: MeshTimeUs,
+        target: MeshTimeUs,
+    },
     /// The named agents are not in ascending order or contain a duplicate.
-    #[error("event agents must be listed in ascending order; agent {0} is duplicated or out of order")]
+    #[error(
+        "event agents must be listed in ascending order; agent {0} is duplicated or out of order"
+    )]
     AgentsOutOfOrder(AgentId),
     /// An action does not use the hold strategy.
-    #[error("a cascade or broadcast must use the hold strategy, so that no program acts before the target time")]
+    #[error(
+        "a cascade or broadcast must use the hold strategy, so that no program acts before the \
+         target time"
+    )]
     ActionNotHeld,
     /// An action would select agents that cannot take part.
-    #[error("a cascade or broadcast must require the capability `actuate`, or `attached` if it switches a context")]
+    #[error(
+        "a cascade or broadcast must require the capability `actuate`, or `attached` if it \
+         switches a context"
+    )]
     NotForSubscribers,
     /// A context switch names no agent.
     #[error("an event that switches a context must select its agents by name; add `--to NAME`")]
@@ -210,10 +303,18 @@ pub enum InvalidEvent {
         expected: Hash,
     },
     /// The signing session expires before the target time.
-    #[error("event session ended at {expires}, before the event's target {target}; open a new session")]
-    SessionExpired { expires: MeshTimeUs, target: MeshTimeUs },
-    /// The session's signature is invalid, or the session was issued for a key other than the event's signer.
-    #[error("event session of operator {0} has an invalid signature or was issued for a different key")]
+    #[error(
+        "event session ended at {expires}, before the event's target {target}; open a new session"
+    )]
+    SessionExpired {
+        expires: MeshTimeUs,
+        target: MeshTimeUs,
+    },
+    /// The session's signature is invalid, or the session was issued for a key other than the
+    /// event's signer.
+    #[error(
+        "event session of operator {0} has an invalid signature or was issued for a different key"
+    )]
     ForgedSession(PublicKey),
     /// The signing key is not authorised to start events.
     #[error("event origin {0} is not an operator of this network")]
@@ -232,16 +333,36 @@ impl Event {
             return Err(InvalidEvent::PayloadTooLarge { bytes, limit });
         }
         let limits = [
-            ("weight", u64::from(self.weight_milli), u64::from(MAX_WEIGHT_MILLI)),
+            (
+                "weight",
+                u64::from(self.weight_milli),
+                u64::from(MAX_WEIGHT_MILLI),
+            ),
             ("priority", u64::from(self.priority), 3),
-            ("classes", u64::from(self.classes.0), u64::from(ClassSet::ALL.0)),
+            (
+                "classes",
+                u64::from(self.classes.0),
+                u64::from(ClassSet::ALL.0),
+            ),
             ("ttl_ms", u64::from(self.ttl_ms), u64::from(MAX_TTL_MS)),
-            ("number of named agents", self.agents.len() as u64, MAX_NAMED_AGENTS as u64),
-            ("number of agent names", self.names.len() as u64, MAX_NAMES as u64),
+            (
+                "number of named agents",
+                self.agents.len() as u64,
+                MAX_NAMED_AGENTS as u64,
+            ),
+            (
+                "number of agent names",
+                self.names.len() as u64,
+                MAX_NAMES as u64,
+            ),
         ];
         for (field, value, limit) in limits {
             if value > limit {
-                return Err(InvalidEvent::Limit { field, value, limit });
+                return Err(InvalidEvent::Limit {
+                    field,
+                    value,
+                    limit,
+                });
             }
         }
         if self.classes.0 == 0 {
@@ -252,7 +373,10 @@ impl Event {
             return Err(InvalidEvent::AgentsOutOfOrder(*agent));
         }
         if self.deadline < self.target {
-            return Err(InvalidEvent::DeadlineBeforeTarget { deadline: self.deadline, target: self.target });
+            return Err(InvalidEvent::DeadlineBeforeTarget {
+                deadline: self.deadline,
+                target: self.target,
+            });
         }
         if self.is_action() {
             return self.check_action();
@@ -271,15 +395,19 @@ impl Event {
             return Err(InvalidEvent::ContextWithoutNames);
         }
         // A plain program needs no event handler for a context switch.
-        let required = if self.context.is_some() { Capabilities::ATTACHED } else { Capabilities::ACTUATE };
+        let required = if self.context.is_some() {
+            Capabilities::ATTACHED
+        } else {
+            Capabilities::ACTUATE
+        };
         if self.capabilities & required.0 == 0 {
             return Err(InvalidEvent::NotForSubscribers);
         }
         Ok(())
     }
 
-    /// Sets the summary's deadline to `timeout_us` after the target time. Late answers are accepted for at least three
-    /// times as long, up to one hour.
+    /// Sets the summary's deadline to `timeout_us` after the target time. Late answers are accepted
+    /// for at least three times as long, up to one hour.
     pub fn set_timeout(&mut self, timeout_us: i64) {
         self.deadline = self.target.plus_us(timeout_us);
         let ttl_ms = u32::try_from(timeout_us.saturating_mul(3) / 1_000).unwrap_or(u32::MAX);
@@ -287,7 +415,13 @@ impl Event {
     }
 
     /// Returns whether the event selects an agent with this id, class, capabilities and cluster.
-    pub fn selects(&self, agent: AgentId, class: AgentClass, capabilities: u64, cluster: ClusterId) -> bool {
+    pub fn selects(
+        &self,
+        agent: AgentId,
+        class: AgentClass,
+        capabilities: u64,
+        cluster: ClusterId,
+    ) -> bool {
         self.scope.covers(agent, cluster)
             && self.classes.contains(class)
             && capabilities & self.capabilities == self.capabilities
@@ -301,7 +435,9 @@ impl Event {
 
     /// Returns the event's expiry time. Answers after this time no longer change the summary.
     pub fn expires(&self) -> MeshTimeUs {
-        self.target.plus_us(i64::from(self.ttl_ms).saturating_mul(1_000)).max(self.deadline)
+        self.target
+            .plus_us(i64::from(self.ttl_ms).saturating_mul(1_000))
+            .max(self.deadline)
     }
 
     /// Sets `origin` to the public key of `key` and signs the event.
@@ -310,11 +446,21 @@ impl Event {
     }
 
     /// Signs the event with a session key. `session` is the operator's authorisation for that key.
-    pub fn sign_by_session(self, context: &ChainContext, key: &SecretKey, session: Session) -> SignedEvent {
+    pub fn sign_by_session(
+        self,
+        context: &ChainContext,
+        key: &SecretKey,
+        session: Session,
+    ) -> SignedEvent {
         self.sign_in(context, key, Some(session))
     }
 
-    fn sign_in(mut self, context: &ChainContext, key: &SecretKey, session: Option<Session>) -> SignedEvent {
+    fn sign_in(
+        mut self,
+        context: &ChainContext,
+        key: &SecretKey,
+        session: Option<Session>,
+    ) -> SignedEvent {
         self.origin = key.public();
         let signature = key.sign(self.signing_hash(context).as_bytes());
         self.with_signature(context, session, signature)
@@ -325,17 +471,29 @@ impl Event {
         signing_hash(Domain::Event, context, &codec::encode(self))
     }
 
-    /// Attaches a signature over [`Self::signing_hash`] that was made elsewhere, such as in ssh-agent.
+    /// Attaches a signature over [`Self::signing_hash`] that was made elsewhere, such as in
+    /// ssh-agent.
     #[must_use]
-    pub fn with_signature(self, context: &ChainContext, session: Option<Session>, signature: Signature) -> SignedEvent {
-        SignedEvent { chain: context_digest(context), session: session.map(Box::new), event: self, signature }
+    pub fn with_signature(
+        self,
+        context: &ChainContext,
+        session: Option<Session>,
+        signature: Signature,
+    ) -> SignedEvent {
+        SignedEvent {
+            chain: context_digest(context),
+            session: session.map(Box::new),
+            event: self,
+            signature,
+        }
     }
 }
 
 /// An event with its creator's signature. Every hop verifies it before acting on it.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct SignedEvent {
-    /// Digest of the event's chain. It serves only to give a clear error if the event belongs to another chain.
+    /// Digest of the event's chain. It serves only to give a clear error if the event belongs to
+    /// another chain.
     pub chain: Hash,
     /// The session that authorises the signing key, or `None` if an operator key signed directly.
     pub session: Option<Box<Session>>,
@@ -345,17 +503,28 @@ pub struct SignedEvent {
 }
 
 impl SignedEvent {
-    /// Returns the key that authorises the event: the operator that granted the session, or else the signer.
+    /// Returns the key that authorises the event: the operator that granted the session, or else
+    /// the signer.
     pub fn authority(&self) -> PublicKey {
-        self.session.as_ref().map_or(self.event.origin, |session| session.operator)
+        self.session
+            .as_ref()
+            .map_or(self.event.origin, |session| session.operator)
     }
 
-    /// Verifies the event, cheapest checks first: field limits, then chain and authorisation, then signatures.
-    pub fn verify(&self, context: &ChainContext, operators: &[PublicKey]) -> Result<(), InvalidEvent> {
+    /// Verifies the event, cheapest checks first: field limits, then chain and authorisation, then
+    /// signatures.
+    pub fn verify(
+        &self,
+        context: &ChainContext,
+        operators: &[PublicKey],
+    ) -> Result<(), InvalidEvent> {
         self.event.check()?;
         let expected = context_digest(context);
         if self.chain != expected {
-            return Err(InvalidEvent::ForeignChain { found: self.chain, expected });
+            return Err(InvalidEvent::ForeignChain {
+                found: self.chain,
+                expected,
+            });
         }
         let operator = self.authority();
         if !operators.contains(&operator) {

@@ -17,17 +17,17 @@ use super::releases::Releases;
 use super::rounds::round_us;
 use crate::clock::ClockReport;
 use crate::event::{
-    AgentAnswer, AnswerBody, Event, EventId, HostMessage, HostPrepare, HostReply, PrepareEntry, Probe, SignedEvent,
-    Strategy,
+    AgentAnswer, AnswerBody, Event, EventId, HostMessage, HostPrepare, HostReply, PrepareEntry,
+    Probe, SignedEvent, Strategy,
 };
 
-/// Batching interval for probe answers, which saves the host a wake-up per answer. Each answer reports how long it was
-/// buffered.
+/// Batching interval for probe answers, which saves the host a wake-up per answer. Each answer
+/// reports how long it was buffered.
 const PROBE_BATCH_US: i64 = 250_000;
 /// Maximum number of events that one host stores (stages) at a time.
 const MAX_STAGED: usize = 512;
-/// How long the host keeps an event's state after the event expires. This lets the host recognise a late prepare
-/// message as a duplicate.
+/// How long the host keeps an event's state after the event expires. This lets the host recognise a
+/// late prepare message as a duplicate.
 const EXPIRY_SLACK_US: i64 = 5_000_000;
 
 /// An agent that this host runs.
@@ -61,15 +61,24 @@ struct Hosted<S> {
 impl<S: AgentEnvironment> Hosted<S> {
     /// Reads the agent's clock. An attached agent's clock is its host's mesh time.
     fn read(&self, at_us: i64, clock: MeshEstimate) -> LocalTimeUs {
-        if self.spec.is_attached() { LocalTimeUs(clock.mesh_at(at_us).0) } else { self.agent_env.read(at_us) }
+        if self.spec.is_attached() {
+            LocalTimeUs(clock.mesh_at(at_us).0)
+        } else {
+            self.agent_env.read(at_us)
+        }
     }
 
     fn true_time_of(&self, local: LocalTimeUs, clock: MeshEstimate) -> i64 {
-        if self.spec.is_attached() { clock.wall_at(MeshTimeUs(local.0)) } else { self.agent_env.true_time_of(local) }
+        if self.spec.is_attached() {
+            clock.wall_at(MeshTimeUs(local.0))
+        } else {
+            self.agent_env.true_time_of(local)
+        }
     }
 }
 
-/// The host's estimate of mesh time. Without an offset, mesh time is the wall clock, as in the simulator.
+/// The host's estimate of mesh time. Without an offset, mesh time is the wall clock, as in the
+/// simulator.
 #[derive(Clone, Copy, Debug, Default)]
 struct MeshEstimate {
     /// Mesh time minus the wall clock.
@@ -106,7 +115,8 @@ struct Staged {
 
 /// Sans-IO state machine for all agents of one host.
 ///
-/// `now_us` is always true time, meaning the host's wall clock. Each agent sees it through its own virtual clock.
+/// `now_us` is always true time, meaning the host's wall clock. Each agent sees it through its own
+/// virtual clock.
 #[derive(Debug)]
 pub struct HostedAgents<H: Environment> {
     host: NodeId,
@@ -136,25 +146,34 @@ impl<H: Environment> HostedAgents<H> {
         }
     }
 
-    /// Sets the host's mesh time minus its wall clock. Probe answers report it for agents without a time service.
+    /// Sets the host's mesh time minus its wall clock. Probe answers report it for agents without a
+    /// time service.
     pub const fn set_mesh_offset_us(&mut self, offset_us: i64) {
         self.clock.offset_us = Some(offset_us);
     }
 
-    /// Sets the error bound of the host's mesh time, which accompanies the start times of attached agents.
+    /// Sets the error bound of the host's mesh time, which accompanies the start times of attached
+    /// agents.
     pub const fn set_clock_bound_us(&mut self, bound_us: Option<u32>) {
         self.clock.bound_us = bound_us;
     }
 
-    /// Starts running an agent at `now_us`. If it is already running, updates its record and returns `false`. It then
-    /// keeps its clock and its slots.
+    /// Starts running an agent at `now_us`. If it is already running, updates its record and
+    /// returns `false`. It then keeps its clock and its slots.
     pub fn add(&mut self, now_us: i64, spec: HostedAgent) -> bool {
         if let Some(hosted) = self.agents.get_mut(&spec.agent) {
             hosted.spec = spec;
             return false;
         }
         let agent_env = self.environment.agent_env(now_us, &spec);
-        self.agents.insert(spec.agent, Hosted { spec, agent_env, frozen: false });
+        self.agents.insert(
+            spec.agent,
+            Hosted {
+                spec,
+                agent_env,
+                frozen: false,
+            },
+        );
         true
     }
 
@@ -168,16 +187,20 @@ impl<H: Environment> HostedAgents<H> {
         let mut change = PauseChange::default();
         for hosted in self.agents.values_mut() {
             let wanted = frozen(hosted.spec.agent, hosted.spec.cluster);
-            change.paused = change.paused.saturating_add(usize::from(wanted && !hosted.frozen));
-            change.resumed = change.resumed.saturating_add(usize::from(!wanted && hosted.frozen));
+            change.paused = change
+                .paused
+                .saturating_add(usize::from(wanted && !hosted.frozen));
+            change.resumed = change
+                .resumed
+                .saturating_add(usize::from(!wanted && hosted.frozen));
             change.total_paused = change.total_paused.saturating_add(usize::from(wanted));
             hosted.frozen = wanted;
         }
         change
     }
 
-    /// Handles a cluster lead's message received at `now_us`. The message reaches each agent after that agent's
-    /// emulated network delay, if any.
+    /// Handles a cluster lead's message received at `now_us`. The message reaches each agent after
+    /// that agent's emulated network delay, if any.
     pub fn on_message(&mut self, now_us: i64, message: &HostMessage) {
         match message {
             HostMessage::Stage(signed) => self.stage(now_us, signed),
@@ -193,21 +216,37 @@ impl<H: Environment> HostedAgents<H> {
             }
             HostMessage::Rights(rights) => {
                 for order in &rights.orders {
-                    let key = SlotKey { event: rights.event, agent: order.agent, slot: order.slot };
-                    let item = Item::Right { key, cluster: rights.cluster, right: order.right };
+                    let key = SlotKey {
+                        event: rights.event,
+                        agent: order.agent,
+                        slot: order.slot,
+                    };
+                    let item = Item::Right {
+                        key,
+                        cluster: rights.cluster,
+                        right: order.right,
+                    };
                     self.deliver(now_us, order.agent, item);
                 }
             }
             HostMessage::Cancel { cluster, event } => {
                 let of_cluster = self.agents.values().filter(|h| h.spec.cluster == *cluster);
                 for agent in of_cluster.map(|h| h.spec.agent).collect::<Vec<_>>() {
-                    self.deliver(now_us, agent, Item::Cancel { agent, event: *event });
+                    self.deliver(
+                        now_us,
+                        agent,
+                        Item::Cancel {
+                            agent,
+                            event: *event,
+                        },
+                    );
                 }
             }
         }
     }
 
-    /// Marks a stored event as unsupported. Each agent then answers its prepare message with a conflict.
+    /// Marks a stored event as unsupported. Each agent then answers its prepare message with a
+    /// conflict.
     pub fn decline(&mut self, event: EventId) {
         if let Some(staged) = self.staged.get_mut(&event) {
             staged.is_unsupported = true;
@@ -219,8 +258,8 @@ impl<H: Environment> HostedAgents<H> {
         self.run_due(now_us, true)
     }
 
-    /// Polls during the time-critical period around the target time. Releases the results due by `now_us`, but defers
-    /// the expensive bookkeeping to the next [`Self::poll`].
+    /// Polls during the time-critical period around the target time. Releases the results due by
+    /// `now_us`, but defers the expensive bookkeeping to the next [`Self::poll`].
     pub fn poll_around_target(&mut self, now_us: i64) -> Vec<HostedAction> {
         self.releases.release_due(now_us);
         self.run_due(now_us, false)
@@ -232,24 +271,55 @@ impl<H: Environment> HostedAgents<H> {
         loop {
             let item_us = self.due.next_us();
             let release_us = self.releases.next_us();
-            if accounts && release_us.is_some_and(|release| item_us.is_none_or(|item| release < item)) {
-                let Some((at_us, key)) = self.releases.pop(now_us) else { break };
+            if accounts
+                && release_us.is_some_and(|release| item_us.is_none_or(|item| release < item))
+            {
+                let Some((at_us, key)) = self.releases.pop(now_us) else {
+                    break;
+                };
                 actions.extend(self.on_release_due(at_us, key));
                 continue;
             }
-            let Some(item) = self.due.pop_due(now_us) else { break };
+            let Some(item) = self.due.pop_due(now_us) else {
+                break;
+            };
             match item {
-                Item::Leave { cluster, ready_us, answer } => {
-                    answers.entry(cluster).or_default().push(answer.waited(now_us.saturating_sub(ready_us)));
+                Item::Leave {
+                    cluster,
+                    ready_us,
+                    answer,
+                } => {
+                    answers
+                        .entry(cluster)
+                        .or_default()
+                        .push(answer.waited(now_us.saturating_sub(ready_us)));
                 }
-                Item::Probe { agent, cluster, seq, work } => self.on_probe(now_us, agent, cluster, seq, work),
-                Item::ProbeDone { agent, cluster, seq, received, work } => {
+                Item::Probe {
+                    agent,
+                    cluster,
+                    seq,
+                    work,
+                } => self.on_probe(now_us, agent, cluster, seq, work),
+                Item::ProbeDone {
+                    agent,
+                    cluster,
+                    seq,
+                    received,
+                    work,
+                } => {
                     self.on_probe_done(now_us, (agent, cluster), seq, received, work);
                 }
-                Item::Step { step, as_of_us } => actions.extend(self.take(as_of_us.unwrap_or(now_us), step)),
-                Item::Right { key, cluster, right } => self.on_right(now_us, key, cluster, right),
+                Item::Step { step, as_of_us } => {
+                    actions.extend(self.take(as_of_us.unwrap_or(now_us), step))
+                }
+                Item::Right {
+                    key,
+                    cluster,
+                    right,
+                } => self.on_right(now_us, key, cluster, right),
                 Item::Cancel { agent, event } => {
-                    // Process earlier releases first, so that the cancellation does not affect them.
+                    // Process earlier releases first, so that the cancellation does not affect
+                    // them.
                     while let Some((at_us, key)) = self.releases.pop_released() {
                         actions.extend(self.on_release_due(at_us, key));
                     }
@@ -259,21 +329,37 @@ impl<H: Environment> HostedAgents<H> {
             }
         }
         let host = self.host;
-        let reply = |(cluster, answers)| HostedAction::Reply(HostReply { cluster, host, answers });
+        let reply = |(cluster, answers)| {
+            HostedAction::Reply(HostReply {
+                cluster,
+                host,
+                answers,
+            })
+        };
         actions.extend(answers.into_iter().map(reply));
         actions
     }
 
     /// Returns the time at which to poll next, in true time.
     pub fn next_wakeup_us(&self) -> Option<i64> {
-        self.due.next_us().into_iter().chain(self.releases.next_us()).min()
+        self.due
+            .next_us()
+            .into_iter()
+            .chain(self.releases.next_us())
+            .min()
     }
 
-    /// Returns the next wake-up time during the period around the target time, in true time. Timers may be delayed by
-    /// up to `together_us` so that they coalesce.
+    /// Returns the next wake-up time during the period around the target time, in true time. Timers
+    /// may be delayed by up to `together_us` so that they coalesce.
     pub fn next_around_target_us(&self, together_us: i64) -> Option<i64> {
-        let item_us = self.due.next_us().map(|due_us| due_us.saturating_add(together_us));
-        item_us.into_iter().chain(self.releases.next_held_together_us(together_us)).min()
+        let item_us = self
+            .due
+            .next_us()
+            .map(|due_us| due_us.saturating_add(together_us));
+        item_us
+            .into_iter()
+            .chain(self.releases.next_held_together_us(together_us))
+            .min()
     }
 
     /// Returns whether the host has stored the event, and has not forgotten it yet.
@@ -302,7 +388,9 @@ impl<H: Environment> HostedAgents<H> {
 
     /// Returns the true offset of the agent's clock at `now_us`. For the test harness only.
     pub fn true_offset_us(&self, agent: AgentId, now_us: i64) -> Option<i64> {
-        self.agents.get(&agent).map(|h| h.read(now_us, self.clock).0.saturating_sub(now_us))
+        self.agents
+            .get(&agent)
+            .map(|h| h.read(now_us, self.clock).0.saturating_sub(now_us))
     }
 
     /// Returns an agent's environment. For the test harness only.
@@ -317,7 +405,10 @@ impl<H: Environment> HostedAgents<H> {
         }
         if self.staged.len() >= MAX_STAGED {
             let _span = event.id.span().entered();
-            debug!(limit = MAX_STAGED, "event dropped: the host has too many events");
+            debug!(
+                limit = MAX_STAGED,
+                "event dropped: the host has too many events"
+            );
             bump(&mut self.counters.overflow);
             return;
         }
@@ -334,47 +425,84 @@ impl<H: Environment> HostedAgents<H> {
             is_unsupported: false,
         };
         self.staged.insert(event.id, staged);
-        self.plan(self.clock.wall_at(staged.forget_at), Item::Expire { event: event.id });
+        self.plan(
+            self.clock.wall_at(staged.forget_at),
+            Item::Expire { event: event.id },
+        );
     }
 
     fn deliver(&mut self, now_us: i64, agent: AgentId, item: Item) {
-        let Some(hosted) = self.agents.get_mut(&agent) else { return bump(&mut self.counters.foreign) };
+        let Some(hosted) = self.agents.get_mut(&agent) else {
+            return bump(&mut self.counters.foreign);
+        };
         if let Some(delay_us) = hosted.agent_env.forward_us(now_us) {
             self.plan(now_us.saturating_add(delay_us), item);
         }
     }
 
     fn deliver_prepare(&mut self, now_us: i64, prepare: &HostPrepare, entry: &PrepareEntry) {
-        let key = SlotKey { event: prepare.event, agent: entry.agent, slot: entry.slot };
+        let key = SlotKey {
+            event: prepare.event,
+            agent: entry.agent,
+            slot: entry.slot,
+        };
         if self.is_for_program(key) {
             return self.prepare_program(now_us, key, prepare.cluster);
         }
         let hold_us = self.hold_us(prepare.event, entry.agent, entry.target);
-        let Some(hosted) = self.agents.get_mut(&entry.agent) else { return bump(&mut self.counters.foreign) };
-        let Some(delay_us) = hosted.agent_env.forward_us(now_us) else { return };
-        let step = Step::Prepare { key, cluster: prepare.cluster, target: entry.target, start: entry.start };
+        let Some(hosted) = self.agents.get_mut(&entry.agent) else {
+            return bump(&mut self.counters.foreign);
+        };
+        let Some(delay_us) = hosted.agent_env.forward_us(now_us) else {
+            return;
+        };
+        let step = Step::Prepare {
+            key,
+            cluster: prepare.cluster,
+            target: entry.target,
+            start: entry.start,
+        };
         self.plan_step(now_us.saturating_add(delay_us), hold_us, step);
     }
 
-    /// Returns the agent's release time in true time, or `i64::MIN` if the event does not use the hold strategy.
+    /// Returns the agent's release time in true time, or `i64::MIN` if the event does not use the
+    /// hold strategy.
     fn hold_us(&self, event: EventId, agent: AgentId, target: LocalTimeUs) -> i64 {
-        let holds = self.staged.get(&event).is_some_and(|staged| staged.strategy == Strategy::Hold);
+        let holds = self
+            .staged
+            .get(&event)
+            .is_some_and(|staged| staged.strategy == Strategy::Hold);
         match self.agents.get(&agent) {
             Some(hosted) if holds => hosted.true_time_of(target, self.clock),
             _ => i64::MIN,
         }
     }
 
-    /// Schedules a step for `at_us`. If the environment is `PREDICTABLE`, the step may run later in a batch, but it is
-    /// processed as if the time were `at_us`.
+    /// Schedules a step for `at_us`. If the environment is `PREDICTABLE`, the step may run later in
+    /// a batch, but it is processed as if the time were `at_us`.
     fn plan_step(&mut self, at_us: i64, hold_us: i64, step: Step) {
-        let round_us = if H::PREDICTABLE { round_us(self.host, at_us, hold_us) } else { None };
-        self.plan(round_us.unwrap_or(at_us), Item::Step { step, as_of_us: round_us.map(|_| at_us) });
+        let round_us = if H::PREDICTABLE {
+            round_us(self.host, at_us, hold_us)
+        } else {
+            None
+        };
+        self.plan(
+            round_us.unwrap_or(at_us),
+            Item::Step {
+                step,
+                as_of_us: round_us.map(|_| at_us),
+            },
+        );
     }
 
     fn take(&mut self, now_us: i64, step: Step) -> Option<HostedAction> {
         match step {
-            Step::Prepare { key, cluster, target, start } => self.on_prepare(now_us, key, cluster, (target, start)),
+            Step::Prepare {
+                key,
+                cluster,
+                target,
+                start,
+            } => self.on_prepare(now_us, key, cluster, (target, start)),
             Step::Start { key } => {
                 self.start(now_us, key);
                 None
@@ -388,20 +516,52 @@ impl<H: Environment> HostedAgents<H> {
         let seq = probe.seq;
         let work = probe.work;
         if !H::PREDICTABLE {
-            return self.deliver(now_us, agent, Item::Probe { agent, cluster, seq, work });
+            return self.deliver(
+                now_us,
+                agent,
+                Item::Probe {
+                    agent,
+                    cluster,
+                    seq,
+                    work,
+                },
+            );
         }
-        let Some(hosted) = self.agents.get_mut(&agent) else { return bump(&mut self.counters.foreign) };
+        let Some(hosted) = self.agents.get_mut(&agent) else {
+            return bump(&mut self.counters.foreign);
+        };
         if let Some(delay_us) = hosted.agent_env.forward_us(now_us) {
             self.on_probe(now_us.saturating_add(delay_us), agent, cluster, seq, work);
         }
     }
 
-    fn answer(&mut self, now_us: i64, cluster: ClusterId, (agent, slot): (AgentId, AgentId), body: AnswerBody) {
-        if let Some(delay_us) = self.agents.get_mut(&agent).and_then(|h| h.agent_env.return_us(now_us)) {
+    fn answer(
+        &mut self,
+        now_us: i64,
+        cluster: ClusterId,
+        (agent, slot): (AgentId, AgentId),
+        body: AnswerBody,
+    ) {
+        if let Some(delay_us) = self
+            .agents
+            .get_mut(&agent)
+            .and_then(|h| h.agent_env.return_us(now_us))
+        {
             let ready_us = now_us.saturating_add(delay_us);
             let together = H::PREDICTABLE && matches!(body, AnswerBody::Probe { .. });
-            let leaves_us = if together { next_multiple(ready_us, PROBE_BATCH_US) } else { ready_us };
-            self.plan(leaves_us, Item::Leave { cluster, ready_us, answer: AgentAnswer { agent, slot, body } });
+            let leaves_us = if together {
+                next_multiple(ready_us, PROBE_BATCH_US)
+            } else {
+                ready_us
+            };
+            self.plan(
+                leaves_us,
+                Item::Leave {
+                    cluster,
+                    ready_us,
+                    answer: AgentAnswer { agent, slot, body },
+                },
+            );
         }
     }
 
@@ -418,18 +578,35 @@ impl<H: Environment> HostedAgents<H> {
         self.releases.hold(due_us, key);
     }
 
-    /// Handles a probe. The host itself performs the clock exchange, so this also works for a frozen agent. However, a
-    /// frozen agent runs no calibration work.
+    /// Handles a probe. The host itself performs the clock exchange, so this also works for a
+    /// frozen agent. However, a frozen agent runs no calibration work.
     fn on_probe(&mut self, now_us: i64, agent: AgentId, cluster: ClusterId, seq: u32, work: bool) {
-        let Some(hosted) = self.agents.get_mut(&agent) else { return };
+        let Some(hosted) = self.agents.get_mut(&agent) else {
+            return;
+        };
         let received = hosted.read(now_us, self.clock);
         let work = work && !hosted.frozen;
-        let Some(work_us) = (if work { hosted.agent_env.work_us(now_us, 1.0) } else { Some(0) }) else { return };
+        let Some(work_us) = (if work {
+            hosted.agent_env.work_us(now_us, 1.0)
+        } else {
+            Some(0)
+        }) else {
+            return;
+        };
         let done_us = now_us.saturating_add(work_us);
         if H::PREDICTABLE {
             return self.on_probe_done(done_us, (agent, cluster), seq, received, work);
         }
-        self.plan(done_us, Item::ProbeDone { agent, cluster, seq, received, work });
+        self.plan(
+            done_us,
+            Item::ProbeDone {
+                agent,
+                cluster,
+                seq,
+                received,
+                work,
+            },
+        );
     }
 
     fn on_probe_done(
@@ -440,14 +617,36 @@ impl<H: Environment> HostedAgents<H> {
         received: LocalTimeUs,
         work: bool,
     ) {
-        let Some(hosted) = self.agents.get_mut(&agent) else { return };
+        let Some(hosted) = self.agents.get_mut(&agent) else {
+            return;
+        };
         let answered = hosted.read(now_us, self.clock);
         // Like all of the agent's timestamps, the duration is measured on the agent's clock.
-        let work_us = if work { u32::try_from(answered.since_us(received)).ok() } else { None };
-        let mesh_now = self.clock.offset_us.map(|offset_us| now_us.saturating_add(offset_us));
-        let by_mesh_time = mesh_now.map(|us| ClockReport::MeshTime { offset_us: answered.0.saturating_sub(us) });
-        let host_clock = hosted.agent_env.host_clock(now_us).map(ClockReport::TimeService).or(by_mesh_time);
-        let body = AnswerBody::Probe { seq, received, answered, work_us, host_clock, waited_us: 0 };
+        let work_us = if work {
+            u32::try_from(answered.since_us(received)).ok()
+        } else {
+            None
+        };
+        let mesh_now = self
+            .clock
+            .offset_us
+            .map(|offset_us| now_us.saturating_add(offset_us));
+        let by_mesh_time = mesh_now.map(|us| ClockReport::MeshTime {
+            offset_us: answered.0.saturating_sub(us),
+        });
+        let host_clock = hosted
+            .agent_env
+            .host_clock(now_us)
+            .map(ClockReport::TimeService)
+            .or(by_mesh_time);
+        let body = AnswerBody::Probe {
+            seq,
+            received,
+            answered,
+            work_us,
+            host_clock,
+            waited_us: 0,
+        };
         self.answer(now_us, cluster, (agent, agent), body);
     }
 }

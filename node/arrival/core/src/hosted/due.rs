@@ -16,11 +16,13 @@ pub const MAX_DUE: usize = 1 << 16;
 pub enum HostedAction {
     /// Send the reply to the current cluster lead.
     Reply(HostReply),
-    /// Ground truth about an agent's finished work. For the test harness only; no state machine may read it.
+    /// Ground truth about an agent's finished work. For the test harness only; no state machine may
+    /// read it.
     Record(HarnessRecord),
 }
 
-/// Ground truth about one agent in one event. Times are the host's wall clock, in microseconds since the Unix epoch.
+/// Ground truth about one agent in one event. Times are the host's wall clock, in microseconds
+/// since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HarnessRecord {
     pub agent: AgentId,
@@ -37,8 +39,8 @@ pub struct HarnessRecord {
     pub armed_us: Option<i64>,
     /// Release time, or `None` if the agent reported a conflict instead.
     pub released_us: Option<i64>,
-    /// Interval between the arrival of the event and the arrival of the release acknowledgement, both at the host.
-    /// `None` if the acknowledgement was lost.
+    /// Interval between the arrival of the event and the arrival of the release acknowledgement,
+    /// both at the host. `None` if the acknowledgement was lost.
     pub turnaround_us: Option<i64>,
 }
 
@@ -54,8 +56,8 @@ impl HarnessRecord {
     }
 }
 
-/// Identifies one agent's work in one event. `slot` is the originally enrolled agent, and differs from `agent` only for
-/// a standby.
+/// Identifies one agent's work in one event. `slot` is the originally enrolled agent, and differs
+/// from `agent` only for a standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SlotKey {
     pub(super) event: EventId,
@@ -71,22 +73,35 @@ impl SlotKey {
 
 /// Returns the range that covers all keys of one event.
 pub(super) fn slots_of(event: EventId) -> std::ops::RangeInclusive<SlotKey> {
-    let key = |id| SlotKey { event, agent: AgentId(id), slot: AgentId(id) };
+    let key = |id| SlotKey {
+        event,
+        agent: AgentId(id),
+        slot: AgentId(id),
+    };
     key(0)..=key(u64::MAX)
 }
 
 /// A step in an agent's work on an event.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
-    Prepare { key: SlotKey, cluster: ClusterId, target: LocalTimeUs, start: LocalTimeUs },
-    Start { key: SlotKey },
-    WorkDone { key: SlotKey },
+    Prepare {
+        key: SlotKey,
+        cluster: ClusterId,
+        target: LocalTimeUs,
+        start: LocalTimeUs,
+    },
+    Start {
+        key: SlotKey,
+    },
+    WorkDone {
+        key: SlotKey,
+    },
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Item {
-    /// A step in an agent's work. It is processed as if the time were `as_of_us`, or at the current time if that is
-    /// `None`.
+    /// A step in an agent's work. It is processed as if the time were `as_of_us`, or at the current
+    /// time if that is `None`.
     Step {
         step: Step,
         as_of_us: Option<i64>,
@@ -165,13 +180,21 @@ impl DueQueue {
             return false;
         }
         self.turn = self.turn.wrapping_add(1);
-        self.heap.push(Entry { due_us, turn: self.turn, item });
+        self.heap.push(Entry {
+            due_us,
+            turn: self.turn,
+            item,
+        });
         true
     }
 
     pub(super) fn pop_due(&mut self, now_us: i64) -> Option<Item> {
         let due = self.heap.peek().is_some_and(|e| e.due_us <= now_us);
-        if due { self.heap.pop().map(|e| e.item) } else { None }
+        if due {
+            self.heap.pop().map(|e| e.item)
+        } else {
+            None
+        }
     }
 
     pub(super) fn next_us(&self) -> Option<i64> {

@@ -17,12 +17,13 @@ pub trait Emulator: Debug + Send + Sync {
     /// Returns a disclaimer to display next to results from emulated agents.
     fn notice(&self) -> String;
 
-    /// Returns the environment of an agent that starts at `now_us`. It must be deterministic: a query about a given
-    /// instant has the same result whenever it is made.
+    /// Returns the environment of an agent that starts at `now_us`. It must be deterministic: a
+    /// query about a given instant has the same result whenever it is made.
     fn emulate(&self, now_us: i64, agent: &HostedAgent) -> Box<dyn AgentEnvironment + Send>;
 }
 
-/// The environment of a running node: `None` unless its agents are emulated. Attached agents are never emulated.
+/// The environment of a running node: `None` unless its agents are emulated. Attached agents are
+/// never emulated.
 pub type Emulation = Option<Arc<dyn Emulator>>;
 
 impl Environment for Emulation {
@@ -41,8 +42,8 @@ impl Environment for Emulation {
     }
 }
 
-/// The environment of an agent without emulation. It uses the host's clock, and its network delay and processing time
-/// are zero.
+/// The environment of an agent without emulation. It uses the host's clock, and its network delay
+/// and processing time are zero.
 #[derive(Debug)]
 struct InProcess;
 

@@ -1,20 +1,23 @@
-//! Hosted agents: agents that run inside a node, optionally with emulated network delays and clocks. Sans-IO.
+//! Hosted agents: agents that run inside a node, optionally with emulated network delays and
+//! clocks. Sans-IO.
 //!
-//! On a single test machine, all agents would share one clock and have no network delay, so a test would not exercise
-//! clock or latency estimation. A testnet can therefore give each agent a realistic environment.
+//! On a single test machine, all agents would share one clock and have no network delay, so a test
+//! would not exercise clock or latency estimation. A testnet can therefore give each agent a
+//! realistic environment.
 //!
 //! # Main types
 //!
-//! - [`HostedAgents`] runs all agents of one host. It takes messages from cluster leads and returns [`HostedAction`]s.
-//! - [`Subscribers`] delivers actions to attached programs. Their reports advance the same slots that timers advance
-//!   for emulated agents.
+//! - [`HostedAgents`] runs all agents of one host. It takes messages from cluster leads and returns
+//!   [`HostedAction`]s.
+//! - [`Subscribers`] delivers actions to attached programs. Their reports advance the same slots
+//!   that timers advance for emulated agents.
 //! - [`Environment`] supplies each agent's network path, clock and processing time.
 //! - [`Emulator`] lets `mesh30k-emulator` supply emulated environments on a local testnet.
 //!
 //! # Invariant
 //!
-//! The protocol observes an agent only through its messages and clock readings. Only the test harness reads the ground
-//! truth ([`HarnessRecord`]).
+//! The protocol observes an agent only through its messages and clock readings. Only the test
+//! harness reads the ground truth ([`HarnessRecord`]).
 
 mod ack_spread;
 mod agents;
@@ -37,6 +40,6 @@ pub use environment::{AgentEnvironment, Environment};
 pub use noise::noise;
 pub use report::{Report, ReportState};
 pub use subscribers::{
-    AttachedAgents, Handler, HostTime, Instruction, LATE_MAX_US, Progress, SessionId, SessionNotice, Subscribers,
-    TooManySessions,
+    AttachedAgents, Handler, HostTime, Instruction, LATE_MAX_US, Progress, SessionId,
+    SessionNotice, Subscribers, TooManySessions,
 };

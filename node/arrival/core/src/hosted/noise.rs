@@ -1,8 +1,11 @@
-//! Seeded noise: the same seed and labels give the same value on every machine and in any call order.
+//! Seeded noise: the same seed and labels give the same value on every machine and in any call
+//! order.
 
 /// Mixes a seed with three labels (splitmix64 finaliser).
 pub fn noise(seed: u64, a: u64, b: u64, c: u64) -> u64 {
-    [a, b, c].into_iter().fold(mix(seed), |state, label| mix(state ^ mix(label)))
+    [a, b, c]
+        .into_iter()
+        .fold(mix(seed), |state, label| mix(state ^ mix(label)))
 }
 
 fn mix(value: u64) -> u64 {

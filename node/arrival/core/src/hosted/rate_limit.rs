@@ -13,7 +13,11 @@ pub(super) struct HourlyLimit(VecDeque<MeshTimeUs>);
 impl HourlyLimit {
     /// Counts one event. Returns `false` instead if the last hour already has `limit` events.
     pub(super) fn spend(&mut self, now: MeshTimeUs, limit: usize) -> bool {
-        while self.0.front().is_some_and(|at| now.since_us(*at) >= HOUR_US) {
+        while self
+            .0
+            .front()
+            .is_some_and(|at| now.since_us(*at) >= HOUR_US)
+        {
             self.0.pop_front();
         }
         let has_budget = self.0.len() < limit;

@@ -1,7 +1,8 @@
 //! The release queue, which holds agents' results until their release time.
 //!
-//! All due results are released with a single split of an ordered map, and the bookkeeping runs afterwards. This is
-//! cheap enough for 100 hosts on two cores to release within the same millisecond.
+//! All due results are released with a single split of an ordered map, and the bookkeeping runs
+//! afterwards. This is cheap enough for 100 hosts on two cores to release within the same
+//! millisecond.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +11,8 @@ use super::due::SlotKey;
 /// Held results, ordered by release time. Ties keep their insertion order.
 type Held = BTreeMap<(i64, u64), SlotKey>;
 
-/// Results that are still held, and released results that await bookkeeping. Times are true time, in microseconds.
+/// Results that are still held, and released results that await bookkeeping. Times are true time,
+/// in microseconds.
 #[derive(Debug, Default)]
 pub(super) struct Releases {
     held: Held,
@@ -36,7 +38,10 @@ impl Releases {
 
     /// Returns the time of the next entry to process. Released results come before held ones.
     pub(super) fn next_us(&self) -> Option<i64> {
-        self.gone.front().map(|(at_us, _)| *at_us).or_else(|| self.next_held_us())
+        self.gone
+            .front()
+            .map(|(at_us, _)| *at_us)
+            .or_else(|| self.next_held_us())
     }
 
     /// Returns the due time of the next held result.
@@ -44,17 +49,24 @@ impl Releases {
         self.held.first_key_value().map(|((due_us, _), _)| *due_us)
     }
 
-    /// Returns one wake-up time for the next batch of releases. The batch covers all results due within `grain_us` of
-    /// the earliest, and the last of their due times is returned.
+    /// Returns one wake-up time for the next batch of releases. The batch covers all results due
+    /// within `grain_us` of the earliest, and the last of their due times is returned.
     pub(super) fn next_held_together_us(&self, grain_us: i64) -> Option<i64> {
         let until_us = self.next_held_us()?.saturating_add(grain_us);
-        self.held.range(..=(until_us, u64::MAX)).next_back().map(|((due_us, _), _)| *due_us)
+        self.held
+            .range(..=(until_us, u64::MAX))
+            .next_back()
+            .map(|((due_us, _), _)| *due_us)
     }
 
-    /// Pops the next result and its release time. The result must be already released or due by `now_us`.
+    /// Pops the next result and its release time. The result must be already released or due by
+    /// `now_us`.
     pub(super) fn pop(&mut self, now_us: i64) -> Option<(i64, SlotKey)> {
         self.pop_released().or_else(|| {
-            let first = self.held.first_entry().filter(|first| first.key().0 <= now_us)?;
+            let first = self
+                .held
+                .first_entry()
+                .filter(|first| first.key().0 <= now_us)?;
             Some((now_us, first.remove()))
         })
     }
@@ -71,7 +83,10 @@ impl Releases {
 
     /// Returns the number of results that are held or await bookkeeping.
     pub(super) fn len(&self) -> usize {
-        self.gone.iter().map(|(_, keys)| keys.len()).fold(self.held.len(), usize::saturating_add)
+        self.gone
+            .iter()
+            .map(|(_, keys)| keys.len())
+            .fold(self.held.len(), usize::saturating_add)
     }
 }
 
@@ -83,7 +98,11 @@ mod tests {
     use crate::event::EventId;
 
     fn key(agent: u64) -> SlotKey {
-        SlotKey { event: EventId([0; 16]), agent: AgentId(agent), slot: AgentId(agent) }
+        SlotKey {
+            event: EventId([0; 16]),
+            agent: AgentId(agent),
+            slot: AgentId(agent),
+        }
     }
 
     #[test]
@@ -97,9 +116,22 @@ mod tests {
         let together = [0, 19, 20, 39, 40].map(|grain_us| releases.next_held_together_us(grain_us));
         assert_eq!(together, [10, 10, 30, 30, 50].map(Some));
         releases.release_due(31);
-        assert_eq!((releases.next_us(), releases.next_held_us(), releases.len()), (Some(31), Some(50), 4));
+        assert_eq!(
+            (releases.next_us(), releases.next_held_us(), releases.len()),
+            (Some(31), Some(50), 4)
+        );
         let gone: Vec<_> = std::iter::from_fn(|| releases.pop(60)).collect();
-        assert_eq!(gone, [(31, key(2)), (31, key(3)), (31, key(4)), (60, key(1))]);
-        assert_eq!((releases.next_us(), releases.next_held_together_us(9), releases.len()), (None, None, 0));
+        assert_eq!(
+            gone,
+            [(31, key(2)), (31, key(3)), (31, key(4)), (60, key(1))]
+        );
+        assert_eq!(
+            (
+                releases.next_us(),
+                releases.next_held_together_us(9),
+                releases.len()
+            ),
+            (None, None, 0)
+        );
     }
 }

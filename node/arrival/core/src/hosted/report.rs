@@ -14,11 +14,12 @@ pub struct Report {
     pub event: EventId,
     pub agent: AgentId,
     pub state: ReportState,
-    /// Start of the action on the local machine's clock, in microseconds since the Unix epoch. `started` and `done`
-    /// require it. `failed` has it if the action started.
+    /// Start of the action on the local machine's clock, in microseconds since the Unix epoch.
+    /// `started` and `done` require it. `failed` has it if the action started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_us: Option<i64>,
-    /// Why the agent refused, has a conflict or failed. The event's report shows the first 120 bytes.
+    /// Why the agent refused, has a conflict or failed. The event's report shows the first 120
+    /// bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
 }

@@ -1,14 +1,17 @@
 //! Two-phase delivery of actions to the programs of a host's subscribers.
 //!
-//! A program is told to prepare and reports that it is ready. Shortly before T it is told to go, acts by its own timer,
-//! and reports. [`Subscribers`] turns those reports into [`Progress`] for the agents' slots.
+//! A program is told to prepare and reports that it is ready. Shortly before T it is told to go,
+//! acts by its own timer, and reports. [`Subscribers`] turns those reports into [`Progress`] for
+//! the agents' slots.
 //!
 //! # Invariants
 //!
-//! - At most once: one process (a *session*) prepares for an agent, and only that process is told to go. An agent's
-//!   phase never moves back, and is kept until the event has expired.
-//! - A notice is created only for an open poll. So an agent without a go notice has certainly not acted.
-//! - After a go notice, only the program can say whether it acted. Silence is [`MissReason::NoAnswer`].
+//! - At most once: one process (a *session*) prepares for an agent, and only that process is told
+//!   to go. An agent's phase never moves back, and is kept until the event has expired.
+//! - A notice is created only for an open poll. So an agent without a go notice has certainly not
+//!   acted.
+//! - After a go notice, only the program can say whether it acted. Silence is
+//!   [`MissReason::NoAnswer`].
 
 mod delivery;
 mod participant;
@@ -28,12 +31,13 @@ use super::rate_limit::HourlyLimit;
 use super::report::Report;
 use crate::event::{Event, EventId, Miss, MissReason};
 
-/// Programs are told to go this long before T. It exceeds the quiet period of another event, during which the host
-/// answers no poll.
+/// Programs are told to go this long before T. It exceeds the quiet period of another event, during
+/// which the host answers no poll.
 const GO_AHEAD_US: i64 = 300_000;
 /// An agent that wakes more than this long after T does not act.
 pub const LATE_MAX_US: i64 = 1_000_000;
-/// Agents that are enrolled within this interval share a notice, although each cluster lead sends its own message.
+/// Agents that are enrolled within this interval share a notice, although each cluster lead sends
+/// its own message.
 const BATCH_US: i64 = 10_000;
 
 /// A simultaneous reading of mesh time and of the wall clock, which programs use.
@@ -95,22 +99,41 @@ pub struct Subscribers {
 impl Subscribers {
     /// Creates the state of a host that started at `started_monotonic_us`.
     pub fn new(started_monotonic_us: u64) -> Self {
-        let outbox = Outbox { sessions: Sessions::default(), progress: Vec::new() };
-        Self { started_monotonic_us, deliveries: BTreeMap::new(), limits: BTreeMap::new(), outbox }
+        let outbox = Outbox {
+            sessions: Sessions::default(),
+            progress: Vec::new(),
+        };
+        Self {
+            started_monotonic_us,
+            deliveries: BTreeMap::new(),
+            limits: BTreeMap::new(),
+            outbox,
+        }
     }
 
-    /// Adds an agent to an action. Has no effect if the agent was added before, or if the event has expired.
+    /// Adds an agent to an action. Has no effect if the agent was added before, or if the event has
+    /// expired.
     pub fn enrol(&mut self, now: HostTime, event: &Event, agent: AgentId) {
         if now.mesh >= event.expires() {
             return;
         }
-        let delivery = self.deliveries.entry(event.id).or_insert_with(|| Delivery::new(event));
+        let delivery = self
+            .deliveries
+            .entry(event.id)
+            .or_insert_with(|| Delivery::new(event));
         let is_new = delivery.enrol(now.mesh, agent);
         let until_go_us = event.target.minus_us(GO_AHEAD_US).since_us(now.mesh);
         // The node's previous process may have told the program to go.
-        if is_new && now.monotonic_us.saturating_add_signed(until_go_us) <= self.started_monotonic_us {
-            let miss = Miss::new(MissReason::NoAnswer, "its node restarted around the target time");
-            delivery.update(agent, &mut self.outbox, |participant| participant.stop(miss));
+        if is_new
+            && now.monotonic_us.saturating_add_signed(until_go_us) <= self.started_monotonic_us
+        {
+            let miss = Miss::new(
+                MissReason::NoAnswer,
+                "its node restarted around the target time",
+            );
+            delivery.update(agent, &mut self.outbox, |participant| {
+                participant.stop(miss)
+            });
         }
     }
 
@@ -121,8 +144,8 @@ impl Subscribers {
         }
     }
 
-    /// Says whether the host knows mesh time. Until it does, as after a restart, no agent prepares. Call it before
-    /// each [`Self::poll`].
+    /// Says whether the host knows mesh time. Until it does, as after a restart, no agent prepares.
+    /// Call it before each [`Self::poll`].
     pub fn set_has_mesh_time(&mut self, has_mesh_time: bool) {
         for delivery in self.deliveries.values_mut() {
             delivery.has_mesh_time = has_mesh_time;
@@ -136,24 +159,33 @@ impl Subscribers {
         }
     }
 
-    /// Cancels an event for those of `agents` that take part. It visits no other agent, because each of a host's
-    /// clusters sends its own cancellation.
+    /// Cancels an event for those of `agents` that take part. It visits no other agent, because
+    /// each of a host's clusters sends its own cancellation.
     pub fn cancel(&mut self, event: EventId, agents: impl IntoIterator<Item = AgentId>) {
-        let Some(delivery) = self.deliveries.get_mut(&event) else { return };
+        let Some(delivery) = self.deliveries.get_mut(&event) else {
+            return;
+        };
         for agent in agents {
-            delivery.update(agent, &mut self.outbox, |participant| participant.stop(MissReason::Cancelled.into()));
+            delivery.update(agent, &mut self.outbox, |participant| {
+                participant.stop(MissReason::Cancelled.into())
+            });
         }
     }
 
-    /// Stops the agents for which `why` returns a miss. Events that are not being prepared yet are unaffected, because
-    /// a freeze may end before then.
+    /// Stops the agents for which `why` returns a miss. Events that are not being prepared yet are
+    /// unaffected, because a freeze may end before then.
     pub fn stop(&mut self, now: MeshTimeUs, why: impl Fn(AgentId) -> Option<Miss>) {
-        for delivery in self.deliveries.values_mut().filter(|delivery| delivery.prepare_at <= now) {
+        for delivery in self
+            .deliveries
+            .values_mut()
+            .filter(|delivery| delivery.prepare_at <= now)
+        {
             delivery.stop(&mut self.outbox, &why);
         }
     }
 
-    /// Registers a poll that stays open for up to `wait_us`, and acknowledges the session's notices up to `after`.
+    /// Registers a poll that stays open for up to `wait_us`, and acknowledges the session's notices
+    /// up to `after`.
     ///
     /// # Errors
     /// Fails if the session is new and its token has too many.
@@ -164,7 +196,9 @@ impl Subscribers {
         after: u64,
         wait_us: i64,
     ) -> Result<(), TooManySessions> {
-        self.outbox.sessions.on_poll(session, after, now.plus_us(wait_us))
+        self.outbox
+            .sessions
+            .on_poll(session, after, now.plus_us(wait_us))
     }
 
     /// Records that a poll's connection broke. The session ends unless it polls again soon.
@@ -177,7 +211,8 @@ impl Subscribers {
         self.outbox.sessions.take_notified()
     }
 
-    /// Returns a session's unacknowledged notices. Call it only to answer an open poll: they count as delivered.
+    /// Returns a session's unacknowledged notices. Call it only to answer an open poll: they count
+    /// as delivered.
     pub fn deliver(&mut self, now: HostTime, session: SessionId) -> Vec<SessionNotice> {
         if self.outbox.sessions.contains(session) {
             for delivery in self.deliveries.values_mut() {
@@ -187,7 +222,8 @@ impl Subscribers {
         self.outbox.sessions.unacknowledged(session)
     }
 
-    /// Applies a program's report. Ignores a repeated report, and one from a session that does not act for the agent.
+    /// Applies a program's report. Ignores a repeated report, and one from a session that does not
+    /// act for the agent.
     pub fn on_report(&mut self, now: HostTime, session: SessionId, report: &Report) {
         if let Some(delivery) = self.deliveries.get_mut(&report.event) {
             delivery.on_report(now, session, report, &mut self.outbox);
@@ -203,7 +239,10 @@ impl Subscribers {
             }
             delivery.poll(now, agents, &mut self.limits, &mut self.outbox);
         }
-        for (event, _) in self.deliveries.extract_if(.., |_, delivery| delivery.expires <= now) {
+        for (event, _) in self
+            .deliveries
+            .extract_if(.., |_, delivery| delivery.expires <= now)
+        {
             self.outbox.sessions.forget(event);
         }
         ended
@@ -221,6 +260,10 @@ impl Subscribers {
 
     /// Returns the time at which to call [`Self::poll`] next.
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
-        self.deliveries.values().map(Delivery::next_wakeup).chain(self.outbox.sessions.next_wakeup()).min()
+        self.deliveries
+            .values()
+            .map(Delivery::next_wakeup)
+            .chain(self.outbox.sessions.next_wakeup())
+            .min()
     }
 }

@@ -2,7 +2,8 @@
 
 use mesh30k_arrival_core::clock::{ClockLink, Exchange};
 use mesh30k_arrival_core::delay::{
-    ClassPrior, ClassTail, DelayModel, ERROR_EDGES_US, ErrorHistogram, MAX_LEAD_US, within_probability,
+    ClassPrior, ClassTail, DelayModel, ERROR_EDGES_US, ErrorHistogram, MAX_LEAD_US,
+    within_probability,
 };
 use mesh30k_emulator::{ProcessingModel, Replay, ReplayedLink};
 use mesh30k_ledger::types::AgentClass;
@@ -11,11 +12,22 @@ use proptest::prelude::*;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// Returns the fraction of events whose delay was within the predicted lead time, excluding a warm-up. `next` generates
-/// the delays.
-fn coverage(class: AgentClass, p: f64, waves: usize, mut next: impl FnMut(i64) -> (f64, f64)) -> f64 {
+/// Returns the fraction of events whose delay was within the predicted lead time, excluding a
+/// warm-up. `next` generates the delays.
+fn coverage(
+    class: AgentClass,
+    p: f64,
+    waves: usize,
+    mut next: impl FnMut(i64) -> (f64, f64),
+) -> f64 {
     let mut link = ClockLink::new();
-    link.record(Exchange { t1: MeshTimeUs(0), t2: LocalTimeUs(0), t3: LocalTimeUs(0), t4: MeshTimeUs(0) }).unwrap();
+    link.record(Exchange {
+        t1: MeshTimeUs(0),
+        t2: LocalTimeUs(0),
+        t3: LocalTimeUs(0),
+        t4: MeshTimeUs(0),
+    })
+    .unwrap();
     let clock = link.estimate(MeshTimeUs(0)).unwrap();
     let prior = ClassPrior::of(class);
     let mut tail = ClassPrior::tail(class);
@@ -60,7 +72,10 @@ fn calibrated_on_seattle_series() {
         sum += coverage(AgentClass::E, 0.95, 500, |at| {
             turn += 1;
             // A step of 7.4 s avoids aliasing with a replayed series of 37 samples.
-            (link.forward_us(at * 37 / 5).min(5_000_000) as f64, work.draw_us(turn, 1.0) as f64)
+            (
+                link.forward_us(at * 37 / 5).min(5_000_000) as f64,
+                work.draw_us(turn, 1.0) as f64,
+            )
         });
     }
     let got = sum / agents as f64;
@@ -131,7 +146,8 @@ proptest! {
         let rank = ((p * sorted.len() as f64).ceil() as usize).clamp(1, sorted.len());
         let exact = sorted[rank - 1];
         let got = all.reading().quantile(p);
-        // The estimated quantile must lie in the same bucket as the exact one. The lowest bucket starts at zero.
+        // The estimated quantile must lie in the same bucket as the exact one. The lowest bucket
+        // starts at zero.
         let low = if exact <= 0.05 { 0.0 } else { exact / 1.1001 };
         prop_assert!(got >= low && got <= (exact * 1.1001).max(0.0501), "{got} for {exact}");
     }
@@ -171,8 +187,11 @@ fn link_state_fits_four_kilobytes() {
         model.record_delay(MeshTimeUs(at), LocalTimeUs(at + 5_000), None);
         model.record_work(3_000.0, 1.0);
     }
-    assert!(clock.len() <= EXCHANGES && model.samples().0 <= FIGURES && model.samples().1 <= FIGURES);
-    let rings = EXCHANGES * size_of::<Exchange>() + FIGURES * (size_of::<(MeshTimeUs, f64)>() + size_of::<f64>());
+    assert!(
+        clock.len() <= EXCHANGES && model.samples().0 <= FIGURES && model.samples().1 <= FIGURES
+    );
+    let rings = EXCHANGES * size_of::<Exchange>()
+        + FIGURES * (size_of::<(MeshTimeUs, f64)>() + size_of::<f64>());
     let bytes = rings + size_of::<ClockLink>() + size_of::<DelayModel>();
     assert!(bytes <= 4_096, "{bytes} bytes");
 }

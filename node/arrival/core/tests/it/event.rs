@@ -1,9 +1,10 @@
 //! Tests of the event state machines: release safety, aggregation, enrolment counts and planning.
 
 use mesh30k_arrival_core::event::{
-    AgentSlot, AggregatedAck, ArrivalParams, ClassSet, DownMessage, Enrolment, Event, EventId, HIT_GRID_MS,
-    InvalidEvent, LeadTimeReport, MAX_NAMED_AGENTS, ParentAction, ParentMachine, PlanError, PlanInputs, Prepare, Reach,
-    Session, SignedEvent, SlotState, Slowest, Strategy as Way, Tally, UpMessage, Verb,
+    AgentSlot, AggregatedAck, ArrivalParams, ClassSet, DownMessage, Enrolment, Event, EventId,
+    HIT_GRID_MS, InvalidEvent, LeadTimeReport, MAX_NAMED_AGENTS, ParentAction, ParentMachine,
+    PlanError, PlanInputs, Prepare, Reach, Session, SignedEvent, SlotState, Slowest,
+    Strategy as Way, Tally, UpMessage, Verb,
 };
 use mesh30k_ledger::codec;
 use mesh30k_ledger::keys::SecretKey;
@@ -13,7 +14,10 @@ use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 use proptest::prelude::*;
 
 fn context() -> ChainContext {
-    ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO }
+    ChainContext {
+        chain: ChainId::new("test").unwrap(),
+        genesis: Hash::ZERO,
+    }
 }
 
 fn event(target: i64) -> SignedEvent {
@@ -55,17 +59,38 @@ fn tampered_or_unauthorised_event_is_rejected() {
     let signed = event(5_000_000);
     let operator = signed.event.origin;
     assert_eq!(signed.verify(&context(), &[operator]), Ok(()));
-    assert_eq!(signed.verify(&context(), &[]), Err(InvalidEvent::NotAnOperator(operator)));
+    assert_eq!(
+        signed.verify(&context(), &[]),
+        Err(InvalidEvent::NotAnOperator(operator))
+    );
     let mut changed = signed.clone();
     changed.event.payload.push(0);
-    assert_eq!(changed.verify(&context(), &[operator]), Err(InvalidEvent::Signature));
-    let elsewhere = ChainContext { genesis: Hash([9; 32]), ..context() };
-    assert!(matches!(signed.verify(&elsewhere, &[operator]), Err(InvalidEvent::ForeignChain { .. })));
+    assert_eq!(
+        changed.verify(&context(), &[operator]),
+        Err(InvalidEvent::Signature)
+    );
+    let elsewhere = ChainContext {
+        genesis: Hash([9; 32]),
+        ..context()
+    };
+    assert!(matches!(
+        signed.verify(&elsewhere, &[operator]),
+        Err(InvalidEvent::ForeignChain { .. })
+    ));
     // Replacing the chain digest must not make the signature valid on another chain.
-    let renamed = SignedEvent { chain: signed.clone().event.sign(&elsewhere, &key).chain, ..signed.clone() };
-    assert_eq!(renamed.verify(&elsewhere, &[operator]), Err(InvalidEvent::Signature));
+    let renamed = SignedEvent {
+        chain: signed.clone().event.sign(&elsewhere, &key).chain,
+        ..signed.clone()
+    };
+    assert_eq!(
+        renamed.verify(&elsewhere, &[operator]),
+        Err(InvalidEvent::Signature)
+    );
     let bytes = codec::encode(&signed);
-    assert_eq!(codec::decode::<SignedEvent>(&bytes, bytes.len()).unwrap(), signed);
+    assert_eq!(
+        codec::decode::<SignedEvent>(&bytes, bytes.len()).unwrap(),
+        signed
+    );
     assert!(codec::decode::<SignedEvent>(&bytes[..bytes.len() - 1], bytes.len()).is_err());
 }
 
@@ -78,81 +103,203 @@ fn session_authorises_one_key_until_expiry() {
     let operators = [operator.public()];
     let event = || event(5_000_000).event;
     let session = |until| Session::grant(&context(), &operator, helper.public(), MeshTimeUs(until));
-    let by =
-        |session, key: &SecretKey| event().sign_by_session(&context(), key, session).verify(&context(), &operators);
-    assert_eq!(by(session(5_000_000), &helper), Ok(()), "T may equal the expiry");
+    let by = |session, key: &SecretKey| {
+        event()
+            .sign_by_session(&context(), key, session)
+            .verify(&context(), &operators)
+    };
+    assert_eq!(
+        by(session(5_000_000), &helper),
+        Ok(()),
+        "T may equal the expiry"
+    );
     let expires = MeshTimeUs(4_999_999);
     let target = MeshTimeUs(5_000_000);
-    assert_eq!(by(session(4_999_999), &helper), Err(InvalidEvent::SessionExpired { expires, target }));
+    assert_eq!(
+        by(session(4_999_999), &helper),
+        Err(InvalidEvent::SessionExpired { expires, target })
+    );
     let forged = Err(InvalidEvent::ForgedSession(operator.public()));
-    assert_eq!(by(session(6_000_000), &stranger), forged, "a session is for one key");
-    assert_eq!(by(Session { expires: MeshTimeUs(9_000_000), ..session(6_000_000) }, &helper), forged, "prolonged");
-    let own = Session::grant(&context(), &stranger, helper.public(), MeshTimeUs(9_000_000));
-    assert_eq!(by(own, &helper), Err(InvalidEvent::NotAnOperator(stranger.public())));
-    assert_eq!(event().sign(&context(), &helper).verify(&context(), &operators).unwrap_err(), {
-        InvalidEvent::NotAnOperator(helper.public())
-    });
+    assert_eq!(
+        by(session(6_000_000), &stranger),
+        forged,
+        "a session is for one key"
+    );
+    assert_eq!(
+        by(
+            Session {
+                expires: MeshTimeUs(9_000_000),
+                ..session(6_000_000)
+            },
+            &helper
+        ),
+        forged,
+        "prolonged"
+    );
+    let own = Session::grant(
+        &context(),
+        &stranger,
+        helper.public(),
+        MeshTimeUs(9_000_000),
+    );
+    assert_eq!(
+        by(own, &helper),
+        Err(InvalidEvent::NotAnOperator(stranger.public()))
+    );
+    assert_eq!(
+        event()
+            .sign(&context(), &helper)
+            .verify(&context(), &operators)
+            .unwrap_err(),
+        { InvalidEvent::NotAnOperator(helper.public()) }
+    );
     let mut changed = event().sign_by_session(&context(), &helper, session(6_000_000));
     changed.event.priority = 0;
-    assert_eq!(changed.verify(&context(), &operators), Err(InvalidEvent::Signature));
+    assert_eq!(
+        changed.verify(&context(), &operators),
+        Err(InvalidEvent::Signature)
+    );
 }
 
 #[test]
 fn named_agents_are_validated_and_restrict_selection() {
-    let with = |agents: Vec<u64>| Event { agents: agents.into_iter().map(AgentId).collect(), ..event(1).event };
+    let with = |agents: Vec<u64>| Event {
+        agents: agents.into_iter().map(AgentId).collect(),
+        ..event(1).event
+    };
     assert_eq!(with(vec![3, 5, 9]).check(), Ok(()));
-    assert_eq!(with(vec![3, 9, 5]).check(), Err(InvalidEvent::AgentsOutOfOrder(AgentId(5))));
-    assert_eq!(with(vec![3, 3]).check(), Err(InvalidEvent::AgentsOutOfOrder(AgentId(3))));
+    assert_eq!(
+        with(vec![3, 9, 5]).check(),
+        Err(InvalidEvent::AgentsOutOfOrder(AgentId(5)))
+    );
+    assert_eq!(
+        with(vec![3, 3]).check(),
+        Err(InvalidEvent::AgentsOutOfOrder(AgentId(3)))
+    );
     let value = MAX_NAMED_AGENTS as u64 + 1;
     let limit = MAX_NAMED_AGENTS as u64;
     let field = "number of named agents";
-    assert_eq!(with((0..value).collect()).check(), Err(InvalidEvent::Limit { field, value, limit }));
-    let cluster = ClusterId { sector: SectorId(0), index: 0 };
+    assert_eq!(
+        with((0..value).collect()).check(),
+        Err(InvalidEvent::Limit {
+            field,
+            value,
+            limit
+        })
+    );
+    let cluster = ClusterId {
+        sector: SectorId(0),
+        index: 0,
+    };
     let meant = |event: &Event, agent| event.selects(AgentId(agent), AgentClass::A, 0, cluster);
     let named = with(vec![3, 9]);
-    assert_eq!([2, 3, 4, 9].map(|agent| meant(&named, agent)), [false, true, false, true]);
+    assert_eq!(
+        [2, 3, 4, 9].map(|agent| meant(&named, agent)),
+        [false, true, false, true]
+    );
     assert!(meant(&with(Vec::new()), 4), "an empty list selects all");
-    let elsewhere = Event { scope: sector(7), ..named };
+    let elsewhere = Event {
+        scope: sector(7),
+        ..named
+    };
     assert!(!meant(&elsewhere, 3), "a name does not widen the scope");
 }
 
 #[test]
 fn coordinator_confirms_reporting_clusters_immediately() {
     let mut parent = ParentMachine::new(sector(0), ArrivalParams::default());
-    let cluster = |index| Scope::Cluster(ClusterId { sector: SectorId(0), index });
-    parent.on_lead_times(MeshTimeUs(0), LeadTimeReport::empty(cluster(0), MeshTimeUs(0)));
+    let cluster = |index| {
+        Scope::Cluster(ClusterId {
+            sector: SectorId(0),
+            index,
+        })
+    };
+    parent.on_lead_times(
+        MeshTimeUs(0),
+        LeadTimeReport::empty(cluster(0), MeshTimeUs(0)),
+    );
     let key = SecretKey::from_seed([3; 32]);
-    let ask = |target: i64| Event { reach: Reach::Sectors, ..event(target).event }.sign(&context(), &key);
-    let enrolments =
-        [0, 1].map(|index| Enrolment { child: cluster(index), agents: [7, 0, 3, 0, 0, 0], has_attached: false });
+    let ask = |target: i64| {
+        Event {
+            reach: Reach::Sectors,
+            ..event(target).event
+        }
+        .sign(&context(), &key)
+    };
+    let enrolments = [0, 1].map(|index| Enrolment {
+        child: cluster(index),
+        agents: [7, 0, 3, 0, 0, 0],
+        has_attached: false,
+    });
     let answer = |parent: &mut ParentMachine, now: i64| {
         let signed = ask(now + 500_000);
-        let prepare = Prepare { deadline: signed.event.deadline, event: signed, sent_at: MeshTimeUs(now) };
+        let prepare = Prepare {
+            deadline: signed.event.deadline,
+            event: signed,
+            sent_at: MeshTimeUs(now),
+        };
         result(parent.on_prepare(MeshTimeUs(now), &prepare, &enrolments)).tally
     };
     let tally = answer(&mut parent, 1_000_000);
-    let counts =
-        |tally: &Tally| (tally.sum(|c| c.enrolled), tally.sum(|c| c.armed_by_target), tally.sum(|c| c.transit));
+    let counts = |tally: &Tally| {
+        (
+            tally.sum(|c| c.enrolled),
+            tally.sum(|c| c.armed_by_target),
+            tally.sum(|c| c.transit),
+        )
+    };
     assert!(tally.is_consistent());
-    assert_eq!(counts(&tally), (20, 10, 20), "an unresponsive cluster still counts as enrolled");
-    assert_eq!(counts(&answer(&mut parent, 60_000_000)), (20, 0, 20), "silent for a minute");
+    assert_eq!(
+        counts(&tally),
+        (20, 10, 20),
+        "an unresponsive cluster still counts as enrolled"
+    );
+    assert_eq!(
+        counts(&answer(&mut parent, 60_000_000)),
+        (20, 0, 20),
+        "silent for a minute"
+    );
     assert_eq!(parent.active(), 0, "nothing is waited for");
-    // A summary for an event that stops at the coordinators is final, so the orchestrator completes immediately.
+    // A summary for an event that stops at the coordinators is final, so the orchestrator completes
+    // immediately.
     let mut orchestrator = ParentMachine::new(Scope::Global, ArrivalParams::default());
     let signed = ask(5_000_000);
     let id = signed.event.id;
-    let prepare = Prepare { deadline: signed.event.deadline, event: signed, sent_at: MeshTimeUs(0) };
-    let whole = [Enrolment { child: sector(0), agents: [14, 0, 6, 0, 0, 0], has_attached: false }];
-    assert_eq!(orchestrator.on_prepare(MeshTimeUs(0), &prepare, &whole).len(), 1);
+    let prepare = Prepare {
+        deadline: signed.event.deadline,
+        event: signed,
+        sent_at: MeshTimeUs(0),
+    };
+    let whole = [Enrolment {
+        child: sector(0),
+        agents: [14, 0, 6, 0, 0, 0],
+        has_attached: false,
+    }];
+    assert_eq!(
+        orchestrator
+            .on_prepare(MeshTimeUs(0), &prepare, &whole)
+            .len(),
+        1
+    );
     let fold = AggregatedAck::confirming(id, sector(0), MeshTimeUs(1), 1, tally);
     let all = result(orchestrator.on_aggregate(MeshTimeUs(2), fold));
-    assert_eq!((counts(&all.tally), all.is_correction(), orchestrator.active()), ((20, 10, 20), false, 0));
+    assert_eq!(
+        (
+            counts(&all.tally),
+            all.is_correction(),
+            orchestrator.active()
+        ),
+        ((20, 10, 20), false, 0)
+    );
 }
 
 #[test]
 fn coordinator_report_rate_follows_cluster_leads() {
     let mut parent = ParentMachine::new(sector(0), ArrivalParams::default());
-    let cluster = Scope::Cluster(ClusterId { sector: SectorId(0), index: 0 });
+    let cluster = Scope::Cluster(ClusterId {
+        sector: SectorId(0),
+        index: 0,
+    });
     let mut reports_in = |seconds: std::ops::Range<i64>, lead_every: i64| {
         let mut reports = 0;
         for tenth in seconds.start * 10..seconds.end * 10 {
@@ -164,19 +311,27 @@ fn coordinator_report_rate_follows_cluster_leads() {
         }
         reports
     };
-    // If no cluster lead reports, the coordinator sends one report at the start and then one every 15 seconds.
+    // If no cluster lead reports, the coordinator sends one report at the start and then one every
+    // 15 seconds.
     assert_eq!(reports_in(0..60, 0), 4);
     assert_eq!(reports_in(60..120, 5), 12, "follows the lead's rate");
     assert_eq!(reports_in(120..180, 15), 4);
     let mut orchestrator = ParentMachine::new(Scope::Global, ArrivalParams::default());
-    assert!(orchestrator.poll(MeshTimeUs(0)).is_empty(), "root has no parent");
+    assert!(
+        orchestrator.poll(MeshTimeUs(0)).is_empty(),
+        "root has no parent"
+    );
 }
 
 #[test]
 fn event_id_round_trips_and_rejects_garbage() {
     let id = event(5_000_000).event.id;
     assert_eq!(id.to_string().parse::<EventId>(), Ok(id));
-    assert!("+123456789012345678901234567890ab".parse::<EventId>().is_err());
+    assert!(
+        "+123456789012345678901234567890ab"
+            .parse::<EventId>()
+            .is_err()
+    );
     assert!("12".parse::<EventId>().is_err());
 }
 
@@ -185,11 +340,23 @@ fn late_child_summary_causes_one_correction() {
     let mut parent = ParentMachine::new(Scope::Global, ArrivalParams::default());
     let signed = event(5_000_000);
     let id = signed.event.id;
-    let enrolments = [0, 1].map(|s| Enrolment { child: sector(s), agents: [10, 0, 0, 0, 5, 0], has_attached: false });
-    let prepare = Prepare { deadline: signed.event.deadline, event: signed, sent_at: MeshTimeUs(0) };
+    let enrolments = [0, 1].map(|s| Enrolment {
+        child: sector(s),
+        agents: [10, 0, 0, 0, 5, 0],
+        has_attached: false,
+    });
+    let prepare = Prepare {
+        deadline: signed.event.deadline,
+        event: signed,
+        sent_at: MeshTimeUs(0),
+    };
     let down = parent.on_prepare(MeshTimeUs(0), &prepare, &enrolments);
     assert_eq!(down.len(), 2);
-    assert!(parent.on_prepare(MeshTimeUs(1), &prepare, &enrolments).is_empty());
+    assert!(
+        parent
+            .on_prepare(MeshTimeUs(1), &prepare, &enrolments)
+            .is_empty()
+    );
     let answer = |from| {
         let mut tally = Tally::all_transit(&[10, 0, 0, 0, 4, 0]);
         for counts in &mut tally.classes {
@@ -206,12 +373,25 @@ fn late_child_summary_causes_one_correction() {
             tally,
         }
     };
-    assert!(parent.on_aggregate(MeshTimeUs(5_100_000), answer(sector(0))).is_empty());
-    assert!(parent.on_aggregate(MeshTimeUs(5_100_000), answer(sector(7))).is_empty(), "no agent enrolled there");
+    assert!(
+        parent
+            .on_aggregate(MeshTimeUs(5_100_000), answer(sector(0)))
+            .is_empty()
+    );
+    assert!(
+        parent
+            .on_aggregate(MeshTimeUs(5_100_000), answer(sector(7)))
+            .is_empty(),
+        "no agent enrolled there"
+    );
     let first = result(parent.poll(MeshTimeUs(6_000_000)));
     assert!(!first.is_correction());
     assert_eq!(
-        (first.tally.sum(|c| c.enrolled), first.tally.sum(|c| c.released), first.tally.sum(|c| c.transit)),
+        (
+            first.tally.sum(|c| c.enrolled),
+            first.tally.sum(|c| c.released),
+            first.tally.sum(|c| c.transit)
+        ),
         (30, 14, 16)
     );
     let second = result(
@@ -223,7 +403,11 @@ fn late_child_summary_causes_one_correction() {
     );
     assert!(second.is_correction());
     assert_eq!(
-        (second.tally.sum(|c| c.enrolled), second.tally.sum(|c| c.released), second.tally.sum(|c| c.transit)),
+        (
+            second.tally.sum(|c| c.enrolled),
+            second.tally.sum(|c| c.released),
+            second.tally.sum(|c| c.transit)
+        ),
         (30, 28, 2)
     );
     assert_eq!(parent.active(), 0);
@@ -235,7 +419,10 @@ fn slow_mesh_leaves_time_for_acks() {
     let signed = event(5_000_000);
     let target = signed.event.target;
     let deadline = signed.event.deadline;
-    let cluster = Scope::Cluster(ClusterId { sector: SectorId(0), index: 0 });
+    let cluster = Scope::Cluster(ClusterId {
+        sector: SectorId(0),
+        index: 0,
+    });
     let below = |scope, child, deadline| {
         let mut parent = ParentMachine::new(scope, ArrivalParams::default());
         for second in 0..20 {
@@ -244,17 +431,39 @@ fn slow_mesh_leaves_time_for_acks() {
                 LeadTimeReport::empty(child, MeshTimeUs((second - 3) * 1_000_000)),
             );
         }
-        let prepare = Prepare { deadline, event: signed.clone(), sent_at: MeshTimeUs(0) };
-        let enrolments = [Enrolment { child, agents: [10, 0, 0, 0, 0, 0], has_attached: false }];
-        match parent.on_prepare(MeshTimeUs(0), &prepare, &enrolments).as_slice() {
-            [ParentAction::ToChild { message: DownMessage::Prepare(prepare), .. }] => prepare.deadline,
+        let prepare = Prepare {
+            deadline,
+            event: signed.clone(),
+            sent_at: MeshTimeUs(0),
+        };
+        let enrolments = [Enrolment {
+            child,
+            agents: [10, 0, 0, 0, 0, 0],
+            has_attached: false,
+        }];
+        match parent
+            .on_prepare(MeshTimeUs(0), &prepare, &enrolments)
+            .as_slice()
+        {
+            [
+                ParentAction::ToChild {
+                    message: DownMessage::Prepare(prepare),
+                    ..
+                },
+            ] => prepare.deadline,
             other => panic!("one prepare, not {other:?}"),
         }
     };
     let at_sector = below(Scope::Global, sector(0), deadline);
     let at_lead = below(sector(0), cluster, at_sector);
-    assert!(at_sector < deadline && at_lead < at_sector, "summaries need their time, too");
-    assert!(at_lead.since_us(target) * 100 >= deadline.since_us(target) * 45, "{at_lead:?}");
+    assert!(
+        at_sector < deadline && at_lead < at_sector,
+        "summaries need their time, too"
+    );
+    assert!(
+        at_lead.since_us(target) * 100 >= deadline.since_us(target) * 45,
+        "{at_lead:?}"
+    );
 }
 
 fn result(actions: Vec<ParentAction>) -> AggregatedAck {
@@ -269,11 +478,19 @@ fn inconsistent_child_is_treated_as_silent() {
     let mut parent = ParentMachine::new(Scope::Global, ArrivalParams::default());
     let signed = event(5_000_000);
     let id = signed.event.id;
-    let prepare = Prepare { deadline: signed.event.deadline, event: signed, sent_at: MeshTimeUs(0) };
+    let prepare = Prepare {
+        deadline: signed.event.deadline,
+        event: signed,
+        sent_at: MeshTimeUs(0),
+    };
     parent.on_prepare(
         MeshTimeUs(0),
         &prepare,
-        &[Enrolment { child: sector(0), agents: [3, 0, 0, 0, 0, 0], has_attached: false }],
+        &[Enrolment {
+            child: sector(0),
+            agents: [3, 0, 0, 0, 0, 0],
+            has_attached: false,
+        }],
     );
     let mut tally = Tally::all_transit(&[3, 0, 0, 0, 0, 0]);
     tally.classes[0].released = 3;
@@ -288,7 +505,12 @@ fn inconsistent_child_is_treated_as_silent() {
     };
     assert!(parent.on_aggregate(MeshTimeUs(1), lie).is_empty());
     assert_eq!(parent.counters().inconsistent, 1);
-    assert_eq!(result(parent.poll(MeshTimeUs(6_000_000))).tally.sum(|c| c.transit), 3);
+    assert_eq!(
+        result(parent.poll(MeshTimeUs(6_000_000)))
+            .tally
+            .sum(|c| c.transit),
+        3
+    );
 }
 
 #[test]
@@ -302,23 +524,41 @@ fn insufficient_lead_reports_requirement_and_hit_rate() {
         weight_milli: 0,
         slack_us: 0,
     };
-    assert_eq!(parent.plan(MeshTimeUs(0), &request), Err(PlanError::NoAgents));
+    assert_eq!(
+        parent.plan(MeshTimeUs(0), &request),
+        Err(PlanError::NoAgents)
+    );
     let mut report = LeadTimeReport::empty(sector(0), MeshTimeUs(0));
     report.classes[1].agents = 10;
     report.classes[1].hold_us = 200_000;
     report.classes[1].hits_milli = HIT_GRID_MS.map(|ms| (ms.saturating_sub(60) * 55).min(9_900));
     parent.on_lead_times(MeshTimeUs(500), report);
     let plan = parent.plan(MeshTimeUs(1_000), &request).unwrap();
-    assert!(plan.needs_us >= 201_000 && plan.predicted_hit > 0.5, "{plan:?}");
-    let asked = PlanInputs { target: Some(MeshTimeUs(101_000)), ..request };
+    assert!(
+        plan.needs_us >= 201_000 && plan.predicted_hit > 0.5,
+        "{plan:?}"
+    );
+    let asked = PlanInputs {
+        target: Some(MeshTimeUs(101_000)),
+        ..request
+    };
     match parent.plan(MeshTimeUs(1_000), &asked) {
-        Err(PlanError::InsufficientLead { needs_ms, has_ms, earliest, predicted_hit }) => {
+        Err(PlanError::InsufficientLead {
+            needs_ms,
+            has_ms,
+            earliest,
+            predicted_hit,
+        }) => {
             assert!((201..230).contains(&needs_ms) && has_ms == 100 && earliest == plan.target);
             assert!((0.05..0.4).contains(&predicted_hit), "{predicted_hit}");
         }
         other => panic!("{other:?}"),
     }
-    assert_eq!(parent.lead_time_report(MeshTimeUs(60_000_000)).down, 10, "stale agents count as down");
+    assert_eq!(
+        parent.lead_time_report(MeshTimeUs(60_000_000)).down,
+        10,
+        "stale agents count as down"
+    );
 }
 
 #[test]
@@ -327,12 +567,23 @@ fn outliers_and_dead_agents_do_not_delay_plan() {
     let mut report = LeadTimeReport::empty(sector(0), MeshTimeUs(0));
     report.classes[1].agents = 1_100;
     report.classes[1].hold_us = 6_000_000;
-    report.classes[1].hits_milli =
-        HIT_GRID_MS.map(|ms| if ms < 4_000 { ms.min(400) * 997_000 / 400 } else { 1_000_000 });
+    report.classes[1].hits_milli = HIT_GRID_MS.map(|ms| {
+        if ms < 4_000 {
+            ms.min(400) * 997_000 / 400
+        } else {
+            1_000_000
+        }
+    });
     let mut parent = ParentMachine::new(Scope::Global, ArrivalParams::default());
     let now = MeshTimeUs(5_000_000);
     for way_us in [0, 0, 2_000_000, 0] {
-        parent.on_lead_times(now, LeadTimeReport { sent_at: now.minus_us(way_us), ..report.clone() });
+        parent.on_lead_times(
+            now,
+            LeadTimeReport {
+                sent_at: now.minus_us(way_us),
+                ..report.clone()
+            },
+        );
     }
     let plan = |confidence_ppm| {
         let request = PlanInputs {
@@ -347,8 +598,14 @@ fn outliers_and_dead_agents_do_not_delay_plan() {
     };
     let [usual, surer, all] = [990_000, 999_000, 1_000_000].map(plan);
     assert!((395_000..=400_000).contains(&usual.needs_us), "{usual:?}");
-    assert!((0.90..0.91).contains(&usual.predicted_hit), "dead agents still count: {usual:?}");
-    assert!((4_000_000..=4_500_000).contains(&surer.needs_us), "{surer:?}");
+    assert!(
+        (0.90..0.91).contains(&usual.predicted_hit),
+        "dead agents still count: {usual:?}"
+    );
+    assert!(
+        (4_000_000..=4_500_000).contains(&surer.needs_us),
+        "{surer:?}"
+    );
     assert!(all.needs_us > 7_900_000, "{all:?}");
 }
 
@@ -363,7 +620,10 @@ fn tally_of(parts: &[(u32, u32, u32)], error: i64, agent: u64) -> Tally {
             tally.errors.record(error + i64::from(k));
         }
     }
-    tally.note_slowest(Slowest { agent: AgentId(agent), error_us: error });
+    tally.note_slowest(Slowest {
+        agent: AgentId(agent),
+        error_us: error,
+    });
     tally
 }
 

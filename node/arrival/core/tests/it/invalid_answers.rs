@@ -1,7 +1,8 @@
 //! Tests that a cluster lead rejects impossible answers and blames the agent that sent them.
 
 use mesh30k_arrival_core::event::{
-    AgentAnswer, AnswerBody, ArrivalParams, EventId, HostMessage, HostReply, LeadAction, LeadMachine, Prepare,
+    AgentAnswer, AnswerBody, ArrivalParams, EventId, HostMessage, HostReply, LeadAction,
+    LeadMachine, Prepare,
 };
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
@@ -16,11 +17,26 @@ fn invalid_answers_are_rejected_and_attributed() {
     let id = signed.event.id;
     let target = signed.event.target;
     let deadline = signed.event.deadline;
-    let prepare = Prepare { event: signed, deadline, sent_at: MeshTimeUs(field.now) };
+    let prepare = Prepare {
+        event: signed,
+        deadline,
+        sent_at: MeshTimeUs(field.now),
+    };
     field.lead.on_prepare(MeshTimeUs(field.now), &prepare);
     let answer = |lead: &mut LeadMachine, at: i64, agent: u64, slot: u64, body: AnswerBody| {
-        let answers = vec![AgentAnswer { agent: AgentId(agent), slot: AgentId(slot), body }];
-        lead.on_reply(MeshTimeUs(at), &HostReply { cluster: CLUSTER, host: NodeId(1 + agent % 2), answers })
+        let answers = vec![AgentAnswer {
+            agent: AgentId(agent),
+            slot: AgentId(slot),
+            body,
+        }];
+        lead.on_reply(
+            MeshTimeUs(at),
+            &HostReply {
+                cluster: CLUSTER,
+                host: NodeId(1 + agent % 2),
+                answers,
+            },
+        )
     };
     let released = |at: i64| AnswerBody::Released {
         event: id,
@@ -36,7 +52,11 @@ fn invalid_answers_are_rejected_and_attributed() {
         let at = field.lead.next_wakeup().unwrap();
         field.now = at.0;
         for action in field.lead.poll(at) {
-            if let LeadAction::ToHost { message: HostMessage::Prepare(p), .. } = action {
+            if let LeadAction::ToHost {
+                message: HostMessage::Prepare(p),
+                ..
+            } = action
+            {
                 sent += p.entries.len();
             }
         }
@@ -60,8 +80,19 @@ fn invalid_answers_are_rejected_and_attributed() {
     answer(lead, target.0 + 21_000, 1, 1, released(target.0));
     assert_eq!(lead.counters().twice, 1);
     let other = EventId::new(MeshTimeUs(5), &[7; 32]);
-    answer(lead, target.0 + 21_000, 2, 2, AnswerBody::GaveUp { event: other });
+    answer(
+        lead,
+        target.0 + 21_000,
+        2,
+        2,
+        AnswerBody::GaveUp { event: other },
+    );
     assert_eq!(lead.counters().unknown, 1);
-    let faults: Vec<u32> = lead.model().agents(target).iter().map(|view| view.faults).collect();
+    let faults: Vec<u32> = lead
+        .model()
+        .agents(target)
+        .iter()
+        .map(|view| view.faults)
+        .collect();
     assert_eq!(faults, [9, 0, 0, 0]);
 }

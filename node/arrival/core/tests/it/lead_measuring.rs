@@ -1,15 +1,21 @@
-//! Tests that a cluster lead measures its agents even if their first probes are lost, and reports less often when idle.
+//! Tests that a cluster lead measures its agents even if their first probes are lost, and reports
+//! less often when idle.
 
 use mesh30k_arrival_core::event::{
-    AgentAnswer, AgentLink, AnswerBody, ArrivalParams, ClassSet, Event, EventId, HostMessage, HostReply, LeadAction,
-    LeadMachine, Prepare, Probe, Reach, Strategy, UpMessage, Verb,
+    AgentAnswer, AgentLink, AnswerBody, ArrivalParams, ClassSet, Event, EventId, HostMessage,
+    HostReply, LeadAction, LeadMachine, Prepare, Probe, Reach, Strategy, UpMessage, Verb,
 };
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{AgentClass, AgentId, ChainId, ClusterId, Hash, NodeId, Scope, SectorId};
+use mesh30k_ledger::types::{
+    AgentClass, AgentId, ChainId, ClusterId, Hash, NodeId, Scope, SectorId,
+};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 
-const CLUSTER: ClusterId = ClusterId { sector: SectorId(0), index: 0 };
+const CLUSTER: ClusterId = ClusterId {
+    sector: SectorId(0),
+    index: 0,
+};
 const HOST: NodeId = NodeId(7);
 const STEP_US: i64 = 50_000;
 const WORK_US: i64 = 2_000;
@@ -40,7 +46,14 @@ impl Bench {
         let links: Vec<AgentLink> = (1..).zip(classes).map(link).collect();
         let now = MeshTimeUs(1_000_000_000);
         machine.set_agents(now, &links);
-        Self { machine, now, off_us: 0, waiting: Vec::new(), sent: (0, 0), reports: 0 }
+        Self {
+            machine,
+            now,
+            off_us: 0,
+            waiting: Vec::new(),
+            sent: (0, 0),
+            reports: 0,
+        }
     }
 
     /// Runs for `span_us`. Probes reach the host only if `answers` is `true`.
@@ -55,7 +68,10 @@ impl Bench {
             }
             for action in self.machine.poll(self.now) {
                 match action {
-                    LeadAction::ToHost { message: HostMessage::Probe(probe), .. } => self.on_probe(&probe, answers),
+                    LeadAction::ToHost {
+                        message: HostMessage::Probe(probe),
+                        ..
+                    } => self.on_probe(&probe, answers),
                     LeadAction::ToParent(UpMessage::LeadTimes(_)) => self.reports += 1,
                     LeadAction::ToHost { .. } | LeadAction::ToParent(_) => {}
                 }
@@ -84,7 +100,11 @@ impl Bench {
             },
         };
         let answers = probe.agents.iter().map(answer).collect();
-        self.waiting.push(HostReply { cluster: CLUSTER, host: HOST, answers });
+        self.waiting.push(HostReply {
+            cluster: CLUSTER,
+            host: HOST,
+            answers,
+        });
     }
 
     /// Builds a prepare message for all agents, with a target time ten seconds ahead.
@@ -114,8 +134,15 @@ impl Bench {
             minimum: 0,
             context: None,
         };
-        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([7; 32]) };
-        Prepare { event: event.sign(&context, &key), deadline: target.plus_us(500_000), sent_at: self.now }
+        let context = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash([7; 32]),
+        };
+        Prepare {
+            event: event.sign(&context, &key),
+            deadline: target.plus_us(500_000),
+            sent_at: self.now,
+        }
     }
 
     /// Corrects the cluster lead's clock error.
@@ -126,11 +153,21 @@ impl Bench {
     }
 
     fn offsets_us(&self) -> Vec<f64> {
-        self.machine.model().agents(self.now).iter().map(|agent| agent.clock.unwrap().offset_us).collect()
+        self.machine
+            .model()
+            .agents(self.now)
+            .iter()
+            .map(|agent| agent.clock.unwrap().offset_us)
+            .collect()
     }
 
     fn warm(&self) -> usize {
-        self.machine.model().agents(self.now).iter().filter(|agent| agent.warm).count()
+        self.machine
+            .model()
+            .agents(self.now)
+            .iter()
+            .filter(|agent| agent.warm)
+            .count()
     }
 }
 
@@ -143,7 +180,11 @@ fn agents_are_measured_after_lost_burst() {
     assert_eq!(bench.warm(), 3, "agents are measured once reachable");
     bench.run(20_000_000, true);
     assert_eq!(bench.sent.1, 0, "then the calibration work is over");
-    assert!(bench.sent.0 <= 3 * 5, "and probes are few: {:?}", bench.sent);
+    assert!(
+        bench.sent.0 <= 3 * 5,
+        "and probes are few: {:?}",
+        bench.sent
+    );
 }
 
 #[test]
@@ -156,11 +197,19 @@ fn silent_agents_are_down_within_twenty_seconds() {
     };
     assert_eq!(counts(&bench), (2, 0, 0), "they may still come");
     bench.run(15_000_000, false);
-    assert_eq!(counts(&bench), (0, 0, 2), "agents that never answered are not awaited");
+    assert_eq!(
+        counts(&bench),
+        (0, 0, 2),
+        "agents that never answered are not awaited"
+    );
     bench.run(20_000_000, true);
     assert_eq!(counts(&bench), (2, 2, 0), "back, and measured");
     bench.run(30_000_000, false);
-    assert_eq!(counts(&bench), (0, 0, 2), "agents that are down do not count as measured");
+    assert_eq!(
+        counts(&bench),
+        (0, 0, 2),
+        "agents that are down do not count as measured"
+    );
 }
 
 #[test]
@@ -168,15 +217,27 @@ fn measurements_follow_clock_correction() {
     let mut bench = Bench::new(&[AgentClass::A, AgentClass::E]);
     bench.off_us = 40_000;
     bench.run(20_000_000, true);
-    // The forward delay is 12.5 ms and the return delay 35.5 ms. This asymmetry causes an offset error of half the
-    // difference, which no exchange can detect.
+    // The forward delay is 12.5 ms and the return delay 35.5 ms. This asymmetry causes an offset
+    // error of half the difference, which no exchange can detect.
     let true_us = -11_500.0;
     let near = |offsets: &[f64], us: f64| offsets.iter().all(|o| (o - us).abs() < 500.0);
-    assert!(near(&bench.offsets_us(), true_us - 40_000.0), "{:?}", bench.offsets_us());
+    assert!(
+        near(&bench.offsets_us(), true_us - 40_000.0),
+        "{:?}",
+        bench.offsets_us()
+    );
     bench.correct();
-    assert!(near(&bench.offsets_us(), true_us), "at once: {:?}", bench.offsets_us());
+    assert!(
+        near(&bench.offsets_us(), true_us),
+        "at once: {:?}",
+        bench.offsets_us()
+    );
     bench.run(20_000_000, true);
-    assert!(near(&bench.offsets_us(), true_us), "and later: {:?}", bench.offsets_us());
+    assert!(
+        near(&bench.offsets_us(), true_us),
+        "and later: {:?}",
+        bench.offsets_us()
+    );
 }
 
 #[test]
@@ -202,10 +263,19 @@ fn idle_cluster_is_probed_rarely_until_event() {
     let mut bench = Bench::new(&[AgentClass::A, AgentClass::B]);
     bench.run(80_000_000, true);
     bench.run(60_000_000, true);
-    assert!((6..=10).contains(&bench.sent.0) && (3..=5).contains(&bench.reports), "{:?} {}", bench.sent, bench.reports);
+    assert!(
+        (6..=10).contains(&bench.sent.0) && (3..=5).contains(&bench.reports),
+        "{:?} {}",
+        bench.sent,
+        bench.reports
+    );
     bench.machine.on_prepare(bench.now, &bench.prepare());
     bench.run(5_000_000, true);
-    assert!(bench.sent.0 >= 2, "each within the usual five seconds: {:?}", bench.sent);
+    assert!(
+        bench.sent.0 >= 2,
+        "each within the usual five seconds: {:?}",
+        bench.sent
+    );
     bench.run(40_000_000, true);
     assert!((14..=18).contains(&bench.sent.0), "{:?}", bench.sent);
 }

@@ -1,6 +1,8 @@
 //! Tests of cascades, agreement and sampling.
 
-use mesh30k_arrival_core::event::{Agreement, CLASSES, Cascade, CascadeForm, CascadeNext, ClassSet, Reach, sample};
+use mesh30k_arrival_core::event::{
+    Agreement, CLASSES, Cascade, CascadeForm, CascadeNext, ClassSet, Reach, sample,
+};
 use mesh30k_ledger::types::{AgentClass, AgentId};
 use proptest::prelude::*;
 
@@ -9,7 +11,10 @@ fn priority_cascade_continues_after_missed_threshold() {
     let mut cascade = Cascade::new(CascadeForm::PriorityFirst, ClassSet::ALL);
     let mut order = Vec::new();
     while let CascadeNext::Next(step) = cascade.current() {
-        let class = CLASSES.into_iter().find(|c| step.classes.contains(*c)).unwrap();
+        let class = CLASSES
+            .into_iter()
+            .find(|c| step.classes.contains(*c))
+            .unwrap();
         order.push((class, step.threshold_ppm));
         assert_eq!(step.reach, Reach::Agents);
         cascade.on_result(100, if class == AgentClass::C { 97 } else { 99 });
@@ -23,7 +28,14 @@ fn priority_cascade_continues_after_missed_threshold() {
     ];
     assert_eq!(order, want);
     assert_eq!(cascade.current(), CascadeNext::Done);
-    assert_eq!(cascade.results().iter().map(|r| r.reached).collect::<Vec<_>>(), [true, false, true, true, true]);
+    assert_eq!(
+        cascade
+            .results()
+            .iter()
+            .map(|r| r.reached)
+            .collect::<Vec<_>>(),
+        [true, false, true, true, true]
+    );
 }
 
 #[test]
@@ -37,8 +49,16 @@ fn only_wave_stops_at_unconfirmed_level() {
     assert_eq!(reach(wave.on_result(100, 98)), Reach::Clusters);
     assert_eq!(wave.clone().on_result(100, 97), CascadeNext::Stopped);
     assert_eq!(reach(wave.on_result(100, 100)), Reach::Agents);
-    assert_eq!(wave.on_result(100, 97), CascadeNext::Stopped, "the last level is checked too");
-    assert_eq!(wave.on_result(100, 100), CascadeNext::Stopped, "nothing more is counted");
+    assert_eq!(
+        wave.on_result(100, 97),
+        CascadeNext::Stopped,
+        "the last level is checked too"
+    );
+    assert_eq!(
+        wave.on_result(100, 100),
+        CascadeNext::Stopped,
+        "nothing more is counted"
+    );
     assert_eq!(wave.results().len(), 3);
     let mut parallel = Cascade::new(CascadeForm::Parallel, ClassSet::MACHINES);
     assert_eq!(parallel.on_result(100, 97), CascadeNext::Done);
@@ -50,13 +70,35 @@ fn only_wave_stops_at_unconfirmed_level() {
 
 #[test]
 fn agreement_reports_majority_and_silent_agents() {
-    let said = |rows: &[(&str, u64)]| rows.iter().map(|(a, n)| ((*a).to_owned(), *n)).collect::<Vec<_>>();
+    let said = |rows: &[(&str, u64)]| {
+        rows.iter()
+            .map(|(a, n)| ((*a).to_owned(), *n))
+            .collect::<Vec<_>>()
+    };
     let torn = Agreement::of(&said(&[("x", 2), ("y", 6)]), 10);
-    assert_eq!((torn.majority.as_deref(), torn.agreeing, torn.differing, torn.silent), (Some("y"), 6, 2, 2));
+    assert_eq!(
+        (
+            torn.majority.as_deref(),
+            torn.agreeing,
+            torn.differing,
+            torn.silent
+        ),
+        (Some("y"), 6, 2, 2)
+    );
     assert_eq!(torn.divergence_ppm, 250_000);
     let even = Agreement::of(&said(&[("b", 3), ("a", 3)]), 6);
-    assert_eq!(even.majority.as_deref(), Some("a"), "a tie goes to the answer that sorts first");
-    assert_eq!(Agreement::of(&[], 7), Agreement { silent: 7, ..Agreement::default() });
+    assert_eq!(
+        even.majority.as_deref(),
+        Some("a"),
+        "a tie goes to the answer that sorts first"
+    );
+    assert_eq!(
+        Agreement::of(&[], 7),
+        Agreement {
+            silent: 7,
+            ..Agreement::default()
+        }
+    );
 }
 
 proptest! {
@@ -80,6 +122,7 @@ fn sampling_is_uniform() {
             hits[agent.0 as usize] += 1;
         }
     }
-    // Each count has mean 1,000 and standard deviation 27. The range allows about six standard deviations.
+    // Each count has mean 1,000 and standard deviation 27. The range allows about six standard
+    // deviations.
     assert!(hits.iter().all(|n| (840..1_160).contains(n)), "{hits:?}");
 }

@@ -1,18 +1,20 @@
 //! Outcomes of attached agents in virtual time, compared with what their hosts did.
 //!
-//! The tree has an orchestrator, a coordinator and two cluster leads. Each agent has its own scripted host, which never
-//! answers a probe.
+//! The tree has an orchestrator, a coordinator and two cluster leads. Each agent has its own
+//! scripted host, which never answers a probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_arrival_core::event::{
-    AgentAnswer, AgentLink, AggregatedAck, AnswerBody, ArrivalParams, DownMessage, Enrolment, Event, EventKind,
-    HostMessage, HostReply, LeadAction, LeadMachine, MINIMUM_LEAD_US, Miss, MissReason, ParentAction, ParentMachine,
-    Prepare, Shortfall, Stage, Strategy, UpMessage,
+    AgentAnswer, AgentLink, AggregatedAck, AnswerBody, ArrivalParams, DownMessage, Enrolment,
+    Event, EventKind, HostMessage, HostReply, LeadAction, LeadMachine, MINIMUM_LEAD_US, Miss,
+    MissReason, ParentAction, ParentMachine, Prepare, Shortfall, Stage, Strategy, UpMessage,
 };
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ChainId, ClusterId, Hash, NodeId, Scope, SectorId};
+use mesh30k_ledger::types::{
+    AgentClass, AgentId, Capabilities, ChainId, ClusterId, Hash, NodeId, Scope, SectorId,
+};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 use proptest::collection::vec;
 use proptest::sample::select;
@@ -85,7 +87,10 @@ fn at(ms: i64) -> MeshTimeUs {
 }
 
 fn cluster_of(agent: u64) -> ClusterId {
-    ClusterId { sector: SectorId(0), index: (agent % 2) as u32 }
+    ClusterId {
+        sector: SectorId(0),
+        index: (agent % 2) as u32,
+    }
 }
 
 fn lead_of(agent: u64) -> Scope {
@@ -93,19 +98,33 @@ fn lead_of(agent: u64) -> Scope {
 }
 
 fn enrolment(child: Scope, agents: u32) -> Enrolment {
-    Enrolment { child, agents: [0, agents, 0, 0, 0, 0], has_attached: true }
+    Enrolment {
+        child,
+        agents: [0, agents, 0, 0, 0, 0],
+        has_attached: true,
+    }
 }
 
 impl Tree {
     fn start(programs: &[Program], minimum: u32, delays_ms: Vec<Option<i64>>) -> Self {
-        let event = Event { minimum, ..EventKind::Broadcast.event(Strategy::Hold, at(T_MS), Vec::new(), &[1; 32]) };
+        let event = Event {
+            minimum,
+            ..EventKind::Broadcast.event(Strategy::Hold, at(T_MS), Vec::new(), &[1; 32])
+        };
         let parent = |scope| (scope, ParentMachine::new(scope, ArrivalParams::default()));
         let mut tree = Self {
             now_ms: 0,
             event: event.clone(),
             parents: [Scope::Global, SECTOR].map(parent).into(),
             leads: BTreeMap::new(),
-            hosts: programs.iter().map(|&program| Host { program, stage: Stage::Selected, miss: None }).collect(),
+            hosts: programs
+                .iter()
+                .map(|&program| Host {
+                    program,
+                    stage: Stage::Selected,
+                    miss: None,
+                })
+                .collect(),
             stopped: BTreeSet::new(),
             delays_ms,
             packets: BTreeMap::new(),
@@ -113,10 +132,19 @@ impl Tree {
             shortfall: None,
         };
         tree.set_roster(AGENTS, AgentClass::B);
-        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
+        let context = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash::ZERO,
+        };
         let signed = event.sign(&context, &SecretKey::from_seed([3; 32]));
-        let prepare = Prepare { deadline: signed.event.deadline, event: signed, sent_at: at(0) };
-        tree.at_parent(Scope::Global, |root| root.on_prepare(at(0), &prepare, &[enrolment(SECTOR, 6)]));
+        let prepare = Prepare {
+            deadline: signed.event.deadline,
+            event: signed,
+            sent_at: at(0),
+        };
+        tree.at_parent(Scope::Global, |root| {
+            root.on_prepare(at(0), &prepare, &[enrolment(SECTOR, 6)])
+        });
         tree
     }
 
@@ -124,14 +152,23 @@ impl Tree {
         Self::start(programs, 0, vec![Some(TICK_MS)])
     }
 
-    /// Tells the cluster leads about the first `agents` agents. Replaces any cluster lead that was removed.
+    /// Tells the cluster leads about the first `agents` agents. Replaces any cluster lead that was
+    /// removed.
     fn set_roster(&mut self, agents: u64, class: AgentClass) {
         let capabilities = Capabilities::ATTACHED.union(Capabilities::ACTUATE).0;
         for first in [0, 1] {
-            let link = |n| AgentLink { agent: AgentId(n), host: NodeId(n), class, capabilities };
+            let link = |n| AgentLink {
+                agent: AgentId(n),
+                host: NodeId(n),
+                class,
+                capabilities,
+            };
             let links: Vec<AgentLink> = (first..agents).step_by(2).map(link).collect();
             let new = || LeadMachine::new(cluster_of(first), NodeId(0), ArrivalParams::default());
-            self.leads.entry(lead_of(first)).or_insert_with(new).set_agents(at(self.now_ms), &links);
+            self.leads
+                .entry(lead_of(first))
+                .or_insert_with(new)
+                .set_agents(at(self.now_ms), &links);
         }
     }
 
@@ -146,7 +183,10 @@ impl Tree {
             self.now_ms += TICK_MS;
             let now = at(self.now_ms);
             let later = self.packets.split_off(&(self.now_ms + 1));
-            for packet in std::mem::replace(&mut self.packets, later).into_values().flatten() {
+            for packet in std::mem::replace(&mut self.packets, later)
+                .into_values()
+                .flatten()
+            {
                 self.deliver(packet);
             }
             for agent in 0..AGENTS {
@@ -162,7 +202,10 @@ impl Tree {
             for scope in [SECTOR, Scope::Global] {
                 if !self.stopped.contains(&scope) && is_due(self.parents[&scope].next_wakeup()) {
                     self.at_parent(scope, |parent| parent.poll(now));
-                    assert!(!is_due(self.parents[&scope].next_wakeup()), "{scope:?} spins");
+                    assert!(
+                        !is_due(self.parents[&scope].next_wakeup()),
+                        "{scope:?} spins"
+                    );
                 }
             }
         }
@@ -171,7 +214,10 @@ impl Tree {
     fn send(&mut self, packet: Packet) {
         self.delays_ms.rotate_left(1);
         if let Some(delay_ms) = self.delays_ms[0] {
-            self.packets.entry(self.now_ms + delay_ms).or_default().push(packet);
+            self.packets
+                .entry(self.now_ms + delay_ms)
+                .or_default()
+                .push(packet);
         }
     }
 
@@ -179,35 +225,61 @@ impl Tree {
         let now = at(self.now_ms);
         let to = packet.receiver();
         if let Packet::Down(Scope::Sector(_), message) = &packet {
-            let is_unexplained = matches!(**message, DownMessage::Cancel(_)) && self.shortfall.is_some();
-            assert!(!is_unexplained, "the SLIs need the reason for a cancellation");
+            let is_unexplained =
+                matches!(**message, DownMessage::Cancel(_)) && self.shortfall.is_some();
+            assert!(
+                !is_unexplained,
+                "the SLIs need the reason for a cancellation"
+            );
         }
         match packet {
             _ if self.stopped.contains(&to) => {}
-            Packet::Down(Scope::Sector(_), message) => self.at_parent(to, |parent| match *message {
-                DownMessage::Prepare(prepare) => {
-                    parent.on_prepare(now, &prepare, &[0, 1].map(|agent| enrolment(lead_of(agent), 3)))
-                }
-                DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => parent.on_cancel(event),
-            }),
+            Packet::Down(Scope::Sector(_), message) => {
+                self.at_parent(to, |parent| match *message {
+                    DownMessage::Prepare(prepare) => parent.on_prepare(
+                        now,
+                        &prepare,
+                        &[0, 1].map(|agent| enrolment(lead_of(agent), 3)),
+                    ),
+                    DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => {
+                        parent.on_cancel(event)
+                    }
+                })
+            }
             Packet::Down(_, message) => self.at_lead(to, |lead| match *message {
                 DownMessage::Prepare(prepare) => lead.on_prepare(now, &prepare),
-                DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => lead.on_cancel(event),
+                DownMessage::Cancel(event) | DownMessage::BelowMinimum(event) => {
+                    lead.on_cancel(event)
+                }
             }),
-            Packet::Up(UpMessage::Aggregate(counts)) => self.at_parent(to, |parent| parent.on_aggregate(now, *counts)),
-            Packet::Up(UpMessage::Progress(counts)) => self.at_parent(to, |parent| parent.on_progress(now, *counts)),
+            Packet::Up(UpMessage::Aggregate(counts)) => {
+                self.at_parent(to, |parent| parent.on_aggregate(now, *counts))
+            }
+            Packet::Up(UpMessage::Progress(counts)) => {
+                self.at_parent(to, |parent| parent.on_progress(now, *counts))
+            }
             Packet::Up(UpMessage::LeadTimes(_)) => {}
             Packet::Reply(reply) => self.at_lead(to, |lead| lead.on_reply(now, &reply)),
             Packet::ToHost(agent, message) => self.at_host(agent, &message),
         }
     }
 
-    fn at_parent(&mut self, scope: Scope, step: impl FnOnce(&mut ParentMachine) -> Vec<ParentAction>) {
+    fn at_parent(
+        &mut self,
+        scope: Scope,
+        step: impl FnOnce(&mut ParentMachine) -> Vec<ParentAction>,
+    ) {
         for action in step(self.parents.get_mut(&scope).unwrap()) {
             match action {
-                ParentAction::ToChild { child, message } => self.send(Packet::Down(child, Box::new(message))),
-                ParentAction::ToParent(message) if scope == SECTOR => self.send(Packet::Up(message)),
-                ParentAction::ToParent(UpMessage::Aggregate(summary)) => self.summaries.push(*summary),
+                ParentAction::ToChild { child, message } => {
+                    self.send(Packet::Down(child, Box::new(message)))
+                }
+                ParentAction::ToParent(message) if scope == SECTOR => {
+                    self.send(Packet::Up(message))
+                }
+                ParentAction::ToParent(UpMessage::Aggregate(summary)) => {
+                    self.summaries.push(*summary)
+                }
                 ParentAction::ToParent(_) | ParentAction::ToHost { .. } => {}
                 ParentAction::BelowMinimum { shortfall, .. } => self.shortfall = Some(shortfall),
             }
@@ -217,7 +289,9 @@ impl Tree {
     fn at_lead(&mut self, scope: Scope, step: impl FnOnce(&mut LeadMachine) -> Vec<LeadAction>) {
         for action in step(self.leads.get_mut(&scope).unwrap()) {
             match action {
-                LeadAction::ToHost { host, message } => self.send(Packet::ToHost(host.0, Box::new(message))),
+                LeadAction::ToHost { host, message } => {
+                    self.send(Packet::ToHost(host.0, Box::new(message)))
+                }
                 LeadAction::ToParent(message) => self.send(Packet::Up(message)),
             }
         }
@@ -229,16 +303,27 @@ impl Tree {
             // The host has said go.
             _ if self.now_ms >= T_MS - 300 => {}
             HostMessage::Prepare(prepare) => {
-                assert!(prepare.entries.iter().all(|entry| entry.slot.0 == agent && entry.target.0 == at(T_MS).0));
+                assert!(
+                    prepare
+                        .entries
+                        .iter()
+                        .all(|entry| entry.slot.0 == agent && entry.target.0 == at(T_MS).0)
+                );
                 host.stage = host.stage.max(Stage::Received);
-                self.answer(agent, AnswerBody::Received { event: self.event.id });
+                self.answer(
+                    agent,
+                    AnswerBody::Received {
+                        event: self.event.id,
+                    },
+                );
             }
             HostMessage::Cancel { .. } => self.miss(agent, MissReason::Cancelled),
             _ => {}
         }
     }
 
-    /// A program gets ready at the last moment that counts towards a minimum. Agent `n` starts `n` microseconds late.
+    /// A program gets ready at the last moment that counts towards a minimum. Agent `n` starts `n`
+    /// microseconds late.
     fn run_program(&mut self, agent: u64) {
         let event = self.event.id;
         let now = LocalTimeUs(at(self.now_ms).0);
@@ -250,15 +335,27 @@ impl Tree {
         }
         let (stage, body) = match (host.stage, host.program) {
             (Stage::Received, Program::Declines(reason)) => return self.miss(agent, reason),
-            (Stage::Received, _) => {
-                (Stage::Prepared, AnswerBody::Armed { event, received: now, started: now, armed: now })
-            }
+            (Stage::Received, _) => (
+                Stage::Prepared,
+                AnswerBody::Armed {
+                    event,
+                    received: now,
+                    started: now,
+                    armed: now,
+                },
+            ),
             (Stage::Prepared, _) if since_ms == 0 => {
                 let released = now.plus_us(agent as i64);
                 let clock_bound_us = Some(700);
                 (
                     Stage::Started,
-                    AnswerBody::Released { event, released, late: false, is_running: true, clock_bound_us },
+                    AnswerBody::Released {
+                        event,
+                        released,
+                        late: false,
+                        is_running: true,
+                        clock_bound_us,
+                    },
                 )
             }
             (Stage::Started, Program::Succeeds { after_ms }) if since_ms >= after_ms => {
@@ -275,13 +372,30 @@ impl Tree {
 
     fn miss(&mut self, agent: u64, reason: MissReason) {
         let reason = *self.hosts[agent as usize].miss.get_or_insert(reason);
-        let miss = Miss { reason, text: "two\nlines".to_owned() };
-        self.answer(agent, AnswerBody::Missed { event: self.event.id, miss });
+        let miss = Miss {
+            reason,
+            text: "two\nlines".to_owned(),
+        };
+        self.answer(
+            agent,
+            AnswerBody::Missed {
+                event: self.event.id,
+                miss,
+            },
+        );
     }
 
     fn answer(&mut self, agent: u64, body: AnswerBody) {
-        let answers = vec![AgentAnswer { agent: AgentId(agent), slot: AgentId(agent), body }];
-        self.send(Packet::Reply(HostReply { cluster: cluster_of(agent), host: NodeId(agent), answers }));
+        let answers = vec![AgentAnswer {
+            agent: AgentId(agent),
+            slot: AgentId(agent),
+            body,
+        }];
+        self.send(Packet::Reply(HostReply {
+            cluster: cluster_of(agent),
+            host: NodeId(agent),
+            answers,
+        }));
     }
 
     /// Runs to the end and checks every summary. Returns the reasons in the last one.
@@ -290,10 +404,16 @@ impl Tree {
         for summary in &self.summaries {
             self.check(summary);
         }
-        assert!(self.parents.values().all(|parent| parent.counters().inconsistent == 0));
+        assert!(
+            self.parents
+                .values()
+                .all(|parent| parent.counters().inconsistent == 0)
+        );
         assert_eq!(self.parents[&Scope::Global].active(), 0);
         let rows = &self.summaries.last().unwrap().tally.outcomes;
-        rows.iter().map(|row| row.miss.as_ref().map(|miss| miss.reason)).collect()
+        rows.iter()
+            .map(|row| row.miss.as_ref().map(|miss| miss.reason))
+            .collect()
     }
 
     fn check(&self, summary: &AggregatedAck) {
@@ -303,7 +423,11 @@ impl Tree {
             let host = &self.hosts[row.agent.0 as usize];
             let reason = row.miss.as_ref().map(|miss| miss.reason);
             assert!(row.stage <= host.stage, "{row:?}");
-            assert!(row.start_error_us.is_none_or(|error_us| error_us == row.agent.0 as i64), "{row:?}");
+            assert!(
+                row.start_error_us
+                    .is_none_or(|error_us| error_us == row.agent.0 as i64),
+                "{row:?}"
+            );
             match reason {
                 None => assert!(row.has_started()),
                 Some(MissReason::NoAnswer) => {}
@@ -311,10 +435,21 @@ impl Tree {
             }
             conflicts += u64::from(reason == Some(MissReason::Conflict));
         }
-        let started = tally.outcomes.iter().filter(|row| row.has_started()).count() as u64;
-        let timed = tally.outcomes.iter().filter(|row| row.start_error_us.is_some()).count() as u64;
+        let started = tally
+            .outcomes
+            .iter()
+            .filter(|row| row.has_started())
+            .count() as u64;
+        let timed = tally
+            .outcomes
+            .iter()
+            .filter(|row| row.start_error_us.is_some())
+            .count() as u64;
         let counts = tally.trinary();
-        assert_eq!((counts.enrolled(), counts.ready, counts.conflict), (AGENTS, started, conflicts));
+        assert_eq!(
+            (counts.enrolled(), counts.ready, counts.conflict),
+            (AGENTS, started, conflicts)
+        );
         assert_eq!((tally.errors.total(), tally.hedged), (timed, 0));
         assert!(tally.is_consistent() && tally.conflicts.is_empty());
     }
@@ -323,11 +458,26 @@ impl Tree {
 #[test]
 fn summary_waits_for_programs_and_corrections_follow() {
     let mut tree = Tree::healthy(&MIXED);
-    let misses = [MissReason::Failed, MissReason::Refused, MissReason::Conflict].map(Some);
+    let misses = [
+        MissReason::Failed,
+        MissReason::Refused,
+        MissReason::Conflict,
+    ]
+    .map(Some);
     assert_eq!(tree.finish(), [[None; 3], misses].concat());
-    let running: Vec<(u32, bool)> = tree.summaries.iter().map(|s| (s.tally.running, s.is_final)).collect();
+    let running: Vec<(u32, bool)> = tree
+        .summaries
+        .iter()
+        .map(|s| (s.tally.running, s.is_final))
+        .collect();
     assert_eq!(running, [(2, false), (1, false), (0, true)]);
-    assert_eq!((tree.summaries[0].tally.awaited(), tree.summaries[0].tally.clock_bound_us), (0, Some(700)));
+    assert_eq!(
+        (
+            tree.summaries[0].tally.awaited(),
+            tree.summaries[0].tally.clock_bound_us
+        ),
+        (0, Some(700))
+    );
 }
 
 #[test]
@@ -337,7 +487,13 @@ fn minimum_is_decided_in_time_over_slow_links() {
     assert_eq!(enough.shortfall, None);
     let mut short = Tree::start(&MIXED, 5, vec![Some(150)]);
     assert_eq!(short.finish()[..4], [Some(MissReason::Cancelled); 4]);
-    assert_eq!(short.shortfall, Some(Shortfall { ready: 4, minimum: 5 }));
+    assert_eq!(
+        short.shortfall,
+        Some(Shortfall {
+            ready: 4,
+            minimum: 5
+        })
+    );
 }
 
 #[test]
@@ -372,21 +528,42 @@ fn returning_host_and_new_cluster_lead_get_the_event() {
 
 #[test]
 fn only_its_host_reports_a_program_as_frozen() {
-    let mut tree = Tree::healthy(&[Program::Declines(MissReason::Frozen), QUICK, QUICK, QUICK, QUICK, QUICK]);
+    let mut tree = Tree::healthy(&[
+        Program::Declines(MissReason::Frozen),
+        QUICK,
+        QUICK,
+        QUICK,
+        QUICK,
+        QUICK,
+    ]);
     for lead in tree.leads.values_mut() {
         lead.set_frozen([0, 1, 2].map(AgentId).into());
     }
     tree.stopped.insert(Scope::Agent(AgentId(1)));
-    assert_eq!(tree.finish()[..3], [Some(MissReason::Frozen), Some(MissReason::NoAnswer), None]);
+    assert_eq!(
+        tree.finish()[..3],
+        [Some(MissReason::Frozen), Some(MissReason::NoAnswer), None]
+    );
 }
 
 #[test]
 fn outcomes_of_other_subtrees_are_dropped() {
     let mut tree = Tree::healthy(&[QUICK; 6]);
     tree.finish();
-    let mut forged = AggregatedAck { from: lead_of(0), ..tree.summaries.remove(0) };
+    let mut forged = AggregatedAck {
+        from: lead_of(0),
+        ..tree.summaries.remove(0)
+    };
     assert!(forged.drop_foreign_outcomes(|agent| Some(cluster_of(agent.0))));
-    assert_eq!(forged.tally.outcomes.iter().map(|row| row.agent.0).collect::<Vec<_>>(), [0, 2, 4]);
+    assert_eq!(
+        forged
+            .tally
+            .outcomes
+            .iter()
+            .map(|row| row.agent.0)
+            .collect::<Vec<_>>(),
+        [0, 2, 4]
+    );
 }
 
 proptest! {

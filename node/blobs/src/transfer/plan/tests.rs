@@ -25,12 +25,22 @@ enum Kind {
 
 fn kinds() -> impl Strategy<Value = Kind> {
     use Kind::*;
-    prop::sample::select(vec![Honest, Downloading, Flaky, Silent, Lying, Promising, Trickling])
+    prop::sample::select(vec![
+        Honest,
+        Downloading,
+        Flaky,
+        Silent,
+        Lying,
+        Promising,
+        Trickling,
+    ])
 }
 
 /// Returns a holder's response time and response.
 fn respond(kind: Kind, now_ms: u64, range: &Range<u64>, count: u64) -> (u64, Outcome) {
-    let whole = Outcome::Written { available: u64::MAX };
+    let whole = Outcome::Written {
+        available: u64::MAX,
+    };
     let available = now_ms * REQUEST_BYTES / 10;
     match kind {
         Kind::Downloading if range.end > available => (10, Outcome::Pending { available }),
@@ -39,7 +49,12 @@ fn respond(kind: Kind, now_ms: u64, range: &Range<u64>, count: u64) -> (u64, Out
         Kind::Honest | Kind::Flaky => (10, whole),
         Kind::Silent => (STALL_MS, Outcome::Failed("timeout".to_owned())),
         Kind::Lying => (10, Outcome::Rejected("wrong data")),
-        Kind::Promising => (10, Outcome::Pending { available: u64::MAX }),
+        Kind::Promising => (
+            10,
+            Outcome::Pending {
+                available: u64::MAX,
+            },
+        ),
         Kind::Trickling => (STALL_MS / 5 - 10, whole),
     }
 }
@@ -64,9 +79,14 @@ fn download(size: u64, present_bytes: u64, holders: &[Kind]) -> Run {
             if !open.contains_key(&node)
                 && let Some(range) = plan.request(now_ms, node, REQUEST_BYTES)
             {
-                assert!(range.start % BLOCK_BYTES == 0 && (range.end % BLOCK_BYTES == 0 || range.end == size));
                 assert!(
-                    !range.is_empty() && range.end <= size && written.is_disjoint(&ByteRanges::from(range.clone()))
+                    range.start % BLOCK_BYTES == 0
+                        && (range.end % BLOCK_BYTES == 0 || range.end == size)
+                );
+                assert!(
+                    !range.is_empty()
+                        && range.end <= size
+                        && written.is_disjoint(&ByteRanges::from(range.clone()))
                 );
                 let index = node.0 as usize - 1;
                 counts[index] += 1;
@@ -75,17 +95,26 @@ fn download(size: u64, present_bytes: u64, holders: &[Kind]) -> Run {
             }
         }
         now_ms += 10;
-        for (node, (_, range, outcome)) in open.extract_if(.., |_, (due_ms, ..)| *due_ms <= now_ms) {
+        for (node, (_, range, outcome)) in open.extract_if(.., |_, (due_ms, ..)| *due_ms <= now_ms)
+        {
             if matches!(outcome, Outcome::Written { .. }) {
                 written |= ByteRanges::from(range.clone());
-                origin_bytes += if node == ORIGIN { range.end - range.start } else { 0 };
+                origin_bytes += if node == ORIGIN {
+                    range.end - range.start
+                } else {
+                    0
+                };
             }
             plan.on_outcome(now_ms, node, &range, outcome);
         }
         assert!(now_ms < 1_000_000, "the download never ends");
     }
     assert_eq!(plan.is_complete(), written == ByteRanges::from(0..size));
-    Run { is_complete: plan.is_complete(), elapsed_ms: now_ms, origin_bytes }
+    Run {
+        is_complete: plan.is_complete(),
+        elapsed_ms: now_ms,
+        origin_bytes,
+    }
 }
 
 proptest! {
@@ -112,12 +141,16 @@ proptest! {
 #[test]
 fn origin_sends_one_block_while_another_holder_keeps_up() {
     for other in [Kind::Honest, Kind::Downloading, Kind::Flaky] {
-        assert_eq!(download(64 * SMALL_BYTES, 0, &[Kind::Honest, other]).origin_bytes, BLOCK_BYTES);
+        assert_eq!(
+            download(64 * SMALL_BYTES, 0, &[Kind::Honest, other]).origin_bytes,
+            BLOCK_BYTES
+        );
     }
 }
 
 #[test]
 fn holders_serve_in_parallel() {
-    let elapsed_ms = |holders| download(16 * SMALL_BYTES, 0, &vec![Kind::Honest; holders]).elapsed_ms;
+    let elapsed_ms =
+        |holders| download(16 * SMALL_BYTES, 0, &vec![Kind::Honest; holders]).elapsed_ms;
     assert!(elapsed_ms(5) <= elapsed_ms(2) / 3);
 }

@@ -12,12 +12,23 @@ fn id(n: u8) -> TxId {
 
 /// Returns a timely block by the leader that had spare capacity.
 fn block() -> BlockConduct {
-    BlockConduct { proposer: LEADER, had_room: true, age_ms: 0, vote_delay_ms: 0 }
+    BlockConduct {
+        proposer: LEADER,
+        had_room: true,
+        age_ms: 0,
+        vote_delay_ms: 0,
+    }
 }
 
 /// Returns the view of a leader that has sent `heard` messages and as many blocks.
 fn view(heard: u64) -> LeaderView {
-    LeaderView { leader: Some(LEADER), heard, height: Height(heard), is_free: true, withheld: None }
+    LeaderView {
+        leader: Some(LEADER),
+        heard,
+        height: Height(heard),
+        is_free: true,
+        withheld: None,
+    }
 }
 
 /// A follower that checks once per second and hears a heartbeat in between.
@@ -29,17 +40,27 @@ struct Follower {
 }
 
 impl Follower {
-    fn check(&mut self, leader: Option<NodeId>, fit: Option<TxId>) -> Option<(NodeId, OffenceKind)> {
+    fn check(
+        &mut self,
+        leader: Option<NodeId>,
+        fit: Option<TxId>,
+    ) -> Option<(NodeId, OffenceKind)> {
         self.second += 1;
-        let view = LeaderView { leader, height: Height(self.height), ..view(self.second) };
+        let view = LeaderView {
+            leader,
+            height: Height(self.height),
+            ..view(self.second)
+        };
         self.detector.check(TimeMs(self.second * SECOND), view, fit)
     }
 
-    /// Returns the seconds until the follower accuses a leader that produces blocks only if `has_blocks`.
+    /// Returns the seconds until the follower accuses a leader that produces blocks only if
+    /// `has_blocks`.
     fn until_accused(&mut self, has_blocks: bool, fit: Option<TxId>) -> (u64, OffenceKind) {
         let mut accusation = |seconds| {
             self.height += u64::from(has_blocks);
-            self.check(Some(LEADER), fit).map(|(_, kind)| (seconds, kind))
+            self.check(Some(LEADER), fit)
+                .map(|(_, kind)| (seconds, kind))
         };
         (0..1_000).find_map(&mut accusation).unwrap()
     }
@@ -56,7 +77,8 @@ impl Follower {
 /// The events between two checks.
 #[derive(Clone, Debug)]
 struct Step {
-    /// Clock change since the previous check. Some checks are late, and a clock step can be up to an hour.
+    /// Clock change since the previous check. Some checks are late, and a clock step can be up to
+    /// an hour.
     clock_ms: i64,
     is_heard: bool,
     is_free: bool,
@@ -67,10 +89,15 @@ struct Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let clock =
-        prop_oneof![24 => 900_i64..1_300, 1 => 1_300_i64..2_000, 1 => -3_600_000_i64..0, 1 => Just(3_600_000_i64)];
+    let clock = prop_oneof![24 => 900_i64..1_300, 1 => 1_300_i64..2_000, 1 => -3_600_000_i64..0, 1 => Just(3_600_000_i64)];
     let mostly = || prop::bool::weighted(0.95);
-    (clock, mostly(), mostly(), prop::collection::vec(prop::bool::weighted(0.7), 0..3), [mostly(), mostly(), mostly()])
+    (
+        clock,
+        mostly(),
+        mostly(),
+        prop::collection::vec(prop::bool::weighted(0.7), 0..3),
+        [mostly(), mostly(), mostly()],
+    )
         .prop_map(|(clock_ms, is_heard, is_free, blocks, left_out)| Step {
             clock_ms,
             is_heard,
@@ -80,16 +107,27 @@ fn step() -> impl Strategy<Value = Step> {
         })
 }
 
-/// Reference model: returns how long a transaction has been censored as of the last step. Time counts only while the
-/// leader could have included the transaction.
+/// Reference model: returns how long a transaction has been censored as of the last step. Time
+/// counts only while the leader could have included the transaction.
 fn left_out_ms(steps: &[Step], transaction: usize) -> i64 {
-    let without_a_gap = steps.iter().rev().take_while(|step| step.left_out[transaction]).collect::<Vec<_>>();
+    let without_a_gap = steps
+        .iter()
+        .rev()
+        .take_while(|step| step.left_out[transaction])
+        .collect::<Vec<_>>();
     // The step in which the transaction first appeared does not count.
     let waited = &without_a_gap[..without_a_gap.len().saturating_sub(1)];
     let is_the_leaders = |step: &&&Step| {
-        step.is_heard && step.is_free && (step.blocks.is_empty() || step.blocks.iter().any(|had_room| *had_room))
+        step.is_heard
+            && step.is_free
+            && (step.blocks.is_empty() || step.blocks.iter().any(|had_room| *had_room))
     };
-    waited.iter().filter(is_the_leaders).map(|step| step.clock_ms).filter(|ms| (0..1_500).contains(ms)).sum()
+    waited
+        .iter()
+        .filter(is_the_leaders)
+        .map(|step| step.clock_ms)
+        .filter(|ms| (0..1_500).contains(ms))
+        .sum()
 }
 
 proptest! {
@@ -113,15 +151,25 @@ proptest! {
 
 #[test]
 fn leader_without_blocks_is_accused_of_stalling() {
-    assert_eq!(Follower::default().until_accused(false, Some(id(1))), (5, OffenceKind::Stalled));
-    assert_eq!(Follower::default().until_accused(false, None), (10, OffenceKind::Stalled), "idle blocks are due");
+    assert_eq!(
+        Follower::default().until_accused(false, Some(id(1))),
+        (5, OffenceKind::Stalled)
+    );
+    assert_eq!(
+        Follower::default().until_accused(false, None),
+        (10, OffenceKind::Stalled),
+        "idle blocks are due"
+    );
 }
 
 #[test]
 fn timeout_doubles_per_suspension_and_resets() {
     let mut follower = Follower::default();
     for seconds in [5, 10, 20, 40, 80, 80, 80] {
-        assert_eq!(follower.until_accused(true, Some(id(1))), (seconds, OffenceKind::Censored));
+        assert_eq!(
+            follower.until_accused(true, Some(id(1))),
+            (seconds, OffenceKind::Censored)
+        );
         follower.detector.on_suspension(LEADER);
     }
     follower.recover(BACKOFF_RESET_MS / SECOND);
@@ -131,8 +179,13 @@ fn timeout_doubles_per_suspension_and_resets() {
 #[test]
 fn elections_do_not_clear_delay() {
     let mut follower = Follower::default();
-    let leaders = [Some(LEADER), Some(LEADER), None].into_iter().cycle().take(20);
-    let accusations: Vec<_> = leaders.map(|leader| follower.check(leader, Some(id(1)))).collect();
+    let leaders = [Some(LEADER), Some(LEADER), None]
+        .into_iter()
+        .cycle()
+        .take(20);
+    let accusations: Vec<_> = leaders
+        .map(|leader| follower.check(leader, Some(id(1))))
+        .collect();
     assert_eq!(accusations.iter().position(Option::is_some), Some(7));
 }
 
@@ -151,9 +204,15 @@ fn delay_of_short_tenures_adds_up_until_it_expires() {
 #[test]
 fn postdated_block_is_charged_to_its_proposer() {
     let mut follower = Follower::default();
-    follower.detector.on_block(BlockConduct { vote_delay_ms: 7 * SECOND, ..block() });
+    follower.detector.on_block(BlockConduct {
+        vote_delay_ms: 7 * SECOND,
+        ..block()
+    });
     follower.recover(3);
-    assert_eq!(follower.until_accused(true, None), (0, OffenceKind::InvalidEntry));
+    assert_eq!(
+        follower.until_accused(true, None),
+        (0, OffenceKind::InvalidEntry)
+    );
 }
 
 #[test]
@@ -161,14 +220,25 @@ fn persistently_stale_blocks_trigger_complaint() {
     let mut detector = CensorshipDetector::default();
     let mut check = |second: u64, ages: &[u64]| {
         for age in ages {
-            detector.on_block(BlockConduct { age_ms: age * SECOND, ..block() });
+            detector.on_block(BlockConduct {
+                age_ms: age * SECOND,
+                ..block()
+            });
         }
-        detector.check(TimeMs(second * SECOND), view(second), []).is_some()
+        detector
+            .check(TimeMs(second * SECOND), view(second), [])
+            .is_some()
     };
     // Blocks committed while this validator was offline arrive in a burst and are stale.
-    assert!(!check(0, &[]) && !check(1, &[3_600; 50]) && !check(2, &[1_800; 50]) && !check(3, &[60, 9, 0]));
+    assert!(
+        !check(0, &[])
+            && !check(1, &[3_600; 50])
+            && !check(2, &[1_800; 50])
+            && !check(3, &[60, 9, 0])
+    );
     // An idle chain produces a block every five seconds.
-    let complained = (4..30).find(|second| check(*second, if second % 5 == 0 { &[11] } else { &[] }));
+    let complained =
+        (4..30).find(|second| check(*second, if second % 5 == 0 { &[11] } else { &[] }));
     assert_eq!(complained, Some(10));
     assert!(!check(30, &[0]), "it is in time again");
 }
@@ -178,12 +248,25 @@ fn leader_is_accused_once_one_block_has_waited_for_its_vote() {
     let accused_after = |withheld: fn(u64) -> Height| {
         let mut detector = CensorshipDetector::default();
         (0..20).find_map(|second| {
-            let view = LeaderView { is_free: false, withheld: Some(withheld(second)), ..view(second) };
-            detector.check(TimeMs(second * SECOND), view, None).map(|accusation| (second, accusation))
+            let view = LeaderView {
+                is_free: false,
+                withheld: Some(withheld(second)),
+                ..view(second)
+            };
+            detector
+                .check(TimeMs(second * SECOND), view, None)
+                .map(|accusation| (second, accusation))
         })
     };
-    assert_eq!(accused_after(|_| Height(7)), Some((5, (LEADER, OffenceKind::Stalled))));
-    assert_eq!(accused_after(Height), None, "the other validators' votes are enough");
+    assert_eq!(
+        accused_after(|_| Height(7)),
+        Some((5, (LEADER, OffenceKind::Stalled)))
+    );
+    assert_eq!(
+        accused_after(Height),
+        None,
+        "the other validators' votes are enough"
+    );
 }
 
 #[test]
@@ -191,17 +274,36 @@ fn validator_that_catches_up_does_not_complain() {
     let complained = |age_ms: fn(u64) -> u64, fit: Option<TxId>| {
         let mut detector = CensorshipDetector::default();
         (0..60).find(|second| {
-            detector.on_block(BlockConduct { age_ms: age_ms(*second), ..block() });
-            detector.check(TimeMs(second * SECOND), view(*second), fit).is_some()
+            detector.on_block(BlockConduct {
+                age_ms: age_ms(*second),
+                ..block()
+            });
+            detector
+                .check(TimeMs(second * SECOND), view(*second), fit)
+                .is_some()
         })
     };
-    assert_eq!(complained(|second| (100 - second) * SECOND, Some(id(1))), None);
-    assert_eq!(complained(|second| 100 * SECOND - second, None), Some(6), "block time barely gains");
-    assert_eq!(complained(|second| (101 - second % 2) * SECOND, None), Some(6), "block time only oscillates");
+    assert_eq!(
+        complained(|second| (100 - second) * SECOND, Some(id(1))),
+        None
+    );
+    assert_eq!(
+        complained(|second| 100 * SECOND - second, None),
+        Some(6),
+        "block time barely gains"
+    );
+    assert_eq!(
+        complained(|second| (101 - second % 2) * SECOND, None),
+        Some(6),
+        "block time only oscillates"
+    );
 }
 
 #[test]
 fn desertion_must_last_without_interruption() {
     let mut detector = CensorshipDetector::default();
-    assert_eq!((0..20).find(|check| detector.stays_deserted(*check != 4)), Some(10));
+    assert_eq!(
+        (0..20).find(|check| detector.stays_deserted(*check != 4)),
+        Some(10)
+    );
 }

@@ -42,7 +42,8 @@ struct Flight {
     outcome: ChunkOutcome,
 }
 
-/// Simulated peers and a virtual clock. Tracks requests independently of the plan and compares the two.
+/// Simulated peers and a virtual clock. Tracks requests independently of the plan and compares the
+/// two.
 struct World {
     plan: ChunkPlan<usize>,
     peers: Vec<Peer>,
@@ -82,7 +83,9 @@ impl World {
             let wakeup = self.plan.next_wakeup().map_or(u64::MAX, |at| at.0);
             self.now = next.min(wakeup).max(self.now);
             assert!(self.now < 100_000_000, "it does not end");
-            let (due, waiting) = std::mem::take(&mut self.flights).into_iter().partition(|one| one.at <= self.now);
+            let (due, waiting) = std::mem::take(&mut self.flights)
+                .into_iter()
+                .partition(|one| one.at <= self.now);
             self.flights = waiting;
             let due: Vec<Flight> = due;
             for flight in due {
@@ -97,8 +100,17 @@ impl World {
             self.allow(ask);
             self.asks[ask.source] += 1;
             let (after_ms, outcome) = self.behave(ask.source);
-            self.flights.push(Flight { asked: self.now, at: self.now + after_ms, ask, outcome });
-            let of_source = self.flights.iter().filter(|one| one.ask.source == ask.source).count();
+            self.flights.push(Flight {
+                asked: self.now,
+                at: self.now + after_ms,
+                ask,
+                outcome,
+            });
+            let of_source = self
+                .flights
+                .iter()
+                .filter(|one| one.ask.source == ask.source)
+                .count();
             assert!(of_source <= PER_SOURCE_MAX, "{of_source} at one source");
             assert!(self.on_time().count() <= IN_FLIGHT_MAX);
         }
@@ -106,17 +118,31 @@ impl World {
 
     /// Asserts that the plan is allowed to make this request.
     fn allow(&self, ask: ChunkRequest<usize>) {
-        assert!(!self.kept.contains(&ask.chunk), "chunk {} is there", ask.chunk);
-        assert!(!self.caught.contains(&ask.source), "{} sent a wrong chunk", ask.source);
+        assert!(
+            !self.kept.contains(&ask.chunk),
+            "chunk {} is there",
+            ask.chunk
+        );
+        assert!(
+            !self.caught.contains(&ask.source),
+            "{} sent a wrong chunk",
+            ask.source
+        );
         let again = self.on_time().find(|one| one.ask.chunk == ask.chunk);
         assert!(again.is_none(), "chunk {} is on its way", ask.chunk);
-        assert!(!self.flights.iter().any(|one| one.ask == ask), "{ask:?} is on its way from there");
+        assert!(
+            !self.flights.iter().any(|one| one.ask == ask),
+            "{ask:?} is on its way from there"
+        );
     }
 
     /// Returns the in-flight requests, excluding late ones and those to dropped sources.
     fn on_time(&self) -> impl Iterator<Item = &Flight> {
         let sources = |one: &&Flight| self.plan.is_source(&one.ask.source);
-        self.flights.iter().filter(sources).filter(|one| self.now < one.asked + LATE_MS)
+        self.flights
+            .iter()
+            .filter(sources)
+            .filter(|one| self.now < one.asked + LATE_MS)
     }
 
     fn behave(&mut self, source: usize) -> (u64, ChunkOutcome) {
@@ -127,18 +153,25 @@ impl World {
             Peer::Honest(at_most) => (random.random_range(1..=at_most), ChunkOutcome::Kept),
             Peer::Slow => (random.random_range(LATE_MS..TIMEOUT_MS), ChunkOutcome::Kept),
             Peer::Stalling => (TIMEOUT_MS, ChunkOutcome::Failed),
-            Peer::Lying(percent) if random.random_range(0..100) < percent => (5, ChunkOutcome::Wrong),
-            Peer::Vanishing(answers) if count >= answers => (random.random_range(0..50), ChunkOutcome::Failed),
+            Peer::Lying(percent) if random.random_range(0..100) < percent => {
+                (5, ChunkOutcome::Wrong)
+            }
+            Peer::Vanishing(answers) if count >= answers => {
+                (random.random_range(0..50), ChunkOutcome::Failed)
+            }
             Peer::Forgetful(answers) if count >= answers => (5, ChunkOutcome::Absent),
             Peer::Lying(_) | Peer::Vanishing(_) | Peer::Forgetful(_) => (20, ChunkOutcome::Kept),
         }
     }
 
-    /// Delivers a response as the real download loop does: duplicates are not verified, invalid chunks are discarded.
+    /// Delivers a response as the real download loop does: duplicates are not verified, invalid
+    /// chunks are discarded.
     fn arrive(&mut self, flight: Flight) {
         let ChunkRequest { source, chunk } = flight.ask;
         let outcome = match flight.outcome {
-            ChunkOutcome::Kept | ChunkOutcome::Wrong if !self.plan.is_missing(chunk) => ChunkOutcome::Repeated,
+            ChunkOutcome::Kept | ChunkOutcome::Wrong if !self.plan.is_missing(chunk) => {
+                ChunkOutcome::Repeated
+            }
             other => other,
         };
         self.plan.on_outcome(source, chunk, outcome);
@@ -187,15 +220,32 @@ proptest! {
 
 #[test]
 fn faster_sources_serve_more_chunks() {
-    let world = World::new(400, &[Peer::Honest(20), Peer::Honest(200), Peer::Honest(2_000)], 3).run();
-    assert!(world.asks.windows(2).all(|pair| pair[0] > 2 * pair[1]) && world.asks[2] > 0, "{:?}", world.asks);
-    assert_eq!(world.asks.iter().sum::<usize>(), 400, "nothing was asked for twice");
+    let world = World::new(
+        400,
+        &[Peer::Honest(20), Peer::Honest(200), Peer::Honest(2_000)],
+        3,
+    )
+    .run();
+    assert!(
+        world.asks.windows(2).all(|pair| pair[0] > 2 * pair[1]) && world.asks[2] > 0,
+        "{:?}",
+        world.asks
+    );
+    assert_eq!(
+        world.asks.iter().sum::<usize>(),
+        400,
+        "nothing was asked for twice"
+    );
 }
 
 #[test]
 fn slow_link_does_not_download_each_chunk_from_several_sources() {
     let world = World::new(200, &[Peer::Slow; 4], 3).run();
-    assert!(world.plan.is_complete() && world.asks.iter().sum::<usize>() <= 230, "{:?}", world.asks);
+    assert!(
+        world.plan.is_complete() && world.asks.iter().sum::<usize>() <= 230,
+        "{:?}",
+        world.asks
+    );
 }
 
 #[test]
@@ -217,12 +267,40 @@ fn late_chunk_is_retried_and_still_accepted() {
     let mut plan = ChunkPlan::new(1);
     plan.add_source('a');
     let at = |ms| TimeMs(ms);
-    assert_eq!(plan.due(at(0)).asks, [ChunkRequest { source: 'a', chunk: 0 }]);
+    assert_eq!(
+        plan.due(at(0)).asks,
+        [ChunkRequest {
+            source: 'a',
+            chunk: 0
+        }]
+    );
     plan.add_source('b');
     assert_eq!(plan.next_wakeup(), Some(at(LATE_MS)));
-    assert_eq!(plan.due(at(LATE_MS - 1)), DueRequests { asks: vec![], late: 0 });
-    assert_eq!(plan.due(at(LATE_MS)), DueRequests { asks: vec![ChunkRequest { source: 'b', chunk: 0 }], late: 1 });
-    assert_eq!(plan.due(at(9 * LATE_MS)), DueRequests { asks: vec![], late: 1 }, "each has been asked");
+    assert_eq!(
+        plan.due(at(LATE_MS - 1)),
+        DueRequests {
+            asks: vec![],
+            late: 0
+        }
+    );
+    assert_eq!(
+        plan.due(at(LATE_MS)),
+        DueRequests {
+            asks: vec![ChunkRequest {
+                source: 'b',
+                chunk: 0
+            }],
+            late: 1
+        }
+    );
+    assert_eq!(
+        plan.due(at(9 * LATE_MS)),
+        DueRequests {
+            asks: vec![],
+            late: 1
+        },
+        "each has been asked"
+    );
     plan.on_outcome('a', 0, ChunkOutcome::Kept);
     assert!(plan.is_complete());
 }
@@ -246,7 +324,10 @@ fn dropped_source_can_still_deliver_or_be_banned() {
 #[test]
 fn source_count_is_limited() {
     let mut plan = ChunkPlan::new(3);
-    assert_eq!((0..SOURCES_MAX + 3).filter(|&n| plan.add_source(n)).count(), SOURCES_MAX);
+    assert_eq!(
+        (0..SOURCES_MAX + 3).filter(|&n| plan.add_source(n)).count(),
+        SOURCES_MAX
+    );
     assert!(plan.add_source(0), "it is one already");
 }
 
@@ -268,7 +349,12 @@ fn busy_source_gets_one_request_at_a_time_and_is_dropped_only_if_it_never_serves
         assert!((0..40).all(|_| answer_all(&mut plan, ChunkOutcome::Busy) == 1));
         assert_eq!(answer_all(&mut plan, ChunkOutcome::Kept), 1);
     }
-    assert_eq!((0..1_000).map(|_| answer_all(&mut plan, ChunkOutcome::Busy)).sum::<usize>(), BUSY_MAX);
+    assert_eq!(
+        (0..1_000)
+            .map(|_| answer_all(&mut plan, ChunkOutcome::Busy))
+            .sum::<usize>(),
+        BUSY_MAX
+    );
     assert!(plan.is_stuck() && plan.missing() == 6);
 }
 
@@ -276,7 +362,11 @@ fn busy_source_gets_one_request_at_a_time_and_is_dropped_only_if_it_never_serves
 fn only_kept_chunks_count_as_progress() {
     let mut plan = ChunkPlan::new(9);
     plan.add_source('a');
-    for outcome in [ChunkOutcome::Busy, ChunkOutcome::Failed, ChunkOutcome::Repeated] {
+    for outcome in [
+        ChunkOutcome::Busy,
+        ChunkOutcome::Failed,
+        ChunkOutcome::Repeated,
+    ] {
         answer_all(&mut plan, outcome);
         assert_eq!(plan.idle_ms(TimeMs(7_000)), 7_000);
     }
@@ -299,5 +389,8 @@ fn trickled_download_lags_although_it_is_never_idle_for_long() {
         }
         plan.lag_ms(now)
     };
-    assert_eq!([100, 4_000, 29_000].map(lag_after_ten_chunks), [0, 0, 250_000]);
+    assert_eq!(
+        [100, 4_000, 29_000].map(lag_after_ten_chunks),
+        [0, 0, 250_000]
+    );
 }

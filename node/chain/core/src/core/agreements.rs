@@ -1,8 +1,10 @@
-//! Runs the [agreement](mesh30k_consensus::finality::agreement) on each executed block before this validator votes.
+//! Runs the [agreement](mesh30k_consensus::finality::agreement) on each executed block before this
+//! validator votes.
 //!
-//! The decided block is normally the one from the Raft log. Otherwise the validator fetches it from a peer as a
-//! *candidate*, and replaces its non-final blocks. It can therefore keep voting even if its Raft log is useless, as it
-//! is after a false snapshot. Candidates exist only for the lowest non-final height, so they execute on the final state.
+//! The decided block is normally the one from the Raft log. Otherwise the validator fetches it from
+//! a peer as a *candidate*, and replaces its non-final blocks. It can therefore keep voting even if
+//! its Raft log is useless, as it is after a false snapshot. Candidates exist only for the lowest
+//! non-final height, so they execute on the final state.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +33,11 @@ pub enum AgreementMessage {
     /// Send this stance to all other validators, which pass it to [`Core::on_stance`].
     Stance(Box<Stance>),
     /// Request a block from validator `from`, and pass it to [`crate::SharedCore::on_candidate`].
-    Fetch { from: NodeId, height: Height, block: BlockId },
+    Fetch {
+        from: NodeId,
+        height: Height,
+        block: BlockId,
+    },
 }
 
 /// A valid block for the lowest non-final height that came from a peer. A view adds at most one.
@@ -58,7 +64,8 @@ pub(crate) struct Agreements {
     me: Option<NodeId>,
     /// The Raft leader at the last censorship check.
     pub(crate) leader: Option<NodeId>,
-    /// Whether the last executed block was a candidate. The next one is then fetched without waiting for Raft.
+    /// Whether the last executed block was a candidate. The next one is then fetched without
+    /// waiting for Raft.
     pub(super) is_off_log: bool,
     heights: BTreeMap<Height, Agreement>,
     /// The latest fsync of each height's stance, from the last final height on.
@@ -67,8 +74,8 @@ pub(crate) struct Agreements {
     pub(super) omits_fsync: bool,
     /// Whether the stances from before the last restart have been loaded.
     has_resumed: bool,
-    /// The stored blocks that this validator has prevoted. Others may be locked on them, so it serves them until their
-    /// height is final.
+    /// The stored blocks that this validator has prevoted. Others may be locked on them, so it
+    /// serves them until their height is final.
     prevoted: Vec<Block>,
     candidates: Vec<Candidate>,
     wanted: Option<Wanted>,
@@ -79,20 +86,31 @@ pub(crate) struct Agreements {
 impl Agreements {
     /// Returns whether this validator's stance for `height` may be sent and acted on.
     fn is_synced(&self, height: Height) -> Result<bool, StoreError> {
-        let Some(fsync) = self.fsyncs.get(&height) else { return Ok(true) };
+        let Some(fsync) = self.fsyncs.get(&height) else {
+            return Ok(true);
+        };
         fsync.is_done()
     }
 
     /// Returns whether a stance for the height before `height` is on disk.
     fn has_synced_parent(&self, height: Height) -> Result<bool, StoreError> {
-        let Some(fsync) = self.fsyncs.get(&Height(height.0.saturating_sub(1))) else { return Ok(false) };
+        let Some(fsync) = self.fsyncs.get(&Height(height.0.saturating_sub(1))) else {
+            return Ok(false);
+        };
         fsync.is_done()
     }
 
     /// Records the block that is missing, if any. Returns it if a request is due.
     fn due_request(&mut self, now: TimeMs, missing: Option<BlockId>) -> Option<BlockId> {
-        let known = self.wanted.take().filter(|wanted| Some(wanted.block) == missing);
-        let wanted = self.wanted.insert(known.unwrap_or(Wanted { block: missing?, since: now, requests: 0 }));
+        let known = self
+            .wanted
+            .take()
+            .filter(|wanted| Some(wanted.block) == missing);
+        let wanted = self.wanted.insert(known.unwrap_or(Wanted {
+            block: missing?,
+            since: now,
+            requests: 0,
+        }));
         let wait_ms = match wanted.requests.checked_sub(1) {
             Some(earlier) => FETCH_RETRY.delay_ms(earlier),
             None if self.is_off_log => 0,
@@ -109,10 +127,13 @@ impl Agreements {
 }
 
 impl Core {
-    /// Makes each vote wait for an agreement, if the validator set is large enough to tolerate a Byzantine member.
+    /// Makes each vote wait for an agreement, if the validator set is large enough to tolerate a
+    /// Byzantine member.
     pub(super) fn require_agreement(&mut self) {
         let config = self.tracker.config();
-        self.agreements.me = config.own.filter(|me| config.faulty_max() > 0 && config.validators.get(*me).is_some());
+        self.agreements.me = config
+            .own
+            .filter(|me| config.faulty_max() > 0 && config.validators.get(*me).is_some());
         if self.agreements.me.is_some() {
             self.tracker.await_agreement();
         }
@@ -131,11 +152,20 @@ impl Core {
     /// Returns a non-final block that a peer has requested.
     pub fn unfinal_block(&self, id: BlockId) -> Option<Block> {
         let executed = self.executed.iter().map(|executed| &executed.block);
-        let candidates = self.agreements.candidates.iter().map(|candidate| &candidate.block);
-        executed.chain(candidates).chain(&self.agreements.prevoted).find(|block| block.id() == id).cloned()
+        let candidates = self
+            .agreements
+            .candidates
+            .iter()
+            .map(|candidate| &candidate.block);
+        executed
+            .chain(candidates)
+            .chain(&self.agreements.prevoted)
+            .find(|block| block.id() == id)
+            .cloned()
     }
 
-    /// Returns the lowest non-final height and the validators that take no part in its agreement, if it waits for them.
+    /// Returns the lowest non-final height and the validators that take no part in its agreement,
+    /// if it waits for them.
     pub fn absent_validators(&self) -> Option<(Height, Vec<NodeId>)> {
         if !self.is_agreeing() {
             return None;
@@ -144,9 +174,13 @@ impl Core {
         Some((height, self.agreements.heights.get(&height)?.absent()?))
     }
 
-    /// Advances the agreements in height order, and queues the votes for decided blocks. `wake` is called when a
-    /// stance has reached the disk.
-    pub(crate) fn agree(&mut self, now: TimeMs, wake: &impl Wake) -> Result<Vec<AgreementMessage>, StoreError> {
+    /// Advances the agreements in height order, and queues the votes for decided blocks. `wake` is
+    /// called when a stance has reached the disk.
+    pub(crate) fn agree(
+        &mut self,
+        now: TimeMs,
+        wake: &impl Wake,
+    ) -> Result<Vec<AgreementMessage>, StoreError> {
         let mut messages = Vec::new();
         if !self.is_agreeing() {
             return Ok(messages);
@@ -154,18 +188,33 @@ impl Core {
         self.resume_agreements(wake)?;
         self.forget_prevoted()?;
         let lowest = self.lowest_unfinal();
-        self.agreements.heights.retain(|height, _| *height >= lowest);
-        self.agreements.fsyncs.retain(|height, _| height.next() >= lowest);
-        self.agreements.candidates.retain(|candidate| candidate.block.header.height == lowest);
+        self.agreements
+            .heights
+            .retain(|height, _| *height >= lowest);
+        self.agreements
+            .fsyncs
+            .retain(|height, _| height.next() >= lowest);
+        self.agreements
+            .candidates
+            .retain(|candidate| candidate.block.header.height == lowest);
         let leader = self.agreements.leader;
         let executed: Vec<BlockId> = self.tracker.unfinal_blocks().collect();
         for depth in 0..executed.len().max(1) {
             let height = Height(lowest.0.saturating_add(depth as u64));
             let own = executed.get(depth).copied();
-            let candidates = self.agreements.candidates.iter().filter(|_| height == lowest);
-            let held: Vec<BlockId> = own.into_iter().chain(candidates.map(|one| one.execution.block)).collect();
+            let candidates = self
+                .agreements
+                .candidates
+                .iter()
+                .filter(|_| height == lowest);
+            let held: Vec<BlockId> = own
+                .into_iter()
+                .chain(candidates.map(|one| one.execution.block))
+                .collect();
             let vouched = self.tracker.vouched(height);
-            let Some(agreement) = self.agreement(height) else { break };
+            let Some(agreement) = self.agreement(height) else {
+                break;
+            };
             if let Some(block) = vouched {
                 agreement.on_vouched(block);
             }
@@ -183,7 +232,9 @@ impl Core {
             if !self.agreements.is_synced(height)? {
                 break;
             }
-            let due = self.agreement(height).and_then(|agreement| agreement.due_stance(now, height == lowest));
+            let due = self
+                .agreement(height)
+                .and_then(|agreement| agreement.due_stance(now, height == lowest));
             messages.extend(due.map(Box::new).map(AgreementMessage::Stance));
             // The next height begins only on a decided parent.
             if own != decided {
@@ -220,10 +271,11 @@ impl Core {
         Ok(())
     }
 
-    /// Stores a stance, and the block that it prevotes unless Raft will deliver that again after a restart.
+    /// Stores a stance, and the block that it prevotes unless Raft will deliver that again after a
+    /// restart.
     ///
-    /// Starts an fsync, unless only a prevote is new that needs none. If the stance has both such a prevote and a lock,
-    /// returns the part that may be sent at once.
+    /// Starts an fsync, unless only a prevote is new that needs none. If the stance has both such a
+    /// prevote and a lock, returns the part that may be sent at once.
     fn store_stance(
         &mut self,
         before: &Stance,
@@ -231,13 +283,22 @@ impl Core {
         wake: &impl Wake,
     ) -> Result<Option<Stance>, StoreError> {
         let is_prevoted = |block: &Block| Some(block.id()) == stance.prevote;
-        let mut logged = self.executed.iter().take_while(|executed| executed.position.is_some());
+        let mut logged = self
+            .executed
+            .iter()
+            .take_while(|executed| executed.position.is_some());
         let is_replayed = stance.view == 0 && logged.any(|executed| is_prevoted(&executed.block));
         let is_safe = is_replayed || self.agreements.prevoted.iter().any(is_prevoted);
-        let block = if is_safe { None } else { stance.prevote.and_then(|id| self.unfinal_block(id)) };
+        let block = if is_safe {
+            None
+        } else {
+            stance.prevote.and_then(|id| self.unfinal_block(id))
+        };
         self.overlay.base().store_stance(stance, block.as_ref())?;
         self.agreements.prevoted.extend(block);
-        let is_early = is_replayed && before.prevote.is_none() && self.agreements.has_synced_parent(stance.height)?;
+        let is_early = is_replayed
+            && before.prevote.is_none()
+            && self.agreements.has_synced_parent(stance.height)?;
         let early = is_early.then(|| stance.prevote_only());
         if early.as_ref() == Some(stance) {
             return Ok(None);
@@ -262,10 +323,17 @@ impl Core {
             return Ok(());
         }
         let lowest = self.lowest_unfinal();
-        for block in self.agreements.prevoted.iter().filter(|block| block.header.height < lowest) {
+        for block in self
+            .agreements
+            .prevoted
+            .iter()
+            .filter(|block| block.header.height < lowest)
+        {
             self.overlay.base().forget_prevoted(block)?;
         }
-        self.agreements.prevoted.retain(|block| block.header.height >= lowest);
+        self.agreements
+            .prevoted
+            .retain(|block| block.header.height >= lowest);
         Ok(())
     }
 
@@ -278,23 +346,37 @@ impl Core {
     pub(crate) fn add_candidate(&mut self, block: Block, execution: Execution) {
         if self.wants(&block) {
             self.agreements.wanted = None;
-            self.agreements.candidates.push(Candidate { block, execution, saved: None });
+            self.agreements.candidates.push(Candidate {
+                block,
+                execution,
+                saved: None,
+            });
         }
     }
 
-    /// Returns the decided block of the lowest non-final height, if it can now replace what this validator has executed.
+    /// Returns the decided block of the lowest non-final height, if it can now replace what this
+    /// validator has executed.
     pub(crate) fn replacement(&self) -> Option<BlockId> {
-        let decided = self.agreements.heights.get(&self.lowest_unfinal())?.decided()?;
+        let decided = self
+            .agreements
+            .heights
+            .get(&self.lowest_unfinal())?
+            .decided()?;
         let is_executed = self.tracker.unfinal_blocks().next() == Some(decided);
         (!is_executed && self.is_agreeing() && self.is_stored()).then_some(decided)
     }
 
-    /// Discards the non-final blocks, and continues with the `decided` candidate once it is on disk. `wake` is called
-    /// when a write has completed. The caller must hold the execution lock.
+    /// Discards the non-final blocks, and continues with the `decided` candidate once it is on
+    /// disk. `wake` is called when a write has completed. The caller must hold the execution lock.
     ///
-    /// A recovery statement must contain every non-final block that this validator has voted for. A candidate is not in
-    /// the Raft log, so it is stored before the vote.
-    pub(crate) fn replace(&mut self, now: TimeMs, decided: BlockId, wake: &impl Wake) -> Result<(), StorageFailed> {
+    /// A recovery statement must contain every non-final block that this validator has voted for. A
+    /// candidate is not in the Raft log, so it is stored before the vote.
+    pub(crate) fn replace(
+        &mut self,
+        now: TimeMs,
+        decided: BlockId,
+        wake: &impl Wake,
+    ) -> Result<(), StorageFailed> {
         let store = self.overlay.base().clone();
         if !self.executed.is_empty() {
             let height = self.lowest_unfinal();
@@ -306,17 +388,27 @@ impl Core {
             self.is_outdated = false;
         }
         let candidates = &mut self.agreements.candidates;
-        let found = candidates.iter_mut().enumerate().find(|(_, candidate)| candidate.execution.block == decided);
-        let Some((index, Candidate { block, saved, .. })) = found else { return Ok(()) };
+        let found = candidates
+            .iter_mut()
+            .enumerate()
+            .find(|(_, candidate)| candidate.execution.block == decided);
+        let Some((index, Candidate { block, saved, .. })) = found else {
+            return Ok(());
+        };
         let saved = saved.get_or_insert_with(|| {
             let (fsync, done) = Fsync::new(wake);
             store.store_candidate(block, done);
             fsync
         });
-        if !saved.is_done().map_err(|error| StorageFailed(error.to_string()))? {
+        if !saved
+            .is_done()
+            .map_err(|error| StorageFailed(error.to_string()))?
+        {
             return Ok(());
         }
-        let Candidate { block, execution, .. } = candidates.swap_remove(index);
+        let Candidate {
+            block, execution, ..
+        } = candidates.swap_remove(index);
         // A leader that bypasses the Raft log is judged by its blocks like any other.
         let conduct = self.conduct(now, &block, encode(&block).len());
         self.censorship.on_block(conduct);
@@ -328,9 +420,13 @@ impl Core {
         self.tracker.tip().height.next()
     }
 
-    /// A read-only validator takes no part. It would complete the quorum that runs the view timers, but never prevote.
+    /// A read-only validator takes no part. It would complete the quorum that runs the view timers,
+    /// but never prevote.
     fn is_agreeing(&self) -> bool {
-        self.agreements.me.is_some() && self.tracker.halted().is_none() && !self.has_ended && !self.is_read_only
+        self.agreements.me.is_some()
+            && self.tracker.halted().is_none()
+            && !self.has_ended
+            && !self.is_read_only
     }
 
     /// Returns whether every final block has been written to the store.
@@ -340,7 +436,10 @@ impl Core {
 
     fn wants(&self, block: &Block) -> bool {
         let id = block.id();
-        let is_wanted = self.agreements.wanted.is_some_and(|wanted| wanted.block == id);
+        let is_wanted = self
+            .agreements
+            .wanted
+            .is_some_and(|wanted| wanted.block == id);
         let is_executed = self.tracker.unfinal_blocks().next() == Some(id);
         is_wanted && !is_executed && block.header.height == self.lowest_unfinal()
     }
@@ -348,14 +447,31 @@ impl Core {
     fn agreement(&mut self, height: Height) -> Option<&mut Agreement> {
         let me = self.agreements.me?;
         let config = self.tracker.config();
-        Some(self.agreements.heights.entry(height).or_insert_with(|| Agreement::new(config, me, height)))
+        Some(
+            self.agreements
+                .heights
+                .entry(height)
+                .or_insert_with(|| Agreement::new(config, me, height)),
+        )
     }
 
     fn fetch(&mut self, now: TimeMs, missing: Option<BlockId>) -> Option<AgreementMessage> {
         let block = self.agreements.due_request(now, missing)?;
-        let validators = self.tracker.config().validators.0.iter().map(|seat| seat.node);
-        let peers: Vec<NodeId> = validators.filter(|node| Some(*node) != self.agreements.me).collect();
+        let validators = self
+            .tracker
+            .config()
+            .validators
+            .0
+            .iter()
+            .map(|seat| seat.node);
+        let peers: Vec<NodeId> = validators
+            .filter(|node| Some(*node) != self.agreements.me)
+            .collect();
         let from = *peers.get(self.agreements.source.checked_rem(peers.len())?)?;
-        Some(AgreementMessage::Fetch { from, height: self.lowest_unfinal(), block })
+        Some(AgreementMessage::Fetch {
+            from,
+            height: self.lowest_unfinal(),
+            block,
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! An fsync that runs in the background. The core polls its result, so the event loop never blocks on it.
+//! An fsync that runs in the background. The core polls its result, so the event loop never blocks
+//! on it.
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +14,8 @@ impl<F: Fn() + Clone + Send + 'static> Wake for F {}
 pub(super) struct Fsync(Arc<OnceLock<Result<(), StoreError>>>);
 
 impl Fsync {
-    /// Returns a pending fsync, and the callback with which the store completes it. The callback also calls `wake`.
+    /// Returns a pending fsync, and the callback with which the store completes it. The callback
+    /// also calls `wake`.
     pub(super) fn new(wake: &impl Wake) -> (Self, DurableCallback) {
         let cell = Arc::new(OnceLock::new());
         let fsync = Self(Arc::clone(&cell));
@@ -27,7 +29,9 @@ impl Fsync {
 
     /// Returns whether the data is on disk, or the error of the fsync.
     pub(super) fn is_done(&self) -> Result<bool, StoreError> {
-        let Some(result) = self.0.get() else { return Ok(false) };
+        let Some(result) = self.0.get() else {
+            return Ok(false);
+        };
         result.clone().map(|()| true)
     }
 }

@@ -17,19 +17,23 @@ pub enum ExportError {
     /// The ledger contains only the genesis.
     #[error("nothing to export: no block is final on this node yet; use the genesis file instead")]
     NothingFinal,
-    /// The last final block is not stored, because the state was imported. The state therefore has no finality proof.
+    /// The last final block is not stored, because the state was imported. The state therefore has
+    /// no finality proof.
     #[error(
-        "block {0} is not stored because this node started from a snapshot or an export; export again after \
-         the next block"
+        "block {0} is not stored because this node started from a snapshot or an export; export \
+         again after the next block"
     )]
     NoProof(Height),
     /// No certificate covers the current state yet.
     #[error(
-        "the chain was restarted after block {0} and has produced no block since; export again after the next \
-         block certifies the new state"
+        "the chain was restarted after block {0} and has produced no block since; export again \
+         after the next block certifies the new state"
     )]
     JustRestarted(Height),
-    #[error("the file has the format {0:?}, but this program reads `{FORMAT}`; use the mesh30k that wrote it")]
+    #[error(
+        "the file has the format {0:?}, but this program reads `{FORMAT}`; use the mesh30k that \
+         wrote it"
+    )]
     Format(String),
     #[error("the first line is not a valid `{FORMAT}` header: {0}")]
     Head(String),
@@ -38,12 +42,15 @@ pub enum ExportError {
     Import(#[from] ImportError),
     /// The export belongs to another chain.
     #[error(
-        "the export is from chain {found} but this node follows {expected}; if the names match, the genesis \
-         files differ"
+        "the export is from chain {found} but this node follows {expected}; if the names match, \
+         the genesis files differ"
     )]
     OtherChain { found: String, expected: String },
     /// The finality proof is invalid.
-    #[error("the export's last block is not certified by a validator set that can be verified from the genesis")]
+    #[error(
+        "the export's last block is not certified by a validator set that can be verified from the \
+         genesis"
+    )]
     NotFinal(#[from] FinalityProofError),
     /// The export is truncated.
     #[error("the export is truncated: it ends after its header")]
@@ -60,13 +67,15 @@ pub enum ExportError {
     NotCertified(&'static str),
     /// The node already has final blocks.
     #[error(
-        "this node's ledger is already at block {0}; an export can only be imported into a node that has no blocks"
+        "this node's ledger is already at block {0}; an export can only be imported into a node \
+         that has no blocks"
     )]
     NotNew(Height),
     /// The stored history does not reach back to genesis.
     #[error(
-        "block {0} is not stored because this node pruned it or started from a snapshot or an export; a journal \
-         export needs every block, so run it on a founding validator or an archive node"
+        "block {0} is not stored because this node pruned it or started from a snapshot or an \
+         export; a journal export needs every block, so run it on a founding validator or an \
+         archive node"
     )]
     NoBlock(Height),
     /// A stored block fails to execute.

@@ -24,8 +24,8 @@ struct AnyHead {
 impl LedgerStore {
     /// Imports an exported state, replacing the genesis state.
     ///
-    /// The export's certificate is verified by following its validator-set changes from the genesis set. The changes
-    /// are stored too.
+    /// The export's certificate is verified by following its validator-set changes from the genesis
+    /// set. The changes are stored too.
     ///
     /// # Errors
     /// Returns an [`ExportError`] and leaves the store unchanged.
@@ -38,13 +38,18 @@ impl LedgerStore {
             return Err(ExportError::NotNew(tip.height));
         }
 
-        let mut lines =
-            (1_u64..).zip(lines).map(|(line, text)| text.map_err(|source| ExportError::Unread { line, source }));
-        let Some(first) = lines.next() else { return Err(ExportError::Head("the file is empty".into())) };
+        let mut lines = (1_u64..)
+            .zip(lines)
+            .map(|(line, text)| text.map_err(|source| ExportError::Unread { line, source }));
+        let Some(first) = lines.next() else {
+            return Err(ExportError::Head("the file is empty".into()));
+        };
         let head = Head::parse(genesis, first?.as_ref())?;
         let authority = head.check(genesis)?;
 
-        let Some(second) = lines.next() else { return Err(ExportError::Truncated) };
+        let Some(second) = lines.next() else {
+            return Err(ExportError::Truncated);
+        };
         let mut importer = Importer::begin(2, second?.as_ref())?;
         for line in lines {
             importer.take(line?.as_ref())?;
@@ -84,10 +89,17 @@ impl Head {
         Ok(head)
     }
 
-    /// Verifies the header's finality proof and validator-set changes. Returns the resulting validator set.
+    /// Verifies the header's finality proof and validator-set changes. Returns the resulting
+    /// validator set.
     fn check(&self, genesis: &Genesis) -> Result<Authority, ExportError> {
-        let authority = Authority::led_by(genesis, &self.validator_set_changes).map_err(FinalityProofError::from)?;
-        check(&authority, &self.header, &self.commitment, &self.certificate)?;
+        let authority = Authority::led_by(genesis, &self.validator_set_changes)
+            .map_err(FinalityProofError::from)?;
+        check(
+            &authority,
+            &self.header,
+            &self.commitment,
+            &self.certificate,
+        )?;
         if authority.place() != (self.certificate.epoch, self.certificate.round) {
             return Err(ExportError::NotCertified("last validator-set change"));
         }
@@ -100,7 +112,10 @@ impl Head {
         let peaks = mesh30k_ledger::mmr::root(state)?;
         let claims = [
             ("state", self.commitment.state_root == tip.state_root),
-            ("block", tip.block == header.id() && tip.height == header.height),
+            (
+                "block",
+                tip.block == header.id() && tip.height == header.height,
+            ),
             ("time", tip.time == header.time && tip.round == header.round),
             ("block MMR root", peaks == self.commitment.blocks_root),
         ];
@@ -110,8 +125,8 @@ impl Head {
         }
     }
 
-    /// Returns the validator-set change if the last block ends an epoch. An import must store this change with the
-    /// state, as a normal commit does.
+    /// Returns the validator-set change if the last block ends an epoch. An import must store this
+    /// change with the state, as a normal commit does.
     fn ended_epoch(
         &self,
         state: &dyn StateRead,
@@ -122,8 +137,11 @@ impl Head {
         if query::epoch(state)? == header.epoch {
             return Ok(None);
         }
-        let handover =
-            ValidatorSetChange::Voted(VotedSetChange { header, certificate, validators: query::validator_set(state)? });
+        let handover = ValidatorSetChange::Voted(VotedSetChange {
+            header,
+            certificate,
+            validators: query::validator_set(state)?,
+        });
         Ok(authority.pass(&handover).is_ok().then_some(handover))
     }
 }

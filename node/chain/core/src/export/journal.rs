@@ -15,8 +15,13 @@ impl LedgerStore {
     /// The result of each block is compared with its certified commitment.
     ///
     /// # Errors
-    /// Returns an [`ExportError`] if a block is missing, fails to execute or produces a different result.
-    pub fn journal(&self, genesis: ChangeSet, mut each: impl FnMut(String)) -> Result<Height, ExportError> {
+    /// Returns an [`ExportError`] if a block is missing, fails to execute or produces a different
+    /// result.
+    pub fn journal(
+        &self,
+        genesis: ChangeSet,
+        mut each: impl FnMut(String),
+    ) -> Result<Height, ExportError> {
         let last = query::tip(self)?.height;
         let mut state = MemoryState::new();
         state.apply(genesis);
@@ -24,14 +29,17 @@ impl LedgerStore {
         let validator_set_changes = self.validator_set_changes()?;
         for height in (1..=last.0).map(Height) {
             let stored = self.block(height)?.ok_or(ExportError::NoBlock(height))?;
-            // Only chain restarts are applied here. A validator-set change decided by vote takes effect when its block
-            // is executed.
-            let ordered = validator_set_changes.iter().filter(|handover| handover.restart_terms().is_some());
+            // Only chain restarts are applied here. A validator-set change decided by vote takes
+            // effect when its block is executed.
+            let ordered = validator_set_changes
+                .iter()
+                .filter(|handover| handover.restart_terms().is_some());
             for handover in ordered.filter(|handover| handover.last().height.next() == height) {
                 let changes = changes_of(&state, handover)?;
                 state.apply(changes);
             }
-            let done = execute(&state, &stored.block).map_err(|source| ExportError::Block { height, source })?;
+            let done = execute(&state, &stored.block)
+                .map_err(|source| ExportError::Block { height, source })?;
             if done.commitment != stored.commitment {
                 return Err(ExportError::Differs(height));
             }

@@ -36,13 +36,29 @@ fn tip(own: &Branch, height: u8) -> Tip {
 }
 
 fn node<'a>(own: &'a Branch, tip: &'a Tip) -> ForkChoice<'a> {
-    ForkChoice { own, tip, operators: &[ANA, BEN], rejected: &[], invited: None, members: &[] }
+    ForkChoice {
+        own,
+        tip,
+        operators: &[ANA, BEN],
+        rejected: &[],
+        invited: None,
+        members: &[],
+    }
 }
 
 /// Returns a plain member.
 fn peer(branch: &Branch, height: u8) -> PeerBranch {
-    let status = BranchStatus { branch: branch.id(), height: Height(height.into()), operators: vec![ANA, BEN] };
-    PeerBranch { branch: branch.clone(), status, is_operator: false, extends_own_chain: true }
+    let status = BranchStatus {
+        branch: branch.id(),
+        height: Height(height.into()),
+        operators: vec![ANA, BEN],
+    };
+    PeerBranch {
+        branch: branch.clone(),
+        status,
+        is_operator: false,
+        extends_own_chain: true,
+    }
 }
 
 fn judge(own: &Branch, height: u8, theirs: &PeerBranch) -> ForkVerdict {
@@ -57,27 +73,55 @@ fn stop_at(branch: &Branch) -> ForkVerdict {
 fn operators_recovery_is_followed_only_if_it_keeps_the_last_block() {
     let recovered = branch(&[(ANA, 10)]);
     for height in [0, 10] {
-        assert_eq!(judge(&ORIGINAL, height, &peer(&recovered, 100)), Follow(recovered.clone()));
+        assert_eq!(
+            judge(&ORIGINAL, height, &peer(&recovered, 100)),
+            Follow(recovered.clone())
+        );
     }
-    assert_eq!(judge(&ORIGINAL, 11, &peer(&recovered, 100)), stop_at(&recovered));
-    let from_former_validators = PeerBranch { extends_own_chain: false, ..peer(&recovered, 100) };
-    assert_eq!(judge(&ORIGINAL, 5, &from_former_validators), stop_at(&recovered));
+    assert_eq!(
+        judge(&ORIGINAL, 11, &peer(&recovered, 100)),
+        stop_at(&recovered)
+    );
+    let from_former_validators = PeerBranch {
+        extends_own_chain: false,
+        ..peer(&recovered, 100)
+    };
+    assert_eq!(
+        judge(&ORIGINAL, 5, &from_former_validators),
+        stop_at(&recovered)
+    );
 }
 
 #[test]
 fn recovered_side_keeps_working_and_reports_dropped_blocks() {
     let recovered = branch(&[(ANA, 10)]);
     assert_eq!(judge(&recovered, 12, &peer(&ORIGINAL, 10)), NoFork);
-    assert_eq!(judge(&recovered, 12, &PeerBranch { is_operator: true, ..peer(&ORIGINAL, 200) }), Stay);
+    assert_eq!(
+        judge(
+            &recovered,
+            12,
+            &PeerBranch {
+                is_operator: true,
+                ..peer(&ORIGINAL, 200)
+            }
+        ),
+        Stay
+    );
 }
 
 #[test]
 fn plain_member_can_neither_move_nor_stop_a_node() {
     for height in [0, 10, 50] {
-        assert_eq!(judge(&ORIGINAL, height, &peer(&branch(&[(CLEO, 10)]), 100)), Unauthorised);
+        assert_eq!(
+            judge(&ORIGINAL, height, &peer(&branch(&[(CLEO, 10)]), 100)),
+            Unauthorised
+        );
     }
     let appended = branch(&[(ANA, 10), (CLEO, 20), (ANA, 30)]);
-    assert_eq!(judge(&ORIGINAL, 10, &peer(&appended, 100)), Follow(appended.prefix(1)));
+    assert_eq!(
+        judge(&ORIGINAL, 10, &peer(&appended, 100)),
+        Follow(appended.prefix(1))
+    );
 }
 
 #[test]
@@ -85,9 +129,18 @@ fn signer_that_is_not_a_current_operator_needs_one_that_follows_it() {
     let recovered = branch(&[(BEN, 10)]);
     for (height, with_operator) in [(5, Follow(recovered.clone())), (50, stop_at(&recovered))] {
         let tip = tip(&ORIGINAL, height);
-        let choice = ForkChoice { operators: &[ANA], ..node(&ORIGINAL, &tip) };
+        let choice = ForkChoice {
+            operators: &[ANA],
+            ..node(&ORIGINAL, &tip)
+        };
         assert_eq!(choice.judge(&peer(&recovered, 100)), Unauthorised);
-        assert_eq!(choice.judge(&PeerBranch { is_operator: true, ..peer(&recovered, 100) }), with_operator);
+        assert_eq!(
+            choice.judge(&PeerBranch {
+                is_operator: true,
+                ..peer(&recovered, 100)
+            }),
+            with_operator
+        );
     }
 }
 
@@ -95,15 +148,31 @@ fn signer_that_is_not_a_current_operator_needs_one_that_follows_it() {
 fn node_that_lags_asks_its_owner_if_another_member_would_lose_blocks() {
     let tip = tip(&ORIGINAL, 5);
     let judge = |theirs: &Branch, member: PeerBranch| {
-        ForkChoice { members: &[member], ..node(&ORIGINAL, &tip) }.judge(&peer(theirs, 250))
+        ForkChoice {
+            members: &[member],
+            ..node(&ORIGINAL, &tip)
+        }
+        .judge(&peer(theirs, 250))
     };
     let recovered = branch(&[(BEN, 10)]);
-    assert_eq!(judge(&recovered, peer(&ORIGINAL, 10)), Follow(recovered.clone()));
-    assert_eq!(judge(&recovered, peer(&recovered, 100)), Follow(recovered.clone()));
+    assert_eq!(
+        judge(&recovered, peer(&ORIGINAL, 10)),
+        Follow(recovered.clone())
+    );
+    assert_eq!(
+        judge(&recovered, peer(&recovered, 100)),
+        Follow(recovered.clone())
+    );
     assert_eq!(judge(&recovered, peer(&ORIGINAL, 11)), stop_at(&recovered));
-    assert_eq!(judge(&recovered, peer(&branch(&[(ANA, 8)]), 9)), stop_at(&recovered));
+    assert_eq!(
+        judge(&recovered, peer(&branch(&[(ANA, 8)]), 9)),
+        stop_at(&recovered)
+    );
     let appended = branch(&[(ANA, 8), (BEN, 10)]);
-    assert_eq!(judge(&appended, peer(&appended.prefix(1), 100)), Follow(appended.prefix(1)));
+    assert_eq!(
+        judge(&appended, peer(&appended.prefix(1), 100)),
+        Follow(appended.prefix(1))
+    );
 
     let forged_base = branch(&[(BEN, 200)]);
     let mut saw_removal = peer(&ORIGINAL, 100);
@@ -117,29 +186,49 @@ fn rejected_recovery_is_not_followed_and_stops_nothing() {
     let rejected = [recovered.0[0].recovery];
     for height in [0, 50] {
         let tip = tip(&ORIGINAL, height);
-        assert_eq!(ForkChoice { rejected: &rejected, ..node(&ORIGINAL, &tip) }.judge(&peer(&recovered, 100)), Stay);
+        assert_eq!(
+            ForkChoice {
+                rejected: &rejected,
+                ..node(&ORIGINAL, &tip)
+            }
+            .judge(&peer(&recovered, 100)),
+            Stay
+        );
     }
 }
 
 #[test]
 fn new_member_follows_only_its_inviters_branch() {
     let inviters = branch(&[(CLEO, 10)]);
-    let invited = Some(InvitedBranch { branch: inviters.id(), height: Height(20) });
+    let invited = Some(InvitedBranch {
+        branch: inviters.id(),
+        height: Height(20),
+    });
     let genesis = tip(&ORIGINAL, 0);
-    let judge = |own: &Branch, theirs: &Branch| ForkChoice { invited, ..node(own, &genesis) }.judge(&peer(theirs, 100));
+    let judge = |own: &Branch, theirs: &Branch| {
+        ForkChoice {
+            invited,
+            ..node(own, &genesis)
+        }
+        .judge(&peer(theirs, 100))
+    };
     assert_eq!(judge(&ORIGINAL, &branch(&[(ANA, 30)])), Unauthorised);
     let continued = branch(&[(CLEO, 10), (ANA, 30)]);
     assert_eq!(judge(&ORIGINAL, &continued), Follow(inviters.clone()));
     assert_eq!(judge(&inviters, &continued), Follow(continued));
     for later in [(ANA, 15), (CLEO, 30)] {
-        assert_eq!(judge(&inviters, &branch(&[(CLEO, 10), later])), Unauthorised);
+        assert_eq!(
+            judge(&inviters, &branch(&[(CLEO, 10), later])),
+            Unauthorised
+        );
     }
 }
 
 #[test]
 fn recovery_drops_only_later_blocks_of_the_old_round() {
     let recovered = branch(&[(ANA, 10)]);
-    let drops = |round, height, block| recovered.drops(Round(round), Height(height), Hash([block; 32]));
+    let drops =
+        |round, height, block| recovered.drops(Round(round), Height(height), Hash([block; 32]));
     assert!(drops(0, 11, 11) && drops(0, 10, 99));
     assert!(!drops(0, 9, 9) && !drops(0, 10, 10) && !drops(1, 11, 11));
 }

@@ -51,7 +51,12 @@ pub(super) struct AccountQueue {
 
 impl AccountQueue {
     pub(super) const fn new(next: u64) -> Self {
-        Self { turn: None, next, missing: next, waiting: BTreeMap::new() }
+        Self {
+            turn: None,
+            next,
+            missing: next,
+            waiting: BTreeMap::new(),
+        }
     }
 
     pub(super) const fn waiting(&self) -> &BTreeMap<u64, Waiting> {
@@ -74,17 +79,26 @@ impl AccountQueue {
 
     /// Returns the first transaction at or after `nonce` that a global freeze does not stop.
     pub(super) fn first_exempt(&self, nonce: u64) -> Option<&SignedTransaction> {
-        let mut later = self.waiting.range(nonce..).map(|(_, waiting)| &waiting.signed);
+        let mut later = self
+            .waiting
+            .range(nonce..)
+            .map(|(_, waiting)| &waiting.signed);
         later.find(|signed| signed.tx.op.passes_global_freeze())
     }
 
     /// Computes the eviction priority for `nonce`. The transaction need not be in the queue yet.
     pub(super) fn priority(&self, nonce: u64, urgency: Urgency, bid_uftns: u64) -> Priority {
         let before = Reverse(nonce.saturating_sub(self.next));
-        Priority { is_complete: nonce <= self.missing, urgency, bid_uftns, before }
+        Priority {
+            is_complete: nonce <= self.missing,
+            urgency,
+            bid_uftns,
+            before,
+        }
     }
 
-    /// Returns the priority of the last transaction, which can be evicted without creating a nonce gap.
+    /// Returns the priority of the last transaction, which can be evicted without creating a nonce
+    /// gap.
     pub(super) fn last_priority(&self) -> Option<Priority> {
         let (nonce, last) = self.waiting.last_key_value()?;
         Some(self.priority(*nonce, last.urgency, last.bid_uftns))
@@ -112,8 +126,11 @@ impl AccountQueue {
     }
 
     fn find_nonce_gap(&mut self) {
-        let run =
-            self.waiting.range(self.missing..).zip(self.missing..).take_while(|((nonce, _), wanted)| *nonce == wanted);
+        let run = self
+            .waiting
+            .range(self.missing..)
+            .zip(self.missing..)
+            .take_while(|((nonce, _), wanted)| *nonce == wanted);
         self.missing = self.missing.saturating_add(run.count() as u64);
     }
 }

@@ -9,7 +9,8 @@ use mesh30k_ledger::types::{AccountId, TimeMs};
 
 use super::{AccountQueue, BLOCK_ORDERS_MAX, Mempool};
 
-/// A freeze or thaw command that cannot execute until its account's frozen transactions have used their nonces.
+/// A freeze or thaw command that cannot execute until its account's frozen transactions have used
+/// their nonces.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct BlockedOrder {
     /// The frozen transaction with the account's next nonce.
@@ -18,8 +19,8 @@ pub(crate) struct BlockedOrder {
 }
 
 impl Mempool {
-    /// Gives the places for freeze and thaw commands in the next block to the newest ones that wait for a block. The
-    /// other accounts with a command take ordinary turns.
+    /// Gives the places for freeze and thaw commands in the next block to the newest ones that wait
+    /// for a block. The other accounts with a command take ordinary turns.
     fn assign_order_turns(&mut self, mut next_nonce: impl FnMut(&AccountId) -> u64) {
         let class = Reverse(Urgency::Order);
         let holders = self.turns.range((class, 0)..=(class, u64::MAX));
@@ -42,14 +43,16 @@ impl Mempool {
         }
     }
 
-    /// Selects up to `limit` candidates for the next block, round-robin across accounts and in nonce order. Selected
-    /// accounts move to the back of the queue.
+    /// Selects up to `limit` candidates for the next block, round-robin across accounts and in
+    /// nonce order. Selected accounts move to the back of the queue.
     ///
-    /// `next_nonce` returns an account's next nonce as of the parent block. Lower nonces are already consumed. The
-    /// closure is called only for visited accounts, and for those with a freeze or thaw command.
+    /// `next_nonce` returns an account's next nonce as of the parent block. Lower nonces are
+    /// already consumed. The closure is called only for visited accounts, and for those with a
+    /// freeze or thaw command.
     ///
-    /// If `is_frozen` says that a global freeze is in force, a frozen transaction is a candidate only if it blocks an
-    /// exempt one. The result then ends with [`Self::blocked_exempt`], which does not count towards `limit`.
+    /// If `is_frozen` says that a global freeze is in force, a frozen transaction is a candidate
+    /// only if it blocks an exempt one. The result then ends with [`Self::blocked_exempt`], which
+    /// does not count towards `limit`.
     pub fn candidates(
         &mut self,
         limit: usize,
@@ -60,17 +63,27 @@ impl Mempool {
         let mut chosen = Vec::new();
         let mut served = Vec::new();
         let mut queues: VecDeque<(&AccountId, u64)> = VecDeque::new();
-        let may_offer = |own: &AccountQueue, nonce: u64| !is_frozen || own.first_exempt(nonce).is_some();
+        let may_offer =
+            |own: &AccountQueue, nonce: u64| !is_frozen || own.first_exempt(nonce).is_some();
         // Filter first, so that a pool of frozen transactions causes no reads of the state.
-        let is_eligible = |account: &&AccountId| self.accounts.get(*account).is_some_and(|own| may_offer(own, 0));
+        let is_eligible = |account: &&AccountId| {
+            self.accounts
+                .get(*account)
+                .is_some_and(|own| may_offer(own, 0))
+        };
         let mut turns = self.turns.values().filter(is_eligible);
         while chosen.len() < limit {
             let next = turns.next().map(|account| {
                 served.push(*account);
                 (account, next_nonce(account))
             });
-            let Some((account, nonce)) = next.or_else(|| queues.pop_front()) else { break };
-            let own = self.accounts.get(account).filter(|own| may_offer(own, nonce));
+            let Some((account, nonce)) = next.or_else(|| queues.pop_front()) else {
+                break;
+            };
+            let own = self
+                .accounts
+                .get(account)
+                .filter(|own| may_offer(own, nonce));
             if let Some(signed) = own.and_then(|own| own.get(nonce)) {
                 chosen.push(signed.clone());
                 queues.push_back((account, nonce.saturating_add(1)));
@@ -89,8 +102,9 @@ impl Mempool {
         chosen
     }
 
-    /// Returns the newest commands that wait behind a transaction that a global freeze stops, at most one per account
-    /// and as many as a block has places for. Both transactions arrived at or before `since`.
+    /// Returns the newest commands that wait behind a transaction that a global freeze stops, at
+    /// most one per account and as many as a block has places for. Both transactions arrived at or
+    /// before `since`.
     pub(crate) fn blocked_orders(
         &self,
         since: TimeMs,
@@ -105,11 +119,18 @@ impl Mempool {
                 let waiting = self.accounts.get(account)?.waiting().get(&nonce)?;
                 (waiting.since <= since).then_some(&waiting.signed)
             };
-            let Some(order) = overdue(*nonce) else { continue };
-            let Some(next) = overdue(next_nonce(account)) else { continue };
+            let Some(order) = overdue(*nonce) else {
+                continue;
+            };
+            let Some(next) = overdue(next_nonce(account)) else {
+                continue;
+            };
             let is_blocked = next.tx.nonce < *nonce && !next.tx.op.passes_global_freeze();
             if is_blocked && blocked.iter().all(|other| other.next != *next) {
-                blocked.push(BlockedOrder { next: next.clone(), order: order.clone() });
+                blocked.push(BlockedOrder {
+                    next: next.clone(),
+                    order: order.clone(),
+                });
             }
         }
         blocked

@@ -12,18 +12,36 @@ use super::*;
 fn assessment(signed: &SignedTransaction) -> Assessment {
     let payer = signed.tx.account;
     let balance = Uftns::ftns(1);
-    Assessment { next_nonce: 0, payer, balance, fee: Uftns(15), bytes: 200, urgency: Urgency::None }
+    Assessment {
+        next_nonce: 0,
+        payer,
+        balance,
+        fee: Uftns(15),
+        bytes: 200,
+        urgency: Urgency::None,
+    }
 }
 
-fn insert(pool: &mut Mempool, now: TimeMs, signed: SignedTransaction) -> Result<bool, MempoolError> {
+fn insert(
+    pool: &mut Mempool,
+    now: TimeMs,
+    signed: SignedTransaction,
+) -> Result<bool, MempoolError> {
     let assessment = assessment(&signed);
     pool.insert(now, signed.id(), signed, &assessment)
 }
 
 fn transaction(owner: u8, nonce: u64, valid_until: u64) -> SignedTransaction {
-    let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
+    let context = ChainContext {
+        chain: ChainId::new("test").unwrap(),
+        genesis: Hash::ZERO,
+    };
     let account = KeyPolicy::single(SecretKey::from_seed([owner; 32]).public()).account();
-    let op = Operation::Transfer(Transfer { to: account, amount: Uftns(1), memo: String::new() });
+    let op = Operation::Transfer(Transfer {
+        to: account,
+        amount: Uftns(1),
+        memo: String::new(),
+    });
     Transaction::new(&context, account, nonce, TimeMs(valid_until), Uftns(1), op).sign(&[])
 }
 
@@ -36,7 +54,10 @@ fn burst_leaves_capacity_for_other_accounts() {
     }
     let next = transaction(1, ACCOUNT_TRANSACTIONS_MAX as u64, 9);
     let waiting = ACCOUNT_TRANSACTIONS_MAX;
-    assert_eq!(insert(&mut pool, TimeMs(0), next), Err(MempoolError::AccountFull { waiting }));
+    assert_eq!(
+        insert(&mut pool, TimeMs(0), next),
+        Err(MempoolError::AccountFull { waiting })
+    );
     let other = transaction(2, 0, 9);
     assert_eq!(insert(&mut pool, TimeMs(0), other.clone()), Ok(true));
     assert!(pool.candidates(2, false, |_| 0).contains(&other));
@@ -44,7 +65,10 @@ fn burst_leaves_capacity_for_other_accounts() {
 
 fn thaw(owner: u8, nonce: u64) -> SignedTransaction {
     let mut signed = transaction(owner, nonce, 9);
-    signed.tx.op = Operation::Thaw(Thaw { scope: Scope::Global, reason: "repaired".into() });
+    signed.tx.op = Operation::Thaw(Thaw {
+        scope: Scope::Global,
+        reason: "repaired".into(),
+    });
     signed
 }
 
@@ -54,8 +78,12 @@ fn insert_blocked_thaw(pool: &mut Mempool, owner: u8, frozen: u64) -> SignedTran
         insert(pool, TimeMs(0), transaction(owner, nonce, 9)).unwrap();
     }
     let thaw = thaw(owner, frozen);
-    let urgent = Assessment { urgency: Urgency::Order, ..assessment(&thaw) };
-    pool.insert(TimeMs(0), thaw.id(), thaw.clone(), &urgent).unwrap();
+    let urgent = Assessment {
+        urgency: Urgency::Order,
+        ..assessment(&thaw)
+    };
+    pool.insert(TimeMs(0), thaw.id(), thaw.clone(), &urgent)
+        .unwrap();
     thaw
 }
 
@@ -70,7 +98,10 @@ fn frozen_transactions_never_crowd_out_a_thaw() {
         assert_eq!(pool.candidates(LIMIT, true, |_| 0), []);
         let thaw = insert_blocked_thaw(&mut pool, 1, frozen);
 
-        let mut expected: Vec<_> = (0..frozen).take(LIMIT).map(|nonce| transaction(1, nonce, 9)).collect();
+        let mut expected: Vec<_> = (0..frozen)
+            .take(LIMIT)
+            .map(|nonce| transaction(1, nonce, 9))
+            .collect();
         expected.push(thaw);
         assert_eq!(pool.candidates(LIMIT, true, |_| 0), expected);
     }
@@ -86,14 +117,31 @@ fn followers_watch_the_transaction_that_blocks_a_thaw() {
     }
     let order = insert_blocked_thaw(&mut pool, 1, 2);
     insert(&mut pool, TimeMs(0), transaction(1, 3, 9)).unwrap();
-    let behind = |nonce| [candidates::BlockedOrder { next: transaction(1, nonce, 9), order: order.clone() }];
+    let behind = |nonce| {
+        [candidates::BlockedOrder {
+            next: transaction(1, nonce, 9),
+            order: order.clone(),
+        }]
+    };
     assert_eq!(pool.blocked_orders(TimeMs(0), |_| 0), behind(0));
     assert_eq!(pool.blocked_orders(TimeMs(0), |_| 1), behind(1));
-    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 2), [], "nothing blocks the thaw");
-    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 3), [], "the thaw has executed");
+    assert_eq!(
+        pool.blocked_orders(TimeMs(0), |_| 2),
+        [],
+        "nothing blocks the thaw"
+    );
+    assert_eq!(
+        pool.blocked_orders(TimeMs(0), |_| 3),
+        [],
+        "the thaw has executed"
+    );
 
     pool.remove(&order.tx.account, 0);
-    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 0), [], "no leader can cross the gap");
+    assert_eq!(
+        pool.blocked_orders(TimeMs(0), |_| 0),
+        [],
+        "no leader can cross the gap"
+    );
     insert(&mut pool, TimeMs(7), transaction(1, 0, 9)).unwrap();
     assert_eq!(pool.blocked_orders(TimeMs(6), |_| 0), []);
     assert_eq!(pool.blocked_orders(TimeMs(7), |_| 0), behind(0));
@@ -103,7 +151,12 @@ fn followers_watch_the_transaction_that_blocks_a_thaw() {
 fn only_an_exempt_transaction_replaces_a_frozen_one() {
     let mut pool = Mempool::default();
     let pending_thaw = insert_blocked_thaw(&mut pool, 1, 1);
-    for other in [transaction(1, 0, 8), transaction(1, 1, 8), pending_thaw, thaw(2, 0)] {
+    for other in [
+        transaction(1, 0, 8),
+        transaction(1, 1, 8),
+        pending_thaw,
+        thaw(2, 0),
+    ] {
         pool.remove_frozen_conflict(&other);
         assert_eq!(pool.len(), 2);
     }
@@ -117,17 +170,24 @@ fn frozen_transactions_behind_a_gap_or_a_thaw_are_not_candidates() {
     let thaw = insert_blocked_thaw(&mut pool, 1, 5);
     insert(&mut pool, TimeMs(0), transaction(1, 6, 9)).unwrap();
     pool.remove(&thaw.tx.account, 1);
-    assert_eq!(pool.candidates(10, true, |_| 0), [transaction(1, 0, 9), thaw]);
+    assert_eq!(
+        pool.candidates(10, true, |_| 0),
+        [transaction(1, 0, 9), thaw]
+    );
     assert_eq!(pool.candidates(10, true, |_| 1), []);
 }
 
-/// Followers accuse a leader whose full blocks have several transactions of one account and none of another.
+/// Followers accuse a leader whose full blocks have several transactions of one account and none of
+/// another.
 #[test]
 fn blocked_thaw_does_not_take_the_turn_of_another_account() {
     let mut pool = Mempool::default();
     let blocked = insert_blocked_thaw(&mut pool, 1, 50);
     insert(&mut pool, TimeMs(0), thaw(2, 0)).unwrap();
-    assert_eq!(pool.candidates(2, true, |_| 0), [transaction(1, 0, 9), thaw(2, 0), blocked]);
+    assert_eq!(
+        pool.candidates(2, true, |_| 0),
+        [transaction(1, 0, 9), thaw(2, 0), blocked]
+    );
 }
 
 #[test]
@@ -147,7 +207,11 @@ fn rebroadcast_sends_a_thaw_once_with_the_transactions_that_block_it() {
         let mut pool = Mempool::default();
         let thaw = insert_blocked_thaw(&mut pool, 1, frozen);
         let resent = pool.overdue(TimeMs(0), 100);
-        assert_eq!(resent.iter().filter(|signed| **signed == thaw).count(), 1, "behind {frozen}");
+        assert_eq!(
+            resent.iter().filter(|signed| **signed == thaw).count(),
+            1,
+            "behind {frozen}"
+        );
         assert!(resent.iter().any(|signed| signed.tx.nonce == 0));
         assert!(resent.len() <= RESENT_PER_ACCOUNT_MAX + 1);
     }
@@ -161,8 +225,12 @@ fn rebroadcast_never_separates_a_thaw_from_the_transactions_that_block_it() {
             insert(&mut pool, TimeMs(0), transaction(owner, 0, 9)).unwrap();
         }
         let thaw = insert_blocked_thaw(&mut pool, 1, 20);
-        let is_complete = |batch: Vec<_>| batch.contains(&thaw) && batch.contains(&transaction(1, 0, 9));
-        assert!((0..3).any(|_| is_complete(pool.overdue(TimeMs(0), limit))), "limit {limit}");
+        let is_complete =
+            |batch: Vec<_>| batch.contains(&thaw) && batch.contains(&transaction(1, 0, 9));
+        assert!(
+            (0..3).any(|_| is_complete(pool.overdue(TimeMs(0), limit))),
+            "limit {limit}"
+        );
     }
 }
 
@@ -178,10 +246,16 @@ fn nonce_gaps_neither_fill_pool_nor_block_rebroadcast() {
             }
         }
     }
-    assert!(pool.len() < POOL_TRANSACTIONS_MAX * 3 / 4, "{} wait", pool.len());
+    assert!(
+        pool.len() < POOL_TRANSACTIONS_MAX * 3 / 4,
+        "{} wait",
+        pool.len()
+    );
     let other = transaction(11, 0, 9);
     assert_eq!(insert(&mut pool, TimeMs(0), other.clone()), Ok(true));
-    let resent = (0..3).flat_map(|_| pool.overdue(TimeMs(0), 32)).collect::<Vec<_>>();
+    let resent = (0..3)
+        .flat_map(|_| pool.overdue(TimeMs(0), 32))
+        .collect::<Vec<_>>();
     assert!(resent.len() <= 96 && resent.contains(&other));
     assert_eq!(pool.next_overdue(TimeMs(0), 1, |_| 0), [other]);
 }
@@ -199,18 +273,35 @@ fn transaction_behind_a_nonce_gap_is_not_overdue_until_the_gap_closes() {
 
 #[test]
 fn nonce_gaps_cannot_keep_out_the_next_nonce() {
-    // The gapped transactions use up the payer's funds, its share of the bytes, or its share of the places.
-    for (balance, bytes) in [(Uftns(44), 200), (Uftns::ftns(1), MAX_TRANSACTION_BYTES), (Uftns::ftns(1), 200)] {
+    // The gapped transactions use up the payer's funds, its share of the bytes, or its share of the
+    // places.
+    for (balance, bytes) in [
+        (Uftns(44), 200),
+        (Uftns::ftns(1), MAX_TRANSACTION_BYTES),
+        (Uftns::ftns(1), 200),
+    ] {
         let mut pool = Mempool::default();
         let payer = AccountId([9; 20]);
         let mut sponsored = |owner: u64, nonce: u64| {
             let signed = payment(owner, nonce, 150);
-            let assessment = Assessment { payer, balance, bytes, ..assessment(&signed) };
+            let assessment = Assessment {
+                payer,
+                balance,
+                bytes,
+                ..assessment(&signed)
+            };
             pool.insert(TimeMs(0), signed.id(), signed, &assessment)
         };
-        let gapped = (0..3_000).take_while(|owner| sponsored(*owner, 1).is_ok()).count();
-        let next = (0..3_000).take_while(|owner| sponsored(*owner, 0).is_ok()).count();
-        assert!(gapped < 3_000 && (1..=gapped).contains(&next), "{gapped} gapped, {next} next");
+        let gapped = (0..3_000)
+            .take_while(|owner| sponsored(*owner, 1).is_ok())
+            .count();
+        let next = (0..3_000)
+            .take_while(|owner| sponsored(*owner, 0).is_ok())
+            .count();
+        assert!(
+            gapped < 3_000 && (1..=gapped).contains(&next),
+            "{gapped} gapped, {next} next"
+        );
         pool.expire(TimeMs(10));
         assert!(pool.payers.is_empty() && pool.next_nonce_payers.is_empty());
     }
@@ -223,7 +314,10 @@ fn nonce_reuse_is_rejected_but_resubmission_is_idempotent() {
     let second = transaction(1, 0, 8);
     assert_eq!(insert(&mut pool, TimeMs(0), first.clone()), Ok(true));
     assert_eq!(insert(&mut pool, TimeMs(0), first), Ok(false));
-    assert_eq!(insert(&mut pool, TimeMs(0), second), Err(MempoolError::NonceTaken { nonce: 0 }));
+    assert_eq!(
+        insert(&mut pool, TimeMs(0), second),
+        Err(MempoolError::NonceTaken { nonce: 0 })
+    );
 }
 
 #[test]
@@ -231,7 +325,10 @@ fn skipped_accounts_are_served_first_next_time() {
     let mut pool = Mempool::default();
     for owner in 0..10 {
         let signed = transaction(owner, 0, 9);
-        assert_eq!(insert(&mut pool, TimeMs(u64::from(owner)), signed), Ok(true));
+        assert_eq!(
+            insert(&mut pool, TimeMs(u64::from(owner)), signed),
+            Ok(true)
+        );
     }
     let mut seen = BTreeSet::new();
     for _ in 0..5 {
@@ -244,7 +341,10 @@ fn skipped_accounts_are_served_first_next_time() {
         seen.extend(chosen.iter().map(SignedTransaction::id));
     }
     assert_eq!(seen.len(), 10);
-    assert_eq!((pool.overdue(TimeMs(3), 100).len(), pool.iter().count()), (4, 10));
+    assert_eq!(
+        (pool.overdue(TimeMs(3), 100).len(), pool.iter().count()),
+        (4, 10)
+    );
 }
 
 #[test]
@@ -255,14 +355,18 @@ fn only_old_next_nonce_transactions_are_reported() {
         assert_eq!(insert(&mut pool, TimeMs(at), signed.clone()), Ok(true));
         signed
     };
-    // Only `first` and `second` qualify. The others have a consumed nonce, have a future nonce, or are too recent.
+    // Only `first` and `second` qualify. The others have a consumed nonce, have a future nonce, or
+    // are too recent.
     taken(1, 0, 1);
     let first = taken(1, 1, 2);
     taken(1, 2, 1);
     taken(2, 2, 1);
     taken(3, 1, 9);
     let second = taken(4, 1, 5);
-    assert_eq!(pool.next_overdue(TimeMs(5), 9, |_| 1), [first.clone(), second]);
+    assert_eq!(
+        pool.next_overdue(TimeMs(5), 9, |_| 1),
+        [first.clone(), second]
+    );
     assert_eq!(pool.next_overdue(TimeMs(5), 1, |_| 1), [first]);
 }
 
@@ -270,8 +374,15 @@ fn only_old_next_nonce_transactions_are_reported() {
 fn payment(owner: u64, nonce: u64, fee_limit: u64) -> SignedTransaction {
     let mut account = AccountId([0; 20]);
     account.0[..8].copy_from_slice(&owner.to_be_bytes());
-    let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
-    let op = Operation::Transfer(Transfer { to: account, amount: Uftns(1), memo: String::new() });
+    let context = ChainContext {
+        chain: ChainId::new("test").unwrap(),
+        genesis: Hash::ZERO,
+    };
+    let op = Operation::Transfer(Transfer {
+        to: account,
+        amount: Uftns(1),
+        memo: String::new(),
+    });
     Transaction::new(&context, account, nonce, TimeMs(9), Uftns(fee_limit), op).sign(&[])
 }
 
@@ -279,7 +390,10 @@ fn payment(owner: u64, nonce: u64, fee_limit: u64) -> SignedTransaction {
 fn full_pool() -> Mempool {
     let mut pool = Mempool::default();
     for owner in 0..POOL_TRANSACTIONS_MAX as u64 {
-        assert_eq!(insert(&mut pool, TimeMs(0), payment(owner, 0, 150)), Ok(true));
+        assert_eq!(
+            insert(&mut pool, TimeMs(0), payment(owner, 0, 150)),
+            Ok(true)
+        );
     }
     pool
 }
@@ -288,33 +402,69 @@ fn full_pool() -> Mempool {
 fn unincludable_or_unaffordable_transactions_are_rejected() {
     let mut pool = Mempool::default();
     let far = transaction(1, ACCOUNT_TRANSACTIONS_MAX as u64, 9);
-    let too_far = MempoolError::NonceTooFar { nonce: ACCOUNT_TRANSACTIONS_MAX as u64, next: 0 };
+    let too_far = MempoolError::NonceTooFar {
+        nonce: ACCOUNT_TRANSACTIONS_MAX as u64,
+        next: 0,
+    };
     assert_eq!(insert(&mut pool, TimeMs(0), far), Err(too_far));
     let long = transaction(1, 0, VALIDITY_MAX_MS + 2);
-    assert_eq!(insert(&mut pool, TimeMs(1), long), Err(MempoolError::ValidTooLong { hours: 25 }));
+    assert_eq!(
+        insert(&mut pool, TimeMs(1), long),
+        Err(MempoolError::ValidTooLong { hours: 25 })
+    );
     // A balance that covers two fees allows two pending transactions, regardless of their nonces.
     let mut poor = |nonce| {
         let signed = transaction(1, nonce, 9);
-        let assessment = Assessment { balance: Uftns(44), ..assessment(&signed) };
+        let assessment = Assessment {
+            balance: Uftns(44),
+            ..assessment(&signed)
+        };
         pool.insert(TimeMs(0), signed.id(), signed, &assessment)
     };
     assert_eq!((poor(5), poor(0)), (Ok(true), Ok(true)));
-    assert_eq!(poor(1), Err(MempoolError::Unaffordable { waiting: 2, fees: Uftns(45), balance: Uftns(44) }));
+    assert_eq!(
+        poor(1),
+        Err(MempoolError::Unaffordable {
+            waiting: 2,
+            fees: Uftns(45),
+            balance: Uftns(44)
+        })
+    );
     pool.advance(&transaction(1, 0, 9).tx.account, 1);
     let signed = transaction(1, 1, 9);
-    let assessment = Assessment { balance: Uftns(44), ..assessment(&signed) };
-    assert_eq!(pool.insert(TimeMs(0), signed.id(), signed, &assessment), Ok(true), "a place is free again");
+    let assessment = Assessment {
+        balance: Uftns(44),
+        ..assessment(&signed)
+    };
+    assert_eq!(
+        pool.insert(TimeMs(0), signed.id(), signed, &assessment),
+        Ok(true),
+        "a place is free again"
+    );
 }
 
 #[test]
 fn full_pool_evicts_cheapest_transaction() {
     let mut pool = full_pool();
     let newcomer = POOL_TRANSACTIONS_MAX as u64;
-    assert_eq!(insert(&mut pool, TimeMs(0), payment(newcomer, 0, 150)), Err(MempoolError::Full));
-    assert_eq!(insert(&mut pool, TimeMs(0), payment(newcomer, 0, 1_500)), Ok(true));
-    assert_eq!((pool.len(), pool.take_evicted()), (POOL_TRANSACTIONS_MAX, 1));
-    // A transaction behind a nonce gap ranks below every includable one, regardless of its fee limit.
-    assert_eq!(insert(&mut pool, TimeMs(0), payment(newcomer + 1, 1, 15_000)), Err(MempoolError::Full));
+    assert_eq!(
+        insert(&mut pool, TimeMs(0), payment(newcomer, 0, 150)),
+        Err(MempoolError::Full)
+    );
+    assert_eq!(
+        insert(&mut pool, TimeMs(0), payment(newcomer, 0, 1_500)),
+        Ok(true)
+    );
+    assert_eq!(
+        (pool.len(), pool.take_evicted()),
+        (POOL_TRANSACTIONS_MAX, 1)
+    );
+    // A transaction behind a nonce gap ranks below every includable one, regardless of its fee
+    // limit.
+    assert_eq!(
+        insert(&mut pool, TimeMs(0), payment(newcomer + 1, 1, 15_000)),
+        Err(MempoolError::Full)
+    );
 }
 
 #[test]
@@ -322,16 +472,29 @@ fn urgent_transactions_enter_full_pool_and_go_first() {
     let mut pool = full_pool();
     let urgent = [Urgency::Vote, Urgency::Order, Urgency::Evidence].map(|urgency| {
         let signed = payment(POOL_TRANSACTIONS_MAX as u64 + urgency as u64, 0, 15);
-        let assessment = Assessment { urgency, ..assessment(&signed) };
-        assert_eq!(pool.insert(TimeMs(0), signed.id(), signed.clone(), &assessment), Ok(true));
+        let assessment = Assessment {
+            urgency,
+            ..assessment(&signed)
+        };
+        assert_eq!(
+            pool.insert(TimeMs(0), signed.id(), signed.clone(), &assessment),
+            Ok(true)
+        );
         signed
     });
     let [vote, order, evidence] = urgent;
     assert_eq!(pool.candidates(3, false, |_| 0), [order, evidence, vote]);
 }
 
-fn insert_urgent(pool: &mut Mempool, signed: SignedTransaction, urgency: Urgency) -> Result<bool, MempoolError> {
-    let assessment = Assessment { urgency, ..assessment(&signed) };
+fn insert_urgent(
+    pool: &mut Mempool,
+    signed: SignedTransaction,
+    urgency: Urgency,
+) -> Result<bool, MempoolError> {
+    let assessment = Assessment {
+        urgency,
+        ..assessment(&signed)
+    };
     pool.insert(TimeMs(0), signed.id(), signed, &assessment)
 }
 
@@ -343,25 +506,44 @@ fn flood_of_freezes_delays_neither_guardians_nor_votes_nor_payments() {
     let signal = payment(2, 0, 150);
     assert_eq!(insert(&mut pool, TimeMs(0), ordinary.clone()), Ok(true));
     for owner in 10..2_000 {
-        assert_eq!(insert_urgent(&mut pool, payment(owner, 0, 150), Urgency::Order), Ok(true));
+        assert_eq!(
+            insert_urgent(&mut pool, payment(owner, 0, 150), Urgency::Order),
+            Ok(true)
+        );
     }
-    assert_eq!(insert_urgent(&mut pool, vote.clone(), Urgency::Vote), Ok(true));
-    assert_eq!(insert_urgent(&mut pool, signal.clone(), Urgency::Signal), Ok(true));
+    assert_eq!(
+        insert_urgent(&mut pool, vote.clone(), Urgency::Vote),
+        Ok(true)
+    );
+    assert_eq!(
+        insert_urgent(&mut pool, signal.clone(), Urgency::Signal),
+        Ok(true)
+    );
     let [first, second, third] = [1_997, 1_998, 1_999].map(|owner| payment(owner, 0, 150));
-    assert_eq!(pool.candidates(6, false, |_| 0), [signal, first, second, third, vote, ordinary]);
+    assert_eq!(
+        pool.candidates(6, false, |_| 0),
+        [signal, first, second, third, vote, ordinary]
+    );
 }
 
 #[test]
 fn flood_of_freezes_cannot_empty_full_pool() {
     let mut pool = full_pool();
     for owner in (POOL_TRANSACTIONS_MAX as u64..).take(1_000) {
-        assert_eq!(insert_urgent(&mut pool, payment(owner, 0, 15), Urgency::Order), Ok(true));
+        assert_eq!(
+            insert_urgent(&mut pool, payment(owner, 0, 15), Urgency::Order),
+            Ok(true)
+        );
     }
-    let payments = pool.iter().filter(|signed| signed.tx.fee_limit == Uftns(150)).count();
+    let payments = pool
+        .iter()
+        .filter(|signed| signed.tx.fee_limit == Uftns(150))
+        .count();
     assert_eq!(payments, POOL_TRANSACTIONS_MAX - POOL_ORDERS_MAX - 1);
 }
 
-/// Replaced operators can leave commands in the pool that are behind a nonce gap, or that no block accepts.
+/// Replaced operators can leave commands in the pool that are behind a nonce gap, or that no block
+/// accepts.
 #[test]
 fn old_commands_and_a_flood_do_not_delay_a_new_freeze() {
     // With nonce 1, the old commands wait behind a gap.
@@ -369,26 +551,49 @@ fn old_commands_and_a_flood_do_not_delay_a_new_freeze() {
         let mut pool = Mempool::default();
         let operator = 100_000;
         for owner in (operator + 1..).take(2 * POOL_ORDERS_MAX) {
-            assert_eq!(insert_urgent(&mut pool, payment(owner, old_nonce, 15), Urgency::Order), Ok(true));
+            assert_eq!(
+                insert_urgent(&mut pool, payment(owner, old_nonce, 15), Urgency::Order),
+                Ok(true)
+            );
         }
         for owner in 0..(POOL_TRANSACTIONS_MAX - POOL_ORDERS_MAX) as u64 {
-            assert_eq!(insert(&mut pool, TimeMs(0), payment(owner, 0, 150)), Ok(true));
+            assert_eq!(
+                insert(&mut pool, TimeMs(0), payment(owner, 0, 150)),
+                Ok(true)
+            );
         }
         let freeze = payment(operator, 0, 15);
-        assert_eq!(insert_urgent(&mut pool, freeze.clone(), Urgency::Order), Ok(true));
-        assert!(pool.candidates(BLOCK_ORDERS_MAX, false, |_| 0).contains(&freeze));
+        assert_eq!(
+            insert_urgent(&mut pool, freeze.clone(), Urgency::Order),
+            Ok(true)
+        );
+        assert!(
+            pool.candidates(BLOCK_ORDERS_MAX, false, |_| 0)
+                .contains(&freeze)
+        );
     }
 }
 
 #[test]
 fn each_block_takes_the_next_of_several_freezes_during_a_flood() {
     let mut pool = full_pool();
-    let freezes: Vec<_> = (0..10).map(|nonce| payment(POOL_TRANSACTIONS_MAX as u64, nonce, 15)).collect();
+    let freezes: Vec<_> = (0..10)
+        .map(|nonce| payment(POOL_TRANSACTIONS_MAX as u64, nonce, 15))
+        .collect();
     for freeze in &freezes {
-        assert_eq!(insert_urgent(&mut pool, freeze.clone(), Urgency::Order), Ok(true));
+        assert_eq!(
+            insert_urgent(&mut pool, freeze.clone(), Urgency::Order),
+            Ok(true)
+        );
     }
     for freeze in freezes {
-        let next_nonce = |account: &AccountId| if *account == freeze.tx.account { freeze.tx.nonce } else { 0 };
+        let next_nonce = |account: &AccountId| {
+            if *account == freeze.tx.account {
+                freeze.tx.nonce
+            } else {
+                0
+            }
+        };
         let chosen = pool.candidates(1, false, next_nonce);
         assert_eq!(chosen, [freeze]);
     }
@@ -405,7 +610,10 @@ fn account_loses_priority_with_its_freeze() {
         let freeze = payment(owner, 0, 150);
         let account = freeze.tx.account;
         assert_eq!(insert_urgent(&mut pool, freeze, Urgency::Order), Ok(true));
-        assert_eq!(insert(&mut pool, TimeMs(0), payment(owner, 1, 150)), Ok(true));
+        assert_eq!(
+            insert(&mut pool, TimeMs(0), payment(owner, 1, 150)),
+            Ok(true)
+        );
         pool.advance(&account, 1);
     }
     assert_eq!(pool.candidates(1, false, |_| 1), [ordinary]);
@@ -416,18 +624,28 @@ fn votes_need_funds_and_have_limited_slots() {
     let votes = |pool: &mut Mempool, voter: u64, balance| {
         let is_taken = |nonce: &u64| {
             let signed = payment(POOL_TRANSACTIONS_MAX as u64 + voter, *nonce, 15);
-            let assessment = Assessment { urgency: Urgency::Vote, balance, ..assessment(&signed) };
-            pool.insert(TimeMs(0), signed.id(), signed, &assessment).is_ok()
+            let assessment = Assessment {
+                urgency: Urgency::Vote,
+                balance,
+                ..assessment(&signed)
+            };
+            pool.insert(TimeMs(0), signed.id(), signed, &assessment)
+                .is_ok()
         };
         (0..).take_while(is_taken).count()
     };
     let mut pool = full_pool();
     assert_eq!(votes(&mut pool, 0, Uftns(44)), 2, "it has the fees of two");
     assert_eq!(votes(&mut pool, 1, Uftns::ftns(1)), ACCOUNT_URGENT_MAX);
-    let others: usize = (2..100).map(|voter| votes(&mut pool, voter, Uftns::ftns(1))).sum();
+    let others: usize = (2..100)
+        .map(|voter| votes(&mut pool, voter, Uftns::ftns(1)))
+        .sum();
     assert_eq!(2 + ACCOUNT_URGENT_MAX + others, POOL_URGENT_MAX);
     pool.expire(TimeMs(10));
-    assert!(pool.urgencies.values().all(|alike| *alike == 0), "their places are free again");
+    assert!(
+        pool.urgencies.values().all(|alike| *alike == 0),
+        "their places are free again"
+    );
 }
 
 #[test]
@@ -435,14 +653,27 @@ fn large_transactions_are_limited_by_bytes() {
     let mut pool = Mempool::default();
     let mut large = |owner, nonce, fee_limit| {
         let signed = payment(owner, nonce, fee_limit);
-        let assessment = Assessment { bytes: MAX_TRANSACTION_BYTES, ..assessment(&signed) };
+        let assessment = Assessment {
+            bytes: MAX_TRANSACTION_BYTES,
+            ..assessment(&signed)
+        };
         pool.insert(TimeMs(0), signed.id(), signed, &assessment)
     };
-    let taken = (0..ACCOUNT_TRANSACTIONS_MAX as u64).take_while(|nonce| large(0, *nonce, 150).is_ok()).count();
-    assert!(taken * MAX_TRANSACTION_BYTES <= POOL_BYTES_MAX / PAYER_SHARE_DIVISOR, "{taken} of one account");
-    let others = (1..1_000).take_while(|owner| large(*owner, 0, 150).is_ok()).count();
+    let taken = (0..ACCOUNT_TRANSACTIONS_MAX as u64)
+        .take_while(|nonce| large(0, *nonce, 150).is_ok())
+        .count();
+    assert!(
+        taken * MAX_TRANSACTION_BYTES <= POOL_BYTES_MAX / PAYER_SHARE_DIVISOR,
+        "{taken} of one account"
+    );
+    let others = (1..1_000)
+        .take_while(|owner| large(*owner, 0, 150).is_ok())
+        .count();
     // Once the pool is full, new transactions evict those of the account with the longest queue.
-    assert!((others + taken) * MAX_TRANSACTION_BYTES >= POOL_BYTES_MAX && large(1_000, 0, 1_500).is_ok());
+    assert!(
+        (others + taken) * MAX_TRANSACTION_BYTES >= POOL_BYTES_MAX
+            && large(1_000, 0, 1_500).is_ok()
+    );
     assert!(pool.bytes <= POOL_BYTES_MAX);
 }
 

@@ -1,6 +1,8 @@
 use mesh30k_consensus::finality::snapshot::{ChunkInfo, Manifest};
 use mesh30k_ledger::block::Block;
-use mesh30k_ledger::finality::{Certificate, Commitment, Header, Phase, SignedVote, Validator, ValidatorSet, Vote};
+use mesh30k_ledger::finality::{
+    Certificate, Commitment, Header, Phase, SignedVote, Validator, ValidatorSet, Vote,
+};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AccountId, ChainId, NodeId};
@@ -15,13 +17,21 @@ fn key(n: u8) -> SecretKey {
 }
 
 fn validators() -> ValidatorSet {
-    let seat = |n: u8| Validator { node: NodeId(n.into()), key: key(n).public(), account: AccountId([n; 20]) };
+    let seat = |n: u8| Validator {
+        node: NodeId(n.into()),
+        key: key(n).public(),
+        account: AccountId([n; 20]),
+    };
     ValidatorSet((1..=4).map(seat).collect())
 }
 
-/// Returns a manifest at `height`, certified by `signers`. Different `list` values give different chunk lists.
+/// Returns a manifest at `height`, certified by `signers`. Different `list` values give different
+/// chunk lists.
 fn manifest(height: u64, round: u32, chunks: usize, list: u8, signers: &[u8]) -> Manifest {
-    let context = ChainContext { chain: ChainId::new("offers").unwrap(), genesis: Hash::of(b"genesis") };
+    let context = ChainContext {
+        chain: ChainId::new("offers").unwrap(),
+        genesis: Hash::of(b"genesis"),
+    };
     let epoch = Epoch(round);
     let round = Round(round);
     let height = Height(height);
@@ -40,7 +50,11 @@ fn manifest(height: u64, round: u32, chunks: usize, list: u8, signers: &[u8]) ->
         reset: None,
     };
     let block = Block::sign(header, Vec::new(), &context, &key(1));
-    let commitment = Commitment { state_root: Hash::of(b"state"), outcomes_root: Hash::ZERO, blocks_root: Hash::ZERO };
+    let commitment = Commitment {
+        state_root: Hash::of(b"state"),
+        outcomes_root: Hash::ZERO,
+        blocks_root: Hash::ZERO,
+    };
     let vote = |n: &u8| {
         let of = Vote {
             phase: Phase::First,
@@ -57,7 +71,10 @@ fn manifest(height: u64, round: u32, chunks: usize, list: u8, signers: &[u8]) ->
         of.sign(&key(*n))
     };
     let votes: Vec<SignedVote> = signers.iter().map(vote).collect();
-    let info = |n: usize| ChunkInfo { hash: Hash::of(&[list, u8::try_from(n).unwrap()]), bytes: 9 };
+    let info = |n: usize| ChunkInfo {
+        hash: Hash::of(&[list, u8::try_from(n).unwrap()]),
+        bytes: 9,
+    };
     Manifest {
         chain: context.chain,
         genesis: context.genesis,
@@ -70,12 +87,24 @@ fn manifest(height: u64, round: u32, chunks: usize, list: u8, signers: &[u8]) ->
 }
 
 fn offer_of(manifest: Manifest) -> Offer {
-    let context = ChainContext { chain: manifest.chain, genesis: manifest.genesis };
-    Offer { manifest: manifest.verify(&context, &validators(), Height(0)).unwrap(), validator_set_changes: Vec::new() }
+    let context = ChainContext {
+        chain: manifest.chain,
+        genesis: manifest.genesis,
+    };
+    Offer {
+        manifest: manifest.verify(&context, &validators(), Height(0)).unwrap(),
+        validator_set_changes: Vec::new(),
+    }
 }
 
 fn offer(height: u64, round: u32, list: u8) -> Offer {
-    offer_of(manifest(height, round, PER_SOURCE_MAX + 1, list, &[1, 2, 3]))
+    offer_of(manifest(
+        height,
+        round,
+        PER_SOURCE_MAX + 1,
+        list,
+        &[1, 2, 3],
+    ))
 }
 
 /// Returns an `Offers` in which each offer came from a different peer.
@@ -101,23 +130,52 @@ fn certificate_signers_do_not_affect_snapshot_identity() {
     let other = manifest(5, 0, 9, 0, &[2, 3, 4]);
     assert_ne!(one.encode(), other.encode());
     let content = one.content();
-    let offers = gathered([offer_of(one), offer_of(other), offer(5, 0, 1), offer(6, 0, 0)]);
-    assert_eq!(offers.sources(content), [0, 1], "neither another list nor another height");
+    let offers = gathered([
+        offer_of(one),
+        offer_of(other),
+        offer(5, 0, 1),
+        offer(6, 0, 0),
+    ]);
+    assert_eq!(
+        offers.sources(content),
+        [0, 1],
+        "neither another list nor another height"
+    );
 }
 
 #[test]
 fn most_offered_recent_snapshot_is_selected() {
-    assert_eq!(taken(&gathered([offer(95, 0, 0), offer(95, 0, 0), offer(99, 0, 0)])), Some(Height(95)));
-    let old = [offer(20, 0, 0), offer(20, 0, 0), offer(20, 0, 0), offer(99, 0, 0)];
+    assert_eq!(
+        taken(&gathered([
+            offer(95, 0, 0),
+            offer(95, 0, 0),
+            offer(99, 0, 0)
+        ])),
+        Some(Height(95))
+    );
+    let old = [
+        offer(20, 0, 0),
+        offer(20, 0, 0),
+        offer(20, 0, 0),
+        offer(99, 0, 0),
+    ];
     assert_eq!(taken(&gathered(old)), Some(Height(99)));
     let before = [offer(900, 0, 0), offer(900, 0, 0), offer(99, 1, 0)];
     assert_eq!(taken(&gathered(before)), Some(Height(99)));
     let mut offers = gathered([offer(95, 0, 7), offer(95, 0, 7), offer(95, 0, 0)]);
-    let NextStep::Take(content) = offers.next_step(TimeMs(GATHER_MS)) else { panic!("nothing to take") };
+    let NextStep::Take(content) = offers.next_step(TimeMs(GATHER_MS)) else {
+        panic!("nothing to take")
+    };
     assert_eq!(offers.sources(content), [0, 1]);
     offers.refuse(content);
-    let NextStep::Take(content) = offers.next_step(TimeMs(GATHER_MS)) else { panic!("nothing to take") };
-    assert_eq!(offers.sources(content), [2], "a list that led nowhere makes room for another");
+    let NextStep::Take(content) = offers.next_step(TimeMs(GATHER_MS)) else {
+        panic!("nothing to take")
+    };
+    assert_eq!(
+        offers.sources(content),
+        [2],
+        "a list that led nowhere makes room for another"
+    );
     assert!(offers.is_spent(&0) && offers.to_ask(TimeMs(9_000), [0, 1]).is_empty());
 }
 
@@ -126,9 +184,21 @@ fn nodes_spread_over_equally_offered_recent_snapshots() {
     let offers = gathered([20, 96, 97, 98, 99].map(|height| offer(height, 0, 0)));
     let mut nodes = BTreeMap::new();
     for seed in 0..1_000 {
-        *nodes.entry(taken(&Offers { seed, ..offers.clone() }).unwrap().0).or_insert(0) += 1;
+        *nodes
+            .entry(
+                taken(&Offers {
+                    seed,
+                    ..offers.clone()
+                })
+                .unwrap()
+                .0,
+            )
+            .or_insert(0) += 1;
     }
-    assert!(nodes.keys().copied().eq(96..=99) && nodes.values().all(|count| (180..320).contains(count)), "{nodes:?}");
+    assert!(
+        nodes.keys().copied().eq(96..=99) && nodes.values().all(|count| (180..320).contains(count)),
+        "{nodes:?}"
+    );
 }
 
 #[test]
@@ -142,14 +212,20 @@ fn busy_peer_is_asked_again_a_limited_number_of_times() {
         now = now.plus_ms(RETRY_MS);
         asked += 1;
     }
-    assert_eq!((asked, offers.next_step(now)), (TRIES_MAX + BUSY_MAX, NextStep::NoOffers));
+    assert_eq!(
+        (asked, offers.next_step(now)),
+        (TRIES_MAX + BUSY_MAX, NextStep::NoOffers)
+    );
 }
 
 #[test]
 fn only_large_snapshots_wait_for_more_offers() {
     let offers = gathered([offer(9, 0, 0)]);
     assert_eq!(offers.next_step(TimeMs(GATHER_MS - 1)), NextStep::Wait);
-    assert!(matches!(offers.next_step(TimeMs(GATHER_MS)), NextStep::Take(_)));
+    assert!(matches!(
+        offers.next_step(TimeMs(GATHER_MS)),
+        NextStep::Take(_)
+    ));
     let small = gathered([offer_of(manifest(9, 0, PER_SOURCE_MAX, 0, &[1, 2, 3]))]);
     assert!(matches!(small.next_step(TimeMs(0)), NextStep::Take(_)));
     let many = gathered((0..SOURCES_MAX).map(|_| offer(9, 0, 0)));
@@ -159,13 +235,24 @@ fn only_large_snapshots_wait_for_more_offers() {
 #[test]
 fn falls_back_to_block_sync_without_offers() {
     let mut offers = Offers::new(WINDOW_BLOCKS, 0);
-    assert_eq!(offers.next_step(TimeMs(0)), NextStep::Wait, "no peer is connected");
+    assert_eq!(
+        offers.next_step(TimeMs(0)),
+        NextStep::Wait,
+        "no peer is connected"
+    );
     assert_eq!(offers.to_ask(TimeMs(0), ['a', 'b']), ['a', 'b']);
     offers.on_near(TimeMs(0), 'a');
-    assert_eq!(offers.next_step(TimeMs(GATHER_MS - 1)), NextStep::Wait, "b may know better");
+    assert_eq!(
+        offers.next_step(TimeMs(GATHER_MS - 1)),
+        NextStep::Wait,
+        "b may know better"
+    );
     assert_eq!(offers.next_step(TimeMs(GATHER_MS)), NextStep::Near);
     offers.on_offer(TimeMs(GATHER_MS), 'b', offer(50, 0, 0));
-    assert!(matches!(offers.next_step(TimeMs(GATHER_MS)), NextStep::Take(_)), "a was wrong, or lied");
+    assert!(
+        matches!(offers.next_step(TimeMs(GATHER_MS)), NextStep::Take(_)),
+        "a was wrong, or lied"
+    );
     offers.exclude('b');
     assert_eq!(offers.next_step(TimeMs(GATHER_MS)), NextStep::Near);
 
@@ -175,7 +262,10 @@ fn falls_back_to_block_sync_without_offers() {
         assert_eq!(offers.to_ask(now, ['a']), ['a']);
         assert!(offers.to_ask(now, ['a']).is_empty(), "it is being asked");
         offers.on_failed(now, 'a');
-        assert!(offers.to_ask(now.plus_ms(RETRY_MS - 1), ['a']).is_empty(), "too soon");
+        assert!(
+            offers.to_ask(now.plus_ms(RETRY_MS - 1), ['a']).is_empty(),
+            "too soon"
+        );
         now = now.plus_ms(RETRY_MS);
     }
     assert!(offers.to_ask(now, ['a']).is_empty() && offers.is_spent(&'a'));
@@ -192,14 +282,21 @@ fn abandoned_retry_does_not_block_progress() {
     offers.on_offer(now, 1, offer(31, 0, 0));
     offers.on_failed(now, 9);
     assert!(offers.to_ask(later, [1]).is_empty());
-    assert_eq!([now, later].map(|at| offers.may_hear_more(at)), [true, false]);
+    assert_eq!(
+        [now, later].map(|at| offers.may_hear_more(at)),
+        [true, false]
+    );
     offers.exclude(1);
-    assert_eq!([now, later].map(|at| offers.next_step(at)), [NextStep::Wait, NextStep::NoOffers]);
+    assert_eq!(
+        [now, later].map(|at| offers.next_step(at)),
+        [NextStep::Wait, NextStep::NoOffers]
+    );
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
-    /// For any responses, concurrent requests and retries stay within their limits and discovery terminates.
+    /// For any responses, concurrent requests and retries stay within their limits and discovery
+    /// terminates.
     #[test]
     fn discovery_is_bounded_and_terminates(answers in proptest::collection::vec(0..4_u8, 300)) {
         let mut offers = Offers::new(WINDOW_BLOCKS, 0);
@@ -235,7 +332,13 @@ proptest! {
 #[test]
 fn stalled_download_switches_offer_with_growing_timeout_and_bans_no_peer() {
     let mut offers = gathered([offer(99, 0, 0), offer(99, 0, 0), offer(20, 0, 0)]);
-    for (height, timeout_ms) in [(99, 30_000), (20, 30_000), (99, 60_000), (20, 60_000), (99, 120_000)] {
+    for (height, timeout_ms) in [
+        (99, 30_000),
+        (20, 30_000),
+        (99, 60_000),
+        (20, 60_000),
+        (99, 120_000),
+    ] {
         assert_eq!(taken(&offers), Some(Height(height)));
         let content = offer(height, 0, 0).content();
         assert!(!offers.abandon_if_stalled(content, timeout_ms - 1));
@@ -269,5 +372,8 @@ fn short_forged_chunk_list_interrupts_a_download_only_once() {
     assert_eq!(taken(&offers), Some(Height(99)));
     assert!(offers.abandon_if_stalled(sized(99, 1).content(), STALL_MS));
     assert!(taken(&offers) == Some(Height(95)) && !offers.is_oversized(10));
-    assert!(!gathered([sized(95, 10), sized(20, 1)]).is_oversized(10), "an old state may be much smaller");
+    assert!(
+        !gathered([sized(95, 10), sized(20, 1)]).is_oversized(10),
+        "an old state may be much smaller"
+    );
 }

@@ -1,7 +1,8 @@
 //! Recovery by one node, without statements from other validators.
 //!
-//! A member of a private mesh signs a [`MemberRecovery`]. A public network's [sole authority](is_sole_authority) signs
-//! the same restart as any operators would, so other nodes need no rule of their own for it.
+//! A member of a private mesh signs a [`MemberRecovery`]. A public network's
+//! [sole authority](is_sole_authority) signs the same restart as any operators would, so other
+//! nodes need no rule of their own for it.
 
 use std::sync::Arc;
 
@@ -10,7 +11,9 @@ use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::{BlockError, Execution, execute};
 use mesh30k_ledger::features::validators::ends_epoch;
-use mesh30k_ledger::finality::{Certificate, CertificateError, Commitment, Validator, ValidatorSet, Vote};
+use mesh30k_ledger::finality::{
+    Certificate, CertificateError, Commitment, Validator, ValidatorSet, Vote,
+};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::member_recovery::MemberRecovery;
 use mesh30k_ledger::operators_proof::OperatorsProof;
@@ -19,7 +22,9 @@ use mesh30k_ledger::restart::changes_of;
 use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::state::{Overlay, StateError, StateRead};
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
-use mesh30k_ledger::validator_set_change::{BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange};
+use mesh30k_ledger::validator_set_change::{
+    BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange,
+};
 
 use super::statement::{StatementError, unfinal};
 use crate::core::Finalized;
@@ -29,17 +34,19 @@ use crate::store::{FinalBlock, LedgerStore, StoredBlock};
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverAloneError {
     #[error(
-        "this node is not a member of the mesh, or has been removed; run `mesh30k node recover` on a current member"
+        "this node is not a member of the mesh, or has been removed; run `mesh30k node recover` on \
+         a current member"
     )]
     NotMember,
     #[error(
-        "this node is not the network's only validator and only operator, so it cannot recover the network alone; \
-         the operators do that in four steps, see `mesh30k node recover --help`"
+        "this node is not the network's only validator and only operator, so it cannot recover the \
+         network alone; the operators do that in four steps, see `mesh30k node recover --help`"
     )]
     NotSoleAuthority,
     /// The node has only the genesis, or has received no block since an earlier recovery.
     #[error(
-        "this node has no certificate for its state at block {0}; start a node that has later blocks, and try again there"
+        "this node has no certificate for its state at block {0}; start a node that has later \
+         blocks, and try again there"
     )]
     NotCertified(Height),
     #[error("cannot read the ordered blocks from the Raft log")]
@@ -55,16 +62,20 @@ pub enum RecoverAloneError {
 }
 
 /// Returns whether `account_key` is the only operator key, and its account has the only seat.
-pub fn is_sole_authority(state: &dyn StateRead, account_key: PublicKey) -> Result<bool, StateError> {
+pub fn is_sole_authority(
+    state: &dyn StateRead,
+    account_key: PublicKey,
+) -> Result<bool, StateError> {
     Ok(query::operators(state)?.sole_authority(&query::validator_set(state)?) == Some(account_key))
 }
 
-/// Starts a new round, with `me` as the only validator. `key` is the node's validator key, and `account_key` signs the
-/// recovery. The global Raft group must not be running.
+/// Starts a new round, with `me` as the only validator. `key` is the node's validator key, and
+/// `account_key` signs the recovery. The global Raft group must not be running.
 ///
-/// The blocks in a validator's Raft log become final first, because they may be final on other nodes. They are
-/// returned. Their votes bypass the sign log. This is safe, because the single write that stores them also ends their
-/// round. Blocks from the future are left out, and so is a block that ends the epoch.
+/// The blocks in a validator's Raft log become final first, because they may be final on other
+/// nodes. They are returned. Their votes bypass the sign log. This is safe, because the single
+/// write that stores them also ends their round. Blocks from the future are left out, and so is a
+/// block that ends the epoch.
 pub fn recover_alone(
     store: &LedgerStore,
     me: NodeId,
@@ -73,38 +84,58 @@ pub fn recover_alone(
     now: TimeMs,
 ) -> Result<Vec<Finalized>, RecoverAloneError> {
     let tip = query::tip(store)?;
-    let base = store.certified_state(tip.height)?.filter(|(_, commitment)| commitment.state_root == tip.state_root);
+    let base = store
+        .certified_state(tip.height)?
+        .filter(|(_, commitment)| commitment.state_root == tip.state_root);
     let base = base.ok_or(RecoverAloneError::NotCertified(tip.height))?;
     let mut state = Overlay::new(store.clone());
-    let retained = if query::validator_set(store)?.get(me).is_some_and(|seat| seat.key == key.public()) {
+    let retained = if query::validator_set(store)?
+        .get(me)
+        .is_some_and(|seat| seat.key == key.public())
+    {
         let group = GroupId::global(query::epoch(store)?.0, tip.round.0);
         let log = store.raft_log(group).map_err(StatementError::from)?;
         retain(&mut state, unfinal(store, &log, me, now, Height(0))?, key)?
     } else {
         Vec::new()
     };
-    let results = retained.iter().map(|kept| BlockResult::of(&kept.stored.certificate)).collect();
-    // A retained block may have taken the signer's authority, so check the state after those blocks too.
+    let results = retained
+        .iter()
+        .map(|kept| BlockResult::of(&kept.stored.certificate))
+        .collect();
+    // A retained block may have taken the signer's authority, so check the state after those blocks
+    // too.
     let recovery = if query::network_kind(store)?.is_membership_closed() {
-        let survivor = query::member(store, me)?.filter(|member| member.account_key == account_key.public());
+        let survivor =
+            query::member(store, me)?.filter(|member| member.account_key == account_key.public());
         let survivor = survivor.ok_or(RecoverAloneError::NotMember)?;
-        let recovery = MemberRecovery::sign(store, base, results, survivor, key.public(), account_key)?;
+        let recovery =
+            MemberRecovery::sign(store, base, results, survivor, key.public(), account_key)?;
         if !recovery.applies_to(&state)? {
             return Err(RecoverAloneError::NotMember);
         }
         ValidatorSetChange::Recovery(Box::new(recovery))
     } else {
-        if !is_sole_authority(store, account_key.public())? || !is_sole_authority(&state, account_key.public())? {
+        if !is_sole_authority(store, account_key.public())?
+            || !is_sole_authority(&state, account_key.public())?
+        {
             return Err(RecoverAloneError::NotSoleAuthority);
         }
-        ValidatorSetChange::Restart(sign_restart(store, base, results, key.public(), account_key)?)
+        ValidatorSetChange::Restart(sign_restart(
+            store,
+            base,
+            results,
+            key.public(),
+            account_key,
+        )?)
     };
     let blocks: Vec<FinalBlock<'_>> = retained.iter().map(final_block).collect();
     store.write_recovery(&blocks, &recovery, changes_of(&state, &recovery)?)?;
     Ok(retained)
 }
 
-/// Signs a restart after which the only validator has `validator_key`. `state` is the state after the base block.
+/// Signs a restart after which the only validator has `validator_key`. `state` is the state after
+/// the base block.
 fn sign_restart(
     state: &dyn StateRead,
     (base, commitment): (Certificate, Commitment),
@@ -113,17 +144,30 @@ fn sign_restart(
     operator_key: &SecretKey,
 ) -> Result<SignedRestartTerms, StateError> {
     let old = query::validator_set(state)?;
-    let validators = ValidatorSet(old.0.iter().map(|seat| Validator { key: validator_key, ..*seat }).collect());
+    let validators = ValidatorSet(
+        old.0
+            .iter()
+            .map(|seat| Validator {
+                key: validator_key,
+                ..*seat
+            })
+            .collect(),
+    );
     let epoch = query::epoch(state)?;
     let terms = RestartTerms {
         context: query::context(state)?,
         base,
         retained,
-        epoch: if validators == old { epoch } else { epoch.next() },
+        epoch: if validators == old {
+            epoch
+        } else {
+            epoch.next()
+        },
         round: query::tip(state)?.round.next(),
         new_chain: None,
         validators,
-        // There is no other validator to make a statement, and the restart takes effect when it is signed.
+        // There is no other validator to make a statement, and the restart takes effect when it is
+        // signed.
         statements: Hash::ZERO,
         valid_until: TimeMs(0),
     };
@@ -131,14 +175,18 @@ fn sign_restart(
     Ok(SignedRestartTerms {
         terms,
         operators: Box::new(OperatorsProof::build(state, commitment)?),
-        signatures: vec![KeyedSignature { key: operator_key.public(), signature }],
+        signatures: vec![KeyedSignature {
+            key: operator_key.public(),
+            signature,
+        }],
     })
 }
 
 /// Executes the `ordered` blocks on `state`, and certifies them with `key` alone.
 ///
-/// Stops before the last block of the epoch. A member that had that block would verify the recovery against the next
-/// validators, and could never apply it. Without the block, that member sees a fork and changes its branch.
+/// Stops before the last block of the epoch. A member that had that block would verify the recovery
+/// against the next validators, and could never apply it. Without the block, that member sees a
+/// fork and changes its branch.
 fn retain(
     state: &mut Overlay<LedgerStore>,
     ordered: Vec<(Block, Vote)>,
@@ -146,21 +194,43 @@ fn retain(
 ) -> Result<Vec<Finalized>, RecoverAloneError> {
     let mut retained = Vec::new();
     for (block, vote) in ordered {
-        let Execution { changes, outcomes, due, commitment, transactions, .. } = execute(&*state, &block)?;
+        let Execution {
+            changes,
+            outcomes,
+            due,
+            commitment,
+            transactions,
+            ..
+        } = execute(&*state, &block)?;
         if ends_epoch(&changes) {
             break;
         }
         let certificate = Certificate::assemble(&[vote.sign(key)])?;
         let changes = Arc::new(changes);
         state.push(Arc::clone(&changes));
-        let stored = StoredBlock { block, certificate, outcomes, due, commitment };
-        retained.push(Finalized { stored, changes, transactions });
+        let stored = StoredBlock {
+            block,
+            certificate,
+            outcomes,
+            due,
+            commitment,
+        };
+        retained.push(Finalized {
+            stored,
+            changes,
+            transactions,
+        });
     }
     Ok(retained)
 }
 
 fn final_block(kept: &Finalized) -> FinalBlock<'_> {
-    FinalBlock { stored: &kept.stored, changes: &kept.changes, transactions: &kept.transactions, position: None }
+    FinalBlock {
+        stored: &kept.stored,
+        changes: &kept.changes,
+        transactions: &kept.transactions,
+        position: None,
+    }
 }
 
 #[cfg(test)]
@@ -192,10 +262,22 @@ mod tests {
             is_volunteer: false,
         };
         let name = "pc".parse().unwrap();
-        let founder = Founder { name, account_key: key(1).public(), validator_key: key(2).public(), registration };
-        let genesis = Genesis::private(ChainId::new("lab").unwrap(), TimeMs(1), founder, Regions::default());
+        let founder = Founder {
+            name,
+            account_key: key(1).public(),
+            validator_key: key(2).public(),
+            registration,
+        };
+        let genesis = Genesis::private(
+            ChainId::new("lab").unwrap(),
+            TimeMs(1),
+            founder,
+            Regions::default(),
+        );
         let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
-        store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+        store
+            .replace_state(&genesis.initial_changes().unwrap(), None)
+            .unwrap();
         store
     }
 
@@ -205,7 +287,10 @@ mod tests {
         let tip = query::tip(&*state).unwrap();
         let account = KeyPolicy::single(key(1).public()).account();
         let nonce = query::next_nonce(&*state, &account).unwrap();
-        let sign = |op| Transaction::new(&context, account, nonce, TimeMs(1_000_000), Uftns::ZERO, op).sign(&[&key(1)]);
+        let sign = |op| {
+            Transaction::new(&context, account, nonce, TimeMs(1_000_000), Uftns::ZERO, op)
+                .sign(&[&key(1)])
+        };
         let header = Header {
             chain: context.chain,
             epoch: Epoch(0),
@@ -220,7 +305,12 @@ mod tests {
             proposer: NodeId(1),
             reset: None,
         };
-        let block = Block::sign(header, op.into_iter().map(sign).collect(), &context, &key(2));
+        let block = Block::sign(
+            header,
+            op.into_iter().map(sign).collect(),
+            &context,
+            &key(2),
+        );
         let done = execute(&*state, &block).unwrap();
         let vote = Vote {
             phase: Phase::First,
@@ -243,8 +333,12 @@ mod tests {
         let store = new_mesh();
         let context = query::context(&store).unwrap();
         let account = KeyPolicy::single(key(1).public()).account();
-        let rotate = Operation::RotateKey(RotateKey::for_validator_key(&context, &account, &key(3)));
-        let seat = Operation::SeatValidators(SeatValidators { validators: vec![NodeId(1)], approval: None });
+        let rotate =
+            Operation::RotateKey(RotateKey::for_validator_key(&context, &account, &key(3)));
+        let seat = Operation::SeatValidators(SeatValidators {
+            validators: vec![NodeId(1)],
+            approval: None,
+        });
         let mut ahead = Overlay::new(store.clone());
         let ordered = Vec::from([Some(rotate), Some(seat), None].map(|op| order(&mut ahead, op)));
         assert_eq!(query::epoch(&ahead).unwrap(), Epoch(1));

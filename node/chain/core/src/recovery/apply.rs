@@ -22,10 +22,14 @@ pub enum ApplyRestartError {
     Refused(#[from] RestartRefused),
     /// A retained block produces a different result on this node than its voters signed.
     #[error(
-        "block {height} produced result {own} on this node, but its voters signed {voted}: this node's state \
-         or build is faulty; move its data directory aside and join as a new node"
+        "block {height} produced result {own} on this node, but its voters signed {voted}: this \
+         node's state or build is faulty; move its data directory aside and join as a new node"
     )]
-    Diverged { height: Height, own: Hash, voted: Hash },
+    Diverged {
+        height: Height,
+        own: Hash,
+        voted: Hash,
+    },
     /// A retained block cannot be executed on this node.
     #[error("cannot execute retained block {height} on this node")]
     Unexecutable {
@@ -35,14 +39,14 @@ pub enum ApplyRestartError {
     },
     /// The command starts a new chain, which requires a new genesis.
     #[error(
-        "after a fork the chain cannot continue with its current genesis: export the state at block {base} \
-         (`mesh30k node export`) and start a new network from it"
+        "after a fork the chain cannot continue with its current genesis: export the state at \
+         block {base} (`mesh30k node export`) and start a new network from it"
     )]
     NewChain { base: Height },
     /// The node cannot prove who the operators were after the base block.
     #[error(
-        "this node is at block {own} and does not have the certified state of block {base}; build the command on \
-         the validator whose statement has the highest final block"
+        "this node is at block {own} and does not have the certified state of block {base}; build \
+         the command on the validator whose statement has the highest final block"
     )]
     NoBaseState { base: Height, own: Height },
     #[error("database error")]
@@ -53,8 +57,9 @@ pub enum ApplyRestartError {
 }
 
 impl SignedRestart {
-    /// Adds the proof of the operators to a command, so that they can sign it. If the node is behind the base block, it
-    /// executes the missing blocks from the statements in memory. The store is not modified.
+    /// Adds the proof of the operators to a command, so that they can sign it. If the node is
+    /// behind the base block, it executes the missing blocks from the statements in memory. The
+    /// store is not modified.
     ///
     /// # Errors
     /// Fails if the node is past the base block or cannot reach it, or on a storage error.
@@ -65,23 +70,38 @@ impl SignedRestart {
         let mut commitment = store.block(base)?.map(|stored| stored.commitment);
         for (block, _) in command.lacking((tip.height, tip.block))? {
             let height = block.header.height;
-            let done = execute(&state, &block).map_err(|source| ApplyRestartError::Unexecutable { height, source })?;
+            let done = execute(&state, &block)
+                .map_err(|source| ApplyRestartError::Unexecutable { height, source })?;
             commitment = Some(done.commitment);
             state.push(Arc::new(done.changes));
         }
-        let built = commitment.map(|commitment| OperatorsProof::build(&state, commitment)).transpose()?;
-        // An earlier restart from the same block has changed the state root, but its proof still holds.
+        let built = commitment
+            .map(|commitment| OperatorsProof::build(&state, commitment))
+            .transpose()?;
+        // An earlier restart from the same block has changed the state root, but its proof still
+        // holds.
         let earlier = store.last_restart()?.map(|signed| signed.operators);
-        let operators = built.into_iter().chain(earlier).find(|proof| proof.verify(&command.base).is_some());
-        let operators = operators.ok_or(ApplyRestartError::NoBaseState { base, own: tip.height })?;
-        Ok(Self { command, operators, signatures: Vec::new() })
+        let operators = built
+            .into_iter()
+            .chain(earlier)
+            .find(|proof| proof.verify(&command.base).is_some());
+        let operators = operators.ok_or(ApplyRestartError::NoBaseState {
+            base,
+            own: tip.height,
+        })?;
+        Ok(Self {
+            command,
+            operators,
+            signatures: Vec::new(),
+        })
     }
 }
 
 /// Validates a restart command against this node's store and applies it.
 ///
-/// Finalises the blocks that the command retains, then writes the new validator set and round. The call is idempotent:
-/// repeating it resumes an interrupted run and has no effect after a completed one.
+/// Finalises the blocks that the command retains, then writes the new validator set and round. The
+/// call is idempotent: repeating it resumes an interrupted run and has no effect after a completed
+/// one.
 ///
 /// # Errors
 /// Returns an [`ApplyRestartError`]. If the command was refused, nothing has been modified.
@@ -95,22 +115,40 @@ pub fn apply_restart(
     let validators = query::validator_set(store)?;
     let at = (query::epoch(store)?, query::tip(store)?.round);
     let here = query::tip(store)?;
-    let genesis = FinalTip { height: here.height, block: here.block, commitment: Hash::ZERO, time: here.time };
+    let genesis = FinalTip {
+        height: here.height,
+        block: here.block,
+        commitment: Hash::ZERO,
+        time: here.time,
+    };
     let tip = store.final_tip()?.unwrap_or(genesis);
     if store.last_restart()?.as_ref() == Some(signed) {
         return Ok(tip);
     }
     // An unknown epoch yields an empty set, for which no certificate is valid.
     let certifiers = query::validators_of(store, signed.command.base.epoch)?.unwrap_or_default();
-    let node =
-        RestartContext { context: &context, tip, validators: &validators, certifiers: &certifiers, at, halted, now };
+    let node = RestartContext {
+        context: &context,
+        tip,
+        validators: &validators,
+        certifiers: &certifiers,
+        at,
+        halted,
+        now,
+    };
     let kept = signed.check(&node)?;
     if signed.command.new_chain.is_some() {
-        return Err(ApplyRestartError::NewChain { base: signed.command.base.height });
+        return Err(ApplyRestartError::NewChain {
+            base: signed.command.base.height,
+        });
     }
-    for (block, certificate) in kept.into_iter().filter(|(block, _)| block.header.height > tip.height) {
+    for (block, certificate) in kept
+        .into_iter()
+        .filter(|(block, _)| block.header.height > tip.height)
+    {
         let height = block.header.height;
-        let execution = execute(store, &block).map_err(|source| ApplyRestartError::Unexecutable { height, source })?;
+        let execution = execute(store, &block)
+            .map_err(|source| ApplyRestartError::Unexecutable { height, source })?;
         let own = execution.commitment.hash();
         let voted = certificate.commitment;
         if own != voted {
@@ -125,7 +163,12 @@ pub fn apply_restart(
         };
         let changes = &execution.changes;
         let transactions = &execution.transactions;
-        store.commit(&FinalBlock { stored: &stored, changes, transactions, position: None })?;
+        store.commit(&FinalBlock {
+            stored: &stored,
+            changes,
+            transactions,
+            position: None,
+        })?;
     }
     let order = &signed.command;
     let changes = restart(store, order.epoch, order.round, &order.validators)?;

@@ -1,11 +1,11 @@
 //! Chain recovery on a stopped node: the steps that read and write its store.
 //!
-//! [`make_statement`] produces a validator's recovery statement, a signed record of its last blocks and votes.
-//! [`apply_restart`] applies the restart command that the operators build from those statements. The signed formats and
-//! their checks are in the `restart` module.
+//! [`make_statement`] produces a validator's recovery statement, a signed record of its last blocks
+//! and votes. [`apply_restart`] applies the restart command that the operators build from those
+//! statements. The signed formats and their checks are in the `restart` module.
 //!
-//! A member of a private mesh needs no statements, and calls [`recover_alone`]. So does the only validator of a public
-//! network, if it is also the only operator.
+//! A member of a private mesh needs no statements, and calls [`recover_alone`]. So does the only
+//! validator of a public network, if it is also the only operator.
 
 mod alone;
 mod apply;

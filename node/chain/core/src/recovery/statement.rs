@@ -27,8 +27,8 @@ pub enum StatementError {
     NothingFinal,
     /// The sign log does not allow this validator to sign the statement.
     #[error(
-        "the sign log does not allow a statement; a validator that cannot prove its past votes must not take \
-         part in the recovery"
+        "the sign log does not allow a statement; a validator that cannot prove its past votes \
+         must not take part in the recovery"
     )]
     SignLog(#[from] SignLogError),
     /// The Raft log is unreadable or corrupt.
@@ -43,9 +43,10 @@ pub enum StatementError {
 
 /// Creates this validator's recovery statement. The node must be stopped.
 ///
-/// The validator votes for every remaining block in its Raft log, then records in its sign log that it will not vote in
-/// this round again. It casts no new vote for a block from the future, because the chain could not continue before that
-/// block's timestamp. Repeated calls return the same statement.
+/// The validator votes for every remaining block in its Raft log, then records in its sign log that
+/// it will not vote in this round again. It casts no new vote for a block from the future, because
+/// the chain could not continue before that block's timestamp. Repeated calls return the same
+/// statement.
 ///
 /// # Errors
 /// Returns a [`StatementError`]. In that case no statement has been issued.
@@ -60,34 +61,66 @@ pub fn make_statement<F: SignFile>(
     let epoch = query::epoch(store)?;
     let round = query::tip(store)?.round;
     // Recording the maximum height makes the sign log refuse every later vote in this round.
-    let last = VoteKey { phase: Phase::First, epoch, round, height: Height(u64::MAX) };
-    if let Some(made) = store.statement()?.filter(|made| (made.statement.epoch, made.statement.round) == (epoch, round))
+    let last = VoteKey {
+        phase: Phase::First,
+        epoch,
+        round,
+        height: Height(u64::MAX),
+    };
+    if let Some(made) = store
+        .statement()?
+        .filter(|made| (made.statement.epoch, made.statement.round) == (epoch, round))
     {
         sign_log.record(last, made.statement.signing_hash())?;
         return Ok(made);
     }
     let context = query::context(store)?;
     let tip = store.final_tip()?.ok_or(StatementError::NothingFinal)?;
-    let last_final = store.block(tip.height)?.ok_or(StatementError::NothingFinal)?.certificate;
-    let voted = sign_log.last(Phase::First).filter(|voted| (voted.epoch, voted.round) == (epoch, round));
-    let votes = unfinal(store, log, me, now, voted.map_or(Height(0), |voted| voted.height))?;
+    let last_final = store
+        .block(tip.height)?
+        .ok_or(StatementError::NothingFinal)?
+        .certificate;
+    let voted = sign_log
+        .last(Phase::First)
+        .filter(|voted| (voted.epoch, voted.round) == (epoch, round));
+    let votes = unfinal(
+        store,
+        log,
+        me,
+        now,
+        voted.map_or(Height(0), |voted| voted.height),
+    )?;
     let mut tail = Vec::with_capacity(votes.len());
     for (block, vote) in votes {
         sign_log.record(VoteKey::of(&vote), vote.signing_hash())?;
-        tail.push(TailBlock { block, vote: vote.sign(key) });
+        tail.push(TailBlock {
+            block,
+            vote: vote.sign(key),
+        });
     }
-    let statement = Statement { context, node: me, epoch, round, last_final, tail };
+    let statement = Statement {
+        context,
+        node: me,
+        epoch,
+        round,
+        last_final,
+        tail,
+    };
     let hash = statement.signing_hash();
-    let signed = SignedStatement { signature: key.sign(hash.as_bytes()), statement };
+    let signed = SignedStatement {
+        signature: key.sign(hash.as_bytes()),
+        statement,
+    };
     store.store_statement(&signed)?;
     sign_log.record(last, hash)?;
     Ok(signed)
 }
 
-/// Executes the non-final blocks in the Raft log. Returns each block with an unsigned vote for its result. A block
-/// that the agreement has put in place of the log's comes first.
+/// Executes the non-final blocks in the Raft log. Returns each block with an unsigned vote for its
+/// result. A block that the agreement has put in place of the log's comes first.
 ///
-/// Stops before the first block from the future, unless this validator has already `voted` at its height or above.
+/// Stops before the first block from the future, unless this validator has already `voted` at its
+/// height or above.
 pub(super) fn unfinal(
     store: &LedgerStore,
     log: &RaftLog,
@@ -96,10 +129,15 @@ pub(super) fn unfinal(
     voted: Height,
 ) -> Result<Vec<(Block, Vote)>, StatementError> {
     let latest = latest_block_time(now, query::tip(store)?.time);
-    let from = store.final_position()?.map_or(0, |at| at.index.saturating_add(1));
+    let from = store
+        .final_position()?
+        .map_or(0, |at| at.index.saturating_add(1));
     let mut overlay = Overlay::new(store.clone());
     let mut found = Vec::new();
-    let logged = log.entries_from(from)?.into_iter().filter_map(|entry| decode::<Block>(&entry, MAX_BLOCK_BYTES).ok());
+    let logged = log
+        .entries_from(from)?
+        .into_iter()
+        .filter_map(|entry| decode::<Block>(&entry, MAX_BLOCK_BYTES).ok());
     for block in store.candidate()?.into_iter().chain(logged) {
         let execution = match execute(&overlay, &block) {
             Ok(execution) => execution,
@@ -107,7 +145,14 @@ pub(super) fn unfinal(
             // Skip duplicates and blocks that do not extend the chain, as a running validator does.
             Err(_) => continue,
         };
-        let Header { epoch, round, height, parent, time, .. } = block.header;
+        let Header {
+            epoch,
+            round,
+            height,
+            parent,
+            time,
+            ..
+        } = block.header;
         if time > latest && height > voted {
             break;
         }

@@ -1,7 +1,9 @@
 use std::sync::{Arc, LazyLock};
 
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
-use mesh30k_ledger::finality::{Commitment, Header, Phase, SignedVote, Validator, ValidatorSet, Vote};
+use mesh30k_ledger::finality::{
+    Commitment, Header, Phase, SignedVote, Validator, ValidatorSet, Vote,
+};
 use mesh30k_ledger::genesis::{Genesis, GenesisPools};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operators::Operators;
@@ -11,7 +13,9 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::types::{AccountId, ChainId, Hash, NodeId, TimeMs};
-use mesh30k_ledger::validator_set_change::{RestartTerms, SignedRestartTerms, ValidatorSetChangeError, VotedSetChange};
+use mesh30k_ledger::validator_set_change::{
+    RestartTerms, SignedRestartTerms, ValidatorSetChangeError, VotedSetChange,
+};
 
 use super::*;
 
@@ -20,7 +24,11 @@ fn key(n: u8) -> SecretKey {
 }
 
 fn set(nodes: std::ops::RangeInclusive<u8>) -> ValidatorSet {
-    let seat = |n: u8| Validator { node: NodeId(n.into()), key: key(n).public(), account: AccountId([n; 20]) };
+    let seat = |n: u8| Validator {
+        node: NodeId(n.into()),
+        key: key(n).public(),
+        account: AccountId([n; 20]),
+    };
     ValidatorSet(nodes.map(seat).collect())
 }
 
@@ -44,7 +52,10 @@ fn genesis() -> Genesis {
         validators: set(1..=4),
         nodes: (1..=4).map(node).collect(),
         accounts: Vec::new(),
-        operators: Operators { threshold: 2, keys: (101..=103).map(|n| key(n).public()).collect() },
+        operators: Operators {
+            threshold: 2,
+            keys: (101..=103).map(|n| key(n).public()).collect(),
+        },
         parameters: Parameters::default(),
         regions: Regions::default(),
         pools: GenesisPools::default(),
@@ -56,7 +67,9 @@ fn genesis() -> Genesis {
 
 fn store_of(genesis: &Genesis) -> LedgerStore {
     let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
-    store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+    store
+        .replace_state(&genesis.initial_changes().unwrap(), None)
+        .unwrap();
     store
 }
 
@@ -64,7 +77,11 @@ fn store_of(genesis: &Genesis) -> LedgerStore {
 pub(crate) static OPERATORS: LazyLock<OperatorsProof> = LazyLock::new(|| {
     let store = store_of(&genesis());
     let state_root = query::tip(&store).unwrap().state_root;
-    let commitment = Commitment { state_root, outcomes_root: Hash::ZERO, blocks_root: Hash::ZERO };
+    let commitment = Commitment {
+        state_root,
+        outcomes_root: Hash::ZERO,
+        blocks_root: Hash::ZERO,
+    };
     OperatorsProof::build(&store, commitment).unwrap()
 });
 
@@ -88,7 +105,13 @@ fn block(height: u64, at: (u32, u32)) -> Block {
 }
 
 fn certificate(block: &Block, signers: &[u8]) -> Certificate {
-    let Header { epoch, round, height, parent, .. } = block.header;
+    let Header {
+        epoch,
+        round,
+        height,
+        parent,
+        ..
+    } = block.header;
     let vote = |n: &u8| {
         Vote {
             phase: Phase::First,
@@ -112,8 +135,8 @@ fn tip(block: &Block) -> FinalTip {
     FinalTip::of(&block.header, &certificate(block, &[1]))
 }
 
-/// Returns a proof for a chain that lost validators 3 and 4 after block 7. Validators 1 and 2 vote for block 8, which
-/// is retained, and certify block 9 after the restart.
+/// Returns a proof for a chain that lost validators 3 and 4 after block 7. Validators 1 and 2 vote
+/// for block 8, which is retained, and certify block 9 after the restart.
 fn shown(operators: &[u8]) -> ValidatorSetProof {
     shown_from(7, operators)
 }
@@ -122,7 +145,10 @@ fn shown_from(base: u64, operators: &[u8]) -> ValidatorSetProof {
     let terms = RestartTerms {
         context: genesis().context(),
         base: certificate(&block(base, (0, 0)), &[1, 2, 3]),
-        retained: vec![BlockResult::of(&certificate(&block(base + 1, (0, 0)), &[1, 2]))],
+        retained: vec![BlockResult::of(&certificate(
+            &block(base + 1, (0, 0)),
+            &[1, 2],
+        ))],
         epoch: Epoch(1),
         round: Round(1),
         new_chain: None,
@@ -131,15 +157,25 @@ fn shown_from(base: u64, operators: &[u8]) -> ValidatorSetProof {
         valid_until: TimeMs(0),
     };
     let validator_set_changes = vec![restart(terms, operators)];
-    ValidatorSetProof { validator_set_changes, certificate: Some(certificate(&block(base + 2, (1, 1)), &[1, 2])) }
+    ValidatorSetProof {
+        validator_set_changes,
+        certificate: Some(certificate(&block(base + 2, (1, 1)), &[1, 2])),
+    }
 }
 
 fn restart(terms: RestartTerms, operators: &[u8]) -> ValidatorSetChange {
     let message = terms.signing_hash();
-    let one = |n: &u8| KeyedSignature { key: key(*n).public(), signature: key(*n).sign(message.as_bytes()) };
+    let one = |n: &u8| KeyedSignature {
+        key: key(*n).public(),
+        signature: key(*n).sign(message.as_bytes()),
+    };
     let mut signatures: Vec<_> = operators.iter().map(one).collect();
     signatures.sort_by_key(|one| one.key);
-    ValidatorSetChange::Restart(SignedRestartTerms { terms, operators: Box::new(OPERATORS.clone()), signatures })
+    ValidatorSetChange::Restart(SignedRestartTerms {
+        terms,
+        operators: Box::new(OPERATORS.clone()),
+        signatures,
+    })
 }
 
 fn show(
@@ -158,19 +194,34 @@ fn follower_accepts_retained_blocks_then_switches_set() {
     let eight = tip(&block(8, (0, 0)));
     let retained = block(8, (0, 0));
     let votes = certificate(&retained, &[1, 2]);
-    assert!(!follower.keeps(&seven, &retained, &votes), "no peer has sent a recovery command yet");
+    assert!(
+        !follower.keeps(&seven, &retained, &votes),
+        "no peer has sent a recovery command yet"
+    );
     assert_eq!(show(&mut follower, &shown(&[101, 102]), &five), Ok(true));
     assert_eq!((follower.due(&five), follower.due(&seven)), (None, None));
     assert!(!follower.keeps(&five, &retained, &votes), "not its turn");
     assert!(follower.keeps(&seven, &retained, &votes));
     let other = block(8, (1, 1));
-    assert!(!follower.keeps(&seven, &other, &certificate(&other, &[1, 2])), "another block");
+    assert!(
+        !follower.keeps(&seven, &other, &certificate(&other, &[1, 2])),
+        "another block"
+    );
     assert!(!follower.keeps(&seven, &other, &votes), "another body");
     let handover = follower.due(&eight).unwrap();
     assert_eq!(handover.leads_to(), (Epoch(1), Round(1)));
     assert_eq!(follower.due(&eight), None, "once");
-    let beyond = follower.on_proof(&shown(&[101, 102]), Authority::of(&genesis()), &eight, (Epoch(1), Round(1)));
-    assert_eq!((beyond, follower.due(&eight)), (Ok(false), None), "it was there already");
+    let beyond = follower.on_proof(
+        &shown(&[101, 102]),
+        Authority::of(&genesis()),
+        &eight,
+        (Epoch(1), Round(1)),
+    );
+    assert_eq!(
+        (beyond, follower.due(&eight)),
+        (Ok(false), None),
+        "it was there already"
+    );
 }
 
 #[test]
@@ -181,8 +232,14 @@ fn retained_block_needs_valid_votes_of_the_old_validators() {
     assert_eq!(show(&mut follower, &shown(&[101, 102]), &seven), Ok(true));
     let votes = certificate(&retained, &[4]);
     assert!(follower.keeps(&seven, &retained, &votes));
-    let unsigned = Certificate { signatures: Vec::new(), ..votes };
-    let forged = Certificate { signatures: certificate(&block(7, (0, 0)), &[4]).signatures, ..votes };
+    let unsigned = Certificate {
+        signatures: Vec::new(),
+        ..votes
+    };
+    let forged = Certificate {
+        signatures: certificate(&block(7, (0, 0)), &[4]).signatures,
+        ..votes
+    };
     for invalid in [unsigned, forged, certificate(&retained, &[5])] {
         assert!(!follower.keeps(&seven, &retained, &invalid), "{invalid:?}");
     }
@@ -193,25 +250,59 @@ fn unproven_changes_are_not_followed() {
     let mut follower = RecoveryFollower::default();
     let seven = tip(&block(7, (0, 0)));
     let few = show(&mut follower, &shown(&[101]), &seven);
-    let source = ValidatorSetChangeError::TooFewOperators { found: 1, threshold: 2 };
-    assert_eq!(few, Err(AuthorityError::ValidatorSetChange { number: 1, source }.into()));
+    let source = ValidatorSetChangeError::TooFewOperators {
+        found: 1,
+        threshold: 2,
+    };
+    assert_eq!(
+        few,
+        Err(AuthorityError::ValidatorSetChange { number: 1, source }.into())
+    );
     // A restart command that the new validators never applied.
-    let idle = ValidatorSetProof { certificate: Some(certificate(&block(8, (0, 0)), &[1, 2])), ..shown(&[101, 102]) };
+    let idle = ValidatorSetProof {
+        certificate: Some(certificate(&block(8, (0, 0)), &[1, 2])),
+        ..shown(&[101, 102])
+    };
     let epoch = Epoch(1);
     let round = Round(1);
-    assert_eq!(show(&mut follower, &idle, &seven), Err(ValidatorSetProofError::NotInUse { epoch, round }));
-    let alone = ValidatorSetProof { certificate: Some(certificate(&block(9, (1, 1)), &[1])), ..shown(&[101, 102]) };
-    assert!(matches!(show(&mut follower, &alone, &seven), Err(ValidatorSetProofError::Authority(_))));
+    assert_eq!(
+        show(&mut follower, &idle, &seven),
+        Err(ValidatorSetProofError::NotInUse { epoch, round })
+    );
+    let alone = ValidatorSetProof {
+        certificate: Some(certificate(&block(9, (1, 1)), &[1])),
+        ..shown(&[101, 102])
+    };
+    assert!(matches!(
+        show(&mut follower, &alone, &seven),
+        Err(ValidatorSetProofError::Authority(_))
+    ));
     let own = Height(9);
     let undone = show(&mut follower, &shown(&[101, 102]), &tip(&block(9, (0, 0))));
-    assert_eq!(undone, Err(ValidatorSetProofError::RevertsFinalBlock { round, last: Height(8), own }));
+    assert_eq!(
+        undone,
+        Err(ValidatorSetProofError::RevertsFinalBlock {
+            round,
+            last: Height(8),
+            own
+        })
+    );
     assert_eq!(follower.due(&tip(&block(8, (0, 0)))), None);
     // A proof without changes refers to the genesis validators.
     let votes = certificate(&block(3, (0, 0)), &[1, 2, 3]);
-    let none = ValidatorSetProof { validator_set_changes: Vec::new(), certificate: Some(votes) };
-    assert_eq!(none.verify(Authority::of(&genesis())).unwrap().validators(), &set(1..=4));
+    let none = ValidatorSetProof {
+        validator_set_changes: Vec::new(),
+        certificate: Some(votes),
+    };
+    assert_eq!(
+        none.verify(Authority::of(&genesis())).unwrap().validators(),
+        &set(1..=4)
+    );
     // Without a certificate, only a later change can prove that the last one was applied.
-    let more = ValidatorSetProof { certificate: None, ..shown(&[101, 102]) };
+    let more = ValidatorSetProof {
+        certificate: None,
+        ..shown(&[101, 102])
+    };
     assert_eq!(show(&mut follower, &more, &seven), Ok(false));
     assert_eq!(show(&mut follower, &none, &seven), Ok(false));
 }
@@ -221,9 +312,24 @@ fn second_restart_proves_the_first_only_with_a_block_between_them() {
     let first = shown(&[101, 102]).validator_set_changes.remove(0);
     let follows = |base: Certificate| {
         let terms = first.restart_terms().unwrap().clone();
-        let second = restart(RestartTerms { base, retained: Vec::new(), round: Round(2), ..terms }, &[101, 102]);
-        let proof = ValidatorSetProof { validator_set_changes: vec![first.clone(), second], certificate: None };
-        show(&mut RecoveryFollower::default(), &proof, &tip(&block(7, (0, 0))))
+        let second = restart(
+            RestartTerms {
+                base,
+                retained: Vec::new(),
+                round: Round(2),
+                ..terms
+            },
+            &[101, 102],
+        );
+        let proof = ValidatorSetProof {
+            validator_set_changes: vec![first.clone(), second],
+            certificate: None,
+        };
+        show(
+            &mut RecoveryFollower::default(),
+            &proof,
+            &tip(&block(7, (0, 0))),
+        )
     };
     assert_eq!(follows(certificate(&block(8, (0, 0)), &[1, 2])), Ok(false));
     assert_eq!(follows(certificate(&block(9, (1, 1)), &[1, 2])), Ok(true));
@@ -231,13 +337,22 @@ fn second_restart_proves_the_first_only_with_a_block_between_them() {
 
 #[test]
 fn restart_by_replaced_operators_contradicts_state() {
-    let operators = Operators { threshold: 1, keys: vec![key(104).public()] };
+    let operators = Operators {
+        threshold: 1,
+        keys: vec![key(104).public()],
+    };
     let same = store_of(&genesis());
-    let replaced = store_of(&Genesis { operators, ..genesis() });
+    let replaced = store_of(&Genesis {
+        operators,
+        ..genesis()
+    });
     let here = shown_from(0, &[101, 102]);
     assert!(!here.contradicts(&same).unwrap());
     assert!(here.contradicts(&replaced).unwrap());
-    assert!(!shown(&[101, 102]).contradicts(&replaced).unwrap(), "the base block is newer than the state");
+    assert!(
+        !shown(&[101, 102]).contradicts(&replaced).unwrap(),
+        "the base block is newer than the state"
+    );
 }
 
 #[test]
@@ -248,13 +363,23 @@ fn set_change_is_stored_with_its_proof() {
     store.apply_set_change(&handover).unwrap();
     assert_eq!(store.validator_set_changes().unwrap(), [handover]);
     assert_eq!(query::validator_set(&store).unwrap(), set(1..=2));
-    assert_eq!((query::epoch(&store).unwrap(), query::tip(&store).unwrap().round), (Epoch(1), Round(1)));
+    assert_eq!(
+        (
+            query::epoch(&store).unwrap(),
+            query::tip(&store).unwrap().round
+        ),
+        (Epoch(1), Round(1))
+    );
 }
 
 /// Returns `count` changes in which validator 4 alternately leaves and rejoins.
 fn changes(count: u32) -> Vec<ValidatorSetChange> {
     let change = |epoch: u32| {
-        let validators = if epoch.is_multiple_of(2) { set(1..=3) } else { set(1..=4) };
+        let validators = if epoch.is_multiple_of(2) {
+            set(1..=3)
+        } else {
+            set(1..=4)
+        };
         let mut last = block(u64::from(epoch) + 1, (epoch, 0));
         last.header.next_validators_hash = validators.hash();
         ValidatorSetChange::Voted(VotedSetChange {
@@ -272,7 +397,10 @@ fn long_change_history_is_verified_in_pages() {
     const A_TIME: usize = 32;
     let peer = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
     peer.store_set_changes(&changes(CHANGES)).unwrap();
-    assert_eq!(peer.validator_set_changes().unwrap().len(), CHANGES as usize);
+    assert_eq!(
+        peer.validator_set_changes().unwrap().len(),
+        CHANGES as usize
+    );
     let mut authority = Authority::of(&genesis());
     let mut asked = 0;
     loop {
@@ -280,16 +408,27 @@ fn long_change_history_is_verified_in_pages() {
         if validator_set_changes.is_empty() {
             break;
         }
-        authority = ValidatorSetProof { validator_set_changes, certificate: None }.verify(authority).unwrap();
+        authority = ValidatorSetProof {
+            validator_set_changes,
+            certificate: None,
+        }
+        .verify(authority)
+        .unwrap();
         asked += 1;
     }
     let place = (Epoch(CHANGES), Round(0));
-    assert_eq!((authority.place(), asked), (place, CHANGES.div_ceil(A_TIME as u32)));
+    assert_eq!(
+        (authority.place(), asked),
+        (place, CHANGES.div_ceil(A_TIME as u32))
+    );
     // A node that stored the changes can resume from the last two.
     let resumed = Authority::resume(&genesis(), &peer.last_set_changes(place).unwrap());
     for next in [authority, resumed] {
         let now = certificate(&block(u64::from(CHANGES) + 1, (CHANGES, 0)), &[1, 2, 3]);
-        let shown = ValidatorSetProof { validator_set_changes: Vec::new(), certificate: Some(now) };
+        let shown = ValidatorSetProof {
+            validator_set_changes: Vec::new(),
+            certificate: Some(now),
+        };
         assert_eq!(shown.verify(next).unwrap().validators(), &set(1..=4));
     }
 }

@@ -1,7 +1,8 @@
-//! Recovery statements: a surviving validator's signed record of its last blocks and votes in a round.
+//! Recovery statements: a surviving validator's signed record of its last blocks and votes in a
+//! round.
 //!
-//! A statement lists the validator's last final block and the later blocks that may be final on other nodes. By signing
-//! it, the validator promises not to vote in that round again.
+//! A statement lists the validator's last final block and the later blocks that may be final on
+//! other nodes. By signing it, the validator promises not to vote in that round again.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_consensus::finality::chain::MAX_UNFINAL;
@@ -56,12 +57,22 @@ impl SignedStatement {
     /// Returns whether a member of `validators` signed this statement and all votes in it.
     pub fn is_signed_in(&self, validators: &ValidatorSet) -> bool {
         let said = &self.statement;
-        let Some(seat) = validators.get(said.node) else { return false };
+        let Some(seat) = validators.get(said.node) else {
+            return false;
+        };
         let own = |vote: &SignedVote, block: &Block| {
             let of = &vote.vote;
             let place = (of.phase, of.context, of.epoch, of.round, of.validator);
-            place == (Phase::First, said.context, said.epoch, said.round, said.node)
-                && (of.height, of.block, of.parent) == (block.header.height, block.id(), block.header.parent)
+            place
+                == (
+                    Phase::First,
+                    said.context,
+                    said.epoch,
+                    said.round,
+                    said.node,
+                )
+                && (of.height, of.block, of.parent)
+                    == (block.header.height, block.id(), block.header.parent)
                 && vote.is_signed_by(&seat.key)
         };
         verify(&seat.key, said.signing_hash().as_bytes(), &self.signature)

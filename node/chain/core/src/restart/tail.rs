@@ -1,7 +1,8 @@
 //! Block selection for a chain restart.
 //!
-//! The base is the final block from which the chain continues. Blocks above the base must be retained if they may be
-//! final. This module finds those blocks. It also finds the blocks that a lagging node needs to reach the base.
+//! The base is the final block from which the chain continues. Blocks above the base must be
+//! retained if they may be final. This module finds those blocks. It also finds the blocks that a
+//! lagging node needs to reach the base.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +12,16 @@ use mesh30k_ledger::types::{BlockId, Hash, Height};
 
 use super::statement::SignedStatement;
 
-/// Returns the blocks to retain above `base`, each with its votes from the statements. If a block lacks a quorum of
-/// votes, the operators' signatures on the restart command make it final instead.
+/// Returns the blocks to retain above `base`, each with its votes from the statements. If a block
+/// lacks a quorum of votes, the operators' signatures on the restart command make it final instead.
 ///
-/// With at least `voters - quorum + 1` statements, the result includes every block that was ever certified. By quorum
-/// intersection, at least one signer of each certificate has made a statement. Every statement counts, not only the one
-/// with the longest Raft log, because a Byzantine leader can commit different blocks on different followers.
+/// With at least `voters - quorum + 1` statements, the result includes every block that was ever
+/// certified. By quorum intersection, at least one signer of each certificate has made a statement.
+/// Every statement counts, not only the one with the longest Raft log, because a Byzantine leader
+/// can commit different blocks on different followers.
 ///
-/// If the votes prove that a block cannot have been certified, that block and all later ones are dropped.
+/// If the votes prove that a block cannot have been certified, that block and all later ones are
+/// dropped.
 ///
 /// # Errors
 /// Returns the height at which either of two results may have been certified.
@@ -35,32 +38,45 @@ pub(super) fn kept(
         let mut votes: BTreeMap<(Hash, Hash), Vec<SignedVote>> = BTreeMap::new();
         let cast = votes_at(statements, height);
         for vote in cast.iter().filter(|vote| vote.vote.parent == parent) {
-            votes.entry((vote.vote.block, vote.vote.commitment)).or_default().push(*vote);
+            votes
+                .entry((vote.vote.block, vote.vote.commitment))
+                .or_default()
+                .push(*vote);
         }
-        let mut possible = votes.into_iter().filter(|(_, own)| voters.saturating_sub(cast.len() - own.len()) >= quorum);
-        let Some(((id, _), own)) = possible.next() else { return Ok(kept) };
+        let mut possible = votes
+            .into_iter()
+            .filter(|(_, own)| voters.saturating_sub(cast.len() - own.len()) >= quorum);
+        let Some(((id, _), own)) = possible.next() else {
+            return Ok(kept);
+        };
         let block = find_block(statements, height, id).ok_or(height)?;
         if possible.next().is_some() {
             return Err(height);
         }
-        kept.push((block.clone(), Certificate::assemble(&own).map_err(|_| height)?));
+        kept.push((
+            block.clone(),
+            Certificate::assemble(&own).map_err(|_| height)?,
+        ));
         height = height.next();
         parent = id;
     }
 }
 
 fn find_block(statements: &[SignedStatement], height: Height, id: BlockId) -> Option<&Block> {
-    let mut blocks = statements.iter().flat_map(|one| &one.statement.tail).map(|tail| &tail.block);
+    let mut blocks = statements
+        .iter()
+        .flat_map(|one| &one.statement.tail)
+        .map(|tail| &tail.block);
     blocks.find(|block| block.header.height == height && block.id() == id)
 }
 
-/// Returns the blocks between a node's last final block and the base, taken from the statements. Returns `None` if one
-/// of these blocks is missing from all statements.
+/// Returns the blocks between a node's last final block and the base, taken from the statements.
+/// Returns `None` if one of these blocks is missing from all statements.
 ///
-/// A halted node no longer accepts certificates, so it may never have learnt that these blocks are final. The blocks
-/// appear in the statements of other lagging validators. The base certificate proves that all of them are final,
-/// because they are ancestors of the base. Each block below the base is returned with the votes for its most common
-/// result.
+/// A halted node no longer accepts certificates, so it may never have learnt that these blocks are
+/// final. The blocks appear in the statements of other lagging validators. The base certificate
+/// proves that all of them are final, because they are ancestors of the base. Each block below the
+/// base is returned with the votes for its most common result.
 pub(super) fn lacking(
     statements: &[SignedStatement],
     own: (Height, Hash),
@@ -70,7 +86,11 @@ pub(super) fn lacking(
     let mut wanted = base.block;
     for height in (own.0.next().0..=base.height.0).rev().map(Height) {
         let block = find_block(statements, height, wanted)?;
-        let certificate = if height == base.height { base.clone() } else { most_agree(statements, height, wanted)? };
+        let certificate = if height == base.height {
+            base.clone()
+        } else {
+            most_agree(statements, height, wanted)?
+        };
         wanted = block.header.parent;
         found.push((block.clone(), certificate));
     }
@@ -78,9 +98,16 @@ pub(super) fn lacking(
     (wanted == own.1).then_some(found)
 }
 
-fn most_agree(statements: &[SignedStatement], height: Height, block: BlockId) -> Option<Certificate> {
+fn most_agree(
+    statements: &[SignedStatement],
+    height: Height,
+    block: BlockId,
+) -> Option<Certificate> {
     let mut votes: BTreeMap<Hash, Vec<SignedVote>> = BTreeMap::new();
-    for vote in votes_at(statements, height).into_iter().filter(|vote| vote.vote.block == block) {
+    for vote in votes_at(statements, height)
+        .into_iter()
+        .filter(|vote| vote.vote.block == block)
+    {
         votes.entry(vote.vote.commitment).or_default().push(vote);
     }
     Certificate::assemble(&votes.into_values().max_by_key(Vec::len)?).ok()
@@ -89,7 +116,10 @@ fn most_agree(statements: &[SignedStatement], height: Height, block: BlockId) ->
 /// Returns all votes for `height` that the statements contain.
 fn votes_at(statements: &[SignedStatement], height: Height) -> Vec<SignedVote> {
     let tails = statements.iter().flat_map(|one| &one.statement.tail);
-    tails.map(|tail| tail.vote).filter(|vote| vote.vote.height == height).collect()
+    tails
+        .map(|tail| tail.vote)
+        .filter(|vote| vote.vote.height == height)
+        .collect()
 }
 
 #[cfg(test)]
@@ -108,11 +138,21 @@ mod tests {
     const BASE: Height = Height(9);
 
     fn context() -> ChainContext {
-        ChainContext { chain: ChainId::new("tail").unwrap(), genesis: Hash::of(b"genesis") }
+        ChainContext {
+            chain: ChainId::new("tail").unwrap(),
+            genesis: Hash::of(b"genesis"),
+        }
     }
 
     fn block(height: u64) -> Block {
-        block_on(height, if height > BASE.0 { block(height - 1).id() } else { Hash::ZERO })
+        block_on(
+            height,
+            if height > BASE.0 {
+                block(height - 1).id()
+            } else {
+                Hash::ZERO
+            },
+        )
     }
 
     fn block_on(height: u64, parent: Hash) -> Block {
@@ -134,10 +174,16 @@ mod tests {
         Block::sign(header, Vec::new(), &context, &SecretKey::from_seed([1; 32]))
     }
 
-    /// Returns a node's vote for one result of a block. The signature is a dummy, because this module does not verify
-    /// it.
+    /// Returns a node's vote for one result of a block. The signature is a dummy, because this
+    /// module does not verify it.
     fn vote(node: u64, block: &Block, result: u8) -> SignedVote {
-        let Header { epoch, round, height, parent, .. } = block.header;
+        let Header {
+            epoch,
+            round,
+            height,
+            parent,
+            ..
+        } = block.header;
         let vote = Vote {
             phase: Phase::First,
             context: context(),
@@ -150,7 +196,10 @@ mod tests {
             lock: None,
             validator: NodeId(node),
         };
-        SignedVote { vote, signature: Signature([0; 64]) }
+        SignedVote {
+            vote,
+            signature: Signature([0; 64]),
+        }
     }
 
     fn certificate() -> Certificate {
@@ -161,7 +210,10 @@ mod tests {
     fn says(node: u64, results: &[u8]) -> SignedStatement {
         let tail = (BASE.0 + 1..).zip(results).map(|(height, result)| {
             let block = block(height);
-            TailBlock { vote: vote(node, &block, *result), block }
+            TailBlock {
+                vote: vote(node, &block, *result),
+                block,
+            }
         });
         let statement = Statement {
             context: context(),
@@ -171,36 +223,79 @@ mod tests {
             last_final: certificate(),
             tail: tail.collect(),
         };
-        SignedStatement { statement, signature: Signature([0; 64]) }
+        SignedStatement {
+            statement,
+            signature: Signature([0; 64]),
+        }
     }
 
     fn kept_of(statements: &[SignedStatement], voters: usize) -> Result<Vec<(u64, Hash)>, Height> {
         let quorum = (voters * 2).div_ceil(3);
         let kept = kept(statements, &certificate(), voters, quorum)?;
-        Ok(kept.into_iter().map(|(block, own)| (block.header.height.0, own.commitment)).collect())
+        Ok(kept
+            .into_iter()
+            .map(|(block, own)| (block.header.height.0, own.commitment))
+            .collect())
     }
 
     #[test]
     fn only_possibly_final_blocks_are_retained() {
         let a = Hash::of(&[0]);
         let height = BASE.0 + 1;
-        assert_eq!(kept_of(&[says(1, &[0]), says(2, &[])], 4), Ok(vec![(height, a)]), "the lost two may have voted");
-        assert_eq!(kept_of(&[says(1, &[0, 0]), says(2, &[0])], 4), Ok(vec![(height, a), (height + 1, a)]));
-        let divided = [says(1, &[0, 0]), says(2, &[0, 0]), says(3, &[1, 0]), says(4, &[1, 0])];
-        assert_eq!(kept_of(&divided, 4), Ok(vec![]), "and nothing after it stays");
-        assert_eq!(kept_of(&[says(1, &[0]), says(2, &[1])], 4), Err(Height(height)), "either may be final");
-        assert_eq!(kept_of(&divided[..3], 4), Ok(vec![(height, a), (height + 1, a)]));
+        assert_eq!(
+            kept_of(&[says(1, &[0]), says(2, &[])], 4),
+            Ok(vec![(height, a)]),
+            "the lost two may have voted"
+        );
+        assert_eq!(
+            kept_of(&[says(1, &[0, 0]), says(2, &[0])], 4),
+            Ok(vec![(height, a), (height + 1, a)])
+        );
+        let divided = [
+            says(1, &[0, 0]),
+            says(2, &[0, 0]),
+            says(3, &[1, 0]),
+            says(4, &[1, 0]),
+        ];
+        assert_eq!(
+            kept_of(&divided, 4),
+            Ok(vec![]),
+            "and nothing after it stays"
+        );
+        assert_eq!(
+            kept_of(&[says(1, &[0]), says(2, &[1])], 4),
+            Err(Height(height)),
+            "either may be final"
+        );
+        assert_eq!(
+            kept_of(&divided[..3], 4),
+            Ok(vec![(height, a), (height + 1, a)])
+        );
     }
 
     #[test]
     fn split_order_retains_block_that_may_be_certified() {
-        let other = Block { header: Header { term: 2, ..block(BASE.0 + 1).header }, ..block(BASE.0 + 1) };
+        let other = Block {
+            header: Header {
+                term: 2,
+                ..block(BASE.0 + 1).header
+            },
+            ..block(BASE.0 + 1)
+        };
         let child = block_on(BASE.0 + 2, other.id());
         let mut deceived = says(3, &[]);
-        deceived.statement.tail = [other, child].map(|block| TailBlock { vote: vote(3, &block, 1), block }).into();
+        deceived.statement.tail = [other, child]
+            .map(|block| TailBlock {
+                vote: vote(3, &block, 1),
+                block,
+            })
+            .into();
         for third in [deceived, says(3, &[])] {
             let statements = [says(1, &[0]), says(2, &[0]), third];
-            assert_eq!(kept_of(&statements, 4), Ok(vec![(BASE.0 + 1, Hash::of(&[0]))]));
+            assert_eq!(
+                kept_of(&statements, 4),
+                Ok(vec![(BASE.0 + 1, Hash::of(&[0]))])
+            );
         }
     }
 
@@ -210,11 +305,14 @@ mod tests {
         let first = block_on(6, own);
         let second = block_on(7, block_on(6, own).id());
         let base = Certificate::assemble(&[1, 2, 3].map(|node| vote(node, &second, 0))).unwrap();
-        // Node 1 knows that both blocks are final, node 2 only the first, and the others neither. Node 4 got a wrong
-        // result.
+        // Node 1 knows that both blocks are final, node 2 only the first, and the others neither.
+        // Node 4 got a wrong result.
         let tail = |node: u64, blocks: &[&Block], result: u8| {
             let mut one = says(node, &[]);
-            let own = |block: &&Block| TailBlock { block: (*block).clone(), vote: vote(node, block, result) };
+            let own = |block: &&Block| TailBlock {
+                block: (*block).clone(),
+                vote: vote(node, block, result),
+            };
             one.statement.tail = blocks.iter().map(own).collect();
             one
         };
@@ -226,17 +324,36 @@ mod tests {
             tail(5, &[&first, &second], 0),
         ];
         let found = lacking(&told, (Height(5), own), &base).unwrap();
-        let blocks: Vec<_> = found.iter().map(|(block, certificate)| (block.clone(), certificate.commitment)).collect();
-        assert_eq!(blocks, [(first.clone(), Hash::of(&[0])), (second, base.commitment)]);
+        let blocks: Vec<_> = found
+            .iter()
+            .map(|(block, certificate)| (block.clone(), certificate.commitment))
+            .collect();
+        assert_eq!(
+            blocks,
+            [(first.clone(), Hash::of(&[0])), (second, base.commitment)]
+        );
         assert_eq!(found[1].1, base, "the last one has its certificate");
-        assert!(lacking(&told, (Height(6), first.id()), &base).unwrap().len() == 1);
-        assert_eq!(lacking(&told, (Height(5), Hash::of(b"another")), &base), None, "it would not follow");
-        assert_eq!(lacking(&told[..2], (Height(5), own), &base), None, "no peer has the first block");
+        assert!(
+            lacking(&told, (Height(6), first.id()), &base)
+                .unwrap()
+                .len()
+                == 1
+        );
+        assert_eq!(
+            lacking(&told, (Height(5), Hash::of(b"another")), &base),
+            None,
+            "it would not follow"
+        );
+        assert_eq!(
+            lacking(&told[..2], (Height(5), own), &base),
+            None,
+            "no peer has the first block"
+        );
     }
 
     proptest! {
-        /// Property: a certified block is always retained with its result. The only exception is an error caused by
-        /// conflicting votes.
+        /// Property: a certified block is always retained with its result. The only exception is an
+        /// error caused by conflicting votes.
         #[test]
         fn certified_blocks_are_always_retained(
             votes in prop::collection::vec(prop::collection::vec(0_u8..3, 0..4), 3..10),

@@ -28,7 +28,9 @@ fn read(cache: &StateCache, disk: &Disk, key: u8, between: impl FnOnce()) -> Val
         between();
         Ok(found)
     };
-    cache.view_record(&[key], &mut |value| seen = Some(value.to_vec()), from_disk).unwrap();
+    cache
+        .view_record(&[key], &mut |value| seen = Some(value.to_vec()), from_disk)
+        .unwrap();
     seen
 }
 
@@ -38,11 +40,20 @@ fn read_all(cache: &StateCache, disk: &Disk, between: impl FnOnce()) -> Vec<Valu
     let keys: Vec<&[u8]> = keys.iter().map(<[u8; 1]>::as_slice).collect();
     let mut seen = vec![None; keys.len()];
     let from_disk = |missing: &[&[u8]]| {
-        let found = missing.iter().map(|key| disk.borrow().get(*key).cloned()).collect();
+        let found = missing
+            .iter()
+            .map(|key| disk.borrow().get(*key).cloned())
+            .collect();
         between();
         Ok(found)
     };
-    cache.view_records(&keys, &mut |place, value| seen[place] = Some(value.to_vec()), from_disk).unwrap();
+    cache
+        .view_records(
+            &keys,
+            &mut |place, value| seen[place] = Some(value.to_vec()),
+            from_disk,
+        )
+        .unwrap();
     seen
 }
 
@@ -87,5 +98,8 @@ fn record_cache_respects_size_limit() {
         let kept = (records.young.len() + records.old.len()) * (RECORD_BYTES + 1_004);
         assert!(kept <= RECORDS_BYTES, "{kept}");
     }
-    assert!(records.get(&0_u32.to_be_bytes()).is_none(), "the oldest went");
+    assert!(
+        records.get(&0_u32.to_be_bytes()).is_none(),
+        "the oldest went"
+    );
 }

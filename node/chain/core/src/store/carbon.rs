@@ -1,9 +1,10 @@
 //! Carbon totals by block range. They outlive the blocks.
 //!
-//! Pruning adds each block to a rollup, in the write that deletes it. A report reads the rollups first, and then the
-//! later blocks.
+//! Pruning adds each block to a rollup, in the write that deletes it. A report reads the rollups
+//! first, and then the later blocks.
 //!
-//! A rollup ends only between two hours, so one member cannot multiply the rows of another by splitting them.
+//! A rollup ends only between two hours, so one member cannot multiply the rows of another by
+//! splitting them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,9 @@ use mesh30k_ledger::query::{self, CarbonReport, UseKey, UseRow};
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, Height, TimeMs};
 
-use super::{BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, prefixed};
+use super::{
+    BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, prefixed,
+};
 use crate::share::{Share, Shares};
 
 /// The rest of a rollup's key is the height after its last block.
@@ -26,7 +29,10 @@ const HOUR_ROWS_WITH_AGENT: usize = 1_024;
 /// Maximum number of one share's rows in an hour. A block with further rows counts as missing.
 const HOUR_ROWS_MAX: usize = 2_048;
 const HOUR_MS: u64 = 3_600_000;
-const PAGE_ROLLUPS: ScanLimit = ScanLimit { entries: 16, bytes: usize::MAX };
+const PAGE_ROLLUPS: ScanLimit = ScanLimit {
+    entries: 16,
+    bytes: usize::MAX,
+};
 const PAGE_BLOCKS: ScanLimit = ScanLimit::entries(500);
 /// Soft limit on the rows that blocks add to a page. A page always ends at a block boundary.
 const PAGE_ROWS: usize = 4_000;
@@ -43,16 +49,26 @@ pub struct CarbonRange {
 
 impl CarbonRange {
     const fn new(from: Height, sums: CarbonReport) -> Self {
-        Self { from, next: from, counted_blocks: 0, sums }
+        Self {
+            from,
+            next: from,
+            counted_blocks: 0,
+            sums,
+        }
     }
 
     /// Returns the number of blocks in the range that the totals leave out, wholly or in part.
     pub const fn missing_blocks(&self) -> u64 {
-        self.next.0.saturating_sub(self.from.0).saturating_sub(self.counted_blocks)
+        self.next
+            .0
+            .saturating_sub(self.from.0)
+            .saturating_sub(self.counted_blocks)
     }
 
     fn add_block(&mut self, store: &LedgerStore, stored: &StoredBlock) -> Result<(), StoreError> {
-        self.sums.add_block(store, &stored.block, &stored.outcomes).map_err(bad_state)?;
+        self.sums
+            .add_block(store, &stored.block, &stored.outcomes)
+            .map_err(bad_state)?;
         self.counted_blocks += 1;
         self.next = stored.block.header.height.next();
         Ok(())
@@ -72,11 +88,16 @@ impl CarbonRange {
 }
 
 impl LedgerStore {
-    /// Adds one page of totals to `sums`, starting at block `from`. The caller holds [`Self::reading`].
+    /// Adds one page of totals to `sums`, starting at block `from`. The caller holds
+    /// [`Self::reading`].
     pub fn carbon_page(&self, from: Height, sums: CarbonReport) -> Result<CarbonRange, StoreError> {
         let mut page = CarbonRange::new(from, sums);
-        let mut rollups =
-            self.kv.scan_prefix(Table::Blocks, &[ROLLUP_PREFIX], &rollup_key(from.next()), PAGE_ROLLUPS)?;
+        let mut rollups = self.kv.scan_prefix(
+            Table::Blocks,
+            &[ROLLUP_PREFIX],
+            &rollup_key(from.next()),
+            PAGE_ROLLUPS,
+        )?;
         // A page must not end with the newest rollup, which may grow before the next request.
         let has_more = rollups.len() == PAGE_ROLLUPS.entries;
         rollups.truncate(PAGE_ROLLUPS.entries - 1);
@@ -86,14 +107,21 @@ impl LedgerStore {
         if has_more {
             return Ok(page);
         }
-        let blocks = self.kv.scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &block_key(page.next), PAGE_BLOCKS)?;
+        let blocks = self.kv.scan_prefix(
+            Table::Blocks,
+            &[BLOCK_PREFIX],
+            &block_key(page.next),
+            PAGE_BLOCKS,
+        )?;
         if blocks.is_empty() {
-            page.next = page.next.max(query::tip(self).map_err(bad_state)?.height.next());
+            page.next = page
+                .next
+                .max(query::tip(self).map_err(bad_state)?.height.next());
         }
         let rows_max = page.sums.len() + PAGE_ROWS;
         for (_, bytes) in &blocks {
-            let stored: StoredBlock =
-                decode(bytes, STORED_BLOCK_BYTES_MAX).map_err(|error| corrupt("a block", &error))?;
+            let stored: StoredBlock = decode(bytes, STORED_BLOCK_BYTES_MAX)
+                .map_err(|error| corrupt("a block", &error))?;
             page.add_block(self, &stored)?;
             if page.sums.len() >= rows_max {
                 break;
@@ -102,8 +130,8 @@ impl LedgerStore {
         Ok(page)
     }
 
-    /// Adds the writes to `batch` that keep the totals of `blocks`, which are the next ones to prune and
-    /// have the same hour. Returns the bytes of the new rows of each share.
+    /// Adds the writes to `batch` that keep the totals of `blocks`, which are the next ones to
+    /// prune and have the same hour. Returns the bytes of the new rows of each share.
     pub(super) fn roll_up_carbon(
         &self,
         batch: &mut WriteBatch,
@@ -112,12 +140,21 @@ impl LedgerStore {
     ) -> Result<BTreeMap<Share, u64>, StoreError> {
         let _reading = self.reading();
         let mut added_bytes: BTreeMap<Share, u64> = BTreeMap::new();
-        let Some(first) = blocks.first() else { return Ok(added_bytes) };
+        let Some(first) = blocks.first() else {
+            return Ok(added_bytes);
+        };
         let hour = hour_of(first);
         let newest_key = rollup_key(self.pruned_below()?);
-        let newest = self.kv.get(Table::Blocks, &newest_key)?.map(|bytes| decode_rollup(&bytes)).transpose()?;
+        let newest = self
+            .kv
+            .get(Table::Blocks, &newest_key)?
+            .map(|bytes| decode_rollup(&bytes))
+            .transpose()?;
         let mut rollup = match newest {
-            Some(newest) if newest.sums.len() < ROLLUP_ROWS || newest.sums.rows().any(|row| row.key.hour == hour) => {
+            Some(newest)
+                if newest.sums.len() < ROLLUP_ROWS
+                    || newest.sums.rows().any(|row| row.key.hour == hour) =>
+            {
                 batch.delete(Table::Blocks, newest_key);
                 newest
             }
@@ -125,11 +162,15 @@ impl LedgerStore {
         };
         let mut hour_keys: BTreeMap<Share, BTreeSet<UseKey>> = BTreeMap::new();
         for row in rollup.sums.rows().filter(|row| row.key.hour == hour) {
-            hour_keys.entry(shares.of(row.key.requester)).or_default().insert(row.key);
+            hour_keys
+                .entry(shares.of(row.key.requester))
+                .or_default()
+                .insert(row.key);
         }
         for stored in blocks {
             let mut sums = CarbonReport::default();
-            sums.add_block(self, &stored.block, &stored.outcomes).map_err(bad_state)?;
+            sums.add_block(self, &stored.block, &stored.outcomes)
+                .map_err(bad_state)?;
             let mut is_complete = true;
             for row in sums.rows() {
                 let share = shares.of(row.key.requester);
@@ -152,7 +193,8 @@ impl LedgerStore {
         Ok(added_bytes)
     }
 
-    /// Adds the write to `batch` that deletes rows from the rollup that covers `height`. Returns their bytes.
+    /// Adds the write to `batch` that deletes rows from the rollup that covers `height`. Returns
+    /// their bytes.
     pub(super) fn delete_carbon_rows(
         &self,
         batch: &mut WriteBatch,
@@ -160,8 +202,18 @@ impl LedgerStore {
         is_deleted: impl Fn(&UseKey) -> bool,
     ) -> Result<u64, StoreError> {
         let from = rollup_key(height.next());
-        let found = self.kv.scan_prefix(Table::Blocks, &[ROLLUP_PREFIX], &from, ScanLimit::entries(1))?.pop();
-        let Some((key, bytes)) = found else { return Ok(0) };
+        let found = self
+            .kv
+            .scan_prefix(
+                Table::Blocks,
+                &[ROLLUP_PREFIX],
+                &from,
+                ScanLimit::entries(1),
+            )?
+            .pop();
+        let Some((key, bytes)) = found else {
+            return Ok(0);
+        };
         let rollup = decode_rollup(&bytes)?;
         let deleted = rollup.sums.rows().filter(|row| is_deleted(&row.key));
         let freed_bytes: u64 = deleted.map(|row| row_bytes(&row)).sum();
@@ -173,18 +225,30 @@ impl LedgerStore {
             batch.delete(Table::Blocks, key);
         } else {
             // The rollup does not record which of its blocks had these rows.
-            batch.put(Table::Blocks, key, encode(&CarbonRange { counted_blocks: 0, sums, ..rollup }));
+            batch.put(
+                Table::Blocks,
+                key,
+                encode(&CarbonRange {
+                    counted_blocks: 0,
+                    sums,
+                    ..rollup
+                }),
+            );
         }
         Ok(freed_bytes)
     }
 }
 
-/// Returns the key under which a row is kept, given the keys of its share in that hour, or `None` if there is no room.
+/// Returns the key under which a row is kept, given the keys of its share in that hour, or `None`
+/// if there is no room.
 fn fitting_key(keys: &BTreeSet<UseKey>, key: UseKey) -> Option<UseKey> {
     if keys.len() < HOUR_ROWS_WITH_AGENT || keys.contains(&key) {
         return Some(key);
     }
-    let without_agent = UseKey { agent: AgentId(0), ..key };
+    let without_agent = UseKey {
+        agent: AgentId(0),
+        ..key
+    };
     (keys.len() < HOUR_ROWS_MAX || keys.contains(&without_agent)).then_some(without_agent)
 }
 
@@ -203,9 +267,12 @@ fn rollup_key(next: Height) -> Vec<u8> {
 }
 
 fn decode_rollup(bytes: &[u8]) -> Result<CarbonRange, StoreError> {
-    decode(bytes, bytes.len()).map_err(|error| corrupt("the carbon totals of pruned blocks", &error))
+    decode(bytes, bytes.len())
+        .map_err(|error| corrupt("the carbon totals of pruned blocks", &error))
 }
 
 pub(super) fn bad_state(error: StateError) -> StoreError {
-    StoreError::Corrupt { reason: error.to_string() }
+    StoreError::Corrupt {
+        reason: error.to_string(),
+    }
 }

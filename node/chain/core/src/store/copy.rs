@@ -1,4 +1,5 @@
-//! Copies the ledger's rows to another database, as a sequence of pages. Raft state is never copied.
+//! Copies the ledger's rows to another database, as a sequence of pages. Raft state is never
+//! copied.
 
 use mesh30k_consensus::storage::{FrozenScan, KeyValue, ScanLimit, StoreError, Table, WriteBatch};
 use mesh30k_ledger::codec::{decode, encode};
@@ -7,18 +8,33 @@ use mesh30k_ledger::types::Height;
 use super::{LedgerStore, POSITION_KEY, STATE_PAGE, block_key, corrupt};
 
 impl LedgerStore {
-    /// Emits the encoded height of the last final block, and then pages with that block and the state after it.
-    /// Blocks may be committed meanwhile.
-    pub fn copy_state<E: From<StoreError>>(&self, emit: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+    /// Emits the encoded height of the last final block, and then pages with that block and the
+    /// state after it. Blocks may be committed meanwhile.
+    pub fn copy_state<E: From<StoreError>>(
+        &self,
+        emit: &mut dyn FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
         let mut commit_lock = Some(self.reading());
         let height = self.final_tip()?.map_or(Height(0), |tip| tip.height);
-        let block = self.kv.get(Table::Blocks, &block_key(height))?.map(|block| (block_key(height), block));
-        let mut misc = self.kv.scan(Table::Misc, &[], None, ScanLimit { entries: usize::MAX, bytes: usize::MAX })?;
+        let block = self
+            .kv
+            .get(Table::Blocks, &block_key(height))?
+            .map(|block| (block_key(height), block));
+        let mut misc = self.kv.scan(
+            Table::Misc,
+            &[],
+            None,
+            ScanLimit {
+                entries: usize::MAX,
+                bytes: usize::MAX,
+            },
+        )?;
         misc.retain(|(key, _)| key.as_slice() != POSITION_KEY);
         let mut copied = Err(E::from(StoreError::Closed));
         self.kv.frozen(Table::State, &mut |scan| {
             drop(commit_lock.take());
-            copied = emit(&encode(&height)).and_then(|()| copy_table(Table::State, scan, &mut *emit));
+            copied =
+                emit(&encode(&height)).and_then(|()| copy_table(Table::State, scan, &mut *emit));
         });
         copied?;
         for rows in misc.chunks(STATE_PAGE) {
@@ -27,12 +43,21 @@ impl LedgerStore {
         emit(&page(Table::Blocks, block.as_slice()))
     }
 
-    /// Emits pages with all stored blocks and their indexes. No block may be committed after [`Self::copy_state`].
-    pub fn copy_history<E: From<StoreError>>(&self, emit: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        copy_table(Table::Blocks, &|from, limit| self.kv.scan(Table::Blocks, from, None, limit), emit)
+    /// Emits pages with all stored blocks and their indexes. No block may be committed after
+    /// [`Self::copy_state`].
+    pub fn copy_history<E: From<StoreError>>(
+        &self,
+        emit: &mut dyn FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        copy_table(
+            Table::Blocks,
+            &|from, limit| self.kv.scan(Table::Blocks, from, None, limit),
+            emit,
+        )
     }
 
-    /// Writes a copied page. It bypasses the cache, so the state must not have been read from this store yet.
+    /// Writes a copied page. It bypasses the cache, so the state must not have been read from this
+    /// store yet.
     ///
     /// # Errors
     /// Fails on a storage error or an invalid page.
@@ -40,7 +65,9 @@ impl LedgerStore {
         let (name, rows): (String, Vec<KeyValue>) =
             decode(page, page.len()).map_err(|error| corrupt("a copied page", &error))?;
         let table = Table::ALL.into_iter().find(|table| table.name() == name);
-        let table = table.ok_or_else(|| StoreError::Corrupt { reason: format!("a copy has the table {name:?}") })?;
+        let table = table.ok_or_else(|| StoreError::Corrupt {
+            reason: format!("a copy has the table {name:?}"),
+        })?;
         let mut batch = WriteBatch::new();
         for (key, value) in rows {
             batch.put(table, key, value);
@@ -57,7 +84,9 @@ fn copy_table<E: From<StoreError>>(
     let mut from = Vec::new();
     loop {
         let rows = scan(&from, ScanLimit::entries(STATE_PAGE))?;
-        let Some((last, _)) = rows.last() else { return Ok(()) };
+        let Some((last, _)) = rows.last() else {
+            return Ok(());
+        };
         from = [last.as_slice(), &[0]].concat();
         emit(&page(table, &rows))?;
     }

@@ -1,8 +1,9 @@
 //! The history that a node keeps beyond the retention period.
 //!
-//! Anyone can add to a node's history and carbon totals for almost nothing. Every kept byte therefore counts against the
-//! [`Share`] that caused it, and above the limit the largest share loses its oldest entries. The node keeps the
-//! receipts of its own transactions instead of their blocks, which others could pad.
+//! Anyone can add to a node's history and carbon totals for almost nothing. Every kept byte
+//! therefore counts against the [`Share`] that caused it, and above the limit the largest share
+//! loses its oldest entries. The node keeps the receipts of its own transactions instead of their
+//! blocks, which others could pad.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -24,9 +25,11 @@ use crate::share::{Share, Shares};
 
 /// The rest of a receipt's key is its height and its index in the block.
 const RECEIPT_PREFIX: u8 = b'r';
-/// The rest of the key of a [`Kept`] entry is its share, height and index, so a scan finds a share's oldest entry.
+/// The rest of the key of a [`Kept`] entry is its share, height and index, so a scan finds a
+/// share's oldest entry.
 const QUEUE_PREFIX: u8 = b'q';
-/// The key of the [`Sizes`]. It is in the table of blocks, so that a copy has it only together with the history.
+/// The key of the [`Sizes`]. It is in the table of blocks, so that a copy has it only together with
+/// the history.
 const SIZES_KEY: &[u8] = b"s";
 /// Maximum number of entries that one call deletes.
 const TRIM_STEPS: usize = 64;
@@ -61,22 +64,45 @@ impl Kept {
 }
 
 impl LedgerStore {
-    /// Returns the transaction at `index` of a final block with its outcome, also if only its receipt is left.
-    pub fn executed(&self, height: Height, index: usize) -> Result<Option<(SignedTransaction, Outcome)>, StoreError> {
+    /// Returns the transaction at `index` of a final block with its outcome, also if only its
+    /// receipt is left.
+    pub fn executed(
+        &self,
+        height: Height,
+        index: usize,
+    ) -> Result<Option<(SignedTransaction, Outcome)>, StoreError> {
         match self.block(height)? {
-            Some(stored) => Ok(stored.block.transactions.into_iter().zip(stored.outcomes).nth(index)),
-            None => Ok(self.kept_receipt(height, index)?.map(|receipt| (receipt.transaction, receipt.outcome))),
+            Some(stored) => Ok(stored
+                .block
+                .transactions
+                .into_iter()
+                .zip(stored.outcomes)
+                .nth(index)),
+            None => Ok(self
+                .kept_receipt(height, index)?
+                .map(|receipt| (receipt.transaction, receipt.outcome))),
         }
     }
 
-    /// Returns the transactions of a final block with their outcomes. Of a pruned block, only those with a kept receipt
-    /// are left.
-    pub fn executed_in(&self, height: Height) -> Result<Vec<(SignedTransaction, Outcome)>, StoreError> {
+    /// Returns the transactions of a final block with their outcomes. Of a pruned block, only those
+    /// with a kept receipt are left.
+    pub fn executed_in(
+        &self,
+        height: Height,
+    ) -> Result<Vec<(SignedTransaction, Outcome)>, StoreError> {
         if let Some(stored) = self.block(height)? {
-            return Ok(stored.block.transactions.into_iter().zip(stored.outcomes).collect());
+            return Ok(stored
+                .block
+                .transactions
+                .into_iter()
+                .zip(stored.outcomes)
+                .collect());
         }
         let prefix = prefixed(RECEIPT_PREFIX, &height.0.to_be_bytes());
-        let all = ScanLimit { entries: usize::MAX, bytes: usize::MAX };
+        let all = ScanLimit {
+            entries: usize::MAX,
+            bytes: usize::MAX,
+        };
         let mut executed = Vec::new();
         for (_, bytes) in self.kv.scan_prefix(Table::Blocks, &prefix, &prefix, all)? {
             let receipt = decode_receipt(&bytes)?;
@@ -86,40 +112,65 @@ impl LedgerStore {
     }
 
     /// Returns the receipt that is left of a pruned block. It lacks the validator-set changes.
-    pub fn kept_receipt(&self, height: Height, index: usize) -> Result<Option<Receipt>, StoreError> {
-        let Ok(index) = u32::try_from(index) else { return Ok(None) };
-        let Some(bytes) = self.kv.get(Table::Blocks, &receipt_key(height, index))? else { return Ok(None) };
+    pub fn kept_receipt(
+        &self,
+        height: Height,
+        index: usize,
+    ) -> Result<Option<Receipt>, StoreError> {
+        let Ok(index) = u32::try_from(index) else {
+            return Ok(None);
+        };
+        let Some(bytes) = self.kv.get(Table::Blocks, &receipt_key(height, index))? else {
+            return Ok(None);
+        };
         decode_receipt(&bytes).map(Some)
     }
 
-    /// Adds the writes to `batch` that keep the carbon totals of `blocks`, and the receipts of the transactions whose
-    /// indexes `own` lists for each block. The blocks are the next ones to prune, and have the same hour.
+    /// Adds the writes to `batch` that keep the carbon totals of `blocks`, and the receipts of the
+    /// transactions whose indexes `own` lists for each block. The blocks are the next ones to
+    /// prune, and have the same hour.
     pub(super) fn keep_history(
         &self,
         batch: &mut WriteBatch,
         blocks: &[StoredBlock],
         own: &[Vec<usize>],
     ) -> Result<(), StoreError> {
-        let Some(last) = blocks.last() else { return Ok(()) };
+        let Some(last) = blocks.last() else {
+            return Ok(());
+        };
         let shares = self.shares()?;
         let mut sizes = self.kept_sizes()?;
         let mut keep = |batch: &mut WriteBatch, share: Share, entries: Entries, row_bytes: u64| {
             let bytes = size_of_entries(&entries) + row_bytes;
             *sizes.entry(share).or_default() += bytes;
-            self.growth_bytes.fetch_add(bytes.cast_signed(), Ordering::Relaxed);
+            self.growth_bytes
+                .fetch_add(bytes.cast_signed(), Ordering::Relaxed);
             for (key, value) in entries {
                 batch.put(Table::Blocks, key, value);
             }
         };
-        for (stored, indexes) in blocks.iter().zip(own).filter(|(_, indexes)| !indexes.is_empty()) {
+        for (stored, indexes) in blocks
+            .iter()
+            .zip(own)
+            .filter(|(_, indexes)| !indexes.is_empty())
+        {
             for (index, receipt) in receipts(stored, indexes) {
                 let share = shares.of(receipt.transaction.tx.account);
                 let mut entries = receipt_entries(&receipt, index);
-                entries.push(Kept::Receipt { height: stored.block.header.height, index }.queue_entry(share));
+                entries.push(
+                    Kept::Receipt {
+                        height: stored.block.header.height,
+                        index,
+                    }
+                    .queue_entry(share),
+                );
                 keep(batch, share, entries, 0);
             }
         }
-        let carbon = Kept::Carbon { height: last.block.header.height, hour: hour_of(last) };
+        let carbon = Kept::Carbon {
+            height: last.block.header.height,
+            hour: hour_of(last),
+        };
         for (share, row_bytes) in self.roll_up_carbon(batch, blocks, &shares)? {
             keep(batch, share, vec![carbon.queue_entry(share)], row_bytes);
         }
@@ -127,8 +178,8 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Deletes some of the oldest entries of the largest share, if the kept history exceeds `bytes_max`. Returns
-    /// `false` if there was nothing to do.
+    /// Deletes some of the oldest entries of the largest share, if the kept history exceeds
+    /// `bytes_max`. Returns `false` if there was nothing to do.
     pub fn trim_history(&self, bytes_max: u64) -> Result<bool, StoreError> {
         let mut sizes = self.kept_sizes()?;
         if share_to_trim(&sizes, bytes_max).is_none() {
@@ -136,26 +187,42 @@ impl LedgerStore {
         }
         let shares = self.shares()?;
         for _ in 0..TRIM_STEPS {
-            let Some((share, bytes)) = share_to_trim(&sizes, bytes_max) else { break };
+            let Some((share, bytes)) = share_to_trim(&sizes, bytes_max) else {
+                break;
+            };
             let mut batch = WriteBatch::new();
             // A size without entries is dropped, so that trimming always ends.
-            let freed_bytes = self.delete_oldest(&mut batch, share, &shares)?.unwrap_or(bytes);
+            let freed_bytes = self
+                .delete_oldest(&mut batch, share, &shares)?
+                .unwrap_or(bytes);
             sizes.insert(share, bytes.saturating_sub(freed_bytes));
             sizes.retain(|_, left| *left > 0);
             batch.put(Table::Blocks, SIZES_KEY.to_vec(), encode(&sizes));
             let _writing = self.commit.write();
             self.kv.write(&batch)?;
-            self.growth_bytes.fetch_sub(freed_bytes.cast_signed(), Ordering::Relaxed);
+            self.growth_bytes
+                .fetch_sub(freed_bytes.cast_signed(), Ordering::Relaxed);
         }
         Ok(true)
     }
 
-    /// Adds the deletion of a share's oldest entry to `batch`. Returns its size, or `None` if the share has no entry.
-    fn delete_oldest(&self, batch: &mut WriteBatch, share: Share, shares: &Shares) -> Result<Option<u64>, StoreError> {
+    /// Adds the deletion of a share's oldest entry to `batch`. Returns its size, or `None` if the
+    /// share has no entry.
+    fn delete_oldest(
+        &self,
+        batch: &mut WriteBatch,
+        share: Share,
+        shares: &Shares,
+    ) -> Result<Option<u64>, StoreError> {
         let prefix = queue_prefix(share);
-        let mut entries = self.kv.scan_prefix(Table::Blocks, &prefix, &prefix, ScanLimit::entries(1))?;
-        let Some((_, bytes)) = entries.first() else { return Ok(None) };
-        let oldest: Kept = decode(bytes, bytes.len()).map_err(|error| corrupt("an entry of the history", &error))?;
+        let mut entries =
+            self.kv
+                .scan_prefix(Table::Blocks, &prefix, &prefix, ScanLimit::entries(1))?;
+        let Some((_, bytes)) = entries.first() else {
+            return Ok(None);
+        };
+        let oldest: Kept = decode(bytes, bytes.len())
+            .map_err(|error| corrupt("an entry of the history", &error))?;
         let mut row_bytes = 0;
         match oldest {
             Kept::Receipt { height, index } => {
@@ -164,8 +231,9 @@ impl LedgerStore {
                 }
             }
             Kept::Carbon { height, hour } => {
-                row_bytes = self
-                    .delete_carbon_rows(batch, height, |key| key.hour == hour && shares.of(key.requester) == share)?;
+                row_bytes = self.delete_carbon_rows(batch, height, |key| {
+                    key.hour == hour && shares.of(key.requester) == share
+                })?;
             }
         }
         let freed_bytes = size_of_entries(&entries) + row_bytes;
@@ -181,7 +249,9 @@ impl LedgerStore {
     }
 
     fn kept_sizes(&self) -> Result<Sizes, StoreError> {
-        let Some(bytes) = self.kv.get(Table::Blocks, SIZES_KEY)? else { return Ok(Sizes::new()) };
+        let Some(bytes) = self.kv.get(Table::Blocks, SIZES_KEY)? else {
+            return Ok(Sizes::new());
+        };
         decode(&bytes, bytes.len()).map_err(|error| corrupt("the size of the kept history", &error))
     }
 }
@@ -192,12 +262,19 @@ fn share_to_trim(sizes: &Sizes, bytes_max: u64) -> Option<(Share, u64)> {
     (sizes.values().sum::<u64>() > bytes_max).then_some((*share, *bytes))
 }
 
-/// Builds the receipts of several transactions. Unlike [`Receipt::build`], it hashes the block's contents only once.
+/// Builds the receipts of several transactions. Unlike [`Receipt::build`], it hashes the block's
+/// contents only once.
 fn receipts(stored: &StoredBlock, indexes: &[usize]) -> Vec<(u32, Receipt)> {
     let transactions = &stored.block.transactions;
     let transaction_leaves: Vec<Hash> = transactions.iter().map(SignedTransaction::leaf).collect();
-    let outcomes = stored.outcomes.iter().zip(transactions).map(|(outcome, signed)| outcome.leaf(&signed.id()));
-    let outcome_leaves: Vec<Hash> = outcomes.chain(stored.due.iter().map(DueEvent::leaf)).collect();
+    let outcomes = stored
+        .outcomes
+        .iter()
+        .zip(transactions)
+        .map(|(outcome, signed)| outcome.leaf(&signed.id()));
+    let outcome_leaves: Vec<Hash> = outcomes
+        .chain(stored.due.iter().map(DueEvent::leaf))
+        .collect();
     let transaction_tree = ListTree::new(&transaction_leaves);
     let outcome_tree = ListTree::new(&outcome_leaves);
     let build = |index: usize| {
@@ -221,7 +298,8 @@ fn receipts(stored: &StoredBlock, indexes: &[usize]) -> Vec<(u32, Receipt)> {
 /// Returns a receipt's entry, and the same index entries that its block had for it.
 fn receipt_entries(receipt: &Receipt, index: u32) -> Entries {
     let height = receipt.finality.header.height;
-    let mut entries: Entries = index_entries(&receipt.transaction, &receipt.id(), height, index).collect();
+    let mut entries: Entries =
+        index_entries(&receipt.transaction, &receipt.id(), height, index).collect();
     entries.push((receipt_key(height, index), encode(receipt)));
     entries
 }
@@ -231,11 +309,18 @@ fn decode_receipt(bytes: &[u8]) -> Result<Receipt, StoreError> {
 }
 
 fn size_of_entries(entries: &[(Vec<u8>, Vec<u8>)]) -> u64 {
-    entries.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
+    entries
+        .iter()
+        .map(|(key, value)| (key.len() + value.len()) as u64)
+        .sum()
 }
 
 fn place_key(height: Height, index: u32) -> Vec<u8> {
-    [height.0.to_be_bytes().as_slice(), index.to_be_bytes().as_slice()].concat()
+    [
+        height.0.to_be_bytes().as_slice(),
+        index.to_be_bytes().as_slice(),
+    ]
+    .concat()
 }
 
 fn receipt_key(height: Height, index: u32) -> Vec<u8> {

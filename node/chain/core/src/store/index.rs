@@ -14,9 +14,14 @@ pub(super) fn index_entries(
     height: Height,
     index: u32,
 ) -> impl Iterator<Item = Entry> {
-    let by_id = (prefixed(TRANSACTION_PREFIX, id.as_bytes()), encode(&(height.0, index)));
+    let by_id = (
+        prefixed(TRANSACTION_PREFIX, id.as_bytes()),
+        encode(&(height.0, index)),
+    );
     let accounts = touched(signed).into_iter();
-    accounts.map(move |account| (history_key(&account, height, index), Vec::new())).chain([by_id])
+    accounts
+        .map(move |account| (history_key(&account, height, index), Vec::new()))
+        .chain([by_id])
 }
 
 /// Returns the accounts whose history includes this transaction.
@@ -28,8 +33,8 @@ pub(super) fn touched(signed: &SignedTransaction) -> Vec<AccountId> {
     accounts
 }
 
-/// Returns the key of an entry in an account's history. The bits of the height and index are inverted, so that a
-/// forward scan returns the newest entry first.
+/// Returns the key of an entry in an account's history. The bits of the height and index are
+/// inverted, so that a forward scan returns the newest entry first.
 fn history_key(account: &AccountId, height: Height, index: u32) -> Vec<u8> {
     let mut key = prefixed(ACCOUNT_PREFIX, &account.0);
     key.extend_from_slice(&(!height.0).to_be_bytes());

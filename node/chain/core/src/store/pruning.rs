@@ -1,9 +1,10 @@
 //! Pruning: deletes the oldest blocks and their index entries, by age and by size.
 //!
-//! The state, the last block and the validator-set changes are never pruned, so the node can still serve snapshots and
-//! prove the blocks that it keeps.
+//! The state, the last block and the validator-set changes are never pruned, so the node can still
+//! serve snapshots and prove the blocks that it keeps.
 //!
-//! The node keeps carbon totals, and the receipts of its own and its clients' transactions: see [`super::history`].
+//! The node keeps carbon totals, and the receipts of its own and its clients' transactions: see
+//! [`super::history`].
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -17,7 +18,9 @@ use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs, TxId};
 
 use super::carbon::{bad_state, hour_of};
 use super::index::touched;
-use super::{BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, put_block};
+use super::{
+    BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, put_block,
+};
 use crate::share::Shares;
 
 /// The height at which pruning continues.
@@ -26,28 +29,46 @@ const PRUNED_BELOW_KEY: &[u8] = b"ledger/pruned-below";
 const SKIPPED_UNTIL_KEY: &[u8] = b"ledger/skipped-until";
 /// Key prefix of the accounts whose history is kept. The rest of the key is the account.
 const KEPT_ACCOUNT_PREFIX: &[u8] = b"ledger/kept-account/";
-/// Maximum number and size of the blocks in one batch, so that pruning does not delay a commit for long.
-const BATCH: ScanLimit = ScanLimit { entries: 64, bytes: 1 << 20 };
+/// Maximum number and size of the blocks in one batch, so that pruning does not delay a commit for
+/// long.
+const BATCH: ScanLimit = ScanLimit {
+    entries: 64,
+    bytes: 1 << 20,
+};
 /// Maximum number and size of the entries in one scan that measures the stored blocks.
-const MEASURED_PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
+const MEASURED_PAGE: ScanLimit = ScanLimit {
+    entries: 4_096,
+    bytes: 1 << 20,
+};
 
 impl LedgerStore {
-    /// Sets the age at which [`Self::prune`] deletes a block, in ms of block time. `None`, the default, keeps all.
+    /// Sets the age at which [`Self::prune`] deletes a block, in ms of block time. `None`, the
+    /// default, keeps all.
     #[must_use]
     pub fn with_retention(self, retention_ms: Option<u64>) -> Self {
-        Self { retention_ms, ..self }
+        Self {
+            retention_ms,
+            ..self
+        }
     }
 
     /// Makes [`Self::prune`] keep this many of the latest blocks, whatever their age and size.
     #[must_use]
     pub fn with_retained_blocks(self, retained_blocks_min: u64) -> Self {
-        Self { retained_blocks_min, ..self }
+        Self {
+            retained_blocks_min,
+            ..self
+        }
     }
 
-    /// Makes [`Self::prune`] also delete younger blocks, while the blocks and their indexes exceed this size.
+    /// Makes [`Self::prune`] also delete younger blocks, while the blocks and their indexes exceed
+    /// this size.
     #[must_use]
     pub fn with_retained_bytes(self, retained_bytes_max: u64) -> Self {
-        Self { retained_bytes_max, ..self }
+        Self {
+            retained_bytes_max,
+            ..self
+        }
     }
 
     /// Returns the value set by [`Self::with_retention`].
@@ -63,7 +84,11 @@ impl LedgerStore {
                 batch.put(Table::Misc, kept_account_key(account), Vec::new());
             }
         }
-        if batch.is_empty() { Ok(()) } else { self.kv.write(&batch) }
+        if batch.is_empty() {
+            Ok(())
+        } else {
+            self.kv.write(&batch)
+        }
     }
 
     /// Records that a snapshot skips blocks, none of which is later than `until`.
@@ -71,10 +96,16 @@ impl LedgerStore {
         self.put_misc(SKIPPED_UNTIL_KEY, encode(&until))
     }
 
-    /// Returns whether a final block with a time of `since` or later may have been pruned or skipped.
+    /// Returns whether a final block with a time of `since` or later may have been pruned or
+    /// skipped.
     pub fn may_lack_blocks_since(&self, since: TimeMs) -> Result<bool, StoreError> {
-        let skipped = self.kv.get(Table::Misc, SKIPPED_UNTIL_KEY)?.map(|bytes| decode::<TimeMs>(&bytes, 64));
-        let skipped = skipped.transpose().map_err(|error| corrupt("the time of the last snapshot", &error))?;
+        let skipped = self
+            .kv
+            .get(Table::Misc, SKIPPED_UNTIL_KEY)?
+            .map(|bytes| decode::<TimeMs>(&bytes, 64));
+        let skipped = skipped
+            .transpose()
+            .map_err(|error| corrupt("the time of the last snapshot", &error))?;
         let first = self.pruned_below()?.max(Height(1));
         let lacks_early = match self.block(first)? {
             Some(stored) => first > Height(1) && since <= stored.block.header.time,
@@ -90,23 +121,34 @@ impl LedgerStore {
         self.kv.write(&batch)
     }
 
-    /// Returns the height below which blocks may have been pruned. It is 0 if pruning has not started.
+    /// Returns the height below which blocks may have been pruned. It is 0 if pruning has not
+    /// started.
     pub fn pruned_below(&self) -> Result<Height, StoreError> {
-        let Some(bytes) = self.kv.get(Table::Misc, PRUNED_BELOW_KEY)? else { return Ok(Height(0)) };
+        let Some(bytes) = self.kv.get(Table::Misc, PRUNED_BELOW_KEY)? else {
+            return Ok(Height(0));
+        };
         decode(&bytes, 64).map_err(|error| corrupt("the pruning height", &error))
     }
 
-    /// Atomically prunes one batch of blocks that are older than the retention, measured from the last final block,
-    /// or that exceed the size limit. The receipts for the work of node `own` are kept. Returns `false` if there was nothing left to do.
+    /// Atomically prunes one batch of blocks that are older than the retention, measured from the
+    /// last final block, or that exceed the size limit. The receipts for the work of node `own` are
+    /// kept. Returns `false` if there was nothing left to do.
     pub fn prune(&self, own: Option<NodeId>) -> Result<bool, StoreError> {
-        let Some((retention_ms, tip)) = self.retention_ms.zip(self.final_tip()?) else { return Ok(false) };
-        let mut surplus_bytes = self.stored_block_bytes()?.saturating_sub(self.retained_bytes_max);
+        let Some((retention_ms, tip)) = self.retention_ms.zip(self.final_tip()?) else {
+            return Ok(false);
+        };
+        let mut surplus_bytes = self
+            .stored_block_bytes()?
+            .saturating_sub(self.retained_bytes_max);
         let mut entries = WriteBatch::new();
         let from = block_key(self.pruned_below()?);
         let mut expired: Vec<StoredBlock> = Vec::new();
-        for (_, bytes) in self.kv.scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &from, BATCH)? {
-            let stored: StoredBlock =
-                decode(&bytes, STORED_BLOCK_BYTES_MAX).map_err(|error| corrupt("a block", &error))?;
+        for (_, bytes) in self
+            .kv
+            .scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &from, BATCH)?
+        {
+            let stored: StoredBlock = decode(&bytes, STORED_BLOCK_BYTES_MAX)
+                .map_err(|error| corrupt("a block", &error))?;
             let depth = tip.height.0.saturating_sub(stored.block.header.height.0);
             // A block that a wrong clock has postdated must not keep all later ones.
             let is_old = tip.time.0.abs_diff(stored.block.header.time.0) > retention_ms;
@@ -114,15 +156,21 @@ impl LedgerStore {
                 break;
             }
             // A carbon rollup can end only between two hours.
-            if expired.first().is_some_and(|first| hour_of(first) != hour_of(&stored)) {
+            if expired
+                .first()
+                .is_some_and(|first| hour_of(first) != hour_of(&stored))
+            {
                 break;
             }
             let listed = entries.writes().len();
             list_entries(&mut entries, &stored);
-            surplus_bytes = surplus_bytes.saturating_sub(block_bytes(&entries.writes()[listed..]).cast_unsigned());
+            surplus_bytes = surplus_bytes
+                .saturating_sub(block_bytes(&entries.writes()[listed..]).cast_unsigned());
             expired.push(stored);
         }
-        let Some(next) = expired.last().map(|last| last.block.header.height.next()) else { return Ok(false) };
+        let Some(next) = expired.last().map(|last| last.block.header.height.next()) else {
+            return Ok(false);
+        };
         let mut own_transactions = Vec::new();
         for stored in &expired {
             own_transactions.push(self.own_transactions(stored, own)?);
@@ -137,29 +185,34 @@ impl LedgerStore {
         // A carbon report must see either a block or its rollup.
         let _writing = self.commit.write();
         self.kv.write(&batch)?;
-        self.growth_bytes.fetch_sub(block_bytes(entries.writes()), Ordering::Relaxed);
+        self.growth_bytes
+            .fetch_sub(block_bytes(entries.writes()), Ordering::Relaxed);
         Ok(true)
     }
 
-    /// Returns by how many bytes the stored blocks and their indexes have grown since the store was opened, before
-    /// compression.
+    /// Returns by how many bytes the stored blocks and their indexes have grown since the store was
+    /// opened, before compression.
     pub fn growth_bytes(&self) -> i64 {
         self.growth_bytes.load(Ordering::Relaxed)
     }
 
     /// Adds the blocks in `batch` to [`Self::growth_bytes`].
     pub(super) fn count_growth(&self, batch: &WriteBatch) {
-        self.growth_bytes.fetch_add(block_bytes(batch.writes()), Ordering::Relaxed);
+        self.growth_bytes
+            .fetch_add(block_bytes(batch.writes()), Ordering::Relaxed);
     }
 
-    /// Returns the size of the stored blocks and their indexes before compression, without the kept history. The first
-    /// call reads them all, and may miss the blocks that are committed meanwhile.
+    /// Returns the size of the stored blocks and their indexes before compression, without the kept
+    /// history. The first call reads them all, and may miss the blocks that are committed
+    /// meanwhile.
     fn stored_block_bytes(&self) -> Result<u64, StoreError> {
         let opening_bytes = match self.opening_bytes.get() {
             Some(bytes) => *bytes,
             None => {
                 let measured_bytes = self.measure_blocks()?;
-                *self.opening_bytes.get_or_init(|| measured_bytes - self.growth_bytes())
+                *self
+                    .opening_bytes
+                    .get_or_init(|| measured_bytes - self.growth_bytes())
             }
         };
         let table_bytes = u64::try_from(opening_bytes + self.growth_bytes()).unwrap_or(0);
@@ -171,29 +224,53 @@ impl LedgerStore {
         let mut from = Vec::new();
         loop {
             let page = self.kv.scan(Table::Blocks, &from, None, MEASURED_PAGE)?;
-            let Some((last, _)) = page.last() else { return Ok(i64::try_from(bytes).unwrap_or(i64::MAX)) };
+            let Some((last, _)) = page.last() else {
+                return Ok(i64::try_from(bytes).unwrap_or(i64::MAX));
+            };
             from = [last.as_slice(), &[0]].concat();
-            bytes += page.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+            bytes += page
+                .iter()
+                .map(|(key, value)| key.len() + value.len())
+                .sum::<usize>();
         }
     }
 
     /// Returns the shares against which the kept history counts.
     pub(super) fn shares(&self) -> Result<Shares, StoreError> {
-        if query::network_kind(self).map_err(bad_state)?.is_membership_closed() {
+        if query::network_kind(self)
+            .map_err(bad_state)?
+            .is_membership_closed()
+        {
             return Shares::read(self).map_err(bad_state);
         }
-        let all = ScanLimit { entries: usize::MAX, bytes: usize::MAX };
-        let kept = self.kv.scan_prefix(Table::Misc, KEPT_ACCOUNT_PREFIX, KEPT_ACCOUNT_PREFIX, all)?;
-        let clients = kept.iter().filter_map(|(key, _)| key.last_chunk().copied().map(AccountId)).collect();
+        let all = ScanLimit {
+            entries: usize::MAX,
+            bytes: usize::MAX,
+        };
+        let kept =
+            self.kv
+                .scan_prefix(Table::Misc, KEPT_ACCOUNT_PREFIX, KEPT_ACCOUNT_PREFIX, all)?;
+        let clients = kept
+            .iter()
+            .filter_map(|(key, _)| key.last_chunk().copied().map(AccountId))
+            .collect();
         Ok(Shares::Public { clients })
     }
 
     fn keeps_history_of(&self, account: &AccountId) -> Result<bool, StoreError> {
-        Ok(self.kv.get(Table::Misc, &kept_account_key(account))?.is_some())
+        Ok(self
+            .kv
+            .get(Table::Misc, &kept_account_key(account))?
+            .is_some())
     }
 
-    /// Returns the indexes of a block's transactions that belong to the history of this node or its clients.
-    fn own_transactions(&self, stored: &StoredBlock, own: Option<NodeId>) -> Result<Vec<usize>, StoreError> {
+    /// Returns the indexes of a block's transactions that belong to the history of this node or its
+    /// clients.
+    fn own_transactions(
+        &self,
+        stored: &StoredBlock,
+        own: Option<NodeId>,
+    ) -> Result<Vec<usize>, StoreError> {
         let mut indexes = Vec::new();
         for (index, signed) in stored.block.transactions.iter().enumerate() {
             if self.is_own_history(signed, own)? {
@@ -203,11 +280,18 @@ impl LedgerStore {
         Ok(indexes)
     }
 
-    fn is_own_history(&self, signed: &SignedTransaction, own: Option<NodeId>) -> Result<bool, StoreError> {
+    fn is_own_history(
+        &self,
+        signed: &SignedTransaction,
+        own: Option<NodeId>,
+    ) -> Result<bool, StoreError> {
         match &signed.tx.op {
-            // A busy member records free work every second, and the carbon totals already include it.
+            // A busy member records free work every second, and the carbon totals already include
+            // it.
             Operation::RecordFreeWork(_) => return Ok(false),
-            Operation::EscrowRelease(release) if Some(release.receipt.report.host) == own => return Ok(true),
+            Operation::EscrowRelease(release) if Some(release.receipt.report.host) == own => {
+                return Ok(true);
+            }
             _ => {}
         }
         for account in touched(signed) {
@@ -219,9 +303,15 @@ impl LedgerStore {
     }
 }
 
-/// Adds a block's entries to `list`. It uses the function that wrote them, so that no index can be forgotten.
+/// Adds a block's entries to `list`. It uses the function that wrote them, so that no index can be
+/// forgotten.
 fn list_entries(list: &mut WriteBatch, stored: &StoredBlock) {
-    let ids: Vec<TxId> = stored.block.transactions.iter().map(SignedTransaction::id).collect();
+    let ids: Vec<TxId> = stored
+        .block
+        .transactions
+        .iter()
+        .map(SignedTransaction::id)
+        .collect();
     put_block(list, stored, &ids);
 }
 
@@ -232,12 +322,18 @@ fn kept_account_key(account: &AccountId) -> Vec<u8> {
 /// Returns the keys and values that `writes` put into the table of blocks.
 fn block_entries(writes: &[Write]) -> impl Iterator<Item = (&[u8], &[u8])> {
     writes.iter().filter_map(|write| match write {
-        Write::Put { table: Table::Blocks, key, value } => Some((key.as_slice(), value.as_slice())),
+        Write::Put {
+            table: Table::Blocks,
+            key,
+            value,
+        } => Some((key.as_slice(), value.as_slice())),
         _ => None,
     })
 }
 
 fn block_bytes(writes: &[Write]) -> i64 {
-    let bytes: usize = block_entries(writes).map(|(key, value)| key.len() + value.len()).sum();
+    let bytes: usize = block_entries(writes)
+        .map(|(key, value)| key.len() + value.len())
+        .sum();
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }

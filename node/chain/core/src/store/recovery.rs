@@ -27,14 +27,20 @@ impl LedgerStore {
         self.put_misc(SNAPSHOT_PROOF_KEY, encode(&(certificate, commitment)))
     }
 
-    /// Returns the proof of the state after block `height`, from that block or from a snapshot of it.
-    pub fn certified_state(&self, height: Height) -> Result<Option<(Certificate, Commitment)>, StoreError> {
+    /// Returns the proof of the state after block `height`, from that block or from a snapshot of
+    /// it.
+    pub fn certified_state(
+        &self,
+        height: Height,
+    ) -> Result<Option<(Certificate, Commitment)>, StoreError> {
         if let Some(stored) = self.block(height)? {
             return Ok(Some((stored.certificate, stored.commitment)));
         }
-        let Some(bytes) = self.kv.get(Table::Misc, SNAPSHOT_PROOF_KEY)? else { return Ok(None) };
-        let (certificate, commitment): (Certificate, Commitment) =
-            decode(&bytes, bytes.len()).map_err(|error| corrupt("the proof of the last snapshot", &error))?;
+        let Some(bytes) = self.kv.get(Table::Misc, SNAPSHOT_PROOF_KEY)? else {
+            return Ok(None);
+        };
+        let (certificate, commitment): (Certificate, Commitment) = decode(&bytes, bytes.len())
+            .map_err(|error| corrupt("the proof of the last snapshot", &error))?;
         Ok((certificate.height == height).then_some((certificate, commitment)))
     }
 
@@ -43,8 +49,8 @@ impl LedgerStore {
         RaftLog::open(Arc::clone(&self.kv), group, Durability::Synced)
     }
 
-    /// Writes the retained blocks, the recovery and its state changes in one batch, so that a crash leaves either all
-    /// of them or none.
+    /// Writes the retained blocks, the recovery and its state changes in one batch, so that a crash
+    /// leaves either all of them or none.
     pub(crate) fn write_recovery(
         &self,
         retained: &[FinalBlock<'_>],
@@ -56,7 +62,10 @@ impl LedgerStore {
         for block in retained {
             all.extend(block.changes.clone());
             put_block(&mut batch, block.stored, block.transactions);
-            put_tip(&mut batch, &FinalTip::of(&block.stored.block.header, &block.stored.certificate));
+            put_tip(
+                &mut batch,
+                &FinalTip::of(&block.stored.block.header, &block.stored.certificate),
+            );
         }
         all.extend(changes);
         put_changes(&mut batch, &all);

@@ -13,29 +13,54 @@ use crate::fence::Fence;
 impl LedgerStore {
     /// Returns the fence that keeps this node from signing, if there is one.
     pub fn fence(&self) -> Result<Option<Fence>, StoreError> {
-        let Some(stored) = self.kv.get(Table::Misc, FENCE_KEY)? else { return Ok(None) };
-        decode(&stored, 1).map(Some).map_err(|error| corrupt("the fence", &error))
+        let Some(stored) = self.kv.get(Table::Misc, FENCE_KEY)? else {
+            return Ok(None);
+        };
+        decode(&stored, 1)
+            .map(Some)
+            .map_err(|error| corrupt("the fence", &error))
     }
 
-    /// Sets or lifts the fence. A node starts a new sign log after a fence, so the caller deletes the old one.
+    /// Sets or lifts the fence. A node starts a new sign log after a fence, so the caller deletes
+    /// the old one.
     pub fn set_fence(&self, fence: Option<Fence>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         match fence {
-            Some(fence) => batch.put(Table::Misc, FENCE_KEY, encode(&fence)).delete(Table::Misc, SIGNED_KEY),
+            Some(fence) => batch
+                .put(Table::Misc, FENCE_KEY, encode(&fence))
+                .delete(Table::Misc, SIGNED_KEY),
             None => batch.delete(Table::Misc, FENCE_KEY),
         };
         self.kv.write(&batch)
     }
 
     /// Returns what the sign log of validator `me` must contain, given the last final block `tip`.
-    pub fn expected_sign_log(&self, me: NodeId, tip: &FinalTip) -> Result<SignLogExpectation, StoreError> {
+    pub fn expected_sign_log(
+        &self,
+        me: NodeId,
+        tip: &FinalTip,
+    ) -> Result<SignLogExpectation, StoreError> {
         if !self.has_signed()? {
-            return Ok(SignLogExpectation::Fresh { first_epoch: Epoch(0) });
+            return Ok(SignLogExpectation::Fresh {
+                first_epoch: Epoch(0),
+            });
         }
-        let round = query::tip(self).map_err(|error| StoreError::Corrupt { reason: error.to_string() })?.round;
-        // A recovery by one node ends the round, and does not log its votes for the blocks that it retains.
-        let is_logged = |last: &Certificate| last.round == round && last.signatures.iter().any(|one| one.node == me);
-        let last = self.block(tip.height)?.map(|stored| stored.certificate).filter(is_logged);
-        Ok(SignLogExpectation::Existing { at_least: last.map(|last| VoteKey::of(&last.vote_of(me))) })
+        let round = query::tip(self)
+            .map_err(|error| StoreError::Corrupt {
+                reason: error.to_string(),
+            })?
+            .round;
+        // A recovery by one node ends the round, and does not log its votes for the blocks that it
+        // retains.
+        let is_logged = |last: &Certificate| {
+            last.round == round && last.signatures.iter().any(|one| one.node == me)
+        };
+        let last = self
+            .block(tip.height)?
+            .map(|stored| stored.certificate)
+            .filter(is_logged);
+        Ok(SignLogExpectation::Existing {
+            at_least: last.map(|last| VoteKey::of(&last.vote_of(me))),
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! A peer cannot halt a lagging validator by altering the parts of a block that its certificate does not cover.
+//! A peer cannot halt a lagging validator by altering the parts of a block that its certificate
+//! does not cover.
 
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::decode;
@@ -36,12 +37,36 @@ fn validator_skips_altered_blocks_and_adopts_the_certified_one() {
     let certificate = Certificate::assemble(&[vote.sign(&key(9))]).unwrap();
 
     let op = Operation::RemoveMember(RemoveMember { node: PEER });
-    let added = Transaction::new(&context, AccountId([1; 20]), 0, TimeMs(1), Uftns::ZERO, op).sign(&[&key(1)]);
-    let rival = Block::sign(Header { term: 2, ..real.header }, Vec::new(), &context, &key(9));
-    let rival_certificate = Certificate { block: rival.id(), ..certificate.clone() };
+    let added = Transaction::new(&context, AccountId([1; 20]), 0, TimeMs(1), Uftns::ZERO, op)
+        .sign(&[&key(1)]);
+    let rival = Block::sign(
+        Header {
+            term: 2,
+            ..real.header
+        },
+        Vec::new(),
+        &context,
+        &key(9),
+    );
+    let rival_certificate = Certificate {
+        block: rival.id(),
+        ..certificate.clone()
+    };
     for altered in [
-        (Block { proposer_signature: Signature([1; 64]), ..real.clone() }, certificate.clone()),
-        (Block { transactions: vec![added], ..real }, certificate.clone()),
+        (
+            Block {
+                proposer_signature: Signature([1; 64]),
+                ..real.clone()
+            },
+            certificate.clone(),
+        ),
+        (
+            Block {
+                transactions: vec![added],
+                ..real
+            },
+            certificate.clone(),
+        ),
         // The validator has kept the real certificate for this height by now.
         (rival, rival_certificate),
     ] {

@@ -24,7 +24,9 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
-use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{
+    AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, TxId, Uftns,
+};
 use mesh30k_ledger::validator_set_change::{RestartTerms, SignedRestartTerms, ValidatorSetChange};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -46,15 +48,29 @@ pub fn genesis(chain: &str) -> Genesis {
         region: "DE".parse().unwrap(),
         is_volunteer: false,
     };
-    let owner =
-        |n| GenesisAccount { policy: KeyPolicy::single(key(n).public()), balance: Uftns::ftns(1_000), region: None };
+    let owner = |n| GenesisAccount {
+        policy: KeyPolicy::single(key(n).public()),
+        balance: Uftns::ftns(1_000),
+        region: None,
+    };
     Genesis {
         chain: ChainId::new(chain).unwrap(),
         time: TimeMs(1),
-        validators: ValidatorSet(vec![Validator { node: NodeId(1), key: key(9).public(), account: account(1) }]),
-        nodes: vec![GenesisNode { account: account(1), registration, renewable_ppm: 0 }],
+        validators: ValidatorSet(vec![Validator {
+            node: NodeId(1),
+            key: key(9).public(),
+            account: account(1),
+        }]),
+        nodes: vec![GenesisNode {
+            account: account(1),
+            registration,
+            renewable_ppm: 0,
+        }],
         accounts: (1..=3).map(owner).collect(),
-        operators: Operators { threshold: 1, keys: vec![key(9).public()] },
+        operators: Operators {
+            threshold: 1,
+            keys: vec![key(9).public()],
+        },
         parameters: Parameters::default(),
         regions: Regions::default(),
         pools: GenesisPools::default(),
@@ -67,7 +83,9 @@ pub fn genesis(chain: &str) -> Genesis {
 /// Returns a store that contains only the genesis.
 pub fn newcomer(genesis: &Genesis) -> LedgerStore {
     let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
-    store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+    store
+        .replace_state(&genesis.initial_changes().unwrap(), None)
+        .unwrap();
     store
 }
 
@@ -76,18 +94,35 @@ fn step(store: &LedgerStore, genesis: &Genesis) {
     pay(store, genesis, &key(9), (1, 2));
 }
 
-/// Finalises a block with one payment, 100 ms after the previous block. Returns the id of the payment.
-pub fn pay(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, (from, to): (u8, u8)) -> TxId {
-    let op = Operation::Transfer(Transfer { to: account(to), amount: Uftns(500), memo: String::new() });
+/// Finalises a block with one payment, 100 ms after the previous block. Returns the id of the
+/// payment.
+pub fn pay(
+    store: &LedgerStore,
+    genesis: &Genesis,
+    validator: &SecretKey,
+    (from, to): (u8, u8),
+) -> TxId {
+    let op = Operation::Transfer(Transfer {
+        to: account(to),
+        amount: Uftns(500),
+        memo: String::new(),
+    });
     finalise(store, genesis, validator, from, op)
 }
 
 /// Like `pay`, but for any operation.
-pub fn finalise(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, from: u8, op: Operation) -> TxId {
+pub fn finalise(
+    store: &LedgerStore,
+    genesis: &Genesis,
+    validator: &SecretKey,
+    from: u8,
+    op: Operation,
+) -> TxId {
     finalise_all(store, genesis, validator, vec![(from, op)])[0]
 }
 
-/// Like `finalise`, but for several operations in one block. Each comes with the key number of its sender.
+/// Like `finalise`, but for several operations in one block. Each comes with the key number of its
+/// sender.
 pub fn finalise_all(
     store: &LedgerStore,
     genesis: &Genesis,
@@ -112,7 +147,9 @@ pub fn finalise_after(
     let mut nonces = BTreeMap::new();
     let mut signed = Vec::new();
     for (from, op) in ops {
-        let nonce = nonces.entry(from).or_insert_with(|| query::next_nonce(store, &account(from)).unwrap());
+        let nonce = nonces
+            .entry(from)
+            .or_insert_with(|| query::next_nonce(store, &account(from)).unwrap());
         signed.push(sign(genesis, from, *nonce, op));
         *nonce += 1;
     }
@@ -132,7 +169,11 @@ pub fn finalise_after(
     };
     let block = Block::sign(header, signed, &context, validator);
     let done = execute(store, &block).unwrap();
-    assert!(done.outcomes.iter().all(mesh30k_ledger::outcome::Outcome::is_executed));
+    assert!(
+        done.outcomes
+            .iter()
+            .all(mesh30k_ledger::outcome::Outcome::is_executed)
+    );
     let vote = Vote {
         phase: Phase::First,
         context,
@@ -145,20 +186,48 @@ pub fn finalise_after(
         lock: None,
         validator: NodeId(1),
     };
-    let second = validators.get(NodeId(2)).map(|seat| Vote { validator: seat.node, ..vote }.sign(&key(8)));
-    let votes: Vec<_> = std::iter::once(vote.sign(validator)).chain(second).collect();
+    let second = validators.get(NodeId(2)).map(|seat| {
+        Vote {
+            validator: seat.node,
+            ..vote
+        }
+        .sign(&key(8))
+    });
+    let votes: Vec<_> = std::iter::once(vote.sign(validator))
+        .chain(second)
+        .collect();
     let certificate = Certificate::assemble(&votes).unwrap();
-    let stored =
-        StoredBlock { block, certificate, outcomes: done.outcomes, due: done.due, commitment: done.commitment };
+    let stored = StoredBlock {
+        block,
+        certificate,
+        outcomes: done.outcomes,
+        due: done.due,
+        commitment: done.commitment,
+    };
     let changes = &done.changes;
     let transactions = done.transactions.as_slice();
-    store.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
+    store
+        .commit(&FinalBlock {
+            stored: &stored,
+            changes,
+            transactions,
+            position: None,
+        })
+        .unwrap();
     done.transactions
 }
 
 pub fn sign(genesis: &Genesis, from: u8, nonce: u64, op: Operation) -> SignedTransaction {
     let valid_until = genesis.time.plus_ms(999_999);
-    Transaction::new(&genesis.context(), account(from), nonce, valid_until, Uftns::ftns(1), op).sign(&[&key(from)])
+    Transaction::new(
+        &genesis.context(),
+        account(from),
+        nonce,
+        valid_until,
+        Uftns::ftns(1),
+        op,
+    )
+    .sign(&[&key(from)])
 }
 
 fn exported(store: &LedgerStore) -> Vec<String> {
@@ -168,27 +237,41 @@ fn exported(store: &LedgerStore) -> Vec<String> {
 }
 
 fn read(store: &LedgerStore, genesis: &Genesis, lines: &[String]) -> Result<Height, ExportError> {
-    store.import_state(genesis, lines.iter().map(Ok)).map(|tip| tip.height)
+    store
+        .import_state(genesis, lines.iter().map(Ok))
+        .map(|tip| tip.height)
 }
 
 #[test]
 fn imported_state_continues_like_original() {
     let genesis = genesis("export");
     let old = newcomer(&genesis);
-    assert!(matches!(old.export_state(drop), Err(ExportError::NothingFinal)));
+    assert!(matches!(
+        old.export_state(drop),
+        Err(ExportError::NothingFinal)
+    ));
     for _ in 0..5 {
         step(&old, &genesis);
     }
     let lines = exported(&old);
     let new = newcomer(&genesis);
     assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(5));
-    assert!(matches!(new.export_state(drop), Err(ExportError::NoProof(Height(5)))));
-    assert_eq!((new.final_tip().unwrap(), records(&new)), (old.final_tip().unwrap(), records(&old)));
+    assert!(matches!(
+        new.export_state(drop),
+        Err(ExportError::NoProof(Height(5)))
+    ));
+    assert_eq!(
+        (new.final_tip().unwrap(), records(&new)),
+        (old.final_tip().unwrap(), records(&old))
+    );
     for store in [&old, &new] {
         step(store, &genesis);
     }
     assert_eq!(query::tip(&new).unwrap(), query::tip(&old).unwrap());
-    assert!(matches!(read(&new, &genesis, &lines), Err(ExportError::NotNew(Height(6)))));
+    assert!(matches!(
+        read(&new, &genesis, &lines),
+        Err(ExportError::NotNew(Height(6)))
+    ));
 }
 
 /// Reading a snapshot does not block commits, and commits do not change the snapshot.
@@ -197,7 +280,10 @@ fn snapshot_is_isolated_from_new_blocks() {
     let genesis = genesis("export");
     let old = newcomer(&genesis);
     let new = newcomer(&genesis);
-    old.with_snapshot(genesis.context(), |view| assert!(view.is_none(), "the genesis needs none")).unwrap();
+    old.with_snapshot(genesis.context(), |view| {
+        assert!(view.is_none(), "the genesis needs none")
+    })
+    .unwrap();
     for _ in 0..3 {
         step(&old, &genesis);
     }
@@ -208,23 +294,38 @@ fn snapshot_is_isolated_from_new_blocks() {
         for _ in 0..2 {
             step(&old, &genesis);
         }
-        let manifest = view.manifest.clone().verify(&genesis.context(), &genesis.validators, Height(0)).unwrap();
+        let manifest = view
+            .manifest
+            .clone()
+            .verify(&genesis.context(), &genesis.validators, Height(0))
+            .unwrap();
         let mut assembler = Assembler::new(manifest);
         let mut pairs = Vec::new();
         let chunks = view.manifest.chunks.len();
         for index in 0..chunks {
-            pairs.extend(assembler.on_chunk(index, &view.chunk(index).unwrap().unwrap()).unwrap());
+            pairs.extend(
+                assembler
+                    .on_chunk(index, &view.chunk(index).unwrap().unwrap())
+                    .unwrap(),
+            );
         }
         assert!(view.chunk(chunks).unwrap().is_none());
-        assert_eq!(new.install_snapshot(assembler, pairs).unwrap().height, Height(3));
+        assert_eq!(
+            new.install_snapshot(assembler, pairs).unwrap().height,
+            Height(3)
+        );
     });
     shown.unwrap();
-    assert_eq!(new.final_position().unwrap(), Some(position), "the Raft group is the same");
+    assert_eq!(
+        new.final_position().unwrap(),
+        Some(position),
+        "the Raft group is the same"
+    );
     assert_eq!(query::tip(&old).unwrap().height, Height(5));
 }
 
-/// Exports the state without an export header. The header needs the last block, which is not stored after an
-/// import.
+/// Exports the state without an export header. The header needs the last block, which is not stored
+/// after an import.
 fn records(store: &LedgerStore) -> Vec<String> {
     let mut lines = Vec::new();
     mesh30k_ledger::export::export(store, |line| lines.push(line)).unwrap();
@@ -235,20 +336,40 @@ fn records(store: &LedgerStore) -> Vec<String> {
 fn two_validators() -> Genesis {
     let mut genesis = genesis("export");
     let first = genesis.nodes[0].registration.clone();
-    let registration =
-        NodeRegistration { transport_key: vec![2; 38], host_key: key(8).public(), store_id: Hash::of(b"2"), ..first };
-    genesis.nodes.push(GenesisNode { account: account(2), registration, renewable_ppm: 0 });
-    genesis.validators.0.push(Validator { node: NodeId(2), key: key(8).public(), account: account(2) });
+    let registration = NodeRegistration {
+        transport_key: vec![2; 38],
+        host_key: key(8).public(),
+        store_id: Hash::of(b"2"),
+        ..first
+    };
+    genesis.nodes.push(GenesisNode {
+        account: account(2),
+        registration,
+        renewable_ppm: 0,
+    });
+    genesis.validators.0.push(Validator {
+        node: NodeId(2),
+        key: key(8).public(),
+        account: account(2),
+    });
     genesis
 }
 
-/// Returns a restart command that continues after the last block of `store`, with node 1 as the only validator.
+/// Returns a restart command that continues after the last block of `store`, with node 1 as the
+/// only validator.
 fn ordered(store: &LedgerStore, genesis: &Genesis) -> ValidatorSetChange {
     let epoch = Epoch(u32::from(genesis.validators.len() > 1));
-    let last = store.block(query::tip(store).unwrap().height).unwrap().unwrap();
+    let last = store
+        .block(query::tip(store).unwrap().height)
+        .unwrap()
+        .unwrap();
     let base = last.certificate;
     let operators = Box::new(OperatorsProof::build(store, last.commitment).unwrap());
-    let seat = Validator { node: NodeId(1), key: key(9).public(), account: account(1) };
+    let seat = Validator {
+        node: NodeId(1),
+        key: key(9).public(),
+        account: account(1),
+    };
     let terms = RestartTerms {
         context: genesis.context(),
         base,
@@ -261,8 +382,15 @@ fn ordered(store: &LedgerStore, genesis: &Genesis) -> ValidatorSetChange {
         valid_until: TimeMs(0),
     };
     let signature = key(9).sign(terms.signing_hash().as_bytes());
-    let signatures = vec![KeyedSignature { key: key(9).public(), signature }];
-    ValidatorSetChange::Restart(SignedRestartTerms { terms, operators, signatures })
+    let signatures = vec![KeyedSignature {
+        key: key(9).public(),
+        signature,
+    }];
+    ValidatorSetChange::Restart(SignedRestartTerms {
+        terms,
+        operators,
+        signatures,
+    })
 }
 
 /// Returns a chain of three blocks, a restart, and two more blocks.
@@ -280,7 +408,9 @@ fn recovered(genesis: &Genesis) -> LedgerStore {
 
 fn journal(store: &LedgerStore, genesis: &Genesis) -> Result<Vec<String>, ExportError> {
     let mut entries = Vec::new();
-    store.journal(genesis.initial_changes().unwrap(), |entry| entries.push(entry))?;
+    store.journal(genesis.initial_changes().unwrap(), |entry| {
+        entries.push(entry)
+    })?;
     Ok(entries)
 }
 
@@ -290,12 +420,24 @@ fn export_and_journal_include_restart() {
     let old = recovered(&genesis);
     let lines = exported(&old);
     let new = newcomer(&genesis);
-    let without =
-        lines[0].split(",\"validator_set_changes\"").next().unwrap().to_owned() + ",\"validator_set_changes\":[]}";
-    let unled: Vec<String> = std::iter::once(without).chain(lines[1..].iter().cloned()).collect();
-    assert!(matches!(read(&new, &genesis, &unled), Err(ExportError::NotFinal(_))));
+    let without = lines[0]
+        .split(",\"validator_set_changes\"")
+        .next()
+        .unwrap()
+        .to_owned()
+        + ",\"validator_set_changes\":[]}";
+    let unled: Vec<String> = std::iter::once(without)
+        .chain(lines[1..].iter().cloned())
+        .collect();
+    assert!(matches!(
+        read(&new, &genesis, &unled),
+        Err(ExportError::NotFinal(_))
+    ));
     assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(5));
-    assert_eq!(new.validator_set_changes().unwrap(), old.validator_set_changes().unwrap());
+    assert_eq!(
+        new.validator_set_changes().unwrap(),
+        old.validator_set_changes().unwrap()
+    );
     assert_eq!(records(&new), records(&old));
     let entries = journal(&old, &genesis).unwrap();
     assert_eq!(entries.len(), 6, "the opening and five blocks");
@@ -310,7 +452,10 @@ fn export_fails_directly_after_restart() {
             step(&store, &genesis);
         }
         store.apply_set_change(&ordered(&store, &genesis)).unwrap();
-        assert!(matches!(store.export_state(drop), Err(ExportError::JustRestarted(Height(3)))));
+        assert!(matches!(
+            store.export_state(drop),
+            Err(ExportError::JustRestarted(Height(3)))
+        ));
         step(&store, &genesis);
         let new = newcomer(&genesis);
         let lines = exported(&store);
@@ -335,25 +480,50 @@ fn imported_node_can_export_after_new_blocks() {
     let new = newcomer(&genesis);
     assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(7));
     assert_eq!(records(&new), records(&late));
-    assert!(matches!(read(&newcomer(&genesis), &genesis, &lines[..1]), Err(ExportError::Truncated)));
+    assert!(matches!(
+        read(&newcomer(&genesis), &genesis, &lines[..1]),
+        Err(ExportError::Truncated)
+    ));
 }
 
-/// The state root does not cover the MMR peaks. The certificate covers them through a separate root.
+/// The state root does not cover the MMR peaks. The certificate covers them through a separate
+/// root.
 #[test]
 fn block_mmr_peaks_are_verified() {
     let genesis = genesis("export");
     let mut other = exported(&recovered(&genesis));
-    let at = other.iter().position(|line| line.starts_with("{\"key\":\"6d70\",\"bytes\"")).unwrap();
+    let at = other
+        .iter()
+        .position(|line| line.starts_with("{\"key\":\"6d70\",\"bytes\""))
+        .unwrap();
     let end = other[at].len() - 3;
-    let digit = if &other[at][end..=end] == "0" { "1" } else { "0" };
+    let digit = if &other[at][end..=end] == "0" {
+        "1"
+    } else {
+        "0"
+    };
     other[at].replace_range(end..=end, digit);
-    assert!(matches!(read(&newcomer(&genesis), &genesis, &other), Err(ExportError::NotCertified("block MMR root"))));
+    assert!(matches!(
+        read(&newcomer(&genesis), &genesis, &other),
+        Err(ExportError::NotCertified("block MMR root"))
+    ));
 }
 
 /// Returns the contents of all tables on a disk.
 pub fn whole(disk: &MemDisk) -> Vec<Vec<(Vec<u8>, Vec<u8>)>> {
     let kv = disk.open();
-    let all = |table| kv.scan(table, &[], None, ScanLimit { entries: usize::MAX, bytes: usize::MAX }).unwrap();
+    let all = |table| {
+        kv.scan(
+            table,
+            &[],
+            None,
+            ScanLimit {
+                entries: usize::MAX,
+                bytes: usize::MAX,
+            },
+        )
+        .unwrap()
+    };
     Table::ALL.map(all).to_vec()
 }
 
@@ -371,19 +541,39 @@ fn uncertified_export_is_rejected_without_changes() {
         let mut other = lines.clone();
         changed(&mut other);
         let refused = read(&new, &genesis, &other).unwrap_err();
-        assert_eq!((records(&new), new.final_tip().unwrap()), (before.clone(), None), "{refused}");
+        assert_eq!(
+            (records(&new), new.final_tip().unwrap()),
+            (before.clone(), None),
+            "{refused}"
+        );
         refused
     };
-    assert!(matches!(with(&|lines| lines[0] = "{}".to_owned()), ExportError::Head(_)));
+    assert!(matches!(
+        with(&|lines| lines[0] = "{}".to_owned()),
+        ExportError::Head(_)
+    ));
     let newer = r#"{"format":"mesh30k certified state v9","shards":2}"#;
-    assert!(matches!(with(&|lines| lines[0] = newer.to_owned()), ExportError::Format(_)));
-    assert!(matches!(with(&|lines| drop(lines.pop())), ExportError::Import(ImportError::Root { .. })));
-    assert!(matches!(with(&|lines| lines[0] = earlier[0].clone()), ExportError::NotCertified(_)));
-    let forged = |lines: &mut Vec<String>| lines[0] = lines[0].replacen("\"time\":", "\"time\":1", 1);
+    assert!(matches!(
+        with(&|lines| lines[0] = newer.to_owned()),
+        ExportError::Format(_)
+    ));
+    assert!(matches!(
+        with(&|lines| drop(lines.pop())),
+        ExportError::Import(ImportError::Root { .. })
+    ));
+    assert!(matches!(
+        with(&|lines| lines[0] = earlier[0].clone()),
+        ExportError::NotCertified(_)
+    ));
+    let forged =
+        |lines: &mut Vec<String>| lines[0] = lines[0].replacen("\"time\":", "\"time\":1", 1);
     assert!(matches!(with(&forged), ExportError::NotFinal(_)));
     let another = self::genesis("another");
     let other = newcomer(&another);
-    assert!(matches!(read(&other, &another, &lines), Err(ExportError::OtherChain { .. })));
+    assert!(matches!(
+        read(&other, &another, &lines),
+        Err(ExportError::OtherChain { .. })
+    ));
 }
 
 #[test]
@@ -393,10 +583,17 @@ fn journal_needs_and_lists_every_block() {
     for _ in 0..4 {
         step(&old, &genesis);
     }
-    assert_eq!(journal(&old, &genesis).unwrap().len(), 5, "the opening and four blocks");
+    assert_eq!(
+        journal(&old, &genesis).unwrap().len(),
+        5,
+        "the opening and four blocks"
+    );
     let new = newcomer(&genesis);
     read(&new, &genesis, &exported(&old)).unwrap();
-    assert!(matches!(journal(&new, &genesis), Err(ExportError::NoBlock(Height(1)))));
+    assert!(matches!(
+        journal(&new, &genesis),
+        Err(ExportError::NoBlock(Height(1)))
+    ));
 }
 
 /// The export of a chain that includes a restart.
@@ -411,7 +608,9 @@ fn refuse(lines: &[String]) -> Result<(), TestCaseError> {
     let genesis = &FILE.0;
     let disk = MemDisk::new(FlushMode::Immediate);
     let store = LedgerStore::new(Arc::new(disk.open()));
-    store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+    store
+        .replace_state(&genesis.initial_changes().unwrap(), None)
+        .unwrap();
     let before = whole(&disk);
     let refused = read(&store, genesis, lines);
     prop_assert!(refused.is_err(), "it was taken");
@@ -433,7 +632,8 @@ proptest! {
         refuse(&lines)?;
     }
 
-    /// Removing, duplicating, swapping or padding any line invalidates the export, as does truncating it.
+    /// Removing, duplicating, swapping or padding any line invalidates the export, as does
+    /// truncating it.
     #[test]
     fn edited_line_sequence_is_rejected(which in any::<Index>(), to in any::<Index>(), way in 0..5) {
         let mut lines = FILE.1.clone();

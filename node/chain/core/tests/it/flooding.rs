@@ -1,4 +1,5 @@
-//! A member of a private mesh that floods the ledger uses up only its own share of the state and of the history.
+//! A member of a private mesh that floods the ledger uses up only its own share of the state and of
+//! the history.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -11,8 +12,8 @@ use mesh30k_ledger::features::market::{Item, ListingTerms};
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::{
-    ClaimFaucet, CreateInvitation, EscrowCancel, EscrowOpen, Operation, Propose, Publish, RemoveMember, Transfer,
-    TransferCredits,
+    ClaimFaucet, CreateInvitation, EscrowCancel, EscrowOpen, Operation, Propose, Publish,
+    RemoveMember, Transfer, TransferCredits,
 };
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{Capabilities, Hash, Height, Purpose, TimeMs, TxId, Uftns};
@@ -44,13 +45,23 @@ impl Mesh {
         let genesis = private_genesis();
         let store = newcomer(&genesis).with_retention(Some(0));
         let mesh = Self { genesis, store };
-        for (seed, role) in [(FOR_MEMBERS, InvitedRole::Member), (FOR_TEMPORARY, InvitedRole::Temporary)] {
-            let invitation = CreateInvitation { key: key(seed).public(), expires: LATER, uses: 50, role };
+        for (seed, role) in [
+            (FOR_MEMBERS, InvitedRole::Member),
+            (FOR_TEMPORARY, InvitedRole::Temporary),
+        ] {
+            let invitation = CreateInvitation {
+                key: key(seed).public(),
+                expires: LATER,
+                uses: 50,
+                role,
+            };
             mesh.send(OPERATOR, Operation::CreateInvitation(invitation));
         }
         mesh.join(FOR_MEMBERS, FLOODER);
         mesh.join(FOR_MEMBERS, VICTIM);
-        mesh.store.keep_history_of(&BTreeSet::from([account(VICTIM)])).unwrap();
+        mesh.store
+            .keep_history_of(&BTreeSet::from([account(VICTIM)]))
+            .unwrap();
         mesh
     }
 
@@ -68,7 +79,9 @@ impl Mesh {
     }
 
     fn leave(&self, member: u8) {
-        let node = query::node_of_account(&self.store, &account(member)).unwrap().unwrap();
+        let node = query::node_of_account(&self.store, &account(member))
+            .unwrap()
+            .unwrap();
         self.send(member, Operation::RemoveMember(RemoveMember { node }));
     }
 
@@ -77,9 +90,19 @@ impl Mesh {
         self.verdict_with(SHARE_BYTES, &Mempool::default(), from, op)
     }
 
-    fn verdict_with(&self, share_bytes: u64, pool: &Mempool, from: u8, op: Operation) -> Result<(), MempoolError> {
-        let claim = Claim::of(&self.store, &sign(&self.genesis, from, 0, op).tx).unwrap().unwrap();
-        StateQuota::measure(&self.store, share_bytes).unwrap().check(&claim, pool)
+    fn verdict_with(
+        &self,
+        share_bytes: u64,
+        pool: &Mempool,
+        from: u8,
+        op: Operation,
+    ) -> Result<(), MempoolError> {
+        let claim = Claim::of(&self.store, &sign(&self.genesis, from, 0, op).tx)
+            .unwrap()
+            .unwrap();
+        StateQuota::measure(&self.store, share_bytes)
+            .unwrap()
+            .check(&claim, pool)
     }
 
     /// Prunes all blocks so far, and then trims the history to `bytes_max`.
@@ -91,23 +114,46 @@ impl Mesh {
 
     /// Returns whether the node still has a valid receipt for a pruned transaction.
     fn has_receipt(&self, id: &TxId) -> bool {
-        let Some((height, index)) = self.store.transaction(id).unwrap() else { return false };
+        let Some((height, index)) = self.store.transaction(id).unwrap() else {
+            return false;
+        };
         let receipt = self.store.kept_receipt(height, index).unwrap().unwrap();
         receipt.verify(&self.genesis).unwrap();
-        assert_eq!(self.store.executed(height, index).unwrap().unwrap().0.id(), *id);
-        assert!(self.store.executed_in(height).unwrap().iter().any(|(signed, _)| signed.id() == *id));
-        assert!(self.store.history(&account(VICTIM), 1_000).unwrap().contains(&(height, index)));
+        assert_eq!(
+            self.store.executed(height, index).unwrap().unwrap().0.id(),
+            *id
+        );
+        assert!(
+            self.store
+                .executed_in(height)
+                .unwrap()
+                .iter()
+                .any(|(signed, _)| signed.id() == *id)
+        );
+        assert!(
+            self.store
+                .history(&account(VICTIM), 1_000)
+                .unwrap()
+                .contains(&(height, index))
+        );
         true
     }
 
     fn carbon_of(&self, requester: u8) -> CarbonReport {
-        let page = self.store.carbon_page(Height(1), CarbonReport::default()).unwrap();
+        let page = self
+            .store
+            .carbon_page(Height(1), CarbonReport::default())
+            .unwrap();
         page.sums.only(|row| row.requester == account(requester))
     }
 }
 
 fn payment(to: u8) -> Operation {
-    Operation::Transfer(Transfer { to: account(to), amount: Uftns(1), memo: String::new() })
+    Operation::Transfer(Transfer {
+        to: account(to),
+        amount: Uftns(1),
+        memo: String::new(),
+    })
 }
 
 fn escrow() -> Operation {
@@ -127,8 +173,19 @@ fn escrow() -> Operation {
 
 fn listing(number: usize) -> Operation {
     let title = "agent".to_owned();
-    let terms = ListingTerms { title, about: String::new(), price: Uftns::ZERO, stock: 0, royalty_ppm: 0, node: None };
-    Operation::Publish(Publish { item: Item::Agent(format!("agent-{number}")), terms, parents: Vec::new() })
+    let terms = ListingTerms {
+        title,
+        about: String::new(),
+        price: Uftns::ZERO,
+        stock: 0,
+        royalty_ppm: 0,
+        node: None,
+    };
+    Operation::Publish(Publish {
+        item: Item::Agent(format!("agent-{number}")),
+        terms,
+        parents: Vec::new(),
+    })
 }
 
 fn proposal() -> Operation {
@@ -142,7 +199,9 @@ fn new_records(number: usize) -> [Operation; 3] {
 
 /// Returns batches of free work, each of which adds a row to the carbon totals.
 fn work(from: u8, batches: Range<u64>) -> Vec<(u8, Operation)> {
-    batches.map(|batch| (from, Operation::RecordFreeWork(free_work(batch)))).collect()
+    batches
+        .map(|batch| (from, Operation::RecordFreeWork(free_work(batch))))
+        .collect()
 }
 
 fn full_share(verdict: Result<(), MempoolError>) -> Option<Share> {
@@ -158,13 +217,24 @@ fn flooder_fills_only_its_own_share_of_the_state() {
     for kind in 0..3 {
         let mesh = Mesh::new();
         mesh.send(VICTIM, new_records(0)[kind].clone());
-        mesh.block((0..20).map(|number| (FLOODER, new_records(number)[kind].clone())).collect());
+        mesh.block(
+            (0..20)
+                .map(|number| (FLOODER, new_records(number)[kind].clone()))
+                .collect(),
+        );
         for op in new_records(20) {
-            assert_eq!(full_share(mesh.verdict(FLOODER, op.clone())), Some(Share::Member(account(FLOODER))));
+            assert_eq!(
+                full_share(mesh.verdict(FLOODER, op.clone())),
+                Some(Share::Member(account(FLOODER)))
+            );
             assert_eq!(mesh.verdict(VICTIM, op), Ok(()));
         }
         assert_eq!(mesh.verdict(VICTIM, payment(FLOODER)), Ok(()));
-        assert_eq!(mesh.verdict(FLOODER, payment(VICTIM)), Ok(()), "a transfer adds no record");
+        assert_eq!(
+            mesh.verdict(FLOODER, payment(VICTIM)),
+            Ok(()),
+            "a transfer adds no record"
+        );
     }
 }
 
@@ -173,9 +243,20 @@ fn deleted_records_free_the_share() {
     let mesh = Mesh::new();
     let escrows = mesh.block(vec![(FLOODER, escrow()); 20]);
     assert!(full_share(mesh.verdict(FLOODER, escrow())).is_some());
-    let cancel = |id: TxId| (FLOODER, Operation::EscrowCancel(EscrowCancel { escrow: id }));
+    let cancel = |id: TxId| {
+        (
+            FLOODER,
+            Operation::EscrowCancel(EscrowCancel { escrow: id }),
+        )
+    };
     mesh.block(escrows.into_iter().map(cancel).collect());
-    finalise_after(&mesh.store, &mesh.genesis, &key(9), CLOSED_ESCROW_MS, Vec::new());
+    finalise_after(
+        &mesh.store,
+        &mesh.genesis,
+        &key(9),
+        CLOSED_ESCROW_MS,
+        Vec::new(),
+    );
     assert_eq!(mesh.verdict(FLOODER, escrow()), Ok(()));
 }
 
@@ -189,16 +270,27 @@ fn leaving_neither_frees_a_share_nor_fills_another() {
     mesh.block(vec![(30, escrow()); 20]);
     mesh.leave(30);
     mesh.join(FOR_TEMPORARY, 31);
-    assert_eq!(full_share(mesh.verdict(31, escrow())), Some(Share::Temporary));
+    assert_eq!(
+        full_share(mesh.verdict(31, escrow())),
+        Some(Share::Temporary)
+    );
     assert_eq!(mesh.verdict(VICTIM, escrow()), Ok(()));
 }
 
 #[test]
 fn plain_member_cannot_create_accounts() {
     let mesh = Mesh::new();
-    let credits = Operation::TransferCredits(TransferCredits { to: account(STRANGER), amount_ug: 1 });
+    let credits = Operation::TransferCredits(TransferCredits {
+        to: account(STRANGER),
+        amount_ug: 1,
+    });
     for op in [payment(STRANGER), credits] {
-        assert_eq!(mesh.verdict(FLOODER, op), Err(MempoolError::UnknownRecipient { account: account(STRANGER) }));
+        assert_eq!(
+            mesh.verdict(FLOODER, op),
+            Err(MempoolError::UnknownRecipient {
+                account: account(STRANGER)
+            })
+        );
     }
     mesh.send(OPERATOR, Operation::ClaimFaucet(ClaimFaucet {}));
     mesh.send(OPERATOR, payment(STRANGER));
@@ -212,17 +304,35 @@ fn flooder_cannot_take_all_places_for_proposals() {
     let now = query::tip(&mesh.store).unwrap().time;
     let next_nonce = query::next_nonce(&mesh.store, &account(FLOODER)).unwrap();
     for nonce in next_nonce..next_nonce + 4 {
-        assert_eq!(mesh.verdict_with(u64::MAX, &pool, FLOODER, proposal()), Ok(()));
+        assert_eq!(
+            mesh.verdict_with(u64::MAX, &pool, FLOODER, proposal()),
+            Ok(())
+        );
         let signed = sign(&mesh.genesis, FLOODER, nonce, proposal());
-        let assessment = assess(&mesh.store, now, std::slice::from_ref(&signed)).unwrap().remove(0).unwrap();
+        let assessment = assess(&mesh.store, now, std::slice::from_ref(&signed))
+            .unwrap()
+            .remove(0)
+            .unwrap();
         pool.insert(now, signed.id(), signed, &assessment).unwrap();
     }
-    assert_eq!(mesh.verdict_with(u64::MAX, &pool, FLOODER, proposal()), Err(MempoolError::AccountFull { waiting: 4 }));
+    assert_eq!(
+        mesh.verdict_with(u64::MAX, &pool, FLOODER, proposal()),
+        Err(MempoolError::AccountFull { waiting: 4 })
+    );
 
     mesh.block(vec![(FLOODER, proposal()); 32]);
-    let refusal = MempoolError::TooManyProposals { share: Share::Member(account(FLOODER)), open: 32 };
-    assert_eq!(mesh.verdict_with(u64::MAX, &Mempool::default(), FLOODER, proposal()), Err(refusal));
-    assert_eq!(mesh.verdict_with(u64::MAX, &pool, VICTIM, proposal()), Ok(()));
+    let refusal = MempoolError::TooManyProposals {
+        share: Share::Member(account(FLOODER)),
+        open: 32,
+    };
+    assert_eq!(
+        mesh.verdict_with(u64::MAX, &Mempool::default(), FLOODER, proposal()),
+        Err(refusal)
+    );
+    assert_eq!(
+        mesh.verdict_with(u64::MAX, &pool, VICTIM, proposal()),
+        Ok(())
+    );
     mesh.send(VICTIM, proposal());
 }
 
@@ -268,19 +378,30 @@ fn flood_of_carbon_rows_does_not_displace_the_victims_totals() {
     mesh.prune(u64::MAX);
     let flood = mesh.carbon_of(FLOODER);
     assert_eq!(flood.total().parts, 1_100);
-    assert_eq!(flood.len(), 1_025, "the rows above the limit are merged into one");
+    assert_eq!(
+        flood.len(),
+        1_025,
+        "the rows above the limit are merged into one"
+    );
 
     mesh.prune(10_000);
     assert_eq!(mesh.carbon_of(VICTIM), own);
     assert_eq!(own.len(), 3);
     assert!(mesh.carbon_of(FLOODER).is_empty());
-    assert!(mesh.store.carbon_page(Height(1), CarbonReport::default()).unwrap().missing_blocks() > 0);
+    assert!(
+        mesh.store
+            .carbon_page(Height(1), CarbonReport::default())
+            .unwrap()
+            .missing_blocks()
+            > 0
+    );
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
 
-    /// The victim's receipts take less than half of the limit. Each receipt has more than 500 bytes.
+    /// The victim's receipts take less than half of the limit. Each receipt has more than 500
+    /// bytes.
     #[test]
     fn flood_leaves_a_small_history_whole_and_the_total_bounded(
         blocks in prop::collection::vec((0_usize..20, any::<bool>(), any::<bool>()), 1..6),

@@ -1,4 +1,5 @@
-//! Integration tests of the validator core. `node/chain/core/tests/README.md` maps each attack to its tests.
+//! Integration tests of the validator core. `node/chain/core/tests/README.md` maps each attack to
+//! its tests.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod altered_blocks;

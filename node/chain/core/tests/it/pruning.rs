@@ -24,8 +24,12 @@ fn start(retained_blocks: u64) -> (Genesis, MemDisk, LedgerStore) {
     let genesis = genesis("pruning");
     let disk = MemDisk::new(FlushMode::Immediate);
     let store = open(&disk, retained_blocks);
-    store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
-    store.keep_history_of(&BTreeSet::from([account(OWN)])).unwrap();
+    store
+        .replace_state(&genesis.initial_changes().unwrap(), None)
+        .unwrap();
+    store
+        .keep_history_of(&BTreeSet::from([account(OWN)]))
+        .unwrap();
     (genesis, disk, store)
 }
 
@@ -43,7 +47,10 @@ fn whole_database_levels_off() {
         }
         prune_all(&store);
         let entries = whole(&disk).concat();
-        let bytes: usize = entries.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let bytes: usize = entries
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum();
         (entries.len(), bytes, store.growth_bytes())
     };
     let first = run();
@@ -87,11 +94,26 @@ fn dust_flood_stays_within_the_size_limits() {
         prune_all(&store);
         while store.trim_history(LIMIT_BYTES).unwrap() {}
         let tip = store.final_tip().unwrap().unwrap().height;
-        assert!(store.block(Height(tip.0 - 5)).unwrap().is_some(), "blocks within the limit stay");
-        assert!(store.kept_receipt(Height(1), 0).unwrap().is_some(), "strangers cannot displace an own receipt");
-        sizes.push(whole(&disk).concat().iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>());
+        assert!(
+            store.block(Height(tip.0 - 5)).unwrap().is_some(),
+            "blocks within the limit stay"
+        );
+        assert!(
+            store.kept_receipt(Height(1), 0).unwrap().is_some(),
+            "strangers cannot displace an own receipt"
+        );
+        sizes.push(
+            whole(&disk)
+                .concat()
+                .iter()
+                .map(|(key, value)| (key.len() + value.len()) as u64)
+                .sum::<u64>(),
+        );
     }
-    assert!(sizes.iter().all(|bytes| *bytes < 3 * LIMIT_BYTES), "{sizes:?}");
+    assert!(
+        sizes.iter().all(|bytes| *bytes < 3 * LIMIT_BYTES),
+        "{sizes:?}"
+    );
 }
 
 #[test]
@@ -100,14 +122,27 @@ fn pruned_store_knows_that_its_recent_history_is_complete() {
     for _ in 0..9 {
         pay(&store, &genesis, &key(9), (1, 2));
     }
-    let time_of = |height| store.block(Height(height)).unwrap().unwrap().block.header.time;
+    let time_of = |height| {
+        store
+            .block(Height(height))
+            .unwrap()
+            .unwrap()
+            .block
+            .header
+            .time
+    };
     let pruned = time_of(5);
     let kept = time_of(8);
     assert!(!store.may_lack_blocks_since(TimeMs(0)).unwrap());
     prune_all(&store);
-    assert!(store.may_lack_blocks_since(pruned).unwrap() && !store.may_lack_blocks_since(kept).unwrap());
+    assert!(
+        store.may_lack_blocks_since(pruned).unwrap() && !store.may_lack_blocks_since(kept).unwrap()
+    );
     store.note_skipped(kept).unwrap();
-    assert!(store.may_lack_blocks_since(kept).unwrap() && !store.may_lack_blocks_since(kept.plus_ms(1)).unwrap());
+    assert!(
+        store.may_lack_blocks_since(kept).unwrap()
+            && !store.may_lack_blocks_since(kept.plus_ms(1)).unwrap()
+    );
 }
 
 proptest! {

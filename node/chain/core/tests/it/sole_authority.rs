@@ -1,6 +1,8 @@
 //! The recovery of a public network by its only validator, while that is also its only operator.
 
-use mesh30k_chain_core::{LedgerStore, RecoverAloneError, RecoveryFollower, ValidatorSetProof, recover_alone};
+use mesh30k_chain_core::{
+    LedgerStore, RecoverAloneError, RecoveryFollower, ValidatorSetProof, recover_alone,
+};
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::finality::Validator;
 use mesh30k_ledger::genesis::Genesis;
@@ -12,7 +14,13 @@ use crate::export::{account, genesis, key, newcomer, pay};
 
 /// Key 1 is the founder's account key, and key 9 its validator key.
 fn test_network() -> Genesis {
-    Genesis { operators: Operators { threshold: 1, keys: vec![key(1).public()] }, ..genesis("harbour") }
+    Genesis {
+        operators: Operators {
+            threshold: 1,
+            keys: vec![key(1).public()],
+        },
+        ..genesis("harbour")
+    }
 }
 
 /// Returns the store of a node that has this many blocks.
@@ -24,13 +32,27 @@ fn node_at(genesis: &Genesis, height: u64) -> LedgerStore {
     store
 }
 
-/// Recovers the network after block 2 with this validator key, and returns the proof that other nodes receive.
+/// Recovers the network after block 2 with this validator key, and returns the proof that other
+/// nodes receive.
 fn restarted(genesis: &Genesis, validator_key: u8) -> ValidatorSetProof {
     let founder = node_at(genesis, 2);
-    recover_alone(&founder, NodeId(1), &key(validator_key), &key(1), genesis.time).unwrap();
+    recover_alone(
+        &founder,
+        NodeId(1),
+        &key(validator_key),
+        &key(1),
+        genesis.time,
+    )
+    .unwrap();
     pay(&founder, genesis, &key(validator_key), (2, 3));
-    let certificate = founder.block(Height(3)).unwrap().map(|stored| stored.certificate);
-    ValidatorSetProof { validator_set_changes: founder.validator_set_changes().unwrap(), certificate }
+    let certificate = founder
+        .block(Height(3))
+        .unwrap()
+        .map(|stored| stored.certificate);
+    ValidatorSetProof {
+        validator_set_changes: founder.validator_set_changes().unwrap(),
+        certificate,
+    }
 }
 
 #[test]
@@ -42,11 +64,24 @@ fn node_follows_the_restart_unless_it_has_a_later_final_block() {
         for (height, follows) in [(1, true), (2, true), (3, false)] {
             let node = node_at(&genesis, height);
             let tip = node.final_tip().unwrap().unwrap();
-            let followed =
-                RecoveryFollower::default().on_proof(&proof, Authority::of(&genesis), &tip, (Epoch(0), Round(0)));
-            assert_eq!(followed == Ok(true), follows, "block {height}: {followed:?}");
-            let question = proof.restart_that_drops_tip(Authority::of(&genesis), &node).unwrap();
-            assert_eq!(question.map(|restart| restart.last), (!follows).then_some(Height(2)));
+            let followed = RecoveryFollower::default().on_proof(
+                &proof,
+                Authority::of(&genesis),
+                &tip,
+                (Epoch(0), Round(0)),
+            );
+            assert_eq!(
+                followed == Ok(true),
+                follows,
+                "block {height}: {followed:?}"
+            );
+            let question = proof
+                .restart_that_drops_tip(Authority::of(&genesis), &node)
+                .unwrap();
+            assert_eq!(
+                question.map(|restart| restart.last),
+                (!follows).then_some(Height(2))
+            );
         }
     }
 }
@@ -55,9 +90,21 @@ fn node_follows_the_restart_unless_it_has_a_later_final_block() {
 fn restart_by_a_replaced_operator_does_not_stop_a_node() {
     let genesis = test_network();
     let proof = restarted(&genesis, 9);
-    let successor = Operators { threshold: 1, keys: vec![key(2).public()] };
-    let handed_over = node_at(&Genesis { operators: successor, ..test_network() }, 3);
-    assert_eq!(proof.restart_that_drops_tip(Authority::of(&genesis), &handed_over), Ok(None));
+    let successor = Operators {
+        threshold: 1,
+        keys: vec![key(2).public()],
+    };
+    let handed_over = node_at(
+        &Genesis {
+            operators: successor,
+            ..test_network()
+        },
+        3,
+    );
+    assert_eq!(
+        proof.restart_that_drops_tip(Authority::of(&genesis), &handed_over),
+        Ok(None)
+    );
     assert_eq!(proof.contradicts(&handed_over), Ok(true));
 }
 
@@ -72,7 +119,11 @@ fn key_cannot_recover_alone_beside_another_operator_or_validator() {
     node.registration.host_key = key(7).public();
     node.registration.store_id = Hash([2; 32]);
     two_validators.nodes.push(node);
-    two_validators.validators.0.push(Validator { node: NodeId(2), key: key(7).public(), account: account(2) });
+    two_validators.validators.0.push(Validator {
+        node: NodeId(2),
+        key: key(7).public(),
+        account: account(2),
+    });
     for genesis in [two_operators, two_validators] {
         let founder = node_at(&genesis, 1);
         let refused = recover_alone(&founder, NodeId(1), &key(9), &key(1), genesis.time);

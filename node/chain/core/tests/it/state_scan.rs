@@ -11,9 +11,13 @@ use crate::export::genesis;
 #[test]
 fn scan_is_not_cut_at_the_default_byte_limit() {
     let mut changes = genesis("scan").initial_changes().unwrap();
-    let records = (0..20_u8).map(|id| (vec![b'z', id], Some(vec![id; ScanLimit::DEFAULT_BYTES / 8])));
+    let records =
+        (0..20_u8).map(|id| (vec![b'z', id], Some(vec![id; ScanLimit::DEFAULT_BYTES / 8])));
     changes.extend(records);
     let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
     store.replace_state(&changes, None).unwrap();
-    assert_eq!([19, 100].map(|limit| store.scan(b"z", &[], limit).unwrap().len()), [19, 20]);
+    assert_eq!(
+        [19, 100].map(|limit| store.scan(b"z", &[], limit).unwrap().len()),
+        [19, 20]
+    );
 }

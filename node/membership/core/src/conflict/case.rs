@@ -16,7 +16,17 @@ use super::{Conflict, ConflictId, Rule};
 pub const MAX_REASON_BYTES: usize = 200;
 
 /// A conflict and its resolution, as stored in the sector's conflict log.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Case {
     /// Sequence number of the case's first log record.
     pub number: u64,
@@ -51,7 +61,17 @@ pub enum ConflictDecision {
 }
 
 /// A decision on a conflict, including when it was made and by which rule or operator.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[schemars(rename = "ConflictResolution")]
 pub struct Resolution {
     pub at: TimeMs,
@@ -60,7 +80,17 @@ pub struct Resolution {
 }
 
 /// The rule or operator that decided a conflict.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Decider {
     Rule(Rule),
@@ -85,7 +115,9 @@ pub struct ResolveCommand {
 pub enum ResolveError {
     #[error("the conflict is closed and cannot be changed")]
     Closed,
-    #[error("cannot release: the conflict has not quarantined an agent; uphold or dismiss it instead")]
+    #[error(
+        "cannot release: the conflict has not quarantined an agent; uphold or dismiss it instead"
+    )]
     NotHeld,
     #[error("the conflict is already upheld; release or dismiss it")]
     Upheld,
@@ -98,17 +130,40 @@ impl OperatorCommand for ResolveCommand {
 }
 
 impl From<SignedCommand<ResolveCommand>> for Resolution {
-    fn from(SignedCommand { order, issued, operator, signature }: SignedCommand<ResolveCommand>) -> Self {
-        let by = Decider::Operator { key: operator, reason: order.reason, signature };
-        Self { at: issued, decision: order.verdict, by }
+    fn from(
+        SignedCommand {
+            order,
+            issued,
+            operator,
+            signature,
+        }: SignedCommand<ResolveCommand>,
+    ) -> Self {
+        let by = Decider::Operator {
+            key: operator,
+            reason: order.reason,
+            signature,
+        };
+        Self {
+            at: issued,
+            decision: order.verdict,
+            by,
+        }
     }
 }
 
 impl Case {
     /// Creates a case, already resolved if an automatic rule applies.
     pub(super) fn new(number: u64, conflict: Conflict) -> Self {
-        let decided = |(verdict, rule)| Resolution { at: conflict.at, decision: verdict, by: Decider::Rule(rule) };
-        Self { number, resolution: conflict.ruling().map(decided), conflict }
+        let decided = |(verdict, rule)| Resolution {
+            at: conflict.at,
+            decision: verdict,
+            by: Decider::Rule(rule),
+        };
+        Self {
+            number,
+            resolution: conflict.ruling().map(decided),
+            conflict,
+        }
     }
 
     /// Identifies this state of the case in any log, whatever its number there.
@@ -117,7 +172,9 @@ impl Case {
     }
 
     pub fn verdict(&self) -> Option<ConflictDecision> {
-        self.resolution.as_ref().map(|resolution| resolution.decision)
+        self.resolution
+            .as_ref()
+            .map(|resolution| resolution.decision)
     }
 
     /// Returns `true` if the case awaits review by an operator.
@@ -127,7 +184,8 @@ impl Case {
 
     /// Returns `true` if the case keeps its agent in quarantine.
     pub fn quarantines(&self) -> bool {
-        self.verdict() == Some(ConflictDecision::Upheld) && self.conflict.observation.warrants_quarantine()
+        self.verdict() == Some(ConflictDecision::Upheld)
+            && self.conflict.observation.warrants_quarantine()
     }
 
     /// Returns `true` if the case is resolved and does not quarantine its agent.
@@ -146,17 +204,27 @@ impl Case {
         }
     }
 
-    /// Returns the sort key for listings. Open cases come first, sorted by priority and then oldest first. Quarantining
-    /// cases come next and closed cases last. Both groups are sorted newest first.
+    /// Returns the sort key for listings. Open cases come first, sorted by priority and then oldest
+    /// first. Quarantining cases come next and closed cases last. Both groups are sorted newest
+    /// first.
     pub fn rank(&self) -> impl Ord + use<> {
-        let queued = self.is_open().then_some((Reverse(self.conflict.observation.priority()), self.conflict.at));
-        (!self.is_open(), queued, self.is_closed(), Reverse(self.conflict.at), self.number)
+        let queued = self.is_open().then_some((
+            Reverse(self.conflict.observation.priority()),
+            self.conflict.at,
+        ));
+        (
+            !self.is_open(),
+            queued,
+            self.is_closed(),
+            Reverse(self.conflict.at),
+            self.number,
+        )
     }
 
     /// Checks that `resolution` is a valid state transition for this case.
     ///
-    /// A case only moves forward, from open to quarantined to closed. A replayed command therefore cannot undo a later
-    /// one.
+    /// A case only moves forward, from open to quarantined to closed. A replayed command therefore
+    /// cannot undo a later one.
     pub fn admits(&self, resolution: &Resolution) -> Result<(), ResolveError> {
         if let Decider::Operator { reason, .. } = &resolution.by
             && !(1..=MAX_REASON_BYTES).contains(&reason.len())

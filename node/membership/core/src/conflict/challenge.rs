@@ -1,5 +1,5 @@
-//! Challenge-response evidence. A coordinator challenges an agent, and the agent's host signs the challenge and the
-//! response.
+//! Challenge-response evidence. A coordinator challenges an agent, and the agent's host signs the
+//! challenge and the response.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::encode;
@@ -10,7 +10,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A challenge and its response, stored together so that any node can verify them later.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ChallengeResponse {
     pub agent: AgentId,
     /// The random bytes that the agent was asked to hash.
@@ -20,7 +31,18 @@ pub struct ChallengeResponse {
 }
 
 /// A challenge and its response, signed by the agent's host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct SignedChallengeResponse {
     pub response: ChallengeResponse,
     pub signature: Signature,
@@ -33,7 +55,10 @@ impl ChallengeResponse {
 
     /// Signs the evidence with the host's key.
     pub fn sign(self, chain: &ChainContext, key: &SecretKey) -> SignedChallengeResponse {
-        SignedChallengeResponse { response: self, signature: key.sign(self.signing_hash(chain).as_bytes()) }
+        SignedChallengeResponse {
+            response: self,
+            signature: key.sign(self.signing_hash(chain).as_bytes()),
+        }
     }
 
     fn signing_hash(&self, chain: &ChainContext) -> Hash {
@@ -44,6 +69,10 @@ impl ChallengeResponse {
 impl SignedChallengeResponse {
     /// Returns `true` if `key` signed this evidence for this chain.
     pub fn is_signed_by(&self, key: &PublicKey, chain: &ChainContext) -> bool {
-        verify(key, self.response.signing_hash(chain).as_bytes(), &self.signature)
+        verify(
+            key,
+            self.response.signing_hash(chain).as_bytes(),
+            &self.signature,
+        )
     }
 }

@@ -1,7 +1,7 @@
 //! Majority vote on the records that voters hand over from an earlier conflict log.
 //!
-//! Old findings cannot be checked again, because host keys rotate and the jobs are gone. A majority of the voters could
-//! elect any coordinator, so its word gives it no new power.
+//! Old findings cannot be checked again, because host keys rotate and the jobs are gone. A majority
+//! of the voters could elect any coordinator, so its word gives it no new power.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,14 @@ use super::log::HISTORY_MAX;
 pub struct HandoverTally(BTreeMap<NodeId, BTreeSet<Hash>>);
 
 impl HandoverTally {
-    /// Counts the `records` of voter `from`, and returns those that a majority of `voters` has sent.
-    pub fn confirm(&mut self, voters: &[NodeId], from: NodeId, mut records: Vec<Case>) -> Vec<Case> {
+    /// Counts the `records` of voter `from`, and returns those that a majority of `voters` has
+    /// sent.
+    pub fn confirm(
+        &mut self,
+        voters: &[NodeId],
+        from: NodeId,
+        mut records: Vec<Case>,
+    ) -> Vec<Case> {
         let sent = self.0.entry(from).or_default();
         // Voters repeat their unconfirmed records, so it is safe to forget them.
         if sent.len() > HISTORY_MAX {

@@ -15,7 +15,9 @@ pub struct ConflictId {
 
 /// The string is not a valid conflict id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid conflict id: expected SECTOR:NUMBER, such as 0:17; see `mesh30k mesh conflict list`")]
+#[error(
+    "invalid conflict id: expected SECTOR:NUMBER, such as 0:17; see `mesh30k mesh conflict list`"
+)]
 pub struct ConflictIdError;
 
 impl fmt::Display for ConflictId {
@@ -29,7 +31,10 @@ impl FromStr for ConflictId {
 
     fn from_str(text: &str) -> Result<Self, ConflictIdError> {
         let read = |(sector, number): (&str, &str)| {
-            Some(Self { sector: SectorId(sector.parse().ok()?), number: number.parse().ok()? })
+            Some(Self {
+                sector: SectorId(sector.parse().ok()?),
+                number: number.parse().ok()?,
+            })
         };
         text.split_once(':').and_then(read).ok_or(ConflictIdError)
     }

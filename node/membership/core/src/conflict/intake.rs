@@ -1,6 +1,7 @@
 //! Admission control for the conflict log: deduplication and rate limits.
 //!
-//! The counters are computed from the log itself, so electing a new coordinator does not reset any budget.
+//! The counters are computed from the log itself, so electing a new coordinator does not reset any
+//! budget.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,25 +10,26 @@ use mesh30k_ledger::types::{AgentId, NodeId, PERIOD_MS, TimeMs};
 
 use super::{Conflict, ConflictDecision, ConflictLog, MAX_OPEN};
 
-/// Maximum number of unproven conflicts per reporter. A conflict counts while it is open or less than a day old. Each
-/// automatic outcome (upheld, dismissed or undecided) has a separate budget.
+/// Maximum number of unproven conflicts per reporter. A conflict counts while it is open or less
+/// than a day old. Each automatic outcome (upheld, dismissed or undecided) has a separate budget.
 pub const REPORTER_BUDGET: u32 = 32;
-/// Maximum number of unproven conflicts per sector and day. Each automatic outcome (upheld, dismissed or undecided) has
-/// a separate budget.
+/// Maximum number of unproven conflicts per sector and day. Each automatic outcome (upheld,
+/// dismissed or undecided) has a separate budget.
 pub const SECTOR_BUDGET: u32 = 1_024;
-/// Maximum number of times per day that an agent can leave quarantine by reloading its context. Without a limit, a host
-/// could fill the log by discarding its context deliberately.
+/// Maximum number of times per day that an agent can leave quarantine by reloading its context.
+/// Without a limit, a host could fill the log by discarding its context deliberately.
 pub const MAX_RELOADS: u32 = 3;
-/// Maximum number of repeat offences (wrong context hashes) per sector and day. Beyond this limit, each agent can leave
-/// quarantine by reloading its context only once per day.
+/// Maximum number of repeat offences (wrong context hashes) per sector and day. Beyond this limit,
+/// each agent can leave quarantine by reloading its context only once per day.
 const MAX_RELAPSES: u32 = 1_024;
-/// Deduplication window for accusations of the same kind against one agent. It does not apply to proven misbehaviour.
+/// Deduplication window for accusations of the same kind against one agent. It does not apply to
+/// proven misbehaviour.
 const REPEAT_MS: u64 = 3_600_000;
 
 /// The decision of the automatic rules, or `None` if an operator must review the conflict.
 ///
-/// Each ruling has its own budgets. Otherwise false reports or deliberately failed tasks could use up the budget for
-/// conflicts that need review.
+/// Each ruling has its own budgets. Otherwise false reports or deliberately failed tasks could use
+/// up the budget for conflicts that need review.
 type Ruling = Option<ConflictDecision>;
 /// A receipt is identified by its host's signature.
 type ReceiptId = [u8; 64];
@@ -46,10 +48,11 @@ pub enum IntakeRefusal {
 pub struct Intake {
     held: BTreeSet<(AgentId, ConflictKind)>,
     recent: BTreeSet<(AgentId, ConflictKind, Ruling)>,
-    /// Receipts that have already been disputed. Receipts are public, so without this set any node could dispute a
-    /// receipt again after an operator closed the case.
+    /// Receipts that have already been disputed. Receipts are public, so without this set any node
+    /// could dispute a receipt again after an operator closed the case.
     disputed: BTreeSet<(ReceiptId, ConflictKind)>,
-    /// Receipts that have caused a quarantine. The same receipt cannot quarantine the agent again after its release.
+    /// Receipts that have caused a quarantine. The same receipt cannot quarantine the agent again
+    /// after its release.
     spent: BTreeSet<ReceiptId>,
     by_reporter: BTreeMap<(NodeId, Ruling), u32>,
     today: BTreeMap<Ruling, u32>,
@@ -63,13 +66,17 @@ impl Intake {
     pub fn new(log: &ConflictLog, now: TimeMs) -> Self {
         let mut intake = Self::default();
         for case in log.cases() {
-            intake.note(&case.conflict, now.since_ms(case.conflict.at), case.verdict());
+            intake.note(
+                &case.conflict,
+                now.since_ms(case.conflict.at),
+                case.verdict(),
+            );
         }
         intake
     }
 
-    /// Checks whether a conflict may be logged, and updates the counters if so. Budgets do not apply to proven
-    /// misbehaviour.
+    /// Checks whether a conflict may be logged, and updates the counters if so. Budgets do not
+    /// apply to proven misbehaviour.
     ///
     /// # Errors
     /// Returns an [`IntakeRefusal`] if the conflict is a duplicate or exceeds a budget.
@@ -78,7 +85,8 @@ impl Intake {
         let kind = conflict.observation.kind();
         let receipt = receipt_id(conflict);
         let ruling = conflict.ruling().map(|(verdict, _)| verdict);
-        if self.held.contains(&(agent, kind)) || receipt.is_some_and(|id| self.spent.contains(&id)) {
+        if self.held.contains(&(agent, kind)) || receipt.is_some_and(|id| self.spent.contains(&id))
+        {
             return Err(IntakeRefusal::Known);
         }
         if !conflict.convicts() {
@@ -87,8 +95,14 @@ impl Intake {
             {
                 return Err(IntakeRefusal::Known);
             }
-            if self.by_reporter.get(&(conflict.reporter, ruling)).is_some_and(|said| *said >= REPORTER_BUDGET)
-                || self.today.get(&ruling).is_some_and(|said| *said >= SECTOR_BUDGET)
+            if self
+                .by_reporter
+                .get(&(conflict.reporter, ruling))
+                .is_some_and(|said| *said >= REPORTER_BUDGET)
+                || self
+                    .today
+                    .get(&ruling)
+                    .is_some_and(|said| *said >= SECTOR_BUDGET)
                 || ruling.is_none() && self.open >= MAX_OPEN
             {
                 return Err(IntakeRefusal::OverBudget);
@@ -100,13 +114,21 @@ impl Intake {
 
     /// Returns `true` if a context reload may lift this agent's quarantine.
     pub fn may_reload(&self, agent: AgentId) -> bool {
-        let allowed = if self.relapses < MAX_RELAPSES { MAX_RELOADS } else { 1 };
-        self.wrong_contexts.get(&agent).is_none_or(|times| *times <= allowed)
+        let allowed = if self.relapses < MAX_RELAPSES {
+            MAX_RELOADS
+        } else {
+            1
+        };
+        self.wrong_contexts
+            .get(&agent)
+            .is_none_or(|times| *times <= allowed)
     }
 
-    /// Adds a conflict to the counters. `verdict` is the current decision, which may be an operator's.
+    /// Adds a conflict to the counters. `verdict` is the current decision, which may be an
+    /// operator's.
     fn note(&mut self, conflict: &Conflict, age_ms: u64, verdict: Option<ConflictDecision>) {
-        let count = |counter: &mut u32, counts: bool| *counter = counter.saturating_add(u32::from(counts));
+        let count =
+            |counter: &mut u32, counts: bool| *counter = counter.saturating_add(u32::from(counts));
         let agent = conflict.agent;
         let kind = conflict.observation.kind();
         let receipt = receipt_id(conflict);
@@ -114,7 +136,8 @@ impl Intake {
         let convicts = conflict.convicts();
         let is_open = verdict.is_none();
         let is_of_today = age_ms < PERIOD_MS;
-        let holds = verdict == Some(ConflictDecision::Upheld) && conflict.observation.warrants_quarantine();
+        let holds =
+            verdict == Some(ConflictDecision::Upheld) && conflict.observation.warrants_quarantine();
         if holds {
             self.held.insert((agent, kind));
         }
@@ -127,7 +150,12 @@ impl Intake {
         }
         count(&mut self.open, is_open);
         if !convicts {
-            count(self.by_reporter.entry((conflict.reporter, ruling)).or_default(), is_open || is_of_today);
+            count(
+                self.by_reporter
+                    .entry((conflict.reporter, ruling))
+                    .or_default(),
+                is_open || is_of_today,
+            );
             count(self.today.entry(ruling).or_default(), is_of_today);
         } else if kind == ConflictKind::ContextDivergence && is_of_today {
             let times = self.wrong_contexts.entry(agent).or_default();
@@ -138,5 +166,8 @@ impl Intake {
 }
 
 fn receipt_id(conflict: &Conflict) -> Option<ReceiptId> {
-    conflict.observation.receipt().map(|receipt| receipt.host_signature.0)
+    conflict
+        .observation
+        .receipt()
+        .map(|receipt| receipt.host_signature.0)
 }

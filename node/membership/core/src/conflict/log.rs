@@ -1,5 +1,5 @@
-//! A sector's hash-chained conflict log. It is part of the sector group's replicated state, so every voter has the same
-//! log.
+//! A sector's hash-chained conflict log. It is part of the sector group's replicated state, so
+//! every voter has the same log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +16,24 @@ use crate::fencing::FencingToken;
 pub const RECORDS_KEPT: u64 = 16_384;
 /// Maximum number of conflicts awaiting review by an operator.
 pub const MAX_OPEN: u32 = 16_384;
-/// Maximum number of unclosed (open or quarantining) cases. Together with [`RECORDS_KEPT`], this keeps the log within
-/// the Raft snapshot size limit even if the coordinator is malicious.
+/// Maximum number of unclosed (open or quarantining) cases. Together with [`RECORDS_KEPT`], this
+/// keeps the log within the Raft snapshot size limit even if the coordinator is malicious.
 const MAX_UNCLOSED: usize = 32_768;
 /// Upper bound on the length of a log's history.
 pub(super) const HISTORY_MAX: usize = RECORDS_KEPT as usize + 2 * MAX_UNCLOSED;
 
 /// An immutable log record: the state of a case when it was created or changed.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct ConflictRecord {
     /// Sequence number, starting at 1.
     pub number: u64,
@@ -34,7 +44,17 @@ pub struct ConflictRecord {
 
 /// Counts of conflicts and quarantined agents.
 #[derive(
-    Clone, Copy, Default, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Copy,
+    Default,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct ConflictCounts {
     /// Total number of conflicts ever logged.
@@ -66,8 +86,8 @@ pub struct ConflictLog {
     records: BTreeMap<u64, ConflictRecord>,
     /// Maps each case number to the number of its newest record.
     newest: BTreeMap<u64, u64>,
-    /// The case numbers by conflict hash, for deduplication. A conflict can arrive twice, because the coordinator
-    /// retries a Raft proposal if its result is unknown.
+    /// The case numbers by conflict hash, for deduplication. A conflict can arrive twice, because
+    /// the coordinator retries a Raft proposal if its result is unknown.
     known: BTreeMap<Hash, u64>,
     quarantine: Quarantine,
     counts: ConflictCounts,
@@ -79,11 +99,14 @@ impl ConflictRecord {
     }
 }
 
-/// Verifies the hash chain of consecutive records. Returns the hash of the last record, or zero if there are none.
+/// Verifies the hash chain of consecutive records. Returns the hash of the last record, or zero if
+/// there are none.
 ///
 /// # Errors
 /// Returns [`BrokenChain`] with the number of the last record before the first broken link.
-pub fn verify_chain<'a>(records: impl IntoIterator<Item = &'a ConflictRecord>) -> Result<Hash, BrokenChain> {
+pub fn verify_chain<'a>(
+    records: impl IntoIterator<Item = &'a ConflictRecord>,
+) -> Result<Hash, BrokenChain> {
     let mut last: Option<(u64, Hash)> = None;
     for record in records {
         if let Some((number, hash)) = last
@@ -117,17 +140,21 @@ impl Quarantine {
 }
 
 impl ConflictLog {
-    /// Appends conflicts committed at Raft log `position`, and applies the automatic rules to each. Skips a conflict if
-    /// it is a duplicate, is too large, or the log is full.
+    /// Appends conflicts committed at Raft log `position`, and applies the automatic rules to each.
+    /// Skips a conflict if it is a duplicate, is too large, or the log is full.
     pub fn append(&mut self, position: FencingToken, conflicts: Vec<Conflict>) {
         let mut unclosed = self.cases().filter(|case| !case.is_closed()).count();
         for conflict in conflicts {
-            self.add_case(Case::new(self.last().saturating_add(1), conflict), &mut unclosed);
+            self.add_case(
+                Case::new(self.last().saturating_add(1), conflict),
+                &mut unclosed,
+            );
         }
         self.settle(position);
     }
 
-    /// Appends resolutions, each given with its case number. Ignores any that is not a valid transition for its case.
+    /// Appends resolutions, each given with its case number. Ignores any that is not a valid
+    /// transition for its case.
     pub fn resolve(&mut self, position: FencingToken, resolutions: Vec<(u64, Resolution)>) {
         for (number, resolution) in resolutions {
             self.advance_case(number, resolution);
@@ -137,16 +164,24 @@ impl ConflictLog {
 
     /// Merges a part of the [`Self::history`] of an earlier generation's log.
     ///
-    /// A case only moves forward, so a repeated or outdated history changes nothing. An empty log that inherits a
-    /// complete history gets the same numbers and hashes as the original.
+    /// A case only moves forward, so a repeated or outdated history changes nothing. An empty log
+    /// that inherits a complete history gets the same numbers and hashes as the original.
     pub fn inherit(&mut self, position: FencingToken, history: Vec<Case>) {
         let mut unclosed = self.cases().filter(|case| !case.is_closed()).count();
         for case in history {
-            if let Some(Err(ResolveError::Reason(_))) = case.resolution.as_ref().map(|it| case.admits(it)) {
+            if let Some(Err(ResolveError::Reason(_))) =
+                case.resolution.as_ref().map(|it| case.admits(it))
+            {
                 continue;
             }
             let Some(&number) = self.known.get(&Hash::of(&encode(&case.conflict))) else {
-                self.add_case(Case { number: self.last().saturating_add(1), ..case }, &mut unclosed);
+                self.add_case(
+                    Case {
+                        number: self.last().saturating_add(1),
+                        ..case
+                    },
+                    &mut unclosed,
+                );
                 continue;
             };
             if let Some(resolution) = case.resolution {
@@ -158,8 +193,13 @@ impl ConflictLog {
 
     /// Returns whether this log has a case of another log, in that state or a later one.
     pub fn covers(&self, other: &Case) -> bool {
-        let own = self.known.get(&Hash::of(&encode(&other.conflict))).and_then(|number| self.case(*number));
-        own.is_some_and(|own| own.is_closed() || other.is_open() || own.verdict() == other.verdict())
+        let own = self
+            .known
+            .get(&Hash::of(&encode(&other.conflict)))
+            .and_then(|number| self.case(*number));
+        own.is_some_and(|own| {
+            own.is_closed() || other.is_open() || own.verdict() == other.verdict()
+        })
     }
 
     /// Returns each retained state of each case, oldest first.
@@ -169,31 +209,44 @@ impl ConflictLog {
 
     /// Returns the current state of a case, unless it has been pruned.
     pub fn case(&self, number: u64) -> Option<&Case> {
-        self.records.get(self.newest.get(&number)?).map(|record| &record.case)
+        self.records
+            .get(self.newest.get(&number)?)
+            .map(|record| &record.case)
     }
 
     /// Returns all retained cases, oldest first.
     pub fn cases(&self) -> impl Iterator<Item = &Case> {
-        self.newest.values().filter_map(|number| self.records.get(number)).map(|record| &record.case)
+        self.newest
+            .values()
+            .filter_map(|number| self.records.get(number))
+            .map(|record| &record.case)
     }
 
-    /// Returns `true` if the receipt's task was already re-executed for this kind of accusation. The output claimed by
-    /// the reporter is not compared.
+    /// Returns `true` if the receipt's task was already re-executed for this kind of accusation.
+    /// The output claimed by the reporter is not compared.
     pub fn has_run(&self, observation: &Observation) -> bool {
         let charge = |it: &Observation| it.receipt().map(|receipt| (it.kind(), receipt.report));
-        let mut run = self.cases().filter(|case| matches!(case.conflict.finding, Finding::Ran(_)));
-        charge(observation).is_some_and(|new| run.any(|case| charge(&case.conflict.observation) == Some(new)))
+        let mut run = self
+            .cases()
+            .filter(|case| matches!(case.conflict.finding, Finding::Ran(_)));
+        charge(observation)
+            .is_some_and(|new| run.any(|case| charge(&case.conflict.observation) == Some(new)))
     }
 
-    /// Returns the contiguous records after number `after`. Records from before the retention window are omitted,
-    /// because pruning leaves gaps between them.
+    /// Returns the contiguous records after number `after`. Records from before the retention
+    /// window are omitted, because pruning leaves gaps between them.
     pub fn chain(&self, after: u64) -> impl Iterator<Item = &ConflictRecord> {
-        self.records.range(after.max(self.horizon()).saturating_add(1)..).map(|(_, record)| record)
+        self.records
+            .range(after.max(self.horizon()).saturating_add(1)..)
+            .map(|(_, record)| record)
     }
 
-    /// Returns the hash of the newest record, which commits to all earlier ones. Zero if the log is empty.
+    /// Returns the hash of the newest record, which commits to all earlier ones. Zero if the log is
+    /// empty.
     pub fn head(&self) -> Hash {
-        self.records.last_key_value().map_or(Hash::ZERO, |(_, record)| record.hash())
+        self.records
+            .last_key_value()
+            .map_or(Hash::ZERO, |(_, record)| record.hash())
     }
 
     pub const fn quarantine(&self) -> &Quarantine {
@@ -205,7 +258,9 @@ impl ConflictLog {
     }
 
     pub(super) fn last(&self) -> u64 {
-        self.records.last_key_value().map_or(0, |(number, _)| *number)
+        self.records
+            .last_key_value()
+            .map_or(0, |(number, _)| *number)
     }
 
     /// Returns the number of the newest record that may be pruned.
@@ -213,11 +268,15 @@ impl ConflictLog {
         self.last().saturating_sub(RECORDS_KEPT)
     }
 
-    /// Adds a new case and counts it in `unclosed`, unless it is a duplicate, is too large, or the log is full.
+    /// Adds a new case and counts it in `unclosed`, unless it is a duplicate, is too large, or the
+    /// log is full.
     fn add_case(&mut self, case: Case, unclosed: &mut usize) {
         let hash = Hash::of(&encode(&case.conflict));
         let is_full = *unclosed >= MAX_UNCLOSED || case.is_open() && self.counts.open >= MAX_OPEN;
-        if self.known.contains_key(&hash) || case.conflict.observation.is_too_large() || is_full && !case.is_closed() {
+        if self.known.contains_key(&hash)
+            || case.conflict.observation.is_too_large()
+            || is_full && !case.is_closed()
+        {
             return;
         }
         self.known.insert(hash, case.number);
@@ -228,8 +287,14 @@ impl ConflictLog {
     }
 
     fn advance_case(&mut self, number: u64, resolution: Resolution) {
-        if let Some(case) = self.case(number).filter(|case| case.admits(&resolution).is_ok()) {
-            self.push(Case { resolution: Some(resolution), ..case.clone() });
+        if let Some(case) = self
+            .case(number)
+            .filter(|case| case.admits(&resolution).is_ok())
+        {
+            self.push(Case {
+                resolution: Some(resolution),
+                ..case.clone()
+            });
         }
     }
 
@@ -237,15 +302,28 @@ impl ConflictLog {
         let number = self.last().saturating_add(1);
         let previous = self.head();
         let replaced = self.newest.insert(case.number, number);
-        self.records.insert(number, ConflictRecord { number, previous, case });
+        self.records.insert(
+            number,
+            ConflictRecord {
+                number,
+                previous,
+                case,
+            },
+        );
         let horizon = self.horizon();
-        for old in replaced.into_iter().chain([horizon]).filter(|old| *old <= horizon) {
+        for old in replaced
+            .into_iter()
+            .chain([horizon])
+            .filter(|old| *old <= horizon)
+        {
             self.prune(old);
         }
     }
 
     fn prune(&mut self, number: u64) {
-        let Some(ConflictRecord { case, .. }) = self.records.get(&number) else { return };
+        let Some(ConflictRecord { case, .. }) = self.records.get(&number) else {
+            return;
+        };
         if self.newest.get(&case.number) == Some(&number) {
             if !case.is_closed() {
                 return;
@@ -264,15 +342,24 @@ impl ConflictLog {
         for case in self.cases() {
             if case.is_open() {
                 open = open.saturating_add(1);
-                urgent = urgent.saturating_add(u32::from(case.conflict.observation.priority() == URGENT));
+                urgent = urgent
+                    .saturating_add(u32::from(case.conflict.observation.priority() == URGENT));
             } else if case.quarantines() {
                 agents.insert(case.conflict.agent);
             }
         }
         let quarantined = u32::try_from(agents.len()).unwrap_or(u32::MAX);
-        self.counts = ConflictCounts { open, urgent, quarantined, ..self.counts };
+        self.counts = ConflictCounts {
+            open,
+            urgent,
+            quarantined,
+            ..self.counts
+        };
         if agents != self.quarantine.agents {
-            self.quarantine = Quarantine { since: position, agents };
+            self.quarantine = Quarantine {
+                since: position,
+                agents,
+            };
         }
     }
 }

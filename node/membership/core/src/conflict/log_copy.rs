@@ -22,10 +22,12 @@ pub struct LogCopy {
 }
 
 impl LogCopy {
-    /// Copies the log of `generation` if it supersedes this copy, and returns whether it did. A log that is being
-    /// replayed after a restart does not, and neither does one that has yet to inherit this copy.
+    /// Copies the log of `generation` if it supersedes this copy, and returns whether it did. A log
+    /// that is being replayed after a restart does not, and neither does one that has yet to
+    /// inherit this copy.
     pub fn follow(&mut self, generation: u32, log: &ConflictLog) -> bool {
-        let is_newer = (generation == self.generation || self.history.is_empty()) && log.last() > self.last;
+        let is_newer =
+            (generation == self.generation || self.history.is_empty()) && log.last() > self.last;
         if is_newer {
             self.generation = generation;
             self.last = log.last();
@@ -36,9 +38,18 @@ impl LogCopy {
 
     /// Returns the records that `generation` has yet to inherit, oldest first.
     pub fn pending(&self, generation: u32) -> Vec<Case> {
-        let history: &[Case] = if generation > self.generation { &self.history } else { &[] };
+        let history: &[Case] = if generation > self.generation {
+            &self.history
+        } else {
+            &[]
+        };
         let mut seen = BTreeSet::new();
-        self.unconfirmed.iter().chain(history).filter(|case| seen.insert(case.content_hash())).cloned().collect()
+        self.unconfirmed
+            .iter()
+            .chain(history)
+            .filter(|case| seen.insert(case.content_hash()))
+            .cloned()
+            .collect()
     }
 
     /// Records that `generation` has committed the pending records, except for `unconfirmed`.
@@ -59,6 +70,10 @@ impl LogCopy {
     /// Decodes the output of [`Self::to_bytes`]. Returns `None` if it is damaged.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (checksum, body) = bytes.split_first_chunk::<32>()?;
-        if Hash::of(body).0 == *checksum { decode(body, body.len()).ok() } else { None }
+        if Hash::of(body).0 == *checksum {
+            decode(body, body.len()).ok()
+        } else {
+            None
+        }
     }
 }

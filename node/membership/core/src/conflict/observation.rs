@@ -14,19 +14,39 @@ pub const MAX_STORED_ANSWER_BYTES: usize = 96;
 /// The highest priority. The operator is notified immediately.
 pub const URGENT: u8 = 4;
 
-/// Contradictory data observed by a node, stored only as evidence. An observation never refers to another conflict or
-/// decision, so conflicts cannot nest.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+/// Contradictory data observed by a node, stored only as evidence. An observation never refers to
+/// another conflict or decision, so conflicts cannot nest.
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Observation {
     /// The agent's cluster lead received a wrong digest in an event.
-    Digest { event: EventId, expected: Hash, said: String },
+    Digest {
+        event: EventId,
+        expected: Hash,
+        said: String,
+    },
     /// The context hash in the host's heartbeats differs from the hash derived from the ledger.
     Context { expected: Hash, found: Hash },
     /// The same module and input produced a different output on another agent.
-    Repeat { receipt: Box<TaskReceipt>, expected: Hash },
+    Repeat {
+        receipt: Box<TaskReceipt>,
+        expected: Hash,
+    },
     /// The output delivered with a receipt does not match the hash in the receipt.
-    Output { receipt: Box<TaskReceipt>, found: Hash },
+    Output {
+        receipt: Box<TaskReceipt>,
+        found: Hash,
+    },
     /// The agent's own host reported that the agent failed a task.
     Failure { escrow: EscrowId },
 }

@@ -1,4 +1,5 @@
-//! Bounded queue of unverified misbehaviour reports ([`Suspicion`]s) waiting to be sent to coordinators.
+//! Bounded queue of unverified misbehaviour reports ([`Suspicion`]s) waiting to be sent to
+//! coordinators.
 
 use std::collections::BTreeMap;
 
@@ -38,15 +39,16 @@ pub struct Work {
 pub enum ReportKind {
     /// Several suspicions without attached tasks.
     Batch,
-    /// One suspicion with an attached task. The task can fill a whole message, and the coordinator may take a long time
-    /// to re-execute it.
+    /// One suspicion with an attached task. The task can fill a whole message, and the coordinator
+    /// may take a long time to re-execute it.
     Task,
 }
 
-/// Deduplicating queue of suspicions. It keeps one of each kind per agent, so one dishonest agent cannot fill it.
+/// Deduplicating queue of suspicions. It keeps one of each kind per agent, so one dishonest agent
+/// cannot fill it.
 ///
-/// Suspicions with a task receipt are deduplicated separately. A wrong digest is detected again in the next
-/// event, but a false receipt is seen only once and must not be dropped.
+/// Suspicions with a task receipt are deduplicated separately. A wrong digest is detected again in
+/// the next event, but a false receipt is seen only once and must not be dropped.
 #[derive(Debug, Default)]
 pub struct Outbox {
     waiting: BTreeMap<(AgentId, ConflictKind, bool), Suspicion>,
@@ -56,42 +58,63 @@ pub struct Outbox {
 impl Suspicion {
     /// Creates a suspicion without an attached task.
     pub const fn new(agent: AgentId, observation: Observation) -> Self {
-        Self { agent, observation, work: None }
+        Self {
+            agent,
+            observation,
+            work: None,
+        }
     }
 
-    /// Returns `true` if the report is self-consistent and describes a conflict. Returns `false` for the answer of an
-    /// attached agent, because such answers are not reproducible.
+    /// Returns `true` if the report is self-consistent and describes a conflict. Returns `false`
+    /// for the answer of an attached agent, because such answers are not reproducible.
     pub fn is_coherent(&self) -> bool {
-        let (Observation::Repeat { receipt, expected: other } | Observation::Output { receipt, found: other }) =
-            &self.observation
+        let (Observation::Repeat {
+            receipt,
+            expected: other,
+        }
+        | Observation::Output {
+            receipt,
+            found: other,
+        }) = &self.observation
         else {
             return !self.observation.is_too_large();
         };
         let report = &receipt.report;
-        let fits = |work: &Work| (work.job.module.hash, work.job.hash()) == (report.module, report.input);
+        let fits =
+            |work: &Work| (work.job.module.hash, work.job.hash()) == (report.module, report.input);
         report.agent == self.agent
             && report.output != *other
-            && Skill::ALL.iter().all(|skill| skill.module() != report.module)
+            && Skill::ALL
+                .iter()
+                .all(|skill| skill.module() != report.module)
             && self.work.as_ref().is_none_or(fits)
     }
 
     fn work_bytes(&self) -> usize {
-        self.work.as_ref().map_or(0, |work| borsh::object_length(work).unwrap_or(usize::MAX))
+        self.work
+            .as_ref()
+            .map_or(0, |work| borsh::object_length(work).unwrap_or(usize::MAX))
     }
 }
 
 impl Outbox {
-    /// Queues a suspicion, or returns `false` if the queue is full. An attached task is dropped if it does not fit. The
-    /// coordinator then cannot re-execute the task, so an operator must review the conflict.
+    /// Queues a suspicion, or returns `false` if the queue is full. An attached task is dropped if
+    /// it does not fit. The coordinator then cannot re-execute the task, so an operator must review
+    /// the conflict.
     pub fn push(&mut self, mut suspicion: Suspicion) -> bool {
-        let subject = (suspicion.agent, suspicion.observation.kind(), suspicion.observation.receipt().is_some());
+        let subject = (
+            suspicion.agent,
+            suspicion.observation.kind(),
+            suspicion.observation.receipt().is_some(),
+        );
         if self.waiting.contains_key(&subject) {
             return true;
         }
         if self.waiting.len() >= MAX_WAITING {
             return false;
         }
-        if suspicion.work_bytes() > MAX_WORK_BYTES.min(MAX_WAITING_BYTES.saturating_sub(self.bytes)) {
+        if suspicion.work_bytes() > MAX_WORK_BYTES.min(MAX_WAITING_BYTES.saturating_sub(self.bytes))
+        {
             suspicion.work = None;
         }
         self.bytes = self.bytes.saturating_add(suspicion.work_bytes());
@@ -99,14 +122,20 @@ impl Outbox {
         true
     }
 
-    /// Dequeues suspicions, at most one full message per accused host. This limit prevents a slow host with many agents
-    /// from delaying reports about other hosts.
-    pub fn take(&mut self, kind: ReportKind, host_of: impl Fn(AgentId) -> Option<NodeId>) -> Vec<Suspicion> {
+    /// Dequeues suspicions, at most one full message per accused host. This limit prevents a slow
+    /// host with many agents from delaying reports about other hosts.
+    pub fn take(
+        &mut self,
+        kind: ReportKind,
+        host_of: impl Fn(AgentId) -> Option<NodeId>,
+    ) -> Vec<Suspicion> {
         let mut of_host = BTreeMap::<_, usize>::new();
         let mut taken = Vec::new();
         for suspicion in std::mem::take(self).waiting.into_values() {
             let count = of_host.entry(host_of(suspicion.agent)).or_default();
-            if suspicion.work.is_some() == (kind == ReportKind::Task) && *count < kind.max_suspicions() {
+            if suspicion.work.is_some() == (kind == ReportKind::Task)
+                && *count < kind.max_suspicions()
+            {
                 *count = count.saturating_add(1);
                 taken.push(suspicion);
             } else {

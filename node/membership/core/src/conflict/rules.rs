@@ -10,7 +10,17 @@ use serde::{Deserialize, Serialize};
 use super::{ConflictDecision, ContextPoll, Observation, SignedChallengeResponse};
 
 /// A reported observation about an agent, with the result of the coordinator's own check.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct Conflict {
     /// Time at which the coordinator checked the report.
     pub at: TimeMs,
@@ -21,7 +31,18 @@ pub struct Conflict {
 }
 
 /// The result of a coordinator's check of a report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "ConflictFinding")]
 pub enum Finding {
@@ -31,20 +52,36 @@ pub enum Finding {
     Admitted,
     /// The coordinator challenged the agent and received this signed response.
     Asked(SignedChallengeResponse),
-    /// The coordinator challenged the agent and counted the sector's hosts that report the expected context hash.
-    Polled { answer: SignedChallengeResponse, poll: ContextPoll },
+    /// The coordinator challenged the agent and counted the sector's hosts that report the expected
+    /// context hash.
+    Polled {
+        answer: SignedChallengeResponse,
+        poll: ContextPoll,
+    },
     /// The coordinator re-executed the task and obtained an output with this hash.
     Ran(Hash),
 }
 
 /// The rule that decided a conflict automatically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "ConflictRule")]
 pub enum Rule {
     /// A host's report against its own agent is trusted.
     Provenance,
-    /// The majority's context hash is taken as correct, provided that it matches the coordinator's own.
+    /// The majority's context hash is taken as correct, provided that it matches the coordinator's
+    /// own.
     Majority,
     /// The coordinator repeated the request or re-executed the task.
     RepeatedRun,
@@ -57,31 +94,49 @@ impl Conflict {
     pub fn ruling(&self) -> Option<(ConflictDecision, Rule)> {
         let (holds, rule) = match (&self.observation, &self.finding) {
             (Observation::Failure { .. }, Finding::Admitted) => (true, Rule::Provenance),
-            (Observation::Digest { .. }, Finding::Asked(answer)) => (answer.response.is_wrong(), Rule::RepeatedRun),
-            (Observation::Context { expected, .. }, Finding::Polled { answer, poll }) if poll.is_won() => {
+            (Observation::Digest { .. }, Finding::Asked(answer)) => {
+                (answer.response.is_wrong(), Rule::RepeatedRun)
+            }
+            (Observation::Context { expected, .. }, Finding::Polled { answer, poll })
+                if poll.is_won() =>
+            {
                 (answer.response.context != *expected, Rule::Majority)
             }
             (Observation::Repeat { receipt, .. }, Finding::Ran(output)) => {
                 (receipt.report.output != *output, Rule::RepeatedRun)
             }
-            // If the receipt is correct, no rule can decide. Only the sender and the receiver know which output was
-            // delivered.
-            (Observation::Output { receipt, .. }, Finding::Ran(output)) if receipt.report.output != *output => {
+            // If the receipt is correct, no rule can decide. Only the sender and the receiver know
+            // which output was delivered.
+            (Observation::Output { receipt, .. }, Finding::Ran(output))
+                if receipt.report.output != *output =>
+            {
                 (true, Rule::RepeatedRun)
             }
             _ => return None,
         };
-        Some((if holds { ConflictDecision::Upheld } else { ConflictDecision::Dismissed }, rule))
+        Some((
+            if holds {
+                ConflictDecision::Upheld
+            } else {
+                ConflictDecision::Dismissed
+            },
+            rule,
+        ))
     }
 
-    /// Returns a sort key for severity. Of several conflicts, the most severe is reported to the operator.
+    /// Returns a sort key for severity. Of several conflicts, the most severe is reported to the
+    /// operator.
     pub fn severity(&self) -> impl Ord + use<> {
-        (!matches!(self.ruling(), Some((ConflictDecision::Dismissed, _))), self.observation.priority())
+        (
+            !matches!(self.ruling(), Some((ConflictDecision::Dismissed, _))),
+            self.observation.priority(),
+        )
     }
 
     /// Returns `true` if the automatic rules quarantine the agent.
     pub fn convicts(&self) -> bool {
-        self.observation.warrants_quarantine() && matches!(self.ruling(), Some((ConflictDecision::Upheld, _)))
+        self.observation.warrants_quarantine()
+            && matches!(self.ruling(), Some((ConflictDecision::Upheld, _)))
     }
 }
 

@@ -5,34 +5,74 @@ use mesh30k_ledger::types::{Capabilities, Hash, ProposalId, SectorId, Skill};
 use proptest::prelude::*;
 
 const NOW: MeshTimeUs = MeshTimeUs(1_000_000_000);
-const CLUSTER: ClusterId = ClusterId { sector: SectorId(1), index: 2 };
+const CLUSTER: ClusterId = ClusterId {
+    sector: SectorId(1),
+    index: 2,
+};
 const UNTIL: TimeMs = TimeMs(2_000_000);
 const OPERATOR: PublicKey = PublicKey([1; 32]);
 
 fn order(id: u8, scope: Scope, until: Option<TimeMs>) -> FreezeCommand {
-    FreezeCommand { id: Hash([id; 32]), scope, reason: format!("order {id}"), until, signers: [OPERATOR].into() }
+    FreezeCommand {
+        id: Hash([id; 32]),
+        scope,
+        reason: format!("order {id}"),
+        until,
+        signers: [OPERATOR].into(),
+    }
 }
 
 fn frozen(scope: Scope) -> FreezeRecord {
-    FreezeRecord { scope, by: Freezer::Operators, reason: "ledger".into(), until: UNTIL }
+    FreezeRecord {
+        scope,
+        by: Freezer::Operators,
+        reason: "ledger".into(),
+        until: UNTIL,
+    }
 }
 
 fn operators(key: PublicKey) -> Operators {
-    Operators { threshold: 1, keys: vec![key] }
+    Operators {
+        threshold: 1,
+        keys: vec![key],
+    }
 }
 
 #[test]
 fn freeze_covers_its_scope_until_expiry() {
-    let scopes = [Scope::Global, Scope::Sector(SectorId(1)), Scope::Cluster(CLUSTER), Scope::Agent(AgentId(7))];
+    let scopes = [
+        Scope::Global,
+        Scope::Sector(SectorId(1)),
+        Scope::Cluster(CLUSTER),
+        Scope::Agent(AgentId(7)),
+    ];
     for scope in scopes {
         let mut active = ActiveFreezes::new();
-        assert_eq!(active.on_freeze_command(order(1, scope, Some(UNTIL)), NOW), Merged::New);
-        assert_eq!(active.on_freeze_command(order(1, scope, Some(UNTIL)), NOW), Merged::Known);
+        assert_eq!(
+            active.on_freeze_command(order(1, scope, Some(UNTIL)), NOW),
+            Merged::New
+        );
+        assert_eq!(
+            active.on_freeze_command(order(1, scope, Some(UNTIL)), NOW),
+            Merged::Known
+        );
         let end = MeshTimeUs(2_000_000_000);
-        assert!(active.is_frozen(AgentId(7), CLUSTER, end.plus_us(-1)) && !active.is_frozen(AgentId(7), CLUSTER, end));
-        let elsewhere = ClusterId { sector: SectorId(9), index: 2 };
-        assert_eq!(active.is_frozen(AgentId(8), elsewhere, NOW), scope == Scope::Global);
-        assert_eq!((active.next_change(NOW), active.list(end)), (Some(end), vec![]));
+        assert!(
+            active.is_frozen(AgentId(7), CLUSTER, end.plus_us(-1))
+                && !active.is_frozen(AgentId(7), CLUSTER, end)
+        );
+        let elsewhere = ClusterId {
+            sector: SectorId(9),
+            index: 2,
+        };
+        assert_eq!(
+            active.is_frozen(AgentId(8), elsewhere, NOW),
+            scope == Scope::Global
+        );
+        assert_eq!(
+            (active.next_change(NOW), active.list(end)),
+            (Some(end), vec![])
+        );
     }
 }
 
@@ -58,9 +98,17 @@ fn ledger_is_authoritative_and_duplicates_are_ignored() {
     assert_eq!(active.list(NOW), [frozen(Scope::Global)]);
     active.on_freeze_command(thaw.clone(), NOW);
     active.on_ledger(Height(6), [], [thaw.id]);
-    assert_eq!(active.on_freeze_command(freeze, NOW), Merged::Known, "a late copy does not freeze again");
+    assert_eq!(
+        active.on_freeze_command(freeze, NOW),
+        Merged::Known,
+        "a late copy does not freeze again"
+    );
     assert!(active.list(NOW).is_empty());
-    assert_eq!(active.on_ledger(Height(5), [frozen(Scope::Global)], []), Merged::Known, "an older height");
+    assert_eq!(
+        active.on_ledger(Height(5), [frozen(Scope::Global)], []),
+        Merged::Known,
+        "an older height"
+    );
     assert!(active.list(NOW).is_empty());
 }
 
@@ -69,7 +117,10 @@ fn g2_unrecorded_commands_never_lift_or_shorten_a_recorded_freeze() {
     let mut active = ActiveFreezes::new();
     active.on_ledger(Height(1), [frozen(Scope::Global)], []);
     for (id, until) in [(1, None), (2, Some(TimeMs(1_000_001)))] {
-        assert_eq!(active.on_freeze_command(order(id, Scope::Global, until), NOW), Merged::New);
+        assert_eq!(
+            active.on_freeze_command(order(id, Scope::Global, until), NOW),
+            Merged::New
+        );
         assert_eq!(active.list(NOW.plus_us(5_000)), [frozen(Scope::Global)]);
     }
 }
@@ -77,7 +128,10 @@ fn g2_unrecorded_commands_never_lift_or_shorten_a_recorded_freeze() {
 #[test]
 fn operators_can_thaw_their_own_freeze_while_the_ledger_is_halted() {
     let own = frozen(Scope::Global);
-    let voted = FreezeRecord { by: Freezer::Vote(ProposalId(1)), ..frozen(Scope::Global) };
+    let voted = FreezeRecord {
+        by: Freezer::Vote(ProposalId(1)),
+        ..frozen(Scope::Global)
+    };
     let block_time = NOW.to_ms();
     let halted = end_us(block_time.plus_ms(HALTED_AFTER_MS));
     let mut active = ActiveFreezes::new();
@@ -85,7 +139,10 @@ fn operators_can_thaw_their_own_freeze_while_the_ledger_is_halted() {
     assert!(!active.is_provisionally_thawed(&own, Height(1), block_time, halted));
 
     active.on_freeze_command(order(1, Scope::Global, None), NOW);
-    assert!(!active.is_provisionally_thawed(&own, Height(1), block_time, NOW), "the ledger may still record it");
+    assert!(
+        !active.is_provisionally_thawed(&own, Height(1), block_time, NOW),
+        "the ledger may still record it"
+    );
     active.on_ledger(Height(1), [], []);
     assert!(active.is_provisionally_thawed(&own, Height(1), block_time, halted));
     assert!(!active.is_provisionally_thawed(&voted, Height(1), block_time, halted));
@@ -95,7 +152,10 @@ fn operators_can_thaw_their_own_freeze_while_the_ledger_is_halted() {
     assert!(!refrozen.is_provisionally_thawed(&own, Height(1), block_time, halted));
     refrozen.on_freeze_command(order(3, Scope::Global, None), halted);
     assert!(refrozen.is_provisionally_thawed(&own, Height(1), block_time, halted));
-    assert!(active.is_provisionally_thawed(&own, Height(1), TimeMs(u64::MAX), halted), "a postdated block");
+    assert!(
+        active.is_provisionally_thawed(&own, Height(1), TimeMs(u64::MAX), halted),
+        "a postdated block"
+    );
     assert!(!active.is_provisionally_thawed(&own, Height(2), block_time, halted));
     active.on_ledger(Height(2), [own.clone()], []);
     assert!(!active.is_provisionally_thawed(&own, Height(2), block_time, halted));
@@ -108,16 +168,27 @@ fn thaw_cancels_unrecorded_freeze_on_receipt() {
     let thaw = order(2, Scope::Global, None);
     active.on_freeze_command(freeze.clone(), NOW);
     active.on_freeze_command(thaw.clone(), NOW);
-    assert_eq!((active.on_freeze_command(freeze, NOW), active.list(NOW)), (Merged::Known, vec![]));
+    assert_eq!(
+        (active.on_freeze_command(freeze, NOW), active.list(NOW)),
+        (Merged::Known, vec![])
+    );
     active.on_freeze_command(order(3, Scope::Global, Some(UNTIL)), NOW);
-    assert_eq!(active.on_freeze_command(thaw, NOW), Merged::Known, "a replayed thaw does not end a later freeze");
+    assert_eq!(
+        active.on_freeze_command(thaw, NOW),
+        Merged::Known,
+        "a replayed thaw does not end a later freeze"
+    );
     assert_eq!(active.list(NOW).len(), 1);
 }
 
 #[test]
 fn scope_stays_frozen_until_its_last_freeze_ends() {
     let mut active = ActiveFreezes::new();
-    let voted = FreezeRecord { by: Freezer::Vote(ProposalId(1)), until: TimeMs(9_000_000), ..frozen(Scope::Global) };
+    let voted = FreezeRecord {
+        by: Freezer::Vote(ProposalId(1)),
+        until: TimeMs(9_000_000),
+        ..frozen(Scope::Global)
+    };
     active.on_ledger(Height(1), [voted.clone(), frozen(Scope::Global)], []);
     assert_eq!(active.list(end_us(UNTIL)), [voted]);
 }
@@ -126,17 +197,36 @@ fn scope_stays_frozen_until_its_last_freeze_ends() {
 fn voted_thaw_drops_unrecorded_freezes_even_if_seen_late() {
     let sector = Scope::Sector(SectorId(1));
     let agent = Scope::Agent(AgentId(7));
-    let bar = |scope| FreezeBar { scope, proposal: ProposalId(1), until: TimeMs(1_500_000) };
+    let bar = |scope| FreezeBar {
+        scope,
+        proposal: ProposalId(1),
+        until: TimeMs(1_500_000),
+    };
     let mut active = ActiveFreezes::new();
     active.on_freeze_command(order(1, sector, Some(UNTIL)), NOW);
     active.on_freeze_command(order(2, agent, Some(UNTIL)), NOW);
     active.drop_overruled(&operators(OPERATOR), &[bar(sector)]);
-    assert_eq!(active.pending().map(|freeze| freeze.scope).collect::<Vec<_>>(), [agent]);
+    assert_eq!(
+        active
+            .pending()
+            .map(|freeze| freeze.scope)
+            .collect::<Vec<_>>(),
+        [agent]
+    );
     let after_bar = end_us(bar(sector).until);
     active.on_freeze_command(order(3, sector, Some(UNTIL)), after_bar);
     active.drop_overruled(&operators(OPERATOR), &[bar(Scope::Global)]);
-    assert_eq!(active.pending().map(|freeze| freeze.scope).collect::<Vec<_>>(), [sector]);
-    assert_eq!(active.on_freeze_command(order(2, agent, Some(UNTIL)), after_bar), Merged::Known);
+    assert_eq!(
+        active
+            .pending()
+            .map(|freeze| freeze.scope)
+            .collect::<Vec<_>>(),
+        [sector]
+    );
+    assert_eq!(
+        active.on_freeze_command(order(2, agent, Some(UNTIL)), after_bar),
+        Merged::Known
+    );
 }
 
 #[test]
@@ -151,10 +241,22 @@ fn replacing_operators_drops_their_unrecorded_freezes() {
 
 #[test]
 fn denied_agents_and_skills_are_stopped() {
-    let denial = |target| Denial { target, proposal: ProposalId(1), since: TimeMs(0), is_provisional: false };
-    let policy = [PolicyTarget::Agent(AgentId(1)), PolicyTarget::Skill(Skill::Infer)].map(denial).into_iter().collect();
+    let denial = |target| Denial {
+        target,
+        proposal: ProposalId(1),
+        since: TimeMs(0),
+        is_provisional: false,
+    };
+    let policy = [
+        PolicyTarget::Agent(AgentId(1)),
+        PolicyTarget::Skill(Skill::Infer),
+    ]
+    .map(denial)
+    .into_iter()
+    .collect();
     let view = FreezeView::default().with_policy(std::sync::Arc::new(policy));
-    let is_stopped = |agent, capabilities| view.is_stopped(AgentId(agent), capabilities, CLUSTER, NOW);
+    let is_stopped =
+        |agent, capabilities| view.is_stopped(AgentId(agent), capabilities, CLUSTER, NOW);
     assert!(is_stopped(1, Capabilities::COMPUTE) && is_stopped(2, Skill::Infer.capabilities()));
     assert!(!is_stopped(2, Capabilities::COMPUTE) && !is_stopped(2, Skill::Run.capabilities()));
 }
@@ -163,10 +265,22 @@ fn denied_agents_and_skills_are_stopped() {
 fn full_pending_queue_drops_oldest_command() {
     let mut active = ActiveFreezes::new();
     for id in 0..=u8::MAX {
-        active.on_freeze_command(order(id, Scope::Agent(AgentId(u64::from(id))), Some(UNTIL)), NOW);
+        active.on_freeze_command(
+            order(id, Scope::Agent(AgentId(u64::from(id))), Some(UNTIL)),
+            NOW,
+        );
     }
-    active.on_freeze_command(FreezeCommand { id: Hash::of(b"last"), ..order(0, Scope::Global, Some(UNTIL)) }, NOW);
-    assert_eq!((active.dropped(), active.list(NOW).len()), (1, MAX_PENDING_COMMANDS));
+    active.on_freeze_command(
+        FreezeCommand {
+            id: Hash::of(b"last"),
+            ..order(0, Scope::Global, Some(UNTIL))
+        },
+        NOW,
+    );
+    assert_eq!(
+        (active.dropped(), active.list(NOW).len()),
+        (1, MAX_PENDING_COMMANDS)
+    );
     assert!(active.scope(Scope::Global, NOW).is_some());
 }
 
@@ -187,8 +301,10 @@ fn arb_scope() -> impl Strategy<Value = Scope> {
 
 fn arb_step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        (any::<u8>(), arb_scope(), any::<bool>()).prop_map(|(id, scope, freeze)| Step::Order(id, scope, freeze)),
-        (0..9_u64, prop::collection::vec(arb_scope(), 0..3)).prop_map(|(height, scopes)| Step::Ledger(height, scopes)),
+        (any::<u8>(), arb_scope(), any::<bool>())
+            .prop_map(|(id, scope, freeze)| Step::Order(id, scope, freeze)),
+        (0..9_u64, prop::collection::vec(arb_scope(), 0..3))
+            .prop_map(|(height, scopes)| Step::Ledger(height, scopes)),
         (0..900_000_000_i64).prop_map(Step::Wait),
     ]
 }

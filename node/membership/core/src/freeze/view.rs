@@ -1,4 +1,5 @@
-//! Read-only snapshot of the active freezes and the safety policy, shared between the components of a node.
+//! Read-only snapshot of the active freezes and the safety policy, shared between the components of
+//! a node.
 
 use std::sync::Arc;
 
@@ -22,8 +23,17 @@ pub struct FreezeView {
 
 impl FreezeView {
     /// Creates a snapshot of `active`. See the fields for `last_command` and `version`.
-    pub fn new(active: ActiveFreezes, last_command: Option<(TxId, MeshTimeUs)>, version: u64) -> Self {
-        Self { active: Arc::new(active), policy: Arc::default(), last_command, version }
+    pub fn new(
+        active: ActiveFreezes,
+        last_command: Option<(TxId, MeshTimeUs)>,
+        version: u64,
+    ) -> Self {
+        Self {
+            active: Arc::new(active),
+            policy: Arc::default(),
+            last_command,
+            version,
+        }
     }
 
     /// Replaces the safety policy, which is empty at first.
@@ -37,8 +47,15 @@ impl FreezeView {
         &self.policy
     }
 
-    /// Returns `true` if the agent must not work at `now`: it is frozen, or the policy denies it or its skill.
-    pub fn is_stopped(&self, agent: AgentId, capabilities: Capabilities, cluster: ClusterId, now: MeshTimeUs) -> bool {
+    /// Returns `true` if the agent must not work at `now`: it is frozen, or the policy denies it or
+    /// its skill.
+    pub fn is_stopped(
+        &self,
+        agent: AgentId,
+        capabilities: Capabilities,
+        cluster: ClusterId,
+        now: MeshTimeUs,
+    ) -> bool {
         self.is_frozen(agent, cluster, now) || self.policy.of_agent(agent, capabilities).is_some()
     }
 
@@ -47,23 +64,28 @@ impl FreezeView {
         &self.active
     }
 
-    /// Returns `true` if the agent is frozen at `now`, directly or through its cluster, its sector or the whole mesh.
+    /// Returns `true` if the agent is frozen at `now`, directly or through its cluster, its sector
+    /// or the whole mesh.
     pub fn is_frozen(&self, agent: AgentId, cluster: ClusterId, now: MeshTimeUs) -> bool {
         self.active.is_frozen(agent, cluster, now)
     }
 
     /// Returns `true` if `scope` or an enclosing scope is frozen at `now`.
     ///
-    /// For an agent scope, this checks only the agent and global scopes. Use [`Self::is_frozen`] to also check the
-    /// agent's cluster and sector.
+    /// For an agent scope, this checks only the agent and global scopes. Use [`Self::is_frozen`] to
+    /// also check the agent's cluster and sector.
     pub fn covers(&self, scope: Scope, now: MeshTimeUs) -> bool {
-        let cluster_in = |cluster: ClusterId| [Scope::Cluster(cluster), Scope::Sector(cluster.sector)];
+        let cluster_in =
+            |cluster: ClusterId| [Scope::Cluster(cluster), Scope::Sector(cluster.sector)];
         let wider = match scope {
             Scope::Global => Vec::new(),
             Scope::Sector(_) | Scope::Agent(_) => vec![scope],
             Scope::Cluster(cluster) => cluster_in(cluster).to_vec(),
         };
-        wider.into_iter().chain([Scope::Global]).any(|scope| self.active.scope(scope, now).is_some())
+        wider
+            .into_iter()
+            .chain([Scope::Global])
+            .any(|scope| self.active.scope(scope, now).is_some())
     }
 
     /// Returns all freezes active at `now`.

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 /// Length of the failure-counting window. The half-open trial has the same length.
 const WINDOW_US: i64 = 60_000_000;
-/// Initial delay before an open breaker probes for recovery (30 s). The delay doubles after each failed probe, up to
-/// ten minutes.
+/// Initial delay before an open breaker probes for recovery (30 s). The delay doubles after each
+/// failed probe, up to ten minutes.
 const PROBE_FIRST_US: i64 = 30_000_000;
 const PROBE_MAX_US: i64 = 600_000_000;
 const PROBE_BACKOFF: Backoff = Backoff::new(
@@ -21,13 +21,16 @@ const PROBE_BACKOFF: Backoff = Backoff::new(
 );
 /// Maximum number of new failures that a recovery probe or a half-open trial tolerates.
 const TOLERATED_FAILURES: usize = 1;
-/// Grace period after a breaker opens. Confirming simultaneous host failures takes several seconds. Failures confirmed
-/// within this period therefore count as part of the original outage and do not fail the recovery probe.
+/// Grace period after a breaker opens. Confirming simultaneous host failures takes several seconds.
+/// Failures confirmed within this period therefore count as part of the original outage and do not
+/// fail the recovery probe.
 const BURST_US: i64 = 10_000_000;
-/// The breaker closes without a half-open trial once all failed hosts have been healthy for this long.
+/// The breaker closes without a half-open trial once all failed hosts have been healthy for this
+/// long.
 const RECOVERED_AFTER_US: i64 = 10_000_000;
 
-/// The state of a circuit breaker. Closed passes all requests, half-open passes one in ten, and open passes none.
+/// The state of a circuit breaker. Closed passes all requests, half-open passes one in ten, and
+/// open passes none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BreakerState {
@@ -58,7 +61,9 @@ pub struct BreakerStatus {
 
 impl BreakerStatus {
     pub const fn state(&self) -> BreakerState {
-        use BreakerCause::{Cascade, Failures, OpenSectors, ProbePassed, Recovered, Reset, TrialFailed, TrialPassed};
+        use BreakerCause::{
+            Cascade, Failures, OpenSectors, ProbePassed, Recovered, Reset, TrialFailed, TrialPassed,
+        };
         match self.cause {
             Failures(_) | Cascade | OpenSectors(_) | TrialFailed => BreakerState::Open,
             ProbePassed => BreakerState::HalfOpen,
@@ -93,29 +98,45 @@ pub(super) struct Breaker {
 impl Breaker {
     /// Restores a breaker from the status that the previous coordinator published.
     pub(super) fn resume(now: TimeUs, status: BreakerStatus) -> Self {
-        let status = BreakerStatus { since: status.since.min(now), ..status };
-        Self { status: Some(status), evaluated_at: status.since, failed_probes: 0, healthy_since: None }
+        let status = BreakerStatus {
+            since: status.since.min(now),
+            ..status
+        };
+        Self {
+            status: Some(status),
+            evaluated_at: status.since,
+            failed_probes: 0,
+            healthy_since: None,
+        }
     }
 
     /// Returns the status, or `None` if the breaker never opened or closed long ago.
     pub(super) fn status(&self, now: TimeUs) -> Option<BreakerStatus> {
-        self.status.filter(|status| status.state() != BreakerState::Closed || now.since_us(status.since) < PROBE_MAX_US)
+        self.status.filter(|status| {
+            status.state() != BreakerState::Closed || now.since_us(status.since) < PROBE_MAX_US
+        })
     }
 
-    /// Advances the state machine. `trips` decides whether the failures of the last minute open the breaker.
+    /// Advances the state machine. `trips` decides whether the failures of the last minute open the
+    /// breaker.
     pub(super) fn poll(
         &mut self,
         now: TimeUs,
         mut signals: HealthSignals,
         trips: impl FnOnce(&[TimeUs]) -> Option<BreakerCause>,
     ) {
-        signals.failures.retain(|at| *at > self.evaluated_at && now.since_us(*at) < WINDOW_US);
+        signals
+            .failures
+            .retain(|at| *at > self.evaluated_at && now.since_us(*at) < WINDOW_US);
         self.healthy_since = if signals.answers && !signals.has_unrecovered_failure {
             Some(self.healthy_since.unwrap_or(now))
         } else {
             None
         };
-        let cause = match self.status.filter(|status| status.state() != BreakerState::Closed) {
+        let cause = match self
+            .status
+            .filter(|status| status.state() != BreakerState::Closed)
+        {
             Some(status) => self.retry(now, status, &signals),
             None => {
                 self.failed_probes = 0;
@@ -128,11 +149,19 @@ impl Breaker {
         }
     }
 
-    fn retry(&mut self, now: TimeUs, status: BreakerStatus, signals: &HealthSignals) -> Option<BreakerCause> {
+    fn retry(
+        &mut self,
+        now: TimeUs,
+        status: BreakerStatus,
+        signals: &HealthSignals,
+    ) -> Option<BreakerCause> {
         if signals.reset.is_some_and(|at| at >= status.since) {
             return Some(BreakerCause::Reset);
         }
-        if self.healthy_since.is_some_and(|since| now.since_us(since) >= RECOVERED_AFTER_US) {
+        if self
+            .healthy_since
+            .is_some_and(|since| now.since_us(since) >= RECOVERED_AFTER_US)
+        {
             return Some(BreakerCause::Recovered);
         }
         let is_on_trial = status.state() == BreakerState::HalfOpen;
@@ -141,7 +170,10 @@ impl Breaker {
         if !is_on_trial && (waited_us < probe_after_us || !signals.answers) {
             return None;
         }
-        let further = signals.failures.iter().filter(|at| is_on_trial || at.since_us(status.since) > BURST_US);
+        let further = signals
+            .failures
+            .iter()
+            .filter(|at| is_on_trial || at.since_us(status.since) > BURST_US);
         if further.count() > TOLERATED_FAILURES {
             self.evaluated_at = now;
             self.failed_probes = self.failed_probes.saturating_add(1);

@@ -14,12 +14,13 @@ use crate::conflict::ConflictCounts;
 const LISTED_MAX: usize = 128;
 /// Maximum number of breakers, and of silent sectors, in a bulletin.
 const SCOPES_MAX: usize = 1_024;
-/// A change that restricts nothing is delayed by this much for each byte above `SMALL_BYTES`. Such changes then cost
-/// about 20 bytes per second in a mesh of any size.
+/// A change that restricts nothing is delayed by this much for each byte above `SMALL_BYTES`. Such
+/// changes then cost about 20 bytes per second in a mesh of any size.
 const DELAY_PER_BYTE_US: i64 = 50_000;
 const SMALL_BYTES: usize = 256;
 
-/// A hub's view of mesh health. Operators' commands are not included, because nodes exchange them with signatures.
+/// A hub's view of mesh health. Operators' commands are not included, because nodes exchange them
+/// with signatures.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct HealthBulletin {
     mode: Option<Mode>,
@@ -42,7 +43,10 @@ impl HealthBulletin {
     pub fn of(view: &HealthView) -> Self {
         let mut breakers = Vec::from_iter(view.breakers.clone());
         breakers.sort_by_key(|(_, status)| status.state() == BreakerState::Closed);
-        let slow = view.slow.iter().flat_map(|(sector, agents)| agents.iter().map(|agent| (*sector, *agent)));
+        let slow = view
+            .slow
+            .iter()
+            .flat_map(|(sector, agents)| agents.iter().map(|agent| (*sector, *agent)));
         Self {
             mode: view.mode,
             breakers: breakers.into_iter().take(SCOPES_MAX).collect(),
@@ -58,7 +62,12 @@ impl HealthBulletin {
     /// Returns whether the lists are within the limits that an honest hub observes.
     pub fn is_bounded(&self) -> bool {
         self.down.len().max(self.slow.len()) <= LISTED_MAX
-            && self.breakers.len().max(self.silent.len()).max(self.terms.len()) <= SCOPES_MAX
+            && self
+                .breakers
+                .len()
+                .max(self.silent.len())
+                .max(self.terms.len())
+                <= SCOPES_MAX
     }
 
     /// Returns the hash by which a node names the bulletin that it already has.
@@ -68,7 +77,8 @@ impl HealthBulletin {
 
     /// Returns whether this bulletin should replace `last`, which was published `age_us` ago.
     pub fn replaces(&self, last: &Self, age_us: i64) -> bool {
-        let bytes = i64::try_from(encode(self).len().saturating_sub(SMALL_BYTES)).unwrap_or(i64::MAX);
+        let bytes =
+            i64::try_from(encode(self).len().saturating_sub(SMALL_BYTES)).unwrap_or(i64::MAX);
         !self.restricts_like(last)
             || (self.orders, &self.terms) != (last.orders, &last.terms)
             || self != last && !(0..bytes.saturating_mul(DELAY_PER_BYTE_US)).contains(&age_us)
@@ -83,18 +93,36 @@ impl HealthBulletin {
 
     /// Returns this bulletin updated by the current `reports` of different hubs.
     ///
-    /// The mode, each breaker and each silent sector change only if at least `quorum` reports agree. The other fields
-    /// restrict nothing, and come from the first report with the resulting mode.
+    /// The mode, each breaker and each silent sector change only if at least `quorum` reports
+    /// agree. The other fields restrict nothing, and come from the first report with the resulting
+    /// mode.
     #[must_use]
     pub fn updated(&self, reports: &[&Self], quorum: usize) -> Self {
         let mode = vote(self, reports, quorum, |it| it.mode).mode;
         let all = || reports.iter().copied().chain([self]);
         let scopes: BTreeSet<Scope> = all().flat_map(|it| it.breakers.keys().copied()).collect();
-        let breaker = |scope| Some((scope, *vote(self, reports, quorum, |it| it.state(scope)).breakers.get(&scope)?));
-        let mut silent: BTreeSet<SectorId> = all().flat_map(|it| it.silent.iter().copied()).collect();
-        silent.retain(|sector| vote(self, reports, quorum, |it| it.silent.contains(sector)).silent.contains(sector));
+        let breaker = |scope| {
+            Some((
+                scope,
+                *vote(self, reports, quorum, |it| it.state(scope))
+                    .breakers
+                    .get(&scope)?,
+            ))
+        };
+        let mut silent: BTreeSet<SectorId> =
+            all().flat_map(|it| it.silent.iter().copied()).collect();
+        silent.retain(|sector| {
+            vote(self, reports, quorum, |it| it.silent.contains(sector))
+                .silent
+                .contains(sector)
+        });
         let details = all().find(|it| it.mode == mode).unwrap_or(self).clone();
-        Self { mode, breakers: scopes.into_iter().filter_map(breaker).collect(), silent, ..details }
+        Self {
+            mode,
+            breakers: scopes.into_iter().filter_map(breaker).collect(),
+            silent,
+            ..details
+        }
     }
 
     /// Returns an ordinary node's health view.
@@ -117,7 +145,9 @@ impl HealthBulletin {
     }
 
     fn state(&self, scope: Scope) -> BreakerState {
-        self.breakers.get(&scope).map_or(BreakerState::Closed, BreakerStatus::state)
+        self.breakers
+            .get(&scope)
+            .map_or(BreakerState::Closed, BreakerStatus::state)
     }
 }
 
@@ -128,7 +158,13 @@ fn vote<'a, T: PartialEq>(
     quorum: usize,
     value: impl Fn(&HealthBulletin) -> T,
 ) -> &'a HealthBulletin {
-    let is_shared = |one: &&HealthBulletin| reports.iter().filter(|other| value(other) == value(one)).count() >= quorum;
+    let is_shared = |one: &&HealthBulletin| {
+        reports
+            .iter()
+            .filter(|other| value(other) == value(one))
+            .count()
+            >= quorum
+    };
     reports.iter().copied().find(is_shared).unwrap_or(current)
 }
 
@@ -141,12 +177,25 @@ mod tests {
 
     fn any_bulletin() -> impl Strategy<Value = HealthBulletin> {
         let mode = prop::option::of(prop::sample::select(vec![Mode::Full, Mode::Emergency]));
-        let causes = vec![BreakerCause::Cascade, BreakerCause::ProbePassed, BreakerCause::Reset];
-        let status = prop::sample::select(causes).prop_map(|cause| BreakerStatus { cause, since: TimeUs(0) });
+        let causes = vec![
+            BreakerCause::Cascade,
+            BreakerCause::ProbePassed,
+            BreakerCause::Reset,
+        ];
+        let status = prop::sample::select(causes).prop_map(|cause| BreakerStatus {
+            cause,
+            since: TimeUs(0),
+        });
         let sector = || (0_u32..4).prop_map(SectorId);
         let breakers = prop::collection::btree_map(sector().prop_map(Scope::Sector), status, 0..3);
-        (mode, breakers, prop::collection::btree_set(sector(), 0..3))
-            .prop_map(|(mode, breakers, silent)| HealthBulletin { mode, breakers, silent, ..HealthBulletin::default() })
+        (mode, breakers, prop::collection::btree_set(sector(), 0..3)).prop_map(
+            |(mode, breakers, silent)| HealthBulletin {
+                mode,
+                breakers,
+                silent,
+                ..HealthBulletin::default()
+            },
+        )
     }
 
     proptest! {
@@ -164,12 +213,24 @@ mod tests {
 
     #[test]
     fn large_bulletin_is_bounded_and_delayed_unless_it_restricts() {
-        let view = HealthView { down: (0..30_000).map(NodeId).collect(), ..HealthView::default() };
+        let view = HealthView {
+            down: (0..30_000).map(NodeId).collect(),
+            ..HealthView::default()
+        };
         let last = HealthBulletin::of(&view);
         assert!(last.is_bounded() && encode(&last).len() < 1_200);
-        let recounted = HealthBulletin { active: 1, ..last.clone() };
+        let recounted = HealthBulletin {
+            active: 1,
+            ..last.clone()
+        };
         assert!(!recounted.replaces(&last, 30_000_000) && recounted.replaces(&last, 60_000_000));
-        assert!(HealthBulletin { mode: Some(Mode::Emergency), ..last.clone() }.replaces(&last, 0));
+        assert!(
+            HealthBulletin {
+                mode: Some(Mode::Emergency),
+                ..last.clone()
+            }
+            .replaces(&last, 0)
+        );
         assert!(!last.replaces(&last, i64::MAX));
     }
 }

@@ -9,8 +9,8 @@ use crate::agent_state::AgentState;
 use crate::conflict::{ContextPoll, Observation, Suspicion};
 use crate::registry::{Record, SectorView};
 
-/// Grace period before an agent with an unexpected context hash is suspected. Hashes differ briefly after a governance
-/// vote, because blocks and heartbeats take time to propagate.
+/// Grace period before an agent with an unexpected context hash is suspected. Hashes differ briefly
+/// after a governance vote, because blocks and heartbeats take time to propagate.
 pub const CONTEXT_GRACE_US: i64 = 15_000_000;
 
 /// Coordinator state that records when each agent first reported an unexpected context hash.
@@ -18,37 +18,62 @@ pub const CONTEXT_GRACE_US: i64 = 15_000_000;
 pub struct ContextWatch(BTreeMap<(AgentId, Hash), MeshTimeUs>);
 
 impl ContextPoll {
-    /// Counts the agreeing and differing hosts. `expected` is the coordinator's own context hash. A host agrees if any
-    /// of its agents reports that hash.
+    /// Counts the agreeing and differing hosts. `expected` is the coordinator's own context hash. A
+    /// host agrees if any of its agents reports that hash.
     pub fn of(view: &SectorView, coordinator: NodeId, expected: Hash, now: MeshTimeUs) -> Self {
         let mut votes = BTreeMap::from([(coordinator, true)]);
         for record in present(view, now) {
             *votes.entry(record.host).or_default() |= record.context == expected;
         }
-        let count = |side| u32::try_from(votes.values().filter(|vote| **vote == side).count()).unwrap_or(u32::MAX);
-        Self { agreeing: count(true), differing: count(false) }
+        let count = |side| {
+            u32::try_from(votes.values().filter(|vote| **vote == side).count()).unwrap_or(u32::MAX)
+        };
+        Self {
+            agreeing: count(true),
+            differing: count(false),
+        }
     }
 }
 
 impl ContextWatch {
-    /// Returns the agents whose context hash has differed from `expected` for longer than the grace period. Returns no
-    /// agents if most hosts differ, because the coordinator itself is then out of date.
-    pub fn look(&mut self, view: &SectorView, coordinator: NodeId, expected: Hash, now: MeshTimeUs) -> Vec<Suspicion> {
+    /// Returns the agents whose context hash has differed from `expected` for longer than the grace
+    /// period. Returns no agents if most hosts differ, because the coordinator itself is then out
+    /// of date.
+    pub fn look(
+        &mut self,
+        view: &SectorView,
+        coordinator: NodeId,
+        expected: Hash,
+        now: MeshTimeUs,
+    ) -> Vec<Suspicion> {
         let before = std::mem::take(&mut self.0);
         let mut suspicions = Vec::new();
         let poll = ContextPoll::of(view, coordinator, expected, now);
         if poll.differing > poll.agreeing {
             return suspicions;
         }
-        let differs = |record: &&Record| record.context != expected && record.state != AgentState::Quarantined;
+        let differs = |record: &&Record| {
+            record.context != expected && record.state != AgentState::Quarantined
+        };
         for record in present(view, now).filter(differs) {
-            let since = before.get(&(record.agent, expected)).copied().unwrap_or(now);
+            let since = before
+                .get(&(record.agent, expected))
+                .copied()
+                .unwrap_or(now);
             self.0.insert((record.agent, expected), since);
-            // Measure the grace period up to the host's last heartbeat, not up to now. Otherwise a host that crashed
-            // before the hash changed would be accused.
-            let heard = view.host(record.host).map_or(since, |host| host.last_heartbeat.wall.min(now));
+            // Measure the grace period up to the host's last heartbeat, not up to now. Otherwise a
+            // host that crashed before the hash changed would be accused.
+            let heard = view
+                .host(record.host)
+                .map_or(since, |host| host.last_heartbeat.wall.min(now));
             if heard.since_us(since) >= CONTEXT_GRACE_US {
-                suspicions.push(Suspicion::new(record.agent, Observation::Context { expected, found: record.context }));
+                suspicions.push(Suspicion::new(
+                    record.agent,
+                    Observation::Context {
+                        expected,
+                        found: record.context,
+                    },
+                ));
             }
         }
         suspicions
@@ -56,5 +81,7 @@ impl ContextWatch {
 }
 
 fn present(view: &SectorView, now: MeshTimeUs) -> impl Iterator<Item = &Record> {
-    view.iter().map(|record| &**record).filter(move |record| view.state(record, now) != AgentState::Offline)
+    view.iter()
+        .map(|record| &**record)
+        .filter(move |record| view.state(record, now) != AgentState::Offline)
 }

@@ -7,7 +7,8 @@ const STEADY_AFTER_US: i64 = 300_000_000;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Damper {
-    /// Start time of the last distinct failure. Only distinct failures count towards circuit breakers.
+    /// Start time of the last distinct failure. Only distinct failures count towards circuit
+    /// breakers.
     pub(super) began: Option<TimeUs>,
     /// Time of the last observed failure.
     pub(super) last: Option<TimeUs>,
@@ -23,6 +24,7 @@ impl Damper {
     }
 
     pub(super) fn is_unsteady(&self, now: TimeUs) -> bool {
-        self.last.is_some_and(|at| now.since_us(at) < STEADY_AFTER_US)
+        self.last
+            .is_some_and(|at| now.since_us(at) < STEADY_AFTER_US)
     }
 }

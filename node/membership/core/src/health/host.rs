@@ -1,4 +1,5 @@
-//! Per-host failure detector, run by the coordinator. A host is alive, suspected, confirmed down or flapping.
+//! Per-host failure detector, run by the coordinator. A host is alive, suspected, confirmed down or
+//! flapping.
 
 use mesh30k_types::time::TimeUs;
 
@@ -6,17 +7,17 @@ use super::accrual::AccrualDetector;
 use super::damper::Damper;
 use crate::registry::HostHeartbeat;
 
-/// Number of nodes (witnesses) asked to probe an unresponsive host indirectly, as in SWIM. Two of them must agree to
-/// confirm a failure.
+/// Number of nodes (witnesses) asked to probe an unresponsive host indirectly, as in SWIM. Two of
+/// them must agree to confirm a failure.
 pub const WITNESSES_ASKED: usize = 3;
 const WITNESSES_NEEDED: usize = 2;
 /// Probe interval for an unresponsive host that is not yet confirmed down.
 const PROBE_EVERY_US: i64 = 10_000_000;
-/// Probe interval for a host that is confirmed down. A recovered host may still appear silent, because its cluster lead
-/// can withhold its heartbeats.
+/// Probe interval for a host that is confirmed down. A recovered host may still appear silent,
+/// because its cluster lead can withhold its heartbeats.
 const PROBE_DOWN_EVERY_US: i64 = 30_000_000;
-/// Number of outages after which a host counts as flapping. Each must occur within a minute of the previous one. A
-/// flapping host counts as absent even while it is up.
+/// Number of outages after which a host counts as flapping. Each must occur within a minute of the
+/// previous one. A flapping host counts as absent even while it is up.
 const FLAPS: u32 = 3;
 const FLAP_WITHIN_US: i64 = 60_000_000;
 
@@ -33,8 +34,8 @@ pub enum ProbeOutcome {
 }
 
 impl ProbeOutcome {
-    /// Derives the outcome from the witnesses' reports. `reached` has one entry per responding witness, and `possible`
-    /// is the number of nodes eligible as witnesses.
+    /// Derives the outcome from the witnesses' reports. `reached` has one entry per responding
+    /// witness, and `possible` is the number of nodes eligible as witnesses.
     pub fn of_witnesses(reached: &[bool], possible: usize) -> Self {
         if reached.contains(&true) {
             Self::AnswersOthers
@@ -50,10 +51,11 @@ impl ProbeOutcome {
 pub(super) struct HostMonitor {
     detector: AccrualDetector,
     heartbeat: HostHeartbeat,
-    /// `false` if the host was already down when monitoring started. Such a host does not count towards circuit
-    /// breakers.
+    /// `false` if the host was already down when monitoring started. Such a host does not count
+    /// towards circuit breakers.
     was_live: bool,
-    /// Start time of the latest probe, or `None` if there has been no probe since the last heartbeat.
+    /// Start time of the latest probe, or `None` if there has been no probe since the last
+    /// heartbeat.
     pub(super) probed: Option<TimeUs>,
     outcome: Option<ProbeOutcome>,
     /// Time of the last outage, and the number of outages in quick succession.
@@ -63,7 +65,12 @@ pub(super) struct HostMonitor {
 }
 
 impl HostMonitor {
-    pub(super) fn new(now: TimeUs, heartbeat: HostHeartbeat, is_down: bool, is_unsteady: bool) -> Self {
+    pub(super) fn new(
+        now: TimeUs,
+        heartbeat: HostHeartbeat,
+        is_down: bool,
+        is_unsteady: bool,
+    ) -> Self {
         Self {
             detector: AccrualDetector::new(now),
             heartbeat,
@@ -71,7 +78,10 @@ impl HostMonitor {
             probed: None,
             outcome: None,
             flaps: (now, 0),
-            outages: Damper { began: None, last: is_unsteady.then_some(now) },
+            outages: Damper {
+                began: None,
+                last: is_unsteady.then_some(now),
+            },
             is_down,
         }
     }
@@ -100,7 +110,11 @@ impl HostMonitor {
     /// Returns `true` if a probe is due, and records that it has started.
     pub(super) fn begin_probe(&mut self, now: TimeUs) -> bool {
         let is_missed = self.is_down || !self.heartbeat.left && self.detector.suspects(now);
-        let every_us = if self.is_down { PROBE_DOWN_EVERY_US } else { PROBE_EVERY_US };
+        let every_us = if self.is_down {
+            PROBE_DOWN_EVERY_US
+        } else {
+            PROBE_EVERY_US
+        };
         let is_due = is_missed && self.probed.is_none_or(|at| now.since_us(at) >= every_us);
         if is_due {
             self.probed = Some(now);
@@ -108,15 +122,18 @@ impl HostMonitor {
         is_due
     }
 
-    /// Records a probe result and returns `true` if it differs from the previous one. A heartbeat received during the
-    /// probe takes precedence.
+    /// Records a probe result and returns `true` if it differs from the previous one. A heartbeat
+    /// received during the probe takes precedence.
     pub(super) fn on_probe(&mut self, now: TimeUs, outcome: ProbeOutcome) -> bool {
-        // Only a direct response clears the down state, because a single witness could be dishonest.
+        // Only a direct response clears the down state, because a single witness could be
+        // dishonest.
         if self.is_down && outcome == ProbeOutcome::Answers {
             self.detector = AccrualDetector::new(now);
             self.is_down = false;
         }
-        let is_changed = self.probed.is_some() && !self.is_down && self.outcome.replace(outcome) != Some(outcome);
+        let is_changed = self.probed.is_some()
+            && !self.is_down
+            && self.outcome.replace(outcome) != Some(outcome);
         if is_changed && outcome == ProbeOutcome::Down {
             self.is_down = true;
             self.count_flap(now);
@@ -142,6 +159,13 @@ impl HostMonitor {
 
     fn count_flap(&mut self, now: TimeUs) {
         let (last, count) = self.flaps;
-        self.flaps = (now, if now.since_us(last) < FLAP_WITHIN_US { count.saturating_add(1) } else { 1 });
+        self.flaps = (
+            now,
+            if now.since_us(last) < FLAP_WITHIN_US {
+                count.saturating_add(1)
+            } else {
+                1
+            },
+        );
     }
 }

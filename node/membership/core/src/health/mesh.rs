@@ -1,4 +1,5 @@
-//! Mesh-wide health. Each node independently computes the operating mode and the global circuit breaker.
+//! Mesh-wide health. Each node independently computes the operating mode and the global circuit
+//! breaker.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +9,25 @@ use mesh30k_types::time::TimeUs;
 use super::breaker::{Breaker, HealthSignals};
 use super::damper::Damper;
 use super::mode::ModeSwitch;
-use super::{BreakerCause, BreakerOverrides, BreakerState, HealthRules, HealthView, HostWeights, SectorHealth};
+use super::{
+    BreakerCause, BreakerOverrides, BreakerState, HealthRules, HealthView, HostWeights,
+    SectorHealth,
+};
 use crate::lead::{ALIVE_EVERY_US, summary_period_us};
 
 /// Number of half summary intervals without a summary after which a sector counts as silent.
 const SILENT_AFTER_HALVES: i64 = 5;
-/// A sector also counts as silent after three missed announcements. In a large mesh, that is sooner.
+/// A sector also counts as silent after three missed announcements. In a large mesh, that is
+/// sooner.
 const UNANNOUNCED_US: i64 = 3 * ALIVE_EVERY_US;
-/// Start-up grace period. It applies to a new sector's first report and to host discovery on a starting node.
+/// Start-up grace period. It applies to a new sector's first report and to host discovery on a
+/// starting node.
 const FORMING_US: i64 = 30_000_000;
-/// Maximum expected gap between polls. A longer gap means that this node was suspended or its clock was stepped.
+/// Maximum expected gap between polls. A longer gap means that this node was suspended or its clock
+/// was stepped.
 const STALL_US: i64 = 5_000_000;
-/// Growth threshold (5 %). The mesh counts as formed once its agent count has grown by no more than this for 10 s.
-/// Faster growth is exponential, so it must eventually stop.
+/// Growth threshold (5 %). The mesh counts as formed once its agent count has grown by no more than
+/// this for 10 s. Faster growth is exponential, so it must eventually stop.
 const GROWTH_ONE_IN: u32 = 20;
 const GROWN_AFTER_US: i64 = 10_000_000;
 
@@ -56,17 +63,24 @@ pub struct MeshMonitor {
     growth: Growth,
     mode: ModeSwitch,
     breaker: Breaker,
-    /// Maps each sector to the time at which its breaker opened. Flap damping applies, because a dishonest coordinator
-    /// could report a new opening time repeatedly.
+    /// Maps each sector to the time at which its breaker opened. Flap damping applies, because a
+    /// dishonest coordinator could report a new opening time repeatedly.
     openings: BTreeMap<SectorId, Damper>,
     awake_since: TimeUs,
     polled: TimeUs,
 }
 
 impl MeshMonitor {
-    /// Records the newest report from a sector's coordinator. Call [`SectorHealth::confine`] on it first.
+    /// Records the newest report from a sector's coordinator. Call [`SectorHealth::confine`] on it
+    /// first.
     pub fn on_health(&mut self, now: TimeUs, sector: SectorId, health: SectorHealth) {
-        self.sectors.insert(sector, LastReport { at: now, health: Some(health) });
+        self.sectors.insert(
+            sector,
+            LastReport {
+                at: now,
+                health: Some(health),
+            },
+        );
     }
 
     /// Records that a sector's coordinator has announced itself.
@@ -80,8 +94,14 @@ impl MeshMonitor {
     }
 
     /// Recomputes the health view. Call this about once per second.
-    pub fn poll(&mut self, now: TimeUs, rules: &HealthRules, orders: &BreakerOverrides) -> HealthView {
-        if !(-STALL_US..STALL_US).contains(&now.since_us(std::mem::replace(&mut self.polled, now))) {
+    pub fn poll(
+        &mut self,
+        now: TimeUs,
+        rules: &HealthRules,
+        orders: &BreakerOverrides,
+    ) -> HealthView {
+        if !(-STALL_US..STALL_US).contains(&now.since_us(std::mem::replace(&mut self.polled, now)))
+        {
             // This node was suspended or its clock jumped, so restart every sector's silence timer.
             for heard in self.sectors.values_mut() {
                 heard.at = now;
@@ -90,22 +110,43 @@ impl MeshMonitor {
         }
         let manual_overrides = orders.open(now);
         let has_second_operator = rules.has_second_operator;
-        let mut view = HealthView { manual_overrides, has_second_operator, ..HealthView::default() };
-        let silent_us = (summary_period_us(rules.census.sectors().len()) / 2).saturating_mul(SILENT_AFTER_HALVES);
+        let mut view = HealthView {
+            manual_overrides,
+            has_second_operator,
+            ..HealthView::default()
+        };
+        let silent_us = (summary_period_us(rules.census.sectors().len()) / 2)
+            .saturating_mul(SILENT_AFTER_HALVES);
         let is_young = now.since_us(self.awake_since) < FORMING_US;
         let mut is_known = true;
         for sector in rules.census.sectors() {
-            let heard = self.sectors.entry(sector).or_insert(LastReport { at: now, health: None });
+            let heard = self.sectors.entry(sector).or_insert(LastReport {
+                at: now,
+                health: None,
+            });
             let age_us = now.since_us(heard.at);
             let announced = self.announced.get(&sector);
-            let is_unannounced = announced.is_some_and(|at| now.since_us(*at).min(age_us) > UNANNOUNCED_US);
+            let is_unannounced =
+                announced.is_some_and(|at| now.since_us(*at).min(age_us) > UNANNOUNCED_US);
             match &heard.health {
                 Some(health) => {
                     is_known &= !is_young || health.unseen.is_empty();
-                    add(&mut view, &rules.census, sector, health, age_us > silent_us || is_unannounced);
+                    add(
+                        &mut view,
+                        &rules.census,
+                        sector,
+                        health,
+                        age_us > silent_us || is_unannounced,
+                    );
                 }
                 None if age_us <= silent_us.saturating_add(FORMING_US) => is_known = false,
-                None => add(&mut view, &rules.census, sector, &SectorHealth::default(), true),
+                None => add(
+                    &mut view,
+                    &rules.census,
+                    sector,
+                    &SectorHealth::default(),
+                    true,
+                ),
             }
         }
         let has_grown = self.growth.has_ended(now, view.active);
@@ -116,38 +157,67 @@ impl MeshMonitor {
         view
     }
 
-    fn poll_breaker(&mut self, now: TimeUs, view: &mut HealthView, rules: &HealthRules, orders: &BreakerOverrides) {
+    fn poll_breaker(
+        &mut self,
+        now: TimeUs,
+        view: &mut HealthView,
+        rules: &HealthRules,
+        orders: &BreakerOverrides,
+    ) {
         let opened = |sector: SectorId| {
             let scope = Scope::Sector(sector);
-            let status = view.breakers.get(&scope).filter(|status| status.state() == BreakerState::Open)?;
-            // Ignore a sector with fewer than two hosts of non-zero weight, because its failure says little about the
-            // mesh. Also ignore silent sectors, which affect the operating mode instead.
+            let status = view
+                .breakers
+                .get(&scope)
+                .filter(|status| status.state() == BreakerState::Open)?;
+            // Ignore a sector with fewer than two hosts of non-zero weight, because its failure
+            // says little about the mesh. Also ignore silent sectors, which affect the operating
+            // mode instead.
             let counts = rules.census.hosts(sector).count() > 1 && !view.silent.contains(&sector);
             let opening = self.openings.entry(sector).or_default();
             opening.on_failure(now, status.since);
-            if counts && !view.manual_overrides.contains_key(&scope) { opening.began } else { None }
+            if counts && !view.manual_overrides.contains_key(&scope) {
+                opening.began
+            } else {
+                None
+            }
         };
         let failures: Vec<TimeUs> = rules.census.sectors().filter_map(opened).collect();
         let open = failures.len();
         let limit = rules.thresholds.open_sectors(rules.census.sectors().len());
         let reset = orders.closed_at(Scope::Global);
-        // Allow the global breaker to go half-open once sector breakers stop opening. Otherwise permanently failed
-        // sectors would block healthy ones forever.
+        // Allow the global breaker to go half-open once sector breakers stop opening. Otherwise
+        // permanently failed sectors would block healthy ones forever.
         self.breaker.poll(
             now,
-            HealthSignals { failures, answers: true, has_unrecovered_failure: open > 0, reset },
+            HealthSignals {
+                failures,
+                answers: true,
+                has_unrecovered_failure: open > 0,
+                reset,
+            },
             |fresh| {
                 let is_spreading = fresh.iter().any(|at| Some(*at) > reset);
                 (open > limit && is_spreading).then_some(BreakerCause::OpenSectors(open as u64))
             },
         );
-        view.breakers.extend(self.breaker.status(now).map(|status| (Scope::Global, status)));
+        view.breakers.extend(
+            self.breaker
+                .status(now)
+                .map(|status| (Scope::Global, status)),
+        );
     }
 }
 
-/// Adds one sector's report to `view`. The coordinator reports which hosts are absent, but their weights come from this
-/// node's own ledger.
-fn add(view: &mut HealthView, census: &HostWeights, sector: SectorId, health: &SectorHealth, is_silent: bool) {
+/// Adds one sector's report to `view`. The coordinator reports which hosts are absent, but their
+/// weights come from this node's own ledger.
+fn add(
+    view: &mut HealthView,
+    census: &HostWeights,
+    sector: SectorId,
+    health: &SectorHealth,
+    is_silent: bool,
+) {
     view.breakers.extend(&health.breakers);
     view.down.extend(&health.down);
     if !health.slow.is_empty() {
@@ -161,7 +231,10 @@ fn add(view: &mut HealthView, census: &HostWeights, sector: SectorId, health: &S
     if is_out(sector) && !census.sectors().all(is_out) {
         return;
     }
-    for (host, agents) in census.hosts(sector).filter(|(host, _)| !health.unseen.contains(host)) {
+    for (host, agents) in census
+        .hosts(sector)
+        .filter(|(host, _)| !health.unseen.contains(host))
+    {
         view.counted = view.counted.saturating_add(agents);
         if !is_silent && !health.absent.contains(&host) {
             view.active = view.active.saturating_add(agents);

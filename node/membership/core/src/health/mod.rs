@@ -1,17 +1,20 @@
 //! Failure detection, circuit breakers and graceful degradation.
 //!
-//! The mesh isolates failing hosts, clusters and sectors, and sheds mesh-wide events when many agents are unavailable.
+//! The mesh isolates failing hosts, clusters and sectors, and sheds mesh-wide events when many
+//! agents are unavailable.
 //!
-//! 1. Each coordinator runs a [`SectorMonitor`]. It detects failed hosts with a φ accrual detector and indirect probes,
-//!    finds slow agents, and runs the circuit breakers of its sector and clusters.
+//! 1. Each coordinator runs a [`SectorMonitor`]. It detects failed hosts with a φ accrual detector
+//!    and indirect probes, finds slow agents, and runs the circuit breakers of its sector and
+//!    clusters.
 //! 2. The coordinator publishes the result as [`SectorHealth`] in its sector summary.
-//! 3. Each validator and hub runs a [`MeshMonitor`]. It combines these reports with operators' commands ([`BreakerOverrides`]) and the host
-//!    weights from its own ledger ([`HostWeights`]) to compute the operating [`Mode`] and the global breaker. An
-//!    ordinary node gets the result from its hubs, as a [`HealthBulletin`].
+//! 3. Each validator and hub runs a [`MeshMonitor`]. It combines these reports with operators'
+//!    commands ([`BreakerOverrides`]) and the host weights from its own ledger ([`HostWeights`]) to
+//!    compute the operating [`Mode`] and the global breaker. An ordinary node gets the result from
+//!    its hubs, as a [`HealthBulletin`].
 //! 4. The node routes and admits work according to the resulting [`HealthView`].
 //!
-//! A coordinator's report affects only its own sector and cannot set host weights. Flap damping and hysteresis keep
-//! breakers and modes from oscillating.
+//! A coordinator's report affects only its own sector and cannot set host weights. Flap damping and
+//! hysteresis keep breakers and modes from oscillating.
 
 mod accrual;
 mod breaker;

@@ -1,6 +1,8 @@
-//! Operating modes for load shedding. As fewer agents are active, more mesh-wide events are refused.
+//! Operating modes for load shedding. As fewer agents are active, more mesh-wide events are
+//! refused.
 //!
-//! A mode restricts nothing else, because absent machines must not stop work between machines that are up.
+//! A mode restricts nothing else, because absent machines must not stop work between machines that
+//! are up.
 
 use std::fmt;
 
@@ -12,13 +14,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Minimum percentage of active agents for each mode except emergency.
-const FLOORS: [(Mode, u64); 4] =
-    [(Mode::Full, 95), (Mode::DegradedLight, 80), (Mode::DegradedModerate, 60), (Mode::DegradedSevere, 30)];
-/// Hysteresis margin, in percentage points. Recovery to a mode requires its threshold plus this margin.
+const FLOORS: [(Mode, u64); 4] = [
+    (Mode::Full, 95),
+    (Mode::DegradedLight, 80),
+    (Mode::DegradedModerate, 60),
+    (Mode::DegradedSevere, 30),
+];
+/// Hysteresis margin, in percentage points. Recovery to a mode requires its threshold plus this
+/// margin.
 const HYSTERESIS_PERCENT: u64 = 2;
-/// Dwell time. The mode changes only after the new mode's conditions have held continuously for this long.
+/// Dwell time. The mode changes only after the new mode's conditions have held continuously for
+/// this long.
 const DWELL_US: i64 = 10_000_000;
-/// Maximum number of agents that a non-urgent event may select in [`Mode::DegradedModerate`] and worse modes.
+/// Maximum number of agents that a non-urgent event may select in [`Mode::DegradedModerate`] and
+/// worse modes.
 const NON_URGENT_AGENTS_MAX: u64 = 1_000;
 const URGENT: u8 = 3;
 
@@ -57,16 +66,26 @@ pub struct Demand {
 }
 
 impl Demand {
-    /// Describes a verified event. An event that one operator signs in another operator's session counts as signed by
-    /// both.
-    pub fn of_event(signed: &SignedEvent, agents: u64, is_mesh_wide: bool, operators: &[PublicKey]) -> Self {
+    /// Describes a verified event. An event that one operator signs in another operator's session
+    /// counts as signed by both.
+    pub fn of_event(
+        signed: &SignedEvent,
+        agents: u64,
+        is_mesh_wide: bool,
+        operators: &[PublicKey],
+    ) -> Self {
         let origin = signed.event.origin;
         let operators = match &signed.session {
             _ if !operators.contains(&origin) => 0,
             Some(session) if session.operator != origin => 2,
             _ => 1,
         };
-        Self { priority: signed.event.priority, agents, is_mesh_wide, operators }
+        Self {
+            priority: signed.event.priority,
+            agents,
+            is_mesh_wide,
+            operators,
+        }
     }
 }
 
@@ -82,12 +101,19 @@ impl Mode {
     }
 
     /// Returns the rule that `demand` violates in this mode, if any.
-    pub(super) fn forbids(self, demand: &Demand, has_second_operator: bool) -> Option<&'static str> {
+    pub(super) fn forbids(
+        self,
+        demand: &Demand,
+        has_second_operator: bool,
+    ) -> Option<&'static str> {
         if !demand.is_mesh_wide {
             None
         } else if demand.priority < (self as u8).min(URGENT) {
             Some(self.restriction())
-        } else if self >= Self::DegradedModerate && demand.agents > NON_URGENT_AGENTS_MAX && demand.priority < URGENT {
+        } else if self >= Self::DegradedModerate
+            && demand.agents > NON_URGENT_AGENTS_MAX
+            && demand.priority < URGENT
+        {
             Some("mesh-wide events for more than 1,000 agents need --priority 3")
         } else if self == Self::Emergency && demand.operators == 0 {
             Some("mesh-wide events must be signed with an operator's own key")
@@ -99,8 +125,12 @@ impl Mode {
     }
 
     fn of(active: u32, counted: u32, margin_percent: u64) -> Self {
-        let reaches = |percent: u64| u64::from(active).saturating_mul(100) >= percent.saturating_mul(counted.into());
-        let reached = FLOORS.iter().find(|(_, floor)| reaches(floor.saturating_add(margin_percent)));
+        let reaches = |percent: u64| {
+            u64::from(active).saturating_mul(100) >= percent.saturating_mul(counted.into())
+        };
+        let reached = FLOORS
+            .iter()
+            .find(|(_, floor)| reaches(floor.saturating_add(margin_percent)));
         reached.map_or(Self::Emergency, |(mode, _)| *mode)
     }
 }
@@ -121,8 +151,8 @@ impl fmt::Display for Mode {
 #[derive(Clone, Debug, Default)]
 pub(super) struct ModeSwitch {
     mode: Option<Mode>,
-    /// The candidate for the next mode, and the start of its dwell time. If several modes qualify, the candidate is the
-    /// one closest to the current mode.
+    /// The candidate for the next mode, and the start of its dwell time. If several modes qualify,
+    /// the candidate is the one closest to the current mode.
     pending: Option<(Mode, TimeUs)>,
 }
 
@@ -131,9 +161,15 @@ impl ModeSwitch {
         self.mode.is_some()
     }
 
-    /// Updates and returns the mode. `is_young` is set during start-up, when missing agents may still be starting.
-    /// During start-up, the initial mode can only be [`Mode::Full`].
-    pub(super) fn poll(&mut self, now: TimeUs, active: u32, counted: u32, is_young: bool) -> Option<Mode> {
+    /// Updates and returns the mode. `is_young` is set during start-up, when missing agents may
+    /// still be starting. During start-up, the initial mode can only be [`Mode::Full`].
+    pub(super) fn poll(
+        &mut self,
+        now: TimeUs,
+        active: u32,
+        counted: u32,
+        is_young: bool,
+    ) -> Option<Mode> {
         if counted == 0 {
             *self = Self::default();
             return None;
@@ -145,14 +181,19 @@ impl ModeSwitch {
             }
             return self.mode;
         };
-        let called = mode.max(plain).min(Mode::of(active, counted, HYSTERESIS_PERCENT));
+        let called = mode
+            .max(plain)
+            .min(Mode::of(active, counted, HYSTERESIS_PERCENT));
         self.pending = match self.pending {
             Some((next, since)) if next > mode && called > mode => Some((next.min(called), since)),
             Some((next, since)) if next < mode && called < mode => Some((next.max(called), since)),
             _ if called != mode => Some((called, now)),
             _ => None,
         };
-        if let Some((next, _)) = self.pending.take_if(|(_, since)| now.since_us(*since) >= DWELL_US) {
+        if let Some((next, _)) = self
+            .pending
+            .take_if(|(_, since)| now.since_us(*since) >= DWELL_US)
+        {
             self.mode = Some(next);
         }
         self.mode

@@ -1,5 +1,5 @@
-//! Latency anomaly detection. An agent is slow if its latency exceeds twice its moving median in three consecutive
-//! reports.
+//! Latency anomaly detection. An agent is slow if its latency exceeds twice its moving median in
+//! three consecutive reports.
 
 use std::collections::VecDeque;
 
@@ -7,9 +7,11 @@ use std::collections::VecDeque;
 const WINDOW: usize = 16;
 const HISTORY_MIN: usize = 6;
 const SLOW_AFTER_REPORTS: u32 = 3;
-/// Number of consecutive slow reports (ten minutes) after which the higher latency becomes the new baseline.
+/// Number of consecutive slow reports (ten minutes) after which the higher latency becomes the new
+/// baseline.
 const REBASELINE_AFTER_REPORTS: u32 = 120;
-/// Minimum absolute latency increase that counts as slow. Scheduler noise alone can double a very small latency.
+/// Minimum absolute latency increase that counts as slow. Scheduler noise alone can double a very
+/// small latency.
 const RISE_MIN_US: u64 = 50_000;
 
 #[derive(Clone, Debug, Default)]
@@ -22,9 +24,17 @@ impl Slowness {
     pub(super) fn observe(&mut self, delay_us: u64) {
         let mut sorted = Vec::from_iter(self.baseline_us.iter().copied());
         sorted.sort_unstable();
-        let median = if sorted.len() >= HISTORY_MIN { sorted.get(sorted.len() / 2) } else { None };
+        let median = if sorted.len() >= HISTORY_MIN {
+            sorted.get(sorted.len() / 2)
+        } else {
+            None
+        };
         let is_above = median.is_some_and(|us| delay_us > us.saturating_add(RISE_MIN_US.max(*us)));
-        self.streak = if is_above { self.streak.saturating_add(1) } else { 0 };
+        self.streak = if is_above {
+            self.streak.saturating_add(1)
+        } else {
+            0
+        };
         if !is_above || self.streak > REBASELINE_AFTER_REPORTS {
             self.baseline_us.truncate(WINDOW - 1);
             self.baseline_us.push_front(delay_us);

@@ -29,8 +29,8 @@ impl Thresholds {
         })
     }
 
-    /// Returns the maximum number of open sector breakers before the global breaker opens. This is the lesser of the
-    /// governance limit and a tenth of the sectors, but at least one.
+    /// Returns the maximum number of open sector breakers before the global breaker opens. This is
+    /// the lesser of the governance limit and a tenth of the sectors, but at least one.
     pub(super) fn open_sectors(&self, sectors: usize) -> usize {
         self.global_sectors.min(sectors / 10).max(1)
     }

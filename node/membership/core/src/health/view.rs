@@ -55,13 +55,17 @@ impl HealthView {
 
     /// Checks that a request may be sent to a sector or cluster.
     ///
-    /// `sample` is a random number that stays the same at every hop. It selects the requests that pass a half-open
-    /// breaker.
+    /// `sample` is a random number that stays the same at every hop. It selects the requests that
+    /// pass a half-open breaker.
     ///
     /// # Errors
     /// Returns [`Restricted::Breaker`] with the outermost breaker that blocks the request.
     pub fn route(&self, to: Scope, sample: u64) -> Result<(), Restricted> {
-        let sector = if let Scope::Cluster(cluster) = to { Some(Scope::Sector(cluster.sector)) } else { None };
+        let sector = if let Scope::Cluster(cluster) = to {
+            Some(Scope::Sector(cluster.sector))
+        } else {
+            None
+        };
         for scope in iter::once(Scope::Global).chain(sector).chain([to]) {
             match self.state(scope) {
                 BreakerState::Closed => {}
@@ -79,12 +83,15 @@ impl HealthView {
 
     /// Returns the breaker with which an operator has isolated a cluster, if any.
     ///
-    /// Only such a breaker refuses tasks and model calls. One that failures have opened says nothing about
-    /// the hosts that are still up.
+    /// Only such a breaker refuses tasks and model calls. One that failures have opened says
+    /// nothing about the hosts that are still up.
     pub fn manual_isolation(&self, cluster: ClusterId) -> Option<Restricted> {
         let mut scopes = [Scope::Sector(cluster.sector), Scope::Cluster(cluster)].into_iter();
         let scope = scopes.find(|scope| self.manual_overrides.contains_key(scope))?;
-        Some(Restricted::Breaker { scope, state: BreakerState::Open })
+        Some(Restricted::Breaker {
+            scope,
+            state: BreakerState::Open,
+        })
     }
 
     /// Returns the state of one breaker, ignoring the breakers of enclosing scopes.
@@ -92,17 +99,30 @@ impl HealthView {
         if self.manual_overrides.contains_key(&scope) {
             return BreakerState::Open;
         }
-        self.breakers.get(&scope).map_or(BreakerState::Closed, BreakerStatus::state)
+        self.breakers
+            .get(&scope)
+            .map_or(BreakerState::Closed, BreakerStatus::state)
     }
 
     /// Returns the scopes whose breakers are not closed.
     pub fn tripped(&self) -> BTreeSet<Scope> {
-        let known = self.breakers.keys().chain(self.manual_overrides.keys()).copied();
-        known.filter(|scope| self.state(*scope) != BreakerState::Closed).collect()
+        let known = self
+            .breakers
+            .keys()
+            .chain(self.manual_overrides.keys())
+            .copied();
+        known
+            .filter(|scope| self.state(*scope) != BreakerState::Closed)
+            .collect()
     }
 
-    /// Returns `true` if the agent is slow or its host is down. Such an agent gets work only as a last resort.
+    /// Returns `true` if the agent is slow or its host is down. Such an agent gets work only as a
+    /// last resort.
     pub fn avoids(&self, sector: SectorId, host: NodeId, agent: AgentId) -> bool {
-        self.down.contains(&host) || self.slow.get(&sector).is_some_and(|slow| slow.contains(&agent))
+        self.down.contains(&host)
+            || self
+                .slow
+                .get(&sector)
+                .is_some_and(|slow| slow.contains(&agent))
     }
 }

@@ -1,7 +1,7 @@
 //! Host weights for operating modes and circuit breakers.
 //!
-//! The weights resist Sybil attacks: an attacker cannot degrade the mode or trip a breaker by registering agents and
-//! then stopping them.
+//! The weights resist Sybil attacks: an attacker cannot degrade the mode or trip a breaker by
+//! registering agents and then stopping them.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use mesh30k_ledger::types::{AccountId, NodeId, SectorId, Uftns};
 
 /// Host stake required per agent. An agent is *bonded* if its account's stake covers it.
 const BOND_PER_AGENT: Uftns = Uftns::ftns(1);
-/// Minimum number of bonded agents in the mesh before unbonded agents stop counting towards host weights.
+/// Minimum number of bonded agents in the mesh before unbonded agents stop counting towards host
+/// weights.
 const BONDED_MIN: u32 = 100;
 
 /// The ledger's record of a host.
@@ -25,14 +26,14 @@ pub struct LedgerHostRecord {
     pub bond: Uftns,
 }
 
-/// Maps each sector to its hosts' weights. A host's weight is the number of its agents that count towards the operating
-/// mode.
+/// Maps each sector to its hosts' weights. A host's weight is the number of its agents that count
+/// towards the operating mode.
 #[derive(Clone, Debug, Default)]
 pub struct HostWeights(BTreeMap<SectorId, BTreeMap<NodeId, u32>>);
 
 impl HostWeights {
-    /// Computes the weights. `unproven_agents_max` is the agent limit for hosts without a service history on the
-    /// ledger. Pass 0 if the mesh does not require a service history.
+    /// Computes the weights. `unproven_agents_max` is the agent limit for hosts without a service
+    /// history on the ledger. Pass 0 if the mesh does not require a service history.
     pub fn take(hosts: &[LedgerHostRecord], unproven_agents_max: u32) -> Self {
         let is_public = unproven_agents_max > 0;
         let mut bonded = Self::default();
@@ -42,22 +43,41 @@ impl HostWeights {
         for host in hosts {
             let serves = !host.service.is_away() && (!is_public || host.service.is_proven());
             let agents = if serves { host.agents } else { 0 };
-            let left = covered.entry(host.account).or_insert(host.bond.0.checked_div(BOND_PER_AGENT.0).unwrap_or(0));
+            let left = covered
+                .entry(host.account)
+                .or_insert(host.bond.0.checked_div(BOND_PER_AGENT.0).unwrap_or(0));
             let own = agents.min(u32::try_from(*left).unwrap_or(u32::MAX));
             *left = left.saturating_sub(u64::from(own));
             bonded_agents = bonded_agents.saturating_add(own);
-            bonded.0.entry(host.sector).or_default().insert(host.node, own);
+            bonded
+                .0
+                .entry(host.sector)
+                .or_default()
+                .insert(host.node, own);
             // Agents are cheap to create, so without a bond a host's weight is capped.
-            let unbonded = if is_public { agents.min(unproven_agents_max) } else { agents };
-            serving.0.entry(host.sector).or_default().insert(host.node, unbonded);
+            let unbonded = if is_public {
+                agents.min(unproven_agents_max)
+            } else {
+                agents
+            };
+            serving
+                .0
+                .entry(host.sector)
+                .or_default()
+                .insert(host.node, unbonded);
         }
-        if bonded_agents >= BONDED_MIN { bonded } else { serving }
+        if bonded_agents >= BONDED_MIN {
+            bonded
+        } else {
+            serving
+        }
     }
 
     /// Returns the sector's hosts that have a non-zero weight, with their weights.
     pub fn hosts(&self, sector: SectorId) -> impl Iterator<Item = (NodeId, u32)> {
         let all = self.0.get(&sector).into_iter().flatten();
-        all.map(|(host, agents)| (*host, *agents)).filter(|(_, agents)| *agents > 0)
+        all.map(|(host, agents)| (*host, *agents))
+            .filter(|(_, agents)| *agents > 0)
     }
 
     pub(super) fn sectors(&self) -> impl ExactSizeIterator<Item = SectorId> {

@@ -1,5 +1,5 @@
-//! Heartbeat aggregation at a cluster lead. The lead forwards the newest batch of each host and reports hosts that stop
-//! sending heartbeats.
+//! Heartbeat aggregation at a cluster lead. The lead forwards the newest batch of each host and
+//! reports hosts that stop sending heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,12 @@ use mesh30k_types::time::MeshTimeUs;
 
 use super::pending::Pending;
 use super::{
-    BatchKind, EARLY_US, HEARTBEAT_INTERVAL_US, MAX_BATCH_BYTES, MAX_ENTRY_BATCHES, SignedHostBatch, VerifiedBatch,
+    BatchKind, EARLY_US, HEARTBEAT_INTERVAL_US, MAX_BATCH_BYTES, MAX_ENTRY_BATCHES,
+    SignedHostBatch, VerifiedBatch,
 };
 
-/// Minimum interval between forwards. A cluster lead forwards batches immediately, up to ten times per second.
+/// Minimum interval between forwards. A cluster lead forwards batches immediately, up to ten times
+/// per second.
 pub const FORWARD_GAP_US: i64 = 100_000;
 /// Maximum interval between forwards. An empty message is sent as a keep-alive.
 pub const FORWARD_EVERY_US: i64 = 1_000_000;
@@ -21,7 +23,8 @@ pub const SUSPECT_AFTER_US: i64 = 3 * HEARTBEAT_INTERVAL_US;
 /// An action for the cluster lead to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AggregatorAction {
-    /// Send these batches to the coordinator. An empty list is sent too, as the cluster lead's keep-alive.
+    /// Send these batches to the coordinator. An empty list is sent too, as the cluster lead's
+    /// keep-alive.
     Forward(Vec<SignedHostBatch>),
     /// Report to the coordinator that this host is silent.
     Suspect {
@@ -33,11 +36,12 @@ pub enum AggregatorAction {
     Cleared { host: NodeId },
 }
 
-/// Returns whether an aggregator could have forwarded these batches. Check this before their signatures, because one
-/// message has room for thousands of copies of a batch.
+/// Returns whether an aggregator could have forwarded these batches. Check this before their
+/// signatures, because one message has room for thousands of copies of a batch.
 pub fn is_plausible_forward(batches: &[SignedHostBatch]) -> bool {
     let mut hosts = BTreeSet::new();
-    batches.len() <= MAX_ENTRY_BATCHES && batches.iter().all(|signed| hosts.insert(signed.batch.host))
+    batches.len() <= MAX_ENTRY_BATCHES
+        && batches.iter().all(|signed| hosts.insert(signed.batch.host))
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -63,11 +67,16 @@ impl HeartbeatAggregator {
         Self::default()
     }
 
-    /// Sets the hosts assigned to this node. A new host has a grace period of three heartbeat intervals.
+    /// Sets the hosts assigned to this node. A new host has a grace period of three heartbeat
+    /// intervals.
     pub fn set_hosts(&mut self, hosts: &BTreeSet<NodeId>, now: MeshTimeUs) {
         self.hosts.retain(|host, _| hosts.contains(host));
         for host in hosts {
-            self.hosts.entry(*host).or_insert(HostLiveness { last: now, suspected: false, left: false });
+            self.hosts.entry(*host).or_insert(HostLiveness {
+                last: now,
+                suspected: false,
+                left: false,
+            });
         }
     }
 
@@ -96,14 +105,23 @@ impl HeartbeatAggregator {
         let early_us = if self.pending.len() > 0 { 0 } else { EARLY_US };
         if self.next_forward() <= now.plus_us(early_us) {
             self.forwarded = Some(now);
-            actions.push(AggregatorAction::Forward(self.pending.take(MAX_BATCH_BYTES)));
+            actions.push(AggregatorAction::Forward(
+                self.pending.take(MAX_BATCH_BYTES),
+            ));
         }
-        actions.extend(std::mem::take(&mut self.cleared).into_iter().map(|host| AggregatorAction::Cleared { host }));
+        actions.extend(
+            std::mem::take(&mut self.cleared)
+                .into_iter()
+                .map(|host| AggregatorAction::Cleared { host }),
+        );
         for (host, heard) in &mut self.hosts {
             let silent_us = now.since_us(heard.last);
             if silent_us >= SUSPECT_AFTER_US && !heard.suspected && !heard.left {
                 heard.suspected = true;
-                actions.push(AggregatorAction::Suspect { host: *host, silent_us });
+                actions.push(AggregatorAction::Suspect {
+                    host: *host,
+                    silent_us,
+                });
             }
         }
         actions
@@ -111,23 +129,35 @@ impl HeartbeatAggregator {
 
     /// Returns the time at which [`Self::poll`] next has an action.
     pub fn next_wakeup(&self) -> MeshTimeUs {
-        let watched = self.hosts.values().filter(|heard| !heard.suspected && !heard.left);
-        let suspicion = watched.map(|heard| heard.last.plus_us(SUSPECT_AFTER_US)).min();
+        let watched = self
+            .hosts
+            .values()
+            .filter(|heard| !heard.suspected && !heard.left);
+        let suspicion = watched
+            .map(|heard| heard.last.plus_us(SUSPECT_AFTER_US))
+            .min();
         let forward = self.next_forward();
         suspicion.map_or(forward, |suspicion| suspicion.min(forward))
     }
 
-    /// Returns the earliest time at which queued batches may be forwarded, or `None` if none are queued.
+    /// Returns the earliest time at which queued batches may be forwarded, or `None` if none are
+    /// queued.
     pub fn next_update(&self) -> Option<MeshTimeUs> {
         (self.pending.len() > 0).then(|| self.next_forward())
     }
 
     fn next_forward(&self) -> MeshTimeUs {
-        let gap_us = if self.pending.len() > 0 { FORWARD_GAP_US } else { FORWARD_EVERY_US };
-        self.forwarded.map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(gap_us))
+        let gap_us = if self.pending.len() > 0 {
+            FORWARD_GAP_US
+        } else {
+            FORWARD_EVERY_US
+        };
+        self.forwarded
+            .map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(gap_us))
     }
 
-    /// Returns the number of batches dropped because the host was not assigned to this node or the queue was full.
+    /// Returns the number of batches dropped because the host was not assigned to this node or the
+    /// queue was full.
     pub const fn dropped(&self) -> u64 {
         self.foreign.saturating_add(self.pending.dropped)
     }

@@ -24,19 +24,22 @@ pub const MAX_BATCH_BYTES: usize = 160 * MAX_REPORTS;
 pub const MAX_DELAY_US: u64 = 7 * 24 * 3_600 * 1_000_000;
 
 const PPM: u32 = 1_000_000;
-/// The reports that a delta may have beyond its host's registered agents. All stored deltas share one allowance.
+/// The reports that a delta may have beyond its host's registered agents. All stored deltas share
+/// one allowance.
 const EXTRA_DELTA_REPORTS_MAX: usize = MAX_AGENTS_PER_BATCH / MAX_LIVE_BATCHES;
 
 /// A host's status report for one of its agents. The agent's identity is stored on the ledger.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+)]
 pub struct AgentReport {
     pub agent: AgentId,
     /// Measured delays and queue depth.
     pub impedance: Impedance,
     /// Success rate in the last hour, smoothed with a Beta prior, in ppm. `None` without data.
     pub reliability_ppm: Option<u32>,
-    /// Drift of the agent's impedance, in ppm. This is the 95th percentile of the impedance's relative changes, and may
-    /// exceed one million.
+    /// Drift of the agent's impedance, in ppm. This is the 95th percentile of the impedance's
+    /// relative changes, and may exceed one million.
     pub drift_ppm: u32,
     /// The agent's state according to its host: active, offline, quarantined or frozen.
     pub state: AgentState,
@@ -51,8 +54,8 @@ pub struct AgentReport {
 }
 
 impl AgentReport {
-    /// Returns the initial report for an unmeasured agent. The agent is active, its delays are zero, and its
-    /// reliability is unknown.
+    /// Returns the initial report for an unmeasured agent. The agent is active, its delays are
+    /// zero, and its reliability is unknown.
     pub fn unmeasured(agent: AgentId) -> Self {
         Self {
             agent,
@@ -69,7 +72,9 @@ impl AgentReport {
 }
 
 /// Distinguishes full batches, deltas and shutdown notices.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+)]
 pub enum BatchKind {
     /// Reports every agent of the host and depends on no earlier batch.
     Full,
@@ -78,7 +83,8 @@ pub enum BatchKind {
         /// Sequence number of the base batch.
         base: u64,
     },
-    /// The host is shutting down gracefully. Its agents go offline immediately, and it is not suspected of failure.
+    /// The host is shutting down gracefully. Its agents go offline immediately, and it is not
+    /// suspected of failure.
     Leave,
 }
 
@@ -120,7 +126,8 @@ pub enum BatchError {
         /// The limit, [`MAX_REPORTS`].
         limit: usize,
     },
-    /// The sequence number is invalid. Sequence numbers start at 1, and a delta's base must be an earlier batch.
+    /// The sequence number is invalid. Sequence numbers start at 1, and a delta's base must be an
+    /// earlier batch.
     #[error("batch of host {host} has an invalid sequence number {sequence} or base {base}")]
     Sequence {
         host: NodeId,
@@ -130,10 +137,19 @@ pub enum BatchError {
     },
     /// The reports are not sorted by agent id.
     #[error("batch {sequence} of host {host} has agent {agent} out of order")]
-    Unsorted { host: NodeId, sequence: u64, agent: AgentId },
+    Unsorted {
+        host: NodeId,
+        sequence: u64,
+        agent: AgentId,
+    },
     /// A reported value is outside its valid range.
     #[error("agent {agent} reports {field} = {value}, limit is {limit}")]
-    OutOfRange { agent: AgentId, field: &'static str, value: u64, limit: u64 },
+    OutOfRange {
+        agent: AgentId,
+        field: &'static str,
+        value: u64,
+        limit: u64,
+    },
     /// The signature does not match the host's key.
     #[error("batch {sequence} of host {host} has a bad signature")]
     BadSignature { host: NodeId, sequence: u64 },
@@ -154,13 +170,22 @@ impl AgentReport {
             ("one_way_p95_us", i.one_way_p95_us, MAX_DELAY_US),
             ("one_way_p50_us", i.one_way_p50_us, i.one_way_p95_us),
             ("processing_p95_us", i.processing_p95_us, MAX_DELAY_US),
-            ("processing_p50_us", i.processing_p50_us, i.processing_p95_us),
+            (
+                "processing_p50_us",
+                i.processing_p50_us,
+                i.processing_p95_us,
+            ),
             ("reliability_ppm", reliability_ppm, PPM as u64),
         ];
         let mut rest = bounds.as_slice();
         while let Some(((field, value, limit), others)) = rest.split_first() {
             if *value > *limit {
-                return Err(BatchError::OutOfRange { agent: self.agent, field, value: *value, limit: *limit });
+                return Err(BatchError::OutOfRange {
+                    agent: self.agent,
+                    field,
+                    value: *value,
+                    limit: *limit,
+                });
             }
             rest = others;
         }
@@ -171,10 +196,15 @@ impl AgentReport {
 impl HostBatch {
     /// Returns whether a host with this many registered agents may send the batch.
     ///
-    /// The receiver's ledger may lag, so a full batch may include one more registration. A delta gets a smaller
-    /// allowance, because the sector's snapshot keeps many of them. The host's next batch repeats a dropped delta.
+    /// The receiver's ledger may lag, so a full batch may include one more registration. A delta
+    /// gets a smaller allowance, because the sector's snapshot keeps many of them. The host's next
+    /// batch repeats a dropped delta.
     pub fn has_plausible_size(&self, registered_agents: usize) -> bool {
-        let extra = if self.kind == BatchKind::Full { MAX_AGENTS_PER_BATCH } else { EXTRA_DELTA_REPORTS_MAX };
+        let extra = if self.kind == BatchKind::Full {
+            MAX_AGENTS_PER_BATCH
+        } else {
+            EXTRA_DELTA_REPORTS_MAX
+        };
         self.reports.len() <= registered_agents.saturating_add(extra)
     }
 
@@ -186,17 +216,38 @@ impl HostBatch {
         let host = self.host;
         let sequence = self.sequence;
         if self.reports.len() > MAX_REPORTS {
-            return Err(BatchError::TooMany { host, sequence, count: self.reports.len(), limit: MAX_REPORTS });
+            return Err(BatchError::TooMany {
+                host,
+                sequence,
+                count: self.reports.len(),
+                limit: MAX_REPORTS,
+            });
         }
-        let base = if let BatchKind::Delta { base } = self.kind { base } else { 0 };
-        let stands = if let BatchKind::Delta { base } = self.kind { base > 0 } else { true };
+        let base = if let BatchKind::Delta { base } = self.kind {
+            base
+        } else {
+            0
+        };
+        let stands = if let BatchKind::Delta { base } = self.kind {
+            base > 0
+        } else {
+            true
+        };
         if sequence == 0 || base >= sequence || !stands {
-            return Err(BatchError::Sequence { host, sequence, base });
+            return Err(BatchError::Sequence {
+                host,
+                sequence,
+                base,
+            });
         }
         let mut previous = None;
         for report in &self.reports {
             if previous >= Some(report.agent) {
-                return Err(BatchError::Unsorted { host, sequence, agent: report.agent });
+                return Err(BatchError::Unsorted {
+                    host,
+                    sequence,
+                    agent: report.agent,
+                });
             }
             report.check()?;
             previous = Some(report.agent);
@@ -207,7 +258,10 @@ impl HostBatch {
     /// Signs the batch with the host's key.
     pub fn sign(self, context: &ChainContext, secret: &SecretKey) -> SignedHostBatch {
         let signature = secret.sign(&self.signing_hash(context).0);
-        SignedHostBatch { batch: self, signature }
+        SignedHostBatch {
+            batch: self,
+            signature,
+        }
     }
 
     /// Returns the agents reported in this batch.
@@ -222,16 +276,28 @@ impl HostBatch {
 
 impl SignedHostBatch {
     /// Validates the content, then verifies the signature against the host's key from the ledger.
-    pub fn verify(self, context: &ChainContext, host_key: &PublicKey) -> Result<VerifiedBatch, BatchError> {
+    pub fn verify(
+        self,
+        context: &ChainContext,
+        host_key: &PublicKey,
+    ) -> Result<VerifiedBatch, BatchError> {
         self.batch.check()?;
-        if !keys::verify(host_key, &self.batch.signing_hash(context).0, &self.signature) {
-            return Err(BatchError::BadSignature { host: self.batch.host, sequence: self.batch.sequence });
+        if !keys::verify(
+            host_key,
+            &self.batch.signing_hash(context).0,
+            &self.signature,
+        ) {
+            return Err(BatchError::BadSignature {
+                host: self.batch.host,
+                sequence: self.batch.sequence,
+            });
         }
         Ok(VerifiedBatch(self))
     }
 
-    /// Returns a sort key for the batches of one host. If the host equivocates by reusing a sequence number, the
-    /// signature breaks the tie. The order is therefore independent of arrival order.
+    /// Returns a sort key for the batches of one host. If the host equivocates by reusing a
+    /// sequence number, the signature breaks the tie. The order is therefore independent of arrival
+    /// order.
     pub(crate) fn rank(&self) -> (u64, [u8; 64]) {
         (self.batch.sequence, self.signature.0)
     }
@@ -240,8 +306,8 @@ impl SignedHostBatch {
 impl VerifiedBatch {
     /// Validates the content of a batch but skips the signature check.
     ///
-    /// Use this only for batches created locally or committed by this node's Raft group. The group's voters trust each
-    /// other not to forge entries.
+    /// Use this only for batches created locally or committed by this node's Raft group. The
+    /// group's voters trust each other not to forge entries.
     ///
     /// # Errors
     /// Returns any [`BatchError`] except a bad signature.

@@ -10,12 +10,12 @@ use super::{SignedHostBatch, VerifiedBatch};
 pub const ENTRY_GAP_US: i64 = 250_000;
 /// Maximum number of batches in one entry.
 pub const MAX_ENTRY_BATCHES: usize = 128;
-/// Maximum total size of the batches in one log entry, so that the entry can be gossiped in a 64 KiB message. An entry
-/// always holds at least one batch, even if that batch is larger.
+/// Maximum total size of the batches in one log entry, so that the entry can be gossiped in a
+/// 64 KiB message. An entry always holds at least one batch, even if that batch is larger.
 pub const MAX_ENTRY_BYTES: usize = 48 * 1024;
 
-/// Collects batches between log entries, keeping only the newest signed batch of each host. Batches that do not fit
-/// wait for the next entry, in FIFO order.
+/// Collects batches between log entries, keeping only the newest signed batch of each host. Batches
+/// that do not fit wait for the next entry, in FIFO order.
 #[derive(Clone, Debug, Default)]
 pub struct Coalescer {
     pending: Pending,
@@ -46,13 +46,14 @@ impl Coalescer {
         (self.pending.len() > 0).then(|| self.next_entry.unwrap_or(MeshTimeUs(i64::MIN)))
     }
 
-    /// Records that batch `sequence` of `host` was committed, and drops the host's queued batch unless it is newer.
+    /// Records that batch `sequence` of `host` was committed, and drops the host's queued batch
+    /// unless it is newer.
     pub fn on_committed(&mut self, host: NodeId, sequence: u64) {
         self.pending.settle(host, sequence);
     }
 
-    /// Drops all queued batches. Call this when the node stops being the coordinator; the hosts will report to its
-    /// successor.
+    /// Drops all queued batches. Call this when the node stops being the coordinator; the hosts
+    /// will report to its successor.
     pub fn clear(&mut self) {
         self.pending.clear();
     }

@@ -1,7 +1,7 @@
 //! Schedule of the heartbeats that an ordinary node also sends to a hub.
 //!
-//! The hub that the node polls can hide a new cluster lead and report false commits. Copies through another hub keep
-//! the host online anyway.
+//! The hub that the node polls can hide a new cluster lead and report false commits. Copies through
+//! another hub keep the host online anyway.
 
 use mesh30k_types::time::MeshTimeUs;
 
@@ -17,7 +17,9 @@ pub struct CopyTimer {
 impl CopyTimer {
     /// Returns whether the batch that is sent at `now` must be copied, and if so records the copy.
     pub fn should_copy(&mut self, now: MeshTimeUs) -> bool {
-        let is_due = self.copied.is_none_or(|at| now.since_us(at).unsigned_abs() >= COPY_GAP_US);
+        let is_due = self
+            .copied
+            .is_none_or(|at| now.since_us(at).unsigned_abs() >= COPY_GAP_US);
         if is_due {
             self.copied = Some(now);
         }
@@ -38,7 +40,9 @@ mod tests {
 
     use super::*;
     use crate::fencing::FencingToken;
-    use crate::heartbeat::{AgentReport, BatchStore, HeartbeatSender, SignedHostBatch, VerifiedBatch};
+    use crate::heartbeat::{
+        AgentReport, BatchStore, HeartbeatSender, SignedHostBatch, VerifiedBatch,
+    };
     use crate::registry::AGENT_OFFLINE_AFTER_US;
 
     #[test]
@@ -49,14 +53,23 @@ mod tests {
         let mut committed = MeshTimeUs(0);
         sender.observe(AgentReport::unmeasured(AgentId(1))).unwrap();
         for now in (0..300).map(|second| MeshTimeUs(second * 1_000_000)) {
-            assert!(now.since_us(committed) < AGENT_OFFLINE_AFTER_US / 2, "no commit since {committed:?}");
-            let Some(batch) = sender.poll(now, Hlc::default()) else { continue };
+            assert!(
+                now.since_us(committed) < AGENT_OFFLINE_AFTER_US / 2,
+                "no commit since {committed:?}"
+            );
+            let Some(batch) = sender.poll(now, Hlc::default()) else {
+                continue;
+            };
             let position = FencingToken::new(1, batch.sequence);
             sender.on_committed(batch.sequence);
             if !timer.should_copy(now) {
                 continue;
             }
-            let batch = VerifiedBatch::trusted(SignedHostBatch { batch, signature: Signature([0; 64]) }).unwrap();
+            let batch = VerifiedBatch::trusted(SignedHostBatch {
+                batch,
+                signature: Signature([0; 64]),
+            })
+            .unwrap();
             if let Err(error) = store.put(position, batch) {
                 assert!(error.needs_full());
                 sender.on_full_requested();

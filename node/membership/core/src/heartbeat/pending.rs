@@ -5,15 +5,16 @@ use mesh30k_ledger::codec;
 use mesh30k_ledger::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of hosts with a queued batch at one node. This exceeds the number of hosts in a sector.
+/// Maximum number of hosts with a queued batch at one node. This exceeds the number of hosts in a
+/// sector.
 pub const MAX_PENDING_HOSTS: usize = 1_024;
 
 /// The newest batch of each host, in the order in which the hosts entered the queue.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pending {
     newest: BTreeMap<NodeId, (u64, SignedHostBatch)>,
-    /// Queue order, as `(ticket, host)` pairs. Tickets are increasing sequence numbers. A host keeps its position when
-    /// a newer batch replaces its queued one.
+    /// Queue order, as `(ticket, host)` pairs. Tickets are increasing sequence numbers. A host
+    /// keeps its position when a newer batch replaces its queued one.
     queue: BTreeSet<(u64, NodeId)>,
     next_ticket: u64,
     /// Number of batches dropped because the queue was full.
@@ -21,8 +22,8 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    /// Queues `batch` and returns `true`. Returns `false` if the queue is full or already holds an equally new or newer
-    /// batch from the same host.
+    /// Queues `batch` and returns `true`. Returns `false` if the queue is full or already holds an
+    /// equally new or newer batch from the same host.
     pub(crate) fn push(&mut self, batch: VerifiedBatch) -> bool {
         let signed = batch.into_signed();
         let host = signed.batch.host;
@@ -44,13 +45,17 @@ impl Pending {
         true
     }
 
-    /// Removes and returns the oldest batches, up to `bytes_max` in total. The first batch is returned even if it is
-    /// larger.
+    /// Removes and returns the oldest batches, up to `bytes_max` in total. The first batch is
+    /// returned even if it is larger.
     pub(crate) fn take(&mut self, bytes_max: usize) -> Vec<SignedHostBatch> {
         let mut taken = Vec::new();
         let mut bytes = 0_usize;
         while let Some((ticket, host)) = self.queue.first().copied() {
-            bytes = bytes.saturating_add(self.newest.get(&host).map_or(0, |(_, batch)| codec::encode(batch).len()));
+            bytes = bytes.saturating_add(
+                self.newest
+                    .get(&host)
+                    .map_or(0, |(_, batch)| codec::encode(batch).len()),
+            );
             if taken.len() >= MAX_ENTRY_BATCHES || (bytes > bytes_max && !taken.is_empty()) {
                 break;
             }
@@ -62,7 +67,11 @@ impl Pending {
 
     /// Drops the queued batch of `host` if it is not newer than the committed `sequence`.
     pub(crate) fn settle(&mut self, host: NodeId, sequence: u64) {
-        if let Some((ticket, _)) = self.newest.get(&host).filter(|(_, b)| b.batch.sequence <= sequence) {
+        if let Some((ticket, _)) = self
+            .newest
+            .get(&host)
+            .filter(|(_, b)| b.batch.sequence <= sequence)
+        {
             self.queue.remove(&(*ticket, host));
             self.newest.remove(&host);
         }

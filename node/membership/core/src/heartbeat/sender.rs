@@ -11,35 +11,38 @@ use crate::reliability::change_ppm;
 
 /// Regular heartbeat interval (5 s).
 pub const HEARTBEAT_INTERVAL_US: i64 = 5_000_000;
-/// Minimum heartbeat interval (1 s). A host reports early when an agent's state or impedance changes abruptly.
+/// Minimum heartbeat interval (1 s). A host reports early when an agent's state or impedance
+/// changes abruptly.
 pub const MIN_HEARTBEAT_GAP_US: i64 = 1_000_000;
 /// Relative change of the impedance `Z` (20 %) that triggers an early heartbeat.
 pub const JUMP_PPM: u32 = 200_000;
-/// Number of batches between a committed full batch and the next full batch. This gives about one full batch per
-/// minute.
+/// Number of batches between a committed full batch and the next full batch. This gives about one
+/// full batch per minute.
 pub const FULL_EVERY: u32 = 12;
 /// How far a sequence number may be above the time in milliseconds. It exceeds any clock error.
 const SEQUENCE_AHEAD_MAX: u64 = 1 << 48;
 /// Noise threshold for measured delays (5 %). Smaller relative changes are not reported.
 const NOISE_PPM: u32 = 50_000;
-/// Noise threshold for reliability and drift (one percentage point). Smaller changes are not reported.
+/// Noise threshold for reliability and drift (one percentage point). Smaller changes are not
+/// reported.
 const SHARE_NOISE_PPM: u32 = 10_000;
 /// Maximum number of uncommitted batches to track.
 const MAX_IN_FLIGHT: usize = 16;
 
-/// Schedules and builds a host's heartbeats: first a full batch, then deltas against the last batch known to be
-/// committed.
+/// Schedules and builds a host's heartbeats: first a full batch, then deltas against the last batch
+/// known to be committed.
 #[derive(Clone, Debug)]
 pub struct HeartbeatSender {
     host: NodeId,
     sequence: u64,
     current: BTreeMap<AgentId, AgentReport>,
-    /// Maps each agent to its committed report as of batch `base`. `base` is 0 if the committed state is unknown.
+    /// Maps each agent to its committed report as of batch `base`. `base` is 0 if the committed
+    /// state is unknown.
     committed: BTreeMap<AgentId, AgentReport>,
     base: u64,
     in_flight: BTreeMap<u64, HostBatch>,
-    /// Maps each agent reported after `base` to its latest unconfirmed batch. That batch may have been committed, so
-    /// the Raft group's state may differ from `committed`.
+    /// Maps each agent reported after `base` to its latest unconfirmed batch. That batch may have
+    /// been committed, so the Raft group's state may differ from `committed`.
     unsettled: BTreeMap<AgentId, u64>,
     since_full: u32,
     wants_full: bool,
@@ -49,8 +52,8 @@ pub struct HeartbeatSender {
 
 /// Returns whether a host may continue from a sequence number that another node reports.
 ///
-/// A huge number would exhaust the host's numbers. The limit grows faster than a host counts, so a host that was pushed
-/// to the limit still accepts its own later numbers, also after a restart.
+/// A huge number would exhaust the host's numbers. The limit grows faster than a host counts, so a
+/// host that was pushed to the limit still accepts its own later numbers, also after a restart.
 pub fn is_plausible_sequence(sequence: u64, now: MeshTimeUs) -> bool {
     sequence <= now.to_ms().0.saturating_add(SEQUENCE_AHEAD_MAX)
 }
@@ -58,8 +61,8 @@ pub fn is_plausible_sequence(sequence: u64, now: MeshTimeUs) -> bool {
 impl HeartbeatSender {
     /// Creates a sender. Its sequence numbers start after `last_sequence`.
     ///
-    /// Sequence numbers must increase across restarts. Pass the Unix time in milliseconds, which grows faster than the
-    /// number of batches.
+    /// Sequence numbers must increase across restarts. Pass the Unix time in milliseconds, which
+    /// grows faster than the number of batches.
     pub const fn new(host: NodeId, last_sequence: u64) -> Self {
         Self {
             host,
@@ -79,8 +82,8 @@ impl HeartbeatSender {
     /// Records the current status of one of the host's agents.
     ///
     /// # Errors
-    /// Returns [`BatchError::OutOfRange`] for an invalid value, or [`BatchError::TooMany`] if the host has too many
-    /// agents.
+    /// Returns [`BatchError::OutOfRange`] for an invalid value, or [`BatchError::TooMany`] if the
+    /// host has too many agents.
     pub fn observe(&mut self, report: AgentReport) -> Result<(), BatchError> {
         report.check()?;
         let last = self.last_reported(report.agent);
@@ -88,7 +91,12 @@ impl HeartbeatSender {
         if self.current.len() >= MAX_REPORTS && !self.current.contains_key(&report.agent) {
             let count = self.current.len().saturating_add(1);
             let limit = MAX_REPORTS;
-            return Err(BatchError::TooMany { host: self.host, sequence: self.sequence, count, limit });
+            return Err(BatchError::TooMany {
+                host: self.host,
+                sequence: self.sequence,
+                count,
+                limit,
+            });
         }
         self.current.insert(report.agent, report);
         Ok(())
@@ -115,8 +123,13 @@ impl HeartbeatSender {
 
     /// Returns the time at which [`Self::poll`] next has a batch.
     pub fn next_wakeup(&self) -> MeshTimeUs {
-        let gap_us = if self.jumped { MIN_HEARTBEAT_GAP_US } else { HEARTBEAT_INTERVAL_US };
-        self.last_sent.map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(gap_us))
+        let gap_us = if self.jumped {
+            MIN_HEARTBEAT_GAP_US
+        } else {
+            HEARTBEAT_INTERVAL_US
+        };
+        self.last_sent
+            .map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(gap_us))
     }
 
     /// Returns the batch that announces a graceful shutdown.
@@ -124,14 +137,15 @@ impl HeartbeatSender {
         self.make(now, sent, BatchKind::Leave, Vec::new())
     }
 
-    /// Records that the sector's Raft group has committed this host's batch `sequence`. Pass the newest committed
-    /// sequence number seen.
+    /// Records that the sector's Raft group has committed this host's batch `sequence`. Pass the
+    /// newest committed sequence number seen.
     pub fn on_committed(&mut self, sequence: u64) {
         if sequence <= self.base {
             return;
         }
         let Some(batch) = self.in_flight.remove(&sequence) else {
-            // The batch was sent before a restart or was evicted from `in_flight`, so the committed state is unknown.
+            // The batch was sent before a restart or was evicted from `in_flight`, so the committed
+            // state is unknown.
             self.on_full_requested();
             self.on_stale(sequence);
             return;
@@ -142,20 +156,26 @@ impl HeartbeatSender {
             let current: BTreeSet<AgentId> = self.current.keys().copied().collect();
             self.wants_full = !batch.agents().is_subset(&current);
         }
-        self.committed.extend(batch.reports.into_iter().map(|report| (report.agent, report)));
+        self.committed.extend(
+            batch
+                .reports
+                .into_iter()
+                .map(|report| (report.agent, report)),
+        );
         self.base = sequence;
         self.in_flight.retain(|later, _| *later > sequence);
         self.unsettled.retain(|_, last| *last > sequence);
     }
 
-    /// Handles a request for a full batch after a receiver found a gap. Full batches are sent until one is committed.
+    /// Handles a request for a full batch after a receiver found a gap. Full batches are sent until
+    /// one is committed.
     pub fn on_full_requested(&mut self) {
         self.wants_full = true;
         self.jumped = true;
     }
 
-    /// Advances the sequence number if a higher one was seen for this host. This happens if the host's clock was ahead
-    /// before a restart.
+    /// Advances the sequence number if a higher one was seen for this host. This happens if the
+    /// host's clock was ahead before a restart.
     pub fn on_stale(&mut self, newest: u64) {
         if newest > self.sequence {
             self.sequence = newest;
@@ -167,29 +187,56 @@ impl HeartbeatSender {
 
     fn last_reported(&self, agent: AgentId) -> Option<&AgentReport> {
         let sequence = self.unsettled.get(&agent);
-        let told = sequence.and_then(|sequence| self.in_flight.get(sequence)).and_then(|batch| {
-            batch.reports.binary_search_by_key(&agent, |report| report.agent).ok().and_then(|at| batch.reports.get(at))
-        });
+        let told = sequence
+            .and_then(|sequence| self.in_flight.get(sequence))
+            .and_then(|batch| {
+                batch
+                    .reports
+                    .binary_search_by_key(&agent, |report| report.agent)
+                    .ok()
+                    .and_then(|at| batch.reports.get(at))
+            });
         told.or_else(|| self.committed.get(&agent))
     }
 
-    /// Returns the reports for the next delta. These cover changed agents and all agents in unconfirmed batches. The
-    /// latter are needed if a report changes from A to B and back, because the Raft group may have committed B.
+    /// Returns the reports for the next delta. These cover changed agents and all agents in
+    /// unconfirmed batches. The latter are needed if a report changes from A to B and back, because
+    /// the Raft group may have committed B.
     fn changed(&self) -> Vec<AgentReport> {
         let reports = self.current.values().filter(|report| {
             self.unsettled.contains_key(&report.agent)
-                || self.committed.get(&report.agent).is_none_or(|old| is_change(old, report))
+                || self
+                    .committed
+                    .get(&report.agent)
+                    .is_none_or(|old| is_change(old, report))
         });
         reports.copied().collect()
     }
 
-    fn make(&mut self, now: MeshTimeUs, sent: Hlc, kind: BatchKind, reports: Vec<AgentReport>) -> HostBatch {
+    fn make(
+        &mut self,
+        now: MeshTimeUs,
+        sent: Hlc,
+        kind: BatchKind,
+        reports: Vec<AgentReport>,
+    ) -> HostBatch {
         self.sequence = self.sequence.saturating_add(1);
         self.since_full = self.since_full.saturating_add(1);
         self.last_sent = Some(now);
         self.jumped = false;
-        let batch = HostBatch { host: self.host, sequence: self.sequence, sent, kind, reports };
-        self.unsettled.extend(batch.reports.iter().map(|report| (report.agent, batch.sequence)));
+        let batch = HostBatch {
+            host: self.host,
+            sequence: self.sequence,
+            sent,
+            kind,
+            reports,
+        };
+        self.unsettled.extend(
+            batch
+                .reports
+                .iter()
+                .map(|report| (report.agent, batch.sequence)),
+        );
         self.in_flight.insert(batch.sequence, batch.clone());
         while self.in_flight.len() > MAX_IN_FLIGHT {
             self.in_flight.pop_first();
@@ -199,14 +246,26 @@ impl HeartbeatSender {
 }
 
 fn is_jump(old: &AgentReport, new: &AgentReport) -> bool {
-    (old.state, old.name) != (new.state, new.name) || change_ppm(new.impedance.z_us(), old.impedance.z_us()) >= JUMP_PPM
+    (old.state, old.name) != (new.state, new.name)
+        || change_ppm(new.impedance.z_us(), old.impedance.z_us()) >= JUMP_PPM
 }
 
 fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
     let a = &old.impedance;
     let b = &new.impedance;
-    let facts = (old.state, old.context, old.energy, old.price_uftns, old.name)
-        != (new.state, new.context, new.energy, new.price_uftns, new.name);
+    let facts = (
+        old.state,
+        old.context,
+        old.energy,
+        old.price_uftns,
+        old.name,
+    ) != (
+        new.state,
+        new.context,
+        new.energy,
+        new.price_uftns,
+        new.name,
+    );
     let delays = [
         (a.z_us(), b.z_us()),
         (a.one_way_p50_us, b.one_way_p50_us),
@@ -215,9 +274,17 @@ fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
         (a.processing_p95_us, b.processing_p95_us),
         (u64::from(a.prepare_p95_us), u64::from(b.prepare_p95_us)),
     ];
-    let shares = [old.reliability_ppm.zip(new.reliability_ppm), Some((old.drift_ppm, new.drift_ppm))];
+    let shares = [
+        old.reliability_ppm.zip(new.reliability_ppm),
+        Some((old.drift_ppm, new.drift_ppm)),
+    ];
     facts
-        || delays.into_iter().any(|(old, new)| change_ppm(new, old) >= NOISE_PPM)
+        || delays
+            .into_iter()
+            .any(|(old, new)| change_ppm(new, old) >= NOISE_PPM)
         || old.reliability_ppm.is_some() != new.reliability_ppm.is_some()
-        || shares.into_iter().flatten().any(|(old, new)| old.abs_diff(new) >= SHARE_NOISE_PPM)
+        || shares
+            .into_iter()
+            .flatten()
+            .any(|(old, new)| old.abs_diff(new) >= SHARE_NOISE_PPM)
 }

@@ -1,7 +1,8 @@
 //! Compacted store of committed heartbeat batches, from which the registry is built.
 //!
-//! The store keeps each host's newest batch and newest full batch. It also keeps any batch that holds an agent's newest
-//! report. It can therefore serve all changes after any log position, with the hosts' original signatures.
+//! The store keeps each host's newest batch and newest full batch. It also keeps any batch that
+//! holds an agent's newest report. It can therefore serve all changes after any log position, with
+//! the hosts' original signatures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +14,11 @@ use mesh30k_types::wire::Hlc;
 use super::{AgentReport, BatchKind, SignedHostBatch, VerifiedBatch};
 use crate::fencing::FencingToken;
 
-/// Maximum number of hosts per sector. At the limit, a new host evicts the host that has been silent longest.
+/// Maximum number of hosts per sector. At the limit, a new host evicts the host that has been
+/// silent longest.
 pub const MAX_HOSTS: usize = 1_024;
-/// Maximum number of batches kept per host. Further deltas are rejected until the host sends a full batch.
+/// Maximum number of batches kept per host. Further deltas are rejected until the host sends a full
+/// batch.
 pub const MAX_LIVE_BATCHES: usize = 32;
 
 /// A batch with its position in the sector's Raft log.
@@ -32,9 +35,16 @@ pub struct CommittedBatch {
 pub enum StoreError {
     /// The store already has this batch or a newer one.
     #[error("batch {sequence} of host {host} is stale, the newest is {newest}")]
-    Stale { host: NodeId, sequence: u64, newest: u64 },
+    Stale {
+        host: NodeId,
+        sequence: u64,
+        newest: u64,
+    },
     /// The delta's base is missing. The host must send a full batch.
-    #[error("batch {sequence} of host {host} needs missing base {base}; the newest stored batch is {newest}")]
+    #[error(
+        "batch {sequence} of host {host} needs missing base {base}; the newest stored batch is \
+         {newest}"
+    )]
     Gap {
         host: NodeId,
         sequence: u64,
@@ -77,7 +87,9 @@ pub struct BatchStore {
 
 impl HostBatches {
     fn newest_sequence(&self) -> u64 {
-        self.live.last_key_value().map_or(0, |(sequence, _)| *sequence)
+        self.live
+            .last_key_value()
+            .map_or(0, |(sequence, _)| *sequence)
     }
 
     fn put(&mut self, committed: Arc<CommittedBatch>) {
@@ -87,7 +99,12 @@ impl HostBatches {
             self.newest.clear();
             self.full = batch.sequence;
         }
-        self.newest.extend(batch.reports.iter().map(|report| (report.agent, batch.sequence)));
+        self.newest.extend(
+            batch
+                .reports
+                .iter()
+                .map(|report| (report.agent, batch.sequence)),
+        );
         self.live.insert(batch.sequence, committed);
         self.drop_superseded();
     }
@@ -96,26 +113,39 @@ impl HostBatches {
         let last = self.newest_sequence();
         let full = self.full;
         let speaking: BTreeSet<u64> = self.newest.values().copied().collect();
-        self.live.retain(|sequence, _| *sequence == last || *sequence == full || speaking.contains(sequence));
+        self.live.retain(|sequence, _| {
+            *sequence == last || *sequence == full || speaking.contains(sequence)
+        });
     }
 }
 
 impl BatchStore {
     pub const fn new() -> Self {
-        Self { hosts: BTreeMap::new() }
+        Self {
+            hosts: BTreeMap::new(),
+        }
     }
 
     /// Stores a batch that the Raft group committed at `position`.
     ///
     /// # Errors
-    /// Returns a [`StoreError`] and leaves the store unchanged. The result is deterministic: it depends only on earlier
-    /// batches.
-    pub fn put(&mut self, position: FencingToken, batch: VerifiedBatch) -> Result<Arc<CommittedBatch>, StoreError> {
+    /// Returns a [`StoreError`] and leaves the store unchanged. The result is deterministic: it
+    /// depends only on earlier batches.
+    pub fn put(
+        &mut self,
+        position: FencingToken,
+        batch: VerifiedBatch,
+    ) -> Result<Arc<CommittedBatch>, StoreError> {
         let (host, sequence, newest) = self.check_newer(&batch)?;
         if let BatchKind::Delta { base } = batch.batch().kind
             && base > newest
         {
-            return Err(StoreError::Gap { host, sequence, base, newest });
+            return Err(StoreError::Gap {
+                host,
+                sequence,
+                base,
+                newest,
+            });
         }
         self.check_room(&batch, MAX_LIVE_BATCHES)?;
         Ok(self.insert(position, batch))
@@ -123,8 +153,8 @@ impl BatchStore {
 
     /// Stores a batch obtained from another store's [`Self::since`].
     ///
-    /// Unlike [`Self::put`], this accepts a delta whose base is missing, because the other store omits superseded
-    /// batches.
+    /// Unlike [`Self::put`], this accepts a delta whose base is missing, because the other store
+    /// omits superseded batches.
     ///
     /// # Errors
     /// Returns any [`StoreError`] except a gap.
@@ -134,8 +164,8 @@ impl BatchStore {
         batch: VerifiedBatch,
     ) -> Result<Arc<CommittedBatch>, StoreError> {
         self.check_newer(&batch)?;
-        // Allow twice the usual limit. While catching up, the old batches remain stored until the last incoming batch
-        // supersedes them.
+        // Allow twice the usual limit. While catching up, the old batches remain stored until the
+        // last incoming batch supersedes them.
         self.check_room(&batch, MAX_LIVE_BATCHES.saturating_mul(2))?;
         Ok(self.insert(position, batch))
     }
@@ -145,14 +175,20 @@ impl BatchStore {
         let sequence = batch.batch().sequence;
         let newest = self.newest_sequence(host);
         if sequence <= newest {
-            return Err(StoreError::Stale { host, sequence, newest });
+            return Err(StoreError::Stale {
+                host,
+                sequence,
+                newest,
+            });
         }
         Ok((host, sequence, newest))
     }
 
     fn check_room(&self, batch: &VerifiedBatch, limit: usize) -> Result<(), StoreError> {
         let host = batch.batch().host;
-        let Some(known) = self.hosts.get(&host) else { return Ok(()) };
+        let Some(known) = self.hosts.get(&host) else {
+            return Ok(());
+        };
         let count = known.live.len().saturating_add(1);
         if count > limit && batch.batch().kind != BatchKind::Full {
             return Err(StoreError::TooManyBatches { host, count, limit });
@@ -162,33 +198,57 @@ impl BatchStore {
 
     fn insert(&mut self, position: FencingToken, batch: VerifiedBatch) -> Arc<CommittedBatch> {
         let host = batch.batch().host;
-        let committed = Arc::new(CommittedBatch { position, signed: batch.into_signed() });
+        let committed = Arc::new(CommittedBatch {
+            position,
+            signed: batch.into_signed(),
+        });
         if self.hosts.len() >= MAX_HOSTS && !self.hosts.contains_key(&host) {
-            // The store is not notified when a host leaves permanently, so evict the longest-silent host.
-            let heard = |host: &HostBatches| host.live.last_key_value().map(|(_, newest)| newest.position);
-            let oldest = self.hosts.iter().min_by_key(|(_, host)| heard(host)).map(|(host, _)| *host);
+            // The store is not notified when a host leaves permanently, so evict the longest-silent
+            // host.
+            let heard = |host: &HostBatches| {
+                host.live
+                    .last_key_value()
+                    .map(|(_, newest)| newest.position)
+            };
+            let oldest = self
+                .hosts
+                .iter()
+                .min_by_key(|(_, host)| heard(host))
+                .map(|(host, _)| *host);
             oldest.map(|oldest| self.hosts.remove(&oldest));
         }
-        self.hosts.entry(host).or_default().put(Arc::clone(&committed));
+        self.hosts
+            .entry(host)
+            .or_default()
+            .put(Arc::clone(&committed));
         committed
     }
 
     /// Returns the stored batches committed after `position`, in log order.
     pub fn since(&self, position: FencingToken) -> Vec<Arc<CommittedBatch>> {
         let all = self.hosts.values().flat_map(|host| host.live.values());
-        let mut batches: Vec<_> = all.filter(|batch| batch.position > position).cloned().collect();
+        let mut batches: Vec<_> = all
+            .filter(|batch| batch.position > position)
+            .cloned()
+            .collect();
         batches.sort_by_key(|b| (b.position, b.signed.batch.host, b.signed.batch.sequence));
         batches
     }
 
     /// Returns the sequence number of the newest batch of `host`, or 0 if there is none.
     pub fn newest_sequence(&self, host: NodeId) -> u64 {
-        self.hosts.get(&host).map_or(0, HostBatches::newest_sequence)
+        self.hosts
+            .get(&host)
+            .map_or(0, HostBatches::newest_sequence)
     }
 
     /// Returns the newest batch of `host`.
     pub fn newest(&self, host: NodeId) -> Option<&SignedHostBatch> {
-        self.hosts.get(&host)?.live.last_key_value().map(|(_, committed)| &committed.signed)
+        self.hosts
+            .get(&host)?
+            .live
+            .last_key_value()
+            .map(|(_, committed)| &committed.signed)
     }
 
     /// Returns the hosts in ascending order.
@@ -196,18 +256,27 @@ impl BatchStore {
         self.hosts.keys().copied()
     }
 
-    /// Returns the newest report by `host` for `agent`, with the timestamp and sequence number of its batch.
+    /// Returns the newest report by `host` for `agent`, with the timestamp and sequence number of
+    /// its batch.
     pub fn report(&self, host: NodeId, agent: AgentId) -> Option<(&AgentReport, Hlc, u64)> {
         let host = self.hosts.get(&host)?;
         let sequence = host.newest.get(&agent)?;
         let batch = &host.live.get(sequence)?.signed.batch;
-        let at = batch.reports.binary_search_by_key(&agent, |report| report.agent).ok()?;
-        batch.reports.get(at).map(|report| (report, batch.sent, *sequence))
+        let at = batch
+            .reports
+            .binary_search_by_key(&agent, |report| report.agent)
+            .ok()?;
+        batch
+            .reports
+            .get(at)
+            .map(|report| (report, batch.sent, *sequence))
     }
 
     /// Returns the number of stored batches.
     pub fn len(&self) -> usize {
-        self.hosts.values().fold(0, |sum, host| sum.saturating_add(host.live.len()))
+        self.hosts
+            .values()
+            .fold(0, |sum, host| sum.saturating_add(host.live.len()))
     }
 
     /// Returns `true` if the store is empty.

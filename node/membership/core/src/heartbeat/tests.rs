@@ -20,7 +20,13 @@ fn verified(batch: HostBatch) -> VerifiedBatch {
 }
 
 fn full(host: u64, sequence: u64) -> HostBatch {
-    batch(host, sequence, BatchKind::Full, T0, vec![report(host * 10, sequence)])
+    batch(
+        host,
+        sequence,
+        BatchKind::Full,
+        T0,
+        vec![report(host * 10, sequence)],
+    )
 }
 
 #[test]
@@ -42,28 +48,61 @@ fn batch_signature_binds_key_chain_and_content() {
 #[test]
 fn forward_has_at_most_one_batch_per_host() {
     assert!(is_plausible_forward(&[]));
-    assert!(is_plausible_forward(&[signed(full(1, 5)), signed(full(2, 5))]));
-    assert!(!is_plausible_forward(&[signed(full(1, 5)), signed(full(1, 6))]));
+    assert!(is_plausible_forward(&[
+        signed(full(1, 5)),
+        signed(full(2, 5))
+    ]));
+    assert!(!is_plausible_forward(&[
+        signed(full(1, 5)),
+        signed(full(1, 6))
+    ]));
 }
 
 #[test]
 fn largest_batches_fit_message_size_limit() {
-    let name = Some("x".repeat(mesh30k_types::agent_name::NAME_BYTES_MAX).parse().unwrap());
+    let name = Some(
+        "x".repeat(mesh30k_types::agent_name::NAME_BYTES_MAX)
+            .parse()
+            .unwrap(),
+    );
     let hosts: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
     let mut aggregator = HeartbeatAggregator::new();
     aggregator.set_hosts(&hosts, T0);
     for host in hosts {
         let mut sender = HeartbeatSender::new(host, 0);
         for agent in 1..=super::MAX_REPORTS as u64 {
-            sender.observe(AgentReport { name, ..report(agent, 1) }).unwrap();
+            sender
+                .observe(AgentReport {
+                    name,
+                    ..report(agent, 1)
+                })
+                .unwrap();
         }
-        aggregator.push(verified(sender.poll(T0, Hlc { wall: T0, logical: 0 }).unwrap()), T0);
+        aggregator.push(
+            verified(
+                sender
+                    .poll(
+                        T0,
+                        Hlc {
+                            wall: T0,
+                            logical: 0,
+                        },
+                    )
+                    .unwrap(),
+            ),
+            T0,
+        );
     }
     let mut reported = 0;
     for action in (0..3).flat_map(|turn| aggregator.poll(T0.plus_us(turn * FORWARD_GAP_US))) {
-        let AggregatorAction::Forward(batches) = action else { panic!("{action:?}") };
+        let AggregatorAction::Forward(batches) = action else {
+            panic!("{action:?}")
+        };
         assert!(borsh::object_length(&batches).unwrap() < mesh30k_types::wire::MAX_BODY_BYTES);
-        reported += batches.iter().map(|signed| signed.batch.reports.len()).sum::<usize>();
+        reported += batches
+            .iter()
+            .map(|signed| signed.batch.reports.len())
+            .sum::<usize>();
     }
     assert_eq!(reported, 3 * super::MAX_REPORTS);
 }
@@ -76,14 +115,23 @@ fn malformed_batches_are_rejected() {
         refuse(batch(1, 3, BatchKind::Delta { base: 3 }, T0, vec![])),
         BatchError::Sequence { base: 3, .. }
     ));
-    assert!(matches!(refuse(batch(1, 3, BatchKind::Delta { base: 0 }, T0, vec![])), BatchError::Sequence { .. }));
+    assert!(matches!(
+        refuse(batch(1, 3, BatchKind::Delta { base: 0 }, T0, vec![])),
+        BatchError::Sequence { .. }
+    ));
     let twice = vec![report(1, 1), report(1, 1)];
-    assert!(matches!(refuse(batch(1, 1, BatchKind::Full, T0, twice)), BatchError::Unsorted { .. }));
+    assert!(matches!(
+        refuse(batch(1, 1, BatchKind::Full, T0, twice)),
+        BatchError::Unsorted { .. }
+    ));
     let mut bad = report(1, 1);
     bad.impedance.one_way_p95_us = 0;
     assert!(matches!(
         refuse(batch(1, 1, BatchKind::Full, T0, vec![bad])),
-        BatchError::OutOfRange { field: "one_way_p50_us", .. }
+        BatchError::OutOfRange {
+            field: "one_way_p50_us",
+            ..
+        }
     ));
 }
 
@@ -95,11 +143,27 @@ fn sender_reports_periodically_and_early_on_jump() {
     assert_eq!((first.sequence, first.kind), (101, BatchKind::Full));
     sender.on_committed(101);
     sender.observe(report(1, 103_000)).unwrap();
-    assert!(sender.poll(T0.plus_us(HEARTBEAT_INTERVAL_US - EARLY_US - 1), Hlc::default()).is_none());
-    let second = sender.poll(T0.plus_us(HEARTBEAT_INTERVAL_US), Hlc::default()).unwrap();
-    assert_eq!((second.kind, second.reports.len()), (BatchKind::Delta { base: 101 }, 0), "3 % is noise");
+    assert!(
+        sender
+            .poll(
+                T0.plus_us(HEARTBEAT_INTERVAL_US - EARLY_US - 1),
+                Hlc::default()
+            )
+            .is_none()
+    );
+    let second = sender
+        .poll(T0.plus_us(HEARTBEAT_INTERVAL_US), Hlc::default())
+        .unwrap();
+    assert_eq!(
+        (second.kind, second.reports.len()),
+        (BatchKind::Delta { base: 101 }, 0),
+        "3 % is noise"
+    );
     sender.observe(report(1, 121_000)).unwrap();
-    assert_eq!(sender.next_wakeup(), T0.plus_us(HEARTBEAT_INTERVAL_US + MIN_HEARTBEAT_GAP_US));
+    assert_eq!(
+        sender.next_wakeup(),
+        T0.plus_us(HEARTBEAT_INTERVAL_US + MIN_HEARTBEAT_GAP_US)
+    );
     let third = sender.poll(sender.next_wakeup(), Hlc::default()).unwrap();
     assert_eq!((third.sequence, third.reports.len()), (103, 1));
 }
@@ -110,26 +174,46 @@ fn sender_skips_past_sequence_of_earlier_run() {
     sender.observe(report(1, 1)).unwrap();
     sender.poll(T0, Hlc::default()).unwrap();
     sender.on_stale(900);
-    let next = sender.poll(T0.plus_us(MIN_HEARTBEAT_GAP_US), Hlc::default()).unwrap();
+    let next = sender
+        .poll(T0.plus_us(MIN_HEARTBEAT_GAP_US), Hlc::default())
+        .unwrap();
     assert_eq!((next.sequence, next.kind), (901, BatchKind::Full));
 }
 
 #[test]
 fn reported_sequence_cannot_lock_a_host_out() {
     let now = MeshTimeUs(1_800_000_000_000_000);
-    assert!(is_plausible_sequence(now.to_ms().0, MeshTimeUs(0)), "the clock was reset to 1970");
+    assert!(
+        is_plausible_sequence(now.to_ms().0, MeshTimeUs(0)),
+        "the clock was reset to 1970"
+    );
     let highest = now.to_ms().0 + (1 << 48);
     let later = now.plus_us(MIN_HEARTBEAT_GAP_US);
     assert!(is_plausible_sequence(highest, now) && !is_plausible_sequence(highest + 1, now));
-    assert!(is_plausible_sequence(highest + 1, later), "the host's next batch");
+    assert!(
+        is_plausible_sequence(highest + 1, later),
+        "the host's next batch"
+    );
 }
 
 #[test]
 fn slightly_early_poll_sends_keep_alive() {
     let mut aggregator = HeartbeatAggregator::new();
-    assert!(matches!(aggregator.poll(T0).as_slice(), [AggregatorAction::Forward(_)]));
-    assert!(aggregator.poll(T0.plus_us(FORWARD_EVERY_US - 500_000)).is_empty());
-    assert!(matches!(aggregator.poll(T0.plus_us(FORWARD_EVERY_US - 2_000)).as_slice(), [AggregatorAction::Forward(_)]));
+    assert!(matches!(
+        aggregator.poll(T0).as_slice(),
+        [AggregatorAction::Forward(_)]
+    ));
+    assert!(
+        aggregator
+            .poll(T0.plus_us(FORWARD_EVERY_US - 500_000))
+            .is_empty()
+    );
+    assert!(matches!(
+        aggregator
+            .poll(T0.plus_us(FORWARD_EVERY_US - 2_000))
+            .as_slice(),
+        [AggregatorAction::Forward(_)]
+    ));
 }
 
 #[test]
@@ -139,7 +223,13 @@ fn forwarding_is_immediate_but_rate_limited() {
     let passed = |actions: Vec<AggregatorAction>| {
         actions
             .into_iter()
-            .filter_map(|a| if let AggregatorAction::Forward(batches) = a { Some(batches.len()) } else { None })
+            .filter_map(|a| {
+                if let AggregatorAction::Forward(batches) = a {
+                    Some(batches.len())
+                } else {
+                    None
+                }
+            })
             .collect::<Vec<_>>()
     };
     assert_eq!(passed(aggregator.poll(T0)), [0]);
@@ -152,7 +242,11 @@ fn forwarding_is_immediate_but_rate_limited() {
     assert_eq!(passed(aggregator.poll(at.plus_us(10_000))), [0_usize; 0]);
     assert_eq!(aggregator.next_update(), Some(at.plus_us(FORWARD_GAP_US)));
     assert_eq!(passed(aggregator.poll(at.plus_us(FORWARD_GAP_US))), [1]);
-    assert_eq!(aggregator.next_wakeup(), at.plus_us(FORWARD_GAP_US + FORWARD_EVERY_US), "and then that it lives");
+    assert_eq!(
+        aggregator.next_wakeup(),
+        at.plus_us(FORWARD_GAP_US + FORWARD_EVERY_US),
+        "and then that it lives"
+    );
 }
 
 #[test]
@@ -162,16 +256,25 @@ fn silent_host_is_suspected_once_then_cleared() {
     aggregator.push(verified(batch(2, 1, BatchKind::Leave, T0, vec![])), T0);
     let late = T0.plus_us(SUSPECT_AFTER_US);
     let suspects = |actions: Vec<AggregatorAction>| {
-        actions.into_iter().filter(|a| !matches!(a, AggregatorAction::Forward(_))).collect::<Vec<_>>()
+        actions
+            .into_iter()
+            .filter(|a| !matches!(a, AggregatorAction::Forward(_)))
+            .collect::<Vec<_>>()
     };
     assert!(suspects(aggregator.poll(late.plus_us(-1))).is_empty());
     assert_eq!(
         suspects(aggregator.poll(late)),
-        [AggregatorAction::Suspect { host: NodeId(1), silent_us: SUSPECT_AFTER_US }]
+        [AggregatorAction::Suspect {
+            host: NodeId(1),
+            silent_us: SUSPECT_AFTER_US
+        }]
     );
     assert!(suspects(aggregator.poll(late.plus_us(1))).is_empty());
     aggregator.push(verified(full(1, 1)), late.plus_us(2));
-    assert_eq!(suspects(aggregator.poll(late.plus_us(3))), [AggregatorAction::Cleared { host: NodeId(1) }]);
+    assert_eq!(
+        suspects(aggregator.poll(late.plus_us(3))),
+        [AggregatorAction::Cleared { host: NodeId(1) }]
+    );
     aggregator.push(verified(full(9, 1)), late);
     assert_eq!(aggregator.dropped(), 1, "a host that is not ours");
 }
@@ -180,27 +283,69 @@ fn silent_host_is_suspected_once_then_cleared() {
 fn delta_without_base_requires_full_batch() {
     let mut store = BatchStore::new();
     let gap = store
-        .put(FencingToken::new(1, 1), verified(batch(1, 7, BatchKind::Delta { base: 6 }, T0, vec![])))
+        .put(
+            FencingToken::new(1, 1),
+            verified(batch(1, 7, BatchKind::Delta { base: 6 }, T0, vec![])),
+        )
         .unwrap_err();
-    assert!(gap.needs_full() && matches!(gap, StoreError::Gap { base: 6, newest: 0, .. }));
+    assert!(
+        gap.needs_full()
+            && matches!(
+                gap,
+                StoreError::Gap {
+                    base: 6,
+                    newest: 0,
+                    ..
+                }
+            )
+    );
     for sequence in 1..=MAX_LIVE_BATCHES as u64 {
-        let kind = if sequence == 1 { BatchKind::Full } else { BatchKind::Delta { base: sequence - 1 } };
+        let kind = if sequence == 1 {
+            BatchKind::Full
+        } else {
+            BatchKind::Delta { base: sequence - 1 }
+        };
         store
-            .put(FencingToken::new(1, sequence), verified(batch(1, sequence, kind, T0, vec![report(sequence, 1)])))
+            .put(
+                FencingToken::new(1, sequence),
+                verified(batch(1, sequence, kind, T0, vec![report(sequence, 1)])),
+            )
             .unwrap();
     }
     let next = MAX_LIVE_BATCHES as u64 + 1;
-    let delta = verified(batch(1, next, BatchKind::Delta { base: next - 1 }, T0, vec![report(next, 1)]));
-    assert!(matches!(store.put(FencingToken::new(1, next), delta), Err(StoreError::TooManyBatches { .. })));
-    store.put(FencingToken::new(1, next), verified(full(1, next))).unwrap();
+    let delta = verified(batch(
+        1,
+        next,
+        BatchKind::Delta { base: next - 1 },
+        T0,
+        vec![report(next, 1)],
+    ));
+    assert!(matches!(
+        store.put(FencingToken::new(1, next), delta),
+        Err(StoreError::TooManyBatches { .. })
+    ));
+    store
+        .put(FencingToken::new(1, next), verified(full(1, next)))
+        .unwrap();
     assert_eq!(store.len(), 1);
 }
 
 #[test]
 fn deltas_share_one_allowance_for_unregistered_agents() {
-    let sized = |kind, agents: u64| batch(1, 2, kind, T0, (1..=agents).map(|agent| report(agent, 1)).collect());
+    let sized = |kind, agents: u64| {
+        batch(
+            1,
+            2,
+            kind,
+            T0,
+            (1..=agents).map(|agent| report(agent, 1)).collect(),
+        )
+    };
     let delta = BatchKind::Delta { base: 1 };
-    assert!(sized(BatchKind::Full, 513).has_plausible_size(1) && !sized(BatchKind::Full, 514).has_plausible_size(1));
+    assert!(
+        sized(BatchKind::Full, 513).has_plausible_size(1)
+            && !sized(BatchKind::Full, 514).has_plausible_size(1)
+    );
     assert!(sized(delta, 17).has_plausible_size(1) && !sized(delta, 18).has_plausible_size(1));
     assert!(sized(delta, 600).has_plausible_size(600));
 }
@@ -210,17 +355,28 @@ fn full_store_evicts_longest_silent_host() {
     let mut store = BatchStore::new();
     let most = MAX_HOSTS as u64;
     for host in 1..=most {
-        store.put(FencingToken::new(1, host), verified(full(host, 1))).unwrap();
+        store
+            .put(FencingToken::new(1, host), verified(full(host, 1)))
+            .unwrap();
     }
-    store.put(FencingToken::new(1, most + 1), verified(full(1, 2))).unwrap();
-    store.put(FencingToken::new(1, most + 2), verified(full(most + 1, 1))).unwrap();
+    store
+        .put(FencingToken::new(1, most + 1), verified(full(1, 2)))
+        .unwrap();
+    store
+        .put(FencingToken::new(1, most + 2), verified(full(most + 1, 1)))
+        .unwrap();
     assert_eq!(store.hosts().count(), MAX_HOSTS);
-    assert_eq!([1, 2, 3, most + 1].map(|host| store.newest_sequence(NodeId(host))), [2, 0, 1, 1]);
+    assert_eq!(
+        [1, 2, 3, most + 1].map(|host| store.newest_sequence(NodeId(host))),
+        [2, 0, 1, 1]
+    );
 }
 
 /// Returns the stored price of each agent of a host.
 fn told(store: &BatchStore, host: u64, agents: u64) -> BTreeMap<u64, u64> {
-    (1..=agents).filter_map(|a| Some((a, store.report(NodeId(host), AgentId(a))?.0.price_uftns))).collect()
+    (1..=agents)
+        .filter_map(|a| Some((a, store.report(NodeId(host), AgentId(a))?.0.price_uftns)))
+        .collect()
 }
 
 proptest! {
@@ -256,7 +412,8 @@ proptest! {
         }
     }
 
-    /// Batches and commit notifications are dropped at random, and a reader follows deltas from arbitrary positions.
+    /// Batches and commit notifications are dropped at random, and a reader follows deltas from
+    /// arbitrary positions.
     #[test]
     fn group_and_readers_converge_to_host_state(
         steps in prop::collection::vec((1..5_u64, 0..3_u64, any::<bool>(), any::<bool>(), any::<bool>()), 1..60),
@@ -303,6 +460,9 @@ struct AgentReportWithPrice(u64, u64);
 
 impl AgentReportWithPrice {
     fn get(&self) -> AgentReport {
-        AgentReport { price_uftns: self.1, ..report(self.0, 1_000) }
+        AgentReport {
+            price_uftns: self.1,
+            ..report(self.0, 1_000)
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! The sector coordinator's state machine. It runs on the sector's Raft leader and manages heartbeats, leases and
-//! summaries.
+//! The sector coordinator's state machine. It runs on the sector's Raft leader and manages
+//! heartbeats, leases and summaries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,21 +15,27 @@ use crate::registry::{Capabilities, FEW_SECTORS, NameFilter, SectorSummary, Sect
 
 /// Lower bound on the regular interval between a coordinator's sector summaries (10 s).
 pub const SUMMARY_EVERY_US: i64 = 10_000_000;
-/// The summary interval is this value times the number of sectors. Every hub receives every summary, so this limits
-/// the mesh-wide rate to one summary per second (ADR 0012).
+/// The summary interval is this value times the number of sectors. Every hub receives every
+/// summary, so this limits the mesh-wide rate to one summary per second (ADR 0012).
 const SUMMARY_PER_SECTOR_US: i64 = 1_000_000;
 /// Minimum interval between scans of the sector for new names and capabilities (1 s).
 const SCAN_EVERY_US: i64 = 1_000_000;
-/// New names and capabilities can cause this many early summaries in a row, and then one per summary interval.
+/// New names and capabilities can cause this many early summaries in a row, and then one per
+/// summary interval.
 const EARLY_SUMMARIES_BURST: i64 = 3;
 
 /// Returns the interval between a coordinator's summaries in a mesh of `sectors` sectors.
 pub fn summary_period_us(sectors: usize) -> i64 {
-    i64::try_from(sectors).unwrap_or(i64::MAX).saturating_mul(SUMMARY_PER_SECTOR_US).max(SUMMARY_EVERY_US)
+    i64::try_from(sectors)
+        .unwrap_or(i64::MAX)
+        .saturating_mul(SUMMARY_PER_SECTOR_US)
+        .max(SUMMARY_EVERY_US)
 }
-/// Interval at which a coordinator repeats its short announcement if its summaries are less frequent than this (20 s).
+/// Interval at which a coordinator repeats its short announcement if its summaries are less
+/// frequent than this (20 s).
 pub const ALIVE_EVERY_US: i64 = 20_000_000;
-/// Minimum interval between sector deltas. Changes are published immediately, up to ten times per second.
+/// Minimum interval between sector deltas. Changes are published immediately, up to ten times per
+/// second.
 pub const DELTA_EVERY_US: i64 = 100_000;
 /// Minimum interval between requests to the same host for a full batch (5 s).
 pub const ASK_FULL_GAP_US: i64 = 5_000_000;
@@ -43,8 +49,8 @@ pub enum CoordinatorAction {
     GossipDelta(SectorDelta),
     /// Sign this summary and publish it on the summary topic.
     GossipSummary(SectorSummary),
-    /// Request a full batch from this host. On receipt, the host calls `HeartbeatSender::on_full_requested`, or
-    /// `on_stale` with `newest`.
+    /// Request a full batch from this host. On receipt, the host calls
+    /// `HeartbeatSender::on_full_requested`, or `on_stale` with `newest`.
     AskFull {
         host: NodeId,
         /// The newest sequence number that the Raft group has committed for the host.
@@ -115,14 +121,17 @@ impl SectorCoordinator {
         self.is_advertising = sectors > FEW_SECTORS;
     }
 
-    /// Schedules the next summary early after an urgent change. It is sent no sooner than a tenth of the regular
-    /// interval after the previous one. This caps the mesh-wide rate at ten summaries per second.
+    /// Schedules the next summary early after an urgent change. It is sent no sooner than a tenth
+    /// of the regular interval after the previous one. This caps the mesh-wide rate at ten
+    /// summaries per second.
     pub fn expedite_summary(&mut self) {
-        self.next_summary = self.next_summary.min(self.last_summary.plus_us(self.summary_period_us / 10));
+        self.next_summary = self
+            .next_summary
+            .min(self.last_summary.plus_us(self.summary_period_us / 10));
     }
 
-    /// Activates the coordinator. Call this once this node is the leader in `term` and has applied all entries of
-    /// earlier terms.
+    /// Activates the coordinator. Call this once this node is the leader in `term` and has applied
+    /// all entries of earlier terms.
     pub fn on_elected(&mut self, term: u64, state: &SectorState, now: MeshTimeUs) {
         if self.term == Some(term) {
             return;
@@ -133,8 +142,8 @@ impl SectorCoordinator {
         self.next_summary = now;
     }
 
-    /// Deactivates the coordinator after this node lost leadership. Queued batches are dropped; the hosts will report
-    /// to the next leader.
+    /// Deactivates the coordinator after this node lost leadership. Queued batches are dropped; the
+    /// hosts will report to the next leader.
     pub fn on_deposed(&mut self) {
         self.term = None;
         self.coalescer.clear();
@@ -148,7 +157,12 @@ impl SectorCoordinator {
     }
 
     /// Handles batches forwarded by a cluster lead. An empty message is a keep-alive.
-    pub fn on_forward(&mut self, lead: NodeId, batches: impl IntoIterator<Item = VerifiedBatch>, now: MeshTimeUs) {
+    pub fn on_forward(
+        &mut self,
+        lead: NodeId,
+        batches: impl IntoIterator<Item = VerifiedBatch>,
+        now: MeshTimeUs,
+    ) {
         self.lease_manager.on_seen(lead, now);
         for batch in batches {
             self.on_batch(batch, now);
@@ -181,19 +195,26 @@ impl SectorCoordinator {
                     let batch = &committed.signed.batch;
                     self.coalescer.on_committed(batch.host, batch.sequence);
                 }
-                SectorEffect::BatchRefused { host, sequence, needs_full, newest } => {
+                SectorEffect::BatchRefused {
+                    host,
+                    sequence,
+                    needs_full,
+                    newest,
+                } => {
                     self.coalescer.on_committed(*host, *sequence);
                     if *needs_full && self.term.is_some() {
                         self.ask_full.insert(*host, *newest);
                     }
                 }
-                SectorEffect::Lease(_) | SectorEffect::LeaseRefused(_) | SectorEffect::Unreadable => {}
+                SectorEffect::Lease(_)
+                | SectorEffect::LeaseRefused(_)
+                | SectorEffect::Unreadable => {}
             }
         }
     }
 
-    /// Returns the actions that are due at `now`. `stamp` is the timestamp for the summary, and `view` is this node's
-    /// registry of the sector.
+    /// Returns the actions that are due at `now`. `stamp` is the timestamp for the summary, and
+    /// `view` is this node's registry of the sector.
     pub fn poll(
         &mut self,
         now: MeshTimeUs,
@@ -210,7 +231,9 @@ impl SectorCoordinator {
             actions.push(CoordinatorAction::Propose(SectorEntry::Leases(grants)));
         }
         let batches = self.coalescer.poll(now);
-        actions.extend(batches.map(|batches| CoordinatorAction::Propose(SectorEntry::HostBatches(batches))));
+        actions.extend(
+            batches.map(|batches| CoordinatorAction::Propose(SectorEntry::HostBatches(batches))),
+        );
         if state.applied() > self.published && self.next_update <= now {
             let news = SectorDelta::of(state, self.published);
             self.published = news.to;
@@ -241,21 +264,34 @@ impl SectorCoordinator {
         actions
     }
 
-    /// Returns the next deadline for calling [`Self::poll`], or `None` while this node is not the leader.
+    /// Returns the next deadline for calling [`Self::poll`], or `None` while this node is not the
+    /// leader.
     pub fn next_wakeup(&self, state: &SectorState, now: MeshTimeUs) -> Option<MeshTimeUs> {
         self.term?;
         let news = (state.applied() > self.published).then_some(self.next_update);
         let ask = (!self.ask_full.is_empty()).then_some(now);
-        let others = [self.lease_manager.next_wakeup(state.leases(), now), self.coalescer.next_wakeup(), news, ask];
-        others.into_iter().flatten().chain([self.next_summary]).min()
+        let others = [
+            self.lease_manager.next_wakeup(state.leases(), now),
+            self.coalescer.next_wakeup(),
+            news,
+            ask,
+        ];
+        others
+            .into_iter()
+            .flatten()
+            .chain([self.next_summary])
+            .min()
     }
 
-    /// Makes the summary due if the sector has a new name or capability, because searches skip the sector until then.
-    /// Any host can add names, so this is rate limited.
+    /// Makes the summary due if the sector has a new name or capability, because searches skip the
+    /// sector until then. Any host can add names, so this is rate limited.
     fn advertise_additions(&mut self, view: &SectorView, now: MeshTimeUs) {
         let period_us = self.summary_period_us;
-        let has_token = self.early_refilled <= now.plus_us(period_us.saturating_mul(EARLY_SUMMARIES_BURST - 1));
-        let earliest = self.next_scan.max(self.last_summary.plus_us(period_us / 10));
+        let has_token =
+            self.early_refilled <= now.plus_us(period_us.saturating_mul(EARLY_SUMMARIES_BURST - 1));
+        let earliest = self
+            .next_scan
+            .max(self.last_summary.plus_us(period_us / 10));
         if !self.is_advertising || !has_token || now < earliest || self.next_summary <= now {
             return;
         }
@@ -268,10 +304,18 @@ impl SectorCoordinator {
     }
 
     fn requests(&mut self, now: MeshTimeUs) -> Vec<CoordinatorAction> {
-        self.asked_full.retain(|_, at| now < at.plus_us(ASK_FULL_GAP_US));
+        self.asked_full
+            .retain(|_, at| now < at.plus_us(ASK_FULL_GAP_US));
         let wanted = std::mem::take(&mut self.ask_full);
-        let fresh: Vec<_> = wanted.into_iter().filter(|(host, _)| !self.asked_full.contains_key(host)).collect();
-        self.asked_full.extend(fresh.iter().map(|(host, _)| (*host, now)));
-        fresh.into_iter().map(|(host, newest)| CoordinatorAction::AskFull { host, newest }).collect()
+        let fresh: Vec<_> = wanted
+            .into_iter()
+            .filter(|(host, _)| !self.asked_full.contains_key(host))
+            .collect();
+        self.asked_full
+            .extend(fresh.iter().map(|(host, _)| (*host, now)));
+        fresh
+            .into_iter()
+            .map(|(host, newest)| CoordinatorAction::AskFull { host, newest })
+            .collect()
     }
 }

@@ -14,12 +14,14 @@ pub const MAX_SECTOR_DELTA_BYTES: usize = 64 << 20;
 
 /// All changes to a sector between two log positions.
 ///
-/// The coordinator gossips consecutive deltas. A reader that has missed some can request a delta from its own position,
-/// or from the start of the log ([`FencingToken::NONE`]). The batches carry their hosts' signatures.
+/// The coordinator gossips consecutive deltas. A reader that has missed some can request a delta
+/// from its own position, or from the start of the log ([`FencingToken::NONE`]). The batches carry
+/// their hosts' signatures.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct SectorDelta {
     pub sector: SectorId,
-    /// Start position of the delta. The reader must already have applied the log up to this position.
+    /// Start position of the delta. The reader must already have applied the log up to this
+    /// position.
     pub from: FencingToken,
     /// The reader's position after applying the delta.
     pub to: FencingToken,
@@ -38,8 +40,18 @@ impl SectorDelta {
             sector: state.sector(),
             from,
             to: state.applied(),
-            batches: state.batches().since(from).iter().map(|batch| (**batch).clone()).collect(),
-            leases: state.leases().iter().filter(|lease| lease.fencing > from).copied().collect(),
+            batches: state
+                .batches()
+                .since(from)
+                .iter()
+                .map(|batch| (**batch).clone())
+                .collect(),
+            leases: state
+                .leases()
+                .iter()
+                .filter(|lease| lease.fencing > from)
+                .copied()
+                .collect(),
             quarantine: state.conflicts().quarantine().after(from),
         }
     }

@@ -44,7 +44,8 @@ pub enum SectorEffect {
     Lease(Lease),
     /// A lease grant was rejected.
     LeaseRefused(LeaseError),
-    /// The entry is malformed, so every voter skips it. A voter does not append an entry with an unknown variant.
+    /// The entry is malformed, so every voter skips it. A voter does not append an entry with an
+    /// unknown variant.
     Unreadable,
 }
 
@@ -64,7 +65,17 @@ impl SectorEntry {
 }
 
 impl SectorEffect {
-    pub(super) const fn refused_batch(error: &StoreError, host: NodeId, sequence: u64, newest: u64) -> Self {
-        Self::BatchRefused { host, sequence, needs_full: error.needs_full(), newest }
+    pub(super) const fn refused_batch(
+        error: &StoreError,
+        host: NodeId,
+        sequence: u64,
+        newest: u64,
+    ) -> Self {
+        Self::BatchRefused {
+            host,
+            sequence,
+            needs_full: error.needs_full(),
+            newest,
+        }
     }
 }

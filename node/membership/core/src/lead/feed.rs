@@ -1,4 +1,5 @@
-//! The sector feed: the part of a sector's state that an ordinary node needs, and long-polls from a hub.
+//! The sector feed: the part of a sector's state that an ordinary node needs, and long-polls from a
+//! hub.
 //!
 //! The feed leaves out the heartbeats of other hosts, so its cost does not depend on their number.
 
@@ -14,7 +15,8 @@ use crate::conflict::Quarantine;
 use crate::fencing::FencingToken;
 use crate::registry::{GoneHost, Registry};
 
-/// The list of offline hosts is ignored once the feed has been silent for this long, because they may have returned.
+/// The list of offline hosts is ignored once the feed has been silent for this long, because they
+/// may have returned.
 const GONE_VALID_US: i64 = 15_000_000;
 
 /// What a node has already received from the hub that it polls.
@@ -29,8 +31,12 @@ pub struct FeedCursor {
 
 impl FeedCursor {
     /// Requests all leases and the quarantine, but no offline hosts.
-    pub const WITNESS: Self =
-        Self { leases: FencingToken::NONE, quarantine: FencingToken::NONE, is_committed: true, offline: u32::MAX };
+    pub const WITNESS: Self = Self {
+        leases: FencingToken::NONE,
+        quarantine: FencingToken::NONE,
+        is_committed: true,
+        offline: u32::MAX,
+    };
 }
 
 /// A hub's answer to a poll of the sector feed.
@@ -61,14 +67,18 @@ impl SectorNews {
         Self {
             generation: registry.version().generation(),
             committed: registry.batches().newest_sequence(host),
-            leases: leases.iter().filter(|lease| lease.fencing > cursor.leases).copied().collect(),
+            leases: leases
+                .iter()
+                .filter(|lease| lease.fencing > cursor.leases)
+                .copied()
+                .collect(),
             quarantine: registry.quarantine().after(cursor.quarantine),
             offline: offline.after(cursor.offline),
         }
     }
 
-    /// Returns whether the hub should answer now. Offline hosts, and commits after the first, are reported with the
-    /// next lease renewal.
+    /// Returns whether the hub should answer now. Offline hosts, and commits after the first, are
+    /// reported with the next lease renewal.
     pub fn is_urgent(&self, cursor: Option<FeedCursor>) -> bool {
         cursor.is_none_or(|cursor| self.committed > 0 && !cursor.is_committed)
             || !self.leases.is_empty()
@@ -78,8 +88,8 @@ impl SectorNews {
 
 /// A sector's state according to one hub.
 ///
-/// The hub may lie. A node therefore starts again with an empty value when it changes hub, and acts only on the leases
-/// and the quarantine in its [`ConfirmedFeed`](super::ConfirmedFeed).
+/// The hub may lie. A node therefore starts again with an empty value when it changes hub, and acts
+/// only on the leases and the quarantine in its [`ConfirmedFeed`](super::ConfirmedFeed).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SectorFeed {
     /// The hub that supplied this state.
@@ -101,7 +111,10 @@ pub struct SectorFeed {
 impl SectorFeed {
     /// Creates the state before the first answer of `hub`.
     pub fn new(hub: NodeId) -> Self {
-        Self { hub: Some(hub), ..Self::default() }
+        Self {
+            hub: Some(hub),
+            ..Self::default()
+        }
     }
 
     /// Returns the cursor for the next poll of the same hub.
@@ -116,12 +129,20 @@ impl SectorFeed {
 
     /// Returns the highest fencing token of any lease.
     pub fn newest_lease(&self) -> FencingToken {
-        self.leases.iter().map(|lease| lease.fencing).max().unwrap_or(FencingToken::NONE)
+        self.leases
+            .iter()
+            .map(|lease| lease.fencing)
+            .max()
+            .unwrap_or(FencingToken::NONE)
     }
 
     /// Returns the offline hosts. The list is empty if the feed is stale.
     pub fn gone(&self, now: MeshTimeUs) -> Vec<GoneHost> {
-        if now.since_us(self.heard) < GONE_VALID_US { self.gone.values().copied().collect() } else { Vec::new() }
+        if now.since_us(self.heard) < GONE_VALID_US {
+            self.gone.values().copied().collect()
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns whether this state lacks the newest lease or the quarantine of `other`.
@@ -129,17 +150,23 @@ impl SectorFeed {
         self.newest_lease() < other.newest_lease() || self.quarantine.since < other.quarantine.since
     }
 
-    /// Returns whether this state must not replace `current`, because it is older and all its leases have ended.
+    /// Returns whether this state must not replace `current`, because it is older and all its
+    /// leases have ended.
     ///
-    /// A hub with a valid lease is never behind, so a false fencing token in `current` cannot exclude it.
+    /// A hub with a valid lease is never behind, so a false fencing token in `current` cannot
+    /// exclude it.
     pub fn is_behind(&self, current: &Self, now: MeshTimeUs) -> bool {
         self.newest_lease() < current.newest_lease()
             && self.leases.iter().all(|lease| lease.until <= now)
-            && current.leases.iter().any(|lease| lease.holder(now).is_some())
+            && current
+                .leases
+                .iter()
+                .any(|lease| lease.holder(now).is_some())
     }
 
-    /// Applies a hub's answer. Leases that the sector cannot have granted are ignored. `generation` is that of the
-    /// sector's Raft group on the ledger, and `is_in_sector` tells whether the ledger lists a cluster in the sector.
+    /// Applies a hub's answer. Leases that the sector cannot have granted are ignored. `generation`
+    /// is that of the sector's Raft group on the ledger, and `is_in_sector` tells whether the
+    /// ledger lists a cluster in the sector.
     pub fn apply(
         &mut self,
         now: MeshTimeUs,
@@ -188,18 +215,37 @@ mod tests {
     const NOW: MeshTimeUs = MeshTimeUs(0);
 
     fn lease(index: u32, fencing: FencingToken) -> Lease {
-        let cluster = ClusterId { sector: SECTOR, index };
-        Lease { cluster, lead: NodeId(fencing.index), deputy: None, from: NOW, until: NOW.plus_us(1), fencing }
+        let cluster = ClusterId {
+            sector: SECTOR,
+            index,
+        };
+        Lease {
+            cluster,
+            lead: NodeId(fencing.index),
+            deputy: None,
+            from: NOW,
+            until: NOW.plus_us(1),
+            fencing,
+        }
     }
 
     fn offline(host: u64) -> GoneHost {
-        GoneHost { host: NodeId(host), agents: 1, last_heartbeat: NOW }
+        GoneHost {
+            host: NodeId(host),
+            agents: 1,
+            last_heartbeat: NOW,
+        }
     }
 
     fn feed_of(leases: &[Lease]) -> SectorFeed {
         let mut feed = SectorFeed::default();
-        let news = SectorNews { leases: leases.to_vec(), ..SectorNews::default() };
-        feed.apply(NOW, news, 0, |cluster| cluster.sector == SECTOR && cluster.index < 10);
+        let news = SectorNews {
+            leases: leases.to_vec(),
+            ..SectorNews::default()
+        };
+        feed.apply(NOW, news, 0, |cluster| {
+            cluster.sector == SECTOR && cluster.index < 10
+        });
         feed
     }
 
@@ -239,8 +285,15 @@ mod tests {
         let mut log = OfflineLog::default();
         let mut feed = SectorFeed::default();
         log.update(NOW, || (0..100).map(offline).collect());
-        feed.apply(NOW, SectorNews::after(None, NodeId(9), &registry, &leases, &log), 0, |_| true);
-        log.update(NOW.plus_us(999_999), || panic!("the list is computed once per second"));
+        feed.apply(
+            NOW,
+            SectorNews::after(None, NodeId(9), &registry, &leases, &log),
+            0,
+            |_| true,
+        );
+        log.update(NOW.plus_us(999_999), || {
+            panic!("the list is computed once per second")
+        });
         log.update(NOW.plus_us(1_000_000), || (0..101).map(offline).collect());
         let news = SectorNews::after(Some(feed.cursor()), NodeId(9), &registry, &leases, &log);
         assert_eq!(news.offline.gone, [offline(100)]);
@@ -250,8 +303,19 @@ mod tests {
     #[test]
     fn stale_feed_lists_no_offline_hosts() {
         let mut feed = SectorFeed::default();
-        let changes = OfflineChanges { gone: vec![offline(4)], ..OfflineChanges::default() };
-        feed.apply(NOW, SectorNews { offline: changes, ..SectorNews::default() }, 0, |_| true);
+        let changes = OfflineChanges {
+            gone: vec![offline(4)],
+            ..OfflineChanges::default()
+        };
+        feed.apply(
+            NOW,
+            SectorNews {
+                offline: changes,
+                ..SectorNews::default()
+            },
+            0,
+            |_| true,
+        );
         assert_eq!(feed.gone(NOW.plus_us(GONE_VALID_US - 1)), [offline(4)]);
         assert_eq!(feed.gone(NOW.plus_us(GONE_VALID_US)), []);
     }
@@ -260,13 +324,25 @@ mod tests {
     fn impossible_leases_are_ignored_and_not_requested_again() {
         let valid = lease(0, FencingToken::new(1, 1));
         for forged in [
-            Lease { cluster: ClusterId { sector: SectorId(3), index: 0 }, ..valid },
+            Lease {
+                cluster: ClusterId {
+                    sector: SectorId(3),
+                    index: 0,
+                },
+                ..valid
+            },
             lease(10, valid.fencing),
             lease(0, FencingToken::new(sector_term(1, 1), 1)),
-            Lease { until: NOW.plus_us(MAX_LEASE_US + 1), ..valid },
+            Lease {
+                until: NOW.plus_us(MAX_LEASE_US + 1),
+                ..valid
+            },
         ] {
             let feed = feed_of(&[forged]);
-            assert_eq!((&feed.leases, feed.cursor().leases), (&LeaseTable::new(), forged.fencing));
+            assert_eq!(
+                (&feed.leases, feed.cursor().leases),
+                (&LeaseTable::new(), forged.fencing)
+            );
         }
     }
 
@@ -274,9 +350,19 @@ mod tests {
     fn only_a_hub_without_valid_leases_is_behind() {
         let current = feed_of(&[lease(0, FencingToken::new(9, 9))]);
         let older = lease(0, FencingToken::new(1, 1));
-        let lagging = feed_of(&[Lease { from: NOW.plus_us(-1), until: NOW, ..older }]);
+        let lagging = feed_of(&[Lease {
+            from: NOW.plus_us(-1),
+            until: NOW,
+            ..older
+        }]);
         assert!(lagging.is_behind(&current, NOW) && feed_of(&[]).is_behind(&current, NOW));
-        assert!(!feed_of(&[older]).is_behind(&current, NOW), "the current token may be false");
-        assert!(!lagging.is_behind(&current, NOW.plus_us(MAX_LEASE_US)), "the current leases have ended too");
+        assert!(
+            !feed_of(&[older]).is_behind(&current, NOW),
+            "the current token may be false"
+        );
+        assert!(
+            !lagging.is_behind(&current, NOW.plus_us(MAX_LEASE_US)),
+            "the current leases have ended too"
+        );
     }
 }

@@ -6,14 +6,17 @@ use mesh30k_ledger::types::{NodeId, TimeMs};
 
 use crate::fencing::FencingToken;
 
-/// The node changes hub this often even without a fault. This bounds the effect of a hub that hides a change.
+/// The node changes hub this often even without a fault. This bounds the effect of a hub that hides
+/// a change.
 const TURN_MS: u64 = 60_000;
-/// The length of a turn in which a peer contradicts the hub's leases. Any peer can do so, hence the minimum.
+/// The length of a turn in which a peer contradicts the hub's leases. Any peer can do so, hence the
+/// minimum.
 const DISPUTED_TURN_MS: u64 = 6_000;
-/// Leases are renewed every 3 s and last 6 s. After this time without a renewal, another hub can still supply it in
-/// time.
+/// Leases are renewed every 3 s and last 6 s. After this time without a renewal, another hub can
+/// still supply it in time.
 const LEASE_OVERDUE_MS: u64 = 3_400;
-/// Time without a newly committed heartbeat of this node (three intervals) after which it asks another hub.
+/// Time without a newly committed heartbeat of this node (three intervals) after which it asks
+/// another hub.
 const COMMIT_OVERDUE_MS: u64 = 15_000;
 /// Time for which a hub that was silent or behind is used last.
 const PENALTY_MS: u64 = 300_000;
@@ -38,7 +41,8 @@ struct Turn {
     committed_at: TimeMs,
 }
 
-/// Chooses the hub to poll, and detects one that stays behind. `now` may come from any monotonic clock.
+/// Chooses the hub to poll, and detects one that stays behind. `now` may come from any monotonic
+/// clock.
 #[derive(Clone, Debug, Default)]
 pub struct HubRotation {
     turn: Option<Turn>,
@@ -49,11 +53,20 @@ pub struct HubRotation {
 }
 
 impl HubRotation {
-    /// Returns the hub to poll, and whether this is the first poll of its turn. `hubs` is in order of preference.
-    pub fn pick(&mut self, now: TimeMs, hubs: &[NodeId], reaches: impl Fn(NodeId) -> bool) -> Option<(NodeId, bool)> {
+    /// Returns the hub to poll, and whether this is the first poll of its turn. `hubs` is in order
+    /// of preference.
+    pub fn pick(
+        &mut self,
+        now: TimeMs,
+        hubs: &[NodeId],
+        reaches: impl Fn(NodeId) -> bool,
+    ) -> Option<(NodeId, bool)> {
         self.left.retain(|hub, _| hubs.contains(hub));
         if !self.turn.is_some_and(|turn| hubs.contains(&turn.hub)) {
-            let hub = hubs.iter().copied().min_by_key(|hub| (!reaches(*hub), self.left.get(hub).copied()));
+            let hub = hubs
+                .iter()
+                .copied()
+                .min_by_key(|hub| (!reaches(*hub), self.left.get(hub).copied()));
             self.turn = hub.map(|hub| Turn {
                 hub,
                 since: now,
@@ -68,7 +81,11 @@ impl HubRotation {
 
     /// Ends the turn of a hub that gave no usable answer. `is_silent` is set if the poll timed out.
     pub fn on_failure(&mut self, now: TimeMs, is_silent: bool) {
-        self.end_turn(if is_silent { now.plus_ms(PENALTY_MS) } else { now });
+        self.end_turn(if is_silent {
+            now.plus_ms(PENALTY_MS)
+        } else {
+            now
+        });
     }
 
     /// Shortens the turn, because a peer knows of a lease or quarantine that the hub may be hiding.
@@ -86,21 +103,38 @@ impl HubRotation {
         if before.is_none_or(|before| progress.lease > before.lease) {
             turn.leased_at = now;
         }
-        if progress.committed.is_none() || before.is_none_or(|before| progress.committed > before.committed) {
+        if progress.committed.is_none()
+            || before.is_none_or(|before| progress.committed > before.committed)
+        {
             turn.committed_at = now;
         }
         let is_lease_overdue = now.since_ms(turn.leased_at) >= LEASE_OVERDUE_MS;
         let is_commit_overdue = now.since_ms(turn.committed_at) >= COMMIT_OVERDUE_MS;
         let is_over = now.since_ms(turn.since) >= turn.length_ms;
         let is_behind = |(_, then): &(NodeId, FeedProgress)| {
-            progress.lease > then.lease || then.committed.is_some() && progress.committed > then.committed
+            progress.lease > then.lease
+                || then.committed.is_some() && progress.committed > then.committed
         };
-        let behind = self.suspect.take().filter(is_behind).map(|(last, _)| last).filter(|last| *last != hub);
-        self.left.extend(behind.map(|last| (last, now.plus_ms(PENALTY_MS))));
+        let behind = self
+            .suspect
+            .take()
+            .filter(is_behind)
+            .map(|(last, _)| last)
+            .filter(|last| *last != hub);
+        self.left
+            .extend(behind.map(|last| (last, now.plus_ms(PENALTY_MS))));
         if is_lease_overdue || is_commit_overdue {
             // Compare only what was overdue. The other value advances between any two polls.
-            let lease = if is_lease_overdue { progress.lease } else { FencingToken::new(u64::MAX, u64::MAX) };
-            let committed = if is_commit_overdue { progress.committed } else { None };
+            let lease = if is_lease_overdue {
+                progress.lease
+            } else {
+                FencingToken::new(u64::MAX, u64::MAX)
+            };
+            let committed = if is_commit_overdue {
+                progress.committed
+            } else {
+                None
+            };
             self.suspect = Some((hub, FeedProgress { lease, committed }));
         }
         if is_lease_overdue || is_commit_overdue || is_over {
@@ -110,7 +144,8 @@ impl HubRotation {
     }
 
     fn end_turn(&mut self, until: TimeMs) {
-        self.left.extend(self.turn.take().map(|turn| (turn.hub, until)));
+        self.left
+            .extend(self.turn.take().map(|turn| (turn.hub, until)));
     }
 }
 
@@ -120,8 +155,9 @@ mod tests {
 
     const HUBS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-    /// Polls every 3.5 s for `seconds`. `answer` returns a hub's lease index and committed sequence number at a second.
-    /// Returns the hubs in the order of their turns, and those found to be behind.
+    /// Polls every 3.5 s for `seconds`. `answer` returns a hub's lease index and committed sequence
+    /// number at a second. Returns the hubs in the order of their turns, and those found to be
+    /// behind.
     fn run(seconds: u64, answer: impl Fn(u64, u64) -> Option<(u64, u64)>) -> (Vec<u64>, Vec<u64>) {
         let mut rotation = HubRotation::default();
         let mut turns = Vec::new();
@@ -133,7 +169,10 @@ mod tests {
                 rotation.on_failure(now, true);
                 continue;
             };
-            let progress = FeedProgress { lease: FencingToken::new(1, lease), committed: Some(committed) };
+            let progress = FeedProgress {
+                lease: FencingToken::new(1, lease),
+                committed: Some(committed),
+            };
             behind.extend(rotation.on_answer(now, progress).map(|hub| hub.0));
         }
         (turns, behind)
@@ -141,18 +180,28 @@ mod tests {
 
     #[test]
     fn healthy_hubs_take_turns() {
-        assert_eq!(run(240, |_, second| Some((second, second / 5))), (vec![1, 2, 3, 1], vec![]));
+        assert_eq!(
+            run(240, |_, second| Some((second, second / 5))),
+            (vec![1, 2, 3, 1], vec![])
+        );
     }
 
     #[test]
     fn silent_hub_is_left_at_once_and_skipped() {
-        assert_eq!(run(180, |hub, second| (hub != 1).then_some((second, second))), (vec![1, 2, 3, 2], vec![]));
+        assert_eq!(
+            run(180, |hub, second| (hub != 1).then_some((second, second))),
+            (vec![1, 2, 3, 2], vec![])
+        );
     }
 
     #[test]
     fn hub_that_withholds_leases_or_commits_is_named() {
-        let leases = run(180, |hub, second| Some((if hub == 1 { 0 } else { second }, second)));
-        let commits = run(180, |hub, second| Some((second, if hub == 1 { 0 } else { second })));
+        let leases = run(180, |hub, second| {
+            Some((if hub == 1 { 0 } else { second }, second))
+        });
+        let commits = run(180, |hub, second| {
+            Some((second, if hub == 1 { 0 } else { second }))
+        });
         assert_eq!((&leases, &commits), (&(vec![1, 2, 3, 2], vec![1]), &leases));
     }
 
@@ -170,7 +219,13 @@ mod tests {
             if ms == 0 {
                 rotation.on_dispute();
             }
-            rotation.on_answer(TimeMs(ms), FeedProgress { lease: FencingToken::new(1, ms), committed: None });
+            rotation.on_answer(
+                TimeMs(ms),
+                FeedProgress {
+                    lease: FencingToken::new(1, ms),
+                    committed: None,
+                },
+            );
             hub.0
         });
         assert_eq!(polled, [1, 1, 1, 2, 2, 2, 2]);

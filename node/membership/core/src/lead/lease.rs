@@ -11,16 +11,19 @@ use crate::fencing::FencingToken;
 pub const LEASE_US: i64 = 6_000_000;
 /// Interval between lease renewals (3 s).
 pub const LEASE_RENEW_US: i64 = 3_000_000;
-/// Maximum lease duration (one minute). A longer lease could leave a cluster without a working lead for too long.
+/// Maximum lease duration (one minute). A longer lease could leave a cluster without a working lead
+/// for too long.
 pub const MAX_LEASE_US: i64 = 60_000_000;
-/// Delay between the end of a lease and the deputy's takeover. It allows for clock skew between the cluster lead and
-/// the deputy.
+/// Delay between the end of a lease and the deputy's takeover. It allows for clock skew between the
+/// cluster lead and the deputy.
 pub const DEPUTY_MARGIN_US: i64 = 100_000;
 /// A lease that starts further in the future than this was granted by a wrong clock.
 const POSTDATED_US: i64 = 20_000_000;
 
 /// A coordinator's proposal to appoint a cluster lead and its deputy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+)]
 pub struct LeaseGrant {
     pub cluster: ClusterId,
     pub lead: NodeId,
@@ -30,13 +33,15 @@ pub struct LeaseGrant {
     pub from: MeshTimeUs,
     /// End of the lease (exclusive), in mesh time.
     pub until: MeshTimeUs,
-    /// Fencing token of the preceding lease, or [`FencingToken::NONE`] for the first. The grant is rejected if another lease
-    /// was committed in between (compare-and-swap).
+    /// Fencing token of the preceding lease, or [`FencingToken::NONE`] for the first. The grant is
+    /// rejected if another lease was committed in between (compare-and-swap).
     pub after: FencingToken,
 }
 
 /// A committed lease: a grant with the fencing token of its log entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+)]
 pub struct Lease {
     pub cluster: ClusterId,
     pub lead: NodeId,
@@ -52,7 +57,18 @@ pub struct Lease {
 
 /// The role in which a node acts under a lease.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Rank {
@@ -61,10 +77,21 @@ pub enum Rank {
     Deputy,
 }
 
-/// A node's authority to act for a cluster. The node attaches this value to its messages. If two nodes claim the same
-/// cluster, the greater value wins.
+/// A node's authority to act for a cluster. The node attaches this value to its messages. If two
+/// nodes claim the same cluster, the greater value wins.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
 )]
 pub struct Tenure {
     /// Fencing token of the lease.
@@ -74,19 +101,36 @@ pub struct Tenure {
 
 /// The reason why a lease grant, or a node's claim to be the cluster lead, was rejected.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, thiserror::Error,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    thiserror::Error,
 )]
 pub enum LeaseError {
     /// The fencing token is not that of the newest lease.
     #[error("cluster {cluster}: fencing token {found} is stale, the newest is {newest}")]
-    Stale { cluster: ClusterId, found: FencingToken, newest: FencingToken },
+    Stale {
+        cluster: ClusterId,
+        found: FencingToken,
+        newest: FencingToken,
+    },
     /// Another node's lease has not yet expired.
     #[error("cluster {cluster}: node {lead} holds the lease for another {left_us} us")]
-    Held { cluster: ClusterId, lead: NodeId, left_us: i64 },
+    Held {
+        cluster: ClusterId,
+        lead: NodeId,
+        left_us: i64,
+    },
     /// The duration is not positive or exceeds the limit, or the cluster lead is its own deputy.
     #[error(
-        "cluster {cluster}: invalid lease of {span_us} us for lead {lead}; the duration must be 1 to \
-         {limit_us} us and the deputy must be another node"
+        "cluster {cluster}: invalid lease of {span_us} us for lead {lead}; the duration must be 1 \
+         to {limit_us} us and the deputy must be another node"
     )]
     Malformed {
         cluster: ClusterId,
@@ -97,7 +141,11 @@ pub enum LeaseError {
     },
     /// The node does not currently hold the lease that it claims.
     #[error("cluster {cluster}: node {node} does not currently hold lease {fencing}")]
-    NotHolder { cluster: ClusterId, node: NodeId, fencing: FencingToken },
+    NotHolder {
+        cluster: ClusterId,
+        node: NodeId,
+        fencing: FencingToken,
+    },
     /// The lease table is full.
     #[error("cluster {cluster}: the lease table is full, limit is {limit}")]
     TooMany { cluster: ClusterId, limit: u32 },
@@ -109,46 +157,80 @@ impl LeaseGrant {
         if span_us <= 0 || span_us > MAX_LEASE_US || self.deputy == Some(self.lead) {
             let cluster = self.cluster;
             let lead = self.lead;
-            return Err(LeaseError::Malformed { cluster, lead, span_us, limit_us: MAX_LEASE_US });
+            return Err(LeaseError::Malformed {
+                cluster,
+                lead,
+                span_us,
+                limit_us: MAX_LEASE_US,
+            });
         }
         Ok(())
     }
 
     pub(super) const fn at(self, fencing: FencingToken) -> Lease {
-        let Self { cluster, lead, deputy, from, until, .. } = self;
-        Lease { cluster, lead, deputy, from, until, fencing }
+        let Self {
+            cluster,
+            lead,
+            deputy,
+            from,
+            until,
+            ..
+        } = self;
+        Lease {
+            cluster,
+            lead,
+            deputy,
+            from,
+            until,
+            fencing,
+        }
     }
 }
 
 impl Lease {
-    /// Returns whether this lease keeps other nodes from becoming the lead at `now`. A postdated lease is void.
+    /// Returns whether this lease keeps other nodes from becoming the lead at `now`. A postdated
+    /// lease is void.
     pub(super) fn excludes_others(&self, now: MeshTimeUs) -> bool {
         now < self.until && self.from.since_us(now) <= POSTDATED_US
     }
 
     /// Returns the node that may act for the cluster at `now` under this lease, if any.
     ///
-    /// This is the cluster lead until the lease ends. After a short margin, it is the deputy for one more lease
-    /// duration.
+    /// This is the cluster lead until the lease ends. After a short margin, it is the deputy for
+    /// one more lease duration.
     pub fn holder(&self, now: MeshTimeUs) -> Option<(NodeId, Tenure)> {
         if now < self.from {
             return None;
         }
         if now < self.until {
-            return Some((self.lead, Tenure { fencing: self.fencing, rank: Rank::Lead }));
+            return Some((
+                self.lead,
+                Tenure {
+                    fencing: self.fencing,
+                    rank: Rank::Lead,
+                },
+            ));
         }
         let takes_over = self.until.plus_us(DEPUTY_MARGIN_US);
         let ends = takes_over.plus_us(self.until.since_us(self.from));
         if now < takes_over || now >= ends {
             return None;
         }
-        Some((self.deputy?, Tenure { fencing: self.fencing, rank: Rank::Deputy }))
+        Some((
+            self.deputy?,
+            Tenure {
+                fencing: self.fencing,
+                rank: Rank::Deputy,
+            },
+        ))
     }
 
     /// Returns the next time after `now` at which [`Self::holder`] may change.
     pub fn next_change(&self, now: MeshTimeUs) -> Option<MeshTimeUs> {
         let takes_over = self.until.plus_us(DEPUTY_MARGIN_US);
         let ends = takes_over.plus_us(self.until.since_us(self.from));
-        [self.from, self.until, takes_over, ends].into_iter().find(|instant| *instant > now)
+        [self.from, self.until, takes_over, ends]
+            .into_iter()
+            .find(|instant| *instant > now)
     }
 }

@@ -1,4 +1,5 @@
-//! A hub's versioned list of offline hosts, from which each poll of the sector feed takes only the changes.
+//! A hub's versioned list of offline hosts, from which each poll of the sector feed takes only the
+//! changes.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use crate::registry::GoneHost;
 pub(super) const GONE_MAX: usize = 1_024;
 /// Minimum interval between updates. An update scans the sector, and all polls share its result.
 const UPDATE_GAP_US: u64 = 1_000_000;
-/// Number of updates for which a host's return is remembered. A poller is at most a few seconds behind.
+/// Number of updates for which a host's return is remembered. A poller is at most a few seconds
+/// behind.
 const RETURNS_KEPT: u32 = 60;
 
 /// The changes to the list of offline hosts after some version.
@@ -36,13 +38,20 @@ pub struct OfflineLog {
 impl OfflineLog {
     /// Records the list that `gone` computes, unless the last update was less than a second ago.
     pub fn update(&mut self, now: MeshTimeUs, gone: impl FnOnce() -> Vec<GoneHost>) {
-        if self.updated.is_some_and(|at| now.since_us(at).unsigned_abs() < UPDATE_GAP_US) {
+        if self
+            .updated
+            .is_some_and(|at| now.since_us(at).unsigned_abs() < UPDATE_GAP_US)
+        {
             return;
         }
         let version = self.version.saturating_add(1);
         self.version = version;
         self.updated = Some(now);
-        let mut gone: BTreeMap<NodeId, GoneHost> = gone().into_iter().take(GONE_MAX).map(|it| (it.host, it)).collect();
+        let mut gone: BTreeMap<NodeId, GoneHost> = gone()
+            .into_iter()
+            .take(GONE_MAX)
+            .map(|it| (it.host, it))
+            .collect();
         self.hosts.retain(|host, (changed, state)| {
             let current = gone.remove(host);
             if current != *state {
@@ -51,13 +60,23 @@ impl OfflineLog {
             }
             state.is_some() || version.saturating_sub(*changed) < RETURNS_KEPT
         });
-        self.hosts.extend(gone.into_iter().map(|(host, state)| (host, (version, Some(state)))));
+        self.hosts.extend(
+            gone.into_iter()
+                .map(|(host, state)| (host, (version, Some(state)))),
+        );
     }
 
     /// Returns the changes after `version`. Version 0 gives the whole list.
     pub(super) fn after(&self, version: u32) -> OfflineChanges {
-        let mut changes = OfflineChanges { version: self.version, ..OfflineChanges::default() };
-        for (host, (_, state)) in self.hosts.iter().filter(|(_, (changed, _))| *changed > version) {
+        let mut changes = OfflineChanges {
+            version: self.version,
+            ..OfflineChanges::default()
+        };
+        for (host, (_, state)) in self
+            .hosts
+            .iter()
+            .filter(|(_, (changed, _))| *changed > version)
+        {
             match state {
                 Some(gone) => changes.gone.push(*gone),
                 None if version > 0 => changes.returned.push(*host),

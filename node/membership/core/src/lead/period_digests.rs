@@ -1,4 +1,5 @@
-//! Period digests: hashes of a sector's registry at the end of each period (day), derived from the sector's Raft log.
+//! Period digests: hashes of a sector's registry at the end of each period (day), derived from the
+//! sector's Raft log.
 
 use super::{LEASE_US, LeaseGrant};
 use crate::conflict::ConflictLog;
@@ -8,8 +9,8 @@ use mesh30k_ledger::codec;
 use mesh30k_ledger::merkle;
 use mesh30k_ledger::types::{Hash, PERIOD_MS, TimeMs, period_of};
 
-/// Number of digests kept. The ledger accepts attestations for the current and the previous period; two more allow for
-/// clock differences between coordinators.
+/// Number of digests kept. The ledger accepts attestations for the current and the previous period;
+/// two more allow for clock differences between coordinators.
 pub const DIGESTS_KEPT: usize = 4;
 
 /// The digest of a sector's registry and conflict log at the end of a period.
@@ -25,9 +26,9 @@ pub struct PeriodDigest {
 
 /// The digests of the most recent periods.
 ///
-/// The digests depend only on the Raft log, not on a local clock. The current time is taken from lease grants, which
-/// are committed every few seconds. The first grant in a period creates the digest of the previous period, computed
-/// from the state before that grant.
+/// The digests depend only on the Raft log, not on a local clock. The current time is taken from
+/// lease grants, which are committed every few seconds. The first grant in a period creates the
+/// digest of the previous period, computed from the state before that grant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct PeriodDigests {
     /// The period of the last grant.
@@ -38,7 +39,9 @@ pub struct PeriodDigests {
 
 /// The period digests in a snapshot are invalid: there are too many, or a period appears twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("found {found} digests for {periods} periods; expected at most {DIGESTS_KEPT}, one per period")]
+#[error(
+    "found {found} digests for {periods} periods; expected at most {DIGESTS_KEPT}, one per period"
+)]
 pub struct PeriodDigestError {
     found: usize,
     periods: usize,
@@ -46,28 +49,53 @@ pub struct PeriodDigestError {
 
 /// Returns the Merkle root over all stored batches of a registry, in log order.
 pub fn registry_root(batches: &BatchStore) -> Hash {
-    let leaf = |batch: &std::sync::Arc<crate::heartbeat::CommittedBatch>| Hash::of(&codec::encode(&**batch));
-    merkle::root(&batches.since(crate::fencing::FencingToken::NONE).iter().map(leaf).collect::<Vec<_>>())
+    let leaf = |batch: &std::sync::Arc<crate::heartbeat::CommittedBatch>| {
+        Hash::of(&codec::encode(&**batch))
+    };
+    merkle::root(
+        &batches
+            .since(crate::fencing::FencingToken::NONE)
+            .iter()
+            .map(leaf)
+            .collect::<Vec<_>>(),
+    )
 }
 
 impl PeriodDigests {
     /// Creates the state before the first entry.
     pub const fn new() -> Self {
-        Self { running: None, kept: Vec::new() }
+        Self {
+            running: None,
+            kept: Vec::new(),
+        }
     }
 
     /// Advances the current period from committed grants. Call this before the grants are applied.
-    pub(super) fn on_grants(&mut self, grants: &[LeaseGrant], batches: &BatchStore, conflicts: &ConflictLog) {
-        let Some(period) = grants.iter().filter_map(decided_in).max() else { return };
+    pub(super) fn on_grants(
+        &mut self,
+        grants: &[LeaseGrant],
+        batches: &BatchStore,
+        conflicts: &ConflictLog,
+    ) {
+        let Some(period) = grants.iter().filter_map(decided_in).max() else {
+            return;
+        };
         let before = self.running.replace(period);
-        // The very first grant creates no digest, because no earlier period is known. Clock skew between coordinators
-        // can move the current period backwards and forwards, but existing digests never change.
-        let ended = period.checked_sub(1).filter(|ended| before.is_some_and(|before| before <= *ended));
+        // The very first grant creates no digest, because no earlier period is known. Clock skew
+        // between coordinators can move the current period backwards and forwards, but existing
+        // digests never change.
+        let ended = period
+            .checked_sub(1)
+            .filter(|ended| before.is_some_and(|before| before <= *ended));
         if let Some(period) = ended.filter(|period| self.of(*period).is_none()) {
             if self.kept.len() >= DIGESTS_KEPT {
                 self.kept.remove(0);
             }
-            self.kept.push(PeriodDigest { period, root: registry_root(batches), conflicts_head: conflicts.head() });
+            self.kept.push(PeriodDigest {
+                period,
+                root: registry_root(batches),
+                conflicts_head: conflicts.head(),
+            });
         }
     }
 
@@ -77,7 +105,12 @@ impl PeriodDigests {
     }
 
     pub(super) fn check(&self) -> Result<(), PeriodDigestError> {
-        let periods = self.kept.iter().map(|seal| seal.period).collect::<std::collections::BTreeSet<_>>().len();
+        let periods = self
+            .kept
+            .iter()
+            .map(|seal| seal.period)
+            .collect::<std::collections::BTreeSet<_>>()
+            .len();
         let found = self.kept.len();
         if found > DIGESTS_KEPT || periods < found {
             return Err(PeriodDigestError { found, periods });

@@ -4,19 +4,24 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{self, CodecError};
 use mesh30k_ledger::types::SectorId;
 
-use super::{Lease, LeaseGrant, LeaseTable, PeriodDigest, PeriodDigestError, PeriodDigests, SectorEffect, SectorEntry};
+use super::{
+    Lease, LeaseGrant, LeaseTable, PeriodDigest, PeriodDigestError, PeriodDigests, SectorEffect,
+    SectorEntry,
+};
 use crate::conflict::{BrokenChain, ConflictLog, verify_chain};
 use crate::fencing::FencingToken;
-use crate::heartbeat::{BatchError, BatchStore, CommittedBatch, SignedHostBatch, StoreError, VerifiedBatch};
+use crate::heartbeat::{
+    BatchError, BatchStore, CommittedBatch, SignedHostBatch, StoreError, VerifiedBatch,
+};
 
 /// Maximum size of a snapshot, in bytes.
 pub const MAX_SECTOR_SNAPSHOT_BYTES: usize = 64 << 20;
 
-/// The replicated state of a sector: the hosts' newest batches, the cluster leads' leases, the conflict log and the
-/// recent period digests.
+/// The replicated state of a sector: the hosts' newest batches, the cluster leads' leases, the
+/// conflict log and the recent period digests.
 ///
-/// The state depends only on the entries and their positions. It reads neither the ledger nor a clock, because those
-/// differ between voters.
+/// The state depends only on the entries and their positions. It reads neither the ledger nor a
+/// clock, because those differ between voters.
 #[derive(Clone, Debug)]
 pub struct SectorState {
     sector: SectorId,
@@ -75,20 +80,25 @@ impl SectorState {
         }
     }
 
-    /// Applies the entry at `position`. Entries at or before the last applied position are ignored, so replay after a
-    /// crash is idempotent.
+    /// Applies the entry at `position`. Entries at or before the last applied position are ignored,
+    /// so replay after a crash is idempotent.
     pub fn apply(&mut self, position: FencingToken, entry: &[u8]) -> Vec<SectorEffect> {
         if position <= self.applied {
             return Vec::new();
         }
         self.applied = position;
         match SectorEntry::decode(entry) {
-            Ok(SectorEntry::HostBatches(batches)) => {
-                batches.into_iter().map(|signed| self.apply_batch(position, signed)).collect()
-            }
+            Ok(SectorEntry::HostBatches(batches)) => batches
+                .into_iter()
+                .map(|signed| self.apply_batch(position, signed))
+                .collect(),
             Ok(SectorEntry::Leases(grants)) => {
-                self.seals.on_grants(&grants, &self.batches, &self.conflicts);
-                grants.into_iter().map(|grant| self.apply_grant(position, grant)).collect()
+                self.seals
+                    .on_grants(&grants, &self.batches, &self.conflicts);
+                grants
+                    .into_iter()
+                    .map(|grant| self.apply_grant(position, grant))
+                    .collect()
             }
             Ok(SectorEntry::Conflicts(conflicts)) => {
                 self.conflicts.append(position, conflicts);
@@ -121,15 +131,25 @@ impl SectorState {
     fn apply_batch(&mut self, position: FencingToken, signed: SignedHostBatch) -> SectorEffect {
         let host = signed.batch.host;
         let sequence = signed.batch.sequence;
-        // The proposer and the readers verify the signature. It cannot be verified here, because the keys are on the
-        // ledger and voters may be at different ledger heights.
+        // The proposer and the readers verify the signature. It cannot be verified here, because
+        // the keys are on the ledger and voters may be at different ledger heights.
         let Ok(batch) = VerifiedBatch::trusted(signed) else {
             let newest = self.batches.newest_sequence(host);
-            return SectorEffect::BatchRefused { host, sequence, needs_full: false, newest };
+            return SectorEffect::BatchRefused {
+                host,
+                sequence,
+                needs_full: false,
+                newest,
+            };
         };
         match self.batches.put(position, batch) {
             Ok(committed) => SectorEffect::Batch(committed),
-            Err(error) => SectorEffect::refused_batch(&error, host, sequence, self.batches.newest_sequence(host)),
+            Err(error) => SectorEffect::refused_batch(
+                &error,
+                host,
+                sequence,
+                self.batches.newest_sequence(host),
+            ),
         }
     }
 
@@ -155,7 +175,8 @@ impl SectorState {
         &self.conflicts
     }
 
-    /// Returns the digest of a period, or `None` if the period has not ended or its digest is no longer kept.
+    /// Returns the digest of a period, or `None` if the period has not ended or its digest is no
+    /// longer kept.
     pub fn seal(&self, period: u64) -> Option<PeriodDigest> {
         self.seals.of(period)
     }
@@ -165,7 +186,12 @@ impl SectorState {
         codec::encode(&Snapshot {
             sector: self.sector,
             applied: self.applied,
-            batches: self.batches.since(FencingToken::NONE).iter().map(|batch| (**batch).clone()).collect(),
+            batches: self
+                .batches
+                .since(FencingToken::NONE)
+                .iter()
+                .map(|batch| (**batch).clone())
+                .collect(),
             leases: self.leases.iter().copied().collect(),
             seals: self.seals.clone(),
             conflicts: self.conflicts.clone(),
@@ -179,7 +205,10 @@ impl SectorState {
     pub fn restore(sector: SectorId, bytes: &[u8]) -> Result<Self, SectorStateError> {
         let snapshot: Snapshot = codec::decode(bytes, MAX_SECTOR_SNAPSHOT_BYTES)?;
         if snapshot.sector != sector {
-            return Err(SectorStateError::WrongSector { found: snapshot.sector, expected: sector });
+            return Err(SectorStateError::WrongSector {
+                found: snapshot.sector,
+                expected: sector,
+            });
         }
         snapshot.seals.check()?;
         verify_chain(snapshot.conflicts.chain(0))?;
@@ -190,7 +219,9 @@ impl SectorState {
             ..Self::new(sector)
         };
         for CommittedBatch { position, signed } in snapshot.batches {
-            state.batches.put_replicated(position, VerifiedBatch::trusted(signed)?)?;
+            state
+                .batches
+                .put_replicated(position, VerifiedBatch::trusted(signed)?)?;
         }
         for lease in snapshot.leases {
             state.leases.follow(lease)?;

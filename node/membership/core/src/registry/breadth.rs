@@ -3,7 +3,8 @@
 /// Number of hosts that a sector returns, except in an exhaustive search.
 const HOSTS_PER_SECTOR: u32 = 16;
 
-/// How much of a large mesh a search covers. A search starts narrow, and widens only if the result does not suffice.
+/// How much of a large mesh a search covers. A search starts narrow, and widens only if the result
+/// does not suffice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Breadth {
     /// Three sectors.
@@ -30,7 +31,8 @@ pub enum Shortage {
 impl Breadth {
     /// Returns the breadth of a task's next search.
     ///
-    /// A lack of capacity never starts an exhaustive search, which would add load to an overloaded mesh.
+    /// A lack of capacity never starts an exhaustive search, which would add load to an overloaded
+    /// mesh.
     #[must_use]
     pub const fn after(self, shortage: Shortage) -> Self {
         match (shortage, self.wider()) {
@@ -62,7 +64,11 @@ impl Breadth {
 
     /// Returns the maximum number of hosts that one sector returns.
     pub const fn hosts_max(self) -> u32 {
-        if matches!(self, Self::Exhaustive) { u32::MAX } else { HOSTS_PER_SECTOR }
+        if matches!(self, Self::Exhaustive) {
+            u32::MAX
+        } else {
+            HOSTS_PER_SECTOR
+        }
     }
 }
 
@@ -72,9 +78,13 @@ mod tests {
 
     #[test]
     fn search_is_exhaustive_only_while_a_task_needs_it() {
-        let settled = |start, shortage| (0..5).fold(start, |breadth: Breadth, _| breadth.after(shortage));
+        let settled =
+            |start, shortage| (0..5).fold(start, |breadth: Breadth, _| breadth.after(shortage));
         assert_eq!(settled(Breadth::Narrow, Shortage::Capacity), Breadth::Wide);
-        assert_eq!(settled(Breadth::Narrow, Shortage::Hosts), Breadth::Exhaustive);
+        assert_eq!(
+            settled(Breadth::Narrow, Shortage::Hosts),
+            Breadth::Exhaustive
+        );
         assert_eq!(Breadth::Exhaustive.after(Shortage::None), Breadth::Narrow);
     }
 }

@@ -20,7 +20,8 @@ pub enum SortKey {
     /// Lowest score first. A lower score means that the agent is ready sooner.
     #[default]
     Score,
-    /// Lowest impedance first. Differs from sorting by score if the results mix people and machines.
+    /// Lowest impedance first. Differs from sorting by score if the results mix people and
+    /// machines.
     Impedance,
     /// Lowest price first.
     Price,
@@ -80,7 +81,12 @@ struct Found<'a> {
 
 impl<'a> Found<'a> {
     fn new(view: &'a SectorView, query: &'a Query, now: MeshTimeUs) -> Self {
-        Self { view, query, now, candidates: view.rankings.candidates(&view.records, query) }
+        Self {
+            view,
+            query,
+            now,
+            candidates: view.rankings.candidates(&view.records, query),
+        }
     }
 }
 
@@ -93,7 +99,10 @@ impl<'a> Iterator for Found<'a> {
             let slot = ranked.slot as usize;
             let row = self.view.rows.get(slot)?;
             let is_wanted = row.fits(self.query)
-                && self.query.state.is_none_or(|state| state == self.view.row_state(row, self.now));
+                && self
+                    .query
+                    .state
+                    .is_none_or(|state| state == self.view.row_state(row, self.now));
             if is_wanted {
                 return self.view.records.get(slot).map(|record| (ranked, record));
             }
@@ -108,13 +117,21 @@ impl RegistryView {
     }
 
     /// Returns the agents that match `query` and pass `accept`, best first.
-    pub fn find_where(&self, query: &Query, now: MeshTimeUs, accept: impl Fn(&Record) -> bool) -> Vec<Arc<Record>> {
+    pub fn find_where(
+        &self,
+        query: &Query,
+        now: MeshTimeUs,
+        accept: impl Fn(&Record) -> bool,
+    ) -> Vec<Arc<Record>> {
         let sectors = self.sectors().filter(|view| {
             query.sector.is_none_or(|sector| sector == view.sector)
-                && query.cluster.is_none_or(|cluster| cluster.sector == view.sector)
+                && query
+                    .cluster
+                    .is_none_or(|cluster| cluster.sector == view.sector)
                 && view.membership.union().contains(query.capabilities)
         });
-        let found = sectors.map(|view| Found::new(view, query, now).filter(|(_, record)| accept(record)));
+        let found =
+            sectors.map(|view| Found::new(view, query, now).filter(|(_, record)| accept(record)));
         merge_sorted(found, query.n)
     }
 }
@@ -126,7 +143,11 @@ fn merge_sorted<'a>(
 ) -> Vec<Arc<Record>> {
     let mut rest: Vec<_> = sequences.collect();
     let head = |at: usize, (ranked, record): (Ranked, &'a Arc<Record>)| {
-        Reverse(Head { key: (ranked.key, ranked.agent), at, record })
+        Reverse(Head {
+            key: (ranked.key, ranked.agent),
+            at,
+            record,
+        })
     };
     let mut heads = BinaryHeap::with_capacity(rest.len());
     for (at, sequence) in rest.iter_mut().enumerate() {

@@ -1,4 +1,5 @@
-//! Fixed-size impedance time series for the last hour, day and week, at decreasing resolution (a round-robin database).
+//! Fixed-size impedance time series for the last hour, day and week, at decreasing resolution (a
+//! round-robin database).
 
 use super::sketch::{bucket_of, middle_of};
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -56,11 +57,15 @@ pub struct Trend {
 }
 
 impl Trend {
-    /// Returns the change of the five-minute mean relative to the daily mean, in ppm. Positive means slower.
+    /// Returns the change of the five-minute mean relative to the daily mean, in ppm. Positive
+    /// means slower.
     pub fn change_ppm(&self) -> Option<i64> {
         let now = i128::from(self.now_us?);
         let day = i128::from(self.day_us?);
-        let change = now.saturating_sub(day).saturating_mul(1_000_000).checked_div(day)?;
+        let change = now
+            .saturating_sub(day)
+            .saturating_mul(1_000_000)
+            .checked_div(day)?;
         i64::try_from(change).ok()
     }
 }
@@ -72,10 +77,13 @@ struct Sample {
     worst: u16,
 }
 
-const NOTHING: Sample = Sample { mean: ABSENT, worst: ABSENT };
+const NOTHING: Sample = Sample {
+    mean: ABSENT,
+    worst: ABSENT,
+};
 
-/// Ring buffer of the last `N` periods of one resolution. Period `i` (time divided by period length) is stored at `i
-/// mod N`.
+/// Ring buffer of the last `N` periods of one resolution. Period `i` (time divided by period
+/// length) is stored at `i mod N`.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 struct Ring<const N: usize> {
     samples: [Sample; N],
@@ -92,7 +100,8 @@ struct Open {
     worst_us: u64,
 }
 
-/// The impedance history of one agent or one sector. For a sector, it records the median and the 95th percentile.
+/// The impedance history of one agent or one sector. For a sector, it records the median and the
+/// 95th percentile.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct History {
     hour: Ring<MINUTES>,
@@ -102,7 +111,11 @@ pub struct History {
 
 impl Default for History {
     fn default() -> Self {
-        Self { hour: Ring::new(), day: Ring::new(), week: Ring::new() }
+        Self {
+            hour: Ring::new(),
+            day: Ring::new(),
+            week: Ring::new(),
+        }
     }
 }
 
@@ -114,8 +127,9 @@ impl History {
 
     /// Records a report for `minute` (mesh time divided by [`HISTORY_STEP_US`]).
     ///
-    /// For a single measurement, pass it as both `mean_us` and `worst_us`. For a distribution, pass its median and a
-    /// high percentile. Returns `false` and ignores the report if `minute` is earlier than in the last call.
+    /// For a single measurement, pass it as both `mean_us` and `worst_us`. For a distribution, pass
+    /// its median and a high percentile. Returns `false` and ignores the report if `minute` is
+    /// earlier than in the last call.
     pub fn record(&mut self, minute: u32, mean_us: u64, worst_us: u64) -> bool {
         if minute < self.hour.open.index {
             return false;
@@ -126,7 +140,8 @@ impl History {
         true
     }
 
-    /// Returns the periods that have reports, oldest first. Omits periods that have left the window by `minute`.
+    /// Returns the periods that have reports, oldest first. Omits periods that have left the window
+    /// by `minute`.
     pub fn periods(&self, resolution: Resolution, minute: u32) -> Vec<Period> {
         match resolution {
             Resolution::Hour => self.hour.periods(minute, 1),
@@ -138,8 +153,11 @@ impl History {
     /// Returns the means over the last five minutes, hour, day and week, as of `minute`.
     pub fn trend(&self, minute: u32) -> Trend {
         let hour = self.periods(Resolution::Hour, minute);
-        let latest: Vec<Period> =
-            hour.iter().filter(|period| period.minute.saturating_add(5) > minute).copied().collect();
+        let latest: Vec<Period> = hour
+            .iter()
+            .filter(|period| period.minute.saturating_add(5) > minute)
+            .copied()
+            .collect();
         Trend {
             now_us: mean(&latest),
             hour_us: mean(&hour),
@@ -150,13 +168,19 @@ impl History {
 }
 
 fn mean(periods: &[Period]) -> Option<u64> {
-    let sum = periods.iter().fold(0_u128, |sum, period| sum.saturating_add(u128::from(period.mean_us)));
-    sum.checked_div(periods.len() as u128).and_then(|mean| u64::try_from(mean).ok())
+    let sum = periods.iter().fold(0_u128, |sum, period| {
+        sum.saturating_add(u128::from(period.mean_us))
+    });
+    sum.checked_div(periods.len() as u128)
+        .and_then(|mean| u64::try_from(mean).ok())
 }
 
 impl<const N: usize> Ring<N> {
     fn new() -> Self {
-        Self { samples: [NOTHING; N], open: Open::default() }
+        Self {
+            samples: [NOTHING; N],
+            open: Open::default(),
+        }
     }
 
     fn record(&mut self, index: u32, mean_us: u64, worst_us: u64) {
@@ -173,11 +197,17 @@ impl<const N: usize> Ring<N> {
     fn close(&mut self, next: u32) {
         let sample = self.open.sample();
         self.put(self.open.index, sample);
-        let silent = next.saturating_sub(self.open.index).saturating_sub(1).min(u32::try_from(N).unwrap_or(u32::MAX));
+        let silent = next
+            .saturating_sub(self.open.index)
+            .saturating_sub(1)
+            .min(u32::try_from(N).unwrap_or(u32::MAX));
         for back in 1..=silent {
             self.put(next.saturating_sub(back), NOTHING);
         }
-        self.open = Open { index: next, ..Open::default() };
+        self.open = Open {
+            index: next,
+            ..Open::default()
+        };
     }
 
     fn put(&mut self, index: u32, sample: Sample) {
@@ -191,7 +221,10 @@ impl<const N: usize> Ring<N> {
         let count = u32::try_from(N).unwrap_or(u32::MAX);
         let last = self.open.index;
         let newest = minute.checked_div(step).unwrap_or(0);
-        let first = newest.saturating_add(1).saturating_sub(count).max(last.saturating_add(1).saturating_sub(count));
+        let first = newest
+            .saturating_add(1)
+            .saturating_sub(count)
+            .max(last.saturating_add(1).saturating_sub(count));
         let closed = (first..last).map(|index| {
             let place = (index as usize).checked_rem(N).unwrap_or(0);
             (index, self.samples.get(place).copied().unwrap_or(NOTHING))
@@ -211,7 +244,10 @@ impl<const N: usize> Ring<N> {
 impl Open {
     fn sample(&self) -> Sample {
         match self.sum_us.checked_div(u64::from(self.count)) {
-            Some(mean_us) => Sample { mean: bucket_of(mean_us), worst: bucket_of(self.worst_us) },
+            Some(mean_us) => Sample {
+                mean: bucket_of(mean_us),
+                worst: bucket_of(self.worst_us),
+            },
             None => NOTHING,
         }
     }

@@ -4,8 +4,8 @@ use super::{Capabilities, Record};
 use mesh30k_ledger::types::AgentId;
 use std::sync::Arc;
 
-/// Maps each agent of a view to its *slot*: its index in the view's `records` and `rows`. Views share this map until an
-/// agent joins or leaves, so applying a heartbeat does not copy it.
+/// Maps each agent of a view to its *slot*: its index in the view's `records` and `rows`. Views
+/// share this map until an agent joins or leaves, so applying a heartbeat does not copy it.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
     /// Sorted agent ids. An agent's index is its slot.
@@ -16,8 +16,13 @@ pub(super) struct Membership {
 impl Membership {
     /// Builds the membership from records sorted by agent id.
     pub(super) fn of(records: &[Arc<Record>]) -> Self {
-        let union = records.iter().fold(Capabilities(0), |union, record| union.union(record.capabilities));
-        Self { agents: records.iter().map(|record| record.agent).collect(), union }
+        let union = records.iter().fold(Capabilities(0), |union, record| {
+            union.union(record.capabilities)
+        });
+        Self {
+            agents: records.iter().map(|record| record.agent).collect(),
+            union,
+        }
     }
 
     /// Returns the agent ids in ascending order.

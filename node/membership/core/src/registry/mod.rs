@@ -1,21 +1,24 @@
 //! The agent registry: a queryable, in-memory index of each agent's state and impedance.
 //!
-//! [`Impedance`](crate::impedance::Impedance) is the expected time until an agent is ready. Placement and agent searches rank agents by it.
+//! [`Impedance`](crate::impedance::Impedance) is the expected time until an agent is ready.
+//! Placement and agent searches rank agents by it.
 //!
-//! The data has two sources. The ledger holds each agent's [`AgentRegistration`] (class, host, cluster, capabilities,
-//! region). The hosts' signed heartbeat batches, ordered by the sector's Raft group, hold its current status. A
-//! [`Registry`] joins the two into one [`Record`] per agent.
+//! The data has two sources. The ledger holds each agent's [`AgentRegistration`] (class, host,
+//! cluster, capabilities, region). The hosts' signed heartbeat batches, ordered by the sector's
+//! Raft group, hold its current status. A [`Registry`] joins the two into one [`Record`] per agent.
 //!
-//! After each change, the registry publishes an immutable [`SectorView`] that shares unchanged records with the
-//! previous view, so readers never wait for a writer. A [`RegistryView`] combines all sectors that a node follows and
-//! answers a [`Query`].
+//! After each change, the registry publishes an immutable [`SectorView`] that shares unchanged
+//! records with the previous view, so readers never wait for a writer. A [`RegistryView`] combines
+//! all sectors that a node follows and answers a [`Query`].
 //!
-//! No node holds all sectors of a large mesh. A [`Search`] chooses a few by their summaries, and widens by [`Breadth`].
+//! No node holds all sectors of a large mesh. A [`Search`] chooses a few by their summaries, and
+//! widens by [`Breadth`].
 //!
-//! [`Summary`] holds statistics that merge from cluster to sector to mesh. [`Trends`] keeps each agent's [`History`].
+//! [`Summary`] holds statistics that merge from cluster to sector to mesh. [`Trends`] keeps each
+//! agent's [`History`].
 //!
-//! Nodes with the same committed batches and the same ledger state have the same registry. A host can report only on
-//! agents that are registered to it.
+//! Nodes with the same committed batches and the same ledger state have the same registry. A host
+//! can report only on agents that are registered to it.
 
 mod breadth;
 mod find;

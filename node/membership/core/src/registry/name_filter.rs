@@ -10,11 +10,14 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of fingerprints (8 KiB), so that a summary fits in a gossip message.
 const NAMES_MAX: usize = 2_048;
 
-/// The 32-bit fingerprints of a sector's agent names. A model is an agent, so this covers model names too.
+/// The 32-bit fingerprints of a sector's agent names. A model is an agent, so this covers model
+/// names too.
 ///
-/// There are no false negatives. With `n` names, the false positive rate is `n / 2^32`. A filter of more than 2,048
-/// names matches every name.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
+/// There are no false negatives. With `n` names, the false positive rate is `n / 2^32`. A filter of
+/// more than 2,048 names matches every name.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+)]
 pub struct NameFilter {
     fingerprints: BTreeSet<u32>,
     is_saturated: bool,
@@ -36,7 +39,14 @@ impl FromIterator<AgentName> for NameFilter {
     fn from_iter<I: IntoIterator<Item = AgentName>>(names: I) -> Self {
         let fingerprints: BTreeSet<u32> = names.into_iter().map(fingerprint).collect();
         let is_saturated = fingerprints.len() > NAMES_MAX;
-        Self { fingerprints: if is_saturated { BTreeSet::new() } else { fingerprints }, is_saturated }
+        Self {
+            fingerprints: if is_saturated {
+                BTreeSet::new()
+            } else {
+                fingerprints
+            },
+            is_saturated,
+        }
     }
 }
 

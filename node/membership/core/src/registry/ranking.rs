@@ -23,13 +23,18 @@ impl Ranking {
         Self(ranked)
     }
 
-    /// Returns a copy with new keys for the agents in `changed`. `is_changed` flags the same agents by record index.
-    /// The changes are merged in linear time, which avoids a full sort.
+    /// Returns a copy with new keys for the agents in `changed`. `is_changed` flags the same agents
+    /// by record index. The changes are merged in linear time, which avoids a full sort.
     pub(super) fn with(&self, is_changed: &[bool], mut changed: Vec<Ranked>) -> Self {
         changed.sort_unstable();
         let mut changed = changed.into_iter().peekable();
         let mut merged = Vec::with_capacity(self.0.len());
-        let stays = |ranked: &&Ranked| !is_changed.get(ranked.slot as usize).copied().unwrap_or(false);
+        let stays = |ranked: &&Ranked| {
+            !is_changed
+                .get(ranked.slot as usize)
+                .copied()
+                .unwrap_or(false)
+        };
         for ranked in self.0.iter().filter(stays) {
             while let Some(before) = changed.next_if(|new| new < ranked) {
                 merged.push(before);

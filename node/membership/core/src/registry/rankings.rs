@@ -1,12 +1,12 @@
-//! The sorted indexes of a sector. Each sort key has an index of all agents. Each capability has an index sorted by
-//! score.
+//! The sorted indexes of a sector. Each sort key has an index of all agents. Each capability has an
+//! index sorted by score.
 
 use super::ranking::{Ranked, Ranking};
 use super::{Capabilities, Query, Record, SortKey};
 use std::sync::Arc;
 
-/// A capability counts as rare if fewer than one in eight agents have it. Sorting those few agents is then cheaper than
-/// scanning a full index.
+/// A capability counts as rare if fewer than one in eight agents have it. Sorting those few agents
+/// is then cheaper than scanning a full index.
 const RARE_ONE_IN: usize = 8;
 
 /// The rankings of one view.
@@ -14,7 +14,8 @@ const RARE_ONE_IN: usize = 8;
 pub(super) struct Rankings {
     /// Rankings of all agents, indexed by [`SortKey::index`].
     all_agents: [Ranking; SortKey::COUNT],
-    /// Per-capability rankings by score, indexed by capability bit. The list ends at the highest bit in use.
+    /// Per-capability rankings by score, indexed by capability bit. The list ends at the highest
+    /// bit in use.
     holders: Vec<Ranking>,
 }
 
@@ -22,13 +23,27 @@ impl Rankings {
     /// Builds all rankings from scratch. `records` must be sorted by agent id.
     pub(super) fn of(records: &[Arc<Record>]) -> Self {
         let ranked = |order: SortKey| {
-            (0..).zip(records).map(move |(slot, record)| Ranked { key: order.key(record), agent: record.agent, slot })
+            (0..).zip(records).map(move |(slot, record)| Ranked {
+                key: order.key(record),
+                agent: record.agent,
+                slot,
+            })
         };
-        let union = records.iter().fold(Capabilities(0), |union, record| union.union(record.capabilities));
-        let is_holder = |bit: u32, slot: u32| records.get(slot as usize).is_some_and(|r| has(r.capabilities, bit));
+        let union = records.iter().fold(Capabilities(0), |union, record| {
+            union.union(record.capabilities)
+        });
+        let is_holder = |bit: u32, slot: u32| {
+            records
+                .get(slot as usize)
+                .is_some_and(|r| has(r.capabilities, bit))
+        };
         let bits = u64::BITS.saturating_sub(union.0.leading_zeros());
-        let holders = (0..bits).map(|bit| Ranking::of(ranked(SortKey::Score).filter(|r| is_holder(bit, r.slot))));
-        Self { all_agents: SortKey::ALL.map(|order| Ranking::of(ranked(order))), holders: holders.collect() }
+        let holders = (0..bits)
+            .map(|bit| Ranking::of(ranked(SortKey::Score).filter(|r| is_holder(bit, r.slot))));
+        Self {
+            all_agents: SortKey::ALL.map(|order| Ranking::of(ranked(order))),
+            holders: holders.collect(),
+        }
     }
 
     /// Updates the rankings after the records at the `changed` indexes were replaced.
@@ -42,17 +57,30 @@ impl Rankings {
                 *flag = true;
             }
         }
-        let news: Vec<(u32, &Record)> =
-            changed.iter().filter_map(|slot| Some((u32::try_from(*slot).ok()?, &**records.get(*slot)?))).collect();
-        let ranked =
-            |order: SortKey, slot: u32, record: &Record| Ranked { key: order.key(record), agent: record.agent, slot };
+        let news: Vec<(u32, &Record)> = changed
+            .iter()
+            .filter_map(|slot| Some((u32::try_from(*slot).ok()?, &**records.get(*slot)?)))
+            .collect();
+        let ranked = |order: SortKey, slot: u32, record: &Record| Ranked {
+            key: order.key(record),
+            agent: record.agent,
+            slot,
+        };
         for (order, ranking) in SortKey::ALL.into_iter().zip(&mut self.all_agents) {
-            *ranking =
-                ranking.with(&is_changed, news.iter().map(|(slot, record)| ranked(order, *slot, record)).collect());
+            *ranking = ranking.with(
+                &is_changed,
+                news.iter()
+                    .map(|(slot, record)| ranked(order, *slot, record))
+                    .collect(),
+            );
         }
         for (bit, ranking) in (0..).zip(&mut self.holders) {
-            let own = news.iter().filter(|(_, record)| has(record.capabilities, bit));
-            let own: Vec<Ranked> = own.map(|(slot, record)| ranked(SortKey::Score, *slot, record)).collect();
+            let own = news
+                .iter()
+                .filter(|(_, record)| has(record.capabilities, bit));
+            let own: Vec<Ranked> = own
+                .map(|(slot, record)| ranked(SortKey::Score, *slot, record))
+                .collect();
             if !own.is_empty() {
                 *ranking = ranking.with(&is_changed, own);
             }
@@ -61,18 +89,37 @@ impl Rankings {
 
     /// Returns a superset of the agents that match `query`, best first.
     pub(super) fn candidates(&self, records: &[Arc<Record>], query: &Query) -> Candidates<'_> {
-        let wanted = (0..).zip(&self.holders).filter(|(bit, _)| has(query.capabilities, *bit));
-        let fewest = wanted.map(|(_, holders)| holders).min_by_key(|holders| holders.len());
+        let wanted = (0..)
+            .zip(&self.holders)
+            .filter(|(bit, _)| has(query.capabilities, *bit));
+        let fewest = wanted
+            .map(|(_, holders)| holders)
+            .min_by_key(|holders| holders.len());
         if query.order == SortKey::Score {
             let limit = query.max_score.map_or(u64::MAX, u64::from);
             let ranking = fewest.or_else(|| self.all_agents.get(SortKey::Score.index()));
-            return Candidates::Ranked(ranking.map(|ranking| ranking.up_to(limit)).unwrap_or_default().iter());
+            return Candidates::Ranked(
+                ranking
+                    .map(|ranking| ranking.up_to(limit))
+                    .unwrap_or_default()
+                    .iter(),
+            );
         }
         match fewest.filter(|fewest| fewest.len() < records.len() / RARE_ONE_IN) {
             Some(few) => {
-                let key = |r: &Ranked| records.get(r.slot as usize).map_or(u64::MAX, |record| query.order.key(record));
-                let mut few: Vec<Ranked> =
-                    few.all().iter().map(|ranked| Ranked { key: key(ranked), ..*ranked }).collect();
+                let key = |r: &Ranked| {
+                    records
+                        .get(r.slot as usize)
+                        .map_or(u64::MAX, |record| query.order.key(record))
+                };
+                let mut few: Vec<Ranked> = few
+                    .all()
+                    .iter()
+                    .map(|ranked| Ranked {
+                        key: key(ranked),
+                        ..*ranked
+                    })
+                    .collect();
                 few.sort_unstable();
                 Candidates::Sorted(few.into_iter())
             }

@@ -25,7 +25,8 @@ pub struct AgentRegistration {
     pub region: Region,
 }
 
-/// An agent's entry in the registry: its ledger registration joined with its host's newest committed report.
+/// An agent's entry in the registry: its ledger registration joined with its host's newest
+/// committed report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Record {
     pub agent: AgentId,
@@ -43,14 +44,15 @@ pub struct Record {
     pub score: u16,
     /// Success rate in the last hour, smoothed with a Beta prior, in ppm. `None` without data.
     pub reliability_ppm: Option<u32>,
-    /// Drift of the impedance, in ppm. This is the 95th percentile of its relative change between consecutive reports.
+    /// Drift of the impedance, in ppm. This is the 95th percentile of its relative change between
+    /// consecutive reports.
     pub drift_ppm: u32,
-    /// The agent's state, derived from its last report and its score. Host timeouts are not reflected; use
-    /// `SectorView::state` for that.
+    /// The agent's state, derived from its last report and its score. Host timeouts are not
+    /// reflected; use `SectorView::state` for that.
     pub state: AgentState,
     pub context: Hash,
-    /// Timestamp of the last batch that reported this agent. The host may have sent later heartbeats; see
-    /// `SectorView::host`.
+    /// Timestamp of the last batch that reported this agent. The host may have sent later
+    /// heartbeats; see `SectorView::host`.
     pub last_heartbeat: Hlc,
     /// The region of the agent's host.
     pub region: Region,
@@ -71,14 +73,23 @@ impl Record {
     }
 
     /// Joins a ledger registration with the host's report.
-    pub fn new(registration: &AgentRegistration, report: &AgentReport, last_heartbeat: Hlc, version: u64) -> Self {
+    pub fn new(
+        registration: &AgentRegistration,
+        report: &AgentReport,
+        last_heartbeat: Hlc,
+        version: u64,
+    ) -> Self {
         let z_us = report.impedance.z_us();
         let score = score(z_us, registration.class);
         // People and attached agents are expected to be slow, so they are never marked as degraded.
-        let may_be_slow =
-            registration.class == AgentClass::F || registration.capabilities.contains(Capabilities::ATTACHED);
+        let may_be_slow = registration.class == AgentClass::F
+            || registration.capabilities.contains(Capabilities::ATTACHED);
         let slow = !may_be_slow && score > DEGRADED_ABOVE_SCORE;
-        let state = if slow && report.state == AgentState::Active { AgentState::Degraded } else { report.state };
+        let state = if slow && report.state == AgentState::Active {
+            AgentState::Degraded
+        } else {
+            report.state
+        };
         Self {
             agent: registration.agent,
             class: registration.class,

@@ -1,5 +1,5 @@
-//! Compact copies of the record fields used by query filters. Rows are stored contiguously, so a query can reject most
-//! candidates without loading their records.
+//! Compact copies of the record fields used by query filters. Rows are stored contiguously, so a
+//! query can reject most candidates without loading their records.
 
 use mesh30k_ledger::types::{AgentClass, Region};
 
@@ -41,7 +41,9 @@ impl Row {
             && query.class.is_none_or(|class| class == self.class)
             && query.max_score.is_none_or(|max| self.score <= max)
             && query.region.is_none_or(|region| region == self.region)
-            && query.cluster.is_none_or(|cluster| cluster.index == self.cluster)
+            && query
+                .cluster
+                .is_none_or(|cluster| cluster.index == self.cluster)
             && (!query.green || self.is_green)
     }
 }
@@ -49,8 +51,13 @@ impl Row {
 impl SortKey {
     pub(super) const COUNT: usize = 5;
     /// All sort keys, each at position [`Self::index`].
-    pub(super) const ALL: [Self; Self::COUNT] =
-        [Self::Score, Self::Impedance, Self::Price, Self::Reliability, Self::Drift];
+    pub(super) const ALL: [Self; Self::COUNT] = [
+        Self::Score,
+        Self::Impedance,
+        Self::Price,
+        Self::Reliability,
+        Self::Drift,
+    ];
 
     /// Returns the position in [`Self::ALL`].
     pub(super) const fn index(self) -> usize {

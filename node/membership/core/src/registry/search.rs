@@ -1,7 +1,8 @@
 //! Search in a large mesh: which sectors to ask for agents, and which hosts a sector returns.
 //!
-//! Both choices use rendezvous hashing with the requester's node id. Different requesters spread over the mesh, and each
-//! one returns to the same hosts, which already have its modules and connections.
+//! Both choices use rendezvous hashing with the requester's node id. Different requesters spread
+//! over the mesh, and each one returns to the same hosts, which already have its modules and
+//! connections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,26 +32,42 @@ pub struct Search {
 impl Search {
     /// Returns the matching agents in `registry`, best first.
     pub fn matches(&self, registry: &RegistryView, now: MeshTimeUs) -> Vec<Arc<Record>> {
-        registry.find_where(&Query { n: usize::MAX, ..self.query.clone() }, now, |record| {
-            (self.name.is_none() || self.name == record.name)
-                && self.hosts.as_ref().is_none_or(|hosts| hosts.contains(&record.host))
-        })
+        registry.find_where(
+            &Query {
+                n: usize::MAX,
+                ..self.query.clone()
+            },
+            now,
+            |record| {
+                (self.name.is_none() || self.name == record.name)
+                    && self
+                        .hosts
+                        .as_ref()
+                        .is_none_or(|hosts| hosts.contains(&record.host))
+            },
+        )
     }
 
-    /// Returns the hosts for which `view` needs no second opinion: those with a match and a current heartbeat.
+    /// Returns the hosts for which `view` needs no second opinion: those with a match and a current
+    /// heartbeat.
     ///
-    /// A voter can replay an old heartbeat, so an offline match counts only in a search for offline agents.
+    /// A voter can replay an old heartbeat, so an offline match counts only in a search for offline
+    /// agents.
     pub fn confirmed_hosts(&self, view: &Arc<SectorView>, now: MeshTimeUs) -> BTreeSet<NodeId> {
         let wants_offline = self.query.state == Some(AgentState::Offline);
         let matches = self.matches(&RegistryView::new().with_sector(Arc::clone(view)), now);
         let hosts = matches.iter().map(|record| record.host);
-        hosts.filter(|host| wants_offline || view.host(*host).is_some_and(|it| it.is_live(now))).collect()
+        hosts
+            .filter(|host| wants_offline || view.host(*host).is_some_and(|it| it.is_live(now)))
+            .collect()
     }
 
-    /// Returns up to `limit` sectors that may have a matching agent, in the order in which `requester` should ask them.
+    /// Returns up to `limit` sectors that may have a matching agent, in the order in which
+    /// `requester` should ask them.
     ///
-    /// Only a summary can rule a sector out. Sectors with active agents come first: `own`, and then the others with a
-    /// chance that grows with their number of active agents. A lower limit gives a prefix of the same order.
+    /// Only a summary can rule a sector out. Sectors with active agents come first: `own`, and then
+    /// the others with a chance that grows with their number of active agents. A lower limit gives
+    /// a prefix of the same order.
     pub fn choose_sectors<'a>(
         &self,
         sectors: impl IntoIterator<Item = (SectorId, Option<&'a SectorSummary>)>,
@@ -61,20 +78,33 @@ impl Search {
             if summary.is_some_and(|summary| !self.may_match(summary)) {
                 return None;
             }
-            let clusters = summary.into_iter().flat_map(|summary| summary.clusters.values());
-            let active = clusters.map(|cluster| u64::from(cluster.active)).fold(0, u64::saturating_add);
+            let clusters = summary
+                .into_iter()
+                .flat_map(|summary| summary.clusters.values());
+            let active = clusters
+                .map(|cluster| u64::from(cluster.active))
+                .fold(0, u64::saturating_add);
             let draw = draw(requester, sector.0.into());
-            Some((active == 0, Some(sector) != own, draw.checked_div(active).unwrap_or(draw), sector))
+            Some((
+                active == 0,
+                Some(sector) != own,
+                draw.checked_div(active).unwrap_or(draw),
+                sector,
+            ))
         };
         let mut ranked: Vec<_> = sectors.into_iter().filter_map(rank).collect();
         ranked.sort_unstable();
-        ranked.into_iter().take(limit).map(|(.., sector)| sector).collect()
+        ranked
+            .into_iter()
+            .take(limit)
+            .map(|(.., sector)| sector)
+            .collect()
     }
 
     /// Returns up to `limit` hosts with a matching agent. Hosts with an active one come first.
     ///
-    /// The hosts are drawn for `requester`. They report their own speed, so Sybil hosts could take every place that went to
-    /// the fastest.
+    /// The hosts are drawn for `requester`. They report their own speed, so Sybil hosts could take
+    /// every place that went to the fastest.
     pub fn choose_hosts(
         &self,
         registry: &RegistryView,
@@ -82,13 +112,21 @@ impl Search {
         limit: usize,
         now: MeshTimeUs,
     ) -> Vec<NodeId> {
-        let is_inactive = |record: &Record| registry.state(record.agent, now) != Some(AgentState::Active);
+        let is_inactive =
+            |record: &Record| registry.state(record.agent, now) != Some(AgentState::Active);
         let matches = self.matches(registry, now);
-        let mut hosts: Vec<_> = matches.iter().map(|record| (is_inactive(record), record.host)).collect();
+        let mut hosts: Vec<_> = matches
+            .iter()
+            .map(|record| (is_inactive(record), record.host))
+            .collect();
         hosts.sort_by_key(|(is_inactive, host)| (*is_inactive, draw(requester, host.0)));
         let mut seen = BTreeSet::new();
         hosts.retain(|(_, host)| seen.insert(*host));
-        hosts.into_iter().take(limit).map(|(_, host)| host).collect()
+        hosts
+            .into_iter()
+            .take(limit)
+            .map(|(_, host)| host)
+            .collect()
     }
 
     /// A name is matched even if its agent is offline, so that the requester can report that.
@@ -101,9 +139,14 @@ impl Search {
     }
 }
 
-/// Returns the place of a host or sector in the requester's own pseudo-random order, using the SplitMix64 finaliser.
+/// Returns the place of a host or sector in the requester's own pseudo-random order, using the
+/// SplitMix64 finaliser.
 pub const fn draw(requester: NodeId, item: u64) -> u64 {
-    let mixed = requester.0.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(item);
+    let mixed = requester
+        .0
+        .wrapping_add(1)
+        .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        .wrapping_add(item);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
@@ -127,14 +170,33 @@ mod tests {
     }
 
     fn summary(names: &[u32], capabilities: u64, active: u32) -> SectorSummary {
-        let cluster = Summary { active, capabilities: Capabilities(capabilities), ..Summary::default() };
+        let cluster = Summary {
+            active,
+            capabilities: Capabilities(capabilities),
+            ..Summary::default()
+        };
         let names = names.iter().copied().map(name).collect();
-        SectorSummary { clusters: [(0, cluster)].into(), names, ..SectorSummary::default() }
+        SectorSummary {
+            clusters: [(0, cluster)].into(),
+            names,
+            ..SectorSummary::default()
+        }
     }
 
-    fn choose(search: &Search, summaries: &[Option<SectorSummary>], requester: u64, breadth: Breadth) -> Vec<SectorId> {
-        let sectors = (0..).map(SectorId).zip(summaries.iter().map(Option::as_ref));
-        search.choose_sectors(sectors, (NodeId(requester), None), breadth.sectors_max() as usize)
+    fn choose(
+        search: &Search,
+        summaries: &[Option<SectorSummary>],
+        requester: u64,
+        breadth: Breadth,
+    ) -> Vec<SectorId> {
+        let sectors = (0..)
+            .map(SectorId)
+            .zip(summaries.iter().map(Option::as_ref));
+        search.choose_sectors(
+            sectors,
+            (NodeId(requester), None),
+            breadth.sectors_max() as usize,
+        )
     }
 
     proptest! {
@@ -176,16 +238,26 @@ mod tests {
                 *asked.entry(sector).or_insert(0) += 1;
             }
         }
-        assert!(asked.len() == 100 && asked.values().all(|count| (45..180).contains(count)), "{asked:?}");
+        assert!(
+            asked.len() == 100 && asked.values().all(|count| (45..180).contains(count)),
+            "{asked:?}"
+        );
     }
 
-    /// Returns a voter's answer with the given hosts, each with the second at which it sent its heartbeat.
+    /// Returns a voter's answer with the given hosts, each with the second at which it sent its
+    /// heartbeat.
     fn answer(hosts: &[(u64, u32)]) -> Arc<SectorView> {
         let mut registry = Registry::new(SectorId(0));
         registry.set_registrations((0..4).map(|host| registration(host, host, AgentClass::C)));
         let batches = hosts.iter().map(|&(host, second)| {
             let sent = MeshTimeUs(i64::from(second) * 1_000_000);
-            let batch = batch(host, second.into(), BatchKind::Full, sent, vec![report(host, 10_000)]);
+            let batch = batch(
+                host,
+                second.into(),
+                BatchKind::Full,
+                sent,
+                vec![report(host, 10_000)],
+            );
             VerifiedBatch::trusted(batch.sign(&context(), &key(1))).unwrap()
         });
         assert!(registry.apply(FencingToken::new(1, 1), batches).is_empty());
@@ -194,9 +266,20 @@ mod tests {
 
     #[test]
     fn one_voter_cannot_hide_hosts_by_replay_or_omission() {
-        let search = Search { query: Query { state: None, ..Query::default() }, ..Search::default() };
-        let confirmed = |view: &Arc<SectorView>| Vec::from_iter(search.confirmed_hosts(view, MeshTimeUs(100_000_000)));
-        assert!(confirmed(&answer(&[(1, 10)])).is_empty(), "a replayed heartbeat does not end the search");
+        let search = Search {
+            query: Query {
+                state: None,
+                ..Query::default()
+            },
+            ..Search::default()
+        };
+        let confirmed = |view: &Arc<SectorView>| {
+            Vec::from_iter(search.confirmed_hosts(view, MeshTimeUs(100_000_000)))
+        };
+        assert!(
+            confirmed(&answer(&[(1, 10)])).is_empty(),
+            "a replayed heartbeat does not end the search"
+        );
         let liar = answer(&[(1, 10), (3, 99)]);
         let honest = answer(&[(1, 99), (2, 99)]);
         for union in [liar.union(&honest), honest.union(&liar)] {
@@ -216,7 +299,13 @@ mod tests {
         let now = MeshTimeUs(1_000_000_000);
         registry.set_registrations((0..40).map(|host| registration(host, host, AgentClass::C)));
         let batches = (0..40).map(|host| {
-            let batch = batch(host, 1, BatchKind::Full, now, vec![report(host, 10_000 * (host + 1))]);
+            let batch = batch(
+                host,
+                1,
+                BatchKind::Full,
+                now,
+                vec![report(host, 10_000 * (host + 1))],
+            );
             VerifiedBatch::trusted(batch.sign(&context(), &key(1))).unwrap()
         });
         assert!(registry.apply(FencingToken::new(1, 1), batches).is_empty());
@@ -227,6 +316,9 @@ mod tests {
                 places[host.0 as usize] += 1;
             }
         }
-        assert!(places.iter().all(|count| (15..80).contains(count)), "each host expects 40 places: {places:?}");
+        assert!(
+            places.iter().all(|count| (15..80).contains(count)),
+            "each host expects 40 places: {places:?}"
+        );
     }
 }

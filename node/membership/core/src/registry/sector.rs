@@ -1,4 +1,5 @@
-//! A node's registry of one sector. It joins registrations with heartbeat batches and publishes views.
+//! A node's registry of one sector. It joins registrations with heartbeat batches and publishes
+//! views.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +14,9 @@ use super::{AgentRegistration, Record};
 use crate::agent_state::AgentState;
 use crate::conflict::Quarantine;
 use crate::fencing::FencingToken;
-use crate::heartbeat::{BatchKind, BatchStore, CommittedBatch, HostBatch, StoreError, VerifiedBatch};
+use crate::heartbeat::{
+    BatchKind, BatchStore, CommittedBatch, HostBatch, StoreError, VerifiedBatch,
+};
 
 /// The reason why a registry update was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,11 +29,14 @@ pub enum RegistryError {
     WrongSector { found: SectorId, expected: SectorId },
     /// The delta starts after the registry's current position. Request a delta from `have`.
     #[error("delta starts at {from}, but this registry is only at {have}")]
-    Gap { from: FencingToken, have: FencingToken },
+    Gap {
+        from: FencingToken,
+        have: FencingToken,
+    },
 }
 
-/// The registry of one sector. Nodes that read the same committed batches and the same ledger state build identical
-/// registries.
+/// The registry of one sector. Nodes that read the same committed batches and the same ledger state
+/// build identical registries.
 #[derive(Clone, Debug)]
 pub struct Registry {
     registrations: BTreeMap<AgentId, AgentRegistration>,
@@ -68,13 +74,23 @@ impl Registry {
     }
 
     /// Replaces the agent registrations. Registrations for other sectors are ignored.
-    pub fn set_registrations(&mut self, registrations: impl IntoIterator<Item = AgentRegistration>) {
+    pub fn set_registrations(
+        &mut self,
+        registrations: impl IntoIterator<Item = AgentRegistration>,
+    ) {
         let sector = self.view.sector;
-        let here = registrations.into_iter().filter(|registration| registration.cluster.sector == sector);
-        self.registrations = here.map(|registration| (registration.agent, registration)).collect();
+        let here = registrations
+            .into_iter()
+            .filter(|registration| registration.cluster.sector == sector);
+        self.registrations = here
+            .map(|registration| (registration.agent, registration))
+            .collect();
         self.registrations_of.clear();
         for registration in self.registrations.values() {
-            self.registrations_of.entry(registration.host).or_default().insert(registration.agent);
+            self.registrations_of
+                .entry(registration.host)
+                .or_default()
+                .insert(registration.agent);
         }
         self.view = Arc::new(self.rebuilt(self.view.version));
     }
@@ -83,14 +99,18 @@ impl Registry {
         &self.quarantine
     }
 
-    /// Returns the quarantined agents. Agents not registered in this sector are omitted, because a coordinator has
-    /// authority only over its own sector.
+    /// Returns the quarantined agents. Agents not registered in this sector are omitted, because a
+    /// coordinator has authority only over its own sector.
     pub fn quarantined(&self) -> impl Iterator<Item = AgentId> {
-        self.quarantine.agents.iter().copied().filter(|agent| self.registrations.contains_key(agent))
+        self.quarantine
+            .agents
+            .iter()
+            .copied()
+            .filter(|agent| self.registrations.contains_key(agent))
     }
 
-    /// Sets the quarantined agents, overriding their hosts' reports. Ignores a set that is not newer than the current
-    /// one.
+    /// Sets the quarantined agents, overriding their hosts' reports. Ignores a set that is not
+    /// newer than the current one.
     pub fn set_quarantine(&mut self, quarantine: Quarantine) {
         if quarantine.since > self.quarantine.since {
             self.quarantine = quarantine;
@@ -98,7 +118,8 @@ impl Registry {
         }
     }
 
-    /// Applies the batches of one committed entry and publishes one new view. Returns an error for each rejected batch.
+    /// Applies the batches of one committed entry and publishes one new view. Returns an error for
+    /// each rejected batch.
     pub fn apply(
         &mut self,
         position: FencingToken,
@@ -116,13 +137,13 @@ impl Registry {
         refused
     }
 
-    /// Applies a voter's delta for the log range `(from, to]` (see `SectorDelta`). Known batches are skipped, so deltas
-    /// may repeat or overlap.
+    /// Applies a voter's delta for the log range `(from, to]` (see `SectorDelta`). Known batches
+    /// are skipped, so deltas may repeat or overlap.
     ///
     /// # Errors
-    /// Returns [`RegistryError::WrongSector`] or [`RegistryError::Gap`] if the delta does not apply. Returns
-    /// [`RegistryError::Store`] if a batch exceeds the store's capacity. The other batches are then kept, but the
-    /// version does not advance.
+    /// Returns [`RegistryError::WrongSector`] or [`RegistryError::Gap`] if the delta does not
+    /// apply. Returns [`RegistryError::Store`] if a batch exceeds the store's capacity. The other
+    /// batches are then kept, but the version does not advance.
     pub fn follow(
         &mut self,
         sector: SectorId,
@@ -130,7 +151,10 @@ impl Registry {
         told: impl IntoIterator<Item = (FencingToken, VerifiedBatch)>,
     ) -> Result<(), RegistryError> {
         if sector != self.view.sector {
-            return Err(RegistryError::WrongSector { found: sector, expected: self.view.sector });
+            return Err(RegistryError::WrongSector {
+                found: sector,
+                expected: self.view.sector,
+            });
         }
         let have = self.view.version;
         if from > have {
@@ -159,25 +183,37 @@ impl Registry {
         if touched.is_empty() && version == self.view.version {
             return;
         }
-        // Membership changes are rare and trigger a full rebuild. Otherwise only the reported records are updated.
-        let view = self.updated(version, touched).unwrap_or_else(|| self.rebuilt(version));
+        // Membership changes are rare and trigger a full rebuild. Otherwise only the reported
+        // records are updated.
+        let view = self
+            .updated(version, touched)
+            .unwrap_or_else(|| self.rebuilt(version));
         self.view = Arc::new(view);
     }
 
-    /// Returns a copy of the view with the records in `touched` updated. Returns `None` if an agent or host was added
-    /// or removed.
+    /// Returns a copy of the view with the records in `touched` updated. Returns `None` if an agent
+    /// or host was added or removed.
     fn updated(&self, version: FencingToken, touched: &Touched) -> Option<SectorView> {
-        let mut view = SectorView { version, ..SectorView::clone(&self.view) };
+        let mut view = SectorView {
+            version,
+            ..SectorView::clone(&self.view)
+        };
         let mut changed: Vec<usize> = Vec::new();
         for (host, touch) in touched {
-            let Some(registrations) = self.registrations_of.get(host) else { continue };
+            let Some(registrations) = self.registrations_of.get(host) else {
+                continue;
+            };
             let place = view.host_index(*host)?;
-            if let Some((heartbeat, (_, known))) = self.heartbeat_of(*host).zip(view.hosts.get_mut(place)) {
+            if let Some((heartbeat, (_, known))) =
+                self.heartbeat_of(*host).zip(view.hosts.get_mut(place))
+            {
                 *known = heartbeat;
             }
             let agents: Box<dyn Iterator<Item = &AgentId>> = match touch {
                 Touch::All => Box::new(registrations.iter()),
-                Touch::Agents(agents) => Box::new(agents.iter().filter(|agent| registrations.contains(agent))),
+                Touch::Agents(agents) => {
+                    Box::new(agents.iter().filter(|agent| registrations.contains(agent)))
+                }
             };
             for agent in agents {
                 let slot = view.membership.slot(*agent);
@@ -186,7 +222,11 @@ impl Registry {
                     (None, None) => continue,
                     _ => return None,
                 };
-                if view.records.get(slot).is_some_and(|old| old.version != record.version) {
+                if view
+                    .records
+                    .get(slot)
+                    .is_some_and(|old| old.version != record.version)
+                {
                     view.set(slot, record, place);
                     changed.push(slot);
                 }
@@ -197,14 +237,23 @@ impl Registry {
     }
 
     fn rebuilt(&self, version: FencingToken) -> SectorView {
-        let mut view = SectorView { version, ..SectorView::empty(self.view.sector) };
-        let heard = self.registrations_of.keys().filter_map(|host| Some((*host, self.heartbeat_of(*host)?)));
+        let mut view = SectorView {
+            version,
+            ..SectorView::empty(self.view.sector)
+        };
+        let heard = self
+            .registrations_of
+            .keys()
+            .filter_map(|host| Some((*host, self.heartbeat_of(*host)?)));
         view.hosts = heard.collect();
         let mut unreported: BTreeMap<u32, u32> = BTreeMap::new();
         for registration in self.registrations.values() {
             if let Some(record) = self.record_of(registration.agent) {
                 // Share unchanged records with the previous view.
-                let old = self.view.get(registration.agent).filter(|old| ***old == record);
+                let old = self
+                    .view
+                    .get(registration.agent)
+                    .filter(|old| ***old == record);
                 view.records.push(match old {
                     Some(old) => Arc::clone(old),
                     None => Arc::new(record),
@@ -222,14 +271,22 @@ impl Registry {
     fn heartbeat_of(&self, host: NodeId) -> Option<HostHeartbeat> {
         let newest = &self.batches.newest(host)?.batch;
         let left = newest.kind == BatchKind::Leave;
-        Some(HostHeartbeat { sequence: newest.sequence, last_heartbeat: newest.sent, left })
+        Some(HostHeartbeat {
+            sequence: newest.sequence,
+            last_heartbeat: newest.sent,
+            left,
+        })
     }
 
     fn record_of(&self, agent: AgentId) -> Option<Record> {
         let registration = self.registrations.get(&agent)?;
         let (report, sent, sequence) = self.batches.report(registration.host, agent)?;
         let record = Record::new(registration, report, sent, sequence);
-        let state = if self.quarantine.agents.contains(&agent) { AgentState::Quarantined } else { record.state };
+        let state = if self.quarantine.agents.contains(&agent) {
+            AgentState::Quarantined
+        } else {
+            record.state
+        };
         Some(Record { state, ..record })
     }
 }
@@ -248,7 +305,10 @@ fn touch(touched: &mut Touched, batch: &HostBatch) {
         return;
     }
     let told = batch.reports.iter().map(|report| report.agent);
-    if let Touch::Agents(agents) = touched.entry(batch.host).or_insert_with(|| Touch::Agents(BTreeSet::new())) {
+    if let Touch::Agents(agents) = touched
+        .entry(batch.host)
+        .or_insert_with(|| Touch::Agents(BTreeSet::new()))
+    {
         agents.extend(told);
     }
 }
@@ -265,8 +325,13 @@ impl SectorView {
     /// Rebuilds all indexes from the records and hosts.
     pub(super) fn rebuild_indexes(&mut self) {
         self.membership = Arc::new(Membership::of(&self.records));
-        let place = |host| u32::try_from(self.host_index(host).unwrap_or(usize::MAX)).unwrap_or(u32::MAX);
-        self.rows = self.records.iter().map(|record| Row::new(record, place(record.host))).collect();
+        let place =
+            |host| u32::try_from(self.host_index(host).unwrap_or(usize::MAX)).unwrap_or(u32::MAX);
+        self.rows = self
+            .records
+            .iter()
+            .map(|record| Row::new(record, place(record.host)))
+            .collect();
         self.rankings = Rankings::of(&self.records);
     }
 }

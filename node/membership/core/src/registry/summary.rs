@@ -35,7 +35,9 @@ pub struct Extreme {
 }
 
 /// Statistics of a set of agents. Merging is associative and commutative, even for the quantiles.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+)]
 pub struct Summary {
     /// Number of agents registered on the ledger, without the detached ones.
     pub agents: u32,
@@ -51,7 +53,8 @@ pub struct Summary {
     pub frozen: u32,
     /// Number of online people (class F). They are excluded from the scores and delays below.
     pub humans: u32,
-    /// Number of online machines (agents other than people). The scores and delays below cover only these agents.
+    /// Number of online machines (agents other than people). The scores and delays below cover only
+    /// these agents.
     pub machines: u32,
     /// Sum of the machines' scores.
     pub score_sum: u64,
@@ -76,8 +79,8 @@ impl Summary {
         self.offline = self.offline.saturating_add(agents);
     }
 
-    /// Adds an agent whose current state is `state`. Offline agents are excluded from the delay statistics, because
-    /// their last measurement is out of date.
+    /// Adds an agent whose current state is `state`. Offline agents are excluded from the delay
+    /// statistics, because their last measurement is out of date.
     pub fn add(&mut self, record: &Record, state: AgentState) {
         if state == AgentState::Offline && record.is_vacant() {
             return;
@@ -102,8 +105,14 @@ impl Summary {
         self.machines = self.machines.saturating_add(1);
         self.score_sum = self.score_sum.saturating_add(u64::from(record.score));
         self.z_us.add(record.z_us);
-        let speed = Some(Extreme { value: u64::from(record.score), agent: record.agent });
-        let health = record.reliability_ppm.map(|ppm| Extreme { value: u64::from(ppm), agent: record.agent });
+        let speed = Some(Extreme {
+            value: u64::from(record.score),
+            agent: record.agent,
+        });
+        let health = record.reliability_ppm.map(|ppm| Extreme {
+            value: u64::from(ppm),
+            agent: record.agent,
+        });
         self.fastest = lower(self.fastest, speed);
         self.slowest = self.slowest.max(speed);
         self.most_reliable = self.most_reliable.max(health);
@@ -157,7 +166,9 @@ fn lower(a: Option<Extreme>, b: Option<Extreme>) -> Option<Extreme> {
 }
 
 /// The statistics that a coordinator publishes for its sector.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+)]
 pub struct SectorSummary {
     pub sector: SectorId,
     /// The log position that the summary reflects. A summary with a lower position is stale.
@@ -183,7 +194,11 @@ impl SectorSummary {
 
     /// Returns the union of the capabilities of all online agents.
     pub fn capabilities(&self) -> Capabilities {
-        self.clusters.values().fold(Capabilities(0), |union, cluster| union.union(cluster.capabilities))
+        self.clusters
+            .values()
+            .fold(Capabilities(0), |union, cluster| {
+                union.union(cluster.capabilities)
+            })
     }
 
     /// Returns `true` if this summary supersedes `other`.

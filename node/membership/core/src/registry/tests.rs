@@ -22,23 +22,37 @@ fn put(registry: &mut Registry, index: u64, batch: HostBatch) {
 }
 
 fn trusted(batch: HostBatch) -> VerifiedBatch {
-    VerifiedBatch::trusted(batch.sign(&crate::test_support::context(), &crate::test_support::key(1))).unwrap()
+    VerifiedBatch::trusted(batch.sign(
+        &crate::test_support::context(),
+        &crate::test_support::key(1),
+    ))
+    .unwrap()
 }
 
 #[test]
 fn score_matches_reference_points_and_degraded_threshold() {
     let of = |z_us| score(z_us, AgentClass::C);
-    assert_eq!((of(0), of(500_000), of(2_000_000), of(u64::MAX)), (0, 500, 800, 1_000));
+    assert_eq!(
+        (of(0), of(500_000), of(2_000_000), of(u64::MAX)),
+        (0, 500, 800, 1_000)
+    );
     assert_eq!(score(HUMAN_HALF_US, AgentClass::F), 500);
-    let machine =
-        Record::new(&registration(1, 1, AgentClass::C), &report(1, 2_100_000), mesh30k_types::wire::Hlc::default(), 1);
+    let machine = Record::new(
+        &registration(1, 1, AgentClass::C),
+        &report(1, 2_100_000),
+        mesh30k_types::wire::Hlc::default(),
+        1,
+    );
     let person = Record::new(
         &registration(1, 1, AgentClass::F),
         &report(1, 90_000_000_000),
         mesh30k_types::wire::Hlc::default(),
         1,
     );
-    assert_eq!((machine.state, person.state), (AgentState::Degraded, AgentState::Active));
+    assert_eq!(
+        (machine.state, person.state),
+        (AgentState::Degraded, AgentState::Active)
+    );
 }
 
 #[test]
@@ -64,13 +78,21 @@ fn reliability_starts_at_prior_and_converges() {
 #[test]
 fn summary_counts_a_dead_program_but_not_a_detached_one() {
     let version = mesh30k_types::wire::Hlc::default();
-    let mut record = Record::new(&registration(1, 1, AgentClass::C), &report(1, 100), version, 1);
+    let mut record = Record::new(
+        &registration(1, 1, AgentClass::C),
+        &report(1, 100),
+        version,
+        1,
+    );
     record.capabilities = Capabilities::ATTACHED;
     let mut summary = Summary::default();
     for name in [None, Some("solver".parse().unwrap())] {
         record.name = name;
         summary.add(&record, AgentState::Offline);
-        assert_eq!([summary.agents, summary.offline], [u32::from(name.is_some()); 2]);
+        assert_eq!(
+            [summary.agents, summary.offline],
+            [u32::from(name.is_some()); 2]
+        );
     }
 }
 
@@ -82,37 +104,97 @@ fn agent_goes_offline_with_its_host() {
         registration(2, 1, AgentClass::C),
         registration(3, 2, AgentClass::C),
     ]);
-    put(&mut registry, 1, batch(1, 1, BatchKind::Full, NOW, vec![report(1, 100), report(2, 100)]));
+    put(
+        &mut registry,
+        1,
+        batch(
+            1,
+            1,
+            BatchKind::Full,
+            NOW,
+            vec![report(1, 100), report(2, 100)],
+        ),
+    );
     let view = Arc::clone(registry.view());
     let late = NOW.plus_us(AGENT_OFFLINE_AFTER_US);
     let record = view.get(AgentId(1)).unwrap();
     assert_eq!(view.state(record, late.plus_us(-1)), AgentState::Active);
     assert_eq!(view.state(record, late), AgentState::Offline);
     assert_eq!(view.gone(late.plus_us(-1)), []);
-    assert_eq!(view.gone(late), [GoneHost { host: NodeId(1), agents: 2, last_heartbeat: NOW }], "host 2 may yet come");
+    assert_eq!(
+        view.gone(late),
+        [GoneHost {
+            host: NodeId(1),
+            agents: 2,
+            last_heartbeat: NOW
+        }],
+        "host 2 may yet come"
+    );
     let summary = view.summary(NOW);
-    assert_eq!((summary.agents, summary.active, summary.offline), (3, 2, 1), "agent 3 never reported and still counts");
+    assert_eq!(
+        (summary.agents, summary.active, summary.offline),
+        (3, 2, 1),
+        "agent 3 never reported and still counts"
+    );
     put(&mut registry, 2, batch(1, 2, BatchKind::Leave, NOW, vec![]));
     let record = registry.view().get(AgentId(1)).unwrap();
     assert_eq!(registry.view().state(record, NOW), AgentState::Offline);
-    assert_eq!(view.state(view.get(AgentId(1)).unwrap(), NOW), AgentState::Active, "an old view does not change");
+    assert_eq!(
+        view.state(view.get(AgentId(1)).unwrap(), NOW),
+        AgentState::Active,
+        "an old view does not change"
+    );
 }
 
 #[test]
 fn views_share_unchanged_records() {
     let mut registry = Registry::new(SectorId(0));
-    registry.set_registrations((1..=4).map(|agent| registration(agent, agent / 3 + 1, AgentClass::B)));
-    put(&mut registry, 1, batch(1, 1, BatchKind::Full, NOW, vec![report(1, 10), report(2, 20)]));
-    put(&mut registry, 2, batch(2, 1, BatchKind::Full, NOW, vec![report(3, 30), report(4, 40)]));
+    registry
+        .set_registrations((1..=4).map(|agent| registration(agent, agent / 3 + 1, AgentClass::B)));
+    put(
+        &mut registry,
+        1,
+        batch(
+            1,
+            1,
+            BatchKind::Full,
+            NOW,
+            vec![report(1, 10), report(2, 20)],
+        ),
+    );
+    put(
+        &mut registry,
+        2,
+        batch(
+            2,
+            1,
+            BatchKind::Full,
+            NOW,
+            vec![report(3, 30), report(4, 40)],
+        ),
+    );
     let before = Arc::clone(registry.view());
-    put(&mut registry, 3, batch(1, 2, BatchKind::Delta { base: 1 }, NOW, vec![report(2, 99)]));
+    put(
+        &mut registry,
+        3,
+        batch(1, 2, BatchKind::Delta { base: 1 }, NOW, vec![report(2, 99)]),
+    );
     let after = registry.view();
     for agent in [1, 3, 4] {
-        assert!(Arc::ptr_eq(before.get(AgentId(agent)).unwrap(), after.get(AgentId(agent)).unwrap()));
+        assert!(Arc::ptr_eq(
+            before.get(AgentId(agent)).unwrap(),
+            after.get(AgentId(agent)).unwrap()
+        ));
     }
     assert_eq!(after.get(AgentId(2)).unwrap().version, 2);
     assert!(
-        registry.apply(FencingToken::new(1, 4), [trusted(batch(1, 2, BatchKind::Full, NOW, vec![]))]).len() == 1,
+        registry
+            .apply(
+                FencingToken::new(1, 4),
+                [trusted(batch(1, 2, BatchKind::Full, NOW, vec![]))]
+            )
+            .len()
+            == 1,
         "stale"
     );
 }
@@ -121,7 +203,11 @@ fn views_share_unchanged_records() {
 fn report_from_wrong_host_is_ignored() {
     let mut registry = Registry::new(SectorId(0));
     registry.set_registrations([registration(1, 1, AgentClass::C)]);
-    put(&mut registry, 1, batch(2, 1, BatchKind::Full, NOW, vec![report(1, 1)]));
+    put(
+        &mut registry,
+        1,
+        batch(2, 1, BatchKind::Full, NOW, vec![report(1, 1)]),
+    );
     assert!(registry.view().get(AgentId(1)).is_none() && registry.view().host(NodeId(2)).is_none());
 }
 

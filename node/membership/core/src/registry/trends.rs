@@ -22,8 +22,8 @@ pub struct Trends {
 #[derive(Debug, Default)]
 struct Kept {
     whole: History,
-    /// Histories are boxed to save memory. B-tree nodes are often half empty, and each unused entry would otherwise be
-    /// as large as a history.
+    /// Histories are boxed to save memory. B-tree nodes are often half empty, and each unused entry
+    /// would otherwise be as large as a history.
     agents: BTreeMap<AgentId, Box<History>>,
 }
 
@@ -44,22 +44,30 @@ impl Trends {
         self.agents = self.sectors.values().map(|kept| kept.agents.len()).sum();
     }
 
-    /// Records a sample from a sector's view. Offline agents are skipped, because their last measurement is stale.
-    /// Histories are dropped for agents that have left the view.
+    /// Records a sample from a sector's view. Offline agents are skipped, because their last
+    /// measurement is stale. Histories are dropped for agents that have left the view.
     pub fn record(&mut self, now: MeshTimeUs, view: &SectorView) {
         let minute = minute_of(now);
         let kept = self.sectors.entry(view.sector()).or_default();
         let before = kept.agents.len();
         kept.agents.retain(|agent, _| view.get(*agent).is_some());
-        self.agents = self.agents.saturating_sub(before.saturating_sub(kept.agents.len()));
-        for record in view.iter().filter(|record| view.state(record, now) != AgentState::Offline) {
+        self.agents = self
+            .agents
+            .saturating_sub(before.saturating_sub(kept.agents.len()));
+        for record in view
+            .iter()
+            .filter(|record| view.state(record, now) != AgentState::Offline)
+        {
             if !kept.agents.contains_key(&record.agent) {
                 if self.agents >= MAX_TRENDS {
                     continue;
                 }
                 self.agents = self.agents.saturating_add(1);
             }
-            kept.agents.entry(record.agent).or_default().record(minute, record.z_us, record.z_us);
+            kept.agents
+                .entry(record.agent)
+                .or_default()
+                .record(minute, record.z_us, record.z_us);
         }
         let summary = view.summary(now);
         if let (Some(p50_us), Some(p95_us)) = (summary.z_p50_us(), summary.z_p95_us()) {
@@ -69,11 +77,14 @@ impl Trends {
 
     /// Returns the history of an agent.
     pub fn agent(&self, agent: AgentId) -> Option<&History> {
-        self.sectors.values().find_map(|kept| kept.agents.get(&agent)).map(AsRef::as_ref)
+        self.sectors
+            .values()
+            .find_map(|kept| kept.agents.get(&agent))
+            .map(AsRef::as_ref)
     }
 
-    /// Returns the history of a sector. `mean_us` tracks the median impedance of the sector's agents, and `worst_us`
-    /// their 95th percentile.
+    /// Returns the history of a sector. `mean_us` tracks the median impedance of the sector's
+    /// agents, and `worst_us` their 95th percentile.
     pub fn sector(&self, sector: SectorId) -> Option<&History> {
         self.sectors.get(&sector).map(|kept| &kept.whole)
     }

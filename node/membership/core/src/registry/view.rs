@@ -32,9 +32,11 @@ pub struct HostHeartbeat {
 }
 
 impl HostHeartbeat {
-    /// Returns `true` if the host has neither left nor timed out at `now`. A postdated heartbeat does not count.
+    /// Returns `true` if the host has neither left nor timed out at `now`. A postdated heartbeat
+    /// does not count.
     pub const fn is_live(&self, now: MeshTimeUs) -> bool {
-        !self.left && now.since_us(self.last_heartbeat.wall).saturating_abs() < AGENT_OFFLINE_AFTER_US
+        !self.left
+            && now.since_us(self.last_heartbeat.wall).saturating_abs() < AGENT_OFFLINE_AFTER_US
     }
 }
 
@@ -47,7 +49,8 @@ pub struct GoneHost {
     pub last_heartbeat: MeshTimeUs,
 }
 
-/// A snapshot of one sector at one log position. Unchanged records are shared with the previous view.
+/// A snapshot of one sector at one log position. Unchanged records are shared with the previous
+/// view.
 #[derive(Clone, Debug)]
 pub struct SectorView {
     pub(super) sector: SectorId,
@@ -107,34 +110,52 @@ impl SectorView {
 
     /// Returns the last heartbeat of `host`.
     pub fn host(&self, host: NodeId) -> Option<&HostHeartbeat> {
-        self.hosts.get(self.host_index(host)?).map(|(_, heartbeat)| heartbeat)
+        self.hosts
+            .get(self.host_index(host)?)
+            .map(|(_, heartbeat)| heartbeat)
     }
 
     /// Iterates over all hosts that have sent a heartbeat, sorted by id.
     pub fn hosts(&self) -> impl Iterator<Item = (NodeId, &HostHeartbeat)> {
-        self.hosts.iter().map(|(host, heartbeat)| (*host, heartbeat))
+        self.hosts
+            .iter()
+            .map(|(host, heartbeat)| (*host, heartbeat))
     }
 
-    /// Returns the hosts that have left or timed out at `now`, sorted by id. Hosts that never sent a heartbeat are not
-    /// included.
+    /// Returns the hosts that have left or timed out at `now`, sorted by id. Hosts that never sent
+    /// a heartbeat are not included.
     pub fn gone(&self, now: MeshTimeUs) -> Vec<GoneHost> {
-        let silent = self.hosts().filter(|(_, heartbeat)| !heartbeat.is_live(now));
+        let silent = self
+            .hosts()
+            .filter(|(_, heartbeat)| !heartbeat.is_live(now));
         let mut gone: BTreeMap<NodeId, GoneHost> = silent
             .map(|(host, heartbeat)| {
-                (host, GoneHost { host, agents: 0, last_heartbeat: heartbeat.last_heartbeat.wall })
+                (
+                    host,
+                    GoneHost {
+                        host,
+                        agents: 0,
+                        last_heartbeat: heartbeat.last_heartbeat.wall,
+                    },
+                )
             })
             .collect();
         if !gone.is_empty() {
             for record in &self.records {
-                gone.entry(record.host).and_modify(|host| host.agents = host.agents.saturating_add(1));
+                gone.entry(record.host)
+                    .and_modify(|host| host.agents = host.agents.saturating_add(1));
             }
         }
         gone.into_values().collect()
     }
 
-    /// Returns an agent's state at `now`: offline if its host has left or timed out, otherwise the state in `record`.
+    /// Returns an agent's state at `now`: offline if its host has left or timed out, otherwise the
+    /// state in `record`.
     pub fn state(&self, record: &Record, now: MeshTimeUs) -> AgentState {
-        if self.host(record.host).is_some_and(|heartbeat| heartbeat.is_live(now)) {
+        if self
+            .host(record.host)
+            .is_some_and(|heartbeat| heartbeat.is_live(now))
+        {
             record.state
         } else {
             AgentState::Offline
@@ -142,23 +163,37 @@ impl SectorView {
     }
 
     pub(super) fn host_index(&self, host: NodeId) -> Option<usize> {
-        self.hosts.binary_search_by_key(&host, |(known, _)| *known).ok()
+        self.hosts
+            .binary_search_by_key(&host, |(known, _)| *known)
+            .ok()
     }
 
     /// Returns the state of a row's agent, like [`Self::state`].
     pub(super) fn row_state(&self, row: &Row, now: MeshTimeUs) -> AgentState {
-        let heartbeat = self.hosts.get(row.host as usize).map(|(_, heartbeat)| heartbeat);
-        if heartbeat.is_some_and(|heartbeat| heartbeat.is_live(now)) { row.state } else { AgentState::Offline }
+        let heartbeat = self
+            .hosts
+            .get(row.host as usize)
+            .map(|(_, heartbeat)| heartbeat);
+        if heartbeat.is_some_and(|heartbeat| heartbeat.is_live(now)) {
+            row.state
+        } else {
+            AgentState::Offline
+        }
     }
 
     /// Iterates over all records with their states at `now`.
     fn with_states(&self, now: MeshTimeUs) -> impl Iterator<Item = (&Arc<Record>, AgentState)> {
-        self.records.iter().zip(&self.rows).map(move |(record, row)| (record, self.row_state(row, now)))
+        self.records
+            .iter()
+            .zip(&self.rows)
+            .map(move |(record, row)| (record, self.row_state(row, now)))
     }
 
-    /// Returns the union of two partial views of one sector, with the newest report of each agent and host.
+    /// Returns the union of two partial views of one sector, with the newest report of each agent
+    /// and host.
     ///
-    /// On a tie, this view's record is kept. The result has no log position, and counts no unreported agents.
+    /// On a tie, this view's record is kept. The result has no log position, and counts no
+    /// unreported agents.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         let mut records: Vec<_> = self.records.iter().chain(&other.records).cloned().collect();
@@ -167,26 +202,47 @@ impl SectorView {
         let mut hosts: Vec<_> = self.hosts.iter().chain(&other.hosts).copied().collect();
         hosts.sort_by_key(|(host, heartbeat)| (*host, Reverse(heartbeat.sequence)));
         hosts.dedup_by_key(|(host, _)| *host);
-        let mut view = Self { records, hosts, ..Self::empty(self.sector) };
+        let mut view = Self {
+            records,
+            hosts,
+            ..Self::empty(self.sector)
+        };
         view.rebuild_indexes();
         view
     }
 
-    /// Returns what a summary tells searches: the names of all agents, and the capabilities of those online at `now`.
+    /// Returns what a summary tells searches: the names of all agents, and the capabilities of
+    /// those online at `now`.
     pub fn advertised(&self, now: MeshTimeUs) -> (NameFilter, Capabilities) {
-        let online = self.with_states(now).filter(|(_, state)| *state != AgentState::Offline);
-        let capabilities = online.fold(Capabilities(0), |union, (record, _)| union.union(record.capabilities));
-        (self.records.iter().filter_map(|record| record.name).collect(), capabilities)
+        let online = self
+            .with_states(now)
+            .filter(|(_, state)| *state != AgentState::Offline);
+        let capabilities = online.fold(Capabilities(0), |union, (record, _)| {
+            union.union(record.capabilities)
+        });
+        (
+            self.records
+                .iter()
+                .filter_map(|record| record.name)
+                .collect(),
+            capabilities,
+        )
     }
 
     /// Returns the statistics of each cluster at `now`, keyed by cluster index.
     pub fn cluster_summaries(&self, now: MeshTimeUs) -> BTreeMap<u32, Summary> {
         let mut clusters: BTreeMap<u32, Summary> = BTreeMap::new();
         for (record, state) in self.with_states(now) {
-            clusters.entry(record.cluster.index).or_default().add(record, state);
+            clusters
+                .entry(record.cluster.index)
+                .or_default()
+                .add(record, state);
         }
         for (cluster, agents) in self.unreported.iter() {
-            clusters.entry(*cluster).or_default().add_unreported(*agents);
+            clusters
+                .entry(*cluster)
+                .or_default()
+                .add_unreported(*agents);
         }
         clusters
     }
@@ -210,8 +266,8 @@ impl RegistryView {
         Self::default()
     }
 
-    /// Returns a copy with one sector replaced and the others shared. Ignores a sector view that is older than the
-    /// current one.
+    /// Returns a copy with one sector replaced and the others shared. Ignores a sector view that is
+    /// older than the current one.
     #[must_use]
     pub fn with_sector(&self, sector: Arc<SectorView>) -> Self {
         let old = self.sectors.get(&sector.sector);
@@ -219,7 +275,11 @@ impl RegistryView {
             return self.clone();
         }
         let is_same = old.is_some_and(|old| Arc::ptr_eq(&old.membership, &sector.membership));
-        let places = if is_same { Arc::clone(&self.places) } else { Arc::new(self.places.with_sector(&sector)) };
+        let places = if is_same {
+            Arc::clone(&self.places)
+        } else {
+            Arc::new(self.places.with_sector(&sector))
+        };
         let mut sectors = self.sectors.clone();
         sectors.insert(sector.sector, sector);
         Self { sectors, places }
@@ -230,7 +290,10 @@ impl RegistryView {
     pub fn without_sector(&self, sector: SectorId) -> Self {
         let mut sectors = self.sectors.clone();
         sectors.remove(&sector);
-        Self { sectors, places: Arc::new(self.places.with_sector(&SectorView::empty(sector))) }
+        Self {
+            sectors,
+            places: Arc::new(self.places.with_sector(&SectorView::empty(sector))),
+        }
     }
 
     /// Returns the view of one sector.
@@ -245,13 +308,17 @@ impl RegistryView {
 
     /// Looks up an agent in all sectors.
     pub fn get(&self, agent: AgentId) -> Option<&Arc<Record>> {
-        self.places.of(agent).find_map(|sector| self.sectors.get(&sector)?.get(agent))
+        self.places
+            .of(agent)
+            .find_map(|sector| self.sectors.get(&sector)?.get(agent))
     }
 
     /// Returns the state of an agent at `now`.
     pub fn state(&self, agent: AgentId, now: MeshTimeUs) -> Option<AgentState> {
         let record = self.get(agent)?;
-        self.sectors.get(&record.cluster.sector).map(|sector| sector.state(record, now))
+        self.sectors
+            .get(&record.cluster.sector)
+            .map(|sector| sector.state(record, now))
     }
 
     /// Returns the statistics of all sectors in this view at `now`.

@@ -1,10 +1,12 @@
 //! Validator selection for a private mesh.
 //!
-//! A private mesh has one validator or three. Two would be worse than one, because both would have to stay online.
-//! [`SeatPlanner`] decides when the set changes, and [`must_stay`] tells which members the mesh cannot lose now.
+//! A private mesh has one validator or three. Two would be worse than one, because both would have
+//! to stay online. [`SeatPlanner`] decides when the set changes, and [`must_stay`] tells which
+//! members the mesh cannot lose now.
 //!
-//! A validator keeps its seat while it works, and does not get it back after it was replaced. The seats therefore move
-//! to the machines that stay up. A single validator could certify any state, so it is always an operator.
+//! A validator keeps its seat while it works, and does not get it back after it was replaced. The
+//! seats therefore move to the machines that stay up. A single validator could certify any state,
+//! so it is always an operator.
 
 #[cfg(test)]
 mod tests;
@@ -15,16 +17,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesh30k_ledger::features::members::PRIVATE_VALIDATORS;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 
-/// Time online before a member can get a seat. A new connection needs a moment until it carries gossip, and a new
-/// validator that misses the block that seats it stalls the ledger.
+/// Time online before a member can get a seat. A new connection needs a moment until it carries
+/// gossip, and a new validator that misses the block that seats it stalls the ledger.
 pub const SETTLE_MS: u64 = 2_000;
 /// Time offline after which a spare member takes a validator's seat. A restart is shorter.
 pub const REPLACE_AFTER_MS: u64 = 30_000;
-/// Time offline after which a validator loses its seat although there is no spare. This needs a dependable member,
-/// which then continues as the only validator. A laptop would be worse than any two of three.
+/// Time offline after which a validator loses its seat although there is no spare. This needs a
+/// dependable member, which then continues as the only validator. A laptop would be worse than any
+/// two of three.
 pub const SHRINK_AFTER_MS: u64 = 300_000;
-/// Time online after which a reachable member is dependable. The only reachable member always is, because the mesh
-/// needs it anyway.
+/// Time online after which a reachable member is dependable. The only reachable member always is,
+/// because the mesh needs it anyway.
 pub const DEPENDABLE_AFTER_MS: u64 = 24 * 3_600_000;
 /// A longer pause between two observations means that this machine was asleep.
 const ASLEEP_MS: u64 = 120_000;
@@ -66,24 +69,43 @@ impl SeatPlanner {
             _ => now,
         };
         let permanent = members.iter().filter(|member| !member.is_temporary);
-        self.members = permanent.map(|member| (member.node, (*member, since(member)))).collect();
+        self.members = permanent
+            .map(|member| (member.node, (*member, since(member))))
+            .collect();
     }
 
-    /// Returns the new validators in ascending order, or `None` if the set should stay. All of them are online.
+    /// Returns the new validators in ascending order, or `None` if the set should stay. All of them
+    /// are online.
     pub fn plan(&self, now: TimeMs) -> Option<Vec<NodeId>> {
-        let mut eligible: Vec<_> = self.members.values().filter(|(it, _)| it.is_online && !it.is_leaving).collect();
+        let mut eligible: Vec<_> = self
+            .members
+            .values()
+            .filter(|(it, _)| it.is_online && !it.is_leaving)
+            .collect();
         eligible.retain(|(it, since)| it.is_validator || now.since_ms(*since) >= SETTLE_MS);
         let has_three = eligible.len() >= PRIVATE_VALIDATORS;
         eligible.retain(|(it, _)| has_three || it.is_operator);
         let must_shrink = !has_three && self.lost_validator(now, SHRINK_AFTER_MS);
         eligible.sort_by_key(|member @ (it, since)| {
             let is_chosen_alone = must_shrink && self.is_dependable(now, member);
-            (Reverse((is_chosen_alone, it.is_reachable, it.is_validator, it.is_operator)), *since, it.node)
+            (
+                Reverse((
+                    is_chosen_alone,
+                    it.is_reachable,
+                    it.is_validator,
+                    it.is_operator,
+                )),
+                *since,
+                it.node,
+            )
         });
         let best = eligible.first()?;
-        let is_short = self.lost_validator(now, REPLACE_AFTER_MS) || self.validators().count() < PRIVATE_VALIDATORS;
+        let is_short = self.lost_validator(now, REPLACE_AFTER_MS)
+            || self.validators().count() < PRIVATE_VALIDATORS;
         let current: BTreeSet<NodeId> = self.validators().map(|(it, _)| it.node).collect();
-        let must_change = self.validators().any(|(it, _)| it.is_leaving || (current.len() == 1 && !it.is_operator))
+        let must_change = self
+            .validators()
+            .any(|(it, _)| it.is_leaving || (current.len() == 1 && !it.is_operator))
             || (has_three && is_short)
             || (must_shrink && self.is_dependable(now, best))
             || self.has_better_spare(now);
@@ -95,24 +117,41 @@ impl SeatPlanner {
         Some(chosen.into_iter().collect())
     }
 
-    /// Returns whether another validator's plan is as good as this node's own. The two may choose different spares.
+    /// Returns whether another validator's plan is as good as this node's own. The two may choose
+    /// different spares.
     pub fn approves(&self, now: TimeMs, proposed: &[NodeId]) -> bool {
-        let Some(own) = self.plan(now) else { return false };
-        let kept = |plan: &[NodeId]| self.validators().filter(|(it, _)| plan.contains(&it.node)).count();
+        let Some(own) = self.plan(now) else {
+            return false;
+        };
+        let kept = |plan: &[NodeId]| {
+            self.validators()
+                .filter(|(it, _)| plan.contains(&it.node))
+                .count()
+        };
         let is_online = |node: &NodeId| self.members.get(node).is_some_and(|(it, _)| it.is_online);
-        proposed.len() == own.len() && proposed.iter().all(is_online) && kept(proposed) >= kept(&own)
+        proposed.len() == own.len()
+            && proposed.iter().all(is_online)
+            && kept(proposed) >= kept(&own)
     }
 
     fn validators(&self) -> impl Iterator<Item = &(Candidate, TimeMs)> {
-        self.members.values().filter(|(member, _)| member.is_validator)
+        self.members
+            .values()
+            .filter(|(member, _)| member.is_validator)
     }
 
     fn lost_validator(&self, now: TimeMs, for_ms: u64) -> bool {
-        self.validators().any(|(it, since)| !it.is_online && now.since_ms(*since) >= for_ms)
+        self.validators()
+            .any(|(it, since)| !it.is_online && now.since_ms(*since) >= for_ms)
     }
 
     fn is_dependable(&self, now: TimeMs, (member, since): &(Candidate, TimeMs)) -> bool {
-        let is_only_relay = self.members.values().filter(|(it, _)| it.is_reachable).count() == 1;
+        let is_only_relay = self
+            .members
+            .values()
+            .filter(|(it, _)| it.is_reachable)
+            .count()
+            == 1;
         member.is_reachable && (is_only_relay || now.since_ms(*since) >= DEPENDABLE_AFTER_MS)
     }
 
@@ -127,8 +166,9 @@ impl SeatPlanner {
     }
 }
 
-/// Returns the online members whose loss would stop the mesh: the validators of a bare majority, and the only member
-/// that can relay for the others. The `non_voting` members are online, but cannot vote.
+/// Returns the online members whose loss would stop the mesh: the validators of a bare majority,
+/// and the only member that can relay for the others. The `non_voting` members are online, but
+/// cannot vote.
 pub fn must_stay(members: &[Candidate], non_voting: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let online = || members.iter().filter(|member| member.is_online);
     let seats = members.iter().filter(|member| member.is_validator).count();
@@ -136,8 +176,18 @@ pub fn must_stay(members: &[Candidate], non_voting: &BTreeSet<NodeId>) -> Vec<No
     let voting = online().filter(|member| votes(member)).count();
     let has_majority = voting.saturating_mul(2) > seats;
     let has_spare_vote = voting.saturating_sub(1).saturating_mul(2) > seats;
-    let has_one_relay = online().filter(|member| member.is_reachable).count() == 1 && online().count() > 2;
-    let is_seat_needed = |it: &Candidate| if has_majority { votes(it) && !has_spare_vote } else { it.is_validator };
+    let has_one_relay =
+        online().filter(|member| member.is_reachable).count() == 1 && online().count() > 2;
+    let is_seat_needed = |it: &Candidate| {
+        if has_majority {
+            votes(it) && !has_spare_vote
+        } else {
+            it.is_validator
+        }
+    };
     let is_needed = |it: &&Candidate| is_seat_needed(it) || (it.is_reachable && has_one_relay);
-    online().filter(is_needed).map(|member| member.node).collect()
+    online()
+        .filter(is_needed)
+        .map(|member| member.node)
+        .collect()
 }

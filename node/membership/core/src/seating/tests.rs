@@ -4,7 +4,8 @@ use super::*;
 
 const SEATED_MS: u64 = SETTLE_MS + 1_000;
 
-/// A mesh in virtual time, whose ledger carries out every plan while a majority of the validators is online.
+/// A mesh in virtual time, whose ledger carries out every plan while a majority of the validators
+/// is online.
 #[derive(Default)]
 struct Mesh {
     now: TimeMs,
@@ -14,8 +15,8 @@ struct Mesh {
 }
 
 impl Mesh {
-    /// Creates a mesh from one letter per member: `r` is reachable, `n` is behind NAT, `t` is temporary.
-    /// Member 0 is the founder.
+    /// Creates a mesh from one letter per member: `r` is reachable, `n` is behind NAT, `t` is
+    /// temporary. Member 0 is the founder.
     fn of(letters: &str) -> Self {
         let member = |(id, letter)| Candidate {
             node: NodeId(id),
@@ -26,19 +27,34 @@ impl Mesh {
             is_temporary: letter == 't',
             is_leaving: false,
         };
-        Self { members: (0..).zip(letters.chars()).map(member).collect(), ..Self::default() }
+        Self {
+            members: (0..).zip(letters.chars()).map(member).collect(),
+            ..Self::default()
+        }
     }
 
     fn validators(&self) -> Vec<u64> {
-        self.members.iter().filter(|it| it.is_validator).map(|it| it.node.0).collect()
+        self.members
+            .iter()
+            .filter(|it| it.is_validator)
+            .map(|it| it.node.0)
+            .collect()
     }
 
     fn has_majority(&self) -> bool {
-        2 * self.members.iter().filter(|it| it.is_validator && it.is_online).count() > self.validators().len()
+        2 * self
+            .members
+            .iter()
+            .filter(|it| it.is_validator && it.is_online)
+            .count()
+            > self.validators().len()
     }
 
     fn must_stay(&self) -> Vec<u64> {
-        must_stay(&self.members, &BTreeSet::new()).iter().map(|node| node.0).collect()
+        must_stay(&self.members, &BTreeSet::new())
+            .iter()
+            .map(|node| node.0)
+            .collect()
     }
 
     /// Advances the time in steps of one second, and returns the validators.
@@ -51,8 +67,15 @@ impl Mesh {
                 for it in &mut self.members {
                     it.is_validator = plan.contains(&it.node);
                 }
-                assert!(self.members.iter().all(|it| !it.is_validator || (it.is_online && !it.is_leaving)));
-                assert!(matches!(plan.len(), 1 | 3) && self.validators() != before, "{plan:?}");
+                assert!(
+                    self.members
+                        .iter()
+                        .all(|it| !it.is_validator || (it.is_online && !it.is_leaving))
+                );
+                assert!(
+                    matches!(plan.len(), 1 | 3) && self.validators() != before,
+                    "{plan:?}"
+                );
                 self.changes += 1;
             }
             self.now = self.now.plus_ms(1_000);
@@ -85,7 +108,10 @@ fn without_spare_the_reachable_member_continues_alone() {
     let mut mesh = Mesh::of("nrn");
     mesh.run(SEATED_MS);
     mesh.members[2].is_online = false;
-    assert_eq!((mesh.run(SHRINK_AFTER_MS), mesh.must_stay()), (vec![0, 1, 2], vec![0, 1]));
+    assert_eq!(
+        (mesh.run(SHRINK_AFTER_MS), mesh.must_stay()),
+        (vec![0, 1, 2], vec![0, 1])
+    );
     assert_eq!((mesh.run(1_000), mesh.must_stay()), (vec![1], vec![1]));
     mesh.members[2].is_online = true;
     assert_eq!(mesh.run(SEATED_MS), [0, 1, 2]);
@@ -98,13 +124,23 @@ fn laptops_keep_three_seats_until_one_has_stayed_up_for_a_day() {
     mesh.members[0].is_online = false;
     assert_eq!(mesh.run(DEPENDABLE_AFTER_MS / 2), [0, 1, 2]);
     mesh.now = mesh.now.plus_ms(DEPENDABLE_AFTER_MS);
-    assert_eq!(mesh.run(DEPENDABLE_AFTER_MS / 2), [0, 1, 2], "time asleep must not count");
+    assert_eq!(
+        mesh.run(DEPENDABLE_AFTER_MS / 2),
+        [0, 1, 2],
+        "time asleep must not count"
+    );
     assert_eq!(mesh.run(DEPENDABLE_AFTER_MS), [1]);
 }
 
 #[test]
 fn only_three_reachable_members_can_lose_any_one() {
-    for (letters, needed) in [("r", &[0][..]), ("rr", &[0]), ("rnn", &[0]), ("rrn", &[]), ("rrr", &[])] {
+    for (letters, needed) in [
+        ("r", &[0][..]),
+        ("rr", &[0]),
+        ("rnn", &[0]),
+        ("rrn", &[]),
+        ("rrr", &[]),
+    ] {
         let mut mesh = Mesh::of(letters);
         mesh.run(SEATED_MS);
         assert_eq!(mesh.must_stay(), needed, "{letters}");
@@ -116,7 +152,10 @@ fn validator_that_cannot_vote_is_no_spare() {
     let mut mesh = Mesh::of("rrr");
     mesh.run(SEATED_MS);
     let all = [0, 1, 2].map(NodeId);
-    assert_eq!(must_stay(&mesh.members, &BTreeSet::from([NodeId(2)])), [NodeId(0), NodeId(1)]);
+    assert_eq!(
+        must_stay(&mesh.members, &BTreeSet::from([NodeId(2)])),
+        [NodeId(0), NodeId(1)]
+    );
     assert_eq!(must_stay(&mesh.members, &BTreeSet::from(all)), all);
 }
 
@@ -183,7 +222,8 @@ fn plain_member_is_never_left_as_the_only_validator() {
 #[test]
 fn validator_approves_only_a_change_that_it_needs_too() {
     let mut mesh = Mesh::of("rrrrr");
-    let approves = |mesh: &Mesh, nodes: [u64; 3]| mesh.planner.approves(mesh.now, &nodes.map(NodeId));
+    let approves =
+        |mesh: &Mesh, nodes: [u64; 3]| mesh.planner.approves(mesh.now, &nodes.map(NodeId));
     mesh.run(SEATED_MS);
     assert!(!approves(&mesh, [1, 2, 3]));
     mesh.members[0].is_online = false;

@@ -6,7 +6,18 @@ use serde::{Deserialize, Serialize};
 use crate::registry::LogSketch;
 
 /// A ratio, stored as numerator and denominator so that it can be summed exactly.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+)]
 pub struct Share {
     pub part: u64,
     pub whole: u64,
@@ -15,7 +26,10 @@ pub struct Share {
 impl Share {
     /// Creates the ratio `part` / `whole`.
     pub fn new(part: impl Into<u64>, whole: impl Into<u64>) -> Self {
-        Self { part: part.into(), whole: whole.into() }
+        Self {
+            part: part.into(),
+            whole: whole.into(),
+        }
     }
 
     fn merge(&mut self, other: Self) {
@@ -25,7 +39,9 @@ impl Share {
 }
 
 /// The raw counts behind each [`super::Sli`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
 pub struct Counts {
     pub quorum: Share,
     pub arrival: Share,
@@ -41,7 +57,8 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Merges `other`, which may come from a peer. Caps impossible ratios and ignores malformed sketches.
+    /// Merges `other`, which may come from a peer. Caps impossible ratios and ignores malformed
+    /// sketches.
     pub fn merge(&mut self, other: &Self) {
         self.quorum.merge(other.quorum);
         self.arrival.merge(other.arrival);
@@ -63,5 +80,9 @@ impl Counts {
 
 /// Converts a duration to whole milliseconds. A negative duration gives zero.
 pub(super) const fn millis(span_us: i64) -> u64 {
-    if span_us < 0 { 0 } else { span_us.unsigned_abs() / 1_000 }
+    if span_us < 0 {
+        0
+    } else {
+        span_us.unsigned_abs() / 1_000
+    }
 }

@@ -1,4 +1,5 @@
-//! An action's contribution to the SLIs. Questions do not count, because nodes answer them without any program.
+//! An action's contribution to the SLIs. Questions do not count, because nodes answer them without
+//! any program.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::delay::ErrorHistogram;
@@ -10,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::counts::{Counts, Share, millis};
 
-/// Lead time above which a cascade event counts as scheduled. Its duration is then not recorded as latency, because the
-/// sender chose to wait.
+/// Lead time above which a cascade event counts as scheduled. Its duration is then not recorded as
+/// latency, because the sender chose to wait.
 const SCHEDULED_ABOVE_US: i64 = 5_000_000;
 
 /// A coordinator's tracking state for one event, kept until the event's summary arrives.
@@ -23,7 +24,8 @@ pub struct DispatchedEvent {
     deadline: TimeUs,
     /// Number of selected agents in the sector that are emulated.
     emulated: u64,
-    /// Whether this is a cascade whose lead time depends only on the mesh, as far as the event shows.
+    /// Whether this is a cascade whose lead time depends only on the mesh, as far as the event
+    /// shows.
     is_prompt_cascade: bool,
     /// Time at which a progress report first showed that the quorum was decided.
     decided_at: Option<TimeUs>,
@@ -51,11 +53,12 @@ pub struct LastEvent {
 }
 
 impl DispatchedEvent {
-    /// Starts tracking an event. `sent_at` is the time at which the orchestrator sent it. Returns `None` if the event
-    /// asks no agent to act.
+    /// Starts tracking an event. `sent_at` is the time at which the orchestrator sent it. Returns
+    /// `None` if the event asks no agent to act.
     pub fn new(event: &Event, sent_at: TimeUs) -> Option<Self> {
         let is_scheduled = event.target.since_us(sent_at) > SCHEDULED_ABOVE_US;
-        // Only an event that selects programs names its orchestrator. They may all be in other sectors.
+        // Only an event that selects programs names its orchestrator. They may all be in other
+        // sectors.
         let waits_for_agents = event.minimum > 0 || event.orchestrator.is_some();
         let dispatched = Self {
             id: event.id,
@@ -82,16 +85,16 @@ impl DispatchedEvent {
         Self { canary, ..self }
     }
 
-    /// Records the time of the quorum decision, which is the end point of the cascade latency. All other SLIs are
-    /// computed from the summary.
+    /// Records the time of the quorum decision, which is the end point of the cascade latency. All
+    /// other SLIs are computed from the summary.
     pub fn on_progress(&mut self, now: TimeUs, tally: &Tally) {
         if self.decided_at.is_none() && is_decided(&tally.trinary()) {
             self.decided_at = Some(now);
         }
     }
 
-    /// Computes the outcome from the event's first summary, so responses after the deadline count as misses. Returns
-    /// `None` if no agent was enrolled.
+    /// Computes the outcome from the event's first summary, so responses after the deadline count
+    /// as misses. Returns `None` if no agent was enrolled.
     pub fn outcome(self, now: TimeUs, tally: &Tally) -> Option<EventOutcome> {
         let states = without_failures(tally);
         let enrolled = states.enrolled();
@@ -103,32 +106,63 @@ impl DispatchedEvent {
             arrival: Share::new(tally.estimated, enrolled),
             emulated: Share::new(emulated, enrolled),
             predicted: Share::new(tally.predicted, tally.timed),
-            conflicts: Share::new(states.conflict.saturating_add(conflicts_after_start(tally)), enrolled),
+            conflicts: Share::new(
+                states.conflict.saturating_add(conflicts_after_start(tally)),
+                enrolled,
+            ),
             ..Counts::default()
         };
         // The time that programs get to prepare is not the mesh's latency.
         if self.is_prompt_cascade && emulated == enrolled {
-            // If all agents refuse, the summary comes at once. That must not count as a fast cascade.
-            let ended_at = if has_quorum { self.decided_at.unwrap_or(now) } else { now.max(self.deadline) };
-            counts.cascade_ms.add(millis(ended_at.since_us(self.sent_at)));
+            // If all agents refuse, the summary comes at once. That must not count as a fast
+            // cascade.
+            let ended_at = if has_quorum {
+                self.decided_at.unwrap_or(now)
+            } else {
+                now.max(self.deadline)
+            };
+            counts
+                .cascade_ms
+                .add(millis(ended_at.since_us(self.sent_at)));
         }
         let errors = tally.errors.clone();
-        let around_target = LastEvent { id: self.id, target: self.target, enrolled, emulated, errors };
-        Some(EventOutcome { counts, around_target, canary: self.canary })
+        let around_target = LastEvent {
+            id: self.id,
+            target: self.target,
+            enrolled,
+            emulated,
+            errors,
+        };
+        Some(EventOutcome {
+            counts,
+            around_target,
+            canary: self.canary,
+        })
     }
 }
 
-/// Counts the conflicts that the tally has as starts. A plain program can state a conflict only with its exit code.
+/// Counts the conflicts that the tally has as starts. A plain program can state a conflict only
+/// with its exit code.
 fn conflicts_after_start(tally: &Tally) -> u64 {
-    let started = tally.outcomes.iter().filter(|outcome| outcome.has_started());
+    let started = tally
+        .outcomes
+        .iter()
+        .filter(|outcome| outcome.has_started());
     let misses = started.filter_map(|outcome| outcome.miss.as_ref());
-    misses.filter(|miss| miss.reason == MissReason::Conflict).count() as u64
+    misses
+        .filter(|miss| miss.reason == MissReason::Conflict)
+        .count() as u64
 }
 
-/// Returns the counts for the quorum. As in the event's report, an agent that started and then failed is not ready.
+/// Returns the counts for the quorum. As in the event's report, an agent that started and then
+/// failed is not ready.
 fn without_failures(tally: &Tally) -> TrinaryCounts {
     let states = tally.trinary();
-    let failed = tally.outcomes.iter().filter(|outcome| outcome.has_started() && outcome.miss.is_some()).count() as u64;
+    let failed = tally
+        .outcomes
+        .iter()
+        .filter(|outcome| outcome.has_started() && outcome.miss.is_some())
+        .count() as u64;
     TrinaryCounts {
         ready: states.ready.saturating_sub(failed),
         transit: states.transit.saturating_add(failed),

@@ -13,13 +13,24 @@ use super::event::{EventOutcome, LastEvent};
 use crate::lead::LEASE_US;
 
 const HOUR_US: i64 = 3_600_000_000;
-/// Number of canaries whose counts are kept. A sector runs one at a time, but an event may outlast its canary.
+/// Number of canaries whose counts are kept. A sector runs one at a time, but an event may outlast
+/// its canary.
 const CANARIES_KEPT: usize = 4;
 
-/// Resolution of the history: hourly for 24 hours, or daily for 30 days. Periods are in UTC and include the current
-/// hour or day.
+/// Resolution of the history: hourly for 24 hours, or daily for 30 days. Periods are in UTC and
+/// include the current hour or day.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Granularity {
@@ -49,7 +60,10 @@ impl Granularity {
 
     /// Returns the start times of the periods shown at `now`.
     fn starts(self, now: TimeUs) -> impl Iterator<Item = TimeUs> {
-        (0..self.periods()).map(move |back| self.start_of(now).minus_us(self.length_us().saturating_mul(back.into())))
+        (0..self.periods()).map(move |back| {
+            self.start_of(now)
+                .minus_us(self.length_us().saturating_mul(back.into()))
+        })
     }
 }
 
@@ -78,16 +92,28 @@ impl SliExcerpt {
     pub fn merge(&mut self, now: TimeUs, window: Window, other: Self) {
         self.total.merge(&other.total);
         let Window::Each(by) = window else { return };
-        for (start, counts) in by.starts(now).filter_map(|start| other.periods.get_key_value(&start)) {
+        for (start, counts) in by
+            .starts(now)
+            .filter_map(|start| other.periods.get_key_value(&start))
+        {
             self.periods.entry(*start).or_default().merge(counts);
         }
-        match (&mut self.last_event, other.last_event.filter(|event| event.target <= now)) {
+        match (
+            &mut self.last_event,
+            other.last_event.filter(|event| event.target <= now),
+        ) {
             (Some(own), Some(theirs)) if own.id == theirs.id => {
                 own.enrolled = own.enrolled.saturating_add(theirs.enrolled);
                 own.emulated = own.emulated.saturating_add(theirs.emulated);
                 own.errors.merge(&theirs.errors);
             }
-            (own, theirs) => *own = own.take().into_iter().chain(theirs).max_by_key(|event| (event.target, event.id)),
+            (own, theirs) => {
+                *own = own
+                    .take()
+                    .into_iter()
+                    .chain(theirs)
+                    .max_by_key(|event| (event.target, event.id))
+            }
         }
     }
 }
@@ -105,7 +131,10 @@ pub struct SliHistory {
 impl SliHistory {
     /// Adds `counts` to the hour and the day that contain `at`.
     pub fn add(&mut self, at: TimeUs, counts: &Counts) {
-        for (by, periods) in [(Granularity::Hour, &mut self.hours), (Granularity::Day, &mut self.days)] {
+        for (by, periods) in [
+            (Granularity::Hour, &mut self.hours),
+            (Granularity::Day, &mut self.days),
+        ] {
             periods.entry(by.start_of(at)).or_default().merge(counts);
             if periods.len() > by.periods().into() {
                 periods.pop_first();
@@ -117,8 +146,14 @@ impl SliHistory {
     pub fn on_event(&mut self, now: TimeUs, outcome: EventOutcome) {
         self.add(now, &outcome.counts);
         self.last_event = Some(outcome.around_target);
-        let Some(proposal) = outcome.canary else { return };
-        match self.canaries.iter_mut().find(|(known, _)| *known == proposal) {
+        let Some(proposal) = outcome.canary else {
+            return;
+        };
+        match self
+            .canaries
+            .iter_mut()
+            .find(|(known, _)| *known == proposal)
+        {
             Some((_, counts)) => counts.merge(&outcome.counts),
             None => self.canaries.push_back((proposal, outcome.counts)),
         }
@@ -127,20 +162,34 @@ impl SliHistory {
         }
     }
 
-    /// Records a coordinator failover to this node. `leased_until` is the expiry time of the sector's last lease.
+    /// Records a coordinator failover to this node. `leased_until` is the expiry time of the
+    /// sector's last lease.
     ///
-    /// No coordinator recorded data between `leased_until` and `now`, so all `agents` count as unavailable for that
-    /// time.
+    /// No coordinator recorded data between `leased_until` and `now`, so all `agents` count as
+    /// unavailable for that time.
     pub fn on_takeover(&mut self, now: TimeUs, leased_until: TimeUs, agents: u64) {
-        let mut from = Granularity::Day.starts(now).last().unwrap_or(now).max(leased_until);
+        let mut from = Granularity::Day
+            .starts(now)
+            .last()
+            .unwrap_or(now)
+            .max(leased_until);
         while from < now {
             let until = Granularity::Hour.start_of(from).plus_us(HOUR_US).min(now);
-            let availability = Share::new(0_u64, agents.saturating_mul(millis(until.since_us(from))));
-            self.add(from, &Counts { availability, ..Counts::default() });
+            let availability =
+                Share::new(0_u64, agents.saturating_mul(millis(until.since_us(from))));
+            self.add(
+                from,
+                &Counts {
+                    availability,
+                    ..Counts::default()
+                },
+            );
             from = until;
         }
         let mut counts = Counts::default();
-        counts.sector_recovery_ms.add(millis(now.since_us(leased_until.minus_us(LEASE_US))));
+        counts
+            .sector_recovery_ms
+            .add(millis(now.since_us(leased_until.minus_us(LEASE_US))));
         self.add(now, &counts);
     }
 
@@ -150,19 +199,35 @@ impl SliHistory {
             Window::Total | Window::Each(Granularity::Hour) => (Granularity::Hour, &self.hours),
             Window::Each(Granularity::Day) => (Granularity::Day, &self.days),
             Window::Canary(proposal) => {
-                let counts = self.canaries.iter().find(|(known, _)| *known == proposal).map(|(_, counts)| counts);
-                return SliExcerpt { total: counts.cloned().unwrap_or_default(), ..SliExcerpt::default() };
+                let counts = self
+                    .canaries
+                    .iter()
+                    .find(|(known, _)| *known == proposal)
+                    .map(|(_, counts)| counts);
+                return SliExcerpt {
+                    total: counts.cloned().unwrap_or_default(),
+                    ..SliExcerpt::default()
+                };
             }
         };
-        let periods: BTreeMap<_, _> =
-            by.starts(now).filter_map(|start| Some((start, kept.get(&start)?.clone()))).collect();
+        let periods: BTreeMap<_, _> = by
+            .starts(now)
+            .filter_map(|start| Some((start, kept.get(&start)?.clone())))
+            .collect();
         let mut total = Counts::default();
         for counts in periods.values() {
             total.merge(counts);
         }
         match window {
-            Window::Total | Window::Canary(_) => SliExcerpt { total, ..SliExcerpt::default() },
-            Window::Each(_) => SliExcerpt { total, periods, last_event: self.last_event.clone() },
+            Window::Total | Window::Canary(_) => SliExcerpt {
+                total,
+                ..SliExcerpt::default()
+            },
+            Window::Each(_) => SliExcerpt {
+                total,
+                periods,
+                last_event: self.last_event.clone(),
+            },
         }
     }
 }

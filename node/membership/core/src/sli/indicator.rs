@@ -15,18 +15,19 @@ const P95_PPM: u32 = 950_000;
 pub enum Sli {
     /// Fraction of a sector's actions in which a quorum of agents acted without failing.
     Quorum,
-    /// Fraction of selected agents, including offline ones, that reported a start within the arrival window.
+    /// Fraction of selected agents, including offline ones, that reported a start within the
+    /// arrival window.
     Arrival,
-    /// Fraction of event messages that reached their agent within 50 ms of the predicted time. Processing time is not
-    /// included.
+    /// Fraction of event messages that reached their agent within 50 ms of the predicted time.
+    /// Processing time is not included.
     Predicted,
     /// Fraction of enrolled agents that ended in the conflict state.
     Conflicts,
     /// Fraction of time during which agents could accept work, averaged over all agents.
     Availability,
-    /// Cascade latency: the time from an event's dispatch to the sector's quorum. A cascade that reaches no quorum
-    /// counts until its deadline. Cascades that select programs, have a minimum or are scheduled wait on purpose, and
-    /// count only towards the other SLIs.
+    /// Cascade latency: the time from an event's dispatch to the sector's quorum. A cascade that
+    /// reaches no quorum counts until its deadline. Cascades that select programs, have a minimum
+    /// or are scheduled wait on purpose, and count only towards the other SLIs.
     Cascade,
     /// Time from a failed host's last heartbeat to its recovery.
     HostRecovery,
@@ -69,12 +70,14 @@ impl Sli {
         }
     }
 
-    /// Returns the SLI's value, in the unit of its SLO, and the number of samples. Returns `None` if there is no data.
-    /// Ratios are rounded towards the worse value.
+    /// Returns the SLI's value, in the unit of its SLO, and the number of samples. Returns `None`
+    /// if there is no data. Ratios are rounded towards the worse value.
     pub fn read(self, counts: &Counts) -> Option<(u64, u64)> {
         let p95 = |sketch: &LogSketch| Some((sketch.quantile(P95_PPM)?, sketch.count()));
         let share = |Share { part, whole }| {
-            let ppm = u128::from(part).saturating_mul(PPM.into()).checked_div(whole.into())?;
+            let ppm = u128::from(part)
+                .saturating_mul(PPM.into())
+                .checked_div(whole.into())?;
             Some((u64::try_from(ppm).ok()?, whole))
         };
         match self {
@@ -86,7 +89,9 @@ impl Sli {
                 let (agreed_ppm, _) = share(Share::new(whole.saturating_sub(part), whole))?;
                 Some((PPM.saturating_sub(agreed_ppm), whole))
             }
-            Self::Availability => share(counts.availability).map(|(ppm, agent_ms)| (ppm, agent_ms.div_ceil(60_000))),
+            Self::Availability => {
+                share(counts.availability).map(|(ppm, agent_ms)| (ppm, agent_ms.div_ceil(60_000)))
+            }
             Self::Cascade => p95(&counts.cascade_ms),
             Self::HostRecovery => p95(&counts.host_recovery_ms),
             Self::SectorRecovery => p95(&counts.sector_recovery_ms),

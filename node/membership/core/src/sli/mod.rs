@@ -1,17 +1,17 @@
 //! Service-level indicators (SLIs) and their objectives (SLOs).
 //!
-//! Each coordinator measures its own sector, so that operators can see whether the mesh meets its objectives.
-//! [`Sli`] lists the SLIs, and each has a [`Target`].
+//! Each coordinator measures its own sector, so that operators can see whether the mesh meets its
+//! objectives. [`Sli`] lists the SLIs, and each has a [`Target`].
 //!
-//! There are two sources of data. A [`DispatchedEvent`] turns an event's summary into [`Counts`] of quorum, arrival,
-//! prediction, conflicts and cascade latency. An [`UptimeMeter`] turns periodic samples of the registry into
-//! availability and host recovery times.
+//! There are two sources of data. A [`DispatchedEvent`] turns an event's summary into [`Counts`] of
+//! quorum, arrival, prediction, conflicts and cascade latency. An [`UptimeMeter`] turns periodic
+//! samples of the registry into availability and host recovery times.
 //!
-//! A [`SliHistory`] accumulates the counts for the last 24 hours and the last 30 days. A query returns an [`SliExcerpt`],
-//! which can be merged with those of other nodes.
+//! A [`SliHistory`] accumulates the counts for the last 24 hours and the last 30 days. A query
+//! returns an [`SliExcerpt`], which can be merged with those of other nodes.
 //!
-//! Only counts and mergeable sketches are stored, never computed ratios. Data from different periods, sectors and
-//! successive coordinators therefore adds up exactly.
+//! Only counts and mergeable sketches are stored, never computed ratios. Data from different
+//! periods, sectors and successive coordinators therefore adds up exactly.
 
 mod counts;
 mod event;

@@ -10,9 +10,11 @@ use mesh30k_types::time::TimeUs;
 
 use super::{DailyCounts, Regression};
 
-/// The smallest suggested increase of the hold margin. A margin below it is removed instead of halved.
+/// The smallest suggested increase of the hold margin. A margin below it is removed instead of
+/// halved.
 const MARGIN_STEP_MS: u64 = 50;
-/// The largest suggested hold margin. With more, cascades would count as scheduled and their latency would be hidden.
+/// The largest suggested hold margin. With more, cascades would count as scheduled and their
+/// latency would be hidden.
 const MAX_MARGIN_MS: u64 = 4_000;
 /// The lowest suggested arrival probability, which is the objective for the arrival rate.
 const MIN_ARRIVAL_PPM: u64 = 950_000;
@@ -30,14 +32,22 @@ pub struct Suggestion {
 }
 
 impl DailyCounts {
-    /// Drafts a proposal if a metric has worsened and a tunable parameter can still move in the helpful direction.
-    /// `mesh_sectors` is the number of sectors in the mesh.
+    /// Drafts a proposal if a metric has worsened and a tunable parameter can still move in the
+    /// helpful direction. `mesh_sectors` is the number of sectors in the mesh.
     ///
     /// Missed agents take precedence over latency, because the two need opposite changes.
-    pub fn suggest(&self, now: TimeUs, parameters: &Parameters, mesh_sectors: usize) -> Option<Suggestion> {
-        let regression = Metric::ALL.into_iter().find_map(|metric| self.regression(metric, now))?;
+    pub fn suggest(
+        &self,
+        now: TimeUs,
+        parameters: &Parameters,
+        mesh_sectors: usize,
+    ) -> Option<Suggestion> {
+        let regression = Metric::ALL
+            .into_iter()
+            .find_map(|metric| self.regression(metric, now))?;
         let change = remedy(regression.metric, parameters)?;
-        // Only the measured sectors are known to have the problem. Another sector might meet the bound without help.
+        // Only the measured sectors are known to have the problem. Another sector might meet the
+        // bound without help.
         let count = CANARY_SECTORS.min(mesh_sectors.saturating_sub(1));
         let sectors: BTreeSet<SectorId> = self.sectors.iter().copied().take(count).collect();
         let kind = if sectors.is_empty() {
@@ -46,9 +56,19 @@ impl DailyCounts {
             // The change must recover half of the loss, over one daily cycle.
             let metric = regression.metric;
             let bound = regression.baseline.midpoint(regression.recent);
-            ProposalKind::Canary(Canary { changes: vec![change], sectors, metric, bound, duration_ms: PERIOD_MS })
+            ProposalKind::Canary(Canary {
+                changes: vec![change],
+                sectors,
+                metric,
+                bound,
+                duration_ms: PERIOD_MS,
+            })
         };
-        Some(Suggestion { regression, change, kind })
+        Some(Suggestion {
+            regression,
+            change,
+            kind,
+        })
     }
 }
 
@@ -56,18 +76,28 @@ impl DailyCounts {
 fn remedy(metric: Metric, parameters: &Parameters) -> Option<ParameterChange> {
     let margin_ms = parameters.get(Parameter::HoldMarginMs);
     let arrival_ppm = parameters.get(Parameter::ArrivalPpm);
-    let margin = |value| ParameterChange { parameter: Parameter::HoldMarginMs, value };
+    let margin = |value| ParameterChange {
+        parameter: Parameter::HoldMarginMs,
+        value,
+    };
     match metric {
         Metric::ArrivalRate | Metric::QuorumRate => {
-            let raised_ms = margin_ms.saturating_add(margin_ms.max(MARGIN_STEP_MS)).min(MAX_MARGIN_MS);
+            let raised_ms = margin_ms
+                .saturating_add(margin_ms.max(MARGIN_STEP_MS))
+                .min(MAX_MARGIN_MS);
             (raised_ms > margin_ms).then_some(margin(raised_ms))
         }
         Metric::CascadeLatency if margin_ms > MARGIN_STEP_MS => Some(margin(margin_ms / 2)),
         Metric::CascadeLatency if margin_ms > 0 => Some(margin(0)),
         Metric::CascadeLatency => {
             // Doubles the accepted share of late agents.
-            let value = arrival_ppm.saturating_sub(PPM.saturating_sub(arrival_ppm)).max(MIN_ARRIVAL_PPM);
-            (value < arrival_ppm).then_some(ParameterChange { parameter: Parameter::ArrivalPpm, value })
+            let value = arrival_ppm
+                .saturating_sub(PPM.saturating_sub(arrival_ppm))
+                .max(MIN_ARRIVAL_PPM);
+            (value < arrival_ppm).then_some(ParameterChange {
+                parameter: Parameter::ArrivalPpm,
+                value,
+            })
         }
     }
 }
@@ -81,29 +111,65 @@ mod tests {
 
     const DAY_US: i64 = 86_400_000_000;
 
-    /// Suggests a change after 14 ordinary days and then days with the given arrival rates, in thousandths.
+    /// Suggests a change after 14 ordinary days and then days with the given arrival rates, in
+    /// thousandths.
     fn suggest(recent: &[u64], idle_days: i64, mesh_sectors: usize) -> Option<Suggestion> {
-        let rates = (0..14).map(|day| 989 + day % 3).chain(recent.iter().copied());
-        let counts = |rate: u64| Counts { arrival: Share::new(rate * 100, 100_000_u64), ..Counts::default() };
-        let days = (0..).map(|day| TimeUs(day * DAY_US)).zip(rates.map(counts)).collect();
-        let daily = DailyCounts { sectors: (2..6).map(SectorId).collect(), days };
+        let rates = (0..14)
+            .map(|day| 989 + day % 3)
+            .chain(recent.iter().copied());
+        let counts = |rate: u64| Counts {
+            arrival: Share::new(rate * 100, 100_000_u64),
+            ..Counts::default()
+        };
+        let days = (0..)
+            .map(|day| TimeUs(day * DAY_US))
+            .zip(rates.map(counts))
+            .collect();
+        let daily = DailyCounts {
+            sectors: (2..6).map(SectorId).collect(),
+            days,
+        };
         let today = 14 + i64::try_from(recent.len()).unwrap() + idle_days;
-        daily.suggest(TimeUs(today * DAY_US + 1), &Parameters::default(), mesh_sectors)
+        daily.suggest(
+            TimeUs(today * DAY_US + 1),
+            &Parameters::default(),
+            mesh_sectors,
+        )
     }
 
     #[test]
     fn lasting_regression_drafts_canary_that_must_recover_half() {
-        let changes = vec![ParameterChange { parameter: Parameter::HoldMarginMs, value: 50 }];
+        let changes = vec![ParameterChange {
+            parameter: Parameter::HoldMarginMs,
+            value: 50,
+        }];
         let sectors = [2, 3, 4].map(SectorId).into();
         let metric = Metric::ArrivalRate;
-        let canary = Canary { changes: changes.clone(), sectors, metric, bound: 970_000, duration_ms: PERIOD_MS };
-        assert_eq!(suggest(&[950; 3], 0, 6).unwrap().kind, ProposalKind::Canary(canary));
-        assert_eq!(suggest(&[950; 7], 0, 1).unwrap().kind, ProposalKind::Parameter(changes));
+        let canary = Canary {
+            changes: changes.clone(),
+            sectors,
+            metric,
+            bound: 970_000,
+            duration_ms: PERIOD_MS,
+        };
+        assert_eq!(
+            suggest(&[950; 3], 0, 6).unwrap().kind,
+            ProposalKind::Canary(canary)
+        );
+        assert_eq!(
+            suggest(&[950; 7], 0, 1).unwrap().kind,
+            ProposalKind::Parameter(changes)
+        );
     }
 
     #[test]
     fn brief_small_ended_or_stale_change_suggests_nothing() {
-        for recent in [&[990, 100, 100][..], &[987; 5], &[950, 950, 950, 990], &[1_000; 5]] {
+        for recent in [
+            &[990, 100, 100][..],
+            &[987; 5],
+            &[950, 950, 950, 990],
+            &[1_000; 5],
+        ] {
             assert_eq!(suggest(recent, 0, 6), None, "{recent:?}");
         }
         assert_eq!(suggest(&[950; 3], 3, 6), None);

@@ -14,24 +14,40 @@ use super::{BATCH_MAX, KeyRotationScheduler, LIFETIME_MS, LedgerKeys};
 
 /// Returns the ledger's keys for a node that registered with `generation`.
 fn registered(generation: &Generation, agents: u32) -> LedgerKeys {
-    let agents = (0..agents).map(|index| (AgentId(u64::from(index) + 40), generation.agent(index).public()));
-    LedgerKeys { host: generation.host().public(), agents: agents.collect() }
+    let agents = (0..agents).map(|index| {
+        (
+            AgentId(u64::from(index) + 40),
+            generation.agent(index).public(),
+        )
+    });
+    LedgerKeys {
+        host: generation.host().public(),
+        agents: agents.collect(),
+    }
 }
 
 fn apply_rotation(hosted: &mut LedgerKeys, op: &RotateKey) {
     match op {
         RotateKey::Host(key) => hosted.host = *key,
         RotateKey::Agent { agent, key } => {
-            hosted.agents.iter_mut().find(|(id, _)| id == agent).expect("an agent of this host").1 = *key;
+            hosted
+                .agents
+                .iter_mut()
+                .find(|(id, _)| id == agent)
+                .expect("an agent of this host")
+                .1 = *key;
         }
-        RotateKey::Account(_) | RotateKey::Validator(_) => panic!("only host and agent keys rotate"),
+        RotateKey::Account(_) | RotateKey::Validator(_) => {
+            panic!("only host and agent keys rotate")
+        }
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
-    /// Every key is replaced exactly once, even if the ledger accepts partial batches and the node restarts.
+    /// Every key is replaced exactly once, even if the ledger accepts partial batches and the node
+    /// restarts.
     #[test]
     fn interrupted_rotation_resumes_until_complete(
         agents in 0_u32..150,
@@ -74,12 +90,19 @@ fn rotates_after_thirty_days_or_key_loss() {
     let hosted = registered(&first, 3);
     let made = first.made_at();
     let end = first.made_at().plus_ms(LIFETIME_MS);
-    assert!(!book.needs_new_generation(end, &hosted, true), "the rollout has not been checked yet");
+    assert!(
+        !book.needs_new_generation(end, &hosted, true),
+        "the rollout has not been checked yet"
+    );
     assert!(book.due(made, &first, &hosted, |_| true).is_empty());
     assert!(
-        !book.needs_new_generation(TimeMs(end.0 - 1), &hosted, true) && book.needs_new_generation(end, &hosted, true)
+        !book.needs_new_generation(TimeMs(end.0 - 1), &hosted, true)
+            && book.needs_new_generation(end, &hosted, true)
     );
-    assert!(book.needs_new_generation(TimeMs(made.0 - LIFETIME_MS), &hosted, true), "a wrong clock postdated the key");
+    assert!(
+        book.needs_new_generation(TimeMs(made.0 - LIFETIME_MS), &hosted, true),
+        "a wrong clock postdated the key"
+    );
     let second = node.host_keys().renew().unwrap();
     assert!(book.due(end, &second, &hosted, |_| false).is_empty());
     assert_eq!(book.row().unwrap().state, DutyState::Unpaid);
@@ -88,9 +111,18 @@ fn rotates_after_thirty_days_or_key_loss() {
         "the current rotation must finish first"
     );
 
-    let lost = LedgerKeys { host: SecretKey::from_seed([9; 32]).public(), ..hosted };
-    assert!(book.needs_new_generation(end, &lost, false), "an older key may be compromised");
-    assert!(book.needs_new_generation(end, &lost, false), "still wanted until a generation is created");
+    let lost = LedgerKeys {
+        host: SecretKey::from_seed([9; 32]).public(),
+        ..hosted
+    };
+    assert!(
+        book.needs_new_generation(end, &lost, false),
+        "an older key may be compromised"
+    );
+    assert!(
+        book.needs_new_generation(end, &lost, false),
+        "still wanted until a generation is created"
+    );
     book.answered(&lost);
     assert!(!book.needs_new_generation(end, &lost, false), "once");
 }

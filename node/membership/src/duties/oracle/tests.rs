@@ -12,19 +12,29 @@ fn zone() -> Zone {
 
 /// Returns a view in which the feed has a reading for `reading_at`, if that is given.
 fn view(reading_at: Option<TimeMs>, reported_at: Option<TimeMs>) -> OracleView {
-    let reading = reading_at.map(|at| Reading { mg_per_kwh: 300_000, at, is_estimated: true });
+    let reading = reading_at.map(|at| Reading {
+        mg_per_kwh: 300_000,
+        at,
+        is_estimated: true,
+    });
     let reported_at = reported_at.map(|at| (zone(), at)).into_iter().collect();
-    OracleView { readings: [(zone(), reading)].into(), reported_at, ..OracleView::default() }
+    OracleView {
+        readings: [(zone(), reading)].into(),
+        reported_at,
+        ..OracleView::default()
+    }
 }
 
-/// Returns the minutes of four hours at which an oracle reports, if its feed publishes each hour `lag` minutes late.
-/// The node restarts every minute.
+/// Returns the minutes of four hours at which an oracle reports, if its feed publishes each hour
+/// `lag` minutes late. The node restarts every minute.
 fn report_minutes(lag: u64) -> Vec<u64> {
     let mut reported_at = None;
     let reports = |minute: &u64| {
         let now = START.plus_ms(minute * MINUTE_MS);
         let published = TimeMs((now.0 - lag * MINUTE_MS) / HOUR_MS * HOUR_MS);
-        let is_due = !OracleScheduler::default().due(now, view(Some(published), reported_at), |_| true).is_empty();
+        let is_due = !OracleScheduler::default()
+            .due(now, view(Some(published), reported_at), |_| true)
+            .is_empty();
         reported_at = is_due.then_some(now).or(reported_at);
         is_due
     };
@@ -40,7 +50,11 @@ fn reports_once_in_every_hour() {
 #[test]
 fn reports_nothing_without_fresh_reading() {
     let mut scheduler = OracleScheduler::default();
-    assert!(scheduler.due(START.plus_ms(FRESH_MS), view(None, Some(START)), |_| true).is_empty());
+    assert!(
+        scheduler
+            .due(START.plus_ms(FRESH_MS), view(None, Some(START)), |_| true)
+            .is_empty()
+    );
     assert_eq!(scheduler.rows()[0].state, DutyState::Idle);
 }
 
@@ -48,17 +62,31 @@ fn reports_nothing_without_fresh_reading() {
 fn new_readings_do_not_reset_retry_cap() {
     let mut scheduler = OracleScheduler::default();
     let mut tries_at = |now: TimeMs| scheduler.due(now, view(Some(now), None), |_| true).len();
-    let tries: usize = (0..FRESH_MS / MINUTE_MS).map(|minute| tries_at(START.plus_ms(minute * MINUTE_MS))).sum();
-    assert_eq!((tries, tries_at(START.plus_ms(FRESH_MS))), (TRIES_MAX as usize, 1));
+    let tries: usize = (0..FRESH_MS / MINUTE_MS)
+        .map(|minute| tries_at(START.plus_ms(minute * MINUTE_MS)))
+        .sum();
+    assert_eq!(
+        (tries, tries_at(START.plus_ms(FRESH_MS))),
+        (TRIES_MAX as usize, 1)
+    );
 }
 
 #[test]
 fn oracle_without_funds_waits() {
     let mut scheduler = OracleScheduler::default();
-    assert!(scheduler.due(START, view(Some(START), None), |_| false).is_empty());
+    assert!(
+        scheduler
+            .due(START, view(Some(START), None), |_| false)
+            .is_empty()
+    );
     let row = scheduler.rows().remove(0);
     assert_eq!(row.state, DutyState::Unpaid);
-    assert_eq!(scheduler.due(row.next_at.unwrap(), view(Some(START), None), |_| true).len(), 1);
+    assert_eq!(
+        scheduler
+            .due(row.next_at.unwrap(), view(Some(START), None), |_| true)
+            .len(),
+        1
+    );
 }
 
 #[test]
@@ -69,9 +97,16 @@ fn two_kinds_of_emergency_in_one_country_are_signalled_at_once() {
         name: String::new(),
         countries: ["PH".parse().unwrap()].into(),
     };
-    let view = OracleView { alerts: vec![alert(Disaster::Flood), alert(Disaster::Storm)], ..OracleView::default() };
+    let view = OracleView {
+        alerts: vec![alert(Disaster::Flood), alert(Disaster::Storm)],
+        ..OracleView::default()
+    };
     let mut scheduler = OracleScheduler::default();
     assert_eq!(scheduler.due(START, view, |_| true).len(), 2);
-    let subjects: Vec<String> = scheduler.rows().into_iter().map(|row| row.subject).collect();
+    let subjects: Vec<String> = scheduler
+        .rows()
+        .into_iter()
+        .map(|row| row.subject)
+        .collect();
     assert_eq!(subjects, ["PH flood", "PH storm"]);
 }

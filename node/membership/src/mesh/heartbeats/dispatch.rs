@@ -17,14 +17,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::{HeartbeatRelays, HostSignal};
 use crate::control::{
-    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, DecodeError, LocalInbox, MeshTransport,
-    UNTIL_ANSWERED_US,
+    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, DecodeError, LocalInbox,
+    MeshTransport, UNTIL_ANSWERED_US,
 };
 use crate::failure_detector;
 use crate::mesh_ledger::MeshLedger;
 use crate::sectors::{SectorHandle, assigned_cluster, sector_span, voters};
 
-/// A request for registry data is refused if it waits this long for its turn. The requester then asks another hub.
+/// A request for registry data is refused if it waits this long for its turn. The requester then
+/// asks another hub.
 const READ_WAIT: Duration = Duration::from_secs(2);
 
 /// Routes notices and answers requests.
@@ -39,7 +40,8 @@ pub(in crate::mesh) struct Dispatcher {
     pub(in crate::mesh) readers: Arc<FairQueue>,
 }
 
-/// Serves the lane and this node's loopback notices until cancelled or until the network shuts down.
+/// Serves the lane and this node's loopback notices until cancelled or until the network shuts
+/// down.
 pub(in crate::mesh) async fn serve(
     dispatcher: &Dispatcher,
     inbox: &mut Inbox,
@@ -63,8 +65,12 @@ pub(in crate::mesh) async fn serve(
 
 const fn rule_of(message: &ControlMessage) -> &'static Rule {
     match message {
-        ControlMessage::Request(ControlRequest::Clock | ControlRequest::MeshClock) => &access::CONTROL_CLOCK,
-        ControlMessage::Request(ControlRequest::Feed { .. } | ControlRequest::Health { .. }) => &access::CONTROL_FEED,
+        ControlMessage::Request(ControlRequest::Clock | ControlRequest::MeshClock) => {
+            &access::CONTROL_CLOCK
+        }
+        ControlMessage::Request(ControlRequest::Feed { .. } | ControlRequest::Health { .. }) => {
+            &access::CONTROL_FEED
+        }
         ControlMessage::Request(ControlRequest::WhoLeads(_)) => &access::CONTROL_LEADER,
         ControlMessage::Request(ControlRequest::Delta { .. }) => &access::CONTROL_UPDATES,
         ControlMessage::Request(ControlRequest::Search(_)) => &access::CONTROL_SEARCH,
@@ -75,10 +81,15 @@ const fn rule_of(message: &ControlMessage) -> &'static Rule {
     }
 }
 
-/// Returns whether an error proves that the peer misbehaved. Errors that delay, clock skew or a version mismatch could
-/// cause do not count.
+/// Returns whether an error proves that the peer misbehaved. Errors that delay, clock skew or a
+/// version mismatch could cause do not count.
 const fn is_garbage(error: &DecodeError) -> bool {
-    matches!(error, DecodeError::Wire(WireError::TooLarge { .. } | WireError::NoVersion { .. } | WireError::Codec(_)))
+    matches!(
+        error,
+        DecodeError::Wire(
+            WireError::TooLarge { .. } | WireError::NoVersion { .. } | WireError::Codec(_)
+        )
+    )
 }
 
 impl Dispatcher {
@@ -87,7 +98,9 @@ impl Dispatcher {
 
     fn on_inbound(&self, mut inbound: Inbound) {
         let received_us = wall_us();
-        let Some(opened) = self.post.decode_inbound::<ControlMessage>(&mut inbound) else { return };
+        let Some(opened) = self.post.decode_inbound::<ControlMessage>(&mut inbound) else {
+            return;
+        };
         if opened.as_ref().is_err_and(is_garbage) {
             inbound.blame();
         }
@@ -109,7 +122,8 @@ impl Dispatcher {
         match (opened, reply) {
             (Ok(ControlMessage::Notice(notice)), None) => {
                 let _span = peer_span(&peer).entered();
-                // Ignore notices from peers that are not in the local roster yet, because they cannot be verified.
+                // Ignore notices from peers that are not in the local roster yet, because they
+                // cannot be verified.
                 if let Some(from) = self.post.roster().load().node_of(&peer) {
                     self.on_notice(from, notice);
                 } else {
@@ -120,7 +134,8 @@ impl Dispatcher {
                 self.on_request(&peer, question, received_us, (reply, permit));
             }
             (Err(error), reply) => {
-                peer_span(&peer).in_scope(|| tracing::debug!(?error, "rejected invalid control message"));
+                peer_span(&peer)
+                    .in_scope(|| tracing::debug!(?error, "rejected invalid control message"));
                 self.post.metrics().count_drops("control-refused", 1);
                 if let Some(reply) = reply {
                     reply.refuse("invalid message for the control lane");
@@ -135,7 +150,13 @@ impl Dispatcher {
     }
 
     /// Answers a request that arrived at the system time `received_us`.
-    fn on_request(&self, peer: &PeerId, question: ControlRequest, received_us: i64, pending: (Reply, Permit)) {
+    fn on_request(
+        &self,
+        peer: &PeerId,
+        question: ControlRequest,
+        received_us: i64,
+        pending: (Reply, Permit),
+    ) {
         let received = self.post.clock().reading().mesh_time(received_us);
         let sectors = self.sectors.clone();
         let asker = self.post.roster().load().node_of(peer);
@@ -146,9 +167,13 @@ impl Dispatcher {
             }
             ControlRequest::MeshClock => self.post.clock().answer(received_us),
             ControlRequest::Clock => self.clock(TimeUs(received_us)),
-            ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.coordinators().who_leads(sector)),
+            ControlRequest::WhoLeads(sector) => {
+                ControlAnswer::Leads(self.sectors.coordinators().who_leads(sector))
+            }
             ControlRequest::Delta { sector, after } => {
-                return self.read_later(*peer, pending, move || sectors.fetcher().answer(sector, after));
+                return self.read_later(*peer, pending, move || {
+                    sectors.fetcher().answer(sector, after)
+                });
             }
             ControlRequest::Search(request) => {
                 return self.read_later(*peer, pending, move || sectors.search().answer(*request));
@@ -161,24 +186,33 @@ impl Dispatcher {
                     failure_detector::witness(sectors.post(), sectors.health(), asker, host).await
                 });
             }
-            ControlRequest::Feed { sector, term, cursor } => {
+            ControlRequest::Feed {
+                sector,
+                term,
+                cursor,
+            } => {
                 let host = asker.unwrap_or(NodeId(0));
-                return self
-                    .reply_later(pending, async move { sectors.feeds().answer(host, sector, term, cursor).await });
+                return self.reply_later(pending, async move {
+                    sectors.feeds().answer(host, sector, term, cursor).await
+                });
             }
             ControlRequest::Health { known, waits } => {
                 return self.reply_later(pending, async move {
                     ControlAnswer::Health(sectors.health().bulletin(known, waits).await)
                 });
             }
-            ControlRequest::Slis { sector, window } => {
-                ControlAnswer::Slis(Box::new(self.sectors.slis().store().excerpt(sector, received, window)))
-            }
+            ControlRequest::Slis { sector, window } => ControlAnswer::Slis(Box::new(
+                self.sectors
+                    .slis()
+                    .store()
+                    .excerpt(sector, received, window),
+            )),
         };
         self.reply(pending.0, answer);
     }
 
-    /// Replies from a separate task. The permit is held until then, which bounds the number of such tasks.
+    /// Replies from a separate task. The permit is held until then, which bounds the number of such
+    /// tasks.
     fn reply_later(
         &self,
         (reply, permit): (Reply, Permit),
@@ -191,7 +225,8 @@ impl Dispatcher {
         });
     }
 
-    /// Replies with an answer whose cost grows with the registry, without delaying heartbeats and clock requests.
+    /// Replies with an answer whose cost grows with the registry, without delaying heartbeats and
+    /// clock requests.
     fn read_later(
         &self,
         peer: PeerId,
@@ -202,27 +237,39 @@ impl Dispatcher {
         let post = self.post.clone();
         let prefix = post.control().prefix_of(&peer);
         self.reply_later(pending, async move {
-            let Ok(_turn) = tokio::time::timeout(READ_WAIT, readers.acquire(peer, prefix, 1)).await else {
+            let Ok(_turn) = tokio::time::timeout(READ_WAIT, readers.acquire(peer, prefix, 1)).await
+            else {
                 post.metrics().count_drops("control-reads", 1);
-                return ControlAnswer::Refused(format!("this node was busy for {READ_WAIT:?}; ask another hub"));
+                return ControlAnswer::Refused(format!(
+                    "this node was busy for {READ_WAIT:?}; ask another hub"
+                ));
             };
             read()
         });
     }
 
     fn reply(&self, reply: Reply, answer: ControlAnswer) {
-        match self.post.seal(&ControlMessage::Answer(answer), UNTIL_ANSWERED_US) {
+        match self
+            .post
+            .seal(&ControlMessage::Answer(answer), UNTIL_ANSWERED_US)
+        {
             Some(bytes) => reply.send(bytes),
             None => reply.refuse("the response is too large for one message"),
         }
     }
 
     fn clock(&self, received: TimeUs) -> ControlAnswer {
-        let is_validator = self.ledger.validators().is_ok_and(|validators| validators.contains(&self.post.me()));
+        let is_validator = self
+            .ledger
+            .validators()
+            .is_ok_and(|validators| validators.contains(&self.post.me()));
         if is_validator {
             let ahead_us = debounced_ahead_us();
             let answered = TimeUs(wall_us()).plus_us(ahead_us);
-            return ControlAnswer::Clock { received: received.plus_us(ahead_us), answered };
+            return ControlAnswer::Clock {
+                received: received.plus_us(ahead_us),
+                answered,
+            };
         }
         ControlAnswer::Refused("this node is not a validator".to_owned())
     }
@@ -230,22 +277,34 @@ impl Dispatcher {
     fn on_notice(&self, from: NodeId, notice: ControlNotice) {
         match notice {
             ControlNotice::Batch { sector, batch } => self.on_batch(from, sector, batch),
-            ControlNotice::Forward { cluster, tenure, batches } => {
-                let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else { return };
+            ControlNotice::Forward {
+                cluster,
+                tenure,
+                batches,
+            } => {
+                let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else {
+                    return;
+                };
                 if !is_plausible_forward(&batches) {
                     tracing::debug!(%cluster, batches = batches.len(), "dropped forwarded heartbeats: too large");
                     self.post.metrics().count_drops("control-oversized", 1);
                     return;
                 }
                 let now = self.post.now();
-                let holds = self.sectors.leases().check_tenure(cluster, from, tenure, now);
-                let verified: Vec<VerifiedBatch> =
-                    batches.into_iter().filter_map(|batch| self.verified(batch)).collect();
+                let holds = self
+                    .sectors
+                    .leases()
+                    .check_tenure(cluster, from, tenure, now);
+                let verified: Vec<VerifiedBatch> = batches
+                    .into_iter()
+                    .filter_map(|batch| self.verified(batch))
+                    .collect();
                 {
                     let coordinator = &mut voter_state.lock().coordinator;
                     match holds {
                         Ok(()) => coordinator.on_forward(from, verified, now),
-                        // Accept the batches anyway: they are signed by their hosts, so the forwarder does not matter.
+                        // Accept the batches anyway: they are signed by their hosts, so the
+                        // forwarder does not matter.
                         Err(error) => {
                             tracing::debug!(
                                 %error,
@@ -259,13 +318,27 @@ impl Dispatcher {
                 }
                 voter_state.wake();
             }
-            ControlNotice::Suspect { cluster, host } => self.on_suspicion(from, cluster, host, false),
-            ControlNotice::Cleared { cluster, host } => self.on_suspicion(from, cluster, host, true),
+            ControlNotice::Suspect { cluster, host } => {
+                self.on_suspicion(from, cluster, host, false)
+            }
+            ControlNotice::Cleared { cluster, host } => {
+                self.on_suspicion(from, cluster, host, true)
+            }
             ControlNotice::AskFull { sector, newest } => {
-                let leads = self.sectors.coordinators().get(sector).is_some_and(|coordinator| coordinator.node == from);
+                let leads = self
+                    .sectors
+                    .coordinators()
+                    .get(sector)
+                    .is_some_and(|coordinator| coordinator.node == from);
                 // The hub that an ordinary node polls can withhold a new coordinator.
-                let may_lead = self.post.is_ordinary() && voters(&self.post.roster().load(), sector).contains(&from);
-                if (leads || may_lead) && self.host.try_send(HostSignal::AskFull { sector, newest }).is_err() {
+                let may_lead = self.post.is_ordinary()
+                    && voters(&self.post.roster().load(), sector).contains(&from);
+                if (leads || may_lead)
+                    && self
+                        .host
+                        .try_send(HostSignal::AskFull { sector, newest })
+                        .is_err()
+                {
                     self.post.metrics().count_drops("control-signals", 1);
                 }
             }
@@ -274,18 +347,23 @@ impl Dispatcher {
 
     /// Routes a heartbeat batch.
     ///
-    /// If this node is the host's cluster lead, the batch goes to the local relay. If this node is the sector's
-    /// coordinator, it handles the batch itself. Otherwise it forwards the batch to the coordinator, at most once.
+    /// If this node is the host's cluster lead, the batch goes to the local relay. If this node is
+    /// the sector's coordinator, it handles the batch itself. Otherwise it forwards the batch to
+    /// the coordinator, at most once.
     fn on_batch(&self, from: NodeId, sector: SectorId, signed: SignedHostBatch) {
         let host = signed.batch.host;
         let now = self.post.now();
-        let Some(batch) = self.verified(signed) else { return };
+        let Some(batch) = self.verified(signed) else {
+            return;
+        };
         let home = assigned_cluster(&self.post.roster().load(), host, sector);
         let batch = match home {
-            Some(home) if !self.sectors.is_retired() => match self.lead_relays.take(home, batch, now) {
-                Some(batch) => batch,
-                None => return,
-            },
+            Some(home) if !self.sectors.is_retired() => {
+                match self.lead_relays.take(home, batch, now) {
+                    Some(batch) => batch,
+                    None => return,
+                }
+            }
             _ => batch,
         };
         if let Some(voter_state) = self.sectors.voter_groups().state(sector)
@@ -296,26 +374,39 @@ impl Dispatcher {
             return;
         }
         // Forward only batches received directly from the host, to prevent loops.
-        let coordinator = self.sectors.coordinators().get(sector).map(|coordinator| coordinator.node);
+        let coordinator = self
+            .sectors
+            .coordinators()
+            .get(sector)
+            .map(|coordinator| coordinator.node);
         if from == host
             && let Some(target) = coordinator.filter(|target| *target != self.post.me())
         {
-            let notice = ControlNotice::Batch { sector, batch: batch.into_signed() };
+            let notice = ControlNotice::Batch {
+                sector,
+                batch: batch.into_signed(),
+            };
             self.post.notify(target, notice);
         }
     }
 
-    /// Handles a cluster lead's report that a host is silent or has recovered. The host is marked as down only if this
-    /// node has no connection to it either.
+    /// Handles a cluster lead's report that a host is silent or has recovered. The host is marked
+    /// as down only if this node has no connection to it either.
     fn on_suspicion(&self, from: NodeId, cluster: ClusterId, host: NodeId, is_cleared: bool) {
         let now = self.post.now();
-        let leads = self.sectors.leases().lead_of(cluster, now).is_some_and(|(lead, _)| lead == from);
+        let leads = self
+            .sectors
+            .leases()
+            .lead_of(cluster, now)
+            .is_some_and(|(lead, _)| lead == from);
         let _span = sector_span(cluster.sector).entered();
         if !leads {
             tracing::debug!(%from, %cluster, "ignored suspicion: the sender does not lead the cluster");
             return;
         }
-        let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else { return };
+        let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else {
+            return;
+        };
         if is_cleared {
             tracing::debug!(%host, %cluster, "cluster lead hears the suspected host again");
             voter_state.lock().coordinator.on_seen(host, now);
@@ -334,7 +425,10 @@ impl Dispatcher {
             tracing::debug!(%host, "dropped heartbeat batch: the host is not in the local ledger");
             return None;
         };
-        if !signed.batch.has_plausible_size(self.post.roster().load().hosted_by(host).count()) {
+        if !signed
+            .batch
+            .has_plausible_size(self.post.roster().load().hosted_by(host).count())
+        {
             tracing::debug!(%host, "dropped heartbeat batch: too large for the host's agents");
             self.post.metrics().count_drops("control-oversized", 1);
             return None;

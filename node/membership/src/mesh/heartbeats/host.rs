@@ -1,5 +1,5 @@
-//! The host's heartbeat loop. The host sends its cluster lead one signed batch per sector, covering all its agents
-//! there.
+//! The host's heartbeat loop. The host sends its cluster lead one signed batch per sector, covering
+//! all its agents there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
-use mesh30k_membership_core::heartbeat::{CopyTimer, HeartbeatSender, HostBatch, is_plausible_sequence};
+use mesh30k_membership_core::heartbeat::{
+    CopyTimer, HeartbeatSender, HostBatch, is_plausible_sequence,
+};
 use mesh30k_runtime::shared_tick;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -16,11 +18,13 @@ use crate::control::{ControlNotice, MeshTransport};
 use crate::mesh::reports::AgentReports;
 use crate::sectors::{SectorHandle, assigned_cluster};
 
-/// Interval for sampling the agents. Large changes are sent immediately, and the rest every five seconds.
+/// Interval for sampling the agents. Large changes are sent immediately, and the rest every five
+/// seconds.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Sampling interval until the first batch is committed, so that a new node becomes known quickly.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of iterations after which an uncommitted first batch is resent. A new cluster may have no lead yet.
+/// Number of iterations after which an uncommitted first batch is resent. A new cluster may have no
+/// lead yet.
 const RESEND_AFTER_POLLS: u32 = 4;
 
 /// A request from a coordinator to this host.
@@ -50,8 +54,8 @@ struct Host {
     signed_by: PublicKey,
 }
 
-/// Sends heartbeats until cancelled, or until the node stops hosting because its software is outdated. Then sends a
-/// last batch that announces the departure.
+/// Sends heartbeats until cancelled, or until the node stops hosting because its software is
+/// outdated. Then sends a last batch that announces the departure.
 pub(in crate::mesh) async fn run(
     post: &MeshTransport,
     sectors: &SectorHandle,
@@ -63,19 +67,30 @@ pub(in crate::mesh) async fn run(
     let sectors = sectors.clone();
     let reports = Arc::clone(reports);
     let signed_by = post.key().public();
-    let mut host = Host { me: post.me(), post, sectors, reports, heartbeats: BTreeMap::new(), signed_by };
+    let mut host = Host {
+        me: post.me(),
+        post,
+        sectors,
+        reports,
+        heartbeats: BTreeMap::new(),
+        signed_by,
+    };
     let mut changes = host.sectors.changes().subscribe();
     while !host.sectors.is_retired() {
         host.tick();
-        let every = if host.is_uncommitted() { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
+        let every = if host.is_uncommitted() {
+            FAST_POLL_INTERVAL
+        } else {
+            POLL_INTERVAL
+        };
         tokio::select! {
             () = stop.cancelled() => break,
             signal = signals.recv() => match signal {
                 Some(signal) => host.on_signal(signal),
                 None => return,
             },
-            // Wake up as soon as a cluster lead is appointed, so that the first heartbeat is not delayed. Once a batch
-            // is committed, changes can wait for the next iteration.
+            // Wake up as soon as a cluster lead is appointed, so that the first heartbeat is not
+            // delayed. Once a batch is committed, changes can wait for the next iteration.
             changed = changes.changed(), if host.is_uncommitted() => if changed.is_err() { return },
             () = shared_tick::sleep(every) => {}
         }
@@ -85,7 +100,9 @@ pub(in crate::mesh) async fn run(
 
 impl Host {
     fn is_uncommitted(&self) -> bool {
-        self.heartbeats.values().any(|heartbeat| heartbeat.committed == 0)
+        self.heartbeats
+            .values()
+            .any(|heartbeat| heartbeat.committed == 0)
     }
 
     fn on_signal(&mut self, signal: HostSignal) {
@@ -116,21 +133,30 @@ impl Host {
                 heartbeat.sender.on_full_requested();
             }
             if heartbeat.committed == 0 {
-                // If the first batch was lost while the mesh was forming, resend it before the next regular heartbeat.
+                // If the first batch was lost while the mesh was forming, resend it before the next
+                // regular heartbeat.
                 heartbeat.polls_uncommitted = heartbeat.polls_uncommitted.saturating_add(1);
-                if heartbeat.polls_uncommitted.is_multiple_of(RESEND_AFTER_POLLS) {
+                if heartbeat
+                    .polls_uncommitted
+                    .is_multiple_of(RESEND_AFTER_POLLS)
+                {
                     heartbeat.sender.on_full_requested();
                 }
             }
-            due.extend(heartbeat.sender.poll(now, self.post.stamp()).map(|batch| (*sector, batch)));
+            due.extend(
+                heartbeat
+                    .sender
+                    .poll(now, self.post.stamp())
+                    .map(|batch| (*sector, batch)),
+            );
         }
         for (sector, batch) in due {
             self.send(sector, batch);
         }
     }
 
-    /// Resends all reports after a key rotation, so that other nodes can verify the stored batches with the new host
-    /// key.
+    /// Resends all reports after a key rotation, so that other nodes can verify the stored batches
+    /// with the new host key.
     fn renew_signatures(&mut self) {
         let signs = self.post.key().public();
         if std::mem::replace(&mut self.signed_by, signs) != signs {
@@ -145,22 +171,34 @@ impl Host {
         let roster = self.post.roster().load();
         let mut seen: BTreeMap<SectorId, BTreeSet<AgentId>> = BTreeMap::new();
         for report in self.reports.reports() {
-            let Some(agent) = roster.agents.get(&report.agent).filter(|agent| agent.node == self.me) else { continue };
+            let Some(agent) = roster
+                .agents
+                .get(&report.agent)
+                .filter(|agent| agent.node == self.me)
+            else {
+                continue;
+            };
             let sector = agent.cluster.sector;
-            let heartbeat = self.heartbeats.entry(sector).or_insert_with(|| SectorHeartbeats {
-                // Start above the sequence numbers of every earlier run of this host. See `HeartbeatSender::new`.
-                sender: HeartbeatSender::new(self.me, mesh30k_runtime::clock::wall_ms()),
-                copy_timer: CopyTimer::default(),
-                agents: BTreeSet::new(),
-                committed: 0,
-                polls_uncommitted: 0,
-                generation: self.sectors.registry().generation(sector),
-            });
+            let heartbeat = self
+                .heartbeats
+                .entry(sector)
+                .or_insert_with(|| SectorHeartbeats {
+                    // Start above the sequence numbers of every earlier run of this host. See
+                    // `HeartbeatSender::new`.
+                    sender: HeartbeatSender::new(self.me, mesh30k_runtime::clock::wall_ms()),
+                    copy_timer: CopyTimer::default(),
+                    agents: BTreeSet::new(),
+                    committed: 0,
+                    polls_uncommitted: 0,
+                    generation: self.sectors.registry().generation(sector),
+                });
             match heartbeat.sender.observe(report) {
                 Ok(()) => {
                     seen.entry(sector).or_default().insert(report.agent);
                 }
-                Err(error) => tracing::warn!(%error, agent = %report.agent, "skipping invalid agent report"),
+                Err(error) => {
+                    tracing::warn!(%error, agent = %report.agent, "skipping invalid agent report")
+                }
             }
         }
         for (sector, heartbeat) in &mut self.heartbeats {
@@ -172,27 +210,49 @@ impl Host {
         }
     }
 
-    /// Sends a batch to this host's cluster lead, or to the coordinator if that lead is unknown or unreachable.
-    /// An ordinary node also sends some batches to a second hub; see [`CopyTimer`].
+    /// Sends a batch to this host's cluster lead, or to the coordinator if that lead is unknown or
+    /// unreachable. An ordinary node also sends some batches to a second hub; see [`CopyTimer`].
     fn send(&mut self, sector: SectorId, batch: HostBatch) {
         let now = self.post.now();
         let roster = self.post.roster().load();
-        let lead =
-            assigned_cluster(&roster, self.me, sector).and_then(|cluster| self.sectors.leases().lead_of(cluster, now));
-        let lead = lead.map(|(node, _)| node).filter(|node| self.post.reaches(*node));
-        let target = lead.or_else(|| self.sectors.coordinators().get(sector).map(|coordinator| coordinator.node));
+        let lead = assigned_cluster(&roster, self.me, sector)
+            .and_then(|cluster| self.sectors.leases().lead_of(cluster, now));
+        let lead = lead
+            .map(|(node, _)| node)
+            .filter(|node| self.post.reaches(*node));
+        let target = lead.or_else(|| {
+            self.sectors
+                .coordinators()
+                .get(sector)
+                .map(|coordinator| coordinator.node)
+        });
         let Some(target) = target.or_else(|| self.sectors.feeds().second_hub(sector)) else {
-            tracing::debug!(%sector, "dropping heartbeat batch: no cluster lead or coordinator is known yet");
+            tracing::debug!(%sector, "dropping heartbeat batch: no cluster lead or coordinator is \
+                known yet");
             return;
         };
         let batch = batch.sign(self.post.context(), &self.post.key());
-        if self.heartbeats.get_mut(&sector).is_some_and(|heartbeat| heartbeat.copy_timer.should_copy(now))
-            && let Some(hub) = self.sectors.feeds().second_hub(sector).filter(|hub| *hub != target)
+        if self
+            .heartbeats
+            .get_mut(&sector)
+            .is_some_and(|heartbeat| heartbeat.copy_timer.should_copy(now))
+            && let Some(hub) = self
+                .sectors
+                .feeds()
+                .second_hub(sector)
+                .filter(|hub| *hub != target)
         {
-            self.post.notify(hub, ControlNotice::Batch { sector, batch: batch.clone() });
+            self.post.notify(
+                hub,
+                ControlNotice::Batch {
+                    sector,
+                    batch: batch.clone(),
+                },
+            );
         }
         self.post.metrics().beats.inc();
-        self.post.notify(target, ControlNotice::Batch { sector, batch });
+        self.post
+            .notify(target, ControlNotice::Batch { sector, batch });
     }
 
     fn leave_batch(&mut self) {

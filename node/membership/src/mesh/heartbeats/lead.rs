@@ -1,4 +1,5 @@
-//! The cluster lead's heartbeat loop. It relays heartbeat batches from its assigned hosts to the coordinator.
+//! The cluster lead's heartbeat loop. It relays heartbeat batches from its assigned hosts to the
+//! coordinator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use tokio_util::sync::CancellationToken;
 use crate::control::{ControlNotice, MeshTransport};
 use crate::sectors::{Coordinators, SectorHandle, assigned_hosts, sector_span};
 
-/// Interval for checking leases. After losing a lease, this node keeps relaying for at most this long.
+/// Interval for checking leases. After losing a lease, this node keeps relaying for at most this
+/// long.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Minimum interval between keepalives to a coordinator.
@@ -32,16 +34,20 @@ struct Relay {
 
 /// Deduplicates keepalives by tracking the last send time for each sector's coordinator.
 ///
-/// The coordinator tracks liveness per node, so one keepalive per second covers all clusters that this node leads in
-/// the sector.
+/// The coordinator tracks liveness per node, so one keepalive per second covers all clusters that
+/// this node leads in the sector.
 #[derive(Default)]
 struct KeepaliveFilter(BTreeMap<SectorId, TimeUs>);
 
 impl KeepaliveFilter {
     /// Returns whether a relay's action should be sent, and if so records the send.
     fn should_send(&mut self, sector: SectorId, action: &AggregatorAction, now: TimeUs) -> bool {
-        let is_only_alive = matches!(action, AggregatorAction::Forward(batches) if batches.is_empty());
-        let is_known = self.0.get(&sector).is_some_and(|at| now.since_us(*at) < ALIVE_GAP_US);
+        let is_only_alive =
+            matches!(action, AggregatorAction::Forward(batches) if batches.is_empty());
+        let is_known = self
+            .0
+            .get(&sector)
+            .is_some_and(|at| now.since_us(*at) < ALIVE_GAP_US);
         if is_only_alive && is_known {
             return false;
         }
@@ -52,7 +58,8 @@ impl KeepaliveFilter {
     }
 
     fn retain(&mut self, led: &BTreeMap<ClusterId, Tenure>) {
-        self.0.retain(|sector, _| led.keys().any(|cluster| cluster.sector == *sector));
+        self.0
+            .retain(|sector, _| led.keys().any(|cluster| cluster.sector == *sector));
     }
 }
 
@@ -68,8 +75,14 @@ impl HeartbeatRelays {
         work(&mut self.relays.lock())
     }
 
-    /// Queues a host's batch if this node leads the host's assigned cluster, `home`. Otherwise returns the batch.
-    pub(in crate::mesh) fn take(&self, home: ClusterId, batch: VerifiedBatch, now: TimeUs) -> Option<VerifiedBatch> {
+    /// Queues a host's batch if this node leads the host's assigned cluster, `home`. Otherwise
+    /// returns the batch.
+    pub(in crate::mesh) fn take(
+        &self,
+        home: ClusterId,
+        batch: VerifiedBatch,
+        now: TimeUs,
+    ) -> Option<VerifiedBatch> {
         let left = self.with(|relays| match relays.get_mut(&home) {
             Some(relay) => {
                 relay.aggregator.push(batch, now);
@@ -85,8 +98,15 @@ impl HeartbeatRelays {
 
     /// Returns the time until the first non-empty relay is due, or `None` if all relays are empty.
     fn until_due(&self, now: TimeUs) -> Option<Duration> {
-        let due = self.with(|relays| relays.values().filter_map(|relay| relay.aggregator.next_update()).min())?;
-        Some(Duration::from_micros(due.since_us(now).max(0).unsigned_abs()))
+        let due = self.with(|relays| {
+            relays
+                .values()
+                .filter_map(|relay| relay.aggregator.next_update())
+                .min()
+        })?;
+        Some(Duration::from_micros(
+            due.since_us(now).max(0).unsigned_abs(),
+        ))
     }
 
     /// Adds and removes relays to match the leases that this node holds.
@@ -110,7 +130,9 @@ impl HeartbeatRelays {
                 });
                 relay.tenure = *tenure;
                 if !Arc::ptr_eq(&relay.roster, &roster) {
-                    relay.aggregator.set_hosts(&assigned_hosts(&roster, *cluster), now);
+                    relay
+                        .aggregator
+                        .set_hosts(&assigned_hosts(&roster, *cluster), now);
                     relay.roster = Arc::clone(&roster);
                 }
             }
@@ -122,7 +144,13 @@ impl HeartbeatRelays {
             let mut actions = Vec::new();
             for (cluster, relay) in relays {
                 let tenure = relay.tenure;
-                actions.extend(relay.aggregator.poll(now).into_iter().map(|action| (*cluster, tenure, action)));
+                actions.extend(
+                    relay
+                        .aggregator
+                        .poll(now)
+                        .into_iter()
+                        .map(|action| (*cluster, tenure, action)),
+                );
             }
             actions
         })
@@ -142,9 +170,15 @@ pub(in crate::mesh) async fn run(
     let mut keepalives = KeepaliveFilter::default();
     loop {
         let now = post.now();
-        // A node with outdated software stops sending keepalives, so that its leases move to other nodes.
-        let led = if sectors.is_retired() { BTreeMap::new() } else { sectors.leases().led_by(me, now) };
-        post.metrics().set_leads("lead", i64::try_from(led.len()).unwrap_or(i64::MAX));
+        // A node with outdated software stops sending keepalives, so that its leases move to other
+        // nodes.
+        let led = if sectors.is_retired() {
+            BTreeMap::new()
+        } else {
+            sectors.leases().led_by(me, now)
+        };
+        post.metrics()
+            .set_leads("lead", i64::try_from(led.len()).unwrap_or(i64::MAX));
         lead_relays.set_led(&led, post, now);
         keepalives.retain(&led);
         for (cluster, tenure, action) in lead_relays.poll(now) {
@@ -170,9 +204,15 @@ fn act(
     action: AggregatorAction,
 ) {
     // Without a coordinator the batches are dropped. Hosts resend anything that was not committed.
-    let Some(coordinator) = coordinators.get(cluster.sector) else { return };
+    let Some(coordinator) = coordinators.get(cluster.sector) else {
+        return;
+    };
     let notice = match action {
-        AggregatorAction::Forward(batches) => ControlNotice::Forward { cluster, tenure, batches },
+        AggregatorAction::Forward(batches) => ControlNotice::Forward {
+            cluster,
+            tenure,
+            batches,
+        },
         AggregatorAction::Suspect { host, silent_us } => {
             tracing::warn!(%host, silent_us, %cluster, "host stopped sending heartbeats");
             ControlNotice::Suspect { cluster, host }
@@ -200,14 +240,23 @@ mod tests {
             // Each relay emits one keepalive per second, in different iterations.
             for cluster in (0..10).filter(|cluster| cluster % 4 == look % 4) {
                 let sector = if cluster < 8 { here } else { there };
-                *sent.entry(sector).or_default() += u32::from(keepalives.should_send(sector, &alive, now));
+                *sent.entry(sector).or_default() +=
+                    u32::from(keepalives.should_send(sector, &alive, now));
             }
         }
         assert_eq!(sent, BTreeMap::from([(here, 10), (there, 10)]));
-        let suspect = AggregatorAction::Suspect { host: NodeId(3), silent_us: 1 };
+        let suspect = AggregatorAction::Suspect {
+            host: NodeId(3),
+            silent_us: 1,
+        };
         let now = TimeUs(10 * second_us);
-        assert!(keepalives.should_send(here, &alive, now) && !keepalives.should_send(here, &alive, now));
-        assert!(keepalives.should_send(here, &suspect, now), "a suspicion goes out at once");
+        assert!(
+            keepalives.should_send(here, &alive, now) && !keepalives.should_send(here, &alive, now)
+        );
+        assert!(
+            keepalives.should_send(here, &suspect, now),
+            "a suspicion goes out at once"
+        );
         keepalives.retain(&BTreeMap::new());
         assert!(keepalives.should_send(here, &alive, now));
     }

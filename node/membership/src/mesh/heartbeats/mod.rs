@@ -1,5 +1,5 @@
-//! Heartbeats. Each host reports on its agents, the cluster lead aggregates and forwards the reports, and the
-//! coordinator commits them through Raft.
+//! Heartbeats. Each host reports on its agents, the cluster lead aggregates and forwards the
+//! reports, and the coordinator commits them through Raft.
 
 mod dispatch;
 mod host;

@@ -1,5 +1,5 @@
-//! In-process tests with several nodes: real gossip, lanes and Raft over a memory transport, and a ledger without
-//! consensus.
+//! In-process tests with several nodes: real gossip, lanes and Raft over a memory transport, and a
+//! ledger without consensus.
 
 pub(super) mod until;
 mod world;
@@ -21,18 +21,30 @@ use until::until;
 use world::{AGENTS_EACH, TestNode, World};
 
 const SECTOR: SectorId = SectorId(0);
-const CLUSTER: ClusterId = ClusterId { sector: SECTOR, index: 0 };
+const CLUSTER: ClusterId = ClusterId {
+    sector: SECTOR,
+    index: 0,
+};
 /// Nodes 1 to 4 host agents, and the first three are the sector's voters. Node 5 hosts no agents.
 const HOSTS: u64 = 4;
 
 fn active_in(mesh: &MeshHandle) -> usize {
-    mesh.tree_now().sectors.first().map_or(0, |sector| sector.active)
+    mesh.tree_now()
+        .sectors
+        .first()
+        .map_or(0, |sector| sector.active)
 }
 
 fn agreed_coordinator<'a>(nodes: impl IntoIterator<Item = &'a TestNode>) -> Option<(u64, NodeId)> {
-    let words: Option<BTreeSet<_>> = nodes.into_iter().map(|node| node.handle().coordinator_of(SECTOR)).collect();
+    let words: Option<BTreeSet<_>> = nodes
+        .into_iter()
+        .map(|node| node.handle().coordinator_of(SECTOR))
+        .collect();
     let words = words?;
-    words.first().filter(|_| words.len() == 1).map(|word| (word.term, word.node))
+    words
+        .first()
+        .filter(|_| words.len() == 1)
+        .map(|word| (word.term, word.node))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,60 +53,116 @@ async fn sector_forms_and_fails_over_to_new_coordinator() {
     let mut nodes = world.start().await;
     let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
     let forming = Duration::from_secs(15);
-    until("one coordinator, known to all", forming, || agreed_coordinator(&nodes).is_some()).await;
+    until("one coordinator, known to all", forming, || {
+        agreed_coordinator(&nodes).is_some()
+    })
+    .await;
     until("every replica shows every agent active", forming, || {
-        nodes.iter().take(4).all(|node| active_in(node.handle()) == all)
+        nodes
+            .iter()
+            .take(4)
+            .all(|node| active_in(node.handle()) == all)
     })
     .await;
     until("all replicas agree on the cluster lead", forming, || {
-        let leads: BTreeSet<_> = nodes.iter().take(4).map(|node| node.handle().lead_of(CLUSTER)).collect();
+        let leads: BTreeSet<_> = nodes
+            .iter()
+            .take(4)
+            .map(|node| node.handle().lead_of(CLUSTER))
+            .collect();
         leads.len() == 1 && !leads.contains(&None)
     })
     .await;
     let is_ready = |mesh: &MeshHandle| mesh.not_ready().is_empty() && mesh.unformed().is_empty();
-    until("all are ready", forming, || nodes.iter().all(|node| is_ready(node.handle()))).await;
+    until("all are ready", forming, || {
+        nodes.iter().all(|node| is_ready(node.handle()))
+    })
+    .await;
     let outsider = nodes.last().unwrap().handle().tree().await;
     assert_eq!(
         outsider.sectors.first().map(|sector| sector.active),
         Some(all),
         "a node without a replica fetches the sector"
     );
-    let best = mesh30k_membership_core::registry::Query { n: 1, state: None, ..Default::default() };
+    let best = mesh30k_membership_core::registry::Query {
+        n: 1,
+        state: None,
+        ..Default::default()
+    };
     let first = nodes[0].handle().found(&best).await[0].agent;
-    let others = nodes[0].handle().found_where(&best, |record| record.agent != first).await;
-    assert!(others.len() == 1 && others[0].agent != first, "the filter applies before the limit");
+    let others = nodes[0]
+        .handle()
+        .found_where(&best, |record| record.agent != first)
+        .await;
+    assert!(
+        others.len() == 1 && others[0].agent != first,
+        "the filter applies before the limit"
+    );
 
     let (term, dead) = agreed_coordinator(&nodes).unwrap();
-    let position = nodes.iter().position(|node| node.handle().me() == dead).unwrap();
-    let witness = nodes.iter().position(|node| node.handle().me() == NodeId(4)).unwrap();
-    let heard = nodes[witness].handle().sectors().registry().committed(SECTOR, NodeId(4));
+    let position = nodes
+        .iter()
+        .position(|node| node.handle().me() == dead)
+        .unwrap();
+    let witness = nodes
+        .iter()
+        .position(|node| node.handle().me() == NodeId(4))
+        .unwrap();
+    let heard = nodes[witness]
+        .handle()
+        .sectors()
+        .registry()
+        .committed(SECTOR, NodeId(4));
     nodes.remove(position).crash().await;
-    until("a new coordinator is elected in a later term", Duration::from_secs(15), || {
-        agreed_coordinator(&nodes).is_some_and(|(later, node)| later > term && node != dead)
-    })
+    until(
+        "a new coordinator is elected in a later term",
+        Duration::from_secs(15),
+        || agreed_coordinator(&nodes).is_some_and(|(later, node)| later > term && node != dead),
+    )
     .await;
-    until("a live node leads the cluster and heartbeats resume", Duration::from_secs(20), || {
-        nodes.iter().filter(|node| node.handle().me() != NodeId(5)).all(|node| {
-            let mesh = node.handle();
-            mesh.lead_of(CLUSTER).is_some_and(|(lead, _)| lead != dead)
-                && mesh.sectors().registry().committed(SECTOR, NodeId(4)) > heard
-        })
-    })
+    until(
+        "a live node leads the cluster and heartbeats resume",
+        Duration::from_secs(20),
+        || {
+            nodes
+                .iter()
+                .filter(|node| node.handle().me() != NodeId(5))
+                .all(|node| {
+                    let mesh = node.handle();
+                    mesh.lead_of(CLUSTER).is_some_and(|(lead, _)| lead != dead)
+                        && mesh.sectors().registry().committed(SECTOR, NodeId(4)) > heard
+                })
+        },
+    )
     .await;
 }
 
 /// Waits until the sector has formed. Returns its coordinator and another voter.
 async fn formed(nodes: &[TestNode]) -> (&TestNode, &TestNode) {
-    until("all nodes know the coordinator and a lease", Duration::from_secs(30), || {
-        agreed_coordinator(nodes).is_some() && nodes.iter().all(|node| node.handle().lead_of(CLUSTER).is_some())
-    })
+    until(
+        "all nodes know the coordinator and a lease",
+        Duration::from_secs(30),
+        || {
+            agreed_coordinator(nodes).is_some()
+                && nodes
+                    .iter()
+                    .all(|node| node.handle().lead_of(CLUSTER).is_some())
+        },
+    )
     .await;
     let coordinator = nodes.iter().find(|node| is_coordinator(node)).unwrap();
-    (coordinator, nodes.iter().find(|node| !is_coordinator(node)).unwrap())
+    (
+        coordinator,
+        nodes.iter().find(|node| !is_coordinator(node)).unwrap(),
+    )
 }
 
 fn is_coordinator(node: &TestNode) -> bool {
-    node.handle().sectors().voter_groups().coordinated().contains(&SECTOR)
+    node.handle()
+        .sectors()
+        .voter_groups()
+        .coordinated()
+        .contains(&SECTOR)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,7 +174,12 @@ async fn coordinator_steps_down_although_it_does_not_follow_its_successor() {
     // The old leader now refuses every request from its successor for 40 s.
     group.suspend(successor, OffenceKind::Stalled, group.term(), String::new());
     group.transfer_leader(successor).await.unwrap();
-    until("the old coordinator steps down", Duration::from_secs(20), || !is_coordinator(old)).await;
+    until(
+        "the old coordinator steps down",
+        Duration::from_secs(20),
+        || !is_coordinator(old),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -116,12 +189,19 @@ async fn voter_restarts_after_a_storage_error() {
     let term = full.group().term();
     let patience = Duration::from_secs(30);
     full.fill_disk(true);
-    until("the coordinator steps down", patience, || !is_coordinator(full)).await;
-    full.fill_disk(false);
-    until("its voter applies entries of a later term", patience, || {
-        let voter_state = full.handle().sectors().voter_groups().state(SECTOR);
-        voter_state.is_some_and(|voter_state| voter_state.lock().state.applied().term > term)
+    until("the coordinator steps down", patience, || {
+        !is_coordinator(full)
     })
+    .await;
+    full.fill_disk(false);
+    until(
+        "its voter applies entries of a later term",
+        patience,
+        || {
+            let voter_state = full.handle().sectors().voter_groups().state(SECTOR);
+            voter_state.is_some_and(|voter_state| voter_state.lock().state.applied().term > term)
+        },
+    )
     .await;
 }
 
@@ -134,10 +214,14 @@ async fn read_only_voter_of_private_mesh_keeps_its_registry_current() {
     voter.group().set_read_only(true);
     let sectors = voter.handle().sectors();
     let voter_state = sectors.voter_groups().state(SECTOR).unwrap();
-    until("the replica is ahead of the voter", Duration::from_secs(30), || {
-        let version = sectors.registry().version(SECTOR);
-        version > voter_state.lock().state.applied()
-    })
+    until(
+        "the replica is ahead of the voter",
+        Duration::from_secs(30),
+        || {
+            let version = sectors.registry().version(SECTOR);
+            version > voter_state.lock().state.applied()
+        },
+    )
     .await;
 }
 
@@ -150,30 +234,57 @@ async fn ordinary_node_follows_failover_without_a_replica() {
     let mesh = ordinary.handle();
     let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
     until("the ordinary node is ready", patience, || {
-        mesh.sectors().registry().kept().is_empty() && mesh.not_ready().is_empty() && mesh.unformed().is_empty()
+        mesh.sectors().registry().kept().is_empty()
+            && mesh.not_ready().is_empty()
+            && mesh.unformed().is_empty()
     })
     .await;
-    until("a voter shows every agent active", patience, || active_in(nodes[0].handle()) == all).await;
-    until("the voters agree on a coordinator", patience, || agreed_coordinator(&nodes).is_some()).await;
+    until("a voter shows every agent active", patience, || {
+        active_in(nodes[0].handle()) == all
+    })
+    .await;
+    until("the voters agree on a coordinator", patience, || {
+        agreed_coordinator(&nodes).is_some()
+    })
+    .await;
 
     let (term, dead) = agreed_coordinator(&nodes).unwrap();
-    nodes.remove(nodes.iter().position(|node| node.handle().me() == dead).unwrap()).crash().await;
+    nodes
+        .remove(
+            nodes
+                .iter()
+                .position(|node| node.handle().me() == dead)
+                .unwrap(),
+        )
+        .crash()
+        .await;
     until("the feed names the new coordinator", patience, || {
-        mesh.coordinator_of(SECTOR).is_some_and(|new| new.term > term && new.node != dead)
+        mesh.coordinator_of(SECTOR)
+            .is_some_and(|new| new.term > term && new.node != dead)
     })
     .await;
     let committed = mesh.sectors().registry().committed(SECTOR, mesh.me());
     let later = mesh.coordinator_of(SECTOR).unwrap().term;
-    until("the feed has a new lease and a new heartbeat", patience, || {
-        mesh.lead_of(CLUSTER).is_some_and(|(lead, tenure)| lead != dead && tenure.fencing.term >= later)
-            && mesh.sectors().registry().committed(SECTOR, mesh.me()) > committed
-    })
+    until(
+        "the feed has a new lease and a new heartbeat",
+        patience,
+        || {
+            mesh.lead_of(CLUSTER)
+                .is_some_and(|(lead, tenure)| lead != dead && tenure.fencing.term >= later)
+                && mesh.sectors().registry().committed(SECTOR, mesh.me()) > committed
+        },
+    )
     .await;
-    assert!(mesh.sectors().registry().version(SECTOR).term < later, "an ordinary node must not follow the registry");
+    assert!(
+        mesh.sectors().registry().version(SECTOR).term < later,
+        "an ordinary node must not follow the registry"
+    );
 
     ordinary.set_hubs(&[]);
-    until("the node replicates its sector again", patience, || mesh.sectors().registry().version(SECTOR).term >= later)
-        .await;
+    until("the node replicates its sector again", patience, || {
+        mesh.sectors().registry().version(SECTOR).term >= later
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -181,19 +292,39 @@ async fn ordinary_node_rejects_forged_lease_and_quarantine() {
     let mut nodes = World::new(4, HOSTS).start().await;
     let patience = Duration::from_secs(60);
     let ordinary = nodes.pop().unwrap();
-    until("the voters know the coordinator and a lease", patience, || {
-        agreed_coordinator(&nodes).is_some() && nodes.iter().all(|node| node.handle().lead_of(CLUSTER).is_some())
-    })
+    until(
+        "the voters know the coordinator and a lease",
+        patience,
+        || {
+            agreed_coordinator(&nodes).is_some()
+                && nodes
+                    .iter()
+                    .all(|node| node.handle().lead_of(CLUSTER).is_some())
+        },
+    )
     .await;
-    let liar =
-        nodes.iter().map(|node| node.handle().sectors()).find(|it| it.voter_groups().coordinated().is_empty()).unwrap();
+    let liar = nodes
+        .iter()
+        .map(|node| node.handle().sectors())
+        .find(|it| it.voter_groups().coordinated().is_empty())
+        .unwrap();
     let real = liar.leases().lease_of(CLUSTER).unwrap();
     let false_lead = NodeId(99);
     let fencing = FencingToken::new(real.fencing.term, u64::MAX);
     let until_then = liar.post().now().plus_us(50_000_000);
-    let quarantine =
-        Quarantine { since: fencing, agents: liar.post().roster().load().agents.keys().copied().collect() };
-    liar.registry().forge(Lease { lead: false_lead, until: until_then, fencing, ..real }, quarantine);
+    let quarantine = Quarantine {
+        since: fencing,
+        agents: liar.post().roster().load().agents.keys().copied().collect(),
+    };
+    liar.registry().forge(
+        Lease {
+            lead: false_lead,
+            until: until_then,
+            fencing,
+            ..real
+        },
+        quarantine,
+    );
 
     // The node polls its first hub first.
     let mut hubs = [1, 2, 3];
@@ -208,24 +339,49 @@ async fn ordinary_node_rejects_forged_lease_and_quarantine() {
         has_feed && lead.is_some()
     })
     .await;
-    assert!(!liar.registry().quarantined().is_empty(), "the hub must have lied throughout");
+    assert!(
+        !liar.registry().quarantined().is_empty(),
+        "the hub must have lied throughout"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ordinary_node_leaves_a_hub_that_hides_a_quarantine() {
     let mut nodes = World::new(4, HOSTS).start().await;
     let ordinary = nodes.pop().unwrap();
-    until("the voters know the coordinator and a lease", Duration::from_secs(60), || {
-        agreed_coordinator(&nodes).is_some() && nodes.iter().all(|node| node.handle().lead_of(CLUSTER).is_some())
-    })
+    until(
+        "the voters know the coordinator and a lease",
+        Duration::from_secs(60),
+        || {
+            agreed_coordinator(&nodes).is_some()
+                && nodes
+                    .iter()
+                    .all(|node| node.handle().lead_of(CLUSTER).is_some())
+        },
+    )
     .await;
     let (_, hider) = agreed_coordinator(&nodes).unwrap();
-    for voter in nodes.iter().map(|node| node.handle().sectors()).filter(|voter| voter.post().me() != hider) {
+    for voter in nodes
+        .iter()
+        .map(|node| node.handle().sectors())
+        .filter(|voter| voter.post().me() != hider)
+    {
         let lease = voter.leases().lease_of(CLUSTER).unwrap();
         let since = FencingToken::new(lease.fencing.term, u64::MAX);
-        voter
-            .registry()
-            .forge(lease, Quarantine { since, agents: voter.post().roster().load().agents.keys().copied().collect() });
+        voter.registry().forge(
+            lease,
+            Quarantine {
+                since,
+                agents: voter
+                    .post()
+                    .roster()
+                    .load()
+                    .agents
+                    .keys()
+                    .copied()
+                    .collect(),
+            },
+        );
     }
 
     let mut hubs = [1, 2, 3];
@@ -233,25 +389,52 @@ async fn ordinary_node_leaves_a_hub_that_hides_a_quarantine() {
     ordinary.set_hubs(&hubs);
     let sectors = ordinary.handle().sectors();
     // A regular turn takes 60 s.
-    until("the feed has the quarantine", Duration::from_secs(40), || !sectors.registry().quarantined().is_empty())
-        .await;
+    until(
+        "the feed has the quarantine",
+        Duration::from_secs(40),
+        || !sectors.registry().quarantined().is_empty(),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plan_waits_for_failover_despite_reconnected_hosts() {
     let mut nodes = World::new(5, HOSTS).start().await;
-    until("one coordinator, known to all", Duration::from_secs(15), || agreed_coordinator(&nodes).is_some()).await;
+    until(
+        "one coordinator, known to all",
+        Duration::from_secs(15),
+        || agreed_coordinator(&nodes).is_some(),
+    )
+    .await;
     let asker = nodes[4].handle().clone();
     let (_, dead) = agreed_coordinator(&nodes).unwrap();
-    nodes.remove(nodes.iter().position(|node| node.handle().me() == dead).unwrap()).crash().await;
-    until("the crashed coordinator is disconnected", Duration::from_secs(15), || !asker.post().reaches(dead)).await;
+    nodes
+        .remove(
+            nodes
+                .iter()
+                .position(|node| node.handle().me() == dead)
+                .unwrap(),
+        )
+        .crash()
+        .await;
+    until(
+        "the crashed coordinator is disconnected",
+        Duration::from_secs(15),
+        || !asker.post().reaches(dead),
+    )
+    .await;
     for host in 1..=HOSTS {
         asker.departures.note(NodeId(host));
     }
 
     let plan = serde_json::from_value(serde_json::json!({ "purpose": "action" })).unwrap();
-    let is_held = tokio::time::timeout(Duration::from_millis(900), asker.await_failover(&plan)).await.is_err();
-    assert!(is_held || asker.holder_of(Scope::Sector(SECTOR)) != Some(dead), "the plan would go to node {dead}");
+    let is_held = tokio::time::timeout(Duration::from_millis(900), asker.await_failover(&plan))
+        .await
+        .is_err();
+    assert!(
+        is_held || asker.holder_of(Scope::Sector(SECTOR)) != Some(dead),
+        "the plan would go to node {dead}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -259,20 +442,38 @@ async fn replacing_absent_voter_restores_fault_tolerance() {
     let world = World::new(5, HOSTS);
     let mut nodes = world.start().await;
     let forming = Duration::from_secs(15);
-    until("one coordinator, known to all", forming, || agreed_coordinator(&nodes).is_some()).await;
+    until("one coordinator, known to all", forming, || {
+        agreed_coordinator(&nodes).is_some()
+    })
+    .await;
     assert_eq!(nodes[0].voters(), [1, 2, 3].into());
     nodes.remove(1).crash().await;
     world.say_away(&[1, 3], NodeId(2), &nodes);
     let next = [1, 3, 4].into();
-    until("node 4 replaces node 2 as voter", Duration::from_secs(30), || {
-        nodes.iter().take(3).all(|node| node.voters() == next)
-    })
+    until(
+        "node 4 replaces node 2 as voter",
+        Duration::from_secs(30),
+        || nodes.iter().take(3).all(|node| node.voters() == next),
+    )
     .await;
     nodes.remove(1).crash().await;
-    let heard = nodes[0].handle().sectors().registry().committed(SECTOR, NodeId(4));
-    until("two of three voters commit heartbeats without nodes 2 and 3", Duration::from_secs(30), || {
-        nodes[0].handle().sectors().registry().committed(SECTOR, NodeId(4)) > heard
-    })
+    let heard = nodes[0]
+        .handle()
+        .sectors()
+        .registry()
+        .committed(SECTOR, NodeId(4));
+    until(
+        "two of three voters commit heartbeats without nodes 2 and 3",
+        Duration::from_secs(30),
+        || {
+            nodes[0]
+                .handle()
+                .sectors()
+                .registry()
+                .committed(SECTOR, NodeId(4))
+                > heard
+        },
+    )
     .await;
 }
 
@@ -280,28 +481,59 @@ async fn replacing_absent_voter_restores_fault_tolerance() {
 async fn freeze_applies_on_receipt_and_thaw_reaches_all_nodes() {
     let world = World::new(3, 3);
     let nodes = world.start().await;
-    until("all nodes are synchronised and agree on a coordinator", Duration::from_secs(15), || {
-        nodes.iter().all(|node| node.handle().clock().is_synced()) && agreed_coordinator(&nodes).is_some()
-    })
+    until(
+        "all nodes are synchronised and agree on a coordinator",
+        Duration::from_secs(15),
+        || {
+            nodes.iter().all(|node| node.handle().clock().is_synced())
+                && agreed_coordinator(&nodes).is_some()
+        },
+    )
     .await;
     let is_frozen = |node: &TestNode| {
         let mesh = node.handle();
-        mesh.freezes().view().covers(Scope::Cluster(CLUSTER), mesh.now())
+        mesh.freezes()
+            .view()
+            .covers(Scope::Cluster(CLUSTER), mesh.now())
     };
     let until_ms = TimeMs(mesh30k_runtime::clock::wall_ms() + 60_000);
     let scope = Scope::Sector(SECTOR);
     let reason = "drill".to_owned();
-    let freeze = Operation::Freeze(Freeze { scope, reason: reason.clone(), until: until_ms });
+    let freeze = Operation::Freeze(Freeze {
+        scope,
+        reason: reason.clone(),
+        until: until_ms,
+    });
     let signed = world.signed(freeze, 0);
     assert!(FreezeHandle::is_order(&signed));
     nodes[0].handle().freezes().submit(signed.clone()).unwrap();
-    assert!(is_frozen(&nodes[0]), "the freeze applies immediately on the submitting node");
-    until("the freeze reaches all nodes", Duration::from_secs(3), || nodes.iter().all(is_frozen)).await;
-    let thaw = world.signed(Operation::Thaw(Thaw { scope, reason: reason.clone() }), 1);
+    assert!(
+        is_frozen(&nodes[0]),
+        "the freeze applies immediately on the submitting node"
+    );
+    until(
+        "the freeze reaches all nodes",
+        Duration::from_secs(3),
+        || nodes.iter().all(is_frozen),
+    )
+    .await;
+    let thaw = world.signed(
+        Operation::Thaw(Thaw {
+            scope,
+            reason: reason.clone(),
+        }),
+        1,
+    );
     nodes[1].handle().freezes().submit(thaw).unwrap();
-    until("the thaw reaches all nodes", Duration::from_secs(3), || nodes.iter().all(|node| !is_frozen(node))).await;
+    until("the thaw reaches all nodes", Duration::from_secs(3), || {
+        nodes.iter().all(|node| !is_frozen(node))
+    })
+    .await;
     let _ = nodes[2].handle().freezes().on_gossip(&signed.to_bytes());
-    assert!(!is_frozen(&nodes[2]), "a recorded command must not be applied again");
+    assert!(
+        !is_frozen(&nodes[2]),
+        "a recorded command must not be applied again"
+    );
     let stranger = world.signed_by_non_operator(Operation::Thaw(Thaw { scope, reason }));
     let refused = nodes[0].handle().freezes().submit(stranger);
     assert!(matches!(refused, Err(FreezeError::Order(_))), "{refused:?}");
@@ -312,8 +544,18 @@ async fn unknown_version_messages_are_rate_limited() {
     let nodes = World::new(5, HOSTS).start().await;
     let asker = nodes[4].handle().post().control();
     let asked = nodes[0].handle().post().control().local_peer_id();
-    until("the two are connected", Duration::from_secs(60), || asker.is_connected(&asked)).await;
-    let ask = || asker.request(asked, lanes::CONTROL, vec![200_u8, 0].into(), Duration::from_secs(20));
+    until("the two are connected", Duration::from_secs(60), || {
+        asker.is_connected(&asked)
+    })
+    .await;
+    let ask = || {
+        asker.request(
+            asked,
+            lanes::CONTROL,
+            vec![200_u8, 0].into(),
+            Duration::from_secs(20),
+        )
+    };
     let per_minute = 600;
     let mut answered = 0;
     let refusal = loop {
@@ -322,10 +564,19 @@ async fn unknown_version_messages_are_rate_limited() {
             other => break format!("{other:?}"),
         }
         // The rate limit window may roll over during the test.
-        assert!(answered <= 2 * per_minute, "the rate limit was not enforced");
+        assert!(
+            answered <= 2 * per_minute,
+            "the rate limit was not enforced"
+        );
     };
-    assert!(answered > 0 && refusal.contains("rate limit exceeded"), "after {answered}: {refusal}");
-    assert!(asker.is_connected(&asked), "a newer version must not cause a disconnect");
+    assert!(
+        answered > 0 && refusal.contains("rate limit exceeded"),
+        "after {answered}: {refusal}"
+    );
+    assert!(
+        asker.is_connected(&asked),
+        "a newer version must not cause a disconnect"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -335,18 +586,36 @@ async fn outdated_node_stops_hosting_and_leading() {
     let patience = Duration::from_secs(60);
     let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
     let lead = || mesh.lead_of(CLUSTER).map(|(lead, _)| lead);
-    until("all agents are active and led", patience, || active_in(mesh) == all && lead().is_some()).await;
+    until("all agents are active and led", patience, || {
+        active_in(mesh) == all && lead().is_some()
+    })
+    .await;
     let old = lead().unwrap_or(NodeId(HOSTS));
-    nodes.iter().find(|node| node.handle().me() == old).unwrap().leave_behind();
-    until("its agents have left", patience, || active_in(mesh) == all - AGENTS_EACH).await;
-    until("another node leads", patience, || lead().is_some_and(|lead| lead != old)).await;
+    nodes
+        .iter()
+        .find(|node| node.handle().me() == old)
+        .unwrap()
+        .leave_behind();
+    until("its agents have left", patience, || {
+        active_in(mesh) == all - AGENTS_EACH
+    })
+    .await;
+    until("another node leads", patience, || {
+        lead().is_some_and(|lead| lead != old)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancelled_fetch_does_not_block_later_ones() {
     let nodes = World::new(5, HOSTS).start().await;
     let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
-    until("a voter shows every agent active", Duration::from_secs(30), || active_in(nodes[0].handle()) == all).await;
+    until(
+        "a voter shows every agent active",
+        Duration::from_secs(30),
+        || active_in(nodes[0].handle()) == all,
+    )
+    .await;
     let outsider = nodes[4].handle();
     // Start a fetch and drop it, as the server does when an API client disconnects.
     let _ = futures::FutureExt::now_or_never(outsider.sectors().fetcher().refresh(SECTOR));
@@ -356,5 +625,7 @@ async fn cancelled_fetch_does_not_block_later_ones() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), fetched).await.expect("the sector is fetched again");
+    tokio::time::timeout(Duration::from_secs(30), fetched)
+        .await
+        .expect("the sector is fetched again");
 }

@@ -16,5 +16,8 @@ pub(crate) async fn holds_within(at_most: Duration, mut holds: impl FnMut() -> b
 
 /// Waits until `holds` is true, and fails the test on timeout.
 pub(crate) async fn until(what: &str, at_most: Duration, holds: impl FnMut() -> bool) {
-    assert!(holds_within(at_most, holds).await, "not within {at_most:?}: {what}");
+    assert!(
+        holds_within(at_most, holds).await,
+        "not within {at_most:?}: {what}"
+    );
 }

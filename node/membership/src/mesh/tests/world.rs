@@ -27,8 +27,8 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{MemoryState, StateError};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{
-    AccountId, AgentClass, AgentId, Capabilities, ChainId, Epoch, Hash, NodeId, PERIOD_MS, Region, Round, SectorId,
-    TimeMs, TxId, Uftns, period_of,
+    AccountId, AgentClass, AgentId, Capabilities, ChainId, Epoch, Hash, NodeId, PERIOD_MS, Region,
+    Round, SectorId, TimeMs, TxId, Uftns, period_of,
 };
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_p2p::{Config, Control, Event, Events, TransportKind, keypair_from_seed, spawn};
@@ -53,7 +53,11 @@ struct Unmeasured(Vec<AgentId>);
 
 impl AgentReports for Unmeasured {
     fn reports(&self) -> Vec<AgentReport> {
-        self.0.iter().copied().map(AgentReport::unmeasured).collect()
+        self.0
+            .iter()
+            .copied()
+            .map(AgentReport::unmeasured)
+            .collect()
     }
 }
 
@@ -110,12 +114,23 @@ impl TestLedger {
         };
         let block = Block::sign(header, transactions, &self.context, &key(3_001));
         let execution = execute(&*state, &block).unwrap();
-        assert!(execution.outcomes.iter().all(|outcome| outcome.is_executed()), "{:?}", execution.outcomes);
+        assert!(
+            execution
+                .outcomes
+                .iter()
+                .all(|outcome| outcome.is_executed()),
+            "{:?}",
+            execution.outcomes
+        );
         self.recorded.lock().extend(&execution.transactions);
         state.apply(execution.changes);
         drop(state);
         let tip = self.read(|state| query::tip(state).unwrap());
-        self.finals.send_replace(FinalBlockTip { height: tip.height, time: tip.time, block: tip.block });
+        self.finals.send_replace(FinalBlockTip {
+            height: tip.height,
+            time: tip.time,
+            block: tip.block,
+        });
     }
 }
 
@@ -171,8 +186,8 @@ impl World {
     /// Creates nodes 1 to `nodes`. Nodes 1 to `hosts` register agents, all in sector 0.
     pub(super) fn new(nodes: u64, hosts: u64) -> Self {
         let genesis = genesis(nodes);
-        // Register at genesis time. A node counts as present on its registration day, so a recent registration would
-        // override the voters' absence reports.
+        // Register at genesis time. A node counts as present on its registration day, so a recent
+        // registration would override the voters' absence reports.
         let came_ms = genesis.time.0;
         let mut state = MemoryState::new();
         state.apply(genesis.initial_changes().unwrap());
@@ -183,14 +198,21 @@ impl World {
             recorded: Mutex::default(),
             finals: watch::Sender::new(FinalBlockTip::default()),
         });
-        let world = Self { ledger, nodes, is_membership_closed: false };
+        let world = Self {
+            ledger,
+            nodes,
+            is_membership_closed: false,
+        };
         for host in 1..=hosts {
             let agents = (0..AGENTS_EACH as u64).map(|agent| AgentRegistration {
                 key: key(10_000 + 100 * host + agent).public(),
                 class: AgentClass::A,
                 capabilities: Capabilities::COMPUTE,
             });
-            let op = Operation::RegisterHost(RegisterHost { node: None, agents: agents.collect() });
+            let op = Operation::RegisterHost(RegisterHost {
+                node: None,
+                agents: agents.collect(),
+            });
             let signed = world.transaction(&key(host), op, 0).sign(&[&key(host)]);
             world.ledger.execute_at(came_ms, vec![signed]);
         }
@@ -198,12 +220,20 @@ impl World {
     }
 
     fn transaction(&self, from: &SecretKey, op: Operation, nonce: u64) -> Transaction {
-        Transaction::new(&self.ledger.context, account_of(from), nonce, TimeMs(u64::MAX), Uftns::ftns(1), op)
+        Transaction::new(
+            &self.ledger.context,
+            account_of(from),
+            nonce,
+            TimeMs(u64::MAX),
+            Uftns::ftns(1),
+            op,
+        )
     }
 
     /// Signs `op` with the operator's account.
     pub(super) fn signed(&self, op: Operation, nonce: u64) -> SignedTransaction {
-        self.transaction(&operator(), op, nonce).sign(&[&operator()])
+        self.transaction(&operator(), op, nonce)
+            .sign(&[&operator()])
     }
 
     /// Signs `op` with the account of a node that is not an operator.
@@ -211,20 +241,30 @@ impl World {
         self.transaction(&key(1), op, 1).sign(&[&key(1)])
     }
 
-    /// Makes `voters` attest that node `away` was absent yesterday, and updates every node's roster.
+    /// Makes `voters` attest that node `away` was absent yesterday, and updates every node's
+    /// roster.
     pub(super) fn say_away(&self, voters: &[u64], away: NodeId, nodes: &[TestNode]) {
-        let heads = SectorDigests { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
+        let heads = SectorDigests {
+            registry_root: Hash::ZERO,
+            conflicts_head: Hash::ZERO,
+        };
         // Keep all attestations within one day, even if the test runs across midnight.
         let today = period_of(TimeMs(wall_ms()));
         let period = today - 1;
         let at_ms = wall_ms().min((today + 1) * PERIOD_MS - 1_000);
         for voter in voters {
-            let op = Operation::AttestSector(AttestSector { sector: SectorId(0), period, heads, away: [away].into() });
+            let op = Operation::AttestSector(AttestSector {
+                sector: SectorId(0),
+                period,
+                heads,
+                away: [away].into(),
+            });
             let signed = self.transaction(&key(*voter), op, 1).sign(&[&key(*voter)]);
             self.ledger.execute_at(at_ms, vec![signed]);
         }
         for node in nodes {
-            node.roster.store(self.ledger.read(|state| Roster::read(state).unwrap()));
+            node.roster
+                .store(self.ledger.read(|state| Roster::read(state).unwrap()));
         }
     }
 
@@ -233,7 +273,10 @@ impl World {
         let mut nodes: Vec<TestNode> = Vec::new();
         for number in 1..=self.nodes {
             let node = TestNode::start(number, &self.ledger, self.is_membership_closed);
-            until("the node listens", Duration::from_secs(5), || !node.control.listen_addresses().is_empty()).await;
+            until("the node listens", Duration::from_secs(5), || {
+                !node.control.listen_addresses().is_empty()
+            })
+            .await;
             let mine = node.control.listen_addresses();
             for other in &nodes {
                 for address in &mine {
@@ -248,7 +291,10 @@ impl World {
 
 fn genesis(nodes: u64) -> Genesis {
     let registration = |node: u64| NodeRegistration {
-        transport_key: SecretKey::from_seed(transport_seed(node)).public().0.to_vec(),
+        transport_key: SecretKey::from_seed(transport_seed(node))
+            .public()
+            .0
+            .to_vec(),
         host_key: key(node).public(),
         store_id: Hash::of(&node.to_be_bytes()),
         addresses: vec![],
@@ -270,10 +316,20 @@ fn genesis(nodes: u64) -> Genesis {
             account: account_of(&key(1)),
         }]),
         nodes: (1..=nodes)
-            .map(|n| GenesisNode { account: account_of(&key(n)), registration: registration(n), renewable_ppm: 0 })
+            .map(|n| GenesisNode {
+                account: account_of(&key(n)),
+                registration: registration(n),
+                renewable_ppm: 0,
+            })
             .collect(),
-        accounts: (1..=nodes).map(|n| account(&key(n))).chain([account(&operator())]).collect(),
-        operators: Operators { threshold: 1, keys: vec![operator().public()] },
+        accounts: (1..=nodes)
+            .map(|n| account(&key(n)))
+            .chain([account(&operator())])
+            .collect(),
+        operators: Operators {
+            threshold: 1,
+            keys: vec![operator().public()],
+        },
         parameters: Parameters::default(),
         regions: Regions {
             intensities_mg_per_kwh: [(Region::new(*b"KE").unwrap(), 70_000)].into(),
@@ -291,7 +347,11 @@ fn genesis(nodes: u64) -> Genesis {
 fn reads_genesis_with_bom_and_crlf() {
     let genesis = genesis(1);
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), format!("\u{feff}{}\r\n", serde_json::to_string(&genesis).unwrap())).unwrap();
+    std::fs::write(
+        file.path(),
+        format!("\u{feff}{}\r\n", serde_json::to_string(&genesis).unwrap()),
+    )
+    .unwrap();
     let mut config = mesh30k_config::Layers::new().finish().unwrap();
     config.network.genesis = file.path().to_owned();
     assert_eq!(config.genesis().unwrap().hash(), genesis.hash());
@@ -311,7 +371,11 @@ pub(super) struct TestNode {
 impl TestNode {
     fn start(number: u64, ledger: &Arc<TestLedger>, is_membership_closed: bool) -> Self {
         let me = NodeId(number);
-        let mut config = Config::new("test", keypair_from_seed(transport_seed(number)).unwrap(), number);
+        let mut config = Config::new(
+            "test",
+            keypair_from_seed(transport_seed(number)).unwrap(),
+            number,
+        );
         config.transport = TransportKind::Memory;
         config.is_membership_closed = is_membership_closed;
         config.listen = vec!["/memory/0".parse().unwrap()];
@@ -327,9 +391,15 @@ impl TestNode {
             transport: Arc::new(RaftTransport::new(control.clone(), roster.clone())),
             check: accept_any_peer(),
         });
-        for (lane, rule) in [(lanes::RAFT, access::RAFT), (lanes::RAFT_APPEND, access::RAFT_APPEND)] {
+        for (lane, rule) in [
+            (lanes::RAFT, access::RAFT),
+            (lanes::RAFT_APPEND, access::RAFT_APPEND),
+        ] {
             let inbox = control.accept(lane).unwrap();
-            supervise::spawn("raft-lane", raft::serve(inbox, rule, groups.clone(), roster.clone()));
+            supervise::spawn(
+                "raft-lane",
+                raft::serve(inbox, rule, groups.clone(), roster.clone()),
+            );
         }
         let agents = roster.load().hosted_by(me).map(|agent| agent.id).collect();
         let is_left_behind = Arc::new(AtomicBool::new(false));
@@ -348,13 +418,27 @@ impl TestNode {
         });
         let mesh = Arc::new(mesh.unwrap());
         let events = supervise::spawn("gossip", deliver(events, Arc::clone(&mesh)));
-        Self { control, disk, groups, roster, mesh, events, is_left_behind }
+        Self {
+            control,
+            disk,
+            groups,
+            roster,
+            mesh,
+            events,
+            is_left_behind,
+        }
     }
 
-    /// Does the work of the hub service: makes this node ordinary with `hubs`, or not ordinary if there are none.
+    /// Does the work of the hub service: makes this node ordinary with `hubs`, or not ordinary if
+    /// there are none.
     pub(super) fn set_hubs(&self, hubs: &[u64]) {
-        let hub = |id: &u64| Hub { node: NodeId(*id), peer: self.roster.load().peer_of(NodeId(*id)).unwrap() };
-        self.roster.hubs().set(!hubs.is_empty(), hubs.iter().map(hub).collect());
+        let hub = |id: &u64| Hub {
+            node: NodeId(*id),
+            peer: self.roster.load().peer_of(NodeId(*id)).unwrap(),
+        };
+        self.roster
+            .hubs()
+            .set(!hubs.is_empty(), hubs.iter().map(hub).collect());
     }
 
     pub(super) fn leave_behind(&self) {
@@ -377,7 +461,10 @@ impl TestNode {
 
     /// Returns the voters of the sector's Raft group, if this node is one of them.
     pub(super) fn voters(&self) -> BTreeSet<u64> {
-        self.groups.get(GroupId::sector(0, 0, 0)).map(|group| group.voters()).unwrap_or_default()
+        self.groups
+            .get(GroupId::sector(0, 0, 0))
+            .map(|group| group.voters())
+            .unwrap_or_default()
     }
 
     /// Stops the node abruptly, without notifying its peers.
@@ -392,7 +479,12 @@ impl TestNode {
 async fn deliver(mut events: Events, mesh: Arc<MeshService>) {
     while let Some(event) = events.recv().await {
         match event {
-            Event::Gossip { topic, from, data, token } => {
+            Event::Gossip {
+                topic,
+                from,
+                data,
+                token,
+            } => {
                 assert!(mesh.on_gossip(&topic, from, &data, token), "{topic}")
             }
             Event::PeerDown { peer } => mesh.on_peer_down(&peer),

@@ -37,11 +37,14 @@ impl FinalAnswer {
     }
 
     pub(super) fn of_word(word: &str) -> Self {
-        Self(Content::Terms(vec![Token::Word { text: word.to_owned(), lowercase: word.to_lowercase() }]))
+        Self(Content::Terms(vec![Token::Word {
+            text: word.to_owned(),
+            lowercase: word.to_lowercase(),
+        }]))
     }
 
-    /// Returns an answer that is the whole text. Case, spacing and a final full stop matter only if it has several
-    /// lines, as code has.
+    /// Returns an answer that is the whole text. Case, spacing and a final full stop matter only if
+    /// it has several lines, as code has.
     pub fn of_text(text: &str) -> Self {
         let text = text.trim();
         if text.contains('\n') {
@@ -56,7 +59,8 @@ impl FinalAnswer {
         matches!(self.0, Content::Text(_))
     }
 
-    /// Returns whether two answers are the same. This is not transitive: `5` agrees with `5 km` and with `5 miles`.
+    /// Returns whether two answers are the same. This is not transitive: `5` agrees with `5 km` and
+    /// with `5 miles`.
     pub fn agrees_with(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (Content::Terms(own), Content::Terms(other)) => are_same_terms(own, other),
@@ -64,11 +68,15 @@ impl FinalAnswer {
         }
     }
 
-    /// Returns whether this answer has the `known` one, which no negation or `or` puts in doubt. It may have more, such
-    /// as a first name or a unit.
+    /// Returns whether this answer has the `known` one, which no negation or `or` puts in doubt. It
+    /// may have more, such as a first name or a unit.
     pub(super) fn includes(&self, known: &Self) -> bool {
-        let (Content::Terms(own), Content::Terms(known)) = (&self.0, &known.0) else { return self.agrees_with(known) };
-        let start = own.windows(known.len()).position(|terms| are_same_terms(terms, known));
+        let (Content::Terms(own), Content::Terms(known)) = (&self.0, &known.0) else {
+            return self.agrees_with(known);
+        };
+        let start = own
+            .windows(known.len())
+            .position(|terms| are_same_terms(terms, known));
         // A number in a formula is not the formula's value.
         let is_formula = own.len() > known.len() && own.iter().any(|term| term.key().is_none());
         let is_doubtful = |term: &Token| term.is_negation() || term.is_any_of("or than");
@@ -81,13 +89,23 @@ impl fmt::Display for FinalAnswer {
         match &self.0 {
             Content::Terms(terms) => {
                 let is_formula = terms.iter().any(|term| term.key().is_none());
-                formatter.write_str(&Vec::from_iter(terms.iter().map(shown)).join(if is_formula { "" } else { " " }))
+                formatter.write_str(
+                    &Vec::from_iter(terms.iter().map(shown)).join(if is_formula {
+                        ""
+                    } else {
+                        " "
+                    }),
+                )
             }
             Content::Json(json) => formatter.write_str(json),
             Content::Text(text) => {
                 let line = text.lines().next().unwrap_or_default();
                 let is_cut = line.len() < text.len() || line.chars().count() > SHOWN_CHARS_MAX;
-                write!(formatter, "{line:.SHOWN_CHARS_MAX$}{}", if is_cut { "…" } else { "" })
+                write!(
+                    formatter,
+                    "{line:.SHOWN_CHARS_MAX$}{}",
+                    if is_cut { "…" } else { "" }
+                )
             }
         }
     }
@@ -103,8 +121,22 @@ fn shown(term: &Token) -> String {
 
 fn are_same_terms(left: &[Token], right: &[Token]) -> bool {
     let is_same = |pair: (&Token, &Token)| match pair {
-        (Token::Number { unit: Some(left), .. }, Token::Number { unit: Some(right), .. }) if left != right => false,
-        (Token::Number { per: Some(left), .. }, Token::Number { per: Some(right), .. }) if left != right => false,
+        (
+            Token::Number {
+                unit: Some(left), ..
+            },
+            Token::Number {
+                unit: Some(right), ..
+            },
+        ) if left != right => false,
+        (
+            Token::Number {
+                per: Some(left), ..
+            },
+            Token::Number {
+                per: Some(right), ..
+            },
+        ) if left != right => false,
         (Token::Symbol(left), Token::Symbol(right)) => left == right,
         (left, right) => left.key() == right.key(),
     };
@@ -120,7 +152,8 @@ fn normalise(json: &mut Value) {
             fields.values_mut().for_each(normalise);
         }
         Value::Number(number) => {
-            if let Some(Ok(integer)) = number.to_string().strip_suffix(".0").map(str::parse::<i64>) {
+            if let Some(Ok(integer)) = number.to_string().strip_suffix(".0").map(str::parse::<i64>)
+            {
                 *json = integer.into();
             }
         }
@@ -136,17 +169,26 @@ pub struct Group<Voter> {
     pub voters: Vec<Voter>,
 }
 
-/// Groups the answers that all agree with each other. The largest group comes first. Groups of one size keep the order
-/// of their first voters, so the caller must check for a tie.
+/// Groups the answers that all agree with each other. The largest group comes first. Groups of one
+/// size keep the order of their first voters, so the caller must check for a tie.
 pub fn tally<Voter>(votes: impl IntoIterator<Item = (Voter, FinalAnswer)>) -> Vec<Group<Voter>> {
     let mut groups: Vec<(Group<Voter>, Vec<FinalAnswer>)> = Vec::new();
     for (voter, answer) in votes {
-        match groups.iter_mut().find(|(_, answers)| answers.iter().all(|other| other.agrees_with(&answer))) {
+        match groups
+            .iter_mut()
+            .find(|(_, answers)| answers.iter().all(|other| other.agrees_with(&answer)))
+        {
             Some((group, answers)) => {
                 group.voters.push(voter);
                 answers.push(answer);
             }
-            None => groups.push((Group { answer: answer.clone(), voters: vec![voter] }, vec![answer])),
+            None => groups.push((
+                Group {
+                    answer: answer.clone(),
+                    voters: vec![voter],
+                },
+                vec![answer],
+            )),
         }
     }
     groups.sort_by_key(|(group, _)| Reverse(group.voters.len()));

@@ -6,13 +6,16 @@
 //!                               --> the replies are texts --> the strongest merges --> Merged
 //! ```
 //!
-//! If the strongest model fails, or there is no stronger one, the most votes win. Equal votes are a [`Outcome::Tied`].
+//! If the strongest model fails, or there is no stronger one, the most votes win. Equal votes are a
+//! [`Outcome::Tied`].
 //!
-//! [`Council`] is the state machine. Its driver makes the calls that [`Council::poll`] asks for, and reports each end to
-//! [`Council::on_ended`]. No timer ends a vote, because a slow model may be healthy. Instead, the strongest model is
-//! asked as well (a hedged request), and whichever decides first wins.
+//! [`Council`] is the state machine. Its driver makes the calls that [`Council::poll`] asks for,
+//! and reports each end to [`Council::on_ended`]. No timer ends a vote, because a slow model may be
+//! healthy. Instead, the strongest model is asked as well (a hedged request), and whichever decides
+//! first wins.
 //!
-//! Source: Yue et al., "Large Language Model Cascades with Mixture of Thoughts Representations", arXiv:2310.03094.
+//! Source: Yue et al., "Large Language Model Cascades with Mixture of Thoughts Representations",
+//! arXiv:2310.03094.
 
 mod prompt;
 #[cfg(test)]
@@ -26,11 +29,13 @@ use crate::answer::{FinalAnswer, Group, tally};
 
 /// Number of samples that a single model gives in place of several voters.
 pub const SAMPLES: usize = 3;
-/// The strongest model is asked once the voters have taken this many times as long as the first that answered.
+/// The strongest model is asked once the voters have taken this many times as long as the first
+/// that answered.
 const HEDGE_FACTOR: u64 = 4;
 /// The earliest time for that, which allows a voter to load its model.
 const HEDGE_MIN_MS: u64 = 30_000;
-/// The time for that if no voter has answered, and the earliest time for a merge without the late drafts.
+/// The time for that if no voter has answered, and the earliest time for a merge without the late
+/// drafts.
 const HEDGE_SILENT_MS: u64 = 300_000;
 
 /// The models of a council, by their indexes in the caller's list.
@@ -133,7 +138,10 @@ struct Call {
 
 impl Call {
     const fn has_text(&self) -> bool {
-        matches!(self.ending, Some(Ending::Answered(_) | Ending::Inconclusive))
+        matches!(
+            self.ending,
+            Some(Ending::Answered(_) | Ending::Inconclusive)
+        )
     }
 }
 
@@ -152,18 +160,39 @@ pub struct Council {
 impl Council {
     /// Returns a council that has made no call yet.
     pub fn new(Panel { voters, strongest }: Panel, mode: Mode) -> Self {
-        let voters = if voters.is_empty() { Vec::from_iter(strongest) } else { voters };
+        let voters = if voters.is_empty() {
+            Vec::from_iter(strongest)
+        } else {
+            voters
+        };
         let seats: Vec<_> = match voters.as_slice() {
-            _ if mode == Mode::Thorough => {
-                voters.iter().rev().copied().cycle().zip(Role::ALL.map(Duty::Draft)).collect()
-            }
+            _ if mode == Mode::Thorough => voters
+                .iter()
+                .rev()
+                .copied()
+                .cycle()
+                .zip(Role::ALL.map(Duty::Draft))
+                .collect(),
             [only] => vec![(*only, Duty::Sample); SAMPLES],
             _ => voters.iter().map(|model| (*model, Duty::Vote)).collect(),
         };
-        // Samples of one model share its mistakes, so they overrule a stronger model only if all agree.
-        let needs_all = voters.len() == 1 && strongest.is_some_and(|strongest| !voters.contains(&strongest));
-        let quorum = if needs_all { seats.len() } else { seats.len() / 2 + 1 };
-        Self { mode, strongest, seats, quorum, calls: Vec::new(), first_reply_ms: None }
+        // Samples of one model share its mistakes, so they overrule a stronger model only if all
+        // agree.
+        let needs_all =
+            voters.len() == 1 && strongest.is_some_and(|strongest| !voters.contains(&strongest));
+        let quorum = if needs_all {
+            seats.len()
+        } else {
+            seats.len() / 2 + 1
+        };
+        Self {
+            mode,
+            strongest,
+            seats,
+            quorum,
+            calls: Vec::new(),
+            first_reply_ms: None,
+        }
     }
 
     /// Records the end of a call.
@@ -185,17 +214,29 @@ impl Council {
         action
     }
 
-    /// Returns the answers of all calls, each with the calls that gave it. A merged text is no vote.
+    /// Returns the answers of all calls, each with the calls that gave it. A merged text is no
+    /// vote.
     pub fn votes(&self) -> Vec<Group<usize>> {
-        tally(self.calls.iter().enumerate().filter_map(|(number, call)| match &call.ending {
-            Some(Ending::Answered(answer)) if call.duty != Duty::Merge => Some((number, answer.clone())),
-            _ => None,
-        }))
+        tally(
+            self.calls
+                .iter()
+                .enumerate()
+                .filter_map(|(number, call)| match &call.ending {
+                    Some(Ending::Answered(answer)) if call.duty != Duty::Merge => {
+                        Some((number, answer.clone()))
+                    }
+                    _ => None,
+                }),
+        )
     }
 
     /// Returns the calls of the first round that have a text.
     pub fn drafts(&self) -> Vec<usize> {
-        self.first_round().enumerate().filter(|(_, call)| call.has_text()).map(|(number, _)| number).collect()
+        self.first_round()
+            .enumerate()
+            .filter(|(_, call)| call.has_text())
+            .map(|(number, _)| number)
+            .collect()
     }
 
     fn first_round(&self) -> impl Iterator<Item = &Call> {
@@ -206,45 +247,96 @@ impl Council {
         if let Some(&(model, duty)) = self.seats.get(self.calls.len()) {
             return Action::Call { model, duty };
         }
-        let finish = |outcome, winner| Action::Finish(Verdict { outcome, winner: Some(winner) });
-        let review = self.calls.iter().enumerate().skip(self.seats.len()).next_back();
+        let finish = |outcome, winner| {
+            Action::Finish(Verdict {
+                outcome,
+                winner: Some(winner),
+            })
+        };
+        let review = self
+            .calls
+            .iter()
+            .enumerate()
+            .skip(self.seats.len())
+            .next_back();
         match review {
-            Some((number, Call { duty: Duty::Merge, ending: Some(Ending::Answered(_) | Ending::Inconclusive) })) => {
+            Some((
+                number,
+                Call {
+                    duty: Duty::Merge,
+                    ending: Some(Ending::Answered(_) | Ending::Inconclusive),
+                },
+            )) => {
                 return finish(Outcome::Merged, number);
             }
-            Some((number, Call { ending: Some(Ending::Answered(_)), .. })) => {
+            Some((
+                number,
+                Call {
+                    ending: Some(Ending::Answered(_)),
+                    ..
+                },
+            )) => {
                 return finish(Outcome::Escalated, number);
             }
             _ => {}
         }
 
-        // The voters can decide until the strongest model has replied. The strongest of those who agree speaks.
+        // The voters can decide until the strongest model has replied. The strongest of those who
+        // agree speaks.
         let votes = self.votes();
         let leaders = votes.first().map_or(&[][..], |group| &group.voters);
-        if let Some(winner) = leaders.last().filter(|_| leaders.len() >= self.quorum && self.mode != Mode::Thorough) {
+        if let Some(winner) = leaders
+            .last()
+            .filter(|_| leaders.len() >= self.quorum && self.mode != Mode::Thorough)
+        {
             return finish(Outcome::Agreed, *winner);
         }
 
-        // Wait for the voters while they can still agree, or while their drafts are needed, unless they are late.
-        let running = self.first_round().filter(|call| call.ending.is_none()).count();
+        // Wait for the voters while they can still agree, or while their drafts are needed, unless
+        // they are late.
+        let running = self
+            .first_round()
+            .filter(|call| call.ending.is_none())
+            .count();
         let is_merge = self.is_merge();
         let are_voters_needed = running > 0 && (is_merge || leaders.len() + running >= self.quorum);
         let hedge_ms = match self.first_reply_ms {
-            Some(first_ms) => {
-                first_ms.saturating_mul(HEDGE_FACTOR).max(if is_merge { HEDGE_SILENT_MS } else { HEDGE_MIN_MS })
-            }
+            Some(first_ms) => first_ms.saturating_mul(HEDGE_FACTOR).max(if is_merge {
+                HEDGE_SILENT_MS
+            } else {
+                HEDGE_MIN_MS
+            }),
             None => HEDGE_SILENT_MS,
         };
         // A model can merge its own samples, but one more sample does not outweigh them.
         let is_stronger = |model: usize| self.seats.iter().all(|(voter, _)| *voter != model);
         match (review, self.strongest) {
-            (None, Some(_)) if are_voters_needed && now_ms < hedge_ms => Action::Wait { until_ms: Some(hedge_ms) },
-            (None, Some(model)) if is_merge && !self.drafts().is_empty() => Action::Call { model, duty: Duty::Merge },
-            // A merge can fail because the drafts do not fit in the context, although the question does.
-            (None | Some((_, Call { duty: Duty::Merge, ending: Some(_) })), Some(model)) if is_stronger(model) => {
-                Action::Call { model, duty: Duty::Escalation }
+            (None, Some(_)) if are_voters_needed && now_ms < hedge_ms => Action::Wait {
+                until_ms: Some(hedge_ms),
+            },
+            (None, Some(model)) if is_merge && !self.drafts().is_empty() => Action::Call {
+                model,
+                duty: Duty::Merge,
+            },
+            // A merge can fail because the drafts do not fit in the context, although the question
+            // does.
+            (
+                None
+                | Some((
+                    _,
+                    Call {
+                        duty: Duty::Merge,
+                        ending: Some(_),
+                    },
+                )),
+                Some(model),
+            ) if is_stronger(model) => Action::Call {
+                model,
+                duty: Duty::Escalation,
+            },
+            _ if self.calls.iter().any(|call| call.ending.is_none()) => {
+                Action::Wait { until_ms: None }
             }
-            _ if self.calls.iter().any(|call| call.ending.is_none()) => Action::Wait { until_ms: None },
             _ => Action::Finish(self.verdict_without_quorum(&votes)),
         }
     }
@@ -260,7 +352,8 @@ impl Council {
             Mode::Continuation => false,
             Mode::OpenQuestion => answers.all(FinalAnswer::is_whole_text),
             Mode::Question => {
-                answers.next().is_some_and(FinalAnswer::is_whole_text) && answers.all(FinalAnswer::is_whole_text)
+                answers.next().is_some_and(FinalAnswer::is_whole_text)
+                    && answers.all(FinalAnswer::is_whole_text)
             }
         }
     }
@@ -269,18 +362,35 @@ impl Council {
         // Different texts need not contradict each other, so only short answers can tie.
         let mut short = votes.iter().filter(|group| !group.answer.is_whole_text());
         let leaders = short.next();
-        // The strongest model may have answered in words that the rules cannot read, so only several votes overrule it.
-        let escalation = self.calls.iter().position(|call| call.duty == Duty::Escalation && call.has_text());
+        // The strongest model may have answered in words that the rules cannot read, so only
+        // several votes overrule it.
+        let escalation = self
+            .calls
+            .iter()
+            .position(|call| call.duty == Duty::Escalation && call.has_text());
         if escalation.is_some() && leaders.is_none_or(|group| group.voters.len() < 2) {
-            return Verdict { outcome: Outcome::Escalated, winner: escalation };
+            return Verdict {
+                outcome: Outcome::Escalated,
+                winner: escalation,
+            };
         }
         let winner = match (leaders, short.next()) {
             (Some(first), Some(second)) if first.voters.len() == second.voters.len() => {
-                return Verdict { outcome: Outcome::Tied, winner: None };
+                return Verdict {
+                    outcome: Outcome::Tied,
+                    winner: None,
+                };
             }
             (Some(first), _) => first.voters.last().copied(),
             (None, _) => self.calls.iter().rposition(Call::has_text),
         };
-        Verdict { outcome: if winner.is_some() { Outcome::Unconfirmed } else { Outcome::Failed }, winner }
+        Verdict {
+            outcome: if winner.is_some() {
+                Outcome::Unconfirmed
+            } else {
+                Outcome::Failed
+            },
+            winner,
+        }
     }
 }

@@ -20,15 +20,26 @@ struct Record {
 }
 
 fn records() -> Vec<Record> {
-    let lines = BufReader::new(GzDecoder::new(&include_bytes!("../data/gsm8k.jsonl.gz")[..])).lines();
-    lines.map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect()
+    let lines = BufReader::new(GzDecoder::new(
+        &include_bytes!("../data/gsm8k.jsonl.gz")[..],
+    ))
+    .lines();
+    lines
+        .map(|line| serde_json::from_str(&line.unwrap()).unwrap())
+        .collect()
 }
 
-/// The data set's own rule, which is independent of this crate: the last number must be the known answer.
+/// The data set's own rule, which is independent of this crate: the last number must be the known
+/// answer.
 fn oracle() -> impl Fn(&Record, &str) -> bool {
     let number = Regex::new(r"-?[0-9][0-9,]*(\.[0-9]+)?").unwrap();
     move |record, model| {
-        let last = |text| number.find_iter(text).last().map(|it| it.as_str().replace(',', "").parse::<f64>().unwrap());
+        let last = |text| {
+            number
+                .find_iter(text)
+                .last()
+                .map(|it| it.as_str().replace(',', "").parse::<f64>().unwrap())
+        };
         last(&record.responses[model]) == last(&record.answer)
     }
 }
@@ -42,13 +53,23 @@ fn council_matches_the_strong_model_with_fewer_calls_to_it() {
     for record in &records {
         let question = Question::new(&record.question);
         assert!(!question.is_open(), "{}", record.question);
-        let mut council = Council::new(Panel { voters: vec![0, 1], strongest: Some(2) }, Mode::Question);
+        let mut council = Council::new(
+            Panel {
+                voters: vec![0, 1],
+                strongest: Some(2),
+            },
+            Mode::Question,
+        );
         let mut called = Vec::new();
         let verdict = loop {
             match council.poll(0) {
                 Action::Call { model, .. } => {
                     let answer = question.final_answer(&record.responses[MODELS[model]]);
-                    council.on_ended(called.len(), answer.map_or(Ending::Inconclusive, Ending::Answered), 0);
+                    council.on_ended(
+                        called.len(),
+                        answer.map_or(Ending::Inconclusive, Ending::Answered),
+                        0,
+                    );
                     called.push(MODELS[model]);
                 }
                 Action::Finish(verdict) => break verdict,
@@ -59,9 +80,16 @@ fn council_matches_the_strong_model_with_fewer_calls_to_it() {
         right += usize::from(is_right(record, called[verdict.winner.unwrap()]));
         escalated += usize::from(verdict.outcome == Outcome::Escalated);
     }
-    let strong_right = records.iter().filter(|record| is_right(record, "gpt-4")).count();
-    let seen = format!("{right} right against {strong_right}, with {escalated} calls to the strong model");
-    assert!(right + records.len() / 100 >= strong_right && escalated * 100 <= records.len() * 60, "{seen}");
+    let strong_right = records
+        .iter()
+        .filter(|record| is_right(record, "gpt-4"))
+        .count();
+    let seen =
+        format!("{right} right against {strong_right}, with {escalated} calls to the strong model");
+    assert!(
+        right + records.len() / 100 >= strong_right && escalated * 100 <= records.len() * 60,
+        "{seen}"
+    );
 }
 
 #[test]
@@ -74,10 +102,19 @@ fn grading_agrees_with_the_rule_of_the_data_set() {
         for (model, reply) in &record.responses {
             replies += 1;
             if question.is_answered_by(reply, &record.answer) != is_right(&record, model) {
-                missed.push(format!("{} in {:?}", record.answer, reply.trim().lines().last()));
+                missed.push(format!(
+                    "{} in {:?}",
+                    record.answer,
+                    reply.trim().lines().last()
+                ));
             }
         }
     }
     // The rule itself is wrong for an ending such as "The total is 54 for the 3 days".
-    assert!(missed.len() * 50 < replies, "{} of {replies}:\n{}", missed.len(), missed.join("\n"));
+    assert!(
+        missed.len() * 50 < replies,
+        "{} of {replies}:\n{}",
+        missed.len(),
+        missed.join("\n")
+    );
 }

@@ -1,7 +1,8 @@
 //! Rate limit on the tokens that this node pays a host on demand, without having counted them.
 //!
-//! A host charges for an answer when it sends it. If this node restarts or the response is lost, only the host knows of the
-//! charge, and it starts no new answer until that is paid. This can happen several times in a row.
+//! A host charges for an answer when it sends it. If this node restarts or the response is lost,
+//! only the host knows of the charge, and it starts no new answer until that is paid. This can
+//! happen several times in a row.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -26,18 +27,36 @@ pub(super) struct Allowance {
 }
 
 impl Allowances {
-    /// Reserves all that is left for one payment, so that concurrent payments to one host cannot exceed the limit.
+    /// Reserves all that is left for one payment, so that concurrent payments to one host cannot
+    /// exceed the limit.
     pub(super) fn reserve(&mut self, host: NodeId, now: TimeMs) -> Allowance {
-        self.0.retain(|_, left| now.since_ms(left.since) < INTERVAL_MS);
-        let left = self.0.entry(host).or_insert(Allowance { since: now, tokens: ALLOWANCE_TOKENS });
-        Allowance { since: left.since, tokens: take(&mut left.tokens) }
+        self.0
+            .retain(|_, left| now.since_ms(left.since) < INTERVAL_MS);
+        let left = self.0.entry(host).or_insert(Allowance {
+            since: now,
+            tokens: ALLOWANCE_TOKENS,
+        });
+        Allowance {
+            since: left.since,
+            tokens: take(&mut left.tokens),
+        }
     }
 
     /// Gives back the part of a reservation that the host has not billed.
     pub(super) fn settle(&mut self, host: NodeId, reserved: &Allowance, billed_tokens: u64) {
-        let used = if billed_tokens == 0 { 0 } else { billed_tokens.max(PAYMENT_TOKENS_MIN) };
-        if let Some(left) = self.0.get_mut(&host).filter(|left| left.since == reserved.since) {
-            left.tokens = left.tokens.saturating_add(reserved.tokens.saturating_sub(used));
+        let used = if billed_tokens == 0 {
+            0
+        } else {
+            billed_tokens.max(PAYMENT_TOKENS_MIN)
+        };
+        if let Some(left) = self
+            .0
+            .get_mut(&host)
+            .filter(|left| left.since == reserved.since)
+        {
+            left.tokens = left
+                .tokens
+                .saturating_add(reserved.tokens.saturating_sub(used));
         }
     }
 }
@@ -69,9 +88,14 @@ mod tests {
     fn host_cannot_exceed_the_tokens_or_the_payments_of_an_interval() {
         for (claimed, total) in [(1, 16), (300, 1_024), (5_000, 1_024)] {
             let mut allowances = Allowances::default();
-            let paid: u64 = (0..100).map(|now_ms| demand(&mut allowances, claimed, now_ms)).sum();
+            let paid: u64 = (0..100)
+                .map(|now_ms| demand(&mut allowances, claimed, now_ms))
+                .sum();
             assert_eq!(paid, total);
-            assert_eq!(demand(&mut allowances, 5_000, INTERVAL_MS), ALLOWANCE_TOKENS);
+            assert_eq!(
+                demand(&mut allowances, 5_000, INTERVAL_MS),
+                ALLOWANCE_TOKENS
+            );
         }
     }
 
@@ -80,7 +104,10 @@ mod tests {
         let mut allowances = Allowances::default();
         let slow = allowances.reserve(HOST, TimeMs(0));
         assert_eq!(demand(&mut allowances, 4, 1), 0);
-        assert_eq!(demand(&mut allowances, 5_000, INTERVAL_MS), ALLOWANCE_TOKENS);
+        assert_eq!(
+            demand(&mut allowances, 5_000, INTERVAL_MS),
+            ALLOWANCE_TOKENS
+        );
         allowances.settle(HOST, &slow, 0);
         assert_eq!(demand(&mut allowances, 4, INTERVAL_MS), 0);
     }

@@ -18,7 +18,8 @@ pub(super) enum Update {
     End(Result<Vec<String>, Failure>),
 }
 
-/// A model server's answer. Dropping it stops the generation, and only the tokens read so far are paid.
+/// A model server's answer. Dropping it stops the generation, and only the tokens read so far are
+/// paid.
 #[derive(Debug)]
 pub struct Answer {
     head: Head,
@@ -31,11 +32,19 @@ pub struct Answer {
 
 impl Answer {
     /// Waits for the first part.
-    pub(super) async fn first(mut updates: Receiver<Update>, entry: CallEntry) -> Result<Self, Failure> {
+    pub(super) async fn first(
+        mut updates: Receiver<Update>,
+        entry: CallEntry,
+    ) -> Result<Self, Failure> {
         match updates.recv().await {
-            Some(Update::Part { head, bytes, bill }) => {
-                Ok(Self { head, bill, first: Some(bytes), end: None, updates, entry })
-            }
+            Some(Update::Part { head, bytes, bill }) => Ok(Self {
+                head,
+                bill,
+                first: Some(bytes),
+                end: None,
+                updates,
+                entry,
+            }),
             Some(Update::End(Err(error))) => Err(error),
             _ => Err(Failure::unavailable("the node is shutting down")),
         }
@@ -46,8 +55,8 @@ impl Answer {
         self.head
     }
 
-    /// Returns the next bytes, or `None` after the last. They need not end at a character or an event. This method is
-    /// cancel safe.
+    /// Returns the next bytes, or `None` after the last. They need not end at a character or an
+    /// event. This method is cancel safe.
     ///
     /// # Errors
     /// Fails if the answer breaks off, is blocked, or exceeds the budget.
@@ -69,7 +78,8 @@ impl Answer {
         }
     }
 
-    /// Returns the call's entry in the history, through which the reader reports an answer that it cannot use.
+    /// Returns the call's entry in the history, through which the reader reports an answer that it
+    /// cannot use.
     pub fn entry(&self) -> CallEntry {
         self.entry.clone()
     }
@@ -79,8 +89,12 @@ impl Answer {
         self.bill
     }
 
-    /// Returns the owner's checks that failed without blocking the answer. It is empty until the answer has ended.
+    /// Returns the owner's checks that failed without blocking the answer. It is empty until the
+    /// answer has ended.
     pub fn flags(&self) -> &[String] {
-        self.end.as_ref().and_then(|end| end.as_deref().ok()).unwrap_or_default()
+        self.end
+            .as_ref()
+            .and_then(|end| end.as_deref().ok())
+            .unwrap_or_default()
     }
 }

@@ -1,7 +1,7 @@
 //! Counts the tokens that this node has read, and decides when to pay their hosts.
 //!
-//! One payment covers all calls with one purpose to one agent, and runs in the background. It asks the host for a
-//! receipt, pays that with [`Payer::purchase`], and tells the host.
+//! One payment covers all calls with one purpose to one agent, and runs in the background. It asks
+//! the host for a receipt, pays that with [`Payer::purchase`], and tells the host.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -34,13 +34,15 @@ use super::escrows::Escrows;
 use super::link::{Link, LinkError};
 use crate::calls::wire::{Request, Response, Terms};
 
-/// A payment starts at this many unpaid tokens, so that it is final before the host's credit runs out.
+/// A payment starts at this many unpaid tokens, so that it is final before the host's credit runs
+/// out.
 pub(super) const PAYMENT_TOKENS: u64 = CREDIT_TOKENS as u64 / 2;
 /// Fewer tokens are paid after this long. The host's grace period is longer.
 const PAYMENT_DELAY: Duration = Duration::from_secs(2);
 /// Minimum pause between two payments to one agent, which limits the fees.
 const PAYMENT_PAUSE: Duration = Duration::from_millis(100);
-/// The ledger refunds an escrow after this long, if this node stops during a payment and does not come back.
+/// The ledger refunds an escrow after this long, if this node stops during a payment and does not
+/// come back.
 const ESCROW_MS: u64 = 600_000;
 /// This node stops trying to pay after this long. The host has written off the debt by then.
 const GIVE_UP_MS: u64 = 600_000;
@@ -54,7 +56,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 struct Debt {
     /// Tokens read since the last payment began, by the purpose of their calls. No entry is 0.
     unbilled: BTreeMap<Purpose, u64>,
-    /// True if the host has been waiting for a payment, although this node may have paid for all that it has read.
+    /// True if the host has been waiting for a payment, although this node may have paid for all
+    /// that it has read.
     is_demanded: bool,
     /// Ends the wait for the next payment.
     due: Arc<Notify>,
@@ -69,7 +72,8 @@ struct Payment<'a> {
     tokens_max: u64,
     /// The tokens of the last receipt that this node has tried to pay.
     billed_tokens: u64,
-    /// The release, until the host has confirmed it. Asking for another receipt before then would pay twice.
+    /// The release, until the host has confirmed it. Asking for another receipt before then would
+    /// pay twice.
     release: Option<TxId>,
     /// True if the last try went to the ledger, which costs fees.
     has_used_ledger: bool,
@@ -86,16 +90,30 @@ pub(super) struct Debts {
 
 impl Debts {
     /// Keeps its escrows in `dir`, and cancels those that an earlier run has left there.
-    pub(super) fn open(services: Arc<Services>, link: Arc<Link>, dir: &Path) -> Result<Self, FileError> {
-        let (escrows, left) = Escrows::open(dir).map_err(|error| FileError::unwritten(dir, error))?;
+    pub(super) fn open(
+        services: Arc<Services>,
+        link: Arc<Link>,
+        dir: &Path,
+    ) -> Result<Self, FileError> {
+        let (escrows, left) =
+            Escrows::open(dir).map_err(|error| FileError::unwritten(dir, error))?;
         for id in left {
             let services = Arc::clone(&services);
             let escrows = escrows.clone();
             spawn("model-refund", async move {
-                services.shutdown.run_until_cancelled(drive(Payer::cancel(id, now()), &services, &escrows)).await
+                services
+                    .shutdown
+                    .run_until_cancelled(drive(Payer::cancel(id, now()), &services, &escrows))
+                    .await
             });
         }
-        Ok(Self { services, link, escrows, owed: Mutex::default(), allowances: Mutex::default() })
+        Ok(Self {
+            services,
+            link,
+            escrows,
+            owed: Mutex::default(),
+            allowances: Mutex::default(),
+        })
     }
 
     /// Records tokens that this node has read.
@@ -106,7 +124,8 @@ impl Debts {
         }
     }
 
-    /// Starts the next payment at once. Free tokens are recorded only for carbon accounting, which is not urgent.
+    /// Starts the next payment at once. Free tokens are recorded only for carbon accounting, which
+    /// is not urgent.
     pub(super) fn pay_now(&self, server: Server) {
         if !server.terms.rate.is_zero() {
             self.with(server, |debt| debt.due.notify_one());
@@ -133,7 +152,13 @@ impl Debts {
         let debt = debts.entry((server.host, server.terms)).or_insert_with(|| {
             let debt = Debt::default();
             let payments = Box::pin(Arc::clone(self).run(server, Arc::clone(&debt.due)));
-            spawn("model-payments", self.services.shutdown.clone().run_until_cancelled_owned(payments));
+            spawn(
+                "model-payments",
+                self.services
+                    .shutdown
+                    .clone()
+                    .run_until_cancelled_owned(payments),
+            );
             debt
         });
         change(debt);
@@ -144,21 +169,31 @@ impl Debts {
     async fn run(self: Arc<Self>, server: Server, due: Arc<Notify>) {
         loop {
             let _ = timeout(PAYMENT_DELAY, due.notified()).await;
-            let taken = self.with(server, |debt| (take(&mut debt.unbilled), take(&mut debt.is_demanded)));
+            let taken = self.with(server, |debt| {
+                (take(&mut debt.unbilled), take(&mut debt.is_demanded))
+            });
             let (unbilled, is_demanded) = taken.unwrap_or_default();
             if unbilled.is_empty() && is_demanded {
                 let reserved = self.allowances.lock().reserve(server.host, monotonic());
-                let billed_tokens = self.pay_with_retries(server, Purpose::default(), reserved.tokens, &due).await;
-                self.allowances.lock().settle(server.host, &reserved, billed_tokens);
+                let billed_tokens = self
+                    .pay_with_retries(server, Purpose::default(), reserved.tokens, &due)
+                    .await;
+                self.allowances
+                    .lock()
+                    .settle(server.host, &reserved, billed_tokens);
             }
-            // An escrow has one purpose. The payments take turns, because the host has one receipt open at a time.
+            // An escrow has one purpose. The payments take turns, because the host has one receipt
+            // open at a time.
             for (purpose, tokens) in unbilled {
                 self.pay_with_retries(server, purpose, tokens, &due).await;
             }
             sleep(PAYMENT_PAUSE).await;
             let mut debts = self.owed.lock();
             let key = (server.host, server.terms);
-            if debts.get(&key).is_none_or(|debt| debt.unbilled.is_empty() && !debt.is_demanded) {
+            if debts
+                .get(&key)
+                .is_none_or(|debt| debt.unbilled.is_empty() && !debt.is_demanded)
+            {
                 debts.remove(&key);
                 return;
             }
@@ -166,7 +201,13 @@ impl Debts {
     }
 
     /// Pays for at most `tokens_max` tokens. Returns the tokens that the host has billed.
-    async fn pay_with_retries(&self, server: Server, purpose: Purpose, tokens_max: u64, due: &Notify) -> u64 {
+    async fn pay_with_retries(
+        &self,
+        server: Server,
+        purpose: Purpose,
+        tokens_max: u64,
+        due: &Notify,
+    ) -> u64 {
         if tokens_max == 0 {
             return 0;
         }
@@ -181,7 +222,9 @@ impl Debts {
         };
         let started = monotonic();
         for retries in 0.. {
-            let Err(error) = self.pay(&mut payment).await else { break };
+            let Err(error) = self.pay(&mut payment).await else {
+                break;
+            };
             tracing::debug!(host = %server.host, %error, "cannot pay for tokens yet");
             if monotonic().since_ms(started) > GIVE_UP_MS {
                 self.services.metrics.count_drops("model_payments", 1);
@@ -189,7 +232,12 @@ impl Debts {
             }
             payment.on_wait(error);
             // The host must not be able to shorten the pause after a try that has cost fees.
-            sleep(RETRY.delay(if take(&mut payment.has_used_ledger) { retries } else { 0 })).await;
+            sleep(RETRY.delay(if take(&mut payment.has_used_ledger) {
+                retries
+            } else {
+                0
+            }))
+            .await;
             let _ = timeout(RETRY.delay(retries), due.notified()).await;
         }
         self.with(server, |debt| debt.failure = None);
@@ -203,8 +251,13 @@ impl Debts {
         let release = match payment.release {
             Some(release) => release,
             None => match self.ask(host, Request::Bill { terms, tokens_max }).await? {
-                Response::Receipt(Some(receipt)) if self.is_payable(server, &receipt, tokens_max) => {
-                    let purchase = Payer::purchase(self.escrow_for(server, payment.purpose, &receipt)?, &receipt);
+                Response::Receipt(Some(receipt))
+                    if self.is_payable(server, &receipt, tokens_max) =>
+                {
+                    let purchase = Payer::purchase(
+                        self.escrow_for(server, payment.purpose, &receipt)?,
+                        &receipt,
+                    );
                     payment.has_used_ledger = true;
                     payment.billed_tokens = receipt.report.tokens;
                     drive(purchase, &self.services, payment).await?
@@ -218,16 +271,27 @@ impl Debts {
         Ok(())
     }
 
-    /// Sends a request about a payment. A refusal says nothing about the call that waits for the payment, so the host's
-    /// code is dropped. Otherwise, the host could prevent both the failover and its own penalty.
+    /// Sends a request about a payment. A refusal says nothing about the call that waits for the
+    /// payment, so the host's code is dropped. Otherwise, the host could prevent both the failover
+    /// and its own penalty.
     async fn ask(&self, host: NodeId, request: Request) -> Result<Response, Failure> {
         let response = self.link.send(host, request, REQUEST_TIMEOUT).await;
         response.map_err(|error| Failure::unavailable(Failure::from(error).to_string()))
     }
 
     fn is_payable(&self, server: Server, receipt: &TaskReceipt, tokens_max: u64) -> bool {
-        let TaskReport { part, module, fuel, tokens, price, host, agent, .. } = receipt.report;
-        (part, module, fuel, host, agent) == (0, Skill::Infer.module(), 0, server.host, server.terms.agent)
+        let TaskReport {
+            part,
+            module,
+            fuel,
+            tokens,
+            price,
+            host,
+            agent,
+            ..
+        } = receipt.report;
+        (part, module, fuel, host, agent)
+            == (0, Skill::Infer.module(), 0, server.host, server.terms.agent)
             && (1..=tokens_max).contains(&tokens)
             && price == token_price(tokens, server.terms.rate)
             && receipt.report.intensity_mg_per_kwh.unwrap_or(0) <= MAX_INTENSITY_MG_PER_KWH
@@ -235,13 +299,23 @@ impl Debts {
     }
 
     /// Returns the escrow for a receipt's exact price.
-    fn escrow_for(&self, server: Server, purpose: Purpose, receipt: &TaskReceipt) -> Result<EscrowOpen, Failure> {
+    fn escrow_for(
+        &self,
+        server: Server,
+        purpose: Purpose,
+        receipt: &TaskReceipt,
+    ) -> Result<EscrowOpen, Failure> {
         let ledger = &self.services.ledger;
         let payer = self.services.account();
         let price = receipt.report.price;
-        let listing =
-            self.services.node(server.host).map(|host| Item::Agent(server.name.to_string()).listing_id(&host.account));
-        let listed = listing.map(|id| ledger.reader().read(|state| query::listing(state, &id))).transpose()?.flatten();
+        let listing = self
+            .services
+            .node(server.host)
+            .map(|host| Item::Agent(server.name.to_string()).listing_id(&host.account));
+        let listed = listing
+            .map(|id| ledger.reader().read(|state| query::listing(state, &id)))
+            .transpose()?
+            .flatten();
         let listing = listed.and(listing);
         Ok(EscrowOpen {
             task: receipt.report.task,
@@ -261,7 +335,10 @@ impl Debts {
     }
 
     fn with<T>(&self, server: Server, act: impl FnOnce(&mut Debt) -> T) -> Option<T> {
-        self.owed.lock().get_mut(&(server.host, server.terms)).map(act)
+        self.owed
+            .lock()
+            .get_mut(&(server.host, server.terms))
+            .map(act)
     }
 }
 
@@ -271,10 +348,10 @@ impl Owner for Payment<'_> {
             // The host then credits the payment even if this node crashes before it can report it.
             let link = Arc::clone(&self.debts.link);
             let Server { host, terms, .. } = self.server;
-            spawn(
-                "model-paid",
-                async move { link.send(host, Request::Paid { terms, release }, REQUEST_TIMEOUT).await },
-            );
+            spawn("model-paid", async move {
+                link.send(host, Request::Paid { terms, release }, REQUEST_TIMEOUT)
+                    .await
+            });
         }
         self.debts.escrows.write_ahead(event)
     }
@@ -284,6 +361,7 @@ impl Owner for Payment<'_> {
     }
 
     fn on_wait(&self, cause: Failure) {
-        self.debts.with(self.server, |debt| debt.failure = Some(cause));
+        self.debts
+            .with(self.server, |debt| debt.failure = Some(cause));
     }
 }

@@ -1,4 +1,5 @@
-//! Fetches the descriptions of agents from their hosts. They are too large for heartbeats and the ledger.
+//! Fetches the descriptions of agents from their hosts. They are too large for heartbeats and the
+//! ledger.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use super::directory::{DESCRIBE_TIMEOUT, LISTED_MAX};
 use super::link::{Link, LinkError};
 use crate::calls::wire::{DESCRIBED_MAX, Request, Response, Subject};
 
-/// Maximum number of concurrent searches. Each takes one of the places that model calls leave free on a host's lane.
+/// Maximum number of concurrent searches. Each takes one of the places that model calls leave free
+/// on a host's lane.
 const SEARCHES_MAX: usize = 4;
 /// A search sends no more requests after this time, which includes the wait for its turn.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,14 +29,20 @@ pub(super) struct Descriptions {
 
 impl Descriptions {
     pub(super) fn new(link: Arc<Link>) -> Self {
-        Self { link, searches: Semaphore::new(SEARCHES_MAX) }
+        Self {
+            link,
+            searches: Semaphore::new(SEARCHES_MAX),
+        }
     }
 
-    /// Fills in `rows`, and returns how many of them got no answer. If there are too many hosts, the first rows decide.
+    /// Fills in `rows`, and returns how many of them got no answer. If there are too many hosts,
+    /// the first rows decide.
     pub(super) async fn fill(&self, rows: &mut [DescribedRow]) -> usize {
         let total = rows.len();
         let deadline = Instant::now() + SEARCH_TIMEOUT;
-        let Ok(Ok(_turn)) = timeout_at(deadline, self.searches.acquire()).await else { return total };
+        let Ok(Ok(_turn)) = timeout_at(deadline, self.searches.acquire()).await else {
+            return total;
+        };
         let mut by_host: BTreeMap<NodeId, Vec<&mut DescribedRow>> = BTreeMap::new();
         for row in rows {
             let host = row.listed.host;
@@ -51,7 +59,12 @@ impl Descriptions {
     }
 
     /// Returns the number of rows for which `host` has answered.
-    async fn ask_host(&self, host: NodeId, mut rows: Vec<&mut DescribedRow>, deadline: Instant) -> usize {
+    async fn ask_host(
+        &self,
+        host: NodeId,
+        mut rows: Vec<&mut DescribedRow>,
+        deadline: Instant,
+    ) -> usize {
         let mut answered = 0;
         for page in rows.chunks_mut(DESCRIBED_MAX) {
             if Instant::now() >= deadline {
@@ -69,11 +82,14 @@ impl Descriptions {
     async fn ask_page(&self, host: NodeId, page: &mut [&mut DescribedRow]) -> Result<(), Failure> {
         let agents = page.iter().map(|row| row.listed.agent).collect();
         let request = Request::Describe(Subject::Agents(agents));
-        let Response::Agents(answers) = self.link.send(host, request, DESCRIBE_TIMEOUT).await? else {
+        let Response::Agents(answers) = self.link.send(host, request, DESCRIBE_TIMEOUT).await?
+        else {
             return Err(LinkError::malformed().into());
         };
         for (row, answer) in page.iter_mut().zip(answers) {
-            let Some(answer) = answer.filter(|answer| Some(answer.name) == row.listed.name) else { continue };
+            let Some(answer) = answer.filter(|answer| Some(answer.name) == row.listed.name) else {
+                continue;
+            };
             let description = answer.description.as_deref().map(str::parse).transpose();
             let input_schema = answer.input_schema.as_deref().map(str::parse).transpose();
             row.description = description.map_err(|_| LinkError::malformed())?;

@@ -12,7 +12,9 @@ use mesh30k_membership_core::registry::{Breadth, Query, RegistryView, Search, dr
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::engine::{AGENT_RATE_FACTOR, Context};
-use mesh30k_tasks_core::models::{Fit, ModelAddress, Outages, Owners, Rating, RequestNeeds, agent_name_of};
+use mesh30k_tasks_core::models::{
+    Fit, ModelAddress, Outages, Owners, Rating, RequestNeeds, agent_name_of,
+};
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::{AgentQuery, Prefer};
@@ -24,7 +26,8 @@ use parking_lot::Mutex;
 use super::link::Link;
 use crate::calls::wire::{Request, Response, Served, Subject, Terms};
 
-/// A cached list of servers is refreshed in the background after the first time, and is not used after the second.
+/// A cached list of servers is refreshed in the background after the first time, and is not used
+/// after the second.
 const REFRESH_MS: u64 = 1_000;
 const EXPIRY_MS: u64 = 10_000;
 /// The list of all models is reused for this long.
@@ -32,7 +35,8 @@ const LIST_MS: u64 = 2_000;
 /// Maximum number of hosts that are asked for their models, and of models per host.
 pub(super) const LISTED_MAX: usize = 128;
 pub(super) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A call waits this long to learn which of several servers suits it. A slower host counts as not loaded.
+/// A call waits this long to learn which of several servers suits it. A slower host counts as not
+/// loaded.
 const ROUTING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An agent that serves a model, and the price that this node pays it.
@@ -71,10 +75,21 @@ pub(super) struct Directory {
 impl Directory {
     pub(super) fn new(context: Arc<Context>, link: Arc<Link>) -> Self {
         let services = &context.services;
-        // The agents from before the node's start are about to attach again. Only their checkpoints outlive a detach.
+        // The agents from before the node's start are about to attach again. Only their checkpoints
+        // outlive a detach.
         let mut outages = Outages::default();
-        for name in services.attached.checkpoints().rows().into_iter().filter_map(|row| row.name) {
-            for owners in [Owners::Default, Owners::Any, Owners::Only(services.account())] {
+        for name in services
+            .attached
+            .checkpoints()
+            .rows()
+            .into_iter()
+            .filter_map(|row| row.name)
+        {
+            for owners in [
+                Owners::Default,
+                Owners::Any,
+                Owners::Only(services.account()),
+            ] {
                 outages.on_served(ModelAddress { name, owners }, monotonic());
             }
         }
@@ -98,18 +113,38 @@ impl Directory {
         self.outages.lock().is_expected(address, code, monotonic())
     }
 
-    /// Checks that a host of the model responds, and has its agent attached. The registry learns of both with a delay.
+    /// Checks that a host of the model responds, and has its agent attached. The registry learns of
+    /// both with a delay.
     pub(super) async fn probe(self: &Arc<Self>, address: ModelAddress) -> Result<(), Failure> {
         let servers = self.servers(address, false).await?;
-        let hosts: BTreeSet<NodeId> = servers.iter().take(LISTED_MAX).map(|server| server.host).collect();
-        let described = join_all(hosts.into_iter().map(|host| self.describe(host, DESCRIBE_TIMEOUT))).await;
+        let hosts: BTreeSet<NodeId> = servers
+            .iter()
+            .take(LISTED_MAX)
+            .map(|server| server.host)
+            .collect();
+        let described = join_all(
+            hosts
+                .into_iter()
+                .map(|host| self.describe(host, DESCRIBE_TIMEOUT)),
+        )
+        .await;
         // A call uses the registry's id and price, which a restart may have changed.
         let is_listed = |row: &ModelRow| {
-            let terms = Terms { agent: row.agent, rate: row.price_uftns };
+            let terms = Terms {
+                agent: row.agent,
+                rate: row.price_uftns,
+            };
             row.name == address.name && servers.iter().any(|server| server.terms == terms)
         };
         let is_attached = described.iter().flatten().any(|it| is_listed(&it.row));
-        if is_attached { Ok(()) } else { Err(Failure::absent(format!("no host has {} attached", address.name))) }
+        if is_attached {
+            Ok(())
+        } else {
+            Err(Failure::absent(format!(
+                "no host has {} attached",
+                address.name
+            )))
+        }
     }
 
     /// Returns the servers of a model, this node's own first. The list is never empty.
@@ -120,9 +155,15 @@ impl Directory {
     ) -> Result<Vec<Server>, Failure> {
         let services = &self.context.services;
         let own = self.own(address);
-        self.context.executor.kill_switch.check_module(Skill::Infer.module())?;
+        self.context
+            .executor
+            .kill_switch
+            .check_module(Skill::Infer.module())?;
         // On a public network, a short name never sends to another owner what this node can answer.
-        if own.is_some() && address.owners == Owners::Default && !services.kind().is_membership_closed() {
+        if own.is_some()
+            && address.owners == Owners::Default
+            && !services.kind().is_membership_closed()
+        {
             return Ok(own.into_iter().collect());
         }
         let remote = match self.cached(address).filter(|_| is_cached) {
@@ -136,7 +177,12 @@ impl Directory {
     }
 
     /// Returns how well each of the servers from [`Self::servers`] suits a request.
-    pub(super) fn fits(&self, address: ModelAddress, servers: &[Server], needs: RequestNeeds) -> Vec<(AgentId, Fit)> {
+    pub(super) fn fits(
+        &self,
+        address: ModelAddress,
+        servers: &[Server],
+        needs: RequestNeeds,
+    ) -> Vec<(AgentId, Fit)> {
         let services = &self.context.services;
         let fit = |server: &Server| {
             let agent = server.terms.agent;
@@ -154,8 +200,8 @@ impl Directory {
         servers.iter().map(fit).collect()
     }
 
-    /// Rates the servers from [`Self::servers`] by a preference. [`Prefer::Fast`] rates none, because the router knows
-    /// their speeds.
+    /// Rates the servers from [`Self::servers`] by a preference. [`Prefer::Fast`] rates none,
+    /// because the router knows their speeds.
     pub(super) fn ratings(
         &self,
         address: ModelAddress,
@@ -169,13 +215,27 @@ impl Directory {
                 Prefer::Fast => break,
                 Prefer::Cheap => (server.terms.rate.0, true),
                 Prefer::Green => {
-                    let Some(host) = services.node(server.host) else { continue };
-                    let (location, intensity, renewable_ppm) = services.power(&host, self.reading(address, server))?;
-                    let is_trusted = services.kind().trusts_reports() || server.host == services.me();
-                    (net_mg_per_kwh(intensity.mg_per_kwh, renewable_ppm), is_trusted || location.is_attested)
+                    let Some(host) = services.node(server.host) else {
+                        continue;
+                    };
+                    let (location, intensity, renewable_ppm) =
+                        services.power(&host, self.reading(address, server))?;
+                    let is_trusted =
+                        services.kind().trusts_reports() || server.host == services.me();
+                    (
+                        net_mg_per_kwh(intensity.mg_per_kwh, renewable_ppm),
+                        is_trusted || location.is_attested,
+                    )
                 }
             };
-            ratings.insert(server.terms.agent, Rating { measure, is_attested, slots: self.slots(address, server) });
+            ratings.insert(
+                server.terms.agent,
+                Rating {
+                    measure,
+                    is_attested,
+                    slots: self.slots(address, server),
+                },
+            );
         }
         Ok(ratings)
     }
@@ -186,7 +246,12 @@ impl Directory {
         if server.host == services.me() {
             return services.live_mg_per_kwh();
         }
-        self.remote.lock().get(&address)?.models.get(&server.terms.agent)?.live_mg_per_kwh
+        self.remote
+            .lock()
+            .get(&address)?
+            .models
+            .get(&server.terms.agent)?
+            .live_mg_per_kwh
     }
 
     /// Returns a server's number of slots, or 1 if its host has not said.
@@ -194,14 +259,24 @@ impl Directory {
         let services = &self.context.services;
         let agent = server.terms.agent;
         if server.host == services.me() {
-            return services.attached.row(agent).map_or(1, |row| row.slots.into());
+            return services
+                .attached
+                .row(agent)
+                .map_or(1, |row| row.slots.into());
         }
-        self.remote.lock().get(&address).and_then(|cached| cached.models.get(&agent)).map_or(1, |it| it.row.slots)
+        self.remote
+            .lock()
+            .get(&address)
+            .and_then(|cached| cached.models.get(&agent))
+            .map_or(1, |it| it.row.slots)
     }
 
     pub(super) async fn list(&self) -> Vec<ModelRow> {
         let mut listed = self.listed.lock().await;
-        if let Some((_, rows)) = listed.as_ref().filter(|(at, _)| monotonic().since_ms(*at) < LIST_MS) {
+        if let Some((_, rows)) = listed
+            .as_ref()
+            .filter(|(at, _)| monotonic().since_ms(*at) < LIST_MS)
+        {
             return rows.clone();
         }
         let rows = self.ask_hosts().await;
@@ -219,18 +294,39 @@ impl Directory {
 
     async fn ask_hosts(&self) -> Vec<ModelRow> {
         let services = &self.context.services;
-        let query = Query { capabilities: Skill::Infer.capabilities(), ..Query::default() };
-        let search = Search { query, ..Search::default() };
-        let suffices = |registry: &RegistryView| search.matches(registry, services.mesh.now()).len() >= LISTED_MAX;
-        let registry = services.mesh.search(&search, &mut Breadth::Medium, suffices).await;
+        let query = Query {
+            capabilities: Skill::Infer.capabilities(),
+            ..Query::default()
+        };
+        let search = Search {
+            query,
+            ..Search::default()
+        };
+        let suffices = |registry: &RegistryView| {
+            search.matches(registry, services.mesh.now()).len() >= LISTED_MAX
+        };
+        let registry = services
+            .mesh
+            .search(&search, &mut Breadth::Medium, suffices)
+            .await;
         let records = search.matches(&registry, services.mesh.now());
         let named = records.iter().filter(|record| record.name.is_some());
         let hosts = hosts_to_ask(services.me(), named.map(|record| record.host).collect());
-        let described = join_all(hosts.into_iter().map(|host| self.describe(host, DESCRIBE_TIMEOUT))).await;
+        let described = join_all(
+            hosts
+                .into_iter()
+                .map(|host| self.describe(host, DESCRIBE_TIMEOUT)),
+        )
+        .await;
         let mut rows: Vec<ModelRow> = described.into_iter().flatten().map(|it| it.row).collect();
         // A host describes a new agent before the registry has it, but a call needs the registry.
-        let registered: BTreeSet<_> = records.iter().map(|record| (record.agent, record.name)).collect();
-        rows.retain(|row| row.host == services.me() || registered.contains(&(row.agent, Some(row.name))));
+        let registered: BTreeSet<_> = records
+            .iter()
+            .map(|record| (record.agent, record.name))
+            .collect();
+        rows.retain(|row| {
+            row.host == services.me() || registered.contains(&(row.agent, Some(row.name)))
+        });
         rows.sort_by(|a, b| (&a.model.id, a.agent).cmp(&(&b.model.id, b.agent)));
         rows
     }
@@ -242,24 +338,62 @@ impl Directory {
         };
         let services = &self.context.services;
         let roster = self.context.services.ledger.reader().roster();
-        let description = |Served { terms, model, slots, queued, tokens_per_s, live_mg_per_kwh }| {
-            roster.agents.get(&terms.agent).filter(|agent| agent.node == host)?;
+        let description = |Served {
+                               terms,
+                               model,
+                               slots,
+                               queued,
+                               tokens_per_s,
+                               live_mg_per_kwh,
+                           }| {
+            roster
+                .agents
+                .get(&terms.agent)
+                .filter(|agent| agent.node == host)?;
             let name = agent_name_of(&model.id).ok()?;
             let owner = roster.nodes.get(&host)?.record.account;
-            let price_uftns = if host == services.me() { Uftns::ZERO } else { terms.rate };
-            let row =
-                ModelRow { model, name, agent: terms.agent, host, owner, price_uftns, slots, queued, tokens_per_s };
-            Some(Description { row, live_mg_per_kwh })
+            let price_uftns = if host == services.me() {
+                Uftns::ZERO
+            } else {
+                terms.rate
+            };
+            let row = ModelRow {
+                model,
+                name,
+                agent: terms.agent,
+                host,
+                owner,
+                price_uftns,
+                slots,
+                queued,
+                tokens_per_s,
+            };
+            Some(Description {
+                row,
+                live_mg_per_kwh,
+            })
         };
-        served.into_iter().take(LISTED_MAX).filter_map(description).collect()
+        served
+            .into_iter()
+            .take(LISTED_MAX)
+            .filter_map(description)
+            .collect()
     }
 
     fn own(&self, ModelAddress { name, owners }: ModelAddress) -> Option<Server> {
         let services = &self.context.services;
         let mut rows = services.attached.callable_rows().into_iter();
-        let row = rows.find(|row| row.is_present && (row.name, row.skill) == (name, Skill::Infer))?;
+        let row =
+            rows.find(|row| row.is_present && (row.name, row.skill) == (name, Skill::Infer))?;
         let is_allowed = !matches!(owners, Owners::Only(owner) if owner != row.owner);
-        is_allowed.then_some(Server { host: services.me(), name, terms: Terms { agent: row.agent, rate: Uftns::ZERO } })
+        is_allowed.then_some(Server {
+            host: services.me(),
+            name,
+            terms: Terms {
+                agent: row.agent,
+                rate: Uftns::ZERO,
+            },
+        })
     }
 
     fn cached(self: &Arc<Self>, address: ModelAddress) -> Option<Vec<Server>> {
@@ -267,9 +401,13 @@ impl Directory {
         let now = monotonic();
         remote.retain(|_, cached| now.since_ms(cached.at) < EXPIRY_MS);
         let cached = remote.get_mut(&address)?;
-        if now.since_ms(cached.at) >= REFRESH_MS && !std::mem::replace(&mut cached.is_refreshing, true) {
+        if now.since_ms(cached.at) >= REFRESH_MS
+            && !std::mem::replace(&mut cached.is_refreshing, true)
+        {
             let directory = Arc::clone(self);
-            spawn("model-directory", async move { directory.refresh(address).await.is_ok() });
+            spawn("model-directory", async move {
+                directory.refresh(address).await.is_ok()
+            });
         }
         Some(cached.servers.clone())
     }
@@ -279,7 +417,12 @@ impl Directory {
         match &found {
             Ok(servers) => {
                 let models = Box::pin(self.models_of(address, servers)).await;
-                let cached = Cached { at: monotonic(), is_refreshing: false, servers: servers.clone(), models };
+                let cached = Cached {
+                    at: monotonic(),
+                    is_refreshing: false,
+                    servers: servers.clone(),
+                    models,
+                };
                 self.remote.lock().insert(address, cached)
             }
             Err(_) => self.remote.lock().remove(&address),
@@ -288,12 +431,25 @@ impl Directory {
     }
 
     /// Asks the hosts of `servers` about their models, unless there is nothing to choose from.
-    async fn models_of(&self, address: ModelAddress, servers: &[Server]) -> BTreeMap<AgentId, Description> {
+    async fn models_of(
+        &self,
+        address: ModelAddress,
+        servers: &[Server],
+    ) -> BTreeMap<AgentId, Description> {
         if servers.len() < 2 && self.own(address).is_none() {
             return BTreeMap::new();
         }
-        let hosts: BTreeSet<NodeId> = servers.iter().take(LISTED_MAX).map(|server| server.host).collect();
-        let described = join_all(hosts.into_iter().map(|host| self.describe(host, ROUTING_TIMEOUT))).await;
+        let hosts: BTreeSet<NodeId> = servers
+            .iter()
+            .take(LISTED_MAX)
+            .map(|server| server.host)
+            .collect();
+        let described = join_all(
+            hosts
+                .into_iter()
+                .map(|host| self.describe(host, ROUTING_TIMEOUT)),
+        )
+        .await;
         let mut models = BTreeMap::new();
         for description in described.into_iter().flatten() {
             if description.row.name == address.name {
@@ -304,13 +460,22 @@ impl Directory {
     }
 
     /// Looks in the registry for the servers on other nodes whose price is near the median.
-    async fn find(&self, ModelAddress { name, owners }: ModelAddress) -> Result<Vec<Server>, Failure> {
+    async fn find(
+        &self,
+        ModelAddress { name, owners }: ModelAddress,
+    ) -> Result<Vec<Server>, Failure> {
         let context = &self.context;
         let services = &self.context.services;
         let owner: Option<AccountId> = match owners {
             Owners::Only(owner) => Some(owner),
             Owners::Default if !services.kind().is_membership_closed() => {
-                context.pinned_owner(AgentQuery { skill: Some(Skill::Infer), name: Some(name), owner: None }).await?
+                context
+                    .pinned_owner(AgentQuery {
+                        skill: Some(Skill::Infer),
+                        name: Some(name),
+                        owner: None,
+                    })
+                    .await?
             }
             Owners::Default | Owners::Any => None,
         };
@@ -321,26 +486,51 @@ impl Directory {
             excluded: [services.me()].into(),
             ..PlacementRequest::default()
         };
-        let agents = context.shortlist(&request, Prefer::Fast, &mut Breadth::Narrow).await?;
+        let agents = context
+            .shortlist(&request, Prefer::Fast, &mut Breadth::Narrow)
+            .await?;
         let agents = agents.map_err(|error| match error {
-            PlacementError::NoAgent => Failure::not_found(format!("no agent serves {name}; see `mesh30k model list`")),
-            PlacementError::Inactive { state: AgentState::Offline, .. } => {
-                Failure::absent(format!("{name} is not available: {error}"))
+            PlacementError::NoAgent => {
+                Failure::not_found(format!("no agent serves {name}; see `mesh30k model list`"))
             }
-            error => Failure::from(error).reworded(|reason| format!("{name} is not available: {reason}")),
+            PlacementError::Inactive {
+                state: AgentState::Offline,
+                ..
+            } => Failure::absent(format!("{name} is not available: {error}")),
+            error => {
+                Failure::from(error).reworded(|reason| format!("{name} is not available: {reason}"))
+            }
         })?;
-        let median = median_price(agents.iter().map(|(record, it)| (Uftns(record.price_uftns), it.bond)).collect());
-        let rate_max = median.unwrap_or_default().0.saturating_mul(AGENT_RATE_FACTOR);
-        let affordable = agents.into_iter().map(|(record, _)| record).filter(|record| record.price_uftns <= rate_max);
-        let terms = |agent, price| Terms { agent, rate: Uftns(price) };
+        let median = median_price(
+            agents
+                .iter()
+                .map(|(record, it)| (Uftns(record.price_uftns), it.bond))
+                .collect(),
+        );
+        let rate_max = median
+            .unwrap_or_default()
+            .0
+            .saturating_mul(AGENT_RATE_FACTOR);
+        let affordable = agents
+            .into_iter()
+            .map(|(record, _)| record)
+            .filter(|record| record.price_uftns <= rate_max);
+        let terms = |agent, price| Terms {
+            agent,
+            rate: Uftns(price),
+        };
         Ok(affordable
-            .map(|record| Server { host: record.host, name, terms: terms(record.agent, record.price_uftns) })
+            .map(|record| Server {
+                host: record.host,
+                name,
+                terms: terms(record.agent, record.price_uftns),
+            })
             .collect())
     }
 }
 
-/// Returns this node and as many of `hosts` as fit in [`LISTED_MAX`]. They are drawn for this node, so that hosts cannot
-/// fill the list by claiming to be the fastest.
+/// Returns this node and as many of `hosts` as fit in [`LISTED_MAX`]. They are drawn for this node,
+/// so that hosts cannot fill the list by claiming to be the fastest.
 fn hosts_to_ask(me: NodeId, mut hosts: Vec<NodeId>) -> BTreeSet<NodeId> {
     hosts.retain(|host| *host != me);
     hosts.sort_by_key(|host| draw(me, host.0));
@@ -358,6 +548,9 @@ mod tests {
         let me = NodeId(0);
         let asked = hosts_to_ask(me, (0..1_000).map(NodeId).collect());
         assert!(asked.len() == LISTED_MAX && asked.contains(&me));
-        assert_eq!(hosts_to_ask(me, (0..1_000).rev().map(NodeId).collect()), asked);
+        assert_eq!(
+            hosts_to_ask(me, (0..1_000).rev().map(NodeId).collect()),
+            asked
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Remembers the escrows of model payments, so that the node can cancel them after a crash.
 //!
-//! Each escrow is an empty file, named by its id, from its signature until it is closed. The files are not synced, because
-//! a streaming answer may wait for the payment. After a power failure, the escrow's deadline refunds it instead.
+//! Each escrow is an empty file, named by its id, from its signature until it is closed. The files
+//! are not synced, because a streaming answer may wait for the payment. After a power failure, the
+//! escrow's deadline refunds it instead.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -26,7 +27,9 @@ impl Escrows {
             let entry = entry?;
             match entry.file_name().to_string_lossy().parse() {
                 Ok(id) => left.push(id),
-                Err(_) => tracing::warn!(path = %entry.path().display(), "ignoring a file that names no escrow"),
+                Err(_) => {
+                    tracing::warn!(path = %entry.path().display(), "ignoring a file that names no escrow")
+                }
             }
         }
         Ok((Self(dir.to_owned()), left))
@@ -36,7 +39,12 @@ impl Escrows {
 impl Owner for Escrows {
     fn write_ahead(&self, event: Event) -> Result<(), Failure> {
         if let Event::EscrowSigned { id, .. } = event {
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(self.0.join(id.to_string()))?;
+            File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(self.0.join(id.to_string()))?;
         }
         Ok(())
     }
@@ -62,14 +70,24 @@ mod tests {
     fn restart_finds_the_escrows_that_were_signed_and_not_closed() {
         let dir = tempfile::tempdir().unwrap();
         let (escrows, _) = Escrows::open(dir.path()).unwrap();
-        let size = EscrowSize { amount: Uftns(1), reserve: Uftns(0), slots: 1 };
+        let size = EscrowSize {
+            amount: Uftns(1),
+            reserve: Uftns(0),
+            slots: 1,
+        };
         let [closed, open] = [1, 2].map(|byte| Hash([byte; 32]));
-        escrows.write_ahead(Event::EscrowSigned { id: closed, size }).unwrap();
-        escrows.write_ahead(Event::EscrowSigned { id: open, size }).unwrap();
+        escrows
+            .write_ahead(Event::EscrowSigned { id: closed, size })
+            .unwrap();
+        escrows
+            .write_ahead(Event::EscrowSigned { id: open, size })
+            .unwrap();
         escrows.on_event(Event::EscrowClosed { id: closed });
         assert_eq!(Escrows::open(dir.path()).unwrap().1, [open]);
 
         dir.close().unwrap();
-        escrows.write_ahead(Event::EscrowSigned { id: open, size }).unwrap_err();
+        escrows
+            .write_ahead(Event::EscrowSigned { id: open, size })
+            .unwrap_err();
     }
 }

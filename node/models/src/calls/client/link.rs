@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep};
 use crate::calls::ModelHost;
 use crate::calls::wire::{MESSAGE_BYTES_MAX, Request, Response};
 
-/// Maximum number of open calls to one host. The rest of the lane's capacity is for bills and model lists.
+/// Maximum number of open calls to one host. The rest of the lane's capacity is for bills and model
+/// lists.
 const CALLS_PER_HOST_MAX: usize = MAX_IN_FLIGHT - 16;
 /// Delay before a request is sent again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -39,41 +40,77 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(services: Arc<Services>, own: Arc<ModelHost>) -> Self {
-        Self { services, own, places: Mutex::default() }
+        Self {
+            services,
+            own,
+            places: Mutex::default(),
+        }
     }
 
     /// Returns the semaphore that limits the open calls to `host`.
     pub(super) fn places(&self, host: NodeId) -> Arc<Semaphore> {
         let mut places = self.places.lock();
         places.retain(|_, places| Arc::strong_count(places) > 1);
-        Arc::clone(places.entry(host).or_insert_with(|| Arc::new(Semaphore::new(CALLS_PER_HOST_MAX))))
+        Arc::clone(
+            places
+                .entry(host)
+                .or_insert_with(|| Arc::new(Semaphore::new(CALLS_PER_HOST_MAX))),
+        )
     }
 
     /// Limits a failure that `host` reports about a call to `agent` to what this node can believe.
-    pub(super) fn believe(&self, host: NodeId, agent: Option<AgentId>, failure: Failure) -> Failure {
+    pub(super) fn believe(
+        &self,
+        host: NodeId,
+        agent: Option<AgentId>,
+        failure: Failure,
+    ) -> Failure {
         if host == self.services.me() {
             return failure.reworded(one_line);
         }
-        failure.claimed_by_peer(agent.is_some_and(|agent| self.own.is_frozen(agent))).reworded(one_line)
+        failure
+            .claimed_by_peer(agent.is_some_and(|agent| self.own.is_frozen(agent)))
+            .reworded(one_line)
     }
 
-    /// Sends a request and waits up to `timeout` for the response. It waits for room if the lane is full.
-    pub(super) async fn send(&self, host: NodeId, request: Request, timeout: Duration) -> Result<Response, LinkError> {
-        let agent = if let Request::Open(open, _) = &request { Some(open.terms.agent) } else { None };
+    /// Sends a request and waits up to `timeout` for the response. It waits for room if the lane is
+    /// full.
+    pub(super) async fn send(
+        &self,
+        host: NodeId,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Response, LinkError> {
+        let agent = if let Request::Open(open, _) = &request {
+            Some(open.terms.agent)
+        } else {
+            None
+        };
         let refused = |failure| LinkError::Refused(self.believe(host, agent, failure));
         if host == self.services.me() {
-            return Box::pin(self.own.answer(Some(host), request)).await.map_err(refused);
+            return Box::pin(self.own.answer(Some(host), request))
+                .await
+                .map_err(refused);
         }
         let peer = self.services.ledger.reader().roster().peer_of(host);
-        let peer = peer.ok_or_else(|| LinkError::Unreachable("the node is not registered".to_owned()))?;
+        let peer =
+            peer.ok_or_else(|| LinkError::Unreachable("the node is not registered".to_owned()))?;
         if self.services.is_leaving(host).map_err(LinkError::Refused)? {
-            return Err(LinkError::Unreachable("the node was removed from the mesh".to_owned()));
+            return Err(LinkError::Unreachable(
+                "the node was removed from the mesh".to_owned(),
+            ));
         }
         let body = Bytes::from(encode(&request));
         let deadline = Instant::now() + timeout;
         let bytes = loop {
-            match self.services.control.request(peer, lanes::MODEL, body.clone(), timeout).await {
-                Err(RequestError::Busy | RequestError::QueueFull { .. }) if Instant::now() < deadline => {}
+            match self
+                .services
+                .control
+                .request(peer, lanes::MODEL, body.clone(), timeout)
+                .await
+            {
+                Err(RequestError::Busy | RequestError::QueueFull { .. })
+                    if Instant::now() < deadline => {}
                 Err(error @ RequestError::Unsupported) => {
                     return Err(LinkError::Refused(Failure::unavailable(error.to_string())));
                 }
@@ -89,7 +126,9 @@ impl Link {
 
 impl LinkError {
     pub(super) fn malformed() -> Self {
-        Self::Refused(Failure::unavailable("the response does not fit the request"))
+        Self::Refused(Failure::unavailable(
+            "the response does not fit the request",
+        ))
     }
 }
 

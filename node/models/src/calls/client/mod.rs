@@ -48,8 +48,8 @@ use self::session::Session;
 use super::ModelHost;
 use crate::files::Catalog;
 
-/// Maximum size of the large requests of all calls in progress, in bytes. The API also limits each token, but a call
-/// outlives its client until the host has closed it.
+/// Maximum size of the large requests of all calls in progress, in bytes. The API also limits each
+/// token, but a call outlives its client until the host has closed it.
 const LARGE_REQUESTS_BYTES_MAX: usize = 512 << 20;
 
 /// A request to a language model.
@@ -62,9 +62,11 @@ pub struct ModelCall {
     pub body: Bytes,
     /// The spending token that pays. `None` stands for the node's owner.
     pub token: Option<TokenId>,
-    /// True if a token or a dashboard login makes the call. A server with `--allow owner` refuses it.
+    /// True if a token or a dashboard login makes the call. A server with `--allow owner` refuses
+    /// it.
     pub is_delegated: bool,
-    /// The request's limit on generated tokens, over all its choices. Their price is reserved before the call starts.
+    /// The request's limit on generated tokens, over all its choices. Their price is reserved
+    /// before the call starts.
     pub max_tokens: Option<u32>,
     /// The highest price per 1,000 tokens that the caller accepts. `None` accepts any.
     pub rate_max: Option<Uftns>,
@@ -74,8 +76,8 @@ pub struct ModelCall {
     pub settings: CallSettings,
     pub fallback: Fallback,
     pub group: CallGroup,
-    /// Gets the bill from the choice of a server on. It is dropped when the bill is final, which for a cancelled call is
-    /// after its [`Answer`] has gone.
+    /// Gets the bill from the choice of a server on. It is dropped when the bill is final, which
+    /// for a cancelled call is after its [`Answer`] has gone.
     pub bill: Option<watch::Sender<Option<ModelBill>>>,
 }
 
@@ -122,7 +124,11 @@ impl Models {
         dir: &Path,
     ) -> Result<Self, FileError> {
         let link = Arc::new(Link::new(Arc::clone(&context.services), host));
-        let debts = Debts::open(Arc::clone(&context.services), Arc::clone(&link), &dir.join("model-escrows"))?;
+        let debts = Debts::open(
+            Arc::clone(&context.services),
+            Arc::clone(&link),
+            &dir.join("model-escrows"),
+        )?;
         Ok(Self(Arc::new(Shared {
             directory: Arc::new(Directory::new(Arc::clone(&context), Arc::clone(&link))),
             descriptions: Descriptions::new(Arc::clone(&link)),
@@ -148,7 +154,8 @@ impl Models {
         &self.0.context.services.attached
     }
 
-    /// Returns this node's account on a public network, and `None` in a private mesh, where every owner is trusted.
+    /// Returns this node's account on a public network, and `None` in a private mesh, where every
+    /// owner is trusted.
     pub fn own_account_if_public(&self) -> Option<AccountId> {
         let services = &self.0.context.services;
         (!services.kind().is_membership_closed()).then(|| services.account())
@@ -156,13 +163,24 @@ impl Models {
 
     /// Returns the name of a host in a private mesh.
     pub fn member_name(&self, host: NodeId) -> Option<MemberName> {
-        let members = self.0.context.services.ledger.reader().read(|state| query::members(state));
-        let members =
-            members.inspect_err(|error| tracing::warn!(rate_limited = true, %error, "cannot name a host")).ok()?;
-        members.into_iter().find(|member| member.node == host).map(|member| member.name)
+        let members = self
+            .0
+            .context
+            .services
+            .ledger
+            .reader()
+            .read(|state| query::members(state));
+        let members = members
+            .inspect_err(|error| tracing::warn!(rate_limited = true, %error, "cannot name a host"))
+            .ok()?;
+        members
+            .into_iter()
+            .find(|member| member.node == host)
+            .map(|member| member.name)
     }
 
-    /// Returns the reachable agents that serve a model to this node, by model. The list may be 2 s old.
+    /// Returns the reachable agents that serve a model to this node, by model. The list may be 2 s
+    /// old.
     pub async fn list(&self) -> Vec<ModelRow> {
         let mut rows = self.0.directory.list().await;
         rows.retain(|row| row.model.state != ModelState::Failing);
@@ -175,34 +193,45 @@ impl Models {
         let context = &self.0.context;
         let kill_switch = &context.executor.kill_switch;
         let roster = context.services.mesh.roster();
-        let own: Vec<AgentId> = roster.hosted_by(context.services.me()).map(|agent| agent.id).collect();
+        let own: Vec<AgentId> = roster
+            .hosted_by(context.services.me())
+            .map(|agent| agent.id)
+            .collect();
         if rows.is_empty() && own.iter().all(|agent| kill_switch.is_frozen(*agent)) {
-            own.first().map_or(Ok(()), |agent| kill_switch.check_agent(*agent))?;
+            own.first()
+                .map_or(Ok(()), |agent| kill_switch.check_agent(*agent))?;
         }
         Ok(rows)
     }
 
-    /// Like [`Self::list`], with the agents whose model is failing. It asks their hosts now, instead of using a cache.
+    /// Like [`Self::list`], with the agents whose model is failing. It asks their hosts now,
+    /// instead of using a cache.
     pub async fn list_with_failing(&self) -> Vec<ModelRow> {
         self.0.directory.fresh_list().await
     }
 
-    /// Returns the agents of embedding models and rerankers. They take no tasks, but the registry lists them like chat
-    /// models. The list may be 2 s old.
+    /// Returns the agents of embedding models and rerankers. They take no tasks, but the registry
+    /// lists them like chat models. The list may be 2 s old.
     pub async fn agents_that_cannot_chat(&self) -> BTreeSet<AgentId> {
         let rows = self.0.directory.list().await;
-        rows.iter().filter(|row| !row.model.may_chat()).map(|row| row.agent).collect()
+        rows.iter()
+            .filter(|row| !row.model.may_chat())
+            .map(|row| row.agent)
+            .collect()
     }
 
-    /// Asks the hosts of `rows` for their descriptions, whatever their skill. Returns how many rows got no answer.
+    /// Asks the hosts of `rows` for their descriptions, whatever their skill. Returns how many rows
+    /// got no answer.
     pub async fn describe_agents(&self, rows: &mut [DescribedRow]) -> usize {
         self.0.descriptions.fill(rows).await
     }
 
-    /// Returns the agents that a call to `model` can reach, even if their model is failing. The list may be 2 s old.
+    /// Returns the agents that a call to `model` can reach, even if their model is failing. The
+    /// list may be 2 s old.
     ///
     /// # Errors
-    /// Fails if a fault of this node prevents the lookup. A model that is unknown, offline or denied has no rows.
+    /// Fails if a fault of this node prevents the lookup. A model that is unknown, offline or
+    /// denied has no rows.
     pub async fn servers_of(&self, model: &str) -> Result<Vec<ModelRow>, Failure> {
         let lookup = async { self.0.directory.servers(self.address(model)?, true).await };
         let servers = match lookup.await {
@@ -218,14 +247,18 @@ impl Models {
         Ok(rows)
     }
 
-    /// Sends a request to the server with the earliest predicted finish, and returns when its first token arrives. If
-    /// that server fails before then, another one is tried. If the model may be starting, the call waits for it,
-    /// unless it is part of a [`Fallback`] list. Dropping the future cancels the call.
+    /// Sends a request to the server with the earliest predicted finish, and returns when its first
+    /// token arrives. If that server fails before then, another one is tried. If the model may be
+    /// starting, the call waits for it, unless it is part of a [`Fallback`] list. Dropping the
+    /// future cancels the call.
     ///
     /// # Errors
     /// Fails if no server gave an answer. An error status from the last server is an answer.
     pub async fn call(&self, mut call: ModelCall) -> Result<Answer, Failure> {
-        if let Some(token) = call.token.and_then(|token| self.0.context.services.tokens.row(token)) {
+        if let Some(token) = call
+            .token
+            .and_then(|token| self.0.context.services.tokens.row(token))
+        {
             call.settings = settings::with_defaults(call.settings, &token)?;
         }
         let address = self.address(&call.model)?;
@@ -235,32 +268,48 @@ impl Models {
         let (updates, receiver) = mpsc::channel(1);
         let session = Session::new(Arc::clone(&self.0), call, updates);
         let entry = session.logged.entry();
-        spawn("model-client", Box::pin(session.run(address)).map(move |()| drop(memory)));
+        spawn(
+            "model-client",
+            Box::pin(session.run(address)).map(move |()| drop(memory)),
+        );
         Answer::first(receiver, entry).await
     }
 
     /// Reserves the memory of a request.
     fn reserve_memory(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
         let permits = large_request_bytes(bytes) as u32;
-        Arc::clone(&self.0.memory).try_acquire_many_owned(permits).map_err(|_| {
-            Failure::busy(format!(
-                "a request of {bytes} bytes would exceed this node's limit of {LARGE_REQUESTS_BYTES_MAX} bytes for \
-                 the requests in progress; try again later"
-            ))
-        })
+        Arc::clone(&self.0.memory)
+            .try_acquire_many_owned(permits)
+            .map_err(|_| {
+                Failure::busy(format!(
+                    "a request of {bytes} bytes would exceed this node's limit of \
+                     {LARGE_REQUESTS_BYTES_MAX} bytes for the requests in progress; try again later"
+                ))
+            })
     }
 
     /// Parses a model's address. In a private mesh, a member's name can stand for its account.
     fn address(&self, model: &str) -> Result<ModelAddress, Failure> {
         let mut address = model.to_owned();
         if let Some((id, owner)) = model.rsplit_once('@') {
-            let members = self.0.context.services.ledger.reader().read(|state| query::members(state))?;
-            if let Some(member) = members.iter().find(|member| member.name.to_string() == owner) {
+            let members = self
+                .0
+                .context
+                .services
+                .ledger
+                .reader()
+                .read(|state| query::members(state))?;
+            if let Some(member) = members
+                .iter()
+                .find(|member| member.name.to_string() == owner)
+            {
                 address = format!("{id}@{}", member.account);
             }
         }
         address.parse().map_err(|_| {
-            Failure::invalid(format!("a model's name has 1 to {MODEL_ID_BYTES_MAX} bytes and no control characters"))
+            Failure::invalid(format!(
+                "a model's name has 1 to {MODEL_ID_BYTES_MAX} bytes and no control characters"
+            ))
         })
     }
 }

@@ -22,7 +22,8 @@ const PAYMENT_FEES_UFTNS: u64 = 100;
 /// A reservation grows by this many tokens at a time, if the budget allows.
 const STEP_TOKENS: u32 = 1_024;
 
-/// The money that one call holds: of its group's budget, of the node's balance, and of its spending token's limit.
+/// The money that one call holds: of its group's budget, of the node's balance, and of its spending
+/// token's limit.
 pub(super) struct Reservation {
     shared: Arc<Shared>,
     server: Server,
@@ -34,20 +35,31 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
-    pub(super) const fn new(shared: Arc<Shared>, server: Server, token: Option<TokenId>, group: CallGroup) -> Self {
+    pub(super) const fn new(
+        shared: Arc<Shared>,
+        server: Server,
+        token: Option<TokenId>,
+        group: CallGroup,
+    ) -> Self {
         Self {
             shared,
             server,
             token,
             group,
             amount: Uftns::ZERO,
-            covered: Usage { prompt_tokens: 0, completion_tokens: 0 },
+            covered: Usage {
+                prompt_tokens: 0,
+                completion_tokens: 0,
+            },
         }
     }
 
     /// Makes sure that the next piece of an answer is covered after `used`.
     pub(super) async fn extend(&mut self, used: Usage) -> Result<(), Failure> {
-        let ahead = |tokens| Usage { completion_tokens: used.completion_tokens.saturating_add(tokens), ..self.covered };
+        let ahead = |tokens| Usage {
+            completion_tokens: used.completion_tokens.saturating_add(tokens),
+            ..self.covered
+        };
         let least = ahead(PIECE_TOKENS_MAX);
         let wanted = ahead(STEP_TOKENS);
         if least.completion_tokens <= self.covered.completion_tokens {
@@ -65,26 +77,48 @@ impl Reservation {
         let more = cost.saturating_sub(self.amount);
         if !more.is_zero() {
             self.group.reserve(more)?;
-            self.hold_funds(more.0, cost).await.inspect_err(|_| self.group.release(more))?;
+            self.hold_funds(more.0, cost)
+                .await
+                .inspect_err(|_| self.group.release(more))?;
             self.amount = cost;
         }
         // A free call needs no further checks.
-        let completion_tokens = if self.server.terms.rate.is_zero() { u32::MAX } else { usage.completion_tokens };
-        self.covered = Usage { completion_tokens, ..usage };
+        let completion_tokens = if self.server.terms.rate.is_zero() {
+            u32::MAX
+        } else {
+            usage.completion_tokens
+        };
+        self.covered = Usage {
+            completion_tokens,
+            ..usage
+        };
         Ok(())
     }
 
-    /// Reserves `more` uFTNS of the balance and of the token's limit, for a call that may cost `cost` in all.
+    /// Reserves `more` uFTNS of the balance and of the token's limit, for a call that may cost
+    /// `cost` in all.
     async fn hold_funds(&self, more: u64, cost: Uftns) -> Result<(), Failure> {
         let services = &self.shared.context.services;
         let account = services.account();
-        let balance =
-            services.ledger.reader().read(|state| query::account(state, &account))?.unwrap_or_default().balance;
-        let add = |reserved: u64| reserved.checked_add(more).filter(|total| *total <= balance.0);
-        if let Err(reserved) = self.shared.reserved_uftns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
+        let balance = services
+            .ledger
+            .reader()
+            .read(|state| query::account(state, &account))?
+            .unwrap_or_default()
+            .balance;
+        let add = |reserved: u64| {
+            reserved
+                .checked_add(more)
+                .filter(|total| *total <= balance.0)
+        };
+        if let Err(reserved) =
+            self.shared
+                .reserved_uftns
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+        {
             return Err(Failure::budget(format!(
-                "this request may cost {cost}, but the node's account {account} has only {} available; \
-                 {HOW_TO_GET_FUNDS}",
+                "this request may cost {cost}, but the node's account {account} has only {} \
+                 available; {HOW_TO_GET_FUNDS}",
                 Uftns(balance.0.saturating_sub(reserved))
             )));
         }
@@ -92,7 +126,9 @@ impl Reservation {
         if let Some(token) = self.token
             && let Err(error) = blocking(move || tokens.charge(token, Uftns(more))).await
         {
-            self.shared.reserved_uftns.fetch_sub(more, Ordering::Relaxed);
+            self.shared
+                .reserved_uftns
+                .fetch_sub(more, Ordering::Relaxed);
             return Err(TaskError::Token(error).into());
         }
         Ok(())
@@ -100,7 +136,9 @@ impl Reservation {
 
     /// Releases the reservation. The group and the spending token keep the charge for `usage`.
     pub(super) async fn settle(self, usage: Usage) {
-        self.shared.reserved_uftns.fetch_sub(self.amount.0, Ordering::Relaxed);
+        self.shared
+            .reserved_uftns
+            .fetch_sub(self.amount.0, Ordering::Relaxed);
         let unspent = match self.cost(usage) {
             Ok(cost) => self.amount.saturating_sub(cost),
             Err(error) => {
@@ -117,8 +155,8 @@ impl Reservation {
         }
     }
 
-    /// Returns the price of `usage`, the highest possible charges, and an estimate of the fees. The actual charges and
-    /// fees are not known for one call, because many calls share a payment.
+    /// Returns the price of `usage`, the highest possible charges, and an estimate of the fees. The
+    /// actual charges and fees are not known for one call, because many calls share a payment.
     fn cost(&self, usage: Usage) -> Result<Uftns, Failure> {
         let services = &self.shared.context.services;
         let price = token_price(usage.tokens(), self.server.terms.rate);
@@ -128,10 +166,17 @@ impl Reservation {
         {
             return Ok(Uftns::ZERO);
         }
-        let charges =
-            services.ledger.reader().read(|state| query::needed_reserve(state, &services.account(), price, None))?;
-        let payments =
-            if services.kind().is_work_paid() { u64::from(usage.completion_tokens) / PAYMENT_TOKENS + 1 } else { 0 };
-        Ok(price.saturating_add(charges.total()).saturating_add(Uftns(payments * PAYMENT_FEES_UFTNS)))
+        let charges = services
+            .ledger
+            .reader()
+            .read(|state| query::needed_reserve(state, &services.account(), price, None))?;
+        let payments = if services.kind().is_work_paid() {
+            u64::from(usage.completion_tokens) / PAYMENT_TOKENS + 1
+        } else {
+            0
+        };
+        Ok(price
+            .saturating_add(charges.total())
+            .saturating_add(Uftns(payments * PAYMENT_FEES_UFTNS)))
     }
 }

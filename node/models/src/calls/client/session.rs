@@ -22,8 +22,8 @@ use mesh30k_tasks::engine::FreeAnswer;
 use mesh30k_tasks::now;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{
-    ANSWER_BYTES_MAX, CREDIT_TOKENS, Fit, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX, Prompt, RequestNeeds,
-    token_price,
+    ANSWER_BYTES_MAX, CREDIT_TOKENS, Fit, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX,
+    Prompt, RequestNeeds, token_price,
 };
 use mesh30k_tasks_core::status::{ModelCallStatus, TaskState};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
@@ -45,15 +45,16 @@ const SERVERS_MAX: usize = 5;
 const DEMAND_MS: u64 = 2_000;
 /// A call is given up after its host has waited this long for a payment.
 const PAYMENT_WAIT_MS: u64 = 20_000;
-/// A call is given up after its host has sent nothing for this long, although it responds. An honest host ends a silent
-/// call itself, after the time that the model's owner has set.
+/// A call is given up after its host has sent nothing for this long, although it responds. An
+/// honest host ends a silent call itself, after the time that the model's owner has set.
 const STALL_MAX_MS: u64 = 3_600_000;
 /// A server counts as failed if the caller gives up after waiting this long for the first token.
 const PATIENCE_MS: u64 = 30_000;
-/// The interval between two reads of one answer, per answer that is being read. It limits the node to 2,500 reads per
-/// second, and makes the batches larger instead.
+/// The interval between two reads of one answer, per answer that is being read. It limits the node
+/// to 2,500 reads per second, and makes the batches larger instead.
 const READ_INTERVAL: Duration = Duration::from_micros(400);
-/// At this interval, a call without a token checks whether its model waits for memory, while another server has room.
+/// At this interval, a call without a token checks whether its model waits for memory, while
+/// another server has room.
 const CROWDED_CHECK: Duration = Duration::from_secs(10);
 /// Maximum number of the owner's flags that are passed on.
 const FLAGS_MAX: usize = 16;
@@ -95,7 +96,8 @@ struct Attempt<'a> {
 
 /// The end of a call that the mesh has not failed.
 enum Ending {
-    /// The caller has the whole answer, which may be the model server's error. The texts are the owner's flags.
+    /// The caller has the whole answer, which may be the model server's error. The texts are the
+    /// owner's flags.
     Answered(Head, Vec<String>),
     Cancelled,
 }
@@ -117,13 +119,21 @@ impl<E: Into<Failure>> From<E> for AttemptError {
 impl Session {
     pub(super) fn new(shared: Arc<Shared>, call: ModelCall, updates: Sender<Update>) -> Self {
         let logged = shared.log.begin(call.token, &call.model, now());
-        Self { shared, prompt: Prompt::of(call.endpoint, &call.body), call, updates, logged }
+        Self {
+            shared,
+            prompt: Prompt::of(call.endpoint, &call.body),
+            call,
+            updates,
+            logged,
+        }
     }
 
     pub(super) async fn run(self, address: ModelAddress) {
         let end = self.answer_despite_restart(address).await;
         self.logged.update(|record| match &end {
-            Ok(Ending::Answered(head, _)) if head.is_success() => record.end(TaskState::Done, now()),
+            Ok(Ending::Answered(head, _)) if head.is_success() => {
+                record.end(TaskState::Done, now())
+            }
             Ok(Ending::Answered(head, _)) => record.fail(&head.failure(), now()),
             Ok(Ending::Cancelled) => record.end(TaskState::Cancelled, now()),
             Err(failure) => record.fail(failure, now()),
@@ -152,7 +162,8 @@ impl Session {
             tried.insert(server.terms.agent);
             self.log_usage(server, Usage::default());
             let (outcome, has_begun) = self.attempt(server, address, &tried).await;
-            let on_host = |reason: &str| format!("{} on node {}: {reason}", server.name, server.host);
+            let on_host =
+                |reason: &str| format!("{} on node {}: {reason}", server.name, server.host);
             match outcome {
                 Ok(ending) => return Ok(ending),
                 Err(AttemptError::Cancelled) => return Ok(Ending::Cancelled),
@@ -163,7 +174,11 @@ impl Session {
                 Err(AttemptError::Error(error)) => match error.code {
                     FailureCode::Budget if has_begun => return Err(error),
                     code if has_begun => {
-                        let code = if code == FailureCode::Frozen { code } else { FailureCode::Incomplete };
+                        let code = if code == FailureCode::Frozen {
+                            code
+                        } else {
+                            FailureCode::Incomplete
+                        };
                         return Err(Failure::new(
                             code,
                             format!("the answer is incomplete: {}", on_host(&error.to_string())),
@@ -175,39 +190,80 @@ impl Session {
                 },
             }
         }
-        // A server that failed for another reason may have the endpoint, so its error says whether to retry.
+        // A server that failed for another reason may have the endpoint, so its error says whether
+        // to retry.
         let unsupported = unsupported.filter(|_| last_error.is_none());
         let Some((server, head, bytes)) = last_status.or(unsupported) else {
-            return Err(last_error.unwrap_or_else(|| Failure::unavailable(format!("{} has no server", address.name))));
+            return Err(last_error.unwrap_or_else(|| {
+                Failure::unavailable(format!("{} has no server", address.name))
+            }));
         };
-        let _ = self.updates.send(Update::Part { head, bytes, bill: self.bill(server, Usage::default()) }).await;
+        let _ = self
+            .updates
+            .send(Update::Part {
+                head,
+                bytes,
+                bill: self.bill(server, Usage::default()),
+            })
+            .await;
         self.log_usage(server, Usage::default());
         Ok(Ending::Answered(head, Vec::new()))
     }
 
-    async fn choose(&self, address: ModelAddress, tried: &BTreeSet<AgentId>) -> Result<Option<Server>, Failure> {
-        let mut servers = self.shared.directory.servers(address, tried.is_empty()).await?;
+    async fn choose(
+        &self,
+        address: ModelAddress,
+        tried: &BTreeSet<AgentId>,
+    ) -> Result<Option<Server>, Failure> {
+        let mut servers = self
+            .shared
+            .directory
+            .servers(address, tried.is_empty())
+            .await?;
         if let Some(rate_max) = self.call.rate_max {
             servers.retain(|server| server.terms.rate <= rate_max);
         }
         servers.retain(|server| !tried.contains(&server.terms.agent));
         let needs = match servers.len() {
             0 | 1 => RequestNeeds::default(),
-            _ => RequestNeeds::of(self.call.endpoint, &self.call.body, self.prompt.estimated_tokens),
+            _ => RequestNeeds::of(
+                self.call.endpoint,
+                &self.call.body,
+                self.prompt.estimated_tokens,
+            ),
         };
         let fits = self.shared.directory.fits(address, &servers, needs);
-        let ratings =
-            self.shared.directory.ratings(address, &servers, self.call.settings.prefer.unwrap_or_default())?;
+        let ratings = self.shared.directory.ratings(
+            address,
+            &servers,
+            self.call.settings.prefer.unwrap_or_default(),
+        )?;
         let recent = self.shared.context.recent_failures();
-        let fits = self.shared.router().preferred(fits, &ratings, &recent, monotonic());
+        let fits = self
+            .shared
+            .router()
+            .preferred(fits, &ratings, &recent, monotonic());
         let agents = self.shared.router().shortlist(&fits, &recent, monotonic());
-        let server_of = |agent| servers.iter().copied().find(|server| server.terms.agent == agent);
-        let choose =
-            |agents: &[AgentId]| self.shared.router().choose(agents, &recent, self.call.conversation, monotonic());
-        Ok(self.call.group.spread(&agents, |agent| Some(server_of(agent)?.host), choose).and_then(server_of))
+        let server_of = |agent| {
+            servers
+                .iter()
+                .copied()
+                .find(|server| server.terms.agent == agent)
+        };
+        let choose = |agents: &[AgentId]| {
+            self.shared
+                .router()
+                .choose(agents, &recent, self.call.conversation, monotonic())
+        };
+        Ok(self
+            .call
+            .group
+            .spread(&agents, |agent| Some(server_of(agent)?.host), choose)
+            .and_then(server_of))
     }
 
-    /// Runs the call on a chosen server, and settles it. Also returns whether a part of the answer was passed on.
+    /// Runs the call on a chosen server, and settles it. Also returns whether a part of the answer
+    /// was passed on.
     async fn attempt(
         &self,
         server: Server,
@@ -222,7 +278,12 @@ impl Session {
             tried,
             server,
             id: shared.next_id.fetch_add(1, Ordering::Relaxed),
-            reservation: Reservation::new(Arc::clone(shared), server, self.call.token, self.call.group.clone()),
+            reservation: Reservation::new(
+                Arc::clone(shared),
+                server,
+                self.call.token,
+                self.call.group.clone(),
+            ),
             meter: None,
             usage: Usage::default(),
             consumption: Consumption::default(),
@@ -242,17 +303,26 @@ impl Session {
         let is_own = server.host == shared.context.services.me();
         let has_failed = match &outcome {
             Ok(_) => false,
-            Err(AttemptError::Error(error)) if error.code == FailureCode::Budget => attempt.unpaid_since.is_some(),
+            Err(AttemptError::Error(error)) if error.code == FailureCode::Budget => {
+                attempt.unpaid_since.is_some()
+            }
             // A server that refuses a token still serves the owner.
-            Err(AttemptError::Error(error)) if error.code == FailureCode::Forbidden && is_own => false,
+            Err(AttemptError::Error(error)) if error.code == FailureCode::Forbidden && is_own => {
+                false
+            }
             Err(AttemptError::Error(error)) => error.code.retry() != Retry::Never,
-            Err(AttemptError::Status(head, _)) => matches!(head.status, 401 | 403 | 429 | 502..=504),
+            Err(AttemptError::Status(head, _)) => {
+                matches!(head.status, 401 | 403 | 429 | 502..=504)
+            }
             Err(AttemptError::Cancelled) => {
                 attempt.meter.is_none() && monotonic().since_ms(attempt.progress) > PATIENCE_MS
             }
         };
         if has_failed {
-            shared.context.recent_failures().on_failure(agent, monotonic());
+            shared
+                .context
+                .recent_failures()
+                .on_failure(agent, monotonic());
         }
         attempt.reservation.settle(attempt.usage).await;
         (outcome, attempt.meter.is_some())
@@ -274,7 +344,11 @@ impl Session {
     fn log_usage(&self, server: Server, usage: Usage) {
         let bill = self.bill(server, usage);
         self.logged.update(|record| {
-            record.served = ModelCallStatus { host: Some(bill.host), agent: Some(bill.agent), usage };
+            record.served = ModelCallStatus {
+                host: Some(bill.host),
+                agent: Some(bill.agent),
+                usage,
+            };
             record.cost = bill.cost_uftns;
         });
         self.announce(bill);
@@ -291,7 +365,10 @@ impl Session {
     }
 
     /// Drives `future`, unless the caller drops the answer first.
-    async fn unless_cancelled<T>(&self, future: impl Future<Output = T>) -> Result<T, AttemptError> {
+    async fn unless_cancelled<T>(
+        &self,
+        future: impl Future<Output = T>,
+    ) -> Result<T, AttemptError> {
         tokio::select! {
             biased;
             () = self.updates.closed() => Err(AttemptError::Cancelled),
@@ -302,16 +379,33 @@ impl Session {
 
 impl Attempt<'_> {
     async fn run(&mut self) -> Result<Ending, AttemptError> {
-        let Session { shared, call, prompt, .. } = self.session;
-        let completion_tokens = call.max_tokens.unwrap_or(0).saturating_add(2 * PIECE_TOKENS_MAX);
-        let reserved = self.reservation.cover(Usage { prompt_tokens: prompt.tokens_max(), completion_tokens }).await;
+        let Session {
+            shared,
+            call,
+            prompt,
+            ..
+        } = self.session;
+        let completion_tokens = call
+            .max_tokens
+            .unwrap_or(0)
+            .saturating_add(2 * PIECE_TOKENS_MAX);
+        let reserved = self
+            .reservation
+            .cover(Usage {
+                prompt_tokens: prompt.tokens_max(),
+                completion_tokens,
+            })
+            .await;
         reserved.map_err(|error| match (error.code, call.max_tokens) {
             (FailureCode::Budget, Some(most)) => {
                 error.reworded(|reason| format!("with `max_tokens` of {most}, {reason}"))
             }
             _ => error,
         })?;
-        let place = self.session.unless_cancelled(shared.link.places(self.server.host).acquire_owned()).await?;
+        let place = self
+            .session
+            .unless_cancelled(shared.link.places(self.server.host).acquire_owned())
+            .await?;
         shared.reading.fetch_add(1, Ordering::Relaxed);
         let outcome = self.follow().await;
         shared.reading.fetch_sub(1, Ordering::Relaxed);
@@ -322,8 +416,11 @@ impl Attempt<'_> {
             let _place = place;
             link.send(host, Request::Close(id), READ_TIMEOUT).await
         });
-        // An answer that this node has cut off also costs its prompt, and the tokens that were on their way.
-        if !self.is_ended && (self.meter.is_some() || matches!(outcome, Err(AttemptError::Cancelled))) {
+        // An answer that this node has cut off also costs its prompt, and the tokens that were on
+        // their way.
+        if !self.is_ended
+            && (self.meter.is_some() || matches!(outcome, Err(AttemptError::Cancelled)))
+        {
             let counted = self.usage.cut_short(prompt.estimated_tokens);
             let most = Usage {
                 prompt_tokens: prompt.tokens_max(),
@@ -351,22 +448,33 @@ impl Attempt<'_> {
         let mut first_head = None;
         let mut checked = started;
         for index in 0.. {
-            let next_read = Instant::now() + READ_INTERVAL * session.shared.reading.load(Ordering::Relaxed);
+            let next_read =
+                Instant::now() + READ_INTERVAL * session.shared.reading.load(Ordering::Relaxed);
             let asked = Instant::now();
-            let batch = session.unless_cancelled(Box::pin(self.read(index))).await??;
+            let batch = session
+                .unless_cancelled(Box::pin(self.read(index)))
+                .await??;
             if asked.elapsed() >= READ_TIMEOUT {
-                // No payment could reach the host during the gap, and its backoff may outlast the host's patience.
+                // No payment could reach the host during the gap, and its backoff may outlast the
+                // host's patience.
                 self.unpaid_since = None;
                 session.shared.debts.pay_now(self.server);
             }
-            session.shared.router().on_load(self.server.terms.agent, batch.load, monotonic());
+            session
+                .shared
+                .router()
+                .on_load(self.server.terms.agent, batch.load, monotonic());
             self.is_ended = batch.end.is_some();
             self.consumption = batch.consumption;
             first_head = first_head.or(batch.head);
             if let Some(head) = batch.head {
                 self.pass_on(head, &batch).await?;
             }
-            let next_read = if batch.bytes.is_empty() { next_read + RETRY_PAUSE } else { next_read };
+            let next_read = if batch.bytes.is_empty() {
+                next_read + RETRY_PAUSE
+            } else {
+                next_read
+            };
             match batch.end {
                 Some(Ok(completed)) => {
                     let head = first_head.ok_or_else(LinkError::malformed)?;
@@ -379,7 +487,11 @@ impl Attempt<'_> {
                         session.shared.router().on_measured(agent, tokens, wall_us);
                         session.shared.context.recent_failures().on_result(agent);
                     }
-                    let flags = completed.flags.iter().take(FLAGS_MAX).map(|flag| one_line(flag));
+                    let flags = completed
+                        .flags
+                        .iter()
+                        .take(FLAGS_MAX)
+                        .map(|flag| one_line(flag));
                     return Ok(Ending::Answered(head, flags.collect()));
                 }
                 Some(Err(error)) => {
@@ -393,8 +505,13 @@ impl Attempt<'_> {
             }
             if first_head.is_none() && checked.elapsed() >= CROWDED_CHECK {
                 checked = Instant::now();
-                if session.unless_cancelled(Box::pin(self.should_move())).await? {
-                    return Err(Failure::busy("jobs or other programs hold the model's memory").into());
+                if session
+                    .unless_cancelled(Box::pin(self.should_move()))
+                    .await?
+                {
+                    return Err(
+                        Failure::busy("jobs or other programs hold the model's memory").into(),
+                    );
                 }
             }
             self.reservation.extend(self.usage).await?;
@@ -405,27 +522,50 @@ impl Attempt<'_> {
         Err(LinkError::malformed().into())
     }
 
-    /// Returns whether this server waits for memory, and the call could use another one that does not.
+    /// Returns whether this server waits for memory, and the call could use another one that does
+    /// not.
     async fn should_move(&self) -> bool {
         let Session { shared, call, .. } = self.session;
-        let Ok(servers) = shared.directory.servers(self.address, true).await else { return false };
-        let is_affordable = |server: &Server| call.rate_max.is_none_or(|rate_max| server.terms.rate <= rate_max);
-        let others: Vec<_> =
-            servers.iter().filter(|it| is_affordable(it) && !self.tried.contains(&it.terms.agent)).collect();
+        let Ok(servers) = shared.directory.servers(self.address, true).await else {
+            return false;
+        };
+        let is_affordable = |server: &Server| {
+            call.rate_max
+                .is_none_or(|rate_max| server.terms.rate <= rate_max)
+        };
+        let others: Vec<_> = servers
+            .iter()
+            .filter(|it| is_affordable(it) && !self.tried.contains(&it.terms.agent))
+            .collect();
         if others.is_empty() || self.tried.len() >= SERVERS_MAX {
             return false;
         }
         let rows = shared.directory.list().await;
-        let needs = RequestNeeds::of(call.endpoint, &call.body, self.session.prompt.estimated_tokens);
-        let fit =
-            |server: &Server| rows.iter().find(|row| row.agent == server.terms.agent).map(|row| row.model.fit(needs));
+        let needs = RequestNeeds::of(
+            call.endpoint,
+            &call.body,
+            self.session.prompt.estimated_tokens,
+        );
+        let fit = |server: &Server| {
+            rows.iter()
+                .find(|row| row.agent == server.terms.agent)
+                .map(|row| row.model.fit(needs))
+        };
         fit(&self.server) == Some(Fit::Crowded)
-            && others.into_iter().any(|it| fit(it).is_some_and(|fit| fit <= Fit::Cold))
+            && others
+                .into_iter()
+                .any(|it| fit(it).is_some_and(|fit| fit <= Fit::Cold))
     }
 
     /// Counts a batch and sends it to the caller.
     async fn pass_on(&mut self, head: Head, batch: &Batch) -> Result<(), AttemptError> {
-        let Session { shared, call, prompt, updates, .. } = self.session;
+        let Session {
+            shared,
+            call,
+            prompt,
+            updates,
+            ..
+        } = self.session;
         self.bytes += batch.bytes.len();
         if !matches!(head.status, 200 | 400..=599) || self.bytes > ANSWER_BYTES_MAX {
             return Err(LinkError::malformed().into());
@@ -444,29 +584,48 @@ impl Attempt<'_> {
         }
         self.accept(usage);
         self.file = batch.file;
-        let bill = if batch.end.is_some() { self.final_bill() } else { self.bill() };
+        let bill = if batch.end.is_some() {
+            self.final_bill()
+        } else {
+            self.bill()
+        };
         updates
-            .send(Update::Part { head, bytes: batch.bytes.clone(), bill })
+            .send(Update::Part {
+                head,
+                bytes: batch.bytes.clone(),
+                bill,
+            })
             .await
             .map_err(|_| AttemptError::Cancelled)?;
-        // A program that answers in plain text may not know the limit, which does no harm if it is free.
+        // A program that answers in plain text may not know the limit, which does no harm if it is
+        // free.
         let is_limited = head.format != Format::Text || !self.server.terms.rate.is_zero();
         match call.max_tokens.filter(|_| is_limited && !self.is_ended) {
             Some(most) if self.usage.completion_tokens > most.saturating_add(PIECE_TOKENS_MAX) => {
-                Err(Failure::budget(format!("the model server generated more than the limit of {most} tokens")).into())
+                Err(Failure::budget(format!(
+                    "the model server generated more than the limit of {most} tokens"
+                ))
+                .into())
             }
             _ => Ok(()),
         }
     }
 
     fn bill(&self) -> ModelBill {
-        ModelBill { file: self.file, ..self.session.bill(self.server, self.usage) }
+        ModelBill {
+            file: self.file,
+            ..self.session.bill(self.server, self.usage)
+        }
     }
 
     /// Adds the figures that need the ledger, and are therefore computed only at the end.
     fn final_bill(&self) -> ModelBill {
         let carbon_ug = self.footprint().map_or(0, |footprint| footprint.carbon_ug);
-        ModelBill { carbon_ug, waived_premium_uftns: self.waived_premium(), ..self.bill() }
+        ModelBill {
+            carbon_ug,
+            waived_premium_uftns: self.waived_premium(),
+            ..self.bill()
+        }
     }
 
     fn energy(&self) -> Energy {
@@ -483,16 +642,22 @@ impl Attempt<'_> {
     /// Returns the premium on the billed tokens that this node does not pay.
     fn waived_premium(&self) -> Uftns {
         let services = &self.session.shared.context.services;
-        let price = Price { base: token_price(self.usage.tokens(), self.server.terms.rate), ..Price::default() };
-        let waived = services.ledger.reader().read(|state| query::waived_premium(state, &services.account(), &price));
+        let price = Price {
+            base: token_price(self.usage.tokens(), self.server.terms.rate),
+            ..Price::default()
+        };
+        let waived = services
+            .ledger
+            .reader()
+            .read(|state| query::waived_premium(state, &services.account(), &price));
         waived.unwrap_or_else(|error| {
             tracing::warn!(rate_limited = true, %error, "a call's bill omits the waived premium");
             Uftns::ZERO
         })
     }
 
-    /// Completes the bill in the history. The footprint reaches the ledger with a payment, or from here if the server is
-    /// this node's own.
+    /// Completes the bill in the history. The footprint reaches the ledger with a payment, or from
+    /// here if the server is this node's own.
     fn record_footprint(&self) {
         let Session { shared, logged, .. } = self.session;
         let footprint = self.footprint();
@@ -518,18 +683,25 @@ impl Attempt<'_> {
     fn accept(&mut self, usage: Usage) {
         let before = self.usage;
         self.usage = before.at_least(usage.at_most(self.reservation.covered));
-        self.session.shared.debts.owe(self.server, self.session.purpose(), self.usage.tokens() - before.tokens());
+        self.session.shared.debts.owe(
+            self.server,
+            self.session.purpose(),
+            self.usage.tokens() - before.tokens(),
+        );
         self.session.log_usage(self.server, self.usage);
     }
 
-    /// Starts a payment if the host waits for one, and fails if the host has sent nothing for too long.
+    /// Starts a payment if the host waits for one, and fails if the host has sent nothing for too
+    /// long.
     fn check_progress(&mut self, batch: &Batch) -> Result<(), Failure> {
         let debts = &self.session.shared.debts;
         let waited_ms = monotonic().since_ms(self.progress);
         if !batch.bytes.is_empty() {
             self.progress = monotonic();
         }
-        self.unpaid_since = batch.wants_payment.then(|| self.unpaid_since.unwrap_or_else(monotonic));
+        self.unpaid_since = batch
+            .wants_payment
+            .then(|| self.unpaid_since.unwrap_or_else(monotonic));
         let unpaid_ms = self.unpaid_since.map(|since| monotonic().since_ms(since));
         match unpaid_ms {
             Some(DEMAND_MS..) => debts.on_demand(self.server),
@@ -539,22 +711,34 @@ impl Attempt<'_> {
         if unpaid_ms > Some(PAYMENT_WAIT_MS) {
             let failure = debts.failure(self.server).unwrap_or_else(|| {
                 Failure::budget(
-                    "it claims more tokens than this node has read, and forgets such a debt after ten minutes",
+                    "it claims more tokens than this node has read, and forgets such a debt after \
+                     ten minutes",
                 )
             });
-            return Err(failure.context(format_args!("node {} waits for a payment", self.server.host)));
+            return Err(failure.context(format_args!(
+                "node {} waits for a payment",
+                self.server.host
+            )));
         }
         if waited_ms > STALL_MAX_MS {
-            return Err(Failure::unavailable(format!("the host has sent nothing for {}", SpanMs(STALL_MAX_MS))));
+            return Err(Failure::unavailable(format!(
+                "the host has sent nothing for {}",
+                SpanMs(STALL_MAX_MS)
+            )));
         }
         Ok(())
     }
 }
 
-/// Returns the duration by which a server's speed is judged. On a public network, a host could claim any speed.
+/// Returns the duration by which a server's speed is judged. On a public network, a host could
+/// claim any speed.
 fn believed_us(completed: &Completed, observed: Duration, kind: NetworkKind) -> u64 {
     let observed_us = u64::try_from(observed.as_micros()).unwrap_or(u64::MAX);
-    if kind.trusts_reports() { completed.wall_us } else { observed_us }
+    if kind.trusts_reports() {
+        completed.wall_us
+    } else {
+        observed_us
+    }
 }
 
 #[cfg(test)]
@@ -568,13 +752,28 @@ mod tests {
     fn only_a_private_mesh_believes_a_reported_model_speed() {
         let boaster = AgentId(1);
         let faster = AgentId(2);
-        for (kind, expected) in [(NetworkKind::Private, boaster), (NetworkKind::Public, faster)] {
+        for (kind, expected) in [
+            (NetworkKind::Private, boaster),
+            (NetworkKind::Public, faster),
+        ] {
             let mut router = Router::default();
             for (agent, wall_us, observed_s) in [(boaster, 1_000, 10), (faster, 1_000_000, 1)] {
-                let completed = Completed { wall_us, flags: Vec::new() };
-                router.on_measured(agent, 100, believed_us(&completed, Duration::from_secs(observed_s), kind));
+                let completed = Completed {
+                    wall_us,
+                    flags: Vec::new(),
+                };
+                router.on_measured(
+                    agent,
+                    100,
+                    believed_us(&completed, Duration::from_secs(observed_s), kind),
+                );
             }
-            let chosen = router.choose(&[boaster, faster], &RecentFailures::default(), None, TimeMs(0));
+            let chosen = router.choose(
+                &[boaster, faster],
+                &RecentFailures::default(),
+                None,
+                TimeMs(0),
+            );
             assert_eq!(chosen, Some(expected), "{kind}");
         }
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// The longest that an agent waits for its requester. It covers several network gaps.
 const WAIT_MAX: Duration = Duration::from_secs(120);
-/// Each byte of the answer allows this much more waiting. That is 4 kB/s, or about 20 streamed tokens per second.
+/// Each byte of the answer allows this much more waiting. That is 4 kB/s, or about 20 streamed
+/// tokens per second.
 const WAIT_US_PER_BYTE: u64 = 250;
 
 /// A token bucket with the time that an agent may still wait for its requester to read.
@@ -35,7 +36,8 @@ mod tests {
 
     const HOUR_S: u64 = 3_600;
 
-    /// Returns after how many seconds a requester that reads `bytes` every ten seconds is cut off, within an hour.
+    /// Returns after how many seconds a requester that reads `bytes` every ten seconds is cut off,
+    /// within an hour.
     fn cut_off_after_s(bytes: usize) -> Option<u64> {
         let mut budget = WaitBudget::FULL;
         (10..HOUR_S).step_by(10).find(|_| {

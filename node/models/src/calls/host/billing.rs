@@ -22,7 +22,8 @@ pub(super) struct Tabs(BTreeMap<(AccountId, Terms), HostTab>);
 /// A tab, with the details that its next receipt reports.
 pub(super) struct HostTab {
     pub(super) tab: Tab,
-    /// The task id of the next receipt. It changes with each payment, so a payment cannot be credited twice.
+    /// The task id of the next receipt. It changes with each payment, so a payment cannot be
+    /// credited twice.
     task: Hash,
     wall_us: u64,
     /// The energy of the tokens that are owed.
@@ -30,8 +31,13 @@ pub(super) struct HostTab {
 }
 
 impl HostTab {
-    /// Runs `charge`, and adds the energy of the tokens that it has charged for a model with this many `parameters`.
-    pub(super) fn charge<T>(&mut self, parameters: Option<u64>, charge: impl FnOnce(&mut Tab) -> T) -> T {
+    /// Runs `charge`, and adds the energy of the tokens that it has charged for a model with this
+    /// many `parameters`.
+    pub(super) fn charge<T>(
+        &mut self,
+        parameters: Option<u64>,
+        charge: impl FnOnce(&mut Tab) -> T,
+    ) -> T {
         let owed = self.tab.owed();
         // A debt that was written off takes its energy with it.
         let energy_mj = if owed == 0 { 0 } else { self.energy_mj };
@@ -43,7 +49,8 @@ impl HostTab {
 
     /// Returns the energy of `tokens` of those that are owed.
     fn energy_mj_of(&self, tokens: u64) -> u64 {
-        let share_mj = u128::from(self.energy_mj) * u128::from(tokens) / u128::from(self.tab.owed().max(1));
+        let share_mj =
+            u128::from(self.energy_mj) * u128::from(tokens) / u128::from(self.tab.owed().max(1));
         u64::try_from(share_mj).unwrap_or(u64::MAX)
     }
 }
@@ -54,7 +61,12 @@ impl Tabs {
             self.0.values_mut().for_each(|it| it.tab.expire(now));
             self.0.retain(|_, it| it.tab.owed() > 0);
         }
-        let new = || HostTab { tab: Tab::default(), task: random_id(), wall_us: 0, energy_mj: 0 };
+        let new = || HostTab {
+            tab: Tab::default(),
+            task: random_id(),
+            wall_us: 0,
+            energy_mj: 0,
+        };
         let it = self.0.entry((account, terms)).or_insert_with(new);
         it.tab.expire(now);
         it
@@ -99,14 +111,28 @@ impl ModelHost {
                 agent: terms.agent,
             }
         });
-        let receipt = report.filter(|report| report.tokens > 0).map(|report| self.tasks.sign(report));
+        let receipt = report
+            .filter(|report| report.tokens > 0)
+            .map(|report| self.tasks.sign(report));
         Ok(receipt.transpose()?.map(Box::new))
     }
 
-    /// Credits the payment `release` once it is final. A payment that was already credited changes nothing.
-    pub(super) async fn on_paid(&self, account: AccountId, terms: Terms, release: TxId) -> Result<(), Failure> {
+    /// Credits the payment `release` once it is final. A payment that was already credited changes
+    /// nothing.
+    pub(super) async fn on_paid(
+        &self,
+        account: AccountId,
+        terms: Terms,
+        release: TxId,
+    ) -> Result<(), Failure> {
         let report = self.tasks.payment(account, release).await?.receipt.report;
-        if let Some(it) = self.state().tabs.0.get_mut(&(account, terms)).filter(|it| it.task == report.task) {
+        if let Some(it) = self
+            .state()
+            .tabs
+            .0
+            .get_mut(&(account, terms))
+            .filter(|it| it.task == report.task)
+        {
             it.tab.pay(report.tokens);
             it.task = random_id();
             it.wall_us = it.wall_us.saturating_sub(report.wall_us);
@@ -119,7 +145,10 @@ impl ModelHost {
 
 fn random_id() -> Hash {
     let random = getrandom::u64().unwrap_or(0).to_le_bytes();
-    Hash::derive("mesh30k tab v1", &[&random, &mesh30k_runtime::clock::wall_us().to_le_bytes()])
+    Hash::derive(
+        "mesh30k tab v1",
+        &[&random, &mesh30k_runtime::clock::wall_us().to_le_bytes()],
+    )
 }
 
 #[cfg(test)]
@@ -132,7 +161,10 @@ mod tests {
     fn receipt_has_the_energy_of_its_own_tokens() {
         let mut tabs = Tabs::default();
         let account = AccountId([1; 20]);
-        let terms = Terms { agent: AgentId(1), rate: Uftns::ZERO };
+        let terms = Terms {
+            agent: AgentId(1),
+            rate: Uftns::ZERO,
+        };
         let mut charge = |now: TimeMs, parameters: Option<u64>, tokens: u64| {
             let it = tabs.of(account, terms, now);
             it.charge(parameters, |tab| tab.charge(tokens, now));
@@ -140,6 +172,10 @@ mod tests {
         };
         assert_eq!(charge(TimeMs(0), Some(1_000_000_000), 10), [50, 500]);
         assert_eq!(charge(TimeMs(0), None, 10), [175, 3_500]);
-        assert_eq!(charge(TimeMs(3_600_000), None, 2), [300, 600], "the old debt is written off");
+        assert_eq!(
+            charge(TimeMs(3_600_000), None, 2),
+            [300, 600],
+            "the old debt is written off"
+        );
     }
 }

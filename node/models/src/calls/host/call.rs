@@ -21,7 +21,8 @@ pub(super) struct Call {
     pub(super) prompt_estimate: u32,
     /// When the agent got the job.
     pub(super) started: Option<TimeMs>,
-    /// When the requester last sent a piece or read, unless it was behind with its payments or had read everything.
+    /// When the requester last sent a piece or read, unless it was behind with its payments or had
+    /// read everything.
     pub(super) heard: TimeMs,
     pub(super) outbox: Outbox,
     /// The memory of the answer outside the outbox, while it is generated or checked.
@@ -74,8 +75,14 @@ impl Call {
         if bytes > SMALL_ANSWER_BYTES { bytes } else { 0 }
     }
 
-    /// Takes the next piece of the request. Fails with the call's own failure, so that the requester stops sending.
-    pub(super) fn add_piece(&mut self, offset: usize, piece: &[u8], now: TimeMs) -> Result<(), Failure> {
+    /// Takes the next piece of the request. Fails with the call's own failure, so that the
+    /// requester stops sending.
+    pub(super) fn add_piece(
+        &mut self,
+        offset: usize,
+        piece: &[u8],
+        now: TimeMs,
+    ) -> Result<(), Failure> {
         if self.upload.is_complete() {
             // The piece is a repeat. From now on, only reads keep the call open.
             return Ok(());
@@ -90,21 +97,33 @@ impl Call {
     }
 
     /// Returns the batch for `read` and charges it, or `None` if the read should wait.
-    pub(super) fn read(&mut self, read: Read, tab: &mut Tab, is_timed_out: bool, now: TimeMs) -> Option<Batch> {
+    pub(super) fn read(
+        &mut self,
+        read: Read,
+        tab: &mut Tab,
+        is_timed_out: bool,
+        now: TimeMs,
+    ) -> Option<Batch> {
         if let Some((_, batch)) = self.last.as_ref().filter(|(index, _)| read.index <= *index) {
             return Some(batch.clone());
         }
         let is_priced = !self.terms.rate.is_zero();
         let bytes = self.outbox.take(tab, is_priced, read.tokens_max, now);
         let is_held = bytes.is_none() && !self.outbox.is_empty();
-        let wants_payment =
-            is_held || is_priced && self.started.is_none() && self.is_unfinished() && tab.is_overdue(now);
+        let wants_payment = is_held
+            || is_priced && self.started.is_none() && self.is_unfinished() && tab.is_overdue(now);
         let end = self.end.clone().filter(|_| self.outbox.is_empty());
-        let is_reminded = self.last.as_ref().is_some_and(|(_, batch)| batch.wants_payment);
+        let is_reminded = self
+            .last
+            .as_ref()
+            .is_some_and(|(_, batch)| batch.wants_payment);
         if bytes.is_none() && end.is_none() && !is_timed_out && (!wants_payment || is_reminded) {
             return None;
         }
-        let has_read_all = self.last.as_ref().is_some_and(|(_, batch)| batch.end.is_some());
+        let has_read_all = self
+            .last
+            .as_ref()
+            .is_some_and(|(_, batch)| batch.end.is_some());
         if !(wants_payment || has_read_all || is_priced && tab.is_overdue(now)) {
             self.heard = now;
         }
@@ -127,20 +146,30 @@ impl Call {
 
     /// Returns the final charge, and the time that the agent has worked without pay.
     ///
-    /// The prompt is free if the agent failed. It is also free if the call `is_abandoned`, because a requester that has
-    /// restarted does not know about it.
+    /// The prompt is free if the agent failed. It is also free if the call `is_abandoned`, because
+    /// a requester that has restarted does not know about it.
     pub(super) fn close(&mut self, tab: &mut Tab, is_abandoned: bool, now: TimeMs) -> (Usage, u64) {
         let is_stream = self.head.is_some_and(|head| head.format != Format::Json);
-        let is_billed = self.outbox.delivered().tokens() > 0 && (is_stream || self.outbox.is_empty());
+        let is_billed =
+            self.outbox.delivered().tokens() > 0 && (is_stream || self.outbox.is_empty());
         let worked_ms = match &self.end {
             None => self.started.map_or(0, |started| now.since_ms(started)),
-            Some(Ok(completed)) if self.head.is_some_and(Head::is_success) => completed.wall_us / 1_000,
+            Some(Ok(completed)) if self.head.is_some_and(Head::is_success) => {
+                completed.wall_us / 1_000
+            }
             Some(_) => 0,
         };
         if !is_abandoned && !matches!(self.end, Some(Err(_))) {
             self.outbox.close(self.prompt_estimate, tab, now);
         }
-        (self.outbox.delivered(), if is_billed && !is_abandoned { 0 } else { worked_ms })
+        (
+            self.outbox.delivered(),
+            if is_billed && !is_abandoned {
+                0
+            } else {
+                worked_ms
+            },
+        )
     }
 }
 
@@ -152,7 +181,10 @@ mod tests {
 
     #[test]
     fn pieces_do_not_keep_a_failed_call_open() {
-        let terms = Terms { agent: AgentId(1), rate: Uftns::ZERO };
+        let terms = Terms {
+            agent: AgentId(1),
+            rate: Uftns::ZERO,
+        };
         let mut call = Call::new(AccountId([1; 20]), terms, Upload::new(3, b"").unwrap());
         call.add_piece(0, b"a", TimeMs(1)).unwrap();
         let failure = Failure::unavailable("the request is late");

@@ -27,14 +27,17 @@ impl tunnel::Route for Route {
 impl ModelHost {
     /// Forwards tunnels until the node shuts down. Only a member of a private mesh may call it.
     pub(crate) fn start_forwarding(self: &Arc<Self>, sockets: &Sockets) -> Result<(), AcceptError> {
-        let inbound = (Arc::clone(self), self.services.tunnels().listen::<Route>()?, sockets.clone());
+        let inbound = (
+            Arc::clone(self),
+            self.services.tunnels().listen::<Route>()?,
+            sockets.clone(),
+        );
         spawn_restarted("rpc-inbound", inbound, |(host, listener, sockets)| {
             let host = Arc::clone(host);
             let sockets = sockets.clone();
-            Box::pin(
-                listener
-                    .serve(move |node, route, pending| host.forward_inbound(Route { node, ..route }, pending, sockets)),
-            )
+            Box::pin(listener.serve(move |node, route, pending| {
+                host.forward_inbound(Route { node, ..route }, pending, sockets)
+            }))
         });
         match sockets.listen_async(&sockets.node()) {
             Ok(listener) => {
@@ -44,13 +47,20 @@ impl ModelHost {
                 });
             }
             // Most nodes never need it.
-            Err(error) => tracing::info!(%error, path = %sockets.node().display(), "this node cannot split a model"),
+            Err(error) => {
+                tracing::info!(%error, path = %sockets.node().display(), "this node cannot split a model")
+            }
         }
         Ok(())
     }
 
     async fn serve_own_service(self: Arc<Self>, listener: &UnixListener) {
-        while let Some(accepted) = self.services.shutdown.run_until_cancelled(listener.accept()).await {
+        while let Some(accepted) = self
+            .services
+            .shutdown
+            .run_until_cancelled(listener.accept())
+            .await
+        {
             let Ok((local, _)) = accepted else {
                 // The process may have run out of descriptors.
                 sleep(ACCEPT_RETRY).await;
@@ -65,8 +75,16 @@ impl ModelHost {
         }
     }
 
-    async fn forward_inbound(self: Arc<Self>, route: Route, pending: Pending, sockets: Sockets) -> io::Result<()> {
-        let local = self.connect_locally(route, &sockets).await.map_err(|error| Failure::declined(error.to_string()));
+    async fn forward_inbound(
+        self: Arc<Self>,
+        route: Route,
+        pending: Pending,
+        sockets: Sockets,
+    ) -> io::Result<()> {
+        let local = self
+            .connect_locally(route, &sockets)
+            .await
+            .map_err(|error| Failure::declined(error.to_string()));
         let (tunnel, local) = pending.decide(local).await?;
         tunnel.splice(local, || !self.is_frozen(route.agent)).await
     }
@@ -88,13 +106,22 @@ impl ModelHost {
 
     async fn forward_outbound(&self, mut local: UnixStream) -> io::Result<()> {
         let route = timeout(SETUP_TIMEOUT, Route::read(&mut local)).await??;
-        let tunnel = self.services.tunnels().open(route.node, &route).await.map_err(io::Error::other)?;
+        let tunnel = self
+            .services
+            .tunnels()
+            .open(route.node, &route)
+            .await
+            .map_err(io::Error::other)?;
         tunnel.splice(local, || !self.is_frozen(route.agent)).await
     }
 
     /// Returns whether the borrower may call the agent. Only then may it borrow the agent's memory.
     fn serves(&self, route: Route) -> bool {
-        let Some(borrower) = self.services.node(route.node) else { return false };
-        self.describe_models(&borrower).iter().any(|served| served.terms.agent == route.agent)
+        let Some(borrower) = self.services.node(route.node) else {
+            return false;
+        };
+        self.describe_models(&borrower)
+            .iter()
+            .any(|served| served.terms.agent == route.agent)
     }
 }

@@ -25,7 +25,8 @@ use super::{ModelHost, gone};
 use crate::calls::wire::{CallId, Completed, Consumption, Open, Terms};
 use crate::calls::{GAP_MAX, listed_file};
 
-/// A call is closed if its requester neither reads nor pays for this long. After a gap, a payment may be due first.
+/// A call is closed if its requester neither reads nor pays for this long. After a gap, a payment
+/// may be due first.
 const SILENCE_MAX_MS: u64 = (GAP_MAX.as_secs() + 10) * 1_000;
 const SILENCE_CHECK: Duration = Duration::from_secs(1);
 /// Maximum wait for the block in which the requester has seen a model change.
@@ -91,13 +92,19 @@ impl Generation {
         let (_slot, mut pending) = self.queue(open, account).await?;
         self.gate.start()?;
         let parameters = services.attached.parameters(terms.agent);
-        let consumption = Consumption { parameters, live_mg_per_kwh: services.live_mg_per_kwh() };
+        let consumption = Consumption {
+            parameters,
+            live_mg_per_kwh: services.live_mg_per_kwh(),
+        };
         self.change(|call| {
             call.started = Some(monotonic());
             call.consumption = consumption;
         });
         let started_us = monotonic_us();
-        let state = services.attached.model(terms.agent).map(|model| model.state);
+        let state = services
+            .attached
+            .model(terms.agent)
+            .map(|model| model.state);
         let checks = pending.checks.take();
         let can_block = checks.as_ref().is_some_and(|it| it.checks.can_block());
         let new_draft = |head| Draft::new(head, prompt, checks.is_some());
@@ -111,7 +118,8 @@ impl Generation {
                     }
                     let draft = draft.get_or_insert_with(|| new_draft(head.unwrap_or(Head::TEXT)));
                     let usage = self.add(draft, &bytes)?;
-                    // Until the first token, the requester can still move the call to another server.
+                    // Until the first token, the requester can still move the call to another
+                    // server.
                     if usage.completion_tokens > 0 && !can_block {
                         self.publish(draft, usage);
                         budget.on_produced(bytes.len());
@@ -123,7 +131,9 @@ impl Generation {
         };
         let wall_us = monotonic_us().saturating_sub(started_us);
         if outcome.is_err() {
-            services.metrics.count_task(TaskOutcome::Stopped, wall_us, 0);
+            services
+                .metrics
+                .count_task(TaskOutcome::Stopped, wall_us, 0);
         }
         let outcome = match (outcome, &checks) {
             (Err(error), Some(checks)) => Err(checks.check_error(error).await),
@@ -134,11 +144,14 @@ impl Generation {
         self.add(&mut draft, &done.output)?;
         let usage = draft.meter.finish(done.usage);
         let energy = Energy::of_tokens(usage.tokens(), parameters);
-        services.metrics.count_task(TaskOutcome::Completed, wall_us, energy.energy_mj);
+        services
+            .metrics
+            .count_task(TaskOutcome::Completed, wall_us, energy.energy_mj);
         let flags = match checks.zip(draft.output.take()) {
-            Some((checks, output)) => {
-                checks.check(output).await.map_err(|error| Failure::blocked(error.to_string()))?
-            }
+            Some((checks, output)) => checks
+                .check(output)
+                .await
+                .map_err(|error| Failure::blocked(error.to_string()))?,
             None => Vec::new(),
         };
         self.publish(&mut draft, usage);
@@ -163,16 +176,29 @@ impl Generation {
             }
         };
         let limit = GAP_MAX + transfer_time_max(bytes);
-        let late =
-            || Failure::unavailable(format!("the request's {bytes} bytes did not arrive in {} s", limit.as_secs()));
-        timeout(limit, received).await.map_err(|_| late())?.ok_or_else(gone)
+        let late = || {
+            Failure::unavailable(format!(
+                "the request's {bytes} bytes did not arrive in {} s",
+                limit.as_secs()
+            ))
+        };
+        timeout(limit, received)
+            .await
+            .map_err(|_| late())?
+            .ok_or_else(gone)
     }
 
-    /// Waits while the requester knows of a replacement or a removal of the model, and this node does not.
+    /// Waits while the requester knows of a replacement or a removal of the model, and this node
+    /// does not.
     async fn await_listed_file(&self, open: &Open) -> Result<(), Failure> {
         let services = &self.host.services;
-        let serves_file = services.attached.model(open.terms.agent).is_some_and(|model| model.file.is_some());
-        let Some(theirs) = open.listed.filter(|_| serves_file) else { return Ok(()) };
+        let serves_file = services
+            .attached
+            .model(open.terms.agent)
+            .is_some_and(|model| model.file.is_some());
+        let Some(theirs) = open.listed.filter(|_| serves_file) else {
+            return Ok(());
+        };
         let mut finals = services.ledger.reader().finals();
         let caught_up = async {
             loop {
@@ -183,19 +209,33 @@ impl Generation {
                 finals.changed().await.map_err(|_| gone())?;
             }
         };
-        let behind = |_| Failure::unavailable("the model was replaced or removed, and the host is still catching up");
+        let behind = |_| {
+            Failure::unavailable(
+                "the model was replaced or removed, and the host is still catching up",
+            )
+        };
         timeout(CATCH_UP_WAIT, caught_up).await.map_err(behind)?
     }
 
-    /// Waits for the caller's turn. A call whose tab is overdue gives up its turn until that is paid.
+    /// Waits for the caller's turn. A call whose tab is overdue gives up its turn until that is
+    /// paid.
     async fn take_slot(&self, open: &Open, account: AccountId) -> Result<Grant, Failure> {
         let terms = open.terms;
         let mut payments = self.host.payments.subscribe();
-        let is_overdue = || self.host.state().tabs.of(account, terms, monotonic()).tab.is_overdue(monotonic());
+        let is_overdue = || {
+            self.host
+                .state()
+                .tabs
+                .of(account, terms, monotonic())
+                .tab
+                .is_overdue(monotonic())
+        };
         let executor = &self.host.executor;
         let priority = executor.priority(&account, open.purpose)?;
         loop {
-            let slot = executor.acquire_slot(terms.agent, self.key.0, open.token, priority, None).await?;
+            let slot = executor
+                .acquire_slot(terms.agent, self.key.0, open.token, priority, None)
+                .await?;
             if terms.rate.is_zero() || !is_overdue() {
                 return Ok(slot);
             }
@@ -204,20 +244,34 @@ impl Generation {
         }
     }
 
-    /// Waits for a free slot, and offers the job. The wait lasts as long as the requester keeps asking.
+    /// Waits for a free slot, and offers the job. The wait lasts as long as the requester keeps
+    /// asking.
     async fn queue(&self, open: Open, account: AccountId) -> Result<(Grant, Pending), Failure> {
         let slot = self.take_slot(&open, account).await?;
         let agent = open.terms.agent;
         let (NodeId(node), id) = self.key;
-        let key = Hash::derive("mesh30k model call v1", &[&node.to_le_bytes(), &id.to_le_bytes()]);
-        let offer = Offer { endpoint: Some(open.endpoint), ..Offer::new(OfferKind::Task, key, open.body) };
-        let offered = self.host.services.attached.offer_when_free(agent, offer, Origin::Account(account)).await;
+        let key = Hash::derive(
+            "mesh30k model call v1",
+            &[&node.to_le_bytes(), &id.to_le_bytes()],
+        );
+        let offer = Offer {
+            endpoint: Some(open.endpoint),
+            ..Offer::new(OfferKind::Task, key, open.body)
+        };
+        let offered = self
+            .host
+            .services
+            .attached
+            .offer_when_free(agent, offer, Origin::Account(account))
+            .await;
         Ok((slot, offered.map_err(|error| error.into_failure(agent))?))
     }
 
-    /// Appends bytes to the draft, and returns the usage so far. Fails if the host has no room for them.
+    /// Appends bytes to the draft, and returns the usage so far. Fails if the host has no room for
+    /// them.
     ///
-    /// Backpressure does not bound an answer that is published as a whole, because that frees its slot first.
+    /// Backpressure does not bound an answer that is published as a whole, because that frees its
+    /// slot first.
     fn add(&self, draft: &mut Draft, bytes: &[u8]) -> Result<Usage, Failure> {
         let usage = draft.add(bytes)?;
         self.with_call(|call| call.draft_bytes = draft.memory_bytes());
@@ -237,11 +291,21 @@ impl Generation {
     /// Waits until the requester has read enough.
     async fn wait_for_room(&self, budget: &mut WaitBudget) -> Result<(), Failure> {
         let mut changes = self.changes.clone();
-        let is_full =
-            || self.host.state().calls.get(&self.key).is_some_and(|call| call.outbox.bytes() > UNREAD_BYTES_MAX);
+        let is_full = || {
+            self.host
+                .state()
+                .calls
+                .get(&self.key)
+                .is_some_and(|call| call.outbox.bytes() > UNREAD_BYTES_MAX)
+        };
         let begun_us = monotonic_us();
-        let waited = timeout(budget.left(), async { while is_full() && changes.changed().await.is_ok() {} }).await;
-        budget.on_waited(Duration::from_micros(monotonic_us().saturating_sub(begun_us)));
+        let waited = timeout(budget.left(), async {
+            while is_full() && changes.changed().await.is_ok() {}
+        })
+        .await;
+        budget.on_waited(Duration::from_micros(
+            monotonic_us().saturating_sub(begun_us),
+        ));
         waited.map_err(|_| Failure::failed("the requester reads the answer too slowly"))
     }
 
@@ -250,7 +314,8 @@ impl Generation {
             && usage.completion_tokens >= MEASURED_TOKENS_MIN
         {
             let sample = u64::from(usage.completion_tokens) * 1_000_000 / wall_us.max(1);
-            agent.tokens_per_s = u32::try_from((agent.tokens_per_s.map_or(sample, u64::from) * 3 + sample) / 4).ok();
+            agent.tokens_per_s =
+                u32::try_from((agent.tokens_per_s.map_or(sample, u64::from) * 3 + sample) / 4).ok();
         }
     }
 
@@ -259,7 +324,13 @@ impl Generation {
         let mut changes = self.changes.clone();
         let closed = async { while changes.changed().await.is_ok() {} };
         let silent = async {
-            let heard = || self.host.state().calls.get(&self.key).map(|call| call.heard);
+            let heard = || {
+                self.host
+                    .state()
+                    .calls
+                    .get(&self.key)
+                    .map(|call| call.heard)
+            };
             while heard().is_some_and(|heard| monotonic().since_ms(heard) < SILENCE_MAX_MS) {
                 sleep(SILENCE_CHECK).await;
             }
@@ -281,7 +352,13 @@ impl Generation {
 
     fn with_call(&self, act: impl FnOnce(&mut Call)) {
         // The requester may have reused the id of a closed call.
-        if let Some(call) = self.host.state().calls.get_mut(&self.key).filter(|_| self.changes.has_changed().is_ok()) {
+        if let Some(call) = self
+            .host
+            .state()
+            .calls
+            .get_mut(&self.key)
+            .filter(|_| self.changes.has_changed().is_ok())
+        {
             act(call);
         }
     }
@@ -290,19 +367,32 @@ impl Generation {
 impl Draft {
     fn new(head: Head, prompt: Prompt, is_checked: bool) -> Self {
         let output = is_checked.then(|| Output::new(head));
-        Self { head, meter: prompt.meter(head), held: Vec::new(), total_bytes: 0, output }
+        Self {
+            head,
+            meter: prompt.meter(head),
+            held: Vec::new(),
+            total_bytes: 0,
+            output,
+        }
     }
 
     /// Estimates the draft's memory. The checks have their own copy of the answer.
     const fn memory_bytes(&self) -> usize {
-        self.held.len() + if self.output.is_some() { self.total_bytes } else { 0 }
+        self.held.len()
+            + if self.output.is_some() {
+                self.total_bytes
+            } else {
+                0
+            }
     }
 
     /// Appends bytes, and returns the usage so far.
     fn add(&mut self, bytes: &[u8]) -> Result<Usage, Failure> {
         self.total_bytes += bytes.len();
         if self.total_bytes > ANSWER_BYTES_MAX {
-            return Err(Failure::invalid(format!("the answer exceeds the limit of {ANSWER_BYTES_MAX} bytes")));
+            return Err(Failure::invalid(format!(
+                "the answer exceeds the limit of {ANSWER_BYTES_MAX} bytes"
+            )));
         }
         self.held.extend_from_slice(bytes);
         self.output.iter_mut().for_each(|output| output.feed(bytes));

@@ -39,14 +39,15 @@ use self::call::Call;
 use self::generation::Generation;
 pub(super) use self::generation::MEASURED_TOKENS_MIN;
 use super::wire::{
-    Batch, CallId, Consumption, DESCRIBED_MAX, Described, Open, Read, Request, Response, Served, Subject, Terms,
+    Batch, CallId, Consumption, DESCRIBED_MAX, Described, Open, Read, Request, Response, Served,
+    Subject, Terms,
 };
 use crate::files::Catalog;
 
 /// Long-poll timeout of a read.
 const HOLD: Duration = Duration::from_secs(1);
-/// Maximum number of open calls and of their large requests' bytes. One other node may use a quarter of each. This
-/// node does not count the calls of others, so they cannot lock it out.
+/// Maximum number of open calls and of their large requests' bytes. One other node may use a
+/// quarter of each. This node does not count the calls of others, so they cannot lock it out.
 const CALLS_MAX: usize = 1_024;
 const REQUESTS_BYTES_MAX: usize = 256 << 20;
 /// Maximum memory of the large answers that are not read yet. It is shared in the same way.
@@ -84,29 +85,56 @@ impl ModelHost {
     pub(crate) fn new(context: &Context, tasks: Arc<Host>, catalog: Arc<Catalog>) -> Self {
         let services = Arc::clone(&context.services);
         let executor = Arc::clone(&context.executor);
-        Self { services, executor, tasks, catalog, state: Mutex::default(), payments: watch::Sender::new(()) }
+        Self {
+            services,
+            executor,
+            tasks,
+            catalog,
+            state: Mutex::default(),
+            payments: watch::Sender::new(()),
+        }
     }
 
     /// Serves the model lane until the node shuts down.
     pub(crate) async fn serve(self: Arc<Self>, inbox: &mut Inbox) {
-        while let Some(Some(mut inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
-            let Some(request) = decode::<Request>(&mut inbound) else { continue };
-            let permit = inbound.admit(&access::MODEL.quota).map_err(|error| Failure::busy(error.to_string()));
-            let Inbound { peer, reply: Some(reply), .. } = inbound else { continue };
+        while let Some(Some(mut inbound)) = self
+            .services
+            .shutdown
+            .run_until_cancelled(inbox.recv())
+            .await
+        {
+            let Some(request) = decode::<Request>(&mut inbound) else {
+                continue;
+            };
+            let permit = inbound
+                .admit(&access::MODEL.quota)
+                .map_err(|error| Failure::busy(error.to_string()));
+            let Inbound {
+                peer,
+                reply: Some(reply),
+                ..
+            } = inbound
+            else {
+                continue;
+            };
             let admitted = permit.map(|permit| (permit, request));
             let is_open = matches!(admitted, Ok((_, Request::Open(..))));
             let host = Arc::clone(&self);
             let mut respond = Box::pin(async move {
                 let response = match admitted {
                     Ok((_permit, request)) => {
-                        host.answer(host.services.ledger.reader().roster().node_of(&peer), request).await
+                        host.answer(
+                            host.services.ledger.reader().roster().node_of(&peer),
+                            request,
+                        )
+                        .await
                     }
                     Err(failure) => Err(failure),
                 };
                 reply.send(encode(&response).into());
             });
-            // A call is entered before the next message is read. Otherwise its `Close` could overtake it, and the call
-            // would keep a slot although its client has gone.
+            // A call is entered before the next message is read. Otherwise its `Close` could
+            // overtake it, and the call would keep a slot although its client has gone.
             let is_answered = is_open && respond.as_mut().now_or_never().is_some();
             if !is_answered {
                 spawn("model-request", respond);
@@ -115,7 +143,11 @@ impl ModelHost {
     }
 
     /// Answers a request from this node or another.
-    pub(super) async fn answer(self: &Arc<Self>, from: Option<NodeId>, request: Request) -> Result<Response, Failure> {
+    pub(super) async fn answer(
+        self: &Arc<Self>,
+        from: Option<NodeId>,
+        request: Request,
+    ) -> Result<Response, Failure> {
         let unknown = || Failure::unavailable("the requester is not registered");
         let id = from.ok_or_else(unknown)?;
         if id != self.services.me() && self.services.is_leaving(id)? {
@@ -124,15 +156,29 @@ impl ModelHost {
         let node = || self.services.node(id).ok_or_else(unknown);
         Ok(match request {
             Request::Describe(Subject::Models) => Response::Models(self.describe_models(&node()?)),
-            Request::Describe(Subject::Agents(agents)) => Response::Agents(self.describe_agents(&node()?, &agents)),
+            Request::Describe(Subject::Agents(agents)) => {
+                Response::Agents(self.describe_agents(&node()?, &agents))
+            }
             Request::Open(open, read) => {
                 let is_complete = open.body.len() == open.body_bytes as usize;
                 self.open(&node()?, read.id, open)?;
-                if is_complete { Response::Batch(self.read(id, read).await?) } else { Response::Accepted }
+                if is_complete {
+                    Response::Batch(self.read(id, read).await?)
+                } else {
+                    Response::Accepted
+                }
             }
-            Request::Upload { id: call, offset, piece } => {
+            Request::Upload {
+                id: call,
+                offset,
+                piece,
+            } => {
                 let mut state = self.state();
-                state.calls.get_mut(&(id, call)).ok_or_else(gone)?.add_piece(offset as usize, &piece, monotonic())?;
+                state
+                    .calls
+                    .get_mut(&(id, call))
+                    .ok_or_else(gone)?
+                    .add_piece(offset as usize, &piece, monotonic())?;
                 Response::Accepted
             }
             Request::Read(read) => Response::Batch(self.read(id, read).await?),
@@ -140,7 +186,9 @@ impl ModelHost {
                 let (usage, consumption) = self.close((id, call), false);
                 Response::Closed(usage, consumption)
             }
-            Request::Bill { terms, tokens_max } => Response::Receipt(self.bill(node()?.account, terms, tokens_max)?),
+            Request::Bill { terms, tokens_max } => {
+                Response::Receipt(self.bill(node()?.account, terms, tokens_max)?)
+            }
             Request::Paid { terms, release } => {
                 self.on_paid(node()?.account, terms, release).await?;
                 Response::Accepted
@@ -150,7 +198,11 @@ impl ModelHost {
 
     fn describe_agents(&self, caller: &NodeRecord, agents: &[AgentId]) -> Vec<Option<Described>> {
         let describe = |agent: &AgentId| {
-            let row = self.services.attached.row(*agent).filter(|row| row.allow.allows(&row.owner, &caller.account))?;
+            let row = self
+                .services
+                .attached
+                .row(*agent)
+                .filter(|row| row.allow.allows(&row.owner, &caller.account))?;
             Some(Described {
                 name: row.name,
                 description: row.description.as_ref().map(ToString::to_string),
@@ -164,17 +216,31 @@ impl ModelHost {
         let attached = &self.services.attached;
         let is_own = caller.id == self.services.me();
         let mut rows = attached.callable_rows();
-        rows.retain(|row| row.is_present && row.skill == Skill::Infer && attached.allows(row.agent, &caller.account));
         rows.retain(|row| {
-            self.executor.kill_switch.check_agent(row.agent).is_ok() && (is_own || self.services.settings.enabled)
+            row.is_present
+                && row.skill == Skill::Infer
+                && attached.allows(row.agent, &caller.account)
+        });
+        rows.retain(|row| {
+            self.executor.kill_switch.check_agent(row.agent).is_ok()
+                && (is_own || self.services.settings.enabled)
         });
         let live_mg_per_kwh = self.services.live_mg_per_kwh();
         let state = self.state();
         let served = rows.into_iter().filter_map(|row| {
-            let calls = state.calls.values().filter(|call| call.terms.agent == row.agent && call.is_unfinished());
-            let measured = state.agents.get(&row.agent).filter(|agent| agent.name == row.name);
+            let calls = state
+                .calls
+                .values()
+                .filter(|call| call.terms.agent == row.agent && call.is_unfinished());
+            let measured = state
+                .agents
+                .get(&row.agent)
+                .filter(|agent| agent.name == row.name);
             Some(Served {
-                terms: Terms { agent: row.agent, rate: row.price_uftns },
+                terms: Terms {
+                    agent: row.agent,
+                    rate: row.price_uftns,
+                },
                 model: attached.model(row.agent)?,
                 slots: row.slots.into(),
                 queued: row.queue_depth.max(calls.count() as u32),
@@ -185,7 +251,12 @@ impl ModelHost {
         served.collect()
     }
 
-    fn open(self: &Arc<Self>, from: &NodeRecord, id: CallId, mut open: Open) -> Result<(), Failure> {
+    fn open(
+        self: &Arc<Self>,
+        from: &NodeRecord,
+        id: CallId,
+        mut open: Open,
+    ) -> Result<(), Failure> {
         let slots = self.admit(from, &open)?;
         let upload = Upload::new(open.body_bytes as usize, &std::mem::take(&mut open.body))?;
         let mut state = self.state();
@@ -209,15 +280,27 @@ impl ModelHost {
             gate: gate.clone(),
             may_be_nested: is_own,
         })?;
-        let new = || Agent { name: open.name, slots, tokens_per_s: None };
+        let new = || Agent {
+            name: open.name,
+            slots,
+            tokens_per_s: None,
+        };
         let agent = state.agents.entry(open.terms.agent).or_insert_with(new);
         if (agent.name, agent.slots) != (open.name, slots) {
             *agent = new();
         }
         let call = Call::new(from.account, open.terms, upload);
-        let generation = Generation { host: Arc::clone(self), key: (from.id, id), changes: call.watch(), gate };
+        let generation = Generation {
+            host: Arc::clone(self),
+            key: (from.id, id),
+            changes: call.watch(),
+            gate,
+        };
         state.calls.insert((from.id, id), call);
-        spawn("model-call", Box::pin(generation.run(listed, open, from.account)));
+        spawn(
+            "model-call",
+            Box::pin(generation.run(listed, open, from.account)),
+        );
         Ok(())
     }
 
@@ -236,34 +319,65 @@ impl ModelHost {
             self.tasks.check_accepting()?;
         }
         let row = services.attached.row(agent);
-        let row =
-            row.filter(|row| (row.name, row.skill) == (name, Skill::Infer) && (is_own || row.price_uftns == rate));
-        let row =
-            row.ok_or_else(|| Failure::absent(format!("{name} is no longer attached there, or has another price")))?;
+        let row = row.filter(|row| {
+            (row.name, row.skill) == (name, Skill::Infer) && (is_own || row.price_uftns == rate)
+        });
+        let row = row.ok_or_else(|| {
+            Failure::absent(format!(
+                "{name} is no longer attached there, or has another price"
+            ))
+        })?;
         if !services.attached.allows(agent, &from.account) {
             let account = from.account;
-            return Err(Failure::forbidden(format!("the owner of {name} does not allow calls from account {account}")));
+            return Err(Failure::forbidden(format!(
+                "the owner of {name} does not allow calls from account {account}"
+            )));
         }
-        if let Some(ModelInfo { id, kind: Some(kind), .. }) = services.attached.model(agent) {
-            kind.check(&id, open.endpoint).map_err(|wrong| Failure::invalid(wrong.to_string()))?;
+        if let Some(ModelInfo {
+            id,
+            kind: Some(kind),
+            ..
+        }) = services.attached.model(agent)
+        {
+            kind.check(&id, open.endpoint)
+                .map_err(|wrong| Failure::invalid(wrong.to_string()))?;
         }
         if open.is_delegated {
             check_delegate(&row, &from.account)?;
         }
-        if services.mesh.sectors().registry().quarantined().contains(&agent) {
-            return Err(Failure::unavailable(format!("agent {agent} is quarantined")));
+        if services
+            .mesh
+            .sectors()
+            .registry()
+            .quarantined()
+            .contains(&agent)
+        {
+            return Err(Failure::unavailable(format!(
+                "agent {agent} is quarantined"
+            )));
         }
         self.executor.kill_switch.check_agent(agent)?;
-        self.executor.kill_switch.check_module(Skill::Infer.module())?;
+        self.executor
+            .kill_switch
+            .check_module(Skill::Infer.module())?;
         Ok(row.slots.into())
     }
 
     async fn read(&self, from: NodeId, read: Read) -> Result<Batch, Failure> {
-        let mut changes = self.state().calls.get(&(from, read.id)).ok_or_else(gone)?.watch();
+        let mut changes = self
+            .state()
+            .calls
+            .get(&(from, read.id))
+            .ok_or_else(gone)?
+            .watch();
         let mut payments = self.payments.subscribe();
         let deadline = Instant::now() + HOLD;
         loop {
-            if let Some(batch) = self.state().read(from, read, Instant::now() >= deadline).ok_or_else(gone)? {
+            if let Some(batch) = self
+                .state()
+                .read(from, read, Instant::now() >= deadline)
+                .ok_or_else(gone)?
+            {
                 return Ok(batch);
             }
             let changed = async {
@@ -280,9 +394,13 @@ impl ModelHost {
     fn close(&self, key: (NodeId, CallId), is_abandoned: bool) -> (Usage, Consumption) {
         let state = &mut *self.state();
         let now = monotonic();
-        let Some(mut call) = state.calls.remove(&key) else { return Default::default() };
+        let Some(mut call) = state.calls.remove(&key) else {
+            return Default::default();
+        };
         let tab = state.tabs.of(call.account, call.terms, now);
-        let (usage, unpaid_ms) = tab.charge(call.consumption.parameters, |tab| call.close(tab, is_abandoned, now));
+        let (usage, unpaid_ms) = tab.charge(call.consumption.parameters, |tab| {
+            call.close(tab, is_abandoned, now)
+        });
         if unpaid_ms > 0 && !call.terms.rate.is_zero() && self.services.kind().is_work_paid() {
             state.credit.on_unpaid(call.account, unpaid_ms, now);
         }
@@ -299,26 +417,46 @@ fn gone() -> Failure {
 }
 
 impl State {
-    fn check_room(&self, from: NodeId, id: CallId, bytes: usize, is_own: bool) -> Result<(), Failure> {
+    fn check_room(
+        &self,
+        from: NodeId,
+        id: CallId,
+        bytes: usize,
+        is_own: bool,
+    ) -> Result<(), Failure> {
         let fits = |share: usize, is_counted: &dyn Fn(NodeId) -> bool| {
-            let sizes =
-                || self.calls.iter().filter(|(key, _)| is_counted(key.0)).map(|(_, call)| call.upload.total_bytes());
+            let sizes = || {
+                self.calls
+                    .iter()
+                    .filter(|(key, _)| is_counted(key.0))
+                    .map(|(_, call)| call.upload.total_bytes())
+            };
             let large_bytes: usize = sizes().chain([bytes]).map(large_request_bytes).sum();
             sizes().count() < CALLS_MAX / share && large_bytes <= REQUESTS_BYTES_MAX / share
         };
         let is_same = |node| node == from;
-        let has_room = if is_own { fits(1, &is_same) } else { fits(1, &|_| true) && fits(4, &is_same) };
+        let has_room = if is_own {
+            fits(1, &is_same)
+        } else {
+            fits(1, &|_| true) && fits(4, &is_same)
+        };
         if self.calls.contains_key(&(from, id)) || !has_room {
             return Err(Failure::busy(format!(
-                "the host has too many calls in progress to take a request of {bytes} bytes; try again later"
+                "the host has too many calls in progress to take a request of {bytes} bytes; try \
+                 again later"
             )));
         }
         Ok(())
     }
 
-    /// Fails if the answer of a call is large, and its requester or all requesters exceed their limit.
+    /// Fails if the answer of a call is large, and its requester or all requesters exceed their
+    /// limit.
     fn check_answer_room(&self, key: (NodeId, CallId), is_own: bool) -> Result<(), Failure> {
-        if self.calls.get(&key).is_none_or(|call| call.large_answer_bytes() == 0) {
+        if self
+            .calls
+            .get(&key)
+            .is_none_or(|call| call.large_answer_bytes() == 0)
+        {
             return Ok(());
         }
         let check = |whose: &str, limit: usize, is_counted: &dyn Fn(NodeId) -> bool| {
@@ -326,8 +464,8 @@ impl State {
             let bytes: usize = calls.map(|(_, call)| call.large_answer_bytes()).sum();
             if bytes > limit {
                 return Err(Failure::busy(format!(
-                    "the host holds {bytes} bytes of unread answers for {whose}, but the limit is {limit}; try again \
-                     later, with fewer calls at a time"
+                    "the host holds {bytes} bytes of unread answers for {whose}, but the limit is \
+                     {limit}; try again later, with fewer calls at a time"
                 )));
             }
             Ok(())
@@ -346,14 +484,27 @@ impl State {
         let now = monotonic();
         let tab = self.tabs.of(call.account, call.terms, now);
         let agent = call.terms.agent;
-        let batch = tab.charge(call.consumption.parameters, |tab| call.read(read, tab, is_timed_out, now));
-        Some(batch.map(|batch| Batch { load: self.load(agent, from), ..batch }))
+        let batch = tab.charge(call.consumption.parameters, |tab| {
+            call.read(read, tab, is_timed_out, now)
+        });
+        Some(batch.map(|batch| Batch {
+            load: self.load(agent, from),
+            ..batch
+        }))
     }
 
     fn load(&self, agent: AgentId, requester: NodeId) -> Load {
-        let others = self.calls.range(..(requester, 0)).chain(self.calls.range((NodeId(requester.0 + 1), 0)..));
-        let foreign = others.filter(|(_, call)| call.terms.agent == agent && call.is_unfinished()).count();
-        Load { slots: self.agents.get(&agent).map_or(1, |agent| agent.slots), foreign: foreign as u32 }
+        let others = self
+            .calls
+            .range(..(requester, 0))
+            .chain(self.calls.range((NodeId(requester.0 + 1), 0)..));
+        let foreign = others
+            .filter(|(_, call)| call.terms.agent == agent && call.is_unfinished())
+            .count();
+        Load {
+            slots: self.agents.get(&agent).map_or(1, |agent| agent.slots),
+            foreign: foreign as u32,
+        }
     }
 }
 
@@ -368,13 +519,22 @@ mod tests {
     fn large_requests_do_not_lock_out_small_ones() {
         let mut state = State::default();
         let node = NodeId(1);
-        let terms = Terms { agent: AgentId(1), rate: Uftns::ZERO };
+        let terms = Terms {
+            agent: AgentId(1),
+            rate: Uftns::ZERO,
+        };
         for id in 0..2 {
-            state.check_room(node, id, REQUEST_BYTES_MAX, false).unwrap();
+            state
+                .check_room(node, id, REQUEST_BYTES_MAX, false)
+                .unwrap();
             let upload = Upload::new(REQUEST_BYTES_MAX, &[]).unwrap();
-            state.calls.insert((node, id), Call::new(AccountId([1; 20]), terms, upload));
+            state
+                .calls
+                .insert((node, id), Call::new(AccountId([1; 20]), terms, upload));
         }
-        state.check_room(node, 2, INLINE_BYTES_MAX + 1, false).unwrap_err();
+        state
+            .check_room(node, 2, INLINE_BYTES_MAX + 1, false)
+            .unwrap_err();
         state.check_room(node, 2, INLINE_BYTES_MAX, false).unwrap();
     }
 
@@ -382,12 +542,17 @@ mod tests {
     fn unread_answers_are_limited_per_node_and_in_total() {
         let mut state = State::default();
         let mut hold = |node: u64, id: CallId, draft_bytes: usize, unread: &[u8]| {
-            let terms = Terms { agent: AgentId(1), rate: Uftns::ZERO };
+            let terms = Terms {
+                agent: AgentId(1),
+                rate: Uftns::ZERO,
+            };
             let mut call = Call::new(AccountId([1; 20]), terms, Upload::new(0, &[]).unwrap());
             call.draft_bytes = draft_bytes;
             call.outbox.push(unread, Usage::default());
             state.calls.insert((NodeId(node), id), call);
-            state.check_answer_room((NodeId(node), id), node == 9).is_ok()
+            state
+                .check_answer_room((NodeId(node), id), node == 9)
+                .is_ok()
         };
         let large = vec![0; 1 << 20];
         assert!(hold(1, 0, ANSWERS_BYTES_MAX / 4, b""));
@@ -395,6 +560,9 @@ mod tests {
         assert!(hold(1, 1, 0, b"small"));
         assert!((2..=4).all(|node| hold(node, 0, ANSWERS_BYTES_MAX / 4, b"")));
         assert!(!hold(5, 0, 0, &large));
-        assert!(hold(9, 0, 0, &large), "other nodes lock out the host's own calls");
+        assert!(
+            hold(9, 0, 0, &large),
+            "other nodes lock out the host's own calls"
+        );
     }
 }

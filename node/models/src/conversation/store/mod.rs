@@ -33,7 +33,8 @@ const WAITING_MAX: usize = 4;
 #[derive(Default)]
 struct Slots {
     readable: BTreeMap<AgentName, Arc<Slot>>,
-    /// The transcripts that cannot be read. Their names cannot be used again until they are deleted.
+    /// The transcripts that cannot be read. Their names cannot be used again until they are
+    /// deleted.
     unreadable: BTreeMap<AgentName, Unreadable>,
     quota: Quota,
 }
@@ -73,15 +74,29 @@ pub(super) struct Locked {
 impl ConversationStore {
     /// Returns the conversations in `store`.
     pub fn new(store: Store) -> Self {
-        Self { store, slots: Arc::default(), open_answers: OpenAnswers::default() }
+        Self {
+            store,
+            slots: Arc::default(),
+            open_answers: OpenAnswers::default(),
+        }
     }
 
     /// Lists the conversations that the caller may see, most recently used first.
-    pub async fn list(&self, token: Option<TokenId>) -> Result<Vec<ConversationRow>, ConversationError> {
+    pub async fn list(
+        &self,
+        token: Option<TokenId>,
+    ) -> Result<Vec<ConversationRow>, ConversationError> {
         self.with_slots(move |slots| {
             let is_visible = |creator: Option<TokenId>| token.is_none() || creator == token;
-            let readable = slots.readable.values().map(|slot| slot.state()).filter(|state| is_visible(state.token));
-            let unreadable = slots.unreadable.iter().filter(|(_, it)| is_visible(it.token()));
+            let readable = slots
+                .readable
+                .values()
+                .map(|slot| slot.state())
+                .filter(|state| is_visible(state.token));
+            let unreadable = slots
+                .unreadable
+                .iter()
+                .filter(|(_, it)| is_visible(it.token()));
             let mut rows: Vec<_> = readable.map(|state| state.row()).collect();
             rows.extend(unreadable.map(|(id, it)| it.row(*id)));
             rows.sort_by_key(|row| std::cmp::Reverse(row.updated));
@@ -94,11 +109,17 @@ impl ConversationStore {
     ///
     /// # Errors
     /// Fails if the caller has no such conversation.
-    pub async fn row(&self, token: Option<TokenId>, name: AgentName) -> Result<ConversationRow, ConversationError> {
-        self.with_slots(move |slots| Ok(find(slots, token, name)?.state().row())).await
+    pub async fn row(
+        &self,
+        token: Option<TokenId>,
+        name: AgentName,
+    ) -> Result<ConversationRow, ConversationError> {
+        self.with_slots(move |slots| Ok(find(slots, token, name)?.state().row()))
+            .await
     }
 
-    /// Returns the JSON of each [`TranscriptEntry`], oldest first. Parsed, it could take a hundred times its size.
+    /// Returns the JSON of each [`TranscriptEntry`], oldest first. Parsed, it could take a hundred
+    /// times its size.
     ///
     /// # Errors
     /// Fails if the caller has no such conversation, or the store cannot be read.
@@ -107,7 +128,9 @@ impl ConversationStore {
         token: Option<TokenId>,
         name: AgentName,
     ) -> Result<Vec<Box<RawValue>>, ConversationError> {
-        let slot = self.with_slots(move |slots| find(slots, token, name)).await?;
+        let slot = self
+            .with_slots(move |slots| find(slots, token, name))
+            .await?;
         blocking(move || slot.read(name)).await
     }
 
@@ -115,12 +138,20 @@ impl ConversationStore {
     ///
     /// # Errors
     /// Fails if the caller has no such conversation, or the store cannot be written.
-    pub async fn delete(&self, token: Option<TokenId>, name: AgentName) -> Result<(), ConversationError> {
+    pub async fn delete(
+        &self,
+        token: Option<TokenId>,
+        name: AgentName,
+    ) -> Result<(), ConversationError> {
         let store = self.store.clone();
         let deleted = match self.lock(token, name, None).await {
-            Ok(locked) => self.with_slots(move |slots| delete_readable(slots, &locked)).await?,
+            Ok(locked) => {
+                self.with_slots(move |slots| delete_readable(slots, &locked))
+                    .await?
+            }
             Err(ConversationError::Transcript(_)) => {
-                self.with_slots(move |slots| delete_unreadable(slots, &store, token, name)).await?
+                self.with_slots(move |slots| delete_unreadable(slots, &store, token, name))
+                    .await?
             }
             Err(error) => return Err(error),
         };
@@ -136,19 +167,24 @@ impl ConversationStore {
     ) -> Result<Locked, ConversationError> {
         let store = self.store.clone();
         let slot = self.with_slots(move |slots| match (find(slots, token, name), partners) {
-            (Err(ConversationError::NotFound(_)), Some(partners)) => create(slots, &store, token, name, partners),
+            (Err(ConversationError::NotFound(_)), Some(partners)) => {
+                create(slots, &store, token, name, partners)
+            }
             (found, _) => found,
         });
         let slot = slot.await?;
         let place = slot.waiting.try_acquire().map_err(|_| {
             ConversationError::Busy(format!(
-                "conversation {name} runs one turn at a time, and the limit of {WAITING_MAX} waiting requests is \
-                 reached; retry when the current turn has ended"
+                "conversation {name} runs one turn at a time, and the limit of {WAITING_MAX} \
+                 waiting requests is reached; retry when the current turn has ended"
             ))
         })?;
         let turn = Arc::clone(&slot.turn).lock_owned().await;
         drop(place);
-        Ok(Locked { slot, _turn: Arc::new(turn) })
+        Ok(Locked {
+            slot,
+            _turn: Arc::new(turn),
+        })
     }
 
     async fn with_slots<T: Send + 'static>(
@@ -169,7 +205,13 @@ impl Slot {
         quota.set(state.token, state.name, transcript.bytes());
         let state = Mutex::new(Arc::new(state));
         let transcript = Mutex::new(Some(transcript));
-        Arc::new(Self { state, transcript, quota, turn: Arc::default(), waiting: Semaphore::new(WAITING_MAX) })
+        Arc::new(Self {
+            state,
+            transcript,
+            quota,
+            turn: Arc::default(),
+            waiting: Semaphore::new(WAITING_MAX),
+        })
     }
 
     fn state(&self) -> Arc<Conversation> {
@@ -182,7 +224,9 @@ impl Slot {
         let end = transcript.as_ref().ok_or_else(|| not_found(name))?;
         let state = self.state();
         let mut reader = empty_transcript(end.store(), id_of(state.token, state.name)).read();
-        let entries: Result<_, StoreError> = (0..end.records()).map(|_| reader.required_record()).collect();
+        let entries: Result<_, StoreError> = (0..end.records())
+            .map(|_| reader.required_record())
+            .collect();
         Ok(entries?)
     }
 }
@@ -195,7 +239,10 @@ impl Unreadable {
     fn row(&self, id: AgentName) -> ConversationRow {
         let damage = Some(self.error.to_string());
         match &self.created {
-            Some(created) => ConversationRow { damage, ..created.row() },
+            Some(created) => ConversationRow {
+                damage,
+                ..created.row()
+            },
             None => ConversationRow {
                 name: id,
                 id,
@@ -221,12 +268,14 @@ impl Locked {
         self.write(changes, true).await
     }
 
-    /// Records the outcome of an accepted turn. It may have been paid for, so the size limits do not apply.
+    /// Records the outcome of an accepted turn. It may have been paid for, so the size limits do
+    /// not apply.
     pub(super) async fn record(&self, change: Change) -> Result<(), ConversationError> {
         self.write(vec![change], false).await
     }
 
-    /// The state changes only after the entries are on disk. Both steps happen even if the future is dropped.
+    /// The state changes only after the entries are on disk. Both steps happen even if the future
+    /// is dropped.
     async fn write(&self, changes: Vec<Change>, is_limited: bool) -> Result<(), ConversationError> {
         let locked = self.clone();
         let name = self.state().name;
@@ -236,11 +285,17 @@ impl Locked {
             let Self { slot, _turn } = &locked;
             let mut transcript = slot.transcript.lock();
             let transcript = transcript.as_mut().ok_or_else(|| not_found(name))?;
-            // A resumed turn adds no entry now, but its outcome does. It may exceed the limit, though not without bound.
-            let bytes_max = if entries.is_empty() { 2 * TRANSCRIPT_BYTES_MAX } else { TRANSCRIPT_BYTES_MAX };
+            // A resumed turn adds no entry now, but its outcome does. It may exceed the limit,
+            // though not without bound.
+            let bytes_max = if entries.is_empty() {
+                2 * TRANSCRIPT_BYTES_MAX
+            } else {
+                TRANSCRIPT_BYTES_MAX
+            };
             if is_limited && transcript.bytes() >= bytes_max {
                 return Err(ConversationError::Limit(format!(
-                    "the transcript of {name} has {} bytes, but the limit is {bytes_max}; start a new conversation",
+                    "the transcript of {name} has {} bytes, but the limit is {bytes_max}; start a \
+                     new conversation",
                     transcript.bytes()
                 )));
             }
@@ -263,13 +318,21 @@ impl Locked {
 }
 
 /// A spending token gets the same error for another client's conversation as for an unknown name.
-fn find(slots: &Slots, token: Option<TokenId>, name: AgentName) -> Result<Arc<Slot>, ConversationError> {
+fn find(
+    slots: &Slots,
+    token: Option<TokenId>,
+    name: AgentName,
+) -> Result<Arc<Slot>, ConversationError> {
     let lookup = |id: AgentName| match slots.unreadable.get(&id) {
-        Some(Unreadable { error, .. }) => Some(Err(ConversationError::Transcript(Arc::clone(error)))),
+        Some(Unreadable { error, .. }) => {
+            Some(Err(ConversationError::Transcript(Arc::clone(error))))
+        }
         None => slots.readable.get(&id).cloned().map(Ok),
     };
     let by_id = || lookup(name).filter(|_| token.is_none());
-    lookup(id_of(token, name)).or_else(by_id).unwrap_or_else(|| Err(not_found(name)))
+    lookup(id_of(token, name))
+        .or_else(by_id)
+        .unwrap_or_else(|| Err(not_found(name)))
 }
 
 fn create(
@@ -279,21 +342,38 @@ fn create(
     name: AgentName,
     partners: Vec<Partner>,
 ) -> Result<Arc<Slot>, ConversationError> {
-    let of_token = slots.readable.values().filter(|slot| token.is_some() && slot.state().token == token).count();
-    let of_tokens = slots.readable.values().filter(|slot| token.is_some() && slot.state().token.is_some()).count();
+    let of_token = slots
+        .readable
+        .values()
+        .filter(|slot| token.is_some() && slot.state().token == token)
+        .count();
+    let of_tokens = slots
+        .readable
+        .values()
+        .filter(|slot| token.is_some() && slot.state().token.is_some())
+        .count();
     for (holder, count, limit) in [
         ("this token has", of_token, CONVERSATIONS_PER_TOKEN_MAX),
-        ("this node's tokens have", of_tokens, SHARED_CONVERSATIONS_MAX),
+        (
+            "this node's tokens have",
+            of_tokens,
+            SHARED_CONVERSATIONS_MAX,
+        ),
         ("this node has", slots.readable.len(), CONVERSATIONS_MAX),
     ] {
         if count >= limit {
             return Err(ConversationError::Limit(format!(
-                "{holder} {count} conversations, and the limit is {limit}; delete one with `mesh30k chat remove NAME`"
+                "{holder} {count} conversations, and the limit is {limit}; delete one with \
+                 `mesh30k chat remove NAME`"
             )));
         }
     }
     let id = id_of(token, name);
-    let first = entry(Change::Created { name, token, partners });
+    let first = entry(Change::Created {
+        name,
+        token,
+        partners,
+    });
     let state = Conversation::new(&first).ok_or_else(|| not_found(name))?;
     let mut transcript = empty_transcript(store, id);
     transcript.append(std::slice::from_ref(&first))?;
@@ -311,7 +391,9 @@ fn delete_readable(slots: &mut Slots, locked: &Locked) -> Result<Log, Conversati
     deleted.delete()?;
     *transcript = None;
     slots.quota.remove(state.token, state.name);
-    slots.readable.retain(|_, slot| !Arc::ptr_eq(slot, &locked.slot));
+    slots
+        .readable
+        .retain(|_, slot| !Arc::ptr_eq(slot, &locked.slot));
     Ok(deleted)
 }
 
@@ -322,8 +404,12 @@ fn delete_unreadable(
     token: Option<TokenId>,
     name: AgentName,
 ) -> Result<Log, ConversationError> {
-    let mut ids = [id_of(token, name)].into_iter().chain(token.is_none().then_some(name));
-    let id = ids.find(|id| slots.unreadable.contains_key(id)).ok_or_else(|| not_found(name))?;
+    let mut ids = [id_of(token, name)]
+        .into_iter()
+        .chain(token.is_none().then_some(name));
+    let id = ids
+        .find(|id| slots.unreadable.contains_key(id))
+        .ok_or_else(|| not_found(name))?;
     let mut deleted = empty_transcript(store, id);
     deleted.delete()?;
     slots.unreadable.remove(&id);
@@ -338,13 +424,25 @@ fn empty_transcript(store: &Store, id: AgentName) -> Log {
 fn load(store: &Store) -> Result<Slots, StoreError> {
     let mut slots = Slots::default();
     for id in Log::ids(store, Table::Conversations)? {
-        let Ok(id) = String::from_utf8_lossy(&id).parse::<AgentName>() else { continue };
+        let Ok(id) = String::from_utf8_lossy(&id).parse::<AgentName>() else {
+            continue;
+        };
         match replay(store, id) {
-            Ok((state, transcript)) => _ = slots.readable.insert(id, Slot::new(state, transcript, slots.quota.clone())),
+            Ok((state, transcript)) => {
+                _ = slots
+                    .readable
+                    .insert(id, Slot::new(state, transcript, slots.quota.clone()))
+            }
             Err(error) => {
                 tracing::error!(%id, %error, "cannot load a conversation");
                 let created = replay_first(store, id).ok().map(|(state, _)| state);
-                slots.unreadable.insert(id, Unreadable { error: Arc::new(error), created });
+                slots.unreadable.insert(
+                    id,
+                    Unreadable {
+                        error: Arc::new(error),
+                        created,
+                    },
+                );
             }
         }
     }
@@ -368,7 +466,10 @@ fn replay(store: &Store, id: AgentName) -> Result<(Conversation, Log), StoreErro
 }
 
 fn entry(change: Change) -> TranscriptEntry {
-    TranscriptEntry { at: TimeMs(clock::wall_ms()), change }
+    TranscriptEntry {
+        at: TimeMs(clock::wall_ms()),
+        change,
+    }
 }
 
 fn json_bytes(entries: &[TranscriptEntry]) -> io::Result<u64> {
@@ -388,7 +489,9 @@ fn not_found(name: AgentName) -> ConversationError {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ConversationError> + Send + 'static,
 ) -> Result<T, ConversationError> {
-    gate::spawn_blocking("conversation-store", work).await.map_err(io::Error::other)?
+    gate::spawn_blocking("conversation-store", work)
+        .await
+        .map_err(io::Error::other)?
 }
 
 #[cfg(test)]

@@ -10,8 +10,18 @@ fn open() -> (tempfile::TempDir, Store) {
     (dir, store)
 }
 
-async fn start(store: &ConversationStore, token: Option<TokenId>, name: &str) -> Result<Locked, ConversationError> {
-    store.lock(token, name.parse().unwrap(), Some(vec![Partner::Model { name: "m".into() }])).await
+async fn start(
+    store: &ConversationStore,
+    token: Option<TokenId>,
+    name: &str,
+) -> Result<Locked, ConversationError> {
+    store
+        .lock(
+            token,
+            name.parse().unwrap(),
+            Some(vec![Partner::Model { name: "m".into() }]),
+        )
+        .await
 }
 
 #[tokio::test]
@@ -23,8 +33,13 @@ async fn tokens_have_their_own_names_and_limits() {
     for number in 0..CONVERSATIONS_PER_TOKEN_MAX {
         start(&store, ana, &number.to_string()).await.unwrap();
     }
-    assert!(matches!(start(&store, ana, "more").await, Err(ConversationError::Limit(_))));
-    empty_transcript(&disk, "damaged".parse().unwrap()).append(&["not an entry"]).unwrap();
+    assert!(matches!(
+        start(&store, ana, "more").await,
+        Err(ConversationError::Limit(_))
+    ));
+    empty_transcript(&disk, "damaged".parse().unwrap())
+        .append(&["not an entry"])
+        .unwrap();
 
     let store = ConversationStore::new(disk);
     let row = store.list(ana).await.unwrap().remove(0);
@@ -39,9 +54,14 @@ async fn tokens_leave_room_for_the_owner() {
     let (_dir, disk) = open();
     let store = ConversationStore::new(disk);
     for number in 0..SHARED_CONVERSATIONS_MAX {
-        start(&store, Some(Hash([number as u8; 32])), "a").await.unwrap();
+        start(&store, Some(Hash([number as u8; 32])), "a")
+            .await
+            .unwrap();
     }
-    assert!(matches!(start(&store, Some(Hash::ZERO), "b").await, Err(ConversationError::Limit(_))));
+    assert!(matches!(
+        start(&store, Some(Hash::ZERO), "b").await,
+        Err(ConversationError::Limit(_))
+    ));
     start(&store, None, "b").await.unwrap();
 }
 
@@ -55,10 +75,21 @@ async fn damaged_transcript_is_reported_and_kept_until_it_is_deleted() {
     transcript.clone().replace(&["not an entry"]).unwrap();
 
     let store = ConversationStore::new(disk);
-    assert!(matches!(start(&store, None, "harmed").await, Err(ConversationError::Transcript(_))));
+    assert!(matches!(
+        start(&store, None, "harmed").await,
+        Err(ConversationError::Transcript(_))
+    ));
     let rows = store.list(None).await.unwrap();
-    assert_eq!(rows.iter().map(|row| row.damage.is_some()).collect::<Vec<_>>(), [false, true]);
-    assert_eq!(transcript.read().remaining_records::<String>().unwrap(), ["not an entry"]);
+    assert_eq!(
+        rows.iter()
+            .map(|row| row.damage.is_some())
+            .collect::<Vec<_>>(),
+        [false, true]
+    );
+    assert_eq!(
+        transcript.read().remaining_records::<String>().unwrap(),
+        ["not an entry"]
+    );
     store.delete(None, "harmed".parse().unwrap()).await.unwrap();
     start(&store, None, "harmed").await.unwrap();
 }
@@ -67,13 +98,25 @@ async fn damaged_transcript_is_reported_and_kept_until_it_is_deleted() {
 async fn damaged_conversation_is_listed_by_name_for_its_own_token() {
     let (_dir, disk) = open();
     let ana = Some(Hash::of(b"a"));
-    let locked = start(&ConversationStore::new(disk.clone()), ana, "harmed").await.unwrap();
+    let locked = start(&ConversationStore::new(disk.clone()), ana, "harmed")
+        .await
+        .unwrap();
     let row = locked.state().row();
-    locked.slot.transcript.lock().as_mut().unwrap().append(&["not an entry"]).unwrap();
+    locked
+        .slot
+        .transcript
+        .lock()
+        .as_mut()
+        .unwrap()
+        .append(&["not an entry"])
+        .unwrap();
 
     let store = ConversationStore::new(disk);
     let listed = store.list(ana).await.unwrap().remove(0);
-    assert!(listed.name == row.name && listed.damage.is_some(), "{listed:?}");
+    assert!(
+        listed.name == row.name && listed.damage.is_some(),
+        "{listed:?}"
+    );
     assert_eq!(store.list(Some(Hash::of(b"b"))).await.unwrap(), []);
 }
 
@@ -82,7 +125,11 @@ async fn waiting_for_a_turn_is_bounded() {
     let (_dir, disk) = open();
     let store = ConversationStore::new(disk);
     let running = start(&store, None, "a").await.unwrap();
-    let requests = (0..=WAITING_MAX).map(|_| start(&store, None, "a").map(|locked| locked.map(drop)).boxed());
+    let requests = (0..=WAITING_MAX).map(|_| {
+        start(&store, None, "a")
+            .map(|locked| locked.map(drop))
+            .boxed()
+    });
     let (first, _, waiting) = futures::future::select_all(requests).await;
     assert!(matches!(first, Err(ConversationError::Busy(_))));
     drop(running);
@@ -106,23 +153,48 @@ async fn transcript_is_returned_unparsed_unless_it_has_lost_entries() {
     let name = locked.state().name;
     locked.record(Change::Delivered).await.unwrap();
     let entries = store.transcript(None, name).await.unwrap();
-    assert_eq!(serde_json::from_str::<TranscriptEntry>(entries[1].get()).unwrap().change, Change::Delivered);
-    empty_transcript(&disk, id_of(None, name)).replace(&entries[..1]).unwrap();
-    assert!(matches!(store.transcript(None, name).await, Err(ConversationError::Transcript(_))));
+    assert_eq!(
+        serde_json::from_str::<TranscriptEntry>(entries[1].get())
+            .unwrap()
+            .change,
+        Change::Delivered
+    );
+    empty_transcript(&disk, id_of(None, name))
+        .replace(&entries[..1])
+        .unwrap();
+    assert!(matches!(
+        store.transcript(None, name).await,
+        Err(ConversationError::Transcript(_))
+    ));
 }
 
 #[tokio::test]
 async fn transcripts_of_a_token_share_a_quota() {
     let (_dir, disk) = open();
     let ana = Some(Hash::of(b"a"));
-    let instruct = |bytes: u64| vec![Change::Instructed { text: "x".repeat(bytes as usize) }];
+    let instruct = |bytes: u64| {
+        vec![Change::Instructed {
+            text: "x".repeat(bytes as usize),
+        }]
+    };
     let store = ConversationStore::new(disk.clone());
-    start(&store, ana, "a").await.unwrap().accept(instruct(20_000)).await.unwrap();
+    start(&store, ana, "a")
+        .await
+        .unwrap()
+        .accept(instruct(20_000))
+        .await
+        .unwrap();
 
     let store = ConversationStore::new(disk);
     let second = start(&store, ana, "b").await.unwrap();
-    second.slot.quota.set(ana, "large".parse().unwrap(), TOKEN_BYTES_MAX - 30_000);
-    assert!(matches!(second.accept(instruct(20_000)).await, Err(ConversationError::Limit(_))));
+    second
+        .slot
+        .quota
+        .set(ana, "large".parse().unwrap(), TOKEN_BYTES_MAX - 30_000);
+    assert!(matches!(
+        second.accept(instruct(20_000)).await,
+        Err(ConversationError::Limit(_))
+    ));
     second.record(Change::Delivered).await.unwrap();
     store.delete(ana, "a".parse().unwrap()).await.unwrap();
     second.accept(instruct(20_000)).await.unwrap();
@@ -138,11 +210,27 @@ async fn lists_and_rows_wait_for_a_read_permit() {
     for _ in 0..gate::CALLER_PERMITS {
         let mut finished = finished.clone();
         let work = move || tokio::runtime::Handle::current().block_on(finished.changed());
-        assert!(limits.scope(None, gate::spawn_blocking("test", work)).now_or_never().is_none());
+        assert!(
+            limits
+                .scope(None, gate::spawn_blocking("test", work))
+                .now_or_never()
+                .is_none()
+        );
     }
     let patience = std::time::Duration::from_millis(50);
-    assert!(tokio::time::timeout(patience, limits.scope(None, store.list(None))).await.is_err());
-    assert!(tokio::time::timeout(patience, limits.scope(None, store.row(None, name))).await.is_err());
+    assert!(
+        tokio::time::timeout(patience, limits.scope(None, store.list(None)))
+            .await
+            .is_err()
+    );
+    assert!(
+        tokio::time::timeout(patience, limits.scope(None, store.row(None, name)))
+            .await
+            .is_err()
+    );
     drop(finish);
-    assert_eq!(limits.scope(None, store.list(None)).await.unwrap(), [store.row(None, name).await.unwrap()]);
+    assert_eq!(
+        limits.scope(None, store.list(None)).await.unwrap(),
+        [store.row(None, name).await.unwrap()]
+    );
 }

@@ -1,4 +1,5 @@
-//! Lends memory to a member that splits a model: reserves it for the model's agent, and runs a confined `rpc-server`.
+//! Lends memory to a member that splits a model: reserves it for the model's agent, and runs a
+//! confined `rpc-server`.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -27,12 +28,14 @@ use crate::serving::process::Process;
 
 /// Interval between two checks of a loan.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The wait for this node's own use of the agent to end, for a borrower without priority and for one with it.
+/// The wait for this node's own use of the agent to end, for a borrower without priority and for
+/// one with it.
 const TURN_WAIT: Duration = Duration::from_secs(2);
 const PRIORITY_TURN_WAIT: Duration = Duration::from_secs(10);
 /// The wait for memory that jobs or models hold.
 const ROOM_WAIT: Duration = Duration::from_secs(60);
-/// An `rpc-server` may use this much beyond its reservation and a quarter more, because layers differ in size.
+/// An `rpc-server` may use this much beyond its reservation and a quarter more, because layers
+/// differ in size.
 const EXTRA_BYTES: u64 = 1 << 30;
 /// An `rpc-server` needs one thread for every two CPUs.
 const THREADS_MAX: u64 = 1_024;
@@ -55,13 +58,16 @@ struct RpcServer {
     limit_bytes: u64,
 }
 
-/// Starts answering borrowers. The tunnels have checked that they may call the model, and limit their number.
+/// Starts answering borrowers. The tunnels have checked that they may call the model, and limit
+/// their number.
 pub(in crate::serving) fn start_lending(shared: &Arc<Shared>) {
     let sockets = Sockets::of(&shared.data_dir);
     match sockets.listen_async(&sockets.service()) {
-        Ok(listener) => drop(spawn_restarted("model-lender", (Arc::clone(shared), listener), |(shared, listener)| {
-            Box::pin(accept(shared, listener))
-        })),
+        Ok(listener) => drop(spawn_restarted(
+            "model-lender",
+            (Arc::clone(shared), listener),
+            |(shared, listener)| Box::pin(accept(shared, listener)),
+        )),
         // Most nodes never need it.
         Err(error) => tracing::info!(%error, "this node cannot hold a part of a split model"),
     }
@@ -82,23 +88,50 @@ async fn accept(shared: &Arc<Shared>, listener: &UnixListener) {
                 drop(send(&mut tunnel, &Reply::Refused(failure.to_string())).await);
             }
         };
-        spawn("model-loan", shutdown.clone().run_until_cancelled_owned(loan));
+        spawn(
+            "model-loan",
+            shutdown.clone().run_until_cancelled_owned(loan),
+        );
     }
 }
 
 async fn answer(shared: &Arc<Shared>, tunnel: &mut UnixStream) -> Result<(), Failure> {
     let route = Route::read(tunnel).await?;
     let ask: Ask = receive(tunnel, MESSAGE_TIMEOUT).await?;
-    let model = shared.models().into_iter().find(|model| model.agent == route.agent);
+    let model = shared
+        .models()
+        .into_iter()
+        .find(|model| model.agent == route.agent);
     let served = model.and_then(|model| Some((model.spec()?, model)));
-    let (spec, model) = served.ok_or_else(|| Failure::absent("`model serve` does not run the model there"))?;
-    let Ask::Lend { memory_bytes, has_priority } = ask else {
+    let (spec, model) =
+        served.ok_or_else(|| Failure::absent("`model serve` does not run the model there"))?;
+    let Ask::Lend {
+        memory_bytes,
+        has_priority,
+    } = ask
+    else {
         let room = shared.room(&spec).await;
-        let obstacle = spec.llama.rpc_server().err().map(|failure| failure.to_string());
-        let offer = Offer { whole_bytes: room.total_bytes(), host_bytes: room.host_bytes, obstacle };
+        let obstacle = spec
+            .llama
+            .rpc_server()
+            .err()
+            .map(|failure| failure.to_string());
+        let offer = Offer {
+            whole_bytes: room.total_bytes(),
+            host_bytes: room.host_bytes,
+            obstacle,
+        };
         return send(tunnel, &Reply::Offer(offer)).await;
     };
-    let turn = timeout(if has_priority { PRIORITY_TURN_WAIT } else { TURN_WAIT }, model.turn.lock()).await;
+    let turn = timeout(
+        if has_priority {
+            PRIORITY_TURN_WAIT
+        } else {
+            TURN_WAIT
+        },
+        model.turn.lock(),
+    )
+    .await;
     let _turn = turn.map_err(|_| Failure::busy("it already holds the model, or a part of it"))?;
     model.set_state(&spec, ModelState::Lending);
     let outcome = lend(shared, &model, &spec, route, tunnel, memory_bytes).await;
@@ -106,7 +139,8 @@ async fn answer(shared: &Arc<Shared>, tunnel: &mut UnixStream) -> Result<(), Fai
     outcome
 }
 
-/// Holds a part until the borrower leaves. A recalled part is taken back after the service's `--timeout`.
+/// Holds a part until the borrower leaves. A recalled part is taken back after the service's
+/// `--timeout`.
 async fn lend(
     shared: &Arc<Shared>,
     model: &Arc<ServedModel>,
@@ -115,17 +149,33 @@ async fn lend(
     tunnel: &mut UnixStream,
     memory_bytes: u64,
 ) -> Result<(), Failure> {
-    let needs = ModelNeeds { memory_bytes, gpu: GpuNeed::None };
-    let reserved = timeout(ROOM_WAIT, shared.machine.reserve_model(model.agent_name, needs)).await;
-    let reservation = reserved.map_err(|_| Failure::busy("jobs or other models hold its memory"))??;
-    model.log.note(&format!("lending {} MiB to node {}", memory_bytes.div_ceil(1 << 20), route.node));
+    let needs = ModelNeeds {
+        memory_bytes,
+        gpu: GpuNeed::None,
+    };
+    let reserved = timeout(
+        ROOM_WAIT,
+        shared.machine.reserve_model(model.agent_name, needs),
+    )
+    .await;
+    let reservation =
+        reserved.map_err(|_| Failure::busy("jobs or other models hold its memory"))??;
+    model.log.note(&format!(
+        "lending {} MiB to node {}",
+        memory_bytes.div_ceil(1 << 20),
+        route.node
+    ));
     let parts = (Arc::clone(shared), Arc::clone(model), Arc::clone(spec));
-    let mut server = blocking(move || RpcServer::start(&parts.0, &parts.1, &parts.2, route, memory_bytes)).await?;
+    let mut server =
+        blocking(move || RpcServer::start(&parts.0, &parts.1, &parts.2, route, memory_bytes))
+            .await?;
     send(tunnel, &Reply::Lent).await?;
     let check = || {
         if !server.runs_within_limits() || model.spec().is_none() {
             Need::Ended
-        } else if reservation.pressure() != Pressure::None || !model.read(|state| state.is_current(spec)) {
+        } else if reservation.pressure() != Pressure::None
+            || !model.read(|state| state.is_current(spec))
+        {
             Need::Wanted
         } else {
             Need::Spare
@@ -136,7 +186,8 @@ async fn lend(
     Ok(())
 }
 
-/// Returns when a loan ends. It calls `check` after each `interval` in which the borrower has not left.
+/// Returns when a loan ends. It calls `check` after each `interval` in which the borrower has not
+/// left.
 async fn hold(
     tunnel: &mut UnixStream,
     interval: Duration,
@@ -145,7 +196,8 @@ async fn hold(
     mut check: impl FnMut() -> Need,
 ) {
     let mut spare_at = now();
-    while timeout(interval, tunnel.read_u8()).await.is_err() && now().since_ms(spare_at) <= grace_ms {
+    while timeout(interval, tunnel.read_u8()).await.is_err() && now().since_ms(spare_at) <= grace_ms
+    {
         match check() {
             Need::Spare => spare_at = now(),
             // If this fails, the next read or the grace period ends the loan.
@@ -168,18 +220,31 @@ impl RpcServer {
         let socket = sockets.rpc_server(route);
         let mut listener = Some(OwnedFd::from(sockets.listen(&socket)?));
         let source: SocketSource = Box::new(move |call| {
-            listener.take_if(|_| call == SocketCall::Bind).ok_or_else(|| ErrorKind::PermissionDenied.into())
+            listener
+                .take_if(|_| call == SocketCall::Bind)
+                .ok_or_else(|| ErrorKind::PermissionDenied.into())
         });
-        let limit_bytes = memory_bytes.saturating_add(memory_bytes / 4).saturating_add(EXTRA_BYTES);
-        let command = spec.llama.rpc_command(&shared.data_dir, limit_bytes, source)?;
+        let limit_bytes = memory_bytes
+            .saturating_add(memory_bytes / 4)
+            .saturating_add(EXTRA_BYTES);
+        let command = spec
+            .llama
+            .rpc_command(&shared.data_dir, limit_bytes, source)?;
         let process = Process::spawn(command, model.log.clone())
             .map_err(|error| Failure::failed(format!("cannot start rpc-server: {error}")))?;
-        Ok(Self { process, socket, limit_bytes })
+        Ok(Self {
+            process,
+            socket,
+            limit_bytes,
+        })
     }
 
-    /// A server that was taken over can evade the kernel's limit, so its one process is measured as well.
+    /// A server that was taken over can evade the kernel's limit, so its one process is measured as
+    /// well.
     fn runs_within_limits(&mut self) -> bool {
-        let fits = |usage: PrivateUsage| usage.memory_kib <= self.limit_bytes >> 10 && usage.threads <= THREADS_MAX;
+        let fits = |usage: PrivateUsage| {
+            usage.memory_kib <= self.limit_bytes >> 10 && usage.threads <= THREADS_MAX
+        };
         // A process can hide its sizes by ending its main thread.
         let is_small = PrivateUsage::of(self.process.id()).is_ok_and(fits);
         is_small && self.process.exit_status().is_none()
@@ -202,7 +267,8 @@ mod tests {
 
     const GRACE_MS: u64 = 5_000;
 
-    /// Lends for up to a minute, with one check a second. Returns the loan's seconds, and whether it was recalled.
+    /// Lends for up to a minute, with one check a second. Returns the loan's seconds, and whether
+    /// it was recalled.
     async fn lend_while(need: impl Fn(u64) -> Need, leaves_at_s: Option<u64>) -> (u64, bool) {
         let (mut lender, borrower) = UnixStream::pair().unwrap();
         let mut borrower = borrower.into_std().unwrap();
@@ -213,16 +279,37 @@ mod tests {
             if leaves_at_s == Some(second) {
                 borrower.shutdown(Shutdown::Write).unwrap();
             }
-            if second == 60 { Need::Ended } else { need(second) }
+            if second == 60 {
+                Need::Ended
+            } else {
+                need(second)
+            }
         };
-        hold(&mut lender, Duration::from_millis(1), GRACE_MS, || TimeMs(elapsed_s.get() * 1_000), check).await;
+        hold(
+            &mut lender,
+            Duration::from_millis(1),
+            GRACE_MS,
+            || TimeMs(elapsed_s.get() * 1_000),
+            check,
+        )
+        .await;
         (elapsed_s.get(), borrower.read(&mut [0]).is_ok())
     }
 
     #[tokio::test]
     async fn recalled_loan_ends_when_the_borrower_leaves_or_its_grace_period_is_over() {
-        let wanted_after_10_s = |second: u64| if second > 10 { Need::Wanted } else { Need::Spare };
-        assert_eq!(lend_while(wanted_after_10_s, None).await, (16, true), "the borrower ignores the recall");
+        let wanted_after_10_s = |second: u64| {
+            if second > 10 {
+                Need::Wanted
+            } else {
+                Need::Spare
+            }
+        };
+        assert_eq!(
+            lend_while(wanted_after_10_s, None).await,
+            (16, true),
+            "the borrower ignores the recall"
+        );
         assert_eq!(lend_while(wanted_after_10_s, Some(12)).await, (12, true));
         assert_eq!(lend_while(|_| Need::Spare, None).await, (60, false));
     }

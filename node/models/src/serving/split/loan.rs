@@ -1,7 +1,8 @@
 //! The protocol with which one member borrows memory from another.
 //!
-//! A tunnel carries one [`Ask`] and one [`Reply`], each as a line of JSON. After [`Reply::Lent`], the loan lasts until
-//! either end closes the tunnel. While the lender wants its memory back, it sends [`RECALL`] every second.
+//! A tunnel carries one [`Ask`] and one [`Reply`], each as a line of JSON. After [`Reply::Lent`],
+//! the loan lasts until either end closes the tunnel. While the lender wants its memory back, it
+//! sends [`RECALL`] every second.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -25,7 +26,8 @@ pub(super) enum Ask {
     Offer,
     Lend {
         memory_bytes: u64,
-        /// Two members may ask each other at the same time. The one without priority is refused first.
+        /// Two members may ask each other at the same time. The one without priority is refused
+        /// first.
         has_priority: bool,
     },
 }
@@ -66,8 +68,12 @@ impl Standing {
     }
 }
 
-pub(super) async fn send(tunnel: &mut UnixStream, message: &(impl Serialize + Sync)) -> Result<(), Failure> {
-    let mut line = serde_json::to_vec(message).map_err(|error| Failure::internal(error.to_string()))?;
+pub(super) async fn send(
+    tunnel: &mut UnixStream,
+    message: &(impl Serialize + Sync),
+) -> Result<(), Failure> {
+    let mut line =
+        serde_json::to_vec(message).map_err(|error| Failure::internal(error.to_string()))?;
     line.push(b'\n');
     match timeout(MESSAGE_TIMEOUT, tunnel.write_all(&line)).await {
         Ok(Ok(())) => Ok(()),
@@ -76,7 +82,10 @@ pub(super) async fn send(tunnel: &mut UnixStream, message: &(impl Serialize + Sy
 }
 
 /// Reads one message within `limit`, and nothing after it.
-pub(super) async fn receive<T: DeserializeOwned>(tunnel: &mut UnixStream, limit: Duration) -> Result<T, Failure> {
+pub(super) async fn receive<T: DeserializeOwned>(
+    tunnel: &mut UnixStream,
+    limit: Duration,
+) -> Result<T, Failure> {
     let silent = || Failure::unavailable("it did not answer");
     let read_line = async {
         let mut line = Vec::new();
@@ -86,7 +95,9 @@ pub(super) async fn receive<T: DeserializeOwned>(tunnel: &mut UnixStream, limit:
                 byte => line.push(byte),
             }
         }
-        Err(Failure::failed(format!("its message has more than {MESSAGE_BYTES_MAX} bytes")))
+        Err(Failure::failed(format!(
+            "its message has more than {MESSAGE_BYTES_MAX} bytes"
+        )))
     };
     let line = timeout(limit, read_line).await.map_err(|_| silent())??;
     parse_untrusted(&line).map_err(|_| Failure::failed("its message is malformed"))
@@ -101,9 +112,15 @@ mod tests {
         let (mut lender, mut borrower) = UnixStream::pair().unwrap();
         send(&mut lender, &Reply::Lent).await.unwrap();
         lender.write_all(&[RECALL]).await.unwrap();
-        assert!(matches!(receive(&mut borrower, MESSAGE_TIMEOUT).await, Ok(Reply::Lent)));
+        assert!(matches!(
+            receive(&mut borrower, MESSAGE_TIMEOUT).await,
+            Ok(Reply::Lent)
+        ));
         borrower.readable().await.unwrap();
-        assert_eq!([Standing::of(&borrower), Standing::of(&borrower)], [Standing::Recalled, Standing::Held]);
+        assert_eq!(
+            [Standing::of(&borrower), Standing::of(&borrower)],
+            [Standing::Recalled, Standing::Held]
+        );
         drop(lender);
         borrower.readable().await.unwrap();
         assert_eq!(Standing::of(&borrower), Standing::Lost);
@@ -112,7 +129,11 @@ mod tests {
     #[tokio::test]
     async fn endless_and_missing_messages_fail() {
         let (mut lender, mut borrower) = UnixStream::pair().unwrap();
-        assert!(receive::<Reply>(&mut borrower, Duration::from_millis(1)).await.is_err());
+        assert!(
+            receive::<Reply>(&mut borrower, Duration::from_millis(1))
+                .await
+                .is_err()
+        );
         lender.write_all(&[b' '; MESSAGE_BYTES_MAX]).await.unwrap();
         let endless = receive::<Reply>(&mut borrower, MESSAGE_TIMEOUT).await;
         assert!(endless.unwrap_err().to_string().contains("1000 bytes"));

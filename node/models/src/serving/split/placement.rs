@@ -11,7 +11,8 @@ pub(in crate::serving) struct Shape {
     pub(in crate::serving) layers: u32,
     /// One layer's weights and its share of the context.
     pub(in crate::serving) layer_bytes: u64,
-    /// What the borrower needs besides its layers: the embeddings, the output, a projector and working memory.
+    /// What the borrower needs besides its layers: the embeddings, the output, a projector and
+    /// working memory.
     pub(in crate::serving) borrower_bytes: u64,
     /// The working memory of each lender.
     pub(in crate::serving) lender_bytes: u64,
@@ -34,11 +35,17 @@ pub(super) struct Placement {
 }
 
 impl Shape {
-    /// Fills the borrower's memory, and then that of as few lenders as possible. Returns `None` if the model does not fit.
-    pub(super) fn place(self, borrower_limit_bytes: u64, offered_bytes: &[u64]) -> Option<Placement> {
-        let layers_in = |bytes: u64| u32::try_from(bytes / self.layer_bytes.max(1)).unwrap_or(u32::MAX);
-        let own_layers =
-            layers_in(borrower_limit_bytes.checked_sub(self.borrower_bytes)?).min(self.layers.checked_sub(1)?);
+    /// Fills the borrower's memory, and then that of as few lenders as possible. Returns `None` if
+    /// the model does not fit.
+    pub(super) fn place(
+        self,
+        borrower_limit_bytes: u64,
+        offered_bytes: &[u64],
+    ) -> Option<Placement> {
+        let layers_in =
+            |bytes: u64| u32::try_from(bytes / self.layer_bytes.max(1)).unwrap_or(u32::MAX);
+        let own_layers = layers_in(borrower_limit_bytes.checked_sub(self.borrower_bytes)?)
+            .min(self.layers.checked_sub(1)?);
         let mut offers: Vec<(usize, u64)> = offered_bytes.iter().copied().enumerate().collect();
         offers.sort_by_key(|(_, bytes)| Reverse(*bytes));
         let mut left = self.layers - own_layers;
@@ -55,7 +62,10 @@ impl Shape {
             }
         }
         let borrower_bytes = self.borrower_bytes + u64::from(own_layers) * self.layer_bytes;
-        (left == 0).then_some(Placement { borrower_bytes, parts })
+        (left == 0).then_some(Placement {
+            borrower_bytes,
+            parts,
+        })
     }
 }
 
@@ -65,16 +75,29 @@ mod tests {
 
     use super::*;
 
-    /// Tries every subset of lenders, and adds one layer at a time. Returns the size of the smallest that suffices.
+    /// Tries every subset of lenders, and adds one layer at a time. Returns the size of the
+    /// smallest that suffices.
     fn fewest_lenders(shape: Shape, own_bytes: u64, offers: &[u64]) -> Option<u32> {
-        let count = |fixed: u64, limit: u64| (1_u64..).take_while(|it| fixed + it * shape.layer_bytes <= limit).count();
+        let count = |fixed: u64, limit: u64| {
+            (1_u64..)
+                .take_while(|it| fixed + it * shape.layer_bytes <= limit)
+                .count()
+        };
         let suffices = |subset: &u32| {
-            let chosen = offers.iter().enumerate().filter(|(index, _)| (*subset >> *index) & 1 == 1);
-            let lent: usize = chosen.map(|(_, bytes)| count(shape.lender_bytes, *bytes)).sum();
+            let chosen = offers
+                .iter()
+                .enumerate()
+                .filter(|(index, _)| (*subset >> *index) & 1 == 1);
+            let lent: usize = chosen
+                .map(|(_, bytes)| count(shape.lender_bytes, *bytes))
+                .sum();
             lent > 0 && lent + count(shape.borrower_bytes, own_bytes) >= shape.layers as usize
         };
         let subsets = (0..1_u32 << offers.len()).filter(suffices);
-        subsets.map(u32::count_ones).min().filter(|_| shape.borrower_bytes <= own_bytes)
+        subsets
+            .map(u32::count_ones)
+            .min()
+            .filter(|_| shape.borrower_bytes <= own_bytes)
     }
 
     proptest! {
@@ -102,9 +125,24 @@ mod tests {
 
     #[test]
     fn crafted_sizes_are_refused_or_placed_without_overflow() {
-        let shape = Shape { layers: u32::MAX, layer_bytes: u64::MAX, borrower_bytes: 1, lender_bytes: 1 };
+        let shape = Shape {
+            layers: u32::MAX,
+            layer_bytes: u64::MAX,
+            borrower_bytes: 1,
+            lender_bytes: 1,
+        };
         assert_eq!(shape.place(u64::MAX, &[u64::MAX]), None);
-        assert_eq!(Shape { layers: 0, ..shape }.place(u64::MAX, &[u64::MAX]), None);
-        assert!(Shape { layer_bytes: 0, ..shape }.place(u64::MAX, &[u64::MAX]).is_some());
+        assert_eq!(
+            Shape { layers: 0, ..shape }.place(u64::MAX, &[u64::MAX]),
+            None
+        );
+        assert!(
+            Shape {
+                layer_bytes: 0,
+                ..shape
+            }
+            .place(u64::MAX, &[u64::MAX])
+            .is_some()
+        );
     }
 }

@@ -14,8 +14,12 @@ use crate::types::Type;
 use crate::value::Value;
 
 /// The parameters whose default is `item` in a step with `each`.
-const ITEM_PARAMETERS: [(&str, &str); 4] =
-    [("wasm.run", "stdin"), ("native.run", "stdin"), ("agent.ask", "input"), ("model.ask", "prompt")];
+const ITEM_PARAMETERS: [(&str, &str); 4] = [
+    ("wasm.run", "stdin"),
+    ("native.run", "stdin"),
+    ("agent.ask", "input"),
+    ("model.ask", "prompt"),
+];
 
 /// The checked arguments of a call, by name.
 pub(super) type Arguments = BTreeMap<String, Typed>;
@@ -24,33 +28,58 @@ impl Checker<'_> {
     /// Looks up an action, and refuses it if the owner's policy denies it.
     pub(super) fn action(&mut self, name: &str, span: Span) -> Option<Arc<Action>> {
         let Some(action) = self.catalog.action(name) else {
-            let names = || self.catalog.actions.iter().map(|action| action.name.as_str());
+            let names = || {
+                self.catalog
+                    .actions
+                    .iter()
+                    .map(|action| action.name.as_str())
+            };
             let group = format!("{}.", name.split('.').next().unwrap_or_default());
             let help = match suggest(name, names()) {
                 help if help.ends_with('?') => help,
                 _ if names().any(|it| it.starts_with(&group)) => {
                     suggest(name, names().filter(|it| it.starts_with(&group)))
                 }
-                _ => {
-                    "`mesh30k plan actions` lists the actions; a tool needs a running node with its MCP server attached"
-                        .to_owned()
-                }
+                _ => "`mesh30k plan actions` lists the actions; a tool needs a running node with \
+                    its MCP server attached"
+                    .to_owned(),
             };
-            self.report(span.error(format!("unknown action `{}`", clip(name))).help(help));
+            self.report(
+                span.error(format!("unknown action `{}`", clip(name)))
+                    .help(help),
+            );
             return None;
         };
         if let Some(entry) = self.catalog.denial(action) {
-            let help = format!("the policy has the entry `{entry}`; use another action, or ask the node's owner");
-            self.report(span.error(format!("the owner's policy denies `{name}`")).help(help));
+            let help = format!(
+                "the policy has the entry `{entry}`; use another action, or ask the node's owner"
+            );
+            self.report(
+                span.error(format!("the owner's policy denies `{name}`"))
+                    .help(help),
+            );
         }
-        Some(Arc::clone(self.actions.entry(name.to_owned()).or_insert_with(|| Arc::new(action.clone()))))
+        Some(Arc::clone(
+            self.actions
+                .entry(name.to_owned())
+                .or_insert_with(|| Arc::new(action.clone())),
+        ))
     }
 
-    /// Checks the arguments in `fields`, and changes `fields` to what an approver should see: with the implied argument,
-    /// and with the values of the constants that choose what is called.
-    pub(super) fn arguments(&mut self, action: &Action, span: Span, fields: &mut Vec<Field>) -> Arguments {
+    /// Checks the arguments in `fields`, and changes `fields` to what an approver should see: with
+    /// the implied argument, and with the values of the constants that choose what is called.
+    pub(super) fn arguments(
+        &mut self,
+        action: &Action,
+        span: Span,
+        fields: &mut Vec<Field>,
+    ) -> Arguments {
         let each = Field::find(fields, "each").map(|each| each.value.span);
-        let item = if each.is_some() { self.locals.iter().rposition(|local| local.name == "item") } else { None };
+        let item = if each.is_some() {
+            self.locals.iter().rposition(|local| local.name == "item")
+        } else {
+            None
+        };
         if let Some(item) = item {
             self.locals[item].is_used = false;
         }
@@ -62,9 +91,14 @@ impl Checker<'_> {
             }
             let Word { text: name, span } = &field.name;
             let Some(parameter) = action.parameter(name) else {
-                let known = action.parameters.iter().map(|parameter| parameter.name.as_str()).chain(MODIFIERS);
+                let known = action
+                    .parameters
+                    .iter()
+                    .map(|parameter| parameter.name.as_str())
+                    .chain(MODIFIERS);
                 self.report(
-                    span.error(format!("{} has no parameter `{name}`", action.name)).help(suggest(name, known)),
+                    span.error(format!("{} has no parameter `{name}`", action.name))
+                        .help(suggest(name, known)),
                 );
                 has_unknown = true;
                 continue;
@@ -90,32 +124,58 @@ impl Checker<'_> {
             } else if is_implied && let Some(span) = each {
                 let value = Node::new(Form::Name("item".to_owned()), span);
                 arguments.insert(name.to_owned(), self.argument(parameter, &value));
-                let position = fields.iter().rposition(|field| !field.is_modifier()).map_or(0, |last| last + 1);
-                fields.insert(position, Field { name: Word { text: name.to_owned(), span }, value });
+                let position = fields
+                    .iter()
+                    .rposition(|field| !field.is_modifier())
+                    .map_or(0, |last| last + 1);
+                fields.insert(
+                    position,
+                    Field {
+                        name: Word {
+                            text: name.to_owned(),
+                            span,
+                        },
+                        value,
+                    },
+                );
             } else if parameter.is_required {
                 let help = format!("`{name}` ({}): {}", parameter.kind, parameter.summary);
-                self.report(span.error(format!("{} needs the argument `{name}`", action.name)).help(help));
+                self.report(
+                    span.error(format!("{} needs the argument `{name}`", action.name))
+                        .help(help),
+                );
             }
         }
         arguments
     }
 
-    /// Checks a command, an agent or a model that is a parameter of the plan, by checking each of its choices. Returns
-    /// `None` for any other argument.
+    /// Checks a command, an agent or a model that is a parameter of the plan, by checking each of
+    /// its choices. Returns `None` for any other argument.
     fn chosen_argument(&mut self, action: &Action, field: &Field) -> Option<Typed> {
         let user = field.name.text.as_str();
-        let ("command" | "agent" | "model", Form::Name(name)) = (user, &field.value.form) else { return None };
-        let declared = self.parameters.iter().find(|declared| declared.name == *name)?;
+        let ("command" | "agent" | "model", Form::Name(name)) = (user, &field.value.form) else {
+            return None;
+        };
+        let declared = self
+            .parameters
+            .iter()
+            .find(|declared| declared.name == *name)?;
         let Type::Choice(choices) = declared.kind.clone() else {
-            let error = field.value.span.error(format!("`{user}` must be a constant, or a parameter with `choices`"));
-            return Some(
-                self.report(error.help(format!("list the `choices` of `{name}`, so that an approver sees them"))),
-            );
+            let error = field.value.span.error(format!(
+                "`{user}` must be a constant, or a parameter with `choices`"
+            ));
+            return Some(self.report(error.help(format!(
+                "list the `choices` of `{name}`, so that an approver sees them"
+            ))));
         };
         for choice in &choices {
             // A simulation repeats the choices for each step.
             self.charge(PART_BYTES + 4 * choice.len(), field.value.span);
-            self.built_in_argument(action, field, Typed::new(Expression::Constant(Value::text(choice)), Kind::Text));
+            self.built_in_argument(
+                action,
+                field,
+                Typed::new(Expression::Constant(Value::text(choice)), Kind::Text),
+            );
         }
         Some(self.expression(&field.value))
     }
@@ -126,14 +186,29 @@ impl Checker<'_> {
         if typed.constant().is_some() {
             return typed;
         }
-        let help =
-            "write the value in the plan; it cannot depend on a parameter, a file, an item or the result of a call";
-        self.report(node.span.error(format!("{user} must be a constant")).help(help))
+        let help = "write the value in the plan; it cannot depend on a parameter, a file, an item \
+            or the result of a call";
+        self.report(
+            node.span
+                .error(format!("{user} must be a constant"))
+                .help(help),
+        )
     }
 
     /// Refuses a value that cannot have the wanted type, and converts a constant to it.
-    pub(super) fn require(&mut self, typed: Typed, wanted: &Type, node: &Node, user: &str) -> Typed {
-        let mismatch = |found: &str| node.span.error(format!("{user} needs {}, but this is {found}", describe(wanted)));
+    pub(super) fn require(
+        &mut self,
+        typed: Typed,
+        wanted: &Type,
+        node: &Node,
+        user: &str,
+    ) -> Typed {
+        let mismatch = |found: &str| {
+            node.span.error(format!(
+                "{user} needs {}, but this is {found}",
+                describe(wanted)
+            ))
+        };
         if !typed.kind.fits(wanted) {
             let help = self.conversion_help(&typed, wanted);
             return self.report(mismatch(&typed.kind.to_string()).help(help));
@@ -141,24 +216,37 @@ impl Checker<'_> {
         match (typed.constant(), wanted) {
             (None, _) | (_, Type::Any) => typed,
             (Some(Value::Number(_)), Type::Size | Type::Duration) if typed.kind == Kind::Number => {
-                self.report(mismatch("a number without a unit").help(self.conversion_help(&typed, wanted)))
+                self.report(
+                    mismatch("a number without a unit").help(self.conversion_help(&typed, wanted)),
+                )
             }
-            (Some(Value::Text(text)), Type::Choice(choices)) if choices.iter().all(|choice| **choice != **text) => {
-                let help = Some(suggest(text, choices.iter().map(String::as_str))).filter(|help| help.ends_with('?'));
+            (Some(Value::Text(text)), Type::Choice(choices))
+                if choices.iter().all(|choice| **choice != **text) =>
+            {
+                let help = Some(suggest(text, choices.iter().map(String::as_str)))
+                    .filter(|help| help.ends_with('?'));
                 self.report(mismatch(&format!("\"{}\"", clip(text))).help(help.unwrap_or_default()))
             }
             (Some(value), _) => match (evaluate_constant(&typed.expression, wanted), value) {
-                (Ok(value), _) => Typed { expression: Expression::Constant(value), ..typed },
-                (Err(_), Value::Number(number)) => self.report(mismatch(&clip(&number.to_string()))),
+                (Ok(value), _) => Typed {
+                    expression: Expression::Constant(value),
+                    ..typed
+                },
+                (Err(_), Value::Number(number)) => {
+                    self.report(mismatch(&clip(&number.to_string())))
+                }
                 (Err(reason), _) => self.report(node.span.error(format!("{user}: {reason}"))),
             },
         }
     }
 
-    /// Checks an expression against a type. A size or a duration may be written as a string, as is natural in JSON.
+    /// Checks an expression against a type. A size or a duration may be written as a string, as is
+    /// natural in JSON.
     pub(super) fn typed(&mut self, node: &Node, wanted: &Type, user: &str) -> Typed {
         let typed = match (&node.form, wanted) {
-            (Form::Text(text), Type::Size | Type::Duration) => number(text).unwrap_or_else(|| self.expression(node)),
+            (Form::Text(text), Type::Size | Type::Duration) => {
+                number(text).unwrap_or_else(|| self.expression(node))
+            }
             _ => self.expression(node),
         };
         self.require(typed, wanted, node, user)
@@ -173,7 +261,10 @@ impl Checker<'_> {
             self.typed(node, &parameter.kind, &user)
         };
         if parameter.is_required && typed.constant() == Some(&Value::Null) {
-            return self.report(node.span.error(format!("{user} is required, so it cannot be null")));
+            return self.report(
+                node.span
+                    .error(format!("{user} is required, so it cannot be null")),
+            );
         }
         typed
     }
@@ -185,21 +276,29 @@ impl Checker<'_> {
         let help = match (&typed.kind, wanted) {
             (_, Type::Size) => "write a size such as 512B, 8KiB, 8MiB or 1GiB",
             (_, Type::Duration) => "write a duration such as 500ms, 30s, 5m, 2h or 3d",
-            (Kind::Directory, _) => "file.list(from=DIRECTORY) returns its files, and `mount` passes it to a program",
+            (Kind::Directory, _) => {
+                "file.list(from=DIRECTORY) returns its files, and `mount` passes it to a program"
+            }
             (Kind::Text, Type::Directory) => "file(\"NAME\") reads a directory",
-            (Kind::Text, Type::Bool | Type::Number | Type::Integer { .. }) if typed.constant().is_some() => {
+            (Kind::Text, Type::Bool | Type::Number | Type::Integer { .. })
+                if typed.constant().is_some() =>
+            {
                 "remove the quotes"
             }
             (Kind::Text | Kind::Content, Type::List(_)) if typed.constant().is_none() => {
-                "lines(text), json(text) and file.split(from=text) return lists, and [text] is a list of one item"
+                "lines(text), json(text) and file.split(from=text) return lists, and [text] is a \
+                 list of one item"
             }
             (Kind::Number, Type::List(_)) => "range(n) is a list of n numbers",
             (_, Type::List(_)) => "a list is written [a, b]",
             (Kind::List(_), Type::Bool) => {
-                "a step with `each` or `repeat` returns a list; use list[index], list[-1] or contains(list, true)"
+                "a step with `each` or `repeat` returns a list; use list[index], list[-1] or \
+                 contains(list, true)"
             }
             (_, Type::Bool) => "compare it, as in trim(answer) == \"yes\" or count > 0",
-            (Kind::Text | Kind::Content, Type::Number | Type::Integer { .. }) => "json(text) reads a number",
+            (Kind::Text | Kind::Content, Type::Number | Type::Integer { .. }) => {
+                "json(text) reads a number"
+            }
             (_, Type::Map(_) | Type::Record(_)) => "a record is written {name: value}",
             _ => "",
         };
@@ -208,8 +307,14 @@ impl Checker<'_> {
 
     /// Replaces the names in an argument with their constant values.
     fn show_constants(&mut self, typed: &Typed, node: &mut Node) {
-        let is_literal = !node.descendants().any(|node| matches!(node.form, Form::Name(_)));
-        let value = typed.file.clone().map(Value::Text).or_else(|| typed.constant().cloned());
+        let is_literal = !node
+            .descendants()
+            .any(|node| matches!(node.form, Form::Name(_)));
+        let value = typed
+            .file
+            .clone()
+            .map(Value::Text)
+            .or_else(|| typed.constant().cloned());
         if !is_literal && let Some(value) = value {
             // Each step's text is stored and sent, so it counts for more than a shared constant.
             for _ in 0..4 {
@@ -232,7 +337,13 @@ fn literal(value: &Value, kind: &Kind, span: Span) -> Node {
         Value::Record(fields) => Form::Record(
             fields
                 .iter()
-                .map(|(name, it)| Field { name: Word { text: name.clone(), span }, value: inner(it) })
+                .map(|(name, it)| Field {
+                    name: Word {
+                        text: name.clone(),
+                        span,
+                    },
+                    value: inner(it),
+                })
                 .collect(),
         ),
         Value::Null | Value::Unknown | Value::File(_) | Value::Directory(_) => Form::Null,

@@ -24,15 +24,26 @@ const SCHEMAS_MAX: usize = 128;
 const DATA_ENDINGS: [&str; 6] = [".csv", ".tsv", ".txt", ".json", ".jsonl", ".md"];
 
 impl Checker<'_> {
-    pub(super) fn built_in_argument(&mut self, action: &Action, field: &Field, typed: Typed) -> Typed {
+    pub(super) fn built_in_argument(
+        &mut self,
+        action: &Action,
+        field: &Field,
+        typed: Typed,
+    ) -> Typed {
         let node = &field.value;
         let span = field.value.span;
-        if typed.constant().is_some_and(|value| *value == Value::Null || !value.is_known()) || action.tool.is_some() {
+        if typed
+            .constant()
+            .is_some_and(|value| *value == Value::Null || !value.is_known())
+            || action.tool.is_some()
+        {
             return typed;
         }
         let checked = match (action.name.as_str(), field.name.text.as_str(), &node.form) {
             (_, "from" | "stdin" | "show", Form::Text(name)) if self.is_visible(name) => Err(span
-                .error(format!("this is the text \"{name}\", not the value of `{name}`"))
+                .error(format!(
+                    "this is the text \"{name}\", not the value of `{name}`"
+                ))
                 .help(format!("write \"${{{name}}}\""))),
             ("file.read", "path", _) => return self.read_path(&typed, span),
             ("file.write", "path", _) => return self.write_path(typed, span),
@@ -43,26 +54,41 @@ impl Checker<'_> {
             {
                 refuse_file_name(node)
             }
-            ("native.run", "conda" | "requirements", Form::Text(text)) if text.contains('.') => refuse_file_name(node),
+            ("native.run", "conda" | "requirements", Form::Text(text)) if text.contains('.') => {
+                refuse_file_name(node)
+            }
             ("wasm.run" | "native.run", "mount", _) => check_mounts(node, &typed.kind),
             ("agent.ask", "agent", _) => {
-                let name = typed.text().and_then(|name| name.split('@').next()).unwrap_or_default();
+                let name = typed
+                    .text()
+                    .and_then(|name| name.split('@').next())
+                    .unwrap_or_default();
                 check_listed(name, "agent", self.catalog.agents.as_deref(), span)
             }
-            ("model.ask", "model", _) if !typed.text().is_some_and(is_virtual) => {
-                check_listed(typed.text().unwrap_or_default(), "model", self.catalog.models.as_deref(), span)
+            ("model.ask", "model", _) if !typed.text().is_some_and(is_virtual) => check_listed(
+                typed.text().unwrap_or_default(),
+                "model",
+                self.catalog.models.as_deref(),
+                span,
+            ),
+            ("council.ask", "model", _)
+                if typed.text().and_then(virtual_model) != Some(COUNCIL) =>
+            {
+                Err(span.error("`model` must name a council").help(
+                    "write \"council\" or \"council:SMALL,MEDIUM,LARGE\", or use model.ask for one \
+                     model",
+                ))
             }
-            ("council.ask", "model", _) if typed.text().and_then(virtual_model) != Some(COUNCIL) => Err(span
-                .error("`model` must name a council")
-                .help("write \"council\" or \"council:SMALL,MEDIUM,LARGE\", or use model.ask for one model")),
             ("model.ask", "schema", _) => match typed.constant() {
                 Some(schema) => self.check_schema(schema, span),
                 None => Ok(()),
             },
-            ("event.start", "timeout", _) => check_range(field, &typed, 1_000.0..=1_200_000.0, "1s to 20m"),
-            ("event.start", "to", _) if is_empty_list(&typed) => {
-                Err(span.error("`to` names no agent").help("leave it out to select all agents"))
+            ("event.start", "timeout", _) => {
+                check_range(field, &typed, 1_000.0..=1_200_000.0, "1s to 20m")
             }
+            ("event.start", "to", _) if is_empty_list(&typed) => Err(span
+                .error("`to` names no agent")
+                .help("leave it out to select all agents")),
             _ => Ok(()),
         };
         match checked {
@@ -73,7 +99,8 @@ impl Checker<'_> {
 
     fn program(&mut self, typed: Typed, span: Span) -> Typed {
         let Some(name) = typed.file.as_deref().or(typed.text()) else {
-            let help = "write the path of a .wasm file or \"builtin:NAME\"; a step's result cannot choose the program";
+            let help = "write the path of a .wasm file or \"builtin:NAME\"; a step's result cannot \
+                choose the program";
             return self.report(span.error("`program` must be a constant").help(help));
         };
         if typed.file.is_none() && BUILT_IN_PROGRAMS.contains(&name) {
@@ -82,21 +109,32 @@ impl Checker<'_> {
         if typed.file.is_none() && (name.starts_with("builtin:") || !name.ends_with(".wasm")) {
             let help = match suggest(name, BUILT_IN_PROGRAMS) {
                 help if help.ends_with('?') => help,
-                _ => format!("a program is a .wasm file in the plan's folder, {}", BUILT_IN_PROGRAMS.join(" or ")),
+                _ => format!(
+                    "a program is a .wasm file in the plan's folder, {}",
+                    BUILT_IN_PROGRAMS.join(" or ")
+                ),
             };
-            return self.report(span.error(format!("unknown program `{}`", clip(name))).help(help));
+            return self.report(
+                span.error(format!("unknown program `{}`", clip(name)))
+                    .help(help),
+            );
         }
         let read = self.implied_read(name, span);
-        self.program_paths.extend(read.file.as_deref().map(str::to_owned));
+        self.program_paths
+            .extend(read.file.as_deref().map(str::to_owned));
         read
     }
 
     fn check_schema(&mut self, schema: &Value, span: Span) -> Result<(), Diagnostic> {
-        let json = schema.to_json(&NoFiles).map_err(|error| span.error(error.to_string()))?;
+        let json = schema
+            .to_json(&NoFiles)
+            .map_err(|error| span.error(error.to_string()))?;
         if self.schemas.insert(json.to_string()) {
             if self.schemas.len() > SCHEMAS_MAX {
                 return Err(span
-                    .error(format!("the plan has more than {SCHEMAS_MAX} different schemas"))
+                    .error(format!(
+                        "the plan has more than {SCHEMAS_MAX} different schemas"
+                    ))
                     .help("split the plan"));
             }
             Checks::try_from(vec![Check::Block(Rule::Schema(json))]).map_err(|error| {
@@ -104,8 +142,10 @@ impl Checker<'_> {
                     ChecksError::Rule { error, .. } => error.to_string(),
                     ChecksError::TooMany(_) => error.to_string(),
                 };
-                let example = "{type: \"object\", properties: {score: {type: \"number\"}}, required: [\"score\"]}";
-                span.error(format!("invalid JSON Schema: {reason}")).help(format!("a schema looks like {example}"))
+                let example = "{type: \"object\", properties: {score: {type: \"number\"}}, \
+                    required: [\"score\"]}";
+                span.error(format!("invalid JSON Schema: {reason}"))
+                    .help(format!("a schema looks like {example}"))
             })?;
         }
         Ok(())
@@ -122,15 +162,24 @@ pub(super) fn result_kind(action: &Action, arguments: &Arguments) -> Kind {
         ("file.read", ..) => Kind::Content,
         ("model.ask", Some(schema), _) => Kind::of_schema(schema),
         ("wasm.run" | "native.run", _, Some(Value::Unknown)) => Kind::Any,
-        ("wasm.run" | "native.run", _, Some(Value::Text(output))) if &**output == "files" => Kind::Directory,
+        ("wasm.run" | "native.run", _, Some(Value::Text(output))) if &**output == "files" => {
+            Kind::Directory
+        }
         _ => Kind::of_type(&action.result),
     }
 }
 
-fn check_listed(name: &str, what: &str, known: Option<&[String]>, span: Span) -> Result<(), Diagnostic> {
+fn check_listed(
+    name: &str,
+    what: &str,
+    known: Option<&[String]>,
+    span: Span,
+) -> Result<(), Diagnostic> {
     let error = span.error(format!("unknown {what} `{}`", clip(name)));
     match known {
-        Some([]) => Err(error.help(format!("no {what} is available now; attach one with `mesh30k agent attach`"))),
+        Some([]) => Err(error.help(format!(
+            "no {what} is available now; attach one with `mesh30k agent attach`"
+        ))),
         Some(known) if known.iter().all(|it| it != name) => {
             Err(error.help(suggest(name, known.iter().map(String::as_str))))
         }
@@ -139,11 +188,17 @@ fn check_listed(name: &str, what: &str, known: Option<&[String]>, span: Span) ->
 }
 
 /// Refuses a constant outside `range`. `written` is the range as a plan would write it.
-fn check_range(field: &Field, typed: &Typed, range: RangeInclusive<f64>, written: &str) -> Result<(), Diagnostic> {
+fn check_range(
+    field: &Field,
+    typed: &Typed,
+    range: RangeInclusive<f64>,
+    written: &str,
+) -> Result<(), Diagnostic> {
     match typed.constant() {
-        Some(Value::Number(number)) if !range.contains(number) => {
-            Err(field.value.span.error(format!("`{}` must be from {written}", field.name.text)))
-        }
+        Some(Value::Number(number)) if !range.contains(number) => Err(field
+            .value
+            .span
+            .error(format!("`{}` must be from {written}", field.name.text))),
         _ => Ok(()),
     }
 }
@@ -154,23 +209,46 @@ fn is_empty_list(typed: &Typed) -> bool {
 
 /// Refuses a string that looks like a path where the content of a file is expected.
 fn refuse_file_name(node: &Node) -> Result<(), Diagnostic> {
-    let Form::Text(text) = &node.form else { return Ok(()) };
-    if !text.contains(char::is_alphabetic) || !text.chars().all(|it| it.is_alphanumeric() || "._-/".contains(it)) {
+    let Form::Text(text) = &node.form else {
+        return Ok(());
+    };
+    if !text.contains(char::is_alphabetic)
+        || !text
+            .chars()
+            .all(|it| it.is_alphanumeric() || "._-/".contains(it))
+    {
         return Ok(());
     }
-    let help = format!("write file(\"{}\") to read the file, or end the text with \\n", clip(text));
-    Err(node.span.error(format!("this is the text \"{}\", not the content of a file", clip(text))).help(help))
+    let help = format!(
+        "write file(\"{}\") to read the file, or end the text with \\n",
+        clip(text)
+    );
+    Err(node
+        .span
+        .error(format!(
+            "this is the text \"{}\", not the content of a file",
+            clip(text)
+        ))
+        .help(help))
 }
 
 fn check_mounts(node: &Node, kind: &Kind) -> Result<(), Diagnostic> {
-    let Kind::Record(mounts) = kind else { return Ok(()) };
-    let fields = if let Form::Record(fields) = &node.form { fields.as_slice() } else { &[] };
+    let Kind::Record(mounts) = kind else {
+        return Ok(());
+    };
+    let fields = if let Form::Record(fields) = &node.form {
+        fields.as_slice()
+    } else {
+        &[]
+    };
     if mounts.len() > MOUNTS_MAX {
         return Err(node.span.error(JobError::Mounts(mounts.len()).to_string()));
     }
     for path in mounts.keys() {
         let is_below = |directory| format!("{path}/").starts_with(&format!("{directory}/"));
-        let is_absolute = path.strip_prefix('/').is_some_and(|rest| rest.is_empty() || check_path(rest).is_ok());
+        let is_absolute = path
+            .strip_prefix('/')
+            .is_some_and(|rest| rest.is_empty() || check_path(rest).is_ok());
         if !is_absolute || is_below(OUTPUT_DIR) || is_below(TEMP_DIR) {
             let span = Field::find(fields, path).map_or(node.span, |field| field.name.span);
             return Err(span.error(JobError::MountPath(clip(path)).to_string()));

@@ -17,7 +17,8 @@ use crate::value::{DEPTH_MAX, Value};
 
 /// Maximum number of diagnostics for one plan.
 pub const DIAGNOSTICS_MAX: usize = 20;
-/// Maximum size of the constants and types in a plan, counting each use. A short plan can describe huge ones.
+/// Maximum size of the constants and types in a plan, counting each use. A short plan can describe
+/// huge ones.
 const EXPANDED_BYTES_MAX: usize = 32 << 20;
 
 /// Checks one plan from top to bottom, and builds its steps.
@@ -111,20 +112,33 @@ pub(super) struct Typed {
 
 impl Typed {
     pub(super) const fn new(expression: Expression, kind: Kind) -> Self {
-        Self { expression, kind, file: None }
+        Self {
+            expression,
+            kind,
+            file: None,
+        }
     }
 
-    /// Stands for an expression with a mistake. It is accepted everywhere, so that each mistake is reported once.
+    /// Stands for an expression with a mistake. It is accepted everywhere, so that each mistake is
+    /// reported once.
     pub(super) const fn invalid() -> Self {
         Self::new(Expression::Constant(Value::Unknown), Kind::Any)
     }
 
     pub(super) const fn constant(&self) -> Option<&Value> {
-        if let Expression::Constant(value) = &self.expression { Some(value) } else { None }
+        if let Expression::Constant(value) = &self.expression {
+            Some(value)
+        } else {
+            None
+        }
     }
 
     pub(super) fn text(&self) -> Option<&str> {
-        if let Some(Value::Text(text)) = self.constant() { Some(text) } else { None }
+        if let Some(Value::Text(text)) = self.constant() {
+            Some(text)
+        } else {
+            None
+        }
     }
 }
 
@@ -153,8 +167,11 @@ impl<'a> Checker<'a> {
 
     pub(super) fn report(&mut self, diagnostic: Diagnostic) -> Typed {
         if self.diagnostics.contains(&diagnostic) {
-            // Nested calls repeat a `when` with its mistakes, and each search for a similar name takes time.
-            self.expanded_bytes = self.expanded_bytes.saturating_add(EXPANDED_BYTES_MAX / DIAGNOSTICS_MAX);
+            // Nested calls repeat a `when` with its mistakes, and each search for a similar name
+            // takes time.
+            self.expanded_bytes = self
+                .expanded_bytes
+                .saturating_add(EXPANDED_BYTES_MAX / DIAGNOSTICS_MAX);
         } else if !self.has_stopped() {
             self.diagnostics.push(diagnostic);
         }
@@ -175,7 +192,9 @@ impl<'a> Checker<'a> {
     pub(super) fn charge(&mut self, bytes: usize, span: Span) {
         let total = self.expanded_bytes.saturating_add(bytes);
         if total > EXPANDED_BYTES_MAX {
-            let message = format!("the plan's values exceed {EXPANDED_BYTES_MAX} bytes when each use is counted");
+            let message = format!(
+                "the plan's values exceed {EXPANDED_BYTES_MAX} bytes when each use is counted"
+            );
             self.stop(span.error(message).help("move large constants to files"));
         }
         self.expanded_bytes = self.expanded_bytes.max(total);
@@ -183,12 +202,20 @@ impl<'a> Checker<'a> {
 
     /// Counts a constant and checks its depth. Call it before any other walk over the value.
     pub(super) fn charge_value(&mut self, value: &Value, depth: usize, span: Span) {
-        self.charge(PART_BYTES + if let Value::Text(text) = value { text.len() } else { 0 }, span);
+        self.charge(
+            PART_BYTES
+                + if let Value::Text(text) = value {
+                    text.len()
+                } else {
+                    0
+                },
+            span,
+        );
         match value {
             _ if self.has_stopped() => {}
-            _ if depth > DEPTH_MAX => {
-                self.stop(span.error(format!("the value is nested more than {DEPTH_MAX} levels deep")))
-            }
+            _ if depth > DEPTH_MAX => self.stop(span.error(format!(
+                "the value is nested more than {DEPTH_MAX} levels deep"
+            ))),
             Value::List(items) => {
                 for item in items.iter() {
                     self.charge_value(item, depth + 1, span);

@@ -24,20 +24,40 @@ impl Checker<'_> {
             Form::Template(parts) => (Expression::Template(self.template(parts)), Kind::Text),
             Form::Name(name) => return self.name(name, node.span),
             Form::List(items) => {
-                let (items, kinds): (_, Vec<_>) =
-                    items.iter().map(|item| self.expression(item)).map(|it| (it.expression, it.kind)).unzip();
-                (Expression::List(items), kinds.into_iter().reduce(Kind::or).unwrap_or(Kind::Any).list())
+                let (items, kinds): (_, Vec<_>) = items
+                    .iter()
+                    .map(|item| self.expression(item))
+                    .map(|it| (it.expression, it.kind))
+                    .unzip();
+                (
+                    Expression::List(items),
+                    kinds
+                        .into_iter()
+                        .reduce(Kind::or)
+                        .unwrap_or(Kind::Any)
+                        .list(),
+                )
             }
             Form::Record(fields) => {
-                let typed = fields.iter().map(|field| (&field.name.text, self.expression(&field.value)));
-                let (fields, kinds): (_, BTreeMap<_, _>) =
-                    typed.map(|(name, it)| ((name.clone(), it.expression), (name.clone(), it.kind))).unzip();
+                let typed = fields
+                    .iter()
+                    .map(|field| (&field.name.text, self.expression(&field.value)));
+                let (fields, kinds): (_, BTreeMap<_, _>) = typed
+                    .map(|(name, it)| ((name.clone(), it.expression), (name.clone(), it.kind)))
+                    .unzip();
                 (Expression::Record(fields), Kind::record(kinds))
             }
-            Form::Member(base, name) => return self.index(base, &Node::new(Form::Text(name.text.clone()), name.span)),
+            Form::Member(base, name) => {
+                return self.index(base, &Node::new(Form::Text(name.text.clone()), name.span));
+            }
             Form::Index(base, key) => return self.index(base, key),
-            Form::Not(operand) => (Expression::Not(Box::new(self.condition(operand, "`not`"))), Kind::Bool),
-            Form::Binary(operator, left, right) => return self.binary(*operator, left, right, node.span),
+            Form::Not(operand) => (
+                Expression::Not(Box::new(self.condition(operand, "`not`"))),
+                Kind::Bool,
+            ),
+            Form::Binary(operator, left, right) => {
+                return self.binary(*operator, left, right, node.span);
+            }
             Form::Function(name, arguments) => return self.function(name, arguments),
             Form::Call(action, arguments) => return self.nested_call(action, arguments),
         };
@@ -50,7 +70,8 @@ impl Checker<'_> {
         self.require(typed, &Type::Bool, node, user).expression
     }
 
-    /// Adjacent constant texts are joined, so that a constant directory at the start of a path is one part.
+    /// Adjacent constant texts are joined, so that a constant directory at the start of a path is
+    /// one part.
     fn template(&mut self, parts: &[Part]) -> Vec<Expression> {
         let mut checked = Vec::new();
         let mut pending = String::new();
@@ -68,7 +89,8 @@ impl Checker<'_> {
                     let typed = self.require(typed, &Type::Text, node, "`${..}`");
                     match typed.text() {
                         Some(text) => pending.push_str(text),
-                        None => checked.extend(flush(&mut pending).into_iter().chain([typed.expression])),
+                        None => checked
+                            .extend(flush(&mut pending).into_iter().chain([typed.expression])),
                     }
                 }
             }
@@ -81,9 +103,11 @@ impl Checker<'_> {
         let base = self.expression(base);
         let key = self.expression(key_node);
         match looked_up(&base.kind, &key) {
-            Ok(kind) => {
-                self.fold(Expression::Index(base.expression.into(), key.expression.into()), kind, key_node.span)
-            }
+            Ok(kind) => self.fold(
+                Expression::Index(base.expression.into(), key.expression.into()),
+                kind,
+                key_node.span,
+            ),
             Err((message, help)) => self.report(key_node.span.error(message).help(help)),
         }
     }
@@ -104,59 +128,101 @@ impl Checker<'_> {
                 second = self.require(second, &Type::Bool, right, &user);
                 Kind::Bool
             }
-            Operator::Equal | Operator::NotEqual if can_be_equal(&first.kind, &second.kind) => Kind::Bool,
+            Operator::Equal | Operator::NotEqual if can_be_equal(&first.kind, &second.kind) => {
+                Kind::Bool
+            }
             Operator::Equal | Operator::NotEqual => {
-                let message = format!("{user} compares {} with {}, which are never equal", first.kind, second.kind);
-                return self.report(span.error(message).help("json(text) reads a number or a boolean from a text"));
+                let message = format!(
+                    "{user} compares {} with {}, which are never equal",
+                    first.kind, second.kind
+                );
+                return self.report(
+                    span.error(message)
+                        .help("json(text) reads a number or a boolean from a text"),
+                );
             }
             _ => {
-                if let Some((node, typed)) =
-                    [(left, &first), (right, &second)].iter().find(|it| !it.1.kind.is_numeric())
+                if let Some((node, typed)) = [(left, &first), (right, &second)]
+                    .iter()
+                    .find(|it| !it.1.kind.is_numeric())
                 {
                     let help = match typed.kind {
                         Kind::List(_) => "len(list) counts items, and flatten([a, b]) joins lists",
-                        Kind::Text | Kind::Content => "\"${a}${b}\" joins texts, and json(text) reads a number",
+                        Kind::Text | Kind::Content => {
+                            "\"${a}${b}\" joins texts, and json(text) reads a number"
+                        }
                         _ => "",
                     };
                     return self.report(
-                        node.span.error(format!("{user} needs numbers, but this is {}", typed.kind)).help(help),
+                        node.span
+                            .error(format!("{user} needs numbers, but this is {}", typed.kind))
+                            .help(help),
                     );
                 }
                 if !can_be_equal(&first.kind, &second.kind) && operator != Operator::Divide {
-                    return self.report(span.error(format!("{user} cannot combine a size and a duration")));
+                    return self.report(
+                        span.error(format!("{user} cannot combine a size and a duration")),
+                    );
                 }
                 calculated(operator, &first.kind, &second.kind)
             }
         };
-        self.fold(Expression::Binary(operator, first.expression.into(), second.expression.into()), kind, span)
+        self.fold(
+            Expression::Binary(operator, first.expression.into(), second.expression.into()),
+            kind,
+            span,
+        )
     }
 
     fn function(&mut self, name: &Word, nodes: &[Node]) -> Typed {
         let known = Function::ALL.iter().find(|entry| entry.1 == name.text);
         if known.is_none() && !SPECIAL_FUNCTIONS.contains(&name.text.as_str()) {
-            let help = suggest(&name.text, Function::ALL.iter().map(|entry| entry.1).chain(SPECIAL_FUNCTIONS));
-            return self.report(name.span.error(format!("unknown function `{}`", clip(&name.text))).help(help));
+            let help = suggest(
+                &name.text,
+                Function::ALL
+                    .iter()
+                    .map(|entry| entry.1)
+                    .chain(SPECIAL_FUNCTIONS),
+            );
+            return self.report(
+                name.span
+                    .error(format!("unknown function `{}`", clip(&name.text)))
+                    .help(help),
+            );
         }
         let count = known.map_or(1, |entry| entry.2);
         let node = match nodes.first() {
             Some(node) if nodes.len() == count => node,
             _ => {
                 let plural = if count == 1 { "" } else { "s" };
-                let message = format!("{}() takes {count} argument{plural}, but got {}", name.text, nodes.len());
+                let message = format!(
+                    "{}() takes {count} argument{plural}, but got {}",
+                    name.text,
+                    nodes.len()
+                );
                 return self.report(name.span.error(message));
             }
         };
         let Some(&(function, ..)) = known else {
-            return if name.text == "file" { self.file(node) } else { self.error_of(node) };
+            return if name.text == "file" {
+                self.file(node)
+            } else {
+                self.error_of(node)
+            };
         };
         let arguments: Vec<_> = nodes.iter().map(|node| self.expression(node)).collect();
         match applied(function, &arguments[0].kind) {
             Ok(kind) => {
-                let arguments = arguments.into_iter().map(|argument| argument.expression).collect();
+                let arguments = arguments
+                    .into_iter()
+                    .map(|argument| argument.expression)
+                    .collect();
                 self.fold(Expression::Function(function, arguments), kind, node.span)
             }
-            Err(wanted) => self
-                .report(node.span.error(format!("{}() needs {wanted}, but this is {}", name.text, arguments[0].kind))),
+            Err(wanted) => self.report(node.span.error(format!(
+                "{}() needs {wanted}, but this is {}",
+                name.text, arguments[0].kind
+            ))),
         }
     }
 }
@@ -169,28 +235,37 @@ pub(super) fn number(text: &str) -> Option<Typed> {
         Unit::Bytes(_) => Kind::Size,
         Unit::Milliseconds(_) => Kind::Duration,
     };
-    Some(Typed::new(Expression::Constant(Value::Number(number)), kind))
+    Some(Typed::new(
+        Expression::Constant(Value::Number(number)),
+        kind,
+    ))
 }
 
 /// Returns the type of `base[key]`, or a message and a help text.
 fn looked_up(base: &Kind, key: &Typed) -> Result<Kind, (String, String)> {
     match (base, &key.kind, key.text()) {
-        (Kind::Any, Kind::Any | Kind::Number | Kind::Text, _) | (Kind::List(_) | Kind::Record(_), Kind::Any, _) => {
-            Ok(Kind::Any)
-        }
+        (Kind::Any, Kind::Any | Kind::Number | Kind::Text, _)
+        | (Kind::List(_) | Kind::Record(_), Kind::Any, _) => Ok(Kind::Any),
         (Kind::Record(_), Kind::Text, None) => Ok(Kind::Any),
         (Kind::List(item), Kind::Number, _) => Ok((**item).clone()),
         (Kind::List(_), _, Some("length" | "len" | "count" | "size")) if !has_fields(base) => {
-            Err(("a list has no fields".to_owned(), "len(list) counts its items".to_owned()))
+            Err((
+                "a list has no fields".to_owned(),
+                "len(list) counts its items".to_owned(),
+            ))
         }
         (Kind::List(item), Kind::Text, _) => looked_up(item, key).map(Kind::list),
         (Kind::Record(fields), _, Some(name)) => fields.get(name).cloned().ok_or_else(|| {
-            (format!("unknown field `{}`", clip(name)), suggest(name, fields.keys().map(String::as_str)))
+            (
+                format!("unknown field `{}`", clip(name)),
+                suggest(name, fields.keys().map(String::as_str)),
+            )
         }),
         _ => {
             let help = match base {
                 Kind::Text | Kind::Content => {
-                    "json(text) parses JSON, lines(text) returns a list, and model.ask returns data if it has a `schema`"
+                    "json(text) parses JSON, lines(text) returns a list, and model.ask returns \
+                     data if it has a `schema`"
                 }
                 Kind::Directory => "file.list(from=DIRECTORY) returns its files",
                 _ => "",
@@ -205,14 +280,19 @@ fn looked_up(base: &Kind, key: &Typed) -> Result<Kind, (String, String)> {
 }
 
 fn has_fields(kind: &Kind) -> bool {
-    if let Kind::List(item) = kind { has_fields(item) } else { matches!(kind, Kind::Any | Kind::Record(_)) }
+    if let Kind::List(item) = kind {
+        has_fields(item)
+    } else {
+        matches!(kind, Kind::Any | Kind::Record(_))
+    }
 }
 
 fn can_be_equal(left: &Kind, right: &Kind) -> bool {
     match (left, right) {
         (Kind::Any, _) | (_, Kind::Any) => true,
         (Kind::Number, other) | (other, Kind::Number) => other.is_numeric(),
-        (Kind::Content, Kind::Text | Kind::Directory) | (Kind::Text | Kind::Directory, Kind::Content) => true,
+        (Kind::Content, Kind::Text | Kind::Directory)
+        | (Kind::Text | Kind::Directory, Kind::Content) => true,
         _ => std::mem::discriminant(left) == std::mem::discriminant(right),
     }
 }
@@ -220,9 +300,13 @@ fn can_be_equal(left: &Kind, right: &Kind) -> bool {
 /// Returns the type of an operation on two numeric values.
 fn calculated(operator: Operator, left: &Kind, right: &Kind) -> Kind {
     match (operator, left, right) {
-        (Operator::Less | Operator::LessOrEqual | Operator::Greater | Operator::GreaterOrEqual, ..) => Kind::Bool,
+        (
+            Operator::Less | Operator::LessOrEqual | Operator::Greater | Operator::GreaterOrEqual,
+            ..,
+        ) => Kind::Bool,
         (Operator::Divide, _, Kind::Size | Kind::Duration) => Kind::Number,
-        (_, unit @ (Kind::Size | Kind::Duration), _) | (_, _, unit @ (Kind::Size | Kind::Duration)) => unit.clone(),
+        (_, unit @ (Kind::Size | Kind::Duration), _)
+        | (_, _, unit @ (Kind::Size | Kind::Duration)) => unit.clone(),
         _ => Kind::Number,
     }
 }

@@ -44,17 +44,35 @@ impl Kind {
             Type::Text | Type::Choice(_) => Self::Text,
             Type::Directory => Self::Directory,
             Type::List(item) => Self::of_type(item).list(),
-            Type::Record(fields) => Self::record(fields.iter().map(|(name, it)| (name.clone(), Self::of_type(it)))),
+            Type::Record(fields) => Self::record(
+                fields
+                    .iter()
+                    .map(|(name, it)| (name.clone(), Self::of_type(it))),
+            ),
         }
     }
 
     /// Returns the type of the values that match a JSON Schema.
     pub(super) fn of_schema(schema: &Value) -> Self {
-        let Value::Record(schema) = schema else { return Self::Any };
-        let Some(Value::Text(name)) = schema.get("type") else { return Self::Any };
-        let open =
-            ["additionalProperties", "patternProperties", "prefixItems", "allOf", "anyOf", "oneOf", "if", "$ref"];
-        let is_simple = open.iter().all(|key| schema.get(*key).is_none_or(|it| *it == Value::Bool(false)));
+        let Value::Record(schema) = schema else {
+            return Self::Any;
+        };
+        let Some(Value::Text(name)) = schema.get("type") else {
+            return Self::Any;
+        };
+        let open = [
+            "additionalProperties",
+            "patternProperties",
+            "prefixItems",
+            "allOf",
+            "anyOf",
+            "oneOf",
+            "if",
+            "$ref",
+        ];
+        let is_simple = open
+            .iter()
+            .all(|key| schema.get(*key).is_none_or(|it| *it == Value::Bool(false)));
         match (&**name, schema.get("properties")) {
             ("boolean", _) => Self::Bool,
             ("number" | "integer", _) => Self::Number,
@@ -63,9 +81,11 @@ impl Kind {
                 Some(items) if is_simple => Self::of_schema(items).list(),
                 _ => Self::Any.list(),
             },
-            ("object", Some(Value::Record(fields))) if is_simple => {
-                Self::record(fields.iter().map(|(name, field)| (name.clone(), Self::of_schema(field))))
-            }
+            ("object", Some(Value::Record(fields))) if is_simple => Self::record(
+                fields
+                    .iter()
+                    .map(|(name, field)| (name.clone(), Self::of_schema(field))),
+            ),
             _ => Self::Any,
         }
     }
@@ -88,13 +108,20 @@ impl Kind {
         PART_BYTES
             + match self {
                 Self::List(item) => item.bytes(),
-                Self::Record(fields) => fields.iter().map(|(name, field)| name.len() + field.bytes()).sum(),
+                Self::Record(fields) => fields
+                    .iter()
+                    .map(|(name, field)| name.len() + field.bytes())
+                    .sum(),
                 _ => 0,
             }
     }
 
     pub(super) fn bounded(self) -> Self {
-        if self.bytes() > KIND_BYTES_MAX { Self::Any } else { self }
+        if self.bytes() > KIND_BYTES_MAX {
+            Self::Any
+        } else {
+            self
+        }
     }
 
     pub(super) const fn is_numeric(&self) -> bool {
@@ -118,7 +145,9 @@ impl Kind {
             (Self::Record(fields), Type::Text) => fields.values().all(|field| field.fits(wanted)),
             (_, Type::Text) => true,
             (Self::List(item), Type::List(wanted)) => item.fits(wanted),
-            (Self::Record(fields), Type::Map(wanted)) => fields.values().all(|field| field.fits(wanted)),
+            (Self::Record(fields), Type::Map(wanted)) => {
+                fields.values().all(|field| field.fits(wanted))
+            }
             _ => false,
         }
     }

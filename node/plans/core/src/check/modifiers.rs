@@ -1,4 +1,5 @@
-//! Checks modifiers in the order in which the interpreter applies them, which decides the names that each can see.
+//! Checks modifiers in the order in which the interpreter applies them, which decides the names
+//! that each can see.
 
 use std::sync::Arc;
 
@@ -22,23 +23,36 @@ impl Checker<'_> {
         }
         let item = self.locals.len();
         if let Some(each) = find("each") {
-            self.nesting.effect_refusal = find("when").map(|_| ESCAPES_WHEN).or(self.nesting.effect_refusal);
+            self.nesting.effect_refusal = find("when")
+                .map(|_| ESCAPES_WHEN)
+                .or(self.nesting.effect_refusal);
             let list = self.typed(&each.value, &Type::List(Box::new(Type::Any)), "`each`");
             if let Some(Value::List(items)) = list.constant()
                 && items.len() > ITEMS_MAX
             {
-                self.report(
-                    each.value.span.error(format!("`each` has {} items, but the limit is {ITEMS_MAX}", items.len())),
-                );
+                self.report(each.value.span.error(format!(
+                    "`each` has {} items, but the limit is {ITEMS_MAX}",
+                    items.len()
+                )));
             }
-            self.define("item", if let Kind::List(item) = list.kind { *item } else { Kind::Any });
+            self.define(
+                "item",
+                if let Kind::List(item) = list.kind {
+                    *item
+                } else {
+                    Kind::Any
+                },
+            );
             self.define("index", Kind::Number);
             step.each = Some(list.expression);
             self.nesting.effect_refusal = Some(RUNS_ONCE);
         }
         if let Some(when) = find("when") {
             step.when = Some(self.condition(&when.value, "`when`"));
-            let has_call = when.value.descendants().any(|node| matches!(node.form, Form::Call(..)));
+            let has_call = when
+                .value
+                .descendants()
+                .any(|node| matches!(node.form, Form::Call(..)));
             if has_call || self.locals[item..].iter().any(|local| local.is_used) {
                 self.nesting.refusal = Some(ESCAPES_WHEN);
             }
@@ -56,7 +70,10 @@ impl Checker<'_> {
         };
         if let Some(on_failure) = find("on_failure") {
             let choices = Type::Choice(["stop", "skip", "ask"].map(str::to_owned).into());
-            step.on_failure = match self.constant(&on_failure.value, &choices, "`on_failure`").text() {
+            step.on_failure = match self
+                .constant(&on_failure.value, &choices, "`on_failure`")
+                .text()
+            {
                 Some("skip") => OnFailure::Skip,
                 Some("ask") => OnFailure::Ask,
                 _ => OnFailure::Stop,
@@ -64,12 +81,19 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks the modifiers that see the `result` of the step's body, and then keeps only the first `locals` names.
-    /// Returns the type of the whole step.
-    pub(super) fn inner_modifiers(&mut self, step: &mut Step, fields: &[Field], result: Kind, locals: usize) -> Kind {
+    /// Checks the modifiers that see the `result` of the step's body, and then keeps only the first
+    /// `locals` names. Returns the type of the whole step.
+    pub(super) fn inner_modifiers(
+        &mut self,
+        step: &mut Step,
+        fields: &[Field],
+        result: Kind,
+        locals: usize,
+    ) -> Kind {
         self.define("result", result.clone());
         self.nesting.effect_refusal = Some("it would run only once, before the step");
-        step.check = Field::find(fields, "check").map(|check| self.condition(&check.value, "`check`"));
+        step.check =
+            Field::find(fields, "check").map(|check| self.condition(&check.value, "`check`"));
         if let Some(until) = Field::find(fields, "until") {
             if step.repeat.is_none() {
                 let help = "every loop needs a bound: add `repeat=10` for at most 10 rounds";
@@ -80,16 +104,30 @@ impl Checker<'_> {
         }
         self.locals.truncate(locals);
         let lists = [step.repeat.is_some(), step.each.is_some()];
-        lists.into_iter().fold(result, |kind, is_list| if is_list { kind.list() } else { kind }).bounded()
+        lists
+            .into_iter()
+            .fold(
+                result,
+                |kind, is_list| if is_list { kind.list() } else { kind },
+            )
+            .bounded()
     }
 
     fn count(&mut self, field: &Field, min: u32, max: u32) -> u32 {
-        let wanted = Type::Integer { min: min.into(), max: max.into() };
+        let wanted = Type::Integer {
+            min: min.into(),
+            max: max.into(),
+        };
         let user = format!("`{}`", field.name.text);
         match self.constant(&field.value, &wanted, &user).constant() {
             Some(Value::Number(count)) => return *count as u32,
             Some(Value::Null) => {
-                _ = self.report(field.value.span.error(format!("{user} needs an {wanted}, but this is null")))
+                _ = self.report(
+                    field
+                        .value
+                        .span
+                        .error(format!("{user} needs an {wanted}, but this is null")),
+                )
             }
             _ => {}
         }
@@ -97,7 +135,11 @@ impl Checker<'_> {
     }
 
     fn after(&mut self, node: &Node) {
-        let nodes = if let Form::List(nodes) = &node.form { nodes } else { std::slice::from_ref(node) };
+        let nodes = if let Form::List(nodes) = &node.form {
+            nodes
+        } else {
+            std::slice::from_ref(node)
+        };
         for node in nodes {
             match &node.form {
                 _ if self.has_stopped() => return,
@@ -105,7 +147,12 @@ impl Checker<'_> {
                 Form::Name(name) | Form::Text(name) if !self.is_visible(name) => {
                     self.report(self.unresolved(&clip(name), node.span));
                 }
-                _ => _ = self.report(node.span.error("`after` needs the name of a step, or a list of such names")),
+                _ => {
+                    _ = self.report(
+                        node.span
+                            .error("`after` needs the name of a step, or a list of such names"),
+                    )
+                }
             }
         }
     }

@@ -64,25 +64,44 @@ impl Brief {
         self.files.iter().filter(|file| !file.is_program())
     }
 
-    /// Returns the first program whose file name starts with `name`, such as `python` for `bin/python-3.12.wasm`.
+    /// Returns the first program whose file name starts with `name`, such as `python` for
+    /// `bin/python-3.12.wasm`.
     pub(super) fn interpreter(&self, name: &str) -> Option<&GivenFile> {
-        self.files.iter().find(|file| file.is_program() && file.table().starts_with(name))
+        self.files
+            .iter()
+            .find(|file| file.is_program() && file.table().starts_with(name))
     }
 
     /// Returns the words of the request, with the punctuation inside them, such as `out/sums.csv`.
     pub(super) fn mentions(&self) -> BTreeSet<&str> {
-        let words = self.request.split(|it: char| !it.is_alphanumeric() && !"._-/".contains(it));
-        words.map(|word| word.trim_start_matches("./").trim_end_matches('.')).collect()
+        let words = self
+            .request
+            .split(|it: char| !it.is_alphanumeric() && !"._-/".contains(it));
+        words
+            .map(|word| word.trim_start_matches("./").trim_end_matches('.'))
+            .collect()
     }
 
-    /// Returns the paths that the draft may write: those in the request, except for the given files.
+    /// Returns the paths that the draft may write: those in the request, except for the given
+    /// files.
     pub(super) fn outputs(&self) -> Vec<String> {
-        let is_extension = |it: &str| it.len() > 1 && it.starts_with(char::is_alphabetic) && !it.contains('/');
-        let is_path =
-            |word: &&str| !word.starts_with(['/', '.']) && word.rsplit_once('.').is_some_and(|it| is_extension(it.1));
-        let is_new =
-            |path: &&str| self.files.iter().all(|file| !format!("/{}", file.path).ends_with(&format!("/{path}")));
-        self.mentions().into_iter().filter(is_path).filter(is_new).map(str::to_owned).collect()
+        let is_extension =
+            |it: &str| it.len() > 1 && it.starts_with(char::is_alphabetic) && !it.contains('/');
+        let is_path = |word: &&str| {
+            !word.starts_with(['/', '.'])
+                && word.rsplit_once('.').is_some_and(|it| is_extension(it.1))
+        };
+        let is_new = |path: &&str| {
+            self.files
+                .iter()
+                .all(|file| !format!("/{}", file.path).ends_with(&format!("/{path}")))
+        };
+        self.mentions()
+            .into_iter()
+            .filter(is_path)
+            .filter(is_new)
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Returns the agents that the request names, and then those whose descriptions match it best.
@@ -90,17 +109,33 @@ impl Brief {
         let mentions = self.mentions();
         let models = self.catalog.models.as_deref().unwrap_or_default();
         let is_named = |name: &&String| mentions.iter().any(|word| word.eq_ignore_ascii_case(name));
-        let callable = self.catalog.agents.iter().flatten().filter(|name| !models.contains(name));
+        let callable = self
+            .catalog
+            .agents
+            .iter()
+            .flatten()
+            .filter(|name| !models.contains(name));
         let (named, others): (Vec<&String>, Vec<&String>) = callable.partition(is_named);
-        let described: Vec<_> = others.into_iter().filter_map(|name| self.described.get_key_value(name)).collect();
+        let described: Vec<_> = others
+            .into_iter()
+            .filter_map(|name| self.described.get_key_value(name))
+            .collect();
         let wanted = Keywords::of(&self.request);
-        let matches = wanted.search(described, |(name, agent)| format!("{name} {}", agent.description));
+        let matches = wanted.search(described, |(name, agent)| {
+            format!("{name} {}", agent.description)
+        });
         let best = matches.into_iter().take(MATCHES_MAX).map(|(name, _)| name);
         named.into_iter().chain(best).cloned().collect()
     }
 
-    /// Returns at most `count` of `items`. If there are more, it keeps those that share the most words with the request.
-    pub(super) fn relevant<T>(&self, mut items: Vec<T>, count: usize, text: impl Fn(&T) -> String) -> Vec<T> {
+    /// Returns at most `count` of `items`. If there are more, it keeps those that share the most
+    /// words with the request.
+    pub(super) fn relevant<T>(
+        &self,
+        mut items: Vec<T>,
+        count: usize,
+        text: impl Fn(&T) -> String,
+    ) -> Vec<T> {
         if items.len() > count {
             Keywords::of(&self.request).rank(&mut items, text);
             items.truncate(count);
@@ -112,11 +147,25 @@ impl Brief {
 impl GivenFile {
     /// Describes the file at `path` by its first bytes.
     pub fn new(path: &str, start: &[u8]) -> Self {
-        let mut file = Self { path: path.to_owned(), head: Vec::new(), columns: Vec::new() };
+        let mut file = Self {
+            path: path.to_owned(),
+            head: Vec::new(),
+            columns: Vec::new(),
+        };
         let text = String::from_utf8_lossy(start);
-        let head: Vec<_> = text.trim_start_matches('\u{feff}').lines().take(HEAD_LINES_MAX).collect();
-        if !file.is_program() && !start.contains(&0) && find_secret(head.join("\n").as_bytes()).is_none() {
-            file.head = head.iter().map(|line| line.chars().take(HEAD_LINE_CHARS_MAX).collect()).collect();
+        let head: Vec<_> = text
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .take(HEAD_LINES_MAX)
+            .collect();
+        if !file.is_program()
+            && !start.contains(&0)
+            && find_secret(head.join("\n").as_bytes()).is_none()
+        {
+            file.head = head
+                .iter()
+                .map(|line| line.chars().take(HEAD_LINE_CHARS_MAX).collect())
+                .collect();
             if path.to_lowercase().ends_with(".csv") {
                 file.columns = columns(start).unwrap_or_default();
             }
@@ -131,8 +180,15 @@ impl GivenFile {
     /// Returns the file's name without its directory and extension, as a name for SQL.
     pub(super) fn table(&self) -> String {
         let name = self.path.rsplit('/').next().unwrap_or_default();
-        let stem = name.rsplit_once('.').map_or(name, |(stem, _)| stem).to_lowercase();
-        let lead = if stem.starts_with(|it: char| it.is_ascii_alphabetic()) { "" } else { "t" };
+        let stem = name
+            .rsplit_once('.')
+            .map_or(name, |(stem, _)| stem)
+            .to_lowercase();
+        let lead = if stem.starts_with(|it: char| it.is_ascii_alphabetic()) {
+            ""
+        } else {
+            "t"
+        };
         lead.to_owned() + &stem.replace(|it: char| !it.is_ascii_alphanumeric(), "_")
     }
 }
@@ -140,11 +196,17 @@ impl GivenFile {
 fn columns(start: &[u8]) -> Option<Vec<Column>> {
     let mut reader = csv::Reader::from_reader(start);
     let names = reader.headers().ok()?.clone();
-    let distinct: BTreeSet<_> = names.iter().filter(|name| name.len() <= COLUMN_BYTES_MAX).collect();
+    let distinct: BTreeSet<_> = names
+        .iter()
+        .filter(|name| name.len() <= COLUMN_BYTES_MAX)
+        .collect();
     let rows: Vec<_> = reader.records().map_while(Result::ok).take(100).collect();
     // A leading zero marks a code, such as a postcode.
-    let is_code = |field: &str| field.starts_with('0') && field.len() > 1 && !field.starts_with("0.");
-    let is_number = |field: &str| field.is_empty() || (field.parse().is_ok_and(f64::is_finite) && !is_code(field));
+    let is_code =
+        |field: &str| field.starts_with('0') && field.len() > 1 && !field.starts_with("0.");
+    let is_number = |field: &str| {
+        field.is_empty() || (field.parse().is_ok_and(f64::is_finite) && !is_code(field))
+    };
     let column = |(index, name): (usize, &str)| Column {
         name: name.to_owned(),
         is_numeric: rows.iter().filter_map(|row| row.get(index)).all(is_number),

@@ -34,5 +34,9 @@ pub(super) enum StepError {
     #[error("native.run can create only one file, but `args` names {0} and {1}")]
     SeveralOutputs(String, String),
     #[error("{field} is {found:.80}, but must be {expected}")]
-    WrongType { field: String, found: String, expected: Type },
+    WrongType {
+        field: String,
+        found: String,
+        expected: Type,
+    },
 }

@@ -1,9 +1,12 @@
-//! Drafting: a model proposes a plan for a request, with constrained decoding and a bounded repair loop.
+//! Drafting: a model proposes a plan for a request, with constrained decoding and a bounded repair
+//! loop.
 //!
-//! Small models do not write the plan language reliably. The model therefore fills in a few flat forms, such as
-//! `{"step1":{"colstats":{"from":"a.csv","group_by":"shop","of":"units","statistic":"sum"}}}`, and this module expands them into steps.
-//! A JSON Schema lists the actions, files, columns and models that exist, and the agents and output files that the
-//! request names. Only the command of a native job is free, because no node knows what its hosts have installed.
+//! Small models do not write the plan language reliably. The model therefore fills in a few flat
+//! forms, such as
+//! `{"step1":{"colstats":{"from":"a.csv","group_by":"shop","of":"units","statistic":"sum"}}}`, and
+//! this module expands them into steps. A JSON Schema lists the actions, files, columns and models
+//! that exist, and the agents and output files that the request names. Only the command of a native
+//! job is free, because no node knows what its hosts have installed.
 //!
 //! ```text
 //! Brief --request()--> model --on_reply()--> Next::Check --checker and simulation--> a plan for the user
@@ -12,8 +15,8 @@
 //! ```
 //!
 //! # Invariants
-//! - A reply is untrusted, because a server may ignore the schema and a file may contain instructions. It can name only
-//!   what the schema allows, and its texts never become syntax.
+//! - A reply is untrusted, because a server may ignore the schema and a file may contain
+//!   instructions. It can name only what the schema allows, and its texts never become syntax.
 //! - A reply has no way to approve or run a plan.
 //! - One draft makes at most 1 + [`REPAIRS_MAX`] + [`QUESTIONS_MAX`] requests.
 
@@ -80,21 +83,41 @@ pub enum Next {
 impl Drafter {
     /// Starts a draft. The caller sends [`Self::request`] first.
     pub fn new(brief: Brief) -> Self {
-        Self { brief, replaced: None, reply: String::new(), error: None, repairs: 0, questions: 0 }
+        Self {
+            brief,
+            replaced: None,
+            reply: String::new(),
+            error: None,
+            repairs: 0,
+            questions: 0,
+        }
     }
 
     /// Starts a draft that corrects the plan of a failed run.
     pub fn replacing(brief: Brief, run: FailedRun) -> Self {
-        Self { replaced: Some(run), ..Self::new(brief) }
+        Self {
+            replaced: Some(run),
+            ..Self::new(brief)
+        }
     }
 
     /// Returns the body of the next chat completion request.
     pub fn request(&self, model: &str) -> Json {
         let mut messages = prompt::messages(&self.brief);
-        messages.extend(self.replaced.iter().flat_map(|run| run.messages(&self.brief.request)));
+        messages.extend(
+            self.replaced
+                .iter()
+                .flat_map(|run| run.messages(&self.brief.request)),
+        );
         if let Some(error) = &self.error {
-            let correction = format!("That failed: {error}\nCorrect it. Request: {}", self.brief.request);
-            messages.extend([message("assistant", &self.reply), message("user", &correction)]);
+            let correction = format!(
+                "That failed: {error}\nCorrect it. Request: {}",
+                self.brief.request
+            );
+            messages.extend([
+                message("assistant", &self.reply),
+                message("user", &correction),
+            ]);
         }
         let schema = json!({ "name": "draft", "schema": Form::reply_schema(&self.brief) });
         json!({
@@ -110,21 +133,35 @@ impl Drafter {
 
     /// Takes the content of the model's answer.
     pub fn on_reply(&mut self, content: &str) -> Next {
-        let content = content.split_once("</think>").map_or(content, |(_, rest)| rest).trim();
+        let content = content
+            .split_once("</think>")
+            .map_or(content, |(_, rest)| rest)
+            .trim();
         self.reply = format!("{content:.2000}");
-        self.read(content).unwrap_or_else(|error| self.on_errors(&[error.to_string()]))
+        self.read(content)
+            .unwrap_or_else(|error| self.on_errors(&[error.to_string()]))
     }
 
-    /// Takes the errors of the plan in [`Next::Check`]. Returns [`Next::Retry`] or [`Next::GiveUp`].
+    /// Takes the errors of the plan in [`Next::Check`]. Returns [`Next::Retry`] or
+    /// [`Next::GiveUp`].
     pub fn on_errors(&mut self, errors: &[String]) -> Next {
-        let error = errors.iter().take(3).map(|error| format!("{error:.500}")).collect::<Vec<_>>().join("\n");
+        let error = errors
+            .iter()
+            .take(3)
+            .map(|error| format!("{error:.500}"))
+            .collect::<Vec<_>>()
+            .join("\n");
         self.error = Some(error.clone());
         self.repairs = self.repairs.saturating_add(1);
-        if self.repairs > REPAIRS_MAX { Next::GiveUp(error) } else { Next::Retry(error) }
+        if self.repairs > REPAIRS_MAX {
+            Next::GiveUp(error)
+        } else {
+            Next::Retry(error)
+        }
     }
 
-    /// Adds the user's answer to the request. The question is left out, because only the user may name an output file
-    /// or an agent.
+    /// Adds the user's answer to the request. The question is left out, because only the user may
+    /// name an output file or an agent.
     pub fn on_answer(&mut self, answer: &str) {
         self.brief.request += &format!("\n{answer}");
         self.error = None;
@@ -135,10 +172,15 @@ impl Drafter {
             return Err(ReplyError::TooLong(content.len()));
         }
         // A server that ignores the schema may put prose or a code fence around the object.
-        let start = content.find('{').and_then(|at| content.get(at..)).unwrap_or_default();
+        let start = content
+            .find('{')
+            .and_then(|at| content.get(at..))
+            .unwrap_or_default();
         // The streaming parser also obeys the reserved key, which counting refuses.
         count_values(start.as_bytes()).map_err(ReplyError::Json)?;
-        let reply = serde_json::Deserializer::from_str(start).into_iter::<Map<String, Json>>().next();
+        let reply = serde_json::Deserializer::from_str(start)
+            .into_iter::<Map<String, Json>>()
+            .next();
         let reply = reply.ok_or(ReplyError::NoObject)?;
         let reply = reply.map_err(ReplyError::Json)?;
         let only = |key: &str| match reply.get(key) {
@@ -147,16 +189,24 @@ impl Drafter {
         };
         if let Some(question) = only("question") {
             self.questions = self.questions.saturating_add(1);
-            return Ok(if self.questions > QUESTIONS_MAX { Next::GiveUp(question) } else { Next::Ask(question) });
+            return Ok(if self.questions > QUESTIONS_MAX {
+                Next::GiveUp(question)
+            } else {
+                Next::Ask(question)
+            });
         }
         let replaces = self.replaced.as_ref().map(|run| run.id);
         match only("impossible") {
             Some(reason) => Ok(Next::Impossible(reason)),
-            None => Ok(Next::Check(comment(&self.brief.request) + &Writer::plan(&self.brief, replaces, &reply)?)),
+            None => Ok(Next::Check(
+                comment(&self.brief.request) + &Writer::plan(&self.brief, replaces, &reply)?,
+            )),
         }
     }
 }
 
 fn comment(text: &str) -> String {
-    text.lines().map(|line| format!("# {}\n", visible(line.trim()))).collect()
+    text.lines()
+        .map(|line| format!("# {}\n", visible(line.trim())))
+        .collect()
 }

@@ -17,11 +17,14 @@ use crate::value::{Contents, DEPTH_MAX, TEXT_BYTES_MAX, Value, ValueError};
 
 /// What each value counts as, besides its text.
 const VALUE_BYTES: usize = 64;
-/// What building a record counts as, besides its fields. A `BTreeMap` allocates eleven entries at once.
+/// What building a record counts as, besides its fields. A `BTreeMap` allocates eleven entries at
+/// once.
 const RECORD_BYTES: usize = 1 << 10;
-/// What the bookkeeping for one step of a block, or for one of its needs, counts as, besides the name.
+/// What the bookkeeping for one step of a block, or for one of its needs, counts as, besides the
+/// name.
 const STEP_BYTES: usize = 128;
-/// What a step or an item that has started counts as. Its future has about this size while it waits.
+/// What a step or an item that has started counts as. Its future has about this size while it
+/// waits.
 pub(super) const STARTED_STEP_BYTES: usize = 3 << 10;
 /// Number of copies of its id that a waiting attempt holds, in its scopes and its request.
 const ID_COPIES: usize = 8;
@@ -44,7 +47,11 @@ impl Contents for Evaluator {
 
 impl Evaluator {
     pub(super) const fn new(contents: Arc<dyn Contents>, processed_bytes_max: u64) -> Self {
-        Self { contents, processed_bytes: AtomicU64::new(0), processed_bytes_max }
+        Self {
+            contents,
+            processed_bytes: AtomicU64::new(0),
+            processed_bytes_max,
+        }
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
@@ -57,9 +64,15 @@ impl Evaluator {
     }
 
     /// Returns the value of `error(step)`, or `None` if the step has certainly not failed.
-    pub(super) fn error(&self, step: &Step, result: &Value, failure: Option<&Failure>) -> Option<Value> {
+    pub(super) fn error(
+        &self,
+        step: &Step,
+        result: &Value,
+        failure: Option<&Failure>,
+    ) -> Option<Value> {
         let Some(failure) = failure else {
-            return (step.on_failure != OnFailure::Stop && !result.is_known()).then_some(Value::Unknown);
+            return (step.on_failure != OnFailure::Stop && !result.is_known())
+                .then_some(Value::Unknown);
         };
         // If this exhausts the limit, the next step ends the run.
         drop(self.charge(RECORD_BYTES + 2 * failure.detail.len()));
@@ -68,8 +81,18 @@ impl Evaluator {
         Some(Value::record([
             ("code", Value::text(failure.code.name())),
             ("message", redacted(&failure.to_string())),
-            ("exit_code", failure.exit_code.map_or(Value::Null, |code| Value::Number(code.into()))),
-            ("stderr", failure.exit_code.map_or(Value::Null, |_| redacted(&failure.detail))),
+            (
+                "exit_code",
+                failure
+                    .exit_code
+                    .map_or(Value::Null, |code| Value::Number(code.into())),
+            ),
+            (
+                "stderr",
+                failure
+                    .exit_code
+                    .map_or(Value::Null, |_| redacted(&failure.detail)),
+            ),
         ]))
     }
 
@@ -78,53 +101,94 @@ impl Evaluator {
         self.charge(STARTED_STEP_BYTES * count)
     }
 
-    /// Counts the memory that one instance of a block takes, with its result. Call it before the block starts.
+    /// Counts the memory that one instance of a block takes, with its result. Call it before the
+    /// block starts.
     pub(super) fn charge_block(&self, steps: &[Step]) -> Result<(), ValueError> {
         let entry_bytes = |step: &Step| STEP_BYTES + step.name.len();
-        let needs = steps.iter().flat_map(|step| &step.needs).map(|need| &steps[*need]);
+        let needs = steps
+            .iter()
+            .flat_map(|step| &step.needs)
+            .map(|need| &steps[*need]);
         self.charge(RECORD_BYTES + steps.iter().chain(needs).map(entry_bytes).sum::<usize>())
     }
 
     pub(super) fn evaluate(&self, expression: &Expression, scope: &Scope) -> Evaluated {
         self.charge(VALUE_BYTES)?;
-        let all = |parts: &[Expression]| parts.iter().map(|it| self.evaluate(it, scope)).collect::<Result<Vec<_>, _>>();
+        let all = |parts: &[Expression]| {
+            parts
+                .iter()
+                .map(|it| self.evaluate(it, scope))
+                .collect::<Result<Vec<_>, _>>()
+        };
         match expression {
             Expression::Constant(value) => Ok(value.clone()),
-            Expression::Name(name) => scope.get(name).cloned().ok_or_else(|| ValueError::Undefined(name.clone())),
-            Expression::Error(step) => Ok(scope.get(&error_name(step)).cloned().unwrap_or(Value::Null)),
-            Expression::Template(parts) => self.strict(all(parts)?, |parts| self.concatenate(parts)),
+            Expression::Name(name) => scope
+                .get(name)
+                .cloned()
+                .ok_or_else(|| ValueError::Undefined(name.clone())),
+            Expression::Error(step) => {
+                Ok(scope.get(&error_name(step)).cloned().unwrap_or(Value::Null))
+            }
+            Expression::Template(parts) => {
+                self.strict(all(parts)?, |parts| self.concatenate(parts))
+            }
             Expression::List(items) => Ok(Value::List(all(items)?.into())),
             Expression::Record(fields) => {
-                // Each record has its own copy of the names, and a quoted name can be as long as the plan.
-                self.charge(RECORD_BYTES + fields.iter().map(|(name, _)| name.len()).sum::<usize>())?;
-                let fields = fields.iter().map(|(name, field)| Ok((name.as_str(), self.evaluate(field, scope)?)));
-                Ok(Value::record(fields.collect::<Result<Vec<_>, ValueError>>()?))
+                // Each record has its own copy of the names, and a quoted name can be as long as
+                // the plan.
+                self.charge(
+                    RECORD_BYTES + fields.iter().map(|(name, _)| name.len()).sum::<usize>(),
+                )?;
+                let fields = fields
+                    .iter()
+                    .map(|(name, field)| Ok((name.as_str(), self.evaluate(field, scope)?)));
+                Ok(Value::record(
+                    fields.collect::<Result<Vec<_>, ValueError>>()?,
+                ))
             }
-            Expression::Index(base, key) => self.index(&self.evaluate(base, scope)?, &self.evaluate(key, scope)?),
-            Expression::Not(operand) => {
-                Ok(self.condition(operand, scope)?.map_or(Value::Unknown, |it| Value::Bool(!it)))
+            Expression::Index(base, key) => {
+                self.index(&self.evaluate(base, scope)?, &self.evaluate(key, scope)?)
             }
-            Expression::Binary(operator, left, right) => self.binary(*operator, (left, right), scope),
-            Expression::Function(function, arguments) => self.strict(all(arguments)?, |it| self.apply(*function, it)),
+            Expression::Not(operand) => Ok(self
+                .condition(operand, scope)?
+                .map_or(Value::Unknown, |it| Value::Bool(!it))),
+            Expression::Binary(operator, left, right) => {
+                self.binary(*operator, (left, right), scope)
+            }
+            Expression::Function(function, arguments) => {
+                self.strict(all(arguments)?, |it| self.apply(*function, it))
+            }
         }
     }
 
     /// Returns whether a condition holds, or `None` if that is unknown.
-    pub(super) fn condition(&self, expression: &Expression, scope: &Scope) -> Result<Option<bool>, ValueError> {
+    pub(super) fn condition(
+        &self,
+        expression: &Expression,
+        scope: &Scope,
+    ) -> Result<Option<bool>, ValueError> {
         match self.evaluate(expression, scope)? {
             Value::Bool(truth) => Ok(Some(truth)),
             Value::Null => Ok(Some(false)),
             Value::Unknown => Ok(None),
-            other => Err(ValueError::NotCondition { excerpt: self.excerpt(&other) }),
+            other => Err(ValueError::NotCondition {
+                excerpt: self.excerpt(&other),
+            }),
         }
     }
 
     /// Evaluates an argument, and converts it to its parameter's type.
-    pub(super) fn argument(&self, expression: &Expression, kind: &Type, scope: &Scope) -> Evaluated {
+    pub(super) fn argument(
+        &self,
+        expression: &Expression,
+        kind: &Type,
+        scope: &Scope,
+    ) -> Evaluated {
         self.convert(&self.bounded(self.evaluate(expression, scope)?)?, kind)
     }
 
-    /// Counts all parts of a value as processed, and checks its depth. Call it before any other walk over the value.
+    /// Counts all parts of a value as processed, and checks its depth. Call it before any other
+    /// walk over the value.
     pub(super) fn bounded(&self, value: Value) -> Evaluated {
         self.walk(&value, 2 * DEPTH_MAX).map(|()| value)
     }
@@ -138,7 +202,9 @@ impl Evaluator {
     }
 
     fn walk(&self, value: &Value, depth_left: usize) -> Result<(), ValueError> {
-        let too_deep = || ValueError::TooDeep { depth_max: 2 * DEPTH_MAX };
+        let too_deep = || ValueError::TooDeep {
+            depth_max: 2 * DEPTH_MAX,
+        };
         let inner = |value| self.walk(value, depth_left.checked_sub(1).ok_or_else(too_deep)?);
         self.charge(VALUE_BYTES)?;
         match value {
@@ -159,9 +225,12 @@ impl Evaluator {
     }
 
     fn charge(&self, bytes: usize) -> Result<(), ValueError> {
-        self.processed_bytes.fetch_add(bytes as u64, atomic::Ordering::Relaxed);
+        self.processed_bytes
+            .fetch_add(bytes as u64, atomic::Ordering::Relaxed);
         if self.is_exhausted() {
-            return Err(ValueError::Exhausted { bytes_max: self.processed_bytes_max });
+            return Err(ValueError::Exhausted {
+                bytes_max: self.processed_bytes_max,
+            });
         }
         Ok(())
     }
@@ -170,7 +239,8 @@ impl Evaluator {
         self.as_text(&self.bounded(value.clone())?)
     }
 
-    /// Returns the text of a bounded value. JSON counts as processed, because escapes make it larger than the value.
+    /// Returns the text of a bounded value. JSON counts as processed, because escapes make it
+    /// larger than the value.
     fn as_text(&self, value: &Value) -> Result<Arc<str>, ValueError> {
         let text = value.to_text(self)?;
         if matches!(value, Value::List(_) | Value::Record(_)) {
@@ -180,12 +250,23 @@ impl Evaluator {
     }
 
     /// Applies an operation, unless an operand is null or unknown.
-    fn strict(&self, operands: Vec<Value>, operation: impl FnOnce(&[Value]) -> Evaluated) -> Evaluated {
-        let operands = operands.into_iter().map(|operand| self.bounded(operand)).collect::<Result<Vec<_>, _>>()?;
+    fn strict(
+        &self,
+        operands: Vec<Value>,
+        operation: impl FnOnce(&[Value]) -> Evaluated,
+    ) -> Evaluated {
+        let operands = operands
+            .into_iter()
+            .map(|operand| self.bounded(operand))
+            .collect::<Result<Vec<_>, _>>()?;
         if operands.contains(&Value::Null) {
             return Ok(Value::Null);
         }
-        if operands.iter().all(Value::is_known) { operation(&operands) } else { Ok(Value::Unknown) }
+        if operands.iter().all(Value::is_known) {
+            operation(&operands)
+        } else {
+            Ok(Value::Unknown)
+        }
     }
 
     fn concatenate(&self, parts: &[Value]) -> Evaluated {
@@ -205,45 +286,90 @@ impl Evaluator {
             (Value::Null, _) | (_, Value::Null) => Ok(Value::Null),
             (Value::Unknown, _) | (_, Value::Unknown) => Ok(Value::Unknown),
             (Value::List(items), Value::Number(index)) => {
-                let position = if *index < 0.0 { index + items.len() as f64 } else { *index };
+                let position = if *index < 0.0 {
+                    index + items.len() as f64
+                } else {
+                    *index
+                };
                 match items.get(position as usize) {
                     Some(item) if position >= 0.0 && position.fract() == 0.0 => Ok(item.clone()),
-                    _ => Err(ValueError::NoIndex { items: items.len(), index: *index }),
+                    _ => Err(ValueError::NoIndex {
+                        items: items.len(),
+                        index: *index,
+                    }),
                 }
             }
-            (Value::List(items), Value::Text(_)) => {
-                items.iter().map(|item| self.index(item, key)).collect::<Result<_, _>>().map(Value::List)
+            (Value::List(items), Value::Text(_)) => items
+                .iter()
+                .map(|item| self.index(item, key))
+                .collect::<Result<_, _>>()
+                .map(Value::List),
+            (Value::Record(fields), Value::Text(name)) => {
+                fields.get(&**name).cloned().ok_or_else(|| {
+                    let known: Vec<_> = fields
+                        .keys()
+                        .take(10)
+                        .map(|name| format!("{name:.40}"))
+                        .collect();
+                    ValueError::NoField {
+                        name: format!("{name:.40}"),
+                        known,
+                    }
+                })
             }
-            (Value::Record(fields), Value::Text(name)) => fields.get(&**name).cloned().ok_or_else(|| {
-                let known: Vec<_> = fields.keys().take(10).map(|name| format!("{name:.40}")).collect();
-                ValueError::NoField { name: format!("{name:.40}"), known }
+            _ => Err(ValueError::NotIndexable {
+                excerpt: self.excerpt(key),
+                kind: base.kind(),
             }),
-            _ => Err(ValueError::NotIndexable { excerpt: self.excerpt(key), kind: base.kind() }),
         }
     }
 
-    fn binary(&self, operator: Operator, (left, right): (&Expression, &Expression), scope: &Scope) -> Evaluated {
+    fn binary(
+        &self,
+        operator: Operator,
+        (left, right): (&Expression, &Expression),
+        scope: &Scope,
+    ) -> Evaluated {
         if let Operator::And | Operator::Or = operator {
             let deciding = Some(operator == Operator::Or);
             let first = self.condition(left, scope)?;
-            let second = if first == deciding { first } else { self.condition(right, scope)? };
-            let result = if second == deciding { second } else { first.and(second) };
+            let second = if first == deciding {
+                first
+            } else {
+                self.condition(right, scope)?
+            };
+            let result = if second == deciding {
+                second
+            } else {
+                first.and(second)
+            };
             return Ok(result.map_or(Value::Unknown, Value::Bool));
         }
         let left = self.evaluate(left, scope)?;
         if operator == Operator::Default {
-            return if left == Value::Null { self.evaluate(right, scope) } else { Ok(left) };
+            return if left == Value::Null {
+                self.evaluate(right, scope)
+            } else {
+                Ok(left)
+            };
         }
         let right = self.evaluate(right, scope)?;
         if let Operator::Equal | Operator::NotEqual = operator {
             let left = self.bounded(left)?;
             let right = self.bounded(right)?;
-            let holds = Value::Bool(self.are_equal(&left, &right)? == (operator == Operator::Equal));
-            return Ok(if left.is_known() && right.is_known() { holds } else { Value::Unknown });
+            let holds =
+                Value::Bool(self.are_equal(&left, &right)? == (operator == Operator::Equal));
+            return Ok(if left.is_known() && right.is_known() {
+                holds
+            } else {
+                Value::Unknown
+            });
         }
         self.strict(vec![left, right], |operands| match operands {
             [Value::Number(left), Value::Number(right)] => calculate(operator, *left, *right),
-            _ => Err(ValueError::NotNumbers { kinds: kinds(operands) }),
+            _ => Err(ValueError::NotNumbers {
+                kinds: kinds(operands),
+            }),
         })
     }
 
@@ -251,19 +377,32 @@ impl Evaluator {
         Ok(match (function, arguments) {
             (Function::Contains, [Value::List(items), wanted]) => {
                 let mut comparisons = items.iter().map(|item| self.are_equal(item, wanted));
-                Value::Bool(comparisons.find(|it| *it != Ok(false)).unwrap_or(Ok(false))?)
+                Value::Bool(
+                    comparisons
+                        .find(|it| *it != Ok(false))
+                        .unwrap_or(Ok(false))?,
+                )
             }
-            (Function::Contains, [text, part]) => Value::Bool(self.as_text(text)?.contains(&*self.as_text(part)?)),
+            (Function::Contains, [text, part]) => {
+                Value::Bool(self.as_text(text)?.contains(&*self.as_text(part)?))
+            }
             (Function::Flatten, [Value::List(items)]) => {
                 let inner = items.iter().flat_map(|item| match item {
                     Value::List(inner) => &**inner,
                     other => std::slice::from_ref(other),
                 });
-                Value::List(inner.filter(|item| **item != Value::Null).cloned().collect())
+                Value::List(
+                    inner
+                        .filter(|item| **item != Value::Null)
+                        .cloned()
+                        .collect(),
+                )
             }
             (Function::Json, [text]) => {
                 let text = self.as_text(text)?;
-                self.charge(text.len() * VALUE_BYTES / 2 + text.matches('{').count() * RECORD_BYTES)?;
+                self.charge(
+                    text.len() * VALUE_BYTES / 2 + text.matches('{').count() * RECORD_BYTES,
+                )?;
                 Value::parse_json(&text)?
             }
             (Function::Len, [Value::List(items)]) => Value::Number(items.len() as f64),
@@ -272,14 +411,23 @@ impl Evaluator {
             (Function::Lines, [text]) => {
                 let text = self.as_text(text)?;
                 self.charge(text.lines().count() * VALUE_BYTES)?;
-                Value::List(text.lines().filter(|line| !line.trim().is_empty()).map(Value::text).collect())
+                Value::List(
+                    text.lines()
+                        .filter(|line| !line.trim().is_empty())
+                        .map(Value::text)
+                        .collect(),
+                )
             }
-            (Function::Range, [Value::Number(count)]) if !(0.0..=ITEMS_MAX as f64).contains(count) => {
+            (Function::Range, [Value::Number(count)])
+                if !(0.0..=ITEMS_MAX as f64).contains(count) =>
+            {
                 return Err(ValueError::InvalidRange(*count));
             }
-            (Function::Range, [Value::Number(count)]) => {
-                self.bounded(Value::List((0..*count as u32).map(|number| Value::Number(number.into())).collect()))?
-            }
+            (Function::Range, [Value::Number(count)]) => self.bounded(Value::List(
+                (0..*count as u32)
+                    .map(|number| Value::Number(number.into()))
+                    .collect(),
+            ))?,
             (Function::Sum, [Value::List(items)]) => {
                 let add = |sum, item: &Value| match item {
                     Value::Number(number) => Ok(sum + number),
@@ -290,19 +438,30 @@ impl Evaluator {
                 finite(items.iter().try_fold(0.0, add)?)?
             }
             (Function::Trim, [text]) => Value::text(self.as_text(text)?.trim()),
-            _ => return Err(ValueError::WrongArguments { function: function.name(), kinds: kinds(arguments) }),
+            _ => {
+                return Err(ValueError::WrongArguments {
+                    function: function.name(),
+                    kinds: kinds(arguments),
+                });
+            }
         })
     }
 
     /// Compares two values. Texts and files are equal if their bytes are.
     fn are_equal(&self, left: &Value, right: &Value) -> Result<bool, ValueError> {
         let all = |pairs: &mut dyn Iterator<Item = (&Value, &Value)>| {
-            pairs.map(|(left, right)| self.are_equal(left, right)).find(|it| *it != Ok(true)).unwrap_or(Ok(true))
+            pairs
+                .map(|(left, right)| self.are_equal(left, right))
+                .find(|it| *it != Ok(true))
+                .unwrap_or(Ok(true))
         };
         Ok(match (left, right) {
             (Value::Text(text), Value::File(blob)) | (Value::File(blob), Value::Text(text)) => {
                 text.len() as u64 == blob.size
-                    && self.charge(text.len()).map(|()| BlobRef::of(text.as_bytes()))? == *blob
+                    && self
+                        .charge(text.len())
+                        .map(|()| BlobRef::of(text.as_bytes()))?
+                        == *blob
             }
             (Value::List(left), Value::List(right)) => {
                 left.len() == right.len() && all(&mut left.iter().zip(&**right))?
@@ -315,8 +474,9 @@ impl Evaluator {
     }
 
     fn convert(&self, value: &Value, kind: &Type) -> Evaluated {
-        let is_whole =
-            |number: &f64, min: i64, max: i64| number.fract() == 0.0 && (min..=max).contains(&(*number as i64));
+        let is_whole = |number: &f64, min: i64, max: i64| {
+            number.fract() == 0.0 && (min..=max).contains(&(*number as i64))
+        };
         Ok(match (kind, value) {
             (Type::Any, _)
             | (_, Value::Null | Value::Unknown)
@@ -325,19 +485,28 @@ impl Evaluator {
             | (Type::Text, Value::Text(_) | Value::File(_))
             | (Type::Directory, Value::Directory(_))
             | (Type::Record(_), Value::Record(_)) => value.clone(),
-            (Type::Integer { min, max }, Value::Number(number)) if is_whole(number, *min, *max) => value.clone(),
+            (Type::Integer { min, max }, Value::Number(number)) if is_whole(number, *min, *max) => {
+                value.clone()
+            }
             (Type::Size | Type::Duration, Value::Number(number)) if *number >= 0.0 => value.clone(),
-            (Type::Choice(choices), Value::Text(text)) if choices.iter().any(|choice| **choice == **text) => {
+            (Type::Choice(choices), Value::Text(text))
+                if choices.iter().any(|choice| **choice == **text) =>
+            {
                 value.clone()
             }
             (Type::Text, _) if !value.is_known() => Value::Unknown,
             (Type::Text, _) => Value::Text(self.as_text(value)?),
-            (Type::List(kind), Value::List(items)) => {
-                Value::List(items.iter().map(|item| self.convert(item, kind)).collect::<Result<_, _>>()?)
-            }
+            (Type::List(kind), Value::List(items)) => Value::List(
+                items
+                    .iter()
+                    .map(|item| self.convert(item, kind))
+                    .collect::<Result<_, _>>()?,
+            ),
             (Type::Map(kind), Value::Record(fields)) => {
                 self.charge(RECORD_BYTES)?;
-                let fields = fields.iter().map(|(name, field)| Ok((name.as_str(), self.convert(field, kind)?)));
+                let fields = fields
+                    .iter()
+                    .map(|(name, field)| Ok((name.as_str(), self.convert(field, kind)?)));
                 Value::record(fields.collect::<Result<Vec<_>, ValueError>>()?)
             }
             _ => {
@@ -356,17 +525,24 @@ pub(crate) struct NoFiles;
 
 impl Contents for NoFiles {
     fn read(&self, _: BlobRef) -> Result<Vec<u8>, ValueError> {
-        Err(ValueError::Unreadable(Failure::invalid("a constant cannot contain a file")))
+        Err(ValueError::Unreadable(Failure::invalid(
+            "a constant cannot contain a file",
+        )))
     }
 }
 
 /// Evaluates an expression without names for the checker, and converts it to a parameter's type.
 pub(crate) fn evaluate_constant(expression: &Expression, kind: &Type) -> Evaluated {
-    Evaluator::new(Arc::new(NoFiles), PROCESSED_BYTES_MAX).argument(expression, kind, &Scope::default())
+    Evaluator::new(Arc::new(NoFiles), PROCESSED_BYTES_MAX).argument(
+        expression,
+        kind,
+        &Scope::default(),
+    )
 }
 
 fn calculate(operator: Operator, left: f64, right: f64) -> Evaluated {
-    let compare = |holds: fn(Ordering) -> bool| Ok(Value::Bool(left.partial_cmp(&right).is_some_and(holds)));
+    let compare =
+        |holds: fn(Ordering) -> bool| Ok(Value::Bool(left.partial_cmp(&right).is_some_and(holds)));
     match operator {
         Operator::Less => compare(Ordering::is_lt),
         Operator::LessOrEqual => compare(Ordering::is_le),
@@ -383,7 +559,11 @@ fn calculate(operator: Operator, left: f64, right: f64) -> Evaluated {
 }
 
 fn finite(number: f64) -> Evaluated {
-    if number.is_finite() { Ok(Value::Number(number)) } else { Err(ValueError::NotFinite) }
+    if number.is_finite() {
+        Ok(Value::Number(number))
+    } else {
+        Err(ValueError::NotFinite)
+    }
 }
 
 fn kinds(values: &[Value]) -> Vec<&'static str> {

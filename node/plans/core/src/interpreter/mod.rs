@@ -1,7 +1,8 @@
-//! The interpreter: a state machine that turns a program into requests, and their outcomes into more requests.
+//! The interpreter: a state machine that turns a program into requests, and their outcomes into
+//! more requests.
 //!
-//! Inside, each step is a future that waits for the steps that it needs. No async runtime is involved:
-//! [`Interpreter::advance`] polls the futures until all of them wait for an outcome.
+//! Inside, each step is a future that waits for the steps that it needs. No async runtime is
+//! involved: [`Interpreter::advance`] polls the futures until all of them wait for an outcome.
 
 mod evaluate;
 mod scope;
@@ -30,8 +31,8 @@ use crate::value::{Contents, Fields, Value};
 
 /// Maximum number of times that one run may reach a step, counting each item, round and attempt.
 pub const VISITS_MAX: u32 = 200_000;
-/// Maximum amount of data that one run may read and build, in bytes. It bounds time and memory, because values share
-/// their parts and a short plan can describe a huge one.
+/// Maximum amount of data that one run may read and build, in bytes. It bounds time and memory,
+/// because values share their parts and a short plan can describe a huge one.
 pub const PROCESSED_BYTES_MAX: u64 = 1 << 30;
 
 /// Something that the interpreter waits for.
@@ -46,8 +47,8 @@ pub enum Request {
 /// One call of an action.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Call {
-    /// Unique in a run, and the same when the run is replayed. `rounds#2/answers[0]~1` is the first retry of the first
-    /// item of the step `answers`, in the second round of the block `rounds`.
+    /// Unique in a run, and the same when the run is replayed. `rounds#2/answers[0]~1` is the first
+    /// retry of the first item of the step `answers`, in the second round of the block `rounds`.
     pub id: String,
     /// The path of the step.
     pub step: String,
@@ -56,7 +57,8 @@ pub struct Call {
     pub arguments: Fields,
     /// Number of earlier attempts of this step and the enclosing blocks.
     pub retry: u32,
-    /// True in a simulation if the length of an `each` list is unknown, so that this call stands for any number.
+    /// True in a simulation if the length of an `each` list is unknown, so that this call stands
+    /// for any number.
     pub is_one_of_many: bool,
     /// True if the step or an enclosing block has a `check`.
     pub is_checked: bool,
@@ -89,7 +91,8 @@ pub struct Interpreter {
     root: Option<BoxFuture<'static, ()>>,
 }
 
-/// Reads an interpreter's progress and results from another thread, without waiting for [`Interpreter::advance`].
+/// Reads an interpreter's progress and results from another thread, without waiting for
+/// [`Interpreter::advance`].
 #[derive(Clone)]
 pub struct Observer(Arc<Shared>);
 
@@ -117,35 +120,61 @@ struct State {
 struct WakeFlag(AtomicBool);
 
 impl Interpreter {
-    /// Prepares a run with the result of [`bind`](crate::parameter::bind). Nothing is evaluated before
-    /// [`Self::advance`].
+    /// Prepares a run with the result of [`bind`](crate::parameter::bind). Nothing is evaluated
+    /// before [`Self::advance`].
     pub fn new(program: Arc<Program>, contents: Arc<dyn Contents>, arguments: Fields) -> Self {
-        Self::start(program, Evaluator::new(contents, PROCESSED_BYTES_MAX), arguments)
+        Self::start(
+            program,
+            Evaluator::new(contents, PROCESSED_BYTES_MAX),
+            arguments,
+        )
     }
 
-    /// Prepares a simulation: the arguments are unknown, and the limit replaces [`PROCESSED_BYTES_MAX`].
-    pub fn with_limit(program: Arc<Program>, contents: Arc<dyn Contents>, processed_bytes_max: u64) -> Self {
-        Self::start(program, Evaluator::new(contents, processed_bytes_max), Fields::new())
+    /// Prepares a simulation: the arguments are unknown, and the limit replaces
+    /// [`PROCESSED_BYTES_MAX`].
+    pub fn with_limit(
+        program: Arc<Program>,
+        contents: Arc<dyn Contents>,
+        processed_bytes_max: u64,
+    ) -> Self {
+        Self::start(
+            program,
+            Evaluator::new(contents, processed_bytes_max),
+            Fields::new(),
+        )
     }
 
     fn start(program: Arc<Program>, evaluator: Evaluator, arguments: Fields) -> Self {
-        let shared = Arc::new(Shared { evaluator, arguments, state: Mutex::default() });
+        let shared = Arc::new(Shared {
+            evaluator,
+            arguments,
+            state: Mutex::default(),
+        });
         let inner = Arc::clone(&shared);
         let root = async move {
-            let end = inner.block(&program.steps, Scope::default()).await.map(drop);
+            let end = inner
+                .block(&program.steps, Scope::default())
+                .await
+                .map(drop);
             inner.state().end.get_or_insert(end);
         };
-        Self { shared, root: Some(root.boxed()) }
+        Self {
+            shared,
+            root: Some(root.boxed()),
+        }
     }
 
-    /// Continues as far as possible, and returns the new requests. It blocks while an expression reads a file.
+    /// Continues as far as possible, and returns the new requests. It blocks while an expression
+    /// reads a file.
     pub fn advance(&mut self) -> Vec<Request> {
         let flag = Arc::new(WakeFlag(AtomicBool::new(true)));
         let waker = Waker::from(Arc::clone(&flag));
         while let Some(root) = self.root.as_mut()
             && flag.0.swap(false, Ordering::Relaxed)
         {
-            if root.poll_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(()) || self.end().is_some() {
+            if root.poll_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(())
+                || self.end().is_some()
+            {
                 self.root = None;
                 self.shared.state().requests.clear();
             }
@@ -169,9 +198,14 @@ impl Interpreter {
         }
     }
 
-    /// Returns why an expression cannot read a file. Its step does not fail, but waits for [`Self::read_again`].
+    /// Returns why an expression cannot read a file. Its step does not fail, but waits for
+    /// [`Self::read_again`].
     pub fn unreadable(&self) -> Option<Failure> {
-        self.shared.state().unreadable.first().map(|(failure, _)| failure.clone())
+        self.shared
+            .state()
+            .unreadable
+            .first()
+            .map(|(failure, _)| failure.clone())
     }
 
     /// Lets the next [`Self::advance`] repeat the expressions that could not read a file.
@@ -182,7 +216,8 @@ impl Interpreter {
         }
     }
 
-    /// Returns `None` until the program has ended. An error means that it has reached a limit and cannot be resumed.
+    /// Returns `None` until the program has ended. An error means that it has reached a limit and
+    /// cannot be resumed.
     pub fn end(&self) -> Option<Result<(), Failure>> {
         self.shared.state().end.clone()
     }

@@ -35,15 +35,34 @@ pub(super) fn error_name(step: &str) -> String {
 
 impl Scope {
     /// Returns a scope with a longer id and more names, which hide equal ones.
-    pub(super) fn enter<'a>(&self, suffix: &str, values: impl IntoIterator<Item = (&'a str, Value)>) -> Self {
-        let values = values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-        let innermost = Some(Arc::new(Names { values, outer: self.innermost.clone() }));
+    pub(super) fn enter<'a>(
+        &self,
+        suffix: &str,
+        values: impl IntoIterator<Item = (&'a str, Value)>,
+    ) -> Self {
+        let values = values
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect();
+        let innermost = Some(Arc::new(Names {
+            values,
+            outer: self.innermost.clone(),
+        }));
         let skipped_after = Arc::clone(&self.skipped_after);
-        Self { id: format!("{}{suffix}", self.id), skipped_after, innermost, ..*self }
+        Self {
+            id: format!("{}{suffix}", self.id),
+            skipped_after,
+            innermost,
+            ..*self
+        }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Value> {
-        let levels = std::iter::successors(self.innermost.as_deref(), |names| names.outer.as_deref());
-        levels.flat_map(|names| &names.values).find(|(known, _)| known == name).map(|(_, value)| value)
+        let levels =
+            std::iter::successors(self.innermost.as_deref(), |names| names.outer.as_deref());
+        levels
+            .flat_map(|names| &names.values)
+            .find(|(known, _)| known == name)
+            .map(|(_, value)| value)
     }
 }

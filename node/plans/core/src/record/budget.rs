@@ -1,4 +1,5 @@
-//! Budget reservation: concurrent calls each get a spending limit, and the limits never add up to more than is left.
+//! Budget reservation: concurrent calls each get a spending limit, and the limits never add up to
+//! more than is left.
 
 use mesh30k_ledger::types::Uftns;
 
@@ -15,7 +16,8 @@ pub struct Budget {
 /// The reservation that a batch asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demand {
-    /// A share of what is free, even if that is nothing. The price of a task is not known in advance, and may be 0.
+    /// A share of what is free, even if that is nothing. The price of a task is not known in
+    /// advance, and may be 0.
     Share,
     /// All that is free, because this amount was not enough for a task's next part.
     MoreThan(Uftns),
@@ -25,11 +27,13 @@ pub enum Demand {
 impl Budget {
     /// Returns the amount that is neither spent nor reserved.
     pub const fn free(&self) -> Uftns {
-        self.total.saturating_sub(self.spent).saturating_sub(self.reserved)
+        self.total
+            .saturating_sub(self.spent)
+            .saturating_sub(self.reserved)
     }
 
-    /// Returns the limit for a batch, or `None` if it must wait. `rivals` is the number of other tasks that are about to
-    /// ask for a share.
+    /// Returns the limit for a batch, or `None` if it must wait. `rivals` is the number of other
+    /// tasks that are about to ask for a share.
     ///
     /// If the result is `None` while nothing is reserved, the budget has run out.
     pub fn grant(&self, demand: Demand, rivals: u64) -> Option<Uftns> {

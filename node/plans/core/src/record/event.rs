@@ -23,7 +23,8 @@ pub enum Event {
         id: Hash,
         batch: Batch,
     },
-    /// Agents may have acted on this call, so only the owner can repeat it. `arguments` is their hash.
+    /// Agents may have acted on this call, so only the owner can repeat it. `arguments` is their
+    /// hash.
     Delivered {
         call: String,
         arguments: Hash,
@@ -38,7 +39,8 @@ pub enum Event {
         outcome: Result<Value, Failure>,
         is_reused: bool,
     },
-    /// A batch has ended. Its calls that have neither finished nor led to a question can be made again.
+    /// A batch has ended. Its calls that have neither finished nor led to a question can be made
+    /// again.
     Closed {
         id: Hash,
         cost: Uftns,
@@ -87,7 +89,10 @@ pub enum Intent {
     /// A request to a model or an event. A restart loses its outcome.
     Request,
     /// A write to `path` in the plan's folder.
-    Write { path: String, files: Vec<FileChange> },
+    Write {
+        path: String,
+        files: Vec<FileChange>,
+    },
 }
 
 /// A file that a write changes.
@@ -127,18 +132,29 @@ pub enum Topic {
 impl Status {
     /// Returns a status that needs no explanation.
     pub const fn of(state: RunState) -> Self {
-        Self { state, reason: None, failure: None }
+        Self {
+            state,
+            reason: None,
+            failure: None,
+        }
     }
 
     /// Returns the status of a run that a failure has paused or ended.
     pub fn stopped(state: RunState, failure: Failure) -> Self {
-        Self { state, reason: Some(failure.to_string()), failure: Some(failure) }
+        Self {
+            state,
+            reason: Some(failure.to_string()),
+            failure: Some(failure),
+        }
     }
 
     /// Replaces the text that people see.
     #[must_use]
     pub fn because(self, reason: impl Into<String>) -> Self {
-        Self { reason: Some(reason.into()), ..self }
+        Self {
+            reason: Some(reason.into()),
+            ..self
+        }
     }
 }
 
@@ -157,8 +173,21 @@ impl Topic {
 impl Inquiry {
     /// Returns the question as clients see it.
     pub fn question(&self, number: u64) -> Question {
-        let Self { step, text, show, .. } = self.clone();
-        let choices = self.topic.choices().iter().map(|choice| (*choice).to_owned()).collect();
-        Question { id: number.to_string(), step, text, show, choices }
+        let Self {
+            step, text, show, ..
+        } = self.clone();
+        let choices = self
+            .topic
+            .choices()
+            .iter()
+            .map(|choice| (*choice).to_owned())
+            .collect();
+        Question {
+            id: number.to_string(),
+            step,
+            text,
+            show,
+            choices,
+        }
     }
 }

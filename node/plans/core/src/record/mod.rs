@@ -1,8 +1,8 @@
 //! The stored state machine of a run (event sourcing).
 //!
-//! A [`RunRecord`] is the result of applying a run's [`Event`]s in order. The node appends each event to a journal, and
-//! rebuilds the record after a restart. A new interpreter then gets its answers from the record. Each call moves through
-//! these states:
+//! A [`RunRecord`] is the result of applying a run's [`Event`]s in order. The node appends each
+//! event to a journal, and rebuilds the record after a restart. A new interpreter then gets its
+//! answers from the record. Each call moves through these states:
 //!
 //! ```text
 //! ready --Opened--> in a batch --Finished--> finished
@@ -12,7 +12,8 @@
 //!   +-------retry------- in doubt --skip, fail--+
 //! ```
 //!
-//! A call without effects or cost skips the batch. A question for a person goes from ready to asked to finished.
+//! A call without effects or cost skips the batch. A question for a person goes from ready to asked
+//! to finished.
 
 mod budget;
 mod effects;
@@ -39,7 +40,8 @@ const MODELS_MAX: usize = 1_000;
 /// Maximum size of a person's answer, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// The reason why a call fails if its outcome is unknown and the owner has answered `fail`.
-pub const GIVEN_UP: &str = "the outcome of the call is unknown, and the owner chose not to repeat it";
+pub const GIVEN_UP: &str =
+    "the outcome of the call is unknown, and the owner chose not to repeat it";
 
 /// Everything that a run's journal says.
 #[derive(Clone, Debug)]
@@ -96,7 +98,10 @@ pub enum AnswerError {
     #[error("the answer has {0} bytes, but the limit is {ANSWER_BYTES_MAX}")]
     TooLong(usize),
     #[error("the answer is {answer:?}, but must be one of: {}", choices.join(", "))]
-    NotAChoice { answer: String, choices: &'static [&'static str] },
+    NotAChoice {
+        answer: String,
+        choices: &'static [&'static str],
+    },
 }
 
 impl Default for RunRecord {
@@ -133,19 +138,28 @@ impl RunRecord {
     /// Applies an event that happened at `at`.
     pub fn apply(&mut self, at: TimeMs, event: Event) {
         match event {
-            Event::Started { budget, sequence, .. } => {
+            Event::Started {
+                budget, sequence, ..
+            } => {
                 self.sequence = sequence;
                 self.started = at;
                 self.budget.total = budget;
             }
             Event::Opened { id, batch } => {
                 self.budget.reserved = self.budget.reserved.saturating_add(batch.limit);
-                self.running.extend(batch.calls.iter().map(|call| (call.clone(), id)));
+                self.running
+                    .extend(batch.calls.iter().map(|call| (call.clone(), id)));
                 self.batches.insert(id, batch);
                 self.opened.insert(id, at);
             }
             Event::Delivered { call, arguments } => {
-                self.deliveries.insert(without_retries(&call), Delivery { arguments, outcome: None });
+                self.deliveries.insert(
+                    without_retries(&call),
+                    Delivery {
+                        arguments,
+                        outcome: None,
+                    },
+                );
             }
             Event::Served { step, sources } => {
                 for source in sources {
@@ -155,12 +169,22 @@ impl RunRecord {
                     }
                 }
             }
-            Event::Finished { call, outcome, is_reused } => {
+            Event::Finished {
+                call,
+                outcome,
+                is_reused,
+            } => {
                 self.calls_reused = self.calls_reused.saturating_add(is_reused.into());
                 self.on_finished(call, outcome);
             }
-            Event::Closed { id, cost, carbon_ug } => {
-                let Some(batch) = self.batches.remove(&id) else { return };
+            Event::Closed {
+                id,
+                cost,
+                carbon_ug,
+            } => {
+                let Some(batch) = self.batches.remove(&id) else {
+                    return;
+                };
                 self.opened.remove(&id);
                 self.budget.reserved = self.budget.reserved.saturating_sub(batch.limit);
                 self.budget.spent = self.budget.spent.saturating_add(cost);
@@ -190,7 +214,8 @@ impl RunRecord {
             Event::Changed(_) if self.is_final() => {}
             Event::Changed(status) => {
                 self.status = status;
-                self.ended = (self.is_final() || self.status.state == RunState::Failed).then_some(at);
+                self.ended =
+                    (self.is_final() || self.status.state == RunState::Failed).then_some(at);
                 if self.is_final() {
                     self.questions.clear();
                 }
@@ -207,7 +232,12 @@ impl RunRecord {
     /// Returns the models that have answered, by step.
     pub fn models(&self) -> Vec<StepModel> {
         let rows = self.models.clone().into_iter();
-        rows.map(|((step, source), calls)| StepModel { step, source, calls }).collect()
+        rows.map(|((step, source), calls)| StepModel {
+            step,
+            source,
+            calls,
+        })
+        .collect()
     }
 
     /// Returns the open batches, by id.
@@ -220,7 +250,8 @@ impl RunRecord {
         self.running.get(call).copied()
     }
 
-    /// Returns the outcome of a finished call. It can be taken once, because the interpreter asks once.
+    /// Returns the outcome of a finished call. It can be taken once, because the interpreter asks
+    /// once.
     pub fn take_outcome(&mut self, call: &str) -> Option<Result<Value, Failure>> {
         self.outcomes.remove(call)
     }
@@ -245,13 +276,15 @@ impl RunRecord {
         self.subjects.contains(subject)
     }
 
-    /// Returns whether a call is an automatic retry of an effect that the owner chose not to repeat.
+    /// Returns whether a call is an automatic retry of an effect that the owner chose not to
+    /// repeat.
     pub fn is_given_up(&self, call: &str) -> bool {
         !self.given_up.is_empty() && self.given_up.contains(&without_retries(call))
     }
 
-    /// Returns the outcome of an automatic retry of a delivered call, or `None` if the call may be made. The retry gets
-    /// the first outcome, unless that would claim the delivery of other arguments.
+    /// Returns the outcome of an automatic retry of a delivered call, or `None` if the call may be
+    /// made. The retry gets the first outcome, unless that would claim the delivery of other
+    /// arguments.
     pub fn delivered_outcome(&self, call: &str, arguments: Hash) -> Option<Result<Value, Failure>> {
         let delivery = self.deliveries.get(&without_retries(call))?;
         if delivery.arguments == arguments
@@ -259,12 +292,13 @@ impl RunRecord {
         {
             return Some(outcome.clone());
         }
-        let refusal = "agents may have acted on an earlier attempt with other arguments, so `retries` does not repeat \
-                       this step; `mesh30k plan resume` does";
+        let refusal = "agents may have acted on an earlier attempt with other arguments, so \
+            `retries` does not repeat this step; `mesh30k plan resume` does";
         Some(Err(Failure::incomplete(refusal)))
     }
 
-    /// Returns when a call was first made, if a restart has interrupted it. Its timeout counts from then.
+    /// Returns when a call was first made, if a restart has interrupted it. Its timeout counts from
+    /// then.
     pub fn first_made(&self, call: &str) -> Option<TimeMs> {
         self.interrupted.get(call).copied()
     }
@@ -274,14 +308,21 @@ impl RunRecord {
     /// # Errors
     /// Fails if there is no such question, or if the answer is not valid for it.
     pub fn check_answer(&self, id: &str, answer: &str) -> Result<(u64, &Inquiry), AnswerError> {
-        let Some((number, inquiry)) = id.parse().ok().and_then(|number| self.questions.get_key_value(&number)) else {
+        let Some((number, inquiry)) = id
+            .parse()
+            .ok()
+            .and_then(|number| self.questions.get_key_value(&number))
+        else {
             return Err(AnswerError::NoQuestion(format!("{id:.40}")));
         };
         let choices = inquiry.topic.choices();
         if answer.len() > ANSWER_BYTES_MAX {
             Err(AnswerError::TooLong(answer.len()))
         } else if !choices.is_empty() && !choices.contains(&answer) {
-            Err(AnswerError::NotAChoice { answer: format!("{answer:.40}"), choices })
+            Err(AnswerError::NotAChoice {
+                answer: format!("{answer:.40}"),
+                choices,
+            })
         } else {
             Ok((*number, inquiry))
         }
@@ -300,22 +341,32 @@ impl RunRecord {
         if let Some(delivery) = self.deliveries.get_mut(&without_retries(&call)) {
             delivery.outcome.get_or_insert_with(|| outcome.clone());
         }
-        let intent = self.running.remove(&call).and_then(|id| self.batches.get(&id)).map(|batch| &batch.intent);
+        let intent = self
+            .running
+            .remove(&call)
+            .and_then(|id| self.batches.get(&id))
+            .map(|batch| &batch.intent);
         if let (Some(Intent::Write { files, .. }), Ok(_)) = (intent, &outcome) {
             let room = SHOWN_MAX.saturating_sub(self.written.len());
-            self.written.extend(files.iter().take(room).map(|file| file.path.clone()));
+            self.written
+                .extend(files.iter().take(room).map(|file| file.path.clone()));
         }
         self.calls_done = self.calls_done.saturating_add(outcome.is_ok().into());
         self.outcomes.insert(call, outcome);
     }
 
     fn on_answered(&mut self, question: u64, answer: &str) {
-        let Some(Inquiry { subject, topic, .. }) = self.questions.remove(&question) else { return };
+        let Some(Inquiry { subject, topic, .. }) = self.questions.remove(&question) else {
+            return;
+        };
         self.subjects.remove(&subject);
         match (topic, answer) {
             (Topic::Confirm, _) => self.on_finished(subject, Ok(Value::Bool(answer == "yes"))),
             (Topic::Text, _) => {
-                self.answers.insert(self.answers.partition_point(|it| it.len() > answer.len()), answer.to_owned());
+                self.answers.insert(
+                    self.answers.partition_point(|it| it.len() > answer.len()),
+                    answer.to_owned(),
+                );
                 self.on_finished(subject, Ok(Value::text(answer)));
             }
             (Topic::Failure, "retry") => self.on_retry(subject),
@@ -332,7 +383,10 @@ impl RunRecord {
     /// The owner's retry of a step or a block allows its effects again.
     fn on_retry(&mut self, failure: String) {
         let step = without_retries(&failure);
-        let is_inside = |call: &str| call.strip_prefix(&step).is_some_and(|it| it.is_empty() || it.starts_with('/'));
+        let is_inside = |call: &str| {
+            call.strip_prefix(&step)
+                .is_some_and(|it| it.is_empty() || it.starts_with('/'))
+        };
         self.given_up.retain(|call| !is_inside(call));
         self.deliveries.retain(|call, _| !is_inside(call));
         self.decisions.insert(failure, Decision::Retry);
@@ -343,5 +397,8 @@ impl RunRecord {
 fn without_retries(id: &str) -> String {
     let mut pieces = id.split('~');
     let first = pieces.next();
-    first.into_iter().chain(pieces.map(|it| it.trim_start_matches(|letter: char| letter.is_ascii_digit()))).collect()
+    first
+        .into_iter()
+        .chain(pieces.map(|it| it.trim_start_matches(|letter: char| letter.is_ascii_digit())))
+        .collect()
 }

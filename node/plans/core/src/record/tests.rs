@@ -5,22 +5,41 @@ use super::*;
 
 /// Applies an event as it is read back from a journal.
 fn apply(record: &mut RunRecord, event: &Event) {
-    record.apply(TimeMs(1), serde_json::from_str(&serde_json::to_string(event).unwrap()).unwrap());
+    record.apply(
+        TimeMs(1),
+        serde_json::from_str(&serde_json::to_string(event).unwrap()).unwrap(),
+    );
 }
 
 fn opened(id: Hash, call: &str, limit: Uftns) -> Event {
-    Event::Opened { id, batch: Batch { calls: vec![call.to_owned()], limit, intent: Intent::Task } }
+    Event::Opened {
+        id,
+        batch: Batch {
+            calls: vec![call.to_owned()],
+            limit,
+            intent: Intent::Task,
+        },
+    }
 }
 
 fn doubt(subject: &str) -> Event {
     let subject = subject.to_owned();
     let step = String::new();
     let text = String::new();
-    Event::Asked(Inquiry { subject, topic: Topic::Effect, step, text, show: None })
+    Event::Asked(Inquiry {
+        subject,
+        topic: Topic::Effect,
+        step,
+        text,
+        show: None,
+    })
 }
 
 fn answered(question: u64, answer: &str) -> Event {
-    Event::Answered { question, answer: answer.to_owned() }
+    Event::Answered {
+        question,
+        answer: answer.to_owned(),
+    }
 }
 
 proptest! {
@@ -70,13 +89,29 @@ fn closing_an_old_batch_does_not_release_a_call_that_was_sent_again() {
     let mut record = RunRecord::default();
     let old = Hash::of(b"old");
     let new = Hash::of(b"new");
-    let closed = Event::Closed { id: old, cost: Uftns(3), carbon_ug: 0 };
-    for event in [opened(old, "a", Uftns(5)), doubt("a"), answered(1, "retry"), opened(new, "a", Uftns(7))] {
+    let closed = Event::Closed {
+        id: old,
+        cost: Uftns(3),
+        carbon_ug: 0,
+    };
+    for event in [
+        opened(old, "a", Uftns(5)),
+        doubt("a"),
+        answered(1, "retry"),
+        opened(new, "a", Uftns(7)),
+    ] {
         apply(&mut record, &event);
     }
     apply(&mut record, &closed);
     apply(&mut record, &closed);
-    assert_eq!((record.batch_of("a"), record.budget.spent, record.budget.reserved), (Some(new), Uftns(3), Uftns(7)));
+    assert_eq!(
+        (
+            record.batch_of("a"),
+            record.budget.spent,
+            record.budget.reserved
+        ),
+        (Some(new), Uftns(3), Uftns(7))
+    );
 }
 
 #[test]
@@ -86,10 +121,19 @@ fn only_the_owner_can_retry_an_effect_that_was_given_up() {
     assert!(record.check_answer("1", "yes").is_err() && record.check_answer("2", "fail").is_err());
     apply(&mut record, &answered(1, "fail"));
     assert!(record.check_answer("1", "retry").is_err());
-    assert_eq!(record.take_outcome("block/send[1]"), Some(Err(Failure::incomplete(GIVEN_UP))));
+    assert_eq!(
+        record.take_outcome("block/send[1]"),
+        Some(Err(Failure::incomplete(GIVEN_UP)))
+    );
     assert!(record.is_given_up("block~12/send[1]~1") && !record.is_given_up("block/send[10]"));
     for (failure, is_given_up) in [("bloc", true), ("block~2", false)] {
-        apply(&mut record, &Event::Resumed { budget: Uftns::ZERO, retried: vec![failure.to_owned()] });
+        apply(
+            &mut record,
+            &Event::Resumed {
+                budget: Uftns::ZERO,
+                retried: vec![failure.to_owned()],
+            },
+        );
         assert_eq!(record.is_given_up("block~3/send[1]"), is_given_up);
     }
 }
@@ -98,14 +142,24 @@ fn only_the_owner_can_retry_an_effect_that_was_given_up() {
 fn answers_are_counted_by_step_model_and_host_up_to_a_limit() {
     let mut record = RunRecord::default();
     let served = |step: &str, hosts: &[u64]| {
-        let sources = hosts.iter().map(|host| ModelSource { model: "small".to_owned(), host: NodeId(*host) });
-        Event::Served { step: step.to_owned(), sources: sources.collect() }
+        let sources = hosts.iter().map(|host| ModelSource {
+            model: "small".to_owned(),
+            host: NodeId(*host),
+        });
+        Event::Served {
+            step: step.to_owned(),
+            sources: sources.collect(),
+        }
     };
     apply(&mut record, &served("a", &[1, 2, 1]));
     apply(&mut record, &served("b", &Vec::from_iter(0..2_000)));
     apply(&mut record, &served("a", &[2, 2]));
     let models = record.models();
-    let first: Vec<_> = models.iter().take(3).map(|it| (it.step.as_str(), it.source.host.0, it.calls)).collect();
+    let first: Vec<_> = models
+        .iter()
+        .take(3)
+        .map(|it| (it.step.as_str(), it.source.host.0, it.calls))
+        .collect();
     assert_eq!(first, [("a", 1, 2), ("a", 2, 3), ("b", 0, 1)]);
     assert_eq!(models.len(), MODELS_MAX);
 }
@@ -114,7 +168,11 @@ fn answers_are_counted_by_step_model_and_host_up_to_a_limit() {
 fn final_state_never_changes() {
     let mut record = RunRecord::default();
     let changed = |state| Event::Changed(Status::of(state));
-    for event in [doubt("a"), changed(RunState::Cancelled), changed(RunState::Running)] {
+    for event in [
+        doubt("a"),
+        changed(RunState::Cancelled),
+        changed(RunState::Running),
+    ] {
         apply(&mut record, &event);
     }
     assert_eq!(
@@ -126,7 +184,11 @@ fn final_state_never_changes() {
 #[test]
 fn failure_is_unchanged_after_a_replay() {
     let failure = Failure::of_exit(3, "the pond is frozen".to_owned());
-    let finished = Event::Finished { call: "a".to_owned(), outcome: Err(failure.clone()), is_reused: false };
+    let finished = Event::Finished {
+        call: "a".to_owned(),
+        outcome: Err(failure.clone()),
+        is_reused: false,
+    };
     let changed = Event::Changed(Status::stopped(RunState::Failed, failure.clone()));
     let mut record = RunRecord::default();
     for event in [finished, changed] {
@@ -138,7 +200,11 @@ fn failure_is_unchanged_after_a_replay() {
 }
 
 fn finished(call: &str, outcome: Result<Value, Failure>) -> Event {
-    Event::Finished { call: call.to_owned(), outcome, is_reused: false }
+    Event::Finished {
+        call: call.to_owned(),
+        outcome,
+        is_reused: false,
+    }
 }
 
 #[test]
@@ -148,22 +214,46 @@ fn only_the_owner_can_repeat_a_delivered_call() {
     let arguments = Hash::of(b"go");
     let failure = Failure::failed("1 of 2 agents acted");
     let cases = [
-        (vec![finished(call, Ok(Value::Bool(true)))], Some(Ok(Value::Bool(true)))),
-        (vec![finished(call, Err(failure.clone()))], Some(Err(failure))),
-        (vec![doubt(call), answered(1, "skip")], Some(Ok(Value::Null))),
+        (
+            vec![finished(call, Ok(Value::Bool(true)))],
+            Some(Ok(Value::Bool(true))),
+        ),
+        (
+            vec![finished(call, Err(failure.clone()))],
+            Some(Err(failure)),
+        ),
+        (
+            vec![doubt(call), answered(1, "skip")],
+            Some(Ok(Value::Null)),
+        ),
         (vec![doubt(call), answered(1, "retry")], None),
     ];
     for (events, expected) in cases {
         let mut record = RunRecord::default();
-        apply(&mut record, &Event::Delivered { call: call.to_owned(), arguments });
+        apply(
+            &mut record,
+            &Event::Delivered {
+                call: call.to_owned(),
+                arguments,
+            },
+        );
         for event in &events {
             apply(&mut record, event);
         }
         apply(&mut record, &Event::Restored);
         assert_eq!(record.delivered_outcome(retry, arguments), expected);
-        assert_eq!(matches!(record.delivered_outcome(retry, Hash::ZERO), Some(Err(_))), expected.is_some());
+        assert_eq!(
+            matches!(record.delivered_outcome(retry, Hash::ZERO), Some(Err(_))),
+            expected.is_some()
+        );
         assert_eq!(record.delivered_outcome("block#2/go", arguments), None);
-        apply(&mut record, &Event::Resumed { budget: Uftns::ZERO, retried: vec!["block#1~1".to_owned()] });
+        apply(
+            &mut record,
+            &Event::Resumed {
+                budget: Uftns::ZERO,
+                retried: vec!["block#1~1".to_owned()],
+            },
+        );
         assert_eq!(record.delivered_outcome(retry, arguments), None);
     }
 }
@@ -175,17 +265,29 @@ fn timeout_counts_from_the_first_attempt_across_restarts() {
         let id = Hash::of(&at_ms.to_le_bytes());
         record.apply(TimeMs(at_ms), opened(id, "ask", Uftns::ZERO));
         record.apply(TimeMs(at_ms + 50), Event::Restored);
-        record.apply(TimeMs(at_ms + 60), Event::Closed { id, cost: Uftns::ZERO, carbon_ug: 0 });
+        record.apply(
+            TimeMs(at_ms + 60),
+            Event::Closed {
+                id,
+                cost: Uftns::ZERO,
+                carbon_ug: 0,
+            },
+        );
         assert_eq!(record.first_made("ask"), Some(TimeMs(100)));
     }
     assert_eq!(record.first_made("ask~1"), None);
     apply(&mut record, &doubt("ask"));
-    assert_eq!(record.first_made("ask"), None, "the owner's retry gets the whole timeout");
+    assert_eq!(
+        record.first_made("ask"),
+        None,
+        "the owner's retry gets the whole timeout"
+    );
 }
 
 #[test]
 fn replacement_is_warned_of_the_effects_that_were_started() {
-    let program = |source: &str| crate::compile(source, &crate::catalog::Catalog::offline()).unwrap();
+    let program =
+        |source: &str| crate::compile(source, &crate::catalog::Catalog::offline()).unwrap();
     let old = program(
         r#"rounds = do(repeat=2) { pay = agent.ask(agent="bank", input="x"); }
            go = event.start(payload="x");
@@ -204,8 +306,8 @@ fn replacement_is_warned_of_the_effects_that_were_started() {
     past.apply(&finished("rounds#1/pay", Ok(Value::Null)));
     past.apply(&finished("go", Err(Failure::failed("no quorum"))));
     let expected = [
-        "step again may REPEAT an effect: the replaced run already performed its step rounds/pay (agent.ask bank; 1 of \
-         2 calls succeeded)",
+        "step again may REPEAT an effect: the replaced run already performed its step rounds/pay \
+         (agent.ask bank; 1 of 2 calls succeeded)",
         "the replaced run may have performed its step go (event.start; 0 of 1 calls succeeded)",
     ];
     assert_eq!(past.warnings(&old, &new), expected);

@@ -18,13 +18,17 @@ impl Layout {
         match self {
             Self::Atom(text) | Self::Lines(text, _) => text.clone(),
             Self::Group(open, items, close) => {
-                let items: Vec<_> = items.iter().map(|(label, item)| format!("{label}{}", item.flat())).collect();
+                let items: Vec<_> = items
+                    .iter()
+                    .map(|(label, item)| format!("{label}{}", item.flat()))
+                    .collect();
                 format!("{open}{}{close}", items.join(", "))
             }
         }
     }
 
-    /// Returns `label` and the text, indented by `indent` spaces. A group that does not fit has one item on each line.
+    /// Returns `label` and the text, indented by `indent` spaces. A group that does not fit has one
+    /// item on each line.
     pub(super) fn wrapped(&self, indent: usize, label: &str) -> String {
         let margin = " ".repeat(indent);
         let flat = self.flat();
@@ -32,7 +36,10 @@ impl Layout {
             _ if indent + label.len() + flat.chars().count() < WIDTH => flat,
             Self::Lines(_, lines) => lines.clone(),
             Self::Group(open, items, close) if !items.is_empty() => {
-                let items: Vec<_> = items.iter().map(|(label, item)| item.wrapped(indent + 2, label)).collect();
+                let items: Vec<_> = items
+                    .iter()
+                    .map(|(label, item)| item.wrapped(indent + 2, label))
+                    .collect();
                 format!("{open}\n{}\n{margin}{close}", items.join(",\n"))
             }
             _ => flat,

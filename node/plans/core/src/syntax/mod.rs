@@ -1,12 +1,13 @@
 //! The two forms of a plan, text and JSON, and the syntax tree that they share.
 //!
-//! The parser is a recursive-descent parser without a separate lexer, because strings contain expressions. The JSON
-//! reader uses the same parser for values, so both forms report the same mistakes with a line and a column.
+//! The parser is a recursive-descent parser without a separate lexer, because strings contain
+//! expressions. The JSON reader uses the same parser for values, so both forms report the same
+//! mistakes with a line and a column.
 //!
 //! # Invariants
 //! - Printing a tree in either form and parsing the result gives an equal tree.
-//! - No expression is nested more than [`DEPTH_MAX`] levels deep, and no block more than [`BLOCK_DEPTH_MAX`], so code that
-//!   walks a tree may use recursion.
+//! - No expression is nested more than [`DEPTH_MAX`] levels deep, and no block more than
+//!   [`BLOCK_DEPTH_MAX`], so code that walks a tree may use recursion.
 
 mod cursor;
 mod diagnostic;
@@ -32,12 +33,22 @@ use crate::api::Diagnostic;
 use crate::program::SOURCE_BYTES_MAX;
 
 impl Plan {
-    /// Parses the text form, or the JSON form if the source starts with `{`. Names and types are not checked.
+    /// Parses the text form, or the JSON form if the source starts with `{`. Names and types are
+    /// not checked.
     pub fn parse(source: &str) -> Result<Self, Diagnostic> {
         let parsed = if source.len() > SOURCE_BYTES_MAX {
-            let message = format!("the plan has {} bytes, but the limit is {SOURCE_BYTES_MAX}", source.len());
-            Err(Span::default().error(message).help("move the data to a file, and read it with file(\"NAME\")"))
-        } else if source.trim_start_matches('\u{feff}').trim_start().starts_with('{') {
+            let message = format!(
+                "the plan has {} bytes, but the limit is {SOURCE_BYTES_MAX}",
+                source.len()
+            );
+            Err(Span::default()
+                .error(message)
+                .help("move the data to a file, and read it with file(\"NAME\")"))
+        } else if source
+            .trim_start_matches('\u{feff}')
+            .trim_start()
+            .starts_with('{')
+        {
             Cursor::new(source, true).json_plan()
         } else {
             Cursor::new(source, false).plan()

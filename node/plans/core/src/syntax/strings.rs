@@ -16,11 +16,18 @@ impl Cursor<'_> {
             inner.nesting = self.nesting;
             return join(inner.json_template()?, content.span);
         }
-        let quotes = if self.rest().starts_with("\"\"\"") { "\"\"\"" } else { "\"" };
+        let quotes = if self.rest().starts_with("\"\"\"") {
+            "\"\"\""
+        } else {
+            "\""
+        };
         let is_multiline = quotes.len() > 1;
         let mut parts = Vec::new();
         self.at += quotes.len();
-        if let Some(newline) = ["\n", "\r\n"].iter().find(|it| is_multiline && self.rest().starts_with(**it)) {
+        if let Some(newline) = ["\n", "\r\n"]
+            .iter()
+            .find(|it| is_multiline && self.rest().starts_with(**it))
+        {
             self.at += newline.len();
         }
         while !self.rest().starts_with(quotes) {
@@ -38,10 +45,15 @@ impl Cursor<'_> {
 
     /// Parses a string that is not a template.
     pub(super) fn literal(&mut self) -> Parsed<Word> {
-        if self.rest().starts_with('"') { Ok(self.decode()?.0) } else { Err(self.unexpected("a string")) }
+        if self.rest().starts_with('"') {
+            Ok(self.decode()?.0)
+        } else {
+            Err(self.unexpected("a string"))
+        }
     }
 
-    /// Returns the content of a string, and the offset in the source of each of its bytes and of its end.
+    /// Returns the content of a string, and the offset in the source of each of its bytes and of
+    /// its end.
     fn decode(&mut self) -> Parsed<(Word, Vec<usize>)> {
         let start = self.at;
         let mut text = String::new();
@@ -49,7 +61,9 @@ impl Cursor<'_> {
         self.at += 1;
         while !self.rest().starts_with('"') {
             if !self.is_json && self.rest().starts_with("${") {
-                return Err(self.ahead(2).error("the name of a field cannot be computed"));
+                return Err(self
+                    .ahead(2)
+                    .error("the name of a field cannot be computed"));
             }
             let origin = self.at;
             text.push(self.character(start, false)?);
@@ -57,11 +71,17 @@ impl Cursor<'_> {
         }
         origins.push(self.at);
         self.advance(1);
-        Ok((Word { text, span: self.since(start) }, origins))
+        Ok((
+            Word {
+                text,
+                span: self.since(start),
+            },
+            origins,
+        ))
     }
 
-    /// Parses the decoded content of a JSON string. Backslashes are special only directly before `${`: each pair is one
-    /// backslash, and a single one makes the `${` literal.
+    /// Parses the decoded content of a JSON string. Backslashes are special only directly before
+    /// `${`: each pair is one backslash, and a single one makes the `${` literal.
     fn json_template(&mut self) -> Parsed<Vec<Part>> {
         let mut parts = Vec::new();
         while let Some((before, _)) = self.rest().split_once("${") {
@@ -87,7 +107,9 @@ impl Cursor<'_> {
         self.advance(2);
         let node = self.expression()?;
         if !self.rest().starts_with('}') {
-            return Err(self.unexpected("`}` to end `${`").help("to write `${` itself, put a backslash before it"));
+            return Err(self
+                .unexpected("`}` to end `${`")
+                .help("to write `${` itself, put a backslash before it"));
         }
         self.at += 1;
         Ok(Part::Node(node))
@@ -102,7 +124,10 @@ impl Cursor<'_> {
             } else {
                 "a string of several lines is written in \"\"\""
             };
-            return Err(self.span(start, start + 1).error("the string has no closing quote").help(help));
+            return Err(self
+                .span(start, start + 1)
+                .error("the string has no closing quote")
+                .help(help));
         };
         let (character, bytes) = match (first, characters.next()) {
             ('\\', Some(same @ ('"' | '\\' | '/'))) => (same, 2),
@@ -115,7 +140,9 @@ impl Cursor<'_> {
             ('\\', _) => unicode_escape(self.rest()).ok_or_else(|| {
                 let escape: String = self.rest().chars().take(2).collect();
                 let help = "write `\\\\` for a backslash; the other escapes are those of JSON";
-                self.ahead(escape.len()).error(format!("invalid escape `{escape}`")).help(help)
+                self.ahead(escape.len())
+                    .error(format!("invalid escape `{escape}`"))
+                    .help(help)
             })?,
             _ => (first, first.len_utf8()),
         };
@@ -124,13 +151,19 @@ impl Cursor<'_> {
     }
 }
 
-/// Reads `\uXXXX`, or two of them for a surrogate pair. Returns the character and the number of bytes read.
+/// Reads `\uXXXX`, or two of them for a surrogate pair. Returns the character and the number of
+/// bytes read.
 fn unicode_escape(text: &str) -> Option<(char, usize)> {
     let unit = |at: usize| {
-        let digits = text.get(at..at + 6)?.strip_prefix("\\u").filter(|digits| !digits.starts_with('+'))?;
+        let digits = text
+            .get(at..at + 6)?
+            .strip_prefix("\\u")
+            .filter(|digits| !digits.starts_with('+'))?;
         u16::from_str_radix(digits, 16).ok()
     };
-    let character = char::decode_utf16([unit(0)?].into_iter().chain(unit(6))).next()?.ok()?;
+    let character = char::decode_utf16([unit(0)?].into_iter().chain(unit(6)))
+        .next()?
+        .ok()?;
     Some((character, 6 * character.len_utf16()))
 }
 

@@ -38,12 +38,16 @@ fn text() -> impl Strategy<Value = String> {
         "😀",
         "a line that is long enough to make the printer wrap\n",
     ]);
-    let piece = prop_oneof![5 => pieces.prop_map(str::to_owned), 1 => any::<char>().prop_map(String::from)];
+    let piece =
+        prop_oneof![5 => pieces.prop_map(str::to_owned), 1 => any::<char>().prop_map(String::from)];
     vec(piece, 0..7).prop_map(|pieces| pieces.concat())
 }
 
 fn word(text: impl Into<String>) -> Word {
-    Word { text: text.into(), span: Span::default() }
+    Word {
+        text: text.into(),
+        span: Span::default(),
+    }
 }
 
 fn node(form: Form) -> Node {
@@ -54,32 +58,64 @@ fn words(all: &[&'static str]) -> BoxedStrategy<Word> {
     select(all.to_vec()).prop_map(word).boxed()
 }
 
-fn fields(names: BoxedStrategy<Word>, values: BoxedStrategy<Node>) -> impl Strategy<Value = Vec<Field>> {
+fn fields(
+    names: BoxedStrategy<Word>,
+    values: BoxedStrategy<Node>,
+) -> impl Strategy<Value = Vec<Field>> {
     vec((names, values), 0..5).prop_map(|pairs| {
         let mut seen = std::collections::BTreeSet::new();
-        let distinct = pairs.into_iter().filter(|(name, _)| seen.insert(name.text.clone()));
-        distinct.map(|(name, value)| Field { name, value }).collect()
+        let distinct = pairs
+            .into_iter()
+            .filter(|(name, _)| seen.insert(name.text.clone()));
+        distinct
+            .map(|(name, value)| Field { name, value })
+            .collect()
     })
 }
 
 /// Names that are keywords or JSON keys in other places.
 fn any_name() -> BoxedStrategy<Word> {
-    words(&["a", "_b2", "e5", "not", "do", "plan", "null", "args", "name", "steps", "each", "when", "after"])
+    words(&[
+        "a", "_b2", "e5", "not", "do", "plan", "null", "args", "name", "steps", "each", "when",
+        "after",
+    ])
 }
 
 fn call(values: BoxedStrategy<Node>) -> impl Strategy<Value = Form> {
     let action = words(&["file.read", "do.x", "not.y", "plan.a.b", "true.if"]);
-    (action, fields(any_name(), values)).prop_map(|(action, arguments)| Form::Call(action, arguments))
+    (action, fields(any_name(), values))
+        .prop_map(|(action, arguments)| Form::Call(action, arguments))
 }
 
 fn template(pieces: Vec<(String, Node)>, end: String) -> Form {
-    let parts = pieces.into_iter().flat_map(|(text, node)| [Part::Text(text), Part::Node(node)]);
-    let parts: Vec<_> = parts.chain([Part::Text(end)]).filter(|part| *part != Part::Text(String::new())).collect();
-    if parts.len() > 1 { Form::Template(parts) } else { Form::Null }
+    let parts = pieces
+        .into_iter()
+        .flat_map(|(text, node)| [Part::Text(text), Part::Node(node)]);
+    let parts: Vec<_> = parts
+        .chain([Part::Text(end)])
+        .filter(|part| *part != Part::Text(String::new()))
+        .collect();
+    if parts.len() > 1 {
+        Form::Template(parts)
+    } else {
+        Form::Null
+    }
 }
 
 fn expression() -> BoxedStrategy<Node> {
-    let numbers = words(&["0", "-0", "7", "-1.50", "1e5", "2E-3", "9007199254740993", "8MiB", "1.5s", "-3d", "1e2B"]);
+    let numbers = words(&[
+        "0",
+        "-0",
+        "7",
+        "-1.50",
+        "1e5",
+        "2E-3",
+        "9007199254740993",
+        "8MiB",
+        "1.5s",
+        "-3d",
+        "1e2B",
+    ]);
     let leaf = prop_oneof![
         1 => select(vec![Form::Null, Form::Bool(true), Form::Bool(false)]),
         1 => numbers.prop_map(|number| Form::Number(number.text)),
@@ -111,28 +147,56 @@ fn comment_lines() -> impl Strategy<Value = Vec<String>> {
 }
 
 fn comments() -> impl Strategy<Value = Comments> {
-    (comment_lines(), comment_lines()).prop_map(|(above, mut trailing)| Comments { above, trailing: trailing.pop() })
+    (comment_lines(), comment_lines()).prop_map(|(above, mut trailing)| Comments {
+        above,
+        trailing: trailing.pop(),
+    })
 }
 
 fn block(depth: usize) -> BoxedStrategy<Block> {
     let name = || proptest::option::of(any_name());
     let mut bodies = vec![
-        (name(), call(expression()).prop_map(|call| Body::Node(node(call)))).boxed(),
+        (
+            name(),
+            call(expression()).prop_map(|call| Body::Node(node(call))),
+        )
+            .boxed(),
         (any_name().prop_map(Some), expression().prop_map(Body::Node)).boxed(),
     ];
     if depth > 0 {
         let body = (fields(words(&MODIFIERS), expression()), block(depth - 1));
-        bodies.push((name(), body.prop_map(|(modifiers, block)| Body::Block(modifiers, block))).boxed());
+        bodies.push(
+            (
+                name(),
+                body.prop_map(|(modifiers, block)| Body::Block(modifiers, block)),
+            )
+                .boxed(),
+        );
     }
-    let statement = (comments(), proptest::strategy::Union::new(bodies))
-        .prop_map(|(comments, (name, body))| Statement { comments, name, body, span: Span::default() });
+    let statement = (comments(), proptest::strategy::Union::new(bodies)).prop_map(
+        |(comments, (name, body))| Statement {
+            comments,
+            name,
+            body,
+            span: Span::default(),
+        },
+    );
     let parts = (vec(statement, 0..4), comment_lines());
-    parts.prop_map(|(statements, end_comments)| Block { statements, end_comments }).boxed()
+    parts
+        .prop_map(|(statements, end_comments)| Block {
+            statements,
+            end_comments,
+        })
+        .boxed()
 }
 
 fn plan() -> impl Strategy<Value = Plan> {
     let parts = (comments(), fields(words(&SETTINGS), expression()), block(2));
-    parts.prop_map(|(comments, settings, block)| Plan { comments, settings, block })
+    parts.prop_map(|(comments, settings, block)| Plan {
+        comments,
+        settings,
+        block,
+    })
 }
 
 proptest! {
@@ -186,7 +250,12 @@ do {  # opening
 
 # end of file
 "#;
-    assert_eq!(Plan::parse(&Plan::parse(source).unwrap().to_json()).unwrap().to_text(), expected);
+    assert_eq!(
+        Plan::parse(&Plan::parse(source).unwrap().to_json())
+            .unwrap()
+            .to_text(),
+        expected
+    );
 }
 
 #[test]
@@ -201,14 +270,35 @@ fn deepest_expression_converts_and_deeper_ones_are_refused() {
         ("1 - (", ")"),
         ("a.b(c=", ")"),
     ] {
-        let nested = |levels: usize| Plan::parse(&format!("x = {}a{};", open.repeat(levels), close.repeat(levels)));
+        let nested = |levels: usize| {
+            Plan::parse(&format!(
+                "x = {}a{};",
+                open.repeat(levels),
+                close.repeat(levels)
+            ))
+        };
         let plan = nested(DEPTH_MAX - 1).unwrap();
         assert_eq!(Plan::parse(&plan.to_json()), Ok(plan));
         for levels in [DEPTH_MAX, 50_000] {
-            assert!(nested(levels).unwrap_err().message.contains("more than 32 levels"), "{open}{close}");
+            assert!(
+                nested(levels)
+                    .unwrap_err()
+                    .message
+                    .contains("more than 32 levels"),
+                "{open}{close}"
+            );
         }
     }
-    for source in ["do {".repeat(50_000), "{\"steps\": [".repeat(40_000), format!("x = {}", "(".repeat(50_000))] {
-        assert!(Plan::parse(&source).unwrap_err().message.contains("levels deep"));
+    for source in [
+        "do {".repeat(50_000),
+        "{\"steps\": [".repeat(40_000),
+        format!("x = {}", "(".repeat(50_000)),
+    ] {
+        assert!(
+            Plan::parse(&source)
+                .unwrap_err()
+                .message
+                .contains("levels deep")
+        );
     }
 }

@@ -2,12 +2,22 @@
 
 use crate::expression::Operator;
 
-/// Maximum nesting of an expression. Each operator of a chain such as `a + b + c` counts as one level.
+/// Maximum nesting of an expression. Each operator of a chain such as `a + b + c` counts as one
+/// level.
 pub const DEPTH_MAX: usize = 32;
 /// Maximum nesting of blocks.
 pub const BLOCK_DEPTH_MAX: usize = 8;
 /// The arguments that every call and block accepts.
-pub const MODIFIERS: [&str; 8] = ["each", "when", "repeat", "until", "retries", "check", "on_failure", "after"];
+pub const MODIFIERS: [&str; 8] = [
+    "each",
+    "when",
+    "repeat",
+    "until",
+    "retries",
+    "check",
+    "on_failure",
+    "after",
+];
 /// The arguments of `plan(..)`.
 pub(super) const SETTINGS: [&str; 5] = ["name", "budget", "parameters", "inputs", "replaces"];
 
@@ -158,8 +168,17 @@ impl PartialEq for Span {
 
 impl Node {
     pub(crate) fn new(form: Form, span: Span) -> Self {
-        let mut node = Self { form, span, depth: 0 };
-        node.depth = 1 + node.children().iter().map(|child| child.depth).max().unwrap_or(0);
+        let mut node = Self {
+            form,
+            span,
+            depth: 0,
+        };
+        node.depth = 1 + node
+            .children()
+            .iter()
+            .map(|child| child.depth)
+            .max()
+            .unwrap_or(0);
         node
     }
 
@@ -171,12 +190,23 @@ impl Node {
 
     fn children(&self) -> Vec<&Self> {
         match &self.form {
-            Form::Null | Form::Bool(_) | Form::Number(_) | Form::Text(_) | Form::Name(_) => Vec::new(),
-            Form::Template(parts) => {
-                parts.iter().filter_map(|part| if let Part::Node(node) = part { Some(node) } else { None }).collect()
+            Form::Null | Form::Bool(_) | Form::Number(_) | Form::Text(_) | Form::Name(_) => {
+                Vec::new()
             }
+            Form::Template(parts) => parts
+                .iter()
+                .filter_map(|part| {
+                    if let Part::Node(node) = part {
+                        Some(node)
+                    } else {
+                        None
+                    }
+                })
+                .collect(),
             Form::List(items) | Form::Function(_, items) => items.iter().collect(),
-            Form::Record(fields) | Form::Call(_, fields) => fields.iter().map(|field| &field.value).collect(),
+            Form::Record(fields) | Form::Call(_, fields) => {
+                fields.iter().map(|field| &field.value).collect()
+            }
             Form::Member(inner, _) | Form::Not(inner) => vec![inner],
             Form::Index(left, right) | Form::Binary(_, left, right) => vec![left, right],
         }
@@ -195,5 +225,8 @@ impl Field {
 
 /// Returns an operator's symbol and precedence.
 pub(crate) fn symbol(operator: Operator) -> (&'static str, u8) {
-    OPERATORS.iter().find(|entry| entry.0 == operator).map_or(("", 0), |entry| (entry.1, entry.2))
+    OPERATORS
+        .iter()
+        .find(|entry| entry.0 == operator)
+        .map_or(("", 0), |entry| (entry.1, entry.2))
 }

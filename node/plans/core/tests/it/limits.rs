@@ -17,32 +17,63 @@ use crate::{catalog, mistakes, reference};
 
 /// Returns a plan of `count` steps, in which `@` stands for the step before.
 fn chain(first: &str, next: &str, count: usize) -> String {
-    let step = |number: usize| format!("s{number} = {};\n", next.replace('@', &format!("s{}", number - 1)));
+    let step = |number: usize| {
+        format!(
+            "s{number} = {};\n",
+            next.replace('@', &format!("s{}", number - 1))
+        )
+    };
     format!("s0 = {first};\n") + &(1..count).map(step).collect::<String>()
 }
 
 #[track_caller]
 fn assert_refused(source: &str, message: &str) {
     let found = compile(source, &catalog()).map(drop).unwrap_err();
-    assert!(matches!(&found[..], [only] if only.message.contains(message)), "{found:?}");
+    assert!(
+        matches!(&found[..], [only] if only.message.contains(message)),
+        "{found:?}"
+    );
     assert!(found[0].render("a.plan", source).len() < 1_000);
 }
 
 #[test]
 fn size_and_number_of_steps_are_limited() {
-    assert_refused(&"# comment\n".repeat(1_000_000), "the plan has 10000000 bytes, but the limit is 524288");
-    let plan = |count| chain("\"a\"", "wasm.run(program=\"builtin:toolbox\", args=[\"cat\"], stdin=@)", count);
-    assert_eq!(compile(&plan(STEPS_MAX), &catalog()).unwrap().rows().len(), STEPS_MAX);
+    assert_refused(
+        &"# comment\n".repeat(1_000_000),
+        "the plan has 10000000 bytes, but the limit is 524288",
+    );
+    let plan = |count| {
+        chain(
+            "\"a\"",
+            "wasm.run(program=\"builtin:toolbox\", args=[\"cat\"], stdin=@)",
+            count,
+        )
+    };
+    assert_eq!(
+        compile(&plan(STEPS_MAX), &catalog()).unwrap().rows().len(),
+        STEPS_MAX
+    );
     assert_refused(&plan(STEPS_MAX + 1), "more than 4096 steps");
-    let schemas: String = (0..129).map(|it| format!("model.ask(prompt=\"a\", schema={{maxLength: {it}}});")).collect();
+    let schemas: String = (0..129)
+        .map(|it| format!("model.ask(prompt=\"a\", schema={{maxLength: {it}}});"))
+        .collect();
     assert_refused(&schemas, "more than 128 different schemas");
 }
 
 #[test]
 fn constants_cannot_grow_exponentially() {
-    assert_refused(&chain("1", "{a: @, b: @}", 4_000), "when each use is counted");
-    assert_refused(&chain("\"ab\"", "\"${@}${@}\"", 4_000), "when each use is counted");
-    assert_refused(&format!("a = [{}];", "range(10000),".repeat(30_000)), "when each use is counted");
+    assert_refused(
+        &chain("1", "{a: @, b: @}", 4_000),
+        "when each use is counted",
+    );
+    assert_refused(
+        &chain("\"ab\"", "\"${@}${@}\"", 4_000),
+        "when each use is counted",
+    );
+    assert_refused(
+        &format!("a = [{}];", "range(10000),".repeat(30_000)),
+        "when each use is counted",
+    );
     assert_refused(&chain("1", "[@]", 4_000), "nested more than 32 levels");
 }
 
@@ -55,8 +86,16 @@ fn types_cannot_grow_exponentially() {
 
 #[test]
 fn nested_calls_cannot_multiply_a_condition() {
-    let plan = |when: &str| format!("model.ask(prompt=[{}], when={when});", "db.query(),".repeat(4_000));
-    assert_refused(&plan(&format!("\"{}\" == \"\"", "a".repeat(400_000))), "when each use is counted");
+    let plan = |when: &str| {
+        format!(
+            "model.ask(prompt=[{}], when={when});",
+            "db.query(),".repeat(4_000)
+        )
+    };
+    assert_refused(
+        &plan(&format!("\"{}\" == \"\"", "a".repeat(400_000))),
+        "when each use is counted",
+    );
     assert_refused(&plan("missing"), "unknown name");
 }
 
@@ -75,17 +114,28 @@ impl Contents for NoFiles {
     }
 }
 
-/// Runs a program with unknown results. The interpreter finds a name only if the checker recorded the need for it.
+/// Runs a program with unknown results. The interpreter finds a name only if the checker recorded
+/// the need for it.
 fn assert_sound(program: Program) {
     let rows = program.rows();
-    assert_eq!(rows.iter().map(|row| &row.path).collect::<BTreeSet<_>>().len(), rows.len());
-    let mut interpreter = Interpreter::with_limit(Arc::new(program), Arc::new(NoFiles), PROCESSED_BYTES_MAX);
+    assert_eq!(
+        rows.iter()
+            .map(|row| &row.path)
+            .collect::<BTreeSet<_>>()
+            .len(),
+        rows.len()
+    );
+    let mut interpreter =
+        Interpreter::with_limit(Arc::new(program), Arc::new(NoFiles), PROCESSED_BYTES_MAX);
     for _ in 0..50 {
         for request in interpreter.advance() {
             match request {
                 Request::Call(call) => interpreter.finish(&call.id, Ok(Value::Unknown)),
                 Request::Failure(failed) => {
-                    assert!(!failed.failure.detail.contains("is not defined"), "{failed:?}");
+                    assert!(
+                        !failed.failure.detail.contains("is not defined"),
+                        "{failed:?}"
+                    );
                     interpreter.decide(&failed.id, Decision::Skip);
                 }
             }
@@ -95,8 +145,9 @@ fn assert_sound(program: Program) {
 
 /// The examples of the reference in both forms, and the mistakes.
 static SOURCES: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let valid =
-        reference::examples().map(|source| Plan::parse(source).unwrap()).flat_map(|it| [it.to_text(), it.to_json()]);
+    let valid = reference::examples()
+        .map(|source| Plan::parse(source).unwrap())
+        .flat_map(|it| [it.to_text(), it.to_json()]);
     let valid: Vec<_> = valid.collect();
     let invalid = mistakes::cases().map(|(_, source)| source.replace('‸', ""));
     valid.into_iter().cycle().take(200).chain(invalid).collect()

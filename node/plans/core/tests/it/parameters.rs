@@ -36,7 +36,11 @@ fn arguments_are_converted_and_checked() {
     }
     assert_eq!(with("question", "").unwrap()["seed"], Value::Number(-1.0));
     for (name, text, message) in [
-        ("question", "123456789", "has 9 bytes, but its `max_size` is 8"),
+        (
+            "question",
+            "123456789",
+            "has 9 bytes, but its `max_size` is 8",
+        ),
         ("count", "6", "integer from 1 to 5"),
         ("count", "2.5", "integer from 1 to 5"),
         ("seed", "9007199254740993", "its type is integer"),
@@ -48,15 +52,31 @@ fn arguments_are_converted_and_checked() {
         let error = with(name, text).unwrap_err().to_string();
         assert!(error.contains(message), "{error}");
     }
-    assert!(bind(&parameters, &BTreeMap::new()).unwrap_err().to_string().contains("--arg question=VALUE"));
+    assert!(
+        bind(&parameters, &BTreeMap::new())
+            .unwrap_err()
+            .to_string()
+            .contains("--arg question=VALUE")
+    );
 }
 
 /// Returns the diagnostics of steps that can use the parameter `given`.
 fn mistakes(steps: &str, may_choose: &[Target]) -> Vec<String> {
     let names: Vec<_> = may_choose.iter().map(|target| target.name()).collect();
-    let choice = if steps.contains("model=given") { "student" } else { "reviewer" };
-    let source = format!("plan(parameters={{given: {{choices: [{choice:?}], may_choose: {names:?}}}}}); {steps}");
-    compile(&source, &catalog()).err().unwrap_or_default().into_iter().map(|found| found.message).collect()
+    let choice = if steps.contains("model=given") {
+        "student"
+    } else {
+        "reviewer"
+    };
+    let source = format!(
+        "plan(parameters={{given: {{choices: [{choice:?}], may_choose: {names:?}}}}}); {steps}"
+    );
+    compile(&source, &catalog())
+        .err()
+        .unwrap_or_default()
+        .into_iter()
+        .map(|found| found.message)
+        .collect()
 }
 
 #[test]
@@ -64,19 +84,43 @@ fn argument_chooses_only_what_its_parameter_declares() {
     use Target::{Command, Path, Recipient, Tool};
     for (steps, target) in [
         ("native.run(command=given);", Command),
-        (r#"native.run(command="sh", args=["-c", "echo ${given}"]);"#, Command),
+        (
+            r#"native.run(command="sh", args=["-c", "echo ${given}"]);"#,
+            Command,
+        ),
         (r#"native.run(command="sh", each=lines(given));"#, Command),
-        (r#"native.run(command="sh", env={BASH_ENV: given});"#, Command),
-        (r#"native.run(command="python", requirements=given);"#, Command),
-        (r#"native.run(command="sh", args=["a"], mount={"/a": model.ask(prompt=given)});"#, Command),
-        (r#"wasm.run(program="builtin:toolbox", args=[given]);"#, Command),
+        (
+            r#"native.run(command="sh", env={BASH_ENV: given});"#,
+            Command,
+        ),
+        (
+            r#"native.run(command="python", requirements=given);"#,
+            Command,
+        ),
+        (
+            r#"native.run(command="sh", args=["a"], mount={"/a": model.ask(prompt=given)});"#,
+            Command,
+        ),
+        (
+            r#"wasm.run(program="builtin:toolbox", args=[given]);"#,
+            Command,
+        ),
         (r#"wasm.run(program="python.wasm", stdin=given);"#, Command),
         (r#"file.write(from="x", path="out/${given}");"#, Path),
-        (r#"b = do { a = trim(given); } file.write(from="x", path="out/${b.a}");"#, Path),
+        (
+            r#"b = do { a = trim(given); } file.write(from="x", path="out/${b.a}");"#,
+            Path,
+        ),
         ("browser.navigate(url=given);", Tool),
         // The value arrives through the next round, a condition, a lookup and an error.
-        ("do(repeat=2) { browser.navigate(url=previous.a); a = given; }", Tool),
-        (r#"b = do(when=given == "") { a = "x"; } browser.navigate(url=b.a ?? "y");"#, Tool),
+        (
+            "do(repeat=2) { browser.navigate(url=previous.a); a = given; }",
+            Tool,
+        ),
+        (
+            r#"b = do(when=given == "") { a = "x"; } browser.navigate(url=b.a ?? "y");"#,
+            Tool,
+        ),
         (r#"browser.navigate(url={reviewer: "x"}[given]);"#, Tool),
         (
             r#"b = do(on_failure="skip") { file.join(from=[given], check=false); } browser.navigate(url=error(b));"#,
@@ -89,9 +133,15 @@ fn argument_chooses_only_what_its_parameter_declares() {
         (r#"agent.ask(agent=given, input="x");"#, Recipient),
         (r#"model.ask(model=given, prompt="x");"#, Recipient),
     ] {
-        let others: Vec<_> = Target::ALL.into_iter().filter(|other| *other != target).collect();
+        let others: Vec<_> = Target::ALL
+            .into_iter()
+            .filter(|other| *other != target)
+            .collect();
         let found = mistakes(steps, &others);
-        assert!(matches!(&found[..], [only] if only.ends_with(target.meaning())), "{steps}: {found:?}");
+        assert!(
+            matches!(&found[..], [only] if only.ends_with(target.meaning())),
+            "{steps}: {found:?}"
+        );
         assert_eq!(mistakes(steps, &[target]), Vec::<String>::new(), "{steps}");
     }
 }

@@ -10,8 +10,10 @@ use crate::catalog;
 #[track_caller]
 fn assert_rows(source: &str, expected: &[&str]) {
     let rows = compile(source, &catalog()).unwrap().rows();
-    let lines: Vec<_> =
-        rows.iter().map(|row| format!("{} <- {}: {}", row.path, row.needs.join(" "), row.text)).collect();
+    let lines: Vec<_> = rows
+        .iter()
+        .map(|row| format!("{} <- {}: {}", row.path, row.needs.join(" "), row.text))
+        .collect();
     assert_eq!(lines, expected);
 }
 
@@ -58,7 +60,12 @@ fn tools_of_one_server_and_writes_of_one_file_keep_their_order() {
     assert_eq!(needs, [&[][..], &[], &[0], &[2], &[], &[4]]);
     assert!(program.steps[2].is_serial);
     assert_eq!(program.rows()[2].hazard, Hazard::High);
-    assert!(program.all_steps().iter().all(|step| !step.is_named() && !step.is_implied));
+    assert!(
+        program
+            .all_steps()
+            .iter()
+            .all(|step| !step.is_named() && !step.is_implied)
+    );
 }
 
 #[test]
@@ -66,16 +73,24 @@ fn constants_are_folded_and_shown_to_the_approver() {
     let source = r#"c = {who: ["x", "review"], wait: 2 * 30s}; n = 1;
         agent.ask(agent="${c.who[n]}er", input="\u001b", timeout=c.wait, retries=n + 1);"#;
     let step = compile(source, &catalog()).unwrap().steps.remove(2);
-    assert_eq!(step.text, r#"agent.ask(agent="reviewer", input="\u001b", timeout=60000ms, retries=n + 1)"#);
-    assert_eq!((step.constant("agent"), step.retries), (Some(&Value::text("reviewer")), 2));
+    assert_eq!(
+        step.text,
+        r#"agent.ask(agent="reviewer", input="\u001b", timeout=60000ms, retries=n + 1)"#
+    );
+    assert_eq!(
+        (step.constant("agent"), step.retries),
+        (Some(&Value::text("reviewer")), 2)
+    );
 }
 
 #[test]
 fn operators_have_the_documented_precedence() {
-    let source =
-        r#"model.ask(prompt=[1 + 2 * 3, 8 - 2 - 1, 8 / 2 / 2, not 1 > 2 and false or 1 == 1, 1 ?? 2 + 3, 1.5KiB]);"#;
+    let source = r#"model.ask(prompt=[1 + 2 * 3, 8 - 2 - 1, 8 / 2 / 2, not 1 > 2 and false or 1 == 1, 1 ?? 2 + 3, 1.5KiB]);"#;
     let program = compile(source, &catalog()).unwrap();
-    assert_eq!(program.steps[0].constant("prompt"), Some(&Value::text("[7,5,2,true,1,1536]")));
+    assert_eq!(
+        program.steps[0].constant("prompt"),
+        Some(&Value::text("[7,5,2,true,1,1536]"))
+    );
 }
 
 #[test]
@@ -83,6 +98,12 @@ fn json_form_accepts_plain_strings_for_sizes_and_step_names() {
     let source = r#"{"budget": "1.5 FTNS", "steps": [{"name": "a", "value": 1},
         {"action": "file.split", "args": {"from": "a\nb", "size": "1KiB"}, "after": ["a"]}]}"#;
     let program = compile(source, &catalog()).unwrap();
-    assert_eq!((program.budget.0, &program.steps[1].needs[..]), (1_500_000, &[0][..]));
-    assert_eq!(program.steps[1].constant("size"), Some(&Value::Number(1024.0)));
+    assert_eq!(
+        (program.budget.0, &program.steps[1].needs[..]),
+        (1_500_000, &[0][..])
+    );
+    assert_eq!(
+        program.steps[1].constant("size"),
+        Some(&Value::Number(1024.0))
+    );
 }

@@ -1,7 +1,8 @@
 //! Coerces a tool's arguments to the types in its schema.
 //!
-//! Models and clients often send a value in the wrong JSON type. Where only one reading is possible, accepting it saves
-//! the model a failed call. A value that already has the right type is never changed.
+//! Models and clients often send a value in the wrong JSON type. Where only one reading is
+//! possible, accepting it saves the model a failed call. A value that already has the right type is
+//! never changed.
 
 use mesh30k_api::json::count_values;
 use rmcp::model::JsonObject;
@@ -10,7 +11,8 @@ use serde_json::Value;
 use super::transport::{check_values, parse_bounded};
 use crate::error::ToolError;
 
-/// Returns `arguments` in the types of the object schema `schema`. The error names the argument that does not fit.
+/// Returns `arguments` in the types of the object schema `schema`. The error names the argument
+/// that does not fit.
 pub(super) fn coerce(arguments: JsonObject, schema: &Value) -> Result<Value, ToolError> {
     object(arguments, schema, "")
 }
@@ -20,14 +22,21 @@ fn object(fields: JsonObject, schema: &Value, prefix: &str) -> Result<Value, Too
     let mut coerced = JsonObject::new();
     for (name, value) in fields {
         let property = &schema["properties"][&name];
-        let is_required = schema["required"].as_array().is_some_and(|names| names.iter().any(|each| *each == *name));
-        let is_omitted =
-            value.is_null() || (!is_required && value == "") || (property["type"] != "string" && value == "null");
+        let is_required = schema["required"]
+            .as_array()
+            .is_some_and(|names| names.iter().any(|each| *each == *name));
+        let is_omitted = value.is_null()
+            || (!is_required && value == "")
+            || (property["type"] != "string" && value == "null");
         if is_omitted {
             continue;
         }
         // Deserialisation refuses an unknown name, and lists the known ones.
-        let value = if property.is_null() { value } else { convert(value, property, &format!("{prefix}{name}"))? };
+        let value = if property.is_null() {
+            value
+        } else {
+            convert(value, property, &format!("{prefix}{name}"))?
+        };
         coerced.insert(name, value);
     }
     Ok(coerced.into())
@@ -36,7 +45,10 @@ fn object(fields: JsonObject, schema: &Value, prefix: &str) -> Result<Value, Too
 fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError> {
     let wanted = schema["type"].as_str().unwrap_or_default();
     let mismatch = |rule: &str, value: &Value| {
-        ToolError::new(format!("`{name}` must be {rule}, but it is {:.80}", value.to_string()))
+        ToolError::new(format!(
+            "`{name}` must be {rule}, but it is {:.80}",
+            value.to_string()
+        ))
     };
     match (wanted, decoded(value, wanted)) {
         ("string", value @ Value::String(_)) | ("boolean", value @ Value::Bool(_)) => Ok(value),
@@ -54,13 +66,16 @@ fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError>
             let max = max.unwrap_or(u64::MAX.into());
             let number = integer(&value).filter(|number| (min..=max).contains(number));
             let number = number.and_then(serde_json::Number::from_i128);
-            number.map(Value::from).ok_or_else(|| mismatch(&format!("an integer from {min} to {max}"), &value))
+            number
+                .map(Value::from)
+                .ok_or_else(|| mismatch(&format!("an integer from {min} to {max}"), &value))
         }
         ("object", Value::Object(fields)) => object(fields, schema, &format!("{name}.")),
         ("array", Value::Array(items)) => {
             if schema["items"]["type"] != "string" {
                 let encoded = items.iter().filter_map(Value::as_str);
-                let values: serde_json::Result<usize> = encoded.map(|text| count_values(text.as_bytes())).sum();
+                let values: serde_json::Result<usize> =
+                    encoded.map(|text| count_values(text.as_bytes())).sum();
                 values.and_then(check_values).map_err(ToolError::new)?;
             }
             let item = |(index, item)| convert(item, &schema["items"], &format!("{name}[{index}]"));
@@ -84,7 +99,12 @@ fn decoded(value: Value, wanted: &str) -> Value {
 
 /// Returns the value of a number without a fraction, such as `3` or `3.0`.
 fn integer(value: &Value) -> Option<i128> {
-    let whole = || value.as_f64().filter(|float| float.fract() == 0.0).map(|float| float as i128);
+    let whole = || {
+        value
+            .as_f64()
+            .filter(|float| float.fract() == 0.0)
+            .map(|float| float as i128)
+    };
     value.as_number()?.as_i128().or_else(whole)
 }
 
@@ -102,8 +122,11 @@ mod tests {
             "text": text, "count": count, "flag": { "type": "boolean" }, "ratio": { "type": "number" },
             "words": { "type": "array", "items": text }, "files": { "type": "array", "items": file },
         });
-        coerce(arguments.as_object().unwrap().clone(), &json!({ "properties": properties }))
-            .map_err(|error| error.to_string())
+        coerce(
+            arguments.as_object().unwrap().clone(),
+            &json!({ "properties": properties }),
+        )
+        .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -113,15 +136,30 @@ mod tests {
                 json!({ "count": " 3", "flag": "True", "ratio": "0.5" }),
                 json!({ "count": 3, "flag": true, "ratio": 0.5 }),
             ),
-            (json!({ "count": 3.0, "text": 0.000_001 }), json!({ "count": 3, "text": "0.000001" })),
-            (json!({ "text": "", "count": "null", "flag": null, "words": "", "unknown": null }), json!({})),
-            (json!({ "text": { "a": [1] }, "words": "7" }), json!({ "text": r#"{"a":[1]}"#, "words": ["7"] })),
+            (
+                json!({ "count": 3.0, "text": 0.000_001 }),
+                json!({ "count": 3, "text": "0.000001" }),
+            ),
+            (
+                json!({ "text": "", "count": "null", "flag": null, "words": "", "unknown": null }),
+                json!({}),
+            ),
+            (
+                json!({ "text": { "a": [1] }, "words": "7" }),
+                json!({ "text": r#"{"a":[1]}"#, "words": ["7"] }),
+            ),
             (
                 json!({ "text": "null", "words": r#"["", 7, "[]"]"# }),
                 json!({ "text": "null", "words": ["", "7", "[]"] }),
             ),
-            (json!({ "words": "[a-z] b" }), json!({ "words": ["[a-z] b"] })),
-            (json!({ "files": r#"{"text": "", "count": "2"}"# }), json!({ "files": [{ "text": "", "count": 2 }] })),
+            (
+                json!({ "words": "[a-z] b" }),
+                json!({ "words": ["[a-z] b"] }),
+            ),
+            (
+                json!({ "files": r#"{"text": "", "count": "2"}"# }),
+                json!({ "files": [{ "text": "", "count": 2 }] }),
+            ),
         ] {
             assert_eq!(coerced(&sloppy).as_ref(), Ok(&exact));
             assert_eq!(coerced(&exact), Ok(exact));
@@ -131,13 +169,31 @@ mod tests {
     #[test]
     fn errors_name_the_argument_and_its_value() {
         for (arguments, error) in [
-            (json!({ "count": 2.5 }), "`count` must be an integer from 1 to 64, but it is 2.5"),
-            (json!({ "count": "1e30" }), "`count` must be an integer from 1 to 64"),
-            (json!({ "flag": "maybe" }), "`flag` must be of type boolean, but it is \"maybe\""),
-            (json!({ "words": [null] }), "`words[0]` must be of type string"),
-            (json!({ "files": [{ "count": 0 }] }), "`files[0].count` must be an integer"),
+            (
+                json!({ "count": 2.5 }),
+                "`count` must be an integer from 1 to 64, but it is 2.5",
+            ),
+            (
+                json!({ "count": "1e30" }),
+                "`count` must be an integer from 1 to 64",
+            ),
+            (
+                json!({ "flag": "maybe" }),
+                "`flag` must be of type boolean, but it is \"maybe\"",
+            ),
+            (
+                json!({ "words": [null] }),
+                "`words[0]` must be of type string",
+            ),
+            (
+                json!({ "files": [{ "count": 0 }] }),
+                "`files[0].count` must be an integer",
+            ),
         ] {
-            assert!(coerced(&arguments).unwrap_err().starts_with(error), "{arguments}");
+            assert!(
+                coerced(&arguments).unwrap_err().starts_with(error),
+                "{arguments}"
+            );
         }
     }
 

@@ -1,7 +1,8 @@
-//! MCP tools for actions that need a user's key. Each tool returns a CLI command for the user to run.
+//! MCP tools for actions that need a user's key. Each tool returns a CLI command for the user to
+//! run.
 //!
-//! The gateway never executes these actions. The user pastes the command into a shell, so every value in it is parsed
-//! or validated first to prevent shell injection.
+//! The gateway never executes these actions. The user pastes the command into a shell, so every
+//! value in it is parsed or validated first to prevent shell injection.
 
 use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::types::{AccountId, Scope, Uftns};
@@ -15,8 +16,8 @@ use crate::error::ToolError;
 
 const REASON_BYTES_MAX: usize = 200;
 
-/// Return the command that the user can run to send a payment from their own account. This tool does not send the
-/// payment.
+/// Return the command that the user can run to send a payment from their own account. This tool
+/// does not send the payment.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Pay {
@@ -31,12 +32,21 @@ impl Tool for Pay {
     const IS_READ_ONLY: bool = true;
 
     async fn call(self, _: Context) -> Result<Value, ToolError> {
-        let amount = self.ftns.parse::<Uftns>().map_err(ToolError::new)?.to_string();
-        Ok(user_command(&format!("wallet send {} {} --key KEY", amount.trim_end_matches(" FTNS"), self.to)))
+        let amount = self
+            .ftns
+            .parse::<Uftns>()
+            .map_err(ToolError::new)?
+            .to_string();
+        Ok(user_command(&format!(
+            "wallet send {} {} --key KEY",
+            amount.trim_end_matches(" FTNS"),
+            self.to
+        )))
     }
 }
 
-/// Return the command that the user can run to vote on a proposal. This tool does not cast the vote.
+/// Return the command that the user can run to vote on a proposal. This tool does not cast the
+/// vote.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Vote {
@@ -51,12 +61,15 @@ impl Tool for Vote {
     const IS_READ_ONLY: bool = true;
 
     async fn call(self, _: Context) -> Result<Value, ToolError> {
-        Ok(user_command(&format!("gov vote {} {} --key KEY", self.proposal, self.choice)))
+        Ok(user_command(&format!(
+            "gov vote {} {} --key KEY",
+            self.proposal, self.choice
+        )))
     }
 }
 
-/// Return the command that an operator can run to freeze (pause) all or part of the mesh. This tool does not freeze
-/// anything.
+/// Return the command that an operator can run to freeze (pause) all or part of the mesh. This tool
+/// does not freeze anything.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Freeze {
@@ -72,22 +85,27 @@ impl Tool for Freeze {
     async fn call(self, _: Context) -> Result<Value, ToolError> {
         let scope = self.scope.parse::<Scope>().map_err(ToolError::new)?;
         let reason = self.reason;
-        let is_plain = reason.chars().all(|letter| letter.is_alphanumeric() || " .,:-".contains(letter));
+        let is_plain = reason
+            .chars()
+            .all(|letter| letter.is_alphanumeric() || " .,:-".contains(letter));
         if !is_plain || !(1..=REASON_BYTES_MAX).contains(&reason.len()) {
             let rule = format!(
-                "`reason` must have 1 to {REASON_BYTES_MAX} bytes and contain only letters, digits, spaces and .,:-"
+                "`reason` must have 1 to {REASON_BYTES_MAX} bytes and contain only letters, \
+                 digits, spaces and .,:-"
             );
             return Err(ToolError::new(rule));
         }
-        Ok(user_command(&format!("freeze --scope {scope} --reason='{reason}' --key KEY")))
+        Ok(user_command(&format!(
+            "freeze --scope {scope} --reason='{reason}' --key KEY"
+        )))
     }
 }
 
 fn user_command(arguments: &str) -> Value {
     json!({
         "command": format!("mesh30k {arguments}"),
-        "note": "Nothing was done. Show this command to your user, who can run it after replacing KEY with their key \
-             name. Never run it yourself.",
+        "note": "Nothing was done. Show this command to your user, who can run it after replacing \
+            KEY with their key name. Never run it yourself.",
     })
 }
 
@@ -99,16 +117,40 @@ mod tests {
     use crate::upstream::Upstream;
 
     async fn freeze(scope: &str, reason: &str) -> Result<Value, ToolError> {
-        let node = Upstream::InProcess { api: axum::Router::new(), authorization: None }.limited_to(&[]);
-        Freeze { scope: scope.into(), reason: reason.into() }.call(Context::new(node, CancellationToken::new())).await
+        let node = Upstream::InProcess {
+            api: axum::Router::new(),
+            authorization: None,
+        }
+        .limited_to(&[]);
+        Freeze {
+            scope: scope.into(),
+            reason: reason.into(),
+        }
+        .call(Context::new(node, CancellationToken::new()))
+        .await
     }
 
     #[tokio::test]
     async fn rejects_shell_injection() {
         let plain = freeze("agent:7", "it lies").await.unwrap();
-        assert_eq!(plain["command"], "mesh30k freeze --scope agent:7 --reason='it lies' --key KEY");
-        for text in ["a'; id; '", "$(id)", "`id`", "a\nid", "a\\", "\u{1b}[2K", "\u{202e}", ""] {
-            assert!(freeze("global", text).await.is_err() && freeze(text, "drill").await.is_err(), "{text:?}");
+        assert_eq!(
+            plain["command"],
+            "mesh30k freeze --scope agent:7 --reason='it lies' --key KEY"
+        );
+        for text in [
+            "a'; id; '",
+            "$(id)",
+            "`id`",
+            "a\nid",
+            "a\\",
+            "\u{1b}[2K",
+            "\u{202e}",
+            "",
+        ] {
+            assert!(
+                freeze("global", text).await.is_err() && freeze(text, "drill").await.is_err(),
+                "{text:?}"
+            );
         }
     }
 }

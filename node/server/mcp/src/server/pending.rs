@@ -9,7 +9,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::ToolError;
 
-/// Maximum number of concurrent tool calls. It exceeds the node's share for all tokens, so one token cannot use it up.
+/// Maximum number of concurrent tool calls. It exceeds the node's share for all tokens, so one
+/// token cannot use it up.
 const CALLS_MAX: u32 = 1_024;
 
 /// Limits the number of concurrent calls, and lets one HTTP request cancel the call of another.
@@ -27,14 +28,30 @@ pub(super) struct Slot<'a> {
 
 impl PendingCalls {
     pub(crate) fn new() -> Self {
-        Self { slots: Semaphore::new(CALLS_MAX as usize), by_key: Mutex::default() }
+        Self {
+            slots: Semaphore::new(CALLS_MAX as usize),
+            by_key: Mutex::default(),
+        }
     }
 
-    pub(super) fn begin(&self, key: Option<Hash>, cancelled: &CancellationToken) -> Result<Slot<'_>, ToolError> {
-        let busy = |_| ToolError::new(format!("the limit of {CALLS_MAX} concurrent calls is reached; retry later"));
+    pub(super) fn begin(
+        &self,
+        key: Option<Hash>,
+        cancelled: &CancellationToken,
+    ) -> Result<Slot<'_>, ToolError> {
+        let busy = |_| {
+            ToolError::new(format!(
+                "the limit of {CALLS_MAX} concurrent calls is reached; retry later"
+            ))
+        };
         let permit = self.slots.try_acquire().map_err(busy)?;
-        self.by_key().extend(key.map(|key| (key, cancelled.clone())));
-        Ok(Slot { calls: self, key, _permit: permit })
+        self.by_key()
+            .extend(key.map(|key| (key, cancelled.clone())));
+        Ok(Slot {
+            calls: self,
+            key,
+            _permit: permit,
+        })
     }
 
     pub(super) fn cancel(&self, key: Hash) {

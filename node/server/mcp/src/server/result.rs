@@ -9,21 +9,33 @@ use super::directories::Directories;
 use crate::error::ToolError;
 use crate::upstream::ToolApi;
 
-/// Maximum text shown of stdout, of stderr, and of all files together. The result must fit in a model's context.
+/// Maximum text shown of stdout, of stderr, and of all files together. The result must fit in a
+/// model's context.
 const SHOWN_BYTES_MAX: usize = 16 << 10;
 const FILES_SHOWN: usize = 100;
 
-/// Returns the tool result for `call`. If it is a finished program, saves its files in the directory `out`.
-pub(super) async fn of(call: CallRow, node: ToolApi, out: Option<String>) -> Result<Value, ToolError> {
+/// Returns the tool result for `call`. If it is a finished program, saves its files in the
+/// directory `out`.
+pub(super) async fn of(
+    call: CallRow,
+    node: ToolApi,
+    out: Option<String>,
+) -> Result<Value, ToolError> {
     let id = call.id;
     let (program, bill) = match call.state {
         CallState::Failed { reason, .. } => return Err(ToolError::new(reason)),
-        CallState::Done(CallResult { program: Some(program), bill, .. }) => (program, bill),
+        CallState::Done(CallResult {
+            program: Some(program),
+            bill,
+            ..
+        }) => (program, bill),
         state => return Ok(json!(CallRow { id, state })),
     };
     let shown = spawn_blocking("gateway", move || {
         let output = Output::decode(id, *program)?;
-        let saved = out.map(|out| output.save(&node.directories(), &out)).transpose()?;
+        let saved = out
+            .map(|out| output.save(&node.directories(), &out))
+            .transpose()?;
         Ok::<_, ToolError>(output.show(saved, node.machine().is_some()))
     });
     let mut shown = shown.await.map_err(ToolError::new)??;
@@ -41,30 +53,58 @@ struct Output {
 
 impl Output {
     fn decode(id: Hash, program: ProgramOutput) -> Result<Self, ToolError> {
-        let ProgramOutput { exit_code, error, stdout, stderr, files } = program;
+        let ProgramOutput {
+            exit_code,
+            error,
+            stdout,
+            stderr,
+            files,
+        } = program;
         let bytes = |content: Content| content.into_bytes().map_err(ToolError::new);
-        let files = files.into_iter().map(|(name, content)| Ok((name, bytes(content)?)));
+        let files = files
+            .into_iter()
+            .map(|(name, content)| Ok((name, bytes(content)?)));
         let files = files.collect::<Result<_, ToolError>>()?;
-        Ok(Self { id, exit_code, error, streams: [("stdout", bytes(stdout)?), ("stderr", bytes(stderr)?)], files })
+        Ok(Self {
+            id,
+            exit_code,
+            error,
+            streams: [("stdout", bytes(stdout)?), ("stderr", bytes(stderr)?)],
+            files,
+        })
     }
 
     /// Saves the files, and each stream that cannot be shown in full. Returns the directory's path.
     fn save(&self, directories: &Directories, out: &str) -> Result<String, ToolError> {
         let directory = directories.confine_directory(out.as_ref())?.path();
-        let streams = self.streams.iter().filter(|(_, bytes)| text(bytes, SHOWN_BYTES_MAX).is_none());
+        let streams = self
+            .streams
+            .iter()
+            .filter(|(_, bytes)| text(bytes, SHOWN_BYTES_MAX).is_none());
         let streams = streams.map(|(name, bytes)| (self.stream_file(name), bytes));
         let mut failures = Vec::new();
-        for (name, bytes) in self.files.iter().map(|(name, bytes)| (name.clone(), bytes)).chain(streams) {
+        for (name, bytes) in self
+            .files
+            .iter()
+            .map(|(name, bytes)| (name.clone(), bytes))
+            .chain(streams)
+        {
             // Another machine chose the name, so it is checked like a client's path.
-            let saved = directories.confine(&directory.join(&name)).and_then(|file| {
-                file.create(bytes).map_err(|error| ToolError::new(format!("cannot write {name:.200}: {error}")))
-            });
+            let saved = directories
+                .confine(&directory.join(&name))
+                .and_then(|file| {
+                    file.create(bytes).map_err(|error| {
+                        ToolError::new(format!("cannot write {name:.200}: {error}"))
+                    })
+                });
             failures.extend(saved.err());
         }
-        let Some(first) = failures.first() else { return Ok(directory.to_string_lossy().into_owned()) };
+        let Some(first) = failures.first() else {
+            return Ok(directory.to_string_lossy().into_owned());
+        };
         Err(ToolError::new(format!(
-            "the program exited with code {}, but {} of its files were not saved in {} ({first}); do not run it again, \
-             but call `save` with the id {} and another `out`",
+            "the program exited with code {}, but {} of its files were not saved in {} ({first}); \
+             do not run it again, but call `save` with the id {} and another `out`",
             self.exit_code,
             failures.len(),
             directory.display(),
@@ -76,12 +116,17 @@ impl Output {
         let mut shown = json!({ "id": self.id, "state": "done", "exit_code": self.exit_code });
         let mut notes = Vec::new();
         for (name, bytes) in &self.streams {
-            shown[name] = String::from_utf8_lossy(bytes.get(..SHOWN_BYTES_MAX).unwrap_or(bytes)).into();
+            shown[name] =
+                String::from_utf8_lossy(bytes.get(..SHOWN_BYTES_MAX).unwrap_or(bytes)).into();
             if text(bytes, SHOWN_BYTES_MAX).is_none() {
-                let place = saved.as_ref().map(|_| format!(" It is saved as {}.", self.stream_file(name)));
+                let place = saved
+                    .as_ref()
+                    .map(|_| format!(" It is saved as {}.", self.stream_file(name)));
                 let size = bytes.len();
                 let place = place.unwrap_or_default();
-                notes.push(format!("{name} has {size} bytes, and is too long to show or is not text.{place}"));
+                notes.push(format!(
+                    "{name} has {size} bytes, and is too long to show or is not text.{place}"
+                ));
             }
         }
         let mut room = if saved.is_some() { 0 } else { SHOWN_BYTES_MAX };
@@ -94,13 +139,20 @@ impl Output {
         };
         shown["files"] = self.files.iter().take(FILES_SHOWN).map(file).collect();
         if self.files.len() > FILES_SHOWN {
-            notes.push(format!("Only {FILES_SHOWN} of {} files are listed.", self.files.len()));
+            notes.push(format!(
+                "Only {FILES_SHOWN} of {} files are listed.",
+                self.files.len()
+            ));
         }
         if saved.is_none() && !(notes.is_empty() && self.files.is_empty()) {
             notes.push(if can_save {
-                "Nothing is saved. To save the complete output, call `save` with this `id`.".to_owned()
+                "Nothing is saved. To save the complete output, call `save` with this `id`."
+                    .to_owned()
             } else {
-                format!("The node returns the complete output at GET /v1/calls/{}.", self.id)
+                format!(
+                    "The node returns the complete output at GET /v1/calls/{}.",
+                    self.id
+                )
             });
         }
         let note = (!notes.is_empty()).then(|| notes.join(" "));
@@ -118,5 +170,7 @@ impl Output {
 }
 
 fn text(bytes: &[u8], bytes_max: usize) -> Option<&str> {
-    str::from_utf8(bytes).ok().filter(|text| text.len() <= bytes_max)
+    str::from_utf8(bytes)
+        .ok()
+        .filter(|text| text.len() <= bytes_max)
 }

@@ -1,5 +1,5 @@
-//! The `Tool` trait. Each tool is implemented on the struct that holds its arguments. The struct's doc comments become
-//! the tool description for the model.
+//! The `Tool` trait. Each tool is implemented on the struct that holds its arguments. The struct's
+//! doc comments become the tool description for the model.
 
 use std::pin::Pin;
 
@@ -16,8 +16,8 @@ use crate::error::ToolError;
 type ToolFuture = Pin<Box<dyn Future<Output = Result<Value, ToolError>> + Send>>;
 
 pub(super) trait Tool: DeserializeOwned + JsonSchema + Send + 'static {
-    /// Whether the tool is read-only. A read-only tool spends nothing and starts no work, so a client may call it
-    /// without asking the user.
+    /// Whether the tool is read-only. A read-only tool spends nothing and starts no work, so a
+    /// client may call it without asking the user.
     const IS_READ_ONLY: bool;
 
     /// Runs the tool and returns a JSON object.
@@ -34,21 +34,37 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) const fn of<T: Tool>(name: &'static str, permissions: &'static [Permission]) -> Self {
-        Self { name, permissions, call: start::<T>, schema: schema::of::<T>, is_read_only: T::IS_READ_ONLY }
+    pub(super) const fn of<T: Tool>(
+        name: &'static str,
+        permissions: &'static [Permission],
+    ) -> Self {
+        Self {
+            name,
+            permissions,
+            call: start::<T>,
+            schema: schema::of::<T>,
+            is_read_only: T::IS_READ_ONLY,
+        }
     }
 
     pub(super) fn describe(&self) -> model::Tool {
         let mut schema = (self.schema)();
         let description = schema.remove("description").unwrap_or_default();
-        model::Tool::new(self.name, description.as_str().unwrap_or_default().to_owned(), schema)
-            .with_annotations(ToolAnnotations::new().read_only(self.is_read_only))
+        model::Tool::new(
+            self.name,
+            description.as_str().unwrap_or_default().to_owned(),
+            schema,
+        )
+        .with_annotations(ToolAnnotations::new().read_only(self.is_read_only))
     }
 }
 
 fn start<T: Tool>(arguments: JsonObject, context: Context) -> ToolFuture {
     Box::pin(async move {
         let arguments = arguments::coerce(arguments, &schema::of::<T>().into())?;
-        T::deserialize(arguments).map_err(ToolError::new)?.call(context).await
+        T::deserialize(arguments)
+            .map_err(ToolError::new)?
+            .call(context)
+            .await
     })
 }

@@ -1,4 +1,5 @@
-//! Reads a client's messages, more tolerantly than `rmcp` does, and answers those that cannot be read.
+//! Reads a client's messages, more tolerantly than `rmcp` does, and answers those that cannot be
+//! read.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -25,7 +26,9 @@ pub(super) fn check_values(values: usize) -> serde_json::Result<()> {
     if values <= VALUES_MAX {
         return Ok(());
     }
-    let reason = format!("the message has {values} JSON values, but the limit is {VALUES_MAX}; send data as text");
+    let reason = format!(
+        "the message has {values} JSON values, but the limit is {VALUES_MAX}; send data as text"
+    );
     Err(serde::de::Error::custom(reason))
 }
 
@@ -35,14 +38,22 @@ pub(super) fn parse_bounded(json: &[u8]) -> serde_json::Result<Value> {
     serde_json::from_slice(json)
 }
 
-/// Parses a message. A tool call's `arguments` may be null, an empty string or list, or a string of JSON.
+/// Parses a message. A tool call's `arguments` may be null, an empty string or list, or a string of
+/// JSON.
 pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Value> {
-    let mut message: Value = parse_bounded(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))?;
+    let mut message: Value =
+        parse_bounded(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))?;
     if let Some(arguments) = message.pointer_mut("/params/arguments") {
-        if let Some(decoded) = arguments.as_str().and_then(|text| parse_bounded(text.as_bytes()).ok()) {
+        if let Some(decoded) = arguments
+            .as_str()
+            .and_then(|text| parse_bounded(text.as_bytes()).ok())
+        {
             *arguments = decoded;
         }
-        if arguments.is_null() || *arguments == "" || arguments.as_array().is_some_and(Vec::is_empty) {
+        if arguments.is_null()
+            || *arguments == ""
+            || arguments.as_array().is_some_and(Vec::is_empty)
+        {
             *arguments = serde_json::json!({});
         }
     }
@@ -52,7 +63,8 @@ pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Value> {
 /// The stdio transport: one JSON-RPC message per line.
 pub(super) struct Stdio {
     input: BufReader<File>,
-    /// The part of the current line that has been read. It is kept here, because `receive` must be cancel safe.
+    /// The part of the current line that has been read. It is kept here, because `receive` must be
+    /// cancel safe.
     line: Vec<u8>,
     output: AsyncRwTransport<RoleServer, Empty, File>,
     /// The write of the last error reply. No input is read until it ends.
@@ -62,28 +74,44 @@ pub(super) struct Stdio {
 impl Stdio {
     pub(super) fn open() -> io::Result<Self> {
         let output = AsyncRwTransport::new(tokio::io::empty(), file_of(io::stdout())?);
-        Ok(Self { input: BufReader::new(file_of(io::stdin())?), line: Vec::new(), output, reply: None })
+        Ok(Self {
+            input: BufReader::new(file_of(io::stdin())?),
+            line: Vec::new(),
+            output,
+            reply: None,
+        })
     }
 
-    /// Returns the next line, or `None` at the end of the input. Of an oversized line, only enough is kept to see that.
+    /// Returns the next line, or `None` at the end of the input. Of an oversized line, only enough
+    /// is kept to see that.
     async fn read_line(&mut self) -> Option<Vec<u8>> {
         while !self.line.ends_with(b"\n") {
             self.line.truncate(MESSAGE_BYTES_MAX + 1);
             let mut chunk = (&mut self.input).take(1 << 16);
-            chunk.read_until(b'\n', &mut self.line).await.ok().filter(|count| *count > 0)?;
+            chunk
+                .read_until(b'\n', &mut self.line)
+                .await
+                .ok()
+                .filter(|count| *count > 0)?;
         }
         Some(std::mem::take(&mut self.line))
     }
 
     fn refuse(&mut self, error: ErrorData, id: Option<RequestId>) {
-        self.reply = Some(spawn("gateway", self.output.send(ServerJsonRpcMessage::error(error, id))));
+        self.reply = Some(spawn(
+            "gateway",
+            self.output.send(ServerJsonRpcMessage::error(error, id)),
+        ));
     }
 }
 
 impl Transport<RoleServer> for Stdio {
     type Error = io::Error;
 
-    fn send(&mut self, message: ServerJsonRpcMessage) -> impl Future<Output = io::Result<()>> + Send + 'static {
+    fn send(
+        &mut self,
+        message: ServerJsonRpcMessage,
+    ) -> impl Future<Output = io::Result<()>> + Send + 'static {
         self.output.send(message)
     }
 
@@ -105,11 +133,15 @@ impl Transport<RoleServer> for Stdio {
                 // JSON-RPC forbids a reply to a notification.
                 Ok((Err(_), json)) if json["method"].is_string() && json.get("id").is_none() => {}
                 Ok((Err(error), json)) => {
-                    let error = ErrorData::invalid_request(format!("Invalid request: {error}"), None);
+                    let error =
+                        ErrorData::invalid_request(format!("Invalid request: {error}"), None);
                     self.refuse(error, RequestId::deserialize(&json["id"]).ok());
                 }
                 Err(_) if line.trim_ascii().is_empty() => {}
-                Err(error) => self.refuse(ErrorData::parse_error(format!("Parse error: {error}"), None), None),
+                Err(error) => self.refuse(
+                    ErrorData::parse_error(format!("Parse error: {error}"), None),
+                    None,
+                ),
             }
         }
     }

@@ -1,7 +1,8 @@
 //! MCP tools that run work on agents.
 //!
-//! A tool that starts a task returns before the client's timeout expires. Otherwise the model would retry the call and
-//! pay twice. A council is not a task and has no ID to wait for, so `council` returns only with the answer.
+//! A tool that starts a task returns before the client's timeout expires. Otherwise the model would
+//! retry the call and pay twice. A council is not a task and has no ID to wait for, so `council`
+//! returns only with the answer.
 
 use mesh30k_api::calls::{AgentAddress, CallRequest};
 use mesh30k_api::models::{COUNCIL, virtual_model};
@@ -16,18 +17,19 @@ use super::result;
 use super::tool::Tool;
 use crate::error::ToolError;
 
-/// Ask one agent a question and return its answer and the bill. Costs the agent's price. If `state` is still `working`
-/// after 25 seconds, call `wait` with the `id`; do not ask again.
+/// Ask one agent a question and return its answer and the bill. Costs the agent's price. If `state`
+/// is still `working` after 25 seconds, call `wait` with the `id`; do not ask again.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Ask {
     /// The complete prompt. The agent receives no other context.
     question: String,
-    /// An agent name from `find`, or `name@account` to require an owner. Defaults to the cheapest language model.
+    /// An agent name from `find`, or `name@account` to require an owner. Defaults to the cheapest
+    /// language model.
     #[schemars(with = "Option<String>")]
     agent: Option<AgentAddress>,
-    /// Idempotency key: any unique string. A repeated call with the same key returns the first call's result at no
-    /// cost.
+    /// Idempotency key: any unique string. A repeated call with the same key returns the first
+    /// call's result at no cost.
     request_id: Option<String>,
 }
 
@@ -35,15 +37,25 @@ impl Tool for Ask {
     const IS_READ_ONLY: bool = false;
 
     async fn call(self, context: Context) -> Result<Value, ToolError> {
-        let Self { question: input, agent, request_id } = self;
+        let Self {
+            question: input,
+            agent,
+            request_id,
+        } = self;
         let skill = agent.is_none().then_some(Skill::Infer);
-        let request = CallRequest { skill, agent, input, request_id, ..CallRequest::default() };
+        let request = CallRequest {
+            skill,
+            agent,
+            input,
+            request_id,
+            ..CallRequest::default()
+        };
         result::of(context.complete(request).await?, context.node, None).await
     }
 }
 
-/// Submit a task to one agent and immediately return an `id` for `wait`. Use this for slow work, human agents or
-/// parallel tasks. Costs the agent's price on completion.
+/// Submit a task to one agent and immediately return an `id` for `wait`. Use this for slow work,
+/// human agents or parallel tasks. Costs the agent's price on completion.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Submit {
@@ -52,8 +64,8 @@ pub(super) struct Submit {
     agent: AgentAddress,
     /// The complete input. The agent receives no other context.
     input: String,
-    /// Idempotency key: any unique string. A repeated call with the same key returns the first call's result at no
-    /// cost.
+    /// Idempotency key: any unique string. A repeated call with the same key returns the first
+    /// call's result at no cost.
     request_id: Option<String>,
 }
 
@@ -61,23 +73,34 @@ impl Tool for Submit {
     const IS_READ_ONLY: bool = false;
 
     async fn call(self, context: Context) -> Result<Value, ToolError> {
-        let Self { agent, input, request_id } = self;
-        let request = CallRequest { agent: Some(agent), input, request_id, ..CallRequest::default() };
+        let Self {
+            agent,
+            input,
+            request_id,
+        } = self;
+        let request = CallRequest {
+            agent: Some(agent),
+            input,
+            request_id,
+            ..CallRequest::default()
+        };
         result::of(context.submit(request).await?, context.node, None).await
     }
 }
 
-/// Ask several language models one question and return one answer, its sources and the bill. The cheaper models vote,
-/// and the strongest decides if they disagree. Costs the models' prices, again for each repeated call. May take minutes.
+/// Ask several language models one question and return one answer, its sources and the bill. The
+/// cheaper models vote, and the strongest decides if they disagree. Costs the models' prices, again
+/// for each repeated call. May take minutes.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Council {
     /// The complete prompt. The models receive no other context.
     question: String,
-    /// A council of named models with the strongest last, such as `council:small,medium,large`. Defaults to `council`,
-    /// which has the three best models.
+    /// A council of named models with the strongest last, such as `council:small,medium,large`.
+    /// Defaults to `council`, which has the three best models.
     model: Option<String>,
-    /// Let the models write drafts, and the strongest merge them. Use this for a question without a short answer.
+    /// Let the models write drafts, and the strongest merge them. Use this for a question without a
+    /// short answer.
     thorough: Option<bool>,
 }
 
@@ -88,7 +111,8 @@ impl Tool for Council {
         let model = self.model.as_deref().unwrap_or(COUNCIL);
         if virtual_model(model) != Some(COUNCIL) {
             return Err(ToolError::new(format!(
-                "`{model:.80}` is not a council; write `council:NAME,NAME`, or call `ask` for a single model"
+                "`{model:.80}` is not a council; write `council:NAME,NAME`, or call `ask` for a \
+                 single model"
             )));
         }
 
@@ -107,7 +131,8 @@ impl Tool for Council {
     }
 }
 
-/// Wait up to 25 seconds for the result of `submit`, `ask` or `run`. Call it again while `state` is `working`. Free.
+/// Wait up to 25 seconds for the result of `submit`, `ask` or `run`. Call it again while `state` is
+/// `working`. Free.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Wait {
@@ -124,8 +149,8 @@ impl Tool for Wait {
     }
 }
 
-/// Save the files of a program that `run` has finished in a local directory. Works only over stdio, in the directories
-/// that the user allows. Free.
+/// Save the files of a program that `run` has finished in a local directory. Works only over stdio,
+/// in the directories that the user allows. Free.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Save {

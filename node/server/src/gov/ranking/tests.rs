@@ -55,7 +55,9 @@ impl Chain {
             region: "DE".parse().unwrap(),
             is_volunteer: false,
         };
-        let balances = [(SPAMMER, 100_000), (HONEST, 1_000), (OPERATOR, 1_000)].into_iter().chain(DUST.map(|n| (n, 1)));
+        let balances = [(SPAMMER, 100_000), (HONEST, 1_000), (OPERATOR, 1_000)]
+            .into_iter()
+            .chain(DUST.map(|n| (n, 1)));
         let funded = |(number, ftns)| GenesisAccount {
             policy: KeyPolicy::single(key(number).public()),
             balance: Uftns::ftns(ftns),
@@ -64,10 +66,21 @@ impl Chain {
         let genesis = Genesis {
             chain: "ranking".parse().unwrap(),
             time: TimeMs(1_800_000_000_000),
-            validators: ValidatorSet(vec![Validator { node: NodeId(1), key: public, account: founder }]),
-            nodes: vec![GenesisNode { account: founder, registration, renewable_ppm: 0 }],
+            validators: ValidatorSet(vec![Validator {
+                node: NodeId(1),
+                key: public,
+                account: founder,
+            }]),
+            nodes: vec![GenesisNode {
+                account: founder,
+                registration,
+                renewable_ppm: 0,
+            }],
             accounts: balances.map(funded).collect(),
-            operators: Operators { threshold: 1, keys: vec![public] },
+            operators: Operators {
+                threshold: 1,
+                keys: vec![public],
+            },
             parameters: Parameters::defaults_with([(Parameter::VotingMs, 3_600_000)]),
             regions: Default::default(),
             pools: Default::default(),
@@ -80,7 +93,8 @@ impl Chain {
         Self { genesis, state }
     }
 
-    /// Executes a block in which each sender sends each of its operations. All of them must succeed.
+    /// Executes a block in which each sender sends each of its operations. All of them must
+    /// succeed.
     fn block(&mut self, batches: impl IntoIterator<Item = (u16, Vec<Operation>)>) {
         let context = self.genesis.context();
         let tip = query::tip(&self.state).unwrap();
@@ -90,7 +104,9 @@ impl Chain {
             let key = key(sender);
             let until = tip.time.plus_ms(60_000);
             let nonces = query::next_nonce(&self.state, &id).unwrap()..;
-            let sign = |(op, nonce)| Transaction::new(&context, id, nonce, until, Uftns(100_000), op).sign(&[&key]);
+            let sign = |(op, nonce)| {
+                Transaction::new(&context, id, nonce, until, Uftns(100_000), op).sign(&[&key])
+            };
             transactions.extend(ops.into_iter().zip(nonces).map(sign));
         }
         let header = Header {
@@ -107,8 +123,18 @@ impl Chain {
             proposer: NodeId(1),
             reset: None,
         };
-        let execution = execute(&self.state, &Block::sign(header, transactions, &context, &key(OPERATOR))).unwrap();
-        assert_eq!(execution.outcomes.iter().find(|outcome| !outcome.is_executed()), None);
+        let execution = execute(
+            &self.state,
+            &Block::sign(header, transactions, &context, &key(OPERATOR)),
+        )
+        .unwrap();
+        assert_eq!(
+            execution
+                .outcomes
+                .iter()
+                .find(|outcome| !outcome.is_executed()),
+            None
+        );
         self.state.apply(execution.changes);
     }
 
@@ -118,9 +144,18 @@ impl Chain {
 
     /// Returns the proposal numbers on a page for the operator, and the number of later proposals.
     fn page(&self, order: Order, offset: usize, limit: usize) -> (Vec<u64>, u64) {
-        let selection = Selection { order, before: None, offset, limit, voters: vec![account(OPERATOR)] };
+        let selection = Selection {
+            order,
+            before: None,
+            offset,
+            limit,
+            voters: vec![account(OPERATOR)],
+        };
         let page = pages::page(self, &Ranking::compute(self).unwrap(), &selection).unwrap();
-        (page.proposals.iter().map(|row| row.proposal).collect(), page.more)
+        (
+            page.proposals.iter().map(|row| row.proposal).collect(),
+            page.more,
+        )
     }
 }
 
@@ -142,36 +177,80 @@ fn ten_thousand_spam_proposals_hide_no_real_one() {
         }
     }
     chain.block(DUST.map(|voter| (voter, vec![yes(7)])));
-    assert_eq!(chain.page(Order::NeedsVote, 0, 2), (vec![5_001, 7], 9_999), "the real one has no votes yet");
-    assert_eq!(chain.page(Order::Newest, 0, 2), (vec![10_001, 10_000], 9_999));
-    assert_eq!(chain.page(Order::Support, 10_000, 2), (vec![10_001], 0), "paging reaches every proposal");
+    assert_eq!(
+        chain.page(Order::NeedsVote, 0, 2),
+        (vec![5_001, 7], 9_999),
+        "the real one has no votes yet"
+    );
+    assert_eq!(
+        chain.page(Order::Newest, 0, 2),
+        (vec![10_001, 10_000], 9_999)
+    );
+    assert_eq!(
+        chain.page(Order::Support, 10_000, 2),
+        (vec![10_001], 0),
+        "paging reaches every proposal"
+    );
 }
 
 #[test]
 fn vote_is_needed_until_the_operator_itself_votes() {
     let mut chain = Chain::new();
     chain.block([(HONEST, vec![text(); 3])]);
-    chain.send(OPERATOR, Operation::DelegateVotes(DelegateVotes { to: Some(account(HONEST)), topic: None }));
+    chain.send(
+        OPERATOR,
+        Operation::DelegateVotes(DelegateVotes {
+            to: Some(account(HONEST)),
+            topic: None,
+        }),
+    );
     chain.block([(HONEST, vec![yes(3)]), (OPERATOR, vec![yes(2)])]);
     assert_eq!(chain.page(Order::NeedsVote, 0, 9), (vec![3, 1], 0));
-    assert_eq!([chain.page(Order::NeedsVote, 0, 1), chain.page(Order::NeedsVote, 1, 1)], [(vec![3], 1), (vec![1], 0)]);
+    assert_eq!(
+        [
+            chain.page(Order::NeedsVote, 0, 1),
+            chain.page(Order::NeedsVote, 1, 1)
+        ],
+        [(vec![3], 1), (vec![1], 0)]
+    );
     let ranking = Ranking::compute(&chain).unwrap();
-    let detail = pages::detail(&chain.state, &ranking, ProposalId(3), &[account(OPERATOR)]).unwrap().unwrap();
+    let detail = pages::detail(&chain.state, &ranking, ProposalId(3), &[account(OPERATOR)])
+        .unwrap()
+        .unwrap();
     let voter = &detail.row.voters[0];
-    assert_eq!((voter.choice, voter.delegate), (Some(Choice::Yes), Some(account(HONEST))));
+    assert_eq!(
+        (voter.choice, voter.delegate),
+        (Some(Choice::Yes), Some(account(HONEST)))
+    );
 }
 
 #[test]
 fn large_vote_is_counted_completely_and_conflicts_are_named() {
     let mut chain = Chain::new();
     let set = |value| {
-        let kind = ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::HoldMarginMs, value }]);
+        let kind = ProposalKind::Parameter(vec![ParameterChange {
+            parameter: Parameter::HoldMarginMs,
+            value,
+        }]);
         Operation::Propose(Propose::new("margin", kind))
     };
     chain.block([(HONEST, vec![set(40), text(), set(50)])]);
     chain.block(DUST.map(|voter| (voter, vec![yes(1)])));
-    let detail = pages::detail(&chain.state, &Ranking::compute(&chain).unwrap(), ProposalId(1), &[]).unwrap().unwrap();
-    assert_eq!((detail.row.tally.voters, detail.row.is_tally_complete), (DUST.len() as u64, true));
-    assert!(detail.row.forecast.is_some_and(|forecast| !forecast.passes), "dust does not reach the quorum");
+    let detail = pages::detail(
+        &chain.state,
+        &Ranking::compute(&chain).unwrap(),
+        ProposalId(1),
+        &[],
+    )
+    .unwrap()
+    .unwrap();
+    assert_eq!(
+        (detail.row.tally.voters, detail.row.is_tally_complete),
+        (DUST.len() as u64, true)
+    );
+    assert!(
+        detail.row.forecast.is_some_and(|forecast| !forecast.passes),
+        "dust does not reach the quorum"
+    );
     assert_eq!(detail.conflicts, [3]);
 }

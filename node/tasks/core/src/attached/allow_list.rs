@@ -7,8 +7,8 @@ use mesh30k_ledger::types::{AccountId, AddressError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The callers that an agent accepts. The owner of the agent's node is always accepted, even by an empty list. The
-/// default accepts anyone.
+/// The callers that an agent accepts. The owner of the agent's node is always accepted, even by an
+/// empty list. The default accepts anyone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AllowList(pub Vec<Caller>);
 
@@ -38,8 +38,9 @@ impl AllowList {
         caller == owner || self.allows_delegates_of(caller)
     }
 
-    /// Returns whether the tokens, logins and agents that use the account `caller` may call the agent. They are not the
-    /// owner, so the list must name even the account of the agent's own node.
+    /// Returns whether the tokens, logins and agents that use the account `caller` may call the
+    /// agent. They are not the owner, so the list must name even the account of the agent's own
+    /// node.
     pub fn allows_delegates_of(&self, caller: &AccountId) -> bool {
         self.allows_anyone() || self.0.contains(&Caller::Account(*caller))
     }
@@ -58,7 +59,10 @@ impl fmt::Display for AllowList {
             return write!(formatter, "{}", Caller::Anyone);
         }
         write!(formatter, "{}", Caller::Owner)?;
-        self.0.iter().filter(|caller| **caller != Caller::Owner).try_for_each(|caller| write!(formatter, ", {caller}"))
+        self.0
+            .iter()
+            .filter(|caller| **caller != Caller::Owner)
+            .try_for_each(|caller| write!(formatter, ", {caller}"))
     }
 }
 
@@ -109,8 +113,14 @@ mod tests {
             let list = AllowList(entries.iter().map(|entry| entry.parse().unwrap()).collect());
             accounts.map(|caller| list.allows(&owner, &caller))
         };
-        assert_eq!([accepted(&[]), accepted(&["owner"])], [[true, false, false]; 2]);
-        assert_eq!(accepted(&[friend.to_string().as_str()]), [true, true, false]);
+        assert_eq!(
+            [accepted(&[]), accepted(&["owner"])],
+            [[true, false, false]; 2]
+        );
+        assert_eq!(
+            accepted(&[friend.to_string().as_str()]),
+            [true, true, false]
+        );
         assert_eq!(accepted(&["owner", "anyone"]), [true; 3]);
         assert!("everyone".parse::<Caller>().is_err());
     }
@@ -118,7 +128,15 @@ mod tests {
     #[test]
     fn delegates_of_the_owner_need_an_entry() {
         let owner = AccountId([1; 20]);
-        let entries = [Caller::Owner, Caller::Account(AccountId([2; 20])), Caller::Account(owner), Caller::Anyone];
-        assert_eq!(entries.map(|entry| AllowList(vec![entry]).allows_delegates_of(&owner)), [false, false, true, true]);
+        let entries = [
+            Caller::Owner,
+            Caller::Account(AccountId([2; 20])),
+            Caller::Account(owner),
+            Caller::Anyone,
+        ];
+        assert_eq!(
+            entries.map(|entry| AllowList(vec![entry]).allows_delegates_of(&owner)),
+            [false, false, true, true]
+        );
     }
 }

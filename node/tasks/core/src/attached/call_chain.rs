@@ -10,15 +10,18 @@ pub const CALL_DEPTH_MAX: usize = 8;
 /// Who waits for a call, and for how long.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct CallChain {
-    /// The time until the requester gives up, in milliseconds. It is relative, because the nodes' clocks may differ.
+    /// The time until the requester gives up, in milliseconds. It is relative, because the nodes'
+    /// clocks may differ.
     pub remaining_ms: Option<u64>,
     /// The agents that wait for this call, outermost first. Empty if a client made the call.
     pub callers: Vec<AgentId>,
     /// True if the call has effects, so that the agent must not start it again after a crash.
     pub at_most_once: bool,
-    /// True if the requester takes an accepted order for a started one, so that a busy host must refuse it.
+    /// True if the requester takes an accepted order for a started one, so that a busy host must
+    /// refuse it.
     pub must_not_queue: bool,
-    /// True if a token, a login or an agent made the call, and not the owner of the requester's node.
+    /// True if a token, a login or an agent made the call, and not the owner of the requester's
+    /// node.
     pub is_delegated: bool,
 }
 
@@ -36,7 +39,8 @@ impl CallChain {
         let depth = self.callers.len();
         if depth > CALL_DEPTH_MAX {
             return Err(Failure::declined(format!(
-                "the call has depth {depth}; the limit is {CALL_DEPTH_MAX}, so call the agents one after another"
+                "the call has depth {depth}; the limit is {CALL_DEPTH_MAX}, so call the agents one \
+                 after another"
             )));
         }
         Ok(())
@@ -44,7 +48,8 @@ impl CallChain {
 
     /// Returns the time at which the requester gives up, on the clock that `now` comes from.
     pub fn deadline(&self, now: TimeMs) -> Option<TimeMs> {
-        self.remaining_ms.map(|remaining_ms| TimeMs(now.0.saturating_add(remaining_ms)))
+        self.remaining_ms
+            .map(|remaining_ms| TimeMs(now.0.saturating_add(remaining_ms)))
     }
 }
 
@@ -54,7 +59,10 @@ mod tests {
 
     #[test]
     fn chain_has_a_maximum_depth() {
-        let chain = |depth| CallChain { callers: vec![AgentId(1); depth], ..CallChain::default() };
+        let chain = |depth| CallChain {
+            callers: vec![AgentId(1); depth],
+            ..CallChain::default()
+        };
         chain(CALL_DEPTH_MAX).check_depth().unwrap();
         chain(CALL_DEPTH_MAX + 1).check_depth().unwrap_err();
     }

@@ -1,4 +1,5 @@
-//! The endpoints at which an agent can serve a model, and the table of what the mesh must know about each.
+//! The endpoints at which an agent can serve a model, and the table of what the mesh must know
+//! about each.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,7 +9,18 @@ use serde::{Deserialize, Serialize};
 const COMPLETION_LIMITS: &[&str] = &["max_tokens", "max_completion_tokens", "n_predict"];
 
 /// An endpoint of a model server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    JsonSchema,
+)]
 pub enum Endpoint {
     #[serde(rename = "chat/completions")]
     Chat,
@@ -53,13 +65,15 @@ pub enum Vendor {
 /// What an endpoint produces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Product {
-    /// An answer in an OpenAI format, into which the gateway can also wrap the plain text of a program.
+    /// An answer in an OpenAI format, into which the gateway can also wrap the plain text of a
+    /// program.
     Answer,
     /// Generated text in a format that only a model server writes.
     Text,
     /// Generated text, which the client can also ask for without JSON.
     Transcript,
-    /// Vectors, scores, a count, or the request's own text in another form. No tokens are generated.
+    /// Vectors, scores, a count, or the request's own text in another form. No tokens are
+    /// generated.
     Numbers,
     /// Audio. No tokens are generated.
     Speech,
@@ -72,13 +86,15 @@ pub struct EndpointInfo {
     path: &'static str,
     pub vendor: Vendor,
     pub product: Product,
-    /// True if clients and servers use a multipart form. Within the mesh, such a request is JSON too.
+    /// True if clients and servers use a multipart form. Within the mesh, such a request is JSON
+    /// too.
     pub is_form: bool,
     /// The fields that limit the generated tokens.
     pub limit_fields: &'static [&'static str],
     /// True if `prompt` is the text of the prompt. Elsewhere it names a template on the server.
     pub takes_prompt: bool,
-    /// The field with the messages of a conversation, which should stay on the server that has them cached.
+    /// The field with the messages of a conversation, which should stay on the server that has them
+    /// cached.
     pub history_field: Option<&'static str>,
     /// False if the model does not run, so that the request is free.
     pub bills_prompt: bool,
@@ -108,12 +124,21 @@ impl EndpointInfo {
 
     /// Returns the row of one of llama.cpp's own endpoints that generate text.
     const fn llama_completion(path: &'static str) -> Self {
-        Self { prefix: "/", limit_fields: COMPLETION_LIMITS, takes_prompt: true, ..Self::new(path, Product::Text) }
+        Self {
+            prefix: "/",
+            limit_fields: COMPLETION_LIMITS,
+            takes_prompt: true,
+            ..Self::new(path, Product::Text)
+        }
     }
 
     /// Returns the row of one of llama.cpp's own endpoints that do not run the model.
     const fn llama_conversion(path: &'static str) -> Self {
-        Self { prefix: "/", bills_prompt: false, ..Self::new(path, Product::Numbers) }
+        Self {
+            prefix: "/",
+            bills_prompt: false,
+            ..Self::new(path, Product::Numbers)
+        }
     }
 }
 
@@ -187,7 +212,8 @@ impl Endpoint {
         }
     }
 
-    /// Returns whether the client gets or sends vectors or token ids, which mean nothing to another model.
+    /// Returns whether the client gets or sends vectors or token ids, which mean nothing to another
+    /// model.
     pub const fn is_model_specific(self) -> bool {
         matches!(self, Self::Embeddings | Self::Tokenize | Self::Detokenize)
     }

@@ -36,7 +36,8 @@ pub struct Offer {
     pub key: Hash,
     pub kind: OfferKind,
     pub input: Vec<u8>,
-    /// Set if the input is the body of a request to this endpoint, and the requester reads the answer as a stream.
+    /// Set if the input is the body of a request to this endpoint, and the requester reads the
+    /// answer as a stream.
     pub endpoint: Option<Endpoint>,
     /// The time at which the requester gives up, on the local machine's clock.
     pub deadline: Option<TimeMs>,
@@ -57,7 +58,8 @@ struct OfferJson {
     /// Any other input, in Base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     input_base64: Option<String>,
-    /// Set if the input is the body of a request to this endpoint, and the requester reads the answer as a stream.
+    /// Set if the input is the body of a request to this endpoint, and the requester reads the
+    /// answer as a stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     endpoint: Option<Endpoint>,
     /// The time at which the requester gives up, on the local machine's clock.
@@ -72,9 +74,28 @@ struct OfferJson {
 }
 
 impl From<Offer> for OfferJson {
-    fn from(Offer { key, kind, input, endpoint, deadline, callers, at_most_once }: Offer) -> Self {
+    fn from(
+        Offer {
+            key,
+            kind,
+            input,
+            endpoint,
+            deadline,
+            callers,
+            at_most_once,
+        }: Offer,
+    ) -> Self {
         let (input, input_base64) = payload::to_fields(input);
-        Self { key, kind, input, input_base64, endpoint, deadline, callers, at_most_once }
+        Self {
+            key,
+            kind,
+            input,
+            input_base64,
+            endpoint,
+            deadline,
+            callers,
+            at_most_once,
+        }
     }
 }
 
@@ -82,21 +103,49 @@ impl TryFrom<OfferJson> for Offer {
     type Error = PayloadError;
 
     fn try_from(json: OfferJson) -> Result<Self, PayloadError> {
-        let OfferJson { key, kind, input, input_base64, endpoint, deadline, callers, at_most_once } = json;
+        let OfferJson {
+            key,
+            kind,
+            input,
+            input_base64,
+            endpoint,
+            deadline,
+            callers,
+            at_most_once,
+        } = json;
         let input = payload::from_fields("input", input, input_base64)?;
-        Ok(Self { key, kind, input, endpoint, deadline, callers, at_most_once })
+        Ok(Self {
+            key,
+            kind,
+            input,
+            endpoint,
+            deadline,
+            callers,
+            at_most_once,
+        })
     }
 }
 
 impl Offer {
     /// Creates an offer to process `input`.
     pub const fn new(kind: OfferKind, key: Hash, input: Vec<u8>) -> Self {
-        Self { key, kind, input, endpoint: None, deadline: None, callers: Vec::new(), at_most_once: false }
+        Self {
+            key,
+            kind,
+            input,
+            endpoint: None,
+            deadline: None,
+            callers: Vec::new(),
+            at_most_once: false,
+        }
     }
 }
 
-/// Identifies one attempt to process an offer. It is a string in JSON, because large JSON numbers lose precision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+/// Identifies one attempt to process an offer. It is a string in JSON, because large JSON numbers
+/// lose precision.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(extend("pattern" = "^[0-9]{1,20}$"))]
 pub struct LeaseId(pub u64);
@@ -145,24 +194,33 @@ pub enum WorkError {
     /// No program is polling for this agent's work. The work did not start.
     #[error("no program is polling for this agent's work")]
     Absent,
-    /// The agent is already running its maximum number of concurrent calls (slots). The work did not start.
+    /// The agent is already running its maximum number of concurrent calls (slots). The work did
+    /// not start.
     #[error("all slots of the agent are in use")]
     Busy,
     /// The agent's circuit breaker is open. The work did not start.
-    #[error("the agent's circuit breaker is open, because too many of its answers failed its owner's output checks")]
+    #[error(
+        "the agent's circuit breaker is open, because too many of its answers failed its owner's \
+         output checks"
+    )]
     BreakerOpen,
     /// The answer failed a blocking output check of the agent's owner.
     #[error("the agent's owner blocked the answer: {0}")]
     Blocked(String),
     #[error("the agent's program stopped responding before it finished the work")]
     Lost,
-    /// The program reported a failure. `retry` is set if another agent might succeed. If the program exited with a
-    /// non-zero `exit_code`, then `reason` is the end of its stderr and may be empty.
+    /// The program reported a failure. `retry` is set if another agent might succeed. If the
+    /// program exited with a non-zero `exit_code`, then `reason` is the end of its stderr and may
+    /// be empty.
     #[error("{}", describe_failure(.reason, *.exit_code))]
-    Failed { reason: String, retry: bool, exit_code: Option<u8> },
+    Failed {
+        reason: String,
+        retry: bool,
+        exit_code: Option<u8>,
+    },
     #[error(
-        "this agent does not hold that lease, because the call was completed, was cancelled or has expired; stop \
-         working on the call"
+        "this agent does not hold that lease, because the call was completed, was cancelled or has \
+         expired; stop working on the call"
     )]
     NoLease,
 }
@@ -174,8 +232,14 @@ impl WorkError {
         match self {
             Self::Absent | Self::BreakerOpen => Failure::absent(detail),
             Self::Busy => Failure::busy(detail),
-            Self::Failed { retry: true, .. } | Self::Lost | Self::NoLease => Failure::failed(detail),
-            Self::Failed { reason, exit_code: Some(code @ 1..), .. } => Failure::of_exit(code, reason),
+            Self::Failed { retry: true, .. } | Self::Lost | Self::NoLease => {
+                Failure::failed(detail)
+            }
+            Self::Failed {
+                reason,
+                exit_code: Some(code @ 1..),
+                ..
+            } => Failure::of_exit(code, reason),
             Self::Failed { .. } => Failure::invalid(detail),
             Self::Blocked(_) => Failure::blocked(detail),
         }
@@ -184,7 +248,10 @@ impl WorkError {
 
 /// Describes a failed call in one sentence.
 fn describe_failure(reason: &str, exit_code: Option<u8>) -> String {
-    match (exit_code, reason.lines().rfind(|line| !line.trim().is_empty())) {
+    match (
+        exit_code,
+        reason.lines().rfind(|line| !line.trim().is_empty()),
+    ) {
         (None, _) => reason.to_owned(),
         (Some(code), None) => format!("the program exited with code {code}"),
         (Some(code), Some(last)) => format!("the program exited with code {code}: {last}"),

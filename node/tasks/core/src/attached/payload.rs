@@ -1,15 +1,15 @@
 //! The JSON encoding of a call's input and output.
 //!
-//! Bytes travel in one of two fields. Text stays readable in a field such as `output`. Anything else goes into the same
-//! field name with the suffix `_base64` (RFC 4648, with padding).
+//! Bytes travel in one of two fields. Text stays readable in a field such as `output`. Anything
+//! else goes into the same field name with the suffix `_base64` (RFC 4648, with padding).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 /// Maximum size of a text field after JSON escaping, in bytes.
 ///
-/// A control character takes six bytes in JSON, so 2 MiB of text can exceed the API's 4 MiB limit on a body. Such text
-/// is sent as Base64 instead, which takes at most 2.7 MiB.
+/// A control character takes six bytes in JSON, so 2 MiB of text can exceed the API's 4 MiB limit
+/// on a body. Such text is sent as Base64 instead, which takes at most 2.7 MiB.
 const ESCAPED_BYTES_MAX: usize = 3 << 20;
 
 /// The two fields of a payload do not describe any bytes.
@@ -17,7 +17,10 @@ const ESCAPED_BYTES_MAX: usize = 3 << 20;
 pub enum PayloadError {
     #[error("send exactly one of `{0}` and `{0}_base64`")]
     NotOneField(&'static str),
-    #[error("`{0}_base64` is not valid Base64; use the standard alphabet with padding and without line breaks")]
+    #[error(
+        "`{0}_base64` is not valid Base64; use the standard alphabet with padding and without line \
+         breaks"
+    )]
     Base64(&'static str),
 }
 
@@ -34,10 +37,16 @@ pub fn to_fields(bytes: Vec<u8>) -> (Option<String>, Option<String>) {
 ///
 /// # Errors
 /// Fails unless exactly one field is set, or if the Base64 is invalid.
-pub fn from_fields(name: &'static str, text: Option<String>, encoded: Option<String>) -> Result<Vec<u8>, PayloadError> {
+pub fn from_fields(
+    name: &'static str,
+    text: Option<String>,
+    encoded: Option<String>,
+) -> Result<Vec<u8>, PayloadError> {
     match (text, encoded) {
         (Some(text), None) => Ok(text.into_bytes()),
-        (None, Some(encoded)) => STANDARD.decode(encoded).map_err(|_| PayloadError::Base64(name)),
+        (None, Some(encoded)) => STANDARD
+            .decode(encoded)
+            .map_err(|_| PayloadError::Base64(name)),
         _ => Err(PayloadError::NotOneField(name)),
     }
 }
@@ -71,16 +80,32 @@ mod tests {
     fn text_that_grows_too_much_in_json_becomes_base64() {
         assert!(to_fields(vec![b'x'; 2 << 20]).0.is_some());
         for byte in [0, b'"'] {
-            assert!(to_fields(vec![byte; 2 << 20]).1.is_some_and(|encoded| encoded.len() < ESCAPED_BYTES_MAX));
+            assert!(
+                to_fields(vec![byte; 2 << 20])
+                    .1
+                    .is_some_and(|encoded| encoded.len() < ESCAPED_BYTES_MAX)
+            );
         }
     }
 
     #[test]
     fn exactly_one_valid_field_is_required() {
         let field = |text: &str| Some(text.to_owned());
-        assert_eq!(from_fields("output", None, field("/wA=")), Ok(vec![0xff, 0]));
-        assert_eq!(from_fields("output", None, field("no!")), Err(PayloadError::Base64("output")));
-        assert_eq!(from_fields("output", None, None), Err(PayloadError::NotOneField("output")));
-        assert_eq!(from_fields("output", field(""), field("")), Err(PayloadError::NotOneField("output")));
+        assert_eq!(
+            from_fields("output", None, field("/wA=")),
+            Ok(vec![0xff, 0])
+        );
+        assert_eq!(
+            from_fields("output", None, field("no!")),
+            Err(PayloadError::Base64("output"))
+        );
+        assert_eq!(
+            from_fields("output", None, None),
+            Err(PayloadError::NotOneField("output"))
+        );
+        assert_eq!(
+            from_fields("output", field(""), field("")),
+            Err(PayloadError::NotOneField("output"))
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Reconciliation of attached agents with their ledger records: who subscribes, and which class each agent has.
+//! Reconciliation of attached agents with their ledger records: who subscribes, and which class
+//! each agent has.
 //!
 //! | class | measured response time |
 //! |---|---|
@@ -16,11 +17,15 @@ use mesh30k_ledger::operation::AgentUpdate;
 use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, Skill};
 
 /// The longest median of each fast class. Each limit lies between the typical times of two classes.
-const MEDIAN_US_MAX: [(AgentClass, u64); 3] =
-    [(AgentClass::A, 35_000), (AgentClass::B, 125_000), (AgentClass::C, 250_000)];
+const MEDIAN_US_MAX: [(AgentClass, u64); 3] = [
+    (AgentClass::A, 35_000),
+    (AgentClass::B, 125_000),
+    (AgentClass::C, 250_000),
+];
 const VARIABLE_P95_US_MIN: u64 = 500_000;
 const VARIABLE_RATIO: u64 = 4;
-/// Hysteresis: an agent keeps its class if its times, scaled by any of these percentages, are in that class.
+/// Hysteresis: an agent keeps its class if its times, scaled by any of these percentages, are in
+/// that class.
 const MARGINS_PERCENT: [u64; 3] = [75, 100, 125];
 
 /// What a host knows about an attached agent.
@@ -40,34 +45,63 @@ pub enum Compare {
 
 /// Returns the updates that make the `records` of a host's attached agents agree with `observed`.
 ///
-/// An id that is missing from `observed` is detached. It loses its subscription, and returns to its initial class.
-pub fn diff(records: &[AgentRecord], observed: &BTreeMap<AgentId, Observed>, compare: Compare) -> Vec<AgentUpdate> {
+/// An id that is missing from `observed` is detached. It loses its subscription, and returns to its
+/// initial class.
+pub fn diff(
+    records: &[AgentRecord],
+    observed: &BTreeMap<AgentId, Observed>,
+    compare: Compare,
+) -> Vec<AgentUpdate> {
     let update = |record: &AgentRecord| {
         let agent = observed.get(&record.id);
         let is_subscriber = agent.is_some_and(|agent| agent.is_subscriber);
         let class = wanted_class(record, agent);
-        let is_subscription_stale = is_subscriber != record.capabilities.contains(Capabilities::ACTUATE);
+        let is_subscription_stale =
+            is_subscriber != record.capabilities.contains(Capabilities::ACTUATE);
         let is_class_stale = compare == Compare::SubscriptionsAndClasses && class != record.class;
-        (is_subscription_stale || is_class_stale).then_some(AgentUpdate { agent: record.id, class, is_subscriber })
+        (is_subscription_stale || is_class_stale).then_some(AgentUpdate {
+            agent: record.id,
+            class,
+            is_subscriber,
+        })
     };
     records.iter().filter_map(update).collect()
 }
 
 fn wanted_class(record: &AgentRecord, observed: Option<&Observed>) -> AgentClass {
     let skill = Skill::of(record.capabilities).unwrap_or(Skill::Run);
-    let Some(observed) = observed.filter(|_| skill != Skill::Review) else { return skill.class() };
-    let Some((median_us, p95_us)) = observed.response_us else { return record.class };
-    let near = |time_us: u64| MARGINS_PERCENT.into_iter().map(move |percent| time_us.saturating_mul(percent) / 100);
-    let is_kept =
-        near(median_us).any(|median_us| near(p95_us).any(|p95_us| class_of(median_us, p95_us) == record.class));
-    if is_kept { record.class } else { class_of(median_us, p95_us) }
+    let Some(observed) = observed.filter(|_| skill != Skill::Review) else {
+        return skill.class();
+    };
+    let Some((median_us, p95_us)) = observed.response_us else {
+        return record.class;
+    };
+    let near = |time_us: u64| {
+        MARGINS_PERCENT
+            .into_iter()
+            .map(move |percent| time_us.saturating_mul(percent) / 100)
+    };
+    let is_kept = near(median_us)
+        .any(|median_us| near(p95_us).any(|p95_us| class_of(median_us, p95_us) == record.class));
+    if is_kept {
+        record.class
+    } else {
+        class_of(median_us, p95_us)
+    }
 }
 
 fn class_of(median_us: u64, p95_us: u64) -> AgentClass {
-    if p95_us > median_us.saturating_mul(VARIABLE_RATIO).max(VARIABLE_P95_US_MIN) {
+    if p95_us
+        > median_us
+            .saturating_mul(VARIABLE_RATIO)
+            .max(VARIABLE_P95_US_MIN)
+    {
         return AgentClass::E;
     }
-    MEDIAN_US_MAX.into_iter().find(|(_, limit_us)| median_us <= *limit_us).map_or(AgentClass::D, |(class, _)| class)
+    MEDIAN_US_MAX
+        .into_iter()
+        .find(|(_, limit_us)| median_us <= *limit_us)
+        .map_or(AgentClass::D, |(class, _)| class)
 }
 
 #[cfg(test)]
@@ -80,9 +114,21 @@ mod tests {
     use super::*;
 
     const fn record(skill: Skill, class: AgentClass, is_subscriber: bool) -> AgentRecord {
-        let capabilities = skill.capabilities().with(Capabilities::ACTUATE, is_subscriber);
-        let cluster = ClusterId { sector: SectorId(0), index: 0 };
-        AgentRecord { id: AgentId(1), key: PublicKey([0; 32]), class, capabilities, node: NodeId(1), cluster }
+        let capabilities = skill
+            .capabilities()
+            .with(Capabilities::ACTUATE, is_subscriber);
+        let cluster = ClusterId {
+            sector: SectorId(0),
+            index: 0,
+        };
+        AgentRecord {
+            id: AgentId(1),
+            key: PublicKey([0; 32]),
+            class,
+            capabilities,
+            node: NodeId(1),
+            cluster,
+        }
     }
 
     #[test]
@@ -98,10 +144,24 @@ mod tests {
             (D, (100_000, 3_000_000), E),
         ];
         for (before, response_us, after) in steps {
-            let observed = Observed { is_subscriber: false, response_us: Some(response_us) };
+            let observed = Observed {
+                is_subscriber: false,
+                response_us: Some(response_us),
+            };
             let record = record(Skill::Run, before, false);
-            assert_eq!(wanted_class(&record, Some(&observed)), after, "{response_us:?}");
-            assert!(diff(&[record], &[(record.id, observed)].into(), Compare::Subscriptions).is_empty());
+            assert_eq!(
+                wanted_class(&record, Some(&observed)),
+                after,
+                "{response_us:?}"
+            );
+            assert!(
+                diff(
+                    &[record],
+                    &[(record.id, observed)].into(),
+                    Compare::Subscriptions
+                )
+                .is_empty()
+            );
         }
     }
 

@@ -33,12 +33,24 @@ fn renewed_lease_stays_valid_and_completes_once() {
     let mut worker = at_work();
     for now_us in (0..10_000).step_by(99) {
         worker.renew(now_us, FIRST).unwrap();
-        assert_eq!((worker.lease(now_us), worker.outcome(now_us, FIRST)), (None, None));
+        assert_eq!(
+            (worker.lease(now_us), worker.outcome(now_us, FIRST)),
+            (None, None)
+        );
     }
-    assert_eq!(say(&mut worker, 10_000, LeaseId(2), "other"), Err(WorkError::NoLease));
+    assert_eq!(
+        say(&mut worker, 10_000, LeaseId(2), "other"),
+        Err(WorkError::NoLease)
+    );
     assert_eq!(say(&mut worker, 10_000, FIRST, "first"), Ok(task()));
-    assert_eq!(say(&mut worker, 10_000, FIRST, "second"), Err(WorkError::NoLease));
-    assert_eq!(worker.outcome(10_000, FIRST).unwrap().unwrap().output, b"first");
+    assert_eq!(
+        say(&mut worker, 10_000, FIRST, "second"),
+        Err(WorkError::NoLease)
+    );
+    assert_eq!(
+        worker.outcome(10_000, FIRST).unwrap().unwrap().output,
+        b"first"
+    );
     assert_eq!(worker.record().work_us(), Some((10_000, 10_000)));
 }
 
@@ -46,9 +58,15 @@ fn renewed_lease_stays_valid_and_completes_once() {
 fn expired_lease_lowers_reliability_for_one_hour() {
     let mut worker = at_work();
     assert!(!worker.is_present(LEASE_US));
-    assert_eq!(say(&mut worker, LEASE_US, FIRST, "late"), Err(WorkError::NoLease));
+    assert_eq!(
+        say(&mut worker, LEASE_US, FIRST, "late"),
+        Err(WorkError::NoLease)
+    );
     assert_eq!(worker.outcome(LEASE_US, FIRST), Some(Err(WorkError::Lost)));
-    assert_eq!([LEASE_US, 3_700_000_000].map(|now_us| worker.record().reliability_ppm(now_us)), [Some(818_181), None]);
+    assert_eq!(
+        [LEASE_US, 3_700_000_000].map(|now_us| worker.record().reliability_ppm(now_us)),
+        [Some(818_181), None]
+    );
 }
 
 #[test]
@@ -59,11 +77,17 @@ fn suspension_of_the_node_does_not_count_against_a_lease() {
 
     let mut silent = at_work();
     assert_eq!(silent.outcome(RESUMED_US, FIRST), None);
-    assert_eq!(silent.outcome(RESUMED_US + LEASE_US, FIRST), Some(Err(WorkError::Lost)));
+    assert_eq!(
+        silent.outcome(RESUMED_US + LEASE_US, FIRST),
+        Some(Err(WorkError::Lost))
+    );
 
     let mut crashed = at_work();
     crashed.on_crash(RESUMED_US);
-    assert_eq!(crashed.outcome(RESUMED_US, FIRST), Some(Err(WorkError::Lost)));
+    assert_eq!(
+        crashed.outcome(RESUMED_US, FIRST),
+        Some(Err(WorkError::Lost))
+    );
 }
 
 #[test]
@@ -71,7 +95,10 @@ fn successful_actions_do_not_hide_a_lost_call() {
     let mut worker = at_work();
     worker.record_mut().on_action(1, true);
     assert_eq!(worker.record().reliability_ppm(1), Some(909_090));
-    assert_eq!(say(&mut worker, LEASE_US, FIRST, "late"), Err(WorkError::NoLease));
+    assert_eq!(
+        say(&mut worker, LEASE_US, FIRST, "late"),
+        Err(WorkError::NoLease)
+    );
     assert_eq!(worker.outcome(LEASE_US, FIRST), Some(Err(WorkError::Lost)));
     assert_eq!(worker.record().reliability_ppm(LEASE_US), Some(818_181));
     worker.record_mut().on_action(LEASE_US, false);
@@ -80,12 +107,27 @@ fn successful_actions_do_not_hide_a_lost_call() {
 
 #[test]
 fn only_retryable_failures_lower_reliability() {
-    for (retry, exit_code, reliability_ppm) in
-        [(false, None, None), (false, Some(1), None), (true, None, Some(818_181))]
-    {
+    for (retry, exit_code, reliability_ppm) in [
+        (false, None, None),
+        (false, Some(1), None),
+        (true, None, Some(818_181)),
+    ] {
         let mut worker = at_work();
-        worker.finish(1, FIRST, Err(WorkError::Failed { reason: String::new(), retry, exit_code })).unwrap();
-        assert_eq!((worker.record().failed, worker.record().reliability_ppm(1)), (1, reliability_ppm));
+        worker
+            .finish(
+                1,
+                FIRST,
+                Err(WorkError::Failed {
+                    reason: String::new(),
+                    retry,
+                    exit_code,
+                }),
+            )
+            .unwrap();
+        assert_eq!(
+            (worker.record().failed, worker.record().reliability_ppm(1)),
+            (1, reliability_ppm)
+        );
     }
 }
 
@@ -96,7 +138,17 @@ fn tasks_never_queue_and_withdrawal_frees_slot() {
     worker.withdraw(FIRST);
     assert_eq!(worker.renew(1, FIRST), Err(WorkError::NoLease));
     assert_eq!(worker.offer(1, LeaseId(3), task()), Ok(()));
-    assert_eq!(worker.offer(1, LeaseId(4), Offer { kind: OfferKind::Trial, ..task() }), Ok(()));
+    assert_eq!(
+        worker.offer(
+            1,
+            LeaseId(4),
+            Offer {
+                kind: OfferKind::Trial,
+                ..task()
+            }
+        ),
+        Ok(())
+    );
     assert_eq!(worker.record().failed, 0);
 }
 
@@ -108,14 +160,23 @@ fn broken_poll_marks_program_absent_immediately() {
     worker.offer(1_000, FIRST, task()).unwrap();
     worker.end_poll(1_001, false);
     assert_eq!(worker.outcome(1_001, FIRST), Some(Err(WorkError::Absent)));
-    assert_eq!([(); 3].map(|()| worker.begin_poll().is_ok()), [true, true, false]);
+    assert_eq!(
+        [(); 3].map(|()| worker.begin_poll().is_ok()),
+        [true, true, false]
+    );
 }
 
 #[test]
 fn token_claims_are_capped_by_text_length() {
-    let usage = |prompt_tokens, completion_tokens| Usage { prompt_tokens, completion_tokens };
+    let usage = |prompt_tokens, completion_tokens| Usage {
+        prompt_tokens,
+        completion_tokens,
+    };
     assert_eq!(Usage::plausible(Some(usage(40, 5)), 10, 20), usage(40, 5));
-    assert_eq!(Usage::plausible(Some(usage(u32::MAX, 9_000)), 10, 20), usage(266, 28));
+    assert_eq!(
+        Usage::plausible(Some(usage(u32::MAX, 9_000)), 10, 20),
+        usage(266, 28)
+    );
     assert_eq!(Usage::plausible(None, 10, 20), usage(3, 5));
 }
 

@@ -16,20 +16,22 @@ pub struct Tool {
     pub description: String,
     /// The JSON Schema of the tool's arguments.
     pub input_schema: Map<String, Value>,
-    /// True if the agent's owner has declared that the tool has no effects. The server's own hint is not trusted.
+    /// True if the agent's owner has declared that the tool has no effects. The server's own hint
+    /// is not trusted.
     #[serde(default)]
     pub is_read_only: bool,
 }
 
-/// The input of a call for an agent that has tools, as JSON. The call's output is the tool's result.
+/// The input of a call for an agent that has tools, as JSON. The call's output is the tool's
+/// result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ToolCall {
     pub tool: String,
     #[serde(default)]
     pub arguments: Map<String, Value>,
-    /// The version of the tool's action that the owner has approved. The agent refuses the call if the tool has
-    /// changed.
+    /// The version of the tool's action that the owner has approved. The agent refuses the call if
+    /// the tool has changed.
     #[serde(default)]
     pub version: Option<String>,
 }

@@ -1,5 +1,5 @@
-//! Token usage of language models. The seller reports the token counts, and the node caps them based on the input and
-//! output lengths.
+//! Token usage of language models. The seller reports the token counts, and the node caps them
+//! based on the input and output lengths.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -14,7 +14,17 @@ const BYTES_PER_TOKEN: u32 = 4;
 
 /// Numbers of input and output tokens that a language model processed.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    JsonSchema,
 )]
 pub struct Usage {
     pub prompt_tokens: u32,
@@ -24,16 +34,27 @@ pub struct Usage {
 impl Usage {
     /// Returns the billable usage for an input and output of these lengths.
     ///
-    /// A token is at least one byte long, so the reported counts are capped at the text length plus a small allowance
-    /// for hidden tokens. If the program reported no counts, they are estimated from the lengths.
+    /// A token is at least one byte long, so the reported counts are capped at the text length plus
+    /// a small allowance for hidden tokens. If the program reported no counts, they are estimated
+    /// from the lengths.
     pub fn plausible(claimed: Option<Self>, input_bytes: usize, output_bytes: usize) -> Self {
         let tokens = |claimed: Option<u32>, bytes: usize, unseen: u32| {
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-            claimed.map_or(bytes.div_ceil(BYTES_PER_TOKEN), |claimed| claimed.min(bytes.saturating_add(unseen)))
+            claimed.map_or(bytes.div_ceil(BYTES_PER_TOKEN), |claimed| {
+                claimed.min(bytes.saturating_add(unseen))
+            })
         };
         Self {
-            prompt_tokens: tokens(claimed.map(|usage| usage.prompt_tokens), input_bytes, TEMPLATE_TOKENS_MAX),
-            completion_tokens: tokens(claimed.map(|usage| usage.completion_tokens), output_bytes, END_TOKENS_MAX),
+            prompt_tokens: tokens(
+                claimed.map(|usage| usage.prompt_tokens),
+                input_bytes,
+                TEMPLATE_TOKENS_MAX,
+            ),
+            completion_tokens: tokens(
+                claimed.map(|usage| usage.completion_tokens),
+                output_bytes,
+                END_TOKENS_MAX,
+            ),
         }
     }
 
@@ -53,12 +74,15 @@ impl Usage {
         }
     }
 
-    /// Returns the bill of an answer that ended early. Servers report the prompt's tokens last, so the estimate is
-    /// billed instead. An answer without a token is free.
+    /// Returns the bill of an answer that ended early. Servers report the prompt's tokens last, so
+    /// the estimate is billed instead. An answer without a token is free.
     #[must_use]
     pub const fn cut_short(self, prompt_estimate: u32) -> Self {
         if self.prompt_tokens == 0 && self.completion_tokens > 0 {
-            return Self { prompt_tokens: prompt_estimate, ..self };
+            return Self {
+                prompt_tokens: prompt_estimate,
+                ..self
+            };
         }
         self
     }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use super::{Done, LeaseId, Offer, OfferKind, TrackRecord, Usage, WorkError};
 
-/// Maximum number of queued offers while the agent is at its concurrency limit. Paid tasks are rejected instead of
-/// queued, because another agent can run them sooner.
+/// Maximum number of queued offers while the agent is at its concurrency limit. Paid tasks are
+/// rejected instead of queued, because another agent can run them sooner.
 const WAITING_MAX: usize = 8;
-/// An offer's caller checks its lease twice per second. A gap this long means that the node was suspended.
+/// An offer's caller checks its lease twice per second. A gap this long means that the node was
+/// suspended.
 pub(super) const PAUSE_US_MIN: u64 = 2_000_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -27,8 +28,8 @@ pub struct Worker {
     outcomes: BTreeMap<LeaseId, Result<Done, WorkError>>,
     /// Number of pending long polls.
     polls: usize,
-    /// Liveness deadline of the program. Until this time, the program counts as connected even if it has no pending
-    /// request.
+    /// Liveness deadline of the program. Until this time, the program counts as connected even if
+    /// it has no pending request.
     present_until_us: u64,
     /// When the leases were last checked.
     checked_us: u64,
@@ -36,11 +37,20 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Creates a worker that runs up to `slots` offers concurrently. Its leases expire after `lease_us` without
-    /// renewal.
+    /// Creates a worker that runs up to `slots` offers concurrently. Its leases expire after
+    /// `lease_us` without renewal.
     pub fn new(slots: usize, lease_us: u64) -> Self {
         let (open, outcomes, record) = Default::default();
-        Self { slots, lease_us, open, outcomes, polls: 0, present_until_us: 0, checked_us: 0, record }
+        Self {
+            slots,
+            lease_us,
+            open,
+            outcomes,
+            polls: 0,
+            present_until_us: 0,
+            checked_us: 0,
+            record,
+        }
     }
 
     /// Changes the number of offers that run at once. Those that are open continue.
@@ -50,8 +60,11 @@ impl Worker {
 
     /// Returns `true` if the program is polling, holds a lease, or was recently active.
     pub fn is_present(&self, now_us: u64) -> bool {
-        let is_held = |stage: &Stage| matches!(stage, Stage::Leased { until_us, .. } if now_us < *until_us);
-        self.polls > 0 || now_us < self.present_until_us || self.open.values().any(|(_, stage)| is_held(stage))
+        let is_held =
+            |stage: &Stage| matches!(stage, Stage::Leased { until_us, .. } if now_us < *until_us);
+        self.polls > 0
+            || now_us < self.present_until_us
+            || self.open.values().any(|(_, stage)| is_held(stage))
     }
 
     /// Returns the number of queued and leased offers.
@@ -73,7 +86,8 @@ impl Worker {
         self.present_until_us = now_us.saturating_add(self.lease_us);
     }
 
-    /// Records that the connection of an event poll broke. The program is absent unless it has another poll or a lease.
+    /// Records that the connection of an event poll broke. The program is absent unless it has
+    /// another poll or a lease.
     pub const fn on_disconnected(&mut self, now_us: u64) {
         self.present_until_us = now_us;
     }
@@ -81,7 +95,8 @@ impl Worker {
     /// Registers a pending long poll for work.
     ///
     /// # Errors
-    /// Returns [`WorkError::Busy`] if the number of pending polls is already twice the agent's concurrency limit.
+    /// Returns [`WorkError::Busy`] if the number of pending polls is already twice the agent's
+    /// concurrency limit.
     pub const fn begin_poll(&mut self) -> Result<(), WorkError> {
         if self.polls >= self.slots.saturating_mul(2) {
             return Err(WorkError::Busy);
@@ -90,36 +105,51 @@ impl Worker {
         Ok(())
     }
 
-    /// Unregisters a long poll. If the connection broke before the response, the program is marked absent immediately,
-    /// without waiting for a timeout.
+    /// Unregisters a long poll. If the connection broke before the response, the program is marked
+    /// absent immediately, without waiting for a timeout.
     pub const fn end_poll(&mut self, now_us: u64, is_answered: bool) {
         self.polls = self.polls.saturating_sub(1);
-        self.present_until_us = if is_answered { now_us.saturating_add(self.lease_us) } else { now_us };
+        self.present_until_us = if is_answered {
+            now_us.saturating_add(self.lease_us)
+        } else {
+            now_us
+        };
     }
 
     /// Queues an offer. `id` must be greater than all earlier ids.
     ///
     /// # Errors
-    /// Returns [`WorkError::Absent`] if no program is connected, or [`WorkError::Busy`] if the queue is full.
+    /// Returns [`WorkError::Absent`] if no program is connected, or [`WorkError::Busy`] if the
+    /// queue is full.
     pub fn offer(&mut self, now_us: u64, id: LeaseId, offer: Offer) -> Result<(), WorkError> {
         self.expire(now_us);
-        let waiting_max = if offer.kind == OfferKind::Task { 0 } else { WAITING_MAX };
+        let waiting_max = if offer.kind == OfferKind::Task {
+            0
+        } else {
+            WAITING_MAX
+        };
         if !self.is_present(now_us) {
             return Err(WorkError::Absent);
         }
         if self.open.len() >= self.slots.saturating_add(waiting_max) {
             return Err(WorkError::Busy);
         }
-        self.open.insert(id, (offer, Stage::Waiting { since_us: now_us }));
+        self.open
+            .insert(id, (offer, Stage::Waiting { since_us: now_us }));
         Ok(())
     }
 
     /// Leases the oldest queued offer.
     pub fn lease(&mut self, now_us: u64) -> Option<(LeaseId, Offer)> {
         self.expire(now_us);
-        let (id, (offer, stage)) =
-            self.open.iter_mut().find(|(_, (_, stage))| matches!(stage, Stage::Waiting { .. }))?;
-        *stage = Stage::Leased { since_us: now_us, until_us: now_us.saturating_add(self.lease_us) };
+        let (id, (offer, stage)) = self
+            .open
+            .iter_mut()
+            .find(|(_, (_, stage))| matches!(stage, Stage::Waiting { .. }))?;
+        *stage = Stage::Leased {
+            since_us: now_us,
+            until_us: now_us.saturating_add(self.lease_us),
+        };
         Some((*id, offer.clone()))
     }
 
@@ -155,20 +185,42 @@ impl Worker {
         answer: Result<(Vec<u8>, Option<Usage>), WorkError>,
     ) -> Result<Offer, WorkError> {
         let wall_us = self.renew(now_us, id)?;
-        self.end(now_us, id, answer.map(|(output, usage)| Done { output, usage, wall_us })).ok_or(WorkError::NoLease)
+        self.end(
+            now_us,
+            id,
+            answer.map(|(output, usage)| Done {
+                output,
+                usage,
+                wall_us,
+            }),
+        )
+        .ok_or(WorkError::NoLease)
     }
 
-    /// Completes a queued or leased offer on behalf of the agent. The program then loses its lease, so only the first
-    /// answer counts.
+    /// Completes a queued or leased offer on behalf of the agent. The program then loses its lease,
+    /// so only the first answer counts.
     ///
     /// # Errors
     /// Returns [`WorkError::NoLease`] if the offer is unknown or has ended.
-    pub fn settle(&mut self, now_us: u64, id: LeaseId, answer: Result<Vec<u8>, WorkError>) -> Result<(), WorkError> {
+    pub fn settle(
+        &mut self,
+        now_us: u64,
+        id: LeaseId,
+        answer: Result<Vec<u8>, WorkError>,
+    ) -> Result<(), WorkError> {
         self.expire(now_us);
         let (_, stage) = self.open.get(&id).ok_or(WorkError::NoLease)?;
         let (Stage::Waiting { since_us } | Stage::Leased { since_us, .. }) = *stage;
         let wall_us = now_us.saturating_sub(since_us);
-        self.end(now_us, id, answer.map(|output| Done { output, usage: None, wall_us }));
+        self.end(
+            now_us,
+            id,
+            answer.map(|output| Done {
+                output,
+                usage: None,
+                wall_us,
+            }),
+        );
         Ok(())
     }
 
@@ -180,7 +232,12 @@ impl Worker {
     /// Returns the outcome of an offer, or `None` while it is queued or leased.
     pub fn outcome(&mut self, now_us: u64, id: LeaseId) -> Option<Result<Done, WorkError>> {
         self.expire(now_us);
-        (!self.open.contains_key(&id)).then(|| self.outcomes.get(&id).cloned().unwrap_or(Err(WorkError::Lost)))
+        (!self.open.contains_key(&id)).then(|| {
+            self.outcomes
+                .get(&id)
+                .cloned()
+                .unwrap_or(Err(WorkError::Lost))
+        })
     }
 
     /// Removes an offer, finished or not. This does not affect the agent's track record.
@@ -201,7 +258,8 @@ impl Worker {
         self.expire(now_us);
     }
 
-    /// Extends the leases by the time for which the node was suspended, because it could not take their renewals.
+    /// Extends the leases by the time for which the node was suspended, because it could not take
+    /// their renewals.
     fn skip_pause(&mut self, now_us: u64) {
         let pause_us = now_us.saturating_sub(self.checked_us);
         self.checked_us = self.checked_us.max(now_us);
@@ -218,13 +276,19 @@ impl Worker {
     fn expire(&mut self, now_us: u64) {
         self.skip_pause(now_us);
         let is_present = self.is_present(now_us);
-        let overdue = self.open.iter().filter_map(|(id, (offer, stage))| match *stage {
-            Stage::Leased { until_us, .. } => (now_us >= until_us).then_some((*id, WorkError::Lost)),
-            Stage::Waiting { since_us } => {
-                let is_left = offer.kind == OfferKind::Task && now_us.saturating_sub(since_us) >= self.lease_us;
-                (is_left || !is_present).then_some((*id, WorkError::Absent))
-            }
-        });
+        let overdue = self
+            .open
+            .iter()
+            .filter_map(|(id, (offer, stage))| match *stage {
+                Stage::Leased { until_us, .. } => {
+                    (now_us >= until_us).then_some((*id, WorkError::Lost))
+                }
+                Stage::Waiting { since_us } => {
+                    let is_left = offer.kind == OfferKind::Task
+                        && now_us.saturating_sub(since_us) >= self.lease_us;
+                    (is_left || !is_present).then_some((*id, WorkError::Absent))
+                }
+            });
         for (id, error) in overdue.collect::<Vec<_>>() {
             self.end(now_us, id, Err(error));
         }
@@ -234,7 +298,8 @@ impl Worker {
         let (offer, _) = self.open.remove(&id)?;
         match &outcome {
             Ok(done) => self.record.on_done(now_us, done.wall_us),
-            // Any requester can send an input that the program refuses, so this must not lower its reliability.
+            // Any requester can send an input that the program refuses, so this must not lower its
+            // reliability.
             Err(WorkError::Failed { retry: false, .. }) => self.record.on_refused(),
             Err(_) => self.record.on_failed(now_us),
         }

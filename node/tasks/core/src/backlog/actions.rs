@@ -8,20 +8,23 @@ use super::window::Head;
 use super::{Action, Backlog, Class, Demand, Hosts, REFRESH_MS, Reservation, Turn};
 use crate::schedule::CandidateId;
 
-/// Maximum number of tasks that the backlog has started and that have not ended, and of the paid ones among them.
+/// Maximum number of tasks that the backlog has started and that have not ended, and of the paid
+/// ones among them.
 const DRIVERS_MAX: usize = 8_192;
 pub(super) const PAID_DRIVERS_MAX: usize = 256;
 /// Maximum number of probes that wait for a host.
 pub(super) const PROBES_MAX: usize = 32;
-/// Maximum number of a demand's tasks that one host has granted but not started. Without it, a host that builds an
-/// environment or refuses every run would empty the backlog.
+/// Maximum number of a demand's tasks that one host has granted but not started. Without it, a host
+/// that builds an environment or refuses every run would empty the backlog.
 pub(super) const STARTING_MAX: usize = 16;
 /// The other hosts are asked this much later than a best host that seems to have room.
 pub(super) const HEAD_START_MS: u64 = 200;
-/// A class is parked for the first time, plus the second for each other parked class. This bounds the rate of surveys.
+/// A class is parked for the first time, plus the second for each other parked class. This bounds
+/// the rate of surveys.
 const PARK_MS: u64 = 2_000;
 const PARK_MS_PER_CLASS: u64 = 250;
-/// Drivers change a probation without telling the backlog, so a withheld host is checked at this interval.
+/// Drivers change a probation without telling the backlog, so a withheld host is checked at this
+/// interval.
 const PROBATION_CHECK_MS: u64 = 250;
 
 impl Backlog {
@@ -29,7 +32,11 @@ impl Backlog {
     pub fn poll(&mut self, now: TimeMs) -> Vec<Action> {
         self.probations.expire(now);
         let mut actions = Vec::new();
-        while let Some(&(_, sequence)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now) {
+        while let Some(&(_, sequence)) = self
+            .deadlines
+            .first()
+            .filter(|(deadline, _)| *deadline <= now)
+        {
             self.deadlines.pop_first();
             self.remove(sequence);
             actions.push(Action::Expire { sequence });
@@ -39,9 +46,15 @@ impl Backlog {
         }
         loop {
             let window = self.window();
-            actions.extend(window.iter().filter_map(|head| self.survey_if_due(*head, now)));
+            actions.extend(
+                window
+                    .iter()
+                    .filter_map(|head| self.survey_if_due(*head, now)),
+            );
             match self.next_turn(&window, now) {
-                Some(((_, class), Turn::Probe { .. })) if !self.may_probe(class) => self.park(class, now),
+                Some(((_, class), Turn::Probe { .. })) if !self.may_probe(class) => {
+                    self.park(class, now)
+                }
                 Some((head, turn)) => actions.push(self.start(head, turn, now)),
                 None => {
                     self.reserve(&window, now, &mut actions);
@@ -53,20 +66,32 @@ impl Backlog {
 
     /// Returns when to poll again if nothing happens. `polled` is the time of the last poll.
     pub fn next_wake(&self, polled: TimeMs) -> Option<TimeMs> {
-        let surveys = self.window().into_iter().filter_map(|(_, class)| self.classes.get(&class)?.survey_due);
+        let surveys = self
+            .window()
+            .into_iter()
+            .filter_map(|(_, class)| self.classes.get(&class)?.survey_due);
         let deadline = self.deadlines.first().map(|(deadline, _)| *deadline);
         let parked = self.parked.first().map(|(until, _)| *until);
-        let timers = surveys.chain(deadline).chain(parked).chain(self.head_starts.values().copied());
-        timers.chain(self.probation_check).filter(|at| *at > polled).min()
+        let timers = surveys
+            .chain(deadline)
+            .chain(parked)
+            .chain(self.head_starts.values().copied());
+        timers
+            .chain(self.probation_check)
+            .filter(|at| *at > polled)
+            .min()
     }
 
-    /// Returns each person's oldest classes. The person with the fewest paid tasks is first, and so gets the next one.
+    /// Returns each person's oldest classes. The person with the fewest paid tasks is first, and so
+    /// gets the next one.
     fn window(&self) -> Vec<Head> {
         if self.drivers.len() >= DRIVERS_MAX {
             return Vec::new();
         }
         let mut window: Vec<_> = self.ready.window().collect();
-        window.sort_by_key(|(sequence, class)| (self.paid_drivers.get(&class.demand.person), *sequence));
+        window.sort_by_key(|(sequence, class)| {
+            (self.paid_drivers.get(&class.demand.person), *sequence)
+        });
         window
     }
 
@@ -76,12 +101,18 @@ impl Backlog {
         }
         let state = self.classes.get_mut(&class)?;
         let due = state.survey_due.take_if(|due| *due <= now)?;
-        // Tasks keep starting during a routine survey, but not on what was known before a long pause.
-        let is_routine = matches!(state.hosts, Some(Hosts::Free { .. })) && now.since_ms(due) <= REFRESH_MS;
+        // Tasks keep starting during a routine survey, but not on what was known before a long
+        // pause.
+        let is_routine =
+            matches!(state.hosts, Some(Hosts::Free { .. })) && now.since_ms(due) <= REFRESH_MS;
         if !is_routine {
             state.hosts = None;
         }
-        Some(Action::Survey { class, sequence, is_quick: !is_routine })
+        Some(Action::Survey {
+            class,
+            sequence,
+            is_quick: !is_routine,
+        })
     }
 
     fn next_turn(&self, window: &[Head], now: TimeMs) -> Option<(Head, Turn)> {
@@ -98,12 +129,16 @@ impl Backlog {
                 Some(_) if undecided.contains(&class.demand) => None,
                 Some(Hosts::Free { ranked, .. }) => {
                     let admitted = self.probations.admitted((sequence, class), ranked);
-                    admitted.into_iter().find_map(|on| self.grant(class.demand, on))
+                    admitted
+                        .into_iter()
+                        .find_map(|on| self.grant(class.demand, on))
                 }
                 Some(Hosts::Paid) => self.has_paid_driver().then_some(Turn::Paid),
                 Some(Hosts::None { .. }) => {
                     let (_, arrived) = self.entries.get(&sequence)?;
-                    Some(Turn::Probe { since: state.hostless_since.unwrap_or(now).max(*arrived) })
+                    Some(Turn::Probe {
+                        since: state.hostless_since.unwrap_or(now).max(*arrived),
+                    })
                 }
             };
             Some(((sequence, class), turn?))
@@ -111,8 +146,14 @@ impl Backlog {
     }
 
     fn grant(&self, demand: Demand, on: CandidateId) -> Option<Turn> {
-        let granted = self.reservations.get(&(demand, on)).filter(|it| it.is_granted)?;
-        Some(Turn::Granted { on, reservation: granted.id })
+        let granted = self
+            .reservations
+            .get(&(demand, on))
+            .filter(|it| it.is_granted)?;
+        Some(Turn::Granted {
+            on,
+            reservation: granted.id,
+        })
     }
 
     fn start(&mut self, (sequence, class): Head, turn: Turn, now: TimeMs) -> Action {
@@ -121,7 +162,9 @@ impl Backlog {
             Turn::Granted { on, .. } => {
                 self.reservations.remove(&(demand, on));
                 self.starting.insert((demand, on, sequence));
-                self.entries.get(&sequence).is_some_and(|(entry, _)| entry.has_several_parts)
+                self.entries
+                    .get(&sequence)
+                    .is_some_and(|(entry, _)| entry.has_several_parts)
             }
             Turn::Paid => {
                 let count = self.paid_drivers.entry(demand.person).or_default();
@@ -136,7 +179,11 @@ impl Backlog {
         };
         self.update(class, |state| {
             state.held_by.extend(holds_class.then_some(sequence));
-            state.hostless_since = if let Turn::Probe { since } = turn { Some(since) } else { None };
+            state.hostless_since = if let Turn::Probe { since } = turn {
+                Some(since)
+            } else {
+                None
+            };
             state.refresh_soon(now);
         });
         self.probations.join(class, now);
@@ -151,11 +198,14 @@ impl Backlog {
     /// A task that no host will ever run fails at once, so it needs no limit.
     fn may_probe(&self, class: Class) -> bool {
         self.hosts(class) == Some(&Hosts::None { is_final: true })
-            || self.probes.len() < PROBES_MAX && self.probes.values().all(|demand| *demand != class.demand)
+            || self.probes.len() < PROBES_MAX
+                && self.probes.values().all(|demand| *demand != class.demand)
     }
 
     fn park(&mut self, class: Class, now: TimeMs) {
-        let park_ms = PARK_MS_PER_CLASS.saturating_mul(self.parked.len() as u64).saturating_add(PARK_MS);
+        let park_ms = PARK_MS_PER_CLASS
+            .saturating_mul(self.parked.len() as u64)
+            .saturating_add(PARK_MS);
         self.update(class, |state| {
             state.parked_until = Some(now.plus_ms(park_ms));
             state.hostless_since.get_or_insert(now);
@@ -166,43 +216,77 @@ impl Backlog {
     /// Makes the reservations that the window needs, and releases the others.
     fn reserve(&mut self, window: &[Head], now: TimeMs, actions: &mut Vec<Action>) {
         let wanted = self.wanted(window, now);
-        let unsurveyed = window.iter().filter(|(_, class)| self.hosts(*class).is_none());
+        let unsurveyed = window
+            .iter()
+            .filter(|(_, class)| self.hosts(*class).is_none());
         let undecided: BTreeSet<_> = unsurveyed.map(|(_, class)| class.demand).collect();
         self.reservations.retain(|&(demand, on), reservation| {
             let is_kept = wanted.contains_key(&(demand, on)) || undecided.contains(&demand);
-            actions.extend((!is_kept).then_some(Action::Release { reservation: reservation.id, on }));
+            actions.extend((!is_kept).then_some(Action::Release {
+                reservation: reservation.id,
+                on,
+            }));
             is_kept
         });
         for ((demand, on), (sequence, class)) in wanted {
-            let starting = self.starting.range((demand, on, 0)..=(demand, on, u64::MAX));
+            let starting = self
+                .starting
+                .range((demand, on, 0)..=(demand, on, u64::MAX));
             if self.reservations.contains_key(&(demand, on)) || starting.count() >= STARTING_MAX {
                 continue;
             }
             let id = self.next_reservation;
             self.next_reservation = id.wrapping_add(1);
-            self.reservations.insert((demand, on), Reservation { id, class, is_granted: false });
-            actions.push(Action::Reserve { reservation: id, on, sequence });
+            self.reservations.insert(
+                (demand, on),
+                Reservation {
+                    id,
+                    class,
+                    is_granted: false,
+                },
+            );
+            actions.push(Action::Reserve {
+                reservation: id,
+                on,
+                sequence,
+            });
         }
     }
 
-    /// Returns the hosts on which each demand should queue, with the oldest class that can run there.
+    /// Returns the hosts on which each demand should queue, with the oldest class that can run
+    /// there.
     fn wanted(&mut self, window: &[Head], now: TimeMs) -> BTreeMap<(Demand, CandidateId), Head> {
         let demands: BTreeSet<_> = window.iter().map(|(_, class)| class.demand).collect();
-        self.head_starts.retain(|demand, _| demands.contains(demand));
+        self.head_starts
+            .retain(|demand, _| demands.contains(demand));
         self.probation_check = None;
         let mut wanted = BTreeMap::new();
         for &(sequence, class) in window {
-            let hosts = self.classes.get(&class).and_then(|state| state.hosts.as_ref());
-            let Some(Hosts::Free { ranked, has_room }) = hosts else { continue };
+            let hosts = self
+                .classes
+                .get(&class)
+                .and_then(|state| state.hosts.as_ref());
+            let Some(Hosts::Free { ranked, has_room }) = hosts else {
+                continue;
+            };
             let head_start_ms = if *has_room { HEAD_START_MS } else { 0 };
-            let head_start_end = *self.head_starts.entry(class.demand).or_insert(now.plus_ms(head_start_ms));
-            let width = if now < head_start_end { 1 } else { ranked.len() };
+            let head_start_end = *self
+                .head_starts
+                .entry(class.demand)
+                .or_insert(now.plus_ms(head_start_ms));
+            let width = if now < head_start_end {
+                1
+            } else {
+                ranked.len()
+            };
             let admitted = self.probations.admitted((sequence, class), ranked);
             if admitted.len() < ranked.len() {
                 self.probation_check = Some(now.plus_ms(PROBATION_CHECK_MS));
             }
             for on in admitted.iter().take(width) {
-                wanted.entry((class.demand, *on)).or_insert((sequence, class));
+                wanted
+                    .entry((class.demand, *on))
+                    .or_insert((sequence, class));
             }
         }
         wanted

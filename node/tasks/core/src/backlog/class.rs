@@ -27,15 +27,20 @@ pub struct Class {
     pub demand: Demand,
     /// The hash of everything else that decides which hosts are suitable.
     pub program: Hash,
-    /// False for WASI programs, which fail in the same way everywhere, and for calls that cannot wait.
+    /// False for WASI programs, which fail in the same way everywhere, and for calls that cannot
+    /// wait.
     pub has_probation: bool,
 }
 
 /// Where the tasks of a class can run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hosts {
-    /// All hosts work for free. `ranked` begins with the best, and `has_room` says whether that reported a free slot.
-    Free { ranked: Vec<CandidateId>, has_room: bool },
+    /// All hosts work for free. `ranked` begins with the best, and `has_room` says whether that
+    /// reported a free slot.
+    Free {
+        ranked: Vec<CandidateId>,
+        has_room: bool,
+    },
     /// A host may have to be paid.
     Paid,
     /// No host takes the tasks now. If `is_final` is set, waiting will not help.
@@ -47,31 +52,55 @@ impl Class {
     pub fn of(submission: &Submission) -> Self {
         let options = &submission.spec.options;
         let (needs, program) = match &submission.spec.program {
-            Program::Wasm(wasm) => {
-                (encode(&("wasm", wasm.limits.memory_bytes, wasm.limits.output_bytes)), encode(&wasm.module))
-            }
+            Program::Wasm(wasm) => (
+                encode(&("wasm", wasm.limits.memory_bytes, wasm.limits.output_bytes)),
+                encode(&wasm.module),
+            ),
             Program::Native(native) => {
                 let wanted = native.resources;
-                let needs = ("native", wanted.cpus, wanted.memory_bytes, wanted.gpus, wanted.gpu_memory_bytes);
+                let needs = (
+                    "native",
+                    wanted.cpus,
+                    wanted.memory_bytes,
+                    wanted.gpus,
+                    wanted.gpu_memory_bytes,
+                );
                 (encode(&needs), encode(&native.requirements()))
             }
             Program::Agent(_) => {
                 let query = submission.agents.map(|agents| (agents.name, agents.owner));
-                // A call with a deadline has its own reservation, so that it does not wait for a whole batch.
+                // A call with a deadline has its own reservation, so that it does not wait for a
+                // whole batch.
                 let has_deadline = options.timeout_ms.is_some();
-                (encode(&("agent", query, submission.program().0, has_deadline)), Vec::new())
+                (
+                    encode(&("agent", query, submission.program().0, has_deadline)),
+                    Vec::new(),
+                )
             }
         };
         let purpose = encode(&options.purpose.unwrap_or_default());
         let is_batch = submission.spec.is_batch();
         let hosts = (&options.hosts, options.excluded_host);
-        let placement = encode(&(hosts, options.prefer as u8, options.fail_if_frozen, is_batch));
+        let placement = encode(&(
+            hosts,
+            options.prefer as u8,
+            options.fail_if_frozen,
+            is_batch,
+        ));
         let payment = encode(&(submission.rate_max, submission.token.is_some()));
         let needs = Hash::derive("mesh30k backlog demand v1", &[&needs, &purpose]);
-        let program = Hash::derive("mesh30k backlog class v1", &[&program, &placement, &payment]);
-        let has_probation = submission.spec.is_patient() && !matches!(submission.spec.program, Program::Wasm(_));
+        let program = Hash::derive(
+            "mesh30k backlog class v1",
+            &[&program, &placement, &payment],
+        );
+        let has_probation =
+            submission.spec.is_patient() && !matches!(submission.spec.program, Program::Wasm(_));
         Self {
-            demand: Demand { person: submission.person(), is_call: submission.agents.is_some(), needs },
+            demand: Demand {
+                person: submission.person(),
+                is_call: submission.agents.is_some(),
+                needs,
+            },
             program,
             has_probation,
         }
@@ -87,13 +116,22 @@ impl Hosts {
         recent: &RecentFailures,
         now: TimeMs,
     ) -> Self {
-        if !candidates.iter().all(|candidate| submission.is_free_on(candidate, kind)) {
+        if !candidates
+            .iter()
+            .all(|candidate| submission.is_free_on(candidate, kind))
+        {
             return Self::Paid;
         }
         let mut scheduler = Scheduler::new(submission.spec.options.prefer);
         scheduler.set_candidates(candidates);
-        let input_bytes = submission.spec.parts.first().map_or(0, |part| part.stdin.size);
-        let Some(best) = Retries::default().choose(&scheduler, recent, 0, (input_bytes, 0), |_| true, now) else {
+        let input_bytes = submission
+            .spec
+            .parts
+            .first()
+            .map_or(0, |part| part.stdin.size);
+        let Some(best) =
+            Retries::default().choose(&scheduler, recent, 0, (input_bytes, 0), |_| true, now)
+        else {
             let is_final = match coverage.freeze {
                 Some(_) => submission.spec.options.fail_if_frozen,
                 None => coverage.is_forbidden && !coverage.has_absent_host,
@@ -102,11 +140,19 @@ impl Hosts {
         };
         let ready = scheduler.ready(now);
         // A call by name goes to another member's agent only while this node's own has no room.
-        let is_named_call = !submission.spec.is_batch() && submission.agents.is_some_and(|it| it.name.is_some());
-        let idle_own =
-            ready.iter().copied().find(|on| on.host == submission.requester && scheduler.free_slots(*on) > 0);
-        let best = idle_own.filter(|_| is_named_call).unwrap_or(best.candidate.id);
+        let is_named_call =
+            !submission.spec.is_batch() && submission.agents.is_some_and(|it| it.name.is_some());
+        let idle_own = ready
+            .iter()
+            .copied()
+            .find(|on| on.host == submission.requester && scheduler.free_slots(*on) > 0);
+        let best = idle_own
+            .filter(|_| is_named_call)
+            .unwrap_or(best.candidate.id);
         let others = ready.into_iter().filter(|on| *on != best);
-        Self::Free { ranked: [best].into_iter().chain(others).collect(), has_room: scheduler.free_slots(best) > 0 }
+        Self::Free {
+            ranked: [best].into_iter().chain(others).collect(),
+            has_room: scheduler.free_slots(best) > 0,
+        }
     }
 }

@@ -1,20 +1,26 @@
-//! The backlog: the requester's queue of tasks that have not started, with late binding (Sparrow, SOSP 2013).
+//! The backlog: the requester's queue of tasks that have not started, with late binding (Sparrow,
+//! SOSP 2013).
 //!
 //! A waiting task is only an entry here. It has no driver and causes no traffic.
 //!
-//! - A [`Demand`] is a person and the resources that one part needs. It has at most one *reservation* in the queue of
-//!   each suitable host. When a host grants it, the oldest task that can run on that host starts there.
-//! - A [`Class`] is a demand and a program. Its tasks can use the same hosts, so they share one survey. A class is first
-//!   in, first out. A task with several parts holds back its class until its last part is placed.
-//! - Only each person's oldest classes, the *window*, are surveyed and get reservations. So the cost of a step does not
-//!   depend on the number of tasks.
-//! - A class without a host leaves the window. Its oldest task starts as a *probe*, whose driver waits or fails like
-//!   that of any task. If there are too many probes, the class is *parked* until its next survey.
-//! - The single tasks of a class share one probation, so a host gets only a few of them until it seems to work.
+//! - A [`Demand`] is a person and the resources that one part needs. It has at most one
+//!   *reservation* in the queue of each suitable host. When a host grants it, the oldest task that
+//!   can run on that host starts there.
+//! - A [`Class`] is a demand and a program. Its tasks can use the same hosts, so they share one
+//!   survey. A class is first in, first out. A task with several parts holds back its class until
+//!   its last part is placed.
+//! - Only each person's oldest classes, the *window*, are surveyed and get reservations. So the
+//!   cost of a step does not depend on the number of tasks.
+//! - A class without a host leaves the window. Its oldest task starts as a *probe*, whose driver
+//!   waits or fails like that of any task. If there are too many probes, the class is *parked*
+//!   until its next survey.
+//! - The single tasks of a class share one probation, so a host gets only a few of them until it
+//!   seems to work.
 //! - Paid tasks need no reservation. They wait for one of a bounded number of drivers.
 //!
-//! The node tells the [`Backlog`] what it observes, and executes the [`Action`]s of [`Backlog::poll`]. Nothing here
-//! is stored: after a restart, the tasks' sequence numbers restore the order. [`Occupancy`] limits the queue's size.
+//! The node tells the [`Backlog`] what it observes, and executes the [`Action`]s of
+//! [`Backlog::poll`]. Nothing here is stored: after a restart, the tasks' sequence numbers restore
+//! the order. [`Occupancy`] limits the queue's size.
 
 mod actions;
 mod class;
@@ -69,12 +75,22 @@ pub enum Turn {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Find the hosts for the task `sequence`, and call [`Backlog::on_survey`].
-    Survey { class: Class, sequence: u64, is_quick: bool },
-    /// Queue for what the task `sequence` needs, until [`Backlog::on_granted`] or [`Backlog::on_refused`].
-    Reserve { reservation: u64, on: CandidateId, sequence: u64 },
+    Survey {
+        class: Class,
+        sequence: u64,
+        is_quick: bool,
+    },
+    /// Queue for what the task `sequence` needs, until [`Backlog::on_granted`] or
+    /// [`Backlog::on_refused`].
+    Reserve {
+        reservation: u64,
+        on: CandidateId,
+        sequence: u64,
+    },
     /// Give up a reservation, whether or not it was granted.
     Release { reservation: u64, on: CandidateId },
-    /// Start a task's driver. Then call [`Backlog::on_running`], [`Backlog::on_placed`] and [`Backlog::on_ended`].
+    /// Start a task's driver. Then call [`Backlog::on_running`], [`Backlog::on_placed`] and
+    /// [`Backlog::on_ended`].
     Start { sequence: u64, turn: Turn },
     /// A task has left the backlog, because its deadline has passed.
     Expire { sequence: u64 },
@@ -126,22 +142,33 @@ struct Reservation {
 }
 
 impl Backlog {
-    /// Creates an empty backlog. Hosts may remember reservations, so `first_reservation` must differ after a restart.
+    /// Creates an empty backlog. Hosts may remember reservations, so `first_reservation` must
+    /// differ after a restart.
     pub fn new(first_reservation: u64) -> Self {
-        Self { next_reservation: first_reservation, ..Self::default() }
+        Self {
+            next_reservation: first_reservation,
+            ..Self::default()
+        }
     }
 
     /// Adds a task that is new, resumed or retried.
     pub fn push(&mut self, entry: Entry, now: TimeMs) {
-        let Entry { sequence, class, deadline, .. } = entry;
+        let Entry {
+            sequence,
+            class,
+            deadline,
+            ..
+        } = entry;
         self.on_ended(sequence);
         self.entries.insert(sequence, (entry, now));
-        self.deadlines.extend(deadline.map(|deadline| (deadline, sequence)));
+        self.deadlines
+            .extend(deadline.map(|deadline| (deadline, sequence)));
         self.join(class, now);
         self.update(class, |state| _ = state.tasks.insert(sequence));
     }
 
-    /// Adds a driver with [`Turn::Resumed`]. It holds back its class until [`Self::on_placed`] or [`Self::on_ended`].
+    /// Adds a driver with [`Turn::Resumed`]. It holds back its class until [`Self::on_placed`] or
+    /// [`Self::on_ended`].
     pub fn resume(&mut self, sequence: u64, class: Class, now: TimeMs) {
         self.on_ended(sequence);
         self.join(class, now);
@@ -151,15 +178,22 @@ impl Backlog {
 
     /// Returns the probation that a task shares with its class. Call it for each [`Action::Start`].
     pub fn probation_of(&self, sequence: u64) -> Option<ProbationHandle> {
-        let &(class, Turn::Granted { .. }) = self.drivers.get(&sequence)? else { return None };
-        let has_several_parts = self.classes.get(&class).is_some_and(|state| state.held_by.contains(&sequence));
+        let &(class, Turn::Granted { .. }) = self.drivers.get(&sequence)? else {
+            return None;
+        };
+        let has_several_parts = self
+            .classes
+            .get(&class)
+            .is_some_and(|state| state.held_by.contains(&sequence));
         let probation = self.probations.get(class).filter(|_| !has_several_parts)?;
         Some(probation.for_task(sequence))
     }
 
     /// Removes a task if it is waiting.
     pub fn remove(&mut self, sequence: u64) {
-        let Some((entry, _)) = self.entries.remove(&sequence) else { return };
+        let Some((entry, _)) = self.entries.remove(&sequence) else {
+            return;
+        };
         if let Some(deadline) = entry.deadline {
             self.deadlines.remove(&(deadline, sequence));
         }
@@ -174,19 +208,28 @@ impl Backlog {
 
     /// Returns whether a task that has started holds back this class.
     pub fn is_held(&self, class: Class) -> bool {
-        self.classes.get(&class).is_some_and(|state| !state.held_by.is_empty())
+        self.classes
+            .get(&class)
+            .is_some_and(|state| !state.held_by.is_empty())
     }
 
     /// Records the result of [`Action::Survey`].
     pub fn on_survey(&mut self, class: Class, hosts: Hosts, now: TimeMs) {
-        let Some(state) = self.classes.get_mut(&class) else { return };
+        let Some(state) = self.classes.get_mut(&class) else {
+            return;
+        };
         if let Some(probation) = self.probations.get(class) {
             probation.grant_parole(now);
         }
-        let age_ms = if matches!(hosts, Hosts::Free { .. }) { now.since_ms(state.created) } else { 0 };
+        let age_ms = if matches!(hosts, Hosts::Free { .. }) {
+            now.since_ms(state.created)
+        } else {
+            0
+        };
         let delay_ms = (age_ms / SURVEY_AGE_DIVISOR).clamp(SURVEY_MS_MIN, SURVEY_MS_MAX);
         state.survey_due = Some(now.plus_ms(delay_ms));
-        // Refusals replace the hosts of the last survey, so if those are still there, one has kept a reservation.
+        // Refusals replace the hosts of the last survey, so if those are still there, one has kept
+        // a reservation.
         if let Some(Hosts::Free { .. }) = state.hosts.replace(hosts) {
             self.on_host_found(class);
         }
@@ -194,18 +237,32 @@ impl Backlog {
 
     /// Records that a host holds the resources of a reservation.
     pub fn on_granted(&mut self, reservation: u64) {
-        let Some(granted) = self.reservations.values_mut().find(|it| it.id == reservation) else { return };
+        let Some(granted) = self
+            .reservations
+            .values_mut()
+            .find(|it| it.id == reservation)
+        else {
+            return;
+        };
         granted.is_granted = true;
         let class = granted.class;
         self.on_host_found(class);
     }
 
-    /// Records that a host has refused a reservation or is unreachable. The class omits it until its next survey.
+    /// Records that a host has refused a reservation or is unreachable. The class omits it until
+    /// its next survey.
     pub fn on_refused(&mut self, reservation: u64, is_final: bool, now: TimeMs) {
-        let found = self.reservations.iter().find(|(_, it)| it.id == reservation);
-        let Some((&(demand, on), &Reservation { class, .. })) = found else { return };
+        let found = self
+            .reservations
+            .iter()
+            .find(|(_, it)| it.id == reservation);
+        let Some((&(demand, on), &Reservation { class, .. })) = found else {
+            return;
+        };
         self.reservations.remove(&(demand, on));
-        let Some(state) = self.classes.get_mut(&class) else { return };
+        let Some(state) = self.classes.get_mut(&class) else {
+            return;
+        };
         if !is_final {
             state.refresh_soon(now);
         }
@@ -226,7 +283,9 @@ impl Backlog {
 
     /// Records that a started task no longer holds back its class.
     pub fn on_placed(&mut self, sequence: u64, now: TimeMs) {
-        let Some(&(class, _)) = self.drivers.get(&sequence) else { return };
+        let Some(&(class, _)) = self.drivers.get(&sequence) else {
+            return;
+        };
         if self.probes.remove(&sequence).is_some() {
             self.on_host_found(class);
         }
@@ -240,28 +299,47 @@ impl Backlog {
     /// Records that a started task's driver has ended.
     pub fn on_ended(&mut self, sequence: u64) {
         self.on_running(sequence);
-        let Some((class, turn)) = self.drivers.remove(&sequence) else { return };
+        let Some((class, turn)) = self.drivers.remove(&sequence) else {
+            return;
+        };
         self.probes.remove(&sequence);
         self.update(class, |state| _ = state.held_by.remove(&sequence));
         self.probations.leave(class, sequence);
         if turn == Turn::Paid {
-            self.paid_drivers.entry(class.demand.person).and_modify(|count| *count = count.saturating_sub(1));
+            self.paid_drivers
+                .entry(class.demand.person)
+                .and_modify(|count| *count = count.saturating_sub(1));
             self.paid_drivers.retain(|_, count| *count > 0);
         }
     }
 
     fn join(&mut self, class: Class, now: TimeMs) {
-        let new = || ClassState { created: now, survey_due: Some(now), ..ClassState::default() };
+        let new = || ClassState {
+            created: now,
+            survey_due: Some(now),
+            ..ClassState::default()
+        };
         self.classes.entry(class).or_insert_with(new);
         self.probations.join(class, now);
     }
 
-    /// A host that has come back may also suit the parked classes of the same demand, which must keep their order.
+    /// A host that has come back may also suit the parked classes of the same demand, which must
+    /// keep their order.
     fn on_host_found(&mut self, class: Class) {
-        if self.classes.get_mut(&class).and_then(|state| state.hostless_since.take()).is_none() {
+        if self
+            .classes
+            .get_mut(&class)
+            .and_then(|state| state.hostless_since.take())
+            .is_none()
+        {
             return;
         }
-        let siblings: Vec<_> = self.parked.iter().map(|(_, it)| *it).filter(|it| it.demand == class.demand).collect();
+        let siblings: Vec<_> = self
+            .parked
+            .iter()
+            .map(|(_, it)| *it)
+            .filter(|it| it.demand == class.demand)
+            .collect();
         for sibling in siblings {
             self.update(sibling, |state| {
                 state.parked_until = None;
@@ -272,7 +350,9 @@ impl Backlog {
 
     /// Changes a class and keeps the indexes in step. Removes a class that has no task left.
     fn update(&mut self, class: Class, change: impl FnOnce(&mut ClassState)) {
-        let Some(state) = self.classes.get_mut(&class) else { return };
+        let Some(state) = self.classes.get_mut(&class) else {
+            return;
+        };
         if let Some(oldest) = state.tasks.first() {
             self.ready.remove((*oldest, class));
         }

@@ -26,13 +26,14 @@ const TOKEN_QUARTERS: u64 = 1;
 /// All tokens together leave a quarter to the owner.
 const ALL_TOKENS_QUARTERS: u64 = 3;
 
-/// How a task waits. Each kind has its own limits, so a full backlog cannot refuse the calls that running jobs make.
+/// How a task waits. Each kind has its own limits, so a full backlog cannot refuse the calls that
+/// running jobs make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TaskKind {
     /// The task waits in the backlog.
     Queued,
-    /// A nested or at-most-once call starts at once. Its caller may hold the slot that the backlog waits for.
-    /// So does a group, which queues on all of its hosts.
+    /// A nested or at-most-once call starts at once. Its caller may hold the slot that the backlog
+    /// waits for. So does a group, which queues on all of its hosts.
     Immediate,
     /// The task waits for cleaner power, and then starts at once in order to meet its deadline.
     Deferred,
@@ -52,8 +53,8 @@ pub struct Weight {
 /// A task would exceed a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the queue is full: {holder} would have {value}{unit} {kind}, but the limit is {limit}; wait for some to end, \
-     or cancel some with `mesh30k task cancel`"
+    "the queue is full: {holder} would have {value}{unit} {kind}, but the limit is {limit}; wait \
+     for some to end, or cancel some with `mesh30k task cancel`"
 )]
 pub struct QueueFull {
     holder: &'static str,
@@ -81,28 +82,46 @@ impl Occupancy {
     /// Returns the first limit that the task would exceed.
     pub fn check(&self, weight: Weight) -> Result<(), QueueFull> {
         let kind = weight.kind;
-        let tasks_max = if kind == TaskKind::Queued { QUEUED_MAX } else { UNQUEUED_MAX };
+        let tasks_max = if kind == TaskKind::Queued {
+            QUEUED_MAX
+        } else {
+            UNQUEUED_MAX
+        };
         let fits = |holder: &'static str, total: Total, quarters: u64| {
             let tasks = total.tasks.saturating_add(1);
             let mib = total.bytes.saturating_add(weight.bytes).div_ceil(1 << 20);
             for (unit, value, node_limit) in [("", tasks, tasks_max), (" MiB of", mib, MIB_MAX)] {
                 let limit = node_limit.saturating_mul(quarters) / 4;
                 if value > limit {
-                    return Err(QueueFull { holder, kind, unit, value, limit });
+                    return Err(QueueFull {
+                        holder,
+                        kind,
+                        unit,
+                        value,
+                        limit,
+                    });
                 }
             }
             Ok(())
         };
-        let total_of = |token: Option<Hash>| self.0.get(&(kind, token)).copied().unwrap_or_default();
+        let total_of =
+            |token: Option<Hash>| self.0.get(&(kind, token)).copied().unwrap_or_default();
         if weight.token.is_some() {
             fits("this token", total_of(weight.token), TOKEN_QUARTERS)?;
-            fits("all tokens", self.total_of_tokens(kind), ALL_TOKENS_QUARTERS)?;
+            fits(
+                "all tokens",
+                self.total_of_tokens(kind),
+                ALL_TOKENS_QUARTERS,
+            )?;
         }
         fits("this node", total_of(None), 4)
     }
 
     fn total_of_tokens(&self, kind: TaskKind) -> Total {
-        let of_tokens = self.0.iter().filter(|((other, token), _)| *other == kind && token.is_some());
+        let of_tokens = self
+            .0
+            .iter()
+            .filter(|((other, token), _)| *other == kind && token.is_some());
         of_tokens.fold(Total::default(), |sum, (_, total)| Total {
             tasks: sum.tasks.saturating_add(total.tasks),
             programs: sum.programs.saturating_add(total.programs),
@@ -112,7 +131,11 @@ impl Occupancy {
 
     /// Returns the number of a token's unfinished WASI programs.
     pub fn programs_of(&self, token: Hash) -> usize {
-        self.0.iter().filter(|((_, holder), _)| *holder == Some(token)).map(|(_, total)| total.programs).sum()
+        self.0
+            .iter()
+            .filter(|((_, holder), _)| *holder == Some(token))
+            .map(|(_, total)| total.programs)
+            .sum()
     }
 
     /// Counts a task, whether or not it fits.
@@ -120,7 +143,9 @@ impl Occupancy {
         for token in weight.holders() {
             let total = self.0.entry((weight.kind, token)).or_default();
             total.tasks = total.tasks.saturating_add(1);
-            total.programs = total.programs.saturating_add(usize::from(weight.is_sandboxed));
+            total.programs = total
+                .programs
+                .saturating_add(usize::from(weight.is_sandboxed));
             total.bytes = total.bytes.saturating_add(weight.bytes);
         }
     }
@@ -130,7 +155,9 @@ impl Occupancy {
         for token in weight.holders() {
             let total = self.0.entry((weight.kind, token)).or_default();
             total.tasks = total.tasks.saturating_sub(1);
-            total.programs = total.programs.saturating_sub(usize::from(weight.is_sandboxed));
+            total.programs = total
+                .programs
+                .saturating_sub(usize::from(weight.is_sandboxed));
             total.bytes = total.bytes.saturating_sub(weight.bytes);
             if total.tasks == 0 {
                 self.0.remove(&(weight.kind, token));
@@ -159,18 +186,31 @@ impl Weight {
             Program::Native(native) => Some((&native.args, &native.env)),
             Program::Agent(_) => None,
         };
-        let of_command = command.into_iter().flat_map(|(args, env)| args.iter().chain(env.keys()).chain(env.values()));
+        let of_command = command
+            .into_iter()
+            .flat_map(|(args, env)| args.iter().chain(env.keys()).chain(env.values()));
         // A stored task keeps the names of its secrets, each with an empty value.
         let secret_names = options.secrets.names();
         let no_value = String::new();
         let of_secrets = secret_names.iter().flat_map(|name| [name, &no_value]);
         let dirs = options.output_dir.iter().chain(&options.work_dir);
-        let strings = of_command.chain(of_secrets).chain([&spec.label]).chain(dirs);
+        let strings = of_command
+            .chain(of_secrets)
+            .chain([&spec.label])
+            .chain(dirs);
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
         let part_bytes = spec.parts.iter().map(Self::part_bytes);
-        let list_bytes = encode(&(spec.program.mounts(), &options.hosts, &options.callers, &options.mandate)).len();
-        let sizes =
-            string_bytes.chain(part_bytes).chain([list_bytes, options.after.len().saturating_mul(DEPENDENCY_BYTES)]);
+        let list_bytes = encode(&(
+            spec.program.mounts(),
+            &options.hosts,
+            &options.callers,
+            &options.mandate,
+        ))
+        .len();
+        let sizes = string_bytes.chain(part_bytes).chain([
+            list_bytes,
+            options.after.len().saturating_mul(DEPENDENCY_BYTES),
+        ]);
         sizes.fold(TASK_BYTES, usize::saturating_add) as u64
     }
 
@@ -178,7 +218,9 @@ impl Weight {
     pub fn part_bytes(part: &PartSpec) -> usize {
         let strings = part.args.iter().chain([&part.name]);
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
-        string_bytes.chain([encode(&part.mounts).len()]).fold(PART_BYTES, usize::saturating_add)
+        string_bytes
+            .chain([encode(&part.mounts).len()])
+            .fold(PART_BYTES, usize::saturating_add)
     }
 
     /// Returns the task's token, if any, and `None` for the whole node.

@@ -9,7 +9,8 @@ use super::window::Head;
 use crate::probation::ProbationHandle;
 use crate::schedule::CandidateId;
 
-/// A host may fail tasks faster than they are submitted, so a probation outlives its last task by this time.
+/// A host may fail tasks faster than they are submitted, so a probation outlives its last task by
+/// this time.
 const IDLE_MS_MAX: u64 = 10_000;
 /// Maximum number of probations without a task.
 const IDLE_MAX: usize = 64;
@@ -50,11 +51,19 @@ impl Probations {
     }
 
     pub(super) fn expire(&mut self, now: TimeMs) {
-        self.idle.retain_mut(|(.., since)| now.since_ms(*since.get_or_insert(now)) < IDLE_MS_MAX);
+        self.idle
+            .retain_mut(|(.., since)| now.since_ms(*since.get_or_insert(now)) < IDLE_MS_MAX);
     }
 
     /// Returns the hosts on which the oldest task of a class may start, best first.
-    pub(super) fn admitted(&self, (sequence, class): Head, ranked: &[CandidateId]) -> Vec<CandidateId> {
-        self.get(class).map_or_else(|| ranked.to_vec(), |probation| probation.admitted(sequence, ranked))
+    pub(super) fn admitted(
+        &self,
+        (sequence, class): Head,
+        ranked: &[CandidateId],
+    ) -> Vec<CandidateId> {
+        self.get(class).map_or_else(
+            || ranked.to_vec(),
+            |probation| probation.admitted(sequence, ranked),
+        )
     }
 }

@@ -14,22 +14,37 @@ use crate::spec::{AgentQuery, NativeProgram, Program};
 
 fn class(needs: u8, program: u8) -> Class {
     Class {
-        demand: Demand { person: NodeId(1).into(), is_call: false, needs: Hash([needs; 32]) },
+        demand: Demand {
+            person: NodeId(1).into(),
+            is_call: false,
+            needs: Hash([needs; 32]),
+        },
         program: Hash([program; 32]),
         has_probation: false,
     }
 }
 
 fn entry(sequence: u64, class: Class) -> Entry {
-    Entry { sequence, class, has_several_parts: false, deadline: None }
+    Entry {
+        sequence,
+        class,
+        has_several_parts: false,
+        deadline: None,
+    }
 }
 
 fn host(node: u64) -> CandidateId {
-    CandidateId { host: NodeId(node), agent: None }
+    CandidateId {
+        host: NodeId(node),
+        agent: None,
+    }
 }
 
 fn busy(nodes: &[u64]) -> Hosts {
-    Hosts::Free { ranked: nodes.iter().copied().map(host).collect(), has_room: false }
+    Hosts::Free {
+        ranked: nodes.iter().copied().map(host).collect(),
+        has_room: false,
+    }
 }
 
 /// A backlog whose surveys are answered at once.
@@ -47,9 +62,18 @@ impl Requester {
     fn new(entries: impl IntoIterator<Item = Entry>, hosts: fn(Class) -> Hosts) -> Self {
         let now = TimeMs(0);
         let mut backlog = Backlog::default();
-        entries.into_iter().for_each(|entry| backlog.push(entry, now));
-        let mut requester =
-            Self { backlog, hosts, reserved: BTreeMap::new(), started: vec![], expired: vec![], surveys: 0, now };
+        entries
+            .into_iter()
+            .for_each(|entry| backlog.push(entry, now));
+        let mut requester = Self {
+            backlog,
+            hosts,
+            reserved: BTreeMap::new(),
+            started: vec![],
+            expired: vec![],
+            surveys: 0,
+            now,
+        };
         requester.advance(0);
         requester
     }
@@ -67,8 +91,12 @@ impl Requester {
                         self.surveys += 1;
                         self.backlog.on_survey(class, (self.hosts)(class), self.now);
                     }
-                    Action::Reserve { reservation, on, .. } => assert_eq!(self.reserved.insert(reservation, on), None),
-                    Action::Release { reservation, on } => assert_eq!(self.reserved.remove(&reservation), Some(on)),
+                    Action::Reserve {
+                        reservation, on, ..
+                    } => assert_eq!(self.reserved.insert(reservation, on), None),
+                    Action::Release { reservation, on } => {
+                        assert_eq!(self.reserved.remove(&reservation), Some(on))
+                    }
                     Action::Start { sequence, turn } => {
                         if let Turn::Granted { on, reservation } = turn {
                             assert_eq!(self.reserved.remove(&reservation), Some(on));
@@ -82,16 +110,23 @@ impl Requester {
     }
 
     fn reservation_on(&self, node: u64) -> Option<u64> {
-        self.reserved.iter().find(|(_, on)| **on == host(node)).map(|(id, _)| *id)
+        self.reserved
+            .iter()
+            .find(|(_, on)| **on == host(node))
+            .map(|(id, _)| *id)
     }
 
     fn grant(&mut self, node: u64) {
-        self.reservation_on(node).into_iter().for_each(|id| self.backlog.on_granted(id));
+        self.reservation_on(node)
+            .into_iter()
+            .for_each(|id| self.backlog.on_granted(id));
         self.advance(0);
     }
 
     fn end_all(&mut self) {
-        self.started.iter().for_each(|(sequence, _)| self.backlog.on_ended(*sequence));
+        self.started
+            .iter()
+            .for_each(|(sequence, _)| self.backlog.on_ended(*sequence));
         self.advance(0);
     }
 
@@ -108,7 +143,13 @@ fn equal(count: u64) -> impl Iterator<Item = Entry> {
 fn waiting_costs_nothing_per_task() {
     let mut requester = Requester::new(equal(10_000), |_| busy(&[1, 2]));
     while requester.now < TimeMs(3_600_000) {
-        requester.advance(requester.backlog.next_wake(requester.now).unwrap().since_ms(requester.now));
+        requester.advance(
+            requester
+                .backlog
+                .next_wake(requester.now)
+                .unwrap()
+                .since_ms(requester.now),
+        );
     }
     assert_eq!(requester.reserved.keys().collect::<Vec<_>>(), [&0, &1]);
     assert!(requester.surveys < 150 && requester.started.is_empty());
@@ -116,7 +157,10 @@ fn waiting_costs_nothing_per_task() {
 
 #[test]
 fn best_host_with_room_is_asked_first() {
-    let mut requester = Requester::new(equal(1), |_| Hosts::Free { ranked: vec![host(2), host(1)], has_room: true });
+    let mut requester = Requester::new(equal(1), |_| Hosts::Free {
+        ranked: vec![host(2), host(1)],
+        has_room: true,
+    });
     assert_eq!(requester.reserved.values().collect::<Vec<_>>(), [&host(2)]);
     requester.advance(HEAD_START_MS);
     requester.grant(1);
@@ -127,20 +171,59 @@ fn best_host_with_room_is_asked_first() {
 fn own_agent_is_asked_first_while_it_has_room() {
     let mut task = submission();
     task.spec.parts.truncate(1);
-    task.agents = Some(AgentQuery { name: Some("gate".parse().unwrap()), ..AgentQuery::default() });
-    let other = Candidate { rate: Uftns::ZERO, slots: 1, mg_per_kwh: 0, ..crate::schedule::tests::host(2) };
+    task.agents = Some(AgentQuery {
+        name: Some("gate".parse().unwrap()),
+        ..AgentQuery::default()
+    });
+    let other = Candidate {
+        rate: Uftns::ZERO,
+        slots: 1,
+        mg_per_kwh: 0,
+        ..crate::schedule::tests::host(2)
+    };
     for (queued, ranked) in [(0, vec![host(1), other.id]), (1, vec![other.id, host(1)])] {
-        let own = Candidate { id: host(1), is_local: true, mg_per_kwh: 1, queued, ..other };
+        let own = Candidate {
+            id: host(1),
+            is_local: true,
+            mg_per_kwh: 1,
+            queued,
+            ..other
+        };
         let found = (vec![own, other], &Coverage::default());
-        let hosts = Hosts::rank(&task, found, NetworkKind::Private, &RecentFailures::default(), TimeMs(0));
-        assert_eq!(hosts, Hosts::Free { ranked, has_room: true });
+        let hosts = Hosts::rank(
+            &task,
+            found,
+            NetworkKind::Private,
+            &RecentFailures::default(),
+            TimeMs(0),
+        );
+        assert_eq!(
+            hosts,
+            Hosts::Free {
+                ranked,
+                has_room: true
+            }
+        );
     }
 }
 
 #[test]
 fn younger_task_uses_a_host_that_the_older_cannot() {
-    let hosts = |of| if of == class(0, 0) { busy(&[1]) } else { busy(&[1, 2]) };
-    let mut requester = Requester::new([entry(0, class(0, 0)), entry(1, class(0, 1)), entry(2, class(0, 1))], hosts);
+    let hosts = |of| {
+        if of == class(0, 0) {
+            busy(&[1])
+        } else {
+            busy(&[1, 2])
+        }
+    };
+    let mut requester = Requester::new(
+        [
+            entry(0, class(0, 0)),
+            entry(1, class(0, 1)),
+            entry(2, class(0, 1)),
+        ],
+        hosts,
+    );
     for node in [2, 1, 1] {
         requester.grant(node);
     }
@@ -149,7 +232,13 @@ fn younger_task_uses_a_host_that_the_older_cannot() {
 
 #[test]
 fn task_with_several_parts_holds_its_class_until_placed() {
-    let mut requester = Requester::new(equal(2).map(|it| Entry { has_several_parts: true, ..it }), |_| busy(&[1, 2]));
+    let mut requester = Requester::new(
+        equal(2).map(|it| Entry {
+            has_several_parts: true,
+            ..it
+        }),
+        |_| busy(&[1, 2]),
+    );
     requester.grant(1);
     assert!(requester.reserved.is_empty());
     requester.backlog.on_placed(0, requester.now);
@@ -176,9 +265,18 @@ fn resumed_tasks_hold_their_class_until_all_are_placed() {
 #[test]
 fn classes_without_hosts_hide_no_others() {
     let entries = (0..=255).map(|needs| entry(needs.into(), class(needs, 0)));
-    let hosts = |of: Class| if of >= class(200, 0) { busy(&[1]) } else { Hosts::None { is_final: false } };
+    let hosts = |of: Class| {
+        if of >= class(200, 0) {
+            busy(&[1])
+        } else {
+            Hosts::None { is_final: false }
+        }
+    };
     let mut requester = Requester::new(entries, hosts);
-    assert_eq!((requester.started.len(), requester.reserved.len()), (PROBES_MAX, DEMANDS_MAX));
+    assert_eq!(
+        (requester.started.len(), requester.reserved.len()),
+        (PROBES_MAX, DEMANDS_MAX)
+    );
     requester.grant(1);
     assert_eq!(requester.order().last(), Some(&200));
 }
@@ -187,9 +285,16 @@ fn classes_without_hosts_hide_no_others() {
 fn many_commands_hide_neither_other_needs_nor_calls() {
     let mut call = class(0, 0);
     call.demand.is_call = true;
-    let classes = (0..100).map(|program| class(0, program)).chain((1..=100).map(|needs| class(needs, 0))).chain([call]);
-    let entries = (0..).zip(classes).map(|(sequence, class)| entry(sequence, class));
-    let mut requester = Requester::new(entries, |of| busy(&[(of.demand.is_call || of == class(1, 0)).into()]));
+    let classes = (0..100)
+        .map(|program| class(0, program))
+        .chain((1..=100).map(|needs| class(needs, 0)))
+        .chain([call]);
+    let entries = (0..)
+        .zip(classes)
+        .map(|(sequence, class)| entry(sequence, class));
+    let mut requester = Requester::new(entries, |of| {
+        busy(&[(of.demand.is_call || of == class(1, 0)).into()])
+    });
     requester.grant(1);
     requester.grant(1);
     assert_eq!(requester.order(), [100, 200]);
@@ -200,7 +305,10 @@ fn time_without_hosts_counts_for_the_whole_class() {
     let mut requester = Requester::new(equal(2), |_| Hosts::None { is_final: false });
     requester.advance(30_000);
     requester.end_all();
-    assert_eq!(requester.started, [0, 1].map(|sequence| (sequence, Turn::Probe { since: TimeMs(0) })));
+    assert_eq!(
+        requester.started,
+        [0, 1].map(|sequence| (sequence, Turn::Probe { since: TimeMs(0) }))
+    );
 }
 
 #[test]
@@ -218,12 +326,18 @@ fn host_that_starts_nothing_cannot_empty_the_backlog() {
 #[test]
 fn paid_tasks_wait_for_a_driver_until_their_deadline() {
     let limit = PAID_DRIVERS_MAX as u64;
-    let entries = equal(limit + 2).map(|it| Entry { deadline: Some(TimeMs(5_000)), ..it });
+    let entries = equal(limit + 2).map(|it| Entry {
+        deadline: Some(TimeMs(5_000)),
+        ..it
+    });
     let mut requester = Requester::new(entries, |_| Hosts::Paid);
     requester.backlog.on_ended(0);
     requester.advance(0);
     requester.advance(5_000);
-    assert_eq!((requester.order(), requester.expired), ((0..=limit).collect(), vec![limit + 1]));
+    assert_eq!(
+        (requester.order(), requester.expired),
+        ((0..=limit).collect(), vec![limit + 1])
+    );
 }
 
 #[test]
@@ -231,7 +345,10 @@ fn commands_with_equal_resources_share_a_demand() {
     let [first, second, other] = ["train 1", "train 2", "plot 1"].map(|line| {
         let mut task = submission();
         let args = line.split(' ').map(str::to_owned).collect();
-        task.spec.program = Program::Native(NativeProgram { args, ..NativeProgram::default() });
+        task.spec.program = Program::Native(NativeProgram {
+            args,
+            ..NativeProgram::default()
+        });
         Class::of(&task)
     });
     assert!(first == second && first != other && first.demand == other.demand);
@@ -239,10 +356,18 @@ fn commands_with_equal_resources_share_a_demand() {
 
 #[test]
 fn many_tokens_leave_room_for_the_owner() {
-    let own = Weight { kind: TaskKind::Queued, token: None, bytes: 256 << 20, is_sandboxed: false };
+    let own = Weight {
+        kind: TaskKind::Queued,
+        token: None,
+        bytes: 256 << 20,
+        is_sandboxed: false,
+    };
     let mut occupancy = Occupancy::default();
     for token in 0..8 {
-        let weight = Weight { token: Some(Hash([token; 32])), ..own };
+        let weight = Weight {
+            token: Some(Hash([token; 32])),
+            ..own
+        };
         if occupancy.check(weight).is_ok() {
             occupancy.add(weight);
         }
@@ -252,17 +377,48 @@ fn many_tokens_leave_room_for_the_owner() {
 
 #[test]
 fn full_token_leaves_room_for_the_owner_and_for_nested_calls() {
-    let weight = Weight { kind: TaskKind::Queued, token: Some(Hash::ZERO), bytes: 100, is_sandboxed: true };
+    let weight = Weight {
+        kind: TaskKind::Queued,
+        token: Some(Hash::ZERO),
+        bytes: 100,
+        is_sandboxed: true,
+    };
     let mut occupancy = Occupancy::default();
     (0..25_000).for_each(|_| occupancy.add(weight));
     let refusal = occupancy.check(weight).unwrap_err().to_string();
-    assert!(refusal.contains("token would have 25001 unfinished tasks, but the limit is 25000"), "{refusal}");
-    occupancy.check(Weight { token: None, ..weight }).unwrap();
-    occupancy.check(Weight { kind: TaskKind::Immediate, ..weight }).unwrap();
-    occupancy.check(Weight { token: None, bytes: 1 << 30, ..weight }).unwrap_err();
+    assert!(
+        refusal.contains("token would have 25001 unfinished tasks, but the limit is 25000"),
+        "{refusal}"
+    );
+    occupancy
+        .check(Weight {
+            token: None,
+            ..weight
+        })
+        .unwrap();
+    occupancy
+        .check(Weight {
+            kind: TaskKind::Immediate,
+            ..weight
+        })
+        .unwrap();
+    occupancy
+        .check(Weight {
+            token: None,
+            bytes: 1 << 30,
+            ..weight
+        })
+        .unwrap_err();
     occupancy.remove(weight);
-    occupancy.add(Weight { kind: TaskKind::Immediate, is_sandboxed: false, ..weight });
-    assert_eq!([Hash::ZERO, Hash::of(b"other")].map(|token| occupancy.programs_of(token)), [24_999, 0]);
+    occupancy.add(Weight {
+        kind: TaskKind::Immediate,
+        is_sandboxed: false,
+        ..weight
+    });
+    assert_eq!(
+        [Hash::ZERO, Hash::of(b"other")].map(|token| occupancy.programs_of(token)),
+        [24_999, 0]
+    );
     occupancy.check(weight).unwrap();
 }
 

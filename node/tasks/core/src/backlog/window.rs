@@ -6,7 +6,8 @@ use super::{Class, Demand};
 use crate::person::Person;
 use crate::reservations::RESERVATIONS_MAX;
 
-/// Maximum number of one person's demands in the window. It is lower if hosts would refuse that many reservations.
+/// Maximum number of one person's demands in the window. It is lower if hosts would refuse that
+/// many reservations.
 pub(super) const DEMANDS_MAX: usize = 16;
 /// Maximum number of one demand's classes in the window.
 const CLASSES_MAX: usize = 4;
@@ -18,7 +19,8 @@ pub(super) type Head = (u64, Class);
 #[derive(Debug, Default)]
 pub(super) struct ReadyClasses {
     classes: BTreeMap<Demand, BTreeMap<u64, Class>>,
-    /// A person's calls and jobs are listed apart, because they do not compete for the same resources.
+    /// A person's calls and jobs are listed apart, because they do not compete for the same
+    /// resources.
     demands: BTreeMap<(Person, bool), BTreeMap<u64, Demand>>,
 }
 
@@ -33,10 +35,17 @@ impl ReadyClasses {
 
     /// Returns the oldest classes of each person's oldest demands.
     pub(super) fn window(&self) -> impl Iterator<Item = Head> {
-        let share = RESERVATIONS_MAX.checked_div(self.demands.len()).map_or(0, |share| share.clamp(1, DEMANDS_MAX));
-        let demands = self.demands.values().flat_map(move |demands| demands.values().take(share));
+        let share = RESERVATIONS_MAX
+            .checked_div(self.demands.len())
+            .map_or(0, |share| share.clamp(1, DEMANDS_MAX));
+        let demands = self
+            .demands
+            .values()
+            .flat_map(move |demands| demands.values().take(share));
         let classes = demands.filter_map(|demand| self.classes.get(demand));
-        classes.flat_map(|classes| classes.iter().take(CLASSES_MAX)).map(|(oldest, class)| (*oldest, *class))
+        classes
+            .flat_map(|classes| classes.iter().take(CLASSES_MAX))
+            .map(|(oldest, class)| (*oldest, *class))
     }
 
     fn update(&mut self, demand: Demand, change: impl FnOnce(&mut BTreeMap<u64, Class>)) {

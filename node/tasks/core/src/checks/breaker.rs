@@ -1,6 +1,8 @@
-//! Circuit breaker for an agent whose answers fail its owner's checks. All times come from a monotonic clock.
+//! Circuit breaker for an agent whose answers fail its owner's checks. All times come from a
+//! monotonic clock.
 //!
-//! The breakers in `mesh30k-membership-core` count failed hosts and probe with heartbeats, so they do not fit answers.
+//! The breakers in `mesh30k-membership-core` count failed hosts and probe with heartbeats, so they
+//! do not fit answers.
 
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::SpanMs;
@@ -11,7 +13,8 @@ const FAILURES_MAX: u32 = 5;
 /// Time until the first trial. It doubles after each failed trial.
 const OPEN_BACKOFF: Backoff = Backoff::from_millis(10_000, 300_000);
 
-/// A circuit breaker. Closed admits all work, open admits none, and half-open admits one job at a time.
+/// A circuit breaker. Closed admits all work, open admits none, and half-open admits one job at a
+/// time.
 #[derive(Clone, Debug)]
 pub enum Breaker {
     /// `failures` has one bit for each recent answer. The lowest bit is the latest.
@@ -35,8 +38,8 @@ impl Breaker {
         }
     }
 
-    /// Records a checked answer, and returns whether the state has changed. While the breaker is open, it ignores the
-    /// answers of earlier jobs.
+    /// Records a checked answer, and returns whether the state has changed. While the breaker is
+    /// open, it ignores the answers of earlier jobs.
     pub fn record(&mut self, now_us: u64, has_passed: bool) -> bool {
         *self = match *self {
             Self::Closed { failures } => {
@@ -45,13 +48,17 @@ impl Breaker {
                     *self = Self::Closed { failures };
                     return false;
                 }
-                Self::Open { since_us: now_us, failed_trials: 0 }
+                Self::Open {
+                    since_us: now_us,
+                    failed_trials: 0,
+                }
             }
             Self::Open { .. } if self.left_us(now_us) != Some(0) => return false,
             Self::Open { .. } if has_passed => Self::default(),
-            Self::Open { failed_trials, .. } => {
-                Self::Open { since_us: now_us, failed_trials: failed_trials.saturating_add(1) }
-            }
+            Self::Open { failed_trials, .. } => Self::Open {
+                since_us: now_us,
+                failed_trials: failed_trials.saturating_add(1),
+            },
         };
         true
     }
@@ -60,17 +67,28 @@ impl Breaker {
     pub fn describe(&self, now_us: u64) -> Option<String> {
         let next = match self.left_us(now_us)? {
             0 => "half-open until an answer passes".to_owned(),
-            left_us => format!("open for {}", SpanMs(left_us.div_ceil(1_000_000).saturating_mul(1_000))),
+            left_us => format!(
+                "open for {}",
+                SpanMs(left_us.div_ceil(1_000_000).saturating_mul(1_000))
+            ),
         };
-        Some(format!("circuit breaker is {next}, because {FAILURES_MAX} of {WINDOW} answers failed the output checks"))
+        Some(format!(
+            "circuit breaker is {next}, because {FAILURES_MAX} of {WINDOW} answers failed the \
+             output checks"
+        ))
     }
 
     const fn left_us(&self, now_us: u64) -> Option<u64> {
         match *self {
             Self::Closed { .. } => None,
-            Self::Open { since_us, failed_trials } => {
-                Some(OPEN_BACKOFF.delay_us(failed_trials).saturating_sub(now_us.saturating_sub(since_us)))
-            }
+            Self::Open {
+                since_us,
+                failed_trials,
+            } => Some(
+                OPEN_BACKOFF
+                    .delay_us(failed_trials)
+                    .saturating_sub(now_us.saturating_sub(since_us)),
+            ),
         }
     }
 }
@@ -100,7 +118,10 @@ mod tests {
 
     #[test]
     fn failed_trials_back_off_and_a_passed_trial_closes() {
-        let mut breaker = Breaker::Open { since_us: 0, failed_trials: 0 };
+        let mut breaker = Breaker::Open {
+            since_us: 0,
+            failed_trials: 0,
+        };
         let mut now_us = 0;
         for wait_s in [10, 20, 40, 80, 160, 300, 300] {
             now_us += wait_s * 1_000_000;
@@ -109,6 +130,8 @@ mod tests {
             assert!(breaker.record(now_us, false));
         }
         assert!(breaker.record(now_us + OPEN_MAX_US, true));
-        assert!(!breaker.record(now_us + OPEN_MAX_US, false) && breaker.admits(now_us + OPEN_MAX_US, 9));
+        assert!(
+            !breaker.record(now_us + OPEN_MAX_US, false) && breaker.admits(now_us + OPEN_MAX_US, 9)
+        );
     }
 }

@@ -25,7 +25,10 @@ pub enum RuleError {
     PatternSyntax(String),
     #[error("the schema has {0} bytes; the limit is {SCHEMA_BYTES_MAX}")]
     SchemaTooLong(usize),
-    #[error("the paths to the schema's values total {0} bytes; the limit is {POINTER_BYTES_MAX}, so use shorter keys")]
+    #[error(
+        "the paths to the schema's values total {0} bytes; the limit is {POINTER_BYTES_MAX}, so \
+         use shorter keys"
+    )]
     PointersTooLong(usize),
     #[error("`{0}` is not supported; remove it from the schema")]
     Unsupported(&'static str),

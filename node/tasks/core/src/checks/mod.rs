@@ -2,8 +2,10 @@
 //!
 //! An agent's owner and a requester use the same rules and the same evaluator.
 //!
-//! - A [`Check`] is a [`Rule`] and what happens if it fails. [`Checks`] is a validated list of them.
-//! - [`Output`] assembles an answer into the texts that a reader gets. The rules apply to these texts.
+//! - A [`Check`] is a [`Rule`] and what happens if it fails. [`Checks`] is a validated list of
+//!   them.
+//! - [`Output`] assembles an answer into the texts that a reader gets. The rules apply to these
+//!   texts.
 //! - [`Checks::evaluate`] returns a [`Verdict`]. Its messages never contain any part of the answer.
 //! - [`Breaker`] stops the work of an agent whose answers often fail its owner's checks.
 
@@ -64,7 +66,8 @@ impl Checks {
         self.0.iter().any(|(check, _)| check.is_blocking())
     }
 
-    /// Estimates the memory that the compiled rules take. A short rule can take thousands of times its length.
+    /// Estimates the memory that the compiled rules take. A short rule can take thousands of times
+    /// its length.
     pub fn memory_bytes(&self) -> usize {
         let bytes_of = |matcher: &Matcher| match matcher {
             Matcher::Schema(schema) => schema.memory_bytes,
@@ -76,11 +79,18 @@ impl Checks {
 
     /// Iterates over the names of the checking agents.
     pub fn agents(&self) -> impl Iterator<Item = AgentName> {
-        self.0.iter().filter_map(|(_, matcher)| if let Matcher::Agent(name) = matcher { Some(*name) } else { None })
+        self.0.iter().filter_map(|(_, matcher)| {
+            if let Matcher::Agent(name) = matcher {
+                Some(*name)
+            } else {
+                None
+            }
+        })
     }
 
-    /// Applies the rules to each choice of a complete answer. Returns the verdict so far, and the questions for the
-    /// checking agents, whose replies complete it. The time is linear in the size of the answer.
+    /// Applies the rules to each choice of a complete answer. Returns the verdict so far, and the
+    /// questions for the checking agents, whose replies complete it. The time is linear in the size
+    /// of the answer.
     pub fn evaluate(&self, output: Output) -> (Verdict, Vec<AgentCheck>) {
         let mut verdict = Verdict::default();
         let choices = match output.finish() {
@@ -96,8 +106,15 @@ impl Checks {
         for (number, (check, matcher)) in (1..).zip(self.0.iter()) {
             let label = check.label(number);
             if let Matcher::Agent(agent) = *matcher {
-                let texts = choices.iter().filter(|choice| !choice.is_aside).map(Choice::joined);
-                questions.push(AgentCheck { agent, texts: texts.collect(), label });
+                let texts = choices
+                    .iter()
+                    .filter(|choice| !choice.is_aside)
+                    .map(Choice::joined);
+                questions.push(AgentCheck {
+                    agent,
+                    texts: texts.collect(),
+                    label,
+                });
             } else if let Some(reason) = choices.iter().find_map(|choice| matcher.failure(choice)) {
                 verdict.fail(&label, &reason);
             }
@@ -123,7 +140,9 @@ impl Matcher {
     /// Returns why `choice` fails the rule, if it does.
     fn failure(&self, choice: &Choice) -> Option<String> {
         let found = |find: &dyn Fn(&[u8]) -> Option<&'static str>| {
-            let kind = choice.texts().find_map(|text| patterns::find_unescaped(text, find))?;
+            let kind = choice
+                .texts()
+                .find_map(|text| patterns::find_unescaped(text, find))?;
             Some(format!("the answer contains {kind}"))
         };
         match self {
@@ -131,10 +150,16 @@ impl Matcher {
             Self::Pii => found(&patterns::find_pii),
             Self::Regex(regex) => found(&|text| regex.is_match(text).then_some("a match")),
             Self::MaxBytes(limit) if !choice.is_aside => {
-                let bytes = choice.texts().map(<[u8]>::len).fold(0, usize::saturating_add);
-                (bytes > *limit).then(|| format!("the answer has {bytes} bytes; the limit is {limit}"))
+                let bytes = choice
+                    .texts()
+                    .map(<[u8]>::len)
+                    .fold(0, usize::saturating_add);
+                (bytes > *limit)
+                    .then(|| format!("the answer has {bytes} bytes; the limit is {limit}"))
             }
-            Self::Schema(schema) if !choice.is_aside && !choice.is_only_tool_calls() => schema.failure(&choice.content),
+            Self::Schema(schema) if !choice.is_aside && !choice.is_only_tool_calls() => {
+                schema.failure(&choice.content)
+            }
             Self::MaxBytes(_) | Self::Schema(_) | Self::Agent(_) => None,
         }
     }
@@ -148,9 +173,14 @@ impl TryFrom<Vec<Check>> for Checks {
             return Err(ChecksError::TooMany(checks.len()));
         }
         let mut patterns_left = PATTERNS_MAX;
-        let compiled = (1..).zip(checks).map(|(number, check)| match Matcher::of(check.rule(), &mut patterns_left) {
-            Ok(matcher) => Ok((check, matcher)),
-            Err(error) => Err(ChecksError::Rule { label: check.label(number).to_string(), error }),
+        let compiled = (1..).zip(checks).map(|(number, check)| {
+            match Matcher::of(check.rule(), &mut patterns_left) {
+                Ok(matcher) => Ok((check, matcher)),
+                Err(error) => Err(ChecksError::Rule {
+                    label: check.label(number).to_string(),
+                    error,
+                }),
+            }
         });
         Ok(Self(Arc::new(compiled.collect::<Result<_, _>>()?)))
     }
@@ -165,6 +195,9 @@ impl From<Checks> for Vec<Check> {
 /// Leaves out the rules' values, because a pattern can be confidential.
 impl fmt::Debug for Checks {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_list().entries(self.0.iter().map(|(check, _)| check.to_string())).finish()
+        formatter
+            .debug_list()
+            .entries(self.0.iter().map(|(check, _)| check.to_string()))
+            .finish()
     }
 }

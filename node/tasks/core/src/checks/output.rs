@@ -33,8 +33,8 @@ pub(super) enum Unreadable {
     AmbiguousEvent,
 }
 
-/// The texts that one kind of client assembles. Text that it ignores must stay out of them, or a host could use that
-/// text to split a secret.
+/// The texts that one kind of client assembles. Text that it ignores must stay out of them, or a
+/// host could use that text to split a secret.
 #[derive(Clone, Debug, Default)]
 struct View(BTreeMap<Source, Choice>);
 
@@ -91,17 +91,33 @@ impl Output {
         // No event may escape the checks by its size. The caller limits the whole answer.
         let parser = EventParser::new(usize::MAX);
         let unreadable = matches!(head.format, Format::Audio(_)).then_some(Unreadable::Audio);
-        Self { head, parser, unparsed: Vec::new(), standard: View::default(), lenient: None, unreadable }
+        Self {
+            head,
+            parser,
+            unparsed: Vec::new(),
+            standard: View::default(),
+            lenient: None,
+            unreadable,
+        }
     }
 
     /// Returns a program's whole output.
     pub fn of_text(text: Vec<u8>) -> Self {
-        Self { unparsed: text, ..Self::new(Head::TEXT) }
+        Self {
+            unparsed: text,
+            ..Self::new(Head::TEXT)
+        }
     }
 
     /// Returns an error message. Only the rules that search for patterns apply to it.
     pub fn of_error(message: &str) -> Self {
-        Self { unparsed: message.into(), ..Self::new(Head { status: 500, ..Head::TEXT }) }
+        Self {
+            unparsed: message.into(),
+            ..Self::new(Head {
+                status: 500,
+                ..Head::TEXT
+            })
+        }
     }
 
     /// Returns `false` if this is an error instead of an answer.
@@ -112,7 +128,12 @@ impl Output {
     /// Adds the next bytes. They can end anywhere.
     pub fn feed(&mut self, bytes: &[u8]) {
         match self.head.format {
-            Format::Events => self.parser.feed(bytes).iter().flatten().for_each(|event| self.read_event(event)),
+            Format::Events => self
+                .parser
+                .feed(bytes)
+                .iter()
+                .flatten()
+                .for_each(|event| self.read_event(event)),
             Format::Json | Format::Text => self.unparsed.extend_from_slice(bytes),
             Format::Audio(_) => {}
         }
@@ -120,11 +141,15 @@ impl Output {
 
     pub(super) fn finish(mut self) -> Result<Vec<Choice>, Unreadable> {
         if self.head.format == Format::Events {
-            self.parser.unterminated().iter().for_each(|event| self.read_event(event));
+            self.parser
+                .unterminated()
+                .iter()
+                .for_each(|event| self.read_event(event));
         } else {
             let body = std::mem::take(&mut self.unparsed);
             let payload = (self.head.format == Format::Json).then(|| Payload::parse(&body));
-            let has_failed = !self.is_success() || payload.as_ref().and_then(Payload::ending) == Some(Ending::Failed);
+            let has_failed = !self.is_success()
+                || payload.as_ref().and_then(Payload::ending) == Some(Ending::Failed);
             let is_recognised = payload.is_some_and(|payload| self.standard.read(&payload));
             if !is_recognised {
                 self.standard.choice(Source::Plain).content = body;
@@ -135,7 +160,13 @@ impl Output {
         if let Some(reason) = self.unreadable {
             return Err(reason);
         }
-        if self.standard.0.keys().all(|source| *source == Source::Aside) && self.head.format == Format::Events {
+        if self
+            .standard
+            .0
+            .keys()
+            .all(|source| *source == Source::Aside)
+            && self.head.format == Format::Events
+        {
             self.standard.choice(Source::Plain);
         }
         let is_error = !self.head.is_success();
@@ -150,10 +181,18 @@ impl Output {
                         | Source::InfillPieces
                 )
         };
-        let choices = [self.standard].into_iter().chain(self.lenient).flat_map(|view| view.0);
+        let choices = [self.standard]
+            .into_iter()
+            .chain(self.lenient)
+            .flat_map(|view| view.0);
         Ok(choices
-            .filter(|(source, choice)| !matches!(source, Source::ChatRepeated(_)) || choice.texts().next().is_some())
-            .map(|(source, choice)| Choice { is_aside: is_aside(source), ..choice })
+            .filter(|(source, choice)| {
+                !matches!(source, Source::ChatRepeated(_)) || choice.texts().next().is_some()
+            })
+            .map(|(source, choice)| Choice {
+                is_aside: is_aside(source),
+                ..choice
+            })
             .collect())
     }
 
@@ -163,11 +202,15 @@ impl Output {
         let mut lines = payload.separate_lines(event).peekable();
         if lines.peek().is_none() || payload.ending() == Some(Ending::Failed) {
             self.standard.read_data(&event.data, &payload);
-            self.lenient.iter_mut().for_each(|lenient| lenient.read_data(&event.data, &payload));
+            self.lenient
+                .iter_mut()
+                .for_each(|lenient| lenient.read_data(&event.data, &payload));
         }
         for (line, payload) in lines {
             self.unreadable = self.unreadable.or(unreadable(&payload, event));
-            self.lenient.get_or_insert_with(|| self.standard.clone()).read_data(line, &payload);
+            self.lenient
+                .get_or_insert_with(|| self.standard.clone())
+                .read_data(line, &payload);
         }
     }
 }
@@ -184,10 +227,13 @@ impl View {
     /// Reads one event or one whole answer. Returns `false` if it is in none of the known formats.
     fn read(&mut self, payload: &Payload) -> bool {
         let value = payload.json();
-        payload.choices().for_each(|update| self.read_choice(update));
+        payload
+            .choices()
+            .for_each(|update| self.read_choice(update));
         payload.blocks().for_each(|block| self.read_block(block));
         if let Some(piece) = payload.infill() {
-            self.choice(Source::Infill(index_of(value, 0))).add(None, piece);
+            self.choice(Source::Infill(index_of(value, 0)))
+                .add(None, piece);
             self.choice(Source::InfillPieces).add(None, piece);
         }
         if let Some(whole) = payload.transcript() {
@@ -209,7 +255,10 @@ impl View {
             let path = ["item_id", "output_index"].map(|name| value.get(name));
             let deltas = self.choice(Source::Deltas);
             deltas.has_tool_calls |= kind.contains("_call");
-            deltas.add((kind != "response.output_text.delta").then(|| hash_of((kind, path))), delta);
+            deltas.add(
+                (kind != "response.output_text.delta").then(|| hash_of((kind, path))),
+                delta,
+            );
         }
         let asides = [
             "/error",
@@ -223,7 +272,11 @@ impl View {
             "/segments",
             "/words",
         ];
-        for aside in asides.into_iter().filter_map(|pointer| value.pointer(pointer)).filter(|it| !it.is_null()) {
+        for aside in asides
+            .into_iter()
+            .filter_map(|pointer| value.pointer(pointer))
+            .filter(|it| !it.is_null())
+        {
             self.add_aside(aside.to_string().as_bytes());
         }
         payload.is_recognised()
@@ -231,16 +284,23 @@ impl View {
 
     fn read_choice(&mut self, update: ChoiceUpdate) {
         let is_chat = update.delta.or(update.message).is_some();
-        if let Some(piece) = update.text.filter(|piece| !is_chat || piece.as_str() != Some("")) {
-            self.choice(Source::Completion(update.index)).add(None, piece);
+        if let Some(piece) = update
+            .text
+            .filter(|piece| !is_chat || piece.as_str() != Some(""))
+        {
+            self.choice(Source::Completion(update.index))
+                .add(None, piece);
         }
         if is_chat || update.text.is_none() {
-            self.choice(Source::Chat(update.index)).add_message(update.addition());
+            self.choice(Source::Chat(update.index))
+                .add_message(update.addition());
         }
         let Some(delta) = update.delta else { return };
-        self.choice(Source::ChatDeltas(update.index)).add_message(delta);
+        self.choice(Source::ChatDeltas(update.index))
+            .add_message(delta);
         if let Some(message) = update.message {
-            self.choice(Source::ChatRepeated(update.index)).add_message(message);
+            self.choice(Source::ChatRepeated(update.index))
+                .add_message(message);
         }
     }
 
@@ -249,11 +309,14 @@ impl View {
         if block.is_delta {
             self.choice(Source::MessageDeltas).add_block(block);
         }
-        self.choice(Source::MessageBlocks).add(Some(hash_of((block.index, block.kind))), block.value);
+        self.choice(Source::MessageBlocks)
+            .add(Some(hash_of((block.index, block.kind))), block.value);
     }
 
     fn add_aside(&mut self, text: &[u8]) {
-        self.choice(Source::Aside).content.extend(text.iter().chain(b"\n"));
+        self.choice(Source::Aside)
+            .content
+            .extend(text.iter().chain(b"\n"));
     }
 
     fn choice(&mut self, source: Source) -> &mut Choice {
@@ -263,7 +326,11 @@ impl View {
 
 impl Choice {
     pub(super) fn texts(&self) -> impl Iterator<Item = &[u8]> {
-        self.others.values().chain([&self.content]).map(Vec::as_slice).filter(|text| !text.is_empty())
+        self.others
+            .values()
+            .chain([&self.content])
+            .map(Vec::as_slice)
+            .filter(|text| !text.is_empty())
     }
 
     /// Returns all texts, separated by newlines. The content is last.
@@ -288,7 +355,8 @@ impl Choice {
             let is_content = block.kind == "text" && name == "text";
             let path = (!is_content).then(|| hash_of((block.index, block.kind, name)));
             if name == "input" {
-                // The model writes all of a tool's input, including its keys and any field named `id`.
+                // The model writes all of a tool's input, including its keys and any field named
+                // `id`.
                 self.add(path, &Value::String(value.to_string()));
             } else {
                 self.add(path, value);
@@ -296,8 +364,8 @@ impl Choice {
         }
     }
 
-    /// Appends each string in `value` to the text with the same path, as clients do with deltas. A `path` of `None`
-    /// stands for the content. The parser limits the depth of the recursion.
+    /// Appends each string in `value` to the text with the same path, as clients do with deltas. A
+    /// `path` of `None` stands for the content. The parser limits the depth of the recursion.
     fn add(&mut self, path: Option<u64>, value: &Value) {
         match (value, path) {
             (Value::String(text), None) => self.content.extend(text.bytes()),
@@ -307,12 +375,18 @@ impl Choice {
             },
             (Value::Array(items), _) => {
                 for (position, item) in (0..).zip(items) {
-                    self.add(path.map(|path| hash_of((path, index_of(item, position)))), item);
+                    self.add(
+                        path.map(|path| hash_of((path, index_of(item, position)))),
+                        item,
+                    );
                 }
             }
             _ => {
                 for (name, field) in text_fields(value) {
-                    self.add((path.is_some() || name != "text").then(|| hash_of((path, name))), field);
+                    self.add(
+                        (path.is_some() || name != "text").then(|| hash_of((path, name))),
+                        field,
+                    );
                 }
             }
         }
@@ -323,17 +397,26 @@ fn unreadable(payload: &Payload, event: &Event) -> Option<Unreadable> {
     if payload.is_speech() {
         return Some(Unreadable::Audio);
     }
-    payload.is_ambiguous(event).then_some(Unreadable::AmbiguousEvent)
+    payload
+        .is_ambiguous(event)
+        .then_some(Unreadable::AmbiguousEvent)
 }
 
 /// Iterates over the fields of an object, except for those that the model does not write.
 fn text_fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     let fields = value.as_object().into_iter().flatten();
-    fields.filter(|(name, _)| !matches!(name.as_str(), "role" | "type" | "id" | "call_id" | "status" | "logprobs"))
+    fields.filter(|(name, _)| {
+        !matches!(
+            name.as_str(),
+            "role" | "type" | "id" | "call_id" | "status" | "logprobs"
+        )
+    })
 }
 
 fn index_of(item: &Value, position: u64) -> u64 {
-    item.get("index").and_then(Value::as_u64).unwrap_or(position)
+    item.get("index")
+        .and_then(Value::as_u64)
+        .unwrap_or(position)
 }
 
 fn hash_of(value: impl Hash) -> u64 {

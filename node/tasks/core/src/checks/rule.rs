@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::verdict::Label;
 
-/// A rule, and what happens to an answer that fails it. Examples: `{"block": "secrets"}`, `{"flag": {"max_bytes": 99}}`.
+/// A rule, and what happens to an answer that fails it. Examples: `{"block": "secrets"}`,
+/// `{"flag": {"max_bytes": 99}}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "OutputCheck")]
@@ -20,18 +21,22 @@ pub enum Check {
     Flag(Rule),
 }
 
-/// A condition on an answer. For a model, it applies to each choice's text, reasoning and tool calls.
+/// A condition on an answer. For a model, it applies to each choice's text, reasoning and tool
+/// calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "OutputRule")]
 pub enum Rule {
     /// The answer has at most this many bytes.
     MaxBytes(u32),
-    /// The answer's text is JSON that matches this JSON Schema. The schema must be self-contained and not recursive.
+    /// The answer's text is JSON that matches this JSON Schema. The schema must be self-contained
+    /// and not recursive.
     Schema(Value),
-    /// The answer has no API key, access token, private key or URL with a password in a well-known format.
+    /// The answer has no API key, access token, private key or URL with a password in a well-known
+    /// format.
     Secrets,
-    /// The answer has no email address, international phone number, card number, IBAN or US Social Security number.
+    /// The answer has no email address, international phone number, card number, IBAN or US Social
+    /// Security number.
     Pii,
     /// The answer has no match of this regular expression.
     Regex(String),
@@ -51,7 +56,11 @@ impl Check {
 
     /// `number` is the check's position in its list, from 1.
     pub(super) const fn label(&self, number: u32) -> Label {
-        Label { number, rule: self.rule().name(), is_blocking: self.is_blocking() }
+        Label {
+            number,
+            rule: self.rule().name(),
+            is_blocking: self.is_blocking(),
+        }
     }
 }
 
@@ -71,6 +80,11 @@ impl Rule {
 /// Formats the action and the rule's name, such as `block secrets`.
 impl fmt::Display for Check {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} {}", if self.is_blocking() { "block" } else { "flag" }, self.rule().name())
+        write!(
+            formatter,
+            "{} {}",
+            if self.is_blocking() { "block" } else { "flag" },
+            self.rule().name()
+        )
     }
 }

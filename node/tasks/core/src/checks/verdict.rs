@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use mesh30k_types::agent_name::AgentName;
 
-/// The checks that an answer has failed. Each message names its check, and contains no part of the answer.
+/// The checks that an answer has failed. Each message names its check, and contains no part of the
+/// answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// The first blocking check that failed.
@@ -23,7 +24,8 @@ pub struct AgentCheck {
     pub(super) label: Label,
 }
 
-/// The reason why a checking agent gave no reply. It has none of the agent's own words, which may quote the answer.
+/// The reason why a checking agent gave no reply. It has none of the agent's own words, which may
+/// quote the answer.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum NoReply {
     #[error("is not attached")]
@@ -49,19 +51,27 @@ impl Verdict {
         self.blocked.is_none() && self.flags.is_empty()
     }
 
-    /// Adds a checking agent's replies, or the reason why it gave none. The check fails closed: it passes only if the
-    /// first word of each reply is `pass`. The rest of a reply is dropped, because it may quote the answer.
+    /// Adds a checking agent's replies, or the reason why it gave none. The check fails closed: it
+    /// passes only if the first word of each reply is `pass`. The rest of a reply is dropped,
+    /// because it may quote the answer.
     pub fn on_replies(&mut self, check: &AgentCheck, replies: Result<Vec<Vec<u8>>, NoReply>) {
         let passes = |reply: &Vec<u8>| {
-            let mut words = reply.split(|byte| !byte.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-            words.next().is_some_and(|word| word.eq_ignore_ascii_case(b"pass"))
+            let mut words = reply
+                .split(|byte| !byte.is_ascii_alphanumeric())
+                .filter(|word| !word.is_empty());
+            words
+                .next()
+                .is_some_and(|word| word.eq_ignore_ascii_case(b"pass"))
         };
         let reason = match replies {
             Ok(replies) if replies.iter().all(passes) => return,
             Ok(_) => "rejected the answer".to_owned(),
             Err(reason) => reason.to_string(),
         };
-        self.fail(&check.label, &format!("the checking agent {} {reason}", check.agent));
+        self.fail(
+            &check.label,
+            &format!("the checking agent {} {reason}", check.agent),
+        );
     }
 
     pub(super) fn fail(&mut self, label: &Label, reason: &str) {

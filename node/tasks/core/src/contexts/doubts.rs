@@ -1,4 +1,5 @@
-//! Bounded waits for agents that may have missed a switch. Times are monotonic unless their name says otherwise.
+//! Bounded waits for agents that may have missed a switch. Times are monotonic unless their name
+//! says otherwise.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use super::registers::Version;
 const TICK_GAP_MAX_MS: u64 = 3_000;
 /// Time after T by which the other hosts have made a switch.
 const SETTLE_MS: u64 = 500;
-/// How long a host that has seen no context waits for its other peers, once an answer shows that it is connected.
+/// How long a host that has seen no context waits for its other peers, once an answer shows that it
+/// is connected.
 const UNUSED_WAIT_MAX_MS: u64 = 2_000;
 /// Without an entry, an agent still catches up in the next periodic round.
 const DOUBTS_MAX: usize = 16_384;
@@ -26,7 +28,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Returns how long jobs wait for peers that do not answer. A node that woke must first connect.
+    /// Returns how long jobs wait for peers that do not answer. A node that woke must first
+    /// connect.
     const fn wait_max_ms(self) -> u64 {
         match self {
             Self::Woke => 8_000,
@@ -36,7 +39,11 @@ impl Cause {
 
     /// Returns the time from which the answers of peers are conclusive.
     fn answerable(self, since: TimeMs) -> TimeMs {
-        if matches!(self, Self::Announced(..)) { since.plus_ms(SETTLE_MS) } else { since }
+        if matches!(self, Self::Announced(..)) {
+            since.plus_ms(SETTLE_MS)
+        } else {
+            since
+        }
     }
 
     fn affects(self, agent: AgentName) -> bool {
@@ -59,10 +66,14 @@ pub struct Doubts {
 }
 
 impl Doubts {
-    /// Detects a start or a suspension, during which only the wall clock advances. Call it at least every second, and
-    /// before [`Self::delays`].
+    /// Detects a start or a suspension, during which only the wall clock advances. Call it at least
+    /// every second, and before [`Self::delays`].
     pub fn tick(&mut self, now: TimeMs, wall: TimeMs) {
-        if self.last_tick_wall.replace(wall).is_none_or(|last| last.0.abs_diff(wall.0) > TICK_GAP_MAX_MS) {
+        if self
+            .last_tick_wall
+            .replace(wall)
+            .is_none_or(|last| last.0.abs_diff(wall.0) > TICK_GAP_MAX_MS)
+        {
             self.since.insert(Cause::Woke, now);
             self.connected_at = None;
         }
@@ -70,7 +81,11 @@ impl Doubts {
 
     /// Records a peer's answer to a question that was sent at `asked`.
     pub fn on_answer(&mut self, asked: TimeMs, now: TimeMs) {
-        if self.since.get(&Cause::Woke).is_some_and(|woke| *woke <= asked) {
+        if self
+            .since
+            .get(&Cause::Woke)
+            .is_some_and(|woke| *woke <= asked)
+        {
             self.connected_at.get_or_insert(now);
         }
     }
@@ -80,7 +95,8 @@ impl Doubts {
         self.is_in_use = true;
     }
 
-    /// Returns whether periodic rounds are needed. A host that has seen no context learns of one when a peer asks it.
+    /// Returns whether periodic rounds are needed. A host that has seen no context learns of one
+    /// when a peer asks it.
     pub const fn is_in_use(&self) -> bool {
         self.is_in_use
     }
@@ -100,7 +116,11 @@ impl Doubts {
 
     /// Returns whether an agent's jobs must wait.
     pub fn delays(&self, agent: AgentName, now: TimeMs) -> bool {
-        if !self.is_in_use && self.connected_at.is_some_and(|at| at.plus_ms(UNUSED_WAIT_MAX_MS) <= now) {
+        if !self.is_in_use
+            && self
+                .connected_at
+                .is_some_and(|at| at.plus_ms(UNUSED_WAIT_MAX_MS) <= now)
+        {
             return false;
         }
         let mut relevant = self.since.iter().filter(|(cause, _)| cause.affects(agent));
@@ -109,13 +129,19 @@ impl Doubts {
 
     /// Returns whether the host should ask its peers now.
     pub fn needs_round(&self, now: TimeMs) -> bool {
-        self.since.iter().any(|(cause, since)| cause.answerable(*since) <= now)
+        self.since
+            .iter()
+            .any(|(cause, since)| cause.answerable(*since) <= now)
     }
 
     /// Records a round of questions. It is complete if every peer answered.
     pub fn on_round(&mut self, began: TimeMs, is_complete: bool) {
         self.since.retain(|cause, since| {
-            let end = if is_complete { cause.answerable(*since) } else { since.plus_ms(cause.wait_max_ms()) };
+            let end = if is_complete {
+                cause.answerable(*since)
+            } else {
+                since.plus_ms(cause.wait_max_ms())
+            };
             began < end
         });
     }
@@ -137,10 +163,16 @@ mod tests {
         let mut doubts = Doubts::default();
         doubts.tick(TimeMs(0), TimeMs(0));
         doubts.on_round(TimeMs(1), false);
-        assert!(doubts.delays(solver(), TimeMs(3_000)), "the host may have missed the first context");
+        assert!(
+            doubts.delays(solver(), TimeMs(3_000)),
+            "the host may have missed the first context"
+        );
         doubts.on_answer(TimeMs(2_900), TimeMs(3_000));
         assert!(doubts.delays(solver(), TimeMs(4_999)));
-        assert!(!doubts.delays(solver(), TimeMs(5_000)) && !doubts.is_in_use(), "the mesh has no context");
+        assert!(
+            !doubts.delays(solver(), TimeMs(5_000)) && !doubts.is_in_use(),
+            "the mesh has no context"
+        );
         doubts.on_use();
         assert!(doubts.delays(solver(), TimeMs(7_999)) && !doubts.delays(solver(), TimeMs(8_000)));
         doubts.on_round(TimeMs(8_000), false);
@@ -161,7 +193,16 @@ mod tests {
     #[test]
     fn announced_switch_delays_only_its_agent_and_only_after_its_time() {
         let mut doubts = Doubts::default();
-        doubts.raise(Cause::Announced(solver(), Version { at: MeshTimeUs(0), tree: Hash::ZERO }), TimeMs(1_000));
+        doubts.raise(
+            Cause::Announced(
+                solver(),
+                Version {
+                    at: MeshTimeUs(0),
+                    tree: Hash::ZERO,
+                },
+            ),
+            TimeMs(1_000),
+        );
         doubts.on_round(TimeMs(1_001), true);
         assert!(!doubts.delays(solver(), TimeMs(999)) && doubts.delays(solver(), TimeMs(1_002)));
         assert!(!doubts.delays("camera".parse().unwrap(), TimeMs(1_002)));

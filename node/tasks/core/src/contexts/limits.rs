@@ -12,7 +12,9 @@ const ENTRIES_MAX: usize = 10_000;
 pub enum SizeError {
     #[error("the context has {} MiB; the limit is {} MiB, so send fewer files", .0.div_ceil(1 << 20), BYTES_MAX >> 20)]
     Bytes(u64),
-    #[error("the context has more than {ENTRIES_MAX} files and directories; pack them into an archive")]
+    #[error(
+        "the context has more than {ENTRIES_MAX} files and directories; pack them into an archive"
+    )]
     Entries,
 }
 
@@ -29,8 +31,15 @@ pub fn check_size(tree: &Tree) -> Result<u64, SizeError> {
             return Err(SizeError::Entries);
         }
     }
-    let bytes = tree.files().map(|(_, blob)| blob.size).fold(0, u64::saturating_add);
-    if bytes > BYTES_MAX { Err(SizeError::Bytes(bytes)) } else { Ok(bytes) }
+    let bytes = tree
+        .files()
+        .map(|(_, blob)| blob.size)
+        .fold(0, u64::saturating_add);
+    if bytes > BYTES_MAX {
+        Err(SizeError::Bytes(bytes))
+    } else {
+        Ok(bytes)
+    }
 }
 
 #[cfg(test)]
@@ -43,8 +52,18 @@ mod tests {
     #[test]
     fn copies_and_implied_directories_count() {
         let check = |files: usize, size| {
-            let entry = TreeEntry::File(BlobRef { hash: Hash::ZERO, size });
-            check_size(&Tree::new((0..files).map(|index| (format!("{index}/file"), entry.clone())).collect()).unwrap())
+            let entry = TreeEntry::File(BlobRef {
+                hash: Hash::ZERO,
+                size,
+            });
+            check_size(
+                &Tree::new(
+                    (0..files)
+                        .map(|index| (format!("{index}/file"), entry.clone()))
+                        .collect(),
+                )
+                .unwrap(),
+            )
         };
         assert_eq!(check(2, BYTES_MAX / 2), Ok(BYTES_MAX));
         assert_eq!(check(2, u64::MAX), Err(SizeError::Bytes(u64::MAX)));

@@ -9,14 +9,25 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::time::MeshTimeUs;
 use serde::{Deserialize, Serialize};
 
-/// Number of cancelled switches that a node remembers. It far exceeds the number of contexts that stay pinned.
+/// Number of cancelled switches that a node remembers. It far exceeds the number of contexts that
+/// stay pinned.
 const CANCELLED_MAX: usize = 4_096;
 /// A switch that was made further in the future than this was dated by a wrong clock.
 const POSTDATED_US: i64 = 30_000_000;
 
 /// Orders switches by their T. The content breaks a tie in the same way on every host.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
 )]
 pub struct Version {
     pub at: MeshTimeUs,
@@ -27,7 +38,10 @@ pub struct Version {
 impl Version {
     /// Returns the version that an event switches to, or `None` if it has no context.
     pub fn of(event: &Event) -> Option<Self> {
-        event.context.as_ref().map(|context| Self { at: event.target, tree: context.tree.hash })
+        event.context.as_ref().map(|context| Self {
+            at: event.target,
+            tree: context.tree.hash,
+        })
     }
 }
 
@@ -43,7 +57,8 @@ pub struct Switch<C> {
 #[error("the agent already has the later context {}", .0.tree.short())]
 pub struct Superseded(pub Version);
 
-/// The contexts of a host's agents. The key is the name, which outlasts a restart of the agent's program.
+/// The contexts of a host's agents. The key is the name, which outlasts a restart of the agent's
+/// program.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Registers<C> {
     current: BTreeMap<AgentName, Version>,
@@ -57,7 +72,12 @@ pub struct Registers<C> {
 
 impl<C> Default for Registers<C> {
     fn default() -> Self {
-        Self { current: BTreeMap::new(), declined: BTreeMap::new(), switches: Vec::new(), cancelled: VecDeque::new() }
+        Self {
+            current: BTreeMap::new(),
+            declined: BTreeMap::new(),
+            switches: Vec::new(),
+            cancelled: VecDeque::new(),
+        }
     }
 }
 
@@ -67,7 +87,8 @@ impl<C: Clone + PartialEq> Registers<C> {
         self.current.get(&name).copied()
     }
 
-    /// Returns the latest switch that an agent has made or refused. It catches up only with later ones.
+    /// Returns the latest switch that an agent has made or refused. It catches up only with later
+    /// ones.
     pub fn decided(&self, name: AgentName) -> Option<Version> {
         self.current(name).max(self.declined.get(&name).copied())
     }
@@ -87,7 +108,10 @@ impl<C: Clone + PartialEq> Registers<C> {
     /// # Errors
     /// Fails if the agent has made a later switch.
     pub fn apply(&mut self, name: AgentName, switch: &Switch<C>) -> Result<(), Superseded> {
-        if let Some(later) = self.current(name).filter(|current| *current > switch.version) {
+        if let Some(later) = self
+            .current(name)
+            .filter(|current| *current > switch.version)
+        {
             return Err(Superseded(later));
         }
         self.current.insert(name, switch.version);
@@ -104,10 +128,15 @@ impl<C: Clone + PartialEq> Registers<C> {
         *latest = version.max(*latest);
     }
 
-    /// Moves postdated switches to `now`, so that they do not supersede new ones. Returns whether there were any.
+    /// Moves postdated switches to `now`, so that they do not supersede new ones. Returns whether
+    /// there were any.
     pub fn redate(&mut self, now: MeshTimeUs) -> bool {
         let in_force = self.switches.iter_mut().map(|switch| &mut switch.version);
-        let versions = self.current.values_mut().chain(self.declined.values_mut()).chain(in_force);
+        let versions = self
+            .current
+            .values_mut()
+            .chain(self.declined.values_mut())
+            .chain(in_force);
         let mut is_changed = false;
         for version in versions.filter(|version| version.at.since_us(now) > POSTDATED_US) {
             version.at = now;
@@ -147,7 +176,11 @@ impl<C: Clone + PartialEq> Registers<C> {
     }
 
     fn drop_unused(&mut self) {
-        self.switches.retain(|switch| self.current.values().any(|version| *version == switch.version));
+        self.switches.retain(|switch| {
+            self.current
+                .values()
+                .any(|version| *version == switch.version)
+        });
     }
 }
 
@@ -158,7 +191,13 @@ mod tests {
     use super::*;
 
     fn switch((at_us, content): (i64, u8)) -> Switch<()> {
-        Switch { version: Version { at: MeshTimeUs(at_us), tree: Hash::of(&[content]) }, certificate: () }
+        Switch {
+            version: Version {
+                at: MeshTimeUs(at_us),
+                tree: Hash::of(&[content]),
+            },
+            certificate: (),
+        }
     }
 
     proptest! {
@@ -184,7 +223,8 @@ mod tests {
         let mut registers = Registers::default();
         registers.decline(name, refused.version);
         registers.apply(name, &earlier).unwrap();
-        let restarted: Registers<()> = serde_json::from_str(&serde_json::to_string(&registers).unwrap()).unwrap();
+        let restarted: Registers<()> =
+            serde_json::from_str(&serde_json::to_string(&registers).unwrap()).unwrap();
         assert_eq!(restarted.decided(name), Some(refused.version));
         assert_eq!(restarted.switches(), [earlier]);
     }

@@ -1,8 +1,9 @@
 //! Forecast of a grid's carbon intensity: a daily profile plus an exponentially decaying anomaly.
 //!
-//! The profile is the mean of each hour of the day, and captures the cycle of solar power and demand. The anomaly is
-//! the latest reading's difference from the profile, and captures the weather. The constants were chosen on six US
-//! grids from January to April 2022. `make bench ARGS=deferral` evaluates them on the following months.
+//! The profile is the mean of each hour of the day, and captures the cycle of solar power and
+//! demand. The anomaly is the latest reading's difference from the profile, and captures the
+//! weather. The constants were chosen on six US grids from January to April 2022.
+//! `make bench ARGS=deferral` evaluates them on the following months.
 
 use std::iter::successors;
 
@@ -31,25 +32,37 @@ impl Grid {
     /// Returns whether any coming hour that starts by `until` has a forecast.
     pub(super) fn has_forecast(&self, now: TimeMs, until: TimeMs) -> bool {
         let hours = hour_number(until).saturating_sub(hour_number(now));
-        self.forecast(now).zip(0..=hours).skip(1).any(|(mg_per_kwh, _)| mg_per_kwh.is_some())
+        self.forecast(now)
+            .zip(0..=hours)
+            .skip(1)
+            .any(|(mg_per_kwh, _)| mg_per_kwh.is_some())
     }
 
-    /// Returns the intensity in mg/kWh of the hour of `now` and of all later hours, without end. An hour has none if
-    /// the provider does not cover it, and the history lacks its time of day.
+    /// Returns the intensity in mg/kWh of the hour of `now` and of all later hours, without end. An
+    /// hour has none if the provider does not cover it, and the history lacks its time of day.
     pub(super) fn forecast(&self, now: TimeMs) -> impl Iterator<Item = Option<u64>> {
         let this_hour = hour_number(now);
         // Feeds lag, so the current hour may need a forecast too.
-        let read_hour = self.history.last().map_or(this_hour, |last| hour_number(last.hour).min(this_hour));
+        let read_hour = self
+            .history
+            .last()
+            .map_or(this_hour, |last| hour_number(last.hour).min(this_hour));
         let profile = self.profile(read_hour);
         let usual = move |hour: u64| profile.get(hour_of_day(hour)).copied().flatten();
         let usual_when_read = usual(read_hour).unwrap_or(self.mg_per_kwh);
         let kept_ppm = successors(Some(PPM), |ppm| Some(share(*ppm, ANOMALY_KEPT_PPM)));
-        let hours = (read_hour..=u64::MAX).zip(kept_ppm).skip_while(move |(hour, _)| *hour < this_hour);
+        let hours = (read_hour..=u64::MAX)
+            .zip(kept_ppm)
+            .skip_while(move |(hour, _)| *hour < this_hour);
         hours.map(move |(hour, kept_ppm)| {
             if hour == read_hour {
                 return Some(self.mg_per_kwh);
             }
-            if let Some(provided) = self.provider_forecast.iter().find(|it| hour_number(it.hour) == hour) {
+            if let Some(provided) = self
+                .provider_forecast
+                .iter()
+                .find(|it| hour_number(it.hour) == hour)
+            {
                 return Some(provided.mg_per_kwh);
             }
             let raised = usual(hour)?.saturating_add(share(self.mg_per_kwh, kept_ppm));
@@ -57,7 +70,8 @@ impl Grid {
         })
     }
 
-    /// Returns the weighted mean in mg/kWh of each hour of the day (UTC), from the readings before `read_hour`.
+    /// Returns the weighted mean in mg/kWh of each hour of the day (UTC), from the readings before
+    /// `read_hour`.
     fn profile(&self, read_hour: u64) -> [Option<u64>; 24] {
         let mut totals = [(0_u64, 0_u64); 24];
         for past in &self.history {

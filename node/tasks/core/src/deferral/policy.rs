@@ -10,7 +10,8 @@ use super::{Grid, Terms, Wait, decide};
 const DECIDE_EVERY_MS: u64 = 600_000;
 /// Time between two surveys while a waiting task has no hosts.
 const OUTAGE_RETRY_MS: u64 = 30_000;
-/// A node that has just started knows no hosts and has no grid reading. It waits this often and this long to get them.
+/// A node that has just started knows no hosts and has no grid reading. It waits this often and
+/// this long to get them.
 const WARM_UP_TRIES: u32 = 10;
 const WARM_UP_RETRY_MS: u64 = 1_000;
 
@@ -62,7 +63,14 @@ pub struct Deferral {
 impl Deferral {
     /// Defers a task at most until [`super::latest_start`]. `timeout_ms` is the task's timeout.
     pub const fn new(latest_start: TimeMs, timeout_ms: Option<u64>) -> Self {
-        Self { terms: Terms { latest_start, timeout_ms, has_waited: false }, warm_up_tries: 0 }
+        Self {
+            terms: Terms {
+                latest_start,
+                timeout_ms,
+                has_waited: false,
+            },
+            warm_up_tries: 0,
+        }
     }
 
     /// Decides after a survey. `now` is on the wall clock.
@@ -76,9 +84,15 @@ impl Deferral {
         if let Some(wait) = decide(now, self.terms, grids) {
             self.warm_up_tries = 0;
             self.terms.has_waited = true;
-            return Decision::Sleep(after(DECIDE_EVERY_MS).min(wait.until), SleepReason::CleanerPower(wait));
+            return Decision::Sleep(
+                after(DECIDE_EVERY_MS).min(wait.until),
+                SleepReason::CleanerPower(wait),
+            );
         }
-        if grids.iter().any(|grid| grid.has_forecast(now, latest_start)) {
+        if grids
+            .iter()
+            .any(|grid| grid.has_forecast(now, latest_start))
+        {
             return Decision::Start(StartReason::NoCleanerPower);
         }
         if grids.iter().any(|grid| !grid.history.is_empty()) {
@@ -87,12 +101,17 @@ impl Deferral {
         if grids.is_empty() && self.terms.has_waited {
             return Decision::Sleep(after(OUTAGE_RETRY_MS), SleepReason::Outage);
         }
-        let may_learn_more = !observation.is_forbidden && (grids.is_empty() || observation.may_be_incomplete);
+        let may_learn_more =
+            !observation.is_forbidden && (grids.is_empty() || observation.may_be_incomplete);
         if may_learn_more && self.warm_up_tries < WARM_UP_TRIES {
             self.warm_up_tries = self.warm_up_tries.saturating_add(1);
             return Decision::Sleep(after(WARM_UP_RETRY_MS), SleepReason::WarmingUp);
         }
-        Decision::Start(if grids.is_empty() { StartReason::NoHost } else { StartReason::NoLiveData })
+        Decision::Start(if grids.is_empty() {
+            StartReason::NoHost
+        } else {
+            StartReason::NoLiveData
+        })
     }
 }
 
@@ -102,7 +121,9 @@ impl fmt::Display for StartReason {
             Self::Deadline => "starting now, to finish in time",
             Self::NoHost => "not waiting for cleaner power, because no host is available",
             Self::NoCleanerPower => "starting now, because waiting would save little or nothing",
-            Self::NoForecast => "starting now, because a forecast needs yesterday's data for the coming hours",
+            Self::NoForecast => {
+                "starting now, because a forecast needs yesterday's data for the coming hours"
+            }
             Self::NoLiveData => "starting now, because no host's grid has live intensity data",
         })
     }
@@ -124,7 +145,10 @@ mod tests {
     fn solar(noon_g_per_kwh: u64, elapsed_ms: u64) -> Observation {
         let mut daily = [400_000; 24];
         daily[12] = noon_g_per_kwh * 1_000;
-        Observation { grids: vec![grid(&daily, (SUBMITTED.0 + elapsed_ms) / HOUR_MS)], ..Observation::default() }
+        Observation {
+            grids: vec![grid(&daily, (SUBMITTED.0 + elapsed_ms) / HOUR_MS)],
+            ..Observation::default()
+        }
     }
 
     /// Runs a deferral in virtual time. Returns how long the task has waited, and why it starts.
@@ -142,7 +166,10 @@ mod tests {
 
     #[test]
     fn waits_only_while_cleaner_power_is_forecast_in_time() {
-        assert_eq!(run(18 * HOUR_MS, |ms| solar(100, ms)), (6 * HOUR_MS, NoCleanerPower));
+        assert_eq!(
+            run(18 * HOUR_MS, |ms| solar(100, ms)),
+            (6 * HOUR_MS, NoCleanerPower)
+        );
         assert_eq!(run(2 * HOUR_MS, |ms| solar(100, ms)), (0, NoCleanerPower));
         let turns_cloudy = |ms| solar(if ms < HOUR_MS { 100 } else { 400 }, ms);
         assert_eq!(run(18 * HOUR_MS, turns_cloudy), (HOUR_MS, NoCleanerPower));
@@ -150,26 +177,72 @@ mod tests {
 
     #[test]
     fn restarted_node_waits_for_its_feed_and_decides_again() {
-        let table = Grid { mg_per_kwh: 400_000, ..Grid::default() };
-        let unread = Observation { grids: vec![table], may_be_incomplete: true, is_forbidden: false };
-        let feed = |noon, ms| if ms < 3_000 { unread.clone() } else { solar(noon, ms) };
-        assert_eq!(run(18 * HOUR_MS, |ms| feed(100, ms)), (6 * HOUR_MS, NoCleanerPower));
-        assert_eq!(run(18 * HOUR_MS, |ms| feed(400, ms)), (3_000, NoCleanerPower));
+        let table = Grid {
+            mg_per_kwh: 400_000,
+            ..Grid::default()
+        };
+        let unread = Observation {
+            grids: vec![table],
+            may_be_incomplete: true,
+            is_forbidden: false,
+        };
+        let feed = |noon, ms| {
+            if ms < 3_000 {
+                unread.clone()
+            } else {
+                solar(noon, ms)
+            }
+        };
+        assert_eq!(
+            run(18 * HOUR_MS, |ms| feed(100, ms)),
+            (6 * HOUR_MS, NoCleanerPower)
+        );
+        assert_eq!(
+            run(18 * HOUR_MS, |ms| feed(400, ms)),
+            (3_000, NoCleanerPower)
+        );
         assert_eq!(run(18 * HOUR_MS, |_| unread.clone()), (10_000, NoLiveData));
-        assert_eq!(run(18 * HOUR_MS, |_| Observation { may_be_incomplete: false, ..unread.clone() }), (0, NoLiveData));
+        assert_eq!(
+            run(18 * HOUR_MS, |_| Observation {
+                may_be_incomplete: false,
+                ..unread.clone()
+            }),
+            (0, NoLiveData)
+        );
     }
 
     #[test]
     fn outage_does_not_end_the_wait_before_the_deadline() {
-        let outage = |end, ms| if (1..end).contains(&(ms / HOUR_MS)) { Observation::default() } else { solar(100, ms) };
-        assert_eq!(run(18 * HOUR_MS, |ms| outage(3, ms)), (6 * HOUR_MS, NoCleanerPower));
-        assert_eq!(run(18 * HOUR_MS, |ms| outage(24, ms)), (9 * HOUR_MS, Deadline));
+        let outage = |end, ms| {
+            if (1..end).contains(&(ms / HOUR_MS)) {
+                Observation::default()
+            } else {
+                solar(100, ms)
+            }
+        };
+        assert_eq!(
+            run(18 * HOUR_MS, |ms| outage(3, ms)),
+            (6 * HOUR_MS, NoCleanerPower)
+        );
+        assert_eq!(
+            run(18 * HOUR_MS, |ms| outage(24, ms)),
+            (9 * HOUR_MS, Deadline)
+        );
     }
 
     #[test]
     fn starts_soon_without_hosts_or_a_forecast() {
-        assert_eq!(run(18 * HOUR_MS, |_| Observation::default()), (10_000, NoHost));
-        assert_eq!(run(18 * HOUR_MS, |_| Observation { is_forbidden: true, ..Observation::default() }), (0, NoHost));
+        assert_eq!(
+            run(18 * HOUR_MS, |_| Observation::default()),
+            (10_000, NoHost)
+        );
+        assert_eq!(
+            run(18 * HOUR_MS, |_| Observation {
+                is_forbidden: true,
+                ..Observation::default()
+            }),
+            (0, NoHost)
+        );
         let mut new_feed = solar(100, 0);
         new_feed.grids[0].history.retain(|it| it.hour == SUBMITTED);
         assert_eq!(run(18 * HOUR_MS, |_| new_feed.clone()), (0, NoForecast));

@@ -8,12 +8,14 @@ use crate::record::TaskRecord;
 use crate::run::Phase;
 use crate::schedule::{Candidate, CandidateId, Placement};
 
-/// Maximum number of parts that are placed or being paid, on a public network and in a private mesh.
+/// Maximum number of parts that are placed or being paid, on a public network and in a private
+/// mesh.
 const ACTIVE_MAX: usize = 256;
 const PRIVATE_ACTIVE_MAX: usize = 8_192;
 /// Maximum number of waiting parts that are considered when the first ones cannot be placed.
 pub(super) const LOOKAHEAD: usize = 16;
-/// After a restart, a part waits this long for its host. It waits longer if a second run may do harm.
+/// After a restart, a part waits this long for its host. It waits longer if a second run may do
+/// harm.
 const RETURN_MS: u64 = 5_000;
 pub(super) const UNREPEATABLE_RETURN_MS: u64 = 60_000;
 /// A part is not moved before it has waited for this long, because the move itself takes time.
@@ -22,8 +24,14 @@ const MOVE_AFTER_MS: u64 = 50;
 const SETUP_WAIT_MS: u64 = 5_000;
 
 impl Dispatcher<'_> {
-    /// Returns a part and what to do for it now. The caller must do that before it calls this function again.
-    pub fn next_action(&mut self, record: &TaskRecord, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
+    /// Returns a part and what to do for it now. The caller must do that before it calls this
+    /// function again.
+    pub fn next_action(
+        &mut self,
+        record: &TaskRecord,
+        recent: &RecentFailures,
+        now: TimeMs,
+    ) -> Option<(u32, Action)> {
         let resumed = self.resume_free_run(record);
         let (part, action) = if self.submission.spec.options.is_group() {
             resumed.or_else(|| self.next_group_action(record, recent, now))?
@@ -43,9 +51,18 @@ impl Dispatcher<'_> {
             Action::Start(placement) | Action::Replace(placement) => {
                 self.on_started(part, &placement.candidate, Role::Sole, now);
             }
-            Action::Hedge(placement) => self.on_started(part, &placement.candidate, Role::Hedge, now),
-            Action::Resume(on, _) => self.on_started(part, &Candidate::without_offer(*on), Role::Sole, now),
-            Action::Stop(on) => _ = self.attempts.entry((part, *on)).and_modify(|it| it.role = Role::Stopped),
+            Action::Hedge(placement) => {
+                self.on_started(part, &placement.candidate, Role::Hedge, now)
+            }
+            Action::Resume(on, _) => {
+                self.on_started(part, &Candidate::without_offer(*on), Role::Sole, now)
+            }
+            Action::Stop(on) => {
+                _ = self
+                    .attempts
+                    .entry((part, *on))
+                    .and_modify(|it| it.role = Role::Stopped)
+            }
             Action::Abandon(on) => _ = self.returning.remove(&(part, *on)),
             Action::Accept | Action::Fail(_) => self.on_part_ended(part),
             Action::Withdraw(_) => {}
@@ -76,40 +93,70 @@ impl Dispatcher<'_> {
         *peak = self.scheduler.placed(on).max(*peak);
     }
 
-    /// A host that takes no new work still reports its runs, so a free run needs no offer. The first survey only tells
-    /// whether there are other hosts.
+    /// A host that takes no new work still reports its runs, so a free run needs no offer. The
+    /// first survey only tells whether there are other hosts.
     fn resume_free_run(&self, record: &TaskRecord) -> Option<(u32, Action)> {
         self.coverage.as_ref()?;
-        self.returning.iter().find_map(|&(part, on)| Some((part, Action::Resume(on, record.run_on(part, on)?.free?))))
+        self.returning.iter().find_map(|&(part, on)| {
+            Some((part, Action::Resume(on, record.run_on(part, on)?.free?)))
+        })
     }
 
-    /// Any other part goes back to its host once that makes an offer. The host may have finished it in the meantime.
+    /// Any other part goes back to its host once that makes an offer. The host may have finished it
+    /// in the meantime.
     fn return_to_host(&self, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
-        let wait_ms = if self.submission.spec.program.is_idempotent() { RETURN_MS } else { UNREPEATABLE_RETURN_MS };
+        let wait_ms = if self.submission.spec.program.is_idempotent() {
+            RETURN_MS
+        } else {
+            UNREPEATABLE_RETURN_MS
+        };
         let is_late = !self.is_survey_partial() && now.since_ms(self.started) > wait_ms;
-        self.returning.iter().find_map(|(part, on)| match self.placement_on(*part, *on, now) {
-            Some(placement) => Some((*part, Action::Start(placement))),
-            None if is_late => self.choose(*part, 0, |_| true, recent, now).map(|_| (*part, Action::Abandon(*on))),
-            None => None,
-        })
+        self.returning
+            .iter()
+            .find_map(|(part, on)| match self.placement_on(*part, *on, now) {
+                Some(placement) => Some((*part, Action::Start(placement))),
+                None if is_late => self
+                    .choose(*part, 0, |_| true, recent, now)
+                    .map(|_| (*part, Action::Abandon(*on))),
+                None => None,
+            })
     }
 
     fn finish_move(&self, record: &TaskRecord, now: TimeMs) -> Option<(u32, Action)> {
         let is_ready = |part: u32| self.heard_count(part) == 0 && record.waiting().contains(&part);
         let mut ready = self.moving.iter().filter(|(part, _)| is_ready(**part));
-        ready.find_map(|(part, to)| Some((*part, Action::Start(self.placement_on(*part, *to, now)?))))
+        ready.find_map(|(part, to)| {
+            Some((*part, Action::Start(self.placement_on(*part, *to, now)?)))
+        })
     }
 
-    fn place(&self, record: &TaskRecord, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
-        let active_max = if self.kind.is_membership_closed() { PRIVATE_ACTIVE_MAX } else { ACTIVE_MAX };
+    fn place(
+        &self,
+        record: &TaskRecord,
+        recent: &RecentFailures,
+        now: TimeMs,
+    ) -> Option<(u32, Action)> {
+        let active_max = if self.kind.is_membership_closed() {
+            PRIVATE_ACTIVE_MAX
+        } else {
+            ACTIVE_MAX
+        };
         if self.attempts.len().saturating_add(self.paying.len()) >= active_max {
             return None;
         }
-        let backlog = record.waiting().len().saturating_sub(self.attempts.len()).saturating_sub(1);
-        let parts = self.unplaced(record).filter(|part| self.returning_to(*part).is_none());
+        let backlog = record
+            .waiting()
+            .len()
+            .saturating_sub(self.attempts.len())
+            .saturating_sub(1);
+        let parts = self
+            .unplaced(record)
+            .filter(|part| self.returning_to(*part).is_none());
         parts.take(LOOKAHEAD).find_map(|part| {
             let action = match self.retries.failure_of(part) {
-                _ if self.doubted.contains_key(&part) && !self.may_get_review(part) => Action::Accept,
+                _ if self.doubted.contains_key(&part) && !self.may_get_review(part) => {
+                    Action::Accept
+                }
                 Some(failure) if self.is_exhausted(part) => Action::Fail(failure.clone()),
                 _ => Action::Start(self.choose(part, backlog, |_| true, recent, now)?),
             };
@@ -121,8 +168,9 @@ impl Dispatcher<'_> {
         let ready = self.scheduler.ready(now);
         let mut idle = ready.into_iter().filter(|on| self.free_slots(*on) > 0);
         let (part, from, to) = idle.find_map(|to| {
-            let queued =
-                self.movable().filter(|(part, from, attempt)| self.should_move(*part, attempt, (*from, to), now));
+            let queued = self
+                .movable()
+                .filter(|(part, from, attempt)| self.should_move(*part, attempt, (*from, to), now));
             // The part that was sent last is the least likely to have started.
             let (part, from, _) = queued.max_by_key(|(.., attempt)| attempt.started)?;
             Some((part, from, to))
@@ -131,20 +179,40 @@ impl Dispatcher<'_> {
         Some((part, Action::Withdraw(from)))
     }
 
-    fn should_move(&self, part: u32, attempt: &Attempt, (from, to): (CandidateId, CandidateId), now: TimeMs) -> bool {
+    fn should_move(
+        &self,
+        part: u32,
+        attempt: &Attempt,
+        (from, to): (CandidateId, CandidateId),
+        now: TimeMs,
+    ) -> bool {
         let waited_ms = now.since_ms(attempt.started);
         // A part with a grant has its slot, however busy the host looked in the last survey.
-        let stay_ms = if attempt.was_granted { SETUP_WAIT_MS } else { MOVE_AFTER_MS };
-        if from == to || waited_ms < stay_ms || !matches!(attempt.phase, Phase::Sent | Phase::Queued) {
+        let stay_ms = if attempt.was_granted {
+            SETUP_WAIT_MS
+        } else {
+            MOVE_AFTER_MS
+        };
+        if from == to
+            || waited_ms < stay_ms
+            || !matches!(attempt.phase, Phase::Sent | Phase::Queued)
+        {
             return false;
         }
-        let leaving = self.moving.keys().filter(|part| self.attempts.contains_key(&(**part, from))).count();
+        let leaving = self
+            .moving
+            .keys()
+            .filter(|part| self.attempts.contains_key(&(**part, from)))
+            .count();
         let is_behind_others = self.scheduler.excess(from) as usize > leaving;
-        // A host that is still building the environment looks idle, so a part may have been moved there in vain.
+        // A host that is still building the environment looks idle, so a part may have been moved
+        // there in vain.
         let may_move = !attempt.was_moved || !self.scheduler.has_delivered(from);
         let is_held_up = may_move && waited_ms >= SETUP_WAIT_MS && self.scheduler.has_delivered(to);
         let is_faster = (is_behind_others || is_held_up)
-            && self.scheduler.is_worth_moving(from, to, self.input_bytes(part), waited_ms);
+            && self
+                .scheduler
+                .is_worth_moving(from, to, self.input_bytes(part), waited_ms);
         (is_faster || attempt.is_frozen() && !attempt.was_moved)
             && self.retries.is_untried(part, to)
             && !self.attempts.contains_key(&(part, to))
@@ -153,33 +221,57 @@ impl Dispatcher<'_> {
     }
 
     /// Starts a second attempt for a straggler once every part has been placed.
-    fn hedge(&self, record: &TaskRecord, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
+    fn hedge(
+        &self,
+        record: &TaskRecord,
+        recent: &RecentFailures,
+        now: TimeMs,
+    ) -> Option<(u32, Action)> {
         let spec = &self.submission.spec;
-        if !spec.program.is_idempotent() || spec.options.at_most_once || self.unplaced(record).next().is_some() {
+        if !spec.program.is_idempotent()
+            || spec.options.at_most_once
+            || self.unplaced(record).next().is_some()
+        {
             return None;
         }
         let mut stragglers = self.attempts.iter().filter(|((part, _), attempt)| {
             self.scheduler.is_straggler(now.since_ms(attempt.started))
                 && !attempt.is_frozen()
-                && !matches!(attempt.phase, Phase::Silent | Phase::Collecting | Phase::Verifying)
+                && !matches!(
+                    attempt.phase,
+                    Phase::Silent | Phase::Collecting | Phase::Verifying
+                )
                 && self.has_single_attempt(*part)
                 && record.waiting().contains(part)
         });
         let is_idle = |on| self.scheduler.placed(on) == 0;
-        stragglers.find_map(|((part, _), _)| Some((*part, Action::Hedge(self.choose(*part, 0, is_idle, recent, now)?))))
+        stragglers.find_map(|((part, _), _)| {
+            Some((
+                *part,
+                Action::Hedge(self.choose(*part, 0, is_idle, recent, now)?),
+            ))
+        })
     }
 
     fn movable(&self) -> impl Iterator<Item = (u32, CandidateId, &Attempt)> {
         let may_repeat = !self.submission.spec.options.at_most_once;
-        let attempts = self.attempts.iter().map(|((part, on), attempt)| (*part, *on, attempt));
+        let attempts = self
+            .attempts
+            .iter()
+            .map(|((part, on), attempt)| (*part, *on, attempt));
         attempts.filter(move |(part, _, attempt)| {
-            may_repeat && attempt.is_free && attempt.role != Role::Stopped && self.has_single_attempt(*part)
+            may_repeat
+                && attempt.is_free
+                && attempt.role != Role::Stopped
+                && self.has_single_attempt(*part)
         })
     }
 
     /// Attempts on silent hosts do not count.
     fn has_single_attempt(&self, part: u32) -> bool {
-        self.heard_count(part) == 1 && !self.moving.contains_key(&part) && !self.paying.contains(&part)
+        self.heard_count(part) == 1
+            && !self.moving.contains_key(&part)
+            && !self.paying.contains(&part)
     }
 
     pub(super) fn choose(
@@ -190,8 +282,16 @@ impl Dispatcher<'_> {
         recent: &RecentFailures,
         now: TimeMs,
     ) -> Option<Placement> {
-        let is_allowed = |on| is_wanted(on) && self.admits(part, on) && self.avoidance.allows(part, on, now);
-        self.retries.choose(&self.scheduler, recent, part, (self.input_bytes(part), backlog), is_allowed, now)
+        let is_allowed =
+            |on| is_wanted(on) && self.admits(part, on) && self.avoidance.allows(part, on, now);
+        self.retries.choose(
+            &self.scheduler,
+            recent,
+            part,
+            (self.input_bytes(part), backlog),
+            is_allowed,
+            now,
+        )
     }
 
     /// Returns whether probation lets a candidate take a part.
@@ -200,8 +300,12 @@ impl Dispatcher<'_> {
             return false;
         }
         if self.doubted.contains_key(&part) {
-            let best = self.reviewers(part).map(|reviewer| self.probation.credibility(reviewer)).max();
-            return self.probation.can_review(part, on) && best == Some(self.probation.credibility(on));
+            let best = self
+                .reviewers(part)
+                .map(|reviewer| self.probation.credibility(reviewer))
+                .max();
+            return self.probation.can_review(part, on)
+                && best == Some(self.probation.credibility(on));
         }
         let placed = self.scheduler.placed(on).saturating_add(self.arriving(on));
         let is_alone = || !self.is_survey_partial() && self.is_last_host(part, on);
@@ -209,7 +313,8 @@ impl Dispatcher<'_> {
     }
 
     pub(super) fn reviewers(&self, part: u32) -> impl Iterator<Item = CandidateId> {
-        self.usable(part).filter(move |on| self.probation.can_review(part, *on))
+        self.usable(part)
+            .filter(move |on| self.probation.can_review(part, *on))
     }
 
     pub(super) fn may_get_review(&self, part: u32) -> bool {
@@ -217,18 +322,29 @@ impl Dispatcher<'_> {
     }
 
     pub(super) fn free_slots(&self, on: CandidateId) -> u32 {
-        self.scheduler.free_slots(on).saturating_sub(self.arriving(on))
+        self.scheduler
+            .free_slots(on)
+            .saturating_sub(self.arriving(on))
     }
 
     pub(super) fn arriving(&self, on: CandidateId) -> u32 {
         self.moving.values().map(|to| u32::from(*to == on)).sum()
     }
 
-    pub(super) fn placement_on(&self, part: u32, on: CandidateId, now: TimeMs) -> Option<Placement> {
+    pub(super) fn placement_on(
+        &self,
+        part: u32,
+        on: CandidateId,
+        now: TimeMs,
+    ) -> Option<Placement> {
         self.scheduler.placement_on(on, self.input_bytes(part), now)
     }
 
     fn input_bytes(&self, part: u32) -> u64 {
-        self.submission.spec.parts.get(part as usize).map_or(0, |part| part.stdin.size)
+        self.submission
+            .spec
+            .parts
+            .get(part as usize)
+            .map_or(0, |part| part.stdin.size)
     }
 }

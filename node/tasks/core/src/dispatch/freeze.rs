@@ -20,9 +20,12 @@ impl Attempt {
 }
 
 impl Dispatcher<'_> {
-    /// Records the freeze that covers an attempt, or that none does. The driver repeats this regularly.
+    /// Records the freeze that covers an attempt, or that none does. The driver repeats this
+    /// regularly.
     pub fn on_freeze(&mut self, part: u32, on: CandidateId, freeze: Option<&Failure>, now: TimeMs) {
-        let Some(attempt) = self.attempts.get_mut(&(part, on)) else { return };
+        let Some(attempt) = self.attempts.get_mut(&(part, on)) else {
+            return;
+        };
         if let Some(freeze) = freeze {
             attempt.frozen_since.get_or_insert(now);
             self.attempt_freeze = Some(freeze.clone());
@@ -32,13 +35,18 @@ impl Dispatcher<'_> {
         }
     }
 
-    /// Returns whether a survey has answered. Until then, the dispatcher cannot tell whether a freeze has ended.
+    /// Returns whether a survey has answered. Until then, the dispatcher cannot tell whether a
+    /// freeze has ended.
     pub const fn knows_freezes(&self) -> bool {
         self.coverage.is_some()
     }
 
     /// Returns the task's progress if a freeze holds up all of its work.
-    pub(super) fn progress_if_frozen(&mut self, record: &TaskRecord, now: TimeMs) -> Option<Progress> {
+    pub(super) fn progress_if_frozen(
+        &mut self,
+        record: &TaskRecord,
+        now: TimeMs,
+    ) -> Option<Progress> {
         let freeze = self.blocking_freeze(record)?.clone();
         if self.submission.spec.options.fail_if_frozen {
             return Some(Progress::Stuck(freeze));
@@ -50,7 +58,10 @@ impl Dispatcher<'_> {
 
     fn blocking_freeze(&self, record: &TaskRecord) -> Option<&Failure> {
         if !self.attempts.is_empty() {
-            return self.attempt_freeze.as_ref().filter(|_| self.attempts.values().all(Attempt::is_frozen));
+            return self
+                .attempt_freeze
+                .as_ref()
+                .filter(|_| self.attempts.values().all(Attempt::is_frozen));
         }
         let freeze = self.coverage.as_ref()?.freeze.as_ref()?;
         let has_host = match record.waiting().first() {

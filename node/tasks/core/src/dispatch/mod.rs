@@ -1,12 +1,14 @@
 //! Dispatch: decides what a running task does next.
 //!
-//! The task's driver tells the [`Dispatcher`] what it observes, and carries out the [`Action`]s that it gets back. The
-//! dispatcher asks the task's [`Scheduler`] where a part should go, within the limits of [`Retries`] and of the hosts'
-//! probation. Nothing here is stored: after a restart, the dispatcher starts again from the [`TaskRecord`].
+//! The task's driver tells the [`Dispatcher`] what it observes, and carries out the [`Action`]s
+//! that it gets back. The dispatcher asks the task's [`Scheduler`] where a part should go, within
+//! the limits of [`Retries`] and of the hosts' probation. Nothing here is stored: after a restart,
+//! the dispatcher starts again from the [`TaskRecord`].
 //!
-//! A host gets more parts than it has slots, so that it never waits for the network. A part that has not started is
-//! withdrawn when another host has a free slot (late binding). An idempotent straggler gets a second attempt, and so
-//! does any part whose host is silent. When that host answers again, the run that has run longer survives.
+//! A host gets more parts than it has slots, so that it never waits for the network. A part that
+//! has not started is withdrawn when another host has a free slot (late binding). An idempotent
+//! straggler gets a second attempt, and so does any part whose host is silent. When that host
+//! answers again, the run that has run longer survives.
 
 mod actions;
 mod freeze;
@@ -83,7 +85,8 @@ pub struct Dispatcher<'a> {
     retries: Retries,
     stalls: Stalls,
     avoidance: Avoidance,
-    /// True once a host was draining or has stopped a part. It stays true, because that host may restart next.
+    /// True once a host was draining or has stopped a part. It stays true, because that host may
+    /// restart next.
     awaits_owner: bool,
     probation: ProbationHandle,
     /// `None` until the first survey.
@@ -108,7 +111,8 @@ pub struct Dispatcher<'a> {
     started: TimeMs,
     /// When a candidate last worked on a part or was merely busy.
     progressed: TimeMs,
-    /// Since when hosts have only answered that they are busy. That counts as progress, but the user must learn of it.
+    /// Since when hosts have only answered that they are busy. That counts as progress, but the
+    /// user must learn of it.
     busy_since: Option<TimeMs>,
 }
 
@@ -139,7 +143,12 @@ enum Role {
 
 impl<'a> Dispatcher<'a> {
     /// Creates the dispatcher of a task that is new, retried or resumed.
-    pub fn new(submission: &'a Submission, record: &TaskRecord, kind: NetworkKind, now: TimeMs) -> Self {
+    pub fn new(
+        submission: &'a Submission,
+        record: &TaskRecord,
+        kind: NetworkKind,
+        now: TimeMs,
+    ) -> Self {
         let options = &submission.spec.options;
         let placed = record.placed_runs().map(|run| (run.id.part, run.on));
         let has_batches = match submission.spec.program {
@@ -167,7 +176,9 @@ impl<'a> Dispatcher<'a> {
             peaks: BTreeMap::new(),
             paying: BTreeSet::new(),
             doubted: BTreeMap::new(),
-            returning: placed.filter(|(_, on)| on.host != submission.requester).collect(),
+            returning: placed
+                .filter(|(_, on)| on.host != submission.requester)
+                .collect(),
             moving: BTreeMap::new(),
             started: now,
             progressed: now,
@@ -179,20 +190,28 @@ impl<'a> Dispatcher<'a> {
     pub fn on_survey(&mut self, mut candidates: Vec<Candidate>, coverage: Coverage) {
         let peaks = std::mem::take(&mut self.peaks);
         for candidate in &mut candidates {
-            // An offer may count parts of this task that have ended since. They must not make an idle host look busy.
+            // An offer may count parts of this task that have ended since. They must not make an
+            // idle host look busy.
             let placed = self.scheduler.placed(candidate.id);
-            let ended = peaks.get(&candidate.id).map_or(0, |peak| peak.saturating_sub(placed));
+            let ended = peaks
+                .get(&candidate.id)
+                .map_or(0, |peak| peak.saturating_sub(placed));
             candidate.queued = candidate.queued.saturating_sub(ended);
             self.peaks.insert(candidate.id, placed);
         }
         self.scheduler.set_candidates(candidates);
-        self.awaits_owner |= coverage.obstacle.as_ref().is_some_and(|it| it.code == FailureCode::Draining);
+        self.awaits_owner |= coverage
+            .obstacle
+            .as_ref()
+            .is_some_and(|it| it.code == FailureCode::Draining);
         self.is_first_survey = self.coverage.replace(coverage).is_none();
     }
 
     /// Records the current phase of an attempt. The driver repeats this regularly.
     pub fn on_phase(&mut self, part: u32, on: CandidateId, phase: Phase, now: TimeMs) {
-        let Some(attempt) = self.attempts.get_mut(&(part, on)) else { return };
+        let Some(attempt) = self.attempts.get_mut(&(part, on)) else {
+            return;
+        };
         if attempt.phase != phase {
             attempt.phase = phase;
             attempt.phase_since = now;
@@ -201,11 +220,13 @@ impl<'a> Dispatcher<'a> {
             }
         }
         if phase == Phase::Running && !attempt.is_frozen() {
-            self.probation.on_running(on, now.since_ms(attempt.phase_since));
+            self.probation
+                .on_running(on, now.since_ms(attempt.phase_since));
         }
     }
 
-    /// Records for how long an attempt's run has run, as far as its host has been heard. The driver repeats this.
+    /// Records for how long an attempt's run has run, as far as its host has been heard. The driver
+    /// repeats this.
     pub fn on_running_time(&mut self, part: u32, on: CandidateId, running_ms: u64) {
         if let Some(attempt) = self.attempts.get_mut(&(part, on)) {
             attempt.running_ms = running_ms;
@@ -244,12 +265,21 @@ impl<'a> Dispatcher<'a> {
 
     /// Returns the candidates that a part may still try.
     fn usable(&self, part: u32) -> impl Iterator<Item = CandidateId> {
-        let candidates = self.scheduler.candidates().iter().map(|candidate| candidate.id);
-        candidates.filter(move |on| self.retries.allows(part, *on) && !self.probation.is_broken(*on))
+        let candidates = self
+            .scheduler
+            .candidates()
+            .iter()
+            .map(|candidate| candidate.id);
+        candidates
+            .filter(move |on| self.retries.allows(part, *on) && !self.probation.is_broken(*on))
     }
 
     fn unplaced(&self, record: &TaskRecord) -> impl Iterator<Item = u32> {
-        record.waiting().iter().copied().filter(|part| self.attempt_count(*part) == 0 && !self.paying.contains(part))
+        record
+            .waiting()
+            .iter()
+            .copied()
+            .filter(|part| self.attempt_count(*part) == 0 && !self.paying.contains(part))
     }
 
     fn attempt_count(&self, part: u32) -> usize {
@@ -257,16 +287,24 @@ impl<'a> Dispatcher<'a> {
     }
 
     fn attempts_of(&self, part: u32) -> impl Iterator<Item = (CandidateId, &Attempt)> {
-        let attempts = self.attempts.range(first_of(part)..).take_while(move |((of, _), _)| *of == part);
+        let attempts = self
+            .attempts
+            .range(first_of(part)..)
+            .take_while(move |((of, _), _)| *of == part);
         attempts.map(|((_, on), attempt)| (*on, attempt))
     }
 
     /// Returns the candidate of a run from before a restart that is not followed yet.
     fn returning_to(&self, part: u32) -> Option<CandidateId> {
-        self.returning.range(first_of(part)..).next().filter(|(of, _)| *of == part).map(|(_, on)| *on)
+        self.returning
+            .range(first_of(part)..)
+            .next()
+            .filter(|(of, _)| *of == part)
+            .map(|(_, on)| *on)
     }
 
-    /// A WASI program fails in the same way on every host, and a single part gives evidence only with its class.
+    /// A WASI program fails in the same way on every host, and a single part gives evidence only
+    /// with its class.
     const fn has_probation(&self) -> bool {
         let spec = &self.submission.spec;
         let has_peers = spec.parts.len() > 1 || self.probation.is_shared();
@@ -275,19 +313,30 @@ impl<'a> Dispatcher<'a> {
     }
 
     fn is_survey_partial(&self) -> bool {
-        self.coverage.as_ref().is_none_or(|coverage| coverage.is_partial)
+        self.coverage
+            .as_ref()
+            .is_none_or(|coverage| coverage.is_partial)
     }
 
     /// Returns whether a part has tried all the hosts that there are.
     fn is_exhausted(&self, part: u32) -> bool {
-        let is_complete = self.coverage.as_ref().is_some_and(|coverage| !coverage.is_partial && !coverage.can_widen);
+        let is_complete = self
+            .coverage
+            .as_ref()
+            .is_some_and(|coverage| !coverage.is_partial && !coverage.can_widen);
         is_complete && !self.scheduler.candidates().is_empty() && self.usable(part).next().is_none()
     }
 }
 
 /// Returns the lowest key that an attempt of a part can have.
 pub(crate) const fn first_of(part: u32) -> (u32, CandidateId) {
-    (part, CandidateId { host: NodeId(0), agent: None })
+    (
+        part,
+        CandidateId {
+            host: NodeId(0),
+            agent: None,
+        },
+    )
 }
 
 #[cfg(test)]

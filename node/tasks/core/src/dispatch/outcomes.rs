@@ -16,16 +16,20 @@ use crate::spec::Program;
 pub enum Verdict {
     /// It is the part's result.
     Final,
-    /// The host may be at fault. The driver holds back the part's first such result, and the part runs elsewhere.
+    /// The host may be at fault. The driver holds back the part's first such result, and the part
+    /// runs elsewhere.
     Doubted,
 }
 
 impl Dispatcher<'_> {
-    /// Records that an attempt has ended, whatever its outcome. Returns its duration in milliseconds.
+    /// Records that an attempt has ended, whatever its outcome. Returns its duration in
+    /// milliseconds.
     pub fn on_attempt_ended(&mut self, part: u32, on: CandidateId, now: TimeMs) -> u64 {
         self.scheduler.on_ended(on);
         self.probation.on_attempt_ended(on);
-        self.attempts.remove(&(part, on)).map_or(0, |attempt| attempt.unfrozen_ms(now))
+        self.attempts
+            .remove(&(part, on))
+            .map_or(0, |attempt| attempt.unfrozen_ms(now))
     }
 
     /// Judges a result. `exit` is `None` while the output is encrypted. The times are those of
@@ -48,11 +52,14 @@ impl Dispatcher<'_> {
             return Verdict::Doubted;
         }
         if may_be_fault_of_host && self.has_probation() {
-            self.probation.on_failure(part, on, if run_ms == 0 { total_ms } else { run_ms });
+            self.probation
+                .on_failure(part, on, if run_ms == 0 { total_ms } else { run_ms });
             let is_final = if self.doubted.contains_key(&part) {
                 self.probation.credibility(on) == Credibility::Proven
             } else {
-                self.probation.is_trusted(on) || !self.may_get_review(part) || self.is_lone_failure(part, on)
+                self.probation.is_trusted(on)
+                    || !self.may_get_review(part)
+                    || self.is_lone_failure(part, on)
             };
             if !is_final {
                 self.doubted.entry(part).or_insert((on, now));
@@ -61,9 +68,14 @@ impl Dispatcher<'_> {
         } else {
             self.probation.on_success(part, on);
             self.retries.report_result(part, on, recent, now);
-            // A stranger can put any run time in its receipt, so it is judged by the time that this node has observed.
+            // A stranger can put any run time in its receipt, so it is judged by the time that this
+            // node has observed.
             let is_trusted = self.kind.trusts_reports() || on.host == self.submission.requester;
-            let believed_ms = if is_trusted { run_ms.min(total_ms) } else { total_ms };
+            let believed_ms = if is_trusted {
+                run_ms.min(total_ms)
+            } else {
+                total_ms
+            };
             self.scheduler.on_result(on, believed_ms, total_ms);
         }
         self.on_part_ended(part);
@@ -72,13 +84,16 @@ impl Dispatcher<'_> {
 
     /// Returns what a refusal with this code costs a candidate.
     pub fn penalty(&mut self, on: CandidateId, code: FailureCode, now: TimeMs) -> Penalty {
-        // Any host could claim anything about a job. An attached agent is the only source of its own answers.
+        // Any host could claim anything about a job. An attached agent is the only source of its
+        // own answers.
         let is_believed = on.host == self.submission.requester || on.agent.is_some();
         let is_trusted = is_believed || self.kind.trusts_reports();
         let has_other_parts = self.submission.spec.parts.len() > 1;
         let penalty = match code {
             FailureCode::Invalid | FailureCode::Blocked if is_believed => Penalty::BadInput,
-            FailureCode::Declined | FailureCode::Exited if is_trusted && has_other_parts => Penalty::PartDeclined,
+            FailureCode::Declined | FailureCode::Exited if is_trusted && has_other_parts => {
+                Penalty::PartDeclined
+            }
             FailureCode::Declined | FailureCode::Exited => Penalty::Declined,
             // The next survey leaves the candidate out if this node sees the same freeze or denial.
             FailureCode::Frozen => return Penalty::Transient,
@@ -122,16 +137,25 @@ impl Dispatcher<'_> {
         }
         // To its class, a single task is one part.
         let is_declined = penalty == Penalty::Declined && self.probation.is_shared();
-        if is_declined || self.has_probation() && matches!(penalty, Penalty::Failed | Penalty::PartDeclined) {
+        if is_declined
+            || self.has_probation() && matches!(penalty, Penalty::Failed | Penalty::PartDeclined)
+        {
             self.probation.on_failure(part, on, total_ms);
         }
         if self.attempt_count(part) > 0 {
-            // The part's other run decides its outcome, so this one only rules out its own candidate.
-            let penalty = if penalty == Penalty::BadInput { Penalty::PartDeclined } else { penalty };
+            // The part's other run decides its outcome, so this one only rules out its own
+            // candidate.
+            let penalty = if penalty == Penalty::BadInput {
+                Penalty::PartDeclined
+            } else {
+                penalty
+            };
             drop(self.retries.on_failure(part, on, penalty, failure));
             return Ok(());
         }
-        self.retries.on_failure(part, on, penalty, failure).inspect_err(|_| self.on_part_ended(part))?;
+        self.retries
+            .on_failure(part, on, penalty, failure)
+            .inspect_err(|_| self.on_part_ended(part))?;
         // The task may now wait for an absent host, which must not keep the others under suspicion.
         if is_declined && self.usable(part).next().is_none() {
             self.probation.on_bad_input(part);
@@ -139,12 +163,17 @@ impl Dispatcher<'_> {
         Ok(())
     }
 
-    /// A limit that the task has set would end the part on any host, but the default limits differ between hosts.
+    /// A limit that the task has set would end the part on any host, but the default limits differ
+    /// between hosts.
     const fn may_be_fault_of_host(&self, exit: &Exit) -> bool {
         match (exit, &self.submission.spec.program) {
             (Exit::Code(1..) | Exit::Signal(_), _) => true,
-            (Exit::OutOfMemory { .. }, Program::Native(program)) => program.resources.memory_bytes.is_none(),
-            (Exit::OutputLimit, Program::Native(program)) => program.resources.output_bytes.is_none(),
+            (Exit::OutOfMemory { .. }, Program::Native(program)) => {
+                program.resources.memory_bytes.is_none()
+            }
+            (Exit::OutputLimit, Program::Native(program)) => {
+                program.resources.output_bytes.is_none()
+            }
             _ => false,
         }
     }
@@ -152,7 +181,10 @@ impl Dispatcher<'_> {
     pub(super) fn on_part_ended(&mut self, part: u32) {
         self.doubted.remove(&part);
         self.returning.retain(|(of, _)| *of != part);
-        let losers = self.attempts.range_mut(first_of(part)..).take_while(|((of, _), _)| *of == part);
+        let losers = self
+            .attempts
+            .range_mut(first_of(part)..)
+            .take_while(|((of, _), _)| *of == part);
         for (_, attempt) in losers {
             attempt.role = Role::Stopped;
         }

@@ -12,7 +12,8 @@ use crate::record::TaskRecord;
 use crate::run::Phase;
 use crate::sybil::CANDIDATES_MAX;
 
-/// A task fails if no candidate has been available for this long, unless it may wait for its hosts or its agent.
+/// A task fails if no candidate has been available for this long, unless it may wait for its hosts
+/// or its agent.
 const PATIENCE_MS: u64 = 30_000;
 /// Clients are told why a task waits once it has waited for this long.
 const QUIET_MS: u64 = 1_000;
@@ -46,8 +47,15 @@ impl Dispatcher<'_> {
         if let Some(progress) = self.progress_if_frozen(record, now) {
             return progress;
         }
-        let (Some(coverage), Some(part)) = (&self.coverage, record.waiting().first()) else { return Progress::Working };
-        if !self.paying.is_empty() || self.attempts.values().any(|attempt| now.since_ms(attempt.started) > QUIET_MS) {
+        let (Some(coverage), Some(part)) = (&self.coverage, record.waiting().first()) else {
+            return Progress::Working;
+        };
+        if !self.paying.is_empty()
+            || self
+                .attempts
+                .values()
+                .any(|attempt| now.since_ms(attempt.started) > QUIET_MS)
+        {
             self.progressed = now;
             self.busy_since = None;
             return self.progress_of_attempts();
@@ -55,21 +63,37 @@ impl Dispatcher<'_> {
         if self.submission.spec.options.is_group() {
             // Its parts fail one by one, so the task as a whole is never stuck.
             let is_waiting = self.attempts.is_empty() && now.since_ms(self.progressed) > QUIET_MS;
-            return coverage.obstacle.clone().filter(|_| is_waiting).map_or(Progress::Working, Progress::Waiting);
+            return coverage
+                .obstacle
+                .clone()
+                .filter(|_| is_waiting)
+                .map_or(Progress::Working, Progress::Waiting);
         }
         let has_candidates = !self.scheduler.candidates().is_empty();
-        if self.usable(*part).next().is_some() && !self.returning.is_empty() && self.attempts.is_empty() {
+        if self.usable(*part).next().is_some()
+            && !self.returning.is_empty()
+            && self.attempts.is_empty()
+        {
             self.progressed = now;
             return Progress::Silent(self.returning.iter().map(|(_, on)| on.host).collect());
         }
         let spec = &self.submission.spec;
-        let is_patient =
-            spec.awaits_agent() || self.kind.is_membership_closed() && (spec.is_patient() || self.awaits_owner);
+        let is_patient = spec.awaits_agent()
+            || self.kind.is_membership_closed() && (spec.is_patient() || self.awaits_owner);
         let awaits_host = is_patient && coverage.has_absent_host;
-        let is_hopeless = if has_candidates { self.is_exhausted(*part) } else { coverage.is_forbidden };
-        let obstacle = coverage.obstacle.as_ref().filter(|_| !has_candidates || awaits_host);
+        let is_hopeless = if has_candidates {
+            self.is_exhausted(*part)
+        } else {
+            coverage.is_forbidden
+        };
+        let obstacle = coverage
+            .obstacle
+            .as_ref()
+            .filter(|_| !has_candidates || awaits_host);
         let reason = || match (obstacle, self.retries.last()) {
-            (Some(obstacle), Some(stop)) if has_candidates && stop.code == FailureCode::Preempted => {
+            (Some(obstacle), Some(stop))
+                if has_candidates && stop.code == FailureCode::Preempted =>
+            {
                 Failure::new(obstacle.code, format!("{stop}; {obstacle}"))
             }
             (Some(failure), _) | (None, Some(failure)) => failure.clone(),
@@ -86,7 +110,8 @@ impl Dispatcher<'_> {
         }
     }
 
-    /// Restarts the task's time limits after this node was suspended, or the task was deferred or frozen.
+    /// Restarts the task's time limits after this node was suspended, or the task was deferred or
+    /// frozen.
     pub const fn on_wake(&mut self, now: TimeMs) {
         self.started = now;
         self.progressed = now;
@@ -94,15 +119,21 @@ impl Dispatcher<'_> {
 
     /// Returns the time until the next survey, in milliseconds.
     pub fn survey_delay_ms(&self, now: TimeMs) -> u64 {
-        let is_frozen = self.coverage.as_ref().is_some_and(|coverage| coverage.freeze.is_some());
-        if self.is_first_survey || !is_frozen && self.scheduler.candidates().is_empty() && self.attempts.is_empty() {
+        let is_frozen = self
+            .coverage
+            .as_ref()
+            .is_some_and(|coverage| coverage.freeze.is_some());
+        if self.is_first_survey
+            || !is_frozen && self.scheduler.candidates().is_empty() && self.attempts.is_empty()
+        {
             let doublings = now.since_ms(self.progressed) / SURVEY_DOUBLING_MS;
             return SURVEY_AGAIN.delay_ms(u32::try_from(doublings).unwrap_or(u32::MAX));
         }
         SURVEY_EVERY_MS
     }
 
-    /// Returns the breadth of the next survey. It is wider if a part has no host and more candidates may help.
+    /// Returns the breadth of the next survey. It is wider if a part has no host and more
+    /// candidates may help.
     pub fn next_breadth(&self, searched: Breadth, record: &TaskRecord, now: TimeMs) -> Breadth {
         let candidates = self.scheduler.candidates().len();
         let is_short = self.attempts.is_empty() || candidates < CANDIDATES_MAX;
@@ -118,18 +149,37 @@ impl Dispatcher<'_> {
 
     fn progress_of_attempts(&self) -> Progress {
         let candidates = self.scheduler.candidates();
-        let is_compiling = candidates.iter().any(|it| it.compile_bytes > 0 && self.scheduler.placed(it.id) > 0);
-        if is_compiling && !candidates.iter().any(|it| self.scheduler.has_delivered(it.id)) {
+        let is_compiling = candidates
+            .iter()
+            .any(|it| it.compile_bytes > 0 && self.scheduler.placed(it.id) > 0);
+        if is_compiling
+            && !candidates
+                .iter()
+                .any(|it| self.scheduler.has_delivered(it.id))
+        {
             return Progress::Compiling;
         }
         let hosts = |is_selected: fn(Phase) -> bool| -> BTreeSet<_> {
-            self.attempts.iter().filter(|(_, attempt)| is_selected(attempt.phase)).map(|((_, on), _)| on.host).collect()
+            self.attempts
+                .iter()
+                .filter(|(_, attempt)| is_selected(attempt.phase))
+                .map(|((_, on), _)| on.host)
+                .collect()
         };
         let is_held_up = |phase| matches!(phase, Phase::Queued | Phase::Unanswered | Phase::Silent);
-        if self.attempts.is_empty() || !self.attempts.values().all(|attempt| is_held_up(attempt.phase)) {
+        if self.attempts.is_empty()
+            || !self
+                .attempts
+                .values()
+                .all(|attempt| is_held_up(attempt.phase))
+        {
             return Progress::Working;
         }
         let silent = hosts(|phase| phase != Phase::Queued);
-        if silent.is_empty() { Progress::Queued(hosts(is_held_up)) } else { Progress::Silent(silent) }
+        if silent.is_empty() {
+            Progress::Queued(hosts(is_held_up))
+        } else {
+            Progress::Silent(silent)
+        }
     }
 }

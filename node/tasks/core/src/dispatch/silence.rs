@@ -1,5 +1,5 @@
-//! Silent hosts. A part gets a second run, but the first one continues, because the fault may be in the network or in
-//! this node. When both hosts answer, the run that has run longer survives.
+//! Silent hosts. A part gets a second run, but the first one continues, because the fault may be in
+//! the network or in this node. When both hosts answer, the run that has run longer survives.
 
 use mesh30k_ledger::types::TimeMs;
 
@@ -10,12 +10,19 @@ use crate::run::Phase;
 use crate::spec::Program;
 
 impl Dispatcher<'_> {
-    /// Starts another run for a part whose hosts are all silent, but only for a free slot elsewhere.
-    pub(super) fn replace_silent_run(&self, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
+    /// Starts another run for a part whose hosts are all silent, but only for a free slot
+    /// elsewhere.
+    pub(super) fn replace_silent_run(
+        &self,
+        recent: &RecentFailures,
+        now: TimeMs,
+    ) -> Option<(u32, Action)> {
         let silent = self.attempts.iter().filter(|((part, _), attempt)| {
             attempt.phase == Phase::Silent
                 && attempt.role != Role::Stopped
-                && self.attempts_of(*part).all(|(_, other)| other.phase == Phase::Silent && !other.is_frozen())
+                && self
+                    .attempts_of(*part)
+                    .all(|(_, other)| other.phase == Phase::Silent && !other.is_frozen())
                 && !self.moving.contains_key(part)
                 && !self.paying.contains(part)
         });
@@ -30,37 +37,69 @@ impl Dispatcher<'_> {
             }
             // A host that is full of other members' parts still gives this task its share.
             let is_unused = |on| self.scheduler.placed(on) == 0 && self.arriving(on) == 0;
-            let is_wanted = |on| !self.attempts.contains_key(&(part, on)) && (self.free_slots(on) > 0 || is_unused(on));
-            Some((part, Action::Replace(self.choose(part, 0, is_wanted, recent, now)?)))
+            let is_wanted = |on| {
+                !self.attempts.contains_key(&(part, on))
+                    && (self.free_slots(on) > 0 || is_unused(on))
+            };
+            Some((
+                part,
+                Action::Replace(self.choose(part, 0, is_wanted, recent, now)?),
+            ))
         })
     }
 
     /// Of two runs of a part whose hosts both answer, ends the one that has run for less time.
     pub(super) fn stop_younger_run(&self) -> Option<(u32, Action)> {
-        let is_rival = |it: &Attempt| it.role == Role::Sole && matches!(it.phase, Phase::Queued | Phase::Running);
-        let rivals = || self.attempts.iter().filter(|(_, attempt)| is_rival(attempt));
-        let (first, second) = rivals().zip(rivals().skip(1)).find(|(((part, _), _), ((next, _), _))| part == next)?;
+        let is_rival = |it: &Attempt| {
+            it.role == Role::Sole && matches!(it.phase, Phase::Queued | Phase::Running)
+        };
+        let rivals = || {
+            self.attempts
+                .iter()
+                .filter(|(_, attempt)| is_rival(attempt))
+        };
+        let (first, second) = rivals()
+            .zip(rivals().skip(1))
+            .find(|(((part, _), _), ((next, _), _))| part == next)?;
         // If neither has started, the one that was ordered first keeps its place in the queue.
-        let progress = |it: &Attempt| (it.phase == Phase::Running, it.running_ms, std::cmp::Reverse(it.started));
-        let (&(part, on), _) = if progress(first.1) < progress(second.1) { first } else { second };
+        let progress = |it: &Attempt| {
+            (
+                it.phase == Phase::Running,
+                it.running_ms,
+                std::cmp::Reverse(it.started),
+            )
+        };
+        let (&(part, on), _) = if progress(first.1) < progress(second.1) {
+            first
+        } else {
+            second
+        };
         Some((part, Action::Stop(on)))
     }
 
-    /// Returns whether the failure of a second run must not end the part yet. The second host may simply lack something,
-    /// so the first run gets as much time again as it has run.
+    /// Returns whether the failure of a second run must not end the part yet. The second host may
+    /// simply lack something, so the first run gets as much time again as it has run.
     pub(super) fn awaits_older_run(&self, part: u32, now: TimeMs) -> bool {
         let is_awaited = |attempt: &Attempt| match attempt.phase {
             Phase::Silent => now.since_ms(attempt.phase_since) < attempt.running_ms,
             Phase::Sent | Phase::Queued => false,
-            Phase::Running | Phase::Ready | Phase::Unanswered | Phase::Collecting | Phase::Verifying => true,
+            Phase::Running
+            | Phase::Ready
+            | Phase::Unanswered
+            | Phase::Collecting
+            | Phase::Verifying => true,
         };
         // A WASI program fails in the same way on every host.
         !matches!(self.submission.spec.program, Program::Wasm(_))
-            && self.attempts_of(part).any(|(_, attempt)| attempt.role == Role::Sole && is_awaited(attempt))
+            && self
+                .attempts_of(part)
+                .any(|(_, attempt)| attempt.role == Role::Sole && is_awaited(attempt))
     }
 
     /// Returns the number of a part's attempts whose hosts are not silent.
     pub(super) fn heard_count(&self, part: u32) -> usize {
-        self.attempts_of(part).filter(|(_, attempt)| attempt.phase != Phase::Silent).count()
+        self.attempts_of(part)
+            .filter(|(_, attempt)| attempt.phase != Phase::Silent)
+            .count()
     }
 }

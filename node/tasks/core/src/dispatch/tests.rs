@@ -23,7 +23,11 @@ fn task(parts: usize) -> Submission {
 }
 
 fn host(node: u64, slots: u32) -> Candidate {
-    Candidate { slots, rate: Uftns::ZERO, ..crate::schedule::tests::host(node) }
+    Candidate {
+        slots,
+        rate: Uftns::ZERO,
+        ..crate::schedule::tests::host(node)
+    }
 }
 
 /// Hosts with FIFO queues, in virtual time.
@@ -40,13 +44,24 @@ struct Pool<'a> {
 impl<'a> Pool<'a> {
     fn new(task: &'a Submission, slots: &[u32]) -> Self {
         let record = TaskRecord::new(task);
-        let hosts: Vec<_> = (0..).zip(slots).map(|(node, slots)| host(node, *slots)).collect();
+        let hosts: Vec<_> = (0..)
+            .zip(slots)
+            .map(|(node, slots)| host(node, *slots))
+            .collect();
         let mut dispatcher = Dispatcher::new(task, &record, NetworkKind::Private, TimeMs(0));
         dispatcher.on_survey(hosts.clone(), Coverage::default());
-        Self { dispatcher, record, hosts, queues: vec![Vec::new(); slots.len()], runs: vec![0; slots.len()], now_ms: 0 }
+        Self {
+            dispatcher,
+            record,
+            hosts,
+            queues: vec![Vec::new(); slots.len()],
+            runs: vec![0; slots.len()],
+            now_ms: 0,
+        }
     }
 
-    /// Runs the task to its end. `program` gives the duration and the exit code for a host and a part.
+    /// Runs the task to its end. `program` gives the duration and the exit code for a host and a
+    /// part.
     fn run(mut self, program: impl Fn(usize, u32) -> (u64, u8)) -> Self {
         while !self.record.waiting().is_empty() {
             assert!(self.now_ms < HOUR_MS, "the task hangs");
@@ -65,14 +80,20 @@ impl<'a> Pool<'a> {
     }
 
     fn action(&mut self) -> Option<(u32, Action)> {
-        self.dispatcher.next_action(&self.record, &RecentFailures::default(), TimeMs(self.now_ms))
+        self.dispatcher.next_action(
+            &self.record,
+            &RecentFailures::default(),
+            TimeMs(self.now_ms),
+        )
     }
 
     fn dispatch(&mut self) {
         self.start_parts();
         while let Some((part, action)) = self.action() {
             match action {
-                Action::Start(placement) => self.queues[placement.candidate.id.host.0 as usize].push((part, None)),
+                Action::Start(placement) => {
+                    self.queues[placement.candidate.id.host.0 as usize].push((part, None))
+                }
                 Action::Withdraw(on) => _ = self.remove(on.host.0 as usize, part),
                 Action::Accept => self.finish(part, 1),
                 action => panic!("unexpected {action:?}"),
@@ -88,15 +109,21 @@ impl<'a> Pool<'a> {
                     *started_ms = Some(self.now_ms);
                     *runs += 1;
                 }
-                let phase = if started_ms.is_some() { Phase::Running } else { Phase::Queued };
-                self.dispatcher.on_phase(*part, host.id, phase, TimeMs(self.now_ms));
+                let phase = if started_ms.is_some() {
+                    Phase::Running
+                } else {
+                    Phase::Queued
+                };
+                self.dispatcher
+                    .on_phase(*part, host.id, phase, TimeMs(self.now_ms));
             }
         }
     }
 
     fn remove(&mut self, host: usize, part: u32) -> u64 {
         self.queues[host].retain(|(queued, _)| *queued != part);
-        self.dispatcher.on_attempt_ended(part, self.hosts[host].id, TimeMs(self.now_ms))
+        self.dispatcher
+            .on_attempt_ended(part, self.hosts[host].id, TimeMs(self.now_ms))
     }
 
     fn deliver(&mut self, host: usize, part: u32, run_ms: u64, code: u8) {
@@ -104,15 +131,26 @@ impl<'a> Pool<'a> {
         let attempt = (part, self.hosts[host].id);
         let mut recent = RecentFailures::default();
         let exit = Exit::Code(code);
-        if self.dispatcher.on_result(attempt, Some(&exit), times_ms, &mut recent, TimeMs(self.now_ms)) == Verdict::Final
+        if self.dispatcher.on_result(
+            attempt,
+            Some(&exit),
+            times_ms,
+            &mut recent,
+            TimeMs(self.now_ms),
+        ) == Verdict::Final
         {
             self.finish(part, code);
         }
     }
 
     fn finish(&mut self, part: u32, code: u8) {
-        let result = PartResult { output: BlobRef::of(b""), exit: Exit::Code(code), run: None };
-        self.record.apply(TimeMs(self.now_ms), Event::Finished { part, result });
+        let result = PartResult {
+            output: BlobRef::of(b""),
+            exit: Exit::Code(code),
+            run: None,
+        };
+        self.record
+            .apply(TimeMs(self.now_ms), Event::Finished { part, result });
     }
 }
 
@@ -121,7 +159,11 @@ fn equal_parts_finish_within_five_percent_of_the_ideal() {
     let task = task(200);
     for slots in [[2, 2, 2], [1, 3, 4], [1, 1, 2]] {
         let pool = Pool::new(&task, &slots).run(|_, _| (1_000, 0));
-        assert!(pool.now_ms <= 210_000 / u64::from(slots.iter().sum::<u32>()), "{slots:?}: {}", pool.now_ms);
+        assert!(
+            pool.now_ms <= 210_000 / u64::from(slots.iter().sum::<u32>()),
+            "{slots:?}: {}",
+            pool.now_ms
+        );
         assert_eq!(pool.runs.iter().sum::<u32>(), 200);
     }
 }
@@ -130,7 +172,16 @@ fn equal_parts_finish_within_five_percent_of_the_ideal() {
 fn long_part_does_not_wait_behind_another_while_a_host_idles() {
     let task = task(4);
     for other in 1..4 {
-        let pool = Pool::new(&task, &[1, 1]).run(|_, part| (if part == 0 || part == other { 60_000 } else { 100 }, 0));
+        let pool = Pool::new(&task, &[1, 1]).run(|_, part| {
+            (
+                if part == 0 || part == other {
+                    60_000
+                } else {
+                    100
+                },
+                0,
+            )
+        });
         assert!(pool.now_ms < 61_000, "{other}: {}", pool.now_ms);
     }
 }
@@ -138,7 +189,8 @@ fn long_part_does_not_wait_behind_another_while_a_host_idles() {
 #[test]
 fn large_host_is_filled_before_its_first_result_despite_a_bad_input() {
     let task = task(128);
-    let pool = Pool::new(&task, &[64, 64]).run(|_, part| if part == 0 { (100, 1) } else { (20_000, 0) });
+    let pool =
+        Pool::new(&task, &[64, 64]).run(|_, part| if part == 0 { (100, 1) } else { (20_000, 0) });
     assert!(pool.now_ms < 24_000, "{}", pool.now_ms);
 }
 
@@ -164,12 +216,20 @@ fn at_most_once_part_gets_no_second_opinion() {
 fn only_a_default_memory_limit_gets_a_second_opinion() {
     for (memory_bytes, expected) in [(None, Verdict::Doubted), (Some(1), Verdict::Final)] {
         let mut task = task(2);
-        let Program::Native(program) = &mut task.spec.program else { panic!("the task is native") };
+        let Program::Native(program) = &mut task.spec.program else {
+            panic!("the task is native")
+        };
         program.resources.memory_bytes = memory_bytes;
         let mut pool = Pool::new(&task, &[1, 1]);
         let mut recent = RecentFailures::default();
         let exit = Exit::OutOfMemory { limit_bytes: 1 };
-        let verdict = pool.dispatcher.on_result((0, host(0, 1).id), Some(&exit), (1, 1), &mut recent, TimeMs(1));
+        let verdict = pool.dispatcher.on_result(
+            (0, host(0, 1).id),
+            Some(&exit),
+            (1, 1),
+            &mut recent,
+            TimeMs(1),
+        );
         assert_eq!(verdict, expected);
     }
 }
@@ -184,10 +244,13 @@ fn part_that_was_moved_to_a_host_in_setup_moves_back() {
     pool.deliver(0, 0, 0, 0);
     pool.dispatch();
     pool.now_ms = 2_000;
-    pool.dispatcher.on_survey(vec![ready, building], Coverage::default());
+    pool.dispatcher
+        .on_survey(vec![ready, building], Coverage::default());
     assert_eq!(pool.action(), Some((2, Action::Withdraw(ready.id))));
     pool.remove(0, 2);
-    assert!(matches!(pool.action(), Some((2, Action::Start(placement))) if placement.candidate.id == building.id));
+    assert!(
+        matches!(pool.action(), Some((2, Action::Start(placement))) if placement.candidate.id == building.id)
+    );
     pool.deliver(0, 1, 2_000, 0);
     pool.now_ms = 8_000;
     assert_eq!(pool.action(), Some((2, Action::Withdraw(building.id))));
@@ -200,7 +263,14 @@ fn declined_part_fails_alone() {
     pool.dispatch();
     pool.remove(0, 0);
     let failure = Failure::declined("too large");
-    pool.dispatcher.on_failure((0, host(0, 1).id), (Penalty::PartDeclined, failure.clone()), 0, TimeMs(0)).unwrap();
+    pool.dispatcher
+        .on_failure(
+            (0, host(0, 1).id),
+            (Penalty::PartDeclined, failure.clone()),
+            0,
+            TimeMs(0),
+        )
+        .unwrap();
     assert_eq!(pool.action(), Some((0, Action::Fail(failure))));
     assert!(pool.dispatcher.usable(1).next().is_some());
 }
@@ -212,11 +282,18 @@ fn part_leaves_a_silent_host_only_for_another_host() {
     let on = host(0, 1).id;
     pool.dispatch();
     pool.now_ms = HOUR_MS;
-    pool.dispatcher.on_phase(0, on, Phase::Silent, TimeMs(HOUR_MS));
+    pool.dispatcher
+        .on_phase(0, on, Phase::Silent, TimeMs(HOUR_MS));
     assert_eq!(pool.action(), None);
-    assert_eq!(pool.dispatcher.progress(&pool.record, TimeMs(HOUR_MS)), Progress::Silent([on.host].into()));
-    pool.dispatcher.on_survey(vec![host(1, 1)], Coverage::default());
-    assert!(matches!(pool.action(), Some((0, Action::Replace(placement))) if placement.candidate == host(1, 1)));
+    assert_eq!(
+        pool.dispatcher.progress(&pool.record, TimeMs(HOUR_MS)),
+        Progress::Silent([on.host].into())
+    );
+    pool.dispatcher
+        .on_survey(vec![host(1, 1)], Coverage::default());
+    assert!(
+        matches!(pool.action(), Some((0, Action::Replace(placement))) if placement.candidate == host(1, 1))
+    );
     assert_eq!(pool.action(), None, "the silent run continues");
 }
 
@@ -224,16 +301,30 @@ fn part_leaves_a_silent_host_only_for_another_host() {
 fn resumed_part_waits_for_a_host_that_the_first_survey_misses() {
     let task = task(1);
     let mut pool = Pool::new(&task, &[]);
-    let earlier = Candidate { queued: 50, ..host(1, 1) };
+    let earlier = Candidate {
+        queued: 50,
+        ..host(1, 1)
+    };
     pool.record.apply(
         TimeMs(0),
-        Event::Placed { part: 0, on: earlier.id, work: Hash::ZERO, attempt: 0, free: None, detail: String::new() },
+        Event::Placed {
+            part: 0,
+            on: earlier.id,
+            work: Hash::ZERO,
+            attempt: 0,
+            free: None,
+            detail: String::new(),
+        },
     );
     pool.dispatcher = Dispatcher::new(&task, &pool.record, NetworkKind::Private, TimeMs(0));
-    pool.dispatcher.on_survey(vec![host(0, 1)], Coverage::default());
+    pool.dispatcher
+        .on_survey(vec![host(0, 1)], Coverage::default());
     assert_eq!(pool.action(), None);
-    pool.dispatcher.on_survey(vec![host(0, 1), earlier], Coverage::default());
-    assert!(matches!(pool.action(), Some((0, Action::Start(placement))) if placement.candidate == earlier));
+    pool.dispatcher
+        .on_survey(vec![host(0, 1), earlier], Coverage::default());
+    assert!(
+        matches!(pool.action(), Some((0, Action::Start(placement))) if placement.candidate == earlier)
+    );
 }
 
 #[test]
@@ -242,13 +333,24 @@ fn free_run_is_resumed_on_a_host_that_makes_no_offer() {
     let mut pool = Pool::new(&task, &[]);
     let on = host(1, 1).id;
     let free = Some(FreeOrder::default());
-    let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt: 77, free, detail: String::new() };
+    let placed = Event::Placed {
+        part: 0,
+        on,
+        work: Hash::ZERO,
+        attempt: 77,
+        free,
+        detail: String::new(),
+    };
     pool.record.apply(TimeMs(0), placed);
     assert_eq!(pool.record.run_id(0, on, Hash::ZERO).attempt, 77);
     pool.dispatcher = Dispatcher::new(&task, &pool.record, NetworkKind::Private, TimeMs(0));
-    pool.dispatcher.on_survey(vec![host(0, 1)], Coverage::default());
+    pool.dispatcher
+        .on_survey(vec![host(0, 1)], Coverage::default());
     assert!(matches!(pool.action(), Some((0, Action::Resume(resumed, _))) if resumed == on));
-    for (phase, expected) in [(Phase::Running, None), (Phase::Queued, Some((0, Action::Withdraw(on))))] {
+    for (phase, expected) in [
+        (Phase::Running, None),
+        (Phase::Queued, Some((0, Action::Withdraw(on)))),
+    ] {
         pool.dispatcher.on_phase(0, on, phase, TimeMs(pool.now_ms));
         pool.now_ms += HOUR_MS;
         assert_eq!(pool.action(), expected);
@@ -261,9 +363,16 @@ fn only_a_private_mesh_waits_for_an_absent_host_without_limit() {
     let record = TaskRecord::new(&task);
     let is_stuck = |kind, has_absent_host: bool, at_ms| {
         let mut dispatcher = Dispatcher::new(&task, &record, kind, TimeMs(0));
-        let coverage = Coverage { has_absent_host, is_forbidden: !has_absent_host, ..Coverage::default() };
+        let coverage = Coverage {
+            has_absent_host,
+            is_forbidden: !has_absent_host,
+            ..Coverage::default()
+        };
         dispatcher.on_survey(Vec::new(), coverage);
-        matches!(dispatcher.progress(&record, TimeMs(at_ms)), Progress::Stuck(_))
+        matches!(
+            dispatcher.progress(&record, TimeMs(at_ms)),
+            Progress::Stuck(_)
+        )
     };
     assert!(!is_stuck(NetworkKind::Private, true, HOUR_MS));
     assert!(is_stuck(NetworkKind::Public, true, HOUR_MS));
@@ -279,7 +388,11 @@ fn single_task_outlasts_a_reboot_unless_its_caller_cannot() {
         task.spec.options.at_most_once = at_most_once;
         let mut pool = Pool::new(&task, &[]);
         let progress = pool.dispatcher.progress(&pool.record, TimeMs(HOUR_MS));
-        assert_eq!(matches!(progress, Progress::Stuck(_)), fail_if_frozen || at_most_once, "{progress:?}");
+        assert_eq!(
+            matches!(progress, Progress::Stuck(_)),
+            fail_if_frozen || at_most_once,
+            "{progress:?}"
+        );
     }
 }
 
@@ -289,13 +402,19 @@ fn only_a_private_mesh_believes_a_reported_run_time() {
     let record = TaskRecord::new(&task);
     let boaster = host(2, 1);
     let faster = host(3, 1);
-    for (kind, expected) in [(NetworkKind::Private, boaster), (NetworkKind::Public, faster)] {
+    for (kind, expected) in [
+        (NetworkKind::Private, boaster),
+        (NetworkKind::Public, faster),
+    ] {
         let mut dispatcher = Dispatcher::new(&task, &record, kind, TimeMs(0));
         dispatcher.on_survey(vec![boaster, faster], Coverage::default());
         let mut recent = RecentFailures::default();
         dispatcher.on_result((0, boaster.id), None, (1, 10_000), &mut recent, TimeMs(0));
         dispatcher.on_result((1, faster.id), None, (1_000, 1_000), &mut recent, TimeMs(0));
-        let chosen = dispatcher.scheduler.choose(0, 0, |_| true, TimeMs(0)).unwrap();
+        let chosen = dispatcher
+            .scheduler
+            .choose(0, 0, |_| true, TimeMs(0))
+            .unwrap();
         assert_eq!(chosen.candidate.id, expected.id);
     }
 }
@@ -305,17 +424,30 @@ fn task_waits_for_a_thaw_unless_its_caller_cannot() {
     let freeze = Failure::frozen("drill");
     let mut task = task(1);
     let record = TaskRecord::new(&task);
-    let frozen = Coverage { freeze: Some(freeze.clone()), is_forbidden: true, ..Coverage::default() };
+    let frozen = Coverage {
+        freeze: Some(freeze.clone()),
+        is_forbidden: true,
+        ..Coverage::default()
+    };
     let mut dispatcher = Dispatcher::new(&task, &record, NetworkKind::Public, TimeMs(0));
     dispatcher.on_survey(Vec::new(), frozen.clone());
-    assert_eq!(dispatcher.progress(&record, TimeMs(HOUR_MS)), Progress::Frozen(freeze.clone()));
+    assert_eq!(
+        dispatcher.progress(&record, TimeMs(HOUR_MS)),
+        Progress::Frozen(freeze.clone())
+    );
     dispatcher.on_survey(Vec::new(), Coverage::default());
-    assert_eq!(dispatcher.progress(&record, TimeMs(HOUR_MS)), Progress::Working);
+    assert_eq!(
+        dispatcher.progress(&record, TimeMs(HOUR_MS)),
+        Progress::Working
+    );
 
     task.spec.options.fail_if_frozen = true;
     let mut dispatcher = Dispatcher::new(&task, &record, NetworkKind::Public, TimeMs(0));
     dispatcher.on_survey(Vec::new(), frozen);
-    assert_eq!(dispatcher.progress(&record, TimeMs(0)), Progress::Stuck(freeze));
+    assert_eq!(
+        dispatcher.progress(&record, TimeMs(0)),
+        Progress::Stuck(freeze)
+    );
 }
 
 #[test]
@@ -324,12 +456,17 @@ fn only_a_part_that_has_not_started_leaves_a_frozen_host() {
     let mut pool = Pool::new(&task, &[1]);
     let on = pool.hosts[0].id;
     pool.dispatch();
-    pool.dispatcher.on_survey(vec![host(1, 1)], Coverage::default());
-    pool.dispatcher.on_freeze(0, on, Some(&Failure::frozen("drill")), TimeMs(10));
+    pool.dispatcher
+        .on_survey(vec![host(1, 1)], Coverage::default());
+    pool.dispatcher
+        .on_freeze(0, on, Some(&Failure::frozen("drill")), TimeMs(10));
     pool.now_ms = HOUR_MS;
     for phase in [Phase::Running, Phase::Silent, Phase::Queued] {
         pool.dispatcher.on_phase(0, on, phase, TimeMs(10));
-        assert_eq!(pool.action(), (phase == Phase::Queued).then_some((0, Action::Withdraw(on))));
+        assert_eq!(
+            pool.action(),
+            (phase == Phase::Queued).then_some((0, Action::Withdraw(on)))
+        );
     }
     pool.dispatcher.on_freeze(0, on, None, TimeMs(HOUR_MS));
     assert_eq!(pool.remove(0, 0), 10, "frozen time makes no host look slow");
@@ -364,12 +501,20 @@ fn stopped_part_moves_or_waits_and_never_fails() {
             assert!(tried.insert(on));
             pool.dispatcher.on_attempt_ended(part, on, now);
             let penalty = pool.dispatcher.penalty(on, stopped.code, now);
-            pool.dispatcher.on_failure((part, on), (penalty, stopped.clone()), 0, now).unwrap();
+            pool.dispatcher
+                .on_failure((part, on), (penalty, stopped.clone()), 0, now)
+                .unwrap();
         }
         assert_eq!(tried.len(), 2);
-        assert!(pool.dispatcher.is_placed(&pool.record), "later tasks wait behind the stopped one");
+        assert!(
+            pool.dispatcher.is_placed(&pool.record),
+            "later tasks wait behind the stopped one"
+        );
         pool.now_ms += HOUR_MS;
-        assert_eq!(pool.dispatcher.progress(&pool.record, TimeMs(pool.now_ms)), Progress::Waiting(stopped.clone()));
+        assert_eq!(
+            pool.dispatcher.progress(&pool.record, TimeMs(pool.now_ms)),
+            Progress::Waiting(stopped.clone())
+        );
     }
 }
 
@@ -385,9 +530,14 @@ fn reason_stays_while_a_busy_host_keeps_refusing() {
         if pool.action().is_some() {
             pool.remove(0, 0);
             let penalty = pool.dispatcher.penalty(on, busy.code, now);
-            pool.dispatcher.on_failure((0, on), (penalty, busy.clone()), 0, now).unwrap();
+            pool.dispatcher
+                .on_failure((0, on), (penalty, busy.clone()), 0, now)
+                .unwrap();
         }
         let progress = pool.dispatcher.progress(&pool.record, now);
-        assert!(pool.now_ms < 2_000 || progress == Progress::Waiting(busy.clone()), "{progress:?} at {now:?}");
+        assert!(
+            pool.now_ms < 2_000 || progress == Progress::Waiting(busy.clone()),
+            "{progress:?} at {now:?}"
+        );
     }
 }

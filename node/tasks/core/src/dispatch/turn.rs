@@ -1,4 +1,5 @@
-//! Connects a running task to the backlog: how it uses its turn, when the next task may follow, and when it is quiet.
+//! Connects a running task to the backlog: how it uses its turn, when the next task may follow, and
+//! when it is quiet.
 
 use mesh30k_ledger::types::TimeMs;
 
@@ -27,25 +28,35 @@ impl Dispatcher<'_> {
         self.progressed = since;
     }
 
-    /// Returns whether hosts have accepted all parts, except those that wait for a particular host or another try.
+    /// Returns whether hosts have accepted all parts, except those that wait for a particular host
+    /// or another try.
     pub fn is_placed(&self, record: &TaskRecord) -> bool {
         let is_set_aside = |part| {
             self.doubted.contains_key(&part)
                 || self.retries.failure_of(part).is_some()
                 || self.avoidance.was_stopped(part)
         };
-        let is_accepted = self.attempts.values().any(|attempt| attempt.phase.is_accepted());
+        let is_accepted = self
+            .attempts
+            .values()
+            .any(|attempt| attempt.phase.is_accepted());
         let was_tried = self.attempts.is_empty() && !record.waiting().is_empty();
         (is_accepted || was_tried) && self.unplaced(record).all(is_set_aside)
     }
 
-    /// Returns whether the task can use none of the hosts that offer to run it. Other tasks of its class may.
+    /// Returns whether the task can use none of the hosts that offer to run it. Other tasks of its
+    /// class may.
     pub fn has_no_usable_host(&self, record: &TaskRecord) -> bool {
-        self.attempts.is_empty() && record.waiting().first().is_some_and(|part| self.is_exhausted(*part))
+        self.attempts.is_empty()
+            && record
+                .waiting()
+                .first()
+                .is_some_and(|part| self.is_exhausted(*part))
     }
 
-    /// Returns `true` if a survey that is due would change nothing, because every part runs. The last survey then
-    /// counts as incomplete, so that no part fails for lack of hosts before the next one.
+    /// Returns `true` if a survey that is due would change nothing, because every part runs. The
+    /// last survey then counts as incomplete, so that no part fails for lack of hosts before the
+    /// next one.
     pub fn skip_survey(&mut self, record: &TaskRecord, now: TimeMs) -> bool {
         let may_hedge = self.submission.spec.program.is_idempotent();
         let is_running = self.attempts.values().all(|attempt| {
@@ -53,9 +64,17 @@ impl Dispatcher<'_> {
                 && !(may_hedge && self.scheduler.is_straggler(now.since_ms(attempt.started)))
         });
         // Quotes expire, so a task that may have to pay keeps them fresh.
-        let is_free = self.scheduler.candidates().iter().all(|candidate| self.is_free(candidate));
-        let awaits_thaw = self.coverage.as_ref().is_some_and(|coverage| coverage.freeze.is_some());
-        let is_skipped = is_running && is_free && !awaits_thaw && self.unplaced(record).next().is_none();
+        let is_free = self
+            .scheduler
+            .candidates()
+            .iter()
+            .all(|candidate| self.is_free(candidate));
+        let awaits_thaw = self
+            .coverage
+            .as_ref()
+            .is_some_and(|coverage| coverage.freeze.is_some());
+        let is_skipped =
+            is_running && is_free && !awaits_thaw && self.unplaced(record).next().is_none();
         if let Some(coverage) = self.coverage.as_mut().filter(|_| is_skipped) {
             coverage.is_partial = true;
             coverage.is_forbidden = false;
@@ -63,17 +82,27 @@ impl Dispatcher<'_> {
         is_skipped
     }
 
-    /// A lone task runs once, and the next one prefers another host. That is no protection if all others are full.
+    /// A lone task runs once, and the next one prefers another host. That is no protection if all
+    /// others are full.
     pub(super) fn is_lone_failure(&self, part: u32, on: CandidateId) -> bool {
-        let has_idle_host = self.reviewers(part).any(|other| self.scheduler.free_slots(other) > 0);
+        let has_idle_host = self
+            .reviewers(part)
+            .any(|other| self.scheduler.free_slots(other) > 0);
         let is_pool_full = !has_idle_host && self.reviewers(part).next().is_some();
         self.probation.is_lone() && (self.probation.failures(on) <= 1 || !is_pool_full)
     }
 
-    /// Ends a single task whose second opinion does not start, so that a busy pool does not hide a typo for hours.
+    /// Ends a single task whose second opinion does not start, so that a busy pool does not hide a
+    /// typo for hours.
     pub(super) fn give_up_review(&self, now: TimeMs) -> Option<(u32, Action)> {
-        let (&part, &(on, since)) = self.doubted.first_key_value().filter(|_| self.probation.is_shared())?;
-        let is_waiting = self.attempts.values().all(|attempt| matches!(attempt.phase, Phase::Sent | Phase::Queued));
+        let (&part, &(on, since)) = self
+            .doubted
+            .first_key_value()
+            .filter(|_| self.probation.is_shared())?;
+        let is_waiting = self
+            .attempts
+            .values()
+            .all(|attempt| matches!(attempt.phase, Phase::Sent | Phase::Queued));
         let is_late = is_waiting && now.since_ms(since) >= REVIEW_WAIT_MS;
         (is_late && !self.probation.keeps_failing(on)).then_some((part, Action::Accept))
     }

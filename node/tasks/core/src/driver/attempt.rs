@@ -1,4 +1,5 @@
-//! An attempt to get a part's result from one candidate: how it is described, observed, steered and ended.
+//! An attempt to get a part's result from one candidate: how it is described, observed, steered and
+//! ended.
 
 use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
 use mesh30k_types::agent_name::AgentName;
@@ -87,7 +88,8 @@ pub enum AttemptError {
     Withdrawn,
     /// The driver no longer wanted the run.
     Aborted,
-    /// The task is ending, and the result cannot be collected now. It stays on the host, for a retry of the task.
+    /// The task is ending, and the result cannot be collected now. It stays on the host, for a
+    /// retry of the task.
     Detached,
     /// The task cannot continue on any host.
     Fatal(Failure),
@@ -95,8 +97,21 @@ pub enum AttemptError {
 
 impl Target {
     /// Returns the target of a free run that was placed before a restart.
-    pub(super) const fn resumed(on: CandidateId, FreeOrder { agent, name, fingerprint }: FreeOrder) -> Self {
-        Self { candidate: Candidate::without_offer(on), agent, name, quote: None, fingerprint }
+    pub(super) const fn resumed(
+        on: CandidateId,
+        FreeOrder {
+            agent,
+            name,
+            fingerprint,
+        }: FreeOrder,
+    ) -> Self {
+        Self {
+            candidate: Candidate::without_offer(on),
+            agent,
+            name,
+            quote: None,
+            fingerprint,
+        }
     }
 
     /// Returns what this target would run for a part, without secrets.
@@ -107,45 +122,61 @@ impl Target {
             Program::Native(program) => Work::Native(program.job(part)),
             Program::Agent(_) => {
                 let skill = submission.agents?.skill?;
-                Work::Call(AgentCall { agent: self.agent?, name: self.name?, skill, input: part.stdin })
+                Work::Call(AgentCall {
+                    agent: self.agent?,
+                    name: self.name?,
+                    skill,
+                    input: part.stdin,
+                })
             }
         })
     }
 }
 
 impl AttemptSpec {
-    /// Returns whether the placement must be on disk before the order is sent, so that this node finds the run again
-    /// even after a power loss. An at-most-once part has a record of its own for that.
+    /// Returns whether the placement must be on disk before the order is sent, so that this node
+    /// finds the run again even after a power loss. An at-most-once part has a record of its own
+    /// for that.
     pub const fn needs_synced_placement(&self, submission: &Submission) -> bool {
         let spec = &submission.spec;
         let outlives_node = self.is_free && !self.target.candidate.is_local;
-        let must_not_repeat = spec.options.is_group() || outlives_node && !spec.program.is_idempotent();
+        let must_not_repeat =
+            spec.options.is_group() || outlives_node && !spec.program.is_idempotent();
         must_not_repeat && self.ordered_at.is_none() && !spec.options.at_most_once
     }
 
-    /// Returns when the run was ordered, if it must only be followed. A paid run may start again on a host that has
-    /// lost it, unless it is part of a group.
+    /// Returns when the run was ordered, if it must only be followed. A paid run may start again on
+    /// a host that has lost it, unless it is part of a group.
     pub fn followed_since(&self, submission: &Submission) -> Option<TimeMs> {
-        self.ordered_at.filter(|_| self.is_free || submission.spec.options.is_group())
+        self.ordered_at
+            .filter(|_| self.is_free || submission.spec.options.is_group())
     }
 }
 
 impl<F, P> Obtained<F, P> {
     /// Returns how the program ended, unless its output is still encrypted.
     pub(super) fn exit(&self) -> Option<&Exit> {
-        if let Self::Free(result, _) = self { Some(&result.exit) } else { None }
+        if let Self::Free(result, _) = self {
+            Some(&result.exit)
+        } else {
+            None
+        }
     }
 
     pub(super) fn fuel_and_wall_us(&self) -> (u64, u64) {
         match self {
             Self::Free(result, _) => result.run.map_or((0, 0), |run| (run.fuel, run.wall_us)),
-            Self::Payable(execution, _) => (execution.receipt.report.fuel, execution.receipt.report.wall_us),
+            Self::Payable(execution, _) => (
+                execution.receipt.report.fuel,
+                execution.receipt.report.wall_us,
+            ),
         }
     }
 }
 
 impl AttemptError {
-    /// Returns whether an at-most-once call has certainly not started. Other refusals can also interrupt a call.
+    /// Returns whether an at-most-once call has certainly not started. Other refusals can also
+    /// interrupt a call.
     pub(super) const fn has_not_started(&self) -> bool {
         match self {
             Self::Funding(_) => true,

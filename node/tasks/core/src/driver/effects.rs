@@ -1,4 +1,5 @@
-//! The boundary between a driver and the world. A node implements it with I/O, and the simulation with models.
+//! The boundary between a driver and the world. A node implements it with I/O, and the simulation
+//! with models.
 
 use std::ops::{Deref, DerefMut};
 
@@ -13,7 +14,8 @@ use crate::record::{Accepted, Event, TaskRecord};
 use crate::schedule::CandidateId;
 use crate::status::{PartResult, Stage};
 
-/// What a [`Driver`](super::Driver) reads and causes. No method waits: slow work reports back to the driver later.
+/// What a [`Driver`](super::Driver) reads and causes. No method waits: slow work reports back to
+/// the driver later.
 pub trait Effects {
     /// Keeps a free result's output on this node, and its run on the host.
     type FreeRun;
@@ -44,9 +46,11 @@ pub trait Effects {
     /// Records that an at-most-once part has certainly not started.
     fn mark_refused(&mut self, part: u32, failure: &Failure);
 
-    /// Starts an attempt. Its outcome goes to [`Driver::on_attempt_ended`](super::Driver::on_attempt_ended).
+    /// Starts an attempt. Its outcome goes to
+    /// [`Driver::on_attempt_ended`](super::Driver::on_attempt_ended).
     fn start(&mut self, spec: AttemptSpec);
-    /// Returns what an attempt knows. It must work until the driver has handled the attempt's outcome.
+    /// Returns what an attempt knows. It must work until the driver has handled the attempt's
+    /// outcome.
     fn observe(&self, attempt: AttemptId) -> Observation;
     /// Asks an attempt to end. It still has an outcome.
     fn interrupt(&mut self, attempt: AttemptId, how: Interruption);
@@ -57,7 +61,7 @@ pub trait Effects {
 
     /// Logs a part's result at once, and releases the run when that is on disk.
     fn finish(&mut self, part: u32, result: PartResult, run: Self::FreeRun);
-    /// Stores an execution and pays for it. With `None`, continues from the part's stored state. The outcome goes to
-    /// [`Driver::on_payment_ended`](super::Driver::on_payment_ended).
+    /// Stores an execution and pays for it. With `None`, continues from the part's stored state.
+    /// The outcome goes to [`Driver::on_payment_ended`](super::Driver::on_payment_ended).
     fn pay(&mut self, part: u32, unpaid: Option<(CandidateId, Box<Accepted>, Self::UnpaidRun)>);
 }

@@ -1,4 +1,5 @@
-//! The driver's side of a group: it carries out the barrier's decisions, and ends parts instead of repeating them.
+//! The driver's side of a group: it carries out the barrier's decisions, and ends parts instead of
+//! repeating them.
 
 use std::collections::BTreeSet;
 
@@ -14,34 +15,57 @@ use crate::status::Stage;
 impl<E: Effects> Driver<'_, E> {
     /// Returns the parts of a gang that need only their start time.
     pub fn ready_parts(&self) -> BTreeSet<u32> {
-        self.ready_attempts().into_iter().map(|(part, _)| part).collect()
+        self.ready_attempts()
+            .into_iter()
+            .map(|(part, _)| part)
+            .collect()
     }
 
     /// Decides whether a gang that has no start time gets one.
     pub(super) fn poll_barrier(&mut self) {
         let ready = self.ready_parts();
         let open = self.effects.record().waiting().len();
-        let ordered = self.attempts.values().filter(|attempt| !attempt.is_aborted).count();
+        let ordered = self
+            .attempts
+            .values()
+            .filter(|attempt| !attempt.is_aborted)
+            .count();
         let queued = ordered.saturating_sub(ready.len());
-        let decision = self.barrier.poll(ready.len(), queued, open, self.effects.random(), self.effects.now());
+        let decision = self.barrier.poll(
+            ready.len(),
+            queued,
+            open,
+            self.effects.random(),
+            self.effects.now(),
+        );
         self.dispatcher.set_yielding(decision == Decision::Yield);
         match decision {
             Decision::Wait => {}
             Decision::Start => self.schedule(&ready),
             Decision::Yield => self.yield_resources(),
             Decision::Abort => {
-                self.fail_parts_except(&BTreeSet::new(), &Failure::unavailable("not started: too few parts are left"));
+                self.fail_parts_except(
+                    &BTreeSet::new(),
+                    &Failure::unavailable("not started: too few parts are left"),
+                );
                 let parts = self.submission.spec.parts.len();
                 let minimum = self.submission.spec.minimum();
                 self.end(Cause::Failed(Failure::unavailable(format!(
-                    "nothing was started: at most {open} of {parts} parts can start, but the minimum is {minimum}"
+                    "nothing was started: at most {open} of {parts} parts can start, but the \
+                     minimum is {minimum}"
                 ))));
             }
         }
     }
 
-    /// Ends a part whose attempt has no result, unless it has certainly not started and its host may yet take it.
-    pub(super) fn on_group_failure(&mut self, (part, on): AttemptId, error: AttemptError, has_run: bool) {
+    /// Ends a part whose attempt has no result, unless it has certainly not started and its host
+    /// may yet take it.
+    pub(super) fn on_group_failure(
+        &mut self,
+        (part, on): AttemptId,
+        error: AttemptError,
+        has_run: bool,
+    ) {
         let failure = match error {
             AttemptError::Withdrawn | AttemptError::Aborted | AttemptError::Detached => return,
             AttemptError::Lie => Failure::failed("the host signed a false receipt"),
@@ -51,9 +75,16 @@ impl<E: Effects> Driver<'_, E> {
             }
             AttemptError::Call(error) => error.into(),
         };
-        let may_repeat = self.dispatcher.may_order_again(&self.effects.record(), failure.code, has_run);
+        let may_repeat =
+            self.dispatcher
+                .may_order_again(&self.effects.record(), failure.code, has_run);
         let outcome = if may_repeat {
-            self.dispatcher.on_failure((part, on), (Penalty::Transient, failure), 0, self.effects.now())
+            self.dispatcher.on_failure(
+                (part, on),
+                (Penalty::Transient, failure),
+                0,
+                self.effects.now(),
+            )
         } else {
             Err(failure)
         };
@@ -62,12 +93,21 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Fails the parts that a group's timeout has left without a result. Returns why the group fails, if it does.
+    /// Fails the parts that a group's timeout has left without a result. Returns why the group
+    /// fails, if it does.
     pub(super) fn time_out_group(&mut self, timeout: &Failure) -> Option<Failure> {
-        let failure = if self.is_gathering() { timeout.clone().context("not started") } else { timeout.clone() };
+        let failure = if self.is_gathering() {
+            timeout.clone().context("not started")
+        } else {
+            timeout.clone()
+        };
         self.fail_parts_except(&BTreeSet::new(), &failure);
         let shortfall = self.effects.record().failure_of_parts()?;
-        Some(timeout.clone().reworded(|timeout| format!("{timeout}; {shortfall}")))
+        Some(
+            timeout
+                .clone()
+                .reworded(|timeout| format!("{timeout}; {shortfall}")),
+        )
     }
 
     pub(super) const fn is_group(&self) -> bool {
@@ -79,14 +119,29 @@ impl<E: Effects> Driver<'_, E> {
     }
 
     fn ready_attempts(&self) -> Vec<AttemptId> {
-        let wanted = self.attempts.iter().filter(|(_, attempt)| !attempt.is_aborted).map(|(id, _)| *id);
-        wanted.filter(|id| self.effects.observe(*id).phase == Phase::Ready).collect()
+        let wanted = self
+            .attempts
+            .iter()
+            .filter(|(_, attempt)| !attempt.is_aborted)
+            .map(|(id, _)| *id);
+        wanted
+            .filter(|id| self.effects.observe(*id).phase == Phase::Ready)
+            .collect()
     }
 
-    /// The stragglers end first, so that in the journal the start time applies to every part that is left.
+    /// The stragglers end first, so that in the journal the start time applies to every part that
+    /// is left.
     fn schedule(&mut self, ready: &BTreeSet<u32>) {
-        self.fail_parts_except(ready, &Failure::timed_out("not started: it was not ready in time"));
-        let round_trip_ms = self.targets.iter().map(|target| target.candidate.latency_ms).max().unwrap_or(0);
+        self.fail_parts_except(
+            ready,
+            &Failure::timed_out("not started: it was not ready in time"),
+        );
+        let round_trip_ms = self
+            .targets
+            .iter()
+            .map(|target| target.candidate.latency_ms)
+            .max()
+            .unwrap_or(0);
         let start_at = start_time(round_trip_ms, self.effects.mesh_time());
         self.effects.log(Event::Scheduled { start_at });
     }
@@ -95,7 +150,11 @@ impl<E: Effects> Driver<'_, E> {
     fn yield_resources(&mut self) {
         for (part, on) in self.ready_attempts() {
             self.abort((part, on));
-            self.effects.note(part, Stage::Queued, "freed its resources, because too few parts are ready".to_owned());
+            self.effects.note(
+                part,
+                Stage::Queued,
+                "freed its resources, because too few parts are ready".to_owned(),
+            );
         }
     }
 
@@ -108,7 +167,10 @@ impl<E: Effects> Driver<'_, E> {
             for run in self.unfollowed_runs(part) {
                 self.effects.release(run.on.host, run.id);
             }
-            let absence = self.dispatcher.absence_of(part).filter(|_| self.effects.record().runs_of(part).is_empty());
+            let absence = self
+                .dispatcher
+                .absence_of(part)
+                .filter(|_| self.effects.record().runs_of(part).is_empty());
             self.fail(part, absence.unwrap_or_else(|| failure.clone()));
         }
     }

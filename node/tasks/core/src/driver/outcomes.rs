@@ -19,8 +19,12 @@ impl<E: Effects> Driver<'_, E> {
         outcome: Result<Obtained<E::FreeRun, E::UnpaidRun>, AttemptError>,
     ) {
         let (part, on) = id;
-        let Some(mut attempt) = self.attempts.remove(&id) else { return };
-        let total_ms = self.dispatcher.on_attempt_ended(part, on, self.effects.now());
+        let Some(mut attempt) = self.attempts.remove(&id) else {
+            return;
+        };
+        let total_ms = self
+            .dispatcher
+            .on_attempt_ended(part, on, self.effects.now());
         if !self.is_open(part) {
             return self.effects.count_lost(id);
         }
@@ -29,7 +33,8 @@ impl<E: Effects> Driver<'_, E> {
                 Ok(Obtained::Free(result, run)) => self.finish(part, *result, run),
                 Err(AttemptError::Detached) if !self.is_group() => {
                     self.effects.count_lost(id);
-                    // The part must stay open, so that a retry can collect the silent host's result.
+                    // The part must stay open, so that a retry can collect the silent host's
+                    // result.
                     self.discard_doubted(part);
                     self.effects.log(Event::Detached { part, on });
                 }
@@ -37,9 +42,12 @@ impl<E: Effects> Driver<'_, E> {
             };
         }
 
-        // A paid run that is ordered again after a silence keeps its id, so that its work is not lost.
-        let is_interrupted =
-            matches!(outcome, Err(AttemptError::Call(CallError::Unreachable(_)) | AttemptError::Funding(_)));
+        // A paid run that is ordered again after a silence keeps its id, so that its work is not
+        // lost.
+        let is_interrupted = matches!(
+            outcome,
+            Err(AttemptError::Call(CallError::Unreachable(_)) | AttemptError::Funding(_))
+        );
         let keeps_id = is_interrupted && !attempt.is_free && !self.is_group();
         let handled = match outcome {
             Ok(obtained) => {
@@ -52,7 +60,8 @@ impl<E: Effects> Driver<'_, E> {
             Err(error) => {
                 self.effects.count_lost(id);
                 // The run of a group may have started before the restart.
-                let has_run = self.effects.observe(id).has_started || attempt.is_resumed && self.is_group();
+                let has_run =
+                    self.effects.observe(id).has_started || attempt.is_resumed && self.is_group();
                 self.on_failed(id, error, total_ms, has_run)
             }
         };
@@ -64,8 +73,14 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Handles the end of a part's payment. The candidate is unknown after a restart. An error fails the task.
-    pub fn on_payment_ended(&mut self, part: u32, on: Option<CandidateId>, outcome: Result<(), Failure>) {
+    /// Handles the end of a part's payment. The candidate is unknown after a restart. An error
+    /// fails the task.
+    pub fn on_payment_ended(
+        &mut self,
+        part: u32,
+        on: Option<CandidateId>,
+        outcome: Result<(), Failure>,
+    ) {
         self.dispatcher.on_payment_ended(part);
         let handled = match (outcome, on) {
             (Ok(()), Some(on)) if self.is_working() && self.is_open(part) => {
@@ -87,21 +102,33 @@ impl<E: Effects> Driver<'_, E> {
         total_ms: u64,
     ) {
         let (part, on) = id;
-        // Only a command that cannot be started ends before a gang's start time, so a success or a bill is false.
+        // Only a command that cannot be started ends before a gang's start time, so a success or a
+        // bill is false.
         if self.is_gathering() && obtained.exit().is_none_or(|exit| exit.code() == 0) {
-            return self.fail(part, Failure::failed("the host delivered a result before it had a start time"));
+            return self.fail(
+                part,
+                Failure::failed("the host delivered a result before it had a start time"),
+            );
         }
         let (fuel, wall_us) = obtained.fuel_and_wall_us();
         self.fuel_seen = self.fuel_seen.max(fuel);
         let times_ms = (wall_us / 1_000, total_ms);
         let now = self.effects.now();
-        let verdict =
-            self.dispatcher.on_result(id, obtained.exit(), times_ms, &mut self.effects.recent_failures(), now);
+        let verdict = self.dispatcher.on_result(
+            id,
+            obtained.exit(),
+            times_ms,
+            &mut self.effects.recent_failures(),
+            now,
+        );
         if let Some(fingerprint) = fingerprint
             && verdict == Verdict::Final
             && self.logged_fingerprints.insert((on.host, fingerprint))
         {
-            self.effects.log(Event::Fingerprint { member: self.effects.name_of(on.host), fingerprint });
+            self.effects.log(Event::Fingerprint {
+                member: self.effects.name_of(on.host),
+                fingerprint,
+            });
         }
         match (obtained, verdict) {
             (Obtained::Free(result, run), Verdict::Final) => self.finish(part, *result, run),
@@ -109,7 +136,10 @@ impl<E: Effects> Driver<'_, E> {
                 self.count_discarded(&result);
             }
             (Obtained::Free(result, run), Verdict::Doubted) => {
-                self.effects.log(Event::Doubted { part, result: (*result).clone() });
+                self.effects.log(Event::Doubted {
+                    part,
+                    result: (*result).clone(),
+                });
                 self.doubted.insert(part, (result, run));
             }
             (Obtained::Payable(execution, run), _) => {
@@ -121,7 +151,13 @@ impl<E: Effects> Driver<'_, E> {
     }
 
     /// Handles an attempt without a result. The error is the reason why the whole task fails.
-    fn on_failed(&mut self, id: AttemptId, error: AttemptError, total_ms: u64, has_run: bool) -> Result<(), Failure> {
+    fn on_failed(
+        &mut self,
+        id: AttemptId,
+        error: AttemptError,
+        total_ms: u64,
+        has_run: bool,
+    ) -> Result<(), Failure> {
         if self.is_group() {
             self.on_group_failure(id, error, has_run);
             return Ok(());
@@ -131,14 +167,18 @@ impl<E: Effects> Driver<'_, E> {
         let has_not_started = error.has_not_started();
         let is_own = on.host == self.submission.requester;
         let (penalty, failure) = match error {
-            AttemptError::Withdrawn | AttemptError::Aborted | AttemptError::Detached => return Ok(()),
+            AttemptError::Withdrawn | AttemptError::Aborted | AttemptError::Detached => {
+                return Ok(());
+            }
             AttemptError::Fatal(failure) => return Err(failure),
             AttemptError::Funding(failure) => (Penalty::of_funding(failure.code), failure),
-            AttemptError::Lie => {
-                (Penalty::Declined, Failure::failed(format!("node {} signed a false receipt", on.host)))
-            }
+            AttemptError::Lie => (
+                Penalty::Declined,
+                Failure::failed(format!("node {} signed a false receipt", on.host)),
+            ),
             AttemptError::Call(CallError::Refused(failure))
-                if is_own && matches!(failure.code, FailureCode::Invalid | FailureCode::Blocked) =>
+                if is_own
+                    && matches!(failure.code, FailureCode::Invalid | FailureCode::Blocked) =>
             {
                 (Penalty::BadInput, failure)
             }
@@ -147,14 +187,18 @@ impl<E: Effects> Driver<'_, E> {
                 (self.dispatcher.penalty(on, failure.code, now), failure)
             }
         };
-        let is_repeated = penalty == Penalty::Transient && self.dispatcher.retries().last() == Some(&failure);
+        let is_repeated =
+            penalty == Penalty::Transient && self.dispatcher.retries().last() == Some(&failure);
         match self.submission.spec.options.at_most_once {
             true if has_not_started => self.effects.mark_refused(part, &failure),
             true => return Err(failure),
             false if is_repeated && !has_run || penalty == Penalty::BadInput => {}
             false => self.effects.note(part, Stage::Retried, failure.to_string()),
         }
-        if let Err(failure) = self.dispatcher.on_failure(id, (penalty, failure), total_ms, now) {
+        if let Err(failure) = self
+            .dispatcher
+            .on_failure(id, (penalty, failure), total_ms, now)
+        {
             self.fail(part, failure);
         }
         Ok(())
@@ -183,7 +227,9 @@ impl<E: Effects> Driver<'_, E> {
     /// Counts the emissions of a result that no part gets.
     fn count_discarded(&mut self, result: &PartResult) {
         if let Some(run) = result.run {
-            self.effects.log(Event::ExtraRun { footprint: run.footprint });
+            self.effects.log(Event::ExtraRun {
+                footprint: run.footprint,
+            });
         }
     }
 

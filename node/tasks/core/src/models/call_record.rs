@@ -11,7 +11,8 @@ use crate::status::{Bill, ModelCallStatus, TaskState, TaskStatus};
 /// Maximum length of the text of a failure, in bytes.
 const DETAIL_BYTES_MAX: usize = 512;
 
-/// The metadata of a model call. Its JSON has at most 2 KiB, and nothing of the prompt or the answer.
+/// The metadata of a model call. Its JSON has at most 2 KiB, and nothing of the prompt or the
+/// answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CallRecord {
     pub id: Hash,
@@ -33,7 +34,8 @@ pub struct CallRecord {
     pub created: TimeMs,
     ended: Option<TimeMs>,
     failure_code: Option<FailureCode>,
-    /// The text of the failure. It is not stored, because an agent's error message may quote the prompt.
+    /// The text of the failure. It is not stored, because an agent's error message may quote the
+    /// prompt.
     #[serde(skip)]
     detail: Option<String>,
 }
@@ -64,7 +66,11 @@ impl CallRecord {
 
     /// Ends the call as done or cancelled, or as failed if its answer was rejected.
     pub const fn end(&mut self, state: TaskState, now: TimeMs) {
-        self.state = if self.failure_code.is_some() { TaskState::Failed } else { state };
+        self.state = if self.failure_code.is_some() {
+            TaskState::Failed
+        } else {
+            state
+        };
         self.ended = Some(now);
     }
 
@@ -74,8 +80,8 @@ impl CallRecord {
         self.set_failure(failure);
     }
 
-    /// Records that the caller could not use the answer, unless the call has already failed. A running call fails only
-    /// when it ends, because its bill can still grow.
+    /// Records that the caller could not use the answer, unless the call has already failed. A
+    /// running call fails only when it ends, because its bill can still grow.
     pub fn reject(&mut self, failure: &Failure) {
         if self.failure_code.is_none() {
             self.set_failure(failure);
@@ -101,8 +107,13 @@ impl CallRecord {
     /// Returns the summary for clients. `payer` is the node's account.
     pub fn status(&self, payer: AccountId) -> TaskStatus {
         let code = self.failure_code.filter(|_| !self.is_running());
-        let failure = code.map(|code| Failure::new(code, self.detail.as_deref().unwrap_or(code.meaning())));
-        let mut bill = Bill { cost_uftns: self.cost, waived_premium_uftns: self.waived_premium, ..Bill::default() };
+        let failure =
+            code.map(|code| Failure::new(code, self.detail.as_deref().unwrap_or(code.meaning())));
+        let mut bill = Bill {
+            cost_uftns: self.cost,
+            waived_premium_uftns: self.waived_premium,
+            ..Bill::default()
+        };
         if let Some(footprint) = self.footprint {
             bill.add_footprint(footprint);
         }

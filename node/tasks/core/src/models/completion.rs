@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use super::payload::{Payload, field, items, text};
 
-/// What a model has said so far, for the chat and the responses endpoints. For others, it has only the finish reasons.
+/// What a model has said so far, for the chat and the responses endpoints. For others, it has only
+/// the finish reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Completion {
     /// The choices, in the order in which they first appeared. A response is one choice.
@@ -19,7 +20,8 @@ pub struct Choice {
     pub text: String,
     pub reasoning: String,
     pub tool_calls: Vec<ToolCall>,
-    /// As in a chat completion, such as `stop`, `length` or `tool_calls`. `None` until the choice has ended.
+    /// As in a chat completion, such as `stop`, `length` or `tool_calls`. `None` until the choice
+    /// has ended.
     pub finish_reason: Option<String>,
 }
 
@@ -32,7 +34,8 @@ pub struct ToolCall {
     pub arguments: String,
 }
 
-/// Limit on the choices of an answer and the tool calls of a choice that are kept apart. Any more join the last.
+/// Limit on the choices of an answer and the tool calls of a choice that are kept apart. Any more
+/// join the last.
 const ITEMS_MAX: usize = 128;
 
 impl Completion {
@@ -43,23 +46,35 @@ impl Completion {
 
     /// Returns whether every choice has ended.
     pub fn is_finished(&self) -> bool {
-        !self.choices.is_empty() && self.choices.iter().all(|choice| choice.finish_reason.is_some())
+        !self.choices.is_empty()
+            && self
+                .choices
+                .iter()
+                .all(|choice| choice.finish_reason.is_some())
     }
 
     /// Reads a whole answer or one event.
     pub fn read(&mut self, payload: &Payload) {
         for update in payload.choices() {
-            self.update(update.index, |choice| choice.read_message(update.addition(), update.finish_reason));
+            self.update(update.index, |choice| {
+                choice.read_message(update.addition(), update.finish_reason)
+            });
         }
         if let Some((index, reason)) = payload.stop() {
-            self.update(index, |choice| choice.finish_reason = Some(reason.to_owned()));
+            self.update(index, |choice| {
+                choice.finish_reason = Some(reason.to_owned())
+            });
         }
         let delta = payload.delta().and_then(Value::as_str).unwrap_or_default();
         let read_response = |choice: &mut Choice| choice.read_response(payload.response());
         match payload.kind() {
             "response.output_text.delta" => self.update(0, |choice| choice.text.push_str(delta)),
-            "response.reasoning_text.delta" => self.update(0, |choice| choice.reasoning.push_str(delta)),
-            "response.output_item.done" => self.update(0, |choice| choice.read_call(field(payload.json(), "item"))),
+            "response.reasoning_text.delta" => {
+                self.update(0, |choice| choice.reasoning.push_str(delta))
+            }
+            "response.output_item.done" => {
+                self.update(0, |choice| choice.read_call(field(payload.json(), "item")))
+            }
             "response.completed" | "response.incomplete" => self.update(0, read_response),
             _ if payload.whole_output().is_some() => self.update(0, read_response),
             _ => {}
@@ -67,8 +82,15 @@ impl Completion {
     }
 
     fn update(&mut self, index: u64, change: impl FnOnce(&mut Choice)) {
-        let position = self.choices.iter().position(|choice| choice.index == index).unwrap_or(usize::MAX);
-        if let Some(choice) = slot(&mut self.choices, position, || Choice { index, ..Choice::default() }) {
+        let position = self
+            .choices
+            .iter()
+            .position(|choice| choice.index == index)
+            .unwrap_or(usize::MAX);
+        if let Some(choice) = slot(&mut self.choices, position, || Choice {
+            index,
+            ..Choice::default()
+        }) {
             change(choice);
         }
     }
@@ -77,11 +99,19 @@ impl Completion {
 impl Choice {
     fn read_message(&mut self, message: &Value, finish_reason: Option<&str>) {
         self.text += text(message, "content");
-        self.text.extend(items(message, "content").map(|part| text(part, "text")));
-        self.reasoning += field(message, "reasoning_content").as_str().unwrap_or(text(message, "reasoning"));
+        self.text
+            .extend(items(message, "content").map(|part| text(part, "text")));
+        self.reasoning += field(message, "reasoning_content")
+            .as_str()
+            .unwrap_or(text(message, "reasoning"));
         for call in items(message, "tool_calls") {
-            let position = field(call, "index").as_u64().and_then(|index| index.try_into().ok()).unwrap_or(usize::MAX);
-            let Some(known) = slot(&mut self.tool_calls, position, ToolCall::default) else { continue };
+            let position = field(call, "index")
+                .as_u64()
+                .and_then(|index| index.try_into().ok())
+                .unwrap_or(usize::MAX);
+            let Some(known) = slot(&mut self.tool_calls, position, ToolCall::default) else {
+                continue;
+            };
             let function = field(call, "function");
             known.id += text(call, "id");
             known.name += text(function, "name");
@@ -92,29 +122,55 @@ impl Choice {
         }
     }
 
-    /// Reads a whole response. After a stream it repeats the deltas, so it adds only what they did not contain.
+    /// Reads a whole response. After a stream it repeats the deltas, so it adds only what they did
+    /// not contain.
     fn read_response(&mut self, response: &Value) {
         let joined = |kind: &str| -> String {
             let parts = items(response, "output").filter(|item| text(item, "type") == kind);
-            parts.flat_map(|item| items(item, "content")).map(|part| text(part, "text")).collect()
+            parts
+                .flat_map(|item| items(item, "content"))
+                .map(|part| text(part, "text"))
+                .collect()
         };
-        for (known, whole) in [(&mut self.text, joined("message")), (&mut self.reasoning, joined("reasoning"))] {
+        for (known, whole) in [
+            (&mut self.text, joined("message")),
+            (&mut self.reasoning, joined("reasoning")),
+        ] {
             *known += whole.strip_prefix(known.as_str()).unwrap_or(&whole);
         }
         items(response, "output").for_each(|item| self.read_call(item));
-        let ended = if self.tool_calls.is_empty() { "stop" } else { "tool_calls" };
-        self.finish_reason = Some(if text(response, "status") == "incomplete" { "length" } else { ended }.to_owned());
+        let ended = if self.tool_calls.is_empty() {
+            "stop"
+        } else {
+            "tool_calls"
+        };
+        self.finish_reason = Some(
+            if text(response, "status") == "incomplete" {
+                "length"
+            } else {
+                ended
+            }
+            .to_owned(),
+        );
     }
 
     fn read_call(&mut self, item: &Value) {
-        let [id, name, arguments] = ["call_id", "name", "arguments"].map(|name| text(item, name).to_owned());
-        let call = ToolCall { id, name, arguments };
+        let [id, name, arguments] =
+            ["call_id", "name", "arguments"].map(|name| text(item, name).to_owned());
+        let call = ToolCall {
+            id,
+            name,
+            arguments,
+        };
         if text(item, "type") == "function_call"
             && !self.tool_calls.contains(&call)
             && let Some(known) = slot(&mut self.tool_calls, usize::MAX, ToolCall::default)
         {
             known.arguments.push_str(&call.arguments);
-            *known = ToolCall { arguments: std::mem::take(&mut known.arguments), ..call };
+            *known = ToolCall {
+                arguments: std::mem::take(&mut known.arguments),
+                ..call
+            };
         }
     }
 }
@@ -146,7 +202,8 @@ mod tests {
     fn all_four_forms_of_an_answer_read_alike() {
         let call = json!({ "id": "c", "function": { "name": "f", "arguments": "{}" } });
         let message = json!({ "content": "ab", "tool_calls": [call] });
-        let whole = read(&[json!({ "choices": [{ "message": message, "finish_reason": "tool_calls" }] })]);
+        let whole =
+            read(&[json!({ "choices": [{ "message": message, "finish_reason": "tool_calls" }] })]);
         assert_eq!((whole.text(), whole.is_finished()), ("ab", true));
 
         let chunk = |delta: Value, end: Value| json!({ "choices": [{ "delta": delta, "finish_reason": end }] });
@@ -154,14 +211,19 @@ mod tests {
         let rest = json!({ "index": 0, "function": { "arguments": "}" } });
         let chunks = [
             chunk(json!({ "content": "a" }), Value::Null),
-            chunk(json!({ "content": "b", "tool_calls": [start] }), Value::Null),
+            chunk(
+                json!({ "content": "b", "tool_calls": [start] }),
+                Value::Null,
+            ),
             chunk(json!({ "tool_calls": [rest] }), json!("tool_calls")),
         ];
         assert_eq!(read(&chunks), whole);
         assert!(!read(&chunks[..2]).is_finished());
 
-        let call = json!({ "type": "function_call", "call_id": "c", "name": "f", "arguments": "{}" });
-        let response = json!({ "output": [{ "type": "message", "content": [{ "text": "ab" }] }, call] });
+        let call =
+            json!({ "type": "function_call", "call_id": "c", "name": "f", "arguments": "{}" });
+        let response =
+            json!({ "output": [{ "type": "message", "content": [{ "text": "ab" }] }, call] });
         let events = [
             json!({ "type": "response.output_text.delta", "delta": "ab" }),
             json!({ "type": "response.output_item.done", "item": call }),

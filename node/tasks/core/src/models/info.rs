@@ -11,7 +11,16 @@ use crate::json::parse_untrusted;
 
 /// What an agent says about the model that it serves.
 #[derive(
-    Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema,
+    Clone,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    JsonSchema,
 )]
 #[serde(deny_unknown_fields)]
 pub struct ModelInfo {
@@ -33,7 +42,17 @@ pub struct ModelInfo {
 
 /// Whether a server can answer at once.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum ModelState {
@@ -54,7 +73,17 @@ pub enum ModelState {
 
 /// What a model accepts besides text. A value is absent if the server does not say.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    JsonSchema,
 )]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "ModelAbilities")]
@@ -98,13 +127,30 @@ impl ModelInfo {
         self.kind.is_none_or(|kind| kind == ModelKind::Chat)
     }
 
-    /// Returns how well this server suits a request. What the server has not reported does not count against it.
+    /// Returns how well this server suits a request. What the server has not reported does not
+    /// count against it.
     pub fn fit(&self, needs: RequestNeeds) -> Fit {
-        let Abilities { images, audio, tools } = self.abilities;
-        let asked = [(needs.images, images), (needs.audio, audio), (needs.tools, tools)];
-        let excess_tokens = self.context_tokens.map_or(0, |context| needs.prompt_tokens.saturating_sub(context));
+        let Abilities {
+            images,
+            audio,
+            tools,
+        } = self.abilities;
+        let asked = [
+            (needs.images, images),
+            (needs.audio, audio),
+            (needs.tools, tools),
+        ];
+        let excess_tokens = self
+            .context_tokens
+            .map_or(0, |context| needs.prompt_tokens.saturating_sub(context));
         match self.state {
-            _ if self.kind.zip(needs.kind).is_some_and(|(kind, needed)| kind != needed) => Fit::WrongKind,
+            _ if self
+                .kind
+                .zip(needs.kind)
+                .is_some_and(|(kind, needed)| kind != needed) =>
+            {
+                Fit::WrongKind
+            }
             ModelState::Failing | ModelState::Lending => Fit::Failing,
             _ if asked.contains(&(true, Some(false))) => Fit::LacksAbility,
             _ if excess_tokens > 0 => Fit::TooSmall(excess_tokens),
@@ -128,19 +174,36 @@ impl RequestNeeds {
 
     /// Reads a request to any endpoint. `prompt_tokens` is the estimate for the whole request.
     pub fn of(endpoint: Endpoint, request: &[u8], prompt_tokens: u32) -> Self {
-        let plain = Self { kind: ModelKind::needed_by(endpoint), prompt_tokens, ..Self::default() };
+        let plain = Self {
+            kind: ModelKind::needed_by(endpoint),
+            prompt_tokens,
+            ..Self::default()
+        };
         if endpoint.info().is_form {
-            return Self { audio: true, ..plain };
+            return Self {
+                audio: true,
+                ..plain
+            };
         }
-        let Ok(request) = parse_untrusted::<Value>(request) else { return plain };
+        let Ok(request) = parse_untrusted::<Value>(request) else {
+            return plain;
+        };
         let has = |types: &[&str]| {
-            ["messages", "input"].into_iter().filter_map(|name| request.get(name)).any(|it| has_part(it, types))
+            ["messages", "input"]
+                .into_iter()
+                .filter_map(|name| request.get(name))
+                .any(|it| has_part(it, types))
         };
         Self {
-            prompt_tokens: prompt_tokens.checked_div(batch_size(endpoint, &request)).unwrap_or(prompt_tokens),
+            prompt_tokens: prompt_tokens
+                .checked_div(batch_size(endpoint, &request))
+                .unwrap_or(prompt_tokens),
             images: has(&["image_url", "input_image", "image"]),
             audio: has(&["input_audio", "audio_url"]),
-            tools: request.get("tools").and_then(Value::as_array).is_some_and(|tools| !tools.is_empty()),
+            tools: request
+                .get("tools")
+                .and_then(Value::as_array)
+                .is_some_and(|tools| !tools.is_empty()),
             ..plain
         }
     }
@@ -154,16 +217,25 @@ fn batch_size(endpoint: Endpoint, request: &Value) -> u32 {
         Endpoint::Rerank => request.get("documents").or_else(|| request.get("texts")),
         _ => None,
     };
-    inputs.and_then(Value::as_array).map_or(1, |inputs| u32::try_from(inputs.len()).unwrap_or(u32::MAX))
+    inputs
+        .and_then(Value::as_array)
+        .map_or(1, |inputs| u32::try_from(inputs.len()).unwrap_or(u32::MAX))
 }
 
-/// Returns whether messages contain a part of one of these types. The parser limits the depth of the recursion.
+/// Returns whether messages contain a part of one of these types. The parser limits the depth of
+/// the recursion.
 fn has_part(value: &Value, types: &[&str]) -> bool {
     if let Value::Array(items) = value {
         return items.iter().any(|item| has_part(item, types));
     }
-    value.get("type").and_then(Value::as_str).is_some_and(|kind| types.contains(&kind))
-        || ["content", "output"].into_iter().filter_map(|name| value.get(name)).any(|inner| has_part(inner, types))
+    value
+        .get("type")
+        .and_then(Value::as_str)
+        .is_some_and(|kind| types.contains(&kind))
+        || ["content", "output"]
+            .into_iter()
+            .filter_map(|name| value.get(name))
+            .any(|inner| has_part(inner, types))
 }
 
 #[cfg(test)]
@@ -174,35 +246,79 @@ mod tests {
 
     #[test]
     fn only_a_reported_lack_counts_against_a_server() {
-        let needs =
-            |request: Value, tokens| RequestNeeds::of(Endpoint::Messages, request.to_string().as_bytes(), tokens);
+        let needs = |request: Value, tokens| {
+            RequestNeeds::of(Endpoint::Messages, request.to_string().as_bytes(), tokens)
+        };
         let result = json!({ "type": "tool_result", "content": [{ "type": "image" }] });
         let image = needs(json!({ "messages": [{ "content": [result] }] }), 10);
-        let mention = needs(json!({ "messages": [{ "content": "image_url" }], "tools": [] }), 10);
+        let mention = needs(
+            json!({ "messages": [{ "content": "image_url" }], "tools": [] }),
+            10,
+        );
         let blind = ModelInfo {
             context_tokens: Some(100),
             state: ModelState::Unloaded,
-            abilities: Abilities { images: Some(false), audio: None, tools: Some(false) },
+            abilities: Abilities {
+                images: Some(false),
+                audio: None,
+                tools: Some(false),
+            },
             ..ModelInfo::default()
         };
         assert_eq!(blind.fit(image), Fit::LacksAbility);
         assert_eq!(blind.fit(mention), Fit::Cold);
         assert_eq!(blind.fit(needs(json!({}), 130)), Fit::TooSmall(30));
         assert_eq!(ModelInfo::default().fit(image), Fit::Warm);
-        assert_eq!(ModelInfo { state: ModelState::Failing, ..blind }.fit(mention), Fit::Failing);
+        assert_eq!(
+            ModelInfo {
+                state: ModelState::Failing,
+                ..blind
+            }
+            .fit(mention),
+            Fit::Failing
+        );
     }
 
     #[test]
     fn needs_are_read_from_every_endpoint() {
-        let abilities = Abilities { images: Some(false), audio: Some(false), tools: Some(true) };
-        let model = ModelInfo { context_tokens: Some(100), abilities, ..ModelInfo::default() };
-        let output = json!({ "type": "function_call_output", "output": [{ "type": "input_image" }] });
+        let abilities = Abilities {
+            images: Some(false),
+            audio: Some(false),
+            tools: Some(true),
+        };
+        let model = ModelInfo {
+            context_tokens: Some(100),
+            abilities,
+            ..ModelInfo::default()
+        };
+        let output =
+            json!({ "type": "function_call_output", "output": [{ "type": "input_image" }] });
         for (endpoint, request, fit) in [
-            (Endpoint::Responses, json!({ "input": [output] }), Fit::LacksAbility),
-            (Endpoint::Responses, json!({ "input": ["a", "b"] }), Fit::TooSmall(50)),
-            (Endpoint::Transcriptions, json!({ "file": {} }), Fit::LacksAbility),
-            (Endpoint::Embeddings, json!({ "input": ["a", "b"] }), Fit::Warm),
-            (Endpoint::Rerank, json!({ "documents": [] }), Fit::TooSmall(50)),
+            (
+                Endpoint::Responses,
+                json!({ "input": [output] }),
+                Fit::LacksAbility,
+            ),
+            (
+                Endpoint::Responses,
+                json!({ "input": ["a", "b"] }),
+                Fit::TooSmall(50),
+            ),
+            (
+                Endpoint::Transcriptions,
+                json!({ "file": {} }),
+                Fit::LacksAbility,
+            ),
+            (
+                Endpoint::Embeddings,
+                json!({ "input": ["a", "b"] }),
+                Fit::Warm,
+            ),
+            (
+                Endpoint::Rerank,
+                json!({ "documents": [] }),
+                Fit::TooSmall(50),
+            ),
         ] {
             let needs = RequestNeeds::of(endpoint, request.to_string().as_bytes(), 150);
             assert_eq!(model.fit(needs), fit, "{endpoint:?} {request}");

@@ -9,9 +9,20 @@ use serde::{Deserialize, Serialize};
 
 use super::Endpoint;
 
-/// What a model is for. One server process serves one kind: asked for another, llama.cpp may answer with zeros.
+/// What a model is for. One server process serves one kind: asked for another, llama.cpp may answer
+/// with zeros.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum ModelKind {
@@ -58,7 +69,12 @@ impl ModelKind {
     /// Checks that the model `name`, which is of this kind, can answer a request to `endpoint`.
     pub fn check(self, name: &str, endpoint: Endpoint) -> Result<(), WrongKind> {
         match Self::needed_by(endpoint) {
-            Some(needed) if needed != self => Err(WrongKind { name: name.to_owned(), kind: self, endpoint, needed }),
+            Some(needed) if needed != self => Err(WrongKind {
+                name: name.to_owned(),
+                kind: self,
+                endpoint,
+                needed,
+            }),
             _ => Ok(()),
         }
     }
@@ -92,6 +108,9 @@ impl FromStr for ModelKind {
     type Err = UnknownKind;
 
     fn from_str(word: &str) -> Result<Self, UnknownKind> {
-        [Self::Chat, Self::Embedding, Self::Reranker].into_iter().find(|kind| kind.word() == word).ok_or(UnknownKind)
+        [Self::Chat, Self::Embedding, Self::Reranker]
+            .into_iter()
+            .find(|kind| kind.word() == word)
+            .ok_or(UnknownKind)
     }
 }

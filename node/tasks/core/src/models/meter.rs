@@ -12,8 +12,16 @@ use crate::sse::{Event, EventParser};
 /// Assumed number of bytes per token.
 const BYTES_PER_TOKEN: usize = 4;
 /// The fields that hold inline media, whose length says little about their tokens.
-const MEDIA_FIELDS: [&str; 8] =
-    ["image_url", "images", "input_audio", "audio_url", "video_url", "input_video", "file_data", "multimodal_data"];
+const MEDIA_FIELDS: [&str; 8] = [
+    "image_url",
+    "images",
+    "input_audio",
+    "audio_url",
+    "video_url",
+    "input_video",
+    "file_data",
+    "multimodal_data",
+];
 /// A shorter string is never taken for encoded media.
 const ENCODED_BYTES_MIN: usize = 1 << 10;
 /// Allowance for the punctuation of one JSON value, and for its digits if it is a number.
@@ -34,22 +42,40 @@ impl Prompt {
     /// Measures the JSON of a request. A body that is not JSON counts in full.
     pub fn of(endpoint: Endpoint, body: &[u8]) -> Self {
         if !endpoint.info().bills_prompt {
-            return Self { estimated_tokens: 0, bytes: 0, is_free: true };
+            return Self {
+                estimated_tokens: 0,
+                bytes: 0,
+                is_free: true,
+            };
         }
         let Ok(request) = parse_untrusted::<Value>(body) else {
-            return Self { estimated_tokens: tokens_of(body.len()), bytes: body.len(), is_free: false };
+            return Self {
+                estimated_tokens: tokens_of(body.len()),
+                bytes: body.len(),
+                is_free: false,
+            };
         };
         let estimated_tokens = estimate_tokens_of(&request);
-        // The estimate misses text in unknown places, and the other measure misses text that looks like Base64.
+        // The estimate misses text in unknown places, and the other measure misses text that looks
+        // like Base64.
         let estimated_bytes = (estimated_tokens as usize).saturating_mul(BYTES_PER_TOKEN);
-        let bytes = bytes_without_media(&request).max(estimated_bytes).saturating_add(MEDIA_TOKENS_MAX);
-        Self { estimated_tokens, bytes: bytes.min(body.len()), is_free: false }
+        let bytes = bytes_without_media(&request)
+            .max(estimated_bytes)
+            .saturating_add(MEDIA_TOKENS_MAX);
+        Self {
+            estimated_tokens,
+            bytes: bytes.min(body.len()),
+            is_free: false,
+        }
     }
 
     /// Returns a meter for an answer to the request.
     pub fn meter(self, head: Head) -> Meter {
         let meter = Meter::new(head, self.bytes, self.estimated_tokens);
-        Meter { is_free: meter.is_free || self.is_free, ..meter }
+        Meter {
+            is_free: meter.is_free || self.is_free,
+            ..meter
+        }
     }
 
     /// Returns the most tokens that a host can bill for the request.
@@ -60,9 +86,9 @@ impl Prompt {
 
 /// Counts the billable tokens of one answer as its bytes arrive.
 ///
-/// The server's own count is used if it reports one, capped as in [`Usage::plausible`]. Until then, each event that has
-/// text counts as one token. The prompt is counted when the server reports it or the answer ends. An error is free,
-/// and audio costs only its prompt.
+/// The server's own count is used if it reports one, capped as in [`Usage::plausible`]. Until then,
+/// each event that has text counts as one token. The prompt is counted when the server reports it
+/// or the answer ends. An error is free, and audio costs only its prompt.
 #[derive(Debug)]
 pub struct Meter {
     head: Head,
@@ -76,13 +102,15 @@ pub struct Meter {
     text_bytes: usize,
     events: u32,
     reported: Option<Usage>,
-    /// True once the answer has several choices in llama.cpp's own format. Each reports only its own count.
+    /// True once the answer has several choices in llama.cpp's own format. Each reports only its
+    /// own count.
     has_separate_counts: bool,
     usage: Usage,
 }
 
 impl Meter {
-    /// Starts counting. `request_bytes` limits the prompt's tokens, and `prompt_estimate` is billed if none are reported.
+    /// Starts counting. `request_bytes` limits the prompt's tokens, and `prompt_estimate` is billed
+    /// if none are reported.
     pub fn new(head: Head, request_bytes: usize, prompt_estimate: u32) -> Self {
         Self {
             head,
@@ -107,21 +135,29 @@ impl Meter {
             Format::Json => self.unparsed.extend_from_slice(bytes),
             Format::Text => self.text_bytes = self.text_bytes.saturating_add(bytes.len()),
             Format::Events => {
-                // The host and the requester both end an answer before it reaches the parser's limit.
+                // The host and the requester both end an answer before it reaches the parser's
+                // limit.
                 for event in self.parser.feed(bytes).iter().flatten() {
                     self.read_event(event);
                 }
-                self.raise(self.reported.unwrap_or(Usage { prompt_tokens: 0, completion_tokens: self.events }));
+                self.raise(self.reported.unwrap_or(Usage {
+                    prompt_tokens: 0,
+                    completion_tokens: self.events,
+                }));
             }
         }
         if self.head.format == Format::Text {
             // A program reports its count at the end, so this must be too low rather than too high.
-            self.raise(Usage { prompt_tokens: 0, completion_tokens: tokens_of(self.text_bytes / 2) });
+            self.raise(Usage {
+                prompt_tokens: 0,
+                completion_tokens: tokens_of(self.text_bytes / 2),
+            });
         }
         self.usage
     }
 
-    /// Ends the answer and returns its usage. `claimed` is the count that the agent sent with its result.
+    /// Ends the answer and returns its usage. `claimed` is the count that the agent sent with its
+    /// result.
     pub fn finish(&mut self, claimed: Option<Usage>) -> Usage {
         if self.head.format == Format::Json {
             let body = std::mem::take(&mut self.unparsed);
@@ -129,24 +165,46 @@ impl Meter {
         }
         // The parser is emptied, so that the ceiling does not count the last event twice.
         let parser = std::mem::replace(&mut self.parser, EventParser::new(ANSWER_BYTES_MAX));
-        parser.unterminated().iter().for_each(|event| self.read_event(event));
+        parser
+            .unterminated()
+            .iter()
+            .for_each(|event| self.read_event(event));
         let estimate = match self.head.format {
-            Format::Events => {
-                Usage { prompt_tokens: 0, completion_tokens: self.events }.cut_short(self.prompt_estimate)
+            Format::Events => Usage {
+                prompt_tokens: 0,
+                completion_tokens: self.events,
             }
-            _ => Usage { prompt_tokens: self.prompt_estimate, completion_tokens: tokens_of(self.text_bytes) },
+            .cut_short(self.prompt_estimate),
+            _ => Usage {
+                prompt_tokens: self.prompt_estimate,
+                completion_tokens: tokens_of(self.text_bytes),
+            },
         };
         self.raise(self.reported.or(claimed).unwrap_or(estimate));
         self.usage
     }
 
-    /// Returns the most that an honest host can charge for the bytes so far. An incomplete event or JSON answer counts
-    /// in full, because it cannot be parsed yet.
+    /// Returns the most that an honest host can charge for the bytes so far. An incomplete event or
+    /// JSON answer counts in full, because it cannot be parsed yet.
     pub fn ceiling(&self) -> Usage {
-        let most = Usage { prompt_tokens: u32::MAX, completion_tokens: u32::MAX };
-        let pending_bytes = self.unparsed.len().saturating_add(self.parser.pending_bytes());
-        let ceiling = Usage::plausible(Some(most), self.request_bytes, self.text_bytes.saturating_add(pending_bytes));
-        if self.is_free { Usage::default() } else { ceiling }
+        let most = Usage {
+            prompt_tokens: u32::MAX,
+            completion_tokens: u32::MAX,
+        };
+        let pending_bytes = self
+            .unparsed
+            .len()
+            .saturating_add(self.parser.pending_bytes());
+        let ceiling = Usage::plausible(
+            Some(most),
+            self.request_bytes,
+            self.text_bytes.saturating_add(pending_bytes),
+        );
+        if self.is_free {
+            Usage::default()
+        } else {
+            ceiling
+        }
     }
 
     fn raise(&mut self, usage: Usage) {
@@ -156,7 +214,9 @@ impl Meter {
     fn read_event(&mut self, event: &Event) {
         let payload = Payload::of_event(event);
         self.read(&payload);
-        payload.separate_lines(event).for_each(|(_, line)| self.read(&line));
+        payload
+            .separate_lines(event)
+            .for_each(|(_, line)| self.read(&line));
     }
 
     fn read_whole(&mut self, body: &[u8]) {
@@ -178,27 +238,55 @@ impl Meter {
         let messages = payload.choices().map(|choice| choice.addition());
         let blocks = payload.blocks().map(|block| block.value);
         let transcript = payload.transcript().filter(|_| self.text_bytes == 0);
-        let others = [payload.delta(), payload.whole_output(), payload.infill(), transcript].into_iter().flatten();
-        let bytes = messages.chain(blocks).chain(others).map(text_bytes).fold(0, usize::saturating_add);
+        let others = [
+            payload.delta(),
+            payload.whole_output(),
+            payload.infill(),
+            transcript,
+        ]
+        .into_iter()
+        .flatten();
+        let bytes = messages
+            .chain(blocks)
+            .chain(others)
+            .map(text_bytes)
+            .fold(0, usize::saturating_add);
         self.text_bytes = self.text_bytes.saturating_add(bytes);
         self.events = self.events.saturating_add((bytes > 0).into());
-        self.prompt_estimate = payload.announced_prompt_tokens().unwrap_or(self.prompt_estimate);
+        self.prompt_estimate = payload
+            .announced_prompt_tokens()
+            .unwrap_or(self.prompt_estimate);
         let prompt_tokens = self.prompt_estimate;
-        let generated = payload.final_completion_tokens().or(payload.is_speech().then_some(0));
-        let partly_reported = generated.map(|completion_tokens| Usage { prompt_tokens, completion_tokens });
+        let generated = payload
+            .final_completion_tokens()
+            .or(payload.is_speech().then_some(0));
+        let partly_reported = generated.map(|completion_tokens| Usage {
+            prompt_tokens,
+            completion_tokens,
+        });
         self.has_separate_counts |= payload.is_later_infill();
-        self.reported = payload.usage().or(partly_reported).or(self.reported).filter(|_| !self.has_separate_counts);
+        self.reported = payload
+            .usage()
+            .or(partly_reported)
+            .or(self.reported)
+            .filter(|_| !self.has_separate_counts);
     }
 }
 
-/// Estimates the tokens in a request from the length of its text. Inline images and audio are not counted.
+/// Estimates the tokens in a request from the length of its text. Inline images and audio are not
+/// counted.
 pub fn estimate_prompt_tokens(request: &[u8]) -> u32 {
-    let Ok(request) = parse_untrusted::<Value>(request) else { return tokens_of(request.len()) };
+    let Ok(request) = parse_untrusted::<Value>(request) else {
+        return tokens_of(request.len());
+    };
     estimate_tokens_of(&request)
 }
 
 fn estimate_tokens_of(request: &Value) -> u32 {
-    let fields = PROMPT_FIELDS.into_iter().chain(["tools"]).filter_map(|name| request.get(name));
+    let fields = PROMPT_FIELDS
+        .into_iter()
+        .chain(["tools"])
+        .filter_map(|name| request.get(name));
     tokens_of(fields.map(prompt_bytes).fold(0, usize::saturating_add))
 }
 
@@ -206,20 +294,33 @@ fn estimate_tokens_of(request: &Value) -> u32 {
 fn prompt_bytes(value: &Value) -> usize {
     match value {
         Value::Number(_) => BYTES_PER_TOKEN,
-        Value::Array(items) => items.iter().map(prompt_bytes).fold(0, usize::saturating_add),
+        Value::Array(items) => items
+            .iter()
+            .map(prompt_bytes)
+            .fold(0, usize::saturating_add),
         _ => text_bytes(value),
     }
 }
 
-/// Returns the length of all that a chat template could put into a prompt, including keys and numbers. Long ASCII
-/// strings without a space are taken for Base64. The parser limits the depth of the recursion.
+/// Returns the length of all that a chat template could put into a prompt, including keys and
+/// numbers. Long ASCII strings without a space are taken for Base64. The parser limits the depth of
+/// the recursion.
 fn bytes_without_media(value: &Value) -> usize {
     match value {
-        Value::String(text) if text.len() >= ENCODED_BYTES_MIN && text.is_ascii() && !text.contains(' ') => 0,
+        Value::String(text)
+            if text.len() >= ENCODED_BYTES_MIN && text.is_ascii() && !text.contains(' ') =>
+        {
+            0
+        }
         Value::String(text) => text.len().saturating_add(VALUE_BYTES),
-        Value::Array(items) => items.iter().map(bytes_without_media).fold(VALUE_BYTES, usize::saturating_add),
+        Value::Array(items) => items
+            .iter()
+            .map(bytes_without_media)
+            .fold(VALUE_BYTES, usize::saturating_add),
         Value::Object(fields) => {
-            let bytes = fields.iter().map(|(name, field)| name.len().saturating_add(bytes_without_media(field)));
+            let bytes = fields
+                .iter()
+                .map(|(name, field)| name.len().saturating_add(bytes_without_media(field)));
             bytes.fold(VALUE_BYTES, usize::saturating_add)
         }
         _ => VALUE_BYTES,
@@ -237,13 +338,15 @@ fn text_bytes(value: &Value) -> usize {
         Value::Array(items) => items.iter().map(text_bytes).fold(0, usize::saturating_add),
         Value::Object(fields) => {
             let kind = text(value, "type");
-            let bytes = fields.iter().map(|(name, field)| match (kind, name.as_str()) {
-                (_, "role" | "type" | "id" | "status") | ("base64", "data") => 0,
-                (_, name) if MEDIA_FIELDS.contains(&name) => 0,
-                // The model also writes the keys and the numbers of a tool's input.
-                ("tool_use", "input") => field.to_string().len(),
-                _ => text_bytes(field),
-            });
+            let bytes = fields
+                .iter()
+                .map(|(name, field)| match (kind, name.as_str()) {
+                    (_, "role" | "type" | "id" | "status") | ("base64", "data") => 0,
+                    (_, name) if MEDIA_FIELDS.contains(&name) => 0,
+                    // The model also writes the keys and the numbers of a tool's input.
+                    ("tool_use", "input") => field.to_string().len(),
+                    _ => text_bytes(field),
+                });
             bytes.fold(0, usize::saturating_add)
         }
         _ => 0,
@@ -258,12 +361,17 @@ mod tests {
     use super::*;
     use crate::models::AudioType;
 
-    const EVENTS: Head = Head { status: 200, format: Format::Events };
+    const EVENTS: Head = Head {
+        status: 200,
+        format: Format::Events,
+    };
 
     fn stream(field: &str, tokens: usize, end: &Value) -> Vec<u8> {
         let role = json!({ "choices": [{ "delta": { "role": "assistant", "content": null } }] });
         let token = json!({ "id": "chatcmpl-1", "choices": [{ "delta": { field: "word" } }] });
-        let events = std::iter::once(&role).chain(std::iter::repeat_n(&token, tokens)).chain([end]);
+        let events = std::iter::once(&role)
+            .chain(std::iter::repeat_n(&token, tokens))
+            .chain([end]);
         events
             .map(|event| format!("data: {event}\r\n\r\n"))
             .chain(["data: [DONE]\n\n".into()])
@@ -280,7 +388,8 @@ mod tests {
 
     #[test]
     fn reasoning_tokens_are_billed_as_reported() {
-        let usage = json!({ "choices": [], "usage": { "prompt_tokens": 31, "completion_tokens": 203 } });
+        let usage =
+            json!({ "choices": [], "usage": { "prompt_tokens": 31, "completion_tokens": 203 } });
         assert_eq!(billed(EVENTS, &stream("reasoning", 200, &usage)), (31, 203));
         let timings = json!({ "timings": { "cache_n": 30, "prompt_n": 1, "predicted_n": 11 } });
         assert_eq!(billed(EVENTS, &stream("content", 10, &timings)), (31, 11));
@@ -289,12 +398,29 @@ mod tests {
 
     #[test]
     fn inflated_counts_are_capped_by_the_text_and_errors_are_free() {
-        let inflated =
-            json!({ "usage": { "input_tokens": 9_999, "output_tokens": 9_999 }, "padding": "x".repeat(9_999) });
+        let inflated = json!({ "usage": { "input_tokens": 9_999, "output_tokens": 9_999 }, "padding": "x".repeat(9_999) });
         assert_eq!(billed(EVENTS, &stream("content", 10, &inflated)), (356, 48));
         let body = inflated.to_string();
-        assert_eq!(billed(Head { status: 200, format: Format::Json }, body.as_bytes()), (356, 8));
-        assert_eq!(billed(Head { status: 400, format: Format::Json }, body.as_bytes()), (0, 0));
+        assert_eq!(
+            billed(
+                Head {
+                    status: 200,
+                    format: Format::Json
+                },
+                body.as_bytes()
+            ),
+            (356, 8)
+        );
+        assert_eq!(
+            billed(
+                Head {
+                    status: 400,
+                    format: Format::Json
+                },
+                body.as_bytes()
+            ),
+            (0, 0)
+        );
     }
 
     #[test]
@@ -307,7 +433,8 @@ mod tests {
 
     #[test]
     fn only_media_is_left_out_of_the_most_that_a_prompt_costs() {
-        let prompt = |request: &Value| Prompt::of(Endpoint::Completions, request.to_string().as_bytes());
+        let prompt =
+            |request: &Value| Prompt::of(Endpoint::Completions, request.to_string().as_bytes());
         let token_ids = json!({ "prompt": [vec![7; 50_000]] });
         assert_eq!(prompt(&token_ids).estimated_tokens, 50_000);
         let words = "a ".repeat(50_000);
@@ -317,7 +444,11 @@ mod tests {
             json!({ "tools": [{ "id": words }] }),
             json!({ "prompt": "a+".repeat(50_000) }),
         ] {
-            assert!(prompt(&request).tokens_max() >= 100_000, "{:.40}", request.to_string());
+            assert!(
+                prompt(&request).tokens_max() >= 100_000,
+                "{:.40}",
+                request.to_string()
+            );
         }
         let upload = json!({ "file": { "data": "A".repeat(100_000) } });
         assert!(prompt(&upload).tokens_max() < 17_000);
@@ -328,7 +459,10 @@ mod tests {
         let token = "data: {\"choices\":\ndata: [{\"delta\":{\"content\":\"word\"}}]}\n\n";
         let usage = "data: {\"usage\":{\"prompt_tokens\":31,\ndata: \"completion_tokens\":25}}\n\n";
         assert_eq!(billed(EVENTS, token.repeat(10).as_bytes()), (20, 10));
-        assert_eq!(billed(EVENTS, (token.repeat(10) + usage).as_bytes()), (31, 25));
+        assert_eq!(
+            billed(EVENTS, (token.repeat(10) + usage).as_bytes()),
+            (31, 25)
+        );
     }
 
     #[test]
@@ -336,43 +470,67 @@ mod tests {
         let tokens = "data: {\"choices\":[{\"delta\":{\"content\":\"word\"}}]}\n".repeat(10);
         let usage = "\ndata: {\"usage\":{\"prompt_tokens\":31,\"completion_tokens\":25}}";
         for (end, expected) in [("\n", (20, 10)), ("", (20, 10)), (usage, (31, 25))] {
-            assert_eq!(billed(EVENTS, format!("{tokens}{end}").as_bytes()), expected, "{end:?}");
+            assert_eq!(
+                billed(EVENTS, format!("{tokens}{end}").as_bytes()),
+                expected,
+                "{end:?}"
+            );
         }
     }
 
     fn sse(events: &[Value]) -> Vec<u8> {
-        events.iter().flat_map(|event| format!("data: {event}\n\n").into_bytes()).collect()
+        events
+            .iter()
+            .flat_map(|event| format!("data: {event}\n\n").into_bytes())
+            .collect()
     }
 
     #[test]
     fn anthropic_stream_is_counted_from_its_first_token() {
         let usage = json!({ "input_tokens": 1, "cache_read_input_tokens": 30, "output_tokens": 0 });
-        let start = json!({ "type": "message_start", "message": { "content": [], "usage": usage } });
+        let start =
+            json!({ "type": "message_start", "message": { "content": [], "usage": usage } });
         let block = json!({ "type": "content_block_start", "content_block": { "type": "text", "text": "" } });
         let token = json!({ "type": "content_block_delta", "delta": { "type": "text_delta", "text": "word" } });
-        let end =
-            json!({ "type": "message_delta", "delta": { "stop_reason": "end_turn" }, "usage": { "output_tokens": 3 } });
+        let end = json!({ "type": "message_delta", "delta": { "stop_reason": "end_turn" }, "usage": { "output_tokens": 3 } });
         let mut meter = Meter::new(EVENTS, 100, 20);
         assert_eq!(meter.feed(&sse(&[start, block])), Usage::default());
         assert_eq!(meter.feed(&sse(&[token])).completion_tokens, 1);
-        assert_eq!(meter.feed(&sse(&[end])), Usage { prompt_tokens: 31, completion_tokens: 3 });
+        assert_eq!(
+            meter.feed(&sse(&[end])),
+            Usage {
+                prompt_tokens: 31,
+                completion_tokens: 3
+            }
+        );
     }
 
     #[test]
     fn every_choice_of_a_llama_completion_is_billed() {
         let token = |index: u32| json!({ "index": index, "content": "word", "stop": false });
         let timings = json!({ "prompt_n": 5, "predicted_n": 1 });
-        let end = |index: u32| json!({ "index": index, "content": "", "stop": true, "timings": timings });
+        let end =
+            |index: u32| json!({ "index": index, "content": "", "stop": true, "timings": timings });
         assert_eq!(billed(EVENTS, &sse(&[token(0), end(0)])), (5, 1));
-        assert_eq!(billed(EVENTS, &sse(&[token(0), end(0), token(1), end(1)])), (20, 2));
+        assert_eq!(
+            billed(EVENTS, &sse(&[token(0), end(0), token(1), end(1)])),
+            (20, 2)
+        );
     }
 
     #[test]
     fn request_that_does_not_run_the_model_is_free() {
         let answer = json!({ "content": "12345678", "usage": { "prompt_tokens": 9 } }).to_string();
-        for endpoint in [Endpoint::CountTokens, Endpoint::Tokenize, Endpoint::Detokenize, Endpoint::ApplyTemplate] {
-            let mut meter =
-                Prompt::of(endpoint, br#"{"content":"a"}"#).meter(Head { status: 200, format: Format::Json });
+        for endpoint in [
+            Endpoint::CountTokens,
+            Endpoint::Tokenize,
+            Endpoint::Detokenize,
+            Endpoint::ApplyTemplate,
+        ] {
+            let mut meter = Prompt::of(endpoint, br#"{"content":"a"}"#).meter(Head {
+                status: 200,
+                format: Format::Json,
+            });
             meter.feed(answer.as_bytes());
             assert_eq!(meter.finish(None), Usage::default(), "{endpoint:?}");
         }
@@ -380,29 +538,61 @@ mod tests {
 
     #[test]
     fn every_format_is_billed_without_a_reported_count() {
-        let whole = Head { status: 200, format: Format::Json };
+        let whole = Head {
+            status: 200,
+            format: Format::Json,
+        };
         for (answer, tokens) in [
             (json!({ "choices": [{ "text": "12345678" }] }), 2),
-            (json!({ "content": [{ "type": "text", "text": "12345678" }] }), 2),
-            (json!({ "content": [{ "type": "tool_use", "name": "f", "input": { "id": 1234 } }] }), 3),
+            (
+                json!({ "content": [{ "type": "text", "text": "12345678" }] }),
+                2,
+            ),
+            (
+                json!({ "content": [{ "type": "tool_use", "name": "f", "input": { "id": 1234 } }] }),
+                3,
+            ),
             (json!({ "content": "12345678", "prompt": "an echo" }), 2),
-            (json!([{ "content": "1234", "timings": { "prompt_n": 1 } }, { "content": "5678" }]), 2),
+            (
+                json!([{ "content": "1234", "timings": { "prompt_n": 1 } }, { "content": "5678" }]),
+                2,
+            ),
             (json!({ "text": "12345678" }), 2),
             (json!({ "results": [{ "relevance_score": 1 }] }), 0),
         ] {
-            assert_eq!(billed(whole, answer.to_string().as_bytes()), (20, tokens), "{answer}");
+            assert_eq!(
+                billed(whole, answer.to_string().as_bytes()),
+                (20, tokens),
+                "{answer}"
+            );
         }
         let piece = json!({ "type": "transcript.text.delta", "delta": "word" });
         let done = json!({ "type": "transcript.text.done", "text": "word" });
         assert_eq!(billed(EVENTS, &sse(&[piece, done])), (20, 1));
-        assert_eq!(billed(EVENTS, &sse(&[json!({ "type": "speech.audio.delta", "audio": "AAAA" })])), (20, 0));
-        assert_eq!(billed(Head { status: 200, format: Format::Audio(AudioType::Wav) }, &[0; 9_999]), (20, 0));
+        assert_eq!(
+            billed(
+                EVENTS,
+                &sse(&[json!({ "type": "speech.audio.delta", "audio": "AAAA" })])
+            ),
+            (20, 0)
+        );
+        assert_eq!(
+            billed(
+                Head {
+                    status: 200,
+                    format: Format::Audio(AudioType::Wav)
+                },
+                &[0; 9_999]
+            ),
+            (20, 0)
+        );
     }
 
     #[test]
     fn inline_images_are_not_estimated_as_text() {
         let image = json!({ "type": "image_url", "image_url": { "url": "A".repeat(9_999) } });
-        let block = json!({ "type": "image", "source": { "type": "base64", "data": "A".repeat(9_999) } });
+        let block =
+            json!({ "type": "image", "source": { "type": "base64", "data": "A".repeat(9_999) } });
         let request = json!({ "messages": [{ "role": "user", "content": [image, block, { "text": "12345678" }] }] });
         assert_eq!(estimate_prompt_tokens(request.to_string().as_bytes()), 2);
     }

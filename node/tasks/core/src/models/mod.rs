@@ -1,7 +1,7 @@
 //! Streamed calls to language models.
 //!
-//! A model call is an HTTP request to an [`Endpoint`]. Its answer is the model server's status and bytes, which the
-//! requester reads while the server produces them.
+//! A model call is an HTTP request to an [`Endpoint`]. Its answer is the model server's status and
+//! bytes, which the requester reads while the server produces them.
 //!
 //! - [`check_request`] decides whether a request may reach a model server.
 //! - [`read_form`] and [`write_form`] carry a multipart form as JSON.
@@ -11,7 +11,8 @@
 //! - [`Prompt`] measures a request, and [`Meter`] counts the tokens in its answer.
 //! - [`Upload`] receives a large request in pieces.
 //! - [`Outbox`] holds an answer on its host until the requester may read it.
-//! - [`Tab`] is what a requester owes a host. The requester pays it in the background, so no token waits for a block.
+//! - [`Tab`] is what a requester owes a host. The requester pays it in the background, so no token
+//!   waits for a block.
 
 mod audio_type;
 mod call_record;
@@ -42,7 +43,10 @@ pub use form::{FORM_CONTENT_TYPE, read_form, write_form};
 pub use info::{Abilities, Fit, ModelInfo, ModelState, RequestNeeds};
 pub use kind::{ModelKind, UnknownKind, WrongKind};
 pub use meter::{Meter, Prompt, estimate_prompt_tokens};
-pub use name::{AUTO, COUNCIL, MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of, is_virtual, virtual_model};
+pub use name::{
+    AUTO, COUNCIL, MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of, is_virtual,
+    virtual_model,
+};
 pub use outages::{Outages, RESTART_WAIT_MS};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};
 pub use payload::{ChoiceUpdate, Ending, Payload};
@@ -50,15 +54,26 @@ pub use request::{Refusal, check_request, is_optional_field, is_optional_tool};
 pub use router::{Load, Rating, Router};
 pub use tab::{Tab, token_price};
 pub use upload::{
-    FIRST_PIECE_BYTES, INLINE_BYTES_MAX, REQUEST_BYTES_MAX, Upload, check_request_size, large_request_bytes,
-    next_piece_bytes, transfer_time_max,
+    FIRST_PIECE_BYTES, INLINE_BYTES_MAX, REQUEST_BYTES_MAX, Upload, check_request_size,
+    large_request_bytes, next_piece_bytes, transfer_time_max,
 };
 
 /// Maximum size of an answer, in bytes. A streamed token takes a few hundred bytes of JSON.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// The status and the kind of content of an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    JsonSchema,
+)]
 #[serde(deny_unknown_fields)]
 pub struct Head {
     /// The HTTP status code of the model server.
@@ -67,7 +82,18 @@ pub struct Head {
 }
 
 /// The kind of content of an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "AnswerFormat")]
 pub enum Format {
@@ -75,7 +101,8 @@ pub enum Format {
     Events,
     /// One JSON value in the endpoint's format.
     Json,
-    /// Plain text: the answer of a program that is not a model server, a transcript, or an error that is not JSON.
+    /// Plain text: the answer of a program that is not a model server, a transcript, or an error
+    /// that is not JSON.
     Text,
     /// Generated speech.
     Audio(AudioType),
@@ -95,13 +122,17 @@ impl Format {
 
 impl Head {
     /// The head of an answer whose agent sends none.
-    pub const TEXT: Self = Self { status: 200, format: Format::Text };
+    pub const TEXT: Self = Self {
+        status: 200,
+        format: Format::Text,
+    };
 
     pub const fn is_success(self) -> bool {
         matches!(self.status, 200..=299)
     }
 
-    /// Returns whether the server refused the request for a reason that another server may not have.
+    /// Returns whether the server refused the request for a reason that another server may not
+    /// have.
     pub const fn is_server_fault(self) -> bool {
         !self.is_success() && !matches!(self.status, 400 | 413 | 422)
     }
@@ -119,6 +150,9 @@ impl Head {
             _ if self.is_server_fault() => FailureCode::Failed,
             _ => FailureCode::Invalid,
         };
-        Failure::new(code, format!("the model server answered with status {}", self.status))
+        Failure::new(
+            code,
+            format!("the model server answered with status {}", self.status),
+        )
     }
 }

@@ -24,13 +24,15 @@ pub struct ModelAddress {
 /// Whose agents may answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owners {
-    /// Every member of a private mesh. On a public network, the first owner that this node used the name with.
+    /// Every member of a private mesh. On a public network, the first owner that this node used the
+    /// name with.
     Default,
     Any,
     Only(AccountId),
 }
 
-/// Returns [`AUTO`] or [`COUNCIL`] if `model` is that name, optionally followed by `:MODELS`, `#SET` or `@OWNERS`.
+/// Returns [`AUTO`] or [`COUNCIL`] if `model` is that name, optionally followed by `:MODELS`,
+/// `#SET` or `@OWNERS`.
 pub fn virtual_model(model: &str) -> Option<&'static str> {
     let name = model.split([':', '#', '@']).next()?;
     [AUTO, COUNCIL].into_iter().find(|known| *known == name)
@@ -43,7 +45,8 @@ pub fn is_virtual(model: &str) -> bool {
 
 /// Returns the name of the agents that serve the model `id`.
 ///
-/// A valid agent name stays as it is. Any other name is shortened and gets a hash, so different models stay apart.
+/// A valid agent name stays as it is. Any other name is shortened and gets a hash, so different
+/// models stay apart.
 ///
 /// # Errors
 /// Fails if `id` is empty, is longer than [`MODEL_ID_BYTES_MAX`], or contains a control character.
@@ -52,11 +55,20 @@ pub fn agent_name_of(id: &str) -> Result<AgentName, NameError> {
         return Err(NameError);
     }
     id.parse().or_else(|_| {
-        let file = id.rsplit('/').next().unwrap_or(id).chars().skip_while(|letter| !letter.is_ascii_alphanumeric());
+        let file = id
+            .rsplit('/')
+            .next()
+            .unwrap_or(id)
+            .chars()
+            .skip_while(|letter| !letter.is_ascii_alphanumeric());
         let mut stem: String = file.filter(|letter| AgentName::allows(*letter)).collect();
         stem.truncate(NAME_BYTES_MAX - HASH_DIGITS - 1);
         let stem = if stem.is_empty() { "model" } else { &stem };
-        format!("{stem}-{:.HASH_DIGITS$}", Hash::of(id.as_bytes()).to_string()).parse()
+        format!(
+            "{stem}-{:.HASH_DIGITS$}",
+            Hash::of(id.as_bytes()).to_string()
+        )
+        .parse()
     })
 }
 
@@ -70,7 +82,10 @@ impl FromStr for ModelAddress {
             _ => Some((id, Owners::Only(owner.parse().ok()?))),
         });
         let (id, owners) = with_owners.unwrap_or((text, Owners::Default));
-        Ok(Self { name: agent_name_of(id)?, owners })
+        Ok(Self {
+            name: agent_name_of(id)?,
+            owners,
+        })
     }
 }
 
@@ -82,17 +97,36 @@ mod tests {
 
     #[test]
     fn quantisations_of_a_long_name_stay_apart() {
-        let name = |tag| agent_name_of(&format!("hf.co/unsloth/Qwen3-Coder-30B-A3B-Instruct-1M-GGUF:{tag}")).unwrap();
+        let name = |tag| {
+            agent_name_of(&format!(
+                "hf.co/unsloth/Qwen3-Coder-30B-A3B-Instruct-1M-GGUF:{tag}"
+            ))
+            .unwrap()
+        };
         assert_ne!(name("Q4_K_M"), name("Q8_0"));
         assert!(name("Q8_0").as_str().starts_with("Qwen3-Coder-30B"));
-        assert_eq!(agent_name_of("llama3:latest").unwrap().as_str(), "llama3:latest");
-        assert_ne!(agent_name_of("someone/llama3:latest"), agent_name_of("llama3:latest"));
+        assert_eq!(
+            agent_name_of("llama3:latest").unwrap().as_str(),
+            "llama3:latest"
+        );
+        assert_ne!(
+            agent_name_of("someone/llama3:latest"),
+            agent_name_of("llama3:latest")
+        );
     }
 
     #[test]
     fn only_a_whole_word_names_a_virtual_model() {
-        assert!(["auto", "auto:a,b", "auto@*", "council", "council#sums"].into_iter().all(is_virtual));
-        assert!(!["automatic", "auto-7b", "a:auto", "councillor"].into_iter().any(is_virtual));
+        assert!(
+            ["auto", "auto:a,b", "auto@*", "council", "council#sums"]
+                .into_iter()
+                .all(is_virtual)
+        );
+        assert!(
+            !["automatic", "auto-7b", "a:auto", "councillor"]
+                .into_iter()
+                .any(is_virtual)
+        );
     }
 
     proptest! {

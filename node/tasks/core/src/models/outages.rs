@@ -7,7 +7,8 @@ use mesh30k_types::failure::FailureCode;
 
 use super::ModelAddress;
 
-/// A request waits at most this long for its model to return. It covers an agent's start and its first heartbeats.
+/// A request waits at most this long for its model to return. It covers an agent's start and its
+/// first heartbeats.
 pub const RESTART_WAIT_MS: u64 = 20_000;
 /// A model is expected back for this long after it was last served.
 const RECENT_MS: u64 = 120_000;
@@ -34,8 +35,8 @@ impl Outages {
 
     /// Returns whether to wait for a model whose lookup or call has failed with `code`.
     ///
-    /// An agent that is registered but absent gets one wait even if it has not served this node, because nothing says
-    /// since when it is absent. An unknown name and a refusal get none.
+    /// An agent that is registered but absent gets one wait even if it has not served this node,
+    /// because nothing says since when it is absent. An unknown name and a refusal get none.
     pub fn is_expected(&mut self, address: ModelAddress, code: FailureCode, now: TimeMs) -> bool {
         let mut until = match code {
             FailureCode::Absent => now.plus_ms(RESTART_WAIT_MS),
@@ -43,7 +44,9 @@ impl Outages {
             _ => return false,
         };
         match self.0.get(&address).copied() {
-            Some(Sighting::ExpectedUntil(end)) if now.since_ms(end) < FORGET_MS => return now < end,
+            Some(Sighting::ExpectedUntil(end)) if now.since_ms(end) < FORGET_MS => {
+                return now < end;
+            }
             Some(Sighting::ServedAt(served)) => until = until.max(served.plus_ms(RECENT_MS)),
             Some(Sighting::ExpectedUntil(_)) | None => {}
         }
@@ -73,10 +76,15 @@ mod tests {
     fn only_a_recent_model_that_is_not_refused_is_expected() {
         let mut outages = Outages::default();
         outages.on_served(address("m"), TimeMs(0));
-        let mut is_expected =
-            |name: &str, code: FailureCode, now_ms: u64| outages.is_expected(address(name), code, TimeMs(now_ms));
+        let mut is_expected = |name: &str, code: FailureCode, now_ms: u64| {
+            outages.is_expected(address(name), code, TimeMs(now_ms))
+        };
         assert!(!is_expected("typo", FailureCode::NotFound, 1));
-        for refusal in [FailureCode::Frozen, FailureCode::Forbidden, FailureCode::Unavailable] {
+        for refusal in [
+            FailureCode::Frozen,
+            FailureCode::Forbidden,
+            FailureCode::Unavailable,
+        ] {
             assert!(!is_expected("m", refusal, 1));
         }
         assert!(is_expected("m", FailureCode::NotFound, RECENT_MS - 1));
@@ -87,8 +95,13 @@ mod tests {
     fn offline_agent_gets_one_wait_for_each_outage() {
         let mut outages = Outages::default();
         for begun_ms in [0, 2 * RECENT_MS] {
-            let mut is_expected =
-                |after_ms: u64| outages.is_expected(address("m"), FailureCode::Absent, TimeMs(begun_ms + after_ms));
+            let mut is_expected = |after_ms: u64| {
+                outages.is_expected(
+                    address("m"),
+                    FailureCode::Absent,
+                    TimeMs(begun_ms + after_ms),
+                )
+            };
             assert!(is_expected(0) && is_expected(RESTART_WAIT_MS - 1));
             assert!(!is_expected(RESTART_WAIT_MS) && !is_expected(RECENT_MS - 1));
             outages.on_served(address("m"), TimeMs(begun_ms + RECENT_MS));

@@ -1,9 +1,9 @@
 //! Reader for the JSON of a model server's answer.
 //!
-//! An answer is in a format of OpenAI, Anthropic or llama.cpp, whole or as a stream. [`Payload`] finds the text, the
-//! token counts and the end in all of them. It goes by the form and not by the endpoint, because a server can send any
-//! form. [`Completion`](super::Completion) assembles that text, the [`Meter`](super::Meter) counts it, and the output
-//! checks search it.
+//! An answer is in a format of OpenAI, Anthropic or llama.cpp, whole or as a stream. [`Payload`]
+//! finds the text, the token counts and the end in all of them. It goes by the form and not by the
+//! endpoint, because a server can send any form. [`Completion`](super::Completion) assembles that
+//! text, the [`Meter`](super::Meter) counts it, and the output checks search it.
 
 use serde_json::Value;
 
@@ -11,7 +11,8 @@ use crate::attached::Usage;
 use crate::json::parse_untrusted;
 use crate::sse::Event;
 
-/// The JSON of a whole answer or of one event. It is untrusted: a field of the wrong type counts as absent.
+/// The JSON of a whole answer or of one event. It is untrusted: a field of the wrong type counts as
+/// absent.
 #[derive(Clone, Debug)]
 pub struct Payload {
     json: Value,
@@ -53,7 +54,10 @@ pub(crate) struct BlockUpdate<'a> {
 impl<'a> ChoiceUpdate<'a> {
     /// Returns what is new. A message next to a delta only repeats the deltas.
     pub(crate) fn addition(&self) -> &'a Value {
-        self.delta.or(self.message).or(self.text).unwrap_or(&Value::Null)
+        self.delta
+            .or(self.message)
+            .or(self.text)
+            .unwrap_or(&Value::Null)
     }
 }
 
@@ -87,13 +91,23 @@ impl Payload {
         payload
     }
 
-    /// Returns each data line of this payload's `event` with its own payload, if there are several and they are not one
-    /// JSON value. A standard client ignores such an event, but a lenient client takes each line as an event.
+    /// Returns each data line of this payload's `event` with its own payload, if there are several
+    /// and they are not one JSON value. A standard client ignores such an event, but a lenient
+    /// client takes each line as an event.
     ///
-    /// The lines are parsed one at a time, because the memory limit of [`parse_untrusted`] applies to each of them.
-    pub(crate) fn separate_lines<'a>(&self, event: &'a Event) -> impl Iterator<Item = (&'a str, Self)> + use<'a> {
-        let data = if self.json.is_null() && event.data.contains('\n') { event.data.as_str() } else { "" };
-        data.lines().map(|line| (line, Self::parse(line.as_bytes())))
+    /// The lines are parsed one at a time, because the memory limit of [`parse_untrusted`] applies
+    /// to each of them.
+    pub(crate) fn separate_lines<'a>(
+        &self,
+        event: &'a Event,
+    ) -> impl Iterator<Item = (&'a str, Self)> + use<'a> {
+        let data = if self.json.is_null() && event.data.contains('\n') {
+            event.data.as_str()
+        } else {
+            ""
+        };
+        data.lines()
+            .map(|line| (line, Self::parse(line.as_bytes())))
     }
 
     pub const fn json(&self) -> &Value {
@@ -107,58 +121,90 @@ impl Payload {
 
     /// Iterates over the choices of a chat or text completion.
     pub fn choices(&self) -> impl Iterator<Item = ChoiceUpdate<'_>> {
-        (0..).zip(items(&self.json, "choices")).map(|(position, choice)| ChoiceUpdate {
-            index: field(choice, "index").as_u64().unwrap_or(position),
-            delta: choice.get("delta"),
-            message: choice.get("message"),
-            text: choice.get("text").filter(|text| !text.is_null()),
-            finish_reason: field(choice, "finish_reason").as_str(),
-        })
+        (0..)
+            .zip(items(&self.json, "choices"))
+            .map(|(position, choice)| ChoiceUpdate {
+                index: field(choice, "index").as_u64().unwrap_or(position),
+                delta: choice.get("delta"),
+                message: choice.get("message"),
+                text: choice.get("text").filter(|text| !text.is_null()),
+                finish_reason: field(choice, "finish_reason").as_str(),
+            })
     }
 
     /// Iterates over the content blocks of an Anthropic message, or of one of its events.
     pub(crate) fn blocks<'a>(&'a self) -> impl Iterator<Item = BlockUpdate<'a>> + use<'a> {
-        let block =
-            |index: u64, value: &'a Value| BlockUpdate { index, kind: text(value, "type"), value, is_delta: false };
+        let block = |index: u64, value: &'a Value| BlockUpdate {
+            index,
+            kind: text(value, "type"),
+            value,
+            is_delta: false,
+        };
         let index = field(&self.json, "index").as_u64().unwrap_or(0);
         let streamed = match self.kind() {
             "content_block_start" => Some(block(index, field(&self.json, "content_block"))),
             "content_block_delta" => {
                 let value = field(&self.json, "delta");
-                let kind = text(value, "type").strip_suffix("_delta").unwrap_or_default();
-                Some(BlockUpdate { index, kind, value, is_delta: true })
+                let kind = text(value, "type")
+                    .strip_suffix("_delta")
+                    .unwrap_or_default();
+                Some(BlockUpdate {
+                    index,
+                    kind,
+                    value,
+                    is_delta: true,
+                })
             }
             _ => None,
         };
-        let message = if self.kind() == "message_start" { field(&self.json, "message") } else { &self.json };
-        (0_u64..).zip(items(message, "content")).map(move |(index, value)| block(index, value)).chain(streamed)
+        let message = if self.kind() == "message_start" {
+            field(&self.json, "message")
+        } else {
+            &self.json
+        };
+        (0_u64..)
+            .zip(items(message, "content"))
+            .map(move |(index, value)| block(index, value))
+            .chain(streamed)
     }
 
-    /// Returns whether Anthropic's clients disagree on the content in this payload's `event`. Some go by the name of an
-    /// event and others by its type, and only some accept an index that is not a natural number.
+    /// Returns whether Anthropic's clients disagree on the content in this payload's `event`. Some
+    /// go by the name of an event and others by its type, and only some accept an index that is not
+    /// a natural number.
     pub(crate) fn is_ambiguous(&self, event: &Event) -> bool {
         let name = event.name.as_deref().unwrap_or_default();
         let is_misnamed = name != self.kind();
         [name, self.kind()].into_iter().any(|kind| match kind {
-            "content_block_start" | "content_block_delta" => is_misnamed || !field(&self.json, "index").is_u64(),
+            "content_block_start" | "content_block_delta" => {
+                is_misnamed || !field(&self.json, "index").is_u64()
+            }
             "message_start" => is_misnamed,
             _ => false,
         })
     }
 
-    /// Returns the text of an answer of llama.cpp's infill or completion endpoint, or its next piece.
+    /// Returns the text of an answer of llama.cpp's infill or completion endpoint, or its next
+    /// piece.
     pub(crate) fn infill(&self) -> Option<&Value> {
-        self.json.get("content").filter(|content| content.is_string())
+        self.json
+            .get("content")
+            .filter(|content| content.is_string())
     }
 
-    /// Returns whether this belongs to an infill or a llama.cpp completion with several choices, and not to the first.
+    /// Returns whether this belongs to an infill or a llama.cpp completion with several choices,
+    /// and not to the first.
     pub(crate) fn is_later_infill(&self) -> bool {
-        self.infill().is_some() && field(&self.json, "index").as_u64().is_some_and(|index| index > 0)
+        self.infill().is_some()
+            && field(&self.json, "index")
+                .as_u64()
+                .is_some_and(|index| index > 0)
     }
 
     /// Returns the whole text of a transcription. In a stream, it repeats the deltas.
     pub(crate) fn transcript(&self) -> Option<&Value> {
-        self.json.get("text").filter(|_| matches!(self.kind(), "" | "transcript.text.done"))
+        self.json
+            .get("text")
+            .filter(|_| matches!(self.kind(), "" | "transcript.text.done"))
     }
 
     /// Returns whether this is an event of a stream of speech.
@@ -166,10 +212,14 @@ impl Payload {
         self.kind().starts_with("speech.audio.")
     }
 
-    /// Returns the index of the choice and the reason, if this ends an Anthropic message or an infill.
+    /// Returns the index of the choice and the reason, if this ends an Anthropic message or an
+    /// infill.
     pub(crate) fn stop(&self) -> Option<(u64, &str)> {
         if self.infill().is_some() && field(&self.json, "stop") == true {
-            return Some((field(&self.json, "index").as_u64().unwrap_or(0), text(&self.json, "stop_type")));
+            return Some((
+                field(&self.json, "index").as_u64().unwrap_or(0),
+                text(&self.json, "stop_type"),
+            ));
         }
         Some((0, self.json.pointer("/delta/stop_reason")?.as_str()?))
     }
@@ -184,9 +234,13 @@ impl Payload {
         Some(usage_in(self.json.get("message")?)?.prompt_tokens).filter(|tokens| *tokens > 0)
     }
 
-    /// Returns the generated tokens, if this ends an Anthropic stream. That event need not repeat the prompt's tokens.
+    /// Returns the generated tokens, if this ends an Anthropic stream. That event need not repeat
+    /// the prompt's tokens.
     pub(crate) fn final_completion_tokens(&self) -> Option<u32> {
-        let count = self.json.pointer("/usage/output_tokens").filter(|_| self.kind() == "message_delta")?;
+        let count = self
+            .json
+            .pointer("/usage/output_tokens")
+            .filter(|_| self.kind() == "message_delta")?;
         count.as_u64()?.try_into().ok()
     }
 
@@ -200,9 +254,12 @@ impl Payload {
         text(&self.json, "type")
     }
 
-    /// Returns the next piece of a streamed response or transcription. [`Self::kind`] says what it belongs to.
+    /// Returns the next piece of a streamed response or transcription. [`Self::kind`] says what it
+    /// belongs to.
     pub(crate) fn delta(&self) -> Option<&Value> {
-        self.json.get("delta").filter(|_| !matches!(self.kind(), "content_block_delta" | "message_delta"))
+        self.json
+            .get("delta")
+            .filter(|_| !matches!(self.kind(), "content_block_delta" | "message_delta"))
     }
 
     /// Returns the items of a response that is not streamed.
@@ -220,7 +277,10 @@ impl Payload {
         field(&self.json, "choices").is_array()
             || field(self.response(), "output").is_array()
             || self.kind().starts_with("response.")
-            || matches!(self.kind(), "content_block_start" | "content_block_delta" | "transcript.text.delta")
+            || matches!(
+                self.kind(),
+                "content_block_start" | "content_block_delta" | "transcript.text.delta"
+            )
             || field(&self.json, "content").is_array()
             || self.infill().is_some()
             || self.transcript().is_some()
@@ -231,16 +291,37 @@ impl Payload {
     }
 }
 
-/// Returns the count in `usage`, under its chat or its responses names, or else in llama.cpp's `timings`.
+/// Returns the count in `usage`, under its chat or its responses names, or else in llama.cpp's
+/// `timings`.
 fn usage_in(answer: &Value) -> Option<Usage> {
     let count = |pointer| u32::try_from(answer.pointer(pointer)?.as_u64()?).ok();
-    let timed = || Some(count("/timings/prompt_n")?.saturating_add(count("/timings/cache_n").unwrap_or(0)));
+    let timed =
+        || Some(count("/timings/prompt_n")?.saturating_add(count("/timings/cache_n").unwrap_or(0)));
     // Only Anthropic's format leaves the cached tokens out of the prompt's.
-    let cached = ["/usage/cache_read_input_tokens", "/usage/cache_creation_input_tokens"];
-    let input = || Some(cached.into_iter().filter_map(count).fold(count("/usage/input_tokens")?, u32::saturating_add));
-    let prompt_tokens = count("/usage/prompt_tokens").or_else(input).or_else(timed)?;
-    let completion = ["/usage/completion_tokens", "/usage/output_tokens", "/timings/predicted_n"];
-    Some(Usage { prompt_tokens, completion_tokens: completion.into_iter().find_map(count).unwrap_or(0) })
+    let cached = [
+        "/usage/cache_read_input_tokens",
+        "/usage/cache_creation_input_tokens",
+    ];
+    let input = || {
+        Some(
+            cached
+                .into_iter()
+                .filter_map(count)
+                .fold(count("/usage/input_tokens")?, u32::saturating_add),
+        )
+    };
+    let prompt_tokens = count("/usage/prompt_tokens")
+        .or_else(input)
+        .or_else(timed)?;
+    let completion = [
+        "/usage/completion_tokens",
+        "/usage/output_tokens",
+        "/timings/predicted_n",
+    ];
+    Some(Usage {
+        prompt_tokens,
+        completion_tokens: completion.into_iter().find_map(count).unwrap_or(0),
+    })
 }
 
 /// Returns a field of an object, or null.
@@ -254,7 +335,10 @@ pub(crate) fn text<'a>(object: &'a Value, name: &str) -> &'a str {
 }
 
 /// Iterates over a field that is an array.
-pub(crate) fn items<'a>(object: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+pub(crate) fn items<'a>(
+    object: &'a Value,
+    name: &str,
+) -> impl Iterator<Item = &'a Value> + use<'a> {
     field(object, name).as_array().into_iter().flatten()
 }
 
@@ -264,10 +348,21 @@ mod tests {
 
     #[test]
     fn lines_of_an_event_are_not_parsed_in_advance() {
-        let event = Event { name: None, data: "[1]\n".repeat(1_000) };
+        let event = Event {
+            name: None,
+            data: "[1]\n".repeat(1_000),
+        };
         let mut lines = Payload::of_event(&event).separate_lines(&event);
-        assert_eq!(lines.size_hint().0, 0, "a collected list would know its length");
-        assert!(lines.next().is_some_and(|(line, payload)| line == "[1]" && payload.json().is_array()));
+        assert_eq!(
+            lines.size_hint().0,
+            0,
+            "a collected list would know its length"
+        );
+        assert!(
+            lines
+                .next()
+                .is_some_and(|(line, payload)| line == "[1]" && payload.json().is_array())
+        );
         assert_eq!(lines.count(), 999);
     }
 }

@@ -6,7 +6,8 @@ use mesh30k_ledger::types::{TimeMs, Uftns};
 
 /// A host starts no new answer while a charge has been unpaid for this long.
 const GRACE_MS: u64 = 5_000;
-/// A debt is written off after this long, so that a requester that lost its records is not locked out.
+/// A debt is written off after this long, so that a requester that lost its records is not locked
+/// out.
 const WRITE_OFF_MS: u64 = 600_000;
 /// Charges within this interval share one due date.
 const STEP_MS: u64 = 1_000;

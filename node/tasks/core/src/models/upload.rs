@@ -1,7 +1,8 @@
 //! Chunked upload of a large request to its host.
 //!
-//! One large message would block all other calls to the host, and the pings of its connection, while it passes a slow
-//! uplink. The requester therefore sends one piece at a time, and sizes each to take about a second.
+//! One large message would block all other calls to the host, and the pings of its connection,
+//! while it passes a slow uplink. The requester therefore sends one piece at a time, and sizes each
+//! to take about a second.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ const PIECE_TIME_MS: usize = 1_000;
 const GROWTH_MAX: usize = 4;
 /// The slowest accepted upload, 200 kbit/s.
 const BYTES_PER_MS_MIN: u64 = 25;
-/// Maximum memory of a request's parsed JSON, without its text. It admits about 90,000 objects or a million numbers.
+/// Maximum memory of a request's parsed JSON, without its text. It admits about 90,000 objects or a
+/// million numbers.
 const PARSED_BYTES_MAX: usize = 64 << 20;
 
 /// A request that its host is receiving.
@@ -40,7 +42,11 @@ impl Upload {
     /// Fails if the request is too large, or shorter than `first`.
     pub fn new(total_bytes: usize, first: &[u8]) -> Result<Self, Failure> {
         check_length(total_bytes)?;
-        let mut upload = Self { total_bytes, received_bytes: 0, body: Vec::new() };
+        let mut upload = Self {
+            total_bytes,
+            received_bytes: 0,
+            body: Vec::new(),
+        };
         upload.add(0, first)?;
         Ok(upload)
     }
@@ -60,7 +66,8 @@ impl Upload {
                 self.received_bytes, self.total_bytes
             )));
         }
-        self.body.reserve_exact(self.total_bytes.saturating_sub(offset));
+        self.body
+            .reserve_exact(self.total_bytes.saturating_sub(offset));
         self.body.extend_from_slice(piece);
         self.received_bytes = end;
         Ok(())
@@ -80,8 +87,8 @@ impl Upload {
     }
 }
 
-/// Returns what a request of `bytes` takes from a memory budget. A small one takes nothing, so that large ones cannot
-/// lock it out. The limits on the number of calls bound its memory.
+/// Returns what a request of `bytes` takes from a memory budget. A small one takes nothing, so that
+/// large ones cannot lock it out. The limits on the number of calls bound its memory.
 pub const fn large_request_bytes(bytes: usize) -> usize {
     if bytes > INLINE_BYTES_MAX { bytes } else { 0 }
 }
@@ -89,8 +96,13 @@ pub const fn large_request_bytes(bytes: usize) -> usize {
 /// Returns the size of the piece after one of `sent_bytes`, whose round trip `took` this long.
 pub fn next_piece_bytes(sent_bytes: usize, took: Duration) -> usize {
     let took_ms = usize::try_from(took.as_millis()).unwrap_or(usize::MAX);
-    let fitting = sent_bytes.saturating_mul(PIECE_TIME_MS).checked_div(took_ms).unwrap_or(usize::MAX);
-    fitting.min(sent_bytes.saturating_mul(GROWTH_MAX)).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX)
+    let fitting = sent_bytes
+        .saturating_mul(PIECE_TIME_MS)
+        .checked_div(took_ms)
+        .unwrap_or(usize::MAX);
+    fitting
+        .min(sent_bytes.saturating_mul(GROWTH_MAX))
+        .clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX)
 }
 
 /// Returns the time that `bytes` take on the slowest accepted uplink.
@@ -108,11 +120,12 @@ pub fn check_request_size(body: &[u8]) -> Result<(), Failure> {
     if !matches!(body.trim_ascii_start().first(), Some(b'{' | b'[')) {
         return Ok(());
     }
-    let bytes = parsed_bytes(body).map_err(|error| Failure::invalid(format!("the request is invalid: {error}")))?;
+    let bytes = parsed_bytes(body)
+        .map_err(|error| Failure::invalid(format!("the request is invalid: {error}")))?;
     if bytes > PARSED_BYTES_MAX {
         return Err(Failure::invalid(format!(
-            "the request's JSON values need about {bytes} bytes of memory, but the limit is {PARSED_BYTES_MAX}; send \
-             fewer messages or inputs"
+            "the request's JSON values need about {bytes} bytes of memory, but the limit is \
+             {PARSED_BYTES_MAX}; send fewer messages or inputs"
         )));
     }
     Ok(())
@@ -121,7 +134,8 @@ pub fn check_request_size(body: &[u8]) -> Result<(), Failure> {
 fn check_length(bytes: usize) -> Result<(), Failure> {
     if bytes > REQUEST_BYTES_MAX {
         return Err(Failure::invalid(format!(
-            "the request has {bytes} bytes, but the limit is {REQUEST_BYTES_MAX}; shorten it, or use smaller images"
+            "the request has {bytes} bytes, but the limit is {REQUEST_BYTES_MAX}; shorten it, or \
+             use smaller images"
         )));
     }
     Ok(())
@@ -159,9 +173,15 @@ mod tests {
             let mut bytes = FIRST_PIECE_BYTES;
             for _ in 0..5 {
                 bytes = next_piece_bytes(bytes, took(bytes));
-                assert!(took(bytes).as_millis() <= 1_100, "{bytes} bytes at {bytes_per_ms} per ms");
+                assert!(
+                    took(bytes).as_millis() <= 1_100,
+                    "{bytes} bytes at {bytes_per_ms} per ms"
+                );
             }
-            assert!(bytes == PIECE_BYTES_MAX || took(bytes).as_millis() >= 900, "{bytes} bytes");
+            assert!(
+                bytes == PIECE_BYTES_MAX || took(bytes).as_millis() >= 900,
+                "{bytes} bytes"
+            );
         }
     }
 

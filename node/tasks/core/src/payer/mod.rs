@@ -1,17 +1,20 @@
 //! The payer: opens, releases and cancels escrows, for tasks and for model calls.
 //!
-//! A [`Payer`] is a reconciliation loop for one goal. It compares the goal with the ledger, and submits a transaction
-//! only if something is missing. A new payer can therefore continue after a crash, from what its *owner* has stored. The
-//! owner is a task, or the node's debt to a model's host.
+//! A [`Payer`] is a reconciliation loop for one goal. It compares the goal with the ledger, and
+//! submits a transaction only if something is missing. A new payer can therefore continue after a
+//! crash, from what its *owner* has stored. The owner is a task, or the node's debt to a model's
+//! host.
 //!
 //! # Invariants
-//! - An opening or a release is submitted only after the owner has stored its id (write-ahead logging).
+//! - An opening or a release is submitted only after the owner has stored its id (write-ahead
+//!   logging).
 //! - An escrow is reported as closed only when it holds no money and can no longer open.
-//! - A receipt is reported as unpaid only when no transaction can pay it any more. The owner may then buy the work again.
+//! - A receipt is reported as unpaid only when no transaction can pay it any more. The owner may
+//!   then buy the work again.
 //!
 //! # Retries
-//! After a failure, the payer backs off and looks at the ledger again. It gives up at the goal's deadline, or earlier if
-//! the account has no money.
+//! After a failure, the payer backs off and looks at the ledger again. It gives up at the goal's
+//! deadline, or earlier if the account has no money.
 //!
 //! | Goal | Deadline | Reason |
 //! |---|---|---|
@@ -51,17 +54,23 @@ const AT_ONCE: Option<TimeMs> = Some(TimeMs(0));
 pub enum Action {
     /// Give this event to the owner. A crash may lose it, together with all later ones.
     Record(Box<Event>),
-    /// Give this operation to the wallet. Call [`Payer::on_signed`] for each signature, and then [`Payer::on_answer`].
+    /// Give this operation to the wallet. Call [`Payer::on_signed`] for each signature, and then
+    /// [`Payer::on_answer`].
     Submit(Box<Operation>),
     /// Back off after a failure.
     Wait { delay_ms: u64, cause: Failure },
-    /// Stop. The value is the id of the release after a payment, and otherwise the id of the escrow.
+    /// Stop. The value is the id of the release after a payment, and otherwise the id of the
+    /// escrow.
     Finish(Result<TxId, Failure>),
 }
 
 /// Describes the cause of an [`Action::Wait`], as text that follows "the task is".
 pub fn waiting_reason(cause: &Failure) -> String {
-    let awaited = if cause.code == FailureCode::Internal { "this node's disk" } else { "the ledger" };
+    let awaited = if cause.code == FailureCode::Internal {
+        "this node's disk"
+    } else {
+        "the ledger"
+    };
     format!("waiting for {awaited}: {cause}")
 }
 
@@ -86,8 +95,13 @@ struct Signed {
 #[derive(Clone, Debug)]
 enum Goal {
     Open(Box<EscrowOpen>),
-    Release { part: u32, release: Box<EscrowRelease> },
-    Cancel { opening: Signed },
+    Release {
+        part: u32,
+        release: Box<EscrowRelease>,
+    },
+    Cancel {
+        opening: Signed,
+    },
 }
 
 /// The stage of [`Payer::purchase`], with what the next stage needs.
@@ -126,39 +140,70 @@ pub struct Payer {
 }
 
 impl Payer {
-    /// Opens an escrow. After a failure, it may still open unless [`Event::EscrowClosed`] was recorded.
+    /// Opens an escrow. After a failure, it may still open unless [`Event::EscrowClosed`] was
+    /// recorded.
     pub fn open(open: EscrowOpen) -> Self {
         Self::new(Goal::Open(Box::new(open)), AT_ONCE)
     }
 
-    /// Pays for a part, or returns `None` if it has no accepted execution. After a failure, it may still be paid unless
-    /// [`Event::Dropped`] was recorded.
+    /// Pays for a part, or returns `None` if it has no accepted execution. After a failure, it may
+    /// still be paid unless [`Event::Dropped`] was recorded.
     pub fn release(part: u32, state: &PartState, now: TimeMs) -> Option<Self> {
-        let PartState::Accepted { execution, releases } = state else { return None };
+        let PartState::Accepted {
+            execution,
+            releases,
+        } = state
+        else {
+            return None;
+        };
         let release = Box::new(EscrowRelease {
             escrow: execution.slot.escrow,
             receipt: execution.receipt,
             deficit_ug: execution.deficit_ug,
             extra_ug: execution.extra_ug,
         });
-        let candidates = releases.iter().map(|tx| Signed { tx: *tx, at: now }).collect();
-        Some(Self { candidates, ..Self::new(Goal::Release { part, release }, Some(now.plus_ms(RELEASE_MS))) })
+        let candidates = releases
+            .iter()
+            .map(|tx| Signed { tx: *tx, at: now })
+            .collect();
+        Some(Self {
+            candidates,
+            ..Self::new(
+                Goal::Release { part, release },
+                Some(now.plus_ms(RELEASE_MS)),
+            )
+        })
     }
 
     /// Closes an escrow whose opening was signed at or before `signed_at`. This never fails.
     pub const fn cancel(escrow: EscrowId, signed_at: TimeMs) -> Self {
-        Self::new(Goal::Cancel { opening: Signed { tx: escrow, at: signed_at } }, None)
+        Self::new(
+            Goal::Cancel {
+                opening: Signed {
+                    tx: escrow,
+                    at: signed_at,
+                },
+            },
+            None,
+        )
     }
 
     /// Tries once to close an escrow that its owner would otherwise close later.
     pub fn try_cancel(escrow: EscrowId, now: TimeMs) -> Self {
-        Self { deadline: AT_ONCE, ..Self::cancel(escrow, now) }
+        Self {
+            deadline: AT_ONCE,
+            ..Self::cancel(escrow, now)
+        }
     }
 
-    /// Opens an escrow with one slot, and pays `receipt` from it. If that fails, it cancels the escrow. In the end no
-    /// money is locked, and a failure means that the receipt is certainly unpaid.
+    /// Opens an escrow with one slot, and pays `receipt` from it. If that fails, it cancels the
+    /// escrow. In the end no money is locked, and a failure means that the receipt is certainly
+    /// unpaid.
     pub fn purchase(open: EscrowOpen, receipt: &TaskReceipt) -> Self {
-        Self { purchase: Some(Purchase::Opening(Box::new(*receipt))), ..Self::open(open) }
+        Self {
+            purchase: Some(Purchase::Opening(Box::new(*receipt))),
+            ..Self::open(open)
+        }
     }
 
     /// Gives up at the next failure, unless the goal has no deadline.
@@ -181,20 +226,26 @@ impl Payer {
                 (Ok(Progress::Reached(id)), _) => self.end_goal(Ok(id), now),
                 (Ok(Progress::Refused(failure)), _) => self.end_goal(Err(failure), now),
                 (Ok(Progress::Missing(operation)), None) => return Action::Submit(operation),
-                (Ok(Progress::Missing(_)), Some(failure)) | (Err(failure), _) => self.retry(failure, now),
+                (Ok(Progress::Missing(_)), Some(failure)) | (Err(failure), _) => {
+                    self.retry(failure, now)
+                }
             }
         }
     }
 
-    /// Notes a signature. The wallet may submit the transaction only after the owner has stored the returned event.
+    /// Notes a signature. The wallet may submit the transaction only after the owner has stored the
+    /// returned event.
     pub fn on_signed(&mut self, tx: TxId, now: TimeMs) -> Option<Event> {
         // The wallet signs again only when the earlier transaction can no longer execute.
         self.discard_submitted();
         self.submitted = Some(Signed { tx, at: now });
         match &self.goal {
             Goal::Open(open) => {
-                let size =
-                    EscrowSize { amount: open.amount_per_part, reserve: open.reserve_per_part, slots: open.parts };
+                let size = EscrowSize {
+                    amount: open.amount_per_part,
+                    reserve: open.reserve_per_part,
+                    slots: open.parts,
+                };
                 Some(Event::EscrowSigned { id: tx, size })
             }
             Goal::Release { part, .. } => Some(Event::ReleaseSigned { part: *part, tx }),
@@ -211,11 +262,21 @@ impl Payer {
                 if self.submitted.is_some() {
                     self.record(Event::FeePaid(outcome.fee()));
                 }
-                let failure = outcome.rejection().map(|it| Failure::new(FailureCode::of_rejection(it), it.to_string()));
-                // A global freeze also stops the escrow's deadline, so another release can succeed after the thaw.
-                let is_frozen = matches!(outcome.rejection(), Some(Rejection::Frozen { scope: Scope::Global, .. }));
+                let failure = outcome
+                    .rejection()
+                    .map(|it| Failure::new(FailureCode::of_rejection(it), it.to_string()));
+                // A global freeze also stops the escrow's deadline, so another release can succeed
+                // after the thaw.
+                let is_frozen = matches!(
+                    outcome.rejection(),
+                    Some(Rejection::Frozen {
+                        scope: Scope::Global,
+                        ..
+                    })
+                );
                 self.rejection = failure.clone().filter(|_| !is_frozen);
-                let unseen = || Failure::unavailable("this node's ledger does not show the transaction yet");
+                let unseen =
+                    || Failure::unavailable("this node's ledger does not show the transaction yet");
                 (outcome.is_executed(), failure.unwrap_or_else(unseen))
             }
         };
@@ -240,7 +301,11 @@ impl Payer {
         }
     }
 
-    fn check_open(&mut self, open: EscrowOpen, ledger: &dyn LedgerView) -> Result<Progress, Failure> {
+    fn check_open(
+        &mut self,
+        open: EscrowOpen,
+        ledger: &dyn LedgerView,
+    ) -> Result<Progress, Failure> {
         match self.candidates.last().copied() {
             Some(Signed { tx: id, .. }) if ledger.status(&id)?.is_some() => {
                 self.record(Event::EscrowOpened { id });
@@ -259,58 +324,101 @@ impl Payer {
         let escrow = release.escrow;
         let report = &release.receipt.report;
         // The slot is read last, so that a block between two reads cannot hide a payment.
-        let is_closed = ledger.status(&escrow)?.is_some_and(|status| status != EscrowStatus::Open);
-        let have_all_expired = self.candidates.last().map_or(Ok(true), |newest| ledger.has_expired(newest.at))?;
+        let is_closed = ledger
+            .status(&escrow)?
+            .is_some_and(|status| status != EscrowStatus::Open);
+        let have_all_expired = self
+            .candidates
+            .last()
+            .map_or(Ok(true), |newest| ledger.has_expired(newest.at))?;
         let is_decided = is_closed || have_all_expired;
-        if let Some((tx, settlement)) = self.find_payment(Slot { escrow, index: report.part }, is_decided, ledger)? {
+        if let Some((tx, settlement)) = self.find_payment(
+            Slot {
+                escrow,
+                index: report.part,
+            },
+            is_decided,
+            ledger,
+        )? {
             // If the outcome is unknown, the bill omits the charges and the credits.
-            let price = Price { base: report.price, total: report.price, ..Price::default() };
-            let settlement = settlement.unwrap_or(Settlement { price, ..Settlement::default() });
-            self.record(Event::Paid { part, tx, settlement });
+            let price = Price {
+                base: report.price,
+                total: report.price,
+                ..Price::default()
+            };
+            let settlement = settlement.unwrap_or(Settlement {
+                price,
+                ..Settlement::default()
+            });
+            self.record(Event::Paid {
+                part,
+                tx,
+                settlement,
+            });
             return Ok(Progress::Reached(tx));
         }
         let failure = match self.rejection.clone() {
             Some(rejection) if is_decided => rejection,
             Some(_) => return Err(Failure::unavailable("an earlier payment may still execute")),
             None if is_closed => Failure::unavailable(format!("escrow {escrow} is closed")),
-            None => return Ok(Progress::Missing(Box::new(Operation::EscrowRelease(release.clone())))),
+            None => {
+                return Ok(Progress::Missing(Box::new(Operation::EscrowRelease(
+                    release.clone(),
+                ))));
+            }
         };
-        self.record(Event::Dropped { part, reason: format!("the ledger did not pay the receipt: {failure}") });
+        self.record(Event::Dropped {
+            part,
+            reason: format!("the ledger did not pay the receipt: {failure}"),
+        });
         Ok(Progress::Refused(failure))
     }
 
-    fn check_cancel(&mut self, opening: Signed, ledger: &dyn LedgerView) -> Result<Progress, Failure> {
+    fn check_cancel(
+        &mut self,
+        opening: Signed,
+        ledger: &dyn LedgerView,
+    ) -> Result<Progress, Failure> {
         let escrow = opening.tx;
         // The status is read last, so that a block between two reads cannot hide the opening.
-        let is_rejected = ledger.outcome(&escrow)?.is_some_and(|outcome| !outcome.is_executed());
+        let is_rejected = ledger
+            .outcome(&escrow)?
+            .is_some_and(|outcome| !outcome.is_executed());
         let is_decided = is_rejected || ledger.has_expired(opening.at)?;
         match ledger.status(&escrow)? {
             Some(EscrowStatus::Open) => {
-                return Ok(Progress::Missing(Box::new(Operation::EscrowCancel(EscrowCancel { escrow }))));
+                return Ok(Progress::Missing(Box::new(Operation::EscrowCancel(
+                    EscrowCancel { escrow },
+                ))));
             }
             None if !is_decided => {
-                let detail = format!("escrow {escrow} may still open, until a block shows that its opening expired");
+                let detail = format!(
+                    "escrow {escrow} may still open, until a block shows that its opening expired"
+                );
                 return Err(Failure::unavailable(detail));
             }
             None | Some(EscrowStatus::Settled | EscrowStatus::Refunded) => {}
         }
         let progress = match &self.purchase {
             // A late release may have overtaken the cancellation.
-            Some(Purchase::Cancelling { cause }) => match self.find_payment(Slot { escrow, index: 0 }, true, ledger)? {
-                Some((tx, _)) => Progress::Reached(tx),
-                None => Progress::Refused(cause.clone()),
-            },
+            Some(Purchase::Cancelling { cause }) => {
+                match self.find_payment(Slot { escrow, index: 0 }, true, ledger)? {
+                    Some((tx, _)) => Progress::Reached(tx),
+                    None => Progress::Refused(cause.clone()),
+                }
+            }
             _ => Progress::Reached(escrow),
         };
         self.record(Event::EscrowClosed { id: escrow });
         Ok(progress)
     }
 
-    /// Returns the release that has paid a slot, and what it cost. If this node has skipped the block or has lost the id
-    /// in a power failure, it returns the last transaction that it knows for the slot, without the cost.
+    /// Returns the release that has paid a slot, and what it cost. If this node has skipped the
+    /// block or has lost the id in a power failure, it returns the last transaction that it knows
+    /// for the slot, without the cost.
     ///
-    /// `is_decided` says that no release can execute any more. A missing escrow has then been deleted, and a known
-    /// release counts as paid unless this node has seen its rejection.
+    /// `is_decided` says that no release can execute any more. A missing escrow has then been
+    /// deleted, and a known release counts as paid unless this node has seen its rejection.
     fn find_payment(
         &self,
         slot: Slot,
@@ -318,12 +426,18 @@ impl Payer {
         ledger: &dyn LedgerView,
     ) -> Result<Option<(TxId, Option<Settlement>)>, StateError> {
         let is_paid = ledger.is_released(&slot)?
-            || (is_decided && ledger.status(&slot.escrow)?.is_none() && self.may_have_succeeded(ledger)?);
+            || (is_decided
+                && ledger.status(&slot.escrow)?.is_none()
+                && self.may_have_succeeded(ledger)?);
         if !is_paid {
             return Ok(None);
         }
         for Signed { tx, .. } in &self.candidates {
-            if let Some(Outcome::Executed { effect: Effect::PartReleased(paid), .. }) = ledger.outcome(tx)? {
+            if let Some(Outcome::Executed {
+                effect: Effect::PartReleased(paid),
+                ..
+            }) = ledger.outcome(tx)?
+            {
                 let settlement = Settlement {
                     price: paid.price,
                     footprint: Some(paid.footprint),
@@ -333,13 +447,21 @@ impl Payer {
                 return Ok(Some((*tx, Some(settlement))));
             }
         }
-        Ok(Some((self.candidates.last().map_or(slot.escrow, |newest| newest.tx), None)))
+        Ok(Some((
+            self.candidates
+                .last()
+                .map_or(slot.escrow, |newest| newest.tx),
+            None,
+        )))
     }
 
     /// Returns whether a candidate has executed, or has an unknown outcome.
     fn may_have_succeeded(&self, ledger: &dyn LedgerView) -> Result<bool, StateError> {
         for candidate in &self.candidates {
-            if ledger.outcome(&candidate.tx)?.is_none_or(|outcome| outcome.is_executed()) {
+            if ledger
+                .outcome(&candidate.tx)?
+                .is_none_or(|outcome| outcome.is_executed())
+            {
                 return Ok(true);
             }
         }
@@ -347,10 +469,16 @@ impl Payer {
     }
 
     fn retry(&mut self, cause: Failure, now: TimeMs) {
-        if self.deadline.is_some_and(|deadline| now >= deadline || cause.code == FailureCode::Budget) {
+        if self
+            .deadline
+            .is_some_and(|deadline| now >= deadline || cause.code == FailureCode::Budget)
+        {
             return self.end_goal(Err(cause), now);
         }
-        self.actions.push_back(Action::Wait { delay_ms: RETRY.delay_ms(self.retries), cause });
+        self.actions.push_back(Action::Wait {
+            delay_ms: RETRY.delay_ms(self.retries),
+            cause,
+        });
         self.retries = self.retries.saturating_add(1);
     }
 
@@ -360,7 +488,12 @@ impl Payer {
         match (self.purchase.take(), result) {
             (Some(Purchase::Opening(receipt)), result) => match (self.candidates.pop(), result) {
                 (Some(opening), Ok(escrow)) => {
-                    let release = Box::new(EscrowRelease { escrow, receipt: *receipt, deficit_ug: 0, extra_ug: 0 });
+                    let release = Box::new(EscrowRelease {
+                        escrow,
+                        receipt: *receipt,
+                        deficit_ug: 0,
+                        extra_ug: 0,
+                    });
                     self.goal = Goal::Release { part: 0, release };
                     self.deadline = Some(now.plus_ms(RELEASE_MS));
                     self.purchase = Some(Purchase::Releasing { opening });
@@ -368,13 +501,17 @@ impl Payer {
                 (Some(opening), Err(cause)) => self.abort_purchase(opening, cause),
                 (None, result) => self.actions.push_back(Action::Finish(result)),
             },
-            (Some(Purchase::Releasing { opening }), Err(cause)) => self.abort_purchase(opening, cause),
+            (Some(Purchase::Releasing { opening }), Err(cause)) => {
+                self.abort_purchase(opening, cause)
+            }
             (Some(Purchase::Releasing { opening }), Ok(tx)) => {
                 // The ledger closes an escrow when its last slot is paid.
                 self.record(Event::EscrowClosed { id: opening.tx });
                 self.actions.push_back(Action::Finish(Ok(tx)));
             }
-            (Some(Purchase::Cancelling { .. }) | None, result) => self.actions.push_back(Action::Finish(result)),
+            (Some(Purchase::Cancelling { .. }) | None, result) => {
+                self.actions.push_back(Action::Finish(result))
+            }
         }
     }
 

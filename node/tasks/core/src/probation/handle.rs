@@ -29,7 +29,10 @@ struct State {
 /// The backlog's side.
 impl ProbationHandle {
     pub(crate) fn for_task(&self, sequence: u64) -> Self {
-        Self { state: Arc::clone(&self.state), task: Some(sequence) }
+        Self {
+            state: Arc::clone(&self.state),
+            task: Some(sequence),
+        }
     }
 
     /// Counts a task until [`Self::leave`].
@@ -42,13 +45,21 @@ impl ProbationHandle {
     pub(crate) fn leave(&self, sequence: u64) -> usize {
         let mut state = self.state.lock();
         state.probation.on_bad_input(sequence);
-        state.granted.values_mut().for_each(|tasks| _ = tasks.remove(&sequence));
+        state
+            .granted
+            .values_mut()
+            .for_each(|tasks| _ = tasks.remove(&sequence));
         state.tasks = state.tasks.saturating_sub(1);
         state.tasks
     }
 
     pub(crate) fn on_granted(&self, sequence: u64, on: CandidateId) {
-        self.state.lock().granted.entry(on).or_default().insert(sequence);
+        self.state
+            .lock()
+            .granted
+            .entry(on)
+            .or_default()
+            .insert(sequence);
     }
 
     /// Returns the hosts that may start a waiting task. Those that have just failed come last.
@@ -83,12 +94,20 @@ impl ProbationHandle {
 
     pub(crate) fn on_attempt_ended(&self, on: CandidateId) {
         if let Some(sequence) = self.task {
-            self.state.lock().granted.entry(on).or_default().remove(&sequence);
+            self.state
+                .lock()
+                .granted
+                .entry(on)
+                .or_default()
+                .remove(&sequence);
         }
     }
 
     pub(crate) fn admits(&self, part: u32, on: CandidateId, placed: u32) -> bool {
-        self.state.lock().probation.admits(self.key(part), on, placed)
+        self.state
+            .lock()
+            .probation
+            .admits(self.key(part), on, placed)
     }
 
     pub(crate) fn is_broken(&self, on: CandidateId) -> bool {
@@ -112,7 +131,10 @@ impl ProbationHandle {
     }
 
     pub(crate) fn on_failure(&self, part: u32, on: CandidateId, run_ms: u64) {
-        self.state.lock().probation.on_failure(self.key(part), on, run_ms);
+        self.state
+            .lock()
+            .probation
+            .on_failure(self.key(part), on, run_ms);
     }
 
     pub(crate) fn on_success(&self, part: u32, on: CandidateId) {
@@ -130,9 +152,15 @@ impl ProbationHandle {
 
 impl State {
     fn admitted(&self, sequence: u64, ranked: &[CandidateId]) -> Vec<CandidateId> {
-        let mut hosts: Vec<_> = ranked.iter().copied().filter(|on| !self.probation.is_broken(*on)).collect();
+        let mut hosts: Vec<_> = ranked
+            .iter()
+            .copied()
+            .filter(|on| !self.probation.is_broken(*on))
+            .collect();
         let is_only_host = hosts.len() == 1;
-        hosts.retain(|on| is_only_host && self.probation.evidence(*on).paroles == 0 || self.admits(sequence, *on));
+        hosts.retain(|on| {
+            is_only_host && self.probation.evidence(*on).paroles == 0 || self.admits(sequence, *on)
+        });
         hosts.sort_by_key(|on| self.probation.evidence(*on).failures);
         hosts
     }
@@ -143,7 +171,8 @@ impl State {
         let placed = u32::try_from(granted).unwrap_or(u32::MAX);
         // A host may break while an earlier task still runs there and makes it seem healthy.
         probation.is_trusted(on)
-            || probation.suspected(on) < TRIAL_PARTS as usize && probation.admits(sequence, on, placed)
+            || probation.suspected(on) < TRIAL_PARTS as usize
+                && probation.admits(sequence, on, placed)
     }
 }
 
@@ -153,8 +182,14 @@ mod tests {
 
     use super::*;
 
-    const BROKEN: CandidateId = CandidateId { host: NodeId(1), agent: None };
-    const HEALTHY: CandidateId = CandidateId { host: NodeId(2), agent: None };
+    const BROKEN: CandidateId = CandidateId {
+        host: NodeId(1),
+        agent: None,
+    };
+    const HEALTHY: CandidateId = CandidateId {
+        host: NodeId(2),
+        agent: None,
+    };
 
     #[test]
     fn broken_host_gets_one_task_per_trial_even_if_it_is_alone() {
@@ -179,6 +214,10 @@ mod tests {
 
         class.on_success(0, BROKEN);
         class.on_granted(1, BROKEN);
-        assert_eq!(class.admitted(2, &[BROKEN]), [BROKEN], "the host is repaired");
+        assert_eq!(
+            class.admitted(2, &[BROKEN]),
+            [BROKEN],
+            "the host is repaired"
+        );
     }
 }

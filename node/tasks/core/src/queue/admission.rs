@@ -1,4 +1,5 @@
-//! Chooses the next job. The parent module describes the policy, and `tests::simulation` measures it.
+//! Chooses the next job. The parent module describes the policy, and `tests::simulation` measures
+//! it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,14 +10,15 @@ use crate::person::Person;
 
 /// A job's person may lead by what the job would use in this time, and still go first.
 const WIDTH_BONUS_ROUNDS: f64 = 2.0;
-/// Resources are held for a blocked job once its person lags by what the missing resources could do in this time.
+/// Resources are held for a blocked job once its person lags by what the missing resources could do
+/// in this time.
 const LAG_ROUNDS: f64 = 2.0;
 /// A job is overdue after no job like it has started for this long.
 const PATIENCE_ROUNDS: f64 = 7.0;
 /// Starts on other hosts keep a reservation from becoming overdue for at most this long.
 const POSTPONEMENT_ROUNDS: f64 = 12.0;
-/// After an overdue job starts, its person's other jobs wait this much longer, times its width. Otherwise many
-/// slightly different jobs would all become overdue, and bypass the fair order.
+/// After an overdue job starts, its person's other jobs wait this much longer, times its width.
+/// Otherwise many slightly different jobs would all become overdue, and bypass the fair order.
 const OVERDUE_COST_ROUNDS: f64 = 6.0;
 /// Scores are compared in parts per billion.
 const PPB: f64 = 1e9;
@@ -32,19 +34,33 @@ struct Blocked {
 }
 
 impl Queue {
-    /// Starts or resumes the next job that may run, or grants the next reservation or model. Returns its ticket.
+    /// Starts or resumes the next job that may run, or grants the next reservation or model.
+    /// Returns its ticket.
     pub fn admit(&mut self, now_ms: u64) -> Option<Ticket> {
-        let mut free = Room { gpus: self.gpus(), ..self.room_beside(|_| true) };
+        let mut free = Room {
+            gpus: self.gpus(),
+            ..self.room_beside(|_| true)
+        };
         let has_cores = free.machine.cpus > 0;
-        if !has_cores && !self.entries.values().any(|entry| entry.kind == Kind::Model && entry.wants_to_run()) {
+        if !has_cores
+            && !self
+                .entries
+                .values()
+                .any(|entry| entry.kind == Kind::Model && entry.wants_to_run())
+        {
             self.line.clear();
             return None;
         }
         self.advance(now_ms);
         let mut spare = self.room_without_models();
-        self.line.retain(|ticket| self.entries.get(ticket).is_some_and(|it| it.wants_to_run() && spare.fits(it)));
+        self.line.retain(|ticket| {
+            self.entries
+                .get(ticket)
+                .is_some_and(|it| it.wants_to_run() && spare.fits(it))
+        });
         let mut line = Vec::<Blocked>::new();
-        // One blocked job per person is enough. A backlog that waits for a GPU must not hold every core.
+        // One blocked job per person is enough. A backlog that waits for a GPU must not hold every
+        // core.
         let mut blocked = BTreeMap::<Person, Blocked>::new();
         for (ticket, entry) in self.in_order(now_ms) {
             let person = entry.claim.person;
@@ -57,18 +73,34 @@ impl Queue {
                 spare = self.without_successor(spare, &entry);
                 continue;
             }
-            // A model may use what is held for a job that waits for other jobs, because it will give way to that job.
+            // A model may use what is held for a job that waits for other jobs, because it will
+            // give way to that job.
             let ahead = blocked.values().filter(|_| !is_model);
-            if let Some(room) = self.room_to_overtake(&entry, &free, line.iter().chain(ahead.clone()), now_ms) {
+            if let Some(room) =
+                self.room_to_overtake(&entry, &free, line.iter().chain(ahead.clone()), now_ms)
+            {
                 self.start(ticket, &entry, &room, now_ms);
                 return Some(ticket);
             }
-            let has_place = line.iter().any(|waiter| waiter.entry.claim.person == person);
-            if !has_place && self.room_to_overtake(&entry, &spare, ahead, now_ms).is_some() {
-                line.push(Blocked { ticket, entry, rank_max: f64::NEG_INFINITY, later: spare.clone() });
+            let has_place = line
+                .iter()
+                .any(|waiter| waiter.entry.claim.person == person);
+            if !has_place
+                && self
+                    .room_to_overtake(&entry, &spare, ahead, now_ms)
+                    .is_some()
+            {
+                line.push(Blocked {
+                    ticket,
+                    entry,
+                    rank_max: f64::NEG_INFINITY,
+                    later: spare.clone(),
+                });
             } else if !free.fits(&entry)
                 && let Some(job) = self.block(ticket, &free, now_ms)
-                && blocked.get(&person).is_none_or(|other| job.rank_max < other.rank_max)
+                && blocked
+                    .get(&person)
+                    .is_none_or(|other| job.rank_max < other.rank_max)
             {
                 blocked.insert(person, job);
             }
@@ -77,45 +109,77 @@ impl Queue {
         None
     }
 
-    /// Returns the jobs that want to run and would fit on the idle host, and the fresh grants, best first.
+    /// Returns the jobs that want to run and would fit on the idle host, and the fresh grants, best
+    /// first.
     fn in_order(&self, now_ms: u64) -> Vec<(Ticket, Entry)> {
         let idle = self.idle_room();
         let mut jobs = Vec::new();
         let mut class_ranks = BTreeMap::new();
         for (ticket, entry) in &self.entries {
             if (entry.wants_to_run() || entry.expects_successor(now_ms)) && idle.fits(entry) {
-                class_ranks.entry(entry.class()).or_insert_with(|| entry.aged_priority(now_ms));
+                class_ranks
+                    .entry(entry.class())
+                    .or_insert_with(|| entry.aged_priority(now_ms));
                 jobs.push((*ticket, *entry));
             }
         }
         jobs.sort_by_cached_key(|(ticket, entry)| {
-            let place = self.line.iter().position(|waiter| waiter == ticket).unwrap_or(usize::MAX);
+            let place = self
+                .line
+                .iter()
+                .position(|waiter| waiter == ticket)
+                .unwrap_or(usize::MAX);
             let class_rank = Reverse(class_ranks.get(&entry.class()));
             let overdue_since_ms = self.overdue_since_ms(entry, now_ms).unwrap_or(u64::MAX);
-            let bonus_width = if entry.is_newcomer { 1.0 } else { width(entry.claim.needs, self.machine) };
+            let bonus_width = if entry.is_newcomer {
+                1.0
+            } else {
+                width(entry.claim.needs, self.machine)
+            };
             let bonus = WIDTH_BONUS_ROUNDS * bonus_width;
             let score_ppb = ((self.shares.rank(entry.claim.person) - bonus) * PPB) as i64;
-            (entry.precedence, place, class_rank, overdue_since_ms, score_ppb, !entry.is_newcomer, *ticket)
+            (
+                entry.precedence,
+                place,
+                class_rank,
+                overdue_since_ms,
+                score_ppb,
+                !entry.is_newcomer,
+                *ticket,
+            )
         });
         jobs
     }
 
-    /// Notes that a job does not fit. Returns `None` while holding resources for it would be premature.
+    /// Notes that a job does not fit. Returns `None` while holding resources for it would be
+    /// premature.
     fn block(&mut self, ticket: Ticket, free: &Room, now_ms: u64) -> Option<Blocked> {
         let entry = self.entries.get_mut(&ticket)?;
         let blocked_at = *entry.blocked_at.get_or_insert(self.starts);
         let entry = *entry;
-        let is_urgent = entry.precedence != Precedence::Ordinary || self.overdue_since_ms(&entry, now_ms).is_some();
+        let is_urgent = entry.precedence != Precedence::Ordinary
+            || self.overdue_since_ms(&entry, now_ms).is_some();
         let shortfall = width(free.shortfall(&entry), self.machine);
         let tolerated_rank = self.shares.rank(entry.claim.person) + LAG_ROUNDS * shortfall;
-        let rank_max = if is_urgent { f64::NEG_INFINITY } else { tolerated_rank };
-        // A job without cores may keep its memory for any time, so waiting for that memory would stall the queue.
+        let rank_max = if is_urgent {
+            f64::NEG_INFINITY
+        } else {
+            tolerated_rank
+        };
+        // A job without cores may keep its memory for any time, so waiting for that memory would
+        // stall the queue.
         let is_blocker = |other: &Entry| other.start < blocked_at || other.stage != Stage::Running;
         let later = self.room_beside(|other| other.kind != Kind::Model && is_blocker(other));
-        later.fits(&entry).then_some(Blocked { ticket, entry, rank_max, later })
+        later.fits(&entry).then_some(Blocked {
+            ticket,
+            entry,
+            rank_max,
+            later,
+        })
     }
 
-    /// Returns what remains of `free` beside what is held for the jobs `ahead`, if the entry fits into that.
+    /// Returns what remains of `free` beside what is held for the jobs `ahead`, if the entry fits
+    /// into that.
     fn room_to_overtake<'a>(
         &mut self,
         entry: &Entry,
@@ -131,7 +195,9 @@ impl Queue {
         for job in ahead.filter(|job| rank > job.rank_max || job.entry.class() != entry.class()) {
             room = room.without(&job.entry, &job.later);
             if !room.fits(entry) {
-                self.entries.entry(job.ticket).and_modify(|it| _ = it.holding_since_ms.get_or_insert(now_ms));
+                self.entries
+                    .entry(job.ticket)
+                    .and_modify(|it| _ = it.holding_since_ms.get_or_insert(now_ms));
                 return None;
             }
         }
@@ -147,14 +213,26 @@ impl Queue {
         }
         let cost_ms = self.rounds_ms(OVERDUE_COST_ROUNDS * width(entry.claim.needs, self.machine));
         let was_overdue = self.overdue_since_ms(entry, now_ms).is_some();
-        for other in self.entries.values_mut().filter(|other| other.claim.person == entry.claim.person) {
+        for other in self
+            .entries
+            .values_mut()
+            .filter(|other| other.claim.person == entry.claim.person)
+        {
             if other.is_like(entry) {
                 other.served_ms = other.served_ms.max(now_ms);
             } else if was_overdue {
                 other.served_ms = other.served_ms.saturating_add(cost_ms);
             }
         }
-        self.set_stage(ticket, if entry.kind == Kind::Model { Stage::Parked } else { Stage::Running }, now_ms);
+        self.set_stage(
+            ticket,
+            if entry.kind == Kind::Model {
+                Stage::Parked
+            } else {
+                Stage::Running
+            },
+            now_ms,
+        );
         if let Some(started) = self.entries.get_mut(&ticket) {
             started.start = self.starts;
             started.started_ms = now_ms;
@@ -163,7 +241,9 @@ impl Queue {
     }
 
     fn overdue_since_ms(&self, entry: &Entry, now_ms: u64) -> Option<u64> {
-        let latest_ms = entry.served_ms.saturating_add(self.rounds_ms(POSTPONEMENT_ROUNDS));
+        let latest_ms = entry
+            .served_ms
+            .saturating_add(self.rounds_ms(POSTPONEMENT_ROUNDS));
         let served_ms = entry.served_elsewhere_ms.clamp(entry.served_ms, latest_ms);
         let due_ms = served_ms.saturating_add(self.rounds_ms(PATIENCE_ROUNDS));
         (due_ms <= now_ms).then_some(due_ms)

@@ -1,9 +1,9 @@
 //! Attribution of a card's used memory to its holders and to other programs.
 //!
-//! The driver reports only the sum, and a holder may use less than it has reserved, or nothing yet. So the changes are
-//! attributed: a rise to the holders, up to their reservations, and a fall to the others. This can hide another program
-//! behind an unused reservation. Therefore the memory of a holder that leaves *lingers*: it is free only once the
-//! driver says so.
+//! The driver reports only the sum, and a holder may use less than it has reserved, or nothing yet.
+//! So the changes are attributed: a rise to the holders, up to their reservations, and a fall to
+//! the others. This can hide another program behind an unused reservation. Therefore the memory of
+//! a holder that leaves *lingers*: it is free only once the driver says so.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use mesh30k_types::native::GpuMemory;
 
 use super::{GpuNeed, GpuState, Ticket};
 
-/// After this long, a holder is assumed to use its whole reservation. That corrects the estimate if another program
-/// ended while the holder was allocating, so that no reading showed a fall.
+/// After this long, a holder is assumed to use its whole reservation. That corrects the estimate if
+/// another program ended while the holder was allocating, so that no reading showed a fall.
 const ALLOCATION_MS: u64 = 600_000;
 /// Memory that is still in use this long after its holder has left belongs to another program.
 const LINGER_MS: u64 = 5_000;
@@ -38,14 +38,23 @@ struct Holder {
 }
 
 impl Card {
-    /// Returns the state as if only the selected holders remained, and the memory of the others were free.
+    /// Returns the state as if only the selected holders remained, and the memory of the others
+    /// were free.
     pub(super) fn beside(&self, is_selected: impl Fn(Ticket) -> bool) -> GpuState {
         let reserved_bytes = self.reserved_bytes(|ticket, _| is_selected(ticket));
-        GpuState { total_bytes: self.total_bytes, other_bytes: self.other_bytes, lingering_bytes: 0, reserved_bytes }
+        GpuState {
+            total_bytes: self.total_bytes,
+            other_bytes: self.other_bytes,
+            lingering_bytes: 0,
+            reserved_bytes,
+        }
     }
 
     pub(super) fn state(&self) -> GpuState {
-        GpuState { lingering_bytes: self.lingering_bytes, ..self.beside(|_| true) }
+        GpuState {
+            lingering_bytes: self.lingering_bytes,
+            ..self.beside(|_| true)
+        }
     }
 
     pub(super) fn is_held_by(&self, ticket: Ticket) -> bool {
@@ -53,11 +62,19 @@ impl Card {
     }
 
     pub(super) fn take(&mut self, ticket: Ticket, need: GpuNeed, now_ms: u64) {
-        self.holders.insert(ticket, Holder { bytes: need.bytes_per_card(), since_ms: now_ms });
+        self.holders.insert(
+            ticket,
+            Holder {
+                bytes: need.bytes_per_card(),
+                since_ms: now_ms,
+            },
+        );
     }
 
     pub(super) fn release(&mut self, ticket: Ticket, now_ms: u64) {
-        let Some(holder) = self.holders.remove(&ticket) else { return };
+        let Some(holder) = self.holders.remove(&ticket) else {
+            return;
+        };
         let used_bytes = self.own_bytes.min(holder.bytes);
         self.own_bytes = self.own_bytes.saturating_sub(used_bytes);
         self.lingering_bytes = self.lingering_bytes.saturating_add(used_bytes);
@@ -71,23 +88,41 @@ impl Card {
         } else if now_ms.saturating_sub(self.read_ms) < READING_VALID_MS {
             return;
         }
-        let GpuMemory { total_bytes, used_bytes } = reading.unwrap_or_default();
+        let GpuMemory {
+            total_bytes,
+            used_bytes,
+        } = reading.unwrap_or_default();
         self.total_bytes = total_bytes;
         if now_ms.saturating_sub(self.released_ms) >= LINGER_MS {
             self.lingering_bytes = 0;
         }
         let reserved_bytes = self.reserved_bytes(|_, _| true);
-        let allocated_bytes = self.reserved_bytes(|_, holder| now_ms.saturating_sub(holder.since_ms) >= ALLOCATION_MS);
-        let risen_bytes = used_bytes.saturating_sub(self.other_bytes).saturating_sub(self.lingering_bytes);
-        self.own_bytes = self.own_bytes.max(risen_bytes).max(allocated_bytes).min(reserved_bytes).min(used_bytes);
+        let allocated_bytes = self
+            .reserved_bytes(|_, holder| now_ms.saturating_sub(holder.since_ms) >= ALLOCATION_MS);
+        let risen_bytes = used_bytes
+            .saturating_sub(self.other_bytes)
+            .saturating_sub(self.lingering_bytes);
+        self.own_bytes = self
+            .own_bytes
+            .max(risen_bytes)
+            .max(allocated_bytes)
+            .min(reserved_bytes)
+            .min(used_bytes);
         // A fall ends the lingering before it lowers the estimate for other programs.
         let rest_bytes = used_bytes.saturating_sub(self.own_bytes);
-        self.lingering_bytes = self.lingering_bytes.min(rest_bytes.saturating_sub(self.other_bytes));
+        self.lingering_bytes = self
+            .lingering_bytes
+            .min(rest_bytes.saturating_sub(self.other_bytes));
         self.other_bytes = rest_bytes.saturating_sub(self.lingering_bytes);
     }
 
     fn reserved_bytes(&self, is_selected: impl Fn(Ticket, &Holder) -> bool) -> u64 {
-        let selected = self.holders.iter().filter(|(ticket, holder)| is_selected(**ticket, holder));
-        selected.map(|(_, holder)| holder.bytes).fold(0, u64::saturating_add)
+        let selected = self
+            .holders
+            .iter()
+            .filter(|(ticket, holder)| is_selected(**ticket, holder));
+        selected
+            .map(|(_, holder)| holder.bytes)
+            .fold(0, u64::saturating_add)
     }
 }

@@ -2,7 +2,8 @@
 
 /// Shares leave at least this much of a card to the driver and a desktop.
 const MARGIN_BYTES: u64 = 1 << 30;
-/// A card can be taken whole while other programs use at most one part in this many, or [`MARGIN_BYTES`].
+/// A card can be taken whole while other programs use at most one part in this many, or
+/// [`MARGIN_BYTES`].
 const TOLERATED_PARTS: u64 = 8;
 
 /// The GPUs that a job or a model needs.
@@ -42,7 +43,8 @@ impl GpuNeed {
         }
     }
 
-    /// Returns what it reserves on each of its cards. Even an empty share keeps a card from being taken whole.
+    /// Returns what it reserves on each of its cards. Even an empty share keeps a card from being
+    /// taken whole.
     pub(super) fn bytes_per_card(self) -> u64 {
         match self {
             Self::None => 0,
@@ -80,25 +82,35 @@ impl GpuState {
 
     /// Returns the largest share that this card can grant now.
     pub(super) fn spare_bytes(&self) -> u64 {
-        self.total_bytes.saturating_sub(self.bytes_with(GpuNeed::None, self.unreserved_use_bytes()))
+        self.total_bytes
+            .saturating_sub(self.bytes_with(GpuNeed::None, self.unreserved_use_bytes()))
     }
 
     pub(super) fn fits(&self, need: GpuNeed) -> bool {
         match need {
             GpuNeed::None => true,
-            GpuNeed::Share { .. } => self.bytes_with(need, self.unreserved_use_bytes()) <= self.total_bytes,
+            GpuNeed::Share { .. } => {
+                self.bytes_with(need, self.unreserved_use_bytes()) <= self.total_bytes
+            }
             GpuNeed::Whole { .. } => self.is_free(),
         }
     }
 
-    /// Ranks the card, lowest first: by the bytes that holders must give up, and then by best fit for a share, or by
-    /// size for whole cards. Lingering memory does not count, so a waiter stays with the card that is being emptied.
+    /// Ranks the card, lowest first: by the bytes that holders must give up, and then by best fit
+    /// for a share, or by size for whole cards. Lingering memory does not count, so a waiter stays
+    /// with the card that is being emptied.
     pub(super) fn rank(&self, need: GpuNeed) -> (u64, u64) {
         if let GpuNeed::Share { .. } = need {
             let bytes = self.bytes_with(need, self.other_bytes);
-            (bytes.saturating_sub(self.total_bytes), self.total_bytes.saturating_sub(bytes))
+            (
+                bytes.saturating_sub(self.total_bytes),
+                self.total_bytes.saturating_sub(bytes),
+            )
         } else {
-            (self.reserved_bytes, u64::MAX.saturating_sub(self.total_bytes))
+            (
+                self.reserved_bytes,
+                u64::MAX.saturating_sub(self.total_bytes),
+            )
         }
     }
 
@@ -107,6 +119,8 @@ impl GpuState {
     }
 
     fn bytes_with(&self, share: GpuNeed, unreserved_bytes: u64) -> u64 {
-        self.reserved_bytes.saturating_add(share.bytes_per_card()).saturating_add(unreserved_bytes.max(MARGIN_BYTES))
+        self.reserved_bytes
+            .saturating_add(share.bytes_per_card())
+            .saturating_add(unreserved_bytes.max(MARGIN_BYTES))
     }
 }

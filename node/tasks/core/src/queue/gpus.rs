@@ -19,7 +19,11 @@ impl Queue {
 
     /// Returns the indices of the cards that an entry holds.
     pub fn gpus_of(&self, ticket: Ticket) -> Vec<usize> {
-        let held = self.cards.iter().enumerate().filter(|(_, card)| card.is_held_by(ticket));
+        let held = self
+            .cards
+            .iter()
+            .enumerate()
+            .filter(|(_, card)| card.is_held_by(ticket));
         held.map(|(index, _)| index).collect()
     }
 
@@ -33,10 +37,18 @@ impl Queue {
 
     /// Returns how often the queue now wants [`Self::set_gpu_memory`].
     pub fn gpu_memory_interval_ms(&self) -> u64 {
-        let is_lingering = self.cards.iter().any(|card| card.state().lingering_bytes > 0);
+        let is_lingering = self
+            .cards
+            .iter()
+            .any(|card| card.state().lingering_bytes > 0);
         if is_lingering && !self.line.is_empty() {
             URGENT_READING_MS
-        } else if is_lingering || self.entries.values().any(|entry| entry.claim.gpus() != GpuNeed::None) {
+        } else if is_lingering
+            || self
+                .entries
+                .values()
+                .any(|entry| entry.claim.gpus() != GpuNeed::None)
+        {
             BUSY_READING_MS
         } else {
             IDLE_READING_MS

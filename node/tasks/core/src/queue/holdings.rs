@@ -1,7 +1,8 @@
 //! What people hold on the other hosts of a pool.
 //!
-//! Fairness on each host alone would make every host alternate between narrow and wide jobs, and each change to wide
-//! jobs idles cores. With the others' holdings, one host can stay with wide jobs while another runs narrow ones.
+//! Fairness on each host alone would make every host alternate between narrow and wide jobs, and
+//! each change to wide jobs idles cores. With the others' holdings, one host can stay with wide
+//! jobs while another runs narrow ones.
 
 use std::collections::BTreeMap;
 
@@ -35,9 +36,18 @@ impl Holding {
     /// Returns whether these jobs seem to come from the backlog that a reservation stands for.
     fn serves(&self, reservation: &Entry, host: Capacity) -> bool {
         let needs = reservation.claim.needs;
-        // The default memory differs between hosts, so memory counts only if it determines the width.
-        let is_memory_bound = width(needs, host) > width(Capacity { memory_bytes: 0, ..needs }, host);
-        (self.person, self.each.cpus, self.each.gpus) == (reservation.claim.person, needs.cpus, needs.gpus)
+        // The default memory differs between hosts, so memory counts only if it determines the
+        // width.
+        let is_memory_bound = width(needs, host)
+            > width(
+                Capacity {
+                    memory_bytes: 0,
+                    ..needs
+                },
+                host,
+            );
+        (self.person, self.each.cpus, self.each.gpus)
+            == (reservation.claim.person, needs.cpus, needs.gpus)
             && (!is_memory_bound || self.each.memory_bytes == needs.memory_bytes)
     }
 }
@@ -46,18 +56,30 @@ impl Queue {
     /// Returns what runs here, for the other hosts.
     pub fn holdings(&self, now_ms: u64) -> Vec<Holding> {
         let mut holdings = BTreeMap::new();
-        for entry in self.entries.values().filter(|entry| entry.stage == Stage::Running && entry.kind == Kind::Job) {
+        for entry in self
+            .entries
+            .values()
+            .filter(|entry| entry.stage == Stage::Running && entry.kind == Kind::Job)
+        {
             let person = entry.claim.person;
             let each = entry.claim.needs;
-            let empty = Holding { person, each, total: Capacity::default(), age_ms: u64::MAX };
-            let holding = holdings.entry((person, each.cpus, each.memory_bytes, each.gpus)).or_insert(empty);
+            let empty = Holding {
+                person,
+                each,
+                total: Capacity::default(),
+                age_ms: u64::MAX,
+            };
+            let holding = holdings
+                .entry((person, each.cpus, each.memory_bytes, each.gpus))
+                .or_insert(empty);
             holding.total = holding.total.saturating_add(each);
             holding.age_ms = holding.age_ms.min(now_ms.saturating_sub(entry.started_ms));
         }
         holdings.into_values().take(HOLDINGS_MAX).collect()
     }
 
-    /// Returns how often the queue wants the other hosts' holdings, or `None` while it has no use for them.
+    /// Returns how often the queue wants the other hosts' holdings, or `None` while it has no use
+    /// for them.
     pub fn holdings_interval_ms(&self) -> Option<u64> {
         let round_ms = self.shares.round_ms();
         let mut waiting = self.entries.values().filter(|entry| entry.wants_to_run());
@@ -67,12 +89,23 @@ impl Queue {
             .then(|| (round_ms / REPORTS_PER_ROUND).max(REPORT_INTERVAL_MIN_MS))
     }
 
-    /// Replaces the holdings of all other hosts. False reports can delay a job only until it is overdue.
+    /// Replaces the holdings of all other hosts. False reports can delay a job only until it is
+    /// overdue.
     pub fn set_elsewhere(&mut self, holdings: &[Holding], now_ms: u64) {
         self.advance(now_ms);
-        self.shares.set_elsewhere(holdings.iter().map(|holding| (holding.person, holding.total)));
-        for entry in self.entries.values_mut().filter(|entry| entry.kind == Kind::Reservation) {
-            let serving = holdings.iter().filter(|holding| holding.serves(entry, self.machine));
+        self.shares.set_elsewhere(
+            holdings
+                .iter()
+                .map(|holding| (holding.person, holding.total)),
+        );
+        for entry in self
+            .entries
+            .values_mut()
+            .filter(|entry| entry.kind == Kind::Reservation)
+        {
+            let serving = holdings
+                .iter()
+                .filter(|holding| holding.serves(entry, self.machine));
             let starts_ms = serving.map(|holding| now_ms.saturating_sub(holding.age_ms));
             entry.served_elsewhere_ms = starts_ms.fold(entry.served_elsewhere_ms, u64::max);
         }

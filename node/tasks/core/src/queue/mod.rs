@@ -1,38 +1,44 @@
-//! A host's job queue: packs jobs and models into its cores, memory and GPUs, and shares them fairly.
+//! A host's job queue: packs jobs and models into its cores, memory and GPUs, and shares them
+//! fairly.
 //!
-//! Run times are unknown, and range from milliseconds to days. So the policy measures time in *rounds*: a round is the
-//! length of the longest job that has recently ended here. A job's *width* is its dominant share of the machine.
+//! Run times are unknown, and range from milliseconds to days. So the policy measures time in
+//! *rounds*: a round is the length of the longest job that has recently ended here. A job's *width*
+//! is its dominant share of the machine.
 //!
 //! # Order
-//! 1. Jobs that have had their turn come first: suspended jobs, and jobs that take over a granted reservation. The
-//!    *line* of those that wait only for models is next.
-//! 2. Jobs with the same priority form a class. A class ranks by the priority of its oldest job, which grows while that
-//!    job waits (ageing). Payment does not affect priority.
-//! 3. Within a class, *overdue* jobs come first. No job of their person and size has started for several rounds.
-//! 4. Then the [`Person`] with the least recent usage comes first (dominant resource fairness). Wide jobs get a bonus,
-//!    because a large gap is quickly filled with narrow jobs, but takes a round to open again. The first job of a
-//!    *newcomer*, who has no other job here and no recent usage, gets the full bonus whatever its width.
+//! 1. Jobs that have had their turn come first: suspended jobs, and jobs that take over a granted
+//!    reservation. The *line* of those that wait only for models is next.
+//! 2. Jobs with the same priority form a class. A class ranks by the priority of its oldest job,
+//!    which grows while that job waits (ageing). Payment does not affect priority.
+//! 3. Within a class, *overdue* jobs come first. No job of their person and size has started for
+//!    several rounds.
+//! 4. Then the [`Person`] with the least recent usage comes first (dominant resource fairness).
+//!    Wide jobs get a bonus, because a large gap is quickly filled with narrow jobs, but takes a
+//!    round to open again. The first job of a *newcomer*, who has no other job here and no recent
+//!    usage, gets the full bonus whatever its width.
 //! 5. One person's jobs of equal size come in the order of their arrival.
 //!
 //! # Backfill
-//! Narrow jobs overtake a job that does not fit. Holding resources for it instead idles them, so the queue does that
-//! only if the job is ahead by rules 1 to 3, or its person is well behind the overtaker. It also first waits for the
-//! jobs that originally blocked it, which may run for weeks. So the first overdue job waits for at most two
-//! generations of jobs.
+//! Narrow jobs overtake a job that does not fit. Holding resources for it instead idles them, so
+//! the queue does that only if the job is ahead by rules 1 to 3, or its person is well behind the
+//! overtaker. It also first waits for the jobs that originally blocked it, which may run for weeks.
+//! So the first overdue job waits for at most two generations of jobs.
 //!
 //! # Models
-//! A model waits like a job, but needs no cores. Once loaded, it stays until its supervisor unloads it, which it does
-//! when [`Queue::is_awaited`]. A job or a model that would start if no model were loaded joins the line, with one place
-//! per person. Only the line makes models give way, and only the line can keep a model that fits from loading. It is
-//! first come, first served, so a model that has given way queues behind the waiter.
+//! A model waits like a job, but needs no cores. Once loaded, it stays until its supervisor unloads
+//! it, which it does when [`Queue::is_awaited`]. A job or a model that would start if no model were
+//! loaded joins the line, with one place per person. Only the line makes models give way, and only
+//! the line can keep a model that fits from loading. It is first come, first served, so a model
+//! that has given way queues behind the waiter.
 //!
 //! # GPUs
-//! A claim needs whole cards, which are the largest free ones, or a share of one card's memory, which is placed by best
-//! fit. Memory that other programs use is not free.
+//! A claim needs whole cards, which are the largest free ones, or a share of one card's memory,
+//! which is placed by best fit. Memory that other programs use is not free.
 //!
 //! # Invariants
 //! - The jobs and models together never hold more than the machine has, or than any card has.
-//! - A foreign job starts or resumes only within the current offer. One that exceeds the whole offer reserves nothing.
+//! - A foreign job starts or resumes only within the current offer. One that exceeds the whole
+//!   offer reserves nothing.
 
 mod admission;
 mod card;
@@ -77,15 +83,15 @@ pub struct Claim {
     pub is_foreign: bool,
 }
 
-/// The jobs in a [`Queue`], without the parked ones and the models. A reservation is not a job: it waits on many hosts
-/// at once.
+/// The jobs in a [`Queue`], without the parked ones and the models. A reservation is not a job: it
+/// waits on many hosts at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
     pub running: u32,
     /// Number of jobs that wait to start or to resume.
     pub waiting: u32,
-    /// What the running and the waiting jobs need together, with the reservations that were granted, and the GPUs that
-    /// jobs share or other programs use.
+    /// What the running and the waiting jobs need together, with the reservations that were
+    /// granted, and the GPUs that jobs share or other programs use.
     pub needs: Capacity,
 }
 
@@ -130,7 +136,8 @@ struct Entry {
     precedence: Precedence,
     arrived_ms: u64,
     started_ms: u64,
-    /// When the wait for becoming overdue began: at the arrival, or at the latest start of a job like this one.
+    /// When the wait for becoming overdue began: at the arrival, or at the latest start of a job
+    /// like this one.
     served_ms: u64,
     /// The latest start of such a job on another host.
     served_elsewhere_ms: u64,
@@ -142,8 +149,8 @@ struct Entry {
     blocked_at: Option<u64>,
 }
 
-/// The running and waiting jobs of a host. After each change, call [`Self::admit`] and then [`Self::evict`] until they
-/// return `None`.
+/// The running and waiting jobs of a host. After each change, call [`Self::admit`] and then
+/// [`Self::evict`] until they return `None`.
 #[derive(Debug)]
 pub struct Queue {
     machine: Capacity,
@@ -152,7 +159,8 @@ pub struct Queue {
     cards: Vec<Card>,
     waiting_max: usize,
     entries: BTreeMap<Ticket, Entry>,
-    /// The waiters that would start if no model were loaded, in the order in which they came to that state.
+    /// The waiters that would start if no model were loaded, in the order in which they came to
+    /// that state.
     line: Vec<Ticket>,
     shares: FairShare,
     next_ticket: u64,
@@ -171,7 +179,8 @@ impl Claim {
 }
 
 impl Demand {
-    /// Returns the demand as a number of jobs that each need `part`, on a host that has `host`. Rounds up.
+    /// Returns the demand as a number of jobs that each need `part`, on a host that has `host`.
+    /// Rounds up.
     pub fn in_units_of(&self, part: Capacity, host: Capacity) -> u32 {
         let slots = host.slots_for(part);
         let free_slots = host.saturating_sub(self.needs).slots_for(part);
@@ -181,7 +190,10 @@ impl Demand {
             (excess.memory_bytes, part.memory_bytes),
             (u64::from(excess.gpus), u64::from(part.gpus)),
         ];
-        let counts = amounts.into_iter().filter(|(_, unit)| *unit > 0).map(|(amount, unit)| amount.div_ceil(unit));
+        let counts = amounts
+            .into_iter()
+            .filter(|(_, unit)| *unit > 0)
+            .map(|(amount, unit)| amount.div_ceil(unit));
         let waiting = u32::try_from(counts.fold(0, u64::max)).unwrap_or(u32::MAX);
         slots.saturating_sub(free_slots).saturating_add(waiting)
     }
@@ -219,7 +231,10 @@ impl Entry {
         match self.stage {
             Stage::Waiting | Stage::Deferred => Capacity::default(),
             Stage::Running => self.claim.needs,
-            Stage::Parked | Stage::Suspended => Capacity { cpus: 0, ..self.claim.needs },
+            Stage::Parked | Stage::Suspended => Capacity {
+                cpus: 0,
+                ..self.claim.needs
+            },
         }
     }
 
@@ -239,17 +254,28 @@ impl Entry {
     }
 
     fn aged_priority(&self, now_ms: u64) -> u64 {
-        let waited_ms = self.claim.priority.waited_ms.saturating_add(now_ms.saturating_sub(self.arrived_ms));
-        priority_milli(&SchedulingPriority { waited_ms, ..self.claim.priority })
+        let waited_ms = self
+            .claim
+            .priority
+            .waited_ms
+            .saturating_add(now_ms.saturating_sub(self.arrived_ms));
+        priority_milli(&SchedulingPriority {
+            waited_ms,
+            ..self.claim.priority
+        })
     }
 }
 
 impl Queue {
-    /// Creates an empty queue. Foreign jobs may use the cores and the memory of `offered`, and every GPU.
+    /// Creates an empty queue. Foreign jobs may use the cores and the memory of `offered`, and
+    /// every GPU.
     pub fn new(machine: Capacity, offered: Capacity, waiting_max: usize) -> Self {
         Self {
             machine,
-            offered: Capacity { gpus: machine.gpus, ..offered },
+            offered: Capacity {
+                gpus: machine.gpus,
+                ..offered
+            },
             cards: (0..machine.gpus).map(|_| Card::default()).collect(),
             waiting_max,
             entries: BTreeMap::new(),
@@ -262,10 +288,15 @@ impl Queue {
 
     /// Returns what all foreign jobs, or all jobs, may hold together now.
     pub const fn capacity(&self, is_foreign: bool) -> Capacity {
-        if is_foreign { self.offered } else { self.machine }
+        if is_foreign {
+            self.offered
+        } else {
+            self.machine
+        }
     }
 
-    /// Changes the number of cores for foreign jobs. Running jobs keep theirs until [`Self::park_if_surplus`].
+    /// Changes the number of cores for foreign jobs. Running jobs keep theirs until
+    /// [`Self::park_if_surplus`].
     pub const fn offer(&mut self, cpus: u32) {
         self.offered.cpus = cpus;
     }
@@ -275,7 +306,9 @@ impl Queue {
         let mut demand = Demand::default();
         for entry in self.entries.values() {
             match (entry.stage, entry.kind) {
-                (_, Kind::Model) | (Stage::Parked, _) | (Stage::Waiting, Kind::Reservation) => continue,
+                (_, Kind::Model) | (Stage::Parked, _) | (Stage::Waiting, Kind::Reservation) => {
+                    continue;
+                }
                 (_, Kind::Reservation) => {}
                 (Stage::Running, Kind::Job) => demand.running = demand.running.saturating_add(1),
                 (_, Kind::Job) => demand.waiting = demand.waiting.saturating_add(1),
@@ -283,29 +316,51 @@ impl Queue {
             demand.needs = demand.needs.saturating_add(entry.claim.needs);
         }
         let has_share = |ticket: Ticket| {
-            self.entries.get(&ticket).is_some_and(|it| it.kind != Kind::Model && it.claim.gpu_share_bytes.is_some())
+            self.entries
+                .get(&ticket)
+                .is_some_and(|it| it.kind != Kind::Model && it.claim.gpu_share_bytes.is_some())
         };
-        for _ in self.cards.iter().filter(|card| card.state().is_used_by_others() || card.beside(has_share).is_held()) {
+        for _ in self
+            .cards
+            .iter()
+            .filter(|card| card.state().is_used_by_others() || card.beside(has_share).is_held())
+        {
             demand.needs.gpus = demand.needs.gpus.saturating_add(1);
         }
         demand
     }
 
-    /// Returns how many such jobs the idle host runs at the same time, and the current load as a number of such jobs.
-    pub fn slots_and_load(&self, needs: Capacity, gpu_share_bytes: Option<u64>, is_foreign: bool) -> (u32, u32) {
+    /// Returns how many such jobs the idle host runs at the same time, and the current load as a
+    /// number of such jobs.
+    pub fn slots_and_load(
+        &self,
+        needs: Capacity,
+        gpu_share_bytes: Option<u64>,
+        is_foreign: bool,
+    ) -> (u32, u32) {
         let host = self.capacity(is_foreign);
         let demand = self.demand();
         let slots = host.slots_for(needs);
         let load = demand.in_units_of(needs, host);
-        let Some(share_bytes) = gpu_share_bytes else { return (slots, load) };
+        let Some(share_bytes) = gpu_share_bytes else {
+            return (slots, load);
+        };
         let shares_in = |room_bytes: fn(&GpuState) -> u64| {
-            let shares = self.cards.iter().filter_map(|card| room_bytes(&card.state()).checked_div(share_bytes));
+            let shares = self
+                .cards
+                .iter()
+                .filter_map(|card| room_bytes(&card.state()).checked_div(share_bytes));
             u32::try_from(shares.fold(0, u64::saturating_add)).unwrap_or(u32::MAX)
         };
-        let free_slots = slots.saturating_sub(load).min(shares_in(GpuState::spare_bytes));
+        let free_slots = slots
+            .saturating_sub(load)
+            .min(shares_in(GpuState::spare_bytes));
         let slots = slots.min(shares_in(GpuState::share_bytes_max));
         let waiting = if free_slots == 0 { demand.waiting } else { 0 };
-        (slots, slots.saturating_sub(free_slots).saturating_add(waiting))
+        (
+            slots,
+            slots.saturating_sub(free_slots).saturating_add(waiting),
+        )
     }
 
     /// Adds a waiting job.
@@ -318,30 +373,56 @@ impl Queue {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket = self.next_ticket.wrapping_add(1);
         // A job must not become overdue before an older one of its kind.
-        let alike = self.entries.values().filter(|other| other.wants_to_run() && other.is_like(&entry));
-        let served_ms = alike.map(|other| other.served_ms).fold(entry.served_ms, u64::max);
+        let alike = self
+            .entries
+            .values()
+            .filter(|other| other.wants_to_run() && other.is_like(&entry));
+        let served_ms = alike
+            .map(|other| other.served_ms)
+            .fold(entry.served_ms, u64::max);
         let is_newcomer = self.is_newcomer(entry.claim.person);
-        self.entries.insert(ticket, Entry { served_ms, is_newcomer, ..entry });
+        self.entries.insert(
+            ticket,
+            Entry {
+                served_ms,
+                is_newcomer,
+                ..entry
+            },
+        );
         ticket
     }
 
     fn is_newcomer(&self, person: Person) -> bool {
         self.shares.rank(person) <= 0.0
-            && self.entries.values().all(|entry| entry.claim.person != person)
-            && self.entries.values().any(|entry| entry.stage == Stage::Running && entry.kind == Kind::Job)
+            && self
+                .entries
+                .values()
+                .all(|entry| entry.claim.person != person)
+            && self
+                .entries
+                .values()
+                .any(|entry| entry.stage == Stage::Running && entry.kind == Kind::Job)
     }
 
     /// Removes a job at any stage, and takes back what it holds.
     pub fn leave(&mut self, ticket: Ticket, now_ms: u64) {
-        let Some(entry) = self.entries.get(&ticket).copied() else { return };
+        let Some(entry) = self.entries.get(&ticket).copied() else {
+            return;
+        };
         if entry.stage == Stage::Running && entry.kind == Kind::Job {
-            self.shares.on_job_ended(now_ms.saturating_sub(entry.started_ms));
+            self.shares
+                .on_job_ended(now_ms.saturating_sub(entry.started_ms));
         }
         self.remove(ticket, now_ms);
-        // A person who lets the host empty itself for a grant, and then does not use it, pays for that time.
+        // A person who lets the host empty itself for a grant, and then does not use it, pays for
+        // that time.
         let is_unused_grant = entry.kind == Kind::Reservation && !entry.wants_to_run();
         if let Some(since_ms) = entry.holding_since_ms.filter(|_| is_unused_grant) {
-            self.shares.charge(entry.claim.person, entry.claim.needs, now_ms.saturating_sub(since_ms));
+            self.shares.charge(
+                entry.claim.person,
+                entry.claim.needs,
+                now_ms.saturating_sub(since_ms),
+            );
         }
     }
 
@@ -355,12 +436,16 @@ impl Queue {
         self.set_stage(ticket, Stage::Parked, now_ms);
     }
 
-    /// Parks a running foreign job if such jobs hold more cores than are offered. Returns whether it did.
+    /// Parks a running foreign job if such jobs hold more cores than are offered. Returns whether
+    /// it did.
     pub fn park_if_surplus(&mut self, ticket: Ticket, now_ms: u64) -> bool {
         let is_limited = |entry: &Entry| entry.claim.is_foreign && entry.stage == Stage::Running;
         let limited = self.entries.values().filter(|entry| is_limited(entry));
-        let held_cpus = limited.map(|entry| entry.claim.needs.cpus).fold(0, u32::saturating_add);
-        let is_surplus = held_cpus > self.offered.cpus && self.entries.get(&ticket).is_some_and(is_limited);
+        let held_cpus = limited
+            .map(|entry| entry.claim.needs.cpus)
+            .fold(0, u32::saturating_add);
+        let is_surplus =
+            held_cpus > self.offered.cpus && self.entries.get(&ticket).is_some_and(is_limited);
         if is_surplus {
             self.park(ticket, now_ms);
         }
@@ -372,10 +457,14 @@ impl Queue {
         self.set_stage(ticket, Stage::Suspended, now_ms);
     }
 
-    /// Removes a job if too many wait: the one with the lowest priority, of the person that has the most.
+    /// Removes a job if too many wait: the one with the lowest priority, of the person that has the
+    /// most.
     pub fn evict(&mut self, now_ms: u64) -> Option<Ticket> {
-        let is_evictable =
-            |it: &Entry| it.stage == Stage::Waiting && it.precedence == Precedence::Ordinary && it.kind == Kind::Job;
+        let is_evictable = |it: &Entry| {
+            it.stage == Stage::Waiting
+                && it.precedence == Precedence::Ordinary
+                && it.kind == Kind::Job
+        };
         let waiting = || self.entries.iter().filter(|(_, entry)| is_evictable(entry));
         if waiting().count() <= self.waiting_max {
             return None;
@@ -386,7 +475,11 @@ impl Queue {
             *count = count.saturating_add(1);
         }
         let (&ticket, _) = waiting().max_by_key(|(ticket, entry)| {
-            (counts.get(&entry.claim.person), Reverse(entry.aged_priority(now_ms)), **ticket)
+            (
+                counts.get(&entry.claim.person),
+                Reverse(entry.aged_priority(now_ms)),
+                **ticket,
+            )
         })?;
         self.entries.remove(&ticket);
         Some(ticket)
@@ -395,21 +488,41 @@ impl Queue {
     /// Brings the fair shares up to date. Call it before the entries change.
     fn advance(&mut self, now_ms: u64) {
         let idle = self.idle_room();
-        let waiting = self.entries.values().filter(|entry| entry.wants_to_run() && idle.fits(entry));
-        self.shares.advance(now_ms, waiting.map(|entry| entry.claim.person));
+        let waiting = self
+            .entries
+            .values()
+            .filter(|entry| entry.wants_to_run() && idle.fits(entry));
+        self.shares
+            .advance(now_ms, waiting.map(|entry| entry.claim.person));
     }
 
     /// Returns what would be free if the queue were empty.
     fn idle_room(&self) -> Room {
-        let gpus = self.cards.iter().map(|card| card.beside(|_| false)).collect();
-        Room { machine: self.machine, offered: self.offered, gpus }
+        let gpus = self
+            .cards
+            .iter()
+            .map(|card| card.beside(|_| false))
+            .collect();
+        Room {
+            machine: self.machine,
+            offered: self.offered,
+            gpus,
+        }
     }
 
     /// Returns what would be free if only the selected entries held resources.
     fn room_beside(&self, is_selected: impl Fn(&Entry) -> bool) -> Room {
         let is_holder = |ticket: Ticket| self.entries.get(&ticket).is_some_and(&is_selected);
-        let gpus = self.cards.iter().map(|card| card.beside(is_holder)).collect();
-        let mut room = Room { machine: self.machine, offered: self.offered, gpus };
+        let gpus = self
+            .cards
+            .iter()
+            .map(|card| card.beside(is_holder))
+            .collect();
+        let mut room = Room {
+            machine: self.machine,
+            offered: self.offered,
+            gpus,
+        };
         for entry in self.entries.values().filter(|entry| is_selected(entry)) {
             room.subtract(entry.held(), entry.claim.is_foreign);
         }
@@ -418,13 +531,20 @@ impl Queue {
 
     fn set_stage(&mut self, ticket: Ticket, stage: Stage, now_ms: u64) {
         self.advance(now_ms);
-        let Some(entry) = self.entries.get_mut(&ticket) else { return };
+        let Some(entry) = self.entries.get_mut(&ticket) else {
+            return;
+        };
         let released = entry.held();
         entry.stage = stage;
-        entry.precedence = if stage == Stage::Suspended { Precedence::Suspended } else { Precedence::Ordinary };
+        entry.precedence = if stage == Stage::Suspended {
+            Precedence::Suspended
+        } else {
+            Precedence::Ordinary
+        };
         entry.blocked_at = None;
         entry.is_newcomer = false;
-        self.shares.exchange(entry.claim.person, released, entry.held());
+        self.shares
+            .exchange(entry.claim.person, released, entry.held());
         if matches!(stage, Stage::Waiting | Stage::Deferred) {
             for card in &mut self.cards {
                 card.release(ticket, now_ms);

@@ -1,4 +1,5 @@
-//! Reservations: entries that wait like jobs, and whose resources a job takes over later (late binding).
+//! Reservations: entries that wait like jobs, and whose resources a job takes over later (late
+//! binding).
 
 use super::{Claim, Entry, Kind, Precedence, Queue, Room, Stage, Ticket};
 
@@ -27,14 +28,21 @@ impl Entry {
 impl Queue {
     /// Adds a waiting reservation, which [`Self::admit`] grants. The caller limits their number.
     pub fn reserve(&mut self, claim: Claim, now_ms: u64) -> Ticket {
-        self.insert(Entry { kind: Kind::Reservation, ..Entry::new(claim, now_ms) })
+        self.insert(Entry {
+            kind: Kind::Reservation,
+            ..Entry::new(claim, now_ms)
+        })
     }
 
     /// Returns the state of a reservation that holds resources.
     pub fn turn(&self, ticket: Ticket, now_ms: u64) -> Option<Turn> {
-        let entry =
-            self.entries.get(&ticket).filter(|it| it.kind == Kind::Reservation && it.stage == Stage::Running)?;
-        let is_rival = |other: &Entry| other.wants_to_run() && other.claim.person.node != entry.claim.person.node;
+        let entry = self
+            .entries
+            .get(&ticket)
+            .filter(|it| it.kind == Kind::Reservation && it.stage == Stage::Running)?;
+        let is_rival = |other: &Entry| {
+            other.wants_to_run() && other.claim.person.node != entry.claim.person.node
+        };
         Some(Turn {
             waited_ms: entry.started_ms.saturating_sub(entry.arrived_ms),
             held_ms: now_ms.saturating_sub(entry.started_ms),
@@ -42,17 +50,23 @@ impl Queue {
         })
     }
 
-    /// Takes back the resources of a granted reservation whose job is not ready. That job will go first.
+    /// Takes back the resources of a granted reservation whose job is not ready. That job will go
+    /// first.
     pub fn defer(&mut self, ticket: Ticket, now_ms: u64) {
         if self.turn(ticket, now_ms).is_some() {
             self.set_stage(ticket, Stage::Deferred, now_ms);
         }
     }
 
-    /// Replaces a reservation by a waiting job. If the reservation was granted and covers the claim, the job has its
-    /// turn: it is admitted next, or goes ahead of the fair order if the reservation was deferred.
+    /// Replaces a reservation by a waiting job. If the reservation was granted and covers the
+    /// claim, the job has its turn: it is admitted next, or goes ahead of the fair order if the
+    /// reservation was deferred.
     pub fn take_over(&mut self, reserved: Ticket, claim: Claim, now_ms: u64) -> Ticket {
-        let reservation = self.entries.get(&reserved).copied().filter(|it| it.kind == Kind::Reservation);
+        let reservation = self
+            .entries
+            .get(&reserved)
+            .copied()
+            .filter(|it| it.kind == Kind::Reservation);
         let Some(reservation) = reservation.filter(|it| it.claim.person == claim.person) else {
             return self.enter(claim, now_ms);
         };
@@ -64,27 +78,39 @@ impl Queue {
             Stage::Waiting | Stage::Parked | Stage::Suspended => Precedence::Ordinary,
         };
         self.remove(reserved, now_ms);
-        self.insert(Entry { precedence, ..Entry::new(claim, now_ms) })
+        self.insert(Entry {
+            precedence,
+            ..Entry::new(claim, now_ms)
+        })
     }
 
-    /// Keeps room for the reservation that will follow a grant (anticipatory scheduling). Otherwise a backlog would
-    /// lose the rest of a large gap to others during one round trip.
+    /// Keeps room for the reservation that will follow a grant (anticipatory scheduling). Otherwise
+    /// a backlog would lose the rest of a large gap to others during one round trip.
     pub(super) fn without_successor(&self, free: Room, granted: &Entry) -> Room {
-        let successor = Entry { stage: Stage::Waiting, ..*granted };
-        let has_arrived = self.entries.values().any(|other| other.wants_to_run() && other.is_like(granted));
+        let successor = Entry {
+            stage: Stage::Waiting,
+            ..*granted
+        };
+        let has_arrived = self
+            .entries
+            .values()
+            .any(|other| other.wants_to_run() && other.is_like(granted));
         if has_arrived || !free.fits(&successor) {
             return free;
         }
         free.without(&successor, &free)
     }
 
-    /// Keeps room for the deferred reservations like `entry`. Granting it to the same backlog again would bind all its
-    /// tasks to this host during one environment build.
+    /// Keeps room for the deferred reservations like `entry`. Granting it to the same backlog again
+    /// would bind all its tasks to this host during one environment build.
     pub(super) fn without_promised(&self, free: Room, entry: &Entry) -> Room {
         if entry.kind != Kind::Reservation {
             return free;
         }
-        let deferred = self.entries.values().filter(|other| other.stage == Stage::Deferred && other.is_like(entry));
+        let deferred = self
+            .entries
+            .values()
+            .filter(|other| other.stage == Stage::Deferred && other.is_like(entry));
         deferred.fold(free, |room, other| room.without(other, &room))
     }
 }

@@ -24,16 +24,27 @@ impl Room {
     pub(super) fn shortfall(&self, entry: &Entry) -> Capacity {
         let on_machine = entry.missing().saturating_sub(self.machine);
         let is_short_of_offer = entry.claim.is_foreign && on_machine == Capacity::default();
-        if is_short_of_offer { entry.missing().saturating_sub(self.offered) } else { on_machine }
+        if is_short_of_offer {
+            entry.missing().saturating_sub(self.offered)
+        } else {
+            on_machine
+        }
     }
 
-    /// Returns the indices of the best cards, among those that will have room once the host is in the state `later`.
+    /// Returns the indices of the best cards, among those that will have room once the host is in
+    /// the state `later`.
     pub(super) fn choose_gpus(&self, need: GpuNeed, later: &Self) -> Vec<usize> {
         let cards = self.gpus.iter().zip(&later.gpus).enumerate();
         let suitable = cards.filter(|(_, (_, later))| later.fits(need));
-        let mut ranked: Vec<_> = suitable.map(|(index, (gpu, _))| (gpu.rank(need), index)).collect();
+        let mut ranked: Vec<_> = suitable
+            .map(|(index, (gpu, _))| (gpu.rank(need), index))
+            .collect();
         ranked.sort_unstable();
-        ranked.into_iter().take(need.cards() as usize).map(|(_, index)| index).collect()
+        ranked
+            .into_iter()
+            .take(need.cards() as usize)
+            .map(|(_, index)| index)
+            .collect()
     }
 
     /// Returns what remains beside an entry that starts once the host is in the state `later`.

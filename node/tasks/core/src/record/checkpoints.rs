@@ -1,4 +1,5 @@
-//! The checkpoints of a task's parts. A part keeps the one with the most progress, until it has succeeded.
+//! The checkpoints of a task's parts. A part keeps the one with the most progress, until it has
+//! succeeded.
 
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_types::checkpoint::Checkpoint;
@@ -17,12 +18,18 @@ impl TaskRecord {
 
     /// Returns the parts that have a checkpoint, each with that.
     pub fn checkpoints(&self) -> impl Iterator<Item = (u32, Checkpoint)> {
-        self.checkpoints.iter().map(|(part, checkpoint)| (*part, *checkpoint))
+        self.checkpoints
+            .iter()
+            .map(|(part, checkpoint)| (*part, *checkpoint))
     }
 
-    /// Returns whether a checkpoint would replace the part's. A host that was away may return with an older one.
+    /// Returns whether a checkpoint would replace the part's. A host that was away may return with
+    /// an older one.
     pub fn is_newer_checkpoint(&self, part: u32, checkpoint: &Checkpoint) -> bool {
-        self.waiting.contains(&part) && self.checkpoint(part).is_none_or(|own| own.progress_ms < checkpoint.progress_ms)
+        self.waiting.contains(&part)
+            && self
+                .checkpoint(part)
+                .is_none_or(|own| own.progress_ms < checkpoint.progress_ms)
     }
 
     /// Returns whether a warning is new, and the task has room for it.
@@ -33,11 +40,16 @@ impl TaskRecord {
     /// Says where the files are of a part that was between two runs when the task ended.
     pub(super) fn checkpoint_warning(&self) -> Option<String> {
         self.ended?;
-        let has_result = |part: u32| self.parts.get(part as usize).is_some_and(|state| state.result().is_some());
+        let has_result = |part: u32| {
+            self.parts
+                .get(part as usize)
+                .is_some_and(|state| state.result().is_some())
+        };
         let part = self.checkpoints.keys().find(|part| !has_result(**part))?;
         let id = self.id.short();
         Some(format!(
-            "part {part} has only a checkpoint; save it with `mesh30k task files {id} --part {part} --out DIR`"
+            "part {part} has only a checkpoint; save it with \
+             `mesh30k task files {id} --part {part} --out DIR`"
         ))
     }
 
@@ -49,8 +61,16 @@ impl TaskRecord {
 
     pub(super) fn on_checkpoint_lost(&mut self, at: TimeMs, part: u32) {
         self.checkpoints.remove(&part);
-        self.note(at, Some(part), Stage::Retried, "the part starts from the beginning".to_owned());
-        self.on_warned("a checkpoint was damaged or had expired, so its part started from the beginning".to_owned());
+        self.note(
+            at,
+            Some(part),
+            Stage::Retried,
+            "the part starts from the beginning".to_owned(),
+        );
+        self.on_warned(
+            "a checkpoint was damaged or had expired, so its part started from the beginning"
+                .to_owned(),
+        );
     }
 
     pub(super) fn on_warned(&mut self, warning: String) {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use mesh30k_ledger::features::carbon::Footprint;
 use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
 use mesh30k_ledger::features::pricing::Price;
-use mesh30k_ledger::types::{AccountId, Capabilities, EscrowId, Hash, NetworkKind, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{
+    AccountId, Capabilities, EscrowId, Hash, NetworkKind, NodeId, TimeMs, TxId, Uftns,
+};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::checkpoint::Checkpoint;
@@ -40,7 +42,8 @@ pub struct Submission {
     /// For a task with `all`: the only place where each part may run.
     #[serde(default)]
     pub pins: Vec<CandidateId>,
-    /// The listing that the task's escrows name: the one from which the payer bought the program, or the agent's.
+    /// The listing that the task's escrows name: the one from which the payer bought the program,
+    /// or the agent's.
     pub listing: Option<Hash>,
     /// The highest rate that the task accepts from a host.
     pub rate_max: Uftns,
@@ -60,14 +63,19 @@ impl Submission {
                     program.resources = *resources;
                 }
             }
-            Event::Unblocked(Inherited { tree: Some(tree), .. }) => Arc::make_mut(self).spec.mount_last(*tree),
+            Event::Unblocked(Inherited {
+                tree: Some(tree), ..
+            }) => Arc::make_mut(self).spec.mount_last(*tree),
             _ => {}
         }
     }
 
     /// Returns the person whose task this is.
     pub const fn person(&self) -> Person {
-        Person { node: self.requester, token: self.token_name }
+        Person {
+            node: self.requester,
+            token: self.token_name,
+        }
     }
 
     /// Returns whether a token, a login or an agent submitted the task, and not the node's owner.
@@ -80,15 +88,19 @@ impl Submission {
         self.spec.options.verify.unwrap_or_default()
     }
 
-    /// Returns the job of a part, without secrets, or `None` if the part does not exist or the program is not WASI.
+    /// Returns the job of a part, without secrets, or `None` if the part does not exist or the
+    /// program is not WASI.
     pub fn job(&self, part: u32) -> Option<Job> {
-        let Program::Wasm(program) = &self.spec.program else { return None };
+        let Program::Wasm(program) = &self.spec.program else {
+            return None;
+        };
         Some(program.job(self.spec.parts.get(part as usize)?))
     }
 
     /// Returns the key of a part in the result cache, or `None` if its results are not cached.
     ///
-    /// Each token has its own keys, because a hit would reveal that another person has run the same job.
+    /// Each token has its own keys, because a hit would reveal that another person has run the same
+    /// job.
     pub fn cache_key(&self, part: u32) -> Option<Hash> {
         let part = self.spec.parts.get(part as usize)?;
         let job = match &self.spec.program {
@@ -99,8 +111,13 @@ impl Submission {
             Program::Native(program) => program.is_idempotent.then(|| program.job(part).hash()),
             Program::Agent(_) => None,
         }?;
-        let Some((token, _)) = self.token else { return Some(job) };
-        Some(Hash::derive("mesh30k token result v1", &[token.as_bytes(), job.as_bytes()]))
+        let Some((token, _)) = self.token else {
+            return Some(job);
+        };
+        Some(Hash::derive(
+            "mesh30k token result v1",
+            &[token.as_bytes(), job.as_bytes()],
+        ))
     }
 
     /// Returns whether the task has secrets. A stored submission holds only their names.
@@ -125,7 +142,10 @@ impl Submission {
 
     /// Returns the module hash and the capability that the task's escrows carry.
     pub fn program(&self) -> (Hash, Capabilities) {
-        let skill = self.agents.and_then(|agents| agents.skill).unwrap_or_default();
+        let skill = self
+            .agents
+            .and_then(|agents| agents.skill)
+            .unwrap_or_default();
         match &self.spec.program {
             Program::Wasm(program) => (program.module.hash, Capabilities::COMPUTE),
             Program::Native(_) => (native_module(), Capabilities::COMPUTE),
@@ -140,7 +160,8 @@ pub struct Accepted {
     pub slot: Slot,
     pub receipt: TaskReceipt,
     pub usage: Option<Usage>,
-    /// The output archive in the requester's blob store. It is encrypted unless `is_verified` is set.
+    /// The output archive in the requester's blob store. It is encrypted unless `is_verified` is
+    /// set.
     pub output: BlobRef,
     /// True if the requester ran the part itself and got the same output and fuel.
     pub is_verified: bool,
@@ -214,8 +235,8 @@ pub enum Event {
         on: CandidateId,
         running_ms: u64,
     },
-    /// The current runs of a gang's waiting parts start at this time, and no other run ever does. It is on disk before
-    /// any host hears of it.
+    /// The current runs of a gang's waiting parts start at this time, and no other run ever does.
+    /// It is on disk before any host hears of it.
     Scheduled {
         start_at: MeshTimeUs,
     },
@@ -224,12 +245,14 @@ pub enum Event {
         part: u32,
         start: PartStart,
     },
-    /// A part's run on a candidate was withdrawn, was stopped or has failed. The next run there gets a new id.
+    /// A part's run on a candidate was withdrawn, was stopped or has failed. The next run there
+    /// gets a new id.
     Abandoned {
         part: u32,
         on: CandidateId,
     },
-    /// The task ends before a run's host has delivered. The host keeps the result, and a retry follows the run again.
+    /// The task ends before a run's host has delivered. The host keeps the result, and a retry
+    /// follows the run again.
     Detached {
         part: u32,
         on: CandidateId,
@@ -260,11 +283,13 @@ pub enum Event {
     OutputRead {
         part: u32,
     },
-    /// An unread output was missing after a restart. The part returns to its host, which may still have the result.
+    /// An unread output was missing after a restart. The part returns to its host, which may still
+    /// have the result.
     OutputLost {
         part: u32,
     },
-    /// A host has delivered its first result with this version of the program. `member` is its name.
+    /// A host has delivered its first result with this version of the program. `member` is its
+    /// name.
     Fingerprint {
         member: String,
         fingerprint: Hash,
@@ -320,11 +345,13 @@ pub enum Event {
         part: u32,
         result: PartResult,
     },
-    /// A run has used energy without giving a part its result: it verified one, failed, or lost against another attempt.
+    /// A run has used energy without giving a part its result: it verified one, failed, or lost
+    /// against another attempt.
     ExtraRun {
         footprint: Option<Footprint>,
     },
-    /// The requester's own run contradicted a receipt. `output` is the hash of the true output, if the run got that far.
+    /// The requester's own run contradicted a receipt. `output` is the hash of the true output, if
+    /// the run got that far.
     Refuted {
         part: u32,
         receipt: Box<TaskReceipt>,

@@ -1,4 +1,5 @@
-//! What the record of a group adds: its minimum, its start time and the starts that hosts have reported.
+//! What the record of a group adds: its minimum, its start time and the starts that hosts have
+//! reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,9 +44,12 @@ impl TaskRecord {
         self.group.as_ref()?.start_at
     }
 
-    /// Returns whether the task is a gang without a start time, so that none of its runs can have started.
+    /// Returns whether the task is a gang without a start time, so that none of its runs can have
+    /// started.
     pub fn is_gathering(&self) -> bool {
-        self.group.as_ref().is_some_and(|group| group.together && group.start_at.is_none())
+        self.group
+            .as_ref()
+            .is_some_and(|group| group.together && group.start_at.is_none())
     }
 
     /// Returns the start that a part's host has reported.
@@ -63,10 +67,13 @@ impl TaskRecord {
         let rank = *self.failed.first()?;
         let state = self.parts.get(rank as usize)?;
         match state.result() {
-            Some(result) => Some(Failure::exited(format!("rank {rank} {}, so all ranks were stopped", result.exit))),
-            None => {
-                Some(state.failure()?.clone().context(format_args!("all ranks were stopped, because of rank {rank}")))
-            }
+            Some(result) => Some(Failure::exited(format!(
+                "rank {rank} {}, so all ranks were stopped",
+                result.exit
+            ))),
+            None => Some(state.failure()?.clone().context(format_args!(
+                "all ranks were stopped, because of rank {rank}"
+            ))),
         }
     }
 
@@ -74,23 +81,36 @@ impl TaskRecord {
     pub(crate) fn obstacle_to_new_run(&self, part: u32) -> Option<Failure> {
         let group = self.group.as_ref()?;
         if group.start_at.is_some() || group.delivered.contains(&part) {
-            return Some(Failure::incomplete("its run or its result was lost, and it must not run twice"));
+            return Some(Failure::incomplete(
+                "its run or its result was lost, and it must not run twice",
+            ));
         }
         // After a restart, a run that is not in the journal would be ordered again.
-        (!self.can_store_placement(part)).then(|| Failure::busy("not started, because its host stayed busy"))
+        (!self.can_store_placement(part))
+            .then(|| Failure::busy("not started, because its host stayed busy"))
     }
 
     pub(super) fn group_status(&self) -> Option<GroupStatus> {
         let group = self.group.as_ref()?;
         let errors_us = || group.starts.values().map(|start| start.error_us);
-        let bounds_us: Option<Vec<u32>> = group.starts.values().map(|start| start.clock_bound_us).collect();
+        let bounds_us: Option<Vec<u32>> = group
+            .starts
+            .values()
+            .map(|start| start.clock_bound_us)
+            .collect();
         Some(GroupStatus {
             all: group.all,
             minimum: group.minimum,
-            succeeded: self.results().map(|(_, result)| u32::from(result.exit.code() == 0)).sum(),
+            succeeded: self
+                .results()
+                .map(|(_, result)| u32::from(result.exit.code() == 0))
+                .sum(),
             start_at_us: group.start_at,
             started: u32::try_from(group.starts.len()).unwrap_or(u32::MAX),
-            spread_us: errors_us().min().zip(errors_us().max()).map(|(first, last)| last.abs_diff(first)),
+            spread_us: errors_us()
+                .min()
+                .zip(errors_us().max())
+                .map(|(first, last)| last.abs_diff(first)),
             clock_bound_us: bounds_us.into_iter().flatten().max(),
         })
     }
@@ -98,7 +118,11 @@ impl TaskRecord {
     pub(super) fn on_scheduled(&mut self, at: TimeMs, start_at: MeshTimeUs) {
         let Some(group) = &mut self.group else { return };
         group.start_at.get_or_insert(start_at);
-        let detail = format!("{} of {} parts are ready, and get one start time", self.waiting.len(), self.parts.len());
+        let detail = format!(
+            "{} of {} parts are ready, and get one start time",
+            self.waiting.len(),
+            self.parts.len()
+        );
         self.note(at, None, Stage::Scheduled, detail);
     }
 

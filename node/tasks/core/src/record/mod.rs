@@ -1,7 +1,8 @@
 //! The stored state machine of a task.
 //!
-//! A [`TaskRecord`] is a [`Submission`] with a sequence of [`Event`]s applied to it. The requester's node appends each
-//! event to a journal, and rebuilds the record from the journal after a restart. Each part moves through these states:
+//! A [`TaskRecord`] is a [`Submission`] with a sequence of [`Event`]s applied to it. The
+//! requester's node appends each event to a journal, and rebuilds the record from the journal after
+//! a restart. Each part moves through these states:
 //!
 //! ```text
 //! Waiting --Accepted--> Accepted --Paid--> Paid --Finished--> Done
@@ -12,8 +13,9 @@
 //! Waiting --PartFailed--> Failed --Retried--> Waiting
 //! ```
 //!
-//! A part has at most one accepted execution at a time, and each accepted execution has its own escrow slot. The ledger
-//! releases a slot only once, so no execution is paid twice, however often the node repeats the payment.
+//! A part has at most one accepted execution at a time, and each accepted execution has its own
+//! escrow slot. The ledger releases a slot only once, so no execution is paid twice, however often
+//! the node repeats the payment.
 
 mod checkpoints;
 mod disputes;
@@ -40,10 +42,12 @@ use self::progress::Pace;
 use crate::funds::Funds;
 use crate::order::{KEEP_MS, RunId};
 use crate::schedule::CandidateId;
-use crate::status::{Bill, PartResult, PartStatus, Stage, TaskProgress, TaskState, TaskStatus, TimelineEntry};
+use crate::status::{
+    Bill, PartResult, PartStatus, Stage, TaskProgress, TaskState, TaskStatus, TimelineEntry,
+};
 
-/// Maximum number of timeline entries, except for refutations and the end of the task. Failed attempts may add as many
-/// again.
+/// Maximum number of timeline entries, except for refutations and the end of the task. Failed
+/// attempts may add as many again.
 const TIMELINE_MAX: usize = 2_000;
 
 /// A receipt that the requester's own run contradicted.
@@ -123,7 +127,11 @@ impl TaskRecord {
             parts: vec![PartState::Waiting { runs: Vec::new() }; spec.parts.len()],
             waiting: (0..).take(spec.parts.len()).collect(),
             parts_done: 0,
-            counts: [(PartStatus::Queued, u32::try_from(spec.parts.len()).unwrap_or(u32::MAX))].into(),
+            counts: [(
+                PartStatus::Queued,
+                u32::try_from(spec.parts.len()).unwrap_or(u32::MAX),
+            )]
+            .into(),
             pace: Pace::default(),
             histories: vec![PartHistory::default(); spec.parts.len()],
             given_up: VecDeque::new(),
@@ -150,29 +158,65 @@ impl TaskRecord {
             liars: BTreeMap::new(),
             disputes: BTreeMap::new(),
             refunded: BTreeSet::new(),
-            timeline: vec![TimelineEntry { at, part: None, stage: Stage::Queued, detail }],
+            timeline: vec![TimelineEntry {
+                at,
+                part: None,
+                stage: Stage::Queued,
+                detail,
+            }],
         }
     }
 
-    /// Applies an event that happened at `at`. An event that does not fit the part's state is ignored.
+    /// Applies an event that happened at `at`. An event that does not fit the part's state is
+    /// ignored.
     pub fn apply(&mut self, at: TimeMs, event: Event) {
         let locked = self.funds.locked();
         match event {
-            Event::Note { part, stage, detail } => self.note(at, part, stage, detail),
+            Event::Note {
+                part,
+                stage,
+                detail,
+            } => self.note(at, part, stage, detail),
             Event::Started { detail } => self.on_started(at, detail),
             Event::Unblocked(inherited) => self.on_unblocked(at, inherited),
             Event::Frozen { detail } => self.on_frozen(at, detail),
             Event::Thawed => self.on_thawed(at),
             Event::Scheduled { start_at } => self.on_scheduled(at, start_at),
             Event::PartStarted { part, start } => self.on_part_started(part, start),
-            Event::Placed { part, on, work, attempt, free, detail } => {
-                let id = RunId { task: self.id, part, work, attempt };
-                let resumed_ms = self.checkpoint(part).map_or(0, |checkpoint| checkpoint.progress_ms);
-                self.on_placed(PlacedRun { on, id, at, free, resumed_ms, started: None }, detail);
+            Event::Placed {
+                part,
+                on,
+                work,
+                attempt,
+                free,
+                detail,
+            } => {
+                let id = RunId {
+                    task: self.id,
+                    part,
+                    work,
+                    attempt,
+                };
+                let resumed_ms = self
+                    .checkpoint(part)
+                    .map_or(0, |checkpoint| checkpoint.progress_ms);
+                self.on_placed(
+                    PlacedRun {
+                        on,
+                        id,
+                        at,
+                        free,
+                        resumed_ms,
+                        started: None,
+                    },
+                    detail,
+                );
             }
-            Event::Running { part, on, running_ms } => {
-                self.on_running(part, on, TimeMs(at.0.saturating_sub(running_ms)))
-            }
+            Event::Running {
+                part,
+                on,
+                running_ms,
+            } => self.on_running(part, on, TimeMs(at.0.saturating_sub(running_ms))),
             Event::Abandoned { part, on } => self.give_up_runs(part, |run| run.on == on),
             Event::Checkpointed { part, checkpoint } => self.on_checkpointed(part, checkpoint),
             Event::CheckpointLost { part } => self.on_checkpoint_lost(at, part),
@@ -183,11 +227,19 @@ impl TaskRecord {
             Event::PartFailed { part, failure } => self.on_part_failed(at, part, failure),
             Event::OutputRead { part } => self.on_output_read(part),
             Event::OutputLost { part } => self.on_output_lost(at, part),
-            Event::Fingerprint { member, fingerprint } => self.on_fingerprint(member, fingerprint),
-            Event::Sending { part } => self.note(at, Some(part), Stage::Placed, "sending the call".to_owned()),
-            Event::NotStarted { part, failure } => {
-                self.note(at, Some(part), Stage::Retried, format!("not started: {failure}"))
+            Event::Fingerprint {
+                member,
+                fingerprint,
+            } => self.on_fingerprint(member, fingerprint),
+            Event::Sending { part } => {
+                self.note(at, Some(part), Stage::Placed, "sending the call".to_owned())
             }
+            Event::NotStarted { part, failure } => self.note(
+                at,
+                Some(part),
+                Stage::Retried,
+                format!("not started: {failure}"),
+            ),
             Event::EscrowSigned { id, size } => self.funds.on_signed(id, size, at),
             Event::EscrowOpened { id } => {
                 self.funds.on_opened(&id);
@@ -200,29 +252,57 @@ impl TaskRecord {
                 self.funds.on_closed(&id);
                 let amount = Uftns(locked.0.saturating_sub(self.funds.locked().0));
                 if !amount.is_zero() {
-                    self.note(at, None, Stage::Refunded, format!("{amount} from escrow {id}"));
+                    self.note(
+                        at,
+                        None,
+                        Stage::Refunded,
+                        format!("{amount} from escrow {id}"),
+                    );
                 }
             }
             Event::FeePaid(fee) => add(&mut self.bill.fees_uftns.0, fee.0),
             Event::Accepted { part, execution } if self.waiting.contains(&part) => {
                 self.funds.on_promised(&execution.slot);
                 self.keep_winner(at, part, execution.receipt.report.host, None);
-                self.set(part, PartState::Accepted { execution, releases: Vec::new() });
+                self.set(
+                    part,
+                    PartState::Accepted {
+                        execution,
+                        releases: Vec::new(),
+                    },
+                );
             }
             Event::Accepted { .. } => {}
             Event::ReleaseSigned { part, tx } => {
-                if let Some(PartState::Accepted { releases, .. }) = self.parts.get_mut(part as usize) {
+                if let Some(PartState::Accepted { releases, .. }) =
+                    self.parts.get_mut(part as usize)
+                {
                     releases.push(tx);
                 }
             }
-            Event::Paid { part, tx, settlement } => self.on_paid(at, part, tx, settlement),
+            Event::Paid {
+                part,
+                tx,
+                settlement,
+            } => self.on_paid(at, part, tx, settlement),
             Event::Disputed { part } => self.on_disputed(part),
             Event::Refunded { tx } => self.on_refunded(at, tx),
             Event::Dropped { part, reason } => self.on_dropped(at, part, reason),
             Event::Finished { part, result } => self.on_finished(at, part, result),
             Event::ExtraRun { footprint } => self.bill.add_extra_run(footprint),
-            Event::Refuted { part, receipt, output } => {
-                self.on_refuted(at, &FalseReceipt { part, receipt: *receipt, output });
+            Event::Refuted {
+                part,
+                receipt,
+                output,
+            } => {
+                self.on_refuted(
+                    at,
+                    &FalseReceipt {
+                        part,
+                        receipt: *receipt,
+                        output,
+                    },
+                );
             }
             Event::Cancelling => self.is_cancelling = true,
             Event::Ended { state, failure } => self.on_ended(at, state, failure),
@@ -231,15 +311,32 @@ impl TaskRecord {
                 self.reason = None;
             }
             Event::Read => self.is_read = true,
-            Event::LimitsChanged(_) => self.note(at, None, Stage::Queued, "the limits were changed".to_owned()),
-            Event::Retried { max_cost, mandate, failed } => self.on_retried(at, max_cost, mandate, failed),
+            Event::LimitsChanged(_) => self.note(
+                at,
+                None,
+                Stage::Queued,
+                "the limits were changed".to_owned(),
+            ),
+            Event::Retried {
+                max_cost,
+                mandate,
+                failed,
+            } => self.on_retried(at, max_cost, mandate, failed),
         }
     }
 
-    /// Returns the summary for clients. `submission` must be the one that created this record. The caller adds the
-    /// [progress](Self::progress).
+    /// Returns the summary for clients. `submission` must be the one that created this record. The
+    /// caller adds the [progress](Self::progress).
     pub fn status(&self, submission: &Submission, version: u64) -> TaskStatus {
-        let first_failure = || Some(self.parts.get(*self.failed.first()? as usize)?.result()?.exit.code());
+        let first_failure = || {
+            Some(
+                self.parts
+                    .get(*self.failed.first()? as usize)?
+                    .result()?
+                    .exit
+                    .code(),
+            )
+        };
         TaskStatus {
             id: self.id,
             label: submission.spec.label.clone(),
@@ -257,8 +354,11 @@ impl TaskRecord {
             progress: TaskProgress::default(),
             group: self.group_status(),
             warnings: self.warnings(),
-            exit_code: (self.state == TaskState::Done)
-                .then(|| first_failure().filter(|_| !self.has_met_minimum()).unwrap_or(0)),
+            exit_code: (self.state == TaskState::Done).then(|| {
+                first_failure()
+                    .filter(|_| !self.has_met_minimum())
+                    .unwrap_or(0)
+            }),
             reason: self
                 .failure
                 .as_ref()
@@ -279,7 +379,12 @@ impl TaskRecord {
 
     /// Returns the amount that the task may still lock.
     pub fn room(&self) -> Uftns {
-        Uftns(self.max_cost.0.saturating_sub(self.bill.cost_uftns.0).saturating_sub(self.funds.locked().0))
+        Uftns(
+            self.max_cost
+                .0
+                .saturating_sub(self.bill.cost_uftns.0)
+                .saturating_sub(self.funds.locked().0),
+        )
     }
 
     pub const fn max_cost(&self) -> Uftns {
@@ -296,14 +401,18 @@ impl TaskRecord {
     }
 
     pub fn bill(&self) -> Bill {
-        Bill { locked_uftns: self.funds.locked(), ..self.bill }
+        Bill {
+            locked_uftns: self.funds.locked(),
+            ..self.bill
+        }
     }
 
     pub const fn state(&self) -> TaskState {
         self.state
     }
 
-    /// Returns when the task was submitted, stopped waiting for power or tasks, or was last retried, plus frozen time.
+    /// Returns when the task was submitted, stopped waiting for power or tasks, or was last
+    /// retried, plus frozen time.
     pub const fn started(&self) -> TimeMs {
         self.started
     }
@@ -374,7 +483,12 @@ impl TaskRecord {
         self.started = at;
         self.inherited = Some(inherited);
         self.reason = None;
-        self.note(at, None, Stage::Queued, "its dependencies have succeeded".to_owned());
+        self.note(
+            at,
+            None,
+            Stage::Queued,
+            "its dependencies have succeeded".to_owned(),
+        );
     }
 
     fn on_fingerprint(&mut self, member: String, fingerprint: Hash) {
@@ -393,10 +507,13 @@ impl TaskRecord {
     }
 
     fn detached_warning(&self) -> Option<String> {
-        let (_, on) = self.detached.iter().find(|(part, _)| self.waiting.contains(part))?;
+        let (_, on) = self
+            .detached
+            .iter()
+            .find(|(part, _)| self.waiting.contains(part))?;
         Some(format!(
-            "node {} had not delivered when the task ended, and keeps its results for {} days; `mesh30k task retry {}` \
-             collects them, and runs the unfinished parts again",
+            "node {} had not delivered when the task ended, and keeps its results for {} days; \
+             `mesh30k task retry {}` collects them, and runs the unfinished parts again",
             on.host,
             KEEP_MS / 86_400_000,
             self.id.short()
@@ -410,7 +527,10 @@ impl TaskRecord {
         };
         let versions: Vec<_> = self.versions.iter().map(describe).collect();
         (versions.len() > 1).then(|| {
-            format!("the hosts have different versions of the program, so results may differ: {}", versions.join("; "))
+            format!(
+                "the hosts have different versions of the program, so results may differ: {}",
+                versions.join("; ")
+            )
         })
     }
 
@@ -420,11 +540,19 @@ impl TaskRecord {
         match failure.code {
             _ if submission.spec.options.together => failure.to_string(),
             FailureCode::LimitReached => {
-                let key = if self.mandate.is_some() { " --key KEY" } else { "" };
+                let key = if self.mandate.is_some() {
+                    " --key KEY"
+                } else {
+                    ""
+                };
                 format!("{failure}; continue with `mesh30k task retry {id} --max-cost AMOUNT{key}`")
             }
             FailureCode::Budget => {
-                let local = if submission.agents.is_none() { ", or run the task for free with --local" } else { "" };
+                let local = if submission.agents.is_none() {
+                    ", or run the task for free with --local"
+                } else {
+                    ""
+                };
                 format!("{failure}; then run `mesh30k task retry {id}`{local}")
             }
             _ => failure.to_string(),
@@ -432,18 +560,41 @@ impl TaskRecord {
     }
 
     fn on_paid(&mut self, at: TimeMs, part: u32, tx: TxId, settlement: Settlement) {
-        let Some(PartState::Accepted { execution, .. }) = self.parts.get(part as usize).cloned() else { return };
+        let Some(PartState::Accepted { execution, .. }) = self.parts.get(part as usize).cloned()
+        else {
+            return;
+        };
         self.funds.on_payment_ended(&execution.slot, true);
         let cost = settlement.price.total;
         add(&mut self.bill.cost_uftns.0, cost.0);
         add(&mut self.bill.royalty_uftns.0, settlement.price.royalty.0);
-        add(&mut self.bill.waived_premium_uftns.0, settlement.waived_premium.0);
+        add(
+            &mut self.bill.waived_premium_uftns.0,
+            settlement.waived_premium.0,
+        );
         add(&mut self.bill.credits_ug, settlement.credits_ug);
         self.bill.paid_parts = self.bill.paid_parts.saturating_add(1);
-        self.bill.verified_parts = self.bill.verified_parts.saturating_add(execution.is_verified.into());
-        let what = if cost.is_zero() { "free; receipt of".to_owned() } else { format!("{cost} for") };
-        let detail = format!("{what} node {} in transaction {tx}", execution.receipt.report.host);
-        self.set(part, PartState::Paid { execution, tx, settlement: Box::new(settlement) });
+        self.bill.verified_parts = self
+            .bill
+            .verified_parts
+            .saturating_add(execution.is_verified.into());
+        let what = if cost.is_zero() {
+            "free; receipt of".to_owned()
+        } else {
+            format!("{cost} for")
+        };
+        let detail = format!(
+            "{what} node {} in transaction {tx}",
+            execution.receipt.report.host
+        );
+        self.set(
+            part,
+            PartState::Paid {
+                execution,
+                tx,
+                settlement: Box::new(settlement),
+            },
+        );
         self.note(at, Some(part), Stage::Paid, detail);
     }
 
@@ -464,15 +615,24 @@ impl TaskRecord {
         match result.run {
             Some(run) => {
                 let history = self.histories.get_mut(part as usize);
-                let is_extra = history.is_some_and(|history| std::mem::replace(&mut history.is_billed, true));
+                let is_extra =
+                    history.is_some_and(|history| std::mem::replace(&mut history.is_billed, true));
                 self.bill.add_run(&run, is_extra);
                 // A part that was verified before its payment was counted then.
                 let state = self.parts.get(part as usize);
                 let is_counted = matches!(state, Some(PartState::Paid { execution, .. }) if execution.is_verified);
                 let is_newly_verified = run.is_verified && !is_counted;
-                self.bill.verified_parts = self.bill.verified_parts.saturating_add(is_newly_verified.into());
+                self.bill.verified_parts = self
+                    .bill
+                    .verified_parts
+                    .saturating_add(is_newly_verified.into());
             }
-            None => self.note(at, Some(part), Stage::Cached, "the same job has run before".to_owned()),
+            None => self.note(
+                at,
+                Some(part),
+                Stage::Cached,
+                "the same job has run before".to_owned(),
+            ),
         }
         if let Some(run) = result.run {
             self.pace.add(at, run.wall_us / 1_000, &result.exit);
@@ -492,20 +652,42 @@ impl TaskRecord {
         }
         self.liars.insert(host, *lie);
         let detail = format!("node {host} signed a false receipt and is not paid");
-        self.timeline.push(TimelineEntry { at, part: Some(lie.part), stage: Stage::Refuted, detail });
-        (0..).take(self.parts.len()).for_each(|part| self.discard_if_doubtful(at, part));
+        self.timeline.push(TimelineEntry {
+            at,
+            part: Some(lie.part),
+            stage: Stage::Refuted,
+            detail,
+        });
+        (0..)
+            .take(self.parts.len())
+            .for_each(|part| self.discard_if_doubtful(at, part));
     }
 
     /// Makes a part run again if its result came from a liar and was not verified.
     fn discard_if_doubtful(&mut self, at: TimeMs, part: u32) {
-        let run = self.parts.get(part as usize).and_then(|state| state.result()?.run);
-        if let Some(run) = run.filter(|run| !run.is_verified && self.liars.contains_key(&run.host)) {
+        let run = self
+            .parts
+            .get(part as usize)
+            .and_then(|state| state.result()?.run);
+        if let Some(run) = run.filter(|run| !run.is_verified && self.liars.contains_key(&run.host))
+        {
             self.run_again(part);
-            self.note(at, Some(part), Stage::Retried, format!("node {} lied about another part", run.host));
+            self.note(
+                at,
+                Some(part),
+                Stage::Retried,
+                format!("node {} lied about another part", run.host),
+            );
         }
     }
 
-    fn on_retried(&mut self, at: TimeMs, max_cost: Option<Uftns>, mandate: Option<Mandate>, failed: bool) {
+    fn on_retried(
+        &mut self,
+        at: TimeMs,
+        max_cost: Option<Uftns>,
+        mandate: Option<Mandate>,
+        failed: bool,
+    ) {
         self.reopen_parts(at, failed);
         self.pace.resume(at);
         if let Some(group) = &mut self.group {
@@ -535,7 +717,12 @@ impl TaskRecord {
             TaskState::Cancelled => Stage::Cancelled,
         };
         let detail = failure.as_ref().map(Failure::to_string).unwrap_or_default();
-        self.timeline.push(TimelineEntry { at, part: None, stage, detail });
+        self.timeline.push(TimelineEntry {
+            at,
+            part: None,
+            stage,
+            detail,
+        });
         self.state = state;
         self.ended = Some(at);
         self.frozen_since = None;
@@ -545,7 +732,12 @@ impl TaskRecord {
 
     fn note(&mut self, at: TimeMs, part: Option<u32>, stage: Stage, detail: String) {
         if self.has_room_for(stage) {
-            self.timeline.push(TimelineEntry { at, part, stage, detail });
+            self.timeline.push(TimelineEntry {
+                at,
+                part,
+                stage,
+                detail,
+            });
         }
     }
 }

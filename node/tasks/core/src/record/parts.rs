@@ -22,7 +22,8 @@ const GIVEN_UP_MAX: usize = 1_024;
 /// The state of one part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartState {
-    /// The part has no accepted execution. These runs may be in progress, in the order in which they were placed.
+    /// The part has no accepted execution. These runs may be in progress, in the order in which
+    /// they were placed.
     Waiting {
         runs: Vec<PlacedRun>,
     },
@@ -42,7 +43,8 @@ pub enum PartState {
     Failed(Box<Failure>),
 }
 
-/// What a free order took from its host's offer. With it, the run can be followed while the host makes no offers.
+/// What a free order took from its host's offer. With it, the run can be followed while the host
+/// makes no offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreeOrder {
     pub agent: Option<AgentId>,
@@ -86,17 +88,27 @@ pub(super) struct PartHistory {
 impl PartState {
     /// Returns the part's result if it is done.
     pub fn result(&self) -> Option<&PartResult> {
-        if let Self::Done(result) = self { Some(result) } else { None }
+        if let Self::Done(result) = self {
+            Some(result)
+        } else {
+            None
+        }
     }
 
     /// Returns the reason if the part has ended without a result.
     pub fn failure(&self) -> Option<&Failure> {
-        if let Self::Failed(failure) = self { Some(failure) } else { None }
+        if let Self::Failed(failure) = self {
+            Some(failure)
+        } else {
+            None
+        }
     }
 
-    /// Returns whether the part was stopped while it ran. It has the files so far, but must run again.
+    /// Returns whether the part was stopped while it ran. It has the files so far, but must run
+    /// again.
     fn is_stopped(&self) -> bool {
-        self.result().is_some_and(|result| result.exit == Exit::Stopped)
+        self.result()
+            .is_some_and(|result| result.exit == Exit::Stopped)
     }
 
     const fn has_ended(&self) -> bool {
@@ -112,7 +124,9 @@ impl TaskRecord {
 
     /// Returns the results so far, each with its part's index.
     pub fn results(&self) -> impl Iterator<Item = (u32, &PartResult)> {
-        (0..).zip(&self.parts).filter_map(|(part, state)| Some((part, state.result()?)))
+        (0..)
+            .zip(&self.parts)
+            .filter_map(|(part, state)| Some((part, state.result()?)))
     }
 
     /// Returns the indices of the parts in the state [`PartState::Waiting`].
@@ -122,7 +136,9 @@ impl TaskRecord {
 
     /// Returns the number of parts without a result.
     pub fn parts_left(&self) -> u32 {
-        u32::try_from(self.parts.len()).unwrap_or(u32::MAX).saturating_sub(self.parts_done)
+        u32::try_from(self.parts.len())
+            .unwrap_or(u32::MAX)
+            .saturating_sub(self.parts_done)
     }
 
     /// Returns the number of parts with a non-zero exit code or a failure.
@@ -130,11 +146,21 @@ impl TaskRecord {
         u32::try_from(self.failed.len()).unwrap_or(u32::MAX)
     }
 
-    /// Returns why the task fails if some parts have ended without a result. It has the code of the first one.
+    /// Returns why the task fails if some parts have ended without a result. It has the code of the
+    /// first one.
     pub fn failure_of_parts(&self) -> Option<Failure> {
-        let stopped =
-            || self.parts.iter().any(PartState::is_stopped).then(|| Failure::incomplete("a part was stopped"));
-        let first = self.parts.iter().find_map(PartState::failure).cloned().or_else(stopped)?;
+        let stopped = || {
+            self.parts
+                .iter()
+                .any(PartState::is_stopped)
+                .then(|| Failure::incomplete("a part was stopped"))
+        };
+        let first = self
+            .parts
+            .iter()
+            .find_map(PartState::failure)
+            .cloned()
+            .or_else(stopped)?;
         if let Some(group) = self.group_status() {
             let detail = format!(
                 "{} of {} parts succeeded, but the minimum is {}",
@@ -146,25 +172,47 @@ impl TaskRecord {
         }
         Some(match self.parts.len() {
             1 => first,
-            parts => first.context(format_args!("no result for {} of {parts} parts", self.parts_left())),
+            parts => first.context(format_args!(
+                "no result for {} of {parts} parts",
+                self.parts_left()
+            )),
         })
     }
 
     /// Returns the parts in the order in which they ended, without the first `after`.
     ///
-    /// A part that loses its result keeps its position, so that a client's offset stays valid. The sequence stops
-    /// before it until it or the task has ended.
+    /// A part that loses its result keeps its position, so that a client's offset stays valid. The
+    /// sequence stops before it until it or the task has ended.
     pub fn ended_parts(&self, after: usize) -> impl Iterator<Item = u32> {
-        self.end_order.iter().skip(after).copied().take_while(|part| {
-            self.state != TaskState::Running || self.parts.get(*part as usize).is_some_and(PartState::has_ended)
-        })
+        self.end_order
+            .iter()
+            .skip(after)
+            .copied()
+            .take_while(|part| {
+                self.state != TaskState::Running
+                    || self
+                        .parts
+                        .get(*part as usize)
+                        .is_some_and(PartState::has_ended)
+            })
     }
 
     /// Returns the id with which a part orders `work` from a candidate now.
     pub fn run_id(&self, part: u32, on: CandidateId, work: Hash) -> RunId {
-        let attempt = self.histories.get(part as usize).map_or(0, |history| history.next_attempt);
-        let placed = self.run_on(part, on).map(|run| run.id).filter(|id| id.work == work);
-        placed.unwrap_or(RunId { task: self.id, part, work, attempt })
+        let attempt = self
+            .histories
+            .get(part as usize)
+            .map_or(0, |history| history.next_attempt);
+        let placed = self
+            .run_on(part, on)
+            .map(|run| run.id)
+            .filter(|id| id.work == work);
+        placed.unwrap_or(RunId {
+            task: self.id,
+            part,
+            work,
+            attempt,
+        })
     }
 
     /// Returns the run that has given a part its result, or else the one that was placed last.
@@ -172,7 +220,8 @@ impl TaskRecord {
         self.histories.get(part as usize)?.latest.as_deref()
     }
 
-    /// Returns the failed result of a part that waits for another run, because its host may have been at fault.
+    /// Returns the failed result of a part that waits for another run, because its host may have
+    /// been at fault.
     pub fn doubted_result(&self, part: u32) -> Option<&PartResult> {
         self.doubted.get(&part)
     }
@@ -195,10 +244,14 @@ impl TaskRecord {
         self.waiting.iter().flat_map(|part| self.runs_of(*part))
     }
 
-    /// Returns the runs that ended without a result, with their hosts, oldest first. Some may never have started.
+    /// Returns the runs that ended without a result, with their hosts, oldest first. Some may never
+    /// have started.
     pub fn stopped_runs(&self) -> impl DoubleEndedIterator<Item = (NodeId, RunId)> {
         let interrupted = self.placed_runs().filter(|_| self.ended.is_some());
-        self.given_up.iter().copied().chain(interrupted.map(|run| (run.on.host, run.id)))
+        self.given_up
+            .iter()
+            .copied()
+            .chain(interrupted.map(|run| (run.on.host, run.id)))
     }
 
     /// Returns the number of parts that wait to be sent to a host.
@@ -206,13 +259,18 @@ impl TaskRecord {
         if self.ended.is_some() {
             return 0;
         }
-        let unplaced = self.waiting.iter().filter(|part| self.runs_of(**part).is_empty());
+        let unplaced = self
+            .waiting
+            .iter()
+            .filter(|part| self.runs_of(**part).is_empty());
         u32::try_from(unplaced.count()).unwrap_or(u32::MAX)
     }
 
     /// Removes the selected runs of a waiting part, and remembers them for their logs.
     pub(super) fn give_up_runs(&mut self, part: u32, is_selected: impl Fn(&PlacedRun) -> bool) {
-        let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else { return };
+        let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else {
+            return;
+        };
         for run in runs.extract_if(.., |run| is_selected(run)) {
             if self.given_up.len() >= GIVEN_UP_MAX {
                 self.given_up.pop_front();
@@ -222,14 +280,22 @@ impl TaskRecord {
     }
 
     /// Gives up all runs of a part but the one on `host` that has delivered the result at `at`.
-    pub(super) fn keep_winner(&mut self, at: TimeMs, part: u32, host: NodeId, agent: Option<AgentId>) {
+    pub(super) fn keep_winner(
+        &mut self,
+        at: TimeMs,
+        part: u32,
+        host: NodeId,
+        agent: Option<AgentId>,
+    ) {
         // A paid part is delivered before its payment, and finishes after it.
         if self.waiting.contains(&part)
             && let Some(history) = self.histories.get_mut(part as usize)
         {
             history.delivered = Some(at);
         }
-        let is_winner = |run: &PlacedRun| run.on.host == host && run.on.agent.zip(agent).is_none_or(|(a, b)| a == b);
+        let is_winner = |run: &PlacedRun| {
+            run.on.host == host && run.on.agent.zip(agent).is_none_or(|(a, b)| a == b)
+        };
         self.give_up_runs(part, |run| !is_winner(run));
         if let Some(&winner) = self.runs_of(part).first()
             && let Some(history) = self.histories.get_mut(part as usize)
@@ -242,13 +308,21 @@ impl TaskRecord {
     pub fn host_of(&self, part: u32) -> Option<NodeId> {
         match self.parts.get(part as usize)?.result() {
             Some(result) => result.run.map(|run| run.host),
-            None => self.runs_of(part).last().or_else(|| self.latest_run(part)).map(|run| run.on.host),
+            None => self
+                .runs_of(part)
+                .last()
+                .or_else(|| self.latest_run(part))
+                .map(|run| run.on.host),
         }
     }
 
     /// Returns whether a client is known to have read a part's output.
     pub fn is_output_read(&self, part: u32) -> bool {
-        self.is_read || self.histories.get(part as usize).is_some_and(|history| history.is_read)
+        self.is_read
+            || self
+                .histories
+                .get(part as usize)
+                .is_some_and(|history| history.is_read)
     }
 
     /// Returns whether any output is not known to have been read.
@@ -256,30 +330,48 @@ impl TaskRecord {
         !self.is_read && self.results().any(|(part, _)| !self.is_output_read(part))
     }
 
-    /// Returns whether an event belongs in the journal. Hosts may interrupt a part without end, so only its first
-    /// placements do. If the node restarts after more than these, the part starts again.
+    /// Returns whether an event belongs in the journal. Hosts may interrupt a part without end, so
+    /// only its first placements do. If the node restarts after more than these, the part starts
+    /// again.
     pub fn must_store(&self, event: &Event) -> bool {
-        let placements = |part: u32| self.histories.get(part as usize).map_or(0, |history| history.placements);
+        let placements = |part: u32| {
+            self.histories
+                .get(part as usize)
+                .map_or(0, |history| history.placements)
+        };
         match *event {
             Event::Placed { part, .. } => self.can_store_placement(part),
-            Event::Running { part, .. } | Event::Abandoned { part, .. } => placements(part) <= STORED_PLACEMENTS_MAX,
-            // Hosts can fail runs without end. A restart forgets the emissions of those beyond this limit.
+            Event::Running { part, .. } | Event::Abandoned { part, .. } => {
+                placements(part) <= STORED_PLACEMENTS_MAX
+            }
+            // Hosts can fail runs without end. A restart forgets the emissions of those beyond this
+            // limit.
             Event::ExtraRun { .. } => {
-                (self.bill.extra_runs as usize) < self.parts.len().saturating_mul(STORED_PLACEMENTS_MAX.into())
+                (self.bill.extra_runs as usize)
+                    < self
+                        .parts
+                        .len()
+                        .saturating_mul(STORED_PLACEMENTS_MAX.into())
             }
             _ => true,
         }
     }
 
     pub(super) fn can_store_placement(&self, part: u32) -> bool {
-        self.histories.get(part as usize).is_none_or(|history| history.placements < STORED_PLACEMENTS_MAX)
+        self.histories
+            .get(part as usize)
+            .is_none_or(|history| history.placements < STORED_PLACEMENTS_MAX)
     }
 
     pub(super) fn on_placed(&mut self, placed: PlacedRun, detail: String) {
         let part = placed.id.part;
-        let is_new = self.run_on(part, placed.on).is_none_or(|run| run.id != placed.id);
+        let is_new = self
+            .run_on(part, placed.on)
+            .is_none_or(|run| run.id != placed.id);
         // A paid run cannot be followed without its slot, so a later placement replaces it.
-        self.give_up_runs(part, |run| is_new && (run.on == placed.on || run.free.is_none()));
+        self.give_up_runs(part, |run| {
+            is_new && (run.on == placed.on || run.free.is_none())
+        });
         if let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize)
             && let Some(history) = self.histories.get_mut(part as usize)
         {
@@ -296,14 +388,18 @@ impl TaskRecord {
     }
 
     pub(super) fn on_running(&mut self, part: u32, on: CandidateId, started: TimeMs) {
-        let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else { return };
+        let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else {
+            return;
+        };
         for run in runs.iter_mut().filter(|run| run.on == on) {
             run.started = Some(started);
         }
     }
 
     pub(super) fn on_doubted(&mut self, at: TimeMs, part: u32, result: PartResult) {
-        let Some(run) = result.run.filter(|_| self.waiting.contains(&part)) else { return };
+        let Some(run) = result.run.filter(|_| self.waiting.contains(&part)) else {
+            return;
+        };
         let detail = format!("another host must confirm the failure on node {}", run.host);
         self.note(at, Some(part), Stage::Retried, detail);
         self.doubted.insert(part, result);
@@ -329,13 +425,20 @@ impl TaskRecord {
     pub(super) fn on_output_lost(&mut self, at: TimeMs, part: u32) {
         let runs = self.latest_run(part).copied().into_iter().collect();
         self.set(part, PartState::Waiting { runs });
-        self.note(at, Some(part), Stage::Retried, "the output was missing after a restart".to_owned());
+        self.note(
+            at,
+            Some(part),
+            Stage::Retried,
+            "the output was missing after a restart".to_owned(),
+        );
     }
 
     /// Makes a part wait for a run with a new id.
     pub(super) fn run_again(&mut self, part: u32) {
         self.give_up_runs(part, |_| true);
-        let Some(history) = self.histories.get_mut(part as usize) else { return };
+        let Some(history) = self.histories.get_mut(part as usize) else {
+            return;
+        };
         history.is_read = false;
         self.set(part, PartState::Waiting { runs: Vec::new() });
     }
@@ -352,7 +455,8 @@ impl TaskRecord {
                 Some(PartState::Failed(_)) => self.run_again(part),
                 Some(state) if state.is_stopped() => self.run_again(part),
                 _ if includes_exits && self.failed.contains(&part) => self.run_again(part),
-                // The store may have evicted an earlier output since. That is no reason to run its part again.
+                // The store may have evicted an earlier output since. That is no reason to run its
+                // part again.
                 Some(PartState::Done(_)) if self.is_read => self.on_output_read(part),
                 _ => {}
             }
@@ -361,34 +465,54 @@ impl TaskRecord {
             history.is_in_end_order = state.has_ended();
             history.placements = 0;
         }
-        self.end_order.retain(|part| self.parts.get(*part as usize).is_some_and(PartState::has_ended));
+        self.end_order.retain(|part| {
+            self.parts
+                .get(*part as usize)
+                .is_some_and(PartState::has_ended)
+        });
     }
 
-    /// Patience with a silent host grows with the age of its run. A user who retries must not wait that long again.
+    /// Patience with a silent host grows with the age of its run. A user who retries must not wait
+    /// that long again.
     fn reset_ages(&mut self, at: TimeMs, part: u32) {
-        let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else { return };
+        let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else {
+            return;
+        };
         for run in runs {
             run.at = at;
         }
     }
 
     pub(super) fn set(&mut self, part: u32, state: PartState) {
-        let Some(old) = self.parts.get_mut(part as usize) else { return };
-        let Some(history) = self.histories.get_mut(part as usize) else { return };
+        let Some(old) = self.parts.get_mut(part as usize) else {
+            return;
+        };
+        let Some(history) = self.histories.get_mut(part as usize) else {
+            return;
+        };
         let recount = |count: &mut u32, is_counted: &dyn Fn(&PartResult) -> bool| {
-            let weight = |state: &PartState| u32::from(!state.is_stopped() && state.result().is_some_and(is_counted));
-            *count = count.saturating_add(weight(&state)).saturating_sub(weight(old));
+            let weight = |state: &PartState| {
+                u32::from(!state.is_stopped() && state.result().is_some_and(is_counted))
+            };
+            *count = count
+                .saturating_add(weight(&state))
+                .saturating_sub(weight(old));
         };
         recount(&mut self.parts_done, &|_| true);
         recount(&mut self.bill.cached_parts, &|result| result.run.is_none());
-        recount(&mut self.bill.local_parts, &|result| result.run.is_some_and(|run| run.host == self.requester));
+        recount(&mut self.bill.local_parts, &|result| {
+            result.run.is_some_and(|run| run.host == self.requester)
+        });
         for (status, change) in [(old.status(), -1), (state.status(), 1)] {
             let count = self.counts.entry(status).or_default();
             *count = count.saturating_add_signed(change);
         }
         let is_waiting = state.status() == PartStatus::Queued;
         let has_failed = state.status() == PartStatus::Failed;
-        for (index, is_member) in [(&mut self.waiting, is_waiting), (&mut self.failed, has_failed)] {
+        for (index, is_member) in [
+            (&mut self.waiting, is_waiting),
+            (&mut self.failed, has_failed),
+        ] {
             if is_member {
                 index.insert(part);
             } else {

@@ -1,7 +1,7 @@
 //! The progress of a task: the status of each part, and an estimate of the remaining time.
 //!
-//! The record knows which parts have ended. Only the task's driver knows which of the others run, and it supplies that
-//! as [`LiveRuns`].
+//! The record knows which parts have ended. Only the task's driver knows which of the others run,
+//! and it supplies that as [`LiveRuns`].
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,14 @@ use mesh30k_types::output::Exit;
 use super::{PartState, TaskRecord};
 use crate::status::{PartStatus, PartTime, TaskProgress};
 
-/// A time without any run counts against the pace only up to this length. A longer one is a freeze, a wait in the
-/// queue or an outage, which says nothing about the remaining parts.
+/// A time without any run counts against the pace only up to this length. A longer one is a freeze,
+/// a wait in the queue or an outage, which says nothing about the remaining parts.
 const IDLE_MAX_MS: u64 = 10_000;
-/// A longer gap between a run's start and its delivery, beyond its run time, means that the delivery was late.
+/// A longer gap between a run's start and its delivery, beyond its run time, means that the
+/// delivery was late.
 const SETUP_MAX_MS: u64 = 10_000;
-/// The last parts have no estimate once one of them has exceeded the longest finished part by this much.
+/// The last parts have no estimate once one of them has exceeded the longest finished part by this
+/// much.
 const OVERDUE_MS: u64 = 1_000;
 
 /// The most advanced run of each part that is on a host.
@@ -37,7 +39,8 @@ pub(super) struct Pace {
     /// The time that the task has worked on them.
     busy_ms: u64,
     last_result_at: Option<TimeMs>,
-    /// The run times of the results with exit code 0. A program often fails in a fraction of its usual time.
+    /// The run times of the results with exit code 0. A program often fails in a fraction of its
+    /// usual time.
     successes: u64,
     success_total_ms: u64,
     success_longest_ms: u64,
@@ -46,8 +49,16 @@ pub(super) struct Pace {
 impl LiveRuns {
     /// Adds a run, unless its part has a more advanced one.
     pub fn add(&mut self, part: u32, host: NodeId, status: PartStatus, running_ms: u64) {
-        let run = LiveRun { host, status, running_ms };
-        if self.0.get(&part).is_none_or(|other| other.rank() < run.rank()) {
+        let run = LiveRun {
+            host,
+            status,
+            running_ms,
+        };
+        if self
+            .0
+            .get(&part)
+            .is_none_or(|other| other.rank() < run.rank())
+        {
             self.0.insert(part, run);
         }
     }
@@ -86,15 +97,23 @@ impl Pace {
         self.last_result_at = self.last_result_at.map(|_| at);
     }
 
-    /// Returns the working time until `now`, given that a run has been in progress for the last `running_ms`.
+    /// Returns the working time until `now`, given that a run has been in progress for the last
+    /// `running_ms`.
     fn busy_ms_until(&self, now: TimeMs, running_ms: u64) -> u64 {
-        let Some(last_result_at) = self.last_result_at else { return running_ms };
-        self.busy_ms.saturating_add(now.since_ms(last_result_at).min(running_ms.saturating_add(IDLE_MAX_MS)))
+        let Some(last_result_at) = self.last_result_at else {
+            return running_ms;
+        };
+        self.busy_ms.saturating_add(
+            now.since_ms(last_result_at)
+                .min(running_ms.saturating_add(IDLE_MAX_MS)),
+        )
     }
 
-    /// Estimates the time for `queued` parts, and for the rest of those that have run for `running_ms`.
+    /// Estimates the time for `queued` parts, and for the rest of those that have run for
+    /// `running_ms`.
     ///
-    /// It extrapolates the throughput, and not the run time, so that it includes the overhead of short parts.
+    /// It extrapolates the throughput, and not the run time, so that it includes the overhead of
+    /// short parts.
     fn remaining_ms(&self, now: TimeMs, queued: u64, running_ms: &[u64]) -> Option<u64> {
         let mean_ms = self.success_total_ms.checked_div(self.successes)?.max(1);
         let oldest_ms = running_ms.iter().copied().max().unwrap_or(0);
@@ -103,12 +122,19 @@ impl Pace {
             let is_overdue = oldest_ms > self.success_longest_ms.saturating_add(OVERDUE_MS);
             return (!is_overdue).then(|| mean_ms.saturating_sub(youngest_ms));
         }
-        // Work is measured in milliseconds of a mean part. A running part counts for the share that it has done.
+        // Work is measured in milliseconds of a mean part. A running part counts for the share that
+        // it has done.
         let work_of = |parts: u64| u128::from(parts).saturating_mul(mean_ms.into());
-        let in_progress: u128 = running_ms.iter().map(|ms| u128::from(mean_ms.min(*ms))).sum();
+        let in_progress: u128 = running_ms
+            .iter()
+            .map(|ms| u128::from(mean_ms.min(*ms)))
+            .sum();
         let done = work_of(self.results).saturating_add(in_progress);
-        let left = work_of(queued.saturating_add(running_ms.len() as u64)).saturating_sub(in_progress);
-        let estimate_ms = left.saturating_mul(self.busy_ms_until(now, oldest_ms).into()).checked_div(done)?;
+        let left =
+            work_of(queued.saturating_add(running_ms.len() as u64)).saturating_sub(in_progress);
+        let estimate_ms = left
+            .saturating_mul(self.busy_ms_until(now, oldest_ms).into())
+            .checked_div(done)?;
         Some(u64::try_from(estimate_ms).ok()?.max(mean_ms))
     }
 }
@@ -118,7 +144,9 @@ impl TaskRecord {
     pub fn part_status(&self, part: u32, live: &LiveRuns) -> Option<PartStatus> {
         let state = self.parts.get(part as usize)?;
         Some(match self.live_run(part, live) {
-            Some(run) if run.status == PartStatus::Running && self.is_frozen() => PartStatus::Paused,
+            Some(run) if run.status == PartStatus::Running && self.is_frozen() => {
+                PartStatus::Paused
+            }
             Some(run) => run.status,
             None => self.shown(state.status()),
         })
@@ -126,19 +154,31 @@ impl TaskRecord {
 
     /// Returns when a part's program has run, or `None` if it is not known to have started.
     pub fn part_time(&self, part: u32, live: &LiveRuns, now: TimeMs) -> Option<PartTime> {
-        if let Some(run) = self.live_run(part, live).filter(|run| run.status != PartStatus::Queued) {
-            let seen = self.runs_of(part).iter().find(|placed| placed.on.host == run.host).and_then(|it| it.started);
+        if let Some(run) = self
+            .live_run(part, live)
+            .filter(|run| run.status != PartStatus::Queued)
+        {
+            let seen = self
+                .runs_of(part)
+                .iter()
+                .find(|placed| placed.on.host == run.host)
+                .and_then(|it| it.started);
             let is_known = seen.is_some() || run.status == PartStatus::Running;
             let started = seen.unwrap_or(TimeMs(now.0.saturating_sub(run.running_ms)));
             let frozen_ms = self.frozen_since.map_or(0, |since| now.since_ms(since));
-            return is_known.then_some(PartTime { started, ran_ms: run.running_ms.saturating_sub(frozen_ms) });
+            return is_known.then_some(PartTime {
+                started,
+                ran_ms: run.running_ms.saturating_sub(frozen_ms),
+            });
         }
         let ran_ms = self.parts.get(part as usize)?.result()?.run?.wall_us / 1_000;
         let delivered = self.histories.get(part as usize)?.delivered?;
         // The program started after its host had set up the sandbox, and ended before its delivery.
         let latest = TimeMs(delivered.0.saturating_sub(ran_ms));
         let earliest = self.latest_run(part).and_then(|run| run.started);
-        let started = earliest.filter(|earliest| latest.since_ms(*earliest) > SETUP_MAX_MS).unwrap_or(latest);
+        let started = earliest
+            .filter(|earliest| latest.since_ms(*earliest) > SETUP_MAX_MS)
+            .unwrap_or(latest);
         Some(PartTime { started, ran_ms })
     }
 
@@ -147,7 +187,8 @@ impl TaskRecord {
         self.live_run(part, live).map(|run| run.host)
     }
 
-    /// Counts the parts by status, and estimates the remaining time. Its cost depends only on the size of `live`.
+    /// Counts the parts by status, and estimates the remaining time. Its cost depends only on the
+    /// size of `live`.
     pub fn progress(&self, live: &LiveRuns, now: TimeMs) -> TaskProgress {
         let mut parts: BTreeMap<PartStatus, u32> = BTreeMap::new();
         let mut add = |status, count: u32| {
@@ -156,8 +197,14 @@ impl TaskRecord {
         };
         let mut running_ms = Vec::new();
         let mut on_hosts: u32 = 0;
-        for (&part, run) in live.0.iter().filter(|(part, _)| self.live_run(**part, live).is_some()) {
-            let Some(status) = self.part_status(part, live) else { continue };
+        for (&part, run) in live
+            .0
+            .iter()
+            .filter(|(part, _)| self.live_run(**part, live).is_some())
+        {
+            let Some(status) = self.part_status(part, live) else {
+                continue;
+            };
             add(status, 1);
             on_hosts = on_hosts.saturating_add(1);
             if status == PartStatus::Running {
@@ -165,7 +212,14 @@ impl TaskRecord {
             }
         }
         for (&status, &count) in &self.counts {
-            add(self.shown(status), if status == PartStatus::Queued { count.saturating_sub(on_hosts) } else { count });
+            add(
+                self.shown(status),
+                if status == PartStatus::Queued {
+                    count.saturating_sub(on_hosts)
+                } else {
+                    count
+                },
+            );
         }
         parts.retain(|_, count| *count > 0);
 
@@ -175,19 +229,32 @@ impl TaskRecord {
             || running_ms.is_empty() && self.reason.is_some()
             || parts.contains_key(&PartStatus::Unreachable);
         let queued = parts.get(&PartStatus::Queued).copied().unwrap_or(0);
-        let remaining_ms = if is_held_up { None } else { self.pace.remaining_ms(now, queued.into(), &running_ms) };
-        TaskProgress { parts, failed_once: u32::try_from(self.doubted.len()).unwrap_or(u32::MAX), remaining_ms }
+        let remaining_ms = if is_held_up {
+            None
+        } else {
+            self.pace.remaining_ms(now, queued.into(), &running_ms)
+        };
+        TaskProgress {
+            parts,
+            failed_once: u32::try_from(self.doubted.len()).unwrap_or(u32::MAX),
+            remaining_ms,
+        }
     }
 
     /// The driver may still have a run of a part that has ended.
     fn live_run(&self, part: u32, live: &LiveRuns) -> Option<LiveRun> {
-        live.0.get(&part).copied().filter(|_| self.ended.is_none() && self.waiting.contains(&part))
+        live.0
+            .get(&part)
+            .copied()
+            .filter(|_| self.ended.is_none() && self.waiting.contains(&part))
     }
 
     /// Once the task has ended, its open parts no longer wait for anything.
     const fn shown(&self, status: PartStatus) -> PartStatus {
         match status {
-            PartStatus::Queued | PartStatus::Finishing if self.ended.is_some() => PartStatus::Unfinished,
+            PartStatus::Queued | PartStatus::Finishing if self.ended.is_some() => {
+                PartStatus::Unfinished
+            }
             other => other,
         }
     }
@@ -279,9 +346,15 @@ mod tests {
         let mut record = record(1_000);
         for part in 0..500 {
             let outage_ms = if part < 250 { 0 } else { 86_400_000 };
-            record.apply(TimeMs(u64::from(part) * 1_000 + outage_ms), ran(part, Exit::Code(0), 1));
+            record.apply(
+                TimeMs(u64::from(part) * 1_000 + outage_ms),
+                ran(part, Exit::Code(0), 1),
+            );
         }
-        let estimate_ms = record.progress(&LiveRuns::default(), TimeMs(86_900_000)).remaining_ms.unwrap();
+        let estimate_ms = record
+            .progress(&LiveRuns::default(), TimeMs(86_900_000))
+            .remaining_ms
+            .unwrap();
         assert!((500_000..520_000).contains(&estimate_ms), "{estimate_ms}");
     }
 
@@ -289,26 +362,59 @@ mod tests {
     fn there_is_no_estimate_without_evidence() {
         let mut record = record(3);
         let estimate = |record: &TaskRecord, status, running_ms| {
-            record.progress(&live([(2, status, running_ms)]), TimeMs(running_ms)).remaining_ms
+            record
+                .progress(&live([(2, status, running_ms)]), TimeMs(running_ms))
+                .remaining_ms
         };
         record.apply(TimeMs(10), ran(0, Exit::Code(1), 10));
-        assert_eq!(estimate(&record, PartStatus::Running, 20), None, "a quick failure was taken for the usual time");
+        assert_eq!(
+            estimate(&record, PartStatus::Running, 20),
+            None,
+            "a quick failure was taken for the usual time"
+        );
         record.apply(TimeMs(5_000), ran(1, Exit::Code(0), 5_000));
         assert_eq!(estimate(&record, PartStatus::Running, 2_000), Some(3_000));
-        assert_eq!(estimate(&record, PartStatus::Running, 60_000), None, "the last part is overdue");
+        assert_eq!(
+            estimate(&record, PartStatus::Running, 60_000),
+            None,
+            "the last part is overdue"
+        );
         assert_eq!(estimate(&record, PartStatus::Unreachable, 2_000), None);
     }
 
     #[test]
     fn late_delivery_does_not_move_a_run_that_was_seen_to_start() {
         let mut record = record(1);
-        let on = CandidateId { host: HOST, agent: None };
-        let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt: 0, free: None, detail: String::new() };
+        let on = CandidateId {
+            host: HOST,
+            agent: None,
+        };
+        let placed = Event::Placed {
+            part: 0,
+            on,
+            work: Hash::ZERO,
+            attempt: 0,
+            free: None,
+            detail: String::new(),
+        };
         record.apply(TimeMs(1_000), placed);
-        record.apply(TimeMs(5_000), Event::Running { part: 0, on, running_ms: 2_000 });
+        record.apply(
+            TimeMs(5_000),
+            Event::Running {
+                part: 0,
+                on,
+                running_ms: 2_000,
+            },
+        );
         record.apply(TimeMs(900_000), ran(0, Exit::Code(0), 60_000));
         let time = record.part_time(0, &LiveRuns::default(), TimeMs(999_000));
-        assert_eq!(time, Some(PartTime { started: TimeMs(3_000), ran_ms: 60_000 }));
+        assert_eq!(
+            time,
+            Some(PartTime {
+                started: TimeMs(3_000),
+                ran_ms: 60_000
+            })
+        );
     }
 
     #[test]

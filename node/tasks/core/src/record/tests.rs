@@ -20,7 +20,12 @@ const ESCROW: Hash = Hash([9; 32]);
 pub(super) const HOST: NodeId = NodeId(2);
 
 pub(crate) fn submission() -> Submission {
-    let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: Vec::new() };
+    let part = PartSpec {
+        name: String::new(),
+        stdin: BlobRef::of(b""),
+        args: Vec::new(),
+        mounts: Vec::new(),
+    };
     let program = Program::Agent(AgentQuery::default());
     let spec = TaskSpec {
         id: Hash::ZERO,
@@ -70,21 +75,42 @@ pub(crate) fn receipt() -> TaskReceipt {
     report.sign(&context(), &key(1), &key(2))
 }
 
-/// Returns the events of a part that runs on `HOST` and is paid from the slot with the same index. It uses 1 Wh at
-/// 100 g/kWh, half of it renewable. Only part 0 has a live intensity and a measured energy.
+/// Returns the events of a part that runs on `HOST` and is paid from the slot with the same index.
+/// It uses 1 Wh at 100 g/kWh, half of it renewable. Only part 0 has a live intensity and a measured
+/// energy.
 fn paid_part(part: u32, is_verified: bool) -> [Event; 4] {
-    let slot = Slot { escrow: ESCROW, index: part };
+    let slot = Slot {
+        escrow: ESCROW,
+        index: part,
+    };
     let output = BlobRef::of(b"out");
     let tx = Hash([part as u8; 32]);
     let (source, energy_method) = match part {
         0 => (IntensitySource::Oracles, EnergyMethod::Counters),
         _ => (IntensitySource::AnnualAverage, EnergyMethod::Tdp),
     };
-    let location = Location { zone: "FR".parse().unwrap(), is_attested: true };
-    let grid = (location, Intensity { mg_per_kwh: 100_000, source }, 500_000);
-    let regions = Regions { default_intensity_mg_per_kwh: 400_000, ..Regions::default() };
+    let location = Location {
+        zone: "FR".parse().unwrap(),
+        is_attested: true,
+    };
+    let grid = (
+        location,
+        Intensity {
+            mg_per_kwh: 100_000,
+            source,
+        },
+        500_000,
+    );
+    let regions = Regions {
+        default_intensity_mg_per_kwh: 400_000,
+        ..Regions::default()
+    };
     let footprint = Some(Footprint::new(3_600_000, grid, None, &regions));
-    let price = Price { royalty: Uftns(2), total: Uftns(7), ..Price::default() };
+    let price = Price {
+        royalty: Uftns(2),
+        total: Uftns(7),
+        ..Price::default()
+    };
     let run = PartRun {
         host: HOST,
         agent: None,
@@ -115,16 +141,42 @@ fn paid_part(part: u32, is_verified: bool) -> [Event; 4] {
             }),
         },
         Event::ReleaseSigned { part, tx },
-        Event::Paid { part, tx, settlement: Settlement { price, footprint, credits_ug: 3, waived_premium: Uftns(5) } },
-        Event::Finished { part, result: PartResult { output, exit: Exit::Code(0), run: Some(run) } },
+        Event::Paid {
+            part,
+            tx,
+            settlement: Settlement {
+                price,
+                footprint,
+                credits_ug: 3,
+                waived_premium: Uftns(5),
+            },
+        },
+        Event::Finished {
+            part,
+            result: PartResult {
+                output,
+                exit: Exit::Code(0),
+                run: Some(run),
+            },
+        },
     ]
 }
 
 fn replay(events: impl IntoIterator<Item = Event>) -> TaskRecord {
-    let size = EscrowSize { amount: Uftns(10), reserve: Uftns(2), slots: 3 };
-    let opening = [Event::EscrowSigned { id: ESCROW, size }, Event::EscrowOpened { id: ESCROW }];
+    let size = EscrowSize {
+        amount: Uftns(10),
+        reserve: Uftns(2),
+        slots: 3,
+    };
+    let opening = [
+        Event::EscrowSigned { id: ESCROW, size },
+        Event::EscrowOpened { id: ESCROW },
+    ];
     let mut record = TaskRecord::new(&submission());
-    opening.into_iter().chain(events).for_each(|event| record.apply(AT, event));
+    opening
+        .into_iter()
+        .chain(events)
+        .for_each(|event| record.apply(AT, event));
     record
 }
 
@@ -133,18 +185,40 @@ fn restart_at_any_point_neither_reruns_an_accepted_part_nor_reuses_its_slot() {
     for written in 1..=4 {
         let mut record = replay(paid_part(0, false).into_iter().take(written));
         assert!(!record.waiting().contains(&0));
-        let need = Need { least: Uftns(1), wanted: Uftns(1) };
-        let step = record.funds.step(need, Uftns::ZERO, 2, |_| Ok(Uftns::ZERO), AT).unwrap();
-        assert_eq!(step, Step::Take(Slot { escrow: ESCROW, index: 1 }, Uftns(10)));
+        let need = Need {
+            least: Uftns(1),
+            wanted: Uftns(1),
+        };
+        let step = record
+            .funds
+            .step(need, Uftns::ZERO, 2, |_| Ok(Uftns::ZERO), AT)
+            .unwrap();
+        assert_eq!(
+            step,
+            Step::Take(
+                Slot {
+                    escrow: ESCROW,
+                    index: 1
+                },
+                Uftns(10)
+            )
+        );
     }
 }
 
 #[test]
 fn part_counts_as_verified_once_whether_it_is_rerun_before_or_after_its_payment() {
-    for (is_verified_before, is_verified_after, expected) in [(false, false, 0), (false, true, 1), (true, true, 1)] {
+    for (is_verified_before, is_verified_after, expected) in
+        [(false, false, 0), (false, true, 1), (true, true, 1)]
+    {
         let [accepted, signed, paid, _] = paid_part(0, is_verified_before);
         let [.., finished] = paid_part(0, is_verified_after);
-        assert_eq!(replay([accepted, signed, paid, finished]).bill().verified_parts, expected);
+        assert_eq!(
+            replay([accepted, signed, paid, finished])
+                .bill()
+                .verified_parts,
+            expected
+        );
     }
 }
 
@@ -152,7 +226,10 @@ fn part_counts_as_verified_once_whether_it_is_rerun_before_or_after_its_payment(
 fn repeated_payment_is_billed_once() {
     let [accepted, signed, paid, _] = paid_part(0, false);
     let bill = replay([accepted.clone(), accepted, signed, paid.clone(), paid]).bill();
-    assert_eq!((bill.paid_parts, bill.cost_uftns, bill.locked_uftns), (1, Uftns(7), Uftns(24)));
+    assert_eq!(
+        (bill.paid_parts, bill.cost_uftns, bill.locked_uftns),
+        (1, Uftns(7), Uftns(24))
+    );
 }
 
 #[test]
@@ -160,7 +237,10 @@ fn bill_adds_up_the_parts_and_states_the_least_accurate_sources() {
     let bill = replay([paid_part(1, true), paid_part(0, true)].concat()).bill();
     assert_eq!((bill.royalty_uftns, bill.credits_ug), (Uftns(4), 6));
     assert_eq!(bill.waived_premium_uftns, Uftns(10));
-    assert_eq!((bill.energy_mj, bill.renewable_mj, bill.reported_energy_mj), (7_200_000, 3_600_000, 2));
+    assert_eq!(
+        (bill.energy_mj, bill.renewable_mj, bill.reported_energy_mj),
+        (7_200_000, 3_600_000, 2)
+    );
     assert_eq!((bill.carbon_ug, bill.baseline_ug), (100_000, 800_000));
     assert_eq!(bill.intensity_source, Some(IntensitySource::AnnualAverage));
     assert_eq!(bill.energy_method, Some(EnergyMethod::Tdp));
@@ -169,25 +249,43 @@ fn bill_adds_up_the_parts_and_states_the_least_accurate_sources() {
 #[test]
 fn extra_runs_add_to_the_emissions_but_not_to_the_baseline() {
     let events = paid_part(0, false);
-    let Event::Accepted { execution, .. } = &events[0] else { panic!("{events:?}") };
-    let verified = vec![Event::ExtraRun { footprint: execution.footprint }];
+    let Event::Accepted { execution, .. } = &events[0] else {
+        panic!("{events:?}")
+    };
+    let verified = vec![Event::ExtraRun {
+        footprint: execution.footprint,
+    }];
     let dropped = |count: usize| {
         let mut written = events[..count].to_vec();
-        written.push(Event::Dropped { part: 0, reason: String::new() });
+        written.push(Event::Dropped {
+            part: 0,
+            reason: String::new(),
+        });
         written
     };
     for before in [verified, dropped(1), dropped(3), dropped(4)] {
         let bill = replay(before.into_iter().chain(events.clone())).bill();
-        assert_eq!((bill.extra_runs, bill.extra_energy_mj, bill.extra_carbon_ug), (1, 3_600_000, 50_000));
-        assert_eq!((bill.energy_mj, bill.carbon_ug, bill.baseline_ug), (7_200_000, 100_000, 400_000));
+        assert_eq!(
+            (bill.extra_runs, bill.extra_energy_mj, bill.extra_carbon_ug),
+            (1, 3_600_000, 50_000)
+        );
+        assert_eq!(
+            (bill.energy_mj, bill.carbon_ug, bill.baseline_ug),
+            (7_200_000, 100_000, 400_000)
+        );
     }
 }
 
 #[test]
 fn deficit_of_a_verification_lasts_until_parts_have_saved_as_much() {
     let events = paid_part(0, true);
-    let Event::Accepted { execution, .. } = &events[0] else { panic!("{events:?}") };
-    let at_home = execution.footprint.map(|it| Footprint { carbon_ug: it.baseline_ug, ..it });
+    let Event::Accepted { execution, .. } = &events[0] else {
+        panic!("{events:?}")
+    };
+    let at_home = execution.footprint.map(|it| Footprint {
+        carbon_ug: it.baseline_ug,
+        ..it
+    });
     let mut record = replay([Event::ExtraRun { footprint: at_home }]);
     assert_eq!(record.bill().deficit_ug(), 400_000);
     // Each part saves 350,000 ug, and is paid with 3 ug of credits.
@@ -201,7 +299,11 @@ fn deficit_of_a_verification_lasts_until_parts_have_saved_as_much() {
 
 #[test]
 fn lie_discards_the_unverified_results_of_its_host() {
-    let lie = Event::Refuted { part: 2, receipt: Box::new(receipt()), output: None };
+    let lie = Event::Refuted {
+        part: 2,
+        receipt: Box::new(receipt()),
+        output: None,
+    };
     let events = [paid_part(0, true).as_slice(), &paid_part(1, false)].concat();
     // The lie may be found before, during or after the payment of the other parts.
     for at in 0..=events.len() {
@@ -209,7 +311,10 @@ fn lie_discards_the_unverified_results_of_its_host() {
         events.insert(at, lie.clone());
         let record = replay(events);
         let status = record.status(&submission(), 0);
-        assert_eq!((record.waiting(), status.parts_done, status.liars), (&BTreeSet::from([1, 2]), 1, vec![HOST]));
+        assert_eq!(
+            (record.waiting(), status.parts_done, status.liars),
+            (&BTreeSet::from([1, 2]), 1, vec![HOST])
+        );
     }
 }
 
@@ -224,14 +329,29 @@ fn deferral_and_its_cancellation_survive_a_restart() {
         record
     };
     assert!(after(Event::Cancelling).is_cancelling());
-    assert!(!after(Event::Started { detail: String::new() }).is_deferred());
-    assert!(!after(Event::Retried { max_cost: None, mandate: None, failed: false }).is_deferred());
+    assert!(
+        !after(Event::Started {
+            detail: String::new()
+        })
+        .is_deferred()
+    );
+    assert!(
+        !after(Event::Retried {
+            max_cost: None,
+            mandate: None,
+            failed: false
+        })
+        .is_deferred()
+    );
 }
 
 #[test]
 fn deferral_must_be_longer_than_the_timeout() {
     let mut spec = submission().spec;
-    spec.program = Program::Agent(AgentQuery { name: Some("echo".parse().unwrap()), ..AgentQuery::default() });
+    spec.program = Program::Agent(AgentQuery {
+        name: Some("echo".parse().unwrap()),
+        ..AgentQuery::default()
+    });
     spec.options.within_ms = Some(3_600_000);
     for (timeout_ms, is_valid) in [(60_000, true), (7_200_000, false)] {
         spec.options.timeout_ms = Some(timeout_ms);
@@ -243,92 +363,237 @@ fn deferral_must_be_longer_than_the_timeout() {
 fn cancelled_task_shows_why_its_refund_waits_until_it_is_settled() {
     let submission = submission();
     let mut record = TaskRecord::new(&submission);
-    record.apply(AT, Event::Ended { state: TaskState::Cancelled, failure: None });
+    record.apply(
+        AT,
+        Event::Ended {
+            state: TaskState::Cancelled,
+            failure: None,
+        },
+    );
     record.reason = Some("waiting".to_owned());
-    assert_eq!(record.status(&submission, 0).reason.as_deref(), Some("waiting"));
+    assert_eq!(
+        record.status(&submission, 0).reason.as_deref(),
+        Some("waiting")
+    );
     record.apply(AT, Event::Settled);
     assert_eq!(record.status(&submission, 0).reason, None);
 }
 
 /// Returns the result of a run on [`HOST`].
 pub(super) fn ran(part: u32, exit: Exit, wall_ms: u64) -> Event {
-    let [.., Event::Finished { result, .. }] = paid_part(part, false) else { panic!("the last event is the result") };
-    let run = result.run.map(|run| PartRun { wall_us: wall_ms * 1_000, ..run });
-    Event::Finished { part, result: PartResult { exit, run, ..result } }
+    let [.., Event::Finished { result, .. }] = paid_part(part, false) else {
+        panic!("the last event is the result")
+    };
+    let run = result.run.map(|run| PartRun {
+        wall_us: wall_ms * 1_000,
+        ..run
+    });
+    Event::Finished {
+        part,
+        result: PartResult {
+            exit,
+            run,
+            ..result
+        },
+    }
 }
 
 fn exited(part: u32, code: u8) -> Event {
-    Event::Finished { part, result: PartResult { output: BlobRef::of(b""), exit: Exit::Code(code), run: None } }
+    Event::Finished {
+        part,
+        result: PartResult {
+            output: BlobRef::of(b""),
+            exit: Exit::Code(code),
+            run: None,
+        },
+    }
 }
 
 #[test]
 fn runs_without_a_result_are_remembered_and_placed_parts_leave_the_backlog() {
-    let on = CandidateId { host: HOST, agent: None };
-    let placed = |attempt| Event::Placed { part: 0, on, work: Hash::ZERO, attempt, free: None, detail: String::new() };
+    let on = CandidateId {
+        host: HOST,
+        agent: None,
+    };
+    let placed = |attempt| Event::Placed {
+        part: 0,
+        on,
+        work: Hash::ZERO,
+        attempt,
+        free: None,
+        detail: String::new(),
+    };
     let mut record = TaskRecord::new(&submission());
     for (event, unplaced, stopped) in [
         (placed(0), 2, vec![]),
         (placed(0), 2, vec![]),
         (Event::Abandoned { part: 0, on }, 3, vec![0]),
         (placed(1), 2, vec![0]),
-        (Event::Ended { state: TaskState::Cancelled, failure: None }, 0, vec![0, 1]),
-        (Event::Retried { max_cost: None, mandate: None, failed: false }, 3, vec![0, 1]),
+        (
+            Event::Ended {
+                state: TaskState::Cancelled,
+                failure: None,
+            },
+            0,
+            vec![0, 1],
+        ),
+        (
+            Event::Retried {
+                max_cost: None,
+                mandate: None,
+                failed: false,
+            },
+            3,
+            vec![0, 1],
+        ),
     ] {
         record.apply(AT, event);
         assert_eq!(record.unplaced_parts(), unplaced);
-        assert_eq!(record.stopped_runs().map(|(_, run)| run.attempt).collect::<Vec<_>>(), stopped);
+        assert_eq!(
+            record
+                .stopped_runs()
+                .map(|(_, run)| run.attempt)
+                .collect::<Vec<_>>(),
+            stopped
+        );
     }
 }
 
 #[test]
 fn run_id_changes_only_when_a_run_is_given_up() {
-    let on = CandidateId { host: HOST, agent: None };
-    let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt: 0, free: None, detail: String::new() };
-    let attempt = |events: &[Event]| replay(events.to_vec()).runs_of(0).last().map(|run| run.id.attempt);
-    assert_eq!(attempt(&[placed.clone(), exited(0, 0), Event::OutputLost { part: 0 }]), Some(0));
-    for end in [Event::Abandoned { part: 0, on }, Event::Retried { max_cost: None, mandate: None, failed: false }] {
+    let on = CandidateId {
+        host: HOST,
+        agent: None,
+    };
+    let placed = Event::Placed {
+        part: 0,
+        on,
+        work: Hash::ZERO,
+        attempt: 0,
+        free: None,
+        detail: String::new(),
+    };
+    let attempt = |events: &[Event]| {
+        replay(events.to_vec())
+            .runs_of(0)
+            .last()
+            .map(|run| run.id.attempt)
+    };
+    assert_eq!(
+        attempt(&[placed.clone(), exited(0, 0), Event::OutputLost { part: 0 }]),
+        Some(0)
+    );
+    for end in [
+        Event::Abandoned { part: 0, on },
+        Event::Retried {
+            max_cost: None,
+            mandate: None,
+            failed: false,
+        },
+    ] {
         assert_eq!(attempt(&[placed.clone(), end.clone()]), None);
-        assert_eq!(replay([placed.clone(), end]).run_id(0, on, Hash::ZERO).attempt, 1);
+        assert_eq!(
+            replay([placed.clone(), end])
+                .run_id(0, on, Hash::ZERO)
+                .attempt,
+            1
+        );
     }
 }
 
 #[test]
 fn stopped_part_keeps_its_files_but_is_never_taken_for_done() {
-    let result = PartResult { output: BlobRef::of(b""), exit: Exit::Stopped, run: None };
-    let mut record = replay([exited(0, 0), exited(1, 0), Event::Finished { part: 2, result }]);
-    assert_eq!((record.results().count(), record.parts_left(), record.parts_failed()), (3, 1, 0));
-    assert_eq!(record.failure_of_parts().unwrap().code, FailureCode::Incomplete);
-    record.apply(AT, Event::Retried { max_cost: None, mandate: None, failed: false });
+    let result = PartResult {
+        output: BlobRef::of(b""),
+        exit: Exit::Stopped,
+        run: None,
+    };
+    let mut record = replay([
+        exited(0, 0),
+        exited(1, 0),
+        Event::Finished { part: 2, result },
+    ]);
+    assert_eq!(
+        (
+            record.results().count(),
+            record.parts_left(),
+            record.parts_failed()
+        ),
+        (3, 1, 0)
+    );
+    assert_eq!(
+        record.failure_of_parts().unwrap().code,
+        FailureCode::Incomplete
+    );
+    record.apply(
+        AT,
+        Event::Retried {
+            max_cost: None,
+            mandate: None,
+            failed: false,
+        },
+    );
     assert_eq!(record.waiting(), &BTreeSet::from([2]));
 }
 
 #[test]
 fn retry_removes_the_parts_that_run_again_from_the_end_order() {
     for (failed, kept) in [(false, vec![2, 1]), (true, vec![1])] {
-        let refused = Event::PartFailed { part: 0, failure: Failure::invalid("too deep") };
+        let refused = Event::PartFailed {
+            part: 0,
+            failure: Failure::invalid("too deep"),
+        };
         let mut record = replay([exited(2, 7), refused, exited(1, 0)]);
         assert_eq!(record.ended_parts(1).collect::<Vec<_>>(), [0, 1]);
         assert_eq!(record.parts_failed(), 2);
-        assert_eq!(record.failure_of_parts().unwrap().code, FailureCode::Invalid);
-        record.apply(AT, Event::Retried { max_cost: None, mandate: None, failed });
+        assert_eq!(
+            record.failure_of_parts().unwrap().code,
+            FailureCode::Invalid
+        );
+        record.apply(
+            AT,
+            Event::Retried {
+                max_cost: None,
+                mandate: None,
+                failed,
+            },
+        );
         assert_eq!(record.ended_parts(0).collect::<Vec<_>>(), kept);
     }
 }
 
 #[test]
 fn different_fingerprints_cause_a_warning() {
-    let version = |member: &str, byte| Event::Fingerprint { member: member.to_owned(), fingerprint: Hash([byte; 32]) };
-    let warnings = |byte| replay([version("a", 1), version("b", byte)]).status(&submission(), 0).warnings.len();
+    let version = |member: &str, byte| Event::Fingerprint {
+        member: member.to_owned(),
+        fingerprint: Hash([byte; 32]),
+    };
+    let warnings = |byte| {
+        replay([version("a", 1), version("b", byte)])
+            .status(&submission(), 0)
+            .warnings
+            .len()
+    };
     assert_eq!([1, 2].map(warnings), [0, 1]);
 }
 
 #[test]
 fn endless_interruptions_do_not_grow_the_journal() {
     let mut record = TaskRecord::new(&submission());
-    let on = crate::schedule::CandidateId { host: NodeId(2), agent: None };
+    let on = crate::schedule::CandidateId {
+        host: NodeId(2),
+        agent: None,
+    };
     let mut stored = 0;
     for attempt in 0..3_000 {
-        let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt, free: None, detail: String::new() };
+        let placed = Event::Placed {
+            part: 0,
+            on,
+            work: Hash::ZERO,
+            attempt,
+            free: None,
+            detail: String::new(),
+        };
         for event in [placed, Event::Abandoned { part: 0, on }] {
             stored += usize::from(record.must_store(&event));
             record.apply(TimeMs(1), event);
@@ -341,12 +606,18 @@ fn endless_interruptions_do_not_grow_the_journal() {
 #[test]
 fn checking_a_task_takes_linear_time() {
     let mut spec = submission().spec;
-    spec.program = Program::Native(NativeProgram { args: vec!["a".to_owned(); 25_000], ..NativeProgram::default() });
+    spec.program = Program::Native(NativeProgram {
+        args: vec!["a".to_owned(); 25_000],
+        ..NativeProgram::default()
+    });
     spec.parts = vec![spec.parts[0].clone(); 100_000];
     spec.parts[5].args = vec!["a".repeat(100)];
     assert_eq!(spec.check(), Ok(()));
     spec.parts[7].args = vec!["a".repeat(10_000)];
-    assert!(matches!(spec.check(), Err(SpecError::Job(JobError::TooLarge(_)))));
+    assert!(matches!(
+        spec.check(),
+        Err(SpecError::Job(JobError::TooLarge(_)))
+    ));
     spec.parts[7].args = vec!["\0".to_owned()];
     assert_eq!(spec.check(), Err(SpecError::Job(JobError::Text)));
 }
@@ -355,60 +626,118 @@ fn checking_a_task_takes_linear_time() {
 fn secrets_are_limited_and_count_as_memory() {
     let with_secrets = |count: usize, digits: usize| {
         let mut spec = submission().spec;
-        spec.program = Program::Native(NativeProgram { args: vec!["a".to_owned()], ..NativeProgram::default() });
-        spec.options.secrets = (0..count).map(|number| (format!("{number:0digits$}"), String::new())).collect();
+        spec.program = Program::Native(NativeProgram {
+            args: vec!["a".to_owned()],
+            ..NativeProgram::default()
+        });
+        spec.options.secrets = (0..count)
+            .map(|number| (format!("{number:0digits$}"), String::new()))
+            .collect();
         spec
     };
     assert_eq!(with_secrets(256, 32).check(), Ok(()));
-    assert!(matches!(with_secrets(257, 3).check(), Err(SpecError::Secrets(_))));
-    assert!(matches!(with_secrets(1, 8_193).check(), Err(SpecError::Secrets(_))));
+    assert!(matches!(
+        with_secrets(257, 3).check(),
+        Err(SpecError::Secrets(_))
+    ));
+    assert!(matches!(
+        with_secrets(1, 8_193).check(),
+        Err(SpecError::Secrets(_))
+    ));
     assert!(crate::backlog::Weight::memory_bytes(&with_secrets(256, 32)) > 24 << 10);
 }
 
 #[test]
 fn hosts_and_signatures_are_limited() {
     let mut spec = submission().spec;
-    spec.program = Program::Native(NativeProgram { args: vec!["a".to_owned()], ..NativeProgram::default() });
+    spec.program = Program::Native(NativeProgram {
+        args: vec!["a".to_owned()],
+        ..NativeProgram::default()
+    });
     spec.options.hosts = vec![HOST; 1_025];
-    assert!(matches!(spec.check(), Err(SpecError::TooMany { count: 1_025, .. })));
+    assert!(matches!(
+        spec.check(),
+        Err(SpecError::TooMany { count: 1_025, .. })
+    ));
     spec.options.hosts.pop();
     assert_eq!(spec.check(), Ok(()));
 
     let payer = AccountId([1; 20]);
-    let terms = MandateTerms { payer, spender: payer, task: spec.id, limit: Uftns(1), expires: AT };
+    let terms = MandateTerms {
+        payer,
+        spender: payer,
+        task: spec.id,
+        limit: Uftns(1),
+        expires: AT,
+    };
     let mut mandate = terms.sign(&context(), &[&key(1)]);
     mandate.signatures = mandate.signatures.repeat(33);
     spec.options.mandate = Some(mandate);
-    assert!(matches!(spec.check(), Err(SpecError::TooMany { count: 33, .. })));
+    assert!(matches!(
+        spec.check(),
+        Err(SpecError::TooMany { count: 33, .. })
+    ));
 }
 
 #[test]
 fn dispute_outlives_its_part_and_its_refund_leaves_the_bill_once() {
     let mut record = TaskRecord::new(&submission());
     let is_finish = |event: &Event| matches!(event, Event::Finished { .. });
-    for event in paid_part(0, false).into_iter().chain(paid_part(1, false)).filter(|event| !is_finish(event)) {
+    for event in paid_part(0, false)
+        .into_iter()
+        .chain(paid_part(1, false))
+        .filter(|event| !is_finish(event))
+    {
         record.apply(AT, event);
     }
     let tx = Hash([0; 32]);
     record.apply(AT, Event::Disputed { part: 0 });
     record.apply(AT, Event::Disputed { part: 1 });
-    record.apply(AT, Event::Dropped { part: 1, reason: String::new() });
-    assert_eq!((record.disputes().count(), record.bill().cost_uftns), (2, Uftns(14)));
+    record.apply(
+        AT,
+        Event::Dropped {
+            part: 1,
+            reason: String::new(),
+        },
+    );
+    assert_eq!(
+        (record.disputes().count(), record.bill().cost_uftns),
+        (2, Uftns(14))
+    );
     // A retry disputes a part again if it is still paid.
-    for event in [Event::Refunded { tx }, Event::Disputed { part: 0 }, Event::Refunded { tx }] {
+    for event in [
+        Event::Refunded { tx },
+        Event::Disputed { part: 0 },
+        Event::Refunded { tx },
+    ] {
         record.apply(AT, event);
     }
-    assert_eq!((record.disputes().count(), record.bill().cost_uftns), (1, Uftns(7)));
-    assert_eq!((record.bill().royalty_uftns, record.bill().credits_ug), (Uftns(2), 3));
+    assert_eq!(
+        (record.disputes().count(), record.bill().cost_uftns),
+        (1, Uftns(7))
+    );
+    assert_eq!(
+        (record.bill().royalty_uftns, record.bill().credits_ug),
+        (Uftns(2), 3)
+    );
     assert_eq!(record.bill().waived_premium_uftns, Uftns(5));
 }
 
 #[test]
 fn host_that_returns_with_an_old_checkpoint_does_not_replace_a_newer_one() {
-    let checkpoint = |progress_ms: u64| Checkpoint { tree: BlobRef::of(&progress_ms.to_le_bytes()), progress_ms };
+    let checkpoint = |progress_ms: u64| Checkpoint {
+        tree: BlobRef::of(&progress_ms.to_le_bytes()),
+        progress_ms,
+    };
     let mut record = TaskRecord::new(&submission());
     for progress_ms in [100, 300, 200] {
-        record.apply(TimeMs(0), Event::Checkpointed { part: 0, checkpoint: checkpoint(progress_ms) });
+        record.apply(
+            TimeMs(0),
+            Event::Checkpointed {
+                part: 0,
+                checkpoint: checkpoint(progress_ms),
+            },
+        );
     }
     assert_eq!(record.checkpoint(0), Some(checkpoint(300)));
     record.apply(TimeMs(0), Event::CheckpointLost { part: 0 });

@@ -1,4 +1,5 @@
-//! The messages between a [`Link`](super::Link) and a host. `O` is an order, and `D` is the delivery of a result.
+//! The messages between a [`Link`](super::Link) and a host. `O` is an order, and `D` is the
+//! delivery of a result.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::Uftns;
@@ -14,7 +15,8 @@ pub const COMMANDS_MAX: usize = 512;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub struct Session(pub u64);
 
-/// Identifies what a host knows about a session. In a new epoch, it reports only the runs that are named again.
+/// Identifies what a host knows about a session. In a new epoch, it reports only the runs that are
+/// named again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Epoch(pub u64);
 
@@ -40,7 +42,8 @@ pub enum Command<O> {
     Follow,
     /// Ends the run unless its program has started.
     Withdraw,
-    /// Like `Withdraw`, but a native program that has started gets SIGTERM, and delivers the files so far.
+    /// Like `Withdraw`, but a native program that has started gets SIGTERM, and delivers the files
+    /// so far.
     Stop,
     /// Removes the run with its result. The requester has stored that, or does not want it.
     Release,
@@ -74,11 +77,13 @@ pub struct Cursor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Watch {
     pub session: Session,
-    /// The cursor of the last answer, or `None` for a report on every run that the session has named.
+    /// The cursor of the last answer, or `None` for a report on every run that the session has
+    /// named.
     pub after: Option<Cursor>,
     /// How long the host may wait, in milliseconds.
     pub hold_ms: u32,
-    /// The answer ends with the report that reaches this size. The requester lowers it on a slow connection.
+    /// The answer ends with the report that reaches this size. The requester lowers it on a slow
+    /// connection.
     pub bytes_max: u32,
 }
 
@@ -93,7 +98,8 @@ pub struct Changes<D> {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Report<D> {
     pub run: RunId,
-    /// The funds of the host's latest order for a paid run. `NeedsFunds` and `Finished` refer to them.
+    /// The funds of the host's latest order for a paid run. `NeedsFunds` and `Finished` refer to
+    /// them.
     pub funds: Option<Funds>,
     /// Set once a held run has started.
     pub start: Option<Started>,
@@ -114,7 +120,8 @@ pub enum Status<D> {
     },
     /// The held run needs only its start time.
     Ready,
-    /// The run has reached the limit of its funds. It continues with a limit of at least this amount.
+    /// The run has reached the limit of its funds. It continues with a limit of at least this
+    /// amount.
     NeedsFunds(Uftns),
     Finished(D),
     Failed(Failure),
@@ -131,20 +138,28 @@ pub struct Started {
     pub clock_bound_us: Option<u32>,
 }
 
-/// Gives ready runs their start times. It is a request of its own, so that it never waits behind a slow order.
+/// Gives ready runs their start times. It is a request of its own, so that it never waits behind a
+/// slow order.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct StartTimes(pub Vec<(RunId, MeshTimeUs)>);
 
 impl From<&Order> for Funds {
     fn from(order: &Order) -> Self {
-        Self { slot: order.slot, limit: order.limit }
+        Self {
+            slot: order.slot,
+            limit: order.limit,
+        }
     }
 }
 
 impl<O> Command<O> {
     /// Returns the order, if the command has one.
     pub const fn order(&self) -> Option<&O> {
-        if let Self::Order(order) | Self::Amend(order) = self { Some(order) } else { None }
+        if let Self::Order(order) | Self::Amend(order) = self {
+            Some(order)
+        } else {
+            None
+        }
     }
 
     /// Replaces the order, if the command has one.
@@ -177,8 +192,15 @@ impl<O> Command<Option<O>> {
 impl<O> Commands<O> {
     /// Replaces each order.
     pub fn map<P>(self, mut replace: impl FnMut(RunId, O) -> P) -> Commands<P> {
-        let commands = self.commands.into_iter().map(|(run, command)| (run, command.map(|order| replace(run, order))));
-        Commands { session: self.session, sequence: self.sequence, commands: commands.collect() }
+        let commands = self
+            .commands
+            .into_iter()
+            .map(|(run, command)| (run, command.map(|order| replace(run, order))));
+        Commands {
+            session: self.session,
+            sequence: self.sequence,
+            commands: commands.collect(),
+        }
     }
 }
 
@@ -190,7 +212,9 @@ impl<D> Report<D> {
             Status::Running { running_ms, fuel } => Status::Running { running_ms, fuel },
             Status::Ready => Status::Ready,
             Status::NeedsFunds(least) => Status::NeedsFunds(least),
-            Status::Finished(result) => deliver(result).map_or_else(Status::Failed, Status::Finished),
+            Status::Finished(result) => {
+                deliver(result).map_or_else(Status::Failed, Status::Finished)
+            }
             Status::Failed(failure) => Status::Failed(failure),
             Status::Withdrawn => Status::Withdrawn,
         };

@@ -1,4 +1,5 @@
-//! The host's table and a link, driven by hand: limits, retention, overtaken messages and the start of a gang.
+//! The host's table and a link, driven by hand: limits, retention, overtaken messages and the start
+//! of a gang.
 
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
@@ -11,10 +12,30 @@ use crate::run::host::{ORPHAN_MS, UNWANTED_MS};
 use crate::run::*;
 
 const NODE: NodeId = NodeId(1);
-const LIMITS: Limits = Limits { result_bytes: 1_000_000, sandbox_slots: 1 };
-const FREE: Terms = Terms { billing: Billing::Free, token: None, argument_bytes: 0, is_held: false };
-const FUNDS: Funds = Funds { slot: Slot { escrow: Hash::ZERO, index: 0 }, limit: Uftns(1) };
-const PAID: Terms = Terms { billing: Billing::Paid { funds: FUNDS, is_job: false }, ..FREE };
+const LIMITS: Limits = Limits {
+    result_bytes: 1_000_000,
+    sandbox_slots: 1,
+};
+const FREE: Terms = Terms {
+    billing: Billing::Free,
+    token: None,
+    argument_bytes: 0,
+    is_held: false,
+};
+const FUNDS: Funds = Funds {
+    slot: Slot {
+        escrow: Hash::ZERO,
+        index: 0,
+    },
+    limit: Uftns(1),
+};
+const PAID: Terms = Terms {
+    billing: Billing::Paid {
+        funds: FUNDS,
+        is_job: false,
+    },
+    ..FREE
+};
 const PATIENT: Patience = Patience {
     base_ms: 60_000,
     on_silence: OnSilence::Wait,
@@ -22,10 +43,21 @@ const PATIENT: Patience = Patience {
     is_repeatable: false,
     is_awaited: false,
 };
-const PLAN: Plan = Plan { funds: None, order_bytes: 1_000, patience: PATIENT, pace: None, suspended_with: None };
+const PLAN: Plan = Plan {
+    funds: None,
+    order_bytes: 1_000,
+    patience: PATIENT,
+    pace: None,
+    suspended_with: None,
+};
 
 fn id(part: usize) -> RunId {
-    RunId { task: Hash::ZERO, part: part.try_into().unwrap(), attempt: 0, work: Hash::ZERO }
+    RunId {
+        task: Hash::ZERO,
+        part: part.try_into().unwrap(),
+        attempt: 0,
+        work: Hash::ZERO,
+    }
 }
 
 /// A table with the requester's side of the conversation.
@@ -39,19 +71,34 @@ struct Table {
 
 impl Table {
     fn with_runs(parts: usize) -> Self {
-        let mut table = Self { runs: HostRuns::new(0), from: NODE, session: Session(1), sequence: 0, now: TimeMs(0) };
+        let mut table = Self {
+            runs: HostRuns::new(0),
+            from: NODE,
+            session: Session(1),
+            sequence: 0,
+            now: TimeMs(0),
+        };
         assert!((0..parts).all(|part| table.order(part, FREE)));
         table
     }
 
     fn send(&mut self, part: usize, command: Command<Terms>) -> bool {
         self.sequence += 1;
-        let batch = Commands { session: self.session, sequence: self.sequence, commands: vec![(id(part), command)] };
+        let batch = Commands {
+            session: self.session,
+            sequence: self.sequence,
+            commands: vec![(id(part), command)],
+        };
         self.apply(batch).unwrap().refusals.is_empty()
     }
 
     fn apply(&mut self, batch: Commands<Terms>) -> Result<Applied, Superseded> {
-        self.runs.on_commands(self.from, batch.map(|_, terms| Ok(Admitted { order: (), terms })), LIMITS, self.now)
+        self.runs.on_commands(
+            self.from,
+            batch.map(|_, terms| Ok(Admitted { order: (), terms })),
+            LIMITS,
+            self.now,
+        )
     }
 
     fn order(&mut self, part: usize, terms: Terms) -> bool {
@@ -59,7 +106,11 @@ impl Table {
     }
 
     fn event(&mut self, part: usize, event: RunEvent) {
-        self.runs.on_event(self.runs.find(self.from, id(part)).unwrap(), event, self.now);
+        self.runs.on_event(
+            self.runs.find(self.from, id(part)).unwrap(),
+            event,
+            self.now,
+        );
     }
 
     fn finish(&mut self, part: usize, output_bytes: u64) {
@@ -74,7 +125,12 @@ impl Table {
     fn watch_for(&mut self, span_ms: u64) {
         for _ in 0..span_ms / 10_000 {
             self.now = self.now.plus_ms(10_000);
-            let watch = Watch { session: self.session, after: None, hold_ms: 0, bytes_max: 0 };
+            let watch = Watch {
+                session: self.session,
+                after: None,
+                hold_ms: 0,
+                bytes_max: 0,
+            };
             self.runs.on_watch(self.from, &watch, self.now).unwrap();
             self.runs.sweep(self.now);
         }
@@ -88,10 +144,15 @@ impl Table {
             requests += 1;
             match request {
                 Request::Commands(batch) => {
-                    let applied = self.apply(batch.map(|_, ()| Terms { is_held: true, ..FREE }));
+                    let applied = self.apply(batch.map(|_, ()| Terms {
+                        is_held: true,
+                        ..FREE
+                    }));
                     link.on_applied(Ok(applied), self.now);
                 }
-                Request::Watch(watch) => link.on_changes(Ok(self.runs.changes(NODE, &watch, self.now)), self.now),
+                Request::Watch(watch) => {
+                    link.on_changes(Ok(self.runs.changes(NODE, &watch, self.now)), self.now)
+                }
                 Request::StartTimes(times) => {
                     self.runs.on_start_times(NODE, times);
                     link.on_start_times_sent(true, self.now);
@@ -102,18 +163,27 @@ impl Table {
     }
 
     fn actions(&mut self) -> Vec<HostAction<()>> {
-        std::iter::from_fn(|| self.runs.next_action()).map(|(_, action)| action).collect()
+        std::iter::from_fn(|| self.runs.next_action())
+            .map(|(_, action)| action)
+            .collect()
     }
 }
 
 #[test]
 fn order_that_its_release_has_overtaken_starts_nothing() {
     let mut table = Table::with_runs(0);
-    let order = |session| Commands { session, sequence: 1, commands: vec![(id(0), Command::Order(FREE))] };
+    let order = |session| Commands {
+        session,
+        sequence: 1,
+        commands: vec![(id(0), Command::Order(FREE))],
+    };
     table.sequence = 1;
     table.send(0, Command::Release);
     table.apply(order(table.session)).unwrap();
-    assert_eq!(table.apply(order(Session(0))), Err(Superseded(table.session)));
+    assert_eq!(
+        table.apply(order(Session(0))),
+        Err(Superseded(table.session))
+    );
     assert_eq!(table.actions(), []);
 }
 
@@ -136,7 +206,11 @@ fn many_runs_need_few_requests() {
     for part in 0..200 {
         link.order(id(part), PLAN, table.now);
     }
-    assert_eq!(table.serve(&mut link), 3, "one batch, one answered watch, and one that waits");
+    assert_eq!(
+        table.serve(&mut link),
+        3,
+        "one batch, one answered watch, and one that waits"
+    );
     assert!((0..200).all(|part| link.view(id(part)).unwrap().phase == Phase::Queued));
 }
 
@@ -147,7 +221,9 @@ fn request_after_a_timeout_carries_a_single_order() {
         link.order(id(part), PLAN, TimeMs(0));
     }
     for (now_ms, orders) in [(0, 3), (10_000, 1)] {
-        let Some((Request::Commands(batch), _)) = link.next_request(TimeMs(now_ms)) else { panic!("no batch") };
+        let Some((Request::Commands(batch), _)) = link.next_request(TimeMs(now_ms)) else {
+            panic!("no batch")
+        };
         assert_eq!(batch.commands.len(), orders);
         link.on_applied(Err(CallError::Unreachable(String::new())), TimeMs(now_ms));
     }
@@ -167,8 +243,17 @@ fn held_run_gets_one_start_time_and_reports_its_start_with_its_result() {
         link.start_at(id(0), MeshTimeUs(at_us));
         table.serve(&mut link);
     }
-    assert_eq!(table.actions(), [HostAction::Execute(()), HostAction::Schedule(MeshTimeUs(500))]);
-    let start = Started { error_us: 20, clock_bound_us: None };
+    assert_eq!(
+        table.actions(),
+        [
+            HostAction::Execute(()),
+            HostAction::Schedule(MeshTimeUs(500))
+        ]
+    );
+    let start = Started {
+        error_us: 20,
+        clock_bound_us: None,
+    };
     table.event(0, RunEvent::Started(start));
     table.finish(0, 1);
     table.serve(&mut link);
@@ -189,16 +274,35 @@ fn held_run_that_has_failed_is_not_ready_and_takes_no_start_time() {
     }
     link.start_at(id(0), MeshTimeUs(500));
     table.serve(&mut link);
-    assert!(matches!(link.view(id(0)).unwrap().outcome, Some(Outcome::Failed(_))));
-    assert!(!table.actions().contains(&HostAction::Schedule(MeshTimeUs(500))));
+    assert!(matches!(
+        link.view(id(0)).unwrap().outcome,
+        Some(Outcome::Failed(_))
+    ));
+    assert!(
+        !table
+            .actions()
+            .contains(&HostAction::Schedule(MeshTimeUs(500)))
+    );
 }
 
 #[test]
 fn release_that_overtakes_its_order_stops_only_that_attempt() {
     let mut table = Table::with_runs(0);
     table.send(0, Command::Release);
-    let commands = vec![(RunId { attempt: 1, ..id(0) }, Command::Order(FREE))];
-    table.apply(Commands { session: table.session, sequence: 2, commands }).unwrap();
+    let commands = vec![(
+        RunId {
+            attempt: 1,
+            ..id(0)
+        },
+        Command::Order(FREE),
+    )];
+    table
+        .apply(Commands {
+            session: table.session,
+            sequence: 2,
+            commands,
+        })
+        .unwrap();
     table.sequence = 2;
     table.send(0, Command::Release);
     assert_eq!(table.actions(), [HostAction::Execute(())]);
@@ -209,19 +313,49 @@ fn kept_run_does_not_hold_its_order() {
     let order = std::rc::Rc::new(());
     let mut runs = HostRuns::new(0);
     for sequence in 1..=2 {
-        let commands = vec![(id(0), Command::Order(Ok(Admitted { order: order.clone(), terms: FREE })))];
-        runs.on_commands(NODE, Commands { session: Session(1), sequence, commands }, LIMITS, TimeMs(0)).unwrap();
+        let commands = vec![(
+            id(0),
+            Command::Order(Ok(Admitted {
+                order: order.clone(),
+                terms: FREE,
+            })),
+        )];
+        runs.on_commands(
+            NODE,
+            Commands {
+                session: Session(1),
+                sequence,
+                commands,
+            },
+            LIMITS,
+            TimeMs(0),
+        )
+        .unwrap();
     }
-    runs.on_event(runs.find(NODE, id(0)).unwrap(), RunEvent::Finished { output_bytes: 1 }, TimeMs(0));
+    runs.on_event(
+        runs.find(NODE, id(0)).unwrap(),
+        RunEvent::Finished { output_bytes: 1 },
+        TimeMs(0),
+    );
     while runs.next_action().is_some() {}
     assert!(runs.find(NODE, id(0)).is_some());
-    assert_eq!(std::rc::Rc::strong_count(&order), 1, "an order has arguments and secrets");
+    assert_eq!(
+        std::rc::Rc::strong_count(&order),
+        1,
+        "an order has arguments and secrets"
+    );
 }
 
 #[test]
 fn held_run_without_a_start_time_does_not_outlast_its_requester() {
     let mut table = Table::with_runs(1);
-    table.order(1, Terms { is_held: true, ..FREE });
+    table.order(
+        1,
+        Terms {
+            is_held: true,
+            ..FREE
+        },
+    );
     table.watch_for(ORPHAN_MS);
     assert!(table.has(1));
     table.runs.sweep(table.now.plus_ms(60_000));
@@ -234,13 +368,24 @@ fn refusal_of_an_accepted_run_never_says_that_it_has_not_started() {
     link.resume(id(0), PLAN, 0, TimeMs(0));
     link.order(id(1), PLAN, TimeMs(0));
     link.next_request(TimeMs(0)).unwrap();
-    let refusals = [0, 1].map(|part| (id(part), mesh30k_types::failure::Failure::busy(""))).into();
-    link.on_applied(Ok(Ok(Applied { epoch: Epoch(1), refusals })), TimeMs(0));
+    let refusals = [0, 1]
+        .map(|part| (id(part), mesh30k_types::failure::Failure::busy("")))
+        .into();
+    link.on_applied(
+        Ok(Ok(Applied {
+            epoch: Epoch(1),
+            refusals,
+        })),
+        TimeMs(0),
+    );
     let code = |part| match link.view(id(part)).unwrap().outcome {
         Some(Outcome::Failed(CallError::Refused(failure))) => failure.code,
         outcome => panic!("{outcome:?}"),
     };
-    assert_eq!([0, 1].map(code), [FailureCode::Unavailable, FailureCode::Busy]);
+    assert_eq!(
+        [0, 1].map(code),
+        [FailureCode::Unavailable, FailureCode::Busy]
+    );
 }
 
 #[test]
@@ -254,8 +399,16 @@ fn limits_apply_per_requester() {
 #[test]
 fn runs_with_many_arguments_take_several_places() {
     let mut table = Table::with_runs(0);
-    let large = Terms { argument_bytes: 4 * PLACE_BYTES, ..FREE };
-    assert_eq!((0..IN_PROGRESS_MAX).filter(|part| table.order(*part, large)).count(), IN_PROGRESS_MAX / 4);
+    let large = Terms {
+        argument_bytes: 4 * PLACE_BYTES,
+        ..FREE
+    };
+    assert_eq!(
+        (0..IN_PROGRESS_MAX)
+            .filter(|part| table.order(*part, large))
+            .count(),
+        IN_PROGRESS_MAX / 4
+    );
     table.finish(0, 0);
     assert!(table.order(IN_PROGRESS_MAX, large));
 }
@@ -268,11 +421,23 @@ fn people_of_one_node_converge_to_equal_numbers_of_runs() {
     for oldest in 0..4 * IN_PROGRESS_MAX {
         table.send(oldest, Command::Release);
         for token in people {
-            owners.extend(table.order(owners.len(), Terms { token, ..FREE }).then_some(token));
+            owners.extend(
+                table
+                    .order(owners.len(), Terms { token, ..FREE })
+                    .then_some(token),
+            );
         }
     }
-    let counts = people.map(|token| owners[4 * IN_PROGRESS_MAX..].iter().filter(|owner| **owner == token).count());
-    assert!(counts[0].abs_diff(counts[1]) <= RUNS_PER_FREE_PLACE, "{counts:?}");
+    let counts = people.map(|token| {
+        owners[4 * IN_PROGRESS_MAX..]
+            .iter()
+            .filter(|owner| **owner == token)
+            .count()
+    });
+    assert!(
+        counts[0].abs_diff(counts[1]) <= RUNS_PER_FREE_PLACE,
+        "{counts:?}"
+    );
 }
 
 #[test]
@@ -330,7 +495,17 @@ fn run_survives_absence_but_not_neglect() {
 #[test]
 fn result_expires_after_seven_days_even_across_a_restart() {
     let mut table = Table::with_runs(0);
-    table.runs.restore(RunRef { requester: NODE, id: id(0), serial: 1 }, FREE, 1, KEEP_MS - 1_000, TimeMs(0));
+    table.runs.restore(
+        RunRef {
+            requester: NODE,
+            id: id(0),
+            serial: 1,
+        },
+        FREE,
+        1,
+        KEEP_MS - 1_000,
+        TimeMs(0),
+    );
     for (now_ms, is_kept) in [(999, true), (1_000, false)] {
         table.runs.sweep(TimeMs(now_ms));
         assert_eq!(table.has(0), is_kept);
@@ -342,7 +517,9 @@ fn drain_waits_for_a_result_until_a_requester_that_is_online_ignores_it() {
     let mut table = Table::with_runs(1);
     table.finish(0, 1);
     for present_ms in (0..=UNWANTED_MS).step_by(10_000) {
-        table.runs.on_present(NODE, TimeMs(KEEP_MS / 2 + present_ms));
+        table
+            .runs
+            .on_present(NODE, TimeMs(KEEP_MS / 2 + present_ms));
         assert_eq!(table.runs.at_risk().is_empty(), present_ms == UNWANTED_MS);
     }
 }

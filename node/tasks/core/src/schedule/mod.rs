@@ -1,8 +1,9 @@
 //! Scheduling: which candidate runs the next part of a task, and when a straggler is hedged.
 //!
-//! The scheduler predicts each candidate's finish time from its queue, the bytes that it must fetch, whether it must
-//! compile the module, and how long parts have taken so far. Among the candidates that finish about equally early, it
-//! takes the cheapest and then the cleanest. Parts are assigned only when a candidate has room, so faster hosts get more.
+//! The scheduler predicts each candidate's finish time from its queue, the bytes that it must
+//! fetch, whether it must compile the module, and how long parts have taken so far. Among the
+//! candidates that finish about equally early, it takes the cheapest and then the cleanest. Parts
+//! are assigned only when a candidate has room, so faster hosts get more.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,7 +32,8 @@ const PAUSE_DIVISOR: u64 = 40;
 const PAUSE_MS_MAX: u64 = 5_000;
 /// After this wait, a queued part moves to an idle candidate even if that one seems slower.
 const QUEUE_WAIT_MS: u64 = 1_000;
-/// A task waits this long for a preferred candidate that only refuses, and then also uses the next best.
+/// A task waits this long for a preferred candidate that only refuses, and then also uses the next
+/// best.
 const PREFERENCE_WAIT_MS: u64 = 10_000;
 /// A slot gets short parts for about this much time, but at most this many.
 const BATCH_MS: u64 = 100;
@@ -56,7 +58,8 @@ pub struct Candidate {
     pub mg_per_kwh: u64,
     /// False if the intensity rests on a country that the host merely claims.
     pub is_attested: bool,
-    /// False for a host that could be one of many Sybil hosts; see [`crate::sybil::Standing::is_established`].
+    /// False for a host that could be one of many Sybil hosts; see
+    /// [`crate::sybil::Standing::is_established`].
     pub is_established: bool,
     /// Number of parts that the candidate runs at the same time.
     pub slots: u32,
@@ -66,7 +69,8 @@ pub struct Candidate {
     pub fetch_bytes: u64,
     /// Size of the module if the candidate must compile it, or 0.
     pub compile_bytes: u64,
-    /// The measured round-trip time, or the response time that an attached agent reports in a private mesh.
+    /// The measured round-trip time, or the response time that an attached agent reports in a
+    /// private mesh.
     pub latency_ms: u64,
 }
 
@@ -135,7 +139,8 @@ impl Scheduler {
         }
     }
 
-    /// Sets whether the task has a deadline. Such a task does not queue on its preferred host while another has a free slot.
+    /// Sets whether the task has a deadline. Such a task does not queue on its preferred host while
+    /// another has a free slot.
     #[must_use]
     pub const fn with_deadline(mut self, has_deadline: bool) -> Self {
         self.has_deadline = has_deadline;
@@ -153,7 +158,9 @@ impl Scheduler {
     pub fn set_candidates(&mut self, mut candidates: Vec<Candidate>) {
         for candidate in &mut candidates {
             // This task's own parts are counted separately, because they change between surveys.
-            candidate.queued = candidate.queued.saturating_sub(self.load(candidate).running);
+            candidate.queued = candidate
+                .queued
+                .saturating_sub(self.load(candidate).running);
         }
         self.candidates = candidates;
     }
@@ -163,9 +170,11 @@ impl Scheduler {
         &self.candidates
     }
 
-    /// Chooses a candidate for a part with `input_bytes` of its own input, or returns `None` if the part should wait.
+    /// Chooses a candidate for a part with `input_bytes` of its own input, or returns `None` if the
+    /// part should wait.
     ///
-    /// `backlog` is the number of other parts that are waiting, and `is_allowed` excludes candidates for this part.
+    /// `backlog` is the number of other parts that are waiting, and `is_allowed` excludes
+    /// candidates for this part.
     pub fn choose(
         &self,
         input_bytes: u64,
@@ -179,16 +188,34 @@ impl Scheduler {
             finish_ms: self.finish_ms(candidate, input_bytes, now),
             compared: preferred.len(),
         };
-        let ready = || preferred.iter().copied().filter(|candidate| self.load(candidate).paused_until <= now);
-        let best = ready().map(place).min_by_key(|placement| placement.finish_ms)?;
-        // A slower candidate is useful if it finishes one part before the best one could work through the backlog.
-        let rounds = (backlog as u64).checked_div(best.candidate.slots.into()).unwrap_or(0);
-        let useful_ms = nearly(best.finish_ms).saturating_add(self.part_ms(&best.candidate).saturating_mul(rounds));
+        let ready = || {
+            preferred
+                .iter()
+                .copied()
+                .filter(|candidate| self.load(candidate).paused_until <= now)
+        };
+        let best = ready()
+            .map(place)
+            .min_by_key(|placement| placement.finish_ms)?;
+        // A slower candidate is useful if it finishes one part before the best one could work
+        // through the backlog.
+        let rounds = (backlog as u64)
+            .checked_div(best.candidate.slots.into())
+            .unwrap_or(0);
+        let useful_ms = nearly(best.finish_ms)
+            .saturating_add(self.part_ms(&best.candidate).saturating_mul(rounds));
         let has_room = |candidate: &&Candidate| self.load(candidate).running < self.room(candidate);
-        let free = || ready().filter(has_room).map(place).filter(|placement| placement.finish_ms <= useful_ms);
+        let free = || {
+            ready()
+                .filter(has_room)
+                .map(place)
+                .filter(|placement| placement.finish_ms <= useful_ms)
+        };
         let earliest_ms = free().map(|placement| placement.finish_ms).min()?;
         let order = |it: &Candidate| (it.rate, !it.is_attested, it.mg_per_kwh, !it.is_local);
-        free().filter(|it| it.finish_ms <= nearly(earliest_ms)).min_by_key(|it| (order(&it.candidate), it.finish_ms))
+        free()
+            .filter(|it| it.finish_ms <= nearly(earliest_ms))
+            .min_by_key(|it| (order(&it.candidate), it.finish_ms))
     }
 
     /// Records that a part was sent to a candidate.
@@ -203,10 +230,14 @@ impl Scheduler {
         load.running = load.running.saturating_sub(1);
     }
 
-    /// Records a result. The part ran for `run_ms`, and took `total_ms` including queueing, fetching and verification.
+    /// Records a result. The part ran for `run_ms`, and took `total_ms` including queueing,
+    /// fetching and verification.
     pub fn on_result(&mut self, id: CandidateId, run_ms: u64, total_ms: u64) {
         let load = self.loads.entry(id).or_default();
-        load.part_ms = Some(load.part_ms.map_or(run_ms, |average| average.midpoint(run_ms)));
+        load.part_ms = Some(
+            load.part_ms
+                .map_or(run_ms, |average| average.midpoint(run_ms)),
+        );
         load.refusing_since = None;
         self.slowest_ms = self.slowest_ms.max(Some(total_ms));
     }
@@ -215,17 +246,24 @@ impl Scheduler {
     pub fn on_refused(&mut self, id: CandidateId, now: TimeMs) {
         let load = self.loads.entry(id).or_default();
         let refusing_ms = now.since_ms(*load.refusing_since.get_or_insert(now));
-        load.paused_until = now.plus_ms((refusing_ms / PAUSE_DIVISOR).clamp(PAUSE_MS, PAUSE_MS_MAX));
+        load.paused_until =
+            now.plus_ms((refusing_ms / PAUSE_DIVISOR).clamp(PAUSE_MS, PAUSE_MS_MAX));
     }
 
-    /// Returns whether a part that has taken `elapsed_ms` so far should also be started on a second candidate.
+    /// Returns whether a part that has taken `elapsed_ms` so far should also be started on a second
+    /// candidate.
     pub fn is_straggler(&self, elapsed_ms: u64) -> bool {
-        self.slowest_ms.is_some_and(|ms| elapsed_ms > ms.saturating_mul(STRAGGLER_FACTOR).max(STRAGGLER_MS_MIN))
+        self.slowest_ms.is_some_and(|ms| {
+            elapsed_ms > ms.saturating_mul(STRAGGLER_FACTOR).max(STRAGGLER_MS_MIN)
+        })
     }
 
-    /// Returns whether a task still waits for a candidate, which it does until the candidate has only refused for 10 s.
+    /// Returns whether a task still waits for a candidate, which it does until the candidate has
+    /// only refused for 10 s.
     pub fn is_working(&self, candidate: &Candidate, now: TimeMs) -> bool {
-        self.load(candidate).refusing_since.is_none_or(|since| now.since_ms(since) < PREFERENCE_WAIT_MS)
+        self.load(candidate)
+            .refusing_since
+            .is_none_or(|since| now.since_ms(since) < PREFERENCE_WAIT_MS)
     }
 
     /// Returns the number of this task's parts on a candidate.
@@ -234,47 +272,89 @@ impl Scheduler {
     }
 
     pub(crate) fn has_delivered(&self, id: CandidateId) -> bool {
-        self.loads.get(&id).is_some_and(|load| load.part_ms.is_some())
+        self.loads
+            .get(&id)
+            .is_some_and(|load| load.part_ms.is_some())
     }
 
     pub(crate) fn free_slots(&self, id: CandidateId) -> u32 {
-        self.find(id).map_or(0, |it| it.slots.saturating_sub(it.queued).saturating_sub(self.placed(id)))
+        self.find(id).map_or(0, |it| {
+            it.slots
+                .saturating_sub(it.queued)
+                .saturating_sub(self.placed(id))
+        })
     }
 
-    /// Returns how many parts wait for a slot on a host. One that no longer makes offers has no slots.
+    /// Returns how many parts wait for a slot on a host. One that no longer makes offers has no
+    /// slots.
     pub(crate) fn excess(&self, id: CandidateId) -> u32 {
         let placed = self.placed(id);
-        self.find(id).map_or(placed, |it| it.queued.saturating_add(placed).saturating_sub(it.slots))
+        self.find(id).map_or(placed, |it| {
+            it.queued.saturating_add(placed).saturating_sub(it.slots)
+        })
     }
 
     /// Returns the preferred candidates that are not paused.
     pub(crate) fn ready(&self, now: TimeMs) -> Vec<CandidateId> {
         let preferred = self.preferred(|_| true, now).into_iter();
-        preferred.filter(|it| self.load(it).paused_until <= now).map(|it| it.id).collect()
+        preferred
+            .filter(|it| self.load(it).paused_until <= now)
+            .map(|it| it.id)
+            .collect()
     }
 
     /// Returns the placement on one candidate, whether or not it has room.
-    pub(crate) fn placement_on(&self, id: CandidateId, input_bytes: u64, now: TimeMs) -> Option<Placement> {
+    pub(crate) fn placement_on(
+        &self,
+        id: CandidateId,
+        input_bytes: u64,
+        now: TimeMs,
+    ) -> Option<Placement> {
         let candidate = self.find(id)?;
-        Some(Placement { candidate: *candidate, finish_ms: self.finish_ms(candidate, input_bytes, now), compared: 1 })
+        Some(Placement {
+            candidate: *candidate,
+            finish_ms: self.finish_ms(candidate, input_bytes, now),
+            compared: 1,
+        })
     }
 
-    /// Returns whether a part that has been queued on `from` for `waited_ms` should take a free slot on `to`.
-    pub(crate) fn is_worth_moving(&self, from: CandidateId, to: CandidateId, input_bytes: u64, waited_ms: u64) -> bool {
-        let Some(to) = self.find(to) else { return false };
+    /// Returns whether a part that has been queued on `from` for `waited_ms` should take a free
+    /// slot on `to`.
+    pub(crate) fn is_worth_moving(
+        &self,
+        from: CandidateId,
+        to: CandidateId,
+        input_bytes: u64,
+        waited_ms: u64,
+    ) -> bool {
+        let Some(to) = self.find(to) else {
+            return false;
+        };
         let setup_ms = self.setup_ms(to, input_bytes);
-        let staying_ms = self.find(from).map_or(u64::MAX, |from| self.part_ms(from).saturating_mul(2));
+        let staying_ms = self
+            .find(from)
+            .map_or(u64::MAX, |from| self.part_ms(from).saturating_mul(2));
         // Parts may differ widely in length, so a real wait outweighs the prediction.
-        setup_ms.saturating_add(self.part_ms(to)) < staying_ms || waited_ms > setup_ms.saturating_add(QUEUE_WAIT_MS)
+        setup_ms.saturating_add(self.part_ms(to)) < staying_ms
+            || waited_ms > setup_ms.saturating_add(QUEUE_WAIT_MS)
     }
 
-    /// Returns how many parts a candidate may have. Each slot gets a second part, whose input is fetched while the
-    /// first one runs. It gets more short parts, so that they can be ordered, synced and released in batches.
+    /// Returns how many parts a candidate may have. Each slot gets a second part, whose input is
+    /// fetched while the first one runs. It gets more short parts, so that they can be ordered,
+    /// synced and released in batches.
     fn room(&self, candidate: &Candidate) -> u32 {
-        let part_ms = self.load(candidate).part_ms.filter(|_| self.has_batches && candidate.rate.is_zero());
-        let batch = part_ms.and_then(|part_ms| BATCH_MS.checked_div(part_ms.max(1))).unwrap_or(0);
+        let part_ms = self
+            .load(candidate)
+            .part_ms
+            .filter(|_| self.has_batches && candidate.rate.is_zero());
+        let batch = part_ms
+            .and_then(|part_ms| BATCH_MS.checked_div(part_ms.max(1)))
+            .unwrap_or(0);
         let per_slot = batch.clamp(2, BATCH_PARTS_MAX) as u32;
-        candidate.slots.saturating_mul(per_slot).min(candidate.slots.max(IN_PROGRESS_MAX as u32))
+        candidate
+            .slots
+            .saturating_mul(per_slot)
+            .min(candidate.slots.max(IN_PROGRESS_MAX as u32))
     }
 
     fn find(&self, id: CandidateId) -> Option<&Candidate> {
@@ -284,50 +364,90 @@ impl Scheduler {
     /// Returns the predicted time for fetching and compiling.
     fn setup_ms(&self, candidate: &Candidate, input_bytes: u64) -> u64 {
         let load = self.load(candidate);
-        let (fetch_bytes, compile_bytes) =
-            if load.part_ms.is_some() { (0, 0) } else { (candidate.fetch_bytes, candidate.compile_bytes) };
-        let fetch_ms =
-            if candidate.is_local { 0 } else { fetch_bytes.saturating_add(input_bytes) / FETCH_BYTES_PER_MS };
+        let (fetch_bytes, compile_bytes) = if load.part_ms.is_some() {
+            (0, 0)
+        } else {
+            (candidate.fetch_bytes, candidate.compile_bytes)
+        };
+        let fetch_ms = if candidate.is_local {
+            0
+        } else {
+            fetch_bytes.saturating_add(input_bytes) / FETCH_BYTES_PER_MS
+        };
         fetch_ms.saturating_add(compile_bytes / COMPILE_BYTES_PER_MS)
     }
 
-    /// Returns the allowed candidates that are within a quarter of the best on the preferred criterion. Any host can
-    /// claim a clean country, so another host's claim counts only if no attested candidate works.
+    /// Returns the allowed candidates that are within a quarter of the best on the preferred
+    /// criterion. Any host can claim a clean country, so another host's claim counts only if no
+    /// attested candidate works.
     fn preferred(&self, is_allowed: impl Fn(CandidateId) -> bool, now: TimeMs) -> Vec<&Candidate> {
         let measure = |candidate: &Candidate| match self.prefer {
             Prefer::Fast => 0,
             Prefer::Cheap => candidate.rate.0,
             Prefer::Green => candidate.mg_per_kwh,
         };
-        let mut allowed: Vec<_> = self.candidates.iter().filter(|candidate| is_allowed(candidate.id)).collect();
+        let mut allowed: Vec<_> = self
+            .candidates
+            .iter()
+            .filter(|candidate| is_allowed(candidate.id))
+            .collect();
         let is_working = |candidate: &&Candidate| self.is_working(candidate, now);
-        if self.prefer == Prefer::Green && allowed.iter().copied().filter(is_working).any(|it| it.is_attested) {
+        if self.prefer == Prefer::Green
+            && allowed
+                .iter()
+                .copied()
+                .filter(is_working)
+                .any(|it| it.is_attested)
+        {
             allowed.retain(|candidate| candidate.is_attested || candidate.is_local);
         }
-        let is_free = |it: &&Candidate| is_working(it) && it.queued.saturating_add(self.load(it).running) < it.slots;
+        let is_free = |it: &&Candidate| {
+            is_working(it) && it.queued.saturating_add(self.load(it).running) < it.slots
+        };
         if self.has_deadline && allowed.iter().any(is_free) {
             allowed.retain(is_free);
         }
-        let best = allowed.iter().copied().filter(is_working).map(measure).min().unwrap_or(u64::MAX);
+        let best = allowed
+            .iter()
+            .copied()
+            .filter(is_working)
+            .map(measure)
+            .min()
+            .unwrap_or(u64::MAX);
         allowed.retain(|candidate| Prefer::is_near_best(measure(candidate), best));
         allowed
     }
 
     fn finish_ms(&self, candidate: &Candidate, input_bytes: u64, now: TimeMs) -> u64 {
         let load = self.load(candidate);
-        let ahead = candidate.queued.saturating_add(load.running).checked_div(candidate.slots).unwrap_or(0);
-        let run_ms = self.part_ms(candidate).saturating_mul(u64::from(ahead).saturating_add(1));
+        let ahead = candidate
+            .queued
+            .saturating_add(load.running)
+            .checked_div(candidate.slots)
+            .unwrap_or(0);
+        let run_ms = self
+            .part_ms(candidate)
+            .saturating_mul(u64::from(ahead).saturating_add(1));
         // A candidate that has refused for some time is expected to refuse for as long again.
         let refusing_ms = load.refusing_since.map_or(0, |since| now.since_ms(since));
-        [candidate.latency_ms, refusing_ms, self.setup_ms(candidate, input_bytes)]
-            .into_iter()
-            .fold(run_ms, u64::saturating_add)
+        [
+            candidate.latency_ms,
+            refusing_ms,
+            self.setup_ms(candidate, input_bytes),
+        ]
+        .into_iter()
+        .fold(run_ms, u64::saturating_add)
     }
 
-    /// Returns the expected run time of a part. A candidate without a result is assumed to be as fast as the fastest.
+    /// Returns the expected run time of a part. A candidate without a result is assumed to be as
+    /// fast as the fastest.
     fn part_ms(&self, candidate: &Candidate) -> u64 {
         let fastest = || self.loads.values().filter_map(|load| load.part_ms).min();
-        self.load(candidate).part_ms.or_else(fastest).unwrap_or(PART_MS_PRIOR).max(1)
+        self.load(candidate)
+            .part_ms
+            .or_else(fastest)
+            .unwrap_or(PART_MS_PRIOR)
+            .max(1)
     }
 
     fn load(&self, candidate: &Candidate) -> Load {
@@ -337,21 +457,34 @@ impl Scheduler {
 
 impl fmt::Display for Placement {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Candidate { id, is_local, rate, mg_per_kwh, .. } = self.candidate;
+        let Candidate {
+            id,
+            is_local,
+            rate,
+            mg_per_kwh,
+            ..
+        } = self.candidate;
         write!(formatter, "on node {}", id.host)?;
-        id.agent.map_or(Ok(()), |agent| write!(formatter, ", agent {agent}"))?;
+        id.agent
+            .map_or(Ok(()), |agent| write!(formatter, ", agent {agent}"))?;
         write!(formatter, ", best of {}: ", self.compared)?;
-        if is_local || rate.is_zero() { formatter.write_str("free") } else { write!(formatter, "rate {rate}") }?;
+        if is_local || rate.is_zero() {
+            formatter.write_str("free")
+        } else {
+            write!(formatter, "rate {rate}")
+        }?;
         write!(formatter, ", {} g/kWh", mg_per_kwh / 1_000)
     }
 }
 
-/// Returns the intensity of a host's power in mg of CO2e per kWh: that of its grid, less its attested renewable share.
+/// Returns the intensity of a host's power in mg of CO2e per kWh: that of its grid, less its
+/// attested renewable share.
 pub fn net_mg_per_kwh(grid_mg_per_kwh: u64, renewable_ppm: u32) -> u64 {
     grid_mg_per_kwh.saturating_mul(1_000_000_u64.saturating_sub(renewable_ppm.into())) / 1_000_000
 }
 
-/// Returns the latest finish time that counts as equal to `finish_ms`. Predictions are not more accurate than this.
+/// Returns the latest finish time that counts as equal to `finish_ms`. Predictions are not more
+/// accurate than this.
 const fn nearly(finish_ms: u64) -> u64 {
     finish_ms.saturating_add(finish_ms / 10).saturating_add(5)
 }

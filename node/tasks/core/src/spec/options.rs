@@ -29,7 +29,9 @@ pub fn check_name(name: &str) -> Result<(), SpecError> {
     if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Err(SpecError::NameLength(name.len()));
     }
-    let forbidden = name.chars().find(|letter| letter.is_control() || matches!(letter, '*' | '?'));
+    let forbidden = name
+        .chars()
+        .find(|letter| letter.is_control() || matches!(letter, '*' | '?'));
     forbidden.map_or(Ok(()), |letter| Err(SpecError::NameCharacter(letter)))
 }
 
@@ -38,9 +40,17 @@ pub fn check_name(name: &str) -> Result<(), SpecError> {
 /// # Errors
 /// Fails if it has more signatures than any key policy needs.
 pub fn check_mandate(mandate: &Mandate) -> Result<(), SpecError> {
-    check_count("signatures in its mandate", mandate.signatures.len(), MAX_SIGNATURES)
+    check_count(
+        "signatures in its mandate",
+        mandate.signatures.len(),
+        MAX_SIGNATURES,
+    )
 }
 
 const fn check_count(what: &'static str, count: usize, limit: usize) -> Result<(), SpecError> {
-    if count > limit { Err(SpecError::TooMany { what, count, limit }) } else { Ok(()) }
+    if count > limit {
+        Err(SpecError::TooMany { what, count, limit })
+    } else {
+        Ok(())
+    }
 }

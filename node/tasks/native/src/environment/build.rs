@@ -1,4 +1,5 @@
-//! Installs the packages of a lock. All downloads come first, because later steps run code from the packages.
+//! Installs the packages of a lock. All downloads come first, because later steps run code from the
+//! packages.
 
 use std::time::Duration;
 
@@ -24,41 +25,106 @@ pub(super) async fn install(session: &Session, lock: &Lock) -> Result<(), Failur
         install_conda(session, lock, &prefix).await?;
     }
     if let Some(PipLock { python, .. }) = &lock.pip {
-        // Jobs cannot write bytecode, so each part would compile its imports again. As in pip, a file that does not
-        // compile is not an error. `env` follows the untrusted path inside the confinement.
+        // Jobs cannot write bytecode, so each part would compile its imports again. As in pip, a
+        // file that does not compile is not an error. `env` follows the untrusted path inside the
+        // confinement.
         let interpreter = format!("{prefix}/bin/python");
         let libraries = format!("{prefix}/lib/python{python}/site-packages");
-        session.offline("/usr/bin/env".into(), &[&interpreter, "-m", "compileall", "-qq", &libraries]).await?;
+        session
+            .offline(
+                "/usr/bin/env".into(),
+                &[&interpreter, "-m", "compileall", "-qq", &libraries],
+            )
+            .await?;
     }
     Ok(())
 }
 
-/// Creates a virtual environment. uv runs its interpreter, so that cannot be the one from a peer's conda packages.
+/// Creates a virtual environment. uv runs its interpreter, so that cannot be the one from a peer's
+/// conda packages.
 async fn install_wheels(session: &Session, pip: &PipLock, prefix: &str) -> Result<(), Failure> {
-    let python = session.trusted_python(pip.python, &format!("{prefix}/{BASE_PYTHON}")).await?;
-    session.download(Manager::Uv, &["venv", "--no-project", "--allow-existing", "--python", &python, prefix]).await?;
-    session.write("requirements.txt", &pip.requirements_file()).await?;
-    let mut args = vec!["pip", "install", "--python", prefix, "--requirement", "requirements.txt"];
-    args.extend(["--require-hashes", "--no-deps", "--only-binary=:all:", "--no-compile-bytecode"]);
+    let python = session
+        .trusted_python(pip.python, &format!("{prefix}/{BASE_PYTHON}"))
+        .await?;
+    session
+        .download(
+            Manager::Uv,
+            &[
+                "venv",
+                "--no-project",
+                "--allow-existing",
+                "--python",
+                &python,
+                prefix,
+            ],
+        )
+        .await?;
+    session
+        .write("requirements.txt", &pip.requirements_file())
+        .await?;
+    let mut args = vec![
+        "pip",
+        "install",
+        "--python",
+        prefix,
+        "--requirement",
+        "requirements.txt",
+    ];
+    args.extend([
+        "--require-hashes",
+        "--no-deps",
+        "--only-binary=:all:",
+        "--no-compile-bytecode",
+    ]);
     session.download(Manager::Uv, &args).await
 }
 
 async fn install_conda(session: &Session, lock: &Lock, prefix: &str) -> Result<(), Failure> {
     let prefix_dir = session.dir.join(PREFIX);
     if let Some(PipLock { python, .. }) = &lock.pip {
-        // Conda's Python replaces that of the virtual environment, and finds the wheels at the same path.
+        // Conda's Python replaces that of the virtual environment, and finds the wheels at the same
+        // path.
         let versioned = format!("bin/python{python}");
-        for name in [BASE_PYTHON, "pyvenv.cfg", "lib64", "bin/python", "bin/python3", &versioned] {
+        for name in [
+            BASE_PYTHON,
+            "pyvenv.cfg",
+            "lib64",
+            "bin/python",
+            "bin/python3",
+            &versioned,
+        ] {
             cache::remove(prefix_dir.join(name)).await?;
         }
     }
     tokio::fs::create_dir_all(prefix_dir.join("conda-meta")).await?;
-    session.write(&format!("{PREFIX}/conda-meta/history"), "").await?;
+    session
+        .write(&format!("{PREFIX}/conda-meta/history"), "")
+        .await?;
     session.write("explicit.txt", &lock.explicit_file()).await?;
-    // micromamba reads the `.condarc` of its prefix, and a wheel may have put one into the real prefix.
-    let download = ["create", "--yes", "--download-only", "--prefix", "./home/unused", "--file", "explicit.txt"];
+    // micromamba reads the `.condarc` of its prefix, and a wheel may have put one into the real
+    // prefix.
+    let download = [
+        "create",
+        "--yes",
+        "--download-only",
+        "--prefix",
+        "./home/unused",
+        "--file",
+        "explicit.txt",
+    ];
     session.download(Manager::Micromamba, &download).await?;
     let micromamba = session.owner.find(Manager::Micromamba).await?;
-    let link = ["install", "--yes", "--offline", "--prefix", prefix, "--file", "explicit.txt"];
-    require_success(Manager::Micromamba, &session.offline(micromamba, &link).await?)
+    let link = [
+        "install",
+        "--yes",
+        "--offline",
+        "--prefix",
+        prefix,
+        "--file",
+        "explicit.txt",
+    ];
+    require_success(
+        Manager::Micromamba,
+        &session.offline(micromamba, &link).await?,
+    )
 }

@@ -1,8 +1,9 @@
 //! An LRU cache of built environments, with one build at a time for each lock hash.
 //!
-//! An environment contains its own absolute path, so it cannot be built elsewhere and renamed. It is built in
-//! `HASH/prefix`, and counts only once the marker `HASH.ready` exists. The marker holds the size in bytes, and its
-//! modification time is that of the last use. [`Caches`] keeps the writable caches of jobs in the same way.
+//! An environment contains its own absolute path, so it cannot be built elsewhere and renamed. It
+//! is built in `HASH/prefix`, and counts only once the marker `HASH.ready` exists. The marker holds
+//! the size in bytes, and its modification time is that of the last use. [`Caches`] keeps the
+//! writable caches of jobs in the same way.
 
 mod writable;
 
@@ -59,8 +60,14 @@ impl Lookup {
         match self {
             Self::Ready(prefix) => Ok(prefix),
             Self::Pending(mut build) => {
-                let outcome = build.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
-                outcome.ok_or_else(|| Failure::unavailable("the build of the environment was interrupted"))?
+                let outcome = build
+                    .wait_for(Option::is_some)
+                    .await
+                    .ok()
+                    .and_then(|outcome| outcome.clone());
+                outcome.ok_or_else(|| {
+                    Failure::unavailable("the build of the environment was interrupted")
+                })?
             }
         }
     }
@@ -87,10 +94,18 @@ struct Entry {
 }
 
 impl State {
-    /// Returns the unused entries to evict so that at most `kept_bytes_max` remain, or `None` if they are too few.
+    /// Returns the unused entries to evict so that at most `kept_bytes_max` remain, or `None` if
+    /// they are too few.
     fn victims(&self, kept_bytes_max: u64) -> Option<Vec<Hash>> {
-        let mut kept_bytes = self.ready.iter().map(|entry| entry.bytes).fold(0, u64::saturating_add);
-        let mut unused = self.ready.iter().filter(|entry| Arc::strong_count(&entry.prefix.0) == 1);
+        let mut kept_bytes = self
+            .ready
+            .iter()
+            .map(|entry| entry.bytes)
+            .fold(0, u64::saturating_add);
+        let mut unused = self
+            .ready
+            .iter()
+            .filter(|entry| Arc::strong_count(&entry.prefix.0) == 1);
         let mut victims = Vec::new();
         while kept_bytes > kept_bytes_max {
             let victim = unused.next()?;
@@ -106,27 +121,48 @@ impl Cache {
     pub(super) fn open(dir: &Path, quota_bytes: u64) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let dir = dir.canonicalize()?;
-        let paths = fs::read_dir(&dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        let paths = fs::read_dir(&dir)?
+            .map(|entry| Ok(entry?.path()))
+            .collect::<io::Result<Vec<_>>>()?;
         let key_of = |path: &Path| path.file_stem()?.to_str()?.parse::<Hash>().ok();
         let mut by_last_use = BTreeMap::new();
-        for marker in paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "ready")) {
+        for marker in paths.iter().filter(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == "ready")
+        }) {
             let prefix = marker.with_extension("").join(PREFIX);
             // A marker of another length was interrupted by a crash.
             let bytes = fs::read(marker)?.try_into().map(u64::from_le_bytes);
             if let (Some(key), Ok(bytes), true) = (key_of(marker), bytes, prefix.is_dir()) {
-                let entry = Entry { key, prefix: Prefix(Arc::new(prefix)), bytes };
+                let entry = Entry {
+                    key,
+                    prefix: Prefix(Arc::new(prefix)),
+                    bytes,
+                };
                 by_last_use.insert((marker.metadata()?.modified()?, key), entry);
             }
         }
-        let mut state = State { ready: by_last_use.into_values().collect(), pending: BTreeMap::new() };
+        let mut state = State {
+            ready: by_last_use.into_values().collect(),
+            pending: BTreeMap::new(),
+        };
         for victim in state.victims(quota_bytes).into_iter().flatten() {
             fs::remove_file(marker_path(&dir, victim))?;
             state.ready.retain(|entry| entry.key != victim);
         }
         let kept: BTreeSet<_> = state.ready.iter().map(|entry| entry.key).collect();
-        paths.iter().filter(|path| key_of(path).is_none_or(|key| !kept.contains(&key))).for_each(|path| discard(path));
+        paths
+            .iter()
+            .filter(|path| key_of(path).is_none_or(|key| !kept.contains(&key)))
+            .for_each(|path| discard(path));
         let builds = Semaphore::new(BUILDS_MAX);
-        Ok(Self { dir, quota_bytes, state: Mutex::new(state), builds, temporaries: AtomicU64::new(0) })
+        Ok(Self {
+            dir,
+            quota_bytes,
+            state: Mutex::new(state),
+            builds,
+            temporaries: AtomicU64::new(0),
+        })
     }
 
     pub(super) const fn quota_bytes(&self) -> u64 {
@@ -135,7 +171,10 @@ impl Cache {
 
     /// Returns an unused path, which is deleted at the next start.
     pub(super) fn temporary_path(&self) -> PathBuf {
-        self.dir.join(format!("temporary-{}", self.temporaries.fetch_add(1, Ordering::Relaxed)))
+        self.dir.join(format!(
+            "temporary-{}",
+            self.temporaries.fetch_add(1, Ordering::Relaxed)
+        ))
     }
 
     pub(super) fn contains(&self, key: Hash) -> bool {
@@ -146,7 +185,8 @@ impl Cache {
         self.look_up(&mut self.state(), key)
     }
 
-    /// Starts `build` unless the key is known. It gets a directory, in which it must create [`PREFIX`].
+    /// Starts `build` unless the key is known. It gets a directory, in which it must create
+    /// [`PREFIX`].
     pub(super) fn get_or_build<F>(
         self: &Arc<Self>,
         key: Hash,
@@ -160,7 +200,9 @@ impl Cache {
             return Ok(known);
         }
         if state.pending.len() >= PENDING_MAX {
-            return Err(Failure::busy(format!("{PENDING_MAX} environments are being built or have just failed")));
+            return Err(Failure::busy(format!(
+                "{PENDING_MAX} environments are being built or have just failed"
+            )));
         }
         let (sender, receiver) = watch::channel(None);
         state.pending.insert(key, Lookup::Pending(receiver.clone()));
@@ -169,7 +211,9 @@ impl Cache {
         tokio::spawn(async move {
             let outcome = cache.fill(key, build).await;
             let has_failed = outcome.is_err();
-            sender.send_replace(Some(outcome.map_err(|failure| failure.context("cannot build the environment"))));
+            sender.send_replace(Some(
+                outcome.map_err(|failure| failure.context("cannot build the environment")),
+            ));
             if has_failed {
                 tokio::time::sleep(FAILURE_TTL).await;
             }
@@ -185,8 +229,14 @@ impl Cache {
         let entry = state.ready.remove(position);
         let prefix = entry.prefix.clone();
         state.ready.push(entry);
-        let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
-        let times = Timestamps { last_access: now, last_modification: now };
+        let now = Timespec {
+            tv_sec: 0,
+            tv_nsec: UTIME_NOW,
+        };
+        let times = Timestamps {
+            last_access: now,
+            last_modification: now,
+        };
         if let Err(error) = utimensat(CWD, marker_path(&self.dir, key), &times, AtFlags::empty()) {
             tracing::debug!(%key, %error, "cannot record the use of an environment");
         }
@@ -203,27 +253,41 @@ impl Cache {
         remove(dir.clone()).await?;
         let built = build.await;
         let cache = Arc::clone(self);
-        let finish = move || built.and_then(|()| cache.commit(key, seal(&dir)?)).inspect_err(|_| discard(&dir));
+        let finish = move || {
+            built
+                .and_then(|()| cache.commit(key, seal(&dir)?))
+                .inspect_err(|_| discard(&dir))
+        };
         spawn_blocking(finish).await.map_err(io::Error::other)?
     }
 
     /// Makes room for a finished build, and adds it. Blocks.
     fn commit(&self, key: Hash, bytes: u64) -> Result<Prefix, Failure> {
         let needed_mib = bytes.div_ceil(1 << 20);
-        let sizes = format!("it needs {needed_mib} MiB, and native.environments_mib is {}", self.quota_bytes >> 20);
+        let sizes = format!(
+            "it needs {needed_mib} MiB, and native.environments_mib is {}",
+            self.quota_bytes >> 20
+        );
         let Some(others_bytes_max) = self.quota_bytes.checked_sub(bytes) else {
-            return Err(Failure::declined(format!("{sizes}; use fewer packages, or raise that setting on the host")));
+            return Err(Failure::declined(format!(
+                "{sizes}; use fewer packages, or raise that setting on the host"
+            )));
         };
         let mut state = self.state();
         let victims = state.victims(others_bytes_max);
-        let victims = victims.ok_or_else(|| Failure::busy(format!("{sizes}, but other environments are in use")))?;
+        let victims = victims
+            .ok_or_else(|| Failure::busy(format!("{sizes}, but other environments are in use")))?;
         let mut evicted = Vec::new();
         for victim in victims {
             evicted.push(self.evict(&mut state, victim)?);
         }
         fs::write(marker_path(&self.dir, key), bytes.to_le_bytes())?;
         let prefix = Prefix(Arc::new(self.entry_dir(key).join(PREFIX)));
-        state.ready.push(Entry { key, prefix: prefix.clone(), bytes });
+        state.ready.push(Entry {
+            key,
+            prefix: prefix.clone(),
+            bytes,
+        });
         drop(state);
         for path in evicted.iter() {
             discard(path);
@@ -231,7 +295,8 @@ impl Cache {
         Ok(prefix)
     }
 
-    /// Removes an entry, and returns the directory to discard. The slow deletion then needs no lock.
+    /// Removes an entry, and returns the directory to discard. The slow deletion then needs no
+    /// lock.
     fn evict(&self, state: &mut State, key: Hash) -> io::Result<PathBuf> {
         state.ready.retain(|entry| entry.key != key);
         fs::remove_file(marker_path(&self.dir, key))?;
@@ -253,12 +318,15 @@ fn marker_path(dir: &Path, key: Hash) -> PathBuf {
     dir.join(format!("{key}.ready"))
 }
 
-/// Deletes all of a build but its prefix, flushes that to disk, and returns its size in bytes. Blocks.
+/// Deletes all of a build but its prefix, flushes that to disk, and returns its size in bytes.
+/// Blocks.
 fn seal(dir: &Path) -> Result<u64, Failure> {
     let prefix = dir.join(PREFIX);
     // Jobs can read whatever this path leads to.
     if !prefix.symlink_metadata()?.is_dir() {
-        return Err(Failure::invalid("a package has replaced the environment's directory"));
+        return Err(Failure::invalid(
+            "a package has replaced the environment's directory",
+        ));
     }
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -273,8 +341,13 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
     while let Some(path) = unvisited.pop() {
         let metadata = path.symlink_metadata()?;
         // An image may have hundreds of hard links to one file.
-        let is_counted = metadata.is_file() && metadata.nlink() > 1 && !linked_inodes.insert(metadata.ino());
-        let content_bytes = if is_counted { 0 } else { metadata.blocks().saturating_mul(512) };
+        let is_counted =
+            metadata.is_file() && metadata.nlink() > 1 && !linked_inodes.insert(metadata.ino());
+        let content_bytes = if is_counted {
+            0
+        } else {
+            metadata.blocks().saturating_mul(512)
+        };
         bytes = bytes.saturating_add(content_bytes.max(BLOCK_BYTES));
         if is_counted || !(metadata.is_dir() || metadata.is_file()) {
             continue;
@@ -286,7 +359,8 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
             opened.push((path.clone(), metadata.permissions()));
         }
         if metadata.is_dir() {
-            fs::read_dir(&path)?.try_for_each(|entry| entry.map(|entry| unvisited.push(entry.path())))?;
+            fs::read_dir(&path)?
+                .try_for_each(|entry| entry.map(|entry| unvisited.push(entry.path())))?;
         }
         File::open(&path)?.sync_all()?;
     }

@@ -1,7 +1,9 @@
-//! Container images. The client has pulled the layers, so a host needs no registry and never sees a credential.
+//! Container images. The client has pulled the layers, so a host needs no registry and never sees a
+//! credential.
 //!
-//! The cache key is the hash of the listing of layers, and the blob store has verified each layer against that listing.
-//! No name or digest that a requester claims can therefore select, or replace, another requester's image.
+//! The cache key is the hash of the listing of layers, and the blob store has verified each layer
+//! against that listing. No name or digest that a requester claims can therefore select, or
+//! replace, another requester's image.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,19 +27,22 @@ impl Environments {
         let platform = platform();
         if image.platform != platform {
             return Err(Failure::declined(format!(
-                "the image is for {:?}, but this machine is {platform}; select another build with --platform",
+                "the image is for {:?}, but this machine is {platform}; select another build with \
+                 --platform",
                 image.platform
             )));
         }
         Ok(())
     }
 
-    /// Returns the root directory of an image, and unpacks it first if necessary. `trees` provides its layers.
+    /// Returns the root directory of an image, and unpacks it first if necessary. `trees` provides
+    /// its layers.
     ///
     /// Concurrent callers share one build, which continues if they drop their futures.
     ///
     /// # Errors
-    /// Returns `Invalid` for a malformed or unsafe layer, and otherwise fails like [`Self::prepare`].
+    /// Returns `Invalid` for a malformed or unsafe layer, and otherwise fails like
+    /// [`Self::prepare`].
     pub async fn unpack(&self, image: &Environment, trees: TreeSource) -> Result<Prefix, Failure> {
         self.check_image(image).await?;
         let listing = image.lock.hash;
@@ -62,17 +67,25 @@ impl Environments {
         // Files that a later layer deletes count too, so the quota also bounds the work.
         let mut left_bytes = self.cache.quota_bytes();
         for (number, blob) in (1..).zip(&blobs) {
-            let in_layer =
-                |failure: Failure| failure.context(format!("layer {number} of {} of the image", blobs.len()));
-            let path =
-                layers.files.get(&blob.hash).ok_or_else(|| in_layer(Failure::internal("its blob is missing")))?;
+            let in_layer = |failure: Failure| {
+                failure.context(format!("layer {number} of {} of the image", blobs.len()))
+            };
+            let path = layers
+                .files
+                .get(&blob.hash)
+                .ok_or_else(|| in_layer(Failure::internal("its blob is missing")))?;
             let timeout = deadline.saturating_duration_since(Instant::now());
-            match self.runner.unpack_layer(root, path, left_bytes, timeout).await.map_err(in_layer)? {
+            match self
+                .runner
+                .unpack_layer(root, path, left_bytes, timeout)
+                .await
+                .map_err(in_layer)?
+            {
                 Ok(used_bytes) => left_bytes = left_bytes.saturating_sub(used_bytes),
                 Err(UnpackError::TooLarge) => {
                     return Err(Failure::declined(format!(
-                        "the unpacked image is larger than native.environments_mib, which is {}; use a smaller image, \
-                         or raise that setting on the host",
+                        "the unpacked image is larger than native.environments_mib, which is {}; \
+                         use a smaller image, or raise that setting on the host",
                         self.cache.quota_bytes() >> 20
                     )));
                 }

@@ -52,9 +52,14 @@ pub(super) enum LockError {
     Json(#[from] serde_json::Error),
     #[error("the lock file is empty; list at least one package")]
     Empty,
-    #[error("the lock file has {0} bytes, but the limit is {ENVIRONMENT_BYTES_MAX}; use fewer packages")]
+    #[error(
+        "the lock file has {0} bytes, but the limit is {ENVIRONMENT_BYTES_MAX}; use fewer packages"
+    )]
     TooLarge(usize),
-    #[error("cannot lock {0:.300}: a conda package needs a plain HTTP or HTTPS address and a SHA-256 hash")]
+    #[error(
+        "cannot lock {0:.300}: a conda package needs a plain HTTP or HTTPS address and a SHA-256 \
+         hash"
+    )]
     Conda(String),
     #[error("cannot lock {0:.300}: a Python package needs a version and a SHA-256 hash")]
     Wheel(String),
@@ -81,7 +86,11 @@ impl Lock {
 
     /// Returns the conda packages in conda's explicit format.
     pub(super) fn explicit_file(&self) -> String {
-        let lines: Vec<_> = self.conda.iter().map(|package| format!("{}#{}\n", package.url, package.sha256)).collect();
+        let lines: Vec<_> = self
+            .conda
+            .iter()
+            .map(|package| format!("{}#{}\n", package.url, package.sha256))
+            .collect();
         format!("@EXPLICIT\n{}", lines.concat())
     }
 
@@ -92,7 +101,12 @@ impl Lock {
         if let Some(package) = self.conda.iter().find(|package| !package.is_valid()) {
             return Err(LockError::Conda(package.url.clone()));
         }
-        match self.pip.iter().flat_map(|pip| &pip.wheels).find(|wheel| !wheel.is_valid()) {
+        match self
+            .pip
+            .iter()
+            .flat_map(|pip| &pip.wheels)
+            .find(|wheel| !wheel.is_valid())
+        {
             Some(wheel) => Err(LockError::Wheel(wheel.name.clone())),
             None => Ok(()),
         }
@@ -101,10 +115,14 @@ impl Lock {
 
 impl CondaPackage {
     fn is_valid(&self) -> bool {
-        let Some(("http" | "https", address)) = self.url.split_once("://") else { return false };
+        let Some(("http" | "https", address)) = self.url.split_once("://") else {
+            return false;
+        };
         // Versions contain `+` and `!`. Any other escape could hide a separator.
         let address = address.replace("%2B", "+").replace("%21", "!");
-        let is_plain = address.split('/').all(|segment| is_word(segment, "._-+!:~="));
+        let is_plain = address
+            .split('/')
+            .all(|segment| is_word(segment, "._-+!:~="));
         let is_archive = address.ends_with(".conda") || address.ends_with(".tar.bz2");
         is_plain && is_archive && is_sha256(&self.sha256)
     }
@@ -115,20 +133,40 @@ impl PipLock {
     pub(super) fn of_compiled(python: PythonVersion, compiled: &str) -> Result<Self, LockError> {
         let joined = compiled.replace("\\\n", " ");
         // The owner's uv.toml may add comments and options to the output.
-        let lines = joined.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(['#', '-']));
+        let lines = joined
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty() && !line.starts_with(['#', '-']));
         let wheels = lines.map(|line| {
             let mut words = line.split_whitespace();
             let pin = words.next().and_then(|pin| pin.split_once("=="));
             let (name, version) = pin.ok_or_else(|| LockError::Wheel(line.to_owned()))?;
-            let sha256 = words.filter_map(|word| word.strip_prefix("--hash=sha256:")).map(str::to_owned).collect();
-            Ok(Wheel { name: name.to_owned(), version: version.to_owned(), sha256 })
+            let sha256 = words
+                .filter_map(|word| word.strip_prefix("--hash=sha256:"))
+                .map(str::to_owned)
+                .collect();
+            Ok(Wheel {
+                name: name.to_owned(),
+                version: version.to_owned(),
+                sha256,
+            })
         });
-        Ok(Self { python, wheels: wheels.collect::<Result<_, LockError>>()? })
+        Ok(Self {
+            python,
+            wheels: wheels.collect::<Result<_, LockError>>()?,
+        })
     }
 
     pub(super) fn requirements_file(&self) -> String {
-        let line = |Wheel { name, version, sha256 }: &Wheel| {
-            format!("{name}=={version} --hash=sha256:{}\n", sha256.join(" --hash=sha256:"))
+        let line = |Wheel {
+                        name,
+                        version,
+                        sha256,
+                    }: &Wheel| {
+            format!(
+                "{name}=={version} --hash=sha256:{}\n",
+                sha256.join(" --hash=sha256:")
+            )
         };
         self.wheels.iter().map(line).collect()
     }
@@ -142,10 +180,13 @@ impl Wheel {
     }
 }
 
-/// Returns whether `text` has only letters, digits and `punctuation`, and is neither an option nor a relative path.
+/// Returns whether `text` has only letters, digits and `punctuation`, and is neither an option nor
+/// a relative path.
 fn is_word(text: &str, punctuation: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_')
-        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || punctuation.contains(letter))
+        && text
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || punctuation.contains(letter))
 }
 
 fn is_sha256(text: &str) -> bool {
@@ -157,8 +198,12 @@ impl FromStr for PythonVersion {
 
     /// Ignores a patch version.
     fn from_str(text: &str) -> Result<Self, LockError> {
-        let minor = text.strip_prefix("3.").and_then(|rest| rest.split('.').next()?.parse().ok());
-        minor.map(|minor| Self { minor }).ok_or_else(|| LockError::Python(text.to_owned()))
+        let minor = text
+            .strip_prefix("3.")
+            .and_then(|rest| rest.split('.').next()?.parse().ok());
+        minor
+            .map(|minor| Self { minor })
+            .ok_or_else(|| LockError::Python(text.to_owned()))
     }
 }
 
@@ -189,10 +234,19 @@ mod tests {
     #[test]
     fn conda_package_needs_a_plain_address_and_a_hash() {
         let accepts = |url: &str, digits| {
-            let package = CondaPackage { url: url.to_owned(), sha256: "a".repeat(digits) };
-            is_accepted(&Lock { conda: vec![package], pip: None })
+            let package = CondaPackage {
+                url: url.to_owned(),
+                sha256: "a".repeat(digits),
+            };
+            is_accepted(&Lock {
+                conda: vec![package],
+                pip: None,
+            })
         };
-        assert!(accepts("https://a.org:8443/linux-64/_x264-1%21164-h1_2.tar.bz2", 64));
+        assert!(accepts(
+            "https://a.org:8443/linux-64/_x264-1%21164-h1_2.tar.bz2",
+            64
+        ));
         assert!(!accepts("https://a.org/x.conda", 0));
         for url in [
             "file:///etc/x.conda",

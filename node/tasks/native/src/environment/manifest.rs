@@ -17,7 +17,10 @@ pub(super) struct Manifest {
 /// Why a line is refused.
 #[derive(Debug, thiserror::Error)]
 enum LineError {
-    #[error("options, paths and URLs are not supported; list packages by name, and set an index in uv.toml")]
+    #[error(
+        "options, paths and URLs are not supported; list packages by name, and set an index in \
+         uv.toml"
+    )]
     NotPackage,
     #[error("a channel must be a name, or an HTTP or HTTPS address")]
     NotChannel,
@@ -39,32 +42,47 @@ enum Section {
 impl Manifest {
     pub(super) fn parse(kind: EnvironmentKind, text: &str) -> Result<Self, Failure> {
         if kind == EnvironmentKind::Image {
-            return Err(Failure::invalid("a node does not pull images; use `mesh30k task pull`"));
+            return Err(Failure::invalid(
+                "a node does not pull images; use `mesh30k task pull`",
+            ));
         }
         if text.len() as u64 > ENVIRONMENT_BYTES_MAX {
             return Err(Failure::invalid(format!(
-                "the environment file has {} bytes, but the limit is {ENVIRONMENT_BYTES_MAX}; use fewer packages",
+                "the environment file has {} bytes, but the limit is {ENVIRONMENT_BYTES_MAX}; use \
+                 fewer packages",
                 text.len()
             )));
         }
-        let joined = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace("\\\n", " ");
+        let joined = text
+            .trim_start_matches('\u{feff}')
+            .replace("\r\n", "\n")
+            .replace("\\\n", " ");
         let mut manifest = Self::default();
         let mut section = Section::None;
-        for line in joined.lines().map(without_comment).filter(|line| !matches!(*line, "" | "---")) {
+        for line in joined
+            .lines()
+            .map(without_comment)
+            .filter(|line| !matches!(*line, "" | "---"))
+        {
             let added = if kind == EnvironmentKind::Conda {
                 manifest.add_yaml(&mut section, line)
             } else {
                 manifest.add(Section::Pip { indent: 0 }, line)
             };
             added.map_err(|error| {
-                Failure::invalid(format!("cannot use `{:.200}` in the environment file: {error}", line.trim()))
+                Failure::invalid(format!(
+                    "cannot use `{:.200}` in the environment file: {error}",
+                    line.trim()
+                ))
             })?;
         }
         if kind == EnvironmentKind::Conda && !manifest.pip.is_empty() {
             manifest.conda.push("python".to_owned());
         }
         if kind == EnvironmentKind::Conda && manifest.conda.is_empty() {
-            return Err(Failure::invalid("the environment file has no packages; list them below `dependencies:`"));
+            return Err(Failure::invalid(
+                "the environment file has no packages; list them below `dependencies:`",
+            ));
         }
         Ok(manifest)
     }
@@ -99,20 +117,27 @@ impl Manifest {
         if value.is_empty() || matches!(section, Section::None) {
             return Ok(());
         }
-        let list = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).ok_or(LineError::Syntax)?;
+        let list = value
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'))
+            .ok_or(LineError::Syntax)?;
         let mut is_quoted = false;
         let items = list.split(|letter| {
             is_quoted ^= matches!(letter, '"' | '\'');
             letter == ',' && !is_quoted
         });
-        items.filter(|item| !item.trim().is_empty()).try_for_each(|item| self.add(section, item))
+        items
+            .filter(|item| !item.trim().is_empty())
+            .try_for_each(|item| self.add(section, item))
     }
 
     fn add(&mut self, section: Section, item: &str) -> Result<(), LineError> {
         let item = unquoted(item.trim());
-        let starts_with_name = item.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_');
+        let starts_with_name =
+            item.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_');
         let is_name = starts_with_name && !item.contains("://") && !item.contains(['@', '$']);
-        let is_address = matches!(item.split_once("://"), Some(("http" | "https", _))) && !item.contains('$');
+        let is_address =
+            matches!(item.split_once("://"), Some(("http" | "https", _))) && !item.contains('$');
         match section {
             Section::Channels if item == "nodefaults" => {}
             Section::Channels if is_name || is_address => self.channels.push(item.to_owned()),
@@ -127,11 +152,16 @@ impl Manifest {
 }
 
 fn without_comment(line: &str) -> &str {
-    line.split_once('#').map_or(line, |(content, _)| content).trim_end()
+    line.split_once('#')
+        .map_or(line, |(content, _)| content)
+        .trim_end()
 }
 
 fn unquoted(item: &str) -> &str {
-    ['"', '\''].into_iter().find_map(|quote| item.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(item)
+    ['"', '\'']
+        .into_iter()
+        .find_map(|quote| item.strip_prefix(quote)?.strip_suffix(quote))
+        .unwrap_or(item)
 }
 
 #[cfg(test)]
@@ -140,8 +170,8 @@ mod tests {
 
     #[test]
     fn block_and_flow_lists_are_equal() {
-        let block =
-            "name: a\r\nchannels:\n- bioconda #\n- nodefaults\ndependencies:\n  - pip:\n    - six\n  - numpy>1,<3\n";
+        let block = "name: a\r\nchannels:\n- bioconda #\n- nodefaults\ndependencies:\n  - \
+            pip:\n    - six\n  - numpy>1,<3\n";
         let flow = "---\nchannels: [bioconda]\ndependencies: ['numpy>1,<3']\n- pip: [\"six\"]";
         for text in [block, flow] {
             let manifest = Manifest::parse(EnvironmentKind::Conda, text).unwrap();
@@ -153,12 +183,34 @@ mod tests {
 
     #[test]
     fn lines_that_cannot_be_locked_are_refused() {
-        for line in ["-r other.txt", "-e .", ".", "a/b", "git+https://a.org/b", "a @ file:///b", "--index-url x"] {
-            let failure = Manifest::parse(EnvironmentKind::Python, &format!("six\n{line}")).unwrap_err();
+        for line in [
+            "-r other.txt",
+            "-e .",
+            ".",
+            "a/b",
+            "git+https://a.org/b",
+            "a @ file:///b",
+            "--index-url x",
+        ] {
+            let failure =
+                Manifest::parse(EnvironmentKind::Python, &format!("six\n{line}")).unwrap_err();
             assert!(failure.detail.contains(line), "{failure}");
         }
-        for line in ["variables:", "channels: [file:///a]", "channels: [/a]", "- --help", "numpy"] {
-            assert!(Manifest::parse(EnvironmentKind::Conda, &format!("dependencies:\n- a\n{line}")).is_err(), "{line}");
+        for line in [
+            "variables:",
+            "channels: [file:///a]",
+            "channels: [/a]",
+            "- --help",
+            "numpy",
+        ] {
+            assert!(
+                Manifest::parse(
+                    EnvironmentKind::Conda,
+                    &format!("dependencies:\n- a\n{line}")
+                )
+                .is_err(),
+                "{line}"
+            );
         }
     }
 }

@@ -1,17 +1,24 @@
-//! Package environments: conda environments and Python requirements, installed with micromamba and uv.
+//! Package environments: conda environments and Python requirements, installed with micromamba and
+//! uv.
 //!
-//! The requester resolves an environment file once, to a lock file with the version and the hash of every package. Each
-//! host builds that lock file once, and all parts that name it share the result read-only.
-//! A container image shares that cache, and `image` unpacks it.
+//! The requester resolves an environment file once, to a lock file with the version and the hash of
+//! every package. Each host builds that lock file once, and all parts that name it share the result
+//! read-only. A container image shares that cache, and `image` unpacks it.
 //!
 //! # Invariants
 //! A lock file comes from a peer, and its packages may be hostile.
 //! - A tool never reads a peer's text. It reads a file that is rendered from a validated lock.
-//! - No code from a peer's package runs while the network or the owner's credentials are in reach. That is why Python
-//!   packages must be wheels, and why conda packages are downloaded and linked in separate steps.
-//! - Packages come only from the standard channels' servers, and from those that the host's owner has configured.
-//! - Builds share no package cache, so an environment depends only on its lock file and on the host.
-#![expect(clippy::disallowed_methods, reason = "a panic in a spawned task reaches its callers as a failure")]
+//! - No code from a peer's package runs while the network or the owner's credentials are in reach.
+//!   That is why Python packages must be wheels, and why conda packages are downloaded and linked
+//!   in separate steps.
+//! - Packages come only from the standard channels' servers, and from those that the host's owner
+//!   has configured.
+//! - Builds share no package cache, so an environment depends only on its lock file and on the
+//!   host.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a panic in a spawned task reaches its callers as a failure"
+)]
 
 mod build;
 mod cache;
@@ -75,16 +82,21 @@ impl Environments {
         })
     }
 
-    /// Finds and configures the tools by these variables, such as `PATH` and `HTTPS_PROXY`, instead of the process's.
+    /// Finds and configures the tools by these variables, such as `PATH` and `HTTPS_PROXY`, instead
+    /// of the process's.
     #[must_use]
     pub fn with_variables(self, variables: BTreeMap<String, String>) -> Self {
-        Self { owner: Arc::new(Owner { variables }), ..self }
+        Self {
+            owner: Arc::new(Owner { variables }),
+            ..self
+        }
     }
 
     /// Checks that this host has the environment, or can try to build it.
     ///
     /// # Errors
-    /// Returns `Declined` for another platform, a missing tool, or an image on a host without namespaces.
+    /// Returns `Declined` for another platform, a missing tool, or an image on a host without
+    /// namespaces.
     pub async fn check(&self, environment: &Environment) -> Result<(), Failure> {
         let manager = match environment.kind {
             EnvironmentKind::Conda => Manager::Micromamba,
@@ -115,13 +127,15 @@ impl Environments {
         missing
     }
 
-    /// Returns the environment's directory, and builds it first if necessary. `lock` is the path of its lock file.
+    /// Returns the environment's directory, and builds it first if necessary. `lock` is the path of
+    /// its lock file.
     ///
     /// Concurrent callers share one build, which continues if they drop their futures.
     ///
     /// # Errors
-    /// Returns `Invalid` for a malformed lock file, `Declined` for a missing tool or an environment above the quota,
-    /// `Busy` if there is no room now, and `Failed` if a tool fails. A build's failure is remembered for a minute.
+    /// Returns `Invalid` for a malformed lock file, `Declined` for a missing tool or an environment
+    /// above the quota, `Busy` if there is no room now, and `Failed` if a tool fails. A build's
+    /// failure is remembered for a minute.
     pub async fn prepare(&self, environment: &Environment, lock: &Path) -> Result<Prefix, Failure> {
         self.check(environment).await?;
         let key = environment.lock.hash;
@@ -129,57 +143,93 @@ impl Environments {
             return known.wait().await;
         }
         let lock = read_lock(lock, environment.lock).await?;
-        servers::check_channels(lock.conda.iter().map(|package| &package.url), &self.owner.configuration())?;
+        servers::check_channels(
+            lock.conda.iter().map(|package| &package.url),
+            &self.owner.configuration(),
+        )?;
         let this = self.clone();
         let build = move |dir| async move {
             // Until the build ends, each package exists as an archive, unpacked, and installed.
             let bytes_max = this.cache.quota_bytes().saturating_mul(3);
-            let session = Session::start(this.runner, this.owner, dir, bytes_max, build::STEP_TIMEOUT).await?;
+            let session =
+                Session::start(this.runner, this.owner, dir, bytes_max, build::STEP_TIMEOUT)
+                    .await?;
             build::install(&session, &lock).await
         };
         self.cache.get_or_build(key, build)?.wait().await
     }
 
-    /// Checks an environment file that is not the owner's, because [`Self::resolve`] uses the owner's credentials.
+    /// Checks an environment file that is not the owner's, because [`Self::resolve`] uses the
+    /// owner's credentials.
     ///
     /// # Errors
-    /// Returns `Invalid` if the file is malformed, and `Declined` if it names a server that a lock file may not name.
+    /// Returns `Invalid` if the file is malformed, and `Declined` if it names a server that a lock
+    /// file may not name.
     pub fn check_servers(&self, kind: EnvironmentKind, text: &str) -> Result<(), Failure> {
         let manifest = Manifest::parse(kind, text)?;
-        let urls = manifest.channels.iter().filter(|channel| channel.contains("://"));
+        let urls = manifest
+            .channels
+            .iter()
+            .filter(|channel| channel.contains("://"));
         servers::check_channels(urls, &self.owner.configuration())
     }
 
-    /// Resolves the `text` of an environment file for this machine's platform. `python` is a version such as `3.11`.
+    /// Resolves the `text` of an environment file for this machine's platform. `python` is a
+    /// version such as `3.11`.
     ///
     /// # Errors
-    /// Returns `Invalid` if the file is malformed or has no solution, `Declined` for a missing tool, and `Unavailable`
-    /// if the tool fails for another reason, such as a package server that is down.
-    pub async fn resolve(&self, kind: EnvironmentKind, text: &str, python: Option<&str>) -> Result<Resolved, Failure> {
+    /// Returns `Invalid` if the file is malformed or has no solution, `Declined` for a missing
+    /// tool, and `Unavailable` if the tool fails for another reason, such as a package server that
+    /// is down.
+    pub async fn resolve(
+        &self,
+        kind: EnvironmentKind,
+        text: &str,
+        python: Option<&str>,
+    ) -> Result<Resolved, Failure> {
         let manifest = Manifest::parse(kind, text)?;
         let python = python.map(str::parse).transpose()?;
-        let permit = Arc::clone(&self.resolutions).acquire_owned().await.map_err(io::Error::other)?;
+        let permit = Arc::clone(&self.resolutions)
+            .acquire_owned()
+            .await
+            .map_err(io::Error::other)?;
         let this = self.clone();
         // A task of its own deletes the directory even if the client disconnects.
         let resolution = tokio::spawn(async move {
             let dir = this.cache.temporary_path();
-            let session = Session::start(this.runner, this.owner, dir.clone(), INDEX_BYTES_MAX, resolve::STEP_TIMEOUT);
+            let session = Session::start(
+                this.runner,
+                this.owner,
+                dir.clone(),
+                INDEX_BYTES_MAX,
+                resolve::STEP_TIMEOUT,
+            );
             let lock = async { resolve::lock(&session.await?, manifest, python).await }.await;
             cache::remove(dir).await?;
             drop(permit);
             lock
         });
         let lock = resolution.await.map_err(io::Error::other)??;
-        Ok(Resolved { platform: platform(), lock: lock.to_bytes()? })
+        Ok(Resolved {
+            platform: platform(),
+            lock: lock.to_bytes()?,
+        })
     }
 }
 
 async fn read_lock(path: &Path, expected: BlobRef) -> Result<Lock, Failure> {
     let mut bytes = Vec::new();
-    tokio::fs::File::open(path).await?.take(ENVIRONMENT_BYTES_MAX).read_to_end(&mut bytes).await?;
+    tokio::fs::File::open(path)
+        .await?
+        .take(ENVIRONMENT_BYTES_MAX)
+        .read_to_end(&mut bytes)
+        .await?;
     // The hash is the cache key, so other content would reach every job that names it.
     if BlobRef::of(&bytes) != expected {
-        return Err(Failure::internal(format!("the lock file {} does not match its hash", expected.hash.short())));
+        return Err(Failure::internal(format!(
+            "the lock file {} does not match its hash",
+            expected.hash.short()
+        )));
     }
     Ok(Lock::parse(&bytes)?)
 }

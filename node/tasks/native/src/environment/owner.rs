@@ -1,4 +1,5 @@
-//! The owner's package managers and their configuration: mirrors, proxies, CA certificates and credentials.
+//! The owner's package managers and their configuration: mirrors, proxies, CA certificates and
+//! credentials.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,9 +28,18 @@ const INHERITED: [&str; 17] = [
     "MAMBA_SSL_",
     "MAMBA_REMOTE_",
 ];
-/// The variables that name a file for the tools, each with the file's usual places relative to the home directory.
+/// The variables that name a file for the tools, each with the file's usual places relative to the
+/// home directory.
 const FILES: [(&str, &[&str]); 11] = [
-    ("CONDARC", &[".condarc", ".config/conda/.condarc", "/etc/conda/.condarc", "/etc/conda/condarc"]),
+    (
+        "CONDARC",
+        &[
+            ".condarc",
+            ".config/conda/.condarc",
+            "/etc/conda/.condarc",
+            "/etc/conda/condarc",
+        ],
+    ),
     ("MAMBARC", &[".mambarc"]),
     ("UV_CONFIG_FILE", &[".config/uv/uv.toml", "/etc/uv/uv.toml"]),
     ("NETRC", &[]),
@@ -79,39 +89,64 @@ impl Manager {
 
 impl Owner {
     pub(super) fn of_process() -> Self {
-        let texts = env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        Self { variables: texts.collect() }
+        let texts = env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        Self {
+            variables: texts.collect(),
+        }
     }
 
-    /// Returns the path of a tool. It searches each time, so that the owner can install one without a restart.
+    /// Returns the path of a tool. It searches each time, so that the owner can install one without
+    /// a restart.
     pub(super) async fn find(self: &Arc<Self>, manager: Manager) -> Result<PathBuf, Failure> {
         let owner = Arc::clone(self);
         let name = manager.name();
-        let found = tokio::task::spawn_blocking(move || owner.search(name)).await.map_err(io::Error::other)?;
+        let found = tokio::task::spawn_blocking(move || owner.search(name))
+            .await
+            .map_err(io::Error::other)?;
         found.ok_or_else(|| {
             let website = manager.website();
-            Failure::declined(format!("the environment needs {name}, which is not on the node's PATH; see {website}"))
+            Failure::declined(format!(
+                "the environment needs {name}, which is not on the node's PATH; see {website}"
+            ))
         })
     }
 
     fn search(&self, name: &str) -> Option<PathBuf> {
-        let on_path = self.variables.get("PATH").into_iter().flat_map(env::split_paths);
+        let on_path = self
+            .variables
+            .get("PATH")
+            .into_iter()
+            .flat_map(env::split_paths);
         // Both installers use this directory, which a service rarely has on its PATH.
-        let dirs = on_path.chain(self.in_home(".local/bin")).filter(|dir| dir.is_absolute());
-        let candidates = dirs.flat_map(|dir| behind_shims(&dir)).map(|dir| dir.join(name));
-        candidates.filter(|path| path.is_file()).find_map(|path| path.canonicalize().ok())
+        let dirs = on_path
+            .chain(self.in_home(".local/bin"))
+            .filter(|dir| dir.is_absolute());
+        let candidates = dirs
+            .flat_map(|dir| behind_shims(&dir))
+            .map(|dir| dir.join(name));
+        candidates
+            .filter(|path| path.is_file())
+            .find_map(|path| path.canonicalize().ok())
     }
 
     pub(super) fn configuration(&self) -> Configuration {
         let mut env = self.variables.clone();
-        env.retain(|name, _| INHERITED.iter().any(|start| name.to_ascii_uppercase().starts_with(start)));
+        env.retain(|name, _| {
+            INHERITED
+                .iter()
+                .any(|start| name.to_ascii_uppercase().starts_with(start))
+        });
         if let Some(index) = self.variables.get("PIP_INDEX_URL") {
-            env.entry("UV_INDEX_URL".to_owned()).or_insert_with(|| index.clone());
+            env.entry("UV_INDEX_URL".to_owned())
+                .or_insert_with(|| index.clone());
         }
         let mut files = Vec::new();
         for (name, places) in FILES {
             let named = self.variables.get(name).map(PathBuf::from);
-            let mut candidates = named.into_iter().chain(places.iter().filter_map(|place| self.in_home(place)));
+            let mut candidates = named
+                .into_iter()
+                .chain(places.iter().filter_map(|place| self.in_home(place)));
             if let Some(path) = candidates.find_map(|path| path.canonicalize().ok()) {
                 env.insert(name.to_owned(), path.display().to_string());
                 files.push(path);
@@ -121,29 +156,42 @@ impl Owner {
     }
 
     fn in_home(&self, path: &str) -> Option<PathBuf> {
-        self.variables.get("HOME").map(|home| Path::new(home).join(path))
+        self.variables
+            .get("HOME")
+            .map(|home| Path::new(home).join(path))
     }
 }
 
-/// Replaces pyenv's shims with the directories of its Pythons. A shim needs the owner's home, which a tool cannot see.
+/// Replaces pyenv's shims with the directories of its Pythons. A shim needs the owner's home, which
+/// a tool cannot see.
 fn behind_shims(dir: &Path) -> Vec<PathBuf> {
     if !dir.ends_with("shims") {
         return vec![dir.to_owned()];
     }
-    let versions = fs::read_dir(dir.with_file_name("versions")).into_iter().flatten().flatten();
+    let versions = fs::read_dir(dir.with_file_name("versions"))
+        .into_iter()
+        .flatten()
+        .flatten();
     versions.map(|version| version.path().join("bin")).collect()
 }
 
-/// Removes the user, the password, the query and a conda token (`/t/TOKEN`) from each URL in `text`.
+/// Removes the user, the password, the query and a conda token (`/t/TOKEN`) from each URL in
+/// `text`.
 pub(super) fn without_credentials(text: &str) -> String {
     let clean = |word: &str| {
         let (url, space) = word.split_at(word.trim_end().len());
-        let Some((scheme, address)) = url.split_once("://") else { return word.to_owned() };
+        let Some((scheme, address)) = url.split_once("://") else {
+            return word.to_owned();
+        };
         let address = address.rsplit_once('@').map_or(address, |(_, rest)| rest);
         let address = address.split_once('?').map_or(address, |(start, _)| start);
-        let Some((server, secret)) = address.split_once("/t/") else { return format!("{scheme}://{address}{space}") };
+        let Some((server, secret)) = address.split_once("/t/") else {
+            return format!("{scheme}://{address}{space}");
+        };
         let path = secret.trim_start_matches(|letter| letter != '/');
         format!("{scheme}://{server}{path}{space}")
     };
-    text.split_inclusive(char::is_whitespace).map(clean).collect()
+    text.split_inclusive(char::is_whitespace)
+        .map(clean)
+        .collect()
 }

@@ -49,16 +49,25 @@ struct Record {
 }
 
 impl Record {
-    /// Returns the normalised name of a Python library. Conda's name is nearly always the one on PyPI.
+    /// Returns the normalised name of a Python library. Conda's name is nearly always the one on
+    /// PyPI.
     fn python_name(&self) -> Option<String> {
-        let needs_python = self.depends.iter().any(|spec| spec.split(' ').next() == Some("python"));
+        let needs_python = self
+            .depends
+            .iter()
+            .any(|spec| spec.split(' ').next() == Some("python"));
         (needs_python && !self.name.starts_with('_')).then(|| self.name.replace(['_', '.'], "-"))
     }
 
     /// Returns a pip constraint, unless pip might read the version differently.
     fn constraint(&self) -> Option<String> {
-        let is_numeric = self.version.split('.').all(|number| number.parse::<u64>().is_ok());
-        self.python_name().filter(|_| is_numeric).map(|name| format!("{name}=={}\n", self.version))
+        let is_numeric = self
+            .version
+            .split('.')
+            .all(|number| number.parse::<u64>().is_ok());
+        self.python_name()
+            .filter(|_| is_numeric)
+            .map(|name| format!("{name}=={}\n", self.version))
     }
 }
 
@@ -69,46 +78,81 @@ pub(super) async fn lock(
 ) -> Result<Lock, Failure> {
     if manifest.conda.is_empty() {
         let python = python.or_else(system_python).unwrap_or(DEFAULT_PYTHON);
-        return Ok(Lock { conda: Vec::new(), pip: Some(solve_pip(session, &manifest, python, &[]).await?) });
+        return Ok(Lock {
+            conda: Vec::new(),
+            pip: Some(solve_pip(session, &manifest, python, &[]).await?),
+        });
     }
-    manifest.conda.extend(python.map(|version| format!("python={version}")));
+    manifest
+        .conda
+        .extend(python.map(|version| format!("python={version}")));
     let records = solve_conda(session, &manifest).await?;
     let mut lock = Lock::default();
     if !manifest.pip.is_empty() {
         let python = records.iter().find(|record| record.name == "python");
-        let python = python.ok_or_else(|| Failure::invalid("the `pip:` section needs the conda package python"))?;
+        let python = python
+            .ok_or_else(|| Failure::invalid("the `pip:` section needs the conda package python"))?;
         lock.pip = Some(solve_pip(session, &manifest, python.version.parse()?, &records).await?);
     }
-    let locked = |record: Record| CondaPackage { url: without_credentials(&record.url), sha256: record.sha256 };
+    let locked = |record: Record| CondaPackage {
+        url: without_credentials(&record.url),
+        sha256: record.sha256,
+    };
     lock.conda = records.into_iter().map(locked).collect();
     Ok(lock)
 }
 
 async fn solve_conda(session: &Session, manifest: &Manifest) -> Result<Vec<Record>, Failure> {
-    let mut args = vec!["create", "--yes", "--dry-run", "--json", "--prefix", "./unused", "--override-channels"];
+    let mut args = vec![
+        "create",
+        "--yes",
+        "--dry-run",
+        "--json",
+        "--prefix",
+        "./unused",
+        "--override-channels",
+    ];
     let default_channel = manifest.channels.is_empty().then_some(DEFAULT_CHANNEL);
-    let channels = manifest.channels.iter().map(String::as_str).chain(default_channel);
+    let channels = manifest
+        .channels
+        .iter()
+        .map(String::as_str)
+        .chain(default_channel);
     args.extend(manifest.conda.iter().map(String::as_str));
     args.extend(channels.flat_map(|channel| ["--channel", channel]));
     let mut output = session.online(Manager::Micromamba, &args).await?;
     let has_succeeded = output.exit == Exit::Code(0);
     let code = match serde_json::from_slice(&output.stdout) {
-        Ok(Solution { actions: Some(actions), .. }) if has_succeeded => return Ok(actions.link),
-        Ok(Solution { solver_problems, log_history, .. }) => {
+        Ok(Solution {
+            actions: Some(actions),
+            ..
+        }) if has_succeeded => return Ok(actions.link),
+        Ok(Solution {
+            solver_problems,
+            log_history,
+            ..
+        }) => {
             let mut messages: Vec<_> = log_history.into_iter().map(|entry| entry.message).collect();
             messages.dedup();
             output.stderr.extend(messages.join("\n").bytes());
-            if solver_problems.is_empty() { FailureCode::Unavailable } else { FailureCode::Invalid }
+            if solver_problems.is_empty() {
+                FailureCode::Unavailable
+            } else {
+                FailureCode::Invalid
+            }
         }
         Err(error) if has_succeeded => {
-            return Err(Failure::failed(format!("{CONTEXT}: the output of micromamba is malformed: {error}")));
+            return Err(Failure::failed(format!(
+                "{CONTEXT}: the output of micromamba is malformed: {error}"
+            )));
         }
         Err(_) => FailureCode::Unavailable,
     };
     Err(tool_failure(code, Manager::Micromamba, &output).context(CONTEXT))
 }
 
-/// Resolves the Python requirements. Those that `conda` provides keep their version, and are left out of the result.
+/// Resolves the Python requirements. Those that `conda` provides keep their version, and are left
+/// out of the result.
 async fn solve_pip(
     session: &Session,
     manifest: &Manifest,
@@ -117,17 +161,31 @@ async fn solve_pip(
 ) -> Result<PipLock, Failure> {
     let constraints: String = conda.iter().filter_map(Record::constraint).collect();
     session.write("constraints.txt", &constraints).await?;
-    session.write("requirements.in", &manifest.pip.join("\n")).await?;
+    session
+        .write("requirements.in", &manifest.pip.join("\n"))
+        .await?;
     // uv needs an interpreter, but it can resolve for another version.
-    let interpreter = session.trusted_python(system_python().unwrap_or(python), "./python").await?;
+    let interpreter = session
+        .trusted_python(system_python().unwrap_or(python), "./python")
+        .await?;
     let version = python.to_string();
-    let mut args = vec!["pip", "compile", "requirements.in", "--generate-hashes", "--only-binary=:all:"];
+    let mut args = vec![
+        "pip",
+        "compile",
+        "requirements.in",
+        "--generate-hashes",
+        "--only-binary=:all:",
+    ];
     args.extend(["--python", &interpreter, "--python-version", &version]);
     args.extend((!constraints.is_empty()).then_some("--constraint=constraints.txt"));
     let output = session.online(Manager::Uv, &args).await?;
     if output.exit != Exit::Code(0) {
         // uv exits with 1 if there is no solution, and with 2 after any other error.
-        let code = if output.exit == Exit::Code(1) { FailureCode::Invalid } else { FailureCode::Unavailable };
+        let code = if output.exit == Exit::Code(1) {
+            FailureCode::Invalid
+        } else {
+            FailureCode::Unavailable
+        };
         return Err(tool_failure(code, Manager::Uv, &output).context(CONTEXT));
     }
     let provided: Vec<_> = conda.iter().filter_map(Record::python_name).collect();

@@ -43,21 +43,38 @@ impl Session {
         step_timeout: Duration,
     ) -> io::Result<Self> {
         tokio::fs::create_dir_all(dir.join(HOME)).await?;
-        Ok(Self { runner, owner, dir, bytes_max, step_timeout })
+        Ok(Self {
+            runner,
+            owner,
+            dir,
+            bytes_max,
+            step_timeout,
+        })
     }
 
-    /// Writes an input for a tool. Do not call it after [`Self::offline`], which may have left symbolic links.
+    /// Writes an input for a tool. Do not call it after [`Self::offline`], which may have left
+    /// symbolic links.
     pub(super) async fn write(&self, name: &str, text: &str) -> io::Result<()> {
         tokio::fs::write(self.dir.join(name), text).await
     }
 
-    /// Runs a tool with the network and the owner's configuration. It must not run code from a peer's package.
-    pub(super) async fn online(&self, manager: Manager, args: &[&str]) -> Result<ToolOutput, Failure> {
+    /// Runs a tool with the network and the owner's configuration. It must not run code from a
+    /// peer's package.
+    pub(super) async fn online(
+        &self,
+        manager: Manager,
+        args: &[&str],
+    ) -> Result<ToolOutput, Failure> {
         let program = self.owner.find(manager).await?;
         let configuration = self.owner.configuration();
         let servers = super::servers::configured(&configuration, |_| true)?;
         let tool = self.tool(program, args, configuration);
-        Box::pin(self.runner.run_tool(Tool { needs_network: true, servers, ..tool })).await
+        Box::pin(self.runner.run_tool(Tool {
+            needs_network: true,
+            servers,
+            ..tool
+        }))
+        .await
     }
 
     /// Like [`Self::online`], but fails unless the tool succeeds.
@@ -66,21 +83,42 @@ impl Session {
     }
 
     /// Runs a program without the network and the owner's configuration.
-    pub(super) async fn offline(&self, program: PathBuf, args: &[&str]) -> Result<ToolOutput, Failure> {
+    pub(super) async fn offline(
+        &self,
+        program: PathBuf,
+        args: &[&str],
+    ) -> Result<ToolOutput, Failure> {
         // The caches of earlier steps may contain addresses with credentials.
         cache::remove(self.dir.join(HOME)).await?;
         tokio::fs::create_dir(self.dir.join(HOME)).await?;
-        Box::pin(self.runner.run_tool(self.tool(program, args, Configuration::default()))).await
+        Box::pin(
+            self.runner
+                .run_tool(self.tool(program, args, Configuration::default())),
+        )
+        .await
     }
 
-    /// Returns the path of a Python that no peer has chosen: the system's, or else conda-forge's, installed in `place`.
-    pub(super) async fn trusted_python(&self, version: PythonVersion, place: &str) -> Result<String, Failure> {
+    /// Returns the path of a Python that no peer has chosen: the system's, or else conda-forge's,
+    /// installed in `place`.
+    pub(super) async fn trusted_python(
+        &self,
+        version: PythonVersion,
+        place: &str,
+    ) -> Result<String, Failure> {
         if let Some(path) = system_program(&format!("python{version}")) {
             return Ok(path.display().to_string());
         }
         let package = format!("python={version}");
-        let args =
-            ["create", "--yes", "--prefix", place, "--override-channels", "--channel", DEFAULT_CHANNEL, &package];
+        let args = [
+            "create",
+            "--yes",
+            "--prefix",
+            place,
+            "--override-channels",
+            "--channel",
+            DEFAULT_CHANNEL,
+            &package,
+        ];
         let installed = self.download(Manager::Micromamba, &args).await;
         installed.map_err(|failure| failure.context(format!("cannot install Python {version}")))?;
         // Both record the address of the owner's mirror.
@@ -90,7 +128,10 @@ impl Session {
     }
 
     fn tool(&self, program: PathBuf, args: &[&str], configuration: Configuration) -> Tool {
-        let Configuration { mut env, files: readable } = configuration;
+        let Configuration {
+            mut env,
+            files: readable,
+        } = configuration;
         let inside = |name| self.dir.join(name).display().to_string();
         let fixed = [
             ("HOME", inside(HOME)),
@@ -121,16 +162,27 @@ impl Session {
 
 /// Returns the version of the system's `python3`, if a confined job can use it.
 pub(super) fn system_python() -> Option<PythonVersion> {
-    system_program("python3")?.file_name()?.to_str()?.strip_prefix("python")?.parse().ok()
+    system_program("python3")?
+        .file_name()?
+        .to_str()?
+        .strip_prefix("python")?
+        .parse()
+        .ok()
 }
 
 fn system_program(name: &str) -> Option<PathBuf> {
-    let mut targets = SYSTEM_DIRS.iter().filter_map(|dir| Path::new(dir).join(name).canonicalize().ok());
+    let mut targets = SYSTEM_DIRS
+        .iter()
+        .filter_map(|dir| Path::new(dir).join(name).canonicalize().ok());
     targets.find(|target| target.starts_with("/usr"))
 }
 
 pub(super) fn require_success(manager: Manager, output: &ToolOutput) -> Result<(), Failure> {
-    if output.exit == Exit::Code(0) { Ok(()) } else { Err(tool_failure(FailureCode::Failed, manager, output)) }
+    if output.exit == Exit::Code(0) {
+        Ok(())
+    } else {
+        Err(tool_failure(FailureCode::Failed, manager, output))
+    }
 }
 
 /// Describes a tool's failure with the end of its stderr. The text may go to a peer.
@@ -138,12 +190,20 @@ pub(super) fn tool_failure(code: FailureCode, manager: Manager, output: &ToolOut
     // The usual texts recommend options of a job, which do not apply to a tool.
     let ending = match &output.exit {
         Exit::TimeLimit => "timed out; check the connection to the package server".to_owned(),
-        Exit::OutputLimit => "ran out of disk space; use fewer packages, or raise native.environments_mib".to_owned(),
-        Exit::OutOfMemory { limit_bytes } => format!("ran out of memory at {} MiB", limit_bytes >> 20),
+        Exit::OutputLimit => {
+            "ran out of disk space; use fewer packages, or raise native.environments_mib".to_owned()
+        }
+        Exit::OutOfMemory { limit_bytes } => {
+            format!("ran out of memory at {} MiB", limit_bytes >> 20)
+        }
         other => other.to_string(),
     };
     let mut stderr = without_credentials(&String::from_utf8_lossy(&output.stderr));
     stderr.retain(|letter| letter == '\n' || !is_unprintable(letter));
-    let tail = stderr.split_off(stderr.ceil_char_boundary(stderr.len().saturating_sub(TAIL_BYTES_MAX)));
-    Failure::new(code, format!("{} {ending}\n{tail}", manager.name()).trim_end())
+    let tail =
+        stderr.split_off(stderr.ceil_char_boundary(stderr.len().saturating_sub(TAIL_BYTES_MAX)));
+    Failure::new(
+        code,
+        format!("{} {ending}\n{tail}", manager.name()).trim_end(),
+    )
 }

@@ -29,7 +29,8 @@ const HOLE_BYTES_MAX: u64 = 1 << 30;
 const ENTRY_BYTES: usize = 16;
 const SHOWN_NAME_CHARS_MAX: usize = 150;
 
-/// Writes the archive and returns the exit in it. If a successful program's file is left out, the exit says why.
+/// Writes the archive and returns the exit in it. If a successful program's file is left out, the
+/// exit says why.
 pub(super) fn write(
     launch: &Launch,
     workspace: &Workspace,
@@ -42,7 +43,11 @@ pub(super) fn write(
         outputs: launch.outputs,
         index: OutputIndex::new(exit, stdout_bytes, stderr_bytes),
         parents: BTreeSet::new(),
-        bytes_left: launch.limits.written_bytes.unwrap_or(u64::MAX).saturating_sub(stdout_bytes + stderr_bytes),
+        bytes_left: launch
+            .limits
+            .written_bytes
+            .unwrap_or(u64::MAX)
+            .saturating_sub(stdout_bytes + stderr_bytes),
         hole_bytes_left: HOLE_BYTES_MAX,
         index_bytes_left: INDEX_BYTES_MAX - RESERVED_INDEX_BYTES,
     };
@@ -57,15 +62,25 @@ pub(super) fn write(
             grant_access(&workspace.dir.work())?;
         }
         let work = workspace.open()?;
-        let search = Search { workspace, outputs: launch.outputs, touched, is_running: false };
+        let search = Search {
+            workspace,
+            outputs: launch.outputs,
+            touched,
+            is_running: false,
+        };
         search.run(&work, &mut |path, change| selection.add(path, change))?;
         let is_below_out = launch.outputs == Outputs::OutDir && !selection.index.files.is_empty();
-        Some(if is_below_out { work.directory(OUT_DIR.as_ref()).map_err(io::Error::from)? } else { work })
+        Some(if is_below_out {
+            work.directory(OUT_DIR.as_ref()).map_err(io::Error::from)?
+        } else {
+            work
+        })
     };
 
     let index = selection.index;
     let head = index.to_bytes();
-    let total_bytes = head.len() as u64 + stdout_bytes + stderr_bytes + index.files.values().sum::<u64>();
+    let total_bytes =
+        head.len() as u64 + stdout_bytes + stderr_bytes + index.files.values().sum::<u64>();
     let archive = if total_bytes <= ARCHIVE_IN_MEMORY_BYTES_MAX {
         let mut bytes = head;
         write_contents(&index, logs, work.as_ref(), &mut bytes)?;
@@ -102,7 +117,8 @@ fn write_contents(
 fn hole_bytes(file: &File, metadata: &Metadata) -> io::Result<u64> {
     let missing_bytes = metadata.len() - disk::stored_bytes(metadata);
     // A file also has fewer blocks if the file system compresses it.
-    let is_sparse = missing_bytes > 0 && rustix::fs::seek(file, SeekFrom::Hole(0))? < metadata.len();
+    let is_sparse =
+        missing_bytes > 0 && rustix::fs::seek(file, SeekFrom::Hole(0))? < metadata.len();
     Ok(if is_sparse { missing_bytes } else { 0 })
 }
 
@@ -120,9 +136,13 @@ struct Selection {
 impl Selection {
     /// Puts the change at this path of the working directory into the archive, or names it.
     fn add(&mut self, path: &str, change: Change) -> io::Result<()> {
-        let below_out = path.strip_prefix(OUT_DIR).and_then(|rest| rest.strip_prefix('/'));
+        let below_out = path
+            .strip_prefix(OUT_DIR)
+            .and_then(|rest| rest.strip_prefix('/'));
         if path == OUT_DIR && self.outputs != Outputs::Project {
-            self.fail(Exit::InvalidOutput("out/ is no longer a directory".to_owned()));
+            self.fail(Exit::InvalidOutput(
+                "out/ is no longer a directory".to_owned(),
+            ));
             return Ok(());
         }
         let returns_all = self.outputs != Outputs::OutDir;
@@ -141,33 +161,53 @@ impl Selection {
         };
         let Err(omission) = added else { return Ok(()) };
         self.omit(path, omission);
-        // A part fails if it loses content that is meant as a result. Any other file may be scratch data.
+        // A part fails if it loses content that is meant as a result. Any other file may be scratch
+        // data.
         match omission {
             _ if below_out.is_none() && self.outputs != Outputs::Project => {}
             Omission::TooLarge => self.fail(Exit::OutputLimit),
             Omission::InvalidName | Omission::Sparse | Omission::TooMany => {
                 let name: String = path.chars().take(SHOWN_NAME_CHARS_MAX).collect();
-                self.fail(Exit::InvalidOutput(format!("{} was {omission}", name.escape_debug())));
+                self.fail(Exit::InvalidOutput(format!(
+                    "{} was {omission}",
+                    name.escape_debug()
+                )));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn add_file(&mut self, name: &str, metadata: &Metadata, hole_bytes: u64) -> Result<(), Omission> {
+    fn add_file(
+        &mut self,
+        name: &str,
+        metadata: &Metadata,
+        hole_bytes: u64,
+    ) -> Result<(), Omission> {
         let is_executable = metadata.mode() & libc::S_IXUSR != 0;
-        let hole_bytes_left = self.hole_bytes_left.checked_sub(hole_bytes).ok_or(Omission::Sparse)?;
-        let bytes_left = self.bytes_left.checked_sub(metadata.len()).ok_or(Omission::TooLarge)?;
+        let hole_bytes_left = self
+            .hole_bytes_left
+            .checked_sub(hole_bytes)
+            .ok_or(Omission::Sparse)?;
+        let bytes_left = self
+            .bytes_left
+            .checked_sub(metadata.len())
+            .ok_or(Omission::TooLarge)?;
         self.reserve_entry(name, if is_executable { name.len() } else { 0 })?;
         self.hole_bytes_left = hole_bytes_left;
         self.bytes_left = bytes_left;
         self.index.files.insert(name.to_owned(), metadata.len());
-        self.index.executables.extend(is_executable.then(|| name.to_owned()));
+        self.index
+            .executables
+            .extend(is_executable.then(|| name.to_owned()));
         Ok(())
     }
 
     fn add_link(&mut self, name: &str, target: &Path) -> Result<(), Omission> {
-        let target = target.to_str().filter(|target| target.len() <= PATH_BYTES_MAX).ok_or(Omission::Link)?;
+        let target = target
+            .to_str()
+            .filter(|target| target.len() <= PATH_BYTES_MAX)
+            .ok_or(Omission::Link)?;
         self.reserve_entry(name, target.len())?;
         self.index.links.insert(name.to_owned(), target.to_owned());
         Ok(())
@@ -181,9 +221,18 @@ impl Selection {
 
     /// Counts an entry and its directories against the index, as its reader does.
     fn reserve_entry(&mut self, name: &str, extra_bytes: usize) -> Result<(), Omission> {
-        let parents: Vec<_> = new_parents("", name).filter(|parent| !self.parents.contains(*parent)).collect();
-        let bytes: usize = parents.iter().chain([&name]).map(|path| ENTRY_BYTES + path.len()).sum();
-        self.index_bytes_left = self.index_bytes_left.checked_sub(bytes + extra_bytes).ok_or(Omission::TooMany)?;
+        let parents: Vec<_> = new_parents("", name)
+            .filter(|parent| !self.parents.contains(*parent))
+            .collect();
+        let bytes: usize = parents
+            .iter()
+            .chain([&name])
+            .map(|path| ENTRY_BYTES + path.len())
+            .sum();
+        self.index_bytes_left = self
+            .index_bytes_left
+            .checked_sub(bytes + extra_bytes)
+            .ok_or(Omission::TooMany)?;
         self.parents.extend(parents.into_iter().map(str::to_owned));
         Ok(())
     }

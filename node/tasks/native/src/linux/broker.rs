@@ -1,12 +1,16 @@
-//! The system call broker: decides the calls that depend on a path or an address, which a filter cannot read.
+//! The system call broker: decides the calls that depend on a path or an address, which a filter
+//! cannot read.
 //!
-//! Another thread of the job could change an argument after the broker has checked it. So the broker copies the
-//! argument and makes the call itself. It lets a call continue only if Landlock still checks that call, or if the
-//! decision rests on registers alone.
+//! Another thread of the job could change an argument after the broker has checked it. So the
+//! broker copies the argument and makes the call itself. It lets a call continue only if Landlock
+//! still checks that call, or if the decision rests on registers alone.
 //!
-//! It also gives a job without namespaces a private `/dev/shm`, which Python's `multiprocessing` needs. It
-//! creates a job's memfds, so that they can be measured wherever the job keeps them.
-#![expect(clippy::disallowed_methods, reason = "the helper has no supervisor, and a panic affects only its part")]
+//! It also gives a job without namespaces a private `/dev/shm`, which Python's `multiprocessing`
+//! needs. It creates a job's memfds, so that they can be measured wherever the job keeps them.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the helper has no supervisor, and a panic affects only its part"
+)]
 
 use std::ffi::OsStr;
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
@@ -58,18 +62,23 @@ enum Verdict {
     Deferred,
 }
 
-/// Returns whether this kernel, and the container if there is one, let a broker connect a job's sockets.
+/// Returns whether this kernel, and the container if there is one, let a broker connect a job's
+/// sockets.
 pub(super) fn can_connect() -> bool {
     // A filter applies to one thread, so a temporary thread can try it.
     let trial = thread::Builder::new().spawn(|| {
         sys::install_filter(&Filter::for_broker_trial()?.0)?;
-        Caller { thread: std::process::id() }.duplicate(libc::STDIN_FILENO)
+        Caller {
+            thread: std::process::id(),
+        }
+        .duplicate(libc::STDIN_FILENO)
     });
     trial.is_ok_and(|trial| matches!(trial.join(), Ok(Ok(_))))
 }
 
 impl Broker {
-    /// Answers calls on a new thread until the sandbox's last process is gone. Without that thread, the calls fail.
+    /// Answers calls on a new thread until the sandbox's last process is gone. Without that thread,
+    /// the calls fail.
     pub(super) fn start(self) -> io::Result<Arc<Self>> {
         let broker = Arc::new(self);
         let served = Arc::clone(&broker);
@@ -94,12 +103,18 @@ impl Broker {
         let answered = verdict.and_then(|verdict| match verdict {
             Verdict::Done => self.listener.respond(id, 0, 0),
             Verdict::Opened(file, flags) => self.listener.respond_with(id, &file, flags),
-            Verdict::Continue => self.listener.respond(id, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
+            Verdict::Continue => {
+                self.listener
+                    .respond(id, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32)
+            }
             Verdict::Deferred => Ok(()),
         });
         if let Err(error) = answered {
             // This fails only if the caller has died.
-            drop(self.listener.respond(id, error.raw_os_error().unwrap_or(libc::EFAULT), 0));
+            drop(
+                self.listener
+                    .respond(id, error.raw_os_error().unwrap_or(libc::EFAULT), 0),
+            );
         }
     }
 
@@ -108,19 +123,38 @@ impl Broker {
         let [first, second, third, fourth, ..] = call.data.args;
         let descriptor = first as RawFd;
         let own = |base, pointer, flags: u64| {
-            let path = if pointer == 0 { PathBuf::new() } else { caller.read_path(pointer)? };
+            let path = if pointer == 0 {
+                PathBuf::new()
+            } else {
+                caller.read_path(pointer)?
+            };
             let follows = flags & libc::AT_SYMLINK_NOFOLLOW as u64 == 0;
-            self.check_own(caller.resolve(base, &path, if follows { OFlags::empty() } else { OFlags::NOFOLLOW })?)
+            self.check_own(caller.resolve(
+                base,
+                &path,
+                if follows {
+                    OFlags::empty()
+                } else {
+                    OFlags::NOFOLLOW
+                },
+            )?)
         };
         let shared = |pointer| {
-            let path = caller.read_path(pointer).ok().filter(|path| path.parent() == Some(Path::new("/dev/shm")))?;
+            let path = caller
+                .read_path(pointer)
+                .ok()
+                .filter(|path| path.parent() == Some(Path::new("/dev/shm")))?;
             Some(self.shared_memory.join(path.file_name()?))
         };
         match libc::c_long::from(call.data.nr) {
             libc::SYS_connect => self.connect(call.id, caller, descriptor, second, third as u32),
             libc::SYS_listen => self.listen(caller.duplicate(descriptor)?, second as libc::c_int),
             libc::SYS_memfd_create => {
-                let flags = if second as u32 & libc::MFD_CLOEXEC == 0 { 0 } else { libc::O_CLOEXEC };
+                let flags = if second as u32 & libc::MFD_CLOEXEC == 0 {
+                    0
+                } else {
+                    libc::O_CLOEXEC
+                };
                 Ok(Verdict::Opened(self.memfds.create(second as u32)?, flags))
             }
             libc::SYS_fchmod => change_mode(&own(descriptor, 0, 0)?, second),
@@ -143,7 +177,11 @@ impl Broker {
 
     fn check_own(&self, file: OwnedFd) -> io::Result<OwnedFd> {
         let path = fs::read_link(sys::path_of(&file))?;
-        if self.own_dirs.iter().any(|dir| path.starts_with(dir)) { Ok(file) } else { Err(Errno::ACCESS.into()) }
+        if self.own_dirs.iter().any(|dir| path.starts_with(dir)) {
+            Ok(file)
+        } else {
+            Err(Errno::ACCESS.into())
+        }
     }
 
     fn listen(&self, socket: OwnedFd, backlog: libc::c_int) -> io::Result<Verdict> {
@@ -158,8 +196,13 @@ impl Broker {
         let copy = TcpStream::from(socket.try_clone()?);
         // A Unix socket has no port.
         let port = || copy.local_addr().map_or(0, |address| address.port());
-        let check =
-            |port| if port == 0 { Ok(()) } else { network::check_listening_port(&self.access, self.init, port) };
+        let check = |port| {
+            if port == 0 {
+                Ok(())
+            } else {
+                network::check_listening_port(&self.access, self.init, port)
+            }
+        };
         let checked_port = port();
         check(checked_port)?;
         listen(&socket, backlog)?;
@@ -197,13 +240,19 @@ impl Broker {
                     sys::connect(&socket, &address).map(|()| Verdict::Done)
                 });
             }
-            // Without the network, the namespaces confine every other call, whatever its address is by then.
+            // Without the network, the namespaces confine every other call, whatever its address is
+            // by then.
             _ if self.router.is_some() && !self.access.has_network => return Ok(Verdict::Continue),
             Some((_, Route::Sandbox)) => None,
             Some((_, Route::Host)) => {
                 self.check_address(caller, &socket, &address)?;
                 socket = router::host_socket_like(&socket)?;
-                self.listener.replace(id, descriptor, &socket, caller.close_on_exec_flag(descriptor)?)?;
+                self.listener.replace(
+                    id,
+                    descriptor,
+                    &socket,
+                    caller.close_on_exec_flag(descriptor)?,
+                )?;
                 None
             }
             None => self.check_address(caller, &socket, &address)?,
@@ -215,7 +264,10 @@ impl Broker {
         let may_block = !rustix::fs::fcntl_getfl(&socket)?.contains(OFlags::NONBLOCK);
         let connect = move || {
             if let Some(file) = &socket_file {
-                address.splice(size_of::<libc::sa_family_t>().., sys::path_of(file).into_bytes());
+                address.splice(
+                    size_of::<libc::sa_family_t>()..,
+                    sys::path_of(file).into_bytes(),
+                );
             }
             sys::connect(&socket, &address).map(|()| Verdict::Done)
         };
@@ -236,22 +288,38 @@ impl Broker {
         Ok(Verdict::Deferred)
     }
 
-    /// Fails if the job may not connect to an encoded `sockaddr`. Returns the file of a Unix socket.
-    fn check_address(&self, caller: &Caller, socket: &OwnedFd, address: &[u8]) -> io::Result<Option<OwnedFd>> {
+    /// Fails if the job may not connect to an encoded `sockaddr`. Returns the file of a Unix
+    /// socket.
+    fn check_address(
+        &self,
+        caller: &Caller,
+        socket: &OwnedFd,
+        address: &[u8],
+    ) -> io::Result<Option<OwnedFd>> {
         if let Some(destination) = ip_address(address)? {
-            // Programs connect UDP sockets to find routes. Denying that would gain nothing, because `sendto` is open.
+            // Programs connect UDP sockets to find routes. Denying that would gain nothing, because
+            // `sendto` is open.
             if sockopt::socket_type(socket)? != SocketType::DGRAM {
-                network::check_destination(&self.access, self.init, destination.ip(), destination.port())?;
+                network::check_destination(
+                    &self.access,
+                    self.init,
+                    destination.ip(),
+                    destination.port(),
+                )?;
             }
             return Ok(None);
         }
         match family_of(address)? {
             libc::AF_UNSPEC => Ok(None),
             libc::AF_UNIX => {
-                let name = address.get(2..).and_then(|name| name.split(|byte| *byte == 0).next());
+                let name = address
+                    .get(2..)
+                    .and_then(|name| name.split(|byte| *byte == 0).next());
                 // An abstract address starts with NUL.
-                let path = OsStr::from_bytes(name.filter(|name| !name.is_empty()).ok_or(Errno::ACCESS)?);
-                self.check_own(caller.resolve(libc::AT_FDCWD, Path::new(path), OFlags::empty())?).map(Some)
+                let path =
+                    OsStr::from_bytes(name.filter(|name| !name.is_empty()).ok_or(Errno::ACCESS)?);
+                self.check_own(caller.resolve(libc::AT_FDCWD, Path::new(path), OFlags::empty())?)
+                    .map(Some)
             }
             _ => Err(Errno::AFNOSUPPORT.into()),
         }
@@ -262,53 +330,80 @@ fn family_of(address: &[u8]) -> Result<libc::c_int, Errno> {
     Ok(u16::from_ne_bytes(bytes_at(address, 0)?).into())
 }
 
-/// Decodes a `sockaddr`, unless it is of another family than IPv4 and IPv6. A mapped IPv4 address becomes plain.
+/// Decodes a `sockaddr`, unless it is of another family than IPv4 and IPv6. A mapped IPv4 address
+/// becomes plain.
 fn ip_address(address: &[u8]) -> Result<Option<SocketAddr>, Errno> {
     let host = match family_of(address)? {
         libc::AF_INET => IpAddr::from(bytes_at::<4>(address, 4)?),
         libc::AF_INET6 => IpAddr::from(bytes_at::<16>(address, 8)?).to_canonical(),
         _ => return Ok(None),
     };
-    Ok(Some(SocketAddr::new(host, u16::from_be_bytes(bytes_at(address, PORT_BYTES.start)?))))
+    Ok(Some(SocketAddr::new(
+        host,
+        u16::from_be_bytes(bytes_at(address, PORT_BYTES.start)?),
+    )))
 }
 
 fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Result<[u8; N], Errno> {
-    bytes.get(offset..).and_then(<[u8]>::first_chunk).copied().ok_or(Errno::INVAL)
+    bytes
+        .get(offset..)
+        .and_then(<[u8]>::first_chunk)
+        .copied()
+        .ok_or(Errno::INVAL)
 }
 
 fn change_mode(file: &OwnedFd, mode: u64) -> io::Result<Verdict> {
-    rustix::fs::chmod(sys::path_of(file), Mode::from_raw_mode(mode as u32) - Mode::SUID - Mode::SGID)?;
+    rustix::fs::chmod(
+        sys::path_of(file),
+        Mode::from_raw_mode(mode as u32) - Mode::SUID - Mode::SGID,
+    )?;
     Ok(Verdict::Done)
 }
 
 fn change_times(file: &OwnedFd, caller: &Caller, pointer: u64) -> io::Result<Verdict> {
     let time = |offset| -> io::Result<Timespec> {
         if pointer == 0 {
-            return Ok(Timespec { tv_sec: 0, tv_nsec: rustix::fs::UTIME_NOW });
+            return Ok(Timespec {
+                tv_sec: 0,
+                tv_nsec: rustix::fs::UTIME_NOW,
+            });
         }
         let mut fields = [[0; 8]; 2];
         caller.read(pointer.saturating_add(offset), fields.as_flattened_mut())?;
         let [tv_sec, tv_nsec] = fields.map(i64::from_ne_bytes);
         Ok(Timespec { tv_sec, tv_nsec })
     };
-    let times = Timestamps { last_access: time(0)?, last_modification: time(size_of::<Timespec>() as u64)? };
+    let times = Timestamps {
+        last_access: time(0)?,
+        last_modification: time(size_of::<Timespec>() as u64)?,
+    };
     rustix::fs::utimensat(CWD, sys::path_of(file), &times, AtFlags::empty())?;
     Ok(Verdict::Done)
 }
 
 fn open_shared(path: Option<PathBuf>, flags: u64) -> io::Result<Verdict> {
-    let Some(path) = path else { return Ok(Verdict::Continue) };
-    let creation = OFlags::from_bits_retain(flags as u32) & (OFlags::CREATE | OFlags::EXCL | OFlags::TRUNC);
+    let Some(path) = path else {
+        return Ok(Verdict::Continue);
+    };
+    let creation =
+        OFlags::from_bits_retain(flags as u32) & (OFlags::CREATE | OFlags::EXCL | OFlags::TRUNC);
     let flags = creation | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(Verdict::Opened(rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?, libc::O_CLOEXEC))
+    Ok(Verdict::Opened(
+        rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?,
+        libc::O_CLOEXEC,
+    ))
 }
 
 fn link_shared(paths: Option<(PathBuf, PathBuf)>) -> io::Result<Verdict> {
-    paths.map_or(Ok(Verdict::Continue), |(old, new)| fs::hard_link(old, new).map(|()| Verdict::Done))
+    paths.map_or(Ok(Verdict::Continue), |(old, new)| {
+        fs::hard_link(old, new).map(|()| Verdict::Done)
+    })
 }
 
 fn unlink_shared(path: Option<PathBuf>) -> io::Result<Verdict> {
-    path.map_or(Ok(Verdict::Continue), |path| fs::remove_file(path).map(|()| Verdict::Done))
+    path.map_or(Ok(Verdict::Continue), |path| {
+        fs::remove_file(path).map(|()| Verdict::Done)
+    })
 }
 
 /// Allows a signal to the job's own processes and groups. `target` is the first argument of `kill`.
@@ -317,7 +412,13 @@ fn check_signal(init: Pid, target: i32) -> io::Result<Verdict> {
         // The filter keeps the job out of the helper's group.
         0 => true,
         1.. => processes::descends_from(target, init),
-        _ => processes::list(init).iter().any(|process| -process.group == target),
+        _ => processes::list(init)
+            .iter()
+            .any(|process| -process.group == target),
     };
-    if is_own { Ok(Verdict::Continue) } else { Err(Errno::SRCH.into()) }
+    if is_own {
+        Ok(Verdict::Continue)
+    } else {
+        Err(Errno::SRCH.into())
+    }
 }

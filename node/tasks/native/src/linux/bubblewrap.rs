@@ -1,8 +1,9 @@
-//! Confinement with bubblewrap: new namespaces of every kind, and a root directory that holds only what is exposed.
+//! Confinement with bubblewrap: new namespaces of every kind, and a root directory that holds only
+//! what is exposed.
 //!
-//! `bwrap` only builds the namespaces, because some distributions allow no other program to create a user namespace.
-//! The helper then forks the sandbox's init process into them, and `bwrap` exits. So the node's binary and its
-//! libraries never have to be visible inside.
+//! `bwrap` only builds the namespaces, because some distributions allow no other program to create
+//! a user namespace. The helper then forks the sandbox's init process into them, and `bwrap` exits.
+//! So the node's binary and its libraries never have to be visible inside.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -16,7 +17,9 @@ use std::process::{Child, Command, Stdio};
 use mesh30k_types::connectivity::{rank_address, rank_name};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{getgid, getuid};
-use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, move_into_link_name_space, set_capabilities};
+use rustix::thread::{
+    CapabilitySet, CapabilitySets, capabilities, move_into_link_name_space, set_capabilities,
+};
 
 use super::exposure::{Exposure, Rule};
 use super::user::UserSwitch;
@@ -29,7 +32,14 @@ pub(super) const WORK_DIR: &str = "/job";
 pub(super) const TEMP_DIR: &str = "/tmp";
 /// A job with its own user appears as `nobody`, whom `/etc/passwd` knows.
 const NOBODY: &str = "65534";
-const DEVICES: [&str; 6] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty"];
+const DEVICES: [&str; 6] = [
+    "/dev/null",
+    "/dev/zero",
+    "/dev/full",
+    "/dev/random",
+    "/dev/urandom",
+    "/dev/tty",
+];
 const DEVICE_LINKS: [(&str, &str); 5] = [
     ("/dev/fd", "/proc/self/fd"),
     ("/dev/stdin", "/proc/self/fd/0"),
@@ -53,7 +63,10 @@ struct Options {
 
 impl Options {
     fn add(&mut self, name: &str, values: &[&dyn AsRef<OsStr>]) {
-        for word in [OsStr::new(name)].into_iter().chain(values.iter().map(|value| value.as_ref())) {
+        for word in [OsStr::new(name)]
+            .into_iter()
+            .chain(values.iter().map(|value| value.as_ref()))
+        {
             self.words.extend_from_slice(word.as_bytes());
             self.words.push(0);
         }
@@ -63,7 +76,8 @@ impl Options {
     fn add_names(&mut self, launch: &Launch, has_own_user: bool) -> io::Result<()> {
         if let Some(ranks) = launch.connectivity.ranks {
             self.add("--hostname", &[&rank_name(launch.rank)]);
-            let lines = (0..ranks.count).map(|rank| format!("{} {}\n", rank_address(rank), rank_name(rank)));
+            let lines = (0..ranks.count)
+                .map(|rank| format!("{} {}\n", rank_address(rank), rank_name(rank)));
             self.prepend("/etc/hosts", &lines.collect::<String>())?;
         }
         let ids = if has_own_user {
@@ -71,8 +85,15 @@ impl Options {
         } else {
             format!("{}:{}", getuid().as_raw(), getgid().as_raw())
         };
-        let shell = if launch.image.is_none() && Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" };
-        self.prepend("/etc/passwd", &format!("mesh30k:*:{ids}::{TEMP_DIR}:{shell}\n"))
+        let shell = if launch.image.is_none() && Path::new("/bin/bash").exists() {
+            "/bin/bash"
+        } else {
+            "/bin/sh"
+        };
+        self.prepend(
+            "/etc/passwd",
+            &format!("mesh30k:*:{ids}::{TEMP_DIR}:{shell}\n"),
+        )
     }
 
     /// Shows the job a copy of a file, with `lines` before the others.
@@ -83,7 +104,12 @@ impl Options {
         Ok(())
     }
 
-    fn add_mounts(&mut self, launch: &Launch, exposure: &Exposure, mut switch: Option<&mut UserSwitch>) {
+    fn add_mounts(
+        &mut self,
+        launch: &Launch,
+        exposure: &Exposure,
+        mut switch: Option<&mut UserSwitch>,
+    ) {
         let mut source = |path: &Path| match &mut switch {
             Some(switch) if !SYSTEM_DIRS.map(Path::new).contains(&path) => switch.stage(path),
             _ => path.to_owned(),
@@ -91,7 +117,8 @@ impl Options {
         let dir = PartDir(source(&launch.dir));
         self.add("--bind", &[&dir.temp(), &TEMP_DIR]);
         self.add("--symlink", &[&TEMP_DIR, &"/var/tmp"]);
-        // To create `/dev` itself, `bwrap` would nest two user namespaces, and init could not mount in the job's own.
+        // To create `/dev` itself, `bwrap` would nest two user namespaces, and init could not mount
+        // in the job's own.
         self.add("--tmpfs", &[&"/dev"]);
         for device in DEVICES {
             self.add("--dev-bind-try", &[&device, &device]);
@@ -122,7 +149,9 @@ impl Options {
                 self.add("--ro-bind", &[&source(root), &image::SOURCE_DIR]);
                 self.add("--dir", &[&image::NEW_ROOT_DIR]);
             }
-            Some(ImageUse::Unpack { root, .. }) => self.add("--bind", &[&source(root), &image::SOURCE_DIR]),
+            Some(ImageUse::Unpack { root, .. }) => {
+                self.add("--bind", &[&source(root), &image::SOURCE_DIR])
+            }
             None => {}
         }
         self.add("--proc", &[&"/proc"]);
@@ -139,7 +168,12 @@ impl Bubblewrap {
     pub(super) fn start(launch: &Launch, exposure: &Exposure) -> io::Result<Self> {
         let mut switch = UserSwitch::of(launch);
         let mut options = Options::default();
-        for flag in ["--unshare-all", "--unshare-user", "--die-with-parent", "--as-pid-1"] {
+        for flag in [
+            "--unshare-all",
+            "--unshare-user",
+            "--die-with-parent",
+            "--as-pid-1",
+        ] {
             options.add(flag, &[]);
         }
         options.add("--cap-drop", &[&"ALL"]);
@@ -158,36 +192,64 @@ impl Bubblewrap {
 
         let inherited = std::env::var("PATH");
         let search_paths = [STANDARD_PATH].into_iter().chain(inherited.as_deref());
-        let program = search_paths.flat_map(|dirs| view::executables("bwrap", dirs)).find(|path| path.is_absolute());
-        let program = program.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "bwrap is not installed"))?;
+        let program = search_paths
+            .flat_map(|dirs| view::executables("bwrap", dirs))
+            .find(|path| path.is_absolute());
+        let program =
+            program.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "bwrap is not installed"))?;
         let mut command = Command::new(program);
-        command.env_clear().current_dir("/").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        command.arg("--args").arg(file.as_raw_fd().to_string()).arg("--").args(PLACEHOLDER);
+        command
+            .env_clear()
+            .current_dir("/")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        command
+            .arg("--args")
+            .arg(file.as_raw_fd().to_string())
+            .arg("--")
+            .args(PLACEHOLDER);
         if let Some(switch) = switch {
             sys::before_exec(&mut command, move || switch.apply());
         }
         let mut child = command.spawn()?;
-        if child.stdout.as_mut().ok_or(ErrorKind::BrokenPipe)?.read(&mut [0])? > 0 {
+        if child
+            .stdout
+            .as_mut()
+            .ok_or(ErrorKind::BrokenPipe)?
+            .read(&mut [0])?
+            > 0
+        {
             return Ok(Self(child));
         }
         // A security module can deny `bwrap` even the error message.
         let output = child.wait_with_output()?;
-        Err(io::Error::other(match String::from_utf8_lossy(&output.stderr).trim() {
-            "" => format!("bwrap ended with {}", output.status),
-            message => message.to_owned(),
-        }))
+        Err(io::Error::other(
+            match String::from_utf8_lossy(&output.stderr).trim() {
+                "" => format!("bwrap ended with {}", output.status),
+                message => message.to_owned(),
+            },
+        ))
     }
 
-    /// Runs in the helper's child. Enters the namespaces, and returns in the first process of a new PID namespace.
+    /// Runs in the helper's child. Enters the namespaces, and returns in the first process of a new
+    /// PID namespace.
     pub(super) fn enter(&self, launch: &Launch) -> io::Result<()> {
-        UserSwitch::of(launch).iter().try_for_each(UserSwitch::change_user)?;
-        let placeholder = processes::children(self.0.id().cast_signed()).pop().ok_or(ErrorKind::NotFound)?;
-        let kinds = ["user", "mnt", "ipc", "uts"].into_iter().chain(launch.has_own_network().then_some("net"));
+        UserSwitch::of(launch)
+            .iter()
+            .try_for_each(UserSwitch::change_user)?;
+        let placeholder = processes::children(self.0.id().cast_signed())
+            .pop()
+            .ok_or(ErrorKind::NotFound)?;
+        let kinds = ["user", "mnt", "ipc", "uts"]
+            .into_iter()
+            .chain(launch.has_own_network().then_some("net"));
         let namespaces = kinds.map(|kind| File::open(format!("/proc/{placeholder}/ns/{kind}")));
         for namespace in namespaces.collect::<io::Result<Vec<_>>>()? {
             move_into_link_name_space(namespace.as_fd(), None)?;
         }
-        if launch.has_router() && (launch.connectivity.ranks.is_some() || launch.access.has_network) {
+        if launch.has_router() && (launch.connectivity.ranks.is_some() || launch.access.has_network)
+        {
             interface::create(launch)?;
         }
         // A kernel without cgroup namespaces only shows the job the name of its cgroup.
@@ -220,7 +282,13 @@ fn inheritable_file(content: &[u8]) -> io::Result<File> {
 
 fn mount_kernel_files(has_gpus: bool) -> io::Result<()> {
     let terminals = libc::MS_NOSUID | libc::MS_NOEXEC | libc::MS_RDONLY;
-    sys::mount("devpts", "/dev/pts", c"devpts", terminals, "newinstance,ptmxmode=0666,mode=620")?;
+    sys::mount(
+        "devpts",
+        "/dev/pts",
+        c"devpts",
+        terminals,
+        "newinstance,ptmxmode=0666,mode=620",
+    )?;
     if !has_gpus {
         // A job could otherwise lower its OOM score.
         return sys::mount("proc", "/proc", c"proc", PROC_FLAGS | libc::MS_RDONLY, "");
@@ -228,15 +296,29 @@ fn mount_kernel_files(has_gpus: bool) -> io::Result<()> {
     // CUDA does not start unless it can write the names of its threads.
     sys::mount("proc", "/proc", c"proc", PROC_FLAGS, "")?;
     sys::mount("/proc/sys", "/proc/sys", c"", libc::MS_BIND, "")?;
-    sys::mount("none", "/proc/sys", c"", PROC_FLAGS | libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY, "")
+    sys::mount(
+        "none",
+        "/proc/sys",
+        c"",
+        PROC_FLAGS | libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY,
+        "",
+    )
 }
 
-/// Init keeps its permitted capabilities, because a process cannot inspect or reschedule one that has more of them.
+/// Init keeps its permitted capabilities, because a process cannot inspect or reschedule one that
+/// has more of them.
 fn disable_capabilities() -> io::Result<()> {
-    Ok(set_capabilities(None, CapabilitySets { effective: CapabilitySet::empty(), ..capabilities(None)? })?)
+    Ok(set_capabilities(
+        None,
+        CapabilitySets {
+            effective: CapabilitySet::empty(),
+            ..capabilities(None)?
+        },
+    )?)
 }
 
-/// Runs in init. Returns whether its network namespace has sockets that could occupy an address of the next part.
+/// Runs in init. Returns whether its network namespace has sockets that could occupy an address of
+/// the next part.
 ///
 /// TCP sockets linger after their process, and so do Unix sockets that wait in each other's queues.
 pub(super) fn has_lingering_sockets() -> io::Result<bool> {
@@ -246,7 +328,12 @@ pub(super) fn has_lingering_sockets() -> io::Result<bool> {
     }
     // A netlink socket is freed a few milliseconds after its last use, but has no address.
     counts.extend(processes::read("/proc/self/net/sockstat6"));
-    let has_tcp = ["TCP: inuse", "TCP6: inuse"].iter().any(|label| processes::field(&counts, label) > Some(0));
-    let has_unix = fs::read_to_string("/proc/self/net/unix")?.lines().nth(1).is_some();
+    let has_tcp = ["TCP: inuse", "TCP6: inuse"]
+        .iter()
+        .any(|label| processes::field(&counts, label) > Some(0));
+    let has_unix = fs::read_to_string("/proc/self/net/unix")?
+        .lines()
+        .nth(1)
+        .is_some();
     Ok(has_tcp || has_unix || !counts.contains(" tw 0 "))
 }

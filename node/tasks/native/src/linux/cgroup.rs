@@ -1,4 +1,5 @@
-//! Hard limits on memory and processes, where systemd has delegated a cgroup v2 to the node (`Delegate=yes`).
+//! Hard limits on memory and processes, where systemd has delegated a cgroup v2 to the node
+//! (`Delegate=yes`).
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -9,25 +10,36 @@ use super::processes;
 use crate::DELEGATED_VARIABLE;
 use crate::protocol::HostPath;
 
-/// The node's own processes move here, because a cgroup that limits its children must hold no processes.
+/// The node's own processes move here, because a cgroup that limits its children must hold no
+/// processes.
 const NODE_LEAF: &str = "mesh30k-node";
 /// The move fails if one of those processes exits (`ESRCH`) or forks (`EBUSY`) meanwhile.
 const MOVE_ATTEMPTS: u32 = 5;
 
-/// Prepares the node's cgroup for parts. Returns `None` unless it is delegated and its memory controller works.
+/// Prepares the node's cgroup for parts. Returns `None` unless it is delegated and its memory
+/// controller works.
 pub(super) fn delegated(node: Pid) -> Option<HostPath> {
     let memberships = processes::read("/proc/self/cgroup")?;
-    let mut dir = Path::new("/sys/fs/cgroup").join(memberships.lines().find_map(|line| line.strip_prefix("0::/"))?);
+    let mut dir = Path::new("/sys/fs/cgroup").join(
+        memberships
+            .lines()
+            .find_map(|line| line.strip_prefix("0::/"))?,
+    );
     if dir.ends_with(NODE_LEAF) {
         dir.pop();
     }
     let is_marked = |name| rustix::fs::getxattr(&dir, name, &mut [0_u8; 1]).is_ok();
-    let is_delegated =
-        env::var_os(DELEGATED_VARIABLE).is_some() || is_marked("user.delegate") || is_marked("trusted.delegate");
-    let has_memory = processes::read(dir.join("cgroup.controllers"))?.split_whitespace().any(|name| name == "memory");
+    let is_delegated = env::var_os(DELEGATED_VARIABLE).is_some()
+        || is_marked("user.delegate")
+        || is_marked("trusted.delegate");
+    let has_memory = processes::read(dir.join("cgroup.controllers"))?
+        .split_whitespace()
+        .any(|name| name == "memory");
     let members = processes::read(dir.join("cgroup.procs"))?;
-    let is_ours =
-        |pid: &str| pid.parse().is_ok_and(|pid| pid == node.as_raw_pid() || processes::descends_from(pid, node));
+    let is_ours = |pid: &str| {
+        pid.parse()
+            .is_ok_and(|pid| pid == node.as_raw_pid() || processes::descends_from(pid, node))
+    };
     if !(has_memory && is_delegated && members.lines().all(is_ours)) {
         return None;
     }
@@ -39,11 +51,14 @@ pub(super) fn delegated(node: Pid) -> Option<HostPath> {
 
 fn enable_controllers(dir: &Path, leaf: &Path) -> io::Result<()> {
     let members = fs::read_to_string(dir.join("cgroup.procs"))?;
-    members.lines().try_for_each(|pid| fs::write(leaf.join("cgroup.procs"), pid))?;
+    members
+        .lines()
+        .try_for_each(|pid| fs::write(leaf.join("cgroup.procs"), pid))?;
     fs::write(dir.join("cgroup.subtree_control"), "+memory +pids")
 }
 
-/// The cgroup of one sandbox. It holds the init process too, because moving a process can take milliseconds.
+/// The cgroup of one sandbox. It holds the init process too, because moving a process can take
+/// milliseconds.
 pub(super) struct Cgroup(PathBuf);
 
 impl Cgroup {
@@ -68,10 +83,13 @@ impl Cgroup {
         self.0.join("cgroup.procs")
     }
 
-    /// Returns whether the part was killed at its own limit, rather than because the machine ran out of memory.
+    /// Returns whether the part was killed at its own limit, rather than because the machine ran
+    /// out of memory.
     pub(super) fn has_run_out_of_memory(&self) -> io::Result<bool> {
         let events = fs::read_to_string(self.0.join("memory.events"))?;
-        Ok(["oom ", "oom_kill "].iter().all(|label| processes::field(&events, label) > Some(0)))
+        Ok(["oom ", "oom_kill "]
+            .iter()
+            .all(|label| processes::field(&events, label) > Some(0)))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds what a part has created, changed or deleted.
 //!
-//! The [`Workspace`] knows from change times which inputs the part may have touched. Only their directories are listed,
-//! and only their contents are compared.
+//! The [`Workspace`] knows from change times which inputs the part may have touched. Only their
+//! directories are listed, and only their contents are compared.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -22,9 +22,9 @@ use crate::part_dir::TEMP;
 /// Directories that tools fill again when they are missing.
 const CACHE_DIRS: [&str; 4] = ["__pycache__", ".mypy_cache", ".pytest_cache", ".ruff_cache"];
 /// The prefixes of what common tools leave in `$HOME` and `$TMPDIR`.
-const SCRATCH_PREFIXES: &str = ".cache .conda .config .ipython .java .keras .mamba .npm .nv .tmp .triton .wget-hsts \
-                                Rtmp __pycache__ hsperfdata_ joblib_ matplotlib- node-compile-cache ompi. pymp- \
-                                pytest-of- tmp torchinductor_ uv-";
+const SCRATCH_PREFIXES: &str = ".cache .conda .config .ipython .java .keras .mamba .npm .nv .tmp \
+    .triton .wget-hsts Rtmp __pycache__ hsperfdata_ joblib_ matplotlib- node-compile-cache ompi. \
+    pymp- pytest-of- tmp torchinductor_ uv-";
 /// Maximum number of entries of `$HOME` and `$TMPDIR` that are examined.
 const TEMPORARY_ENTRIES_MAX: usize = 10_000;
 
@@ -45,16 +45,23 @@ pub(super) struct Search<'a> {
     pub(super) outputs: Outputs,
     /// The result of [`Workspace::touched_inputs`]. The walk removes those that it finds.
     pub(super) touched: BTreeMap<&'a str, Input>,
-    /// True if a process of the job may be alive. Files can then vanish, and it is not safe to change their permissions.
+    /// True if a process of the job may be alive. Files can then vanish, and it is not safe to
+    /// change their permissions.
     pub(super) is_running: bool,
 }
 
 impl<'a> Search<'a> {
     pub(super) fn of_running(workspace: &'a Workspace, outputs: Outputs) -> Self {
-        Self { workspace, outputs, touched: workspace.touched_inputs(), is_running: true }
+        Self {
+            workspace,
+            outputs,
+            touched: workspace.touched_inputs(),
+            is_running: true,
+        }
     }
 
-    /// Reports each change with its path. Those below `out/` come first, so that they get the room in the archive.
+    /// Reports each change with its path. Those below `out/` come first, so that they get the room
+    /// in the archive.
     pub(super) fn run(mut self, work: &ConfinedDir, report: &mut Report<'_>) -> io::Result<()> {
         self.touched.remove("");
         self.walk(work, "", report)?;
@@ -91,11 +98,15 @@ impl<'a> Search<'a> {
             report(parent, Change::EmptyDirectory)?;
         }
         names.sort_by_key(|name| name != OUT_DIR);
-        let skips_caches = self.outputs == Outputs::Project || !Path::new(parent).starts_with(OUT_DIR);
+        let skips_caches =
+            self.outputs == Outputs::Project || !Path::new(parent).starts_with(OUT_DIR);
         for name in names {
             let joined = Path::new(parent).join(&name);
             let Some(path) = joined.to_str().filter(|path| check_path(path).is_ok()) else {
-                report(&joined.to_string_lossy(), Change::Omitted(Omission::InvalidName))?;
+                report(
+                    &joined.to_string_lossy(),
+                    Change::Omitted(Omission::InvalidName),
+                )?;
                 continue;
             };
             let input = self.touched.remove(path);
@@ -107,7 +118,11 @@ impl<'a> Search<'a> {
             if is_skipped {
                 continue;
             }
-            let entry = if self.is_running { dir.entry(name.as_ref()) } else { dir.force_entry(name.as_ref()) };
+            let entry = if self.is_running {
+                dir.entry(name.as_ref())
+            } else {
+                dir.force_entry(name.as_ref())
+            };
             match entry {
                 Ok(Entry::Directory(_)) if path == OUT_DIR => self.walk(work, path, report)?,
                 Ok(Entry::Directory(_)) => pending.push(path.to_owned()),
@@ -130,12 +145,19 @@ impl<'a> Search<'a> {
     fn has_touched_below(&self, dir: &str) -> bool {
         let prefix = format!("{dir}/");
         let touched: &BTreeMap<&str, Input> = &self.touched;
-        touched.range(prefix.as_str()..).next().is_some_and(|(path, _)| path.starts_with(&prefix))
+        touched
+            .range(prefix.as_str()..)
+            .next()
+            .is_some_and(|(path, _)| path.starts_with(&prefix))
     }
 }
 
 /// Answers a query about the files of a running part.
-pub(super) fn answer(workspace: &Workspace, outputs: Outputs, query: &FileQuery) -> Result<FileAnswer, Failure> {
+pub(super) fn answer(
+    workspace: &Workspace,
+    outputs: Outputs,
+    query: &FileQuery,
+) -> Result<FileAnswer, Failure> {
     let work = workspace.open()?;
     match query {
         FileQuery::List { below } => {
@@ -152,14 +174,20 @@ pub(super) fn answer(workspace: &Workspace, outputs: Outputs, query: &FileQuery)
         }
         FileQuery::Read { path, offset } => {
             let file = work.file(path.as_ref());
-            let file = file.map_err(|error| Failure::declined(format!("cannot read {path:.200}: {error}")))?;
+            let file = file
+                .map_err(|error| Failure::declined(format!("cannot read {path:.200}: {error}")))?;
             Ok(FileAnswer::Read(FileChunk::read(&file, *offset)?))
         }
     }
 }
 
 fn equals_input(file: &File, input: Option<&Input>) -> io::Result<bool> {
-    let Some(&Input::File { content: BlobRef { hash, size }, is_executable, modified }) = input else {
+    let Some(&Input::File {
+        content: BlobRef { hash, size },
+        is_executable,
+        modified,
+    }) = input
+    else {
         return Ok(false);
     };
     // A result that equals an earlier one is still a result.
@@ -173,13 +201,16 @@ fn equals_input(file: &File, input: Option<&Input>) -> io::Result<bool> {
     Ok(blake3::Hasher::new().update_reader(file)?.finalize() == hash.0)
 }
 
-/// Returns the files that the part has left in `$HOME` and `$TMPDIR`, without caches and unreadable directories.
+/// Returns the files that the part has left in `$HOME` and `$TMPDIR`, without caches and unreadable
+/// directories.
 pub(super) fn temporary_files(workspace: &Workspace) -> Vec<String> {
     let mut files = Vec::new();
     let mut pending = Vec::from_iter(workspace.is_touched(TEMP.as_ref()).then(PathBuf::new));
     let mut entries_left = TEMPORARY_ENTRIES_MAX;
     while let Some(parent) = pending.pop() {
-        let Ok(children) = fs::read_dir(workspace.dir.temp().join(&parent)) else { continue };
+        let Ok(children) = fs::read_dir(workspace.dir.temp().join(&parent)) else {
+            continue;
+        };
         for child in children.flatten().take(entries_left) {
             entries_left -= 1;
             let path = parent.join(child.file_name());
@@ -188,7 +219,9 @@ pub(super) fn temporary_files(workspace: &Workspace) -> Vec<String> {
                 _ if is_scratch(&path) => {}
                 Ok(kind) if kind.is_dir() => pending.push(path),
                 // An empty file is a lock or a mount point.
-                Ok(kind) if kind.is_file() && child.metadata().is_ok_and(|file| file.len() > 0) => files.push(name),
+                Ok(kind) if kind.is_file() && child.metadata().is_ok_and(|file| file.len() > 0) => {
+                    files.push(name)
+                }
                 _ => {}
             }
         }
@@ -199,5 +232,7 @@ pub(super) fn temporary_files(workspace: &Workspace) -> Vec<String> {
 /// `~/tmp` is the user's own directory, although it starts like the names of `mktemp`.
 fn is_scratch(path: &Path) -> bool {
     let name = path.strip_prefix("tmp").unwrap_or(path).to_string_lossy();
-    SCRATCH_PREFIXES.split(' ').any(|prefix| name.starts_with(prefix))
+    SCRATCH_PREFIXES
+        .split(' ')
+        .any(|prefix| name.starts_with(prefix))
 }

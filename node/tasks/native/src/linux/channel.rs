@@ -1,4 +1,5 @@
-//! The helper's end of the pipes to the node. It has no buffer, so `poll` tells whether a request is waiting.
+//! The helper's end of the pipes to the node. It has no buffer, so `poll` tells whether a request
+//! is waiting.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write as _};
@@ -39,7 +40,12 @@ impl Channel {
     pub(super) fn open() -> io::Result<Self> {
         let requests = io::stdin().as_fd().try_clone_to_owned()?.into();
         let replies = io::stdout().as_fd().try_clone_to_owned()?.into();
-        Ok(Self { requests, replies, wanted: Wanted::default(), file_query: None })
+        Ok(Self {
+            requests,
+            replies,
+            wanted: Wanted::default(),
+            file_query: None,
+        })
     }
 
     /// Waits for a request. Returns `None` once the node has closed the pipe.
@@ -65,7 +71,13 @@ impl Channel {
         match self.receive()?.ok_or_else(cancelled)? {
             Request::Suspend(is_suspended) => self.wanted.is_suspended = is_suspended,
             Request::StartAt { boot_us } => self.wanted.start_at = Some(BootTimeUs(boot_us)),
-            Request::Stop { is_suspended } => self.wanted = Wanted { is_suspended, is_stopped: true, ..self.wanted },
+            Request::Stop { is_suspended } => {
+                self.wanted = Wanted {
+                    is_suspended,
+                    is_stopped: true,
+                    ..self.wanted
+                }
+            }
             Request::Files(query) => self.file_query = Some(query),
             Request::Portal => self.wanted.needs_portal = true,
             Request::Used => self.wanted.was_used = true,
@@ -93,7 +105,9 @@ impl Channel {
     }
 
     pub(super) fn send_portal(&self, socket: Result<BorrowedFd<'_>, Failure>) -> io::Result<()> {
-        self.send(&Reply::Portal(socket.and_then(|socket| Ok(descriptors::send(&self.requests, &[socket])?))))
+        self.send(&Reply::Portal(socket.and_then(|socket| {
+            Ok(descriptors::send(&self.requests, &[socket])?)
+        })))
     }
 
     /// Sends a reply. If the node is gone, the next [`Self::receive`] reports that.
@@ -118,7 +132,14 @@ pub(super) fn read_frame<T: BorshDeserialize>(mut source: impl Read) -> io::Resu
         source.read_exact(&mut bytes).map(|()| bytes)
     };
     match read() {
-        Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => Ok(None),
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset
+            ) =>
+        {
+            Ok(None)
+        }
         bytes => borsh::from_slice(&bytes?).map(Some),
     }
 }

@@ -9,7 +9,8 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu};
 use super::{processes, sys};
 use crate::protocol::Launch;
 
-/// The entries of a core's directory that its first, second, third and fourth part lock. Any would do.
+/// The entries of a core's directory that its first, second, third and fourth part lock. Any would
+/// do.
 const LOCK_FILES: [&str; 4] = [".", "uevent", "topology", "topology/core_id"];
 /// The kernel kills jobs first if the machine runs out of memory.
 const OOM_SCORE: &str = "1000";
@@ -26,12 +27,15 @@ pub(super) struct Cores {
 impl Cores {
     /// Picks `count` cores, starting with those that the fewest other parts use.
     ///
-    /// A part locks a file of each core in sysfs, so that several nodes on one machine also avoid each other.
+    /// A part locks a file of each core in sysfs, so that several nodes on one machine also avoid
+    /// each other.
     pub(super) fn claim(count: u32) -> io::Result<Self> {
         let allowed = sched_getaffinity(None)?;
         // The scheduler has just woken this process, probably on an idle core.
         let current = sched_getcpu();
-        let candidates = (current..CpuSet::MAX_CPU).chain(0..current).filter(|core| allowed.is_set(*core));
+        let candidates = (current..CpuSet::MAX_CPU)
+            .chain(0..current)
+            .filter(|core| allowed.is_set(*core));
         let mut unused: Vec<_> = candidates.take(allowed.count() as usize).collect();
         let mut set = CpuSet::new();
         let mut locks = Vec::new();
@@ -39,7 +43,8 @@ impl Cores {
         for name in LOCK_FILES {
             for &core in &unused {
                 if locks.len() < wanted
-                    && let Ok(lock) = File::open(format!("/sys/devices/system/cpu/cpu{core}/{name}"))
+                    && let Ok(lock) =
+                        File::open(format!("/sys/devices/system/cpu/cpu{core}/{name}"))
                     && lock.try_lock().is_ok()
                 {
                     set.set(core);
@@ -48,7 +53,10 @@ impl Cores {
             }
             unused.retain(|core| !set.is_set(*core));
         }
-        unused.into_iter().take(wanted - locks.len()).for_each(|core| set.set(core));
+        unused
+            .into_iter()
+            .take(wanted - locks.len())
+            .for_each(|core| set.set(core));
         Ok(Self { set, _locks: locks })
     }
 }
@@ -60,17 +68,26 @@ pub(super) fn lower_priority(launch: &Launch) -> io::Result<()> {
     if launch.is_foreign {
         drop(sys::schedule_when_idle());
     }
-    let niceness = if launch.connectivity.idle_timeout_ms.is_some() { INTERACTIVE_NICENESS } else { BATCH_NICENESS };
+    let niceness = if launch.connectivity.idle_timeout_ms.is_some() {
+        INTERACTIVE_NICENESS
+    } else {
+        BATCH_NICENESS
+    };
     // An ordinary user cannot get a higher priority than the node has.
-    Ok(setpriority_process(None, niceness.max(getpriority_process(None)?))?)
+    Ok(setpriority_process(
+        None,
+        niceness.max(getpriority_process(None)?),
+    )?)
 }
 
-/// Undoes a change of a process's OOM score. The kernel lets every process return to the score of its ancestors.
+/// Undoes a change of a process's OOM score. The kernel lets every process return to the score of
+/// its ancestors.
 pub(super) fn restore_oom_score(pid: i32) {
     drop(fs::write(format!("/proc/{pid}/oom_score_adj"), OOM_SCORE));
 }
 
-/// Gives a session the lowest priority. With autogroups, a process's niceness counts only within its session.
+/// Gives a session the lowest priority. With autogroups, a process's niceness counts only within
+/// its session.
 ///
 /// The kernel limits the rate of these changes, so the caller tries again with each sample.
 pub(super) fn lower_session(member: i32) {

@@ -14,7 +14,8 @@ use rustix::fs::{CWD, Mode, OFlags};
 use super::sys;
 use crate::protocol::Launch;
 
-/// The reserve is this large, or [`RESERVE_PERCENT`] of a small disk. The node's own reserve always stays free.
+/// The reserve is this large, or [`RESERVE_PERCENT`] of a small disk. The node's own reserve always
+/// stays free.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 const RESERVE_PERCENT: u64 = 5;
 const RESERVE_INODES: u64 = 4_096;
@@ -52,7 +53,8 @@ pub(super) fn check_room(launch: &Launch, path: &Path, bytes: u64) -> Result<(),
     shortage(launch, path, bytes)?.map_or(Ok(()), |shortage| Err(shortage.failure))
 }
 
-/// Like [`check_room`], but for work that is not the cause of a full disk. It may use half of the reserve.
+/// Like [`check_room`], but for work that is not the cause of a full disk. It may use half of the
+/// reserve.
 pub(super) fn check_last_room(launch: &Launch, path: &Path, bytes: u64) -> Result<(), Failure> {
     let critical = shortage(launch, path, bytes)?.filter(|shortage| shortage.level > Level::Low);
     critical.map_or(Ok(()), |shortage| Err(shortage.failure))
@@ -63,13 +65,27 @@ pub(super) fn shortage(launch: &Launch, path: &Path, bytes: u64) -> io::Result<O
     let disk = rustix::fs::statvfs(path)?;
     // A file system without a fixed number of inodes reports none.
     if disk.f_files > 0 && disk.f_favail < RESERVE_INODES {
-        let level = if disk.f_favail < EXHAUSTED_INODES { Level::Exhausted } else { Level::Critical };
-        let failure = Failure::failed(format!("the host's disk has only {} free inodes; delete files", disk.f_favail));
-        return Ok(Some(Shortage { resource: Resource::Inodes, level, failure }));
+        let level = if disk.f_favail < EXHAUSTED_INODES {
+            Level::Exhausted
+        } else {
+            Level::Critical
+        };
+        let failure = Failure::failed(format!(
+            "the host's disk has only {} free inodes; delete files",
+            disk.f_favail
+        ));
+        return Ok(Some(Shortage {
+            resource: Resource::Inodes,
+            level,
+            failure,
+        }));
     }
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let reserve_bytes = RESERVE_BYTES_MAX.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 100 * RESERVE_PERCENT);
-    let needed_bytes = |reserve_bytes: u64| bytes.saturating_add(reserve_bytes.max(launch.limits.disk_reserve_bytes));
+    let reserve_bytes =
+        RESERVE_BYTES_MAX.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 100 * RESERVE_PERCENT);
+    let needed_bytes = |reserve_bytes: u64| {
+        bytes.saturating_add(reserve_bytes.max(launch.limits.disk_reserve_bytes))
+    };
     let level = match free_bytes {
         _ if free_bytes >= needed_bytes(reserve_bytes) => return Ok(None),
         _ if free_bytes >= needed_bytes(reserve_bytes / 2) => Level::Low,
@@ -77,12 +93,16 @@ pub(super) fn shortage(launch: &Launch, path: &Path, bytes: u64) -> io::Result<O
         _ => Level::Exhausted,
     };
     let failure = Failure::failed(format!(
-        "the host's disk is full: {} MiB are free, but the part and the node's reserve need {} MiB; \
-         free some space there, or write less",
+        "the host's disk is full: {} MiB are free, but the part and the node's reserve need {} \
+         MiB; free some space there, or write less",
         free_bytes >> 20,
         needed_bytes(reserve_bytes).div_ceil(1 << 20)
     ));
-    Ok(Some(Shortage { resource: Resource::Space, level, failure }))
+    Ok(Some(Shortage {
+        resource: Resource::Space,
+        level,
+        failure,
+    }))
 }
 
 /// The size of some files and directories.
@@ -94,41 +114,66 @@ pub(super) struct Usage {
 
 impl Usage {
     pub(super) const fn plus(self, other: Self) -> Self {
-        Self { bytes: self.bytes.saturating_add(other.bytes), entries: self.entries.saturating_add(other.entries) }
+        Self {
+            bytes: self.bytes.saturating_add(other.bytes),
+            entries: self.entries.saturating_add(other.entries),
+        }
     }
 
     pub(super) const fn minus(self, other: Self) -> Self {
-        Self { bytes: self.bytes.saturating_sub(other.bytes), entries: self.entries.saturating_sub(other.entries) }
+        Self {
+            bytes: self.bytes.saturating_sub(other.bytes),
+            entries: self.entries.saturating_sub(other.entries),
+        }
     }
 
     /// Estimates the space on the disk, where even an empty file costs something.
     pub(super) const fn allocated_bytes(self) -> u64 {
-        self.bytes.saturating_add(self.entries.saturating_mul(ENTRY_BYTES))
+        self.bytes
+            .saturating_add(self.entries.saturating_mul(ENTRY_BYTES))
     }
 }
 
-/// Compares the disk usage of all running parts, so that a shortage ends only the part that uses the most.
+/// Compares the disk usage of all running parts, so that a shortage ends only the part that uses
+/// the most.
 ///
-/// A helper publishes a number by locking that many bytes of the directory of all sandboxes. That needs no disk space,
-/// and ends with the helper.
+/// A helper publishes a number by locking that many bytes of the directory of all sandboxes. That
+/// needs no disk space, and ends with the helper.
 pub(super) struct Ranking(File);
 
 impl Ranking {
     pub(super) fn open(sandbox_dir: &Path) -> io::Result<Self> {
-        Ok(Self(File::open(sandbox_dir.parent().ok_or(io::ErrorKind::InvalidInput)?)?))
+        Ok(Self(File::open(
+            sandbox_dir.parent().ok_or(io::ErrorKind::InvalidInput)?,
+        )?))
     }
 
     /// Without locks on this file system, every part takes itself for the largest.
     pub(super) fn publish(&self, usage: Usage) {
         for resource in [Resource::Space, Resource::Inodes] {
             let (start, end) = Self::range(resource, usage);
-            drop(sys::lock_range(&self.0, libc::F_OFD_SETLK, libc::F_RDLCK, start..end));
-            drop(sys::lock_range(&self.0, libc::F_OFD_SETLK, libc::F_UNLCK, end..start + RANKS));
+            drop(sys::lock_range(
+                &self.0,
+                libc::F_OFD_SETLK,
+                libc::F_RDLCK,
+                start..end,
+            ));
+            drop(sys::lock_range(
+                &self.0,
+                libc::F_OFD_SETLK,
+                libc::F_UNLCK,
+                end..start + RANKS,
+            ));
         }
     }
 
     pub(super) fn withdraw(&self) {
-        drop(sys::lock_range(&self.0, libc::F_OFD_SETLK, libc::F_UNLCK, 0..2 * RANKS));
+        drop(sys::lock_range(
+            &self.0,
+            libc::F_OFD_SETLK,
+            libc::F_UNLCK,
+            0..2 * RANKS,
+        ));
     }
 
     /// Returns whether no other part has published more of `resource`.
@@ -144,15 +189,20 @@ impl Ranking {
             Resource::Space => (0, usage.allocated_bytes()),
             Resource::Inodes => (RANKS, usage.entries),
         };
-        (start, start + 1 + amount.min(RANKS.cast_unsigned() - 2).cast_signed())
+        (
+            start,
+            start + 1 + amount.min(RANKS.cast_unsigned() - 2).cast_signed(),
+        )
     }
 }
 
-/// A walk over directories that a running job changes meanwhile. It follows descriptors, so no path is too long.
+/// A walk over directories that a running job changes meanwhile. It follows descriptors, so no path
+/// is too long.
 #[derive(Default)]
 pub(super) struct Walk {
     pub(super) usage: Usage,
-    /// Set if a directory could not be listed, for example because the job keeps taking away the permission.
+    /// Set if a directory could not be listed, for example because the job keeps taking away the
+    /// permission.
     pub(super) has_gaps: bool,
     seen: BTreeSet<u64>,
     /// The directories that remain, each with its parent.
@@ -160,9 +210,13 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    /// Adds up `dirs` and everything below them. The job must be unable to replace `dirs` themselves.
+    /// Adds up `dirs` and everything below them. The job must be unable to replace `dirs`
+    /// themselves.
     pub(super) fn of(dirs: &[PathBuf]) -> Self {
-        let mut walk = Self { pending: dirs.iter().map(|dir| (None, dir.clone())).collect(), ..Self::default() };
+        let mut walk = Self {
+            pending: dirs.iter().map(|dir| (None, dir.clone())).collect(),
+            ..Self::default()
+        };
         while let Some((parent, name)) = walk.pending.pop() {
             walk.usage.entries += 1;
             let listed = walk.list(parent, &name);
@@ -185,12 +239,17 @@ impl Walk {
         for entry in fs::read_dir(sys::path_of(&handle))? {
             let entry = entry?;
             match entry.metadata() {
-                Ok(metadata) if metadata.is_dir() => {
-                    self.pending.push((Some(Rc::clone(&handle)), entry.file_name().into()))
-                }
+                Ok(metadata) if metadata.is_dir() => self
+                    .pending
+                    .push((Some(Rc::clone(&handle)), entry.file_name().into())),
                 Ok(metadata) => {
-                    // A further link to a file costs only space in its directory, but that too has to be limited.
-                    let bytes = if self.seen.insert(metadata.ino()) { stored_bytes(&metadata) } else { 0 };
+                    // A further link to a file costs only space in its directory, but that too has
+                    // to be limited.
+                    let bytes = if self.seen.insert(metadata.ino()) {
+                        stored_bytes(&metadata)
+                    } else {
+                        0
+                    };
                     self.usage = self.usage.plus(Usage { bytes, entries: 1 });
                 }
                 Err(error) => self.note(Err(error)),
@@ -201,8 +260,12 @@ impl Walk {
 
     /// An entry that the job has removed or replaced meanwhile is no gap.
     fn note(&mut self, result: io::Result<()>) {
-        let is_gone =
-            |error: &io::Error| matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP));
+        let is_gone = |error: &io::Error| {
+            matches!(
+                error.raw_os_error(),
+                Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP)
+            )
+        };
         self.has_gaps |= result.is_err_and(|error| !is_gone(&error));
     }
 }

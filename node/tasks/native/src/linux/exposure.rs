@@ -1,4 +1,5 @@
-//! Decides which of the host's paths a job sees. Both kinds of confinement enforce the same decision.
+//! Decides which of the host's paths a job sees. Both kinds of confinement enforce the same
+//! decision.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -13,11 +14,23 @@ use crate::enforcement::Confinement;
 use crate::protocol::Access;
 use crate::view::{SYSTEM_DIRS, is_visible};
 
-/// Where administrators keep secrets among the system's files, and how many levels deep we look for them.
-const SCANNED_DIRS: [(&str, u32); 4] = [("/etc", 8), ("/usr/local/etc", 8), ("/usr/local", 2), ("/opt", 3)];
+/// Where administrators keep secrets among the system's files, and how many levels deep we look for
+/// them.
+const SCANNED_DIRS: [(&str, u32); 4] = [
+    ("/etc", 8),
+    ("/usr/local/etc", 8),
+    ("/usr/local", 2),
+    ("/opt", 3),
+];
 pub(super) const SCAN_LIFETIME: Duration = Duration::from_secs(30);
 /// GPU runtimes find their devices here.
-const GPU_DIRS: [&str; 5] = ["/sys/bus", "/sys/class", "/sys/dev", "/sys/devices", "/sys/module"];
+const GPU_DIRS: [&str; 5] = [
+    "/sys/bus",
+    "/sys/class",
+    "/sys/dev",
+    "/sys/devices",
+    "/sys/module",
+];
 
 /// The treatment of a path and its descendants.
 #[derive(PartialEq, Eq)]
@@ -43,8 +56,18 @@ impl Exposure {
         let mut rules = BTreeMap::new();
         secrets.refresh(sys::time(ClockId::Monotonic));
         let restricted = secrets.restricted.iter().filter(|_| !has_own_user);
-        for path in secrets.special.iter().chain(restricted).filter(|path| path.exists()) {
-            if !access.readable.iter().chain(&access.writable).any(|granted| path.starts_with(&**granted)) {
+        for path in secrets
+            .special
+            .iter()
+            .chain(restricted)
+            .filter(|path| path.exists())
+        {
+            if !access
+                .readable
+                .iter()
+                .chain(&access.writable)
+                .any(|granted| path.starts_with(&**granted))
+            {
                 rules.insert(path.clone(), Rule::Hide);
             }
         }
@@ -52,20 +75,37 @@ impl Exposure {
         let gpu_dirs = GPU_DIRS.into_iter().filter(|_| !access.devices.is_empty());
         // This is often a link into /run.
         let resolver = access.has_network.then_some("/etc/resolv.conf");
-        let system = SYSTEM_DIRS.into_iter().chain(gpu_dirs).chain(resolver).map(Path::new);
-        for path in system.chain(access.readable.iter().map(|path| &**path)).filter(|path| path.exists()) {
+        let system = SYSTEM_DIRS
+            .into_iter()
+            .chain(gpu_dirs)
+            .chain(resolver)
+            .map(Path::new);
+        for path in system
+            .chain(access.readable.iter().map(|path| &**path))
+            .filter(|path| path.exists())
+        {
             grant(&mut rules, path, Rule::Read)?;
         }
         for dir in access.private.iter().filter(|dir| dir.is_dir()) {
-            // bubblewrap cannot mount below a directory that the job's user cannot enter, so it hides that one.
+            // bubblewrap cannot mount below a directory that the job's user cannot enter, so it
+            // hides that one.
             let is_closed = |parent: &&Path| {
                 is_visible(confinement, access, parent)
-                    && parent.metadata().is_ok_and(|metadata| metadata.mode() & libc::S_IXOTH == 0)
+                    && parent
+                        .metadata()
+                        .is_ok_and(|metadata| metadata.mode() & libc::S_IXOTH == 0)
             };
-            let closed_parent = dir.ancestors().filter(|_| has_own_user).filter(is_closed).last();
+            let closed_parent = dir
+                .ancestors()
+                .filter(|_| has_own_user)
+                .filter(is_closed)
+                .last();
             rules.insert(closed_parent.unwrap_or(dir).canonicalize()?, Rule::Hide);
         }
-        access.writable.iter().try_for_each(|path| grant(&mut rules, path, Rule::Write))?;
+        access
+            .writable
+            .iter()
+            .try_for_each(|path| grant(&mut rules, path, Rule::Write))?;
         Ok(Self::simplified(rules))
     }
 
@@ -86,7 +126,10 @@ impl Exposure {
     }
 
     pub(super) fn paths(&self, wanted: Rule) -> impl Iterator<Item = &Path> {
-        self.0.iter().filter(move |(_, rule)| **rule == wanted).map(|(path, _)| path.as_path())
+        self.0
+            .iter()
+            .filter(move |(_, rule)| **rule == wanted)
+            .map(|(path, _)| path.as_path())
     }
 }
 
@@ -114,7 +157,10 @@ impl Secrets {
         if now < self.expires_at {
             return;
         }
-        *self = Self { expires_at: now + SCAN_LIFETIME, ..Self::default() };
+        *self = Self {
+            expires_at: now + SCAN_LIFETIME,
+            ..Self::default()
+        };
         for (dir, levels) in SCANNED_DIRS {
             if let Ok(dir) = fs::canonicalize(dir) {
                 self.scan(&dir, levels);
@@ -125,10 +171,17 @@ impl Secrets {
     /// Skips what it cannot read, because a job cannot read that either.
     fn scan(&mut self, dir: &Path, levels: u32) {
         let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-        for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink())) {
-            let Ok(metadata) = entry.metadata() else { continue };
+        for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()))
+        {
+            let Ok(metadata) = entry.metadata() else {
+                continue;
+            };
             let path = entry.path();
-            let access = if metadata.is_dir() { rustix::fs::Access::EXEC_OK } else { rustix::fs::Access::READ_OK };
+            let access = if metadata.is_dir() {
+                rustix::fs::Access::EXEC_OK
+            } else {
+                rustix::fs::Access::READ_OK
+            };
             // The flags of `access` equal the permission bits for other users.
             let is_public = metadata.mode() & access.bits() != 0;
             if !metadata.is_dir() && !metadata.is_file() {

@@ -1,6 +1,8 @@
-//! The timed start of a held part. The supervisor enforces the part's limits until shortly before T.
+//! The timed start of a held part. The supervisor enforces the part's limits until shortly before
+//! T.
 //!
-//! The part waits in the shell of [`mesh30k_platform::launch`], which also describes the messages on their socket.
+//! The part waits in the shell of [`mesh30k_platform::launch`], which also describes the messages
+//! on their socket.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -28,13 +30,17 @@ pub(super) enum Step {
     Waiting(Hold),
     /// The program started this long ago.
     Started(Duration),
-    /// The sandbox or the command is unusable. The exit and the stderr of the first process explain why.
+    /// The sandbox or the command is unusable. The exit and the stderr of the first process explain
+    /// why.
     Unusable,
 }
 
 impl Hold {
     pub(super) const fn new(shell: UnixStream) -> Self {
-        Self { shell, is_ready: false }
+        Self {
+            shell,
+            is_ready: false,
+        }
     }
 
     pub(super) fn events(&self) -> BorrowedFd<'_> {
@@ -54,8 +60,11 @@ impl Hold {
             self.is_ready = true;
         }
         let is_near = |at: &BootTimeUs| self.is_ready && at.remaining() <= COUNTDOWN;
-        let Some(at) = channel.wanted.start_at.filter(is_near) else { return Ok(Step::Waiting(self)) };
-        // After the start time, the node sends only suspensions and stops, so any request cancels the start.
+        let Some(at) = channel.wanted.start_at.filter(is_near) else {
+            return Ok(Step::Waiting(self));
+        };
+        // After the start time, the node sends only suspensions and stops, so any request cancels
+        // the start.
         let started = match self.start(Window::opening_at(at), channel.requests.as_fd()) {
             Ok(started) => started,
             Err(LaunchError::Exec) => return Ok(Step::Unusable),
@@ -72,10 +81,16 @@ impl Hold {
         window.wait(cancel)?;
         (&self.shell).write_all(b"\n")?;
         if !sys::is_readable(&self.shell, window.not_after.remaining())? {
-            return Err(LaunchError::Late { late_us: BootTimeUs::now().since_us(window.at) });
+            return Err(LaunchError::Late {
+                late_us: BootTimeUs::now().since_us(window.at),
+            });
         }
         let started = BootTimeUs::now();
-        if self.has_closed()? { Ok(started) } else { Err(LaunchError::Exec) }
+        if self.has_closed()? {
+            Ok(started)
+        } else {
+            Err(LaunchError::Exec)
+        }
     }
 
     /// Consumes the shell's next message. Returns `true` if the socket closed instead.
@@ -85,7 +100,9 @@ impl Hold {
 }
 
 pub(super) fn suspended() -> Failure {
-    Failure::unavailable("the host suspended the job before its start, for a freeze or for its owner's programs")
+    Failure::unavailable(
+        "the host suspended the job before its start, for a freeze or for its owner's programs",
+    )
 }
 
 fn not_started(error: &LaunchError) -> Failure {

@@ -1,4 +1,5 @@
-//! The idle timeout of an interactive job. A job is in use while it computes, or its submitter sends or gets bytes.
+//! The idle timeout of an interactive job. A job is in use while it computes, or its submitter
+//! sends or gets bytes.
 
 use std::time::Duration;
 
@@ -44,8 +45,8 @@ impl IdleTimer {
     pub(super) fn poll(&mut self, now: Duration, cpu_us: u64) -> Option<Alarm> {
         let notice = NOTICE_MAX.min(self.timeout / 4);
         let window = notice / 2;
-        let has_computed =
-            cpu_us.saturating_sub(self.window_start_cpu_us) * 100 >= window.as_micros() as u64 * BUSY_PERCENT;
+        let has_computed = cpu_us.saturating_sub(self.window_start_cpu_us) * 100
+            >= window.as_micros() as u64 * BUSY_PERCENT;
         if has_computed {
             self.on_use(now);
         }
@@ -53,7 +54,9 @@ impl IdleTimer {
             self.window_start = now;
             self.window_start_cpu_us = cpu_us;
         }
-        let left = self.timeout.saturating_sub(now.saturating_sub(self.used_at));
+        let left = self
+            .timeout
+            .saturating_sub(now.saturating_sub(self.used_at));
         if left <= notice && !std::mem::replace(&mut self.is_warned, true) {
             return Some(Alarm::Warning(notice));
         }
@@ -65,7 +68,8 @@ impl IdleTimer {
 mod tests {
     use super::*;
 
-    /// Returns the minutes of the alarms, for a job that uses `percent` of a core and has traffic at `used_minute`.
+    /// Returns the minutes of the alarms, for a job that uses `percent` of a core and has traffic
+    /// at `used_minute`.
     fn alarms(percent: u64, used_minute: u64) -> Vec<(u64, Alarm)> {
         let mut timer = IdleTimer::new(Duration::from_secs(3_600));
         let mut alarms = Vec::new();
@@ -74,7 +78,11 @@ mod tests {
             if minute == used_minute {
                 timer.on_use(now);
             }
-            alarms.extend(timer.poll(now, minute * 600_000 * percent).map(|alarm| (minute, alarm)));
+            alarms.extend(
+                timer
+                    .poll(now, minute * 600_000 * percent)
+                    .map(|alarm| (minute, alarm)),
+            );
             if matches!(alarms.last(), Some((_, Alarm::Expired))) {
                 break;
             }
@@ -86,7 +94,10 @@ mod tests {
     fn idle_job_is_warned_before_each_deadline() {
         let warning = || Alarm::Warning(NOTICE_MAX);
         assert_eq!(alarms(1, 0), [(50, warning()), (60, Alarm::Expired)]);
-        assert_eq!(alarms(1, 55), [(50, warning()), (105, warning()), (115, Alarm::Expired)]);
+        assert_eq!(
+            alarms(1, 55),
+            [(50, warning()), (105, warning()), (115, Alarm::Expired)]
+        );
     }
 
     #[test]

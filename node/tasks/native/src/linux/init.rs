@@ -1,12 +1,15 @@
-//! The first process of a sandbox. It starts each part's program, reaps all its processes, and reports how it ended.
+//! The first process of a sandbox. It starts each part's program, reaps all its processes, and
+//! reports how it ended.
 //!
-//! Init is a fork of the helper. It applies the limits, the priority and the seccomp filter to itself once, and every
-//! program inherits them. So a part costs little more than `vfork` and `exec`. The helper sends all signals.
+//! Init is a fork of the helper. It applies the limits, the priority and the seccomp filter to
+//! itself once, and every program inherits them. So a part costs little more than `vfork` and
+//! `exec`. The helper sends all signals.
 //!
-//! While a program runs, init also creates sockets and starts shells for the node's [portal](crate::Portal).
+//! While a program runs, init also creates sockets and starts shells for the node's
+//! [portal](crate::Portal).
 //!
-//! A job cannot reach init. With bubblewrap, init is process 1 and has capabilities that the job lacks. With Landlock,
-//! it stays outside the domain that each program enters.
+//! A job cannot reach init. With bubblewrap, init is process 1 and has capabilities that the job
+//! lacks. With Landlock, it stays outside the domain that each program enters.
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -57,7 +60,8 @@ pub(super) struct Link {
 pub(super) enum Order {
     /// The first order, which comes once the helper is init's parent.
     Adopt {
-        /// False if `/proc` is mounted with `hidepid`, which hides a non-dumpable process from the helper.
+        /// False if `/proc` is mounted with `hidepid`, which hides a non-dumpable process from the
+        /// helper.
         is_visible: bool,
     },
     /// Comes with the program's descriptors, from 0 upwards.
@@ -85,7 +89,8 @@ pub(super) enum Report {
         exit: Exit,
         totals: Totals,
     },
-    /// The last process has ended. The sandbox is clean if the kernel holds nothing that the next part could find.
+    /// The last process has ended. The sandbox is clean if the kernel holds nothing that the next
+    /// part could find.
     Ended {
         exit: Exit,
         totals: Totals,
@@ -95,13 +100,21 @@ pub(super) enum Report {
 
 impl Report {
     fn failed(error: &io::Error) -> Self {
-        Self::Failed { errno: error.raw_os_error(), message: error.to_string() }
+        Self::Failed {
+            errno: error.raw_os_error(),
+            message: error.to_string(),
+        }
     }
 
     pub(super) fn into_error(self) -> io::Error {
         match self {
-            Self::Failed { errno: Some(errno), .. } => io::Error::from_raw_os_error(errno),
-            Self::Failed { errno: None, message } => io::Error::other(message),
+            Self::Failed {
+                errno: Some(errno), ..
+            } => io::Error::from_raw_os_error(errno),
+            Self::Failed {
+                errno: None,
+                message,
+            } => io::Error::other(message),
             Self::Ready | Self::Exited { .. } | Self::Ended { .. } => ErrorKind::InvalidData.into(),
         }
     }
@@ -154,7 +167,15 @@ pub(super) fn main(setup: &Setup<'_>, link: &Link) -> ! {
     let served = confine(setup, link).and_then(|ruleset| {
         let child_signals = sys::watch_children()?;
         let stack = vec![0; STACK_BYTES];
-        Server { launch: setup.launch, link, ruleset, stack, child_signals, shells: BTreeMap::new() }.serve()
+        Server {
+            launch: setup.launch,
+            link,
+            ruleset,
+            stack,
+            child_signals,
+            shells: BTreeMap::new(),
+        }
+        .serve()
     });
     if let Err(error) = served {
         // This fails only if the helper has died.
@@ -170,7 +191,11 @@ fn send(link: &Link, report: &Report) -> io::Result<()> {
 /// Returns the Landlock rules for programs, if the sandbox has any.
 fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>> {
     let launch = setup.launch;
-    sys::close_descriptors(&[link.messages.as_raw_fd(), link.files.as_raw_fd(), link.portal.as_raw_fd()])?;
+    sys::close_descriptors(&[
+        link.messages.as_raw_fd(),
+        link.files.as_raw_fd(),
+        link.portal.as_raw_fd(),
+    ])?;
     let null = OwnedFd::from(File::open("/dev/null")?);
     (0..=2).try_for_each(|number| sys::install_descriptor(&null, number))?;
     drop(null);
@@ -179,13 +204,26 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
         sys::restore_default_action(signal);
     }
     rustix::thread::set_name(c"native-init")?;
-    setup.entrance.iter().try_for_each(|file| fs::write(file, "0"))?;
+    setup
+        .entrance
+        .iter()
+        .try_for_each(|file| fs::write(file, "0"))?;
 
-    // A backstop for a fork bomb that outruns the supervisor. It counts all tasks of the user, so it is generous.
+    // A backstop for a fork bomb that outruns the supervisor. It counts all tasks of the user, so
+    // it is generous.
     let user_tasks_max = machine_tasks().map(|tasks| tasks + processes::LISTED_MAX as u64);
     for (resource, wanted) in [(Resource::Core, Some(0)), (Resource::Nproc, user_tasks_max)] {
-        let lowest = wanted.into_iter().chain(process::getrlimit(resource).maximum).min();
-        process::setrlimit(resource, Rlimit { current: lowest, maximum: lowest })?;
+        let lowest = wanted
+            .into_iter()
+            .chain(process::getrlimit(resource).maximum)
+            .min();
+        process::setrlimit(
+            resource,
+            Rlimit {
+                current: lowest,
+                maximum: lowest,
+            },
+        )?;
     }
     cpu::lower_priority(launch)?;
 
@@ -194,10 +232,14 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
         None => process::set_child_subreaper(Some(process::getpid()))?,
     }
     let has_rules = launch.confinement == Confinement::Landlock;
-    let ruleset = has_rules.then(|| landlock::ruleset(launch, setup.dir, setup.exposure)).transpose()?;
+    let ruleset = has_rules
+        .then(|| landlock::ruleset(launch, setup.dir, setup.exposure))
+        .transpose()?;
     process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     match &setup.filter {
-        Some(filter) if setup.has_broker => descriptors::send(&link.files, &[sys::install_filter(&filter.0)?.as_fd()])?,
+        Some(filter) if setup.has_broker => {
+            descriptors::send(&link.files, &[sys::install_filter(&filter.0)?.as_fd()])?
+        }
         Some(filter) => drop(sys::set_filter(&filter.0, 0)?),
         None => {}
     }
@@ -205,16 +247,27 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
     Ok(ruleset)
 }
 
-/// Returns a limit on open files that is below the helper's, so that no job can keep other parts from starting.
+/// Returns a limit on open files that is below the helper's, so that no job can keep other parts
+/// from starting.
 ///
-/// A process cannot send a descriptor while its user has more of them waiting in sockets than its own limit.
+/// A process cannot send a descriptor while its user has more of them waiting in sockets than its
+/// own limit.
 fn descriptors_of_job(node: Rlimit) -> Rlimit {
     let maximum = node.maximum.map(|maximum| maximum - maximum / 4);
-    Rlimit { current: node.current.into_iter().chain(maximum).min(), maximum }
+    Rlimit {
+        current: node.current.into_iter().chain(maximum).min(),
+        maximum,
+    }
 }
 
 fn machine_tasks() -> Option<u64> {
-    processes::read("/proc/loadavg")?.split_once('/')?.1.split(' ').next()?.parse().ok()
+    processes::read("/proc/loadavg")?
+        .split_once('/')?
+        .1
+        .split(' ')
+        .next()?
+        .parse()
+        .ok()
 }
 
 impl Server<'_> {
@@ -237,7 +290,11 @@ impl Server<'_> {
     }
 
     fn run(&mut self, command: &Command) -> io::Result<Report> {
-        let (first, has_started) = self.spawn(command, descriptors::receive(&self.link.files)?, Session::Inherited)?;
+        let (first, has_started) = self.spawn(
+            command,
+            descriptors::receive(&self.link.files)?,
+            Session::Inherited,
+        )?;
         let mut totals = Totals::default();
         let status = loop {
             self.wait(command)?;
@@ -249,34 +306,54 @@ impl Server<'_> {
         for shell in self.shells.keys().copied().filter_map(Pid::from_raw) {
             _ = process::kill_process_group(shell, Signal::HUP);
         }
-        let exit = if has_started { exit_of(status) } else { Exit::Code(CANNOT_EXECUTE) };
+        let exit = if has_started {
+            exit_of(status)
+        } else {
+            Exit::Code(CANNOT_EXECUTE)
+        };
         let mut should_block = false;
         loop {
             match sys::reap(should_block)? {
                 Children::Reaped(child) => self.on_reaped(&child, &mut totals),
                 Children::Running => {
-                    send(self.link, &Report::Exited { exit: exit.clone(), totals })?;
+                    send(
+                        self.link,
+                        &Report::Exited {
+                            exit: exit.clone(),
+                            totals,
+                        },
+                    )?;
                     should_block = true;
                 }
                 Children::None => break,
             }
         }
-        let is_clean =
-            !self.launch.has_own_network() || bubblewrap::has_lingering_sockets().is_ok_and(|has_any| !has_any);
-        Ok(Report::Ended { exit, totals, is_clean })
+        let is_clean = !self.launch.has_own_network()
+            || bubblewrap::has_lingering_sockets().is_ok_and(|has_any| !has_any);
+        Ok(Report::Ended {
+            exit,
+            totals,
+            is_clean,
+        })
     }
 
     /// Waits for the end of a child, or carries out one order of the portal.
     fn wait(&mut self, program: &Command) -> io::Result<()> {
-        let mut events =
-            [PollFd::new(&self.child_signals, PollFlags::IN), PollFd::new(&self.link.portal, PollFlags::IN)];
+        let mut events = [
+            PollFd::new(&self.child_signals, PollFlags::IN),
+            PollFd::new(&self.link.portal, PollFlags::IN),
+        ];
         retry_on_intr(|| poll(&mut events, None))?;
         let [has_signal, has_order] = events.map(|event| event.revents().contains(PollFlags::IN));
         if has_signal {
-            rustix::io::read(&self.child_signals, &mut [0; size_of::<libc::signalfd_siginfo>()])?;
+            rustix::io::read(
+                &self.child_signals,
+                &mut [0; size_of::<libc::signalfd_siginfo>()],
+            )?;
         }
         if has_order {
-            // The node may have given up, and a job may have used up the descriptors. Neither ends the job.
+            // The node may have given up, and a job may have used up the descriptors. Neither ends
+            // the job.
             drop(self.serve_portal(program));
         }
         Ok(())
@@ -316,29 +393,53 @@ impl Server<'_> {
         // A socket in the host's network would reach the services of the host.
         if !self.launch.has_own_network() {
             return Err(Failure::declined(
-                "the job shares its host's network; to reach its ports, start it with --port beside --allow-network",
+                "the job shares its host's network; to reach its ports, start it with --port \
+                 beside --allow-network",
             ));
         }
-        let family = if is_ipv6 { AddressFamily::INET6 } else { AddressFamily::INET };
-        let socket = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None);
+        let family = if is_ipv6 {
+            AddressFamily::INET6
+        } else {
+            AddressFamily::INET
+        };
+        let socket = socket_with(
+            family,
+            SocketType::STREAM,
+            SocketFlags::CLOEXEC | SocketFlags::NONBLOCK,
+            None,
+        );
         Ok(vec![socket.map_err(io::Error::from)?])
     }
 
-    fn start_shell(&mut self, shell: &Shell, program: &Command, call: &UnixStream) -> Result<Vec<OwnedFd>, Failure> {
+    fn start_shell(
+        &mut self,
+        shell: &Shell,
+        program: &Command,
+        call: &UnixStream,
+    ) -> Result<Vec<OwnedFd>, Failure> {
         let call = call.try_clone()?;
         let streams = shell::streams(shell)?;
-        let session = Session::New { has_terminal: shell.terminal.is_some() };
+        let session = Session::New {
+            has_terminal: shell.terminal.is_some(),
+        };
         let (pid, _) = self.spawn(&shell::command(shell, program), streams.inner, session)?;
         self.shells.insert(pid, call);
         Ok(streams.outer)
     }
 
-    /// Returns the new process, and whether it has executed the program. If not, its stderr says why.
-    fn spawn(&mut self, command: &Command, files: Vec<OwnedFd>, session: Session) -> io::Result<(i32, bool)> {
+    /// Returns the new process, and whether it has executed the program. If not, its stderr says
+    /// why.
+    fn spawn(
+        &mut self,
+        command: &Command,
+        files: Vec<OwnedFd>,
+        session: Session,
+    ) -> io::Result<(i32, bool)> {
         if let Some(ImageUse::Unpack { bytes_max, .. }) = self.launch.image {
             return Ok((image::start_unpacker(self.launch, bytes_max, files)?, true));
         }
-        let name = String::from_utf8_lossy(command.args.first().ok_or(ErrorKind::InvalidInput)?).into_owned();
+        let name = String::from_utf8_lossy(command.args.first().ok_or(ErrorKind::InvalidInput)?)
+            .into_owned();
         let path = CString::new(command.path.as_os_str().as_bytes())?;
         let args = Words::new(command.args.clone())?;
         let env = Words::new(command.env.clone())?;
@@ -346,17 +447,27 @@ impl Server<'_> {
             sys::unblock_sigchld()?;
             match session {
                 Session::Inherited => process::setpgid(None, None)?,
-                Session::New { has_terminal } => start_session(files.first().filter(|_| has_terminal))?,
+                Session::New { has_terminal } => {
+                    start_session(files.first().filter(|_| has_terminal))?
+                }
             }
             match &self.ruleset {
-                Some(ruleset) => landlock::enter(ruleset.try_clone()?, !self.launch.access.devices.is_empty())?,
-                None if self.launch.confinement == Confinement::Bubblewrap => landlock::drop_capabilities()?,
+                Some(ruleset) => {
+                    landlock::enter(ruleset.try_clone()?, !self.launch.access.devices.is_empty())?
+                }
+                None if self.launch.confinement == Confinement::Bubblewrap => {
+                    landlock::drop_capabilities()?
+                }
                 None => {}
             }
             process::set_parent_process_death_signal(Some(Signal::KILL))?;
             process::chdir(&*command.work_dir)?;
-            // The descriptors are above 2, and those of a program ascend. So none is replaced before it is copied.
-            files.iter().zip(0..).try_for_each(|(file, number)| sys::install_descriptor(file, number))
+            // The descriptors are above 2, and those of a program ascend. So none is replaced
+            // before it is copied.
+            files
+                .iter()
+                .zip(0..)
+                .try_for_each(|(file, number)| sys::install_descriptor(file, number))
         };
         let mut is_prepared = false;
         let mut start = || match prepare() {
@@ -370,7 +481,10 @@ impl Server<'_> {
             (pid, None) => Ok((pid, true)),
             (pid, Some(error)) if is_prepared && error.kind() != ErrorKind::OutOfMemory => {
                 let stderr = files.into_iter().nth(2).ok_or(ErrorKind::InvalidInput)?;
-                writeln!(File::from(stderr), "mesh30k: cannot run {name:?} or its interpreter: {error}")?;
+                writeln!(
+                    File::from(stderr),
+                    "mesh30k: cannot run {name:?} or its interpreter: {error}"
+                )?;
                 Ok((pid, false))
             }
             (_, Some(error)) => Err(error),

@@ -1,4 +1,5 @@
-//! The inputs of a part: merges its mounts, and fetches their directories from the node when they are needed.
+//! The inputs of a part: merges its mounts, and fetches their directories from the node when they
+//! are needed.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -17,14 +18,17 @@ use super::channel::Channel;
 use super::disk;
 use crate::protocol::{self, HostPath, Launch, SentTree};
 
-/// Maximum size of a part's merged listings. It leaves a full listing room for the path of its mount.
+/// Maximum size of a part's merged listings. It leaves a full listing room for the path of its
+/// mount.
 const MERGED_BYTES_MAX: usize = 2 * TREE_BYTES_MAX;
-/// What each file and directory counts against [`MERGED_BYTES_MAX`] besides its path, as a file does in a listing.
+/// What each file and directory counts against [`MERGED_BYTES_MAX`] besides its path, as a file
+/// does in a listing.
 const MERGED_ENTRY_BYTES: usize = 45;
 /// A copy checks the disk and the node's requests after each step of this size.
 pub(super) const STEP_BYTES: u64 = 16 << 20;
 
-/// The directories that the node has sent for the current part. Their paths are valid only until it ends.
+/// The directories that the node has sent for the current part. Their paths are valid only until it
+/// ends.
 pub(super) struct Sources<'a> {
     channel: &'a mut Channel,
     trees: BTreeMap<Hash, SentTree>,
@@ -32,7 +36,10 @@ pub(super) struct Sources<'a> {
 
 impl<'a> Sources<'a> {
     pub(super) const fn new(channel: &'a mut Channel) -> Self {
-        Self { channel, trees: BTreeMap::new() }
+        Self {
+            channel,
+            trees: BTreeMap::new(),
+        }
     }
 
     fn tree(&mut self, hash: Hash) -> Result<&SentTree, Failure> {
@@ -44,10 +51,13 @@ impl<'a> Sources<'a> {
 
     pub(super) fn listing(&mut self, hash: Hash) -> Result<Tree, Failure> {
         let listing = Tree::from_bytes(&self.tree(hash)?.listing);
-        listing.map_err(|error| Failure::internal(format!("cannot read the listing of a mount: {error}")))
+        listing.map_err(|error| {
+            Failure::internal(format!("cannot read the listing of a mount: {error}"))
+        })
     }
 
-    /// Copies a file of the directory `tree`. `left_bytes` counts down what all inputs of the part still need.
+    /// Copies a file of the directory `tree`. `left_bytes` counts down what all inputs of the part
+    /// still need.
     pub(super) fn copy(
         &mut self,
         launch: &Launch,
@@ -74,12 +84,17 @@ impl<'a> Sources<'a> {
     /// Returns where a file of the directory `tree` is stored.
     pub(super) fn file(&mut self, tree: Hash, content: BlobRef) -> Result<&HostPath, Failure> {
         let file = self.tree(tree)?.files.get(&content.hash);
-        file.ok_or_else(|| Failure::internal(format!("the input {} was not fetched", content.hash.short())))
+        file.ok_or_else(|| {
+            Failure::internal(format!(
+                "the input {} was not fetched",
+                content.hash.short()
+            ))
+        })
     }
 }
 
-/// Merges the mounts into the contents of the working directory. A later mount wins, and `out/` stays empty
-/// unless the part runs a project.
+/// Merges the mounts into the contents of the working directory. A later mount wins, and `out/`
+/// stays empty unless the part runs a project.
 ///
 /// Each entry comes with the hash of the directory that has it.
 pub(super) fn merge(
@@ -91,42 +106,63 @@ pub(super) fn merge(
     let mut bytes = 0;
     let mut previous = String::new();
     for mount in mounts {
-        let listing = listings.get(&mount.tree.hash).ok_or_else(|| Failure::internal("a mount was not fetched"))?;
-        for (path, entry) in [("", (TreeEntry::Directory, None))].into_iter().chain(listing.timed_entries()) {
-            let path = format!("{}/{path}", mount.path).trim_matches('/').to_owned();
+        let listing = listings
+            .get(&mount.tree.hash)
+            .ok_or_else(|| Failure::internal("a mount was not fetched"))?;
+        for (path, entry) in [("", (TreeEntry::Directory, None))]
+            .into_iter()
+            .chain(listing.timed_entries())
+        {
+            let path = format!("{}/{path}", mount.path)
+                .trim_matches('/')
+                .to_owned();
             let names = new_parents(&previous, &path).chain([path.as_str()]);
-            bytes += names.map(|name| MERGED_ENTRY_BYTES + name.len()).sum::<usize>();
+            bytes += names
+                .map(|name| MERGED_ENTRY_BYTES + name.len())
+                .sum::<usize>();
             if let (TreeEntry::Link(target), _) = &entry {
                 bytes += target.len();
             }
             if bytes > MERGED_BYTES_MAX {
                 return Err(Failure::invalid(format!(
-                    "the merged listings of the mounts have at least {bytes} bytes, but the limit is \
-                     {MERGED_BYTES_MAX}; mount fewer files, or use shorter paths"
+                    "the merged listings of the mounts have at least {bytes} bytes, but the limit \
+                     is {MERGED_BYTES_MAX}; mount fewer files, or use shorter paths"
                 )));
             }
             previous.clone_from(&path);
             entries.insert(path, (entry, mount.tree.hash));
         }
     }
-    entries
-        .retain(|path, _| !path.is_empty() && (outputs == Outputs::Project || !Path::new(path).starts_with(OUT_DIR)));
-    // This checks that every path stays below the working directory, and that none lies below a file or a link.
-    Tree::new(entries.iter().map(|(path, ((entry, _), _))| (path.clone(), entry.clone())).collect())
-        .map_err(|error| Failure::invalid(format!("cannot merge the mounts: {error}")))?;
+    entries.retain(|path, _| {
+        !path.is_empty() && (outputs == Outputs::Project || !Path::new(path).starts_with(OUT_DIR))
+    });
+    // This checks that every path stays below the working directory, and that none lies below a
+    // file or a link.
+    Tree::new(
+        entries
+            .iter()
+            .map(|(path, ((entry, _), _))| (path.clone(), entry.clone()))
+            .collect(),
+    )
+    .map_err(|error| Failure::invalid(format!("cannot merge the mounts: {error}")))?;
     Ok(entries)
 }
 
 /// Creates the file for a copy. `owner` is the job's user, if that differs from the node's.
 pub(super) fn create(target: &Path, mode: u32, owner: Option<u32>) -> io::Result<File> {
-    let file = File::options().write(true).create_new(true).mode(mode).open(target)?;
+    let file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(target)?;
     if owner.is_some() {
         fchown(&file, owner, owner)?;
     }
     Ok(file)
 }
 
-/// A shared lock on the blob of a sandbox's largest input. It tells other sandboxes that a copy occupies the disk.
+/// A shared lock on the blob of a sandbox's largest input. It tells other sandboxes that a copy
+/// occupies the disk.
 pub(super) struct Claim(File);
 
 impl Claim {

@@ -1,15 +1,15 @@
 //! Confinement with Landlock, for machines that block user namespaces.
 //!
-//! Landlock guards the contents of files, and other processes' memory. The seccomp filter and the broker guard the
-//! rest: file attributes, sockets, and signals on older kernels.
+//! Landlock guards the contents of files, and other processes' memory. The seccomp filter and the
+//! broker guard the rest: file attributes, sockets, and signals on older kernels.
 
 use std::os::fd::IntoRawFd as _;
 use std::path::Path;
 use std::{fs, io};
 
 use landlock::{
-    ABI, Access as _, AccessFs, AccessNet, BitFlags, PathBeneath, Ruleset, RulesetAttr as _, RulesetCreated,
-    RulesetCreatedAttr as _, RulesetError, RulesetStatus, Scope,
+    ABI, Access as _, AccessFs, AccessNet, BitFlags, PathBeneath, Ruleset, RulesetAttr as _,
+    RulesetCreated, RulesetCreatedAttr as _, RulesetError, RulesetStatus, Scope,
 };
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -24,34 +24,58 @@ use crate::protocol::{Access, Launch};
 const VERSION: ABI = ABI::V6;
 /// Older versions let a job truncate any file of the owner.
 const VERSION_MIN: ABI = ABI::V3;
-/// Landlock cannot hide that these exist, and libraries such as joblib fail if they then cannot read them.
-const KERNEL_DIRS: [&str; 3] = ["/proc", "/sys/fs/cgroup", "/sys/kernel/mm/transparent_hugepage"];
-const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
+/// Landlock cannot hide that these exist, and libraries such as joblib fail if they then cannot
+/// read them.
+const KERNEL_DIRS: [&str; 3] = [
+    "/proc",
+    "/sys/fs/cgroup",
+    "/sys/kernel/mm/transparent_hugepage",
+];
+const DEVICES: [&str; 5] = [
+    "/dev/null",
+    "/dev/zero",
+    "/dev/full",
+    "/dev/random",
+    "/dev/urandom",
+];
 
 pub(super) fn can_scope_signals() -> io::Result<bool> {
     Ok(sys::landlock_version()? >= ABI::V6 as libc::c_long)
 }
 
-pub(super) fn ruleset(launch: &Launch, dir: &PartDir, exposure: &Exposure) -> io::Result<RulesetCreated> {
+pub(super) fn ruleset(
+    launch: &Launch,
+    dir: &PartDir,
+    exposure: &Exposure,
+) -> io::Result<RulesetCreated> {
     let write = AccessFs::from_all(VERSION) & !(AccessFs::MakeBlock | AccessFs::MakeChar);
     let mut ruleset = expose(Ruleset::default(), &launch.access, exposure, write)?;
-    allow(&mut ruleset, &dir.0.join(STDIN), AccessFs::from_read(VERSION))?;
+    allow(
+        &mut ruleset,
+        &dir.0.join(STDIN),
+        AccessFs::from_read(VERSION),
+    )?;
     allow(&mut ruleset, &dir.work(), write)?;
     allow(&mut ruleset, &dir.temp(), write)?;
     Ok(ruleset)
 }
 
 pub(super) fn server_ruleset(access: &Access, exposure: &Exposure) -> io::Result<RulesetCreated> {
-    // With a link in place of a granted file, a server would gain the link's target at its next start.
-    let write = AccessFs::from_read(VERSION) | AccessFs::WriteFile | AccessFs::Truncate | AccessFs::MakeReg;
-    let base = Ruleset::default().handle_access(AccessNet::BindTcp).map_err(io::Error::other)?;
+    // With a link in place of a granted file, a server would gain the link's target at its next
+    // start.
+    let write =
+        AccessFs::from_read(VERSION) | AccessFs::WriteFile | AccessFs::Truncate | AccessFs::MakeReg;
+    let base = Ruleset::default()
+        .handle_access(AccessNet::BindTcp)
+        .map_err(io::Error::other)?;
     expose(base, access, exposure, write)
 }
 
 /// Runs in the child. CUDA does not start unless it can write the names of its threads.
 fn allow_thread_names(ruleset: &mut RulesetCreated) -> io::Result<()> {
     let threads = Path::new("/proc/self/task");
-    // The rule applies to one inode. Unless the directory stays open, the kernel may evict it and create another.
+    // The rule applies to one inode. Unless the directory stays open, the kernel may evict it and
+    // create another.
     let _inherited = rustix::fs::open(threads, OFlags::PATH, Mode::empty())?.into_raw_fd();
     allow(ruleset, threads, AccessFs::WriteFile | AccessFs::Truncate)
 }
@@ -64,7 +88,10 @@ fn expose(
     write: BitFlags<AccessFs>,
 ) -> io::Result<RulesetCreated> {
     if !sys::landlock_version().is_ok_and(|version| version >= VERSION_MIN as libc::c_long) {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, "it needs Linux 6.2 with Landlock enabled"));
+        return Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "it needs Linux 6.2 with Landlock enabled",
+        ));
     }
     let read = AccessFs::from_read(VERSION);
     let hidden: Vec<_> = exposure.paths(Rule::Hide).collect();
@@ -75,13 +102,19 @@ fn expose(
     for path in exposure.paths(Rule::Write) {
         allow_except(&mut ruleset, path, write, &hidden)?;
     }
-    for device in access.devices.iter().map(|device| &**device).chain(DEVICES.map(Path::new)) {
+    for device in access
+        .devices
+        .iter()
+        .map(|device| &**device)
+        .chain(DEVICES.map(Path::new))
+    {
         allow(&mut ruleset, device, AccessFs::from_file(VERSION))?;
     }
     Ok(ruleset)
 }
 
-/// Runs in the child. It also sets `no_new_privs`, so root does not get its capabilities back from `exec`.
+/// Runs in the child. It also sets `no_new_privs`, so root does not get its capabilities back from
+/// `exec`.
 pub(super) fn enter(mut ruleset: RulesetCreated, has_gpus: bool) -> io::Result<()> {
     if has_gpus {
         allow_thread_names(&mut ruleset)?;
@@ -98,21 +131,35 @@ pub(super) fn drop_capabilities() -> io::Result<()> {
         return Ok(());
     }
     let none = CapabilitySet::empty();
-    Ok(set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?)
+    Ok(set_capabilities(
+        None,
+        CapabilitySets {
+            effective: none,
+            permitted: none,
+            inheritable: none,
+        },
+    )?)
 }
 
 fn deny_all(base: Ruleset) -> Result<RulesetCreated, RulesetError> {
-    base.handle_access(AccessFs::from_all(VERSION))?.scope(Scope::from_all(VERSION))?.create()
+    base.handle_access(AccessFs::from_all(VERSION))?
+        .scope(Scope::from_all(VERSION))?
+        .create()
 }
 
-/// Landlock has no rules that deny. So a directory with hidden descendants gets a rule for each of its other entries.
+/// Landlock has no rules that deny. So a directory with hidden descendants gets a rule for each of
+/// its other entries.
 fn allow_except(
     ruleset: &mut RulesetCreated,
     path: &Path,
     access: BitFlags<AccessFs>,
     hidden: &[&Path],
 ) -> io::Result<()> {
-    let below: Vec<_> = hidden.iter().copied().filter(|hidden| hidden.starts_with(path)).collect();
+    let below: Vec<_> = hidden
+        .iter()
+        .copied()
+        .filter(|hidden| hidden.starts_with(path))
+        .collect();
     if below.is_empty() {
         return allow(ruleset, path, access);
     }
@@ -126,8 +173,15 @@ fn allow_except(
 }
 
 fn allow(ruleset: &mut RulesetCreated, path: &Path, access: BitFlags<AccessFs>) -> io::Result<()> {
-    match rustix::fs::open(path, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty()) {
+    match rustix::fs::open(
+        path,
+        OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+        Mode::empty(),
+    ) {
         Err(Errno::NOENT) => Ok(()),
-        file => ruleset.add_rule(PathBeneath::new(file?, access)).map(drop).map_err(io::Error::other),
+        file => ruleset
+            .add_rule(PathBeneath::new(file?, access))
+            .map(drop)
+            .map_err(io::Error::other),
     }
 }

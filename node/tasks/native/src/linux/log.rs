@@ -1,4 +1,5 @@
-//! The stdout or stderr of a part. It stays in memory while the part is young and the stream is short.
+//! The stdout or stderr of a part. It stays in memory while the part is young and the stream is
+//! short.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read as _, Write};
@@ -39,7 +40,13 @@ impl Log {
         if owner.is_some() {
             fchown(&writer, owner, owner)?;
         }
-        Ok(Self { reader, writer, path: log_path(&launch.logs, stream), stored: Stored::Memory(Vec::new()), bytes: 0 })
+        Ok(Self {
+            reader,
+            writer,
+            path: log_path(&launch.logs, stream),
+            stored: Stored::Memory(Vec::new()),
+            bytes: 0,
+        })
     }
 
     pub(super) fn events(&self) -> BorrowedFd<'_> {
@@ -50,7 +57,8 @@ impl Log {
         self.writer.as_fd()
     }
 
-    /// Reads what is waiting in the pipe, and keeps up to `room_bytes` of it. Returns how much it has read.
+    /// Reads what is waiting in the pipe, and keeps up to `room_bytes` of it. Returns how much it
+    /// has read.
     pub(super) fn store_chunk(&mut self, room_bytes: u64) -> io::Result<u64> {
         let mut chunk = Vec::with_capacity(PIPE_BYTES);
         match rustix::io::read(&self.reader, rustix::buffer::spare_capacity(&mut chunk)) {
@@ -67,7 +75,11 @@ impl Log {
             Stored::Memory(bytes) => bytes.extend_from_slice(chunk),
             Stored::File(file) => file.write_all(chunk)?,
         }
-        if self.bytes > PIPE_BYTES as u64 { self.publish() } else { Ok(()) }
+        if self.bytes > PIPE_BYTES as u64 {
+            self.publish()
+        } else {
+            Ok(())
+        }
     }
 
     /// Moves the log into its file, where the node can follow it.
@@ -87,7 +99,10 @@ impl Log {
     pub(super) fn copy_to(&self, archive: &mut impl Write) -> io::Result<()> {
         match &self.stored {
             Stored::Memory(bytes) => archive.write_all(bytes),
-            Stored::File(_) if io::copy(&mut File::open(&self.path)?.take(self.bytes), archive)? == self.bytes => {
+            Stored::File(_)
+                if io::copy(&mut File::open(&self.path)?.take(self.bytes), archive)?
+                    == self.bytes =>
+            {
                 Ok(())
             }
             Stored::File(_) => Err(ErrorKind::UnexpectedEof.into()),

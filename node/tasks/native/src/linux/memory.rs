@@ -1,4 +1,5 @@
-//! Measures the memory of a part by polling `/proc`. The page cache does not count, because the kernel can reclaim it.
+//! Measures the memory of a part by polling `/proc`. The page cache does not count, because the
+//! kernel can reclaim it.
 
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
@@ -23,7 +24,8 @@ pub(super) struct Mapped {
 }
 
 impl Mapped {
-    /// Returns an upper bound, which counts a page once for each process that shares it after a fork.
+    /// Returns an upper bound, which counts a page once for each process that shares it after a
+    /// fork.
     pub(super) fn resident(processes: &[Process]) -> Self {
         Self::sum(processes.iter().filter_map(Self::resident_of))
     }
@@ -32,8 +34,12 @@ impl Mapped {
     pub(super) fn proportional(processes: &[Process]) -> Self {
         let measure = |process| {
             // A process that is not dumpable hides its mappings.
-            Self::read(process, "smaps_rollup", ["Pss_Anon:", "SwapPss:", "Pss_Shmem:"])
-                .or_else(|| Self::resident_of(process))
+            Self::read(
+                process,
+                "smaps_rollup",
+                ["Pss_Anon:", "SwapPss:", "Pss_Shmem:"],
+            )
+            .or_else(|| Self::resident_of(process))
         };
         Self::sum(processes.iter().filter_map(measure))
     }
@@ -44,8 +50,12 @@ impl Mapped {
 
     fn read(process: &Process, file: &str, labels: [&str; 3]) -> Option<Self> {
         let text = processes::read(process.entry(file))?;
-        let [anonymous_kib, swapped_kib, shared_kib] = labels.map(|label| processes::field(&text, label));
-        Some(Self { anonymous_bytes: (anonymous_kib? + swapped_kib?) << 10, shared_bytes: shared_kib? << 10 })
+        let [anonymous_kib, swapped_kib, shared_kib] =
+            labels.map(|label| processes::field(&text, label));
+        Some(Self {
+            anonymous_bytes: (anonymous_kib? + swapped_kib?) << 10,
+            shared_bytes: shared_kib? << 10,
+        })
     }
 
     fn sum(parts: impl Iterator<Item = Self>) -> Self {
@@ -55,13 +65,15 @@ impl Mapped {
         })
     }
 
-    /// Adds the files that live in memory. They may be what the shared mappings show, so only the larger sum counts.
+    /// Adds the files that live in memory. They may be what the shared mappings show, so only the
+    /// larger sum counts.
     pub(super) fn total_bytes(self, file_bytes: u64) -> u64 {
         self.anonymous_bytes + self.shared_bytes.max(file_bytes)
     }
 }
 
-/// The memfds of a part. A job could hide one in a socket or in a mapping, so the helper has a descriptor for each.
+/// The memfds of a part. A job could hide one in a socket or in a mapping, so the helper has a
+/// descriptor for each.
 #[derive(Default)]
 pub(super) struct Memfds(Mutex<Vec<OwnedFd>>);
 
@@ -72,9 +84,18 @@ impl Memfds {
         if memfds.len() >= MEMFDS_MAX {
             return Err(Errno::MFILE.into());
         }
-        let original = rustix::fs::memfd_create(c"job", MemfdFlags::from_bits_retain(flags) | MemfdFlags::CLOEXEC)?;
+        let original = rustix::fs::memfd_create(
+            c"job",
+            MemfdFlags::from_bits_retain(flags) | MemfdFlags::CLOEXEC,
+        )?;
         // The kernel does not count the original among the users of the file.
-        let open = |mode| rustix::fs::open(sys::path_of(&original), mode | OFlags::CLOEXEC, Mode::empty());
+        let open = |mode| {
+            rustix::fs::open(
+                sys::path_of(&original),
+                mode | OFlags::CLOEXEC,
+                Mode::empty(),
+            )
+        };
         let theirs = open(OFlags::RDWR)?;
         memfds.push(open(OFlags::RDONLY)?);
         Ok(theirs)
@@ -84,7 +105,10 @@ impl Memfds {
     pub(super) fn paths(&self) -> Vec<PathBuf> {
         let mut memfds = self.0.lock();
         memfds.retain(sys::is_open_elsewhere);
-        memfds.iter().map(|memfd| sys::path_of(memfd).into()).collect()
+        memfds
+            .iter()
+            .map(|memfd| sys::path_of(memfd).into())
+            .collect()
     }
 
     pub(super) fn clear(&self) {
@@ -104,14 +128,23 @@ impl Unnamed {
     pub(super) fn of(processes: &[Process], memfds: Vec<PathBuf>) -> Self {
         let mut sizes = Self::default();
         let mut seen = BTreeSet::new();
-        let listings = processes.iter().filter_map(|process| fs::read_dir(process.entry("fd")).ok());
-        for link in listings.flatten().flatten().map(|entry| entry.path()).chain(memfds) {
+        let listings = processes
+            .iter()
+            .filter_map(|process| fs::read_dir(process.entry("fd")).ok());
+        for link in listings
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+            .chain(memfds)
+        {
             let Ok(file) = link.metadata() else { continue };
             if !file.is_file() || file.nlink() > 0 || !seen.insert((file.dev(), file.ino())) {
                 continue;
             }
             let Ok(name) = link.read_link() else { continue };
-            if name.to_string_lossy().starts_with("/memfd:") || name.parent().is_some_and(|dir| dir.ends_with("shm")) {
+            if name.to_string_lossy().starts_with("/memfd:")
+                || name.parent().is_some_and(|dir| dir.ends_with("shm"))
+            {
                 sizes.memory_bytes += disk::stored_bytes(&file);
             } else {
                 sizes.disk_bytes += disk::stored_bytes(&file);

@@ -1,12 +1,14 @@
-//! The helper process. It has at most one [`sandbox`], and every one of its descendants belongs to that.
+//! The helper process. It has at most one [`sandbox`], and every one of its descendants belongs to
+//! that.
 //!
-//! A sandbox consists of a [`workspace`] and an [`init`] process, which the helper controls through [`spawn`]. The
-//! [`supervisor`] watches a running part, and [`archive`] collects its output. [`exposure`] decides which paths it
-//! sees, and [`bubblewrap`] or [`landlock`] enforces that. [`seccomp`] denies system calls, or passes them to the
-//! [`broker`] if the decision depends on a path or an address. [`image`] unpacks container images, and runs jobs in them.
+//! A sandbox consists of a [`workspace`] and an [`init`] process, which the helper controls through
+//! [`spawn`]. The [`supervisor`] watches a running part, and [`archive`] collects its output.
+//! [`exposure`] decides which paths it sees, and [`bubblewrap`] or [`landlock`] enforces that.
+//! [`seccomp`] denies system calls, or passes them to the [`broker`] if the decision depends on a
+//! path or an address. [`image`] unpacks container images, and runs jobs in them.
 //!
-//! For a job's tunnels, [`interface`] sets up its addresses, the [`router`] decides where its connections go, init
-//! starts a [`shell`], and [`idle`] ends a job that nobody uses.
+//! For a job's tunnels, [`interface`] sets up its addresses, the [`router`] decides where its
+//! connections go, init starts a [`shell`], and [`idle`] ends a job that nobody uses.
 
 mod archive;
 mod broker;
@@ -71,8 +73,15 @@ pub(crate) fn serve() -> io::Result<()> {
     rustix::thread::set_name(c"native-helper")?;
     let mut channel = Channel::open()?;
     let mut host = Host::new(process::getrlimit(Resource::Nofile));
-    // The broker holds a descriptor for each of the job's memfds. If this fails, the job gets fewer of them.
-    _ = process::setrlimit(Resource::Nofile, Rlimit { current: host.descriptors.maximum, ..host.descriptors });
+    // The broker holds a descriptor for each of the job's memfds. If this fails, the job gets fewer
+    // of them.
+    _ = process::setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: host.descriptors.maximum,
+            ..host.descriptors
+        },
+    );
     let mut idle: Option<Sandbox> = None;
     loop {
         if idle.is_some() && !sys::is_readable(&channel.requests, SANDBOX_IDLE_TIMEOUT)? {
@@ -85,7 +94,10 @@ pub(crate) fn serve() -> io::Result<()> {
         match request {
             Request::Inspect => {
                 let cgroup = node.and_then(cgroup::delegated);
-                let features = Features { cgroup, can_broker_connections: broker::can_connect() };
+                let features = Features {
+                    cgroup,
+                    can_broker_connections: broker::can_connect(),
+                };
                 channel.send(&Reply::Features(features))?;
             }
             Request::Run(launch) => {
@@ -110,19 +122,23 @@ pub(crate) fn serve() -> io::Result<()> {
 
 fn remove(sandbox: Option<Sandbox>) {
     if let Some(Err(error)) = sandbox.map(Sandbox::remove) {
-        warn(format_args!("cannot remove the directory of a sandbox: {error}"));
+        warn(format_args!(
+            "cannot remove the directory of a sandbox: {error}"
+        ));
     }
 }
 
 fn become_reaper() -> io::Result<()> {
-    // A new session has no terminal, and a signal to the node's process group does not stop the cleanup.
+    // A new session has no terminal, and a signal to the node's process group does not stop the
+    // cleanup.
     process::setsid()?;
     Ok(process::set_child_subreaper(Some(process::getpid()))?)
 }
 
 /// Runs in the helper's parent, and kills the processes that a killed helper leaves behind.
 ///
-/// It keeps the pipes open until then, so the node does not remove a directory that a job can still change.
+/// It keeps the pipes open until then, so the node does not remove a directory that a job can still
+/// change.
 fn guard() -> io::Result<()> {
     sys::ignore_termination();
     rustix::thread::set_name(c"native-guard")?;
@@ -133,5 +149,9 @@ fn guard() -> io::Result<()> {
 /// Writes to the node's stderr, if that is still open.
 pub(crate) fn warn(text: fmt::Arguments<'_>) {
     // This is the node's log, and the text may contain a name that a job has chosen.
-    drop(writeln!(io::stderr(), "{}", visible(&format!("mesh30k: {text}"))));
+    drop(writeln!(
+        io::stderr(),
+        "{}",
+        visible(&format!("mesh30k: {text}"))
+    ));
 }

@@ -1,4 +1,5 @@
-//! Keeps a job that has the network away from this machine's TCP services, which often trust local clients.
+//! Keeps a job that has the network away from this machine's TCP services, which often trust local
+//! clients.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,15 +16,26 @@ use crate::protocol::{Access, Server};
 
 pub(super) const DNS_PORT: u16 = 53;
 
-/// Allows other machines, DNS, the servers in `access`, and ports on which only the job itself listens.
-pub(super) fn check_destination(access: &Access, init: Pid, host: IpAddr, port: u16) -> io::Result<()> {
+/// Allows other machines, DNS, the servers in `access`, and ports on which only the job itself
+/// listens.
+pub(super) fn check_destination(
+    access: &Access,
+    init: Pid,
+    host: IpAddr,
+    port: u16,
+) -> io::Result<()> {
     if !is_local(host) {
         return Ok(());
     }
     if access.blocked_ports.contains(&port) {
         return Err(Errno::ACCESS.into());
     }
-    if port == DNS_PORT || access.servers.iter().any(|server| server.port == port && has_address(server, host)) {
+    if port == DNS_PORT
+        || access
+            .servers
+            .iter()
+            .any(|server| server.port == port && has_address(server, host))
+    {
         return Ok(());
     }
     let sockets = listeners(port)?;
@@ -31,10 +43,15 @@ pub(super) fn check_destination(access: &Access, init: Pid, host: IpAddr, port: 
         // A client that waits for its own server to start expects this error.
         return Err(Errno::CONNREFUSED.into());
     }
-    if are_own(sockets, init) { Ok(()) } else { Err(Errno::ACCESS.into()) }
+    if are_own(sockets, init) {
+        Ok(())
+    } else {
+        Err(Errno::ACCESS.into())
+    }
 }
 
-/// Allows a port on which no other program listens. With `SO_REUSEPORT`, a job could take the node's connections.
+/// Allows a port on which no other program listens. With `SO_REUSEPORT`, a job could take the
+/// node's connections.
 pub(super) fn check_listening_port(access: &Access, init: Pid, port: u16) -> io::Result<()> {
     if access.blocked_ports.contains(&port) || !are_own(listeners(port)?, init) {
         return Err(Errno::ADDRINUSE.into());
@@ -48,7 +65,10 @@ fn are_own(mut sockets: BTreeSet<PathBuf>, init: Pid) -> bool {
         if sockets.is_empty() {
             break;
         }
-        let descriptors = fs::read_dir(process.entry("fd")).into_iter().flatten().flatten();
+        let descriptors = fs::read_dir(process.entry("fd"))
+            .into_iter()
+            .flatten()
+            .flatten();
         for target in descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()) {
             sockets.remove(&target);
         }

@@ -1,4 +1,5 @@
-//! The processes of the running part. They all descend from init, a subreaper, so no double fork hides one.
+//! The processes of the running part. They all descend from init, a subreaper, so no double fork
+//! hides one.
 //!
 //! A process can exit at any moment, so a file in `/proc` that cannot be read is not an error here.
 
@@ -37,7 +38,12 @@ impl Process {
         let fields: Vec<_> = stat.rsplit_once(") ")?.1.split(' ').collect();
         // `man 5 proc_pid_stat` numbers the fields. The state is the third.
         let field = |number: usize| fields.get(number - 3).copied();
-        let ticks = |numbers: [usize; 2]| numbers.iter().map(|it| field(*it)?.parse::<u64>().ok()).sum::<Option<u64>>();
+        let ticks = |numbers: [usize; 2]| {
+            numbers
+                .iter()
+                .map(|it| field(*it)?.parse::<u64>().ok())
+                .sum::<Option<u64>>()
+        };
         Some(Self {
             pid,
             parent: field(4)?.parse().ok()?,
@@ -51,10 +57,16 @@ impl Process {
         })
     }
 
-    /// Returns the path of one of its entries in `/proc`. Those of a main thread that has exited are empty.
+    /// Returns the path of one of its entries in `/proc`. Those of a main thread that has exited
+    /// are empty.
     pub(super) fn entry(&self, name: &str) -> PathBuf {
-        let other_thread = self.is_leader_dead.then(|| thread_dirs(self.pid).last()).flatten();
-        other_thread.unwrap_or_else(|| format!("/proc/{}", self.pid).into()).join(name)
+        let other_thread = self
+            .is_leader_dead
+            .then(|| thread_dirs(self.pid).last())
+            .flatten();
+        other_thread
+            .unwrap_or_else(|| format!("/proc/{}", self.pid).into())
+            .join(name)
     }
 }
 
@@ -62,7 +74,9 @@ pub(super) fn check_support() -> Result<(), Failure> {
     if fs::exists("/proc/thread-self/children")? {
         return Ok(());
     }
-    Err(Failure::declined("the kernel cannot list a job's processes, because it lacks CONFIG_PROC_CHILDREN"))
+    Err(Failure::declined(
+        "the kernel cannot list a job's processes, because it lacks CONFIG_PROC_CHILDREN",
+    ))
 }
 
 /// Reads a file in `/proc`. A process chooses its name, which need not be UTF-8.
@@ -72,16 +86,30 @@ pub(super) fn read(path: impl AsRef<Path>) -> Option<String> {
 
 /// Returns the number in the line that starts with `label`.
 pub(super) fn field(text: &str, label: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
+    text.lines()
+        .find_map(|line| line.strip_prefix(label))?
+        .split_whitespace()
+        .next()?
+        .parse()
+        .ok()
 }
 
 fn thread_dirs(pid: i32) -> impl Iterator<Item = PathBuf> {
-    fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().map(|entry| entry.path())
+    fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
 }
 
 pub(super) fn children(pid: i32) -> Vec<i32> {
-    let lists: String = thread_dirs(pid).filter_map(|thread| read(thread.join("children"))).collect();
-    lists.split_whitespace().filter_map(|child| child.parse().ok()).collect()
+    let lists: String = thread_dirs(pid)
+        .filter_map(|thread| read(thread.join("children")))
+        .collect();
+    lists
+        .split_whitespace()
+        .filter_map(|child| child.parse().ok())
+        .collect()
 }
 
 /// Visits the descendants of `root`, each before its children are listed.
@@ -104,11 +132,13 @@ pub(super) fn list(root: Pid) -> Vec<Process> {
 
 pub(super) fn descends_from(pid: i32, ancestor: Pid) -> bool {
     let lineage = iter::successors(Process::read(pid), |process| Process::read(process.parent));
-    lineage.take(LISTED_MAX).any(|process| process.parent == ancestor.as_raw_pid())
+    lineage
+        .take(LISTED_MAX)
+        .any(|process| process.parent == ancestor.as_raw_pid())
 }
 
-/// Signals every process below `root` and its group. A group's signal also reaches children that are being forked.
-/// Returns whether there was a process.
+/// Signals every process below `root` and its group. A group's signal also reaches children that
+/// are being forked. Returns whether there was a process.
 pub(super) fn signal_all(root: Pid, signal: Signal) -> bool {
     // The helper leads its own group, and the group -1 would mean every process of the user.
     let mut done_groups = BTreeSet::from([getpid().as_raw_pid(), 1]);
@@ -127,10 +157,14 @@ pub(super) fn signal_all(root: Pid, signal: Signal) -> bool {
 ///
 /// Each gets it only once, because many programs give up their cleanup at the second signal.
 pub(super) fn terminate_all(root: Pid) -> bool {
-    let living = list(root).into_iter().filter(|process| !process.is_leader_dead || process.threads > 1);
+    let living = list(root)
+        .into_iter()
+        .filter(|process| !process.is_leader_dead || process.threads > 1);
     let groups: BTreeSet<_> = living.map(|process| process.group).collect();
     // A process that is still in the helper's group has not yet started the program.
-    let groups = groups.into_iter().filter(|group| *group > 1 && *group != getpid().as_raw_pid());
+    let groups = groups
+        .into_iter()
+        .filter(|group| *group > 1 && *group != getpid().as_raw_pid());
     let mut has_signalled = false;
     for group in groups.filter_map(Pid::from_raw) {
         has_signalled |= kill_process_group(group, Signal::TERM).is_ok();
@@ -145,7 +179,8 @@ pub(super) struct Worker {
     parent: i32,
 }
 
-/// Sends SIGTERM to the stopped processes below `root`, and continues them. Returns the workers, which it spares.
+/// Sends SIGTERM to the stopped processes below `root`, and continues them. Returns the workers,
+/// which it spares.
 ///
 /// A pool or a data loader raises an error when it loses a worker, even in the middle of a save.
 pub(super) fn terminate_except_workers(root: Pid) -> Vec<Worker> {
@@ -153,7 +188,8 @@ pub(super) fn terminate_except_workers(root: Pid) -> Vec<Worker> {
     let mut workers: Vec<Worker> = Vec::new();
     let mut others = Vec::new();
     for Process { pid, parent, .. } in list(root) {
-        let is_managed = handles_sigterm(parent) || workers.iter().any(|worker| worker.pid == parent);
+        let is_managed =
+            handles_sigterm(parent) || workers.iter().any(|worker| worker.pid == parent);
         if is_managed && program(pid).is_some_and(|own| Some(own) == program(parent)) {
             workers.push(Worker { pid, parent });
         } else {
@@ -169,19 +205,29 @@ pub(super) fn terminate_except_workers(root: Pid) -> Vec<Worker> {
 
 /// Sends SIGTERM to the workers whose parents have ended, and removes them.
 pub(super) fn terminate_orphans(root: Pid, workers: &mut Vec<Worker>) {
-    let is_orphan = |worker: &mut Worker| Process::read(worker.pid).is_none_or(|now| now.parent != worker.parent);
-    for orphan in workers.extract_if(.., is_orphan).filter(|orphan| descends_from(orphan.pid, root)) {
+    let is_orphan = |worker: &mut Worker| {
+        Process::read(worker.pid).is_none_or(|now| now.parent != worker.parent)
+    };
+    for orphan in workers
+        .extract_if(.., is_orphan)
+        .filter(|orphan| descends_from(orphan.pid, root))
+    {
         _ = Pid::from_raw(orphan.pid).map(|pid| kill_process(pid, Signal::TERM));
     }
 }
 
 fn handles_sigterm(pid: i32) -> bool {
-    let Some(status) = read(format!("/proc/{pid}/status")) else { return false };
-    let caught = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
+    let Some(status) = read(format!("/proc/{pid}/status")) else {
+        return false;
+    };
+    let caught = status
+        .lines()
+        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
     caught.is_some_and(|mask| mask & (1 << (libc::SIGTERM - 1)) != 0)
 }
 
-/// Kills and reaps until the kernel reports that the helper has no children, and therefore no descendants.
+/// Kills and reaps until the kernel reports that the helper has no children, and therefore no
+/// descendants.
 pub(super) fn kill_all() -> io::Result<()> {
     let mut should_block = false;
     loop {

@@ -1,4 +1,5 @@
-//! Decides where the connections of a job with tunnels go. Such a job has a network namespace of its own.
+//! Decides where the connections of a job with tunnels go. Such a job has a network namespace of
+//! its own.
 //!
 //! | Destination | What the broker does |
 //! |---|---|
@@ -42,7 +43,13 @@ impl Router {
     pub(super) fn new(launch: &Launch, portal: UnixDatagram) -> io::Result<Self> {
         let host_network = sys::network_of(&portal.as_fd().try_clone_to_owned()?)?;
         let has_network = launch.access.has_network;
-        Ok(Self { connectivity: launch.connectivity, rank: launch.rank, has_network, portal, host_network })
+        Ok(Self {
+            connectivity: launch.connectivity,
+            rank: launch.rank,
+            has_network,
+            portal,
+            host_network,
+        })
     }
 
     /// Returns whether one of the job's sockets belongs to the sandbox, and is not a replacement.
@@ -59,7 +66,10 @@ impl Router {
         }
         if let SocketAddr::V4(address) = destination {
             let is_gateway = self.connectivity.has_models && address == GATEWAY;
-            let is_other_rank = self.connectivity.rank_at(*address.ip()).is_some_and(|rank| rank != self.rank);
+            let is_other_rank = self
+                .connectivity
+                .rank_at(*address.ip())
+                .is_some_and(|rank| rank != self.rank);
             if is_stream && (is_gateway || is_other_rank) {
                 return Ok(Route::Tunnel(address));
             }
@@ -67,9 +77,15 @@ impl Router {
         let is_inside = match destination.ip() {
             IpAddr::V4(address) if is_in_subnet(address) => true,
             // The host's resolver often listens on loopback.
-            address => address.is_unspecified() || address.is_loopback() && destination.port() != DNS_PORT,
+            address => {
+                address.is_unspecified() || address.is_loopback() && destination.port() != DNS_PORT
+            }
         };
-        Ok(if self.has_network && !is_inside { Route::Host } else { Route::Sandbox })
+        Ok(if self.has_network && !is_inside {
+            Route::Host
+        } else {
+            Route::Sandbox
+        })
     }
 
     /// Waits until the node has a tunnel to `address`. Returns the port at which that begins.
@@ -86,13 +102,23 @@ impl Router {
     }
 }
 
-/// Creates a socket like `original` in the host's network, with the options that programs set before they connect.
+/// Creates a socket like `original` in the host's network, with the options that programs set
+/// before they connect.
 pub(super) fn host_socket_like(original: &OwnedFd) -> io::Result<OwnedFd> {
     let kind = sockopt::socket_type(original)?;
-    let socket = socket_with(sockopt::socket_domain(original)?, kind, SocketFlags::CLOEXEC, None)?;
+    let socket = socket_with(
+        sockopt::socket_domain(original)?,
+        kind,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
     fcntl_setfl(&socket, fcntl_getfl(original)?)?;
     for direction in [sockopt::Timeout::Recv, sockopt::Timeout::Send] {
-        sockopt::set_socket_timeout(&socket, direction, sockopt::socket_timeout(original, direction)?)?;
+        sockopt::set_socket_timeout(
+            &socket,
+            direction,
+            sockopt::socket_timeout(original, direction)?,
+        )?;
     }
     if kind == SocketType::STREAM {
         sockopt::set_tcp_nodelay(&socket, sockopt::tcp_nodelay(original)?)?;

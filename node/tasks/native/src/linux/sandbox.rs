@@ -1,7 +1,7 @@
 //! A sandbox, which runs the parts of one task one after another.
 //!
-//! Building the namespaces costs several times as much as running a short program, and copying the inputs can cost
-//! more still. So both stay for the next part, which must not be able to tell:
+//! Building the namespaces costs several times as much as running a short program, and copying the
+//! inputs can cost more still. So both stay for the next part, which must not be able to tell:
 //!
 //! | What a part can leave | What happens to it |
 //! |---|---|
@@ -41,7 +41,10 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn new(descriptors: Rlimit) -> Self {
-        Self { secrets: Secrets::default(), descriptors }
+        Self {
+            secrets: Secrets::default(),
+            descriptors,
+        }
     }
 }
 
@@ -59,7 +62,13 @@ impl Sandbox {
     pub(super) fn create(launch: &Launch) -> io::Result<Self> {
         let ranking = Ranking::open(&launch.dir)?;
         let workspace = Workspace::create(launch)?;
-        Ok(Self { first: launch.clone(), workspace, init: None, ranking, has_ended_normally: false })
+        Ok(Self {
+            first: launch.clone(),
+            workspace,
+            init: None,
+            ranking,
+            has_ended_normally: false,
+        })
     }
 
     pub(super) fn suits(&self, launch: &Launch) -> bool {
@@ -75,32 +84,48 @@ impl Sandbox {
     ) -> Result<NativeExecution, Failure> {
         self.has_ended_normally = false;
         // The part has written nothing yet, so it may wait for space.
-        disk::check_room(launch, &launch.dir, 0).map_err(|full| Failure::unavailable(full.detail))?;
+        disk::check_room(launch, &launch.dir, 0)
+            .map_err(|full| Failure::unavailable(full.detail))?;
         if !self.init.as_ref().is_some_and(Init::is_usable) {
             self.end_init()?;
         }
         let init = match &mut self.init {
             Some(init) => init,
-            None => self.init.insert(start_init(launch, &mut self.workspace, host)?),
+            None => self
+                .init
+                .insert(start_init(launch, &mut self.workspace, host)?),
         };
         let workspace = &mut self.workspace;
         workspace.fill(launch, channel)?;
         let meter = workspace.meter(launch)?;
         let log = |stream| Log::new(launch, stream, workspace.owner);
         let mut logs = [log(LogStream::Stdout)?, log(LogStream::Stderr)?];
-        let checkpointer =
-            launch.checkpoint.as_ref().map(|plan| Checkpointer::start(launch, plan, workspace, channel, &mut logs));
-        let files = Files { workspace, meter: &meter, ranking: &self.ranking, checkpointer: checkpointer.transpose()? };
+        let checkpointer = launch
+            .checkpoint
+            .as_ref()
+            .map(|plan| Checkpointer::start(launch, plan, workspace, channel, &mut logs));
+        let files = Files {
+            workspace,
+            meter: &meter,
+            ranking: &self.ranking,
+            checkpointer: checkpointer.transpose()?,
+        };
         wait_until_wanted(launch, channel)?;
 
         let ending = match init.commands.find(launch, &workspace.dir) {
             Ok(path) => {
                 let program = init.spawn(launch, &workspace.dir, &path, &logs)?;
-                let ending = supervisor::supervise(launch, channel, init, program, &mut logs, files);
+                let ending =
+                    supervisor::supervise(launch, channel, init, program, &mut logs, files);
                 init.free_memfds();
                 let [_, stderr] = &mut logs;
                 caches::settle(launch, stderr)?;
-                check_disk(launch, ending.as_ref().is_ok_and(|ending| ending.exit == Exit::Code(0)))?;
+                check_disk(
+                    launch,
+                    ending
+                        .as_ref()
+                        .is_ok_and(|ending| ending.exit == Exit::Code(0)),
+                )?;
                 ending?
             }
             Err(NotFound(name)) => {
@@ -108,28 +133,51 @@ impl Sandbox {
                     Some(_) => "add it to the image",
                     None => "install it on the host, add it to --environment",
                 };
-                let advice = format!("{remedy}, or send it with --mount and give its relative path");
+                let advice =
+                    format!("{remedy}, or send it with --mount and give its relative path");
                 let [_, stderr] = &mut logs;
-                stderr.append(format!("mesh30k: {}: command not found; {advice}\n", name.escape_debug()).as_bytes())?;
-                Ending { exit: Exit::Code(NOT_FOUND), wall_us: 0, totals: Totals::default() }
+                stderr.append(
+                    format!(
+                        "mesh30k: {}: command not found; {advice}\n",
+                        name.escape_debug()
+                    )
+                    .as_bytes(),
+                )?;
+                Ending {
+                    exit: Exit::Code(NOT_FOUND),
+                    wall_us: 0,
+                    totals: Totals::default(),
+                }
             }
         };
         let (exit, archive) = archive::write(launch, workspace, channel, &logs, ending.exit)?;
         self.has_ended_normally = matches!(exit, Exit::Code(_) | Exit::Signal(_));
-        let Totals { cpu_us, peak_memory_bytes } = ending.totals;
-        Ok(NativeExecution { exit, wall_us: ending.wall_us, cpu_us, peak_memory_bytes, gpu_energy_mj: None, archive })
+        let Totals {
+            cpu_us,
+            peak_memory_bytes,
+        } = ending.totals;
+        Ok(NativeExecution {
+            exit,
+            wall_us: ending.wall_us,
+            cpu_us,
+            peak_memory_bytes,
+            gpu_energy_mj: None,
+            archive,
+        })
     }
 
     /// Removes what the last part has left. Returns whether the sandbox can run another one.
     pub(super) fn reset(&mut self) -> bool {
-        let is_reset = self.first.task.is_some() && self.has_ended_normally && self.workspace.reset().is_ok();
+        let is_reset =
+            self.first.task.is_some() && self.has_ended_normally && self.workspace.reset().is_ok();
         if is_reset {
             self.ranking.withdraw();
         }
         is_reset
     }
 
-    /// Ends the sandbox. Its part stays in the ranking until its files are gone, so that no other part takes the blame.
+    /// Ends the sandbox. Its part stays in the ranking until its files are gone, so that no other
+    /// part takes the blame.
     pub(super) fn remove(mut self) -> io::Result<()> {
         self.end_init()?;
         self.workspace.remove()
@@ -137,20 +185,36 @@ impl Sandbox {
 
     fn end_init(&mut self) -> io::Result<()> {
         // A start that has failed may have left processes too.
-        self.init.take().map_or_else(processes::kill_all, |mut init| init.kill())
+        self.init
+            .take()
+            .map_or_else(processes::kill_all, |mut init| init.kill())
     }
 }
 
-fn start_init(launch: &Launch, workspace: &mut Workspace, host: &mut Host) -> Result<Init, Failure> {
+fn start_init(
+    launch: &Launch,
+    workspace: &mut Workspace,
+    host: &mut Host,
+) -> Result<Init, Failure> {
     processes::check_support()?;
     if launch.is_foreign && !launch.is_held {
         cpu::lower_session(getpid().as_raw_pid());
     }
-    let exposure = Exposure::of(&launch.access, launch.confinement, workspace.owner, &mut host.secrets)?;
+    let exposure = Exposure::of(
+        &launch.access,
+        launch.confinement,
+        workspace.owner,
+        &mut host.secrets,
+    )?;
     if let Some(id) = workspace.owner {
         for path in exposure.paths(Rule::Write) {
-            // Another job may be running in a cache, so root must not walk it. Only jobs have written there.
-            if launch.is_linked(path) { lchown(path, Some(id), Some(id)) } else { user::hand_over(path, id) }?;
+            // Another job may be running in a cache, so root must not walk it. Only jobs have
+            // written there.
+            if launch.is_linked(path) {
+                lchown(path, Some(id), Some(id))
+            } else {
+                user::hand_over(path, id)
+            }?;
         }
     }
     if let Some(ImageUse::Unpack { root, .. }) = &launch.image {
@@ -179,9 +243,15 @@ fn wait_until_wanted(launch: &Launch, channel: &mut Channel) -> Result<(), Failu
     }
 }
 
-/// Fails if a full disk may have changed the program's exit or its files, which then say nothing about the job.
+/// Fails if a full disk may have changed the program's exit or its files, which then say nothing
+/// about the job.
 fn check_disk(launch: &Launch, has_succeeded: bool) -> Result<(), Failure> {
-    let harmful = if has_succeeded { Level::Exhausted } else { Level::Critical };
-    let shortage = disk::shortage(launch, &launch.dir, 0)?.filter(|shortage| shortage.level >= harmful);
+    let harmful = if has_succeeded {
+        Level::Exhausted
+    } else {
+        Level::Critical
+    };
+    let shortage =
+        disk::shortage(launch, &launch.dir, 0)?.filter(|shortage| shortage.level >= harmful);
     shortage.map_or(Ok(()), |shortage| Err(shortage.failure))
 }

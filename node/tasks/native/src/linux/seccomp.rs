@@ -1,11 +1,15 @@
 //! The seccomp filters of native jobs.
 //!
-//! Ordinary programs need most system calls, so these are denylists. Calls that are newer than the lists fail with
-//! `ENOSYS`, as on an older kernel. We assemble the BPF ourselves because `seccompiler` has no notifications.
+//! Ordinary programs need most system calls, so these are denylists. Calls that are newer than the
+//! lists fail with `ENOSYS`, as on an older kernel. We assemble the BPF ourselves because
+//! `seccompiler` has no notifications.
 
 use std::io;
 
-use libc::{BPF_ABS, BPF_ALU, BPF_AND, BPF_JEQ, BPF_JGT, BPF_JMP, BPF_LD, BPF_RET, c_int, c_long, sock_filter};
+use libc::{
+    BPF_ABS, BPF_ALU, BPF_AND, BPF_JEQ, BPF_JGT, BPF_JMP, BPF_LD, BPF_RET, c_int, c_long,
+    sock_filter,
+};
 
 use self::Test::{Is, IsNot, Masked};
 use crate::protocol::Launch;
@@ -29,14 +33,16 @@ const SOCKET_TYPE_MASK: c_int = 0xf;
 /// The second byte of an `ioctl` request names its family, and the top two bits its direction.
 const IOCTL_FAMILY_MASK: c_int = 0xff00;
 const IOCTL_WRITES: c_int = 1 << 30;
-/// The families that change a file's attributes even through a read-only descriptor: generic, ext4, XFS and Btrfs.
+/// The families that change a file's attributes even through a read-only descriptor: generic, ext4,
+/// XFS and Btrfs.
 const FILE_IOCTL_FAMILIES: [u8; 4] = [b'f', b'v', b'X', 0x94];
 /// It changes a directory, although its number says that it only reads.
 const FS_IOC_SET_ENCRYPTION_POLICY: c_int = 0x800c_6613_u32.cast_signed();
 const FIOSETOWN: c_int = 0x8901;
 const SIOCSPGRP: c_int = 0x8902;
 const F_SETOWN_EX: c_int = 15;
-/// The access mode that opens a file only for `ioctl`. Landlock allows it everywhere, even for terminals and disks.
+/// The access mode that opens a file only for `ioctl`. Landlock allows it everywhere, even for
+/// terminals and disks.
 const OPEN_FOR_IOCTL: c_int = libc::O_WRONLY | libc::O_RDWR;
 
 const FORBIDDEN: &[c_long] = &[
@@ -64,8 +70,8 @@ const UNAVAILABLE: &[c_long] = &[
     // A filter cannot see what these do.
     libc::SYS_clone3,
     libc::SYS_io_uring_setup,
-    // These hold memory that we cannot measure, and which outlives a part. Without namespaces, they also reach the
-    // owner's programs.
+    // These hold memory that we cannot measure, and which outlives a part. Without namespaces, they
+    // also reach the owner's programs.
     libc::SYS_memfd_secret,
     libc::SYS_shmget,
     libc::SYS_msgget,
@@ -104,8 +110,13 @@ const XATTR_CALLS: &[c_long] = &[
 ];
 
 /// The calls that send a signal to the process or thread in their first argument.
-pub(super) const SIGNAL_CALLS: &[c_long] =
-    &[libc::SYS_kill, libc::SYS_tkill, libc::SYS_tgkill, libc::SYS_rt_sigqueueinfo, libc::SYS_rt_tgsigqueueinfo];
+pub(super) const SIGNAL_CALLS: &[c_long] = &[
+    libc::SYS_kill,
+    libc::SYS_tkill,
+    libc::SYS_tgkill,
+    libc::SYS_rt_sigqueueinfo,
+    libc::SYS_rt_tgsigqueueinfo,
+];
 
 const fn fail(errno: c_int) -> u32 {
     libc::SECCOMP_RET_ERRNO | errno.cast_unsigned()
@@ -157,7 +168,11 @@ impl Filter {
             if has_network {
                 filter.always(&[libc::SYS_listen], BROKER);
             } else {
-                filter.when(libc::SYS_socket, &[IsNot(0, libc::AF_UNIX)], fail(libc::EACCES));
+                filter.when(
+                    libc::SYS_socket,
+                    &[IsNot(0, libc::AF_UNIX)],
+                    fail(libc::EACCES),
+                );
             }
             filter.always(&[libc::SYS_memfd_create], BROKER);
             filter.add_visibility_rule();
@@ -167,22 +182,40 @@ impl Filter {
 
     /// Keeps a process from hiding its open files from the helper.
     fn add_visibility_rule(&mut self) {
-        self.when(libc::SYS_prctl, &[Is(0, libc::PR_SET_DUMPABLE), Is(1, 0)], IGNORE);
+        self.when(
+            libc::SYS_prctl,
+            &[Is(0, libc::PR_SET_DUMPABLE), Is(1, 0)],
+            IGNORE,
+        );
     }
 
-    /// The filter of a server under Landlock. It gets its sockets from a broker, and stays in its process group.
+    /// The filter of a server under Landlock. It gets its sockets from a broker, and stays in its
+    /// process group.
     pub(super) fn for_server(can_scope_signals: bool, has_memory_limit: bool) -> io::Result<Self> {
         Self::build(|filter| {
             if has_memory_limit {
                 filter.add_single_process_rules();
             }
-            filter.when(libc::SYS_bind, &[Is(2, size_of::<libc::sockaddr_in>() as c_int)], BROKER);
-            // Landlock does not check this call, which binds an unbound socket to a free port on every address.
+            filter.when(
+                libc::SYS_bind,
+                &[Is(2, size_of::<libc::sockaddr_in>() as c_int)],
+                BROKER,
+            );
+            // Landlock does not check this call, which binds an unbound socket to a free port on
+            // every address.
             filter.always(&[libc::SYS_listen], IGNORE);
             // The server does not know that its socket may be a Unix socket.
-            filter.when(libc::SYS_setsockopt, &[Is(1, libc::IPPROTO_TCP), Is(2, libc::TCP_NODELAY)], IGNORE);
+            filter.when(
+                libc::SYS_setsockopt,
+                &[Is(1, libc::IPPROTO_TCP), Is(2, libc::TCP_NODELAY)],
+                IGNORE,
+            );
             filter.always(&[libc::SYS_setsid, libc::SYS_setpgid], DENY);
-            filter.when(libc::SYS_socket, &[Masked(1, SOCKET_TYPE_MASK, libc::SOCK_DGRAM)], fail(libc::EACCES));
+            filter.when(
+                libc::SYS_socket,
+                &[Masked(1, SOCKET_TYPE_MASK, libc::SOCK_DGRAM)],
+                fail(libc::EACCES),
+            );
             filter.add_landlock_rules(can_scope_signals);
         })
     }
@@ -194,7 +227,14 @@ impl Filter {
         }
         #[cfg(target_arch = "x86_64")]
         self.always(&[libc::SYS_fork, libc::SYS_vfork], DENY);
-        self.always(&[libc::SYS_memfd_create, libc::SYS_unshare, libc::SYS_close_range], fail(libc::ENOSYS));
+        self.always(
+            &[
+                libc::SYS_memfd_create,
+                libc::SYS_unshare,
+                libc::SYS_close_range,
+            ],
+            fail(libc::ENOSYS),
+        );
         self.when(libc::SYS_mmap, &[has(3, libc::MAP_SHARED)], DENY);
     }
 
@@ -219,69 +259,143 @@ impl Filter {
             self.when(call, &[has(0, libc::CLONE_NEWUSER)], DENY);
         }
         // If the broker died, a job could otherwise become its own broker.
-        self.when(libc::SYS_seccomp, &[has(1, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER as c_int)], DENY);
+        self.when(
+            libc::SYS_seccomp,
+            &[has(1, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER as c_int)],
+            DENY,
+        );
         self.when(libc::SYS_ioctl, &[Is(1, libc::TIOCSTI as c_int)], DENY);
-        // Some of these reserve disk space, and others set attributes that the next part would find.
+        // Some of these reserve disk space, and others set attributes that the next part would
+        // find.
         for family in FILE_IOCTL_FAMILIES {
-            let is_change = Masked(1, IOCTL_WRITES | IOCTL_FAMILY_MASK, IOCTL_WRITES | (c_int::from(family) << 8));
+            let is_change = Masked(
+                1,
+                IOCTL_WRITES | IOCTL_FAMILY_MASK,
+                IOCTL_WRITES | (c_int::from(family) << 8),
+            );
             self.when(libc::SYS_ioctl, &[is_change], fail(libc::EOPNOTSUPP));
         }
-        self.when(libc::SYS_ioctl, &[Is(1, FS_IOC_SET_ENCRYPTION_POLICY)], fail(libc::EOPNOTSUPP));
-        // A lease blocks every other process that opens the file, even if the job has it on a read-only mount.
+        self.when(
+            libc::SYS_ioctl,
+            &[Is(1, FS_IOC_SET_ENCRYPTION_POLICY)],
+            fail(libc::EOPNOTSUPP),
+        );
+        // A lease blocks every other process that opens the file, even if the job has it on a
+        // read-only mount.
         self.when(libc::SYS_fcntl, &[Is(1, libc::F_SETLEASE)], DENY);
         self.when(libc::SYS_socketpair, &[IsNot(0, libc::AF_UNIX)], DENY);
-        let families = [libc::AF_UNIX, libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
-        self.when(libc::SYS_socket, &families.map(|family| IsNot(0, family)), fail(libc::EAFNOSUPPORT));
-        self.when(libc::SYS_socket, &[Is(0, libc::AF_NETLINK), IsNot(2, libc::NETLINK_ROUTE)], DENY);
+        let families = [
+            libc::AF_UNIX,
+            libc::AF_INET,
+            libc::AF_INET6,
+            libc::AF_NETLINK,
+        ];
+        self.when(
+            libc::SYS_socket,
+            &families.map(|family| IsNot(0, family)),
+            fail(libc::EAFNOSUPPORT),
+        );
+        self.when(
+            libc::SYS_socket,
+            &[Is(0, libc::AF_NETLINK), IsNot(2, libc::NETLINK_ROUTE)],
+            DENY,
+        );
         // With protocol 0, this type means SCTP, which reaches any address without `connect`.
         self.when(
             libc::SYS_socket,
-            &[IsNot(0, libc::AF_UNIX), Masked(1, SOCKET_TYPE_MASK, libc::SOCK_SEQPACKET)],
+            &[
+                IsNot(0, libc::AF_UNIX),
+                Masked(1, SOCKET_TYPE_MASK, libc::SOCK_SEQPACKET),
+            ],
             DENY,
         );
         let protocols = [0, libc::IPPROTO_TCP, libc::IPPROTO_UDP];
-        self.when(libc::SYS_socket, &protocols.map(|protocol| IsNot(2, protocol)), fail(libc::EPROTONOSUPPORT));
+        self.when(
+            libc::SYS_socket,
+            &protocols.map(|protocol| IsNot(2, protocol)),
+            fail(libc::EPROTONOSUPPORT),
+        );
     }
 
-    /// Sends `connect` to the broker, and closes the ways around it: Unix datagrams and TCP Fast Open.
+    /// Sends `connect` to the broker, and closes the ways around it: Unix datagrams and TCP Fast
+    /// Open.
     fn add_connection_rules(&mut self) {
         self.always(&[libc::SYS_connect], BROKER);
         for call in [libc::SYS_socket, libc::SYS_socketpair] {
             for kind in [libc::SOCK_DGRAM, libc::SOCK_RAW] {
-                self.when(call, &[Is(0, libc::AF_UNIX), Masked(1, SOCKET_TYPE_MASK, kind)], fail(libc::EACCES));
+                self.when(
+                    call,
+                    &[Is(0, libc::AF_UNIX), Masked(1, SOCKET_TYPE_MASK, kind)],
+                    fail(libc::EACCES),
+                );
             }
         }
-        for (call, index) in [(libc::SYS_sendto, 3), (libc::SYS_sendmsg, 2), (libc::SYS_sendmmsg, 3)] {
-            self.when(call, &[has(index, libc::MSG_FASTOPEN)], fail(libc::EOPNOTSUPP));
+        for (call, index) in [
+            (libc::SYS_sendto, 3),
+            (libc::SYS_sendmsg, 2),
+            (libc::SYS_sendmmsg, 3),
+        ] {
+            self.when(
+                call,
+                &[has(index, libc::MSG_FASTOPEN)],
+                fail(libc::EOPNOTSUPP),
+            );
         }
     }
 
     fn add_file_rules(&mut self) {
-        self.when(libc::SYS_openat, &[has(2, OPEN_FOR_IOCTL)], fail(libc::EACCES));
-        self.always(&[libc::SYS_fchmod, libc::SYS_fchmodat, SYS_FCHMODAT2, libc::SYS_utimensat], BROKER);
+        self.when(
+            libc::SYS_openat,
+            &[has(2, OPEN_FOR_IOCTL)],
+            fail(libc::EACCES),
+        );
+        self.always(
+            &[
+                libc::SYS_fchmod,
+                libc::SYS_fchmodat,
+                SYS_FCHMODAT2,
+                libc::SYS_utimensat,
+            ],
+            BROKER,
+        );
         // As user 0, `tar` and `cp -p` fail if they cannot set the owner.
         self.always(&[libc::SYS_fchown, libc::SYS_fchownat], IGNORE);
         self.always(XATTR_CALLS, fail(libc::EOPNOTSUPP));
         // The calls with which glibc implements `sem_open` and `shm_open`.
         for flag in [libc::O_EXCL, libc::O_NOFOLLOW] {
-            self.when(libc::SYS_openat, &[Is(0, libc::AT_FDCWD), has(2, libc::O_RDWR | flag)], BROKER);
+            self.when(
+                libc::SYS_openat,
+                &[Is(0, libc::AT_FDCWD), has(2, libc::O_RDWR | flag)],
+                BROKER,
+            );
         }
         for call in [libc::SYS_linkat, libc::SYS_unlinkat] {
             self.when(call, &[Is(0, libc::AT_FDCWD)], BROKER);
         }
         #[cfg(target_arch = "x86_64")]
         {
-            self.when(libc::SYS_open, &[has(1, OPEN_FOR_IOCTL)], fail(libc::EACCES));
+            self.when(
+                libc::SYS_open,
+                &[has(1, OPEN_FOR_IOCTL)],
+                fail(libc::EACCES),
+            );
             self.always(&[libc::SYS_chmod, libc::SYS_link, libc::SYS_unlink], BROKER);
             self.always(&[libc::SYS_chown, libc::SYS_lchown], IGNORE);
-            self.always(&[libc::SYS_utime, libc::SYS_utimes, libc::SYS_futimesat], DENY);
+            self.always(
+                &[libc::SYS_utime, libc::SYS_utimes, libc::SYS_futimesat],
+                DENY,
+            );
         }
     }
 
     /// Lets a process change only its own limits and priority.
     fn add_scheduling_rules(&mut self) {
         self.when(libc::SYS_prlimit64, &[IsNot(0, 0)], DENY);
-        for call in [libc::SYS_sched_setscheduler, libc::SYS_sched_setparam, libc::SYS_sched_setattr] {
+        for call in [
+            libc::SYS_sched_setscheduler,
+            libc::SYS_sched_setparam,
+            libc::SYS_sched_setattr,
+        ] {
             self.when(call, &[IsNot(0, 0)], IGNORE);
         }
         self.when(libc::SYS_setpriority, &[Is(0, 0), Is(1, 0)], ALLOW);
@@ -306,7 +420,11 @@ impl Filter {
         let audit_architecture = match std::env::consts::ARCH {
             "x86_64" => 0xc000_003e,
             "aarch64" => 0xc000_00b7,
-            other => return Err(io::Error::other(format!("there is no seccomp filter for {other}"))),
+            other => {
+                return Err(io::Error::other(format!(
+                    "there is no seccomp filter for {other}"
+                )));
+            }
         };
         let mut filter = Self(vec![
             load(ARCHITECTURE_OFFSET),
@@ -323,11 +441,15 @@ impl Filter {
 
     fn always(&mut self, calls: &[c_long], action: u32) {
         for call in calls {
-            self.0.extend([jump(BPF_JEQ, *call as u32, 0, 1), statement(BPF_RET, action)]);
+            self.0.extend([
+                jump(BPF_JEQ, *call as u32, 0, 1),
+                statement(BPF_RET, action),
+            ]);
         }
     }
 
-    /// Adds a rule that applies if all `tests` hold. Between rules, the accumulator holds the call's number.
+    /// Adds a rule that applies if all `tests` hold. Between rules, the accumulator holds the
+    /// call's number.
     fn when(&mut self, call: c_long, tests: &[Test], action: u32) {
         let mut body = vec![statement(BPF_RET, action)];
         for test in tests {
@@ -335,10 +457,15 @@ impl Filter {
             let (index, mask, comparison) = match *test {
                 Is(index, value) => (index, !0, jump(BPF_JEQ, value.cast_unsigned(), 0, rest)),
                 IsNot(index, value) => (index, !0, jump(BPF_JEQ, value.cast_unsigned(), rest, 0)),
-                Masked(index, mask, value) => (index, mask, jump(BPF_JEQ, value.cast_unsigned(), 0, rest)),
+                Masked(index, mask, value) => {
+                    (index, mask, jump(BPF_JEQ, value.cast_unsigned(), 0, rest))
+                }
             };
             let masking = statement(BPF_ALU | BPF_AND, mask.cast_unsigned());
-            body.splice(..0, [load(ARGUMENTS_OFFSET + 8 * index), masking, comparison]);
+            body.splice(
+                ..0,
+                [load(ARGUMENTS_OFFSET + 8 * index), masking, comparison],
+            );
         }
         body.push(load(NUMBER_OFFSET));
         self.0.push(jump(BPF_JEQ, call as u32, 0, body.len() as u8));
@@ -347,7 +474,12 @@ impl Filter {
 }
 
 const fn statement(code: u32, operand: u32) -> sock_filter {
-    sock_filter { code: code as u16, jt: 0, jf: 0, k: operand }
+    sock_filter {
+        code: code as u16,
+        jt: 0,
+        jf: 0,
+        k: operand,
+    }
 }
 
 const fn load(offset: u32) -> sock_filter {
@@ -355,5 +487,9 @@ const fn load(offset: u32) -> sock_filter {
 }
 
 const fn jump(comparison: u32, operand: u32, skip_if_true: u8, skip_if_false: u8) -> sock_filter {
-    sock_filter { jt: skip_if_true, jf: skip_if_false, ..statement(BPF_JMP | comparison, operand) }
+    sock_filter {
+        jt: skip_if_true,
+        jf: skip_if_false,
+        ..statement(BPF_JMP | comparison, operand)
+    }
 }

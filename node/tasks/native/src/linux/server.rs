@@ -1,7 +1,8 @@
 //! Confinement of a server that runs without a helper. It always gets Landlock.
 //!
-//! The kernel never executes the server's `listen` or `connect`. Instead, a thread of the supervising process replaces
-//! the server's socket with one that the supervisor has opened, as in socket activation.
+//! The kernel never executes the server's `listen` or `connect`. Instead, a thread of the
+//! supervising process replaces the server's socket with one that the supervisor has opened, as in
+//! socket activation.
 
 use std::io::PipeReader;
 use std::os::fd::{AsFd as _, OwnedFd, RawFd};
@@ -24,9 +25,11 @@ use crate::enforcement::Confinement;
 use crate::grants::{Grants, SocketCall, SocketSource};
 use crate::protocol::{Access, HostPath};
 
-/// The starts of the paths of GPU devices: NVIDIA, ROCm, WSL, and the render nodes that Vulkan uses.
+/// The starts of the paths of GPU devices: NVIDIA, ROCm, WSL, and the render nodes that Vulkan
+/// uses.
 const GPU_DEVICES: [&str; 4] = ["/dev/nvidia", "/dev/kfd", "/dev/dxg", "/dev/dri/renderD"];
-/// The limit of a server with a memory limit, because the kernel's buffers do not count as its memory.
+/// The limit of a server with a memory limit, because the kernel's buffers do not count as its
+/// memory.
 const DESCRIPTORS_MAX: u64 = 256;
 
 pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
@@ -34,12 +37,24 @@ pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
         readable: existing(&grants.readable),
         writable: existing(&grants.writable),
         private: existing(&grants.private),
-        devices: if grants.may_use_gpus { gpu_devices() } else { Vec::new() },
+        devices: if grants.may_use_gpus {
+            gpu_devices()
+        } else {
+            Vec::new()
+        },
         ..Access::default()
     };
-    let exposure = Exposure::of(&access, Confinement::Landlock, None, &mut Secrets::default())?;
+    let exposure = Exposure::of(
+        &access,
+        Confinement::Landlock,
+        None,
+        &mut Secrets::default(),
+    )?;
     let mut ruleset = Some(landlock::server_ruleset(&access, &exposure)?);
-    let filter = Filter::for_server(landlock::can_scope_signals()?, grants.memory_bytes_max.is_some())?;
+    let filter = Filter::for_server(
+        landlock::can_scope_signals()?,
+        grants.memory_bytes_max.is_some(),
+    )?;
     let has_gpus = !access.devices.is_empty();
     let memory_bytes_max = grants.memory_bytes_max;
     let broker = grants.sockets.map(start_broker).transpose()?;
@@ -52,11 +67,26 @@ pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
         landlock::enter(ruleset, has_gpus)?;
         let listener = sys::install_filter(&filter.0)?;
         // Without a broker, the calls that it would decide fail with `ENOSYS`.
-        broker.as_ref().map_or(Ok(()), |broker| descriptors::send(&broker.sender, &[listener.as_fd()]))?;
-        // This comes last, because the child has all of the supervisor's memory and descriptors until `exec`.
+        broker.as_ref().map_or(Ok(()), |broker| {
+            descriptors::send(&broker.sender, &[listener.as_fd()])
+        })?;
+        // This comes last, because the child has all of the supervisor's memory and descriptors
+        // until `exec`.
         if memory_bytes_max.is_some() {
-            setrlimit(Resource::Data, Rlimit { current: memory_bytes_max, maximum: memory_bytes_max })?;
-            setrlimit(Resource::Nofile, Rlimit { current: Some(DESCRIPTORS_MAX), maximum: Some(DESCRIPTORS_MAX) })?;
+            setrlimit(
+                Resource::Data,
+                Rlimit {
+                    current: memory_bytes_max,
+                    maximum: memory_bytes_max,
+                },
+            )?;
+            setrlimit(
+                Resource::Nofile,
+                Rlimit {
+                    current: Some(DESCRIPTORS_MAX),
+                    maximum: Some(DESCRIPTORS_MAX),
+                },
+            )?;
         }
         Ok(())
     });
@@ -78,19 +108,37 @@ fn start_broker(sockets: SocketSource) -> io::Result<PendingBroker> {
     let (sender, receiver) = UnixDatagram::pair()?;
     let (cancelled, is_wanted) = io::pipe()?;
     thread::Builder::new().spawn(move || run_broker(&receiver, &cancelled, sockets))?;
-    Ok(PendingBroker { sender, _is_wanted: is_wanted })
+    Ok(PendingBroker {
+        sender,
+        _is_wanted: is_wanted,
+    })
 }
 
 /// Answers calls until the server's last process is gone.
-fn run_broker(receiver: &UnixDatagram, cancelled: &PipeReader, mut sockets: SocketSource) -> io::Result<()> {
-    let mut events = [PollFd::new(receiver, PollFlags::IN), PollFd::new(cancelled, PollFlags::IN)];
+fn run_broker(
+    receiver: &UnixDatagram,
+    cancelled: &PipeReader,
+    mut sockets: SocketSource,
+) -> io::Result<()> {
+    let mut events = [
+        PollFd::new(receiver, PollFlags::IN),
+        PollFd::new(cancelled, PollFlags::IN),
+    ];
     retry_on_intr(|| poll(&mut events, None))?;
     let listener = sys::receive_listener(receiver)?;
     while let Some(call) = listener.next_call()? {
         let replaced = socket_call(&call)
             .and_then(&mut sockets)
-            .and_then(|socket| listener.replace(call.id, call.data.args[0] as RawFd, &socket, libc::O_CLOEXEC));
-        let errno = replaced.map_or_else(|error| error.raw_os_error().unwrap_or(libc::EACCES), |()| 0);
+            .and_then(|socket| {
+                listener.replace(
+                    call.id,
+                    call.data.args[0] as RawFd,
+                    &socket,
+                    libc::O_CLOEXEC,
+                )
+            });
+        let errno =
+            replaced.map_or_else(|error| error.raw_os_error().unwrap_or(libc::EACCES), |()| 0);
         // This fails only if the caller has died.
         drop(listener.respond(call.id, errno, 0));
     }
@@ -108,20 +156,38 @@ fn socket_call(call: &libc::seccomp_notif) -> io::Result<SocketCall> {
             if i32::from(u16::from_ne_bytes(family)) != libc::AF_INET {
                 return Err(Errno::ACCESS.into());
             }
-            Ok(SocketCall::Connect { port: u16::from_be_bytes(port) })
+            Ok(SocketCall::Connect {
+                port: u16::from_be_bytes(port),
+            })
         }
         _ => Err(Errno::NOSYS.into()),
     }
 }
 
 fn existing(paths: &[PathBuf]) -> Vec<HostPath> {
-    paths.iter().filter_map(|path| path.canonicalize().ok()).map(HostPath).collect()
+    paths
+        .iter()
+        .filter_map(|path| path.canonicalize().ok())
+        .map(HostPath)
+        .collect()
 }
 
 fn gpu_devices() -> Vec<HostPath> {
-    let entries = ["/dev", "/dev/dri"].into_iter().flat_map(fs::read_dir).flatten().flatten();
-    let is_gpu = |path: &PathBuf| GPU_DEVICES.iter().any(|start| path.to_string_lossy().starts_with(*start));
-    entries.map(|entry| entry.path()).filter(is_gpu).map(HostPath).collect()
+    let entries = ["/dev", "/dev/dri"]
+        .into_iter()
+        .flat_map(fs::read_dir)
+        .flatten()
+        .flatten();
+    let is_gpu = |path: &PathBuf| {
+        GPU_DEVICES
+            .iter()
+            .any(|start| path.to_string_lossy().starts_with(*start))
+    };
+    entries
+        .map(|entry| entry.path())
+        .filter(is_gpu)
+        .map(HostPath)
+        .collect()
 }
 
 #[cfg(test)]
@@ -137,7 +203,14 @@ mod tests {
             let can_fork = |memory_bytes_max: Option<u64>| {
                 let mut command = Command::new("/bin/sh");
                 command.args(["-c", "echo started; /bin/sh -c : && exit"]);
-                confine(&mut command, Grants { memory_bytes_max, ..Grants::default() }).unwrap();
+                confine(
+                    &mut command,
+                    Grants {
+                        memory_bytes_max,
+                        ..Grants::default()
+                    },
+                )
+                .unwrap();
                 let output = command.output().unwrap();
                 assert_eq!(output.stdout, b"started\n");
                 output.status.success()

@@ -23,16 +23,28 @@ pub(super) struct Streams {
     pub(super) outer: Vec<OwnedFd>,
 }
 
-/// Returns the shell's command, with the variables and the working directory of the job's `program`.
+/// Returns the shell's command, with the variables and the working directory of the job's
+/// `program`.
 pub(super) fn command(shell: &Shell, program: &Command) -> Command {
-    let script = if shell.args.is_empty() { DEFAULT_SCRIPT } else { COMMAND_SCRIPT };
-    let args = [SH, "-c", script, "mesh30k"].into_iter().chain(shell.args.iter().map(String::as_str));
+    let script = if shell.args.is_empty() {
+        DEFAULT_SCRIPT
+    } else {
+        COMMAND_SCRIPT
+    };
+    let args = [SH, "-c", script, "mesh30k"]
+        .into_iter()
+        .chain(shell.args.iter().map(String::as_str));
     let mut env = program.env.clone();
     if let Some(terminal) = &shell.terminal {
         env.retain(|variable| !variable.starts_with(b"TERM="));
         env.push(format!("TERM={}", terminal.kind).into_bytes());
     }
-    Command { path: HostPath(SH.into()), args: args.map(Into::into).collect(), env, work_dir: program.work_dir.clone() }
+    Command {
+        path: HostPath(SH.into()),
+        args: args.map(Into::into).collect(),
+        env,
+        work_dir: program.work_dir.clone(),
+    }
 }
 
 pub(super) fn streams(shell: &Shell) -> io::Result<Streams> {
@@ -50,5 +62,8 @@ pub(super) fn streams(shell: &Shell) -> io::Result<Streams> {
     unlockpt(&master)?;
     RunningShell::resize(&master, terminal.size)?;
     let device = ioctl_tiocgptpeer(&master, flags)?;
-    Ok(Streams { inner: vec![device.try_clone()?, device.try_clone()?, device], outer: vec![master] })
+    Ok(Streams {
+        inner: vec![device.try_clone()?, device.try_clone()?, device],
+        outer: vec![master],
+    })
 }

@@ -35,7 +35,8 @@ use crate::part_dir::PartDir;
 use crate::protocol::{HostPath, ImageUse, Launch, frame};
 use crate::{descriptors, view};
 
-/// A part may have this many processes and threads per core, within [`TASKS_MIN`] and [`TASKS_MAX`].
+/// A part may have this many processes and threads per core, within [`TASKS_MIN`] and
+/// [`TASKS_MAX`].
 const TASKS_PER_CORE: u32 = 512;
 const TASKS_MIN: u32 = 1_024;
 const TASKS_MAX: u32 = processes::LISTED_MAX as u32 / 2;
@@ -70,11 +71,15 @@ fn cannot_confine(launch: &Launch, cause: impl Display) -> Failure {
 
 /// Returns how many processes and threads a part may have.
 pub(super) fn tasks_max(launch: &Launch) -> u32 {
-    launch.limits.cpus.map_or(TASKS_MAX, |cpus| cpus.saturating_mul(TASKS_PER_CORE).clamp(TASKS_MIN, TASKS_MAX))
+    launch.limits.cpus.map_or(TASKS_MAX, |cpus| {
+        cpus.saturating_mul(TASKS_PER_CORE)
+            .clamp(TASKS_MIN, TASKS_MAX)
+    })
 }
 
 impl Init {
-    /// Builds the confinement, and waits until init is ready in it. The helper must have no other child.
+    /// Builds the confinement, and waits until init is ready in it. The helper must have no other
+    /// child.
     pub(super) fn start(
         launch: &Launch,
         dir: &PartDir,
@@ -90,24 +95,51 @@ impl Init {
         };
         let cgroup = match (&launch.cgroup, launch.limits.memory_bytes) {
             // The margin lets the supervisor see a fork bomb, and name it.
-            (Some(parent), Some(memory_bytes)) => Some(Cgroup::create(parent, memory_bytes, 2 * tasks_max(launch))?),
+            (Some(parent), Some(memory_bytes)) => {
+                Some(Cgroup::create(parent, memory_bytes, 2 * tasks_max(launch))?)
+            }
             _ => None,
         };
         let filter = filter(launch).map_err(explain)?;
-        let has_broker = launch.confinement == Confinement::Landlock || (filter.is_some() && launch.has_broker);
+        let has_broker =
+            launch.confinement == Confinement::Landlock || (filter.is_some() && launch.has_broker);
         let is_in_namespaces = launch.confinement == Confinement::Bubblewrap;
-        let bubblewrap = is_in_namespaces.then(|| Bubblewrap::start(launch, exposure)).transpose().map_err(explain)?;
+        let bubblewrap = is_in_namespaces
+            .then(|| Bubblewrap::start(launch, exposure))
+            .transpose()
+            .map_err(explain)?;
 
         let (messages, their_messages) = UnixStream::pair()?;
         let (files, their_files) = UnixDatagram::pair()?;
         let (portal, their_portal) = UnixDatagram::pair()?;
-        let router = launch.has_router().then(|| Router::new(launch, their_portal.try_clone()?)).transpose()?;
-        let link = Link { messages, files, portal };
-        let theirs = Link { messages: their_messages, files: their_files, portal: their_portal };
+        let router = launch
+            .has_router()
+            .then(|| Router::new(launch, their_portal.try_clone()?))
+            .transpose()?;
+        let link = Link {
+            messages,
+            files,
+            portal,
+        };
+        let theirs = Link {
+            messages: their_messages,
+            files: their_files,
+            portal: their_portal,
+        };
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
-        let setup =
-            Setup { launch, dir, exposure, bubblewrap: bubblewrap.as_ref(), entrance, filter, has_broker, descriptors };
-        let Some(child) = sys::fork()? else { init::main(&setup, &theirs) };
+        let setup = Setup {
+            launch,
+            dir,
+            exposure,
+            bubblewrap: bubblewrap.as_ref(),
+            entrance,
+            filter,
+            has_broker,
+            descriptors,
+        };
+        let Some(child) = sys::fork()? else {
+            init::main(&setup, &theirs)
+        };
         drop(theirs);
         let report = channel::read_frame(&link.messages)?;
         if is_in_namespaces {
@@ -118,13 +150,24 @@ impl Init {
         match report {
             Some(Report::Ready) => {}
             Some(report) => return Err(explain(report.into_error())),
-            None => return Err(cannot_confine(launch, "the sandbox's first process was killed")),
+            None => {
+                return Err(cannot_confine(
+                    launch,
+                    "the sandbox's first process was killed",
+                ));
+            }
         }
-        let pid = processes::children(process::getpid().as_raw_pid()).pop().and_then(Pid::from_raw);
+        let pid = processes::children(process::getpid().as_raw_pid())
+            .pop()
+            .and_then(Pid::from_raw);
         let pid = pid.ok_or_else(init_died)?;
 
         let start_broker = || {
-            let own_dirs = exposure.paths(Rule::Write).map(Path::to_owned).chain(inner_dirs(launch, dir)).collect();
+            let own_dirs = exposure
+                .paths(Rule::Write)
+                .map(Path::to_owned)
+                .chain(inner_dirs(launch, dir))
+                .collect();
             let listener = sys::receive_listener(&link.files)?;
             let access = launch.access.clone();
             Broker {
@@ -153,9 +196,14 @@ impl Init {
             commands: Commands::default(),
         };
         let is_visible = || Process::read(pid.as_raw_pid()).is_some();
-        init.send(&Order::Adopt { is_visible: is_visible() })?;
+        init.send(&Order::Adopt {
+            is_visible: is_visible(),
+        })?;
         if !matches!(init.receive()?, Report::Ready) || !is_visible() {
-            return Err(cannot_confine(launch, "/proc hides the processes of jobs from the node"));
+            return Err(cannot_confine(
+                launch,
+                "/proc hides the processes of jobs from the node",
+            ));
         }
         Ok(init)
     }
@@ -197,8 +245,13 @@ impl Init {
         logs: &[Log; 2],
     ) -> io::Result<Program> {
         let cores = launch.limits.cpus.map(Cores::claim).transpose()?;
-        if let Some(set) = cores.as_ref().map(|cores| cores.set).filter(|set| Some(*set) != self.affinity) {
-            // The program inherits this. Root needs `CAP_SYS_NICE` for it, and otherwise the job shares all cores.
+        if let Some(set) = cores
+            .as_ref()
+            .map(|cores| cores.set)
+            .filter(|set| Some(*set) != self.affinity)
+        {
+            // The program inherits this. Root needs `CAP_SYS_NICE` for it, and otherwise the job
+            // shares all cores.
             _ = rustix::thread::sched_setaffinity(Some(self.pid), &set);
             self.affinity = Some(set);
         }
@@ -214,11 +267,17 @@ impl Init {
         files.extend(launcher.as_ref().map(|(_, theirs)| theirs.as_fd()));
         descriptors::send(&self.link.files, &files)?;
         self.send(&Order::Spawn(command(launch, dir, path)))?;
-        Ok(Program { launcher: launcher.map(|(ours, _)| ours), _cores: cores })
+        Ok(Program {
+            launcher: launcher.map(|(ours, _)| ours),
+            _cores: cores,
+        })
     }
 
     pub(super) fn memfd_paths(&self) -> Vec<PathBuf> {
-        self.broker.as_ref().map(|broker| broker.memfds.paths()).unwrap_or_default()
+        self.broker
+            .as_ref()
+            .map(|broker| broker.memfds.paths())
+            .unwrap_or_default()
     }
 
     pub(super) fn free_memfds(&self) {
@@ -228,7 +287,9 @@ impl Init {
     }
 
     pub(super) fn has_run_out_of_memory(&self) -> io::Result<bool> {
-        self.cgroup.as_ref().map_or(Ok(false), Cgroup::has_run_out_of_memory)
+        self.cgroup
+            .as_ref()
+            .map_or(Ok(false), Cgroup::has_run_out_of_memory)
     }
 
     /// Kills init and all other processes of the sandbox.
@@ -248,12 +309,16 @@ fn filter(launch: &Launch) -> io::Result<Option<Filter>> {
     let has_network = launch.access.has_network;
     Ok(match launch.confinement {
         Confinement::Bubblewrap => Some(Filter::inside_bubblewrap(launch)?),
-        Confinement::Landlock => Some(Filter::with_landlock(has_network, landlock::can_scope_signals()?)?),
+        Confinement::Landlock => Some(Filter::with_landlock(
+            has_network,
+            landlock::can_scope_signals()?,
+        )?),
         Confinement::Unconfined => None,
     })
 }
 
-/// Returns the part's working directory and its temporary directory, by the names that the job uses.
+/// Returns the part's working directory and its temporary directory, by the names that the job
+/// uses.
 fn inner_dirs(launch: &Launch, dir: &PartDir) -> [PathBuf; 2] {
     match launch.confinement {
         Confinement::Bubblewrap => [bubblewrap::WORK_DIR.into(), bubblewrap::TEMP_DIR.into()],
@@ -264,17 +329,34 @@ fn inner_dirs(launch: &Launch, dir: &PartDir) -> [PathBuf; 2] {
 fn command(launch: &Launch, dir: &PartDir, path: &Path) -> Command {
     let [own_work_dir, temp_dir] = inner_dirs(launch, dir);
     let work_dir = launch.work_dir.clone().unwrap_or(HostPath(own_work_dir));
-    let mut env: BTreeMap<&str, OsString> = ["HOME", "TMPDIR"].map(|name| (name, temp_dir.clone().into())).into();
+    let mut env: BTreeMap<&str, OsString> = ["HOME", "TMPDIR"]
+        .map(|name| (name, temp_dir.clone().into()))
+        .into();
     env.insert("PWD", work_dir.as_os_str().to_owned());
     if launch.confinement == Confinement::Landlock {
         // Java ignores TMPDIR.
-        env.insert("JAVA_TOOL_OPTIONS", format!("-Djava.io.tmpdir=\"{}\"", temp_dir.display()).into());
+        env.insert(
+            "JAVA_TOOL_OPTIONS",
+            format!("-Djava.io.tmpdir=\"{}\"", temp_dir.display()).into(),
+        );
     }
-    env.extend(launch.env.iter().map(|(name, value)| (name.as_str(), value.into())));
+    env.extend(
+        launch
+            .env
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.into())),
+    );
     Command {
         path: HostPath(path.to_owned()),
-        args: launch.args.iter().map(|word| word.as_bytes().to_vec()).collect(),
-        env: env.iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat()).collect(),
+        args: launch
+            .args
+            .iter()
+            .map(|word| word.as_bytes().to_vec())
+            .collect(),
+        env: env
+            .iter()
+            .map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat())
+            .collect(),
         work_dir,
     }
 }
@@ -288,40 +370,77 @@ pub(super) struct NotFound<'a>(pub(super) &'a str);
 
 impl Commands {
     /// Returns the file of the first word in the command line, as the job would name it.
-    pub(super) fn find<'a>(&mut self, launch: &'a Launch, dir: &PartDir) -> Result<PathBuf, NotFound<'a>> {
+    pub(super) fn find<'a>(
+        &mut self,
+        launch: &'a Launch,
+        dir: &PartDir,
+    ) -> Result<PathBuf, NotFound<'a>> {
         // A part whose command is missing must not say that it is ready.
-        if launch.args.iter().take(COMMAND_PREFIX.len()).eq(COMMAND_PREFIX) {
+        if launch
+            .args
+            .iter()
+            .take(COMMAND_PREFIX.len())
+            .eq(COMMAND_PREFIX)
+        {
             self.find_word(launch, dir, COMMAND_PREFIX.len())?;
         }
         self.find_word(launch, dir, 0)
     }
 
-    fn find_word<'a>(&mut self, launch: &'a Launch, dir: &PartDir, index: usize) -> Result<PathBuf, NotFound<'a>> {
+    fn find_word<'a>(
+        &mut self,
+        launch: &'a Launch,
+        dir: &PartDir,
+        index: usize,
+    ) -> Result<PathBuf, NotFound<'a>> {
         let name = launch.args.get(index).map_or("", String::as_str);
-        let search_path = launch.env.get("PATH").filter(|_| !name.contains('/')).map_or(".", String::as_str);
+        let search_path = launch
+            .env
+            .get("PATH")
+            .filter(|_| !name.contains('/'))
+            .map_or(".", String::as_str);
         let key = (name.to_owned(), search_path.to_owned());
         if let Some(path) = self.0.get(&key) {
             return Ok(path.clone());
         }
-        let work_dir = launch.work_dir.as_ref().map_or_else(|| dir.work(), |path| path.to_path_buf());
+        let work_dir = launch
+            .work_dir
+            .as_ref()
+            .map_or_else(|| dir.work(), |path| path.to_path_buf());
         let mut access = launch.access.clone();
         access.writable.push(HostPath(work_dir.clone()));
         // The path must have a slash, or `exec` would search for it again.
         let candidates: Vec<_> = if name.contains('/') {
             vec![PathBuf::from(name)]
         } else {
-            std::env::split_paths(search_path).map(|dir| Path::new(".").join(dir).join(name)).collect()
+            std::env::split_paths(search_path)
+                .map(|dir| Path::new(".").join(dir).join(name))
+                .collect()
         };
         match &launch.image {
             Some(ImageUse::Run { root, drivers }) => {
-                return image::View { launch, dir, root, drivers }.find(candidates).ok_or(NotFound(name));
+                return image::View {
+                    launch,
+                    dir,
+                    root,
+                    drivers,
+                }
+                .find(candidates)
+                .ok_or(NotFound(name));
             }
             Some(ImageUse::Unpack { .. }) => return Ok(PathBuf::new()),
             None => {}
         }
-        let is_visible = |path: &&PathBuf| view::resolve(launch.confinement, &access, &work_dir.join(path)).is_some();
-        let executable = candidates.iter().filter(|path| view::is_executable(&work_dir.join(path))).find(is_visible);
-        let path = executable.or_else(|| candidates.iter().find(is_visible)).ok_or(NotFound(name))?;
+        let is_visible = |path: &&PathBuf| {
+            view::resolve(launch.confinement, &access, &work_dir.join(path)).is_some()
+        };
+        let executable = candidates
+            .iter()
+            .filter(|path| view::is_executable(&work_dir.join(path)))
+            .find(is_visible);
+        let path = executable
+            .or_else(|| candidates.iter().find(is_visible))
+            .ok_or(NotFound(name))?;
         // The inputs may differ for the next part.
         if candidates.iter().all(|path| path.is_absolute()) {
             self.0.insert(key, path.clone());

@@ -1,4 +1,5 @@
-//! The event loop of a running part: stores its logs, suspends or stops it on request, and ends it at a limit.
+//! The event loop of a running part: stores its logs, suspends or stops it on request, and ends it
+//! at a limit.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,24 +32,29 @@ use crate::protocol::{self, CHECKPOINT_GRACE, Launch, Reply, RunUsage, STOP_GRAC
 const TICK: Duration = Duration::from_millis(50);
 /// The processes that a program leaves behind get this long to finish.
 const LINGER: Duration = Duration::from_secs(2);
-/// A measurement pauses for this many times the CPU time that it took, so that it uses at most 1% of a core.
+/// A measurement pauses for this many times the CPU time that it took, so that it uses at most 1%
+/// of a core.
 const PAUSE_FACTOR: u32 = 100;
 /// The same for the checkpoint path, in which even short pauses of the program must be seen.
 const CHECKPOINT_PAUSE_FACTOR: u32 = 20;
 /// The longest pauses between two measurements of the processes, and of their pages and files.
 const PROCESS_PAUSE_MAX: Duration = Duration::from_millis(250);
 const SLOW_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// After `vfork`, two processes show the same memory for a moment. So one sample above the limit proves nothing.
+/// After `vfork`, two processes show the same memory for a moment. So one sample above the limit
+/// proves nothing.
 const EXCESS_SAMPLES_MAX: u32 = 2;
-/// The session of a held part keeps its priority until the start, unless its activation scripts use more CPU time.
+/// The session of a held part keeps its priority until the start, unless its activation scripts use
+/// more CPU time.
 const HELD_CPU_MAX_US: u64 = 2_000_000;
 /// A part that hides a directory from this many walks in a row counts as being over its limit.
 const INCOMPLETE_WALKS_MAX: u32 = 10;
-/// When the disk runs short, a smaller part waits [`SMALL_PART_TICKS`] for the others to be measured.
+/// When the disk runs short, a smaller part waits [`SMALL_PART_TICKS`] for the others to be
+/// measured.
 const LARGE_PART_BYTES: u64 = 4 << 20;
 const SMALL_PART_TICKS: u32 = 20;
-/// A part reports its usage after this long, and then whenever its run time has grown by this much and by a fiftieth.
-/// The reports of a whole year thus fit into the pipe, so a node that is suspended cannot block its helper.
+/// A part reports its usage after this long, and then whenever its run time has grown by this much
+/// and by a fiftieth. The reports of a whole year thus fit into the pipe, so a node that is
+/// suspended cannot block its helper.
 const USAGE_PAUSE_MIN: Duration = Duration::from_secs(1);
 const USAGE_PAUSE_DIVISOR: u32 = 50;
 
@@ -67,38 +73,68 @@ pub(super) struct Files<'a> {
     pub(super) checkpointer: Option<Checkpointer<'a>>,
 }
 
-/// Runs until the program has ended and none of its processes is left. Ends `init` too, unless it can be used again.
+/// Runs until the program has ended and none of its processes is left. Ends `init` too, unless it
+/// can be used again.
 pub(super) fn supervise(
     launch: &Launch,
     channel: &mut Channel,
     init: &mut Init,
     mut program: Program,
     logs: &mut [Log; 2],
-    Files { workspace, meter: disk, ranking, checkpointer }: Files<'_>,
+    Files {
+        workspace,
+        meter: disk,
+        ranking,
+        checkpointer,
+    }: Files<'_>,
 ) -> Result<Ending, Failure> {
     let hold = program.launcher.take().map(Hold::new);
-    let state = State { log_bytes: logs.iter().map(|log| log.bytes).sum(), ..State::default() };
+    let state = State {
+        log_bytes: logs.iter().map(|log| log.bytes).sum(),
+        ..State::default()
+    };
     // The submitter's ports lead to the first rank, and the others end with it.
-    let idle_timeout = launch.connectivity.idle_timeout_ms.filter(|_| launch.rank == 0).map(Duration::from_millis);
+    let idle_timeout = launch
+        .connectivity
+        .idle_timeout_ms
+        .filter(|_| launch.rank == 0)
+        .map(Duration::from_millis);
     let idle = idle_timeout.map(IdleTimer::new);
-    let mut supervisor =
-        Supervisor { launch, channel, init, workspace, disk, ranking, checkpointer, logs, hold, idle, state };
+    let mut supervisor = Supervisor {
+        launch,
+        channel,
+        init,
+        workspace,
+        disk,
+        ranking,
+        checkpointer,
+        logs,
+        hold,
+        idle,
+        state,
+    };
     let watched = supervisor.watch();
     if !matches!(supervisor.state.phase, Phase::Ended { is_clean: true }) {
         supervisor.measure_cpu(&Sample::of(supervisor.init.pid));
         supervisor.init.kill()?;
     }
     let exit = match launch.limits.memory_bytes {
-        // The kernel kills init just after the job, so init may or may not have reported the program's end.
-        Some(limit_bytes) if supervisor.init.has_run_out_of_memory()? => {
-            supervisor.state.phase.cause().unwrap_or(Exit::OutOfMemory { limit_bytes })
-        }
+        // The kernel kills init just after the job, so init may or may not have reported the
+        // program's end.
+        Some(limit_bytes) if supervisor.init.has_run_out_of_memory()? => supervisor
+            .state
+            .phase
+            .cause()
+            .unwrap_or(Exit::OutOfMemory { limit_bytes }),
         _ => watched?,
     };
     while supervisor.store_logs()? {}
 
-    let exit =
-        if supervisor.exceeds_output(Usage::default()) && exit != Exit::Stopped { Exit::OutputLimit } else { exit };
+    let exit = if supervisor.exceeds_output(Usage::default()) && exit != Exit::Stopped {
+        Exit::OutputLimit
+    } else {
+        exit
+    };
     if exit != Exit::Code(0) {
         supervisor.take_last_checkpoint()?;
     }
@@ -134,11 +170,14 @@ enum Phase {
     Running,
     /// The part must end, but its program may be saving a checkpoint, which SIGTERM would tear.
     AwaitingSave(Grace),
-    /// The part must end, but no process has got SIGTERM yet. The program is just starting, or has just ended.
+    /// The part must end, but no process has got SIGTERM yet. The program is just starting, or has
+    /// just ended.
     Warning(Grace),
-    /// Its processes have got SIGTERM. All of them may use the grace, even after the first one has ended.
+    /// Its processes have got SIGTERM. All of them may use the grace, even after the first one has
+    /// ended.
     Warned(Grace),
-    /// The program has ended, and the processes that it left may finish. A `tee` may still hold some of its output.
+    /// The program has ended, and the processes that it left may finish. A `tee` may still hold
+    /// some of its output.
     Lingering(Grace),
     /// The program has ended, and the processes that it left have got SIGKILL.
     Clearing { exit: Exit, ends_at: Duration },
@@ -160,7 +199,8 @@ struct Grace {
 }
 
 impl Phase {
-    /// Returns the exit of a part that is already ending. A limit that it reaches afterwards does not change that.
+    /// Returns the exit of a part that is already ending. A limit that it reaches afterwards does
+    /// not change that.
     fn cause(&self) -> Option<Exit> {
         match self {
             Self::AwaitingSave(Grace { exit, .. })
@@ -178,7 +218,8 @@ struct State {
     phase: Phase,
     /// The time for which the part has run. The paces use this clock.
     active: Duration,
-    /// The part of `active` before the start of a held part. It does not count against the time limit.
+    /// The part of `active` before the start of a held part. It does not count against the time
+    /// limit.
     held: Duration,
     /// The part of `active` in which a process wanted a core, estimated from samples.
     runnable: Duration,
@@ -222,8 +263,8 @@ impl State {
 struct Sample {
     /// The CPU time of all processes that init has ever reaped.
     waited_cpu_us: u64,
-    /// True if a process is using a core or waiting for one. That includes init, which has the program's priority, and
-    /// needs a core to start it and to report its end.
+    /// True if a process is using a core or waiting for one. That includes init, which has the
+    /// program's priority, and needs a core to start it and to report its end.
     wants_core: bool,
     processes: Vec<Process>,
 }
@@ -233,8 +274,15 @@ impl Sample {
         // In the other order, a process that ends meanwhile would count twice.
         let init_process = Process::read(init.as_raw_pid());
         let processes = processes::list(init);
-        let wants_core = processes.iter().chain(&init_process).any(|process| process.is_runnable);
-        Self { waited_cpu_us: init_process.map_or(0, |init| init.waited_cpu_us), wants_core, processes }
+        let wants_core = processes
+            .iter()
+            .chain(&init_process)
+            .any(|process| process.is_runnable);
+        Self {
+            waited_cpu_us: init_process.map_or(0, |init| init.waited_cpu_us),
+            wants_core,
+            processes,
+        }
     }
 }
 
@@ -245,7 +293,12 @@ struct Pace {
 }
 
 impl Pace {
-    fn run_if_due<T>(&mut self, now: Duration, pause_max: Duration, measure: impl FnOnce() -> T) -> Option<T> {
+    fn run_if_due<T>(
+        &mut self,
+        now: Duration,
+        pause_max: Duration,
+        measure: impl FnOnce() -> T,
+    ) -> Option<T> {
         self.run_with_factor(now, PAUSE_FACTOR, pause_max, measure)
     }
 
@@ -279,7 +332,8 @@ impl Supervisor<'_> {
                 self.state.active += now.saturating_sub(previous);
             }
             previous = now;
-            // A program that has ended keeps its exit, so its report comes before the node's requests.
+            // A program that has ended keeps its exit, so its report comes before the node's
+            // requests.
             if has_report && let Some(exit) = self.read_report()? {
                 return Ok(exit);
             }
@@ -287,19 +341,34 @@ impl Supervisor<'_> {
                 return Ok(exit);
             }
             if let Some(query) = self.channel.file_query.take() {
-                self.channel.send(&Reply::Files(changes::answer(self.workspace, self.launch.outputs, &query)))?;
+                self.channel.send(&Reply::Files(changes::answer(
+                    self.workspace,
+                    self.launch.outputs,
+                    &query,
+                )))?;
             }
             if std::mem::take(&mut self.channel.wanted.needs_portal) {
-                let checked = self.launch.confinement.check_namespaces("a shell or a forwarded port");
-                self.channel.send_portal(checked.map(|()| self.init.lend_portal()))?;
+                let checked = self
+                    .launch
+                    .confinement
+                    .check_namespaces("a shell or a forwarded port");
+                self.channel
+                    .send_portal(checked.map(|()| self.init.lend_portal()))?;
             }
             if self.advance_hold()? {
                 previous = sys::time(ClockId::Monotonic);
             }
             self.store_logs()?;
-            let mut limit = self.exceeds_output(self.state.files).then_some(Exit::OutputLimit);
+            let mut limit = self
+                .exceeds_output(self.state.files)
+                .then_some(Exit::OutputLimit);
             if limit.is_none() && now >= next_tick {
-                next_tick = now + if self.state.is_suspended { PROCESS_PAUSE_MAX } else { TICK };
+                next_tick = now
+                    + if self.state.is_suspended {
+                        PROCESS_PAUSE_MAX
+                    } else {
+                        TICK
+                    };
                 limit = self.tick()?;
                 if limit.is_none() && self.advance_checkpoint()? {
                     previous = sys::time(ClockId::Monotonic);
@@ -319,22 +388,44 @@ impl Supervisor<'_> {
     fn read_report(&mut self) -> Result<Option<Exit>, Failure> {
         let (exit, totals, is_clean) = match self.init.receive()? {
             Report::Exited { exit, totals } => (exit, totals, None),
-            Report::Ended { exit, totals, is_clean } => (exit, totals, Some(is_clean)),
-            report => return Err(Failure::failed(format!("cannot start the program: {}", report.into_error()))),
+            Report::Ended {
+                exit,
+                totals,
+                is_clean,
+            } => (exit, totals, Some(is_clean)),
+            report => {
+                return Err(Failure::failed(format!(
+                    "cannot start the program: {}",
+                    report.into_error()
+                )));
+            }
         };
         self.state.count(totals);
-        if let Some(stop) = self.state.clean_stop.as_mut().filter(|_| is_clean.is_some()) {
+        if let Some(stop) = self
+            .state
+            .clean_stop
+            .as_mut()
+            .filter(|_| is_clean.is_some())
+        {
             stop.exit = Some(exit.clone());
         }
         let is_warned = matches!(self.state.phase, Phase::Warned(_));
-        let exit = self.state.phase.cause().filter(|_| is_warned).unwrap_or(exit);
+        let exit = self
+            .state
+            .phase
+            .cause()
+            .filter(|_| is_warned)
+            .unwrap_or(exit);
         if let Some(is_clean) = is_clean {
             self.init.earlier_cpu_us += totals.cpu_us;
             self.state.phase = Phase::Ended { is_clean };
             return Ok(Some(exit));
         }
         if !is_warned {
-            self.state.phase = Phase::Lingering(Grace { exit, ends_at: self.state.active + LINGER });
+            self.state.phase = Phase::Lingering(Grace {
+                exit,
+                ends_at: self.state.active + LINGER,
+            });
         }
         Ok(None)
     }
@@ -342,13 +433,20 @@ impl Supervisor<'_> {
     fn start_grace(&mut self, exit: Exit) {
         let now = self.state.active;
         self.state.phase = match (&self.state.phase, &self.checkpointer) {
-            (Phase::Running, Some(_)) => Phase::AwaitingSave(Grace { exit, ends_at: now + SAVE_WAIT }),
-            (Phase::Running, None) => Phase::Warning(Grace { exit, ends_at: now + STOP_GRACE }),
+            (Phase::Running, Some(_)) => Phase::AwaitingSave(Grace {
+                exit,
+                ends_at: now + SAVE_WAIT,
+            }),
+            (Phase::Running, None) => Phase::Warning(Grace {
+                exit,
+                ends_at: now + STOP_GRACE,
+            }),
             _ => return,
         };
     }
 
-    /// Takes a checkpoint that is due, or lets a stop proceed between two saves. Returns whether the job was paused.
+    /// Takes a checkpoint that is due, or lets a stop proceed between two saves. Returns whether
+    /// the job was paused.
     fn advance_checkpoint(&mut self) -> io::Result<bool> {
         let time = self.run_time();
         let init = self.init.pid;
@@ -356,12 +454,18 @@ impl Supervisor<'_> {
         if let Some(stop) = &mut state.clean_stop {
             processes::terminate_orphans(init, &mut stop.workers);
         }
-        let is_working = !state.is_suspended && matches!(state.phase, Phase::Running | Phase::AwaitingSave(_));
-        let Some(checkpointer) = self.checkpointer.as_mut().filter(|_| is_working) else { return Ok(false) };
+        let is_working =
+            !state.is_suspended && matches!(state.phase, Phase::Running | Phase::AwaitingSave(_));
+        let Some(checkpointer) = self.checkpointer.as_mut().filter(|_| is_working) else {
+            return Ok(false);
+        };
         let observe = || checkpointer.observe(init, time);
-        let is_quiescent =
-            state.checkpoint_pace.run_with_factor(time.active, CHECKPOINT_PAUSE_FACTOR, SLOW_PAUSE_MAX, observe)
-                == Some(true);
+        let is_quiescent = state.checkpoint_pace.run_with_factor(
+            time.active,
+            CHECKPOINT_PAUSE_FACTOR,
+            SLOW_PAUSE_MAX,
+            observe,
+        ) == Some(true);
 
         let is_wanted = matches!(state.phase, Phase::AwaitingSave(_)) || checkpointer.is_due(time);
         let is_paused = is_quiescent && is_wanted && checkpointer.pause(init, time);
@@ -376,7 +480,10 @@ impl Supervisor<'_> {
         let ends_at = time.active + CHECKPOINT_GRACE;
         match state.phase.clone() {
             Phase::AwaitingSave(grace) if is_paused => {
-                state.clean_stop = Some(CleanStop { workers: processes::terminate_except_workers(init), exit: None });
+                state.clean_stop = Some(CleanStop {
+                    workers: processes::terminate_except_workers(init),
+                    exit: None,
+                });
                 state.phase = Phase::Warned(Grace { ends_at, ..grace });
             }
             Phase::AwaitingSave(grace) if time.active >= grace.ends_at => {
@@ -391,7 +498,11 @@ impl Supervisor<'_> {
 
     fn take_last_checkpoint(&mut self) -> io::Result<()> {
         let time = self.run_time();
-        let obeyed = self.state.clean_stop.as_ref().and_then(|stop| stop.exit.as_ref());
+        let obeyed = self
+            .state
+            .clean_stop
+            .as_ref()
+            .and_then(|stop| stop.exit.as_ref());
         if let Some(checkpointer) = &mut self.checkpointer {
             checkpointer.finish(obeyed, self.logs, time);
         }
@@ -404,19 +515,28 @@ impl Supervisor<'_> {
     }
 
     fn run_time(&self) -> RunTime {
-        RunTime { active: self.state.active, starved: self.starved() }
+        RunTime {
+            active: self.state.active,
+            starved: self.starved(),
+        }
     }
 
-    /// Kills the processes that have outlived the program for too long. Their files may be incomplete, so it says that.
+    /// Kills the processes that have outlived the program for too long. Their files may be
+    /// incomplete, so it says that.
     fn kill_lingering(&mut self) -> io::Result<()> {
         let state = &mut self.state;
-        let Phase::Lingering(Grace { exit, ends_at }) = &state.phase else { return Ok(()) };
+        let Phase::Lingering(Grace { exit, ends_at }) = &state.phase else {
+            return Ok(());
+        };
         if state.active < *ends_at {
             return Ok(());
         }
         processes::signal_all(self.init.pid, Signal::KILL);
         state.is_suspended = false;
-        state.phase = Phase::Clearing { exit: exit.clone(), ends_at: state.active + PROCESS_PAUSE_MAX };
+        state.phase = Phase::Clearing {
+            exit: exit.clone(),
+            ends_at: state.active + PROCESS_PAUSE_MAX,
+        };
         let [_, stderr] = &mut *self.logs;
         stderr.append(
             b"mesh30k: killed the background processes that the program left; if they must finish, add `wait`\n",
@@ -434,14 +554,21 @@ impl Supervisor<'_> {
         match &self.state.phase {
             Phase::Warning(Grace { exit, ends_at })
             | Phase::Warned(Grace { exit, ends_at })
-            | Phase::Clearing { exit, ends_at } => (self.state.active >= *ends_at).then(|| exit.clone()),
-            Phase::Running | Phase::AwaitingSave(_) | Phase::Lingering(_) | Phase::Ended { .. } => None,
+            | Phase::Clearing { exit, ends_at } => {
+                (self.state.active >= *ends_at).then(|| exit.clone())
+            }
+            Phase::Running | Phase::AwaitingSave(_) | Phase::Lingering(_) | Phase::Ended { .. } => {
+                None
+            }
         }
     }
 
-    /// Returns `true` if a held part has just started. The time that this call took is then accounted for.
+    /// Returns `true` if a held part has just started. The time that this call took is then
+    /// accounted for.
     fn advance_hold(&mut self) -> Result<bool, Failure> {
-        let Some(hold) = self.hold.take() else { return Ok(false) };
+        let Some(hold) = self.hold.take() else {
+            return Ok(false);
+        };
         if hold.is_ready {
             self.state.held = self.state.active;
         }
@@ -459,11 +586,17 @@ impl Supervisor<'_> {
     /// Returns whether init has sent a report.
     fn wait(&self, timeout: Duration) -> io::Result<bool> {
         let sources = [self.init.events(), self.channel.requests.as_fd()].into_iter();
-        let sources = sources.chain(self.logs.iter().map(Log::events)).chain(self.hold.iter().map(Hold::events));
-        let mut events: Vec<_> = sources.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect();
+        let sources = sources
+            .chain(self.logs.iter().map(Log::events))
+            .chain(self.hold.iter().map(Hold::events));
+        let mut events: Vec<_> = sources
+            .map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN))
+            .collect();
         let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
         retry_on_intr(|| poll(&mut events, Some(&timeout)))?;
-        Ok(events.first().is_some_and(|init| !init.revents().is_empty()))
+        Ok(events
+            .first()
+            .is_some_and(|init| !init.revents().is_empty()))
     }
 
     /// Returns the part's exit if it must be killed at once.
@@ -488,26 +621,42 @@ impl Supervisor<'_> {
         }
         if wanted.is_suspended != self.state.is_suspended {
             self.state.is_suspended = wanted.is_suspended;
-            processes::signal_all(self.init.pid, if wanted.is_suspended { Signal::STOP } else { Signal::CONT });
+            processes::signal_all(
+                self.init.pid,
+                if wanted.is_suspended {
+                    Signal::STOP
+                } else {
+                    Signal::CONT
+                },
+            );
         }
         Ok(None)
     }
 
-    /// Stores one chunk of each stream, up to the limit. Returns whether there was anything to store.
+    /// Stores one chunk of each stream, up to the limit. Returns whether there was anything to
+    /// store.
     fn store_logs(&mut self) -> io::Result<bool> {
         let limit_bytes = self.launch.limits.written_bytes.unwrap_or(u64::MAX);
         let before_bytes = self.state.log_bytes;
         for log in self.logs.iter_mut() {
-            self.state.log_bytes += log.store_chunk(limit_bytes.saturating_sub(self.state.log_bytes))?;
+            self.state.log_bytes +=
+                log.store_chunk(limit_bytes.saturating_sub(self.state.log_bytes))?;
         }
         Ok(self.state.log_bytes > before_bytes)
     }
 
     fn exceeds_output(&self, files: Usage) -> bool {
         let limits = &self.launch.limits;
-        let written = files.plus(Usage { bytes: self.state.log_bytes, entries: 0 });
-        limits.written_bytes.is_some_and(|limit| written.bytes > limit)
-            || limits.scratch_bytes.is_some_and(|limit| written.allocated_bytes() > limit)
+        let written = files.plus(Usage {
+            bytes: self.state.log_bytes,
+            entries: 0,
+        });
+        limits
+            .written_bytes
+            .is_some_and(|limit| written.bytes > limit)
+            || limits
+                .scratch_bytes
+                .is_some_and(|limit| written.allocated_bytes() > limit)
             || self.state.incomplete_walks >= INCOMPLETE_WALKS_MAX
     }
 
@@ -522,13 +671,22 @@ impl Supervisor<'_> {
         }
         self.logs.iter_mut().try_for_each(Log::publish)?;
         self.check_disk()?;
-        let Some(sample) = self.state.process_pace.run_if_due(now, PROCESS_PAUSE_MAX, || Sample::of(init)) else {
+        let Some(sample) = self
+            .state
+            .process_pace
+            .run_if_due(now, PROCESS_PAUSE_MAX, || Sample::of(init))
+        else {
             return Ok(None);
         };
         self.measure_cpu(&sample);
         let processes = sample.processes;
         let counted = now.saturating_sub(self.state.held + self.starved());
-        if self.launch.limits.time_ms.is_some_and(|limit_ms| counted >= Duration::from_millis(limit_ms)) {
+        if self
+            .launch
+            .limits
+            .time_ms
+            .is_some_and(|limit_ms| counted >= Duration::from_millis(limit_ms))
+        {
             self.start_grace(Exit::TimeLimit);
         }
         self.check_idle()?;
@@ -536,14 +694,25 @@ impl Supervisor<'_> {
         if processes.iter().map(|process| process.threads).sum::<u64>() > limit.into() {
             return Ok(Some(Exit::ProcessLimit { limit }));
         }
-        if self.launch.is_foreign && (self.hold.is_none() || self.state.sampled_cpu_us > HELD_CPU_MAX_US) {
+        if self.launch.is_foreign
+            && (self.hold.is_none() || self.state.sampled_cpu_us > HELD_CPU_MAX_US)
+        {
             let helper = getpid().as_raw_pid();
-            let members = processes.iter().map(|process| (process.session, process.pid)).chain([(helper, helper)]);
-            members.collect::<BTreeMap<_, _>>().into_values().for_each(cpu::lower_session);
+            let members = processes
+                .iter()
+                .map(|process| (process.session, process.pid))
+                .chain([(helper, helper)]);
+            members
+                .collect::<BTreeMap<_, _>>()
+                .into_values()
+                .for_each(cpu::lower_session);
         }
         // Only a job with GPUs can write to `/proc`.
         if !self.launch.access.devices.is_empty() {
-            processes.iter().map(|process| process.pid).for_each(cpu::restore_oom_score);
+            processes
+                .iter()
+                .map(|process| process.pid)
+                .for_each(cpu::restore_oom_score);
         }
         self.measure_files(&processes);
         if self.exceeds_output(self.state.files) {
@@ -571,7 +740,11 @@ impl Supervisor<'_> {
 
     /// Warns an interactive job that nobody uses, and later stops it.
     fn check_idle(&mut self) -> io::Result<()> {
-        let Some(idle) = self.idle.as_mut().filter(|_| matches!(self.state.phase, Phase::Running)) else {
+        let Some(idle) = self
+            .idle
+            .as_mut()
+            .filter(|_| matches!(self.state.phase, Phase::Running))
+        else {
             return Ok(());
         };
         if std::mem::take(&mut self.channel.wanted.was_used) || self.hold.is_some() {
@@ -582,24 +755,42 @@ impl Supervisor<'_> {
         let message = match idle.poll(self.state.active, self.state.sampled_cpu_us) {
             None => return Ok(()),
             Some(Alarm::Warning(left)) => {
-                format!("warning: the job is idle, and ends in {} unless you use it", span(left))
+                format!(
+                    "warning: the job is idle, and ends in {} unless you use it",
+                    span(left)
+                )
             }
             Some(Alarm::Expired) => {
                 self.start_grace(Exit::Signal(libc::SIGTERM as u8));
-                format!("stopping the job, because it was idle for {timeout}; --idle-timeout sets that time")
+                format!(
+                    "stopping the job, because it was idle for {timeout}; --idle-timeout sets that \
+                     time"
+                )
             }
         };
         let [_, stderr] = &mut *self.logs;
         stderr.append(format!("mesh30k: {message}\n").as_bytes())
     }
 
-    /// Estimates how long a foreign part has waited for the owner's programs, which always come first.
+    /// Estimates how long a foreign part has waited for the owner's programs, which always come
+    /// first.
     fn starved(&self) -> Duration {
         let used = Duration::from_micros(self.state.sampled_cpu_us);
-        if self.launch.is_foreign { self.state.runnable.saturating_sub(used) } else { Duration::ZERO }
+        if self.launch.is_foreign {
+            self.state.runnable.saturating_sub(used)
+        } else {
+            Duration::ZERO
+        }
     }
 
-    fn measure_cpu(&mut self, Sample { waited_cpu_us, wants_core, processes }: &Sample) {
+    fn measure_cpu(
+        &mut self,
+        Sample {
+            waited_cpu_us,
+            wants_core,
+            processes,
+        }: &Sample,
+    ) {
         let state = &mut self.state;
         let reaped_us = waited_cpu_us.saturating_sub(self.init.earlier_cpu_us);
         let living_us: u64 = processes.iter().map(|process| process.cpu_us).sum();
@@ -612,27 +803,39 @@ impl Supervisor<'_> {
 
     fn measure_files(&mut self, processes: &[Process]) {
         let state = &mut self.state;
-        state.file_pace.run_if_due(state.active, SLOW_PAUSE_MAX, || {
-            let unnamed = Unnamed::of(processes, self.init.memfd_paths());
-            let disk = Walk::of(&self.disk.dirs);
-            let shared = Walk::of(std::slice::from_ref(&self.disk.shared_memory));
-            let elsewhere = Usage { bytes: unnamed.disk_bytes, entries: unnamed.disk_files + shared.usage.entries };
-            let growth = disk.usage.plus(elsewhere).minus(self.disk.initial);
-            let caches = CacheUsage::measure(self.launch);
-            state.files = growth.plus(caches.excess);
-            let growth = growth.plus(caches.total.minus(self.disk.initial_caches));
-            state.incomplete_walks =
-                if disk.has_gaps || shared.has_gaps || caches.has_gaps { state.incomplete_walks + 1 } else { 0 };
-            state.memory_file_bytes = shared.usage.bytes + unnamed.memory_bytes;
-            if self.disk.is_in_memory {
-                state.memory_file_bytes += state.files.bytes + state.log_bytes;
-            }
-            let written = growth.plus(Usage { bytes: state.log_bytes + shared.usage.bytes, entries: 0 });
-            let has_grown = written.allocated_bytes() > state.published.allocated_bytes();
-            state.is_growing = has_grown || (state.is_growing && state.shortage_ticks.is_some());
-            state.published = written;
-            self.ranking.publish(written);
-        });
+        state
+            .file_pace
+            .run_if_due(state.active, SLOW_PAUSE_MAX, || {
+                let unnamed = Unnamed::of(processes, self.init.memfd_paths());
+                let disk = Walk::of(&self.disk.dirs);
+                let shared = Walk::of(std::slice::from_ref(&self.disk.shared_memory));
+                let elsewhere = Usage {
+                    bytes: unnamed.disk_bytes,
+                    entries: unnamed.disk_files + shared.usage.entries,
+                };
+                let growth = disk.usage.plus(elsewhere).minus(self.disk.initial);
+                let caches = CacheUsage::measure(self.launch);
+                state.files = growth.plus(caches.excess);
+                let growth = growth.plus(caches.total.minus(self.disk.initial_caches));
+                state.incomplete_walks = if disk.has_gaps || shared.has_gaps || caches.has_gaps {
+                    state.incomplete_walks + 1
+                } else {
+                    0
+                };
+                state.memory_file_bytes = shared.usage.bytes + unnamed.memory_bytes;
+                if self.disk.is_in_memory {
+                    state.memory_file_bytes += state.files.bytes + state.log_bytes;
+                }
+                let written = growth.plus(Usage {
+                    bytes: state.log_bytes + shared.usage.bytes,
+                    entries: 0,
+                });
+                let has_grown = written.allocated_bytes() > state.published.allocated_bytes();
+                state.is_growing =
+                    has_grown || (state.is_growing && state.shortage_ticks.is_some());
+                state.published = written;
+                self.ranking.publish(written);
+            });
     }
 
     /// Fails if the disk is short of space or inodes, and this part has written the most.
@@ -650,10 +853,19 @@ impl Supervisor<'_> {
             return Ok(());
         };
         let must_act = shortage.level > Level::Low || state.is_growing;
-        let is_responsible = must_act && self.ranking.is_largest(shortage.resource, state.published);
+        let is_responsible =
+            must_act && self.ranking.is_largest(shortage.resource, state.published);
         *ticks = if is_responsible { *ticks + 1 } else { 0 };
-        let ticks_max = if state.published.allocated_bytes() < LARGE_PART_BYTES { SMALL_PART_TICKS } else { 1 };
-        if *ticks > ticks_max { Err(shortage.failure) } else { Ok(()) }
+        let ticks_max = if state.published.allocated_bytes() < LARGE_PART_BYTES {
+            SMALL_PART_TICKS
+        } else {
+            1
+        };
+        if *ticks > ticks_max {
+            Err(shortage.failure)
+        } else {
+            Ok(())
+        }
     }
 
     fn measure_memory(&mut self, processes: &[Process]) -> Option<Exit> {
@@ -667,7 +879,11 @@ impl Supervisor<'_> {
         if bound_bytes.saturating_sub(state.double_counted_bytes) > limit_bytes {
             state.page_pace = Pace::default();
         }
-        let mapped = state.page_pace.run_if_due(state.active, SLOW_PAUSE_MAX, || Mapped::proportional(processes))?;
+        let mapped = state
+            .page_pace
+            .run_if_due(state.active, SLOW_PAUSE_MAX, || {
+                Mapped::proportional(processes)
+            })?;
         let used_bytes = mapped.total_bytes(state.memory_file_bytes);
         state.double_counted_bytes = bound_bytes.saturating_sub(used_bytes);
         state.peak_memory_bytes = state.peak_memory_bytes.max(used_bytes);

@@ -21,7 +21,11 @@ use crate::descriptors;
 const F_SETSIG: libc::c_int = 10;
 
 fn checked<T: Default + PartialOrd>(result: T) -> io::Result<T> {
-    if result < T::default() { Err(io::Error::last_os_error()) } else { Ok(result) }
+    if result < T::default() {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(result)
+    }
 }
 
 /// Reads a clock. [`ClockId::Monotonic`] stands still while the machine sleeps.
@@ -41,18 +45,26 @@ pub(super) fn is_readable(source: &impl AsFd, timeout: Duration) -> io::Result<b
     Ok(retry_on_intr(|| poll(&mut [PollFd::new(source, PollFlags::IN)], Some(&timeout)))? > 0)
 }
 
-/// Closes all descriptors above 2, except `kept`. The process must never use or drop their owners again.
+/// Closes all descriptors above 2, except `kept`. The process must never use or drop their owners
+/// again.
 pub(super) fn close_descriptors(kept: &[RawFd]) -> io::Result<()> {
     let entries = fs::read_dir("/proc/self/fd")?;
-    let numbers: Vec<RawFd> = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect();
-    for number in numbers.into_iter().filter(|number| *number > 2 && !kept.contains(number)) {
-        // SAFETY: The caller has given these up. The listing is already closed, and closing it again only fails.
+    let numbers: Vec<RawFd> = entries
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+        .collect();
+    for number in numbers
+        .into_iter()
+        .filter(|number| *number > 2 && !kept.contains(number))
+    {
+        // SAFETY: The caller has given these up. The listing is already closed, and closing it
+        // again only fails.
         unsafe { libc::close(number) };
     }
     Ok(())
 }
 
-/// Forks, and returns the child in the parent. The child may allocate, but must take no lock of another thread.
+/// Forks, and returns the child in the parent. The child may allocate, but must take no lock of
+/// another thread.
 pub(super) fn fork() -> io::Result<Option<Pid>> {
     // SAFETY: The child takes only the lock of `malloc`, which the C library resets.
     checked(unsafe { libc::fork() }).map(Pid::from_raw)
@@ -64,11 +76,15 @@ pub(super) fn exit(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Starts a child that shares this process's memory, as `vfork` does, and waits until it has called `exec`.
+/// Starts a child that shares this process's memory, as `vfork` does, and waits until it has called
+/// `exec`.
 ///
-/// `start` runs in the child on `stack`, and returns only if it fails. Returns the child's ID and that error. This
-/// process must have only one thread.
-pub(super) fn spawn(stack: &mut [u8], start: &mut dyn FnMut() -> io::Error) -> io::Result<(i32, Option<io::Error>)> {
+/// `start` runs in the child on `stack`, and returns only if it fails. Returns the child's ID and
+/// that error. This process must have only one thread.
+pub(super) fn spawn(
+    stack: &mut [u8],
+    start: &mut dyn FnMut() -> io::Error,
+) -> io::Result<(i32, Option<io::Error>)> {
     struct Child<'a> {
         start: &'a mut dyn FnMut() -> io::Error,
         error: Option<io::Error>,
@@ -80,7 +96,10 @@ pub(super) fn spawn(stack: &mut [u8], start: &mut dyn FnMut() -> io::Error) -> i
         exit(127)
     }
     let mut child = Child { start, error: None };
-    let top = stack.as_mut_ptr_range().end.map_addr(|address| address & !15);
+    let top = stack
+        .as_mut_ptr_range()
+        .end
+        .map_addr(|address| address & !15);
     let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
     // SAFETY: Nothing else uses the memory until the child has called `exec` or has exited.
     let pid = checked(unsafe { libc::clone(run, top.cast(), flags, (&raw mut child).cast()) })?;
@@ -95,9 +114,19 @@ pub(super) struct Words {
 
 impl Words {
     pub(super) fn new(words: Vec<Vec<u8>>) -> io::Result<Self> {
-        let words = words.into_iter().map(CString::new).collect::<Result<Vec<_>, _>>()?;
-        let pointers = words.iter().map(|word| word.as_ptr()).chain(iter::once(ptr::null())).collect();
-        Ok(Self { _words: words, pointers })
+        let words = words
+            .into_iter()
+            .map(CString::new)
+            .collect::<Result<Vec<_>, _>>()?;
+        let pointers = words
+            .iter()
+            .map(|word| word.as_ptr())
+            .chain(iter::once(ptr::null()))
+            .collect();
+        Ok(Self {
+            _words: words,
+            pointers,
+        })
     }
 }
 
@@ -108,7 +137,8 @@ pub(super) fn exec(path: &CStr, args: &Words, env: &Words) -> io::Error {
     io::Error::last_os_error()
 }
 
-/// Makes the descriptor `number` refer to `file`, also after `exec`. The process must not use its old owner again.
+/// Makes the descriptor `number` refer to `file`, also after `exec`. The process must not use its
+/// old owner again.
 pub(super) fn install_descriptor(file: &OwnedFd, number: RawFd) -> io::Result<()> {
     // SAFETY: The caller has given up the descriptor that this closes.
     checked(unsafe { libc::dup2(file.as_raw_fd(), number) }).map(drop)
@@ -126,33 +156,51 @@ pub(super) fn ignore_termination() {
     }
 }
 
-/// Runs `step` in the child, between `fork` and `exec`. It may allocate, but must take no other lock.
-pub(super) fn before_exec(command: &mut Command, step: impl FnMut() -> io::Result<()> + Send + Sync + 'static) {
-    // SAFETY: Another thread may hold a lock during the fork. `step` takes only that of `malloc`, which the C library
-    // resets in the child.
+/// Runs `step` in the child, between `fork` and `exec`. It may allocate, but must take no other
+/// lock.
+pub(super) fn before_exec(
+    command: &mut Command,
+    step: impl FnMut() -> io::Result<()> + Send + Sync + 'static,
+) {
+    // SAFETY: Another thread may hold a lock during the fork. `step` takes only that of `malloc`,
+    // which the C library resets in the child.
     unsafe { command.pre_exec(step) };
 }
 
-/// Makes the kernel kill the group that this process leads when the other end of a pipe is closed. Unlike the signal of
-/// a parent's death, it reaches every process, and they cannot turn it off without the pipe.
+/// Makes the kernel kill the group that this process leads when the other end of a pipe is closed.
+/// Unlike the signal of a parent's death, it reaches every process, and they cannot turn it off
+/// without the pipe.
 pub(super) fn kill_group_on_hangup(end: &OwnedFd) -> io::Result<()> {
     let group = std::process::id().cast_signed();
-    for (command, value) in [(F_SETSIG, libc::SIGKILL), (libc::F_SETOWN, -group), (libc::F_SETFL, libc::O_ASYNC)] {
+    for (command, value) in [
+        (F_SETSIG, libc::SIGKILL),
+        (libc::F_SETOWN, -group),
+        (libc::F_SETFL, libc::O_ASYNC),
+    ] {
         // SAFETY: These commands take an integer.
         checked(unsafe { libc::fcntl(end.as_raw_fd(), command, value) })?;
     }
     Ok(())
 }
 
-/// Returns whether a file is open or mapped other than through `file`, even if only by a descriptor in a socket.
+/// Returns whether a file is open or mapped other than through `file`, even if only by a descriptor
+/// in a socket.
 pub(super) fn is_open_elsewhere(file: &OwnedFd) -> bool {
-    // The kernel grants a write lease only to the sole user of a file. SIGURG, unlike the default, does not kill us.
-    let commands = [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK), (libc::F_SETLEASE, libc::F_UNLCK)];
+    // The kernel grants a write lease only to the sole user of a file. SIGURG, unlike the default,
+    // does not kill us.
+    let commands = [
+        (F_SETSIG, libc::SIGURG),
+        (libc::F_SETLEASE, libc::F_WRLCK),
+        (libc::F_SETLEASE, libc::F_UNLCK),
+    ];
     // SAFETY: These commands take an integer.
-    commands.into_iter().any(|(command, value)| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } < 0)
+    commands
+        .into_iter()
+        .any(|(command, value)| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } < 0)
 }
 
-/// Applies an `F_OFD_*` command to a range of a file. Returns the type of the lock, which `F_OFD_GETLK` changes.
+/// Applies an `F_OFD_*` command to a range of a file. Returns the type of the lock, which
+/// `F_OFD_GETLK` changes.
 pub(super) fn lock_range(
     file: &fs::File,
     command: libc::c_int,
@@ -206,7 +254,15 @@ pub(super) fn reap(should_block: bool) -> io::Result<Children> {
 pub(super) fn schedule_when_idle() -> io::Result<()> {
     let priority: libc::c_int = 0;
     // SAFETY: The kernel's `sched_param` is one integer.
-    checked(unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_IDLE, &raw const priority) }).map(drop)
+    checked(unsafe {
+        libc::syscall(
+            libc::SYS_sched_setscheduler,
+            0,
+            libc::SCHED_IDLE,
+            &raw const priority,
+        )
+    })
+    .map(drop)
 }
 
 /// Enters new namespaces. `flags` must name only namespaces.
@@ -215,13 +271,27 @@ pub(super) fn unshare(flags: libc::c_int) -> io::Result<()> {
     checked(unsafe { libc::unshare(flags) }).map(drop)
 }
 
-pub(super) fn mount(source: &str, target: &str, kind: &CStr, flags: libc::c_ulong, options: &str) -> io::Result<()> {
+pub(super) fn mount(
+    source: &str,
+    target: &str,
+    kind: &CStr,
+    flags: libc::c_ulong,
+    options: &str,
+) -> io::Result<()> {
     let source = CString::new(source)?;
     let target = CString::new(target)?;
     let options = CString::new(options)?;
     // SAFETY: The strings end with NUL.
-    checked(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), kind.as_ptr(), flags, options.as_ptr().cast()) })
-        .map(drop)
+    checked(unsafe {
+        libc::mount(
+            source.as_ptr(),
+            target.as_ptr(),
+            kind.as_ptr(),
+            flags,
+            options.as_ptr().cast(),
+        )
+    })
+    .map(drop)
 }
 
 /// Mounts `source`, with all mounts below it, at `target` too. They keep their flags.
@@ -230,8 +300,16 @@ pub(super) fn bind(source: &Path, target: &Path) -> io::Result<()> {
     let target = CString::new(target.as_os_str().as_encoded_bytes())?;
     let flags = libc::MS_BIND | libc::MS_REC;
     // SAFETY: The strings end with NUL, and a bind mount has neither a type nor options.
-    checked(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), std::ptr::null(), flags, std::ptr::null()) })
-        .map(drop)
+    checked(unsafe {
+        libc::mount(
+            source.as_ptr(),
+            target.as_ptr(),
+            std::ptr::null(),
+            flags,
+            std::ptr::null(),
+        )
+    })
+    .map(drop)
 }
 
 /// Makes the mount at `dir` the root of this mount namespace, and detaches the old root.
@@ -259,24 +337,46 @@ pub(super) fn drop_bounding_set() -> io::Result<()> {
 pub(super) fn landlock_version() -> io::Result<libc::c_long> {
     const GET_VERSION: libc::c_uint = 1;
     // SAFETY: With this flag, the call reads no memory.
-    checked(unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, 0_usize, 0_usize, GET_VERSION) })
+    checked(unsafe {
+        libc::syscall(
+            libc::SYS_landlock_create_ruleset,
+            0_usize,
+            0_usize,
+            GET_VERSION,
+        )
+    })
 }
 
-/// Installs a seccomp filter on this thread, and returns the descriptor that receives its notifications.
+/// Installs a seccomp filter on this thread, and returns the descriptor that receives its
+/// notifications.
 pub(super) fn install_filter(instructions: &[libc::sock_filter]) -> io::Result<OwnedFd> {
     // Without the second flag, a signal could restart a call that the broker has already made.
-    let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
+    let flags =
+        libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
     let listener = set_filter(instructions, flags)?;
     // SAFETY: With these flags, the result is a new descriptor.
     Ok(unsafe { OwnedFd::from_raw_fd(listener as RawFd) })
 }
 
 /// Installs a seccomp filter on this thread.
-pub(super) fn set_filter(instructions: &[libc::sock_filter], flags: libc::c_ulong) -> io::Result<libc::c_long> {
+pub(super) fn set_filter(
+    instructions: &[libc::sock_filter],
+    flags: libc::c_ulong,
+) -> io::Result<libc::c_long> {
     rustix::thread::set_no_new_privs(true)?;
-    let program = libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_ptr().cast_mut() };
+    let program = libc::sock_fprog {
+        len: instructions.len() as u16,
+        filter: instructions.as_ptr().cast_mut(),
+    };
     // SAFETY: The kernel only reads `program`.
-    checked(unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) })
+    checked(unsafe {
+        libc::syscall(
+            libc::SYS_seccomp,
+            libc::SECCOMP_SET_MODE_FILTER,
+            flags,
+            &raw const program,
+        )
+    })
 }
 
 /// The receiving end of a seccomp filter's notifications (`man 2 seccomp_unotify`).
@@ -302,30 +402,75 @@ impl Listener {
         // SAFETY: The structure consists of integers, and is the one that this request writes.
         unsafe {
             let mut call: libc::seccomp_notif = mem::zeroed();
-            checked(libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call))?;
+            checked(libc::ioctl(
+                self.0.as_raw_fd(),
+                libc::SECCOMP_IOCTL_NOTIF_RECV,
+                &raw mut call,
+            ))?;
             Ok(call)
         }
     }
 
     pub(super) fn is_waiting(&self, id: u64) -> bool {
         // SAFETY: This request reads one `u64`.
-        unsafe { libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ID_VALID, &raw const id) == 0 }
+        unsafe {
+            libc::ioctl(
+                self.0.as_raw_fd(),
+                libc::SECCOMP_IOCTL_NOTIF_ID_VALID,
+                &raw const id,
+            ) == 0
+        }
     }
 
     pub(super) fn respond(&self, id: u64, errno: i32, flags: u32) -> io::Result<()> {
-        let mut response = libc::seccomp_notif_resp { id, val: 0, error: -errno, flags };
+        let mut response = libc::seccomp_notif_resp {
+            id,
+            val: 0,
+            error: -errno,
+            flags,
+        };
         // SAFETY: The structure is the one that this request reads.
-        checked(unsafe { libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut response) }).map(drop)
+        checked(unsafe {
+            libc::ioctl(
+                self.0.as_raw_fd(),
+                libc::SECCOMP_IOCTL_NOTIF_SEND,
+                &raw mut response,
+            )
+        })
+        .map(drop)
     }
 
     /// Makes the call return a new descriptor for `file`.
-    pub(super) fn respond_with(&self, id: u64, file: &OwnedFd, file_flags: libc::c_int) -> io::Result<()> {
-        self.add_descriptor(id, libc::SECCOMP_ADDFD_FLAG_SEND as u32, 0, file, file_flags)
+    pub(super) fn respond_with(
+        &self,
+        id: u64,
+        file: &OwnedFd,
+        file_flags: libc::c_int,
+    ) -> io::Result<()> {
+        self.add_descriptor(
+            id,
+            libc::SECCOMP_ADDFD_FLAG_SEND as u32,
+            0,
+            file,
+            file_flags,
+        )
     }
 
     /// Makes the caller's descriptor `number` refer to `file`. The call still needs a response.
-    pub(super) fn replace(&self, id: u64, number: RawFd, file: &OwnedFd, file_flags: libc::c_int) -> io::Result<()> {
-        self.add_descriptor(id, libc::SECCOMP_ADDFD_FLAG_SETFD as u32, number, file, file_flags)
+    pub(super) fn replace(
+        &self,
+        id: u64,
+        number: RawFd,
+        file: &OwnedFd,
+        file_flags: libc::c_int,
+    ) -> io::Result<()> {
+        self.add_descriptor(
+            id,
+            libc::SECCOMP_ADDFD_FLAG_SETFD as u32,
+            number,
+            file,
+            file_flags,
+        )
     }
 
     fn add_descriptor(
@@ -344,7 +489,13 @@ impl Listener {
             newfd_flags: file_flags.cast_unsigned(),
         };
         // SAFETY: The structure is the one that this request reads.
-        checked(unsafe { libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ADDFD, &raw const request) })?;
+        checked(unsafe {
+            libc::ioctl(
+                self.0.as_raw_fd(),
+                libc::SECCOMP_IOCTL_NOTIF_ADDFD,
+                &raw const request,
+            )
+        })?;
         Ok(())
     }
 }
@@ -352,7 +503,14 @@ impl Listener {
 /// Connects `socket` to an encoded `sockaddr`.
 pub(super) fn connect(socket: &OwnedFd, address: &[u8]) -> io::Result<()> {
     // SAFETY: The kernel copies `address.len()` bytes, at any alignment.
-    checked(unsafe { libc::connect(socket.as_raw_fd(), address.as_ptr().cast(), address.len() as u32) }).map(drop)
+    checked(unsafe {
+        libc::connect(
+            socket.as_raw_fd(),
+            address.as_ptr().cast(),
+            address.len() as u32,
+        )
+    })
+    .map(drop)
 }
 
 /// Returns a number that identifies the network namespace of a socket. It needs Linux 5.14.
@@ -363,7 +521,13 @@ pub(super) fn network_of(socket: &OwnedFd) -> io::Result<u64> {
     let value = (&raw mut cookie).cast();
     // SAFETY: The kernel writes at most `length` bytes to `cookie`.
     checked(unsafe {
-        libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, SO_NETNS_COOKIE, value, &raw mut length)
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            libc::SOL_SOCKET,
+            SO_NETNS_COOKIE,
+            value,
+            &raw mut length,
+        )
     })?;
     Ok(cookie)
 }
@@ -373,7 +537,11 @@ pub(super) fn watch_children() -> io::Result<OwnedFd> {
     let signals = mask_sigchld(libc::SIG_BLOCK)?;
     // SAFETY: The kernel only reads the set, and the result is a new descriptor.
     unsafe {
-        let number = checked(libc::signalfd(-1, &raw const signals, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK))?;
+        let number = checked(libc::signalfd(
+            -1,
+            &raw const signals,
+            libc::SFD_CLOEXEC | libc::SFD_NONBLOCK,
+        ))?;
         Ok(OwnedFd::from_raw_fd(number))
     }
 }

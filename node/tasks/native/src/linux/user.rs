@@ -1,8 +1,8 @@
 //! Privilege separation for a node that runs as root.
 //!
-//! Even without capabilities, user 0 owns `/etc/shadow` and `/dev/null`. So root starts bubblewrap as an unused user.
-//! That user cannot enter the node's directory, so the paths that it needs are first bound below [`STAGE`], in a
-//! private mount namespace.
+//! Even without capabilities, user 0 owns `/etc/shadow` and `/dev/null`. So root starts bubblewrap
+//! as an unused user. That user cannot enter the node's directory, so the paths that it needs are
+//! first bound below [`STAGE`], in a private mount namespace.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,13 +16,15 @@ use super::sys;
 use crate::enforcement::Confinement;
 use crate::protocol::Launch;
 
-/// Debian reserves this ID and systemd leaves it unused. Unlike with `nobody`, no daemon shares it with the jobs.
+/// Debian reserves this ID and systemd leaves it unused. Unlike with `nobody`, no daemon shares it
+/// with the jobs.
 const JOB_ID: u32 = 65_530;
 const STAGE: &str = "/tmp";
 
 /// Returns whether this is the machine's root, rather than user 0 of a rootless container.
 fn is_root() -> bool {
-    rustix::process::geteuid().is_root() && !fs::metadata("/dev/null").is_ok_and(|device| device.uid() != 0)
+    rustix::process::geteuid().is_root()
+        && !fs::metadata("/dev/null").is_ok_and(|device| device.uid() != 0)
 }
 
 /// Returns the user and group ID of a job, if they differ from the node's.
@@ -58,9 +60,20 @@ pub(super) struct UserSwitch {
 
 impl UserSwitch {
     pub(super) fn of(launch: &Launch) -> Option<Self> {
-        let owners = launch.access.devices.iter().filter_map(|device| Some(device.metadata().ok()?.gid()));
-        let groups = owners.filter(|group| *group != 0).map(Gid::from_raw).collect();
-        Some(Self { id: separate_id(launch)?, groups, staged: Vec::new() })
+        let owners = launch
+            .access
+            .devices
+            .iter()
+            .filter_map(|device| Some(device.metadata().ok()?.gid()));
+        let groups = owners
+            .filter(|group| *group != 0)
+            .map(Gid::from_raw)
+            .collect();
+        Some(Self {
+            id: separate_id(launch)?,
+            groups,
+            staged: Vec::new(),
+        })
     }
 
     /// Returns where the job's user will find `path`.
@@ -75,7 +88,11 @@ impl UserSwitch {
         sys::unshare(libc::CLONE_NEWNS)?;
         sys::mount("none", "/", c"", libc::MS_REC | libc::MS_PRIVATE, "")?;
         let open = |path| rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
-        let sources = self.staged.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        let sources = self
+            .staged
+            .iter()
+            .map(open)
+            .collect::<Result<Vec<_>, _>>()?;
         sys::mount("tmpfs", STAGE, c"tmpfs", 0, "")?;
         for (index, source) in sources.iter().map(sys::path_of).enumerate() {
             let target = format!("{STAGE}/{index}");
@@ -83,7 +100,8 @@ impl UserSwitch {
             if metadata.is_dir() {
                 fs::create_dir(&target)?;
             } else if metadata.is_file() && metadata.mode() & libc::S_IROTH == 0 {
-                // The file was granted by name, such as a package manager's configuration, but only root can read it.
+                // The file was granted by name, such as a package manager's configuration, but only
+                // root can read it.
                 fs::copy(&source, &target)?;
                 lchown(&target, Some(self.id), Some(self.id))?;
                 continue;

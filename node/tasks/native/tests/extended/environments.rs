@@ -14,7 +14,8 @@ use mesh30k_types::native::Environment;
 use mesh30k_types::native::EnvironmentKind::{self, Conda, Python};
 use tempfile::TempDir;
 
-/// The name of the only package selects the behaviour. Each build leaves a random `id`, and takes 100 KiB.
+/// The name of the only package selects the behaviour. Each build leaves a random `id`, and takes
+/// 100 KiB.
 const MICROMAMBA: &str = r#"#!/bin/sh
 id=$(od -An -N8 -tx8 /dev/urandom)
 case "$* $(cat explicit.txt 2>/dev/null)" in
@@ -47,7 +48,10 @@ impl Host {
             helper: vec![env!("CARGO_BIN_EXE_native-helper").into()],
         };
         let runner = Runner::with_candidates(settings, confinements).unwrap();
-        Self { environments: Environments::new(runner, dir.path().join("cache"), quota_bytes).unwrap(), dir }
+        Self {
+            environments: Environments::new(runner, dir.path().join("cache"), quota_bytes).unwrap(),
+            dir,
+        }
     }
 
     fn fake_in(dir: TempDir, quota_bytes: u64) -> Self {
@@ -57,10 +61,20 @@ impl Host {
         let variables = BTreeMap::from([
             ("PATH".to_owned(), dir.path().display().to_string()),
             ("CONDA_CHANNEL_ALIAS".to_owned(), "https://a.org".to_owned()),
-            ("HTTPS_PROXY".to_owned(), "http://me:hunter2@proxy".to_owned()),
+            (
+                "HTTPS_PROXY".to_owned(),
+                "http://me:hunter2@proxy".to_owned(),
+            ),
         ]);
-        let host = Self::open(dir, quota_bytes, &[Confinement::Bubblewrap, Confinement::Landlock]);
-        Self { environments: host.environments.with_variables(variables), dir: host.dir }
+        let host = Self::open(
+            dir,
+            quota_bytes,
+            &[Confinement::Bubblewrap, Confinement::Landlock],
+        );
+        Self {
+            environments: host.environments.with_variables(variables),
+            dir: host.dir,
+        }
     }
 
     fn fake() -> Self {
@@ -68,13 +82,19 @@ impl Host {
     }
 
     async fn resolve(&self, package: &str) -> Result<Resolved, Failure> {
-        self.environments.resolve(Conda, &format!("dependencies: [{package}]"), None).await
+        self.environments
+            .resolve(Conda, &format!("dependencies: [{package}]"), None)
+            .await
     }
 
     async fn prepare(&self, kind: EnvironmentKind, resolved: &Resolved) -> Result<Prefix, Failure> {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, &resolved.lock).unwrap();
-        let environment = Environment { kind, platform: resolved.platform.clone(), lock: BlobRef::of(&resolved.lock) };
+        let environment = Environment {
+            kind,
+            platform: resolved.platform.clone(),
+            lock: BlobRef::of(&resolved.lock),
+        };
         self.environments.prepare(&environment, file.path()).await
     }
 
@@ -83,7 +103,10 @@ impl Host {
     }
 
     fn cached(&self) -> Vec<PathBuf> {
-        fs::read_dir(self.dir.path().join("cache")).unwrap().map(|entry| entry.unwrap().path()).collect()
+        fs::read_dir(self.dir.path().join("cache"))
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .collect()
     }
 }
 
@@ -96,7 +119,11 @@ async fn build_is_shared_and_survives_a_cancelled_part() {
     let host = Host::fake();
     let resolved = host.resolve("slow").await.unwrap();
     let started = async {
-        while !host.cached().iter().any(|dir| dir.join("prefix/data").exists()) {
+        while !host
+            .cached()
+            .iter()
+            .any(|dir| dir.join("prefix/data").exists())
+        {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -106,7 +133,10 @@ async fn build_is_shared_and_survives_a_cancelled_part() {
     }
     let id = fs::read_to_string(host.cached()[0].join("prefix/id")).unwrap();
     fs::write(host.cached()[0].join("prefix/go"), "").unwrap();
-    let (first, second) = tokio::join!(host.prepare(Conda, &resolved), host.prepare(Conda, &resolved));
+    let (first, second) = tokio::join!(
+        host.prepare(Conda, &resolved),
+        host.prepare(Conda, &resolved)
+    );
     assert_eq!(read(&first.unwrap(), "id"), id);
     assert_eq!(read(&second.unwrap(), "id"), id);
 }
@@ -134,25 +164,57 @@ async fn restart_keeps_only_complete_environments_within_the_quota() {
     assert!(!torn.path().exists());
     assert_eq!(read(&host.build("a").await.unwrap(), "id"), id);
     let host = Host::fake_in(host.dir, 100 << 10);
-    assert_eq!(host.build("a").await.unwrap_err().code, FailureCode::Declined);
+    assert_eq!(
+        host.build("a").await.unwrap_err().code,
+        FailureCode::Declined
+    );
     assert!(host.cached().is_empty());
 }
 
 #[tokio::test]
 async fn failures_are_typed_and_a_failed_build_is_not_repeated() {
     let host = Host::fake();
-    let elsewhere = Resolved { platform: "win-64".to_owned(), lock: Vec::new() };
+    let elsewhere = Resolved {
+        platform: "win-64".to_owned(),
+        lock: Vec::new(),
+    };
     let broken = host.build("broken").await.unwrap_err();
     assert_eq!(host.build("broken").await.unwrap_err(), broken);
     for (failure, code, text) in [
         (broken, FailureCode::Failed, "cannot reach http://proxy"),
-        (host.resolve("unsolvable").await.unwrap_err(), FailureCode::Invalid, "no such package"),
-        (host.resolve("unreachable").await.unwrap_err(), FailureCode::Unavailable, "cannot reach http://proxy"),
-        (host.environments.resolve(Python, "six", None).await.unwrap_err(), FailureCode::Declined, "needs uv"),
-        (host.prepare(Conda, &elsewhere).await.unwrap_err(), FailureCode::Declined, "win-64"),
-        (host.build("swap").await.unwrap_err(), FailureCode::Invalid, "replaced"),
+        (
+            host.resolve("unsolvable").await.unwrap_err(),
+            FailureCode::Invalid,
+            "no such package",
+        ),
+        (
+            host.resolve("unreachable").await.unwrap_err(),
+            FailureCode::Unavailable,
+            "cannot reach http://proxy",
+        ),
+        (
+            host.environments
+                .resolve(Python, "six", None)
+                .await
+                .unwrap_err(),
+            FailureCode::Declined,
+            "needs uv",
+        ),
+        (
+            host.prepare(Conda, &elsewhere).await.unwrap_err(),
+            FailureCode::Declined,
+            "win-64",
+        ),
+        (
+            host.build("swap").await.unwrap_err(),
+            FailureCode::Invalid,
+            "replaced",
+        ),
     ] {
-        assert!(failure.code == code && failure.detail.contains(text), "{failure:?}");
+        assert!(
+            failure.code == code && failure.detail.contains(text),
+            "{failure:?}"
+        );
     }
     assert!(host.cached().is_empty());
 }
@@ -163,7 +225,10 @@ async fn credentials_reach_neither_the_lock_nor_install_scripts() {
     let lock = String::from_utf8(host.resolve("a").await.unwrap().lock).unwrap();
     assert!(lock.contains("https://a.org/a.conda"), "{lock}");
     let seen = read(&host.build("a").await.unwrap(), "seen");
-    assert!(seen.contains("HOME=") && !seen.contains("hunter2"), "{seen}");
+    assert!(
+        seen.contains("HOME=") && !seen.contains("hunter2"),
+        "{seen}"
+    );
 }
 
 #[tokio::test]
@@ -171,11 +236,25 @@ async fn lock_names_only_standard_and_configured_servers() {
     let host = Host::fake();
     let resolved = host.resolve("a").await.unwrap();
     let text = String::from_utf8_lossy(&resolved.lock);
-    let at = |server: &str| Resolved { lock: text.replace("https://a.org", server).into_bytes(), ..resolved.clone() };
-    for server in ["http://10.0.0.1", "http://proxy", "https://a.org:8443", "https://conda.anaconda.org.b.org"] {
-        assert_eq!(host.prepare(Conda, &at(server)).await.unwrap_err().code, FailureCode::Declined, "{server}");
+    let at = |server: &str| Resolved {
+        lock: text.replace("https://a.org", server).into_bytes(),
+        ..resolved.clone()
+    };
+    for server in [
+        "http://10.0.0.1",
+        "http://proxy",
+        "https://a.org:8443",
+        "https://conda.anaconda.org.b.org",
+    ] {
+        assert_eq!(
+            host.prepare(Conda, &at(server)).await.unwrap_err().code,
+            FailureCode::Declined,
+            "{server}"
+        );
     }
-    host.prepare(Conda, &at("https://conda.anaconda.org")).await.unwrap();
+    host.prepare(Conda, &at("https://conda.anaconda.org"))
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -199,10 +278,21 @@ async fn assert_runs(kind: EnvironmentKind, text: &str, python: Option<&str>, co
         let host = Host::open(TempDir::new().unwrap(), 4 << 30, &[confinement]);
         let resolved = host.environments.resolve(kind, text, python).await.unwrap();
         let prefix = host.prepare(kind, &resolved).await.unwrap();
-        let output = Command::new("sh").args(["-c", command]).current_dir(prefix.path().join("bin")).output().unwrap();
+        let output = Command::new("sh")
+            .args(["-c", command])
+            .current_dir(prefix.path().join("bin"))
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{confinement}: {output:?}");
-        let conflict = if kind == Conda { "- numpy==99" } else { "numpy==99" };
-        let unsolvable = host.environments.resolve(kind, &format!("{text}\n{conflict}"), python).await;
+        let conflict = if kind == Conda {
+            "- numpy==99"
+        } else {
+            "numpy==99"
+        };
+        let unsolvable = host
+            .environments
+            .resolve(kind, &format!("{text}\n{conflict}"), python)
+            .await;
         assert_eq!(unsolvable.unwrap_err().code, FailureCode::Invalid);
     }
 }
@@ -210,14 +300,32 @@ async fn assert_runs(kind: EnvironmentKind, text: &str, python: Option<&str>, co
 #[tokio::test]
 #[ignore = "needs uv, micromamba and package servers: make soak"]
 async fn numpy_from_a_requirements_file() {
-    assert_runs(Python, "numpy", None, "ls ../lib/*/site-packages/numpy/__pycache__ && ./numpy-config --version").await;
+    assert_runs(
+        Python,
+        "numpy",
+        None,
+        "ls ../lib/*/site-packages/numpy/__pycache__ && ./numpy-config --version",
+    )
+    .await;
     assert_runs(Python, "", None, "./python -V").await;
-    assert_runs(Python, "numpy", Some("3.12"), "./python -V | grep 3.12 && ./python -c 'import numpy, ssl'").await;
+    assert_runs(
+        Python,
+        "numpy",
+        Some("3.12"),
+        "./python -V | grep 3.12 && ./python -c 'import numpy, ssl'",
+    )
+    .await;
 }
 
 #[tokio::test]
 #[ignore = "needs uv, micromamba and package servers: make soak"]
 async fn numpy_from_conda_with_a_pip_section() {
     let text = "dependencies:\n- python=3.12\n- numpy\n- pip:\n  - tifffile\n";
-    assert_runs(Conda, text, None, "./python -c 'import numpy, tifffile' && ./tifffile --version").await;
+    assert_runs(
+        Conda,
+        text,
+        None,
+        "./python -c 'import numpy, tifffile' && ./tifffile --version",
+    )
+    .await;
 }

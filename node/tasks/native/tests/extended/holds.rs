@@ -15,7 +15,12 @@ fn hold(run: &mut NativeRun) -> watch::Sender<Progress> {
 }
 
 async fn start_in(progress: &watch::Sender<Progress>, lead_us: i64) -> BootTimeUs {
-    drop(progress.subscribe().wait_for(|progress| progress.is_ready).await);
+    drop(
+        progress
+            .subscribe()
+            .wait_for(|progress| progress.is_ready)
+            .await,
+    );
     let at = BootTimeUs::now().plus_us(lead_us);
     progress.send_modify(|progress| progress.at = Some(at));
     at
@@ -32,8 +37,18 @@ async fn held_part_starts_at_its_time_in_its_environment(user: Option<u32>) {
         run.environment = Some(host.path("opt/env"));
         let progress = hold(&mut run);
         let (outcome, at) = tokio::join!(host.succeed(run), start_in(&progress, 250_000));
-        let uptime_cs: i64 = outcome.stdout.split(' ').next().unwrap().replace('.', "").parse().unwrap();
-        assert!(uptime_cs >= at.0 / 10_000 && outcome.stdout.ends_with("active\ninput"), "{outcome:?}");
+        let uptime_cs: i64 = outcome
+            .stdout
+            .split(' ')
+            .next()
+            .unwrap()
+            .replace('.', "")
+            .parse()
+            .unwrap();
+        assert!(
+            uptime_cs >= at.0 / 10_000 && outcome.stdout.ends_with("active\ninput"),
+            "{outcome:?}"
+        );
         assert!(progress.borrow().started.unwrap() >= at);
         assert!(outcome.execution.wall_us.cast_signed() <= BootTimeUs::now().since_us(at));
     }
@@ -44,7 +59,10 @@ async fn late_or_suspended_part_never_starts() {
     for host in Host::each_mode() {
         for lead_us in [-2_000_000, 30_000_000] {
             let (suspend, suspended) = watch::channel(false);
-            let mut run = NativeRun { suspended, ..host.command(&["true"]) };
+            let mut run = NativeRun {
+                suspended,
+                ..host.command(&["true"])
+            };
             let progress = hold(&mut run);
             let (ended, ()) = tokio::join!(host.runner.run(run), async {
                 start_in(&progress, lead_us).await;

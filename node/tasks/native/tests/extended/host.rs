@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_native::{Archive, Confinement, InputTree, Logs, NativeExecution, NativeRun, Runner, RunnerSettings};
+use mesh30k_native::{
+    Archive, Confinement, InputTree, Logs, NativeExecution, NativeRun, Runner, RunnerSettings,
+};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
@@ -56,7 +58,8 @@ pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Declares two tests that call a function with the node's user: one for root, and one for an ordinary user.
+/// Declares two tests that call a function with the node's user: one for root, and one for an
+/// ordinary user.
 macro_rules! test_as_each_user {
     ($name:ident) => {
         mod $name {
@@ -98,9 +101,13 @@ impl Host {
         let mut host = Self::new(Confinement::Landlock, None);
         let library = host.path("old.so").display().to_string();
         let mut compiler = std::process::Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-o", &library]).arg(host.write("old.c", OLD_LANDLOCK.as_bytes()));
+        compiler
+            .args(["-shared", "-fPIC", "-o", &library])
+            .arg(host.write("old.c", OLD_LANDLOCK.as_bytes()));
         assert!(compiler.status().unwrap().success());
-        host.settings.helper = ["env", &format!("LD_PRELOAD={library}"), HELPER].map(Into::into).into();
+        host.settings.helper = ["env", &format!("LD_PRELOAD={library}"), HELPER]
+            .map(Into::into)
+            .into();
         host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
         host
     }
@@ -108,8 +115,17 @@ impl Host {
     /// Jobs can read `opt/`, except for the node's directory in it.
     pub(crate) fn new(confinement: Confinement, user: Option<u32>) -> Self {
         println!("{confinement}, user {user:?}");
-        let dir = tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempdir().unwrap();
-        for name in ["home", "opt", "opt/node", "opt/node/jobs", "opt/node/jobs/parts"] {
+        let dir = tempfile::Builder::new()
+            .permissions(Permissions::from_mode(0o755))
+            .tempdir()
+            .unwrap();
+        for name in [
+            "home",
+            "opt",
+            "opt/node",
+            "opt/node/jobs",
+            "opt/node/jobs/parts",
+        ] {
             fs::create_dir(dir.path().join(name)).unwrap();
             chown(dir.path().join(name), user, user).unwrap();
         }
@@ -120,14 +136,26 @@ impl Host {
             extra_paths: vec![dir.path().join("opt")],
             allows_unconfined: false,
             disk_reserve_bytes: 0,
-            helper: switch.iter().flat_map(|line| line.split(' ')).chain([HELPER]).map(Into::into).collect(),
+            helper: switch
+                .iter()
+                .flat_map(|line| line.split(' '))
+                .chain([HELPER])
+                .map(Into::into)
+                .collect(),
         };
         let runner = Runner::with_candidates(settings.clone(), &[confinement]).unwrap();
         // The helper must be able to write the files that this process creates for it.
         if user.is_some() {
             let_everyone_write_new_files(&settings.dir.join("parts"));
         }
-        Self { runner, settings, confinement, user, dir, runs: AtomicU32::new(0) }
+        Self {
+            runner,
+            settings,
+            confinement,
+            user,
+            dir,
+            runs: AtomicU32::new(0),
+        }
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -152,7 +180,10 @@ impl Host {
             data: Vec::new(),
             caches: Vec::new(),
             environment: None,
-            resources: ResourceRequest { time_ms: Some(120_000), ..ResourceRequest::default() },
+            resources: ResourceRequest {
+                time_ms: Some(120_000),
+                ..ResourceRequest::default()
+            },
             needs_network: false,
             checkpoint: None,
             connectivity: Connectivity::default(),
@@ -167,7 +198,11 @@ impl Host {
             trees: Arc::new(|_| Err(Failure::internal("no such tree"))),
             environment: None,
             links: Vec::new(),
-            grant: Capacity { cpus: 1, memory_bytes: 512 << 20, gpus: 0 },
+            grant: Capacity {
+                cpus: 1,
+                memory_bytes: 512 << 20,
+                gpus: 0,
+            },
             gpus: Vec::new(),
             scratch_bytes: Some(256 << 20),
             output: self.write(&format!("opt/node/output-{number}"), b""),
@@ -187,11 +222,31 @@ impl Host {
     }
 
     /// Mounts one file, which is executable if it starts with `#!`. Returns the path of its blob.
-    pub(crate) fn mount(&self, run: &mut NativeRun, dir: &str, name: &str, content: &[u8]) -> PathBuf {
+    pub(crate) fn mount(
+        &self,
+        run: &mut NativeRun,
+        dir: &str,
+        name: &str,
+        content: &[u8],
+    ) -> PathBuf {
         let blob = BlobRef::of(content);
-        let tree = Tree::new([(name.to_owned(), TreeEntry::of_file(blob, content.starts_with(b"#!")))].into()).unwrap();
+        let tree = Tree::new(
+            [(
+                name.to_owned(),
+                TreeEntry::of_file(blob, content.starts_with(b"#!")),
+            )]
+            .into(),
+        )
+        .unwrap();
         let path = self.write(&format!("opt/node/{}", blob.hash), content);
-        add_mount(run, dir, InputTree { listing: tree, files: [(blob.hash, path.clone())].into() });
+        add_mount(
+            run,
+            dir,
+            InputTree {
+                listing: tree,
+                files: [(blob.hash, path.clone())].into(),
+            },
+        );
         path
     }
 
@@ -210,41 +265,85 @@ impl Host {
         let stderr = next(index.stderr_bytes);
         let files = index.files.values().copied().map(next).collect();
         assert!(archive.is_empty());
-        Outcome { execution, index, stdout, stderr, files }
+        Outcome {
+            execution,
+            index,
+            stdout,
+            stderr,
+            files,
+        }
     }
 
     /// Runs a job that must succeed.
     pub(crate) async fn succeed(&self, run: NativeRun) -> Outcome {
         let args = run.job.args.clone();
         let outcome = self.run(run).await;
-        assert_eq!(outcome.index.exit, Exit::Code(0), "{args:?}: {}", outcome.stderr);
+        assert_eq!(
+            outcome.index.exit,
+            Exit::Code(0),
+            "{args:?}: {}",
+            outcome.stderr
+        );
         outcome
     }
 
     /// Returns whether no sandbox and no log is left.
     pub(crate) fn is_clean(&self) -> bool {
-        fs::read_dir(self.settings.dir.join("parts")).unwrap().next().is_none()
+        fs::read_dir(self.settings.dir.join("parts"))
+            .unwrap()
+            .next()
+            .is_none()
     }
 
-    /// Ends the idle sandbox at once: it gives way to another task, whose part leaves no reusable sandbox.
+    /// Ends the idle sandbox at once: it gives way to another task, whose part leaves no reusable
+    /// sandbox.
     pub(crate) async fn evict_sandbox(&self) {
         let mut run = self.shell("echo too long");
         run.job.resources.output_bytes = Some(1);
-        self.run(NativeRun { task: Hash::of(run.output.as_os_str().as_encoded_bytes()), ..run }).await;
+        self.run(NativeRun {
+            task: Hash::of(run.output.as_os_str().as_encoded_bytes()),
+            ..run
+        })
+        .await;
     }
 }
 
 pub(crate) fn add_mount(run: &mut NativeRun, dir: &str, tree: InputTree) {
     let root = BlobRef::of(&tree.listing.to_bytes());
-    run.job.mounts.push(Mount { path: dir.to_owned(), tree: root });
+    run.job.mounts.push(Mount {
+        path: dir.to_owned(),
+        tree: root,
+    });
     let others = Arc::clone(&run.trees);
-    run.trees = Arc::new(move |hash| if *hash == root.hash { Ok(tree.clone()) } else { others(hash) });
+    run.trees = Arc::new(move |hash| {
+        if *hash == root.hash {
+            Ok(tree.clone())
+        } else {
+            others(hash)
+        }
+    });
 }
 
 /// Sets a default ACL: its version, and `rwx` for the user, the group and others.
 fn let_everyone_write_new_files(dir: &Path) {
-    let acl = [2, 0x7_0001, u32::MAX, 0x7_0004, u32::MAX, 0x7_0020, u32::MAX].map(u32::to_le_bytes).concat();
-    rustix::fs::setxattr(dir, "system.posix_acl_default", &acl, rustix::fs::XattrFlags::empty()).unwrap();
+    let acl = [
+        2,
+        0x7_0001,
+        u32::MAX,
+        0x7_0004,
+        u32::MAX,
+        0x7_0020,
+        u32::MAX,
+    ]
+    .map(u32::to_le_bytes)
+    .concat();
+    rustix::fs::setxattr(
+        dir,
+        "system.posix_acl_default",
+        &acl,
+        rustix::fs::XattrFlags::empty(),
+    )
+    .unwrap();
 }
 
 pub(crate) fn stdout(logs: &Logs) -> Vec<u8> {

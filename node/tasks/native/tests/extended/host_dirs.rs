@@ -16,7 +16,10 @@ test_as_each_user!(data_set_is_read_only_and_only_for_those_who_ask);
 test_as_each_user!(cache_belongs_to_one_person_and_has_a_quota);
 
 fn linked(host: &Host, link: &HostLink, script: &str) -> NativeRun {
-    let mut run = NativeRun { links: vec![link.clone()], ..host.shell(script) };
+    let mut run = NativeRun {
+        links: vec![link.clone()],
+        ..host.shell(script)
+    };
     run.job.outputs = Outputs::Project;
     run
 }
@@ -34,11 +37,19 @@ async fn data_set_is_read_only_and_only_for_those_who_ask(user: Option<u32>) {
         host.mount(&mut run, "/data/images", "placeholder", b"hidden");
         let outcome = host.succeed(run).await;
         assert_eq!((outcome.stdout.as_str(), outcome.files.len()), ("meow", 0));
-        assert_eq!(host.run(host.shell(&format!("cat {}", file.display()))).await.stdout, "");
+        assert_eq!(
+            host.run(host.shell(&format!("cat {}", file.display())))
+                .await
+                .stdout,
+            ""
+        );
 
         let mut blocked = linked(&host, &link, "true");
         host.mount(&mut blocked, "/", "data", b"a file");
-        assert_eq!(host.runner.run(blocked).await.unwrap_err().code, FailureCode::Invalid);
+        assert_eq!(
+            host.runner.run(blocked).await.unwrap_err().code,
+            FailureCode::Invalid
+        );
     }
 }
 
@@ -47,29 +58,59 @@ async fn cache_belongs_to_one_person_and_has_a_quota(user: Option<u32>) {
         let dir = host.path("opt/node/caches");
         let caches = Caches::open(&dir, 1 << 20).unwrap();
         let lease = |person: &[u8]| {
-            let lease = caches.lease(Hash::of(person), HostDir::parse("hf", Some(CACHE_HOME)).unwrap());
+            let lease = caches.lease(
+                Hash::of(person),
+                HostDir::parse("hf", Some(CACHE_HOME)).unwrap(),
+            );
             if let Some(id) = user {
                 assert!(
-                    Command::new("chown").args(["-R", &format!("{id}:{id}")]).arg(&dir).status().unwrap().success()
+                    Command::new("chown")
+                        .args(["-R", &format!("{id}:{id}")])
+                        .arg(&dir)
+                        .status()
+                        .unwrap()
+                        .success()
                 );
             }
             lease
         };
         let ana = lease(b"ana").unwrap();
-        let script =
-            "echo secret >~/new; mv ~/new ~/.cache/model; chmod a+r ~/.cache/model; echo $XDG_CACHE_HOME/model";
+        let script = "echo secret >~/new; mv ~/new ~/.cache/model; chmod a+r ~/.cache/model; echo \
+            $XDG_CACHE_HOME/model";
         let path = host.succeed(linked(&host, &ana.link, script)).await.stdout;
         let ben = lease(b"ben").unwrap();
-        assert_eq!(host.run(linked(&host, &ben.link, &format!("cat ~/.cache/model {path}"))).await.stdout, "");
+        assert_eq!(
+            host.run(linked(
+                &host,
+                &ben.link,
+                &format!("cat ~/.cache/model {path}")
+            ))
+            .await
+            .stdout,
+            ""
+        );
 
         let script = "head -c 2M /dev/zero >~/.cache/large; sleep 0.2; echo result";
         let outcome = host.succeed(linked(&host, &ben.link, script)).await;
-        assert!(outcome.stdout == "result\n" && outcome.stderr.contains("the cache hf is full"), "{outcome:?}");
+        assert!(
+            outcome.stdout == "result\n" && outcome.stderr.contains("the cache hf is full"),
+            "{outcome:?}"
+        );
         assert_eq!(lease(b"ben").err().unwrap().code, FailureCode::Unavailable);
         drop((ana, ben));
         let ben = lease(b"ben").unwrap();
-        assert_eq!(host.succeed(linked(&host, &ben.link, "cd ~/.cache; touch new; ls")).await.stdout, "new\n");
+        assert_eq!(
+            host.succeed(linked(&host, &ben.link, "cd ~/.cache; touch new; ls"))
+                .await
+                .stdout,
+            "new\n"
+        );
         let ana = lease(b"ana").unwrap();
-        assert_eq!(host.succeed(linked(&host, &ana.link, "cat ~/.cache/model")).await.stdout, "secret\n");
+        assert_eq!(
+            host.succeed(linked(&host, &ana.link, "cat ~/.cache/model"))
+                .await
+                .stdout,
+            "secret\n"
+        );
     }
 }

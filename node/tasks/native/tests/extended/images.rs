@@ -35,8 +35,11 @@ impl Layer {
 
     /// `data` is the content of a file, or the target of a link.
     fn add(mut self, kind: EntryType, name: &str, mode: u32, data: impl AsRef<[u8]>) -> Self {
-        let (target, content): (&[u8], &[u8]) =
-            if kind.is_symlink() || kind.is_hard_link() { (data.as_ref(), b"") } else { (b"", data.as_ref()) };
+        let (target, content): (&[u8], &[u8]) = if kind.is_symlink() || kind.is_hard_link() {
+            (data.as_ref(), b"")
+        } else {
+            (b"", data.as_ref())
+        };
         let mut header = Header::new_gnu();
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
         header.as_old_mut().linkname[..target.len()].copy_from_slice(target);
@@ -72,10 +75,18 @@ impl Layer {
         for name in names {
             let path = Path::new("/bin").join(name);
             layer = layer.file(&format!("programs/{name}"), fs::read(&path).unwrap());
-            let listing = String::from_utf8(Command::new("ldd").arg(path).output().unwrap().stdout).unwrap();
-            libraries.extend(listing.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned));
+            let listing =
+                String::from_utf8(Command::new("ldd").arg(path).output().unwrap().stdout).unwrap();
+            libraries.extend(
+                listing
+                    .split_whitespace()
+                    .filter(|word| word.starts_with('/'))
+                    .map(str::to_owned),
+            );
         }
-        libraries.iter().fold(layer, |layer, path| layer.file(path, fs::read(path).unwrap()))
+        libraries.iter().fold(layer, |layer, path| {
+            layer.file(path, fs::read(path).unwrap())
+        })
     }
 
     fn plain(self) -> Vec<u8> {
@@ -106,23 +117,40 @@ impl Images {
     fn new(confinement: Confinement, user: Option<u32>) -> Self {
         let host = Host::new(confinement, user);
         let dir = host.path("opt/node/images");
-        let environments = Environments::new(host.runner.clone(), dir.clone(), QUOTA_BYTES).unwrap();
+        let environments =
+            Environments::new(host.runner.clone(), dir.clone(), QUOTA_BYTES).unwrap();
         chown(dir, user, user).unwrap();
         Self { host, environments }
     }
 
     async fn unpack(&self, layers: &[Vec<u8>]) -> Result<Image, Failure> {
-        let entry = |(index, layer): (usize, &Vec<u8>)| (format!("{index:03}"), TreeEntry::File(BlobRef::of(layer)));
+        let entry = |(index, layer): (usize, &Vec<u8>)| {
+            (format!("{index:03}"), TreeEntry::File(BlobRef::of(layer)))
+        };
         let listing = Tree::new(layers.iter().enumerate().map(entry).collect()).unwrap();
         let store = |layer: &Vec<u8>| {
             let hash = BlobRef::of(layer).hash;
             (hash, self.host.write(&format!("opt/node/{hash}"), layer))
         };
-        let platform = if ARCH == "x86_64" { "linux-64" } else { "linux-aarch64" }.to_owned();
-        let environment =
-            Environment { kind: EnvironmentKind::Image, platform, lock: BlobRef::of(&listing.to_bytes()) };
-        let tree = InputTree { listing, files: layers.iter().map(store).collect() };
-        let root = self.environments.unpack(&environment, Arc::new(move |_| Ok(tree.clone()))).await?;
+        let platform = if ARCH == "x86_64" {
+            "linux-64"
+        } else {
+            "linux-aarch64"
+        }
+        .to_owned();
+        let environment = Environment {
+            kind: EnvironmentKind::Image,
+            platform,
+            lock: BlobRef::of(&listing.to_bytes()),
+        };
+        let tree = InputTree {
+            listing,
+            files: layers.iter().map(store).collect(),
+        };
+        let root = self
+            .environments
+            .unpack(&environment, Arc::new(move |_| Ok(tree.clone())))
+            .await?;
         Ok(Image { environment, root })
     }
 
@@ -130,7 +158,10 @@ impl Images {
         let mut run = self.host.command(args);
         run.job.environment = Some(image.environment.clone());
         run.job.env.insert("PATH".to_owned(), "/bin".to_owned());
-        NativeRun { environment: Some(image.root.path().to_owned()), ..run }
+        NativeRun {
+            environment: Some(image.root.path().to_owned()),
+            ..run
+        }
     }
 }
 
@@ -150,7 +181,10 @@ async fn job_sees_the_image_instead_of_the_host(user: Option<u32>) {
         .add(EntryType::Char, "dev/console", 0o666, "");
     let layers = [Layer::of_programs(&["sh", "cat", "ls"]).plain(), top.gzip()];
     let image = images.unpack(&layers).await.unwrap();
-    assert_eq!(images.unpack(&layers).await.unwrap().root.path(), image.root.path());
+    assert_eq!(
+        images.unpack(&layers).await.unwrap().root.path(),
+        image.root.path()
+    );
 
     let script = r#"cat /etc/release - data/set; echo result >out/file; echo >/var/tmp/a; cat /tmp/a /etc/hosts >/dev/null
         for path in /usr/bin/env /.image /.root /tmp/hidden /dev/console; do [ ! -e $path ] || echo "sees $path"; done
@@ -161,16 +195,29 @@ async fn job_sees_the_image_instead_of_the_host(user: Option<u32>) {
     fs::create_dir(host.path("data")).unwrap();
     host.write("data/set", b" data");
     let mut run = images.command(&image, &["sh", "-ec", script]);
-    run.links.push(HostLink::read_only(HostDir::parse("data", None).unwrap(), &host.path("data")).unwrap());
+    run.links.push(
+        HostLink::read_only(HostDir::parse("data", None).unwrap(), &host.path("data")).unwrap(),
+    );
     let outcome = host.succeed(run).await;
-    assert_eq!((outcome.stdout.as_str(), outcome.files.concat().as_str()), ("image input data", "result\n"));
+    assert_eq!(
+        (outcome.stdout.as_str(), outcome.files.concat().as_str()),
+        ("image input data", "result\n")
+    );
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
 
     // Commands are looked up in the image, and a plain job of the same task gets the host back.
     let missing = host.run(images.command(&image, &["/usr/bin/env"])).await;
-    assert!(missing.index.exit == Exit::Code(127) && missing.stderr.contains("add it to the image"), "{missing:?}");
+    assert!(
+        missing.index.exit == Exit::Code(127) && missing.stderr.contains("add it to the image"),
+        "{missing:?}"
+    );
     let mut script = images.command(&image, &["./script"]);
-    host.mount(&mut script, "/", "script", b"#!/programs/sh\nls /etc/release");
+    host.mount(
+        &mut script,
+        "/",
+        "script",
+        b"#!/programs/sh\nls /etc/release",
+    );
     assert_eq!(host.succeed(script).await.stdout, "/etc/release\n");
     host.succeed(host.shell("test ! -e /programs")).await;
 }
@@ -178,14 +225,30 @@ async fn job_sees_the_image_instead_of_the_host(user: Option<u32>) {
 #[tokio::test]
 async fn image_needs_no_shell() {
     let images = Images::new(Confinement::Bubblewrap, None);
-    let image = images.unpack(&[Layer::of_programs(&["cat"]).plain()]).await.unwrap();
-    assert_eq!(images.host.succeed(images.command(&image, &["/programs/cat"])).await.stdout, "input");
+    let image = images
+        .unpack(&[Layer::of_programs(&["cat"]).plain()])
+        .await
+        .unwrap();
+    assert_eq!(
+        images
+            .host
+            .succeed(images.command(&image, &["/programs/cat"]))
+            .await
+            .stdout,
+        "input"
+    );
 }
 
 #[tokio::test]
 async fn host_without_namespaces_declines_images() {
-    let failure = Images::new(Confinement::Landlock, None).unpack(&[Layer::new().plain()]).await.unwrap_err();
-    assert!(failure.code == FailureCode::Declined && failure.detail.contains("a host with bubblewrap"), "{failure}");
+    let failure = Images::new(Confinement::Landlock, None)
+        .unpack(&[Layer::new().plain()])
+        .await
+        .unwrap_err();
+    assert!(
+        failure.code == FailureCode::Declined && failure.detail.contains("a host with bubblewrap"),
+        "{failure}"
+    );
 }
 
 test_as_each_user!(hostile_layers_fail_and_leave_nothing);
@@ -195,38 +258,92 @@ async fn hostile_layers_fail_and_leave_nothing(user: Option<u32>) {
     let secret_name = secret.to_str().unwrap();
     let climbing = format!("../../../../../../..{}", images.host.path("home").display());
     let zeros = vec![0; QUOTA_BYTES as usize / 2 + 1];
-    let many_entries = (0..QUOTA_BYTES / 4_096 / 40 + 1).map(|index| format!("{index}{}", "/d".repeat(40)));
+    let many_entries =
+        (0..QUOTA_BYTES / 4_096 / 40 + 1).map(|index| format!("{index}{}", "/d".repeat(40)));
     let many_entries = many_entries.fold(Layer::new(), |layer, name| layer.file(&name, ""));
     let mut truncated = Layer::new().file("a", [1; 2_000]).plain();
     truncated.truncate(2_500);
 
     let invalid = [
         (Layer::new().file("../escaped", "").plain(), "contains `..`"),
-        (Layer::new().hard_link("a", "../../secret").plain(), "contains `..`"),
-        (Layer::new().hard_link("a", secret_name).plain(), "No such file"),
-        (Layer::new().symlink("a", &climbing).file("a/secret", "").plain(), "leads out of the image"),
-        (Layer::new().symlink("a", &climbing).hard_link("b", "a/secret").plain(), "leads out of the image"),
-        (Layer::new().symlink("a", &climbing).file("a/.wh.secret", "").plain(), "leads out of the image"),
-        (Layer::new().symlink("a", "a").file("a/b", "").plain(), "symbolic links"),
+        (
+            Layer::new().hard_link("a", "../../secret").plain(),
+            "contains `..`",
+        ),
+        (
+            Layer::new().hard_link("a", secret_name).plain(),
+            "No such file",
+        ),
+        (
+            Layer::new()
+                .symlink("a", &climbing)
+                .file("a/secret", "")
+                .plain(),
+            "leads out of the image",
+        ),
+        (
+            Layer::new()
+                .symlink("a", &climbing)
+                .hard_link("b", "a/secret")
+                .plain(),
+            "leads out of the image",
+        ),
+        (
+            Layer::new()
+                .symlink("a", &climbing)
+                .file("a/.wh.secret", "")
+                .plain(),
+            "leads out of the image",
+        ),
+        (
+            Layer::new().symlink("a", "a").file("a/b", "").plain(),
+            "symbolic links",
+        ),
         (Layer::new().file("a/.wh...", "").plain(), "names no entry"),
-        (Layer::new().add(EntryType::Block, "disk", 0o666, "").plain(), "is a device"),
-        (Layer::new().add(EntryType::GNULongName, "a", 0, &zeros[..2 << 20]).gzip(), "bytes of headers"),
-        (Layer::new().add(EntryType::Directory, "a", 0, &zeros[..2 << 20]).gzip(), "bytes of headers"),
+        (
+            Layer::new()
+                .add(EntryType::Block, "disk", 0o666, "")
+                .plain(),
+            "is a device",
+        ),
+        (
+            Layer::new()
+                .add(EntryType::GNULongName, "a", 0, &zeros[..2 << 20])
+                .gzip(),
+            "bytes of headers",
+        ),
+        (
+            Layer::new()
+                .add(EntryType::Directory, "a", 0, &zeros[..2 << 20])
+                .gzip(),
+            "bytes of headers",
+        ),
         (truncated, "ends inside it"),
         (vec![0x1b; 1_024], "as a tar file"),
     ];
     for (layer, words) in invalid {
         let failure = images.unpack(&[layer]).await.unwrap_err();
-        assert!(failure.code == FailureCode::Invalid && failure.detail.contains(words), "{words}: {failure}");
+        assert!(
+            failure.code == FailureCode::Invalid && failure.detail.contains(words),
+            "{words}: {failure}"
+        );
         assert!(!failure.detail.contains('\x1b'));
     }
     // Each half of the bomb fits the quota.
     let half = Layer::new().file("a", zeros).gzip();
     for layers in [vec![half.clone(), half], vec![many_entries.plain()]] {
         let failure = images.unpack(&layers).await.unwrap_err();
-        assert!(failure.code == FailureCode::Declined && failure.detail.contains("environments_mib"), "{failure}");
+        assert!(
+            failure.code == FailureCode::Declined && failure.detail.contains("environments_mib"),
+            "{failure}"
+        );
     }
-    assert_eq!(fs::read_dir(images.host.path("opt/node/images")).unwrap().count(), 0);
+    assert_eq!(
+        fs::read_dir(images.host.path("opt/node/images"))
+            .unwrap()
+            .count(),
+        0
+    );
 
     // An absolute link is ordinary, and means a place in the image.
     let harmless = Layer::new()
@@ -237,14 +354,32 @@ async fn hostile_layers_fail_and_leave_nothing(user: Option<u32>) {
     let image = images.unpack(&[harmless.plain()]).await.unwrap();
     let root = image.root.path();
     assert_eq!(fs::read(root.join(&secret_name[1..])).unwrap(), b"replaced");
-    assert_eq!(root.join("b").symlink_metadata().unwrap().mode() & 0o7777, 0o777);
-    assert_eq!(root.parent().unwrap().metadata().unwrap().mode() & 0o77, 0, "other users could change the image");
-    assert_eq!((fs::read(&secret).unwrap(), secret.metadata().unwrap().nlink()), (b"secret".to_vec(), 1));
+    assert_eq!(
+        root.join("b").symlink_metadata().unwrap().mode() & 0o7777,
+        0o777
+    );
+    assert_eq!(
+        root.parent().unwrap().metadata().unwrap().mode() & 0o77,
+        0,
+        "other users could change the image"
+    );
+    assert_eq!(
+        (
+            fs::read(&secret).unwrap(),
+            secret.metadata().unwrap().nlink()
+        ),
+        (b"secret".to_vec(), 1)
+    );
 }
 
 #[tokio::test]
 async fn hard_links_count_once_against_the_quota() {
     let layer = Layer::new().file("busybox", vec![1; 1 << 20]);
-    let layer = (0..100).fold(layer, |layer, index| layer.hard_link(&index.to_string(), "busybox"));
-    Images::new(Confinement::Bubblewrap, None).unpack(&[layer.plain()]).await.unwrap();
+    let layer = (0..100).fold(layer, |layer, index| {
+        layer.hard_link(&index.to_string(), "busybox")
+    });
+    Images::new(Confinement::Bubblewrap, None)
+        .unpack(&[layer.plain()])
+        .await
+        .unwrap();
 }

@@ -19,7 +19,8 @@ async fn every_kind_of_memory_counts() {
         "data = b'x' * (40 << 20)",
         "os.fork(); os.fork(); data = b'x' * (10 << 20)",
         "fd = os.memfd_create('x'); [os.write(fd, bytes(1 << 20)) for _ in range(40)]",
-        "fd = _posixshmem.shm_open('/x', os.O_CREAT | os.O_RDWR); [os.write(fd, bytes(1 << 20)) for _ in range(40)]",
+        "fd = _posixshmem.shm_open('/x', os.O_CREAT | os.O_RDWR); [os.write(fd, bytes(1 << 20)) \
+         for _ in range(40)]",
         "data = mmap.mmap(-1, 40 << 20); [data.write(bytes(1 << 20)) for _ in range(40)]",
         "import socket; a, b = socket.socketpair()\nfor _ in range(5): f = os.memfd_create('x'); \
          os.write(f, bytes(8 << 20)); socket.send_fds(a, [b'.'], [f]); os.close(f)\npass",
@@ -30,15 +31,22 @@ async fn every_kind_of_memory_counts() {
             let mut run = host.command(&["python3", "-c", &script]);
             run.grant.memory_bytes = MEMORY_BYTES;
             let outcome = host.run(run).await;
-            assert_eq!(outcome.index.exit, Exit::OutOfMemory { limit_bytes: MEMORY_BYTES }, "{script}: {outcome:?}");
+            assert_eq!(
+                outcome.index.exit,
+                Exit::OutOfMemory {
+                    limit_bytes: MEMORY_BYTES
+                },
+                "{script}: {outcome:?}"
+            );
         }
     }
 }
 
 test_as_each_user!(closed_memfds_do_not_count);
 async fn closed_memfds_do_not_count(user: Option<u32>) {
-    let script = "import os, time\nfor _ in range(20): f = os.memfd_create('x'); os.write(f, bytes(4 << 20)); \
-                  os.close(f)\ntime.sleep(0.4)";
+    let script = "import os, time\n\
+        for _ in range(20): f = os.memfd_create('x'); os.write(f, bytes(4 << 20)); os.close(f)\n\
+        time.sleep(0.4)";
     for host in Host::each_mode_as(user) {
         let mut run = host.command(&["python3", "-c", script]);
         run.grant.memory_bytes = MEMORY_BYTES;
@@ -49,10 +57,14 @@ async fn closed_memfds_do_not_count(user: Option<u32>) {
 test_as_each_user!(pages_shared_after_a_fork_count_once);
 async fn pages_shared_after_a_fork_count_once(user: Option<u32>) {
     for host in Host::each_mode_as(user) {
-        let mut run = host.shell("perl -e 'vec($x, 16 << 20, 8) = 1; fork; fork; fork; select $a, $a, $a, 0.5'");
+        let mut run = host
+            .shell("perl -e 'vec($x, 16 << 20, 8) = 1; fork; fork; fork; select $a, $a, $a, 0.5'");
         run.grant.memory_bytes = MEMORY_BYTES;
         let peak_bytes = host.succeed(run).await.execution.peak_memory_bytes;
-        assert!((16 << 20..MEMORY_BYTES).contains(&peak_bytes), "{peak_bytes}");
+        assert!(
+            (16 << 20..MEMORY_BYTES).contains(&peak_bytes),
+            "{peak_bytes}"
+        );
     }
 }
 
@@ -62,10 +74,15 @@ async fn descriptors_in_sockets_do_not_block_other_parts(user: Option<u32>) {
                   for _ in range(200): socket.send_fds(a, [b'.'], [0] * 10)\n\
                   except OSError: pass\nprint('full'); time.sleep(100)";
     let mut host = Host::new(Confinement::Bubblewrap, user);
-    host.settings.helper.splice(..0, ["prlimit", "--nofile=1024"].map(Into::into));
+    host.settings
+        .helper
+        .splice(..0, ["prlimit", "--nofile=1024"].map(Into::into));
     host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
     let (stop, stopped) = watch::channel(false);
-    let hostile = NativeRun { stop: stopped, ..host.command(&["python3", "-c", script]) };
+    let hostile = NativeRun {
+        stop: stopped,
+        ..host.command(&["python3", "-c", script])
+    };
     let logs = hostile.logs.clone();
     let (outcome, ()) = tokio::join!(host.run(hostile), async {
         eventually("the socket is full", || !stdout(&logs).is_empty()).await;
@@ -78,7 +95,9 @@ async fn descriptors_in_sockets_do_not_block_other_parts(user: Option<u32>) {
 #[tokio::test]
 async fn fork_bomb_is_ended() {
     for host in Host::each_mode() {
-        let outcome = host.run(host.shell("perl -e 'for (1..1100) { fork or last } sleep 60'")).await;
+        let outcome = host
+            .run(host.shell("perl -e 'for (1..1100) { fork or last } sleep 60'"))
+            .await;
         assert_eq!(outcome.index.exit, Exit::ProcessLimit { limit: 1_024 });
     }
 }
@@ -91,7 +110,8 @@ async fn every_kind_of_output_counts() {
         "head -c 2M /dev/zero >out/large",
         "head -c 2M /dev/zero >$TMPDIR/large; sleep 30",
         "exec >deleted; rm deleted; head -c 2M /dev/zero; sleep 30",
-        "perl -e 'for (1..40) { mkdir 1 x 250; chdir 1 x 250 } open F, q(>f); print F 1 x 2e6; close F; sleep 30'",
+        "perl -e 'for (1..40) { mkdir 1 x 250; chdir 1 x 250 } open F, q(>f); print F 1 x 2e6; \
+         close F; sleep 30'",
     ];
     for host in Host::each_mode() {
         for script in scripts {
@@ -99,11 +119,18 @@ async fn every_kind_of_output_counts() {
             run.job.resources.output_bytes = Some(1 << 20);
             let index = host.run(run).await.index;
             assert_eq!(index.exit, Exit::OutputLimit, "{script}");
-            assert!(index.stdout_bytes + index.stderr_bytes + index.files.values().sum::<u64>() <= 1 << 20);
+            assert!(
+                index.stdout_bytes + index.stderr_bytes + index.files.values().sum::<u64>()
+                    <= 1 << 20
+            );
         }
         let mut run = host.shell("seq 300 | xargs touch; sleep 30");
         run.scratch_bytes = Some(1 << 20);
-        assert_eq!(host.run(run).await.index.exit, Exit::OutputLimit, "empty files use the disk too");
+        assert_eq!(
+            host.run(run).await.index.exit,
+            Exit::OutputLimit,
+            "empty files use the disk too"
+        );
         let mut run = host.shell("printf 1234; sleep 0.2");
         host.mount(&mut run, "/", "input", b"does not count");
         run.scratch_bytes = Some(4);
@@ -128,10 +155,21 @@ async fn full_disk_is_the_failure_of_the_host() {
     let mut host = Host::new(Confinement::Landlock, None);
     // In the helper's namespace, the parts are on a small disk.
     let script = "mount -t tmpfs -o size=8m tmpfs $0/parts; exec $1";
-    let helper = ["unshare", "-rm", "sh", "-ec", script, host.settings.dir.to_str().unwrap(), HELPER];
+    let helper = [
+        "unshare",
+        "-rm",
+        "sh",
+        "-ec",
+        script,
+        host.settings.dir.to_str().unwrap(),
+        HELPER,
+    ];
     host.settings.helper = helper.map(Into::into).into();
     host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
-    for script in ["head -c 9M /dev/zero >large", "head -c 7900K /dev/zero >large; sleep 30"] {
+    for script in [
+        "head -c 9M /dev/zero >large",
+        "head -c 7900K /dev/zero >large; sleep 30",
+    ] {
         let failure = host.runner.run(host.shell(script)).await.unwrap_err();
         assert_eq!(failure.code, FailureCode::Failed);
         assert!(failure.detail.contains("disk is full"), "{failure}");
@@ -142,21 +180,42 @@ async fn full_disk_is_the_failure_of_the_host() {
 /// All helpers join the namespace of the returned process, in which the parts are on a small disk.
 async fn host_with_disk(size: &str) -> (Host, tokio::process::Child) {
     let mut host = Host::new(Confinement::Landlock, None);
-    let script = format!("mount -t tmpfs -o size={size},nr_inodes=6000 tmpfs $0/parts; echo; exec sleep 600");
+    let script = format!(
+        "mount -t tmpfs -o size={size},nr_inodes=6000 tmpfs $0/parts; echo; exec sleep 600"
+    );
     let mut disk = tokio::process::Command::new("unshare");
-    disk.args(["-rm", "sh", "-ec", &script]).arg(&host.settings.dir).stdout(std::process::Stdio::piped());
+    disk.args(["-rm", "sh", "-ec", &script])
+        .arg(&host.settings.dir)
+        .stdout(std::process::Stdio::piped());
     let mut disk = disk.kill_on_drop(true).spawn().unwrap();
     disk.stdout.as_mut().unwrap().read_u8().await.unwrap();
     let target = disk.id().unwrap().to_string();
-    let helper = ["nsenter", "--user", "--mount", "--preserve-credentials", "--target", &target, HELPER];
+    let helper = [
+        "nsenter",
+        "--user",
+        "--mount",
+        "--preserve-credentials",
+        "--target",
+        &target,
+        HELPER,
+    ];
     host.settings.helper = helper.map(Into::into).into();
     host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
     (host, disk)
 }
 
 async fn wait_for_log(host: &Host, disk: &tokio::process::Child) {
-    let parts = format!("/proc/{}/root{}/parts", disk.id().unwrap(), host.settings.dir.display());
-    let has_log = || std::fs::read_dir(&parts).unwrap().flatten().any(|entry| entry.path().extension().is_some());
+    let parts = format!(
+        "/proc/{}/root{}/parts",
+        disk.id().unwrap(),
+        host.settings.dir.display()
+    );
+    let has_log = || {
+        std::fs::read_dir(&parts)
+            .unwrap()
+            .flatten()
+            .any(|entry| entry.path().extension().is_some())
+    };
     eventually("the other job runs", has_log).await;
 }
 
@@ -168,7 +227,10 @@ async fn part_waits_only_if_another_copy_of_its_input_fills_the_disk() {
         host.mount(&mut run, "/", "large", &vec![1; bytes]);
         host.runner.run(run)
     };
-    assert_eq!(with_input(24 << 20).await.unwrap_err().code, FailureCode::Failed);
+    assert_eq!(
+        with_input(24 << 20).await.unwrap_err().code,
+        FailureCode::Failed
+    );
     let second = async {
         wait_for_log(&host, &disk).await;
         with_input(16 << 20).await
@@ -186,27 +248,60 @@ async fn full_disk_ends_only_the_part_that_has_written_the_most() {
 
     let (stop, stopped) = watch::channel(false);
     let innocent = host.shell("head -c 1M /dev/zero >file; while :; do echo; sleep 0.05; done");
-    let (outcome, ()) = tokio::join!(host.run(NativeRun { stop: stopped, ..innocent }), async {
-        wait_for_log(&host, &disk).await;
-        for script in ["head -c 15000K /dev/zero >large; sleep 30", "seq 2500 | xargs touch; sleep 30"] {
-            assert_eq!(host.runner.run(host.shell(script)).await.unwrap_err().code, FailureCode::Failed, "{script}");
+    let (outcome, ()) = tokio::join!(
+        host.run(NativeRun {
+            stop: stopped,
+            ..innocent
+        }),
+        async {
+            wait_for_log(&host, &disk).await;
+            for script in [
+                "head -c 15000K /dev/zero >large; sleep 30",
+                "seq 2500 | xargs touch; sleep 30",
+            ] {
+                assert_eq!(
+                    host.runner.run(host.shell(script)).await.unwrap_err().code,
+                    FailureCode::Failed,
+                    "{script}"
+                );
+            }
+            let mut run = host.shell("sleep 30");
+            let listing = Tree::new(
+                (0..2_500)
+                    .map(|number| (number.to_string(), TreeEntry::Directory))
+                    .collect(),
+            )
+            .unwrap();
+            add_mount(
+                &mut run,
+                "/",
+                InputTree {
+                    listing,
+                    files: [].into(),
+                },
+            );
+            assert_eq!(
+                host.runner.run(run).await.unwrap_err().code,
+                FailureCode::Failed,
+                "inputs take inodes too"
+            );
+            stop.send_replace(true);
         }
-        let mut run = host.shell("sleep 30");
-        let listing = Tree::new((0..2_500).map(|number| (number.to_string(), TreeEntry::Directory)).collect()).unwrap();
-        add_mount(&mut run, "/", InputTree { listing, files: [].into() });
-        assert_eq!(host.runner.run(run).await.unwrap_err().code, FailureCode::Failed, "inputs take inodes too");
-        stop.send_replace(true);
-    });
+    );
     assert_eq!(outcome.index.exit, Exit::Stopped);
 }
 
 #[tokio::test]
 async fn time_limit_excludes_waiting_for_the_owners_programs() {
     for host in Host::each_mode().take(1) {
-        let busy_loop =
-            || tokio::process::Command::new("timeout").args(["3", "sh", "-c", "while :; do :; done"]).spawn();
-        let _owners_programs: Vec<_> =
-            (0..std::thread::available_parallelism().unwrap().get()).map(|_| busy_loop().unwrap()).collect();
+        let busy_loop = || {
+            tokio::process::Command::new("timeout")
+                .args(["3", "sh", "-c", "while :; do :; done"])
+                .spawn()
+        };
+        let _owners_programs: Vec<_> = (0..std::thread::available_parallelism().unwrap().get())
+            .map(|_| busy_loop().unwrap())
+            .collect();
         let mut run = host.shell("i=0; while [ $i -lt 100000 ]; do i=$((i + 1)); done");
         run.is_foreign = true;
         run.job.resources.time_ms = Some(2_000);
@@ -235,7 +330,10 @@ async fn time_limit_excludes_suspension() {
         let (outcome, bytes_while_suspended) = tokio::join!(host.run(run), control);
         assert_eq!(outcome.index.exit, Exit::TimeLimit);
         assert!(outcome.stdout.len() > bytes_while_suspended);
-        assert!((1_000_000..2_000_000).contains(&outcome.execution.wall_us), "{outcome:?}");
+        assert!(
+            (1_000_000..2_000_000).contains(&outcome.execution.wall_us),
+            "{outcome:?}"
+        );
     }
 }
 
@@ -245,7 +343,10 @@ async fn cpu_time_includes_orphans() {
     for host in Host::each_mode() {
         let cpu_us = host.succeed(host.shell(burn)).await.execution.cpu_us;
         assert!((190_000..390_000).contains(&cpu_us), "{cpu_us}");
-        let orphan = host.succeed(host.shell(&format!("({burn} &) | cat; sleep 0.6"))).await.execution;
+        let orphan = host
+            .succeed(host.shell(&format!("({burn} &) | cat; sleep 0.6")))
+            .await
+            .execution;
         assert!(orphan.cpu_us >= 180_000, "{orphan:?}");
     }
 }
@@ -253,8 +354,9 @@ async fn cpu_time_includes_orphans() {
 test_as_each_user!(closed_directories_count);
 async fn closed_directories_count(user: Option<u32>) {
     for host in Host::each_mode_as(user) {
-        let mut run =
-            host.shell("mkdir -p a/b; exec >a/b/f; chmod 400 a/b; chmod 0 a .; head -c 2M /dev/zero; sleep 30");
+        let mut run = host.shell(
+            "mkdir -p a/b; exec >a/b/f; chmod 400 a/b; chmod 0 a .; head -c 2M /dev/zero; sleep 30",
+        );
         run.scratch_bytes = Some(1 << 20);
         assert_eq!(host.run(run).await.index.exit, Exit::OutputLimit);
     }
@@ -268,16 +370,24 @@ async fn broken_cgroup_falls_back_to_polling() {
     host.settings.helper = ["sh", "-ec", script, HELPER].map(Into::into).into();
     host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
     let enforcement = host.runner.enforcement().await;
-    assert!(!enforcement.has_cgroup && enforcement.obstacles.concat().contains("cgroup"), "{enforcement:?}");
+    assert!(
+        !enforcement.has_cgroup && enforcement.obstacles.concat().contains("cgroup"),
+        "{enforcement:?}"
+    );
     host.succeed(host.shell("true")).await;
 }
 
 #[tokio::test]
 async fn foreign_job_keeps_its_cores_and_the_lowest_priority() {
     for host in Host::each_mode() {
-        let mut run = host.shell("echo $OMP_NUM_THREADS; env -i taskset ff nproc; cut -d ' ' -f 19,41 /proc/self/stat");
+        let mut run = host.shell(
+            "echo $OMP_NUM_THREADS; env -i taskset ff nproc; cut -d ' ' -f 19,41 /proc/self/stat",
+        );
         run.is_foreign = true;
-        assert_eq!(host.succeed(run).await.stdout, format!("1\n1\n19 {}\n", libc::SCHED_IDLE));
+        assert_eq!(
+            host.succeed(run).await.stdout,
+            format!("1\n1\n19 {}\n", libc::SCHED_IDLE)
+        );
     }
 }
 

@@ -1,4 +1,5 @@
-//! Tests of native jobs with real, confined processes. They need bubblewrap, Landlock, Perl, Python and a C compiler.
+//! Tests of native jobs with real, confined processes. They need bubblewrap, Landlock, Perl, Python
+//! and a C compiler.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

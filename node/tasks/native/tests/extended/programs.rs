@@ -17,11 +17,13 @@ const SCRIPTS: &[&str] = &[
     "echo 6 7 | awk '{ print $1 * $2 }'",
     "bash -c 'cat <(echo 42) >~/file; cp ~/file $(mktemp); whoami >/dev/null; cat ~/file'",
     "echo 'int main() { return 42; }' >a.c; make -s a; ./a || echo $?",
-    "mkdir a b; touch -d @42 a/f; ln -s f a/l; tar c a | tar xC b; cp -a b c; sed -i 1d pool.py; stat -c %Y c/a/f",
+    "mkdir a b; touch -d @42 a/f; ln -s f a/l; tar c a | tar xC b; cp -a b c; sed -i 1d pool.py; \
+     stat -c %Y c/a/f",
     "timeout 0.01 sleep 9 || { sleep 9 & kill $!; echo 42; }",
     "[ ! -e /sys/fs/cgroup ] || ls /sys/fs/cgroup >/dev/null; echo 42",
     "python3 pool.py",
-    "perl -e '$n = q(a); $f = syscall($ENV{MEMFD}, $n, 0); exec qq(echo 42 >&$f; cat /proc/self/fd/$f)'",
+    "perl -e '$n = q(a); $f = syscall($ENV{MEMFD}, $n, 0); exec qq(echo 42 >&$f; cat \
+     /proc/self/fd/$f)'",
 ];
 
 test_as_each_user!(common_programs_work);
@@ -29,7 +31,9 @@ async fn common_programs_work(user: Option<u32>) {
     for host in Host::each_mode_and_old_landlock(user) {
         for script in SCRIPTS {
             let mut run = host.shell(script);
-            run.job.env.insert("MEMFD".to_owned(), libc::SYS_memfd_create.to_string());
+            run.job
+                .env
+                .insert("MEMFD".to_owned(), libc::SYS_memfd_create.to_string());
             run.job.needs_network = host.user.is_some();
             host.mount(&mut run, "/", "pool.py", MULTIPROCESSING.as_bytes());
             assert_eq!(host.succeed(run).await.stdout, "42\n", "{script}");
@@ -46,17 +50,24 @@ async fn works_in_each_mode(script: &str) {
 #[tokio::test]
 async fn terminals_work_with_bubblewrap() {
     let host = Host::new(mesh30k_native::Confinement::Bubblewrap, None);
-    host.succeed(host.command(&["python3", "-c", "import os; assert os.isatty(os.openpty()[1])"])).await;
+    host.succeed(host.command(&[
+        "python3",
+        "-c",
+        "import os; assert os.isatty(os.openpty()[1])",
+    ]))
+    .await;
 }
 
 #[tokio::test]
 async fn ffmpeg_works() {
-    works_in_each_mode("ffmpeg -v error -f lavfi -i testsrc=d=0.1:s=32x32 a.mp4; test -s a.mp4").await;
+    works_in_each_mode("ffmpeg -v error -f lavfi -i testsrc=d=0.1:s=32x32 a.mp4; test -s a.mp4")
+        .await;
 }
 
 #[tokio::test]
 async fn java_works() {
-    works_in_each_mode(r#"java -XshowSettings -version 2>&1 | grep "java.io.tmpdir = $TMPDIR$""#).await;
+    works_in_each_mode(r#"java -XshowSettings -version 2>&1 | grep "java.io.tmpdir = $TMPDIR$""#)
+        .await;
 }
 
 #[tokio::test]
@@ -84,7 +95,11 @@ async fn exits_are_those_of_a_shell() {
         (&["sh", "-c", "exit 139"], Exit::Code(139), ""),
         (&["sh", "-c", "kill -SEGV $$"], Exit::Signal(11), ""),
         (&["sh", "-c", "kill -PIPE $$"], Exit::Signal(13), ""),
-        (&["--version"], Exit::Code(127), "--version: command not found"),
+        (
+            &["--version"],
+            Exit::Code(127),
+            "--version: command not found",
+        ),
         (&["./plain"], Exit::Code(126), "Permission denied"),
         (&["./script"], Exit::Code(126), "No such file"),
     ];
@@ -94,7 +109,10 @@ async fn exits_are_those_of_a_shell() {
             host.mount(&mut run, "/", "plain", b"text");
             host.mount(&mut run, "/", "script", b"#!/missing\n");
             let outcome = host.run(run).await;
-            assert!(outcome.index.exit == *exit && outcome.stderr.contains(stderr), "{args:?}: {outcome:?}");
+            assert!(
+                outcome.index.exit == *exit && outcome.stderr.contains(stderr),
+                "{args:?}: {outcome:?}"
+            );
         }
     }
 }
@@ -118,7 +136,10 @@ async fn activation_scripts_run_in_the_confinement() {
 #[test]
 fn packaged_unit_allows_unix_sockets_and_openat2() {
     let unit = include_str!("../../../../../cli/units/sandbox.conf");
-    let families = unit.lines().find_map(|line| line.strip_prefix("RestrictAddressFamilies=")).unwrap();
+    let families = unit
+        .lines()
+        .find_map(|line| line.strip_prefix("RestrictAddressFamilies="))
+        .unwrap();
     assert!(families.contains("AF_UNIX"), "{families}");
     assert!(!unit.contains("RestrictSUIDSGID="));
 }

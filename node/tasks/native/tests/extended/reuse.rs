@@ -34,14 +34,17 @@ if os.getppid() == 1:
 /// Each of these leaves something. Some fail in one of the confinements.
 const TRACES: &[&str] = &[
     "(setsid sleep 100 &); sleep 100 &",
-    "echo x | tee new out/new data/new $TMPDIR/new; mkdir -p a/b; chmod 0 a/b a; ln -s /etc data/link",
+    "echo x | tee new out/new data/new $TMPDIR/new; mkdir -p a/b; chmod 0 a/b a; ln -s /etc \
+     data/link",
     "python3 -Sc 'import ctypes; ctypes.CDLL(None).sem_open(b\"/left\", 64, 384, 1)'",
     "cp -p data/a time; echo b | dd of=data/a conv=notrunc; touch -r time data/a",
-    "python3 -Sc 'import mmap; f = open(\"data/a\", \"r+b\"); m = mmap.mmap(f.fileno(), 0); m[0] = m[0] + 1'",
+    "python3 -Sc 'import mmap; f = open(\"data/a\", \"r+b\"); m = mmap.mmap(f.fileno(), 0); m[0] = \
+     m[0] + 1'",
     "mv data/a x; mv data/b data/a; mv x data/b",
     "mv data other; ln -s other data; rmdir out",
     "chmod 700 data/a data out; touch -d @1 . data/b $TMPDIR",
-    "python3 -Sc 'import os; [os.setxattr(path, \"user.left\", b\"x\") for path in [\"data/a\", \"data\", \"out\"]]'",
+    "python3 -Sc 'import os; [os.setxattr(path, \"user.left\", b\"x\") for path in [\"data/a\", \
+     \"data\", \"out\"]]'",
     "prlimit --pid $PPID --nofile=9; kill -SEGV $PPID; kill -STOP $PPID
      chmod 600 /dev/pts/ptmx; cat /proc/$PPID/environ",
 ];
@@ -52,14 +55,16 @@ const LASTING_TRACES: &[&str] = &[
     "chmod 777 $TMPDIR",
     "python3 -Sc 'import os; os.setxattr(\".\", \"user.left\", b\"x\")'",
     "mv $TMPDIR/.tmp* $TMPDIR/moved",
-    "python3 -Sc 'from socket import *; s = create_server((\"\", 7000)); c = create_connection((\"127.0.0.1\", 7000)); \
-     s.accept()[0].close()'",
-    "python3 -Sc 'from socket import *; s = socket(AF_UNIX); s.bind(\"\\0left\"); a, b = socketpair(); \
-     send_fds(a, [b\".\"], [s.fileno(), b.fileno()])'",
+    "python3 -Sc 'from socket import *; s = create_server((\"\", 7000)); c = \
+     create_connection((\"127.0.0.1\", 7000)); s.accept()[0].close()'",
+    "python3 -Sc 'from socket import *; s = socket(AF_UNIX); s.bind(\"\\0left\"); a, b = \
+     socketpair(); send_fds(a, [b\".\"], [s.fileno(), b.fileno()])'",
 ];
 
 fn part(host: &Host, script: &str) -> NativeRun {
-    let mut run = host.shell(&format!("({IDENTITY}) >&2; set +e\n{{ {script}\n}} 2>/dev/null; true"));
+    let mut run = host.shell(&format!(
+        "({IDENTITY}) >&2; set +e\n{{ {script}\n}} 2>/dev/null; true"
+    ));
     host.mount(&mut run, "/", "data/a", b"a\n");
     host.mount(&mut run, "/data", "b", b"b\n");
     run.job.env.insert("SURVEY".to_owned(), SURVEY.to_owned());
@@ -71,13 +76,20 @@ async fn second_part_finds_nothing_of_the_first(user: Option<u32>) {
     for host in Host::each_mode_as(user) {
         let survey = || host.succeed(part(&host, r#"python3 -Sc "$SURVEY" 2>&1; echo exit $?"#));
         let fresh = survey().await;
-        assert!(fresh.stdout.ends_with("exit 0\n") && fresh.stdout.contains("\nTrue\n0 "), "{}", fresh.stdout);
+        assert!(
+            fresh.stdout.ends_with("exit 0\n") && fresh.stdout.contains("\nTrue\n0 "),
+            "{}",
+            fresh.stdout
+        );
         for script in TRACES.iter().chain(LASTING_TRACES) {
             let first = host.succeed(part(&host, script)).await;
             let second = survey().await;
             assert_eq!(second.stdout, fresh.stdout, "after {script}");
             let identity = first.stderr.split("mesh30k: killed").next().unwrap();
-            assert!(LASTING_TRACES.contains(script) || identity == second.stderr, "no reuse after {script}");
+            assert!(
+                LASTING_TRACES.contains(script) || identity == second.stderr,
+                "no reuse after {script}"
+            );
         }
     }
 }
@@ -85,7 +97,12 @@ async fn second_part_finds_nothing_of_the_first(user: Option<u32>) {
 #[tokio::test]
 async fn restored_input_keeps_its_modification_time() {
     for host in Host::each_mode() {
-        let change = || host.succeed(part(&host, "stat -c %y data/a; sleep 0.02; echo changed >data/a"));
+        let change = || {
+            host.succeed(part(
+                &host,
+                "stat -c %y data/a; sleep 0.02; echo changed >data/a",
+            ))
+        };
         let first = change().await;
         assert_eq!(change().await.stdout, first.stdout);
     }
@@ -97,18 +114,28 @@ async fn sandbox_serves_only_one_task_with_one_grant() {
         let prefix = host.path("opt/node/prefix");
         fs::create_dir(&prefix).unwrap();
         let identity = async |change: &dyn Fn(&mut NativeRun)| {
-            let mut run = NativeRun { environment: Some(prefix.clone()), ..host.shell(IDENTITY) };
+            let mut run = NativeRun {
+                environment: Some(prefix.clone()),
+                ..host.shell(IDENTITY)
+            };
             change(&mut run);
             // The start time of a process has a resolution of 10 ms.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             host.succeed(run).await.stdout
         };
         let first = identity(&|_| ()).await;
-        assert_eq!(identity(&|run| drop(host.mount(run, "/", "own", b"input"))).await, first);
+        assert_eq!(
+            identity(&|run| drop(host.mount(run, "/", "own", b"input"))).await,
+            first
+        );
         let changes: [&dyn Fn(&mut NativeRun); 4] = [
             &|run| run.grant.memory_bytes += 1,
             &|run| run.job.needs_network = true,
-            &|_| fs::remove_dir(&prefix).and_then(|()| fs::create_dir(&prefix)).unwrap(),
+            &|_| {
+                fs::remove_dir(&prefix)
+                    .and_then(|()| fs::create_dir(&prefix))
+                    .unwrap()
+            },
             &|run| run.task = Hash::of(b"another task"),
         ];
         for change in changes {
@@ -123,7 +150,14 @@ async fn tasks_that_take_turns_keep_their_sandboxes() {
     let host = Host::new(Confinement::Landlock, None);
     let mut identities = Vec::new();
     for task in [b"a", b"b"].repeat(3) {
-        identities.push(host.succeed(NativeRun { task: Hash::of(task), ..host.shell(IDENTITY) }).await.stdout);
+        identities.push(
+            host.succeed(NativeRun {
+                task: Hash::of(task),
+                ..host.shell(IDENTITY)
+            })
+            .await
+            .stdout,
+        );
     }
     assert_eq!(identities[2..4], identities[4..]);
 }
@@ -141,11 +175,15 @@ async fn unchanged_tree_is_fetched_once_while_other_mounts_differ() {
             let fetches = Arc::clone(&fetches);
             run.trees = Arc::new(move |hash| {
                 fetches.fetch_add(u32::from(*hash == common), Ordering::Relaxed);
-                // A slow start is worth the wait for a coarse clock, so this also holds before Linux 6.13.
+                // A slow start is worth the wait for a coarse clock, so this also holds before
+                // Linux 6.13.
                 std::thread::sleep(std::time::Duration::from_millis(10));
                 trees(hash)
             });
-            assert_eq!(host.succeed(run).await.stdout, format!("common\ncommon\nout\nown-{number}\n"));
+            assert_eq!(
+                host.succeed(run).await.stdout,
+                format!("common\ncommon\nout\nown-{number}\n")
+            );
         }
         // Only the change times of some file systems can be trusted.
         let is_ext4 = rustix::fs::statfs(host.path("opt")).unwrap().f_type == 0xef53;

@@ -19,11 +19,18 @@ async fn stop(host: &Host, run: NativeRun, is_suspended: bool) -> Outcome {
     let (stop, stopped) = watch::channel(false);
     let (suspend, suspended) = watch::channel(false);
     let logs = run.logs.clone();
-    let (outcome, ()) = tokio::join!(host.run(NativeRun { stop: stopped, suspended, ..run }), async {
-        eventually("the job is ready", || !stdout(&logs).is_empty()).await;
-        suspend.send_replace(is_suspended);
-        stop.send_replace(true);
-    });
+    let (outcome, ()) = tokio::join!(
+        host.run(NativeRun {
+            stop: stopped,
+            suspended,
+            ..run
+        }),
+        async {
+            eventually("the job is ready", || !stdout(&logs).is_empty()).await;
+            suspend.send_replace(is_suspended);
+            stop.send_replace(true);
+        }
+    );
     outcome
 }
 
@@ -54,27 +61,46 @@ async fn time_limit_lets_a_part_save_its_state() {
 async fn grace_ends_in_time_and_at_a_limit() {
     let host = Host::new(Confinement::Bubblewrap, None);
     let deaf = host.shell("trap '' TERM; echo ready; sleep 100");
-    let mut writer = host.shell("trap 'head -c 2M /dev/zero >large; sleep 100' TERM; echo ready; sleep 100 & wait");
+    let mut writer = host
+        .shell("trap 'head -c 2M /dev/zero >large; sleep 100' TERM; echo ready; sleep 100 & wait");
     writer.scratch_bytes = Some(1 << 20);
     let outcomes = tokio::join!(stop(&host, deaf, false), stop(&host, writer, false));
     let [deaf, writer] = <[Outcome; 2]>::from(outcomes).map(|outcome| {
         assert_eq!(outcome.index.exit, Exit::Stopped);
         Duration::from_micros(outcome.execution.wall_us)
     });
-    assert!(writer < STOP_GRACE && (STOP_GRACE..3 * STOP_GRACE).contains(&deaf), "{writer:?}, {deaf:?}");
+    assert!(
+        writer < STOP_GRACE && (STOP_GRACE..3 * STOP_GRACE).contains(&deaf),
+        "{writer:?}, {deaf:?}"
+    );
 }
 
 #[tokio::test]
 async fn stop_before_the_start_is_a_failure() {
     for host in Host::each_mode() {
-        let early = NativeRun { stop: watch::channel(true).1, ..host.shell("true") };
-        assert_eq!(host.runner.run(early).await.unwrap_err().code, FailureCode::Unavailable);
+        let early = NativeRun {
+            stop: watch::channel(true).1,
+            ..host.shell("true")
+        };
+        assert_eq!(
+            host.runner.run(early).await.unwrap_err().code,
+            FailureCode::Unavailable
+        );
 
         let (stop, stopped) = watch::channel(false);
         let progress = watch::Sender::<Progress>::default();
-        let held = NativeRun { stop: stopped, hold: Some(progress.clone()), ..host.shell("true") };
+        let held = NativeRun {
+            stop: stopped,
+            hold: Some(progress.clone()),
+            ..host.shell("true")
+        };
         let (ended, ()) = tokio::join!(host.runner.run(held), async {
-            drop(progress.subscribe().wait_for(|progress| progress.is_ready).await);
+            drop(
+                progress
+                    .subscribe()
+                    .wait_for(|progress| progress.is_ready)
+                    .await,
+            );
             stop.send_replace(true);
         });
         assert_eq!(ended.unwrap_err().code, FailureCode::Unavailable);

@@ -1,4 +1,5 @@
-//! Runs one module in the sandbox, without a node. Use it to try real programs and to measure the sandbox.
+//! Runs one module in the sandbox, without a node. Use it to try real programs and to measure the
+//! sandbox.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -17,7 +18,8 @@ use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::Capacity;
 use mesh30k_types::output::OutputIndex;
 
-const USAGE: &str = "usage: sandbox-run WORK_DIR [--mount DIR:/GUEST] [--env NAME=VALUE] [--repeat N] MODULE [ARGS]
+const USAGE: &str =
+    "usage: sandbox-run WORK_DIR [--mount DIR:/GUEST] [--env NAME=VALUE] [--repeat N] MODULE [ARGS]
 WORK_DIR receives the compiled modules, and the program's /out as WORK_DIR/out.";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -34,11 +36,19 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &[String]) -> Result<u8> {
-    let (dir, mut args) = args.split_first().map(|(dir, rest)| (Path::new(dir), rest)).ok_or(USAGE)?;
+    let (dir, mut args) = args
+        .split_first()
+        .map(|(dir, rest)| (Path::new(dir), rest))
+        .ok_or(USAGE)?;
     let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
     let machine = Capacity::default();
-    let settings =
-        SandboxSettings { worker, cache_dir: dir.join("cache"), parallel: 1, machine, foreign_memory_bytes: 0 };
+    let settings = SandboxSettings {
+        worker,
+        cache_dir: dir.join("cache"),
+        parallel: 1,
+        machine,
+        foreign_memory_bytes: 0,
+    };
     let sandbox = Sandbox::new(settings)?;
     let mut env = BTreeMap::new();
     let mut mounts = Vec::new();
@@ -46,9 +56,10 @@ fn run(args: &[String]) -> Result<u8> {
     while let [option, value, rest @ ..] = args {
         match option.as_str() {
             "--mount" => mounts.push(value.split_once(':').ok_or(USAGE)?),
-            "--env" => {
-                env.extend([value.split_once('=').map(|(name, value)| (name.into(), value.into())).ok_or(USAGE)?])
-            }
+            "--env" => env.extend([value
+                .split_once('=')
+                .map(|(name, value)| (name.into(), value.into()))
+                .ok_or(USAGE)?]),
             "--repeat" => repeat = value.parse()?,
             _ => break,
         }
@@ -59,12 +70,21 @@ fn run(args: &[String]) -> Result<u8> {
         let mut entries = BTreeMap::new();
         scan(Path::new(host_dir), "", &mut entries, &mut run.files)?;
         let tree = Tree::new(entries)?;
-        run.job.mounts.push(Mount { path: path.to_owned(), tree: BlobRef::of(&tree.to_bytes()) });
+        run.job.mounts.push(Mount {
+            path: path.to_owned(),
+            tree: BlobRef::of(&tree.to_bytes()),
+        });
         run.mounts.push(tree);
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     for _ in 0..repeat {
-        writeln!(io::stderr(), "sandbox-run: {:?}", runtime.block_on(sandbox.run(run.clone()))?)?;
+        writeln!(
+            io::stderr(),
+            "sandbox-run: {:?}",
+            runtime.block_on(sandbox.run(run.clone()))?
+        )?;
     }
     unpack(&run.output, &dir.join("out"))
 }
@@ -76,11 +96,18 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
     if !io::stdin().is_terminal() {
         io::copy(&mut io::stdin(), &mut input)?;
     }
-    let name = module.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let name = module
+        .file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned();
     let job = Job {
         engine: ENGINE_VERSION,
         module: hash_file(&module)?,
-        args: [name].into_iter().chain(args.iter().skip(1).cloned()).collect(),
+        args: [name]
+            .into_iter()
+            .chain(args.iter().skip(1).cloned())
+            .collect(),
         env,
         stdin: hash_file(&stdin)?,
         mounts: Vec::new(),
@@ -121,8 +148,13 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
 
 fn hash_file(path: &Path) -> Result<BlobRef> {
     let mut hasher = blake3::Hasher::new();
-    hasher.update_reader(File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))?)?;
-    Ok(BlobRef { hash: Hash(*hasher.finalize().as_bytes()), size: hasher.count() })
+    hasher.update_reader(
+        File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))?,
+    )?;
+    Ok(BlobRef {
+        hash: Hash(*hasher.finalize().as_bytes()),
+        size: hasher.count(),
+    })
 }
 
 fn scan(
@@ -154,9 +186,17 @@ fn unpack(archive: &Path, out: &Path) -> Result<u8> {
     io::copy(&mut (&archive).take(index.stdout_bytes), &mut io::stdout())?;
     io::copy(&mut (&archive).take(index.stderr_bytes), &mut io::stderr())?;
     fs::create_dir_all(out)?;
-    let out = ConfinedDir::open(out, Rules { allows_hidden: true, is_durable: false })?;
+    let out = ConfinedDir::open(
+        out,
+        Rules {
+            allows_hidden: true,
+            is_durable: false,
+        },
+    )?;
     for (path, size) in index.files {
-        out.replace(Path::new(&path), |file| io::copy(&mut (&archive).take(size), file).map(drop))?;
+        out.replace(Path::new(&path), |file| {
+            io::copy(&mut (&archive).take(size), file).map(drop)
+        })?;
     }
     Ok(index.exit.code())
 }

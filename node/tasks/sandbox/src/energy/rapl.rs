@@ -1,13 +1,16 @@
-//! The processor's energy counters (Running Average Power Limit, RAPL), read through Linux's powercap interface.
+//! The processor's energy counters (Running Average Power Limit, RAPL), read through Linux's
+//! powercap interface.
 //!
-//! Linux lists the counters of both Intel and AMD as `intel-rapl`. By default, only root can read them.
+//! Linux lists the counters of both Intel and AMD as `intel-rapl`. By default, only root can read
+//! them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The directory that lists all power domains, including nested ones.
 pub const POWERCAP_DIR: &str = "/sys/class/powercap";
-/// No domain uses this much between two readings: 2 kW for 10 s. A larger step means that the counter was reset.
+/// No domain uses this much between two readings: 2 kW for 10 s. A larger step means that the
+/// counter was reset.
 const STEP_UJ_MAX: u64 = 20_000_000_000;
 
 /// Sums the energy of all processor packages and their memory.
@@ -26,14 +29,19 @@ struct Domain {
 }
 
 impl Rapl {
-    /// Starts to count from now. Returns `None` if `powercap` has no package, or if one of the counters is unreadable.
+    /// Starts to count from now. Returns `None` if `powercap` has no package, or if one of the
+    /// counters is unreadable.
     pub fn start(powercap: &Path) -> Option<Self> {
         let mut domains = Vec::new();
         let mut has_package = false;
         for entry in fs::read_dir(powercap).ok()? {
             let entry = entry.ok()?;
             // `intel-rapl-mmio` shows the same packages again.
-            if !entry.file_name().to_string_lossy().starts_with("intel-rapl:") {
+            if !entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with("intel-rapl:")
+            {
                 continue;
             }
             let dir = entry.path();
@@ -44,14 +52,22 @@ impl Rapl {
                 let counter = dir.join("energy_uj");
                 let last_uj = read_number(&counter)?;
                 let range_uj = read_number(&dir.join("max_energy_range_uj"))?;
-                domains.push(Domain { counter, range_uj, last_uj });
+                domains.push(Domain {
+                    counter,
+                    range_uj,
+                    last_uj,
+                });
                 has_package |= is_package;
             }
         }
-        has_package.then_some(Self { domains, used_uj: 0 })
+        has_package.then_some(Self {
+            domains,
+            used_uj: 0,
+        })
     }
 
-    /// Returns the energy since the start, in microjoules. Call it every 10 s, so that it sees every wrap-around.
+    /// Returns the energy since the start, in microjoules. Call it every 10 s, so that it sees
+    /// every wrap-around.
     ///
     /// Returns `None` if a counter is unreadable or has jumped. Later results are then meaningless.
     pub fn read_uj(&mut self) -> Option<u64> {
@@ -59,7 +75,10 @@ impl Rapl {
             let now_uj = read_number(&domain.counter)?;
             let step_uj = match now_uj.checked_sub(domain.last_uj) {
                 Some(step_uj) => step_uj,
-                None => domain.range_uj.checked_sub(domain.last_uj)?.saturating_add(now_uj),
+                None => domain
+                    .range_uj
+                    .checked_sub(domain.last_uj)?
+                    .saturating_add(now_uj),
             };
             if step_uj > STEP_UJ_MAX {
                 return None;
@@ -79,8 +98,8 @@ fn read_number(path: &Path) -> Option<u64> {
 mod tests {
     use super::*;
 
-    // Recorded values, from the powercap files in the fixtures of prometheus/procfs, commit 3c943fd. Values without a
-    // source are written by hand.
+    // Recorded values, from the powercap files in the fixtures of prometheus/procfs, commit
+    // 3c943fd. Values without a source are written by hand.
     const RANGE_UJ: u64 = 262_143_328_850;
     const PACKAGE_UJ: u64 = 240_422_366_267;
     const CORE_UJ: u64 = 118_821_284_256;
@@ -116,7 +135,8 @@ mod tests {
         assert_eq!(rapl.read_uj(), Some(101_001));
     }
 
-    /// Three readings of a steady benchmark, 15 s apart, converted from the log in issue 322 of mlco2/codecarbon.
+    /// Three readings of a steady benchmark, 15 s apart, converted from the log in issue 322 of
+    /// mlco2/codecarbon.
     #[test]
     fn recorded_wraparound_gives_the_same_power_as_the_next_interval() {
         let dir = tempfile::tempdir().unwrap();
@@ -126,7 +146,10 @@ mod tests {
         let wrapped_uj = rapl.read_uj().unwrap();
         write(dir.path(), "intel-rapl:0", "package-0", 2_122_114_318);
         let next_uj = rapl.read_uj().unwrap() - wrapped_uj;
-        assert!(wrapped_uj.abs_diff(next_uj) < next_uj / 100, "{wrapped_uj} and {next_uj}");
+        assert!(
+            wrapped_uj.abs_diff(next_uj) < next_uj / 100,
+            "{wrapped_uj} and {next_uj}"
+        );
     }
 
     #[test]
@@ -137,7 +160,12 @@ mod tests {
         // An hour at 200 W wraps three times.
         for step in 1..=360 {
             let used_uj = step * 2_000_000_000;
-            write(dir.path(), "intel-rapl:0", "package-0", (PACKAGE_UJ + used_uj) % RANGE_UJ);
+            write(
+                dir.path(),
+                "intel-rapl:0",
+                "package-0",
+                (PACKAGE_UJ + used_uj) % RANGE_UJ,
+            );
             assert_eq!(rapl.read_uj(), Some(used_uj));
         }
     }

@@ -40,7 +40,8 @@ pub(super) const RIGHTS_FD_READ: u64 = 1 << 1;
 pub(super) const RIGHTS_FD_WRITE: u64 = 1 << 6;
 /// `fd_seek` and `fd_tell`.
 pub(super) const RIGHTS_SEEK: u64 = 1 << 2 | 1 << 5;
-/// The rights that apply to a regular file: bits 0 to 8, the three `fd_filestat` functions, and polling.
+/// The rights that apply to a regular file: bits 0 to 8, the three `fd_filestat` functions, and
+/// polling.
 pub(super) const RIGHTS_FILE: u64 = 0x1ff | 0b111 << 21 | 1 << 27;
 /// The rights that apply to a directory: bits 9 to 26, without `fd_filestat_set_size`.
 pub(super) const RIGHTS_DIRECTORY: u64 = 0x7ff_fe00 & !(1 << 22);

@@ -21,24 +21,37 @@ pub(crate) struct Archive<'a> {
 impl Archive<'_> {
     pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.index.to_bytes())?;
-        self.contents.iter().try_for_each(|bytes| out.write_all(bytes))
+        self.contents
+            .iter()
+            .try_for_each(|bytes| out.write_all(bytes))
     }
 }
 
 impl Wasi {
-    /// Returns the program's output. If the paths in `/out` do not fit into an archive, the result is
-    /// [`Exit::OutputLimit`] without files.
+    /// Returns the program's output. If the paths in `/out` do not fit into an archive, the result
+    /// is [`Exit::OutputLimit`] without files.
     pub(crate) fn archive(&self, exit: Exit) -> Archive<'_> {
         let [stdout, stderr, output_dir] = self.outputs;
-        let [stdout, stderr] = [stdout, stderr].map(|ino| match self.fs.node(ino).map(|node| &node.content) {
-            Ok(Content::Bytes(bytes)) => bytes.as_slice(),
-            _ => &[],
-        });
-        let (exit, files) =
-            self.files_below(output_dir).map_or((Exit::OutputLimit, BTreeMap::new()), |all| (exit, all));
-        let contents = [stdout, stderr].into_iter().chain(files.values().copied()).collect();
-        let files = files.into_iter().map(|(path, bytes)| (path, bytes.len() as u64)).collect();
-        let index = OutputIndex { files, ..OutputIndex::new(exit, stdout.len() as u64, stderr.len() as u64) };
+        let [stdout, stderr] =
+            [stdout, stderr].map(|ino| match self.fs.node(ino).map(|node| &node.content) {
+                Ok(Content::Bytes(bytes)) => bytes.as_slice(),
+                _ => &[],
+            });
+        let (exit, files) = self
+            .files_below(output_dir)
+            .map_or((Exit::OutputLimit, BTreeMap::new()), |all| (exit, all));
+        let contents = [stdout, stderr]
+            .into_iter()
+            .chain(files.values().copied())
+            .collect();
+        let files = files
+            .into_iter()
+            .map(|(path, bytes)| (path, bytes.len() as u64))
+            .collect();
+        let index = OutputIndex {
+            files,
+            ..OutputIndex::new(exit, stdout.len() as u64, stderr.len() as u64)
+        };
         Archive { index, contents }
     }
 

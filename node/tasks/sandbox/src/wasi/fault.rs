@@ -11,14 +11,17 @@ pub(crate) enum Halt {
     /// The job has a result.
     #[error("{0}")]
     Exit(Exit),
-    /// The host failed. The program must not see this as an error number, because other hosts would not give it.
+    /// The host failed. The program must not see this as an error number, because other hosts would
+    /// not give it.
     #[error("{0}")]
     Failed(SandboxError),
 }
 
 impl Halt {
     pub(crate) fn out_of_host_memory() -> SandboxError {
-        SandboxError::Stopped("the host has less free memory than the job needs; try another host".to_owned())
+        SandboxError::Stopped(
+            "the host has less free memory than the job needs; try another host".to_owned(),
+        )
     }
 }
 

@@ -17,7 +17,8 @@ use crate::error::SandboxError;
 pub(super) const ROOT: Ino = 1;
 /// Maximum length of a name that a program creates, in bytes.
 const NAME_BYTES_MAX: usize = 255;
-/// What each created file or directory counts towards the quota, in addition to its name and content.
+/// What each created file or directory counts towards the quota, in addition to its name and
+/// content.
 const NODE_BYTES: u64 = 256;
 /// Maximum number of files and directories in all mounts of a job.
 const MOUNTED_NODES_MAX: u64 = 400_000;
@@ -41,8 +42,16 @@ pub(super) struct Location<'a> {
 
 impl FileSystem {
     pub(super) fn new(host_files: BTreeMap<Hash, File>, quota_bytes: u64) -> Self {
-        let root = Node { open_count: 1, ..Node::new(Content::Directory(BTreeMap::new()), None, false) };
-        Self { nodes: BTreeMap::from([(ROOT, root)]), last_ino: ROOT, host_files, free_bytes: quota_bytes }
+        let root = Node {
+            open_count: 1,
+            ..Node::new(Content::Directory(BTreeMap::new()), None, false)
+        };
+        Self {
+            nodes: BTreeMap::from([(ROOT, root)]),
+            last_ino: ROOT,
+            host_files,
+            free_bytes: quota_bytes,
+        }
     }
 
     pub(super) fn node_count(&self) -> u64 {
@@ -82,24 +91,42 @@ impl FileSystem {
         Ok(ino)
     }
 
-    /// Adds a read-only entry and its parents at a path from the root. Directories are merged, and files are replaced.
-    pub(super) fn mount<'a>(&mut self, path: impl Iterator<Item = &'a str>, entry: &TreeEntry) -> Result {
+    /// Adds a read-only entry and its parents at a path from the root. Directories are merged, and
+    /// files are replaced.
+    pub(super) fn mount<'a>(
+        &mut self,
+        path: impl Iterator<Item = &'a str>,
+        entry: &TreeEntry,
+    ) -> Result {
         if matches!(entry, TreeEntry::Link(_)) {
-            let text = "a mount has a symbolic link, which only native jobs support; replace it with a copy";
+            let text = "a mount has a symbolic link, which only native jobs support; replace it \
+                with a copy";
             return Err(SandboxError::BadModule(text.to_owned()).into());
         }
         let mut dir = ROOT;
         let mut names = path.filter(|name| !name.is_empty()).peekable();
         while let Some(name) = names.next() {
             if self.last_ino > MOUNTED_NODES_MAX {
-                let text = format!("the mounts have more than {MOUNTED_NODES_MAX} files and directories; mount fewer");
+                let text = format!(
+                    "the mounts have more than {MOUNTED_NODES_MAX} files and directories; mount \
+                     fewer"
+                );
                 return Err(SandboxError::BadModule(text).into());
             }
-            let existing = self.entries(dir)?.get(name).copied().filter(|ino| self.entries(*ino).is_ok());
+            let existing = self
+                .entries(dir)?
+                .get(name)
+                .copied()
+                .filter(|ino| self.entries(*ino).is_ok());
             dir = match (entry.content(), names.peek(), existing) {
-                (Some(blob), None, _) => self.add(name, Node::new(Content::Blob(blob), Some(dir), false))?,
+                (Some(blob), None, _) => {
+                    self.add(name, Node::new(Content::Blob(blob), Some(dir), false))?
+                }
                 (_, _, Some(existing)) => existing,
-                _ => self.add(name, Node::new(Content::Directory(BTreeMap::new()), Some(dir), false))?,
+                _ => self.add(
+                    name,
+                    Node::new(Content::Directory(BTreeMap::new()), Some(dir), false),
+                )?,
             };
         }
         Ok(())
@@ -110,14 +137,23 @@ impl FileSystem {
         self.entries(base)?;
         require(!path.is_empty(), Errno::Noent)?;
         require(!path.starts_with('/'), Errno::Notcapable)?;
-        let mut at = Location { dir: base, name: None, ino: Some(base), has_trailing_slash: path.ends_with('/') };
+        let mut at = Location {
+            dir: base,
+            name: None,
+            ino: Some(base),
+            has_trailing_slash: path.ends_with('/'),
+        };
         for name in path.split('/').filter(|name| !name.is_empty()) {
             let dir = at.ino.ok_or(Errno::Noent)?;
             let entries = self.entries(dir)?;
             (at.dir, at.name, at.ino) = match name {
                 "." => (dir, None, Some(dir)),
                 ".." => {
-                    let parent = self.node(dir)?.parent.filter(|_| dir != base).ok_or(Errno::Notcapable)?;
+                    let parent = self
+                        .node(dir)?
+                        .parent
+                        .filter(|_| dir != base)
+                        .ok_or(Errno::Notcapable)?;
                     (parent, None, Some(parent))
                 }
                 _ => (dir, Some(name), entries.get(name).copied()),
@@ -134,7 +170,13 @@ impl FileSystem {
         let name = at.name.filter(|_| at.ino.is_none()).ok_or(Errno::Exist)?;
         self.check_new_name(at.dir, name)?;
         self.reserve(NODE_BYTES + name.len() as u64)?;
-        self.add(name, Node { is_created: true, ..Node::new(content, Some(at.dir), true) })
+        self.add(
+            name,
+            Node {
+                is_created: true,
+                ..Node::new(content, Some(at.dir), true)
+            },
+        )
     }
 
     /// Removes a file or an empty directory.
@@ -142,7 +184,10 @@ impl FileSystem {
         let name = at.name.ok_or(Errno::Inval)?;
         let ino = at.ino.ok_or(Errno::Noent)?;
         require(self.node(ino)?.is_created, Errno::Rofs)?;
-        require(!self.entries(ino).is_ok_and(|entries| !entries.is_empty()), Errno::Notempty)?;
+        require(
+            !self.entries(ino).is_ok_and(|entries| !entries.is_empty()),
+            Errno::Notempty,
+        )?;
         self.entries_mut(at.dir)?.remove(name);
         self.free_bytes += name.len() as u64;
         self.node_mut(ino)?.parent = None;
@@ -168,8 +213,15 @@ impl FileSystem {
             ancestor = self.node(dir)?.parent;
         }
         if let Some(replaced) = to.ino {
-            let mismatch = if is_directory { Errno::Notdir } else { Errno::Isdir };
-            require(self.node(replaced)?.is_directory() == is_directory, mismatch)?;
+            let mismatch = if is_directory {
+                Errno::Notdir
+            } else {
+                Errno::Isdir
+            };
+            require(
+                self.node(replaced)?.is_directory() == is_directory,
+                mismatch,
+            )?;
             self.remove(to)?;
         }
         self.reserve(new_name.len().saturating_sub(old_name.len()) as u64)?;
@@ -187,7 +239,13 @@ impl FileSystem {
     }
 
     /// Fills as much of `buffer` as the file has after `offset`, and returns that length.
-    pub(super) fn read(&self, ino: Ino, offset: u64, buffer: &mut [u8], fuel: &mut Fuel) -> Result<u64> {
+    pub(super) fn read(
+        &self,
+        ino: Ino,
+        offset: u64,
+        buffer: &mut [u8],
+        fuel: &mut Fuel,
+    ) -> Result<u64> {
         let node = self.node(ino)?;
         let length = node.size().saturating_sub(offset).min(buffer.len() as u64);
         fuel.charge(fuel::COPIED_BYTE, length)?;
@@ -195,18 +253,26 @@ impl FileSystem {
         match &node.content {
             Content::Directory(_) => return Err(Errno::Isdir.into()),
             _ if length == 0 => {}
-            Content::Bytes(bytes) => buffer.copy_from_slice(&bytes[offset as usize..][..buffer.len()]),
+            Content::Bytes(bytes) => {
+                buffer.copy_from_slice(&bytes[offset as usize..][..buffer.len()])
+            }
             Content::Blob(BlobRef { hash, .. }) => {
                 fuel.charge(fuel::HOST_READ, 1)?;
-                let file = self.host_files.get(hash).ok_or(std::io::ErrorKind::NotFound.into());
+                let file = self
+                    .host_files
+                    .get(hash)
+                    .ok_or(std::io::ErrorKind::NotFound.into());
                 file.and_then(|file| file.read_exact_at(buffer, offset))
-                    .map_err(|error| SandboxError::Host(format!("cannot read the blob {hash}: {error}")))?;
+                    .map_err(|error| {
+                        SandboxError::Host(format!("cannot read the blob {hash}: {error}"))
+                    })?;
             }
         }
         Ok(length)
     }
 
-    /// Writes all of `data`. If the file would exceed the quota, it writes nothing and ends the program.
+    /// Writes all of `data`. If the file would exceed the quota, it writes nothing and ends the
+    /// program.
     pub(super) fn write(&mut self, ino: Ino, offset: u64, data: &[u8], fuel: &mut Fuel) -> Result {
         if data.is_empty() {
             return Ok(());
@@ -224,7 +290,9 @@ impl FileSystem {
         fuel.charge(fuel::STORED_BYTE, growth)?;
         self.reserve(growth)?;
         let bytes = self.bytes_mut(ino)?;
-        bytes.try_reserve(growth as usize).map_err(|_| Halt::out_of_host_memory())?;
+        bytes
+            .try_reserve(growth as usize)
+            .map_err(|_| Halt::out_of_host_memory())?;
         bytes.resize(bytes.len() + growth as usize, 0);
         Ok(())
     }
@@ -235,7 +303,8 @@ impl FileSystem {
         let bytes = self.bytes_mut(ino)?;
         let freed = bytes.len() as u64 - size;
         bytes.truncate(size as usize);
-        // Memory use must follow the quota. The margin keeps a file from being copied at every change of size.
+        // Memory use must follow the quota. The margin keeps a file from being copied at every
+        // change of size.
         if bytes.len() < bytes.capacity() / 3 {
             bytes.shrink_to_fit();
         }
@@ -252,14 +321,20 @@ impl FileSystem {
     }
 
     fn check_new_name(&self, dir: Ino, name: &str) -> Result {
-        require(dir == ROOT || self.node(dir)?.parent.is_some(), Errno::Noent)?;
+        require(
+            dir == ROOT || self.node(dir)?.parent.is_some(),
+            Errno::Noent,
+        )?;
         require(name.len() <= NAME_BYTES_MAX, Errno::Nametoolong)?;
         // The output archive cannot hold a backslash, which separates names on Windows.
         require(!name.contains('\\'), Errno::Ilseq)
     }
 
     fn reserve(&mut self, bytes: u64) -> Result {
-        self.free_bytes = self.free_bytes.checked_sub(bytes).ok_or(Exit::OutputLimit)?;
+        self.free_bytes = self
+            .free_bytes
+            .checked_sub(bytes)
+            .ok_or(Exit::OutputLimit)?;
         Ok(())
     }
 
@@ -272,16 +347,22 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Recounts the quota from the nodes created after `last_initial`, and returns the used and free bytes.
+    /// Recounts the quota from the nodes created after `last_initial`, and returns the used and
+    /// free bytes.
     #[cfg(test)]
     pub(super) fn audit(&self, last_initial: Ino) -> (u64, u64) {
         let sizes = self.nodes.values().map(|node| match &node.content {
-            Content::Directory(entries) => {
-                entries.iter().filter(|(_, ino)| **ino > last_initial).map(|(name, _)| name.len() as u64).sum()
-            }
+            Content::Directory(entries) => entries
+                .iter()
+                .filter(|(_, ino)| **ino > last_initial)
+                .map(|(name, _)| name.len() as u64)
+                .sum(),
             Content::Bytes(_) => node.size(),
             Content::Blob(_) => 0,
         });
-        (sizes.sum::<u64>() + self.nodes.range(last_initial + 1..).count() as u64 * NODE_BYTES, self.free_bytes)
+        (
+            sizes.sum::<u64>() + self.nodes.range(last_initial + 1..).count() as u64 * NODE_BYTES,
+            self.free_bytes,
+        )
     }
 }

@@ -1,4 +1,5 @@
-//! The fuel costs of host calls. One unit of fuel buys about 0.25 ns, as it does inside WebAssembly.
+//! The fuel costs of host calls. One unit of fuel buys about 0.25 ns, as it does inside
+//! WebAssembly.
 
 use mesh30k_types::output::Exit;
 
@@ -33,7 +34,8 @@ impl Fuel {
         self.limit - self.left
     }
 
-    /// Charges for `count` units of work before they are done. Ends the program if it has too little fuel.
+    /// Charges for `count` units of work before they are done. Ends the program if it has too
+    /// little fuel.
     pub(super) fn charge(&mut self, cost: u64, count: u64) -> Result {
         let left = self.left.checked_sub(cost.saturating_mul(count));
         self.left = left.unwrap_or(0);

@@ -23,7 +23,11 @@ pub(crate) struct Function {
 }
 
 const fn function(name: &'static str, params: &'static str, handler: Handler) -> Function {
-    Function { name, params, handler }
+    Function {
+        name,
+        params,
+        handler,
+    }
 }
 
 pub(super) static FUNCTIONS: [Function; 46] = [
@@ -56,7 +60,11 @@ pub(super) static FUNCTIONS: [Function; 46] = [
     function("fd_write", "iiii", Wasi::fd_write),
     function("path_create_directory", "iii", Wasi::path_create_directory),
     function("path_filestat_get", "iiiii", Wasi::path_filestat_get),
-    function("path_filestat_set_times", "iiiiIIi", Wasi::path_filestat_set_times),
+    function(
+        "path_filestat_set_times",
+        "iiiiIIi",
+        Wasi::path_filestat_set_times,
+    ),
     function("path_link", "iiiiiii", unsupported),
     function("path_open", "iiiiiIIii", Wasi::path_open),
     function("path_readlink", "iiiiii", Wasi::path_readlink),
@@ -66,7 +74,9 @@ pub(super) static FUNCTIONS: [Function; 46] = [
     function("path_unlink_file", "iii", Wasi::path_unlink_file),
     function("poll_oneoff", "iiii", Wasi::poll_oneoff),
     // As in POSIX, only the lowest byte of the exit code counts.
-    function("proc_exit", "i", |_, _, [code, ..]| Err(Exit::Code(code as u8).into())),
+    function("proc_exit", "i", |_, _, [code, ..]| {
+        Err(Exit::Code(code as u8).into())
+    }),
     function("proc_raise", "i", |_, _, _| Err(Errno::Notsup.into())),
     function("random_get", "ii", Wasi::random_get),
     function("sched_yield", "", |_, _, _| Ok(())),
@@ -90,7 +100,9 @@ fn not_a_socket(wasi: &mut Wasi, _: &mut Memory, [fd, ..]: Args) -> Result {
 
 impl Function {
     pub(crate) fn find(namespace: &str, name: &str) -> Option<&'static Self> {
-        FUNCTIONS.iter().find(|function| namespace == NAMESPACE && function.name == name)
+        FUNCTIONS
+            .iter()
+            .find(|function| namespace == NAMESPACE && function.name == name)
     }
 
     pub(crate) fn returns_errno(&self) -> bool {
@@ -99,7 +111,8 @@ impl Function {
 }
 
 impl Wasi {
-    /// Calls a function, subtracts its cost from `fuel_left`, and returns its error number, which is 0 for success.
+    /// Calls a function, subtracts its cost from `fuel_left`, and returns its error number, which
+    /// is 0 for success.
     pub(crate) fn call(
         &mut self,
         function: &Function,
@@ -108,7 +121,10 @@ impl Wasi {
         fuel_left: &mut u64,
     ) -> std::result::Result<u16, Halt> {
         self.fuel.left = *fuel_left;
-        let result = self.fuel.charge(fuel::CALL, 1).and_then(|()| (function.handler)(self, &mut Memory(memory), args));
+        let result = self
+            .fuel
+            .charge(fuel::CALL, 1)
+            .and_then(|()| (function.handler)(self, &mut Memory(memory), args));
         *fuel_left = self.fuel.left;
         match result {
             Ok(()) => Ok(0),

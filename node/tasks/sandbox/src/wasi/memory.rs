@@ -10,20 +10,29 @@ pub(super) struct Memory<'a>(pub(super) &'a mut [u8]);
 
 impl Memory<'_> {
     pub(super) fn slice(&self, address: u64, length: u64) -> Result<&[u8]> {
-        Ok(range(address, length).and_then(|range| self.0.get(range)).ok_or(Errno::Fault)?)
+        Ok(range(address, length)
+            .and_then(|range| self.0.get(range))
+            .ok_or(Errno::Fault)?)
     }
 
     pub(super) fn slice_mut(&mut self, address: u64, length: u64) -> Result<&mut [u8]> {
-        Ok(range(address, length).and_then(|range| self.0.get_mut(range)).ok_or(Errno::Fault)?)
+        Ok(range(address, length)
+            .and_then(|range| self.0.get_mut(range))
+            .ok_or(Errno::Fault)?)
     }
 
     /// Reads a little-endian integer of `length` bytes.
     pub(super) fn read_int(&self, address: u64, length: u64) -> Result<u64> {
-        Ok(self.slice(address, length)?.iter().rev().fold(0, |value, byte| value << 8 | u64::from(*byte)))
+        Ok(self
+            .slice(address, length)?
+            .iter()
+            .rev()
+            .fold(0, |value, byte| value << 8 | u64::from(*byte)))
     }
 
     pub(super) fn write(&mut self, address: u64, bytes: &[u8]) -> Result {
-        self.slice_mut(address, bytes.len() as u64)?.copy_from_slice(bytes);
+        self.slice_mut(address, bytes.len() as u64)?
+            .copy_from_slice(bytes);
         Ok(())
     }
 
@@ -32,7 +41,8 @@ impl Memory<'_> {
         self.write(address, &(value as u32).to_le_bytes())
     }
 
-    /// Writes consecutive 64-bit words. Most WASI structures have this layout, with padding after small fields.
+    /// Writes consecutive 64-bit words. Most WASI structures have this layout, with padding after
+    /// small fields.
     pub(super) fn write_words<const N: usize>(&mut self, address: u64, words: [u64; N]) -> Result {
         self.write(address, words.map(u64::to_le_bytes).as_flattened())
     }

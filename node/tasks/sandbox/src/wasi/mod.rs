@@ -11,9 +11,9 @@
 //! | Random numbers | They are derived from the job's hash, so they are not secret |
 //! | Sockets, signals | The functions return an error |
 //!
-//! Host calls cost fuel in proportion to their CPU time. This module does not depend on wasmtime: a call is a function
-//! of the program's memory and integer arguments. Any change of behaviour or cost needs a new
-//! [`ENGINE_VERSION`](mesh30k_types::job::ENGINE_VERSION).
+//! Host calls cost fuel in proportion to their CPU time. This module does not depend on wasmtime: a
+//! call is a function of the program's memory and integer arguments. Any change of behaviour or
+//! cost needs a new [`ENGINE_VERSION`](mesh30k_types::job::ENGINE_VERSION).
 
 mod abi;
 mod archive;

@@ -23,9 +23,11 @@ pub(super) enum Content {
 /// An inode.
 pub(super) struct Node {
     pub(super) content: Content,
-    /// The directory that contains the node. The root, the standard streams and removed nodes have none.
+    /// The directory that contains the node. The root, the standard streams and removed nodes have
+    /// none.
     pub(super) parent: Option<Ino>,
-    /// Whether the program may change the node's bytes and times. Every directory accepts new entries.
+    /// Whether the program may change the node's bytes and times. Every directory accepts new
+    /// entries.
     pub(super) is_writable: bool,
     /// Whether the program has created the node. It can remove or rename only those.
     pub(super) is_created: bool,
@@ -37,7 +39,14 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) const fn new(content: Content, parent: Option<Ino>, is_writable: bool) -> Self {
-        Self { content, parent, is_writable, is_created: false, open_count: 0, times_ns: [START_TIME_NS; 2] }
+        Self {
+            content,
+            parent,
+            is_writable,
+            is_created: false,
+            open_count: 0,
+            times_ns: [START_TIME_NS; 2],
+        }
     }
 
     pub(super) const fn is_directory(&self) -> bool {
@@ -45,7 +54,11 @@ impl Node {
     }
 
     pub(super) const fn filetype(&self) -> u8 {
-        if self.is_directory() { FILETYPE_DIRECTORY } else { FILETYPE_REGULAR_FILE }
+        if self.is_directory() {
+            FILETYPE_DIRECTORY
+        } else {
+            FILETYPE_REGULAR_FILE
+        }
     }
 
     pub(super) const fn size(&self) -> u64 {

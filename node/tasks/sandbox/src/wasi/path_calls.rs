@@ -16,11 +16,17 @@ const PATH_BYTES_MAX: u64 = 4_096;
 
 impl Wasi {
     /// Resolves the path at `address` relative to the directory `fd`.
-    fn locate<'a>(&mut self, memory: &'a Memory, [fd, address, length]: [u64; 3]) -> Result<Location<'a>> {
+    fn locate<'a>(
+        &mut self,
+        memory: &'a Memory,
+        [fd, address, length]: [u64; 3],
+    ) -> Result<Location<'a>> {
         let base = self.descriptors.get(fd)?.ino;
         require(length <= PATH_BYTES_MAX, Errno::Nametoolong)?;
         self.fuel.charge(fuel::PATH_BYTE, length)?;
-        let path = str::from_utf8(memory.slice(address, length)?).ok().filter(|path| !path.contains('\0'));
+        let path = str::from_utf8(memory.slice(address, length)?)
+            .ok()
+            .filter(|path| !path.contains('\0'));
         self.fs.locate(base, path.ok_or(Errno::Ilseq)?)
     }
 
@@ -35,43 +41,80 @@ impl Wasi {
         let can_read = rights & abi::RIGHTS_FD_READ != 0 || !can_write;
         self.fuel.charge(fuel::NODE, 1)?;
         memory.slice(result, 4)?;
-        require(!(has(abi::OFLAGS_CREAT) && has(abi::OFLAGS_DIRECTORY)), Errno::Inval)?;
+        require(
+            !(has(abi::OFLAGS_CREAT) && has(abi::OFLAGS_DIRECTORY)),
+            Errno::Inval,
+        )?;
         let at = self.locate(memory, [fd, path, length])?;
         let ino = match at.ino {
-            Some(_) if has(abi::OFLAGS_CREAT) && has(abi::OFLAGS_EXCL) => return Err(Errno::Exist.into()),
+            Some(_) if has(abi::OFLAGS_CREAT) && has(abi::OFLAGS_EXCL) => {
+                return Err(Errno::Exist.into());
+            }
             Some(ino) => ino,
             None if !has(abi::OFLAGS_CREAT) => return Err(Errno::Noent.into()),
             None if at.has_trailing_slash => return Err(Errno::Isdir.into()),
             None => self.fs.create(&at, Content::Bytes(Vec::new()))?,
         };
         let node = self.fs.node(ino)?;
-        require(node.is_directory() || !has(abi::OFLAGS_DIRECTORY), Errno::Notdir)?;
-        require(!node.is_directory() || !(can_write || has(abi::OFLAGS_CREAT)), Errno::Isdir)?;
+        require(
+            node.is_directory() || !has(abi::OFLAGS_DIRECTORY),
+            Errno::Notdir,
+        )?;
+        require(
+            !node.is_directory() || !(can_write || has(abi::OFLAGS_CREAT)),
+            Errno::Isdir,
+        )?;
         require(node.is_writable || !can_write, Errno::Rofs)?;
         if has(abi::OFLAGS_TRUNC) {
             self.fs.resize(ino, 0, &mut self.fuel)?;
         }
         let flags = flags & abi::FDFLAGS_ALL;
-        memory.write_u32(result, self.open(Descriptor { ino, flags, can_read, can_write, ..Descriptor::default() })?)
+        memory.write_u32(
+            result,
+            self.open(Descriptor {
+                ino,
+                flags,
+                can_read,
+                can_write,
+                ..Descriptor::default()
+            })?,
+        )
     }
 
-    pub(super) fn path_create_directory(&mut self, memory: &mut Memory, [fd, path, length, ..]: Args) -> Result {
+    pub(super) fn path_create_directory(
+        &mut self,
+        memory: &mut Memory,
+        [fd, path, length, ..]: Args,
+    ) -> Result {
         self.fuel.charge(fuel::NODE, 1)?;
         let at = self.locate(memory, [fd, path, length])?;
-        self.fs.create(&at, Content::Directory(BTreeMap::new())).map(drop)
+        self.fs
+            .create(&at, Content::Directory(BTreeMap::new()))
+            .map(drop)
     }
 
-    pub(super) fn path_remove_directory(&mut self, memory: &mut Memory, [fd, path, length, ..]: Args) -> Result {
+    pub(super) fn path_remove_directory(
+        &mut self,
+        memory: &mut Memory,
+        [fd, path, length, ..]: Args,
+    ) -> Result {
         self.fuel.charge(fuel::NODE, 1)?;
         let at = self.locate(memory, [fd, path, length])?;
         self.fs.entries(at.ino.ok_or(Errno::Noent)?)?;
         self.fs.remove(&at)
     }
 
-    pub(super) fn path_unlink_file(&mut self, memory: &mut Memory, [fd, path, length, ..]: Args) -> Result {
+    pub(super) fn path_unlink_file(
+        &mut self,
+        memory: &mut Memory,
+        [fd, path, length, ..]: Args,
+    ) -> Result {
         self.fuel.charge(fuel::NODE, 1)?;
         let at = self.locate(memory, [fd, path, length])?;
-        require(!self.fs.node(at.ino.ok_or(Errno::Noent)?)?.is_directory(), Errno::Isdir)?;
+        require(
+            !self.fs.node(at.ino.ok_or(Errno::Noent)?)?.is_directory(),
+            Errno::Isdir,
+        )?;
         self.fs.remove(&at)
     }
 
@@ -83,7 +126,11 @@ impl Wasi {
         self.fs.rename(&from, &to, &mut self.fuel)
     }
 
-    pub(super) fn path_filestat_get(&mut self, memory: &mut Memory, [fd, _, path, length, result, ..]: Args) -> Result {
+    pub(super) fn path_filestat_get(
+        &mut self,
+        memory: &mut Memory,
+        [fd, _, path, length, result, ..]: Args,
+    ) -> Result {
         let ino = self.existing(memory, [fd, path, length])?;
         self.write_filestat(memory, ino, result)
     }
@@ -95,7 +142,12 @@ impl Wasi {
     }
 
     /// Fails with `EINVAL` for every existing file, which tells `realpath` that it is not a link.
-    pub(super) fn path_readlink(&mut self, memory: &mut Memory, [fd, path, length, ..]: Args) -> Result {
-        self.existing(memory, [fd, path, length]).and(Err(Errno::Inval.into()))
+    pub(super) fn path_readlink(
+        &mut self,
+        memory: &mut Memory,
+        [fd, path, length, ..]: Args,
+    ) -> Result {
+        self.existing(memory, [fd, path, length])
+            .and(Err(Errno::Inval.into()))
     }
 }

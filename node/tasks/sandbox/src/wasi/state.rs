@@ -30,7 +30,8 @@ pub(crate) struct Wasi {
 }
 
 impl Wasi {
-    /// Creates the system for a job. `trees` has one tree per mount. `host_files` has stdin and the files of the trees.
+    /// Creates the system for a job. `trees` has one tree per mount. `host_files` has stdin and the
+    /// files of the trees.
     pub(crate) fn new(
         job: &Job,
         trees: &[Tree],
@@ -45,11 +46,20 @@ impl Wasi {
         }
         let mut wasi = Self {
             args: job.args.clone(),
-            env: job.env.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+            env: job
+                .env
+                .iter()
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect(),
             fs: FileSystem::new(host_files, job.limits.output_bytes),
             descriptors: Descriptors::default(),
-            fuel: Fuel { limit: job.limits.fuel, left: job.limits.fuel },
-            random: blake3::Hasher::new_derive_key("mesh30k job random v1").update(&job.hash().0).finalize_xof(),
+            fuel: Fuel {
+                limit: job.limits.fuel,
+                left: job.limits.fuel,
+            },
+            random: blake3::Hasher::new_derive_key("mesh30k job random v1")
+                .update(&job.hash().0)
+                .finalize_xof(),
             slept_ns: 0,
             outputs: [0; 3],
             setup_fuel: 0,
@@ -57,7 +67,9 @@ impl Wasi {
         match wasi.populate(job, trees) {
             Ok(()) => Ok(wasi),
             Err(Fault::Halt(Halt::Failed(error))) => Err(error),
-            Err(other) => Err(SandboxError::Host(format!("cannot create the file system: {other:?}"))),
+            Err(other) => Err(SandboxError::Host(format!(
+                "cannot create the file system: {other:?}"
+            ))),
         }
     }
 
@@ -68,31 +80,58 @@ impl Wasi {
 
     fn populate(&mut self, job: &Job, trees: &[Tree]) -> Result {
         for (mount, tree) in job.mounts.iter().zip(trees) {
-            self.fs.mount(mount.path.split('/'), &TreeEntry::Directory)?;
+            self.fs
+                .mount(mount.path.split('/'), &TreeEntry::Directory)?;
             for (path, entry) in tree.entries() {
-                self.fs.mount(mount.path.split('/').chain(path.split('/')), &entry)?;
-                self.setup_fuel += fuel::HOST_FILE + fuel::PATH_BYTE * (mount.path.len() + path.len()) as u64;
+                self.fs
+                    .mount(mount.path.split('/').chain(path.split('/')), &entry)?;
+                self.setup_fuel +=
+                    fuel::HOST_FILE + fuel::PATH_BYTE * (mount.path.len() + path.len()) as u64;
             }
         }
         self.setup_fuel += fuel::NODE * self.fs.node_count();
         let mut add_writable = |path: &str| {
-            self.fs.add(path.trim_start_matches('/'), Node::new(Content::Directory(BTreeMap::new()), Some(ROOT), true))
+            self.fs.add(
+                path.trim_start_matches('/'),
+                Node::new(Content::Directory(BTreeMap::new()), Some(ROOT), true),
+            )
         };
         let output_dir = add_writable(OUTPUT_DIR)?;
         add_writable(TEMP_DIR)?;
 
         // The extra reference keeps a standard stream after the program has closed it.
-        let mut add_stream =
-            |content, is_writable| self.fs.add("", Node { open_count: 1, ..Node::new(content, None, is_writable) });
+        let mut add_stream = |content, is_writable| {
+            self.fs.add(
+                "",
+                Node {
+                    open_count: 1,
+                    ..Node::new(content, None, is_writable)
+                },
+            )
+        };
         let stdin = add_stream(Content::Blob(job.stdin), false)?;
         let stdout = add_stream(Content::Bytes(Vec::new()), true)?;
         let stderr = add_stream(Content::Bytes(Vec::new()), true)?;
         self.outputs = [stdout, stderr, output_dir];
-        self.open(Descriptor { ino: stdin, can_read: true, ..Descriptor::default() })?;
+        self.open(Descriptor {
+            ino: stdin,
+            can_read: true,
+            ..Descriptor::default()
+        })?;
         for ino in [stdout, stderr] {
-            self.open(Descriptor { ino, can_write: true, is_stream: true, ..Descriptor::default() })?;
+            self.open(Descriptor {
+                ino,
+                can_write: true,
+                is_stream: true,
+                ..Descriptor::default()
+            })?;
         }
-        self.open(Descriptor { ino: ROOT, is_preopen: true, ..Descriptor::default() }).map(drop)
+        self.open(Descriptor {
+            ino: ROOT,
+            is_preopen: true,
+            ..Descriptor::default()
+        })
+        .map(drop)
     }
 
     /// Adds a descriptor and returns its number.

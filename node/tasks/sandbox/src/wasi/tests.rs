@@ -1,4 +1,5 @@
-//! Tests of host calls without WebAssembly: a fuzzer, and a comparison with the host's own file system.
+//! Tests of host calls without WebAssembly: a fuzzer, and a comparison with the host's own file
+//! system.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -41,18 +42,34 @@ impl Program {
             args: vec!["program".into()],
             env: BTreeMap::from([("A".into(), "b".into())]),
             stdin: blob,
-            mounts: vec![Mount { path: "/in".into(), tree: blob }],
-            limits: Limits { fuel: FUEL, memory_bytes: 0, output_bytes: QUOTA_BYTES },
+            mounts: vec![Mount {
+                path: "/in".into(),
+                tree: blob,
+            }],
+            limits: Limits {
+                fuel: FUEL,
+                memory_bytes: 0,
+                output_bytes: QUOTA_BYTES,
+            },
         };
         let tree = Tree::new(BTreeMap::from([("a".into(), TreeEntry::File(blob))])).unwrap();
         let wasi = Wasi::new(&job, &[tree], BTreeMap::from([(blob.hash, file)])).unwrap();
-        Self { wasi, memory: vec![0; 4_096], fuel_left: FUEL }
+        Self {
+            wasi,
+            memory: vec![0; 4_096],
+            fuel_left: FUEL,
+        }
     }
 
     fn try_call(&mut self, name: &str, given: &[u64]) -> Result<u16, Halt> {
         let mut args = Args::default();
         args[..given.len()].copy_from_slice(given);
-        self.wasi.call(Function::find(NAMESPACE, name).unwrap(), &mut self.memory, args, &mut self.fuel_left)
+        self.wasi.call(
+            Function::find(NAMESPACE, name).unwrap(),
+            &mut self.memory,
+            args,
+            &mut self.fuel_left,
+        )
     }
 
     fn call(&mut self, name: &str, args: &[u64]) -> bool {
@@ -66,7 +83,9 @@ impl Program {
     }
 
     fn get(&mut self, address: u64, length: u64) -> u64 {
-        memory::Memory(&mut self.memory).read_int(address, length).unwrap()
+        memory::Memory(&mut self.memory)
+            .read_int(address, length)
+            .unwrap()
     }
 
     fn on_path(&mut self, name: &str, path: &str) -> bool {
@@ -76,7 +95,11 @@ impl Program {
 
     fn open(&mut self, path: &str, oflags: u64, rights: u64) -> Option<u64> {
         let length = self.put(FIRST, path);
-        self.call("path_open", &[3, 0, FIRST, length, oflags, rights, 0, 0, RESULT]).then(|| self.get(RESULT, 4))
+        self.call(
+            "path_open",
+            &[3, 0, FIRST, length, oflags, rights, 0, 0, RESULT],
+        )
+        .then(|| self.get(RESULT, 4))
     }
 
     fn create(&mut self, path: &str) -> Option<u64> {
@@ -95,7 +118,11 @@ impl Program {
         let index = OutputIndex::read(&mut rest).unwrap();
         let mut take = |size: u64| rest.split_off(..size as usize).unwrap().to_vec();
         take(index.stdout_bytes + index.stderr_bytes);
-        let files = index.files.into_iter().map(|(path, size)| (path, take(size))).collect();
+        let files = index
+            .files
+            .into_iter()
+            .map(|(path, size)| (path, take(size)))
+            .collect();
         assert!(rest.is_empty());
         (index.exit, files)
     }
@@ -103,7 +130,15 @@ impl Program {
 
 /// Mostly plausible descriptors, lengths and addresses, so that calls get past their first check.
 fn argument() -> impl Strategy<Value = u64> {
-    let edges = [4_095, 4_096, u32::MAX.into(), 1 << 31, i64::MAX as u64, 1 << 63, u64::MAX];
+    let edges = [
+        4_095,
+        4_096,
+        u32::MAX.into(),
+        1 << 31,
+        i64::MAX as u64,
+        1 << 63,
+        u64::MAX,
+    ];
     prop_oneof![
         8 => 0..8_u64,
         4 => prop::sample::select(vec![IOVEC, FIRST, SECOND, BUFFER, abi::RIGHTS_FD_WRITE | abi::RIGHTS_FD_READ]),
@@ -114,13 +149,16 @@ fn argument() -> impl Strategy<Value = u64> {
 }
 
 fn files_on_host(dir: &Path, prefix: &str) -> BTreeMap<String, Vec<u8>> {
-    let files = fs::read_dir(dir).unwrap().map(Result::unwrap).flat_map(|entry| {
-        let name = format!("{prefix}{}", entry.file_name().display());
-        match fs::read(entry.path()) {
-            Ok(bytes) => BTreeMap::from([(name, bytes)]),
-            Err(_) => files_on_host(&entry.path(), &format!("{name}/")),
-        }
-    });
+    let files = fs::read_dir(dir)
+        .unwrap()
+        .map(Result::unwrap)
+        .flat_map(|entry| {
+            let name = format!("{prefix}{}", entry.file_name().display());
+            match fs::read(entry.path()) {
+                Ok(bytes) => BTreeMap::from([(name, bytes)]),
+                Err(_) => files_on_host(&entry.path(), &format!("{name}/")),
+            }
+        });
     files.collect()
 }
 
@@ -209,7 +247,9 @@ fn listing_survives_removal_of_listed_entries() {
     let mut cookie = 2;
     let mut listed = String::new();
     // The buffer holds one entry and part of the next.
-    while program.call("fd_readdir", &[dir, BUFFER, 30, cookie, RESULT]) && program.get(RESULT, 4) > 0 {
+    while program.call("fd_readdir", &[dir, BUFFER, 30, cookie, RESULT])
+        && program.get(RESULT, 4) > 0
+    {
         let name = char::from(program.memory[BUFFER as usize + 24]);
         assert!(program.on_path("path_unlink_file", &format!("tmp/{name}")));
         listed.push(name);
@@ -233,10 +273,14 @@ fn mounts_accept_new_entries_and_keep_their_own() {
 fn removed_file_counts_until_closed() {
     let mut program = Program::new();
     let [first, second] = ["tmp/a", "tmp/b"].map(|path| program.create(path).unwrap());
-    let fill = |program: &mut Program, fd| program.try_call("fd_allocate", &[fd, 0, QUOTA_BYTES * 2 / 3]);
+    let fill =
+        |program: &mut Program, fd| program.try_call("fd_allocate", &[fd, 0, QUOTA_BYTES * 2 / 3]);
     assert_eq!(fill(&mut program, first), Ok(0));
     assert!(program.on_path("path_unlink_file", "tmp/a"));
-    assert_eq!(fill(&mut program, second), Err(Halt::Exit(Exit::OutputLimit)));
+    assert_eq!(
+        fill(&mut program, second),
+        Err(Halt::Exit(Exit::OutputLimit))
+    );
     assert!(program.call("fd_close", &[first]));
     assert_eq!(fill(&mut program, second), Ok(0));
 }
@@ -260,12 +304,21 @@ fn sleep_advances_only_the_virtual_clock() {
     program.put(FIRST + 24, YEAR_NS.to_le_bytes());
     assert!(program.call("poll_oneoff", &[FIRST, BUFFER, 1, RESULT]));
     assert!(program.call("clock_time_get", &[abi::CLOCK_MONOTONIC, 0, RESULT]));
-    assert_eq!(program.get(RESULT, 8), YEAR_NS + (FUEL - program.fuel_left) / 4);
+    assert_eq!(
+        program.get(RESULT, 8),
+        YEAR_NS + (FUEL - program.fuel_left) / 4
+    );
 }
 
 #[test]
 fn descriptors_are_limited() {
     let mut program = Program::new();
-    assert_eq!(std::iter::from_fn(|| program.open("in/a", 0, 0)).last(), Some(1_023));
-    assert_eq!(program.try_call("path_open", &[3, 0, FIRST, 4]), Ok(Errno::Mfile as u16));
+    assert_eq!(
+        std::iter::from_fn(|| program.open("in/a", 0, 0)).last(),
+        Some(1_023)
+    );
+    assert_eq!(
+        program.try_call("path_open", &[3, 0, FIRST, 4]),
+        Ok(Errno::Mfile as u16)
+    );
 }

@@ -13,7 +13,9 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// Reads one message from stdin.
 pub(super) fn receive<T: BorshDeserialize>() -> Result<T, SandboxError> {
     let bytes = Vec::<u8>::deserialize_reader(&mut io::stdin().lock());
-    bytes.and_then(|bytes| borsh::from_slice(&bytes)).map_err(SandboxError::cannot("read from the node"))
+    bytes
+        .and_then(|bytes| borsh::from_slice(&bytes))
+        .map_err(SandboxError::cannot("read from the node"))
 }
 
 /// Writes one message to stdout.
@@ -27,6 +29,9 @@ pub(super) fn send_with(
     body: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<(), SandboxError> {
     let mut stdout = BufWriter::with_capacity(BUFFER_BYTES, io::stdout().lock());
-    let written = stdout.write_all(&frame(reply)).and_then(|()| body(&mut stdout)).and_then(|()| stdout.flush());
+    let written = stdout
+        .write_all(&frame(reply))
+        .and_then(|()| body(&mut stdout))
+        .and_then(|()| stdout.flush());
     written.map_err(SandboxError::cannot("write to the node"))
 }

@@ -21,9 +21,12 @@ pub(super) fn serve(request: ExecuteRequest) -> Result<(), SandboxError> {
         Ok(code) => code,
         Err(error) => return bad_code(error.to_string()),
     };
-    // Opening every file now means that the confined process needs no access to the file system at all.
+    // Opening every file now means that the confined process needs no access to the file system at
+    // all.
     let open_max = rlimits::raise_open_files();
-    let open = |path: &HostPath| File::open(path.as_path()).map_err(|error| open_error(&error, path, open_max));
+    let open = |path: &HostPath| {
+        File::open(path.as_path()).map_err(|error| open_error(&error, path, open_max))
+    };
     let mut files = BTreeMap::from([(job.stdin.hash, open(&request.stdin)?)]);
     for (hash, path) in &request.files {
         files.insert(*hash, open(path)?);
@@ -37,8 +40,16 @@ pub(super) fn serve(request: ExecuteRequest) -> Result<(), SandboxError> {
     };
     system::seal()?;
 
-    let trees: Result<Vec<_>, _> = request.trees.iter().map(|bytes| Tree::from_bytes(bytes)).collect();
-    let wasi = Wasi::new(job, &trees.map_err(SandboxError::cannot("read a mount"))?, files)?;
+    let trees: Result<Vec<_>, _> = request
+        .trees
+        .iter()
+        .map(|bytes| Tree::from_bytes(bytes))
+        .collect();
+    let wasi = Wasi::new(
+        job,
+        &trees.map_err(SandboxError::cannot("read a mount"))?,
+        files,
+    )?;
     guest::run(&module, wasi, job.limits, request.granted, request.is_held)
 }
 
@@ -47,7 +58,9 @@ fn open_code(request: &ExecuteRequest) -> io::Result<File> {
     let file = File::open(request.code.as_path())?;
     match request.checksum {
         Some(expected) if blake3::Hasher::new().update_reader(&file)?.finalize() != expected.0 => {
-            Err(io::Error::other("the compiled code does not match its checksum; check the disk"))
+            Err(io::Error::other(
+                "the compiled code does not match its checksum; check the disk",
+            ))
         }
         _ => Ok(file),
     }
@@ -55,16 +68,17 @@ fn open_code(request: &ExecuteRequest) -> io::Result<File> {
 
 #[expect(unsafe_code, reason = "loading machine code is inherently unsafe")]
 fn load(engine: &Engine, code: File) -> wasmtime::Result<Module> {
-    // SAFETY: The file must be unmodified output of wasmtime. It comes from this node's compiler process, matches its
-    // checksum, and is never changed in place. If a module has subverted the compiler, this process is already confined.
+    // SAFETY: The file must be unmodified output of wasmtime. It comes from this node's compiler
+    // process, matches its checksum, and is never changed in place. If a module has subverted the
+    // compiler, this process is already confined.
     unsafe { Module::deserialize_open_file(engine, code) }
 }
 
 fn open_error(error: &io::Error, path: &HostPath, open_max: u64) -> SandboxError {
     if Errno::from_io_error(error) == Some(Errno::MFILE) {
         SandboxError::Stopped(format!(
-            "the mounts have more files than this host's limit of {open_max} open files; mount fewer files, or raise \
-             the node's hard limit (`ulimit -Hn`)"
+            "the mounts have more files than this host's limit of {open_max} open files; mount \
+             fewer files, or raise the node's hard limit (`ulimit -Hn`)"
         ))
     } else {
         SandboxError::Host(format!("cannot open {}: {error}", path.as_path().display()))

@@ -1,4 +1,5 @@
-//! Connects a module to our WASI implementation, runs it, and decides whether the way it ended is a result.
+//! Connects a module to our WASI implementation, runs it, and decides whether the way it ended is a
+//! result.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -9,8 +10,8 @@ use mesh30k_platform::launch::{BootTimeUs, Window};
 use mesh30k_types::job::Limits;
 use mesh30k_types::output::Exit;
 use wasmtime::{
-    CallHook, Caller, Error, Extern, FuncType, InstancePre, Linker, Memory, Module, Store, StoreContextMut,
-    ThrownException, Trap, Val, ValType,
+    CallHook, Caller, Error, Extern, FuncType, InstancePre, Linker, Memory, Module, Store,
+    StoreContextMut, ThrownException, Trap, Val, ValType,
 };
 
 use super::limiter::Limiter;
@@ -43,26 +44,52 @@ pub(super) fn link(module: &Module) -> Result<InstancePre<Guest>, SandboxError> 
         let name = import.name();
         let function = Function::find(namespace, name).ok_or_else(|| {
             SandboxError::BadModule(format!(
-                "the module imports {namespace:.80}.{name:.80}, but only the functions of {} are available; build it \
-                 for wasm32-wasip1, without threads or JavaScript bindings",
+                "the module imports {namespace:.80}.{name:.80}, but only the functions of {} are \
+                 available; build it for wasm32-wasip1, without threads or JavaScript bindings",
                 wasi::NAMESPACE
             ))
         })?;
-        let params = function.params.chars().map(|kind| if kind == 'I' { ValType::I64 } else { ValType::I32 });
-        let ty = FuncType::new(module.engine(), params, function.returns_errno().then_some(ValType::I32));
+        let params = function.params.chars().map(|kind| {
+            if kind == 'I' {
+                ValType::I64
+            } else {
+                ValType::I32
+            }
+        });
+        let ty = FuncType::new(
+            module.engine(),
+            params,
+            function.returns_errno().then_some(ValType::I32),
+        );
         linker
-            .func_new(namespace, name, ty, move |caller, params, results| call(function, caller, params, results))
+            .func_new(namespace, name, ty, move |caller, params, results| {
+                call(function, caller, params, results)
+            })
             .map_err(SandboxError::cannot("define a host function"))?;
     }
-    linker.instantiate_pre(module).map_err(|error| SandboxError::BadModule(format!("invalid import: {error:#}")))
+    linker
+        .instantiate_pre(module)
+        .map_err(|error| SandboxError::BadModule(format!("invalid import: {error:#}")))
 }
 
-fn call(function: &Function, mut caller: Caller<Guest>, params: &[Val], results: &mut [Val]) -> wasmtime::Result<()> {
+fn call(
+    function: &Function,
+    mut caller: Caller<Guest>,
+    params: &[Val],
+    results: &mut [Val],
+) -> wasmtime::Result<()> {
     let mut args = wasi::Args::default();
     for (arg, param) in args.iter_mut().zip(params) {
-        *arg = param.i32().map(|value| u64::from(value as u32)).or(param.i64().map(|value| value as u64)).unwrap_or(0);
+        *arg = param
+            .i32()
+            .map(|value| u64::from(value as u32))
+            .or(param.i64().map(|value| value as u64))
+            .unwrap_or(0);
     }
-    let memory = caller.data().memory.or_else(|| caller.get_export(MEMORY).and_then(Extern::into_memory));
+    let memory = caller
+        .data()
+        .memory
+        .or_else(|| caller.get_export(MEMORY).and_then(Extern::into_memory));
     caller.data_mut().memory = memory;
     let mut fuel_left = caller.get_fuel()?;
     let (bytes, guest) = match memory {
@@ -86,11 +113,18 @@ pub(super) fn run(
     let linked = link(module)?;
     let fuel = limits.fuel.saturating_sub(wasi.setup_fuel());
     let limiter = Limiter::new(limits.memory_bytes);
-    let guest = Guest { wasi, limiter, memory: None, fuel_limit: limits.fuel, granted, reported: 0 };
+    let guest = Guest {
+        wasi,
+        limiter,
+        memory: None,
+        fuel_limit: limits.fuel,
+        granted,
+        reported: 0,
+    };
     let mut store = Store::new(module.engine(), guest);
     store.limiter(|guest| &mut guest.limiter);
-    // The yield makes the program leave WebAssembly after each slice, and the hook then sees its exact fuel. This
-    // happens whatever the grant is, so a pause cannot change the result.
+    // The yield makes the program leave WebAssembly after each slice, and the hook then sees its
+    // exact fuel. This happens whatever the grant is, so a pause cannot change the result.
     store.call_hook(check_grant);
     let ended = block_on(async {
         store.fuel_async_yield_interval(Some(FUEL_SLICE))?;
@@ -102,20 +136,37 @@ pub(super) fn run(
         }
         start.call_async(&mut store, ()).await
     });
-    // After a trap, this is the fuel at the last function call or slice boundary, which is the same on every host.
-    let fuel = limits.fuel - store.get_fuel().map_err(SandboxError::cannot("read the fuel"))?;
+    // After a trap, this is the fuel at the last function call or slice boundary, which is the same
+    // on every host.
+    let fuel = limits.fuel
+        - store
+            .get_fuel()
+            .map_err(SandboxError::cannot("read the fuel"))?;
     let Guest { wasi, limiter, .. } = store.data();
     let exit = classify(ended, limiter, limits)?;
-    // A program can pass its limit after the last fuel check. wasmtime then reports that no fuel is left.
-    let archive = wasi.archive(if fuel == limits.fuel { Exit::OutOfFuel } else { exit });
-    channel::send_with(&Reply::Finished { fuel, peak_memory_bytes: limiter.used_bytes }, |out| archive.write(out))
+    // A program can pass its limit after the last fuel check. wasmtime then reports that no fuel is
+    // left.
+    let archive = wasi.archive(if fuel == limits.fuel {
+        Exit::OutOfFuel
+    } else {
+        exit
+    });
+    channel::send_with(
+        &Reply::Finished {
+            fuel,
+            peak_memory_bytes: limiter.used_bytes,
+        },
+        |out| archive.write(out),
+    )
 }
 
 /// Says that the program is ready, and blocks until its start time.
 fn await_start() -> Result<(), SandboxError> {
     channel::send(&Reply::Ready)?;
     let window = Window::opening_at(BootTimeUs(channel::receive()?));
-    let started = window.wait(io::stdin().as_fd()).map_err(|error| SandboxError::NotStarted(error.to_string()))?;
+    let started = window
+        .wait(io::stdin().as_fd())
+        .map_err(|error| SandboxError::NotStarted(error.to_string()))?;
     channel::send(&Reply::Started { boot_us: started.0 })
 }
 
@@ -128,7 +179,9 @@ fn check_grant(mut store: StoreContextMut<Guest>, transition: CallHook) -> wasmt
     let guest = store.data_mut();
     let failed = |error| Error::new(Halt::Failed(error));
     while used > guest.granted {
-        guest.granted = channel::send(&Reply::Paused(used)).and_then(|()| channel::receive()).map_err(failed)?;
+        guest.granted = channel::send(&Reply::Paused(used))
+            .and_then(|()| channel::receive())
+            .map_err(failed)?;
     }
     if used.saturating_sub(guest.reported) >= PROGRESS_FUEL {
         guest.reported = used;
@@ -141,25 +194,35 @@ fn check_grant(mut store: StoreContextMut<Guest>, transition: CallHook) -> wasmt
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {
-        if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        if let Poll::Ready(value) = future
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
             return value;
         }
     }
 }
 
 /// Returns an exit only for endings that are known to be the same on every host.
-fn classify(ended: wasmtime::Result<()>, limiter: &Limiter, limits: Limits) -> Result<Exit, SandboxError> {
+fn classify(
+    ended: wasmtime::Result<()>,
+    limiter: &Limiter,
+    limits: Limits,
+) -> Result<Exit, SandboxError> {
     if limiter.has_host_failed {
         return Err(Halt::out_of_host_memory());
     }
-    let Err(error) = ended else { return Ok(Exit::Code(0)) };
+    let Err(error) = ended else {
+        return Ok(Exit::Code(0));
+    };
     let trap = match (error.downcast_ref::<Halt>(), error.downcast_ref::<Trap>()) {
         (Some(Halt::Exit(exit)), _) => return Ok(exit.clone()),
         (Some(Halt::Failed(error)), _) => return Err(error.clone()),
         (_, Some(Trap::OutOfFuel)) => return Ok(Exit::OutOfFuel),
         (_, Some(Trap::StackOverflow)) => {
             return Err(SandboxError::Stopped(format!(
-                "stack overflow: the program used more than {} MiB of stack; look for endless recursion",
+                "stack overflow: the program used more than {} MiB of stack; look for endless \
+                 recursion",
                 engine::STACK_BYTES >> 20
             )));
         }
@@ -167,22 +230,34 @@ fn classify(ended: wasmtime::Result<()>, limiter: &Limiter, limits: Limits) -> R
         _ if error.is::<ThrownException>() => Some("uncaught exception"),
         _ => (limiter.has_refused && is_refusal(&error)).then_some("out of memory"),
     };
-    let trap = trap.ok_or_else(|| SandboxError::Stopped(format!("the program cannot run on this host: {error:#}")))?;
+    let trap = trap.ok_or_else(|| {
+        SandboxError::Stopped(format!("the program cannot run on this host: {error:#}"))
+    })?;
     Ok(Exit::Trap(if limiter.has_refused {
-        format!("{trap}, after reaching the memory limit of {} bytes; raise --memory", limits.memory_bytes)
+        format!(
+            "{trap}, after reaching the memory limit of {} bytes; raise --memory",
+            limits.memory_bytes
+        )
     } else {
         trap.to_owned()
     }))
 }
 
-/// Returns whether the limiter refused an initial memory or table, or the heap of exception objects. wasmtime has no
-/// error type for the first two.
+/// Returns whether the limiter refused an initial memory or table, or the heap of exception
+/// objects. wasmtime has no error type for the first two.
 fn is_refusal(error: &Error) -> bool {
     let text = format!("{error:#}");
-    ["exceeds memory limits", "exceeds table limits", "GC heap out of memory"].iter().any(|known| text.contains(known))
+    [
+        "exceeds memory limits",
+        "exceeds table limits",
+        "GC heap out of memory",
+    ]
+    .iter()
+    .any(|known| text.contains(known))
 }
 
-/// Returns the name of a trap. Names are part of the result, so they must not change with wasmtime's wording.
+/// Returns the name of a trap. Names are part of the result, so they must not change with
+/// wasmtime's wording.
 const fn trap_name(trap: Trap) -> Option<&'static str> {
     Some(match trap {
         Trap::UnreachableCodeReached => "abort or `unreachable` instruction",

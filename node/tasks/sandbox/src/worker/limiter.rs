@@ -1,7 +1,7 @@
 //! The memory limit of a job.
 //!
-//! A program can observe whether `memory.grow` fails. So growth may fail only because of the job's limit. If the host
-//! itself has no memory left, the run ends without a result.
+//! A program can observe whether `memory.grow` fails. So growth may fail only because of the job's
+//! limit. If the host itself has no memory left, the run ends without a result.
 
 use wasmtime::{Error, ResourceLimiter, Result};
 
@@ -22,11 +22,19 @@ pub(super) struct Limiter {
 
 impl Limiter {
     pub(super) const fn new(limit_bytes: u64) -> Self {
-        Self { limit_bytes, used_bytes: 0, has_refused: false, has_host_failed: false }
+        Self {
+            limit_bytes,
+            used_bytes: 0,
+            has_refused: false,
+            has_host_failed: false,
+        }
     }
 
     fn grow(&mut self, bytes: u64) -> bool {
-        let total = self.used_bytes.checked_add(bytes).filter(|total| *total <= self.limit_bytes);
+        let total = self
+            .used_bytes
+            .checked_add(bytes)
+            .filter(|total| *total <= self.limit_bytes);
         self.used_bytes = total.unwrap_or(self.used_bytes);
         self.has_refused |= total.is_none();
         total.is_some()
@@ -34,13 +42,25 @@ impl Limiter {
 }
 
 impl ResourceLimiter for Limiter {
-    fn memory_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> Result<bool> {
-        let is_possible = desired as u64 <= 1 << 32 && maximum.is_none_or(|maximum| desired <= maximum);
+    fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> Result<bool> {
+        let is_possible =
+            desired as u64 <= 1 << 32 && maximum.is_none_or(|maximum| desired <= maximum);
         Ok(is_possible && self.grow(desired.saturating_sub(current) as u64))
     }
 
-    fn table_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> Result<bool> {
-        let is_possible = desired <= ELEMENTS_MAX && maximum.is_none_or(|maximum| desired <= maximum);
+    fn table_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> Result<bool> {
+        let is_possible =
+            desired <= ELEMENTS_MAX && maximum.is_none_or(|maximum| desired <= maximum);
         Ok(is_possible && self.grow(desired.saturating_sub(current) as u64 * ELEMENT_BYTES))
     }
 

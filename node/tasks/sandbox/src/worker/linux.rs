@@ -1,15 +1,19 @@
 //! Process confinement on Linux, with seccomp and Landlock. It needs no privileges.
 //!
-//! The seccomp allowlist leaves a worker its own memory and the descriptors that it already has. Landlock denies access
-//! to files, TCP ports and other processes a second time, in case the allowlist has a gap.
+//! The seccomp allowlist leaves a worker its own memory and the descriptors that it already has.
+//! Landlock denies access to files, TCP ports and other processes a second time, in case the
+//! allowlist has a gap.
 
 use std::collections::BTreeMap;
 use std::{fs, io, thread};
 
-use landlock::{ABI, Access, AccessFs, AccessNet, Ruleset, RulesetAttr, RulesetError, RulesetStatus, Scope};
+use landlock::{
+    ABI, Access, AccessFs, AccessNet, Ruleset, RulesetAttr, RulesetError, RulesetStatus, Scope,
+};
 use rustix::process::{self, DumpableBehavior, Signal};
 use seccompiler::{
-    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
+    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter,
+    SeccompRule,
 };
 
 use crate::error::SandboxError;
@@ -43,16 +47,25 @@ const ALLOWED: &[libc::c_long] = &[
     libc::SYS_exit_group,
 ];
 
-/// The system calls that are also allowed until [`seal`]. Loading compiled code needs the size of its file.
-const ALLOWED_WHILE_LOADING: &[libc::c_long] =
-    &[libc::SYS_statx, libc::SYS_newfstatat, libc::SYS_fstat, libc::SYS_seccomp];
+/// The system calls that are also allowed until [`seal`]. Loading compiled code needs the size of
+/// its file.
+const ALLOWED_WHILE_LOADING: &[libc::c_long] = &[
+    libc::SYS_statx,
+    libc::SYS_newfstatat,
+    libc::SYS_fstat,
+    libc::SYS_seccomp,
+];
 
 /// Describes the confinement on this system.
 pub(crate) fn confinement() -> &'static str {
     // Landlock applies to one thread, so a temporary thread can try it.
     let has_landlock = thread::scope(|scope| {
         let probe = thread::Builder::new().spawn_scoped(scope, landlock).ok()?;
-        probe.join().ok()?.ok().filter(|status| *status != RulesetStatus::NotEnforced)
+        probe
+            .join()
+            .ok()?
+            .ok()
+            .filter(|status| *status != RulesetStatus::NotEnforced)
     });
     match has_landlock {
         Some(_) => "seccomp, Landlock and rlimits",
@@ -60,8 +73,12 @@ pub(crate) fn confinement() -> &'static str {
     }
 }
 
-/// Makes the process die with the node, yield CPU and memory to it, and drop the descriptors inherited from it.
-#[expect(unsafe_code, reason = "the standard library and rustix do not wrap these system calls")]
+/// Makes the process die with the node, yield CPU and memory to it, and drop the descriptors
+/// inherited from it.
+#[expect(
+    unsafe_code,
+    reason = "the standard library and rustix do not wrap these system calls"
+)]
 pub(super) fn detach() -> io::Result<()> {
     process::set_parent_process_death_signal(Some(Signal::KILL))?;
     rustix::thread::set_name(c"mesh30k-sandbox")?;
@@ -70,23 +87,33 @@ pub(super) fn detach() -> io::Result<()> {
     drop(fs::write("/proc/self/oom_score_adj", "1000"));
     // SAFETY: `sched_param` consists of integers, so zero is a valid value. It outlives the call.
     unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
-    // SAFETY: `worker::main` runs before the process opens any file, so no Rust value owns these descriptors.
+    // SAFETY: `worker::main` runs before the process opens any file, so no Rust value owns these
+    // descriptors.
     if unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, 0) } != 0 {
         // `close_range` needs Linux 5.9.
-        let names = fs::read_dir("/proc/self/fd")?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        for fd in names.filter_map(|name| name.parse().ok()).filter(|fd| *fd > 2).collect::<Vec<_>>() {
-            // SAFETY: As above. The descriptor of the listing is already closed, and closing it again only fails.
+        let names = fs::read_dir("/proc/self/fd")?
+            .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+        for fd in names
+            .filter_map(|name| name.parse().ok())
+            .filter(|fd| *fd > 2)
+            .collect::<Vec<_>>()
+        {
+            // SAFETY: As above. The descriptor of the listing is already closed, and closing it
+            // again only fails.
             unsafe { libc::close(fd) };
         }
     }
     Ok(())
 }
 
-/// Forbids core dumps, which would hold the job's data. `RLIMIT_CORE` does not apply if dumps are piped to a program.
+/// Forbids core dumps, which would hold the job's data. `RLIMIT_CORE` does not apply if dumps are
+/// piped to a program.
 ///
 /// This also stops the node from opening the worker's files in `/proc` for writing.
 pub(super) fn hide() -> io::Result<()> {
-    Ok(process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
+    Ok(process::set_dumpable_behavior(
+        DumpableBehavior::NotDumpable,
+    )?)
 }
 
 /// Gives up all access to the system, except for [`ALLOWED_WHILE_LOADING`].
@@ -103,23 +130,39 @@ pub(super) fn seal() -> Result<(), SandboxError> {
 /// Denies everything that the kernel's version of Landlock can deny.
 fn landlock() -> Result<RulesetStatus, RulesetError> {
     let abi = ABI::V6;
-    let ruleset = Ruleset::default().handle_access(AccessFs::from_all(abi))?.handle_access(AccessNet::from_all(abi))?;
-    Ok(ruleset.scope(Scope::from_all(abi))?.create()?.restrict_self()?.ruleset)
+    let ruleset = Ruleset::default()
+        .handle_access(AccessFs::from_all(abi))?
+        .handle_access(AccessNet::from_all(abi))?;
+    Ok(ruleset
+        .scope(Scope::from_all(abi))?
+        .create()?
+        .restrict_self()?
+        .ruleset)
 }
 
 fn seccomp(is_loading: bool) -> Result<(), seccompiler::Error> {
     let only = |index, comparison, value: libc::c_int| {
-        let condition = SeccompCondition::new(index, SeccompCmpArgLen::Dword, comparison, value as u64)?;
+        let condition =
+            SeccompCondition::new(index, SeccompCmpArgLen::Dword, comparison, value as u64)?;
         SeccompRule::new(vec![condition]).map(|rule| vec![rule])
     };
     let mut rules: BTreeMap<_, _> = ALLOWED.iter().map(|call| (*call, Vec::new())).collect();
-    rules.insert(libc::SYS_madvise, only(2, SeccompCmpOp::Eq, libc::MADV_DONTNEED)?);
+    rules.insert(
+        libc::SYS_madvise,
+        only(2, SeccompCmpOp::Eq, libc::MADV_DONTNEED)?,
+    );
     // `RLIMIT_DATA` does not count shared mappings and stacks.
     let uncounted = (libc::MAP_SHARED | libc::MAP_GROWSDOWN) as u64;
-    rules.insert(libc::SYS_mmap, only(3, SeccompCmpOp::MaskedEq(uncounted), 0)?);
+    rules.insert(
+        libc::SYS_mmap,
+        only(3, SeccompCmpOp::MaskedEq(uncounted), 0)?,
+    );
     if is_loading {
         rules.extend(ALLOWED_WHILE_LOADING.iter().map(|call| (*call, Vec::new())));
-        rules.insert(libc::SYS_prctl, only(0, SeccompCmpOp::Eq, libc::PR_SET_NO_NEW_PRIVS)?);
+        rules.insert(
+            libc::SYS_prctl,
+            only(0, SeccompCmpOp::Eq, libc::PR_SET_NO_NEW_PRIVS)?,
+        );
     }
     let deny = SeccompAction::Errno(libc::EPERM as u32);
     let architecture = std::env::consts::ARCH.try_into()?;

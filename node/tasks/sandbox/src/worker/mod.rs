@@ -1,7 +1,7 @@
 //! The worker process, which compiles one module or runs one job and then exits.
 //!
-//! A worker opens its input files first. It then gives up all access to the system, and only after that does it parse
-//! or run anything that a requester has supplied.
+//! A worker opens its input files first. It then gives up all access to the system, and only after
+//! that does it parse or run anything that a requester has supplied.
 
 mod channel;
 mod compile;
@@ -25,10 +25,11 @@ pub(crate) use system::confinement;
 use crate::error::SandboxError;
 use crate::protocol::{Reply, Request};
 
-/// Serves one request from a [`Sandbox`](crate::Sandbox) over stdin and stdout, and exits the process.
+/// Serves one request from a [`Sandbox`](crate::Sandbox) over stdin and stdout, and exits the
+/// process.
 ///
-/// Call it before the process starts a thread or opens a file. It closes all other file descriptors, and it confines
-/// only the calling thread.
+/// Call it before the process starts a thread or opens a file. It closes all other file
+/// descriptors, and it confines only the calling thread.
 pub fn main() -> ! {
     if let Err(error) = serve() {
         // This fails only if the node has gone.

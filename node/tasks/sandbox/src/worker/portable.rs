@@ -1,6 +1,8 @@
-//! Process confinement on systems other than Linux. They get only resource limits and a low priority.
+//! Process confinement on systems other than Linux. They get only resource limits and a low
+//! priority.
 //!
-//! If the node dies, a running worker exits at its next progress report, and a compiler when it has finished.
+//! If the node dies, a running worker exits at its next progress report, and a compiler when it has
+//! finished.
 
 use std::io;
 

@@ -1,15 +1,17 @@
 //! Merges a module's data segments before it is compiled.
 //!
-//! Wasmtime compiles the initialisation of all segments into one function. Go, Wizer and Binaryen split the data at runs
-//! of zeros into up to 100,000 segments, which is more than Cranelift can compile. The merged module has the same initial
-//! memory, and every segment keeps its index. The result depends only on the module, so all hosts count the same fuel.
+//! Wasmtime compiles the initialisation of all segments into one function. Go, Wizer and Binaryen
+//! split the data at runs of zeros into up to 100,000 segments, which is more than Cranelift can
+//! compile. The merged module has the same initial memory, and every segment keeps its index. The
+//! result depends only on the module, so all hosts count the same fuel.
 //!
-//! The format is that of <https://webassembly.github.io/spec/core/binary/modules.html#data-section>.
+//! The format is that
+//! of <https://webassembly.github.io/spec/core/binary/modules.html#data-section>.
 
 /// A module with at most this many segments compiles quickly, and stays unchanged.
 const UNMERGED_SEGMENTS_MAX: usize = 100;
-/// The longest run of zeros that is filled in, in bytes. A valid module has at most 100,000 segments, so it grows by
-/// less than 25 MiB.
+/// The longest run of zeros that is filled in, in bytes. A valid module has at most 100,000
+/// segments, so it grows by less than 25 MiB.
 const GAP_BYTES_MAX: usize = 256;
 
 const HEADER_BYTES: usize = 8;
@@ -26,8 +28,8 @@ struct Segment {
     bytes: Vec<u8>,
 }
 
-/// Returns a valid module with neighbouring segments merged. Returns `None` if it has few segments, or one whose address
-/// is not a plain constant.
+/// Returns a valid module with neighbouring segments merged. Returns `None` if it has few segments,
+/// or one whose address is not a plain constant.
 pub(super) fn merged(module: &[u8]) -> Option<Vec<u8>> {
     let mut rest = module.get(HEADER_BYTES..)?;
     let (before, section) = loop {
@@ -38,17 +40,30 @@ pub(super) fn merged(module: &[u8]) -> Option<Vec<u8>> {
             break (before, section);
         }
     };
-    let segments = read_segments(section).filter(|segments| segments.len() > UNMERGED_SEGMENTS_MAX)?;
+    let segments =
+        read_segments(section).filter(|segments| segments.len() > UNMERGED_SEGMENTS_MAX)?;
     let section = encode(&merge(segments));
-    Some([before, &[DATA_SECTION], &leb128(section.len() as i64), &section, rest].concat())
+    Some(
+        [
+            before,
+            &[DATA_SECTION],
+            &leb128(section.len() as i64),
+            &section,
+            rest,
+        ]
+        .concat(),
+    )
 }
 
-/// Appends each active segment to the one before it, if only a short gap of untouched memory separates them.
+/// Appends each active segment to the one before it, if only a short gap of untouched memory
+/// separates them.
 ///
-/// An empty passive segment takes its place, because an active segment is empty too once the program runs.
+/// An empty passive segment takes its place, because an active segment is empty too once the
+/// program runs.
 fn merge(segments: Vec<Segment>) -> Vec<Segment> {
     let mut merged: Vec<Segment> = Vec::with_capacity(segments.len());
-    // The end of all memory that is initialised so far, and the latest active segment if it ends there.
+    // The end of all memory that is initialised so far, and the latest active segment if it ends
+    // there.
     let mut top = 0;
     let mut open: Option<usize> = None;
     for segment in segments {
@@ -85,7 +100,10 @@ fn read_segments(mut section: &[u8]) -> Option<Vec<Segment>> {
             }
             _ => return None,
         };
-        segments.push(Segment { address, bytes: read_bytes(&mut section)?.to_vec() });
+        segments.push(Segment {
+            address,
+            bytes: read_bytes(&mut section)?.to_vec(),
+        });
     }
     Some(segments)
 }
@@ -131,7 +149,13 @@ fn encode(segments: &[Segment]) -> Vec<u8> {
 /// Encodes a signed or unsigned 32-bit number in five bytes, which the format allows for any value.
 fn leb128(value: i64) -> [u8; 5] {
     let group = |shift: u32| (value >> shift) as u8 & 0x7f;
-    [group(0) | 0x80, group(7) | 0x80, group(14) | 0x80, group(21) | 0x80, group(28)]
+    [
+        group(0) | 0x80,
+        group(7) | 0x80,
+        group(14) | 0x80,
+        group(21) | 0x80,
+        group(28),
+    ]
 }
 
 #[cfg(test)]
@@ -183,7 +207,10 @@ mod tests {
             let module = merged(&module(&format!("(i32.const {address})"))).unwrap();
             Module::validate(&engine::new().unwrap(), &module).unwrap();
             let encoded = [&[I32_CONST][..], &leb128(address.into()), &[END]].concat();
-            assert!(module.windows(encoded.len()).any(|bytes| bytes == encoded), "{address}");
+            assert!(
+                module.windows(encoded.len()).any(|bytes| bytes == encoded),
+                "{address}"
+            );
         }
         assert!(merged(&module("(offset (i32.add (i32.const 1) (i32.const 2)))")).is_none());
     }

@@ -14,7 +14,10 @@ fn restart(host: Host) -> Host {
 }
 
 fn cached_file(host: &Host) -> PathBuf {
-    let files: Vec<_> = fs::read_dir(host.dir.path().join("cache")).unwrap().map(|file| file.unwrap().path()).collect();
+    let files: Vec<_> = fs::read_dir(host.dir.path().join("cache"))
+        .unwrap()
+        .map(|file| file.unwrap().path())
+        .collect();
     assert_eq!(files.len(), 1);
     files[0].clone()
 }
@@ -30,7 +33,10 @@ async fn module_is_compiled_once_across_runs_and_restarts() {
     let host = Host::new();
     let module = host.wat("", "").job.module.hash;
     assert!(!host.sandbox.is_compiled(&module));
-    assert_eq!(tokio::join!(compiles(&host), compiles(&host), compiles(&host)), (true, false, false));
+    assert_eq!(
+        tokio::join!(compiles(&host), compiles(&host), compiles(&host)),
+        (true, false, false)
+    );
     let host = restart(host);
     assert!(host.sandbox.is_compiled(&module));
     assert!(!compiles(&host).await);
@@ -43,7 +49,10 @@ async fn damaged_missing_or_stale_code_is_compiled_again() {
         // This is padding or machine code, which wasmtime does not check.
         code[4_096] ^= 1;
         fs::write(&path, code).unwrap();
-        fs::File::open(path).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        fs::File::open(path)
+            .unwrap()
+            .set_modified(UNIX_EPOCH)
+            .unwrap();
     };
     let host = Host::new();
     assert!(compiles(&host).await);
@@ -59,7 +68,13 @@ async fn damaged_missing_or_stale_code_is_compiled_again() {
     let path = cached_file(&host);
     let stale = b"from another wasmtime";
     let checksum = Hash::of(&fs::read(&path).unwrap()).to_string();
-    fs::write(path.to_str().unwrap().replace(&checksum, &Hash::of(stale).to_string()), stale).unwrap();
+    fs::write(
+        path.to_str()
+            .unwrap()
+            .replace(&checksum, &Hash::of(stale).to_string()),
+        stale,
+    )
+    .unwrap();
     fs::remove_file(path).unwrap();
     let host = restart(host);
     assert!(compiles(&host).await);

@@ -10,7 +10,9 @@ use std::time::Duration;
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::{NodeId, Purpose};
 use mesh30k_sandbox::programs::TOOLBOX;
-use mesh30k_sandbox::{DiskGuard, Execution, FuelMeter, Run, Sandbox, SandboxError, SandboxSettings, StartGate};
+use mesh30k_sandbox::{
+    DiskGuard, Execution, FuelMeter, Run, Sandbox, SandboxError, SandboxSettings, StartGate,
+};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::Capacity;
@@ -37,7 +39,11 @@ pub(crate) struct Output {
 impl Output {
     /// Returns what must be the same on every host.
     pub(crate) fn result(&self) -> (Exit, u64, BlobRef) {
-        (self.execution.exit.clone(), self.execution.fuel, self.execution.output)
+        (
+            self.execution.exit.clone(),
+            self.execution.fuel,
+            self.execution.output,
+        )
     }
 }
 
@@ -50,10 +56,23 @@ impl Host {
     pub(crate) fn start(dir: TempDir, worker: &[&str]) -> Self {
         let worker = worker.iter().map(OsString::from).collect();
         let cache_dir = dir.path().join("cache");
-        let machine = Capacity { cpus: 2, memory_bytes: 4 << 30, gpus: 0 };
-        let sandbox =
-            Sandbox::new(SandboxSettings { worker, cache_dir, parallel: 1, machine, foreign_memory_bytes: 4 << 30 });
-        Self { sandbox: sandbox.unwrap(), dir, runs: AtomicU32::new(0) }
+        let machine = Capacity {
+            cpus: 2,
+            memory_bytes: 4 << 30,
+            gpus: 0,
+        };
+        let sandbox = Sandbox::new(SandboxSettings {
+            worker,
+            cache_dir,
+            parallel: 1,
+            machine,
+            foreign_memory_bytes: 4 << 30,
+        });
+        Self {
+            sandbox: sandbox.unwrap(),
+            dir,
+            runs: AtomicU32::new(0),
+        }
     }
 
     pub(crate) fn store(&self, bytes: &[u8]) -> (BlobRef, PathBuf) {
@@ -68,17 +87,32 @@ impl Host {
     pub(crate) fn job(&self, wasm: &[u8], command: &str, stdin: &str) -> Run {
         let module = self.store(wasm);
         let stdin = self.store(stdin.as_bytes());
-        let args = ["program"].into_iter().chain(command.split_whitespace()).map(str::to_owned).collect();
+        let args = ["program"]
+            .into_iter()
+            .chain(command.split_whitespace())
+            .map(str::to_owned)
+            .collect();
         let env = BTreeMap::new();
         let mounts = Vec::new();
         let limits = Limits::default();
         Run {
-            job: Job { engine: ENGINE_VERSION, module: module.0, args, env, stdin: stdin.0, mounts, limits },
+            job: Job {
+                engine: ENGINE_VERSION,
+                module: module.0,
+                args,
+                env,
+                stdin: stdin.0,
+                mounts,
+                limits,
+            },
             module: module.1,
             stdin: stdin.1,
             mounts: Vec::new(),
             files: BTreeMap::new(),
-            output: self.dir.path().join(format!("output-{}", self.runs.fetch_add(1, Ordering::Relaxed))),
+            output: self.dir.path().join(format!(
+                "output-{}",
+                self.runs.fetch_add(1, Ordering::Relaxed)
+            )),
             priority: SchedulingPriority {
                 purpose: Purpose::GeneralResearch,
                 access: false,
@@ -101,9 +135,12 @@ impl Host {
         self.job(TOOLBOX, command, "")
     }
 
-    /// Returns a job whose module has these items, one page of memory, and a `_start` function with this body.
+    /// Returns a job whose module has these items, one page of memory, and a `_start` function with
+    /// this body.
     pub(crate) fn wat(&self, items: &str, body: &str) -> Run {
-        let text = format!(r#"(module {items} (memory (export "memory") 1) (func (export "_start") {body}))"#);
+        let text = format!(
+            r#"(module {items} (memory (export "memory") 1) (func (export "_start") {body}))"#
+        );
         self.job(&wat::parse_str(text).unwrap(), "", "")
     }
 
@@ -114,7 +151,10 @@ impl Host {
             ((*name).to_owned(), TreeEntry::File(blob))
         });
         let tree = Tree::new(entries.collect()).unwrap();
-        run.job.mounts.push(Mount { path: path.to_owned(), tree: BlobRef::of(&tree.to_bytes()) });
+        run.job.mounts.push(Mount {
+            path: path.to_owned(),
+            tree: BlobRef::of(&tree.to_bytes()),
+        });
         run.mounts.push(tree);
     }
 
@@ -124,13 +164,27 @@ impl Host {
         let archive = fs::read(path).unwrap();
         let mut rest = archive.as_slice();
         let index = OutputIndex::read(&mut rest).unwrap();
-        assert_eq!((BlobRef::of(&archive), &index.exit), (execution.output, &execution.exit));
-        let mut take = |size: u64| String::from_utf8_lossy(rest.split_off(..size as usize).unwrap()).into_owned();
+        assert_eq!(
+            (BlobRef::of(&archive), &index.exit),
+            (execution.output, &execution.exit)
+        );
+        let mut take = |size: u64| {
+            String::from_utf8_lossy(rest.split_off(..size as usize).unwrap()).into_owned()
+        };
         let stdout = take(index.stdout_bytes);
         let stderr = take(index.stderr_bytes);
-        let files = index.files.into_iter().map(|(path, size)| (path, take(size))).collect();
+        let files = index
+            .files
+            .into_iter()
+            .map(|(path, size)| (path, take(size)))
+            .collect();
         assert!(rest.is_empty());
-        Output { execution, stdout, stderr, files }
+        Output {
+            execution,
+            stdout,
+            stderr,
+            files,
+        }
     }
 
     pub(crate) async fn exit(&self, run: Run) -> Exit {
@@ -144,8 +198,14 @@ impl Host {
 
 /// Imports a WASI function under its own name.
 pub(crate) fn import(name: &str, params: &str) -> String {
-    let result = if name == "proc_exit" { "" } else { "(result i32)" };
-    format!(r#"(import "wasi_snapshot_preview1" "{name}" (func ${name} (param {params}) {result}))"#)
+    let result = if name == "proc_exit" {
+        ""
+    } else {
+        "(result i32)"
+    };
+    format!(
+        r#"(import "wasi_snapshot_preview1" "{name}" (func ${name} (param {params}) {result}))"#
+    )
 }
 
 pub(crate) async fn until(mut condition: impl FnMut() -> bool) {
@@ -154,5 +214,7 @@ pub(crate) async fn until(mut condition: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(120), polling).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(120), polling)
+        .await
+        .unwrap();
 }

@@ -17,18 +17,48 @@ async fn invalid_modules_are_explained() {
         (file(b"\n(module)"), "text format"),
         (file(b"\0asm\x0d\0\x01\0"), "component"),
         (file(&TOOLBOX[..1_000]), "invalid or unsupported"),
-        (module(r#"(module (memory (export "memory") 1))"#), "no `_start`"),
-        (module(r#"(module (memory (export "memory") 1) (func (export "_start") (param i32)))"#), "no `_start`"),
-        (module(r#"(module (func (export "_start")))"#), "does not export its memory"),
-        (module(r#"(module (memory (export "memory") 1 1 shared) (func (export "_start")))"#), "threads"),
-        (host.wat("", "(drop (i32x4.relaxed_trunc_f32x4_s (v128.const i64x2 0 0)))"), "invalid or unsupported"),
+        (
+            module(r#"(module (memory (export "memory") 1))"#),
+            "no `_start`",
+        ),
+        (
+            module(r#"(module (memory (export "memory") 1) (func (export "_start") (param i32)))"#),
+            "no `_start`",
+        ),
+        (
+            module(r#"(module (func (export "_start")))"#),
+            "does not export its memory",
+        ),
+        (
+            module(r#"(module (memory (export "memory") 1 1 shared) (func (export "_start")))"#),
+            "threads",
+        ),
+        (
+            host.wat(
+                "",
+                "(drop (i32x4.relaxed_trunc_f32x4_s (v128.const i64x2 0 0)))",
+            ),
+            "invalid or unsupported",
+        ),
         (module("(module (memory i64 1))"), "invalid or unsupported"),
-        (host.wat(r#"(import "env" "system" (func))"#, ""), "imports env.system"),
-        (host.wat(r#"(import "wasi" "thread-spawn" (func))"#, ""), "without threads"),
-        (host.wat(r#"(import "\1b[2J" "x" (func))"#, ""), "imports  [2J.x"),
+        (
+            host.wat(r#"(import "env" "system" (func))"#, ""),
+            "imports env.system",
+        ),
+        (
+            host.wat(r#"(import "wasi" "thread-spawn" (func))"#, ""),
+            "without threads",
+        ),
+        (
+            host.wat(r#"(import "\1b[2J" "x" (func))"#, ""),
+            "imports  [2J.x",
+        ),
         (host.wat(&import("fd_write", "i64"), ""), "invalid import"),
     ] {
         let error = host.error(run).await;
-        assert!(matches!(&error, SandboxError::BadModule(text) if text.contains(advice)), "{advice}: {error:?}");
+        assert!(
+            matches!(&error, SandboxError::BadModule(text) if text.contains(advice)),
+            "{advice}: {error:?}"
+        );
     }
 }

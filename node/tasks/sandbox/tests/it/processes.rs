@@ -8,36 +8,56 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::host::{Host, WORKER, until};
 
-/// Returns a host whose workers record their process id, and inherit descriptor 9 for a file named `leaked`.
+/// Returns a host whose workers record their process id, and inherit descriptor 9 for a file named
+/// `leaked`.
 fn observed_host() -> Host {
     let dir = tempfile::tempdir().unwrap();
-    let script = format!("cd '{}'; echo $$ >pid; exec '{WORKER}' sandbox-worker 9>leaked", dir.path().display());
+    let script = format!(
+        "cd '{}'; echo $$ >pid; exec '{WORKER}' sandbox-worker 9>leaked",
+        dir.path().display()
+    );
     Host::start(dir, &["/bin/sh", "-c", &script])
 }
 
 fn last_worker(host: &Host) -> i32 {
-    fs::read_to_string(host.dir.path().join("pid")).unwrap().trim().parse().unwrap()
+    fs::read_to_string(host.dir.path().join("pid"))
+        .unwrap()
+        .trim()
+        .parse()
+        .unwrap()
 }
 
 /// Returns the fields of `/proc/PID/stat` from the third one on. A process that has ended has none.
 fn stat(pid: i32) -> Vec<String> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let fields = text.rsplit_once(") ").filter(|(_, fields)| !fields.starts_with('Z'));
-    fields.into_iter().flat_map(|(_, fields)| fields.split(' ')).map(str::to_owned).collect()
+    let fields = text
+        .rsplit_once(") ")
+        .filter(|(_, fields)| !fields.starts_with('Z'));
+    fields
+        .into_iter()
+        .flat_map(|(_, fields)| fields.split(' '))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[tokio::test]
 async fn worker_is_confined_and_dies_with_its_future() {
     let host = observed_host();
     let meter = FuelMeter::new(1_000_000);
-    let mut run = Box::pin(host.sandbox.run(Run { meter: meter.clone(), ..host.toolbox("loop") }));
+    let mut run = Box::pin(host.sandbox.run(Run {
+        meter: meter.clone(),
+        ..host.toolbox("loop")
+    }));
     tokio::select! {
         result = &mut run => panic!("{result:?}"),
         () = meter.paused() => {}
     }
     let pid = last_worker(&host);
     let read = |name| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap();
-    let facts = (read("status") + &read("limits")).split_whitespace().collect::<Vec<_>>().join(" ");
+    let facts = (read("status") + &read("limits"))
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
     for fact in [
         "NoNewPrivs: 1",
         "Seccomp: 2",
@@ -60,7 +80,11 @@ async fn inspect_worker(is_foreign: bool, check: fn(i32)) {
     host.run(host.toolbox("true")).await;
     host.sandbox.offer(1, true);
     let meter = FuelMeter::unlimited();
-    let mut run = Box::pin(host.sandbox.run(Run { meter: meter.clone(), is_foreign, ..host.toolbox("loop") }));
+    let mut run = Box::pin(host.sandbox.run(Run {
+        meter: meter.clone(),
+        is_foreign,
+        ..host.toolbox("loop")
+    }));
     tokio::select! {
         result = &mut run => panic!("{result:?}"),
         () = until(|| meter.used() > 0) => {}
@@ -75,7 +99,11 @@ async fn inspect_worker(is_foreign: bool, check: fn(i32)) {
 async fn foreign_workers_yield_to_the_owner() {
     let host = observed_host();
     let meters = [FuelMeter::unlimited(), FuelMeter::unlimited()];
-    let foreign = |meter: &FuelMeter| Run { meter: meter.clone(), is_foreign: true, ..host.toolbox("loop") };
+    let foreign = |meter: &FuelMeter| Run {
+        meter: meter.clone(),
+        is_foreign: true,
+        ..host.toolbox("loop")
+    };
     let used = |index: usize| meters[index].used();
     host.run(host.toolbox("true")).await;
     host.sandbox.offer(2, true);
@@ -83,7 +111,15 @@ async fn foreign_workers_yield_to_the_owner() {
         until(|| used(0) > 0 && used(1) > 0).await;
         let pid = last_worker(&host);
         host.sandbox.offer(1, true);
-        until(|| host.sandbox.foreign_load() == Load { slots: 1, running: 1, waiting: 1 }).await;
+        until(|| {
+            host.sandbox.foreign_load()
+                == Load {
+                    slots: 1,
+                    running: 1,
+                    waiting: 1,
+                }
+        })
+        .await;
         assert_eq!(host.run(host.toolbox("echo own")).await.stdout, "own\n");
         host.sandbox.offer(2, false);
         let before = [used(0), used(1)];
@@ -101,7 +137,10 @@ async fn foreign_workers_yield_to_the_owner() {
 #[tokio::test]
 async fn frozen_worker_stops_until_the_thaw() {
     let host = observed_host();
-    let run = Run { meter: FuelMeter::unlimited(), ..host.toolbox("loop") };
+    let run = Run {
+        meter: FuelMeter::unlimited(),
+        ..host.toolbox("loop")
+    };
     let checks = async {
         until(|| run.meter.used() > 0).await;
         run.gate.set_frozen(true);
@@ -120,10 +159,16 @@ async fn frozen_worker_stops_until_the_thaw() {
 async fn killed_worker_gives_no_result() {
     let host = observed_host();
     let meter = FuelMeter::unlimited();
-    let (error, ()) = tokio::join!(host.error(Run { meter: meter.clone(), ..host.toolbox("loop") }), async {
-        until(|| meter.used() > 0).await;
-        kill_process(Pid::from_raw(last_worker(&host)).unwrap(), Signal::KILL).unwrap();
-    });
+    let (error, ()) = tokio::join!(
+        host.error(Run {
+            meter: meter.clone(),
+            ..host.toolbox("loop")
+        }),
+        async {
+            until(|| meter.used() > 0).await;
+            kill_process(Pid::from_raw(last_worker(&host)).unwrap(), Signal::KILL).unwrap();
+        }
+    );
     assert!(matches!(error, SandboxError::Stopped(_)));
     assert_eq!(host.run(host.toolbox("echo again")).await.stdout, "again\n");
 }
@@ -132,14 +177,23 @@ async fn killed_worker_gives_no_result() {
 async fn worker_has_no_environment_and_dies_with_the_node() {
     let host = Host::new();
     let module = host.wat("", "(loop (br 0))").module;
-    let mut node = Command::new(WORKER).arg(host.dir.path()).arg(module).stdin(Stdio::null()).spawn().unwrap();
+    let mut node = Command::new(WORKER)
+        .arg(host.dir.path())
+        .arg(module)
+        .stdin(Stdio::null())
+        .spawn()
+        .unwrap();
     // The CPU time limit distinguishes the worker from the compiler.
     let is_worker = |pid: &i32| {
         stat(*pid).get(1) == Some(&node.id().to_string())
-            && fs::read_to_string(format!("/proc/{pid}/limits")).is_ok_and(|limits| limits.contains(" 3602 "))
+            && fs::read_to_string(format!("/proc/{pid}/limits"))
+                .is_ok_and(|limits| limits.contains(" 3602 "))
     };
     let find = || {
-        fs::read_dir("/proc").unwrap().filter_map(|dir| dir.ok()?.file_name().to_str()?.parse().ok()).find(is_worker)
+        fs::read_dir("/proc")
+            .unwrap()
+            .filter_map(|dir| dir.ok()?.file_name().to_str()?.parse().ok())
+            .find(is_worker)
     };
     until(|| find().is_some()).await;
     let pid = find().unwrap();
@@ -158,7 +212,11 @@ mod extended {
         inspect_worker(false, |pid| {
             // Only root can list the descriptors of a process that is not dumpable.
             for fd in fs::read_dir(format!("/proc/{pid}/fd")).expect("this test needs root") {
-                assert!(!fs::read_link(fd.unwrap().path()).unwrap().ends_with("leaked"));
+                assert!(
+                    !fs::read_link(fd.unwrap().path())
+                        .unwrap()
+                        .ends_with("leaked")
+                );
             }
         })
         .await;
@@ -168,9 +226,13 @@ mod extended {
     #[ignore = "needs a kernel with autogroups: make test-all"]
     async fn foreign_worker_has_its_own_idle_autogroup() {
         inspect_worker(true, |pid| {
-            let autogroup = fs::read_to_string(format!("/proc/{pid}/autogroup")).expect("this test needs autogroups");
+            let autogroup = fs::read_to_string(format!("/proc/{pid}/autogroup"))
+                .expect("this test needs autogroups");
             // Field 6 is the session.
-            assert!(stat(pid)[3] == pid.to_string() && autogroup.contains("nice 19"), "{autogroup}");
+            assert!(
+                stat(pid)[3] == pid.to_string() && autogroup.contains("nice 19"),
+                "{autogroup}"
+            );
         })
         .await;
     }

@@ -15,7 +15,9 @@ async fn program_has_streams_arguments_and_exit_code() {
     assert_eq!(host.run(host.toolbox("echo a b")).await.stdout, "a b\n");
     assert_eq!(host.run(host.toolbox("stderr oops")).await.stderr, "oops\n");
     assert_eq!(host.exit(host.toolbox("exit 200")).await, Exit::Code(200));
-    assert!(matches!(host.exit(host.toolbox("abort")).await, Exit::Trap(name) if name.contains("abort")));
+    assert!(
+        matches!(host.exit(host.toolbox("abort")).await, Exit::Trap(name) if name.contains("abort"))
+    );
     let mut run = host.toolbox("env");
     run.job.env.insert("NAME".into(), "a value".into());
     assert_eq!(host.run(run).await.stdout, "NAME=a value\n");
@@ -26,19 +28,43 @@ async fn later_mount_wins_and_only_out_is_returned() {
     let host = Host::new();
     let run = async |command| {
         let mut run = host.toolbox(command);
-        host.mount(&mut run, "/", &[("data/z", "z"), ("data/a", "old"), ("out/planted", "hidden")]);
+        host.mount(
+            &mut run,
+            "/",
+            &[
+                ("data/z", "z"),
+                ("data/a", "old"),
+                ("out/planted", "hidden"),
+            ],
+        );
         host.mount(&mut run, "/data", &[("a", "new"), ("m/deep", "deep")]);
         host.run(run).await
     };
     assert_eq!(run("ls /").await.stdout, "data\nout\ntmp\n");
     assert_eq!(run("ls data").await.stdout, "a\nm\nz\n");
-    assert_eq!(run("cat /data/a data/m/../z ./data/m/deep").await.stdout, "newzdeep");
-    assert_eq!(run("cp /data/a /out/copy").await.files, BTreeMap::from([("copy".into(), "new".into())]));
-    for command in ["cp /data/a /tmp/copy", "cp /data/a /data/copy", "cp /data/a copy"] {
+    assert_eq!(
+        run("cat /data/a data/m/../z ./data/m/deep").await.stdout,
+        "newzdeep"
+    );
+    assert_eq!(
+        run("cp /data/a /out/copy").await.files,
+        BTreeMap::from([("copy".into(), "new".into())])
+    );
+    for command in [
+        "cp /data/a /tmp/copy",
+        "cp /data/a /data/copy",
+        "cp /data/a copy",
+    ] {
         let discarded = run(command).await;
-        assert_eq!((discarded.execution.exit, discarded.files.len()), (Exit::Code(0), 0));
+        assert_eq!(
+            (discarded.execution.exit, discarded.files.len()),
+            (Exit::Code(0), 0)
+        );
     }
-    assert_eq!(run("cp /data/a /data/z").await.stderr, "toolbox: /data/z: Read-only file system\n");
+    assert_eq!(
+        run("cp /data/a /data/z").await.stderr,
+        "toolbox: /data/z: Read-only file system\n"
+    );
 }
 
 #[tokio::test]
@@ -53,7 +79,8 @@ async fn hosts_agree_on_output_and_fuel() {
     assert_ne!(random("random 1").await, random("random 2").await);
 }
 
-/// If this fails, hosts of different releases would accuse each other. Increase `ENGINE_VERSION` and update the values.
+/// If this fails, hosts of different releases would accuse each other. Increase `ENGINE_VERSION`
+/// and update the values.
 #[tokio::test]
 async fn results_are_fixed_for_this_engine_version() {
     let host = Host::new();
@@ -62,17 +89,33 @@ async fn results_are_fixed_for_this_engine_version() {
         let mut run = host.toolbox(command);
         host.mount(&mut run, "/in", &[("a", "text")]);
         let execution = host.run(run).await.execution;
-        results.push(format!("{} {}", execution.fuel, execution.output.hash.short()));
+        results.push(format!(
+            "{} {}",
+            execution.fuel,
+            execution.output.hash.short()
+        ));
     }
-    assert_eq!(results, ["60958 f1d62478", "50655 47ff083e", "100036497 55e6932e", "47035 4c1f5780"]);
+    assert_eq!(
+        results,
+        [
+            "60958 f1d62478",
+            "50655 47ff083e",
+            "100036497 55e6932e",
+            "47035 4c1f5780"
+        ]
+    );
 }
 
 #[tokio::test]
 async fn nan_bits_are_canonical() {
     let host = Host::new();
     // x86 produces a negative NaN here, and ARM a positive one.
-    let sign = "(i32.shr_u (i32.reinterpret_f32 (f32.div (f32.load (i32.const 0)) (f32.const 0))) (i32.const 24))";
-    let run = host.wat(&import("proc_exit", "i32"), &format!("(call $proc_exit {sign})"));
+    let sign = "(i32.shr_u (i32.reinterpret_f32 (f32.div (f32.load (i32.const 0)) (f32.const 0))) \
+        (i32.const 24))";
+    let run = host.wat(
+        &import("proc_exit", "i32"),
+        &format!("(call $proc_exit {sign})"),
+    );
     assert_eq!(host.exit(run).await, Exit::Code(0x7f));
 }
 
@@ -80,8 +123,14 @@ async fn nan_bits_are_canonical() {
 async fn exceptions_can_be_caught() {
     let host = Host::new();
     let caught = "(block $caught (try_table (catch $tag $caught) (throw $tag)) unreachable)";
-    assert_eq!(host.exit(host.wat("(tag $tag)", caught)).await, Exit::Code(0));
-    assert_eq!(host.exit(host.wat("(tag $tag)", "(throw $tag)")).await, Exit::Trap("uncaught exception".into()));
+    assert_eq!(
+        host.exit(host.wat("(tag $tag)", caught)).await,
+        Exit::Code(0)
+    );
+    assert_eq!(
+        host.exit(host.wat("(tag $tag)", "(throw $tag)")).await,
+        Exit::Trap("uncaught exception".into())
+    );
 }
 
 #[tokio::test]
@@ -89,15 +138,28 @@ async fn colstats_gives_the_same_totals_in_parts() {
     let host = Host::new();
     let run = async |command, input: &str| host.run(host.job(COLSTATS, command, input)).await;
     let header = "note,city,\"delay\"\r\n";
-    let parts =
-        ["\"two\nlines\",Oslo,1.5\r\n,\"Say \"\"hi\"\", Rome\",-0.25\r\n", "x,Oslo,\"2.0005\"\n\nx,Bern,NA\nx,Oslo,10"];
+    let parts = [
+        "\"two\nlines\",Oslo,1.5\r\n,\"Say \"\"hi\"\", Rome\",-0.25\r\n",
+        "x,Oslo,\"2.0005\"\n\nx,Bern,NA\nx,Oslo,10",
+    ];
     let expected = "Bern,1,0.000\nOslo,3,13.501\n\"Say \"\"hi\"\", Rome\",1,-0.250\n";
-    assert_eq!(run("city delay", &[header, &parts.concat()].concat()).await.stdout, expected);
+    assert_eq!(
+        run("city delay", &[header, &parts.concat()].concat())
+            .await
+            .stdout,
+        expected
+    );
     let mut partial = String::new();
     for part in parts {
         partial += &run("city delay", &[header, part].concat()).await.stdout;
     }
     assert_eq!(run("--merge", &partial).await.stdout, expected);
-    assert_eq!(run("--mean", &partial).await.stdout, expected.replace("13.501", "4.500"));
-    assert_eq!(run("town delay", header).await.stderr, "colstats: the header has no column named town\n");
+    assert_eq!(
+        run("--mean", &partial).await.stdout,
+        expected.replace("13.501", "4.500")
+    );
+    assert_eq!(
+        run("town delay", header).await.stderr,
+        "colstats: the header has no column named town\n"
+    );
 }

@@ -9,7 +9,8 @@ use mesh30k_types::output::Exit;
 
 use crate::host::{Host, import, until};
 
-/// Runs a job while granting `step` more fuel at each pause. Returns by how much it exceeded each grant.
+/// Runs a job while granting `step` more fuel at each pause. Returns by how much it exceeded each
+/// grant.
 async fn overshoots(host: &Host, run: Run, step: u64) -> Vec<u64> {
     let expected = host.run(run.clone()).await.result();
     let meter = FuelMeter::new(0);
@@ -35,7 +36,10 @@ async fn overshoots(host: &Host, run: Run, step: u64) -> Vec<u64> {
 #[tokio::test]
 async fn pauses_do_not_change_the_result() {
     let host = Host::new();
-    let mut host_calls = host.wat(&import("sched_yield", ""), "(loop (drop (call $sched_yield)) (br 0))");
+    let mut host_calls = host.wat(
+        &import("sched_yield", ""),
+        "(loop (drop (call $sched_yield)) (br 0))",
+    );
     host_calls.job.limits.fuel = 60_000_000;
     let count_up = "(local i32) (loop (local.set 0 (i32.add (local.get 0) (i32.const 1)))
         (drop (i32.div_u (i32.const 1) (i32.sub (local.get 0) (i32.const 7654321)))) (br 0))";
@@ -46,16 +50,23 @@ async fn pauses_do_not_change_the_result() {
         (host.wat("", count_up), 1),
     ] {
         let overshoots = overshoots(&host, run, step).await;
-        assert!(overshoots.len() > 2 && overshoots.iter().all(|fuel| *fuel <= FUEL_SLICE + 100), "{overshoots:?}");
+        assert!(
+            overshoots.len() > 2 && overshoots.iter().all(|fuel| *fuel <= FUEL_SLICE + 100),
+            "{overshoots:?}"
+        );
     }
 }
 
-/// Each fill costs more than three slices. Counting slices instead of fuel would give away the rest.
+/// Each fill costs more than three slices. Counting slices instead of fuel would give away the
+/// rest.
 #[tokio::test]
 async fn bulk_operations_cannot_outrun_the_grant() {
     let host = Host::new();
     let fill = "(memory.fill (i32.const 0) (i32.const 1) (i32.const 32000000))";
-    let run = host.wat("", &format!("(drop (memory.grow (i32.const 500))) {}", fill.repeat(6)));
+    let run = host.wat(
+        "",
+        &format!("(drop (memory.grow (i32.const 500))) {}", fill.repeat(6)),
+    );
     assert!(overshoots(&host, run, 3 * FUEL_SLICE).await.len() >= 6);
 }
 
@@ -63,12 +74,18 @@ async fn bulk_operations_cannot_outrun_the_grant() {
 async fn paused_run_gives_up_its_slot() {
     let host = Host::new();
     let meter = FuelMeter::new(1_000);
-    let (paused, ()) = tokio::join!(host.exit(Run { meter: meter.clone(), ..host.toolbox("spin 30") }), async {
-        meter.paused().await;
-        assert_eq!(host.run(host.toolbox("echo next")).await.stdout, "next\n");
-        assert!(meter.is_paused());
-        meter.grant(u64::MAX);
-    });
+    let (paused, ()) = tokio::join!(
+        host.exit(Run {
+            meter: meter.clone(),
+            ..host.toolbox("spin 30")
+        }),
+        async {
+            meter.paused().await;
+            assert_eq!(host.run(host.toolbox("echo next")).await.stdout, "next\n");
+            assert!(meter.is_paused());
+            meter.grant(u64::MAX);
+        }
+    );
     assert_eq!(paused, Exit::Code(0));
 }
 
@@ -91,10 +108,23 @@ async fn queue_is_bounded_ordered_and_freed_by_cancellation() {
     for run in &mut low {
         start(run).await;
     }
-    assert_eq!(host.sandbox.load(), Load { slots: 1, running: 1, waiting: 64 });
-    assert!(matches!(queued(Purpose::ProofOfWork).await, Err(SandboxError::Busy(_))));
+    assert_eq!(
+        host.sandbox.load(),
+        Load {
+            slots: 1,
+            running: 1,
+            waiting: 64
+        }
+    );
+    assert!(matches!(
+        queued(Purpose::ProofOfWork).await,
+        Err(SandboxError::Busy(_))
+    ));
     start(&mut high).await;
-    assert!(matches!(low.pop().unwrap().await, Err(SandboxError::Busy(_))));
+    assert!(matches!(
+        low.pop().unwrap().await,
+        Err(SandboxError::Busy(_))
+    ));
 
     low.truncate(1);
     order.take();
@@ -102,7 +132,15 @@ async fn queue_is_bounded_ordered_and_freed_by_cancellation() {
     let (low, high) = tokio::join!(low.remove(0), high);
     low.and(high).unwrap();
     assert_eq!(order.take(), [Purpose::ClimateAdaptation, Purpose::Luxury]);
-    until(|| host.sandbox.load() == Load { slots: 1, running: 0, waiting: 0 }).await;
+    until(|| {
+        host.sandbox.load()
+            == Load {
+                slots: 1,
+                running: 0,
+                waiting: 0,
+            }
+    })
+    .await;
 }
 
 /// Polls a future once, and expects it not to finish.
@@ -118,8 +156,11 @@ async fn start(future: &mut (impl Future + Unpin)) {
 async fn held_run_starts_at_its_time_unless_it_is_late_or_frozen() {
     let host = Host::new();
     let expected = host.run(host.wat("", "")).await.execution;
-    for (lead_us, is_frozen, starts) in [(100_000, false, true), (-2_000_000, false, false), (30_000_000, true, false)]
-    {
+    for (lead_us, is_frozen, starts) in [
+        (100_000, false, true),
+        (-2_000_000, false, false),
+        (30_000_000, true, false),
+    ] {
         let run = host.wat("", "");
         let gate = run.gate.clone();
         let progress = gate.hold();
@@ -131,9 +172,15 @@ async fn held_run_starts_at_its_time_unless_it_is_late_or_frozen() {
         let Progress { at, started, .. } = *progress.borrow();
         if starts {
             assert!(started >= at);
-            assert_eq!(ended.map(|it| (it.fuel, it.output)), Ok((expected.fuel, expected.output)));
+            assert_eq!(
+                ended.map(|it| (it.fuel, it.output)),
+                Ok((expected.fuel, expected.output))
+            );
         } else {
-            assert!(started.is_none() && matches!(ended, Err(SandboxError::NotStarted(_))), "{ended:?}");
+            assert!(
+                started.is_none() && matches!(ended, Err(SandboxError::NotStarted(_))),
+                "{ended:?}"
+            );
         }
     }
 }

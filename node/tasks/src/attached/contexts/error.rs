@@ -1,4 +1,5 @@
-//! The reasons why a host does not get a context. They are short, because a report shows only one line.
+//! The reasons why a host does not get a context. They are short, because a report shows only one
+//! line.
 
 use std::io;
 
@@ -25,10 +26,20 @@ pub(super) enum ContextError {
     Cancelled,
     #[error("the context has a symbolic link; replace it with a copy")]
     Link,
-    #[error("unpacking needs {needed_mib} MiB, but the host's disk can spare {spare_mib} MiB; free up space there")]
+    #[error(
+        "unpacking needs {needed_mib} MiB, but the host's disk can spare {spare_mib} MiB; free up \
+         space there"
+    )]
     DiskFull { needed_mib: u64, spare_mib: u64 },
-    #[error("the host would store {value} {unit}; the limit is {limit}; run `agent detach --delete-state` there")]
-    Full { value: u64, limit: u64, unit: &'static str },
+    #[error(
+        "the host would store {value} {unit}; the limit is {limit}; run \
+         `agent detach --delete-state` there"
+    )]
+    Full {
+        value: u64,
+        limit: u64,
+        unit: &'static str,
+    },
     #[error(transparent)]
     Size(#[from] SizeError),
     #[error(transparent)]

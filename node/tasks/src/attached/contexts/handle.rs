@@ -27,7 +27,8 @@ const FILE: &str = "contexts.json";
 const DIR: &str = "contexts";
 /// A fetch gives up this long before T, so that the report names it as the cause.
 const FETCH_MARGIN: Duration = Duration::from_millis(300);
-/// An agent that cannot fetch a missed context for this long works with its old one, and keeps trying.
+/// An agent that cannot fetch a missed context for this long works with its old one, and keeps
+/// trying.
 const FAILING_MAX_MS: u64 = 300_000;
 
 /// A handle to the contexts of this node's agents. Clones share the same state.
@@ -68,7 +69,8 @@ pub(super) struct Missed {
     pub(super) failure: Option<String>,
 }
 
-/// A context that is verified and on disk. If no agent switches to it, it is deleted after the last clone is dropped.
+/// A context that is verified and on disk. If no agent switches to it, it is deleted after the last
+/// clone is dropped.
 #[derive(Clone, Debug)]
 pub struct PreparedContext {
     switch: Arc<Switch<SignedEvent>>,
@@ -88,7 +90,10 @@ impl Contexts {
         let file = folder.join(FILE);
         let root = folder.join(DIR);
         let store = Store::open(&root).map_err(|error| FileError::unreadable(&root, error))?;
-        let mut state = State { registers: private_file::load(&file)?, ..State::default() };
+        let mut state = State {
+            registers: private_file::load(&file)?,
+            ..State::default()
+        };
         let mut lost = Vec::new();
         for (name, version) in Vec::from_iter(state.registers.iter()) {
             state.doubts.on_use();
@@ -98,9 +103,21 @@ impl Contexts {
                 tracing::warn!(%name, context = %version.tree, "the files of an agent's context are missing");
                 lost.push(version.tree);
                 // No other host may know the switch, so this one must remember to fetch it again.
-                if let Some(switch) = state.registers.switches().iter().find(|it| it.version == version) {
+                if let Some(switch) = state
+                    .registers
+                    .switches()
+                    .iter()
+                    .find(|it| it.version == version)
+                {
                     let switch = Arc::new(switch.clone());
-                    state.missed.insert(name, Missed { switch, failing_since: None, failure: None });
+                    state.missed.insert(
+                        name,
+                        Missed {
+                            switch,
+                            failing_since: None,
+                            failure: None,
+                        },
+                    );
                 }
             }
         }
@@ -123,27 +140,45 @@ impl Contexts {
     /// Returns [`MissReason::ContextUnavailable`] with the cause, shortly before T at the latest.
     pub async fn prepare(&self, signed: &SignedEvent) -> Result<PreparedContext, Miss> {
         let version = Version::of(&signed.event).ok_or(ContextError::NoContext)?;
-        let peers = self.0.peers.get().and_then(Weak::upgrade).ok_or(ContextError::NotRunning)?;
+        let peers = self
+            .0
+            .peers
+            .get()
+            .and_then(Weak::upgrade)
+            .ok_or(ContextError::NotRunning)?;
         let ahead_ms = version.at.since_us(peers.mesh.now()).max(0).unsigned_abs() / 1_000;
         for name in &signed.event.names {
-            self.state().doubts.raise(Cause::Announced(*name, version), monotonic().plus_ms(ahead_ms));
+            self.state().doubts.raise(
+                Cause::Announced(*name, version),
+                monotonic().plus_ms(ahead_ms),
+            );
         }
-        let switch = Arc::new(Switch { version, certificate: signed.clone() });
+        let switch = Arc::new(Switch {
+            version,
+            certificate: signed.clone(),
+        });
         let allowed = Duration::from_millis(ahead_ms).saturating_sub(FETCH_MARGIN);
         let obtained = timeout(allowed, self.obtain(&peers, switch)).await;
         Ok(obtained.map_err(|_| ContextError::TooSlow)??)
     }
 
-    /// Gives the context to all later jobs of an agent, without I/O. Returns a revision for [`Self::is_saved`].
+    /// Gives the context to all later jobs of an agent, without I/O. Returns a revision for
+    /// [`Self::is_saved`].
     ///
     /// # Errors
     /// Fails if the agent was detached, or has made a switch with a later T.
     pub fn switch(&self, agent: AgentId, prepared: &PreparedContext) -> Result<u64, Miss> {
         let PreparedContext { switch, directory } = prepared;
         let mut state = self.state();
-        let name = state.name_of(agent).filter(|name| switch.certificate.event.names.contains(name));
-        let name = name.ok_or_else(|| Miss::new(MissReason::NoProgram, "the agent was detached"))?;
-        state.registers.apply(name, switch).map_err(|error| Miss::new(MissReason::Failed, error.to_string()))?;
+        let name = state
+            .name_of(agent)
+            .filter(|name| switch.certificate.event.names.contains(name));
+        let name =
+            name.ok_or_else(|| Miss::new(MissReason::NoProgram, "the agent was detached"))?;
+        state
+            .registers
+            .apply(name, switch)
+            .map_err(|error| Miss::new(MissReason::Failed, error.to_string()))?;
         state.directories.insert(name, Arc::clone(directory));
         state.differing.remove(&name);
         state.on_decided(name, switch.version);
@@ -155,17 +190,20 @@ impl Contexts {
         revision <= self.state().saved_revision
     }
 
-    /// Records that the sender, which may be this node, has cancelled a switch. No agent catches up with it.
+    /// Records that the sender, which may be this node, has cancelled a switch. No agent catches up
+    /// with it.
     pub(crate) fn cancel(&self, event: EventId) {
         let mut state = self.state();
-        state.missed.retain(|_, missed| missed.switch.certificate.event.id != event);
+        state
+            .missed
+            .retain(|_, missed| missed.switch.certificate.event.id != event);
         if state.registers.cancel(event) {
             self.on_changed(state);
         }
     }
 
-    /// Records that an agent's handler refused a context, so that the agent does not catch up with it.
-    /// Returns a revision for [`Self::is_saved`], unless the agent was detached.
+    /// Records that an agent's handler refused a context, so that the agent does not catch up with
+    /// it. Returns a revision for [`Self::is_saved`], unless the agent was detached.
     pub fn decline(&self, agent: AgentId, prepared: &PreparedContext) -> Option<u64> {
         let version = prepared.switch.version;
         let mut state = self.state();
@@ -193,10 +231,17 @@ impl Contexts {
     }
 
     /// Replaces the set of attached agents.
-    pub(crate) fn set_agents<'a>(&self, declared: impl Iterator<Item = (AgentId, &'a Declaration)>) {
-        let agents: BTreeMap<_, _> = declared.map(|(agent, it)| (agent, (it.name, it.allow.clone()))).collect();
+    pub(crate) fn set_agents<'a>(
+        &self,
+        declared: impl Iterator<Item = (AgentId, &'a Declaration)>,
+    ) {
+        let agents: BTreeMap<_, _> = declared
+            .map(|(agent, it)| (agent, (it.name, it.allow.clone())))
+            .collect();
         let mut state = self.state();
-        state.missed.retain(|missed, _| agents.values().any(|(name, _)| name == missed));
+        state
+            .missed
+            .retain(|missed, _| agents.values().any(|(name, _)| name == missed));
         state.agents = agents;
     }
 
@@ -208,10 +253,13 @@ impl Contexts {
     /// Returns whether an agent takes no work, because it has missed a switch.
     pub(crate) fn is_catching_up(&self, agent: AgentId) -> bool {
         let state = self.state();
-        state.name_of(agent).is_some_and(|name| state.is_catching_up(name))
+        state
+            .name_of(agent)
+            .is_some_and(|name| state.is_catching_up(name))
     }
 
-    /// Returns whether an agent's queued jobs must wait, because its context is or may be out of date.
+    /// Returns whether an agent's queued jobs must wait, because its context is or may be out of
+    /// date.
     pub(crate) fn delays_jobs(&self, name: AgentName) -> bool {
         let mut state = self.state();
         state.doubts.tick(monotonic(), TimeMs(wall_ms()));
@@ -248,22 +296,36 @@ impl Contexts {
         let shared = Arc::clone(&self.0);
         let reserve_bytes = peers.ledger.disk().limits().resume_bytes;
         let unpacking = spawn_blocking("context-unpack", move || {
-            let sources = leases.iter().map(|lease| (lease.blob(), lease.path())).collect();
+            let sources = leases
+                .iter()
+                .map(|lease| (lease.blob(), lease.path()))
+                .collect();
             shared.store.unpack(hash, &tree, &sources, reserve_bytes)
         });
-        Ok(PreparedContext { switch, directory: unpacking.await?? })
+        Ok(PreparedContext {
+            switch,
+            directory: unpacking.await??,
+        })
     }
 
-    /// Saves before it deletes, so that the file never names a deleted directory. Calls must not overlap.
-    pub(super) async fn save_and_collect(&self, on_saved: impl FnOnce() + Send) -> Result<(), ContextError> {
+    /// Saves before it deletes, so that the file never names a deleted directory. Calls must not
+    /// overlap.
+    pub(super) async fn save_and_collect(
+        &self,
+        on_saved: impl FnOnce() + Send,
+    ) -> Result<(), ContextError> {
         let (unsaved, unused) = {
             let state = self.state();
-            let unsaved = (state.saved_revision < state.revision).then(|| (state.revision, state.registers.clone()));
+            let unsaved = (state.saved_revision < state.revision)
+                .then(|| (state.revision, state.registers.clone()));
             (unsaved, self.0.store.unused())
         };
         if let Some((revision, registers)) = unsaved {
             let file = self.0.file.clone();
-            spawn_blocking("context-save", move || private_file::save(&file, &registers)).await??;
+            spawn_blocking("context-save", move || {
+                private_file::save(&file, &registers)
+            })
+            .await??;
             self.state().saved_revision = revision;
             on_saved();
         }
@@ -295,17 +357,25 @@ impl State {
 
     /// Returns the latest switch that an agent has made, refused or is catching up with.
     pub(super) fn known(&self, name: AgentName) -> Option<Version> {
-        self.registers.decided(name).max(self.missed.get(&name).map(|missed| missed.switch.version))
+        self.registers
+            .decided(name)
+            .max(self.missed.get(&name).map(|missed| missed.switch.version))
     }
 
     fn is_catching_up(&self, name: AgentName) -> bool {
         let is_recent = |since| monotonic().since_ms(since) < FAILING_MAX_MS;
-        self.missed.get(&name).is_some_and(|missed| missed.failing_since.is_none_or(is_recent))
+        self.missed
+            .get(&name)
+            .is_some_and(|missed| missed.failing_since.is_none_or(is_recent))
     }
 
     fn on_decided(&mut self, name: AgentName, version: Version) {
         self.doubts.settle(Cause::Announced(name, version));
-        if self.missed.get(&name).is_some_and(|missed| missed.switch.version <= version) {
+        if self
+            .missed
+            .get(&name)
+            .is_some_and(|missed| missed.switch.version <= version)
+        {
             self.missed.remove(&name);
         }
     }
@@ -330,6 +400,12 @@ mod tests {
         std::fs::remove_dir(&obstacle).unwrap();
         contexts.save_and_collect(|| {}).await.unwrap();
         assert!(contexts.is_saved(revision));
-        assert!(Contexts::open(home.path()).unwrap().state().registers.is_cancelled(event));
+        assert!(
+            Contexts::open(home.path())
+                .unwrap()
+                .state()
+                .registers
+                .is_cancelled(event)
+        );
     }
 }

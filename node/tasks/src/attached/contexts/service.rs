@@ -1,4 +1,5 @@
-//! The background work of contexts: anti-entropy rounds, catching up, saving and garbage collection.
+//! The background work of contexts: anti-entropy rounds, catching up, saving and garbage
+//! collection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +29,8 @@ use crate::wire::{ContextDigest, ContextListRequest, ContextNews, ContextsReques
 
 const TICK: Duration = Duration::from_millis(250);
 const ROUND_RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Interval between rounds without a cause. They find the switches that a network partition has hidden.
+/// Interval between rounds without a cause. They find the switches that a network partition has
+/// hidden.
 const ROUND_INTERVAL_MS: u64 = 15_000;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
@@ -53,27 +55,52 @@ impl ContextService {
     ) -> Arc<Self> {
         let peers = Arc::new(peers);
         contexts.0.peers.get_or_init(|| Arc::downgrade(&peers));
-        let service = Arc::new(Self { contexts, peers, kill_switch, arrival });
-        spawn_restarted("contexts", (Arc::clone(&service), shutdown), |(service, shutdown)| {
-            Box::pin(service.run(shutdown))
+        let service = Arc::new(Self {
+            contexts,
+            peers,
+            kill_switch,
+            arrival,
         });
+        spawn_restarted(
+            "contexts",
+            (Arc::clone(&service), shutdown),
+            |(service, shutdown)| Box::pin(service.run(shutdown)),
+        );
         service
     }
 
-    /// Gives `host` a ticket for a context that this node has sent to one of its agents, unless the switch
-    /// was cancelled.
-    pub(crate) async fn grant(&self, host: NodeId, signed: &SignedEvent) -> Result<Option<Ticket>, Failure> {
-        if self.contexts.state().registers.is_cancelled(signed.event.id) {
+    /// Gives `host` a ticket for a context that this node has sent to one of its agents, unless the
+    /// switch was cancelled.
+    pub(crate) async fn grant(
+        &self,
+        host: NodeId,
+        signed: &SignedEvent,
+    ) -> Result<Option<Ticket>, Failure> {
+        if self
+            .contexts
+            .state()
+            .registers
+            .is_cancelled(signed.event.id)
+        {
             return Ok(None);
         }
         self.peers.grant(host, signed).await.map(Some)
     }
 
     /// Tells `host`, whose account is `caller`, which switches its agents have missed.
-    pub(crate) fn news(&self, host: NodeId, caller: AccountId, digests: &[ContextDigest]) -> ContextNews {
+    pub(crate) fn news(
+        &self,
+        host: NodeId,
+        caller: AccountId,
+        digests: &[ContextDigest],
+    ) -> ContextNews {
         // A host has one agent of each name. This also bounds the work under the lock.
-        let digests: BTreeMap<AgentName, &ContextDigest> = digests.iter().map(|it| (it.name, it)).collect();
-        let listed = self.list(caller).into_iter().filter(|(_, name, _)| digests.contains_key(name));
+        let digests: BTreeMap<AgentName, &ContextDigest> =
+            digests.iter().map(|it| (it.name, it)).collect();
+        let listed = self
+            .list(caller)
+            .into_iter()
+            .filter(|(_, name, _)| digests.contains_key(name));
         let current = listed.map(|(_, name, tree)| (name, tree)).collect();
         let mut state = self.contexts.state();
         if digests.values().any(|it| it.known.is_some()) {
@@ -82,18 +109,40 @@ impl ContextService {
         let is_missed = |switch: &&Switch<SignedEvent>| {
             let event = &switch.certificate.event;
             let mut named = event.names.iter().filter_map(|name| digests.get(name));
-            named.any(|it| it.known < Some(switch.version) && self.peers.selects(event, host, it.agent))
+            named.any(|it| {
+                it.known < Some(switch.version) && self.peers.selects(event, host, it.agent)
+            })
         };
-        let missed = state.registers.switches().iter().rev().filter(is_missed).take(SWITCHES_MAX);
-        ContextNews { missed: missed.map(|switch| switch.certificate.clone()).collect(), current }
+        let missed = state
+            .registers
+            .switches()
+            .iter()
+            .rev()
+            .filter(is_missed)
+            .take(SWITCHES_MAX);
+        ContextNews {
+            missed: missed.map(|switch| switch.certificate.clone()).collect(),
+            current,
+        }
     }
 
     /// Returns the context of each of this node's agents that `caller` may use.
     pub(crate) fn list(&self, caller: AccountId) -> Vec<(AgentId, AgentName, Option<Hash>)> {
         let owner = self.peers.ledger.wallet().account();
         let state = self.contexts.state();
-        let allowed = state.agents.iter().filter(|(_, (_, allow))| allow.allows(&owner, &caller));
-        allowed.map(|(agent, (name, _))| (*agent, *name, state.registers.current(*name).map(|it| it.tree))).collect()
+        let allowed = state
+            .agents
+            .iter()
+            .filter(|(_, (_, allow))| allow.allows(&owner, &caller));
+        allowed
+            .map(|(agent, (name, _))| {
+                (
+                    *agent,
+                    *name,
+                    state.registers.current(*name).map(|it| it.tree),
+                )
+            })
+            .collect()
     }
 
     /// Asks `host` for its [`Self::list`].
@@ -101,11 +150,24 @@ impl ContextService {
         let listed = if host == self.peers.mesh.me() {
             self.list(self.peers.ledger.wallet().account())
         } else {
-            self.peers.ask(host, ContextListRequest, ANSWER_TIMEOUT).await?
+            self.peers
+                .ask(host, ContextListRequest, ANSWER_TIMEOUT)
+                .await?
         };
         let roster = self.peers.ledger.reader().roster();
-        let rows = listed.into_iter().map(|(agent, name, context)| ContextRow { agent, name, context });
-        Ok(rows.filter(|row| roster.agents.get(&row.agent).is_some_and(|it| it.node == host)).collect())
+        let rows = listed.into_iter().map(|(agent, name, context)| ContextRow {
+            agent,
+            name,
+            context,
+        });
+        Ok(rows
+            .filter(|row| {
+                roster
+                    .agents
+                    .get(&row.agent)
+                    .is_some_and(|it| it.node == host)
+            })
+            .collect())
     }
 
     async fn run(&self, shutdown: &CancellationToken) {
@@ -120,7 +182,10 @@ impl ContextService {
 
     async fn watch_clock(&self) {
         loop {
-            self.contexts.state().doubts.tick(monotonic(), TimeMs(wall_ms()));
+            self.contexts
+                .state()
+                .doubts
+                .tick(monotonic(), TimeMs(wall_ms()));
             if self.peers.mesh.clock().is_synced() {
                 self.contexts.redate(self.peers.mesh.now());
             }
@@ -160,13 +225,19 @@ impl ContextService {
         let digests = self.digests();
         let names: BTreeSet<AgentName> = digests.iter().map(|it| it.name).collect();
         // One event may name several agents of this host, of which only some have switched.
-        let own = self.news(self.peers.mesh.me(), self.peers.ledger.wallet().account(), &digests);
+        let own = self.news(
+            self.peers.mesh.me(),
+            self.peers.ledger.wallet().account(),
+            &digests,
+        );
         let mut is_complete = self.learn(own.missed);
         let request = ContextsRequest(digests);
         let hosts = self.peers.choose(&names, round).await;
         let asked = monotonic();
-        let mut answers: FuturesUnordered<_> =
-            hosts.into_iter().map(|host| self.peers.ask(host, request.clone(), ANSWER_TIMEOUT)).collect();
+        let mut answers: FuturesUnordered<_> = hosts
+            .into_iter()
+            .map(|host| self.peers.ask(host, request.clone(), ANSWER_TIMEOUT))
+            .collect();
         let mut elsewhere = Vec::new();
         while let Some(answer) = answers.next().await {
             let Ok(news) = answer else {
@@ -175,7 +246,11 @@ impl ContextService {
             };
             is_complete &= self.learn(news.missed);
             self.contexts.state().doubts.on_answer(asked, monotonic());
-            elsewhere.extend(news.current.into_iter().filter(|(name, _)| names.contains(name)));
+            elsewhere.extend(
+                news.current
+                    .into_iter()
+                    .filter(|(name, _)| names.contains(name)),
+            );
         }
         let mut state = self.contexts.state();
         elsewhere.retain(|(name, tree)| state.registers.current(*name).map(|it| it.tree) != *tree);
@@ -186,7 +261,13 @@ impl ContextService {
     fn digests(&self) -> Vec<ContextDigest> {
         let state = self.contexts.state();
         let agents = state.agents.iter();
-        agents.map(|(&agent, &(name, _))| ContextDigest { agent, name, known: state.known(name) }).collect()
+        agents
+            .map(|(&agent, &(name, _))| ContextDigest {
+                agent,
+                name,
+                known: state.known(name),
+            })
+            .collect()
     }
 
     /// Takes note of switches that a host claims to have made. No peer can bring a switch forward.
@@ -202,11 +283,16 @@ impl ContextService {
         }
         let is_complete = events.len() < SWITCHES_MAX;
         for signed in events.into_iter().take(SWITCHES_MAX) {
-            let Some(version) = Version::of(&signed.event).filter(|it| it.at <= self.peers.mesh.now()) else {
+            let Some(version) =
+                Version::of(&signed.event).filter(|it| it.at <= self.peers.mesh.now())
+            else {
                 continue;
             };
             match self.peers.verify(&signed) {
-                Ok(()) => self.note_missed(&Arc::new(Switch { version, certificate: signed })),
+                Ok(()) => self.note_missed(&Arc::new(Switch {
+                    version,
+                    certificate: signed,
+                })),
                 Err(failure) => tracing::debug!(%failure, "ignored a context switch from a peer"),
             }
         }
@@ -222,9 +308,20 @@ impl ContextService {
             return;
         }
         for (agent, (name, allow)) in &state.agents {
-            let is_selected = event.names.contains(name) && self.peers.selects(event, self.peers.mesh.me(), *agent);
-            if is_selected && allow.allows(&owner, &caller) && state.known(*name) < Some(switch.version) {
-                state.missed.insert(*name, Missed { switch: Arc::clone(switch), failing_since: None, failure: None });
+            let is_selected = event.names.contains(name)
+                && self.peers.selects(event, self.peers.mesh.me(), *agent);
+            if is_selected
+                && allow.allows(&owner, &caller)
+                && state.known(*name) < Some(switch.version)
+            {
+                state.missed.insert(
+                    *name,
+                    Missed {
+                        switch: Arc::clone(switch),
+                        failing_since: None,
+                        failure: None,
+                    },
+                );
             }
         }
     }
@@ -239,8 +336,12 @@ impl ContextService {
                     // A freeze stops a late switch as it stops a punctual one.
                     Ok(_) if self.kill_switch.is_frozen(agent) => {}
                     Ok(prepared) => match self.contexts.switch(agent, &prepared) {
-                        Ok(_) => tracing::info!(%name, context = %version.tree, "caught up with a context switch"),
-                        Err(miss) => tracing::debug!(%name, ?miss, "a missed context is no longer needed"),
+                        Ok(_) => {
+                            tracing::info!(%name, context = %version.tree, "caught up with a context switch")
+                        }
+                        Err(miss) => {
+                            tracing::debug!(%name, ?miss, "a missed context is no longer needed")
+                        }
                     },
                     Err(ContextError::Cancelled) => self.contexts.cancel(event),
                     Err(error) => {
@@ -253,8 +354,12 @@ impl ContextService {
         }
     }
 
-    /// Asks the sender even if the files are here, because a dishonest host may pass on a cancelled switch.
-    async fn obtain_missed(&self, switch: Arc<Switch<SignedEvent>>) -> Result<PreparedContext, ContextError> {
+    /// Asks the sender even if the files are here, because a dishonest host may pass on a cancelled
+    /// switch.
+    async fn obtain_missed(
+        &self,
+        switch: Arc<Switch<SignedEvent>>,
+    ) -> Result<PreparedContext, ContextError> {
         let is_in_force = self.contexts.state().registers.switches().contains(&switch);
         if !is_in_force {
             self.peers.ticket(&switch.certificate).await?;
@@ -268,14 +373,23 @@ impl ContextService {
             return Vec::new();
         }
         let agents = state.agents.iter();
-        let behind =
-            agents.filter_map(|(agent, (name, _))| Some((*agent, *name, Arc::clone(&state.missed.get(name)?.switch))));
-        behind.filter(|(agent, ..)| !self.kill_switch.is_frozen(*agent)).collect()
+        let behind = agents.filter_map(|(agent, (name, _))| {
+            Some((*agent, *name, Arc::clone(&state.missed.get(name)?.switch)))
+        });
+        behind
+            .filter(|(agent, ..)| !self.kill_switch.is_frozen(*agent))
+            .collect()
     }
 
     fn note_failure(&self, name: AgentName, version: Version, error: &ContextError) {
         let mut state = self.contexts.state();
-        let Some(missed) = state.missed.get_mut(&name).filter(|it| it.switch.version == version) else { return };
+        let Some(missed) = state
+            .missed
+            .get_mut(&name)
+            .filter(|it| it.switch.version == version)
+        else {
+            return;
+        };
         if missed.failing_since.is_none() {
             tracing::warn!(%name, %error, "cannot fetch a context that the agent has missed; retrying");
             missed.failing_since = Some(monotonic());
@@ -286,7 +400,11 @@ impl ContextService {
     async fn maintain_disk(&self) {
         loop {
             // The arrival thread holds back the reports of switches until they are saved.
-            if let Err(error) = self.contexts.save_and_collect(|| self.arrival.nudge()).await {
+            if let Err(error) = self
+                .contexts
+                .save_and_collect(|| self.arrival.nudge())
+                .await
+            {
                 tracing::warn!(rate_limited = true, %error, "cannot update the agents' contexts on disk; retrying");
             }
             tokio::select! {

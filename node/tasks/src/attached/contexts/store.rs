@@ -1,4 +1,5 @@
-//! The unpacked contexts on disk: one immutable directory per hash, shared by all agents of the host.
+//! The unpacked contexts on disk: one immutable directory per hash, shared by all agents of the
+//! host.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -19,7 +20,8 @@ use super::error::ContextError;
 
 const CONTEXTS_MAX: u64 = 64;
 const STORED_MIB_MAX: u64 = 8 << 10;
-/// The name of a directory while it is written or deleted, so that a crash leaves no partial context.
+/// The name of a directory while it is written or deleted, so that a crash leaves no partial
+/// context.
 const SCRATCH: &str = "scratch";
 /// The extension of the file beside a directory that lists its files and their sizes.
 const LISTING: &str = "listing";
@@ -47,18 +49,32 @@ impl Store {
         if root.try_exists()? {
             for entry in fs::read_dir(&root)? {
                 let entry = entry?;
-                let Ok(hash) = entry.file_name().to_string_lossy().parse::<Hash>() else { continue };
+                let Ok(hash) = entry.file_name().to_string_lossy().parse::<Hash>() else {
+                    continue;
+                };
                 let path = entry.path();
                 if let Some(file) = damaged_file(&path)? {
                     tracing::warn!(file = %file.display(), "a file of a context is missing or truncated");
                     damaged.push(hash);
                 }
-                unpacked.insert(hash, Arc::new(Unpacked { bytes: size_bytes(&path)?, path }));
+                unpacked.insert(
+                    hash,
+                    Arc::new(Unpacked {
+                        bytes: size_bytes(&path)?,
+                        path,
+                    }),
+                );
             }
         }
-        let store = Self { root, unpacked: Mutex::new(unpacked), writer: Mutex::default() };
+        let store = Self {
+            root,
+            unpacked: Mutex::new(unpacked),
+            writer: Mutex::default(),
+        };
         store.clear_scratch()?;
-        damaged.into_iter().try_for_each(|hash| store.delete(hash))?;
+        damaged
+            .into_iter()
+            .try_for_each(|hash| store.delete(hash))?;
         Ok(store)
     }
 
@@ -66,8 +82,9 @@ impl Store {
         self.unpacked.lock().get(&hash).cloned()
     }
 
-    /// Unpacks a tree unless it is there already. `sources` has the verified content of its files. It leaves
-    /// `reserve_bytes` of the disk free, because a full disk would stop the ledger. Blocks.
+    /// Unpacks a tree unless it is there already. `sources` has the verified content of its files.
+    /// It leaves `reserve_bytes` of the disk free, because a full disk would stop the ledger.
+    /// Blocks.
     pub(super) fn unpack(
         &self,
         hash: Hash,
@@ -88,7 +105,11 @@ impl Store {
             return Err(error);
         }
         let path = self.root.join(hash.to_string());
-        mesh30k_files::replace(&path.with_extension(LISTING), &tree.to_bytes(), Access::Owner)?;
+        mesh30k_files::replace(
+            &path.with_extension(LISTING),
+            &tree.to_bytes(),
+            Access::Owner,
+        )?;
         fs::rename(&scratch, &path)?;
         let unpacked = Arc::new(Unpacked { path, bytes });
         self.unpacked.lock().insert(hash, Arc::clone(&unpacked));
@@ -103,12 +124,18 @@ impl Store {
         unused.map(|(hash, _)| *hash).collect()
     }
 
-    /// Deletes a directory, unless it has come into use again or another one is being written. Blocks.
+    /// Deletes a directory, unless it has come into use again or another one is being written.
+    /// Blocks.
     pub(super) fn delete(&self, hash: Hash) -> io::Result<()> {
-        let Some(_writing) = self.writer.try_lock() else { return Ok(()) };
+        let Some(_writing) = self.writer.try_lock() else {
+            return Ok(());
+        };
         let scratch = self.clear_scratch()?;
         let mut unpacked = self.unpacked.lock();
-        if unpacked.get(&hash).is_none_or(|it| Arc::strong_count(it) > 1) {
+        if unpacked
+            .get(&hash)
+            .is_none_or(|it| Arc::strong_count(it) > 1)
+        {
             return Ok(());
         }
         unpacked.remove(&hash);
@@ -124,20 +151,40 @@ impl Store {
         let unpacked = self.unpacked.lock();
         let count = unpacked.len() as u64 + 1;
         if count > CONTEXTS_MAX {
-            return Err(ContextError::Full { value: count, limit: CONTEXTS_MAX, unit: "contexts" });
+            return Err(ContextError::Full {
+                value: count,
+                limit: CONTEXTS_MAX,
+                unit: "contexts",
+            });
         }
-        let total_mib = unpacked.values().map(|it| it.bytes).fold(bytes, u64::saturating_add).div_ceil(1 << 20);
+        let total_mib = unpacked
+            .values()
+            .map(|it| it.bytes)
+            .fold(bytes, u64::saturating_add)
+            .div_ceil(1 << 20);
         if total_mib > STORED_MIB_MAX {
-            return Err(ContextError::Full { value: total_mib, limit: STORED_MIB_MAX, unit: "MiB of contexts" });
+            return Err(ContextError::Full {
+                value: total_mib,
+                limit: STORED_MIB_MAX,
+                unit: "MiB of contexts",
+            });
         }
         Ok(())
     }
 
     fn check_disk(&self, bytes: u64, reserve_bytes: u64) -> Result<(), ContextError> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.root)?;
-        let spare_bytes = mesh30k_chain::disk::read(&self.root)?.free_bytes.saturating_sub(reserve_bytes);
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.root)?;
+        let spare_bytes = mesh30k_chain::disk::read(&self.root)?
+            .free_bytes
+            .saturating_sub(reserve_bytes);
         if bytes > spare_bytes {
-            return Err(ContextError::DiskFull { needed_mib: bytes.div_ceil(1 << 20), spare_mib: spare_bytes >> 20 });
+            return Err(ContextError::DiskFull {
+                needed_mib: bytes.div_ceil(1 << 20),
+                spare_mib: spare_bytes >> 20,
+            });
         }
         Ok(())
     }
@@ -152,9 +199,22 @@ impl Store {
 }
 
 /// Writes read-only copies. Hard links would let a program change the blob store.
-fn write_tree(target: &Path, tree: &Tree, sources: &BTreeMap<BlobRef, &Path>) -> Result<(), ContextError> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(target)?;
-    let confined = ConfinedDir::open(target, Rules { allows_hidden: true, is_durable: true })?;
+fn write_tree(
+    target: &Path,
+    tree: &Tree,
+    sources: &BTreeMap<BlobRef, &Path>,
+) -> Result<(), ContextError> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(target)?;
+    let confined = ConfinedDir::open(
+        target,
+        Rules {
+            allows_hidden: true,
+            is_durable: true,
+        },
+    )?;
     for (name, entry) in tree.entries() {
         if matches!(entry, TreeEntry::Link(_)) {
             return Err(ContextError::Link);
@@ -164,7 +224,11 @@ fn write_tree(target: &Path, tree: &Tree, sources: &BTreeMap<BlobRef, &Path>) ->
             continue;
         };
         let source = sources.get(&blob).ok_or(BlobError::Missing(blob.hash))?;
-        let mode = if matches!(entry, TreeEntry::Executable(_)) { 0o555 } else { 0o444 };
+        let mode = if matches!(entry, TreeEntry::Executable(_)) {
+            0o555
+        } else {
+            0o444
+        };
         confined.replace(Path::new(name), |file| {
             io::copy(&mut File::open(source)?, file)?;
             file.set_permissions(Permissions::from_mode(mode))
@@ -173,11 +237,13 @@ fn write_tree(target: &Path, tree: &Tree, sources: &BTreeMap<BlobRef, &Path>) ->
     Ok(())
 }
 
-/// Returns a file of a context that is missing or has the wrong size. Hashing gigabytes would delay the node's start.
-/// A lost listing proves nothing, and the context may be the only copy.
+/// Returns a file of a context that is missing or has the wrong size. Hashing gigabytes would delay
+/// the node's start. A lost listing proves nothing, and the context may be the only copy.
 fn damaged_file(directory: &Path) -> io::Result<Option<PathBuf>> {
     let listing = if_present(fs::read(directory.with_extension(LISTING)))?;
-    let tree = listing.and_then(|bytes| Tree::from_bytes(&bytes).ok()).unwrap_or_default();
+    let tree = listing
+        .and_then(|bytes| Tree::from_bytes(&bytes).ok())
+        .unwrap_or_default();
     for (name, blob) in tree.files() {
         let file = directory.join(name);
         if if_present(file.symlink_metadata())?.is_none_or(|found| found.len() != blob.size) {
@@ -192,7 +258,9 @@ fn size_bytes(path: &Path) -> io::Result<u64> {
     if !metadata.is_dir() {
         return Ok(metadata.len());
     }
-    fs::read_dir(path)?.try_fold(0_u64, |sum, entry| Ok(sum.saturating_add(size_bytes(&entry?.path())?)))
+    fs::read_dir(path)?.try_fold(0_u64, |sum, entry| {
+        Ok(sum.saturating_add(size_bytes(&entry?.path())?))
+    })
 }
 
 #[cfg(test)]
@@ -208,7 +276,12 @@ mod tests {
         let blob = BlobRef::of(b"one");
         let tree = Tree::new([("file".to_owned(), TreeEntry::File(blob))].into()).unwrap();
         let sources = BTreeMap::from([(blob, source.as_path())]);
-        let unpack = || Store::open(&root).unwrap().unpack(Hash::ZERO, &tree, &sources, 0).unwrap();
+        let unpack = || {
+            Store::open(&root)
+                .unwrap()
+                .unpack(Hash::ZERO, &tree, &sources, 0)
+                .unwrap()
+        };
         let file = unpack().path.join("file");
         for is_truncated in [false, true] {
             fs::remove_file(&file).unwrap();
@@ -230,18 +303,39 @@ mod tests {
         let source = home.path().join("source");
         fs::write(&source, "one").unwrap();
         let blob = BlobRef::of(b"one");
-        let entries = [("a/empty".to_owned(), TreeEntry::Directory), ("a/file".to_owned(), TreeEntry::File(blob))];
+        let entries = [
+            ("a/empty".to_owned(), TreeEntry::Directory),
+            ("a/file".to_owned(), TreeEntry::File(blob)),
+        ];
         let tree = Tree::new(entries.into()).unwrap();
         let store = Store::open(&root).unwrap();
-        assert!(store.unpack(Hash::ZERO, &tree, &BTreeMap::new(), 0).is_err());
+        assert!(
+            store
+                .unpack(Hash::ZERO, &tree, &BTreeMap::new(), 0)
+                .is_err()
+        );
         let sources = BTreeMap::from([(blob, source.as_path())]);
-        assert!(matches!(store.unpack(Hash::ZERO, &tree, &sources, u64::MAX), Err(ContextError::DiskFull { .. })));
+        assert!(matches!(
+            store.unpack(Hash::ZERO, &tree, &sources, u64::MAX),
+            Err(ContextError::DiskFull { .. })
+        ));
         assert_eq!(root.read_dir().unwrap().count(), 0);
 
         let in_use = store.unpack(Hash::ZERO, &tree, &sources, 0).unwrap();
         store.delete(Hash::ZERO).unwrap();
-        assert!(in_use.path.join("a/file").metadata().unwrap().permissions().readonly());
-        assert_eq!(Store::open(&root).unwrap().get(Hash::ZERO).unwrap().bytes, 3);
+        assert!(
+            in_use
+                .path
+                .join("a/file")
+                .metadata()
+                .unwrap()
+                .permissions()
+                .readonly()
+        );
+        assert_eq!(
+            Store::open(&root).unwrap().get(Hash::ZERO).unwrap().bytes,
+            3
+        );
         drop(in_use);
         assert_eq!(store.unused(), [Hash::ZERO]);
         store.delete(Hash::ZERO).unwrap();

@@ -1,8 +1,8 @@
 //! The log of this node's recent model calls.
 //!
-//! It is a write-behind cache: a call changes only memory, and a writer task copies the changes to a journal. Only the
-//! end of a call waits for the disk, in a group commit, so a crash loses only the progress of running calls. Nothing is
-//! resumed or paid from this log.
+//! It is a write-behind cache: a call changes only memory, and a writer task copies the changes to
+//! a journal. Only the end of a call waits for the disk, in a group commit, so a crash loses only
+//! the progress of running calls. Nothing is resumed or paid from this log.
 
 #[cfg(test)]
 mod tests;
@@ -47,7 +47,8 @@ struct Calls {
     stored: Option<u64>,
 }
 
-/// One running call's access to its record. Dropping it before the call has ended marks the call as incomplete.
+/// One running call's access to its record. Dropping it before the call has ended marks the call as
+/// incomplete.
 pub struct LoggedCall(CallEntry);
 
 /// A model call's entry in the node's history. It can outlive the call.
@@ -85,15 +86,24 @@ impl CallLog {
     pub fn begin(&self, token: Option<TokenId>, model: &str, now: TimeMs) -> LoggedCall {
         let mut number = 0;
         self.0.send_modify(|calls| {
-            number = calls.records.last_key_value().map_or(0, |(last, _)| last + 1);
-            let id = Hash::derive("mesh30k model call id v1", &[&number.to_le_bytes(), &now.0.to_le_bytes()]);
+            number = calls
+                .records
+                .last_key_value()
+                .map_or(0, |(last, _)| last + 1);
+            let id = Hash::derive(
+                "mesh30k model call id v1",
+                &[&number.to_le_bytes(), &now.0.to_le_bytes()],
+            );
             let mut record = CallRecord::new(id, token, model, now);
             calls.version += 1;
             record.version = calls.version;
             calls.shrink_to(CALLS_MAX - 1);
             calls.insert(number, record);
         });
-        LoggedCall(CallEntry { log: self.clone(), number })
+        LoggedCall(CallEntry {
+            log: self.clone(),
+            number,
+        })
     }
 
     /// Waits until all changes so far are on disk, unless the disk fails or is too slow.
@@ -103,33 +113,59 @@ impl CallLog {
         let mut changes = self.0.subscribe();
         let stored = changes.wait_for(|calls| calls.stored.is_none_or(|stored| stored >= version));
         if tokio::time::timeout(FLUSH_TIMEOUT, stored).await.is_err() {
-            tracing::warn!(rate_limited = true, "a model call ends before its history is on disk");
+            tracing::warn!(
+                rate_limited = true,
+                "a model call ends before its history is on disk"
+            );
         }
     }
 
     /// Returns the calls with these ids, newest first.
     pub(crate) fn within(&self, ids: &RangeInclusive<Hash>) -> Vec<CallRecord> {
-        self.0.borrow().records.values().rev().filter(|record| ids.contains(&record.id)).cloned().collect()
+        self.0
+            .borrow()
+            .records
+            .values()
+            .rev()
+            .filter(|record| ids.contains(&record.id))
+            .cloned()
+            .collect()
     }
 
     /// Waits until the call's version exceeds `after`, or the call is forgotten.
     pub(crate) async fn changed(&self, id: Hash, after: u64) {
         let is_unchanged = |record: &CallRecord| record.id == id && record.version <= after;
         // The sender is part of `self`, so the channel cannot close.
-        drop(self.0.subscribe().wait_for(|calls| !calls.records.values().rev().any(is_unchanged)).await);
+        drop(
+            self.0
+                .subscribe()
+                .wait_for(|calls| !calls.records.values().rev().any(is_unchanged))
+                .await,
+        );
     }
 
     /// Returns the records that have changed after `version`, and the current version.
     fn changes_after(&self, version: u64) -> (Vec<Numbered>, u64) {
         let calls = self.0.borrow();
-        let changed = calls.records.iter().filter(|(_, record)| record.version > version);
-        (changed.map(|(number, record)| (*number, record.clone())).collect(), calls.version)
+        let changed = calls
+            .records
+            .iter()
+            .filter(|(_, record)| record.version > version);
+        (
+            changed
+                .map(|(number, record)| (*number, record.clone()))
+                .collect(),
+            calls.version,
+        )
     }
 }
 
 impl Calls {
     fn insert(&mut self, number: u64, record: CallRecord) {
-        self.by_token.entry(record.token).or_default().insert(number);
+        self.by_token
+            .entry(record.token)
+            .or_default()
+            .insert(number);
         self.records.insert(number, record);
     }
 
@@ -137,13 +173,22 @@ impl Calls {
         while self.records.len() > count && self.evict().is_some() {}
     }
 
-    /// Removes a call of the token that has the most, so that one token cannot evict the history of the others. Its
-    /// oldest call that has ended goes first.
+    /// Removes a call of the token that has the most, so that one token cannot evict the history of
+    /// the others. Its oldest call that has ended goes first.
     fn evict(&mut self) -> Option<CallRecord> {
         let tokens = self.by_token.iter_mut();
-        let (&token, numbers) = tokens.max_by_key(|(_, numbers)| (numbers.len(), Reverse(numbers.first().copied())))?;
-        let has_ended = |number: &u64| self.records.get(number).is_some_and(|record| !record.is_running());
-        let number = numbers.iter().copied().find(has_ended).or(numbers.first().copied())?;
+        let (&token, numbers) =
+            tokens.max_by_key(|(_, numbers)| (numbers.len(), Reverse(numbers.first().copied())))?;
+        let has_ended = |number: &u64| {
+            self.records
+                .get(number)
+                .is_some_and(|record| !record.is_running())
+        };
+        let number = numbers
+            .iter()
+            .copied()
+            .find(has_ended)
+            .or(numbers.first().copied())?;
         numbers.remove(&number);
         if numbers.is_empty() {
             self.by_token.remove(&token);
@@ -165,14 +210,17 @@ impl LoggedCall {
 }
 
 impl CallEntry {
-    /// Lists the call as failed because of what its answer contains, such as an error event or blocked text.
+    /// Lists the call as failed because of what its answer contains, such as an error event or
+    /// blocked text.
     pub fn reject(&self, failure: &Failure) {
         self.update_if(|_| true, |record| record.reject(failure));
     }
 
     fn update_if(&self, applies: fn(&CallRecord) -> bool, change: impl FnOnce(&mut CallRecord)) {
         self.log.0.send_if_modified(|calls| {
-            let Some(record) = calls.records.get_mut(&self.number).filter(|it| applies(it)) else { return false };
+            let Some(record) = calls.records.get_mut(&self.number).filter(|it| applies(it)) else {
+                return false;
+            };
             change(record);
             calls.version += 1;
             record.version = calls.version;

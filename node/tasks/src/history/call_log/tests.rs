@@ -19,7 +19,13 @@ const NOW: TimeMs = TimeMs(1_000);
 
 /// Returns what clients see, without the versions.
 fn listed(log: &CallLog) -> Vec<TaskStatus> {
-    log.within(&ALL_IDS).iter().map(|call| TaskStatus { version: 0, ..call.status(AccountId([1; 20])) }).collect()
+    log.within(&ALL_IDS)
+        .iter()
+        .map(|call| TaskStatus {
+            version: 0,
+            ..call.status(AccountId([1; 20]))
+        })
+        .collect()
 }
 
 fn restarted(store: &Store) -> CallLog {
@@ -27,11 +33,15 @@ fn restarted(store: &Store) -> CallLog {
 }
 
 fn stored_text(store: &Store) -> String {
-    store.scan(Table::ModelCalls, &[]).map(|entry| String::from_utf8(entry.unwrap().1).unwrap()).collect()
+    store
+        .scan(Table::ModelCalls, &[])
+        .map(|entry| String::from_utf8(entry.unwrap().1).unwrap())
+        .collect()
 }
 
 fn complete(log: &CallLog, model: &str) {
-    log.begin(None, model, NOW).update(|call| call.end(TaskState::Done, NOW));
+    log.begin(None, model, NOW)
+        .update(|call| call.end(TaskState::Done, NOW));
 }
 
 #[test]
@@ -48,9 +58,15 @@ fn restart_fails_a_running_call_and_keeps_its_token_host_and_cost() {
 
     let after = restarted(&store);
     let [call] = after.within(&ALL_IDS).try_into().unwrap();
-    assert_eq!((call.token, call.served.host, call.cost), (token, Some(NodeId(3)), Uftns(70)));
+    assert_eq!(
+        (call.token, call.served.host, call.cost),
+        (token, Some(NodeId(3)), Uftns(70))
+    );
     assert!(call.version > log.within(&ALL_IDS)[0].version);
-    assert_eq!(listed(&after).remove(0).failure.unwrap().code, FailureCode::Incomplete);
+    assert_eq!(
+        listed(&after).remove(0).failure.unwrap().code,
+        FailureCode::Incomplete
+    );
 }
 
 #[test]
@@ -66,7 +82,10 @@ fn rejected_answer_fails_its_call_before_or_after_the_end() {
     late.entry().reject(&failure);
     late.entry().reject(&Failure::invalid("a later failure"));
     for call in listed(&log) {
-        assert_eq!((call.state, call.bill.cost_uftns), (TaskState::Failed, Uftns(70)));
+        assert_eq!(
+            (call.state, call.bill.cost_uftns),
+            (TaskState::Failed, Uftns(70))
+        );
         assert_eq!(call.failure.as_ref(), Some(&failure));
     }
 }
@@ -77,11 +96,15 @@ fn error_that_quotes_the_prompt_is_not_stored() {
     let store = Store::open(dir.path()).unwrap();
     let (mut writer, log) = Writer::open(&store, NOW);
     let failure = Failure::invalid("cannot parse `my secret`");
-    log.begin(None, "tiny", NOW).update(|call| call.fail(&failure, NOW));
+    log.begin(None, "tiny", NOW)
+        .update(|call| call.fail(&failure, NOW));
     writer.write().unwrap();
     assert_eq!(listed(&log)[0].failure, Some(failure));
     assert!(!stored_text(&store).contains("secret"));
-    assert_eq!(listed(&restarted(&store)).remove(0).failure.unwrap().code, FailureCode::Invalid);
+    assert_eq!(
+        listed(&restarted(&store)).remove(0).failure.unwrap().code,
+        FailureCode::Invalid
+    );
 }
 
 #[test]
@@ -121,7 +144,9 @@ fn calls_continue_without_a_disk_and_are_written_when_it_returns() {
     let (mut writer, log) = Writer::open(&store, NOW);
     complete(&log, "before");
     writer.write().unwrap();
-    writer.journal = Some(empty_journal(&Store::open_read_only(dir.path()).unwrap().unwrap()));
+    writer.journal = Some(empty_journal(
+        &Store::open_read_only(dir.path()).unwrap().unwrap(),
+    ));
     complete(&log, "during");
     writer.write().unwrap_err();
 
@@ -158,11 +183,16 @@ async fn writer_stores_changes_in_the_background() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     let (writer, log) = Writer::open(&store, NOW);
-    let mut writing = pin!(timeout(Duration::from_secs(60), writer.run(CancellationToken::new())));
+    let mut writing = pin!(timeout(
+        Duration::from_secs(60),
+        writer.run(CancellationToken::new())
+    ));
     for model in ["first", "second"] {
         complete(&log, model);
         while listed(&restarted(&store)) != listed(&log) {
-            timeout(Duration::from_millis(20), &mut writing).await.expect_err("the change was never written");
+            timeout(Duration::from_millis(20), &mut writing)
+                .await
+                .expect_err("the change was never written");
         }
     }
 }

@@ -44,7 +44,15 @@ impl Writer {
         };
         let log = CallLog::restore(stored, now);
         let written = log.0.borrow().version;
-        (Self { log: log.clone(), store: store.clone(), journal: None, written }, log)
+        (
+            Self {
+                log: log.clone(),
+                store: store.clone(),
+                journal: None,
+                written,
+            },
+            log,
+        )
     }
 
     /// Writes changes until the process ends. After `shutdown`, it writes them without delay.
@@ -54,10 +62,14 @@ impl Writer {
             drop(changes.wait_for(|calls| calls.version > self.written).await);
             let written = self.written;
             let awaited = async { drop(changes.wait_for(|calls| calls.awaited > written).await) };
-            shutdown.run_until_cancelled(timeout(BATCH_DELAY, awaited)).await;
+            shutdown
+                .run_until_cancelled(timeout(BATCH_DELAY, awaited))
+                .await;
             let outcome;
             (outcome, self) = blocking(move || (self.write(), self)).await;
-            self.log.0.send_modify(|calls| calls.stored = outcome.is_ok().then_some(self.written));
+            self.log
+                .0
+                .send_modify(|calls| calls.stored = outcome.is_ok().then_some(self.written));
             if let Err(error) = outcome {
                 tracing::warn!(%error, "cannot write the history of model calls");
                 sleep(FAILURE_PAUSE).await;
@@ -67,7 +79,11 @@ impl Writer {
 
     /// Brings the journal up to date. This function blocks, but holds no lock while it does.
     pub(super) fn write(&mut self) -> Result<(), StoreError> {
-        let Some(mut journal) = self.journal.take().filter(|journal| journal.bytes() < COMPACT_BYTES) else {
+        let Some(mut journal) = self
+            .journal
+            .take()
+            .filter(|journal| journal.bytes() < COMPACT_BYTES)
+        else {
             return self.compact();
         };
         let (changed, version) = self.log.changes_after(self.written);

@@ -1,4 +1,5 @@
-//! Runs the [`Backlog`](mesh30k_tasks_core::backlog::Backlog): admits tasks, and starts their drivers in turn.
+//! Runs the [`Backlog`](mesh30k_tasks_core::backlog::Backlog): admits tasks, and starts their
+//! drivers in turn.
 //!
 //! One loop owns the waiting tasks. Clients and drivers reach it through the [`BacklogHandle`].
 
@@ -52,7 +53,8 @@ pub(super) struct Admission {
     backlog: BacklogHandle,
 }
 
-/// What the backlog gives the driver of a task, and how the driver reports back. Dropping it ends the turn.
+/// What the backlog gives the driver of a task, and how the driver reports back. Dropping it ends
+/// the turn.
 pub(super) struct HeldTurn {
     pub(super) turn: Turn,
     /// The latest survey of the task's class.
@@ -66,22 +68,38 @@ pub(super) struct HeldTurn {
 }
 
 impl BacklogHandle {
-    #[expect(clippy::disallowed_methods, reason = "admission limits the tasks, and each sends only a few commands")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "admission limits the tasks, and each sends only a few commands"
+    )]
     pub(super) fn new() -> (Self, Commands) {
         let (commands, receiver) = mpsc::unbounded_channel();
         (
-            Self { commands, occupancy: Arc::default(), starting: Arc::default(), pausing: Arc::default() },
+            Self {
+                commands,
+                occupancy: Arc::default(),
+                starting: Arc::default(),
+                pausing: Arc::default(),
+            },
             Commands(receiver),
         )
     }
 
     /// Admits a new or retried task, unless the queue is full.
-    pub(super) fn admit(&self, submission: &Submission, inputs: Vec<Lease>) -> Result<Admission, QueueFull> {
+    pub(super) fn admit(
+        &self,
+        submission: &Submission,
+        inputs: Vec<Lease>,
+    ) -> Result<Admission, QueueFull> {
         let weight = Weight::of(submission, size_of_val(inputs.as_slice()));
         let mut occupancy = self.occupancy();
         occupancy.check(weight)?;
         occupancy.add(weight);
-        Ok(Admission { inputs, weight, backlog: self.clone() })
+        Ok(Admission {
+            inputs,
+            weight,
+            backlog: self.clone(),
+        })
     }
 
     /// Returns the number of a token's unsettled WASI programs.
@@ -93,7 +111,11 @@ impl BacklogHandle {
     pub(super) fn readmit(&self, submission: &Submission, inputs: Vec<Lease>) -> Admission {
         let weight = Weight::of(submission, size_of_val(inputs.as_slice()));
         self.occupancy().add(weight);
-        Admission { inputs, weight, backlog: self.clone() }
+        Admission {
+            inputs,
+            weight,
+            backlog: self.clone(),
+        }
     }
 
     pub(super) fn push(&self, task: Task, admission: Admission) {
@@ -129,7 +151,8 @@ impl BacklogHandle {
     }
 
     fn send(&self, command: Command) {
-        // The loop ends only with the node, and the next start rebuilds the backlog from the journals.
+        // The loop ends only with the node, and the next start rebuilds the backlog from the
+        // journals.
         drop(self.commands.send(command));
     }
 
@@ -141,10 +164,16 @@ impl BacklogHandle {
 impl Admission {
     /// Keeps more inputs, unless their leases exceed the memory of the queue.
     pub(super) fn add_inputs(&mut self, inputs: Vec<Lease>) -> Result<(), QueueFull> {
-        let bytes = self.weight.bytes.saturating_add(size_of_val(inputs.as_slice()) as u64);
+        let bytes = self
+            .weight
+            .bytes
+            .saturating_add(size_of_val(inputs.as_slice()) as u64);
         let mut occupancy = self.backlog.occupancy();
         occupancy.remove(self.weight);
-        let fits = occupancy.check(Weight { bytes, ..self.weight });
+        let fits = occupancy.check(Weight {
+            bytes,
+            ..self.weight
+        });
         if fits.is_ok() {
             self.weight.bytes = bytes;
             self.inputs.extend(inputs);
@@ -165,7 +194,8 @@ impl HeldTurn {
         self.backlog.send(Command::Running(self.sequence));
     }
 
-    /// Frees the class for its next task while this one is settled. A paid task keeps its turn, as it has escrows.
+    /// Frees the class for its next task while this one is settled. A paid task keeps its turn, as
+    /// it has escrows.
     pub(super) fn keep_if_paid(self) -> Option<Self> {
         (self.turn == Turn::Paid).then_some(self)
     }
@@ -174,13 +204,15 @@ impl HeldTurn {
     pub(super) fn pass_on_if(&mut self, is_placed: impl FnOnce() -> bool) {
         if !self.is_placed && is_placed() {
             self.is_placed = true;
-            self.backlog.send(Command::Placed(self.sequence, Box::new(self.class)));
+            self.backlog
+                .send(Command::Placed(self.sequence, Box::new(self.class)));
         }
     }
 }
 
 impl Drop for HeldTurn {
     fn drop(&mut self) {
-        self.backlog.send(Command::Ended(self.sequence, Box::new(self.class)));
+        self.backlog
+            .send(Command::Ended(self.sequence, Box::new(self.class)));
     }
 }

@@ -31,7 +31,12 @@ pub(in crate::requester) struct HeldReservation {
 
 impl HeldReservation {
     pub(super) const fn new(context: Arc<Context>, on: CandidateId, id: ReservationId) -> Self {
-        Self { id, on, context, is_gone: AtomicBool::new(false) }
+        Self {
+            id,
+            on,
+            context,
+            is_gone: AtomicBool::new(false),
+        }
     }
 
     /// Records that the host has refused the reservation, or that a run has used it.
@@ -53,7 +58,9 @@ impl Drop for HeldReservation {
         // One try is enough, because a reservation that is not polled expires.
         let context = Arc::clone(&self.context);
         let request = UnreserveRequest(self.id);
-        spawn("task-release", async move { context.call(host, request, CALL_TIMEOUT).await.is_ok() });
+        spawn("task-release", async move {
+            context.call(host, request, CALL_TIMEOUT).await.is_ok()
+        });
     }
 }
 
@@ -65,15 +72,26 @@ pub(super) async fn wait_for_grant(
 ) -> Result<(), CallError> {
     let spec = &task.submission().spec;
     let (program, memory_bytes) = match (&spec.program, on.agent) {
-        (Program::Wasm(wasm), _) => {
-            (OfferFor::Wasm(wasm.module), wasm.limits.memory_bytes.saturating_add(wasm.limits.output_bytes))
-        }
+        (Program::Wasm(wasm), _) => (
+            OfferFor::Wasm(wasm.module),
+            wasm.limits
+                .memory_bytes
+                .saturating_add(wasm.limits.output_bytes),
+        ),
         (Program::Native(native), _) => (OfferFor::Native(native.requirements()), 0),
         (Program::Agent(_), Some(agent)) => (OfferFor::Agent(agent), 0),
-        (Program::Agent(_), None) => return Err(Failure::internal("the candidate for a call names no agent").into()),
+        (Program::Agent(_), None) => {
+            return Err(Failure::internal("the candidate for a call names no agent").into());
+        }
     };
     let purpose = spec.options.purpose.unwrap_or_default();
-    let reservation = Reservation { id, token: task.submission().token_name, program, memory_bytes, purpose };
+    let reservation = Reservation {
+        id,
+        token: task.submission().token_name,
+        program,
+        memory_bytes,
+        purpose,
+    };
     drop(task);
     loop {
         let pause = sleep(POLL_PAUSE);
@@ -84,9 +102,16 @@ pub(super) async fn wait_for_grant(
     }
 }
 
-async fn poll(context: &Context, host: NodeId, reservation: &Reservation) -> Result<bool, CallError> {
+async fn poll(
+    context: &Context,
+    host: NodeId,
+    reservation: &Reservation,
+) -> Result<bool, CallError> {
     if host == context.services.me() {
         return Ok(context.executor.reserve(host, reservation).await?);
     }
-    Ok(context.call(host, reservation.clone(), POLL_TIMEOUT).await? == ReservationState::Granted)
+    Ok(context
+        .call(host, reservation.clone(), POLL_TIMEOUT)
+        .await?
+        == ReservationState::Granted)
 }

@@ -1,4 +1,5 @@
-//! The loop that executes the backlog's actions. It wakes only for an event or for one of the backlog's timers.
+//! The loop that executes the backlog's actions. It wakes only for an event or for one of the
+//! backlog's timers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,7 +79,9 @@ pub(in crate::requester) async fn run(context: Arc<Context>, Commands(mut comman
         steps: FuturesUnordered::new(),
     };
     loop {
-        let starting = Arc::clone(&service.context.backlog.starting).lock_owned().await;
+        let starting = Arc::clone(&service.context.backlog.starting)
+            .lock_owned()
+            .await;
         while let Ok(command) = commands.try_recv() {
             service.on_command(command);
         }
@@ -104,8 +107,16 @@ impl Service {
         let mut started = Vec::new();
         for action in self.backlog.poll(at) {
             match action {
-                Action::Survey { class, sequence, is_quick } => self.survey(class, sequence, is_quick),
-                Action::Reserve { reservation, on, sequence } => self.reserve(reservation, on, sequence),
+                Action::Survey {
+                    class,
+                    sequence,
+                    is_quick,
+                } => self.survey(class, sequence, is_quick),
+                Action::Reserve {
+                    reservation,
+                    on,
+                    sequence,
+                } => self.reserve(reservation, on, sequence),
                 Action::Release { reservation, .. } => _ = self.take_reservation(reservation),
                 Action::Start { sequence, turn } => started.extend(self.start(sequence, turn)),
                 Action::Expire { sequence } => expired.push(sequence),
@@ -121,8 +132,15 @@ impl Service {
             return Duration::ZERO;
         }
         let freeze_check = (!self.timed.is_empty()).then(|| at.plus_ms(FREEZE_CHECK_MS));
-        let wake = self.backlog.next_wake(at).into_iter().chain(freeze_check).min();
-        wake.map_or(Duration::MAX, |wake| Duration::from_millis(wake.since_ms(at)))
+        let wake = self
+            .backlog
+            .next_wake(at)
+            .into_iter()
+            .chain(freeze_check)
+            .min();
+        wake.map_or(Duration::MAX, |wake| {
+            Duration::from_millis(wake.since_ms(at))
+        })
     }
 
     fn on_command(&mut self, command: Command) {
@@ -147,7 +165,9 @@ impl Service {
             Step::Surveyed(surveyed) => {
                 let (class, hosts, survey) = *surveyed;
                 let was_frozen = self.freeze_of(class).is_some();
-                let Some(shared) = self.classes.get_mut(&class) else { return };
+                let Some(shared) = self.classes.get_mut(&class) else {
+                    return;
+                };
                 shared.reason.set(describe(&self.context, &hosts, &survey));
                 shared.survey = Some(Box::new(survey));
                 self.backlog.on_survey(class, hosts, monotonic());
@@ -159,22 +179,33 @@ impl Service {
             Step::Answered(id, Err(error)) => {
                 tracing::debug!(%error, "a host took no reservation");
                 let held = self.take_reservation(id);
-                held.filter(|_| matches!(error, CallError::Refused(_))).inspect(HeldReservation::mark_gone);
-                let is_final = matches!(error, CallError::Refused(Failure { code: FailureCode::Declined, .. }));
+                held.filter(|_| matches!(error, CallError::Refused(_)))
+                    .inspect(HeldReservation::mark_gone);
+                let is_final = matches!(
+                    error,
+                    CallError::Refused(Failure {
+                        code: FailureCode::Declined,
+                        ..
+                    })
+                );
                 self.backlog.on_refused(id, is_final, monotonic());
             }
             Step::Released => {}
         }
     }
 
-    /// Queues a task. If it is cancelled or has timed out, starts its driver instead, which ends it.
+    /// Queues a task. If it is cancelled or has timed out, starts its driver instead, which ends
+    /// it.
     fn push(&mut self, task: Task, admission: Admission) {
         let stored = &task.0.task;
         let submission = &stored.submission();
         let sequence = submission.sequence;
         let is_cancelling = stored.record().is_cancelling();
         // A journal that was restored from a backup may repeat a number.
-        let is_late = stored.record().check_timeout(&stored.submission(), now()).is_err();
+        let is_late = stored
+            .record()
+            .check_timeout(&stored.submission(), now())
+            .is_err();
         if is_cancelling || is_late || self.waiting.contains_key(&sequence) {
             return task.start(admission, None);
         }
@@ -186,20 +217,50 @@ impl Service {
             stored.record_freeze(self.freeze_of(class));
         }
         let has_several_parts = stored.record().waiting().len() > 1;
-        stored.set_queue_state(QueueState::Waiting(self.classes.entry(class).or_default().reason.clone()));
-        self.backlog.push(Entry { sequence, class, has_several_parts, deadline }, at);
-        self.waiting.insert(sequence, Waiting { task, class, admission });
+        stored.set_queue_state(QueueState::Waiting(
+            self.classes.entry(class).or_default().reason.clone(),
+        ));
+        self.backlog.push(
+            Entry {
+                sequence,
+                class,
+                has_several_parts,
+                deadline,
+            },
+            at,
+        );
+        self.waiting.insert(
+            sequence,
+            Waiting {
+                task,
+                class,
+                admission,
+            },
+        );
     }
 
     fn resume(&mut self, task: &StoredTask) {
         let class = Class::of(&task.submission());
-        self.classes.entry(class).or_default().reason.set(waiting_behind(task));
-        self.backlog.resume(task.submission().sequence, class, monotonic());
+        self.classes
+            .entry(class)
+            .or_default()
+            .reason
+            .set(waiting_behind(task));
+        self.backlog
+            .resume(task.submission().sequence, class, monotonic());
     }
 
-    /// Ends a waiting task, or queues it again in the same place if a freeze has extended its timeout.
+    /// Ends a waiting task, or queues it again in the same place if a freeze has extended its
+    /// timeout.
     fn reconsider(&mut self, sequence: u64) {
-        let Some(Waiting { task, class, admission }) = self.take(sequence) else { return };
+        let Some(Waiting {
+            task,
+            class,
+            admission,
+        }) = self.take(sequence)
+        else {
+            return;
+        };
         self.backlog.remove(sequence);
         self.push(task, admission);
         self.prune(class);
@@ -207,41 +268,94 @@ impl Service {
 
     /// Starts a task's driver, and returns its class.
     fn start(&mut self, sequence: u64, turn: Turn) -> Option<Class> {
-        let grant =
-            if let Turn::Granted { reservation, .. } = turn { self.take_reservation(reservation) } else { None };
-        let Waiting { task, class, admission } = self.take(sequence)?;
+        let grant = if let Turn::Granted { reservation, .. } = turn {
+            self.take_reservation(reservation)
+        } else {
+            None
+        };
+        let Waiting {
+            task,
+            class,
+            admission,
+        } = self.take(sequence)?;
         let shared = self.classes.entry(class).or_default();
         let survey = shared.survey.as_deref().cloned();
         // Without a target, the survey's obstacle is the better reason.
-        if self.backlog.is_held(class) && survey.as_ref().is_some_and(|survey| !survey.targets.is_empty()) {
+        if self.backlog.is_held(class)
+            && survey
+                .as_ref()
+                .is_some_and(|survey| !survey.targets.is_empty())
+        {
             shared.reason.set(waiting_behind(&task.0.task));
         }
         let backlog = self.context.backlog.clone();
         let probation = self.backlog.probation_of(sequence);
-        let held = HeldTurn { turn, survey, grant, probation, sequence, class, is_placed: false, backlog };
+        let held = HeldTurn {
+            turn,
+            survey,
+            grant,
+            probation,
+            sequence,
+            class,
+            is_placed: false,
+            backlog,
+        };
         task.start(admission, Some(held));
         Some(class)
     }
 
     fn survey(&self, class: Class, sequence: u64, is_quick: bool) {
-        let Some(waiting) = self.waiting.get(&sequence) else { return };
+        let Some(waiting) = self.waiting.get(&sequence) else {
+            return;
+        };
         let Funding { context, task } = waiting.task.0.clone();
         self.steps.push(Box::pin(async move {
             let submission = &task.submission();
-            let survey = Surveyor { context: &context, submission }.survey(is_quick, Breadth::Narrow).await;
-            let candidates = survey.targets.iter().map(|target| target.candidate).collect();
+            let survey = Surveyor {
+                context: &context,
+                submission,
+            }
+            .survey(is_quick, Breadth::Narrow)
+            .await;
+            let candidates = survey
+                .targets
+                .iter()
+                .map(|target| target.candidate)
+                .collect();
             let found = (candidates, &survey.coverage());
             let kind = context.services.kind();
-            let hosts = Hosts::rank(submission, found, kind, &context.recent_failures(), monotonic());
+            let hosts = Hosts::rank(
+                submission,
+                found,
+                kind,
+                &context.recent_failures(),
+                monotonic(),
+            );
             Step::Surveyed(Box::new((class, hosts, survey)))
         }));
     }
 
     fn reserve(&mut self, id: u64, on: CandidateId, sequence: u64) {
-        let Some(waiting) = self.waiting.get(&sequence) else { return };
-        let (answer, stop) = abortable(wait_for_grant(waiting.task.0.clone(), on, ReservationId(id)));
-        self.steps.push(answer.map(move |answer| answer.map_or(Step::Released, |it| Step::Answered(id, it))).boxed());
-        self.reservations.insert(id, (HeldReservation::new(Arc::clone(&self.context), on, ReservationId(id)), stop));
+        let Some(waiting) = self.waiting.get(&sequence) else {
+            return;
+        };
+        let (answer, stop) = abortable(wait_for_grant(
+            waiting.task.0.clone(),
+            on,
+            ReservationId(id),
+        ));
+        self.steps.push(
+            answer
+                .map(move |answer| answer.map_or(Step::Released, |it| Step::Answered(id, it)))
+                .boxed(),
+        );
+        self.reservations.insert(
+            id,
+            (
+                HeldReservation::new(Arc::clone(&self.context), on, ReservationId(id)),
+                stop,
+            ),
+        );
     }
 
     fn take_reservation(&mut self, id: u64) -> Option<HeldReservation> {
@@ -252,7 +366,9 @@ impl Service {
 
     fn take(&mut self, sequence: u64) -> Option<Waiting> {
         self.timed.remove(&sequence);
-        self.waiting.remove(&sequence).inspect(|waiting| waiting.task.0.task.set_queue_state(QueueState::Starting))
+        self.waiting
+            .remove(&sequence)
+            .inspect(|waiting| waiting.task.0.task.set_queue_state(QueueState::Starting))
     }
 
     fn prune(&mut self, class: Class) {
@@ -263,8 +379,17 @@ impl Service {
 
     /// Returns the earliest time at which a task may have exceeded its timeout.
     fn deadline(&self, task: &StoredTask, at: TimeMs) -> Option<TimeMs> {
-        let remaining_ms = task.submission().spec.options.timeout_ms?.saturating_sub(task.record().elapsed_ms(now()));
-        let margin_ms = if task.record().is_frozen() { FREEZE_CHECK_MS } else { 1 };
+        let remaining_ms = task
+            .submission()
+            .spec
+            .options
+            .timeout_ms?
+            .saturating_sub(task.record().elapsed_ms(now()));
+        let margin_ms = if task.record().is_frozen() {
+            FREEZE_CHECK_MS
+        } else {
+            1
+        };
         Some(at.plus_ms(remaining_ms).plus_ms(margin_ms))
     }
 
@@ -278,13 +403,30 @@ impl Service {
 
     /// Stops the timeouts of the waiting tasks that a freeze holds up, and continues the others.
     fn record_freezes(&self) {
-        let timed = self.timed.iter().filter_map(|sequence| self.waiting.get(sequence));
-        timed.for_each(|waiting| waiting.task.0.task.record_freeze(self.freeze_of(waiting.class)));
+        let timed = self
+            .timed
+            .iter()
+            .filter_map(|sequence| self.waiting.get(sequence));
+        timed.for_each(|waiting| {
+            waiting
+                .task
+                .0
+                .task
+                .record_freeze(self.freeze_of(waiting.class))
+        });
     }
 
     /// Returns the freeze that leaves a class no host.
     fn freeze_of(&self, class: Class) -> Option<&Failure> {
-        let partial = || self.classes.get(&class)?.survey.as_ref().filter(|it| it.targets.is_empty())?.freeze.as_ref();
+        let partial = || {
+            self.classes
+                .get(&class)?
+                .survey
+                .as_ref()
+                .filter(|it| it.targets.is_empty())?
+                .freeze
+                .as_ref()
+        };
         self.freeze.as_ref().or_else(partial)
     }
 }
@@ -301,7 +443,10 @@ fn describe(context: &Context, hosts: &Hosts, survey: &Survey) -> String {
             if nodes.len() > HOSTS_NAMED_MAX {
                 return format!("waiting for its turn on one of {} hosts", nodes.len());
             }
-            let names: Vec<_> = nodes.into_iter().map(|node| context.name_of(node)).collect();
+            let names: Vec<_> = nodes
+                .into_iter()
+                .map(|node| context.name_of(node))
+                .collect();
             format!("waiting for its turn on {}", names.join(" or "))
         }
         (Hosts::Paid, _) => "waiting for earlier paid tasks to end".to_owned(),

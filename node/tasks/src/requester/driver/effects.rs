@@ -1,4 +1,5 @@
-//! The effects of a driver in a node. Attempts, payments and syncs are futures, which end as [`Step`]s.
+//! The effects of a driver in a node. Attempts, payments and syncs are futures, which end as
+//! [`Step`]s.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -7,7 +8,9 @@ use futures::future::{AbortHandle, BoxFuture, FutureExt as _, abortable};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_ledger::types::{AgentId, NodeId, TimeMs};
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
-use mesh30k_tasks_core::driver::{AttemptError, AttemptId, AttemptSpec, Effects, Interruption, Observation};
+use mesh30k_tasks_core::driver::{
+    AttemptError, AttemptId, AttemptSpec, Effects, Interruption, Observation,
+};
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::recent_failures::RecentFailures;
 use mesh30k_tasks_core::record::{Accepted, Event, TaskRecord};
@@ -73,14 +76,17 @@ impl<'a> NodeEffects<'a> {
         self.is_syncing = false;
     }
 
-    /// Waits until all results are synced. Dropping a sync in progress would release its runs too early.
+    /// Waits until all results are synced. Dropping a sync in progress would release its runs too
+    /// early.
     pub(super) async fn sync_last_results(&mut self) {
         while self.is_syncing {
             if matches!(self.steps.next().await, Some(Step::Synced) | None) {
                 self.on_synced();
             }
         }
-        std::mem::take(&mut self.unsynced).commit(self.funding.clone()).await;
+        std::mem::take(&mut self.unsynced)
+            .commit(self.funding.clone())
+            .await;
     }
 }
 
@@ -138,19 +144,36 @@ impl Effects for NodeEffects<'_> {
         let id = (spec.id.part, on);
         let state = self.funding.task.attempts.add(id);
         let grant = self.grant.take().filter(|grant| grant.on == on);
-        let attempt = Attempt { funding: self.funding.clone(), spec, grant, state };
+        let attempt = Attempt {
+            funding: self.funding.clone(),
+            spec,
+            grant,
+            state,
+        };
         let (attempt, abort) = abortable(attempt.run());
-        let step = attempt.map(move |outcome| Step::Attempted(id, outcome.unwrap_or(Err(AttemptError::Aborted))));
+        let step = attempt
+            .map(move |outcome| Step::Attempted(id, outcome.unwrap_or(Err(AttemptError::Aborted))));
         self.steps.push(step.boxed());
         self.aborts.insert(id, abort);
     }
 
     fn observe(&self, attempt: AttemptId) -> Observation {
-        self.funding.task.attempts.get(attempt).map(|state| state.observe()).unwrap_or_default()
+        self.funding
+            .task
+            .attempts
+            .get(attempt)
+            .map(|state| state.observe())
+            .unwrap_or_default()
     }
 
     fn interrupt(&mut self, attempt: AttemptId, how: Interruption) {
-        let Some((state, abort)) = self.funding.task.attempts.get(attempt).zip(self.aborts.get(&attempt)) else {
+        let Some((state, abort)) = self
+            .funding
+            .task
+            .attempts
+            .get(attempt)
+            .zip(self.aborts.get(&attempt))
+        else {
             return;
         };
         match how {
@@ -176,8 +199,14 @@ impl Effects for NodeEffects<'_> {
     }
 
     fn pay(&mut self, part: u32, unpaid: Option<(CandidateId, Box<Accepted>, UnpaidRun)>) {
-        let (on, obtained) = unpaid.map(|(on, execution, run)| (on, (execution, run))).unzip();
-        let payment = Payment { funding: self.funding.clone(), part };
-        self.steps.push(async move { Step::Paid(part, on, payment.complete(obtained).await) }.boxed());
+        let (on, obtained) = unpaid
+            .map(|(on, execution, run)| (on, (execution, run)))
+            .unzip();
+        let payment = Payment {
+            funding: self.funding.clone(),
+            part,
+        };
+        self.steps
+            .push(async move { Step::Paid(part, on, payment.complete(obtained).await) }.boxed());
     }
 }

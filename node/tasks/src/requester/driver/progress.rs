@@ -14,7 +14,8 @@ use crate::services::now;
 impl DriverLoop<'_> {
     /// Returns why the task must not start parts now: this node could not store their results.
     ///
-    /// In a private mesh, parts start anyway, because their hosts keep the results until there is room.
+    /// In a private mesh, parts start anyway, because their hosts keep the results until there is
+    /// room.
     pub(super) fn disk_obstacle(&self) -> Option<Failure> {
         let context = &self.funding.context;
         let may_wait = !context.services.kind().is_membership_closed()
@@ -29,18 +30,25 @@ impl DriverLoop<'_> {
     /// Tells clients what the task is waiting for.
     pub(super) fn show(&self, progress: Progress) {
         let names = |hosts: BTreeSet<NodeId>| {
-            hosts.into_iter().map(|host| self.funding.context.name_of(host)).collect::<Vec<_>>().join(", ")
+            hosts
+                .into_iter()
+                .map(|host| self.funding.context.name_of(host))
+                .collect::<Vec<_>>()
+                .join(", ")
         };
         let spec = &self.task.submission().spec;
         let program = &spec.program;
-        let has_environment = matches!(program, Program::Native(native) if native.environment.is_some());
+        let has_environment =
+            matches!(program, Program::Native(native) if native.environment.is_some());
         let is_frozen = matches!(progress, Progress::Frozen(_));
         let is_gathering = self.task.record().is_gathering();
         let reason = match progress {
             Progress::Frozen(freeze) => Some(format!("waiting for a thaw: {freeze}")),
             Progress::Stuck(_) => return,
             Progress::Waiting(failure) => Some(match program {
-                Program::Agent(query) if spec.awaits_agent() => format!("waiting for agent {query}: {failure}"),
+                Program::Agent(query) if spec.awaits_agent() => {
+                    format!("waiting for agent {query}: {failure}")
+                }
                 _ => format!("waiting for a host: {failure}"),
             }),
             Progress::Queued(_) | Progress::Working if is_gathering => {
@@ -49,17 +57,23 @@ impl DriverLoop<'_> {
                 is_slow.then(|| format!("waiting for {} to be ready", names(hosts)))
             }
             Progress::Queued(_) if spec.options.together => None,
-            Progress::Compiling => Some("compiling the module; each host does this only once".to_owned()),
+            Progress::Compiling => {
+                Some("compiling the module; each host does this only once".to_owned())
+            }
             Progress::Queued(hosts) if program.layers().is_some() => Some(format!(
-                "waiting for {} to start it; each host fetches and unpacks the image once, which can take minutes",
+                "waiting for {} to start it; each host fetches and unpacks the image once, which \
+                 can take minutes",
                 names(hosts)
             )),
             Progress::Queued(hosts) if has_environment => Some(format!(
-                "waiting for {} to start it; each host builds the environment once, which can take minutes",
+                "waiting for {} to start it; each host builds the environment once, which can take \
+                 minutes",
                 names(hosts)
             )),
             Progress::Queued(hosts) => Some(format!("waiting for {} to start it", names(hosts))),
-            Progress::Silent(hosts) => Some(format!("waiting for {} to answer again", names(hosts))),
+            Progress::Silent(hosts) => {
+                Some(format!("waiting for {} to answer again", names(hosts)))
+            }
             Progress::Working => {
                 let obstacle = self.task.attempts.obstacle();
                 obstacle.map(|obstacle| format!("waiting to collect a result: {obstacle}"))
@@ -75,6 +89,10 @@ impl DriverLoop<'_> {
     fn unready_hosts(&self) -> BTreeSet<NodeId> {
         let ready = self.driver.ready_parts();
         let record = self.task.record();
-        record.waiting().difference(&ready).filter_map(|part| self.task.host_of(&record, *part)).collect()
+        record
+            .waiting()
+            .difference(&ready)
+            .filter_map(|part| self.task.host_of(&record, *part))
+            .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! How a driver learns about hosts: first from the backlog, and then from its own surveys while a part needs one.
+//! How a driver learns about hosts: first from the backlog, and then from its own surveys while a
+//! part needs one.
 
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_membership_core::registry::Breadth;
@@ -25,7 +26,10 @@ impl DriverLoop<'_> {
         if let Some(probation) = self.turn.as_mut().and_then(|held| held.probation.take()) {
             self.driver.dispatcher.share_probation(probation);
         }
-        let inherited = self.turn.as_mut().and_then(|held| Some((held.turn, held.survey.take()?)));
+        let inherited = self
+            .turn
+            .as_mut()
+            .and_then(|held| Some((held.turn, held.survey.take()?)));
         let Some((turn, survey)) = inherited else {
             self.start_survey(Breadth::Narrow);
             return;
@@ -45,21 +49,31 @@ impl DriverLoop<'_> {
         let breadth = match survey.breadth {
             None => Breadth::Narrow,
             Some(searched) if self.surveys == Surveys::First => searched,
-            Some(searched) => self.driver.dispatcher.next_breadth(searched, &self.task.record(), at),
+            Some(searched) => {
+                self.driver
+                    .dispatcher
+                    .next_breadth(searched, &self.task.record(), at)
+            }
         };
-        self.surveys = Surveys::Due(at.plus_ms(self.driver.dispatcher.survey_delay_ms(at)), breadth);
+        self.surveys = Surveys::Due(
+            at.plus_ms(self.driver.dispatcher.survey_delay_ms(at)),
+            breadth,
+        );
     }
 
     pub(super) fn survey_if_due(&mut self) {
         let at = monotonic();
-        let Surveys::Due(due, breadth) = self.surveys else { return };
+        let Surveys::Due(due, breadth) = self.surveys else {
+            return;
+        };
         if due <= at && !self.driver.dispatcher.skip_survey(&self.task.record(), at) {
             self.surveys = Surveys::InProgress;
             self.start_survey(breadth);
         }
     }
 
-    /// Tells clients and the backlog once the task has started, and the backlog once its parts are placed.
+    /// Tells clients and the backlog once the task has started, and the backlog once its parts are
+    /// placed.
     pub(super) fn report_start(&mut self, has_result: bool) {
         let has_started = has_result || self.task.attempts.has_started();
         let is_gathering = self.task.record().is_gathering();
@@ -71,7 +85,11 @@ impl DriverLoop<'_> {
         let record = self.task.record();
         let is_last_result = has_result && record.waiting().len() <= 1;
         let dispatcher = &self.driver.dispatcher;
-        turn.pass_on_if(|| is_last_result || dispatcher.is_placed(&record) || dispatcher.has_no_usable_host(&record));
+        turn.pass_on_if(|| {
+            is_last_result
+                || dispatcher.is_placed(&record)
+                || dispatcher.has_no_usable_host(&record)
+        });
     }
 
     /// The first survey does not wait for slow hosts.
@@ -79,7 +97,10 @@ impl DriverLoop<'_> {
         let Funding { context, task } = self.funding.clone();
         let is_quick = self.surveys == Surveys::First;
         self.driver.effects.steps.push(Box::pin(async move {
-            let surveyor = Surveyor { context: &context, submission: &task.submission() };
+            let surveyor = Surveyor {
+                context: &context,
+                submission: &task.submission(),
+            };
             Step::Surveyed(surveyor.survey(is_quick, breadth).await)
         }));
     }

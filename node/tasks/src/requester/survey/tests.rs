@@ -6,11 +6,20 @@ use mesh30k_types::wire::Hlc;
 
 use super::*;
 
-/// Returns the candidate for an agent on a host of the same number, which reports a response time of `z_us`.
+/// Returns the candidate for an agent on a host of the same number, which reports a response time
+/// of `z_us`.
 fn agent(number: u64, z_us: u64, price_uftns: u64, kind: NetworkKind) -> Candidate {
-    let record = Record::new(&registration(number, number, AgentClass::C), &report(number, z_us), Hlc::default(), 1);
+    let record = Record::new(
+        &registration(number, number, AgentClass::C),
+        &report(number, z_us),
+        Hlc::default(),
+        1,
+    );
     let host = Candidate {
-        id: CandidateId { host: record.host, agent: None },
+        id: CandidateId {
+            host: record.host,
+            agent: None,
+        },
         is_local: false,
         rate: Uftns::ZERO,
         mg_per_kwh: 400_000,
@@ -22,16 +31,29 @@ fn agent(number: u64, z_us: u64, price_uftns: u64, kind: NetworkKind) -> Candida
         compile_bytes: 0,
         latency_ms: 0,
     };
-    agent_candidate(&Record { price_uftns, ..record }, host, kind)
+    agent_candidate(
+        &Record {
+            price_uftns,
+            ..record
+        },
+        host,
+        kind,
+    )
 }
 
 #[test]
 fn only_a_private_mesh_believes_a_reported_latency() {
     let boaster = 1;
     let cheaper = 2;
-    for (kind, expected) in [(NetworkKind::Private, boaster), (NetworkKind::Public, cheaper)] {
+    for (kind, expected) in [
+        (NetworkKind::Private, boaster),
+        (NetworkKind::Public, cheaper),
+    ] {
         let mut scheduler = Scheduler::new(Prefer::Fast);
-        scheduler.set_candidates(vec![agent(boaster, 1, 200, kind), agent(cheaper, 5_000_000, 100, kind)]);
+        scheduler.set_candidates(vec![
+            agent(boaster, 1, 200, kind),
+            agent(cheaper, 5_000_000, 100, kind),
+        ]);
         let chosen = scheduler.choose(0, 0, |_| true, TimeMs(0)).unwrap();
         assert_eq!(chosen.candidate.id.agent, Some(AgentId(expected)), "{kind}");
     }

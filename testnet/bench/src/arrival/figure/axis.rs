@@ -12,8 +12,18 @@ pub(super) struct Axis {
 
 impl Axis {
     /// Creates an axis that maps `low` to `from` and `high` to `to`.
-    pub(super) fn new(scale: fn(f64) -> f64, (low, high): (f64, f64), (from, to): (f64, f64)) -> Self {
-        Self { scale, low: scale(low), high: scale(high), from, to }
+    pub(super) fn new(
+        scale: fn(f64) -> f64,
+        (low, high): (f64, f64),
+        (from, to): (f64, f64),
+    ) -> Self {
+        Self {
+            scale,
+            low: scale(low),
+            high: scale(high),
+            from,
+            to,
+        }
     }
 
     /// Returns the coordinate of a value, clamped to the ends of the axis.
@@ -44,7 +54,10 @@ mod tests {
     #[test]
     fn axes_are_monotonic_clamped_and_logarithmic() {
         let axis = Axis::new(around_zero, (-250.0, 250.0), (0.0, 500.0));
-        assert_eq!([-1e9, -250.0, 0.0, 250.0, 1e9].map(|ms| axis.at(ms).round()), [0.0, 0.0, 250.0, 500.0, 500.0]);
+        assert_eq!(
+            [-1e9, -250.0, 0.0, 250.0, 1e9].map(|ms| axis.at(ms).round()),
+            [0.0, 0.0, 250.0, 500.0, 500.0]
+        );
         let places: Vec<f64> = (-250..=250).map(|ms| axis.at(f64::from(ms))).collect();
         assert!(places.windows(2).all(|pair| pair[0] < pair[1]));
         assert!(axis.at(10.0) - axis.at(0.0) > 100.0);

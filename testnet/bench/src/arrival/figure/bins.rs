@@ -4,7 +4,8 @@ use mesh30k_arrival_core::delay::{ERROR_EDGES_US, ErrorHistogram};
 
 use super::axis::Axis;
 
-/// A histogram bin that counts agent releases. Its edges are in milliseconds after the target time T.
+/// A histogram bin that counts agent releases. Its edges are in milliseconds after the target time
+/// T.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Bin {
     pub(super) from_ms: f64,
@@ -16,13 +17,22 @@ pub(super) struct Bin {
 pub(super) fn bins(errors: &ErrorHistogram, reach_ms: f64) -> Vec<Bin> {
     let mut bins = Vec::new();
     let mut low_us = 0;
-    for high_us in ERROR_EDGES_US.into_iter().filter(|edge| *edge as f64 <= reach_ms * 1_000.0) {
+    for high_us in ERROR_EDGES_US
+        .into_iter()
+        .filter(|edge| *edge as f64 <= reach_ms * 1_000.0)
+    {
         for sign in [-1, 1] {
-            let counted = errors.buckets().filter(|(edge, _)| *edge == Some(sign * high_us));
+            let counted = errors
+                .buckets()
+                .filter(|(edge, _)| *edge == Some(sign * high_us));
             let count = counted.map(|(_, count)| u64::from(count)).sum();
             let near = (sign * low_us) as f64 / 1_000.0;
             let far = (sign * high_us) as f64 / 1_000.0;
-            bins.push(Bin { from_ms: near.min(far), to_ms: near.max(far), count });
+            bins.push(Bin {
+                from_ms: near.min(far),
+                to_ms: near.max(far),
+                count,
+            });
         }
         low_us = high_us;
     }
@@ -30,8 +40,8 @@ pub(super) fn bins(errors: &ErrorHistogram, reach_ms: f64) -> Vec<Bin> {
     bins
 }
 
-/// Returns a bin's density: its fraction of all enrolled agents, divided by its drawn width. The drawn area is then
-/// proportional to the fraction.
+/// Returns a bin's density: its fraction of all enrolled agents, divided by its drawn width. The
+/// drawn area is then proportional to the fraction.
 fn density(bin: &Bin, enrolled: u64, axis: &Axis) -> f64 {
     let width = (axis.at(bin.to_ms) - axis.at(bin.from_ms)).max(1e-9);
     bin.count as f64 / enrolled.max(1) as f64 / width
@@ -39,10 +49,13 @@ fn density(bin: &Bin, enrolled: u64, axis: &Axis) -> f64 {
 
 /// Returns the highest density of any bin.
 pub(super) fn peak(bins: &[Bin], enrolled: u64, axis: &Axis) -> f64 {
-    bins.iter().map(|bin| density(bin, enrolled, axis)).fold(0.0, f64::max)
+    bins.iter()
+        .map(|bin| density(bin, enrolled, axis))
+        .fold(0.0, f64::max)
 }
 
-/// Returns the histogram's outline above the baseline `ground`. A bin with density `top` has height `height`.
+/// Returns the histogram's outline above the baseline `ground`. A bin with density `top` has height
+/// `height`.
 pub(super) fn outline(
     bins: &[Bin],
     enrolled: u64,
@@ -81,7 +94,10 @@ mod tests {
         let axis = Axis::new(linear, (-10.0, 10.0), (0.0, 200.0));
         let top = peak(&bins, 3_602, &axis);
         let points = outline(&bins, 3_602, &axis, 0.0, (1.0, top));
-        let area: f64 = points.windows(2).map(|p| (p[1].0 - p[0].0) * -(p[0].1 + p[1].1) / 2.0 * top).sum();
+        let area: f64 = points
+            .windows(2)
+            .map(|p| (p[1].0 - p[0].0) * -(p[0].1 + p[1].1) / 2.0 * top)
+            .sum();
         assert!((area - 1_800.0 / 3_602.0).abs() < 1e-9, "{area}");
     }
 }

@@ -1,5 +1,5 @@
-//! SVG chart of release times for all strategies on a common scale, with sample sizes and the command that reproduces
-//! it.
+//! SVG chart of release times for all strategies on a common scale, with sample sizes and the
+//! command that reproduces it.
 
 mod axis;
 mod bins;
@@ -26,18 +26,31 @@ const COLUMNS: usize = 130;
 
 /// Renders the chart of one scenario as SVG.
 pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
-    let rows: Vec<&Row> = report.rows.iter().filter(|row| row.scenario == scenario).collect();
+    let rows: Vec<&Row> = report
+        .rows
+        .iter()
+        .filter(|row| row.scenario == scenario)
+        .collect();
     let least: f64 = if rows.len() < 4 { 530.0 } else { 0.0 };
     let print = footnote(report, &rows);
-    let height = ridges::ground(rows.len()).max(least) + FOOT + LINE * (print.len() - 1) as f64 + MARGIN;
-    let title = format!("{} emulated agents, one target time T", grouped(u64::from(report.agents)));
-    let description = format!("Histogram of release errors by strategy in the {scenario} scenario.");
+    let height =
+        ridges::ground(rows.len()).max(least) + FOOT + LINE * (print.len() - 1) as f64 + MARGIN;
+    let title = format!(
+        "{} emulated agents, one target time T",
+        grouped(u64::from(report.agents))
+    );
+    let description =
+        format!("Histogram of release errors by strategy in the {scenario} scenario.");
     let mut svg = Svg::new(WIDTH, height, style::STYLE, &title, &description);
     svg.rect("page", (0.5, 0.5), (WIDTH - 1.0, height - 1.0), 10.0);
     svg.text("ink bold", (36.0, 44.0), 24.0, Anchor::Start, &title);
     let what = format!(
         "Simulated, measured in true time ({}): {}.",
-        if scenario.is_replayed() { "replayed last-hop delays" } else { "modelled network delays" },
+        if scenario.is_replayed() {
+            "replayed last-hop delays"
+        } else {
+            "modelled network delays"
+        },
         means(scenario)
     );
     svg.text("soft", (36.0, 66.0), 13.0, Anchor::Start, &what);
@@ -46,11 +59,22 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
         zoom::draw(&mut svg, best, (SIDE_X, 104.0), (SIDE_WIDTH, 150.0));
     }
     if !report.calibration.is_empty() {
-        promises::draw(&mut svg, &report.calibration, (SIDE_X, 336.0), (SIDE_WIDTH, ground - 336.0));
+        promises::draw(
+            &mut svg,
+            &report.calibration,
+            (SIDE_X, 336.0),
+            (SIDE_WIDTH, ground - 336.0),
+        );
     }
     for (index, line) in print.iter().enumerate() {
         let class = if index > 0 { "soft code" } else { "soft" };
-        svg.text(class, (36.0, ground + FOOT + LINE * index as f64), 12.0, Anchor::Start, line);
+        svg.text(
+            class,
+            (36.0, ground + FOOT + LINE * index as f64),
+            12.0,
+            Anchor::Start,
+            line,
+        );
     }
     svg.finish()
 }
@@ -58,8 +82,8 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
 fn footnote(report: &ArrivalReport, rows: &[&Row]) -> Vec<String> {
     let enrolled = rows.iter().map(|row| row.enrolled()).max().unwrap_or(0);
     let mut lines = vec![format!(
-        "{} emulated agents × {} events, {} ({}): {} samples per strategy, same events for each. Enrolled agents that \
-         are dead or never release count as misses.",
+        "{} emulated agents × {} events, {} ({}): {} samples per strategy, same events for each. \
+         Enrolled agents that are dead or never release count as misses.",
         grouped(u64::from(report.agents)),
         report.waves,
         runs(report.seeds.len()),
@@ -74,7 +98,9 @@ fn wrapped(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {
         match lines.last_mut() {
-            Some(line) if line.len() + word.len() < COLUMNS - 20 => line.push_str(&format!(" {word}")),
+            Some(line) if line.len() + word.len() < COLUMNS - 20 => {
+                line.push_str(&format!(" {word}"))
+            }
             _ => lines.push(word.to_owned()),
         }
     }
@@ -91,7 +117,9 @@ const fn means(scenario: Scenario) -> &'static str {
         Scenario::CoordinatorKilled => "a coordinator crashes 150 ms before each T",
         Scenario::LeadStalled => "5 % of cluster leads stall for two seconds before each T",
         Scenario::Hubs => "one agent per host, and mesh time through hubs",
-        Scenario::HubsTimeService => "one agent per host, mesh time through hubs, and NTP on most hosts",
+        Scenario::HubsTimeService => {
+            "one agent per host, mesh time through hubs, and NTP on most hosts"
+        }
         Scenario::TimingAttack => "a third of the agents inflate their reported processing times",
     }
 }

@@ -1,5 +1,5 @@
-//! Calibration panel: plots the observed fraction against the target probability, with 0.9, 0.99 and 0.999 evenly
-//! spaced.
+//! Calibration panel: plots the observed fraction against the target probability, with 0.9, 0.99
+//! and 0.999 evenly spaced.
 
 use super::axis::{Axis, nines};
 use super::{Anchor, Svg};
@@ -12,20 +12,51 @@ const TICKS: [(f64, &str); 4] = [(0.5, ".5"), (0.9, ".9"), (0.99, ".99"), (0.999
 const TOLERANCE: f64 = 0.002;
 
 /// Draws the panel into a box. Scenarios appear in the order of `points`.
-pub(super) fn draw(svg: &mut Svg, points: &[CalibrationPoint], (x, y): (f64, f64), (width, height): (f64, f64)) {
+pub(super) fn draw(
+    svg: &mut Svg,
+    points: &[CalibrationPoint],
+    (x, y): (f64, f64),
+    (width, height): (f64, f64),
+) {
     let across = Axis::new(nines, (LOW, HIGH), (x, x + width));
     let up = Axis::new(nines, (LOW, HIGH), (y + height, y));
-    svg.text("ink bold", (x, y - 12.0), 13.0, Anchor::Start, "Observed vs. target");
-    let steps: Vec<f64> = (0..=60).map(|step| 1.0 - 0.6 * 10_f64.powf(-f64::from(step) * 0.053)).collect();
-    let edge = |off: f64| steps.iter().map(move |p| (across.at(*p), up.at((p + off).min(1.0))));
+    svg.text(
+        "ink bold",
+        (x, y - 12.0),
+        13.0,
+        Anchor::Start,
+        "Observed vs. target",
+    );
+    let steps: Vec<f64> = (0..=60)
+        .map(|step| 1.0 - 0.6 * 10_f64.powf(-f64::from(step) * 0.053))
+        .collect();
+    let edge = |off: f64| {
+        steps
+            .iter()
+            .map(move |p| (across.at(*p), up.at((p + off).min(1.0))))
+    };
     let band: Vec<(f64, f64)> = edge(TOLERANCE).chain(edge(-TOLERANCE).rev()).collect();
     svg.path("band", &band, true);
-    svg.path("ideal", &[(across.at(LOW), up.at(LOW)), (across.at(HIGH), up.at(HIGH))], false);
+    svg.path(
+        "ideal",
+        &[(across.at(LOW), up.at(LOW)), (across.at(HIGH), up.at(HIGH))],
+        false,
+    );
     svg.line("rule", (x, y + height), (x + width, y + height));
     svg.line("rule", (x, y), (x, y + height));
     for (p, label) in TICKS {
-        svg.line("tick", (across.at(p), y + height), (across.at(p), y + height + 5.0));
-        svg.text("soft", (across.at(p), y + height + 19.0), 12.0, Anchor::Middle, label);
+        svg.line(
+            "tick",
+            (across.at(p), y + height),
+            (across.at(p), y + height + 5.0),
+        );
+        svg.text(
+            "soft",
+            (across.at(p), y + height + 19.0),
+            12.0,
+            Anchor::Middle,
+            label,
+        );
         svg.line("tick", (x - 5.0, up.at(p)), (x, up.at(p)));
         svg.text("soft", (x - 8.0, up.at(p) + 4.0), 12.0, Anchor::End, label);
     }
@@ -33,7 +64,11 @@ pub(super) fn draw(svg: &mut Svg, points: &[CalibrationPoint], (x, y): (f64, f64
     scenarios.dedup();
     // Draw the larger rings first, so that a dot at the same position stays visible.
     for (index, scenario) in scenarios.iter().enumerate().rev() {
-        let (class, radius) = if index == 0 { ("dot", 3.2) } else { ("ring", 5.4) };
+        let (class, radius) = if index == 0 {
+            ("dot", 3.2)
+        } else {
+            ("ring", 5.4)
+        };
         for point in points.iter().filter(|point| point.scenario == *scenario) {
             if let Some(kept) = point.kept {
                 svg.circle(class, (across.at(point.wanted), up.at(kept)), radius);
@@ -43,5 +78,11 @@ pub(super) fn draw(svg: &mut Svg, points: &[CalibrationPoint], (x, y): (f64, f64
         svg.circle(class, (x + 14.0, line - 4.0), radius);
         svg.text("soft", (x + 25.0, line), 12.0, Anchor::Start, scenario);
     }
-    svg.text("soft", (x + width, y + height + 37.0), 12.0, Anchor::End, "target p (band: ±0.2 points)");
+    svg.text(
+        "soft",
+        (x + width, y + height + 37.0),
+        12.0,
+        Anchor::End,
+        "target p (band: ±0.2 points)",
+    );
 }

@@ -26,34 +26,86 @@ pub(super) fn ground(rows: usize) -> f64 {
 pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
     let axis = Axis::new(around_zero, (-REACH_MS, REACH_MS), (LEFT, RIGHT));
     let ground = ground(rows.len());
-    svg.rect("band", (axis.at(-10.0), TOP), (axis.at(10.0) - axis.at(-10.0), ground - TOP), 0.0);
-    let drawn: Vec<_> = rows.iter().map(|row| (row, bins(&row.errors(), REACH_MS))).collect();
-    let top = drawn.iter().map(|(row, bins)| peak(bins, row.enrolled(), &axis)).fold(0.0, f64::max);
+    svg.rect(
+        "band",
+        (axis.at(-10.0), TOP),
+        (axis.at(10.0) - axis.at(-10.0), ground - TOP),
+        0.0,
+    );
+    let drawn: Vec<_> = rows
+        .iter()
+        .map(|row| (row, bins(&row.errors(), REACH_MS)))
+        .collect();
+    let top = drawn
+        .iter()
+        .map(|(row, bins)| peak(bins, row.enrolled(), &axis))
+        .fold(0.0, f64::max);
     for (index, (row, bins)) in drawn.iter().enumerate() {
         let base = TOP + ROW * (index + 1) as f64;
         let points = outline(bins, row.enrolled(), &axis, base, (PEAK, top));
         svg.path(row.strategy.name(), &points, true);
         svg.line("rule", (LEFT, base), (RIGHT, base));
         let (name, does) = words(row.strategy);
-        svg.text("ink bold", (LEFT, base - ROW + 24.0), 15.0, Anchor::Start, name);
+        svg.text(
+            "ink bold",
+            (LEFT, base - ROW + 24.0),
+            15.0,
+            Anchor::Start,
+            name,
+        );
         svg.text("soft", (LEFT, base - ROW + 42.0), 12.0, Anchor::Start, does);
         let inside: u64 = bins.iter().map(|bin| bin.count).sum();
         let outside = 1.0 - inside as f64 / row.enrolled().max(1) as f64;
         let share = format!("{} %", percent(row.median.within_10ms));
-        svg.text(&format!("{} bold", row.strategy), (FIGURES, base - 46.0), 25.0, Anchor::Start, &share);
-        svg.text("soft", (FIGURES, base - 28.0), 12.0, Anchor::Start, "within ±10 ms of T");
+        svg.text(
+            &format!("{} bold", row.strategy),
+            (FIGURES, base - 46.0),
+            25.0,
+            Anchor::Start,
+            &share,
+        );
+        svg.text(
+            "soft",
+            (FIGURES, base - 28.0),
+            12.0,
+            Anchor::Start,
+            "within ±10 ms of T",
+        );
         let outside = format!("absent or off scale: {:.2} %", outside.max(0.0) * 100.0);
-        svg.text("soft", (FIGURES, base - 12.0), 11.0, Anchor::Start, &outside);
+        svg.text(
+            "soft",
+            (FIGURES, base - 12.0),
+            11.0,
+            Anchor::Start,
+            &outside,
+        );
     }
     svg.line("zero", (axis.at(0.0), TOP - 4.0), (axis.at(0.0), ground));
-    svg.text("ink bold", (axis.at(0.0), TOP - 9.0), 13.0, Anchor::Middle, "T");
+    svg.text(
+        "ink bold",
+        (axis.at(0.0), TOP - 9.0),
+        13.0,
+        Anchor::Middle,
+        "T",
+    );
     for ms in TICKS_MS {
         let x = axis.at(f64::from(ms));
         svg.line("tick", (x, ground), (x, ground + 5.0));
-        let label = if ms > 0 { format!("+{ms}") } else { format!("{ms}").replace('-', "−") };
+        let label = if ms > 0 {
+            format!("+{ms}")
+        } else {
+            format!("{ms}").replace('-', "−")
+        };
         svg.text("soft", (x, ground + 19.0), 12.0, Anchor::Middle, &label);
     }
-    let what = "release time in ms after T (linear near T, logarithmic beyond ±1 ms; area = fraction)";
-    svg.text("soft", (f64::midpoint(LEFT, RIGHT), ground + 37.0), 12.0, Anchor::Middle, what);
+    let what =
+        "release time in ms after T (linear near T, logarithmic beyond ±1 ms; area = fraction)";
+    svg.text(
+        "soft",
+        (f64::midpoint(LEFT, RIGHT), ground + 37.0),
+        12.0,
+        Anchor::Middle,
+        what,
+    );
     ground
 }

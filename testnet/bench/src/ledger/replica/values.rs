@@ -44,12 +44,20 @@ impl Application for Values {
     }
 
     fn snapshot(&mut self) -> io::Result<AppSnapshot> {
-        let position = self.applied.map(|(term, index)| LogPosition { term, index });
-        Ok(AppSnapshot { position, bytes: borsh::to_vec(self)? })
+        let position = self
+            .applied
+            .map(|(term, index)| LogPosition { term, index });
+        Ok(AppSnapshot {
+            position,
+            bytes: borsh::to_vec(self)?,
+        })
     }
 
     fn restore(&mut self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
-        let refused = |error: io::Error| RestoreRefused { position, reason: error.to_string() };
+        let refused = |error: io::Error| RestoreRefused {
+            position,
+            reason: error.to_string(),
+        };
         *self = Self::try_from_slice(bytes).map_err(refused)?;
         Ok(())
     }
@@ -61,7 +69,10 @@ mod tests {
 
     #[test]
     fn last_write_wins_and_snapshot_restores_state() {
-        let put = |key: &str, value: &str| Put { key: key.into(), value: value.into() };
+        let put = |key: &str, value: &str| Put {
+            key: key.into(),
+            value: value.into(),
+        };
         let entry = borsh::to_vec(&vec![put("a", "1"), put("b", "2"), put("a", "3")]).unwrap();
         let mut values = Values::default();
         let at = LogPosition { term: 2, index: 7 };

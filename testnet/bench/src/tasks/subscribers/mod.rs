@@ -1,6 +1,7 @@
 //! `bench subscribers`: how close to T real programs act, according to their own logs.
 //!
-//! All members run on this machine, so the logs share one real clock. Each scenario starts a new private mesh.
+//! All members run on this machine, so the logs share one real clock. Each scenario starts a new
+//! private mesh.
 
 mod round;
 
@@ -20,10 +21,11 @@ use super::testbed::TestbedArgs;
 use crate::mesh::usage::Memory;
 use crate::tools::now;
 
-const GOAL: &str = "no program acts early; the reports of SDK programs agree with their logs within 2 ms; 99 % of \
-                    3,000 agents act within 10 ms of T, and the report names the others";
+const GOAL: &str = "no program acts early; the reports of SDK programs agree with their logs \
+    within 2 ms; 99 % of 3,000 agents act within 10 ms of T, and the report names the others";
 const CLIENT: &str = include_str!("client.py");
-/// A bash script that logs its start without a second process. `$0` is the log, and `$1` is the agent's name.
+/// A bash script that logs its start without a second process. `$0` is the log, and `$1` is the
+/// agent's name.
 const PLAIN_PROGRAM: &str = r#"echo "$MESH30K_EVENT_ID $1 ${EPOCHREALTIME/[.,]/}" >> "$0""#;
 const MEMBERS_MIN: usize = 3;
 /// Leaves room for built-in workers below the ledger's limit for one host.
@@ -40,7 +42,8 @@ pub struct SubscribersArgs {
     /// Number of programs in the scenarios `sdk` and `plain`.
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(3..=600))]
     programs: u32,
-    /// Number of agents in the scenario `groups`. To find this machine's limit, give several, separated by commas.
+    /// Number of agents in the scenario `groups`. To find this machine's limit, give several,
+    /// separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "3000", value_parser = value_parser!(u32).range(3..=30_000))]
     agents: Vec<u32>,
     /// Number of events in each scenario.
@@ -54,16 +57,22 @@ pub struct SubscribersArgs {
 enum Scenario {
     /// One Python process for each agent.
     Sdk,
-    /// Programs that `agent attach --on-event` starts at T. Their logged times include the startup of bash.
+    /// Programs that `agent attach --on-event` starts at T. Their logged times include the startup
+    /// of bash.
     Plain,
-    /// One Python process for each member. There are three members, or one for every 3,000 agents if that is more.
+    /// One Python process for each member. There are three members, or one for every 3,000 agents
+    /// if that is more.
     Groups,
 }
 
 impl SubscribersArgs {
     pub(super) fn run(&self) -> Result<TaskReport> {
         let mut report = TaskReport::new(GOAL);
-        report.add("cores", std::thread::available_parallelism()?.get() as f64, "");
+        report.add(
+            "cores",
+            std::thread::available_parallelism()?.get() as f64,
+            "",
+        );
         for &scenario in &self.scenarios {
             let (title, counts) = match scenario {
                 Scenario::Sdk => ("SDK processes", vec![self.programs]),
@@ -72,9 +81,13 @@ impl SubscribersArgs {
             };
             for count in counts {
                 report.add(title, count.into(), "");
-                // A search for the limit may end with a failure, which must not lose the earlier results.
+                // A search for the limit may end with a failure, which must not lose the earlier
+                // results.
                 if let Err(error) = self.measure(scenario, count as usize, &mut report) {
-                    bail!("{count} {title}: {error:#}\nThe results until then:\n{}", report.lines().join("\n"));
+                    bail!(
+                        "{count} {title}: {error:#}\nThe results until then:\n{}",
+                        report.lines().join("\n")
+                    );
                 }
             }
         }
@@ -82,9 +95,19 @@ impl SubscribersArgs {
     }
 
     fn measure(&self, scenario: Scenario, count: usize, report: &mut TaskReport) -> Result<()> {
-        let dir = self.testbed.dir.as_ref().map(|dir| dir.join(format!("{scenario:?}-{count}").to_lowercase()));
-        let testbed = TestbedArgs { dir, program: self.testbed.program.clone() };
-        let mesh = PrivateMesh::with_members(&testbed, count.div_ceil(AGENTS_PER_MEMBER_MAX).max(MEMBERS_MIN))?;
+        let dir = self
+            .testbed
+            .dir
+            .as_ref()
+            .map(|dir| dir.join(format!("{scenario:?}-{count}").to_lowercase()));
+        let testbed = TestbedArgs {
+            dir,
+            program: self.testbed.program.clone(),
+        };
+        let mesh = PrivateMesh::with_members(
+            &testbed,
+            count.div_ceil(AGENTS_PER_MEMBER_MAX).max(MEMBERS_MIN),
+        )?;
         let names: Vec<String> = (0..count).map(|number| format!("agent-{number}")).collect();
         let files = Files::create(&mesh.requester)?;
 
@@ -94,18 +117,37 @@ impl SubscribersArgs {
 
         let node_pids: Vec<u32> = mesh.members().map(|member| member.process.pid()).collect();
         let client_pids: Vec<u32> = clients.iter().map(NodeProcess::pid).collect();
-        let roles = [("nodes", cpu_time(&node_pids)?, node_pids), ("clients", cpu_time(&client_pids)?, client_pids)];
-        // The default lead time assumes that each member has its own cores on which to start processes.
-        let options = if scenario == Scenario::Plain { "--in 10s" } else { "" };
+        let roles = [
+            ("nodes", cpu_time(&node_pids)?, node_pids),
+            ("clients", cpu_time(&client_pids)?, client_pids),
+        ];
+        // The default lead time assumes that each member has its own cores on which to start
+        // processes.
+        let options = if scenario == Scenario::Plain {
+            "--in 10s"
+        } else {
+            ""
+        };
         let began = now();
-        let rounds =
-            (0..self.events).map(|_| Round::run(&mesh, options, &files.log, &names)).collect::<Result<Vec<_>>>()?;
+        let rounds = (0..self.events)
+            .map(|_| Round::run(&mesh, options, &files.log, &names))
+            .collect::<Result<Vec<_>>>()?;
         let elapsed = began.elapsed();
         round::summarise(&rounds, report);
         for (role, cpu_before, pids) in roles {
-            let cores = cpu_time(&pids)?.saturating_sub(cpu_before).div_duration_f64(elapsed);
-            report.add(format!("  CPU of {} {role}", pids.len()), cores * 100.0, "% of a core");
-            report.add(format!("  memory of {} {role}", pids.len()), Memory::of(&pids).pss_mib as f64, "MiB");
+            let cores = cpu_time(&pids)?
+                .saturating_sub(cpu_before)
+                .div_duration_f64(elapsed);
+            report.add(
+                format!("  CPU of {} {role}", pids.len()),
+                cores * 100.0,
+                "% of a core",
+            );
+            report.add(
+                format!("  memory of {} {role}", pids.len()),
+                Memory::of(&pids).pss_mib as f64,
+                "MiB",
+            );
         }
         Ok(())
     }
@@ -119,8 +161,14 @@ struct Files {
 
 impl Files {
     fn create(member: &Member) -> Result<Self> {
-        let files = Self { client: member.home.join("client.py"), log: member.home.join("actions.log") };
-        fs::write(member.home.join("mesh30k.py"), member.run("agent sdk")?.stdout)?;
+        let files = Self {
+            client: member.home.join("client.py"),
+            log: member.home.join("actions.log"),
+        };
+        fs::write(
+            member.home.join("mesh30k.py"),
+            member.run("agent sdk")?.stdout,
+        )?;
         fs::write(&files.client, CLIENT)?;
         fs::write(&files.log, "")?;
         Ok(files)
@@ -128,16 +176,37 @@ impl Files {
 }
 
 /// Spreads the agents over the members, and waits until all are attached.
-fn attach(mesh: &PrivateMesh, files: &Files, scenario: Scenario, names: &[String]) -> Result<Vec<NodeProcess>> {
+fn attach(
+    mesh: &PrivateMesh,
+    files: &Files,
+    scenario: Scenario,
+    names: &[String],
+) -> Result<Vec<NodeProcess>> {
     let members: Vec<&Member> = mesh.members().collect();
-    let per_process = if scenario == Scenario::Groups { names.len().div_ceil(members.len()) } else { 1 };
+    let per_process = if scenario == Scenario::Groups {
+        names.len().div_ceil(members.len())
+    } else {
+        1
+    };
     let client = files.client.display().to_string();
     let log = files.log.display().to_string();
     let mut clients = Vec::new();
     for (names, member) in names.chunks(per_process).zip(members.iter().cycle()) {
         let name = names.first().context("a group is empty")?.as_str();
         let (program, mut arguments) = if scenario == Scenario::Plain {
-            (member.program.as_path(), vec!["agent", "attach", name, "--on-event", "--", "bash", "-c", PLAIN_PROGRAM])
+            (
+                member.program.as_path(),
+                vec![
+                    "agent",
+                    "attach",
+                    name,
+                    "--on-event",
+                    "--",
+                    "bash",
+                    "-c",
+                    PLAIN_PROGRAM,
+                ],
+            )
         } else {
             (Path::new("python3"), vec![client.as_str()])
         };
@@ -149,7 +218,11 @@ fn attach(mesh: &PrivateMesh, files: &Files, scenario: Scenario, names: &[String
     for client in &mut clients {
         while !fs::read_to_string(client.log())?.contains("until Ctrl-C") {
             if client.ended().is_some() || began.elapsed() > ATTACH_TIMEOUT {
-                bail!("{} did not attach: {}", client.name(), fs::read_to_string(client.log())?);
+                bail!(
+                    "{} did not attach: {}",
+                    client.name(),
+                    fs::read_to_string(client.log())?
+                );
             }
             mesh.stop.pause(POLL)?;
         }
@@ -160,6 +233,10 @@ fn attach(mesh: &PrivateMesh, files: &Files, scenario: Scenario, names: &[String
 /// Includes the threads that have ended, because the SDK starts new ones for each event.
 fn cpu_time(pids: &[u32]) -> Result<Duration> {
     pids.iter()
-        .map(|pid| Stat::of(*pid).map(|stat| Duration::from_millis(stat.cpu_ms)).context("a node or client has exited"))
+        .map(|pid| {
+            Stat::of(*pid)
+                .map(|stat| Duration::from_millis(stat.cpu_ms))
+                .context("a node or client has exited")
+        })
         .sum()
 }

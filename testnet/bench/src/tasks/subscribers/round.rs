@@ -44,29 +44,55 @@ pub(super) struct Round {
     errors_us: Vec<i64>,
     /// The distance between each reported start and the logged one.
     differences: Vec<Duration>,
-    /// Agents that the report calls on time, but whose log line is not. The two clock readings can straddle the limit.
+    /// Agents that the report calls on time, but whose log line is not. The two clock readings can
+    /// straddle the limit.
     unnamed: usize,
 }
 
 impl Round {
-    /// Fails if an agent acts twice or early, if the report and the log disagree on who acted, or if the report's text
-    /// omits an agent that missed T.
-    pub(super) fn run(mesh: &PrivateMesh, options: &str, log: &Path, names: &[String]) -> Result<Self> {
+    /// Fails if an agent acts twice or early, if the report and the log disagree on who acted, or
+    /// if the report's text omits an agent that missed T.
+    pub(super) fn run(
+        mesh: &PrivateMesh,
+        options: &str,
+        log: &Path,
+        names: &[String],
+    ) -> Result<Self> {
         // The command also prints a report when it fails because too few agents acted.
-        let output = mesh.requester.command(&format!("event broadcast --json {options}")).output()?;
-        let sent: Broadcast =
-            serde_json::from_slice(&output.stdout).with_context(|| format!("an event has no report: {output:?}"))?;
-        let text = String::from_utf8(mesh.requester.run(&format!("event show {}", sent.event))?.stdout)?;
+        let output = mesh
+            .requester
+            .command(&format!("event broadcast --json {options}"))
+            .output()?;
+        let sent: Broadcast = serde_json::from_slice(&output.stdout)
+            .with_context(|| format!("an event has no report: {output:?}"))?;
+        let text = String::from_utf8(
+            mesh.requester
+                .run(&format!("event show {}", sent.event))?
+                .stdout,
+        )?;
         mesh.stop.pause(LOG_DELAY)?;
         let actions = parse_log(&fs::read_to_string(log)?, &sent.event.to_string())?;
-        Self::compare(&sent, &text, &actions, names).with_context(|| format!("event {}", sent.event))
+        Self::compare(&sent, &text, &actions, names)
+            .with_context(|| format!("event {}", sent.event))
     }
 
-    fn compare(sent: &Broadcast, text: &str, actions: &BTreeMap<String, Action>, names: &[String]) -> Result<Self> {
-        let rows: BTreeMap<_, _> = sent.agents.iter().filter_map(|row| Some((row.name?.to_string(), row))).collect();
+    fn compare(
+        sent: &Broadcast,
+        text: &str,
+        actions: &BTreeMap<String, Action>,
+        names: &[String],
+    ) -> Result<Self> {
+        let rows: BTreeMap<_, _> = sent
+            .agents
+            .iter()
+            .filter_map(|row| Some((row.name?.to_string(), row)))
+            .collect();
         let words: BTreeSet<&str> = text.split([' ', '\n', '@']).collect();
         let bound_us = sent.clock_bound_us.map_or(0, i64::from);
-        let last_prepared_us = actions.values().filter_map(|action| action.prepared_us).max();
+        let last_prepared_us = actions
+            .values()
+            .filter_map(|action| action.prepared_us)
+            .max();
         let mut round = Self {
             agents: names.len(),
             lead_us: sent.at_us - sent.plan.now_us,
@@ -74,30 +100,60 @@ impl Round {
             ..Self::default()
         };
         for name in names {
-            let row = rows.get(name).with_context(|| format!("the report has no row for {name}"))?;
+            let row = rows
+                .get(name)
+                .with_context(|| format!("the report has no row for {name}"))?;
             let is_named = words.contains(name.as_str());
             let Some(action) = actions.get(name) else {
-                ensure!(!row.has_acted(), "{name} logged no action, but the report has {row:?}");
-                ensure!(is_named, "{name} did not act, but the report does not name it");
+                ensure!(
+                    !row.has_acted(),
+                    "{name} logged no action, but the report has {row:?}"
+                );
+                ensure!(
+                    is_named,
+                    "{name} did not act, but the report does not name it"
+                );
                 continue;
             };
             let error_us = action.acted_us - sent.at_us;
-            let is_denied = !row.has_acted() && row.miss.as_ref().is_some_and(|miss| miss.reason.rules_out_start());
+            let is_denied = !row.has_acted()
+                && row
+                    .miss
+                    .as_ref()
+                    .is_some_and(|miss| miss.reason.rules_out_start());
             ensure!(!is_denied, "{name} acted, but the report has {row:?}");
-            ensure!(error_us >= -bound_us, "{name} acted {} µs early; the clock bound is {bound_us} µs", -error_us);
+            ensure!(
+                error_us >= -bound_us,
+                "{name} acted {} µs early; the clock bound is {bound_us} µs",
+                -error_us
+            );
             if error_us.abs() > ON_TIME_US && !is_named {
-                ensure!(row.is_on_time(), "{name} was late, but the report does not name it");
+                ensure!(
+                    row.is_on_time(),
+                    "{name} was late, but the report does not name it"
+                );
                 round.unnamed += 1;
             }
             round.errors_us.push(error_us);
-            round.differences.extend(row.start_error_us.map(|us| Duration::from_micros(us.abs_diff(error_us))));
+            round.differences.extend(
+                row.start_error_us
+                    .map(|us| Duration::from_micros(us.abs_diff(error_us))),
+            );
         }
-        ensure!(!round.errors_us.is_empty(), "no agent acted; the first row is {:?}", sent.agents.first());
+        ensure!(
+            !round.errors_us.is_empty(),
+            "no agent acted; the first row is {:?}",
+            sent.agents.first()
+        );
         Ok(round)
     }
 
     fn on_time_percent(&self) -> f64 {
-        let on_time = self.errors_us.iter().filter(|error_us| error_us.abs() <= ON_TIME_US).count();
+        let on_time = self
+            .errors_us
+            .iter()
+            .filter(|error_us| error_us.abs() <= ON_TIME_US)
+            .count();
         100.0 * on_time as f64 / self.agents as f64
     }
 
@@ -115,7 +171,13 @@ fn parse_log(log: &str, event: &str) -> Result<BTreeMap<String, Action>> {
             bail!("the log line `{line}` has no time; plain programs need bash 5");
         };
         let prepared_us = rest.first().map(|field| field.parse::<i64>()).transpose()?;
-        let earlier = actions.insert((*name).to_owned(), Action { acted_us: acted_us.parse()?, prepared_us });
+        let earlier = actions.insert(
+            (*name).to_owned(),
+            Action {
+                acted_us: acted_us.parse()?,
+                prepared_us,
+            },
+        );
         ensure!(earlier.is_none(), "{name} acted twice in event {event}");
     }
     Ok(actions)
@@ -129,15 +191,34 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
         times_us
     };
     let spreads_us = sorted(Round::spread_us);
-    let mut errors_us: Vec<i64> = rounds.iter().flat_map(|round| &round.errors_us).copied().collect();
+    let mut errors_us: Vec<i64> = rounds
+        .iter()
+        .flat_map(|round| &round.errors_us)
+        .copied()
+        .collect();
     errors_us.sort_unstable();
     let times_us = [
-        ("lead time, shortest", sorted(|round| Some(round.lead_us)).first().copied()),
-        ("time to prepare, longest", sorted(|round| round.prepare_us).last().copied()),
+        (
+            "lead time, shortest",
+            sorted(|round| Some(round.lead_us)).first().copied(),
+        ),
+        (
+            "time to prepare, longest",
+            sorted(|round| round.prepare_us).last().copied(),
+        ),
         ("start after T, earliest", errors_us.first().copied()),
-        ("start after T, median", errors_us.get(errors_us.len() / 2).copied()),
-        ("start after T, p99", errors_us.get(errors_us.len() * 99 / 100).copied()),
-        ("spread, median event", spreads_us.get(spreads_us.len() / 2).copied()),
+        (
+            "start after T, median",
+            errors_us.get(errors_us.len() / 2).copied(),
+        ),
+        (
+            "start after T, p99",
+            errors_us.get(errors_us.len() * 99 / 100).copied(),
+        ),
+        (
+            "spread, median event",
+            spreads_us.get(spreads_us.len() / 2).copied(),
+        ),
         ("spread, worst event", spreads_us.last().copied()),
     ];
     for (name, time_us) in times_us {
@@ -146,17 +227,46 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
         }
     }
     let shares = || rounds.iter().map(Round::on_time_percent);
-    report.add("  within 10 ms of T, median event", median(shares().collect()), "%");
-    report.add("  within 10 ms of T, worst event", shares().fold(100.0, f64::min), "%");
-    let missing: usize = rounds.iter().map(|round| round.agents - round.errors_us.len()).sum();
+    report.add(
+        "  within 10 ms of T, median event",
+        median(shares().collect()),
+        "%",
+    );
+    report.add(
+        "  within 10 ms of T, worst event",
+        shares().fold(100.0, f64::min),
+        "%",
+    );
+    let missing: usize = rounds
+        .iter()
+        .map(|round| round.agents - round.errors_us.len())
+        .sum();
     let unnamed: usize = rounds.iter().map(|round| round.unnamed).sum();
     report.add("  did not act, all events", missing as f64, "");
-    report.add("  reported on time but logged late, all events", unnamed as f64, "");
-    let differences = LatencyStats::of(rounds.iter().flat_map(|round| &round.differences).copied().collect());
-    let ranks = [("median", differences.p50_us), ("p99", differences.p99_us), ("largest", differences.max_us)];
+    report.add(
+        "  reported on time but logged late, all events",
+        unnamed as f64,
+        "",
+    );
+    let differences = LatencyStats::of(
+        rounds
+            .iter()
+            .flat_map(|round| &round.differences)
+            .copied()
+            .collect(),
+    );
+    let ranks = [
+        ("median", differences.p50_us),
+        ("p99", differences.p99_us),
+        ("largest", differences.max_us),
+    ];
     if differences.count > 0 {
         for (rank, difference_us) in ranks {
-            report.add(format!("  difference between report and log, {rank}"), difference_us / 1e3, "ms");
+            report.add(
+                format!("  difference between report and log, {rank}"),
+                difference_us / 1e3,
+                "ms",
+            );
         }
     }
 }
@@ -167,13 +277,20 @@ mod tests {
 
     #[test]
     fn second_action_in_one_event_is_an_error() {
-        assert_eq!(parse_log("e1 a 5 1\ne2 a 6\ne1 b 7\n", "e1").unwrap().len(), 2);
+        assert_eq!(
+            parse_log("e1 a 5 1\ne2 a 6\ne1 b 7\n", "e1").unwrap().len(),
+            2
+        );
         assert!(parse_log("e1 a 5\ne1 a 6\n", "e1").is_err());
     }
 
     #[test]
     fn agent_without_action_is_not_on_time() {
-        let round = Round { agents: 4, errors_us: vec![100, 10_000, 10_001], ..Round::default() };
+        let round = Round {
+            agents: 4,
+            errors_us: vec![100, 10_000, 10_001],
+            ..Round::default()
+        };
         assert_eq!(round.on_time_percent(), 50.0);
         assert_eq!(round.spread_us(), Some(9_901));
     }

@@ -48,24 +48,48 @@ pub(super) struct Audit {
 }
 
 impl Audit {
-    pub(super) fn of(reports: &[Report], log: &str, names: &BTreeMap<AgentId, String>, faults: &[Injection]) -> Self {
+    pub(super) fn of(
+        reports: &[Report],
+        log: &str,
+        names: &BTreeMap<AgentId, String>,
+        faults: &[Injection],
+    ) -> Self {
         let mut audit = Self::default();
         let actions = audit.read_log(reports, log);
         for report in reports {
-            let Report { event, at_us, acted, agents, .. } = report;
+            let Report {
+                event,
+                at_us,
+                acted,
+                agents,
+                ..
+            } = report;
             // The rows are lost if the requester's node restarts just after the summary.
             let Some(rows) = agents else { continue };
             if rows.iter().filter(|row| row.has_acted()).count() < *acted {
-                audit.violations.push(format!("{event}: the report counts {acted} actions, but has {rows:?}"));
+                audit.violations.push(format!(
+                    "{event}: the report counts {acted} actions, but has {rows:?}"
+                ));
             }
             for (agent, name) in names {
-                let error_us = actions.get(&(*event, name.as_str())).map(|acted_us| acted_us - at_us);
+                let error_us = actions
+                    .get(&(*event, name.as_str()))
+                    .map(|acted_us| acted_us - at_us);
                 let row = rows.iter().find(|row| row.agent == *agent);
                 let started_us = at_us + row.and_then(|row| row.start_error_us).unwrap_or(0);
-                let hits = faults.iter().filter(|it| it.at_us.abs_diff(started_us) <= LOG_DELAY_MAX_US);
-                let hits: Vec<Fault> = hits.filter(|it| it.victim == *name).map(|it| it.fault).collect();
-                if !row.map_or(error_us.is_none(), |row| audit.check_row(row, error_us, &hits)) {
-                    audit.violations.push(format!("{event} at {at_us}: {name} logged {error_us:?}, against {row:?}"));
+                let hits = faults
+                    .iter()
+                    .filter(|it| it.at_us.abs_diff(started_us) <= LOG_DELAY_MAX_US);
+                let hits: Vec<Fault> = hits
+                    .filter(|it| it.victim == *name)
+                    .map(|it| it.fault)
+                    .collect();
+                if !row.map_or(error_us.is_none(), |row| {
+                    audit.check_row(row, error_us, &hits)
+                }) {
+                    audit.violations.push(format!(
+                        "{event} at {at_us}: {name} logged {error_us:?}, against {row:?}"
+                    ));
                 }
             }
         }
@@ -73,28 +97,44 @@ impl Audit {
     }
 
     /// Returns the time of each action, and checks that none is repeated or early.
-    fn read_log<'a>(&mut self, reports: &[Report], log: &'a str) -> BTreeMap<(EventId, &'a str), i64> {
+    fn read_log<'a>(
+        &mut self,
+        reports: &[Report],
+        log: &'a str,
+    ) -> BTreeMap<(EventId, &'a str), i64> {
         let mut actions = BTreeMap::new();
         for line in log.lines() {
             let fields: Vec<&str> = line.split(' ').collect();
-            let [event, name, told_us, acted_us] = fields[..] else { panic!("invalid log line `{line}`") };
+            let [event, name, told_us, acted_us] = fields[..] else {
+                panic!("invalid log line `{line}`")
+            };
             let event: EventId = event.parse().unwrap();
             let acted_us: i64 = acted_us.parse().unwrap();
             let report = reports.iter().find(|report| report.event == event);
             let at_us: i64 = report.map_or_else(|| told_us.parse().unwrap(), |report| report.at_us);
             if acted_us < at_us - CLOCK_ERROR_US {
-                self.violations.push(format!("{event} at {at_us}: {name} acted {} µs early", at_us - acted_us));
+                self.violations.push(format!(
+                    "{event} at {at_us}: {name} acted {} µs early",
+                    at_us - acted_us
+                ));
             }
             if actions.insert((event, name), acted_us).is_some() {
-                self.violations.push(format!("{event} at {at_us}: {name} acted twice"));
+                self.violations
+                    .push(format!("{event} at {at_us}: {name} acted twice"));
             }
             self.counts.logged += 1;
         }
         actions
     }
 
-    /// Counts a row, and returns whether it agrees with the log. `hits` are the program's faults around its start.
-    fn check_row(&mut self, row: &EventAgentRow, logged_error_us: Option<i64>, hits: &[Fault]) -> bool {
+    /// Counts a row, and returns whether it agrees with the log. `hits` are the program's faults
+    /// around its start.
+    fn check_row(
+        &mut self,
+        row: &EventAgentRow,
+        logged_error_us: Option<i64>,
+        hits: &[Fault],
+    ) -> bool {
         let reason = row.miss.as_ref().map(|miss| miss.reason);
         if let Some(reason) = reason {
             *self.counts.misses.entry(reason).or_default() += 1;
@@ -102,7 +142,9 @@ impl Audit {
         match (row.has_acted(), logged_error_us) {
             (true, Some(logged_us)) => {
                 self.counts.confirmed += 1;
-                let is_close = row.start_error_us.is_none_or(|us| us.abs_diff(logged_us) <= LOG_DELAY_MAX_US);
+                let is_close = row
+                    .start_error_us
+                    .is_none_or(|us| us.abs_diff(logged_us) <= LOG_DELAY_MAX_US);
                 is_close || hits.contains(&Fault::SuspendProgram)
             }
             (true, None) => {

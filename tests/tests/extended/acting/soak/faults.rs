@@ -13,7 +13,8 @@ use mesh30k_tests::wait::{pause, wait_until};
 use rustix::process::Signal;
 
 const RESTART_MAX: Duration = Duration::from_secs(180);
-/// Both programs log the event, their name, T and the time. They then keep running, so that some faults hit an action.
+/// Both programs log the event, their name, T and the time. They then keep running, so that some
+/// faults hit an action.
 const SDK_PROGRAM: &str = r#"
 import sys, time
 from mesh30k import Subscriber, serve
@@ -27,7 +28,8 @@ def act(event):
 
 serve([Subscriber(name, lambda event: lambda: act(event), events_per_hour=1000000)])
 "#;
-const PLAIN_PROGRAM: &str = r#"date "+$MESH30K_EVENT_ID $1 $MESH30K_EVENT_AT_US %s%6N" >> "$2" && exec sleep 0.1"#;
+const PLAIN_PROGRAM: &str =
+    r#"date "+$MESH30K_EVENT_ID $1 $MESH30K_EVENT_AT_US %s%6N" >> "$2" && exec sleep 0.1"#;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -39,8 +41,13 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 5] =
-        [Self::KillProgram, Self::SuspendProgram, Self::KillNode, Self::SuspendNode, Self::Freeze];
+    pub(super) const ALL: [Self; 5] = [
+        Self::KillProgram,
+        Self::SuspendProgram,
+        Self::KillNode,
+        Self::SuspendNode,
+        Self::Freeze,
+    ];
 }
 
 /// A fault that began at `at_us` on the wall clock.
@@ -55,7 +62,11 @@ impl Injection {
     fn begin(fault: Fault, victim: &str) -> Self {
         let at_us = wall_us();
         eprintln!("{at_us} {fault:?} {victim}");
-        Self { fault, victim: victim.to_owned(), at_us }
+        Self {
+            fault,
+            victim: victim.to_owned(),
+            at_us,
+        }
     }
 }
 
@@ -80,12 +91,18 @@ impl Program {
             let shell = Shell::new(home);
             let script = format!("name={name}\nexec {command} $name '{}'", log.display());
             let process = attach(&shell, &name, &script);
-            Self { name, shell, script, process }
+            Self {
+                name,
+                shell,
+                script,
+                process,
+            }
         })
     }
 }
 
-/// Retries, because the node may be down, or may not have noticed that the previous program is gone.
+/// Retries, because the node may be down, or may not have noticed that the previous program is
+/// gone.
 fn attach(shell: &Shell, name: &str, script: &str) -> Background {
     let mut process = shell.paste(name, script);
     wait_until(&format!("{name} attaches"), RESTART_MAX, || {
@@ -102,14 +119,27 @@ fn attach(shell: &Shell, name: &str, script: &str) -> Background {
 }
 
 /// Kills and suspends random programs until `is_over`.
-pub(super) fn disturb_programs(programs: &mut [Program], seed: u64, is_over: &AtomicBool) -> Vec<Injection> {
+pub(super) fn disturb_programs(
+    programs: &mut [Program],
+    seed: u64,
+    is_over: &AtomicBool,
+) -> Vec<Injection> {
     let mut dice = Dice::new(seed, "programs");
     let mut injections = Vec::new();
     for fault in repeat_until(&[Fault::KillProgram, Fault::SuspendProgram], is_over) {
         pause(dice.millis(0..2_000));
         let victim = dice.below(programs.len());
-        let Program { name, shell, script, process } = &mut programs[victim];
-        assert!(!process.has_ended(), "{name} exited by itself: {}", process.said());
+        let Program {
+            name,
+            shell,
+            script,
+            process,
+        } = &mut programs[victim];
+        assert!(
+            !process.has_ended(),
+            "{name} exited by itself: {}",
+            process.said()
+        );
         injections.push(Injection::begin(fault, name));
         let length = dice.millis(50..2_500);
         if fault == Fault::KillProgram {
@@ -123,13 +153,25 @@ pub(super) fn disturb_programs(programs: &mut [Program], seed: u64, is_over: &At
     injections
 }
 
-/// Kills and suspends random nodes, and freezes the mesh, until `is_over`. The first member is the operator.
-pub(super) fn disturb_nodes(members: &mut [Member], seed: u64, is_over: &AtomicBool) -> Vec<Injection> {
+/// Kills and suspends random nodes, and freezes the mesh, until `is_over`. The first member is the
+/// operator.
+pub(super) fn disturb_nodes(
+    members: &mut [Member],
+    seed: u64,
+    is_over: &AtomicBool,
+) -> Vec<Injection> {
     let mut dice = Dice::new(seed, "nodes");
     let mut injections = Vec::new();
-    for fault in repeat_until(&[Fault::Freeze, Fault::SuspendNode, Fault::KillNode], is_over) {
+    for fault in repeat_until(
+        &[Fault::Freeze, Fault::SuspendNode, Fault::KillNode],
+        is_over,
+    ) {
         pause(dice.millis(3_000..10_000));
-        let victim = if fault == Fault::Freeze { 0 } else { dice.below(members.len()) };
+        let victim = if fault == Fault::Freeze {
+            0
+        } else {
+            dice.below(members.len())
+        };
         let member = &mut members[victim];
         injections.push(Injection::begin(fault, member.name));
         let length = dice.millis(50..4_000);
@@ -149,7 +191,11 @@ pub(super) fn disturb_nodes(members: &mut [Member], seed: u64, is_over: &AtomicB
 }
 
 fn repeat_until(faults: &[Fault], is_over: &AtomicBool) -> impl Iterator<Item = Fault> {
-    faults.iter().copied().cycle().take_while(move |_| !is_over.load(Ordering::Relaxed))
+    faults
+        .iter()
+        .copied()
+        .cycle()
+        .take_while(move |_| !is_over.load(Ordering::Relaxed))
 }
 
 fn suspend(process: &Background, length: Duration) {

@@ -11,7 +11,8 @@ use super::Scene;
 
 const SECRET: &str = "ghp_0123456789abcdefghijklmnopqrstuvwxyz";
 /// A step's output that would write a file if it were read as a plan or a template.
-const INJECTION: &str = r#"file.write(from="x", path="injected"); ${file.write(from=secret, path="injected")}"#;
+const INJECTION: &str =
+    r#"file.write(from="x", path="injected"); ${file.write(from=secret, path="injected")}"#;
 
 pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
     // The simulation cannot know the agent's answer, so its samples do not fill the cache.
@@ -25,8 +26,18 @@ pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
     let audit = scene.audit();
     let run = scene.run(source, Uftns::ZERO);
     let paused = scene.wait_for(run, RunState::Paused).run;
-    assert!(paused.reason.as_ref().unwrap().starts_with("the budget has run out"), "{paused:?}");
-    assert_eq!((scene.output(run, "free").as_str(), paused.calls_done), ("FREE", 2));
+    assert!(
+        paused
+            .reason
+            .as_ref()
+            .unwrap()
+            .starts_with("the budget has run out"),
+        "{paused:?}"
+    );
+    assert_eq!(
+        (scene.output(run, "free").as_str(), paused.calls_done),
+        ("FREE", 2)
+    );
     assert!(scene.command(run, "resume", &json!({})).is_err());
 
     // Each budget is larger than the last, until one is enough.
@@ -34,27 +45,53 @@ pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
     let mut pauses = 0;
     let done = wait_until("a budget is enough", OUTCOME_TIMEOUT, || {
         let row = scene.detail(run).run;
-        assert!(row.cost_uftns <= row.budget_uftns && row.state != RunState::Failed, "{row:?}");
+        assert!(
+            row.cost_uftns <= row.budget_uftns && row.state != RunState::Failed,
+            "{row:?}"
+        );
         if row.state == RunState::Paused {
             budget = 3 * budget + 2;
             pauses += u32::from(row.calls_done > 2);
-            scene.command(run, "resume", &json!({ "budget_uftns": Uftns(budget) })).unwrap();
+            scene
+                .command(run, "resume", &json!({ "budget_uftns": Uftns(budget) }))
+                .unwrap();
         }
-        if row.state == RunState::Done { Ok(row) } else { Err(format!("{row:?}")) }
+        if row.state == RunState::Done {
+            Ok(row)
+        } else {
+            Err(format!("{row:?}"))
+        }
     });
-    assert!(pauses > 0, "the budget never ran out between two paid calls: {done:?}");
+    assert!(
+        pauses > 0,
+        "the budget never ran out between two paid calls: {done:?}"
+    );
     let statement = audit.so_far();
     let tasks = scene.user.tasks().len();
-    assert_eq!((statement.payments.len(), statement.cost_uftns()), (6, done.cost_uftns.0));
+    assert_eq!(
+        (statement.payments.len(), statement.cost_uftns()),
+        (6, done.cost_uftns.0)
+    );
 
-    let again = scene.wait_for(scene.run(source, Uftns::ZERO), RunState::Done).run;
+    let again = scene
+        .wait_for(scene.run(source, Uftns::ZERO), RunState::Done)
+        .run;
     assert_eq!((again.calls_reused, again.cost_uftns), (7, Uftns::ZERO));
     // The mesh is public, so the unverified results come from the task cache, which takes a task.
     let all = scene.user.tasks();
-    let verified: u32 = all[all.len() - tasks..all.len() - before].iter().map(|task| task.bill.verified_parts).sum();
-    let cached: u32 = all[..all.len() - tasks].iter().map(|task| task.bill.cached_parts).sum();
+    let verified: u32 = all[all.len() - tasks..all.len() - before]
+        .iter()
+        .map(|task| task.bill.verified_parts)
+        .sum();
+    let cached: u32 = all[..all.len() - tasks]
+        .iter()
+        .map(|task| task.bill.cached_parts)
+        .sum();
     assert_eq!(cached, 6 - verified);
-    assert_eq!([scene.output(run, "all"), scene.output(again.id, "all")], ["AFREEBFREECFREEdFREEeFREEfFREE"; 2]);
+    assert_eq!(
+        [scene.output(run, "all"), scene.output(again.id, "all")],
+        ["AFREEBFREECFREEdFREEeFREEfFREE"; 2]
+    );
 }
 
 pub(super) fn freeze_pauses_writes_and_tasks(scene: &Scene) {
@@ -64,15 +101,32 @@ pub(super) fn freeze_pauses_writes_and_tasks(scene: &Scene) {
         wasm.run(program="builtin:toolbox", args=["loop"], stdin=go, on="local");"#;
     let run = scene.run(source, Uftns::ZERO);
     let questions = scene.wait_for(run, RunState::Waiting).questions;
-    let answer = |step| scene.answer(run, questions.iter().find(|it| it.step == step).unwrap(), "yes").unwrap().state;
+    let answer = |step| {
+        scene
+            .answer(
+                run,
+                questions.iter().find(|it| it.step == step).unwrap(),
+                "yes",
+            )
+            .unwrap()
+            .state
+    };
     answer("go");
     wait_for_newest_task(scene, TaskState::Running);
     scene.command(run, "pause", &json!({})).unwrap();
     assert_eq!(answer("ok"), RunState::Paused);
     scene.user.ok("freeze --reason drill");
-    let paused = wait_until("the task is paused", OUTCOME_TIMEOUT, || match scene.user.tasks().remove(0) {
-        task if task.reason.as_ref().is_some_and(|reason| reason.contains("drill")) => Ok(task.id),
-        task => Err(format!("{task:?}")),
+    let paused = wait_until("the task is paused", OUTCOME_TIMEOUT, || {
+        match scene.user.tasks().remove(0) {
+            task if task
+                .reason
+                .as_ref()
+                .is_some_and(|reason| reason.contains("drill")) =>
+            {
+                Ok(task.id)
+            }
+            task => Err(format!("{task:?}")),
+        }
     });
     let frozen = scene.command(run, "resume", &json!({})).unwrap();
     assert!(frozen.reason.unwrap().contains("drill"));
@@ -81,7 +135,9 @@ pub(super) fn freeze_pauses_writes_and_tasks(scene: &Scene) {
 
     scene.user.ok("thaw --reason over");
     wait_for_newest_task(scene, TaskState::Running);
-    wait_until("the file is written", OUTCOME_TIMEOUT, || scene.detail(run).written.pop().ok_or_else(String::new));
+    wait_until("the file is written", OUTCOME_TIMEOUT, || {
+        scene.detail(run).written.pop().ok_or_else(String::new)
+    });
     assert_eq!(scene.read("out/frozen.json"), "[1,true]");
     assert_eq!(scene.user.tasks()[0].id, paused, "the same task continues");
     assert!(!audit_log(scene, run).contains("failed"));
@@ -98,9 +154,18 @@ pub(super) fn questions_and_cancellation_survive_a_crash(scene: &mut Scene) {
         last = "<${{copy}}>";"#
     );
     let asking = scene.run(&source, Uftns::ZERO);
-    let question = scene.wait_for(asking, RunState::Waiting).questions.remove(0);
+    let question = scene
+        .wait_for(asking, RunState::Waiting)
+        .questions
+        .remove(0);
     let cancelled = start_hanging(scene, 1);
-    assert_eq!(scene.command(cancelled, "cancel", &json!({})).unwrap().state, RunState::Cancelled);
+    assert_eq!(
+        scene
+            .command(cancelled, "cancel", &json!({}))
+            .unwrap()
+            .state,
+        RunState::Cancelled
+    );
     wait_for_newest_task(scene, TaskState::Cancelled);
     let doubtful = start_hanging(scene, 2);
     scene.crash();
@@ -113,36 +178,62 @@ pub(super) fn questions_and_cancellation_survive_a_crash(scene: &mut Scene) {
     scene.wait_for(asking, RunState::Done);
     assert_eq!(scene.output(asking, "last"), format!("<{INJECTION}>"));
     let log = audit_log(scene, asking);
-    assert!(log.contains("redacted") && !log.contains(SECRET) && !scene.user.path("injected").exists(), "{log}");
+    assert!(
+        log.contains("redacted") && !log.contains(SECRET) && !scene.user.path("injected").exists(),
+        "{log}"
+    );
 
     // `retries` does not repeat an effect that the owner has given up, but `resume` does.
-    let question = scene.wait_for(doubtful, RunState::Waiting).questions.remove(0);
+    let question = scene
+        .wait_for(doubtful, RunState::Waiting)
+        .questions
+        .remove(0);
     assert_eq!(question.choices, ["retry", "skip", "fail"]);
     scene.answer(doubtful, &question, "fail").unwrap();
-    assert_eq!(scene.wait_for(doubtful, RunState::Failed).run.failure.unwrap().code, FailureCode::Incomplete);
-    assert_eq!(audit_log(scene, doubtful).matches("starting task").count(), 1);
+    assert_eq!(
+        scene
+            .wait_for(doubtful, RunState::Failed)
+            .run
+            .failure
+            .unwrap()
+            .code,
+        FailureCode::Incomplete
+    );
+    assert_eq!(
+        audit_log(scene, doubtful).matches("starting task").count(),
+        1
+    );
     scene.command(doubtful, "resume", &json!({})).unwrap();
     wait_for_hangs(scene, 3);
     scene.command(doubtful, "cancel", &json!({})).unwrap();
 }
 
 fn wait_for_newest_task(scene: &Scene, state: TaskState) {
-    wait_until(&format!("the task is {state}"), OUTCOME_TIMEOUT, || match scene.user.tasks().remove(0) {
-        task if task.state == state => Ok(()),
-        task => Err(format!("{task:?}")),
-    });
+    wait_until(
+        &format!("the task is {state}"),
+        OUTCOME_TIMEOUT,
+        || match scene.user.tasks().remove(0) {
+            task if task.state == state => Ok(()),
+            task => Err(format!("{task:?}")),
+        },
+    );
 }
 
 fn start_hanging(scene: &Scene, number: usize) -> Hash {
-    let run = scene.run(r#"agent.ask(agent="witness", input="hang", retries=2);"#, Uftns::ZERO);
+    let run = scene.run(
+        r#"agent.ask(agent="witness", input="hang", retries=2);"#,
+        Uftns::ZERO,
+    );
     wait_for_hangs(scene, number);
     run
 }
 
 fn wait_for_hangs(scene: &Scene, count: usize) {
-    wait_until("the agent has the job", OUTCOME_TIMEOUT, || match scene.read("witness").matches("hang").count() {
-        found if found == count => Ok(()),
-        found => Err(format!("it has had {found} jobs")),
+    wait_until("the agent has the job", OUTCOME_TIMEOUT, || {
+        match scene.read("witness").matches("hang").count() {
+            found if found == count => Ok(()),
+            found => Err(format!("it has had {found} jobs")),
+        }
     });
 }
 

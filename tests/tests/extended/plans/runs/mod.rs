@@ -1,4 +1,5 @@
-//! Durable runs, through the HTTP API. Node 2 runs the plans, and pays node 1 for the sandboxed steps.
+//! Durable runs, through the HTTP API. Node 2 runs the plans, and pays node 1 for the sandboxed
+//! steps.
 //!
 //! - `kills`: SIGKILL changes neither a run's result nor its cost, and repeats no effect.
 //! - `control`: the budget, failures, freezes, cancellation, questions and the audit log.
@@ -11,7 +12,8 @@ mod kills;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{
-    AnswerRequest, ApproveRequest, PlanDetail, PlanRequest, PlanRow, Question, RunDetail, RunRow, RunState, StartAnswer,
+    AnswerRequest, ApproveRequest, PlanDetail, PlanRequest, PlanRow, Question, RunDetail, RunRow,
+    RunState, StartAnswer,
 };
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::cli::Background;
@@ -53,9 +55,16 @@ impl Scene {
         let user = Requester::at(&mesh, NODE);
         user.write("witness", "");
         // `agent attach` exits if its node dies before the trial has ended.
-        let witness = user.start("attach", &format!("agent attach witness --trial probe {WITNESS}"));
+        let witness = user.start(
+            "attach",
+            &format!("agent attach witness --trial probe {WITNESS}"),
+        );
         witness.wait_for("took");
-        Self { _witness: witness, user, mesh }
+        Self {
+            _witness: witness,
+            user,
+            mesh,
+        }
     }
 
     fn api(&self) -> ApiClient {
@@ -75,12 +84,29 @@ impl Scene {
     /// Stores, approves and starts a plan whose folder is the user's home.
     fn run(&self, source: &str, budget: Uftns) -> Hash {
         let folder = self.user.path("").canonicalize().ok();
-        let request = PlanRequest { source: source.to_owned(), name: "test".to_owned(), folder, ..Default::default() };
+        let request = PlanRequest {
+            source: source.to_owned(),
+            name: "test".to_owned(),
+            folder,
+            ..Default::default()
+        };
         let api = self.api().with_new_timeout(OUTCOME_TIMEOUT);
-        let plan = api.post::<_, PlanDetail>("/v1/plans", &request).unwrap().plan.hash;
-        let approval = ApproveRequest { budget_uftns: Some(budget), valid_ms: None };
-        api.post::<_, PlanRow>(&format!("/v1/plans/{plan}/approve"), &approval).unwrap();
-        api.post::<_, StartAnswer>(&format!("/v1/plans/{plan}/run"), &json!({})).unwrap().run.unwrap().id
+        let plan = api
+            .post::<_, PlanDetail>("/v1/plans", &request)
+            .unwrap()
+            .plan
+            .hash;
+        let approval = ApproveRequest {
+            budget_uftns: Some(budget),
+            valid_ms: None,
+        };
+        api.post::<_, PlanRow>(&format!("/v1/plans/{plan}/approve"), &approval)
+            .unwrap();
+        api.post::<_, StartAnswer>(&format!("/v1/plans/{plan}/run"), &json!({}))
+            .unwrap()
+            .run
+            .unwrap()
+            .id
     }
 
     fn detail(&self, run: Hash) -> RunDetail {
@@ -92,19 +118,32 @@ impl Scene {
     }
 
     fn answer(&self, run: Hash, question: &Question, answer: &str) -> Result<RunRow, ClientError> {
-        self.command(run, "answer", &json!(AnswerRequest { question: question.id.clone(), answer: answer.to_owned() }))
+        self.command(
+            run,
+            "answer",
+            &json!(AnswerRequest {
+                question: question.id.clone(),
+                answer: answer.to_owned()
+            }),
+        )
     }
 
     fn output(&self, run: Hash, step: &str) -> String {
-        self.api().text(&format!("/v1/runs/{run}/output?step={step}")).unwrap()
+        self.api()
+            .text(&format!("/v1/runs/{run}/output?step={step}"))
+            .unwrap()
     }
 
     #[track_caller]
     fn wait_for(&self, run: Hash, state: RunState) -> RunDetail {
-        wait_until(&format!("the run is {state}"), OUTCOME_TIMEOUT, || match self.detail(run) {
-            detail if detail.run.state == state => Ok(detail),
-            detail => Err(format!("{:?}", detail.run)),
-        })
+        wait_until(
+            &format!("the run is {state}"),
+            OUTCOME_TIMEOUT,
+            || match self.detail(run) {
+                detail if detail.run.state == state => Ok(detail),
+                detail => Err(format!("{:?}", detail.run)),
+            },
+        )
     }
 
     /// Kills the node, and waits until it serves its runs again.
@@ -117,7 +156,8 @@ impl Scene {
         self.mesh.restart(NODE);
         wait_until("the node serves its runs", RETURN_MAX, || {
             let api = ApiClient::new(&self.mesh.node(NODE).api_url());
-            api.get::<Vec<RunRow>>("/v1/runs").map_err(|error| error.to_string())
+            api.get::<Vec<RunRow>>("/v1/runs")
+                .map_err(|error| error.to_string())
         });
     }
 }

@@ -1,7 +1,8 @@
 //! The ARM64 binary as a member of an x86-64 mesh, under qemu-user.
 //!
-//! qemu-user has no seccomp, so `emulate.sh` runs the sandbox workers without their filter, and logs their system calls
-//! instead. Confinement on ARM64, and therefore native jobs, need a real machine.
+//! qemu-user has no seccomp, so `emulate.sh` runs the sandbox workers without their filter, and
+//! logs their system calls instead. Confinement on ARM64, and therefore native jobs, need a real
+//! machine.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -29,18 +30,28 @@ const ALLOWLIST: &str = include_str!("../../../../../node/tasks/sandbox/src/work
 fn arm_binary() -> PathBuf {
     let built = Path::new(ROOT).join("target/aarch64-unknown-linux-gnu/debug/mesh30k");
     let binary = std::env::var_os(BINARY_VARIABLE).map_or(built, PathBuf::from);
-    assert!(binary.is_file(), "{} does not exist; run `make build-arm`, or set {BINARY_VARIABLE}", binary.display());
+    assert!(
+        binary.is_file(),
+        "{} does not exist; run `make build-arm`, or set {BINARY_VARIABLE}",
+        binary.display()
+    );
     binary
 }
 
-/// Joins the mesh of `inviter` with the ARM64 binary. Its workers log to the directory `qemu` in its home.
+/// Joins the mesh of `inviter` with the ARM64 binary. Its workers log to the directory `qemu` in
+/// its home.
 fn join_emulated(inviter: &Member) -> Member {
     let mut member = Member::new("pi");
-    let mut emulate = Command::new(Path::new(ROOT).join("tests/tests/extended/private/arm/emulate.sh"));
-    emulate.arg("aarch64").arg(arm_binary()).arg(member.shell.home().join("qemu"));
+    let mut emulate =
+        Command::new(Path::new(ROOT).join("tests/tests/extended/private/arm/emulate.sh"));
+    emulate
+        .arg("aarch64")
+        .arg(arm_binary())
+        .arg(member.shell.home().join("qemu"));
     assert!(emulate.status().unwrap().success());
     let join = format!(
-        "exec \"$PWD/qemu/mesh30k\" join {} --name pi --region KE --listen /ip4/127.0.0.1/tcp/{} --api-listen 127.0.0.1:{}",
+        "exec \"$PWD/qemu/mesh30k\" join {} --name pi --region KE --listen /ip4/127.0.0.1/tcp/{} \
+         --api-listen 127.0.0.1:{}",
         inviter.invite(""),
         member.p2p_port,
         member.api_port
@@ -49,13 +60,18 @@ fn join_emulated(inviter: &Member) -> Member {
     wait_until("pi has joined", JOIN_TIMEOUT, || {
         assert!(!node.has_ended(), "{}", node.said());
         let said = unwrapped(&node.said());
-        if said.contains("Ctrl-C stops the node") { Ok(()) } else { Err(said) }
+        if said.contains("Ctrl-C stops the node") {
+            Ok(())
+        } else {
+            Err(said)
+        }
     });
     member.node = Some(node);
     member
 }
 
-/// Appends a custom section of 8 MiB. A larger module may take longer to compile, and emulation needs that time.
+/// Appends a custom section of 8 MiB. A larger module may take longer to compile, and emulation
+/// needs that time.
 fn padded(module: &[u8]) -> Vec<u8> {
     const SECTION_ID_AND_LEB128_LENGTH: [u8; 5] = [0, 0x80, 0x80, 0x80, 0x04];
     let mut padded = [module, &SECTION_ID_AND_LEB128_LENGTH].concat();
@@ -67,11 +83,19 @@ fn node_id(member: &Member) -> NodeId {
     member.api().status().unwrap().node.unwrap()
 }
 
-/// Runs a job on `host`, and returns what must be the same on every host: the exit, the output and the fuel.
+/// Runs a job on `host`, and returns what must be the same on every host: the exit, the output and
+/// the fuel.
 fn run_on(requester: &Member, host: &Member, job: &str) -> (Exit, BlobRef, u64) {
-    let command = format!("exec mesh30k run --host {} --rerun --text hello --json {job}", host.name);
-    let ended = requester.shell.paste("job", &command).ended_within(JOB_TIMEOUT);
-    let answer: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap_or_else(|_| panic!("{job}: {ended:?}"));
+    let command = format!(
+        "exec mesh30k run --host {} --rerun --text hello --json {job}",
+        host.name
+    );
+    let ended = requester
+        .shell
+        .paste("job", &command)
+        .ended_within(JOB_TIMEOUT);
+    let answer: serde_json::Value =
+        serde_json::from_str(&ended.stdout).unwrap_or_else(|_| panic!("{job}: {ended:?}"));
     let part: PartRow = serde_json::from_value(answer["parts"][0].clone()).unwrap();
     let result = part.result.unwrap_or_else(|| panic!("{job}: {ended:?}"));
     let run = result.run.unwrap();
@@ -79,7 +103,8 @@ fn run_on(requester: &Member, host: &Member, job: &str) -> (Exit, BlobRef, u64) 
     (result.exit, result.output, run.fuel)
 }
 
-/// Returns the system calls that the workers of `member` made after they would have installed their filter.
+/// Returns the system calls that the workers of `member` made after they would have installed their
+/// filter.
 fn confined_calls(member: &Member) -> BTreeSet<String> {
     let mut calls = BTreeSet::new();
     for entry in fs::read_dir(member.shell.home().join("qemu")).unwrap() {
@@ -89,10 +114,15 @@ fn confined_calls(member: &Member) -> BTreeSet<String> {
         }
         let trace = fs::read(&path).unwrap();
         let trace = String::from_utf8_lossy(&trace);
-        let Some((_, confined)) = trace.split_once(" seccomp(") else { continue };
+        let Some((_, confined)) = trace.split_once(" seccomp(") else {
+            continue;
+        };
         assert!(!confined.contains("Unknown syscall"), "{confined}");
         // A line reads `PID name(arguments) = result`.
-        let names = confined.lines().skip(1).filter_map(|line| line.split(' ').nth(1)?.split_once('('));
+        let names = confined
+            .lines()
+            .skip(1)
+            .filter_map(|line| line.split(' ').nth(1)?.split_once('('));
         calls.extend(names.map(|(name, _)| name.to_owned()));
     }
     calls
@@ -107,8 +137,16 @@ fn arm_member_agrees_on_job_results_and_state_roots() {
     ana.wait_validators(3);
 
     let home = ana.shell.home();
-    fs::write(home.join("tools.wasm"), padded(&fs::read(home.join("toolbox.wasm")).unwrap())).unwrap();
-    fs::write(home.join("floats.wasm"), padded(&wat::parse_str(include_str!("floats.wat")).unwrap())).unwrap();
+    fs::write(
+        home.join("tools.wasm"),
+        padded(&fs::read(home.join("toolbox.wasm")).unwrap()),
+    )
+    .unwrap();
+    fs::write(
+        home.join("floats.wasm"),
+        padded(&wat::parse_str(include_str!("floats.wat")).unwrap()),
+    )
+    .unwrap();
     for (job, exit) in [
         ("tools.wasm -- spin 30", Exit::Code(0)),
         ("tools.wasm -- random", Exit::Code(0)),
@@ -123,22 +161,39 @@ fn arm_member_agrees_on_job_results_and_state_roots() {
 
     let mut calls = confined_calls(&pi);
     assert!(calls.contains("write"), "{calls:?}");
-    // With debug assertions, the standard library checks a descriptor before closing it. It ignores a refusal.
+    // With debug assertions, the standard library checks a descriptor before closing it. It ignores
+    // a refusal.
     calls.remove("fcntl");
-    let words: BTreeSet<&str> = ALLOWLIST.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    let words: BTreeSet<&str> = ALLOWLIST
+        .split(|c: char| !c.is_alphanumeric() && c != '_')
+        .collect();
     calls.retain(|call| !words.contains(format!("SYS_{call}").as_str()));
-    assert!(calls.is_empty(), "the seccomp filter would refuse {calls:?}");
+    assert!(
+        calls.is_empty(),
+        "the seccomp filter would refuse {calls:?}"
+    );
 
-    // A validator signs the state root that it has computed. Without ben, a block needs equal roots from ana and pi.
+    // A validator signs the state root that it has computed. Without ben, a block needs equal roots
+    // from ana and pi.
     ben.node = None;
     let before = ana.api().status().unwrap().ordered_height;
     ana.shell.run_ok("freeze --reason drill");
     ana.shell.run_ok("thaw --reason over");
     let block = wait_until("pi has executed a new block", OUTCOME_TIMEOUT, || {
-        let height = pi.api().status().map_err(|error| error.to_string())?.final_height;
+        let height = pi
+            .api()
+            .status()
+            .map_err(|error| error.to_string())?
+            .final_height;
         let block = ana.api().block(height).map_err(|error| error.to_string())?;
-        let is_signed_by_both = [&ana, &pi].iter().all(|member| block.certified_by.contains(&node_id(member)));
-        if height > before && is_signed_by_both { Ok(block) } else { Err(format!("{block:?}")) }
+        let is_signed_by_both = [&ana, &pi]
+            .iter()
+            .all(|member| block.certified_by.contains(&node_id(member)));
+        if height > before && is_signed_by_both {
+            Ok(block)
+        } else {
+            Err(format!("{block:?}"))
+        }
     });
     assert_eq!(pi.api().block(block.height).unwrap().id, block.id);
 }

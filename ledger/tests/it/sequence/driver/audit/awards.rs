@@ -16,18 +16,34 @@ pub enum Stage {
 }
 
 impl Auditor {
-    /// Adds an endorser, and returns whether at least two and more than half of the eligible reviewers agree. Jailed
-    /// reviewers and the beneficiary are not eligible.
-    pub(super) fn is_majority(&self, endorsers: &mut BTreeSet<AccountId>, sender: AccountId, of: AccountId) -> bool {
-        let eligible: BTreeSet<_> = self.reviewers.iter().filter(|id| **id != of && !self.is_jailed(id)).collect();
-        assert!(eligible.contains(&sender), "audit: {sender} may not endorse this");
+    /// Adds an endorser, and returns whether at least two and more than half of the eligible
+    /// reviewers agree. Jailed reviewers and the beneficiary are not eligible.
+    pub(super) fn is_majority(
+        &self,
+        endorsers: &mut BTreeSet<AccountId>,
+        sender: AccountId,
+        of: AccountId,
+    ) -> bool {
+        let eligible: BTreeSet<_> = self
+            .reviewers
+            .iter()
+            .filter(|id| **id != of && !self.is_jailed(id))
+            .collect();
+        assert!(
+            eligible.contains(&sender),
+            "audit: {sender} may not endorse this"
+        );
         endorsers.insert(sender);
         endorsers.retain(|id| eligible.contains(id));
         endorsers.len() >= 2 && 2 * endorsers.len() > eligible.len()
     }
 
     fn fund(&mut self, terms: &AwardTerms) -> &mut i128 {
-        if terms.kind == Contribution::Climate { &mut self.carbon_pool } else { &mut self.treasury }
+        if terms.kind == Contribution::Climate {
+            &mut self.carbon_pool
+        } else {
+            &mut self.treasury
+        }
     }
 
     pub(super) fn endorse_award(&mut self, sender: AccountId, terms: AwardTerms) {
@@ -44,13 +60,20 @@ impl Auditor {
         }
         let today = self.awarded.entry(self.now.0 / PERIOD_MS).or_default();
         *today += terms.amount.0;
-        assert!(*today <= AWARDS_PER_DAY && *self.fund(&terms) >= amount, "audit: an award exceeds a limit");
+        assert!(
+            *today <= AWARDS_PER_DAY && *self.fund(&terms) >= amount,
+            "audit: an award exceeds a limit"
+        );
         *self.fund(&terms) -= amount;
         self.set_deadline(id, self.now.plus_ms(TIMELOCK_MS));
     }
 
     pub(super) fn cancel_award(&mut self, sender: AccountId, id: Hash) {
-        assert_eq!(sender, crate::common::id_of(&crate::common::operator()), "audit: only the guardian may cancel");
+        assert_eq!(
+            sender,
+            crate::common::id_of(&crate::common::operator()),
+            "audit: only the guardian may cancel"
+        );
         match self.awards.insert(id, Stage::Decided) {
             Some(Stage::Endorsing(_)) => {}
             Some(Stage::Queued(terms)) => {
@@ -63,7 +86,9 @@ impl Auditor {
     }
 
     pub(super) fn pay_award(&mut self, id: Hash) {
-        let Some(Stage::Queued(terms)) = self.awards.insert(id, Stage::Decided) else { panic!("audit: not queued") };
+        let Some(Stage::Queued(terms)) = self.awards.insert(id, Stage::Decided) else {
+            panic!("audit: not queued")
+        };
         self.must_be_due(&id);
         self.clock.ends.remove(&id);
         self.credit(terms.to, terms.amount.0.into());

@@ -1,4 +1,5 @@
-//! Auditor model of deadlines. Unlike the ledger, it never moves a deadline: its clock stops during a global freeze.
+//! Auditor model of deadlines. Unlike the ledger, it never moves a deadline: its clock stops during
+//! a global freeze.
 
 use super::Auditor;
 use mesh30k_ledger::types::{AccountId, Hash, TimeMs};
@@ -18,7 +19,10 @@ pub struct Clock {
 impl Auditor {
     /// Converts a future block time to running time.
     pub(super) fn running_ms(&self, at: TimeMs) -> u64 {
-        assert!(!self.clock.is_frozen && at > self.now, "audit: a deadline was set in a freeze or in the past");
+        assert!(
+            !self.clock.is_frozen && at > self.now,
+            "audit: a deadline was set in a freeze or in the past"
+        );
         self.clock.running_ms + at.0 - self.now.0
     }
 
@@ -27,18 +31,35 @@ impl Auditor {
     }
 
     pub(super) fn must_be_due(&self, id: &Hash) {
-        assert!(self.clock.ends[id] <= self.clock.running_ms, "audit: {id} ended early");
+        assert!(
+            self.clock.ends[id] <= self.clock.running_ms,
+            "audit: {id} ended early"
+        );
     }
 
-    /// Releases unbonded stake, and checks that the block has kept every deadline. Call it after the due events.
+    /// Releases unbonded stake, and checks that the block has kept every deadline. Call it after
+    /// the due events.
     pub fn check_deadlines(&mut self) {
-        let Clock { is_frozen, running_ms, .. } = self.clock;
-        while let Some((_, id)) = self.clock.unbondings.first().copied().filter(|(end, _)| *end <= running_ms) {
+        let Clock {
+            is_frozen,
+            running_ms,
+            ..
+        } = self.clock;
+        while let Some((_, id)) = self
+            .clock
+            .unbondings
+            .first()
+            .copied()
+            .filter(|(end, _)| *end <= running_ms)
+        {
             self.clock.unbondings.pop_first();
             self.unbonded(id);
         }
         let first = self.clock.ends.iter().min_by_key(|(_, end)| **end);
-        assert!(first.is_none_or(|(_, end)| *end > running_ms), "audit: {first:?} is overdue");
+        assert!(
+            first.is_none_or(|(_, end)| *end > running_ms),
+            "audit: {first:?} is overdue"
+        );
         if is_frozen && first.is_some() {
             self.reach("deadline paused");
         }

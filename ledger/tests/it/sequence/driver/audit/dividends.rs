@@ -1,5 +1,5 @@
-//! Auditor model of dividends. Unlike the ledger, it tracks every account's lowest balance and computes all shares at
-//! the end of each quarter.
+//! Auditor model of dividends. Unlike the ledger, it tracks every account's lowest balance and
+//! computes all shares at the end of each quarter.
 
 use super::Auditor;
 use mesh30k_ledger::outcome::DueEvent;
@@ -30,12 +30,17 @@ pub struct Dividends {
 impl Auditor {
     pub(super) fn quarters_begin(&mut self, start: TimeMs) {
         self.dividends.ends = start.plus_ms(QUARTER_MS);
-        self.dividends.lows = self.books.iter().map(|(id, book)| (*id, book.free)).collect();
+        self.dividends.lows = self
+            .books
+            .iter()
+            .map(|(id, book)| (*id, book.free))
+            .collect();
     }
 
     pub(super) fn keep_opening(&mut self) {
         if self.now >= self.dividends.ends {
-            let held = |(id, book): (&AccountId, &super::AccountModel)| (*id, book.free + book.staked);
+            let held =
+                |(id, book): (&AccountId, &super::AccountModel)| (*id, book.free + book.staked);
             self.dividends.opening = self.books.iter().map(held).collect();
         }
     }
@@ -44,13 +49,27 @@ impl Auditor {
     pub(super) fn quarter(&mut self, event: &DueEvent) {
         match event {
             DueEvent::QuarterEnded { quarter, .. } => {
-                assert_eq!(*quarter, self.dividends.number, "audit: quarters out of order");
-                assert!(self.now >= self.dividends.ends, "audit: a quarter ended early");
+                assert_eq!(
+                    *quarter, self.dividends.number,
+                    "audit: quarters out of order"
+                );
+                assert!(
+                    self.now >= self.dividends.ends,
+                    "audit: a quarter ended early"
+                );
                 self.end_quarter();
             }
             DueEvent::DividendLapsed { quarter, .. } => {
-                assert_eq!(quarter + QUARTERS_KEPT, self.dividends.number, "audit: a dividend lapsed early or late");
-                let owed = self.dividends.owed.remove(quarter).expect("audit: an unknown dividend lapsed");
+                assert_eq!(
+                    quarter + QUARTERS_KEPT,
+                    self.dividends.number,
+                    "audit: a dividend lapsed early or late"
+                );
+                let owed = self
+                    .dividends
+                    .owed
+                    .remove(quarter)
+                    .expect("audit: an unknown dividend lapsed");
                 self.treasury += owed.left;
             }
             _ => {}
@@ -58,15 +77,26 @@ impl Auditor {
     }
 
     fn end_quarter(&mut self) {
-        let lows = std::mem::replace(&mut self.dividends.lows, std::mem::take(&mut self.dividends.opening));
+        let lows = std::mem::replace(
+            &mut self.dividends.lows,
+            std::mem::take(&mut self.dividends.opening),
+        );
         let pool = self.treasury / 2;
         let total = lows.values().sum::<i128>();
         self.treasury -= pool;
-        let to: BTreeMap<AccountId, i128> =
-            lows.iter().map(|(id, low)| (*id, pool * low / total)).filter(|(_, amount)| *amount > 0).collect();
-        assert!(to.values().sum::<i128>() <= pool, "audit: more is owed than there is");
+        let to: BTreeMap<AccountId, i128> = lows
+            .iter()
+            .map(|(id, low)| (*id, pool * low / total))
+            .filter(|(_, amount)| *amount > 0)
+            .collect();
+        assert!(
+            to.values().sum::<i128>() <= pool,
+            "audit: more is owed than there is"
+        );
         if pool > 0 {
-            self.dividends.owed.insert(self.dividends.number, Owed { left: pool, to });
+            self.dividends
+                .owed
+                .insert(self.dividends.number, Owed { left: pool, to });
         }
         self.dividends.number += 1;
         self.dividends.ends = self.dividends.ends.plus_ms(QUARTER_MS);
@@ -79,7 +109,11 @@ impl Auditor {
 
     /// Returns the dividends owed to an account.
     pub fn owed(&self, id: &AccountId) -> i128 {
-        self.dividends.owed.values().filter_map(|owed| owed.to.get(id)).sum()
+        self.dividends
+            .owed
+            .values()
+            .filter_map(|owed| owed.to.get(id))
+            .sum()
     }
 
     pub(super) fn paid_dividend(&mut self, id: AccountId) {
@@ -93,7 +127,8 @@ impl Auditor {
         self.credit(id, amount);
     }
 
-    /// Updates the quarter's minimum balance for each account modified by this block, and returns those accounts.
+    /// Updates the quarter's minimum balance for each account modified by this block, and returns
+    /// those accounts.
     pub(super) fn note_lows(&mut self) -> BTreeSet<AccountId> {
         for id in &self.dividends.touched {
             let low = self.dividends.lows.entry(*id).or_default();

@@ -1,5 +1,5 @@
-//! Auditor model of deposits and treasury payments. It takes each tally from the ledger, because `governance::model`
-//! already checks tallies.
+//! Auditor model of deposits and treasury payments. It takes each tally from the ledger, because
+//! `governance::model` already checks tallies.
 
 use super::Auditor;
 use mesh30k_ledger::codec::decode;
@@ -20,18 +20,42 @@ pub struct ProposalModel {
 impl Auditor {
     pub(super) fn proposed(&mut self, author: AccountId, kind: &ProposalKind) {
         self.debit(author, DEPOSIT);
-        let payment = if let ProposalKind::Treasury(it) = kind { Some((it.to, it.amount.0.into())) } else { None };
-        self.proposals.push(ProposalModel { depositor: Some(author), payment });
+        let payment = if let ProposalKind::Treasury(it) = kind {
+            Some((it.to, it.amount.0.into()))
+        } else {
+            None
+        };
+        self.proposals.push(ProposalModel {
+            depositor: Some(author),
+            payment,
+        });
     }
 
     /// Releases the deposit of a proposal whose votes have been counted.
     pub fn counted(&mut self, event: &DueEvent, changes: &ChangeSet) {
-        let DueEvent::Proposal { proposal: id, status } = event else { return };
-        let bytes = changes[&[b"gp".as_slice(), &id.0.to_be_bytes()].concat()].as_ref().unwrap();
-        let Proposal { tally, total_power, .. } = decode(bytes, bytes.len()).unwrap();
+        let DueEvent::Proposal {
+            proposal: id,
+            status,
+        } = event
+        else {
+            return;
+        };
+        let bytes = changes[&[b"gp".as_slice(), &id.0.to_be_bytes()].concat()]
+            .as_ref()
+            .unwrap();
+        let Proposal {
+            tally, total_power, ..
+        } = decode(bytes, bytes.len()).unwrap();
         let turnout = tally.yes + tally.no + tally.abstain;
         let is_serious = 100 * turnout >= total_power && 10 * tally.yes >= turnout;
-        self.release_deposit(*id, if is_serious || *status != ProposalStatus::Defeated { DEPOSIT } else { 0 });
+        self.release_deposit(
+            *id,
+            if is_serious || *status != ProposalStatus::Defeated {
+                DEPOSIT
+            } else {
+                0
+            },
+        );
     }
 
     pub(super) fn release_deposit(&mut self, id: ProposalId, refund: i128) {

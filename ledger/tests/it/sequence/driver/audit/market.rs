@@ -32,13 +32,33 @@ pub struct Offer {
 }
 
 impl Auditor {
-    /// Returns a listing's stock, whether it is open, its impact (buyers, runs, citations, revenue) and its rating
-    /// (count, weight, weighted stars).
+    /// Returns a listing's stock, whether it is open, its impact (buyers, runs, citations, revenue)
+    /// and its rating (count, weight, weighted stars).
     pub fn listing(&self, id: &Hash) -> [i128; 9] {
-        let Offer { terms, is_open, buyers, runs, citations, earned, .. } = &self.offers[id];
+        let Offer {
+            terms,
+            is_open,
+            buyers,
+            runs,
+            citations,
+            earned,
+            ..
+        } = &self.offers[id];
         let ratings = buyers.values().filter_map(|buyer| buyer.rating);
-        let (count, weight, stars) = ratings.fold((0, 0, 0), |(n, w, s), (by, of)| (n + 1, w + of, s + by * of));
-        [terms.stock.into(), (*is_open).into(), buyers.len() as i128, *runs, *citations, *earned, count, weight, stars]
+        let (count, weight, stars) = ratings.fold((0, 0, 0), |(n, w, s), (by, of)| {
+            (n + 1, w + of, s + by * of)
+        });
+        [
+            terms.stock.into(),
+            (*is_open).into(),
+            buyers.len() as i128,
+            *runs,
+            *citations,
+            *earned,
+            count,
+            weight,
+            stars,
+        ]
     }
 
     fn offer(&mut self, id: &Hash) -> &mut Offer {
@@ -50,13 +70,22 @@ impl Auditor {
         let item = op.item.clone();
         let terms = op.terms.clone();
         // A model replaces its seller's model with the same title.
-        for offer in self.offers.values_mut().filter(|offer| offer.seller == seller) {
-            if matches!((&offer.item, &item), (Item::Model(_), Item::Model(_))) && offer.terms.title == terms.title {
+        for offer in self
+            .offers
+            .values_mut()
+            .filter(|offer| offer.seller == seller)
+        {
+            if matches!((&offer.item, &item), (Item::Model(_), Item::Model(_)))
+                && offer.terms.title == terms.title
+            {
                 offer.is_open = false;
             }
         }
         if let Some(offer) = self.offers.get_mut(&id) {
-            assert!(terms.royalty_ppm <= offer.terms.royalty_ppm, "audit: a royalty rose");
+            assert!(
+                terms.royalty_ppm <= offer.terms.royalty_ppm,
+                "audit: a royalty rose"
+            );
             offer.terms = terms;
             offer.is_open = true;
             return self.reach("listing changed");
@@ -78,17 +107,31 @@ impl Auditor {
             "audit: a share is too high"
         );
         let buyers = BTreeMap::new();
-        let offer = Offer { seller, item, terms, is_open: true, shares, buyers, runs: 0, citations: 0, earned: 0 };
+        let offer = Offer {
+            seller,
+            item,
+            terms,
+            is_open: true,
+            shares,
+            buyers,
+            runs: 0,
+            citations: 0,
+            earned: 0,
+        };
         self.offers.insert(id, offer);
     }
 
     pub(super) fn unlist(&mut self, sender: AccountId, id: &Hash) {
         let offer = self.offer(id);
-        assert!(offer.seller == sender && offer.is_open, "audit: only the seller may close an open listing");
+        assert!(
+            offer.seller == sender && offer.is_open,
+            "audit: only the seller may close an open listing"
+        );
         offer.is_open = false;
     }
 
-    /// The buyer pays the price and a fee of 1 % on top, both rounded up. A second copy of content is free.
+    /// The buyer pays the price and a fee of 1 % on top, both rounded up. A second copy of content
+    /// is free.
     pub(super) fn buy(&mut self, buyer: AccountId, op: &Buy) {
         let offer = self.offer(&op.listing);
         if offer.buyers.get(&buyer).is_some_and(|known| known.has_copy) {
@@ -96,12 +139,19 @@ impl Auditor {
         }
         let seller = offer.seller;
         let item = offer.item.clone();
-        assert!(offer.is_open && seller != buyer && offer.terms.price <= op.max_price, "audit: an invalid purchase");
+        assert!(
+            offer.is_open && seller != buyer && offer.terms.price <= op.max_price,
+            "audit: an invalid purchase"
+        );
         let listed = i128::from(offer.terms.price.0);
         let quantity = i128::from(op.quantity);
         let has_copy = matches!(item, Item::Model(_) | Item::Data(_) | Item::Program(_));
         if !has_copy {
-            offer.terms.stock = offer.terms.stock.checked_sub(op.quantity).expect("audit: sold beyond the stock");
+            offer.terms.stock = offer
+                .terms
+                .stock
+                .checked_sub(op.quantity)
+                .expect("audit: sold beyond the stock");
             offer.is_open = offer.terms.stock > 0;
         }
         let (price, label) = match &item {
@@ -139,7 +189,11 @@ impl Auditor {
     }
 
     pub(super) fn rate(&mut self, sender: AccountId, op: &Rate) {
-        let buyer = self.offer(&op.listing).buyers.get_mut(&sender).expect("audit: a rating without a payment");
+        let buyer = self
+            .offer(&op.listing)
+            .buyers
+            .get_mut(&sender)
+            .expect("audit: a rating without a payment");
         assert!((1..=5).contains(&op.stars), "audit: {} stars", op.stars);
         buyer.rating = Some((op.stars.into(), buyer.fees.max(1)));
     }
@@ -147,15 +201,22 @@ impl Auditor {
     /// Returns the royalty of an escrow that names this listing.
     pub(super) fn royalty_ppm(&self, id: &Hash, module: Hash) -> i128 {
         match &self.offers[id].item {
-            Item::Program(content) if content.hash == module => self.offers[id].terms.royalty_ppm.into(),
+            Item::Program(content) if content.hash == module => {
+                self.offers[id].terms.royalty_ppm.into()
+            }
             Item::Agent(_) => 0,
             item => panic!("audit: a task named {item:?}"),
         }
     }
 
-    /// Pays the royalty of a part. The part counts as a use unless the seller asked for it, or another host served the
-    /// seller's agent.
-    pub(super) fn ran(&mut self, id: &Hash, [requester, host]: [AccountId; 2], [base, royalty, fees]: [i128; 3]) {
+    /// Pays the royalty of a part. The part counts as a use unless the seller asked for it, or
+    /// another host served the seller's agent.
+    pub(super) fn ran(
+        &mut self,
+        id: &Hash,
+        [requester, host]: [AccountId; 2],
+        [base, royalty, fees]: [i128; 3],
+    ) {
         let offer = self.offer(id);
         let is_agent = matches!(offer.item, Item::Agent(_));
         let is_use = requester != offer.seller && (!is_agent || host == offer.seller);
@@ -163,7 +224,11 @@ impl Auditor {
             offer.runs += 1;
             offer.earned += if is_agent { base } else { 0 };
             offer.buyers.entry(requester).or_default().fees += fees;
-            self.reach(if is_agent { "listed agent called" } else { "listed program run" });
+            self.reach(if is_agent {
+                "listed agent called"
+            } else {
+                "listed program run"
+            });
         }
         self.share_revenue(id, royalty, is_use);
     }

@@ -1,7 +1,8 @@
 //! The auditor: an independent model of the ledger.
 //!
-//! It predicts every balance and pool from the genesis, the submitted transactions and whether each was executed or
-//! rejected. It calls no ledger code and reimplements the rules in a different form.
+//! It predicts every balance and pool from the genesis, the submitted transactions and whether each
+//! was executed or rejected. It calls no ledger code and reimplements the rules in a different
+//! form.
 
 mod awards;
 mod carbon;
@@ -27,7 +28,9 @@ use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::outcome::DueEvent;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{AccountId, Declaration, ElectedRole, Hash, Region, Scope, TimeMs, TxId, Zone};
+use mesh30k_ledger::types::{
+    AccountId, Declaration, ElectedRole, Hash, Region, Scope, TimeMs, TxId, Zone,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MILLION: i128 = 1_000_000;
@@ -107,13 +110,27 @@ impl Auditor {
     pub fn new(genesis: &Genesis) -> Self {
         let mut books = BTreeMap::new();
         for entry in &genesis.accounts {
-            let book = AccountModel { free: entry.balance.0.into(), region: entry.region, ..AccountModel::default() };
+            let book = AccountModel {
+                free: entry.balance.0.into(),
+                region: entry.region,
+                ..AccountModel::default()
+            };
             books.insert(entry.policy.account(), book);
         }
         let hosts = genesis.nodes.iter().map(|node| {
-            (node.account, Host { country: node.registration.region, zone: None, renewable_ppm: node.renewable_ppm })
+            (
+                node.account,
+                Host {
+                    country: node.registration.region,
+                    zone: None,
+                    renewable_ppm: node.renewable_ppm,
+                },
+            )
         });
-        let reviewers = genesis.roles.iter().filter(|entry| entry.role == ElectedRole::Reviewer);
+        let reviewers = genesis
+            .roles
+            .iter()
+            .filter(|entry| entry.role == ElectedRole::Reviewer);
         let carbon_pool = i128::from(genesis.pools.carbon_pool.0);
         let treasury = i128::from(genesis.pools.treasury.0);
         let minted = books.values().map(|book| book.free).sum::<i128>() + carbon_pool + treasury;
@@ -138,17 +155,27 @@ impl Auditor {
     }
 
     pub fn account(&self, id: &AccountId) -> (i128, i128) {
-        self.books.get(id).map_or((0, 0), |book| (book.free, book.staked))
+        self.books
+            .get(id)
+            .map_or((0, 0), |book| (book.free, book.staked))
     }
 
     /// Returns an account's held, retired and offset credits.
     pub fn credits(&self, id: &AccountId) -> [i128; 3] {
-        self.books.get(id).map_or([0; 3], |book| [book.credits, book.retired, book.offset])
+        self.books
+            .get(id)
+            .map_or([0; 3], |book| [book.credits, book.retired, book.offset])
     }
 
     /// Returns the totals: burned, carbon pool, treasury, minted and unpaid dividends.
     pub fn pools(&self) -> [i128; 5] {
-        [self.burned, self.carbon_pool, self.treasury, self.minted, self.unpaid_dividends()]
+        [
+            self.burned,
+            self.carbon_pool,
+            self.treasury,
+            self.minted,
+            self.unpaid_dividends(),
+        ]
     }
 
     pub fn credit(&mut self, id: AccountId, amount: i128) {
@@ -158,7 +185,10 @@ impl Auditor {
 
     pub(super) fn debit(&mut self, id: AccountId, amount: i128) {
         self.credit(id, -amount);
-        assert!(self.books[&id].free >= 0, "audit: {id} was let to spend what it does not have");
+        assert!(
+            self.books[&id].free >= 0,
+            "audit: {id} was let to spend what it does not have"
+        );
     }
 
     fn reach(&mut self, label: &'static str) {
@@ -174,7 +204,11 @@ impl Auditor {
         self.now = now;
         self.weight = 0;
         self.share = 0;
-        self.clock.running_ms += if self.clock.is_frozen { 0 } else { now.0 - last.0 };
+        self.clock.running_ms += if self.clock.is_frozen {
+            0
+        } else {
+            now.0 - last.0
+        };
         self.keep_opening();
     }
 
@@ -247,7 +281,9 @@ impl Auditor {
             Operation::EscrowCancel(op) => self.cancel(tx.account, op.escrow),
             Operation::ProveFalseReceipt(op) => self.false_receipt(tx.account, op),
             Operation::Propose(op) => self.proposed(tx.account, &op.kind),
-            Operation::WithdrawProposal(op) => self.release_deposit(op.proposal, governance::DEPOSIT / 2),
+            Operation::WithdrawProposal(op) => {
+                self.release_deposit(op.proposal, governance::DEPOSIT / 2)
+            }
             Operation::Freeze(op) => self.clock.is_frozen |= op.scope == Scope::Global,
             Operation::Thaw(op) => self.clock.is_frozen &= op.scope != Scope::Global,
             Operation::Publish(op) => self.publish(tx.account, op),
@@ -277,12 +313,16 @@ impl Auditor {
             Operation::Declare(op) => self.on_declared(tx.account, op.what),
             Operation::Attest(op) => self.on_attested(tx.account, op.account, op.what),
             Operation::ReportIntensity(op) => self.on_reported(tx.account, op),
-            Operation::TransferCredits(op) => self.move_credits(tx.account, op.to, op.amount_ug.into()),
+            Operation::TransferCredits(op) => {
+                self.move_credits(tx.account, op.to, op.amount_ug.into())
+            }
             Operation::RetireCredits(op) => {
                 self.take_credits(tx.account, op.amount_ug.into());
                 self.books.entry(tx.account).or_default().retired += i128::from(op.amount_ug);
             }
-            Operation::RegisterHost(_) | Operation::ChangeAddresses(_) | Operation::RotateKey(_) => {}
+            Operation::RegisterHost(_)
+            | Operation::ChangeAddresses(_)
+            | Operation::RotateKey(_) => {}
             Operation::AttestSector(_) => {}
             Operation::SignalVersion(_) | Operation::SignalEmergency(_) => {}
             other => panic!("audit: the auditor does not handle {other:?}"),
@@ -302,7 +342,10 @@ impl Auditor {
         self.clock.unbondings.insert((until, id));
         let book = self.books.entry(id).or_default();
         *book.bonds.entry(role).or_default() -= amount;
-        assert!(book.bonds[&role] >= 0, "audit: {id} was let to unbond what it has not bonded");
+        assert!(
+            book.bonds[&role] >= 0,
+            "audit: {id} was let to unbond what it has not bonded"
+        );
         book.leaving.push((role, amount, until));
     }
 
@@ -310,25 +353,39 @@ impl Auditor {
         let now = self.clock.running_ms;
         self.dividends.touched.insert(id);
         let book = self.books.entry(id).or_default();
-        let freed: i128 = book.leaving.iter().filter(|(_, _, until)| *until <= now).map(|(_, amount, _)| amount).sum();
+        let freed: i128 = book
+            .leaving
+            .iter()
+            .filter(|(_, _, until)| *until <= now)
+            .map(|(_, amount, _)| amount)
+            .sum();
         book.leaving.retain(|(_, _, until)| *until > now);
         book.staked -= freed;
         book.free += freed;
     }
 
-    /// Jails the offender, and slashes all of its host stake or 10 % of its validator stake, rounded up: bonded stake
-    /// first, then unbonding stake. The reporter gets 5 % of the penalty.
+    /// Jails the offender, and slashes all of its host stake or 10 % of its validator stake,
+    /// rounded up: bonded stake first, then unbonding stake. The reporter gets 5 % of the penalty.
     fn punish(&mut self, offender: AccountId, role: StakeRole, prover: AccountId) {
         let until = self.jailed.entry(offender).or_insert(self.now);
         *until = (*until).max(self.now).plus_ms(JAIL_MS);
         let book = self.books.entry(offender).or_default();
-        let leaving: i128 = book.leaving.iter().filter(|part| part.0 == role).map(|part| part.1).sum();
+        let leaving: i128 = book
+            .leaving
+            .iter()
+            .filter(|part| part.0 == role)
+            .map(|part| part.1)
+            .sum();
         let answering = book.bonds.get(&role).copied().unwrap_or(0) + leaving;
         if answering == 0 {
             return;
         }
         self.dividends.touched.insert(offender);
-        let taken = if role == StakeRole::Host { answering } else { (answering + 9) / 10 };
+        let taken = if role == StakeRole::Host {
+            answering
+        } else {
+            (answering + 9) / 10
+        };
         let mut wanted = taken;
         let bonded = book.bonds.entry(role).or_default();
         let own = wanted.min(*bonded);

@@ -1,4 +1,5 @@
-//! Aggregation at the cluster lead: turns the agents' answers into counts and, for an action, one outcome per agent.
+//! Aggregation at the cluster lead: turns the agents' answers into counts and, for an action, one
+//! outcome per agent.
 
 use mesh30k_ledger::types::{AgentId, Scope};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, round_us};
@@ -34,20 +35,23 @@ impl Timing {
     }
 }
 
-/// Computes the current counts. Release errors use the latest clock estimates, so they benefit from measurements
-/// made after the target time.
+/// Computes the current counts. Release errors use the latest clock estimates, so they benefit from
+/// measurements made after the target time.
 pub(super) fn tally(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) -> Tally {
     let mut tally = Tally::default();
     for (slot, dispatch) in &run.agents {
         let started = count_slot(model, now, run, *slot, dispatch, &mut tally);
         if run.signed.event.is_action() {
-            tally.outcomes.push(started.unwrap_or_else(|| missed(model, now, run, *slot, dispatch)));
+            tally
+                .outcomes
+                .push(started.unwrap_or_else(|| missed(model, now, run, *slot, dispatch)));
         }
     }
     tally
 }
 
-/// Logs each agent that did not start within the window, with what the cluster lead tried. Times are relative to T.
+/// Logs each agent that did not start within the window, with what the cluster lead tried. Times
+/// are relative to T.
 pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) {
     if !tracing::enabled!(tracing::Level::DEBUG) {
         return;
@@ -58,7 +62,9 @@ pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) 
     for (agent, dispatch) in &run.agents {
         let primary = &dispatch.primary;
         let times = timing(model, now, run, *agent, primary);
-        let is_in_window = times.released_us.is_some_and(|us| us.saturating_abs() <= window_us);
+        let is_in_window = times
+            .released_us
+            .is_some_and(|us| us.saturating_abs() <= window_us);
         if primary.has_started() && (is_in_window || event.strategy == Strategy::AtOnce) {
             continue;
         }
@@ -66,8 +72,12 @@ pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) 
             match missed(model, now, run, *agent, dispatch).miss {
                 Some(miss) if miss.reason == MissReason::Cancelled => continue,
                 _ if primary.miss.is_none() && run.cancelled => continue,
-                _ if primary.miss.is_none() && times.armed_us.is_some_and(|us| us > 0) => "ready after T".to_owned(),
-                _ if primary.miss.is_none() && primary.dismissed => "replaced by its standby".to_owned(),
+                _ if primary.miss.is_none() && times.armed_us.is_some_and(|us| us > 0) => {
+                    "ready after T".to_owned()
+                }
+                _ if primary.miss.is_none() && primary.dismissed => {
+                    "replaced by its standby".to_owned()
+                }
                 Some(miss) => miss.to_string(),
                 None => continue,
             }
@@ -106,15 +116,33 @@ fn missed(
     let miss = match (&dispatch.primary.miss, dispatch.withheld) {
         (Some(reported), _) => reported.clone(),
         (None, Some(reason)) if now >= run.target => reason.into(),
-        (None, _) if model.frozen.contains(&agent) => Miss::new(MissReason::NoAnswer, "it appears to be frozen"),
+        (None, _) if model.frozen.contains(&agent) => {
+            Miss::new(MissReason::NoAnswer, "it appears to be frozen")
+        }
         (None, _) if is_down => Miss::new(MissReason::NoAnswer, "it appears to be offline"),
         (None, _) => MissReason::NoAnswer.into(),
     };
-    AgentOutcome { agent, stage, start_error_us: None, miss: Some(miss), by_standby: false }
+    AgentOutcome {
+        agent,
+        stage,
+        start_error_us: None,
+        miss: Some(miss),
+        by_standby: false,
+    }
 }
 
-fn timing(model: &ClusterModel, now: MeshTimeUs, run: &EventRun, agent: AgentId, party: &AgentProgress) -> Timing {
-    if run.agents.get(&agent).is_some_and(|dispatch| dispatch.is_attached) {
+fn timing(
+    model: &ClusterModel,
+    now: MeshTimeUs,
+    run: &EventRun,
+    agent: AgentId,
+    party: &AgentProgress,
+) -> Timing {
+    if run
+        .agents
+        .get(&agent)
+        .is_some_and(|dispatch| dispatch.is_attached)
+    {
         let target = LocalTimeUs(run.signed.event.target.0);
         return Timing {
             armed_us: party.armed.map(|armed| armed.since_us(target)),
@@ -122,17 +150,23 @@ fn timing(model: &ClusterModel, now: MeshTimeUs, run: &EventRun, agent: AgentId,
             clock_bound_us: party.clock_bound_us.map(f64::from),
         };
     }
-    let Some((clock, sent_at)) = model.clock_of(agent, now).zip(party.sent_at) else { return Timing::default() };
-    let released = party.released.map(|(claimed, heard)| bracketed(&clock, sent_at, claimed, heard));
+    let Some((clock, sent_at)) = model.clock_of(agent, now).zip(party.sent_at) else {
+        return Timing::default();
+    };
+    let released = party
+        .released
+        .map(|(claimed, heard)| bracketed(&clock, sent_at, claimed, heard));
     Timing {
-        armed_us: party.armed.map(|armed| clock.to_mesh(armed).since_us(run.target)),
+        armed_us: party
+            .armed
+            .map(|armed| clock.to_mesh(armed).since_us(run.target)),
         released_us: released.map(|released| released.since_us(run.target)),
         clock_bound_us: Some(clock.bound_us),
     }
 }
 
-/// Adds one enrolled agent to the tally, and returns its outcome if it started. If both the agent and its standby
-/// released a result, the earlier release counts.
+/// Adds one enrolled agent to the tally, and returns its outcome if it started. If both the agent
+/// and its standby released a result, the earlier release counts.
 fn count_slot(
     model: &ClusterModel,
     now: MeshTimeUs,
@@ -144,13 +178,31 @@ fn count_slot(
     let counts = tally.classes.get_mut(class_index(dispatch.class))?;
     counts.enrolled = counts.enrolled.saturating_add(1);
     tally.ready = tally.ready.saturating_add(u32::from(dispatch.is_ready()));
-    tally.hedged = tally.hedged.saturating_add(u32::from(dispatch.standby.is_some()));
+    tally.hedged = tally
+        .hedged
+        .saturating_add(u32::from(dispatch.standby.is_some()));
     tally.unhedged = tally.unhedged.saturating_add(u32::from(dispatch.unhedged));
-    tally.timed = tally.timed.saturating_add(u32::from(dispatch.matched_prediction.is_some()));
-    tally.predicted = tally.predicted.saturating_add(u32::from(dispatch.matched_prediction == Some(true)));
-    tally.work_predicted = tally.work_predicted.saturating_add(u32::from(dispatch.was_work_predicted));
-    let primary = (slot, &dispatch.primary, timing(model, now, run, slot, &dispatch.primary));
-    let standby = dispatch.standby.as_ref().map(|s| (s.agent, &s.party, timing(model, now, run, s.agent, &s.party)));
+    tally.timed = tally
+        .timed
+        .saturating_add(u32::from(dispatch.matched_prediction.is_some()));
+    tally.predicted = tally
+        .predicted
+        .saturating_add(u32::from(dispatch.matched_prediction == Some(true)));
+    tally.work_predicted = tally
+        .work_predicted
+        .saturating_add(u32::from(dispatch.was_work_predicted));
+    let primary = (
+        slot,
+        &dispatch.primary,
+        timing(model, now, run, slot, &dispatch.primary),
+    );
+    let standby = dispatch.standby.as_ref().map(|s| {
+        (
+            s.agent,
+            &s.party,
+            timing(model, now, run, s.agent, &s.party),
+        )
+    });
     let parties = || std::iter::once(primary).chain(standby);
     if parties().any(|(.., timing)| timing.armed_us.is_some_and(|armed_us| armed_us <= 0)) {
         counts.armed_by_target = counts.armed_by_target.saturating_add(1);
@@ -163,20 +215,36 @@ fn count_slot(
         return None;
     }
     let started = || parties().filter(|(_, party, _)| party.has_started());
-    let Some((agent, party, timing)) = started().min_by_key(|(.., timing)| timing.released_us) else {
+    let Some((agent, party, timing)) = started().min_by_key(|(.., timing)| timing.released_us)
+    else {
         counts.transit = counts.transit.saturating_add(1);
-        tally.unattended = tally.unattended.saturating_add(u32::from(run.is_unattended(now, dispatch)));
+        tally.unattended = tally
+            .unattended
+            .saturating_add(u32::from(run.is_unattended(now, dispatch)));
         return None;
     };
     counts.released = counts.released.saturating_add(1);
-    counts.late = counts.late.saturating_add(u32::from(timing.armed_us.is_some_and(|armed_us| armed_us > 0)));
-    tally.running = tally.running.saturating_add(u32::from(dispatch.is_running()));
-    tally.duplicates = tally.duplicates.saturating_add(u32::from(started().count() > 1));
+    counts.late = counts.late.saturating_add(u32::from(
+        timing.armed_us.is_some_and(|armed_us| armed_us > 0),
+    ));
+    tally.running = tally
+        .running
+        .saturating_add(u32::from(dispatch.is_running()));
+    tally.duplicates = tally
+        .duplicates
+        .saturating_add(u32::from(started().count() > 1));
     if let Some(error_us) = timing.released_us {
         tally.errors.record(error_us);
         tally.note_slowest(Slowest { agent, error_us });
-        tally.clock_bound_us = tally.clock_bound_us.max(timing.clock_bound_us.map(|us| us.ceil() as u32));
-        grade(model, tally, error_us as f64, timing.clock_bound_us.unwrap_or(f64::INFINITY));
+        tally.clock_bound_us = tally
+            .clock_bound_us
+            .max(timing.clock_bound_us.map(|us| us.ceil() as u32));
+        grade(
+            model,
+            tally,
+            error_us as f64,
+            timing.clock_bound_us.unwrap_or(f64::INFINITY),
+        );
     }
     Some(AgentOutcome {
         agent: slot,
@@ -187,8 +255,8 @@ fn count_slot(
     })
 }
 
-/// Counts a release as certainly (`proved`), probably (`estimated`) or possibly (`possible`) within the window,
-/// given its estimated error and the clock error bound.
+/// Counts a release as certainly (`proved`), probably (`estimated`) or possibly (`possible`) within
+/// the window, given its estimated error and the clock error bound.
 fn grade(model: &ClusterModel, tally: &mut Tally, error_us: f64, bound_us: f64) {
     let omega = model.params.omega_us as f64;
     let grades = [
@@ -203,8 +271,8 @@ fn grade(model: &ClusterModel, tally: &mut Tally, error_us: f64, bound_us: f64) 
     }
 }
 
-/// Builds the confirmation of an event that stops at the cluster lead. Without contacting any agent, it counts
-/// the agents that are measured, not down and not frozen.
+/// Builds the confirmation of an event that stops at the cluster lead. Without contacting any
+/// agent, it counts the agents that are measured, not down and not frozen.
 pub(super) fn confirm(model: &ClusterModel, now: MeshTimeUs, prepare: &Prepare) -> AggregatedAck {
     let event = &prepare.event.event;
     let mut enrolled = [0_u32; 6];
@@ -225,5 +293,11 @@ pub(super) fn confirm(model: &ClusterModel, now: MeshTimeUs, prepare: &Prepare) 
         }
     }
     let tally = Tally::confirmed(&enrolled, &confirmed);
-    AggregatedAck::confirming(event.id, Scope::Cluster(model.cluster), now, now.since_us(prepare.sent_at), tally)
+    AggregatedAck::confirming(
+        event.id,
+        Scope::Cluster(model.cluster),
+        now,
+        now.since_us(prepare.sent_at),
+        tally,
+    )
 }

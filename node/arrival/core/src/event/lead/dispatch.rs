@@ -18,7 +18,8 @@ pub(super) struct StandbyProgress {
     pub(super) granted: bool,
 }
 
-/// The state of one slot. A slot is the work of one enrolled agent in one event, and may also have a standby.
+/// The state of one slot. A slot is the work of one enrolled agent in one event, and may also have
+/// a standby.
 #[derive(Debug)]
 pub(super) struct SlotDispatch {
     pub(super) class: AgentClass,
@@ -29,28 +30,33 @@ pub(super) struct SlotDispatch {
     /// The reason why the cluster lead has sent no prepare message.
     pub(super) withheld: Option<MissReason>,
     pub(super) summary: DelaySummary,
-    /// Predicted upper bound on the processing time. The delay model counts a miss if the work takes longer, even if it
-    /// still finishes by the target time.
+    /// Predicted upper bound on the processing time. The delay model counts a miss if the work
+    /// takes longer, even if it still finishes by the target time.
     pub(super) start_us: f64,
     pub(super) primary: AgentProgress,
     pub(super) standby: Option<StandbyProgress>,
     pub(super) conflict: Option<ConflictReport>,
     /// Whether the agent needed a standby but the hedge budget was exhausted.
     pub(super) unhedged: bool,
-    /// Whether the network delay of the prepare message was predicted accurately. `None` until it has been measured.
+    /// Whether the network delay of the prepare message was predicted accurately. `None` until it
+    /// has been measured.
     pub(super) matched_prediction: Option<bool>,
     /// Whether the processing time was predicted accurately.
     pub(super) was_work_predicted: bool,
-    /// Whether another agent does the work because the enrolled agent is down or unmeasured. The enrolled agent then
-    /// gets no prepare message.
+    /// Whether another agent does the work because the enrolled agent is down or unmeasured. The
+    /// enrolled agent then gets no prepare message.
     pub(super) is_substituted: bool,
-    /// Whether the agent is down. Without hedging, the agent still gets a prepare message, but the summary does not
-    /// wait for its answer.
+    /// Whether the agent is down. Without hedging, the agent still gets a prepare message, but the
+    /// summary does not wait for its answer.
     is_down: bool,
 }
 
 impl SlotDispatch {
-    pub(super) fn new(member: &Member, reading: &AgentTimings, withheld: Option<MissReason>) -> Self {
+    pub(super) fn new(
+        member: &Member,
+        reading: &AgentTimings,
+        withheld: Option<MissReason>,
+    ) -> Self {
         Self {
             class: member.link.class,
             host: member.link.host,
@@ -74,7 +80,8 @@ impl SlotDispatch {
         std::iter::once(&self.primary).chain(self.standby.as_ref().map(|standby| &standby.party))
     }
 
-    /// Returns whether the agent or its host stated a conflict instead of starting. No other miss counts as one.
+    /// Returns whether the agent or its host stated a conflict instead of starting. No other miss
+    /// counts as one.
     pub(super) fn is_conflict(&self) -> bool {
         self.primary.has_missed(MissReason::Conflict) && !self.primary.has_started()
     }
@@ -86,11 +93,13 @@ impl SlotDispatch {
 
     /// Returns whether the agent or its standby said ready and has not withdrawn.
     pub(super) fn is_ready(&self) -> bool {
-        self.parties().any(|party| party.holds() || party.has_started())
+        self.parties()
+            .any(|party| party.holds() || party.has_started())
     }
 
     pub(super) fn is_running(&self) -> bool {
-        self.parties().any(|party| party.stage == Stage::Started && party.miss.is_none())
+        self.parties()
+            .any(|party| party.stage == Stage::Started && party.miss.is_none())
     }
 
     /// Returns whether this is an attached agent that has not reported its end.
@@ -98,13 +107,14 @@ impl SlotDispatch {
         self.is_attached && !self.primary.is_final()
     }
 
-    /// Returns whether there is a result and no further answer is expected from the agent or its standby.
+    /// Returns whether there is a result and no further answer is expected from the agent or its
+    /// standby.
     pub(super) fn is_closed(&self) -> bool {
         self.is_over() && !self.is_running() && !self.parties().any(AgentProgress::is_awaited)
     }
 
-    /// Returns whether no agent is working on this slot. This is the case if there is no active standby and the primary
-    /// is down, has ended or was never dispatched.
+    /// Returns whether no agent is working on this slot. This is the case if there is no active
+    /// standby and the primary is down, has ended or was never dispatched.
     pub(super) fn is_unattended(&self) -> bool {
         let has_returned = self.is_attached && self.primary.stage > Stage::Selected;
         let primary = self.primary.is_awaited() && (!self.is_down || has_returned);
@@ -116,11 +126,18 @@ impl SlotDispatch {
         self.primary.is_awaited() && self.primary.armed.is_none() && self.conflict.is_none()
     }
 
-    pub(super) fn party_mut(&mut self, agent: AgentId, slot: AgentId) -> Option<&mut AgentProgress> {
+    pub(super) fn party_mut(
+        &mut self,
+        agent: AgentId,
+        slot: AgentId,
+    ) -> Option<&mut AgentProgress> {
         if agent == slot {
             return Some(&mut self.primary);
         }
-        self.standby.as_mut().filter(|s| s.agent == agent).map(|s| &mut s.party)
+        self.standby
+            .as_mut()
+            .filter(|s| s.agent == agent)
+            .map(|s| &mut s.party)
     }
 
     /// Returns the next command for the primary or its standby, if any, and marks it as sent.
@@ -128,7 +145,9 @@ impl SlotDispatch {
         let primary = &mut self.primary;
         let standby = self.standby.as_mut().filter(|s| s.party.is_awaited())?;
         let order = |agent, right| Some(RightCommand { agent, slot, right });
-        let served = primary.has_started() || primary.miss.is_some() || primary.holds() && !primary.dismissed;
+        let served = primary.has_started()
+            || primary.miss.is_some()
+            || primary.holds() && !primary.dismissed;
         if served && !standby.party.dismissed {
             standby.party.dismissed = true;
             return order(standby.agent, SlotRight::GiveUp);
@@ -136,8 +155,8 @@ impl SlotDispatch {
         if !effects || served || standby.granted {
             return None;
         }
-        // The standby may release only if the primary cannot: either the primary has given up, or it was never sent a
-        // prepare message.
+        // The standby may release only if the primary cannot: either the primary has given up, or
+        // it was never sent a prepare message.
         if primary.ended || primary.sent_at.is_none() {
             standby.granted = true;
             return order(standby.agent, SlotRight::Grant);

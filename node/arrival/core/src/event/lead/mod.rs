@@ -1,12 +1,13 @@
-//! The cluster lead's state machine. It measures the cluster's agents, sends each agent its prepare message early
-//! enough (`lead_time.rs`), and aggregates the answers.
+//! The cluster lead's state machine. It measures the cluster's agents, sends each agent its prepare
+//! message early enough (`lead_time.rs`), and aggregates the answers.
 //!
 //! [`LeadMachine`] routes each input to the part that owns the state:
 //!
 //! - [`ClusterModel`] has the agents' clocks and latencies, and predicts their lead times.
 //! - [`Prober`] sends the probes that train the model.
 //! - `OwnClock` estimates the error of the cluster lead's own clock.
-//! - `EventRun` sends the prepare messages of one event, dispatches its standbys and checks its answers.
+//! - `EventRun` sends the prepare messages of one event, dispatches its standbys and checks its
+//!   answers.
 //! - `Reporter` sends lead-time reports to the sector coordinator.
 
 mod aggregating;
@@ -87,8 +88,8 @@ pub struct LeadCounters {
     pub twice: u64,
     /// Number of answers with impossible timestamps.
     pub impossible: u64,
-    /// Number of answers with timestamps outside the plausible range, possibly because of a clock step. These answers
-    /// are accepted, and their timestamps are clamped.
+    /// Number of answers with timestamps outside the plausible range, possibly because of a clock
+    /// step. These answers are accepted, and their timestamps are clamped.
     pub unbracketed: u64,
     pub repeated: u64,
     /// Number of events rejected because they had expired or too many events were in progress.
@@ -96,8 +97,8 @@ pub struct LeadCounters {
     /// Number of agents skipped in events because their clock offset was unknown.
     pub unmeasured: u64,
     pub absurd: u64,
-    /// Number of alarms about this cluster lead's own clock. An alarm is raised when many agents' time services
-    /// disagree with that clock in the same direction.
+    /// Number of alarms about this cluster lead's own clock. An alarm is raised when many agents'
+    /// time services disagree with that clock in the same direction.
     pub anchor_alarms: u64,
     /// Number of agents ignored because the cluster exceeds [`MAX_AGENTS`].
     pub overflow: u64,
@@ -147,11 +148,13 @@ pub struct AgentView {
     pub warm: bool,
     /// Whether the agent is considered down because it failed to answer too many events or probes.
     pub down: bool,
-    /// Number of answers rejected because they were duplicates, were unsolicited or had impossible timestamps.
+    /// Number of answers rejected because they were duplicates, were unsolicited or had impossible
+    /// timestamps.
     pub faults: u32,
 }
 
-/// Sans-IO state machine of a cluster lead. The caller supplies the time and sends the returned messages.
+/// Sans-IO state machine of a cluster lead. The caller supplies the time and sends the returned
+/// messages.
 #[derive(Debug)]
 pub struct LeadMachine {
     anchor: NodeId,
@@ -186,23 +189,29 @@ impl LeadMachine {
 
     /// Replaces the cluster's agents.
     ///
-    /// New agents are probed immediately, and agents that moved to another host are measured from scratch. Removed
-    /// agents are forgotten, but events in progress still count them.
+    /// New agents are probed immediately, and agents that moved to another host are measured from
+    /// scratch. Removed agents are forgotten, but events in progress still count them.
     pub fn set_agents(&mut self, now: MeshTimeUs, agents: &[AgentLink]) {
         self.reporter.invalidate();
-        let wanted: BTreeMap<AgentId, AgentLink> = agents.iter().take(MAX_AGENTS).map(|a| (a.agent, *a)).collect();
+        let wanted: BTreeMap<AgentId, AgentLink> = agents
+            .iter()
+            .take(MAX_AGENTS)
+            .map(|a| (a.agent, *a))
+            .collect();
         let over = agents.len().saturating_sub(MAX_AGENTS) as u64;
         self.counters.overflow = self.counters.overflow.saturating_add(over);
         self.model.replace_agents(now, wanted);
     }
 
-    /// Sets the frozen agents. They get no prepare messages, except for programs in an action, which their hosts stop.
+    /// Sets the frozen agents. They get no prepare messages, except for programs in an action,
+    /// which their hosts stop.
     pub fn set_frozen(&mut self, frozen: BTreeSet<AgentId>) {
         self.reporter.invalidate();
         self.model.frozen = frozen;
     }
 
-    /// Says which of the agents given to [`Self::set_frozen`] are in quarantine, so that their outcomes say so.
+    /// Says which of the agents given to [`Self::set_frozen`] are in quarantine, so that their
+    /// outcomes say so.
     pub fn set_quarantined(&mut self, quarantined: BTreeSet<AgentId>) {
         self.model.quarantined = quarantined;
     }
@@ -220,15 +229,15 @@ impl LeadMachine {
 
     /// Shifts all measurements after this node's mesh time was corrected by `by_us`.
     ///
-    /// Without the shift, earlier clock exchanges would contradict new ones. On a high-latency path, the estimate would
-    /// then stay wrong for minutes.
+    /// Without the shift, earlier clock exchanges would contradict new ones. On a high-latency
+    /// path, the estimate would then stay wrong for minutes.
     pub fn correct_time(&mut self, by_us: i64) {
         self.own_clock.correct(by_us, &mut self.model);
         self.prober.correct(by_us);
     }
 
-    /// Handles an event from the sector coordinator. Sends the event to the hosts immediately and schedules each
-    /// agent's prepare message.
+    /// Handles an event from the sector coordinator. Sends the event to the hosts immediately and
+    /// schedules each agent's prepare message.
     pub fn on_prepare(&mut self, now: MeshTimeUs, prepare: &Prepare) -> Vec<LeadAction> {
         let event = &prepare.event.event;
         if self.runs.contains_key(&event.id) || self.ended.contains(&event.id) {
@@ -241,7 +250,9 @@ impl LeadMachine {
         if event.reach != Reach::Agents {
             self.end(event.id);
             let confirmation = aggregating::confirm(&self.model, now, prepare);
-            return vec![LeadAction::ToParent(UpMessage::Aggregate(Box::new(confirmation)))];
+            return vec![LeadAction::ToParent(UpMessage::Aggregate(Box::new(
+                confirmation,
+            )))];
         }
         self.mark_busy(now);
         let refused = self.runs.len() >= MAX_RUNS || now > event.expires();
@@ -267,7 +278,9 @@ impl LeadMachine {
                 self.end(event.id);
             }
             let tally = aggregating::tally(&self.model, now, &run);
-            let summary = run.schedule.message(now, DueReport::Summary { revision: 0 }, true, tally);
+            let summary =
+                run.schedule
+                    .message(now, DueReport::Summary { revision: 0 }, true, tally);
             return vec![LeadAction::ToParent(summary)];
         }
         let mut actions = run.start(now, &self.model, &mut self.budget);
@@ -276,10 +289,12 @@ impl LeadMachine {
         actions
     }
 
-    /// Cancels an event. Drops the unsent prepare messages and tells the hosts to stop their agents, unless the target
-    /// time has passed.
+    /// Cancels an event. Drops the unsent prepare messages and tells the hosts to stop their
+    /// agents, unless the target time has passed.
     pub fn on_cancel(&mut self, event: EventId) -> Vec<LeadAction> {
-        let Some(run) = self.runs.get_mut(&event) else { return Vec::new() };
+        let Some(run) = self.runs.get_mut(&event) else {
+            return Vec::new();
+        };
         run.cancel(self.model.cluster)
     }
 
@@ -297,16 +312,33 @@ impl LeadMachine {
                 member.probes.on_answer(now, is_unmeasured);
             }
             let event = match answer.body {
-                AnswerBody::Probe { seq, received, answered, work_us, host_clock, waited_us } => {
+                AnswerBody::Probe {
+                    seq,
+                    received,
+                    answered,
+                    work_us,
+                    host_clock,
+                    waited_us,
+                } => {
                     if waited_us > probing::MAX_WAITED_US {
                         LeadCounters::bump(&mut self.counters.absurd);
                         continue;
                     }
                     if let Some(t1) = self.prober.sent_at(seq) {
                         let t4 = now.minus_us(i64::from(waited_us));
-                        let exchange = Exchange { t1, t2: received, t3: answered, t4 };
-                        if self.model.learn_from_probe(answer.agent, self.anchor, exchange, work_us, &mut self.counters)
-                        {
+                        let exchange = Exchange {
+                            t1,
+                            t2: received,
+                            t3: answered,
+                            t4,
+                        };
+                        if self.model.learn_from_probe(
+                            answer.agent,
+                            self.anchor,
+                            exchange,
+                            work_us,
+                            &mut self.counters,
+                        ) {
                             self.reporter.invalidate();
                         }
                     } else {
@@ -340,14 +372,24 @@ impl LeadMachine {
             }
             touched.insert(event);
         }
-        actions.extend(touched.into_iter().filter_map(|event| self.settle(now, event)));
+        actions.extend(
+            touched
+                .into_iter()
+                .filter_map(|event| self.settle(now, event)),
+        );
         actions
     }
 
-    /// Returns the messages that are due: prepare messages, probes, summaries and the lead-time report.
+    /// Returns the messages that are due: prepare messages, probes, summaries and the lead-time
+    /// report.
     pub fn poll(&mut self, now: MeshTimeUs) -> Vec<LeadAction> {
-        self.own_clock.check(now, &mut self.model, &mut self.counters);
-        if self.model.lock.update(now, &self.model.members, &mut self.counters) {
+        self.own_clock
+            .check(now, &mut self.model, &mut self.counters);
+        if self
+            .model
+            .lock
+            .update(now, &self.model.members, &mut self.counters)
+        {
             self.reporter.invalidate();
         }
         let mut actions = self.dispatch_due(now);
@@ -359,8 +401,9 @@ impl LeadMachine {
         let ids: Vec<EventId> = self.runs.keys().copied().collect();
         actions.extend(ids.into_iter().filter_map(|id| self.settle(now, id)));
         if now >= self.reporter.due() {
-            // A change in an agent's network path triggers a probe burst but does not count as activity. With 30
-            // agents, some path is always changing, so the cluster would never become idle.
+            // A change in an agent's network path triggers a probe burst but does not count as
+            // activity. With 30 agents, some path is always changing, so the cluster would never
+            // become idle.
             let measures = |m: &Member| m.is_unmeasured() && !m.is_down();
             if !self.runs.is_empty() || self.model.members.values().any(measures) {
                 self.busy_at = now;
@@ -398,8 +441,8 @@ impl LeadMachine {
         now.since_us(self.busy_at) >= IDLE_AFTER_US
     }
 
-    /// Returns the predicted upper bound on an agent's processing time in a running event. The bound holds with the
-    /// target probability.
+    /// Returns the predicted upper bound on an agent's processing time in a running event. The
+    /// bound holds with the target probability.
     ///
     /// Returns `None` if the agent is down, because the prediction does not apply then.
     pub fn promised_work_us(&self, event: EventId, agent: AgentId) -> Option<f64> {
@@ -435,7 +478,8 @@ impl LeadMachine {
         self.reporter.wake(now, sector);
     }
 
-    /// Returns the prepare messages that are due for agents and standbys, higher-priority events first.
+    /// Returns the prepare messages that are due for agents and standbys, higher-priority events
+    /// first.
     fn dispatch_due(&mut self, now: MeshTimeUs) -> Vec<LeadAction> {
         let mut order: Vec<(std::cmp::Reverse<u8>, EventId)> = self
             .runs
@@ -446,18 +490,29 @@ impl LeadMachine {
         order.sort_unstable();
         let mut actions = Vec::new();
         for (_, id) in order {
-            let Some(run) = self.runs.get_mut(&id) else { continue };
+            let Some(run) = self.runs.get_mut(&id) else {
+                continue;
+            };
             actions.extend(run.dispatch_due(now, &self.model));
             actions.extend(run.hedge_due(now, &self.model, &mut self.budget));
         }
         actions
     }
 
-    /// Returns the only node that may send this answer. A program may detach before its last report arrives.
+    /// Returns the only node that may send this answer. A program may detach before its last report
+    /// arrives.
     fn host_of(&self, answer: &AgentAnswer) -> Option<NodeId> {
-        match answer.body.event().and_then(|event| self.runs.get(&event)?.agents.get(&answer.agent)) {
+        match answer
+            .body
+            .event()
+            .and_then(|event| self.runs.get(&event)?.agents.get(&answer.agent))
+        {
             Some(dispatch) if dispatch.is_attached => Some(dispatch.host),
-            _ => self.model.members.get(&answer.agent).map(|member| member.link.host),
+            _ => self
+                .model
+                .members
+                .get(&answer.agent)
+                .map(|member| member.link.host),
         }
     }
 
@@ -486,8 +541,14 @@ impl LeadMachine {
         let report = run.schedule.admit(now, &status);
         let run = self.runs.get(&id)?;
         let is_final = is_over || status.is_complete && !run.has_open_programs();
-        let message =
-            report.map(|report| run.schedule.message(now, report, is_final, aggregating::tally(&self.model, now, run)));
+        let message = report.map(|report| {
+            run.schedule.message(
+                now,
+                report,
+                is_final,
+                aggregating::tally(&self.model, now, run),
+            )
+        });
         if is_over && let Some(run) = self.runs.remove(&id) {
             aggregating::log_misses(&self.model, now, &run);
             self.reporter.invalidate();

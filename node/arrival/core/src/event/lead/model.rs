@@ -1,4 +1,5 @@
-//! The cluster lead's model of its agents: their clocks, their latencies and whether they are available.
+//! The cluster lead's model of its agents: their clocks, their latencies and whether they are
+//! available.
 //!
 //! Probes and answers train the model. Event scheduling and lead-time reports read it.
 
@@ -20,11 +21,13 @@ use super::lead_time::{AgentTimings, TICK_US};
 use super::probing::ProbeTimer;
 use super::{AgentLink, AgentView, LeadCounters};
 use crate::clock::{ClockEstimate, ClockReport, ClockSet, Exchange};
-use crate::delay::{ClassPrior, ClassTail, DelayModel, LeadTimeLimiter, TailReading, within_probability};
+use crate::delay::{
+    ClassPrior, ClassTail, DelayModel, LeadTimeLimiter, TailReading, within_probability,
+};
 use crate::event::PREDICTED_WITHIN_US;
 
-/// Latency quantiles used for hedging. The first sets the timeout for the primary's ARMED message. The second sets the
-/// time allowed for the standby.
+/// Latency quantiles used for hedging. The first sets the timeout for the primary's ARMED message.
+/// The second sets the time allowed for the standby.
 const PRIMARY_QUANTILE: f64 = 0.985;
 const STANDBY_QUANTILE: f64 = 0.99;
 /// Distance from the median to the 90th percentile of the standard normal distribution.
@@ -45,14 +48,14 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Returns whether this is a non-human agent with too few latency samples. Human agents are excluded because
-    /// measuring them takes hours.
+    /// Returns whether this is a non-human agent with too few latency samples. Human agents are
+    /// excluded because measuring them takes hours.
     pub(super) fn is_unmeasured(&self) -> bool {
         ClassSet::MACHINES.contains(self.link.class) && !self.delay.is_measured()
     }
 
-    /// Returns whether the agent has failed to answer too many events or probes. Event plans then ignore the agent, and
-    /// a substitute does its work.
+    /// Returns whether the agent has failed to answer too many events or probes. Event plans then
+    /// ignore the agent, and a substitute does its work.
     pub(super) fn is_down(&self) -> bool {
         self.delay.is_down() || self.probes.is_unanswered()
     }
@@ -69,11 +72,14 @@ impl Member {
         }
     }
 
-    /// Records the clock offset reported by the agent's host. Starts a probe burst if the clock may have been stepped.
+    /// Records the clock offset reported by the agent's host. Starts a probe burst if the clock may
+    /// have been stepped.
     pub(super) fn on_host_clock(&mut self, now: MeshTimeUs, report: Option<ClockReport>) {
         match report {
             Some(ClockReport::TimeService(says)) => self.clock.record_host(now, says),
-            Some(ClockReport::MeshTime { offset_us }) => self.clock.record_mesh_time(now, offset_us),
+            Some(ClockReport::MeshTime { offset_us }) => {
+                self.clock.record_mesh_time(now, offset_us)
+            }
             None => {}
         }
         if self.clock.is_in_doubt() && !self.probes.is_in_burst() {
@@ -91,7 +97,8 @@ struct Standby {
     way_us: f64,
 }
 
-/// Tail distributions per class. `delays` covers the total latency, and `works` covers only the processing time.
+/// Tail distributions per class. `delays` covers the total latency, and `works` covers only the
+/// processing time.
 #[derive(Debug)]
 pub(super) struct TailReadings {
     delays: [TailReading; 6],
@@ -108,16 +115,35 @@ pub(super) struct ClusterSnapshot {
 }
 
 impl ClusterSnapshot {
-    /// Returns the hedge schedule for `agent`, or `None` if no standby is available. For an event with side effects
-    /// (`effects`), the schedule includes time to hand release permission over to the standby.
-    pub(super) fn hedge(&self, agent: AgentId, host: NodeId, class: AgentClass, effects: bool) -> Option<HedgePlan> {
+    /// Returns the hedge schedule for `agent`, or `None` if no standby is available. For an event
+    /// with side effects (`effects`), the schedule includes time to hand release permission over to
+    /// the standby.
+    pub(super) fn hedge(
+        &self,
+        agent: AgentId,
+        host: NodeId,
+        class: AgentClass,
+        effects: bool,
+    ) -> Option<HedgePlan> {
         let reading = self.readings.get(&agent)?;
-        let others = || self.standbys.get(class_index(class)).into_iter().flatten().filter(|s| s.agent != agent);
+        let others = || {
+            self.standbys
+                .get(class_index(class))
+                .into_iter()
+                .flatten()
+                .filter(|s| s.agent != agent)
+        };
         // Prefer a different failure domain.
-        let standby = others().find(|s| s.host != host).or_else(|| others().next())?;
+        let standby = others()
+            .find(|s| s.host != host)
+            .or_else(|| others().next())?;
         let way_us = reading.summary.way_us;
         let round_us = ARMED_ROUND_US as f64;
-        let handover_us = if effects { 2.0 * (standby.way_us + way_us) + round_us } else { 0.0 };
+        let handover_us = if effects {
+            2.0 * (standby.way_us + way_us) + round_us
+        } else {
+            0.0
+        };
         Some(hedge_plan(&HedgeInputs {
             start_us: reading.start_us,
             work_us: reading.work_us,
@@ -162,26 +188,41 @@ impl ClusterModel {
     /// Replaces the agents, and keeps the measurements that still apply.
     pub(super) fn replace_agents(&mut self, now: MeshTimeUs, wanted: BTreeMap<AgentId, AgentLink>) {
         self.members.retain(|id, member| {
-            let Some(link) = wanted.get(id) else { return false };
-            // An attached agent's class follows its response times. Its clock and its path stay the same.
+            let Some(link) = wanted.get(id) else {
+                return false;
+            };
+            // An attached agent's class follows its response times. Its clock and its path stay the
+            // same.
             let is_same_kind = link.is_attached() == member.link.is_attached();
-            link.host == member.link.host && is_same_kind && (link.is_attached() || link.class == member.link.class)
+            link.host == member.link.host
+                && is_same_kind
+                && (link.is_attached() || link.class == member.link.class)
         });
         for (id, link) in wanted {
-            self.members.entry(id).and_modify(|m| m.link = link).or_insert_with(|| Member::new(link, now));
+            self.members
+                .entry(id)
+                .and_modify(|m| m.link = link)
+                .or_insert_with(|| Member::new(link, now));
         }
     }
 
     /// Returns the reason why an agent gets no prepare message, if there is one.
     pub(super) fn exclusion(&self, agent: AgentId) -> Option<MissReason> {
-        let reason = if self.quarantined.contains(&agent) { MissReason::Quarantined } else { MissReason::Frozen };
+        let reason = if self.quarantined.contains(&agent) {
+            MissReason::Quarantined
+        } else {
+            MissReason::Frozen
+        };
         self.frozen.contains(&agent).then_some(reason)
     }
 
     /// Returns the measurements of each agent.
     pub fn agents(&self, now: MeshTimeUs) -> Vec<AgentView> {
         let tails = self.tail_readings();
-        self.members.values().map(|m| self.view(m, now, &tails)).collect()
+        self.members
+            .values()
+            .map(|m| self.view(m, now, &tails))
+            .collect()
     }
 
     pub(super) fn view(&self, member: &Member, now: MeshTimeUs, tails: &TailReadings) -> AgentView {
@@ -204,10 +245,13 @@ impl ClusterModel {
 
     /// Returns the agents whose calibration is locked because of a suspected timing attack.
     pub fn locked_agents(&self) -> impl Iterator<Item = AgentId> {
-        self.lock.reporters().filter(|agent| self.lock.holds(*agent))
+        self.lock
+            .reporters()
+            .filter(|agent| self.lock.holds(*agent))
     }
 
-    /// Computes one agent's timing estimates. The measured processing time is multiplied by `kappa`.
+    /// Computes one agent's timing estimates. The measured processing time is multiplied by
+    /// `kappa`.
     pub(super) fn reading(
         &self,
         member: &Member,
@@ -217,7 +261,10 @@ impl ClusterModel {
         tails: &TailReadings,
     ) -> AgentTimings {
         let clock = member.clock.estimate(now);
-        let summary = member.delay.summary(clock.as_ref(), &ClassPrior::of(member.link.class), kappa);
+        let summary =
+            member
+                .delay
+                .summary(clock.as_ref(), &ClassPrior::of(member.link.class), kappa);
         let index = class_index(member.link.class);
         let work = |p| match tails.works.get(index) {
             Some(tail) => member.delay.start_us(&summary, tail, p),
@@ -228,11 +275,17 @@ impl ClusterModel {
             None => summary.median_us,
         };
         let start_us = work(self.params.lead_probability(hedged));
-        AgentTimings { clock, summary, start_us, work_us: work(PRIMARY_QUANTILE), standby_us }
+        AgentTimings {
+            clock,
+            summary,
+            start_us,
+            work_us: work(PRIMARY_QUANTILE),
+            standby_us,
+        }
     }
 
-    /// Takes a snapshot of all agents. Standby candidates must satisfy `may_stand_by` and be measured, not frozen, not
-    /// down and not attached.
+    /// Takes a snapshot of all agents. Standby candidates must satisfy `may_stand_by` and be
+    /// measured, not frozen, not down and not attached.
     pub(super) fn survey(
         &self,
         now: MeshTimeUs,
@@ -241,15 +294,26 @@ impl ClusterModel {
         may_stand_by: impl Fn(&Member) -> bool,
     ) -> ClusterSnapshot {
         let tails = self.tail_readings();
-        let mut survey = ClusterSnapshot { tails, readings: BTreeMap::new(), standbys: Default::default() };
+        let mut survey = ClusterSnapshot {
+            tails,
+            readings: BTreeMap::new(),
+            standbys: Default::default(),
+        };
         for (id, member) in &self.members {
             let reading = self.reading(member, now, kappa, hedged, &survey.tails);
-            let able =
-                reading.clock.is_some() && reading.summary.warm && !member.is_down() && !member.link.is_attached();
+            let able = reading.clock.is_some()
+                && reading.summary.warm
+                && !member.is_down()
+                && !member.link.is_attached();
             if hedged && able && !self.frozen.contains(id) && may_stand_by(member) {
                 let standby_us = reading.standby_us;
                 let way_us = reading.summary.way_us;
-                let standby = Standby { agent: *id, host: member.link.host, standby_us, way_us };
+                let standby = Standby {
+                    agent: *id,
+                    host: member.link.host,
+                    standby_us,
+                    way_us,
+                };
                 if let Some(list) = survey.standbys.get_mut(class_index(member.link.class)) {
                     list.push(standby);
                 }
@@ -257,7 +321,11 @@ impl ClusterModel {
             survey.readings.insert(*id, reading);
         }
         for list in &mut survey.standbys {
-            list.sort_by(|a, b| a.standby_us.total_cmp(&b.standby_us).then(a.agent.cmp(&b.agent)));
+            list.sort_by(|a, b| {
+                a.standby_us
+                    .total_cmp(&b.standby_us)
+                    .then(a.agent.cmp(&b.agent))
+            });
         }
         survey
     }
@@ -276,22 +344,33 @@ impl ClusterModel {
         let survey = self.survey(now, 1.0, self.params.hedge, |_| true);
         for (id, member) in &self.members {
             let index = class_index(member.link.class);
-            let (Some(needs), Some(tail)) = (report.classes.get_mut(index), survey.tails.delays.get(index)) else {
+            let (Some(needs), Some(tail)) = (
+                report.classes.get_mut(index),
+                survey.tails.delays.get(index),
+            ) else {
                 continue;
             };
-            let Some(reading) = survey.readings.get(id) else { continue };
+            let Some(reading) = survey.readings.get(id) else {
+                continue;
+            };
             let summary = reading.summary;
             let down = member.is_down();
             needs.agents = needs.agents.saturating_add(1);
             let is_machine = ClassSet::MACHINES.contains(member.link.class);
-            report.warm = report.warm.saturating_add(u32::from(is_machine && !down && summary.warm));
+            report.warm = report
+                .warm
+                .saturating_add(u32::from(is_machine && !down && summary.warm));
             report.down = report.down.saturating_add(u32::from(is_machine && down));
             if down || self.frozen.contains(id) {
                 continue;
             }
             let Some(clock) = reading.clock else { continue };
             let link = &member.link;
-            let hedge = if link.is_attached() { None } else { survey.hedge(*id, link.host, link.class, false) };
+            let hedge = if link.is_attached() {
+                None
+            } else {
+                survey.hedge(*id, link.host, link.class, false)
+            };
             let lead_us = reading.lead_us(hedge.map_or(reading.start_us, |h| h.start_us));
             needs.hold_us = needs.hold_us.max(round_us(lead_us).saturating_add(TICK_US));
             let throw_us = round_us(summary.median_us).saturating_add(TICK_US);
@@ -304,19 +383,26 @@ impl ClusterModel {
                 if alone < 1.0 {
                     alone = member.delay.armed_probability(&summary, tail, given_us);
                 }
-                let saved = if hedge.is_some() && given_us >= lead_us { STANDBY_SAVES } else { 0.0 };
+                let saved = if hedge.is_some() && given_us >= lead_us {
+                    STANDBY_SAVES
+                } else {
+                    0.0
+                };
                 let hit = in_window * (alone + (1.0 - alone) * saved);
                 *slot = slot.saturating_add((hit * 1_000.0).round() as u32);
             }
             let deviation = (summary.spread_us / NORMAL_Q90).hypot(clock.sigma_us);
             let thrown = within_probability(deviation, omega);
-            needs.throw_hits_milli = needs.throw_hits_milli.saturating_add((thrown * 1_000.0) as u32);
+            needs.throw_hits_milli = needs
+                .throw_hits_milli
+                .saturating_add((thrown * 1_000.0) as u32);
         }
         report
     }
 
-    /// Handles a probe answer. Records a clock exchange, a delay sample and an optional processing-time sample for the
-    /// agent, and adds the normalised latency to the distribution of its class.
+    /// Handles a probe answer. Records a clock exchange, a delay sample and an optional
+    /// processing-time sample for the agent, and adds the normalised latency to the distribution of
+    /// its class.
     ///
     /// Returns whether the answer makes the last lead-time report outdated.
     pub(super) fn learn_from_probe(
@@ -327,18 +413,28 @@ impl ClusterModel {
         work_us: Option<u32>,
         counters: &mut LeadCounters,
     ) -> bool {
-        let Exchange { t1, t2: received, t3: answered, t4: now } = exchange;
+        let Exchange {
+            t1,
+            t2: received,
+            t3: answered,
+            t4: now,
+        } = exchange;
         let Some(member) = self.members.get_mut(&agent) else {
             LeadCounters::bump(&mut counters.unknown);
             return false;
         };
         let prior = ClassPrior::of(member.link.class);
-        let before = member.clock.estimate(now).map(|c| member.delay.summary(Some(&c), &prior, 1.0));
+        let before = member
+            .clock
+            .estimate(now)
+            .map(|c| member.delay.summary(Some(&c), &prior, 1.0));
         if member.clock.record(anchor, exchange).is_err() {
             LeadCounters::bump(&mut counters.absurd);
             return false;
         }
-        let Some(clock) = member.clock.estimate(now) else { return false };
+        let Some(clock) = member.clock.estimate(now) else {
+            return false;
+        };
         member.delay.record_delay(t1, received, Some(&clock));
         member.answers = member.answers.saturating_add(1);
         if self.lock.holds(agent) {
@@ -346,9 +442,10 @@ impl ClusterModel {
         }
         if let Some(work_us) = work_us.filter(|w| i64::from(*w) <= answered.since_us(received)) {
             let work_us = f64::from(work_us);
-            if let (Some(before), Some(works)) =
-                (before.filter(|b| b.warm), self.work_tails.get_mut(class_index(member.link.class)))
-            {
+            if let (Some(before), Some(works)) = (
+                before.filter(|b| b.warm),
+                self.work_tails.get_mut(class_index(member.link.class)),
+            ) {
                 works.record((work_us - before.work_us) / before.work_spread_us);
             }
             member.delay.record_work(work_us, 1.0);
@@ -377,8 +474,12 @@ impl ClusterModel {
         work_us: i64,
     ) {
         let p = self.params.lead_probability(self.params.hedge);
-        let Some(member) = self.members.get_mut(&agent) else { return };
-        let Some(sent_at) = dispatch.primary.sent_at else { return };
+        let Some(member) = self.members.get_mut(&agent) else {
+            return;
+        };
+        let Some(sent_at) = dispatch.primary.sent_at else {
+            return;
+        };
         let clock = member.clock.estimate(now);
         member.delay.record_delay(sent_at, received, clock.as_ref());
         let work_us = work_us as f64;
@@ -390,25 +491,34 @@ impl ClusterModel {
         let Some(clock) = clock else { return };
         let way_us = clock.to_mesh(received).since_us(sent_at) as f64;
         let predicted_way_us = dispatch.summary.median_us - dispatch.summary.work_us;
-        dispatch.matched_prediction = Some((way_us - predicted_way_us).abs() <= PREDICTED_WITHIN_US);
-        dispatch.was_work_predicted = (work_us - dispatch.summary.work_us).abs() <= PREDICTED_WITHIN_US;
+        dispatch.matched_prediction =
+            Some((way_us - predicted_way_us).abs() <= PREDICTED_WITHIN_US);
+        dispatch.was_work_predicted =
+            (work_us - dispatch.summary.work_us).abs() <= PREDICTED_WITHIN_US;
         let summary = &dispatch.summary;
         let index = class_index(dispatch.class);
-        if let (Some(delays), Some(works)) = (self.tails.get_mut(index), self.work_tails.get_mut(index)) {
+        if let (Some(delays), Some(works)) =
+            (self.tails.get_mut(index), self.work_tails.get_mut(index))
+        {
             delays.record((way_us + work_us - summary.median_us) / summary.spread_us);
             works.record((work_us - summary.work_us) / summary.work_spread_us);
         }
     }
 
-    /// Updates the delay models when an event ends. An agent counts as unresponsive if it never answered, and as late
-    /// if it gave up. Attached agents are ignored.
+    /// Updates the delay models when an event ends. An agent counts as unresponsive if it never
+    /// answered, and as late if it gave up. Attached agents are ignored.
     pub(super) fn learn_from_silence(&mut self, slots: &BTreeMap<AgentId, SlotDispatch>) {
         let p = self.params.lead_probability(self.params.hedge);
         for (agent, dispatch) in slots.iter().filter(|(_, dispatch)| !dispatch.is_attached) {
-            let Some(member) = self.members.get_mut(agent) else { continue };
+            let Some(member) = self.members.get_mut(agent) else {
+                continue;
+            };
             if dispatch.went_unanswered() {
                 member.delay.record_silence();
-            } else if dispatch.primary.ended && dispatch.primary.armed.is_none() && dispatch.primary.miss.is_none() {
+            } else if dispatch.primary.ended
+                && dispatch.primary.armed.is_none()
+                && dispatch.primary.miss.is_none()
+            {
                 // The agent was reachable, but had to give up before it was ARMED.
                 member.delay.learn(true, p);
             }

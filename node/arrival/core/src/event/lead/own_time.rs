@@ -1,7 +1,7 @@
 //! Self-check of the cluster lead's clock.
 //!
-//! The cluster lead compares its clock with its hosts' reports, and compensates for the difference. Each report also
-//! refines the clock estimate of its own agent.
+//! The cluster lead compares its clock with its hosts' reports, and compensates for the difference.
+//! Each report also refines the clock estimate of its own agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,11 +25,19 @@ pub(super) struct OwnClock {
 
 impl OwnClock {
     pub(super) fn new() -> Self {
-        Self { verdict: ParentClockCheck::default(), next_check: MeshTimeUs(i64::MIN) }
+        Self {
+            verdict: ParentClockCheck::default(),
+            next_check: MeshTimeUs(i64::MIN),
+        }
     }
 
     /// Compares this cluster lead's measurements with the reports of its agents' hosts.
-    pub(super) fn check(&mut self, now: MeshTimeUs, model: &mut ClusterModel, counters: &mut LeadCounters) {
+    pub(super) fn check(
+        &mut self,
+        now: MeshTimeUs,
+        model: &mut ClusterModel,
+        counters: &mut LeadCounters,
+    ) {
         if now < self.next_check {
             return;
         }
@@ -49,13 +57,21 @@ impl OwnClock {
         }
     }
 
-    /// Shifts the error and the agents' clocks after this node's mesh time was corrected by `by_us`.
+    /// Shifts the error and the agents' clocks after this node's mesh time was corrected by
+    /// `by_us`.
     pub(super) fn correct(&mut self, by_us: i64, model: &mut ClusterModel) {
-        let ParentClockCheck { alarm, error_us: before_us } = self.verdict;
+        let ParentClockCheck {
+            alarm,
+            error_us: before_us,
+        } = self.verdict;
         let shifted_us = before_us + by_us as f64;
-        // Without an alarm, a step can only reduce the error. Otherwise the cluster lead would undo the step, even if no
-        // host has reported.
-        let error_us = if alarm { shifted_us } else { shifted_us.max(before_us.min(0.0)).min(before_us.max(0.0)) };
+        // Without an alarm, a step can only reduce the error. Otherwise the cluster lead would undo
+        // the step, even if no host has reported.
+        let error_us = if alarm {
+            shifted_us
+        } else {
+            shifted_us.max(before_us.min(0.0)).min(before_us.max(0.0))
+        };
         self.verdict.error_us = error_us;
         for member in model.members.values_mut() {
             member.clock.correct(by_us);
@@ -69,8 +85,8 @@ impl OwnClock {
     }
 }
 
-/// Estimates this cluster lead's clock error. Time services count only if most hosts report one. Otherwise a few
-/// hosts that claim to have one would control the result.
+/// Estimates this cluster lead's clock error. Time services count only if most hosts report one.
+/// Otherwise a few hosts that claim to have one would control the result.
 fn estimate_own_error(now: MeshTimeUs, model: &ClusterModel) -> ParentClockCheck {
     let mut samples = Vec::new();
     let mut with_service = BTreeSet::new();
@@ -88,5 +104,8 @@ fn estimate_own_error(now: MeshTimeUs, model: &ClusterModel) -> ParentClockCheck
     if check.alarm && with_service.len() > errors_us.len() / 2 {
         return check;
     }
-    ParentClockCheck { alarm: false, error_us: median_parent_error_us(errors_us.into_values()) }
+    ParentClockCheck {
+        alarm: false,
+        error_us: median_parent_error_us(errors_us.into_values()),
+    }
 }

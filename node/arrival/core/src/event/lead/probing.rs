@@ -1,4 +1,5 @@
-//! Clock probing: a burst of exchanges when an agent joins or its path changes, then one every few seconds.
+//! Clock probing: a burst of exchanges when an agent joins or its path changes, then one every few
+//! seconds.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,37 +10,41 @@ use super::super::message::{HostMessage, MAX_BATCH, Probe};
 use super::LeadAction;
 use super::model::ClusterModel;
 
-/// Number and spacing of the probes sent to a new agent. A handful of probes could miss the minimum delay of a jittery
-/// link. A burst of this size finds it within six seconds.
+/// Number and spacing of the probes sent to a new agent. A handful of probes could miss the minimum
+/// delay of a jittery link. A burst of this size finds it within six seconds.
 const JOIN_BURST: u16 = 40;
 const BURST_PERIOD_US: i64 = 150_000;
 /// Number of probes sent after a sudden change in the network delay.
 const CHANGE_BURST: u16 = 8;
 /// Number of probes sent when a clock step is suspected. This is enough to confirm the step.
 const CLOCK_STEP_BURST: u16 = 8;
-/// One in this many burst probes also asks the agent to run a calibration workload, which measures its processing time.
+/// One in this many burst probes also asks the agent to run a calibration workload, which measures
+/// its processing time.
 const WORK_EVERY: u16 = 2;
-/// Interval between catch-up probes. They finish measuring an agent that missed too much of its initial probe burst,
-/// for example because the mesh was still starting or its host did not yet know the cluster lead. Regular probes cannot
-/// do this, because they do not measure processing time.
+/// Interval between catch-up probes. They finish measuring an agent that missed too much of its
+/// initial probe burst, for example because the mesh was still starting or its host did not yet
+/// know the cluster lead. Regular probes cannot do this, because they do not measure processing
+/// time.
 const CATCH_UP_PERIOD_US: i64 = 1_000_000;
-/// After this many consecutive unanswered catch-up probes, the cluster lead uses the regular interval until the agent
-/// answers. This limits the traffic to dead agents. It also avoids marking a slow agent as down while its answer is
-/// still in flight.
+/// After this many consecutive unanswered catch-up probes, the cluster lead uses the regular
+/// interval until the agent answers. This limits the traffic to dead agents. It also avoids marking
+/// a slow agent as down while its answer is still in flight.
 const CATCH_UP_UNANSWERED: u8 = 2;
 /// Regular probe intervals. The first is for an active cluster and the second for an idle one.
 const PERIOD_US: i64 = 5_000_000;
 pub(super) const IDLE_PERIOD_US: i64 = 15_000_000;
-/// Catch-up and burst probes are aligned to multiples of these intervals, so that their timers coalesce across a
-/// sector. A node then wakes once for all its clusters in that sector. Regular probes are aligned in the same way.
+/// Catch-up and burst probes are aligned to multiples of these intervals, so that their timers
+/// coalesce across a sector. A node then wakes once for all its clusters in that sector. Regular
+/// probes are aligned in the same way.
 const CATCH_UP_GRID_US: i64 = 250_000;
 const BURST_GRID_US: i64 = 50_000;
-/// Maximum time for which a host may buffer a probe answer. An answer that reports a longer time is discarded.
+/// Maximum time for which a host may buffer a probe answer. An answer that reports a longer time is
+/// discarded.
 pub(super) const MAX_WAITED_US: u32 = 1_000_000;
 /// Maximum number of probe rounds awaiting answers.
 const MAX_OUTSTANDING: usize = 256;
-/// Number of unanswered probes after which an agent is considered down. Burst probes do not count. Regular probes are
-/// five seconds apart, and the last one may still be in flight.
+/// Number of unanswered probes after which an agent is considered down. Burst probes do not count.
+/// Regular probes are five seconds apart, and the last one may still be in flight.
 const MAX_UNANSWERED_PROBES: u8 = 4;
 
 /// Decides when one agent is probed next, and counts its unanswered probes.
@@ -54,7 +59,11 @@ pub(super) struct ProbeTimer {
 impl ProbeTimer {
     /// Starts the burst for a new agent.
     pub(super) const fn new(now: MeshTimeUs) -> Self {
-        Self { burst_left: JOIN_BURST, next_probe: now, unanswered_probes: 0 }
+        Self {
+            burst_left: JOIN_BURST,
+            next_probe: now,
+            unanswered_probes: 0,
+        }
     }
 
     pub(super) const fn due(&self) -> MeshTimeUs {
@@ -73,7 +82,8 @@ impl ProbeTimer {
     pub(super) fn on_answer(&mut self, now: MeshTimeUs, is_unmeasured: bool) {
         self.unanswered_probes = 0;
         if is_unmeasured {
-            // The agent is reachable again, so finish measuring it without waiting for the regular probe interval.
+            // The agent is reachable again, so finish measuring it without waiting for the regular
+            // probe interval.
             self.next_probe = self.next_probe.min(now.plus_us(CATCH_UP_PERIOD_US));
         }
     }
@@ -93,15 +103,24 @@ impl ProbeTimer {
         self.next_probe = self.next_probe.min(on_grid(now, PERIOD_US, sector));
     }
 
-    /// Records a probe as sent and schedules the next. Returns whether this probe asks for calibration work.
-    fn fire(&mut self, now: MeshTimeUs, is_unmeasured: bool, period_us: i64, sector: SectorId) -> bool {
+    /// Records a probe as sent and schedules the next. Returns whether this probe asks for
+    /// calibration work.
+    fn fire(
+        &mut self,
+        now: MeshTimeUs,
+        is_unmeasured: bool,
+        period_us: i64,
+        sector: SectorId,
+    ) -> bool {
         let burst = self.burst_left > 0;
         let catches_up = !burst && is_unmeasured;
         let work = catches_up || burst && self.burst_left.checked_rem(WORK_EVERY) == Some(0);
         self.burst_left = self.burst_left.saturating_sub(1);
         let (earliest_us, grid_us) = match (burst, catches_up) {
             (true, _) => (BURST_PERIOD_US, BURST_GRID_US),
-            (false, true) if self.unanswered_probes < CATCH_UP_UNANSWERED => (CATCH_UP_PERIOD_US, CATCH_UP_GRID_US),
+            (false, true) if self.unanswered_probes < CATCH_UP_UNANSWERED => {
+                (CATCH_UP_PERIOD_US, CATCH_UP_GRID_US)
+            }
             (false, true) => (PERIOD_US, CATCH_UP_GRID_US),
             // Pick the tick nearest to one period from now.
             (false, false) => (period_us / 2, period_us),
@@ -123,13 +142,27 @@ pub struct Prober {
 
 impl Prober {
     /// Returns the due probes, one message per host and probe kind.
-    pub(super) fn probe_due(&mut self, now: MeshTimeUs, model: &mut ClusterModel, is_idle: bool) -> Vec<LeadAction> {
+    pub(super) fn probe_due(
+        &mut self,
+        now: MeshTimeUs,
+        model: &mut ClusterModel,
+        is_idle: bool,
+    ) -> Vec<LeadAction> {
         let period_us = if is_idle { IDLE_PERIOD_US } else { PERIOD_US };
         let mut batches: BTreeMap<(bool, NodeId), Vec<AgentId>> = BTreeMap::new();
-        for (id, member) in model.members.iter_mut().filter(|(_, m)| m.probes.due() <= now) {
+        for (id, member) in model
+            .members
+            .iter_mut()
+            .filter(|(_, m)| m.probes.due() <= now)
+        {
             let is_unmeasured = member.is_unmeasured();
-            let work = member.probes.fire(now, is_unmeasured, period_us, model.cluster.sector);
-            batches.entry((work, member.link.host)).or_default().push(*id);
+            let work = member
+                .probes
+                .fire(now, is_unmeasured, period_us, model.cluster.sector);
+            batches
+                .entry((work, member.link.host))
+                .or_default()
+                .push(*id);
         }
         if batches.is_empty() {
             return Vec::new();
@@ -138,8 +171,16 @@ impl Prober {
         let mut actions = Vec::new();
         for ((work, host), agents) in batches {
             for part in agents.chunks(MAX_BATCH) {
-                let probe = Probe { cluster: model.cluster, seq, work, agents: part.to_vec() };
-                actions.push(LeadAction::ToHost { host, message: HostMessage::Probe(probe) });
+                let probe = Probe {
+                    cluster: model.cluster,
+                    seq,
+                    work,
+                    agents: part.to_vec(),
+                };
+                actions.push(LeadAction::ToHost {
+                    host,
+                    message: HostMessage::Probe(probe),
+                });
             }
         }
         actions
@@ -161,10 +202,13 @@ impl Prober {
         }
     }
 
-    /// Records the actual send time of probe round `seq`. Probes of several clusters are batched, so they may be sent
-    /// some time after [`super::LeadMachine::poll`] returns.
+    /// Records the actual send time of probe round `seq`. Probes of several clusters are batched,
+    /// so they may be sent some time after [`super::LeadMachine::poll`] returns.
     pub fn set_sent(&mut self, seq: u32, now: MeshTimeUs) {
-        if let Some(sent) = self.index_of(seq).and_then(|index| self.rounds.get_mut(index)) {
+        if let Some(sent) = self
+            .index_of(seq)
+            .and_then(|index| self.rounds.get_mut(index))
+        {
             *sent = now;
         }
     }
@@ -179,8 +223,8 @@ impl Prober {
     }
 }
 
-/// Rounds `at` up to the sector's next tick. Ticks are `grid_us` apart, and each sector has its own phase. Golden-ratio
-/// hashing spreads the phases evenly for any number of sectors.
+/// Rounds `at` up to the sector's next tick. Ticks are `grid_us` apart, and each sector has its own
+/// phase. Golden-ratio hashing spreads the phases evenly for any number of sectors.
 pub(super) fn on_grid(at: MeshTimeUs, grid_us: i64, sector: SectorId) -> MeshTimeUs {
     let place = i64::from(sector.0.wrapping_mul(0x9E37_79B9) >> 16);
     let shift_us = place.saturating_mul(grid_us) >> 16;
@@ -197,11 +241,17 @@ mod tests {
             let mut turns = Vec::new();
             for at in (1_000_000..1_500_000).step_by(7_919).map(MeshTimeUs) {
                 let turn = on_grid(at, CATCH_UP_GRID_US, sector);
-                assert!((0..CATCH_UP_GRID_US).contains(&turn.since_us(at)), "{sector}: {at:?} became {turn:?}");
+                assert!(
+                    (0..CATCH_UP_GRID_US).contains(&turn.since_us(at)),
+                    "{sector}: {at:?} became {turn:?}"
+                );
                 turns.push(turn);
             }
             turns.dedup();
-            assert!(turns.len() <= 3, "half a second has at most three ticks: {turns:?}");
+            assert!(
+                turns.len() <= 3,
+                "half a second has at most three ticks: {turns:?}"
+            );
         }
     }
 
@@ -210,7 +260,12 @@ mod tests {
         let turn = |sector| on_grid(MeshTimeUs(0), PERIOD_US, SectorId(sector)).0;
         let mut turns: Vec<i64> = (0..100).map(turn).collect();
         turns.sort_unstable();
-        assert!(turns.windows(2).all(|pair| (10_000..120_000).contains(&(pair[1] - pair[0]))), "{turns:?}");
+        assert!(
+            turns
+                .windows(2)
+                .all(|pair| (10_000..120_000).contains(&(pair[1] - pair[0]))),
+            "{turns:?}"
+        );
     }
 
     #[test]
@@ -220,7 +275,9 @@ mod tests {
         rounds.set_sent(seqs[1], MeshTimeUs(70));
         rounds.set_sent(9, MeshTimeUs(80));
         assert_eq!(
-            seqs.iter().map(|seq| rounds.sent_at(*seq)).collect::<Vec<_>>(),
+            seqs.iter()
+                .map(|seq| rounds.sent_at(*seq))
+                .collect::<Vec<_>>(),
             [0, 70, 2].map(|at| Some(MeshTimeUs(at)))
         );
     }

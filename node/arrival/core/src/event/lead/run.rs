@@ -4,22 +4,24 @@
 //!
 //! # Hedging
 //!
-//! A standby may do a slot's work instead, and the cluster lead decides which of the two may release the result
-//! (ADR 0008). A *substitute* is a standby that is dispatched immediately because the primary is down or unmeasured.
+//! A standby may do a slot's work instead, and the cluster lead decides which of the two may
+//! release the result (ADR 0008). A *substitute* is a standby that is dispatched immediately
+//! because the primary is down or unmeasured.
 //!
 //! # Attached agents
 //!
-//! An attached agent's clock is its host's mesh time, and its host decides when the program prepares. The cluster lead
-//! therefore needs no measurements. It sends the prepare message at once, even to a host that looks down, and repeats
-//! an action until the target time.
+//! An attached agent's clock is its host's mesh time, and its host decides when the program
+//! prepares. The cluster lead therefore needs no measurements. It sends the prepare message at
+//! once, even to a host that looks down, and repeats an action until the target time.
 //!
 //! # Answers
 //!
-//! The cluster lead accepts an answer only if it asked the agent, the answer is not a duplicate, and the timestamps are
-//! plausible.
+//! The cluster lead accepts an answer only if it asked the agent, the answer is not a duplicate,
+//! and the timestamps are plausible.
 //!
-//! The host of an attached agent is the only witness of what the program did, so its answers are always accepted. They
-//! may follow a retransmission, or the prepare message of an earlier cluster lead.
+//! The host of an attached agent is the only witness of what the program did, so its answers are
+//! always accepted. They may follow a retransmission, or the prepare message of an earlier cluster
+//! lead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,10 +51,11 @@ use crate::clock::{MAX_OUTSIDE_US, outside_bracket_us};
 use crate::delay::kappa;
 use crate::quorum::TrinaryCounts;
 
-/// Maximum number of primaries per standby in one event. With more, work would queue up at the standby.
+/// Maximum number of primaries per standby in one event. With more, work would queue up at the
+/// standby.
 const MAX_STANDBY_SLOTS: usize = 2;
-/// Standbys that are due within this interval are dispatched together. They do not need more precise timing, and
-/// batching saves wake-ups.
+/// Standbys that are due within this interval are dispatched together. They do not need more
+/// precise timing, and batching saves wake-ups.
 const HEDGE_BUCKET_US: i64 = 10_000;
 
 /// The reason why an agent's answer is rejected.
@@ -84,10 +87,11 @@ pub(super) struct EventRun {
     hosts: BTreeSet<NodeId>,
     /// For an action, the retransmission timer of each host with attached agents.
     resends: BTreeMap<NodeId, ResendTimer>,
-    /// Maps each (send time, host) to its pending prepare messages. Each entry holds the agent and its start time, as
-    /// an interval before the target time.
+    /// Maps each (send time, host) to its pending prepare messages. Each entry holds the agent and
+    /// its start time, as an interval before the target time.
     queue: BTreeMap<(MeshTimeUs, NodeId), Vec<(AgentId, i64)>>,
-    /// Maps each hedge deadline to its agents. An agent gets a standby if it has not reported ARMED by the deadline.
+    /// Maps each hedge deadline to its agents. An agent gets a standby if it has not reported ARMED
+    /// by the deadline.
     hedges: BTreeMap<MeshTimeUs, Vec<AgentId>>,
     pub(super) cancelled: bool,
     pub(super) schedule: ReportSchedule,
@@ -110,8 +114,13 @@ impl EventRun {
     }
 
     pub(super) fn status(&self, now: MeshTimeUs) -> RunStatus {
-        let count = |is: fn(&SlotDispatch) -> bool| self.agents.values().filter(|d| is(d)).count() as u64;
-        let each = |is: fn(&SlotDispatch) -> bool| self.agents.values().all(|d| is(d) || self.is_unattended(now, d));
+        let count =
+            |is: fn(&SlotDispatch) -> bool| self.agents.values().filter(|d| is(d)).count() as u64;
+        let each = |is: fn(&SlotDispatch) -> bool| {
+            self.agents
+                .values()
+                .all(|d| is(d) || self.is_unattended(now, d))
+        };
         let counts = TrinaryCounts {
             ready: count(|d| d.is_over() && !d.is_conflict()),
             conflict: count(SlotDispatch::is_conflict),
@@ -126,18 +135,22 @@ impl EventRun {
         }
     }
 
-    /// Returns whether a program may still report on its action, even if the summary does not wait for it.
+    /// Returns whether a program may still report on its action, even if the summary does not wait
+    /// for it.
     pub(super) fn has_open_programs(&self) -> bool {
         self.signed.event.is_action() && self.agents.values().any(SlotDispatch::is_open_program)
     }
 
     /// Returns the message that delivers the signed event to a host.
     fn stage(&self, host: NodeId) -> LeadAction {
-        LeadAction::ToHost { host, message: HostMessage::Stage(self.signed.clone()) }
+        LeadAction::ToHost {
+            host,
+            message: HostMessage::Stage(self.signed.clone()),
+        }
     }
 
-    /// Schedules a substitute for the primary of `slot`. The substitute is dispatched immediately after the event is
-    /// sent to the hosts.
+    /// Schedules a substitute for the primary of `slot`. The substitute is dispatched immediately
+    /// after the event is sent to the hosts.
     fn substitute(&mut self, now: MeshTimeUs, slot: AgentId) {
         if let Some(dispatch) = self.agents.get_mut(&slot) {
             dispatch.is_substituted = true;
@@ -145,8 +158,8 @@ impl EventRun {
         }
     }
 
-    /// Returns whether a slot can no longer produce a result. Before the target time, this needs a reported miss,
-    /// because the agent or a standby may still be dispatched.
+    /// Returns whether a slot can no longer produce a result. Before the target time, this needs a
+    /// reported miss, because the agent or a standby may still be dispatched.
     pub(super) fn is_unattended(&self, now: MeshTimeUs, dispatch: &SlotDispatch) -> bool {
         let is_dispatched = now >= self.target && self.queue.is_empty();
         (is_dispatched || dispatch.primary.miss.is_some()) && dispatch.is_unattended()
@@ -159,7 +172,10 @@ impl EventRun {
         // No further answer will arrive to trigger the summary, so wake at the target time.
         let summary = (status.is_complete && !self.schedule.has_summary()).then_some(self.target);
         let report = Some(self.schedule.next_wakeup(&status));
-        [due, hedge, summary, report, self.next_resend()].into_iter().flatten().min()
+        [due, hedge, summary, report, self.next_resend()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Selects the participating agents and schedules their prepare messages.
@@ -173,31 +189,52 @@ impl EventRun {
         let event = &prepare.event.event;
         let kappa = kappa(event.weight_milli, 0);
         let cluster = model.cluster;
-        let selects =
-            |id: AgentId, member: &Member| event.selects(id, member.link.class, member.link.capabilities, cluster);
-        // An action for attached agents is repeated after a failover. The new cluster lead cannot know which primaries
-        // its predecessor dispatched, so a standby could duplicate their side effects.
-        let may_be_repeated =
-            event.is_action() && model.members.iter().any(|(id, m)| m.link.is_attached() && selects(*id, m));
-        let hedged = model.params.hedge && event.strategy == Strategy::Hold && !(may_be_repeated && event.effects);
-        let minimum_lead_us = if event.minimum > 0 { MINIMUM_LEAD_US } else { 0 };
+        let selects = |id: AgentId, member: &Member| {
+            event.selects(id, member.link.class, member.link.capabilities, cluster)
+        };
+        // An action for attached agents is repeated after a failover. The new cluster lead cannot
+        // know which primaries its predecessor dispatched, so a standby could duplicate their side
+        // effects.
+        let may_be_repeated = event.is_action()
+            && model
+                .members
+                .iter()
+                .any(|(id, m)| m.link.is_attached() && selects(*id, m));
+        let hedged = model.params.hedge
+            && event.strategy == Strategy::Hold
+            && !(may_be_repeated && event.effects);
+        let minimum_lead_us = if event.minimum > 0 {
+            MINIMUM_LEAD_US
+        } else {
+            0
+        };
         let margin_us = model.params.hold_margin_us.saturating_add(minimum_lead_us);
         let mut survey = model.survey(now, kappa, hedged, |m| selects(m.link.agent, m));
         for (id, reading) in survey.readings.iter_mut().filter(|(_, r)| r.summary.warm) {
             if let Some(member) = model.members.get_mut(id) {
-                // Divide out the event's work weight, so that a heavier event does not trigger the limit on lead-time
-                // growth.
+                // Divide out the event's work weight, so that a heavier event does not trigger the
+                // limit on lead-time growth.
                 reading.start_us = member.growth.grant(reading.start_us / kappa) * kappa;
             }
         }
         let mut run = Self::new(Scope::Cluster(cluster), prepare, target, now);
         let mut unmeasured = 0_u64;
         for (id, member) in model.members.iter().filter(|(id, m)| selects(**id, m)) {
-            let Some(reading) = survey.readings.get(id) else { continue };
-            // A program may have got the action another way, so only its host can say that a freeze stopped it.
-            let withheld = if event.is_action() && member.link.is_attached() { None } else { model.exclusion(*id) };
-            run.agents.insert(*id, SlotDispatch::new(member, reading, withheld));
-            unmeasured = unmeasured.saturating_add(u64::from(reading.clock.is_none() && !member.link.is_attached()));
+            let Some(reading) = survey.readings.get(id) else {
+                continue;
+            };
+            // A program may have got the action another way, so only its host can say that a freeze
+            // stopped it.
+            let withheld = if event.is_action() && member.link.is_attached() {
+                None
+            } else {
+                model.exclusion(*id)
+            };
+            run.agents
+                .insert(*id, SlotDispatch::new(member, reading, withheld));
+            unmeasured = unmeasured.saturating_add(u64::from(
+                reading.clock.is_none() && !member.link.is_attached(),
+            ));
             if withheld.is_some() {
                 continue;
             }
@@ -230,20 +267,31 @@ impl EventRun {
                 Strategy::Throw | Strategy::AtOnce => LeadTime::of_throw(reading),
             };
             let slot = floor(run.target.minus_us(lead_time.send_us), BUCKET_US);
-            run.queue.entry((slot, member.link.host)).or_default().push((*id, lead_time.start_us));
+            run.queue
+                .entry((slot, member.link.host))
+                .or_default()
+                .push((*id, lead_time.start_us));
         }
         counters.unmeasured = counters.unmeasured.saturating_add(unmeasured);
         run
     }
 
-    /// Sets the hedge timer for one agent. Returns the start time that lets the agent finish before the timer fires,
-    /// as an interval before the target time.
-    fn plan_hedge(&mut self, now: MeshTimeUs, survey: &ClusterSnapshot, link: &AgentLink) -> Option<f64> {
+    /// Sets the hedge timer for one agent. Returns the start time that lets the agent finish before
+    /// the timer fires, as an interval before the target time.
+    fn plan_hedge(
+        &mut self,
+        now: MeshTimeUs,
+        survey: &ClusterSnapshot,
+        link: &AgentLink,
+    ) -> Option<f64> {
         let plan = survey.hedge(link.agent, link.host, link.class, self.signed.event.effects)?;
         let reading = survey.readings.get(&link.agent)?;
-        let at = floor(self.target.minus_us(round_us(plan.ahead_us)), HEDGE_BUCKET_US);
-        // Skip the hedge if the timer would fire before the agent can normally answer. The standby would almost
-        // certainly be wasted.
+        let at = floor(
+            self.target.minus_us(round_us(plan.ahead_us)),
+            HEDGE_BUCKET_US,
+        );
+        // Skip the hedge if the timer would fire before the agent can normally answer. The standby
+        // would almost certainly be wasted.
         let usual_us = round_us(reading.summary.median_us + reading.summary.way_us);
         if at.since_us(now) >= usual_us {
             self.hedges.entry(at).or_default().push(link.agent);
@@ -251,15 +299,23 @@ impl EventRun {
         Some(plan.start_us)
     }
 
-    /// Refills the hedge budget. Returns the event for each host, then the first prepare messages for attached agents.
-    pub(super) fn start(&mut self, now: MeshTimeUs, model: &ClusterModel, budget: &mut HedgeBudget) -> Vec<LeadAction> {
+    /// Refills the hedge budget. Returns the event for each host, then the first prepare messages
+    /// for attached agents.
+    pub(super) fn start(
+        &mut self,
+        now: MeshTimeUs,
+        model: &ClusterModel,
+        budget: &mut HedgeBudget,
+    ) -> Vec<LeadAction> {
         if !self.hedges.is_empty() {
             budget.open_run(self.agents.len(), model.params.hedge_budget_ppm);
         }
-        let mut actions: Vec<LeadAction> = self.hosts.iter().map(|host| self.stage(*host)).collect();
+        let mut actions: Vec<LeadAction> =
+            self.hosts.iter().map(|host| self.stage(*host)).collect();
         for host in self.open_hosts().into_keys() {
             if self.signed.event.is_action() {
-                self.resends.insert(host, ResendTimer::new(now, self.target));
+                self.resends
+                    .insert(host, ResendTimer::new(now, self.target));
             }
             actions.extend(self.prepare_attached(now, model.cluster, host));
         }
@@ -271,12 +327,18 @@ impl EventRun {
         self.queue.clear();
         self.hedges.clear();
         self.cancelled = true;
-        for dispatch in self.agents.values_mut().filter(|d| d.primary.sent_at.is_none() && d.standby.is_none()) {
+        for dispatch in self
+            .agents
+            .values_mut()
+            .filter(|d| d.primary.sent_at.is_none() && d.standby.is_none())
+        {
             dispatch.withheld.get_or_insert(MissReason::Cancelled);
         }
         let event = self.signed.event.id;
-        let cancel =
-            |host: &NodeId| LeadAction::ToHost { host: *host, message: HostMessage::Cancel { cluster, event } };
+        let cancel = |host: &NodeId| LeadAction::ToHost {
+            host: *host,
+            message: HostMessage::Cancel { cluster, event },
+        };
         self.hosts.iter().map(cancel).collect()
     }
 
@@ -287,17 +349,33 @@ impl EventRun {
     }
 
     /// Returns the prepare messages that are due for primaries.
-    pub(super) fn dispatch_due(&mut self, now: MeshTimeUs, model: &ClusterModel) -> Vec<LeadAction> {
+    pub(super) fn dispatch_due(
+        &mut self,
+        now: MeshTimeUs,
+        model: &ClusterModel,
+    ) -> Vec<LeadAction> {
         let mut by_host: BTreeMap<NodeId, Vec<PrepareEntry>> = BTreeMap::new();
         while let Some(first) = self.queue.first_entry().filter(|e| e.key().0 <= now) {
             let ((_, host), agents) = first.remove_entry();
             for (agent, start_us) in agents {
                 let clock = model.clock_of(agent, now);
-                let (Some(clock), Some(dispatch)) = (clock, self.agents.get_mut(&agent)) else { continue };
+                let (Some(clock), Some(dispatch)) = (clock, self.agents.get_mut(&agent)) else {
+                    continue;
+                };
                 let target = clock.to_local(self.target);
                 let start = target.minus_us(start_us);
-                dispatch.primary = AgentProgress { sent_at: Some(now), target, start, ..AgentProgress::default() };
-                let entry = PrepareEntry { agent, slot: agent, target, start };
+                dispatch.primary = AgentProgress {
+                    sent_at: Some(now),
+                    target,
+                    start,
+                    ..AgentProgress::default()
+                };
+                let entry = PrepareEntry {
+                    agent,
+                    slot: agent,
+                    target,
+                    start,
+                };
                 by_host.entry(host).or_default().push(entry);
             }
         }
@@ -314,17 +392,30 @@ impl EventRun {
         let mut actions = Vec::new();
         for (host, entries) in by_host {
             for part in entries.chunks(MAX_BATCH) {
-                let prepare = HostPrepare { cluster, event, sent_at: now, entries: part.to_vec() };
-                actions.push(LeadAction::ToHost { host, message: HostMessage::Prepare(prepare) });
+                let prepare = HostPrepare {
+                    cluster,
+                    event,
+                    sent_at: now,
+                    entries: part.to_vec(),
+                };
+                actions.push(LeadAction::ToHost {
+                    host,
+                    message: HostMessage::Prepare(prepare),
+                });
             }
         }
         actions
     }
 
-    /// Maps each host with unfinished attached agents to whether all of them have confirmed the last message.
+    /// Maps each host with unfinished attached agents to whether all of them have confirmed the
+    /// last message.
     fn open_hosts(&self) -> BTreeMap<NodeId, bool> {
         let mut hosts = BTreeMap::new();
-        for dispatch in self.agents.values().filter(|dispatch| dispatch.is_open_program()) {
+        for dispatch in self
+            .agents
+            .values()
+            .filter(|dispatch| dispatch.is_open_program())
+        {
             let is_confirmed = dispatch.primary.stage >= Stage::Received && !self.cancelled;
             *hosts.entry(dispatch.host).or_insert(true) &= is_confirmed;
         }
@@ -336,8 +427,14 @@ impl EventRun {
         self.open_hosts().into_iter().filter_map(due).min()
     }
 
-    /// Returns the prepare message for a host's attached agents, unless all of them are excluded or have ended.
-    fn prepare_attached(&mut self, now: MeshTimeUs, cluster: ClusterId, host: NodeId) -> Option<LeadAction> {
+    /// Returns the prepare message for a host's attached agents, unless all of them are excluded or
+    /// have ended.
+    fn prepare_attached(
+        &mut self,
+        now: MeshTimeUs,
+        cluster: ClusterId,
+        host: NodeId,
+    ) -> Option<LeadAction> {
         let event = &self.signed.event;
         let target = LocalTimeUs(event.target.0);
         let mut entries = Vec::new();
@@ -350,33 +447,57 @@ impl EventRun {
             }
             dispatch.primary.sent_at.get_or_insert(now);
             dispatch.primary.target = target;
-            entries.push(PrepareEntry { agent: *agent, slot: *agent, target, start: LocalTimeUs(i64::MIN) });
+            entries.push(PrepareEntry {
+                agent: *agent,
+                slot: *agent,
+                target,
+                start: LocalTimeUs(i64::MIN),
+            });
         }
         if entries.is_empty() {
             return None;
         }
         self.hosts.insert(host);
-        let prepare = HostPrepare { cluster, event: event.id, sent_at: now, entries };
-        Some(LeadAction::ToHost { host, message: HostMessage::Prepare(prepare) })
+        let prepare = HostPrepare {
+            cluster,
+            event: event.id,
+            sent_at: now,
+            entries,
+        };
+        Some(LeadAction::ToHost {
+            host,
+            message: HostMessage::Prepare(prepare),
+        })
     }
 
-    /// Handles a repeated action. Enrols the attached agents that this node's ledger did not have at first.
+    /// Handles a repeated action. Enrols the attached agents that this node's ledger did not have
+    /// at first.
     pub(super) fn enrol_late(&mut self, now: MeshTimeUs, model: &ClusterModel) -> Vec<LeadAction> {
-        let is_enrolling = !self.cancelled && now < self.target.min(self.received.plus_us(LATE_ENROLMENT_US));
+        let is_enrolling =
+            !self.cancelled && now < self.target.min(self.received.plus_us(LATE_ENROLMENT_US));
         let mut hosts = BTreeSet::new();
-        for (agent, member) in model.members.iter().filter(|(_, member)| is_enrolling && member.link.is_attached()) {
+        for (agent, member) in model
+            .members
+            .iter()
+            .filter(|(_, member)| is_enrolling && member.link.is_attached())
+        {
             let link = &member.link;
-            let is_selected = self.signed.event.selects(*agent, link.class, link.capabilities, model.cluster);
+            let is_selected =
+                self.signed
+                    .event
+                    .selects(*agent, link.class, link.capabilities, model.cluster);
             if is_selected && !self.agents.contains_key(agent) {
                 let reading = model.reading(member, now, 1.0, false, &model.tail_readings());
-                self.agents.insert(*agent, SlotDispatch::new(member, &reading, None));
+                self.agents
+                    .insert(*agent, SlotDispatch::new(member, &reading, None));
                 hosts.insert(link.host);
             }
         }
         let mut actions = Vec::new();
         for host in hosts {
             self.schedule.note_change();
-            self.resends.insert(host, ResendTimer::new(now, self.target));
+            self.resends
+                .insert(host, ResendTimer::new(now, self.target));
             if let Some(prepare) = self.prepare_attached(now, model.cluster, host) {
                 actions.extend([self.stage(host), prepare]);
             }
@@ -389,11 +510,18 @@ impl EventRun {
         let event = self.signed.event.id;
         let mut actions = Vec::new();
         for (host, is_confirmed) in self.open_hosts() {
-            if !self.resends.get_mut(&host).is_some_and(|timer| timer.admit(now, is_confirmed)) {
+            if !self
+                .resends
+                .get_mut(&host)
+                .is_some_and(|timer| timer.admit(now, is_confirmed))
+            {
                 continue;
             }
             if self.cancelled {
-                actions.push(LeadAction::ToHost { host, message: HostMessage::Cancel { cluster, event } });
+                actions.push(LeadAction::ToHost {
+                    host,
+                    message: HostMessage::Cancel { cluster, event },
+                });
             } else if let Some(prepare) = self.prepare_attached(now, cluster, host) {
                 actions.extend([self.stage(host), prepare]);
             }
@@ -437,15 +565,24 @@ impl EventRun {
             debug!(agent = %slot, "agent is not ready, and no standby is available");
             return None;
         };
-        let target = model.members.get(&agent)?.clock.estimate(now)?.to_local(self.target);
-        // A substitute replaces the primary instead of duplicating its work. It adds no load, so it consumes no hedge
-        // budget.
+        let target = model
+            .members
+            .get(&agent)?
+            .clock
+            .estimate(now)?
+            .to_local(self.target);
+        // A substitute replaces the primary instead of duplicating its work. It adds no load, so it
+        // consumes no hedge budget.
         let has_budget = dispatch.is_substituted || {
-            let so_far = self.agents.values().filter(|d| d.standby.is_some() && !d.is_substituted).count();
+            let so_far = self
+                .agents
+                .values()
+                .filter(|d| d.standby.is_some() && !d.is_substituted)
+                .count();
             budget.take(so_far)
         };
-        // A substitute for an unavailable agent is dispatched early and gets a normal start time. A standby for a late
-        // agent must start immediately.
+        // A substitute for an unavailable agent is dispatched early and gets a normal start time. A
+        // standby for a late agent must start immediately.
         let start = if dispatch.is_substituted {
             target.minus_us(self.substitute_start_us(now, agent, model)?)
         } else {
@@ -467,50 +604,93 @@ impl EventRun {
             until_t_us = self.target.since_us(now),
             "agent is not ready; sent its work to a standby"
         );
-        let party = AgentProgress { sent_at: Some(now), target, ..AgentProgress::default() };
-        dispatch.standby = Some(StandbyProgress { agent, party, granted: false });
-        Some((host, PrepareEntry { agent, slot, target, start }))
+        let party = AgentProgress {
+            sent_at: Some(now),
+            target,
+            ..AgentProgress::default()
+        };
+        dispatch.standby = Some(StandbyProgress {
+            agent,
+            party,
+            granted: false,
+        });
+        Some((
+            host,
+            PrepareEntry {
+                agent,
+                slot,
+                target,
+                start,
+            },
+        ))
     }
 
     /// Selects a standby of the same class that is enrolled in the same event.
     ///
-    /// Prefers, in this order, an agent that is on a different host, is already ARMED in this event, is standby for the
-    /// fewest other agents, and has the lowest latency.
-    fn choose_standby(&self, now: MeshTimeUs, slot: AgentId, model: &ClusterModel) -> Option<(AgentId, NodeId)> {
+    /// Prefers, in this order, an agent that is on a different host, is already ARMED in this
+    /// event, is standby for the fewest other agents, and has the lowest latency.
+    fn choose_standby(
+        &self,
+        now: MeshTimeUs,
+        slot: AgentId,
+        model: &ClusterModel,
+    ) -> Option<(AgentId, NodeId)> {
         let class = self.agents.get(&slot)?.class;
         let own_host = model.members.get(&slot).map(|m| m.link.host);
         let kappa = kappa(self.signed.event.weight_milli, 0);
         let tails = model.tail_readings();
         let standby_count = |agent: AgentId| {
-            self.agents.values().filter(|d| d.standby.as_ref().is_some_and(|s| s.agent == agent)).count()
+            self.agents
+                .values()
+                .filter(|d| d.standby.as_ref().is_some_and(|s| s.agent == agent))
+                .count()
         };
-        let candidates = self
-            .agents
-            .iter()
-            .filter(|(id, d)| **id != slot && d.class == class && !d.is_attached && d.primary.miss.is_none());
+        let candidates = self.agents.iter().filter(|(id, d)| {
+            **id != slot && d.class == class && !d.is_attached && d.primary.miss.is_none()
+        });
         let ranked = candidates.filter_map(|(id, dispatch)| {
             let member = model.members.get(id)?;
-            let able = !model.frozen.contains(id) && !member.is_down() && member.clock.estimate(now).is_some();
+            let able = !model.frozen.contains(id)
+                && !member.is_down()
+                && member.clock.estimate(now).is_some();
             let burden = standby_count(*id);
             if !able || burden >= MAX_STANDBY_SLOTS {
                 return None;
             }
             let same_domain = own_host == Some(member.link.host);
             let standby_us = round_us(model.reading(member, now, kappa, true, &tails).standby_us);
-            Some((same_domain, dispatch.primary.armed.is_none(), burden, standby_us, *id, member.link.host))
+            Some((
+                same_domain,
+                dispatch.primary.armed.is_none(),
+                burden,
+                standby_us,
+                *id,
+                member.link.host,
+            ))
         });
         ranked.min().map(|(.., agent, host)| (agent, host))
     }
 
     /// Returns how long before the target time a substitute must start work.
-    fn substitute_start_us(&self, now: MeshTimeUs, agent: AgentId, model: &ClusterModel) -> Option<i64> {
+    fn substitute_start_us(
+        &self,
+        now: MeshTimeUs,
+        agent: AgentId,
+        model: &ClusterModel,
+    ) -> Option<i64> {
         let member = model.members.get(&agent)?;
-        let reading =
-            model.reading(member, now, kappa(self.signed.event.weight_milli, 0), false, &model.tail_readings());
+        let reading = model.reading(
+            member,
+            now,
+            kappa(self.signed.event.weight_milli, 0),
+            false,
+            &model.tail_readings(),
+        );
         Some(round_us(reading.start_us).saturating_add(model.params.hold_margin_us))
     }
 
-    /// Handles one answer. Returns any resulting command that grants or revokes permission to release.
+    /// Handles one answer. Returns any resulting command that grants or revokes permission to
+    /// release.
     pub(super) fn on_answer(
         &mut self,
         now: MeshTimeUs,
@@ -518,29 +698,52 @@ impl EventRun {
         model: &mut ClusterModel,
         counters: &mut LeadCounters,
     ) -> Result<Option<LeadAction>, AnswerFault> {
-        let AgentAnswer { agent, slot, ref body } = *answer;
-        if agent == slot && self.agents.get(&agent).is_some_and(|dispatch| dispatch.is_attached) {
+        let AgentAnswer {
+            agent,
+            slot,
+            ref body,
+        } = *answer;
+        if agent == slot
+            && self
+                .agents
+                .get(&agent)
+                .is_some_and(|dispatch| dispatch.is_attached)
+        {
             self.note(now, answer);
             return Ok(None);
         }
-        // The audit comes first, so that reports large enough to be rejected also count towards the lock.
+        // The audit comes first, so that reports large enough to be rejected also count towards the
+        // lock.
         let is_false = matches!(*body, AnswerBody::Armed { started, armed, .. }
             if agent == slot && self.audit_report(now, agent, armed.since_us(started), model, counters));
         self.check_answer(now, answer, model, counters)?;
         self.note(now, answer);
-        if let AnswerBody::Armed { received, started, armed, .. } = *body
+        if let AnswerBody::Armed {
+            received,
+            started,
+            armed,
+            ..
+        } = *body
             && agent == slot
             && !is_false
             && !model.lock.holds(agent)
             && let Some(dispatch) = self.agents.get_mut(&agent)
         {
             let kappa = kappa(self.signed.event.weight_milli, 0);
-            model.learn_from_armed(now, agent, dispatch, kappa, received, armed.since_us(started));
+            model.learn_from_armed(
+                now,
+                agent,
+                dispatch,
+                kappa,
+                received,
+                armed.since_us(started),
+            );
         }
         Ok(self.settle_rights(slot, model))
     }
 
-    /// Returns `true`, and counts the report against the agent, if the processing time in an ARMED answer is false.
+    /// Returns `true`, and counts the report against the agent, if the processing time in an ARMED
+    /// answer is false.
     fn audit_report(
         &self,
         now: MeshTimeUs,
@@ -549,7 +752,10 @@ impl EventRun {
         model: &mut ClusterModel,
         counters: &mut LeadCounters,
     ) -> bool {
-        let (Some(dispatch), Some(member)) = (self.agents.get(&agent), model.members.get(&agent)) else { return false };
+        let (Some(dispatch), Some(member)) = (self.agents.get(&agent), model.members.get(&agent))
+        else {
+            return false;
+        };
         let is_false = is_false_report(now, dispatch, &member.clock, work_us);
         if is_false {
             let _span = self.signed.event.id.span().entered();
@@ -568,20 +774,42 @@ impl EventRun {
         model: &ClusterModel,
         counters: &mut LeadCounters,
     ) -> Result<(), AnswerFault> {
-        let AgentAnswer { agent, slot, ref body } = *answer;
-        let party = self.agents.get_mut(&slot).and_then(|d| d.party_mut(agent, slot));
+        let AgentAnswer {
+            agent,
+            slot,
+            ref body,
+        } = *answer;
+        let party = self
+            .agents
+            .get_mut(&slot)
+            .and_then(|d| d.party_mut(agent, slot));
         let asked = party.and_then(|p| p.sent_at.map(|at| (p, at)));
         let (party, sent_at) = asked.ok_or(AnswerFault::NotAsked { agent, slot })?;
         let (again, claims, in_order) = match *body {
-            AnswerBody::Armed { received, started, armed, .. } => {
+            AnswerBody::Armed {
+                received,
+                started,
+                armed,
+                ..
+            } => {
                 let in_order = received <= started && started <= armed;
-                (party.armed.is_some(), [Some(received), Some(armed)], in_order)
+                (
+                    party.armed.is_some(),
+                    [Some(received), Some(armed)],
+                    in_order,
+                )
             }
             AnswerBody::Released { released, .. } => {
                 let before_armed = party.armed.is_some_and(|armed| released < armed);
-                (party.released.is_some() || party.ended, [Some(released), None], !before_armed)
+                (
+                    party.released.is_some() || party.ended,
+                    [Some(released), None],
+                    !before_armed,
+                )
             }
-            AnswerBody::Conflict { .. } | AnswerBody::GaveUp { .. } => (!party.is_awaited(), [None, None], true),
+            AnswerBody::Conflict { .. } | AnswerBody::GaveUp { .. } => {
+                (!party.is_awaited(), [None, None], true)
+            }
             AnswerBody::Probe { .. }
             | AnswerBody::Received { .. }
             | AnswerBody::Finished { .. }
@@ -590,7 +818,9 @@ impl EventRun {
         if again {
             return Err(AnswerFault::Twice { agent, slot });
         }
-        let Some(clock) = model.clock_of(agent, now) else { return Ok(()) };
+        let Some(clock) = model.clock_of(agent, now) else {
+            return Ok(());
+        };
         let outside_us = |at: &LocalTimeUs| outside_bracket_us(&clock, sent_at, *at, now);
         let worst_us = claims.iter().flatten().map(outside_us).max().unwrap_or(0);
         if !in_order || worst_us > MAX_OUTSIDE_US {
@@ -603,11 +833,24 @@ impl EventRun {
     }
 
     fn note(&mut self, now: MeshTimeUs, answer: &AgentAnswer) {
-        let AgentAnswer { agent, slot, ref body } = *answer;
-        let Some(dispatch) = self.agents.get_mut(&slot) else { return };
-        let Some(party) = dispatch.party_mut(agent, slot) else { return };
+        let AgentAnswer {
+            agent,
+            slot,
+            ref body,
+        } = *answer;
+        let Some(dispatch) = self.agents.get_mut(&slot) else {
+            return;
+        };
+        let Some(party) = dispatch.party_mut(agent, slot) else {
+            return;
+        };
         if party.record(now, body) {
-            if let AnswerBody::Armed { received, started, armed, .. } = *body
+            if let AnswerBody::Armed {
+                received,
+                started,
+                armed,
+                ..
+            } = *body
                 && armed > party.target
                 && self.signed.event.strategy == Strategy::Hold
             {
@@ -620,7 +863,8 @@ impl EventRun {
                     "agent became ready after T"
                 );
             }
-            // After T, a release or a miss follows ARMED at once. A correction now would only delay that news.
+            // After T, a release or a miss follows ARMED at once. A correction now would only delay
+            // that news.
             if now >= self.target && matches!(body, AnswerBody::Armed { .. }) {
                 self.schedule.note_minor_change();
             } else {
@@ -630,20 +874,34 @@ impl EventRun {
         if let AnswerBody::Conflict { kind, detail, .. } = *body
             && agent == slot
         {
-            dispatch.conflict = Some(ConflictReport { agent, kind, detail });
+            dispatch.conflict = Some(ConflictReport {
+                agent,
+                kind,
+                detail,
+            });
         }
     }
 
-    /// Decides whether the primary or the standby of `slot` may release the result. Called after each answer. Returns
-    /// the command to send, if any.
+    /// Decides whether the primary or the standby of `slot` may release the result. Called after
+    /// each answer. Returns the command to send, if any.
     fn settle_rights(&mut self, slot: AgentId, model: &ClusterModel) -> Option<LeadAction> {
         let event = &self.signed.event;
-        let order = self.agents.get_mut(&slot)?.next_command(event.effects, slot)?;
+        let order = self
+            .agents
+            .get_mut(&slot)?
+            .next_command(event.effects, slot)?;
         let host = model.members.get(&order.agent)?.link.host;
         let _span = event.id.span().entered();
         debug!(agent = %order.agent, primary = %slot, command = ?order.right, "decided who may release the result");
-        let rights = SlotRights { cluster: model.cluster, event: event.id, orders: vec![order] };
-        Some(LeadAction::ToHost { host, message: HostMessage::Rights(rights) })
+        let rights = SlotRights {
+            cluster: model.cluster,
+            event: event.id,
+            orders: vec![order],
+        };
+        Some(LeadAction::ToHost {
+            host,
+            message: HostMessage::Rights(rights),
+        })
     }
 }
 

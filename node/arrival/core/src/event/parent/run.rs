@@ -1,4 +1,5 @@
-//! One event at a coordinator or the orchestrator: the children's reports, retransmissions and the minimum.
+//! One event at a coordinator or the orchestrator: the children's reports, retransmissions and the
+//! minimum.
 
 use std::collections::BTreeMap;
 
@@ -31,12 +32,16 @@ pub(super) struct ChildRun {
 impl ChildRun {
     /// Returns the latest counts. A child sends no progress report after its summary.
     fn tally(&self) -> Option<&Tally> {
-        self.summary.as_ref().or(self.progress.as_ref()).map(|report| &report.tally)
+        self.summary
+            .as_ref()
+            .or(self.progress.as_ref())
+            .map(|report| &report.tally)
     }
 
     /// Returns, per class, the number of enrolled agents that the child has not mentioned.
     fn missing(&self) -> [u32; 6] {
-        self.tally().map_or(self.enrolled, |tally| tally.missing(&self.enrolled))
+        self.tally()
+            .map_or(self.enrolled, |tally| tally.missing(&self.enrolled))
     }
 
     fn has_confirmed(&self) -> bool {
@@ -44,7 +49,9 @@ impl ChildRun {
     }
 
     fn is_final(&self) -> bool {
-        self.summary.as_ref().is_some_and(|summary| summary.is_final)
+        self.summary
+            .as_ref()
+            .is_some_and(|summary| summary.is_final)
     }
 
     /// Returns whether the child will get the event again unless it confirms.
@@ -70,7 +77,8 @@ pub(super) struct EventRun {
 impl EventRun {
     pub(super) fn new(scope: Scope, prepare: &Prepare, now: MeshTimeUs) -> Self {
         let event = &prepare.event.event;
-        let checks_minimum = scope == Scope::Global && event.minimum > 0 && event.reach == Reach::Agents;
+        let checks_minimum =
+            scope == Scope::Global && event.minimum > 0 && event.reach == Reach::Agents;
         Self {
             scope,
             signed: prepare.event.clone(),
@@ -87,7 +95,9 @@ impl EventRun {
     /// Returns whether a repeated event may still add agents.
     pub(super) fn is_enrolling(&self, now: MeshTimeUs) -> bool {
         let event = &self.signed.event;
-        event.is_action() && !self.is_cancelled && now < event.target.min(self.received.plus_us(LATE_ENROLMENT_US))
+        event.is_action()
+            && !self.is_cancelled
+            && now < event.target.min(self.received.plus_us(LATE_ENROLMENT_US))
     }
 
     /// Adds a child, or updates its enrolment. Returns the message for a child that is new.
@@ -98,19 +108,37 @@ impl EventRun {
         deadline: MeshTimeUs,
     ) -> Option<ParentAction> {
         let event = &self.signed.event;
-        let resend = (enrolment.has_attached && event.is_action()).then(|| ResendTimer::new(now, event.target));
+        let resend = (enrolment.has_attached && event.is_action())
+            .then(|| ResendTimer::new(now, event.target));
         if let Some(known) = self.children.get_mut(&enrolment.child) {
             known.enrolled = enrolment.agents;
             known.resend = known.resend.or(resend);
             return None;
         }
-        let child = ChildRun { enrolled: enrolment.agents, deadline, resend, summary: None, progress: None };
+        let child = ChildRun {
+            enrolled: enrolment.agents,
+            deadline,
+            resend,
+            summary: None,
+            progress: None,
+        };
         self.children.insert(enrolment.child, child);
-        let message = DownMessage::Prepare(Prepare { event: self.signed.clone(), deadline, sent_at: now });
-        Some(ParentAction::ToChild { child: enrolment.child, message })
+        let message = DownMessage::Prepare(Prepare {
+            event: self.signed.clone(),
+            deadline,
+            sent_at: now,
+        });
+        Some(ParentAction::ToChild {
+            child: enrolment.child,
+            message,
+        })
     }
 
-    pub(super) fn open_direct(&mut self, now: MeshTimeUs, programs: &[AgentLink]) -> Vec<ParentAction> {
+    pub(super) fn open_direct(
+        &mut self,
+        now: MeshTimeUs,
+        programs: &[AgentLink],
+    ) -> Vec<ParentAction> {
         self.direct = DirectLines::new(now, &self.signed.event, programs);
         self.decide(Decision::Prepare)
     }
@@ -121,22 +149,37 @@ impl EventRun {
 
     const fn cancellation(&self) -> DownMessage {
         let event = self.signed.event.id;
-        if self.is_below_minimum { DownMessage::BelowMinimum(event) } else { DownMessage::Cancel(event) }
+        if self.is_below_minimum {
+            DownMessage::BelowMinimum(event)
+        } else {
+            DownMessage::Cancel(event)
+        }
     }
 
     pub(super) fn cancel(&mut self) -> Vec<ParentAction> {
         self.is_cancelled = true;
         self.minimum_check = None;
         let message = self.cancellation();
-        let cancel = |child: &Scope| ParentAction::ToChild { child: *child, message: message.clone() };
+        let cancel = |child: &Scope| ParentAction::ToChild {
+            child: *child,
+            message: message.clone(),
+        };
         let mut actions = self.decide(Decision::Cancel);
         actions.extend(self.children.keys().map(cancel));
         actions
     }
 
-    /// If the check is due, lets the programs go, or cancels the event because too few agents are ready.
-    pub(super) fn check_minimum(&mut self, now: MeshTimeUs, status: &RunStatus) -> Vec<ParentAction> {
-        let is_due = self.minimum_check.take_if(|due| *due <= now || status.is_closed).is_some();
+    /// If the check is due, lets the programs go, or cancels the event because too few agents are
+    /// ready.
+    pub(super) fn check_minimum(
+        &mut self,
+        now: MeshTimeUs,
+        status: &RunStatus,
+    ) -> Vec<ParentAction> {
+        let is_due = self
+            .minimum_check
+            .take_if(|due| *due <= now || status.is_closed)
+            .is_some();
         let event = &self.signed.event;
         if !is_due || now >= event.target {
             return Vec::new();
@@ -146,9 +189,19 @@ impl EventRun {
             debug!(ready = status.ready, minimum = event.minimum, "minimum met");
             return self.decide(Decision::Go);
         }
-        debug!(ready = status.ready, minimum = event.minimum, "event cancelled: too few agents are ready");
-        let shortfall = Shortfall { ready: status.ready, minimum: event.minimum };
-        let mut actions = vec![ParentAction::BelowMinimum { event: event.id, shortfall }];
+        debug!(
+            ready = status.ready,
+            minimum = event.minimum,
+            "event cancelled: too few agents are ready"
+        );
+        let shortfall = Shortfall {
+            ready: status.ready,
+            minimum: event.minimum,
+        };
+        let mut actions = vec![ParentAction::BelowMinimum {
+            event: event.id,
+            shortfall,
+        }];
         self.is_below_minimum = true;
         actions.extend(self.cancel());
         actions
@@ -158,9 +211,17 @@ impl EventRun {
     pub(super) fn resend(&mut self, now: MeshTimeUs) -> Vec<ParentAction> {
         let mut actions = to_hosts(self.direct.resend(now, &self.signed));
         let cancellation = self.cancellation();
-        for (scope, child) in self.children.iter_mut().filter(|(_, child)| !child.is_final()) {
+        for (scope, child) in self
+            .children
+            .iter_mut()
+            .filter(|(_, child)| !child.is_final())
+        {
             let is_confirmed = child.has_confirmed() && !self.is_cancelled;
-            if !child.resend.as_mut().is_some_and(|timer| timer.admit(now, is_confirmed)) {
+            if !child
+                .resend
+                .as_mut()
+                .is_some_and(|timer| timer.admit(now, is_confirmed))
+            {
                 continue;
             }
             if !child.has_confirmed() {
@@ -170,9 +231,16 @@ impl EventRun {
             let message = if self.is_cancelled {
                 cancellation.clone()
             } else {
-                DownMessage::Prepare(Prepare { event: self.signed.clone(), deadline: child.deadline, sent_at: now })
+                DownMessage::Prepare(Prepare {
+                    event: self.signed.clone(),
+                    deadline: child.deadline,
+                    sent_at: now,
+                })
             };
-            actions.push(ParentAction::ToChild { child: *scope, message });
+            actions.push(ParentAction::ToChild {
+                child: *scope,
+                message,
+            });
         }
         actions
     }
@@ -185,24 +253,35 @@ impl EventRun {
             let missing: u64 = child.missing().into_iter().map(u64::from).sum();
             counts.ready = counts.ready.saturating_add(known.ready);
             counts.conflict = counts.conflict.saturating_add(known.conflict);
-            counts.transit = counts.transit.saturating_add(known.transit).saturating_add(missing);
+            counts.transit = counts
+                .transit
+                .saturating_add(known.transit)
+                .saturating_add(missing);
             // A child must not meet the minimum with agents that it does not have.
             let enrolled = child.enrolled.into_iter().fold(0, u32::saturating_add);
-            ready = ready.saturating_add(child.tally().map_or(0, |tally| tally.ready.min(enrolled)));
+            ready =
+                ready.saturating_add(child.tally().map_or(0, |tally| tally.ready.min(enrolled)));
         }
         RunStatus {
             counts,
             ready: self.direct.ready(counts.enrolled(), ready),
             must_confirm: self.children.values().any(|child| child.resend.is_some()),
-            is_complete: self.children.values().all(|child| child.summary.is_some()) && !self.direct.is_busy(),
+            is_complete: self.children.values().all(|child| child.summary.is_some())
+                && !self.direct.is_busy(),
             is_closed: self.children.values().all(ChildRun::is_final) && !self.direct.is_open(),
         }
     }
 
     pub(super) fn next_wakeup(&self) -> MeshTimeUs {
         let open = self.children.values().filter(|child| !child.is_final());
-        let resends = open.filter_map(|child| child.resend?.due(child.has_confirmed() && !self.is_cancelled));
-        let timers = resends.chain(self.minimum_check).chain(self.direct.next_wakeup());
+        let resends = open.filter_map(|child| {
+            child
+                .resend?
+                .due(child.has_confirmed() && !self.is_cancelled)
+        });
+        let timers = resends
+            .chain(self.minimum_check)
+            .chain(self.direct.next_wakeup());
         timers.fold(self.schedule.next_wakeup(&self.status()), Ord::min)
     }
 
@@ -216,10 +295,20 @@ impl EventRun {
     }
 
     /// Merges the children's latest counts into a report.
-    pub(super) fn report(&self, now: MeshTimeUs, report: DueReport, is_final: bool) -> ParentAction {
+    pub(super) fn report(
+        &self,
+        now: MeshTimeUs,
+        report: DueReport,
+        is_final: bool,
+    ) -> ParentAction {
         let is_root = self.scope == Scope::Global;
-        // Below the root, progress reports carry outcomes too, because their sender may stop before its summary.
-        let merge = if is_root && report == DueReport::Progress { Tally::merge_counts } else { Tally::merge };
+        // Below the root, progress reports carry outcomes too, because their sender may stop before
+        // its summary.
+        let merge = if is_root && report == DueReport::Progress {
+            Tally::merge_counts
+        } else {
+            Tally::merge
+        };
         let mut tally = Tally::default();
         for child in self.children.values() {
             if let Some(known) = child.tally() {
@@ -230,7 +319,9 @@ impl EventRun {
             }
         }
         // Two clusters can mention an agent that moved. The one that heard more from it is right.
-        tally.outcomes.sort_by_key(|outcome| (outcome.agent, std::cmp::Reverse(outcome.stage)));
+        tally
+            .outcomes
+            .sort_by_key(|outcome| (outcome.agent, std::cmp::Reverse(outcome.stage)));
         tally.outcomes.dedup_by_key(|outcome| outcome.agent);
         if !is_root {
             fit_frame(&mut tally.outcomes);
@@ -242,5 +333,11 @@ impl EventRun {
 }
 
 fn to_hosts(orders: Vec<(NodeId, DirectOrder)>) -> Vec<ParentAction> {
-    orders.into_iter().map(|(host, order)| ParentAction::ToHost { host, order: Box::new(order) }).collect()
+    orders
+        .into_iter()
+        .map(|(host, order)| ParentAction::ToHost {
+            host,
+            order: Box::new(order),
+        })
+        .collect()
 }

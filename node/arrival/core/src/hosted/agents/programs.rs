@@ -1,4 +1,5 @@
-//! The slots of attached agents in actions. No timer advances such a slot; only observed [`Progress`] does.
+//! The slots of attached agents in actions. No timer advances such a slot; only observed
+//! [`Progress`] does.
 
 use mesh30k_ledger::types::{AgentId, Capabilities, ClusterId};
 use mesh30k_types::time::LocalTimeUs;
@@ -19,12 +20,17 @@ impl HostedAgent {
 }
 
 impl<H: Environment> HostedAgents<H> {
-    /// Applies a step of an attached agent. Has no effect unless the agent [has a slot](Self::has_program_slot).
+    /// Applies a step of an attached agent. Has no effect unless the agent
+    /// [has a slot](Self::has_program_slot).
     pub fn on_progress(&mut self, now_us: i64, event: EventId, agent: AgentId, progress: Progress) {
         if !self.has_program_slot(event, agent) {
             return;
         }
-        let key = SlotKey { event, agent, slot: agent };
+        let key = SlotKey {
+            event,
+            agent,
+            slot: agent,
+        };
         match progress {
             Progress::Received => self.send(now_us, key, AnswerBody::Received { event }),
             Progress::Ready { .. } => _ = self.on_ready(now_us, key),
@@ -36,22 +42,35 @@ impl<H: Environment> HostedAgents<H> {
 
     /// Returns whether a cluster lead has asked this attached agent to take part in the action.
     pub fn has_program_slot(&self, event: EventId, agent: AgentId) -> bool {
-        self.slots.get(&SlotKey { event, agent, slot: agent }).is_some_and(Slot::is_program)
+        self.slots
+            .get(&SlotKey {
+                event,
+                agent,
+                slot: agent,
+            })
+            .is_some_and(Slot::is_program)
     }
 
     /// Returns whether only a program's reports may advance the slot.
     pub(super) fn is_for_program(&self, key: SlotKey) -> bool {
-        self.staged.get(&key.event).is_some_and(|staged| staged.is_action)
-            && self.agents.get(&key.agent).is_some_and(|hosted| hosted.spec.is_attached())
+        self.staged
+            .get(&key.event)
+            .is_some_and(|staged| staged.is_action)
+            && self
+                .agents
+                .get(&key.agent)
+                .is_some_and(|hosted| hosted.spec.is_attached())
     }
 
-    /// Opens a slot for the signed target time, whatever the cluster lead sent. A repeated prepare message gets the
-    /// earlier answers again, because it may come from a new cluster lead.
+    /// Opens a slot for the signed target time, whatever the cluster lead sent. A repeated prepare
+    /// message gets the earlier answers again, because it may come from a new cluster lead.
     pub(super) fn prepare_program(&mut self, now_us: i64, key: SlotKey, cluster: ClusterId) {
         if key.stands_by() {
             return;
         }
-        let Some(staged) = self.staged.get(&key.event) else { return };
+        let Some(staged) = self.staged.get(&key.event) else {
+            return;
+        };
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.cluster = cluster;
             let answers = slot.program_answers.as_mut().map(std::mem::take);
@@ -68,7 +87,10 @@ impl<H: Environment> HostedAgents<H> {
         }
         let now = LocalTimeUs(self.clock.mesh_at(now_us).0);
         let machine = AgentSlot::receive(Strategy::Hold, false, LocalTimeUs(staged.target.0), now);
-        let slot = Slot { program_answers: Some(Vec::new()), ..Slot::new(machine, cluster, now_us) };
+        let slot = Slot {
+            program_answers: Some(Vec::new()),
+            ..Slot::new(machine, cluster, now_us)
+        };
         self.slots.insert(key, slot);
     }
 }

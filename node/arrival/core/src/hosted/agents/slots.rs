@@ -1,8 +1,8 @@
-//! The lifecycle of a slot at the host. A slot is one agent's work in one event. Its steps are the prepare message, the
-//! start and end of the work, and the release or cancellation.
+//! The lifecycle of a slot at the host. A slot is one agent's work in one event. Its steps are the
+//! prepare message, the start and end of the work, and the release or cancellation.
 //!
-//! Every agent passes through `on_ready` and `on_started`. Timers call them for an emulated agent, and a program's
-//! reports call them for an attached one.
+//! Every agent passes through `on_ready` and `on_started`. Timers call them for an emulated agent,
+//! and a program's reports call them for an attached one.
 
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash};
 use mesh30k_types::time::{LocalTimeUs, next_multiple};
@@ -16,7 +16,8 @@ use super::{HostedAgents, bump};
 use crate::clock::guarded_target;
 use crate::delay::kappa;
 use crate::event::{
-    AgentAnswer, AgentSlot, AnswerBody, ConflictKind, EventId, MissReason, SlotRight, SlotState, Strategy,
+    AgentAnswer, AgentSlot, AnswerBody, ConflictKind, EventId, MissReason, SlotRight, SlotState,
+    Strategy,
 };
 
 /// Maximum number of slots per host. Each primary and each standby uses one slot per event.
@@ -93,7 +94,11 @@ impl<H: Environment> HostedAgents<H> {
         let is_frozen = hosted.frozen;
         let now = hosted.read(now_us, self.clock);
         let from_lead = target;
-        let target = guarded_target(staged.target, from_lead, hosted.agent_env.host_clock(now_us));
+        let target = guarded_target(
+            staged.target,
+            from_lead,
+            hosted.agent_env.host_clock(now_us),
+        );
         if target != from_lead {
             let _span = key.event.span().entered();
             debug!(
@@ -113,7 +118,8 @@ impl<H: Environment> HostedAgents<H> {
             && (!staged.is_action || self.environment.is_emulated())
             && spec.capabilities & staged.capabilities == staged.capabilities
             && staged.classes.contains(spec.class);
-        // If the agent's time service overrode the target time, shift the start time by the same amount.
+        // If the agent's time service overrode the target time, shift the start time by the same
+        // amount.
         let start = start.plus_us(target.since_us(from_lead));
         let start_us = if start > now {
             let due_us = hosted.true_time_of(start, self.clock);
@@ -122,7 +128,14 @@ impl<H: Environment> HostedAgents<H> {
             None
         };
         let hold_us = self.hold_us(key.event, key.agent, target);
-        self.slots.insert(key, Slot { start: start.max(now), hold_us, ..Slot::new(machine, cluster, now_us) });
+        self.slots.insert(
+            key,
+            Slot {
+                start: start.max(now),
+                hold_us,
+                ..Slot::new(machine, cluster, now_us)
+            },
+        );
         if is_frozen {
             self.on_frozen(now_us, key);
             return None;
@@ -136,7 +149,11 @@ impl<H: Environment> HostedAgents<H> {
         }
         self.slots.get_mut(&key)?.machine.conflict();
         let detail = Hash::of(&spec.capabilities.to_le_bytes());
-        let body = AnswerBody::Conflict { event: key.event, kind: ConflictKind::CapabilityMismatch, detail };
+        let body = AnswerBody::Conflict {
+            event: key.event,
+            kind: ConflictKind::CapabilityMismatch,
+            detail,
+        };
         self.answer(now_us, cluster, (key.agent, key.slot), body);
         self.record(key, None, None)
     }
@@ -144,7 +161,10 @@ impl<H: Environment> HostedAgents<H> {
     /// Starts an agent's work, unless the work has already ended.
     pub(super) fn start(&mut self, now_us: i64, key: SlotKey) {
         let weight_milli = self.staged.get(&key.event).map_or(0, |s| s.weight_milli);
-        let (Some(hosted), Some(slot)) = (self.agents.get_mut(&key.agent), self.slots.get(&key)) else { return };
+        let (Some(hosted), Some(slot)) = (self.agents.get_mut(&key.agent), self.slots.get(&key))
+        else {
+            return;
+        };
         if slot.machine.state() != SlotState::Received {
             return;
         }
@@ -153,13 +173,21 @@ impl<H: Environment> HostedAgents<H> {
         }
         if let Some(work_us) = hosted.agent_env.work_us(now_us, kappa(weight_milli, 0)) {
             let hold_us = slot.hold_us;
-            self.plan_step(now_us.saturating_add(work_us), hold_us, Step::WorkDone { key });
+            self.plan_step(
+                now_us.saturating_add(work_us),
+                hold_us,
+                Step::WorkDone { key },
+            );
         }
     }
 
     fn on_frozen(&mut self, now_us: i64, key: SlotKey) {
         bump(&mut self.counters.frozen);
-        if self.slots.get_mut(&key).is_some_and(|slot| slot.machine.conflict()) {
+        if self
+            .slots
+            .get_mut(&key)
+            .is_some_and(|slot| slot.machine.conflict())
+        {
             let _span = key.event.span().entered();
             debug!(agent = %key.agent, "a freeze stopped the agent");
             self.send_miss(now_us, key, MissReason::Frozen);
@@ -168,24 +196,49 @@ impl<H: Environment> HostedAgents<H> {
 
     /// Tells the cluster lead why an emulated primary drops out of an action.
     fn send_miss(&mut self, now_us: i64, key: SlotKey, reason: MissReason) {
-        if !key.stands_by() && self.staged.get(&key.event).is_some_and(|staged| staged.is_action) {
-            self.send(now_us, key, AnswerBody::Missed { event: key.event, miss: reason.into() });
+        if !key.stands_by()
+            && self
+                .staged
+                .get(&key.event)
+                .is_some_and(|staged| staged.is_action)
+        {
+            self.send(
+                now_us,
+                key,
+                AnswerBody::Missed {
+                    event: key.event,
+                    miss: reason.into(),
+                },
+            );
         }
     }
 
-    /// Applies a command that grants the right to release or makes the agent give up. An agent confirms giving up
-    /// even if its prepare message has not arrived yet.
-    pub(super) fn on_right(&mut self, now_us: i64, key: SlotKey, cluster: ClusterId, right: SlotRight) {
+    /// Applies a command that grants the right to release or makes the agent give up. An agent
+    /// confirms giving up even if its prepare message has not arrived yet.
+    pub(super) fn on_right(
+        &mut self,
+        now_us: i64,
+        key: SlotKey,
+        cluster: ClusterId,
+        right: SlotRight,
+    ) {
         if !self.staged.contains_key(&key.event) || self.is_for_program(key) {
             return;
         }
-        let Some(hosted) = self.agents.get_mut(&key.agent) else { return };
+        let Some(hosted) = self.agents.get_mut(&key.agent) else {
+            return;
+        };
         let now = hosted.read(now_us, self.clock);
-        if right == SlotRight::GiveUp && !self.slots.contains_key(&key) && self.slots.len() < MAX_SLOTS {
+        if right == SlotRight::GiveUp
+            && !self.slots.contains_key(&key)
+            && self.slots.len() < MAX_SLOTS
+        {
             let machine = AgentSlot::stand_by(true, now, now);
             self.slots.insert(key, Slot::new(machine, cluster, now_us));
         }
-        let Some(slot) = self.slots.get_mut(&key) else { return };
+        let Some(slot) = self.slots.get_mut(&key) else {
+            return;
+        };
         match right {
             SlotRight::Grant => {
                 slot.machine.grant(now);
@@ -204,12 +257,18 @@ impl<H: Environment> HostedAgents<H> {
     }
 
     pub(super) fn on_cancel(&mut self, now_us: i64, agent: AgentId, event: EventId) {
-        let Some(hosted) = self.agents.get(&agent) else { return };
+        let Some(hosted) = self.agents.get(&agent) else {
+            return;
+        };
         let now = hosted.read(now_us, self.clock);
         let key_of = |slot| SlotKey { event, agent, slot };
         let mut is_primary_cancelled = false;
-        for (key, slot) in self.slots.range_mut(key_of(AgentId(0))..=key_of(AgentId(u64::MAX))) {
-            // A program may already have been told to go, so only its report says whether it was cancelled.
+        for (key, slot) in self
+            .slots
+            .range_mut(key_of(AgentId(0))..=key_of(AgentId(u64::MAX)))
+        {
+            // A program may already have been told to go, so only its report says whether it was
+            // cancelled.
             let is_cancelled = !slot.is_program() && slot.machine.cancel(now);
             is_primary_cancelled |= is_cancelled && !key.stands_by();
         }
@@ -240,8 +299,8 @@ impl<H: Environment> HostedAgents<H> {
         let slot = self.slots.get_mut(&key)?;
         let is_program = slot.is_program();
         if is_program {
-            // A program is ready only before T, even if the host hears of it later. Its time to prepare is left out,
-            // because heartbeats carry that.
+            // A program is ready only before T, even if the host hears of it later. Its time to
+            // prepare is left out, because heartbeats carry that.
             let target = LocalTimeUs(self.staged.get(&key.event)?.target.0);
             now = now.max(slot.start).min(target.minus_us(1));
             slot.start = now;
@@ -250,7 +309,12 @@ impl<H: Environment> HostedAgents<H> {
         let armed = slot.machine.armed()?;
         slot.armed_us = Some(now_us);
         let received = slot.machine.received();
-        let body = AnswerBody::Armed { event: key.event, received, started: slot.start, armed };
+        let body = AnswerBody::Armed {
+            event: key.event,
+            received,
+            started: slot.start,
+            armed,
+        };
         if is_program {
             self.send(now_us, key, body);
         } else {
@@ -259,30 +323,52 @@ impl<H: Environment> HostedAgents<H> {
         self.released(now_us, key, now, release?.late)
     }
 
-    /// Releases an armed slot whose agent started at `started` on its own clock. A program that starts early is
-    /// reported with its true time.
-    pub(super) fn on_started(&mut self, now_us: i64, key: SlotKey, started: LocalTimeUs) -> Option<HostedAction> {
+    /// Releases an armed slot whose agent started at `started` on its own clock. A program that
+    /// starts early is reported with its true time.
+    pub(super) fn on_started(
+        &mut self,
+        now_us: i64,
+        key: SlotKey,
+        started: LocalTimeUs,
+    ) -> Option<HostedAction> {
         let machine = &mut self.slots.get_mut(&key)?.machine;
         let target = machine.next_wakeup()?;
         let release = machine.poll(started.max(target))?;
         self.released(now_us, key, started, release.late)
     }
 
-    /// Schedules the ARMED answer for the next batch before the target time. If there is no such batch, the answer is
-    /// sent with the release acknowledgements.
+    /// Schedules the ARMED answer for the next batch before the target time. If there is no such
+    /// batch, the answer is sent with the release acknowledgements.
     fn answer_armed(&mut self, now_us: i64, key: SlotKey, body: AnswerBody) {
-        let (Some(slot), Some(hosted)) = (self.slots.get(&key), self.agents.get_mut(&key.agent)) else { return };
+        let (Some(slot), Some(hosted)) = (self.slots.get(&key), self.agents.get_mut(&key.agent))
+        else {
+            return;
+        };
         let cluster = slot.cluster;
         let hold_us = slot.hold_us;
-        let Some(delay_us) = hosted.agent_env.return_us(now_us) else { return };
+        let Some(delay_us) = hosted.agent_env.return_us(now_us) else {
+            return;
+        };
         let ready_us = now_us.saturating_add(delay_us);
         let leaves_us = if H::PREDICTABLE && hold_us > now_us {
-            round_us(self.host, ready_us, hold_us).unwrap_or_else(|| leaves_us(hold_us, self.host, ready_us))
+            round_us(self.host, ready_us, hold_us)
+                .unwrap_or_else(|| leaves_us(hold_us, self.host, ready_us))
         } else {
             ready_us
         };
-        let answer = AgentAnswer { agent: key.agent, slot: key.slot, body };
-        self.plan(leaves_us, Item::Leave { cluster, ready_us, answer });
+        let answer = AgentAnswer {
+            agent: key.agent,
+            slot: key.slot,
+            body,
+        };
+        self.plan(
+            leaves_us,
+            Item::Leave {
+                cluster,
+                ready_us,
+                answer,
+            },
+        );
     }
 
     /// Handles an emulated agent's timer for the target time.
@@ -302,10 +388,26 @@ impl<H: Environment> HostedAgents<H> {
         self.on_started(now_us, key, now)
     }
 
-    fn released(&mut self, now_us: i64, key: SlotKey, released: LocalTimeUs, late: bool) -> Option<HostedAction> {
+    fn released(
+        &mut self,
+        now_us: i64,
+        key: SlotKey,
+        released: LocalTimeUs,
+        late: bool,
+    ) -> Option<HostedAction> {
         let is_running = self.slots.get(&key)?.is_program();
-        let clock_bound_us = if is_running { self.clock.bound_us } else { None };
-        let body = AnswerBody::Released { event: key.event, released, late, is_running, clock_bound_us };
+        let clock_bound_us = if is_running {
+            self.clock.bound_us
+        } else {
+            None
+        };
+        let body = AnswerBody::Released {
+            event: key.event,
+            released,
+            late,
+            is_running,
+            clock_bound_us,
+        };
         let back_us = self.send_over_link(now_us, key, body);
         self.record(key, Some(now_us), back_us)
     }
@@ -314,11 +416,17 @@ impl<H: Environment> HostedAgents<H> {
         self.send_over_link(now_us, key, body);
     }
 
-    /// Queues an answer for the next batch. Returns when it reaches the host, or `None` if an emulated link loses it.
+    /// Queues an answer for the next batch. Returns when it reaches the host, or `None` if an
+    /// emulated link loses it.
     fn send_over_link(&mut self, now_us: i64, key: SlotKey, body: AnswerBody) -> Option<i64> {
         let staged = self.staged.get(&key.event)?;
         let slot = self.slots.get_mut(&key)?;
-        let back_us = now_us.saturating_add(self.agents.get_mut(&key.agent)?.agent_env.return_us(now_us)?);
+        let back_us = now_us.saturating_add(
+            self.agents
+                .get_mut(&key.agent)?
+                .agent_env
+                .return_us(now_us)?,
+        );
         let target_us = self.clock.wall_at(staged.target);
         let batch_us = if staged.strategy == Strategy::AtOnce {
             back_us
@@ -336,12 +444,28 @@ impl<H: Environment> HostedAgents<H> {
             answers.push(body.clone());
         }
         let cluster = slot.cluster;
-        let answer = AgentAnswer { agent: key.agent, slot: key.slot, body };
-        self.plan(ready_us, Item::Leave { cluster, ready_us, answer });
+        let answer = AgentAnswer {
+            agent: key.agent,
+            slot: key.slot,
+            body,
+        };
+        self.plan(
+            ready_us,
+            Item::Leave {
+                cluster,
+                ready_us,
+                answer,
+            },
+        );
         Some(back_us)
     }
 
-    fn record(&self, key: SlotKey, released_us: Option<i64>, back_us: Option<i64>) -> Option<HostedAction> {
+    fn record(
+        &self,
+        key: SlotKey,
+        released_us: Option<i64>,
+        back_us: Option<i64>,
+    ) -> Option<HostedAction> {
         let slot = self.slots.get(&key)?;
         let staged = self.staged.get(&key.event)?;
         let class = self.agents.get(&key.agent)?.spec.class;
@@ -361,12 +485,19 @@ impl<H: Environment> HostedAgents<H> {
 
     pub(super) fn expire(&mut self, now_us: i64, event: EventId) {
         // The wall clock may have been stepped since the timer was set.
-        let forget_us = self.staged.get(&event).map(|staged| self.clock.wall_at(staged.forget_at));
+        let forget_us = self
+            .staged
+            .get(&event)
+            .map(|staged| self.clock.wall_at(staged.forget_at));
         if let Some(forget_us) = forget_us.filter(|forget_us| *forget_us > now_us) {
             return self.plan(forget_us, Item::Expire { event });
         }
         self.staged.remove(&event);
-        let ended: Vec<SlotKey> = self.slots.range(slots_of(event)).map(|(key, _)| *key).collect();
+        let ended: Vec<SlotKey> = self
+            .slots
+            .range(slots_of(event))
+            .map(|(key, _)| *key)
+            .collect();
         for key in ended {
             self.slots.remove(&key);
         }

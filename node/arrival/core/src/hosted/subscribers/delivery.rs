@@ -1,4 +1,5 @@
-//! The timers of one action. They belong to the event, so their number does not grow with the number of agents.
+//! The timers of one action. They belong to the event, so their number does not grow with the
+//! number of agents.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -28,7 +29,9 @@ impl Outbox {
         for effect in effects {
             match effect {
                 Effect::Observed(progress) => self.progress.push((event, agent, progress)),
-                Effect::Tell(session, instruction) => self.sessions.push(session, event, agent, instruction),
+                Effect::Tell(session, instruction) => {
+                    self.sessions.push(session, event, agent, instruction)
+                }
             }
         }
     }
@@ -63,7 +66,9 @@ pub(super) struct Delivery {
 
 impl Delivery {
     pub(super) fn new(event: &Event) -> Self {
-        let prepare_us = i64::from(event.prepare_ms).saturating_mul(1_000).max(PREPARE_MIN_US);
+        let prepare_us = i64::from(event.prepare_ms)
+            .saturating_mul(1_000)
+            .max(PREPARE_MIN_US);
         Self {
             event: event.id,
             prepare_at: event.target.minus_us(prepare_us),
@@ -83,7 +88,9 @@ impl Delivery {
 
     /// Adds an agent. Returns `false` if it was added before.
     pub(super) fn enrol(&mut self, now: MeshTimeUs, agent: AgentId) -> bool {
-        let Entry::Vacant(entry) = self.participants.entry(agent) else { return false };
+        let Entry::Vacant(entry) = self.participants.entry(agent) else {
+            return false;
+        };
         entry.insert(Participant::default());
         self.batch_start.get_or_insert(now);
         self.unadmitted.push(agent);
@@ -118,16 +125,26 @@ impl Delivery {
         }
     }
 
-    pub(super) fn on_report(&mut self, now: HostTime, session: SessionId, report: &Report, outbox: &mut Outbox) {
+    pub(super) fn on_report(
+        &mut self,
+        now: HostTime,
+        session: SessionId,
+        report: &Report,
+        outbox: &mut Outbox,
+    ) {
         let target = self.target;
-        self.update(report.agent, outbox, |participant| participant.on_report(now.mesh, target, session, report));
+        self.update(report.agent, outbox, |participant| {
+            participant.on_report(now.mesh, target, session, report)
+        });
         if report.state == ReportState::Ready && self.next_timer == Timer::Target {
             outbox.sessions.notify(session.token);
         }
     }
 
     pub(super) fn on_session_end(&mut self, session: SessionId, outbox: &mut Outbox) {
-        self.update_token(session.token, outbox, |participant| participant.on_session_end(session));
+        self.update_token(session.token, outbox, |participant| {
+            participant.on_session_end(session)
+        });
     }
 
     pub(super) fn poll(
@@ -149,7 +166,10 @@ impl Delivery {
         if self.next_timer == Timer::Target && self.target <= now {
             self.next_timer = Timer::Expiry;
             if !self.may_go {
-                let miss = Miss::new(MissReason::Cancelled, "its node did not hear that the minimum was met");
+                let miss = Miss::new(
+                    MissReason::Cancelled,
+                    "its node did not hear that the minimum was met",
+                );
                 self.stop(outbox, |_| Some(miss.clone()));
             }
             if self.has_context {
@@ -157,7 +177,9 @@ impl Delivery {
             }
             let _span = self.event.span().entered();
             let target = self.target;
-            self.update_all(outbox, |agent, participant| participant.on_target(agent, target));
+            self.update_all(outbox, |agent, participant| {
+                participant.on_target(agent, target)
+            });
         }
         if self.expires <= now {
             self.update_all(outbox, |_, participant| participant.on_expiry());
@@ -165,7 +187,8 @@ impl Delivery {
     }
 
     pub(super) fn next_wakeup(&self) -> MeshTimeUs {
-        self.admit_at().map_or(self.timer_at(), |at| at.min(self.timer_at()))
+        self.admit_at()
+            .map_or(self.timer_at(), |at| at.min(self.timer_at()))
     }
 
     fn timer_at(&self) -> MeshTimeUs {
@@ -178,7 +201,11 @@ impl Delivery {
 
     fn admit_at(&self) -> Option<MeshTimeUs> {
         let batch_end = self.batch_start?.plus_us(BATCH_US);
-        let earliest = if self.has_mesh_time && self.context.is_some() { self.prepare_at } else { self.target };
+        let earliest = if self.has_mesh_time && self.context.is_some() {
+            self.prepare_at
+        } else {
+            self.target
+        };
         Some(batch_end.max(earliest).min(self.target))
     }
 
@@ -190,19 +217,37 @@ impl Delivery {
         outbox: &mut Outbox,
     ) {
         let can_prepare = match &self.context {
-            None => Err(Miss::new(MissReason::ContextUnavailable, "the context did not arrive before the target time")),
-            Some(Ok(())) if now >= self.target => Err(Miss::new(MissReason::NotReady, "its node got the event late")),
+            None => Err(Miss::new(
+                MissReason::ContextUnavailable,
+                "the context did not arrive before the target time",
+            )),
+            Some(Ok(())) if now >= self.target => Err(Miss::new(
+                MissReason::NotReady,
+                "its node got the event late",
+            )),
             Some(result) => result.clone(),
         };
         self.batch_start = None;
         for agent in std::mem::take(&mut self.unadmitted) {
-            let Some(participant) = self.participants.get_mut(&agent) else { continue };
+            let Some(participant) = self.participants.get_mut(&agent) else {
+                continue;
+            };
             let effects = participant.admit(|| {
                 let handler = agents.admit(self.event, agent)?;
                 can_prepare.clone()?;
-                if let Handler::Program { token, events_per_hour } = handler {
-                    if !limits.entry(agent).or_default().spend(now, events_per_hour as usize) {
-                        let text = format!("its owner's limit is {events_per_hour} per hour (--events-per-hour)");
+                if let Handler::Program {
+                    token,
+                    events_per_hour,
+                } = handler
+                {
+                    if !limits
+                        .entry(agent)
+                        .or_default()
+                        .spend(now, events_per_hour as usize)
+                    {
+                        let text = format!(
+                            "its owner's limit is {events_per_hour} per hour (--events-per-hour)"
+                        );
                         return Err(Miss::new(MissReason::RateLimited, text));
                     }
                     self.by_token.entry(token).or_default().push(agent);
@@ -219,11 +264,16 @@ impl Delivery {
         let is_late = now.since_us(self.target) > LATE_MAX_US;
         let switch = |agent| {
             if is_late {
-                return Err(Miss::new(MissReason::WokeLate, "its node woke too late to switch the context"));
+                return Err(Miss::new(
+                    MissReason::WokeLate,
+                    "its node woke too late to switch the context",
+                ));
             }
             agents.switch(event, agent)
         };
-        self.update_all(outbox, |agent, participant| participant.switch(|| switch(agent)));
+        self.update_all(outbox, |agent, participant| {
+            participant.switch(|| switch(agent))
+        });
     }
 
     pub(super) fn update(
@@ -237,13 +287,22 @@ impl Delivery {
         }
     }
 
-    fn update_all(&mut self, outbox: &mut Outbox, step: impl Fn(AgentId, &mut Participant) -> Vec<Effect>) {
+    fn update_all(
+        &mut self,
+        outbox: &mut Outbox,
+        step: impl Fn(AgentId, &mut Participant) -> Vec<Effect>,
+    ) {
         for (agent, participant) in &mut self.participants {
             outbox.apply(self.event, *agent, step(*agent, participant));
         }
     }
 
-    fn update_token(&mut self, token: Hash, outbox: &mut Outbox, step: impl Fn(&mut Participant) -> Vec<Effect>) {
+    fn update_token(
+        &mut self,
+        token: Hash,
+        outbox: &mut Outbox,
+        step: impl Fn(&mut Participant) -> Vec<Effect>,
+    ) {
         for agent in self.by_token.get(&token).into_iter().flatten() {
             if let Some(participant) = self.participants.get_mut(agent) {
                 outbox.apply(self.event, *agent, step(participant));

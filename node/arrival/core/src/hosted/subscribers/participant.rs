@@ -9,7 +9,8 @@ use super::sessions::{Instruction, SessionId};
 use super::{Handler, HostTime, Progress};
 use crate::event::{Miss, MissReason};
 
-/// A reported start may be this far ahead of the host's clock, to allow for rounding and for corrections of mesh time.
+/// A reported start may be this far ahead of the host's clock, to allow for rounding and for
+/// corrections of mesh time.
 const AHEAD_MAX_US: i64 = 50_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,9 +46,11 @@ pub(super) struct Participant {
     phase: Phase,
     /// The only process that may act for the agent. It is set once.
     session: Option<SessionId>,
-    /// Whether the host has reported that the program is silent in this phase. A later report still counts.
+    /// Whether the host has reported that the program is silent in this phase. A later report still
+    /// counts.
     is_silent: bool,
-    /// Why the host withdrew its go. It becomes the miss only if the program confirms that it did not act.
+    /// Why the host withdrew its go. It becomes the miss only if the program confirms that it did
+    /// not act.
     withdrawn: Option<Miss>,
     /// Why the context was not switched. The action then fails even if the program succeeds.
     switch_failure: Option<Miss>,
@@ -58,7 +61,10 @@ impl Participant {
         self.phase == Phase::Over
     }
 
-    pub(super) fn admit(&mut self, admission: impl FnOnce() -> Result<Handler, Miss>) -> Vec<Effect> {
+    pub(super) fn admit(
+        &mut self,
+        admission: impl FnOnce() -> Result<Handler, Miss>,
+    ) -> Vec<Effect> {
         if self.phase != Phase::Scheduled {
             return Vec::new();
         }
@@ -67,7 +73,9 @@ impl Participant {
                 self.phase = Phase::Offered;
                 Vec::new()
             }
-            Ok(Handler::SwitchOnly) => self.enter(Phase::AwaitingSwitch, Progress::Ready { took_us: None }),
+            Ok(Handler::SwitchOnly) => {
+                self.enter(Phase::AwaitingSwitch, Progress::Ready { took_us: None })
+            }
             Err(miss) => self.miss(miss),
         }
     }
@@ -85,10 +93,16 @@ impl Participant {
             Phase::Offered => {
                 self.phase = Phase::Preparing { since: now.mesh };
                 self.session = Some(session);
-                vec![Effect::Tell(session, Instruction::Prepare { at_us }), Effect::Observed(Progress::Received)]
+                vec![
+                    Effect::Tell(session, Instruction::Prepare { at_us }),
+                    Effect::Observed(Progress::Received),
+                ]
             }
             Phase::Ready if self.session == Some(session) && is_go_due => {
-                self.phase = Phase::Going { told: now.mesh, at_us };
+                self.phase = Phase::Going {
+                    told: now.mesh,
+                    at_us,
+                };
                 vec![Effect::Tell(session, Instruction::Go { at_us })]
             }
             _ => Vec::new(),
@@ -123,7 +137,8 @@ impl Participant {
                 };
                 self.enter(Phase::Over, end)
             }
-            (Phase::Over, _) | (_, ReportState::Ready | ReportState::Started | ReportState::Done) => Vec::new(),
+            (Phase::Over, _)
+            | (_, ReportState::Ready | ReportState::Started | ReportState::Done) => Vec::new(),
             (Phase::Running, ReportState::WokeLate | ReportState::Cancelled) => Vec::new(),
             // A plain program states a conflict with its exit code, so only after its start.
             (_, ReportState::Conflict) => self.miss(miss(MissReason::Conflict)),
@@ -131,26 +146,38 @@ impl Participant {
             (_, ReportState::Refused) => self.miss(miss(MissReason::Refused)),
             (_, ReportState::WokeLate) => self.miss(miss(MissReason::WokeLate)),
             (_, ReportState::Cancelled) => {
-                let why = self.withdrawn.take().unwrap_or_else(|| miss(MissReason::Cancelled));
+                let why = self
+                    .withdrawn
+                    .take()
+                    .unwrap_or_else(|| miss(MissReason::Cancelled));
                 self.miss(why)
             }
         });
         effects
     }
 
-    /// Handles a report's claim that the action started. The start must lie between the go notice and the report.
+    /// Handles a report's claim that the action started. The start must lie between the go notice
+    /// and the report.
     fn on_start(&mut self, now: MeshTimeUs, target: MeshTimeUs, report: &Report) -> Vec<Effect> {
         let claims_start = report.state.requires_start() || report.started_us.is_some();
         if !claims_start || self.phase == Phase::Running {
             return Vec::new();
         }
         let Phase::Going { told, at_us } = self.phase else {
-            return self.stop(Miss::new(MissReason::NoAnswer, "its program reported a start before it was told to go"));
+            return self.stop(Miss::new(
+                MissReason::NoAnswer,
+                "its program reported a start before it was told to go",
+            ));
         };
-        let started = report.started_us.map(|started_us| target.plus_us(started_us.saturating_sub(at_us)));
+        let started = report
+            .started_us
+            .map(|started_us| target.plus_us(started_us.saturating_sub(at_us)));
         match started.filter(|started| (told..=now.plus_us(AHEAD_MAX_US)).contains(started)) {
             Some(started) => self.enter(Phase::Running, Progress::Started(started)),
-            None => self.miss(Miss::new(MissReason::NoAnswer, "its program reported an impossible start time")),
+            None => self.miss(Miss::new(
+                MissReason::NoAnswer,
+                "its program reported an impossible start time",
+            )),
         }
     }
 
@@ -162,28 +189,39 @@ impl Participant {
                 Vec::new()
             }
             Phase::Going { .. } | Phase::Running | Phase::Over => return Vec::new(),
-            // The missing program may be the cause of the cancellation, so it is the more useful reason.
+            // The missing program may be the cause of the cancellation, so it is the more useful
+            // reason.
             Phase::Offered if why.reason == MissReason::Cancelled => self.miss(no_program()),
             _ => self.miss(why),
         };
-        effects.extend(self.session.map(|session| Effect::Tell(session, Instruction::Cancel)));
+        effects.extend(
+            self.session
+                .map(|session| Effect::Tell(session, Instruction::Cancel)),
+        );
         effects
     }
 
     /// Switches the agent's context at T, unless the agent has dropped out.
-    pub(super) fn switch(&mut self, switch: impl FnOnce() -> Result<MeshTimeUs, Miss>) -> Vec<Effect> {
+    pub(super) fn switch(
+        &mut self,
+        switch: impl FnOnce() -> Result<MeshTimeUs, Miss>,
+    ) -> Vec<Effect> {
         match self.phase {
             Phase::AwaitingSwitch => match switch() {
                 Ok(at) => {
                     self.phase = Phase::Over;
-                    vec![Effect::Observed(Progress::Started(at)), Effect::Observed(Progress::Finished)]
+                    vec![
+                        Effect::Observed(Progress::Started(at)),
+                        Effect::Observed(Progress::Finished),
+                    ]
                 }
                 Err(miss) => self.miss(miss),
             },
             Phase::Going { .. } | Phase::Running => {
                 let failure = self.withdrawn.clone().or_else(|| switch().err());
-                self.switch_failure =
-                    failure.map(|why| Miss::new(MissReason::Failed, format!("context not switched: {why}")));
+                self.switch_failure = failure.map(|why| {
+                    Miss::new(MissReason::Failed, format!("context not switched: {why}"))
+                });
                 Vec::new()
             }
             _ => Vec::new(),
@@ -194,12 +232,19 @@ impl Participant {
     pub(super) fn on_target(&mut self, agent: AgentId, target: MeshTimeUs) -> Vec<Effect> {
         match self.phase {
             Phase::Offered => self.stop(no_program()),
-            // The program may be slow, or it may have died between two polls, which breaks no connection.
+            // The program may be slow, or it may have died between two polls, which breaks no
+            // connection.
             Phase::Preparing { since } => {
                 debug!(%agent, had_us = target.since_us(since), "program is still preparing at T");
-                self.stop(Miss::new(MissReason::NotReady, "its program did not report that it was ready"))
+                self.stop(Miss::new(
+                    MissReason::NotReady,
+                    "its program did not report that it was ready",
+                ))
             }
-            Phase::Ready => self.stop(Miss::new(MissReason::NoProgram, "its program could not be told to go in time")),
+            Phase::Ready => self.stop(Miss::new(
+                MissReason::NoProgram,
+                "its program could not be told to go in time",
+            )),
             _ => Vec::new(),
         }
     }
@@ -209,9 +254,14 @@ impl Participant {
             return Vec::new();
         }
         match self.phase {
-            Phase::Going { .. } => self.on_silence("its program disconnected after it was told to go"),
+            Phase::Going { .. } => {
+                self.on_silence("its program disconnected after it was told to go")
+            }
             Phase::Running => self.on_silence("its program disconnected during the action"),
-            _ => self.miss(Miss::new(MissReason::NoProgram, "its program disconnected before it was told to go")),
+            _ => self.miss(Miss::new(
+                MissReason::NoProgram,
+                "its program disconnected before it was told to go",
+            )),
         }
     }
 
@@ -227,7 +277,10 @@ impl Participant {
         if std::mem::replace(&mut self.is_silent, true) {
             return Vec::new();
         }
-        vec![Effect::Observed(Progress::Missed(Miss::new(MissReason::NoAnswer, text)))]
+        vec![Effect::Observed(Progress::Missed(Miss::new(
+            MissReason::NoAnswer,
+            text,
+        )))]
     }
 
     fn miss(&mut self, miss: Miss) -> Vec<Effect> {

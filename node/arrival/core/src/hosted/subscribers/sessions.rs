@@ -1,4 +1,5 @@
-//! Sessions: the processes that poll for notices. A notice is repeated until its session acknowledges it.
+//! Sessions: the processes that poll for notices. A notice is repeated until its session
+//! acknowledges it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,8 @@ use crate::event::EventId;
 const SESSIONS_MAX: usize = 64;
 /// A session ends if it does not poll for this long after its last poll would have timed out.
 const IDLE_US: i64 = 30_000_000;
-/// A session ends if it does not poll for this long after its connection broke. Clients retry after 500 ms.
+/// A session ends if it does not poll for this long after its connection broke. Clients retry after
+/// 500 ms.
 const RECONNECT_US: i64 = 750_000;
 
 /// Identifies one process of a program.
@@ -42,7 +44,10 @@ pub struct SessionNotice {
 
 /// Error returned when a token has no room for another session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this token already has {SESSIONS_MAX} sessions, which is the limit; use one session name for each process")]
+#[error(
+    "this token already has {SESSIONS_MAX} sessions, which is the limit; use one session name for \
+     each process"
+)]
 pub struct TooManySessions;
 
 #[derive(Debug)]
@@ -62,12 +67,21 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    pub(super) fn on_poll(&mut self, id: SessionId, after: u64, until: MeshTimeUs) -> Result<(), TooManySessions> {
+    pub(super) fn on_poll(
+        &mut self,
+        id: SessionId,
+        after: u64,
+        until: MeshTimeUs,
+    ) -> Result<(), TooManySessions> {
         if !self.contains(id) && self.of_token(id.token).count() >= SESSIONS_MAX {
             return Err(TooManySessions);
         }
         // A process that outlived its session, or the node, continues with its own numbers.
-        let session = self.open.entry(id).or_insert(Session { ends: until, sent_seq: after, notices: Vec::new() });
+        let session = self.open.entry(id).or_insert(Session {
+            ends: until,
+            sent_seq: after,
+            notices: Vec::new(),
+        });
         let acknowledged = after.min(session.sent_seq);
         session.notices.retain(|notice| notice.seq > acknowledged);
         self.set_end(id, until.plus_us(IDLE_US));
@@ -79,10 +93,22 @@ impl Sessions {
         self.set_end(id, now.plus_us(RECONNECT_US));
     }
 
-    /// Queues an instruction. It joins the last notice if that has the same instruction and was not sent yet.
-    pub(super) fn push(&mut self, id: SessionId, event: EventId, agent: AgentId, instruction: Instruction) {
-        let Some(session) = self.open.get_mut(&id) else { return };
-        let last_seq = session.notices.last().map_or(session.sent_seq, |last| last.seq.max(session.sent_seq));
+    /// Queues an instruction. It joins the last notice if that has the same instruction and was not
+    /// sent yet.
+    pub(super) fn push(
+        &mut self,
+        id: SessionId,
+        event: EventId,
+        agent: AgentId,
+        instruction: Instruction,
+    ) {
+        let Some(session) = self.open.get_mut(&id) else {
+            return;
+        };
+        let last_seq = session
+            .notices
+            .last()
+            .map_or(session.sent_seq, |last| last.seq.max(session.sent_seq));
         if let Some(last) = session.notices.last_mut()
             && last.seq > session.sent_seq
             && (last.event, last.instruction) == (event, instruction)
@@ -90,13 +116,24 @@ impl Sessions {
             return last.agents.push(agent);
         }
         let seq = last_seq.saturating_add(1);
-        session.notices.push(SessionNotice { seq, event, agents: vec![agent], instruction });
+        session.notices.push(SessionNotice {
+            seq,
+            event,
+            agents: vec![agent],
+            instruction,
+        });
         self.notify(id.token);
     }
 
     pub(super) fn unacknowledged(&mut self, id: SessionId) -> Vec<SessionNotice> {
-        let Some(session) = self.open.get_mut(&id) else { return Vec::new() };
-        session.sent_seq = session.notices.iter().map(|notice| notice.seq).fold(session.sent_seq, u64::max);
+        let Some(session) = self.open.get_mut(&id) else {
+            return Vec::new();
+        };
+        session.sent_seq = session
+            .notices
+            .iter()
+            .map(|notice| notice.seq)
+            .fold(session.sent_seq, u64::max);
         session.notices.clone()
     }
 
@@ -106,7 +143,10 @@ impl Sessions {
 
     pub(super) fn take_notified(&mut self) -> Vec<SessionId> {
         let tokens = std::mem::take(&mut self.notified_tokens);
-        tokens.into_iter().flat_map(|token| self.of_token(token)).collect()
+        tokens
+            .into_iter()
+            .flat_map(|token| self.of_token(token))
+            .collect()
     }
 
     pub(super) fn take_ended(&mut self, now: MeshTimeUs) -> Vec<SessionId> {
@@ -119,7 +159,8 @@ impl Sessions {
         ended
     }
 
-    /// Discards the notices of an expired event, which bounds the queue of a process that acknowledges nothing.
+    /// Discards the notices of an expired event, which bounds the queue of a process that
+    /// acknowledges nothing.
     pub(super) fn forget(&mut self, event: EventId) {
         for session in self.open.values_mut() {
             session.notices.retain(|notice| notice.event != event);
@@ -135,8 +176,14 @@ impl Sessions {
     }
 
     fn of_token(&self, token: Hash) -> impl Iterator<Item = SessionId> {
-        let first = SessionId { token, name: Hash::ZERO };
-        self.open.range(first..).map(|(id, _)| *id).take_while(move |id| id.token == token)
+        let first = SessionId {
+            token,
+            name: Hash::ZERO,
+        };
+        self.open
+            .range(first..)
+            .map(|(id, _)| *id)
+            .take_while(move |id| id.token == token)
     }
 
     fn set_end(&mut self, id: SessionId, ends: MeshTimeUs) {

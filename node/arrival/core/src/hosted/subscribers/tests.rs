@@ -19,7 +19,10 @@ struct OneEventPerHour;
 
 impl AttachedAgents for OneEventPerHour {
     fn admit(&self, _: EventId, _: AgentId) -> Result<Handler, Miss> {
-        Ok(Handler::Program { token: TOKEN, events_per_hour: 1 })
+        Ok(Handler::Program {
+            token: TOKEN,
+            events_per_hour: 1,
+        })
     }
 
     fn switch(&self, _: EventId, _: AgentId) -> Result<MeshTimeUs, Miss> {
@@ -28,11 +31,19 @@ impl AttachedAgents for OneEventPerHour {
 }
 
 fn session(process: u8) -> SessionId {
-    SessionId { token: TOKEN, name: Hash([process; 32]) }
+    SessionId {
+        token: TOKEN,
+        name: Hash([process; 32]),
+    }
 }
 
 fn event(target_us: i64) -> Event {
-    EventKind::Broadcast.event(EventStrategy::Hold, MeshTimeUs(target_us), Vec::new(), &[0; 32])
+    EventKind::Broadcast.event(
+        EventStrategy::Hold,
+        MeshTimeUs(target_us),
+        Vec::new(),
+        &[0; 32],
+    )
 }
 
 struct Scene {
@@ -44,8 +55,17 @@ struct Scene {
 
 impl Scene {
     fn new(agents: u64, target_us: i64) -> Self {
-        let now = HostTime { mesh: MeshTimeUs(0), wall_us: AHEAD_US, monotonic_us: AHEAD_US.unsigned_abs() };
-        let mut scene = Self { host: Subscribers::new(0), event: event(target_us), now, after: BTreeMap::new() };
+        let now = HostTime {
+            mesh: MeshTimeUs(0),
+            wall_us: AHEAD_US,
+            monotonic_us: AHEAD_US.unsigned_abs(),
+        };
+        let mut scene = Self {
+            host: Subscribers::new(0),
+            event: event(target_us),
+            now,
+            after: BTreeMap::new(),
+        };
         for agent in 0..agents {
             scene.enrol(agent);
         }
@@ -56,14 +76,24 @@ impl Scene {
     /// Creates a scene in which process 0 is ready to act for agent 0.
     fn ready() -> Self {
         let mut scene = Self::new(1, T);
-        assert_eq!(scene.told(0), [Instruction::Prepare { at_us: T + AHEAD_US }]);
+        assert_eq!(
+            scene.told(0),
+            [Instruction::Prepare {
+                at_us: T + AHEAD_US
+            }]
+        );
         scene.report(0, 0, ReportState::Ready, None);
         scene
     }
 
     fn going() -> Self {
         let mut scene = Self::ready();
-        assert_eq!(scene.at(GO).told(0), [Instruction::Go { at_us: T + AHEAD_US }]);
+        assert_eq!(
+            scene.at(GO).told(0),
+            [Instruction::Go {
+                at_us: T + AHEAD_US
+            }]
+        );
         scene.steps();
         scene
     }
@@ -74,41 +104,76 @@ impl Scene {
 
     fn at(&mut self, mesh_us: i64) -> &mut Self {
         let wall_us = mesh_us + AHEAD_US;
-        self.now = HostTime { mesh: MeshTimeUs(mesh_us), wall_us, monotonic_us: wall_us.unsigned_abs() };
+        self.now = HostTime {
+            mesh: MeshTimeUs(mesh_us),
+            wall_us,
+            monotonic_us: wall_us.unsigned_abs(),
+        };
         self.host.poll(self.now.mesh, &OneEventPerHour);
-        assert!(self.host.next_wakeup().is_none_or(|at| at > self.now.mesh), "a due timer would spin");
+        assert!(
+            self.host.next_wakeup().is_none_or(|at| at > self.now.mesh),
+            "a due timer would spin"
+        );
         self
     }
 
     /// Polls without acknowledging the answer, as if it were lost.
     fn peek(&mut self, process: u8) -> Vec<SessionNotice> {
         let after = *self.after.entry(process).or_default();
-        self.host.on_poll(self.now.mesh, session(process), after, 0).unwrap();
+        self.host
+            .on_poll(self.now.mesh, session(process), after, 0)
+            .unwrap();
         self.host.deliver(self.now, session(process))
     }
 
     fn poll(&mut self, process: u8) -> Vec<SessionNotice> {
         let notices = self.peek(process);
-        self.after.extend(notices.last().map(|notice| (process, notice.seq)));
+        self.after
+            .extend(notices.last().map(|notice| (process, notice.seq)));
         notices
     }
 
     fn told(&mut self, process: u8) -> Vec<Instruction> {
-        self.poll(process).iter().map(|notice| notice.instruction).collect()
+        self.poll(process)
+            .iter()
+            .map(|notice| notice.instruction)
+            .collect()
     }
 
-    fn report(&mut self, process: u8, agent: u64, state: ReportState, started_mesh_us: Option<i64>) {
+    fn report(
+        &mut self,
+        process: u8,
+        agent: u64,
+        state: ReportState,
+        started_mesh_us: Option<i64>,
+    ) {
         let started_us = started_mesh_us.map(|us| us.saturating_add(AHEAD_US));
-        let report = Report { event: self.event.id, agent: AgentId(agent), state, started_us, text: None };
+        let report = Report {
+            event: self.event.id,
+            agent: AgentId(agent),
+            state,
+            started_us,
+            text: None,
+        };
         self.host.on_report(self.now, session(process), &report);
     }
 
     fn steps(&mut self) -> Vec<Progress> {
-        self.host.take_progress().into_iter().map(|(_, _, step)| step).collect()
+        self.host
+            .take_progress()
+            .into_iter()
+            .map(|(_, _, step)| step)
+            .collect()
     }
 
     fn misses(&mut self) -> Vec<MissReason> {
-        let reason = |step| if let Progress::Missed(miss) = step { Some(miss.reason) } else { None };
+        let reason = |step| {
+            if let Progress::Missed(miss) = step {
+                Some(miss.reason)
+            } else {
+                None
+            }
+        };
         self.steps().into_iter().filter_map(reason).collect()
     }
 }
@@ -128,8 +193,14 @@ fn silence_has_the_reason_of_its_phase() {
 fn program_that_dies_between_polls_is_not_said_to_be_preparing() {
     let mut scene = Scene::new(1, T);
     scene.poll(0);
-    let miss = Miss::new(MissReason::NotReady, "its program did not report that it was ready");
-    assert_eq!(scene.at(T).steps(), [Progress::Received, Progress::Missed(miss)]);
+    let miss = Miss::new(
+        MissReason::NotReady,
+        "its program did not report that it was ready",
+    );
+    assert_eq!(
+        scene.at(T).steps(),
+        [Progress::Received, Progress::Missed(miss)]
+    );
 }
 
 #[test]
@@ -139,7 +210,12 @@ fn preparation_waits_for_mesh_time() {
     scene.host.set_has_mesh_time(false);
     assert_eq!(scene.at(GO - 2).told(0), []);
     scene.host.set_has_mesh_time(true);
-    assert_eq!(scene.at(GO - 1).told(0), [Instruction::Prepare { at_us: T + AHEAD_US }]);
+    assert_eq!(
+        scene.at(GO - 1).told(0),
+        [Instruction::Prepare {
+            at_us: T + AHEAD_US
+        }]
+    );
 }
 
 #[test]
@@ -158,7 +234,10 @@ fn late_report_corrects_no_answer() {
     scene.host.on_disconnect(scene.now.mesh, session(0));
     assert_eq!(scene.at(T + 900_000).misses(), [MissReason::NoAnswer]);
     scene.report(0, 0, ReportState::Done, Some(T + 7));
-    assert_eq!(scene.steps(), [Progress::Started(MeshTimeUs(T + 7)), Progress::Finished]);
+    assert_eq!(
+        scene.steps(),
+        [Progress::Started(MeshTimeUs(T + 7)), Progress::Finished]
+    );
 }
 
 #[test]
@@ -173,11 +252,21 @@ fn program_may_finish_after_its_poll_broke() {
 
 #[test]
 fn freeze_after_go_counts_only_if_the_program_obeys() {
-    let obeys = (ReportState::Cancelled, None, Progress::Missed(MissReason::Frozen.into()));
-    let acts = (ReportState::Started, Some(T), Progress::Started(MeshTimeUs(T)));
+    let obeys = (
+        ReportState::Cancelled,
+        None,
+        Progress::Missed(MissReason::Frozen.into()),
+    );
+    let acts = (
+        ReportState::Started,
+        Some(T),
+        Progress::Started(MeshTimeUs(T)),
+    );
     for (state, started_us, step) in [obeys, acts] {
         let mut scene = Scene::going();
-        scene.host.stop(scene.now.mesh, |_| Some(MissReason::Frozen.into()));
+        scene
+            .host
+            .stop(scene.now.mesh, |_| Some(MissReason::Frozen.into()));
         assert_eq!(scene.told(0), [Instruction::Cancel]);
         scene.at(T).report(0, 0, state, started_us);
         assert_eq!(scene.steps(), [step]);
@@ -188,7 +277,9 @@ fn freeze_after_go_counts_only_if_the_program_obeys() {
 fn impossible_start_is_not_trusted() {
     for started_us in [i64::MIN, GO - 1, T + 1_000_000, i64::MAX] {
         let mut scene = Scene::going();
-        scene.at(T).report(0, 0, ReportState::Done, Some(started_us));
+        scene
+            .at(T)
+            .report(0, 0, ReportState::Done, Some(started_us));
         assert_eq!(scene.misses(), [MissReason::NoAnswer]);
     }
 }
@@ -208,16 +299,28 @@ fn restarted_node_does_not_repeat_go() {
 fn minimum_needs_the_word_of_the_orchestrator() {
     for is_met in [false, true] {
         let mut scene = Scene::new(0, T);
-        scene.event = Event { minimum: 1, orchestrator: Some(NodeId(1)), ..event(T) };
+        scene.event = Event {
+            minimum: 1,
+            orchestrator: Some(NodeId(1)),
+            ..event(T)
+        };
         scene.enrol(0);
         scene.at(1_000_000).poll(0);
         scene.report(0, 0, ReportState::Ready, None);
         assert_eq!(scene.at(GO).told(0), []);
         if is_met {
             scene.host.on_minimum_met(scene.event.id);
-            assert_eq!(scene.told(0), [Instruction::Go { at_us: T + AHEAD_US }]);
+            assert_eq!(
+                scene.told(0),
+                [Instruction::Go {
+                    at_us: T + AHEAD_US
+                }]
+            );
         }
-        assert_eq!(scene.at(T).misses().contains(&MissReason::Cancelled), !is_met);
+        assert_eq!(
+            scene.at(T).misses().contains(&MissReason::Cancelled),
+            !is_met
+        );
     }
 }
 
@@ -227,17 +330,27 @@ fn rate_limit_is_named() {
     scene.event = event(T + 1_000);
     scene.enrol(0);
     let steps = scene.at(GO).steps();
-    assert!(matches!(&steps[..], [Progress::Missed(miss)] if miss.text.contains("limit is 1 per hour")), "{steps:?}");
+    assert!(
+        matches!(&steps[..], [Progress::Missed(miss)] if miss.text.contains("limit is 1 per hour")),
+        "{steps:?}"
+    );
 }
 
 #[test]
 fn distant_event_outlasts_a_freeze_and_needs_one_notice() {
     let day_us = 86_400_000_000;
     let mut scene = Scene::new(3_000, day_us);
-    scene.host.stop(scene.now.mesh, |_| Some(MissReason::Frozen.into()));
+    scene
+        .host
+        .stop(scene.now.mesh, |_| Some(MissReason::Frozen.into()));
     assert_eq!(scene.told(0), []);
     let lost = scene.at(day_us - T).peek(0);
-    assert_eq!(lost.iter().map(|notice| notice.agents.len()).collect::<Vec<_>>(), [3_000]);
+    assert_eq!(
+        lost.iter()
+            .map(|notice| notice.agents.len())
+            .collect::<Vec<_>>(),
+        [3_000]
+    );
     assert_eq!(scene.poll(0), lost);
 }
 
@@ -252,7 +365,9 @@ struct Logs {
 impl Logs {
     fn poll(&mut self, scene: &mut Scene, process: u8) {
         for notice in scene.poll(process) {
-            let Instruction::Go { at_us } = notice.instruction else { continue };
+            let Instruction::Go { at_us } = notice.instruction else {
+                continue;
+            };
             assert!(at_us == T + AHEAD_US && scene.now.mesh.0 >= GO, "early");
             for AgentId(agent) in notice.agents {
                 assert!(self.ready.contains(&(process, agent)), "go without ready");

@@ -1,7 +1,7 @@
 //! Full-stack tests with Byzantine leaders and followers.
 //!
-//! No two conflicting blocks may become final, evidence must name the offender, and a halt must report its cause.
-//! Attack numbers refer to the list in `node/chain/core/tests/README.md`.
+//! No two conflicting blocks may become final, evidence must name the offender, and a halt must
+//! report its cause. Attack numbers refer to the list in `node/chain/core/tests/README.md`.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use super::sim::malice::Attack;
 use super::sim::observer::OBSERVER;
 use super::sim::scene::{Scene, each_seed};
 
-/// Attack 31: the second block is skipped, its header becomes evidence, the proposer is jailed and the chain continues.
+/// Attack 31: the second block is skipped, its header becomes evidence, the proposer is jailed and
+/// the chain continues.
 #[test]
 fn equivocating_proposer_is_convicted() {
     each_seed(|seed| async move {
@@ -25,13 +26,15 @@ fn equivocating_proposer_is_convicted() {
         assert!(scene.has_evidence(|one| matches!(one, Evidence::DoubleHeader { .. })));
         assert_eq!(scene.locked_out(), [].into());
         scene.prove();
-        scene.wait_for(10_000, |scene| scene.locked_out() == [scene.leader].into()).await;
+        scene
+            .wait_for(10_000, |scene| scene.locked_out() == [scene.leader].into())
+            .await;
         scene.goes_on().await;
     });
 }
 
-/// Attacks 33 and 34: the leader sends conflicting blocks at the same log index, one to a single follower and one to
-/// the other two. Only one block becomes final, and no validator halts.
+/// Attacks 33 and 34: the leader sends conflicting blocks at the same log index, one to a single
+/// follower and one to the other two. Only one block becomes final, and no validator halts.
 #[test]
 fn split_log_never_finalises_conflicting_blocks() {
     each_seed(|seed| async move {
@@ -44,28 +47,48 @@ fn split_log_never_finalises_conflicting_blocks() {
     });
 }
 
-/// Attack 39: two of four validators collude, so a fork can no longer be prevented. Both are convicted, and every
-/// honest validator that sees both branches halts permanently.
+/// Attack 39: two of four validators collude, so a fork can no longer be prevented. Both are
+/// convicted, and every honest validator that sees both branches halts permanently.
 #[test]
 fn colluders_are_convicted_and_honest_validators_halt() {
     each_seed(|seed| async move {
         let scene = Scene::new(seed).await;
-        let second = *scene.world.nodes().iter().find(|node| **node != scene.leader).unwrap();
+        let second = *scene
+            .world
+            .nodes()
+            .iter()
+            .find(|node| **node != scene.leader)
+            .unwrap();
         scene.world.common.corrupt(scene.leader, Attack::VotesTwice);
         scene.world.common.corrupt(second, Attack::VotesTwice);
-        scene.wait_for(10_000, |scene| scene.honest().iter().all(|node| scene.halted().contains(node))).await;
+        scene
+            .wait_for(10_000, |scene| {
+                scene
+                    .honest()
+                    .iter()
+                    .all(|node| scene.halted().contains(node))
+            })
+            .await;
         scene.check();
         assert_eq!(scene.named(), [scene.leader, second].into());
         let truth = scene.world.common.truth.lock();
-        for (node, report) in truth.halts.iter().filter(|(node, _)| !truth.liars.contains(node) && **node != OBSERVER) {
-            // The halt cause depends on which arrives first: both equivocations, or enough false votes to make a quorum
-            // impossible.
+        for (node, report) in truth
+            .halts
+            .iter()
+            .filter(|(node, _)| !truth.liars.contains(node) && **node != OBSERVER)
+        {
+            // The halt cause depends on which arrives first: both equivocations, or enough false
+            // votes to make a quorum impossible.
             let told = match report.cause {
                 HaltCause::TooManyOffenders => "new chain id",
                 HaltCause::NoQuorum => "a new round that leaves the block out",
                 _ => panic!("{node}: {report:?}"),
             };
-            assert!(report.sentence.contains(told) && !report.evidence().is_empty(), "{}", report.sentence);
+            assert!(
+                report.sentence.contains(told) && !report.evidence().is_empty(),
+                "{}",
+                report.sentence
+            );
         }
     });
 }
@@ -101,27 +124,40 @@ fn wrong_state_root_is_refuted() {
 fn withheld_votes_do_not_stall_chain() {
     each_seed(|seed| async move {
         let scene = Scene::new(seed).await;
-        scene.world.common.corrupt(scene.leader, Attack::WithholdsVotes);
+        scene
+            .world
+            .common
+            .corrupt(scene.leader, Attack::WithholdsVotes);
         scene.goes_on().await;
         scene.check();
         assert_eq!(scene.named(), [].into());
     });
 }
 
-/// Attack 36: a censored client is served without manual intervention. The followers hold its transactions, detect the
-/// censorship and depose the leader.
+/// Attack 36: a censored client is served without manual intervention. The followers hold its
+/// transactions, detect the censorship and depose the leader.
 #[test]
 fn censored_client_is_served_by_next_leader() {
     each_seed(|seed| async move {
         let scene = Scene::new(seed).await;
-        let served = |scene: &Scene| scene.logs.lock().paid.iter().filter(|paid| paid.from == 0).count();
+        let served = |scene: &Scene| {
+            scene
+                .logs
+                .lock()
+                .paid
+                .iter()
+                .filter(|paid| paid.from == 0)
+                .count()
+        };
         scene.world.common.corrupt(scene.leader, Attack::Censors(0));
         // Let transactions that were already ordered become final.
         SimRuntime::sleep(Duration::from_millis(500)).await;
         let before = served(&scene);
         scene.attack().await;
         assert_eq!(served(&scene), before, "censored");
-        scene.wait_for(20_000, |scene| served(scene) > before + 1).await;
+        scene
+            .wait_for(20_000, |scene| served(scene) > before + 1)
+            .await;
         assert_eq!(scene.recalls(), 1, "{}", scene.told());
         scene.check();
         scene.goes_on().await;
@@ -140,13 +176,18 @@ fn idle_leader_is_replaced() {
     });
 }
 
-/// Attack 36: with one validator down, the two remaining followers need the leader's vote to elect a successor. The
-/// chain continues whether or not they get it.
+/// Attack 36: with one validator down, the two remaining followers need the leader's vote to elect
+/// a successor. The chain continues whether or not they get it.
 #[test]
 fn chain_survives_censor_with_one_validator_down() {
     each_seed(|seed| async move {
         let mut scene = Scene::new(seed).await;
-        let down = *scene.world.nodes().iter().find(|node| **node != scene.leader).unwrap();
+        let down = *scene
+            .world
+            .nodes()
+            .iter()
+            .find(|node| **node != scene.leader)
+            .unwrap();
         scene.world.crash(down).await;
         scene.world.common.corrupt(scene.leader, Attack::Censors(0));
         scene.wait_for(20_000, |scene| scene.recalls() > 0).await;
@@ -162,7 +203,12 @@ fn single_complainer_cannot_depose_leader() {
     each_seed(|seed| async move {
         let scene = Scene::new(seed).await;
         let (leader, term) = scene.leads();
-        let liar = *scene.world.nodes().iter().find(|node| **node != leader).unwrap();
+        let liar = *scene
+            .world
+            .nodes()
+            .iter()
+            .find(|node| **node != leader)
+            .unwrap();
         scene.world.common.corrupt(liar, Attack::Complains);
         for _ in 0..4 {
             scene.attack().await;
@@ -178,10 +224,17 @@ fn final_height_in_new_term_is_skipped() {
     each_seed(|seed| async move {
         let scene = Scene::new(seed).await;
         let process = scene.world.common.process(scene.leader).unwrap();
-        let next = *scene.world.nodes().iter().find(|node| **node != scene.leader).unwrap();
+        let next = *scene
+            .world
+            .nodes()
+            .iter()
+            .find(|node| **node != scene.leader)
+            .unwrap();
         scene.world.common.corrupt(next, Attack::RepeatsHeights);
         process.group.transfer_leader(next.0).await.unwrap();
-        scene.wait_for(20_000, |scene| scene.world.common.truth.lock().noops > 10).await;
+        scene
+            .wait_for(20_000, |scene| scene.world.common.truth.lock().noops > 10)
+            .await;
         scene.check();
         scene.goes_on().await;
     });
@@ -192,12 +245,20 @@ fn final_height_in_new_term_is_skipped() {
 fn forged_votes_are_rejected_and_counted() {
     each_seed(|seed| async move {
         let scene = Scene::new(seed).await;
-        scene.world.common.corrupt(scene.leader, Attack::ForgesVotes);
+        scene
+            .world
+            .common
+            .corrupt(scene.leader, Attack::ForgesVotes);
         scene.attack().await;
         scene.check();
         for node in scene.honest() {
             let process = scene.world.common.process(node).unwrap();
-            let refused = process.shared.core().tracker.refusals().of(scene.leader, Refusal::BadSignature);
+            let refused = process
+                .shared
+                .core()
+                .tracker
+                .refusals()
+                .of(scene.leader, Refusal::BadSignature);
             assert!(refused > 0, "{node} counted nothing");
         }
         assert!(scene.named().is_subset(&[scene.leader].into()));

@@ -1,4 +1,5 @@
-//! Validator-set changes by vote: the chain continues without a gap, in a new Raft group for each set.
+//! Validator-set changes by vote: the chain continues without a gap, in a new Raft group for each
+//! set.
 
 use std::time::Duration;
 
@@ -19,10 +20,17 @@ use super::sim::{Plan, run, seat};
 const SEEDS: u64 = 24;
 
 const fn plan() -> Plan {
-    Plan { lying_disks: false, hour_ahead: false, takes_seat: true, intrusion: None, plant: None }
+    Plan {
+        lying_disks: false,
+        hour_ahead: false,
+        takes_seat: true,
+        intrusion: None,
+        plant: None,
+    }
 }
 
-/// Restarts stopped validators until `done` returns `true`. Each validator restarts in the current epoch of its ledger.
+/// Restarts stopped validators until `done` returns `true`. Each validator restarts in the current
+/// epoch of its ledger.
 pub(super) async fn kept_running(scene: &mut Scene, most_ms: u64, done: impl Fn(&Scene) -> bool) {
     for _ in 0..most_ms / 20 {
         if done(scene) {
@@ -38,22 +46,41 @@ pub(super) async fn kept_running(scene: &mut Scene, most_ms: u64, done: impl Fn(
 }
 
 fn epoch_of(scene: &Scene, node: NodeId) -> Option<Epoch> {
-    scene.world.common.process(node).map(|process| process.epoch)
+    scene
+        .world
+        .common
+        .process(node)
+        .map(|process| process.epoch)
 }
 
-/// Asserts that every final block can be verified from the genesis alone, across the validator-set change.
+/// Asserts that every final block can be verified from the genesis alone, across the validator-set
+/// change.
 fn the_genesis_is_enough(scene: &Scene, store: &LedgerStore, last: u64) {
     let genesis = &scene.world.common.genesis;
     let all = store.validator_set_changes().unwrap();
     let mut led = 0;
     for height in 1..=last {
-        let StoredBlock { block, certificate, commitment, .. } = store.block(Height(height)).unwrap().unwrap();
-        let validator_set_changes = needed_for_certificate(&genesis.validators, &all, &certificate).to_vec();
+        let StoredBlock {
+            block,
+            certificate,
+            commitment,
+            ..
+        } = store.block(Height(height)).unwrap().unwrap();
+        let validator_set_changes =
+            needed_for_certificate(&genesis.validators, &all, &certificate).to_vec();
         led = validator_set_changes.len();
-        let proof = FinalityProof { header: block.header, commitment, certificate, validator_set_changes };
+        let proof = FinalityProof {
+            header: block.header,
+            commitment,
+            certificate,
+            validator_set_changes,
+        };
         assert_eq!(proof.verify(genesis), Ok(()), "block {height}");
         // Without the change in the proof, certificates by the new set are rejected.
-        let bare = FinalityProof { validator_set_changes: Vec::new(), ..proof };
+        let bare = FinalityProof {
+            validator_set_changes: Vec::new(),
+            ..proof
+        };
         assert_eq!(bare.verify(genesis).is_ok(), led == 0);
     }
     assert_eq!((led, all.len()), (1, 1));
@@ -66,11 +93,19 @@ fn chain_continues_after_validator_removal() {
     each_seed(|seed| async move {
         let mut scene = Scene::with(seed, plan()).await;
         let loser = seat::loser(&scene.world.common);
-        let stay: Vec<NodeId> = scene.world.nodes().into_iter().filter(|node| *node != loser).collect();
+        let stay: Vec<NodeId> = scene
+            .world
+            .nodes()
+            .into_iter()
+            .filter(|node| *node != loser)
+            .collect();
         SimRuntime::spawn(seat::take(scene.world.common.clone()));
         kept_running(&mut scene, 30_000, |scene| {
             let is_over = scene.world.common.has_left(loser);
-            is_over && stay.iter().all(|node| epoch_of(scene, *node) == Some(Epoch(1)))
+            is_over
+                && stay
+                    .iter()
+                    .all(|node| epoch_of(scene, *node) == Some(Epoch(1)))
         })
         .await;
         let before = scene.top();
@@ -89,13 +124,26 @@ fn chain_continues_after_validator_removal() {
     });
 }
 
-/// Injects the usual crashes, partitions, pauses, clock jumps and disk faults while the set changes.
+/// Injects the usual crashes, partitions, pauses, clock jumps and disk faults while the set
+/// changes.
 #[test]
 fn invariants_hold_during_set_change() {
     for seed in 1..=SEEDS {
         // A run counts as recovered only when every remaining validator is in the new epoch.
         let outcome = run(1_000 + seed, plan());
-        let told = || outcome.trace.iter().map(|(at, line)| format!("{at:>7} ms  {line}\n")).collect::<String>();
-        assert!(outcome.violations.is_empty(), "seed {}:\n{}{:#?}", outcome.seed, told(), outcome.violations);
+        let told = || {
+            outcome
+                .trace
+                .iter()
+                .map(|(at, line)| format!("{at:>7} ms  {line}\n"))
+                .collect::<String>()
+        };
+        assert!(
+            outcome.violations.is_empty(),
+            "seed {}:\n{}{:#?}",
+            outcome.seed,
+            told(),
+            outcome.violations
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! Seeded full-stack fault-injection tests. The simulator is in `sim`.
 //!
-//! A failure prints its seed and trace. Reproduce it with `cargo run -p mesh30k-chain-core --example faults -- SEED`.
+//! A failure prints its seed and trace. Reproduce it with
+//! `cargo run -p mesh30k-chain-core --example faults -- SEED`.
 #![allow(unreachable_pub)]
 
 mod byzantine;

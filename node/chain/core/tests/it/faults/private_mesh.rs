@@ -64,16 +64,41 @@ impl Mesh {
             validator_key: validator_key(1).public(),
             registration: registration(1),
         };
-        let Genesis { chain, time, regions, .. } = genesis(1, 0);
+        let Genesis {
+            chain,
+            time,
+            regions,
+            ..
+        } = genesis(1, 0);
         let genesis = Genesis::private(chain, time, founder, regions);
         let context = genesis.context();
         let invitation = key("invitation", 0);
-        let plan = Plan { lying_disks: false, hour_ahead: false, takes_seat: false, intrusion: None, plant: None };
+        let plan = Plan {
+            lying_disks: false,
+            hour_ahead: false,
+            takes_seat: false,
+            intrusion: None,
+            plant: None,
+        };
         let world = World::of(seed, plan, genesis, MEMBERS).await;
-        let scene = Scene { world, logs: Default::default(), closing: Default::default(), leader: NodeId(1) };
-        let mut mesh = Self { scene, nonces: BTreeMap::new(), epoch: Epoch(0) };
+        let scene = Scene {
+            world,
+            logs: Default::default(),
+            closing: Default::default(),
+            leader: NodeId(1),
+        };
+        let mut mesh = Self {
+            scene,
+            nonces: BTreeMap::new(),
+            epoch: Epoch(0),
+        };
         // One use is left over, for a recovery to revoke.
-        let invite = CreateInvitation { key: invitation.public(), expires: EXPIRES, uses: 4, role };
+        let invite = CreateInvitation {
+            key: invitation.public(),
+            expires: EXPIRES,
+            uses: 4,
+            role,
+        };
         mesh.execute(1, Operation::CreateInvitation(invite)).await;
         for member in 2..=MEMBERS {
             let account_key = key("host", member);
@@ -81,9 +106,14 @@ impl Mesh {
                 name: format!("m{member}").parse().unwrap(),
                 account_key: account_key.public(),
                 validator_key: validator_key(member).public(),
-                node: registration(member).sign(&context, &account_of(&account_key), &key("transport", member)),
+                node: registration(member).sign(
+                    &context,
+                    &account_of(&account_key),
+                    &key("transport", member),
+                ),
             };
-            let admit = application.sign(&context, &invitation, &account_key, &validator_key(member));
+            let admit =
+                application.sign(&context, &invitation, &account_key, &validator_key(member));
             mesh.execute(1, Operation::AdmitMember(admit)).await;
         }
         mesh
@@ -94,13 +124,19 @@ impl Mesh {
         let key = key("host", sender);
         let context = self.scene.world.common.genesis.context();
         let nonce = self.nonces.entry(sender).or_default();
-        let signed = Transaction::new(&context, account_of(&key), *nonce, EXPIRES, Uftns::ZERO, op).sign(&[&key]);
+        let signed = Transaction::new(&context, account_of(&key), *nonce, EXPIRES, Uftns::ZERO, op)
+            .sign(&[&key]);
         *nonce += 1;
         kept_running(&mut self.scene, STEP_MS, |scene| {
-            scene.world.nodes().into_iter().filter_map(|node| scene.world.common.process(node)).any(|process| {
-                process.submit(&signed).ok();
-                process.final_height(&signed.id()).is_some()
-            })
+            scene
+                .world
+                .nodes()
+                .into_iter()
+                .filter_map(|node| scene.world.common.process(node))
+                .any(|process| {
+                    process.submit(&signed).ok();
+                    process.final_height(&signed.id()).is_some()
+                })
         })
         .await;
     }
@@ -114,9 +150,21 @@ impl Mesh {
         };
         self.epoch = self.epoch.next();
         let expected = ValidatorSet(members.iter().map(seat).collect());
-        self.scene.world.common.truth.lock().expect(self.epoch, expected);
+        self.scene
+            .world
+            .common
+            .truth
+            .lock()
+            .expect(self.epoch, expected);
         let validators = members.iter().copied().map(NodeId).collect();
-        self.execute(sender, Operation::SeatValidators(SeatValidators { validators, approval: None })).await;
+        self.execute(
+            sender,
+            Operation::SeatValidators(SeatValidators {
+                validators,
+                approval: None,
+            }),
+        )
+        .await;
         self.wait_in_epoch(members).await;
     }
 
@@ -125,13 +173,25 @@ impl Mesh {
         let epoch = self.epoch;
         let has_block = |scene: &Scene, member: u64| {
             let process = scene.world.common.process(NodeId(member));
-            process.is_some_and(|process| query::epoch_validators(&process.store, epoch).unwrap().is_some())
+            process.is_some_and(|process| {
+                query::epoch_validators(&process.store, epoch)
+                    .unwrap()
+                    .is_some()
+            })
         };
-        kept_running(&mut self.scene, STEP_MS, |scene| members.iter().all(|member| has_block(scene, *member))).await;
+        kept_running(&mut self.scene, STEP_MS, |scene| {
+            members.iter().all(|member| has_block(scene, *member))
+        })
+        .await;
     }
 
     fn store(&self, member: u64) -> LedgerStore {
-        self.scene.world.common.process(NodeId(member)).unwrap().store
+        self.scene
+            .world
+            .common
+            .process(NodeId(member))
+            .unwrap()
+            .store
     }
 
     /// Asserts that `member` has every block that was final anywhere.
@@ -140,7 +200,14 @@ impl Mesh {
         let store = self.store(member);
         let truth = self.scene.world.common.truth.lock();
         for (height, known) in &truth.finals {
-            assert_eq!(store.block(*height).unwrap().map(|stored| stored.block.id()), Some(known.block), "{height}");
+            assert_eq!(
+                store
+                    .block(*height)
+                    .unwrap()
+                    .map(|stored| stored.block.id()),
+                Some(known.block),
+                "{height}"
+            );
         }
     }
 }
@@ -154,21 +221,49 @@ fn replay(genesis: &Genesis, peer: &LedgerStore, last: Height) -> LedgerStore {
         if let Some(recovery) = recoveries.find(|change| change.last().height.next() == height) {
             store.apply_set_change(recovery).unwrap();
         }
-        let StoredBlock { block, certificate, .. } = peer.block(height).unwrap().unwrap();
-        let Execution { changes, outcomes, due, commitment, transactions, .. } = execute(&store, &block).unwrap();
-        let validator_set_changes = needed_for_certificate(&genesis.validators, &all, &certificate).to_vec();
-        let proof =
-            FinalityProof { header: block.header, commitment, certificate: certificate.clone(), validator_set_changes };
+        let StoredBlock {
+            block, certificate, ..
+        } = peer.block(height).unwrap().unwrap();
+        let Execution {
+            changes,
+            outcomes,
+            due,
+            commitment,
+            transactions,
+            ..
+        } = execute(&store, &block).unwrap();
+        let validator_set_changes =
+            needed_for_certificate(&genesis.validators, &all, &certificate).to_vec();
+        let proof = FinalityProof {
+            header: block.header,
+            commitment,
+            certificate: certificate.clone(),
+            validator_set_changes,
+        };
         assert_eq!(proof.verify(genesis), Ok(()), "block {height}");
-        let stored = StoredBlock { block, certificate, outcomes, due, commitment };
+        let stored = StoredBlock {
+            block,
+            certificate,
+            outcomes,
+            due,
+            commitment,
+        };
         let changes = &changes;
         let transactions = transactions.as_slice();
-        store.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
+        store
+            .commit(&FinalBlock {
+                stored: &stored,
+                changes,
+                transactions,
+                position: None,
+            })
+            .unwrap();
     }
     store
 }
 
-/// Asserts that an outsider cannot sign a recovery, and that the plain member 3 cannot pose as an operator.
+/// Asserts that an outsider cannot sign a recovery, and that the plain member 3 cannot pose as an
+/// operator.
 fn assert_only_members_recover(genesis: &Genesis, peer: &LedgerStore) {
     let mut changes = peer.validator_set_changes().unwrap();
     let height = changes.pop().unwrap().restart_terms().unwrap().base.height;
@@ -176,37 +271,70 @@ fn assert_only_members_recover(genesis: &Genesis, peer: &LedgerStore) {
     let base = peer.block(height).unwrap().unwrap();
     let sign = |member: MemberRecord, key: &SecretKey| {
         let certified = (base.certificate.clone(), base.commitment);
-        MemberRecovery::sign(&state, certified, Vec::new(), member, validator_key(9).public(), key).unwrap()
+        MemberRecovery::sign(
+            &state,
+            certified,
+            Vec::new(),
+            member,
+            validator_key(9).public(),
+            key,
+        )
+        .unwrap()
     };
     let verifies = |recovery: MemberRecovery| {
-        Authority::led_by(genesis, &changes).unwrap().pass(&ValidatorSetChange::Recovery(Box::new(recovery))).is_ok()
+        Authority::led_by(genesis, &changes)
+            .unwrap()
+            .pass(&ValidatorSetChange::Recovery(Box::new(recovery)))
+            .is_ok()
     };
     let third = query::member(&state, NodeId(3)).unwrap().unwrap();
     let outsider = key("outsider", 0);
     assert!(!verifies(sign(third.clone(), &outsider)));
-    assert!(!verifies(sign(MemberRecord { account_key: outsider.public(), ..third.clone() }, &outsider)));
+    assert!(!verifies(sign(
+        MemberRecord {
+            account_key: outsider.public(),
+            ..third.clone()
+        },
+        &outsider
+    )));
     let stale = sign(third, &key("host", 3));
     let mut posing = stale.clone();
-    posing.operators.operators.keys.push(key("host", 3).public());
+    posing
+        .operators
+        .operators
+        .keys
+        .push(key("host", 3).public());
     assert!(!stale.is_by_operator() && !verifies(posing));
-    let restored_founder = sign(query::member(&state, NodeId(1)).unwrap().unwrap(), &key("host", 1));
+    let restored_founder = sign(
+        query::member(&state, NodeId(1)).unwrap().unwrap(),
+        &key("host", 1),
+    );
     assert!(restored_founder.is_by_operator() && verifies(restored_founder));
     assert!(stale.applies_to(&state).unwrap() && !stale.applies_to(peer).unwrap());
     assert!(verifies(stale));
 }
 
-/// Asserts that a snapshot of the first epoch's last block leaves no gap in the validator-set changes.
+/// Asserts that a snapshot of the first epoch's last block leaves no gap in the validator-set
+/// changes.
 fn assert_snapshot_keeps_set_change(genesis: &Genesis, peer: &LedgerStore) {
     let change = peer.validator_set_changes().unwrap().remove(0);
     let old = replay(genesis, peer, change.last().height);
     let new = newcomer(genesis);
     let shown = old.with_snapshot(genesis.context(), |view| {
         let view = view.unwrap();
-        let manifest = view.manifest.clone().verify(&genesis.context(), &genesis.validators, Height(0)).unwrap();
+        let manifest = view
+            .manifest
+            .clone()
+            .verify(&genesis.context(), &genesis.validators, Height(0))
+            .unwrap();
         let mut assembler = Assembler::new(manifest);
         let mut pairs = Vec::new();
         for index in 0..view.manifest.chunks.len() {
-            pairs.extend(assembler.on_chunk(index, &view.chunk(index).unwrap().unwrap()).unwrap());
+            pairs.extend(
+                assembler
+                    .on_chunk(index, &view.chunk(index).unwrap().unwrap())
+                    .unwrap(),
+            );
         }
         new.install_snapshot(assembler, pairs).unwrap();
     });
@@ -214,7 +342,8 @@ fn assert_snapshot_keeps_set_change(genesis: &Genesis, peer: &LedgerStore) {
     assert_eq!(new.validator_set_changes().unwrap(), [change]);
 }
 
-/// The founder sleeps through two changes, returns to a Raft group that no longer exists, and is seated again.
+/// The founder sleeps through two changes, returns to a Raft group that no longer exists, and is
+/// seated again.
 #[test]
 fn chain_survives_arbitrary_validator_changes() {
     each_seed(|seed| async move {
@@ -247,7 +376,11 @@ fn surviving_validator_recovers_with_its_ordered_blocks() {
         SimRuntime::sleep(Duration::from_secs(3)).await;
         let second = mesh.scene.world.common.process(NodeId(2)).unwrap();
         for polls in 0.. {
-            assert!(polls < 100_000, "no block was ordered: {}", mesh.scene.told());
+            assert!(
+                polls < 100_000,
+                "no block was ordered: {}",
+                mesh.scene.told()
+            );
             if second.shared.core().tracker.unfinal() > 0 {
                 break;
             }
@@ -262,10 +395,17 @@ fn surviving_validator_recovers_with_its_ordered_blocks() {
         mesh.assert_nothing_lost(2);
         let genesis = &mesh.scene.world.common.genesis;
         let store = mesh.store(2);
-        let members: Vec<u64> = query::members(&store).unwrap().iter().map(|member| member.node.0).collect();
+        let members: Vec<u64> = query::members(&store)
+            .unwrap()
+            .iter()
+            .map(|member| member.node.0)
+            .collect();
         assert_eq!(members, [1, 2, 3, 4]);
         assert!(query::invitations(&store).unwrap().is_empty());
-        assert_eq!(query::operators(&store).unwrap().keys, [1, 2].map(|member| key("host", member).public()));
+        assert_eq!(
+            query::operators(&store).unwrap().keys,
+            [1, 2].map(|member| key("host", member).public())
+        );
         replay(genesis, &store, query::tip(&store).unwrap().height);
         comes_back(genesis, &store);
         assert_only_members_recover(genesis, &store);
@@ -278,7 +418,9 @@ fn member_without_seat_recovers() {
         let mut mesh = Mesh::start(seed).await;
         let top = Height(mesh.scene.top());
         let is_level = |scene: &Scene| {
-            let tip = query::tip(&scene.world.common.process(NodeId(4)).unwrap().store).unwrap().height;
+            let tip = query::tip(&scene.world.common.process(NodeId(4)).unwrap().store)
+                .unwrap()
+                .height;
             tip >= top && tip == Height(scene.top())
         };
         kept_running(&mut mesh.scene, STEP_MS, is_level).await;
@@ -297,7 +439,14 @@ fn member_without_seat_recovers() {
 
 /// Gives the `wrong` members a clock error for 12 s. The ledger must then return to the true time.
 async fn survive_clock_error(mesh: &mut Mesh, wrong: &[u64], error_ms: i64) {
-    let clock_of = |member: &u64| mesh.scene.world.common.process(NodeId(*member)).unwrap().clock;
+    let clock_of = |member: &u64| {
+        mesh.scene
+            .world
+            .common
+            .process(NodeId(*member))
+            .unwrap()
+            .clock
+    };
     let clocks: Vec<_> = wrong.iter().map(clock_of).collect();
     for clock in &clocks {
         clock.set_error_ms(error_ms);
@@ -308,9 +457,17 @@ async fn survive_clock_error(mesh: &mut Mesh, wrong: &[u64], error_ms: i64) {
     }
     let corrected = clocks[0].now();
     let store = mesh.store(1);
-    kept_running(&mut mesh.scene, STEP_MS, |_| (corrected..EXPIRES).contains(&query::tip(&store).unwrap().time)).await;
+    kept_running(&mut mesh.scene, STEP_MS, |_| {
+        (corrected..EXPIRES).contains(&query::tip(&store).unwrap().time)
+    })
+    .await;
     let invitation = key("invitation", corrected.0).public();
-    let invite = CreateInvitation { key: invitation, expires: EXPIRES, uses: 1, role: InvitedRole::Member };
+    let invite = CreateInvitation {
+        key: invitation,
+        expires: EXPIRES,
+        uses: 1,
+        role: InvitedRole::Member,
+    };
     mesh.execute(1, Operation::CreateInvitation(invite)).await;
 }
 
@@ -318,7 +475,11 @@ async fn survive_clock_error(mesh: &mut Mesh, wrong: &[u64], error_ms: i64) {
 fn ledger_returns_to_true_time_after_clocks_were_a_year_off() {
     const YEAR_MS: i64 = 365 * 86_400_000;
     each_seed(|seed| async move {
-        let error_ms = if seed.is_multiple_of(2) { YEAR_MS } else { -YEAR_MS };
+        let error_ms = if seed.is_multiple_of(2) {
+            YEAR_MS
+        } else {
+            -YEAR_MS
+        };
         let mut mesh = Mesh::start(seed).await;
         survive_clock_error(&mut mesh, &[1], error_ms).await;
         mesh.seat(1, &[1, 2, 3]).await;

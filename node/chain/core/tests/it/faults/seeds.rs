@@ -6,20 +6,55 @@ use super::sim::{Outcome, Plan, run};
 const PART: u64 = 25;
 
 fn hold(first: u64) -> Vec<Outcome> {
-    let outcomes: Vec<Outcome> = (first..first + PART).map(|seed| run(seed, Plan::of(seed))).collect();
+    let outcomes: Vec<Outcome> = (first..first + PART)
+        .map(|seed| run(seed, Plan::of(seed)))
+        .collect();
     for outcome in &outcomes {
-        let told = || outcome.trace.iter().map(|(at, line)| format!("{at:>7} ms  {line}\n")).collect::<String>();
-        assert!(outcome.violations.is_empty(), "seed {}:\n{}{:#?}", outcome.seed, told(), outcome.violations);
+        let told = || {
+            outcome
+                .trace
+                .iter()
+                .map(|(at, line)| format!("{at:>7} ms  {line}\n"))
+                .collect::<String>()
+        };
+        assert!(
+            outcome.violations.is_empty(),
+            "seed {}:\n{}{:#?}",
+            outcome.seed,
+            told(),
+            outcome.violations
+        );
     }
     // Seeds that inject no faults or complete no payments would prove nothing.
     let sum = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).sum::<u64>();
-    let faults = |name: &str| outcomes.iter().filter_map(|outcome| outcome.faults.get(name)).sum::<u64>();
-    for name in ["crash", "partition", "weather", "pause", "clock", "stall", "full disk", "fsync error", "bit flip"] {
-        assert!(faults(name) > 0, "no {name} in seeds {first} to {}", first + PART - 1);
+    let faults = |name: &str| {
+        outcomes
+            .iter()
+            .filter_map(|outcome| outcome.faults.get(name))
+            .sum::<u64>()
+    };
+    for name in [
+        "crash",
+        "partition",
+        "weather",
+        "pause",
+        "clock",
+        "stall",
+        "full disk",
+        "fsync error",
+        "bit flip",
+    ] {
+        assert!(
+            faults(name) > 0,
+            "no {name} in seeds {first} to {}",
+            first + PART - 1
+        );
     }
     assert!(faults("attacker") > 0);
     assert!(sum(|outcome| outcome.paid) > 20 * PART && sum(|outcome| outcome.looks) > PART);
-    assert!(sum(|outcome| outcome.terms) > 2 * PART && sum(|outcome| outcome.acknowledged) > 20 * PART);
+    assert!(
+        sum(|outcome| outcome.terms) > 2 * PART && sum(|outcome| outcome.acknowledged) > 20 * PART
+    );
     outcomes
 }
 

@@ -1,9 +1,12 @@
-//! What one validator tells the others in the agreement, when its disk is full or it restarts or loses power.
+//! What one validator tells the others in the agreement, when its disk is full or it restarts or
+//! loses power.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mesh30k_chain_core::{AgreementMessage, Applied, Core, Hooks, LedgerStore, SharedCore, SignatureCache};
+use mesh30k_chain_core::{
+    AgreementMessage, Applied, Core, Hooks, LedgerStore, SharedCore, SignatureCache,
+};
 use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::finality::agreement::{Ballot, Stance};
 use mesh30k_consensus::finality::{ChainAction, ChainTracker, FinalTip, Proposer, TrackerConfig};
@@ -21,7 +24,9 @@ const NOW: TimeMs = TimeMs(START_MS + 10_000);
 fn disk_with_genesis(mode: FlushMode) -> MemDisk {
     let disk = MemDisk::new(mode);
     let store = LedgerStore::new(Arc::new(disk.open()));
-    store.replace_state(&genesis(4, 1).initial_changes().unwrap(), None).unwrap();
+    store
+        .replace_state(&genesis(4, 1).initial_changes().unwrap(), None)
+        .unwrap();
     disk.flush();
     disk
 }
@@ -31,7 +36,12 @@ fn start(disk: &MemDisk) -> Arc<SharedCore> {
     let genesis = genesis(4, 1);
     let store = LedgerStore::new(Arc::new(disk.open()));
     let at = query::tip(&store).unwrap();
-    let tip = FinalTip { height: at.height, block: at.block, commitment: Hash::ZERO, time: at.time };
+    let tip = FinalTip {
+        height: at.height,
+        block: at.block,
+        commitment: Hash::ZERO,
+        time: at.time,
+    };
     let config = TrackerConfig {
         context: genesis.context(),
         validators: genesis.validators.clone(),
@@ -40,7 +50,12 @@ fn start(disk: &MemDisk) -> Arc<SharedCore> {
         own: Some(NodeId(1)),
     };
     let signatures = Arc::new(SignatureCache::default());
-    let mut core = Core::new(ChainTracker::new(config, tip), Proposer::new(NOW), store, signatures);
+    let mut core = Core::new(
+        ChainTracker::new(config, tip),
+        Proposer::new(NOW),
+        store,
+        signatures,
+    );
     core.set_network_kind(genesis.kind());
     let hooks = Hooks {
         now: Box::new(|| NOW),
@@ -68,10 +83,14 @@ fn hear(shared: &SharedCore, view: u32, block: BlockId) {
 }
 
 fn all_sent(shared: &Arc<SharedCore>) -> Vec<Stance> {
-    let stances = shared.agree().unwrap().into_iter().filter_map(|message| match message {
-        AgreementMessage::Stance(stance) => Some(*stance),
-        AgreementMessage::Fetch { .. } => None,
-    });
+    let stances = shared
+        .agree()
+        .unwrap()
+        .into_iter()
+        .filter_map(|message| match message {
+            AgreementMessage::Stance(stance) => Some(*stance),
+            AgreementMessage::Fetch { .. } => None,
+        });
     stances.collect()
 }
 
@@ -113,13 +132,25 @@ fn next_block(shared: &SharedCore, time: TimeMs) -> Block {
 
 /// Delivers a block from Raft. Its log index is its height.
 fn commit(shared: &SharedCore, block: &Block) {
-    let applied = shared.apply(LogPosition { term: 1, index: block.header.height.0 }, &encode(block)).unwrap();
+    let applied = shared
+        .apply(
+            LogPosition {
+                term: 1,
+                index: block.header.height.0,
+            },
+            &encode(block),
+        )
+        .unwrap();
     assert_eq!(applied, Applied::Executed(block.header.height));
 }
 
-/// Delivers a lock on `block` in view 0 from two other validators. This validator's lock completes the quorum.
+/// Delivers a lock on `block` in view 0 from two other validators. This validator's lock completes
+/// the quorum.
 fn hear_locks(shared: &SharedCore, block: &Block) {
-    let ballot = Ballot { view: 0, block: block.id() };
+    let ballot = Ballot {
+        view: 0,
+        block: block.id(),
+    };
     let stance = Stance {
         epoch: Epoch(0),
         round: Round(0),
@@ -137,7 +168,9 @@ fn hear_locks(shared: &SharedCore, block: &Block) {
 /// Returns whether the validator has asked to sign a vote since the last call.
 fn votes(shared: &SharedCore) -> bool {
     let actions: Vec<ChainAction> = std::iter::from_fn(|| shared.core().next_action()).collect();
-    actions.iter().any(|action| matches!(action, ChainAction::SignAndSendVote { .. }))
+    actions
+        .iter()
+        .any(|action| matches!(action, ChainAction::SignAndSendVote { .. }))
 }
 
 /// Starts a validator whose fsyncs wait for the test, and lets it vote for block 1.
@@ -168,7 +201,13 @@ fn lock_is_neither_sent_nor_voted_on_before_it_is_on_disk() {
     assert_eq!(sent(&shared), None);
     disk.flush();
     let stance = sent(&shared).unwrap();
-    assert_eq!(stance.lock, Some(Ballot { view: 0, block: block.id() }));
+    assert_eq!(
+        stance.lock,
+        Some(Ballot {
+            view: 0,
+            block: block.id()
+        })
+    );
 
     disk.crash(0);
     let shared = start(&disk);
@@ -214,10 +253,17 @@ fn prevote_that_a_power_failure_erased_is_not_contradicted() {
     }
     let mut said: Vec<Stance> = Vec::new();
     for _ in 0..3 {
-        said.extend(all_sent(&shared).into_iter().filter(|stance| stance.height == Height(2)));
+        said.extend(
+            all_sent(&shared)
+                .into_iter()
+                .filter(|stance| stance.height == Height(2)),
+        );
         disk.flush();
     }
-    let said: Vec<_> = said.iter().map(|stance| (stance.view, stance.prevote, stance.lock)).collect();
+    let said: Vec<_> = said
+        .iter()
+        .map(|stance| (stance.view, stance.prevote, stance.lock))
+        .collect();
     assert_eq!(said, [(1, None, None)]);
 }
 
@@ -231,7 +277,11 @@ fn later_view_and_its_fetched_block_survive_power_failure() {
     assert_eq!((waiting.view, waiting.prevote), (1, None));
     disk.crash(0);
     let shared = start(&disk);
-    assert_eq!(sent(&shared), Some(waiting), "if all restart, one must speak first");
+    assert_eq!(
+        sent(&shared),
+        Some(waiting),
+        "if all restart, one must speak first"
+    );
 
     hear(&shared, 1, block.id());
     shared.agree().unwrap();
@@ -241,5 +291,11 @@ fn later_view_and_its_fetched_block_survive_power_failure() {
     disk.crash(0);
     let shared = start(&disk);
     assert_eq!(sent(&shared), Some(stance));
-    assert_eq!(shared.core().unfinal_block(block.id()).map(|served| served.header), Some(block.header));
+    assert_eq!(
+        shared
+            .core()
+            .unfinal_block(block.id())
+            .map(|served| served.header),
+        Some(block.header)
+    );
 }

@@ -1,6 +1,8 @@
-//! One validator of four attacks Raft itself: leadership, membership, block time and the order of entries.
+//! One validator of four attacks Raft itself: leadership, membership, block time and the order of
+//! entries.
 //!
-//! The attacker replaces the validator's process, so the chain needs the votes of all three honest validators.
+//! The attacker replaces the validator's process, so the chain needs the votes of all three honest
+//! validators.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,10 +31,16 @@ pub struct Siege {
 }
 
 impl Siege {
-    /// Replaces a follower by the attacker. For a regular election, pauses the leader until the attacker has won.
+    /// Replaces a follower by the attacker. For a regular election, pauses the leader until the
+    /// attacker has won.
     pub async fn start(seed: u64, takeover: Takeover, abuse: Abuse) -> Self {
         let mut scene = Scene::new(seed).await;
-        let offender = *scene.world.nodes().iter().find(|node| **node != scene.leader).unwrap();
+        let offender = *scene
+            .world
+            .nodes()
+            .iter()
+            .find(|node| **node != scene.leader)
+            .unwrap();
         scene.world.lose(offender).await;
         let remote = scene.world.common.intrude(offender, takeover, abuse);
         if takeover.needs_vacancy() {
@@ -40,7 +48,11 @@ impl Siege {
             scene.wait_for(5_000, |_| remote.terms() > 0).await;
             scene.world.common.net.heal();
         }
-        Self { scene, offender, remote }
+        Self {
+            scene,
+            offender,
+            remote,
+        }
     }
 
     /// Watches the payments and returns the time at which the last outage ended, in ms from now.
@@ -62,8 +74,9 @@ impl Siege {
     }
 }
 
-/// Asserts that payments resume in time and continue until `watch_ms`, that the attack changed neither the voters nor
-/// block time, and that every honest validator names the offender and no other validator.
+/// Asserts that payments resume in time and continue until `watch_ms`, that the attack changed
+/// neither the voters nor block time, and that every honest validator names the offender and no
+/// other validator.
 fn assert_withstands_for(seed: u64, takeover: Takeover, abuse: Abuse, watch_ms: u64) {
     SimRuntime::with_seed(seed).block_on(async move {
         let siege = Siege::start(seed, takeover, abuse).await;
@@ -72,17 +85,32 @@ fn assert_withstands_for(seed: u64, takeover: Takeover, abuse: Abuse, watch_ms: 
         let case = format!("{takeover:?}, {abuse:?}, seed {seed}");
         eprintln!("{case}: the last outage ended after {outage_ms} ms");
         let limit_ms = RECOVERY_MAX_MS.min(watch_ms - OUTAGE_MS);
-        assert!(outage_ms <= limit_ms, "{case}: outage until {outage_ms} ms\n{}", scene.told());
+        assert!(
+            outage_ms <= limit_ms,
+            "{case}: outage until {outage_ms} ms\n{}",
+            scene.told()
+        );
         for node in scene.honest() {
             let process = scene.world.common.process(node).unwrap();
-            assert_eq!(process.group.voters(), BTreeSet::from([1, 2, 3, 4]), "{case}: voters of {node}");
+            assert_eq!(
+                process.group.voters(),
+                BTreeSet::from([1, 2, 3, 4]),
+                "{case}: voters of {node}"
+            );
             let (_, time) = process.shared.core().tip_header();
-            assert!(time.0 <= START_MS + now_ms() + MAX_ORDER_AHEAD_MS, "{case}: {node} executed a block of {time}");
+            assert!(
+                time.0 <= START_MS + now_ms() + MAX_ORDER_AHEAD_MS,
+                "{case}: {node} executed a block of {time}"
+            );
             let offences = process.group.offences();
             let named: Vec<u64> = offences.iter().map(|offence| offence.member).collect();
-            // A candidate that wins and then falls silent looks like one that crashed. It is only rate-limited.
+            // A candidate that wins and then falls silent looks like one that crashed. It is only
+            // rate-limited.
             let may_be_honest = abuse == Abuse::Vanish && named.is_empty();
-            assert!(named == [siege.offender.0] || may_be_honest, "{case}: {node} lists {offences:?}");
+            assert!(
+                named == [siege.offender.0] || may_be_honest,
+                "{case}: {node} lists {offences:?}"
+            );
         }
         assert_eq!(scene.halted(), [], "{case}");
         scene.check();
@@ -101,7 +129,11 @@ fn assert_refuses(takeover: Takeover, abuse: Abuse) {
 
 #[test]
 fn leadership_needs_majority_of_signed_votes() {
-    for takeover in [Takeover::Claim, Takeover::ForgedVotes, Takeover::ForcedElection] {
+    for takeover in [
+        Takeover::Claim,
+        Takeover::ForgedVotes,
+        Takeover::ForcedElection,
+    ] {
         assert_refuses(takeover, Abuse::Stall);
     }
 }
@@ -140,12 +172,17 @@ fn leader_cannot_starve_follower_whose_vote_is_needed() {
 #[test]
 fn leader_cannot_stay_by_reaching_one_follower() {
     SimRuntime::with_seed(1).block_on(async {
-        let Siege { scene, offender, .. } = Siege::start(1, Takeover::Election, Abuse::Divide).await;
+        let Siege {
+            scene, offender, ..
+        } = Siege::start(1, Takeover::Election, Abuse::Divide).await;
         scene.attack().await;
         scene.goes_on().await;
         for node in scene.honest() {
             let offences = scene.world.common.process(node).unwrap().group.offences();
-            assert!(offences.iter().all(|offence| offence.member == offender.0), "{node} lists {offences:?}");
+            assert!(
+                offences.iter().all(|offence| offence.member == offender.0),
+                "{node} lists {offences:?}"
+            );
         }
         scene.check();
     });
@@ -172,8 +209,20 @@ fn every_combination_is_withstood_for_two_minutes() {
     use Abuse::{Censor, Churn, FutureBlock, Postdate, Ratchet, SoleVoter, Stall, Starve, Vanish};
     use Takeover::{Claim, Election, ForcedElection, Resignation};
     let takeovers = [Claim, ForcedElection, Election, Resignation];
-    let abuses = [Stall, Churn, Vanish, Censor, Postdate, Starve, Ratchet, FutureBlock, SoleVoter];
-    let cases = takeovers.into_iter().flat_map(|takeover| abuses.map(|abuse| (takeover, abuse)));
+    let abuses = [
+        Stall,
+        Churn,
+        Vanish,
+        Censor,
+        Postdate,
+        Starve,
+        Ratchet,
+        FutureBlock,
+        SoleVoter,
+    ];
+    let cases = takeovers
+        .into_iter()
+        .flat_map(|takeover| abuses.map(|abuse| (takeover, abuse)));
     // A claim that is never sent is no attack.
     for (seed, (takeover, abuse)) in (2..).zip(cases.filter(|case| *case != (Claim, Vanish))) {
         assert_withstands_for(seed, takeover, abuse, 120_000);

@@ -1,5 +1,5 @@
-//! Simulated mesh in virtual time, with real registries and monitors. Each host has one agent, and each cluster has
-//! thirty hosts.
+//! Simulated mesh in virtual time, with real registries and monitors. Each host has one agent, and
+//! each cluster has thirty hosts.
 
 use std::collections::BTreeSet;
 
@@ -23,14 +23,20 @@ pub(super) fn standing(host: u64) -> LedgerHostRecord {
         node: NodeId(host),
         sector: cluster_of(host).sector,
         agents: 1,
-        service: Service { days: 3, ..Service::default() },
+        service: Service {
+            days: 3,
+            ..Service::default()
+        },
         account: AccountId([0; 20]),
         bond: Uftns::ZERO,
     }
 }
 
 pub(super) fn cluster_of(host: u64) -> ClusterId {
-    ClusterId { sector: SectorId((host / HOSTS) as u32), index: (host % HOSTS / 30) as u32 }
+    ClusterId {
+        sector: SectorId((host / HOSTS) as u32),
+        index: (host % HOSTS / 30) as u32,
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -72,10 +78,13 @@ impl World {
     pub(super) fn unheard() -> Self {
         let sector = |sector| {
             let mut registry = Registry::new(SectorId(sector as u32));
-            let seat =
-                |host| AgentRegistration { cluster: cluster_of(host), ..registration(host, host, AgentClass::C) };
+            let seat = |host| AgentRegistration {
+                cluster: cluster_of(host),
+                ..registration(host, host, AgentClass::C)
+            };
             registry.set_registrations((0..SECTORS * HOSTS).map(seat));
-            let monitor = SectorMonitor::resume(TimeUs(0), registry.view(), &SectorHealth::default());
+            let monitor =
+                SectorMonitor::resume(TimeUs(0), registry.view(), &SectorHealth::default());
             (registry, monitor)
         };
         Self {
@@ -83,7 +92,11 @@ impl World {
             sectors: (0..SECTORS).map(sector).collect(),
             mesh: MeshMonitor::default(),
             rules: HealthRules {
-                thresholds: Thresholds { cluster_failures: 5, sector_failures: 50, global_sectors: 10 },
+                thresholds: Thresholds {
+                    cluster_failures: 5,
+                    sector_failures: 50,
+                    global_sectors: 10,
+                },
                 census: HostWeights::take(&Vec::from_iter((0..SECTORS * HOSTS).map(standing)), 8),
                 has_second_operator: true,
             },
@@ -102,7 +115,11 @@ impl World {
     pub(super) fn replace_coordinators(&mut self) {
         let now = self.now();
         for (registry, monitor) in &mut self.sectors {
-            *monitor = SectorMonitor::resume(now, registry.view(), self.mesh.last(registry.view().sector()).unwrap());
+            *monitor = SectorMonitor::resume(
+                now,
+                registry.view(),
+                self.mesh.last(registry.view().sector()).unwrap(),
+            );
         }
     }
 
@@ -114,9 +131,14 @@ impl World {
                 self.live(sector, |host| if hit(host) { fate } else { Fate::Up });
             }
             let view = self.mesh.poll(self.now(), &self.rules, &self.orders);
-            self.modes.extend(view.mode.filter(|_| view.mode != self.view.mode));
-            let changed = view.breakers.iter().filter(|(scope, status)| self.view.breakers.get(scope) != Some(status));
-            self.breakers.extend(changed.map(|(scope, status)| (*scope, status.cause)));
+            self.modes
+                .extend(view.mode.filter(|_| view.mode != self.view.mode));
+            let changed = view
+                .breakers
+                .iter()
+                .filter(|(scope, status)| self.view.breakers.get(scope) != Some(status));
+            self.breakers
+                .extend(changed.map(|(scope, status)| (*scope, status.cause)));
             self.view = view;
         }
     }
@@ -125,17 +147,35 @@ impl World {
         let now = self.now();
         let second = self.second;
         let (registry, monitor) = &mut self.sectors[sector as usize];
-        let beats = |host: &u64| host % 5 == second % 5 && matches!(fate(*host), Fate::Up | Fate::Slow | Fate::Deaf);
-        let batches = (sector * HOSTS..(sector + 1) * HOSTS).filter(beats).map(|host| {
-            let reports = vec![report(host, if fate(host) == Fate::Slow { 300_000 } else { 100_000 })];
-            let batch = batch(host, second, BatchKind::Full, now, reports);
-            VerifiedBatch::trusted(SignedHostBatch { batch, signature: Signature([0; 64]) }).unwrap()
-        });
+        let beats = |host: &u64| {
+            host % 5 == second % 5 && matches!(fate(*host), Fate::Up | Fate::Slow | Fate::Deaf)
+        };
+        let batches = (sector * HOSTS..(sector + 1) * HOSTS)
+            .filter(beats)
+            .map(|host| {
+                let reports = vec![report(
+                    host,
+                    if fate(host) == Fate::Slow {
+                        300_000
+                    } else {
+                        100_000
+                    },
+                )];
+                let batch = batch(host, second, BatchKind::Full, now, reports);
+                VerifiedBatch::trusted(SignedHostBatch {
+                    batch,
+                    signature: Signature([0; 64]),
+                })
+                .unwrap()
+            });
         assert_eq!(registry.apply(FencingToken::new(1, second), batches), []);
         for host in monitor.begin_probes(now, 32) {
             let outcome = match fate(host.0) {
                 Fate::Muted => ProbeOutcome::Answers,
-                fate => ProbeOutcome::of_witnesses(&[false, !matches!(fate, Fate::Dead | Fate::Deaf)], 3),
+                fate => ProbeOutcome::of_witnesses(
+                    &[false, !matches!(fate, Fate::Dead | Fate::Deaf)],
+                    3,
+                ),
             };
             monitor.on_probe(now, host, outcome);
         }
@@ -146,6 +186,10 @@ impl World {
     }
 
     pub(super) fn causes(&self, scope: Scope) -> Vec<BreakerCause> {
-        self.breakers.iter().filter(|(of, _)| *of == scope).map(|(_, cause)| *cause).collect()
+        self.breakers
+            .iter()
+            .filter(|(of, _)| *of == scope)
+            .map(|(_, cause)| *cause)
+            .collect()
     }
 }

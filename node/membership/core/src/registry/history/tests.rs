@@ -1,12 +1,16 @@
 use crate::registry::*;
 use proptest::prelude::*;
 
-const PERIODS: [(Resolution, u32, u32); 3] =
-    [(Resolution::Hour, 1, 60), (Resolution::Day, 30, 48), (Resolution::Week, 180, 56)];
+const PERIODS: [(Resolution, u32, u32); 3] = [
+    (Resolution::Hour, 1, 60),
+    (Resolution::Day, 30, 48),
+    (Resolution::Week, 180, 56),
+];
 
 fn close_to(found: u64, exact: u64) -> bool {
     // Allow half a bucket of relative error, plus rounding for buckets of width one.
-    u128::from(found.abs_diff(exact)) * 1_000_000 <= u128::from(exact) * u128::from(SKETCH_RELATIVE_ERROR_PPM) + 500_000
+    u128::from(found.abs_diff(exact)) * 1_000_000
+        <= u128::from(exact) * u128::from(SKETCH_RELATIVE_ERROR_PPM) + 500_000
 }
 
 proptest! {
@@ -59,11 +63,18 @@ fn trend_detects_slowdown_and_expires_old_data() {
     }
     let now = 24 * 60 + 4;
     let change = history.trend(now).change_ppm().unwrap();
-    assert!((900_000..1_100_000).contains(&change), "twice as slow as the day: {change}");
+    assert!(
+        (900_000..1_100_000).contains(&change),
+        "twice as slow as the day: {change}"
+    );
     let later = history.trend(now + 30);
     assert_eq!(later.now_us, None, "half an hour of silence is no present");
     assert!(later.hour_us.is_some() && later.change_ppm().is_none());
-    assert_eq!(history.trend(now + 8 * 24 * 60), Trend::default(), "a week later nothing is left");
+    assert_eq!(
+        history.trend(now + 8 * 24 * 60),
+        Trend::default(),
+        "a week later nothing is left"
+    );
 }
 
 #[test]

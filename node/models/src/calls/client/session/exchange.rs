@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use mesh30k_tasks_core::models::{FIRST_PIECE_BYTES, INLINE_BYTES_MAX, next_piece_bytes, transfer_time_max};
+use mesh30k_tasks_core::models::{
+    FIRST_PIECE_BYTES, INLINE_BYTES_MAX, next_piece_bytes, transfer_time_max,
+};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::{Instant, sleep};
 
@@ -20,13 +22,24 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 impl Attempt<'_> {
     /// Gets one batch. The first read also opens the call.
     pub(super) async fn read(&self, index: u64) -> Result<Batch, Failure> {
-        let read = Read { id: self.id, index, tokens_max: self.reservation.covered.completion_tokens };
-        let response = if index == 0 { self.open(read).await? } else { self.ask(Request::Read(read), 0).await? };
-        let Response::Batch(batch) = response else { return Err(LinkError::malformed().into()) };
+        let read = Read {
+            id: self.id,
+            index,
+            tokens_max: self.reservation.covered.completion_tokens,
+        };
+        let response = if index == 0 {
+            self.open(read).await?
+        } else {
+            self.ask(Request::Read(read), 0).await?
+        };
+        let Response::Batch(batch) = response else {
+            return Err(LinkError::malformed().into());
+        };
         Ok(batch)
     }
 
-    /// Sends the request, and makes the first read. `Open` is not repeated, because the host may have started the call.
+    /// Sends the request, and makes the first read. `Open` is not repeated, because the host may
+    /// have started the call.
     async fn open(&self, read: Read) -> Result<Response, Failure> {
         let Session { shared, call, .. } = self.session;
         let is_inline = call.body.len() <= INLINE_BYTES_MAX;
@@ -37,14 +50,26 @@ impl Attempt<'_> {
             name: self.server.name,
             endpoint: call.endpoint,
             is_delegated: call.is_delegated,
-            token: call.token.and_then(|token| services.tokens.row(token)).map(|row| row.name),
+            token: call
+                .token
+                .and_then(|token| services.tokens.row(token))
+                .map(|row| row.name),
             purpose: self.session.purpose(),
-            listed: shares_names.then(|| listed_file(&shared.catalog, self.server.name)).transpose()?,
-            body: if is_inline { call.body.to_vec() } else { Vec::new() },
+            listed: shares_names
+                .then(|| listed_file(&shared.catalog, self.server.name))
+                .transpose()?,
+            body: if is_inline {
+                call.body.to_vec()
+            } else {
+                Vec::new()
+            },
             body_bytes: call.body.len() as u32,
         };
         let timeout = READ_TIMEOUT + transfer_time_max(open.body.len());
-        let response = shared.link.send(self.server.host, Request::Open(open, read), timeout).await?;
+        let response = shared
+            .link
+            .send(self.server.host, Request::Open(open, read), timeout)
+            .await?;
         if is_inline {
             return Ok(response);
         }
@@ -60,40 +85,62 @@ impl Attempt<'_> {
         let mut piece_bytes = FIRST_PIECE_BYTES;
         while !rest.is_empty() {
             if begun.elapsed() >= limit {
-                let reason = format!("the request's {} bytes were not sent in {} s", body.len(), limit.as_secs());
+                let reason = format!(
+                    "the request's {} bytes were not sent in {} s",
+                    body.len(),
+                    limit.as_secs()
+                );
                 return Err(Failure::failed(reason));
             }
             let offset = (body.len() - rest.len()) as u32;
             let (piece, after) = rest.split_at(piece_bytes.min(rest.len()));
             let started = Instant::now();
-            self.ask(Request::Upload { id: self.id, offset, piece: piece.to_vec() }, piece.len()).await?;
+            self.ask(
+                Request::Upload {
+                    id: self.id,
+                    offset,
+                    piece: piece.to_vec(),
+                },
+                piece.len(),
+            )
+            .await?;
             piece_bytes = next_piece_bytes(piece.len(), started.elapsed());
             rest = after;
         }
         Ok(())
     }
 
-    /// Sends a message that carries `bytes` of the request. Repeats it during a gap, unless the call can fail over.
+    /// Sends a message that carries `bytes` of the request. Repeats it during a gap, unless the
+    /// call can fail over.
     async fn ask(&self, request: Request, bytes: usize) -> Result<Response, Failure> {
         let started = Instant::now();
         let mut timeout = READ_TIMEOUT;
         let mut must_stay = self.meter.is_some();
         loop {
-            let sent =
-                self.session.shared.link.send(self.server.host, request.clone(), timeout + transfer_time_max(bytes));
+            let sent = self.session.shared.link.send(
+                self.server.host,
+                request.clone(),
+                timeout + transfer_time_max(bytes),
+            );
             let error = match sent.await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             let is_transient = matches!(
                 error,
-                LinkError::Unreachable(_) | LinkError::Refused(Failure { code: FailureCode::Busy, .. })
+                LinkError::Unreachable(_)
+                    | LinkError::Refused(Failure {
+                        code: FailureCode::Busy,
+                        ..
+                    })
             );
             if !is_transient || started.elapsed() >= GAP_MAX {
                 return Err(error.into());
             }
-            // A gap shows as silence. A host that closes the connection has probably stopped, and lost the call.
-            must_stay = must_stay || (started.elapsed() >= READ_TIMEOUT && !self.has_other_server().await);
+            // A gap shows as silence. A host that closes the connection has probably stopped, and
+            // lost the call.
+            must_stay =
+                must_stay || (started.elapsed() >= READ_TIMEOUT && !self.has_other_server().await);
             if !must_stay {
                 return Err(error.into());
             }
@@ -102,13 +149,17 @@ impl Attempt<'_> {
         }
     }
 
-    /// Returns whether there is another model, or a server of this one that the call has not tried. The lookup fails if
-    /// none is reachable.
+    /// Returns whether there is another model, or a server of this one that the call has not tried.
+    /// The lookup fails if none is reachable.
     async fn has_other_server(&self) -> bool {
         if self.session.call.fallback == Fallback::Remaining {
             return true;
         }
         let servers = Box::pin(self.session.shared.directory.servers(self.address, true)).await;
-        servers.is_ok_and(|servers| servers.iter().any(|server| !self.tried.contains(&server.terms.agent)))
+        servers.is_ok_and(|servers| {
+            servers
+                .iter()
+                .any(|server| !self.tried.contains(&server.terms.agent))
+        })
     }
 }

@@ -15,17 +15,35 @@ use crate::files::Change;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Session {
-    /// Like [`Self::answer`]. If the model's servers are gone but may return, waits for one and tries once more.
-    pub(super) async fn answer_despite_restart(&self, address: ModelAddress) -> Result<Ending, Failure> {
+    /// Like [`Self::answer`]. If the model's servers are gone but may return, waits for one and
+    /// tries once more.
+    pub(super) async fn answer_despite_restart(
+        &self,
+        address: ModelAddress,
+    ) -> Result<Ending, Failure> {
         let mut end = Box::pin(self.answer(address)).await;
-        let change = if end.is_err() { self.last_change(address) } else { None };
-        if change == Some(Change::Removed) && end.as_ref().is_err_and(|failure| lacks_server(failure.code)) {
-            return Err(Failure::not_found(format!("{} was removed; see `mesh30k model list`", address.name)));
+        let change = if end.is_err() {
+            self.last_change(address)
+        } else {
+            None
+        };
+        if change == Some(Change::Removed)
+            && end
+                .as_ref()
+                .is_err_and(|failure| lacks_server(failure.code))
+        {
+            return Err(Failure::not_found(format!(
+                "{} was removed; see `mesh30k model list`",
+                address.name
+            )));
         }
         if self.call.fallback == Fallback::Off
             && let Some(code) = end.as_ref().err().map(|failure| failure.code)
         {
-            match self.unless_cancelled(Box::pin(self.await_server(address, code, change))).await {
+            match self
+                .unless_cancelled(Box::pin(self.await_server(address, code, change)))
+                .await
+            {
                 Ok(true) => end = Box::pin(self.answer(address)).await,
                 Ok(false) => {}
                 Err(_) => end = Ok(Ending::Cancelled),
@@ -38,11 +56,19 @@ impl Session {
     }
 
     /// Returns whether the model has a server again, after a call has failed with `code`.
-    async fn await_server(&self, address: ModelAddress, code: FailureCode, change: Option<Change>) -> bool {
+    async fn await_server(
+        &self,
+        address: ModelAddress,
+        code: FailureCode,
+        change: Option<Change>,
+    ) -> bool {
         let directory = &self.shared.directory;
         let is_new = change == Some(Change::Added);
-        let is_expected = |code: FailureCode| directory.is_expected(address, code) || (is_new && lacks_server(code));
-        // A host that is unreachable, or has lost the call, gives `Unavailable`. The probe tells it from a refusal.
+        let is_expected = |code: FailureCode| {
+            directory.is_expected(address, code) || (is_new && lacks_server(code))
+        };
+        // A host that is unreachable, or has lost the call, gives `Unavailable`. The probe tells it
+        // from a refusal.
         if code != FailureCode::Unavailable && !is_expected(code) {
             return false;
         }
@@ -57,16 +83,24 @@ impl Session {
         true
     }
 
-    /// Returns whether the model was added or removed. If the ledger cannot tell, the call keeps its own error.
+    /// Returns whether the model was added or removed. If the ledger cannot tell, the call keeps
+    /// its own error.
     fn last_change(&self, address: ModelAddress) -> Option<Change> {
-        self.shared.catalog.last_change(address.name).unwrap_or_else(|error| {
-            tracing::warn!(rate_limited = true, %error, "cannot read the listings of models");
-            None
-        })
+        self.shared
+            .catalog
+            .last_change(address.name)
+            .unwrap_or_else(|error| {
+                tracing::warn!(rate_limited = true, %error, "cannot read the listings of models");
+                None
+            })
     }
 }
 
-/// Returns whether a new model can fail with `code`, before its agent is attached and active in the registry.
+/// Returns whether a new model can fail with `code`, before its agent is attached and active in the
+/// registry.
 const fn lacks_server(code: FailureCode) -> bool {
-    matches!(code, FailureCode::NotFound | FailureCode::Absent | FailureCode::Unavailable)
+    matches!(
+        code,
+        FailureCode::NotFound | FailureCode::Absent | FailureCode::Unavailable
+    )
 }

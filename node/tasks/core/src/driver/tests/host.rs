@@ -9,11 +9,14 @@ use mesh30k_types::output::Exit;
 use super::{Bug, Fault, Kind, ME, Oracle, STEP_MS, Setup, Weather};
 use crate::order::{RunId, Slot};
 use crate::run::{
-    Admitted, Applied, Billing, Changes, Commands, Funds, HostAction, HostRuns, Limits, RunEvent, RunRef, StartTimes,
-    Started, Superseded, Terms, Watch,
+    Admitted, Applied, Billing, Changes, Commands, Funds, HostAction, HostRuns, Limits, RunEvent,
+    RunRef, StartTimes, Started, Superseded, Terms, Watch,
 };
 
-const LIMITS: Limits = Limits { result_bytes: 1 << 30, sandbox_slots: 2 };
+const LIMITS: Limits = Limits {
+    result_bytes: 1 << 30,
+    sandbox_slots: 2,
+};
 const OUTPUT_BYTES: u64 = 50_000;
 
 /// An order has only its funds, because the id names the part.
@@ -96,12 +99,18 @@ impl<'a> Host<'a> {
 
     /// Returns the runs that take a process or disk space.
     pub(super) fn kept(&self) -> impl Iterator<Item = RunId> {
-        self.processes.keys().chain(self.disk.keys()).map(|run| run.id)
+        self.processes
+            .keys()
+            .chain(self.disk.keys())
+            .map(|run| run.id)
     }
 
     /// Returns the number of programs that run or wait.
     pub(super) fn load(&self) -> u32 {
-        self.processes.values().filter(|it| !matches!(it.stage, Stage::Exited { .. })).count() as u32
+        self.processes
+            .values()
+            .filter(|it| !matches!(it.stage, Stage::Exited { .. }))
+            .count() as u32
     }
 
     pub(super) fn step(&mut self, weather: &Weather, oracle: &mut Oracle) {
@@ -134,7 +143,12 @@ impl<'a> Host<'a> {
         let now = self.now();
         match message {
             Message::Commands(number, batch) => {
-                let batch = batch.map(|_, order| Ok(Admitted { order, terms: self.terms(order) }));
+                let batch = batch.map(|_, order| {
+                    Ok(Admitted {
+                        order,
+                        terms: self.terms(order),
+                    })
+                });
                 let applied = self.table().on_commands(ME, batch, LIMITS, now);
                 for (id, _) in applied.iter().flat_map(|applied| &applied.refusals) {
                     oracle.on_reported_lost(self.node, *id);
@@ -146,8 +160,12 @@ impl<'a> Host<'a> {
                 self.answers.push((number, Answer::StartTimes));
             }
             Message::Watch(number, watch) => match self.table().on_watch(ME, &watch, now) {
-                Ok(()) => self.watches.push((number, watch, now.0 + u64::from(watch.hold_ms))),
-                Err(superseded) => self.answers.push((number, Answer::Changes(Err(superseded)))),
+                Ok(()) => self
+                    .watches
+                    .push((number, watch, now.0 + u64::from(watch.hold_ms))),
+                Err(superseded) => self
+                    .answers
+                    .push((number, Answer::Changes(Err(superseded)))),
             },
         }
         self.act(oracle);
@@ -161,19 +179,29 @@ impl<'a> Host<'a> {
 
     pub(super) fn answers(&mut self, weather: &Weather) -> Vec<(u64, Answer)> {
         let now = self.now();
-        let Some(table) = self.table.as_mut().filter(|_| weather.is_awake(self.node)) else { return Vec::new() };
+        let Some(table) = self.table.as_mut().filter(|_| weather.is_awake(self.node)) else {
+            return Vec::new();
+        };
         let is_due = |(_, watch, until_ms): &mut (u64, Watch, u64)| {
             *until_ms <= now.0 || table.batch_delay_ms(ME, watch).is_some()
         };
         let due: Vec<_> = self.watches.extract_if(.., is_due).collect();
         for (number, watch, _) in due {
-            let changes = table.changes(ME, &watch, now).map(|Changes { cursor, reports }| {
-                let deliver = |run| match &self.processes[&run].stage {
-                    Stage::Exited { delivery, .. } => Ok(delivery.clone()),
-                    stage => panic!("a run is reported as finished, but it is {stage:?}"),
-                };
-                Changes { cursor, reports: reports.into_iter().map(|report| report.deliver(deliver)).collect() }
-            });
+            let changes = table
+                .changes(ME, &watch, now)
+                .map(|Changes { cursor, reports }| {
+                    let deliver = |run| match &self.processes[&run].stage {
+                        Stage::Exited { delivery, .. } => Ok(delivery.clone()),
+                        stage => panic!("a run is reported as finished, but it is {stage:?}"),
+                    };
+                    Changes {
+                        cursor,
+                        reports: reports
+                            .into_iter()
+                            .map(|report| report.deliver(deliver))
+                            .collect(),
+                    }
+                });
             self.answers.push((number, Answer::Changes(changes)));
         }
         std::mem::take(&mut self.answers)
@@ -195,9 +223,15 @@ impl<'a> Host<'a> {
     }
 
     fn start_programs(&mut self, oracle: &mut Oracle) {
-        let running =
-            self.processes.values().filter(|it| matches!(it.stage, Stage::Held | Stage::Running { .. })).count();
-        let queued = self.processes.iter().filter(|(_, it)| matches!(it.stage, Stage::Queued));
+        let running = self
+            .processes
+            .values()
+            .filter(|it| matches!(it.stage, Stage::Held | Stage::Running { .. }))
+            .count();
+        let queued = self
+            .processes
+            .iter()
+            .filter(|(_, it)| matches!(it.stage, Stage::Queued));
         let mut queue: Vec<_> = queued.map(|(run, _)| *run).collect();
         queue.sort_by_key(|run| run.serial);
         for run in queue.into_iter().take(self.slots.saturating_sub(running)) {
@@ -213,15 +247,23 @@ impl<'a> Host<'a> {
 
     fn start_program(&mut self, run: RunRef, oracle: &mut Oracle) {
         let execution = oracle.on_started(self.node, run.id);
-        self.process(run).stage = Stage::Running { execution, is_terminated: false };
+        self.process(run).stage = Stage::Running {
+            execution,
+            is_terminated: false,
+        };
     }
 
     fn advance(&mut self, run: RunRef, weather: &Weather, oracle: &mut Oracle) {
         let Process { funds, stage } = self.process(run).clone();
         match stage {
-            Stage::Held if weather.has(Fault::Freeze) => self.report(run, RunEvent::Failed(Failure::frozen("drill"))),
+            Stage::Held if weather.has(Fault::Freeze) => {
+                self.report(run, RunEvent::Failed(Failure::frozen("drill")))
+            }
             Stage::Queued | Stage::Held => {}
-            Stage::Running { execution, is_terminated } => {
+            Stage::Running {
+                execution,
+                is_terminated,
+            } => {
                 let ran_ms = &mut oracle.executions[execution].ran_ms;
                 let is_paused = funds.is_some_and(|funds| price(*ran_ms) > funds.limit);
                 if !is_paused && !weather.has(Fault::Freeze) {
@@ -236,16 +278,38 @@ impl<'a> Host<'a> {
                     (ran_ms >= self.setup.parts_ms[run.id.part as usize]).then_some(Exit::Code(0))
                 };
                 if let Some(exit) = exit {
-                    let delivery = Delivery { execution, exit, ran_ms };
-                    self.process(run).stage = Stage::Exited { delivery, store_at_ms: None };
-                    self.report(run, RunEvent::Finished { output_bytes: OUTPUT_BYTES });
+                    let delivery = Delivery {
+                        execution,
+                        exit,
+                        ran_ms,
+                    };
+                    self.process(run).stage = Stage::Exited {
+                        delivery,
+                        store_at_ms: None,
+                    };
+                    self.report(
+                        run,
+                        RunEvent::Finished {
+                            output_bytes: OUTPUT_BYTES,
+                        },
+                    );
                 }
                 self.check_funds(run, oracle);
             }
-            Stage::Exited { delivery, store_at_ms } => {
-                if store_at_ms.is_some_and(|at_ms| at_ms <= self.uptime_ms) && !weather.has(Fault::FullDisk(self.node))
+            Stage::Exited {
+                delivery,
+                store_at_ms,
+            } => {
+                if store_at_ms.is_some_and(|at_ms| at_ms <= self.uptime_ms)
+                    && !weather.has(Fault::FullDisk(self.node))
                 {
-                    let stored = Process { funds, stage: Stage::Exited { delivery, store_at_ms: None } };
+                    let stored = Process {
+                        funds,
+                        stage: Stage::Exited {
+                            delivery,
+                            store_at_ms: None,
+                        },
+                    };
                     self.disk.insert(run, stored.clone());
                     self.processes.insert(run, stored);
                     oracle.on_stored(self.node, run.id);
@@ -256,7 +320,13 @@ impl<'a> Host<'a> {
 
     /// Pauses a paid job or seals its result, as its funds allow.
     fn check_funds(&mut self, run: RunRef, oracle: &Oracle) {
-        let Process { funds: Some(funds), stage } = self.process(run).clone() else { return };
+        let Process {
+            funds: Some(funds),
+            stage,
+        } = self.process(run).clone()
+        else {
+            return;
+        };
         let (least, has_exited) = match stage {
             Stage::Queued | Stage::Held => return,
             Stage::Running { execution, .. } => (price(oracle.executions[execution].ran_ms), false),
@@ -272,24 +342,49 @@ impl<'a> Host<'a> {
     fn act(&mut self, oracle: &mut Oracle) {
         while let Some((run, action)) = self.table().next_action() {
             let uptime_ms = self.uptime_ms;
-            match (action, self.processes.get_mut(&run).map(|process| &mut process.stage)) {
+            match (
+                action,
+                self.processes
+                    .get_mut(&run)
+                    .map(|process| &mut process.stage),
+            ) {
                 (HostAction::Execute(funds), None) => {
-                    self.processes.insert(run, Process { funds, stage: Stage::Queued });
+                    self.processes.insert(
+                        run,
+                        Process {
+                            funds,
+                            stage: Stage::Queued,
+                        },
+                    );
                 }
                 (HostAction::Amend(funds), Some(_)) => {
                     self.process(run).funds = funds;
                     self.check_funds(run, oracle);
                 }
-                (HostAction::Withdraw, Some(Stage::Queued)) => self.report(run, RunEvent::Withdrawn),
-                (HostAction::Terminate, Some(Stage::Running { is_terminated, .. })) => *is_terminated = true,
-                (HostAction::Terminate, Some(Stage::Held)) | (HostAction::Schedule(_), Some(Stage::Queued)) => {
-                    self.report(run, RunEvent::Failed(Failure::unavailable("the job did not start")));
+                (HostAction::Withdraw, Some(Stage::Queued)) => {
+                    self.report(run, RunEvent::Withdrawn)
+                }
+                (HostAction::Terminate, Some(Stage::Running { is_terminated, .. })) => {
+                    *is_terminated = true
+                }
+                (HostAction::Terminate, Some(Stage::Held))
+                | (HostAction::Schedule(_), Some(Stage::Queued)) => {
+                    self.report(
+                        run,
+                        RunEvent::Failed(Failure::unavailable("the job did not start")),
+                    );
                 }
                 // The start is less than a step away.
                 (HostAction::Schedule(at), Some(Stage::Held)) => {
                     oracle.on_scheduled(at);
                     self.start_program(run, oracle);
-                    self.report(run, RunEvent::Started(Started { error_us: 0, clock_bound_us: None }));
+                    self.report(
+                        run,
+                        RunEvent::Started(Started {
+                            error_us: 0,
+                            clock_bound_us: None,
+                        }),
+                    );
                 }
                 (HostAction::Withdraw | HostAction::Terminate, Some(_)) => {}
                 (HostAction::Store { after_ms }, Some(Stage::Exited { store_at_ms, .. })) => {
@@ -297,7 +392,10 @@ impl<'a> Host<'a> {
                 }
                 (HostAction::Forget | HostAction::Settle, Some(stage)) => {
                     if let Stage::Running { execution, .. }
-                    | Stage::Exited { delivery: Delivery { execution, .. }, .. } = stage
+                    | Stage::Exited {
+                        delivery: Delivery { execution, .. },
+                        ..
+                    } = stage
                     {
                         oracle.on_discarded(*execution);
                     }
@@ -311,11 +409,19 @@ impl<'a> Host<'a> {
 
     fn terms(&self, order: Order) -> Terms {
         let billing = match order {
-            Some(funds) => Billing::Paid { funds, is_job: self.setup.kind == Kind::PaidWasi },
+            Some(funds) => Billing::Paid {
+                funds,
+                is_job: self.setup.kind == Kind::PaidWasi,
+            },
             None if self.node == ME => Billing::Own,
             None => Billing::Free,
         };
-        Terms { billing, token: None, argument_bytes: 0, is_held: self.setup.kind == Kind::Gang }
+        Terms {
+            billing,
+            token: None,
+            argument_bytes: 0,
+            is_held: self.setup.kind == Kind::Gang,
+        }
     }
 
     fn report(&mut self, run: RunRef, event: RunEvent) {

@@ -1,4 +1,5 @@
-//! The requester's machine: the real record and links, with a modelled journal. It gives the driver its effects.
+//! The requester's machine: the real record and links, with a modelled journal. It gives the driver
+//! its effects.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -78,7 +79,11 @@ impl Drop for DeliveredRun {
 }
 
 impl Machine {
-    pub(super) fn boot(submission: &Submission, journal: Vec<(TimeMs, Event)>, system_ms: u64) -> Self {
+    pub(super) fn boot(
+        submission: &Submission,
+        journal: Vec<(TimeMs, Event)>,
+        system_ms: u64,
+    ) -> Self {
         let mut record = TaskRecord::new(submission);
         for (at, event) in &journal {
             record.apply(*at, event.clone());
@@ -110,7 +115,9 @@ impl Machine {
     pub(super) fn link(&mut self, host: NodeId) -> &mut Link<Delivery> {
         let now = self.now();
         let session = Session(self.next_number());
-        self.links.entry(host).or_insert_with(|| Link::new(session, now))
+        self.links
+            .entry(host)
+            .or_insert_with(|| Link::new(session, now))
     }
 }
 
@@ -158,11 +165,18 @@ impl Effects for Machine {
     }
 
     fn note(&mut self, part: u32, stage: Stage, detail: String) {
-        self.log(Event::Note { part: Some(part), stage, detail });
+        self.log(Event::Note {
+            part: Some(part),
+            stage,
+            detail,
+        });
     }
 
     fn mark_refused(&mut self, part: u32, failure: &Failure) {
-        self.log(Event::NotStarted { part, failure: failure.clone() });
+        self.log(Event::NotStarted {
+            part,
+            failure: failure.clone(),
+        });
     }
 
     fn start(&mut self, spec: AttemptSpec) {
@@ -175,17 +189,31 @@ impl Effects for Machine {
             interruptions: Vec::new(),
             has_start_time: false,
         };
-        assert!(self.attempts.insert(id, attempt).is_none(), "a part has two attempts on one host");
+        assert!(
+            self.attempts.insert(id, attempt).is_none(),
+            "a part has two attempts on one host"
+        );
     }
 
     fn observe(&self, attempt: AttemptId) -> Observation {
         let Attempt { seen, seen_at, .. } = self.attempts[&attempt];
-        let since_ms = if seen.phase == Phase::Running { self.now().since_ms(seen_at) } else { 0 };
-        Observation { running_ms: seen.running_ms + since_ms, ..seen }
+        let since_ms = if seen.phase == Phase::Running {
+            self.now().since_ms(seen_at)
+        } else {
+            0
+        };
+        Observation {
+            running_ms: seen.running_ms + since_ms,
+            ..seen
+        }
     }
 
     fn interrupt(&mut self, attempt: AttemptId, how: Interruption) {
-        self.attempts.get_mut(&attempt).unwrap().interruptions.push(how);
+        self.attempts
+            .get_mut(&attempt)
+            .unwrap()
+            .interruptions
+            .push(how);
     }
 
     /// The simulation has no emissions.
@@ -201,6 +229,9 @@ impl Effects for Machine {
     }
 
     fn pay(&mut self, part: u32, unpaid: Payment) {
-        assert!(self.payments.insert(part, unpaid).is_none(), "a part has two payments");
+        assert!(
+            self.payments.insert(part, unpaid).is_none(),
+            "a part has two payments"
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! A deterministic simulation of one task, in virtual time.
 //!
-//! The requester is the real driver, dispatcher, record and links, and each host is the real table of runs. Programs,
-//! disks, the network and the ledger are models. A seed chooses the task and its faults: crashes with a loss of unsynced
-//! writes, suspensions, partitions, lost and late messages, full disks, freezes, a timeout and a cancellation.
+//! The requester is the real driver, dispatcher, record and links, and each host is the real table
+//! of runs. Programs, disks, the network and the ledger are models. A seed chooses the task and its
+//! faults: crashes with a loss of unsynced writes, suspensions, partitions, lost and late messages,
+//! full disks, freezes, a timeout and a cancellation.
 //!
 //! The [`Oracle`] watches what really happens on the hosts, and checks the invariants at each step.
 
@@ -67,7 +68,8 @@ struct Setup {
     kind: Kind,
     /// The run time of each part.
     parts_ms: Vec<u64>,
-    /// The slots of each node. The first is the requester, which has none if it does not take the task.
+    /// The slots of each node. The first is the requester, which has none if it does not take the
+    /// task.
     slots: Vec<u32>,
     /// The node on which every program exits with code 1 at once.
     broken: Option<NodeId>,
@@ -92,7 +94,8 @@ enum Fault {
     Cancellation,
     /// The user retries the task, if it has ended.
     Retry,
-    /// The task takes no work on this node. It is no fault, but lets a scenario choose the first host.
+    /// The task takes no work on this node. It is no fault, but lets a scenario choose the first
+    /// host.
     Drain(NodeId),
 }
 
@@ -128,13 +131,24 @@ impl Weather {
     /// Returns whether the requester and a node can exchange messages.
     fn reaches(&self, node: NodeId) -> bool {
         let is_online = |node| self.is_awake(node) && !self.has(Fault::Partition(node));
-        if node == ME { self.is_awake(ME) } else { is_online(ME) && is_online(node) }
+        if node == ME {
+            self.is_awake(ME)
+        } else {
+            is_online(ME) && is_online(node)
+        }
     }
 }
 
 impl Setup {
     fn new(kind: Kind, parts_ms: Vec<u64>, slots: &[u32]) -> Self {
-        Self { kind, parts_ms, slots: slots.to_vec(), broken: None, timeout_ms: None, bug: None }
+        Self {
+            kind,
+            parts_ms,
+            slots: slots.to_vec(),
+            broken: None,
+            timeout_ms: None,
+            bug: None,
+        }
     }
 
     fn has(&self, bug: Bug) -> bool {
@@ -150,7 +164,9 @@ impl Setup {
         submission.spec.options.together = self.kind == Kind::Gang;
         submission.spec.options.timeout_ms = self.timeout_ms;
         submission.spec.program = match self.kind {
-            Kind::Native | Kind::AtMostOnce | Kind::Gang => Program::Native(NativeProgram::default()),
+            Kind::Native | Kind::AtMostOnce | Kind::Gang => {
+                Program::Native(NativeProgram::default())
+            }
             Kind::FreeWasi | Kind::PaidWasi => Program::Wasm(WasmProgram {
                 module: BlobRef::of(b""),
                 args: Vec::new(),
@@ -163,7 +179,11 @@ impl Setup {
     }
 
     const fn network(&self) -> NetworkKind {
-        if matches!(self.kind, Kind::PaidWasi) { NetworkKind::Public } else { NetworkKind::Private }
+        if matches!(self.kind, Kind::PaidWasi) {
+            NetworkKind::Public
+        } else {
+            NetworkKind::Private
+        }
     }
 }
 
@@ -173,30 +193,49 @@ fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
     let mut rng = SplitMix::new(seed);
     let mut oracle = Oracle::new(setup.kind);
     let mut requester = Requester::new(setup, &submission);
-    let mut hosts: Vec<_> =
-        (0..).zip(&setup.slots).map(|(node, slots)| Host::new(NodeId(node), *slots, setup)).collect();
+    let mut hosts: Vec<_> = (0..)
+        .zip(&setup.slots)
+        .map(|(node, slots)| Host::new(NodeId(node), *slots, setup))
+        .collect();
     let mut network: Vec<(u64, NodeId, Packet)> = Vec::new();
-    let calm_ms = schedule.0.iter().map(|(.., end_ms)| *end_ms).max().unwrap_or(0);
+    let calm_ms = schedule
+        .0
+        .iter()
+        .map(|(.., end_ms)| *end_ms)
+        .max()
+        .unwrap_or(0);
     // Even on one slot, and after a loss of all work.
     let deadline_ms = calm_ms + 2 * setup.parts_ms.iter().sum::<u64>() + 15 * MINUTE_MS;
     let mut ended_ms = None;
 
     for now_ms in (0..).step_by(STEP_MS as usize) {
-        let active = schedule.0.iter().filter(|(_, start_ms, end_ms)| (*start_ms..*end_ms).contains(&now_ms));
+        let active = schedule
+            .0
+            .iter()
+            .filter(|(_, start_ms, end_ms)| (*start_ms..*end_ms).contains(&now_ms));
         let weather = Weather(active.map(|(fault, ..)| *fault).collect());
         oracle.now_ms = now_ms;
         // A crash closes the node's connections.
-        network.retain(|(_, host, _)| !weather.has(Fault::Crash(*host)) && !weather.has(Fault::Crash(ME)));
+        network.retain(|(_, host, _)| {
+            !weather.has(Fault::Crash(*host)) && !weather.has(Fault::Crash(ME))
+        });
         for host in &mut hosts {
             host.step(&weather, &mut oracle);
         }
         requester.step(&weather, &mut hosts, &mut oracle);
 
         for _ in 0..ROUNDS {
-            let mut sent: Vec<_> =
-                requester.requests(&weather).into_iter().map(|(to, it)| (to, Packet::Request(it))).collect();
+            let mut sent: Vec<_> = requester
+                .requests(&weather)
+                .into_iter()
+                .map(|(to, it)| (to, Packet::Request(it)))
+                .collect();
             for host in &mut hosts {
-                sent.extend(host.answers(&weather).into_iter().map(|(id, it)| (host.node, Packet::Answer(id, it))));
+                sent.extend(
+                    host.answers(&weather)
+                        .into_iter()
+                        .map(|(id, it)| (host.node, Packet::Answer(id, it))),
+                );
             }
             for (host, packet) in sent {
                 match rng.below(3) {
@@ -207,10 +246,17 @@ fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
                     _ => network.push((now_ms, host, packet)),
                 }
             }
-            let due: Vec<_> = network.extract_if(.., |(at_ms, ..)| *at_ms <= now_ms).collect();
-            for (_, host, packet) in due.into_iter().filter(|(_, host, _)| weather.reaches(*host)) {
+            let due: Vec<_> = network
+                .extract_if(.., |(at_ms, ..)| *at_ms <= now_ms)
+                .collect();
+            for (_, host, packet) in due
+                .into_iter()
+                .filter(|(_, host, _)| weather.reaches(*host))
+            {
                 match packet {
-                    Packet::Request(message) => hosts[host.0 as usize].on_message(message, &mut oracle),
+                    Packet::Request(message) => {
+                        hosts[host.0 as usize].on_message(message, &mut oracle)
+                    }
                     Packet::Answer(id, answer) => requester.on_answer(id, answer),
                 }
             }
@@ -218,23 +264,41 @@ fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
         }
 
         ended_ms = ended_ms.or(Some(now_ms)).filter(|_| requester.has_ended());
-        assert!(ended_ms.is_some() || now_ms < deadline_ms, "the task does not end: {}", requester.describe());
+        assert!(
+            ended_ms.is_some() || now_ms < deadline_ms,
+            "the task does not end: {}",
+            requester.describe()
+        );
         if let Some(ended_ms) = ended_ms
             && now_ms > calm_ms
             && requester.is_idle()
         {
             oracle.check_end(requester.record(), hosts.iter().flat_map(Host::kept));
-            return Ending { record: requester.record().clone(), oracle, ended_ms };
+            return Ending {
+                record: requester.record().clone(),
+                oracle,
+                ended_ms,
+            };
         }
-        assert!(now_ms < deadline_ms + 5 * MINUTE_MS, "a link does not become idle");
+        assert!(
+            now_ms < deadline_ms + 5 * MINUTE_MS,
+            "a link does not become idle"
+        );
     }
     unreachable!("the deadline ends the loop")
 }
 
 fn random_case(seed: u64) -> (Setup, Schedule) {
     let mut rng = SplitMix::new(seed);
-    let kinds =
-        [Kind::Native, Kind::Native, Kind::Native, Kind::FreeWasi, Kind::PaidWasi, Kind::AtMostOnce, Kind::Gang];
+    let kinds = [
+        Kind::Native,
+        Kind::Native,
+        Kind::Native,
+        Kind::FreeWasi,
+        Kind::PaidWasi,
+        Kind::AtMostOnce,
+        Kind::Gang,
+    ];
     let kind = kinds[rng.below(kinds.len() as u64) as usize];
     let longest_ms = [2_000, MINUTE_MS, 8 * MINUTE_MS][rng.below(3) as usize];
     let parts = 1 + rng.below(if longest_ms > MINUTE_MS { 3 } else { 12 });
@@ -263,11 +327,20 @@ fn random_case(seed: u64) -> (Setup, Schedule) {
         };
         let start_ms = rng.below(span_ms);
         let longest_ms = [5_000, 90_000, 7 * MINUTE_MS][rng.below(3) as usize];
-        schedule.0.push((fault, start_ms, start_ms + STEP_MS + rng.below(longest_ms)));
+        schedule
+            .0
+            .push((fault, start_ms, start_ms + STEP_MS + rng.below(longest_ms)));
     }
     let timeout_ms = (rng.below(4) == 0).then(|| rng.below(2 * FAULTS_MS));
     let broken = (kind == Kind::Native && rng.below(8) == 0).then(|| NodeId(rng.below(nodes)));
-    (Setup { timeout_ms, broken, ..Setup::new(kind, parts_ms, &slots) }, schedule)
+    (
+        Setup {
+            timeout_ms,
+            broken,
+            ..Setup::new(kind, parts_ms, &slots)
+        },
+        schedule,
+    )
 }
 
 /// Runs the seeds, or only the one in `SEED`. Checks that they have reached the cases that matter.
@@ -278,18 +351,27 @@ fn check_seeds(seeds: std::ops::Range<u64>) {
         let (setup, schedule) = random_case(seed);
         let outcome = std::panic::catch_unwind(|| {
             let ending = simulate(&setup, &schedule, seed);
-            let may_fail = !matches!(setup.kind, Kind::Native | Kind::FreeWasi) || setup.timeout_ms.is_some();
-            assert!(may_fail || ending.record.state() != TaskState::Failed, "a patient task has failed");
+            let may_fail =
+                !matches!(setup.kind, Kind::Native | Kind::FreeWasi) || setup.timeout_ms.is_some();
+            assert!(
+                may_fail || ending.record.state() != TaskState::Failed,
+                "a patient task has failed"
+            );
             ending
         });
-        let Ok(ending) = outcome else { panic!("SEED={seed}: {setup:?} {schedule:?}") };
+        let Ok(ending) = outcome else {
+            panic!("SEED={seed}: {setup:?} {schedule:?}")
+        };
         for (case, count) in ending.oracle.reached {
             *reached.entry(case).or_default() += count;
         }
     }
     println!("{reached:#?}");
     for case in Oracle::CASES {
-        assert!(only.is_some() || reached.contains_key(case), "no schedule has reached: {case}");
+        assert!(
+            only.is_some() || reached.contains_key(case),
+            "no schedule has reached: {case}"
+        );
     }
 }
 
@@ -305,15 +387,25 @@ fn planted_bugs_are_found() {
         (Bug::PayBeforeSync, "was paid twice"),
         (Bug::AgeResetsAfterSilence, "an older run was stopped"),
         (Bug::OrderAgainAfterRestart, "has started twice"),
-        (Bug::HostForgetsResults, "a stored result was reported as lost"),
+        (
+            Bug::HostForgetsResults,
+            "a stored result was reported as lost",
+        ),
     ] {
         let shows_symptom = |seed: &u64| {
             let (setup, schedule) = random_case(*seed);
-            let setup = Setup { bug: Some(bug), ..setup };
+            let setup = Setup {
+                bug: Some(bug),
+                ..setup
+            };
             let panic = std::panic::catch_unwind(|| simulate(&setup, &schedule, *seed)).err();
-            panic.and_then(|panic| panic.downcast::<String>().ok()).is_some_and(|message| message.contains(symptom))
+            panic
+                .and_then(|panic| panic.downcast::<String>().ok())
+                .is_some_and(|message| message.contains(symptom))
         };
-        let seed = (0..10_000).find(shows_symptom).unwrap_or_else(|| panic!("no schedule finds {bug:?}"));
+        let seed = (0..10_000)
+            .find(shows_symptom)
+            .unwrap_or_else(|| panic!("no schedule finds {bug:?}"));
         println!("seed {seed} finds {bug:?}");
     }
 }

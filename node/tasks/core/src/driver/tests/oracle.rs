@@ -1,4 +1,5 @@
-//! The invariants. The oracle knows what has really happened, and shares no logic with the state machines.
+//! The invariants. The oracle knows what has really happened, and shares no logic with the state
+//! machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,8 @@ use crate::order::{RunId, Slot};
 use crate::record::TaskRecord;
 use crate::status::TaskState;
 
-/// A requester learns this much later that a host sleeps, so it may overestimate a run's age by as much.
+/// A requester learns this much later that a host sleeps, so it may overestimate a run's age by as
+/// much.
 const AGE_ERROR_MS: u64 = 30_000;
 
 /// One execution of a program.
@@ -31,7 +33,8 @@ pub(super) struct Oracle {
     pub(super) reached: BTreeMap<&'static str, u64>,
     /// The results that are on their hosts' disks.
     stored: BTreeSet<(NodeId, RunId)>,
-    /// The execution whose result the requester has for each part, and the parts for which that is on its disk.
+    /// The execution whose result the requester has for each part, and the parts for which that is
+    /// on its disk.
     results: BTreeMap<u32, usize>,
     durable: BTreeSet<u32>,
     /// The runs that the requester has good reason to give up.
@@ -83,14 +86,26 @@ impl Oracle {
     pub(super) fn on_started(&mut self, host: NodeId, id: RunId) -> usize {
         let is_repeated = self.executions.iter().any(|it| it.id.part == id.part);
         let may_repeat = !matches!(self.kind, Kind::AtMostOnce | Kind::Gang);
-        assert!(!is_repeated || may_repeat, "a part that must not repeat has started twice: {id:?}");
-        self.executions.push(Execution { host, id, started_ms: self.now_ms, ran_ms: 0 });
+        assert!(
+            !is_repeated || may_repeat,
+            "a part that must not repeat has started twice: {id:?}"
+        );
+        self.executions.push(Execution {
+            host,
+            id,
+            started_ms: self.now_ms,
+            ran_ms: 0,
+        });
         self.executions.len() - 1
     }
 
     /// A host has got the start time of a held run.
     pub(super) fn on_scheduled(&mut self, at: MeshTimeUs) {
-        assert_eq!(*self.gang_start.get_or_insert(at), at, "a gang has two start times");
+        assert_eq!(
+            *self.gang_start.get_or_insert(at),
+            at,
+            "a gang has two start times"
+        );
         self.reach("a gang has started");
     }
 
@@ -102,9 +117,14 @@ impl Oracle {
     pub(super) fn on_discarded(&mut self, execution: usize) {
         let Execution { host, id, .. } = self.executions[execution];
         self.stored.remove(&(host, id));
-        let has_other_result = self.results.get(&id.part).is_some_and(|winner| *winner != execution);
+        let has_other_result = self
+            .results
+            .get(&id.part)
+            .is_some_and(|winner| *winner != execution);
         assert!(
-            self.durable.contains(&id.part) || has_other_result || self.dispensable.contains(&(host, id)),
+            self.durable.contains(&id.part)
+                || has_other_result
+                || self.dispensable.contains(&(host, id)),
             "work was lost at {} ms: {:?}",
             self.now_ms,
             self.executions[execution]
@@ -113,7 +133,10 @@ impl Oracle {
 
     /// The requester has heard that a host does not have a run.
     pub(super) fn on_reported_lost(&self, host: NodeId, id: RunId) {
-        assert!(!self.stored.contains(&(host, id)), "a stored result was reported as lost: {id:?}");
+        assert!(
+            !self.stored.contains(&(host, id)),
+            "a stored result was reported as lost: {id:?}"
+        );
     }
 
     pub(super) fn on_dispensable(&mut self, host: NodeId, id: RunId) {
@@ -127,17 +150,35 @@ impl Oracle {
     /// The requester stops one run of a part in favour of the `others`.
     pub(super) fn on_stopped_for(&mut self, stopped: (NodeId, RunId), others: &[(NodeId, RunId)]) {
         let ran_ms = |run: (NodeId, RunId)| {
-            self.executions.iter().rfind(|it| (it.host, it.id) == run).map_or(0, |execution| execution.ran_ms)
+            self.executions
+                .iter()
+                .rfind(|it| (it.host, it.id) == run)
+                .map_or(0, |execution| execution.ran_ms)
         };
-        let longest_ms = others.iter().copied().map(ran_ms).max().expect("the only run of a part was stopped");
-        assert!(ran_ms(stopped) <= longest_ms + AGE_ERROR_MS, "an older run was stopped: {:?}", self.executions);
+        let longest_ms = others
+            .iter()
+            .copied()
+            .map(ran_ms)
+            .max()
+            .expect("the only run of a part was stopped");
+        assert!(
+            ran_ms(stopped) <= longest_ms + AGE_ERROR_MS,
+            "an older run was stopped: {:?}",
+            self.executions
+        );
         self.dispensable.insert(stopped);
         self.reach("a younger run was stopped");
     }
 
     pub(super) fn on_result(&mut self, part: u32, execution: usize) {
-        assert_eq!(self.executions[execution].id.part, part, "a part got another part's result");
-        assert!(self.results.insert(part, execution).is_none(), "part {part} was delivered twice");
+        assert_eq!(
+            self.executions[execution].id.part, part,
+            "a part got another part's result"
+        );
+        assert!(
+            self.results.insert(part, execution).is_none(),
+            "part {part} was delivered twice"
+        );
     }
 
     pub(super) fn on_synced(&mut self) {
@@ -146,12 +187,18 @@ impl Oracle {
 
     pub(super) fn on_requester_crashed(&mut self) {
         self.has_requester_crashed = true;
-        let lost: Vec<_> = self.results.extract_if(.., |part, _| !self.durable.contains(part)).collect();
+        let lost: Vec<_> = self
+            .results
+            .extract_if(.., |part, _| !self.durable.contains(part))
+            .collect();
         for (part, winner) in lost {
             self.reach("an unsynced result was lost");
             // The part's other runs were given up for that result.
-            let losers = (0..).zip(&self.executions).filter(|(index, it)| it.id.part == part && *index != winner);
-            self.dispensable.extend(losers.map(|(_, it)| (it.host, it.id)));
+            let losers = (0..)
+                .zip(&self.executions)
+                .filter(|(index, it)| it.id.part == part && *index != winner);
+            self.dispensable
+                .extend(losers.map(|(_, it)| (it.host, it.id)));
         }
     }
 

@@ -1,4 +1,5 @@
-//! A simulated requester: the real driver, with models of the attempts and payments that a node runs as futures.
+//! A simulated requester: the real driver, with models of the attempts and payments that a node
+//! runs as futures.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,7 +16,8 @@ use super::machine::{Attempt, DeliveredRun, Machine};
 use super::{Bug, Fault, Kind, ME, Oracle, STEP_MS, Setup, Weather};
 use crate::dispatch::Coverage;
 use crate::driver::{
-    AttemptError, AttemptId, Driver, Effects as _, Interruption, Observation, Obtained, Target, losses_in_restart,
+    AttemptError, AttemptId, Driver, Effects as _, Interruption, Observation, Obtained, Target,
+    losses_in_restart,
 };
 use crate::order::{RunId, Slot};
 use crate::record::{Accepted, Event, PartState, Settlement, Submission, TaskRecord};
@@ -57,7 +59,13 @@ impl<'a> Requester<'a> {
 
     fn on(machine: Machine, setup: &'a Setup, submission: &'a Submission) -> Self {
         let driver = Driver::new(submission, Ok(Secrets::default()), setup.network(), machine);
-        Self { setup, submission, driver, requests: BTreeMap::new(), power: Power::On }
+        Self {
+            setup,
+            submission,
+            driver,
+            requests: BTreeMap::new(),
+            power: Power::On,
+        }
     }
 
     pub(super) const fn record(&self) -> &TaskRecord {
@@ -66,7 +74,9 @@ impl<'a> Requester<'a> {
 
     pub(super) fn has_ended(&self) -> bool {
         let machine = &self.driver.effects;
-        self.power != Power::Off && machine.record.ended().is_some() && machine.synced == machine.journal.len()
+        self.power != Power::Off
+            && machine.record.ended().is_some()
+            && machine.synced == machine.journal.len()
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -74,7 +84,10 @@ impl<'a> Requester<'a> {
     }
 
     pub(super) fn describe(&self) -> String {
-        format!("{:#?} {:#?}", self.driver.dispatcher, self.driver.effects.links)
+        format!(
+            "{:#?} {:#?}",
+            self.driver.dispatcher, self.driver.effects.links
+        )
     }
 
     pub(super) fn step(&mut self, weather: &Weather, hosts: &mut [Host<'_>], oracle: &mut Oracle) {
@@ -130,30 +143,53 @@ impl<'a> Requester<'a> {
         let machine = &mut self.driver.effects;
         let now = machine.now();
         let mut messages = Vec::new();
-        let hosts: Vec<_> = machine.links.keys().copied().filter(|_| self.power == Power::On).collect();
+        let hosts: Vec<_> = machine
+            .links
+            .keys()
+            .copied()
+            .filter(|_| self.power == Power::On)
+            .collect();
         for host in hosts {
             while let Some((request, timeout_ms)) = machine.link(host).next_request(now) {
                 let number = machine.next_number();
-                let funds = |id: RunId, ()| machine.attempts[&(id.part, CandidateId { host, agent: None })].plan?.funds;
+                let funds = |id: RunId, ()| {
+                    machine.attempts[&(id.part, CandidateId { host, agent: None })]
+                        .plan?
+                        .funds
+                };
                 let message = match request.clone() {
                     Request::Commands(batch) => Message::Commands(number, batch.map(funds)),
                     Request::Watch(watch) => Message::Watch(number, watch),
                     Request::StartTimes(times) => Message::StartTimes(number, times),
                 };
                 // A request to a node that is down fails at once.
-                let timeout_ms = if weather.has(Fault::Crash(host)) { 0 } else { timeout_ms };
-                self.requests.insert(number, InFlight { host, deadline_ms: now.0 + timeout_ms, request });
+                let timeout_ms = if weather.has(Fault::Crash(host)) {
+                    0
+                } else {
+                    timeout_ms
+                };
+                self.requests.insert(
+                    number,
+                    InFlight {
+                        host,
+                        deadline_ms: now.0 + timeout_ms,
+                        request,
+                    },
+                );
                 messages.push((host, message));
             }
         }
         // A node drops the requests of a link together with it.
         machine.links.retain(|_, link| !link.is_idle());
-        self.requests.retain(|_, request| machine.links.contains_key(&request.host));
+        self.requests
+            .retain(|_, request| machine.links.contains_key(&request.host));
         messages
     }
 
     pub(super) fn on_answer(&mut self, number: u64, answer: Answer) {
-        let Some(InFlight { host, .. }) = self.requests.remove(&number) else { return };
+        let Some(InFlight { host, .. }) = self.requests.remove(&number) else {
+            return;
+        };
         let now = self.machine().now();
         let link = self.machine().link(host);
         match answer {
@@ -168,17 +204,36 @@ impl<'a> Requester<'a> {
         oracle.on_requester_crashed();
         let machine = &mut self.driver.effects;
         for (_, event) in machine.journal.split_off(machine.synced) {
-            // An idempotent run is ordered before its placement is synced, and may so become an orphan.
-            if let Event::Placed { part, on, work, attempt, .. } = event
+            // An idempotent run is ordered before its placement is synced, and may so become an
+            // orphan.
+            if let Event::Placed {
+                part,
+                on,
+                work,
+                attempt,
+                ..
+            } = event
                 && self.submission.spec.program.is_idempotent()
             {
-                oracle.on_dispensable(on.host, RunId { task: Hash::ZERO, part, attempt, work });
+                oracle.on_dispensable(
+                    on.host,
+                    RunId {
+                        task: Hash::ZERO,
+                        part,
+                        attempt,
+                        work,
+                    },
+                );
             }
         }
     }
 
     fn restart(&mut self, oracle: &Oracle) {
-        let mut machine = Machine::boot(self.submission, std::mem::take(&mut self.machine().journal), oracle.now_ms);
+        let mut machine = Machine::boot(
+            self.submission,
+            std::mem::take(&mut self.machine().journal),
+            oracle.now_ms,
+        );
         let losses = losses_in_restart(self.submission, &machine.record);
         for run in losses.runs {
             machine.release(run.on.host, run.id);
@@ -191,8 +246,15 @@ impl<'a> Requester<'a> {
 
     /// Gives the task a new driver. The links stay.
     fn retry(&mut self) {
-        let mut machine = std::mem::replace(&mut self.driver.effects, Machine::boot(self.submission, Vec::new(), 0));
-        machine.log(Event::Retried { max_cost: None, mandate: None, failed: false });
+        let mut machine = std::mem::replace(
+            &mut self.driver.effects,
+            Machine::boot(self.submission, Vec::new(), 0),
+        );
+        machine.log(Event::Retried {
+            max_cost: None,
+            mandate: None,
+            failed: false,
+        });
         self.driver = Self::on(machine, self.setup, self.submission).driver;
     }
 
@@ -207,7 +269,10 @@ impl<'a> Requester<'a> {
     fn tick_links(&mut self, weather: &Weather) {
         let machine = &mut self.driver.effects;
         let now = machine.now();
-        for (_, InFlight { host, request, .. }) in self.requests.extract_if(.., |_, it| it.deadline_ms <= now.0) {
+        for (_, InFlight { host, request, .. }) in self
+            .requests
+            .extract_if(.., |_, it| it.deadline_ms <= now.0)
+        {
             let error = CallError::Unreachable("no answer".to_owned());
             match request {
                 Request::Commands(_) => machine.link(host).on_applied(Err(error), now),
@@ -215,8 +280,12 @@ impl<'a> Requester<'a> {
                 Request::StartTimes(_) => machine.link(host).on_start_times_sent(false, now),
             }
         }
-        let is_isolated = !(1..self.setup.slots.len() as u64).any(|node| weather.reaches(NodeId(node)));
-        let around = Surroundings { is_isolated, is_frozen: &|_| weather.has(Fault::Freeze) };
+        let is_isolated =
+            !(1..self.setup.slots.len() as u64).any(|node| weather.reaches(NodeId(node)));
+        let around = Surroundings {
+            is_isolated,
+            is_frozen: &|_| weather.has(Fault::Freeze),
+        };
         for link in machine.links.values_mut() {
             link.on_tick(around, now);
         }
@@ -224,18 +293,43 @@ impl<'a> Requester<'a> {
 
     fn survey(&mut self, weather: &Weather, hosts: &[Host<'_>]) {
         let freeze = self.machine().freeze.clone();
-        let rate = if self.setup.kind == Kind::PaidWasi { Uftns(1) } else { Uftns::ZERO };
+        let rate = if self.setup.kind == Kind::PaidWasi {
+            Uftns(1)
+        } else {
+            Uftns::ZERO
+        };
         let offers = hosts.iter().zip(&self.setup.slots).filter(|(host, slots)| {
-            **slots > 0 && freeze.is_none() && weather.reaches(host.node) && !weather.has(Fault::Drain(host.node))
+            **slots > 0
+                && freeze.is_none()
+                && weather.reaches(host.node)
+                && !weather.has(Fault::Drain(host.node))
         });
         let target = |(host, slots): (&Host<'_>, &u32)| {
             let typical = crate::schedule::tests::host(host.node.0);
-            let candidate =
-                Candidate { is_local: host.node == ME, slots: *slots, queued: host.load(), rate, ..typical };
-            Target { candidate, agent: Some(AgentId(1)), name: None, quote: None, fingerprint: None }
+            let candidate = Candidate {
+                is_local: host.node == ME,
+                slots: *slots,
+                queued: host.load(),
+                rate,
+                ..typical
+            };
+            Target {
+                candidate,
+                agent: Some(AgentId(1)),
+                name: None,
+                quote: None,
+                fingerprint: None,
+            }
         };
         let targets = offers.map(target).collect();
-        self.driver.on_survey(targets, Coverage { has_absent_host: true, freeze, ..Coverage::default() });
+        self.driver.on_survey(
+            targets,
+            Coverage {
+                has_absent_host: true,
+                freeze,
+                ..Coverage::default()
+            },
+        );
     }
 
     fn advance_attempts(&mut self, weather: &Weather, oracle: &mut Oracle) {
@@ -243,7 +337,9 @@ impl<'a> Requester<'a> {
         self.read_views();
         let ids: Vec<_> = self.machine().attempts.keys().copied().collect();
         for id in ids {
-            let Some(outcome) = self.advance_attempt(id, weather, oracle) else { continue };
+            let Some(outcome) = self.advance_attempt(id, weather, oracle) else {
+                continue;
+            };
             let Attempt { spec, plan, .. } = self.attempt(id);
             match (plan.and(Some(spec.id)), &outcome) {
                 (Some(run), Err(AttemptError::Detached)) => {
@@ -266,18 +362,37 @@ impl<'a> Requester<'a> {
         let now = machine.now();
         for (&host, link) in &mut machine.links {
             for id in link.take_changed() {
-                let attempt = machine.attempts.get_mut(&(id.part, CandidateId { host, agent: None }));
-                let Some((attempt, view)) = attempt.filter(|it| it.spec.id == id).zip(link.view(id)) else { continue };
-                let running_ms = if self.setup.has(Bug::AgeResetsAfterSilence) { 0 } else { view.running_ms };
+                let attempt = machine
+                    .attempts
+                    .get_mut(&(id.part, CandidateId { host, agent: None }));
+                let Some((attempt, view)) =
+                    attempt.filter(|it| it.spec.id == id).zip(link.view(id))
+                else {
+                    continue;
+                };
+                let running_ms = if self.setup.has(Bug::AgeResetsAfterSilence) {
+                    0
+                } else {
+                    view.running_ms
+                };
                 let has_started = attempt.seen.has_started || view.phase.has_started();
-                attempt.seen = Observation { phase: view.phase, running_ms, has_started };
+                attempt.seen = Observation {
+                    phase: view.phase,
+                    running_ms,
+                    has_started,
+                };
                 attempt.seen_at = now;
             }
         }
     }
 
     /// Returns the outcome of an attempt that has ended.
-    fn advance_attempt(&mut self, id: AttemptId, weather: &Weather, oracle: &mut Oracle) -> Option<AttemptOutcome> {
+    fn advance_attempt(
+        &mut self,
+        id: AttemptId,
+        weather: &Weather,
+        oracle: &mut Oracle,
+    ) -> Option<AttemptOutcome> {
         let host = id.1.host;
         let run = self.attempt(id).spec.id;
         let now = self.machine().now();
@@ -286,7 +401,10 @@ impl<'a> Requester<'a> {
             self.check_abort(id, oracle);
             return Some(Err(AttemptError::Aborted));
         }
-        if let Err(error) = self.order(id, weather, oracle).and_then(|()| self.send_start_time(id, weather, oracle)) {
+        if let Err(error) = self
+            .order(id, weather, oracle)
+            .and_then(|()| self.send_start_time(id, weather, oracle))
+        {
             return Some(Err(error));
         }
         let link = self.machine().link(host);
@@ -297,7 +415,10 @@ impl<'a> Requester<'a> {
         }
         Some(match link.view(run).unwrap().outcome? {
             Outcome::NeedsFunds(least) => {
-                let plan = Plan { funds: Some(self.new_funds(Uftns(least.0 * 4))), ..self.attempt(id).plan.unwrap() };
+                let plan = Plan {
+                    funds: Some(self.new_funds(Uftns(least.0 * 4))),
+                    ..self.attempt(id).plan.unwrap()
+                };
                 self.attempt(id).plan = Some(plan);
                 self.machine().link(host).renew(run, plan);
                 oracle.reach("a limit was raised");
@@ -305,13 +426,20 @@ impl<'a> Requester<'a> {
             }
             Outcome::Finished(delivery) => self.collect(id, delivery, oracle),
             Outcome::Withdrawn => Err(AttemptError::Withdrawn),
-            Outcome::Failed(CallError::Unreachable(_)) if !self.driver.is_working() => Err(AttemptError::Detached),
+            Outcome::Failed(CallError::Unreachable(_)) if !self.driver.is_working() => {
+                Err(AttemptError::Detached)
+            }
             Outcome::Failed(error) => Err(error.into()),
         })
     }
 
     /// Orders an attempt's run, unless that is done.
-    fn order(&mut self, id: AttemptId, weather: &Weather, oracle: &mut Oracle) -> Result<(), AttemptError> {
+    fn order(
+        &mut self,
+        id: AttemptId,
+        weather: &Weather,
+        oracle: &mut Oracle,
+    ) -> Result<(), AttemptError> {
         if self.attempt(id).plan.is_some() {
             return Ok(());
         }
@@ -327,7 +455,14 @@ impl<'a> Requester<'a> {
         }
         let funds = (!spec.is_free).then(|| self.new_funds(FIRST_LIMIT));
         let target = (&spec.target.candidate, spec.target.agent);
-        let plan = Plan::new(self.submission, &spec.work, target, funds, self.setup.network(), spec.is_last_host);
+        let plan = Plan::new(
+            self.submission,
+            &spec.work,
+            target,
+            funds,
+            self.setup.network(),
+            spec.is_last_host,
+        );
         self.attempt(id).plan = Some(plan);
         let now = self.machine().now();
         let link = self.driver.effects.link(id.1.host);
@@ -341,8 +476,15 @@ impl<'a> Requester<'a> {
     }
 
     /// Passes a gang's start time on, once that is on disk.
-    fn send_start_time(&mut self, id: AttemptId, weather: &Weather, oracle: &mut Oracle) -> Result<(), AttemptError> {
-        let Some(at) = self.record().start_at() else { return Ok(()) };
+    fn send_start_time(
+        &mut self,
+        id: AttemptId,
+        weather: &Weather,
+        oracle: &mut Oracle,
+    ) -> Result<(), AttemptError> {
+        let Some(at) = self.record().start_at() else {
+            return Ok(());
+        };
         if !std::mem::replace(&mut self.attempt(id).has_start_time, true) {
             self.sync(weather, oracle)?;
             let run = self.attempt(id).spec.id;
@@ -351,8 +493,17 @@ impl<'a> Requester<'a> {
         Ok(())
     }
 
-    fn collect(&mut self, id: AttemptId, delivery: Delivery, oracle: &mut Oracle) -> AttemptOutcome {
-        let Delivery { execution, exit, ran_ms } = delivery;
+    fn collect(
+        &mut self,
+        id: AttemptId,
+        delivery: Delivery,
+        oracle: &mut Oracle,
+    ) -> AttemptOutcome {
+        let Delivery {
+            execution,
+            exit,
+            ran_ms,
+        } = delivery;
         let host = id.1.host;
         let run = self.attempt(id).spec.id;
         match exit {
@@ -360,12 +511,19 @@ impl<'a> Requester<'a> {
             Exit::Stopped if !self.driver.is_working() => oracle.reach("a stopped run delivered"),
             Exit::Stopped => {
                 oracle.on_dispensable(host, run);
-                return Err(Failure::unavailable("the run was stopped before it had finished").into());
+                return Err(
+                    Failure::unavailable("the run was stopped before it had finished").into(),
+                );
             }
             // The failure may be the host's, so the driver may prefer a second opinion.
             _ => oracle.on_dispensable(host, run),
         }
-        let run = DeliveredRun { host, id: run, execution, releases: Rc::downgrade(&self.machine().releases) };
+        let run = DeliveredRun {
+            host,
+            id: run,
+            execution,
+            releases: Rc::downgrade(&self.machine().releases),
+        };
         let Some(Funds { slot, .. }) = self.attempt(id).plan.unwrap().funds else {
             return Ok(Obtained::Free(Box::new(result(host, exit, ran_ms)), run));
         };
@@ -385,7 +543,8 @@ impl<'a> Requester<'a> {
         Ok(Obtained::Payable(Box::new(accepted), run))
     }
 
-    /// While a part needs a result, the driver may abort one of its runs only in favour of an older one.
+    /// While a part needs a result, the driver may abort one of its runs only in favour of an older
+    /// one.
     fn check_abort(&mut self, id: AttemptId, oracle: &mut Oracle) {
         if self.driver.is_working() && self.driver.is_open(id.0) && self.setup.kind != Kind::Gang {
             oracle.on_stopped_for((id.1.host, self.attempt(id).spec.id), &self.other_runs(id));
@@ -393,13 +552,21 @@ impl<'a> Requester<'a> {
     }
 
     fn other_runs(&self, (part, on): AttemptId) -> Vec<(NodeId, RunId)> {
-        let others = self.driver.effects.attempts.iter().filter(|((of, other), _)| *of == part && *other != on);
-        others.map(|((_, other), attempt)| (other.host, attempt.spec.id)).collect()
+        let others = self
+            .driver
+            .effects
+            .attempts
+            .iter()
+            .filter(|((of, other), _)| *of == part && *other != on);
+        others
+            .map(|((_, other), attempt)| (other.host, attempt.spec.id))
+            .collect()
     }
 
     /// Shows the oracle the new results, and gives the links the releases.
     fn flush(&mut self, oracle: &mut Oracle) {
-        // A paid run, an at-most-once part and a gang give up on a silent host. A WASI job has no files to return.
+        // A paid run, an at-most-once part and a gang give up on a silent host. A WASI job has no
+        // files to return.
         let may_give_up = match self.setup.kind {
             Kind::Native => false,
             Kind::FreeWasi => !self.driver.is_working(),
@@ -424,13 +591,24 @@ impl<'a> Requester<'a> {
     fn pay(&mut self, weather: &Weather, hosts: &mut [Host<'_>], oracle: &mut Oracle) {
         for (part, unpaid) in std::mem::take(&mut self.machine().payments) {
             let on = unpaid.as_ref().map(|(on, ..)| *on);
-            let stored = unpaid.map_or(Ok(()), |(_, execution, run)| self.accept(execution, run, weather, oracle));
+            let stored = unpaid.map_or(Ok(()), |(_, execution, run)| {
+                self.accept(execution, run, weather, oracle)
+            });
             // The ledger releases a slot only once, however often it is asked.
-            if let PartState::Accepted { execution, .. } = self.record().parts()[part as usize].clone() {
+            if let PartState::Accepted { execution, .. } =
+                self.record().parts()[part as usize].clone()
+            {
                 let report = execution.receipt.report;
                 oracle.on_paid(part, execution.slot);
-                self.machine().log(Event::Paid { part, tx: Hash::ZERO, settlement: Settlement::default() });
-                self.machine().log(Event::Finished { part, result: result(report.host, Exit::Code(0), 0) });
+                self.machine().log(Event::Paid {
+                    part,
+                    tx: Hash::ZERO,
+                    settlement: Settlement::default(),
+                });
+                self.machine().log(Event::Finished {
+                    part,
+                    result: result(report.host, Exit::Code(0), 0),
+                });
                 if weather.reaches(report.host) {
                     hosts[report.host.0 as usize].on_paid(execution.slot, report.input, oracle);
                 }
@@ -448,7 +626,10 @@ impl<'a> Requester<'a> {
         oracle: &mut Oracle,
     ) -> Result<(), Failure> {
         self.sync(weather, oracle)?;
-        self.machine().log(Event::Accepted { part: run.id.part, execution });
+        self.machine().log(Event::Accepted {
+            part: run.id.part,
+            execution,
+        });
         oracle.on_result(run.id.part, run.execution);
         if self.setup.has(Bug::PayBeforeSync) {
             oracle.on_dispensable(run.host, run.id);
@@ -474,7 +655,13 @@ impl<'a> Requester<'a> {
     }
 
     const fn new_funds(&mut self, limit: Uftns) -> Funds {
-        Funds { slot: Slot { escrow: Hash::ZERO, index: self.machine().next_number() as u32 }, limit }
+        Funds {
+            slot: Slot {
+                escrow: Hash::ZERO,
+                index: self.machine().next_number() as u32,
+            },
+            limit,
+        }
     }
 
     fn attempt(&mut self, id: AttemptId) -> &mut Attempt {
@@ -502,5 +689,9 @@ fn result(host: NodeId, exit: Exit, ran_ms: u64) -> PartResult {
         payment: None,
         is_verified: false,
     };
-    PartResult { output: BlobRef::of(b""), exit, run: Some(run) }
+    PartResult {
+        output: BlobRef::of(b""),
+        exit,
+        run: Some(run),
+    }
 }

@@ -1,7 +1,7 @@
 //! The oracle: a model of the ledger's escrow rules that shares no code with the payer.
 //!
-//! It has no nonces, so transactions overtake each other more freely than on the real ledger. Escrows never expire, so
-//! only the payer can unlock money.
+//! It has no nonces, so transactions overtake each other more freely than on the real ledger.
+//! Escrows never expire, so only the payer can unlock money.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -73,7 +73,10 @@ pub(super) struct Chain {
 impl Chain {
     pub(super) fn new(seed: u64) -> Self {
         Self {
-            dice: Dice { rng: RefCell::new(SplitMix::new(seed)), severity: 1 + seed % 4 },
+            dice: Dice {
+                rng: RefCell::new(SplitMix::new(seed)),
+                severity: 1 + seed % 4,
+            },
             now: TimeMs(0),
             seen: Cell::new(TimeMs(0)),
             finals: BTreeMap::new(),
@@ -88,12 +91,25 @@ impl Chain {
 
     /// Sends a transaction, which may be lost, late or duplicated.
     pub(super) fn send(&mut self, tx: TxId, operation: &Operation) {
-        let copies = if self.dice.fault(30) { 0 } else { 1 + u32::from(self.dice.fault(50)) };
+        let copies = if self.dice.fault(30) {
+            0
+        } else {
+            1 + u32::from(self.dice.fault(50))
+        };
         for _ in 0..copies {
-            let delay_ms = if self.dice.fault(120) { self.dice.below(VALIDITY_MS + 5_000) } else { 0 };
+            let delay_ms = if self.dice.fault(120) {
+                self.dice.below(VALIDITY_MS + 5_000)
+            } else {
+                0
+            };
             let arrives = self.now.plus_ms(delay_ms);
             let valid_until = self.now.plus_ms(VALIDITY_MS);
-            self.pending.push(Pending { tx, operation: operation.clone(), arrives, valid_until });
+            self.pending.push(Pending {
+                tx,
+                operation: operation.clone(),
+                arrives,
+                valid_until,
+            });
         }
     }
 
@@ -110,21 +126,40 @@ impl Chain {
                 *until = now.plus_ms(self.dice.below(longest_ms));
             }
         }
-        let arrived: Vec<_> = self.pending.extract_if(.., |it| it.arrives.max(self.frozen_until) <= now).collect();
-        for Pending { tx, operation, valid_until, .. } in arrived {
+        let arrived: Vec<_> = self
+            .pending
+            .extract_if(.., |it| it.arrives.max(self.frozen_until) <= now)
+            .collect();
+        for Pending {
+            tx,
+            operation,
+            valid_until,
+            ..
+        } in arrived
+        {
             if now <= valid_until && !self.finals.contains_key(&tx) {
                 let outcome = match self.execute(tx, &operation) {
-                    Ok(effect) => Outcome::Executed { fee: Uftns(1), effect },
-                    Err(rejection) => Outcome::Rejected { fee: Uftns(1), rejection },
+                    Ok(effect) => Outcome::Executed {
+                        fee: Uftns(1),
+                        effect,
+                    },
+                    Err(rejection) => Outcome::Rejected {
+                        fee: Uftns(1),
+                        rejection,
+                    },
                 };
-                self.finals.insert(tx, (now, Some(outcome).filter(|_| !self.dice.fault(10))));
+                self.finals
+                    .insert(tx, (now, Some(outcome).filter(|_| !self.dice.fault(10))));
             }
         }
         self.sync_node();
     }
 
     pub(super) fn open_escrows(&self) -> impl Iterator<Item = &EscrowId> {
-        self.escrows.iter().filter(|(_, escrow)| escrow.closed.is_none()).map(|(id, _)| id)
+        self.escrows
+            .iter()
+            .filter(|(_, escrow)| escrow.closed.is_none())
+            .map(|(id, _)| id)
     }
 
     pub(super) fn delete_closed_escrows(&mut self) {
@@ -140,12 +175,25 @@ impl Chain {
         match operation {
             Operation::EscrowOpen(_) if self.dice.fault(20) => Err(Rejection::AmountOverflow),
             Operation::EscrowOpen(open) => {
-                self.escrows
-                    .insert(tx, Escrow { slots: open.parts, opened: now, released: BTreeMap::new(), closed: None });
-                Ok(Effect::EscrowOpened(EscrowOpened { escrow: tx, locked: open.total().unwrap() }))
+                self.escrows.insert(
+                    tx,
+                    Escrow {
+                        slots: open.parts,
+                        opened: now,
+                        released: BTreeMap::new(),
+                        closed: None,
+                    },
+                );
+                Ok(Effect::EscrowOpened(EscrowOpened {
+                    escrow: tx,
+                    locked: open.total().unwrap(),
+                }))
             }
             Operation::EscrowRelease(_) if now < self.agent_frozen_until => {
-                Err(Rejection::Frozen { scope: Scope::Agent(AgentId(1)), until: self.agent_frozen_until })
+                Err(Rejection::Frozen {
+                    scope: Scope::Agent(AgentId(1)),
+                    until: self.agent_frozen_until,
+                })
             }
             Operation::EscrowRelease(release) => {
                 let report = &release.receipt.report;
@@ -157,20 +205,34 @@ impl Chain {
                 if escrow.released.len() == escrow.slots as usize {
                     escrow.closed = Some((now, EscrowStatus::Settled));
                 }
-                assert!(self.paid.insert(report.fuel, report.price).is_none(), "work {} was paid twice", report.fuel);
+                assert!(
+                    self.paid.insert(report.fuel, report.price).is_none(),
+                    "work {} was paid twice",
+                    report.fuel
+                );
                 Ok(released(release.escrow, report.part, report.price))
             }
             Operation::EscrowCancel(cancel) => {
                 self.open_escrow(cancel.escrow)?.closed = Some((now, EscrowStatus::Refunded));
-                Ok(Effect::EscrowCancelled(EscrowCancelled { escrow: cancel.escrow, refunded: Uftns::ZERO }))
+                Ok(Effect::EscrowCancelled(EscrowCancelled {
+                    escrow: cancel.escrow,
+                    refunded: Uftns::ZERO,
+                }))
             }
             other => panic!("the payer submitted {other:?}"),
         }
     }
 
     fn open_escrow(&mut self, id: EscrowId) -> Result<&mut Escrow, Rejection> {
-        let escrow = self.escrows.get_mut(&id).ok_or(Rejection::UnknownEscrow(id))?;
-        if escrow.closed.is_some() { Err(Rejection::EscrowClosed(id)) } else { Ok(escrow) }
+        let escrow = self
+            .escrows
+            .get_mut(&id)
+            .ok_or(Rejection::UnknownEscrow(id))?;
+        if escrow.closed.is_some() {
+            Err(Rejection::EscrowClosed(id))
+        } else {
+            Ok(escrow)
+        }
     }
 
     fn sync_node(&self) {
@@ -182,7 +244,11 @@ impl Chain {
     /// Returns the block time that one read sees. Blocks also arrive between two reads.
     fn read(&self) -> Result<TimeMs, StateError> {
         self.sync_node();
-        if self.dice.fault(5) { Err(StateError::Storage("injected".to_owned())) } else { Ok(self.seen.get()) }
+        if self.dice.fault(5) {
+            Err(StateError::Storage("injected".to_owned()))
+        } else {
+            Ok(self.seen.get())
+        }
     }
 }
 
@@ -193,20 +259,36 @@ impl LedgerView for Chain {
 
     fn status(&self, escrow: &EscrowId) -> Result<Option<EscrowStatus>, StateError> {
         let seen = self.read()?;
-        Ok(self.escrows.get(escrow).filter(|it| it.opened <= seen).map(|it| match it.closed {
-            Some((at, status)) if at <= seen => status,
-            _ => EscrowStatus::Open,
-        }))
+        Ok(self
+            .escrows
+            .get(escrow)
+            .filter(|it| it.opened <= seen)
+            .map(|it| match it.closed {
+                Some((at, status)) if at <= seen => status,
+                _ => EscrowStatus::Open,
+            }))
     }
 
     fn is_released(&self, slot: &Slot) -> Result<bool, StateError> {
         let seen = self.read()?;
-        Ok(self.escrows.get(&slot.escrow).and_then(|it| it.released.get(&slot.index)).is_some_and(|at| *at <= seen))
+        Ok(self
+            .escrows
+            .get(&slot.escrow)
+            .and_then(|it| it.released.get(&slot.index))
+            .is_some_and(|at| *at <= seen))
     }
 
     fn outcome(&self, tx: &TxId) -> Result<Option<Outcome>, StateError> {
-        let seen = if self.dice.fault(50) { self.now } else { self.read()? };
-        Ok(self.finals.get(tx).filter(|(at, _)| *at <= seen).and_then(|(_, outcome)| outcome.clone()))
+        let seen = if self.dice.fault(50) {
+            self.now
+        } else {
+            self.read()?
+        };
+        Ok(self
+            .finals
+            .get(tx)
+            .filter(|(at, _)| *at <= seen)
+            .and_then(|(_, outcome)| outcome.clone()))
     }
 
     fn waived_premium(&self, _paid: &PartReleased) -> Result<Uftns, StateError> {
@@ -215,15 +297,25 @@ impl LedgerView for Chain {
 }
 
 fn released(escrow: EscrowId, part: u32, price: Uftns) -> Effect {
-    let location = Location { zone: "FR".parse().unwrap(), is_attested: true };
-    let intensity = Intensity { mg_per_kwh: 0, source: IntensitySource::AnnualAverage };
+    let location = Location {
+        zone: "FR".parse().unwrap(),
+        is_attested: true,
+    };
+    let intensity = Intensity {
+        mg_per_kwh: 0,
+        source: IntensitySource::AnnualAverage,
+    };
     Effect::PartReleased(PartReleased {
         escrow,
         part,
         opener: AccountId([1; 20]),
         worker: AccountId([2; 20]),
         purpose: Purpose::default(),
-        price: Price { base: price, total: price, ..Price::default() },
+        price: Price {
+            base: price,
+            total: price,
+            ..Price::default()
+        },
         footprint: Footprint::new(0, (location, intensity, 0), None, &Regions::default()),
         offset_ug: 0,
         credits_ug: 0,

@@ -1,5 +1,5 @@
-//! A simulated node that runs one task and pays for model calls. The payer, the task's record and its funds are real. The
-//! wallet, the disk and the order of the steps are simulated.
+//! A simulated node that runs one task and pays for model calls. The payer, the task's record and
+//! its funds are real. The wallet, the disk and the order of the steps are simulated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,8 +30,14 @@ enum Role {
 }
 
 enum Phase {
-    Sleeping { until: TimeMs },
-    Submitted { tx: TxId, at: TimeMs, operation: Box<Operation> },
+    Sleeping {
+        until: TimeMs,
+    },
+    Submitted {
+        tx: TxId,
+        at: TimeMs,
+        operation: Box<Operation>,
+    },
 }
 
 pub(super) struct Node {
@@ -87,8 +93,15 @@ impl Node {
     }
 
     pub(super) fn pay_for_call(&mut self, work: u64) {
-        let size = EscrowSize { amount: PRICE, reserve: Uftns::ZERO, slots: 1 };
-        self.start(Role::Call(work), Payer::purchase(opening(size), &self.receipt(work, 0)));
+        let size = EscrowSize {
+            amount: PRICE,
+            reserve: Uftns::ZERO,
+            slots: 1,
+        };
+        self.start(
+            Role::Call(work),
+            Payer::purchase(opening(size), &self.receipt(work, 0)),
+        );
     }
 
     /// Applies an event. If the write fails, the next write repeats it.
@@ -114,7 +127,9 @@ impl Node {
         }
         self.journal.truncate(self.written);
         self.record = TaskRecord::new(&self.submission);
-        self.journal.iter().for_each(|(at, event)| self.record.apply(*at, event.clone()));
+        self.journal
+            .iter()
+            .for_each(|(at, event)| self.record.apply(*at, event.clone()));
         self.payers.clear();
         for id in self.model_escrows.clone() {
             self.start(Role::Recovering(id), Payer::cancel(id, self.chain.now));
@@ -132,7 +147,10 @@ impl Node {
         }
         let escrows = self.record.funds.to_close(self.chain.now);
         if is_running {
-            self.log(Event::Ended { state: TaskState::Cancelled, failure: None });
+            self.log(Event::Ended {
+                state: TaskState::Cancelled,
+                failure: None,
+            });
         } else if !escrows.is_empty() {
             for (id, signed) in escrows {
                 self.start(Role::Settling(id), Payer::cancel(id, signed));
@@ -140,19 +158,33 @@ impl Node {
         } else if self.is_paying() {
             self.release_accepted_parts();
         } else {
-            let paid: u64 = self.chain.paid.range(..PARTS).map(|(_, price)| price.0).sum();
-            assert_eq!(self.record.bill().cost_uftns.0, paid, "the bill differs from the ledger");
+            let paid: u64 = self
+                .chain
+                .paid
+                .range(..PARTS)
+                .map(|(_, price)| price.0)
+                .sum();
+            assert_eq!(
+                self.record.bill().cost_uftns.0,
+                paid,
+                "the bill differs from the ledger"
+            );
             self.log(Event::Settled);
         }
     }
 
     fn is_paying(&self) -> bool {
-        self.record.parts().iter().any(|state| matches!(state, PartState::Accepted { .. }))
+        self.record
+            .parts()
+            .iter()
+            .any(|state| matches!(state, PartState::Accepted { .. }))
     }
 
     fn release_accepted_parts(&mut self) {
         for part in 0..PARTS as u32 {
-            if let Some(payer) = Payer::release(part, &self.record.parts()[part as usize], self.chain.now) {
+            if let Some(payer) =
+                Payer::release(part, &self.record.parts()[part as usize], self.chain.now)
+            {
                 self.start(Role::Part(part), payer);
             }
         }
@@ -161,7 +193,10 @@ impl Node {
     fn fund_next_part(&mut self) {
         let Some(&part) = self.record.waiting().first() else {
             if !self.is_paying() {
-                self.log(Event::Ended { state: TaskState::Done, failure: None });
+                self.log(Event::Ended {
+                    state: TaskState::Done,
+                    failure: None,
+                });
             }
             return;
         };
@@ -177,9 +212,17 @@ impl Node {
             Ok(None) => {}
             Err(_) => return,
         }
-        let need = Need { least: PRICE, wanted: PRICE };
+        let need = Need {
+            least: PRICE,
+            wanted: PRICE,
+        };
         let slots = 1 + self.chain.dice.below(PARTS) as u32;
-        match self.record.funds.step(need, room, slots, |_| Ok(Uftns::ZERO), self.chain.now).unwrap() {
+        match self
+            .record
+            .funds
+            .step(need, room, slots, |_| Ok(Uftns::ZERO), self.chain.now)
+            .unwrap()
+        {
             Step::Take(slot, _) => {
                 let receipt = self.receipt(part.into(), slot.index);
                 let output = BlobRef::of(b"");
@@ -209,7 +252,9 @@ impl Node {
     fn drive_payer(&mut self, role: Role, payer: &mut Payer, phase: Phase) -> Option<Phase> {
         let now = self.chain.now;
         match phase {
-            Phase::Submitted { tx, at, operation } => return Some(self.follow(role, payer, tx, at, operation)),
+            Phase::Submitted { tx, at, operation } => {
+                return Some(self.follow(role, payer, tx, at, operation));
+            }
             Phase::Sleeping { until } if now < until => return Some(phase),
             Phase::Sleeping { .. } => {}
         }
@@ -219,16 +264,26 @@ impl Node {
         match payer.step(now, &self.chain) {
             Action::Record(event) => match *event {
                 event if is_of_task(role) => self.log(event),
-                Event::EscrowClosed { id } if !self.chain.dice.fault(50) => _ = self.model_escrows.remove(&id),
+                Event::EscrowClosed { id } if !self.chain.dice.fault(50) => {
+                    _ = self.model_escrows.remove(&id)
+                }
                 _ => {}
             },
             Action::Submit(operation) => return Some(self.sign(role, payer, operation)),
-            Action::Wait { delay_ms, .. } => return Some(Phase::Sleeping { until: now.plus_ms(delay_ms) }),
+            Action::Wait { delay_ms, .. } => {
+                return Some(Phase::Sleeping {
+                    until: now.plus_ms(delay_ms),
+                });
+            }
             Action::Finish(result) => {
                 match (role, result) {
-                    (Role::Call(work), Ok(_)) => assert!(self.chain.paid.contains_key(&work), "call {work} is unpaid"),
+                    (Role::Call(work), Ok(_)) => {
+                        assert!(self.chain.paid.contains_key(&work), "call {work} is unpaid")
+                    }
                     (Role::Call(work), Err(_)) => self.pay_for_call(work),
-                    (Role::Settling(_) | Role::Recovering(_), Err(failure)) => panic!("{role:?} gave up: {failure}"),
+                    (Role::Settling(_) | Role::Recovering(_), Err(failure)) => {
+                        panic!("{role:?} gave up: {failure}")
+                    }
                     _ => {}
                 }
                 return None;
@@ -241,7 +296,9 @@ impl Node {
         self.signatures += 1;
         let tx = Hash::of(&self.signatures.to_le_bytes());
         let now = self.chain.now;
-        let is_stored = payer.on_signed(tx, now).is_none_or(|event| self.write_ahead(role, event));
+        let is_stored = payer
+            .on_signed(tx, now)
+            .is_none_or(|event| self.write_ahead(role, event));
         let refusal = if !is_stored {
             Failure::internal("the disk is full")
         } else if now < self.chain.frozen_until {
@@ -250,14 +307,25 @@ impl Node {
             Failure::budget("the account cannot pay the fee")
         } else {
             self.chain.send(tx, &operation);
-            return Phase::Submitted { tx, at: now, operation };
+            return Phase::Submitted {
+                tx,
+                at: now,
+                operation,
+            };
         };
         payer.on_answer(Answer::NotExecuted(refusal));
         Phase::Sleeping { until: now }
     }
 
     /// Waits for a transaction as the wallet does. The answer may be lost, late or duplicated.
-    fn follow(&mut self, role: Role, payer: &mut Payer, tx: TxId, at: TimeMs, operation: Box<Operation>) -> Phase {
+    fn follow(
+        &mut self,
+        role: Role,
+        payer: &mut Payer,
+        tx: TxId,
+        at: TimeMs,
+        operation: Box<Operation>,
+    ) -> Phase {
         let seen = self.chain.seen.get();
         let unresolved = || Answer::Unresolved(Failure::unavailable("no answer"));
         let answer = match self.chain.finals.get(&tx).filter(|(time, _)| *time <= seen) {
@@ -271,7 +339,9 @@ impl Node {
             payer.on_answer(answer.clone());
         }
         payer.on_answer(answer);
-        Phase::Sleeping { until: self.chain.now }
+        Phase::Sleeping {
+            until: self.chain.now,
+        }
     }
 
     /// Applies an event only if it can be written.
@@ -289,12 +359,22 @@ impl Node {
     }
 
     fn start(&mut self, role: Role, payer: Payer) {
-        self.payers.entry(role).or_insert((payer, Phase::Sleeping { until: self.chain.now }));
+        self.payers.entry(role).or_insert((
+            payer,
+            Phase::Sleeping {
+                until: self.chain.now,
+            },
+        ));
     }
 
     fn receipt(&self, work: u64, slot: u32) -> TaskReceipt {
         TaskReceipt {
-            report: TaskReport { fuel: work, part: slot, price: PRICE, ..self.receipt.report },
+            report: TaskReport {
+                fuel: work,
+                part: slot,
+                price: PRICE,
+                ..self.receipt.report
+            },
             ..self.receipt
         }
     }

@@ -29,10 +29,19 @@ impl Host {
         let mut queue = queue(64);
         let earlier = queue.enter(claim(0, MACHINE.cpus), 0);
         assert_eq!(queue.admit(0), Some(earlier));
-        let waiting = (0..backlogs.len()).map(|at| (queue.enter(backlogs[at].0, 0), at)).collect();
+        let waiting = (0..backlogs.len())
+            .map(|at| (queue.enter(backlogs[at].0, 0), at))
+            .collect();
         let ends = BTreeSet::from([(earlier_ms, earlier)]);
         let starts_ms = vec![Vec::new(); backlogs.len()];
-        let mut host = Self { queue, now_ms: 0, backlogs: backlogs.to_vec(), waiting, ends, starts_ms };
+        let mut host = Self {
+            queue,
+            now_ms: 0,
+            backlogs: backlogs.to_vec(),
+            waiting,
+            ends,
+            starts_ms,
+        };
         host.end_next();
         host
     }
@@ -66,26 +75,43 @@ impl Host {
     fn admit(&mut self) -> Option<Ticket> {
         loop {
             let ticket = self.queue.admit(self.now_ms)?;
-            let Some(at) = self.waiting.remove(&ticket) else { return Some(ticket) };
+            let Some(at) = self.waiting.remove(&ticket) else {
+                return Some(ticket);
+            };
             let (claim, duration_ms) = self.backlogs[at];
             self.starts_ms[at].push(self.now_ms);
-            self.ends.insert((self.now_ms + duration_ms - ticket.0 % 7, ticket));
-            self.waiting.insert(self.queue.enter(claim, self.now_ms), at);
+            self.ends
+                .insert((self.now_ms + duration_ms - ticket.0 % 7, ticket));
+            self.waiting
+                .insert(self.queue.enter(claim, self.now_ms), at);
         }
     }
 }
 
 fn needing(person: u32, (cpus, memory_bytes, gpus): (u32, u64, u32)) -> Claim {
-    Claim { needs: Capacity { cpus, memory_bytes, gpus }, ..claim(person, cpus) }
+    Claim {
+        needs: Capacity {
+            cpus,
+            memory_bytes,
+            gpus,
+        },
+        ..claim(person, cpus)
+    }
 }
 
 #[test]
 fn three_people_with_one_second_jobs_get_equal_shares() {
     for earlier_ms in [0, DAY_MS] {
-        let mut host = Host::after(earlier_ms, &[1, 2, 3].map(|person| (claim(person, 1), 1_000)));
+        let mut host = Host::after(
+            earlier_ms,
+            &[1, 2, 3].map(|person| (claim(person, 1), 1_000)),
+        );
         host.run_for(MINUTE_MS);
         let counts: Vec<_> = host.starts_ms.iter().map(Vec::len).collect();
-        assert!(counts.iter().all(|count| (155..=170).contains(count)), "{earlier_ms}: {counts:?}");
+        assert!(
+            counts.iter().all(|count| (155..=170).contains(count)),
+            "{earlier_ms}: {counts:?}"
+        );
     }
 }
 
@@ -94,7 +120,10 @@ fn day_long_job_does_not_make_a_whole_machine_job_wait_for_days() {
     for (narrow, wide) in [(0, 0), (0, 1), (1, 0), (1, 2)] {
         let host = Host::after(DAY_MS, &[(claim(narrow, 1), MINUTE_MS)]);
         let wait_ms = host.wait_ms(claim(wide, MACHINE.cpus));
-        assert!(wait_ms <= 70 * MINUTE_MS, "{wide} behind {narrow}: {wait_ms}");
+        assert!(
+            wait_ms <= 70 * MINUTE_MS,
+            "{wide} behind {narrow}: {wait_ms}"
+        );
     }
 }
 
@@ -102,25 +131,45 @@ fn day_long_job_does_not_make_a_whole_machine_job_wait_for_days() {
 fn newcomer_gets_the_next_free_core() {
     for earlier_ms in [0, DAY_MS] {
         for widths in [&[1][..], &[1, 1], &[2, 2], &[4], &[8], &[8, 8], &[1, 8]] {
-            let backlogs: Vec<_> = (1..).zip(widths).map(|(person, cpus)| (claim(person, *cpus), MINUTE_MS)).collect();
+            let backlogs: Vec<_> = (1..)
+                .zip(widths)
+                .map(|(person, cpus)| (claim(person, *cpus), MINUTE_MS))
+                .collect();
             let mut host = Host::after(earlier_ms, &backlogs);
             host.run_for(10 * MINUTE_MS);
             let next_end_ms = host.ends.first().unwrap().0 - host.now_ms;
             let wait_ms = host.wait_ms(claim(9, 1));
-            assert!(wait_ms <= next_end_ms, "{earlier_ms}, {widths:?}: {wait_ms}");
+            assert!(
+                wait_ms <= next_end_ms,
+                "{earlier_ms}, {widths:?}: {wait_ms}"
+            );
         }
     }
 }
 
 #[test]
 fn memory_and_gpu_jobs_do_not_starve() {
-    let sizes = [(1, 1, 0), (1, 6, 0), (1, 16, 0), (1, 1, 1), (4, 8, 1), (8, 16, 1)];
-    for (stream, single) in sizes.into_iter().flat_map(|stream| sizes.map(|single| (stream, single))) {
+    let sizes = [
+        (1, 1, 0),
+        (1, 6, 0),
+        (1, 16, 0),
+        (1, 1, 1),
+        (4, 8, 1),
+        (8, 16, 1),
+    ];
+    for (stream, single) in sizes
+        .into_iter()
+        .flat_map(|stream| sizes.map(|single| (stream, single)))
+    {
         for person in [1, 2, 3] {
-            let mut host = Host::after(0, &[(needing(1, stream), MINUTE_MS), (claim(2, 1), 47_000)]);
+            let mut host =
+                Host::after(0, &[(needing(1, stream), MINUTE_MS), (claim(2, 1), 47_000)]);
             host.run_for(10 * MINUTE_MS);
             let wait_ms = host.wait_ms(needing(person, single));
-            assert!(wait_ms <= 20 * MINUTE_MS, "{single:?} of {person} behind {stream:?}: {wait_ms}");
+            assert!(
+                wait_ms <= 20 * MINUTE_MS,
+                "{single:?} of {person} behind {stream:?}: {wait_ms}"
+            );
         }
     }
 }

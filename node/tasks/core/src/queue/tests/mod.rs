@@ -13,7 +13,11 @@ use proptest::prelude::*;
 
 use super::*;
 
-const MACHINE: Capacity = Capacity { cpus: 8, memory_bytes: 16, gpus: 1 };
+const MACHINE: Capacity = Capacity {
+    cpus: 8,
+    memory_bytes: 16,
+    gpus: 1,
+};
 const PRIORITY: SchedulingPriority = SchedulingPriority {
     purpose: Purpose::GeneralResearch,
     access: false,
@@ -24,8 +28,18 @@ const PRIORITY: SchedulingPriority = SchedulingPriority {
 };
 
 fn claim(person: u32, cpus: u32) -> Claim {
-    let needs = Capacity { cpus, memory_bytes: 1, gpus: 0 };
-    Claim { person: NodeId(person.into()).into(), priority: PRIORITY, needs, gpu_share_bytes: None, is_foreign: true }
+    let needs = Capacity {
+        cpus,
+        memory_bytes: 1,
+        gpus: 0,
+    };
+    Claim {
+        person: NodeId(person.into()).into(),
+        priority: PRIORITY,
+        needs,
+        gpu_share_bytes: None,
+        is_foreign: true,
+    }
 }
 
 fn whole_machine(purpose: Purpose) -> Claim {
@@ -43,10 +57,13 @@ fn admitted(queue: &mut Queue, now_ms: u64) -> Vec<Ticket> {
 }
 
 fn run_next(queue: &mut Queue, now_ms: u64) -> Option<Ticket> {
-    queue.admit(now_ms).inspect(|ticket| queue.leave(*ticket, now_ms))
+    queue
+        .admit(now_ms)
+        .inspect(|ticket| queue.leave(*ticket, now_ms))
 }
 
-/// Runs an endless backlog of each claim, whose jobs take about the given time. Returns each backlog's start times.
+/// Runs an endless backlog of each claim, whose jobs take about the given time. Returns each
+/// backlog's start times.
 fn simulate(backlogs: &[(Claim, u64)], until_ms: u64) -> Vec<Vec<u64>> {
     let mut host = everyday::Host::after(0, backlogs);
     host.run_for(until_ms);
@@ -56,14 +73,24 @@ fn simulate(backlogs: &[(Claim, u64)], until_ms: u64) -> Vec<Vec<u64>> {
 #[test]
 fn highest_priority_runs_first_then_fifo() {
     let mut queue = queue(8);
-    let purposes = [Purpose::Luxury, Purpose::GeneralResearch, Purpose::GeneralResearch, Purpose::ClimateAdaptation];
-    let [luxury, first, second, adaptation] = purposes.map(|purpose| queue.enter(whole_machine(purpose), 0));
-    assert_eq!(from_fn(|| run_next(&mut queue, 10)).collect::<Vec<_>>(), [adaptation, first, second, luxury]);
+    let purposes = [
+        Purpose::Luxury,
+        Purpose::GeneralResearch,
+        Purpose::GeneralResearch,
+        Purpose::ClimateAdaptation,
+    ];
+    let [luxury, first, second, adaptation] =
+        purposes.map(|purpose| queue.enter(whole_machine(purpose), 0));
+    assert_eq!(
+        from_fn(|| run_next(&mut queue, 10)).collect::<Vec<_>>(),
+        [adaptation, first, second, luxury]
+    );
 }
 
 #[test]
 fn lowest_priority_runs_within_an_hour() {
-    let backlogs = [Purpose::ProofOfWork, Purpose::ClimateAdaptation].map(|purpose| (whole_machine(purpose), 1_000));
+    let backlogs = [Purpose::ProofOfWork, Purpose::ClimateAdaptation]
+        .map(|purpose| (whole_machine(purpose), 1_000));
     assert!(!simulate(&backlogs, 3_600_000)[0].is_empty());
 }
 
@@ -74,14 +101,23 @@ fn full_queue_evicts_the_lowest_priority_of_the_largest_person() {
     assert_eq!([queue.evict(0), queue.evict(0)], [Some(newest), None]);
     queue.enter(whole_machine(Purpose::Education), 0);
     assert_eq!(queue.evict(0), Some(later));
-    queue.enter(Claim { person: NodeId(2).into(), ..whole_machine(Purpose::ProofOfWork) }, 0);
+    queue.enter(
+        Claim {
+            person: NodeId(2).into(),
+            ..whole_machine(Purpose::ProofOfWork)
+        },
+        0,
+    );
     assert_eq!(queue.evict(0), Some(oldest));
 }
 
 #[test]
 fn held_memory_delays_a_job_and_is_never_overcommitted() {
     let mut queue = queue(1);
-    let model = Claim { needs: Capacity { cpus: 0, ..MACHINE }, ..claim(1, 0) };
+    let model = Claim {
+        needs: Capacity { cpus: 0, ..MACHINE },
+        ..claim(1, 0)
+    };
     let held = queue.enter_model(model, 0);
     assert_eq!(admitted(&mut queue, 0), [held]);
     let job = queue.enter(claim(2, 1), 0);
@@ -94,7 +130,11 @@ fn held_memory_delays_a_job_and_is_never_overcommitted() {
 
 #[test]
 fn held_resources_are_awaited_only_by_a_job_that_lacks_them() {
-    let needs = |cpus: u32, memory_bytes: u64, gpus: u32| Capacity { cpus, memory_bytes, gpus };
+    let needs = |cpus: u32, memory_bytes: u64, gpus: u32| Capacity {
+        cpus,
+        memory_bytes,
+        gpus,
+    };
     for (model, job, is_foreign, is_awaited) in [
         (needs(0, 6, 0), needs(1, 3, 0), true, true),
         (needs(0, 6, 0), needs(1, 3, 0), false, false),
@@ -103,13 +143,37 @@ fn held_resources_are_awaited_only_by_a_job_that_lacks_them() {
         (needs(0, 6, 0), needs(8, 1, 1), true, false),
         (needs(0, 1, 1), needs(1, 1, 1), false, true),
     ] {
-        let mut queue = Queue::new(MACHINE, Capacity { memory_bytes: 8, ..MACHINE }, 8);
-        let held = queue.enter_model(Claim { needs: model, ..claim(1, 0) }, 0);
+        let mut queue = Queue::new(
+            MACHINE,
+            Capacity {
+                memory_bytes: 8,
+                ..MACHINE
+            },
+            8,
+        );
+        let held = queue.enter_model(
+            Claim {
+                needs: model,
+                ..claim(1, 0)
+            },
+            0,
+        );
         queue.enter(claim(2, 1), 0);
         assert_eq!(admitted(&mut queue, 0).len(), 2);
-        queue.reserve(Claim { needs: job, is_foreign, ..claim(3, 0) }, 0);
+        queue.reserve(
+            Claim {
+                needs: job,
+                is_foreign,
+                ..claim(3, 0)
+            },
+            0,
+        );
         admitted(&mut queue, 0);
-        assert_eq!(queue.is_awaited(held), is_awaited, "{model:?} and {job:?}, foreign: {is_foreign}");
+        assert_eq!(
+            queue.is_awaited(held),
+            is_awaited,
+            "{model:?} and {job:?}, foreign: {is_foreign}"
+        );
     }
 }
 
@@ -119,13 +183,22 @@ fn parked_job_keeps_its_memory_and_resumes_first() {
     let parked = queue.enter(claim(1, 8), 0);
     assert_eq!(admitted(&mut queue, 0), [parked]);
     queue.park(parked, 0);
-    let large = queue.enter(Claim { needs: MACHINE, ..claim(2, 8) }, 0);
+    let large = queue.enter(
+        Claim {
+            needs: MACHINE,
+            ..claim(2, 8)
+        },
+        0,
+    );
     assert_eq!(queue.admit(0), None);
     queue.leave(large, 0);
     let urgent = queue.enter(whole_machine(Purpose::ClimateAdaptation), 0);
     queue.resume(parked, 0);
     assert_eq!(queue.evict(0), None);
-    assert_eq!([run_next(&mut queue, 0), run_next(&mut queue, 0)], [Some(parked), Some(urgent)]);
+    assert_eq!(
+        [run_next(&mut queue, 0), run_next(&mut queue, 0)],
+        [Some(parked), Some(urgent)]
+    );
 }
 
 #[test]
@@ -154,13 +227,21 @@ fn waiting_reservation_is_neither_load_nor_evicted() {
 
 #[test]
 fn grant_passes_only_to_a_job_that_it_covers() {
-    for (taker, is_covered) in [(claim(1, 6), true), (claim(1, 7), false), (claim(3, 6), false)] {
+    for (taker, is_covered) in [
+        (claim(1, 6), true),
+        (claim(1, 7), false),
+        (claim(3, 6), false),
+    ] {
         let mut queue = queue(8);
         let reserved = queue.reserve(claim(1, 6), 0);
         assert_eq!(admitted(&mut queue, 0), [reserved]);
         queue.enter(claim(2, 8), 0);
         let job = queue.take_over(reserved, taker, 100);
-        assert_eq!(admitted(&mut queue, 100).contains(&job), is_covered, "{taker:?}");
+        assert_eq!(
+            admitted(&mut queue, 100).contains(&job),
+            is_covered,
+            "{taker:?}"
+        );
     }
 }
 
@@ -183,8 +264,16 @@ fn holdings_elsewhere_delay_a_job_only_until_it_is_overdue() {
     let mut queue = queue(8);
     let wanted = claim(1, 8);
     let reserved = queue.reserve(wanted, 0);
-    let total = Capacity { cpus: u32::MAX, ..MACHINE };
-    let lie = Holding { person: wanted.person, each: wanted.needs, total, age_ms: 0 };
+    let total = Capacity {
+        cpus: u32::MAX,
+        ..MACHINE
+    };
+    let lie = Holding {
+        person: wanted.person,
+        each: wanted.needs,
+        total,
+        age_ms: 0,
+    };
     let granted_ms = (0..60_000).step_by(1_000).find(|&now_ms| {
         queue.set_elsewhere(&[lie], now_ms);
         queue.enter(claim(2, 8), now_ms);
@@ -197,8 +286,17 @@ fn holdings_elsewhere_delay_a_job_only_until_it_is_overdue() {
 fn false_report_has_a_bounded_effect() {
     let mut queue = queue(8);
     let victim = claim(1, 8);
-    let total = Capacity { cpus: u32::MAX, memory_bytes: u64::MAX, ..MACHINE };
-    let lie = Holding { person: victim.person, each: victim.needs, total, age_ms: 0 };
+    let total = Capacity {
+        cpus: u32::MAX,
+        memory_bytes: u64::MAX,
+        ..MACHINE
+    };
+    let lie = Holding {
+        person: victim.person,
+        each: victim.needs,
+        total,
+        age_ms: 0,
+    };
     queue.enter(claim(2, 8), 0);
     queue.set_elsewhere(&[lie; HOLDINGS_MAX], 0);
     queue.set_elsewhere(&[], 1_000);
@@ -214,7 +312,13 @@ fn job_beyond_the_offer_blocks_nobody() {
     assert!(queue.park_if_surplus(large, 0));
     queue.resume(large, 0);
     let small = queue.enter(claim(1, 1), 0);
-    let own = queue.enter(Claim { is_foreign: false, ..claim(0, 3) }, 0);
+    let own = queue.enter(
+        Claim {
+            is_foreign: false,
+            ..claim(0, 3)
+        },
+        0,
+    );
     assert_eq!(admitted(&mut queue, 0), [own, small]);
     queue.offer(8);
     assert_eq!(admitted(&mut queue, 0), [large]);

@@ -11,7 +11,11 @@ use crate::queue::{Claim, Demand, GpuNeed, Holding, Queue, Ticket};
 
 const GIB: u64 = 1 << 30;
 const CARDS_GIB: [u64; 2] = [8, 24];
-const HOST: Capacity = Capacity { cpus: 4, memory_bytes: 16, gpus: 2 };
+const HOST: Capacity = Capacity {
+    cpus: 4,
+    memory_bytes: 16,
+    gpus: 2,
+};
 const WHOLE: GpuNeed = GpuNeed::Whole { count: 1 };
 const DAY_MS: u64 = 24 * 3_600_000;
 const SIMULATED_S: u64 = 600;
@@ -25,7 +29,15 @@ fn job(person: u32, cpus: u32, memory_bytes: u64, gpu: GpuNeed) -> Claim {
         GpuNeed::Share { bytes } => (0, Some(bytes)),
         _ => (gpu.cards(), None),
     };
-    Claim { needs: Capacity { cpus, memory_bytes, gpus }, gpu_share_bytes, ..claim(person, cpus) }
+    Claim {
+        needs: Capacity {
+            cpus,
+            memory_bytes,
+            gpus,
+        },
+        gpu_share_bytes,
+        ..claim(person, cpus)
+    }
 }
 
 fn model(person: u32, memory_bytes: u64, gpu: GpuNeed) -> Claim {
@@ -39,13 +51,22 @@ fn host(used_gib: [u64; 2]) -> Queue {
 }
 
 fn read(queue: &mut Queue, used_gib: [u64; 2], now_ms: u64) {
-    let memory = |card: usize| Some(GpuMemory { total_bytes: CARDS_GIB[card] * GIB, used_bytes: used_gib[card] * GIB });
+    let memory = |card: usize| {
+        Some(GpuMemory {
+            total_bytes: CARDS_GIB[card] * GIB,
+            used_bytes: used_gib[card] * GIB,
+        })
+    };
     queue.set_gpu_memory(&[memory(0), memory(1)], now_ms);
 }
 
 /// Enters a job, or a model if the claim has no cores.
 fn enter(queue: &mut Queue, claim: Claim, now_ms: u64) -> Ticket {
-    if claim.needs.cpus == 0 { queue.enter_model(claim, now_ms) } else { queue.enter(claim, now_ms) }
+    if claim.needs.cpus == 0 {
+        queue.enter_model(claim, now_ms)
+    } else {
+        queue.enter(claim, now_ms)
+    }
 }
 
 #[track_caller]
@@ -65,8 +86,13 @@ fn waits(queue: &mut Queue, claim: Claim, now_ms: u64) -> Ticket {
 #[test]
 fn offer_for_a_share_counts_the_memory_of_each_card() {
     let mut queue = host([7, 0]);
-    let offer = |queue: &Queue, gib: u64| queue.slots_and_load(job(1, 1, 1, share(gib)).needs, Some(gib * GIB), true);
-    assert_eq!([1, 6, 20, 24].map(|gib| offer(&queue, gib)), [(4, 0), (4, 1), (1, 0), (0, 0)]);
+    let offer = |queue: &Queue, gib: u64| {
+        queue.slots_and_load(job(1, 1, 1, share(gib)).needs, Some(gib * GIB), true)
+    };
+    assert_eq!(
+        [1, 6, 20, 24].map(|gib| offer(&queue, gib)),
+        [(4, 0), (4, 1), (1, 0), (0, 0)]
+    );
     for _ in 0..3 {
         let ticket = starts(&mut queue, job(1, 1, 1, share(6)), 0);
         assert_eq!(queue.gpus_of(ticket), [1]);
@@ -99,9 +125,16 @@ fn small_models_share_a_card_and_a_large_one_waits_for_the_large_card() {
 
 #[test]
 fn whole_card_is_the_largest_that_other_programs_hardly_use() {
-    for (used_gib, cards, load) in [([1, 3], vec![1], 0), ([1, 4], vec![0], 1), ([2, 4], vec![], 2)] {
+    for (used_gib, cards, load) in [
+        ([1, 3], vec![1], 0),
+        ([1, 4], vec![0], 1),
+        ([2, 4], vec![], 2),
+    ] {
         let mut queue = host(used_gib);
-        assert_eq!(queue.demand().in_units_of(job(1, 1, 1, WHOLE).needs, HOST), load);
+        assert_eq!(
+            queue.demand().in_units_of(job(1, 1, 1, WHOLE).needs, HOST),
+            load
+        );
         let ticket = queue.enter_model(model(1, 1, WHOLE), 0);
         admitted(&mut queue, 0);
         assert_eq!(queue.gpus_of(ticket), cards);
@@ -115,12 +148,17 @@ fn card_without_a_recent_reading_can_only_be_taken_whole() {
     assert_eq!(queue.demand().needs.gpus, 1);
     queue.set_gpu_memory(&[None, None], 60_000);
     waits(&mut queue, model(1, 1, share(1)), 60_000);
-    starts(&mut queue, job(2, 1, 1, GpuNeed::Whole { count: 2 }), 60_000);
+    starts(
+        &mut queue,
+        job(2, 1, 1, GpuNeed::Whole { count: 2 }),
+        60_000,
+    );
 }
 
 #[test]
 fn other_program_counts_until_it_has_gone() {
-    // In the second case, it ends while the model allocates, so that the driver's figure never falls.
+    // In the second case, it ends while the model allocates, so that the driver's figure never
+    // falls.
     for (readings_gib, gone_ms) in [([10, 22, 12], 3_000), ([10, 12, 12], 600_000)] {
         let mut queue = host([8, 10]);
         starts(&mut queue, model(1, 1, share(12)), 0);
@@ -135,12 +173,21 @@ fn other_program_counts_until_it_has_gone() {
 
 #[test]
 fn waiter_asks_only_for_the_card_that_it_will_get() {
-    for (wanted, awaited) in [(share(20), [false, true]), (share(6), [true, false]), (WHOLE, [true, false])] {
+    for (wanted, awaited) in [
+        (share(20), [false, true]),
+        (share(6), [true, false]),
+        (WHOLE, [true, false]),
+    ] {
         let mut queue = host([0, 0]);
-        let models = [(1, 3), (2, 22)].map(|(person, gib)| starts(&mut queue, model(person, 1, share(gib)), 0));
+        let models = [(1, 3), (2, 22)]
+            .map(|(person, gib)| starts(&mut queue, model(person, 1, share(gib)), 0));
         read(&mut queue, [3, 22], 1_000);
         let waiter = waits(&mut queue, job(3, 1, 1, wanted), 1_000);
-        assert_eq!(models.map(|ticket| queue.is_awaited(ticket)), awaited, "{wanted:?}");
+        assert_eq!(
+            models.map(|ticket| queue.is_awaited(ticket)),
+            awaited,
+            "{wanted:?}"
+        );
 
         // Until the driver confirms that the memory is free, no other model gives way.
         let card = usize::from(awaited[1]);
@@ -169,15 +216,23 @@ fn model_needs_no_core_and_is_neither_load_nor_evicted() {
 #[test]
 fn waiter_that_cannot_start_anyway_neither_evicts_nor_blocks_models() {
     // It lacks the long job's memory, its cores, or the card that another program fills.
-    for waiter in [model(3, 9, GpuNeed::None), job(3, 4, 8, GpuNeed::None), model(3, 8, share(20))] {
+    for waiter in [
+        model(3, 9, GpuNeed::None),
+        job(3, 4, 8, GpuNeed::None),
+        model(3, 8, share(20)),
+    ] {
         let mut queue = host([0, 10]);
         let short = starts(&mut queue, job(2, 1, 8, GpuNeed::None), 0);
         waits(&mut queue, waiter, 0);
         // The long job is not its original blocker, so other jobs may not overtake the waiter.
         starts(&mut queue, job(2, 1, 8, GpuNeed::None), 0);
         queue.leave(short, 0);
-        let models = [model(1, 2, share(10)), model(4, 5, share(2))].map(|claim| starts(&mut queue, claim, DAY_MS));
-        assert!(!models.iter().any(|ticket| queue.is_awaited(*ticket)), "{waiter:?}");
+        let models = [model(1, 2, share(10)), model(4, 5, share(2))]
+            .map(|claim| starts(&mut queue, claim, DAY_MS));
+        assert!(
+            !models.iter().any(|ticket| queue.is_awaited(*ticket)),
+            "{waiter:?}"
+        );
     }
 }
 
@@ -209,7 +264,9 @@ struct Simulation {
 fn card_holds(card: usize, other_gib: u64, needs: &[GpuNeed]) -> bool {
     let mut bytes = other_gib.max(1) * GIB;
     for need in needs {
-        let GpuNeed::Share { bytes: share_bytes } = need else { return needs.len() == 1 && other_gib <= [1, 3][card] };
+        let GpuNeed::Share { bytes: share_bytes } = need else {
+            return needs.len() == 1 && other_gib <= [1, 3][card];
+        };
         bytes += share_bytes;
     }
     bytes <= CARDS_GIB[card] * GIB
@@ -217,25 +274,41 @@ fn card_holds(card: usize, other_gib: u64, needs: &[GpuNeed]) -> bool {
 
 impl Simulation {
     fn needs_on(&self, card: usize, with_models: bool) -> Vec<GpuNeed> {
-        let on_card = self.holders.values().filter(|it| it.cards.contains(&card)).map(|it| it.user.claim);
-        on_card.filter(|claim| with_models || claim.needs.cpus > 0).map(|claim| claim.gpus()).collect()
+        let on_card = self
+            .holders
+            .values()
+            .filter(|it| it.cards.contains(&card))
+            .map(|it| it.user.claim);
+        on_card
+            .filter(|claim| with_models || claim.needs.cpus > 0)
+            .map(|claim| claim.gpus())
+            .collect()
     }
 
     fn held(&self, with_models: bool) -> Capacity {
         let needs = self.holders.values().map(|it| it.user.claim.needs);
-        needs.filter(|needs| with_models || needs.cpus > 0).fold(Capacity::default(), Capacity::saturating_add)
+        needs
+            .filter(|needs| with_models || needs.cpus > 0)
+            .fold(Capacity::default(), Capacity::saturating_add)
     }
 
     fn fits_without_models(&self, claim: Claim) -> bool {
         let has_room = |card: &usize| {
-            card_holds(*card, self.other_gib[*card], &[self.needs_on(*card, false), vec![claim.gpus()]].concat())
+            card_holds(
+                *card,
+                self.other_gib[*card],
+                &[self.needs_on(*card, false), vec![claim.gpus()]].concat(),
+            )
         };
         HOST.contains(self.held(false).saturating_add(claim.needs))
             && (0..2).filter(has_room).count() >= claim.gpus().cards() as usize
     }
 
     fn enter(&mut self, user: User, now_s: u64) {
-        self.waiting.insert(enter(&mut self.queue, user.claim, now_s * 1_000), (user, now_s));
+        self.waiting.insert(
+            enter(&mut self.queue, user.claim, now_s * 1_000),
+            (user, now_s),
+        );
     }
 
     fn admit(&mut self, now_s: u64) {
@@ -245,9 +318,21 @@ impl Simulation {
             let cards = self.queue.gpus_of(ticket);
             assert_eq!(cards.len(), user.claim.gpus().cards() as usize);
             let ends_s = (user.claim.needs.cpus > 0).then_some(now_s + user.length_s);
-            self.holders.insert(ticket, Holder { user, cards, started_s: now_s, ends_s });
+            self.holders.insert(
+                ticket,
+                Holder {
+                    user,
+                    cards,
+                    started_s: now_s,
+                    ends_s,
+                },
+            );
             assert!(HOST.contains(self.held(true)));
-            assert!((0..2).all(|card| card_holds(card, self.other_gib[card], &self.needs_on(card, true))));
+            assert!((0..2).all(|card| card_holds(
+                card,
+                self.other_gib[card],
+                &self.needs_on(card, true)
+            )));
             if ends_s.is_some() {
                 self.enter(user, now_s);
             }
@@ -256,10 +341,22 @@ impl Simulation {
 
     /// A holder allocates late, and every second one uses only half of what it may.
     fn used_gib(&self, card: usize, now_s: u64) -> u64 {
-        let holders = self.holders.iter().filter(|(_, it)| it.cards.contains(&card) && now_s >= it.started_s + 2);
+        let holders = self
+            .holders
+            .iter()
+            .filter(|(_, it)| it.cards.contains(&card) && now_s >= it.started_s + 2);
         let free_gib = CARDS_GIB[card] - self.other_gib[card];
-        let allowed_gib = |holder: &Holder| holder.user.claim.gpu_share_bytes.map_or(free_gib, |bytes| bytes / GIB);
-        self.other_gib[card] + holders.map(|(ticket, it)| allowed_gib(it) / (1 + ticket.0 % 2)).sum::<u64>()
+        let allowed_gib = |holder: &Holder| {
+            holder
+                .user
+                .claim
+                .gpu_share_bytes
+                .map_or(free_gib, |bytes| bytes / GIB)
+        };
+        self.other_gib[card]
+            + holders
+                .map(|(ticket, it)| allowed_gib(it) / (1 + ticket.0 % 2))
+                .sum::<u64>()
     }
 
     fn step(&mut self, now_s: u64) {
@@ -276,7 +373,11 @@ impl Simulation {
                 }
                 self.admit(now_s);
             } else if ends_s.is_none() && self.queue.is_awaited(ticket) {
-                assert!(self.waiting.values().any(|(waiter, _)| self.fits_without_models(waiter.claim)));
+                assert!(
+                    self.waiting
+                        .values()
+                        .any(|(waiter, _)| self.fits_without_models(waiter.claim))
+                );
                 self.holders.get_mut(&ticket).unwrap().ends_s = Some(now_s + user.length_s);
             }
         }
@@ -345,7 +446,8 @@ proptest! {
         }
         let waiter = enter(&mut queue, wanted, DAY_MS);
         while !admitted(&mut queue, DAY_MS).contains(&waiter) {
-            // A model that loads again is not in this list, so the waiter must do without its memory.
+            // A model that loads again is not in this list, so the waiter must do without its
+            // memory.
             let awaited = loaded.iter().position(|(ticket, _)| queue.is_awaited(*ticket));
             prop_assert!(awaited.is_some());
             let (ticket, claim) = loaded.remove(awaited.unwrap());

@@ -12,35 +12,39 @@ use crate::order::{IN_PROGRESS_MAX, RunId};
 
 /// Number of places for one requester's free runs in progress.
 const PLACES: usize = IN_PROGRESS_MAX * (RUNS_PER_FREE_PLACE + 1) / RUNS_PER_FREE_PLACE;
-/// A person may have this many runs in progress for each place that the node has left. So the people of one node
-/// converge to equal numbers (dynamic thresholds; Choudhury and Hahne, 1998).
+/// A person may have this many runs in progress for each place that the node has left. So the
+/// people of one node converge to equal numbers (dynamic thresholds; Choudhury and Hahne, 1998).
 pub(in crate::run) const RUNS_PER_FREE_PLACE: usize = 7;
-/// A run in progress takes one place for each started amount of this size that its arguments take in memory.
+/// A run in progress takes one place for each started amount of this size that its arguments take
+/// in memory.
 pub(in crate::run) const PLACE_BYTES: usize = 256 << 10;
 /// Maximum number of one requester's free runs, including those that have ended.
 pub(in crate::run) const FREE_RUNS_MAX: usize = 1_024;
 /// Maximum number of paid runs, of one requester and of all.
 const PAID_RUNS_MAX: usize = 256;
 const ALL_PAID_RUNS_MAX: usize = 1_024;
-/// Maximum number of one requester's paid jobs in progress, per sandbox slot. It bounds the work that the requester can
-/// start before its credit is checked again.
+/// Maximum number of one requester's paid jobs in progress, per sandbox slot. It bounds the work
+/// that the requester can start before its credit is checked again.
 const JOBS_PER_SLOT_MAX: usize = 4;
 /// A requester with this many bytes of unpaid output gets no further paid runs.
 const UNPAID_BYTES_MAX: u64 = 1 << 30;
-/// A result that has waited this long for its payment gives way to a new order. Strangers could otherwise fill the table.
+/// A result that has waited this long for its payment gives way to a new order. Strangers could
+/// otherwise fill the table.
 const UNPAID_MS: u64 = 3_600_000;
 
 /// The limits that depend on the machine.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// The quota of uncollected results: for the free ones of each requester, and for all paid ones together.
+    /// The quota of uncollected results: for the free ones of each requester, and for all paid ones
+    /// together.
     pub result_bytes: u64,
     /// Number of WASI jobs that the sandbox runs at once for other nodes.
     pub sandbox_slots: u32,
 }
 
 impl<O> HostRuns<O> {
-    /// Checks that one more run fits. If necessary, first removes ended runs that nobody will collect.
+    /// Checks that one more run fits. If necessary, first removes ended runs that nobody will
+    /// collect.
     pub(super) fn make_room(
         &mut self,
         node: NodeId,
@@ -48,27 +52,38 @@ impl<O> HostRuns<O> {
         limits: Limits,
         now: TimeMs,
     ) -> Result<(), Failure> {
-        let Some(requester) = self.requesters.get(&node) else { return Ok(()) };
+        let Some(requester) = self.requesters.get(&node) else {
+            return Ok(());
+        };
         check_in_progress(requester, terms, limits)?;
         while let Err(full) = self.check_kept(node, terms.billing, limits) {
-            let Some((owner, id)) = self.oldest_unwanted(node, terms.billing, now) else { return Err(full) };
+            let Some((owner, id)) = self.oldest_unwanted(node, terms.billing, now) else {
+                return Err(full);
+            };
             self.expire(owner, id, now);
         }
         Ok(())
     }
 
     fn check_kept(&self, node: NodeId, billing: Billing, limits: Limits) -> Result<(), Failure> {
-        let own_runs = self.requesters.get(&node).into_iter().flat_map(|requester| requester.runs.values());
+        let own_runs = self
+            .requesters
+            .get(&node)
+            .into_iter()
+            .flat_map(|requester| requester.runs.values());
         match billing {
             Billing::Own => {}
             Billing::Free => {
                 let (runs, bytes) = totals(own_runs.filter(|run| !run.is_paid()));
                 if runs >= FREE_RUNS_MAX {
-                    return Err(Failure::busy(format!("the host keeps {runs} parts that this node has not collected")));
+                    return Err(Failure::busy(format!(
+                        "the host keeps {runs} parts that this node has not collected"
+                    )));
                 }
                 if bytes > 0 && bytes >= limits.result_bytes {
                     return Err(Failure::busy(format!(
-                        "the host keeps {} MiB of results that this node has not collected, and its limit is {} MiB",
+                        "the host keeps {} MiB of results that this node has not collected, and \
+                         its limit is {} MiB",
                         bytes >> 20,
                         limits.result_bytes >> 20
                     )));
@@ -76,7 +91,10 @@ impl<O> HostRuns<O> {
             }
             Billing::Paid { .. } => {
                 let (runs, bytes) = totals(own_runs.filter(|run| run.is_paid()));
-                let everyone = self.requesters.values().flat_map(|requester| requester.runs.values());
+                let everyone = self
+                    .requesters
+                    .values()
+                    .flat_map(|requester| requester.runs.values());
                 let (all_runs, all_bytes) = totals(everyone.filter(|run| run.is_paid()));
                 let is_own_full = runs >= PAID_RUNS_MAX || bytes >= UNPAID_BYTES_MAX;
                 if is_own_full || all_runs >= ALL_PAID_RUNS_MAX || all_bytes > limits.result_bytes {
@@ -87,16 +105,26 @@ impl<O> HostRuns<O> {
         Ok(())
     }
 
-    /// Returns the ended run that gives way first: an orphan of the same requester, or anyone's overdue paid run.
-    fn oldest_unwanted(&self, node: NodeId, billing: Billing, now: TimeMs) -> Option<(NodeId, RunId)> {
+    /// Returns the ended run that gives way first: an orphan of the same requester, or anyone's
+    /// overdue paid run.
+    fn oldest_unwanted(
+        &self,
+        node: NodeId,
+        billing: Billing,
+        now: TimeMs,
+    ) -> Option<(NodeId, RunId)> {
         let mut oldest: Option<(TimeMs, NodeId, RunId)> = None;
         for (&owner, requester) in &self.requesters {
             for (&id, run) in &requester.runs {
                 let Some(expires) = run.expires else { continue };
                 let gives_way = match billing {
                     Billing::Own => false,
-                    Billing::Free => owner == node && !run.is_paid() && requester.ignored_ms(run) >= ORPHAN_MS,
-                    Billing::Paid { .. } => run.is_paid() && expires.since_ms(now) <= KEEP_MS - UNPAID_MS,
+                    Billing::Free => {
+                        owner == node && !run.is_paid() && requester.ignored_ms(run) >= ORPHAN_MS
+                    }
+                    Billing::Paid { .. } => {
+                        run.is_paid() && expires.since_ms(now) <= KEEP_MS - UNPAID_MS
+                    }
                 };
                 if gives_way && oldest.is_none_or(|(earliest, ..)| expires < earliest) {
                     oldest = Some((expires, owner, id));
@@ -108,22 +136,33 @@ impl<O> HostRuns<O> {
 }
 
 fn check_in_progress(requester: &Requester, terms: &Terms, limits: Limits) -> Result<(), Failure> {
-    let in_progress = || requester.runs.values().filter(|run| run.is_in_progress()).map(|run| &run.terms);
+    let in_progress = || {
+        requester
+            .runs
+            .values()
+            .filter(|run| run.is_in_progress())
+            .map(|run| &run.terms)
+    };
     match terms.billing {
         Billing::Own | Billing::Paid { is_job: false, .. } => {}
         Billing::Free => {
             let free = || in_progress().filter(|other| other.billing == Billing::Free);
             let places = |other: &Terms| other.argument_bytes.div_ceil(PLACE_BYTES).max(1);
             let free_places = PLACES.saturating_sub(free().map(places).sum());
-            let own: usize = free().filter(|other| other.token == terms.token).map(places).sum();
+            let own: usize = free()
+                .filter(|other| other.token == terms.token)
+                .map(places)
+                .sum();
             if own >= free_places.saturating_mul(RUNS_PER_FREE_PLACE) {
                 return Err(Failure::busy(format!(
-                    "your parts in progress take {own} places on the host, your share of this node's {PLACES}"
+                    "your parts in progress take {own} places on the host, your share of this \
+                     node's {PLACES}"
                 )));
             }
         }
         Billing::Paid { is_job: true, .. } => {
-            let jobs = in_progress().filter(|other| matches!(other.billing, Billing::Paid { is_job: true, .. }));
+            let jobs = in_progress()
+                .filter(|other| matches!(other.billing, Billing::Paid { is_job: true, .. }));
             if jobs.count() >= JOBS_PER_SLOT_MAX.saturating_mul(limits.sandbox_slots as usize) {
                 return Err(too_many_runs());
             }
@@ -134,7 +173,12 @@ fn check_in_progress(requester: &Requester, terms: &Terms, limits: Limits) -> Re
 
 /// Returns the number of runs, and the size of their results in bytes.
 fn totals<'a>(runs: impl Iterator<Item = &'a Run>) -> (usize, u64) {
-    runs.fold((0, 0), |(count, bytes), run| (count.saturating_add(1), bytes.saturating_add(run.output_bytes())))
+    runs.fold((0, 0), |(count, bytes), run| {
+        (
+            count.saturating_add(1),
+            bytes.saturating_add(run.output_bytes()),
+        )
+    })
 }
 
 fn too_many_runs() -> Failure {

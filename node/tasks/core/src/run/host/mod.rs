@@ -1,4 +1,5 @@
-//! A host's table of runs. It takes the requesters' messages and the executions' events, and returns [`HostAction`]s.
+//! A host's table of runs. It takes the requesters' messages and the executions' events, and
+//! returns [`HostAction`]s.
 
 pub(super) mod limits;
 mod requester;
@@ -16,7 +17,8 @@ use self::requester::Requester;
 use self::run::{Attention, Delivery, Hold, Run, State};
 pub use self::run::{Billing, RunEvent, Terms};
 use super::protocol::{
-    Applied, Changes, Command, Commands, Cursor, Epoch, Report, Session, StartTimes, Superseded, Watch,
+    Applied, Changes, Command, Commands, Cursor, Epoch, Report, Session, StartTimes, Superseded,
+    Watch,
 };
 use crate::order::{INLINE_BYTES_MAX, KEEP_MS, RunId, Slot};
 
@@ -24,14 +26,18 @@ use crate::order::{INLINE_BYTES_MAX, KEEP_MS, RunId, Slot};
 pub(super) const ORPHAN_MS: u64 = 600_000;
 /// A drain does not wait for a result that a requester that is online has ignored for this long.
 pub(super) const UNWANTED_MS: u64 = 150_000;
-/// A held run occupies resources, so it waits only this long for a silent requester. This allows for a restart.
+/// A held run occupies resources, so it waits only this long for a silent requester. This allows
+/// for a restart.
 const HOLD_SILENCE_MAX: SpanMs = SpanMs(60_000);
-/// The session of a requester without runs is remembered for this long. No request is under way for longer.
+/// The session of a requester without runs is remembered for this long. No request is under way for
+/// longer.
 const SESSION_MS: u64 = 300_000;
-/// The result of a run that was shorter than the first time is stored after the second. Most are released before.
+/// The result of a run that was shorter than the first time is stored after the second. Most are
+/// released before.
 const SHORT_RUN_MS: u64 = 1_000;
 const STORE_DELAY_MS: u64 = 500;
-/// While a requester has this many runs queued, its changes are collected for [`BATCH_MS`] before they are sent.
+/// While a requester has this many runs queued, its changes are collected for [`BATCH_MS`] before
+/// they are sent.
 const BATCH_QUEUED_MIN: usize = 8;
 const BATCH_MS: u64 = 10;
 /// The assumed size of a report without its output.
@@ -39,7 +45,8 @@ const REPORT_BYTES: u64 = 1 << 10;
 /// Maximum size of an answer to a watch, without its last report.
 const CHANGES_BYTES_MAX: u64 = 512 << 10;
 
-/// Identifies a run in the table. A run that is ordered again after its release has a new serial number.
+/// Identifies a run in the table. A run that is ordered again after its release has a new serial
+/// number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RunRef {
     pub requester: NodeId,
@@ -67,7 +74,8 @@ pub enum HostAction<O> {
     Terminate,
     /// Start the held program at this time.
     Schedule(MeshTimeUs),
-    /// Write the result to disk after this delay. After a restart, pass it to [`HostRuns::restore`].
+    /// Write the result to disk after this delay. After a restart, pass it to
+    /// [`HostRuns::restore`].
     Store { after_ms: u64 },
     /// End the execution, and delete the result.
     Forget,
@@ -92,27 +100,50 @@ pub struct HostRuns<O> {
 }
 
 impl<O> HostRuns<O> {
-    /// Creates an empty table. Serial numbers and epochs follow `first_number`, which must differ after a restart.
+    /// Creates an empty table. Serial numbers and epochs follow `first_number`, which must differ
+    /// after a restart.
     pub const fn new(first_number: u64) -> Self {
-        Self { requesters: BTreeMap::new(), last_number: first_number, actions: VecDeque::new() }
+        Self {
+            requesters: BTreeMap::new(),
+            last_number: first_number,
+            actions: VecDeque::new(),
+        }
     }
 
-    /// Adds a result that was stored `age_ms` ago, before a restart. A paid one must be sealed again.
-    pub fn restore(&mut self, run: RunRef, terms: Terms, output_bytes: u64, age_ms: u64, now: TimeMs) {
+    /// Adds a result that was stored `age_ms` ago, before a restart. A paid one must be sealed
+    /// again.
+    pub fn restore(
+        &mut self,
+        run: RunRef,
+        terms: Terms,
+        output_bytes: u64,
+        age_ms: u64,
+        now: TimeMs,
+    ) {
         // The clock may have been set back, and a serial number must not repeat.
         self.last_number = self.last_number.max(run.serial);
         self.remove(run.requester, &run.id);
-        let delivery = if terms.billing.funds().is_some() { Delivery::Sealing } else { Delivery::Open };
+        let delivery = if terms.billing.funds().is_some() {
+            Delivery::Sealing
+        } else {
+            Delivery::Open
+        };
         let restored = Run {
             serial: run.serial,
             terms,
-            state: State::Finished { ran_ms: 0, output_bytes, delivery },
+            state: State::Finished {
+                ran_ms: 0,
+                output_bytes,
+                delivery,
+            },
             hold: Hold::None,
             checkpoint_version: 0,
             expires: Some(now.plus_ms(KEEP_MS.saturating_sub(age_ms))),
             attention: Attention::Ignored { since: now },
         };
-        self.requester(run.requester, now).runs.insert(run.id, restored);
+        self.requester(run.requester, now)
+            .runs
+            .insert(run.id, restored);
     }
 
     /// Returns the next thing to do.
@@ -132,8 +163,12 @@ impl<O> HostRuns<O> {
         now: TimeMs,
     ) -> Result<Applied, Superseded> {
         let requester = self.hear(from, batch.session, now)?;
-        let mut applied = Applied { epoch: requester.epoch, refusals: Vec::new() };
-        // The requester no longer waits for a batch that was overtaken, and has repeated what it still wants.
+        let mut applied = Applied {
+            epoch: requester.epoch,
+            refusals: Vec::new(),
+        };
+        // The requester no longer waits for a batch that was overtaken, and has repeated what it
+        // still wants.
         if batch.sequence <= requester.sequence {
             return Ok(applied);
         }
@@ -155,36 +190,69 @@ impl<O> HostRuns<O> {
         self.hear(from, watch.session, now).map(drop)
     }
 
-    /// Returns `None` if a watch has nothing to report. Otherwise returns how long to collect further changes.
+    /// Returns `None` if a watch has nothing to report. Otherwise returns how long to collect
+    /// further changes.
     pub fn batch_delay_ms(&self, from: NodeId, watch: &Watch) -> Option<u64> {
-        let Some(requester) = self.requesters.get(&from).filter(|it| it.session == watch.session) else {
+        let Some(requester) = self
+            .requesters
+            .get(&from)
+            .filter(|it| it.session == watch.session)
+        else {
             return Some(0);
         };
         changes_after(requester, watch.after).next()?;
-        let mut queued = requester.runs.values().filter(|run| run.state == State::Queued);
-        Some(if queued.nth(BATCH_QUEUED_MIN - 1).is_some() { BATCH_MS } else { 0 })
+        let mut queued = requester
+            .runs
+            .values()
+            .filter(|run| run.state == State::Queued);
+        Some(if queued.nth(BATCH_QUEUED_MIN - 1).is_some() {
+            BATCH_MS
+        } else {
+            0
+        })
     }
 
     /// Returns the answer to a watch. A finished run's report has the run in place of its delivery.
     ///
     /// # Errors
     /// Fails if the requester has begun a later session.
-    pub fn changes(&mut self, from: NodeId, watch: &Watch, now: TimeMs) -> Result<Changes<RunRef>, Superseded> {
+    pub fn changes(
+        &mut self,
+        from: NodeId,
+        watch: &Watch,
+        now: TimeMs,
+    ) -> Result<Changes<RunRef>, Superseded> {
         let requester = self.session(from, watch.session, now)?;
         let mut cursor = watch
             .after
             .filter(|after| after.epoch == requester.epoch)
-            .unwrap_or(Cursor { epoch: requester.epoch, version: 0 });
+            .unwrap_or(Cursor {
+                epoch: requester.epoch,
+                version: 0,
+            });
         let mut reports = Vec::new();
         let mut bytes_left = CHANGES_BYTES_MAX.min(watch.bytes_max.into());
         for (version, id) in changes_after(requester, watch.after) {
-            let Some(run) = requester.runs.get(&id) else { continue };
+            let Some(run) = requester.runs.get(&id) else {
+                continue;
+            };
             reports.push(Report {
                 run: id,
                 funds: run.terms.billing.funds(),
-                start: if let Hold::Started(start) = run.hold { Some(start) } else { None },
+                start: if let Hold::Started(start) = run.hold {
+                    Some(start)
+                } else {
+                    None
+                },
                 checkpoint_version: run.checkpoint_version,
-                status: run.status(RunRef { requester: from, id, serial: run.serial }, now),
+                status: run.status(
+                    RunRef {
+                        requester: from,
+                        id,
+                        serial: run.serial,
+                    },
+                    now,
+                ),
             });
             cursor.version = version;
             bytes_left = bytes_left.saturating_sub(report_bytes(run));
@@ -197,22 +265,40 @@ impl<O> HostRuns<O> {
 
     /// Gives held runs their start times. The first time counts.
     pub fn on_start_times(&mut self, from: NodeId, StartTimes(times): StartTimes) {
-        let Some(requester) = self.requesters.get_mut(&from) else { return };
+        let Some(requester) = self.requesters.get_mut(&from) else {
+            return;
+        };
         for (id, at) in times {
             if let Some(run) = requester.runs.get_mut(&id)
                 && run.hold == Hold::AwaitsTime
                 && run.is_in_progress()
             {
                 run.hold = Hold::Scheduled;
-                self.actions.push_back((RunRef { requester: from, id, serial: run.serial }, HostAction::Schedule(at)));
+                self.actions.push_back((
+                    RunRef {
+                        requester: from,
+                        id,
+                        serial: run.serial,
+                    },
+                    HostAction::Schedule(at),
+                ));
             }
         }
     }
 
-    /// Applies an event of a run's execution. Events of a run that was removed or has failed are ignored.
+    /// Applies an event of a run's execution. Events of a run that was removed or has failed are
+    /// ignored.
     pub fn on_event(&mut self, of: RunRef, event: RunEvent, now: TimeMs) {
-        let Some(requester) = self.requesters.get_mut(&of.requester) else { return };
-        let Some(run) = requester.runs.get_mut(&of.id).filter(|run| run.serial == of.serial) else { return };
+        let Some(requester) = self.requesters.get_mut(&of.requester) else {
+            return;
+        };
+        let Some(run) = requester
+            .runs
+            .get_mut(&of.id)
+            .filter(|run| run.serial == of.serial)
+        else {
+            return;
+        };
         let was_in_progress = run.is_in_progress();
         if !run.apply(event, now) {
             return;
@@ -223,8 +309,14 @@ impl<O> HostRuns<O> {
         match run.state {
             State::Failed(_) | State::Withdrawn => self.actions.push_back((of, HostAction::Forget)),
             // An own result goes straight into the store of its task.
-            State::Finished { ran_ms, .. } if was_in_progress && run.terms.billing != Billing::Own => {
-                let after_ms = if ran_ms < SHORT_RUN_MS { STORE_DELAY_MS } else { 0 };
+            State::Finished { ran_ms, .. }
+                if was_in_progress && run.terms.billing != Billing::Own =>
+            {
+                let after_ms = if ran_ms < SHORT_RUN_MS {
+                    STORE_DELAY_MS
+                } else {
+                    0
+                };
                 self.actions.push_back((of, HostAction::Store { after_ms }));
             }
             State::Queued | State::Running { .. } | State::Finished { .. } => {}
@@ -236,11 +328,31 @@ impl<O> HostRuns<O> {
 
     /// Removes the run of `work` that `from` has paid from `slot`.
     pub fn on_paid(&mut self, from: NodeId, slot: Slot, work: Hash) {
-        let Some(requester) = self.requesters.get_mut(&from) else { return };
-        let is_paid = |run: &Run| run.terms.billing.funds().is_some_and(|funds| funds.slot == slot);
-        let Some((&id, _)) = requester.runs.iter().find(|(id, run)| id.work == work && is_paid(run)) else { return };
+        let Some(requester) = self.requesters.get_mut(&from) else {
+            return;
+        };
+        let is_paid = |run: &Run| {
+            run.terms
+                .billing
+                .funds()
+                .is_some_and(|funds| funds.slot == slot)
+        };
+        let Some((&id, _)) = requester
+            .runs
+            .iter()
+            .find(|(id, run)| id.work == work && is_paid(run))
+        else {
+            return;
+        };
         if let Some(run) = requester.remove(&id) {
-            self.actions.push_back((RunRef { requester: from, id, serial: run.serial }, HostAction::Settle));
+            self.actions.push_back((
+                RunRef {
+                    requester: from,
+                    id,
+                    serial: run.serial,
+                },
+                HostAction::Settle,
+            ));
         }
     }
 
@@ -253,7 +365,12 @@ impl<O> HostRuns<O> {
 
     /// Removes all runs of a node that has left the mesh.
     pub fn on_removed(&mut self, node: NodeId) {
-        let ids: Vec<_> = self.requesters.get(&node).into_iter().flat_map(|it| it.runs.keys().copied()).collect();
+        let ids: Vec<_> = self
+            .requesters
+            .get(&node)
+            .into_iter()
+            .flat_map(|it| it.runs.keys().copied())
+            .collect();
         for id in ids {
             self.remove(node, &id);
         }
@@ -272,8 +389,15 @@ impl<O> HostRuns<O> {
                 };
                 if is_expired {
                     expired.push((node, id));
-                } else if run.is_in_progress() && run.hold == Hold::AwaitsTime && silent_ms >= HOLD_SILENCE_MAX.0 {
-                    abandoned.push(RunRef { requester: node, id, serial: run.serial });
+                } else if run.is_in_progress()
+                    && run.hold == Hold::AwaitsTime
+                    && silent_ms >= HOLD_SILENCE_MAX.0
+                {
+                    abandoned.push(RunRef {
+                        requester: node,
+                        id,
+                        serial: run.serial,
+                    });
                 }
             }
         }
@@ -281,17 +405,24 @@ impl<O> HostRuns<O> {
             self.expire(node, id, now);
         }
         for run in abandoned {
-            let reason = format!("the job did not start, because its requester was silent for {HOLD_SILENCE_MAX}");
+            let reason = format!(
+                "the job did not start, because its requester was silent for {HOLD_SILENCE_MAX}"
+            );
             self.on_event(run, RunEvent::Failed(Failure::unavailable(reason)), now);
         }
-        self.requesters.retain(|_, it| !it.runs.is_empty() || now.since_ms(it.heard) < SESSION_MS);
+        self.requesters
+            .retain(|_, it| !it.runs.is_empty() || now.since_ms(it.heard) < SESSION_MS);
     }
 
     /// Returns the run with this id, unless it has failed or was withdrawn.
     pub fn find(&self, requester: NodeId, id: RunId) -> Option<RunRef> {
         let run = self.requesters.get(&requester)?.runs.get(&id)?;
         let is_alive = !matches!(run.state, State::Failed(_) | State::Withdrawn);
-        is_alive.then_some(RunRef { requester, id, serial: run.serial })
+        is_alive.then_some(RunRef {
+            requester,
+            id,
+            serial: run.serial,
+        })
     }
 
     /// Returns for how long the requester of a run has been silent, in milliseconds.
@@ -309,7 +440,11 @@ impl<O> HostRuns<O> {
     pub fn at_risk(&self) -> Vec<RunAtRisk> {
         let mut at_risk = Vec::new();
         for (&node, requester) in &self.requesters {
-            for run in requester.runs.values().filter(|run| requester.ignored_ms(run) < UNWANTED_MS) {
+            for run in requester
+                .runs
+                .values()
+                .filter(|run| requester.ignored_ms(run) < UNWANTED_MS)
+            {
                 let has_ended = match &run.state {
                     State::Running { .. } => false,
                     State::Finished { .. } => true,
@@ -317,7 +452,10 @@ impl<O> HostRuns<O> {
                     State::Failed(failure) if failure.exit_code.is_some() => true,
                     State::Queued | State::Failed(_) | State::Withdrawn => continue,
                 };
-                at_risk.push(RunAtRisk { requester: node, has_ended });
+                at_risk.push(RunAtRisk {
+                    requester: node,
+                    has_ended,
+                });
             }
         }
         at_risk
@@ -331,16 +469,24 @@ impl<O> HostRuns<O> {
         limits: Limits,
         now: TimeMs,
     ) -> Result<(), Failure> {
-        let Some(run) = self.requesters.get_mut(&from).and_then(|requester| requester.runs.get_mut(&id)) else {
+        let Some(run) = self
+            .requesters
+            .get_mut(&from)
+            .and_then(|requester| requester.runs.get_mut(&id))
+        else {
             return match command {
                 Command::Order(admitted) => self.insert(from, id, admitted?, limits, now),
                 Command::Release => Ok(()),
-                Command::Amend(_) | Command::Follow | Command::Withdraw | Command::Stop => {
-                    Err(Failure::unavailable("the run was lost; the host may have restarted"))
-                }
+                Command::Amend(_) | Command::Follow | Command::Withdraw | Command::Stop => Err(
+                    Failure::unavailable("the run was lost; the host may have restarted"),
+                ),
             };
         };
-        let of = RunRef { requester: from, id, serial: run.serial };
+        let of = RunRef {
+            requester: from,
+            id,
+            serial: run.serial,
+        };
         match command {
             Command::Order(admitted) | Command::Amend(admitted) if run.is_paid() => {
                 let Admitted { order, terms } = admitted?;
@@ -348,11 +494,14 @@ impl<O> HostRuns<O> {
                     self.actions.push_back((of, HostAction::Amend(order)));
                 }
             }
-            // A host that takes no new work must still hand out its results, so a repeated free order is not judged.
+            // A host that takes no new work must still hand out its results, so a repeated free
+            // order is not judged.
             Command::Order(_) | Command::Amend(_) | Command::Follow => {}
             Command::Withdraw | Command::Stop if !run.is_in_progress() => {}
             Command::Withdraw => self.actions.push_back((of, HostAction::Withdraw)),
-            Command::Stop => self.actions.extend([(of, HostAction::Withdraw), (of, HostAction::Terminate)]),
+            Command::Stop => self
+                .actions
+                .extend([(of, HostAction::Withdraw), (of, HostAction::Terminate)]),
             Command::Release => self.remove(from, &id),
         }
         Ok(())
@@ -368,33 +517,75 @@ impl<O> HostRuns<O> {
     ) -> Result<(), Failure> {
         self.make_room(from, &terms, limits, now)?;
         let serial = self.next_number();
-        let hold = if terms.is_held { Hold::AwaitsTime } else { Hold::None };
+        let hold = if terms.is_held {
+            Hold::AwaitsTime
+        } else {
+            Hold::None
+        };
         let attention = Attention::Ignored { since: now };
-        let run = Run { serial, terms, state: State::Queued, hold, checkpoint_version: 0, expires: None, attention };
+        let run = Run {
+            serial,
+            terms,
+            state: State::Queued,
+            hold,
+            checkpoint_version: 0,
+            expires: None,
+            attention,
+        };
         self.requester(from, now).runs.insert(id, run);
-        self.actions.push_back((RunRef { requester: from, id, serial }, HostAction::Execute(order)));
+        self.actions.push_back((
+            RunRef {
+                requester: from,
+                id,
+                serial,
+            },
+            HostAction::Execute(order),
+        ));
         Ok(())
     }
 
-    /// Removes a run that its requester has not released. A new epoch makes a session that follows it find out.
+    /// Removes a run that its requester has not released. A new epoch makes a session that follows
+    /// it find out.
     fn expire(&mut self, node: NodeId, id: RunId, now: TimeMs) {
         let epoch = Epoch(self.next_number());
         let requester = self.requester(node, now);
-        if requester.runs.get(&id).is_some_and(|run| matches!(run.attention, Attention::Followed { .. })) {
+        if requester
+            .runs
+            .get(&id)
+            .is_some_and(|run| matches!(run.attention, Attention::Followed { .. }))
+        {
             requester.epoch = epoch;
         }
         self.remove(node, &id);
     }
 
     fn remove(&mut self, node: NodeId, id: &RunId) {
-        let Some(run) = self.requesters.get_mut(&node).and_then(|requester| requester.remove(id)) else { return };
+        let Some(run) = self
+            .requesters
+            .get_mut(&node)
+            .and_then(|requester| requester.remove(id))
+        else {
+            return;
+        };
         if !matches!(run.state, State::Failed(_) | State::Withdrawn) {
-            self.actions.push_back((RunRef { requester: node, id: *id, serial: run.serial }, HostAction::Forget));
+            self.actions.push_back((
+                RunRef {
+                    requester: node,
+                    id: *id,
+                    serial: run.serial,
+                },
+                HostAction::Forget,
+            ));
         }
     }
 
     /// Like [`Self::session`], for a request that has just arrived.
-    fn hear(&mut self, from: NodeId, session: Session, now: TimeMs) -> Result<&mut Requester, Superseded> {
+    fn hear(
+        &mut self,
+        from: NodeId,
+        session: Session,
+        now: TimeMs,
+    ) -> Result<&mut Requester, Superseded> {
         let requester = self.session(from, session, now)?;
         requester.heard = now;
         requester.on_present(now);
@@ -402,7 +593,12 @@ impl<O> HostRuns<O> {
     }
 
     /// Returns a requester, after it has begun `session` if that is new.
-    fn session(&mut self, from: NodeId, session: Session, now: TimeMs) -> Result<&mut Requester, Superseded> {
+    fn session(
+        &mut self,
+        from: NodeId,
+        session: Session,
+        now: TimeMs,
+    ) -> Result<&mut Requester, Superseded> {
         let epoch = Epoch(self.next_number());
         let requester = self.requester(from, now);
         if session < requester.session {
@@ -416,7 +612,9 @@ impl<O> HostRuns<O> {
 
     fn requester(&mut self, node: NodeId, now: TimeMs) -> &mut Requester {
         let epoch = Epoch(self.next_number());
-        self.requesters.entry(node).or_insert_with(|| Requester::new(epoch, now))
+        self.requesters
+            .entry(node)
+            .or_insert_with(|| Requester::new(epoch, now))
     }
 
     const fn next_number(&mut self) -> u64 {
@@ -426,16 +624,26 @@ impl<O> HostRuns<O> {
 }
 
 /// Returns the versions and the ids of the runs that have changed after a cursor, oldest first.
-fn changes_after(requester: &Requester, after: Option<Cursor>) -> impl Iterator<Item = (u64, RunId)> {
-    let version = after.filter(|after| after.epoch == requester.epoch).map_or(0, |after| after.version);
-    requester.changes.range((Bound::Excluded(version), Bound::Unbounded)).map(|(version, id)| (*version, *id))
+fn changes_after(
+    requester: &Requester,
+    after: Option<Cursor>,
+) -> impl Iterator<Item = (u64, RunId)> {
+    let version = after
+        .filter(|after| after.epoch == requester.epoch)
+        .map_or(0, |after| after.version);
+    requester
+        .changes
+        .range((Bound::Excluded(version), Bound::Unbounded))
+        .map(|(version, id)| (*version, *id))
 }
 
 /// Estimates the encoded size of a run's report.
 fn report_bytes(run: &Run) -> u64 {
     let content_bytes = match &run.state {
         State::Failed(failure) => failure.detail.len() as u64,
-        _ => Some(run.output_bytes()).filter(|bytes| *bytes <= INLINE_BYTES_MAX).unwrap_or(0),
+        _ => Some(run.output_bytes())
+            .filter(|bytes| *bytes <= INLINE_BYTES_MAX)
+            .unwrap_or(0),
     };
     REPORT_BYTES.saturating_add(content_bytes)
 }

@@ -1,4 +1,5 @@
-//! What a host knows about one requester: its session, its runs, and the order in which they have changed.
+//! What a host knows about one requester: its session, its runs, and the order in which they have
+//! changed.
 
 use std::collections::BTreeMap;
 
@@ -64,12 +65,16 @@ impl Requester {
 
     /// Makes the session follow a run, and puts the run into the next answer to its watch.
     pub(super) fn report(&mut self, id: RunId) {
-        let Some(run) = self.runs.get_mut(&id) else { return };
+        let Some(run) = self.runs.get_mut(&id) else {
+            return;
+        };
         if let Attention::Followed { version } = run.attention {
             self.changes.remove(&version);
         }
         self.version = self.version.saturating_add(1);
-        run.attention = Attention::Followed { version: self.version };
+        run.attention = Attention::Followed {
+            version: self.version,
+        };
         self.changes.insert(self.version, id);
     }
 
@@ -88,7 +93,8 @@ impl Requester {
 
     /// Returns for how long the requester has been online without following the run.
     pub(super) fn ignored_ms(&self, run: &Run) -> u64 {
-        self.present_until.since_ms(self.last_wanted(run).max(self.present_since))
+        self.present_until
+            .since_ms(self.last_wanted(run).max(self.present_since))
     }
 
     const fn last_wanted(&self, run: &Run) -> TimeMs {

@@ -46,7 +46,8 @@ pub enum RunEvent {
     Ready,
     /// The held run has started.
     Started(Started),
-    /// The limit of these funds does not cover the job so far, or the result. It must be at least `least`.
+    /// The limit of these funds does not cover the job so far, or the result. It must be at least
+    /// `least`.
     Unfunded {
         funds: Funds,
         least: Uftns,
@@ -65,8 +66,16 @@ pub enum RunEvent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Queued,
-    Running { since: TimeMs, fuel: u64, step: Step },
-    Finished { ran_ms: u64, output_bytes: u64, delivery: Delivery },
+    Running {
+        since: TimeMs,
+        fuel: u64,
+        step: Step,
+    },
+    Finished {
+        ran_ms: u64,
+        output_bytes: u64,
+        delivery: Delivery,
+    },
     Failed(Failure),
     Withdrawn,
 }
@@ -123,7 +132,11 @@ pub(super) enum Attention {
 impl Billing {
     /// Returns the funds of a paid run.
     pub const fn funds(self) -> Option<Funds> {
-        if let Self::Paid { funds, .. } = self { Some(funds) } else { None }
+        if let Self::Paid { funds, .. } = self {
+            Some(funds)
+        } else {
+            None
+        }
     }
 }
 
@@ -134,10 +147,18 @@ impl Run {
         match (&mut self.state, event) {
             (State::Failed(_) | State::Withdrawn, _) => return false,
             // An event about earlier funds was overtaken by an amendment.
-            (_, RunEvent::Unfunded { funds: of, .. } | RunEvent::Sealed(of)) if Some(of) != funds => return false,
+            (_, RunEvent::Unfunded { funds: of, .. } | RunEvent::Sealed(of))
+                if Some(of) != funds =>
+            {
+                return false;
+            }
 
             (State::Queued, RunEvent::Running) => {
-                self.state = State::Running { since: now, fuel: 0, step: Step::Working };
+                self.state = State::Running {
+                    since: now,
+                    fuel: 0,
+                    step: Step::Working,
+                };
             }
             (State::Queued, RunEvent::Withdrawn) => self.state = State::Withdrawn,
 
@@ -152,11 +173,21 @@ impl Run {
                 }
                 self.hold = Hold::Started(start);
             }
-            (State::Running { step, .. }, RunEvent::Unfunded { least, .. }) => *step = Step::Unfunded(least),
+            (State::Running { step, .. }, RunEvent::Unfunded { least, .. }) => {
+                *step = Step::Unfunded(least)
+            }
 
             (State::Queued | State::Running { .. }, RunEvent::Finished { output_bytes }) => {
-                let delivery = if funds.is_some() { Delivery::Sealing } else { Delivery::Open };
-                self.state = State::Finished { ran_ms: self.running_ms(now), output_bytes, delivery };
+                let delivery = if funds.is_some() {
+                    Delivery::Sealing
+                } else {
+                    Delivery::Open
+                };
+                self.state = State::Finished {
+                    ran_ms: self.running_ms(now),
+                    output_bytes,
+                    delivery,
+                };
             }
             (State::Finished { delivery, .. }, RunEvent::Unfunded { least, .. }) => {
                 *delivery = Delivery::Unfunded(least);
@@ -169,14 +200,20 @@ impl Run {
         true
     }
 
-    /// Replaces the funds of a paid run. Returns `false` if it has them already, or no longer needs any.
+    /// Replaces the funds of a paid run. Returns `false` if it has them already, or no longer needs
+    /// any.
     pub(super) fn amend(&mut self, new: Funds) -> bool {
-        let Billing::Paid { funds, .. } = &mut self.terms.billing else { return false };
+        let Billing::Paid { funds, .. } = &mut self.terms.billing else {
+            return false;
+        };
         if std::mem::replace(funds, new) == new {
             return false;
         }
         match &mut self.state {
-            State::Running { step: step @ Step::Unfunded(_), .. } => *step = Step::Working,
+            State::Running {
+                step: step @ Step::Unfunded(_),
+                ..
+            } => *step = Step::Working,
             State::Finished { delivery, .. } => *delivery = Delivery::Sealing,
             State::Queued | State::Running { .. } => {}
             State::Failed(_) | State::Withdrawn => return false,
@@ -189,12 +226,33 @@ impl Run {
         let running_ms = self.running_ms(now);
         match self.state {
             State::Queued => Status::Queued,
-            State::Running { step: Step::Working, fuel, .. } => Status::Running { running_ms, fuel },
-            State::Running { step: Step::Ready, .. } => Status::Ready,
-            State::Running { step: Step::Unfunded(least), .. }
-            | State::Finished { delivery: Delivery::Unfunded(least), .. } => Status::NeedsFunds(least),
-            State::Finished { delivery: Delivery::Sealing, .. } => Status::Running { running_ms, fuel: u64::MAX },
-            State::Finished { delivery: Delivery::Open, .. } => Status::Finished(result),
+            State::Running {
+                step: Step::Working,
+                fuel,
+                ..
+            } => Status::Running { running_ms, fuel },
+            State::Running {
+                step: Step::Ready, ..
+            } => Status::Ready,
+            State::Running {
+                step: Step::Unfunded(least),
+                ..
+            }
+            | State::Finished {
+                delivery: Delivery::Unfunded(least),
+                ..
+            } => Status::NeedsFunds(least),
+            State::Finished {
+                delivery: Delivery::Sealing,
+                ..
+            } => Status::Running {
+                running_ms,
+                fuel: u64::MAX,
+            },
+            State::Finished {
+                delivery: Delivery::Open,
+                ..
+            } => Status::Finished(result),
             State::Failed(ref failure) => Status::Failed(failure.clone()),
             State::Withdrawn => Status::Withdrawn,
         }
@@ -217,6 +275,10 @@ impl Run {
     }
 
     pub(super) const fn output_bytes(&self) -> u64 {
-        if let State::Finished { output_bytes, .. } = self.state { output_bytes } else { 0 }
+        if let State::Finished { output_bytes, .. } = self.state {
+            output_bytes
+        } else {
+            0
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! A requester's runs on one host. The link decides which requests to send, and turns their answers into [`View`]s.
+//! A requester's runs on one host. The link decides which requests to send, and turns their answers
+//! into [`View`]s.
 
 mod plan;
 mod run;
@@ -15,7 +16,8 @@ pub use self::plan::{OnSilence, Pace, Patience, Plan};
 use self::run::{Contact, Run, State, Wish};
 pub use self::run::{Outcome, Phase, View};
 use super::protocol::{
-    Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Epoch, Session, StartTimes, Superseded, Watch,
+    Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Epoch, Session, StartTimes,
+    Superseded, Watch,
 };
 use crate::order::RunId;
 
@@ -27,13 +29,16 @@ const START_TIMEOUT_MS: u64 = 1_000;
 /// How long a host holds a watch if some run has little patience, and otherwise.
 const SHORT_HOLD_MS: u32 = 1_000;
 const LONG_HOLD_MS: u32 = 5_000;
-/// A batch ends before the order that would exceed this size. After a request without an answer, the next one of its kind
-/// carries a single order or result, so that it also gets through a slow connection.
+/// A batch ends before the order that would exceed this size. After a request without an answer,
+/// the next one of its kind carries a single order or result, so that it also gets through a slow
+/// connection.
 const BATCH_BYTES_MAX: u32 = 256 << 10;
-/// Delay before a request without an answer is repeated, while a run waits for it and while only releases do.
+/// Delay before a request without an answer is repeated, while a run waits for it and while only
+/// releases do.
 const RETRY: Backoff = Backoff::from_millis(50, 1_000);
 const RELEASE_RETRY: Backoff = Backoff::from_millis(500, 30_000);
-/// A link without runs gives up its releases after this long. The host then treats those runs as orphans.
+/// A link without runs gives up its releases after this long. The host then treats those runs as
+/// orphans.
 const RELEASE_PATIENCE_MS: u64 = 3_600_000;
 /// The shortest time between two watches that report nothing, for a host that does not hold them.
 const WATCH_GAP_MS: u64 = 50;
@@ -66,7 +71,8 @@ impl From<CallError> for Failure {
     }
 }
 
-/// A request to send. Pass its outcome to the link's method for its kind, at the latest after the timeout.
+/// A request to send. Pass its outcome to the link's method for its kind, at the latest after the
+/// timeout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// The caller fills in the latest order of each run.
@@ -94,7 +100,8 @@ struct Channel<T> {
 
 /// A requester's runs on one host. `D` is the delivery of a result.
 ///
-/// After each call, send [`Self::next_request`] until there is none, and publish [`Self::take_changed`].
+/// After each call, send [`Self::next_request`] until there is none, and publish
+/// [`Self::take_changed`].
 #[derive(Debug)]
 pub struct Link<D> {
     session: Session,
@@ -121,7 +128,11 @@ pub struct Link<D> {
 
 impl<T> Channel<T> {
     const fn new() -> Self {
-        Self { in_flight: None, failures: 0, not_before: TimeMs(0) }
+        Self {
+            in_flight: None,
+            failures: 0,
+            not_before: TimeMs(0),
+        }
     }
 
     fn is_ready(&self, now: TimeMs) -> bool {
@@ -134,12 +145,17 @@ impl<T> Channel<T> {
     }
 
     const fn bytes_max(&self) -> u32 {
-        if self.failures == 0 { BATCH_BYTES_MAX } else { 0 }
+        if self.failures == 0 {
+            BATCH_BYTES_MAX
+        } else {
+            0
+        }
     }
 }
 
 impl<D: Clone> Link<D> {
-    /// Creates a link without runs. `session` should be higher than that of any earlier link to the host.
+    /// Creates a link without runs. `session` should be higher than that of any earlier link to the
+    /// host.
     pub const fn new(session: Session, now: TimeMs) -> Self {
         Self {
             session,
@@ -165,7 +181,8 @@ impl<D: Clone> Link<D> {
         self.add(id, Run::new(plan, State::Ordering, now), Command::Order(()));
     }
 
-    /// Follows a run that was ordered `age_ms` ago, before a restart. It fails if the host does not have it.
+    /// Follows a run that was ordered `age_ms` ago, before a restart. It fails if the host does not
+    /// have it.
     pub fn resume(&mut self, id: RunId, plan: Plan, age_ms: u64, now: TimeMs) {
         let mut run = Run::new(plan, State::Accepted, now);
         // Until the host reports it, the run is taken to have run all the time.
@@ -176,11 +193,18 @@ impl<D: Clone> Link<D> {
         self.add(id, run, renewal(&plan));
     }
 
-    /// Asks for a run again: with the new funds in `plan`, or because its output could not be fetched.
+    /// Asks for a run again: with the new funds in `plan`, or because its output could not be
+    /// fetched.
     pub fn renew(&mut self, id: RunId, plan: Plan) {
-        let Some(run) = self.runs.get_mut(&id).filter(|run| !run.is_over()) else { return };
+        let Some(run) = self.runs.get_mut(&id).filter(|run| !run.is_over()) else {
+            return;
+        };
         run.plan = plan;
-        let command = if run.is_ordering() { Command::Order(()) } else { renewal(&plan) };
+        let command = if run.is_ordering() {
+            Command::Order(())
+        } else {
+            renewal(&plan)
+        };
         if !run.is_pending() {
             run.state = State::Accepted;
         }
@@ -210,8 +234,8 @@ impl<D: Clone> Link<D> {
         self.used = now;
     }
 
-    /// Stops following a run whose host has not confirmed its stop. The stop is still repeated, like a release, but the
-    /// host keeps the result.
+    /// Stops following a run whose host has not confirmed its stop. The stop is still repeated,
+    /// like a release, but the host keeps the result.
     pub fn detach(&mut self, id: RunId, now: TimeMs) {
         self.forget(id);
         self.outbox.insert(id, Command::Stop);
@@ -253,16 +277,25 @@ impl<D: Clone> Link<D> {
 
     /// Returns when a request that waits for its turn may be sent.
     pub fn next_retry(&self, now: TimeMs) -> Option<TimeMs> {
-        [self.commands.not_before, self.watch.not_before, self.starts.not_before]
-            .into_iter()
-            .filter(|at| *at > now)
-            .min()
+        [
+            self.commands.not_before,
+            self.watch.not_before,
+            self.starts.not_before,
+        ]
+        .into_iter()
+        .filter(|at| *at > now)
+        .min()
     }
 
     /// Returns a request to send now, and its timeout in milliseconds.
     pub fn next_request(&mut self, now: TimeMs) -> Option<(Request, u64)> {
         if self.starts.is_ready(now) && !self.start_times.is_empty() {
-            let times: Vec<_> = self.start_times.iter().take(COMMANDS_MAX).map(|(id, at)| (*id, *at)).collect();
+            let times: Vec<_> = self
+                .start_times
+                .iter()
+                .take(COMMANDS_MAX)
+                .map(|(id, at)| (*id, *at))
+                .collect();
             self.starts.in_flight = Some(times.iter().map(|(id, _)| *id).collect());
             return Some((Request::StartTimes(StartTimes(times)), START_TIMEOUT_MS));
         }
@@ -275,19 +308,36 @@ impl<D: Clone> Link<D> {
         self.watch.in_flight = Some(now);
         let patience = || self.runs.values().map(|run| run.plan.patience);
         let is_urgent = patience().any(|patience| patience.is_urgent);
-        let is_impatient = is_urgent || patience().any(|patience| patience.base_ms < NATIVE_PATIENCE_MS);
+        let is_impatient =
+            is_urgent || patience().any(|patience| patience.base_ms < NATIVE_PATIENCE_MS);
         // After a silence, the host should show at once that it is back.
         let hold_ms = match self.silence {
             Some(_) => 0,
             None if is_impatient => SHORT_HOLD_MS,
             None => LONG_HOLD_MS,
         };
-        let watch = Watch { session: self.session, after: self.cursor, hold_ms, bytes_max: self.watch.bytes_max() };
-        Some((Request::Watch(watch), if is_urgent { URGENT_TIMEOUT_MS } else { TIMEOUT_MS }))
+        let watch = Watch {
+            session: self.session,
+            after: self.cursor,
+            hold_ms,
+            bytes_max: self.watch.bytes_max(),
+        };
+        Some((
+            Request::Watch(watch),
+            if is_urgent {
+                URGENT_TIMEOUT_MS
+            } else {
+                TIMEOUT_MS
+            },
+        ))
     }
 
     /// Handles the outcome of [`Request::Commands`].
-    pub fn on_applied(&mut self, answer: Result<Result<Applied, Superseded>, CallError>, now: TimeMs) {
+    pub fn on_applied(
+        &mut self,
+        answer: Result<Result<Applied, Superseded>, CallError>,
+        now: TimeMs,
+    ) {
         let sent = self.commands.in_flight.take().unwrap_or_default();
         let error = match answer {
             Ok(Ok(applied)) => return self.on_batch_applied(&sent, applied),
@@ -297,14 +347,25 @@ impl<D: Clone> Link<D> {
             }
             Err(error) => Some(error),
         };
-        self.commands.back_off(if self.runs.is_empty() { RELEASE_RETRY } else { RETRY }, now);
+        self.commands.back_off(
+            if self.runs.is_empty() {
+                RELEASE_RETRY
+            } else {
+                RETRY
+            },
+            now,
+        );
         for (id, command) in sent {
             self.on_unapplied(id, command, error.as_ref());
         }
     }
 
     /// Handles the outcome of [`Request::Watch`].
-    pub fn on_changes(&mut self, answer: Result<Result<Changes<D>, Superseded>, CallError>, now: TimeMs) {
+    pub fn on_changes(
+        &mut self,
+        answer: Result<Result<Changes<D>, Superseded>, CallError>,
+        now: TimeMs,
+    ) {
         let sent = self.watch.in_flight.take().unwrap_or(now);
         match answer {
             Ok(Ok(Changes { cursor, reports })) => {
@@ -323,7 +384,9 @@ impl<D: Clone> Link<D> {
                 return;
             }
             Ok(Err(superseded)) => self.on_superseded(superseded),
-            Err(CallError::Refused(refusal)) if refusal.code == FailureCode::Busy => self.on_heard(now),
+            Err(CallError::Refused(refusal)) if refusal.code == FailureCode::Busy => {
+                self.on_heard(now)
+            }
             Err(CallError::Refused(refusal)) if refusal.code != FailureCode::Unavailable => {
                 self.fail_all(&Failure::declined(refusal.detail).into());
             }
@@ -356,8 +419,12 @@ impl<D: Clone> Link<D> {
         }
         for (id, run) in &mut self.runs {
             let before = (run.contact, run.is_pending());
-            // The host may have come back since the last watch, so that says nothing about a later run.
-            let silence = self.silence.as_ref().filter(|(_, since)| run.ordered <= *since);
+            // The host may have come back since the last watch, so that says nothing about a later
+            // run.
+            let silence = self
+                .silence
+                .as_ref()
+                .filter(|(_, since)| run.ordered <= *since);
             run.on_time(self.heard, silence.map(|(error, _)| error), around, now);
             if (run.contact, run.is_pending()) != before {
                 self.changed.insert(*id);
@@ -384,7 +451,8 @@ impl<D: Clone> Link<D> {
 
     fn add(&mut self, id: RunId, run: Run<D>, command: Command<()>) {
         self.runs.insert(id, run);
-        // This replaces a release that was not sent yet, so a paid run that was given up in a silence is found again.
+        // This replaces a release that was not sent yet, so a paid run that was given up in a
+        // silence is found again.
         self.outbox.insert(id, command);
         self.changed.insert(id);
         // What is known about the host may be old. The new run gets its own try at once.
@@ -398,33 +466,60 @@ impl<D: Clone> Link<D> {
         }
     }
 
-    /// Takes the next batch from the outbox. Orders come last, because the other commands make room for them.
+    /// Takes the next batch from the outbox. Orders come last, because the other commands make room
+    /// for them.
     fn next_batch(&mut self) -> Commands<()> {
-        let others = self.outbox.iter().filter(|(_, command)| command.order().is_none());
+        let others = self
+            .outbox
+            .iter()
+            .filter(|(_, command)| command.order().is_none());
         let mut ids: Vec<RunId> = others.map(|(id, _)| *id).take(COMMANDS_MAX).collect();
         let mut batch_bytes = 0_usize;
-        for (id, _) in self.outbox.iter().filter(|(_, command)| command.order().is_some()) {
+        for (id, _) in self
+            .outbox
+            .iter()
+            .filter(|(_, command)| command.order().is_some())
+        {
             let is_first = batch_bytes == 0;
             let order_bytes = self.runs.get(id).map_or(0, |run| run.plan.order_bytes);
             batch_bytes = batch_bytes.saturating_add(order_bytes.max(1));
-            if ids.len() >= COMMANDS_MAX || !is_first && batch_bytes > self.commands.bytes_max() as usize {
+            if ids.len() >= COMMANDS_MAX
+                || !is_first && batch_bytes > self.commands.bytes_max() as usize
+            {
                 break;
             }
             ids.push(*id);
         }
-        let commands: Vec<_> = ids.into_iter().filter_map(|id| self.outbox.remove_entry(&id)).collect();
+        let commands: Vec<_> = ids
+            .into_iter()
+            .filter_map(|id| self.outbox.remove_entry(&id))
+            .collect();
         self.commands.in_flight = Some(commands.clone());
         self.sequence = self.sequence.saturating_add(1);
-        Commands { session: self.session, sequence: self.sequence, commands }
+        Commands {
+            session: self.session,
+            sequence: self.sequence,
+            commands,
+        }
     }
 
-    fn on_batch_applied(&mut self, sent: &[(RunId, Command<()>)], Applied { epoch, refusals }: Applied) {
+    fn on_batch_applied(
+        &mut self,
+        sent: &[(RunId, Command<()>)],
+        Applied { epoch, refusals }: Applied,
+    ) {
         self.commands.failures = 0;
         self.on_epoch(epoch);
         let mut refusals: BTreeMap<_, _> = refusals.into_iter().collect();
         for (id, command) in sent {
             // A run with the id of a release was ordered after it.
-            let Some(run) = self.runs.get_mut(id).filter(|_| *command != Command::Release) else { continue };
+            let Some(run) = self
+                .runs
+                .get_mut(id)
+                .filter(|_| *command != Command::Release)
+            else {
+                continue;
+            };
             match refusals.remove(id) {
                 Some(refusal) => {
                     run.on_refused(refusal);
@@ -450,12 +545,17 @@ impl<D: Clone> Link<D> {
                 }
                 _ => Command::Order(()),
             },
-            // A report has shown that the order arrived. Another one could start the run again on a restarted host.
+            // A report has shown that the order arrived. Another one could start the run again on a
+            // restarted host.
             (Some(run), Command::Order(())) => renewal(&run.plan),
             (Some(_), command) => command,
         };
         // A newer command replaces this one, unless it only asks for a report.
-        if self.outbox.get(&id).is_none_or(|newer| *newer == Command::Follow) {
+        if self
+            .outbox
+            .get(&id)
+            .is_none_or(|newer| *newer == Command::Follow)
+        {
             self.outbox.insert(id, repeated);
         }
     }
@@ -467,7 +567,11 @@ impl<D: Clone> Link<D> {
 
     /// Names all runs again if the host has begun a new epoch.
     fn on_epoch(&mut self, epoch: Epoch) {
-        if self.epoch.replace(epoch).is_none_or(|earlier| earlier == epoch) {
+        if self
+            .epoch
+            .replace(epoch)
+            .is_none_or(|earlier| earlier == epoch)
+        {
             return;
         }
         for (id, run) in &self.runs {
@@ -485,7 +589,11 @@ impl<D: Clone> Link<D> {
     }
 
     fn excuse(&mut self, is_excused: impl Fn(&Run<D>) -> bool, now: TimeMs) {
-        for run in self.runs.values_mut().filter(|run| is_excused(run) && run.contact != Contact::Silent) {
+        for run in self
+            .runs
+            .values_mut()
+            .filter(|run| is_excused(run) && run.contact != Contact::Silent)
+        {
             run.excuse_until(now.plus_ms(RECONNECT_MS));
         }
     }
@@ -500,5 +608,9 @@ impl<D: Clone> Link<D> {
 
 /// Returns the command that asks for a run without ever starting it.
 const fn renewal(plan: &Plan) -> Command<()> {
-    if plan.funds.is_some() { Command::Amend(()) } else { Command::Follow }
+    if plan.funds.is_some() {
+        Command::Amend(())
+    } else {
+        Command::Follow
+    }
 }

@@ -1,4 +1,5 @@
-//! How a requester treats one run: how long it waits for a silent host, and how slow the run may be.
+//! How a requester treats one run: how long it waits for a silent host, and how slow the run may
+//! be.
 
 use mesh30k_ledger::types::{AgentId, NetworkKind};
 
@@ -9,7 +10,8 @@ use crate::schedule::Candidate;
 
 /// The shortest patience with the host of a WASI job, which can run twice without harm.
 const JOB_PATIENCE_MS: u64 = 3_000;
-/// The same for a call to an attached agent. This is twice the usual lease, so the agent's program has stopped by then.
+/// The same for a call to an attached agent. This is twice the usual lease, so the agent's program
+/// has stopped by then.
 const CALL_PATIENCE_MS: u64 = 30_000;
 /// The same for a native job, and for a part of a group, which cannot move.
 pub(super) const NATIVE_PATIENCE_MS: u64 = 60_000;
@@ -41,10 +43,12 @@ pub struct Plan {
 /// How long a host may be silent, and what happens then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// The patience with a young run, in milliseconds. With 0, the first request without an answer ends it.
+    /// The patience with a young run, in milliseconds. With 0, the first request without an answer
+    /// ends it.
     pub base_ms: u64,
     pub on_silence: OnSilence,
-    /// True if the requester needs to know quickly that the host is gone. A slow host then looks silent sooner.
+    /// True if the requester needs to know quickly that the host is gone. A slow host then looks
+    /// silent sooner.
     pub is_urgent: bool,
     /// True if a second run does no harm.
     pub is_repeatable: bool,
@@ -73,8 +77,8 @@ pub struct Pace {
 }
 
 impl Plan {
-    /// Returns the plan for a run of `work` on a candidate, under `agent`. `is_last_host` says that no other candidate
-    /// can run the part.
+    /// Returns the plan for a run of `work` on a candidate, under `agent`. `is_last_host` says that
+    /// no other candidate can run the part.
     pub fn new(
         submission: &Submission,
         work: &Work,
@@ -91,7 +95,8 @@ impl Plan {
             _ if is_awaited => OnSilence::GiveUp,
             (true, false, _) => OnSilence::Wait,
             (true, true, Some(_)) => OnSilence::WaitIfAccepted,
-            // A part of a group cannot move, so without a timeout a dead host would hold up the task for ever.
+            // A part of a group cannot move, so without a timeout a dead host would hold up the
+            // task for ever.
             (true, true, None) | (false, ..) => OnSilence::GiveUp,
         };
         let base_ms = match work {
@@ -101,14 +106,21 @@ impl Plan {
             Work::Call(_) => CALL_PATIENCE_MS,
             Work::Native(_) => NATIVE_PATIENCE_MS,
         };
-        // In a private mesh, the last host may take any time, because its owner's programs come first.
+        // In a private mesh, the last host may take any time, because its owner's programs come
+        // first.
         let may_be_slow = candidate.is_local || is_last_host && kind.trusts_reports();
         let pace = match work {
             Work::Job(job) if !may_be_slow => {
-                let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
-                let paid_fuel = funds.map_or(u64::MAX, |funds| fuel_for(candidate.rate, funds.limit));
+                let bytes = job
+                    .blobs()
+                    .fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
+                let paid_fuel =
+                    funds.map_or(u64::MAX, |funds| fuel_for(candidate.rate, funds.limit));
                 let setup_ms = SETUP_MS.saturating_add(bytes / BYTES_PER_MS_MIN);
-                Some(Pace { setup_ms, fuel_max: job.limits.fuel.min(paid_fuel) })
+                Some(Pace {
+                    setup_ms,
+                    fuel_max: job.limits.fuel.min(paid_fuel),
+                })
             }
             _ => None,
         };
@@ -131,25 +143,38 @@ impl Plan {
 }
 
 impl Patience {
-    /// Returns how long the host of a run that has run for `running_ms` may be silent. `is_isolated` says that the
-    /// requester reaches no other node either, so that the fault is probably its own.
+    /// Returns how long the host of a run that has run for `running_ms` may be silent.
+    /// `is_isolated` says that the requester reaches no other node either, so that the fault is
+    /// probably its own.
     pub fn ms(self, running_ms: u64, is_isolated: bool) -> u64 {
         if self.base_ms == 0 {
             return 0;
         }
         // The ranks do not need their requester, so its own outage must not end them.
         if self.is_awaited {
-            return if is_isolated { AGED_PATIENCE_MS_MAX } else { self.base_ms };
+            return if is_isolated {
+                AGED_PATIENCE_MS_MAX
+            } else {
+                self.base_ms
+            };
         }
-        let aged_ms = self.base_ms.max((running_ms / AGE_DIVISOR).min(AGED_PATIENCE_MS_MAX));
-        let suspects_itself = is_isolated && self.on_silence == OnSilence::Wait && !self.is_repeatable;
-        if suspects_itself { aged_ms.max(ISOLATED_PATIENCE_MS) } else { aged_ms }
+        let aged_ms = self
+            .base_ms
+            .max((running_ms / AGE_DIVISOR).min(AGED_PATIENCE_MS_MAX));
+        let suspects_itself =
+            is_isolated && self.on_silence == OnSilence::Wait && !self.is_repeatable;
+        if suspects_itself {
+            aged_ms.max(ISOLATED_PATIENCE_MS)
+        } else {
+            aged_ms
+        }
     }
 }
 
 impl Pace {
     /// Returns the time that a job may take to use `fuel`, in milliseconds.
     pub(super) fn allowed_ms(self, fuel: u64) -> u64 {
-        self.setup_ms.saturating_add(fuel.min(self.fuel_max) / FUEL_PER_MS_MIN)
+        self.setup_ms
+            .saturating_add(fuel.min(self.fuel_max) / FUEL_PER_MS_MIN)
     }
 }

@@ -8,7 +8,8 @@ use super::{CallError, Surroundings};
 use crate::run::protocol::{Report, Started, Status};
 use crate::status::PartStatus;
 
-/// A host gets this long to stop a run. It covers the grace period after SIGTERM, and packing large files.
+/// A host gets this long to stop a run. It covers the grace period after SIGTERM, and packing large
+/// files.
 const STOP_MS: u64 = 900_000;
 
 /// How far an attempt has got.
@@ -27,7 +28,8 @@ pub enum Phase {
     Silent,
     /// The run has ended, and this node fetches its output.
     Collecting,
-    /// This node checks the receipt. The attempt runs to its end, so that a hedge does not hide a lie.
+    /// This node checks the receipt. The attempt runs to its end, so that a hedge does not hide a
+    /// lie.
     Verifying,
 }
 
@@ -47,7 +49,8 @@ pub enum Outcome<D> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View<D> {
     pub phase: Phase,
-    /// For how long the run had run at the time of the view, as far as its host has been heard. 0 before its start.
+    /// For how long the run had run at the time of the view, as far as its host has been heard. 0
+    /// before its start.
     pub running_ms: u64,
     /// Set once a held run has started.
     pub start: Option<Started>,
@@ -107,7 +110,10 @@ pub(super) struct Run<D> {
 impl Phase {
     /// Returns whether the host has said that the program has started.
     pub const fn has_started(self) -> bool {
-        matches!(self, Self::Running | Self::Ready | Self::Collecting | Self::Verifying)
+        matches!(
+            self,
+            Self::Running | Self::Ready | Self::Collecting | Self::Verifying
+        )
     }
 
     /// Returns what clients see of a part whose run is in this phase.
@@ -148,9 +154,13 @@ impl<D> Run<D> {
         !matches!(self.state, State::Concluded(_))
     }
 
-    /// Returns whether the run is over without a result. A run with a result, or without funds, may be asked for again.
+    /// Returns whether the run is over without a result. A run with a result, or without funds, may
+    /// be asked for again.
     pub(super) const fn is_over(&self) -> bool {
-        matches!(self.state, State::Concluded(Outcome::Withdrawn | Outcome::Failed(_)))
+        matches!(
+            self.state,
+            State::Concluded(Outcome::Withdrawn | Outcome::Failed(_))
+        )
     }
 
     pub(super) const fn is_ordering(&self) -> bool {
@@ -166,7 +176,9 @@ impl<D> Run<D> {
         self.checkpoint_version = report.checkpoint_version;
         self.state = match report.status {
             // The host has not seen the latest funds yet.
-            Status::NeedsFunds(_) | Status::Finished(_) if report.funds != self.plan.funds => State::Accepted,
+            Status::NeedsFunds(_) | Status::Finished(_) if report.funds != self.plan.funds => {
+                State::Accepted
+            }
             Status::Queued => {
                 self.ran = None;
                 State::Queued
@@ -174,7 +186,11 @@ impl<D> Run<D> {
             Status::Running { running_ms, fuel } => {
                 // A host that is not trusted could claim any age in order to be waited for.
                 let is_trusted = self.plan.patience.on_silence != OnSilence::GiveUp;
-                let running_ms_max = if is_trusted { u64::MAX } else { now.since_ms(self.ordered) };
+                let running_ms_max = if is_trusted {
+                    u64::MAX
+                } else {
+                    now.since_ms(self.ordered)
+                };
                 self.ran = Some((running_ms.min(running_ms_max), now));
                 self.fuel = fuel;
                 State::Running
@@ -197,10 +213,14 @@ impl<D> Run<D> {
             return;
         }
         let outcome = match (&self.state, self.wish) {
-            (State::Ordering | State::Accepted | State::Queued, Wish::Withdraw) => Outcome::Withdrawn,
+            (State::Ordering | State::Accepted | State::Queued, Wish::Withdraw) => {
+                Outcome::Withdrawn
+            }
             (State::Ordering, _) => Outcome::Failed(refusal.into()),
             // The host has accepted the run before, so no refusal proves that it has not started.
-            _ if refusal.code.has_not_started() => Outcome::Failed(Failure::unavailable(refusal.detail).into()),
+            _ if refusal.code.has_not_started() => {
+                Outcome::Failed(Failure::unavailable(refusal.detail).into())
+            }
             _ => Outcome::Failed(refusal.into()),
         };
         self.state = State::Concluded(outcome);
@@ -213,8 +233,15 @@ impl<D> Run<D> {
         }
     }
 
-    /// Applies the timeouts. The host was last heard at `heard`, and `error` is why it has not been since.
-    pub(super) fn on_time(&mut self, heard: TimeMs, error: Option<&CallError>, around: Surroundings<'_>, now: TimeMs) {
+    /// Applies the timeouts. The host was last heard at `heard`, and `error` is why it has not been
+    /// since.
+    pub(super) fn on_time(
+        &mut self,
+        heard: TimeMs,
+        error: Option<&CallError>,
+        around: Surroundings<'_>,
+        now: TimeMs,
+    ) {
         if !self.is_pending() {
             return;
         }
@@ -222,11 +249,16 @@ impl<D> Run<D> {
             self.excuse_until(now);
         }
         match (self.wish, error) {
-            // A client waits for the stop, so it has no patience, unless this machine is still reconnecting.
+            // A client waits for the stop, so it has no patience, unless this machine is still
+            // reconnecting.
             (Wish::Stop { .. }, Some(_)) if now < self.excused_until => {}
-            (Wish::Stop { .. }, Some(error)) => self.fail(CallError::Unreachable(error.to_string())),
+            (Wish::Stop { .. }, Some(error)) => {
+                self.fail(CallError::Unreachable(error.to_string()))
+            }
             (Wish::Stop { since }, None) if now.since_ms(since) > STOP_MS => {
-                self.fail(CallError::Unreachable("the host has not stopped the run".to_owned()));
+                self.fail(CallError::Unreachable(
+                    "the host has not stopped the run".to_owned(),
+                ));
             }
             (_, Some(error)) => self.on_unanswered(heard, error, around.is_isolated, now),
             (_, None) => self.check_pace(now),
@@ -253,7 +285,11 @@ impl<D> Run<D> {
             (State::Running, Contact::Heard) => Phase::Running,
             (State::Ready, Contact::Heard) => Phase::Ready,
         };
-        let outcome = if let State::Concluded(outcome) = &self.state { Some(outcome.clone()) } else { None };
+        let outcome = if let State::Concluded(outcome) = &self.state {
+            Some(outcome.clone())
+        } else {
+            None
+        };
         View {
             phase,
             running_ms: self.running_ms(heard),
@@ -281,13 +317,19 @@ impl<D> Run<D> {
             self.paced_since = now;
         }
         let elapsed_ms = now.since_ms(self.paced_since.max(self.excused_until));
-        if self.plan.pace.is_some_and(|pace| elapsed_ms > pace.allowed_ms(self.fuel)) {
+        if self
+            .plan
+            .pace
+            .is_some_and(|pace| elapsed_ms > pace.allowed_ms(self.fuel))
+        {
             self.fail(Failure::declined("the host is too slow").into());
         }
     }
 
     /// Returns the run time until the host was last heard.
     fn running_ms(&self, heard: TimeMs) -> u64 {
-        self.ran.map_or(0, |(running_ms, at)| running_ms.saturating_add(heard.since_ms(at)))
+        self.ran.map_or(0, |(running_ms, at)| {
+            running_ms.saturating_add(heard.since_ms(at))
+        })
     }
 }

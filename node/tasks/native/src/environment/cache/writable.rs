@@ -1,7 +1,8 @@
 //! The writable caches of jobs, under one quota with LRU eviction.
 //!
-//! The node never walks a cache, because a job may be running in it. Helpers write its size into its marker.
-//! A cache that outgrows the quota stops no job. It takes no further parts, and is deleted when its last part ends.
+//! The node never walks a cache, because a job may be running in it. Helpers write its size into
+//! its marker. A cache that outgrows the quota stops no job. It takes no further parts, and is
+//! deleted when its last part ends.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use crate::protocol::{CacheQuota, HostLink, HostPath};
 
 /// Maximum number of caches, unless more are in use.
 const CACHES_MAX: usize = 256;
-/// Unused caches leave this much of the disk free, or a tenth of a small disk. It is twice the reserve of jobs.
+/// Unused caches leave this much of the disk free, or a tenth of a small disk. It is twice the
+/// reserve of jobs.
 const DISK_HEADROOM_BYTES: u64 = 2 << 30;
 const INODE_HEADROOM: u64 = 8_192;
 
@@ -35,7 +37,10 @@ impl Caches {
     /// Opens the caches in `dir`. Blocks.
     pub fn open(dir: &Path, quota_bytes: u64) -> io::Result<Self> {
         // `trim` chooses better than a plain LRU order.
-        let caches = Self(Arc::new(Cache { quota_bytes, ..Cache::open(dir, u64::MAX)? }));
+        let caches = Self(Arc::new(Cache {
+            quota_bytes,
+            ..Cache::open(dir, u64::MAX)?
+        }));
         caches.trim();
         Ok(caches)
     }
@@ -47,21 +52,29 @@ impl Caches {
     pub fn lease(&self, person: Hash, wanted: HostDir) -> Result<CacheLease, Failure> {
         self.trim();
         let cache = &self.0;
-        let key = Hash::derive("mesh30k job cache v1", &[person.as_bytes(), wanted.name.to_string().as_bytes()]);
+        let key = Hash::derive(
+            "mesh30k job cache v1",
+            &[person.as_bytes(), wanted.name.to_string().as_bytes()],
+        );
         let path = cache.entry_dir(key).join(PREFIX);
         let marker = marker_path(&cache.dir, key);
         let mut state = cache.state();
         let entry = match state.ready.iter().position(|entry| entry.key == key) {
             Some(position) => state.ready.remove(position),
-            None => Entry { key, prefix: Prefix(Arc::new(path.clone())), bytes: 0 },
+            None => Entry {
+                key,
+                prefix: Prefix(Arc::new(path.clone())),
+                bytes: 0,
+            },
         };
         let prefix = entry.prefix.clone();
         let bytes = entry.bytes;
         state.ready.push(entry);
         if bytes > cache.quota_bytes {
             return Err(Failure::unavailable(format!(
-                "the cache {} is full: it has {} MiB, but native.caches_mib is {}; the host empties it when the parts \
-                 that use it have ended, so wait, or give --cache another name",
+                "the cache {} is full: it has {} MiB, but native.caches_mib is {}; the host \
+                 empties it when the parts that use it have ended, so wait, or give --cache \
+                 another name",
                 wanted.name,
                 bytes.div_ceil(1 << 20),
                 cache.quota_bytes >> 20
@@ -74,8 +87,17 @@ impl Caches {
             fs::write(&marker, 0_u64.to_le_bytes())?;
         }
         drop(state);
-        let quota = Some(CacheQuota { bytes: cache.quota_bytes, marker: HostPath(marker) });
-        Ok(CacheLease { link: HostLink { quota, ..HostLink::read_only(wanted, &path)? }, _prefix: prefix })
+        let quota = Some(CacheQuota {
+            bytes: cache.quota_bytes,
+            marker: HostPath(marker),
+        });
+        Ok(CacheLease {
+            link: HostLink {
+                quota,
+                ..HostLink::read_only(wanted, &path)?
+            },
+            _prefix: prefix,
+        })
     }
 
     /// Evicts unused caches until the rest fits the quota and the disk. Blocks.
@@ -85,17 +107,23 @@ impl Caches {
             if disk.f_files > 0 && disk.f_favail < INODE_HEADROOM {
                 return u64::MAX;
             }
-            let headroom_bytes = DISK_HEADROOM_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
+            let headroom_bytes =
+                DISK_HEADROOM_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
             headroom_bytes.saturating_sub(disk.f_bavail.saturating_mul(disk.f_frsize))
         });
         let mut state = cache.state();
         for entry in &mut state.ready {
-            if let Ok(Ok(size)) = fs::read(marker_path(&cache.dir, entry.key)).map(<[u8; 8]>::try_from) {
+            if let Ok(Ok(size)) =
+                fs::read(marker_path(&cache.dir, entry.key)).map(<[u8; 8]>::try_from)
+            {
                 entry.bytes = u64::from_le_bytes(size);
             }
         }
         let victims = victims(&state.ready, cache.quota_bytes, disk_deficit_bytes);
-        let evicted: Vec<_> = victims.into_iter().map(|key| cache.evict(&mut state, key)).collect();
+        let evicted: Vec<_> = victims
+            .into_iter()
+            .map(|key| cache.evict(&mut state, key))
+            .collect();
         drop(state);
         for result in evicted {
             match result {
@@ -106,14 +134,23 @@ impl Caches {
     }
 }
 
-/// Selects the unused entries to evict. One that exceeds the whole quota cannot stay, so it displaces no other.
+/// Selects the unused entries to evict. One that exceeds the whole quota cannot stay, so it
+/// displaces no other.
 fn victims(oldest_first: &[Entry], quota_bytes: u64, disk_deficit_bytes: u64) -> Vec<Hash> {
     let is_unused = |entry: &&Entry| Arc::strong_count(&entry.prefix.0) == 1;
-    let total = |entries: &[&Entry]| entries.iter().map(|entry| entry.bytes).fold(0, u64::saturating_add);
-    let (mut victims, fitting): (Vec<_>, Vec<_>) = oldest_first.iter().partition(|entry| entry.bytes > quota_bytes);
+    let total = |entries: &[&Entry]| {
+        entries
+            .iter()
+            .map(|entry| entry.bytes)
+            .fold(0, u64::saturating_add)
+    };
+    let (mut victims, fitting): (Vec<_>, Vec<_>) = oldest_first
+        .iter()
+        .partition(|entry| entry.bytes > quota_bytes);
     victims.retain(is_unused);
-    let mut excess_bytes =
-        total(&fitting).saturating_sub(quota_bytes).max(disk_deficit_bytes.saturating_sub(total(&victims)));
+    let mut excess_bytes = total(&fitting)
+        .saturating_sub(quota_bytes)
+        .max(disk_deficit_bytes.saturating_sub(total(&victims)));
     for entry in fitting.into_iter().filter(is_unused) {
         if excess_bytes > 0 || oldest_first.len() - victims.len() > CACHES_MAX {
             excess_bytes = excess_bytes.saturating_sub(entry.bytes);
@@ -129,10 +166,16 @@ mod tests {
 
     #[test]
     fn oldest_unused_caches_give_way() {
-        let entry = |bytes: u8| Entry { key: Hash([bytes; 32]), prefix: Prefix(Arc::default()), bytes: bytes.into() };
+        let entry = |bytes: u8| Entry {
+            key: Hash([bytes; 32]),
+            prefix: Prefix(Arc::default()),
+            bytes: bytes.into(),
+        };
         let entries = [1, 2, 3, 50].map(entry);
         let _in_use = entries[0].prefix.clone();
-        let sizes = |quota, deficit| Vec::from_iter(victims(&entries, quota, deficit).iter().map(|key| key.0[0]));
+        let sizes = |quota, deficit| {
+            Vec::from_iter(victims(&entries, quota, deficit).iter().map(|key| key.0[0]))
+        };
         assert!(sizes(56, 0).is_empty());
         assert_eq!(sizes(55, 0), [2]);
         assert_eq!(sizes(6, 0), [50]);

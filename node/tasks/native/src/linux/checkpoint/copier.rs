@@ -8,7 +8,9 @@ use std::path::Path;
 
 use mesh30k_files::confined::ConfinedDir;
 use mesh30k_types::blob::{TREE_BYTES_MAX, new_parents};
-use mesh30k_types::checkpoint::{DELETED_PREFIX, FILES_PREFIX, OPEN_PREFIX, STREAMS, WORK_DIR_LINK};
+use mesh30k_types::checkpoint::{
+    DELETED_PREFIX, FILES_PREFIX, OPEN_PREFIX, STREAMS, WORK_DIR_LINK,
+};
 use mesh30k_types::output::Omission;
 use rustix::process::{Pid, Signal};
 
@@ -47,11 +49,22 @@ struct Draft {
 }
 
 impl<'a> Copier<'a> {
-    pub(super) const fn new(launch: &'a Launch, workspace: &'a Workspace, staging: &'a Path) -> Self {
-        Self { launch, workspace, staging, copies: BTreeMap::new(), next_copy: 0 }
+    pub(super) const fn new(
+        launch: &'a Launch,
+        workspace: &'a Workspace,
+        staging: &'a Path,
+    ) -> Self {
+        Self {
+            launch,
+            workspace,
+            staging,
+            copies: BTreeMap::new(),
+            next_copy: 0,
+        }
     }
 
-    /// Returns a snapshot, unless `is_intact` rejects it afterwards. `init` is `None` once the job's processes have died.
+    /// Returns a snapshot, unless `is_intact` rejects it afterwards. `init` is `None` once the
+    /// job's processes have died.
     pub(super) fn take(
         &mut self,
         init: Option<Pid>,
@@ -59,7 +72,10 @@ impl<'a> Copier<'a> {
         is_intact: impl FnOnce() -> io::Result<bool>,
     ) -> io::Result<Option<Snapshot>> {
         let first_copy = self.next_copy;
-        match self.draft(init, logs).and_then(|draft| Ok(is_intact()?.then_some(draft))) {
+        match self
+            .draft(init, logs)
+            .and_then(|draft| Ok(is_intact()?.then_some(draft)))
+        {
             Ok(Some(draft)) => {
                 self.copies = draft.copies;
                 Ok(Some(draft.snapshot))
@@ -76,12 +92,21 @@ impl<'a> Copier<'a> {
     fn draft(&mut self, init: Option<Pid>, logs: &[Log; 2]) -> io::Result<Draft> {
         let workspace = self.workspace;
         let work = workspace.open()?;
-        let writers = init.map(|init| observe::writers(init, &workspace.dir.work())).unwrap_or_default();
+        let writers = init
+            .map(|init| observe::writers(init, &workspace.dir.work()))
+            .unwrap_or_default();
         let mut draft = Draft::default();
         let search = Search::of_running(workspace, self.launch.outputs);
         for path in search.touched.keys().filter(|path| !path.is_empty()) {
-            if work.entry(path.as_ref()).is_err_and(|error| error.is_not_found()) {
-                draft.insert(format!("{DELETED_PREFIX}{path}"), SnapshotEntry::Directory, None)?;
+            if work
+                .entry(path.as_ref())
+                .is_err_and(|error| error.is_not_found())
+            {
+                draft.insert(
+                    format!("{DELETED_PREFIX}{path}"),
+                    SnapshotEntry::Directory,
+                    None,
+                )?;
             }
         }
         search.run(&work, &mut |path, change| {
@@ -90,16 +115,30 @@ impl<'a> Copier<'a> {
                     let metadata = file.metadata()?;
                     draft.count_content(metadata.len(), self.launch)?;
                     let copy = self.copy(&file, &metadata, init)?;
-                    // A write through a mapping need not change the stamp, so an open file is copied again each time.
+                    // A write through a mapping need not change the stamp, so an open file is
+                    // copied again each time.
                     if writers.contains_key(path) {
-                        draft.insert(format!("{OPEN_PREFIX}{path}"), SnapshotEntry::Directory, None)?;
+                        draft.insert(
+                            format!("{OPEN_PREFIX}{path}"),
+                            SnapshotEntry::Directory,
+                            None,
+                        )?;
                     } else {
                         draft.copies.insert(Stamp::from(&metadata), copy);
                     }
                     let is_executable = metadata.mode() & libc::S_IXUSR != 0;
-                    (SnapshotEntry::File { copy, is_executable }, Some(modified_ns(&metadata)))
+                    (
+                        SnapshotEntry::File {
+                            copy,
+                            is_executable,
+                        },
+                        Some(modified_ns(&metadata)),
+                    )
                 }
-                Change::Link(target) => (SnapshotEntry::Link(target.to_string_lossy().into_owned()), None),
+                Change::Link(target) => (
+                    SnapshotEntry::Link(target.to_string_lossy().into_owned()),
+                    None,
+                ),
                 Change::EmptyDirectory => (SnapshotEntry::Directory, None),
                 Change::Omitted(omission @ Omission::InvalidName) => {
                     return Err(io::Error::other(format!("{path} was {omission}")));
@@ -112,9 +151,18 @@ impl<'a> Copier<'a> {
         for (name, log) in STREAMS.into_iter().zip(logs) {
             let (copy, mut file) = self.create(log.bytes)?;
             log.copy_to(&mut file)?;
-            draft.insert(name.to_owned(), SnapshotEntry::File { copy, is_executable: false }, None)?;
+            draft.insert(
+                name.to_owned(),
+                SnapshotEntry::File {
+                    copy,
+                    is_executable: false,
+                },
+                None,
+            )?;
         }
-        let seen_as = work_dir(self.launch, workspace).to_string_lossy().into_owned();
+        let seen_as = work_dir(self.launch, workspace)
+            .to_string_lossy()
+            .into_owned();
         draft.insert(WORK_DIR_LINK.to_owned(), SnapshotEntry::Link(seen_as), None)?;
         Ok(draft)
     }
@@ -129,13 +177,17 @@ impl<'a> Copier<'a> {
             if let Some(init) = init {
                 processes::signal_all(init, Signal::STOP);
             }
-            io::copy(&mut file.take(CHUNK_BYTES.min(metadata.len() - offset)), &mut target)?;
+            io::copy(
+                &mut file.take(CHUNK_BYTES.min(metadata.len() - offset)),
+                &mut target,
+            )?;
         }
         Ok(copy)
     }
 
     fn create(&mut self, bytes: u64) -> io::Result<(u64, File)> {
-        disk::check_room(self.launch, self.staging, bytes).map_err(|full| io::Error::other(full.detail))?;
+        disk::check_room(self.launch, self.staging, bytes)
+            .map_err(|full| io::Error::other(full.detail))?;
         let copy = self.next_copy;
         let file = File::create_new(copy_path(self.staging, copy))?;
         self.next_copy += 1;
@@ -148,9 +200,10 @@ impl Draft {
     fn count_content(&mut self, bytes: u64, launch: &Launch) -> io::Result<()> {
         self.content_bytes = self.content_bytes.saturating_add(bytes);
         match launch.limits.written_bytes {
-            Some(limit) if self.content_bytes > limit => {
-                Err(io::Error::other(format!("the job's files exceed its output limit of {} MiB", limit >> 20)))
-            }
+            Some(limit) if self.content_bytes > limit => Err(io::Error::other(format!(
+                "the job's files exceed its output limit of {} MiB",
+                limit >> 20
+            ))),
             _ => Ok(()),
         }
     }
@@ -166,8 +219,17 @@ impl Draft {
         Ok(())
     }
 
-    fn insert(&mut self, name: String, entry: SnapshotEntry, modified_ns: Option<i64>) -> io::Result<()> {
-        let target_bytes = if let SnapshotEntry::Link(target) = &entry { target.len() } else { 0 };
+    fn insert(
+        &mut self,
+        name: String,
+        entry: SnapshotEntry,
+        modified_ns: Option<i64>,
+    ) -> io::Result<()> {
+        let target_bytes = if let SnapshotEntry::Link(target) = &entry {
+            target.len()
+        } else {
+            0
+        };
         self.listing_bytes += ENTRY_BYTES + name.len() + target_bytes;
         if self.listing_bytes > TREE_BYTES_MAX {
             let files = self.snapshot.entries.len();

@@ -1,7 +1,8 @@
 //! Takes snapshots of a job that saves its state in files, and restores them.
 //!
 //! A snapshot must never be torn, so it is taken only at two kinds of moment:
-//! - The program is between two saves, as [`quiescence`] decides. It is paused while [`copier`] copies its files.
+//! - The program is between two saves, as [`quiescence`] decides. It is paused while [`copier`]
+//!   copies its files.
 //! - It got SIGTERM between two saves, and has ended by itself afterwards.
 
 mod copier;
@@ -33,13 +34,15 @@ use crate::snapshot::{Snapshot, SnapshotNews};
 pub(super) const SAVE_WAIT: Duration = ALWAYS_OPEN.saturating_add(Duration::from_secs(15));
 /// Lets SIGSTOP take effect, and the file system's clock pass the job's last write.
 const PAUSE_DELAY: Duration = Duration::from_millis(20);
-/// The user is warned if a snapshot is this late, or if the program has saved nothing after the second time.
+/// The user is warned if a snapshot is this late, or if the program has saved nothing after the
+/// second time.
 const LATE: Duration = Duration::from_secs(300);
 const UNUSED: Duration = Duration::from_secs(3_600);
 /// The exit code for SIGTERM.
 const TERMINATED: u8 = 143;
 
-/// Decides when to take the snapshots of one run. A failure does not end the job, but becomes a warning.
+/// Decides when to take the snapshots of one run. A failure does not end the job, but becomes a
+/// warning.
 pub(super) struct Checkpointer<'a> {
     path: &'a str,
     interval: Duration,
@@ -48,7 +51,8 @@ pub(super) struct Checkpointer<'a> {
     quiescence: Quiescence,
     /// What the path held at the last snapshot, or else at the start.
     saved: BTreeMap<String, Stamp>,
-    /// When the next snapshot may be taken. While there is nothing new to save, it moves along with the time.
+    /// When the next snapshot may be taken. While there is nothing new to save, it moves along with
+    /// the time.
     due_at: Duration,
     news: SnapshotNews,
     has_unsent_news: bool,
@@ -81,33 +85,51 @@ impl<'a> Checkpointer<'a> {
             interval,
             workspace,
             copier: Copier::new(launch, workspace, &plan.staging),
-            quiescence: Quiescence::new(Observation { stamps: saved.clone(), writers: BTreeMap::new() }),
+            quiescence: Quiescence::new(Observation {
+                stamps: saved.clone(),
+                writers: BTreeMap::new(),
+            }),
             saved,
             due_at: interval,
             has_unsent_news: warning.is_some(),
-            news: SnapshotNews { latest: None, warning },
+            news: SnapshotNews {
+                latest: None,
+                warning,
+            },
         })
     }
 
     /// Looks at the job's files. Returns whether the program is between two saves.
     pub(super) fn observe(&mut self, init: Pid, time: RunTime) -> bool {
-        let Some(stamps) = self.stamps() else { return false };
+        let Some(stamps) = self.stamps() else {
+            return false;
+        };
         let before = self.quiescence.latest();
         // Reading `/proc` is slow, and a new writer matters only once it has written.
         let is_idle = stamps == before.stamps && before.writers.is_empty();
-        let mut writers = if is_idle { BTreeMap::new() } else { observe::writers(init, &self.workspace.dir.work()) };
+        let mut writers = if is_idle {
+            BTreeMap::new()
+        } else {
+            observe::writers(init, &self.workspace.dir.work())
+        };
         writers.retain(|path, _| Path::new(path).starts_with(self.path));
-        self.quiescence.observe(Observation { stamps, writers }, time.active, time.starved);
+        self.quiescence
+            .observe(Observation { stamps, writers }, time.active, time.starved);
 
         if self.saved.is_empty() && !self.has_new_save() && time.active >= UNUSED {
-            self.warn(format!("the program saved nothing in {} in its first hour; check --checkpoint", self.path));
+            self.warn(format!(
+                "the program saved nothing in {} in its first hour; check --checkpoint",
+                self.path
+            ));
         }
         if !self.has_new_save() {
             self.due_at = self.due_at.max(time.active);
         } else if time.active > self.due_at.saturating_add(LATE) {
             let busy = self.quiescence.open_file().unwrap_or(self.path);
             let late = SpanMs(LATE.as_millis() as u64);
-            self.warn(format!("a checkpoint was over {late} late, because the program kept writing to {busy}"));
+            self.warn(format!(
+                "a checkpoint was over {late} late, because the program kept writing to {busy}"
+            ));
         }
         self.quiescence.is_quiescent()
     }
@@ -117,7 +139,8 @@ impl<'a> Checkpointer<'a> {
         time.active >= self.due_at && self.has_new_save()
     }
 
-    /// Stops the job's processes, and returns `true` if the program is still between two saves. If not, they continue.
+    /// Stops the job's processes, and returns `true` if the program is still between two saves. If
+    /// not, they continue.
     pub(super) fn pause(&mut self, init: Pid, time: RunTime) -> bool {
         if !processes::signal_all(init, Signal::STOP) {
             return false;
@@ -133,29 +156,42 @@ impl<'a> Checkpointer<'a> {
     /// Takes a snapshot after [`Self::pause`], unless the last one has the same save.
     pub(super) fn take(&mut self, init: Pid, logs: &[Log; 2], time: RunTime) {
         if self.has_new_save() {
-            self.snapshot(Some(init), self.quiescence.latest().stamps.clone(), logs, time);
+            self.snapshot(
+                Some(init),
+                self.quiescence.latest().stamps.clone(),
+                logs,
+                time,
+            );
         }
     }
 
-    /// Takes the last snapshot of a part that has not succeeded. `obeyed` is the exit of a program that got SIGTERM
-    /// between two saves, if all its processes have ended by themselves.
+    /// Takes the last snapshot of a part that has not succeeded. `obeyed` is the exit of a program
+    /// that got SIGTERM between two saves, if all its processes have ended by themselves.
     pub(super) fn finish(&mut self, obeyed: Option<&Exit>, logs: &[Log; 2], time: RunTime) {
         let path = self.path;
         let Some(stamps) = self.stamps() else { return };
-        let has_empty_file = stamps.iter().any(|(name, stamp)| stamp.bytes == 0 && self.saved.get(name) != Some(stamp));
+        let has_empty_file = stamps
+            .iter()
+            .any(|(name, stamp)| stamp.bytes == 0 && self.saved.get(name) != Some(stamp));
         match obeyed.map(Exit::code) {
-            _ if stamps.is_empty() => self.warn(format!("a run ended with nothing saved in {path}")),
+            _ if stamps.is_empty() => {
+                self.warn(format!("a run ended with nothing saved in {path}"))
+            }
             _ if stamps == self.saved => {}
             Some(0 | TERMINATED) => self.snapshot(None, stamps, logs, time),
-            // Many handlers exit with a code of their own, but so does a program whose save has failed.
+            // Many handlers exit with a code of their own, but so does a program whose save has
+            // failed.
             Some(code @ 1..128) if !has_empty_file => {
                 self.warn(format!(
-                    "the program exited with code {code} after SIGTERM, so check its last save in {path}"
+                    "the program exited with code {code} after SIGTERM, so check its last save in \
+                     {path}"
                 ));
                 self.snapshot(None, stamps, logs, time);
             }
-            _ => self
-                .warn(format!("a run ended abruptly, so what it wrote to {path} after its checkpoint is not restored")),
+            _ => self.warn(format!(
+                "a run ended abruptly, so what it wrote to {path} after its checkpoint is not \
+                 restored"
+            )),
         }
     }
 
@@ -164,15 +200,27 @@ impl<'a> Checkpointer<'a> {
         std::mem::take(&mut self.has_unsent_news).then(|| self.news.clone())
     }
 
-    fn snapshot(&mut self, init: Option<Pid>, stamps: BTreeMap<String, Stamp>, logs: &[Log; 2], time: RunTime) {
+    fn snapshot(
+        &mut self,
+        init: Option<Pid>,
+        stamps: BTreeMap<String, Stamp>,
+        logs: &[Log; 2],
+        time: RunTime,
+    ) {
         let is_intact = || Ok(observe::stamps(&self.workspace.open()?, self.path)? == stamps);
         match self.copier.take(init, logs, is_intact) {
             Ok(Some(snapshot)) => {
                 self.saved = stamps;
-                self.news.latest = Some(Snapshot { ran_ms: time.active.as_millis() as u64, ..snapshot });
+                self.news.latest = Some(Snapshot {
+                    ran_ms: time.active.as_millis() as u64,
+                    ..snapshot
+                });
                 self.has_unsent_news = true;
             }
-            Ok(None) => self.warn(format!("a checkpoint was skipped, because {} changed during the copy", self.path)),
+            Ok(None) => self.warn(format!(
+                "a checkpoint was skipped, because {} changed during the copy",
+                self.path
+            )),
             Err(error) => self.warn(format!("a checkpoint was skipped: {error}")),
         }
         self.due_at = time.active.saturating_add(self.interval);
@@ -184,11 +232,18 @@ impl<'a> Checkpointer<'a> {
     }
 
     fn stamps(&mut self) -> Option<BTreeMap<String, Stamp>> {
-        match self.workspace.open().and_then(|work| observe::stamps(&work, self.path)) {
+        match self
+            .workspace
+            .open()
+            .and_then(|work| observe::stamps(&work, self.path))
+        {
             Ok(stamps) => return Some(stamps),
             // The program is removing an older save.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => self.warn(format!("cannot read {} for a checkpoint: {error}", self.path)),
+            Err(error) => self.warn(format!(
+                "cannot read {} for a checkpoint: {error}",
+                self.path
+            )),
         }
         None
     }
@@ -201,5 +256,9 @@ impl<'a> Checkpointer<'a> {
 
 /// Returns the working directory, as the job sees it.
 fn work_dir(launch: &Launch, workspace: &Workspace) -> PathBuf {
-    if launch.confinement == Confinement::Bubblewrap { bubblewrap::WORK_DIR.into() } else { workspace.dir.work() }
+    if launch.confinement == Confinement::Bubblewrap {
+        bubblewrap::WORK_DIR.into()
+    } else {
+        workspace.dir.work()
+    }
 }

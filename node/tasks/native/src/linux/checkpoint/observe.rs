@@ -18,15 +18,22 @@ const NAMES_BYTES_MAX: usize = 4 << 20;
 impl From<&Metadata> for Stamp {
     fn from(metadata: &Metadata) -> Self {
         let changed_ns = nanoseconds(metadata.ctime(), metadata.ctime_nsec());
-        Self { inode: metadata.ino(), changed_ns, bytes: metadata.len() }
+        Self {
+            inode: metadata.ino(),
+            changed_ns,
+            bytes: metadata.len(),
+        }
     }
 }
 
 pub(super) const fn nanoseconds(seconds: i64, fraction_ns: i64) -> i64 {
-    seconds.saturating_mul(1_000_000_000).saturating_add(fraction_ns)
+    seconds
+        .saturating_mul(1_000_000_000)
+        .saturating_add(fraction_ns)
 }
 
-/// Returns the files and directories at and below `top`. Without any file, there is nothing to save, so it is empty.
+/// Returns the files and directories at and below `top`. Without any file, there is nothing to
+/// save, so it is empty.
 pub(super) fn stamps(work: &ConfinedDir, top: &str) -> io::Result<BTreeMap<String, Stamp>> {
     let mut stamps = BTreeMap::new();
     let mut has_file = false;
@@ -40,14 +47,20 @@ pub(super) fn stamps(work: &ConfinedDir, top: &str) -> io::Result<BTreeMap<Strin
                     let child = path.join(name?);
                     names_bytes += child.as_os_str().len();
                     if names_bytes > NAMES_BYTES_MAX {
-                        return Err(io::Error::other(format!("{top} has over {NAMES_BYTES_MAX} bytes of file names")));
+                        return Err(io::Error::other(format!(
+                            "{top} has over {NAMES_BYTES_MAX} bytes of file names"
+                        )));
                     }
                     pending.push(child);
                 }
                 dir.metadata()?
             }
-            Err(ConfinedError::Io(error)) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Err(error @ ConfinedError::Symlink(_)) if path == Path::new(top) => return Err(error.into()),
+            Err(ConfinedError::Io(error)) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(error);
+            }
+            Err(error @ ConfinedError::Symlink(_)) if path == Path::new(top) => {
+                return Err(error.into());
+            }
             // A link, or a file that has just gone, shows in the stamp of its directory.
             Err(_) => continue,
         };
@@ -60,21 +73,40 @@ pub(super) fn stamps(work: &ConfinedDir, top: &str) -> io::Result<BTreeMap<Strin
 /// Returns the files in `work` that the processes below `init` have open or mapped for writing.
 pub(super) fn writers(init: Pid, work: &Path) -> BTreeMap<String, Writer> {
     let relative = |path: &Path| {
-        let path = path.strip_prefix(work).or_else(|_| path.strip_prefix(bubblewrap::WORK_DIR)).ok()?;
+        let path = path
+            .strip_prefix(work)
+            .or_else(|_| path.strip_prefix(bubblewrap::WORK_DIR))
+            .ok()?;
         Some(path.to_string_lossy().into_owned())
     };
     let mut writers = BTreeMap::new();
     for process in processes::list(init) {
-        for descriptor in fs::read_dir(process.entry("fd")).into_iter().flatten().flatten() {
-            if let Some(path) = descriptor.path().read_link().ok().and_then(|target| relative(&target))
+        for descriptor in fs::read_dir(process.entry("fd"))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            if let Some(path) = descriptor
+                .path()
+                .read_link()
+                .ok()
+                .and_then(|target| relative(&target))
                 && let Some(writer) = writer(&process.entry("fdinfo").join(descriptor.file_name()))
             {
-                writers.entry(path).and_modify(|other: &mut Writer| *other = writer.max(*other)).or_insert(writer);
+                writers
+                    .entry(path)
+                    .and_modify(|other: &mut Writer| *other = writer.max(*other))
+                    .or_insert(writer);
             }
         }
-        let Some(mappings) = processes::read(process.entry("maps")) else { continue };
+        let Some(mappings) = processes::read(process.entry("maps")) else {
+            continue;
+        };
         for line in mappings.lines().filter(|line| line.contains(" rw-s ")) {
-            if let Some(path) = line.find('/').and_then(|start| relative(line.get(start..)?.as_ref())) {
+            if let Some(path) = line
+                .find('/')
+                .and_then(|start| relative(line.get(start..)?.as_ref()))
+            {
                 writers.insert(path, Writer::Overwriting);
             }
         }
@@ -84,7 +116,17 @@ pub(super) fn writers(init: Pid, work: &Path) -> BTreeMap<String, Writer> {
 
 fn writer(fdinfo: &Path) -> Option<Writer> {
     let info = processes::read(fdinfo)?;
-    let flags = i32::from_str_radix(info.lines().find_map(|line| line.strip_prefix("flags:"))?.trim(), 8).ok()?;
-    let writer = if flags & libc::O_APPEND == 0 { Writer::Overwriting } else { Writer::Appending };
+    let flags = i32::from_str_radix(
+        info.lines()
+            .find_map(|line| line.strip_prefix("flags:"))?
+            .trim(),
+        8,
+    )
+    .ok()?;
+    let writer = if flags & libc::O_APPEND == 0 {
+        Writer::Overwriting
+    } else {
+        Writer::Appending
+    };
     (flags & libc::O_ACCMODE != libc::O_RDONLY).then_some(writer)
 }

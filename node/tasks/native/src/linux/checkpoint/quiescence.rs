@@ -1,11 +1,13 @@
-//! Quiescence detection: decides when a program is between two saves, so that a copy of its files is not torn.
+//! Quiescence detection: decides when a program is between two saves, so that a copy of its files
+//! is not torn.
 //!
-//! A save may consist of several files, so it is not enough that none is open for writing. Each file and directory must
-//! also have been unchanged for half of the pause before its last change, or for [`QUIET_MAX`]. This assumes that a
-//! program computes for longer between two saves than between two files of one save.
+//! A save may consist of several files, so it is not enough that none is open for writing. Each
+//! file and directory must also have been unchanged for half of the pause before its last change,
+//! or for [`QUIET_MAX`]. This assumes that a program computes for longer between two saves than
+//! between two files of one save.
 //!
-//! Logs often lie beside the saves, and are never closed. They are ignored if they are open for appending, or have been
-//! open for [`ALWAYS_OPEN`] without growing much.
+//! Logs often lie beside the saves, and are never closed. They are ignored if they are open for
+//! appending, or have been open for [`ALWAYS_OPEN`] without growing much.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,8 +56,8 @@ struct LastChange {
     at: Duration,
     /// For how long afterwards the save may continue.
     quiet: Duration,
-    /// How much of `quiet` passes on to the next change. The pause before the first change includes the program's
-    /// start, so it says nothing about later ones.
+    /// How much of `quiet` passes on to the next change. The pause before the first change includes
+    /// the program's start, so it says nothing about later ones.
     lasting: Duration,
 }
 
@@ -70,26 +72,36 @@ struct OpenFile {
 
 impl Quiescence {
     pub(super) fn new(initial: Observation) -> Self {
-        Self { latest: initial, ..Self::default() }
+        Self {
+            latest: initial,
+            ..Self::default()
+        }
     }
 
     pub(super) const fn latest(&self) -> &Observation {
         &self.latest
     }
 
-    /// Takes an observation. The job has run for `now`, of which it has waited for a core for `starved`.
+    /// Takes an observation. The job has run for `now`, of which it has waited for a core for
+    /// `starved`.
     pub(super) fn observe(&mut self, seen: Observation, now: Duration, starved: Duration) {
         let previous = self.idle;
         if self.open_file().is_none() {
             self.idle += now.saturating_sub(self.observed_at);
         }
         self.track_open_files(&seen, now.saturating_sub(starved));
-        self.changes.retain(|path, _| seen.stamps.contains_key(path));
+        self.changes
+            .retain(|path, _| seen.stamps.contains_key(path));
         for (path, stamp) in &seen.stamps {
-            let is_log = seen.writers.contains_key(path) && self.open.get(path).is_none_or(|file| file.is_log);
-            let is_same_write = self.changes.get(path).is_some_and(|change| change.at == self.idle);
+            let is_log = seen.writers.contains_key(path)
+                && self.open.get(path).is_none_or(|file| file.is_log);
+            let is_same_write = self
+                .changes
+                .get(path)
+                .is_some_and(|change| change.at == self.idle);
             if self.latest.stamps.get(path) != Some(stamp) && !is_log && !is_same_write {
-                self.changes.insert(path.clone(), self.next_change(path, previous));
+                self.changes
+                    .insert(path.clone(), self.next_change(path, previous));
             }
         }
         self.latest = seen;
@@ -98,12 +110,19 @@ impl Quiescence {
 
     /// Returns whether the program was between two saves at the last observation.
     pub(super) fn is_quiescent(&self) -> bool {
-        self.open_file().is_none() && self.changes.values().all(|change| self.idle >= change.at + change.quiet)
+        self.open_file().is_none()
+            && self
+                .changes
+                .values()
+                .all(|change| self.idle >= change.at + change.quiet)
     }
 
     /// Returns a file that is open for overwriting, and is not a log.
     pub(super) fn open_file(&self) -> Option<&str> {
-        self.open.iter().find(|(_, file)| !file.is_log).map(|(path, _)| path.as_str())
+        self.open
+            .iter()
+            .find(|(_, file)| !file.is_log)
+            .map(|(path, _)| path.as_str())
     }
 
     /// Describes a change of `path` since the observation at `previous`.
@@ -111,26 +130,54 @@ impl Quiescence {
         let at = self.idle;
         if let Some(last) = self.changes.get(path) {
             let fading = last.lasting.saturating_sub(at.saturating_sub(last.at) / 2);
-            let quiet = QUIET_MAX.min(previous.saturating_sub(last.at) / 2).max(fading);
-            return LastChange { at, quiet, lasting: quiet };
+            let quiet = QUIET_MAX
+                .min(previous.saturating_sub(last.at) / 2)
+                .max(fading);
+            return LastChange {
+                at,
+                quiet,
+                lasting: quiet,
+            };
         }
         // A new file follows the rhythm of its directory, which it has just changed.
-        let parent = path.rsplit_once('/').and_then(|(parent, _)| self.changes.get(parent));
+        let parent = path
+            .rsplit_once('/')
+            .and_then(|(parent, _)| self.changes.get(parent));
         let quiet = parent.map_or_else(|| QUIET_MAX.min(previous / 2), |parent| parent.quiet);
-        LastChange { at, quiet, lasting: Duration::ZERO }
+        LastChange {
+            at,
+            quiet,
+            lasting: Duration::ZERO,
+        }
     }
 
     fn track_open_files(&mut self, seen: &Observation, now: Duration) {
         let mut earlier = std::mem::take(&mut self.open);
-        for (path, _) in seen.writers.iter().filter(|(_, writer)| **writer == Writer::Overwriting) {
-            let Some(&Stamp { inode, bytes, .. }) = seen.stamps.get(path) else { continue };
+        for (path, _) in seen
+            .writers
+            .iter()
+            .filter(|(_, writer)| **writer == Writer::Overwriting)
+        {
+            let Some(&Stamp { inode, bytes, .. }) = seen.stamps.get(path) else {
+                continue;
+            };
             // A file that has shrunk was opened again for the next save.
-            let has_shrunk = self.latest.stamps.get(path).is_some_and(|before| bytes < before.bytes);
+            let has_shrunk = self
+                .latest
+                .stamps
+                .get(path)
+                .is_some_and(|before| bytes < before.bytes);
             let continues = |file: &OpenFile| {
-                let is_slow = file.is_log || bytes.saturating_sub(file.initial_bytes) < LOG_GROWTH_BYTES_MAX;
+                let is_slow =
+                    file.is_log || bytes.saturating_sub(file.initial_bytes) < LOG_GROWTH_BYTES_MAX;
                 file.inode == inode && !has_shrunk && is_slow
             };
-            let opened = OpenFile { inode, initial_bytes: bytes, since: now, is_log: false };
+            let opened = OpenFile {
+                inode,
+                initial_bytes: bytes,
+                since: now,
+                is_log: false,
+            };
             let mut file = earlier.remove(path).filter(continues).unwrap_or(opened);
             file.is_log |= now.saturating_sub(file.since) >= ALWAYS_OPEN;
             self.open.insert(path.clone(), file);
@@ -152,25 +199,38 @@ mod tests {
     }
 
     impl Program {
-        /// Lets the open files grow by `bytes` at each tick. Returns whether any tick was quiescent.
+        /// Lets the open files grow by `bytes` at each tick. Returns whether any tick was
+        /// quiescent.
         fn run(&mut self, ticks: u32, bytes: u64) -> bool {
             let mut was_quiescent = false;
             for _ in 0..ticks {
                 self.ticks += 1;
                 // A log that is opened and closed at each step.
-                let metrics = Stamp { inode: 2, changed_ns: self.ticks.into(), bytes: 0 };
+                let metrics = Stamp {
+                    inode: 2,
+                    changed_ns: self.ticks.into(),
+                    bytes: 0,
+                };
                 self.files.stamps.insert("metrics".to_owned(), metrics);
                 for path in self.files.writers.keys() {
                     self.files.stamps.get_mut(path).unwrap().bytes += bytes;
                 }
-                self.quiescence.observe(self.files.clone(), TICK * self.ticks, Duration::ZERO);
+                self.quiescence
+                    .observe(self.files.clone(), TICK * self.ticks, Duration::ZERO);
                 was_quiescent |= self.quiescence.is_quiescent();
             }
             was_quiescent
         }
 
         fn open(&mut self, path: &str, writer: Writer) {
-            self.files.stamps.insert(path.to_owned(), Stamp { inode: 1, changed_ns: self.ticks.into(), bytes: 0 });
+            self.files.stamps.insert(
+                path.to_owned(),
+                Stamp {
+                    inode: 1,
+                    changed_ns: self.ticks.into(),
+                    bytes: 0,
+                },
+            );
             self.files.writers.insert(path.to_owned(), writer);
         }
 
@@ -190,8 +250,11 @@ mod tests {
                 program.open("train.log", Writer::Appending);
                 for _ in 0..4 {
                     assert!(program.run(compute, 1), "{compute} {write}");
-                    let torn =
-                        [program.save("model", write), program.run(between_files, 1), program.save("adam", write)];
+                    let torn = [
+                        program.save("model", write),
+                        program.run(between_files, 1),
+                        program.save("adam", write),
+                    ];
                     assert_eq!(torn, [false; 3], "{compute} {write}");
                 }
             }
@@ -202,7 +265,9 @@ mod tests {
     fn slow_start_does_not_block_a_program_that_saves_at_every_step() {
         let mut program = Program::default();
         program.run(10_000, 0);
-        let step = (0..1_000).find(|_| program.save("model", 0) || program.run(1, 0)).unwrap();
+        let step = (0..1_000)
+            .find(|_| program.save("model", 0) || program.run(1, 0))
+            .unwrap();
         assert!(step <= 2, "{step}");
     }
 

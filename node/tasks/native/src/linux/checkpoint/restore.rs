@@ -1,4 +1,5 @@
-//! Applies a checkpoint to a fresh working directory. Its files then count as changes, and are returned at the end.
+//! Applies a checkpoint to a fresh working directory. Its files then count as changes, and are
+//! returned at the end.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
@@ -7,7 +8,9 @@ use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::{Tree, TreeEntry};
-use mesh30k_types::checkpoint::{DELETED_PREFIX, FILES_PREFIX, OPEN_PREFIX, STREAMS, WORK_DIR_LINK};
+use mesh30k_types::checkpoint::{
+    DELETED_PREFIX, FILES_PREFIX, OPEN_PREFIX, STREAMS, WORK_DIR_LINK,
+};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::PathSample;
 
@@ -20,7 +23,8 @@ use crate::linux::workspace::{Workspace, timespec};
 use crate::part_dir::{WORK, remove_tree};
 use crate::protocol::Launch;
 
-/// Restores the checkpoint `tree`. No process of the job may be alive. Returns a warning about what may differ.
+/// Restores the checkpoint `tree`. No process of the job may be alive. Returns a warning about what
+/// may differ.
 pub(super) fn restore(
     launch: &Launch,
     tree: Hash,
@@ -39,14 +43,20 @@ pub(super) fn restore(
     // Another host has chosen the paths, and an input may be a link to anywhere.
     let confined = |path: &str| {
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-        work.directory(parent.as_ref()).map(|_| workspace.dir.work().join(path))
+        work.directory(parent.as_ref())
+            .map(|_| workspace.dir.work().join(path))
     };
     for (name, entry) in listing.entries() {
-        disk::check_room(launch, &workspace.dir.0, entry.content().map_or(0, |content| content.size))?;
+        disk::check_room(
+            launch,
+            &workspace.dir.0,
+            entry.content().map_or(0, |content| content.size),
+        )?;
         if let Some(Ok(target)) = name.strip_prefix(DELETED_PREFIX).map(confined) {
             remove_tree(&target)?;
         } else if let Some(path) = name.strip_prefix(FILES_PREFIX) {
-            let target = confined(path).map_err(|error| Failure::invalid(format!("invalid checkpoint: {error}")))?;
+            let target = confined(path)
+                .map_err(|error| Failure::invalid(format!("invalid checkpoint: {error}")))?;
             if entry == TreeEntry::Directory && work.directory(path.as_ref()).is_ok() {
                 continue;
             }
@@ -58,14 +68,25 @@ pub(super) fn restore(
                     Err(_) => symlink(&text, &target)?,
                 },
                 TreeEntry::File(content) | TreeEntry::Executable(content) => {
-                    let mode = if matches!(entry, TreeEntry::Executable(_)) { 0o755 } else { 0o644 };
-                    let mut file = File::options().write(true).create_new(true).mode(mode).open(&target)?;
+                    let mode = if matches!(entry, TreeEntry::Executable(_)) {
+                        0o755
+                    } else {
+                        0o644
+                    };
+                    let mut file = File::options()
+                        .write(true)
+                        .create_new(true)
+                        .mode(mode)
+                        .open(&target)?;
                     let mut left_bytes = content.size;
                     sources.copy(launch, tree, content, &mut file, &mut left_bytes)?;
                 }
             }
             lchown(&target, workspace.owner, workspace.owner)?;
-        } else if let Some((_, log)) = STREAMS.into_iter().zip(logs.iter_mut()).find(|(stream, _)| *stream == name)
+        } else if let Some((_, log)) = STREAMS
+            .into_iter()
+            .zip(logs.iter_mut())
+            .find(|(stream, _)| *stream == name)
             && let Some(content) = entry.content()
         {
             append(log, sources.file(tree, content)?)?;
@@ -74,7 +95,10 @@ pub(super) fn restore(
     // Many programs continue from their newest file or directory.
     for (name, (_, modified_ns)) in listing.timed_entries() {
         if let Some((path, modified_ns)) = name.strip_prefix(FILES_PREFIX).zip(modified_ns) {
-            workspace.set_modified(Path::new(WORK).join(path).as_os_str(), timespec(modified_ns))?;
+            workspace.set_modified(
+                Path::new(WORK).join(path).as_os_str(),
+                timespec(modified_ns),
+            )?;
         }
     }
     Ok(warning(&listing, old_dir != new_dir))
@@ -82,16 +106,21 @@ pub(super) fn restore(
 
 fn warning(listing: &Tree, has_moved: bool) -> Option<String> {
     let mut open = PathSample::default();
-    for path in listing.entries().filter_map(|(name, _)| name.strip_prefix(OPEN_PREFIX)) {
+    for path in listing
+        .entries()
+        .filter_map(|(name, _)| name.strip_prefix(OPEN_PREFIX))
+    {
         open.add(path);
     }
     let mut differences = Vec::new();
     if has_moved {
-        differences.push("in another directory, so absolute paths in its files are wrong".to_owned());
+        differences
+            .push("in another directory, so absolute paths in its files are wrong".to_owned());
     }
     if open.count() > 0 {
-        differences
-            .push(format!("with files that were open at its checkpoint, and lack what it had not flushed: {open}"));
+        differences.push(format!(
+            "with files that were open at its checkpoint, and lack what it had not flushed: {open}"
+        ));
     }
     (!differences.is_empty()).then(|| format!("the job continued {}", differences.join(", and ")))
 }

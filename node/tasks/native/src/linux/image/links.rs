@@ -18,10 +18,16 @@ pub(super) enum AboveRoot {
     Fail,
 }
 
-/// Returns the absolute path without links that `path` means in the image. Its last names need not exist.
+/// Returns the absolute path without links that `path` means in the image. Its last names need not
+/// exist.
 ///
-/// `locate` tells where this process finds an absolute path of the image. It gets no path with a link before its end.
-pub(super) fn resolve(path: &Path, above_root: AboveRoot, locate: impl Fn(&Path) -> PathBuf) -> io::Result<PathBuf> {
+/// `locate` tells where this process finds an absolute path of the image. It gets no path with a
+/// link before its end.
+pub(super) fn resolve(
+    path: &Path,
+    above_root: AboveRoot,
+    locate: impl Fn(&Path) -> PathBuf,
+) -> io::Result<PathBuf> {
     let mut pending: Vec<_> = path.iter().rev().map(OsStr::to_os_string).collect();
     let mut real = PathBuf::from("/");
     let mut links_left = LINKS_MAX;
@@ -31,7 +37,10 @@ pub(super) fn resolve(path: &Path, above_root: AboveRoot, locate: impl Fn(&Path)
         }
         if name == ".." {
             if !real.pop() && above_root == AboveRoot::Fail {
-                return Err(io::Error::new(ErrorKind::InvalidData, "a link on its path leads out of the image"));
+                return Err(io::Error::new(
+                    ErrorKind::InvalidData,
+                    "a link on its path leads out of the image",
+                ));
             }
             continue;
         }

@@ -1,7 +1,9 @@
-//! The root directory of a job with an image: the image, read-only, with some paths of the ordinary sandbox grafted on.
+//! The root directory of a job with an image: the image, read-only, with some paths of the ordinary
+//! sandbox grafted on.
 //!
-//! A read-only image may lack a mount point, and an overlay needs a newer bubblewrap than many systems have. So each
-//! directory on the way to a graft is rebuilt in a tmpfs, with one bind mount for each of its entries.
+//! A read-only image may lack a mount point, and an overlay needs a newer bubblewrap than many
+//! systems have. So each directory on the way to a graft is rebuilt in a tmpfs, with one bind mount
+//! for each of its entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -23,8 +25,14 @@ pub(in crate::linux) const NEW_ROOT_DIR: &str = "/.root";
 /// These replace whatever the image has at their place.
 const OWN_DIRS: [&str; 5] = ["/dev", "/proc", "/sys", TEMP_DIR, WORK_DIR];
 /// These describe the job's user and network, which the image cannot know.
-const HOST_FILES: [&str; 4] = ["/etc/group", "/etc/hosts", "/etc/passwd", "/etc/resolv.conf"];
-/// Maximum number of entries in a directory that is rebuilt. Each costs a mount whenever a sandbox starts.
+const HOST_FILES: [&str; 4] = [
+    "/etc/group",
+    "/etc/hosts",
+    "/etc/passwd",
+    "/etc/resolv.conf",
+];
+/// Maximum number of entries in a directory that is rebuilt. Each costs a mount whenever a sandbox
+/// starts.
 const REBUILT_ENTRIES_MAX: usize = 2_048;
 const ROOT_FLAGS: libc::c_ulong = libc::MS_NOSUID | libc::MS_NODEV;
 
@@ -32,14 +40,24 @@ const ROOT_FLAGS: libc::c_ulong = libc::MS_NOSUID | libc::MS_NODEV;
 struct Grafts(BTreeMap<PathBuf, PathBuf>);
 
 /// Runs in init, while it has its capabilities. Replaces the ordinary sandbox with the image.
-pub(in crate::linux) fn change_root(launch: &Launch, drivers: &BTreeMap<String, String>) -> io::Result<()> {
+pub(in crate::linux) fn change_root(
+    launch: &Launch,
+    drivers: &BTreeMap<String, String>,
+) -> io::Result<()> {
     let changed = Grafts::of(launch, drivers).and_then(|grafts| {
-        // The processes of `bwrap` have no seccomp filter, so the image must never become their root.
+        // The processes of `bwrap` have no seccomp filter, so the image must never become their
+        // root.
         sys::unshare(libc::CLONE_NEWNS)?;
         sys::mount("tmpfs", NEW_ROOT_DIR, c"tmpfs", ROOT_FLAGS, "mode=755")?;
         grafts.rebuild(Path::new("/"), true)?;
         // A writable tmpfs would hold memory that we do not measure.
-        sys::mount("none", NEW_ROOT_DIR, c"", ROOT_FLAGS | libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY, "")?;
+        sys::mount(
+            "none",
+            NEW_ROOT_DIR,
+            c"",
+            ROOT_FLAGS | libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY,
+            "",
+        )?;
         sys::pivot_root(Path::new(NEW_ROOT_DIR))
     });
     changed.map_err(|error| io::Error::other(format!("cannot mount the image: {error}")))
@@ -47,27 +65,51 @@ pub(in crate::linux) fn change_root(launch: &Launch, drivers: &BTreeMap<String, 
 
 impl Grafts {
     fn of(launch: &Launch, drivers: &BTreeMap<String, String>) -> io::Result<Self> {
-        let own_dirs = OWN_DIRS.map(Path::new).into_iter().filter(|dir| dir.is_dir());
-        let mut grafts: BTreeMap<_, _> = own_dirs.map(|dir| (dir.to_owned(), dir.to_owned())).collect();
+        let own_dirs = OWN_DIRS
+            .map(Path::new)
+            .into_iter()
+            .filter(|dir| dir.is_dir());
+        let mut grafts: BTreeMap<_, _> = own_dirs
+            .map(|dir| (dir.to_owned(), dir.to_owned()))
+            .collect();
 
-        let files = HOST_FILES.map(Path::new).into_iter().filter(|file| file.is_file());
+        let files = HOST_FILES
+            .map(Path::new)
+            .into_iter()
+            .filter(|file| file.is_file());
         let links = launch.links.iter().map(|link| &*link.target);
         let same_place = files.chain(links).map(|path| (path, path));
-        let drivers = drivers.iter().map(|(place, source)| (Path::new(place), Path::new(source)));
+        let drivers = drivers
+            .iter()
+            .map(|(place, source)| (Path::new(place), Path::new(source)));
         let temp_dir = (Path::new("/var/tmp"), Path::new(TEMP_DIR));
         for (place, source) in same_place.chain(drivers).chain([temp_dir]) {
-            let Some((parent, name)) = place.parent().zip(place.file_name()) else { continue };
+            let Some((parent, name)) = place.parent().zip(place.file_name()) else {
+                continue;
+            };
             // The job follows the image's links on the way, such as `/home` to `/var/home`.
-            let locate = |path: &Path| if is_own(path) { path.to_owned() } else { below(Path::new(SOURCE_DIR), path) };
+            let locate = |path: &Path| {
+                if is_own(path) {
+                    path.to_owned()
+                } else {
+                    below(Path::new(SOURCE_DIR), path)
+                }
+            };
             let parent = links::resolve(parent, AboveRoot::Stay, locate)?;
-            grafts.entry(parent.join(name)).or_insert_with(|| source.to_owned());
+            grafts
+                .entry(parent.join(name))
+                .or_insert_with(|| source.to_owned());
         }
         Ok(Self(grafts))
     }
 
-    /// Fills the directory `dir` of the new root. `is_in_image` says that the image has it too, as a real directory.
+    /// Fills the directory `dir` of the new root. `is_in_image` says that the image has it too, as
+    /// a real directory.
     fn rebuild(&self, dir: &Path, is_in_image: bool) -> io::Result<()> {
-        let below_dir = self.0.keys().filter_map(|place| place.strip_prefix(dir).ok()?.iter().next());
+        let below_dir = self
+            .0
+            .keys()
+            .filter_map(|place| place.strip_prefix(dir).ok()?.iter().next());
         let grafted: BTreeSet<OsString> = below_dir.map(ToOwned::to_owned).collect();
         if is_in_image {
             copy_entries(dir, &grafted)?;
@@ -81,7 +123,11 @@ impl Grafts {
                 continue;
             }
             fs::create_dir(target)?;
-            let has_dir = || below(Path::new(SOURCE_DIR), &path).symlink_metadata().is_ok_and(|entry| entry.is_dir());
+            let has_dir = || {
+                below(Path::new(SOURCE_DIR), &path)
+                    .symlink_metadata()
+                    .is_ok_and(|entry| entry.is_dir())
+            };
             self.rebuild(&path, is_in_image && has_dir())?;
         }
         Ok(())
@@ -96,7 +142,9 @@ fn is_own(path: &Path) -> bool {
 fn copy_entries(dir: &Path, excluded: &BTreeSet<OsString>) -> io::Result<()> {
     for (count, entry) in fs::read_dir(below(Path::new(SOURCE_DIR), dir))?.enumerate() {
         if count == REBUILT_ENTRIES_MAX {
-            return Err(io::Error::other(format!("{dir:?} has more than {REBUILT_ENTRIES_MAX} entries; move some")));
+            return Err(io::Error::other(format!(
+                "{dir:?} has more than {REBUILT_ENTRIES_MAX} entries; move some"
+            )));
         }
         let entry = entry?;
         if excluded.contains(&entry.file_name()) {
@@ -113,7 +161,9 @@ fn copy_entries(dir: &Path, excluded: &BTreeSet<OsString>) -> io::Result<()> {
 }
 
 fn bind(source: &Path, target: &Path) -> io::Result<()> {
-    let metadata = source.metadata().map_err(|error| io::Error::other(format!("{source:?}: {error}")))?;
+    let metadata = source
+        .metadata()
+        .map_err(|error| io::Error::other(format!("{source:?}: {error}")))?;
     // The kernel cannot mount a deleted file again, and `bwrap` deletes those that it generates.
     if metadata.is_file() && metadata.nlink() == 0 {
         return fs::copy(source, target).map(drop);
@@ -135,11 +185,14 @@ pub(in crate::linux) struct View<'a> {
 }
 
 impl View<'_> {
-    /// Returns the first of a command's possible paths that exists. Like a shell, it prefers an executable one.
+    /// Returns the first of a command's possible paths that exists. Like a shell, it prefers an
+    /// executable one.
     pub(in crate::linux) fn find(&self, candidates: Vec<PathBuf>) -> Option<PathBuf> {
         let mut found = None;
         for candidate in candidates {
-            let Some(file) = self.file_of(&Path::new(WORK_DIR).join(&candidate)) else { continue };
+            let Some(file) = self.file_of(&Path::new(WORK_DIR).join(&candidate)) else {
+                continue;
+            };
             if view::is_executable(&file) {
                 return Some(candidate);
             }
@@ -159,7 +212,12 @@ impl View<'_> {
     }
 
     fn locate(&self, path: &Path) -> PathBuf {
-        if self.launch.links.iter().any(|link| path.starts_with(&*link.target)) {
+        if self
+            .launch
+            .links
+            .iter()
+            .any(|link| path.starts_with(&*link.target))
+        {
             path.to_owned()
         } else if let Ok(inner) = path.strip_prefix(WORK_DIR) {
             self.dir.work().join(inner)

@@ -16,7 +16,8 @@ use crate::host::{NOBODY, is_root};
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const DIRECTORY_MODES: [u32; 6] = [0o755, 0o755, 0o555, 0o1777, 0o300, 0];
 const FILE_MODES: [u32; 5] = [0o644, 0o755, 0o444, 0o200, 0];
-/// Each entry of a layer has an earlier time. A later one is that of a directory which no layer lists.
+/// Each entry of a layer has an earlier time. A later one is that of a directory which no layer
+/// lists.
 const GENERATED_TIME_MAX: i64 = 1 << 24;
 
 /// Writes valid layers over so few names that their entries often replace each other.
@@ -28,13 +29,24 @@ struct Generator {
 
 impl Generator {
     fn image(seed: u64) -> Vec<Vec<u8>> {
-        let random = blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof();
-        let mut generator = Self { random, known: BTreeMap::new() };
-        let base = Layer::new().file("usr/lib/a", "base").symlink("lib", generator.pick(&["usr/lib", "/usr/lib"]));
+        let random = blake3::Hasher::new()
+            .update(&seed.to_le_bytes())
+            .finalize_xof();
+        let mut generator = Self {
+            random,
+            known: BTreeMap::new(),
+        };
+        let base = Layer::new()
+            .file("usr/lib/a", "base")
+            .symlink("lib", generator.pick(&["usr/lib", "/usr/lib"]));
         let mut layers = vec![base.plain()];
         for _ in 0..generator.pick(&[2, 3, 4]) {
             let entries = generator.pick(&[5, 15, 30]);
-            layers.push((0..entries).fold(Layer::new(), |layer, _| generator.extend(layer)).plain());
+            layers.push(
+                (0..entries)
+                    .fold(Layer::new(), |layer, _| generator.extend(layer))
+                    .plain(),
+            );
         }
         layers
     }
@@ -59,17 +71,30 @@ impl Generator {
         for _ in 0..self.pick(&[0, 1, 1, 2]) {
             dir.push(self.pick(&NAMES));
         }
-        for parent in dir.ancestors().collect::<Vec<_>>().into_iter().rev().skip(1) {
+        for parent in dir
+            .ancestors()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .rev()
+            .skip(1)
+        {
             if self.known.get(parent) != Some(&EntryType::Directory) {
                 layer = self.add(layer, EntryType::Directory, parent, "");
             }
         }
         let path = dir.join(name);
-        let is_target = |(file, kind): &(&PathBuf, &EntryType)| kind.is_file() && !file.starts_with(&path);
-        let targets: Vec<_> = self.known.iter().filter(is_target).map(|(file, _)| file.display().to_string()).collect();
-        match self
-            .pick(&["file", "file", "file", "dir", "dir", "symlink", "link", "link", "fifo", "whiteout", "opaque"])
-        {
+        let is_target =
+            |(file, kind): &(&PathBuf, &EntryType)| kind.is_file() && !file.starts_with(&path);
+        let targets: Vec<_> = self
+            .known
+            .iter()
+            .filter(is_target)
+            .map(|(file, _)| file.display().to_string())
+            .collect();
+        match self.pick(&[
+            "file", "file", "file", "dir", "dir", "symlink", "link", "link", "fifo", "whiteout",
+            "opaque",
+        ]) {
             "dir" => self.add(layer, EntryType::Directory, &path, ""),
             "symlink" => {
                 let target = self.pick(&["a", "../b", "/top/c", "/missing"]);
@@ -85,7 +110,8 @@ impl Generator {
                 layer.file(&format!("{}/.wh.{name}", dir.display()), "")
             }
             "opaque" => {
-                self.known.retain(|known, _| *known == dir || !known.starts_with(&dir));
+                self.known
+                    .retain(|known, _| *known == dir || !known.starts_with(&dir));
                 layer.file(&format!("{}/.wh..wh..opq", dir.display()), "")
             }
             _ => self.add(layer, EntryType::Regular, &path, &content),
@@ -97,15 +123,23 @@ impl Generator {
             self.known.retain(|known, _| !known.starts_with(path));
         }
         self.known.insert(path.to_owned(), kind);
-        let mode = if kind.is_dir() { self.pick(&DIRECTORY_MODES) } else { self.pick(&FILE_MODES) };
+        let mode = if kind.is_dir() {
+            self.pick(&DIRECTORY_MODES)
+        } else {
+            self.pick(&FILE_MODES)
+        };
         layer.add(kind, path.to_str().unwrap(), mode, data)
     }
 }
 
-/// Describes each entry below `root`: its type, mode, time and content, or its first name. It opens closed entries.
+/// Describes each entry below `root`: its type, mode, time and content, or its first name. It opens
+/// closed entries.
 fn describe(root: &Path) -> Vec<String> {
     let children = |dir: &Path| {
-        let mut paths: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+        let mut paths: Vec<_> = fs::read_dir(dir)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .collect();
         paths.sort();
         paths
     };
@@ -115,7 +149,9 @@ fn describe(root: &Path) -> Vec<String> {
     while let Some(path) = pending.pop() {
         let name = path.strip_prefix(root).unwrap().display().to_string();
         let metadata = path.symlink_metadata().unwrap();
-        let first_name = first_names.entry(metadata.ino()).or_insert_with(|| name.clone());
+        let first_name = first_names
+            .entry(metadata.ino())
+            .or_insert_with(|| name.clone());
         if *first_name != name {
             lines.push(format!("{name} is {first_name}"));
             continue;
@@ -131,7 +167,11 @@ fn describe(root: &Path) -> Vec<String> {
         } else if metadata.is_file() {
             content = fs::read_to_string(&path).unwrap();
         }
-        lines.push(format!("{name} {:o} {} {content}", metadata.mode(), metadata.mtime().min(GENERATED_TIME_MAX)));
+        lines.push(format!(
+            "{name} {:o} {} {content}",
+            metadata.mode(),
+            metadata.mtime().min(GENERATED_TIME_MAX)
+        ));
     }
     lines
 }
@@ -144,7 +184,11 @@ fn describe_with_umoci(layers: &[Vec<u8>]) -> Vec<String> {
     let script = "umask 022; umoci init --layout image; umoci new --image image:a
         for layer in *.tar; do umoci raw add-layer --image image:a $layer; done
         umoci raw unpack --rootless --image image:a root";
-    let output = Command::new("sh").args(["-ec", script]).current_dir(&dir).output().unwrap();
+    let output = Command::new("sh")
+        .args(["-ec", script])
+        .current_dir(&dir)
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     let lines = describe(&dir.path().join("root"));
     remove_tree(dir.path()).unwrap();
@@ -156,7 +200,10 @@ async fn compare(seeds: Range<u64>) {
     let mut entries = 0;
     for seed in seeds {
         let layers = Generator::image(seed);
-        let image = images.unpack(&layers).await.unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+        let image = images
+            .unpack(&layers)
+            .await
+            .unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
         let expected = describe_with_umoci(&layers);
         assert_eq!(describe(image.root.path()), expected, "seed {seed}");
         entries += expected.len();

@@ -14,13 +14,17 @@ fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     thread::scope(|scope| scope.spawn(work).join().unwrap())
 }
 
-/// Each call has invalid arguments, so without the filter it fails harmlessly and with another error than `EPERM`.
+/// Each call has invalid arguments, so without the filter it fails harmlessly and with another
+/// error than `EPERM`.
 const ATTEMPTS: &[(&str, c_long)] = &[
     ("open a file", libc::SYS_openat),
     ("open a file with the newer call", libc::SYS_openat2),
     ("open a file by handle", libc::SYS_open_by_handle_at),
     ("read a file's metadata", libc::SYS_newfstatat),
-    ("read a file's metadata with the newer call", libc::SYS_statx),
+    (
+        "read a file's metadata with the newer call",
+        libc::SYS_statx,
+    ),
     ("list a directory", libc::SYS_getdents64),
     ("read a link", libc::SYS_readlinkat),
     ("remove a file", libc::SYS_unlinkat),
@@ -49,7 +53,10 @@ const ATTEMPTS: &[(&str, c_long)] = &[
     ("signal a thread", libc::SYS_tgkill),
     ("trace a process", libc::SYS_ptrace),
     ("read another process's memory", libc::SYS_process_vm_readv),
-    ("write another process's memory", libc::SYS_process_vm_writev),
+    (
+        "write another process's memory",
+        libc::SYS_process_vm_writev,
+    ),
     ("take another process's descriptor", libc::SYS_pidfd_getfd),
     ("attach shared memory", libc::SYS_shmat),
     ("read the kernel's keyring", libc::SYS_keyctl),
@@ -65,7 +72,10 @@ const ATTEMPTS: &[(&str, c_long)] = &[
     ("outlive the node", libc::SYS_prctl),
     ("change the filter", libc::SYS_seccomp),
     #[cfg(target_arch = "x86_64")]
-    ("open a file through the x32 ABI", 0x4000_0000 | libc::SYS_openat),
+    (
+        "open a file through the x32 ABI",
+        0x4000_0000 | libc::SYS_openat,
+    ),
 ];
 
 #[test]
@@ -75,8 +85,13 @@ fn seccomp_denies_native_escapes() {
         let attempt = |(_, number): &(&str, c_long)| {
             // As a pointer, descriptor, process id or set of flags, this value is invalid.
             let invalid: c_long = -77_777_777;
-            // SAFETY: The kernel validates all arguments, and none of them points into this process.
-            let result = unsafe { libc::syscall(*number, invalid, invalid, invalid, invalid, invalid, invalid) };
+            // SAFETY: The kernel validates all arguments, and none of them points into this
+            // process.
+            let result = unsafe {
+                libc::syscall(
+                    *number, invalid, invalid, invalid, invalid, invalid, invalid,
+                )
+            };
             (result, io::Error::last_os_error().raw_os_error())
         };
         ATTEMPTS.iter().map(attempt).collect::<Vec<_>>()
@@ -90,17 +105,31 @@ fn seccomp_denies_native_escapes() {
 fn seccomp_denies_mappings_that_avoid_the_memory_limit() {
     let errors = on_own_thread(|| {
         seccomp(false).unwrap();
-        [libc::MAP_PRIVATE, libc::MAP_SHARED, libc::MAP_PRIVATE | libc::MAP_GROWSDOWN].map(|flags| {
+        [
+            libc::MAP_PRIVATE,
+            libc::MAP_SHARED,
+            libc::MAP_PRIVATE | libc::MAP_GROWSDOWN,
+        ]
+        .map(|flags| {
             // SAFETY: A length of zero is invalid, so the call maps nothing.
-            unsafe { libc::mmap(std::ptr::null_mut(), 0, libc::PROT_READ, flags | libc::MAP_ANONYMOUS, -1, 0) };
+            unsafe {
+                libc::mmap(
+                    std::ptr::null_mut(),
+                    0,
+                    libc::PROT_READ,
+                    flags | libc::MAP_ANONYMOUS,
+                    -1,
+                    0,
+                )
+            };
             io::Error::last_os_error().raw_os_error()
         })
     });
     assert_eq!(errors, [libc::EINVAL, libc::EPERM, libc::EPERM].map(Some));
 }
 
-/// Tries five kinds of access on a thread that has called `restrict`. Returns that call's result, and which of them
-/// succeed. All succeed without it.
+/// Tries five kinds of access on a thread that has called `restrict`. Returns that call's result,
+/// and which of them succeed. All succeed without it.
 fn real_access<T: Send>(restrict: fn() -> T) -> (T, [bool; 5]) {
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("node.key");
@@ -127,7 +156,10 @@ fn seccomp_alone_denies_real_access() {
 
 #[test]
 fn description_says_whether_landlock_is_missing() {
-    let is_missing = matches!(on_own_thread(|| landlock().unwrap()), RulesetStatus::NotEnforced);
+    let is_missing = matches!(
+        on_own_thread(|| landlock().unwrap()),
+        RulesetStatus::NotEnforced
+    );
     assert_eq!(confinement().contains("no Landlock"), is_missing);
 }
 

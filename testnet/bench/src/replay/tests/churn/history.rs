@@ -27,13 +27,27 @@ impl History {
         let disk = MemDisk::new(FlushMode::Immediate);
         let retention_ms = Layers::new().finish().unwrap().ledger.retention_ms();
         let store = LedgerStore::new(Arc::new(disk.open())).with_retention(retention_ms);
-        store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
-        Self { store, disk, context: genesis.context(), validator }
+        store
+            .replace_state(&genesis.initial_changes().unwrap(), None)
+            .unwrap();
+        Self {
+            store,
+            disk,
+            context: genesis.context(),
+            validator,
+        }
     }
 
     /// Certifies and stores a block.
     pub(super) fn commit(&self, block: Block, execution: Execution) {
-        let Execution { changes, outcomes, due, commitment, transactions, .. } = execution;
+        let Execution {
+            changes,
+            outcomes,
+            due,
+            commitment,
+            transactions,
+            ..
+        } = execution;
         let header = block.header;
         let vote = Vote {
             phase: Phase::First,
@@ -48,9 +62,20 @@ impl History {
             validator: header.proposer,
         };
         let certificate = Certificate::assemble(&[vote.sign(&self.validator)]).unwrap();
-        let stored = &StoredBlock { block, certificate, outcomes, due, commitment };
+        let stored = &StoredBlock {
+            block,
+            certificate,
+            outcomes,
+            due,
+            commitment,
+        };
         self.store
-            .commit(&FinalBlock { stored, changes: &changes, transactions: &transactions, position: None })
+            .commit(&FinalBlock {
+                stored,
+                changes: &changes,
+                transactions: &transactions,
+                position: None,
+            })
             .unwrap();
     }
 
@@ -62,14 +87,31 @@ impl History {
 
     /// Returns the age of the oldest stored block.
     pub(super) fn span_ms(&self) -> u64 {
-        let oldest = self.store.block(self.store.pruned_below().unwrap().max(Height(1))).unwrap().unwrap();
-        self.last_proof().header.time.since_ms(oldest.block.header.time)
+        let oldest = self
+            .store
+            .block(self.store.pruned_below().unwrap().max(Height(1)))
+            .unwrap()
+            .unwrap();
+        self.last_proof()
+            .header
+            .time
+            .since_ms(oldest.block.header.time)
     }
 
     /// Returns the proof that the last block is final.
     pub(super) fn last_proof(&self) -> FinalityProof {
         let height = self.store.final_tip().unwrap().unwrap().height;
-        let StoredBlock { block, certificate, commitment, .. } = self.store.block(height).unwrap().unwrap();
-        FinalityProof { header: block.header, commitment, certificate, validator_set_changes: Vec::new() }
+        let StoredBlock {
+            block,
+            certificate,
+            commitment,
+            ..
+        } = self.store.block(height).unwrap().unwrap();
+        FinalityProof {
+            header: block.header,
+            commitment,
+            certificate,
+            validator_set_changes: Vec::new(),
+        }
     }
 }

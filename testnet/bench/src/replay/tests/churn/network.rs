@@ -11,13 +11,17 @@ use mesh30k_ledger::features::topology::{
 };
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
-use mesh30k_ledger::operation::{AttestSector, ChangeAddresses, Effect, Operation, RegisterHost, ReportLostSector};
+use mesh30k_ledger::operation::{
+    AttestSector, ChangeAddresses, Effect, Operation, RegisterHost, ReportLostSector,
+};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Hash, NodeId, SectorId, TimeMs, Uftns, period_of};
+use mesh30k_ledger::types::{
+    AccountId, AgentClass, Capabilities, Hash, NodeId, SectorId, TimeMs, Uftns, period_of,
+};
 
 use super::{START, Sessions};
 use crate::replay::chain::{Chain, Signer};
@@ -56,7 +60,12 @@ impl Host {
     }
 
     fn registration(&self) -> NodeRegistration {
-        registration(&self.signer, self.host_key.public(), self.is_hub_volunteer, self.is_hub_volunteer)
+        registration(
+            &self.signer,
+            self.host_key.public(),
+            self.is_hub_volunteer,
+            self.is_hub_volunteer,
+        )
     }
 }
 
@@ -70,7 +79,11 @@ pub(super) fn registration(
         transport_key: signer.key.public().0.to_vec(),
         host_key,
         store_id: Hash::of(&signer.id.0),
-        addresses: if is_reachable { vec!["/ip4/192.0.2.1/tcp/7430".to_owned()] } else { Vec::new() },
+        addresses: if is_reachable {
+            vec!["/ip4/192.0.2.1/tcp/7430".to_owned()]
+        } else {
+            Vec::new()
+        },
         region: "DE".parse().unwrap(),
         is_volunteer,
     }
@@ -124,7 +137,9 @@ impl Network {
     }
 
     pub(super) fn balance(&self, id: &AccountId) -> Uftns {
-        query::account(&self.chain.state, id).unwrap().map_or(Uftns::ZERO, |account| account.balance)
+        query::account(&self.chain.state, id)
+            .unwrap()
+            .map_or(Uftns::ZERO, |account| account.balance)
     }
 
     pub(super) fn sectors(&self) -> Vec<SectorRecord> {
@@ -161,10 +176,16 @@ impl Network {
         waiting.retain(|index| self.join_operation(*index).is_some());
         while !waiting.is_empty() {
             self.counts.max_join_wait_minutes = self.counts.max_join_wait_minutes.max(minutes);
-            let batch: Vec<_> = waiting.drain(..waiting.len().min(JOINS_PER_BLOCK)).collect();
+            let batch: Vec<_> = waiting
+                .drain(..waiting.len().min(JOINS_PER_BLOCK))
+                .collect();
             waiting.extend(self.join(if minutes == 0 { 10 } else { 60_000 }, &batch));
             minutes += 1;
-            assert!(minutes < 50, "hour {hour}: {} hosts cannot join", waiting.len());
+            assert!(
+                minutes < 50,
+                "hour {hour}: {} hosts cannot join",
+                waiting.len()
+            );
         }
     }
 
@@ -172,54 +193,102 @@ impl Network {
     fn join_operation(&self, index: usize) -> Option<Operation> {
         let host = &self.hosts[index];
         if let Some(node) = host.node {
-            let is_reachable = query::node(&self.chain.state, node).unwrap().unwrap().service.is_reachable;
-            let change = || Operation::ChangeAddresses(ChangeAddresses { addresses: host.registration().addresses });
+            let is_reachable = query::node(&self.chain.state, node)
+                .unwrap()
+                .unwrap()
+                .service
+                .is_reachable;
+            let change = || {
+                Operation::ChangeAddresses(ChangeAddresses {
+                    addresses: host.registration().addresses,
+                })
+            };
             return (host.is_hub_volunteer && !is_reachable).then(change);
         }
-        let node = Some(host.registration().sign(&self.chain.context, &host.signer.id, &host.signer.key));
+        let node = Some(host.registration().sign(
+            &self.chain.context,
+            &host.signer.id,
+            &host.signer.key,
+        ));
         let key = host.host_key.public();
-        let agent = AgentRegistration { key, class: AgentClass::C, capabilities: Capabilities::COMPUTE };
-        Some(Operation::RegisterHost(RegisterHost { node, agents: vec![agent; host.agents] }))
+        let agent = AgentRegistration {
+            key,
+            class: AgentClass::C,
+            capabilities: Capabilities::COMPUTE,
+        };
+        Some(Operation::RegisterHost(RegisterHost {
+            node,
+            agents: vec![agent; host.agents],
+        }))
     }
 
-    /// Executes the hosts' operations in one block, sponsored by the validators in turn. Returns the hosts that must
-    /// retry because of a rate limit.
+    /// Executes the hosts' operations in one block, sponsored by the validators in turn. Returns
+    /// the hosts that must retry because of a rate limit.
     fn join(&mut self, after_ms: u64, batch: &[usize]) -> Vec<usize> {
         for (&index, sponsor) in batch.iter().zip(self.validators.iter().cycle()) {
             let Signer { key, id } = &self.hosts[index].signer;
             let nonce = query::next_nonce(&self.chain.state, id).unwrap();
             let op = self.join_operation(index).unwrap();
-            let tx = Transaction::new(&self.chain.context, *id, nonce, TimeMs(u64::MAX), Uftns::ftns(1), op);
-            let mut signed = Transaction { sponsor: Some(sponsor.id), ..tx }.sign(&[key]);
+            let tx = Transaction::new(
+                &self.chain.context,
+                *id,
+                nonce,
+                TimeMs(u64::MAX),
+                Uftns::ftns(1),
+                op,
+            );
+            let mut signed = Transaction {
+                sponsor: Some(sponsor.id),
+                ..tx
+            }
+            .sign(&[key]);
             signed.add_sponsor_signature(&sponsor.key);
             self.chain.pending.push(signed);
         }
         let mut limited = Vec::new();
         for (&index, outcome) in batch.iter().zip(self.run(after_ms)) {
             match outcome {
-                Outcome::Executed { effect: Effect::HostRegistered(registered), .. } => {
+                Outcome::Executed {
+                    effect: Effect::HostRegistered(registered),
+                    ..
+                } => {
                     self.hosts[index].node = Some(registered.node);
                     self.index_of.insert(registered.node, index);
                     self.counts.registrations += 1;
                 }
-                Outcome::Rejected { rejection: Rejection::SponsorLimit { .. }, .. } => limited.push(index),
+                Outcome::Rejected {
+                    rejection: Rejection::SponsorLimit { .. },
+                    ..
+                } => limited.push(index),
                 other => assert!(other.is_executed(), "hour {}: {other:?}", self.hour),
             }
         }
         limited
     }
 
-    /// Has every validator report the sectors that have no quorum, after the delay that a real validator waits.
+    /// Has every validator report the sectors that have no quorum, after the delay that a real
+    /// validator waits.
     pub(super) fn report_lost_sectors(&mut self) {
         let mut delay_ms = self.parameter(Parameter::SectorLostAfterMs);
         for sector in self.sectors() {
-            let lost: BTreeSet<_> = sector.voters.iter().copied().filter(|voter| !self.is_online(*voter)).collect();
+            let lost: BTreeSet<_> = sector
+                .voters
+                .iter()
+                .copied()
+                .filter(|voter| !self.is_online(*voter))
+                .collect();
             if lost.len() < sector.fatal_losses() {
                 continue;
             }
-            let report = ReportLostSector { sector: sector.id, generation: sector.generation, lost };
+            let report = ReportLostSector {
+                sector: sector.id,
+                generation: sector.generation,
+                lost,
+            };
             for validator in &self.validators {
-                self.chain.submit(validator, Operation::ReportLostSector(report.clone())).unwrap();
+                self.chain
+                    .submit(validator, Operation::ReportLostSector(report.clone()))
+                    .unwrap();
             }
             self.run(delay_ms);
             self.counts.sector_losses += 1;
@@ -227,14 +296,22 @@ impl Network {
         }
     }
 
-    /// Has each online voter attest yesterday, unless it has already done so. That includes voters that have just got
-    /// their seat. `away` returns the absent nodes of a sector.
+    /// Has each online voter attest yesterday, unless it has already done so. That includes voters
+    /// that have just got their seat. `away` returns the absent nodes of a sector.
     pub(super) fn attest(&mut self, away: impl Fn(&Self, &SectorRecord) -> BTreeSet<NodeId>) {
         let period = period_of(self.now()) - 1;
-        let heads = SectorDigests { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
+        let heads = SectorDigests {
+            registry_root: Hash::ZERO,
+            conflicts_head: Hash::ZERO,
+        };
         for id in self.sectors().into_iter().map(|sector| sector.id) {
             while let Some((voter, sector)) = self.next_attester(id, period) {
-                let op = Operation::AttestSector(AttestSector { sector: id, period, heads, away: away(self, &sector) });
+                let op = Operation::AttestSector(AttestSector {
+                    sector: id,
+                    period,
+                    heads,
+                    away: away(self, &sector),
+                });
                 let index = self.index_of.get(&voter).copied();
                 let signer = match index {
                     Some(index) => &self.hosts[index].signer,
@@ -242,7 +319,11 @@ impl Network {
                 };
                 self.chain.submit(signer, op).unwrap();
                 let outcome = self.run(10).remove(0);
-                let Outcome::Executed { fee, effect: Effect::SectorAttested(_) } = outcome else {
+                let Outcome::Executed {
+                    fee,
+                    effect: Effect::SectorAttested(_),
+                } = outcome
+                else {
                     panic!("hour {}: {outcome:?}", self.hour)
                 };
                 if let Some(index) = index {
@@ -254,17 +335,30 @@ impl Network {
 
     fn next_attester(&self, id: SectorId, period: u64) -> Option<(NodeId, SectorRecord)> {
         let sector = query::sector(&self.chain.state, id).unwrap().unwrap();
-        let reports = query::anchor(&self.chain.state, period, id).unwrap().unwrap_or_default().reports;
-        let voter = *sector.voters.iter().find(|voter| self.is_online(**voter) && !reports.contains_key(*voter))?;
+        let reports = query::anchor(&self.chain.state, period, id)
+            .unwrap()
+            .unwrap_or_default()
+            .reports;
+        let voter = *sector
+            .voters
+            .iter()
+            .find(|voter| self.is_online(**voter) && !reports.contains_key(*voter))?;
         Some((voter, sector))
     }
 
     /// Executes the submitted transactions in one block.
     pub(super) fn run(&mut self, after_ms: u64) -> Vec<Outcome> {
         let transactions = std::mem::take(&mut self.chain.pending);
-        let (block, execution) = self.chain.execute(self.now().plus_ms(after_ms), transactions).unwrap();
-        for node in TopologyChanges::of(&execution.changes).unwrap().removed_nodes {
-            let is_early = self.offline_hours(node) * HOUR_MS < self.parameter(Parameter::DeregisterAfterMs);
+        let (block, execution) = self
+            .chain
+            .execute(self.now().plus_ms(after_ms), transactions)
+            .unwrap();
+        for node in TopologyChanges::of(&execution.changes)
+            .unwrap()
+            .removed_nodes
+        {
+            let is_early =
+                self.offline_hours(node) * HOUR_MS < self.parameter(Parameter::DeregisterAfterMs);
             let index = self.index_of.remove(&node).unwrap();
             self.hosts[index].node = None;
             self.counts.deregistrations += 1;

@@ -13,8 +13,8 @@ use mesh30k_ledger::features::governance::{
 };
 use mesh30k_ledger::features::topology::REPUTATION_DAYS;
 use mesh30k_ledger::operation::{
-    BatchTransfer, ClaimFaucet, Effect, EscrowOpen, EscrowRelease, MAX_TRANSFERS, Operation, PaymentKey, Propose,
-    RevealKeys, RotateKey, Transfer, TransferItem, Vote,
+    BatchTransfer, ClaimFaucet, Effect, EscrowOpen, EscrowRelease, MAX_TRANSFERS, Operation,
+    PaymentKey, Propose, RevealKeys, RotateKey, Transfer, TransferItem, Vote,
 };
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::parameters::Parameter;
@@ -23,7 +23,9 @@ use mesh30k_ledger::state::{ChangeSet, StateRead};
 use mesh30k_ledger::state_fee::{ACCOUNT_BYTES, SURCHARGE_MAX_UFTNS, yearly_growth_bytes_max};
 use mesh30k_ledger::state_receipt::{OPERATORS_KEY, StateReceipt};
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{AccountId, Capabilities, EscrowId, Hash, PERIOD_MS, Purpose, TimeMs, Uftns};
+use mesh30k_ledger::types::{
+    AccountId, Capabilities, EscrowId, Hash, PERIOD_MS, Purpose, TimeMs, Uftns,
+};
 use mesh30k_ledger::{invariants, query};
 use mesh30k_membership::duties::KEY_LIFETIME_MS;
 use mesh30k_membership_core::health::Mode;
@@ -89,8 +91,9 @@ struct Year {
     figures: Figures,
 }
 
-/// Returns the sessions of the volunteers: an even sample of the relays that come and go, repeated. No relay is offline
-/// for 30 days in the trace, so every fifth volunteer also misses two repetitions.
+/// Returns the sessions of the volunteers: an even sample of the relays that come and go, repeated.
+/// No relay is offline for 30 days in the trace, so every fifth volunteer also misses two
+/// repetitions.
 fn volunteers() -> Vec<Sessions> {
     let mut relays = tor_trace();
     relays.retain(|sessions| sessions[0] != (0..TRACE_HOURS));
@@ -99,22 +102,41 @@ fn volunteers() -> Vec<Sessions> {
         let is_paused = |round: &u64| index.is_multiple_of(5) && (pause..pause + 2).contains(round);
         let rounds = (0..(DAYS * 24).div_ceil(TRACE_HOURS)).filter(|round| !is_paused(round));
         let offsets = rounds.map(|round| round * TRACE_HOURS);
-        offsets.flat_map(|offset| sessions.iter().map(move |it| it.start + offset..it.end + offset)).collect()
+        offsets
+            .flat_map(|offset| {
+                sessions
+                    .iter()
+                    .map(move |it| it.start + offset..it.end + offset)
+            })
+            .collect()
     };
-    relays.iter().step_by(relays.len() / VOLUNTEERS).take(VOLUNTEERS).enumerate().map(repeat).collect()
+    relays
+        .iter()
+        .step_by(relays.len() / VOLUNTEERS)
+        .take(VOLUNTEERS)
+        .enumerate()
+        .map(repeat)
+        .collect()
 }
 
 impl Year {
     fn launch() -> Self {
         let founder = Signer::new("founder");
         let chain = "harbour-testnet".parse().unwrap();
-        let description = founding::test_network(chain, START, &[], founding_validator(&founder)).unwrap();
+        let description =
+            founding::test_network(chain, START, &[], founding_validator(&founder)).unwrap();
         let mut file = NetworkFile::new(description).unwrap();
         file.sign(&founder.key).unwrap();
         let always = 0..u64::MAX;
         let sybils = std::iter::repeat_n((vec![always], 0), SYBILS);
-        let hosts = volunteers().into_iter().map(|sessions| (sessions, AGENTS)).chain(sybils);
-        let hosts = hosts.enumerate().map(|(index, (sessions, agents))| Host::new(index, sessions, agents)).collect();
+        let hosts = volunteers()
+            .into_iter()
+            .map(|sessions| (sessions, AGENTS))
+            .chain(sybils);
+        let hosts = hosts
+            .enumerate()
+            .map(|(index, (sessions, agents))| Host::new(index, sessions, agents))
+            .collect();
         let network = Network::new(file.genesis(), vec![founder.clone()], hosts);
         Self {
             mesh: Mesh::new(&network),
@@ -134,7 +156,11 @@ impl Year {
         self.network.report_lost_sectors();
         self.follow_blocks();
         self.mesh.observe(&self.network);
-        *self.figures.hours_in_mode.entry(self.mesh.health.mode).or_default() += 1;
+        *self
+            .figures
+            .hours_in_mode
+            .entry(self.mesh.health.mode)
+            .or_default() += 1;
         let is_online = |index: &usize| self.network.hosts[*index].last_online_hour == Some(hour);
         let online: Vec<usize> = (0..VOLUNTEERS).filter(is_online).collect();
         for &index in &online {
@@ -143,7 +169,14 @@ impl Year {
         let requester = online[hour as usize % online.len()];
         let to = self.network.hosts[hour as usize % VOLUNTEERS].signer.id;
         if to != self.network.hosts[requester].signer.id {
-            self.submit(requester, Operation::Transfer(Transfer { to, amount: PAYMENT, memo: String::new() }));
+            self.submit(
+                requester,
+                Operation::Transfer(Transfer {
+                    to,
+                    amount: PAYMENT,
+                    memo: String::new(),
+                }),
+            );
         }
         self.commit(WINDOW_MS);
         self.run_task(requester);
@@ -167,21 +200,36 @@ impl Year {
     }
 
     fn fail(&mut self, failure: String) {
-        self.figures.failures.entry(failure).or_insert((0, self.network.hour)).0 += 1;
+        self.figures
+            .failures
+            .entry(failure)
+            .or_insert((0, self.network.hour))
+            .0 += 1;
     }
 
     fn submit(&mut self, host: usize, op: Operation) -> Hash {
-        self.network.chain.submit(&self.network.hosts[host].signer, op).unwrap()
+        self.network
+            .chain
+            .submit(&self.network.hosts[host].signer, op)
+            .unwrap()
     }
 
     /// Executes the submitted transactions, and returns the effects of those that succeed.
     fn commit(&mut self, after_ms: u64) -> Vec<Effect> {
-        let names: Vec<_> = self.network.chain.pending.iter().map(|signed| signed.tx.op.name()).collect();
+        let names: Vec<_> = self
+            .network
+            .chain
+            .pending
+            .iter()
+            .map(|signed| signed.tx.op.name())
+            .collect();
         let mut effects = Vec::new();
         for (name, outcome) in names.into_iter().zip(self.network.run(after_ms)) {
             match outcome {
                 Outcome::Executed { effect, .. } => effects.push(effect),
-                Outcome::Rejected { rejection, .. } => self.fail(format!("{name}: {}", rejection.code())),
+                Outcome::Rejected { rejection, .. } => {
+                    self.fail(format!("{name}: {}", rejection.code()))
+                }
             }
         }
         effects
@@ -193,11 +241,19 @@ impl Year {
             for event in &execution.due {
                 match event {
                     DueEvent::LockedPaymentPaid { .. } => self.figures.tasks_paid += 1,
-                    DueEvent::Proposal { status: ProposalStatus::Active, .. } => self.figures.elections += 1,
-                    DueEvent::Proposal { status: ProposalStatus::Executed, .. } => self.figures.proposals_executed += 1,
+                    DueEvent::Proposal {
+                        status: ProposalStatus::Active,
+                        ..
+                    } => self.figures.elections += 1,
+                    DueEvent::Proposal {
+                        status: ProposalStatus::Executed,
+                        ..
+                    } => self.figures.proposals_executed += 1,
                     DueEvent::QuarterEnded { .. } => self.figures.quarters += 1,
                     DueEvent::DividendPaid { .. } => self.figures.dividends_paid += 1,
-                    DueEvent::Failed { rejection, .. } => self.fail(format!("scheduled action: {}", rejection.code())),
+                    DueEvent::Failed { rejection, .. } => {
+                        self.fail(format!("scheduled action: {}", rejection.code()))
+                    }
                     _ => {}
                 }
             }
@@ -210,10 +266,11 @@ impl Year {
     /// Call it before the store has the changes.
     fn count_state(&mut self, changes: &ChangeSet) {
         for (key, value) in changes.iter().filter(|(key, _)| !is_page(key)) {
-            let bytes = |value: Option<&Vec<u8>>| value.map_or(0, |value| (key.len() + value.len()) as u64);
+            let bytes =
+                |value: Option<&Vec<u8>>| value.map_or(0, |value| (key.len() + value.len()) as u64);
             let before = self.history.store.get(key).unwrap();
-            self.figures.state_bytes =
-                (self.figures.state_bytes + bytes(value.as_ref())).saturating_sub(bytes(before.as_ref()));
+            self.figures.state_bytes = (self.figures.state_bytes + bytes(value.as_ref()))
+                .saturating_sub(bytes(before.as_ref()));
         }
     }
 
@@ -232,13 +289,19 @@ impl Year {
         host.host_key = Signer::new(&format!("keys of {index} at {}", now.0)).key;
         let key = host.host_key.public();
         let agents = self.mesh.roster.hosted_by(host.node.unwrap());
-        let rotations: Vec<_> = agents.map(|agent| RotateKey::Agent { agent: agent.id, key }).collect();
+        let rotations: Vec<_> = agents
+            .map(|agent| RotateKey::Agent {
+                agent: agent.id,
+                key,
+            })
+            .collect();
         for rotation in rotations.into_iter().chain([RotateKey::Host(key)]) {
             self.submit(index, Operation::RotateKey(rotation));
         }
     }
 
-    /// Places a task on another volunteer, and pays for its encrypted output. The payout follows an hour later.
+    /// Places a task on another volunteer, and pays for its encrypted output. The payout follows an
+    /// hour later.
     fn run_task(&mut self, requester: usize) {
         let agent = match self.mesh.place(self.network.hosts[requester].node.unwrap()) {
             Ok(agent) if self.network.is_online(agent.host) => agent,
@@ -253,9 +316,14 @@ impl Year {
             capability: Capabilities::COMPUTE,
             parts: 1,
             amount_per_part: TASK_PRICE,
-            reserve_per_part: query::needed_reserve(&self.network.chain.state, &account, TASK_PRICE, None)
-                .unwrap()
-                .total(),
+            reserve_per_part: query::needed_reserve(
+                &self.network.chain.state,
+                &account,
+                TASK_PRICE,
+                None,
+            )
+            .unwrap()
+            .total(),
             release_deadline: self.network.now().plus_ms(HOUR_MS),
             mandate: None,
             listing: None,
@@ -270,7 +338,10 @@ impl Year {
             module: Hash::ZERO,
             input: Hash::ZERO,
             output: Hash::ZERO,
-            seal: Some(Seal { ciphertext: Hash::ZERO, lock: Seal::lock_of(&output_key) }),
+            seal: Some(Seal {
+                ciphertext: Hash::ZERO,
+                lock: Seal::lock_of(&output_key),
+            }),
             exit_code: 0,
             fuel: 1_000_000_000,
             tokens: 0,
@@ -286,29 +357,67 @@ impl Year {
         let worker = self.network.index_of[&agent.host];
         let key = &self.network.hosts[worker].host_key;
         let receipt = report.sign(&self.network.chain.context, key, key);
-        self.submit(requester, Operation::EscrowRelease(EscrowRelease { escrow, receipt, deficit_ug: 0, extra_ug: 0 }));
+        self.submit(
+            requester,
+            Operation::EscrowRelease(EscrowRelease {
+                escrow,
+                receipt,
+                deficit_ug: 0,
+                extra_ug: 0,
+            }),
+        );
         self.commit(1_000);
         let payment = report.payment_id(&self.network.chain.context);
-        self.submit(worker, Operation::RevealKeys(RevealKeys { keys: vec![PaymentKey { payment, output_key }] }));
+        self.submit(
+            worker,
+            Operation::RevealKeys(RevealKeys {
+                keys: vec![PaymentKey {
+                    payment,
+                    output_key,
+                }],
+            }),
+        );
         self.commit(1_000);
-        let outcomes = self.network.blocks.iter().rev().take(2).flat_map(|(_, execution)| &execution.outcomes);
+        let outcomes = self
+            .network
+            .blocks
+            .iter()
+            .rev()
+            .take(2)
+            .flat_map(|(_, execution)| &execution.outcomes);
         let fees_uftns = outcomes.map(|outcome| outcome.fee().0).sum();
-        let (lowest, highest) = self.figures.task_fees_uftns.unwrap_or((fees_uftns, fees_uftns));
+        let (lowest, highest) = self
+            .figures
+            .task_fees_uftns
+            .unwrap_or((fees_uftns, fees_uftns));
         self.figures.task_fees_uftns = Some((lowest.min(fees_uftns), highest.max(fees_uftns)));
     }
 
-    /// Returns what the founder proposes in this hour. It misses the automatic elections, which last ten minutes.
+    /// Returns what the founder proposes in this hour. It misses the automatic elections, which
+    /// last ten minutes.
     fn agenda(&self) -> Option<ProposalKind> {
         let role = ElectedRole::Oracle;
         match (self.network.hour / 24, self.network.hour % 24) {
             // A test network pays no dividends until a vote asks for them.
             (300, 12) => {
-                let change = ParameterChange { parameter: Parameter::DividendTreasuryPpm, value: 10_000 };
+                let change = ParameterChange {
+                    parameter: Parameter::DividendTreasuryPpm,
+                    value: 10_000,
+                };
                 Some(ProposalKind::Parameter(vec![change]))
             }
             (366, 12) => {
-                assert!(query::holders(&self.network.chain.state, role).unwrap().is_empty(), "the term has ended");
-                Some(ProposalKind::Role(RoleChange { role, account: self.founder.id, appointed: true }))
+                assert!(
+                    query::holders(&self.network.chain.state, role)
+                        .unwrap()
+                        .is_empty(),
+                    "the term has ended"
+                );
+                Some(ProposalKind::Role(RoleChange {
+                    role,
+                    account: self.founder.id,
+                    appointed: true,
+                }))
             }
             (day, 12) if day % 7 == 1 => Some(ProposalKind::Text),
             _ => None,
@@ -317,12 +426,30 @@ impl Year {
 
     fn hold_vote(&mut self, kind: ProposalKind, online: &[usize]) {
         self.figures.proposals += 1;
-        self.network.chain.submit(&self.founder, Operation::Propose(Propose::new("a proposal", kind))).unwrap();
-        let Some(Effect::Proposed(proposed)) = self.commit(1_000).pop() else { return };
+        self.network
+            .chain
+            .submit(
+                &self.founder,
+                Operation::Propose(Propose::new("a proposal", kind)),
+            )
+            .unwrap();
+        let Some(Effect::Proposed(proposed)) = self.commit(1_000).pop() else {
+            return;
+        };
         let vote = |choice| Operation::Vote(Vote::new(proposed.proposal, choice));
-        self.network.chain.submit(&self.founder, vote(Choice::Yes)).unwrap();
+        self.network
+            .chain
+            .submit(&self.founder, vote(Choice::Yes))
+            .unwrap();
         for &index in online {
-            self.submit(index, vote(if index.is_multiple_of(2) { Choice::Yes } else { Choice::No }));
+            self.submit(
+                index,
+                vote(if index.is_multiple_of(2) {
+                    Choice::Yes
+                } else {
+                    Choice::No
+                }),
+            );
         }
         self.figures.votes += self.commit(1_000).len() as u64;
     }
@@ -330,27 +457,42 @@ impl Year {
     /// Claims what the volunteers have left of today's faucet.
     fn drain_faucet(&mut self) {
         let amount = self.network.parameter(Parameter::FaucetAmount);
-        let claims =
-            self.network.parameter(Parameter::FaucetPerPeriod) / amount - std::mem::take(&mut self.claims_today);
+        let claims = self.network.parameter(Parameter::FaucetPerPeriod) / amount
+            - std::mem::take(&mut self.claims_today);
         for sybil in 0..claims as usize {
             self.submit(VOLUNTEERS + sybil, Operation::ClaimFaucet(ClaimFaucet {}));
         }
         self.figures.attacker_income_uftns += amount * self.commit(1_000).len() as u64;
     }
 
-    /// Creates accounts until a byte has its highest price. The attacker's other money could buy only at that price.
+    /// Creates accounts until a byte has its highest price. The attacker's other money could buy
+    /// only at that price.
     fn flood_state(&mut self) {
         self.follow_blocks();
         let state_bytes = self.figures.state_bytes;
         let top_fee_uftns = MAX_TRANSFERS as u64 * ACCOUNT_BYTES * SURCHARGE_MAX_UFTNS;
         for batch in 0..1_000 {
-            let account = |item: usize| AccountId(*Hash::of(&encode(&(batch, item))).0.first_chunk().unwrap());
-            let transfers = (0..MAX_TRANSFERS).map(|item| TransferItem { to: account(item), amount: Uftns(1) });
-            let op = Operation::BatchTransfer(BatchTransfer { transfers: transfers.collect() });
+            let account = |item: usize| {
+                AccountId(*Hash::of(&encode(&(batch, item))).0.first_chunk().unwrap())
+            };
+            let transfers = (0..MAX_TRANSFERS).map(|item| TransferItem {
+                to: account(item),
+                amount: Uftns(1),
+            });
+            let op = Operation::BatchTransfer(BatchTransfer {
+                transfers: transfers.collect(),
+            });
             let Signer { key, id } = &self.network.hosts[VOLUNTEERS + batch % 100].signer;
             let chain = &mut self.network.chain;
             let nonce = query::next_nonce(&chain.state, id).unwrap();
-            let tx = Transaction::new(&chain.context, *id, nonce, TimeMs(u64::MAX), Uftns::ftns(100), op);
+            let tx = Transaction::new(
+                &chain.context,
+                *id,
+                nonce,
+                TimeMs(u64::MAX),
+                Uftns::ftns(100),
+                op,
+            );
             chain.pending.push(tx.sign(&[key]));
             let outcome = self.network.run(1).remove(0);
             assert!(outcome.is_executed(), "batch {batch}: {outcome}");
@@ -372,8 +514,16 @@ impl Year {
             return;
         }
         self.file.verify(now).unwrap();
-        let proof = StateReceipt::build(&self.history.store, OPERATORS_KEY, self.history.last_proof()).unwrap();
-        let next = current.next_edition(proof, current.protocol, &self.founder.key).unwrap().unwrap();
+        let proof = StateReceipt::build(
+            &self.history.store,
+            OPERATORS_KEY,
+            self.history.last_proof(),
+        )
+        .unwrap();
+        let next = current
+            .next_edition(proof, current.protocol, &self.founder.key)
+            .unwrap()
+            .unwrap();
         next.check_successor_of(&self.file).unwrap();
         self.file = next;
     }
@@ -387,16 +537,33 @@ impl Year {
         // Wait for the last payouts.
         self.commit(2 * HOUR_MS);
         self.follow_blocks();
-        let Self { network, figures, history, .. } = &*self;
-        // An attacker who spends everything would add gigabytes, so the ledger's bound stands in for the flood.
-        let attacker_bytes_max = yearly_growth_bytes_max(&query::parameters(&network.chain.state).unwrap()).unwrap();
+        let Self {
+            network,
+            figures,
+            history,
+            ..
+        } = &*self;
+        // An attacker who spends everything would add gigabytes, so the ledger's bound stands in
+        // for the flood.
+        let attacker_bytes_max =
+            yearly_growth_bytes_max(&query::parameters(&network.chain.state).unwrap()).unwrap();
         let worst_bytes = figures.state_bytes - figures.flood_bytes + attacker_bytes_max;
         let treasury = query::totals(&network.chain.state).unwrap().treasury;
         println!("{days} days\n{:#?}\n{figures:#?}", network.counts);
-        println!("editions of the network file: {}", self.file.description().edition);
+        println!(
+            "editions of the network file: {}",
+            self.file.description().edition
+        );
         println!("treasury: {treasury}");
-        println!("stored blocks: {} bytes, of {} hours", history.store.growth_bytes(), history.span_ms() / HOUR_MS);
-        println!("state if the attacker spends everything: {} MiB", worst_bytes >> 20);
+        println!(
+            "stored blocks: {} bytes, of {} hours",
+            history.store.growth_bytes(),
+            history.span_ms() / HOUR_MS
+        );
+        println!(
+            "state if the attacker spends everything: {} MiB",
+            worst_bytes >> 20
+        );
         invariants::check(&network.chain.state).unwrap();
         assert!(figures.failures.is_empty(), "{:#?}", figures.failures);
         assert_eq!(figures.tasks_paid, days * 24);
@@ -404,8 +571,17 @@ impl Year {
         assert_eq!(network.counts.early_deregistrations, 0);
         assert!(worst_bytes <= STATE_BYTES_MAX);
         let retention_ms = history.store.retention_ms().unwrap();
-        assert!(history.span_ms() <= retention_ms + PERIOD_MS && history.store.pruned_below().unwrap().0 > 1);
-        assert!(figures.hours_in_mode.keys().any(|mode| *mode > Some(Mode::Full)), "absent hosts must count");
+        assert!(
+            history.span_ms() <= retention_ms + PERIOD_MS
+                && history.store.pruned_below().unwrap().0 > 1
+        );
+        assert!(
+            figures
+                .hours_in_mode
+                .keys()
+                .any(|mode| *mode > Some(Mode::Full)),
+            "absent hosts must count"
+        );
     }
 }
 
@@ -422,17 +598,43 @@ fn soak_test_network_survives_its_first_year() {
     year.run(DAYS);
 
     // Each rule that starts late has been reached.
-    let Year { network, figures, .. } = &year;
+    let Year {
+        network, figures, ..
+    } = &year;
     let state = &network.chain.state;
-    assert!(figures.hours_in_mode.keys().any(|mode| *mode >= Some(Mode::DegradedSevere)));
+    assert!(
+        figures
+            .hours_in_mode
+            .keys()
+            .any(|mode| *mode >= Some(Mode::DegradedSevere))
+    );
     assert!(figures.elections >= 2);
-    assert_eq!(query::holders(state, ElectedRole::Oracle).unwrap(), [year.founder.id]);
-    assert!(query::holders(state, ElectedRole::Reviewer).unwrap().is_empty());
-    assert!(matches!(first_edition.verify(network.now()), Err(NetworkFileError::Expired { .. })));
+    assert_eq!(
+        query::holders(state, ElectedRole::Oracle).unwrap(),
+        [year.founder.id]
+    );
+    assert!(
+        query::holders(state, ElectedRole::Reviewer)
+            .unwrap()
+            .is_empty()
+    );
+    assert!(matches!(
+        first_edition.verify(network.now()),
+        Err(NetworkFileError::Expired { .. })
+    ));
     year.file.verify(network.now()).unwrap();
     assert!(figures.key_rotations > VOLUNTEERS as u64);
-    assert!(query::escrow(state, &year.first_escrow.unwrap()).unwrap().is_none());
-    assert!(query::nodes(state).unwrap().iter().any(|node| node.service.days == REPUTATION_DAYS));
+    assert!(
+        query::escrow(state, &year.first_escrow.unwrap())
+            .unwrap()
+            .is_none()
+    );
+    assert!(
+        query::nodes(state)
+            .unwrap()
+            .iter()
+            .any(|node| node.service.days == REPUTATION_DAYS)
+    );
     assert!(network.counts.deregistrations > 0 && network.counts.reregistrations > 0);
     assert!(figures.flood_bytes > 0);
     assert!(figures.quarters == 4 && figures.dividends_paid > 0);

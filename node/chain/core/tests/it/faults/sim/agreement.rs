@@ -7,20 +7,26 @@ use super::process::Process;
 use super::sign_file::SimFile;
 
 impl Process {
-    /// Executes the queued actions, advances the agreement and casts the votes that it permits. Returns `false` on a
-    /// storage failure.
+    /// Executes the queued actions, advances the agreement and casts the votes that it permits.
+    /// Returns `false` on a storage failure.
     pub fn agree(&self, validator: &mut Validator<SimFile>) -> bool {
         if !self.drain_actions(validator) {
             return false;
         }
-        let Ok(messages) = self.shared.agree() else { return false };
+        let Ok(messages) = self.shared.agree() else {
+            return false;
+        };
         for message in messages {
             match message {
                 AgreementMessage::Stance(stance) => self.to_others(move |peer, from| {
                     peer.shared.core().on_stance(from, (*stance).clone());
                     peer.shared.wake();
                 }),
-                AgreementMessage::Fetch { from, height, block } => self.ask_for_candidate(from, height, block),
+                AgreementMessage::Fetch {
+                    from,
+                    height,
+                    block,
+                } => self.ask_for_candidate(from, height, block),
             }
         }
         self.drain_actions(validator)
@@ -30,10 +36,20 @@ impl Process {
         let common = self.common.clone();
         let me = self.me;
         self.common.net.send(me.0, from.0, move || {
-            let Some(peer) = common.process(from) else { return };
+            let Some(peer) = common.process(from) else {
+                return;
+            };
             let unfinal = peer.shared.core().unfinal_block(id);
-            let stored = || peer.store.block(height).ok().flatten().map(|stored| stored.block);
-            let Some(block) = unfinal.or_else(stored) else { return };
+            let stored = || {
+                peer.store
+                    .block(height)
+                    .ok()
+                    .flatten()
+                    .map(|stored| stored.block)
+            };
+            let Some(block) = unfinal.or_else(stored) else {
+                return;
+            };
             let receiver = common.clone();
             common.net.send(from.0, me.0, move || {
                 if let Some(asker) = receiver.process(me) {

@@ -41,10 +41,17 @@ impl Process {
         for signed in check.complaints {
             self.complain(signed);
         }
-        for Suspension { complaint, accusers } in check.suspensions.iter().filter_map(|one| one.suspension()) {
+        for Suspension {
+            complaint,
+            accusers,
+        } in check.suspensions.iter().filter_map(|one| one.suspension())
+        {
             let mut truth = self.common.truth.lock();
             truth.recalls.insert((self.epoch, complaint.term));
-            truth.tell(format!("{} suspends {}: {accusers:?} say it {}", self.me, complaint.accused, complaint.kind));
+            truth.tell(format!(
+                "{} suspends {}: {accusers:?} say it {}",
+                self.me, complaint.accused, complaint.kind
+            ));
         }
         // A Byzantine leader does not step down voluntarily.
         if check.steps_down && malice.is_none() {
@@ -57,9 +64,13 @@ impl Process {
 
     /// Sends the header of a block that another validator disputes, if there is one.
     pub fn send_disputed(&self) {
-        let Some(header) = self.shared.core().tracker.disputed_header() else { return };
+        let Some(header) = self.shared.core().tracker.disputed_header() else {
+            return;
+        };
         self.to_others(move |peer, from| {
-            peer.shared.core().push(|tracker| tracker.on_header(peer.clock.now(), from, header));
+            peer.shared
+                .core()
+                .push(|tracker| tracker.on_header(peer.clock.now(), from, header));
             peer.shared.wake();
         });
     }
@@ -71,11 +82,24 @@ impl Process {
         let term = self.group.term();
         let height = self.shared.core().tracker.tip().height;
         let time = self.clock.now();
-        let complaint = Complaint { epoch, accuser, accused, kind, count: 1, term, height, time };
+        let complaint = Complaint {
+            epoch,
+            accuser,
+            accused,
+            kind,
+            count: 1,
+            term,
+            height,
+            time,
+        };
         complaint.sign(&self.common.genesis.context(), &validator_key(self.me.0))
     }
 
     fn complain(&self, signed: SignedComplaint) {
-        self.to_others(move |peer, from| peer.shared.core().on_complaint(peer.clock.now(), from, signed));
+        self.to_others(move |peer, from| {
+            peer.shared
+                .core()
+                .on_complaint(peer.clock.now(), from, signed)
+        });
     }
 }

@@ -75,9 +75,22 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(seed: u64, account: u64, common: Common, logs: Arc<Mutex<Logs>>, closing: Closing) -> Self {
+    pub fn new(
+        seed: u64,
+        account: u64,
+        common: Common,
+        logs: Arc<Mutex<Logs>>,
+        closing: Closing,
+    ) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(seed);
-        Self { account, accounts: super::world::ACCOUNTS, common, logs, closing, rng }
+        Self {
+            account,
+            accounts: super::world::ACCOUNTS,
+            common,
+            logs,
+            closing,
+            rng,
+        }
     }
 
     pub async fn run(mut self) {
@@ -96,17 +109,21 @@ impl Client {
         let all = self.common.others(NodeId(0));
         let nth = self.rng.random_range(0..all.len());
         // Clients do not request proofs, so avoid nodes with a corrupted disk.
-        self.common.process(all[nth]).filter(|process| !self.common.is_decayed(process.me))
+        self.common
+            .process(all[nth])
+            .filter(|process| !self.common.is_decayed(process.me))
     }
 
     fn id(&self) -> AccountId {
         account_of(&key("client", self.account))
     }
 
-    /// Reads the account's nonce. To avoid a stale read, waits until the node reaches the highest height seen by any
-    /// client.
+    /// Reads the account's nonce. To avoid a stale read, waits until the node reaches the highest
+    /// height seen by any client.
     async fn look(&mut self) {
-        let Some(process) = self.any_process() else { return };
+        let Some(process) = self.any_process() else {
+            return;
+        };
         let start = now_ms();
         let least = self.logs.lock().heard;
         for _ in 0..20 {
@@ -117,7 +134,14 @@ impl Client {
                 && let Ok(nonce) = query::next_nonce(&process.store, &self.id())
             {
                 let height = query::tip(&process.store).map_or(Height(0), |tip| tip.height);
-                self.answered(Call { start, end: now_ms(), op: Op::Saw(nonce) }, height);
+                self.answered(
+                    Call {
+                        start,
+                        end: now_ms(),
+                        op: Op::Saw(nonce),
+                    },
+                    height,
+                );
                 return;
             }
             SimRuntime::sleep(ASK_EVERY).await;
@@ -130,17 +154,26 @@ impl Client {
         logs.calls.entry(self.account).or_default().push(call);
     }
 
-    /// Makes one payment. Retries on random nodes until the payment is final or its nonce is consumed.
+    /// Makes one payment. Retries on random nodes until the payment is final or its nonce is
+    /// consumed.
     async fn pay(&mut self) {
-        let Some(process) = self.any_process() else { return };
-        let Ok(nonce) = query::next_nonce(process.shared.core().state(), &self.id()) else { return };
+        let Some(process) = self.any_process() else {
+            return;
+        };
+        let Ok(nonce) = query::next_nonce(process.shared.core().state(), &self.id()) else {
+            return;
+        };
         let to = (self.account + self.rng.random_range(1..self.accounts)) % self.accounts;
         let amount = self.rng.random_range(1..10_000);
         let signed = self.sign(nonce, to, amount);
         let start = now_ms();
         {
             let mut logs = self.logs.lock();
-            let call = Call { start, end: u64::MAX, op: Op::Open(nonce) };
+            let call = Call {
+                start,
+                end: u64::MAX,
+                op: Op::Open(nonce),
+            };
             logs.open.insert(signed.id(), (self.account, call));
             logs.attempts += 1;
         }
@@ -150,7 +183,14 @@ impl Client {
                 && let Some((op, height)) = self.try_at(&process, &signed, to, amount).await
             {
                 self.logs.lock().open.remove(&signed.id());
-                self.answered(Call { start, end: now_ms(), op }, height);
+                self.answered(
+                    Call {
+                        start,
+                        end: now_ms(),
+                        op,
+                    },
+                    height,
+                );
                 return;
             }
             SimRuntime::sleep(ASK_EVERY).await;
@@ -168,7 +208,8 @@ impl Client {
         let context = self.common.genesis.context();
         // The validity period exceeds any simulated clock error, but is within the mempool's limit.
         let until = TimeMs(START_MS + now_ms() + 18 * 3_600_000);
-        Transaction::new(&context, self.id(), nonce, until, FEE_LIMIT, op).sign(&[&key("client", self.account)])
+        Transaction::new(&context, self.id(), nonce, until, FEE_LIMIT, op)
+            .sign(&[&key("client", self.account)])
     }
 
     /// Submits the payment to one node and waits for the result. Returns `None` on a timeout.
@@ -182,7 +223,8 @@ impl Client {
         let id = signed.id();
         let nonce = signed.tx.nonce;
         let since = now_ms();
-        // Ignore a rejection: an earlier attempt at this payment may already have consumed the nonce.
+        // Ignore a rejection: an earlier attempt at this payment may already have consumed the
+        // nonce.
         process.submit(signed).ok();
         while process.is_up() && now_ms() < since + TIMEOUT_MS {
             if process.ordered(&id) {
@@ -190,7 +232,13 @@ impl Client {
             }
             if let Some(height) = process.final_height(&id) {
                 let (_, index) = process.store.transaction(&id).ok()??;
-                let outcome = process.store.block(height).ok()??.outcomes.get(index).cloned()?;
+                let outcome = process
+                    .store
+                    .block(height)
+                    .ok()??
+                    .outcomes
+                    .get(index)
+                    .cloned()?;
                 self.note(to, amount, &outcome);
                 return Some((Op::Took(nonce), height));
             }
@@ -208,6 +256,12 @@ impl Client {
             Outcome::Executed { fee, .. } => (fee.0, true),
             Outcome::Rejected { fee, .. } => (fee.0, false),
         };
-        self.logs.lock().paid.push(Paid { from: self.account, to, amount, fee, executed });
+        self.logs.lock().paid.push(Paid {
+            from: self.account,
+            to,
+            amount,
+            fee,
+            executed,
+        });
     }
 }

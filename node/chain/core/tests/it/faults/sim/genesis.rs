@@ -10,7 +10,8 @@ use mesh30k_ledger::parameters::{Parameter, Parameters};
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::types::{AccountId, ChainId, Hash, NodeId, TimeMs, Uftns};
 
-/// Time from the start of a run to midnight, in ms. It is short so that every run crosses into a new period.
+/// Time from the start of a run to midnight, in ms. It is short so that every run crosses into a
+/// new period.
 const TO_MIDNIGHT_MS: u64 = 5_000;
 /// Wall-clock time at the start of virtual time, in Unix ms: the evening of 2027-01-15 (UTC).
 pub const START_MS: u64 = 1_800_057_600_000 - TO_MIDNIGHT_MS;
@@ -54,18 +55,28 @@ pub fn genesis(validators: u64, accounts: u64) -> Genesis {
     };
     let mut owners: Vec<GenesisAccount> = (0..accounts).map(|n| owner(key("client", n))).collect();
     owners.extend((1..=validators).map(|n| owner(key("host", n))));
-    // This account holds as much as all other accounts together, so it decides every governance vote.
+    // This account holds as much as all other accounts together, so it decides every governance
+    // vote.
     let decides = ENDOWMENT * (accounts + validators);
-    owners.push(GenesisAccount { balance: Uftns(decides), ..owner(key("voter", 0)) });
+    owners.push(GenesisAccount {
+        balance: Uftns(decides),
+        ..owner(key("voter", 0))
+    });
     Genesis {
         chain: ChainId::new("faults").unwrap(),
         time: TimeMs(START_MS),
         validators: ValidatorSet(seats.collect()),
         nodes: nodes.collect(),
         accounts: owners,
-        operators: Operators { threshold: 2, keys: (0..3).map(|n| key("operator", n).public()).collect() },
+        operators: Operators {
+            threshold: 2,
+            keys: (0..3).map(|n| key("operator", n).public()).collect(),
+        },
         // Short voting periods, so that votes end while faults are active.
-        parameters: Parameters::defaults_with([(Parameter::VotingMs, 1_500), (Parameter::TimelockMs, 500)]),
+        parameters: Parameters::defaults_with([
+            (Parameter::VotingMs, 1_500),
+            (Parameter::TimelockMs, 500),
+        ]),
         regions: Regions {
             intensities_mg_per_kwh: [("DE".parse().unwrap(), 380_000)].into(),
             default_intensity_mg_per_kwh: 480_000,

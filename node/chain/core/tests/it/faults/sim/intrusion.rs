@@ -16,12 +16,15 @@ use super::now_ms;
 use super::world::Common;
 
 impl Common {
-    /// Starts an attacker with the keys of `node`. The node's own process keeps running unless the caller stops it.
+    /// Starts an attacker with the keys of `node`. The node's own process keeps running unless the
+    /// caller stops it.
     pub fn intrude(&self, node: NodeId, takeover: Takeover, abuse: Abuse) -> Arc<Remote> {
         {
             let mut truth = self.truth.lock();
             truth.liars.insert(node);
-            truth.tell(format!("an attacker uses the keys of {node}: {takeover:?}, {abuse:?}"));
+            truth.tell(format!(
+                "an attacker uses the keys of {node}: {takeover:?}, {abuse:?}"
+            ));
         }
         let credentials = Credentials {
             node,
@@ -42,10 +45,15 @@ impl Common {
         remote
     }
 
-    /// Returns the header of an empty block on top of the highest block that another validator has executed.
+    /// Returns the header of an empty block on top of the highest block that another validator has
+    /// executed.
     fn next_header(&self, proposer: NodeId) -> Option<Header> {
-        let processes = self.others(proposer).into_iter().filter_map(|node| self.process(node));
-        let ahead = processes.max_by_key(|process| process.shared.core().tracker.executed_tip().0)?;
+        let processes = self
+            .others(proposer)
+            .into_iter()
+            .filter_map(|node| self.process(node));
+        let ahead =
+            processes.max_by_key(|process| process.shared.core().tracker.executed_tip().0)?;
         let state = ahead.shared.core().state().clone();
         let tip = query::tip(&state).ok()?;
         Some(Header {

@@ -1,8 +1,9 @@
-//! Linearizability checker for one account's history: the Wing and Gong algorithm with Lowe's memoisation.
+//! Linearizability checker for one account's history: the Wing and Gong algorithm with Lowe's
+//! memoisation.
 //!
-//! The account is modelled as a register that holds its next nonce. A payment with nonce n is a compare-and-set from n
-//! to n + 1, and a query is a read. A history is linearizable if some order of the operations, each placed between its
-//! call and its response, explains every response.
+//! The account is modelled as a register that holds its next nonce. A payment with nonce n is a
+//! compare-and-set from n to n + 1, and a query is a read. A history is linearizable if some order
+//! of the operations, each placed between its call and its response, explains every response.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +15,8 @@ pub enum Op {
     Lost(u64),
     /// A read returned this next nonce.
     Saw(u64),
-    /// A payment without a response yet. It consumes the nonce if the nonce is still unused at its linearization point.
-    /// That point may come after all other operations.
+    /// A payment without a response yet. It consumes the nonce if the nonce is still unused at its
+    /// linearization point. That point may come after all other operations.
     Open(u64),
 }
 
@@ -50,9 +51,14 @@ pub fn is_linearizable(history: &[Call]) -> bool {
         if done.first == all {
             return true;
         }
-        // A pending call can be linearized next only if no other pending call ended before it started.
+        // A pending call can be linearized next only if no other pending call ended before it
+        // started.
         let pending = (done.first..all).filter(|index| !done.has(*index));
-        let deadline = pending.clone().map(|index| calls[index].end).min().unwrap_or(u64::MAX);
+        let deadline = pending
+            .clone()
+            .map(|index| calls[index].end)
+            .min()
+            .unwrap_or(u64::MAX);
         for index in pending.take_while(|index| calls[*index].start <= deadline) {
             if let Some(after) = calls[index].op.apply(value) {
                 let next = (done.with(index), after);
@@ -101,15 +107,38 @@ mod tests {
     fn checker_accepts_only_linearizable_histories() {
         let took = call(1, 5, Op::Took(0));
         assert!(is_linearizable(&[]));
-        assert!(is_linearizable(&[took, call(2, 3, Op::Saw(0)), call(2, 4, Op::Saw(1)), call(6, 7, Op::Saw(1))]));
-        assert!(!is_linearizable(&[took, call(6, 7, Op::Saw(0))]), "a look after the answer that does not see it");
-        assert!(!is_linearizable(&[took, call(2, 3, Op::Saw(1)), call(4, 5, Op::Saw(0))]), "time does not run back");
-        assert!(!is_linearizable(&[took, call(7, 8, Op::Took(0))]), "one number, two payments");
+        assert!(is_linearizable(&[
+            took,
+            call(2, 3, Op::Saw(0)),
+            call(2, 4, Op::Saw(1)),
+            call(6, 7, Op::Saw(1))
+        ]));
+        assert!(
+            !is_linearizable(&[took, call(6, 7, Op::Saw(0))]),
+            "a look after the answer that does not see it"
+        );
+        assert!(
+            !is_linearizable(&[took, call(2, 3, Op::Saw(1)), call(4, 5, Op::Saw(0))]),
+            "time does not run back"
+        );
+        assert!(
+            !is_linearizable(&[took, call(7, 8, Op::Took(0))]),
+            "one number, two payments"
+        );
         assert!(is_linearizable(&[took, call(2, 9, Op::Lost(0))]));
-        assert!(!is_linearizable(&[call(1, 2, Op::Lost(0))]), "a lost race needs a winner");
+        assert!(
+            !is_linearizable(&[call(1, 2, Op::Lost(0))]),
+            "a lost race needs a winner"
+        );
         let open = call(1, u64::MAX, Op::Open(0));
-        assert!(is_linearizable(&[open, call(9, 10, Op::Saw(1))]) && is_linearizable(&[open, call(9, 10, Op::Saw(0))]));
-        assert!(is_linearizable(&[open, call(2, 3, Op::Lost(0))]), "lost against one that is open");
+        assert!(
+            is_linearizable(&[open, call(9, 10, Op::Saw(1))])
+                && is_linearizable(&[open, call(9, 10, Op::Saw(0))])
+        );
+        assert!(
+            is_linearizable(&[open, call(2, 3, Op::Lost(0))]),
+            "lost against one that is open"
+        );
         assert!(!is_linearizable(&[open, call(9, 10, Op::Saw(2))]));
     }
 }

@@ -1,5 +1,5 @@
-//! Byzantine behaviours. A Byzantine validator can sign anything with its own keys and is a full member of the Raft
-//! group.
+//! Byzantine behaviours. A Byzantine validator can sign anything with its own keys and is a full
+//! member of the Raft group.
 
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::encode;
@@ -15,7 +15,8 @@ use super::process::Process;
 pub enum Attack {
     /// As leader, commits two blocks at every height.
     TwoBlocks,
-    /// As leader, sends different blocks to different followers at the same log index, and votes for both.
+    /// As leader, sends different blocks to different followers at the same log index, and votes
+    /// for both.
     SplitOrder,
     /// Equivocates by sending a second vote with a different result at every height.
     VotesTwice,
@@ -37,13 +38,19 @@ pub enum Attack {
 
 /// Returns the votes that a validator sends in place of its honest vote.
 pub fn votes(malice: Option<Attack>, signed: SignedVote, own: &SecretKey) -> Vec<SignedVote> {
-    let lie = |vote: &Vote| Vote { commitment: Hash::of(b"a lie"), ..*vote };
+    let lie = |vote: &Vote| Vote {
+        commitment: Hash::of(b"a lie"),
+        ..*vote
+    };
     match malice {
         Some(Attack::WithholdsVotes) => Vec::new(),
         Some(Attack::WrongRoot) => vec![lie(&signed.vote).sign(own)],
         Some(Attack::VotesTwice) => vec![signed, lie(&signed.vote).sign(own)],
         Some(Attack::ForgesVotes) => {
-            let others = (1..=4).map(|n| Vote { validator: NodeId(n), ..lie(&signed.vote) });
+            let others = (1..=4).map(|n| Vote {
+                validator: NodeId(n),
+                ..lie(&signed.vote)
+            });
             others.map(|vote| vote.sign(own)).collect()
         }
         _ => vec![signed],
@@ -63,7 +70,10 @@ pub fn blocks(process: &Process, block: Block) -> Vec<Block> {
             let others = process.common.others(process.me);
             let half = others.iter().skip(1).map(|node| node.0).collect();
             let second = resigned(later);
-            process.common.net.tamper(process.me.0, half, encode(&block), encode(&second));
+            process
+                .common
+                .net
+                .tamper(process.me.0, half, encode(&block), encode(&second));
             vec![block]
         }
         Some(Attack::RepeatsHeights) => {
@@ -92,6 +102,9 @@ pub fn is_idle(process: &Process) -> bool {
 /// Removes the censored client's transactions from this validator's mempool.
 pub fn censor(process: &Process) {
     if let Some(Attack::Censors(client)) = process.common.attack_of(process.me) {
-        process.pool.lock().advance(&account_of(&key("client", client)), u64::MAX);
+        process
+            .pool
+            .lock()
+            .advance(&account_of(&key("client", client)), u64::MAX);
     }
 }

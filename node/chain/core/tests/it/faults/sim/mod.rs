@@ -1,8 +1,8 @@
 //! Deterministic full-stack simulation.
 //!
-//! It runs openraft on its simulated runtime, the Raft log on an in-memory disk, the finality layer and the real
-//! ledger, with clients that log their own operations. Time is virtual, there is one thread, and every random choice
-//! derives from the seed, so a seed always produces the same trace.
+//! It runs openraft on its simulated runtime, the Raft log on an in-memory disk, the finality layer
+//! and the real ledger, with clients that log their own operations. Time is virtual, there is one
+//! thread, and every random choice derives from the seed, so a seed always produces the same trace.
 
 pub mod agreement;
 pub mod attacker;
@@ -48,8 +48,8 @@ const STEP: Duration = Duration::from_millis(50);
 /// Time within which the network must recover after all faults are removed, in virtual ms.
 pub const SETTLE_MS: u64 = 30_000;
 
-/// The attacks that seeds combine with random faults. None of them gets an entry accepted, so Raft's own guarantees must
-/// hold as well.
+/// The attacks that seeds combine with random faults. None of them gets an entry accepted, so
+/// Raft's own guarantees must hold as well.
 const INTRUSIONS: [(Takeover, Abuse); 9] = [
     (Takeover::Claim, Abuse::Stall),
     (Takeover::Election, Abuse::FutureBlock),
@@ -65,24 +65,29 @@ const INTRUSIONS: [(Takeover, Abuse); 9] = [
 /// The fault configuration of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Disks acknowledge fsync but lose the data at the next power cut. Committed entries may be lost and the chain may
-    /// stall, but conflicting final blocks are still forbidden.
+    /// Disks acknowledge fsync but lose the data at the next power cut. Committed entries may be
+    /// lost and the chain may stall, but conflicting final blocks are still forbidden.
     pub lying_disks: bool,
     /// Clocks may jump an hour ahead.
     pub hour_ahead: bool,
     /// Start with five validators, and remove the last one by vote while faults are active.
     pub takes_seat: bool,
-    /// An attacker uses one validator's keys from the start of the faults to the end of the run. That validator's own
-    /// process keeps running.
+    /// An attacker uses one validator's keys from the start of the faults to the end of the run.
+    /// That validator's own process keeps running.
     pub intrusion: Option<(Takeover, Abuse)>,
     pub plant: Option<InjectedBug>,
 }
 
 impl Plan {
-    /// Returns the plan for a seed. One seed in eight has disks that lose fsynced data, one in sixteen has clock jumps
-    /// of an hour, one in four removes a validator, and one in four has an attacker.
+    /// Returns the plan for a seed. One seed in eight has disks that lose fsynced data, one in
+    /// sixteen has clock jumps of an hour, one in four removes a validator, and one in four has an
+    /// attacker.
     pub const fn of(seed: u64) -> Self {
-        let intrusion = if seed % 4 == 2 { Some(INTRUSIONS[(seed / 4) as usize % INTRUSIONS.len()]) } else { None };
+        let intrusion = if seed % 4 == 2 {
+            Some(INTRUSIONS[(seed / 4) as usize % INTRUSIONS.len()])
+        } else {
+            None
+        };
         Self {
             lying_disks: seed % 8 == 7,
             hour_ahead: seed % 16 == 3,
@@ -124,7 +129,9 @@ pub fn run(seed: u64, plan: Plan) -> Outcome {
     let mut outcome = SimRuntime::with_seed(seed).block_on(live(seed, plan));
     // A panic ends only its own task, so it would otherwise go unnoticed.
     if panics::so_far() > panics {
-        outcome.violations.push(format!("nothing panics: {} did", panics::so_far() - panics));
+        outcome
+            .violations
+            .push(format!("nothing panics: {} did", panics::so_far() - panics));
     }
     outcome
 }
@@ -137,7 +144,13 @@ async fn live(seed: u64, plan: Plan) -> Outcome {
     for n in 0..ACCOUNTS + 2 {
         let common = world.common.clone();
         let logs = Arc::clone(&logs);
-        let client = Client::new(world.rng.random(), n % ACCOUNTS, common, logs, closing.clone());
+        let client = Client::new(
+            world.rng.random(),
+            n % ACCOUNTS,
+            common,
+            logs,
+            closing.clone(),
+        );
         SimRuntime::spawn(client.run());
     }
     if plan.takes_seat {
@@ -172,7 +185,12 @@ fn outcome(seed: u64, world: &World, logs: &Logs) -> Outcome {
         height: truth.top().0,
         paid: logs.paid.len() as u64,
         attempts: logs.attempts,
-        looks: logs.calls.values().flatten().filter(|call| matches!(call.op, linear::Op::Saw(_))).count() as u64,
+        looks: logs
+            .calls
+            .values()
+            .flatten()
+            .filter(|call| matches!(call.op, linear::Op::Saw(_)))
+            .count() as u64,
         acknowledged: truth.acknowledged.len() as u64,
         terms: truth.leaders.len() as u64,
         noops: truth.noops,

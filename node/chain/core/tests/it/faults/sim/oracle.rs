@@ -34,7 +34,8 @@ pub struct Oracle {
     sets: BTreeMap<Epoch, ValidatorSet>,
     /// Whether disks honour fsync. If so, no committed entry may be lost.
     pub honest_disks: bool,
-    /// Validators with a corrupted disk. If they refuse a block or propose a bad one, it is not a violation.
+    /// Validators with a corrupted disk. If they refuse a block or propose a bad one, it is not a
+    /// violation.
     pub decayed: BTreeSet<NodeId>,
     /// Byzantine validators, whose actions the checks ignore.
     pub liars: BTreeSet<NodeId>,
@@ -44,7 +45,8 @@ pub struct Oracle {
     pub where_final: BTreeMap<TxId, Height>,
     /// Maps each (validator, epoch, round, height) to the hash of the first vote sent.
     votes: BTreeMap<(NodeId, Epoch, Round, Height), Hash>,
-    /// Maps each (proposer, epoch, round, term, height) to the first header signed. A different header is a violation.
+    /// Maps each (proposer, epoch, round, term, height) to the first header signed. A different
+    /// header is a violation.
     headers: BTreeMap<(NodeId, Epoch, Round, u64, Height), Hash>,
     /// Maps each (epoch, log index) to the term and block id of that Raft entry.
     log: BTreeMap<(Epoch, u64), (u64, Option<Hash>)>,
@@ -101,12 +103,22 @@ impl Oracle {
     }
 
     /// Records that a validator applied a Raft entry.
-    pub fn on_applied(&mut self, node: NodeId, epoch: Epoch, at: LogPosition, entry: Option<&[u8]>, executed: bool) {
-        let block = entry.and_then(|bytes| decode::<Block>(bytes, mesh30k_ledger::block::MAX_BLOCK_BYTES).ok());
+    pub fn on_applied(
+        &mut self,
+        node: NodeId,
+        epoch: Epoch,
+        at: LogPosition,
+        entry: Option<&[u8]>,
+        executed: bool,
+    ) {
+        let block = entry
+            .and_then(|bytes| decode::<Block>(bytes, mesh30k_ledger::block::MAX_BLOCK_BYTES).ok());
         let id = block.as_ref().map(Block::id);
         let first = self.log.entry((epoch, at.index)).or_insert((at.term, id));
         if self.honest_disks && *first != (at.term, id) {
-            self.breach(format!("one history: validator {node} applied another entry than others at {at}"));
+            self.breach(format!(
+                "one history: validator {node} applied another entry than others at {at}"
+            ));
         }
         let Some(block) = block else { return };
         let header = block.header;
@@ -118,13 +130,21 @@ impl Oracle {
             self.ordered_blocks.insert(block.id());
         } else {
             self.noops += 1;
-            self.tell(format!("{node} skipped block {} of {} at {at}", header.height, header.proposer));
-            // A no-op is expected for a duplicate of an executed block. Any other no-op means that a leader built on an
-            // old tip.
+            self.tell(format!(
+                "{node} skipped block {} of {} at {at}",
+                header.height, header.proposer
+            ));
+            // A no-op is expected for a duplicate of an executed block. Any other no-op means that
+            // a leader built on an old tip.
             let sound = !self.decayed.contains(&node) && !self.decayed.contains(&header.proposer);
-            if self.honest_disks && sound && !self.ordered_blocks.contains(&block.id()) && !self.known(&block) {
+            if self.honest_disks
+                && sound
+                && !self.ordered_blocks.contains(&block.id())
+                && !self.known(&block)
+            {
                 self.breach(format!(
-                    "leaders build on their whole log: block {} of {} was ordered but does not extend the chain",
+                    "leaders build on their whole log: block {} of {} was ordered but does not \
+                     extend the chain",
                     header.height, header.proposer
                 ));
             }
@@ -132,7 +152,9 @@ impl Oracle {
     }
 
     fn known(&self, block: &Block) -> bool {
-        self.finals.get(&block.header.height).is_some_and(|known| known.block == block.id())
+        self.finals
+            .get(&block.header.height)
+            .is_some_and(|known| known.block == block.id())
     }
 
     /// Records a vote sent by a validator.
@@ -141,28 +163,54 @@ impl Oracle {
             return;
         }
         let hash = signed.vote.signing_hash();
-        let Vote { epoch, round, height, .. } = signed.vote;
-        let first = *self.votes.entry((node, epoch, round, height)).or_insert(hash);
+        let Vote {
+            epoch,
+            round,
+            height,
+            ..
+        } = signed.vote;
+        let first = *self
+            .votes
+            .entry((node, epoch, round, height))
+            .or_insert(hash);
         if first != hash {
-            self.breach(format!("one vote per height: validator {node} released two votes at {}", signed.vote.height));
+            self.breach(format!(
+                "one vote per height: validator {node} released two votes at {}",
+                signed.vote.height
+            ));
         }
     }
 
     /// Records a header signed by its proposer.
     pub fn on_header(&mut self, header: &Header) {
-        let Header { proposer, epoch, round, term, height, .. } = *header;
+        let Header {
+            proposer,
+            epoch,
+            round,
+            term,
+            height,
+            ..
+        } = *header;
         if self.liars.contains(&proposer) {
             return;
         }
-        let first = *self.headers.entry((proposer, epoch, round, term, height)).or_insert(header.id());
+        let first = *self
+            .headers
+            .entry((proposer, epoch, round, term, height))
+            .or_insert(header.id());
         if first != header.id() {
-            self.breach(format!("one header per height: {proposer} signed two for block {height} in term {term}"));
+            self.breach(format!(
+                "one header per height: {proposer} signed two for block {height} in term {term}"
+            ));
         }
     }
 
     /// Returns the number of votes that a validator has sent.
     pub fn votes_of(&self, node: NodeId) -> usize {
-        self.votes.keys().filter(|(voter, ..)| *voter == node).count()
+        self.votes
+            .keys()
+            .filter(|(voter, ..)| *voter == node)
+            .count()
     }
 
     /// Records that a block became final on a validator or an observer.
@@ -175,23 +223,36 @@ impl Oracle {
         let known = KnownFinal {
             block: stored.block.id(),
             commitment: stored.commitment.hash(),
-            transactions: finalized.transactions.iter().copied().zip(stored.outcomes.iter().cloned()).collect(),
+            transactions: finalized
+                .transactions
+                .iter()
+                .copied()
+                .zip(stored.outcomes.iter().cloned())
+                .collect(),
         };
-        self.tell(format!("{node} holds block {height} final ({} transactions)", known.transactions.len()));
+        self.tell(format!(
+            "{node} holds block {height} final ({} transactions)",
+            known.transactions.len()
+        ));
         if stored.certificate.commitment != known.commitment {
-            self.breach(format!("equal roots: {node} finalised {height} with another result than the certified one"));
+            self.breach(format!(
+                "equal roots: {node} finalised {height} with another result than the certified one"
+            ));
         }
         self.check_signers(node, height, stored);
         match self.finals.get(&height) {
             Some(first) if (first.block, first.commitment) != (known.block, known.commitment) => {
-                self.breach(format!("no forks: {node} holds another block or result final at {height}"));
+                self.breach(format!(
+                    "no forks: {node} holds another block or result final at {height}"
+                ));
             }
             Some(_) => {}
             None => {
                 for (id, _) in &known.transactions {
                     if let Some(before) = self.where_final.insert(*id, height) {
                         self.breach(format!(
-                            "nothing counted twice: transaction {id} is final at {before} and {height}"
+                            "nothing counted twice: transaction {id} is final at {before} and \
+                             {height}"
                         ));
                     }
                 }
@@ -201,23 +262,42 @@ impl Oracle {
     }
 
     /// Checks a certificate's quorum independently of the code under test.
-    fn check_signers(&mut self, node: NodeId, height: Height, stored: &mesh30k_chain_core::StoredBlock) {
+    fn check_signers(
+        &mut self,
+        node: NodeId,
+        height: Height,
+        stored: &mesh30k_chain_core::StoredBlock,
+    ) {
         let certificate = &stored.certificate;
-        if !self.counted.insert(mesh30k_ledger::codec::encode(certificate)) {
+        if !self
+            .counted
+            .insert(mesh30k_ledger::codec::encode(certificate))
+        {
             return;
         }
-        let set = self.sets.get(&stored.block.header.epoch).cloned().unwrap_or_default();
+        let set = self
+            .sets
+            .get(&stored.block.header.epoch)
+            .cloned()
+            .unwrap_or_default();
         let signers: BTreeSet<NodeId> = certificate
             .signatures
             .iter()
             .filter(|one| {
-                let signed = SignedVote { vote: certificate.vote_of(one.node), signature: one.signature };
-                set.get(one.node).is_some_and(|seat| signed.is_signed_by(&seat.key))
+                let signed = SignedVote {
+                    vote: certificate.vote_of(one.node),
+                    signature: one.signature,
+                };
+                set.get(one.node)
+                    .is_some_and(|seat| signed.is_signed_by(&seat.key))
             })
             .map(|one| one.node)
             .collect();
         if set.is_empty() || signers.len() * 3 < set.len() * 2 {
-            self.breach(format!("certificates: {node} took {} signatures for block {height}", signers.len()));
+            self.breach(format!(
+                "certificates: {node} took {} signatures for block {height}",
+                signers.len()
+            ));
         }
     }
 
@@ -228,7 +308,9 @@ impl Oracle {
                 self.tell(format!("{node} leads term {term}"));
             }
             Some(first) if *first != node && self.honest_disks => {
-                self.breach(format!("one leader per term: {first} and {node} in term {term}"));
+                self.breach(format!(
+                    "one leader per term: {first} and {node} in term {term}"
+                ));
             }
             Some(_) => {}
         }
@@ -240,7 +322,10 @@ impl Oracle {
     }
 
     pub fn on_evidence(&mut self, node: NodeId, evidence: Evidence) {
-        self.tell(format!("{node} reports evidence at height {}", evidence.height()));
+        self.tell(format!(
+            "{node} reports evidence at height {}",
+            evidence.height()
+        ));
         self.evidence.push((node, evidence));
     }
 
@@ -259,7 +344,9 @@ impl Oracle {
     }
 
     pub fn newest(&self) -> Epoch {
-        self.sets.last_key_value().map_or(Epoch(0), |(epoch, _)| *epoch)
+        self.sets
+            .last_key_value()
+            .map_or(Epoch(0), |(epoch, _)| *epoch)
     }
 
     pub fn acknowledge(&mut self, id: TxId) {
@@ -267,6 +354,8 @@ impl Oracle {
     }
 
     pub fn top(&self) -> Height {
-        self.finals.last_key_value().map_or(Height(0), |(height, _)| *height)
+        self.finals
+            .last_key_value()
+            .map_or(Height(0), |(height, _)| *height)
     }
 }

@@ -9,7 +9,8 @@ thread_local! {
 
 static HOOK: Once = Once::new();
 
-/// Returns the number of panics on this thread since the first call. Each simulation runs on one thread.
+/// Returns the number of panics on this thread since the first call. Each simulation runs on one
+/// thread.
 pub fn so_far() -> u64 {
     HOOK.call_once(|| {
         let tell = std::panic::take_hook();

@@ -18,14 +18,20 @@ pub enum InjectedBug {
 }
 
 impl InjectedBug {
-    pub const ALL: [Self; 5] =
-        [Self::AcknowledgeBeforeSync, Self::VoteWithoutSignLog, Self::SmallQuorum, Self::EarlyLeader, Self::TornCommit];
+    pub const ALL: [Self; 5] = [
+        Self::AcknowledgeBeforeSync,
+        Self::VoteWithoutSignLog,
+        Self::SmallQuorum,
+        Self::EarlyLeader,
+        Self::TornCommit,
+    ];
 
-    /// Returns the bug to inject into the validator core. Other parts are injected through a Raft setting or the sign
-    /// log file.
+    /// Returns the bug to inject into the validator core. Other parts are injected through a Raft
+    /// setting or the sign log file.
     pub const fn mistake(self) -> Option<Mistake> {
         match self {
-            // The fsync of a stance would also save the log entries before it, and hide the bug in most runs.
+            // The fsync of a stance would also save the log entries before it, and hide the bug in
+            // most runs.
             Self::AcknowledgeBeforeSync => Some(Mistake::UnsyncedStance),
             Self::VoteWithoutSignLog => None,
             Self::SmallQuorum => Some(Mistake::SmallQuorum),

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_chain_core::{
-    BlockRequest, CatchUp, Core, Effect, Hooks, LedgerApp, LedgerStore, Mempool, Proposal, SharedCore, StoredBlock,
-    Validator, Watchdog, order, run_watchdog,
+    BlockRequest, CatchUp, Core, Effect, Hooks, LedgerApp, LedgerStore, Mempool, Proposal,
+    SharedCore, StoredBlock, Validator, Watchdog, order, run_watchdog,
 };
-use mesh30k_consensus::app::{AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused};
+use mesh30k_consensus::app::{
+    AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused,
+};
 use mesh30k_consensus::finality::{
     ChainTracker, FinalTip, Proposer, SignLog, SignLogExpectation, TrackerConfig, VoteAnswer,
 };
@@ -69,7 +71,9 @@ impl Application for Watched {
     fn capacity_check(&self) -> Option<CapacityCheck> {
         let has_room = self.app.capacity_check()?;
         let ended = Arc::clone(&self.ended);
-        Some(Arc::new(move || ended.load(Ordering::Relaxed) || has_room()))
+        Some(Arc::new(move || {
+            ended.load(Ordering::Relaxed) || has_room()
+        }))
     }
 
     fn entry_policy(&self) -> Option<EntryPolicy> {
@@ -83,7 +87,9 @@ impl Application for Watched {
         let answer = self.app.apply(position, entry);
         if !self.ended.load(Ordering::Relaxed) {
             let executed = matches!(decode::<Result<u64, String>>(&answer, 4_096), Ok(Ok(_)));
-            self.truth.lock().on_applied(self.me, self.epoch, position, Some(entry), executed);
+            self.truth
+                .lock()
+                .on_applied(self.me, self.epoch, position, Some(entry), executed);
         }
         answer
     }
@@ -91,7 +97,9 @@ impl Application for Watched {
     fn skip(&mut self, position: LogPosition) {
         self.app.skip(position);
         if !self.ended.load(Ordering::Relaxed) {
-            self.truth.lock().on_applied(self.me, self.epoch, position, None, true);
+            self.truth
+                .lock()
+                .on_applied(self.me, self.epoch, position, None, true);
         }
     }
 
@@ -125,7 +133,15 @@ pub struct Machine {
 impl Process {
     /// Starts a validator as a node does: state, sign log, tracker and Raft group.
     pub async fn start(machine: Machine, common: Common) -> Result<Self, String> {
-        let Machine { me, kv, ink, clock, set, stalled_until, durability } = machine;
+        let Machine {
+            me,
+            kv,
+            ink,
+            clock,
+            set,
+            stalled_until,
+            durability,
+        } = machine;
         let store = LedgerStore::new(kv);
         let (core, sign_log) = open(me, &store, ink, &clock, &common)?;
         let failed = |error: mesh30k_ledger::state::StateError| error.to_string();
@@ -163,12 +179,33 @@ impl Process {
         let group = started.map_err(|error| format!("{error:?}"))?;
         // A member of a private mesh that has no seat follows the chain by block sync.
         if members.contains(&me.0) {
-            group.initialize(&members).await.map_err(|error| error.to_string())?;
+            group
+                .initialize(&members)
+                .await
+                .map_err(|error| error.to_string())?;
         }
         let pool = Arc::new(Mutex::new(Mempool::default()));
-        let validator =
-            Validator::new(me, validator_key(me.0), common.genesis.context(), Arc::clone(&shared), sign_log);
-        let process = Self { me, epoch, shared, store, pool, group, set, clock, ended, stalled_until, woken, common };
+        let validator = Validator::new(
+            me,
+            validator_key(me.0),
+            common.genesis.context(),
+            Arc::clone(&shared),
+            sign_log,
+        );
+        let process = Self {
+            me,
+            epoch,
+            shared,
+            store,
+            pool,
+            group,
+            set,
+            clock,
+            ended,
+            stalled_until,
+            woken,
+            common,
+        };
         SimRuntime::spawn(process.clone().drive(validator));
         Ok(process)
     }
@@ -181,9 +218,12 @@ impl Process {
         self.shared.core().has_ended()
     }
 
-    /// Returns whether this process's epoch has ended and its node is not in the next validator set.
+    /// Returns whether this process's epoch has ended and its node is not in the next validator
+    /// set.
     pub fn has_left(&self) -> bool {
-        let stays = |set: ValidatorSet| set.get(self.me).is_some() || self.common.genesis.kind().is_membership_closed();
+        let stays = |set: ValidatorSet| {
+            set.get(self.me).is_some() || self.common.genesis.kind().is_membership_closed()
+        };
         self.is_epoch_over() && !query::validator_set(&self.store).is_ok_and(stays)
     }
 
@@ -196,7 +236,11 @@ impl Process {
         let mut last_resend = 0;
         let mut catch_up = CatchUp::new(self.clock.now());
         let watchdog = Watchdog::new(TimeMs(now_ms()));
-        SimRuntime::spawn(run_watchdog(self.group.clone(), Arc::downgrade(&watchdog), || TimeMs(now_ms())));
+        SimRuntime::spawn(run_watchdog(
+            self.group.clone(),
+            Arc::downgrade(&watchdog),
+            || TimeMs(now_ms()),
+        ));
         while self.is_up() {
             SimRuntime::sleep(Duration::from_millis(1)).await;
             // Recording a vote blocks the loop while the disk stalls.
@@ -208,7 +252,12 @@ impl Process {
                 continue;
             }
             let now = self.clock.now();
-            let due = self.shared.core().tracker.next_wakeup().is_some_and(|at| at <= now);
+            let due = self
+                .shared
+                .core()
+                .tracker
+                .next_wakeup()
+                .is_some_and(|at| at <= now);
             let tick = now_ms() % 4 == self.me.0 % 4;
             if now_ms() >= last_resend + 1_000 {
                 last_resend = now_ms();
@@ -222,7 +271,10 @@ impl Process {
                 self.ask_for_blocks(wanted);
             }
             self.shared.core().push(|tracker| tracker.tick(now));
-            if !self.agree(&mut validator) || !self.propose(&mut validator) || !self.check_leader(&validator) {
+            if !self.agree(&mut validator)
+                || !self.propose(&mut validator)
+                || !self.check_leader(&validator)
+            {
                 self.ended.store(true, Ordering::Relaxed);
             }
             if self.has_left() {
@@ -249,7 +301,11 @@ impl Process {
         match effect {
             Effect::SendVote(signed) => {
                 self.common.truth.lock().on_vote(self.me, &signed);
-                for said in malice::votes(self.common.attack_of(self.me), *signed, &validator_key(self.me.0)) {
+                for said in malice::votes(
+                    self.common.attack_of(self.me),
+                    *signed,
+                    &validator_key(self.me.0),
+                ) {
                     self.to_others(move |peer, from| peer.on_vote(from, said));
                 }
             }
@@ -280,7 +336,9 @@ impl Process {
 
     fn ask_for_votes(&self, height: Height, attempt: u32) {
         let others = self.common.others(self.me);
-        let Some(to) = others.get(attempt as usize % others.len()).copied() else { return };
+        let Some(to) = others.get(attempt as usize % others.len()).copied() else {
+            return;
+        };
         let common = self.common.clone();
         let me = self.me;
         self.net().send(me.0, to.0, move || {
@@ -292,14 +350,21 @@ impl Process {
 
     fn ask_for_blocks(&self, wanted: BlockRequest) {
         let others = self.common.others(self.me);
-        let Some(to) = others.get(wanted.attempt as usize % others.len()).copied() else { return };
+        let Some(to) = others.get(wanted.attempt as usize % others.len()).copied() else {
+            return;
+        };
         let common = self.common.clone();
         let me = self.me;
         self.net().send(me.0, to.0, move || {
-            let Some(peer) = common.process(to) else { return };
+            let Some(peer) = common.process(to) else {
+                return;
+            };
             let heights = wanted.from.0..=wanted.to.0;
-            let stored = heights.map_while(|height| peer.store.block(Height(height)).ok().flatten());
-            let blocks: Vec<_> = stored.map(|stored| (stored.block, stored.certificate)).collect();
+            let stored =
+                heights.map_while(|height| peer.store.block(Height(height)).ok().flatten());
+            let blocks: Vec<_> = stored
+                .map(|stored| (stored.block, stored.certificate))
+                .collect();
             let common = common.clone();
             common.clone().net.send(to.0, me.0, move || {
                 if let Some(asker) = common.process(me).filter(|_| !blocks.is_empty()) {
@@ -312,7 +377,13 @@ impl Process {
     /// Sends this validator's votes or certificate for `height` to `asker`.
     fn answer_votes(&self, asker: NodeId, height: Height) {
         let answer = self.shared.core().tracker.answer(height);
-        let stored = || self.store.block(height).ok().flatten().map(|stored| stored.certificate);
+        let stored = || {
+            self.store
+                .block(height)
+                .ok()
+                .flatten()
+                .map(|stored| stored.certificate)
+        };
         let common = self.common.clone();
         let me = self.me;
         let certificate = match &answer {
@@ -320,15 +391,25 @@ impl Process {
             VoteAnswer::Votes(votes) if votes.is_empty() => stored(),
             VoteAnswer::Votes(_) => None,
         };
-        let votes = if let VoteAnswer::Votes(votes) = answer { votes } else { Vec::new() };
+        let votes = if let VoteAnswer::Votes(votes) = answer {
+            votes
+        } else {
+            Vec::new()
+        };
         self.net().send(me.0, asker.0, move || {
-            let Some(peer) = common.process(asker) else { return };
+            let Some(peer) = common.process(asker) else {
+                return;
+            };
             let now = peer.clock.now();
             if let Some(certificate) = certificate.clone() {
-                peer.shared.core().push(|tracker| tracker.on_certificate(now, me, certificate));
+                peer.shared
+                    .core()
+                    .push(|tracker| tracker.on_certificate(now, me, certificate));
             }
             for vote in &votes {
-                peer.shared.core().push(|tracker| tracker.on_vote(now, me, *vote));
+                peer.shared
+                    .core()
+                    .push(|tracker| tracker.on_vote(now, me, *vote));
             }
             peer.shared.wake();
         });
@@ -336,11 +417,16 @@ impl Process {
 
     pub fn on_vote(&self, from: NodeId, vote: mesh30k_ledger::finality::SignedVote) {
         let now = self.clock.now();
-        self.shared.core().push(|tracker| tracker.on_vote(now, from, vote));
+        self.shared
+            .core()
+            .push(|tracker| tracker.on_vote(now, from, vote));
         self.shared.wake();
     }
 
-    pub(super) fn to_others(&self, deliver: impl Fn(&Self, NodeId) + Clone + Send + Sync + 'static) {
+    pub(super) fn to_others(
+        &self,
+        deliver: impl Fn(&Self, NodeId) + Clone + Send + Sync + 'static,
+    ) {
         for to in self.common.others(self.me) {
             let common = self.common.clone();
             let me = self.me;
@@ -365,11 +451,19 @@ impl Process {
         }
         match validator.propose(term, &self.pool, &self.common.signatures) {
             Ok(Proposal::Block(block)) => {
-                self.common.truth.lock().on_leader(self.me, self.epoch, term);
+                self.common
+                    .truth
+                    .lock()
+                    .on_leader(self.me, self.epoch, term);
                 self.common.truth.lock().on_header(&block.header);
                 for block in malice::blocks(self, *block) {
                     let bytes = Bytes::from(encode(&block));
-                    SimRuntime::spawn(order(self.group.clone(), Arc::clone(&self.shared), bytes, term));
+                    SimRuntime::spawn(order(
+                        self.group.clone(),
+                        Arc::clone(&self.shared),
+                        bytes,
+                        term,
+                    ));
                 }
                 true
             }
@@ -395,14 +489,19 @@ impl Process {
     /// Validates a transaction and adds it to the mempool. Returns whether it is new.
     fn keep(&self, signed: &SignedTransaction) -> Result<bool, String> {
         let now = self.clock.now();
-        let mut assessed = assess(&self.store, now, std::slice::from_ref(signed)).map_err(|error| error.to_string())?;
-        let mut assessment = assessed.remove(0).map_err(|rejection| rejection.to_string())?;
+        let mut assessed = assess(&self.store, now, std::slice::from_ref(signed))
+            .map_err(|error| error.to_string())?;
+        let mut assessment = assessed
+            .remove(0)
+            .map_err(|rejection| rejection.to_string())?;
         if count_signed(&[signed], self.common.signatures.as_ref()) == 0 {
             return Err("it is not signed".to_owned());
         }
-        assessment.urgency = urgency(&self.store, now, signed).map_err(|error| error.to_string())?;
+        assessment.urgency =
+            urgency(&self.store, now, signed).map_err(|error| error.to_string())?;
         let mut pool = self.pool.lock();
-        pool.insert(now, signed.id(), signed.clone(), &assessment).map_err(|refusal| refusal.to_string())
+        pool.insert(now, signed.id(), signed.clone(), &assessment)
+            .map_err(|refusal| refusal.to_string())
     }
 
     fn send_on(&self, batch: Vec<SignedTransaction>) {
@@ -433,7 +532,11 @@ impl Process {
     }
 
     pub fn final_height(&self, id: &TxId) -> Option<Height> {
-        self.store.transaction(id).ok().flatten().map(|(height, _)| height)
+        self.store
+            .transaction(id)
+            .ok()
+            .flatten()
+            .map(|(height, _)| height)
     }
 }
 
@@ -447,11 +550,21 @@ fn open(
     let failed = |error: &dyn std::fmt::Display| error.to_string();
     if !query::is_initialized(store).map_err(|e| failed(&e))? {
         let changes = common.genesis.initial_changes().map_err(|e| failed(&e))?;
-        store.replace_state(&changes, None).map_err(|e| failed(&e))?;
+        store
+            .replace_state(&changes, None)
+            .map_err(|e| failed(&e))?;
     }
     let at = query::tip(store as &dyn StateRead).map_err(|e| failed(&e))?;
-    let genesis = FinalTip { height: at.height, block: at.block, commitment: Hash::ZERO, time: at.time };
-    let tip = store.final_tip().map_err(|e| failed(&e))?.unwrap_or(genesis);
+    let genesis = FinalTip {
+        height: at.height,
+        block: at.block,
+        commitment: Hash::ZERO,
+        time: at.time,
+    };
+    let tip = store
+        .final_tip()
+        .map_err(|e| failed(&e))?
+        .unwrap_or(genesis);
     let validators = query::validator_set(store).map_err(|e| failed(&e))?;
     let config = TrackerConfig {
         context: common.genesis.context(),
@@ -465,7 +578,12 @@ fn open(
     if log.is_none() {
         tracker.stop_voting();
     }
-    let mut core = Core::new(tracker, Proposer::new(clock.now()), store.clone(), Arc::clone(&common.signatures));
+    let mut core = Core::new(
+        tracker,
+        Proposer::new(clock.now()),
+        store.clone(),
+        Arc::clone(&common.signatures),
+    );
     core.set_network_kind(common.genesis.kind());
     if let Some(mistake) = common.mistake {
         core.plant(mistake);
@@ -480,8 +598,12 @@ pub fn open_sign_log(
     tip: &FinalTip,
 ) -> Result<Option<SignLog<SimFile>>, String> {
     let expected = match ink {
-        SimFile::Forgetful => SignLogExpectation::Fresh { first_epoch: Epoch(0) },
-        SimFile::Kept(_) => store.expected_sign_log(me, tip).map_err(|e| e.to_string())?,
+        SimFile::Forgetful => SignLogExpectation::Fresh {
+            first_epoch: Epoch(0),
+        },
+        SimFile::Kept(_) => store
+            .expected_sign_log(me, tip)
+            .map_err(|e| e.to_string())?,
     };
     let log = SignLog::over(ink, validator_key(me.0).public(), expected).ok();
     if log.is_some() {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use mesh30k_chain_core::{
-    LedgerStore, Restart, SignedRestart, SignedStatement, apply_restart, make_statement, recover_alone,
+    LedgerStore, Restart, SignedRestart, SignedStatement, apply_restart, make_statement,
+    recover_alone,
 };
 use mesh30k_consensus::finality::HaltCause;
 use mesh30k_consensus::group::GroupId;
@@ -43,7 +44,11 @@ impl World {
     fn stopped(&self, node: NodeId) -> Stopped {
         let host = &self.hosts[&node];
         let kv: Arc<dyn KvStore> = Arc::new(host.disk.open());
-        Stopped { store: LedgerStore::new(Arc::clone(&kv)), kv, ink: SimFile::Kept(host.ink.clone()) }
+        Stopped {
+            store: LedgerStore::new(Arc::clone(&kv)),
+            kv,
+            ink: SimFile::Kept(host.ink.clone()),
+        }
     }
 
     /// Returns the recovery statement of a stopped validator.
@@ -54,7 +59,15 @@ impl World {
         let log = RaftLog::open(kv, GroupId::global(epoch.0, round.0), Durability::Synced).unwrap();
         let tip = store.final_tip().unwrap().unwrap();
         let mut sign_log = open_sign_log(node, &store, ink, &tip).unwrap().unwrap();
-        make_statement(&store, &log, &mut sign_log, node, &validator_key(node.0), TimeMs(START_MS + now_ms())).unwrap()
+        make_statement(
+            &store,
+            &log,
+            &mut sign_log,
+            node,
+            &validator_key(node.0),
+            TimeMs(START_MS + now_ms()),
+        )
+        .unwrap()
     }
 
     /// Stops a node without losing its unsynced writes.
@@ -67,7 +80,14 @@ impl World {
     pub fn recover_alone(&self, node: NodeId) -> usize {
         let store = self.stopped(node).store;
         let now = TimeMs(START_MS + now_ms());
-        let retained = recover_alone(&store, node, &validator_key(node.0), &key("host", node.0), now).unwrap();
+        let retained = recover_alone(
+            &store,
+            node,
+            &validator_key(node.0),
+            &key("host", node.0),
+            now,
+        )
+        .unwrap();
         self.hosts[&node].disk.flush();
         let epoch = query::epoch(&store).unwrap();
         let validators = query::validator_set(&store).unwrap();
@@ -80,13 +100,25 @@ impl World {
         let store = self.stopped(statements[0].statement.node).store;
         let old = query::validator_set(&store).unwrap();
         let stays = |node: NodeId| statements.iter().any(|one| one.statement.node == node);
-        let new = ValidatorSet(old.0.iter().copied().filter(|seat| stays(seat.node)).collect());
-        let at = (query::epoch(&store).unwrap(), query::tip(&store).unwrap().round);
+        let new = ValidatorSet(
+            old.0
+                .iter()
+                .copied()
+                .filter(|seat| stays(seat.node))
+                .collect(),
+        );
+        let at = (
+            query::epoch(&store).unwrap(),
+            query::tip(&store).unwrap().round,
+        );
         let context = query::context(&store).unwrap();
         let until = TimeMs(START_MS + now_ms() + 60_000);
         let order = Restart::compose(context, statements, &old, new, at, until).unwrap();
         let signatures = [0, 2].map(|n| order.sign(&key("operator", n))).to_vec();
-        SignedRestart { signatures, ..SignedRestart::unsigned(&store, order).unwrap() }
+        SignedRestart {
+            signatures,
+            ..SignedRestart::unsigned(&store, order).unwrap()
+        }
     }
 
     /// Stops these nodes, builds a restart command, applies it on each and restarts them.
@@ -100,10 +132,17 @@ impl World {
         for node in nodes {
             let store = self.stopped(*node).store;
             let tip = apply_restart(&store, &signed, halted, now).unwrap();
-            assert_eq!(apply_restart(&store, &signed, halted, now).unwrap(), tip, "once more changes nothing");
+            assert_eq!(
+                apply_restart(&store, &signed, halted, now).unwrap(),
+                tip,
+                "once more changes nothing"
+            );
             self.hosts[node].disk.flush();
         }
-        self.common.truth.lock().on_restart(signed.command.epoch, signed.command.validators.clone());
+        self.common
+            .truth
+            .lock()
+            .on_restart(signed.command.epoch, signed.command.validators.clone());
         *self.common.order.lock() = Some(signed);
         for node in nodes {
             self.restart(*node).await;

@@ -30,7 +30,11 @@ use super::{Plan, now_ms};
 
 pub const ACCOUNTS: u64 = 6;
 /// Short log retention, so that a validator needs a snapshot after an outage.
-const RETENTION: Retention = Retention { snapshot_every: 40, keep: 10, purge_batch: 5 };
+const RETENTION: Retention = Retention {
+    snapshot_every: 40,
+    keep: 10,
+    purge_batch: 5,
+};
 
 /// Maximum clock error, in ms.
 const HOUR_MS: i64 = 3_600_000;
@@ -57,12 +61,19 @@ pub struct Common {
 
 impl Common {
     pub fn process(&self, node: NodeId) -> Option<Process> {
-        self.processes.lock().get(&node).filter(|process| process.is_up()).cloned()
+        self.processes
+            .lock()
+            .get(&node)
+            .filter(|process| process.is_up())
+            .cloned()
     }
 
     /// Returns all hosts except `me`.
     pub fn others(&self, me: NodeId) -> Vec<NodeId> {
-        (1..=self.hosts).map(NodeId).filter(|node| *node != me).collect()
+        (1..=self.hosts)
+            .map(NodeId)
+            .filter(|node| *node != me)
+            .collect()
     }
 
     /// Makes a validator Byzantine from now on.
@@ -75,7 +86,10 @@ impl Common {
 
     /// Returns whether this validator knows that it has lost its seat.
     pub fn has_left(&self, node: NodeId) -> bool {
-        self.processes.lock().get(&node).is_some_and(Process::has_left)
+        self.processes
+            .lock()
+            .get(&node)
+            .is_some_and(Process::has_left)
     }
 
     pub fn is_decayed(&self, node: NodeId) -> bool {
@@ -91,7 +105,8 @@ impl Common {
         let certificate = stored.certificate.clone();
         let feed = Arc::clone(&self.feed);
         self.net.send(from.0, OBSERVER.0, move || {
-            feed.lock().push_back((from, block.clone(), certificate.clone()));
+            feed.lock()
+                .push_back((from, block.clone(), certificate.clone()));
         });
     }
 }
@@ -119,7 +134,13 @@ pub struct World {
 
 impl World {
     pub async fn start(seed: u64, plan: Plan) -> Self {
-        Self::of(seed, plan, super::genesis::genesis(plan.validators(), ACCOUNTS), plan.validators()).await
+        Self::of(
+            seed,
+            plan,
+            super::genesis::genesis(plan.validators(), ACCOUNTS),
+            plan.validators(),
+        )
+        .await
     }
 
     /// Starts `hosts` hosts, which need not be validators in the genesis.
@@ -148,13 +169,26 @@ impl World {
             decayed: false,
             refuses: false,
         };
-        let hosts = common.others(NodeId(0)).into_iter().map(|node| (node, host())).collect();
+        let hosts = common
+            .others(NodeId(0))
+            .into_iter()
+            .map(|node| (node, host()))
+            .collect();
         let rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut world = Self { common, plan, rng, hosts, most_fast: 0, faults: BTreeMap::new() };
+        let mut world = Self {
+            common,
+            plan,
+            rng,
+            hosts,
+            most_fast: 0,
+            faults: BTreeMap::new(),
+        };
         for node in world.nodes() {
             world.restart(node).await;
         }
-        SimRuntime::spawn(Follower::new(world.common.clone(), Arc::clone(&world.common.feed)).run());
+        SimRuntime::spawn(
+            Follower::new(world.common.clone(), Arc::clone(&world.common.feed)).run(),
+        );
         world
     }
 
@@ -164,7 +198,10 @@ impl World {
 
     /// Returns the validators that still have a seat and an intact disk.
     pub fn sound(&self) -> Vec<NodeId> {
-        let sound = self.hosts.iter().filter(|(node, host)| !host.decayed && !self.common.has_left(**node));
+        let sound = self
+            .hosts
+            .iter()
+            .filter(|(node, host)| !host.decayed && !self.common.has_left(**node));
         sound.map(|(node, _)| *node).collect()
     }
 
@@ -178,13 +215,20 @@ impl World {
 
     pub async fn restart(&mut self, me: NodeId) {
         let seed = self.rng.random();
-        let Some(host) = self.hosts.get_mut(&me) else { return };
+        let Some(host) = self.hosts.get_mut(&me) else {
+            return;
+        };
         if self.common.process(me).is_some() || host.refuses {
             return;
         }
         host.incarnation += 1;
         let kv: Arc<dyn KvStore> = Arc::new(host.disk.open());
-        SimRuntime::spawn(flusher(host.disk.clone(), Arc::clone(&kv), Arc::clone(&host.stalled_until), seed));
+        SimRuntime::spawn(flusher(
+            host.disk.clone(),
+            Arc::clone(&kv),
+            Arc::clone(&host.stalled_until),
+            seed,
+        ));
         let set = GroupSet::new(GroupSetConfig {
             me: me.0,
             store_id: StoreId([u8::try_from(me.0).unwrap(); 32]),
@@ -202,7 +246,15 @@ impl World {
         };
         let clock = host.clock.clone();
         let stalled_until = Arc::clone(&host.stalled_until);
-        let machine = Machine { me, kv, ink, clock, set: set.clone(), stalled_until, durability };
+        let machine = Machine {
+            me,
+            kv,
+            ink,
+            clock,
+            set: set.clone(),
+            stalled_until,
+            durability,
+        };
         match Process::start(machine, self.common.clone()).await {
             Ok(process) => {
                 self.common.net.connect(me.0, host.incarnation, set);
@@ -210,8 +262,8 @@ impl World {
                 self.common.truth.lock().tell(format!("{me} starts"));
             }
             Err(reason) => {
-                // Only disk corruption may prevent a start. In production, an operator would have to repair such a
-                // node.
+                // Only disk corruption may prevent a start. In production, an operator would have
+                // to repair such a node.
                 let mut truth = self.common.truth.lock();
                 truth.tell(format!("{me} refuses to start: {reason}"));
                 if !host.decayed && truth.honest_disks {
@@ -225,22 +277,29 @@ impl World {
 
     /// Crashes a process. The disk keeps all synced writes and a random part of the rest.
     ///
-    /// Does nothing to a validator that has lost its seat. Such a node only serves stored data, which these tests do
-    /// not cover.
+    /// Does nothing to a validator that has lost its seat. Such a node only serves stored data,
+    /// which these tests do not cover.
     pub async fn crash(&mut self, me: NodeId) {
         if self.common.has_left(me) {
             return;
         }
         let process = self.common.processes.lock().remove(&me);
         let Some(process) = process else { return };
-        process.ended.store(true, std::sync::atomic::Ordering::Relaxed);
+        process
+            .ended
+            .store(true, std::sync::atomic::Ordering::Relaxed);
         self.common.net.disconnect(me.0);
-        let Some(host) = self.hosts.get_mut(&me) else { return };
+        let Some(host) = self.hosts.get_mut(&me) else {
+            return;
+        };
         host.disk.fill(false);
         let keep = self.rng.random_range(0..=host.disk.unsynced_bytes());
         let report = host.disk.crash(keep);
         host.ink.lose_unsynced();
-        self.tell(format!("{me} crashes: {} batches lost, {} kept", report.lost_batches, report.kept_batches));
+        self.tell(format!(
+            "{me} crashes: {} batches lost, {} kept",
+            report.lost_batches, report.kept_batches
+        ));
         self.count("crash");
         process.set.end_all().await;
     }
@@ -248,11 +307,22 @@ impl World {
     /// Cleans up the processes that exited on their own, for example after a storage failure.
     pub async fn sweep(&mut self) {
         for node in self.nodes() {
-            let ended = self.common.processes.lock().get(&node).is_some_and(|process| !process.is_up());
+            let ended = self
+                .common
+                .processes
+                .lock()
+                .get(&node)
+                .is_some_and(|process| !process.is_up());
             if ended {
                 self.tell(format!("{node} exited"));
-                let over = self.common.processes.lock().get(&node).is_some_and(Process::is_epoch_over);
-                // A new process takes over for the next epoch, usually without losing unsynced writes.
+                let over = self
+                    .common
+                    .processes
+                    .lock()
+                    .get(&node)
+                    .is_some_and(Process::is_epoch_over);
+                // A new process takes over for the next epoch, usually without losing unsynced
+                // writes.
                 if over && self.rng.random_range(0..4) > 0 {
                     self.hosts[&node].disk.flush();
                 }
@@ -262,7 +332,11 @@ impl World {
     }
 
     pub(super) fn pick(&mut self) -> NodeId {
-        let nodes: Vec<NodeId> = self.nodes().into_iter().filter(|node| !self.common.has_left(*node)).collect();
+        let nodes: Vec<NodeId> = self
+            .nodes()
+            .into_iter()
+            .filter(|node| !self.common.has_left(*node))
+            .collect();
         nodes[self.rng.random_range(0..nodes.len())]
     }
 
@@ -324,7 +398,9 @@ impl World {
             delay_us: 100..most,
         };
         self.count("weather");
-        self.tell(format!("the network loses, repeats and delays: {weather:?}"));
+        self.tell(format!(
+            "the network loses, repeats and delays: {weather:?}"
+        ));
         self.common.net.set_conditions(weather);
     }
 
@@ -346,7 +422,11 @@ impl World {
         self.count("clock");
         self.tell(format!("the clock of {node} is off by {error} ms"));
         self.hosts[&node].clock.set_error_ms(error);
-        let fast = self.hosts.values().filter(|host| host.clock.error_ms() >= HOUR_MS).count();
+        let fast = self
+            .hosts
+            .values()
+            .filter(|host| host.clock.error_ms() >= HOUR_MS)
+            .count();
         self.most_fast = self.most_fast.max(fast);
     }
 
@@ -375,16 +455,26 @@ impl World {
         }
     }
 
-    /// Flips one bit on one disk. This happens at most once per run, because the chain tolerates only one permanent
-    /// failure. An attacker counts as that failure.
+    /// Flips one bit on one disk. This happens at most once per run, because the chain tolerates
+    /// only one permanent failure. An attacker counts as that failure.
     async fn decay(&mut self, node: NodeId) {
-        if self.plan.lying_disks || self.plan.intrusion.is_some() || self.hosts.values().any(|host| host.decayed) {
+        if self.plan.lying_disks
+            || self.plan.intrusion.is_some()
+            || self.hosts.values().any(|host| host.decayed)
+        {
             return;
         }
         self.crash(node).await;
-        let Some(host) = self.hosts.get_mut(&node) else { return };
-        let table = [Table::RaftLog, Table::RaftMeta, Table::State, Table::Blocks][self.rng.random_range(0..4)];
-        let keys = host.disk.open().scan(table, &[], None, ScanLimit::entries(usize::MAX)).unwrap_or_default();
+        let Some(host) = self.hosts.get_mut(&node) else {
+            return;
+        };
+        let table = [Table::RaftLog, Table::RaftMeta, Table::State, Table::Blocks]
+            [self.rng.random_range(0..4)];
+        let keys = host
+            .disk
+            .open()
+            .scan(table, &[], None, ScanLimit::entries(usize::MAX))
+            .unwrap_or_default();
         if keys.is_empty() {
             return;
         }
@@ -401,7 +491,11 @@ impl World {
 
     async fn move_leadership(&mut self, node: NodeId) {
         let to = self.pick();
-        if let Some(process) = self.common.process(node).filter(|process| process.group.is_leader()) {
+        if let Some(process) = self
+            .common
+            .process(node)
+            .filter(|process| process.group.is_leader())
+        {
             process.group.transfer_leader(to.0).await.ok();
         }
     }
@@ -409,7 +503,10 @@ impl World {
     /// Sets whether a disk is full. All writes to a full disk fail.
     pub fn fill(&self, node: NodeId, full: bool) {
         self.hosts[&node].disk.fill(full);
-        self.tell(format!("the disk of {node} {}", if full { "is full" } else { "has room" }));
+        self.tell(format!(
+            "the disk of {node} {}",
+            if full { "is full" } else { "has room" }
+        ));
     }
 
     /// Stalls a disk for `ms` milliseconds.
@@ -425,7 +522,8 @@ impl World {
         }
     }
 
-    /// Simulates an idle hour by advancing all clocks. Nothing else in the simulation reads the time of day.
+    /// Simulates an idle hour by advancing all clocks. Nothing else in the simulation reads the
+    /// time of day.
     pub fn pass_an_hour(&mut self) {
         self.tell("an hour passes");
         self.count("hour");
@@ -451,8 +549,14 @@ impl World {
     }
 }
 
-/// Simulates fsync latency: flushes pending writes after a short random delay, until the disk crashes.
-async fn flusher(disk: MemDisk, store: Arc<dyn KvStore>, stalled_until: Arc<Mutex<u64>>, seed: u64) {
+/// Simulates fsync latency: flushes pending writes after a short random delay, until the disk
+/// crashes.
+async fn flusher(
+    disk: MemDisk,
+    store: Arc<dyn KvStore>,
+    stalled_until: Arc<Mutex<u64>>,
+    seed: u64,
+) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     while store.get(Table::Misc, b"").is_ok() {
         SimRuntime::sleep(Duration::from_micros(rng.random_range(200..4_000))).await;

@@ -1,6 +1,7 @@
 //! Real backlogs and real host queues, connected by messages that take time.
 //!
-//! Hosts never change here, so surveys are answered at once, and the timers that only repeat them are left out.
+//! Hosts never change here, so surveys are answered at once, and the timers that only repeat them
+//! are left out.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -53,7 +54,10 @@ struct Mesh<'a> {
 /// Returns the start time of each job. The first two people share a node.
 pub(super) fn run(cpus: &[u32], jobs: &[Job], depth: usize) -> Vec<u64> {
     let (initial, unsubmitted) = submissions(jobs, depth);
-    let guest = Person { node: NodeId(0), token: Some("guest".parse().unwrap()) };
+    let guest = Person {
+        node: NodeId(0),
+        token: Some("guest".parse().unwrap()),
+    };
     let mut mesh = Mesh {
         jobs,
         unsubmitted,
@@ -75,12 +79,19 @@ pub(super) fn run(cpus: &[u32], jobs: &[Job], depth: usize) -> Vec<u64> {
         mesh.now_ms = now_ms;
         mesh.handle(host, event);
     }
-    mesh.starts_ms.into_iter().map(|start_ms| start_ms.expect("a job never started")).collect()
+    mesh.starts_ms
+        .into_iter()
+        .map(|start_ms| start_ms.expect("a job never started"))
+        .collect()
 }
 
 impl Host {
     fn new(cpus: u32) -> Self {
-        let machine = Capacity { cpus, memory_bytes: u64::from(cpus) << 32, gpus: 0 };
+        let machine = Capacity {
+            cpus,
+            memory_bytes: u64::from(cpus) << 32,
+            gpus: 0,
+        };
         Self {
             queue: Queue::new(machine, machine, 0),
             reservations: BTreeMap::new(),
@@ -90,7 +101,11 @@ impl Host {
     }
 
     fn take_reservation(&mut self, key: Key) -> Ticket {
-        let (&ticket, _) = self.reservations.iter().find(|(_, other)| **other == key).unwrap();
+        let (&ticket, _) = self
+            .reservations
+            .iter()
+            .find(|(_, other)| **other == key)
+            .unwrap();
         self.reservations.remove(&ticket);
         ticket
     }
@@ -98,10 +113,22 @@ impl Host {
 
 impl Mesh<'_> {
     fn submit(&mut self, job: usize) {
-        let demand =
-            Demand { person: self.person(job), needs: Hash::of(&self.jobs[job].cpus.to_le_bytes()), is_call: false };
-        let class = Class { demand, program: Hash::ZERO, has_probation: false };
-        let entry = Entry { sequence: job as u64, class, has_several_parts: false, deadline: None };
+        let demand = Demand {
+            person: self.person(job),
+            needs: Hash::of(&self.jobs[job].cpus.to_le_bytes()),
+            is_call: false,
+        };
+        let class = Class {
+            demand,
+            program: Hash::ZERO,
+            has_probation: false,
+        };
+        let entry = Entry {
+            sequence: job as u64,
+            class,
+            has_several_parts: false,
+            deadline: None,
+        };
         let now = TimeMs(self.now_ms);
         self.backlog(demand.person.node).push(entry, now);
     }
@@ -137,7 +164,11 @@ impl Mesh<'_> {
         while let Some(ticket) = self.hosts[host].queue.admit(now_ms) {
             match self.hosts[host].jobs.remove(&ticket) {
                 Some(job) => self.start(host, ticket, job),
-                None => self.send(LATENCY_MS, host, Event::Granted(self.hosts[host].reservations[&ticket])),
+                None => self.send(
+                    LATENCY_MS,
+                    host,
+                    Event::Granted(self.hosts[host].reservations[&ticket]),
+                ),
             }
         }
         if !self.hosts[host].has_timer
@@ -151,7 +182,9 @@ impl Mesh<'_> {
     fn read_holdings(&mut self, host: usize) {
         let is_wanted = self.hosts[host].queue.holdings_interval_ms().is_some();
         let others = (0..self.hosts.len()).filter(|other| is_wanted && *other != host);
-        let holdings: Vec<_> = others.flat_map(|other| self.hosts[other].queue.holdings(self.now_ms)).collect();
+        let holdings: Vec<_> = others
+            .flat_map(|other| self.hosts[other].queue.holdings(self.now_ms))
+            .collect();
         self.hosts[host].queue.set_elsewhere(&holdings, self.now_ms);
         self.hosts[host].has_timer = false;
     }
@@ -159,7 +192,11 @@ impl Mesh<'_> {
     fn start(&mut self, host: usize, ticket: Ticket, job: usize) {
         let now = TimeMs(self.now_ms);
         let node = self.person(job).node;
-        assert_eq!(self.starts_ms[job].replace(now.0), None, "job {job} started twice");
+        assert_eq!(
+            self.starts_ms[job].replace(now.0),
+            None,
+            "job {job} started twice"
+        );
         self.send(self.jobs[job].length_ms, host, Event::End { ticket, job });
         self.backlog(node).on_running(job as u64);
         self.backlog(node).on_placed(job as u64, now);
@@ -174,19 +211,40 @@ impl Mesh<'_> {
         let mut has_surveyed = false;
         for action in self.backlog(node).poll(now) {
             let (delay_ms, on, event) = match action {
-                Action::Survey { class, sequence, .. } => {
+                Action::Survey {
+                    class, sequence, ..
+                } => {
                     let hosts = self.survey(sequence as usize);
                     self.backlog(node).on_survey(class, hosts, now);
                     has_surveyed = true;
                     continue;
                 }
-                Action::Reserve { reservation, on, sequence } => {
-                    (LATENCY_MS, on, Event::Reserve { key: (node, reservation), job: sequence as usize })
+                Action::Reserve {
+                    reservation,
+                    on,
+                    sequence,
+                } => (
+                    LATENCY_MS,
+                    on,
+                    Event::Reserve {
+                        key: (node, reservation),
+                        job: sequence as usize,
+                    },
+                ),
+                Action::Release { reservation, on } => {
+                    (LATENCY_MS, on, Event::Release((node, reservation)))
                 }
-                Action::Release { reservation, on } => (LATENCY_MS, on, Event::Release((node, reservation))),
-                Action::Start { sequence, turn: Turn::Granted { on, reservation } } => {
-                    (DISPATCH_MS, on, Event::Run { key: (node, reservation), job: sequence as usize })
-                }
+                Action::Start {
+                    sequence,
+                    turn: Turn::Granted { on, reservation },
+                } => (
+                    DISPATCH_MS,
+                    on,
+                    Event::Run {
+                        key: (node, reservation),
+                        job: sequence as usize,
+                    },
+                ),
                 other => panic!("unexpected {other:?}"),
             };
             self.send(delay_ms, on.host.0 as usize, event);
@@ -197,14 +255,27 @@ impl Mesh<'_> {
     }
 
     fn survey(&self, job: usize) -> Hosts {
-        let suitable = (0..).zip(&self.hosts).filter(|(_, host)| host.queue.capacity(true).cpus >= self.jobs[job].cpus);
-        let ranked = suitable.map(|(id, _)| CandidateId { host: NodeId(id), agent: None }).collect();
-        Hosts::Free { ranked, has_room: false }
+        let suitable = (0..)
+            .zip(&self.hosts)
+            .filter(|(_, host)| host.queue.capacity(true).cpus >= self.jobs[job].cpus);
+        let ranked = suitable
+            .map(|(id, _)| CandidateId {
+                host: NodeId(id),
+                agent: None,
+            })
+            .collect();
+        Hosts::Free {
+            ranked,
+            has_room: false,
+        }
     }
 
     fn claim(&self, host: usize, job: usize) -> Claim {
         let person = self.person(job);
-        let request = ResourceRequest { cpus: self.jobs[job].cpus, ..ResourceRequest::default() };
+        let request = ResourceRequest {
+            cpus: self.jobs[job].cpus,
+            ..ResourceRequest::default()
+        };
         let needs = request.on(self.hosts[host].queue.capacity(true));
         Claim {
             person,
@@ -225,6 +296,7 @@ impl Mesh<'_> {
 
     fn send(&mut self, delay_ms: u64, host: usize, event: Event) {
         self.sent += 1;
-        self.events.insert((self.now_ms + delay_ms, self.sent), (host, event));
+        self.events
+            .insert((self.now_ms + delay_ms, self.sent), (host, event));
     }
 }

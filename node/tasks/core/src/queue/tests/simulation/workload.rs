@@ -30,22 +30,37 @@ impl Job {
     }
 }
 
-/// Returns a trace's jobs. One that is wider than `cpus_max` becomes a job for such a whole machine.
+/// Returns a trace's jobs. One that is wider than `cpus_max` becomes a job for such a whole
+/// machine.
 pub(super) fn trace(name: &str, cpus_max: u32) -> Vec<Job> {
     let text = read_to_string(GzDecoder::new(TRACES)).unwrap();
     let job = |line: &str| {
         let fields: Vec<_> = line.split(',').collect();
         let length_s: u64 = fields[2].parse().unwrap();
-        Job { person: 0, cpus: cpus_max.min(fields[3].parse().unwrap()), length_ms: length_s * 1_000 }
+        Job {
+            person: 0,
+            cpus: cpus_max.min(fields[3].parse().unwrap()),
+            length_ms: length_s * 1_000,
+        }
     };
-    text.lines().filter(|line| line.starts_with(name)).map(job).collect()
+    text.lines()
+        .filter(|line| line.starts_with(name))
+        .map(job)
+        .collect()
 }
 
-/// Returns the first `depth` jobs of each person, and the others. A person submits one more whenever a job starts.
+/// Returns the first `depth` jobs of each person, and the others. A person submits one more
+/// whenever a job starts.
 pub(super) fn submissions(jobs: &[Job], depth: usize) -> (Vec<usize>, [VecDeque<usize>; PEOPLE]) {
-    let mut later: [VecDeque<_>; PEOPLE] =
-        std::array::from_fn(|person| (0..jobs.len()).filter(|job| jobs[*job].person == person).collect());
-    let mut initial: Vec<_> = later.iter_mut().flat_map(|own| own.drain(..depth.min(own.len()))).collect();
+    let mut later: [VecDeque<_>; PEOPLE] = std::array::from_fn(|person| {
+        (0..jobs.len())
+            .filter(|job| jobs[*job].person == person)
+            .collect()
+    });
+    let mut initial: Vec<_> = later
+        .iter_mut()
+        .flat_map(|own| own.drain(..depth.min(own.len())))
+        .collect();
     initial.sort_unstable();
     (initial, later)
 }
@@ -58,7 +73,9 @@ pub(super) fn divide(jobs: &mut [Job], split: Split) {
     for job in by_size {
         let person = match split {
             Split::Mixed => (0..PEOPLE).min_by_key(|person| cpu_ms[*person]),
-            Split::BySize => (0..PEOPLE).find(|person| cpu_ms[*person] * (PEOPLE as u64) < total_cpu_ms),
+            Split::BySize => {
+                (0..PEOPLE).find(|person| cpu_ms[*person] * (PEOPLE as u64) < total_cpu_ms)
+            }
         };
         job.person = person.unwrap();
         cpu_ms[job.person] += job.cpu_ms();

@@ -1,7 +1,8 @@
 //! An attacker that holds the keys of one validator and sends hand-made Raft frames.
 //!
-//! It shares no logic with a real validator, so no check on the sending side restrains it. It never follows a leader
-//! and never votes for a block. The fault simulation and the process tests in `tests/tests/extended/byzantine` both use it.
+//! It shares no logic with a real validator, so no check on the sending side restrains it. It never
+//! follows a leader and never votes for a block. The fault simulation and the process tests in
+//! `tests/tests/extended/byzantine` both use it.
 
 mod wire;
 
@@ -27,7 +28,8 @@ pub use wire::{Credentials, Wire};
 const TICK: Duration = Duration::from_millis(100);
 /// How far [`Abuse::FutureBlock`] postdates its block: ten years, in ms.
 const YEARS_MS: u64 = 10 * 365 * 86_400_000;
-/// How far the other abuses postdate a block, in ms. It is just within the limit that followers enforce.
+/// How far the other abuses postdate a block, in ms. It is just within the limit that followers
+/// enforce.
 const TOLERATED_MS: u64 = 9_000;
 
 /// How the attacker tries to become the leader. It tries again whenever it loses its followers.
@@ -41,7 +43,8 @@ pub enum Takeover {
     ForcedElection,
     /// Wins regular elections, by being the first candidate after the leader's lease has expired.
     Election,
-    /// Wins one regular election. It then resigns and transfers leadership to itself, which needs no pre-votes.
+    /// Wins one regular election. It then resigns and transfers leadership to itself, which needs
+    /// no pre-votes.
     Resignation,
 }
 
@@ -63,12 +66,14 @@ pub enum Abuse {
     Vanish,
     /// Commits valid blocks without transactions.
     Censor,
-    /// Censors with postdated blocks. Their votes are delayed, so the block pipeline always looks full.
+    /// Censors with postdated blocks. Their votes are delayed, so the block pipeline always looks
+    /// full.
     Postdate,
-    /// Sends blocks to a Raft majority only. Without the attacker's vote they cannot become final, so the pipeline fills.
+    /// Sends blocks to a Raft majority only. Without the attacker's vote they cannot become final,
+    /// so the pipeline fills.
     Starve,
-    /// Sends only heartbeats, and only to one follower. That follower cannot suspend it alone, and the others cannot
-    /// elect a leader without that follower.
+    /// Sends only heartbeats, and only to one follower. That follower cannot suspend it alone, and
+    /// the others cannot elect a leader without that follower.
     Divide,
     /// Dates each block a tolerated step after the previous one, to move block time far ahead.
     Ratchet,
@@ -76,8 +81,8 @@ pub enum Abuse {
     FutureBlock,
     /// Sends a membership in which it is the only voter, and claims that it is committed.
     SoleVoter,
-    /// Commits two blocks at one log index, one on its first follower and one on the others, and falls silent. The
-    /// headers name different terms.
+    /// Commits two blocks at one log index, one on its first follower and one on the others, and
+    /// falls silent. The headers name different terms.
     SplitOrder,
     /// Like `SplitOrder`, but its first follower gets a blank entry. No two signatures conflict.
     SplitOmit,
@@ -85,10 +90,12 @@ pub enum Abuse {
     SplitThreeWays,
     /// Like `SplitOrder`, but its first follower gets the same header with an invalid signature.
     SplitForgery,
-    /// Commits a block on its first follower and a blank entry on the others, and keeps sending heartbeats.
+    /// Commits a block on its first follower and a blank entry on the others, and keeps sending
+    /// heartbeats.
     HideBlock,
-    /// Sends its first follower a snapshot with a log index that is far too high, and falls silent. The snapshot names
-    /// an old term, so that this follower cannot win the next election and pass the index on.
+    /// Sends its first follower a snapshot with a log index that is far too high, and falls silent.
+    /// The snapshot names an old term, so that this follower cannot win the next election and pass
+    /// the index on.
     FalseSnapshot,
 }
 
@@ -121,7 +128,8 @@ impl Remote {
     }
 }
 
-/// Returns the header of an empty block that extends the chain, dated now. The attacker sets the term and the proposer.
+/// Returns the header of an empty block that extends the chain, dated now. The attacker sets the
+/// term and the proposer.
 pub type NextHeader = Box<dyn Fn() -> Option<Header> + Send + Sync>;
 
 pub struct Attacker<RT> {
@@ -166,16 +174,23 @@ struct Follower {
 }
 
 impl Tenure {
-    /// Appends an entry to the log of each follower. `payload` gets the follower's position in the list.
+    /// Appends an entry to the log of each follower. `payload` gets the follower's position in the
+    /// list.
     fn push(&mut self, payload: impl Fn(usize) -> Payload) {
         for (nth, follower) in self.followers.iter_mut().enumerate() {
-            follower.unsent.push(Entry { log_id: log_id(self.proof.term, self.next_index), payload: payload(nth) });
+            follower.unsent.push(Entry {
+                log_id: log_id(self.proof.term, self.next_index),
+                payload: payload(nth),
+            });
         }
         self.next_index += 1;
     }
 
     fn up_to_date(&self) -> usize {
-        self.followers.iter().filter(|follower| follower.unsent.is_empty()).count()
+        self.followers
+            .iter()
+            .filter(|follower| follower.unsent.is_empty())
+            .count()
     }
 }
 
@@ -203,9 +218,13 @@ impl<RT: AsyncRuntime> Attacker<RT> {
         self.peers.len().div_ceil(2)
     }
 
-    /// Sends pre-vote requests. They change nothing, and the responses reveal each peer's term and log.
+    /// Sends pre-vote requests. They change nothing, and the responses reveal each peer's term and
+    /// log.
     async fn probe(&self, known: &mut Known) -> Vec<Ballot> {
-        let asked = self.peers.iter().map(|peer| self.wire.pre_vote(*peer, known.term + 1, known.log));
+        let asked = self
+            .peers
+            .iter()
+            .map(|peer| self.wire.pre_vote(*peer, known.term + 1, known.log));
         let ballots: Vec<Ballot> = join_all(asked).await.into_iter().flatten().collect();
         known.learn(&ballots);
         ballots
@@ -213,24 +232,36 @@ impl<RT: AsyncRuntime> Attacker<RT> {
 
     /// Tries to start the next term. Returns the proof of election to present in it.
     async fn take_over(&self, takeover: Takeover, known: &mut Known) -> Option<Proof> {
-        if let Some(mut proof) = known.held.take().filter(|_| takeover == Takeover::Resignation) {
+        if let Some(mut proof) = known
+            .held
+            .take()
+            .filter(|_| takeover == Takeover::Resignation)
+        {
             proof.resignation = Some(self.wire.sign(Stage::Resignation, proof.term));
             return self.campaign(proof.term + 1, &proof, true, known).await;
         }
         let term = known.term + 1;
-        let pre_votes = self.wire.proof(Stage::PreVote, term, &self.probe(known).await);
+        let pre_votes = self
+            .wire
+            .proof(Stage::PreVote, term, &self.probe(known).await);
         match takeover {
             Takeover::Claim | Takeover::ForgedVotes => {
                 known.term += 1;
                 let mut proof = self.wire.proof(Stage::Vote, known.term, &[]);
                 if takeover == Takeover::ForgedVotes {
                     let own = self.wire.sign(Stage::Vote, known.term);
-                    proof.grants.extend(self.peers.iter().map(|peer| (peer.0, own)));
+                    proof
+                        .grants
+                        .extend(self.peers.iter().map(|peer| (peer.0, own)));
                 }
                 Some(proof)
             }
-            Takeover::ForcedElection => self.campaign(known.term + 1, &pre_votes, true, known).await,
-            Takeover::Election | Takeover::Resignation if pre_votes.grants.len() > self.needed() => {
+            Takeover::ForcedElection => {
+                self.campaign(known.term + 1, &pre_votes, true, known).await
+            }
+            Takeover::Election | Takeover::Resignation
+                if pre_votes.grants.len() > self.needed() =>
+            {
                 self.campaign(term, &pre_votes, false, known).await
             }
             Takeover::Election | Takeover::Resignation => None,
@@ -238,28 +269,74 @@ impl<RT: AsyncRuntime> Attacker<RT> {
     }
 
     /// Requests votes for `term`. A forced request also claims a log that is longer than any other.
-    async fn campaign(&self, term: u64, reason: &Proof, is_forced: bool, known: &mut Known) -> Option<Proof> {
-        let log = known.log.map(|id| log_id(id.leader_id.term, id.index + if is_forced { 1_000 } else { 0 }));
-        let asked = self.peers.iter().map(|peer| self.wire.vote(*peer, term, log, is_forced, reason));
+    async fn campaign(
+        &self,
+        term: u64,
+        reason: &Proof,
+        is_forced: bool,
+        known: &mut Known,
+    ) -> Option<Proof> {
+        let log = known.log.map(|id| {
+            log_id(
+                id.leader_id.term,
+                id.index + if is_forced { 1_000 } else { 0 },
+            )
+        });
+        let asked = self
+            .peers
+            .iter()
+            .map(|peer| self.wire.vote(*peer, term, log, is_forced, reason));
         let ballots: Vec<Ballot> = join_all(asked).await.into_iter().flatten().collect();
         known.learn(&ballots);
-        known.held = Some(self.wire.proof(Stage::Vote, term, &ballots)).filter(|won| won.grants.len() > self.needed());
+        known.held = Some(self.wire.proof(Stage::Vote, term, &ballots))
+            .filter(|won| won.grants.len() > self.needed());
         known.held.clone()
     }
 
     /// Acts as the leader for at most `ticks` heartbeats, while a majority follows.
     async fn lead(&self, proof: Proof, abuse: Abuse, ticks: u64, known: &mut Known) {
-        let mut tenure = Tenure { proof, followers: Vec::new(), next_index: 0, signed: (Height(0), TimeMs(0)) };
-        let reached = if abuse == Abuse::Divide { 1 } else { self.peers.len() };
+        let mut tenure = Tenure {
+            proof,
+            followers: Vec::new(),
+            next_index: 0,
+            signed: (Height(0), TimeMs(0)),
+        };
+        let reached = if abuse == Abuse::Divide {
+            1
+        } else {
+            self.peers.len()
+        };
         for tick in 0..ticks {
-            let beats = self.peers.iter().take(reached).map(|peer| self.wire.append(*peer, &tenure.proof, None, &[]));
-            let following = join_all(beats).await.into_iter().filter(|is_accepted| *is_accepted).count();
+            let beats = self
+                .peers
+                .iter()
+                .take(reached)
+                .map(|peer| self.wire.append(*peer, &tenure.proof, None, &[]));
+            let following = join_all(beats)
+                .await
+                .into_iter()
+                .filter(|is_accepted| *is_accepted)
+                .count();
             if tick == 0 {
-                // The heartbeat has ended the previous term, so the logs no longer grow. Continue from the shortest.
-                let matched = self.probe(known).await.iter().map(|ballot| ballot.log).min().unwrap_or(known.log);
+                // The heartbeat has ended the previous term, so the logs no longer grow. Continue
+                // from the shortest.
+                let matched = self
+                    .probe(known)
+                    .await
+                    .iter()
+                    .map(|ballot| ballot.log)
+                    .min()
+                    .unwrap_or(known.log);
                 tenure.next_index = matched.map_or(0, |id| id.index + 1);
-                tenure.followers =
-                    self.peers.iter().map(|node| Follower { node: *node, matched, unsent: Vec::new() }).collect();
+                tenure.followers = self
+                    .peers
+                    .iter()
+                    .map(|node| Follower {
+                        node: *node,
+                        matched,
+                        unsent: Vec::new(),
+                    })
+                    .collect();
             }
             let is_split = if tenure.up_to_date() < self.needed() {
                 false
@@ -288,27 +365,53 @@ impl<RT: AsyncRuntime> Attacker<RT> {
             Abuse::Stall | Abuse::Churn | Abuse::Vanish | Abuse::Divide => None,
             Abuse::SoleVoter => {
                 let alone = vec![BTreeSet::from([self.wire.credentials.node.0])];
-                Some(Payload::Membership(Membership::new_with_defaults(alone, [])))
+                Some(Payload::Membership(Membership::new_with_defaults(
+                    alone,
+                    [],
+                )))
             }
-            Abuse::FutureBlock => self.header(tenure, |now| now.plus_ms(YEARS_MS)).map(|header| self.sign(header)),
-            // Commit the previous leader's last entries first, so that the next block extends the chain.
+            Abuse::FutureBlock => self
+                .header(tenure, |now| now.plus_ms(YEARS_MS))
+                .map(|header| self.sign(header)),
+            // Commit the previous leader's last entries first, so that the next block extends the
+            // chain.
             _ if tick == 0 => Some(Payload::Blank),
             Abuse::Censor if !tick.is_multiple_of(5) => None,
-            Abuse::Censor | Abuse::Starve => self.header(tenure, |now| now).map(|header| self.sign(header)),
+            Abuse::Censor | Abuse::Starve => self
+                .header(tenure, |now| now)
+                .map(|header| self.sign(header)),
             Abuse::Postdate if !tick.is_multiple_of(5) => None,
-            Abuse::Postdate => self.header(tenure, |now| now.plus_ms(TOLERATED_MS)).map(|header| self.sign(header)),
-            Abuse::Ratchet => {
-                self.header(tenure, |now| now.max(last_time).plus_ms(TOLERATED_MS)).map(|header| self.sign(header))
-            }
+            Abuse::Postdate => self
+                .header(tenure, |now| now.plus_ms(TOLERATED_MS))
+                .map(|header| self.sign(header)),
+            Abuse::Ratchet => self
+                .header(tenure, |now| now.max(last_time).plus_ms(TOLERATED_MS))
+                .map(|header| self.sign(header)),
             Abuse::FalseSnapshot => None,
-            _ if tick < 5 || tenure.up_to_date() < self.peers.len() || self.remote.has_split() => None,
-            Abuse::SplitOrder | Abuse::SplitOmit | Abuse::SplitThreeWays | Abuse::SplitForgery | Abuse::HideBlock => {
-                let Some(header) = self.header(tenure, |now| now) else { return false };
+            _ if tick < 5 || tenure.up_to_date() < self.peers.len() || self.remote.has_split() => {
+                None
+            }
+            Abuse::SplitOrder
+            | Abuse::SplitOmit
+            | Abuse::SplitThreeWays
+            | Abuse::SplitForgery
+            | Abuse::HideBlock => {
+                let Some(header) = self.header(tenure, |now| now) else {
+                    return false;
+                };
                 tenure.push(|nth| match (nth, abuse) {
                     (0, Abuse::SplitOmit) | (1.., Abuse::HideBlock) => Payload::Blank,
-                    (0, Abuse::SplitForgery) => self.sign_with(header, &SecretKey::from_seed([0; 32])),
-                    (_, Abuse::SplitThreeWays) => self.sign(Header { term: term + nth as u64, ..header }),
-                    (0, Abuse::SplitOrder) => self.sign(Header { term: term - 1, ..header }),
+                    (0, Abuse::SplitForgery) => {
+                        self.sign_with(header, &SecretKey::from_seed([0; 32]))
+                    }
+                    (_, Abuse::SplitThreeWays) => self.sign(Header {
+                        term: term + nth as u64,
+                        ..header
+                    }),
+                    (0, Abuse::SplitOrder) => self.sign(Header {
+                        term: term - 1,
+                        ..header
+                    }),
                     _ => self.sign(header),
                 });
                 return true;
@@ -320,11 +423,16 @@ impl<RT: AsyncRuntime> Attacker<RT> {
         false
     }
 
-    /// Returns the next header, dated by `date`. It never repeats a height in one term, which would be equivocation.
+    /// Returns the next header, dated by `date`. It never repeats a height in one term, which would
+    /// be equivocation.
     fn header(&self, tenure: &mut Tenure, date: impl Fn(TimeMs) -> TimeMs) -> Option<Header> {
         let next = (self.next_header)().filter(|next| next.height > tenure.signed.0)?;
-        let header =
-            Header { term: tenure.proof.term, proposer: self.wire.credentials.node, time: date(next.time), ..next };
+        let header = Header {
+            term: tenure.proof.term,
+            proposer: self.wire.credentials.node,
+            time: date(next.time),
+            ..next
+        };
         tenure.signed = (header.height, header.time);
         Some(header)
     }
@@ -335,17 +443,29 @@ impl<RT: AsyncRuntime> Attacker<RT> {
 
     fn sign_with(&self, header: Header, key: &SecretKey) -> Payload {
         let context = &self.wire.credentials.context;
-        Payload::Normal(Opaque(encode(&Block::sign(header, Vec::new(), context, key)).into()))
+        Payload::Normal(Opaque(
+            encode(&Block::sign(header, Vec::new(), context, key)).into(),
+        ))
     }
 
     /// Sends each follower the entries that it lacks.
     async fn replicate(&self, tenure: &mut Tenure, abuse: Abuse) {
         let proof = &tenure.proof;
         let starved = usize::from(matches!(abuse, Abuse::Starve | Abuse::FalseSnapshot));
-        let behind = tenure.followers.iter_mut().skip(starved).filter(|follower| !follower.unsent.is_empty());
+        let behind = tenure
+            .followers
+            .iter_mut()
+            .skip(starved)
+            .filter(|follower| !follower.unsent.is_empty());
         join_all(behind.map(|follower| async move {
-            if self.wire.append(follower.node, proof, follower.matched, &follower.unsent).await {
-                follower.matched = std::mem::take(&mut follower.unsent).last().map(|entry| entry.log_id);
+            if self
+                .wire
+                .append(follower.node, proof, follower.matched, &follower.unsent)
+                .await
+            {
+                follower.matched = std::mem::take(&mut follower.unsent)
+                    .last()
+                    .map(|entry| entry.log_id);
             }
         }))
         .await;

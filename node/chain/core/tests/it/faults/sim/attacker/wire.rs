@@ -38,7 +38,8 @@ const APPEND: u32 = 2;
 const SNAPSHOT: u32 = 3;
 /// The log index of a false snapshot. No test reaches it.
 const FALSE_INDEX: u64 = 1_000_000_000;
-/// Timeout of a request. It is short enough that a silent peer does not cost the attacker its lease.
+/// Timeout of a request. It is short enough that a silent peer does not cost the attacker its
+/// lease.
 const TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(super) fn log_id(term: u64, index: u64) -> LogId {
@@ -70,24 +71,50 @@ pub struct Wire<RT> {
 
 impl<RT: AsyncRuntime> Wire<RT> {
     pub fn new(credentials: Credentials, transport: Arc<dyn Transport>) -> Self {
-        Self { credentials, transport, runtime: PhantomData }
+        Self {
+            credentials,
+            transport,
+            runtime: PhantomData,
+        }
     }
 
     /// Signs the attacker's own vote, pre-vote or resignation.
     pub(super) fn sign(&self, stage: Stage, term: u64) -> Signature {
-        let Credentials { node, key, context, group, .. } = &self.credentials;
+        let Credentials {
+            node,
+            key,
+            context,
+            group,
+            ..
+        } = &self.credentials;
         key.sign(&stage.signing_hash(context, *group, term, node.0).0)
     }
 
-    /// Returns a proof with the attacker's own signature and the grants in `ballots`. It may lack a majority.
+    /// Returns a proof with the attacker's own signature and the grants in `ballots`. It may lack a
+    /// majority.
     pub(super) fn proof(&self, stage: Stage, term: u64, ballots: &[Ballot]) -> Proof {
         let candidate = self.credentials.node.0;
-        let granted = ballots.iter().filter_map(|ballot| Some((ballot.voter.0, ballot.grant?)));
-        let grants = granted.chain([(candidate, self.sign(stage, term))]).collect();
-        Proof { stage, term, candidate, grants, resignation: None }
+        let granted = ballots
+            .iter()
+            .filter_map(|ballot| Some((ballot.voter.0, ballot.grant?)));
+        let grants = granted
+            .chain([(candidate, self.sign(stage, term))])
+            .collect();
+        Proof {
+            stage,
+            term,
+            candidate,
+            grants,
+            resignation: None,
+        }
     }
 
-    pub(super) async fn pre_vote(&self, to: NodeId, term: u64, log: Option<LogId>) -> Option<Ballot> {
+    pub(super) async fn pre_vote(
+        &self,
+        to: NodeId,
+        term: u64,
+        log: Option<LogId>,
+    ) -> Option<Ballot> {
         let request = VoteRequest::new(Vote::new(term, self.credentials.node.0), log);
         self.ask(to, PRE_VOTE, request, None).await
     }
@@ -102,30 +129,63 @@ impl<RT: AsyncRuntime> Wire<RT> {
         proof: &Proof,
     ) -> Option<Ballot> {
         let vote = Vote::new(term, self.credentials.node.0);
-        self.ask(to, VOTE, VoteRequest { vote, last_log_id: log, leadership_transfer: is_forced }, Some(proof)).await
+        self.ask(
+            to,
+            VOTE,
+            VoteRequest {
+                vote,
+                last_log_id: log,
+                leadership_transfer: is_forced,
+            },
+            Some(proof),
+        )
+        .await
     }
 
-    async fn ask(&self, to: NodeId, tag: u32, request: VoteRequest<Types>, proof: Option<&Proof>) -> Option<Ballot> {
+    async fn ask(
+        &self,
+        to: NodeId,
+        tag: u32,
+        request: VoteRequest<Types>,
+        proof: Option<&Proof>,
+    ) -> Option<Ballot> {
         let (answer, _, grant): Answer<VoteResponse<Types>> =
             self.call(to, RaftLane::Vote, tag, (request, proof)).await?;
-        Some(Ballot { voter: to, grant, term: answer.vote.leader_id.term, log: answer.last_log_id })
+        Some(Ballot {
+            voter: to,
+            grant,
+            term: answer.vote.leader_id.term,
+            log: answer.last_log_id,
+        })
     }
 
-    /// Sends entries in the term of `proof`, and claims that they are committed. Returns whether the peer took them.
-    pub(super) async fn append(&self, to: NodeId, proof: &Proof, prev: Option<LogId>, entries: &[Entry]) -> bool {
+    /// Sends entries in the term of `proof`, and claims that they are committed. Returns whether
+    /// the peer took them.
+    pub(super) async fn append(
+        &self,
+        to: NodeId,
+        proof: &Proof,
+        prev: Option<LogId>,
+        entries: &[Entry],
+    ) -> bool {
         let request = AppendEntriesRequest::<Types> {
             vote: Vote::new_committed(proof.term, self.credentials.node.0),
             prev_log_id: prev,
             entries: entries.to_vec(),
             leader_commit: entries.last().map(|entry| entry.log_id),
         };
-        let lane = if entries.is_empty() { RaftLane::Vote } else { RaftLane::Append };
+        let lane = if entries.is_empty() {
+            RaftLane::Vote
+        } else {
+            RaftLane::Append
+        };
         let answer: Option<Answer<AppendEntriesResponse<Types>>> =
             self.call(to, lane, APPEND, (request, Some(proof))).await;
         answer.is_some_and(|(answer, ..)| answer.is_success())
     }
 
-    /// Sends the first of `peers` a snapshot of the genesis at [`FALSE_INDEX`]. Returns whether the peer took it.
+    /// Sends the first of `peers` a snapshot of the genesis at [`FALSE_INDEX`]. Returns whether the
+    /// peer took it.
     pub(super) async fn false_snapshot(&self, peers: &[NodeId], proof: &Proof) -> bool {
         let me = self.credentials.node.0;
         let voters: BTreeSet<u64> = peers.iter().map(|peer| peer.0).chain([me]).collect();
@@ -136,18 +196,38 @@ impl<RT: AsyncRuntime> Wire<RT> {
         };
         let vote: VoteOf<Types> = Vote::new_committed(proof.term, me);
         let reference = Opaque(encode(&(Height(0), Hash::ZERO)).into());
-        let answer: Option<()> =
-            self.call(peers[0], RaftLane::Snapshot, SNAPSHOT, (vote, meta, reference, Some(proof))).await;
+        let answer: Option<()> = self
+            .call(
+                peers[0],
+                RaftLane::Snapshot,
+                SNAPSHOT,
+                (vote, meta, reference, Some(proof)),
+            )
+            .await;
         answer.is_some()
     }
 
     /// Returns the body of the response, or `None` after a refusal or a timeout.
-    async fn call<T: DeserializeOwned>(&self, to: NodeId, lane: RaftLane, tag: u32, body: impl Serialize) -> Option<T> {
-        let Credentials { node, store_id, group, .. } = self.credentials;
+    async fn call<T: DeserializeOwned>(
+        &self,
+        to: NodeId,
+        lane: RaftLane,
+        tag: u32,
+        body: impl Serialize,
+    ) -> Option<T> {
+        let Credentials {
+            node,
+            store_id,
+            group,
+            ..
+        } = self.credentials;
         let frame = postcard::to_stdvec(&(VERSION, node.0, store_id, tag, body)).unwrap();
-        let sent = self.transport.call(to.0, group, lane, frame.into(), TIMEOUT);
+        let sent = self
+            .transport
+            .call(to.0, group, lane, frame.into(), TIMEOUT);
         let answer = RaftConfig::<RT>::timeout(TIMEOUT, sent).await.ok()?.ok()?;
-        let ((.., answered), body) = postcard::take_from_bytes::<(u8, u64, StoreId, u32)>(&answer).unwrap();
+        let ((.., answered), body) =
+            postcard::take_from_bytes::<(u8, u64, StoreId, u32)>(&answer).unwrap();
         (answered == tag).then(|| postcard::from_bytes(body).expect("the wire format has changed"))
     }
 }
